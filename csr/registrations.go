@@ -80,3 +80,11 @@ type callerMachine struct {
 func (m callerMachine) Registrations() (*chanceryv1.MachineRegistrations, <-chan struct{}) {
 	return m.source.Of(m.name, m.uid)
 }
+
+// Advanced implements agents.Advancing.
+func (m callerMachine) Advanced() <-chan struct{} {
+	if source, ok := m.source.(agents.Advancing); ok {
+		return source.Advanced()
+	}
+	return nil
+}

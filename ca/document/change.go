@@ -94,6 +94,7 @@ func (d *Document) Clone() *Document {
 	n.Foreign = cloneMap(d.Foreign, clone)
 	n.unshareEnrollment()
 	n.Registrations = cloneMap(d.Registrations, (*Registration).clone)
+	n.Rows = d.Rows.clone()
 	if d.Domains == nil {
 		return &n
 	}

@@ -30,10 +30,11 @@ const (
 	MaxFormat = 5
 
 	deadlineFormat = 6 // adds the deadline of a rotation in progress
+	rowsFormat     = 7 // moves entries to the store's rows
 )
 
 // NewestFormat returns the newest document format that this binary reads.
-func NewestFormat() int { return deadlineFormat }
+func NewestFormat() int { return rowsFormat }
 
 // Document is the authority document: the state that all replicas must agree on. It is kept in a compare-and-swap
 // store, authenticated, with sealed keys.
@@ -60,6 +61,8 @@ type Document struct {
 	// expiry.
 	UsedTokens map[string]time.Time `json:"usedTokens,omitempty"`
 	Evictions  map[string]*Eviction `json:"evictions,omitempty"` // by the machine's name
+	// Rows is set once the five maps above have moved to the store's rows. They are then empty.
+	Rows *Rows `json:"rows,omitempty"`
 }
 
 // DomainState holds the authorities of one trust domain lineage: the trust domains that one CA has had through

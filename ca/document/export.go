@@ -21,10 +21,10 @@ import (
 // is authenticated with the sealing key. It does not contain the sealing key, key store contents, files or logs, and
 // lists them as missing.
 
-// ExportFormat is the newest export format that this binary reads.
+// ExportFormat is the format of an export whose document has all entries inline.
 const ExportFormat = 1
 
-// MaxExportSize limits an export, in bytes: a document in base64 plus metadata.
+// MaxExportSize limits an export of ExportFormat, in bytes: a document in base64 plus metadata.
 const MaxExportSize = store.MaxDocument/3*4 + 1<<20
 
 // Export is the content of an export file.
@@ -40,6 +40,8 @@ type Export struct {
 	KeyRefs      []string     `json:"keyRefs,omitempty"`
 	NotIncluded  []string     `json:"notIncluded"` // for human readers
 	Document     []byte       `json:"document"`    // in stored form: authenticated, with sealed keys
+	// Entries holds the entries if there are too many for the document, as JSON lines in gzip.
+	Entries []byte `json:"entries,omitempty"`
 }
 
 // ExportSource says where an export was taken from.
@@ -75,19 +77,31 @@ func sealingKeyID(s *keys.Sealer) string {
 	return hex.EncodeToString(s.MAC([]byte("chancery sealing key ID"))[:8])
 }
 
-// MakeExport creates an export from a document in stored form.
+// MakeExport creates an export from a document in stored form. For one with Rows, see MakeExportWithRows.
 func MakeExport(
 	data []byte, version uint64, s *keys.Sealer, replica string, source ExportSource, now time.Time,
+) ([]byte, *Export, error) {
+	return makeExport(data, version, nil, s, replica, source, now)
+}
+
+func makeExport(
+	data []byte, version uint64, entries []byte, s *keys.Sealer, replica string, source ExportSource, now time.Time,
 ) ([]byte, *Export, error) {
 	doc, err := Decode(data, version, s)
 	if err != nil {
 		return nil, nil, err
 	}
+	if doc.Rows != nil {
+		return nil, nil, errors.New("the export would lack the machines and registrations in the store's rows")
+	}
 	e := &Export{
 		Kind: exportKind, Format: ExportFormat, TrustDomains: slices.Sorted(maps.Keys(doc.Domains)), Version: version,
 		Time: now.UTC().Truncate(time.Second), Replica: replica,
 		Source: source, SealingKey: sealingKeyID(s), KeyRefs: slices.Sorted(maps.Keys(doc.KeyRefs())),
-		NotIncluded: notIncluded, Document: data,
+		NotIncluded: notIncluded, Document: data, Entries: entries,
+	}
+	if entries != nil {
+		e.Format = rowsExportFormat
 	}
 	raw, err := json.Marshal(e)
 	if err != nil {
@@ -97,13 +111,16 @@ func MakeExport(
 	if err != nil {
 		return nil, nil, fmt.Errorf("encoding the export: %w", err)
 	}
+	if len(out) >= MaxRowsExportSize {
+		return nil, nil, fmt.Errorf("the export would have %d bytes; the limit is %d", len(out), MaxRowsExportSize)
+	}
 	return append(out, '\n'), e, nil
 }
 
-// OpenExport reads and authenticates an export, and the document in it.
+// OpenExport reads and authenticates an export, and the document in it, which has all entries inline.
 func OpenExport(data []byte, s *keys.Sealer) (*Export, *Document, error) {
-	if len(data) > MaxExportSize {
-		return nil, nil, fmt.Errorf("it is larger than %d bytes, the limit for an export", MaxExportSize)
+	if len(data) > MaxRowsExportSize {
+		return nil, nil, fmt.Errorf("it is larger than %d bytes, the limit for an export", MaxRowsExportSize)
 	}
 	var f exportFile
 	if err := strictjson.Unmarshal(data, &f); err != nil {
@@ -132,15 +149,18 @@ func OpenExport(data []byte, s *keys.Sealer) (*Export, *Document, error) {
 		}
 		return nil, nil, errors.New("it was modified or truncated")
 	}
-	if head.Format > ExportFormat {
+	if head.Format > rowsExportFormat {
 		return nil, nil, fmt.Errorf("it has format %d; this binary supports up to %d: use a newer one",
-			head.Format, ExportFormat)
+			head.Format, rowsExportFormat)
 	}
 	e := new(Export)
 	if err := strictjson.Unmarshal(raw, e); err != nil {
 		return nil, nil, fmt.Errorf("decoding the export: %w", err)
 	}
 	doc, err := Decode(e.Document, e.Version, s)
+	if err == nil && e.Entries != nil {
+		err = doc.unpackEntries(e.Entries)
+	}
 	if err != nil {
 		return nil, nil, fmt.Errorf("the exported document: %w", err)
 	}

@@ -26,6 +26,9 @@ const legacyFormat = 3
 // Needs returns the lowest format that can express the document, so that older servers keep working until a new feature
 // is used. Such a feature requires that all servers read its format; see board.Lagging.
 func (d *Document) Needs() int {
+	if d.Rows != nil {
+		return rowsFormat
+	}
 	for _, s := range d.Domains {
 		if s != nil && s.Rotation != nil && !s.Rotation.Deadline.IsZero() {
 			return deadlineFormat

@@ -70,6 +70,7 @@ type Hold struct {
 	stamp    atomic.Pointer[stamp] // see Mark
 	lease    atomic.Pointer[lease]
 	logID    atomic.Uint32
+	size     atomic.Int64  // of data
 	beat     atomic.Int64  // when this process last ran, in Unix nanoseconds
 	woke     atomic.Int64  // when it resumed, until it checks the store; otherwise 0. See awake
 	changed  chan struct{} // see Changed
@@ -89,6 +90,8 @@ type Hold struct {
 	first  bool   // see First; not changed after Open
 	take   func(context.Context, *document.Document)
 	wrote  func(ctx context.Context, before, after *document.Document)
+
+	follower Follower // see Attach
 }
 
 // freshness says when the store last confirmed the document.
@@ -123,6 +126,7 @@ func Open(ctx context.Context, c Config) (*Hold, error) {
 		return nil, err
 	}
 	h.data = data
+	h.size.Store(int64(len(data)))
 	h.snapshot.Store(doc)
 	h.fresh.Store(&freshness{confirmed: time.Now()})
 	if err := h.putMark(); err != nil { // before the document lists us: from then on a missing mark is an error
@@ -153,6 +157,16 @@ func (h *Hold) LogID() uint32 { return h.logID.Load() }
 
 // Document returns the document in use. Callers must not change it.
 func (h *Hold) Document() *document.Document { return h.snapshot.Load() }
+
+// Size returns the document's size in the store and its limit, in bytes. It does not call the store.
+func (h *Hold) Size() (used, limit int64) {
+	if packing, ok := h.config.Store.(interface{ PackedSize() (used, limit int64) }); ok {
+		if used, limit = packing.PackedSize(); used*store.MaxDocument > h.size.Load()*limit {
+			return used, limit
+		}
+	}
+	return h.size.Load(), store.MaxDocument
+}
 
 // Domain returns the key of the configured trust domain's lineage.
 func (h *Hold) Domain() trust.Domain { return h.config.Domain }
@@ -288,6 +302,9 @@ func (h *Hold) change(ctx context.Context, quiet bool, f func(next *document.Doc
 			return errors.Join(err, ctx.Err())
 		case <-time.After(retry.Next()):
 		}
+		if n > 1 { // under steady writes by others, the document would be stale after every pause
+			_ = h.reload(ctx) // the write reports a failure
+		}
 	}
 }
 
@@ -352,11 +369,16 @@ func (h *Hold) write(ctx context.Context, next *document.Document, quiet bool) e
 	if len(data) > store.MaxDocument {
 		return fmt.Errorf("the authority document would have %d bytes; the limit is %d", len(data), store.MaxDocument)
 	}
+	adopt, err := h.prepare(lasts, next)
+	if err != nil {
+		return err
+	}
 	timed, cancel := context.WithTimeout(lasts, writeTimeout)
 	defer cancel()
 	begun := time.Now()
 	err = h.config.Store.Replace(timed, h.snapshot.Load().Version, next.Version, data)
 	if err == nil {
+		adopt()
 		h.adopt(ctx, next, data, quiet)
 		h.confirm(begun, nil, false)
 		return nil
@@ -376,6 +398,7 @@ type hidden struct{ error }
 // adopt makes a document the current one. Caller holds the lock or has exclusive access.
 func (h *Hold) adopt(ctx context.Context, next *document.Document, data []byte, quiet bool) {
 	h.data = data
+	h.size.Store(int64(len(data)))
 	h.snapshot.Store(next)
 	h.caughtUp()
 	if h.take != nil {
@@ -398,27 +421,6 @@ func signal(c chan struct{}) {
 	case c <- struct{}{}:
 	default:
 	}
-}
-
-// reload adopts the stored document if it is newer. Caller holds the lock or has exclusive access.
-func (h *Hold) reload(ctx context.Context) error {
-	timed, cancel := context.WithTimeout(ctx, loadTimeout)
-	defer cancel()
-	begun := time.Now()
-	data, version, err := h.config.Store.Load(timed)
-	if ctx.Err() != nil && err != nil {
-		return err // canceled by the caller, not a store failure
-	}
-	var next *document.Document
-	answered := err == nil
-	if answered {
-		next, err = h.newer(data, version)
-	}
-	if err == nil && next != nil {
-		h.adopt(ctx, next, data, false)
-	}
-	h.confirm(begun, err, answered)
-	return err
 }
 
 // newer decodes the stored document, or returns nil if it is the current one. It rejects one that does not descend from

@@ -23,28 +23,36 @@ var ErrChanging = errors.New("database is being written to")
 // permission and works while a server runs. It reads a copy of the database and write-ahead log in a private temporary
 // directory. It returns ErrMissing as OpenSQLite and Load do.
 func Read(ctx context.Context, path string) (data []byte, version uint64, err error) {
+	err = ReadCopy(ctx, path, func(s *SQLite) (err error) {
+		data, version, err = s.Load(ctx)
+		return err
+	})
+	return data, version, err
+}
+
+// ReadCopy is like Read, but calls f with the copy.
+func ReadCopy(ctx context.Context, path string, f func(*SQLite) error) error {
 	if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) {
-		return nil, 0, fmt.Errorf("reading state %s: %w", path, ErrMissing)
+		return fmt.Errorf("reading state %s: %w", path, ErrMissing)
 	}
 	dir, err := os.MkdirTemp("", "chancery-state-")
 	if err != nil {
-		return nil, 0, fmt.Errorf("reading state %s: %w", path, err)
+		return fmt.Errorf("reading state %s: %w", path, err)
 	}
 	defer os.RemoveAll(dir)
 	tmp := filepath.Join(dir, "state.db")
 	if err := copyStill(ctx, path, tmp); err != nil {
-		return nil, 0, fmt.Errorf("reading state %s: %w", path, err)
+		return fmt.Errorf("reading state %s: %w", path, err)
 	}
 	s, err := OpenSQLite(ctx, tmp)
 	if err != nil {
-		return nil, 0, fmt.Errorf("reading a copy of state %s: %w", path, err)
+		return fmt.Errorf("reading a copy of state %s: %w", path, err)
 	}
 	defer s.Close()
-	data, version, err = s.Load(ctx)
-	if errors.Is(err, ErrMissing) {
+	if err = f(s); errors.Is(err, ErrMissing) {
 		err = fmt.Errorf("reading state %s: %w", path, ErrMissing) // not the copy's name
 	}
-	return data, version, err
+	return err
 }
 
 // copyStill copies the database and its log while neither changes, so that the copy is consistent.

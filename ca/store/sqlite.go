@@ -18,7 +18,7 @@ import (
 	"github.com/chancery-project/chancery/internal/sys"
 )
 
-// SQLite is the embedded store: one row in a database file, held by one process.
+// SQLite is the embedded store: a database file, held by one process.
 type SQLite struct {
 	db   *sql.DB
 	path string
@@ -70,7 +70,7 @@ func openSQLite(ctx context.Context, path, mode string) (*SQLite, error) {
 	}
 	db.SetMaxOpenConns(1)
 	s := &SQLite{db: db, path: path, lock: lock, changed: make(chan struct{}), closed: make(chan struct{})}
-	const schema = `CREATE TABLE IF NOT EXISTS document (id INTEGER PRIMARY KEY CHECK (id = 1), version INTEGER NOT NULL, data BLOB NOT NULL);` + noteSchema
+	const schema = `CREATE TABLE IF NOT EXISTS document (id INTEGER PRIMARY KEY CHECK (id = 1), version INTEGER NOT NULL, data BLOB NOT NULL);` + noteSchema + rowSchema
 	if _, err = db.ExecContext(ctx, schema); err == nil {
 		s.file, err = os.Stat(path)
 	}

@@ -1,6 +1,6 @@
 // Package store defines the storage interface for the authority document and implements it with embedded SQLite. A
-// store holds one document that changes only by compare-and-swap, a status record ("note") for each replica, and the
-// leader's lease.
+// store holds one document that changes only by compare-and-swap, a status record ("note") for each replica, the
+// leader's lease, and shards of rows that the document authenticates.
 //
 // The store is trusted for availability only. The document is authenticated and its keys are sealed, so write access
 // allows at most a rollback or deletion; see docs/security.md.

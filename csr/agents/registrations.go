@@ -27,6 +27,12 @@ type Machine interface {
 	Registrations() (*chanceryv1.MachineRegistrations, <-chan struct{})
 }
 
+// Advancing is implemented by a Machine or its source if not every version closes the channel of Registrations.
+type Advancing interface {
+	// Advanced returns a channel that is closed when a newer version is in use, or nil.
+	Advanced() <-chan struct{}
+}
+
 // registrationsType is the resource type for a machine's registrations. Each update has the whole list.
 type registrationsType struct{ hub *Hub }
 
@@ -64,6 +70,10 @@ func (r *registrationsStream) watch(ctx context.Context) {
 	}
 	var last *chanceryv1.MachineRegistrations
 	for changes := 0; ; changes++ {
+		var advanced <-chan struct{}
+		if m, ok := r.stream.machine.(Advancing); ok && changes < catchUpChanges {
+			advanced = m.Advanced()
+		}
 		list, changed := r.stream.machine.Registrations()
 		// The agent may have a different list from another replica, of a version that this one skipped.
 		skipped := changes <= catchUpChanges && list.GetVersion() > last.GetVersion()+1
@@ -79,6 +89,7 @@ func (r *registrationsStream) watch(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-changed:
+		case <-advanced:
 		}
 	}
 }

@@ -34,7 +34,7 @@ func (s *Server) service() admin.Service {
 func (s *Server) exporter() admin.Exporter {
 	return admin.Exporter{
 		Store: s.store, Authority: s.authority, Sealer: s.sealer, Replica: s.settings.stateStore.Replica(),
-		Logger: s.logger,
+		Logger: s.logger, Rows: s.rows,
 	}
 }
 

@@ -15,7 +15,7 @@ import (
 func (s *Server) openMachines() (err error) {
 	c := s.settings
 	s.machines, err = machines.Open(c.Machines, machines.Env{
-		Replica: s.authority.Hold, Board: s.board, Profile: s.settings.profile, Store: c.stateStore.Kind(),
+		Replica: s.authority.Hold, Rows: s.rows, Board: s.board, Profile: s.settings.profile,
 		Address: func() string { return outsideAddress(s.listener.Addr().(*net.TCPAddr), c.ServerNames) },
 		Revoked: func(id string) bool { return s.distributor.Revoked().Identity(id) },
 		Log:     s.log, ActorOf: adminsocket.ActorOf, Note: s.notes.Note, Logger: s.logger, Metrics: s.registry,

@@ -8,7 +8,7 @@ import (
 // openRegistrations follows openNaming, which creates s.notes.
 func (s *Server) openRegistrations() *registrations.Registry {
 	s.registrations = registrations.New(registrations.Config{
-		Authority: s.authority, CheckFormat: s.board.CheckFormat, Profile: s.settings.profile, Log: s.log,
+		Rows: s.rows, Domain: s.authority.Domain(), Profile: s.settings.profile, Log: s.log,
 		ActorOf: adminsocket.ActorOf, Note: s.notes.Note,
 	})
 	return s.registrations

@@ -28,6 +28,7 @@ import (
 	"github.com/chancery-project/chancery/internal/adminsocket"
 	"github.com/chancery-project/chancery/internal/events"
 	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/rows"
 	"github.com/chancery-project/chancery/internal/server/admin"
 	"github.com/chancery-project/chancery/internal/server/admin/remote"
 	"github.com/chancery-project/chancery/internal/server/clusters"
@@ -70,6 +71,7 @@ type Server struct {
 	rotation    *staged.Manager
 	rotations   *admin.Rotations
 	federation  *federating.Controller
+	rows        *rows.Table // machines, join tokens and registrations
 	machines    *machines.Registry
 	jwt         *jwtkeys.Controller
 	mesh        *meshes.Controller   // nil if not configured
@@ -340,6 +342,9 @@ func (s *Server) openState(ctx context.Context) (err error) {
 		Store: s.store, Sealer: s.sealer, Domain: c.domain, Replica: c.stateStore.Replica(),
 		Format: document.NewestFormat(), Logger: s.logger,
 	})
+	if err := s.openRows(ctx); err != nil {
+		return err
+	}
 	s.parent, err = c.parent.Open(ParentEnv{
 		Domain: c.domain, Authority: s.authority, Log: s.log, Logger: s.logger, Metrics: s.registry,
 		MinLife: c.profile.DefaultTTL(),
@@ -479,6 +484,7 @@ func (s *Server) Run(stopCtx context.Context, started func()) error {
 	g.Go(func() error { return s.rootsFile().Run(ctx) })
 	g.Go(func() error { return s.replicas.Run(ctx) })
 	g.Go(func() error { return s.federation.Run(ctx) })
+	g.Go(func() error { return s.rows.Run(ctx) })
 	g.Go(func() error { return s.machines.Run(ctx) })
 	g.Go(func() error { return s.jwt.Run(ctx) })
 	g.Go(func() error { return s.fleet.Run(ctx) })

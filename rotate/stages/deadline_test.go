@@ -37,7 +37,7 @@ func TestDeadline(t *testing.T) {
 			err := Start(d, td, Request{
 				Kind: document.KindRoot, Reason: document.ReasonCompromised, Actor: "admin", ID: "01", Deadline: deadline,
 			}, epoch)
-			if err != nil || d.Needs() != document.NewestFormat() {
+			if err != nil || d.Needs() != 6 {
 				t.Fatalf("format %d, %v", d.Needs(), err)
 			}
 			promised, removed := RemovedBy(domain(d).Rotation, Evidence{ReissueTime: reissue}, epoch), time.Duration(-1)

@@ -106,8 +106,12 @@ func (s *Store) document(ctx context.Context) (stored, error) {
 	} else if err != nil {
 		return stored{}, err
 	}
+	s.packed.Store(int64(len(secret.Data[documentField])))
 	return unpack(secret)
 }
+
+// PackedSize returns the compressed size of the document when it was last read, and its limit.
+func (s *Store) PackedSize() (used, limit int64) { return s.packed.Load(), corev1.MaxSecretSize }
 
 // pack returns the data of the document's Secret.
 func pack(version uint64, data []byte) (map[string][]byte, error) {

@@ -1,11 +1,11 @@
 // Package kube stores the authority document in Kubernetes, for several servers to share: one Secret for the document,
-// one for all replica status records, and one Lease, under fixed names in one namespace.
+// one for all replica status records, one for each shard of rows, and one Lease, under fixed names in one namespace.
 //
 // As with any store, write access allows at most a rollback or deletion. Every write is a merge patch, which preserves
 // labels, annotations and fields set by others. A resourceVersion in the patch makes it a compare-and-swap.
 //
 // Open never creates objects, and rejects a Secret of another type or with unknown data. The store needs only get,
-// watch and patch on the three objects; Create also needs create.
+// watch and patch on the three objects; Create also needs create. Rows need get, create and patch on ShardNames.
 package kube
 
 import (
@@ -16,6 +16,7 @@ import (
 	"log/slog"
 	"regexp"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	coordination "k8s.io/api/coordination/v1"
@@ -75,7 +76,7 @@ var (
 	nameForm      = regexp.MustCompile(`^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$`)
 )
 
-// maxName leaves room for -notes in an object's name.
+// maxName leaves room for a suffix in an object's name.
 const maxName = 240
 
 // Check validates the config without contacting the API server.
@@ -105,6 +106,8 @@ type Store struct {
 	log             *slog.Logger
 	life            context.Context // until Close
 	end             context.CancelFunc
+
+	packed atomic.Int64 // see PackedSize
 
 	mu   sync.Mutex // guards seen, never held over a request
 	seen observed   // of the lease
@@ -192,16 +195,17 @@ func (s *Store) look(ctx context.Context) error {
 	})
 }
 
+func (s *Store) meta(name string) metav1.ObjectMeta {
+	return metav1.ObjectMeta{Name: name, Namespace: s.namespace, Labels: map[string]string{
+		"app.kubernetes.io/managed-by": "chancery", "app.kubernetes.io/component": "authority-state",
+	}}
+}
+
 func (s *Store) makeMissing(ctx context.Context) error {
-	meta := func(name string) metav1.ObjectMeta {
-		return metav1.ObjectMeta{Name: name, Namespace: s.namespace, Labels: map[string]string{
-			"app.kubernetes.io/managed-by": "chancery", "app.kubernetes.io/component": "authority-state",
-		}}
-	}
 	return errors.Join(
-		s.makeOne(ctx, s.documentSecret(), &corev1.Secret{ObjectMeta: meta(s.name), Type: documentType}),
-		s.makeOne(ctx, s.notesSecret(), &corev1.Secret{ObjectMeta: meta(s.notesName()), Type: notesType}),
-		s.makeOne(ctx, s.leaseObject(), &coordination.Lease{ObjectMeta: meta(s.name)}),
+		s.makeOne(ctx, s.documentSecret(), &corev1.Secret{ObjectMeta: s.meta(s.name), Type: documentType}),
+		s.makeOne(ctx, s.notesSecret(), &corev1.Secret{ObjectMeta: s.meta(s.notesName()), Type: notesType}),
+		s.makeOne(ctx, s.leaseObject(), &coordination.Lease{ObjectMeta: s.meta(s.name)}),
 	)
 }
 
@@ -232,7 +236,7 @@ func (s *Store) Close() error {
 	return nil
 }
 
-// object is one of the store's three objects.
+// object is one of the store's objects.
 type object struct {
 	group          rest.Interface
 	kind           string

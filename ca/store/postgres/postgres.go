@@ -53,7 +53,15 @@ var _ store.Store = (*Store)(nil)
 func Open(ctx context.Context, c Config) (*Store, error) { return open(ctx, c, (*Store).upgrade) }
 
 // Create opens a database and creates the schema and tables if they are missing, which needs the CREATE privilege.
-func Create(ctx context.Context, c Config) (*Store, error) { return open(ctx, c, (*Store).migrate) }
+func Create(ctx context.Context, c Config) (*Store, error) {
+	return open(ctx, c, func(s *Store, ctx context.Context) error {
+		err := s.migrate(ctx)
+		if err == nil {
+			_ = s.prepareRows(ctx) // a role without the privileges can use the store until it needs rows
+		}
+		return err
+	})
+}
 
 func open(ctx context.Context, c Config, prepare func(*Store, context.Context) error) (*Store, error) {
 	t, err := c.parse()

@@ -86,13 +86,18 @@ func createCommand() *cobra.Command {
 }
 
 func listTokens(ctx context.Context, in invocation) error {
-	resp, err := in.ListJoinTokens(ctx, new(machinesv1.ListJoinTokensRequest))
+	var all []*machinesv1.JoinTokenInfo
+	err := cli.EachPage(func(size uint32, token string) (string, error) {
+		page, err := in.ListJoinTokens(ctx, &machinesv1.ListJoinTokensRequest{PageSize: size, PageToken: token})
+		all = append(all, page.GetTokens()...)
+		return page.GetNextPageToken(), err
+	})
 	if err != nil {
 		return err
 	}
 	tokens := []joinToken{}
 	var rows [][]string
-	for _, info := range resp.GetTokens() {
+	for _, info := range all {
 		t, state := tokenOf(info), "unused"
 		if t.Used {
 			state = "used"

@@ -120,7 +120,13 @@ type (
 )
 
 func list(ctx context.Context, in invocation) error {
-	resp, err := in.ListMachines(ctx, new(machinesv1.ListMachinesRequest))
+	resp := new(machinesv1.ListMachinesResponse)
+	err := cli.EachPage(func(size uint32, token string) (string, error) {
+		page, err := in.ListMachines(ctx, &machinesv1.ListMachinesRequest{PageSize: size, PageToken: token})
+		resp.Machines = append(resp.Machines, page.GetMachines()...)
+		resp.Evicted = append(resp.Evicted, page.GetEvicted()...)
+		return page.GetNextPageToken(), err
+	})
 	if err != nil {
 		return err
 	}

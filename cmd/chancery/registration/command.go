@@ -88,17 +88,30 @@ func listCommand() *cobra.Command {
 		Use: "list -c FILE|--admin ADDRESS", Short: "List registrations", Args: cli.NoArgs,
 		Long: "Prints the registrations, oldest first, with the number of enrolled machines that each applies to.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			resp, err := call(cmd, c, q, pb.RegistrationsClient.ListRegistrations)
+			all, err := call(cmd, c, q, listAll)
 			if err != nil {
 				return err
 			}
-			return printList(cmd.OutOrStdout(), c.format, resp.GetRegistrations())
+			return printList(cmd.OutOrStdout(), c.format, all)
 		},
 	}
 	cmd.Flags().StringVar(&q.Machine, "machine", "", "list only those of this machine and of its group")
 	cmd.Flags().StringVar(&q.Group, "group", "", "list only those of this group")
 	c.add(cmd)
 	return cmd
+}
+
+// listAll returns all pages of a list.
+func listAll(
+	client pb.RegistrationsClient, ctx context.Context, q *pb.ListRegistrationsRequest, _ ...grpc.CallOption,
+) (all []*pb.RegistrationInfo, err error) {
+	err = cli.EachPage(func(size uint32, token string) (string, error) {
+		q.PageSize, q.PageToken = size, token
+		page, err := client.ListRegistrations(ctx, q)
+		all = append(all, page.GetRegistrations()...)
+		return page.GetNextPageToken(), err
+	})
+	return all, err
 }
 
 func deleteCommand() *cobra.Command {

@@ -27,6 +27,7 @@ import (
 	"github.com/chancery-project/chancery/internal/adminclient"
 	"github.com/chancery-project/chancery/internal/api/operatorv1"
 	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/rows"
 	"github.com/chancery-project/chancery/internal/server"
 	"github.com/chancery-project/chancery/internal/server/operator"
 )
@@ -85,8 +86,10 @@ func take(ctx context.Context, s *server.Settings, actor string) (out []byte, er
 			if err := log.Append(audit.Record{Event: audit.Admin, Actor: actor, Detail: "state export"}); err != nil {
 				return err
 			}
-			out, _, err = document.MakeExport(st.Data, st.Document.Version, st.Sealer, s.Place().Replica(),
-				document.ExportFromStore, time.Now())
+			stored, err := rows.Load(ctx, st.Store, st.Sealer)
+			if err == nil {
+				out, err = stored.Export(st.Sealer, s.Place().Replica(), time.Now())
+			}
 			return err
 		})
 	}, func(ctx context.Context, c chanceryv1.AdminClient) error {

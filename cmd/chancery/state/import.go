@@ -26,6 +26,7 @@ import (
 	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/rows"
 	"github.com/chancery-project/chancery/internal/server"
 	"github.com/chancery-project/chancery/internal/server/exportfile"
 )
@@ -113,6 +114,9 @@ type restoring struct {
 	data     []byte             // the stored document; nil if the store is empty
 	version  uint64             // of data
 	present  *document.Document // of data
+	inline   *document.Document // present with all its entries; none if damaged is set
+	damaged  error              // why the stored rows cannot be used
+	room     store.Document     // tells the limits of the store; may be closed, or nil
 	dirs     []string           // that the import creates
 	blockers []string           // why a dry run's import would be refused
 }
@@ -158,10 +162,9 @@ func restore(ctx context.Context, s *server.Settings, path string, ask options, 
 	}
 	var kept []string
 	if r.present != nil {
-		kept = document.KeepExport(next, r.present)
+		kept = document.KeepExport(next, r.inline)
 	}
-	data, err := next.Encode(r.sealer)
-	if err != nil {
+	if err := r.refuse(rows.CheckStage(r.room, next, r.present)); err != nil {
 		return err
 	}
 	report := r.report(ctx, next, kept)
@@ -173,7 +176,7 @@ func restore(ctx context.Context, s *server.Settings, path string, ask options, 
 	if ask.dryRun {
 		fmt.Fprintln(text, "Nothing was changed (--dry-run).")
 	} else {
-		if err := r.write(ctx, next, data, actor); err != nil {
+		if err := r.write(ctx, next, actor); err != nil {
 			return err
 		}
 		fmt.Fprintf(text, "Restored as version %d, by %s. Start the servers.\n", next.Version, process.Printable(actor))
@@ -210,36 +213,53 @@ func (r *restoring) read(ctx context.Context, path string) (err error) {
 }
 
 // openStore opens and reads the store. It fails if servers are using the store.
-func (r *restoring) openStore(ctx context.Context) (err error) {
-	place := r.settings.Place()
-	r.data, r.version, err = r.load(ctx)
+func (r *restoring) openStore(ctx context.Context) error {
+	err := r.withStore(ctx, func(st store.Document) error { return r.load(ctx, st) })
 	if errors.Is(err, store.ErrMissing) {
-		r.data = nil
 		return nil
 	} else if err != nil {
 		return err
 	}
-	r.present, err = document.Decode(r.data, r.version, r.sealer)
+	return r.refuse(r.checkStopped(ctx))
+}
+
+// load reads the stored document and its entries.
+func (r *restoring) load(ctx context.Context, st store.Document) error {
+	place := r.settings.Place()
+	r.room = st
+	data, version, err := st.Load(ctx)
+	if err != nil {
+		return err
+	}
+	present, err := document.Decode(data, version, r.sealer)
 	switch {
 	case err != nil:
 		return fmt.Errorf("%s contains data that does not belong to this CA (%w): move it away first, or %s",
 			place, err, place.Another())
-	case r.present.Of(r.settings.Domain()) == nil:
+	case present.Of(r.settings.Domain()) == nil:
 		return fmt.Errorf("%s contains the authorities of another trust domain: %s", place, place.Another())
 	}
-	return r.refuse(r.checkStopped(ctx))
+	stored := &rows.Stored{Data: data, Document: present}
+	if present.Rows != nil {
+		if stored, r.damaged = rows.Load(ctx, st, r.sealer); stored == nil {
+			return r.damaged
+		}
+	}
+	r.data, r.version, r.present = stored.Data, stored.Document.Version, stored.Document
+	r.inline, err = stored.Inline()
+	return err
 }
 
-// load reads the stored document. A dry run takes no lock, so it works beside a running server.
-func (r *restoring) load(ctx context.Context) (data []byte, version uint64, err error) {
+// withStore opens the store and calls f. A dry run takes no lock, so it works beside a running server.
+func (r *restoring) withStore(ctx context.Context, f func(store.Document) error) error {
 	place, quiet := r.settings.Place(), slog.New(slog.DiscardHandler)
 	if r.ask.dryRun && !place.Shared() {
-		return place.Read(ctx)
+		return store.ReadCopy(ctx, r.settings.State.SQLite, func(st *store.SQLite) error { return f(st) })
 	}
 	if !r.ask.dryRun {
 		for _, dir := range r.dirs {
 			if err := durable.MakeDirs(dir); err != nil {
-				return nil, 0, err
+				return err
 			}
 		}
 	}
@@ -248,12 +268,12 @@ func (r *restoring) load(ctx context.Context) (data []byte, version uint64, err 
 		st, err = place.Create(ctx, quiet)
 	}
 	if errors.Is(err, store.ErrLocked) {
-		return nil, 0, fmt.Errorf("%w (a server or another command); stop it first", err)
+		return fmt.Errorf("%w (a server or another command); stop it first", err)
 	} else if err != nil {
-		return nil, 0, err
+		return err
 	}
 	r.store = st
-	return st.Load(ctx)
+	return f(st)
 }
 
 // importName is the prefix of the lease holder's name during an import.
@@ -318,7 +338,7 @@ func (r *restoring) seen() (uint64, error) {
 }
 
 // write stores the document.
-func (r *restoring) write(ctx context.Context, next *document.Document, data []byte, actor string) error {
+func (r *restoring) write(ctx context.Context, next *document.Document, actor string) error {
 	log, err := r.settings.OpenAuditLog()
 	if err != nil {
 		return err
@@ -327,6 +347,13 @@ func (r *restoring) write(ctx context.Context, next *document.Document, data []b
 	if err := log.Append(audit.Record{Event: audit.Admin, Actor: actor,
 		Detail: fmt.Sprintf("state import of version %d, exported by replica %s at %s, as version %d",
 			r.export.Version, r.export.Replica, r.export.Time.Format(time.RFC3339), next.Version)}); err != nil {
+		return err
+	}
+	if next, err = rows.Stage(ctx, r.store, next, r.present); err != nil {
+		return err
+	}
+	data, err := next.Encode(r.sealer)
+	if err != nil {
 		return err
 	}
 	if r.data == nil {

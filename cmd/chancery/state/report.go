@@ -57,8 +57,14 @@ func (r *restoring) report(ctx context.Context, next *document.Document, kept []
 			report.Warnings = append(report.Warnings, "Machines evicted and registrations deleted after the export "+
 				"are back. Find them in the audit logs, and remove them again.")
 		}
+	} else if report.ReplacedVersion = r.version; r.damaged == nil {
+		report.Lost = append(report.Lost, lost(r.inline, r.from)...)
 	} else {
-		report.ReplacedVersion, report.Lost = r.version, append(report.Lost, lost(r.present, r.from)...)
+		from := *r.from
+		from.ClearInline()
+		report.Lost = append(report.Lost, lost(r.inline, &from)...)
+		report.Warnings = []string{"The stored machines and registrations are damaged, so changes to them after the " +
+			"export can be neither kept nor listed. Find evictions and deletions in the audit logs, and repeat them."}
 	}
 	if n := len(r.from.JoinTokens) - len(next.JoinTokens); n > 0 {
 		report.Warnings = append(report.Warnings, fmt.Sprintf("Unused join tokens (%d) are dropped.", n))

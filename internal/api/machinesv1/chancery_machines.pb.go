@@ -726,7 +726,11 @@ func (x *CreateJoinTokenResponse) GetServers() []string {
 }
 
 type ListJoinTokensRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The most entries to return; the server may return fewer. 0 returns all.
+	PageSize uint32 `protobuf:"varint,1,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
+	// The next_page_token of the previous response.
+	PageToken     string `protobuf:"bytes,2,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -761,9 +765,25 @@ func (*ListJoinTokensRequest) Descriptor() ([]byte, []int) {
 	return file_chancery_machines_proto_rawDescGZIP(), []int{9}
 }
 
+func (x *ListJoinTokensRequest) GetPageSize() uint32 {
+	if x != nil {
+		return x.PageSize
+	}
+	return 0
+}
+
+func (x *ListJoinTokensRequest) GetPageToken() string {
+	if x != nil {
+		return x.PageToken
+	}
+	return ""
+}
+
 type ListJoinTokensResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Tokens        []*JoinTokenInfo       `protobuf:"bytes,1,rep,name=tokens,proto3" json:"tokens,omitempty"`
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Tokens []*JoinTokenInfo       `protobuf:"bytes,1,rep,name=tokens,proto3" json:"tokens,omitempty"`
+	// Empty on the last page.
+	NextPageToken string `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -803,6 +823,13 @@ func (x *ListJoinTokensResponse) GetTokens() []*JoinTokenInfo {
 		return x.Tokens
 	}
 	return nil
+}
+
+func (x *ListJoinTokensResponse) GetNextPageToken() string {
+	if x != nil {
+		return x.NextPageToken
+	}
+	return ""
 }
 
 type DeleteJoinTokenRequest struct {
@@ -886,7 +913,11 @@ func (*DeleteJoinTokenResponse) Descriptor() ([]byte, []int) {
 }
 
 type ListMachinesRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The most entries to return; the server may return fewer. 0 returns all.
+	PageSize uint32 `protobuf:"varint,1,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
+	// The next_page_token of the previous response.
+	PageToken     string `protobuf:"bytes,2,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -921,10 +952,26 @@ func (*ListMachinesRequest) Descriptor() ([]byte, []int) {
 	return file_chancery_machines_proto_rawDescGZIP(), []int{13}
 }
 
+func (x *ListMachinesRequest) GetPageSize() uint32 {
+	if x != nil {
+		return x.PageSize
+	}
+	return 0
+}
+
+func (x *ListMachinesRequest) GetPageToken() string {
+	if x != nil {
+		return x.PageToken
+	}
+	return ""
+}
+
 type ListMachinesResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Machines      []*EnrolledMachine     `protobuf:"bytes,1,rep,name=machines,proto3" json:"machines,omitempty"`
-	Evicted       []*EvictedMachine      `protobuf:"bytes,2,rep,name=evicted,proto3" json:"evicted,omitempty"`
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Machines []*EnrolledMachine     `protobuf:"bytes,1,rep,name=machines,proto3" json:"machines,omitempty"`
+	Evicted  []*EvictedMachine      `protobuf:"bytes,2,rep,name=evicted,proto3" json:"evicted,omitempty"`
+	// Empty on the last page.
+	NextPageToken string `protobuf:"bytes,3,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -971,6 +1018,13 @@ func (x *ListMachinesResponse) GetEvicted() []*EvictedMachine {
 		return x.Evicted
 	}
 	return nil
+}
+
+func (x *ListMachinesResponse) GetNextPageToken() string {
+	if x != nil {
+		return x.NextPageToken
+	}
+	return ""
 }
 
 type EvictMachineRequest struct {
@@ -1310,17 +1364,25 @@ const file_chancery_machines_proto_rawDesc = "" +
 	"\x17CreateJoinTokenResponse\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\tR\x05token\x12.\n" +
 	"\x04info\x18\x02 \x01(\v2\x1a.chancery.v1.JoinTokenInfoR\x04info\x12\x18\n" +
-	"\aservers\x18\x03 \x03(\tR\aservers\"\x17\n" +
-	"\x15ListJoinTokensRequest\"L\n" +
+	"\aservers\x18\x03 \x03(\tR\aservers\"S\n" +
+	"\x15ListJoinTokensRequest\x12\x1b\n" +
+	"\tpage_size\x18\x01 \x01(\rR\bpageSize\x12\x1d\n" +
+	"\n" +
+	"page_token\x18\x02 \x01(\tR\tpageToken\"t\n" +
 	"\x16ListJoinTokensResponse\x122\n" +
-	"\x06tokens\x18\x01 \x03(\v2\x1a.chancery.v1.JoinTokenInfoR\x06tokens\"(\n" +
+	"\x06tokens\x18\x01 \x03(\v2\x1a.chancery.v1.JoinTokenInfoR\x06tokens\x12&\n" +
+	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"(\n" +
 	"\x16DeleteJoinTokenRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\"\x19\n" +
-	"\x17DeleteJoinTokenResponse\"\x15\n" +
-	"\x13ListMachinesRequest\"\x87\x01\n" +
+	"\x17DeleteJoinTokenResponse\"Q\n" +
+	"\x13ListMachinesRequest\x12\x1b\n" +
+	"\tpage_size\x18\x01 \x01(\rR\bpageSize\x12\x1d\n" +
+	"\n" +
+	"page_token\x18\x02 \x01(\tR\tpageToken\"\xaf\x01\n" +
 	"\x14ListMachinesResponse\x128\n" +
 	"\bmachines\x18\x01 \x03(\v2\x1c.chancery.v1.EnrolledMachineR\bmachines\x125\n" +
-	"\aevicted\x18\x02 \x03(\v2\x1b.chancery.v1.EvictedMachineR\aevicted\")\n" +
+	"\aevicted\x18\x02 \x03(\v2\x1b.chancery.v1.EvictedMachineR\aevicted\x12&\n" +
+	"\x0fnext_page_token\x18\x03 \x01(\tR\rnextPageToken\")\n" +
 	"\x13EvictMachineRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\"\x96\x01\n" +
 	"\x14EvictMachineResponse\x12\x18\n" +

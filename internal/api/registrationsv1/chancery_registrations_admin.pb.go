@@ -259,7 +259,11 @@ type ListRegistrationsRequest struct {
 	// If set, only those that apply to this machine, by its name or its group.
 	Machine string `protobuf:"bytes,1,opt,name=machine,proto3" json:"machine,omitempty"`
 	// If set, only those for this group.
-	Group         string `protobuf:"bytes,2,opt,name=group,proto3" json:"group,omitempty"`
+	Group string `protobuf:"bytes,2,opt,name=group,proto3" json:"group,omitempty"`
+	// The most entries to return; the server may return fewer. 0 returns all.
+	PageSize uint32 `protobuf:"varint,3,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
+	// The next_page_token of the previous response.
+	PageToken     string `protobuf:"bytes,4,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -308,10 +312,26 @@ func (x *ListRegistrationsRequest) GetGroup() string {
 	return ""
 }
 
+func (x *ListRegistrationsRequest) GetPageSize() uint32 {
+	if x != nil {
+		return x.PageSize
+	}
+	return 0
+}
+
+func (x *ListRegistrationsRequest) GetPageToken() string {
+	if x != nil {
+		return x.PageToken
+	}
+	return ""
+}
+
 type ListRegistrationsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Oldest first.
 	Registrations []*RegistrationInfo `protobuf:"bytes,1,rep,name=registrations,proto3" json:"registrations,omitempty"`
+	// Empty on the last page.
+	NextPageToken string `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -351,6 +371,13 @@ func (x *ListRegistrationsResponse) GetRegistrations() []*RegistrationInfo {
 		return x.Registrations
 	}
 	return nil
+}
+
+func (x *ListRegistrationsResponse) GetNextPageToken() string {
+	if x != nil {
+		return x.NextPageToken
+	}
+	return ""
 }
 
 type DeleteRegistrationRequest struct {
@@ -463,12 +490,16 @@ const file_chancery_registrations_admin_proto_rawDesc = "" +
 	"\x04hint\x18\x05 \x01(\tR\x04hint\"y\n" +
 	"\x1aCreateRegistrationResponse\x12A\n" +
 	"\fregistration\x18\x01 \x01(\v2\x1d.chancery.v1.RegistrationInfoR\fregistration\x12\x18\n" +
-	"\aexisted\x18\x02 \x01(\bR\aexisted\"J\n" +
+	"\aexisted\x18\x02 \x01(\bR\aexisted\"\x86\x01\n" +
 	"\x18ListRegistrationsRequest\x12\x18\n" +
 	"\amachine\x18\x01 \x01(\tR\amachine\x12\x14\n" +
-	"\x05group\x18\x02 \x01(\tR\x05group\"`\n" +
+	"\x05group\x18\x02 \x01(\tR\x05group\x12\x1b\n" +
+	"\tpage_size\x18\x03 \x01(\rR\bpageSize\x12\x1d\n" +
+	"\n" +
+	"page_token\x18\x04 \x01(\tR\tpageToken\"\x88\x01\n" +
 	"\x19ListRegistrationsResponse\x12C\n" +
-	"\rregistrations\x18\x01 \x03(\v2\x1d.chancery.v1.RegistrationInfoR\rregistrations\"+\n" +
+	"\rregistrations\x18\x01 \x03(\v2\x1d.chancery.v1.RegistrationInfoR\rregistrations\x12&\n" +
+	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"+\n" +
 	"\x19DeleteRegistrationRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\"_\n" +
 	"\x1aDeleteRegistrationResponse\x12A\n" +

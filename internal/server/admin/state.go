@@ -14,6 +14,7 @@ import (
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/internal/adminsocket"
+	"github.com/chancery-project/chancery/internal/rows"
 	"github.com/chancery-project/chancery/internal/server/admin/access"
 )
 
@@ -27,6 +28,7 @@ type Exporter struct {
 	Sealer    *keys.Sealer
 	Replica   string // name of this server
 	Logger    *slog.Logger
+	Rows      *rows.Table // without it, only a document with inline entries can be exported
 }
 
 // Export exports the stored document. If the store fails or returns a document that this server rejects, it exports the
@@ -35,6 +37,13 @@ func (e Exporter) Export(ctx context.Context) ([]byte, error) {
 	waiting, cancel := context.WithTimeout(ctx, exportTimeout)
 	defer cancel()
 	source := document.ExportFromStore
+	if e.Rows != nil {
+		if err := e.Authority.Confirm(waiting); err != nil {
+			e.warn(err)
+			source = document.ExportFromServer
+		}
+		return e.Rows.Export(e.Sealer, source, time.Now())
+	}
 	before := e.Authority.Document().Version
 	data, version, err := e.Store.Load(waiting)
 	if err == nil {
@@ -45,8 +54,7 @@ func (e Exporter) Export(ctx context.Context) ([]byte, error) {
 		}
 	}
 	if err != nil {
-		e.Logger.Warn("exporting the state from memory: the store did not return the latest document",
-			"reason", err.Error())
+		e.warn(err)
 		known := e.Authority.Document()
 		source, version = document.ExportFromServer, known.Version
 		if data, err = known.Encode(e.Sealer); err != nil {
@@ -55,6 +63,11 @@ func (e Exporter) Export(ctx context.Context) ([]byte, error) {
 	}
 	out, _, err := document.MakeExport(data, version, e.Sealer, e.Replica, source, time.Now())
 	return out, err
+}
+
+func (e Exporter) warn(err error) {
+	e.Logger.Warn("exporting the state from memory: the store did not return the latest document",
+		"reason", err.Error())
 }
 
 // ExportState returns an export of the document.

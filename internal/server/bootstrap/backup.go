@@ -13,9 +13,9 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/keys"
 	statestore "github.com/chancery-project/chancery/ca/store/kube"
+	"github.com/chancery-project/chancery/internal/rows"
 	"github.com/chancery-project/chancery/internal/server/exportfile"
 )
 
@@ -99,13 +99,13 @@ func exportState(ctx context.Context, c Config, sealer *keys.Sealer, now time.Ti
 		return nil, err
 	}
 	defer st.Close()
-	data, version, err := st.Load(ctx)
-	if err != nil {
-		return nil, err
-	}
-	export, _, err := document.MakeExport(data, version, sealer, "chancery-backup", document.ExportFromStore, now)
+	stored, err := rows.Load(ctx, st, sealer)
 	if err != nil {
 		return nil, fmt.Errorf("cannot open the existing CA: %w", err)
+	}
+	export, err := stored.Export(sealer, "chancery-backup", now)
+	if err != nil {
+		return nil, err
 	}
 	packed, err := exportfile.Compress(export)
 	if err == nil && len(packed) > corev1.MaxSecretSize {

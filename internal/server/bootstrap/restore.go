@@ -18,6 +18,7 @@ import (
 	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/ca/store"
 	statestore "github.com/chancery-project/chancery/ca/store/kube"
+	"github.com/chancery-project/chancery/internal/rows"
 	"github.com/chancery-project/chancery/internal/server"
 	"github.com/chancery-project/chancery/internal/server/exportfile"
 	"github.com/chancery-project/chancery/internal/text"
@@ -98,10 +99,13 @@ func writeRestored(
 	ctx context.Context, c Config, st store.Store, sealer *keys.Sealer, export *document.Export,
 	backup *document.Document, out io.Writer,
 ) error {
-	var present *document.Document
-	data, version, err := st.Load(ctx)
-	if err == nil {
-		present, err = document.Decode(data, version, sealer)
+	var present, inline *document.Document // inline is present with its entries
+	var version uint64
+	stored, err := rows.Load(ctx, st, sealer)
+	damaged := stored != nil && err != nil // only its rows are
+	if stored != nil {
+		present, version = stored.Document, stored.Document.Version
+		inline, err = stored.Inline()
 	}
 	remedy := fmt.Sprintf("to replace it with the backup, delete namespace %s", c.State.Namespace)
 	switch {
@@ -114,7 +118,11 @@ func writeRestored(
 	now := time.Now().UTC().Truncate(time.Second)
 	from, exported := backup, export.Time
 	if present != nil && present.Version >= backup.Version {
-		from, exported = present, now
+		from, exported = inline, now
+		if damaged {
+			from.Machines, from.JoinTokens, from.UsedTokens = backup.Machines, backup.JoinTokens, backup.UsedTokens
+			from.Evictions, from.Registrations = backup.Evictions, backup.Registrations
+		}
 	}
 	next, err := from.ReissueBy(max(version, versionAt(now)),
 		document.Import{Time: now, Actor: restoreActor, Exported: exported})
@@ -123,7 +131,7 @@ func writeRestored(
 	}
 	var kept []string
 	if present != nil && from == backup {
-		kept = document.KeepExport(next, present)
+		kept = document.KeepExport(next, inline)
 	}
 	// Which volumes survive is unknown here. A server that has its log revives its entry, one without registers anew,
 	// and rotations do not wait for those that never start.
@@ -132,7 +140,11 @@ func writeRestored(
 			next.Logs[i].DeclaredDead = &now
 		}
 	}
-	if data, err = next.Encode(sealer); err != nil {
+	if next, err = rows.Stage(ctx, st, next, present); err != nil {
+		return err
+	}
+	data, err := next.Encode(sealer)
+	if err != nil {
 		return err
 	}
 	if present == nil {
@@ -143,10 +155,13 @@ func writeRestored(
 	if err != nil {
 		return err
 	}
-	if from == present {
+	if from == inline {
 		fmt.Fprintf(out, "Keeping the existing CA of %s, which is no older than the backup.\n", c.Domain)
 	} else {
 		fmt.Fprintf(out, "Restored the CA of %s from the backup of %s.\n", c.Domain, text.Time(export.Time))
+	}
+	if damaged {
+		fmt.Fprintln(out, "The stored machines and registrations were damaged; those of the backup replace them.")
 	}
 	for _, what := range kept {
 		fmt.Fprintf(out, "  kept: %s\n", what)

@@ -13,14 +13,14 @@ import (
 	"github.com/chancery-project/chancery/internal/pki"
 )
 
-// maxSize leaves room for the largest export in UTF-16.
-const maxSize = 2*document.MaxExportSize + 2
+// maxSize is that of the largest export. It leaves room for UTF-16 up to half of that.
+const maxSize = document.MaxRowsExportSize
 
 // Read reads at most the size of the largest export.
 func Read(r io.Reader) ([]byte, error) {
 	data, err := io.ReadAll(io.LimitReader(r, maxSize+1))
 	if len(data) > maxSize {
-		return nil, fmt.Errorf("it is larger than %d bytes, the limit for an export", document.MaxExportSize)
+		return nil, fmt.Errorf("it is larger than %d bytes, the limit for an export", maxSize)
 	}
 	return data, err
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/chancery-project/chancery/csr/evidence"
 	"github.com/chancery-project/chancery/csr/kube"
 	"github.com/chancery-project/chancery/internal/api/inspectionv1"
+	"github.com/chancery-project/chancery/internal/rows"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -32,6 +33,7 @@ type Config struct {
 	Replica     string
 	Domain      trust.Domain // names the CA in the document
 	Document    func() *document.Document
+	Rows        *rows.Table
 	Issuers     func() (*authority.Pair, error)
 	Ready       func() error
 	Revocations func() *revocation.Set

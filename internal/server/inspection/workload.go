@@ -19,6 +19,7 @@ import (
 	"github.com/chancery-project/chancery/csr/evidence"
 	"github.com/chancery-project/chancery/internal/api/inspectionv1"
 	"github.com/chancery-project/chancery/internal/enroll"
+	"github.com/chancery-project/chancery/internal/rows"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -138,7 +139,7 @@ func (s *Service) findMachine(
 		return nil, fmt.Errorf("invalid machine name %.80q", q.GetMachine())
 	}
 	w := &subject{cluster: csr.MachineCluster, node: q.GetMachine()}
-	m := s.config.Document().Machines[w.node]
+	m := rows.Machines.Get(s.config.Rows, w.node)
 	resp.Machine = &inspectionv1.InspectedMachine{Enrolled: m != nil && !m.Expired(time.Now())}
 	if m != nil {
 		var err error

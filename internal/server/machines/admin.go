@@ -3,8 +3,8 @@ package machines
 import (
 	"context"
 	"fmt"
-	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -15,12 +15,16 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/internal/api/machinesv1"
+	"github.com/chancery-project/chancery/internal/rows"
 	"github.com/chancery-project/chancery/internal/server/admin/access"
 	"github.com/chancery-project/chancery/trust"
 )
 
 // confirmTimeout is how long an eviction waits for the other replicas.
 const confirmTimeout = 15 * time.Second
+
+// evictionPages begins the tokens of the pages of evictions, which follow those of machines.
+const evictionPages = "evicted:"
 
 // Service implements chancery.v1.Machines.
 type Service struct {
@@ -42,35 +46,54 @@ func (r *Registry) describe(name string, m *document.Machine) *machinesv1.Enroll
 
 // ListMachines implements chancery.v1.Machines.
 func (s Service) ListMachines(
-	ctx context.Context, _ *machinesv1.ListMachinesRequest,
-) (*machinesv1.ListMachinesResponse, error) {
+	ctx context.Context, q *machinesv1.ListMachinesRequest,
+) (resp *machinesv1.ListMachinesResponse, err error) {
 	if err := access.Noted(ctx, s.env.ActorOf, s.env.Note, "machine list"); err != nil {
 		return nil, err
 	}
-	resp, d := new(machinesv1.ListMachinesResponse), s.document()
-	for _, name := range slices.Sorted(maps.Keys(d.Machines)) {
-		if m := live(d, name, time.Now()); m != nil {
-			resp.Machines = append(resp.Machines, s.describe(name, m))
+	resp = new(machinesv1.ListMachinesResponse)
+	size := int(q.GetPageSize())
+	token, atEvictions := strings.CutPrefix(q.GetPageToken(), evictionPages)
+	if !atEvictions {
+		page, next, err := rows.Machines.Page(s.env.Rows, token, size)
+		if err != nil {
+			return nil, status.Error(codes.InvalidArgument, err.Error())
+		}
+		for _, m := range page {
+			resp.Machines = append(resp.Machines, s.describe(m.Name, m.Value))
+		}
+		if token, resp.NextPageToken = "", next; next != "" {
+			return resp, nil
+		}
+		if size > 0 && len(page) > 0 {
+			resp.NextPageToken = evictionPages
+			return resp, nil
 		}
 	}
-	for _, name := range slices.Sorted(maps.Keys(d.Evictions)) {
-		e := d.Evictions[name]
+	page, next, err := rows.Evictions.Page(s.env.Rows, token, size)
+	if err != nil {
+		return nil, status.Error(codes.InvalidArgument, err.Error())
+	}
+	for _, e := range page {
 		resp.Evicted = append(resp.Evicted, &machinesv1.EvictedMachine{
-			Name: name, Method: e.Method, Subject: e.Subject, Evicted: timestamppb.New(e.Time),
+			Name: e.Name, Method: e.Value.Method, Subject: e.Value.Subject, Evicted: timestamppb.New(e.Value.Time),
 		})
+	}
+	if next != "" {
+		resp.NextPageToken = evictionPages + next
 	}
 	return resp, nil
 }
 
 // changeMachine audits and stores an admin's change to the machine with a name.
-func (s Service) changeMachine(ctx context.Context, verb, name string, f func(*document.Document) error) error {
+func (s Service) changeMachine(ctx context.Context, verb, name string, f func(*rows.Tx) error) error {
 	if err := checkName("name", name); err != nil {
 		return status.Error(codes.InvalidArgument, err.Error())
 	}
 	if err := access.Audited(ctx, s.env.ActorOf, s.env.Log, "machine "+verb+" "+name); err != nil {
 		return err
 	}
-	if err := s.env.Replica.Change(ctx, f); err != nil {
+	if err := s.env.Rows.Change(ctx, f); err != nil {
 		return access.ChangeError(err, "chancery machine list")
 	}
 	return nil
@@ -83,19 +106,18 @@ func (s Service) EvictMachine(
 	name := q.GetName()
 	resp := &machinesv1.EvictMachineResponse{Node: csr.MachineCluster + "/" + name}
 	var version uint64
-	err := s.changeMachine(ctx, "evict", name, func(next *document.Document) error {
-		m := next.Machines[name]
+	err := s.changeMachine(ctx, "evict", name, func(tx *rows.Tx) error {
+		m := rows.Machines.Get(tx, name)
 		if m == nil {
 			return fmt.Errorf("no machine is enrolled as %s; `chancery machine list` prints them, and `chancery "+
 				"revoke --node %s` revokes the SVIDs of a former one", name, resp.Node)
 		}
-		delete(next.Machines, name)
-		// A spare token for the name would let the machine back in.
-		maps.DeleteFunc(next.JoinTokens, func(_ string, t *document.JoinToken) bool {
-			return t.Name == name && t.Used.IsZero()
-		})
-		if resp.Blocked, version = m.Method != methodJoinToken, next.Version; resp.Blocked {
-			put(&next.Evictions, name, &document.Eviction{
+		rows.Machines.Delete(tx, name)
+		for _, t := range rows.JoinTokens.Find(tx, rows.UnusedFor(name)) { // it would let the machine back in
+			rows.JoinTokens.Delete(tx, t.Name)
+		}
+		if resp.Blocked, version = m.Method != methodJoinToken, tx.Document().Version; resp.Blocked {
+			rows.Evictions.Put(tx, name, &document.Eviction{
 				Method: m.Method, Subject: m.Subject, Time: time.Now().UTC().Truncate(time.Second),
 			})
 		}
@@ -138,11 +160,11 @@ func (s Service) AllowMachine(
 	ctx context.Context, q *machinesv1.AllowMachineRequest,
 ) (*machinesv1.AllowMachineResponse, error) {
 	return new(machinesv1.AllowMachineResponse), s.changeMachine(ctx, "allow", q.GetName(),
-		func(next *document.Document) error {
-			if next.Evictions[q.GetName()] == nil {
+		func(tx *rows.Tx) error {
+			if rows.Evictions.Get(tx, q.GetName()) == nil {
 				return fmt.Errorf("%s is not blocked; `chancery machine list` prints those that are", q.GetName())
 			}
-			delete(next.Evictions, q.GetName())
+			rows.Evictions.Delete(tx, q.GetName())
 			return nil
 		})
 }

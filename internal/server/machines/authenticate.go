@@ -41,8 +41,9 @@ func (r *Registry) verify(ctx context.Context, token string) (enroll.Claims, err
 	if err != nil {
 		return enroll.Claims{}, deny(codes.Unauthenticated, csr.ReasonTokenMalformed, "%v", err)
 	}
+	version := r.document().Version // first, or it could be newer than the lookup
 	m, err := r.enrolled(t.Name, t.UID)
-	if err != nil && t.Version > r.document().Version {
+	if err != nil && t.Version > version {
 		if err = r.catchUp(ctx); err == nil {
 			m, err = r.enrolled(t.Name, t.UID)
 		}
@@ -65,7 +66,7 @@ func (r *Registry) Enrolled(name, uid string) error {
 }
 
 func (r *Registry) enrolled(name, uid string) (*document.Machine, error) {
-	switch m := live(r.document(), name, time.Now()); {
+	switch m := live(r.env.Rows, name, time.Now()); {
 	case m == nil:
 		return nil, deny(codes.Unauthenticated, csr.ReasonMachineUnknown,
 			"machine %.130q is not enrolled: it was evicted, or its enrollment expired", name)

@@ -17,6 +17,7 @@ import (
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/internal/api/machinesv1"
 	"github.com/chancery-project/chancery/internal/enroll"
+	"github.com/chancery-project/chancery/internal/rows"
 	"github.com/chancery-project/chancery/internal/server/machineid"
 	"github.com/chancery-project/chancery/internal/text"
 )
@@ -36,22 +37,22 @@ type candidate struct {
 	machine    document.Machine // without UID and times
 	credential string           // identifies it in the audit log
 	lifetime   time.Duration    // of the enrollment; 0 for no limit
-	limit      int              // see Registry.add
+	share      int              // see Registry.add
 	replaces   bool             // whether it may replace an earlier enrollment of the same subject
 
-	// check returns a denial if a document does not allow the credential, or else whether it has been used.
-	check func(d *document.Document, now time.Time) (used bool, denial *csr.Denial)
+	// check returns a denial if the entries do not allow the credential, or else whether it has been used.
+	check func(v rows.View, now time.Time) (used bool, denial *csr.Denial)
 	// spend records the use of the credential.
-	spend func(d *document.Document, now time.Time)
+	spend func(tx *rows.Tx, now time.Time)
 }
 
 // errRetried means that an earlier call has enrolled the same key with the same credential.
 var errRetried = errors.New("already enrolled")
 
-// admit returns nil if a document lets the candidate enroll, and otherwise errRetried or a *csr.Denial.
-func (c *candidate) admit(d *document.Document, now time.Time) error {
-	used, denial := c.check(d, now)
-	have := live(d, c.name, now)
+// admit returns nil if the entries let the candidate enroll, and otherwise errRetried or a *csr.Denial.
+func (c *candidate) admit(v rows.View, now time.Time) error {
+	used, denial := c.check(v, now)
+	have := live(v, c.name, now)
 	same := have != nil && have.Method == c.machine.Method && have.Subject == c.machine.Subject
 	switch {
 	case denial != nil:
@@ -67,6 +68,12 @@ func (c *candidate) admit(d *document.Document, now time.Time) error {
 			c.name, text.Time(have.Enrolled))
 	}
 	return nil
+}
+
+// admitNow is admit for one version of a table.
+func (c *candidate) admitNow(t *rows.Table) (err error) {
+	t.Read(func(v rows.View) { err = c.admit(v, time.Now()) })
+	return err
 }
 
 // Enroll handles the Enroll RPC, for csr.Service.EnrollmentService.
@@ -106,10 +113,10 @@ func (r *Registry) enroll(ctx context.Context, call *csr.EnrollCall) (*machinesv
 	if r.env.Revoked(id.String()) {
 		return nil, deny(codes.PermissionDenied, csr.ReasonRevoked, "%s is revoked until an admin restores it", id)
 	}
-	err = c.admit(r.document(), time.Now())
+	err = c.admitNow(r.env.Rows)
 	if _, denied := errors.AsType[*csr.Denial](err); denied { // an admin may just have lifted the cause
 		r.reload.wait(ctx)
-		err = c.admit(r.document(), time.Now())
+		err = c.admitNow(r.env.Rows)
 	}
 	if err == nil {
 		err = r.store(ctx, c, audit.Record{SPIFFEID: id.String(), Requester: call.Requester()})
@@ -117,13 +124,12 @@ func (r *Registry) enroll(ctx context.Context, call *csr.EnrollCall) (*machinesv
 	if err != nil && !errors.Is(err, errRetried) {
 		return nil, err
 	}
-	d := r.document()
-	m := d.Machines[c.name]
+	m := rows.Machines.Get(r.env.Rows, c.name)
 	if m == nil || !bytes.Equal(m.Key, q.GetKey()) {
 		return nil, deny(codes.Aborted, csr.ReasonMachineUnknown, "%s was evicted or replaced as it enrolled", c.name)
 	}
 	return &machinesv1.EnrollResponse{
-		Machine: r.describe(c.name, m), Cluster: csr.MachineCluster, Version: d.Version,
+		Machine: r.describe(c.name, m), Cluster: csr.MachineCluster, Version: r.document().Version,
 	}, nil
 }
 
@@ -144,7 +150,7 @@ func readRequest(call *csr.EnrollCall) (*machinesv1.EnrollRequest, error) {
 	return nil, deny(codes.InvalidArgument, csr.ReasonEnrollRequest, "%s", problem)
 }
 
-// store adds a candidate to the document and spends its credential in the same change.
+// store adds a candidate and spends its credential in the same change.
 func (r *Registry) store(ctx context.Context, c *candidate, record audit.Record) error {
 	if !r.writes.Allow() {
 		d := deny(codes.ResourceExhausted, csr.ReasonBusy, "too many machines are enrolling; try again")
@@ -155,22 +161,22 @@ func (r *Registry) store(ctx context.Context, c *candidate, record audit.Record)
 	m.UID = rand.Text()[:16]
 	record.Event = EventEnrolling
 	record.Detail = fmt.Sprintf("machine %s (UID %s) by method %s as %s", c.name, m.UID, m.Method, m.Subject)
-	if old := live(r.document(), c.name, time.Now()); old != nil {
+	if old := live(r.env.Rows, c.name, time.Now()); old != nil {
 		record.Detail += ", replacing UID " + old.UID
 	}
 	if err := r.env.Log.Append(record); err != nil {
 		return err
 	}
-	err := r.add(ctx, c.limit, func(next *document.Document, now time.Time) error {
-		if err := c.admit(next, now); err != nil {
+	err := r.add(ctx, c.share, func(tx *rows.Tx, now time.Time) error {
+		if err := c.admit(tx, now); err != nil {
 			return err
 		}
 		stored := m
 		if stored.Enrolled = now.Truncate(time.Second); c.lifetime > 0 {
 			stored.Expires = stored.Enrolled.Add(c.lifetime)
 		}
-		c.spend(next, stored.Enrolled)
-		put(&next.Machines, c.name, &stored)
+		c.spend(tx, stored.Enrolled)
+		rows.Machines.Put(tx, c.name, &stored)
 		return nil
 	})
 	if err != nil {

@@ -10,8 +10,6 @@ import (
 	"encoding/binary"
 	"encoding/hex"
 	"fmt"
-	"maps"
-	"slices"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -22,6 +20,7 @@ import (
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/internal/api/machinesv1"
 	"github.com/chancery-project/chancery/internal/enroll"
+	"github.com/chancery-project/chancery/internal/rows"
 	"github.com/chancery-project/chancery/internal/selector"
 	"github.com/chancery-project/chancery/internal/server/admin/access"
 	"github.com/chancery-project/chancery/internal/server/machineid"
@@ -30,8 +29,7 @@ import (
 )
 
 const (
-	// methodJoinToken is the Method of machines that enrolled with a join token.
-	methodJoinToken = "join-token"
+	methodJoinToken = rows.MethodJoinToken
 	maxTokenTTL     = 30 * 24 * time.Hour
 	// secretSize is that of the expiry in Unix seconds followed by 24 random bytes. With the expiry, a token that was
 	// pruned is still refused as expired, not as unknown.
@@ -59,43 +57,47 @@ func (r *Registry) byJoinToken(ctx context.Context, q *machinesv1.EnrollRequest)
 	}
 	id, hash := tokenID(secret)
 	expires := time.Unix(int64(binary.BigEndian.Uint64(secret)), 0)
-	find := func(d *document.Document, now time.Time) (*document.JoinToken, *csr.Denial) {
+	find := func(v rows.View, now time.Time) (*document.JoinToken, *csr.Denial) {
 		if !now.Before(expires) {
-			return spentBy(d, id, q.GetKey(), expires)
+			return spentBy(v, id, q.GetKey(), expires)
 		}
-		if t := d.JoinTokens[id]; t != nil && subtle.ConstantTimeCompare(t.Hash, hash) == 1 {
+		if t := rows.JoinTokens.Get(v, id); t != nil && subtle.ConstantTimeCompare(t.Hash, hash) == 1 {
 			return t, nil
 		}
 		return nil, deny(codes.Unauthenticated, csr.ReasonJoinToken, "join token %s does not exist", id)
 	}
-	t, denial := find(r.document(), time.Now())
+	t, denial := find(r.env.Rows, time.Now())
 	if denial != nil && denial.Reason == csr.ReasonJoinToken {
 		if err := r.catchUp(ctx); err != nil {
 			return nil, err
 		}
-		t, denial = find(r.document(), time.Now())
+		t, denial = find(r.env.Rows, time.Now())
 	}
 	if denial != nil {
 		return nil, denial
 	}
 	return &candidate{
-		name: t.Name, credential: "join-token=" + id, limit: r.maxBytes + r.maxBytes/4, // a created token should work
+		name: t.Name, credential: "join-token=" + id, share: shareOfJoins,
 		machine: document.Machine{
 			Path: t.Path, Selectors: t.Selectors, Group: t.Group, Method: methodJoinToken, Subject: id,
 		},
-		check: func(d *document.Document, now time.Time) (bool, *csr.Denial) {
-			t, denial := find(d, now)
+		check: func(v rows.View, now time.Time) (bool, *csr.Denial) {
+			t, denial := find(v, now)
 			return t != nil && !t.Used.IsZero(), denial
 		},
-		spend: func(d *document.Document, now time.Time) { d.JoinTokens[id].Used = now },
+		spend: func(tx *rows.Tx, now time.Time) {
+			spent := rows.JoinTokens.Get(tx, id)
+			spent.Used = now
+			rows.JoinTokens.Put(tx, id, spent)
+		},
 	}, nil
 }
 
 // spentBy refuses an expired token, unless it has enrolled this key: that machine missed the response and is retrying.
-func spentBy(d *document.Document, id string, key []byte, expires time.Time) (*document.JoinToken, *csr.Denial) {
-	for name, m := range d.Machines {
-		if m.Method == methodJoinToken && m.Subject == id && bytes.Equal(m.Key, key) {
-			return &document.JoinToken{Name: name, Path: m.Path, Used: m.Enrolled}, nil
+func spentBy(v rows.View, id string, key []byte, expires time.Time) (*document.JoinToken, *csr.Denial) {
+	for _, m := range rows.Machines.Find(v, rows.EnrolledBy(id)) {
+		if bytes.Equal(m.Value.Key, key) {
+			return &document.JoinToken{Name: m.Name, Path: m.Value.Path, Used: m.Value.Enrolled}, nil
 		}
 	}
 	return nil, deny(codes.Unauthenticated, csr.ReasonTokenExpired, "join token %s expired at %s", id,
@@ -130,13 +132,12 @@ func (s Service) CreateJoinToken(
 		id, t.Name, t.Path, t.Group, t.Selectors, text.Time(t.Expires))); err != nil {
 		return nil, err
 	}
-	err = s.add(ctx, s.maxBytes, func(next *document.Document, now time.Time) error {
-		if live(next, t.Name, now) != nil {
+	err = s.add(ctx, shareOfNewTokens, func(tx *rows.Tx, now time.Time) error {
+		if live(tx, t.Name, now) != nil {
 			return fmt.Errorf("machine %s is already enrolled; to replace it, run `chancery machine evict %[1]s` first",
 				t.Name)
 		}
-		stored := *t
-		put(&next.JoinTokens, id, &stored)
+		rows.JoinTokens.Put(tx, id, t)
 		return nil
 	})
 	if err != nil {
@@ -187,16 +188,18 @@ func (r *Registry) tokenInfo(id string, t *document.JoinToken) *machinesv1.JoinT
 
 // ListJoinTokens implements chancery.v1.Machines.
 func (s Service) ListJoinTokens(
-	ctx context.Context, _ *machinesv1.ListJoinTokensRequest,
+	ctx context.Context, q *machinesv1.ListJoinTokensRequest,
 ) (*machinesv1.ListJoinTokensResponse, error) {
 	if err := access.Noted(ctx, s.env.ActorOf, s.env.Note, "join-token list"); err != nil {
 		return nil, err
 	}
-	resp, tokens := new(machinesv1.ListJoinTokensResponse), s.document().JoinTokens
-	for _, id := range slices.Sorted(maps.Keys(tokens)) {
-		if t := tokens[id]; time.Now().Before(t.Expires) {
-			resp.Tokens = append(resp.Tokens, s.tokenInfo(id, t))
-		}
+	page, next, err := rows.JoinTokens.Page(s.env.Rows, q.GetPageToken(), int(q.GetPageSize()))
+	if err != nil {
+		return nil, status.Error(codes.InvalidArgument, err.Error())
+	}
+	resp := &machinesv1.ListJoinTokensResponse{NextPageToken: next}
+	for _, t := range page {
+		resp.Tokens = append(resp.Tokens, s.tokenInfo(t.Name, t.Value))
 	}
 	return resp, nil
 }
@@ -212,15 +215,15 @@ func (s Service) DeleteJoinToken(
 	if err := access.Audited(ctx, s.env.ActorOf, s.env.Log, "join-token delete "+id); err != nil {
 		return nil, err
 	}
-	err := s.env.Replica.Change(ctx, func(next *document.Document) error {
-		switch t := next.JoinTokens[id]; {
+	err := s.env.Rows.Change(ctx, func(tx *rows.Tx) error {
+		switch t := rows.JoinTokens.Get(tx, id); {
 		case t == nil:
 			return fmt.Errorf("there is no join token %s; `chancery join-token list` prints them", id)
 		case !t.Used.IsZero():
 			return fmt.Errorf("join token %s has already enrolled machine %s and cannot be used again; to remove the "+
 				"machine, run `chancery machine evict %[2]s`", id, t.Name)
 		}
-		delete(next.JoinTokens, id)
+		rows.JoinTokens.Delete(tx, id)
 		return nil
 	})
 	if err != nil {

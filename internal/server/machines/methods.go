@@ -13,6 +13,7 @@ import (
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/internal/api/machinesv1"
 	"github.com/chancery-project/chancery/internal/enroll/proof"
+	"github.com/chancery-project/chancery/internal/rows"
 	"github.com/chancery-project/chancery/internal/text"
 )
 
@@ -43,16 +44,14 @@ func (r *Registry) byMethod(ctx context.Context, q *machinesv1.EnrollRequest) (*
 		return nil, deny(codes.Unauthenticated, proof.ReasonClaim, "%v", err)
 	}
 	return &candidate{
-		name: name, credential: got.Credential, lifetime: m.lifetime, replaces: true,
-		limit: r.maxBytes - r.maxBytes/10, // leaves room for an admin's join tokens
+		name: name, credential: got.Credential, lifetime: m.lifetime, replaces: true, share: shareOfMethods,
 		machine: document.Machine{
 			Path: cmp.Or(got.Path, defaultPath(name)), Group: m.group, Method: m.name, Subject: got.Subject,
 		},
-		check: func(d *document.Document, _ time.Time) (bool, *csr.Denial) {
-			_, used := d.UsedTokens[got.Use]
-			return used, m.checkEvictions(d, name, got)
+		check: func(v rows.View, _ time.Time) (bool, *csr.Denial) {
+			return rows.UsedTokens.Get(v, got.Use) != nil, m.checkEvictions(v, name, got)
 		},
-		spend: func(d *document.Document, _ time.Time) { put(&d.UsedTokens, got.Use, got.Expires.UTC()) },
+		spend: func(tx *rows.Tx, _ time.Time) { rows.UsedTokens.Put(tx, got.Use, new(got.Expires.UTC())) },
 	}, nil
 }
 
@@ -82,12 +81,17 @@ func (m *method) generateName(subject string, key []byte) string {
 
 // checkEvictions refuses an evicted machine. It is recognized by its name, and also by its subject wherever it could
 // come back under another name: with a generated one, or by another method.
-func (m *method) checkEvictions(d *document.Document, name string, got proof.Result) *csr.Denial {
-	for evicted, e := range d.Evictions {
-		if evicted == name || e.Subject == got.Subject && (got.Name == "" || e.Method != m.name) {
-			return deny(codes.PermissionDenied, csr.ReasonMachineEvicted,
-				"machine %s was evicted at %s; an admin can run `chancery machine allow %[1]s`",
-				evicted, text.Time(e.Time))
+func (m *method) checkEvictions(v rows.View, name string, got proof.Result) *csr.Denial {
+	refuse := func(evicted string, e *document.Eviction) *csr.Denial {
+		return deny(codes.PermissionDenied, csr.ReasonMachineEvicted,
+			"machine %s was evicted at %s; an admin can run `chancery machine allow %[1]s`", evicted, text.Time(e.Time))
+	}
+	if e := rows.Evictions.Get(v, name); e != nil {
+		return refuse(name, e)
+	}
+	for _, e := range rows.Evictions.Find(v, rows.OfSubject(got.Subject)) {
+		if got.Name == "" || e.Value.Method != m.name {
+			return refuse(e.Name, e.Value)
 		}
 	}
 	return nil

@@ -1,17 +1,15 @@
 // Package machines enrolls machines outside Kubernetes, authenticates them, and serves the admin API for machines and
 // join tokens.
 //
-// All state is in the authority document, so compare-and-swap makes a credential single-use across replicas. A call is
+// A credential is spent in the same change that stores its machine, so it is single-use across replicas. A call is
 // first checked against this replica's copy: only one with a valid credential can cause a write.
 package machines
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
-	"maps"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -25,30 +23,29 @@ import (
 	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/internal/enroll"
+	"github.com/chancery-project/chancery/internal/rows"
 	"github.com/chancery-project/chancery/internal/server/admin/access"
 	"github.com/chancery-project/chancery/trust"
 )
 
-// Limits of the state of enrollment, in bytes of JSON. They leave most of the document to rotations and revocations.
-const (
-	maxBytes           = 4 << 20
-	maxKubernetesBytes = 512 << 10 // a Secret holds 1 MiB after compression
-)
-
 const (
 	pruneEvery = time.Minute
+	pruneBatch = 1000 // entries in one change
 	// keepUsed is how long a used OIDC token is remembered after its expiry, because replicas' clocks differ.
 	keepUsed = 5 * time.Minute
-	// Enrollments per second and replica. Each rewrites the document.
-	writeRate, writeBurst = 10, 100
+	// Enrollments per second and replica. Each is a write of the store, and must leave turns for other changes.
+	writeRate, writeBurst = 50, 100
+	// Percentages of the limit of the rows. Methods leave room for an admin's join tokens, and a token that was created
+	// should work.
+	shareOfMethods, shareOfNewTokens, shareOfJoins = 90, 100, 110
 )
 
 // Env holds what a Registry needs from the server.
 type Env struct {
 	Replica *replica.Hold
+	Rows    *rows.Table
 	Board   *board.Board
 	Profile *ca.Profile
-	Store   string               // its kind
 	Address func() string        // the default for Config.Servers
 	Revoked func(id string) bool // reports whether an identity is revoked
 	Log     *audit.Log
@@ -58,12 +55,11 @@ type Env struct {
 	Metrics prometheus.Registerer
 }
 
-// Registry manages the machines in the authority document. It is safe for concurrent use.
+// Registry manages the machines. It is safe for concurrent use.
 type Registry struct {
 	env      Env
 	servers  []string
 	methods  map[string]*method
-	maxBytes int
 	writes   *rate.Limiter
 	reload   reloader
 	verified tokenCache
@@ -86,19 +82,16 @@ func Open(c *Config, env Env) (*Registry, error) {
 		}
 	}
 	r := &Registry{
-		env: env, methods: methods, servers: c.Servers, maxBytes: maxBytes,
+		env: env, methods: methods, servers: c.Servers,
 		writes: rate.NewLimiter(writeRate, writeBurst), reload: reloader{load: env.Replica.Follow},
-	}
-	if env.Store == "kubernetes" {
-		r.maxBytes = maxKubernetesBytes
 	}
 	env.Metrics.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "chancery_machines", Help: "Enrolled machines outside Kubernetes.",
-	}, func() float64 { return float64(len(r.document().Machines)) }))
+	}, func() float64 { return float64(rows.Machines.Len(env.Rows)) }))
 	return r, nil
 }
 
-func (r *Registry) document() *document.Document { return r.env.Replica.Document() }
+func (r *Registry) document() *document.Document { return r.env.Rows.Document() }
 
 // id returns the ID with a path in the current trust domain.
 func (r *Registry) id(path string) (trust.ID, error) {
@@ -124,70 +117,55 @@ func (r *Registry) Run(ctx context.Context) error {
 			return nil
 		case <-tick.C:
 		}
-		if !r.env.Replica.Drives() || !prunable(r.document(), time.Now()) {
+		if !r.env.Replica.Drives() {
 			continue
 		}
-		err := r.env.Replica.Drive(ctx, func(next *document.Document) error {
-			if !prune(next, time.Now()) {
-				return replica.ErrUnchanged
-			}
-			return nil
-		})
-		if err != nil && ctx.Err() == nil && !errors.Is(err, replica.ErrNotDriver) {
+		if err := r.prune(ctx, time.Now()); err != nil && ctx.Err() == nil {
 			r.env.Logger.Warn("cannot remove expired machines and join tokens", "reason", err.Error())
 		}
 	}
 }
 
-// prunable reports whether prune would remove anything. It copies only the maps that prune changes.
-func prunable(d *document.Document, now time.Time) bool {
-	return prune(&document.Document{
-		Machines: maps.Clone(d.Machines), JoinTokens: maps.Clone(d.JoinTokens), UsedTokens: maps.Clone(d.UsedTokens),
-	}, now)
+// prune removes what has expired.
+func (r *Registry) prune(ctx context.Context, now time.Time) error {
+	return errors.Join(
+		pruneKind(ctx, r.env.Rows, rows.Machines, now), pruneKind(ctx, r.env.Rows, rows.JoinTokens, now),
+		pruneKind(ctx, r.env.Rows, rows.UsedTokens, now.Add(-keepUsed)))
 }
 
-// prune removes what has expired, and reports whether there was any.
-func prune(d *document.Document, now time.Time) bool {
-	size := func() int { return len(d.Machines) + len(d.JoinTokens) + len(d.UsedTokens) }
-	before := size()
-	maps.DeleteFunc(d.Machines, func(_ string, m *document.Machine) bool { return m.Expired(now) })
-	maps.DeleteFunc(d.JoinTokens, func(_ string, t *document.JoinToken) bool { return !now.Before(t.Expires) })
-	maps.DeleteFunc(d.UsedTokens, func(_ string, expires time.Time) bool { return now.Sub(expires) > keepUsed })
-	return size() < before
-}
-
-// add stores a change that adds entries, unless they would then take more than limit bytes.
-func (r *Registry) add(ctx context.Context, limit int, f func(next *document.Document, now time.Time) error) error {
-	return r.env.Replica.Change(ctx, func(next *document.Document) error {
-		now := time.Now().UTC()
-		prune(next, now)
-		if err := f(next, now); err != nil {
+// pruneKind removes the entries that had expired at a time. It stops while the backlog of the rows is high.
+func pruneKind[T any](ctx context.Context, t *rows.Table, kind rows.Kind[T], at time.Time) error {
+	for len(kind.Expired(t, at, 1)) > 0 {
+		if used, limit := t.Backlog(); used > limit/2 {
+			return nil
+		}
+		if err := t.Change(ctx, func(tx *rows.Tx) error {
+			for _, name := range kind.Expired(tx, at, pruneBatch) {
+				kind.Delete(tx, name)
+			}
+			return nil
+		}); err != nil {
 			return err
 		}
-		data, err := json.Marshal([]any{next.Machines, next.JoinTokens, next.UsedTokens, next.Evictions})
-		if err != nil {
-			return err
-		}
-		if len(data) > limit {
-			return deny(codes.FailedPrecondition, csr.ReasonMachineLimit, "the %s store has no room beside %d "+
-				"machines, %d tokens and %d evictions; evict unused machines, delete join tokens, or shorten lifetimes",
-				r.env.Store, len(r.document().Machines), len(next.JoinTokens)+len(next.UsedTokens), len(next.Evictions))
-		}
-		return r.env.Board.CheckFormat(next)
-	})
-}
-
-// put sets an entry of a map that may be nil.
-func put[V any](m *map[string]V, key string, v V) {
-	if *m == nil {
-		*m = map[string]V{}
 	}
-	(*m)[key] = v
+	return nil
+}
+
+// add stores a change that adds entries, unless they would then take more than share percent of their limit.
+func (r *Registry) add(ctx context.Context, share int, f func(tx *rows.Tx, now time.Time) error) error {
+	err := r.env.Rows.Change(ctx, func(tx *rows.Tx) error {
+		tx.Share = share
+		return f(tx, time.Now().UTC())
+	})
+	if errors.Is(err, rows.ErrFull) {
+		return deny(codes.FailedPrecondition, csr.ReasonMachineLimit, "%v", err)
+	}
+	return err
 }
 
 // live returns the machine that is enrolled under a name, or nil.
-func live(d *document.Document, name string, now time.Time) *document.Machine {
-	if m := d.Machines[name]; m != nil && !m.Expired(now) {
+func live(v rows.View, name string, now time.Time) *document.Machine {
+	if m := rows.Machines.Get(v, name); m != nil && !m.Expired(now) {
 		return m
 	}
 	return nil

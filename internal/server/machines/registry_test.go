@@ -31,6 +31,7 @@ import (
 	"github.com/chancery-project/chancery/internal/enroll"
 	"github.com/chancery-project/chancery/internal/pki/pkitest"
 	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/rows"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -39,6 +40,20 @@ type fixture struct {
 	*Registry
 	store  store.Store
 	sealer *keys.Sealer
+}
+
+// smallStore has no rows, and little room in the document.
+type smallStore struct{ store.Store }
+
+const smallRoom = 512 << 10
+
+func (smallStore) DocumentRoom() int { return smallRoom }
+
+func put[V any](m *map[string]V, key string, v V) {
+	if *m == nil {
+		*m = map[string]V{}
+	}
+	(*m)[key] = v
 }
 
 func newFixture(t *testing.T) fixture {
@@ -54,12 +69,14 @@ func newFixture(t *testing.T) fixture {
 	); err != nil {
 		t.Fatal(err)
 	}
+	hold := pkitest.Must(replica.Open(t.Context(), replica.Config{Name: "server", Domain: td, Store: st, Sealer: sealer}))
 	return fixture{pkitest.Must(Open(nil, Env{
-		Replica: pkitest.Must(replica.Open(t.Context(),
-			replica.Config{Name: "server", Domain: td, Store: st, Sealer: sealer})),
+		Replica: hold, Rows: pkitest.Must(rows.Open(t.Context(), rows.Config{
+			Replica: hold, Store: smallStore{st}, CheckFormat: func(*document.Document) error { return nil },
+		})),
 		Board:   board.Open(board.Config{Store: st, Sealer: sealer, Domain: td, Replica: "server", Logger: logger}),
 		Profile: pkitest.Must(ca.NewProfile("test", ca.ProfileConfig{})),
-		Store:   "kubernetes", Address: func() string { return "ca.example.org:8443" }, Log: log, Logger: logger,
+		Note:    func(string, string) {}, Address: func() string { return "ca.example.org:8443" }, Log: log, Logger: logger,
 		ActorOf: func(context.Context) (string, error) { return "admin", nil }, Metrics: prometheus.NewRegistry(),
 	})), st, sealer}
 }
@@ -100,7 +117,7 @@ func TestReplicaThatIsBehindNeverReportsAnEviction(t *testing.T) {
 func TestAFullStoreRefusesTokensUntilAMachineIsEvicted(t *testing.T) {
 	f := newFixture(t)
 	f.elsewhere(t, func(d *document.Document) {
-		for i := range maxKubernetesBytes / 2000 {
+		for i := range smallRoom / 2000 {
 			put(&d.Machines, fmt.Sprint("vm", i), &document.Machine{Path: "/" + strings.Repeat("x", 2000)})
 		}
 	})
@@ -117,6 +134,33 @@ func TestAFullStoreRefusesTokensUntilAMachineIsEvicted(t *testing.T) {
 	}
 	if err := create(); err != nil {
 		t.Error(err)
+	}
+}
+
+func TestListsHavePages(t *testing.T) {
+	f := newFixture(t)
+	f.elsewhere(t, func(d *document.Document) {
+		for _, name := range []string{"a", "b", "c"} {
+			put(&d.Machines, name, &document.Machine{Path: "/" + name})
+			put(&d.Evictions, "x"+name, new(document.Eviction))
+		}
+	})
+	f.env.Replica.Follow(t.Context())
+	for size, want := range map[uint32]string{0: "a b c xa xb xc |", 2: "a b | c | xa xb | xc |", 3: "a b c | xa xb xc |"} {
+		var got []string
+		for q := (&machinesv1.ListMachinesRequest{PageSize: size}); len(got) == 0 || q.PageToken != ""; {
+			page := pkitest.Must(Service{Registry: f.Registry}.ListMachines(t.Context(), q))
+			for _, m := range page.Machines {
+				got = append(got, m.Name)
+			}
+			for _, e := range page.Evicted {
+				got = append(got, e.Name)
+			}
+			got, q.PageToken = append(got, "|"), page.NextPageToken
+		}
+		if strings.Join(got, " ") != want {
+			t.Errorf("pages of %d: %q, want %q", size, got, want)
+		}
 	}
 }
 

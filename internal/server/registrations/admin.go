@@ -3,8 +3,6 @@ package registrations
 import (
 	"context"
 	"fmt"
-	"maps"
-	"slices"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -12,9 +10,9 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/internal/api/registrationsv1"
+	"github.com/chancery-project/chancery/internal/rows"
 	"github.com/chancery-project/chancery/internal/server/admin/access"
 )
 
@@ -39,14 +37,11 @@ func (g *Registry) CreateRegistration(
 		return nil, err
 	}
 	var existing *document.Registration
-	err = g.config.Authority.Change(ctx, func(next *document.Document) error {
-		if existing = next.Registrations[id]; existing != nil {
-			return replica.ErrUnchanged
+	err = g.config.Rows.Change(ctx, func(tx *rows.Tx) error {
+		if existing = rows.Registrations.Get(tx, id); existing != nil {
+			return nil
 		}
-		if err := add(next, id, r); err != nil {
-			return err
-		}
-		return g.config.CheckFormat(next)
+		return add(tx, id, r)
 	})
 	if err != nil {
 		return nil, access.ChangeError(err, listCommand)
@@ -55,7 +50,7 @@ func (g *Registry) CreateRegistration(
 		r = existing
 	}
 	return &registrationsv1.CreateRegistrationResponse{
-		Registration: g.current().describer()(id, r), Existed: existing != nil,
+		Registration: g.describer()(id, r), Existed: existing != nil,
 	}, nil
 }
 
@@ -66,21 +61,22 @@ func (g *Registry) ListRegistrations(
 	if err := access.Noted(ctx, g.config.ActorOf, g.config.Note, "registration list"); err != nil {
 		return nil, err
 	}
-	x := g.current()
-	var targets []target
+	var targets []rows.Tag
 	switch machine, group := q.GetMachine(), q.GetGroup(); {
 	case machine != "" && group != "":
 		return nil, status.Error(codes.InvalidArgument, "specify --machine or --group, not both")
 	case machine != "":
-		targets = targetsOf(machine, x.doc.Machines[machine])
+		targets = targetsOf(machine, rows.Machines.Get(g.config.Rows, machine))
 	case group != "":
-		targets = []target{{group: group}}
-	default:
-		targets = slices.Collect(maps.Keys(x.ids))
+		targets = []rows.Tag{rows.OnGroup(group)}
 	}
-	resp, describe := new(registrationsv1.ListRegistrationsResponse), x.describer()
-	for _, id := range x.find(targets) {
-		resp.Registrations = append(resp.Registrations, describe(id, x.doc.Registrations[id]))
+	page, next, err := rows.Registrations.Page(g.config.Rows, q.GetPageToken(), int(q.GetPageSize()), targets...)
+	if err != nil {
+		return nil, status.Error(codes.InvalidArgument, err.Error())
+	}
+	resp, describe := &registrationsv1.ListRegistrationsResponse{NextPageToken: next}, g.describer()
+	for _, r := range page {
+		resp.Registrations = append(resp.Registrations, describe(r.Name, r.Value))
 	}
 	return resp, nil
 }
@@ -99,34 +95,36 @@ func (g *Registry) DeleteRegistration(
 			"a machine's own identity cannot be deleted; use `chancery machine evict NAME`")
 	}
 	var deleted *document.Registration
-	err := g.config.Authority.Change(ctx, func(next *document.Document) error {
-		if deleted = next.Registrations[id]; deleted == nil {
+	err := g.config.Rows.Change(ctx, func(tx *rows.Tx) error {
+		if deleted = rows.Registrations.Get(tx, id); deleted == nil {
 			return fmt.Errorf("no registration has the ID %.80q; see the first column of `%s`", id, listCommand)
 		}
-		delete(next.Registrations, id)
-		return g.config.CheckFormat(next)
+		rows.Registrations.Delete(tx, id)
+		return nil
 	})
 	if err != nil {
 		return nil, access.ChangeError(err, listCommand)
 	}
-	return &registrationsv1.DeleteRegistrationResponse{Registration: g.current().describer()(id, deleted)}, nil
+	return &registrationsv1.DeleteRegistrationResponse{Registration: g.describer()(id, deleted)}, nil
 }
 
 // describer returns a function that describes a registration, with the number of machines that it applies to now.
-func (x *index) describer() func(id string, r *document.Registration) *registrationsv1.RegistrationInfo {
-	machines, now := map[target]uint32{}, time.Now()
-	for name, m := range x.doc.Machines {
-		if m.Expired(now) {
-			continue
-		}
-		for _, t := range targetsOf(name, m) {
-			machines[t]++
-		}
-	}
+func (g *Registry) describer() func(id string, r *document.Registration) *registrationsv1.RegistrationInfo {
+	t, now, inGroup := g.config.Rows, time.Now(), map[string]int{}
+	domain := t.Document().Present(g.config.Domain)
 	return func(id string, r *document.Registration) *registrationsv1.RegistrationInfo {
+		machines, counted := inGroup[r.Group]
+		if r.Group == "" {
+			if m := rows.Machines.Get(t, r.Machine); m != nil && !m.Expired(now) {
+				machines = 1
+			}
+		} else if !counted {
+			machines = rows.Machines.Count(t, rows.InGroup(r.Group), now)
+			inGroup[r.Group] = machines
+		}
 		return &registrationsv1.RegistrationInfo{
-			Id: id, SpiffeId: x.domain.URI() + r.Path, Machine: r.Machine, Group: r.Group, Selectors: r.Selectors,
-			Hint: r.Hint, Created: timestamppb.New(r.Created), Machines: machines[targetOf(r)],
+			Id: id, SpiffeId: domain.URI() + r.Path, Machine: r.Machine, Group: r.Group, Selectors: r.Selectors,
+			Hint: r.Hint, Created: timestamppb.New(r.Created), Machines: uint32(machines),
 		}
 	}
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/ca/store"
 	pb "github.com/chancery-project/chancery/internal/api/registrationsv1"
+	"github.com/chancery-project/chancery/internal/rows"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -33,9 +34,11 @@ type request = pb.CreateRegistrationRequest
 // fixture is a registry on a real store, with the machines a and b in the group web, and c in none.
 type fixture struct {
 	*Registry
-	t       *testing.T
-	replica replica.Config
-	logPath string
+	t          *testing.T
+	replica    replica.Config
+	logPath    string
+	hold       *replica.Hold
+	oldReplica error // from CheckFormat
 }
 
 func newFixture(t *testing.T) *fixture {
@@ -53,24 +56,43 @@ func newFixture(t *testing.T) *fixture {
 	}
 	log := must(audit.Open(f.logPath))
 	t.Cleanup(func() { log.Close() })
-	f.Registry = New(Config{
-		Authority: must(replica.Open(t.Context(), f.replica)), Log: log, Note: func(string, string) {},
-		Profile:     must(ca.NewProfile("workload", ca.ProfileConfig{})),
-		CheckFormat: func(*document.Document) error { return nil },
-		ActorOf:     func(context.Context) (string, error) { return "alice", nil },
-	})
-	f.change(func(d *document.Document) {
-		d.Machines = map[string]*document.Machine{
+	f.hold, f.Registry = f.open("one")
+	f.config.Log = log
+	f.change(func(tx *rows.Tx) {
+		for name, m := range map[string]*document.Machine{
 			"a": {UID: "1", Path: "/machine/a", Group: "web"}, "b": {UID: "1", Path: "/machine/b", Group: "web"},
 			"c": {UID: "1", Path: "/machine/c"}, "expired": {Group: "web", Expires: time.Unix(1, 0)},
+		} {
+			rows.Machines.Put(tx, name, m)
 		}
 	})
 	return f
 }
 
-func (f *fixture) change(do func(*document.Document)) {
-	err := f.config.Authority.Change(f.t.Context(), func(d *document.Document) error { do(d); return nil })
-	if err != nil {
+func (f *fixture) open(name string) (*replica.Hold, *Registry) {
+	c := f.replica
+	c.Name = name
+	hold := must(replica.Open(f.t.Context(), c))
+	return hold, New(Config{
+		Rows: must(rows.Open(f.t.Context(), rows.Config{
+			Replica: hold, Store: c.Store, CheckFormat: func(*document.Document) error { return f.oldReplica },
+		})),
+		Domain: c.Domain, Note: func(string, string) {}, Profile: must(ca.NewProfile("workload", ca.ProfileConfig{})),
+		ActorOf: func(context.Context) (string, error) { return "alice", nil },
+	})
+}
+
+func (f *fixture) change(do func(*rows.Tx)) {
+	if err := f.config.Rows.Change(f.t.Context(), func(tx *rows.Tx) error { do(tx); return nil }); err != nil {
+		f.t.Fatal(err)
+	}
+}
+
+func (f *fixture) migrate(domain string) {
+	if err := f.hold.Change(f.t.Context(), func(d *document.Document) error {
+		d.State(f.replica.Domain).Domain = domain
+		return nil
+	}); err != nil {
 		f.t.Fatal(err)
 	}
 }
@@ -96,8 +118,9 @@ func (f *fixture) expect(machine, uid, want string) {
 		f.t.Errorf("machine %s has %q, want %q", machine, got, want)
 	}
 	ids := []string{"machine", "", "unknown"}
-	for id := range f.config.Authority.Document().Registrations {
-		ids = append(ids, id)
+	all, _, _ := rows.Registrations.Page(f.config.Rows, "", 0)
+	for _, r := range all {
+		ids = append(ids, r.Name)
 	}
 	for _, r := range ids {
 		if id, ok := f.Identity(machine, uid, r); id.String() != listed[r] || ok != (listed[r] != "") {
@@ -149,22 +172,20 @@ func TestAMachineGetsItsOwnRegistrationsAndItsGroups(t *testing.T) {
 func TestRegistrationsFollowTheNameAndTheTrustDomain(t *testing.T) {
 	f := newFixture(t)
 	f.create("/db", "c", "")
-	f.change(func(d *document.Document) { delete(d.Machines, "c") })
+	f.change(func(tx *rows.Tx) { rows.Machines.Delete(tx, "c") })
 	f.expect("c", "1", "evicted")
-	f.change(func(d *document.Document) { d.Machines["c"] = &document.Machine{UID: "2", Path: "/new"} })
+	f.change(func(tx *rows.Tx) { rows.Machines.Put(tx, "c", &document.Machine{UID: "2", Path: "/new"}) })
 	f.expect("c", "1", "evicted")
 	f.expect("c", "2", "td/db td/new")
-	f.change(func(d *document.Document) { d.State(f.replica.Domain).Domain = "next" })
+	f.migrate("next")
 	f.create("spiffe://next/cache", "c", "")
 	f.expect("c", "2", "next/db next/cache next/new")
 }
 
 func TestAnotherReplicaSeesARegistration(t *testing.T) {
 	f := newFixture(t)
-	c := f.replica
-	c.Name = "two"
-	hold := must(replica.Open(t.Context(), c))
-	other := &fixture{t: t, Registry: New(Config{Authority: hold})}
+	hold, registry := f.open("two")
+	other := &fixture{t: t, Registry: registry}
 	_, changed := other.Of("c", "1")
 	f.create("/db", "c", "")
 	ctx, cancel := context.WithCancel(t.Context())
@@ -181,11 +202,11 @@ func TestCreatingTwiceChangesNothing(t *testing.T) {
 	f := newFixture(t)
 	first := must(f.CreateRegistration(t.Context(),
 		&request{SpiffeId: "/a", Machine: "a", Selectors: []string{"uid:1", "gid:2"}}))
-	version := f.config.Authority.Document().Version
+	version := f.hold.Document().Version
 	again := &request{SpiffeId: "spiffe://td/a", Machine: "a", Selectors: []string{"gid:02", "uid:1"}}
 	second := must(f.CreateRegistration(t.Context(), again))
 	if first.GetExisted() || !second.GetExisted() || first.Registration.String() != second.Registration.String() ||
-		f.config.Authority.Document().Version != version {
+		f.hold.Document().Version != version {
 		t.Errorf("got %v, then %v", first, second)
 	}
 	again.Hint = "other"
@@ -215,26 +236,62 @@ func TestRefusalsStoreNothing(t *testing.T) {
 			f.config.ActorOf = func(context.Context) (string, error) { return "", errors.New("not an admin") }
 		},
 		"old replica": func(f *fixture, _ *request) {
-			f.config.CheckFormat = func(*document.Document) error { return errors.New("old replica") }
+			f.oldReplica = errors.New("old replica")
 		},
 		"already has 400": func(f *fixture, _ *request) { f.fill(maxPerTarget, "a") },
-		"512 KiB":         func(f *fixture, _ *request) { f.fill(7000, "b") },
 	} {
 		f, q := newFixture(t), &request{SpiffeId: "/a", Machine: "a", Selectors: []string{"uid:1"}}
 		spoil(f, q)
-		version := f.config.Authority.Document().Version
+		version := f.hold.Document().Version
 		_, err := f.CreateRegistration(t.Context(), q)
-		if wantError(t, err, want); f.config.Authority.Document().Version != version {
+		if wantError(t, err, want); f.hold.Document().Version != version {
 			t.Errorf("%s: the document changed", want)
 		}
 	}
 }
 
 func (f *fixture) fill(n int, machine string) {
-	f.change(func(d *document.Document) {
-		d.Registrations = map[string]*document.Registration{}
+	f.change(func(tx *rows.Tx) {
 		for i := range n {
-			d.Registrations[fmt.Sprint(i)] = &document.Registration{Path: fmt.Sprint("/", i), Machine: machine}
+			rows.Registrations.Put(tx, fmt.Sprint(i), &document.Registration{Path: fmt.Sprint("/", i), Machine: machine})
 		}
 	})
+}
+
+func TestAChangeWakesOnlyTheMachinesThatItConcerns(t *testing.T) {
+	f := newFixture(t)
+	f.fill(100, "elsewhere")
+	var id string
+	for _, step := range []struct {
+		want string
+		do   func()
+	}{
+		{"", func() { f.change(func(tx *rows.Tx) { rows.Machines.Put(tx, "d", &document.Machine{Group: "web"}) }) }},
+		{"", func() { f.create("/x", "d", "") }},
+		{"a", func() { f.create("/x", "a", "") }},
+		{"ab", func() { id = f.create("/y", "", "web").GetId() }},
+		{"", func() { must(0, f.config.Rows.Flush(t.Context())) }},
+		{"ab", func() { must(f.DeleteRegistration(t.Context(), &pb.DeleteRegistrationRequest{Id: id})) }},
+		{"abc", func() { f.migrate("next") }},
+		{"b", func() { f.change(func(tx *rows.Tx) { rows.Machines.Delete(tx, "b") }) }},
+	} {
+		var changed []<-chan struct{}
+		for _, name := range "abc" {
+			_, c := f.Of(string(name), "1")
+			changed = append(changed, c)
+		}
+		step.do()
+		woken := ""
+		for i, name := range "abc" {
+			select {
+			case <-changed[i]:
+				woken += string(name)
+			default:
+			}
+		}
+		if woken != step.want {
+			t.Errorf("woke %q, want %q", woken, step.want)
+		}
+	}
+	f.expect("a", "1", "next/x next/machine/a")
 }

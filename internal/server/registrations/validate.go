@@ -3,7 +3,6 @@ package registrations
 import (
 	"crypto/sha256"
 	"encoding/hex"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
@@ -14,6 +13,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/api/registrationsv1"
 	"github.com/chancery-project/chancery/internal/enroll"
+	"github.com/chancery-project/chancery/internal/rows"
 	"github.com/chancery-project/chancery/internal/selector"
 	"github.com/chancery-project/chancery/internal/server/machineid"
 )
@@ -22,14 +22,11 @@ const (
 	maxHint = 1024 // the Workload API's limit
 	// maxPerTarget keeps a machine's own registrations and its group's within the SVIDs that an agent may report.
 	maxPerTarget = 400
-	// maxBytes limits all registrations together, about 3,000 typical ones. In Kubernetes the whole document must fit
-	// in 1 MiB after compression, and rotations and revocations must always find room.
-	maxBytes = 512 << 10
 )
 
 // parse validates a request.
 func (g *Registry) parse(q *registrationsv1.CreateRegistrationRequest) (*document.Registration, error) {
-	domains := g.config.Authority.Document().Names(g.config.Authority.Domain())
+	domains := g.config.Rows.Document().Names(g.config.Domain)
 	id, err := machineid.Parse(q.GetSpiffeId(), domains, g.config.Profile)
 	if err != nil {
 		return nil, err
@@ -60,36 +57,26 @@ func idOf(r *document.Registration) string {
 	return hex.EncodeToString(sum[:10])
 }
 
-// add adds a new registration to a document, if it fits.
-func add(doc *document.Document, id string, r *document.Registration) error {
-	count := 0
-	for otherID, other := range doc.Registrations {
-		if targetOf(other) != targetOf(r) {
-			continue
+// add adds a new registration, if its target has room for it.
+func add(tx *rows.Tx, id string, r *document.Registration) error {
+	others := rows.Registrations.Find(tx, rows.TargetOf(r))
+	for _, other := range others {
+		if other.Value.Path == r.Path && slices.Equal(other.Value.Selectors, r.Selectors) {
+			return fmt.Errorf("registration %s differs only in its hint, %q; delete it first",
+				other.Name, other.Value.Hint)
 		}
-		if other.Path == r.Path && slices.Equal(other.Selectors, r.Selectors) {
-			return fmt.Errorf("registration %s differs only in its hint, %q; delete it first", otherID, other.Hint)
-		}
-		count++
 	}
-	if count >= maxPerTarget {
-		return fmt.Errorf("%s already has %d registrations, which is the limit", targetOf(r), count)
+	if len(others) >= maxPerTarget {
+		return fmt.Errorf("%s already has %d registrations, which is the limit", targetOf(r), len(others))
 	}
-	if doc.Registrations == nil {
-		doc.Registrations = map[string]*document.Registration{}
-	}
-	doc.Registrations[id] = r
-	data, err := json.Marshal(doc.Registrations)
-	if err == nil && len(data) > maxBytes {
-		return fmt.Errorf("the registrations would exceed their limit of %d KiB; delete some, or register groups "+
-			"instead of single machines", maxBytes>>10)
-	}
-	return err
+	rows.Registrations.Put(tx, id, r)
+	return nil
 }
 
-func (t target) String() string {
-	if t.group != "" {
-		return "group " + t.group
+// targetOf describes the machine or the group that a registration is for.
+func targetOf(r *document.Registration) string {
+	if r.Group != "" {
+		return "group " + r.Group
 	}
-	return "machine " + t.machine
+	return "machine " + r.Machine
 }

@@ -1,0 +1,230 @@
+package rows
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/strictjson"
+)
+
+// Kind reads and writes the entries of one type. Each read returns copies.
+type Kind[T any] struct {
+	prefix string
+	index  func(*T) attributes
+}
+
+// attributes is what can be searched without decoding rows.
+type attributes struct {
+	tags    []Tag
+	expires int64 // Unix milliseconds; 0 for never
+	order   int64 // sorts before the key
+}
+
+// Tag names a set of entries of one kind. The table has an index of all tags.
+type Tag string
+
+// InGroup tags the machines of a group.
+func InGroup(group string) Tag { return Tag("in/" + group) }
+
+// EnrolledBy tags the machine that a join token enrolled.
+func EnrolledBy(tokenID string) Tag { return Tag("by/" + tokenID) }
+
+// UnusedFor tags the unused join tokens for a machine.
+func UnusedFor(machine string) Tag { return Tag("for/" + machine) }
+
+// OfSubject tags the evictions of a subject.
+func OfSubject(subject string) Tag { return Tag("subject/" + subject) }
+
+// OnMachine tags the registrations for one machine, without those for its group.
+func OnMachine(machine string) Tag { return Tag("on-machine/" + machine) }
+
+// OnGroup tags the registrations for a group.
+func OnGroup(group string) Tag { return Tag("on-group/" + group) }
+
+// TargetOf returns the tag of a registration.
+func TargetOf(r *document.Registration) Tag {
+	if r.Group != "" {
+		return OnGroup(r.Group)
+	}
+	return OnMachine(r.Machine)
+}
+
+// MethodJoinToken is the Method of machines that enrolled with a join token.
+const MethodJoinToken = "join-token"
+
+// The kinds of entries. Registrations are ordered by their creation time, and the others by name.
+var (
+	Machines = Kind[document.Machine]{document.MachinePrefix, func(m *document.Machine) attributes {
+		a := attributes{expires: expiry(m.Expires)}
+		if m.Group != "" {
+			a.tags = append(a.tags, InGroup(m.Group))
+		}
+		if m.Method == MethodJoinToken {
+			a.tags = append(a.tags, EnrolledBy(m.Subject))
+		}
+		return a
+	}}
+	JoinTokens = Kind[document.JoinToken]{document.JoinTokenPrefix, func(t *document.JoinToken) attributes {
+		a := attributes{expires: expiry(t.Expires)}
+		if t.Used.IsZero() {
+			a.tags = []Tag{UnusedFor(t.Name)}
+		}
+		return a
+	}}
+	UsedTokens = Kind[time.Time]{document.UsedTokenPrefix, func(expires *time.Time) attributes {
+		return attributes{expires: expiry(*expires)}
+	}}
+	Evictions = Kind[document.Eviction]{document.EvictionPrefix, func(e *document.Eviction) attributes {
+		return attributes{tags: []Tag{OfSubject(e.Subject)}}
+	}}
+	Registrations = Kind[document.Registration]{document.RegistrationPrefix, func(r *document.Registration) attributes {
+		return attributes{tags: []Tag{TargetOf(r)}, order: r.Created.UnixNano()}
+	}}
+)
+
+var indexers = map[string]func([]byte) (attributes, error){
+	Machines.prefix: Machines.attributes, JoinTokens.prefix: JoinTokens.attributes,
+	UsedTokens.prefix: UsedTokens.attributes, Evictions.prefix: Evictions.attributes,
+	Registrations.prefix: Registrations.attributes,
+}
+
+func expiry(t time.Time) int64 {
+	if t.IsZero() {
+		return 0
+	}
+	return t.UnixMilli()
+}
+
+func prefixOf(key string) string { return key[:strings.IndexByte(key, '/')+1] }
+
+// attributes rejects unknown fields, so that an older binary never ignores what a newer one wrote.
+func (k Kind[T]) attributes(value []byte) (attributes, error) {
+	entry := new(T)
+	if err := strictjson.Unmarshal(value, entry); err != nil {
+		return attributes{}, err
+	}
+	return k.index(entry), nil
+}
+
+// decode cannot fail: the row was decoded when it was indexed, or encoded by Put.
+func (k Kind[T]) decode(r *row) *T {
+	entry := new(T)
+	_ = json.Unmarshal(r.Value, entry)
+	return entry
+}
+
+// Entry is an entry with its name or ID.
+type Entry[T any] struct {
+	Name  string
+	Value *T
+}
+
+// Get returns an entry, even an expired one, or nil.
+func (k Kind[T]) Get(v View, name string) *T {
+	if r := v.get(k.prefix + name); r != nil {
+		return k.decode(r)
+	}
+	return nil
+}
+
+// Find returns the entries that have any of the tags, in order.
+func (k Kind[T]) Find(v View, tags ...Tag) []Entry[T] {
+	return k.entries(k.sorted(v, tags, func(*row) bool { return true }))
+}
+
+// Count returns how many entries have a tag and have not expired.
+func (k Kind[T]) Count(v View, tag Tag, now time.Time) (n int) {
+	ms := now.UnixMilli()
+	v.each(k.prefix, []Tag{tag}, func(r *row) {
+		if !r.expired(ms) {
+			n++
+		}
+	})
+	return n
+}
+
+// Expired returns the names of at most limit entries that had expired at a time. It visits every row.
+func (k Kind[T]) Expired(v View, at time.Time, limit int) (names []string) {
+	ms := at.UnixMilli()
+	v.each(k.prefix, nil, func(r *row) {
+		if len(names) < limit && r.expired(ms) {
+			names = append(names, r.Key[len(k.prefix):])
+		}
+	})
+	return names
+}
+
+// maxPage bounds the rows of one page, in bytes.
+const maxPage = 2 << 20
+
+// Page returns the unexpired entries that follow a page token, in order, and the token of the next page, which is empty
+// after the last one. With tags, it returns only the entries that have one of them. A size of 0 means all entries.
+func (k Kind[T]) Page(v View, token string, size int, tags ...Tag) (page []Entry[T], next string, err error) {
+	after, now := new(row), time.Now().UnixMilli()
+	if token != "" {
+		order, key, _ := strings.Cut(token, " ")
+		if _, err := fmt.Sscan(order, &after.order); err != nil || prefixOf(key) != k.prefix {
+			return nil, "", fmt.Errorf("invalid page token %.80q", token)
+		}
+		after.Key = key
+	}
+	all := k.sorted(v, tags, func(r *row) bool { return !r.expired(now) && (token == "" || inOrder(r, after) > 0) })
+	for n, bytes := 1, 0; size > 0 && n < len(all); n++ {
+		last := all[n-1]
+		if bytes += last.Size(); n == size || bytes > maxPage {
+			all, next = all[:n], fmt.Sprint(last.order, " ", last.Key)
+		}
+	}
+	return k.entries(all), next, nil
+}
+
+func inOrder(a, b *row) int {
+	return cmp.Or(cmp.Compare(a.order, b.order), strings.Compare(a.Key, b.Key))
+}
+
+func (k Kind[T]) sorted(v View, tags []Tag, keep func(*row) bool) (all []*row) {
+	v.each(k.prefix, tags, func(r *row) {
+		if keep(r) {
+			all = append(all, r)
+		}
+	})
+	slices.SortFunc(all, inOrder)
+	return all
+}
+
+func (k Kind[T]) entries(all []*row) []Entry[T] {
+	entries := make([]Entry[T], len(all))
+	for i, r := range all {
+		entries[i] = Entry[T]{r.Key[len(k.prefix):], k.decode(r)}
+	}
+	return entries
+}
+
+// Put creates or replaces an entry.
+func (k Kind[T]) Put(tx *Tx, name string, entry *T) {
+	value, err := json.Marshal(entry)
+	if err != nil {
+		tx.err = fmt.Errorf("encoding %s%s: %w", k.prefix, name, err)
+	}
+	r := &row{attributes: k.index(entry)}
+	r.Key, r.Value = k.prefix+name, value
+	tx.set(r.Key, r)
+}
+
+// Delete removes an entry, if it exists.
+func (k Kind[T]) Delete(tx *Tx, name string) { tx.set(k.prefix+name, nil) }
+
+// Is returns the name of a changed entry if it is of this kind.
+func (k Kind[T]) Is(c Changed) (name string, ok bool) { return strings.CutPrefix(c.key, k.prefix) }
+
+// Len returns the number of entries, including expired ones that have not been removed yet.
+func (k Kind[T]) Len(t *Table) int {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	return t.state.counts[k.prefix]
+}

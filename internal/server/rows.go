@@ -1,0 +1,22 @@
+package server
+
+import (
+	"context"
+
+	"github.com/chancery-project/chancery/internal/capacity"
+	"github.com/chancery-project/chancery/internal/rows"
+)
+
+// openRows follows the authority and the board.
+func (s *Server) openRows(ctx context.Context) (err error) {
+	s.rows, err = rows.Open(ctx, rows.Config{
+		Replica: s.authority.Hold, Store: s.store, CheckFormat: s.board.CheckFormat, Logger: s.logger,
+	})
+	if err != nil {
+		return err
+	}
+	capacity.Declare(s.registry, "machine_and_registration_bytes", s.rows.Usage)
+	capacity.Declare(s.registry, "registration_backlog_bytes", s.rows.Backlog)
+	capacity.Declare(s.registry, "document_bytes", s.authority.Size)
+	return nil
+}

@@ -50,7 +50,7 @@ func (s *Store) onShard(ctx context.Context, doing string, shard int, call func(
 		err := call(ctx, o)
 		if apierrors.IsForbidden(err) {
 			return fmt.Errorf("%w; the service account needs permission to get, create and patch secrets %s to %s, as "+
-				"in deploy/kubernetes/rbac.yaml", err, shardName(s.name, 0), shardName(s.name, store.MaxShards-1))
+				"in deploy/kubernetes/rows/rbac.yaml", err, shardName(s.name, 0), shardName(s.name, store.MaxShards-1))
 		}
 		return err
 	})

@@ -55,8 +55,12 @@ func newMachine(s *Settings, c KeeperConfig, cache *svidCache, reg prometheus.Re
 	}
 	m.connect()
 	m.members = func() (all []*poolMember) {
-		for _, r := range m.current().all {
-			all = append(all, r.poolMember)
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		for _, r := range m.list.all {
+			if r.poolMember != nil {
+				all = append(all, r.poolMember)
+			}
 		}
 		return all
 	}
@@ -70,7 +74,10 @@ func newMachine(s *Settings, c KeeperConfig, cache *svidCache, reg prometheus.Re
 }
 
 func (m *machine) run(ctx context.Context) error {
-	defer m.workers.Wait()
+	defer func() {
+		m.current() // waits for a caller that is starting a worker; later ones see that ctx is canceled
+		m.workers.Wait()
+	}()
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
 	g, ctx := errgroup.WithContext(ctx)
@@ -118,12 +125,26 @@ func (m *machine) replaceList(next *registrationList) {
 func (m *machine) cacheEntries() (entries []cacheEntry, changed <-chan struct{}) {
 	changed = m.changed.Next()
 	for _, r := range m.current().all {
-		entries = append(entries, cacheEntry{Registration: r.spec, id: r.identity()})
+		entries = append(entries, cacheEntry{Registration: r.spec, id: m.svidOf(r)})
 	}
 	return entries, changed
 }
 
-// setRegistrations requests SVIDs for new registrations, and drops those of removed ones.
+// memberOf returns a registration's member, or nil if no process has needed it.
+func (m *machine) memberOf(r *registration) *poolMember {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return r.poolMember
+}
+
+func (m *machine) svidOf(r *registration) *trust.Identity {
+	if member := m.memberOf(r); member != nil {
+		return member.identity()
+	}
+	return nil
+}
+
+// setRegistrations adds new registrations, and drops the SVIDs of removed ones.
 func (m *machine) setRegistrations(ctx context.Context, list *chanceryv1.MachineRegistrations) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -160,8 +181,9 @@ func (m *machine) setRegistrations(ctx context.Context, list *chanceryv1.Machine
 	m.listErr = nil
 	m.replaceList(next)
 	for _, r := range gone {
-		r.evict()
-		r.logger.Info("registration was removed; withdrew its identity", "spiffe_id", r.spec.SPIFFEID)
+		if r.remove() {
+			r.logger.Info("registration was removed; withdrew its identity", "spiffe_id", r.spec.SPIFFEID)
+		}
 	}
 }
 
@@ -174,13 +196,13 @@ func (m *machine) evict(why string) {
 	if old.evicted == nil {
 		m.listErr = err
 		m.replaceList(&registrationList{known: true, evicted: err})
+		for _, r := range old.all {
+			r.remove()
+		}
 	}
 	m.mu.Unlock()
 	if old.evicted != nil {
 		return
-	}
-	for _, r := range old.all {
-		r.evict()
 	}
 	sys.Remove(m.cache.file.Path) // in case the agent could not load it, and so would not replace it
 	m.cache.save()
@@ -211,8 +233,10 @@ func (m *machine) String() string {
 	}
 	for _, r := range m.current().all {
 		svid := r.spec.SPIFFEID + ", no SVID yet"
-		if id := r.identity(); id != nil {
+		if id := m.svidOf(r); id != nil {
 			svid = id.ID.String() + ", expires " + text.Time(id.NotAfter())
+		} else if m.memberOf(r) == nil {
+			svid = r.spec.SPIFFEID + ", not needed by any process yet"
 		}
 		lines = append(lines, fmt.Sprintf("%s %q: %s", r, r.spec.Selectors, svid))
 	}

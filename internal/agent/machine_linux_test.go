@@ -109,6 +109,29 @@ func TestMachineListsAndRefusals(t *testing.T) {
 	}
 }
 
+func TestMachineRequestsOnlyTheSVIDsThatProcessesNeed(t *testing.T) {
+	m, list := offlineMachine(t)
+	expect := func(want string) {
+		t.Helper()
+		if got := fmt.Sprint(m.members()); got != want {
+			t.Errorf("the agent keeps %s, want %s", got, want)
+		}
+	}
+	list(1, "uid:7", "uid:8")
+	expect("[]")
+	source := must(m.attest(t.Context(), sds.Peer{UID: 7, GID: 9}))
+	expect("[registration uid:7]")
+	_, changed := source()
+	list(2, "uid:8", "gid:9", "gid:10")
+	for ; len(m.members()) == 0; _, changed = source() { // the connected process matches a new registration
+		<-changed
+	}
+	expect("[registration gid:9]")
+	if entries, _ := m.cacheEntries(); len(entries) != 3 {
+		t.Errorf("the cache has %d registrations", len(entries))
+	}
+}
+
 func TestMachineRefusesBinaryExecutedAfterConnecting(t *testing.T) {
 	if path := os.Getenv("CONNECT_THEN_EXEC"); path != "" {
 		connectThenExec(path)

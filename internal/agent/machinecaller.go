@@ -82,7 +82,10 @@ func (c *caller) match(list *registrationList) (matched []*registration, failure
 		ok, decided := c.verdicts[r]
 		if !decided {
 			var err error
-			if ok, err = r.matches(c.peer, process); err != nil {
+			if ok, err = r.matches(c.peer, process); ok && err == nil {
+				err = c.machine.need(r)
+			}
+			if err != nil {
 				failure = cmp.Or(failure, fmt.Errorf("%s: %w", r, err))
 				continue
 			}

@@ -35,17 +35,23 @@ type registrationSpec struct {
 
 // registration is the identity of the processes that match its selectors. They share one key.
 type registration struct {
-	*poolMember
 	spec      *registrationSpec
 	id        trust.ID
 	selectors selector.Set
-	tried     chan struct{} // closed once there is an SVID, or the first request has failed
+	running   context.Context // the machine's
+	tried     chan struct{}   // closed once there is an SVID, or the first request has failed
+
+	// The machine's mu guards these. A caller may use poolMember once need has succeeded.
+	*poolMember // nil until a process needs the SVID
+	removed     bool
 }
 
-// newRegistration starts keeping an SVID for e.Registration, beginning with the cached one if e has one. It returns nil
-// if the registration is invalid. m.mu is held.
+func (r *registration) String() string { return kindRegistration + " " + r.spec.ID }
+
+// newRegistration returns the registration e.Registration, or nil if it is invalid. Its SVID is kept from now on if it
+// is the machine's own or is in e, and otherwise once a process needs it. m.mu is held.
 func (m *machine) newRegistration(ctx context.Context, e cacheEntry) *registration {
-	r := &registration{spec: e.Registration, tried: make(chan struct{})}
+	r := &registration{spec: e.Registration, running: ctx, tried: make(chan struct{})}
 	var err error
 	if r.id, err = trust.ParseID(r.spec.SPIFFEID); err == nil {
 		r.selectors, err = selector.ParseAll(r.spec.Selectors)
@@ -55,8 +61,41 @@ func (m *machine) newRegistration(ctx context.Context, e cacheEntry) *registrati
 			"registration", r.spec.ID, "reason", err.Error())
 		return nil
 	}
+	if r.spec.ID == ownRegistration || len(e.Chain) > 0 {
+		m.keep(r, e)
+	}
+	return r
+}
+
+// need starts keeping the SVID of a registration that a process matches. It fails only when the agent stops.
+func (m *machine) need(r *registration) error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if r.poolMember != nil {
+		return nil
+	}
+	if err := r.running.Err(); err != nil {
+		return err
+	}
+	if m.keep(r, cacheEntry{}); r.removed {
+		r.evict()
+	}
+	m.changed.Notify()
+	return nil
+}
+
+// remove withdraws the identity, and reports whether it was in use. The machine's mu is held.
+func (r *registration) remove() bool {
+	if r.removed = true; r.poolMember != nil {
+		r.evict()
+	}
+	return r.poolMember != nil
+}
+
+// keep starts keeping a registration's SVID, beginning with the cached one if e has one. m.mu is held.
+func (m *machine) keep(r *registration, e cacheEntry) {
 	tried := sync.OnceFunc(func() { close(r.tried) })
-	r.poolMember = m.start(ctx, memberConfig{
+	r.poolMember = m.start(r.running, memberConfig{
 		kind: kindRegistration, name: r.spec.ID, id: r.id, registration: r.spec.ID, cached: e,
 		observe: func(error) { tried() },
 		issue: func(ctx context.Context, key crypto.Signer, old time.Time) ([]*x509.Certificate, *trust.Bundle, error) {
@@ -78,12 +117,14 @@ func (m *machine) newRegistration(ctx context.Context, e cacheEntry) *registrati
 			}
 		}
 	})
-	return r
 }
 
-// is reports whether spec describes this registration. A migration changes only the trust domain, which the keeper
-// follows by itself.
+// is reports whether spec describes this registration. A migration changes only the trust domain, which a running
+// keeper follows by itself. The machine's mu is held.
 func (r *registration) is(spec *registrationSpec) bool {
+	if r.poolMember == nil && spec.SPIFFEID != r.spec.SPIFFEID {
+		return false
+	}
 	id, err := trust.ParseID(spec.SPIFFEID)
 	return err == nil && id.WithDomain(r.id.Domain()) == r.id && spec.Hint == r.spec.Hint &&
 		slices.Equal(spec.Selectors, r.spec.Selectors)

@@ -83,7 +83,7 @@ func (a *machineAgent) admin(t *testing.T, args ...string) string {
 	return MustRun(t, append(args, "-c", a.server.Config)...)
 }
 
-// register returns the ID of a new registration, once the agent has its SVID.
+// register returns the ID of a new registration, once the agent has it.
 func (a *machineAgent) register(t *testing.T, path string, selectors ...string) string {
 	t.Helper()
 	args := []string{"registration", "create", "--machine", a.name, "--id", path, "--hint", path[1:], "-o", "json"}
@@ -94,7 +94,7 @@ func (a *machineAgent) register(t *testing.T, path string, selectors ...string) 
 	if out := a.admin(t, args...); json.Unmarshal([]byte(out), &created) != nil || created.ID == "" {
 		t.Fatalf("no ID in %s", out)
 	}
-	a.awaitPage(t, "/registrations", path+", expires")
+	a.awaitPage(t, "/registrations", path+", ")
 	return created.ID
 }
 
@@ -377,7 +377,7 @@ func TestMachineAgentMTLSWithPod(t *testing.T) {
 	a.Kill() // its enrollment and its cached registrations name the old trust domain
 	a.start(t)
 	a.register(t, "/late", "uid:61001")
-	a.awaitPage(t, "/registrations", "spiffe://"+next+"/late, expires")
+	a.awaitPage(t, "/registrations", "spiffe://"+next+"/late, not needed")
 	if p, err := Request(outbound.Listen, true); err != nil || !strings.Contains(p.XFCC, next+"/billing") {
 		t.Errorf("after the migration the pod saw %q, %v", p.XFCC, err)
 	}

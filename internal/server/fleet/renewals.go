@@ -70,11 +70,7 @@ func (s *Service) checkRenewals(ctx context.Context, connected []agents.Agent, o
 func (s *Service) suspectsOf(a agents.Agent) (all []suspect) {
 	overdue, revocations := time.Now().Add(s.config.DefaultTTL/overdueDivisor), s.config.Revocations()
 	if !a.NodeMode {
-		want := 1
-		if a.IsMachine() {
-			want = len(a.Registrations().GetRegistrations())
-		}
-		if len(a.Served) < want {
+		if len(a.Served) == 0 { // a machine's agent may have only its own SVID
 			all = append(all, suspect{})
 		}
 		for _, x := range a.Served {

@@ -19,6 +19,7 @@ import (
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/internal/pki"
+	"github.com/chancery-project/chancery/internal/rows"
 	"github.com/chancery-project/chancery/internal/server"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -98,7 +99,24 @@ func (e *exam) document(ctx context.Context) (*authority.Document, *keys.Sealer)
 		e.found("state.refused", checkup.Critical, e.stateName(), "is invalid: %v", err)
 		return nil, nil
 	}
+	if doc.Rows != nil {
+		e.rows(ctx, sealer)
+	}
 	return doc, sealer
+}
+
+// rows authenticates the stored machines and registrations, without which no server starts.
+func (e *exam) rows(ctx context.Context, sealer *keys.Sealer) {
+	err := e.settings.Place().Reading(ctx, func(st store.Document) error {
+		_, err := rows.Load(ctx, st, sealer)
+		return err
+	})
+	switch {
+	case errors.Is(err, store.ErrChanging) || ctx.Err() != nil:
+		e.unchecked(e.stateName(), err)
+	case err != nil:
+		e.found("state.refused", checkup.Critical, e.stateName(), "has rows that cannot be used: %v", err)
+	}
 }
 
 // chain returns what would sign, and the roots; and looks whether they belong together.

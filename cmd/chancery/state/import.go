@@ -254,7 +254,7 @@ func (r *restoring) load(ctx context.Context, st store.Document) error {
 func (r *restoring) withStore(ctx context.Context, f func(store.Document) error) error {
 	place, quiet := r.settings.Place(), slog.New(slog.DiscardHandler)
 	if r.ask.dryRun && !place.Shared() {
-		return store.ReadCopy(ctx, r.settings.State.SQLite, func(st *store.SQLite) error { return f(st) })
+		return place.Reading(ctx, f)
 	}
 	if !r.ask.dryRun {
 		for _, dir := range r.dirs {

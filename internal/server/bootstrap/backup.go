@@ -2,7 +2,6 @@ package bootstrap
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -19,12 +18,12 @@ import (
 	"github.com/chancery-project/chancery/internal/server/exportfile"
 )
 
-// A backup is a Secret with one compressed export. The names of dated backups sort by time.
+// A backup is a Secret with one compressed export, or with its first part. The names of dated backups sort by time.
 const (
 	backupPrefix = "chancery-backup-"
 	latestBackup = backupPrefix + "latest"
 	backupField  = "backup.json.gz"
-	backupLabel  = "chancery.dev/backup" // "dated" or "latest"
+	backupLabel  = "chancery.dev/backup" // "dated", "latest" or "part"
 )
 
 // Backup stores an export of the state in c.BackupNamespace and reads it back. Only then does it replace the latest
@@ -53,8 +52,12 @@ func Backup(ctx context.Context, c Config, sealer *keys.Sealer, keep int, now ti
 	if err := checkDomain(doc, c.Domain, "the existing CA"); err != nil {
 		return err
 	}
+	previous, err := k.readBackup(ctx, c.BackupNamespace, latest)
+	if err != nil {
+		return err
+	}
 	// The latest backup does not open if it is damaged, or after a rotation of the sealing key.
-	if _, last, err := exportfile.Open(latest.Data[backupField], sealer); err == nil &&
+	if _, last, err := exportfile.Open(previous, sealer); err == nil &&
 		(!sameCA(doc, last) || doc.Version < last.Version) {
 		return fmt.Errorf("the state (version %d) was rolled back or replaced since the latest backup (version %d); "+
 			"restore that backup (docs/recovery.md), or delete Secret %s/%s to accept this state",
@@ -62,20 +65,28 @@ func Backup(ctx context.Context, c Config, sealer *keys.Sealer, keep int, now ti
 	}
 
 	name := backupPrefix + now.UTC().Format("20060102-150405")
-	if err := k.create(ctx, "secrets", c.BackupNamespace, backupSecret(name, "dated", packed)); err != nil {
-		return err
+	secrets := backupSecrets(name, packed)
+	for _, s := range secrets {
+		if err := k.create(ctx, "secrets", c.BackupNamespace, s); err != nil {
+			return err
+		}
 	}
 	stored := new(corev1.Secret)
 	if _, err := k.get(ctx, "secrets", c.BackupNamespace, name, stored); err != nil {
 		return err
 	}
-	export, _, err := exportfile.Open(stored.Data[backupField], sealer)
+	if packed, err = k.readBackup(ctx, c.BackupNamespace, stored); err != nil {
+		return err
+	}
+	export, _, err := exportfile.Open(packed, sealer)
 	if err != nil {
 		return fmt.Errorf("verifying Secret %s/%s: %w", c.BackupNamespace, name, err)
 	}
 	next := backupSecret(latestBackup, "latest", stored.Data[backupField])
+	setParts(next, partsOf(stored))
 	if hasLatest {
 		latest.Data = next.Data
+		setParts(latest, partsOf(stored))
 		err = k.core.Put().Namespace(c.BackupNamespace).Resource("secrets").Name(latestBackup).Body(latest).
 			Do(ctx).Error()
 	} else {
@@ -88,6 +99,10 @@ func Backup(ctx context.Context, c Config, sealer *keys.Sealer, keep int, now ti
 		export.Version, c.BackupNamespace, name)
 	for _, ref := range export.KeyRefs {
 		fmt.Fprintf(out, "Not included, and needed to restore: key %q\n", ref)
+	}
+	if most := max(2, maxBackupSecrets/len(secrets)); len(secrets) > 1 && keep > most {
+		keep = most
+		fmt.Fprintf(out, "A backup takes %d Secrets, so only the newest %d are kept.\n", len(secrets), keep)
 	}
 	return k.prune(ctx, c.BackupNamespace, name, keep)
 }
@@ -107,18 +122,14 @@ func exportState(ctx context.Context, c Config, sealer *keys.Sealer, now time.Ti
 	if err != nil {
 		return nil, err
 	}
-	packed, err := exportfile.Compress(export)
-	if err == nil && len(packed) > corev1.MaxSecretSize {
-		err = errors.New("the backup exceeds the 1 MiB limit of a Secret; use `kubectl chancery state export`")
-	}
-	return packed, err
+	return exportfile.Compress(export)
 }
 
 func backupSecret(name, kind string, packed []byte) *corev1.Secret {
 	return &corev1.Secret{
 		ObjectMeta: metav1.ObjectMeta{Name: name, Labels: map[string]string{backupLabel: kind}},
 		Data:       map[string][]byte{backupField: packed},
-		Immutable:  new(kind == "dated"),
+		Immutable:  new(kind != "latest"),
 	}
 }
 
@@ -132,9 +143,11 @@ func (k *cluster) prune(ctx context.Context, namespace, written string, keep int
 	others := slices.DeleteFunc(list.Items, func(s corev1.Secret) bool { return s.Name == written })
 	slices.SortFunc(others, func(a, b corev1.Secret) int { return strings.Compare(b.Name, a.Name) })
 	for _, s := range others[min(keep-1, len(others)):] {
-		err := k.core.Delete().Namespace(namespace).Resource("secrets").Name(s.Name).Do(ctx).Error()
-		if err != nil && !apierrors.IsNotFound(err) {
-			return fmt.Errorf("deleting backup %s/%s: %w", namespace, s.Name, err)
+		for _, name := range append(partsOf(&s), s.Name) {
+			err := k.core.Delete().Namespace(namespace).Resource("secrets").Name(name).Do(ctx).Error()
+			if err != nil && !apierrors.IsNotFound(err) {
+				return fmt.Errorf("deleting backup %s/%s: %w", namespace, name, err)
+			}
 		}
 	}
 	return nil

@@ -20,7 +20,6 @@ import (
 	statestore "github.com/chancery-project/chancery/ca/store/kube"
 	"github.com/chancery-project/chancery/internal/rows"
 	"github.com/chancery-project/chancery/internal/server"
-	"github.com/chancery-project/chancery/internal/server/exportfile"
 	"github.com/chancery-project/chancery/internal/text"
 )
 
@@ -62,7 +61,7 @@ func (k *cluster) restore(ctx context.Context, c Config, sealer *keys.Sealer, ou
 	case len(source.Data) != 1:
 		return fmt.Errorf("%s has %d keys; it must have one, with the backup", name, len(source.Data))
 	}
-	export, backup, err := exportfile.Open(slices.Collect(maps.Values(source.Data))[0], sealer)
+	export, backup, err := k.openRestore(ctx, c, slices.Collect(maps.Values(source.Data))[0], sealer)
 	if err != nil {
 		return fmt.Errorf("cannot restore the backup in %s with the sealing key in Secret %s/%s: %w",
 			name, c.Namespace, KeySecret, err)

@@ -304,4 +304,8 @@ func TestBackupAndRestore(t *testing.T) {
 	t.Log("a used Secret is not restored again")
 	r.loseState()
 	r.fails(r.prepare(restoreSecret), "was already restored")
+
+	t.Log("a state with many machines")
+	r.check(r.restore(first))
+	r.largeState()
 }

@@ -157,15 +157,24 @@ func withoutPassword(s string) string {
 
 // Read returns the document without locking the store or needing write access to it.
 func (p *Settings) Read(ctx context.Context) (data []byte, version uint64, err error) {
+	err = p.Reading(ctx, func(st store.Document) (err error) {
+		data, version, err = st.Load(ctx)
+		return err
+	})
+	return data, version, err
+}
+
+// Reading is like Read, but calls f with the store or a copy of it.
+func (p *Settings) Reading(ctx context.Context, f func(store.Document) error) error {
 	if !p.Shared() {
-		return store.Read(ctx, p.config.SQLite)
+		return store.ReadCopy(ctx, p.config.SQLite, func(st *store.SQLite) error { return f(st) })
 	}
 	st, err := p.Open(ctx, slog.New(slog.DiscardHandler))
 	if err != nil {
-		return nil, 0, err
+		return err
 	}
 	defer st.Close()
-	return st.Load(ctx)
+	return f(st)
 }
 
 // Explain adds a remedy to an error from opening the state. file is the config file.

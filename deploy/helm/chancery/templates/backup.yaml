@@ -27,6 +27,7 @@ metadata:
   namespace: {{ .Values.stateNamespace | quote }}
 rules:
 - {apiGroups: [""], resources: [secrets], resourceNames: [chancery-state, chancery-state-notes], verbs: [get]}
+- {apiGroups: [""], resources: [secrets], resourceNames: {{ include "chancery.rowSecrets" . }}, verbs: [get]}
 - {apiGroups: [coordination.k8s.io], resources: [leases], resourceNames: [chancery-state], verbs: [get]}
 ---
 apiVersion: rbac.authorization.k8s.io/v1

@@ -47,6 +47,9 @@ template:
 - {apiGroups: [""], resources: [secrets], verbs: [create]}
 - {apiGroups: [""], resources: [secrets], resourceNames: [chancery-state], verbs: [get, patch]}
 - {apiGroups: [""], resources: [secrets], resourceNames: [chancery-state-notes], verbs: [get]}
+{{- if .Values.restoreFrom }}
+- {apiGroups: [""], resources: [secrets], resourceNames: {{ include "chancery.rowSecrets" . }}, verbs: [get, patch]}
+{{- end }}
 - {apiGroups: [coordination.k8s.io], resources: [leases], verbs: [create]}
 - {apiGroups: [coordination.k8s.io], resources: [leases], resourceNames: [chancery-state], verbs: [get]}
 {{- end }}
@@ -117,6 +120,7 @@ rules:
 {{- end }}
 {{- with $.Values.restoreFrom }}
 - {apiGroups: [""], resources: [secrets], resourceNames: [{{ quote . }}], verbs: [get, patch]}
+- {apiGroups: [""], resources: [secrets], resourceNames: {{ include "chancery.restoreParts" $ }}, verbs: [get]}
 {{- end }}
 {{- end }}
 ---

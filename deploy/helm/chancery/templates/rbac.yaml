@@ -13,6 +13,10 @@ metadata:
   namespace: {{ .Values.stateNamespace | quote }}
 rules:
 - {apiGroups: [""], resources: [secrets], resourceNames: [chancery-state, chancery-state-notes], verbs: [get, watch, patch]}
+- apiGroups: [""]
+  resources: [secrets]
+  resourceNames: {{ include "chancery.rowSecrets" . }}
+  verbs: [get, create, patch] # with names, create permits only server-side apply
 - {apiGroups: [coordination.k8s.io], resources: [leases], resourceNames: [chancery-state], verbs: [get, patch]}
 ---
 apiVersion: rbac.authorization.k8s.io/v1

@@ -93,6 +93,8 @@ bench: build tools ## each claim of speed against a floor or a peer in the same 
 	CHANCERY_BIN=$(CURDIR)/bin/chancery $(GO) run ./test/bench/node
 	CHANCERY_BIN=$(CURDIR)/bin/chancery $(GO) run ./test/bench/scale -pods 15000
 	CHANCERY_BIN=$(CURDIR)/bin/chancery $(GO) run ./test/bench/scale -pods 150000
+	for store in sqlite postgres kubernetes; do \
+		CHANCERY_BIN=$(CURDIR)/bin/chancery $(GO) run ./test/bench/machines -store $$store || exit; done
 	bash test/tools/install.sh spire-agent
 	CHANCERY_BIN=$(CURDIR)/bin/chancery $(GO) run ./test/bench/spire
 	$(GO) run ./test/bench/sds

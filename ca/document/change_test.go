@@ -22,7 +22,11 @@ func fill(v reflect.Value) {
 		v.Set(reflect.MakeMap(v.Type()))
 		one := reflect.New(v.Type().Elem()).Elem()
 		fill(one)
-		v.SetMapIndex(reflect.ValueOf("td"), one)
+		key := reflect.ValueOf("td")
+		if v.Type().Key().Kind() == reflect.Int {
+			key = reflect.ValueOf(7)
+		}
+		v.SetMapIndex(key, one)
 	case reflect.Struct:
 		if v.Type() == reflect.TypeFor[time.Time]() {
 			v.Set(reflect.ValueOf(time.Date(2026, 12, 1, 0, 0, 0, 0, time.UTC)))
@@ -36,7 +40,7 @@ func fill(v reflect.Value) {
 	case reflect.Bool:
 		v.SetBool(true)
 	case reflect.Uint8, reflect.Uint32, reflect.Uint64:
-		v.SetUint(7)
+		v.SetUint('7') // so that bytes are also valid JSON
 	case reflect.Int:
 		v.SetInt(7)
 	}

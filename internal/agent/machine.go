@@ -17,6 +17,7 @@ import (
 	"github.com/chancery-project/chancery/internal/sys"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/sds"
+	"github.com/chancery-project/chancery/trust"
 )
 
 // refusalNotEnrolled is csr.ReasonMachineUnknown. The agent does not import the server's package.

@@ -13,6 +13,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/csr/evidence"
+	"github.com/chancery-project/chancery/internal/capacity"
 	"github.com/chancery-project/chancery/internal/feed"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -70,6 +71,7 @@ type Hub struct {
 	end       sync.Once     // closes ending
 	naming    naming
 	jwt       jwtType
+	mesh      meshType
 	policies  *PolicyRegistry
 	onUnknown atomic.Pointer[func(trust.Domain)] // see OnUnknown
 
@@ -160,6 +162,10 @@ func New(c Config) *Hub {
 	}
 	h.naming = naming{
 		newServiceRegistry((*chanceryv1.SyncRequest).GetServices, h.naming.encodeService, c.Logger), c.Naming,
+	}
+	if c.Mesh != nil {
+		h.mesh = meshType{c.Mesh, newMeshIndex(c.Mesh, h.ending)}
+		capacity.Declare(c.Metrics, "mesh_topics", h.mesh.index.usage)
 	}
 	if c.Metrics != nil {
 		h.register(c.Metrics)

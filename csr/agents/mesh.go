@@ -1,9 +1,11 @@
 package agents
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"sync"
+	"time"
 
 	"google.golang.org/grpc/mem"
 	"google.golang.org/protobuf/encoding/protowire"
@@ -20,71 +22,131 @@ const (
 	fieldMeshValue    = 2
 	fieldMeshRestart  = 3
 	fieldMeshComplete = 4
+	fieldMeshPatch    = 5
+	fieldMeshAnswers  = 6
+	fieldMeshKept     = 7
+	fieldMeshLost     = 8
 )
 
-// meshType is the resource type for the mesh's destinations. A subscriber gets all of them, unless it is a machine:
-// machines get no proxy configuration. One that asks for pods also gets those of its cluster, and its node's name.
-type meshType struct{ table *feed.Table[[]byte] }
+// Rate limit for the requests that only change an agent's topics. A proxy's first connection waits for them.
+const (
+	interestRate  = 50
+	interestBurst = 50
+)
 
-func (meshType) check(*chanceryv1.SyncRequest) error { return nil }
+// meshType is the resource type for the mesh's destinations. A subscriber gets those of its topics, or all if it
+// names none. A machine gets none: machines get no proxy configuration. An agent that asks for pods also gets those of
+// its cluster, and its node's name.
+type meshType struct {
+	table *feed.Table[[]byte]
+	index *meshIndex
+}
+
+func (meshType) check(m *chanceryv1.SyncRequest) error { return checkInterest(m.GetMeshInterest()) }
+
+// takeInterest handles a request that has only an interest. The answer does not wait for resourceInterval.
+func (h *Hub) takeInterest(s *stream, m *chanceryv1.SyncRequest) error {
+	if err := checkInterest(m.GetMeshInterest()); err != nil {
+		return err
+	}
+	for _, sub := range s.subscribers {
+		if sub, ok := sub.(*meshStream); ok {
+			sub.subscribe(m)
+		}
+	}
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if s.paused = (time.Time{}); s.pending {
+		s.timer.Reset(0)
+	}
+	return nil
+}
 
 func (t meshType) open(s *stream, wake func()) subscriber {
 	if s.machine != nil || s.origin.Machine != "" {
 		t.table = nil
 	}
 	ctx, cancel := context.WithCancel(context.Background())
-	return &meshStream{table: t.table, origin: s.origin, wake: wake, ctx: ctx, cancel: cancel}
+	return &meshStream{meshType: t, place: s.place, origin: s.origin, wake: wake, ctx: ctx, cancel: cancel}
 }
 
 type meshStream struct {
-	table  *feed.Table[[]byte] // nil: nothing is sent
-	origin Origin
-	wake   func()
-	ctx    context.Context
-	cancel func()
+	meshType // without a table, nothing is sent
+	place    string
+	origin   Origin
+	wake     func()
+	ctx      context.Context
+	cancel   func()
 
 	mu         sync.Mutex // guards the rest
 	subscribed bool
 	pods       bool
-	version    uint64
-	queue      []meshItem // the changes of one update that are still to be sent
+	selection  *meshSelection // nil if the agent gets everything
+	version    uint64         // of the table, if it does
+	queue      []meshItem     // the changes of one update that are still to be sent
 }
 
-// meshItem is a change, or a marker if flag is set. It is encoded only when it is sent, because a table is long.
+// meshItem is a change or, without a key, a marker. It is encoded only when it is sent, because a table is long.
 type meshItem struct {
 	key   string
-	value []byte
-	flag  protowire.Number
+	value []byte           // for a marker, its other fields
+	field protowire.Number // of the marker or the value; 0 for fieldMeshValue
 }
 
 func (i meshItem) encode() []mem.Buffer {
-	if i.flag != 0 {
-		return meshFlag(i.flag)
+	inner := protowire.AppendVarint(protowire.AppendTag(nil, i.field, protowire.VarintType), 1)
+	if i.key != "" {
+		inner = protowire.AppendString(protowire.AppendTag(inner[:0], fieldMeshKey, protowire.BytesType), i.key)
+		inner = protowire.AppendTag(inner, cmp.Or(i.field, fieldMeshValue), protowire.BytesType)
+		inner = protowire.AppendVarint(inner, uint64(len(i.value)))
 	}
-	return meshChange(i.key, i.value)
+	head := protowire.AppendVarint(protowire.AppendTag(nil, fieldMesh, protowire.BytesType),
+		uint64(len(inner)+len(i.value)))
+	return []mem.Buffer{mem.SliceBuffer(append(head, inner...)), mem.SliceBuffer(i.value)}
 }
 
 func (s *meshStream) subscribe(m *chanceryv1.SyncRequest) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.subscribed || !m.GetMesh() || s.table == nil {
+	in := m.GetMeshInterest()
+	if s.table == nil || s.ctx.Err() != nil {
 		return
 	}
-	s.subscribed, s.pods = true, m.GetMeshPods()
-	go func() {
-		for {
-			changed := s.table.Changed()
-			s.wake()
-			select {
-			case <-changed:
-			case <-s.ctx.Done():
-				return
-			}
+	if !s.subscribed && m.GetMesh() {
+		if s.subscribed, s.pods = true, m.GetMeshPods(); in == nil {
+			go s.followAll()
+			return
 		}
-	}()
+		s.selection = s.index.open(s.place, s.origin, s.wake)
+	}
+	if in != nil && s.selection != nil && (in.GetAll() || !s.selection.update(in)) {
+		s.selection.close()
+		s.selection = nil
+		go s.followAll()
+	}
 }
 
-func (s *meshStream) Close() { s.cancel() }
+// followAll wakes the stream for every change.
+func (s *meshStream) followAll() {
+	for {
+		changed := s.table.Changed()
+		s.wake()
+		select {
+		case <-changed:
+		case <-s.ctx.Done():
+			return
+		}
+	}
+}
+
+func (s *meshStream) Close() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.cancel(); s.selection != nil {
+		s.selection.close()
+	}
+	s.subscribed, s.selection = false, nil
+}
 
 func (s *meshStream) Parts() mem.BufferSlice {
 	s.mu.Lock()
@@ -110,15 +172,18 @@ func (s *meshStream) Parts() mem.BufferSlice {
 }
 
 func (s *meshStream) refill() {
+	if s.selection != nil {
+		s.queue = s.selection.take()
+		return
+	}
 	u, _ := s.table.Since(s.version)
 	if s.queue = nil; u.Version == s.version {
 		return
 	}
 	if s.version = u.Version; u.Full {
-		s.queue = append(s.queue, meshItem{flag: fieldMeshRestart})
-		if s.pods && s.origin.Node != "" {
-			node, _ := json.Marshal(mesh.Resource{Node: s.origin.Node}) // a string cannot fail
-			s.queue = append(s.queue, meshItem{key: mesh.NodeKey, value: node})
+		s.queue = append(s.queue, meshItem{field: fieldMeshRestart})
+		if s.pods {
+			s.queue = append(s.queue, nodeItems(s.origin)...)
 		}
 	}
 	for key, value := range u.Put {
@@ -132,26 +197,27 @@ func (s *meshStream) refill() {
 		}
 	}
 	if len(s.queue) > 0 {
-		s.queue = append(s.queue, meshItem{flag: fieldMeshComplete})
+		s.queue = append(s.queue, meshItem{field: fieldMeshComplete})
 	}
 }
 
-// wants reports whether the agent gets a resource. One that authenticates with a certificate may have no known cluster.
+// wants reports whether the agent gets a resource.
 func (s *meshStream) wants(key string) bool {
 	at, isPod := mesh.ParsePodKey(key)
-	return !isPod || s.pods && (at.Cluster == "" || s.origin.Cluster == "" || at.Cluster == s.origin.Cluster)
+	return !isPod || s.pods && s.origin.seesPodsOf(at.Cluster)
 }
 
-func meshFlag(field protowire.Number) []mem.Buffer {
-	flag := protowire.AppendVarint(protowire.AppendTag(nil, field, protowire.VarintType), 1)
-	return []mem.Buffer{mem.SliceBuffer(protowire.AppendBytes(protowire.AppendTag(nil, fieldMesh, protowire.BytesType),
-		flag))}
+// seesPodsOf reports whether an agent gets the pods of a cluster. One that authenticates with a certificate may have no
+// known cluster.
+func (o Origin) seesPodsOf(cluster string) bool {
+	return cluster == "" || o.Cluster == "" || cluster == o.Cluster
 }
 
-func meshChange(key string, value []byte) []mem.Buffer {
-	inner := protowire.AppendString(protowire.AppendTag(nil, fieldMeshKey, protowire.BytesType), key)
-	inner = protowire.AppendVarint(protowire.AppendTag(inner, fieldMeshValue, protowire.BytesType), uint64(len(value)))
-	head := protowire.AppendVarint(protowire.AppendTag(nil, fieldMesh, protowire.BytesType),
-		uint64(len(inner)+len(value)))
-	return []mem.Buffer{mem.SliceBuffer(append(head, inner...)), mem.SliceBuffer(value)}
+// nodeItems returns the name of an agent's node, if it is known.
+func nodeItems(o Origin) []meshItem {
+	if o.Node == "" {
+		return nil
+	}
+	node, _ := json.Marshal(mesh.Resource{Node: o.Node}) // a string cannot fail
+	return []meshItem{{key: mesh.NodeKey, value: node}}
 }

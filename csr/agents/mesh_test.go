@@ -15,7 +15,7 @@ import (
 
 func TestMeshSpansUpdates(t *testing.T) {
 	var table feed.Table[[]byte]
-	s := meshType{&table}.open(new(stream), func() {})
+	s := meshType{table: &table}.open(new(stream), func() {})
 	defer s.Close()
 	next := func() (out string) {
 		u := new(chanceryv1.SyncUpdate)
@@ -55,7 +55,7 @@ func TestMachinesGetNoMeshTable(t *testing.T) {
 	var table feed.Table[[]byte]
 	table.Apply(map[string][]byte{"bank/ledger": []byte("{}")}, nil)
 	for machine, want := range map[string]bool{"": true, "ci": false} {
-		s := meshType{&table}.open(&stream{origin: Origin{Machine: machine}}, func() {})
+		s := meshType{table: &table}.open(&stream{origin: Origin{Machine: machine}}, func() {})
 		s.subscribe(&chanceryv1.SyncRequest{Mesh: true})
 		if got := bytes.Contains(s.Parts().Materialize(), []byte("bank/ledger")); got != want {
 			t.Errorf("machine %q got the table: %v; want %v", machine, got, want)
@@ -74,7 +74,7 @@ func TestPodsGoOnlyToAgentsOfTheirClusterThatAsk(t *testing.T) {
 		table.Apply(map[string][]byte{
 			"shop/cart": value, "pod:10.1.0.1": value, "pod:fd00::1@east": value, "pod:10.1.0.2@west": value,
 		}, nil)
-		s := meshType{&table}.open(&stream{origin: Origin{Cluster: "east", Node: "a"}}, func() {})
+		s := meshType{table: &table}.open(&stream{origin: Origin{Cluster: "east", Node: "a"}}, func() {})
 		defer s.Close()
 		s.subscribe(&chanceryv1.SyncRequest{Mesh: true, MeshPods: pods})
 		u := new(chanceryv1.SyncUpdate)

@@ -172,7 +172,8 @@ func (h *Hub) leave(s *stream) {
 
 // receive handles the agent's requests until the stream closes.
 func (h *Hub) receive(s *stream, consumers *evidence.Stream, g grpc.ServerStream) error {
-	pace := rate.NewLimiter(messageRate, messageBurst)
+	reports, interests := rate.NewLimiter(messageRate, messageBurst), rate.NewLimiter(interestRate, interestBurst)
+	pace := reports   // that of the last message
 	told := uint64(0) // the highest version passed to Seen from this stream
 	var unknown []string
 	sendingPods := false
@@ -184,6 +185,14 @@ func (h *Hub) receive(s *stream, consumers *evidence.Stream, g grpc.ServerStream
 		if err := g.RecvMsg(m); err != nil {
 			return err
 		}
+		if m.GetMeshInterest().GetAlone() {
+			if err := h.takeInterest(s, m); err != nil {
+				return err
+			}
+			pace = interests
+			continue
+		}
+		pace = reports
 		if err := h.take(s, m); err != nil {
 			return err
 		}

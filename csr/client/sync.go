@@ -225,6 +225,9 @@ func (c *Client) follow(ctx context.Context, conn *grpc.ClientConn, s SyncConfig
 	connected := c.config.Metrics.connected
 	for {
 		next, err := w.sendRequest()
+		if err == nil {
+			next.topics, err = w.sendInterest()
+		}
 		if err != nil {
 			return began, refusedBy(drain(updates, ended)) // Send's error does not give the reason
 		}
@@ -246,6 +249,7 @@ func (c *Client) follow(ctx context.Context, conn *grpc.ClientConn, s SyncConfig
 			w.retry()
 		case <-next.moved:
 		case <-next.subscriptions:
+		case <-next.topics:
 		case <-next.wait:
 			if s.servesMany() {
 				w.retry() // changes of the served SVIDs were not watched meanwhile
@@ -317,6 +321,7 @@ type wakeups struct {
 	changed       <-chan struct{} // served SVIDs
 	moved         <-chan struct{} // consumers
 	subscriptions <-chan struct{}
+	topics        <-chan struct{} // of the mesh
 	wait          <-chan time.Time
 }
 
@@ -358,7 +363,7 @@ func (w *syncStream) sendRequest() (next wakeups, err error) {
 	if err := w.stream.Send(w.state); err != nil {
 		return wakeups{}, err
 	}
-	w.state.Answers = nil
+	w.state.Answers, w.state.MeshInterest = nil, nil
 	w.sent, w.sentAt = proto.CloneOf(w.state), time.Now()
 	return next, nil
 }

@@ -76,6 +76,7 @@ type catalog struct {
 	blocked      map[netip.Addr]int
 	pods         map[mesh.PodAddress]*mesh.Pod
 	ranges       ranges
+	coverage     coverage
 	// delayed holds the destinations whose change of transport is being delayed; see clientDelay.
 	delayed     map[string]delay
 	delayedPods map[mesh.PodAddress]podDelay
@@ -113,7 +114,7 @@ func (c *catalog) apply(u feed.Update[*mesh.Resource]) {
 	if c.destinations == nil {
 		c.destinations, c.claims, c.delayed = map[string]*mesh.Destination{}, newClaims(), map[string]delay{}
 		c.pods, c.delayedPods = map[mesh.PodAddress]*mesh.Pod{}, map[mesh.PodAddress]podDelay{}
-		c.blocked = map[netip.Addr]int{}
+		c.blocked, c.coverage = map[netip.Addr]int{}, coverage{}
 	}
 	put, dirty, now := map[string]*entry{}, map[string]bool{}, time.Now()
 	if c.clusterName() == "" {
@@ -123,6 +124,11 @@ func (c *catalog) apply(u feed.Update[*mesh.Resource]) {
 		for name := range c.destinations {
 			if u.Put[name] == nil {
 				u.Removed = append(u.Removed, name)
+			}
+		}
+		for key := range c.coverage {
+			if u.Put[key] == nil {
+				u.Removed = append(u.Removed, key)
 			}
 		}
 		for a := range c.pods {
@@ -145,6 +151,10 @@ func (c *catalog) apply(u feed.Update[*mesh.Resource]) {
 			c.setPod(a, nil, now)
 			continue
 		}
+		if mesh.IsMark(name) {
+			c.setMark(name, false)
+			continue
+		}
 		if name == mesh.SettingsKey {
 			put[name] = &entry{settings: new(mesh.Settings)}
 			continue
@@ -159,6 +169,8 @@ func (c *catalog) apply(u feed.Update[*mesh.Resource]) {
 			c.set(name, c.delay(name, r.Destination, now), dirty)
 		} else if a, ok := mesh.ParsePodKey(name); ok {
 			c.setPod(a, r.Pod, now)
+		} else if mesh.IsMark(name) {
+			c.setMark(name, true)
 		}
 	}
 	for a, d := range c.delayedPods {

@@ -21,12 +21,18 @@ const (
 	maxLoadBytes, minLoadBytes = 8 << 20, 512 << 10
 	// maxFreshLoads is the number of addresses that are taken in before they are answered.
 	maxFreshLoads = 64
+	// maxPendingLoads is the number of addresses that may wait for a server.
+	maxPendingLoads = 256
 )
 
 // demand holds the addresses that an on-demand proxy has dialed. The stream's mutex guards it.
 type demand struct {
 	loads map[key]*load // by the key of the address's text
 	fresh []*load       // those that must be built
+	// restored are the addresses that the proxy had when it connected, until the catalog knows them.
+	restored []netip.Addr
+	// pending counts the loads that wait for a server.
+	pending int
 	// The totals of the loads that are built.
 	unknown, bytes int
 	// sweep is set when it is time to look for unused loads.
@@ -55,6 +61,15 @@ func (d *demand) touch(a netip.AddrPort, inner bool) bool {
 		l.from.style, d.fresh = nil, append(d.fresh, l)
 	}
 	return build
+}
+
+func (d *demand) setPending(l *load, pending bool) {
+	if pending && !l.pending {
+		d.pending++
+	} else if !pending && l.pending {
+		d.pending--
+	}
+	l.pending = pending
 }
 
 func (d *demand) count(l *load, n int) {
@@ -90,7 +105,8 @@ func (s *stream) want(ctx context.Context, a netip.AddrPort, inner bool) error {
 		s.mu.Lock()
 		room := d.room.Next()
 		full := d.loads[keyOf(a.String())] == nil &&
-			(len(d.fresh) >= maxFreshLoads || d.unknown > 2*maxUnknownLoads || d.bytes > d.maxBytes()*5/4)
+			(len(d.fresh) >= maxFreshLoads || d.unknown > 2*maxUnknownLoads || d.bytes > d.maxBytes()*5/4 ||
+				d.pending >= maxPendingLoads && s.server.catalog.find("", a).pending)
 		if !full && d.touch(a, inner) {
 			s.wakeUp()
 		}
@@ -113,6 +129,7 @@ func (s *stream) restoreLoads(versions map[string]string) {
 	for name, version := range versions {
 		if a, inner, ok := parseClusterName(name); ok && len(s.demand.loads) < s.demand.maxBytes()/loadBytes {
 			s.demand.touch(a, inner)
+			s.demand.restored = append(s.demand.restored, a.Addr())
 			s.clusters.held[name] = version
 		}
 	}
@@ -123,7 +140,7 @@ func (s *stream) refresh(differ func(old, next *resources)) {
 	d, o := s.demand, &s.own
 	defer d.room.Notify()
 	s.drop(differ)
-	due := d.fresh
+	due := slices.DeleteFunc(d.fresh, func(l *load) bool { return !l.held }) // a pending one may have been dropped
 	d.fresh = nil
 	stale := s.ownStale || d.catalog == nil
 	select {
@@ -164,7 +181,9 @@ func (s *stream) refresh(differ func(old, next *resources)) {
 	}
 	named := o.namedPorts()
 	for _, l := range due {
-		if from := s.sourceOf(l.address, named); from != l.from {
+		// Without an answer, connections wait, or use the clusters that the proxy has.
+		from := s.sourceOf(l.address, named)
+		if d.setPending(l, from.pending); !from.pending && from != l.from {
 			rebuild(l, from, "")
 		}
 	}
@@ -205,10 +224,15 @@ func (s *stream) drop(differ func(old, next *resources)) {
 			slices.ContainsFunc(l.current().clusters, func(r *resource) bool { return unanswered[r.Name] })
 		// Going somewhat below a limit spares the next addresses this work.
 		excess := crowded && (d.bytes > d.maxBytes()*7/8 || !l.from.known() && d.unknown > maxUnknownLoads*7/8)
-		if l.from.style != nil && !awaited && (excess || idle > s.server.cfg.KeepUnused) {
+		if l.pending && l.resources == nil {
+			excess = d.pending > maxPendingLoads/2 && idle > lookupTimeout
+		}
+		if (l.from.style != nil || l.pending) && !awaited && (excess || idle > s.server.cfg.KeepUnused) {
 			d.count(l, -1)
+			d.setPending(l, false)
+			s.release(l)
 			delete(d.loads, keyOf(l.address.String()))
-			differ(l.resources, none)
+			differ(l.current(), none)
 		}
 	}
 }

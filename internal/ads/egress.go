@@ -20,7 +20,7 @@ import (
 
 // needsExternal reports whether the proxy's own resources depend on an external destination.
 func (o *own) needsExternal(d *mesh.Destination) bool {
-	return d.External != nil && (len(d.External.ServedBy(o.client)) > 0 || o.proxy.captured() && dialedByName(d))
+	return d.External != nil && (len(d.External.ServedBy(o.client)) > 0 || o.proxy.captured() && d.DialedByName())
 }
 
 // egressPort returns the port on which the proxy serves as the egress, or 0.

@@ -89,11 +89,6 @@ func rewriteHost(m *hcmv3.HttpConnectionManager) {
 		&routev3.RouteAction_AutoHostRewrite{AutoHostRewrite: wrapperspb.Bool(true)}
 }
 
-// dialedByName reports whether clients reach a destination at addresses that only DNS knows.
-func dialedByName(d *mesh.Destination) bool {
-	return d.External != nil && len(d.Addresses) == 0 && len(d.Hosts) > 0
-}
-
 // namedListeners returns a listener for each port of the destinations that are dialed by name. It gets the captured
 // connections to that port that no other listener takes.
 func (o *own) namedListeners() (all []*listenerv3.Listener) {
@@ -108,7 +103,7 @@ func (o *own) namedListeners() (all []*listenerv3.Listener) {
 func (o *own) namedPorts() map[uint16][]*mesh.Destination {
 	byPort := map[uint16][]*mesh.Destination{}
 	for _, name := range slices.Sorted(maps.Keys(o.related)) {
-		if d := o.related[name]; dialedByName(d) {
+		if d := o.related[name]; d.DialedByName() {
 			for _, p := range d.Ports {
 				byPort[p.Number] = append(byPort[p.Number], d)
 			}

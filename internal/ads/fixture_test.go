@@ -64,6 +64,7 @@ type agent struct {
 	metrics      *prometheus.Registry
 	stop         func()
 	keepUnused   time.Duration // for the next start
+	topics       ads.Topics    // likewise
 }
 
 func newAgent(t *testing.T, ca *pkitest.CA, account string, table *mesh.Table) *agent {
@@ -87,7 +88,7 @@ func (a *agent) start(table *mesh.Table) {
 		Attest: func(context.Context, sds.Peer) (*rbac.Workload, error) { return a.policies, nil },
 	}))
 	a.Server = ads.New(ads.Config{
-		Cluster: "east", KeepUnused: a.keepUnused, Beside: []ads.Service{filters},
+		Cluster: "east", KeepUnused: a.keepUnused, Topics: a.topics, Beside: []ads.Service{filters},
 		Table: func() *mesh.Table { return table }, Logger: logger, Metrics: a.metrics,
 		Attest: func(context.Context) (*ads.Workload, error) {
 			return &ads.Workload{

@@ -21,6 +21,8 @@ type load struct {
 	pin     affinity
 	// inner is set once an internal listener may use the address. Its connections outlive a change of protocol.
 	inner bool
+	// held is set while the agent subscribes to the address for this load, and pending while that is not answered.
+	held, pending bool
 
 	from      source
 	resources *resources

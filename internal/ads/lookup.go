@@ -18,6 +18,8 @@ type match struct {
 	dialed
 	// blocked marks an unknown address that must not pass through.
 	blocked bool
+	// pending marks an address about which no server has answered. The other fields are then empty.
+	pending bool
 }
 
 // known reports whether a destination or a pod has the address.
@@ -30,6 +32,9 @@ func (c *catalog) changed() <-chan struct{} { return c.applied.Next() }
 func (c *catalog) find(namespace string, a netip.AddrPort) match {
 	c.mu.RLock()
 	defer c.mu.RUnlock()
+	if !c.coverage.decides(a.Addr()) {
+		return match{pending: true}
+	}
 	m := match{dialed: dialed{address: a, port: a.Port(), direct: true}}
 	list := c.claims.shared[a]
 	if len(list) == 0 {

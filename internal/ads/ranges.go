@@ -4,15 +4,14 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
+
+	"github.com/chancery-project/chancery/internal/mesh"
 )
 
 // Envoy remembers every name that it has asked for. So that a client of the internet does not make it grow, a proxy
 // asks only about the addresses that are not public, and about the public ranges in which the mesh has an address.
-const (
-	rangeBits4, rangeBits6 = 16, 32
-	// maxRanges is the number of public ranges beyond which a proxy asks about every address.
-	maxRanges = 1024
-)
+// Beyond maxRanges of those, it asks about every address.
+const maxRanges = 1024
 
 var (
 	// privateRanges are all that are not global unicast on the internet (RFC 6890).
@@ -42,9 +41,13 @@ func (r *ranges) add(ip netip.Addr, n int) {
 	if !ip.IsValid() || slices.ContainsFunc(privateRanges, func(p netip.Prefix) bool { return p.Contains(ip) }) {
 		return
 	}
-	p := netip.PrefixFrom(ip, rangeBits6).Masked()
-	if ip.Is4() {
-		p = netip.PrefixFrom(ip, rangeBits4).Masked()
+	r.addRange(mesh.RangeOf(ip), n)
+}
+
+// addRange counts a result of mesh.RangeOf n more times, unless all of it is private.
+func (r *ranges) addRange(p netip.Prefix, n int) {
+	if slices.ContainsFunc(privateRanges, func(o netip.Prefix) bool { return o.Bits() <= p.Bits() && o.Overlaps(p) }) {
+		return
 	}
 	if r.counts == nil {
 		r.counts = map[netip.Prefix]int{}

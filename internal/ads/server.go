@@ -47,6 +47,8 @@ type Config struct {
 	Attest func(context.Context) (*Workload, error)
 	// Table is called when the first proxy connects.
 	Table func() *mesh.Table
+	// Topics is told what the table must cover. It may be nil if the table is never partial.
+	Topics Topics
 	// Cluster is the name of the agent's cluster. It may be empty if the table has only one.
 	Cluster string
 	// KeepUnused is how long a proxy keeps a destination to which it has no connection. The default is 15 minutes.
@@ -82,6 +84,9 @@ type Server struct {
 func New(cfg Config) *Server {
 	if cfg.Logger == nil {
 		cfg.Logger = slog.New(slog.DiscardHandler)
+	}
+	if cfg.Topics == nil {
+		cfg.Topics = noTopics{}
 	}
 	cfg.KeepUnused = cmp.Or(cfg.KeepUnused, defaultKeepUnused)
 	s := &Server{cfg: cfg, needed: make(chan struct{}), streams: map[*stream]bool{}, onDemand: map[proxyID]*stream{}}
@@ -188,6 +193,7 @@ func (s *Server) DeltaAggregatedResources(conn deltaConn) error {
 	if st.own.proxy = proxy; proxy.onDemand() {
 		defer s.attach(st, first.GetNode())()
 	}
+	defer st.releaseTopics()
 	return st.serve(conn, first, started)
 }
 

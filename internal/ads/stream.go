@@ -26,6 +26,8 @@ import (
 const (
 	maxEndpointSubscriptions = 200_000
 	maxRejections            = 5
+
+	waitsForMesh = "the mesh's services"
 )
 
 var errTooManyNames = status.Errorf(codes.ResourceExhausted, "more than %d EDS names", maxEndpointSubscriptions)
@@ -67,6 +69,7 @@ type stream struct {
 	style    *style
 	version  uint64 // of the catalog
 	sent     map[key]*resources
+	topics   ownTopics
 	demand   *demand // nil unless the proxy is on demand
 }
 
@@ -110,7 +113,7 @@ func (s *stream) serve(conn deltaConn, first *discoveryv3.DeltaDiscoveryRequest,
 			s.server.pushes.WithLabelValues(s.subscription(r.TypeUrl).kind).Inc()
 		}
 		// Only this goroutine writes these. A client that does not begin with clusters is not a starting Envoy.
-		if s.listeners.started || !s.clusters.started {
+		if s.listeners.started || !s.clusters.started && s.waitsFor == "" {
 			started()
 		}
 		select {
@@ -299,7 +302,7 @@ func (s *stream) poll() (is state, changed inputs) {
 	case is.policies == nil:
 		s.waitsFor = "policies"
 	case !s.server.catalog.known():
-		s.waitsFor = "the mesh's services"
+		s.waitsFor = waitsForMesh
 	default:
 		s.waitsFor = ""
 	}
@@ -330,6 +333,14 @@ func (s *stream) awaitData(ctx context.Context) error {
 func (s *stream) read() (u feed.Update[*entry], changed inputs) {
 	is, changed := s.poll()
 	if s.waitsFor != "" {
+		return u, changed
+	}
+	s.holdTopics(is)
+	c := &s.server.catalog
+	c.mu.RLock() // so that the changes are those of the state that is checked
+	defer c.mu.RUnlock()
+	if !s.covered() {
+		s.waitsFor, changed.catalog = waitsForMesh, c.changed()
 		return u, changed
 	}
 	o, client, policies, trust := &s.own, is.client, is.policies, is.trust
@@ -383,7 +394,7 @@ func (s *stream) follow(u feed.Update[*entry], differ func(old, next *resources)
 		switch {
 		case e.settings != nil:
 			o.settings, s.ownStale = *e.settings, true
-		case s.style.captured || o.dials(name) || s.demand != nil && dialedByName(e.destination):
+		case s.style.captured || o.dials(name) || s.demand != nil && e.destination.DialedByName():
 			set(name, e.destination, e.resourcesFor(o.client, s.style))
 		default:
 			set(name, e.destination, none)

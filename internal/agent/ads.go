@@ -9,6 +9,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/chancery-project/chancery/internal/ads"
+	"github.com/chancery-project/chancery/internal/capacity"
 	"github.com/chancery-project/chancery/internal/mesh"
 	"github.com/chancery-project/chancery/sds"
 	"github.com/chancery-project/chancery/sds/socket"
@@ -23,8 +24,9 @@ func (s *Settings) addADS(
 	for _, service := range c.Also {
 		beside = append(beside, service)
 	}
+	capacity.Declare(reg, "agent_mesh_topics", table.topics.usage)
 	server := ads.New(ads.Config{
-		Table: table.Follow, Cluster: s.Cluster, Logger: logger, Metrics: reg, Beside: beside,
+		Table: table.Follow, Topics: &table.topics, Cluster: s.Cluster, Logger: logger, Metrics: reg, Beside: beside,
 		Attest: func(ctx context.Context) (*ads.Workload, error) {
 			peer, ok := socket.PeerOf(ctx)
 			if !ok {

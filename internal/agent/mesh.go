@@ -2,30 +2,43 @@ package agent
 
 import (
 	"encoding/json"
+	"fmt"
 	"log/slog"
 	"reflect"
 	"sync"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/internal/feed"
 	"github.com/chancery-project/chancery/internal/mesh"
 )
 
-// meshTable receives the mesh's destinations from servers. It subscribes only once a proxy asks for them, and keeps
+// maxMeshValue is the size of the largest resource that a server sends.
+const maxMeshValue = 4 << 20
+
+// meshTable receives the mesh's destinations from servers. It subscribes only to those that proxies ask for, and keeps
 // the last ones while no server answers.
 type meshTable struct {
 	logger *slog.Logger
 	table  mesh.Table
+	topics meshTopics
 	once   sync.Once
 	wanted chan struct{} // closed by Follow
 
-	mu      sync.Mutex                // guards the rest
-	pending map[string]*mesh.Resource // of an incomplete update; nil for a removal
-	pods    map[string]*mesh.Resource // those in pending by their JSON, which the pods of a workload share
-	reset   bool                      // pending replaces the table
+	mu       sync.Mutex // guards the rest
+	session  meshSession
+	serial   uint64              // of the last interest
+	answered map[mesh.Topic]bool // the topics that the table covers, if it is partial
+	values   map[string][]byte   // the JSON of its resources then, for patches and digests
+
+	pending  map[string]*mesh.Resource // of an incomplete update; nil for a removal
+	received map[string][]byte         // their JSON
+	broken   error                     // why it cannot be applied
+	pods     map[string]*mesh.Resource // those in pending by their JSON, which the pods of a workload share
+	reset    bool                      // pending replaces the table
 }
 
 func newMeshTable(logger *slog.Logger) *meshTable {
-	t := &meshTable{logger: logger, wanted: make(chan struct{})}
+	t := &meshTable{logger: logger, wanted: make(chan struct{}), values: map[string][]byte{}}
 	t.begin(false)
 	return t
 }
@@ -33,6 +46,7 @@ func newMeshTable(logger *slog.Logger) *meshTable {
 // begin starts an update.
 func (t *meshTable) begin(reset bool) {
 	t.pending, t.pods, t.reset = map[string]*mesh.Resource{}, map[string]*mesh.Resource{}, reset
+	t.received, t.broken = map[string][]byte{}, nil
 }
 
 // Follow returns the table, and subscribes to it.
@@ -51,25 +65,68 @@ func (t *meshTable) Take(changes []*chanceryv1.MeshChange) {
 	for _, c := range changes {
 		switch {
 		case c.GetRestart():
+			t.session = meshSession{whole: true}
 			t.begin(true)
+		case c.GetLost():
+			t.session = meshSession{selective: true, lost: true}
+			t.begin(false)
 		case c.GetComplete():
-			t.commit()
-		case len(c.GetValue()) == 0:
-			t.pending[c.GetKey()] = nil
-		case t.pods[string(c.GetValue())] != nil:
-			t.pending[c.GetKey()] = t.pods[string(c.GetValue())]
-		default:
-			r := new(mesh.Resource)
-			if err := json.Unmarshal(c.GetValue(), r); err != nil {
-				t.logger.Warn("a server sent an invalid destination; keeping the previous one", "name", c.GetKey(),
-					"reason", err.Error())
-				r, _ = t.table.Get(c.GetKey())
-			} else if r.Pod != nil {
-				t.pods[string(c.GetValue())] = r
+			t.complete(c)
+		case len(c.GetPatch()) > 0:
+			if value, err := feed.Patch(t.values[c.GetKey()], c.GetPatch(), maxMeshValue); err != nil {
+				t.broken = fmt.Errorf("%s: %w", c.GetKey(), err)
+			} else {
+				t.put(c.GetKey(), value)
 			}
-			t.pending[c.GetKey()] = r
+		default:
+			t.put(c.GetKey(), c.GetValue())
 		}
 	}
+}
+
+// put adds a resource to the pending update or, without a value, its removal.
+func (t *meshTable) put(key string, value []byte) {
+	if !t.session.whole {
+		t.received[key] = value
+	}
+	r := t.pods[string(value)]
+	if r == nil && len(value) > 0 {
+		r = new(mesh.Resource)
+		if err := json.Unmarshal(value, r); err != nil {
+			t.logger.Warn("a server sent an invalid destination; keeping the previous one", "name", key,
+				"reason", err.Error())
+			r, _ = t.table.Get(key)
+		} else if r.Pod != nil {
+			t.pods[string(value)] = r
+		}
+	}
+	t.pending[key] = r
+}
+
+// complete ends the pending update.
+func (t *meshTable) complete(c *chanceryv1.MeshChange) {
+	defer t.begin(false)
+	s := &t.session
+	answer := s.asked != nil && c.GetAnswers() == s.asked.GetSerial()
+	switch {
+	case s.lost && !answer: // sent before the restart
+		return
+	case t.broken != nil:
+		t.logger.Warn("a server sent an invalid change of a destination; subscribing again", "reason", t.broken.Error())
+		t.session = meshSession{selective: true, lost: true}
+		return
+	case answer:
+		t.settle(c.GetKept())
+	}
+	if t.reset {
+		t.values = map[string][]byte{}
+	}
+	for key, value := range t.received {
+		if t.values[key] = value; len(value) == 0 {
+			delete(t.values, key)
+		}
+	}
+	t.commit()
 }
 
 // commit applies what differs, so that a new server with the same data changes nothing for proxies.
@@ -93,5 +150,4 @@ func (t *meshTable) commit() {
 		}
 	}
 	t.table.Apply(t.pending, removed)
-	t.begin(false)
 }

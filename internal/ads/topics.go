@@ -1,0 +1,139 @@
+package ads
+
+import (
+	"maps"
+	"net/netip"
+	"slices"
+
+	"github.com/chancery-project/chancery/internal/mesh"
+	"github.com/chancery-project/chancery/policy"
+)
+
+// Topics learns which parts of the mesh proxies use. Each Hold is followed by one Release.
+type Topics interface {
+	Hold(mesh.Topic)
+	// Release also names the namespace of the proxy.
+	Release(t mesh.Topic, namespace string)
+}
+
+type noTopics struct{}
+
+func (noTopics) Hold(mesh.Topic)            {}
+func (noTopics) Release(mesh.Topic, string) {}
+
+// coverage is what the catalog knows about the parts of the mesh that it lacks.
+type coverage map[string]bool // by the keys for which mesh.IsMark holds
+
+// has reports whether the catalog has all resources of a topic.
+func (c coverage) has(t mesh.Topic) bool { return !c[mesh.PartialKey] || c[t.Key()] }
+
+// decides reports whether the catalog knows what has an address. It needs no server for one outside the mesh's ranges.
+func (c coverage) decides(ip netip.Addr) bool {
+	return c.has(mesh.AddressTopic(ip)) || !c[mesh.RangeKey(mesh.RangeOf(ip))]
+}
+
+// setMark adds or removes a key for which mesh.IsMark holds.
+func (c *catalog) setMark(key string, present bool) {
+	if c.coverage[key] == present {
+		return
+	}
+	n := 1
+	if c.coverage[key] = present; !present {
+		delete(c.coverage, key)
+		n = -1
+	}
+	if p, ok := mesh.ParseRangeKey(key); ok {
+		c.ranges.addRange(p, n)
+	}
+}
+
+// ownTopics are the topics of a proxy's own resources.
+type ownTopics struct {
+	held []mesh.Topic
+	// What they were derived from.
+	namespace, account string
+	policies           *policy.Effective
+}
+
+// topics returns the topics of the destinations for which relates can hold, and of those that the proxy gets unasked.
+func (p *Proxy) topics(client mesh.Client, policies *policy.Effective) []mesh.Topic {
+	if p.captured() && !p.onDemand() {
+		return []mesh.Topic{mesh.AllDestinations}
+	}
+	all := []mesh.Topic{mesh.EgressTopic(client.Namespace, client.ServiceAccount)}
+	if p.captured() {
+		all = append(all, mesh.DialedByName)
+	}
+	for _, ip := range p.IPs {
+		all = append(all, mesh.EndpointTopic(client.Namespace, ip))
+	}
+	for _, out := range p.Outbound {
+		all = append(all, mesh.NameTopic(out.Destination))
+	}
+	for provider := range maps.Values(policies.Set().Mesh.Providers) {
+		all = append(all, mesh.HostTopic(providerHost(provider)))
+	}
+	return all
+}
+
+// holdTopics subscribes to what the proxy needs before it can be updated.
+func (s *stream) holdTopics(is state) {
+	t, topics := &s.topics, s.server.cfg.Topics
+	if t.policies != is.policies || t.namespace != is.client.Namespace || t.account != is.client.ServiceAccount {
+		next := ownTopics{s.own.proxy.topics(is.client, is.policies), is.client.Namespace, is.client.ServiceAccount,
+			is.policies}
+		for _, topic := range next.held {
+			topics.Hold(topic)
+		}
+		for _, topic := range t.held {
+			topics.Release(topic, t.namespace)
+		}
+		*t = next
+	}
+	if s.demand == nil {
+		return
+	}
+	for _, l := range s.demand.fresh {
+		if !l.held {
+			l.held = true
+			topics.Hold(mesh.AddressTopic(l.address.Addr()))
+		}
+	}
+}
+
+// release ends a load's subscription.
+func (s *stream) release(l *load) {
+	if l.held {
+		l.held = false
+		s.server.cfg.Topics.Release(mesh.AddressTopic(l.address.Addr()), s.topics.namespace)
+	}
+}
+
+// releaseTopics ends all subscriptions, after the last update.
+func (s *stream) releaseTopics() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, topic := range s.topics.held {
+		s.server.cfg.Topics.Release(topic, s.topics.namespace)
+	}
+	for _, l := range s.loads() {
+		s.release(l)
+	}
+}
+
+// covered reports whether the catalog has all that the proxy's own resources need, and knows the addresses that the
+// proxy had when it connected: the first response removes each cluster that it does not confirm. The caller holds the
+// catalog's lock.
+func (s *stream) covered() bool {
+	c := s.server.catalog.coverage
+	if slices.ContainsFunc(s.topics.held, func(t mesh.Topic) bool { return !c.has(t) }) {
+		return false
+	}
+	if d := s.demand; d != nil {
+		if d.restored = slices.DeleteFunc(d.restored, c.decides); len(d.restored) > 0 {
+			return false
+		}
+		d.restored = nil
+	}
+	return true
+}

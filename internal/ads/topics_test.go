@@ -1,0 +1,105 @@
+package ads
+
+import (
+	"context"
+	"net/netip"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/chancery-project/chancery/internal/feed"
+	"github.com/chancery-project/chancery/internal/mesh"
+	"github.com/chancery-project/chancery/internal/pki/pkitest"
+	"github.com/chancery-project/chancery/policy"
+)
+
+type countedTopics map[mesh.Topic]int
+
+func (c countedTopics) Hold(t mesh.Topic) { c[t]++ }
+
+func (c countedTopics) Release(t mesh.Topic, _ string) {
+	if c[t]--; c[t] == 0 {
+		delete(c, t)
+	}
+}
+
+func TestAddressesThatWaitForAServerAreBounded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, update := onDemandStream(t)
+		held := countedTopics{}
+		s.server.cfg.Topics = held
+		update(true)
+		marks := map[string]*mesh.Resource{
+			mesh.PartialKey: {}, mesh.RangeKey(mesh.RangeOf(podIP)): {}, mesh.AddressTopic(podIP).Key(): {},
+		}
+		for topic := range held {
+			marks[topic.Key()] = new(mesh.Resource)
+		}
+		s.server.catalog.apply(feed.Update[*mesh.Resource]{Put: marks})
+		own, clusters := len(held), len(s.clusters.held)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		n := 0
+		for ip := podIP.Next(); n < 1000 && s.want(ctx, netip.AddrPortFrom(ip, 80), false) == nil; ip = ip.Next() {
+			n++
+			update(true)
+		}
+		if n != maxPendingLoads || len(held) != own+n || len(s.clusters.held) != clusters {
+			t.Errorf("%d addresses were taken in, with %d topics and %d clusters", n, len(held)-own,
+				len(s.clusters.held)-clusters)
+		}
+		answered := netip.AddrPortFrom(podIP, 80)
+		if err := s.want(ctx, answered, false); err != nil {
+			t.Errorf("an answered address had to wait: %v", err)
+		}
+		time.Sleep(lookupTimeout + time.Second)
+		s.demand.sweep = true
+		if update(true); s.demand.pending != maxPendingLoads/2 || s.clusters.held[answered.String()] == "" {
+			t.Errorf("%d addresses wait after the timeout; clusters: %v", s.demand.pending, s.clusters.held)
+		}
+		if s.releaseTopics(); len(held) > 0 {
+			t.Errorf("%d topics are held after the stream", len(held))
+		}
+	})
+}
+
+func TestAProxysTopicsSelectEachRelatedDestination(t *testing.T) {
+	client := mesh.Client{Namespace: "shop", ServiceAccount: "egress"}
+	policies := pkitest.Must(policy.NewEffective(&policy.Set{
+		Workload: policy.Workload{Namespace: "shop"}, Peer: policy.PeerModes{Mode: policy.Permissive},
+		Mesh: policy.Mesh{RootNamespace: "istio-system", TrustDomains: []string{"td"}, Paths: policy.PathBase,
+			Providers: map[string]policy.Provider{"p": {Type: "grpc", Service: "auth/authz.example", Port: 1}}},
+	}))
+	ips, served := []netip.Addr{podIP}, []mesh.Port{{Endpoints: []mesh.Endpoint{{Address: podIP.String()}}}}
+	for _, p := range []*Proxy{{IPs: ips, OnDemand: true}, {IPs: ips, Outbound: []Outbound{{Destination: "bank/db"}}}} {
+		o, topics := own{proxy: p, client: client, policies: policies}, p.topics(client, policies)
+		for _, d := range []*mesh.Destination{
+			{Name: "bank/db"}, {Name: "shop/own", Ports: served}, {Name: "bank/foreign", Ports: served},
+			{Name: "auth/authz", Hosts: []string{"authz", "authz.example"}},
+			{Name: "x/named", Hosts: []string{"example.org"}, External: new(mesh.External)},
+			{Name: "x/served", External: &mesh.External{
+				Backends: []mesh.Backend{{}}, Egress: &mesh.Egress{Namespace: "shop", ServiceAccount: "egress"},
+			}},
+		} {
+			selected := slices.ContainsFunc(d.Topics(), func(t mesh.Topic) bool { return slices.Contains(topics, t) })
+			if selected != o.relates(d) {
+				t.Errorf("on demand %v: %s is selected: %v", p.OnDemand, d.Name, selected)
+			}
+		}
+	}
+	if topics := new(Proxy).topics(client, policies); !slices.Contains(topics, mesh.AllDestinations) {
+		t.Error("a proxy with the released bootstrap would lack destinations")
+	}
+}
+
+// A range that starts with private addresses may also have public ones.
+func TestPartlyPrivateRangesAreAskedAbout(t *testing.T) {
+	var r ranges
+	for _, p := range prefixes("10.1.0.0/16", "192.0.0.0/16", "192.168.0.0/16", "fd00::/32") {
+		r.addRange(p, 1)
+	}
+	if r.settle(); !slices.Equal(r.list, prefixes("192.0.0.0/16")) {
+		t.Errorf("got %v", r.list)
+	}
+}

@@ -39,13 +39,19 @@ func simulateAgent(node int, started func()) {
 	stream := must(chanceryv1.NewIssuanceClient(dial()).Sync(ctx, grpc.WaitForReady(true)))
 	table, until := sha256.Sum256(fmt.Append(nil, node)), timestamppb.New(time.Now().Add(time.Hour))
 	m := &chanceryv1.SyncRequest{
-		Reads: 3, Node: true, Mesh: *mesh && node < *meshAgents,
+		Reads: 3, Node: true, Mesh: *mesh,
 		Consumers: &chanceryv1.ConsumersState{Agent: table[:16], Until: until},
+	}
+	var topics *subscription
+	if m.Mesh && node >= *meshAgents {
+		topics = &subscription{node: node}
+		m.MeshPods, m.MeshInterest = true, topics.interest()
 	}
 	var sent *chanceryv1.SyncRequest
 	for complete, sets := !m.Mesh, 0; ; {
 		if !proto.Equal(m, sent) {
 			_ = stream.Send(m) // Recv returns the error
+			m.MeshInterest = nil
 			sent = proto.CloneOf(m)
 		}
 		u, err := stream.Recv()
@@ -62,6 +68,11 @@ func simulateAgent(node int, started func()) {
 		sets += len(u.GetPolicies())
 		policySets.Add(int64(len(u.GetPolicies())))
 		complete = complete || slices.ContainsFunc(u.GetMesh(), (*chanceryv1.MeshChange).GetComplete)
+		if topics != nil {
+			if in := topics.take(u); in != nil {
+				_ = stream.Send(&chanceryv1.SyncRequest{MeshInterest: in})
+			}
+		}
 		if list := u.GetNode().GetPods(); len(list) > 0 {
 			subscriptions.Add(int64(len(list) - len(m.Workloads)))
 			m.Served, m.Workloads = nil, nil

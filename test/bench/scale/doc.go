@@ -5,5 +5,7 @@
 // node agents report an SVID for each pod, but request none. Memory is anonymous resident memory, which a container's
 // limit cannot reclaim. The server sees the limit of -limit in its control group, but nothing enforces it.
 //
+// With -proxies, it also measures a real node agent whose simulated proxies each call -dials Services.
+//
 // It runs in new network and mount namespaces, so it needs Linux, ip, and root or user namespaces.
 package main

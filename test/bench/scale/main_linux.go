@@ -26,7 +26,9 @@ var (
 	policies    = flag.Int("policies", 0, "AuthorizationPolicies, at most one for each Service")
 	mesh        = flag.Bool("mesh", true, "enable the mesh")
 	agents      = flag.Int("agents", -1, "simulated node agents (default: a third of the nodes)")
-	meshAgents  = flag.Int("mesh-agents", 10, "how many of them subscribe to all destinations")
+	meshAgents  = flag.Int("whole-mesh", 0, "how many of them subscribe to all destinations, as released ones do")
+	proxies     = flag.Int("proxies", 0, "simulated proxies of a real node agent")
+	dials       = flag.Int("dials", 3, "Services that each pod calls")
 	churn       = flag.Int("churn", 1000, "pods to replace, at 100 a second")
 	limit       = flag.Int64("limit", 512, "the memory limit that the server sees, in MiB; 0 for none")
 	guard       = flag.Int64("guard", 4000, "stop if a process exceeds this many MiB")
@@ -54,6 +56,9 @@ func write(name, format string, args ...any) (path string) {
 }
 
 func main() {
+	if len(os.Args) == 2 && os.Args[1] == connectCommand {
+		connectSocket()
+	}
 	runtime.LockOSThread() // children end with the thread that started them
 	flag.Parse()
 	if os.Getenv("SCALE_INSIDE") == "" {
@@ -126,6 +131,7 @@ policy: {clusters: [{name: Kubernetes, status: none}]}
 
 func run() {
 	*services, *namespaces = cmp.Or(*services, max(1, *pods/15)), cmp.Or(*namespaces, max(1, *pods/75))
+	lastNodePods = *proxies
 	makeCluster()
 	if *agents < 0 {
 		*agents = (nodes + 2) / 3
@@ -161,6 +167,9 @@ func run() {
 				replacePod(lastNodePods + i*7919%(apps-lastNodePods))
 			}
 		}))
+	}
+	if *proxies > 0 {
+		measureNode(figure)
 	}
 	status, _ := exec.Command(program, "status", "-c", config).CombinedOutput() // its exit code reflects the findings
 	findings, _, _ := strings.Cut(string(status), "\n\n")

@@ -33,6 +33,17 @@ type resource = discoveryv3.Resource
 // resources are those of one destination, or a proxy's own.
 type resources struct{ clusters, endpoints, listeners []*resource }
 
+// versions returns the clusters and listeners without their contents.
+func (r *resources) versions() *resources {
+	strip := func(all []*resource) (out []*resource) {
+		for _, x := range all {
+			out = append(out, &resource{Name: x.Name, Version: x.Version})
+		}
+		return out
+	}
+	return &resources{clusters: strip(r.clusters), listeners: strip(r.listeners)}
+}
+
 func newResource(name string, m proto.Message) *resource {
 	a := pack(m)
 	return &resource{Name: name, Version: digest(a), Resource: a}

@@ -265,6 +265,9 @@ func (s *stream) update() (out []*response, changed inputs) {
 	out = s.endpoints.send(out, s.wanted(endpoints.put))
 	out = s.listeners.send(out, listeners.put)
 	out = s.listeners.remove(out, listeners.removed)
+	if own := s.ownSent.listeners; s.clusters.started && s.listeners.started && len(own) > 0 && own[0].Resource != nil {
+		s.ownSent = s.ownSent.versions() // only first responses need the contents, which take 250 kB
+	}
 	return s.clusters.remove(out, clusters.removed), changed
 }
 

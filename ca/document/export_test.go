@@ -88,7 +88,7 @@ func TestD9ExportIsAuthenticated(t *testing.T) {
 		"another version":      {replace(`"version": 5`, `"version": 6`), "it was modified"},
 		"another trust domain": {replace(`cluster.local`, `evil.local`), "it was modified"},
 		"another field":        {replace(`"export": {`, `"more": 1, "export": {`), "unknown field"},
-		"a newer format":       {enclose(`{"kind":"chancery state export","format":2,"more":1}`), "format 2; this binary supports up to 1: use a newer one"},
+		"a newer format":       {enclose(`{"kind":"chancery state export","format":3,"more":1}`), "format 3; this binary supports up to 2: use a newer one"},
 		"an unknown field":     {enclose(`{"kind":"chancery state export","format":1,"more":1}`), "unknown field"},
 		"no document":          {enclose(`{"kind":"chancery state export","format":1}`), "the exported document"},
 		"too much":             {make([]byte, MaxRowsExportSize+1), "larger than"},

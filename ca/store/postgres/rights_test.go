@@ -110,6 +110,11 @@ func TestRightsOfTheDocs(t *testing.T) {
 				_, _, again := s.Hold(t.Context(), "a", 1e9)
 				_, listed := s.Notes(t.Context())
 				err = errors.Join(err, held, again, listed, s.GiveUp(t.Context(), "a"))
+				_, written := s.WriteShard(t.Context(), store.ShardWrite{})
+				if prepared := s.PrepareRows(t.Context()); (prepared == nil) != (written == nil) {
+					t.Errorf("preparing rows: %v; writing them: %v", prepared, written)
+				}
+				err = errors.Join(err, written)
 			}
 			if err == nil || !strings.Contains(err.Error(), "permission denied") || !strings.Contains(err.Error(), "docs/postgres.md") {
 				t.Errorf("got %v", err)

@@ -20,19 +20,39 @@ const maxSize = document.MaxRowsExportSize
 func Read(r io.Reader) ([]byte, error) {
 	data, err := io.ReadAll(io.LimitReader(r, maxSize+1))
 	if len(data) > maxSize {
-		return nil, fmt.Errorf("it is larger than %d bytes, the limit for an export", maxSize)
+		return nil, errTooLarge
 	}
+	return data, err
+}
+
+var errTooLarge = fmt.Errorf("it is larger than %d bytes, the limit for an export", maxSize)
+
+// decompress measures the result first, so that it allocates no more than that, and nothing for one that is too large.
+func decompress(packed []byte) ([]byte, error) {
+	z, err := gzip.NewReader(bytes.NewReader(packed))
+	if err != nil {
+		return nil, err
+	}
+	size, err := io.Copy(io.Discard, io.LimitReader(z, maxSize+1))
+	if size > maxSize {
+		return nil, errTooLarge
+	}
+	if err == nil {
+		err = z.Reset(bytes.NewReader(packed))
+	}
+	if err != nil {
+		return nil, err
+	}
+	data := make([]byte, size)
+	_, err = io.ReadFull(z, data)
 	return data, err
 }
 
 // Open authenticates an export in UTF-8 or UTF-16, which may be compressed with gzip.
 func Open(data []byte, s *keys.Sealer) (*document.Export, *document.Document, error) {
 	if bytes.HasPrefix(data, []byte("\x1f\x8b")) {
-		z, err := gzip.NewReader(bytes.NewReader(data))
-		if err == nil {
-			data, err = Read(z)
-		}
-		if err != nil {
+		var err error
+		if data, err = decompress(data); err != nil {
 			return nil, nil, fmt.Errorf("it is damaged: decompressing: %w", err)
 		}
 	}

@@ -21,8 +21,9 @@ type Kind[T any] struct {
 // attributes is what can be searched without decoding rows.
 type attributes struct {
 	tags    []Tag
-	expires int64 // Unix milliseconds; 0 for never
-	order   int64 // sorts before the key
+	expires int64  // Unix milliseconds; 0 for never
+	order   int64  // sorts before the key
+	uid     string // of a machine
 }
 
 // Tag names a set of entries of one kind. The table has an index of all tags.
@@ -60,7 +61,7 @@ const MethodJoinToken = "join-token"
 // The kinds of entries. Registrations are ordered by their creation time, and the others by name.
 var (
 	Machines = Kind[document.Machine]{document.MachinePrefix, func(m *document.Machine) attributes {
-		a := attributes{expires: expiry(m.Expires)}
+		a := attributes{expires: expiry(m.Expires), uid: m.UID}
 		if m.Group != "" {
 			a.tags = append(a.tags, InGroup(m.Group))
 		}
@@ -130,6 +131,12 @@ func (k Kind[T]) Get(v View, name string) *T {
 		return k.decode(r)
 	}
 	return nil
+}
+
+// Enrolled reports whether a machine has this UID and has not expired. It decodes nothing, so every stream may poll it.
+func Enrolled(v View, name, uid string, now time.Time) bool {
+	r := v.get(Machines.prefix + name)
+	return r != nil && r.uid == uid && !r.expired(now.UnixMilli())
 }
 
 // Find returns the entries that have any of the tags, in order.

@@ -312,6 +312,28 @@ func TestLeaderKeepsTheDocumentSmall(t *testing.T) {
 	})
 }
 
+func TestOnlyRemovalsAreWorthAMessageToEveryAgent(t *testing.T) {
+	c := newCluster(t, fleet(40, 10))
+	a := c.open("a")
+	a.flush()
+	for i, step := range []struct {
+		do      func()
+		notable bool
+	}{
+		{func() { a.put(fleet(41, 10)) }, false},
+		{func() { a.evict("vm1") }, true},
+		{a.flush, false},
+		{func() { c.open("b"); check(t, a.hold.Confirm(t.Context())) }, true},
+	} {
+		if step.do(); (a.hold.Notable() == a.Document().Version) != step.notable {
+			t.Errorf("step %d: version %d, notable %d", i, a.Document().Version, a.hold.Notable())
+		}
+	}
+	if !Enrolled(a, "vm2", a.uids()["vm2"], time.Now()) || Enrolled(a, "vm2", "other", time.Now()) {
+		t.Error("Enrolled does not follow the UID")
+	}
+}
+
 func TestPagesFollowTheOrder(t *testing.T) {
 	a := newCluster(t, nil).open("a")
 	check(t, a.change(func(tx *Tx) {

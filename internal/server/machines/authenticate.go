@@ -11,6 +11,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/internal/enroll"
+	"github.com/chancery-project/chancery/internal/rows"
 )
 
 // Authenticate implements csr.Machines.
@@ -61,6 +62,9 @@ func (r *Registry) verify(ctx context.Context, token string) (enroll.Claims, err
 
 // Enrolled implements csr.Machines.
 func (r *Registry) Enrolled(name, uid string) error {
+	if rows.Enrolled(r.env.Rows, name, uid, time.Now()) {
+		return nil
+	}
 	_, err := r.enrolled(name, uid)
 	return err
 }

@@ -100,12 +100,8 @@ func measure(ctx context.Context, binary, dir, state string, n int) error {
 	if err != nil {
 		return err
 	}
-	report := func(what string, count int, since time.Duration) error {
-		now, err := parts.CPUTime(server.PID())
-		fmt.Printf("store=%s machines=%d %-22s cpu=%.1fms\n", *storeKind, n, what, (now-since).Seconds()*1e3/float64(count))
-		return err
-	}
-	if err := report("start", 1, 0); err != nil {
+	meter := &meter{pid: server.PID(), label: fmt.Sprintf("store=%s machines=%d", *storeKind, n)}
+	if err := meter.print("start", 1, sample{at: time.Now()}); err != nil {
 		return err
 	}
 	fleet, err := connect(ctx, dir, addrs["listen"], key)
@@ -143,12 +139,20 @@ func measure(ctx context.Context, binary, dir, state string, n int) error {
 		tokens[i] = resp.GetToken()
 		return err
 	}
+	for i := 0; i < 5 && err == nil; i++ { // a new stream follows its first few versions
+		err = createToken(0)
+	}
+	if err == nil {
+		err = meter.calibrate()
+	}
+	if err != nil {
+		return err
+	}
 	for _, work := range []struct {
 		name  string
 		count int
 		do    func(i int) error
 	}{
-		{"", *calls / 4, createToken}, // warms up: a new stream follows its first few versions
 		{"join-token", *calls, createToken},
 		{"enrollment", *calls, func(i int) error {
 			_, err := enroll.Join(ctx, enroll.Options{StateDir: filepath.Join(dir, fmt.Sprint("vm", i)), Token: tokens[i]})
@@ -158,38 +162,18 @@ func measure(ctx context.Context, binary, dir, state string, n int) error {
 		{"registration-for-all", spare, func(i int) error { return register(i, "", group, *agents) }},
 		{"machine-list", 1, func(int) error { return command("machine", "list") }},
 		{"registration-list", 1, func(int) error { return command("registration", "list") }},
+		{"export", 1, func(int) error { return command("state", "export", "-o", filepath.Join(dir, "export.json")) }},
 	} {
-		before, err := parts.CPUTime(server.PID())
+		before, err := meter.read()
 		for i := 0; i < work.count && err == nil; i++ {
 			err = work.do(i)
 		}
-		if err == nil && work.name != "" {
-			err = report(work.name, work.count, before)
+		if err == nil {
+			err = meter.print(work.name, work.count, before)
 		}
 		if err != nil {
 			return fmt.Errorf("%s: %w", work.name, err)
 		}
 	}
-	printMemory := func(when string) error {
-		memory, err := parts.ReadMemory(server.PID())
-		memory.Print(os.Stdout, "server", when)
-		return err
-	}
-	if err := printMemory("after-lists"); err != nil {
-		return err
-	}
-	before, err := parts.CPUTime(server.PID())
-	if err == nil {
-		err = command("state", "export", "-o", filepath.Join(dir, "export.json"))
-	}
-	if err == nil {
-		err = report("export", 1, before)
-	}
-	if err == nil {
-		err = printMemory("after-export")
-	}
-	if err == nil {
-		err = fleet.err()
-	}
-	return err
+	return fleet.err()
 }

@@ -63,20 +63,34 @@ func (i *Issuer) draft(p *Profile, r *Request) (*Draft, error) {
 
 // Prepare durably writes the intent to the audit log, and returns the token for signing.
 func (d *Draft) Prepare() (*Token, error) {
-	switch {
-	case d.used.Swap(true):
-		return nil, errors.New("the draft was already used")
-	case time.Since(d.made) > tokenLife:
-		return nil, fmt.Errorf("the draft is older than %s", tokenLife)
-	case d.issuer.log == nil:
-		return nil, fmt.Errorf("%w: the issuer has no audit log", ErrNotReady)
+	if err := d.use(); err != nil {
+		return nil, err
 	}
-	d.intent.Time = time.Now()
 	if err := d.issuer.log.Append(d.intent); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrNotReady, err)
 	}
-	return &Token{issuer: d.issuer, message: d.message, intent: d.intent, notAfter: d.notAfter, made: d.made,
-		crl: d.crl != nil}, nil
+	return d.token(), nil
+}
+
+// use marks the draft as used, and dates its intent.
+func (d *Draft) use() error {
+	switch {
+	case d.used.Swap(true):
+		return errors.New("the draft was already used")
+	case time.Since(d.made) > tokenLife:
+		return fmt.Errorf("the draft is older than %s", tokenLife)
+	case d.issuer.log == nil:
+		return fmt.Errorf("%w: the issuer has no audit log", ErrNotReady)
+	}
+	d.intent.Time = time.Now()
+	return nil
+}
+
+// token must be called only once the intent is durable.
+func (d *Draft) token() *Token {
+	return &Token{
+		issuer: d.issuer, message: d.message, intent: d.intent, notAfter: d.notAfter, made: d.made, crl: d.crl != nil,
+	}
 }
 
 // Certificate returns the unsigned certificate, or nil if the draft is a CRL.

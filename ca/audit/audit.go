@@ -45,18 +45,21 @@ type Log struct {
 
 // batch is a group of lines that are committed together.
 type batch struct {
-	lines  []byte
-	copies []Record      // of the lines, for the mirror; empty without one
-	urgent chan struct{} // closed once somebody waits for the commit
-	waited bool          // urgent is closed
-	done   chan struct{} // closed after the commit
-	err    error         // set before done is closed
+	lines   []byte
+	copies  []Record      // of the lines, for the mirror; empty without one
+	urgent  chan struct{} // closed once somebody waits for the commit
+	waiters int           // urgent is closed by the first
+	done    chan struct{} // closed after the commit
+	err     error         // set before done is closed
 }
 
 const (
 	// commitSpacing is the minimum time between syncs. Under load it merges several syncs, which cost the same whatever
 	// their size.
 	commitSpacing = time.Millisecond
+	// While callers overlap, the spacing is busyFactor times the duration of a commit, up to busySpacing. A sync costs
+	// as much CPU as a certificate, so one every millisecond would take a fifth of two cores.
+	busyFactor, busySpacing = 4, 3 * time.Millisecond
 	// noteDelay is how long a record from Note may wait to share a commit.
 	noteDelay = 5 * time.Millisecond
 	// hangs is how long a commit may take before the log counts as failed.
@@ -94,8 +97,14 @@ func (l *Log) Restrict(reject func(Record) error) {
 
 // Append writes a record and returns once it is durable. After an error the line may or may not be in the file, and the
 // caller must not perform the action that it announces.
-func (l *Log) Append(r Record) error {
-	b, err := l.add(r, true)
+func (l *Log) Append(r Record) error { return l.AppendAll([]Record{r}) }
+
+// AppendAll is Append for several records, which share one commit. It may modify them.
+func (l *Log) AppendAll(records []Record) error {
+	if len(records) == 0 {
+		return nil
+	}
+	b, err := l.add(records, true)
 	if err != nil {
 		return err
 	}
@@ -106,23 +115,26 @@ func (l *Log) Append(r Record) error {
 // Note queues a record for the next commit and does not wait. A crash of the process before that commit loses it, so
 // it is for results only, whose intent is durable.
 func (l *Log) Note(r Record) error {
-	_, err := l.add(r, false)
+	_, err := l.add([]Record{r}, false)
 	return err
 }
 
-func (l *Log) add(r Record, urgent bool) (*batch, error) {
-	if r.Time.IsZero() {
-		r.Time = time.Now()
+func (l *Log) add(records []Record, urgent bool) (*batch, error) {
+	for i := range records {
+		r := &records[i]
+		if r.Time.IsZero() {
+			r.Time = time.Now()
+		}
+		r.Time = r.Time.UTC()
+		r.bound()
 	}
-	r.Time = r.Time.UTC()
-	r.bound()
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.closed {
 		return nil, errors.New("audit log is closed")
 	}
-	if l.reject != nil {
-		if err := l.reject(r); err != nil {
+	for i := 0; l.reject != nil && i < len(records); i++ {
+		if err := l.reject(records[i]); err != nil {
 			return nil, err
 		}
 	}
@@ -130,13 +142,16 @@ func (l *Log) add(r Record, urgent bool) (*batch, error) {
 		return nil, fmt.Errorf("audit log %s: write queue is full (%d bytes)", l.path, len(l.pending.lines))
 	}
 	b := l.pending
-	b.lines = append(r.AppendJSON(b.lines), '\n')
-	if l.mirror != nil {
-		b.copies = append(b.copies, r)
+	for i := range records {
+		b.lines = append(records[i].AppendJSON(b.lines), '\n')
 	}
-	if urgent && !b.waited {
-		b.waited = true
-		close(b.urgent)
+	if l.mirror != nil {
+		b.copies = append(b.copies, records...)
+	}
+	if urgent {
+		if b.waiters++; b.waiters == 1 {
+			close(b.urgent)
+		}
 	}
 	if !l.flushing {
 		l.flushing = true
@@ -180,7 +195,13 @@ func (l *Log) await(b *batch) {
 // rest keeps the spacing between commits, and reports whether nothing is pending after it; then flush must return.
 // written is the last batch, whose memory is used again.
 func (l *Log) rest(begun time.Time, written *batch) (idle bool) {
-	timer := time.NewTimer(commitSpacing - time.Since(begun))
+	took, spacing := time.Since(begun), commitSpacing
+	l.mu.Lock()
+	if written.waiters > 1 || written.waiters == 1 && l.pending.waiters > 1 {
+		spacing = max(spacing, min(busyFactor*took, busySpacing))
+	}
+	l.mu.Unlock()
+	timer := time.NewTimer(spacing - took)
 	defer timer.Stop()
 	select {
 	case <-timer.C:
@@ -199,19 +220,17 @@ func (l *Log) rest(begun time.Time, written *batch) (idle bool) {
 	return !l.flushing
 }
 
-// commit writes and syncs a batch, and mirrors it concurrently. A crash may leave any prefix of the lines in the file.
-// Those were never confirmed, so nothing was signed for them.
+// commit mirrors, writes and syncs a batch. A crash may leave any prefix of the lines in the file. Those were never
+// confirmed, so nothing was signed for them.
 func (l *Log) commit(b *batch) error {
 	l.mu.Lock()
 	l.begun = time.Now()
 	l.mu.Unlock()
-	mirrored := make(chan error, 1)
-	if len(b.copies) == 0 {
-		mirrored <- nil
-	} else {
-		go func() { mirrored <- l.mirror(b.copies) }()
+	var err error
+	if len(b.copies) > 0 {
+		err = l.mirror(b.copies)
 	}
-	err := errors.Join(l.write(b.lines), <-mirrored)
+	err = errors.Join(l.write(b.lines), err)
 	l.mu.Lock()
 	l.begun, l.failed = time.Time{}, err
 	l.mu.Unlock()

@@ -58,8 +58,7 @@ func peerCertificates(ctx context.Context) []*x509.Certificate {
 
 func readCredentials(ctx context.Context) (credentialsOf, *Denial) {
 	c := credentialsOf{remote: remoteOf(ctx), certs: peerCertificates(ctx)}
-	md, _ := metadata.FromIncomingContext(ctx)
-	if v := md.Get("authorization"); len(v) > 1 {
+	if v := metadata.ValueFromIncomingContext(ctx, "authorization"); len(v) > 1 {
 		return c, unauthenticated(ReasonTokenMalformed, "got %d authorization headers; send one", len(v))
 	} else if len(v) == 1 {
 		scheme, token, ok := strings.Cut(v[0], " ")
@@ -68,7 +67,7 @@ func readCredentials(ctx context.Context) (credentialsOf, *Denial) {
 		}
 		c.token = token
 	}
-	if v := md.Get("clusterid"); len(v) > 1 {
+	if v := metadata.ValueFromIncomingContext(ctx, "clusterid"); len(v) > 1 {
 		return c, unauthenticated(ReasonCluster, "got %d clusterid headers; send one", len(v))
 	} else if len(v) == 1 {
 		c.cluster = v[0]

@@ -35,6 +35,8 @@ const (
 	// at the most in any case; but shortest is the least that it may be urged to.
 	patient, urgent = 50, 4
 	shortest        = time.Second
+	// replacePause is the longest pause after a transient refusal, while the SVID in use must be replaced.
+	replacePause = 2 * time.Second
 )
 
 // Issued is a certificate as it was answered, not yet verified.
@@ -71,6 +73,7 @@ type Keeper struct {
 	adopted  *trust.Bundle     // the newest roots, with the CRLs and under the generation that Adopt took last; nil before the first
 	roots    uint64            // the generation that those roots are of
 	reported *x509.Certificate // leaf that was found to be revoked last
+	unwanted *x509.Certificate // the leaf that Replace was last called for
 	withheld string            // why the adopted CRLs are not in current's bundle; "" if they are, or there are none
 }
 
@@ -87,6 +90,35 @@ func (k *Keeper) Renew(within time.Duration) {
 	case k.hurry <- within:
 	default:
 	}
+}
+
+// Replace is Renew for an SVID that must not stay in use, such as one of a compromised issuer. Until it is replaced,
+// the keeper pauses for at most two seconds after a transient refusal, whatever the server asks for. Such an error has
+// a method Transient that returns true.
+func (k *Keeper) Replace(within time.Duration) {
+	k.mu.Lock()
+	if k.current != nil {
+		k.unwanted = k.current.Leaf()
+	}
+	k.mu.Unlock()
+	k.Renew(within)
+}
+
+// transient is an error that knows whether the same request may succeed shortly.
+type transient interface {
+	error
+	Transient() bool
+}
+
+// limitPause shortens the pause after an error as Replace promises.
+func (k *Keeper) limitPause(err error, wait time.Duration) time.Duration {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if t, ok := errors.AsType[transient](err); !ok || !t.Transient() || k.current == nil ||
+		k.unwanted != k.current.Leaf() {
+		return wait
+	}
+	return min(wait, replacePause-mrand.N(replacePause/2))
 }
 
 // Retry is like Renew, but has no effect unless the last attempt, or the one in progress, fails.
@@ -140,7 +172,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 			k.config.Observe(err)
 		}
 		if err != nil {
-			wait := tries.Pause(err, k.left())
+			wait := k.limitPause(err, tries.Pause(err, k.left()))
 			k.failing = !tries.asked
 			k.logFailure(err, wait)
 			if k.sleepUntil(ctx, time.Now().Add(wait)) {

@@ -17,12 +17,16 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// A server signs the requests of a batch in turn and syncs its audit log for each, while concurrent batches share
-// those syncs. Several medium batches therefore finish sooner than one large one.
 const (
+	// Released servers sync their audit log for each request of a batch, so several medium batches finish sooner there
+	// than one large one.
 	maxBatchSize = 32
 	maxBatches   = 8
 	batchTimeout = 15 * time.Second
+	// maxGathered is the largest batch that a server accepts.
+	maxGathered = 100
+	// gatherTime is how long renewals wait for the others that ExpectRenewals announced.
+	gatherTime = 250 * time.Millisecond
 )
 
 // PodRequest is a node agent's request for the certificate of a pod on its node.
@@ -39,6 +43,10 @@ type batchQueue struct {
 	mu      sync.Mutex
 	waiting []*queued
 	senders int
+
+	expected int         // renewals that are still to come; see ExpectRenewals
+	gathered []*queued   // those that have come
+	timer    *time.Timer // ends the wait for the rest
 }
 
 // queued is one request. Its result may be read once done is closed.
@@ -81,8 +89,12 @@ func (c *Client) issueBatched(
 	}
 	item, q := &queued{ctx: ctx, req: req, done: make(chan struct{})}, &c.batches
 	q.mu.Lock()
-	q.waiting = append(q.waiting, item)
-	if q.senders < maxBatches {
+	if q.expected > 0 && !replaces.IsZero() {
+		q.gathered = append(q.gathered, item)
+		if q.expected--; q.expected == 0 {
+			c.sendGathered()
+		}
+	} else if q.waiting = append(q.waiting, item); q.senders < maxBatches {
 		q.senders++
 		go func() {
 			for batch := q.next(); len(batch) > 0; batch = q.next() {
@@ -97,6 +109,33 @@ func (c *Client) issueBatched(
 	case <-ctx.Done():
 		return nil, nil, ctx.Err()
 	}
+}
+
+// ExpectRenewals announces that n SVIDs of pods or registrations are about to be renewed. They are then sent as one
+// batch, which costs the server one sync of its logs. Requests for a first SVID do not wait for them.
+func (c *Client) ExpectRenewals(n int) {
+	q := &c.batches
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if n < 2 || q.expected > 0 {
+		return
+	}
+	q.expected = n
+	q.timer = time.AfterFunc(gatherTime, func() {
+		q.mu.Lock()
+		defer q.mu.Unlock()
+		c.sendGathered()
+	})
+}
+
+// sendGathered ends the wait for renewals. The caller holds the queue's lock.
+func (c *Client) sendGathered() {
+	q := &c.batches
+	q.timer.Stop()
+	for batch := range slices.Chunk(q.gathered, maxGathered) {
+		go c.sendBatch(batch)
+	}
+	q.expected, q.gathered = 0, nil
 }
 
 // next removes a batch from the queue, first SVIDs before renewals. If it is empty, the calling sender must exit.

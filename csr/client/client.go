@@ -15,12 +15,10 @@ import (
 	"cmp"
 	"context"
 	"crypto"
-	"crypto/rand"
 	"crypto/x509"
 	"fmt"
 	"log/slog"
 	"net"
-	"net/url"
 	"sync"
 	"time"
 
@@ -32,6 +30,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/csr/pkcs10"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -128,6 +127,11 @@ func (r *Refused) Error() string {
 // RetryAfter returns how long the server asked to wait.
 func (r *Refused) RetryAfter() time.Duration { return r.After }
 
+// Transient reports whether the server was busy or not ready, so that the same request may succeed shortly.
+func (r *Refused) Transient() bool {
+	return r.Code == codes.ResourceExhausted || r.Code == codes.Unavailable
+}
+
 // Issue requests a certificate for the key. It returns the chain, leaf first and not yet verified, and the bundle.
 func (c *Client) Issue(ctx context.Context, key crypto.Signer) ([]*x509.Certificate, *trust.Bundle, error) {
 	req, err := c.request(c.config.ID, key)
@@ -197,7 +201,7 @@ func (c *Client) token(ctx context.Context, haveSVID bool) (string, error) {
 }
 
 func (c *Client) request(id trust.ID, key crypto.Signer) (*chanceryv1.CertificateRequest, error) {
-	der, err := x509.CreateCertificateRequest(rand.Reader, &x509.CertificateRequest{URIs: []*url.URL{id.URL()}}, key)
+	der, err := pkcs10.Create(key, id.String())
 	if err != nil {
 		return nil, fmt.Errorf("creating CSR: %w", err)
 	}

@@ -1,7 +1,7 @@
-// Package pkcs10 parses certificate requests (PKCS #10, RFC 2986): the public key, the proof of possession, and the
-// requested names.
+// Package pkcs10 creates and parses certificate requests (PKCS #10, RFC 2986): the public key, the proof of possession,
+// and the requested names.
 //
-// It accepts what crypto/x509 accepts and returns the same key, at a fifth of the cost, which matters because every
+// Parse accepts what crypto/x509 accepts and returns the same key, at a fifth of the cost, which matters because every
 // issuance parses one. Names are returned verbatim, whereas crypto/x509 drops some and normalizes others. It rejects
 // requests that are not DER, repeat an extension, or are signed with SHA-1 or weaker. Checking keys and names is left
 // to the caller.

@@ -72,23 +72,35 @@ func (k *Keeper) renewEarly(leaf *x509.Certificate, within time.Duration) {
 		k.repeats = 0
 	}
 	k.renewing = leaf
-	k.Renew(within)
+	k.Replace(within)
 }
 
-// reissue renews the SVID within the given time if one of these issuers signed it.
-func (k *Keeper) reissue(issuers [][]byte, within time.Duration) {
+// toReissue returns the SVID if one of these issuers signed it and its renewal is not scheduled yet, or else nil.
+func (k *Keeper) toReissue(issuers [][]byte) *trust.Identity {
 	id, _ := k.Current()
 	if id == nil || !slices.ContainsFunc(issuers, func(i []byte) bool {
 		return bytes.Equal(i, id.Leaf().AuthorityKeyId)
 	}) {
-		return
+		return nil
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if k.renewing != id.Leaf() {
-		k.logger.Info("server requested early renewal of the SVID",
-			"spiffe_id", id.ID.String(), "issuer", id.Leaf().AuthorityKeyId, "within", within.String())
+	if k.renewing == id.Leaf() {
+		return nil
 	}
+	return id
+}
+
+// reissue renews the SVID within the given time if one of these issuers signed it.
+func (k *Keeper) reissue(issuers [][]byte, within time.Duration) {
+	id := k.toReissue(issuers)
+	if id == nil {
+		return
+	}
+	k.logger.Info("server requested early renewal of the SVID",
+		"spiffe_id", id.ID.String(), "issuer", id.Leaf().AuthorityKeyId, "within", within.String())
+	k.mu.Lock()
+	defer k.mu.Unlock()
 	k.renewEarly(id.Leaf(), within)
 }
 

@@ -170,7 +170,16 @@ func (p *pool) latestBundle() *trust.Bundle {
 }
 
 func (p *pool) reissue(issuers [][]byte, within time.Duration) {
+	var due []*poolMember
 	for _, m := range p.members() {
+		if m.toReissue(issuers) != nil {
+			due = append(due, m)
+		}
+	}
+	if within == 0 {
+		p.client.ExpectRenewals(len(due))
+	}
+	for _, m := range due {
 		m.reissue(issuers, within)
 	}
 }

@@ -13,8 +13,15 @@ import (
 
 // admit waits for an admission slot. Unless it returns a denial, the caller must call s.admission.Release.
 func (s *Service) admit(ctx context.Context, c caller) *Denial {
-	err := s.admission.Acquire(ctx, admission.Request{Node: c.nodeKey(), Identity: s.canonical(c.ID).String(),
-		Ends: c.svidEnds})
+	return notAdmitted(s.admission.Acquire(ctx, s.admissionRequest(c)))
+}
+
+func (s *Service) admissionRequest(c caller) admission.Request {
+	return admission.Request{Node: c.nodeKey(), Identity: s.canonical(c.ID).String(), Ends: c.svidEnds}
+}
+
+// notAdmitted maps the errors of package admission.
+func notAdmitted(err error) *Denial {
 	if err == nil {
 		return nil
 	}

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net"
 	"sync/atomic"
 	"time"
 
@@ -142,6 +143,7 @@ func NewService(c Config) (*Service, error) {
 	if s.registrations = c.Registrations; s.registrations != nil {
 		s.machineProfile = c.Profile.ForMachines()
 	}
+	s.agents.SetAdmissionRate(c.Admission.Global.PerSecond)
 	s.ledger.WatchPods(s.running)
 	s.ledger.WatchExclusions(s.excluded)
 	return s, nil
@@ -181,6 +183,16 @@ func (c caller) nodeKey() string {
 	return c.Cluster + "/" + c.Node
 }
 
+// place tells apart the agents of one identity.
+func (c caller) place() string {
+	place := c.nodeKey() + " " + c.PodUID
+	if c.PodUID == "" {
+		host, _, _ := net.SplitHostPort(c.remote)
+		place += host
+	}
+	return place
+}
+
 // certRequest is one certificate request, from any API.
 type certRequest struct {
 	csr      []byte // DER
@@ -202,42 +214,64 @@ func (s *Service) issue(
 		return nil, nil, trust.ID{}, d
 	}
 	defer s.admission.Release()
-	g, d := s.identity(ctx, call, c, a)
+	o, d := s.authorize(ctx, call, c, a)
 	if d != nil {
-		return nil, nil, trust.ID{}, d
+		return nil, nil, o.id, d
 	}
-	id := g.id
+	token, err := o.issuer.Prepare(o.profile, o.request)
+	if err != nil {
+		return nil, nil, o.id, refusal(err)
+	}
+	cert, err := o.issuer.Issue(ctx, token)
+	if err != nil {
+		return nil, nil, o.id, refusal(err)
+	}
+	s.issued(ctx, c, o.grant, a, cert)
+	return o.by, cert, o.id, nil
+}
+
+// order is an authorized request, ready for package ca.
+type order struct {
+	grant
+	issuer  *ca.Issuer
+	profile *ca.Profile
+	request ca.Request
+}
+
+// authorize checks a request and its CSR. The caller holds an admission slot.
+func (s *Service) authorize(ctx context.Context, call *IssuerCall, c caller, a certRequest) (o order, d *Denial) {
+	if o.grant, d = s.identity(ctx, call, c, a); d != nil {
+		return order{}, d
+	}
+	id := o.id
 	if d := s.stillAllowed(id, c); d != nil {
-		return nil, nil, id, d
+		return o, d
 	}
-	profile, request := s.profile, ca.Request{ID: id, TTL: a.lifetime, Attestation: g.att, Requester: c.requester()}
+	o.profile, o.request = s.profile, ca.Request{ID: id, TTL: a.lifetime, Attestation: o.att, Requester: c.requester()}
 	if c.Machine != "" {
-		profile = s.machineProfile
+		o.profile = s.machineProfile
 	}
 	if l := a.linkerd; l != nil {
-		profile, request.DNSIdentity, request.PublicKey, d = l.profile, l.name, l.csr.PublicKey, checkPossession(l.csr)
+		o.profile, o.request.DNSIdentity, o.request.PublicKey = l.profile, l.name, l.csr.PublicKey
+		d = checkPossession(l.csr)
 	} else {
-		request.PublicKey, d = parseCSR(a.csr, id, func(name string) bool { return call.Says(name, id, s.aliases) })
+		o.request.PublicKey, d = parseCSR(a.csr, id, func(name string) bool { return call.Says(name, id, s.aliases) })
 	}
 	if d != nil {
-		return nil, nil, id, d
+		return o, d
 	}
-	issuer, err := s.reserve(ctx, g.by.Issuer(), a.lifetime)
-	if err != nil {
-		return nil, nil, id, notReady(err)
+	var err error
+	if o.issuer, err = s.reserve(ctx, o.by.Issuer(), a.lifetime); err != nil {
+		return o, notReady(err)
 	}
-	token, err := issuer.Prepare(profile, request)
-	if err != nil {
-		return nil, nil, id, refusal(err)
-	}
-	cert, err := issuer.Issue(ctx, token)
-	if err != nil {
-		return nil, nil, id, refusal(err)
-	}
+	return o, nil
+}
+
+// issued records a certificate before it is delivered.
+func (s *Service) issued(ctx context.Context, c caller, g grant, a certRequest, cert *ca.Certificate) {
 	s.sampler.Offer(cert)
-	s.agents.Issued(a.api, id.String(), cert.NotAfter)
+	s.agents.Issued(a.api, g.id.String(), cert.NotAfter)
 	s.recordIssued(ctx, c, g, a, g.by.Leaf(cert))
-	return g.by, cert, id, nil
 }
 
 // reserve announces the certificate's lifetime to the other replicas. If that fails, it returns an issuer that limits

@@ -3,8 +3,7 @@ package csr
 import (
 	"context"
 	"errors"
-	"fmt"
-	"net"
+	"slices"
 	"time"
 
 	"google.golang.org/grpc"
@@ -16,7 +15,6 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/csr/agents"
-	"github.com/chancery-project/chancery/csr/answers"
 	"github.com/chancery-project/chancery/csr/evidence"
 )
 
@@ -55,13 +53,8 @@ func (s *Service) sync(g grpc.ServerStream) error {
 	if d == nil {
 		g, release := s.untilCutOff(c, g)
 		defer release()
-		place := c.nodeKey() + " " + c.PodUID
-		if c.PodUID == "" {
-			host, _, _ := net.SplitHostPort(c.remote)
-			place += host
-		}
 		err := s.agents.Serve(agents.Caller{
-			ID: c.ID.String(), Remote: c.remote, Place: place, Pod: string(c.attestation.PodHash), Ends: c.Ends,
+			ID: c.ID.String(), Remote: c.remote, Place: c.place(), Pod: string(c.attestation.PodHash), Ends: c.Ends,
 			MaxAge: s.streamAge(c), Machine: s.machineOf(c), Access: &syncAccess{s, c},
 			Origin: agents.Origin(c.origin(s.isNodeAgent(c))),
 			Node:   &callerNode{s.clusters[c.Cluster].Cluster, c.Caller},
@@ -110,17 +103,42 @@ func (s *Service) issueBatch(ctx context.Context, read func(proto.Message) error
 	shared := call.Chains()
 	resp := &chanceryv1.IssueResponse{Bundle: shared.Bundle(), Checkpoints: s.checkpoints()}
 	resp.SignedBundle, _ = s.bundles.Signed(shared.Issuer().Bundle()) // from the same snapshot; a failure is logged
-	for _, one := range r.GetRequests() {
-		begun := time.Now()
-		result, d := s.result(ctx, call, c, r.GetAgent(), one)
+	begun := time.Now()
+	b := s.runBatch(ctx, call, c, r)
+	for i, one := range r.GetRequests() {
+		d := b.items[i].denial
 		s.metrics.observe(apiNative, c.Method, outcome(d), time.Since(begun))
 		if d != nil {
 			c.forPod = one.GetPodUid()
 			s.denied(c, one.GetSpiffeId(), d)
 		}
-		resp.Results = append(resp.Results, result)
+		resp.Results = append(resp.Results, b.result(b.items[i]))
 	}
 	return resp, nil
+}
+
+// runBatch completes the requests of a call. If they are a re-issue, it reports the progress, so that the next agent
+// gets its turn.
+func (s *Service) runBatch(ctx context.Context, call *IssuerCall, c caller, r *chanceryv1.IssueRequest) *batch {
+	b := &batch{Service: s, call: call, caller: c}
+	for _, one := range r.GetRequests() {
+		x := &batchItem{ends: c.svidEnds, request: certRequest{
+			csr: one.GetCsr(), identity: one.GetSpiffeId(), api: apiNative, agent: r.GetAgent(), pod: one.GetPodUid(),
+			registration: one.GetRegistration(),
+		}}
+		if t := one.GetReplacesUntil(); t != nil { // the connection may present an older SVID, or none
+			x.ends = t.AsTime()
+		}
+		x.request.lifetime, x.denial = lifetimeOf(one)
+		b.items = append(b.items, x)
+	}
+	if slices.ContainsFunc(b.items, func(x *batchItem) bool { return !x.ends.IsZero() }) {
+		reissue := s.agents.BeginReissue(c.ID.String(), c.place())
+		b.reissue = reissue != nil
+		defer func() { reissue.Done(b.progress()) }()
+	}
+	b.run(ctx)
+	return b
 }
 
 func (s *Service) refuse(c caller, d *Denial, start time.Time) error {
@@ -129,32 +147,18 @@ func (s *Service) refuse(c caller, d *Denial, start time.Time) error {
 	return d.status(d.message(c))
 }
 
-func (s *Service) result(
-	ctx context.Context, call *IssuerCall, c caller, agent []byte, r *chanceryv1.CertificateRequest,
-) (*chanceryv1.Result, *Denial) {
-	if t := r.GetReplacesUntil(); t != nil { // the connection may present an older SVID, or none
-		c.svidEnds = t.AsTime()
-	}
-	ttl, d := lifetimeOf(r)
-	var shared *answers.Chains
-	var cert *ca.Certificate
-	var id fmt.Stringer
-	if d == nil {
-		shared, cert, id, d = s.issue(ctx, call, c, certRequest{
-			csr: r.GetCsr(), identity: r.GetSpiffeId(), lifetime: ttl, api: apiNative, agent: agent, pod: r.GetPodUid(),
-			registration: r.GetRegistration(),
-		})
-	}
-	if d != nil {
-		refusal := &chanceryv1.Refusal{Code: uint32(d.Code), Reason: d.Reason, Message: d.message(c)}
-		if d.RetryAfter > 0 {
+func (b *batch) result(x *batchItem) *chanceryv1.Result {
+	if d := x.denial; d != nil {
+		refusal := &chanceryv1.Refusal{Code: uint32(d.Code), Reason: d.Reason, Message: d.message(b.caller)}
+		// With a hint, released agents would keep a compromised SVID for another minute.
+		if d.RetryAfter > 0 && !b.reissue {
 			refusal.RetryAfter = durationpb.New(d.RetryAfter)
 		}
-		return &chanceryv1.Result{Outcome: &chanceryv1.Result_Refusal{Refusal: refusal}}, d
+		return &chanceryv1.Result{Outcome: &chanceryv1.Result_Refusal{Refusal: refusal}}
 	}
 	return &chanceryv1.Result{Outcome: &chanceryv1.Result_Certificate{Certificate: &chanceryv1.Certificate{
-		SpiffeId: id.String(), Chain: shared.Native(cert.DER), NotAfter: timestamppb.New(cert.NotAfter),
-	}}}, nil
+		SpiffeId: x.order.id.String(), Chain: x.order.by.Native(x.cert.DER), NotAfter: timestamppb.New(x.cert.NotAfter),
+	}}}
 }
 
 // lifetimeOf returns the requested lifetime. A value that overflows time.Duration is an error.

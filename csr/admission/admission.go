@@ -54,6 +54,14 @@ type Request struct {
 	Ends     time.Time // unverified expiry of the caller's SVID, or zero
 }
 
+// node returns the key of the caller's node. A caller without a known node counts as its own node.
+func (r Request) node() string {
+	if r.Node == "" {
+		return "identity " + r.Identity
+	}
+	return r.Node
+}
+
 // Busy is the error of an overloaded server.
 type Busy struct {
 	Detail     string
@@ -74,6 +82,7 @@ type Admission struct {
 	inFlight int
 	queued   int
 	waiting  *Queue[chan bool] // each receives one value: true when it gets a slot, false when it is evicted
+	yielded  []chan struct{}   // batches that wait to get their slot back; see Yield
 	pace     pace
 }
 
@@ -100,13 +109,18 @@ func New(c Config) *Admission {
 
 // Acquire waits for a slot. On success, the caller must call Release once. The error is a *Busy or that of ctx.
 func (a *Admission) Acquire(ctx context.Context, r Request) error {
-	if r.Node == "" {
-		r.Node = "identity " + r.Identity // a caller without a known node counts as its own node
-	}
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	if err := a.checkRates(r); err != nil {
+	if refused, _ := a.Allow(r, false); refused != nil {
+		return refused
+	}
+	return a.Enter(ctx, r)
+}
+
+// Enter is Acquire without the rate limits.
+func (a *Admission) Enter(ctx context.Context, r Request) error {
+	if err := ctx.Err(); err != nil {
 		return err
 	}
 	a.mu.Lock()
@@ -115,6 +129,7 @@ func (a *Admission) Acquire(ctx context.Context, r Request) error {
 		a.mu.Unlock()
 		return nil
 	}
+	r.Node = r.node()
 	now := time.Now()
 	due := due(r.Ends, now)
 	if a.queued >= a.config.MaxQueue {
@@ -201,11 +216,18 @@ func (a *Admission) wait(ctx context.Context, item *Item[chan bool]) error {
 func (a *Admission) Release() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	next := a.waiting.Next()
-	if next == nil {
+	if len(a.yielded) > 0 {
+		close(a.yielded[0])
+		a.yielded = a.yielded[1:]
+	} else if next := a.waiting.Next(); next != nil {
+		a.serve(next)
+	} else {
 		a.inFlight--
-		return
 	}
+}
+
+// serve gives a slot to a request that was taken from the queue. The caller holds mu.
+func (a *Admission) serve(next *Item[chan bool]) {
 	a.queued--
 	a.pace.served(time.Now())
 	next.Value <- true

@@ -332,21 +332,21 @@ func TestD19Rates(t *testing.T) {
 func TestD19RefusalsThatCrossDoNotSinkTheRate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := Rate{PerSecond: 1}.limiter()
-		limited(l, "test", "")
+		limited(l, false, "test", "")
 		var wg sync.WaitGroup
 		for range 32 {
 			wg.Go(func() {
 				for range 500 {
-					limited(l, "test", "")
+					limited(l, false, "test", "")
 				}
 			})
 		}
 		wg.Wait()
-		if d := limited(l, "test", ""); d == nil || d.RetryAfter > time.Second {
+		if d := limited(l, false, "test", ""); d == nil || d.RetryAfter > time.Second {
 			t.Errorf("after the flood: %+v, want a wait of at most 1 s", d)
 		}
 		time.Sleep(time.Second)
-		if d := limited(l, "test", ""); d != nil {
+		if d := limited(l, false, "test", ""); d != nil {
 			t.Errorf("one period later: %v", d)
 		}
 	})
@@ -356,8 +356,8 @@ func TestD19RateSaysAWaitThatMakesSense(t *testing.T) {
 	for _, r := range []Rate{{PerSecond: 1e-12}, {PerSecond: 1e8, Burst: 1}, {PerSecond: 0.1, Burst: 1}} {
 		synctest.Test(t, func(t *testing.T) {
 			l := r.limiter()
-			limited(l, "test", "")
-			if d := limited(l, "test", ""); d == nil || d.RetryAfter <= 0 || d.RetryAfter > time.Hour {
+			limited(l, false, "test", "")
+			if d := limited(l, false, "test", ""); d == nil || d.RetryAfter <= 0 || d.RetryAfter > time.Hour {
 				t.Errorf("%v a second: %+v", r.PerSecond, d)
 			}
 		})

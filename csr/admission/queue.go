@@ -77,6 +77,14 @@ func (q *Queue[T]) Next() *Item[T] {
 	return item
 }
 
+// peek returns the item that Next would return.
+func (q *Queue[T]) peek() *Item[T] {
+	if len(q.nodes.order) == 0 {
+		return nil
+	}
+	return q.nodes.order[0].first()
+}
+
 // Remove removes an item that is in the queue.
 func (q *Queue[T]) Remove(item *Item[T]) {
 	n := q.nodes.byKey[item.node]

@@ -27,26 +27,21 @@ func (r Rate) limiter() *rate.Limiter {
 	return rate.NewLimiter(rate.Limit(r.PerSecond), burst)
 }
 
-func (a *Admission) checkRates(r Request) error {
-	if b := limited(a.identity.get(r.Identity), "identity ", r.Identity); b != nil {
-		return b
+// limited takes a token, or returns why not. If spare is set, half of the burst must remain.
+func limited(l *rate.Limiter, spare bool, what, name string) *Busy {
+	if l == nil {
+		return nil
 	}
-	if b := limited(a.node.get(r.Node), "node ", r.Node); b != nil {
-		return b
+	need := 1.0
+	if spare {
+		need += float64(l.Burst() / 2)
 	}
-	if b := limited(a.global, "the server", ""); b != nil {
-		return b
-	}
-	return nil
-}
-
-func limited(l *rate.Limiter, what, name string) *Busy {
-	if l == nil || l.Allow() {
+	if (!spare || l.Tokens() >= need) && l.Allow() {
 		return nil
 	}
 	// Reserve and Cancel would not return the token once another call has reserved one, so a flood of rejected requests
 	// would drain the bucket without bound.
-	seconds := (1 - l.Tokens()) / float64(l.Limit())
+	seconds := (need - l.Tokens()) / float64(l.Limit())
 	wait := time.Duration(min(seconds, maxRetry.Seconds()) * float64(time.Second))
 	return &Busy{fmt.Sprintf("rate limit exceeded for %s%s (%v per second)",
 		what, name, float64(l.Limit())), max(wait, time.Millisecond)}

@@ -89,6 +89,7 @@ type Hub struct {
 	again       bool      // see Again
 	checking    bool      // checkAccess is scheduled
 	former      int       // bytes of the names of former domains, of all streams
+	reissuer    reissuer
 
 	issuedMu sync.Mutex           // guards issued; separate from mu, because every issuance takes it
 	issued   map[holder]time.Time // expiry of each holder's last certificate
@@ -103,7 +104,6 @@ type update struct {
 	version uint64
 	content uint64 // the version at which roots or CRLs changed last
 	shared  []byte // the encoded update, without the fields that are set per stream
-	reissue *chanceryv1.Reissue
 }
 
 // stream is one connected agent.
@@ -238,7 +238,7 @@ func (h *Hub) PushCheckpoints(now time.Time) {
 		return
 	}
 	h.pushed, h.last, h.marked, h.again = now, all, mark, false
-	h.set(&update{h.nextVersion(), h.current.content, h.current.shared, h.current.reissue})
+	h.set(&update{h.nextVersion(), h.current.content, h.current.shared})
 }
 
 // Counts returns how many agents are connected, and how many of them have acknowledged the last bundle and CRLs.

@@ -8,24 +8,19 @@ import (
 	"time"
 
 	"google.golang.org/protobuf/proto"
-	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 )
 
 // Roots and CRLs go to all agents at once. Everything else is spread over time: 10,000 simultaneous messages occupy the
 // CPUs for a second or two, during which new pods would wait for certificates.
-const (
-	// checkpointRate is how many streams per second are sent a checkpoint-only update.
-	checkpointRate = 1000
-	// reissueWithin is the time that an agent gets to replace its SVIDs when the server has already chosen its moment
-	// within the fleet's window.
-	reissueWithin = time.Second
-)
+
+// checkpointRate is how many streams per second are sent a checkpoint-only update.
+const checkpointRate = 1000
 
 // Publish sets the state for all agents. The hub adds the version and the checkpoints. If only a reissue request is
-// new, agents have nothing to acknowledge and are notified one by one over its window. If nothing is new, nothing is
-// sent.
+// new, agents have nothing to acknowledge and are notified in turn; see SetReissueRate. If nothing is new,
+// nothing is sent.
 func (h *Hub) Publish(m *chanceryv1.SyncUpdate) error {
 	r := m.GetReissue()
 	m.Reissue = nil
@@ -35,22 +30,17 @@ func (h *Hub) Publish(m *chanceryv1.SyncUpdate) error {
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if u := h.current; u != nil && bytes.Equal(u.shared, shared) {
-		switch {
-		case u.reissue == nil && r == nil || sameIssuers(u.reissue, r):
-			return nil
-		case u.reissue == nil:
-			h.set(&update{u.version, u.content, u.shared, r})
-			return nil
-		}
+	before := h.reissuer.request
+	if sameIssuers(before, r) { // agents keep their turns
+		r = before
+	}
+	h.startReissue(r)
+	if h.current != nil && bytes.Equal(h.current.shared, shared) && (before == nil || before == r) {
+		return nil
 	}
 	h.news = time.Now()
 	v := h.nextVersion()
-	if h.current != nil && sameIssuers(h.current.reissue, r) {
-		// agents that were not notified yet keep the original window
-		r = h.current.reissue
-	}
-	h.set(&update{v, v, shared, r})
+	h.set(&update{v, v, shared})
 	return nil
 }
 
@@ -60,11 +50,16 @@ func sameIssuers(a, b *chanceryv1.Reissue) bool {
 
 // schedule says when a stream is sent updates that are not urgent. The hub's lock guards it.
 type schedule struct {
-	checkpointsAt time.Time           // zero if it has the latest
-	reissue       *chanceryv1.Reissue // the current reissue request
-	due           time.Time           // when to send it
-	told          bool                // it was sent
-	first         bool                // it goes with the stream's first update
+	checkpointsAt time.Time // zero if it has the latest
+	turn
+}
+
+// turn is a stream's progress with the current reissue request.
+type turn struct {
+	queued  bool                // it is in line, or was
+	grant   *grant              // nil until its turn
+	reissue *chanceryv1.Reissue // what each update tells it from then on
+	told    bool                // that was sent
 }
 
 // news is the content of a stream's next message.
@@ -103,37 +98,18 @@ func (h *Hub) next(s *stream, now time.Time) (n news, changed <-chan struct{}, a
 	}
 	n.update = u
 	s.sent, s.schedule.checkpointsAt = u.version, time.Time{}
-	if s.schedule.reissue != nil && (s.schedule.told || !now.Before(s.schedule.due)) {
-		s.schedule.told, n.reissue = true, s.schedule.reissue
-		if !s.schedule.first {
-			n.reissue = &chanceryv1.Reissue{
-				Issuers: n.reissue.GetIssuers(),
-				Within:  durationpb.New(min(n.reissue.GetWithin().AsDuration(), reissueWithin)),
-			}
-		}
-	}
+	n.reissue, s.schedule.told = s.schedule.reissue, s.schedule.reissue != nil
 	return n, nil, time.Time{}
 }
 
 // isDue reports whether a stream is due an update, and otherwise when to check again, or zero. The caller holds mu.
 func (h *Hub) isDue(s *stream, u *update, now time.Time) (due bool, again time.Time) {
-	if u.reissue != s.schedule.reissue {
-		s.schedule.reissue, s.schedule.told, s.schedule.first, s.schedule.due = u.reissue, false, s.sent == 0, now
-		if s.sent > 0 { // choose its moment; an agent that has just connected chooses its own
-			s.schedule.due = now.Add(mrand.N(max(u.reissue.GetWithin().AsDuration(), 0) + 1))
-		}
-	}
 	if s.sent >= u.content && s.sent != u.version && s.schedule.checkpointsAt.IsZero() {
 		s.schedule.checkpointsAt = now.Add(mrand.N(time.Duration(len(h.streams))*time.Second/checkpointRate + 1))
 	}
 	if s.sent < u.content || s.sent != u.version && !now.Before(s.schedule.checkpointsAt) ||
-		s.schedule.pending() && !now.Before(s.schedule.due) {
+		s.schedule.reissue != nil && !s.schedule.told {
 		return true, time.Time{}
 	}
-	if again = s.schedule.checkpointsAt; s.schedule.pending() && (again.IsZero() || s.schedule.due.Before(again)) {
-		again = s.schedule.due
-	}
-	return false, again
+	return false, s.schedule.checkpointsAt
 }
-
-func (t *schedule) pending() bool { return t.reissue != nil && !t.told }

@@ -165,6 +165,7 @@ func (h *Hub) leave(s *stream) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	delete(h.streams, s)
+	h.dequeue(s)
 	h.keep(s, nil)
 	h.keepFormer(s, nil)
 	h.slots.add(s.place, -1)
@@ -268,6 +269,9 @@ func (h *Hub) take(s *stream, m *chanceryv1.SyncRequest) error {
 	s.reported, s.nodeMode = true, m.GetNode()
 	h.keep(s, m.GetServed())
 	h.keepFormer(s, m.GetFormerNames())
+	if h.enqueue(s) { // only now is it known what the agent has to replace
+		h.grantReissue()
+	}
 	return nil
 }
 

@@ -28,6 +28,7 @@ import (
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/csr"
+	"github.com/chancery-project/chancery/csr/admission"
 	"github.com/chancery-project/chancery/csr/agents"
 	"github.com/chancery-project/chancery/csr/client"
 	"github.com/chancery-project/chancery/csr/kube"
@@ -48,7 +49,7 @@ type renewing struct {
 	keepers  []*Keeper
 }
 
-func newUrged(t *testing.T, n int) *renewing {
+func newUrged(t *testing.T, n int, limits admission.Config) *renewing {
 	u := &renewing{t: t, domain: must(trust.ParseDomain("cluster.local")), hub: agents.New(agents.Config{}), logPath: filepath.Join(t.TempDir(), "audit.jsonl")}
 	u.log = must(audit.Open(u.logPath))
 	t.Cleanup(func() { u.log.Close() })
@@ -69,6 +70,7 @@ func newUrged(t *testing.T, n int) *renewing {
 			Name: "Kubernetes", Issuer: "https://k8s.test", Audiences: []string{"chancery"}, JWKSFile: jwks,
 		}))}},
 		Log: u.log, Sampler: &ca.Sampler{}, Logger: slog.New(slog.DiscardHandler), Metrics: csr.NewMetrics(prometheus.NewRegistry()), Agents: u.hub,
+		Admission: limits,
 	})), func() *trust.Identity { return own })
 	u.listener = counted{must(net.Listen("tcp", "127.0.0.1:0")), new(atomic.Int64)}
 	signer := must(jose.NewSigner(jose.SigningKey{Algorithm: jose.ES256, Key: jose.JSONWebKey{Key: key, KeyID: "k"}}, nil))
@@ -153,7 +155,7 @@ func (u *renewing) issued() map[string]int {
 // not all at once, and none opens a connection for it.
 func TestD19EachSVIDIsReissuedOnceOverTheStream(t *testing.T) {
 	const n, within = 200, 2 * time.Second
-	u := newUrged(t, n)
+	u := newUrged(t, n, admission.Config{})
 	u.publish(nil)
 	u.await("each agent has an SVID", func() bool { return u.allBy(0) })
 	connections := u.listener.n.Load()
@@ -186,5 +188,25 @@ func TestD19EachSVIDIsReissuedOnceOverTheStream(t *testing.T) {
 	t.Logf("replaced after %s to %s, half of them after %s", after[0], after[n-1], after[n/2])
 	if late := after[n-1-n/10]; late < within/2 { // of 200 moments drawn from the whole time, less than a tenth fell into the second half
 		t.Errorf("all but a tenth had another SVID after %s of %s: they came all at once", late, within)
+	}
+}
+
+// An agent that paused for its usual minute after a refusal would exceed the time that await allows.
+func TestReissueFinishesWhenTheRateIsFarAboveTheAdmissionLimits(t *testing.T) {
+	for name, limits := range map[string]admission.Config{
+		"queue": {MaxInFlight: 1, MaxQueue: 1, MaxWait: 100 * time.Millisecond},
+		"rate":  {Global: admission.Rate{PerSecond: 20, Burst: 8}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			const n = 8
+			u := newUrged(t, n, limits)
+			u.hub.SetReissueRate(1e9)
+			u.publish(nil)
+			u.await("each agent has an SVID", func() bool { return u.allBy(0) })
+			u.sign(1)
+			u.publish(&chanceryv1.Reissue{Issuers: [][]byte{u.made[0].Issuer.SubjectKeyId}})
+			u.await("each agent has an SVID of the other authority", func() bool { return u.allBy(1) })
+		})
 	}
 }

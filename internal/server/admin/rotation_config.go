@@ -15,8 +15,8 @@ type RotationConfig struct {
 	// Readers is how long a rotation waits for readers that cannot acknowledge a new root: federated peers, ConfigMaps
 	// and ClusterTrustBundles. At most 168h. Default 0s; never less than five times `bundleEndpoint.refreshHint`.
 	Readers string `json:"readers,omitempty"`
-	// ReissueRate is how many SVIDs per second this server has replaced after a compromise or with `--now`. Default
-	// 600, which takes about one core. Lower it for a KMS or HSM.
+	// ReissueRate is the most SVIDs per second that this server replaces after a compromise or with `--now`. Below it,
+	// the server goes as fast as it can sign. Default: no limit, or 600 if the key is in a KMS or HSM.
 	ReissueRate int `json:"reissueRate,omitempty"`
 }
 

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/hex"
+	"math"
 	"path/filepath"
 	"time"
 
@@ -16,8 +17,8 @@ import (
 	"github.com/chancery-project/chancery/csr/evidence"
 )
 
-// defaultReissueRate is how many SVIDs per second this server asks its agents to replace. It leaves room for new pods.
-const defaultReissueRate = 600
+// safeReissueRate is a number of SVIDs per second that a small server, or a KMS within its default quota, can replace.
+const safeReissueRate = 600
 
 // Consumers returns the ledger of the holders of this server's certificates.
 func (d Distributor) Consumers() *evidence.Ledger { return d.ledger }
@@ -74,7 +75,7 @@ func removedIssuers(state *document.DomainState) (ids []string) {
 	return ids
 }
 
-// reissue tells agents to replace the SVIDs of the given issuers, spread over time.
+// reissue tells agents to replace the SVIDs of the given issuers.
 func (d *Distributor) reissue(leave []string) *chanceryv1.Reissue {
 	var ids [][]byte
 	for _, id := range leave {
@@ -88,8 +89,20 @@ func (d *Distributor) reissue(leave []string) *chanceryv1.Reissue {
 	return &chanceryv1.Reissue{Issuers: ids, Within: durationpb.New(d.ReissueTime())}
 }
 
-// ReissueTime returns how long this server gives its agents to replace all their SVIDs.
+// reissueLimit returns the most SVIDs per second that agents are asked to replace.
+func (d *Distributor) reissueLimit() float64 {
+	if d.config.ReissueRate > 0 {
+		return float64(d.config.ReissueRate)
+	}
+	if i, err := d.config.Authority.Issuer(); err == nil && !i.SignsInProcess() {
+		return safeReissueRate
+	}
+	return math.Inf(1)
+}
+
+// ReissueTime returns how long this server gives its agents to replace all their SVIDs. A higher limit does not shorten
+// it, because the server may not reach that rate.
 func (d *Distributor) ReissueTime() time.Duration {
-	n, rate := d.hub.SVIDs(), time.Duration(cmp.Or(d.config.ReissueRate, defaultReissueRate))
-	return max(time.Second, time.Duration(n)*time.Second/rate)
+	rate := time.Duration(min(cmp.Or(d.config.ReissueRate, safeReissueRate), safeReissueRate))
+	return max(time.Second, time.Duration(d.hub.SVIDs())*time.Second/rate)
 }

@@ -155,7 +155,8 @@ func TestD6AgentsHearWhichIssuersToLeave(t *testing.T) {
 		if r == nil {
 			continue
 		}
-		if len(r.GetIssuers()) != 1 || hex.EncodeToString(r.GetIssuers()[0]) != issuer || r.GetWithin().AsDuration() != time.Second {
+		if len(r.GetIssuers()) != 1 || hex.EncodeToString(r.GetIssuers()[0]) != issuer ||
+			r.GetWithin().AsDuration() != 0 {
 			t.Errorf("got %v; the issuer is %s", r, issuer)
 		}
 		break

@@ -44,7 +44,7 @@ type Config struct {
 	Issuance      *issuelog.Log // nil without one
 	Board         *board.Board  // replica status records
 	Log           *audit.Log
-	ReissueRate   int                      // SVIDs per second; 0 for the default
+	ReissueRate   int                      // most SVIDs per second; 0 for the default
 	ConsumersFile string                   // keeps the consumers across restarts, with a journal beside it; optional
 	Clusters      []string                 // configured cluster names
 	Own           func() string            // serial of the server's own certificate, hex; empty if it has none
@@ -248,7 +248,9 @@ func (d Distributor) send(signed *chanceryv1.SignedBundle) {
 	m := &chanceryv1.SyncUpdate{Bundle: answers.Roots(l.Bundle), SignedBundle: signed}
 	m.Crls, m.Issuers = inOrder(crls.CRLs), inOrder(crls.Issuers)
 	m.Federation = d.sent.foreign
-	m.Reissue = d.reissue(l.Leave)
+	if m.Reissue = d.reissue(l.Leave); m.Reissue != nil {
+		d.hub.SetReissueRate(d.reissueLimit())
+	}
 	if err := d.hub.Publish(m); err != nil { // a bug
 		d.config.Logger.Error("cannot send roots and CRLs to agents", "reason", err.Error())
 	}

@@ -85,11 +85,14 @@ soak: tools ## rotations under kill -9 with ever new seeds, for RING_SOAK (2h); 
 bench: build tools ## each claim of speed against a floor or a peer in the same run
 	CHANCERY_BIN=$(CURDIR)/bin/chancery $(GO) run ./test/bench/csr
 	CHANCERY_BIN=$(CURDIR)/bin/chancery $(GO) run ./test/bench/csr -issuance-log
+	CHANCERY_BIN=$(CURDIR)/bin/chancery $(GO) run ./test/bench/csr -cluster -duration 48s
 	CHANCERY_BIN=$(CURDIR)/bin/chancery $(GO) run ./test/bench/csr -two-servers
 	CHANCERY_BIN=$(CURDIR)/bin/chancery $(GO) run ./test/bench/csr -two-servers -unbounded
 	CHANCERY_BIN=$(CURDIR)/bin/chancery $(GO) run ./test/bench/log
 	CHANCERY_BIN=$(CURDIR)/bin/chancery $(GO) run ./test/bench/push
+	CHANCERY_BIN=$(CURDIR)/bin/chancery $(GO) run ./test/bench/reissue -svids 1500 -nodes 50
 	CHANCERY_BIN=$(CURDIR)/bin/chancery $(GO) run ./test/bench/reissue
+	CHANCERY_BIN=$(CURDIR)/bin/chancery $(GO) run ./test/bench/reissue -node-agents=false -svids 10000 -nodes 100
 	CHANCERY_BIN=$(CURDIR)/bin/chancery $(GO) run ./test/bench/node
 	CHANCERY_BIN=$(CURDIR)/bin/chancery $(GO) run ./test/bench/scale -pods 15000
 	CHANCERY_BIN=$(CURDIR)/bin/chancery $(GO) run ./test/bench/scale -pods 150000

@@ -7,12 +7,18 @@ import (
 	"encoding/pem"
 	"errors"
 	"fmt"
+	"os"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 	securityv1alpha1 "istio.io/api/security/v1alpha1"
+
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/test/apiserver"
+	"github.com/chancery-project/chancery/test/bench/parts"
 )
 
 // verifyEvery: one answer in so many has its whole chain verified; all have key and name compared. Verifying each
@@ -23,31 +29,31 @@ const verifyEvery = 101
 type load struct {
 	requests   []request
 	callers    int
-	next       atomic.Uint64 // the next request, over all callers and slices
+	fresh      bool              // each call opens a connection
+	api        *apiserver.Server // nil for none
+	next       atomic.Uint64     // the next request, over all callers and slices
 	failed     atomic.Uint64
 	firstError atomic.Pointer[error]
 }
 
-// alternate warms both servers up, then gives them slices of the duration in the order A B B A. b may be nil.
-func (l *load) alternate(ctx context.Context, duration time.Duration, a, b *target) error {
-	slice := duration / turns
-	for _, t := range []*target{a, b} {
-		if t == nil {
-			continue
-		}
+// alternate warms the servers up, then gives them slices of the duration in the order A B C C B A.
+func (l *load) alternate(ctx context.Context, duration time.Duration, all ...*target) error {
+	slice := duration / time.Duration(rounds*len(all))
+	for _, t := range all {
 		if _, err := l.slice(ctx, slice, t); err != nil {
 			return err
 		}
 	}
-	for i := range turns {
-		t := a
-		if b != nil && (i%4 == 1 || i%4 == 2) {
-			t = b
+	for i := range rounds * len(all) {
+		t := all[i%len(all)]
+		if i/len(all)%2 == 1 {
+			t = all[len(all)-1-i%len(all)]
 		}
 		before, err := t.cpuTime()
 		if err != nil {
 			return err
 		}
+		ownBefore, apiBefore := l.othersCPU()
 		result, err := l.slice(ctx, slice, t)
 		if err != nil {
 			return err
@@ -56,12 +62,21 @@ func (l *load) alternate(ctx context.Context, duration time.Duration, a, b *targ
 		if err != nil {
 			return err
 		}
-		t.cpu += after - before
+		own, api := l.othersCPU()
+		t.cpu, t.loadCPU, t.apiCPU = t.cpu+after-before, t.loadCPU+own-ownBefore, t.apiCPU+api-apiBefore
 		t.elapsed += result.elapsed
 		t.latencies = append(t.latencies, result.latencies...)
 		t.rates = append(t.rates, float64(len(result.latencies))/result.elapsed.Seconds())
 	}
 	return nil
+}
+
+// othersCPU returns the CPU time of this process, and that of the API server with its etcd.
+func (l *load) othersCPU() (own, api time.Duration) {
+	if l.api != nil {
+		api = parts.Must(parts.CPUTime(l.api.APIServer().PID())) + parts.Must(parts.CPUTime(l.api.Etcd().PID()))
+	}
+	return parts.Must(parts.CPUTime(os.Getpid())), api
 }
 
 // sliceResult holds the latencies of the calls that succeeded in one slice.
@@ -78,10 +93,10 @@ func (l *load) slice(ctx context.Context, duration time.Duration, t *target) (sl
 	end := start.Add(duration)
 	var callers sync.WaitGroup
 	for i := range l.callers {
-		client := t.clients[i%len(t.clients)]
+		conn := t.conns[i%len(t.conns)]
 		callers.Go(func() {
 			for now := time.Now(); now.Before(end) && ctx.Err() == nil; {
-				err := l.call(ctx, client, t.roots)
+				err := l.call(ctx, t, conn)
 				done := time.Now()
 				if err != nil {
 					l.fail(fmt.Errorf("calling %s: %w", t.name, err))
@@ -127,16 +142,51 @@ func (l *load) err() error {
 }
 
 // call makes the next call and checks the answer.
-func (l *load) call(ctx context.Context, client securityv1alpha1.IstioCertificateServiceClient, roots *x509.CertPool) error {
+func (l *load) call(ctx context.Context, t *target, conn *grpc.ClientConn) (err error) {
 	n := l.next.Add(1)
 	r := &l.requests[n%uint64(len(l.requests))]
 	ctx, cancel := context.WithTimeout(metadata.NewOutgoingContext(ctx, r.metadata), 10*time.Second)
 	defer cancel()
-	answer, err := client.CreateCertificate(ctx, r.message)
+	if l.fresh {
+		if conn, err = t.dial(); err != nil {
+			return err
+		}
+		defer conn.Close()
+	}
+	if t.native {
+		return r.callNative(ctx, conn)
+	}
+	answer, err := securityv1alpha1.NewIstioCertificateServiceClient(conn).CreateCertificate(ctx, r.message)
 	if err != nil {
 		return err
 	}
-	return r.check(answer.GetCertChain(), roots, n%verifyEvery == 0)
+	return r.check(answer.GetCertChain(), t.roots, n%verifyEvery == 0)
+}
+
+func (r *request) callNative(ctx context.Context, conn *grpc.ClientConn) error {
+	answer, err := chanceryv1.NewIssuanceClient(conn).Issue(ctx, r.native)
+	if err != nil {
+		return err
+	}
+	results := answer.GetResults()
+	if len(results) != 1 || len(results[0].GetCertificate().GetChain()) == 0 {
+		return fmt.Errorf("checking answer: no certificate in %v", results)
+	}
+	leaf, err := x509.ParseCertificate(results[0].GetCertificate().GetChain()[0])
+	if err != nil {
+		return fmt.Errorf("checking leaf: %w", err)
+	}
+	return r.checkLeaf(leaf)
+}
+
+func (r *request) checkLeaf(leaf *x509.Certificate) error {
+	if !bytes.Equal(leaf.RawSubjectPublicKeyInfo, r.spki) {
+		return errors.New("checking leaf: not the key of the request")
+	}
+	if len(leaf.URIs) != 1 || leaf.URIs[0].String() != r.id {
+		return fmt.Errorf("checking leaf: URIs %v, want only %s", leaf.URIs, r.id)
+	}
+	return nil
 }
 
 // check holds the answer against the request: our key, our name, and, when asked, a chain up to the server's roots.
@@ -148,14 +198,8 @@ func (r *request) check(chain []string, roots *x509.CertPool, verify bool) error
 	if err != nil {
 		return fmt.Errorf("checking leaf: %w", err)
 	}
-	if !bytes.Equal(leaf.RawSubjectPublicKeyInfo, r.spki) {
-		return errors.New("checking leaf: not the key of the request")
-	}
-	if len(leaf.URIs) != 1 || leaf.URIs[0].String() != r.id {
-		return fmt.Errorf("checking leaf: URIs %v, want only %s", leaf.URIs, r.id)
-	}
-	if !verify {
-		return nil
+	if err := r.checkLeaf(leaf); err != nil || !verify {
+		return err
 	}
 	intermediates := x509.NewCertPool()
 	for _, text := range chain[1 : len(chain)-1] {

@@ -24,6 +24,7 @@
 //	go run ./test/bench/csr                 # builds cmd/chancery, or takes CHANCERY_BIN
 //	go run ./test/bench/csr -floor-only     # the floor alone
 //	go run ./test/bench/csr -two-servers    # two servers on one PostgreSQL against one of them
+//	go run ./test/bench/csr -cluster        # a real API server; also istiod, the native API and new connections
 package main
 
 import (
@@ -43,8 +44,8 @@ import (
 	"github.com/chancery-project/chancery/test/bench/parts"
 )
 
-// turns is the number of measured slices, half of them for each server.
-const turns = 12
+// rounds is the number of measured slices of each server.
+const rounds = 6
 
 // config is what the flags say.
 type config struct {
@@ -55,9 +56,11 @@ type config struct {
 	csrs      int           // distinct certificate requests, spread over the tokens
 	dir       string        // parent of the temporary directory: the audit log's fsync costs what this disk costs
 	floorOnly bool
-	logged    bool // the issuance log is on
-	two       bool // two servers against one
-	unbounded bool // these have all cores
+	logged    bool   // the issuance log is on
+	two       bool   // two servers against one
+	unbounded bool   // these have all cores
+	cluster   bool   // with a real API server, and against istiod too
+	profile   string // directory for the server's CPU profiles; empty for none
 }
 
 func main() {
@@ -87,10 +90,12 @@ func parseFlags(args []string) (config, error) {
 	flags.BoolVar(&c.logged, "issuance-log", false, "keep an issuance log beside the audit log; result lines then begin with csr+log")
 	flags.BoolVar(&c.two, "two-servers", false, "measure two servers on one store against one; result lines then begin with servers")
 	flags.BoolVar(&c.unbounded, "unbounded", false, "with -two-servers: give both servers all cores")
+	flags.BoolVar(&c.cluster, "cluster", false, "measure with a real API server and both logs, also against istiod")
+	flags.StringVar(&c.profile, "profile", "", "with -cluster: write the server's CPU profiles to this directory")
 	if err := flags.Parse(args); err != nil {
 		return config{}, err
 	}
-	if c.duration < turns*100*time.Millisecond || c.callers < 1 || c.conns < 1 || c.tokens < 1 {
+	if c.duration < 2*rounds*100*time.Millisecond || c.callers < 1 || c.conns < 1 || c.tokens < 1 {
 		return config{}, errors.New("reading flags: -duration must be 1.2s or more, -callers, -conns and -tokens 1 or more")
 	}
 	c.csrs = max(c.csrs, c.tokens)
@@ -107,6 +112,9 @@ func run(ctx context.Context, args []string, stdout io.Writer) error {
 		return fmt.Errorf("making temporary directory: %w", err)
 	}
 	defer os.RemoveAll(dir)
+	if c.cluster {
+		return runCluster(ctx, stdout, c, dir)
+	}
 	requests, err := prepare(dir, c.tokens, c.csrs)
 	if err != nil {
 		return err
@@ -121,7 +129,7 @@ func run(ctx context.Context, args []string, stdout io.Writer) error {
 	defer floor.stop()
 	load := &load{requests: requests, callers: c.callers}
 	if c.floorOnly {
-		if err := load.alternate(ctx, c.duration, floor, nil); err != nil {
+		if err := load.alternate(ctx, c.duration, floor); err != nil {
 			return errors.Join(err, load.err())
 		}
 		return report(stdout, c.name(), load, floor, nil)
@@ -179,7 +187,7 @@ func report(w io.Writer, name string, l *load, floor, server *target) error {
 
 // reportRatio prints how much faster a is than b, as the median over neighbouring slices.
 func reportRatio(w io.Writer, name string, a, b *target, failed uint64) {
-	pairs := make([]float64, 0, turns/2)
+	pairs := make([]float64, 0, rounds)
 	for i := range min(len(a.rates), len(b.rates)) {
 		pairs = append(pairs, a.rates[i]/b.rates[i])
 	}

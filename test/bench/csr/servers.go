@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -11,7 +12,6 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
-	securityv1alpha1 "istio.io/api/security/v1alpha1"
 
 	"github.com/chancery-project/chancery/test/bench/parts"
 )
@@ -36,13 +36,15 @@ type target struct {
 	metrics string // base URL; empty for the floor
 	roots   *x509.CertPool
 	conns   []*grpc.ClientConn
-	clients []securityv1alpha1.IstioCertificateServiceClient // one on each connection
+	host    string // in its certificate; empty for localhost
+	native  bool   // it is called over the native API
 
-	succeeded int // calls, warm-up included
-	elapsed   time.Duration
-	cpu       time.Duration // of the server's process, in its own slices
-	latencies []time.Duration
-	rates     []float64 // calls per second, slice by slice
+	succeeded       int // calls, warm-up included
+	elapsed         time.Duration
+	cpu             time.Duration // of the server's process, in its own slices
+	loadCPU, apiCPU time.Duration // likewise, of this process and of the API server
+	latencies       []time.Duration
+	rates           []float64 // calls per second, slice by slice
 }
 
 func (t *target) stop() {
@@ -165,17 +167,22 @@ func (t *target) connect(ctx context.Context, dir, addrFile, rootsFile string, c
 	if !t.roots.AppendCertsFromPEM(text) {
 		return fmt.Errorf("reading roots: no certificate in %s", rootsFile)
 	}
+	return t.open(conns)
+}
+
+func (t *target) open(conns int) error {
 	for range conns {
-		conn, err := grpc.NewClient(t.addr, grpc.WithTransportCredentials(credentials.NewTLS(&tls.Config{
-			RootCAs:    t.roots,
-			ServerName: "localhost",
-			MinVersion: tls.VersionTLS13,
-		})))
+		conn, err := t.dial()
 		if err != nil {
 			return fmt.Errorf("connecting to %s: %w", t.name, err)
 		}
 		t.conns = append(t.conns, conn)
-		t.clients = append(t.clients, securityv1alpha1.NewIstioCertificateServiceClient(conn))
 	}
 	return nil
+}
+
+func (t *target) dial() (*grpc.ClientConn, error) {
+	return grpc.NewClient("passthrough:///"+t.addr, grpc.WithTransportCredentials(credentials.NewTLS(&tls.Config{
+		RootCAs: t.roots, ServerName: cmp.Or(t.host, "localhost"), MinVersion: tls.VersionTLS13,
+	})))
 }

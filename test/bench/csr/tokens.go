@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	securityv1alpha1 "istio.io/api/security/v1alpha1"
 
+	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/test/bench/parts"
 )
 
@@ -26,6 +27,7 @@ const (
 type request struct {
 	metadata metadata.MD // the bearer token and the cluster
 	message  *securityv1alpha1.IstioCertificateRequest
+	native   *chanceryv1.IssueRequest
 	id       string // the SPIFFE ID that the token stands for
 	spki     []byte // the request's public key, DER
 }
@@ -46,9 +48,13 @@ func prepare(dir string, tokens, csrs int) ([]request, error) {
 	if err := os.WriteFile(filepath.Join(dir, tokenFile), []byte(workloads[0].Token), 0o600); err != nil {
 		return nil, fmt.Errorf("writing token for the agent: %w", err)
 	}
+	return newRequests(workloads, csrs)
+}
+
+func newRequests(workloads []parts.Workload, csrs int) (_ []request, err error) {
 	requests := make([]request, csrs)
 	for i := range requests {
-		if requests[i], err = newRequest(workloads[i%tokens]); err != nil {
+		if requests[i], err = newRequest(workloads[i%len(workloads)]); err != nil {
 			return nil, err
 		}
 	}
@@ -76,6 +82,7 @@ func newRequest(w parts.Workload) (request, error) {
 	return request{
 		metadata: metadata.Pairs("authorization", "Bearer "+w.Token, "clusterid", parts.ClusterName),
 		message:  &securityv1alpha1.IstioCertificateRequest{Csr: string(text), ValidityDuration: 3600},
+		native:   &chanceryv1.IssueRequest{Requests: []*chanceryv1.CertificateRequest{{Csr: csr}}},
 		id:       w.ID,
 		spki:     spki,
 	}, nil

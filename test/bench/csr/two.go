@@ -55,8 +55,8 @@ func runTwo(ctx context.Context, stdout io.Writer, c config, dir string, request
 	one := servers[0]
 	one.name = "one"
 	two := &target{name: "two", process: one.process, second: servers[1].process, roots: one.roots}
-	for i := range one.clients { // as many connections as one alone has
-		two.clients = append(two.clients, servers[i%2].clients[i])
+	for i := range one.conns { // as many connections as one alone has
+		two.conns = append(two.conns, servers[i%2].conns[i])
 	}
 	unix.Sync()
 	load := &load{requests: requests, callers: c.callers}

@@ -38,6 +38,7 @@ type fleet struct {
 type share struct {
 	Server, Roots string
 	Agents        []parts.Workload
+	Nodes         bool // they are node agents
 }
 
 // counts says how far agents have come.
@@ -51,21 +52,28 @@ type counts struct {
 	Why      string // the last of these failed
 }
 
-func startFleet(ctx context.Context, c config, dir, server string, tokens *parts.Tokens) (*fleet, error) {
+// add counts the nth SVID of an identity.
+func (c *counts) add(n int, at time.Time) {
+	switch n {
+	case 1:
+		c.Held++
+	case 2:
+		c.Replaced, c.Last = c.Replaced+1, at.UnixNano()
+	case 3:
+		c.Twice++
+	}
+}
+
+func startFleet(ctx context.Context, c config, dir string, s *server, agents []parts.Workload) (*fleet, error) {
 	self, err := os.Executable()
 	if err != nil {
 		return nil, fmt.Errorf("finding own executable: %w", err)
 	}
 	f := new(fleet)
 	for p := range c.processes {
-		one := share{Server: server, Roots: filepath.Join(dir, "roots.pem")}
-		for i := p; i < c.agents; i += c.processes {
-			w, err := tokens.Workload(i, c.nodes)
-			if err != nil {
-				f.stop()
-				return nil, err
-			}
-			one.Agents = append(one.Agents, w)
+		one := share{Server: s.addr, Roots: s.roots, Nodes: c.nodeAgents}
+		for i := p; i < len(agents); i += c.processes {
+			one.Agents = append(one.Agents, agents[i])
 		}
 		own := filepath.Join(dir, fmt.Sprintf("agents-%d", p))
 		text, err := json.Marshal(one)
@@ -205,6 +213,9 @@ func play(ctx context.Context, dir string) error {
 
 // agent plays one agent: what `chancery agent` is made of, but for the socket.
 func (p *player) agent(ctx context.Context, i int) error {
+	if p.share.Nodes {
+		return p.nodeAgent(ctx, i)
+	}
 	w := p.share.Agents[i]
 	id, err := trust.ParseID(w.ID)
 	if err != nil {
@@ -248,19 +259,10 @@ func (p *player) watch(ctx context.Context, k *agent.Keeper) {
 		}
 		if id != nil && id.Serial() != last {
 			last = id.Serial()
-			svids++
-			now := time.Now().UnixNano()
-			p.count(func(n *counts) {
-				switch svids {
-				case 1:
-					n.Held++
-					<-p.places
-				case 2:
-					n.Replaced, n.Last = n.Replaced+1, now
-				case 3:
-					n.Twice++
-				}
-			})
+			if svids++; svids == 1 {
+				<-p.places
+			}
+			p.count(func(n *counts) { n.add(svids, time.Now()) })
 		}
 		select {
 		case <-ctx.Done():

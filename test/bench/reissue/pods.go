@@ -24,38 +24,13 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// ahead is for how many seconds tokens of new pods are made in advance.
-const ahead = 60
-
-// pods are new ones, each with an identity of its own on one of the fleet's nodes.
+// pods ask for a first SVID, each over a new connection. Their tokens take turns.
 type pods struct {
 	config config
 	server *server
 	domain trust.Domain
-	tokens *parts.Tokens
+	tokens []parts.Workload
 	next   int
-	made   []parts.Workload
-}
-
-func newPods(c config, s *server, tokens *parts.Tokens) (*pods, error) {
-	p := &pods{config: c, server: s, tokens: tokens}
-	var err error
-	if p.domain, err = trust.ParseDomain(parts.TrustDomain); err != nil {
-		return nil, err
-	}
-	for len(p.made) < ahead*c.pods {
-		if err := p.make(); err != nil {
-			return nil, err
-		}
-	}
-	return p, nil
-}
-
-func (p *pods) make() error {
-	w, err := p.tokens.Workload(p.config.agents+p.next, p.config.nodes)
-	p.next++
-	p.made = append(p.made, w)
-	return err
 }
 
 // latencies are of those that were served.
@@ -87,13 +62,8 @@ func (p *pods) ask(ctx context.Context, over <-chan time.Time) (latencies, error
 	tick := time.NewTicker(time.Second / time.Duration(p.config.pods))
 	defer tick.Stop()
 	for {
-		if len(p.made) == 0 {
-			if err := p.make(); err != nil {
-				return l, err
-			}
-		}
-		w := p.made[0]
-		p.made = p.made[1:]
+		w := p.tokens[p.next%len(p.tokens)]
+		p.next++
 		all.Go(func() {
 			begun := time.Now()
 			err := p.one(ctx, w)
@@ -149,11 +119,10 @@ func (p *pods) one(ctx context.Context, w parts.Workload) error {
 const (
 	floorCallers = 16
 	floorConns   = 4
-	floorTokens  = 200
 )
 
 // floor has the server issue certificates as fast as it can: each connection is kept, and requests are made in advance.
-func floor(ctx context.Context, s *server, tokens *parts.Tokens, n int) (rate float64, err error) {
+func floor(ctx context.Context, s *server, tokens []parts.Workload, n int) (rate float64, err error) {
 	domain, err := trust.ParseDomain(parts.TrustDomain)
 	if err != nil {
 		return 0, err
@@ -181,11 +150,7 @@ func floor(ctx context.Context, s *server, tokens *parts.Tokens, n int) (rate fl
 		request  *chanceryv1.IssueRequest
 	}
 	var calls []call
-	for i := range floorTokens {
-		w, err := tokens.Workload(i, floorTokens)
-		if err != nil {
-			return 0, err
-		}
+	for _, w := range tokens {
 		key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 		if err != nil {
 			return 0, err

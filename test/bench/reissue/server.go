@@ -23,27 +23,27 @@ const pollEvery = 100 * time.Millisecond
 type server struct {
 	process        *parts.Process
 	binary, config string
-	addr           string
+	addr, roots    string
 	trusted        func() ([]*x509.Certificate, error) // its roots, read again each time
 	conn           *grpc.ClientConn
 	admin          chanceryv1.AdminClient
 }
 
-func startServer(ctx context.Context, dir string, rate int) (*server, error) {
+func startServer(ctx context.Context, dir, text string, c config) (*server, error) {
 	binary, err := parts.Binary(ctx, dir)
 	if err != nil {
 		return nil, err
 	}
 	s := &server{binary: binary, config: filepath.Join(dir, "server.yaml")}
-	text := fmt.Sprintf(parts.ServerConfig, "sqlite: state.db", filepath.Join(dir, "jwks.json"))
-	text += fmt.Sprintf("rotation: {reissueRate: %d}\n", rate)
+	text += fmt.Sprintf("issuanceLog: log\nrotation: {reissueRate: %d}\nadmission: {%s}\n", c.rate, c.admission)
 	if err := os.WriteFile(s.config, []byte(text), 0o600); err != nil {
 		return nil, fmt.Errorf("writing server config: %w", err)
 	}
 	if err := parts.MakeAuthority(ctx, binary, s.config); err != nil {
 		return nil, err
 	}
-	s.trusted = client.RootsFile(filepath.Join(dir, "roots.pem"))
+	s.roots = filepath.Join(dir, "roots.pem")
+	s.trusted = client.RootsFile(s.roots)
 	if s.process, err = parts.Start(ctx, dir, binary, "server", "-c", s.config); err != nil {
 		return nil, err
 	}
@@ -84,26 +84,25 @@ func (s *server) awaitSync(ctx context.Context, agents int, limit time.Duration)
 	}
 }
 
-// awaitPhase waits for a phase of the rotation, and returns when it had not begun yet for certain.
-func (s *server) awaitPhase(ctx context.Context, phase string, limit time.Duration) (time.Time, error) {
+// awaitPhase waits until the rotation's phase is the wanted one. It calls mark before each query.
+func (s *server) awaitPhase(ctx context.Context, limit time.Duration, want func(string) bool, mark func()) error {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	var last string
 	var gates []*chanceryv1.Gate
-	for before := time.Now(); ; {
-		now := time.Now()
+	for {
+		mark()
 		got, err := s.admin.GetRotation(ctx, &chanceryv1.GetRotationRequest{})
 		if err != nil {
-			return time.Time{}, fmt.Errorf("waiting for phase %s; the rotation is in %s, behind %v: %w", phase, last, gates, err)
+			return fmt.Errorf("the rotation is in phase %s, behind %v: %w", last, gates, err)
 		}
 		r := got.GetRotation()
-		if r.GetPhase() == phase {
-			return before, nil
+		if want(r.GetPhase()) {
+			return nil
 		}
-		gates = r.GetGates()
-		if before = now; r.GetPhase() != last {
+		if gates = r.GetGates(); r.GetPhase() != last {
 			last = r.GetPhase()
-			fmt.Fprintf(os.Stderr, "%s rotation in phase %q\n", now.UTC().Format("15:04:05.000"), last)
+			fmt.Fprintf(os.Stderr, "%s rotation in phase %q\n", time.Now().UTC().Format("15:04:05.000"), last)
 		}
 		time.Sleep(pollEvery)
 	}

@@ -29,6 +29,11 @@ const (
 // Maintain rotates the log daily or at 64 MiB, compresses rotated segments, and deletes those older than the retention,
 // unless that is zero. It leaves a log alone that is not a regular file. Calls must not overlap.
 func (l *Log) Maintain(retention time.Duration, now time.Time) error {
+	return l.MaintainAt(maxSegment, retention, now)
+}
+
+// MaintainAt is Maintain for a small disk: it rotates the log at the given size, if that is less than 64 MiB.
+func (l *Log) MaintainAt(size int64, retention time.Duration, now time.Time) error {
 	info, err := os.Lstat(l.path)
 	if err != nil || !info.Mode().IsRegular() {
 		return nil
@@ -37,7 +42,7 @@ func (l *Log) Maintain(retention time.Duration, now time.Time) error {
 	if retention > 0 {
 		period = min(period, retention/4)
 	}
-	if info.Size() >= maxSegment || info.Size() > 0 && now.Sub(l.firstTime()) >= period {
+	if info.Size() >= min(size, maxSegment) || info.Size() > 0 && now.Sub(l.firstTime()) >= period {
 		err = l.rotate(l.path + "." + now.UTC().Format(segmentTime))
 	}
 	dir := filepath.Dir(l.path)
@@ -55,6 +60,40 @@ func (l *Log) Maintain(retention time.Duration, now time.Time) error {
 		}
 	}
 	return errors.Join(errs...)
+}
+
+// Segment is a rotated and compressed part of the log.
+type Segment struct {
+	Path    string
+	Rotated time.Time // no record in it is later
+	Bytes   int64
+}
+
+// Remove deletes the segment. Its admin records are kept in another file.
+func (s Segment) Remove() error { return durable.RemoveFile(s.Path) }
+
+// Segments returns the compressed segments, oldest first, and the size of all of the log's files.
+func (l *Log) Segments() (all []Segment, total int64, err error) {
+	dir := filepath.Dir(l.path)
+	files, err := os.ReadDir(dir)
+	for _, f := range files {
+		suffix, ours := strings.CutPrefix(f.Name(), filepath.Base(l.path))
+		stamp, compressed := strings.CutSuffix(suffix, ".zst")
+		rotated, timeErr := time.Parse(segmentTime, strings.TrimPrefix(stamp, "."))
+		if !ours || timeErr != nil && suffix != "" && suffix != adminSuffix {
+			continue
+		}
+		info, err := f.Info()
+		if err != nil {
+			continue // it was moved away
+		}
+		total += info.Size()
+		// While the original exists, its admin records may not have been copied.
+		if _, err := os.Lstat(l.path + stamp); compressed && err != nil {
+			all = append(all, Segment{filepath.Join(dir, f.Name()), rotated, info.Size()})
+		}
+	}
+	return all, total, err
 }
 
 // firstTime returns the time of the file's first record, or zero if it is unreadable.

@@ -30,13 +30,17 @@ func ReadCompressed(path string) ([]byte, error) {
 	return d.DecodeAll(data, nil)
 }
 
-// compress compresses the full bundles before end. The original is removed only once its replacement is durable.
-func (l *Log) compress(ctx context.Context, end int64) error {
+// compress compresses the full bundles before end, except for pruned ones. The original is removed only once its
+// replacement is durable.
+func (l *Log) compress(ctx context.Context, p *Pruned, end int64) error {
 	encoder, err := zstd.NewWriter(nil, zstd.WithEncoderConcurrency(1), zstd.WithWindowSize(512<<10))
 	if err != nil {
 		return err
 	}
 	for ; l.compressed < end && ctx.Err() == nil; l.compressed++ {
+		if p.Lacks(l.compressed) {
+			continue
+		}
 		name := BundlePath(l.compressed, TileWidth)
 		data, err := readBounded(l.disk.path(name), MaxBundle)
 		if errors.Is(err, fs.ErrNotExist) {

@@ -1,7 +1,10 @@
 package issuelog
 
 import (
+	"bytes"
+	"crypto/hmac"
 	"crypto/rand"
+	"crypto/sha256"
 	"encoding/base64"
 	"errors"
 	"fmt"
@@ -117,6 +120,16 @@ func parseSecret(text string) (note.Signer, string, error) {
 	public, err := note.NewEd25519VerifierKey(signer.Name(), publicOf(seed[1:]))
 	return signer, public, err
 }
+
+func deriveSerialKey(secret []byte) [sha256.Size]byte {
+	mac := hmac.New(sha256.New, bytes.TrimSpace(secret))
+	mac.Write([]byte("chancery serial key 1"))
+	return [sha256.Size]byte(mac.Sum(nil))
+}
+
+// SerialKey returns the secret from which the serials of this log's certificates are generated. See
+// audit.Log.UseSerialKey.
+func (l *Log) SerialKey() [32]byte { return l.serialKey }
 
 // ReadSmall reads a file that holds a few lines.
 func ReadSmall(path string) ([]byte, error) { return readBounded(path, 64<<10) }

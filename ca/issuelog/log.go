@@ -3,6 +3,7 @@ package issuelog
 import (
 	"context"
 	"crypto/ed25519"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io"
@@ -39,6 +40,8 @@ type Log struct {
 	logger *slog.Logger
 	last   atomic.Pointer[string] // checkpoint on disk
 
+	serialKey [sha256.Size]byte
+
 	mu           sync.Mutex       // guards all up to progress; held while writing to a journal
 	journals     [2]*durable.File // the first takes entries, those of the second go into the tree
 	bytes        [2]int64         // in each
@@ -49,8 +52,9 @@ type Log struct {
 	sequenceFail error // of the last sequence
 	progress     Progress
 
-	maintaining sync.Mutex // guards compressed; held by Maintain
-	compressed  int64      // the next bundle to compress
+	maintaining sync.Mutex           // guards this group; held by Maintain, Shrink and Usage
+	compressed  int64                // the next bundle to compress
+	known       map[int64]bundleAges // of unpruned bundles that were decoded
 
 	sequencing sync.Mutex // guards tree; held while entries go into it. Taken before mu.
 	tree       *TileTree  // as of the checkpoint on disk
@@ -86,6 +90,7 @@ func Open(c Config) (_ *Log, err error) {
 	if l.signer, l.public, err = parseSecret(string(secret)); err != nil {
 		return nil, fmt.Errorf("%s: %w", keyFile, err)
 	}
+	l.serialKey = deriveSerialKey(secret)
 	if l.lock, err = durable.OpenFile(filepath.Join(c.Dir, lockFile), os.O_RDWR|os.O_CREATE|os.O_APPEND,
 		0o600); err != nil {
 		return nil, err

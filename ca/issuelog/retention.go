@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
 	"strings"
@@ -37,20 +38,28 @@ type Retention struct {
 func (l *Log) Maintain(ctx context.Context, r Retention, now time.Time) error {
 	l.maintaining.Lock()
 	defer l.maintaining.Unlock()
-	head, err := ParseCheckpoint([]byte(l.Checkpoint()), l.public)
-	if err != nil {
-		return err
-	}
-	p, err := ReadPruned(l.disk.dir, l.public)
+	head, p, err := l.extent()
 	if err != nil {
 		return err
 	}
 	end := head.Size / TileWidth
-	l.compressed = max(l.compressed, p.Entries)
 	if r.Entries > 0 {
 		err = l.expire(ctx, p, end, r, now)
 	}
-	return errors.Join(err, l.archive(head.Note, now), l.compress(ctx, end))
+	return errors.Join(err, l.archive(head.Note, now), l.compress(ctx, p, end))
+}
+
+// extent returns the log's checkpoint and what has been pruned. The caller holds maintaining.
+func (l *Log) extent() (*Checkpoint, *Pruned, error) {
+	head, err := ParseCheckpoint([]byte(l.Checkpoint()), l.public)
+	if err != nil {
+		return nil, nil, err
+	}
+	p, err := ReadPruned(l.disk.dir, l.public)
+	if err == nil {
+		maps.DeleteFunc(l.known, func(n int64, _ bundleAges) bool { return n < p.Entries })
+	}
+	return head, p, err
 }
 
 func (l *Log) archive(checkpoint string, now time.Time) error {
@@ -141,8 +150,13 @@ func (l *Log) remove(names []string) error {
 	return nil
 }
 
+type bundleAges struct{ written, expiry time.Time }
+
 // ages returns when the last entry of a full bundle was written, and when the last of its certificates expires.
 func (l *Log) ages(n int64) (written, expiry time.Time, err error) {
+	if a, ok := l.known[n]; ok {
+		return a.written, a.expiry, nil
+	}
 	path := l.disk.path(BundlePath(n, TileWidth))
 	data, err := readBounded(path, MaxBundle)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -166,7 +180,11 @@ func (l *Log) ages(n int64) (written, expiry time.Time, err error) {
 		}
 	}
 	if err != nil {
-		err = fmt.Errorf("pruning stopped at %s: %w", path, err)
+		return written, expiry, fmt.Errorf("pruning stopped at %s: %w", path, err)
 	}
-	return written, expiry, err
+	if l.known == nil {
+		l.known = map[int64]bundleAges{}
+	}
+	l.known[n] = bundleAges{written, expiry}
+	return written, expiry, nil
 }

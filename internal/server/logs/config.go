@@ -1,5 +1,5 @@
-// Package logs keeps a server's logs from filling its disk. It applies retention, reserves space for admin actions,
-// and estimates when each disk will be full.
+// Package logs keeps a server's logs from filling its disk. It prunes them by age and by size, reserves space for admin
+// actions, and estimates when each disk will be full.
 package logs
 
 import (
@@ -23,11 +23,28 @@ type Config struct {
 	// ProofRetention is how long every checkpoint stays verifiable, or "forever". Daily checkpoints always do. Default
 	// 720h.
 	ProofRetention string `json:"proofRetention,omitempty"`
+	// MaxDiskPercent is how full a disk may get, from 30 to 95, or 100 to prune by age alone. The oldest entries are
+	// deleted early to stay below it, except those of unexpired certificates. Default 80, or 100 if `retention` is
+	// "forever".
+	MaxDiskPercent int `json:"maxDiskPercent,omitempty"`
+}
+
+// diskPercent returns how full a disk may get, or 0 if the logs are not pruned by size.
+func (c *Config) diskPercent() int {
+	c = cmp.Or(c, &Config{})
+	if c.MaxDiskPercent == 100 || c.MaxDiskPercent == 0 && c.Retention == "forever" {
+		return 0
+	}
+	return cmp.Or(c.MaxDiskPercent, 80)
 }
 
 // Parse returns the retention, which is the default if c is nil.
 func (c *Config) Parse() (issuelog.Retention, error) {
 	c = cmp.Or(c, &Config{})
+	if n := c.MaxDiskPercent; n != 0 && n != 100 && (n < 30 || n > 95) {
+		return issuelog.Retention{}, fmt.Errorf(
+			"logs.maxDiskPercent: %d is out of range; give 30 to 95, or 100 to prune by age alone", n)
+	}
 	entries, entriesErr := parse("logs.retention", cmp.Or(c.Retention, "168h"))
 	proofs, proofsErr := parse("logs.proofRetention", cmp.Or(c.ProofRetention, "720h"))
 	return issuelog.Retention{Entries: entries, Proofs: proofs}, cmp.Or(entriesErr, proofsErr)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/internal/sys"
@@ -28,8 +29,13 @@ type disk struct {
 	adjusted bool     // the reserve file matches full
 	samples  []sample // one per minute, for a day
 
-	last atomic.Pointer[measurement] // for metrics
+	audit, issuance bool // which logs it holds
+
+	last   atomic.Pointer[measurement] // for metrics
+	survey atomic.Pointer[survey]      // nil unless its logs are pruned by size
 }
+
+func (d *disk) hasLogs() bool { return d.audit || d.issuance }
 
 type measurement struct {
 	sys.Disk
@@ -41,12 +47,20 @@ type sample struct {
 	free uint64
 }
 
-func disksOf(dirs []string) (disks []*disk) {
-	seen := map[uint64]bool{}
-	for _, dir := range dirs {
-		if d, err := sys.DiskOf(dir); err == nil && !seen[d.Device] {
-			seen[d.Device], disks = true, append(disks, &disk{dir: dir})
+// disksOf returns the file systems of the state and the two logs. A directory may be empty.
+func disksOf(state, audit, issuance string) (disks []*disk) {
+	byDevice := map[uint64]*disk{}
+	for _, dir := range []string{state, audit, issuance} {
+		space, err := sys.DiskOf(dir)
+		if dir == "" || err != nil {
+			continue
 		}
+		d := byDevice[space.Device]
+		if d == nil {
+			d = &disk{dir: dir}
+			byDevice[space.Device], disks = d, append(disks, d)
+		}
+		d.audit, d.issuance = d.audit || dir == audit, d.issuance || dir == issuance
 	}
 	return disks
 }
@@ -72,6 +86,15 @@ func (d *disk) observe(now time.Time, free uint64) *chanceryv1.GetStatusResponse
 		d.full, d.adjusted = full, false
 	}
 	s := &chanceryv1.GetStatusResponse_Disk{Path: d.dir, Free: free, Full: d.full}
+	if v := d.survey.Load(); v != nil {
+		if s.Exhausted = v.exhausted; !v.pruned.IsZero() {
+			s.Pruned = timestamppb.New(v.pruned)
+		}
+		// Logs that will be pruned in time do not fill the disk, so the trend is that of the other files.
+		if room := v.free + v.logs; !v.exhausted && room > v.size/100*2*ownShare {
+			free = uint64(room)
+		}
+	}
 	if !d.adjusted { // the reserve file is about to distort the trend
 		d.samples = nil
 		return s

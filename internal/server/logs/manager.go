@@ -17,6 +17,7 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/issuelog"
+	"github.com/chancery-project/chancery/internal/capacity"
 )
 
 // Env is what a Manager works on.
@@ -37,6 +38,7 @@ type Manager struct {
 	env       Env
 	enabled   bool
 	retention issuelog.Retention
+	percent   int // how full a disk may get; 0 if the logs are not pruned by size
 	disks     []*disk
 
 	status  atomic.Pointer[[]*chanceryv1.GetStatusResponse_Disk]
@@ -48,14 +50,20 @@ func New(e Env) *Manager {
 	_, noMarker := os.Stat(e.AuditPath + markerSuffix)
 	m := &Manager{env: e, enabled: e.Config != nil || noMarker == nil}
 	m.retention, _ = e.Config.Parse()
-	dirs := []string{e.StateDir}
+	if m.enabled {
+		m.percent = e.Config.diskPercent()
+	}
+	var auditDir, issuanceDir string
 	if info, err := os.Lstat(e.AuditPath); err == nil && info.Mode().IsRegular() {
-		dirs = append(dirs, filepath.Dir(e.AuditPath))
+		auditDir = filepath.Dir(e.AuditPath)
 	}
 	if e.Issuance != nil {
-		dirs = append(dirs, e.Issuance.Dir())
+		issuanceDir = e.Issuance.Dir()
 	}
-	m.disks = disksOf(dirs)
+	m.disks = disksOf(e.StateDir, auditDir, issuanceDir)
+	for _, d := range m.disks {
+		capacity.Declare(e.Metrics, "log_bytes", func() (used, limit int64) { return m.usage(d) })
+	}
 	m.failure.Store(new(error))
 	m.checkDisks(time.Now())
 	e.Metrics.MustRegister(diskCollector(m.disks), prometheus.NewGaugeFunc(prometheus.GaugeOpts{
@@ -76,10 +84,16 @@ func New(e Env) *Manager {
 // Run maintains the logs until ctx is canceled.
 func (m *Manager) Run(ctx context.Context) error {
 	go every(ctx, time.Second, m.checkDisks) // not awaited: a disk can hang
-	if m.enabled {
-		every(ctx, min(10*time.Second, cmp.Or(m.retention.Entries/4, time.Hour)),
-			func(now time.Time) { m.maintain(ctx, now) })
+	if !m.enabled {
+		return nil
 	}
+	interval, last := min(10*time.Second, cmp.Or(m.retention.Entries/4, time.Hour)), time.Now()
+	every(ctx, min(interval, time.Second), func(now time.Time) {
+		if now.Sub(last) >= interval || m.urgent() {
+			last = now
+			m.maintain(ctx, now)
+		}
+	})
 	return nil
 }
 
@@ -103,7 +117,16 @@ func (m *Manager) maintain(ctx context.Context, now time.Time) {
 	if keep > 0 {
 		keep = max(keep, m.env.MaxTTL)
 	}
-	err = errors.Join(err, m.env.Audit.Maintain(keep, now))
+	segment := int64(math.MaxInt64)
+	for _, d := range m.disks {
+		if last := d.last.Load(); m.percent > 0 && d.audit && last != nil {
+			segment = int64(last.Size / segmentsPerDisk)
+		}
+	}
+	err = errors.Join(err, m.env.Audit.MaintainAt(segment, keep, now))
+	for _, d := range m.disks {
+		err = errors.Join(err, m.bound(ctx, d, now))
+	}
 	if before := *m.failure.Swap(&err); err != nil && before == nil {
 		m.env.Logger.Error("log maintenance failed; retrying", "reason", err.Error())
 	}

@@ -368,6 +368,6 @@ func (i *Issuer) validity(p *Profile, r *Request, now time.Time) (notBefore, not
 func (i *Issuer) serial() []byte {
 	s := binary.BigEndian.AppendUint32(make([]byte, 0, 20), i.logID)
 	s = s[:20]
-	rand.Read(s[4:]) // never fails: the runtime ends the process if the system has no randomness
+	i.log.NextSerial(s[4:])
 	return s
 }

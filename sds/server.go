@@ -115,6 +115,9 @@ func NewServer(cfg Config) (*Server, error) {
 	return s, nil
 }
 
+// FileUsage returns the number of watched file sets, and their limit.
+func (s *Server) FileUsage() (used, limit int64) { return s.files.Usage() }
+
 // Run serves on ln, which must be a Unix socket (see Listen), until ctx is canceled or the listener fails. It closes
 // ln. On shutdown clients get Unavailable, which makes them reconnect. Run can be called only once.
 func (s *Server) Run(ctx context.Context, ln net.Listener) error {
@@ -152,6 +155,7 @@ func (s *Server) newGRPC(creds credentials.TransportCredentials) (*grpc.Server, 
 		Credentials: creds, Caller: callerOf, Method: methodLimits, Calls: maxCalls, Budget: budget, Held: heldBudget,
 		Logger: s.cfg.Logger,
 	},
+		grpc.ForceServerCodecV2(newCodec()),
 		grpc.MaxConcurrentStreams(4096), // an Envoy opens a stream for each secret
 		// A connection without a stream costs memory and file descriptors and does nothing.
 		grpc.KeepaliveParams(keepalive.ServerParameters{MaxConnectionIdle: 5 * time.Minute}),

@@ -34,6 +34,7 @@ type CRLs struct {
 
 type crl struct {
 	der        []byte
+	full       []byte            // see WithFull; if it is set, revoked is from it, and signed covers both
 	signed     [sha256.Size]byte // hash of what the signature is over
 	name       []byte            // of the issuer, DER
 	keyID      []byte
@@ -367,10 +368,13 @@ func (c *CRLs) DER() [][]byte {
 	return out
 }
 
-// PEM returns the CRLs as concatenated PEM blocks.
+// PEM returns the CRLs as concatenated PEM blocks, with the full CRL of each issuer that has one.
 func (c *CRLs) PEM() []byte {
 	var out []byte
-	for _, der := range c.DER() {
+	for i, der := range c.DER() {
+		if full := c.lists[i].full; full != nil {
+			der = full
+		}
 		out = append(out, pem.EncodeToMemory(&pem.Block{Type: "X509 CRL", Bytes: der})...)
 	}
 	return out

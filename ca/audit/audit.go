@@ -20,12 +20,15 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/durable"
+	"github.com/chancery-project/chancery/internal/serials"
 )
 
 // Log is an open audit log. All methods are safe for concurrent use.
 type Log struct {
 	path   string
 	mirror func([]Record) error // nil for none; set before the first record
+
+	serials *serials.Sequence // see UseSerialKey; nil for random ones
 
 	mu       sync.Mutex // guards all up to closed
 	pending  *batch

@@ -1,6 +1,7 @@
 package board
 
 import (
+	"bytes"
 	"context"
 	"crypto/rand"
 	"crypto/sha256"
@@ -67,6 +68,7 @@ type Board struct {
 	ready   bool              // Own was called
 	stored  *Note             // the last note written; nil if the store no longer has it
 	written Note              // the last note written, as trimmed to fit
+	raw     []byte            // its bytes
 	wrote   time.Time         // when it was written
 	news    bool              // Wake was called
 	others  map[string]*other // by replica
@@ -415,7 +417,7 @@ func (b *Board) take(all map[string][]byte) {
 
 // adopt accepts another replica's note if it is valid and not older than the known one. Caller holds mu.
 func (b *Board) adopt(name string, o *other, raw []byte) {
-	n, err := decode(raw, b.config.Sealer, b.config.Domain, name)
+	n, err := decodeAfter(o.note, raw, b.config.Sealer, b.config.Domain, name)
 	if err == nil && o.note != nil && n.Instance == o.note.Instance && n.Sequence < o.note.Sequence {
 		err = errors.New("it is older than one read earlier: it was rolled back")
 	}
@@ -432,7 +434,7 @@ func (b *Board) adopt(name string, o *other, raw []byte) {
 // look checks the stored note under this replica's name. A newer one from another process means that two share the
 // name; an older one is from the previous run. It reports whether Err changes. Caller holds mu.
 func (b *Board) look(raw []byte) bool {
-	if b.stored == nil {
+	if b.stored == nil || bytes.Equal(raw, b.raw) {
 		return false
 	}
 	n, err := decode(raw, b.config.Sealer, b.config.Domain, b.config.Replica)
@@ -488,6 +490,7 @@ func (b *Board) write(ctx context.Context, beat bool) error {
 		b.mu.Lock()
 		// jitter lets two processes with one name detect each other
 		b.stored, b.written, b.wrote, b.beat = &n, *shown, time.Now(), Beat-mrand.N(Beat/10)
+		b.raw = data
 		b.announced.Store(int64(seconds(n.Evidence.Ahead)))
 		b.mu.Unlock()
 	}

@@ -89,6 +89,12 @@ func (e *Evidence) sameLaggards(o *Evidence) bool {
 			func(a, b Behind) bool { return a.Consumer == b.Consumer && a.Here == b.Here && a.Until.Equal(b.Until) })
 }
 
+// EvidenceRoom returns how many consumers fit into Behind and into Settled, beside this replica's revoked certificates.
+func (b *Board) EvidenceRoom() (behind, settled int) {
+	half := max(0, b.Room()-b.Mine().sharedBytes-MaxSample*(12+MaxName+MaxWhy)) / 2
+	return min(MaxBehind, half/14), min(MaxBehind, half/8)
+}
+
 // trim shrinks the evidence to fit into room bytes. That is safe, because Lost covers the omitted consumers.
 func (e Evidence) trim(room int) Evidence {
 	over := func() int {

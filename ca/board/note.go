@@ -47,6 +47,9 @@ type Note struct {
 	Revoked  []Revoked // what it found there, in the order of compare; empty without a log
 	Omitted  uint64    // how many more it found, which did not fit
 	Evidence Evidence  // what it knows of the consumers that it serves
+
+	packed      *packing // of Revoked, if that is too long for the plain encoding; see Share
+	sharedBytes int      // see Shared.Bytes
 }
 
 // Revoked is a certificate that matches a revocation in the document.
@@ -72,7 +75,8 @@ func (n *Note) says(o *Note) bool {
 func (n *Note) means(o *Note) bool {
 	return n.Format == o.Format && n.LogID == o.LogID && n.Acknowledged == o.Acknowledged && n.Resolved == o.Resolved &&
 		n.Omitted == o.Omitted &&
-		n.Evidence.Goal.Equal(o.Evidence.Goal) && slices.Equal(n.Revoked, o.Revoked)
+		n.Evidence.Goal.Equal(o.Evidence.Goal) && (identical(n.Revoked, o.Revoked) || slices.Equal(n.Revoked, o.Revoked)) &&
+		(n.packing() == nil) == (o.packing() == nil)
 }
 
 // version of the encoding. Version 1 had no evidence, and is read as empty evidence.
@@ -100,22 +104,26 @@ func unhex(s string) ([]byte, bool) {
 // Certificates are grouped by revocation and issuer, and a serial omits the prefix that it shares with the previous
 // one, so that each takes about 20 bytes.
 func (n *Note) encode(s *keys.Sealer, td trust.Domain) ([]byte, error) {
-	for i := range n.Revoked {
-		if i > 0 && compare(n.Revoked[i-1], n.Revoked[i]) >= 0 {
+	plain, packed := n.Revoked, n.packing()
+	if packed != nil {
+		plain = packed.plain
+	}
+	for i := range plain {
+		if i > 0 && compare(plain[i-1], plain[i]) >= 0 {
 			return nil, errors.New("the certificates in the status record are not sorted")
 		}
 	}
-	first := base(n.Revoked)
+	first := base(plain)
 	if first < 0 {
 		return nil, fmt.Errorf("certificate expiry %s is out of range", time.Unix(first, 0).UTC())
 	}
-	if len(n.Revoked) > MaxRevoked || len(n.Checkpoint) > MaxCheckpoint || n.Format < 0 || n.Seen.UnixMilli() < 0 {
+	if len(plain) > MaxRevoked || len(n.Checkpoint) > MaxCheckpoint || n.Format < 0 || n.Seen.UnixMilli() < 0 {
 		return nil, fmt.Errorf(
 			"invalid status record: %d certificates (limit %d), checkpoint of %d bytes (limit %d), format %d, "+
-				"time %s", len(n.Revoked),
+				"time %s", len(plain),
 			MaxRevoked, len(n.Checkpoint), MaxCheckpoint, n.Format, n.Seen)
 	}
-	b := append(make([]byte, 0, 256+len(n.Checkpoint)+24*len(n.Revoked)), version)
+	b := append(make([]byte, 0, 256+len(n.Checkpoint)+24*len(plain)), version)
 	b = binary.BigEndian.AppendUint64(b, n.Instance)
 	b = binary.BigEndian.AppendUint32(b, n.LogID)
 	for _, x := range []uint64{n.Sequence, uint64(n.Seen.UnixMilli()), uint64(n.Format), n.Acknowledged, n.Resolved,
@@ -127,8 +135,12 @@ func (n *Note) encode(s *keys.Sealer, td trust.Domain) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+	if packed != nil {
+		b[0] = packedVersion
+		b = packed.append(b, s)
+	}
 	b = binary.AppendUvarint(b, uint64(first))
-	if b, err = appendRevoked(b, n.Revoked, first); err != nil {
+	if b, err = appendRevoked(b, plain, first); err != nil {
 		return nil, err
 	}
 	return append(b, s.MAC(bound(td, n.Replica, b))...), nil
@@ -190,17 +202,10 @@ func appendGroup(b []byte, all []Revoked, base int64) (_ []byte, rest []Revoked,
 	if end < 0 {
 		end = len(all)
 	}
-	id, ok := unhex(head.Revocation)
-	if !ok || len(id) != revBytes {
-		return nil, nil, fmt.Errorf("revocation ID %.40q must be %d bytes of hex", head.Revocation, revBytes)
+	b, err := appendHead(b, head)
+	if err != nil {
+		return nil, nil, err
 	}
-	issuer, ok := unhex(head.Issuer)
-	if !ok || len(issuer) > maxIssuer {
-		return nil, nil, fmt.Errorf("issuer %.140q must be at most %d bytes of hex", head.Issuer, maxIssuer)
-	}
-	b = append(b, id...)
-	b = append(b, byte(len(issuer)))
-	b = append(b, issuer...)
 	b = binary.AppendUvarint(b, uint64(end))
 	var last []byte
 	for _, r := range all[:end] {
@@ -220,6 +225,19 @@ func appendGroup(b []byte, all []Revoked, base int64) (_ []byte, rest []Revoked,
 	return b, all[end:], nil
 }
 
+// appendHead writes the revocation and the issuer of a group.
+func appendHead(b []byte, head Revoked) ([]byte, error) {
+	id, ok := unhex(head.Revocation)
+	if !ok || len(id) != revBytes {
+		return nil, fmt.Errorf("revocation ID %.40q must be %d bytes of hex", head.Revocation, revBytes)
+	}
+	issuer, ok := unhex(head.Issuer)
+	if !ok || len(issuer) > maxIssuer {
+		return nil, fmt.Errorf("issuer %.140q must be at most %d bytes of hex", head.Issuer, maxIssuer)
+	}
+	return append(append(append(b, id...), byte(len(issuer))), issuer...), nil
+}
+
 // shared returns how many bytes two serials have in common at their beginning.
 func shared(a, b []byte) int {
 	n := 0
@@ -231,6 +249,11 @@ func shared(a, b []byte) int {
 
 // decode authenticates and decodes a replica's note. It rejects non-canonical encodings.
 func decode(data []byte, s *keys.Sealer, td trust.Domain, replica string) (*Note, error) {
+	return decodeAfter(nil, data, s, td, replica)
+}
+
+// decodeAfter is decode for a replica's next note. It shares an unchanged packed list with the previous one, if any.
+func decodeAfter(previous *Note, data []byte, s *keys.Sealer, td trust.Domain, replica string) (*Note, error) {
 	if len(data) > store.MaxNote || len(data) < 1+macBytes {
 		return nil, fmt.Errorf("it has %d bytes; expected %d to %d", len(data), 1+macBytes, store.MaxNote)
 	}
@@ -239,8 +262,9 @@ func decode(data []byte, s *keys.Sealer, td trust.Domain, replica string) (*Note
 		return nil, errors.New(
 			"it was not written with this sealing key for this replica and trust domain, or was modified")
 	}
-	if body[0] != 1 && body[0] != version {
-		return nil, fmt.Errorf("it has version %d; this binary supports 1 and %d: use a newer one", body[0], version)
+	if body[0] < 1 || body[0] > packedVersion {
+		return nil, fmt.Errorf("it has version %d; this binary supports 1 to %d: use a newer one", body[0],
+			packedVersion)
 	}
 	r := &reader{rest: body[1:]}
 	n := &Note{
@@ -254,18 +278,30 @@ func decode(data []byte, s *keys.Sealer, td trust.Domain, replica string) (*Note
 	if body[0] > 1 {
 		n.Evidence = r.evidence()
 	}
+	if body[0] == packedVersion {
+		var err error
+		if n.packed, err = r.packed(s, cmp.Or(previous, n).packed); err != nil {
+			return nil, err
+		}
+		n.Revoked = n.packed.all
+	} else if n.Revoked = r.revoked(); r.bad {
+		return nil, errMalformed
+	}
+	return n, nil
+}
+
+// revoked reads the plain list of certificates, which ends a note.
+func (r *reader) revoked() (all []Revoked) {
 	base := int64(r.number(maxTime))
 	least := int64(math.MaxInt64)
 	for !r.bad && len(r.rest) > 0 {
-		n.Revoked = r.group(n.Revoked, base, &least)
+		all = r.group(all, base, &least)
 	}
-	if len(n.Revoked) == 0 {
+	if len(all) == 0 {
 		least = 0
 	}
-	if r.bad || least != base {
-		return nil, errors.New("it is malformed")
-	}
-	return n, nil
+	r.bad = r.bad || least != base
+	return all
 }
 
 // maxTime is the last second of the year 9999, as certificates have it.
@@ -298,15 +334,17 @@ func (r *reader) number(limit uint64) uint64 {
 	return x
 }
 
+// head reads what appendHead wrote.
+func (r *reader) head() Revoked {
+	revocation := r.take(revBytes)
+	issuer := int(r.take(1)[0])
+	r.bad = r.bad || issuer > maxIssuer
+	return Revoked{Revocation: hex.EncodeToString(revocation), Issuer: hex.EncodeToString(r.take(issuer))}
+}
+
 // group reads one group of certificates; see appendGroup.
 func (r *reader) group(all []Revoked, base int64, least *int64) []Revoked {
-	head := Revoked{Revocation: hex.EncodeToString(r.take(revBytes))}
-	issuer := int(r.take(1)[0])
-	if issuer > maxIssuer {
-		r.bad = true
-		return all
-	}
-	head.Issuer = hex.EncodeToString(r.take(issuer))
+	head := r.head()
 	count := int(r.number(MaxRevoked))
 	if r.bad || count == 0 || len(all)+count > MaxRevoked || 3*count > len(r.rest) {
 		r.bad = true

@@ -200,7 +200,7 @@ func errOfEncode(_ []byte, err error) error { return err }
 func TestNotesOfOtherBinaries(t *testing.T) {
 	s := newSealer(t)
 	signed := func(body []byte) []byte { return append(body, s.MAC(bound(td, "a", body))...) }
-	if _, err := decode(signed([]byte{version + 1, 1, 2, 3}), s, td, "a"); err == nil || !strings.Contains(err.Error(), "version 3") {
+	if _, err := decode(signed([]byte{packedVersion + 1, 1, 2, 3}), s, td, "a"); err == nil || !strings.Contains(err.Error(), "version 4") {
 		t.Errorf("got %v", err)
 	}
 	n := sample()

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"math/big"
+	"slices"
 	"strings"
 	"time"
 
@@ -23,8 +24,10 @@ const (
 	crlLifetime = 7 * 24 * time.Hour
 	// crlBackdate allows for verifiers with slow clocks, which would reject a future CRL and with it every leaf.
 	crlBackdate = time.Hour
-	// MaxEntries bounds the entries of all CRLs, so that an update fits into a gRPC message.
+	// MaxEntries bounds the entries of the CRLs that every client gets, so that they fit into a gRPC message of 4 MiB.
 	MaxEntries = 50_000
+	// MaxFullEntries bounds the entries of the full CRLs, which exist only beyond MaxEntries.
+	MaxFullEntries = 300_000
 	// expiryGrace is the minimum time that an expired certificate stays on CRLs, because a verifier with a slow clock
 	// would accept it. It is removed only when a CRL is signed anyway; otherwise a mass revocation would push megabytes
 	// to every agent each minute.
@@ -37,6 +40,7 @@ const (
 // signed is the last CRL of an issuer.
 type signed struct {
 	der    []byte
+	full   []byte    // the same with the entries beyond MaxEntries; nil if the issuer has none
 	number uint64    // of the document's CRLs
 	ends   time.Time // nextUpdate
 }
@@ -59,17 +63,6 @@ func keyOf(s *authority.CRLSigner) string { return s.ID + " " + string(s.Chain[0
 // signerExpired reports whether an issuer has expired, and with it all of its leaves.
 func signerExpired(s *authority.CRLSigner, now time.Time) bool {
 	return s.Issuer != nil && now.After(s.Issuer.NotAfter())
-}
-
-// of returns the entries of an issuer's CRL. A serial that is in no log is listed for every issuer.
-func (l *listing) of(issuer string) []entry {
-	var out []entry
-	for _, e := range l.entries {
-		if e.issuer == issuer || e.issuer == "" {
-			out = append(out, e)
-		}
-	}
-	return out
 }
 
 // crls returns the CRL of each signer, or in off why there are none. It signs those that are behind the current number.
@@ -125,7 +118,7 @@ func (m *Manager) addCRL(ctx context.Context, r *round, s *authority.CRLSigner) 
 		return nil
 	}
 	if s.Issuer == nil {
-		x, lacks, found := stored(s, m.at.of(s.ID), r.now)
+		x, lacks, found := stored(s, entriesOf(s.ID, m.at.entries, m.at.more), r.now)
 		if found && (!ok || have.number <= x.number) { // another replica may have signed it
 			have, ok = x, true
 		}
@@ -194,6 +187,18 @@ func stored(s *authority.CRLSigner, entries []entry, now time.Time) (_ signed, l
 // sign signs an issuer's CRL for the current listing, through the same steps as a certificate. All inputs come from the
 // document and the status records, so every replica produces the same content.
 func (m *Manager) sign(ctx context.Context, s *authority.CRLSigner) (signed, error) {
+	entries := entriesOf(s.ID, m.at.entries)
+	x, err := m.signEntries(ctx, s, entries)
+	if all := entriesOf(s.ID, m.at.entries, m.at.more); err == nil && len(all) > len(entries) {
+		slices.SortFunc(all, func(a, b entry) int { return strings.Compare(a.serial, b.serial) })
+		var full signed
+		full, err = m.signEntries(ctx, s, all)
+		x.full = full.der
+	}
+	return x, err
+}
+
+func (m *Manager) signEntries(ctx context.Context, s *authority.CRLSigner, entries []entry) (signed, error) {
 	r := ca.CRLRequest{
 		Number: new(big.Int).SetUint64(m.at.Number), ThisUpdate: m.at.Time.Add(-crlBackdate), NextUpdate: m.at.Until,
 		UserCertsOnly: m.at.legacy, Requester: audit.Requester{Method: "revocation"},
@@ -201,7 +206,8 @@ func (m *Manager) sign(ctx context.Context, s *authority.CRLSigner) (signed, err
 	if end := s.Issuer.NotAfter(); r.NextUpdate.After(end) {
 		r.NextUpdate = end
 	}
-	for _, e := range m.at.of(s.ID) {
+	r.Revoked = make([]x509.RevocationListEntry, 0, len(entries))
+	for _, e := range entries {
 		serial, err := hex.DecodeString(e.serial)
 		if err != nil {
 			return signed{}, fmt.Errorf("serial %q: %w", e.serial, err)

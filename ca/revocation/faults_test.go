@@ -247,7 +247,7 @@ func TestCRLEntriesAreBounded(t *testing.T) {
 	w.issue(web, "n1")
 	w.refresh()
 	fill := func(ends time.Time) {
-		for i := range MaxEntries {
+		for i := range MaxFullEntries {
 			s := fmt.Sprintf("%040x", i+1)
 			w.manager.found[s] = Certificate{Serial: s, NotAfter: ends}
 		}
@@ -255,7 +255,7 @@ func TestCRLEntriesAreBounded(t *testing.T) {
 	}
 	r := authority.Revocation{Predicate: authority.Predicate{SPIFFEID: web}, Time: time.Now(), Actor: "unix:test"}
 	fill(time.Now().Add(time.Hour))
-	if _, err := w.manager.Revoke(t.Context(), r, true); err == nil || !strings.Contains(err.Error(), "the limit is 50000") {
+	if _, err := w.manager.Revoke(t.Context(), r, true); err == nil || !strings.Contains(err.Error(), "the limit is 300000") {
 		t.Errorf("one more than fits: %v", err)
 	}
 	// Of two at the same time, each of which fits, the later is refused.
@@ -281,7 +281,7 @@ func TestBoundsHoldRightAfterAStart(t *testing.T) {
 	w.issue(web, "n1")
 	w.revoke(authority.Predicate{SPIFFEID: web})
 	w = w.restart()
-	if room := must(w.manager.room(t.Context(), time.Now())); room != MaxEntries-1 {
+	if room := must(w.manager.room(t.Context(), time.Now())); room != MaxFullEntries-1 {
 		t.Errorf("room for %d", room)
 	}
 }

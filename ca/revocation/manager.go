@@ -21,6 +21,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/issuelog"
 	"github.com/chancery-project/chancery/internal/backoff"
+	"github.com/chancery-project/chancery/internal/capacity"
 	"github.com/chancery-project/chancery/internal/notify"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -46,6 +47,8 @@ type Lists struct {
 	CRLs    [][]byte // of every issuer; empty if one cannot have any
 	Issuers [][]byte // certificates of the CRLs' issuers, with intermediates
 	Leave   []string // IDs of issuers whose leaves must be replaced early
+	// FullCRLs replace those of CRLs that lack entries because of MaxEntries. See trust.CRLs.WithFull.
+	FullCRLs [][]byte
 }
 
 // Manager applies revocations and maintains the CRLs.
@@ -78,9 +81,12 @@ type Manager struct {
 	gather        time.Duration          // see the constant
 	changed       <-chan struct{}        // the board's channel when notes was last loaded
 	notes         []board.Note           // status records of other replicas
-	shared        []board.Revoked        // entries of this replica's status record; nil to rebuild from found
+	shared        *board.Shared          // entries of this replica's status record; nil to rebuild from found
+	packs         bool                   // whether shared was allowed to be packed
 	omitted       int                    // how much of found does not fit into it
 	all           map[string]Certificate // see union; nil to rebuild
+	unions        uint64                 // counts how often all was built
+	logs          string                 // the document's logs, as far as all depends on them
 	listed        uint64                 // version of the document whose replicas the board knows
 	differs       time.Time              // since when the CRLs are out of date; zero if they are current
 	waiting       bool                   // for other replicas to search their logs
@@ -102,6 +108,9 @@ type State struct {
 	Ends        time.Time // earliest nextUpdate of the CRLs
 	Err         error     // error of the last refresh
 	Failing     time.Time // since when refreshes fail; zero after a success
+
+	Entries, Limit    int // how many certificates the CRLs should list, and can list
+	Shared, SharedMax int // bytes of revoked certificates in this replica's status record, and their limit
 }
 
 // New returns a Manager. The document's revocations are enforced at once; CRLs follow with Refresh or Run.
@@ -135,7 +144,14 @@ func (m *Manager) loadDocument(doc *authority.Document) {
 		return
 	}
 	// issuers and replicas may have changed
-	m.version, m.dirty, m.all = doc.Version, true, nil
+	m.version, m.dirty = doc.Version, true
+	logs := ""
+	for _, l := range m.others(doc) {
+		logs += fmt.Sprintln(l.ID, l.Replica)
+	}
+	if logs != m.logs {
+		m.logs, m.all = logs, nil
+	}
 	// these CRLs list certificates that were pruned
 	if state := doc.Domains[m.config.Domain.String()]; state != nil && state.LastCRL().Time.Before(m.pruned) {
 		m.forget()
@@ -318,6 +334,11 @@ func (m *Manager) publish(next *Lists, signers []authority.CRLSigner, off []stri
 	}
 	m.off = off
 	if len(next.CRLs) > 0 {
+		for _, key := range slices.Sorted(maps.Keys(m.last)) {
+			if full := m.last[key].full; full != nil {
+				next.FullCRLs = append(next.FullCRLs, full)
+			}
+		}
 		seen := map[string]bool{}
 		for _, s := range signers {
 			for _, x := range s.Chain {
@@ -339,7 +360,7 @@ func (l *Lists) same(o *Lists) bool {
 		return slices.EqualFunc(a, b, func(x, y []byte) bool { return string(x) == string(y) })
 	}
 	return o != nil && l.Bundle.SameRoots(o.Bundle) && l.Bundle.Generation() == o.Bundle.Generation() &&
-		equal(l.CRLs, o.CRLs) &&
+		equal(l.CRLs, o.CRLs) && equal(l.FullCRLs, o.FullCRLs) &&
 		equal(l.Issuers, o.Issuers) && slices.Equal(l.Leave, o.Leave)
 }
 
@@ -358,7 +379,7 @@ func (m *Manager) resolve(ctx context.Context) error {
 		}
 	}
 	end, err := m.scan(ctx, m.predicates, m.upTo, since, func(c Certificate) error {
-		m.found[c.Serial] = c
+		m.found[c.Serial] = c.brief()
 		return nil
 	})
 	if err != nil {
@@ -383,6 +404,15 @@ func (m *Manager) describe(err error) {
 	for _, c := range m.union(doc) {
 		if now.Before(c.NotAfter) {
 			s.Counts[c.Revocation]++
+		}
+		if !c.gone(now) {
+			s.Entries++
+		}
+	}
+	if s.Limit = m.limit(doc); m.shared != nil {
+		s.Shared, s.SharedMax = m.shared.Bytes, m.config.Board.Room()
+		if m.omitted > 0 {
+			s.Shared = s.SharedMax
 		}
 	}
 	for _, l := range m.last {
@@ -492,7 +522,7 @@ func (m *Manager) store(ctx context.Context, r authority.Revocation, found *prev
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if left := m.left(time.Now()); len(found.all)+len(found.ended) > left { // a concurrent revocation used the space
-		return "", tooMany(left)
+		return "", m.tooMany(left)
 	}
 	stored, err := m.config.Authority.Revoke(ctx, r)
 	if err != nil {
@@ -534,7 +564,11 @@ func (m *Manager) preview(ctx context.Context, r authority.Revocation) (*preview
 			out.ended = append(out.ended, c)
 			return nil
 		case len(out.all)+len(out.ended) >= room:
-			return tooMany(room)
+			m.mu.Lock()
+			defer m.mu.Unlock()
+			return m.tooMany(room)
+		case len(out.all) >= maxListed:
+			c = c.brief()
 		}
 		out.all = append(out.all, c)
 		if c.NotAfter.After(out.ends) {
@@ -565,6 +599,7 @@ func (m *Manager) room(ctx context.Context, now time.Time) (int, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.loadDocument(m.config.Authority.Document())
+	m.loadStatus()
 	if err := m.resolve(ctx); err != nil {
 		return 0, err
 	}
@@ -573,7 +608,7 @@ func (m *Manager) room(ctx context.Context, now time.Time) (int, error) {
 
 // left returns how many more certificates fit on the CRLs. Caller holds mu.
 func (m *Manager) left(now time.Time) int {
-	left := MaxEntries
+	left := m.limit(m.config.Authority.Document())
 	for _, c := range m.union(m.config.Authority.Document()) {
 		if !c.gone(now) {
 			left--
@@ -582,11 +617,13 @@ func (m *Manager) left(now time.Time) int {
 	return left
 }
 
-func tooMany(room int) error {
+// tooMany explains that a revocation exceeds the room on the CRLs. Caller holds mu.
+func (m *Manager) tooMany(room int) error {
+	doc := m.config.Authority.Document()
 	return fmt.Errorf(
-		"more than %d certificates would be added to the CRLs, which have %d; the limit is %d. Narrow the "+
+		"more than %d certificates would be added to the CRLs, which have %d; the limit is %d%s. Narrow the "+
 			"revocation with --node or an earlier time",
-		room, MaxEntries-room, MaxEntries)
+		max(room, 0), m.limit(doc)-room, m.limit(doc), m.untilUpgraded(doc))
 }
 
 // adopt reuses a preview's matches to avoid a second search of the log. If anything else has changed, it leaves the
@@ -613,7 +650,7 @@ func (m *Manager) adopt(stored authority.Revocation, p *preview) {
 	for _, c := range slices.Concat(p.all, p.ended) {
 		c.Revocation = last
 		if _, known := found[c.Serial]; !known {
-			found[c.Serial] = c
+			found[c.Serial] = c.brief()
 		}
 	}
 	m.found, m.pruned, m.resolved, m.upTo = found, pruned, true, p.upTo
@@ -637,6 +674,15 @@ func (m *Manager) register(r prometheus.Registerer) {
 		r.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help},
 			func() float64 { return read(m.State()) }))
 	}
+	declare := func(name string, read func(*State) (used, limit int)) {
+		capacity.Declare(r, name, func() (int64, int64) {
+			used, limit := read(m.State())
+			return int64(used), int64(limit)
+		})
+	}
+	declare("revocations", func(s *State) (int, int) { return len(s.Revocations), document.MaxRevocations })
+	declare("revoked_certificates", func(s *State) (int, int) { return s.Entries, s.Limit })
+	declare("revocation_record_bytes", func(s *State) (int, int) { return s.Shared, s.SharedMax })
 	gauge("chancery_ca_revocations", "Revocations in the authority document.",
 		func(s *State) float64 { return float64(len(s.Revocations)) })
 	gauge("chancery_ca_crl_entries", "Certificates that are revoked and have not expired.", func(s *State) float64 {

@@ -3,11 +3,8 @@ package revocation
 import (
 	"cmp"
 	"context"
-	"crypto/sha256"
-	"encoding/hex"
 	"errors"
 	"fmt"
-	"io"
 	"slices"
 	"strings"
 	"time"
@@ -46,24 +43,6 @@ const (
 	upgradeEvery = 5 * time.Minute
 )
 
-// listing is the content of the CRLs of one number.
-type listing struct {
-	document.CRL
-	entries  []entry // by serial
-	sum      string
-	overflow int // revoked certificates that do not fit
-	// legacy is set if an older release took the number. Its CRLs have an issuing distribution point without a name,
-	// which rustls refuses. The form is part of sum, so that all replicas sign the same content under one number.
-	legacy bool
-}
-
-// entry is a certificate as a CRL lists it.
-type entry struct {
-	serial, issuer string // hex and ID; an empty issuer means any
-	reason         int
-	time           time.Time
-}
-
 // loadStatus loads the status records of other replicas. Caller holds mu.
 func (m *Manager) loadStatus() {
 	b := m.config.Board
@@ -78,7 +57,7 @@ func (m *Manager) loadStatus() {
 	before := m.notes
 	m.notes = b.Others()
 	same := slices.EqualFunc(before, m.notes, func(a, b board.Note) bool {
-		return a.LogID == b.LogID && a.Resolved == b.Resolved && a.Omitted == b.Omitted &&
+		return a.LogID == b.LogID && a.Resolved == b.Resolved && a.Omitted == b.Omitted && a.Format == b.Format &&
 			slices.Equal(a.Revoked, b.Revoked)
 	})
 	if !same {
@@ -112,12 +91,17 @@ func (m *Manager) others(doc *authority.Document) []*authority.LogState {
 }
 
 // sharedRevoked returns found in the form of the status record. It requires a board. Caller holds mu.
-func (m *Manager) sharedRevoked() []board.Revoked {
-	if m.shared != nil {
+func (m *Manager) sharedRevoked(doc *authority.Document) *board.Shared {
+	packs := m.config.Issuance != nil && len(m.outdated(doc)) == 0
+	if m.shared != nil && m.packs == packs {
 		return m.shared
 	}
-	all := make([]board.Revoked, 0, len(m.found))
-	add := func(gone func(*Certificate) bool) {
+	var key *[32]byte
+	if m.packs = packs; packs {
+		key = new(m.config.Issuance.SerialKey())
+	}
+	share := func(gone func(*Certificate) bool) *board.Shared {
+		all := make([]board.Revoked, 0, len(m.found))
 		for _, c := range m.found {
 			if !gone(&c) {
 				all = append(all, board.Revoked{
@@ -126,14 +110,14 @@ func (m *Manager) sharedRevoked() []board.Revoked {
 				})
 			}
 		}
+		return new(m.config.Board.Pack(all, key))
 	}
 	// expired certificates leave the CRLs with the next number
-	if add(func(*Certificate) bool { return false }); len(all) > board.MaxRevoked {
+	if m.shared = share(func(*Certificate) bool { return false }); m.shared.Omitted > 0 {
 		now := time.Now()
-		all = all[:0]
-		add(func(c *Certificate) bool { return c.gone(now) })
+		m.shared = share(func(c *Certificate) bool { return c.gone(now) })
 	}
-	m.shared, m.omitted = m.config.Board.Fit(all)
+	m.omitted, m.all, m.dirty = m.shared.Omitted, nil, true
 	return m.shared
 }
 
@@ -143,9 +127,10 @@ func (m *Manager) publishStatus(doc *authority.Document) {
 	if b == nil {
 		return
 	}
-	told := m.sharedRevoked()
+	told := m.sharedRevoked(doc)
 	b.Own(func(n *board.Note) {
-		n.LogID, n.Revoked, n.Omitted = m.config.Authority.LogID(), told, uint64(m.omitted)
+		n.LogID = m.config.Authority.LogID()
+		n.Share(*told)
 		if m.resolved {
 			n.Resolved = doc.Version
 		}
@@ -187,7 +172,7 @@ func (m *Manager) union(doc *authority.Document) map[string]Certificate {
 			add(c)
 		}
 	} else {
-		told(m.sharedRevoked())
+		told(m.sharedRevoked(doc).Revoked)
 		for _, l := range m.others(doc) {
 			for i := range m.notes {
 				if n := &m.notes[i]; n.LogID == l.ID && n == m.statusOf(l) {
@@ -203,6 +188,7 @@ func (m *Manager) union(doc *authority.Document) map[string]Certificate {
 		}
 	}
 	m.all = all
+	m.unions++
 	return all
 }
 
@@ -210,42 +196,6 @@ func (m *Manager) union(doc *authority.Document) map[string]Certificate {
 func before(a, b *Certificate) bool {
 	return cmp.Or(cmp.Compare(a.Revocation, b.Revocation), -strings.Compare(a.Issuer, b.Issuer),
 		-a.NotAfter.Compare(b.NotAfter)) < 0
-}
-
-// listingOf computes the entries of the CRLs that c describes. Caller holds mu.
-func (m *Manager) listingOf(doc *authority.Document, c document.CRL) *listing {
-	var list []Certificate
-	for _, x := range m.union(doc) {
-		if !x.gone(c.Time) {
-			list = append(list, x)
-		}
-	}
-	l := &listing{CRL: c}
-	if l.overflow = len(list) - MaxEntries; l.overflow > 0 { // keep the earliest revocations
-		slices.SortFunc(list, func(a, b Certificate) int {
-			return cmp.Or(cmp.Compare(a.Revocation, b.Revocation), cmp.Compare(a.Serial, b.Serial))
-		})
-		list = list[:MaxEntries]
-	}
-	slices.SortFunc(list, func(a, b Certificate) int { return cmp.Compare(a.Serial, b.Serial) })
-	current, legacy := sha256.New(), sha256.New()
-	fmt.Fprintln(current, "chancery CRL content 2")
-	fmt.Fprintln(legacy, "chancery CRL content 1")
-	h := io.MultiWriter(current, legacy)
-	for _, x := range list {
-		r := &m.predicates.All[x.Revocation]
-		e := entry{x.Serial, x.Issuer, r.Reason, r.Time.UTC().Truncate(time.Second)}
-		if e.time.After(c.Time) { // by a clock that was ahead
-			e.time = c.Time
-		}
-		l.entries = append(l.entries, e)
-		fmt.Fprintln(h, e.serial, e.issuer, e.reason, e.time.Unix())
-	}
-	l.sum = hex.EncodeToString(current.Sum(nil))
-	if hex.EncodeToString(legacy.Sum(nil)) == c.Content {
-		l.sum, l.legacy = c.Content, true
-	}
-	return l
 }
 
 // syncListing sets m.at to the document's latest CRL number, and first allocates a new one if the content is out of
@@ -270,7 +220,7 @@ func (m *Manager) syncListing(ctx context.Context, now time.Time, life time.Dura
 		}
 		current := func() bool {
 			return !ahead && m.adoptListing(doc, last) && !due(last, now, life) &&
-				(!m.at.legacy || now.Sub(m.took) < upgradeEvery)
+				(!m.at.legacy || now.Sub(m.took) < upgradeEvery) && (!m.at.short || m.limit(doc) == MaxEntries)
 		}
 		if current() {
 			return nil
@@ -306,7 +256,10 @@ func (m *Manager) adoptListing(doc *authority.Document, last document.CRL) bool 
 	if last.Content == "" {
 		return false
 	}
-	l := m.listingOf(doc, last)
+	l := m.at
+	if l == nil || m.all == nil || l.union != m.unions || l.Number != last.Number || l.sum != last.Content {
+		l = m.listingOf(doc, last)
+	}
 	if l.sum != last.Content {
 		return false
 	}
@@ -323,7 +276,7 @@ func (m *Manager) prune(at time.Time) {
 	for serial, c := range m.found {
 		if _, named := m.predicates.Serials[serial]; !named && c.gone(at) {
 			delete(m.found, serial)
-			m.shared = nil
+			m.shared, m.all = nil, nil
 		}
 	}
 	m.pruned = at
@@ -437,11 +390,12 @@ func (m *Manager) missingLogs(doc *authority.Document) (out []string) {
 		}
 	}
 	if m.omitted > 0 {
-		add("this replica has %d more revoked certificates than fit in its status record; they are not on any CRL",
-			m.omitted)
+		add("this replica has %d more revoked certificates than fit in its status record; they are not on any CRL%s",
+			m.omitted, m.untilUpgraded(doc))
 	}
 	if m.at != nil && m.at.overflow > 0 {
-		add("the %d most recently revoked certificates are not on any CRL: the limit is %d", m.at.overflow, MaxEntries)
+		add("the %d most recently revoked certificates are not on any CRL: the limit is %d%s", m.at.overflow,
+			len(m.at.entries)+len(m.at.more), m.untilUpgraded(doc))
 	}
 	return out
 }

@@ -2,6 +2,7 @@ package revocation
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/x509"
 	"errors"
@@ -88,6 +89,7 @@ type fleet struct {
 	gather   time.Duration
 	config   func(name string, c *authority.Config) // changes it; may be nil
 	ids      map[string]uint32                      // of logs, where they are not made from the name
+	formats  map[string]int                         // that replicas announce; 2 by default
 
 	mu      sync.Mutex
 	bodies  map[string][]byte // what the CRL of an issuer and number says
@@ -148,6 +150,7 @@ func (f *fleet) open(name string) *replica {
 	}
 	r.issuance = must(issuelog.Open(issuelog.Config{Dir: dir, Logger: logger}))
 	r.log.Mirror(r.issuance.Write)
+	r.log.UseSerialKey(r.issuance.SerialKey())
 	c := authority.Config{
 		Domain: td, Store: f.shop, Sealer: f.sealer, Log: r.log, Logger: logger, Profiles: []*ca.Profile{f.profile}, Replica: name,
 		IssuanceLog: authority.LogState{ID: id, Key: r.issuance.PublicKey()},
@@ -159,7 +162,7 @@ func (f *fleet) open(name string) *replica {
 		must(authority.Init(f.t.Context(), c, "test"))
 	}
 	r.keeper = must(authority.Open(f.t.Context(), c))
-	r.board = board.Open(board.Config{Store: f.shop, Sealer: f.sealer, Domain: td, Replica: name, Format: 2, Logger: logger})
+	r.board = board.Open(board.Config{Store: f.shop, Sealer: f.sealer, Domain: td, Replica: name, Format: cmp.Or(f.formats[name], 2), Logger: logger})
 	r.manager = New(Config{Domain: td, Authority: r.keeper, Issuance: r.issuance, Board: r.board, Logger: logger, Publish: r.publish})
 	r.manager.gather = f.gather
 	r.keeper.Announce(func(ctx context.Context) error { // as a server does

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"time"
+	"unique"
 
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
@@ -19,6 +20,13 @@ type Certificate struct {
 	Issuer        string // ID of its issuer; empty: not known
 	NotAfter      time.Time
 	Revocation    int // index of the first matching predicate
+}
+
+// brief leaves out what is only for display, since hundreds of thousands may be kept.
+func (c *Certificate) brief() Certificate {
+	return Certificate{
+		Serial: c.Serial, Issuer: unique.Make(c.Issuer).Value(), NotAfter: c.NotAfter, Revocation: c.Revocation,
+	}
 }
 
 // gone reports whether a certificate has expired even by a slow clock.

@@ -138,6 +138,9 @@ type stream struct {
 	reported bool   // the agent has sent a request,
 	nodeMode bool   // which asked for the pods of its node
 	queries  queryStream
+
+	fullCRLs   bool                   // the agent reads them
+	nearLimits []*chanceryv1.Capacity // as it reported them
 }
 
 // New returns a hub that has nothing to send yet.
@@ -337,4 +340,5 @@ func (h *Hub) register(r prometheus.Registerer) {
 	h.rejected = prometheus.NewCounter(prometheus.CounterOpts{Name: "chancery_csr_sync_refused_total",
 		Help: "Updates that an agent rejected."})
 	r.MustRegister(h.rejected)
+	h.declareLimits(r)
 }

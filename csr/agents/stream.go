@@ -54,6 +54,7 @@ var ErrBusy = errors.New("too many Sync streams")
 func (h *Hub) Serve(c Caller, g grpc.ServerStream) error {
 	s := &stream{id: c.ID, node: c.Node, machine: c.Machine, remote: c.Remote, place: c.ID + " " + c.Place}
 	s.origin, s.pod, s.access = c.Origin, c.Pod, c.Access
+	s.fullCRLs = readsFullCRLs(g.Context())
 	s.timer = time.NewTimer(time.Hour) // reset whenever something is due
 	defer s.timer.Stop()
 	if err := h.join(s); err != nil {
@@ -114,7 +115,7 @@ func (h *Hub) encode(s *stream, n news) (*encoded, error) {
 		if err != nil {
 			return nil, fmt.Errorf("encoding an update: %w", err)
 		}
-		m.parts = append(m.parts, mem.SliceBuffer(n.update.shared), mem.SliceBuffer(own))
+		m.parts = append(s.readable(n.update.shared), mem.SliceBuffer(own))
 	}
 	if n.pods != nil {
 		pods, err := proto.Marshal(&chanceryv1.SyncUpdate{Node: n.pods})
@@ -267,6 +268,7 @@ func (h *Hub) take(s *stream, m *chanceryv1.SyncRequest) error {
 	}
 	s.refused, s.notEnforcing = text.Shorten(m.GetRefused(), maxText), lines
 	s.reported, s.nodeMode = true, m.GetNode()
+	s.nearLimits = validLimits(m.GetNearLimits())
 	h.keep(s, m.GetServed())
 	h.keepFormer(s, m.GetFormerNames())
 	if h.enqueue(s) { // only now is it known what the agent has to replace

@@ -1,10 +1,12 @@
 package client
 
 import (
+	"context"
 	"crypto/x509"
 	"fmt"
 	"time"
 
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
@@ -17,8 +19,8 @@ func (a *Anchor) Update(u *chanceryv1.SyncUpdate, last *trust.Bundle, now time.T
 	if err != nil {
 		return nil, err
 	}
-	if last != nil && bundle.SameRoots(last) && last.CRLs().Are(u.GetCrls()) { // the common case: nothing to parse
-		return bundle.WithCRLs(last.CRLs()), nil
+	if last != nil && bundle.SameRoots(last) && last.CRLs().Are(u.GetCrls()) && last.CRLs().FullAre(u.GetFullCrls()) {
+		return bundle.WithCRLs(last.CRLs()), nil // the common case: nothing to parse
 	}
 	if n := len(u.GetIssuers()); n > trust.MaxCRLs {
 		return nil, fmt.Errorf("%d issuer certificates; the limit is %d", n, trust.MaxCRLs)
@@ -32,6 +34,9 @@ func (a *Anchor) Update(u *chanceryv1.SyncUpdate, last *trust.Bundle, now time.T
 		issuers = append(issuers, cert)
 	}
 	crls, err := trust.NewCRLs(bundle, u.GetCrls(), issuers, now)
+	if err == nil {
+		crls, err = crls.WithFull(bundle, u.GetFullCrls(), issuers, now)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -45,6 +50,11 @@ func (a *Anchor) Update(u *chanceryv1.SyncUpdate, last *trust.Bundle, now time.T
 		}
 	}
 	return bundle.WithCRLs(crls), nil
+}
+
+// withFullCRLs requests SyncUpdate.full_crls. It is a header, because the first update does not wait for a request.
+func withFullCRLs(ctx context.Context) context.Context {
+	return metadata.AppendToOutgoingContext(ctx, "chancery-full-crls", "1")
 }
 
 // Introduce pins the key of a signed bundle that includes the configured trust domain, if the sender verifies against

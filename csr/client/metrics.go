@@ -3,6 +3,9 @@ package client
 import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promauto"
+
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/internal/capacity"
 )
 
 // Metrics holds the metrics of the Sync stream.
@@ -11,12 +14,14 @@ type Metrics struct {
 	lastUpdate      prometheus.Gauge
 	updates         *prometheus.CounterVec // by result
 	inconsistencies *prometheus.CounterVec // by kind
+	registry        prometheus.Registerer  // has the agent's limits; may be nil
 }
 
 // NewMetrics registers the metrics. The registerer may be nil.
 func NewMetrics(reg prometheus.Registerer) *Metrics {
 	f := promauto.With(reg)
 	m := &Metrics{
+		registry: reg,
 		connected: f.NewGauge(prometheus.GaugeOpts{
 			Name: "chancery_agent_sync_connected",
 			Help: "Open streams over which the server keeps roots and CRLs up to date.",
@@ -43,4 +48,19 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 		m.inconsistencies.WithLabelValues(kind)
 	}
 	return m
+}
+
+// maxNearLimits is how many limits a server accepts in a report.
+const maxNearLimits = 20
+
+// nearLimits returns the limits that the agent is near. Usage is rounded down to a twentieth of the limit, so that a
+// fluctuating value does not cause a stream of reports.
+func (m *Metrics) nearLimits() (all []*chanceryv1.Capacity) {
+	for _, u := range capacity.Read(m.registry) {
+		if u.Near() && len(all) < maxNearLimits {
+			used := (u.Used*20/u.Limit*u.Limit + 19) / 20
+			all = append(all, &chanceryv1.Capacity{Name: u.Name, Used: used, Limit: u.Limit})
+		}
+	}
+	return all
 }

@@ -367,3 +367,13 @@ func (t *NamingTable) snapshot() (any, error) {
 	}
 	return &c, nil
 }
+
+// Usage returns the number of services that are in use, and their limit. Idle subscriptions give way to new ones.
+func (t *NamingTable) Usage() (used, limit int64) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, e := range t.all {
+		used += int64(min(e.holds, 1))
+	}
+	return used, maxServices
+}

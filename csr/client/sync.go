@@ -203,7 +203,8 @@ func (c *Client) follow(ctx context.Context, conn *grpc.ClientConn, s SyncConfig
 	w := &syncStream{Client: c, config: s, known: c.seen(), opened: time.Now(), state: new(chanceryv1.SyncRequest),
 		types: c.config.resourceTypes(), unwatch: func() {}, timeout: cmp.Or(c.config.behind, behindTime)}
 	w.timeout += mrand.N(w.timeout / 2) // a fleet should not leave all at once
-	w.stream, err = chanceryv1.NewIssuanceClient(conn).Sync(ctx, grpc.MaxCallRecvMsgSize(maxUpdate))
+	w.stream, err = chanceryv1.NewIssuanceClient(conn).Sync(withFullCRLs(ctx),
+		grpc.MaxCallRecvMsgSize(maxUpdate+trust.MaxFullCRLBytes))
 	if err != nil {
 		return false, refusedBy(err)
 	}
@@ -338,6 +339,7 @@ func (w *syncStream) sendRequest() (next wakeups, err error) {
 	served, next.changed = w.config.Served()
 	w.state.Reads = readsKin | readsPorts | w.config.readsQueries()
 	w.state.Served, w.state.NotEnforcing, w.state.DocumentMark = servedOf(served), w.config.notEnforcing(), w.highest()
+	w.state.NearLimits = w.Client.config.Metrics.nearLimits()
 	if w.config.Consumers != nil {
 		w.state.Consumers, next.moved = w.config.Consumers()
 	}

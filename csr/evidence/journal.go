@@ -10,6 +10,7 @@ import (
 	"io/fs"
 	"log/slog"
 	"os"
+	"path/filepath"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -21,7 +22,8 @@ import (
 
 const (
 	journalContext = "chancery consumer journal, format 1\x00"
-	maxJournal     = 256 << 20
+	maxJournal     = 1 << 30
+	newSuffix      = ".new"
 	// A line is held in memory until it is authenticated. Earlier versions wrote all records in one line.
 	maxJournalLine = 48 << 20
 	recordsPerLine = 1000
@@ -40,7 +42,7 @@ type journal struct {
 	file    string
 	sealer  *keys.Sealer
 	logger  *slog.Logger
-	entries func() []journalRecord // the current consumers, for compaction
+	entries func(to []journalRecord, shard int) []journalRecord // appends the current consumers, for compaction
 
 	mu       sync.Mutex // guards this group; taken last
 	pending  []journalRecord
@@ -54,6 +56,8 @@ type journal struct {
 	writing         sync.Mutex // held while the file is written, and guards the rest; taken before a shard's lock
 	size, compacted int
 	failed          time.Time // when a write failed; zero while the file is complete
+	compacting      bool
+	tail            []journalRecord // flushed while compacting
 }
 
 // coverage says for which processes a set of entries is complete.
@@ -165,6 +169,9 @@ func (j *journal) flush() {
 	records, sequence := j.pending, j.sequence
 	j.pending = nil
 	j.mu.Unlock()
+	if j.compacting {
+		j.tail = append(j.tail, records...)
+	}
 	if len(records) > 0 && j.failed.IsZero() {
 		j.check(j.append(records))
 	}
@@ -202,19 +209,70 @@ func (j *journal) maintain() {
 	}
 }
 
-// compact replaces the file with the current consumers. Records that are added meanwhile stay pending, and applying them
-// again is harmless. The caller holds writing.
+// compact replaces the file with the current consumers. Records that are added meanwhile follow them, and applying those
+// again is harmless. The caller holds writing, which is released while the bulk is written, so that issuance goes on.
 func (j *journal) compact() {
-	records := j.entries()
+	j.compacting = true
+	j.writing.Unlock()
+	next, err := j.writeEntries()
+	j.writing.Lock()
 	j.mu.Lock()
-	records = append(records, journalRecord{Coverage: new(j.covered)})
+	tail := append(j.tail, journalRecord{Coverage: new(j.covered)})
 	j.mu.Unlock()
-	line, err := j.encode(records)
+	j.compacting, j.tail = false, nil
 	if err == nil {
-		err = durable.Replace(j.file, line, 0o600)
+		err = errors.Join(j.write(next, tail), next.file.Close())
 	}
-	j.size, j.compacted = len(line), len(line)
+	if err == nil {
+		err = durable.RenameFile(j.file+newSuffix, j.file)
+	}
+	if err == nil {
+		err = durable.SyncDirectory(filepath.Dir(j.file))
+	} else {
+		durable.RemoveFile(j.file + newSuffix)
+	}
+	j.size, j.compacted = next.size, next.size
 	j.check(err)
+}
+
+// replacement is the file that a compaction writes.
+type replacement struct {
+	file *durable.File
+	size int
+}
+
+// writeEntries writes the current consumers to a new file. It closes the file if that fails.
+func (j *journal) writeEntries() (*replacement, error) {
+	next := new(replacement)
+	err := durable.RemoveFile(j.file + newSuffix)
+	if err == nil || errors.Is(err, fs.ErrNotExist) {
+		next.file, err = durable.OpenFile(j.file+newSuffix, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	}
+	if err != nil {
+		return next, err
+	}
+	var records []journalRecord
+	for shard := 0; shard < shards && err == nil; shard++ {
+		if records = j.entries(records, shard); len(records) >= recordsPerLine || shard == shards-1 && len(records) > 0 {
+			err, records = j.write(next, records), records[:0]
+		}
+	}
+	if err != nil {
+		next.file.Close()
+	}
+	return next, err
+}
+
+func (j *journal) write(to *replacement, records []journalRecord) error {
+	lines, err := j.encode(records)
+	if err != nil {
+		return err
+	}
+	to.size += len(lines)
+	if _, err := to.file.Write(lines); err != nil {
+		return err
+	}
+	return to.file.Sync()
 }
 
 // check handles the result of a write. The caller holds writing.
@@ -247,20 +305,21 @@ func (j *journal) encode(records []journalRecord) (lines []byte, _ error) {
 	}
 }
 
-// read returns the records in the file. A crash can tear only the last line, whose certificates were not delivered.
-func (j *journal) read() (all []journalRecord, _ error) {
+// read passes the records of each line to apply. A crash can tear only the last line, whose certificates were not
+// delivered.
+func (j *journal) read(apply func([]journalRecord)) error {
 	info, err := os.Stat(j.file)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		return nil, nil
+		return nil
 	case err != nil:
-		return nil, err
+		return err
 	case info.Size() > maxJournal:
-		return nil, fmt.Errorf("it is larger than %d bytes", maxJournal)
+		return fmt.Errorf("it is larger than %d bytes", maxJournal)
 	}
 	f, err := infile.OpenRegular(j.file)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	defer f.Close()
 	lines := bufio.NewScanner(f)
@@ -274,20 +333,20 @@ func (j *journal) read() (all []journalRecord, _ error) {
 	for n := 1; ; n++ {
 		if !lines.Scan() {
 			if err := lines.Err(); err != nil {
-				return nil, fmt.Errorf("line %d: %w", n, err)
+				return fmt.Errorf("line %d: %w", n, err)
 			}
-			return all, nil
+			return nil
 		}
 		line := lines.Bytes()
 		encoded, body, _ := bytes.Cut(line, []byte(" "))
 		mac, err := hex.AppendDecode(nil, encoded)
 		if err != nil || !j.sealer.CheckMAC(append([]byte(journalContext), body...), mac) {
-			return nil, fmt.Errorf("line %d is damaged, or was written with another sealing key", n)
+			return fmt.Errorf("line %d is damaged, or was written with another sealing key", n)
 		}
 		var records []journalRecord
 		if err := json.Unmarshal(body, &records); err != nil {
-			return nil, fmt.Errorf("line %d: %w", n, err)
+			return fmt.Errorf("line %d: %w", n, err)
 		}
-		all = append(all, records...)
+		apply(records)
 	}
 }

@@ -33,7 +33,8 @@ func FuzzJournal(f *testing.F) {
 		if err := os.WriteFile(j.file, slices.Concat(lines, tail), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		got, err := j.read()
+		var got []journalRecord
+		err := j.read(func(line []journalRecord) { got = append(got, line...) })
 		torn := !bytes.Contains(tail, []byte("\n"))
 		if torn != (err == nil) || torn && !reflect.DeepEqual(got, records) {
 			t.Errorf("got %d records, %v", len(got), err)

@@ -23,8 +23,8 @@ import (
 
 const (
 	shards = 32
-	// maxConsumers bounds those that are known one by one, twice as many as a server has streams.
-	maxConsumers = 40_000
+	// maxConsumers bounds those that are known one by one. Each takes about 1 kB.
+	maxConsumers = 300_000
 	// maxGiven and maxSaid bound what is kept of one consumer: certificates apart, and streams that say they are it.
 	maxGiven = 8
 	maxSaid  = 8
@@ -62,6 +62,7 @@ type Ledger struct {
 	start  time.Time
 	shards [shards]shard
 	count  atomic.Int64 // of consumers
+	limit  atomic.Int64 // maxConsumers, except in tests
 	over   atomic.Int64 // when the last certificate of those ends that did not fit, in Unix seconds
 	issued atomic.Int64 // and of anybody
 	life   atomic.Int64 // the longest life of a certificate
@@ -77,7 +78,9 @@ type Ledger struct {
 	mu sync.Mutex // guards all below; taken before a shard's and before the board's
 	phase
 	former     former
-	restored   coverage                             // of the entries that were loaded at the start
+	restored   coverage // of the entries that were loaded at the start
+	snapshot   bool     // they are from a snapshot
+	window     window
 	terminated map[uint64]termination               // by podKey
 	known      bool                                 // former was looked for
 	told       []board.Note                         // of others, as they were last looked at
@@ -119,7 +122,7 @@ type shard struct {
 
 // entry is one consumer. Times are in milliseconds, ends in seconds.
 type entry struct {
-	name     string
+	name     string // see title
 	identity string // of an agent
 	origin   Origin // of an agent
 	pod      uint64 // podKey of the consumer's pod; 0 if unknown
@@ -145,6 +148,14 @@ type entry struct {
 	sure     int64   // when the last answer was sent that is known to have arrived; 0: none is
 	before   uint64  // the consumer whose certificate this one's renews, where each has a name of its own
 	keep     uint32  // known until then at least
+}
+
+// title names the consumer for people. A client's name is not stored, since there may be very many.
+func (e *entry) title() string {
+	if e.name == "" && e.holder != nil {
+		return shorten(e.holder.name(), board.MaxName)
+	}
+	return e.name
 }
 
 // leaf is a certificate that was given.
@@ -212,6 +223,7 @@ func New(c Config) *Ledger {
 		pointed: map[uint64]time.Time{}, terminated: map[uint64]termination{},
 	}
 	l.failures.byHost, l.failures.byName = map[string]failure{}, map[uint64]failure{}
+	l.limit.Store(maxConsumers)
 	l.life.Store(int64(c.Life))
 	for i := range l.shards {
 		l.shards[i].all = map[uint64]*entry{}
@@ -277,7 +289,7 @@ func (l *Ledger) shard(consumer uint64) *shard { return &l.shards[consumer%shard
 
 // add makes a consumer that is new; nil if there is no room. Caller holds the shard.
 func (l *Ledger) add(s *shard, consumer uint64, name string) *entry {
-	if l.count.Load() >= maxConsumers {
+	if l.count.Load() >= l.limit.Load() {
 		return nil
 	}
 	l.count.Add(1)
@@ -365,7 +377,10 @@ func (l *Ledger) ToClient(c Client, x Leaf) {
 			l.arrived(before, now)
 		}
 	}
-	l.record(consumer, x, c.name, func(e *entry) {
+	if c.Caller == c.Identity {
+		c.Caller = c.Identity // share the bytes
+	}
+	l.record(consumer, x, func() string { return "" }, func(e *entry) {
 		e.answer(c.Shown, x, now)
 		e.before, e.holder, e.latest = before, &c, &x
 		if c.Renews {

@@ -272,6 +272,7 @@ func TestTwoWithOneTable(t *testing.T) {
 func TestD2ConsumersBeyondTheBound(t *testing.T) {
 	inTown(t, func(w *town) {
 		r := w.start("a")
+		r.SetLimit(40_000)
 		last := time.Time{}
 		for i := range 40_100 {
 			x := leaf(i1, 1, time.Minute+time.Duration(i)*time.Millisecond)

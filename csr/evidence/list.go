@@ -73,7 +73,7 @@ func (l *Ledger) Laggards(now time.Time, limit int) (all []Laggard, omitted int)
 				omitted++
 			default:
 				all = append(all, e.laggards(&a, Laggard{
-					Consumer: consumer, Name: e.name, Why: cmp.Or(v.why, e.judge(&a, true).why),
+					Consumer: consumer, Name: e.title(), Why: cmp.Or(v.why, e.judge(&a, true).why),
 					Until: time.Unix(int64(v.until), 0), Connected: v.here,
 				})...)
 			}
@@ -85,6 +85,9 @@ func (l *Ledger) Laggards(now time.Time, limit int) (all []Laggard, omitted int)
 
 // settledElsewhere requires mu.
 func (l *Ledger) settledElsewhere(consumer uint64) bool {
+	if _, settled := l.window.settled[consumer]; settled {
+		return true
+	}
 	for i := range l.told {
 		if n := &l.told[i]; n.Acknowledged >= l.since && n.Evidence.Goal.Equal(l.goal) {
 			if _, settled := slices.BinarySearch(n.Evidence.Settled, consumer); settled {

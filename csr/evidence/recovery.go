@@ -12,14 +12,22 @@ func (l *Ledger) openJournal() {
 	}
 	j := &journal{file: l.config.Journal, sealer: l.config.Sealer, logger: l.config.Logger, entries: l.journalRecords}
 	if l.restored.Instances == nil {
-		records, err := j.read()
-		if err != nil {
+		if err := j.read(l.replay); err != nil {
 			j.logger.Warn("cannot read the consumer journal; rotations wait until earlier certificates expire",
 				"file", j.file, "reason", err.Error())
+			l.restored = coverage{}
+			l.issued.Store(0)
+			for i := range l.shards {
+				clear(l.shards[i].all)
+			}
 		}
-		l.replay(records)
+		for i := range l.shards {
+			l.count.Add(int64(len(l.shards[i].all)))
+		}
 	}
 	j.covered = l.restored
+	j.writing.Lock()
+	defer j.writing.Unlock()
 	j.compact()
 	l.journal = j
 }
@@ -56,9 +64,6 @@ func (l *Ledger) replay(records []journalRecord) {
 			l.ends(&l.issued, time.Unix(int64(x.Until), 0))
 		}
 	}
-	for i := range l.shards {
-		l.count.Add(int64(len(l.shards[i].all)))
-	}
 }
 
 // resume marks the recovered consumers that the previous process had seen reach the current goal, so that a crash does
@@ -78,9 +83,9 @@ func (l *Ledger) resume() {
 	})
 }
 
-// journalRecords returns a record for each consumer, with every certificate that it may hold.
-func (l *Ledger) journalRecords() (all []journalRecord) {
-	l.each(func(consumer uint64, e *entry) {
+// journalRecords appends a record for each consumer of a shard, with every certificate that it may hold.
+func (l *Ledger) journalRecords(all []journalRecord, shard int) []journalRecord {
+	l.shards[shard].each(func(consumer uint64, e *entry) {
 		var held []leaf
 		for _, x := range e.said {
 			if held = append(held, x.held...); x.blind {
@@ -107,11 +112,14 @@ func (e *entry) journalRecord(consumer uint64, given []leaf) journalRecord {
 // each calls f for every consumer, with its shard locked.
 func (l *Ledger) each(f func(consumer uint64, e *entry)) {
 	for i := range l.shards {
-		s := &l.shards[i]
-		s.mu.Lock()
-		for consumer, e := range s.all {
-			f(consumer, e)
-		}
-		s.mu.Unlock()
+		l.shards[i].each(f)
+	}
+}
+
+func (s *shard) each(f func(consumer uint64, e *entry)) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for consumer, e := range s.all {
+		f(consumer, e)
 	}
 }

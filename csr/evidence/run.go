@@ -15,6 +15,8 @@ import (
 const (
 	// tick is how often the sets are looked at while something changes.
 	tick = time.Second
+	// consumersPerTick spaces the passes over a large ledger, so that they take a small share of a core.
+	consumersPerTick = 25_000
 	// again is how often that is done in any case, and how often agents are asked.
 	again = 10 * time.Second
 	// seldom is the same where nobody waits for what they say: each certificate that is renewed would be news.
@@ -176,7 +178,7 @@ func (l *Ledger) Acknowledge(ctx context.Context, version, since uint64, goal do
 	}
 	if !l.acknowledged || !l.goal.Equal(goal) || l.since != since {
 		l.phase = phase{true, goal, since}
-		l.pointed, l.changed = map[uint64]time.Time{}, nil
+		l.pointed, l.changed, l.window = map[uint64]time.Time{}, nil, window{}
 		l.resume()
 	}
 	l.goal = goal // Equal ignores some fields
@@ -220,6 +222,9 @@ func (l *Ledger) inherit(n *board.Note) {
 	case slices.Contains(l.restored.Instances, n.Instance): // no other process has run since
 		l.former.unlisted = l.restored.Unlisted
 		l.former.listed = !time.Now().Before(l.former.unlisted)
+		if l.snapshot && l.former.lost.After(l.former.unlisted) { // for consumers that did not fit in the record
+			l.former.lost = l.former.unlisted
+		}
 	case e.Ahead.IsZero(): // of a version that announced nothing
 		l.former.lost = l.start.Add(l.config.MaxLife + time.Minute)
 	case l.start.Sub(n.Seen) > l.leeway(): // it may have gone on without the store, beyond what it had announced, if it had not just stopped
@@ -286,7 +291,8 @@ func (l *Ledger) post(now time.Time) {
 		b.Vouch(func(e *board.Evidence) { e.Ahead = ahead })
 		b.Hurry()
 	}
-	due := !l.goal.IsZero() && l.dirty.Load() || now.Sub(l.made) >= again
+	pause := tick * time.Duration(l.count.Load()/consumersPerTick)
+	due := !l.goal.IsZero() && l.dirty.Load() && now.Sub(l.made) >= pause || now.Sub(l.made) >= again
 	if l.goal.Shown {
 		due = now.Sub(l.made) >= seldom
 	}

@@ -178,14 +178,14 @@ func (l *Ledger) sets(now time.Time) (out sets) {
 				continue
 			case v.behind:
 				out.Behind = append(out.Behind, board.Behind{Consumer: consumer, Until: time.Unix(int64(v.until), 0).UTC(), Here: v.here})
-				if v.why != "" || len(sample) < 10*board.MaxSample {
+				if v.why != "" && len(sample) < board.MaxBehind || len(sample) < 10*board.MaxSample {
 					why := cmp.Or(v.why, e.judge(&a, true).why)
-					sample = append(sample, board.Laggard{Consumer: consumer, Name: e.name, Why: shorten(why, board.MaxWhy)})
+					sample = append(sample, board.Laggard{Consumer: consumer, Name: e.title(), Why: shorten(why, board.MaxWhy)})
 				}
 				out.ask = out.ask || e.mayClear(&a)
 			default:
 				if since, pointed := l.pointed[consumer]; pointed {
-					proved, ask := e.proved(since)
+					proved, ask := e.proved(l.window.since(e, since))
 					if out.ask = out.ask || ask; proved {
 						out.Settled = append(out.Settled, consumer)
 					}
@@ -214,7 +214,7 @@ func (l *Ledger) sets(now time.Time) (out sets) {
 		}
 	}
 	maps.DeleteFunc(l.terminated, func(_ uint64, t termination) bool { return now.Sub(t.at) > terminationMemory })
-	l.bound(&out.Evidence, sample, now)
+	l.bound(&out.Evidence, sample, &a, now)
 	out.rest = len(l.pointed) - len(out.Settled)
 	return out
 }
@@ -280,7 +280,9 @@ func (l *Ledger) others(out *sets, sample *[]board.Laggard, now time.Time) {
 }
 
 // bound puts the sets into the form of a note. Caller holds mu.
-func (l *Ledger) bound(e *board.Evidence, sample []board.Laggard, now time.Time) {
+func (l *Ledger) bound(e *board.Evidence, sample []board.Laggard, a *aim, now time.Time) {
+	behind, settled := l.config.Board.EvidenceRoom()
+	e.Behind = l.withoutSettled(e.Behind, behind)
 	slices.SortFunc(e.Behind, func(a, b board.Behind) int { return cmp.Compare(a.Consumer, b.Consumer) })
 	slices.Sort(e.Settled)
 	lost := time.Unix(l.over.Load(), 0)
@@ -290,19 +292,22 @@ func (l *Ledger) bound(e *board.Evidence, sample []board.Laggard, now time.Time)
 	if l.former.lost.After(lost) {
 		lost = l.former.lost
 	}
-	if len(e.Behind) > board.MaxBehind {
-		for _, b := range e.Behind[board.MaxBehind:] {
+	if len(e.Behind) > behind {
+		for _, b := range e.Behind[behind:] {
 			if b.Until.After(lost) {
 				lost = b.Until
 			}
 		}
-		e.Behind = e.Behind[:board.MaxBehind]
+		e.Behind = slices.Clone(e.Behind[:behind])
 	}
 	if e.Lost = (time.Time{}); now.Before(lost) {
 		e.Lost = lost.UTC()
 	}
-	e.Settled = e.Settled[:min(len(e.Settled), board.MaxBehind)]
+	e.Settled = e.Settled[:min(len(e.Settled), settled)]
 	e.Total = uint64(max(int64(len(e.Behind)), l.count.Load()))
+	if l.window.settled != nil {
+		sample = l.sampleOf(e.Behind, sample, a)
+	}
 	slices.SortStableFunc(sample, func(a, b board.Laggard) int { return cmp.Compare(plain(a.Why), plain(b.Why)) })
 	sample = slices.Clone(sample[:min(len(sample), board.MaxSample)])
 	slices.SortFunc(sample, func(a, b board.Laggard) int { return cmp.Compare(a.Consumer, b.Consumer) })
@@ -349,6 +354,7 @@ func (l *Ledger) point(now time.Time) {
 		if n.Acknowledged < l.since || !n.Evidence.Goal.Equal(l.goal) {
 			continue
 		}
+		l.window.hear(n, now)
 		for _, b := range n.Evidence.Behind {
 			if !now.Before(b.Until) || len(l.pointed) >= maxConsumers {
 				continue

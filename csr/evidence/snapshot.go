@@ -125,66 +125,72 @@ func (l *Ledger) save(now time.Time) error {
 		Instance: l.config.Board.Mine().Instance, Entries: map[uint64]savedEntry{},
 		Unlisted: l.unlisted(),
 	}
-	for i := range l.shards {
-		shard := &l.shards[i]
-		shard.mu.Lock()
-		for consumer, e := range shard.all {
-			s.Entries[consumer] = e.saved(now)
-		}
-		shard.mu.Unlock()
-	}
 	l.failures.mu.Lock()
-	s.Failed, s.Refused = l.failures.byHost, l.failures.byName
-	data, err := json.Marshal(s)
+	s.Failed, s.Refused = maps.Clone(l.failures.byHost), maps.Clone(l.failures.byName)
 	l.failures.mu.Unlock()
+	encode := l.encodeWhole
+	if l.count.Load() > wholeEntries {
+		encode = l.encodeParts
+	}
+	data, err := encode(&s, now)
 	if err != nil {
 		return err
 	}
-	return durable.Replace(l.config.File, l.config.Sealer.Seal(data, snapshotContext), 0o600)
+	return durable.Replace(l.config.File, data, 0o600)
+}
+
+func (l *Ledger) encodeWhole(s *snapshot, now time.Time) ([]byte, error) {
+	for i := range l.shards {
+		l.shards[i].save(s, now)
+	}
+	data, err := json.Marshal(s)
+	return l.config.Sealer.Seal(data, snapshotContext), err
+}
+
+// save adds the shard's entries to a snapshot.
+func (s *shard) save(to *snapshot, now time.Time) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for consumer, e := range s.all {
+		to.Entries[consumer] = e.saved(now)
+	}
 }
 
 // restore loads the snapshot, if there is one, before the ledger is used.
 func (l *Ledger) restore() {
-	s, err := l.takeSnapshot()
+	s, entries, err := l.takeSnapshot()
 	if err != nil {
 		l.config.Logger.Warn("cannot load the saved consumers; rotations may wait until their certificates expire",
 			"file", l.config.File, "reason", err.Error())
 	}
-	if s == nil {
+	if s == nil || err != nil {
 		return
 	}
-	for consumer, e := range s.Entries {
-		l.shard(consumer).all[consumer] = e.load()
+	for consumer, e := range entries {
+		l.shard(consumer).all[consumer] = e
 	}
-	l.count.Store(int64(len(s.Entries)))
+	l.count.Store(int64(len(entries)))
 	maps.Copy(l.failures.byHost, s.Failed)
 	maps.Copy(l.failures.byName, s.Refused)
 	l.restored = coverage{Instances: []uint64{s.Instance}, Unlisted: s.Unlisted}
+	l.snapshot = true
 }
 
 // takeSnapshot reads the file and empties it. Otherwise, if this process signed and crashed before its first note,
 // the next one would take the snapshot to be complete.
-func (l *Ledger) takeSnapshot() (*snapshot, error) {
+func (l *Ledger) takeSnapshot() (*snapshot, map[uint64]*entry, error) {
 	info, err := os.Stat(l.config.File)
 	switch {
 	case errors.Is(err, fs.ErrNotExist) || err == nil && info.Size() == 0:
-		return nil, nil
+		return nil, nil, nil
 	case err != nil:
-		return nil, err
+		return nil, nil, err
 	case info.Size() > maxSnapshot:
-		return nil, fmt.Errorf("it is larger than %d bytes", maxSnapshot)
+		return nil, nil, fmt.Errorf("it is larger than %d bytes", maxSnapshot)
 	}
 	sealed, err := infile.Read(l.config.File, maxSnapshot)
 	if err := errors.Join(err, durable.Replace(l.config.File, nil, 0o600)); err != nil {
-		return nil, err
+		return nil, nil, err
 	}
-	data, err := l.config.Sealer.Open(sealed, snapshotContext)
-	if err != nil {
-		return nil, err
-	}
-	s := new(snapshot)
-	if err := json.Unmarshal(data, s); err != nil {
-		return nil, err
-	}
-	return s, nil
+	return l.decodeSnapshot(sealed)
 }

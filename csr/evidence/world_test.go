@@ -1,6 +1,7 @@
 package evidence_test
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -50,7 +51,10 @@ type shop struct {
 	*store.SQLite
 	down        atomic.Bool
 	puts, reads atomic.Int64
+	room        int // of a note; 0 for the default
 }
+
+func (s *shop) NoteRoom() int { return cmp.Or(s.room, store.MaxNote) }
 
 func (s *shop) PutNote(ctx context.Context, replica string, data []byte) error {
 	s.puts.Add(1)

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"crypto"
+	"crypto/sha256"
 	"crypto/x509"
 	"encoding/json"
 	"errors"
@@ -39,18 +40,22 @@ const (
 // svidCache keeps SVIDs, their keys, and the roots and CRLs in one encrypted file, so that a restarted agent can serve
 // without a server. A cache that cannot be used is ignored.
 type svidCache struct {
-	file   *client.CacheFile
+	file *client.CacheFile
+	// full holds the update's full CRLs, which are signed, and too large to write with each SVID.
+	full   *client.CacheFile
 	sealer *keys.Sealer
 	// entries returns what to save, and a channel that is closed when it changes.
 	entries func() ([]cacheEntry, <-chan struct{})
 
-	mu     sync.Mutex // guards update and serializes writes
-	update []byte     // an encoded SyncUpdate with the current roots and CRLs
+	mu      sync.Mutex // guards update and fullSum, and serializes writes
+	fullSum []byte     // identifies the content of full; nil if the update has no full CRLs
+	update  []byte     // an encoded SyncUpdate with the current roots and CRLs
 }
 
 type cacheContent struct {
 	Update  []byte       `json:"update"`
 	Entries []cacheEntry `json:"entries"`
+	FullSum []byte       `json:"fullCRLs,omitempty"`
 }
 
 type cacheEntry struct {
@@ -78,9 +83,12 @@ func openCache(c *CacheConfig, logger *slog.Logger) (*svidCache, error) {
 	if err != nil {
 		return nil, fmt.Errorf("cache.keyFile: %w", err)
 	}
-	return &svidCache{sealer: sealer, file: &client.CacheFile{
-		Path: c.File, Logger: logger, Useless: "ignoring the SVID cache", Lost: "cannot write the SVID cache",
-	}}, nil
+	file := func(path string) *client.CacheFile {
+		return &client.CacheFile{
+			Path: path, Logger: logger, Useless: "ignoring the SVID cache", Lost: "cannot write the SVID cache",
+		}
+	}
+	return &svidCache{sealer: sealer, file: file(c.File), full: file(c.File + ".crls")}, nil
 }
 
 // load returns the cached bundle and entries, or nothing.
@@ -98,12 +106,38 @@ func (c *svidCache) load(verifier *client.Client) (bundle *trust.Bundle, entries
 		if err := proto.Unmarshal(content.Update, update); err != nil {
 			return err
 		}
+		if update.FullCrls, err = c.loadFull(content.FullSum); err != nil {
+			return err
+		}
 		if bundle, err = verifier.Restore(update); err == nil {
-			c.update, entries = content.Update, content.Entries
+			c.update, c.fullSum, entries = content.Update, content.FullSum, content.Entries
 		}
 		return err
 	})
 	return bundle, entries
+}
+
+func sumOf(crls [][]byte) []byte {
+	if len(crls) == 0 {
+		return nil
+	}
+	h := sha256.New()
+	for _, der := range crls {
+		h.Write(der) // DER is self-delimiting
+	}
+	return h.Sum(nil)
+}
+
+// loadFull returns the full CRLs with the given sum.
+func (c *svidCache) loadFull(sum []byte) ([][]byte, error) {
+	u := new(chanceryv1.SyncUpdate)
+	if sum != nil {
+		c.full.Read(maxCache, func(data []byte) error { return proto.Unmarshal(bytes.TrimSuffix(data, []byte("\n")), u) })
+	}
+	if !bytes.Equal(sumOf(u.GetFullCrls()), sum) {
+		return nil, fmt.Errorf("%s does not have the CRLs that belong to it", c.full.Path)
+	}
+	return u.GetFullCrls(), nil
 }
 
 // restore gives a keeper the cached SVID if it is still valid.
@@ -128,9 +162,16 @@ func (c *svidCache) setUpdate(u *chanceryv1.SyncUpdate) {
 	update, _ := proto.Marshal(&chanceryv1.SyncUpdate{ // it was just unmarshaled
 		Bundle: u.GetBundle(), SignedBundle: u.GetSignedBundle(), Crls: u.GetCrls(), Issuers: u.GetIssuers(),
 	})
+	sum := sumOf(u.GetFullCrls())
 	c.mu.Lock()
-	same := bytes.Equal(c.update, update)
-	c.update = update
+	sameFull := bytes.Equal(c.fullSum, sum)
+	if sum == nil {
+		sys.Remove(c.full.Path)
+	} else if !sameFull { // if this fails, the sum invalidates the cache
+		c.full.Write(func() ([]byte, error) { return proto.Marshal(&chanceryv1.SyncUpdate{FullCrls: u.GetFullCrls()}) })
+	}
+	same := sameFull && bytes.Equal(c.update, update)
+	c.update, c.fullSum = update, sum
 	c.mu.Unlock()
 	if !same {
 		c.save()
@@ -157,7 +198,7 @@ func (c *svidCache) encode(entries []cacheEntry) (_ []byte, err error) {
 			}
 		}
 	}
-	plain, err := json.Marshal(cacheContent{c.update, entries})
+	plain, err := json.Marshal(cacheContent{c.update, entries, c.fullSum})
 	if err != nil {
 		return nil, err
 	}

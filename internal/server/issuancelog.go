@@ -54,6 +54,7 @@ func OpenIssuanceLog(dir string, log *audit.Log, logger *slog.Logger) (*issuelog
 		return nil, authority.LogState{}, err
 	}
 	log.Mirror(l.Write)
+	log.UseSerialKey(l.SerialKey())
 	s, err := state(l.PublicKey())
 	return l, s, err
 }

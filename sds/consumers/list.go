@@ -61,3 +61,10 @@ func (t *Table) Consumers(podUID string) (all []Consumer) {
 	}
 	return all
 }
+
+// Usage returns the number of rows, and their limit.
+func (t *Table) Usage() (used, limit int64) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return int64(t.count()), maxConsumers
+}

@@ -270,3 +270,10 @@ func (w *Watcher) readFile(path string) ([]byte, error) {
 	}
 	return buf.Bytes(), nil // a longer file fails in the parser, which says so
 }
+
+// Usage returns the number of watched file sets, and their limit.
+func (w *Watcher) Usage() (used, limit int64) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return int64(len(w.watched)), maxRefs
+}

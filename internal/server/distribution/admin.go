@@ -56,6 +56,11 @@ func (d Distributor) Revoke(ctx context.Context, q *chanceryv1.RevokeRequest) (*
 		}
 	}
 	resp := &chanceryv1.RevokeResponse{Count: result.Count, Revocation: result.Revocation, Warnings: d.warnings()}
+	entries := uint64(d.manager.State().Entries)
+	if q.GetDryRun() { // assuming that the other replicas have issued as many
+		entries += result.Count * uint64(max(1, len(d.config.Authority.Document().Live())))
+	}
+	resp.Warnings = append(resp.Warnings, massWarnings(entries)...)
 	for _, c := range result.Certificates {
 		node := c.Node
 		if node != "" {
@@ -83,7 +88,7 @@ func (d Distributor) Revoke(ctx context.Context, q *chanceryv1.RevokeRequest) (*
 // notEnforcing lists the proxies that do not enforce CRLs, and why.
 func (d Distributor) notEnforcing() []string {
 	s, crls := d.manager.State(), d.selection()
-	return slices.Concat(s.Off, withheld(crls.Disabled, crls.Missing), s.Stale, crls.Stale,
+	return slices.Concat(s.Off, withheld(crls.Disabled, crls.Missing), s.Stale, crls.Stale, d.shortReaders(),
 		d.hub.NotEnforcing(time.Now()))
 }
 

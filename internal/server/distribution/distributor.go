@@ -247,6 +247,7 @@ func (d Distributor) send(signed *chanceryv1.SignedBundle) {
 	d.sent.signature, d.sent.foreign = signed.GetSignature(), d.federation()
 	m := &chanceryv1.SyncUpdate{Bundle: answers.Roots(l.Bundle), SignedBundle: signed}
 	m.Crls, m.Issuers = inOrder(crls.CRLs), inOrder(crls.Issuers)
+	m.FullCrls = d.fullCRLs()
 	m.Federation = d.sent.foreign
 	if m.Reissue = d.reissue(l.Leave); m.Reissue != nil {
 		d.hub.SetReissueRate(d.reissueLimit())

@@ -1,0 +1,103 @@
+package revocation
+
+import (
+	"crypto/x509"
+	"encoding/binary"
+	"encoding/hex"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/chancery-project/chancery/ca/audit"
+	"github.com/chancery-project/chancery/ca/authority"
+	"github.com/chancery-project/chancery/ca/board"
+	"github.com/chancery-project/chancery/test/process"
+	"github.com/chancery-project/chancery/trust"
+)
+
+// seed logs the intents of many certificates.
+func (r *replica) seed(n int) {
+	issuer, expiry := must(r.keeper.Issuer()).SKI(), time.Now().Add(time.Hour)
+	serial := append(binary.BigEndian.AppendUint32(nil, r.keeper.LogID()), make([]byte, 16)...)
+	for ; n > 0; n -= 1000 {
+		var records []audit.Record
+		for range min(n, 1000) {
+			r.log.NextSerial(serial[4:])
+			records = append(records, audit.Record{
+				Time: time.Now(), Event: audit.Intent, Serial: hex.EncodeToString(serial), SPIFFEID: web, Profile: "workload",
+				Issuer: issuer, NotAfter: &expiry,
+			})
+		}
+		must(0, r.issuance.Write(records))
+	}
+	must(0, r.issuance.Sequence())
+}
+
+// agentCRLs returns the last CRLs as an agent holds them.
+func (r *replica) agentCRLs() *trust.CRLs {
+	l := r.last.Load()
+	var issuers []*x509.Certificate
+	for _, der := range l.Issuers {
+		issuers = append(issuers, must(x509.ParseCertificate(der)))
+	}
+	return must(must(trust.NewCRLs(l.Bundle, l.CRLs, issuers, time.Now())).WithFull(l.Bundle, l.FullCRLs, issuers, time.Now()))
+}
+
+// Beside an older replica the CRLs stay as that one can reproduce them, and the gap is reported. Its upgrade closes it.
+func TestD13FleetWideRevocationThroughAnUpgrade(t *testing.T) {
+	n := MaxEntries + 100
+	if process.Full() {
+		n = 200_000
+	}
+	f := newFleet(t)
+	f.formats, f.gather = map[string]int{"a": board.PackedFormat, "b": 5}, 0
+	a, b := f.open("a"), f.open("b")
+	a.seed(n)
+	last := a.issue(db, "n1")
+	refresh := func(replicas ...*replica) {
+		for _, r := range replicas {
+			r.keeper.Follow(t.Context())
+			must(0, r.board.Read(t.Context()))
+			must(0, r.manager.Refresh(t.Context()))
+			must(0, r.board.Write(t.Context()))
+		}
+	}
+	refresh(b, a)
+	for _, id := range []string{web, db} {
+		must(a.keeper.Revoke(t.Context(), authority.Revocation{
+			Predicate: authority.Predicate{SPIFFEID: id}, Time: time.Now(), Actor: "x", Reason: 1,
+		}))
+	}
+	refresh(a)
+	missing := strings.Join(a.manager.State().MissingLogs, "; ")
+	if len(a.last.Load().FullCRLs) > 0 || !strings.Contains(missing, "until replica b is upgraded") {
+		t.Errorf("beside an older replica: %s", missing)
+	}
+	if raw := must(f.shop.Notes(t.Context()))["a"]; raw[0] != 2 {
+		t.Errorf("an older replica cannot read a status record of version %d", raw[0])
+	}
+
+	b.end()
+	f.formats["b"] = board.PackedFormat
+	b = f.open("b")
+	b.board.Own(func(n *board.Note) { n.LogID, n.Resolved = b.keeper.LogID(), b.keeper.Document().Version })
+	must(0, b.board.Write(t.Context()))
+	refresh(a, b)
+	if raw := must(f.shop.Notes(t.Context()))["a"]; len(raw) > 64<<10 {
+		t.Errorf("the status record has %d bytes", len(raw))
+	}
+	ours, theirs := a.agentCRLs(), b.agentCRLs()
+	if s := b.manager.State(); len(s.MissingLogs) > 0 || s.Entries != n+1 || s.Limit != MaxFullEntries {
+		t.Errorf("%d of %d entries; missing: %q", s.Entries, s.Limit, s.MissingLogs)
+	}
+	if !ours.Says(theirs) || theirs.Check(last) == nil {
+		t.Error("the replicas' CRLs differ, or lack the last revocation")
+	}
+	if short, _ := b.listed(); len(short) != MaxEntries || slices.Contains(short, serial(last)) {
+		t.Errorf("older agents get %d entries", len(short))
+	}
+	if full := must(x509.ParseRevocationList(b.last.Load().FullCRLs[0])); len(full.RevokedCertificateEntries) != n+1 {
+		t.Errorf("the full CRL has %d entries", len(full.RevokedCertificateEntries))
+	}
+}

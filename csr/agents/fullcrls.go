@@ -1,0 +1,29 @@
+package agents
+
+import (
+	"context"
+
+	"google.golang.org/grpc/mem"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/protobuf/encoding/protowire"
+)
+
+const fullCRLsField = 30 // of SyncUpdate
+
+func readsFullCRLs(ctx context.Context) bool {
+	return len(metadata.ValueFromIncomingContext(ctx, "chancery-full-crls")) > 0
+}
+
+// readable returns the parts of an encoded update that a stream gets. Full CRLs exceed the message limit of agents that
+// do not ask for them.
+func (s *stream) readable(shared []byte) (parts mem.BufferSlice) {
+	from := 0
+	for at := 0; !s.fullCRLs && at < len(shared); {
+		field, _, size := protowire.ConsumeField(shared[at:]) // valid, since Publish encoded it
+		if field == fullCRLsField {
+			parts, from = append(parts, mem.SliceBuffer(shared[from:at])), at+size
+		}
+		at += size
+	}
+	return append(parts, mem.SliceBuffer(shared[from:]))
+}

@@ -1,0 +1,96 @@
+package evidence
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/chancery-project/chancery/ca/board"
+	"github.com/chancery-project/chancery/internal/capacity"
+)
+
+// A status record has room for only part of a large fleet. It then lists the first lagging consumers, and Evidence.Lost
+// blocks the gate for the others. A consumer leaves the list when it catches up here, or once another replica has
+// settled it, and the next one takes its place.
+
+// inFlight bounds how long after a replica's first report for a goal a client may still get an earlier answer from it.
+const inFlight = time.Minute
+
+// window is the state of that exchange for one phase.
+type window struct {
+	settled map[uint64]struct{} // own consumers that other replicas have settled, and need not repeat
+	voices  map[string]bool     // the replicas that have reported for the goal
+	heard   time.Time           // when the last of them first did
+	partial bool                // one of them has listed only part of its consumers
+}
+
+// hear records another replica's report for the current goal.
+func (w *window) hear(n *board.Note, now time.Time) {
+	if w.voices == nil {
+		w.voices = map[string]bool{}
+	}
+	if !w.voices[n.Replica] {
+		w.voices[n.Replica], w.heard = true, now
+	}
+	w.partial = w.partial || !n.Evidence.Lost.IsZero()
+}
+
+// since returns after when a consumer must have confirmed its state to be settled, given when another replica first
+// listed it. A client cannot fall behind at a replica that has reported for the goal, so it need not call again only
+// because it had no place in the list before.
+func (w *window) since(e *entry, listed time.Time) time.Time {
+	if at := w.heard.Add(inFlight); w.partial && !e.agent && at.Before(listed) {
+		return at
+	}
+	return listed
+}
+
+// withoutSettled removes the consumers that other replicas have settled from a long list. The caller holds mu.
+func (l *Ledger) withoutSettled(behind []board.Behind, room int) []board.Behind {
+	w := &l.window
+	if w.settled == nil {
+		if len(behind) <= room/8 { // the other replicas have room to keep settling them
+			return behind
+		}
+		w.settled = map[uint64]struct{}{}
+	}
+	return slices.DeleteFunc(behind, func(b board.Behind) bool {
+		if b.Here { // its own report is newer
+			delete(w.settled, b.Consumer)
+		} else if l.settledElsewhere(b.Consumer) {
+			w.settled[b.Consumer] = struct{}{}
+			return true
+		}
+		return false
+	})
+}
+
+// sampleOf reduces a sample to the consumers that are listed, and fills it up with others of them. The caller holds mu.
+func (l *Ledger) sampleOf(listed []board.Behind, sample []board.Laggard, a *aim) []board.Laggard {
+	sample = slices.DeleteFunc(sample, func(x board.Laggard) bool {
+		_, found := slices.BinarySearchFunc(listed, x.Consumer,
+			func(b board.Behind, c uint64) int { return cmp.Compare(b.Consumer, c) })
+		return !found
+	})
+	for _, b := range listed {
+		if len(sample) >= board.MaxSample {
+			break
+		}
+		s := l.shard(b.Consumer)
+		s.mu.Lock()
+		e := s.all[b.Consumer]
+		if e != nil && !slices.ContainsFunc(sample, func(x board.Laggard) bool { return x.Consumer == b.Consumer }) {
+			why := shorten(e.judge(a, true).why, board.MaxWhy)
+			sample = append(sample, board.Laggard{Consumer: b.Consumer, Name: e.title(), Why: why})
+		}
+		s.mu.Unlock()
+	}
+	return sample
+}
+
+// DeclareLimits exports the usage of the ledger's limit.
+func (l *Ledger) DeclareLimits(r prometheus.Registerer) {
+	capacity.Declare(r, "consumers", func() (used, limit int64) { return l.count.Load(), l.limit.Load() })
+}

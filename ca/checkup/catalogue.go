@@ -302,6 +302,11 @@ var Catalogue = []Entry{
 		"Issuance stops when the disk is full. Warning below 1 GiB (or a tenth, if less) or 5 % of inodes; " +
 			"critical below 100 MiB (or a fiftieth) or 1 %.",
 		"Free some space, or set or lower `logs.retention`."},
+	{"logs.pruned-early", warns,
+		"The oldest log entries were deleted within the last day to keep the disk below `logs.maxDiskPercent`.",
+		"Expand the volume, or lower `logs.retention` to what fits."},
+	{"capacity.low", both, "At least 70 % of a fixed limit is in use; critical from 95 %.",
+		"Look up the limit's name in docs/sizing.md, which gives its effect and the remedy."},
 	{"clock.behind", warns,
 		"A file has a timestamp in the future, so the clock is wrong or was set back. Certificates may get " +
 			"wrong validity periods.",

@@ -46,6 +46,8 @@ func Judge(s *State) []Finding {
 	}
 	all = append(all, s.judgeStore()...)
 	all = append(all, s.judgeLogs()...)
+	all = append(all, JudgeCapacity(s.Capacity)...)
+	all = append(all, JudgeCapacity(s.AgentCapacity)...)
 	all = append(all, s.judgeCRLs()...)
 	all = append(all, s.judgeRotation()...)
 	all = append(all, s.judgeFederation()...)
@@ -166,7 +168,7 @@ func (s *State) judgeKey(k *Key) []Finding {
 }
 
 func (s *State) judgeLogs() (all []Finding) {
-	all = append(all, s.Storage.judge()...)
+	all = append(all, s.Storage.judge(s.Time)...)
 	if a := s.AuditLog; a != nil {
 		if a.Error != "" {
 			all = append(all, Found("audit-log.failed", Critical, "audit log "+a.Path, "cannot be written: %s", a.Error))

@@ -43,6 +43,9 @@ type State struct {
 	BundleEndpoint *BundleEndpoint `json:"bundleEndpoint,omitempty"`
 	// Retrying lists the current failures of watches and sources, including those too recent to be findings.
 	Retrying []string `json:"retrying,omitempty"`
+	// Capacity has the server's fixed limits, and AgentCapacity those that its agents are near.
+	Capacity      []Capacity `json:"capacity,omitempty"`
+	AgentCapacity []Capacity `json:"agentCapacity,omitempty"`
 }
 
 // Who renews an issuer.

@@ -1,5 +1,7 @@
 package checkup
 
+import "time"
+
 // Storage is the state of a server's disks and log retention.
 type Storage struct {
 	Retention string `json:"retention"`       // a duration, or "forever"
@@ -15,9 +17,13 @@ type Disk struct {
 	// DaysLeft extrapolates the growth of the last ObservedSeconds. It is nil if there was none.
 	DaysLeft        *float64 `json:"daysLeft,omitempty"`
 	ObservedSeconds int64    `json:"observedSeconds"`
+	// Pruned is when log entries were last deleted before the end of their retention, to free space.
+	Pruned *time.Time `json:"prunedEarly,omitempty"`
+	// Exhausted is set if the logs exceed their share of the disk, and nothing more may be deleted.
+	Exhausted bool `json:"exhausted,omitempty"`
 }
 
-func (s *Storage) judge() (all []Finding) {
+func (s *Storage) judge(now time.Time) (all []Finding) {
 	if s == nil {
 		return nil
 	}
@@ -28,8 +34,15 @@ func (s *Storage) judge() (all []Finding) {
 		switch {
 		case d.Full:
 			all = append(all, Found("disk.low", Critical, "disk of "+d.Path, "is full, except for the space reserved for admin actions"))
+		case d.Exhausted:
+			all = append(all, Found("disk.low", Warning, "disk of "+d.Path,
+				"keeps filling, because the remaining log entries are needed to revoke unexpired certificates"))
 		case d.DaysLeft != nil && *d.DaysLeft < 7 && d.ObservedSeconds >= 3600: // a short burst is no trend
 			all = append(all, Found("disk.low", Warning, "disk of "+d.Path, "will be full in %.1f days", *d.DaysLeft))
+		}
+		if d.Pruned != nil && now.Sub(*d.Pruned) < 24*time.Hour {
+			all = append(all, Found("logs.pruned-early", Warning, "disk of "+d.Path,
+				"is too small for a retention of %s; entries were deleted early at %s", s.Retention, stamp(*d.Pruned)))
 		}
 	}
 	return all

@@ -53,7 +53,7 @@ func StateOf(r *chanceryv1.GetStatusResponse) (*checkup.State, error) {
 	for _, o := range r.GetOutcomes() {
 		s.Requests.Add(o.GetOutcome(), checkup.Count{Minute: o.GetMinute(), Hour: o.GetHour(), Total: o.GetTotal()})
 	}
-	s.Storage = storageOf(r)
+	s.Storage, s.Capacity, s.AgentCapacity = storageOf(r), capacityOf(r.GetCapacity()), capacityOf(r.GetAgentCapacity())
 	if a := r.GetAuditLog(); a != nil {
 		s.AuditLog = &checkup.AuditLog{Path: a.GetPath(), Bytes: a.GetSize(), Error: a.GetError(), Moved: a.GetMoved()}
 	}
@@ -174,6 +174,15 @@ func timeOf(t *timestamppb.Timestamp) *time.Time {
 	return &at
 }
 
+func capacityOf(limits []*chanceryv1.Capacity) (all []checkup.Capacity) {
+	for _, c := range limits {
+		all = append(all, checkup.Capacity{
+			Name: c.GetName(), Used: c.GetUsed(), Limit: c.GetLimit(), Agent: c.GetAgent(), Agents: c.GetAgents(),
+		})
+	}
+	return all
+}
+
 func storageOf(r *chanceryv1.GetStatusResponse) *checkup.Storage {
 	if r.GetLogRetention() == "" { // an older server
 		return nil
@@ -183,6 +192,7 @@ func storageOf(r *chanceryv1.GetStatusResponse) *checkup.Storage {
 		s.Disks = append(s.Disks, checkup.Disk{
 			Path: d.GetPath(), FreeBytes: d.GetFree(), Full: d.GetFull(),
 			DaysLeft: d.DaysLeft, ObservedSeconds: d.GetObserved().GetSeconds(),
+			Pruned: timeOf(d.GetPruned()), Exhausted: d.GetExhausted(),
 		})
 	}
 	return s

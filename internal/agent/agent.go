@@ -89,6 +89,7 @@ func Serve(ctx context.Context, s *Settings, logger *slog.Logger) error {
 	if server, err = sds.NewServer(serving); err != nil {
 		return s.configError(err)
 	}
+	declareLimits(registry, table, named, server)
 	registry.MustRegister(Expiries(m.keepers)...)
 	registry.MustRegister(append(Evidence(m.keepers), healthCollector{m})...)
 	logger.Info("agent is serving",

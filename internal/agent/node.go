@@ -61,6 +61,7 @@ func newNode(s *Settings, c KeeperConfig, cache *svidCache, reg prometheus.Regis
 		return all
 	}
 	cache.entries = n.cacheEntries
+	n.declareLimits(reg)
 	reg.MustRegister(n.latency, n.podsWithoutSVID(), prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "chancery_agent_pods", Help: "Pods that the agent serves on this node (node mode).",
 	}, func() float64 { return float64(len(n.all())) }))

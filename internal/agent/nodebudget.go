@@ -39,6 +39,18 @@ func (b *policyBudget) others(uid string) (n int) {
 	return n
 }
 
+// usage returns what the fullest namespace takes, including sets that did not fit.
+func (b *policyBudget) usage() (used, limit int64) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	byNamespace := map[string]int64{}
+	for _, c := range b.pods {
+		byNamespace[c.namespace] += int64(c.set + c.compiled + c.refused)
+		used = max(used, byNamespace[c.namespace])
+	}
+	return used, maxNamespacePolicies
+}
+
 func (b *policyBudget) add(uid, namespace string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

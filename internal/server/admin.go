@@ -57,6 +57,7 @@ func (s *Server) newReport() *admin.Reporter {
 			Name: k.Name, Ready: k.Ready, WasReady: k.WasReady, LacksSigningKey: k.LacksSigningKey,
 		})
 	}
-	r.Logs = s.logs.Report
+	s.declareLimits()
+	r.Logs = s.reportResources
 	return admin.NewReporter(r)
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"net/netip"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/chancery-project/chancery/internal/feed"
@@ -27,7 +28,8 @@ type builder struct {
 	pods        map[registry.Key]bool
 	claims      claims
 	entries     entries
-	shares      map[string]*share // by namespace
+	shares      map[string]*share    // by namespace
+	fullest     atomic.Pointer[size] // of shares, for other goroutines
 	warnings    warnings
 	gatewayKeys []string
 }

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/chancery-project/chancery/internal/capacity"
 	"github.com/chancery-project/chancery/internal/registry"
 )
 
@@ -92,6 +93,29 @@ func (b *builder) applyQuotas() {
 			delete(b.shares, namespace)
 		}
 	}
+	most := new(size)
+	for _, s := range b.shares {
+		*most = size{max(most.listed, s.listed), max(most.encoded, s.encoded)}
+	}
+	b.fullest.Store(most)
+}
+
+// declareLimits exports the usage of the fullest namespace in any view.
+func (s *Server) declareLimits() {
+	fullest := func() (most size) {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		for _, b := range s.views {
+			if x := b.fullest.Load(); x != nil {
+				most = size{max(most.listed, x.listed), max(most.encoded, x.encoded)}
+			}
+		}
+		return most
+	}
+	capacity.Declare(s.config.Metrics, "ztunnel_namespace_bytes",
+		func() (used, limit int64) { return int64(fullest().listed), maxListed })
+	capacity.Declare(s.config.Metrics, "ztunnel_namespace_bytes",
+		func() (used, limit int64) { return int64(fullest().encoded), maxEncoded })
 }
 
 // withhold adds a namespace's resources to the batch: those that fit, and the rest as removals.

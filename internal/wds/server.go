@@ -74,6 +74,7 @@ func New(c Config) *Server {
 	}
 	if c.Metrics != nil {
 		c.Metrics.MustRegister(s.streams, s.nacks)
+		s.declareLimits()
 	}
 	s.ctx, s.stop = context.WithCancel(context.Background())
 	return s

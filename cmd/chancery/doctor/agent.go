@@ -266,6 +266,7 @@ func (e *agentExam) checkSocket(ctx context.Context) {
 		return
 	}
 	conn.Close()
+	e.checkCapacity(ctx)
 	if e.agent.Node != nil || e.agent.Machine != nil {
 		e.checkReady(ctx, subject)
 		return

@@ -73,6 +73,7 @@ func (w summary) print(s *checkup.State) {
 	if s.Storage != nil {
 		w.storage(s.Storage)
 	}
+	w.capacity(s.Capacity)
 }
 
 // rotation summarizes a rotation; `chancery rotate status` has the details.

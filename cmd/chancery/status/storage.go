@@ -1,7 +1,9 @@
 package status
 
 import (
+	"cmp"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/chancery-project/chancery/ca/checkup"
@@ -18,4 +20,14 @@ func (w summary) storage(s *checkup.Storage) {
 		}
 		w.row("disk", "%s, %d MiB free, %s", d.Path, d.FreeBytes>>20, trend)
 	}
+}
+
+// capacity shows the fullest limit. The JSON output has all.
+func (w summary) capacity(limits []checkup.Capacity) {
+	if len(limits) == 0 {
+		return
+	}
+	share := func(c checkup.Capacity) float64 { return float64(c.Used) / float64(c.Limit) }
+	c := slices.MaxFunc(limits, func(a, b checkup.Capacity) int { return cmp.Compare(share(a), share(b)) })
+	w.row("fullest limit", "%s, %s", c.Name, c)
 }

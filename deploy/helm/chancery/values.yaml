@@ -178,9 +178,10 @@ server:
     size: 10Gi
     className: ""
   serviceAccountAnnotations: {}
+  # The limit holds 150,000 pods. Raise the requests with the cluster's size (docs/sizing.md).
   resources:
     requests: {cpu: 100m, memory: 64Mi}
-    limits: {memory: 512Mi}
+    limits: {memory: 1Gi}
   # Empty: none. The chart's Jobs use it too, unless it is a system class.
   priorityClassName: system-cluster-critical
   nodeSelector: {kubernetes.io/os: linux}

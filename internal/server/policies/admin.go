@@ -184,6 +184,7 @@ func (d *Controller) unresolved() (n uint32, some []string) {
 }
 
 func (d *Controller) register() {
+	d.intake.declareLimits(d.env.Metrics)
 	gauge := func(name, help string, labels prometheus.Labels, value func() float64) {
 		d.env.Metrics.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help,
 			ConstLabels: labels}, value))

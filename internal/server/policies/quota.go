@@ -8,6 +8,9 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/chancery-project/chancery/internal/capacity"
 	"github.com/chancery-project/chancery/internal/linkerd"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/attach"
@@ -63,6 +66,25 @@ func (in *Intake) limit(root string, logger *slog.Logger) {
 		root: root, logger: logger, attacher: in.attacher, seed: maphash.MakeSeed(),
 		used: map[string]amount{}, refused: map[string]*refusals{},
 	}
+}
+
+// declareLimits exports the usage of the fullest namespace. Call it after limit.
+func (in *Intake) declareLimits(reg prometheus.Registerer) {
+	fullest := func() (most amount) {
+		in.mu.Lock()
+		defer in.mu.Unlock()
+		for namespace, a := range in.quotas.used {
+			if r := in.quotas.refused[namespace]; r != nil {
+				a = a.plus(r.total)
+			}
+			most = amount{max(most.objects, a.objects), max(most.bytes, a.bytes)}
+		}
+		return most
+	}
+	capacity.Declare(reg, "policy_namespace_objects",
+		func() (used, limit int64) { return int64(fullest().objects), maxNamespaceObjects })
+	capacity.Declare(reg, "policy_namespace_bytes",
+		func() (used, limit int64) { return int64(fullest().bytes), maxNamespaceBytes })
 }
 
 // cost estimates the memory of an object: its JSON, its parsed form, in which each value takes far more than its text,

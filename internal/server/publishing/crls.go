@@ -6,6 +6,7 @@ import (
 	"encoding/pem"
 	"fmt"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/chancery-project/chancery/internal/server/siblings"
@@ -32,6 +33,7 @@ type crlSource struct {
 	lists   siblings.Lists
 	checked time.Time
 	result  *kube.IstioCRLs
+	size    atomic.Int64 // of the last CRLs, as PEM
 }
 
 func (s *crlSource) current() *kube.IstioCRLs {
@@ -54,6 +56,7 @@ func (s *crlSource) compute(b *trust.Bundle, lists siblings.Lists, now time.Time
 	for _, der := range slices.SortedFunc(slices.Values(lists.CRLs), bytes.Compare) {
 		text = append(text, pem.EncodeToMemory(&pem.Block{Type: "X509 CRL", Bytes: der})...)
 	}
+	s.size.Store(int64(len(text)))
 	if len(text) == 0 {
 		return out
 	}

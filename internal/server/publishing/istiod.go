@@ -15,6 +15,7 @@ import (
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/csr/evidence"
+	"github.com/chancery-project/chancery/internal/capacity"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/publish/kube"
 )
@@ -32,6 +33,7 @@ type istiod struct {
 
 func (p *Plan) openIstio(e Env) *kube.Istio {
 	crls := &crlSource{read: e.CRLs, sidecars: p.istio.SidecarCRLs, margin: 2 * p.floor}
+	capacity.Declare(e.Metrics, "istio_crl_bytes", func() (used, limit int64) { return crls.size.Load(), maxCRLText })
 	// Even with short workload certificates, a renewal must reach istiod well before the previous one expires.
 	lifetime := max(min(e.MaxTTL, ca.DefaultMaxTTL), 10*p.hint)
 	d := &istiod{env: e, config: p.istio, profile: ca.IstiodProfile(lifetime), name: "istiod"}

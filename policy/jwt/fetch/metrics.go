@@ -3,6 +3,8 @@ package fetch
 import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promauto"
+
+	"github.com/chancery-project/chancery/internal/capacity"
 )
 
 type metrics struct {
@@ -22,6 +24,20 @@ func newMetrics(reg prometheus.Registerer, f *Fetcher) *metrics {
 			ConstLabels: prometheus.Labels{"state": state},
 		}, func() float64 { return f.count(state) })
 	}
+	declare := func(name string, limit int64, used func() int) {
+		capacity.Declare(reg, name, func() (int64, int64) {
+			f.mu.Lock()
+			defer f.mu.Unlock()
+			return int64(used()), limit
+		})
+	}
+	declare("jwks_sources", MaxSources, func() (n int) {
+		for _, st := range f.sources {
+			n += min(1, len(st.owners)) // an unused one gives way
+		}
+		return n
+	})
+	declare("jwks_bytes", MaxTotal, func() int { return f.total })
 	return m
 }
 

@@ -1,6 +1,10 @@
 package kube
 
-import "github.com/prometheus/client_golang/prometheus"
+import (
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/chancery-project/chancery/internal/capacity"
+)
 
 // metrics report the leader's publishing progress.
 type metrics struct {
@@ -14,6 +18,15 @@ func newMetrics(reg prometheus.Registerer, p *Publisher) *metrics {
 			"Failed writes are retried.",
 	}, []string{"resource", "outcome"})}
 	reg.MustRegister(m.writes, progress{p})
+	capacity.Declare(reg, "published_configmaps", func() (used, limit int64) {
+		_, maps := p.parts()
+		if maps == nil {
+			return 0, 0
+		}
+		maps.mu.Lock()
+		defer maps.mu.Unlock()
+		return int64(len(maps.objects)), maxObjects
+	})
 	return m
 }
 

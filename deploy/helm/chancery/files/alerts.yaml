@@ -298,6 +298,22 @@ groups:
     annotations:
       summary: Agent {{ $labels.instance }} withholds SVIDs because it cannot write to its disk.
       runbook_url: https://github.com/chancery-project/chancery/blob/main/docs/alerts.md#chanceryagentdiskfailing
+- name: chancery-capacity
+  rules:
+  - alert: ChanceryLimitNear
+    expr: chancery_capacity_used / chancery_capacity_limit >= 0.7 < 0.95
+    for: 10m
+    labels: {severity: warning}
+    annotations:
+      summary: '{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its limit {{ $labels.name }}.'
+      runbook_url: https://github.com/chancery-project/chancery/blob/main/docs/alerts.md#chancerylimitnear
+  - alert: ChanceryLimitReached
+    expr: chancery_capacity_used / chancery_capacity_limit >= 0.95
+    for: 1m
+    labels: {severity: critical}
+    annotations:
+      summary: '{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its limit {{ $labels.name }}.'
+      runbook_url: https://github.com/chancery-project/chancery/blob/main/docs/alerts.md#chancerylimitreached
 - name: chancery-watches
   rules:
   - alert: ChanceryWatchLost

@@ -1,0 +1,33 @@
+package server
+
+import (
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/store"
+	"github.com/chancery-project/chancery/internal/capacity"
+)
+
+// declareLimits declares the limits of the authority document. Other components declare their own.
+func (s *Server) declareLimits() {
+	declare := func(name string, limit int64, used func(*document.Document) int) {
+		capacity.Declare(s.registry, name, func() (int64, int64) { return int64(used(s.authority.Document())), limit })
+	}
+	declare("replicas", store.MaxNotes, func(d *document.Document) int { return len(d.Live()) })
+	declare("replicas", document.MaxReplicas, func(d *document.Document) int { return len(d.Logs) })
+	declare("federated_domains", document.MaxDomains, func(d *document.Document) int { return len(d.Foreign) })
+	declare("federated_bytes", document.MaxFederatedBytes, func(d *document.Document) (n int) {
+		for _, f := range d.Foreign {
+			n += len(f.Bundle)
+		}
+		return n
+	})
+}
+
+// reportResources adds the disks and the usage of limits to a status.
+func (s *Server) reportResources(r *chanceryv1.GetStatusResponse) {
+	s.logs.Report(r)
+	for _, u := range capacity.Read(s.registry) {
+		r.Capacity = append(r.Capacity, &chanceryv1.Capacity{Name: u.Name, Used: u.Used, Limit: u.Limit})
+	}
+	r.AgentCapacity = s.distributor.Agents().NearLimits()
+}

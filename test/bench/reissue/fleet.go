@@ -85,7 +85,7 @@ func startFleet(ctx context.Context, c config, dir string, s *server, agents []p
 		}
 		var child *parts.Process
 		if err == nil {
-			child, err = parts.Start(ctx, own, "nice", "-n", "19", self, fleetArgument, own)
+			child, err = parts.Start(ctx, own, "nice", "-n", fmt.Sprint(c.nice), self, fleetArgument, own)
 		}
 		if err != nil {
 			f.stop()

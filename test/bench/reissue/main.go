@@ -54,7 +54,7 @@ type config struct {
 	admission    string
 	processes    int // that play the agents
 	pods         int // new ones, a second
-	rate         int
+	rate, nice   int
 	quiet        time.Duration
 	limit        time.Duration // for each wait
 	dir          string
@@ -83,6 +83,7 @@ func parseFlags(args []string) (config, error) {
 	flags.StringVar(&c.admission, "admission", "", "the server's group admission, as YAML without its braces")
 	flags.IntVar(&c.nodes, "nodes", 500, "nodes that they are on")
 	flags.IntVar(&c.processes, "processes", 2, "processes that play the agents")
+	flags.IntVar(&c.nice, "nice", 19, "how far their priority is lowered; use 0 on a machine that has other work")
 	flags.IntVar(&c.rate, "rate", 0, "rotation.reissueRate; 0 for the default")
 	flags.IntVar(&c.pods, "pods", 20, "new pods a second")
 	flags.DurationVar(&c.quiet, "quiet", 10*time.Second, "how long new pods are measured afterwards")

@@ -13,6 +13,7 @@ import (
 	"github.com/chancery-project/chancery/csr/client"
 	"github.com/chancery-project/chancery/internal/agent/jwtsvid"
 	"github.com/chancery-project/chancery/internal/api/inspectionv1"
+	"github.com/chancery-project/chancery/internal/memlimit"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/sys"
 	"github.com/chancery-project/chancery/sds"
@@ -38,13 +39,14 @@ type mode interface {
 
 // Serve runs an agent as the main job of this process, until ctx is canceled.
 func Serve(ctx context.Context, s *Settings, logger *slog.Logger) error {
-	setGCPercent()
+	boundGarbage(ctx)
 	if s.Machine != nil {
 		if _, err := s.LoadEnrollment(); err != nil {
 			return err
 		}
 	}
 	registry := process.NewRegistry()
+	memlimit.Declare(registry)
 	metrics, l, err := s.listen() // the socket's lock also protects the files opened below
 	if err != nil {
 		return err

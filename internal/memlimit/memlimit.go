@@ -3,39 +3,36 @@ package memlimit
 
 import (
 	"io/fs"
-	"math"
 	"os"
 	"path"
-	"runtime/debug"
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
+	"time"
 )
 
 // unlimited is below what cgroup v1 shows for no limit, which is the largest int64 rounded down to a page.
 const unlimited = 1 << 60
 
-// Cgroup returns the lowest memory limit of this process's control group and its visible ancestors, in bytes, or 0 if
-// there is none. It reads a few small files at each call, because a running container can be resized.
-func Cgroup() int64 { return read(os.DirFS("/")) }
+// cacheFor is how long a limit is remembered. A running container can be resized.
+const cacheFor = 10 * time.Second
 
-// Soft returns the soft limit for Go's runtime: a share of the control group's limit, or math.MaxInt64 without one.
-func Soft() int64 { return soft(Cgroup()) }
-
-// soft leaves a quarter for what Go does not count and the control group does: the executable's pages, socket buffers,
-// and files that are being written.
-func soft(limit int64) int64 {
-	if limit == 0 {
-		return math.MaxInt64
-	}
-	return limit / 4 * 3
+var cached struct {
+	sync.Mutex
+	limit int64
+	read  time.Time
 }
 
-// Apply sets Go's soft limit to Soft, unless GOMEMLIMIT is set.
-func Apply() {
-	if os.Getenv("GOMEMLIMIT") == "" {
-		debug.SetMemoryLimit(Soft())
+// Cgroup returns the lowest memory limit of this process's control group and its visible ancestors, in bytes, or 0 if
+// there is none.
+func Cgroup() int64 {
+	cached.Lock()
+	defer cached.Unlock()
+	if time.Since(cached.read) >= cacheFor {
+		cached.limit, cached.read = read(os.DirFS("/")), time.Now()
 	}
+	return cached.limit
 }
 
 func read(root fs.FS) (lowest int64) {

@@ -1,10 +1,13 @@
 package memlimit
 
 import (
+	"context"
 	"math"
+	"runtime"
 	"runtime/debug"
 	"testing"
 	"testing/fstest"
+	"time"
 )
 
 func TestLimitOfTheControlGroup(t *testing.T) {
@@ -50,22 +53,42 @@ func TestLimitOfTheControlGroup(t *testing.T) {
 }
 
 func TestSoftLimit(t *testing.T) {
-	for limit, want := range map[int64]int64{0: math.MaxInt64, 512 << 20: 384 << 20} {
-		if got := soft(limit); got != want {
-			t.Errorf("soft(%d) = %d, want %d", limit, got, want)
+	for _, c := range []struct{ limit, inUse, want int64 }{
+		{0, 100, math.MaxInt64}, {1000, 100, 750}, {1000, 600, 750}, {1000, 680, 850}, {1000, 2000, 900},
+	} {
+		if got := soft(c.limit, c.inUse); got != c.want {
+			t.Errorf("%+v: got %d", c, got)
 		}
 	}
 }
 
-func TestGOMEMLIMITWins(t *testing.T) {
-	const own = 1<<40 + 1
-	defer debug.SetMemoryLimit(debug.SetMemoryLimit(own))
-	t.Setenv("GOMEMLIMIT", "1099511627777")
-	if Apply(); debug.SetMemoryLimit(-1) != own {
-		t.Error("GOMEMLIMIT was overridden")
-	}
-	t.Setenv("GOMEMLIMIT", "")
-	if Apply(); debug.SetMemoryLimit(-1) != Soft() {
-		t.Errorf("the limit is %d, want %d", debug.SetMemoryLimit(-1), Soft())
+func TestKeep(t *testing.T) {
+	const before, cgroup = 1 << 50, 1 << 40
+	defer debug.SetMemoryLimit(debug.SetMemoryLimit(-1))
+	cached.limit, cached.read = cgroup, time.Now().Add(time.Hour)
+	defer func() { cached.read = time.Time{} }()
+	for _, c := range []struct {
+		env       string
+		own, want int64
+	}{{"", math.MaxInt64, cgroup / 4 * 3}, {"", 1 << 30, 1 << 30}, {"1024TiB", 1 << 30, before}} {
+		t.Setenv("GOMEMLIMIT", c.env)
+		debug.SetMemoryLimit(before)
+		ctx, cancel := context.WithCancel(t.Context())
+		var seen []int64
+		Keep(ctx, func() int64 { // its second call follows the first adjustment and a collection
+			if seen = append(seen, debug.SetMemoryLimit(-1)); len(seen) > 1 {
+				cancel()
+			} else {
+				go func() {
+					for ctx.Err() == nil {
+						runtime.GC()
+					}
+				}()
+			}
+			return c.own
+		})
+		if cancel(); seen[1] != c.want {
+			t.Errorf("%+v: the limit is %d", c, seen[1])
+		}
 	}
 }

@@ -2,12 +2,12 @@ package server
 
 import (
 	"context"
-	"math"
 	"os"
-	"runtime"
 	"runtime/debug"
 	"runtime/metrics"
 	"time"
+
+	"github.com/chancery-project/chancery/internal/memlimit"
 )
 
 // An idle server uses a few MB, so at Go's default the collector would run every few hundred requests. Allowing three
@@ -25,40 +25,24 @@ const (
 	burstWindow = 5 * time.Second
 )
 
-// BoundGarbage adjusts the GC percentage and the soft memory limit until ctx is canceled. It does nothing if GOGC is
-// set, and keeps a GOMEMLIMIT.
+// BoundGarbage adjusts the GC percentage and the soft memory limit until ctx is canceled. If GOGC is set, the limit only
+// follows that of the control group. It keeps a GOMEMLIMIT.
 func BoundGarbage(ctx context.Context) {
 	if os.Getenv("GOGC") != "" {
+		memlimit.Keep(ctx, nil)
 		return
 	}
 	set := percent(0)
 	debug.SetGCPercent(set)
-	collected := make(chan struct{}, 1)
 	var normal normalSize
-	ownLimit := os.Getenv("GOMEMLIMIT") == ""
-	if ownLimit {
-		debug.SetMemoryLimit(burstMemory)
-		defer debug.SetMemoryLimit(math.MaxInt64)
-	}
-	for {
-		// A burst of large requests can multiply the live heap within one collection, so each one is followed.
-		runtime.AddCleanup(new([32]byte), func(c chan struct{}) { c <- struct{}{} }, collected)
-		select {
-		case <-ctx.Done():
-			return
-		case <-collected:
-		}
+	memlimit.Keep(ctx, func() int64 {
 		used := inUse()
-		// Both setters stop the world, so skip small changes.
-		limit, was := memoryLimit(used, normal.observe(used, time.Now())), debug.SetMemoryLimit(-1)
-		if ownLimit && (limit < was/10*9 || limit > was/20*21) {
-			debug.SetMemoryLimit(limit)
-		}
-		if p := percent(used); p < set*9/10 || p > set*11/10 {
+		if p := percent(used); p < set*9/10 || p > set*11/10 { // setting it stops the world
 			set = p
 			debug.SetGCPercent(p)
 		}
-	}
+		return memoryLimit(used, normal.observe(used, time.Now()))
+	})
 }
 
 // memoryLimit allows a burst less garbage than the percentage would, and does not bind at the normal size.

@@ -6,6 +6,7 @@ import (
 	"os"
 	"runtime"
 
+	"github.com/chancery-project/chancery/internal/memlimit"
 	"github.com/chancery-project/chancery/internal/process"
 )
 
@@ -20,6 +21,7 @@ func Serve(ctx context.Context, settings *Settings, logger *slog.Logger) error {
 		return err
 	}
 	tuneRuntime()
+	memlimit.Declare(s.registry)
 	go BoundGarbage(ctx)
 	defer process.SayStopping(ctx, logger)()
 	return s.Run(ctx, nil)

@@ -55,9 +55,11 @@ func (a Agent) Policies(namespace, pod string) (generation uint64, problem strin
 	s.registry.mu.Lock()
 	defer s.registry.mu.Unlock()
 	for _, it := range s.items {
-		e := it.entry
-		if e.set != nil && (!a.NodeMode || e.workload.Namespace == namespace && e.workload.Name == pod) {
-			return e.set.Generation, cmp.Or(it.failure, it.degraded)
+		if a.NodeMode && (it.entry.workload.Namespace != namespace || it.name != pod) {
+			continue
+		}
+		if set, p := it.current(), it.trouble(); set != nil {
+			return set.Generation, cmp.Or(p.failure, p.degraded)
 		}
 	}
 	return 0, ""

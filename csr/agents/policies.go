@@ -1,13 +1,10 @@
 package agents
 
 import (
-	"encoding/json"
 	"fmt"
 	"log/slog"
-	"maps"
-	"slices"
-	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 	"weak"
 
@@ -20,26 +17,20 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// Limits on the policy subscriptions of all streams.
-const (
-	maxAllWorkloads     = 100_000  // workloads of all streams,
-	maxPolicyBytes      = 64 << 20 // for the workloads and their reports
-	maxPlacePolicyBytes = maxPolicyBytes / 8
-)
-
 // PolicySubscription tracks the policies that apply to one workload.
 type PolicySubscription interface {
 	// Set returns the current set, its generation, and a channel that is closed when it changes. The set is nil until
 	// the source is synced. Set must not block.
 	Set() (set *policy.Set, generation uint64, changed <-chan struct{})
-	// Close is called once, when the workload has no subscribers left.
+	// Close is called once, when the subscription ends.
 	Close()
 }
 
 // PolicyConfig configures a PolicyRegistry.
 type PolicyConfig struct {
-	// Follow subscribes to a workload's policies. It may be called twice for equal workloads. If it is nil, agents are
-	// sent nothing and keep what another server sent.
+	// Follow subscribes to a workload's policies, and must not block. It may be called twice for equal workloads. If it
+	// is nil, agents are sent nothing and keep what another server sent. A subscription costs a goroutine unless it has
+	// the method OnChange, like attach.Subscription.
 	Follow func(policy.Workload) PolicySubscription
 	// At calls look while the inputs of the sets cannot change, and returns the resource versions observed at that
 	// moment, or nil if they are unknown. Optional.
@@ -83,7 +74,7 @@ type PolicyRegistry struct {
 	warnings rate.Sometimes // of warnings
 
 	mu      sync.Mutex // guards the fields below, and those of streams, items and entries
-	entries map[string]*workloadEntry
+	entries map[workloadKey]*workloadEntry
 	streams map[*PolicyStream]struct{} // with at least one workload
 	all     int                        // workloads of all streams,
 	bytes   quota                      // of workloads and their reports
@@ -108,33 +99,53 @@ type PolicyStream struct {
 	pods  []*chanceryv1.NodePod // of a node agent's node, sorted by UID
 }
 
-// policyItem is one workload of one stream. The registry's lock guards it.
+// policyItem is one workload of one stream. The registry's lock guards it, except for changed.
 type policyItem struct {
-	key          string
+	key, name    string
 	stream       *PolicyStream
 	entry        *workloadEntry
-	sent         *policy.Set // the last set sent, or nil
-	read         []Reading   // resource versions of sent
-	newer        []*chanceryv1.PolicyReading
-	ofPod        bool   // it is a pod of the agent's node
-	pending      bool   // there is a set to send
-	failure      string // why it is not sent
-	degraded     string // see PolicyReport
-	bytes        int
+	subscription PolicySubscription
+	sent         *policy.Set    // the last set sent, or nil
+	read         []Reading      // resource versions of sent
+	problem      *policyProblem // nil if it has none
 	acknowledged uint64
 	consumers    uint32
-	rejections   []*chanceryv1.PolicyRejection
+	changed      atomic.Bool // the set may differ from sent
+	resend       bool        // the set is due even if it was sent before
 }
 
-// workloadEntry is a workload with at least one subscriber. The registry's lock guards it.
-type workloadEntry struct {
-	name         string // the workload as JSON
-	gateway      string // as requested
-	workload     policy.Workload
-	subscription PolicySubscription // nil until watch has started
-	set          *policy.Set        // nil while nothing is known
-	items        []*policyItem
-	gone         chan struct{} // closed when the last subscriber leaves
+// policyProblem is what is wrong with an item's policies.
+type policyProblem struct {
+	failure    string // why the set is not sent
+	degraded   string // see PolicyReport
+	rejections []*chanceryv1.PolicyRejection
+	newer      []*chanceryv1.PolicyReading
+}
+
+func (it *policyItem) workload() policy.Workload {
+	w := it.entry.workload
+	w.Name = it.name
+	return w
+}
+
+// trouble returns a copy of the item's problem, which is zero if it has none.
+func (it *policyItem) trouble() policyProblem {
+	if it.problem == nil {
+		return policyProblem{}
+	}
+	return *it.problem
+}
+
+// size returns what an item takes of the quota, besides its report and its entry.
+func (it *policyItem) size() int { return itemOverhead + len(it.key) + len(it.name) }
+
+// size returns what the agent's report takes of the quota.
+func (p policyProblem) size() int {
+	size := readingsSize(p.newer)
+	for _, r := range p.rejections {
+		size += 100 + len(r.GetResource()) + len(r.GetConsumer()) + len(r.GetWhy())
+	}
+	return size
 }
 
 // NewPolicyRegistry returns an empty registry.
@@ -146,7 +157,7 @@ func NewPolicyRegistry(c PolicyConfig) *PolicyRegistry {
 		problems: map[*policyItem]struct{}{},
 		config:   c, warnings: rate.Sometimes{Interval: time.Minute},
 		bytes:   newQuota(maxPolicyBytes, maxPlacePolicyBytes),
-		entries: map[string]*workloadEntry{}, streams: map[*PolicyStream]struct{}{},
+		entries: map[workloadKey]*workloadEntry{}, streams: map[*PolicyStream]struct{}{},
 		cache: map[uint64]weak.Pointer[encodedSet]{}, namespaces: map[string]namespaceUse{},
 	}
 }
@@ -211,7 +222,7 @@ func (s *PolicyStream) Ask(workloads []*chanceryv1.PolicyWorkload) {
 			continue
 		}
 		it := had[w.GetKey()]
-		if it == nil || !it.entry.is(w) {
+		if it == nil || it.name != w.GetName() || !it.entry.is(w) {
 			fresh = append(fresh, w)
 			continue
 		}
@@ -238,14 +249,6 @@ func (s *PolicyStream) Ask(workloads []*chanceryv1.PolicyWorkload) {
 	}
 }
 
-// is reports whether a request describes this workload.
-func (e *workloadEntry) is(w *chanceryv1.PolicyWorkload) bool {
-	is := &e.workload
-	return is.Namespace == w.GetNamespace() && is.ServiceAccount == w.GetServiceAccount() && is.Name == w.GetName() &&
-		e.gateway == w.GetGateway() &&
-		maps.Equal(is.Labels, w.GetLabels())
-}
-
 // own checks that a workload has the agent's authenticated identity, because the policies of other workloads are
 // confidential. Labels are self-reported, since the agent enforces the policies itself.
 func (s *PolicyStream) own(w *chanceryv1.PolicyWorkload) error {
@@ -270,55 +273,21 @@ func (d *PolicyRegistry) add(s *PolicyStream, w *chanceryv1.PolicyWorkload) (*po
 	if err := s.own(w); err != nil {
 		return nil, err
 	}
-	workload, err := read(w)
-	if err != nil {
+	it := &policyItem{key: w.GetKey(), name: w.GetName(), stream: s}
+	var err error
+	if it.entry, err = d.join(s.place, w, it.size()); err != nil {
 		return nil, err
 	}
-	name, err := json.Marshal(&workload)
-	if err != nil {
-		return nil, err
-	}
-	it := &policyItem{key: strings.Clone(w.GetKey()), stream: s, bytes: 2*len(name) + len(w.GetKey()) + 400}
-	if d.all >= maxAllWorkloads || it.bytes > d.bytes.available(s.place) {
-		return nil, fmt.Errorf("subscription limit reached: %d workloads in total, and %d bytes per node or address",
-			maxAllWorkloads, maxPlacePolicyBytes)
-	}
-	if !d.withinShare(workload.Namespace, 1, it.bytes) {
-		return nil, fmt.Errorf("subscription limit reached: namespace %s uses as much as remains for all others",
-			workload.Namespace)
-	}
-	e := d.entries[string(name)]
-	if e == nil {
-		e = &workloadEntry{
-			name: string(name), gateway: strings.Clone(w.GetGateway()), workload: workload, gone: make(chan struct{}),
-		}
-		d.entries[e.name] = e
-		go d.watch(e)
-	}
-	it.entry, it.ofPod = e, w.GetPodUid() != ""
-	e.items = append(e.items, it)
-	d.all++
-	d.charge(workload.Namespace, 1, it.bytes)
-	d.bytes.add(s.place, it.bytes)
 	d.report(it, w)
-	if e.set != nil {
-		it.pending = true
-		s.wake()
-	}
+	d.follow(it)
 	return it, nil
 }
 
 // release removes one subscription. The caller holds mu.
 func (d *PolicyRegistry) release(it *policyItem) {
-	e := it.entry
-	if e.items = slices.DeleteFunc(e.items, func(x *policyItem) bool { return x == it }); len(e.items) == 0 {
-		delete(d.entries, e.name)
-		close(e.gone)
-	}
+	it.subscription.Close()
 	delete(d.problems, it)
-	d.all--
-	d.charge(e.workload.Namespace, -1, -it.bytes)
-	d.bytes.add(it.stream.place, -it.bytes)
+	d.leave(it.stream.place, it.entry, it.size()+it.trouble().size())
 }
 
 // report records an agent's report on a set. The caller holds mu.
@@ -327,56 +296,16 @@ func (d *PolicyRegistry) report(it *policyItem, w *chanceryv1.PolicyWorkload) {
 	if g := w.GetAcknowledged(); it.sent != nil && g <= it.sent.Generation {
 		it.acknowledged = g
 	}
-	size := 0
-	for _, r := range w.GetRejections() {
-		size += 100 + len(r.GetResource()) + len(r.GetConsumer()) + len(r.GetWhy())
-	}
-	for _, r := range it.rejections {
-		size -= 100 + len(r.GetResource()) + len(r.GetConsumer()) + len(r.GetWhy())
-	}
-	size += readingsSize(w.GetNewer()) - readingsSize(it.newer)
-	if size > d.bytes.available(it.stream.place) || !d.withinShare(it.entry.workload.Namespace, 0, size) {
+	p, namespace := it.trouble(), it.entry.workload.Namespace
+	p.rejections, p.newer = w.GetRejections(), w.GetNewer()
+	size := p.size() - it.trouble().size()
+	if size > d.bytes.available(it.stream.place) || !d.withinShare(namespace, 0, size) {
 		return
 	}
-	it.rejections, it.newer = w.GetRejections(), w.GetNewer()
-	d.index(it)
+	d.setProblem(it, p)
 	d.await(it)
-	it.bytes += size
-	d.charge(it.entry.workload.Namespace, 0, size)
-	d.bytes.add(it.stream.place, size)
-}
-
-// watch tracks a workload's policies until it has no subscribers.
-func (d *PolicyRegistry) watch(e *workloadEntry) {
-	subscription := d.config.Follow(e.workload)
-	defer subscription.Close()
-	d.mu.Lock()
-	e.subscription = subscription
-	d.mu.Unlock()
-	for {
-		set, _, changed := subscription.Set()
-		d.take(e, set)
-		select {
-		case <-changed:
-		case <-e.gone:
-			return
-		}
-	}
-}
-
-// take queues a new set for the workload's subscribers.
-func (d *PolicyRegistry) take(e *workloadEntry, set *policy.Set) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if set == nil {
-		return
-	}
-	e.set = set
-	for _, it := range e.items {
-		if it.sent != set {
-			it.pending = true
-			it.stream.wake()
-		}
+	if size != 0 {
+		d.charge(it.stream.place, namespace, 0, size)
 	}
 }
 
@@ -386,29 +315,39 @@ func (s *PolicyStream) Parts() mem.BufferSlice {
 	d, revoked := s.registry, s.revoked != nil && s.revoked()
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	var b batch
-	read := d.current(s.items)
-	readings := encodeReadings(read)
+	var due []*policyItem
 	for _, it := range s.items {
-		if !it.pending || it.ofPod && revoked {
+		if (it.resend || it.changed.Load()) && !(it.entry.ofPod && revoked) {
+			due = append(due, it)
+		}
+	}
+	var b batch
+	sets, read := d.current(due)
+	readings := encodeReadings(read)
+	for i, it := range due {
+		if sets[i] == nil || sets[i] == it.sent && !it.resend {
 			continue
 		}
-		set, err := d.encode(it.entry.set, !s.ports)
+		p := it.trouble()
+		set, err := d.encode(sets[i], !s.ports)
 		if err != nil { // the agent keeps its current set; a partial one could drop a DENY
-			it.pending, it.failure = false, err.Error()
-			d.index(it)
+			it.resend, p.failure = false, err.Error()
+			d.setProblem(it, p)
 			d.warnings.Do(func() {
 				d.config.Logger.Warn("cannot send a workload's policies to an agent",
-					"agent", s.agent, "workload", it.entry.name, "reason", err.Error())
+					"agent", s.agent, "workload", new(it.workload()).String(), "reason", err.Error())
 			})
 			continue
 		}
 		if !b.add(mem.SliceBuffer(encodeHeader(it.key, set, readings)), mem.SliceBuffer(set.data)) {
+			for _, later := range due[i:] {
+				later.changed.Store(true)
+			}
 			s.wake()
 			break
 		}
-		it.pending, it.failure, it.sent, it.read, it.degraded = false, "", it.entry.set, read, set.loss
-		d.index(it)
+		it.resend, it.sent, it.read, p.failure, p.degraded = false, sets[i], read, "", set.loss
+		d.setProblem(it, p)
 	}
 	return b.parts
 }
@@ -455,19 +394,21 @@ func (d *PolicyRegistry) problemReports() (out []PolicyReport) {
 	return out
 }
 
-// index updates d.problems after a change of an item. The caller holds mu.
-func (d *PolicyRegistry) index(it *policyItem) {
-	if it.failure == "" && it.degraded == "" && len(it.rejections)+len(it.newer) == 0 {
+// setProblem records an item's problem, or that it has none. The caller holds mu.
+func (d *PolicyRegistry) setProblem(it *policyItem, p policyProblem) {
+	if p.failure != "" || p.degraded != "" || len(p.rejections)+len(p.newer) > 0 {
+		it.problem, d.problems[it] = new(p), struct{}{}
+	} else if it.problem != nil {
+		it.problem = nil
 		delete(d.problems, it)
-	} else {
-		d.problems[it] = struct{}{}
 	}
 }
 
 func (it *policyItem) describe() PolicyReport {
+	p := it.trouble()
 	return PolicyReport{
-		Agent: it.stream.agent, Remote: it.stream.remote, Workload: it.entry.workload, Set: it.sent,
-		Trouble: it.failure, Acknowledged: it.acknowledged, Degraded: it.degraded, Consumers: int(it.consumers),
-		Rejections: it.rejections, Newer: it.newer, Read: it.read,
+		Agent: it.stream.agent, Remote: it.stream.remote, Workload: it.workload(), Set: it.sent,
+		Trouble: p.failure, Acknowledged: it.acknowledged, Degraded: p.degraded, Consumers: int(it.consumers),
+		Rejections: p.rejections, Newer: p.newer, Read: it.read,
 	}
 }

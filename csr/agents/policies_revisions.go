@@ -8,6 +8,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/policy"
 )
 
 // Limits on reported resource versions.
@@ -73,26 +74,26 @@ func readingsSize(all []*chanceryv1.PolicyReading) (n int) {
 	return n
 }
 
-// current refreshes the sets of pending items and returns the resource versions of the same moment, so that the two are
-// consistent. The caller holds mu.
-func (d *PolicyRegistry) current(items []*policyItem) []Reading {
-	if d.config.At == nil || !slices.ContainsFunc(items, func(it *policyItem) bool { return it.pending }) {
-		return nil
-	}
-	return d.config.At(func() {
+// current returns the sets of items and the resource versions of the same moment, so that the two are consistent. The
+// caller holds mu.
+func (d *PolicyRegistry) current(items []*policyItem) (sets []*policy.Set, read []Reading) {
+	look := func() {
 		for _, it := range items {
-			if e := it.entry; it.pending && e.subscription != nil {
-				if set, _, _ := e.subscription.Set(); set != nil {
-					e.set = set
-				}
-			}
+			it.changed.Store(false)
+			sets = append(sets, it.current())
 		}
-	})
+	}
+	if d.config.At == nil || len(items) == 0 {
+		look()
+	} else {
+		read = d.config.At(look)
+	}
+	return sets, read
 }
 
 // await arranges to resend a set that was rejected as older, once the server has caught up. The caller holds mu.
 func (d *PolicyRegistry) await(it *policyItem) {
-	if len(it.newer) > 0 && d.config.At != nil && !d.waiting {
+	if len(it.trouble().newer) > 0 && d.config.At != nil && !d.waiting {
 		d.waiting = true
 		go d.pollRevisions()
 	}
@@ -112,19 +113,18 @@ func (d *PolicyRegistry) resendIfAdvanced() bool {
 	defer d.mu.Unlock()
 	d.waiting = false
 	read := d.config.At(func() {})
-	for s := range d.streams {
-		for _, it := range s.items {
-			if len(it.newer) == 0 {
-				continue
-			}
-			d.waiting = true
-			if !it.pending && it.sent != nil && !slices.Equal(it.read, read) &&
-				slices.ContainsFunc(it.newer, func(n *chanceryv1.PolicyReading) bool {
-					return compareRevision(it.read, n) != compareRevision(read, n)
-				}) {
-				it.pending = true
-				s.wake()
-			}
+	for it := range d.problems {
+		newer := it.problem.newer
+		if len(newer) == 0 {
+			continue
+		}
+		d.waiting = true
+		if !it.resend && it.sent != nil && !slices.Equal(it.read, read) &&
+			slices.ContainsFunc(newer, func(n *chanceryv1.PolicyReading) bool {
+				return compareRevision(it.read, n) != compareRevision(read, n)
+			}) {
+			it.resend = true
+			it.stream.wake()
 		}
 	}
 	return d.waiting

@@ -1,5 +1,93 @@
 package agents
 
+import (
+	"crypto/sha256"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"strings"
+
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/policy"
+)
+
+// Limits on the policy subscriptions of all streams. The half that one namespace may take holds 150,000 pods.
+const (
+	maxAllWorkloads     = 400_000
+	maxPolicyBytes      = 96 << 20 // for the workloads and their reports
+	maxPlacePolicyBytes = 8 << 20
+
+	// What a subscription and a distinct workload take besides their text.
+	itemOverhead, entryOverhead = 256, 400
+)
+
+// workloadKey identifies a workloadEntry.
+type workloadKey struct {
+	sum   [sha256.Size]byte // of the workload's JSON
+	ofPod bool              // the API server describes it, not an agent
+}
+
+// workloadEntry is what the subscriptions of a workload's replicas share. The registry's lock guards it.
+type workloadEntry struct {
+	workloadKey
+	gateway  string          // as requested
+	workload policy.Workload // without a name
+	users    int
+	// The place of its first subscriber pays for it. That of a pod is free: the pod watch holds it anyway.
+	place string
+	bytes int
+}
+
+// is reports whether a request describes this workload.
+func (e *workloadEntry) is(w *chanceryv1.PolicyWorkload) bool {
+	is := &e.workload
+	return is.Namespace == w.GetNamespace() && is.ServiceAccount == w.GetServiceAccount() &&
+		e.ofPod == (w.GetPodUid() != "") && e.gateway == w.GetGateway() && maps.Equal(is.Labels, w.GetLabels())
+}
+
+// join returns the entry of a requested workload with one more user, who takes the given bytes. The caller holds mu.
+func (d *PolicyRegistry) join(place string, w *chanceryv1.PolicyWorkload, bytes int) (*workloadEntry, error) {
+	workload, err := read(w)
+	if err != nil {
+		return nil, err
+	}
+	workload.Name = ""
+	text, err := json.Marshal(&workload)
+	if err != nil {
+		return nil, err
+	}
+	key := workloadKey{sha256.Sum256(text), w.GetPodUid() != ""}
+	e := d.entries[key]
+	if e == nil {
+		e = &workloadEntry{workloadKey: key, gateway: strings.Clone(w.GetGateway()), workload: workload, place: place}
+		if !e.ofPod {
+			e.bytes = entryOverhead + 2*len(text)
+		}
+		bytes += e.bytes
+	}
+	if d.all >= maxAllWorkloads || bytes > d.bytes.available(place) {
+		return nil, fmt.Errorf("subscription limit reached: %d workloads and %d bytes in total, "+
+			"and %d bytes per node or address", maxAllWorkloads, maxPolicyBytes, maxPlacePolicyBytes)
+	}
+	if !d.withinShare(workload.Namespace, 1, bytes) {
+		return nil, fmt.Errorf("subscription limit reached: namespace %s uses as much as remains for all others",
+			workload.Namespace)
+	}
+	d.entries[key] = e
+	e.users++
+	d.charge(place, workload.Namespace, 1, bytes)
+	return e, nil
+}
+
+// leave reverses join. The caller holds mu.
+func (d *PolicyRegistry) leave(place string, e *workloadEntry, bytes int) {
+	if e.users--; e.users == 0 {
+		delete(d.entries, e.workloadKey)
+		d.charge(e.place, e.workload.Namespace, 0, -e.bytes)
+	}
+	d.charge(place, e.workload.Namespace, -1, -bytes)
+}
+
 // namespaceUse is what the policy subscriptions of one namespace's workloads take.
 type namespaceUse struct{ workloads, bytes int }
 
@@ -11,10 +99,26 @@ func (d *PolicyRegistry) withinShare(namespace string, workloads, bytes int) boo
 		(bytes <= 0 || own.bytes+bytes <= d.bytes.limit-d.bytes.used-bytes)
 }
 
-// charge adds to a namespace's use, or releases negative amounts. The caller holds mu.
-func (d *PolicyRegistry) charge(namespace string, workloads, bytes int) {
+// charge adds to the use of a place and a namespace, or releases negative amounts. The caller holds mu.
+func (d *PolicyRegistry) charge(place, namespace string, workloads, bytes int) {
+	d.all += workloads
+	d.bytes.add(place, bytes)
 	own := d.namespaces[namespace]
-	if d.namespaces[namespace] = (namespaceUse{own.workloads + workloads, own.bytes + bytes}); own.workloads == -workloads {
+	own.workloads, own.bytes = own.workloads+workloads, own.bytes+bytes
+	if d.namespaces[namespace] = own; own.workloads == 0 {
 		delete(d.namespaces, namespace)
 	}
+}
+
+// PolicyUsage returns how close policy subscriptions are to their first refusal, in bytes. The fullest namespace counts
+// twice, because it must leave as much free as it uses.
+func (h *Hub) PolicyUsage() (used, limit int64) {
+	d := h.policies
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	most := 0
+	for _, own := range d.namespaces {
+		most = max(most, own.bytes)
+	}
+	return int64(d.bytes.used + most), int64(d.bytes.limit)
 }

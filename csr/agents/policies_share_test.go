@@ -17,7 +17,7 @@ func TestOneNamespaceCannotTakeAllSubscriptions(t *testing.T) {
 			s := w.registry.Open("spiffe://td/ns/"+namespace+"/sa/sa", "192.0.2.1:1", node, func() {})
 			var all []*chanceryv1.PolicyWorkload
 			for i := range n {
-				all = append(all, workload(fmt.Sprint(i), large, ""))
+				all = append(all, workload(fmt.Sprint(i), fmt.Sprint(node, "/", i, large), ""))
 				all[i].Namespace = namespace
 			}
 			s.Ask(all)
@@ -37,5 +37,34 @@ func TestOneNamespaceCannotTakeAllSubscriptions(t *testing.T) {
 		if len(w.registry.namespaces) != 0 {
 			t.Errorf("%v is still charged", w.registry.namespaces)
 		}
+	})
+}
+
+// The bubble fails the test if a goroutine outlives it, and the streams stay open.
+func TestOneServerHoldsThePodsOfAFullCluster(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const nodes, perNode = 600, 250
+		w := newWorld(t)
+		w.attacher.Ready("files")
+		for node := range nodes {
+			var pods []*chanceryv1.NodePod
+			var asked []*chanceryv1.PolicyWorkload
+			for i := range perNode {
+				uid := fmt.Sprintf("%018d%018d", node, i)
+				pods = append(pods, &chanceryv1.NodePod{
+					Uid: uid, Namespace: "foo", Name: "web-" + uid, ServiceAccount: uid[33:],
+				})
+				asked = append(asked, &chanceryv1.PolicyWorkload{Key: uid, PodUid: uid})
+			}
+			a := w.open(fmt.Sprint(node))
+			a.SetPods(pods)
+			if a.Ask(asked); node == nodes-1 {
+				eq(t, "sets for the last node", len(a.update().GetPolicies()), perNode)
+			}
+		}
+		eq(t, "subscriptions", w.registry.all, nodes*perNode)
+		eq(t, "distinct workloads", len(w.registry.entries), perNode)
+		w.attacher.Put("files", deny("foo", "p", "", "bad"))
+		eq(t, "sets computed for a change", w.attacher.Touched(), perNode)
 	})
 }

@@ -30,7 +30,7 @@ type world struct {
 
 func newWorld(t *testing.T) *world {
 	w := &world{t: t, attacher: attach.New(policy.Mesh{TrustDomains: []string{"td"}}, "files")}
-	w.registry = NewPolicyRegistry(PolicyConfig{Follow: func(x policy.Workload) PolicySubscription { return w.attacher.Follow(x) }, Logger: slog.New(slog.NewTextHandler(&w.log, nil))})
+	w.registry = NewPolicyRegistry(PolicyConfig{Follow: func(x policy.Workload) PolicySubscription { return w.attacher.Share(x) }, Logger: slog.New(slog.NewTextHandler(&w.log, nil))})
 	return w
 }
 
@@ -324,7 +324,8 @@ func TestPoliciesBounds(t *testing.T) {
 			var all []*chanceryv1.PolicyWorkload
 			for k := range maxWorkloads {
 				x := workload(fmt.Sprint(k), "small", fmt.Sprintf("pod-%d-%d", i, k))
-				for l := range maxLabels - 1 {
+				x.Labels["pod"] = x.Name // so that they share nothing
+				for l := range maxLabels - 2 {
 					x.Labels[fmt.Sprintf("%0200d", l)] = strings.Repeat("v", maxLabelValue)
 				}
 				all = append(all, x)

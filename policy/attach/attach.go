@@ -7,11 +7,8 @@ package attach
 
 import (
 	"fmt"
-	"iter"
-	"maps"
 	"reflect"
 	"slices"
-	"strings"
 	"sync"
 
 	"github.com/chancery-project/chancery/internal/notify"
@@ -191,56 +188,6 @@ func (a *Attacher) Touched() uint64 {
 	return a.touched
 }
 
-// Subscription tracks one workload's policy set.
-type Subscription struct {
-	a    *Attacher
-	node *node
-	once sync.Once
-}
-
-// Follow keeps a workload's set up to date until Close.
-func (a *Attacher) Follow(w policy.Workload) *Subscription {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	key := keyOf(w)
-	n := a.followed[key]
-	if n == nil {
-		n = &node{key: key, workload: w, changed: make(chan struct{})}
-		a.followed[key] = n
-		a.places.add(n)
-		if len(a.waiting) == 0 {
-			a.gather(n)
-		}
-	}
-	n.users++
-	return &Subscription{a: a, node: n}
-}
-
-// Set returns the current set, its generation, and a channel that is closed when it changes. The set is nil and the
-// generation 0 until all sources are ready.
-func (s *Subscription) Set() (*policy.Set, uint64, <-chan struct{}) {
-	s.a.mu.Lock()
-	defer s.a.mu.Unlock()
-	if s.node.set == nil {
-		return nil, 0, s.node.changed
-	}
-	return s.node.set, s.node.set.Generation, s.node.changed
-}
-
-// Close ends the subscription.
-func (s *Subscription) Close() {
-	s.once.Do(func() {
-		s.a.mu.Lock()
-		defer s.a.mu.Unlock()
-		if s.node.users--; s.node.users == 0 {
-			delete(s.a.followed, s.node.key)
-			s.a.places.remove(s.node)
-			s.a.limits.forget(s.node)
-			s.a.reopen(s.node.workload.Namespace)
-		}
-	})
-}
-
 // Objects returns the last valid version of each object. Those that never had one are returned with their errors.
 func (a *Attacher) Objects() []policy.Object {
 	a.mu.Lock()
@@ -250,32 +197,6 @@ func (a *Attacher) Objects() []policy.Object {
 		out = append(out, *e.now.object)
 	}
 	return out
-}
-
-// Workloads returns the subscribed workloads, sorted by name.
-func (a *Attacher) Workloads() []policy.Workload {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	out := make([]policy.Workload, 0, len(a.followed))
-	for _, k := range slices.Sorted(maps.Keys(a.followed)) {
-		out = append(out, a.followed[k].workload)
-	}
-	return out
-}
-
-// EncodedWorkloads iterates over the subscribed workloads and their JSON, in the order of Workloads.
-func (a *Attacher) EncodedWorkloads() iter.Seq2[policy.Workload, string] {
-	return func(yield func(policy.Workload, string) bool) {
-		a.mu.Lock()
-		nodes := slices.AppendSeq(make([]*node, 0, len(a.followed)), maps.Values(a.followed))
-		a.mu.Unlock()
-		slices.SortFunc(nodes, func(x, y *node) int { return strings.Compare(x.key, y.key) })
-		for _, n := range nodes { // key and workload never change
-			if !yield(n.workload, n.key) {
-				return
-			}
-		}
-	}
 }
 
 // Sets computes each workload's set from the objects, for commands that have all input at once. It also returns the

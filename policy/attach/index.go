@@ -5,20 +5,21 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/chancery-project/chancery/internal/notify"
 	"github.com/chancery-project/chancery/policy"
 )
 
-// node is a workload.
+// node is a workload, or several that differ only in their name.
 type node struct {
 	key      string
 	workload policy.Workload
-	users    int
+	users    []*Subscription
 	set      *policy.Set // what subscribers get: whole, unless that exceeds a limit
 	whole    *policy.Set // nil while the workload is closed for the sake of memory
 	held     int         // see limits.hold
 	// peers are the attached PeerAuthentications, sorted by name; set.Peer is their merged result.
 	peers   []*policy.PeerAuthentication
-	changed chan struct{}
+	changed notify.Signal
 }
 
 // place is an index key: a namespace (empty: all) and a label (empty: any).
@@ -143,19 +144,29 @@ func (s shelf) remove(e *entry, at place) {
 
 // candidates returns the objects that may select a workload, sorted by name.
 func (s shelf) candidates(w *policy.Workload) []*entry {
-	at := of(w)
-	if g := w.EffectiveGateway(); g != nil {
-		at = append(at, place{label: refs}, place{w.Namespace, refs})
-		for _, service := range g.Services {
-			if p := (place{service.Namespace, refs}); service.Namespace != "" && !slices.Contains(at, p) {
-				at = append(at, p, place{namespace: service.Namespace})
-			}
+	var out []*entry
+	visit := func(namespace string, label []byte) {
+		for e := range s[place{namespace, string(label)}] { // the lookup does not copy the label
+			out = append(out, e)
 		}
 	}
-	var out []*entry
-	for _, p := range at {
-		for e := range s[p] {
-			out = append(out, e)
+	for _, namespace := range [...]string{"", w.Namespace} {
+		visit(namespace, nil)
+		var buffer [128]byte
+		for k, v := range w.Labels {
+			visit(namespace, append(append(append(buffer[:0], k...), '='), v...))
+		}
+	}
+	if g := w.EffectiveGateway(); g != nil {
+		visit("", []byte(refs))
+		visit(w.Namespace, []byte(refs))
+		seen := map[string]bool{"": true, w.Namespace: true}
+		for _, service := range g.Services {
+			if !seen[service.Namespace] {
+				seen[service.Namespace] = true
+				visit(service.Namespace, []byte(refs))
+				visit(service.Namespace, nil)
+			}
 		}
 	}
 	slices.SortFunc(out, func(x, y *entry) int { return compareRefs(x.ref, y.ref) })

@@ -91,13 +91,15 @@ func (l *limits) warning(namespace string) string {
 		return ""
 	}
 	var first *node
+	count := 0
 	for n := range l.over[namespace] {
+		count += len(n.names())
 		if first == nil || n.key < first.key {
 			first = n
 		}
 	}
 	return fmt.Sprintf("traffic is denied on %d workloads, such as %s: %s",
-		len(l.over[namespace]), first.workload, l.over[namespace][first])
+		count, first.named(first.names()[0]), l.over[namespace][first])
 }
 
 func (l *limits) closure(namespace string) *policy.Authorization {
@@ -158,6 +160,19 @@ func (l *limits) hold(n *node, s *policy.Set) {
 	const pointer, port = 8, 160
 	n.held = pointer*(len(s.Authorizations)+len(s.Requests)+len(n.peers)) + port*len(s.Ports) + 24*len(s.Peer.Ports)
 	l.held[n.workload.Namespace] += n.held
+}
+
+// HeldUsage returns the memory that the sets of the fullest namespace take, and its limit, which is 0 without Limit.
+func (a *Attacher) HeldUsage() (used, limit int64) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.limits == nil {
+		return 0, 0
+	}
+	for _, held := range a.limits.held {
+		used = max(used, int64(held))
+	}
+	return used, maxHeld
 }
 
 // refusal returns the denial of a workload for which no set is computed, or nil.

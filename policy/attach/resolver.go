@@ -76,7 +76,9 @@ func (a *Attacher) review(all *places) map[policy.Ref]*policy.Status {
 	}
 	workloads := make([]*policy.Workload, 0, len(all.at[place{}]))
 	for n := range all.at[place{}] {
-		workloads = append(workloads, &n.workload)
+		for _, name := range n.names() {
+			workloads = append(workloads, n.named(name))
+		}
 	}
 	return a.resolver.Review(workloads)
 }

@@ -18,6 +18,9 @@ const atOnce = 100
 // Statuses returns each object's status, sorted by name, counting the subscribed workloads and the given ones.
 func (a *Attacher) Statuses(known []policy.Workload) []policy.Status {
 	a.mu.Lock()
+	if len(a.entries) == 0 {
+		known = nil
+	}
 	all, entries := a.workloads(known), a.sorted()
 	reviewed := a.review(all)
 	a.mu.Unlock()
@@ -55,7 +58,9 @@ func (a *Attacher) workloads(known []policy.Workload) *places {
 	seen := make(map[string]bool)
 	for _, n := range a.followed {
 		all.add(n)
-		seen[n.workload.String()] = true
+		for _, name := range n.names() {
+			seen[n.named(name).String()] = true
+		}
 	}
 	for _, w := range known {
 		if !seen[w.String()] {
@@ -88,9 +93,11 @@ func (a *Attacher) status(e *entry, all *places, reviewed map[policy.Ref]*policy
 	}
 	var names []string
 	for n := range all.attached(e.now.object, a.mesh.RootNamespace) {
-		s.Attached++
-		names = append(names, n.workload.String())
+		for _, name := range n.names() {
+			names = append(names, n.named(name).String())
+		}
 	}
+	s.Attached = len(names)
 	slices.Sort(names)
 	s.Examples = slices.Clone(names[:min(len(names), maxExamples)])
 	s.Warnings = append(s.Warnings, a.warnings(e, s.Attached, all)...)
@@ -152,7 +159,7 @@ func (a *Attacher) shadowed(p *policy.PeerAuthentication, all *places, attached 
 	for w := range all.attached(&policy.Object{Ref: p.Ref, Target: p.Target}, a.mesh.RootNamespace) {
 		if x := a.oldest(a.peersOf(w))[ofWorkload]; x != nil && x.Ref != p.Ref {
 			by = &x.Ref
-			n++
+			n += len(w.names())
 		}
 	}
 	if n > 0 {

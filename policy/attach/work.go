@@ -144,8 +144,7 @@ func (a *Attacher) publish(n *node, s *policy.Set) {
 	}
 	s.Generation = max(a.generation, 1)
 	n.set = s
-	close(n.changed)
-	n.changed = make(chan struct{})
+	n.announce()
 }
 
 // sameSet compares objects by pointer, because each version of an object is a separate immutable value. Denials

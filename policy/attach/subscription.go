@@ -1,0 +1,162 @@
+package attach
+
+import (
+	"cmp"
+	"iter"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/chancery-project/chancery/policy"
+)
+
+// Subscription tracks one workload's policy set.
+type Subscription struct {
+	a    *Attacher
+	node *node
+	name string // of its workload
+
+	// Guarded by the Attacher's lock.
+	onChange func()
+	index    int // in node.users; negative once it is closed
+}
+
+// Follow keeps a workload's set up to date until Close.
+func (a *Attacher) Follow(w policy.Workload) *Subscription { return a.subscribe(w, w.Name) }
+
+// Share is like Follow, but workloads that differ only in their name share one set, which has no name. They still
+// count singly in statuses and in Workloads.
+func (a *Attacher) Share(w policy.Workload) *Subscription {
+	name := w.Name
+	w.Name = ""
+	return a.subscribe(w, name)
+}
+
+func (a *Attacher) subscribe(w policy.Workload, name string) *Subscription {
+	key := keyOf(w)
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	n := a.followed[key]
+	if n == nil {
+		n = &node{key: key, workload: w}
+		a.followed[key] = n
+		a.places.add(n)
+		if len(a.waiting) == 0 {
+			a.gather(n)
+		}
+	}
+	s := &Subscription{a: a, node: n, name: name, index: len(n.users)}
+	n.users = append(n.users, s)
+	return s
+}
+
+// Set returns the current set, its generation, and a channel that is closed when it changes. The set is nil and the
+// generation 0 until all sources are ready.
+func (s *Subscription) Set() (*policy.Set, uint64, <-chan struct{}) {
+	s.a.mu.Lock()
+	defer s.a.mu.Unlock()
+	if s.node.set == nil {
+		return nil, 0, s.node.changed.Next()
+	}
+	return s.node.set, s.node.set.Generation, s.node.changed.Next()
+}
+
+// OnChange sets a function that is called after each change of the set, so that no goroutine need wait for it. It runs
+// under the Attacher's lock, and must neither block nor call the Attacher.
+func (s *Subscription) OnChange(f func()) {
+	s.a.mu.Lock()
+	defer s.a.mu.Unlock()
+	s.onChange = f
+}
+
+// Close ends the subscription.
+func (s *Subscription) Close() {
+	a, n := s.a, s.node
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if s.index < 0 {
+		return
+	}
+	last := len(n.users) - 1
+	n.users[s.index], n.users[last].index = n.users[last], s.index
+	if n.users, s.index = slices.Delete(n.users, last, last+1), -1; last == 0 {
+		delete(a.followed, n.key)
+		a.places.remove(n)
+		a.limits.forget(n)
+		a.reopen(n.workload.Namespace)
+	}
+}
+
+// announce reports a new set to the node's subscribers.
+func (n *node) announce() {
+	n.changed.Notify()
+	for _, s := range n.users {
+		if s.onChange != nil {
+			s.onChange()
+		}
+	}
+}
+
+// names returns the distinct names of the workloads that a node stands for, sorted.
+func (n *node) names() []string {
+	if len(n.users) == 0 {
+		return []string{n.workload.Name}
+	}
+	names := make([]string, len(n.users))
+	for i, s := range n.users {
+		names[i] = s.name
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
+// named returns the node's workload under one of its names.
+func (n *node) named(name string) *policy.Workload {
+	w := n.workload
+	w.Name = name
+	return &w
+}
+
+// Subscribed returns the length of Workloads.
+func (a *Attacher) Subscribed() (count int) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for _, n := range a.followed {
+		count += len(n.names())
+	}
+	return count
+}
+
+// Workloads returns the subscribed workloads, sorted by namespace, service account and name.
+func (a *Attacher) Workloads() []policy.Workload {
+	a.mu.Lock()
+	nodes := slices.Collect(maps.Values(a.followed))
+	names := make(map[*node][]string, len(nodes))
+	for _, n := range nodes {
+		names[n] = n.names()
+	}
+	a.mu.Unlock()
+	slices.SortFunc(nodes, func(x, y *node) int { return strings.Compare(x.key, y.key) })
+	out := make([]policy.Workload, 0, len(nodes))
+	for _, n := range nodes { // key and workload never change
+		for _, name := range names[n] {
+			out = append(out, *n.named(name))
+		}
+	}
+	slices.SortStableFunc(out, func(x, y policy.Workload) int {
+		return cmp.Or(strings.Compare(x.Namespace, y.Namespace), strings.Compare(x.ServiceAccount, y.ServiceAccount),
+			strings.Compare(x.Name, y.Name))
+	})
+	return out
+}
+
+// EncodedWorkloads iterates over the subscribed workloads and their JSON, in the order of Workloads.
+func (a *Attacher) EncodedWorkloads() iter.Seq2[policy.Workload, string] {
+	return func(yield func(policy.Workload, string) bool) {
+		for _, w := range a.Workloads() {
+			if !yield(w, keyOf(w)) {
+				return
+			}
+		}
+	}
+}

@@ -30,6 +30,10 @@ func newCodecs(scheme *runtime.Scheme) codecs {
 		if c.infos[i].MediaType == runtime.ContentTypeJSON {
 			c.infos[i].Serializer = jsonserializer.NewSerializerWithOptions(exactKind{}, scheme, scheme,
 				jsonserializer.SerializerOptions{})
+		} else if info := &c.infos[i]; info.MediaType == runtime.ContentTypeProtobuf {
+			stream := *info.StreamSerializer
+			stream.Serializer = eventDecoder{stream.Serializer}
+			info.Serializer, info.StreamSerializer = objectDecoder{info.Serializer, scheme}, &stream
 		}
 	}
 	return c

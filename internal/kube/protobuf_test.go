@@ -1,0 +1,44 @@
+package kube
+
+import (
+	"bytes"
+	"reflect"
+	"testing"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/client-go/kubernetes/scheme"
+)
+
+func TestEventsAreDecodedInPlace(t *testing.T) {
+	info, _ := runtime.SerializerInfoForMediaType(newCodecs(scheme.Scheme).SupportedMediaTypes(),
+		runtime.ContentTypeProtobuf)
+	want := &corev1.Secret{
+		TypeMeta: metav1.TypeMeta{APIVersion: "v1", Kind: "Secret"}, ObjectMeta: metav1.ObjectMeta{Name: "a"},
+		Data: map[string][]byte{"key": []byte("value")},
+	}
+	var object bytes.Buffer
+	if err := info.Serializer.Encode(want, &object); err != nil {
+		t.Fatal(err)
+	}
+	frame, err := (&metav1.WatchEvent{Type: "ADDED", Object: runtime.RawExtension{Raw: object.Bytes()}}).Marshal()
+	if err != nil {
+		t.Fatal(err)
+	}
+	var event metav1.WatchEvent
+	if _, _, err := info.StreamSerializer.Decode(frame[:len(frame)-1], nil, &event); err == nil {
+		t.Error("a truncated event was decoded")
+	}
+	if _, _, err := info.StreamSerializer.Decode(frame, nil, &event); err != nil || event.Type != "ADDED" {
+		t.Fatalf("the event is %q, error %v", event.Type, err)
+	}
+	if _, _, err := info.Serializer.Decode(event.Object.Raw[:object.Len()/2], nil, nil); err == nil {
+		t.Error("a truncated object was decoded")
+	}
+	got, _, err := info.Serializer.Decode(event.Object.Raw, nil, nil)
+	clear(frame) // as the next event overwrites it
+	if !reflect.DeepEqual(got, want) || event.Object.Raw[0] != 0 {
+		t.Errorf("got %v, error %v; or the object was copied", got, err)
+	}
+}

@@ -24,6 +24,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/chancery-project/chancery/csr/jwt/jwttest"
+	"github.com/chancery-project/chancery/internal/podwatch"
 )
 
 // TestMain takes out client-go's global error handlers: one sleeps until a millisecond after the last error, which may
@@ -144,7 +145,7 @@ func (s *apiServer) serveGet(w http.ResponseWriter, name string) {
 }
 
 func (s *apiServer) serveList(w http.ResponseWriter, parts []string, selector string) {
-	if !strings.Contains(selector, livingPods) {
+	if !strings.Contains(selector, podwatch.Live) {
 		s.t.Errorf("a list of all pods, ended ones included: %q", selector)
 	}
 	_, node, _ := strings.Cut(selector, "spec.nodeName=")

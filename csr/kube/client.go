@@ -12,11 +12,13 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/chancery-project/chancery/internal/kube"
+	"github.com/chancery-project/chancery/internal/podwatch"
 )
 
 // Client makes the few sorts of requests that a Cluster needs of its API server.
 type Client struct {
 	core, authn rest.Interface
+	pods        podwatch.Client
 	scheme      *runtime.Scheme
 	params      runtime.ParameterCodec
 	ownToken    string // the file with this pod's token; empty outside the cluster
@@ -53,7 +55,11 @@ func newClient(cfg *rest.Config) (*Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Client{core: core, authn: auth, scheme: scheme, params: runtime.NewParameterCodec(scheme)}, nil
+	pods, err := podwatch.NewClient(cfg, transport)
+	if err != nil {
+		return nil, err
+	}
+	return &Client{core: core, authn: auth, pods: pods, scheme: scheme, params: runtime.NewParameterCodec(scheme)}, nil
 }
 
 // kinds are the kinds of objects that we know.

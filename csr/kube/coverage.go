@@ -36,19 +36,19 @@ func (c *Cluster) NodesNeedingAgents() (nodes []NodeWithPods, synced bool) {
 	for name, index := range w.byNode {
 		node, live := NodeWithPods{Name: name}, false
 		for _, p := range index.pods {
-			if p.account == "" || !p.alive(now) { // static pods get no identity
+			if p.Account == "" || !p.alive(now) { // static pods get no identity
 				continue
 			}
 			live = true
-			switch account := [2]string{p.namespace, p.account}; {
+			switch account := [2]string{p.Namespace, p.Account}; {
 			case !accounts[account]:
-			case p.labels["app"] == ztunnel:
+			case p.Labels["app"] == ztunnel:
 				delete(accounts, account)
 			default:
-				node.AgentPod = max(node.AgentPod, p.namespace+"/"+p.name) // the same one at each call
+				node.AgentPod = max(node.AgentPod, p.Namespace+"/"+p.Name) // the same one at each call
 			}
 		}
-		if live && name != "" {
+		if live {
 			nodes = append(nodes, node)
 		}
 	}

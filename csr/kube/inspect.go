@@ -18,7 +18,7 @@ type PodRef struct {
 	Hash                  [16]byte // see csr.PodHash
 }
 
-func (p *pod) ref() PodRef { return PodRef{p.namespace, p.name, p.node, p.hash} }
+func (p *pod) ref() PodRef { return PodRef{p.Namespace, p.Name, p.Node, p.Hash} }
 
 // Pods returns the pods in the watch, even if it is broken.
 func (c *Cluster) Pods() []PodRef {
@@ -75,9 +75,7 @@ func (c *Cluster) InspectPod(ctx context.Context, namespace, name string) PodSta
 	if lag, _ := w.watch.Lag(now); s.WatchError == "" && lag > maxNodeLag {
 		s.WatchError = "the watch has been broken for " + lag.Round(time.Second).String()
 	}
-	w.mu.RLock()
-	watched := w.byName[podName{namespace, name}]
-	w.mu.RUnlock()
+	watched := (*pod)(w.shared.Get(namespace, name))
 	p, phase, addresses, err := c.lookUp(ctx, podName{namespace, name})
 	if err != nil {
 		p, s.LookupError = watched, err.Error()
@@ -85,16 +83,16 @@ func (c *Cluster) InspectPod(ctx context.Context, namespace, name string) PodSta
 	if p == nil {
 		return s
 	}
-	s.Found, s.InWatch, s.Live = true, watched != nil && watched.uid == p.uid, p.alive(now)
-	s.UID, s.Node, s.ServiceAccount, s.Phase, s.Addresses = p.uid, p.node, p.account, phase, addresses
-	if c.accounts != nil && p.account != "" {
-		if d, ok := errors.AsType[*csr.Denial](c.accounts.check(ctx, namespace, p.account, "")); ok {
+	s.Found, s.InWatch, s.Live = true, watched != nil && watched.UID == p.UID, p.alive(now)
+	s.UID, s.Node, s.ServiceAccount, s.Phase, s.Addresses = p.UID, p.Node, p.Account, phase, addresses
+	if c.accounts != nil && p.Account != "" {
+		if d, ok := errors.AsType[*csr.Denial](c.accounts.check(ctx, namespace, p.Account, "")); ok {
 			if s.AccountDeleted = d.Reason == csr.ReasonAccountGone; !s.AccountDeleted {
 				s.AccountError = d.Detail
 			}
 		}
 	}
-	for i, agent := range c.nodeAgentsOn(p.node) {
+	for i, agent := range c.nodeAgentsOn(p.Node) {
 		s.NodeAgentPods = append(s.NodeAgentPods, agent.namespace+"/"+agent.name)
 		if s.LookupError == "" && i < maxAgentLookups {
 			_, _, addresses, _ := c.lookUp(ctx, agent) // without them, fewer refusals are shown
@@ -128,10 +126,10 @@ func (c *Cluster) lookUp(ctx context.Context, n podName) (_ *pod, phase string, 
 func (c *Cluster) nodeAgentsOn(node string) (all []podName) {
 	c.pods.mu.RLock()
 	defer c.pods.mu.RUnlock()
-	if n := c.pods.byNode[node]; n != nil && node != "" {
+	if n := c.pods.byNode[node]; n != nil {
 		for _, p := range n.pods {
-			if c.agents[p.namespace+"/"+p.account] {
-				all = append(all, p.podName)
+			if c.agents[p.Namespace+"/"+p.Account] {
+				all = append(all, podName{p.Namespace, p.Name})
 			}
 		}
 	}

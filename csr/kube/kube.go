@@ -19,6 +19,7 @@ import (
 	"github.com/chancery-project/chancery/csr/jwt"
 	"github.com/chancery-project/chancery/internal/infile"
 	"github.com/chancery-project/chancery/internal/kube"
+	"github.com/chancery-project/chancery/internal/podwatch"
 )
 
 // Mode says when a token goes to the API server's TokenReview.
@@ -191,7 +192,8 @@ func build(cfg Config) (*Cluster, error) {
 	}
 	if cfg.Client != nil {
 		c.pods = newPodWatch(cfg.Name, cfg.Client, c.log)
-		c.pods.keepLabels = len(c.agents) > 0
+		c.pods.nodeAgents = len(c.agents) > 0
+		c.pods.shared.Need(podwatch.Needs{Labels: c.pods.nodeAgents})
 		c.pods.maxOutage = cmp.Or(cfg.MaxOutage, DefaultMaxOutage)
 		if cfg.CheckAccounts {
 			c.accounts = newAccountWatch(cfg.Client, c.pods, c.log)

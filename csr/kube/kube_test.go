@@ -128,7 +128,7 @@ func BenchmarkAuthenticate(b *testing.B) {
 	c := newCluster(b, Config{JWKSFile: jwttest.File(b, jwttest.KeySet(b, "rsa"))})
 	c.pods = newPodWatch("Kubernetes", &Client{}, c.log)
 	c.pods.watch = openWatch{}
-	c.pods.add(c.pods.podOf(testPod()))
+	c.pods.shared.Put(c.pods.shared.Record(testPod()))
 	token := jwttest.Sign(b, "rsa", "rsa", jose.RS256, jwttest.Claims())
 	b.Run("alone", func(b *testing.B) {
 		b.ReportAllocs()

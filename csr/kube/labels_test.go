@@ -7,19 +7,21 @@ import (
 
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/csr/jwt/jwttest"
+	"github.com/chancery-project/chancery/internal/podwatch"
 )
 
 func TestAPodWithTooManyLabelsIsLeftOutOfItsNode(t *testing.T) {
 	c := newCluster(t, Config{JWKSFile: jwttest.File(t, jwttest.KeySet(t, "rsa"))})
 	c.pods, c.agents = newPodWatch("Kubernetes", &Client{}, c.log), map[string]bool{"foo/agent": true}
-	c.pods.watch, c.pods.keepLabels = openWatch{}, true
-	for name, labels := range map[string]int{"agent": 1, "many": 200, "too-many": 10_000} {
+	c.pods.watch, c.pods.nodeAgents = openWatch{}, true
+	c.pods.shared.Need(podwatch.Needs{Labels: true})
+	for name, labels := range map[string]int{"agent": 1, "many": 200, "more": 400, "too-many": 10_000} {
 		p := podAs(name, name, "node-1", name)
 		p.Labels = map[string]string{}
 		for i := range labels {
 			p.Labels[strconv.Itoa(i)] = strings.Repeat("x", 63)
 		}
-		c.pods.add(c.pods.trim(p))
+		c.pods.shared.Put(c.pods.shared.Record(p))
 	}
 	list, _ := c.NodePods(csr.Caller{
 		Method: csr.MethodToken, Namespace: "foo", ServiceAccount: "agent", PodUID: "agent", Node: "node-1",

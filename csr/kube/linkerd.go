@@ -17,6 +17,7 @@ import (
 
 	"github.com/chancery-project/chancery/internal/kube"
 	"github.com/chancery-project/chancery/internal/pki"
+	"github.com/chancery-project/chancery/internal/podwatch"
 	"github.com/chancery-project/chancery/trust/publish"
 )
 
@@ -35,12 +36,6 @@ const (
 	// maxRootSets bounds the cache of parsed roots. A mesh has one or two sets.
 	maxRootSets = 64
 )
-
-// proxy is a container with Linkerd's roots.
-type proxy struct {
-	roots   []string  // from the pod's spec; nil if it reads the ConfigMap
-	started time.Time // if it reads the ConfigMap; zero if it is not running
-}
 
 // linkerdRoots parses the roots in pods, and follows Linkerd's ConfigMap.
 type linkerdRoots struct {
@@ -74,6 +69,7 @@ func (c *Cluster) WatchLinkerd(namespace string) bool {
 			return err
 		},
 	}
+	c.pods.shared.Need(podwatch.Needs{Proxies: l.proxiesOf})
 	c.pods.linkerd, c.watches = l, append(c.watches, l.watch)
 	return true
 }
@@ -121,7 +117,7 @@ func (l *linkerdRoots) parse(text string) []string {
 }
 
 // proxiesOf returns a pod's proxies, including native sidecars, except those whose roots come from elsewhere.
-func (l *linkerdRoots) proxiesOf(p *corev1.Pod) (all []proxy) {
+func (l *linkerdRoots) proxiesOf(p *corev1.Pod) (all []podwatch.Proxy) {
 	for _, c := range slices.Concat(p.Spec.InitContainers, p.Spec.Containers) {
 		var v corev1.EnvVar
 		for _, e := range c.Env {
@@ -132,12 +128,12 @@ func (l *linkerdRoots) proxiesOf(p *corev1.Pod) (all []proxy) {
 		switch {
 		case v.Value != "":
 			if roots := l.parse(v.Value); roots != nil {
-				all = append(all, proxy{roots: roots})
+				all = append(all, podwatch.Proxy{Roots: roots})
 			}
 		case v.ValueFrom != nil && p.Namespace == l.namespace:
 			ref := v.ValueFrom.ConfigMapKeyRef
 			if ref != nil && ref.Name == publish.LinkerdConfigMap && ref.Key == publish.LinkerdKey {
-				all = append(all, proxy{started: startOf(p, c.Name)})
+				all = append(all, podwatch.Proxy{Started: startOf(p, c.Name)})
 			}
 		}
 	}
@@ -178,17 +174,17 @@ func (c *Cluster) LinkerdHolders() ([]publish.Holder, error) {
 	}
 	w.mu.RLock()
 	defer w.mu.RUnlock()
-	for _, p := range w.byName {
+	for _, p := range w.byHash {
 		if !p.alive(now) {
 			continue
 		}
-		for _, x := range p.proxies {
-			h := publish.Holder{Namespace: p.namespace, Name: p.name, Roots: x.roots}
-			if x.roots == nil {
-				if x.started.IsZero() { // it reads the ConfigMap when it starts, which may be just now
-					x.started = now
+		for _, x := range p.proxies() {
+			h := publish.Holder{Namespace: p.Namespace, Name: p.Name, Roots: x.Roots}
+			if x.Roots == nil {
+				if x.Started.IsZero() { // it reads the ConfigMap when it starts, which may be just now
+					x.Started = now
 				}
-				h.Roots, h.Stale = roots, x.started.Before(changed.Add(startMargin))
+				h.Roots, h.Stale = roots, x.Started.Before(changed.Add(startMargin))
 			}
 			all = append(all, h)
 		}
@@ -207,5 +203,5 @@ func (c *Cluster) ShowsRoots(hash []byte) bool {
 	defer w.mu.RUnlock()
 	p := w.byHash[podHash(hash)]
 	return p != nil && p.alive(time.Now()) &&
-		slices.ContainsFunc(p.proxies, func(x proxy) bool { return x.roots != nil || roots != nil })
+		slices.ContainsFunc(p.proxies(), func(x podwatch.Proxy) bool { return x.Roots != nil || roots != nil })
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/csr/jwt"
+	"github.com/chancery-project/chancery/internal/podwatch"
 )
 
 // maxListed bounds the pods of one namespace on one node that we ask for; the kubelet's default is 110 in all.
@@ -39,31 +40,31 @@ func (c *Cluster) checkPod(ctx context.Context, caller *csr.Caller, now time.Tim
 	if gone {
 		return podGone("pod %s/%s with the token's UID no longer exists", name.namespace, name.name)
 	}
-	if p == nil || p.node == "" { // not seen, or seen before it had a node
+	if p == nil || p.Node == "" { // not seen, or seen before it had a node
 		var err error
 		if p, err = c.getPod(ctx, name); err != nil {
 			return err
 		}
 	}
-	if p.uid != caller.PodUID {
+	if p.UID != caller.PodUID {
 		return podGone("pod %s/%s has a different UID than the token", name.namespace, name.name)
 	}
 	if err := p.check(caller.ServiceAccount, caller.Node, now); err != nil {
 		return err
 	}
-	caller.Node = p.node
+	caller.Node = p.Node
 	return nil
 }
 
 // check checks a pod that is known to be the right one. An empty node is any node.
 func (p *pod) check(account, node string, now time.Time) error {
 	switch {
-	case p.account != account:
-		return deny(codes.Unauthenticated, csr.ReasonPodMismatch, "pod %s/%s runs as service account %q, not %q", p.namespace, p.name, p.account, account)
-	case node != "" && p.node != node:
-		return deny(codes.Unauthenticated, csr.ReasonPodMismatch, "pod %s/%s is on node %q, not %q", p.namespace, p.name, p.node, node)
+	case p.Account != account:
+		return deny(codes.Unauthenticated, csr.ReasonPodMismatch, "pod %s/%s runs as service account %q, not %q", p.Namespace, p.Name, p.Account, account)
+	case node != "" && p.Node != node:
+		return deny(codes.Unauthenticated, csr.ReasonPodMismatch, "pod %s/%s is on node %q, not %q", p.Namespace, p.Name, p.Node, node)
 	case !p.alive(now):
-		return podGone("pod %s/%s has terminated or was deleted", p.namespace, p.name)
+		return podGone("pod %s/%s has terminated or was deleted", p.Namespace, p.Name)
 	}
 	return nil
 }
@@ -94,7 +95,7 @@ func (c *Cluster) getPod(ctx context.Context, n podName) (*pod, error) {
 // listPods asks the API server for a namespace's pods on a node.
 func (c *Cluster) listPods(ctx context.Context, namespace, node string) (podList, error) {
 	l, err := c.lists.shared(ctx, namespace+"/"+node, func(ctx context.Context) (podList, error) {
-		o := metav1.ListOptions{FieldSelector: livingPods, Limit: maxListed}
+		o := metav1.ListOptions{FieldSelector: podwatch.Live, Limit: maxListed}
 		if node != "" {
 			o.FieldSelector += ",spec.nodeName=" + node
 		}
@@ -143,7 +144,7 @@ func (c *Cluster) Alive(ctx context.Context, namespace, account, node string, ha
 		if err != nil {
 			return err
 		}
-		i := slices.IndexFunc(l.pods, func(p *pod) bool { return p.hash == h })
+		i := slices.IndexFunc(l.pods, func(p *pod) bool { return p.Hash == h })
 		switch {
 		case i < 0 && !l.all:
 			return deny(codes.Unavailable, csr.ReasonPodUnknown,
@@ -153,8 +154,8 @@ func (c *Cluster) Alive(ctx context.Context, namespace, account, node string, ha
 		}
 		p = l.pods[i]
 	}
-	if p.namespace != namespace {
-		return deny(codes.Unauthenticated, csr.ReasonPodMismatch, "the SVID's pod is in namespace %s, not %s", p.namespace, namespace)
+	if p.Namespace != namespace {
+		return deny(codes.Unauthenticated, csr.ReasonPodMismatch, "the SVID's pod is in namespace %s, not %s", p.Namespace, namespace)
 	}
 	if err := p.check(account, node, now); err != nil {
 		return err

@@ -6,12 +6,14 @@ import (
 	"errors"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc/codes"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/csr"
+	"github.com/chancery-project/chancery/internal/limits"
 	"github.com/chancery-project/chancery/internal/notify"
 )
 
@@ -34,29 +36,62 @@ func labelBytes(labels map[string]string) (n int) {
 
 var _ csr.NodeCluster = (*Cluster)(nil)
 
+// tooManyLabels reports whether a pod's labels exceed maxLabelBytes.
+func (p *pod) tooManyLabels() bool { return p.LabelsDropped || labelBytes(p.Labels) > maxLabelBytes }
+
 // nodeIndex holds the pods of one node.
 type nodeIndex struct {
-	pods    map[podHash]*pod
+	pods    []*pod                              // sorted by UID
+	list    atomic.Pointer[chanceryv1.NodePods] // for its agent; nil until it is requested after a change
 	changed notify.Signal
 }
 
-// addToNode and removeFromNode require mu to be held for writing.
-func (w *podWatch) addToNode(p *pod) {
-	n := w.byNode[p.node]
-	if n == nil {
-		n = &nodeIndex{pods: map[podHash]*pod{}}
-		w.byNode[p.node] = n
-	}
-	n.pods[p.hash] = p
+func (n *nodeIndex) find(uid string) (int, bool) {
+	return slices.BinarySearchFunc(n.pods, uid, func(p *pod, uid string) int { return strings.Compare(p.UID, uid) })
+}
+
+func (n *nodeIndex) announce() {
+	n.list.Store(nil)
 	n.changed.Notify()
 }
 
+// putOnNode adds a pod, in place of its previous record if that is not nil. mu is held for writing.
+func (w *podWatch) putOnNode(old, p *pod) {
+	if old != nil && old.Node != p.Node {
+		w.removeFromNode(old)
+	}
+	if p.Node == "" {
+		return
+	}
+	n := w.byNode[p.Node]
+	if n == nil {
+		n = new(nodeIndex)
+		w.byNode[p.Node] = n
+	}
+	i, found := n.find(p.UID)
+	if !found {
+		n.pods = slices.Insert(n.pods, i, p)
+	} else if old, n.pods[i] = n.pods[i], p; old.Template == p.Template {
+		return // the agent's list has nothing else that can change
+	}
+	n.announce()
+	if w.nodeAgents && p.tooManyLabels() {
+		limits.Logger(w.logger, p.Namespace).Warn("a pod's labels are too large, so no node agent serves it",
+			"cluster", w.cluster, "pod", p.Namespace+"/"+p.Name, "limit", maxLabelBytes)
+	}
+}
+
+// removeFromNode requires mu to be held for writing.
 func (w *podWatch) removeFromNode(p *pod) {
-	if n := w.byNode[p.node]; n != nil {
-		if delete(n.pods, p.hash); len(n.pods) == 0 {
-			delete(w.byNode, p.node)
+	n := w.byNode[p.Node]
+	if n == nil {
+		return
+	}
+	if i, found := n.find(p.UID); found {
+		if n.pods = slices.Delete(n.pods, i, i+1); len(n.pods) == 0 {
+			delete(w.byNode, p.Node)
 		}
-		n.changed.Notify()
+		n.announce()
 	}
 }
 
@@ -97,6 +132,7 @@ func (c *Cluster) PodOnNode(ctx context.Context, caller csr.Caller, namespace, a
 }
 
 // NodePods implements csr.NodeCluster. During an outage it returns the last known pods along with an error.
+// The result must not be changed: it is the same pointer until the pods change.
 func (c *Cluster) NodePods(caller csr.Caller) (*chanceryv1.NodePods, <-chan struct{}) {
 	out := &chanceryv1.NodePods{Node: caller.Node}
 	if err := c.checkNodeAgent(caller, "the pods of its node"); err != nil {
@@ -113,17 +149,29 @@ func (c *Cluster) NodePods(caller csr.Caller) (*chanceryv1.NodePods, <-chan stru
 	w.mu.RLock()
 	defer w.mu.RUnlock()
 	n := w.byNode[caller.Node]
-	if n == nil || n.pods[w.hashOf(caller.PodUID)] == nil {
+	own := false
+	if n != nil {
+		_, own = n.find(caller.PodUID)
+	}
+	if !own {
 		out.Error = cmp.Or(out.Error, "the agent's own pod is not among the pods of its node")
 		return out, nil
 	}
-	for _, p := range n.pods {
-		if p.account != "" && !p.tooManyLabels { // static pods have no account
-			out.Pods = append(out.Pods, &chanceryv1.NodePod{
-				Uid: p.uid, Namespace: p.namespace, Name: p.name, ServiceAccount: p.account, Labels: p.labels,
-			})
+	list := n.list.Load()
+	if list == nil {
+		list = &chanceryv1.NodePods{Node: caller.Node, Pods: make([]*chanceryv1.NodePod, 0, len(n.pods))}
+		for _, p := range n.pods {
+			if p.Account != "" && !p.tooManyLabels() { // static pods have no account
+				list.Pods = append(list.Pods, &chanceryv1.NodePod{
+					Uid: p.UID, Namespace: p.Namespace, Name: p.Name, ServiceAccount: p.Account, Labels: p.Labels,
+				})
+			}
 		}
+		n.list.Store(list)
 	}
-	slices.SortFunc(out.Pods, func(a, b *chanceryv1.NodePod) int { return strings.Compare(a.GetUid(), b.GetUid()) })
+	if out.Error == "" {
+		return list, n.changed.Next()
+	}
+	out.Pods = list.Pods
 	return out, n.changed.Next()
 }

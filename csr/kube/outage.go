@@ -50,7 +50,7 @@ func (c *Cluster) verify(ctx context.Context, tokens *jwt.Verifier, token string
 	if caller.PodUID == "" {
 		return csr.Caller{}, jwt.Expired(caller.Ends)
 	}
-	if p, _ := c.pods.named(podName{caller.Namespace, caller.PodName}, caller.PodUID, now); p == nil || p.node == "" {
+	if p, _ := c.pods.named(podName{caller.Namespace, caller.PodName}, caller.PodUID, now); p == nil || p.Node == "" {
 		return csr.Caller{}, jwt.Expired(caller.Ends)
 	}
 	caller.TokenExpired = true

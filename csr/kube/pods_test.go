@@ -18,10 +18,9 @@ import (
 
 	"k8s.io/client-go/rest"
 
-	"k8s.io/apimachinery/pkg/runtime"
-
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/csr/jwt/jwttest"
+	"github.com/chancery-project/chancery/internal/podwatch"
 )
 
 // watching is a cluster whose pods are watched, in a synctest bubble.
@@ -407,11 +406,11 @@ func TestDeletedPodsAreForgottenInTime(t *testing.T) {
 	w := newPodWatch("Kubernetes", &Client{}, nil)
 	for i := range maxGone + 100 {
 		p := podAs("p", strconv.Itoa(i), "node-1", "web")
-		w.add(w.trim(p))
-		w.remove(w.trim(p))
+		w.shared.Put(w.shared.Record(p))
+		w.shared.Drop(w.shared.Record(p))
 	}
-	if len(w.gone) != maxGone || len(w.ring) != maxGone || len(w.byName)+len(w.byHash)+len(w.byPlace) != 0 {
-		t.Errorf("%d gone, %d in the ring, %d %d %d pods", len(w.gone), len(w.ring), len(w.byName), len(w.byHash), len(w.byPlace))
+	if len(w.gone) != maxGone || len(w.ring) != maxGone || len(w.byHash)+len(w.byNode) != 0 {
+		t.Errorf("%d gone, %d in the ring, %d pods, %d nodes", len(w.gone), len(w.ring), len(w.byHash), len(w.byNode))
 	}
 	for i := range maxGone + 100 {
 		if _, gone := w.named(podName{"foo", "p"}, strconv.Itoa(i), time.Now()); gone != (i >= 100) {
@@ -422,25 +421,25 @@ func TestDeletedPodsAreForgottenInTime(t *testing.T) {
 
 func TestPodWatchIndexesStayInStep(t *testing.T) {
 	w := newPodWatch("Kubernetes", &Client{}, nil)
-	w.add(w.trim(podAs("a", "1", "", "web")))
-	w.add(w.trim(podAs("a", "1", "node-1", "web")))
-	w.add(w.trim(podAs("b", "2", "node-1", "web")))
-	w.add(w.trim(podAs("b", "3", "node-2", "web")))
-	w.remove(w.trim(podAs("b", "2", "node-1", "web"))) // late: it is another pod now
-	want := map[place]int{{"node-1", "foo", "web"}: 1, {"node-2", "foo", "web"}: 1}
-	if len(w.byPlace) != len(want) || len(w.byName) != 2 || len(w.byHash) != 2 {
-		t.Errorf("places %v, %d names, %d hashes", w.byPlace, len(w.byName), len(w.byHash))
+	w.shared.Put(w.shared.Record(podAs("a", "1", "", "web")))
+	w.shared.Put(w.shared.Record(podAs("a", "1", "node-1", "web")))
+	w.shared.Put(w.shared.Record(podAs("b", "2", "node-1", "web")))
+	w.shared.Put(w.shared.Record(podAs("b", "3", "node-2", "web")))
+	w.shared.Drop(w.shared.Record(podAs("b", "2", "node-1", "web"))) // late: it is another pod now
+	want := map[string]string{"node-1": "1", "node-2": "3"}
+	if len(w.byNode) != len(want) || len(w.byHash) != 2 {
+		t.Errorf("nodes %v, %d hashes", w.byNode, len(w.byHash))
 	}
-	for at, n := range want {
-		if len(w.byPlace[at]) != n {
-			t.Errorf("%v: %d pods, want %d", at, len(w.byPlace[at]), n)
+	for node, uid := range want {
+		if pods := w.byNode[node].pods; len(pods) != 1 || pods[0].UID != uid || pods[0] != w.byHash[pods[0].Hash] {
+			t.Errorf("%s: pods %v, want UID %s", node, pods, uid)
 		}
 	}
-	w.replace([]runtime.Object{w.trim(podAs("c", "4", "node-1", "web"))})
+	w.shared.Replace([]*podwatch.Pod{w.shared.Record(podAs("c", "4", "node-1", "web"))})
 	if _, gone := w.named(podName{"foo", "a"}, "1", time.Now()); !gone {
 		t.Error("a pod that a new list lacks should be gone")
 	}
-	if len(w.byName) != 1 || len(w.byHash) != 1 || len(w.byPlace) != 1 {
+	if w.shared.Get("foo", "a") != nil || len(w.byHash) != 1 || len(w.byNode) != 1 {
 		t.Error("pods of the old list are left")
 	}
 }

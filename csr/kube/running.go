@@ -1,9 +1,6 @@
 package kube
 
-import (
-	"slices"
-	"time"
-)
+import "time"
 
 // Running implements csr.PodIndex. It uses the last known state while the watch is broken, and assumes that a pod
 // runs until pods have been listed.
@@ -17,7 +14,10 @@ func (c *Cluster) Running(hash []byte, namespace, account string) (running, know
 	}
 	w.mu.RLock()
 	defer w.mu.RUnlock()
-	alive := func(p *pod) bool { return p != nil && p.alive(now) }
 	p := w.byHash[podHash(hash)]
-	return alive(p) && slices.ContainsFunc(w.byPlace[place{p.node, namespace, account}], alive), true
+	if p == nil || !p.alive(now) {
+		return false, true
+	}
+	at := place{p.Node, namespace, account}
+	return p.place() == at || w.livesAt(at, now), true
 }

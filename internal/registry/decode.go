@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/podwatch"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/policy"
 	namingkube "github.com/chancery-project/chancery/trust/naming/kube"
@@ -16,7 +17,7 @@ import (
 
 const (
 	// maxMetadata bounds the labels and mesh annotations of a cluster's object, as metadataSize counts them.
-	maxMetadata = 64 << 10
+	maxMetadata = podwatch.MaxMetadata
 	// maxClosedMetadata bounds each of the two for an object that is too large or over its quota.
 	maxClosedMetadata = 1 << 10
 	// maxProblems and maxProblemText bound what is kept of an object's errors, and of its warnings.
@@ -42,7 +43,7 @@ func Decode(cluster string, kind *Kind, data []byte, namespace string) *Object {
 	m := &head.Metadata
 	o := &Object{
 		Key: Key{cluster, kind, Name{cmp.Or(m.Namespace, namespace), m.Name}}, UID: m.UID, Created: m.CreationTimestamp,
-		Labels: m.Labels, Annotations: meshEntries(m.Annotations),
+		Labels: m.Labels, Annotations: podwatch.MeshEntries(m.Annotations),
 	}
 	if m.Name == "" {
 		o.Name = Name{cmp.Or(head.Mesh, "default"), head.Name}
@@ -62,16 +63,26 @@ func Decode(cluster string, kind *Kind, data []byte, namespace string) *Object {
 			o.Errors = Problems(err)
 		}
 	}
+	return o.finish(data)
+}
+
+// finish applies the limits to a parsed object, and measures it.
+func (o *Object) finish(data []byte) *Object {
 	o.Warnings = bounded(o.Warnings)
 	// Dropping only some labels could take a pod out of a policy's selector, so the object is refused as a whole.
-	if size := o.metadataSize(); size > maxMetadata && cluster != Files && !kind.ClusterScoped {
-		o = o.shrunk(data, policy.Problem{Field: "metadata", Message: fmt.Sprintf(
-			"its labels and mesh annotations take %d KiB; the limit is %d KiB", size>>10, maxMetadata>>10)})
+	if size := o.metadataSize(); size > maxMetadata && o.Cluster != Files && !o.Kind.ClusterScoped {
+		o = o.shrunk(data, tooMuchMetadata(size))
 	} else if len(o.Errors) > 0 {
 		o.invalidate(data, o.Errors)
 	}
 	o.size = o.measure(data)
+	o.compactNaming()
 	return o
+}
+
+func tooMuchMetadata(size int) policy.Problem {
+	return policy.Problem{Field: "metadata", Message: fmt.Sprintf(
+		"its labels and mesh annotations take %d KiB; the limit is %d KiB", size>>10, maxMetadata>>10)}
 }
 
 // topFields are the top-level fields that custom kinds have.
@@ -122,24 +133,9 @@ func knownMetadata(data json.RawMessage) json.RawMessage {
 	if json.Unmarshal(data, &m) != nil {
 		return data
 	}
-	m.Annotations = meshEntries(m.Annotations)
+	m.Annotations = podwatch.MeshEntries(m.Annotations)
 	out, _ := json.Marshal(m)
 	return out
-}
-
-var meshDomains = []string{"istio.io/", "kuma.io/", "chancery.dev/", "service.kubernetes.io/"}
-
-// meshEntries returns the labels or annotations of meshes and of Kubernetes' topology, or nil.
-func meshEntries(all map[string]string) (kept map[string]string) {
-	for key, value := range all {
-		if slices.ContainsFunc(meshDomains, func(d string) bool { return strings.Contains(key, d) }) {
-			if kept == nil {
-				kept = map[string]string{}
-			}
-			kept[key] = value
-		}
-	}
-	return kept
 }
 
 // invalidate records an object's errors, and replaces its Value with the one that closes its targets, if any.

@@ -19,9 +19,9 @@ type gate struct {
 // ledger returns a namespace's ledger among all, and creates it if necessary.
 func (g *gate) ledger(all map[string]*ledger, namespace string) *ledger {
 	if all[namespace] == nil {
-		all[namespace] = &ledger{quota: g.quota, part: g.part, namespace: namespace, byName: map[string]*Object{}}
-		if slices.Contains(g.registry.exempt, namespace) {
-			all[namespace].quota = unlimited
+		all[namespace] = &ledger{
+			quota: g.registry.quotaIn(namespace, g.quota), part: g.part, namespace: namespace,
+			byName: map[string]*Object{},
 		}
 	}
 	return all[namespace]

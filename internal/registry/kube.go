@@ -13,9 +13,11 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	exact "k8s.io/apimachinery/pkg/util/json"
+	"k8s.io/client-go/rest"
 
 	"github.com/chancery-project/chancery/internal/backoff"
 	"github.com/chancery-project/chancery/internal/kube"
+	"github.com/chancery-project/chancery/internal/podwatch"
 	"github.com/chancery-project/chancery/internal/text"
 )
 
@@ -28,7 +30,12 @@ const (
 
 // Cluster feeds a Registry from one API server. A kind without a CRD has no objects, and a failed request never counts
 // as an empty list.
-type Cluster struct{ feeds []*kindFeed }
+type Cluster struct {
+	registry *Registry
+	name     string
+	pods     *podwatch.Follower
+	feeds    []*kindFeed // of the other kinds
+}
 
 // kindFeed follows one kind.
 type kindFeed struct {
@@ -45,27 +52,39 @@ type kindFeed struct {
 }
 
 // NewCluster returns a Cluster, which contacts the API server only in Run. An empty kubeconfig means in-cluster.
-func NewCluster(r *Registry, name, kubeconfig string, log *slog.Logger) (*Cluster, error) {
-	cfg, httpClient, err := kube.Client(kubeconfig)
+func NewCluster(r *Registry, name, kubeconfig string, shared podwatch.Shared, log *slog.Logger) (*Cluster, error) {
+	protobuf, httpClient, err := kube.Client(kubeconfig)
 	if err != nil {
 		return nil, err
 	}
-	cfg.ContentType, cfg.AcceptContentTypes = runtime.ContentTypeJSON, runtime.ContentTypeJSON
-	c := &Cluster{}
+	json := rest.CopyConfig(protobuf)
+	json.ContentType, json.AcceptContentTypes = runtime.ContentTypeJSON, runtime.ContentTypeJSON
+	pods, err := shared.Open(name, kubeconfig, log)
+	if err != nil {
+		return nil, err
+	}
+	c := &Cluster{registry: r, name: name}
+	c.pods = pods.Follow("the service registry", podwatch.Needs{Mesh: true}, r.podHandler(name))
 	for _, kind := range r.kinds {
 		if kind.FilesOnly {
 			r.Replace(name, kind, nil)
+		}
+		if kind.FilesOnly || kind == Pods {
 			continue
 		}
 		f := &kindFeed{part: part{name, kind}, log: log.With("cluster", name, "resource", kind.Resource)}
 		f.gate = &gate{registry: r, part: f.part, quota: quotaOf(kind)}
+		cfg, types := json, [2]runtime.Object{&item{}, &itemList{}}
+		if own, ok := typedKinds[kind]; ok {
+			cfg, types = protobuf, own
+		}
 		for _, version := range kind.Versions {
 			scheme, gv := runtime.NewScheme(), schema.GroupVersion{Group: kind.Group, Version: version}
-			scheme.AddKnownTypeWithName(gv.WithKind(kind.Kind), &item{})
-			scheme.AddKnownTypeWithName(gv.WithKind(kind.Kind+"List"), &itemList{})
+			scheme.AddKnownTypeWithName(gv.WithKind(kind.Kind), types[0])
+			scheme.AddKnownTypeWithName(gv.WithKind(kind.Kind+"List"), types[1])
 			metav1.AddToGroupVersion(scheme, gv)
 			w := f.watch()
-			w.Scheme = scheme
+			w.Scheme, w.Object, w.List = scheme, types[0], types[1].DeepCopyObject
 			if w.Client, err = kube.Group(cfg, httpClient, scheme, gv); err != nil {
 				return nil, err
 			}
@@ -77,8 +96,8 @@ func NewCluster(r *Registry, name, kubeconfig string, log *slog.Logger) (*Cluste
 }
 
 func (f *kindFeed) watch() *kube.Watch {
-	w := &kube.Watch{
-		Resource: f.kind.Resource, Object: &item{}, List: func() runtime.Object { return &itemList{} }, Logger: f.log,
+	return &kube.Watch{
+		Resource: f.kind.Resource, Logger: f.log,
 		Trim: func(o runtime.Object) runtime.Object { return f.decode(o) },
 		ListTrim: func() func(runtime.Object) runtime.Object {
 			l := f.gate.listing()
@@ -94,17 +113,16 @@ func (f *kindFeed) watch() *kube.Watch {
 			f.replace(all)
 		},
 	}
-	if f.kind == Pods {
-		w.Fields = "status.phase!=Succeeded,status.phase!=Failed"
-	}
-	return w
 }
 
 func (f *kindFeed) decode(o runtime.Object) *decoded {
-	if raw, ok := o.(*item); ok {
-		return &decoded{Object: Decode(f.cluster, f.kind, raw.data, "")}
+	switch o := o.(type) {
+	case *decoded:
+		return o
+	case *item:
+		return &decoded{Object: Decode(f.cluster, f.kind, o.data, "")}
 	}
-	return o.(*decoded)
+	return &decoded{Object: decodeTyped(f.cluster, f.kind, o.(metav1.Object))}
 }
 
 func (f *kindFeed) replace(all []*decoded) {
@@ -139,6 +157,7 @@ func (f *kindFeed) refill(ctx context.Context, w *kube.Watch) {
 // Run watches until ctx is canceled.
 func (c *Cluster) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
+	wg.Go(func() { c.pods.Run(ctx) })
 	for _, f := range c.feeds {
 		wg.Go(func() { f.run(ctx) })
 	}
@@ -204,21 +223,50 @@ func (f *kindFeed) served(ctx context.Context) (_ *kube.Watch, err error) {
 
 // Trouble describes the kinds that have not been listed yet, or have failed for at least long.
 func (c *Cluster) Trouble(long time.Duration) (all []string) {
+	describe := func(kind *Kind, listed bool, since time.Time, err error) {
+		if err != nil && (!listed || time.Since(since) >= long) {
+			all = append(all, fmt.Sprintf("cannot read %s from cluster %s since %s: %.300s",
+				kind.Resource, c.name, text.Time(since), err))
+		} else if !listed {
+			all = append(all, fmt.Sprintf("%s of cluster %s: not synced yet", kind.Resource, c.name))
+		}
+	}
+	since, err := c.pods.Failing()
+	describe(Pods, c.pods.Synced(), since, err)
 	for _, f := range c.feeds {
 		f.mu.Lock()
 		since, err := f.since, f.failed
 		if f.current != nil {
 			since, err = f.current.Failing()
 		}
-		if err != nil && (!f.listed || time.Since(since) >= long) {
-			all = append(all, fmt.Sprintf("cannot read %s from cluster %s since %s: %.300s",
-				f.kind.Resource, f.cluster, text.Time(since), err))
-		} else if !f.listed {
-			all = append(all, fmt.Sprintf("%s of cluster %s: not synced yet", f.kind.Resource, f.cluster))
-		}
+		describe(f.kind, f.listed, since, err)
 		f.mu.Unlock()
 	}
 	return all
+}
+
+// QuotaUsage returns the percentage of its quota that the fullest kind of any namespace takes, and 100.
+func (c *Cluster) QuotaUsage() (used, limit int64) {
+	most := 0
+	for _, f := range c.feeds {
+		f.gate.mu.Lock()
+		for _, l := range f.gate.ledgers {
+			if most = max(most, l.percent(len(l.entries), l.bytes)); l.within < len(l.entries) {
+				most = max(most, 100)
+			}
+		}
+		f.gate.mu.Unlock()
+	}
+	c.registry.mu.RLock()
+	defer c.registry.mu.RUnlock()
+	if s := c.registry.pods[c.name]; s != nil {
+		for _, space := range s.spaces {
+			if most = max(most, space.percent(len(space.entries), space.bytes)); space.within < len(space.entries) {
+				most = max(most, 100)
+			}
+		}
+	}
+	return int64(most), 100
 }
 
 // item is an object as JSON, with the metadata that a watch needs.

@@ -1,6 +1,8 @@
 package registry
 
 import (
+	"slices"
+
 	"github.com/chancery-project/chancery/trust/naming"
 )
 
@@ -33,14 +35,46 @@ func (r *Registry) namingOf(cluster string, kind *Kind) *naming.Cluster {
 	return r.naming(cluster)
 }
 
+// forNaming returns what secure naming gets of an object, or nil. o may be nil.
+func (o *Object) forNaming() naming.Object {
+	if o == nil {
+		return nil
+	}
+	s, ok := o.Value.(*Slice)
+	if !ok || s.uids == nil {
+		return o.named
+	}
+	named := &naming.Slice{
+		Namespace: o.Namespace, Name: o.Name.Name, Service: s.Service, Pods: make([]naming.PodRef, len(s.uids)),
+	}
+	for i, uid := range s.uids {
+		named.Pods[i] = naming.PodRef{Name: s.Endpoints[i].Pod, UID: uid}
+	}
+	return named
+}
+
+// compactNaming drops a slice's second list of pods if its endpoints name the same ones, as they usually do.
+func (o *Object) compactNaming() {
+	s, _ := o.Value.(*Slice)
+	named, _ := o.named.(*naming.Slice)
+	same := func(e SliceEndpoint, p naming.PodRef) bool { return e.Pod == p.Name && p.Namespace == "" }
+	if s == nil || named == nil || !slices.EqualFunc(s.Endpoints, named.Pods, same) {
+		return
+	}
+	o.named, s.uids = nil, make([]naming.UID, len(named.Pods))
+	for i, p := range named.Pods {
+		s.uids[i] = p.UID
+	}
+}
+
 // updateNaming passes on the version of an object that is in effect. The caller holds mu.
 func (r *Registry) updateNaming(key Key) {
 	to := r.namingOf(key.Cluster, key.Kind)
 	if to == nil {
 		return
 	}
-	if o := r.objects[part{key.Cluster, key.Kind}][key.Name]; o != nil && o.named != nil {
-		to.Put(o.named)
+	if named := r.objects[part{key.Cluster, key.Kind}][key.Name].forNaming(); named != nil {
+		to.Put(named)
 	} else {
 		to.Drop(naming.Key{Kind: namingKinds[key.Kind], Namespace: key.Namespace, Name: key.Name.Name})
 	}

@@ -4,12 +4,16 @@ import (
 	"cmp"
 	"encoding/json"
 	"fmt"
+	"math"
 	"net/netip"
 	"slices"
 	"strings"
 	"time"
 
+	discoveryv1 "k8s.io/api/discovery/v1"
+
 	"github.com/chancery-project/chancery/internal/mesh"
+	"github.com/chancery-project/chancery/internal/podwatch"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/trust/naming"
 )
@@ -127,11 +131,7 @@ func parsePod(o *Object, data []byte) (any, []policy.Problem) {
 		p.Ready = p.Ready || c.Type == "Ready" && c.Status == "True" && in.Metadata.DeletionTimestamp == nil
 	}
 	if owners := in.Metadata.OwnerReferences; len(owners) > 0 {
-		p.OwnerKind, p.OwnerName = owners[0].Kind, owners[0].Name
-		if name, ok := strings.CutSuffix(p.OwnerName, "-"+o.Labels["pod-template-hash"]); ok &&
-			p.OwnerKind == "ReplicaSet" {
-			p.OwnerKind, p.OwnerName = "Deployment", name
-		}
+		p.OwnerKind, p.OwnerName = podwatch.Owner(owners[0].Kind, owners[0].Name, o.Labels)
 	}
 	if in.Status.Phase == "Succeeded" || in.Status.Phase == "Failed" {
 		return p, nil // it still shows the addresses that it has given back
@@ -247,6 +247,8 @@ type Slice struct {
 	// Ports are the TCP ports by the name of the Service's port.
 	Ports     map[string]uint16
 	Endpoints []SliceEndpoint
+
+	uids []naming.UID // of the endpoints' pods; see compactNaming
 }
 
 // SliceEndpoint is an endpoint of a Slice.
@@ -261,48 +263,54 @@ type SliceEndpoint struct {
 }
 
 func parseSlice(o *Object, data []byte) (any, []policy.Problem) {
-	var in struct {
-		AddressType string
-		Ports       []struct {
-			Name, Protocol string
-			Port           uint16
-		}
-		Endpoints []struct {
-			Addresses      []string
-			Conditions     struct{ Ready, Serving, Terminating *bool }
-			TargetRef      struct{ Kind, Namespace, Name string }
-			NodeName, Zone string
-		}
-	}
+	var in discoveryv1.EndpointSlice
 	if err := json.Unmarshal(data, &in); err != nil {
 		return nil, Problems(err)
 	}
-	s := &Slice{Service: o.Labels["kubernetes.io/service-name"], Ports: map[string]uint16{}}
-	if in.AddressType == "FQDN" {
+	return sliceOf(o, &in)
+}
+
+func sliceOf(o *Object, in *discoveryv1.EndpointSlice) (any, []policy.Problem) {
+	s := &Slice{Service: o.Labels[discoveryv1.LabelServiceName], Ports: map[string]uint16{}}
+	if in.AddressType == discoveryv1.AddressTypeFQDN {
 		return s, nil // as kube-proxy ignores them
 	}
-	for _, p := range in.Ports {
-		if cmp.Or(p.Protocol, "TCP") == "TCP" && p.Port != 0 {
-			s.Ports[p.Name] = p.Port
+	for i, p := range in.Ports {
+		switch number := valueOr(p.Port, 0); {
+		case number < 0 || number > math.MaxUint16:
+			return nil, []policy.Problem{{
+				Field: fmt.Sprintf("ports[%d].port", i), Message: fmt.Sprintf("invalid value: number %d", number),
+			}}
+		case cmp.Or(valueOr(p.Protocol, ""), "TCP") == "TCP" && number != 0:
+			s.Ports[podwatch.Intern(valueOr(p.Name, ""))] = uint16(number)
 		}
 	}
-	for i, e := range in.Endpoints {
-		all, problems := addresses(fmt.Sprintf("endpoints[%d].addresses", i), e.Addresses)
+	for i := range in.Endpoints {
+		e := &in.Endpoints[i]
+		all, problems := addresses("addresses", e.Addresses)
 		if problems != nil {
+			problems[0].Field = fmt.Sprintf("endpoints[%d].addresses", i)
 			return nil, problems
 		}
 		if len(all) == 0 {
 			continue
 		}
-		one := SliceEndpoint{Address: all[0], Ready: e.Conditions.Ready == nil || *e.Conditions.Ready, Node: e.NodeName,
-			Zone: e.Zone}
-		if c := e.Conditions; !one.Ready && c.Terminating != nil && *c.Terminating {
-			one.Draining = c.Serving == nil || *c.Serving
+		one := SliceEndpoint{
+			Address: all[0], Ready: valueOr(e.Conditions.Ready, true),
+			Node: podwatch.Intern(valueOr(e.NodeName, "")), Zone: podwatch.Intern(valueOr(e.Zone, "")),
 		}
-		if t := e.TargetRef; t.Kind == "Pod" && cmp.Or(t.Namespace, o.Namespace) == o.Namespace {
+		one.Draining = !one.Ready && valueOr(e.Conditions.Terminating, false) && valueOr(e.Conditions.Serving, true)
+		if t := e.TargetRef; t != nil && t.Kind == "Pod" && cmp.Or(t.Namespace, o.Namespace) == o.Namespace {
 			one.Pod = t.Name
 		}
-		s.Endpoints = append(s.Endpoints, one)
+		s.Endpoints = append(slices.Grow(s.Endpoints, len(in.Endpoints)-i), one)
 	}
 	return s, nil
+}
+
+func valueOr[T any](p *T, otherwise T) T {
+	if p == nil {
+		return otherwise
+	}
+	return *p
 }

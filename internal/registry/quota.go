@@ -36,6 +36,23 @@ func quotaOf(kind *Kind) quota {
 
 func (q quota) String() string { return fmt.Sprintf("%d objects and %d MiB", q.objects, q.bytes>>20) }
 
+func (q quota) exceeded(namespace string, kind *Kind) policy.Problem {
+	return policy.Problem{Message: fmt.Sprintf(
+		"namespace %s is over its quota of %s for %s, in which the oldest count; delete or shrink some",
+		namespace, q, kind.Resource)}
+}
+
+// quotaIn returns q, unless the namespace is exempt.
+func (r *Registry) quotaIn(namespace string, q quota) quota {
+	if slices.Contains(r.exempt, namespace) {
+		return unlimited
+	}
+	return q
+}
+
+// percent returns how much of the quota some objects take, by the fuller of its two parts.
+func (q quota) percent(objects, bytes int) int { return max(100*objects/q.objects, 100*bytes/q.bytes) }
+
 // standInName is not a valid name in Kubernetes, so no object has it.
 const standInName = "(over quota)"
 
@@ -130,9 +147,7 @@ func (l *ledger) settle(putting *Object, to sink) {
 func (l *ledger) close(i int) *Object {
 	o := l.entries[i]
 	if !o.overQuota {
-		o = o.shrunk(o.data, policy.Problem{Message: fmt.Sprintf(
-			"namespace %s is over its quota of %s for %s, in which the oldest count; delete or shrink some",
-			l.namespace, l.quota, l.kind.Resource)})
+		o = o.shrunk(o.data, l.exceeded(l.namespace, l.kind))
 		o.overQuota = true
 		l.entries[i], l.byName[o.Name.Name] = o, o
 	}

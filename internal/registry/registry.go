@@ -8,6 +8,7 @@ package registry
 import (
 	"cmp"
 	"maps"
+	"net/netip"
 	"reflect"
 	"slices"
 	"strings"
@@ -29,10 +30,12 @@ type Registry struct {
 
 	mu       sync.RWMutex // guards the rest
 	objects  map[part]map[Name]*Object
+	pods     map[string]*podSet // by cluster; the pods of the others are in objects
 	invalid  map[Key]*Object
-	restored map[Key]*Object          // until their kind is listed
-	slices   map[Key]map[Name]*Object // by Service
-	services map[Key]map[Name]int     // by pod: the Services whose slices name it
+	restored map[Key]*Object                             // until their kind is listed
+	slices   multimap[Key, *Object]                      // by Service
+	byPod    map[clusterSpace]*multimap[string, *Object] // the slices that name each pod
+	holders  multimap[netip.Addr, *Object]               // those in objects
 	watches  map[*Watch]bool
 }
 
@@ -49,8 +52,8 @@ type part struct {
 func New(clusters []string, kinds ...*Kind) *Registry {
 	return &Registry{
 		clusters: clusters, kinds: slices.Concat(builtIn, []*Kind{ServiceEntries, WorkloadEntries}, kinds),
-		objects: map[part]map[Name]*Object{}, invalid: map[Key]*Object{}, slices: map[Key]map[Name]*Object{},
-		services: map[Key]map[Name]int{}, watches: map[*Watch]bool{},
+		objects: map[part]map[Name]*Object{}, invalid: map[Key]*Object{}, pods: map[string]*podSet{},
+		byPod: map[clusterSpace]*multimap[string, *Object]{}, watches: map[*Watch]bool{},
 	}
 }
 
@@ -73,12 +76,7 @@ func (r *Registry) Replace(cluster string, kind *Kind, all []*Object) {
 
 func (r *Registry) replace(cluster string, kind *Kind, all []*Object) {
 	at := part{cluster, kind}
-	if r.objects[at] == nil {
-		r.objects[at] = make(map[Name]*Object, len(all))
-		for w := range r.watches {
-			w.wake()
-		}
-	}
+	r.markListed(at)
 	listed := make(map[Name]bool, len(all))
 	for _, o := range all {
 		listed[o.Name] = true
@@ -97,11 +95,20 @@ func (r *Registry) replace(cluster string, kind *Kind, all []*Object) {
 	if to := r.namingOf(cluster, kind); to != nil {
 		named := make([]naming.Object, 0, len(all))
 		for _, o := range r.objects[at] {
-			if o.named != nil {
-				named = append(named, o.named)
+			if one := o.forNaming(); one != nil {
+				named = append(named, one)
 			}
 		}
 		to.Replace(namingKinds[kind], named)
+	}
+}
+
+func (r *Registry) markListed(at part) {
+	if r.objects[at] == nil {
+		r.objects[at] = map[Name]*Object{}
+		for w := range r.watches {
+			w.wake()
+		}
 	}
 }
 
@@ -166,12 +173,22 @@ func (r *Registry) set(key Key, o *Object) {
 	case Services:
 		services = []Name{key.Name}
 	case Pods:
-		services = slices.Collect(maps.Keys(r.services[key]))
+		services = r.servicesOf(key)
 	case Slices:
-		services = append(r.index(before, -1), r.index(o, 1)...)
+		services = append(r.index(before, o, false), r.index(o, before, true)...)
 	}
+	for _, a := range addressesOf(before) {
+		r.holders.remove(a, before)
+	}
+	for _, a := range addressesOf(o) {
+		r.holders.add(a, o)
+	}
+	r.announce(key, services, slices.Concat(addressesOf(before), addressesOf(o)))
+}
+
+func (r *Registry) announce(key Key, services []Name, addresses []netip.Addr) {
 	for w := range r.watches {
-		w.add(key, services)
+		w.add(key, services, addresses)
 	}
 }
 
@@ -181,41 +198,6 @@ func (o *Object) same(p *Object) bool {
 		reflect.DeepEqual(o.named, p.named) && o.Closed == p.Closed && slices.Equal(o.Warnings, p.Warnings)
 }
 
-// index adds or removes a slice, and returns its Service.
-func (r *Registry) index(o *Object, n int) []Name {
-	if o == nil {
-		return nil
-	}
-	slice := o.Value.(*Slice)
-	service := Key{o.Cluster, Services, Name{o.Namespace, slice.Service}}
-	if r.slices[service] == nil {
-		r.slices[service] = map[Name]*Object{}
-	}
-	if r.slices[service][o.Name] = o; n < 0 {
-		if delete(r.slices[service], o.Name); len(r.slices[service]) == 0 {
-			delete(r.slices, service)
-		}
-	}
-	for _, e := range slice.Endpoints {
-		if e.Pod == "" {
-			continue
-		}
-		pod := Key{o.Cluster, Pods, Name{o.Namespace, e.Pod}}
-		if r.services[pod] == nil {
-			r.services[pod] = map[Name]int{}
-		}
-		if r.services[pod][service.Name] += n; r.services[pod][service.Name] == 0 {
-			if delete(r.services[pod], service.Name); len(r.services[pod]) == 0 {
-				delete(r.services, pod)
-			}
-		}
-		for w := range r.watches {
-			w.add(pod, nil)
-		}
-	}
-	return []Name{service.Name}
-}
-
 // Synced reports whether every kind of every cluster has been listed. Nothing may be published before.
 func (r *Registry) Synced() bool {
 	r.mu.RLock()
@@ -223,10 +205,17 @@ func (r *Registry) Synced() bool {
 	return len(r.objects) == len(r.clusters)*len(r.kinds)
 }
 
-// Get returns an object, or nil.
+// Get returns an object, or nil. For a cluster's pod, each call returns a new Object.
 func (r *Registry) Get(key Key) *Object {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
+	return r.get(key)
+}
+
+func (r *Registry) get(key Key) *Object {
+	if s := r.pods[key.Cluster]; s != nil && key.Kind == Pods {
+		return s.object(s.get(key.Name))
+	}
 	return r.objects[part{key.Cluster, key.Kind}][key.Name]
 }
 
@@ -235,6 +224,11 @@ func (r *Registry) List(kind *Kind) (all []*Object) {
 	r.mu.RLock()
 	for _, cluster := range r.clusters {
 		all = slices.AppendSeq(all, maps.Values(r.objects[part{cluster, kind}]))
+		if s := r.pods[cluster]; s != nil && kind == Pods {
+			for _, p := range s.all() {
+				all = append(all, s.object(p))
+			}
+		}
 	}
 	r.mu.RUnlock()
 	slices.SortStableFunc(all, func(x, y *Object) int { return x.Name.Compare(y.Name) })
@@ -276,27 +270,21 @@ func (r *Registry) Service(name Name) (all []Instance) {
 			continue
 		}
 		in := Instance{Object: o, Service: o.Value.(*Service)}
-		owned, pods := r.slices[o.Key], r.objects[part{cluster, Pods}]
-		if o.Closed {
-			owned = nil
+		var owned []*Object
+		if !o.Closed {
+			owned = slices.SortedFunc(r.slices.of(o.Key), func(x, y *Object) int { return x.Name.Compare(y.Name) })
 		}
-		for _, slice := range slices.SortedFunc(maps.Keys(owned), Name.Compare) {
-			endpoints := owned[slice].Value.(*Slice).Endpoints
+		for _, slice := range owned {
+			endpoints := slice.Value.(*Slice).Endpoints
+			in.Endpoints = slices.Grow(in.Endpoints, len(endpoints))
 			for i := range endpoints {
-				in.Endpoints = append(in.Endpoints,
-					Endpoint{&endpoints[i], owned[slice], pods[Name{name.Namespace, endpoints[i].Pod}]})
+				owner := r.get(Key{cluster, Pods, Name{name.Namespace, endpoints[i].Pod}})
+				in.Endpoints = append(in.Endpoints, Endpoint{&endpoints[i], slice, owner})
 			}
 		}
 		all = append(all, in)
 	}
 	return all
-}
-
-// ServicesOf returns the Services whose slices name a pod, in no order.
-func (r *Registry) ServicesOf(pod Key) []Name {
-	r.mu.RLock()
-	defer r.mu.RUnlock()
-	return slices.Collect(maps.Keys(r.services[pod]))
 }
 
 // Status describes an invalid object.
@@ -315,10 +303,13 @@ func (r *Registry) Invalid() (all []Status) {
 	defer r.mu.RUnlock()
 	for key, o := range r.invalid {
 		s := Status{Key: key, UID: o.UID, Source: o.Source, Errors: o.Errors}
-		if current := r.objects[part{key.Cluster, key.Kind}][key.Name]; current != nil {
+		if current := r.get(key); current != nil {
 			s.LastGood, s.Closed = !current.Closed, current.Closed
 		}
 		all = append(all, s)
+	}
+	for _, s := range r.pods {
+		all = append(all, s.overQuota()...)
 	}
 	slices.SortFunc(all, func(x, y Status) int {
 		return cmp.Or(x.Name.Compare(y.Name), strings.Compare(x.Kind.Kind, y.Kind.Kind),

@@ -4,6 +4,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/chancery-project/chancery/internal/podwatch"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/trust/naming"
 )
@@ -18,14 +19,7 @@ const (
 // maxClosedPorts bounds the ports of a closed Service.
 const maxClosedPorts = 100
 
-func (o *Object) metadataSize() int { return entriesSize(o.Labels) + entriesSize(o.Annotations) }
-
-func entriesSize(all map[string]string) (size int) {
-	for key, value := range all {
-		size += entryOverhead + len(key) + len(value)
-	}
-	return size
-}
+func (o *Object) metadataSize() int { return podwatch.Size(o.Labels) + podwatch.Size(o.Annotations) }
 
 // measure returns what an object costs in its quota. It depends only on the fields that are kept, so a change of
 // managedFields or of a container's status does not move other objects out.
@@ -74,7 +68,7 @@ func (o *Object) measure(data []byte) int {
 func (o *Object) shrunk(data []byte, why policy.Problem) *Object {
 	s := &Object{
 		Key: o.Key, UID: o.UID, Created: o.Created, Source: o.Source, size: o.size, Errors: []policy.Problem{why},
-		Labels: firstEntries(meshEntries(o.Labels)), Annotations: firstEntries(o.Annotations),
+		Labels: firstEntries(podwatch.MeshEntries(o.Labels)), Annotations: firstEntries(o.Annotations),
 	}
 	if service, ok := o.Value.(*Service); ok {
 		// Without its addresses, clients would pass its traffic through in plaintext.

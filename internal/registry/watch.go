@@ -1,12 +1,18 @@
 package registry
 
-import "sync"
+import (
+	"maps"
+	"net/netip"
+	"slices"
+	"sync"
+)
 
 // Watch collects the changes of a Registry for one consumer.
 type Watch struct {
 	// Wake receives a value when there may be changes, or the registry may have synced.
 	Wake <-chan struct{}
 
+	kinds   []*Kind // nil for all
 	signal  chan struct{}
 	mu      sync.Mutex // guards changes
 	changes Changes
@@ -18,6 +24,8 @@ type Changes struct {
 	Objects map[Key]bool
 	// Services are those whose result of Registry.Service may differ.
 	Services map[Name]bool
+	// Addresses are those whose result of Registry.Holders may differ.
+	Addresses map[netip.Addr]bool
 }
 
 // Has reports whether an object of one of the kinds has changed.
@@ -32,10 +40,20 @@ func (c Changes) Has(kinds ...*Kind) bool {
 	return false
 }
 
+// Add adds later changes.
+func (c Changes) Add(later Changes) {
+	maps.Copy(c.Objects, later.Objects)
+	maps.Copy(c.Services, later.Services)
+	maps.Copy(c.Addresses, later.Addresses)
+}
+
 // Watch starts collecting changes. It does not report earlier ones, so start it before the sources.
-func (r *Registry) Watch() *Watch {
+func (r *Registry) Watch() *Watch { return r.WatchKinds(nil) }
+
+// WatchKinds is like Watch, but ignores the changes of other kinds, unless kinds is nil.
+func (r *Registry) WatchKinds(kinds []*Kind) *Watch {
 	signal := make(chan struct{}, 1)
-	w := &Watch{Wake: signal, signal: signal}
+	w := &Watch{Wake: signal, signal: signal, kinds: kinds}
 	w.reset()
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -44,7 +62,7 @@ func (r *Registry) Watch() *Watch {
 	return w
 }
 
-func (w *Watch) reset() { w.changes = Changes{map[Key]bool{}, map[Name]bool{}} }
+func (w *Watch) reset() { w.changes = Changes{map[Key]bool{}, map[Name]bool{}, map[netip.Addr]bool{}} }
 
 // Take returns the changes since the last call.
 func (w *Watch) Take() Changes {
@@ -64,10 +82,16 @@ func (w *Watch) Touch(services ...Name) {
 	w.wake()
 }
 
-func (w *Watch) add(key Key, services []Name) {
+func (w *Watch) add(key Key, services []Name, addresses []netip.Addr) {
+	if w.kinds != nil && !slices.Contains(w.kinds, key.Kind) {
+		return
+	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.changes.Objects[key] = true
+	for _, a := range addresses {
+		w.changes.Addresses[a] = true
+	}
 	for _, name := range services {
 		w.changes.Services[name] = true
 	}

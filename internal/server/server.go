@@ -26,6 +26,7 @@ import (
 	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/internal/adminsocket"
+	"github.com/chancery-project/chancery/internal/capacity"
 	"github.com/chancery-project/chancery/internal/events"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/rows"
@@ -206,15 +207,17 @@ func (s *Server) openDistribution(clusterNames []string) {
 		s.distributor.Agents().NamingChanged(services...)
 		s.mesh.NamingChanged(services...)
 	})
+	capacity.Declare(s.registry, "policy_subscription_bytes", s.distributor.Agents().PolicyUsage)
 	s.policies.ReportedBy(s.distributor.Agents().Policies, s.distributor.Agents().PolicyProblems)
 }
 
 // openNaming opens naming, policies and the mesh. It precedes the distributor, which sends their data to agents.
 func (s *Server) openNaming() (err error) {
 	s.notes = adminsocket.NewNotes(s.log)
+	pods := clusters.PodWatches(s.clusters)
 	s.naming, err = s.settings.naming.Open(naming.Env{
 		Document: s.authority.Document, Domain: s.settings.domain, Aliases: s.settings.aliases,
-		ActorOf: adminsocket.ActorOf, Note: s.notes.Note, Logger: s.logger, Metrics: s.registry,
+		ActorOf: adminsocket.ActorOf, Note: s.notes.Note, Logger: s.logger, Metrics: s.registry, PodWatch: pods,
 	})
 	if err != nil {
 		return err
@@ -225,7 +228,7 @@ func (s *Server) openNaming() (err error) {
 		return err
 	}
 	s.policies, err = c.policies.Open(policies.Env{
-		Linkerd: mesh, Proxies: proxies, MeshFiles: c.mesh.FileSources(),
+		Linkerd: mesh, Proxies: proxies, MeshFiles: c.mesh.FileSources(), PodWatch: pods,
 		Document: s.authority.Document, Domain: c.domain, Aliases: c.aliases, Foreign: c.federation.Domains(),
 		ActorOf: adminsocket.ActorOf, Note: s.notes.Note,
 		Pods: s.naming.Pods, KeysFile: c.PolicyKeys(), GoodFile: c.PolicyObjects(), Drives: s.authority.Drives,
@@ -235,7 +238,7 @@ func (s *Server) openNaming() (err error) {
 		return err
 	}
 	s.mesh, err = c.mesh.Open(meshes.Env{
-		GoodFile: c.meshObjects(), PolicyFiles: c.policies.Files(),
+		GoodFile: c.meshObjects(), PolicyFiles: c.policies.Files(), PodWatch: pods,
 		Naming: s.naming, Policies: s.policies.Attacher(), ActorOf: adminsocket.ActorOf, Logger: s.logger,
 		Metrics:      s.registry,
 		TrustDomains: func() []string { return policies.LocalDomains(s.authority.Document(), c.domain, c.aliases) },

@@ -81,7 +81,7 @@ var shared = []string{
 	"internal/backoff", "internal/feed", "internal/kube", "internal/notify", "internal/pki", "internal/re2", "internal/strictjson",
 	"internal/limits", "internal/sys", "internal/text", "internal/xds", "internal/yamldoc", "internal/api/delivery",
 	"internal/auditline", "internal/capacity", "internal/httpguard", "internal/infile", "internal/mesh",
-	"internal/serials",
+	"internal/podwatch", "internal/serials",
 }
 
 func layerOf(dir string) string {
@@ -119,7 +119,7 @@ func usesKubernetes(dir string) bool {
 		"cmd/chancery/server/policies/kube", "csr/kube", "csr/signers/kube", "internal/kube",
 		"internal/server/bootstrap", "internal/server/policies", "policy/istio/kube", "trust/kube",
 		"trust/naming/kube", "trust/publish/kube",
-		"internal/events", "internal/inject", "internal/webhook",
+		"internal/events", "internal/podwatch", "internal/registry", "internal/inject", "internal/webhook",
 		"internal/kubeadmin/auth", "internal/kubeadmin/dial", "internal/preflight",
 	}, dir)
 }

@@ -33,17 +33,17 @@ type space struct {
 	selectors map[label][]*source
 	backends  map[string][]*source // EndpointSlices by service
 	links     int                  // used of maxLinks
+	problems  map[string]string    // of WorkloadEntries, by name
 	starved   map[*source]bool     // sources that were refused links
 }
 
 // pod is a pod or WorkloadEntry.
 type pod struct {
-	name    string
-	uid     UID
-	class   *class // nil if the pod has not been seen or has terminated
-	uses    []use
-	problem string // of a WorkloadEntry
-	epoch   uint32
+	name  string
+	uid   UID
+	class *class // nil if the pod has not been seen or has terminated
+	uses  []use
+	epoch uint32
 }
 
 // use is an EndpointSlice's reference to a pod.
@@ -179,7 +179,10 @@ func (c *Cluster) drop(k Key) {
 	pods, sources := sp.of(k.Kind)
 	if p := pods[k.Name]; p != nil {
 		p.leave()
-		if p.uid, p.problem = 0, ""; len(p.uses) == 0 {
+		if k.Kind == KindWorkload {
+			delete(sp.problems, k.Name)
+		}
+		if p.uid = 0; len(p.uses) == 0 {
 			delete(pods, k.Name)
 		}
 	}
@@ -214,17 +217,20 @@ func (sp *space) setPod(in map[string]*pod, name string, uid UID, key classKey) 
 }
 
 func (sp *space) setWorkload(o *Workload) {
+	if sp.problems == nil {
+		sp.problems = map[string]string{}
+	}
 	if o.Problem != "" {
 		p := sp.workloads[o.Name]
 		if p == nil { // no valid version was ever seen, so it contributes no identity
 			p = sp.setPod(sp.workloads, o.Name, 0, classKey{})
 		}
-		p.problem, p.epoch = o.Problem, sp.cluster.epoch
+		sp.problems[o.Name], p.epoch = o.Problem, sp.cluster.epoch
 		return
 	}
 	p := sp.setPod(sp.workloads, o.Name, 0, classKey{o.Account, o.Labels})
-	if p.problem = ""; o.Account != "" && p.class.id.IsZero() {
-		p.problem = "serviceAccount must be a valid service account name"
+	if delete(sp.problems, o.Name); o.Account != "" && p.class.id.IsZero() {
+		sp.problems[o.Name] = "serviceAccount must be a valid service account name"
 	}
 }
 

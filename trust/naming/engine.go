@@ -178,16 +178,20 @@ func (e *Engine) expire(now time.Time) (next time.Duration) {
 
 // change applies f, rebuilds the affected lists and calls Changed.
 func (e *Engine) change(f func()) {
-	e.mu.Lock()
-	f()
-	changed, first := e.settle(), e.unread == 0
-	if first {
-		changed, e.unread = nil, -1
-	}
-	e.mu.Unlock()
-	if len(changed) > 0 || first {
+	if changed, first := e.locked(f); len(changed) > 0 || first {
 		e.config.Changed(changed)
 	}
+}
+
+// locked is the part of change that holds the lock. A caller may recover from a panic in it.
+func (e *Engine) locked(f func()) (changed []string, first bool) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	f()
+	if changed, first = e.settle(), e.unread == 0; first {
+		changed, e.unread = nil, -1
+	}
+	return changed, first
 }
 
 // service returns a service's record, creating it if necessary.

@@ -170,8 +170,9 @@ func (w *why) problems(s *source) {
 	}
 	if s.space != nil {
 		for _, name := range slices.Sorted(maps.Keys(s.space.workloads)) {
-			if p := s.space.workloads[name]; p.problem != "" && slices.Contains(s.classes, p.class) {
-				wrong = append(wrong, fmt.Sprintf("cluster %s: workloadentry %s/%s: %s", s.space.cluster.name, s.space.name, name, p.problem))
+			if why := s.space.problems[name]; why != "" && slices.Contains(s.classes, s.space.workloads[name].class) {
+				wrong = append(wrong, fmt.Sprintf("cluster %s: workloadentry %s/%s: %s",
+					s.space.cluster.name, s.space.name, name, why))
 			}
 		}
 	}

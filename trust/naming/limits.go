@@ -25,6 +25,18 @@ const (
 var overLimit = fmt.Sprintf("some of its identities are ignored: the namespace has more than %d pairs of a service "+
 	"and an identity, or a service has more than %d identities", maxLinks, maxCounted)
 
+// PairsUsage returns the pairs of a service and an identity that the fullest namespace has, and their limit.
+func (e *Engine) PairsUsage() (used, limit int64) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	for _, c := range e.clusters {
+		for _, sp := range c.spaces {
+			used = max(used, int64(sp.links))
+		}
+	}
+	return used, maxLinks
+}
+
 // admit reserves links for a source, or reports that it gets none.
 func (s *source) admit(links int) bool {
 	sp := s.space

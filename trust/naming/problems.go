@@ -16,10 +16,8 @@ func (c *Cluster) Problems() map[Key][]string {
 				}
 			}
 		}
-		for name, p := range sp.workloads {
-			if p.problem != "" {
-				all[Key{KindWorkload, sp.name, name}] = []string{p.problem}
-			}
+		for name, why := range sp.problems {
+			all[Key{KindWorkload, sp.name, name}] = []string{why}
 		}
 	}
 	return all

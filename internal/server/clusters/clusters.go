@@ -13,6 +13,7 @@ import (
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/csr/kube"
 	api "github.com/chancery-project/chancery/internal/kube"
+	"github.com/chancery-project/chancery/internal/podwatch"
 )
 
 // Cluster tracks a cluster's readiness. One that has never been ready keeps the server unready, so that a bad rollout
@@ -27,8 +28,10 @@ type Cluster struct {
 	LacksSigningKey func() bool
 	// OnTerminated registers, before Run, a function to call for each terminated pod.
 	OnTerminated func(func(pod []byte, hostPath bool))
-	seen         atomic.Bool // was ready once
-	lost         bool        // logged as unavailable; owned by the caller of Note
+	// Pods is the watch that all users of its pods share; nil if they are not watched.
+	Pods *podwatch.Watch
+	seen atomic.Bool // was ready once
+	lost bool        // logged as unavailable; owned by the caller of Note
 }
 
 // Open makes the clusters. It changes nothing outside the process.
@@ -44,7 +47,7 @@ func (cs *Clusters) Open(
 		}
 		one := &Cluster{
 			Name: c.Name, Ready: k.Ready, Run: k.Run, OnTerminated: k.OnTerminated, Failures: k.Failures,
-			LacksSigningKey: k.LacksSigningKey,
+			LacksSigningKey: k.LacksSigningKey, Pods: k.PodWatch(),
 		}
 		reg.MustRegister(one.gauge())
 		all = append(all, one)
@@ -76,6 +79,18 @@ func (cs *Clusters) open(i int, logger *slog.Logger, reg prometheus.Registerer) 
 		}
 	}
 	return kube.New(cfg)
+}
+
+// PodWatches looks up the pod watches of some clusters by name.
+func PodWatches(all []*Cluster) podwatch.Shared {
+	return func(name string) *podwatch.Watch {
+		for _, c := range all {
+			if c.Name == name {
+				return c.Pods
+			}
+		}
+		return nil
+	}
 }
 
 // WasReady reports whether it was ready once since the start.

@@ -12,71 +12,33 @@ import (
 // addressBook knows which namespace has an IP address. Anyone can list any address in an EndpointSlice, and a proxy
 // selects a headless service by the address of its endpoint. Only cluster IPs and pod IPs are assigned by the cluster.
 type addressBook struct {
-	known   map[registry.Key]*registry.Object // pods and Services that have addresses
-	holders map[netip.Addr][]*registry.Object
+	registry *registry.Registry
 	// users are the Services whose destinations depend on the holders of an address. used is the inverse.
-	users map[netip.Addr]map[registry.Name]bool
-	used  map[registry.Name][]netip.Addr
+	users map[netip.Addr][]registry.Name
+	used  map[registry.Name]map[netip.Addr]bool
 }
 
-func addressesOf(o *registry.Object) []netip.Addr {
-	if o == nil {
-		return nil
-	}
-	switch v := o.Value.(type) {
-	case *registry.Pod:
-		return v.Addresses
-	case *registry.Service:
-		return v.Addresses
-	}
-	return nil
+func newAddressBook(r *registry.Registry) addressBook {
+	return addressBook{r, map[netip.Addr][]registry.Name{}, map[registry.Name]map[netip.Addr]bool{}}
 }
 
-// update takes in changed objects, marks the Services that they affect, and returns their old and new addresses.
-func (b *addressBook) update(
-	r *registry.Registry, changed map[registry.Key]bool, dirty map[registry.Name]bool,
-) (touched map[netip.Addr]bool) {
-	if b.known == nil {
-		b.known, b.holders = map[registry.Key]*registry.Object{}, map[netip.Addr][]*registry.Object{}
-		b.users, b.used = map[netip.Addr]map[registry.Name]bool{}, map[registry.Name][]netip.Addr{}
-	}
-	touched = map[netip.Addr]bool{}
-	for key := range changed {
-		if key.Kind != registry.Pods && key.Kind != registry.Services {
-			continue
-		}
-		before, now := b.known[key], r.Get(key)
-		if before == now {
-			continue
-		}
-		delete(b.known, key)
-		for _, a := range addressesOf(before) {
-			b.holders[a] = slices.DeleteFunc(b.holders[a], func(o *registry.Object) bool { return o == before })
-			if touched[a] = true; len(b.holders[a]) == 0 {
-				delete(b.holders, a)
-			}
-		}
-		for _, a := range addressesOf(now) {
-			b.known[key], b.holders[a], touched[a] = now, append(b.holders[a], now), true
-		}
-	}
-	for a := range touched {
-		for name := range b.users[a] {
+// markUsers marks the Services that a change of the holders of some addresses affects.
+func (b *addressBook) markUsers(changed map[netip.Addr]bool, dirty map[registry.Name]bool) {
+	for a := range changed {
+		for _, name := range b.users[a] {
 			dirty[name] = true
 		}
-		for _, o := range b.holders[a] {
-			if o.Kind == registry.Services {
-				dirty[o.Name] = true
-			}
+		for _, o := range b.registry.ServicesAt(a) {
+			dirty[o.Name] = true
 		}
 	}
-	return touched
 }
 
 // forget drops the dependencies of a Service, before its destination is rebuilt.
 func (b *addressBook) forget(service registry.Name) {
-	for _, a := range b.used[service] {
-		if delete(b.users[a], service); len(b.users[a]) == 0 {
+	for a := range b.used[service] {
+		b.users[a] = slices.DeleteFunc(b.users[a], func(name registry.Name) bool { return name == service })
+		if len(b.users[a]) == 0 {
 			delete(b.users, a)
 		}
 	}
@@ -110,13 +72,13 @@ func compareHolders(x, y *registry.Object) int {
 // holder returns the Service or pod that has an address, as seen from a Service, and records the dependency. Pods on
 // the host network share their node's address, so they have it only if onNode is set, for the Service's namespace.
 func (b *addressBook) holder(service *registry.Object, a netip.Addr) (best *registry.Object, onNode bool) {
-	if b.users[a] == nil {
-		b.users[a] = map[registry.Name]bool{}
+	if b.used[service.Name] == nil {
+		b.used[service.Name] = map[netip.Addr]bool{}
 	}
-	if !b.users[a][service.Name] {
-		b.users[a][service.Name], b.used[service.Name] = true, append(b.used[service.Name], a)
+	if !b.used[service.Name][a] {
+		b.used[service.Name][a], b.users[a] = true, append(b.users[a], service.Name)
 	}
-	for _, o := range b.holders[a] {
+	for _, o := range b.registry.Holders(a) {
 		switch pod, _ := o.Value.(*registry.Pod); {
 		case !overlap(o, service):
 		case pod != nil && pod.HostNetwork:
@@ -165,9 +127,8 @@ func (c *Controller) dialable(in *input, i registry.Instance) (kept []registry.E
 func (c *Controller) yields(in *input, i registry.Instance) (all []netip.AddrPort) {
 	for _, a := range i.Addresses {
 		taken := map[uint16]*registry.Object{}
-		for _, o := range c.derived.addresses.holders[a] {
-			if o.Kind == registry.Services && o.Namespace != i.Namespace && overlap(o, i.Object) &&
-				compareHolders(o, i.Object) < 0 {
+		for _, o := range c.registry.ServicesAt(a) {
+			if o.Namespace != i.Namespace && overlap(o, i.Object) && compareHolders(o, i.Object) < 0 {
 				for _, p := range o.Value.(*registry.Service).Ports {
 					taken[p.Number] = o
 				}

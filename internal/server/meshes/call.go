@@ -53,7 +53,7 @@ func (t Traffic) DescribeCall(
 	if err := c.admit(ctx); err != nil {
 		return nil, err
 	}
-	if _, published := c.table.Get(mesh.SettingsKey); !published {
+	if !c.table.Has(mesh.SettingsKey) {
 		return nil, status.Errorf(codes.FailedPrecondition, "the mesh's sources are not synced yet: %q", c.trouble(0))
 	}
 	client, err := c.findClient(q.GetCluster(), registry.Name{Namespace: q.GetPodNamespace(), Name: q.GetPod()})
@@ -135,9 +135,15 @@ func proxyOf(o *registry.Object) call.Proxy {
 }
 
 func (c *Controller) hasCilium(client party) bool {
-	return client.node != "" && slices.ContainsFunc(c.registry.List(registry.Pods), func(o *registry.Object) bool {
-		return o.Labels["k8s-app"] == "cilium" && partyOf(o).Cluster == client.Cluster && partyOf(o).node == client.node
-	})
+	if client.node == "" {
+		return false
+	}
+	for o := range c.registry.AllPods() {
+		if o.Labels["k8s-app"] == "cilium" && partyOf(o).Cluster == client.Cluster && partyOf(o).node == client.node {
+			return true
+		}
+	}
+	return false
 }
 
 func (t Traffic) describeService(

@@ -13,9 +13,10 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/chancery-project/chancery/internal/capacity"
 	"github.com/chancery-project/chancery/internal/destinationrule"
 	"github.com/chancery-project/chancery/internal/feed"
-	"github.com/chancery-project/chancery/internal/mesh"
+	"github.com/chancery-project/chancery/internal/podwatch"
 	"github.com/chancery-project/chancery/internal/registry"
 	"github.com/chancery-project/chancery/internal/server/admin/access"
 	"github.com/chancery-project/chancery/internal/server/naming"
@@ -40,6 +41,7 @@ type Env struct {
 	Logger   *slog.Logger
 	Metrics  prometheus.Registerer
 	Webhook  webhook.Env
+	PodWatch podwatch.Shared // optional
 }
 
 // Controller keeps the registry and the destinations up to date. It is nil if the mesh is not configured.
@@ -57,10 +59,10 @@ type Controller struct {
 	fileKinds  map[string][]*registry.Object // by path; owned by followFiles
 	duplicates atomic.Pointer[[]string]
 
+	fault   atomic.Pointer[string] // of the last pass of publish
 	derived derivation
 	kuma    kumaState
-	table   mesh.Table
-	encoded feed.Table[[]byte] // table, as JSON
+	table   table
 }
 
 // Open creates a Controller. It contacts no API server before Run.
@@ -76,13 +78,14 @@ func (s *Settings) Open(env Env) (*Controller, error) {
 	c.registry = registry.New(s.Clusters(), append(kinds, s.kumaKinds()...)...)
 	c.registry.Exempt(s.config.RootNamespace, s.config.Kuma.SystemNamespace())
 	c.registry.FeedNaming(env.Naming.Cluster)
-	c.watch = c.registry.Watch()
+	c.watch, c.derived.addresses = c.registry.Watch(), newAddressBook(c.registry)
 	for i, one := range s.config.Clusters {
-		cluster, err := registry.NewCluster(c.registry, one.Name, s.kubeconfigs[i], env.Logger)
+		cluster, err := registry.NewCluster(c.registry, one.Name, s.kubeconfigs[i], env.PodWatch, env.Logger)
 		if err != nil {
 			return nil, fmt.Errorf("mesh.clusters[%d]: %w", i, err)
 		}
 		c.clusters = append(c.clusters, cluster)
+		capacity.Declare(env.Metrics, "registry_namespace_percent", cluster.QuotaUsage)
 	}
 	if len(s.config.Files) > 0 {
 		c.files = policies.NewWatcher(policies.FilesConfig{
@@ -110,7 +113,7 @@ func (c *Controller) Resources() *feed.Table[[]byte] {
 	if c == nil {
 		return nil
 	}
-	return &c.encoded
+	return &c.table.encoded
 }
 
 // NamingChanged reports services whose identities have changed, or none once naming has synced.
@@ -136,7 +139,7 @@ func (c *Controller) Run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	if c.env.GoodFile != "" {
 		c.restore()
-		changes := c.registry.Watch()
+		changes := c.registry.WatchKinds(c.registry.Persistent())
 		g.Go(func() error { return c.save(ctx, changes) })
 	}
 	for _, cluster := range c.clusters {
@@ -184,6 +187,9 @@ func (c *Controller) trouble(long time.Duration) (all []string) {
 	}
 	if err := c.injection.Failure(long); err != nil {
 		all = append(all, err.Error())
+	}
+	if fault := c.fault.Load(); fault != nil {
+		all = append(all, *fault)
 	}
 	if duplicates := c.duplicates.Load(); duplicates != nil {
 		all = append(all, *duplicates...)

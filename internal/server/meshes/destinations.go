@@ -3,13 +3,14 @@ package meshes
 import (
 	"cmp"
 	"context"
-	"encoding/json"
+	"fmt"
 	"net/netip"
-	"reflect"
+	"runtime/debug"
 	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/chancery-project/chancery/internal/destinationrule"
 	"github.com/chancery-project/chancery/internal/mesh"
@@ -32,13 +33,7 @@ func (c *Controller) publish(ctx context.Context) error {
 			peers = c.env.Policies.PeersChanged()
 		}
 		if c.ready() {
-			changes := c.watch.Take()
-			next := c.derive(changes, all)
-			next[mesh.SettingsKey] = &mesh.Resource{Settings: &mesh.Settings{Passthrough: c.settings.passthrough}}
-			c.publishKuma(changes, next)
-			if err := c.apply(next); err != nil {
-				return err
-			}
+			c.persist(ctx, c.watch.Take(), all)
 			all = false
 		}
 		select {
@@ -55,39 +50,39 @@ func (c *Controller) publish(ctx context.Context) error {
 	}
 }
 
-// apply publishes the resources that differ from the current ones. A nil resource is removed.
-func (c *Controller) apply(next map[string]*mesh.Resource) error {
-	var removed []string
-	encoded, pods := map[string][]byte{}, map[string]string{} // the first key of each pod's JSON
-	for key, r := range next {
-		c.derived.unsent.Delete(key)
-		current, _ := c.table.Get(key)
-		if same := reflect.DeepEqual(current, r); same || r == nil {
-			if delete(next, key); !same {
-				removed = append(removed, key)
-			}
-			continue
+// faultPause is the time between a failed pass and its next attempt.
+const faultPause = 10 * time.Second
+
+// persist repeats a pass until it succeeds or ctx is canceled. A fault must not end the server, and so issuance: every
+// replica would meet it again at each start. Agents keep the last destinations meanwhile.
+func (c *Controller) persist(ctx context.Context, changes registry.Changes, all bool) {
+	for err := c.pass(changes, all); err != nil; err = c.pass(changes, true) {
+		firstLine, _, _ := strings.Cut(err.Error(), "\n")
+		if c.fault.Swap(new("cannot update the destinations: "+firstLine)) == nil {
+			c.env.Logger.Error("internal error while updating the destinations; retrying. Please report this",
+				"reason", err.Error())
 		}
-		var err error
-		if encoded[key], err = json.Marshal(r); err != nil {
-			return err
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(faultPause):
 		}
-		if r.Pod != nil { // the pods of a workload share one value
-			if first, seen := pods[string(encoded[key])]; seen {
-				next[key], encoded[key] = next[first], encoded[first]
-			} else {
-				pods[string(encoded[key])] = key
-			}
-		} else if size := len(encoded[key]); size > maxEncodedBytes {
-			next[key] = c.closeEncoded(r.Destination, size)
-			if encoded[key], err = json.Marshal(next[key]); err != nil {
-				return err
-			}
-		}
+		changes.Add(c.watch.Take())
 	}
-	c.table.Apply(next, removed)
-	c.encoded.Apply(encoded, removed)
-	return nil
+	c.fault.Store(nil)
+}
+
+// pass publishes the destinations that changes affect, or all.
+func (c *Controller) pass(changes registry.Changes, all bool) (err error) {
+	defer func() {
+		if p := recover(); p != nil {
+			err = fmt.Errorf("%v\n%s", p, debug.Stack())
+		}
+	}()
+	next := c.derive(changes, all)
+	next[mesh.SettingsKey] = &mesh.Resource{Settings: &mesh.Settings{Passthrough: c.settings.passthrough}}
+	c.publishKuma(changes, next)
+	return c.apply(next)
 }
 
 // derivation is what the destinations of Services depend on, besides their own objects.
@@ -105,7 +100,8 @@ type derivation struct {
 // derive returns the destinations and pods that changes affect, or all. A removed one is nil.
 func (c *Controller) derive(changes registry.Changes, all bool) map[string]*mesh.Resource {
 	d, dirty := &c.derived, changes.Services
-	addresses, allPods := d.addresses.update(c.registry, changes.Objects, dirty), all
+	d.addresses.markUsers(changes.Addresses, dirty)
+	allPods := all
 	if before := d.rules.Load(); before == nil || changes.Has(destinationrule.Kind) {
 		rules := destinationrule.NewIndex(c.registry.List(destinationrule.Kind), destinationrule.Config{
 			RootNamespace: c.settings.config.RootNamespace, ClusterDomain: c.settings.config.ClusterDomain,
@@ -122,31 +118,41 @@ func (c *Controller) derive(changes registry.Changes, all bool) map[string]*mesh
 	if d.budgets == nil {
 		d.budgets = map[string]*budget{}
 	}
-	inputs, touched := map[registry.Name]*input{}, map[string]*budget{}
+	byNamespace := map[string][]registry.Name{}
 	for name := range dirty {
-		if d.budgets[name.Namespace] == nil {
-			d.budgets[name.Namespace] = &budget{services: map[string]*account{}}
-		}
-		b := d.budgets[name.Namespace]
-		inputs[name], touched[name.Namespace] = c.inputOf(name), b
-		b.set(name.Name, c.accountOf(inputs[name]))
+		byNamespace[name.Namespace] = append(byNamespace[name.Namespace], name)
 	}
 	next := map[string]*mesh.Resource{}
-	for namespace, b := range touched {
-		for _, service := range b.settle() {
-			if name := (registry.Name{Namespace: namespace, Name: service}); inputs[name] == nil {
-				inputs[name] = c.inputOf(name)
-				if fresh := c.accountOf(inputs[name]); fresh == nil || fresh.cost != b.services[service].cost {
-					delete(inputs, name) // it has changed since; the next pass takes it
-				}
+	for namespace, names := range byNamespace {
+		c.deriveNamespace(namespace, names, next)
+	}
+	c.derivePods(changes.Addresses, allPods, next)
+	return next
+}
+
+// deriveNamespace adds some of a namespace's destinations to an update, and those whose allowance they change.
+func (c *Controller) deriveNamespace(namespace string, dirty []registry.Name, next map[string]*mesh.Resource) {
+	d := &c.derived
+	if d.budgets[namespace] == nil {
+		d.budgets[namespace] = &budget{services: map[string]*account{}}
+	}
+	b, inputs := d.budgets[namespace], map[registry.Name]*input{}
+	for _, name := range dirty {
+		inputs[name] = c.inputOf(name)
+		b.set(name.Name, c.accountOf(inputs[name]))
+	}
+	for _, service := range b.settle() {
+		if name := (registry.Name{Namespace: namespace, Name: service}); inputs[name] == nil {
+			inputs[name] = c.inputOf(name)
+			if fresh := c.accountOf(inputs[name]); fresh == nil || fresh.cost != b.services[service].cost {
+				delete(inputs, name) // it has changed since; the next pass takes it
 			}
 		}
 	}
 	for name, in := range inputs {
 		d.addresses.forget(name)
 		if next[name.String()] = nil; len(in.instances) > 0 {
-			a := touched[name.Namespace].services[name.Name]
-			next[name.String()] = &mesh.Resource{Destination: c.destination(in, a)}
+			next[name.String()] = &mesh.Resource{Destination: c.destination(in, b.services[name.Name])}
 		}
 		if len(in.found) > 0 {
 			d.found.Store(name, in.found)
@@ -154,13 +160,9 @@ func (c *Controller) derive(changes registry.Changes, all bool) map[string]*mesh
 			d.found.Delete(name)
 		}
 	}
-	for namespace, b := range touched {
-		if len(b.services) == 0 {
-			delete(d.budgets, namespace)
-		}
+	if len(b.services) == 0 {
+		delete(d.budgets, namespace)
 	}
-	c.derivePods(addresses, allPods, next)
-	return next
 }
 
 // input is what one Service's destination is built from.

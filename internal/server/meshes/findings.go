@@ -39,8 +39,7 @@ func (c *Controller) findings() (all []finding) {
 		return nil
 	}
 	all = ruleFindings(rules.Unmatched(func(service registry.Name) bool {
-		_, ok := c.table.Get(service.String())
-		return ok
+		return c.table.Has(service.String())
 	}))
 	for i := range all {
 		all[i].warning = true

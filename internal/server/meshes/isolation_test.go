@@ -116,7 +116,7 @@ func TestDestinationThatNoUpdateHoldsIsClosed(t *testing.T) {
 	if err := c.apply(map[string]*mesh.Resource{d.Name: {Destination: d}}); err != nil {
 		t.Fatal(err)
 	}
-	data, _ := c.encoded.Get(d.Name)
+	data, _ := c.table.encoded.Get(d.Name)
 	_, reported := c.derived.unsent.Load(d.Name)
 	if len(data) > 1000 || !strings.Contains(string(data), "CLOSED") || !reported {
 		t.Errorf("sent %.1000s; reported: %v", data, reported)
@@ -169,7 +169,7 @@ func TestUnprovenAddressesCountOnlyInTheirNamespace(t *testing.T) {
 		[]byte(`{"metadata": {"name": "p"}, "spec": {"hostNetwork": true}, "status": {"podIP": "192.0.2.1"}}`),
 		"agents")
 	c.registry.Replace("east", registry.Pods, []*registry.Object{pod})
-	c.derived.addresses.update(c.registry, map[registry.Key]bool{pod.Key: true}, nil)
+	c.derived.addresses = newAddressBook(c.registry)
 	node := netip.MustParseAddr("192.0.2.1")
 	for namespace, want := range map[string]bool{"acme": true, "agents": false, "root": false} {
 		service := registry.Decode("east", registry.Services, []byte(`{"metadata": {"name": "x"}}`), namespace)

@@ -25,6 +25,8 @@ type podPass struct {
 	*Controller
 	next map[string]*mesh.Resource // has the pass's destinations
 	ids  map[[3]string][]string    // by cluster, namespace and service account
+
+	decoded map[registry.Name]*mesh.Resource // see published
 }
 
 // derivePods adds the pods at the dirty addresses to an update, or all. A removed one is nil. An address belongs to the
@@ -34,7 +36,7 @@ func (c *Controller) derivePods(dirty map[netip.Addr]bool, all bool, next map[st
 		c.derived.domains, all = domains, true
 	}
 	if all {
-		for ip := range c.derived.addresses.holders {
+		for _, ip := range c.registry.Addresses() {
 			dirty[ip] = true
 		}
 	} else {
@@ -47,13 +49,13 @@ func (c *Controller) derivePods(dirty map[netip.Addr]bool, all bool, next map[st
 	for _, cluster := range c.registry.Clusters() {
 		scopes[c.scopeOf(cluster)] = true
 	}
-	p := podPass{c, next, map[[3]string][]string{}}
+	p := podPass{c, next, map[[3]string][]string{}, map[registry.Name]*mesh.Resource{}}
 	for ip := range dirty {
 		for scope := range scopes {
 			at := mesh.PodAddress{Cluster: scope, IP: ip}
 			if o := p.proxiedPod(at); o != nil {
 				next[at.Key()] = &mesh.Resource{Pod: p.pod(o, at)}
-			} else if _, published := c.table.Get(at.Key()); published {
+			} else if c.table.Has(at.Key()) {
 				next[at.Key()] = nil
 			}
 		}
@@ -93,7 +95,7 @@ func markRedeclared(before, after *mesh.Resource, dirty map[netip.Addr]bool) {
 // own.
 func (p podPass) proxiedPod(at mesh.PodAddress) *registry.Object {
 	var best *registry.Object
-	for _, o := range p.derived.addresses.holders[at.IP] {
+	for _, o := range p.registry.Holders(at.IP) {
 		if pod, _ := o.Value.(*registry.Pod); p.scopeOf(o.Cluster) == at.Cluster && (pod == nil || !pod.HostNetwork) &&
 			(best == nil || compareHolders(o, best) < 0) {
 			best = o
@@ -133,6 +135,16 @@ func (p podPass) pod(o *registry.Object, at mesh.PodAddress) *mesh.Pod {
 	return out
 }
 
+// published returns a Service's current resource, or nil. It decodes each once.
+func (p podPass) published(service registry.Name) *mesh.Resource {
+	r, ok := p.decoded[service]
+	if !ok {
+		r, _ = p.table.Get(service.String())
+		p.decoded[service] = r
+	}
+	return r
+}
+
 func sortedSet(ports []uint16) []uint16 {
 	slices.Sort(ports)
 	return slices.Compact(ports)
@@ -148,7 +160,7 @@ func (p podPass) tcpPorts(o *registry.Object, at mesh.PodAddress) []uint16 {
 	for _, service := range p.registry.ServicesOf(o.Key) {
 		r, changed := p.next[service.String()]
 		if !changed {
-			r, _ = p.table.Get(service.String())
+			r = p.published(service)
 		}
 		if r == nil || r.Destination == nil {
 			continue

@@ -22,7 +22,7 @@ func podYAML(namespace, name, metadata, spec, status string) string {
 // expectPod checks what agents are sent for an address, without the common part of identities.
 func (m *fileMesh) expectPod(ip, want string) {
 	m.Helper()
-	data, _ := m.encoded.Get(mesh.PodAddress{IP: netip.MustParseAddr(ip)}.Key())
+	data, _ := m.table.encoded.Get(mesh.PodAddress{IP: netip.MustParseAddr(ip)}.Key())
 	got := strings.NewReplacer(`"`, "", "spiffe://cluster.local/ns/", "", "{", "", "}", "").Replace(string(data))
 	if got = strings.TrimPrefix(got, "pod:"); got != want {
 		m.Errorf("%s is %q; want %q", ip, got, want)

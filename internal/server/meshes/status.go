@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/internal/mesh"
 	"github.com/chancery-project/chancery/internal/registry"
 )
 
@@ -40,28 +41,23 @@ func (c *Controller) GetMeshStatus(
 	if err := c.admit(ctx); err != nil {
 		return nil, err
 	}
-	all, _ := c.table.Since(0)
-	resp := &chanceryv1.GetMeshStatusResponse{
-		Synced: all.Version != 0, Passthrough: c.settings.passthrough, SourceErrors: c.trouble(0),
-	}
-	for _, r := range all.Put {
-		if r.Destination == nil {
-			continue
-		}
+	resp := &chanceryv1.GetMeshStatusResponse{Passthrough: c.settings.passthrough, SourceErrors: c.trouble(0)}
+	ambient := c.ambientAddresses()
+	resp.Synced = c.table.eachDestination(func(d *mesh.Destination) {
 		resp.Services++
-		for _, p := range r.Destination.Ports {
+		for _, p := range d.Ports {
 			for _, e := range p.Endpoints {
-				if resp.Endpoints++; e.MTLS {
+				if resp.Endpoints++; e.MTLS || ambient[podAddress{e.Cluster, e.Address}] {
 					resp.MtlsEndpoints++
 				}
 			}
 		}
-	}
+	})
 	if c.env.Policies == nil {
 		resp.Warnings = append(resp.Warnings,
 			"the config has no `policy`, so Envoy proxies wait for policies and stay unready")
 	}
-	c.addAmbient(ctx, resp, all.Put)
+	c.addAmbient(ctx, resp)
 	resp.Warnings = append(resp.Warnings, c.files.Warnings()...)
 	resp.Warnings = append(resp.Warnings, c.kumaWarnings()...)
 	resp.Warnings = append(resp.Warnings, c.warnings()...)

@@ -14,7 +14,6 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/csr/agents"
-	"github.com/chancery-project/chancery/internal/mesh"
 	"github.com/chancery-project/chancery/internal/registry"
 	"github.com/chancery-project/chancery/internal/wds"
 	"github.com/chancery-project/chancery/policy"
@@ -95,31 +94,24 @@ func (c *Controller) ServeZtunnel(env ZtunnelEnv) []*grpc.ServiceDesc {
 // viewTimeout is how long a status waits for the first view of a cluster to be built.
 const viewTimeout = 5 * time.Second
 
-// addAmbient adds to a status the endpoints that only ztunnel reaches with mTLS, and what is closed for ztunnel.
-func (c *Controller) addAmbient(
-	ctx context.Context, resp *chanceryv1.GetMeshStatusResponse, all map[string]*mesh.Resource,
-) {
-	type pod struct{ cluster, address string }
-	ambient := map[pod]bool{}
-	for _, o := range c.registry.List(registry.Pods) {
+// podAddress is an address within the scope of a cluster.
+type podAddress struct{ cluster, address string }
+
+// ambientAddresses returns the addresses of the pods that ztunnel reaches with mTLS.
+func (c *Controller) ambientAddresses() map[podAddress]bool {
+	ambient := map[podAddress]bool{}
+	for o := range c.registry.AllPods() {
 		for _, a := range o.Value.(*registry.Pod).Addresses {
 			if wds.UsesHBONE(o) {
-				ambient[pod{c.scopeOf(o.Cluster), a.String()}] = true
+				ambient[podAddress{c.scopeOf(o.Cluster), a.String()}] = true
 			}
 		}
 	}
-	for _, r := range all {
-		if r.Destination == nil {
-			continue
-		}
-		for _, p := range r.Destination.Ports {
-			for _, e := range p.Endpoints {
-				if !e.MTLS && ambient[pod{e.Cluster, e.Address}] {
-					resp.MtlsEndpoints++
-				}
-			}
-		}
-	}
+	return ambient
+}
+
+// addAmbient adds to a status what is closed for ztunnel.
+func (c *Controller) addAmbient(ctx context.Context, resp *chanceryv1.GetMeshStatusResponse) {
 	if c.wds == nil || !resp.Synced {
 		return
 	}

@@ -14,8 +14,10 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/capacity"
 	"github.com/chancery-project/chancery/internal/frontend"
 	api "github.com/chancery-project/chancery/internal/kube"
+	"github.com/chancery-project/chancery/internal/podwatch"
 	"github.com/chancery-project/chancery/internal/server/admin/access"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/rotate/staged"
@@ -33,6 +35,7 @@ type Env struct {
 	Note     access.NoteFunc
 	Logger   *slog.Logger
 	Metrics  prometheus.Registerer
+	PodWatch podwatch.Shared // optional
 }
 
 // Controller keeps secure naming up to date. It is nil if naming is not configured.
@@ -86,9 +89,13 @@ func (p *Settings) Open(env Env) (*Controller, error) {
 		if err != nil {
 			return nil, fmt.Errorf("naming.clusters[%d]: %w", i, err)
 		}
-		r, err := kube.New(kube.Config{
+		config := kube.Config{
 			REST: cfg, HTTP: client, Cluster: d.engine.Cluster(one.name), Logger: env.Logger.With("cluster", one.name),
-		})
+		}
+		if env.PodWatch != nil {
+			config.Pods = env.PodWatch(one.name)
+		}
+		r, err := kube.New(config)
 		if err != nil {
 			return nil, fmt.Errorf("naming.clusters[%d]: %w", i, err)
 		}
@@ -341,6 +348,7 @@ func (d *Controller) register() {
 			ConstLabels: labels}, value))
 	}
 	d.env.Metrics.MustRegister(d.counted)
+	capacity.Declare(d.env.Metrics, "naming_namespace_pairs", d.engine.PairsUsage)
 	gauge("chancery_naming_services", "Services with secure naming data.", nil, func() float64 {
 		n, _ := d.engine.Size()
 		return float64(n)

@@ -2,72 +2,67 @@ package pods
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
-	"log/slog"
 	"time"
 
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/runtime"
-	"k8s.io/apimachinery/pkg/runtime/schema"
-
-	"github.com/chancery-project/chancery/internal/kube"
+	"github.com/chancery-project/chancery/internal/podwatch"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/workloads"
 )
 
-// Source feeds an Index from one API server.
+// Source feeds an Index from one cluster's pods.
 type Source struct {
-	cluster string
-	watch   *kube.Watch
+	cluster  string
+	follower *podwatch.Follower
 }
 
-// NewSource returns a Source, which contacts the API server only in Run. seen is called for each new or changed pod.
-func NewSource(x *Index, cluster, kubeconfig string, seen func(*policy.Workload), log *slog.Logger) (*Source, error) {
-	cfg, httpClient, err := kube.Client(kubeconfig)
-	if err != nil {
-		return nil, err
-	}
-	cfg.ContentType, cfg.AcceptContentTypes = runtime.ContentTypeJSON, runtime.ContentTypeJSON
-	scheme, core := runtime.NewScheme(), schema.GroupVersion{Version: "v1"}
-	scheme.AddKnownTypeWithName(core.WithKind("Pod"), &pod{})
-	scheme.AddKnownTypeWithName(core.WithKind("PodList"), &podList{})
-	metav1.AddToGroupVersion(scheme, core)
-	client, err := kube.Group(cfg, httpClient, scheme, core)
-	if err != nil {
-		return nil, err
-	}
-	return &Source{cluster, &kube.Watch{
-		Client: client, Scheme: scheme, Resource: "pods", Fields: "status.phase!=Succeeded,status.phase!=Failed",
-		Object: &pod{}, List: func() runtime.Object { return &podList{} }, Logger: log.With("cluster", cluster),
-		Put: func(o runtime.Object) {
-			if w := o.(*pod).workload; x.Put(cluster, w) {
+// NewSource returns a Source, which follows the watch in Run. seen is called for each new or changed pod.
+func NewSource(x *Index, cluster string, watch *podwatch.Watch, seen func(*policy.Workload)) *Source {
+	return &Source{cluster, watch.Follow("Linkerd's policies", podwatch.Needs{Ports: true}, podwatch.Handler{
+		Put: func(p *podwatch.Pod) {
+			if w := workloadOf(p); x.Put(cluster, w) {
 				seen(w)
 			}
 		},
-		Drop: func(o runtime.Object) { x.Drop(cluster, keyOf(o.(*pod).workload)) },
-		Replace: func(list []runtime.Object) {
-			all := make([]*policy.Workload, len(list))
-			for i, o := range list {
-				all[i] = o.(*pod).workload
+		Drop: func(p *podwatch.Pod) { x.Drop(cluster, Key{p.Namespace, p.Name}) },
+		Replace: func(pods []*podwatch.Pod) {
+			all, first := make([]*policy.Workload, len(pods)), map[*podwatch.Template]*policy.Workload{}
+			for i, p := range pods {
+				if first[p.Template] == nil {
+					first[p.Template] = workloadOf(p)
+				}
+				all[i] = new(*first[p.Template])
+				all[i].Name = p.Name
 				seen(all[i])
 			}
 			x.Replace(cluster, all)
 		},
-	}}, nil
+	})}
 }
 
-// Run watches until ctx is canceled.
+// workloadOf describes a pod by the code with which commands read manifests.
+func workloadOf(p *podwatch.Pod) *policy.Workload {
+	details, err := workloads.DescribePod([]byte(p.Ports))
+	if err != nil {
+		panic(err) // the API server validates ports. The follower reports it, and the last pods stay in effect
+	}
+	return &policy.Workload{
+		Namespace: p.Namespace, Name: p.Name, ServiceAccount: p.Account, Labels: p.Labels,
+		Gateway: policy.GatewayOf(p.Labels), Pod: details,
+	}
+}
+
+// Run follows the pods until ctx is canceled.
 func (s *Source) Run(ctx context.Context) error {
-	s.watch.Run(ctx)
+	s.follower.Run(ctx)
 	return nil
 }
 
 // Trouble describes a watch that has not listed the pods yet, or has failed for at least long. Otherwise it is empty.
 func (s *Source) Trouble(long time.Duration) string {
-	since, err := s.watch.Failing()
-	switch _, listed := s.watch.Lag(time.Now()); {
+	since, err := s.follower.Failing()
+	switch listed := s.follower.Synced(); {
 	case err != nil && (!listed || time.Since(since) >= long):
 		return fmt.Sprintf("cannot read pods from cluster %s since %s: %.300s", s.cluster, text.Time(since), err)
 	case !listed:
@@ -75,44 +70,3 @@ func (s *Source) Trouble(long time.Duration) string {
 	}
 	return ""
 }
-
-// pod is a Pod reduced to its workload, by the code with which commands read manifests.
-type pod struct {
-	metav1.TypeMeta
-	metav1.ObjectMeta
-	workload *policy.Workload
-}
-
-func (p *pod) UnmarshalJSON(data []byte) error {
-	var o struct {
-		metav1.TypeMeta
-		Metadata metav1.ObjectMeta
-		Spec     struct{ ServiceAccountName string }
-	}
-	if err := json.Unmarshal(data, &o); err != nil {
-		return err
-	}
-	details, err := workloads.DescribePod(data)
-	m := &o.Metadata
-	p.TypeMeta = o.TypeMeta
-	p.ObjectMeta = metav1.ObjectMeta{Namespace: m.Namespace, Name: m.Name, ResourceVersion: m.ResourceVersion}
-	if m.Name == "" { // a bookmark, which may mark the end of the initial list
-		p.Annotations = m.Annotations
-	}
-	p.workload = &policy.Workload{
-		Namespace: m.Namespace, Name: m.Name, ServiceAccount: o.Spec.ServiceAccountName, Labels: m.Labels,
-		Gateway: policy.GatewayOf(m.Labels), Pod: details,
-	}
-	return err
-}
-
-// DeepCopyObject implements runtime.Object. A pod is never changed.
-func (p *pod) DeepCopyObject() runtime.Object { return new(*p) }
-
-type podList struct {
-	metav1.TypeMeta `json:",inline"`
-	metav1.ListMeta `json:"metadata"`
-	Items           []pod `json:"items"`
-}
-
-func (l *podList) DeepCopyObject() runtime.Object { return new(*l) }

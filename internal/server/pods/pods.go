@@ -5,7 +5,6 @@ package pods
 import (
 	"context"
 	"reflect"
-	"slices"
 	"sync"
 
 	"github.com/chancery-project/chancery/internal/notify"
@@ -24,6 +23,8 @@ type Index struct {
 	mu       sync.Mutex                          // guards the rest
 	pods     map[string]map[Key]*policy.Workload // by cluster; absent until it is listed
 	watchers map[Key]*watchers
+
+	subscriptions map[Key][]*Subscription
 }
 
 type watchers struct {
@@ -36,6 +37,7 @@ func NewIndex(clusters ...string) *Index {
 	x := &Index{
 		clusters: clusters, ready: make(chan struct{}),
 		pods: map[string]map[Key]*policy.Workload{}, watchers: map[Key]*watchers{},
+		subscriptions: map[Key][]*Subscription{},
 	}
 	if len(clusters) == 0 {
 		close(x.ready)
@@ -51,8 +53,13 @@ func (x *Index) Replace(cluster string, all []*policy.Workload) {
 	for _, w := range all {
 		next[keyOf(w)] = w
 	}
+	var affected []*Subscription
+	defer func() { updateAll(affected) }() // after the lock is released
 	x.mu.Lock()
 	defer x.mu.Unlock()
+	for _, some := range x.subscriptions {
+		affected = append(affected, some...)
+	}
 	before, listed := x.pods[cluster]
 	x.pods[cluster] = next
 	for key, w := range x.watchers {
@@ -72,6 +79,8 @@ func (x *Index) Put(cluster string, w *policy.Workload) bool { return x.set(clus
 func (x *Index) Drop(cluster string, key Key) { x.set(cluster, key, nil) }
 
 func (x *Index) set(cluster string, key Key, w *policy.Workload) bool {
+	var affected []*Subscription
+	defer func() { updateAll(affected) }() // after the lock is released
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	pods := x.pods[cluster]
@@ -84,7 +93,14 @@ func (x *Index) set(cluster string, key Key, w *policy.Workload) bool {
 	if waiting := x.watchers[key]; waiting != nil {
 		waiting.Notify()
 	}
+	affected = x.subscriptions[key]
 	return true
+}
+
+func updateAll(all []*Subscription) {
+	for _, s := range all {
+		s.update(false)
+	}
 }
 
 // Listed reports whether all clusters have been listed.
@@ -146,17 +162,23 @@ func (w *Watch) Close() {
 
 // Pod returns the pod, or nil, and a channel that is closed when that may have changed.
 func (w *Watch) Pod() (*policy.Workload, <-chan struct{}) {
-	x, q := w.index, &w.query
+	changed := w.changes.Next()
+	pod, _ := w.index.find(w.query)
+	return pod, changed
+}
+
+// find returns the pod that a query selects, or nil, and whether all clusters have been listed.
+func (x *Index) find(q Query) (_ *policy.Workload, listed bool) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	selects := func(cluster string) bool {
+	listed = len(x.pods) == len(x.clusters)
+	for _, cluster := range x.clusters {
 		p := x.pods[cluster][q.Key]
-		return p != nil && p.ServiceAccount == q.ServiceAccount && (q.Cluster == "" || q.Cluster == cluster)
+		if p != nil && p.ServiceAccount == q.ServiceAccount && (q.Cluster == "" || q.Cluster == cluster) {
+			return p, listed
+		}
 	}
-	if i := slices.IndexFunc(x.clusters, selects); i >= 0 {
-		return x.pods[x.clusters[i]][q.Key], w.changes.Next()
-	}
-	return nil, w.changes.Next()
+	return nil, listed
 }
 
 // Sets calls each with the workload's policy set whenever it may have changed, until ctx is canceled or a callback

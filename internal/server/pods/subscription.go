@@ -2,7 +2,10 @@ package pods
 
 import (
 	"context"
+	"reflect"
+	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/chancery-project/chancery/internal/notify"
@@ -14,34 +17,71 @@ import (
 // lacks its annotations. A workload that is no pod gets its first set after this time.
 const newPodWait = 2 * time.Second
 
-// Subscription tracks the policy set of a workload that an agent describes, with the details of its pod added.
+// Subscription tracks the policy set of a workload that an agent describes, with the details of its pod added. It has
+// no goroutine, and the replicas of a workload share their set.
 type Subscription struct {
-	cancel  context.CancelFunc
-	changed notify.Signal
+	index    *Index
+	attacher *attach.Attacher
+	changed  notify.Signal
+	onChange atomic.Pointer[func()]
 
-	mu  sync.Mutex // guards set
-	set *policy.Set
+	mu       sync.Mutex // guards the rest
+	workload policy.Workload
+	inner    *attach.Subscription // nil until the pod is known or has been waited for
+	waiting  *time.Timer
+	closed   bool
 }
 
 // Follow keeps a workload's set up to date until Close.
 func (x *Index) Follow(a *attach.Attacher, workload policy.Workload) *Subscription {
-	ctx, cancel := context.WithCancel(context.Background())
-	s := &Subscription{cancel: cancel}
-	go func() {
-		w, err := x.Watch(ctx, Query{Key: keyOf(&workload), ServiceAccount: workload.ServiceAccount})
-		if err != nil {
-			return
-		}
-		defer w.Close()
-		w.Await(ctx)
-		_ = w.Sets(ctx, a, func(pod *policy.Workload) (policy.Workload, error) { // ends only with ctx
-			if pod != nil { // a deleted pod keeps its policies while it shuts down
-				workload.Pod = pod.Pod
-			}
-			return workload, nil
-		}, s.publish)
-	}()
+	s, key := &Subscription{index: x, attacher: a, workload: workload}, keyOf(&workload)
+	x.mu.Lock()
+	x.subscriptions[key] = append(slices.Clip(x.subscriptions[key]), s) // a copy, which updates read without the lock
+	x.mu.Unlock()
+	s.update(false)
 	return s
+}
+
+// update subscribes to the set for the pod's current details.
+func (s *Subscription) update(waited bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	pod, listed := s.index.find(Query{Key: keyOf(&s.workload), ServiceAccount: s.workload.ServiceAccount})
+	switch {
+	case s.closed || !listed:
+		return
+	case s.inner != nil && (pod == nil || reflect.DeepEqual(pod.Pod, s.workload.Pod)):
+		return // a deleted pod keeps its policies while it shuts down
+	case pod != nil:
+		s.workload.Pod = pod.Pod
+	case !waited:
+		if s.waiting == nil {
+			s.waiting = time.AfterFunc(newPodWait, func() { s.update(true) })
+		}
+		return
+	}
+	next := s.attacher.Share(s.workload)
+	next.OnChange(s.announce)
+	s.release()
+	s.inner = next
+	s.announce()
+}
+
+func (s *Subscription) release() {
+	if s.waiting != nil {
+		s.waiting.Stop()
+		s.waiting = nil
+	}
+	if s.inner != nil {
+		s.inner.Close()
+	}
+}
+
+func (s *Subscription) announce() {
+	s.changed.Notify()
+	if f := s.onChange.Load(); f != nil {
+		(*f)()
+	}
 }
 
 // Await waits a moment for a pod that is not known yet.
@@ -55,24 +95,33 @@ func (w *Watch) Await(ctx context.Context) {
 	}
 }
 
-func (s *Subscription) publish(set *policy.Set) error {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.set = set
-	s.changed.Notify()
-	return nil
-}
+// OnChange is like that of attach.Subscription.
+func (s *Subscription) OnChange(f func()) { s.onChange.Store(&f) }
 
 // Set returns the current set, its generation, and a channel that is closed when it changes. The set is nil until the
 // pods and the policies have been read.
 func (s *Subscription) Set() (*policy.Set, uint64, <-chan struct{}) {
+	changed := s.changed.Next()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.set == nil {
-		return nil, 0, s.changed.Next()
+	if s.inner == nil {
+		return nil, 0, changed
 	}
-	return s.set, s.set.Generation, s.changed.Next()
+	set, generation, _ := s.inner.Set()
+	return set, generation, changed
 }
 
 // Close ends the subscription.
-func (s *Subscription) Close() { s.cancel() }
+func (s *Subscription) Close() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.closed = true
+	s.release()
+	x, key := s.index, keyOf(&s.workload)
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	others := slices.DeleteFunc(slices.Clone(x.subscriptions[key]), func(o *Subscription) bool { return o == s })
+	if x.subscriptions[key] = others; len(others) == 0 {
+		delete(x.subscriptions, key)
+	}
+}

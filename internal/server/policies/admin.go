@@ -209,7 +209,7 @@ func (d *Controller) register() {
 		"Policy files and resource kinds that cannot be read. Cached data is used for them.",
 		nil, func() float64 { return float64(len(d.trouble(0))) })
 	gauge("chancery_policy_workloads", "Workloads for which agents subscribe to policies.",
-		nil, func() float64 { return float64(len(d.attacher.Workloads())) })
+		nil, func() float64 { return float64(d.attacher.Subscribed()) })
 	gauge("chancery_policy_rejected", "Workloads whose proxies reject their compiled policies.", nil, func() float64 {
 		n, _ := Rejected(d.problems())
 		return float64(n)

@@ -13,8 +13,10 @@ import (
 
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/csr/agents"
+	"github.com/chancery-project/chancery/internal/capacity"
 	"github.com/chancery-project/chancery/internal/frontend"
 	"github.com/chancery-project/chancery/internal/linkerd"
+	"github.com/chancery-project/chancery/internal/podwatch"
 	"github.com/chancery-project/chancery/internal/server/admin/access"
 	"github.com/chancery-project/chancery/internal/server/clusters"
 	"github.com/chancery-project/chancery/internal/server/pods"
@@ -48,6 +50,7 @@ type Env struct {
 	Proxies clusters.Config
 	// MeshFiles describes the files that the service registry reads.
 	MeshFiles FileSources
+	PodWatch  podwatch.Shared // optional
 }
 
 // Controller keeps policies up to date and reports their status. It is nil if policies are not configured.
@@ -129,6 +132,7 @@ func (p *Settings) Open(env Env) (*Controller, error) {
 		return nil, err
 	}
 	d.register()
+	capacity.Declare(env.Metrics, "policy_namespace_set_bytes", d.attacher.HeldUsage)
 	return d, nil
 }
 

@@ -9,7 +9,6 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/grpc"
 
-	"github.com/chancery-project/chancery/csr/agents"
 	"github.com/chancery-project/chancery/internal/server/inbound"
 	"github.com/chancery-project/chancery/internal/server/pods"
 	"github.com/chancery-project/chancery/policy"
@@ -41,11 +40,11 @@ func (d *Controller) openPods() error {
 	}
 	d.pods = pods.NewIndex(names...)
 	for _, c := range clusters {
-		source, err := pods.NewSource(d.pods, c.name, c.kubeconfig, d.checkPod, d.env.Logger)
+		watch, err := d.env.PodWatch.Open(c.name, c.kubeconfig, d.env.Logger)
 		if err != nil {
 			return fmt.Errorf("linkerd: watching the pods of cluster %s: %w", c.name, err)
 		}
-		d.podSources = append(d.podSources, source)
+		d.podSources = append(d.podSources, pods.NewSource(d.pods, c.name, watch, d.checkPod))
 	}
 	known := d.env.Pods
 	d.env.Pods = func() []policy.Workload { return append(d.pods.Workloads(), known()...) }
@@ -59,9 +58,9 @@ func (d *Controller) checkPod(w *policy.Workload) {
 }
 
 // follow subscribes to the policies of an agent's workload.
-func (d *Controller) follow(w policy.Workload) agents.PolicySubscription {
+func (d *Controller) follow(w policy.Workload) subscription {
 	if d.pods == nil {
-		return d.attacher.Follow(w)
+		return d.attacher.Share(w)
 	}
 	return d.pods.Follow(d.attacher, w)
 }

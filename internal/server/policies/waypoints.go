@@ -65,11 +65,17 @@ func (p *Settings) unlistedNamespace(w *policy.Workload) string {
 	return ""
 }
 
-type followFunc = func(policy.Workload) agents.PolicySubscription
+// subscription is a PolicySubscription for which agents need no goroutine.
+type subscription interface {
+	agents.PolicySubscription
+	OnChange(func())
+}
 
 // checkingWaypoints keeps follow from giving a workload the policies of another namespace on its agent's claim alone.
 // Such a workload gets a set that denies everything: if it got none, it would keep enforcing a cached one.
-func (d *Controller) checkingWaypoints(follow followFunc) followFunc {
+func (d *Controller) checkingWaypoints(
+	follow func(policy.Workload) subscription,
+) func(policy.Workload) agents.PolicySubscription {
 	warnings := &rate.Sometimes{Interval: time.Minute}
 	return func(w policy.Workload) agents.PolicySubscription {
 		namespace := d.settings.unlistedNamespace(&w)
@@ -83,13 +89,13 @@ func (d *Controller) checkingWaypoints(follow followFunc) followFunc {
 		})
 		claimed, own := w.Gateway, *w.Gateway
 		own.Services, w.Gateway = nil, &own
-		return &closedSubscription{PolicySubscription: follow(w), claimed: claimed}
+		return &closedSubscription{subscription: follow(w), claimed: claimed}
 	}
 }
 
 // closedSubscription replaces the authorization of each set with a denial.
 type closedSubscription struct {
-	agents.PolicySubscription
+	subscription
 	claimed *policy.Gateway // an agent accepts only a set for the workload that it described
 
 	mu         sync.Mutex // guards the rest
@@ -97,7 +103,7 @@ type closedSubscription struct {
 }
 
 func (s *closedSubscription) Set() (*policy.Set, uint64, <-chan struct{}) {
-	set, generation, changed := s.PolicySubscription.Set()
+	set, generation, changed := s.subscription.Set()
 	if set == nil {
 		return nil, generation, changed
 	}

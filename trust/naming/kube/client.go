@@ -24,16 +24,15 @@ type resource struct {
 	client   rest.Interface
 	scheme   *runtime.Scheme
 	name     string // as in URLs
-	fields   string // selector
 	one      runtime.Object
 	list     func() runtime.Object
 	optional bool // of a CustomResourceDefinition
 }
 
-// resources are those of all kinds.
+// resources are those of all kinds but pods.
 func resources(cfg *rest.Config, client *http.Client) (map[naming.Kind]resource, error) {
 	scheme := runtime.NewScheme()
-	scheme.AddKnownTypes(corev1.SchemeGroupVersion, &corev1.Pod{}, &corev1.PodList{}, &corev1.Service{}, &corev1.ServiceList{})
+	scheme.AddKnownTypes(corev1.SchemeGroupVersion, &corev1.Service{}, &corev1.ServiceList{})
 	scheme.AddKnownTypes(discoveryv1.SchemeGroupVersion, &discoveryv1.EndpointSlice{}, &discoveryv1.EndpointSliceList{})
 	for _, kind := range []string{"ServiceEntry", "WorkloadEntry"} {
 		scheme.AddKnownTypeWithName(istio.WithKind(kind), &custom{})
@@ -49,11 +48,10 @@ func resources(cfg *rest.Config, client *http.Client) (map[naming.Kind]resource,
 		groups[gv.Group] = group
 	}
 	return map[naming.Kind]resource{
-		naming.KindPod:      {groups[""], scheme, "pods", "status.phase!=Succeeded,status.phase!=Failed", &corev1.Pod{}, func() runtime.Object { return &corev1.PodList{} }, false},
-		naming.KindService:  {groups[""], scheme, "services", "", &corev1.Service{}, func() runtime.Object { return &corev1.ServiceList{} }, false},
-		naming.KindSlice:    {groups[discoveryv1.GroupName], scheme, "endpointslices", "", &discoveryv1.EndpointSlice{}, func() runtime.Object { return &discoveryv1.EndpointSliceList{} }, false},
-		naming.KindEntry:    {groups[istio.Group], scheme, "serviceentries", "", &custom{}, func() runtime.Object { return &customList{} }, true},
-		naming.KindWorkload: {groups[istio.Group], scheme, "workloadentries", "", &custom{}, func() runtime.Object { return &customList{} }, true},
+		naming.KindService:  {groups[""], scheme, "services", &corev1.Service{}, func() runtime.Object { return &corev1.ServiceList{} }, false},
+		naming.KindSlice:    {groups[discoveryv1.GroupName], scheme, "endpointslices", &discoveryv1.EndpointSlice{}, func() runtime.Object { return &discoveryv1.EndpointSliceList{} }, false},
+		naming.KindEntry:    {groups[istio.Group], scheme, "serviceentries", &custom{}, func() runtime.Object { return &customList{} }, true},
+		naming.KindWorkload: {groups[istio.Group], scheme, "workloadentries", &custom{}, func() runtime.Object { return &customList{} }, true},
 	}, nil
 }
 
@@ -68,6 +66,5 @@ func open(cfg *rest.Config, client *http.Client, scheme *runtime.Scheme, gv sche
 
 func (r *resource) get(ctx context.Context, o metav1.ListOptions) (runtime.Object, error) {
 	l := r.list()
-	o.FieldSelector = r.fields
 	return l, r.client.Get().Resource(r.name).VersionedParams(&o, runtime.NewParameterCodec(r.scheme)).Do(ctx).Into(l)
 }

@@ -66,7 +66,7 @@ func convert(kind naming.Kind, o any) (naming.Object, error) {
 			Accounts: o.Annotations[kubernetesAccounts], IDs: o.Annotations[canonicalAccounts],
 		}, nil
 	case *discoveryv1.EndpointSlice:
-		return sliceOf(o), nil
+		return SliceOf(o), nil
 	case *custom:
 		if kind == naming.KindEntry {
 			return entryOf(o), nil
@@ -76,7 +76,8 @@ func convert(kind naming.Kind, o any) (naming.Object, error) {
 	return nil, fmt.Errorf("reading a %s: got %T", kind, o)
 }
 
-func sliceOf(o *discoveryv1.EndpointSlice) *naming.Slice {
+// SliceOf extracts the fields that naming needs from an EndpointSlice.
+func SliceOf(o *discoveryv1.EndpointSlice) *naming.Slice {
 	out := &naming.Slice{Namespace: o.Namespace, Name: o.Name, Service: o.Labels[discoveryv1.LabelServiceName]}
 	for i := range o.Endpoints {
 		target := o.Endpoints[i].TargetRef
@@ -86,6 +87,9 @@ func sliceOf(o *discoveryv1.EndpointSlice) *naming.Slice {
 		ref := naming.PodRef{Name: target.Name, UID: naming.UIDOf(string(target.UID))}
 		if target.Namespace != o.Namespace {
 			ref.Namespace = target.Namespace
+		}
+		if out.Pods == nil {
+			out.Pods = make([]naming.PodRef, 0, len(o.Endpoints)-i)
 		}
 		out.Pods = append(out.Pods, ref)
 	}

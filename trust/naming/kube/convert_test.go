@@ -55,7 +55,7 @@ func TestSlices(t *testing.T) {
 	endpoint := func(kind, ns, name string) discoveryv1.Endpoint {
 		return discoveryv1.Endpoint{TargetRef: &corev1.ObjectReference{Kind: kind, Namespace: ns, Name: name, UID: "u"}, Conditions: discoveryv1.EndpointConditions{Ready: &no}}
 	}
-	got := sliceOf(&discoveryv1.EndpointSlice{
+	got := SliceOf(&discoveryv1.EndpointSlice{
 		ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "s", Labels: map[string]string{discoveryv1.LabelServiceName: "web"}},
 		Endpoints:  []discoveryv1.Endpoint{endpoint("Pod", "shop", "a"), endpoint("Pod", "test", "b"), endpoint("Node", "", "n"), {}, endpoint("Pod", "shop", "")},
 	})

@@ -17,6 +17,7 @@ import (
 
 	"github.com/chancery-project/chancery/internal/backoff"
 	"github.com/chancery-project/chancery/internal/kube"
+	"github.com/chancery-project/chancery/internal/podwatch"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust/naming"
 )
@@ -34,12 +35,15 @@ type Config struct {
 	HTTP    *http.Client
 	Cluster *naming.Cluster
 	Logger  *slog.Logger
+	// Pods is the server's watch of the cluster's pods. If it is nil, the Reader has its own.
+	Pods *podwatch.Watch
 }
 
 // Reader reads one cluster.
 type Reader struct {
 	log   *slog.Logger
-	feeds []*feed
+	feeds []*feed // of the kinds besides pods
+	pods  *podwatch.Follower
 }
 
 // New returns a reader. It does not contact the API server before Run.
@@ -49,7 +53,13 @@ func New(c Config) (*Reader, error) {
 		return nil, err
 	}
 	r := &Reader{log: c.Logger}
+	if r.pods, err = followPods(c); err != nil {
+		return nil, err
+	}
 	for _, kind := range naming.Kinds {
+		if kind == naming.KindPod {
+			continue
+		}
 		r.feeds = append(r.feeds, &feed{kind: kind, resource: all[kind], to: c.Cluster, log: c.Logger.With("for", "secure naming")})
 	}
 	return r, nil
@@ -58,6 +68,7 @@ func New(c Config) (*Reader, error) {
 // Run watches until ctx is canceled.
 func (r *Reader) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
+	wg.Go(func() { r.pods.Run(ctx) })
 	for _, f := range r.feeds {
 		wg.Go(func() { f.run(ctx) })
 	}
@@ -71,6 +82,9 @@ func (r *Reader) Trouble(long time.Duration) (all []string) {
 		if why := f.trouble(long); why != "" {
 			all = append(all, why)
 		}
+	}
+	if since, err := r.pods.Failing(); err != nil && time.Since(since) >= long {
+		all = append(all, unreadable("pods", since, err))
 	}
 	slices.Sort(all)
 	return all
@@ -141,7 +155,7 @@ func (f *feed) miss() {
 // follow lists and watches until ctx is canceled.
 func (f *feed) follow(ctx context.Context) {
 	w := &kube.Watch{
-		Client: f.client, Scheme: f.scheme, Resource: f.name, Fields: f.fields, Object: f.one, List: f.list,
+		Client: f.client, Scheme: f.scheme, Resource: f.name, Object: f.one, List: f.list,
 		Logger: f.log, Trim: f.trim, Replace: f.replace,
 		Put:  func(o runtime.Object) { f.to.Put(o.(*trimmed).kept) },
 		Drop: func(o runtime.Object) { f.to.Drop(o.(*trimmed).kept.Key()) },
@@ -179,8 +193,12 @@ func (f *feed) trouble(long time.Duration) string {
 	if err == nil || time.Since(since) < long {
 		return ""
 	}
+	return unreadable(f.name, since, err)
+}
+
+func unreadable(resource string, since time.Time, err error) string {
 	return fmt.Sprintf("%s unreadable since %s: %.300s",
-		f.name, text.Time(since), strings.ToValidUTF8(err.Error(), "?"))
+		resource, text.Time(since), strings.ToValidUTF8(err.Error(), "?"))
 }
 
 // trimmed carries the part of an object that naming needs through the watch.

@@ -1,0 +1,121 @@
+package podwatch
+
+import (
+	"cmp"
+	"net/netip"
+	"reflect"
+	"slices"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/runtime/schema"
+)
+
+// Pod is the record of a pod. It is immutable, and takes about 220 bytes besides its Template.
+type Pod struct {
+	*Template
+	Name, UID, Node string
+	Hash            [16]byte // see Config.Hash
+	Addresses       []netip.Addr
+	// Running means that its phase is Pending or Running. Ready is false once it is being deleted.
+	Running, Ready bool
+
+	created  int64 // in Unix seconds
+	deletion int64 // in Unix nanoseconds; 0 if nobody deleted it
+	proxies  *[]Proxy
+}
+
+// Proxy is a container with Linkerd's roots.
+type Proxy struct {
+	Roots   []string  // from the pod's spec; nil if it reads the ConfigMap
+	Started time.Time // if it reads the ConfigMap; zero if it is not running
+}
+
+// Created returns when the pod was created.
+func (p *Pod) Created() time.Time { return time.Unix(p.created, 0).UTC() }
+
+// Deletion returns when the pod is or was to be gone, if it is being deleted.
+func (p *Pod) Deletion() (_ time.Time, deleted bool) {
+	return time.Unix(0, p.deletion), p.deletion != 0
+}
+
+// Proxies returns the result of Needs.Proxies.
+func (p *Pod) Proxies() []Proxy {
+	if p.proxies == nil {
+		return nil
+	}
+	return *p.proxies
+}
+
+// CompareAge orders the pods of a namespace, oldest first.
+func CompareAge(x, y *Pod) int {
+	if x.created != y.created {
+		return cmp.Compare(x.created, y.created)
+	}
+	return cmp.Compare(x.Name, y.Name)
+}
+
+// GetObjectKind lets a record pass through a watch in place of the full object.
+func (p *Pod) GetObjectKind() schema.ObjectKind { return schema.EmptyObjectKind }
+
+// DeepCopyObject returns p, which is immutable.
+func (p *Pod) DeepCopyObject() runtime.Object { return p }
+
+// Record reduces a pod to its record. If the watch has an equal one, that is the result.
+func (w *Watch) Record(o *corev1.Pod) *Pod {
+	p := &Pod{
+		Template: w.templates.of(o, &w.needs), Name: o.Name, UID: string(o.UID), Node: Intern(o.Spec.NodeName),
+		Running: o.Status.Phase == corev1.PodPending || o.Status.Phase == corev1.PodRunning,
+		created: o.CreationTimestamp.Unix(),
+	}
+	if o.DeletionTimestamp != nil {
+		p.deletion = o.DeletionTimestamp.UnixNano()
+	}
+	if w.config.Hash != nil {
+		p.Hash = w.config.Hash(p.UID)
+	}
+	if w.needs.Mesh {
+		p.Addresses, p.Ready = addressesOf(&o.Status), p.deletion == 0 && ready(&o.Status)
+	}
+	if w.needs.Proxies != nil {
+		if all := w.needs.Proxies(o); all != nil {
+			p.proxies = &all
+		}
+	}
+	old := w.Get(p.Namespace, p.Name)
+	if old == nil || old.UID != p.UID {
+		both := p.Name + p.UID // one allocation wastes less than two
+		p.Name, p.UID = both[:len(p.Name)], both[len(p.Name):]
+		return p
+	}
+	if old.Template == p.Template && old.Node == p.Node && old.Running == p.Running && old.Ready == p.Ready &&
+		old.created == p.created && old.deletion == p.deletion && slices.Equal(old.Addresses, p.Addresses) &&
+		reflect.DeepEqual(old.proxies, p.proxies) {
+		return old // most updates change only other parts of the status
+	}
+	p.Name, p.UID = old.Name, old.UID // which indexes still refer to
+	return p
+}
+
+func ready(s *corev1.PodStatus) bool {
+	return slices.ContainsFunc(s.Conditions, func(c corev1.PodCondition) bool {
+		return c.Type == corev1.PodReady && c.Status == corev1.ConditionTrue
+	})
+}
+
+// addressesOf returns a pod's distinct addresses, which the API server has validated.
+func addressesOf(s *corev1.PodStatus) (all []netip.Addr) {
+	add := func(text string) {
+		if a, err := netip.ParseAddr(text); err == nil && a.Zone() == "" && !slices.Contains(all, a.Unmap()) {
+			all = append(all, a.Unmap())
+		}
+	}
+	if s.PodIP != "" {
+		add(s.PodIP)
+	}
+	for _, ip := range s.PodIPs {
+		add(ip.IP)
+	}
+	return all
+}

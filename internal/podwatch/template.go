@@ -1,0 +1,172 @@
+package podwatch
+
+import (
+	"crypto/sha256"
+	"encoding/binary"
+	"encoding/json"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"weak"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+)
+
+const (
+	// MaxMetadata bounds the labels and mesh annotations that a record keeps, as Size counts them.
+	MaxMetadata = 64 << 10
+	// entryOverhead approximates the memory of a label or an annotation besides its text.
+	entryOverhead = 48
+)
+
+// Template is what the replicas of a workload have in common. Equal ones are the same pointer. It is immutable.
+type Template struct {
+	Namespace string
+	Account   string // empty for a static pod
+	// Labels is nil if they exceed MaxMetadata, unless Needs.Ports is set.
+	Labels map[string]string
+	// LabelsDropped marks a pod whose labels exceed MaxMetadata and are not kept.
+	LabelsDropped bool
+
+	// These are set with Needs.Mesh. Annotations are those of MeshEntries, and nil if MetadataSize exceeds MaxMetadata.
+	HostNetwork          bool
+	Annotations          map[string]string
+	MetadataSize         int
+	OwnerKind, OwnerName string
+
+	// Ports is set with Needs.Ports. It is the JSON of a pod with only Linkerd's annotations, the owners, and the ports
+	// and HTTP probes of the containers.
+	Ports string
+}
+
+// Size returns the memory that labels or annotations take.
+func Size(all map[string]string) (size int) {
+	for key, value := range all {
+		size += entryOverhead + len(key) + len(value)
+	}
+	return size
+}
+
+var meshDomains = []string{"istio.io/", "kuma.io/", "chancery.dev/", "service.kubernetes.io/"}
+
+// MeshEntries returns the labels or annotations of meshes and of Kubernetes' topology, or nil.
+func MeshEntries(all map[string]string) map[string]string { return entriesOf(all, meshDomains...) }
+
+func entriesOf(all map[string]string, domains ...string) (kept map[string]string) {
+	for key, value := range all {
+		if slices.ContainsFunc(domains, func(d string) bool { return strings.Contains(key, d) }) {
+			if kept == nil {
+				kept = map[string]string{}
+			}
+			kept[key] = value
+		}
+	}
+	return kept
+}
+
+// Owner returns the workload that a pod's owner stands for: the Deployment of a ReplicaSet, or the owner itself.
+func Owner(kind, name string, labels map[string]string) (_, _ string) {
+	if short, ok := strings.CutSuffix(name, "-"+labels["pod-template-hash"]); ok && kind == "ReplicaSet" {
+		return "Deployment", short
+	}
+	return kind, name
+}
+
+// templates finds the Template that equals a new one. It holds them weakly.
+type templates struct {
+	mu      sync.Mutex // guards the rest
+	known   map[[sha256.Size]byte]weak.Pointer[Template]
+	sweepAt int
+}
+
+func (ts *templates) of(o *corev1.Pod, needs *Needs) *Template {
+	t := Template{Namespace: o.Namespace, Account: o.Spec.ServiceAccountName}
+	size := Size(o.Labels)
+	if needs.Labels || needs.Mesh || needs.Ports {
+		if t.LabelsDropped = size > MaxMetadata && !needs.Ports; !t.LabelsDropped {
+			t.Labels = o.Labels
+		}
+	}
+	if needs.Mesh {
+		t.HostNetwork, t.Annotations = o.Spec.HostNetwork, MeshEntries(o.Annotations)
+		if t.MetadataSize = size + Size(t.Annotations); t.MetadataSize > MaxMetadata {
+			t.Annotations = nil
+		}
+		if owners := o.OwnerReferences; len(owners) > 0 {
+			t.OwnerKind, t.OwnerName = Owner(owners[0].Kind, owners[0].Name, o.Labels)
+		}
+	}
+	if needs.Ports {
+		t.Ports = portsOf(o)
+	}
+	key := t.sum()
+	ts.mu.Lock()
+	defer ts.mu.Unlock()
+	if same := ts.known[key].Value(); same != nil {
+		return same
+	}
+	if ts.known == nil {
+		ts.known = map[[sha256.Size]byte]weak.Pointer[Template]{}
+	} else if len(ts.known) >= ts.sweepAt {
+		maps.DeleteFunc(ts.known, func(_ [sha256.Size]byte, p weak.Pointer[Template]) bool { return p.Value() == nil })
+		ts.sweepAt = 2*len(ts.known) + 64
+	}
+	kept := new(t)
+	kept.Namespace, kept.OwnerKind = Intern(t.Namespace), Intern(t.OwnerKind)
+	kept.Labels, kept.Annotations = InternEntries(t.Labels), InternEntries(t.Annotations)
+	ts.known[key] = weak.Make(kept)
+	return kept
+}
+
+// sum identifies a Template. The hash resists collisions, because tenants choose its input.
+func (t *Template) sum() [sha256.Size]byte {
+	data := make([]byte, 0, 1024)
+	number := func(n int) { data = binary.AppendUvarint(data, uint64(n)) }
+	text := func(s string) { number(len(s)); data = append(data, s...) }
+	for _, s := range [...]string{t.Namespace, t.Account, t.OwnerKind, t.OwnerName, t.Ports} {
+		text(s)
+	}
+	for _, entries := range [...]map[string]string{t.Labels, t.Annotations} {
+		keys := make([]string, 0, 16)
+		for key := range entries {
+			keys = append(keys, key)
+		}
+		slices.Sort(keys)
+		number(len(keys))
+		for _, key := range keys {
+			text(key)
+			text(entries[key])
+		}
+	}
+	for _, set := range [...]bool{t.HostNetwork, t.LabelsDropped} {
+		if data = append(data, 0); set {
+			data[len(data)-1] = 1
+		}
+	}
+	number(t.MetadataSize)
+	return sha256.Sum256(data)
+}
+
+func portsOf(o *corev1.Pod) string {
+	probe := func(p *corev1.Probe) *corev1.Probe {
+		if p == nil || p.HTTPGet == nil {
+			return nil
+		}
+		get := &corev1.HTTPGetAction{Path: p.HTTPGet.Path, Port: p.HTTPGet.Port}
+		return &corev1.Probe{ProbeHandler: corev1.ProbeHandler{HTTPGet: get}}
+	}
+	out := corev1.Pod{ObjectMeta: metav1.ObjectMeta{
+		Labels:      map[string]string{"pod-template-hash": o.Labels["pod-template-hash"]},
+		Annotations: entriesOf(o.Annotations, "config.linkerd.io/"), OwnerReferences: o.OwnerReferences,
+	}}
+	for _, c := range slices.Concat(o.Spec.Containers, o.Spec.InitContainers) {
+		out.Spec.Containers = append(out.Spec.Containers, corev1.Container{
+			Ports: c.Ports, LivenessProbe: probe(c.LivenessProbe), ReadinessProbe: probe(c.ReadinessProbe),
+			StartupProbe: probe(c.StartupProbe),
+		})
+	}
+	data, _ := json.Marshal(&out) // only strings and numbers
+	return string(data)
+}

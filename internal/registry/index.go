@@ -1,0 +1,119 @@
+package registry
+
+import (
+	"maps"
+	"net/netip"
+	"slices"
+)
+
+// This file finds slices by their Service and their pods, and pods and Services by their addresses.
+
+// index adds or removes a slice, and returns its Service. other is the slice's other version, or nil.
+func (r *Registry) index(o, other *Object, add bool) []Name {
+	if o == nil {
+		return nil
+	}
+	slice := o.Value.(*Slice)
+	service := Key{o.Cluster, Services, Name{o.Namespace, slice.Service}}
+	space := clusterSpace{o.Cluster, o.Namespace}
+	if r.byPod[space] == nil {
+		r.byPod[space] = new(multimap[string, *Object])
+	}
+	byPod := r.byPod[space]
+	if add {
+		r.slices.add(service, o)
+	} else {
+		r.slices.remove(service, o)
+	}
+	var alike []SliceEndpoint // those of other, if the two versions differ only in endpoints
+	if other != nil {
+		if v := other.Value.(*Slice); v.Service == slice.Service && maps.Equal(v.Ports, slice.Ports) &&
+			maps.Equal(o.Labels, other.Labels) {
+			alike = v.Endpoints
+		}
+	}
+	for i, e := range slice.Endpoints {
+		if e.Pod == "" {
+			continue
+		} else if add {
+			byPod.add(e.Pod, o)
+		} else {
+			byPod.remove(e.Pod, o)
+		}
+		if i >= len(alike) || alike[i] != e {
+			r.announce(Key{o.Cluster, Pods, Name{o.Namespace, e.Pod}}, nil, nil)
+		}
+	}
+	if len(byPod.first) == 0 {
+		delete(r.byPod, space)
+	}
+	return []Name{service.Name}
+}
+
+// clusterSpace is a namespace of a cluster.
+type clusterSpace struct{ cluster, namespace string }
+
+// ServicesOf returns the Services whose slices name a pod, in no order.
+func (r *Registry) ServicesOf(pod Key) []Name {
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	return r.servicesOf(pod)
+}
+
+func (r *Registry) servicesOf(pod Key) (all []Name) {
+	for slice := range r.byPod[clusterSpace{pod.Cluster, pod.Namespace}].of(pod.Name.Name) {
+		all = append(all, Name{pod.Namespace, slice.Value.(*Slice).Service})
+	}
+	slices.SortFunc(all, Name.Compare)
+	return slices.Compact(all)
+}
+
+// addressesOf returns the addresses of a pod or a Service. o may be nil.
+func addressesOf(o *Object) []netip.Addr {
+	if o == nil {
+		return nil
+	}
+	switch v := o.Value.(type) {
+	case *Pod:
+		return v.Addresses
+	case *Service:
+		return v.Addresses
+	}
+	return nil
+}
+
+// Holders returns the pods and Services that have an address, in all clusters and in no order.
+func (r *Registry) Holders(a netip.Addr) []*Object {
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	all := slices.Collect(r.holders.of(a))
+	for _, s := range r.pods {
+		for p := range s.at.of(a) {
+			all = append(all, s.object(p))
+		}
+	}
+	return all
+}
+
+// ServicesAt returns the Services among the Holders of an address.
+func (r *Registry) ServicesAt(a netip.Addr) (all []*Object) {
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	for o := range r.holders.of(a) {
+		if o.Kind == Services {
+			all = append(all, o)
+		}
+	}
+	return all
+}
+
+// Addresses returns the addresses that have Holders, in no order. Some may repeat.
+func (r *Registry) Addresses() []netip.Addr {
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	all := slices.Collect(maps.Keys(r.holders.first))
+	for _, s := range r.pods {
+		all = slices.AppendSeq(all, maps.Keys(s.at.first))
+	}
+	return all
+}

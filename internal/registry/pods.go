@@ -1,0 +1,248 @@
+package registry
+
+import (
+	"cmp"
+	"fmt"
+	"iter"
+	"maps"
+	"net/netip"
+	"slices"
+
+	"github.com/chancery-project/chancery/internal/podwatch"
+	"github.com/chancery-project/chancery/policy"
+	"github.com/chancery-project/chancery/trust/naming"
+	namingkube "github.com/chancery-project/chancery/trust/naming/kube"
+)
+
+// podSet holds the pods of a watched cluster. They are the records of the server's pod watch, and become an Object
+// only while a reader has one. The registry's lock guards it.
+type podSet struct {
+	registry *Registry
+	cluster  string
+	spaces   map[string]*podSpace
+	at       multimap[netip.Addr, *podwatch.Pod] // those within their quota
+}
+
+// podSpace applies the quota to one namespace. Unlike a ledger it forgets nothing, because the watch holds every record
+// anyway.
+type podSpace struct {
+	quota
+	byName        map[string]*podwatch.Pod
+	entries       []*podwatch.Pod // oldest first
+	within, bytes int             // number and size of the first entries, which fit
+}
+
+// podHandler returns what feeds the registry with a cluster's pods.
+func (r *Registry) podHandler(cluster string) podwatch.Handler {
+	s := &podSet{registry: r, cluster: cluster, spaces: map[string]*podSpace{}}
+	return podwatch.Handler{
+		Put:     func(p *podwatch.Pod) { s.change(Name{p.Namespace, p.Name}, p) },
+		Drop:    func(p *podwatch.Pod) { s.change(Name{p.Namespace, p.Name}, nil) },
+		Replace: s.replace,
+	}
+}
+
+func (s *podSet) key(name Name) Key { return Key{s.cluster, Pods, name} }
+
+// object returns a record as an Object, or nil for nil.
+func (s *podSet) object(p *podwatch.Pod) *Object {
+	if p == nil {
+		return nil
+	}
+	both := &struct {
+		Object
+		value Pod
+	}{
+		Object{
+			Key: s.key(Name{p.Namespace, p.Name}), UID: p.UID, Created: p.Created(), Labels: p.Labels,
+			Annotations: p.Annotations,
+		},
+		Pod{
+			Account: cmp.Or(p.Account, "default"), Node: p.Node, Addresses: p.Addresses, Ready: p.Ready,
+			HostNetwork: p.HostNetwork, OwnerKind: p.OwnerKind, OwnerName: p.OwnerName,
+			Capture: captureOf(p.Annotations),
+		},
+	}
+	both.Value = &both.value
+	return &both.Object
+}
+
+// get returns a pod that is within its quota, or nil.
+func (s *podSet) get(name Name) *podwatch.Pod {
+	space := s.spaces[name.Namespace]
+	if space == nil {
+		return nil
+	}
+	p := space.byName[name.Name]
+	if p != nil && space.within < len(space.entries) && podwatch.CompareAge(p, space.entries[space.within]) >= 0 {
+		return nil
+	}
+	return p
+}
+
+// all returns the pods that are within their quota, in no order.
+func (s *podSet) all() (all []*podwatch.Pod) {
+	for _, space := range s.spaces {
+		all = append(all, space.entries[:space.within]...)
+	}
+	return all
+}
+
+// AllPods iterates over the pods of all clusters, in no order. Unlike List, it does not hold an Object for each.
+func (r *Registry) AllPods() iter.Seq[*Object] {
+	return func(yield func(*Object) bool) {
+		for _, cluster := range r.clusters {
+			var records []*podwatch.Pod
+			r.mu.RLock()
+			objects, s := slices.Collect(maps.Values(r.objects[part{cluster, Pods}])), r.pods[cluster]
+			if s != nil {
+				records = s.all()
+			}
+			r.mu.RUnlock()
+			for _, o := range objects {
+				if !yield(o) {
+					return
+				}
+			}
+			for _, p := range records {
+				if !yield(s.object(p)) {
+					return
+				}
+			}
+		}
+	}
+}
+
+func (s *podSet) change(name Name, p *podwatch.Pod) {
+	r := s.registry
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	affected := s.set(name, p)
+	to := r.namingOf(s.cluster, Pods)
+	if to == nil {
+		return
+	}
+	for _, one := range affected {
+		if now := s.get(Name{one.Namespace, one.Name}); now != nil {
+			to.Put(namingkube.PodsOf(now)[0])
+		} else {
+			to.Drop(naming.Key{Kind: naming.KindPod, Namespace: one.Namespace, Name: one.Name})
+		}
+	}
+}
+
+func (s *podSet) replace(all []*podwatch.Pod) {
+	slices.SortFunc(all, podwatch.CompareAge) // so that none is admitted and then pushed out
+	listed := map[string]map[string]bool{}
+	r := s.registry
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.pods[s.cluster] != nil {
+		for _, p := range all {
+			if listed[p.Namespace] == nil {
+				listed[p.Namespace] = map[string]bool{}
+			}
+			listed[p.Namespace][p.Name] = true
+		}
+		for namespace, space := range s.spaces {
+			for _, p := range slices.Backward(slices.Clone(space.entries)) {
+				if !listed[namespace][p.Name] {
+					s.set(Name{namespace, p.Name}, nil)
+				}
+			}
+		}
+		maps.DeleteFunc(r.invalid, func(k Key, _ *Object) bool { return k.Cluster == s.cluster && k.Kind == Pods })
+	}
+	r.pods[s.cluster] = s
+	r.markListed(part{s.cluster, Pods})
+	for _, p := range all {
+		s.set(Name{p.Namespace, p.Name}, p)
+	}
+	if to := r.namingOf(s.cluster, Pods); to != nil {
+		to.Replace(naming.KindPod, namingkube.PodsOf(s.all()...))
+	}
+}
+
+// set stores or, with nil, removes a pod. It returns the records that came into effect or went out of it.
+func (s *podSet) set(name Name, p *podwatch.Pod) (affected []*podwatch.Pod) {
+	if p != nil && p.MetadataSize > maxMetadata { // its last valid version stays in effect
+		s.registry.invalid[s.key(name)] = &Object{UID: p.UID, Errors: []policy.Problem{tooMuchMetadata(p.MetadataSize)}}
+		return nil
+	}
+	delete(s.registry.invalid, s.key(name))
+	space := s.spaces[name.Namespace]
+	if space == nil {
+		space = &podSpace{quota: s.registry.quotaIn(name.Namespace, quotaOf(Pods)), byName: map[string]*podwatch.Pod{}}
+		s.spaces[name.Namespace] = space
+	}
+	space.set(name.Name, p, func(p *podwatch.Pod, admitted bool) {
+		affected = append(affected, p)
+		for _, a := range p.Addresses {
+			if admitted {
+				s.at.add(a, p)
+			} else {
+				s.at.remove(a, p)
+			}
+		}
+		key := s.key(Name{p.Namespace, p.Name})
+		s.registry.announce(key, s.registry.servicesOf(key), p.Addresses)
+	})
+	if len(space.entries) == 0 {
+		delete(s.spaces, name.Namespace)
+	}
+	return affected
+}
+
+// set calls moved for each record that enters or leaves the quota.
+func (s *podSpace) set(name string, p *podwatch.Pod, moved func(p *podwatch.Pod, admitted bool)) {
+	old := s.byName[name]
+	if old == p {
+		return
+	}
+	admit := func(p *podwatch.Pod) { s.within, s.bytes = s.within+1, s.bytes+podSize(p); moved(p, true) }
+	evict := func(p *podwatch.Pod) { s.within, s.bytes = s.within-1, s.bytes-podSize(p); moved(p, false) }
+	if old != nil {
+		i, _ := slices.BinarySearchFunc(s.entries, old, podwatch.CompareAge)
+		if s.entries = slices.Delete(s.entries, i, i+1); i < s.within {
+			evict(old)
+		}
+		delete(s.byName, name)
+	}
+	if p != nil {
+		i, _ := slices.BinarySearchFunc(s.entries, p, podwatch.CompareAge)
+		if s.entries, s.byName[p.Name] = slices.Insert(s.entries, i, p), p; i < s.within {
+			admit(p)
+		}
+	}
+	for s.within > s.objects || s.bytes > s.quota.bytes {
+		evict(s.entries[s.within-1])
+	}
+	for s.within < min(len(s.entries), s.objects) && podSize(s.entries[s.within]) <= s.quota.bytes-s.bytes {
+		admit(s.entries[s.within])
+	}
+}
+
+// podSize is what a pod costs in its quota.
+func podSize(p *podwatch.Pod) int {
+	return objectOverhead + p.MetadataSize + len(p.Name) + len(p.Account) + len(p.Node) + len(p.OwnerKind) +
+		len(p.OwnerName)
+}
+
+// overQuota describes the oldest pods that do not fit, and counts the rest.
+func (s *podSet) overQuota() (all []Status) {
+	for namespace, space := range s.spaces {
+		over := space.entries[space.within:]
+		for _, p := range over[:min(len(over), space.excess)] {
+			all = append(all, Status{
+				Key: s.key(Name{namespace, p.Name}), UID: p.UID,
+				Errors: []policy.Problem{space.exceeded(namespace, Pods)},
+			})
+		}
+		if n := len(over) - space.excess; n > 0 {
+			all = append(all, Status{Key: s.key(Name{namespace, standInName}), Errors: []policy.Problem{{
+				Message: fmt.Sprintf("%d more pods of namespace %s are over its quota of %s", n, namespace, space.quota),
+			}}})
+		}
+	}
+	return all
+}

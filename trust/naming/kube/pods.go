@@ -1,0 +1,38 @@
+package kube
+
+import (
+	"github.com/chancery-project/chancery/internal/podwatch"
+	"github.com/chancery-project/chancery/trust/naming"
+)
+
+func followPods(c Config) (*podwatch.Follower, error) {
+	if c.Pods == nil {
+		client, err := podwatch.NewClient(c.REST, c.HTTP)
+		if err != nil {
+			return nil, err
+		}
+		c.Pods = podwatch.NewPrivate(client, c.Logger.With("for", "secure naming"))
+	}
+	return c.Pods.Follow("secure naming", podwatch.Needs{Labels: true}, podwatch.Handler{
+		Put: func(p *podwatch.Pod) { c.Cluster.Put(PodsOf(p)[0]) },
+		Drop: func(p *podwatch.Pod) {
+			c.Cluster.Drop(naming.Key{Kind: naming.KindPod, Namespace: p.Namespace, Name: p.Name})
+		},
+		Replace: func(all []*podwatch.Pod) { c.Cluster.Replace(naming.KindPod, PodsOf(all...)) },
+	}), nil
+}
+
+// PodsOf extracts the fields that naming needs from the records of pods.
+func PodsOf(pods ...*podwatch.Pod) []naming.Object {
+	all, labels := make([]naming.Object, len(pods)), map[*podwatch.Template]naming.Labels{}
+	for i, p := range pods {
+		if _, known := labels[p.Template]; !known {
+			labels[p.Template] = naming.LabelsOf(p.Labels)
+		}
+		all[i] = &naming.Pod{
+			Namespace: p.Namespace, Name: p.Name, UID: naming.UIDOf(p.UID), Account: p.Account,
+			Labels: labels[p.Template],
+		}
+	}
+	return all
+}

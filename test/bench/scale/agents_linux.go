@@ -94,9 +94,10 @@ func simulateAgent(node int, started func()) {
 	}
 }
 
-// startAgents starts the agents of the first n nodes, 16 at a time.
-func startAgents(n int) {
+// startAgents starts the agents of the nodes from first up to n, 16 at a time.
+func startAgents(first, n int) {
 	var next atomic.Int64
+	next.Store(int64(first))
 	var all sync.WaitGroup
 	for range 16 {
 		all.Go(func() {

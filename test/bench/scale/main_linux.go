@@ -156,7 +156,7 @@ func run() {
 		await("the lists", func() bool { return listing.Load() == 0 })
 	}))
 	if *agents > 0 {
-		figure("agents_cpu_s=%.1f", measure("agents", *agents, func() { startAgents(*agents) }))
+		figure("agents_cpu_s=%.1f", measure("agents", *agents, func() { startAgents(0, *agents) }))
 		fmt.Printf("  policy subscriptions=%d answered=%d\n", subscriptions.Load(), policySets.Load())
 	}
 	if *churn > 0 {
@@ -170,6 +170,10 @@ func run() {
 	}
 	if *proxies > 0 {
 		measureNode(figure)
+	}
+	if more := nodes/2 - *agents; *agents > 0 && more > 0 { // one of three servers is down
+		_, peak := phase("failover", more, func() { startAgents(*agents, nodes/2) })
+		figure("half_of_agents_peak_mib=%d", peak["server"])
 	}
 	status, _ := exec.Command(program, "status", "-c", config).CombinedOutput() // its exit code reflects the findings
 	findings, _, _ := strings.Cut(string(status), "\n\n")

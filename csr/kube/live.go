@@ -60,9 +60,11 @@ func (c *Cluster) checkPod(ctx context.Context, caller *csr.Caller, now time.Tim
 func (p *pod) check(account, node string, now time.Time) error {
 	switch {
 	case p.Account != account:
-		return deny(codes.Unauthenticated, csr.ReasonPodMismatch, "pod %s/%s runs as service account %q, not %q", p.Namespace, p.Name, p.Account, account)
+		return deny(codes.Unauthenticated, csr.ReasonPodMismatch,
+			"pod %s/%s runs as service account %q, not %q", p.Namespace, p.Name, p.Account, account)
 	case node != "" && p.Node != node:
-		return deny(codes.Unauthenticated, csr.ReasonPodMismatch, "pod %s/%s is on node %q, not %q", p.Namespace, p.Name, p.Node, node)
+		return deny(codes.Unauthenticated, csr.ReasonPodMismatch,
+			"pod %s/%s is on node %q, not %q", p.Namespace, p.Name, p.Node, node)
 	case !p.alive(now):
 		return podGone("pod %s/%s has terminated or was deleted", p.Namespace, p.Name)
 	}
@@ -155,7 +157,8 @@ func (c *Cluster) Alive(ctx context.Context, namespace, account, node string, ha
 		p = l.pods[i]
 	}
 	if p.Namespace != namespace {
-		return deny(codes.Unauthenticated, csr.ReasonPodMismatch, "the SVID's pod is in namespace %s, not %s", p.Namespace, namespace)
+		return deny(codes.Unauthenticated, csr.ReasonPodMismatch,
+			"the SVID's pod is in namespace %s, not %s", p.Namespace, namespace)
 	}
 	if err := p.check(account, node, now); err != nil {
 		return err

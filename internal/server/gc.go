@@ -25,8 +25,8 @@ const (
 	burstWindow = 5 * time.Second
 )
 
-// BoundGarbage adjusts the GC percentage and the soft memory limit until ctx is canceled. If GOGC is set, the limit only
-// follows that of the control group. It keeps a GOMEMLIMIT.
+// BoundGarbage adjusts the GC percentage and the soft memory limit until ctx is canceled. If GOGC is set, the limit
+// only follows that of the control group. It keeps a GOMEMLIMIT.
 func BoundGarbage(ctx context.Context) {
 	if os.Getenv("GOGC") != "" {
 		memlimit.Keep(ctx, nil)

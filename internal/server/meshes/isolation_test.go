@@ -81,7 +81,7 @@ func TestServicesOverTheBudgetStayClosed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := startFileMesh(t)
 		m.setPolicies("")
-		before := m.published("shop/cart")
+		before, _ := m.table.encoded.Get("shop/cart")
 		many := repeated(300, func(i int) string { return fmt.Sprintf("{addresses: [10.2.%d.%d]}", i/250, i%250) })
 		rest := cartService + cartPod + tenantService("b", "10.96.1.2", 2, "{addresses: [10.2.0.1]}") +
 			tenantService("large", "10.96.1.3", 100, many) +
@@ -96,7 +96,7 @@ func TestServicesOverTheBudgetStayClosed(t *testing.T) {
 				t.Errorf("%s has %d ports, addresses %v, blocked %v", name, len(d.Ports), d.Addresses, d.Blocked)
 			}
 		}
-		if m.published("shop/cart") != before {
+		if after, _ := m.table.encoded.Get("shop/cart"); &after[0] != &before[0] {
 			t.Error("another namespace's service has changed")
 		}
 		m.write(rest)

@@ -344,12 +344,14 @@ func TestReached(t *testing.T) {
 	w := newWorld(t, &Config{}, map[string]string{"a.yaml": strictMesh + authorization("shop", "web", "DENY", "td/a") + authorization("other", "x", "DENY", "td/a")})
 	w.run()
 	set := w.until("the set", func(s *policy.Set) bool { return s != nil })
+	pod := set.Workload
+	pod.Name = "web-1" // a report has the name, which a shared set lacks
 	w.Reported(func() []agents.PolicyReport {
 		return []agents.PolicyReport{
 			{Agent: "a", Set: set, Acknowledged: set.Generation, Consumers: 1},
-			{Agent: "b", Workload: set.Workload, Set: set, Rejections: []*chanceryv1.PolicyRejection{{Resource: "chancery.http.deny", Why: "no such filter"}}},
+			{Agent: "b", Workload: pod, Set: set, Rejections: []*chanceryv1.PolicyRejection{{Resource: "chancery.http.deny", Why: "no such filter"}}},
 			{Agent: "c"},
-			{Agent: "d", Workload: set.Workload, Trouble: "4000000 bytes of policies count for it"},
+			{Agent: "d", Workload: pod, Trouble: "4000000 bytes of policies count for it"},
 		}
 	})
 	all, resp := w.list()

@@ -96,6 +96,8 @@ bench: build tools ## each claim of speed against a floor or a peer in the same 
 	CHANCERY_BIN=$(CURDIR)/bin/chancery $(GO) run ./test/bench/node
 	CHANCERY_BIN=$(CURDIR)/bin/chancery $(GO) run ./test/bench/scale -pods 15000
 	CHANCERY_BIN=$(CURDIR)/bin/chancery $(GO) run ./test/bench/scale -pods 150000
+	for n in 1 10; do CHANCERY_BIN=$(CURDIR)/bin/chancery $(GO) run ./test/bench/scale -proxies 110 -dials 10 \
+		-services $${n}000 -endpoints 14 -pods $$((n * 1500)) -agents 0 -churn 0 || exit; done
 	for store in sqlite postgres kubernetes; do \
 		CHANCERY_BIN=$(CURDIR)/bin/chancery $(GO) run ./test/bench/machines -store $$store || exit; done
 	bash test/tools/install.sh spire-agent

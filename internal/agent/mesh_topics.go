@@ -19,8 +19,8 @@ const (
 	maxIdleTopics  = 4096
 )
 
-// meshTopics holds the topics that the agent's proxies use, or have used lately. The zero value is ready, and it is safe
-// for concurrent use.
+// meshTopics holds the topics that the agent's proxies use, or have used lately. The zero value is ready, and it is
+// safe for concurrent use.
 type meshTopics struct {
 	changed notify.Signal
 

@@ -13,7 +13,8 @@ func ports(endpoints ...int) []byte {
 	for _, n := range endpoints {
 		list = append(list, fmt.Sprintf(`{"address":"10.0.%d.%d","port":8080,"mtls":true}`, n/250, n%250))
 	}
-	return fmt.Appendf(nil, `{"name":"shop/cart","ports":[{"number":80,"endpoints":[%s]},{"number":81,"endpoints":[%[1]s]}]}`,
+	return fmt.Appendf(nil,
+		`{"name":"shop/cart","ports":[{"number":80,"endpoints":[%s]},{"number":81,"endpoints":[%[1]s]}]}`,
 		strings.Join(list, ","))
 }
 

@@ -128,7 +128,8 @@ func measureNode(figure func(format string, args ...any)) {
 		await("the reconnection", func() bool { return r.down.Load() > before+4000 })
 		time.Sleep(3 * time.Second)
 	})
-	figure("services_used=%d reconnect_bytes=%d reconnect_request_bytes=%d agent_peak_mib=%d", len(used), down, up, highest)
+	figure("services_used=%d reconnect_bytes=%d reconnect_request_bytes=%d agent_peak_mib=%d",
+		len(used), down, up, highest)
 }
 
 // connectAs returns a connection to the agent whose peer is a process in a pod. No control group is created: the
@@ -188,7 +189,8 @@ func simulateProxy(p pod, conn *grpc.ClientConn) {
 	check(stream.Send(&request{TypeUrl: ads.ListenerType}))
 	ask := &request{Node: node, TypeUrl: ads.ClusterType}
 	for i := range *dials {
-		ask.ResourceNamesSubscribe = append(ask.ResourceNamesSubscribe, netip.AddrPortFrom(clusterIP(p.calls(i)), 80).String())
+		ask.ResourceNamesSubscribe = append(ask.ResourceNamesSubscribe,
+			netip.AddrPortFrom(clusterIP(p.calls(i)), 80).String())
 	}
 	check(must(cdsv3.NewClusterDiscoveryServiceClient(conn).DeltaClusters(ctx)).Send(ask))
 	for endpoints := map[string]bool{}; ; {

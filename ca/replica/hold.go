@@ -70,7 +70,6 @@ type Hold struct {
 	stamp    atomic.Pointer[stamp] // see Mark
 	lease    atomic.Pointer[lease]
 	logID    atomic.Uint32
-	notable  atomic.Uint64 // see Notable
 	size     atomic.Int64  // of data
 	beat     atomic.Int64  // when this process last ran, in Unix nanoseconds
 	woke     atomic.Int64  // when it resumed, until it checks the store; otherwise 0. See awake
@@ -129,7 +128,6 @@ func Open(ctx context.Context, c Config) (*Hold, error) {
 	h.data = data
 	h.size.Store(int64(len(data)))
 	h.snapshot.Store(doc)
-	h.notable.Store(doc.Version)
 	h.fresh.Store(&freshness{confirmed: time.Now()})
 	if err := h.putMark(); err != nil { // before the document lists us: from then on a missing mark is an error
 		return nil, err
@@ -401,9 +399,7 @@ type hidden struct{ error }
 func (h *Hold) adopt(ctx context.Context, next *document.Document, data []byte, quiet bool) {
 	h.data = data
 	h.size.Store(int64(len(data)))
-	if notable(h.snapshot.Swap(next), next) {
-		h.notable.Store(next.Version)
-	}
+	h.snapshot.Store(next)
 	h.caughtUp()
 	if h.take != nil {
 		h.take(ctx, next)

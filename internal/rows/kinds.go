@@ -141,7 +141,7 @@ func Enrolled(v View, name, uid string, now time.Time) bool {
 
 // Find returns the entries that have any of the tags, in order.
 func (k Kind[T]) Find(v View, tags ...Tag) []Entry[T] {
-	return k.entries(k.sorted(v, tags, func(*row) bool { return true }))
+	return k.entries(k.sorted(v, tags, 0, func(*row) bool { return true }))
 }
 
 // Count returns how many entries have a tag and have not expired.
@@ -180,7 +180,12 @@ func (k Kind[T]) Page(v View, token string, size int, tags ...Tag) (page []Entry
 		}
 		after.Key = key
 	}
-	all := k.sorted(v, tags, func(r *row) bool { return !r.expired(now) && (token == "" || inOrder(r, after) > 0) })
+	most := 0
+	if size > 0 {
+		most = size + 1 // one more tells whether a page follows
+	}
+	all := k.sorted(v, tags, most,
+		func(r *row) bool { return !r.expired(now) && (token == "" || inOrder(r, after) > 0) })
 	for n, bytes := 1, 0; size > 0 && n < len(all); n++ {
 		last := all[n-1]
 		if bytes += last.Size(); n == size || bytes > maxPage {
@@ -194,13 +199,22 @@ func inOrder(a, b *row) int {
 	return cmp.Or(cmp.Compare(a.order, b.order), strings.Compare(a.Key, b.Key))
 }
 
-func (k Kind[T]) sorted(v View, tags []Tag, keep func(*row) bool) (all []*row) {
+// sorted returns the first rows that keep accepts, or all of them if most is 0. It sorts little more than it returns.
+func (k Kind[T]) sorted(v View, tags []Tag, most int, keep func(*row) bool) (all []*row) {
+	var last *row // no later row can be in the result
+	trim := func() {
+		if slices.SortFunc(all, inOrder); most > 0 && len(all) > most {
+			all, last = all[:most], all[most-1]
+		}
+	}
 	v.each(k.prefix, tags, func(r *row) {
-		if keep(r) {
-			all = append(all, r)
+		if (last == nil || inOrder(r, last) < 0) && keep(r) {
+			if all = append(all, r); len(all) == 2*most {
+				trim()
+			}
 		}
 	})
-	slices.SortFunc(all, inOrder)
+	trim()
 	return all
 }
 

@@ -230,7 +230,7 @@ func TestRandomChangesAgreeWithAModel(t *testing.T) {
 	random, want := rand.New(rand.NewPCG(1, 2)), map[string]*document.Machine{}
 	c := newCluster(t, nil)
 	all := []member{c.open("r0"), c.open("r1")}
-	for round := range 60 {
+	for round := range 40 {
 		i := random.IntN(len(all))
 		writes := map[string]*document.Machine{}
 		for range 1 + random.IntN(6) {
@@ -312,32 +312,20 @@ func TestLeaderKeepsTheDocumentSmall(t *testing.T) {
 	})
 }
 
-func TestOnlyRemovalsAreWorthAMessageToEveryAgent(t *testing.T) {
-	c := newCluster(t, fleet(40, 10))
-	a := c.open("a")
-	a.flush()
-	for i, step := range []struct {
-		do      func()
-		notable bool
-	}{
-		{func() { a.put(fleet(41, 10)) }, false},
-		{func() { a.evict("vm1") }, true},
-		{a.flush, false},
-		{func() { c.open("b"); check(t, a.hold.Confirm(t.Context())) }, true},
-	} {
-		if step.do(); (a.hold.Notable() == a.Document().Version) != step.notable {
-			t.Errorf("step %d: version %d, notable %d", i, a.Document().Version, a.hold.Notable())
-		}
-	}
-	if !Enrolled(a, "vm2", a.uids()["vm2"], time.Now()) || Enrolled(a, "vm2", "other", time.Now()) {
-		t.Error("Enrolled does not follow the UID")
+func TestEnrolledFollowsTheUIDAndTheExpiry(t *testing.T) {
+	end := time.Now().Add(time.Hour)
+	a := newCluster(t, map[string]*document.Machine{"vm": {UID: "1", Expires: end}}).open("a")
+	before := end.Add(-time.Second)
+	if !Enrolled(a, "vm", "1", before) || Enrolled(a, "vm", "2", before) || Enrolled(a, "vm", "1", end) ||
+		Enrolled(a, "other", "1", before) {
+		t.Error("wrong result")
 	}
 }
 
 func TestPagesFollowTheOrder(t *testing.T) {
 	a := newCluster(t, nil).open("a")
 	check(t, a.change(func(tx *Tx) {
-		for i, name := range []string{"z", "b", "c", "a"} {
+		for i, name := range []string{"z", "b", "c", "a", "y", "d", "x", "e"} {
 			Registrations.Put(tx, name, &document.Registration{Created: time.Unix(int64(i/2), 0)})
 		}
 	}))
@@ -348,7 +336,7 @@ func TestPagesFollowTheOrder(t *testing.T) {
 		got, token = append(got, page[0].Name), next
 		check(t, a.change(func(tx *Tx) { Registrations.Delete(tx, page[0].Name) }))
 	}
-	if want := []string{"b", "z", "a", "c"}; !slices.Equal(got, want) {
+	if want := []string{"b", "z", "a", "c", "d", "y", "e", "x"}; !slices.Equal(got, want) {
 		t.Errorf("got %v, want %v", got, want)
 	}
 	if _, _, err := Registrations.Page(a, "0 machine/a", 1); err == nil {

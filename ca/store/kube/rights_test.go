@@ -3,6 +3,7 @@ package kube
 import (
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -12,9 +13,26 @@ import (
 	rbacv1 "k8s.io/api/rbac/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	clientcmdapi "k8s.io/client-go/tools/clientcmd/api"
+	"sigs.k8s.io/yaml"
 
+	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/test/process"
 )
+
+// shippedRowRule returns the rule of deploy/kubernetes/rows/rbac.yaml, which must name exactly the shards.
+func shippedRowRule(t *testing.T) rbacv1.PolicyRule {
+	data, err := os.ReadFile("../../../deploy/kubernetes/rows/rbac.yaml")
+	if err != nil {
+		t.Fatal(err)
+	}
+	var role rbacv1.Role
+	text, _, _ := strings.Cut(string(data), "\n---\n")
+	if err := yaml.UnmarshalStrict([]byte(text), &role); err != nil || len(role.Rules) != 1 ||
+		!slices.Equal(role.Rules[0].ResourceNames, ShardNames(DefaultName)) {
+		t.Fatalf("the role is %v: %v", role, err)
+	}
+	return role.Rules[0]
+}
 
 // TestRightsThatLack: each call that is forbidden says which rights there should be; a watch that is forbidden says so once, and
 // begins when it is allowed. What the rights are that do, test/e2e holds.
@@ -75,6 +93,21 @@ func TestRightsThatLack(t *testing.T) {
 		if err := call(); err == nil || !strings.Contains(err.Error(), hint) {
 			t.Errorf("%s without the right to patch: %v", what, err)
 		}
+	}
+
+	if err := s.PrepareRows(ctx); err == nil || !strings.Contains(err.Error(), "deploy/kubernetes/rows/rbac.yaml") {
+		t.Errorf("preparing rows without their rights: %v", err)
+	}
+	role.Rules = append(role.Rules, shippedRowRule(t))
+	if role, err = roles.Update(ctx, role, metav1.UpdateOptions{}); err != nil {
+		t.Fatal(err)
+	}
+	process.Eventually(t, 20*time.Second, "the rights for rows count", func() error { return s.PrepareRows(ctx) })
+	if stamp, err := s.ShardStamp(ctx, 0); stamp != "" || err != nil {
+		t.Errorf("preparing rows created a Secret: %q, %v", stamp, err)
+	}
+	if _, err := s.WriteShard(ctx, store.ShardWrite{Shard: store.MaxShards - 1}); err != nil {
+		t.Error(err)
 	}
 
 	watched := newFile(t)

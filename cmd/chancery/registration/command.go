@@ -88,7 +88,13 @@ func listCommand() *cobra.Command {
 		Use: "list -c FILE|--admin ADDRESS", Short: "List registrations", Args: cli.NoArgs,
 		Long: "Prints the registrations, oldest first, with the number of enrolled machines that each applies to.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			all, err := call(cmd, c, q, listAll)
+			var all []*pb.RegistrationInfo
+			err := cli.EachPage(func(size uint32, token string) (string, error) {
+				q.PageSize, q.PageToken = size, token
+				page, err := call(cmd, c, q, pb.RegistrationsClient.ListRegistrations)
+				all = append(all, page.GetRegistrations()...)
+				return page.GetNextPageToken(), err
+			})
 			if err != nil {
 				return err
 			}
@@ -99,19 +105,6 @@ func listCommand() *cobra.Command {
 	cmd.Flags().StringVar(&q.Group, "group", "", "list only those of this group")
 	c.add(cmd)
 	return cmd
-}
-
-// listAll returns all pages of a list.
-func listAll(
-	client pb.RegistrationsClient, ctx context.Context, q *pb.ListRegistrationsRequest, _ ...grpc.CallOption,
-) (all []*pb.RegistrationInfo, err error) {
-	err = cli.EachPage(func(size uint32, token string) (string, error) {
-		q.PageSize, q.PageToken = size, token
-		page, err := client.ListRegistrations(ctx, q)
-		all = append(all, page.GetRegistrations()...)
-		return page.GetNextPageToken(), err
-	})
-	return all, err
 }
 
 func deleteCommand() *cobra.Command {

@@ -143,7 +143,7 @@ func measure(ctx context.Context, binary, dir, state string, n int) error {
 		err = createToken(0)
 	}
 	if err == nil {
-		err = meter.calibrate()
+		err = meter.calibrate(func() error { return createToken(0) })
 	}
 	if err != nil {
 		return err

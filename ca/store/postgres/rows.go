@@ -41,7 +41,7 @@ func (s *Store) PrepareRows(ctx context.Context) error {
 func (s *Store) prepareRows(ctx context.Context) error {
 	const tables = `SELECT count(*), coalesce(bool_and(
 			has_table_privilege(c.oid, 'SELECT') AND has_table_privilege(c.oid, 'INSERT') AND
-			has_table_privilege(c.oid, 'UPDATE') AND has_table_privilege(c.oid, 'DELETE')), true)
+			has_table_privilege(c.oid, 'UPDATE') AND (c.relname = 'shard' OR has_table_privilege(c.oid, 'DELETE'))), true)
 		FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
 		WHERE n.nspname = $1 AND c.relname IN ('shard', 'entry')`
 	var count int
@@ -50,7 +50,7 @@ func (s *Store) prepareRows(ctx context.Context) error {
 	case err != nil:
 		return err
 	case !allowed:
-		return errors.New("the role needs SELECT, INSERT, UPDATE and DELETE on both; see docs/postgres.md")
+		return errors.New("the role needs SELECT, INSERT and UPDATE on both, and DELETE on entry; see docs/postgres.md")
 	case count == 2:
 		return nil
 	}

@@ -16,7 +16,7 @@ func TestNotBuilt(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := Open(t.Context(), u); err == nil || !strings.Contains(err.Error(), "go build -tags "+tag+" ") || !strings.Contains(err.Error(), uri) {
+		if _, err := Open(t.Context(), u); err == nil || !strings.Contains(err.Error(), "make build TAGS="+tag+"`") || !strings.Contains(err.Error(), uri) {
 			t.Errorf("%s: %v", uri, err)
 		}
 	}

@@ -67,8 +67,7 @@ func newStore(u *URI, s service) *Store {
 
 // notBuilt returns the error for a service whose build tag is missing.
 func notBuilt(tag string) error {
-	return fmt.Errorf(
-		"this binary was built without support for this KMS; rebuild with `go build -tags %s ./cmd/chancery`", tag)
+	return fmt.Errorf("this binary was built without support for this KMS; rebuild with `make build TAGS=%s`", tag)
 }
 
 // Generate implements keys.Store. The service makes the key.

@@ -9,5 +9,5 @@ import (
 
 // Open reports that this binary was built without PKCS#11.
 func Open(context.Context, Config) (Store, error) {
-	return nil, errors.New("this binary was built without PKCS#11; build it with `CGO_ENABLED=1 go build -tags pkcs11 ./cmd/chancery`")
+	return nil, errors.New("this binary was built without PKCS#11; build it with `CGO_ENABLED=1 make build TAGS=pkcs11`")
 }

@@ -90,11 +90,11 @@ func measureSidecar(ctx context.Context, dir, binary, socket string) {
 		parts.Check(os.WriteFile(file, parts.Must(proxy.Bootstrap(socket, admin)), 0o644))
 		// Envoy's user may have no access to the directory of the tools.
 		envoys[i] = parts.Must(parts.Start(ctx, own, "sh", append([]string{
-"-c", `exec 9<"$0" && exec "$@"`, binary,
+			"-c", `exec 9<"$0" && exec "$@"`, binary,
 			"nsenter", "-n", "-t", strconv.Itoa(pods[i].PID()),
 			"setpriv", "--reuid", uid, "--regid", uid, "--clear-groups", "--pdeathsig", "KILL", "/proc/self/fd/9",
 			"-c", file, "--concurrency", "2", "--disable-hot-restart", "--log-level", "warn",
-}, drain.EnvoyArgs(dir)...)...))
+		}, drain.EnvoyArgs(dir)...)...))
 		defer envoys[i].Stop()
 	}
 	for i := range pods {

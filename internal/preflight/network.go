@@ -42,7 +42,7 @@ func (c *check) cni(ctx context.Context) error {
 	if !c.Values.injects() {
 		return c.skip("no proxies are injected")
 	}
-	const effect = " bypasses the proxies' routing, so injected pods would send plaintext"
+	const effect = " hides Services from the proxies, so neither secure naming nor DestinationRules would apply"
 	cilium, err := list[struct{ Data map[string]string }](ctx, c.Cluster, "/api/v1/configmaps",
 		url.Values{"fieldSelector": {"metadata.name=cilium-config"}})
 	if err != nil {

@@ -3,6 +3,7 @@ package preflight
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 
 	"k8s.io/apimachinery/pkg/labels"
@@ -28,42 +29,55 @@ func (c *check) version(ctx context.Context) error {
 	return c.pass("Kubernetes %s", info.GitVersion)
 }
 
-// permissions asks whether the user may create each kind of object that the chart has.
-func (c *check) permissions(ctx context.Context) error {
-	const rbac, admission = "rbac.authorization.k8s.io", "admissionregistration.k8s.io"
-	v := &c.Values
-	var missing []string
-	for _, p := range []struct {
-		group, resource, namespace string
-		needed                     bool
-	}{
+const rbac = "rbac.authorization.k8s.io"
+
+// creation is the permission to create a kind of object.
+type creation struct {
+	group, resource, namespace string
+	needed                     bool
+}
+
+// creations lists the kinds of object that the chart has, except for the Prometheus Operator's.
+func (i *Install) creations() []creation {
+	const admission = "admissionregistration.k8s.io"
+	v := &i.Values
+	system := func(class string) bool { return strings.HasPrefix(class, "system-") }
+	return slices.DeleteFunc([]creation{
 		{"", "namespaces", "", true},
 		{rbac, "clusterroles", "", true},
 		{rbac, "clusterrolebindings", "", true},
 		{rbac, "roles", v.StateNamespace, true},
 		{rbac, "rolebindings", v.StateNamespace, true},
-		{"", "secrets", c.Namespace, true},
-		{"", "serviceaccounts", c.Namespace, true},
-		{"", "configmaps", c.Namespace, true},
-		{"", "services", c.Namespace, true},
-		{"apps", "statefulsets", c.Namespace, true},
-		{"batch", "jobs", c.Namespace, true},
-		{"policy", "poddisruptionbudgets", c.Namespace, true},
-		{"batch", "cronjobs", c.Namespace, v.Backup.Enabled},
-		{"networking.k8s.io", "networkpolicies", c.Namespace, v.NetworkPolicy.Enabled},
+		{"", "secrets", i.Namespace, true},
+		{"", "serviceaccounts", i.Namespace, true},
+		{"", "configmaps", i.Namespace, true},
+		{"", "services", i.Namespace, true},
+		{"", "resourcequotas", i.Namespace, system(v.Server.PriorityClassName)},
+		{"", "resourcequotas", v.Agent.Namespace, v.Agent.Enabled && system(v.Agent.PriorityClassName)},
+		{"apps", "statefulsets", i.Namespace, true},
+		{"batch", "jobs", i.Namespace, true},
+		{"policy", "poddisruptionbudgets", i.Namespace, true},
+		{"batch", "cronjobs", i.Namespace, v.Backup.Enabled},
+		{"networking.k8s.io", "networkpolicies", i.Namespace, v.NetworkPolicy.Enabled},
 		{"apps", "daemonsets", v.Agent.Namespace, v.Agent.Enabled},
 		{"storage.k8s.io", "csidrivers", "", v.Agent.Enabled},
 		{admission, "mutatingwebhookconfigurations", "", v.injects()},
+		{admission, "validatingadmissionpolicies", "", v.injects()},
+		{admission, "validatingadmissionpolicybindings", "", v.injects()},
+		{admission, "validatingwebhookconfigurations", "", v.validates()},
 		{"apiextensions.k8s.io", "customresourcedefinitions", "", len(v.crds()) > 0},
-	} {
-		if !p.needed {
-			continue
-		}
+	}, func(c creation) bool { return !c.needed })
+}
+
+// permissions asks whether the user may create the chart's objects.
+func (c *check) permissions(ctx context.Context) error {
+	var missing []string
+	for _, p := range c.creations() {
 		allowed, err := c.may(ctx, "create", p.group, p.resource, p.namespace)
 		if err != nil {
 			return err
 		}
-		if !allowed {
+		if !allowed && !slices.Contains(missing, p.resource) {
 			missing = append(missing, p.resource)
 		}
 	}

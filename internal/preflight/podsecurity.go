@@ -36,7 +36,7 @@ func (c *check) podSecurity(ctx context.Context) error {
 	if err := c.agentNamespace(ctx); err != nil {
 		c.unknown(err)
 	}
-	if c.Values.injects() {
+	if c.Values.injects() && c.Values.Mesh.Injection.Capture != "node" {
 		injected, err := list[object](ctx, c.Cluster, "/api/v1/namespaces",
 			url.Values{"labelSelector": {"chancery.dev/inject=enabled"}})
 		if err != nil {
@@ -45,7 +45,7 @@ func (c *check) podSecurity(ctx context.Context) error {
 		for _, n := range injected {
 			if level := n.Labels[enforceLabel]; level != "" && level != "privileged" {
 				c.report(Warning, fmt.Sprintf("namespace %s enforces the level %s, which refuses injected pods",
-					n.Name, level), allowPrivileged(n.Name))
+					n.Name, level), "--set mesh.injection.capture=node")
 			}
 		}
 	}
@@ -78,11 +78,8 @@ func (c *check) agentNamespace(ctx context.Context) error {
 		if err == nil || !strings.Contains(err.Error(), "violates PodSecurity") {
 			return err
 		}
-		c.report(Failed, fmt.Sprintf("Pod Security refuses the agents in namespace %s", name), allowPrivileged(name))
+		c.report(Failed, fmt.Sprintf("Pod Security refuses the agents in namespace %s", name),
+			fmt.Sprintf("kubectl label --overwrite namespace %s %s=privileged", name, enforceLabel))
 	}
 	return nil
-}
-
-func allowPrivileged(namespace string) string {
-	return fmt.Sprintf("kubectl label --overwrite namespace %s %s=privileged", namespace, enforceLabel)
 }

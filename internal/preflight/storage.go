@@ -24,9 +24,9 @@ type storageClass struct {
 // storage checks that each server gets its volume.
 func (c *check) storage(ctx context.Context) error {
 	wanted := c.Values.Server.Storage
-	size, err := resource.ParseQuantity(fmt.Sprint(wanted.Size))
+	size, err := resource.ParseQuantity(wanted.Size)
 	if err != nil {
-		c.report(Failed, fmt.Sprintf("server.storage.size %.40q is not a quantity", fmt.Sprint(wanted.Size)),
+		c.report(Failed, fmt.Sprintf("server.storage.size %.40q is not a quantity", wanted.Size),
 			"--set server.storage.size=10Gi")
 		return nil
 	}

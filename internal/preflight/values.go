@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 
 	"k8s.io/apimachinery/pkg/util/validation"
 
@@ -21,21 +22,27 @@ type Values struct {
 	Backup  ownNamespace
 	Agent   struct {
 		ownNamespace
-		KubeletDir   string
-		NodeSelector map[string]string
+		KubeletDir, PriorityClassName string
+		NodeSelector                  map[string]string
 	}
 	Server struct {
-		Replicas      int
-		CacertsSecret string
-		NodeSelector  map[string]string
-		Storage       struct {
-			Size      any // a quantity
-			ClassName string
+		Replicas                         int
+		CacertsSecret, PriorityClassName string
+		NodeSelector                     map[string]string
+		Storage                          struct {
+			Size, ClassName string
 		}
 	}
 	Mesh struct {
 		Enabled, InstallCRDs bool
-		Injection            struct{ Enabled bool }
+		Injection            struct {
+			Enabled bool
+			Capture string
+		}
+	}
+	Policy struct {
+		Enabled bool
+		Webhook any // true, false or "auto"
 	}
 	Linkerd struct{ Enabled, InstallCRDs bool }
 	Kuma    struct{ InstallCRDs bool }
@@ -57,6 +64,12 @@ type ownNamespace struct {
 
 func (v *Values) injects() bool { return v.Mesh.Enabled && v.Mesh.Injection.Enabled }
 
+// validates reports whether the chart has the policy webhook. See chancery.webhook there.
+func (v *Values) validates() bool {
+	auto := v.Policy.Webhook == "auto" && (v.Mesh.Enabled && v.Mesh.InstallCRDs || v.Kuma.InstallCRDs)
+	return v.Policy.Enabled && (v.Policy.Webhook == true || auto || v.Linkerd.Enabled)
+}
+
 // defaults repeats the chart's values.yaml, with which a test compares it.
 const defaults = `
 trustDomain: cluster.local
@@ -69,9 +82,15 @@ agent:
   createNamespace: true
   namespace: chancery-agents
   kubeletDir: /var/lib/kubelet
+  priorityClassName: system-node-critical
   nodeSelector: {kubernetes.io/os: linux}
-server: {replicas: 3, storage: {size: 10Gi}, nodeSelector: {kubernetes.io/os: linux}}
-mesh: {injection: {enabled: true}}
+server:
+  replicas: 3
+  storage: {size: 10Gi}
+  priorityClassName: system-cluster-critical
+  nodeSelector: {kubernetes.io/os: linux}
+mesh: {injection: {enabled: true, capture: node}}
+policy: {enabled: true, webhook: auto}
 istio: {namespace: istio-system}
 networkPolicy: {enabled: true, egressPorts: [443, 6443, 8443]}
 `
@@ -82,7 +101,7 @@ type Sources struct {
 	Stdin                 io.Reader // for the file "-"
 }
 
-// Load merges the sources over the chart's defaults in Helm's order. Helm, not Load, rejects unknown keys.
+// Load merges the sources over the chart's defaults in Helm's order, and checks them against the chart's schema.
 func (s Sources) Load() (v Values, err error) {
 	given := fields{}
 	for _, file := range s.Files {
@@ -106,12 +125,13 @@ func (s Sources) Load() (v Values, err error) {
 	merge(merged, given)
 	dropNulls(merged)
 	data, err := json.Marshal(merged)
-	if err == nil {
-		err = json.Unmarshal(data, &v)
+	if err != nil {
+		return v, err
 	}
-	if e, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
-		return v, fmt.Errorf("the value %s cannot be of type %s", e.Field, e.Value)
+	if err := checkSchema(data); err != nil {
+		return v, err
 	}
+	err = json.Unmarshal(data, &v)
 	return v, err
 }
 
@@ -127,12 +147,19 @@ func (s Sources) read(file string) (fields, error) {
 	return parseValues(data)
 }
 
-func parseValues(data []byte) (values fields, err error) {
-	if data, err = yamldoc.One(data); err != nil {
+// parseValues merges the documents of a file, as Helm 4 does.
+func parseValues(data []byte) (fields, error) {
+	documents, err := yamldoc.Values(data)
+	if err != nil {
 		return nil, err
 	}
-	if json.Unmarshal(data, &values) != nil {
-		return nil, errors.New("expected a map of chart values")
+	values := fields{}
+	for _, document := range documents {
+		var layer fields
+		if json.Unmarshal(document, &layer) != nil {
+			return nil, errors.New("expected a map of chart values")
+		}
+		merge(values, layer)
 	}
 	return values, nil
 }
@@ -160,7 +187,7 @@ func dropNulls(values fields) {
 	}
 }
 
-// Check rejects names that cannot be part of a request's path.
+// Check rejects names that cannot be part of a request's path, and combinations of values that the chart refuses.
 func (i *Install) Check() error {
 	v := &i.Values
 	namespaces := [][2]string{{"--namespace", i.Namespace}, {"stateNamespace", v.StateNamespace}}
@@ -183,6 +210,18 @@ func (i *Install) Check() error {
 		if name != "" && len(validation.IsDNS1123Subdomain(name)) > 0 {
 			return fmt.Errorf("%s: %.80q is not a valid Secret name", key, name)
 		}
+	}
+	others := []string{i.Namespace, v.Agent.Namespace, v.StateNamespace}
+	switch {
+	case v.injects() && !(v.Agent.Enabled && v.Policy.Enabled):
+		return errors.New("mesh.injection.enabled needs agent.enabled and policy.enabled")
+	case v.Linkerd.Enabled && !v.Policy.Enabled:
+		return errors.New("linkerd.enabled needs policy.enabled")
+	case slices.Contains(others[:2], v.StateNamespace):
+		return errors.New("stateNamespace must differ from the release's namespace and from agent.namespace")
+	case v.Backup.Enabled && slices.Contains(others, v.Backup.Namespace):
+		return errors.New(
+			"backup.namespace must differ from the release's namespace, stateNamespace and agent.namespace")
 	}
 	return nil
 }

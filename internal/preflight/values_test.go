@@ -1,6 +1,7 @@
 package preflight
 
 import (
+	"bytes"
 	"encoding/json"
 	"maps"
 	"os"
@@ -49,11 +50,81 @@ func TestDefaultsMatchTheChart(t *testing.T) {
 	}
 }
 
+func TestSchemaMatchesTheChart(t *testing.T) {
+	want, err := os.ReadFile(chartFile(t, "values.schema.json"))
+	if err != nil || !bytes.Equal(chartSchema, want) {
+		t.Errorf("the schema is not the chart's; run go generate ./internal/preflight (%v)", err)
+	}
+	load(t, Sources{Files: []string{chartFile(t, "values.yaml")}})
+}
+
+func render(t *testing.T, set string) ([]byte, error) {
+	return exec.Command(process.Tool(t, "kubernetes/bin/helm"), "template", chartFile(t, ""), "-n", "a",
+		"--is-upgrade", "--skip-tests", "--kube-version", "1.34.0", "--set", "image=x,"+set).CombinedOutput()
+}
+
+func TestPermissionsMatchTheChart(t *testing.T) {
+	for _, set := range []string{
+		"",
+		"mesh.enabled=true,mesh.installCRDs=true",
+		"agent.enabled=false,server.priorityClassName=,networkPolicy.enabled=false,policy.webhook=true",
+	} {
+		out, err := render(t, set)
+		if err != nil {
+			t.Fatalf("%v: %s", err, out)
+		}
+		want, got := map[string]bool{"secrets": true}, map[string]bool{} // Helm stores the release in a Secret
+		for _, kind := range regexp.MustCompile(`(?m)^kind: (\w+)`).FindAllStringSubmatch(string(out), -1) {
+			want[strings.Replace(strings.ToLower(kind[1])+"s", "ys", "ies", 1)] = true
+		}
+		for _, c := range (&Install{Values: load(t, Sources{Set: []string{set}})}).creations() {
+			got[c.resource] = true
+		}
+		if !maps.Equal(got, want) {
+			t.Errorf("%q: the check covers\n%v, but the chart has\n%v", set, got, want)
+		}
+	}
+}
+
+func TestValuesThatHelmRejects(t *testing.T) {
+	for set, want := range map[string]string{
+		"server.storage.classname=a":                "the keys there are className, size",
+		"admin.viewers.user={a}":                    `no value "admin.viewers.user"`,
+		"admin.admins.users[0]=":                    "admin.admins.users[0] must have a length",
+		"cluster.tokenReview=nevr":                  `must be one of ["never","fallback","always"]`,
+		"openshift={a}":                             "openshift must be one of",
+		"trustDomain=Example.org":                   "trustDomain must match",
+		"stateNamespace=../nodes":                   "stateNamespace must match",
+		"server.replicas=many":                      "server.replicas must be of type integer, not string",
+		"server.replicas=0":                         "must be at least 1",
+		"networkPolicy.egressPorts={1,65536}":       "egressPorts[1] must be at most 65535",
+		"server.env[0].value=secret":                "server.env[0] must have the key name",
+		"server.podLabels.a=true":                   "server.podLabels.a must be of type string",
+		"agent.affinity.node.a=b":                   `the key "node" in agent.affinity`,
+		"mesh.enabled=true,agent.enabled=false":     "needs agent.enabled",
+		"linkerd.enabled=true,policy.enabled=false": "needs policy.enabled",
+		"stateNamespace=a":                          "stateNamespace must differ",
+		"backup.namespace=chancery-state":           "backup.namespace must differ",
+	} {
+		v, err := Sources{Set: []string{set}}.Load()
+		if err == nil {
+			err = (&Install{Namespace: "a", Values: v}).Check()
+		}
+		if err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "secret") {
+			t.Errorf("%s: got %v, want %q", set, err, want)
+		}
+		if process.Full() {
+			if _, err := render(t, set); err == nil {
+				t.Errorf("Helm accepts %s", set)
+			}
+		}
+	}
+}
+
 func TestCRDsMatchTheChart(t *testing.T) {
-	const all = "image=x,mesh.enabled=true,mesh.installCRDs=true,kuma.installCRDs=true," +
+	const all = "mesh.enabled=true,mesh.installCRDs=true,kuma.installCRDs=true," +
 		"linkerd.enabled=true,linkerd.installCRDs=true"
-	out, err := exec.Command(process.Tool(t, "kubernetes/bin/helm"), "template", chartFile(t, ""),
-		"--kube-version", "1.34.0", "--set", all).Output()
+	out, err := render(t, all)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -73,7 +144,8 @@ func TestCRDsMatchTheChart(t *testing.T) {
 func TestValuesMergeAsInHelm(t *testing.T) {
 	v := load(t, Sources{
 		Files: []string{chartFile(t, "values-autopilot.yaml"), "-"},
-		Stdin: strings.NewReader("\ufefftrustDomain: a\r\nserver: {replicas: 5, storage: {className: slow}}\r\n"),
+		Stdin: strings.NewReader("\ufefftrustDomain: a\r\nserver: {replicas: 5}\r\n---\r\n" +
+			"server: {storage: {className: slow}}\r\n"),
 		Set: []string{
 			`trustDomain=b,server.nodeSelector.kubernetes\.io/os=null,server.nodeSelector.pool=a\,b`,
 			"networkPolicy.egressPorts[0]=16443,imagePullSecrets[0].name=x,cluster.nodeAgents={a/b,c/d},openshift=true",
@@ -96,8 +168,7 @@ func TestBadValues(t *testing.T) {
 		"a[99999999]=1":            "a list index",
 		"a[0":                      "expected KEY=VALUE",
 		"a={b":                     "closing brace",
-		"server.replicas=many":     "cannot be of type string",
-		"stateNamespace=../nodes":  "not a valid namespace name",
+		"stateNamespace=null":      "not a valid namespace name",
 		"server.cacertsSecret=a/b": "not a valid Secret name",
 	} {
 		v, err := Sources{Set: []string{set}}.Load()

@@ -49,6 +49,7 @@ func Command() *cobra.Command {
 	flags := cmd.Flags()
 	flags.StringVar(&kubeconfig, "kubeconfig", "", "kubeconfig file (default: $KUBECONFIG, else ~/.kube/config)")
 	flags.StringVar(&context, "context", "", "context of the kubeconfig (default: the current one)")
+	flags.StringVar(&context, "kube-context", "", "Helm's name for --context")
 	flags.StringVarP(&install.Namespace, "namespace", "n", "chancery", "namespace of the release")
 	flags.StringVar(&install.Release, "release", "chancery", "name of the release")
 	flags.StringSliceVarP(&values.Files, "values", "f", nil,

@@ -116,6 +116,8 @@ func testGoodCluster(c cluster) {
 		{"--set server.nodeSelector.a=b", "fix: change server.nodeSelector", 2},
 		{"--set server.storage.className=x -o json", `"passed": false`, 3},
 		{"--context other", `"other"`, 1},
+		{"--kube-context other", `"other"`, 1},
+		{"--set server.storageClass=fast", `no value "server.storageClass"`, 1},
 	} {
 		if out, code := c.execute(want.args); code != want.code || !strings.Contains(out, want.text) {
 			c.Errorf("%s: want code %d and %q, got %d:\n%s", want.args, want.code, want.text, code, out)
@@ -223,7 +225,9 @@ func testPodSecurity(c cluster) {
 	c.expect(in, "pod-security", unknown, "does not exist")
 	c.namespace("agents", "labels: {pod-security.kubernetes.io/enforce: baseline, chancery.dev/inject: enabled}")
 	c.expect(in, "pod-security", failed, "namespace agents pod-security.kubernetes.io/enforce=privileged")
-	c.expect("--set agent.namespace=new"+mesh, "pod-security", warning, "refuses injected pods")
+	const injected = "--set agent.namespace=new" + mesh
+	c.expect(injected+",mesh.injection.capture=pod", "pod-security", warning, "--set mesh.injection.capture=node")
+	c.expect(injected, "pod-security", passed, "")
 	c.namespace("agents", "labels: {pod-security.kubernetes.io/enforce: privileged}")
 	c.expect(in+mesh, "pod-security", passed, "")
 }

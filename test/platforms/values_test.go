@@ -2,7 +2,11 @@ package platforms
 
 import (
 	"fmt"
+	"maps"
 	"net"
+	"os"
+	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -191,6 +195,24 @@ func TestInvalidValues(t *testing.T) {
 	} {
 		if _, err := tryRender(t, webhooks, "--set", values); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: got %v, want an error with %q", values, err, want)
+		}
+	}
+}
+
+// A key whose entries are all commented out is null, and Helm then deletes its default.
+func TestKeysWithoutEntries(t *testing.T) {
+	defaults, err := os.ReadFile(chart + "/values.yaml")
+	check(t, err)
+	file := filepath.Join(t.TempDir(), "values.yaml")
+	check(t, os.WriteFile(file, regexp.MustCompile(`(?m) (\{\}|\[\])$`).ReplaceAll(defaults, nil), 0o600))
+	const features = "--set=mesh.enabled=true,linkerd.enabled=true,jwt.enabled=true,monitoring.enabled=true"
+	got, want := render(t, features, "--is-upgrade", "-f", file), render(t, features, "--is-upgrade")
+	if got, want := slices.Sorted(maps.Keys(got)), slices.Sorted(maps.Keys(want)); !slices.Equal(got, want) {
+		t.Errorf("the objects are %v, want %v", got, want)
+	}
+	for _, key := range []string{"ConfigMap/chancery", "ConfigMap/chancery-agent"} {
+		if got[key] != want[key] {
+			t.Errorf("got\n%s\nwant\n%s", got[key], want[key])
 		}
 	}
 }

@@ -70,7 +70,7 @@ injection:
 {{- end }}
 
 {{- define "chancery.serverDefaults" -}}
-{{- $agents := .Values.cluster.nodeAgents }}
+{{- $agents := .Values.cluster.nodeAgents | default list }}
 {{- if .Values.agent.enabled }}
 {{- $agents = append $agents (printf "%s/chancery-agent" .Values.agent.namespace) }}
 {{- end }}
@@ -83,7 +83,7 @@ listen: ":{{ (.Values.server.ports).grpc | default 8443 }}"
 metrics: ":{{ (.Values.server.ports).metrics | default 9443 }}"
 {{- if include "chancery.admin" . }}
 kubernetesAdmins: {cluster: {{ .Values.cluster.name | quote }}}
-{{- if not (or .Values.server.config.admins .Values.server.config.viewers) }}
+{{- if not (or (.Values.server.config).admins (.Values.server.config).viewers) }}
 adminListen: 127.0.0.1:8445 # for port forwarding only
 {{- end }}
 {{- end }}
@@ -168,13 +168,14 @@ linkerd: {{ toJson $group }}
 {{- end }}
 
 {{- define "chancery.serverConfig" -}}
-{{- if or (hasKey .Values.server.config "state") (hasKey .Values.server.config "trustDomain") }}
+{{- $given := .Values.server.config | default dict }}
+{{- if or (hasKey $given "state") (hasKey $given "trustDomain") }}
 {{- fail "server.config cannot set state or trustDomain; use the values stateNamespace and trustDomain" }}
 {{- end }}
 {{- if has .Values.stateNamespace (list .Release.Namespace .Values.agent.namespace) }}
 {{- fail "stateNamespace must differ from the release's namespace and from agent.namespace" }}
 {{- end }}
-{{- mergeOverwrite (include "chancery.serverDefaults" . | fromYaml) .Values.server.config | toYaml }}
+{{- mergeOverwrite (include "chancery.serverDefaults" . | fromYaml) $given | toYaml }}
 {{- end }}
 
 {{- define "chancery.agentDefaults" -}}
@@ -195,5 +196,5 @@ node:
 {{- end }}
 
 {{- define "chancery.agentConfig" -}}
-{{- mergeOverwrite (include "chancery.agentDefaults" . | fromYaml) .Values.agent.config | toYaml }}
+{{- mergeOverwrite (include "chancery.agentDefaults" . | fromYaml) (.Values.agent.config | default dict) | toYaml }}
 {{- end }}

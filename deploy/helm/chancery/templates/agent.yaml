@@ -55,7 +55,8 @@ spec:
   template:
     metadata:
       labels: {{ include "chancery.podLabels" (list . "agent" "chancery-agent") }}
-      annotations: {{ merge (dict "checksum/config" (sha256sum $config)) .Values.agent.podAnnotations | toJson }}
+      {{- $annotations := .Values.agent.podAnnotations | default dict }}
+      annotations: {{ merge (dict "checksum/config" (sha256sum $config)) $annotations | toJson }}
     spec:
       serviceAccountName: chancery-agent
       imagePullSecrets: {{ toJson .Values.imagePullSecrets }}

@@ -49,7 +49,8 @@ spec:
   template:
     metadata:
       labels: {{ include "chancery.podLabels" (list . "server" "chancery") }}
-      annotations: {{ merge (dict "checksum/config" (sha256sum $config)) .Values.server.podAnnotations | toJson }}
+      {{- $annotations := .Values.server.podAnnotations | default dict }}
+      annotations: {{ merge (dict "checksum/config" (sha256sum $config)) $annotations | toJson }}
     spec:
       serviceAccountName: chancery
       automountServiceAccountToken: true

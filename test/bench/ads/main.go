@@ -35,8 +35,8 @@ func main() {
 		serveApplication(os.Args[2])
 		return
 	}
-	if len(os.Args) == 3 && os.Args[1] == client {
-		callServices(parts.Must(strconv.Atoi(os.Args[2])))
+	if len(os.Args) > 2 && os.Args[1] == client {
+		callServices(parts.Must(strconv.Atoi(os.Args[2])), os.Args[3:])
 		return
 	}
 	flag.Parse()

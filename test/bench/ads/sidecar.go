@@ -30,7 +30,7 @@ const (
 	// Neither pod captures directPort.
 	servicePort, directPort = 8080, 9080
 
-	requests = 2000
+	requests = 1000
 	mebibyte = (1 << 20) / 1e6 // in MB
 )
 
@@ -45,11 +45,11 @@ func measureSidecars(ctx context.Context, dir string) {
 	defer cancel()
 	var objects strings.Builder
 	for i := range *among {
-		endpoints := serverIP
-		if i >= *called {
-			endpoints = ip(10, 2*i) + "]}, {addresses: [" + ip(10, 2*i+1)
+		ns, endpoints := namespace, serverIP
+		if i >= *called { // one namespace would exceed its quota
+			ns, endpoints = fmt.Sprint("ns-", i%50), ip(10, 2*i)+"]}, {addresses: ["+ip(10, 2*i+1)
 		}
-		fmt.Fprintf(&objects, serviceYAML, namespace, fmt.Sprint("service-", i), ip(240, i+1), endpoints, account)
+		fmt.Fprintf(&objects, serviceYAML, ns, fmt.Sprint("service-", i), ip(240, i+1), endpoints, account)
 	}
 	_, socket, stop := startMesh(ctx, dir, objects.String())
 	defer stop()
@@ -107,10 +107,11 @@ func measureSidecar(ctx context.Context, dir, binary, socket string) {
 				parts.Must(parts.ReadMemory(envoys[0].PID())).Private/mebibyte)
 		}
 	}
-	run(pods[0], self, client, strconv.Itoa(*called))
+	run(pods[0], self, client, strconv.Itoa(*called), strconv.Itoa(envoys[0].PID()), strconv.Itoa(envoys[1].PID()))
 	m := parts.Must(parts.ReadMemory(envoys[0].PID()))
 	fmt.Printf("  after calling %d services: %.1f MiB private (target 40), and %.1f MiB of the shared program\n",
 		*called, m.Private/mebibyte, (m.RSS-m.Private)/mebibyte)
+	fmt.Printf("  the server's proxy: %.1f MiB private\n", parts.Must(parts.ReadMemory(envoys[1].PID())).Private/mebibyte)
 }
 
 // serveApplication runs in a new network namespace. It creates a file once it listens.
@@ -130,8 +131,8 @@ func serveApplication(started string) {
 }
 
 // callServices waits for the pod's proxy, and then times requests to n services. Each one is paired with a direct
-// request, so that both see the same load.
-func callServices(n int) {
+// request, so that both see the same load. It also reports the CPU time of the proxies, which depends less on that load.
+func callServices(n int, proxyPIDs []string) {
 	ready := fmt.Sprintf("http://127.0.0.1:%d/healthz/ready", ads.ReadyPort)
 	for began := time.Now(); parts.Get(context.Background(), ready) != nil; time.Sleep(20 * time.Millisecond) {
 		if time.Since(began) > 5*time.Second {
@@ -152,13 +153,21 @@ func callServices(n int) {
 		}
 		return time.Since(began)
 	}
+	cpuTime := func() (sum time.Duration) {
+		for _, pid := range proxyPIDs {
+			sum += parts.Must(parts.CPUTime(parts.Must(strconv.Atoi(pid))))
+		}
+		return sum
+	}
 	measure := func(what string, count, services int, reuse bool) {
 		c := &http.Client{Transport: &http.Transport{DisableKeepAlives: !reuse}, Timeout: time.Minute}
 		var meshed, bare []time.Duration
+		before := cpuTime()
 		for i := range count {
 			meshed, bare = append(meshed, get(c, "http://"+ip(240, i%services+1))), append(bare, get(c, direct))
 		}
-		fmt.Printf("  %s: %s; direct %s\n", what, summary(meshed), summary(bare))
+		fmt.Printf("  %s\n    through the proxies: %s; %.2f ms of their CPU\n    direct: %s\n", what, summary(meshed),
+			(cpuTime()-before).Seconds()*1000/float64(count), summary(bare))
 	}
 	measure("first connection to a service (target: 50 ms more)", n, n, false)
 	measure("later connection", requests/4, n, false)
@@ -168,5 +177,5 @@ func callServices(n int) {
 func summary(took []time.Duration) string {
 	slices.Sort(took)
 	at := func(percent int) float64 { return took[(len(took)-1)*percent/100].Seconds() * 1000 }
-	return fmt.Sprintf("median %.2f ms, p90 %.2f ms, slowest %.1f ms", at(50), at(90), at(100))
+	return fmt.Sprintf("fastest %.2f ms, median %.2f ms, p90 %.2f ms, slowest %.1f ms", at(0), at(50), at(90), at(100))
 }

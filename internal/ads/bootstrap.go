@@ -9,10 +9,13 @@ import (
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	endpointv3 "github.com/envoyproxy/go-control-plane/envoy/config/endpoint/v3"
+	metricsv3 "github.com/envoyproxy/go-control-plane/envoy/config/metrics/v3"
 	internalv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/bootstrap/internal_listener/v3"
 	upstreamv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/upstreams/http/v3"
+	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/structpb"
+	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/chancery-project/chancery/policy/envoy"
 )
@@ -50,6 +53,9 @@ func (p *Proxy) Bootstrap(socket string, admin netip.AddrPort) ([]byte, error) {
 		DynamicResources: &bootstrapv3.Bootstrap_DynamicResources{AdsConfig: api, CdsConfig: source, LdsConfig: source},
 		// Most clusters never carry traffic, and their statistics would take most of Envoy's memory.
 		DeferredStatOptions: &bootstrapv3.Bootstrap_DeferredStatOptions{EnableDeferredCreationStats: true},
+		StatsConfig:         smallHistograms,
+		// By default, Envoy keeps all memory that it has freed.
+		MemoryAllocatorManager: &bootstrapv3.MemoryAllocatorManager{BytesToRelease: 1 << 20},
 	}
 	if reported.OnDemand {
 		b.BootstrapExtensions = append(b.BootstrapExtensions, &corev3.TypedExtensionConfig{
@@ -62,6 +68,12 @@ func (p *Proxy) Bootstrap(socket string, admin netip.AddrPort) ([]byte, error) {
 	}
 	return envoy.JSON(b)
 }
+
+// smallHistograms makes histograms grow with their values. Each cluster has several, on each thread.
+var smallHistograms = &metricsv3.StatsConfig{HistogramBucketSettings: []*metricsv3.HistogramBucketSettings{{
+	Match: &matcherv3.StringMatcher{MatchPattern: &matcherv3.StringMatcher_Contains{Contains: "."}},
+	Bins:  wrapperspb.UInt32(1),
+}}}
 
 // noInternalResets works around Envoy 1.40, which resets a connection that an internal listener closes, and so loses
 // the last response. Envoy 1.36 logs that it does not know the flag.

@@ -87,7 +87,8 @@ func (d *callDiagnosis) unchecked() []string {
 	}
 	if d.f.Client.Proxy == call.Envoy {
 		all = append(all, "whether the connection bypasses the client's proxy, because of an excluded port or a CNI "+
-			"that balances services at the socket; the proxy then logs no line for "+d.service())
+			"that balances services at the socket, as Cilium can without socketLB.hostNamespaceOnly=true; the proxy "+
+			"then logs no line for "+d.service())
 	}
 	return all
 }

@@ -2,6 +2,7 @@ package ads_test
 
 import (
 	"bufio"
+	"context"
 	"crypto/tls"
 	"encoding/json"
 	"errors"
@@ -137,9 +138,10 @@ func (w *world) openHTTP(as *trust.Identity, path string, upgrade bool) *echo {
 	body, send := io.Pipe()
 	w.client.t.Cleanup(func() { send.Close() })
 	request := pkitest.Must(http.NewRequest("POST", "http://web"+path, body))
-	transport := &http.Transport{Protocols: new(http.Protocols), Dial: func(string, string) (net.Conn, error) {
+	transport := &http.Transport{Protocols: new(http.Protocols)}
+	transport.DialContext = func(context.Context, string, string) (net.Conn, error) {
 		return struct{ net.Conn }{w.connect(as, streamPort)}, nil
-	}}
+	}
 	if transport.Protocols.SetUnencryptedHTTP2(!upgrade); upgrade {
 		request = pkitest.Must(http.NewRequest("GET", "http://web"+path, nil))
 		request.Header = http.Header{"Connection": {"upgrade"}, "Upgrade": {"websocket"}}

@@ -47,9 +47,8 @@ func Command() *cobra.Command {
 			"renewal.\n" +
 			"A revoked SPIFFE ID gets no certificates until `chancery restore`; in the other cases a workload " +
 			"with a valid\n" +
-			"token gets a new one. Established connections continue until their next handshake. " +
-			"docs/revocation.md\n" +
-			"describes enforcement.\n" +
+			"token gets a new one. Established connections continue until their next handshake, except that sidecar\n" +
+			"proxies close those of a revoked SPIFFE ID. docs/revocation.md describes enforcement.\n" +
 			"\n" +
 			"Exit code 2 (INCOMPLETE): other replicas' logs could not be read, or the CRLs are not published yet. " +
 			"The server\n" +

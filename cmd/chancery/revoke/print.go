@@ -165,8 +165,8 @@ func (a audienceJSON) print(out io.Writer) {
 		}
 	}
 	fmt.Fprintln(out,
-		"Established connections continue until their next handshake. Consumers that do not check CRLs, such "+
-			"as Envoy's\n"+
+		"Established connections continue until their next handshake. Only if a whole identity is revoked do\n"+
+			"Chancery's sidecar proxies close them, within 30 s. Consumers that do not check CRLs, such as Envoy's\n"+
 			"SPIFFE validator (SDS name ALL), accept a revoked certificate until it expires, unless the whole "+
 			"identity is\n"+
 			"revoked and they use the policy filters.")

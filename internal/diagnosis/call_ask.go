@@ -26,18 +26,31 @@ func ParseCall(from, to, cluster string) (*trafficv1.DescribeCallRequest, error)
 		return nil, fmt.Errorf("--from %.80q is not NAMESPACE/POD", from)
 	}
 	q := &trafficv1.DescribeCallRequest{Cluster: cluster, PodNamespace: namespace, Pod: pod}
-	name, digits, hasPort := strings.Cut(to, ":")
+	name, digits, hasPort := strings.Cut(strings.ToLower(to), ":")
 	port, err := strconv.ParseUint(digits, 10, 16)
 	var qualified bool
 	if q.ServiceNamespace, q.Service, qualified = strings.Cut(name, "/"); !qualified {
-		labels := append(strings.Split(name, "."), namespace) // as the client would write a host
-		q.Service, q.ServiceNamespace = labels[0], labels[1]
+		q.ServiceNamespace, q.Service = serviceOfHost(name, namespace)
 	}
 	if q.ServiceNamespace == "" || q.Service == "" || hasPort && (err != nil || port == 0) {
-		return nil, fmt.Errorf("--to %.80q is not [NAMESPACE/]SERVICE[:PORT]", to)
+		return nil, fmt.Errorf("--to %.80q is not [NAMESPACE/]SERVICE[:PORT] or a service's host name; an IP "+
+			"address, a URL or a host outside the cluster cannot be checked", to)
 	}
 	q.Port = uint32(port)
 	return q, nil
+}
+
+// serviceOfHost returns the service that a pod in a namespace reaches by a host name, or empty strings.
+func serviceOfHost(host, from string) (namespace, service string) {
+	switch labels := strings.Split(strings.TrimSuffix(host, "."), "."); {
+	case len(labels) == 1:
+		return from, labels[0]
+	case len(labels) == 2 || labels[2] == "svc":
+		return labels[1], labels[0]
+	case len(labels) > 3 && labels[3] == "svc": // a pod of a headless service
+		return labels[2], labels[1]
+	}
+	return "", ""
 }
 
 // RunCall asks a server about a call, and all servers about its pods. dialErr is the error of adminclient.DialAll, if

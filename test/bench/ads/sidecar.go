@@ -111,7 +111,8 @@ func measureSidecar(ctx context.Context, dir, binary, socket string) {
 	m := parts.Must(parts.ReadMemory(envoys[0].PID()))
 	fmt.Printf("  after calling %d services: %.1f MiB private (target 40), and %.1f MiB of the shared program\n",
 		*called, m.Private/mebibyte, (m.RSS-m.Private)/mebibyte)
-	fmt.Printf("  the server's proxy: %.1f MiB private\n", parts.Must(parts.ReadMemory(envoys[1].PID())).Private/mebibyte)
+	m = parts.Must(parts.ReadMemory(envoys[1].PID()))
+	fmt.Printf("  the server's proxy: %.1f MiB private\n", m.Private/mebibyte)
 }
 
 // serveApplication runs in a new network namespace. It creates a file once it listens.
@@ -131,7 +132,7 @@ func serveApplication(started string) {
 }
 
 // callServices waits for the pod's proxy, and then times requests to n services. Each one is paired with a direct
-// request, so that both see the same load. It also reports the CPU time of the proxies, which depends less on that load.
+// request, so that both see the same load. It also reports the proxies' CPU time, which depends less on load.
 func callServices(n int, proxyPIDs []string) {
 	ready := fmt.Sprintf("http://127.0.0.1:%d/healthz/ready", ads.ReadyPort)
 	for began := time.Now(); parts.Get(context.Background(), ready) != nil; time.Sleep(20 * time.Millisecond) {

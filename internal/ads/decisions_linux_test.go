@@ -318,7 +318,7 @@ func TestDecisionsAreLogged(t *testing.T) {
 
 		c.expectGet(captured, "http://10.96.0.3/", "503")
 		c.expectLine("direction", "outbound", "details", "no_healthy_upstream")
-		c.expectGet(captured, "http://10.96.0.4/", "503")
+		c.expectGet(captured, "http://10.96.0.4/", "closed") // as without the proxies
 		w.web.expectLine("response_code", "503", "upstream_transport_failure_reason", "Connection")
 		c.expectGet(captured, "http://10.96.0.2/", "503")
 		w.web.expectLine("event", "handshake_failed", "client", clientIP)

@@ -118,7 +118,7 @@ func TestNodeRefusesItsOwnNamespaces(t *testing.T) {
 func TestRequestWaitsWithoutAnAgent(t *testing.T) {
 	socket := filepath.Join(t.TempDir(), "s")
 	synctest.Test(t, func(t *testing.T) {
-		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Hour+retryInterval/2) // between two attempts
 		defer cancel()
 		reports := 0
 		err := Request(ctx, socket, Exclusions{}, func(error) { reports++ })

@@ -163,7 +163,7 @@ func TestPassage(t *testing.T) {
 	must(t, err)
 	seed := policytest.Seed(t)
 	for _, c := range []policy.Capability{policy.HTTP, policy.TCP} {
-		t.Run(string(c), func(t *testing.T) {
+		run := func(t *testing.T) {
 			chain := httpChain
 			if c == policy.TCP {
 				chain = tcpChain
@@ -226,7 +226,9 @@ func TestPassage(t *testing.T) {
 			if moved < 100 || states < 3*moved/2 {
 				t.Errorf("too little was tried: %d transitions, %d states", moved, states)
 			}
-		})
+		}
+		// On a real clock, slow evaluation would let a step time out.
+		t.Run(string(c), func(t *testing.T) { synctest.Test(t, run) })
 	}
 }
 

@@ -15,7 +15,7 @@ import (
 
 // RequestIssuer creates a CSR for the next issuer, through the running server or directly in the state.
 func RequestIssuer(ctx context.Context, t Target, fresh bool) (der []byte, err error) {
-	err = t.EitherWay(ctx, func() error {
+	err = t.eitherWay(ctx, keyTimeout, func() error {
 		return t.Settings.withAuthority(ctx, func(c authority.Config, actor string) error {
 			der, err = authority.Request(ctx, c, actor, fresh)
 			return err

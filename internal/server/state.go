@@ -16,13 +16,23 @@ import (
 	"github.com/chancery-project/chancery/internal/server/logs"
 )
 
-// adminTimeout bounds a call to a running server: an import may wait 10 s for agents.
-const adminTimeout = 30 * time.Second
+const (
+	// adminTimeout bounds a call to a running server: an import may wait 10 s for agents.
+	adminTimeout = 30 * time.Second
+	// keyTimeout bounds a call that creates a key. A cloud KMS may refuse a new key for six minutes.
+	keyTimeout = 8 * time.Minute
+)
 
 // EitherWay reads or changes the state through the local server if one is running, and directly otherwise. The socket
 // is probed first, because a shared store has no lock that would reveal a running server.
 func (s *Settings) EitherWay(
 	ctx context.Context, direct func() error, ask func(context.Context, chanceryv1.AdminClient) error,
+) error {
+	return s.eitherWay(ctx, adminTimeout, direct, ask)
+}
+
+func (s *Settings) eitherWay(ctx context.Context, timeout time.Duration,
+	direct func() error, ask func(context.Context, chanceryv1.AdminClient) error,
 ) error {
 	if err := adminsocket.Probe(ctx, s.AdminSocket()); errors.Is(err, adminsocket.ErrDown) || err != nil &&
 		!s.stateStore.Shared() {
@@ -30,7 +40,7 @@ func (s *Settings) EitherWay(
 			return err
 		}
 	}
-	return adminsocket.With(ctx, s.AdminSocket(), adminTimeout, ask)
+	return adminsocket.With(ctx, s.AdminSocket(), timeout, ask)
 }
 
 // Listed returns the public keys of the issuance logs that the authority document lists.

@@ -2,6 +2,7 @@ package server
 
 import (
 	"context"
+	"time"
 
 	"google.golang.org/grpc"
 
@@ -29,10 +30,16 @@ func LoadTarget(file, address string) (Target, error) {
 func (t Target) EitherWay(
 	ctx context.Context, direct func() error, ask func(context.Context, chanceryv1.AdminClient) error,
 ) error {
+	return t.eitherWay(ctx, adminTimeout, direct, ask)
+}
+
+func (t Target) eitherWay(ctx context.Context, timeout time.Duration,
+	direct func() error, ask func(context.Context, chanceryv1.AdminClient) error,
+) error {
 	if t.Address != "" {
-		return adminsocket.With(ctx, t.Address, adminTimeout, ask)
+		return adminsocket.With(ctx, t.Address, timeout, ask)
 	}
-	return t.Settings.EitherWay(ctx, direct, ask)
+	return t.Settings.eitherWay(ctx, timeout, direct, ask)
 }
 
 // Operator calls f with a client for the server at the target's address.

@@ -1,0 +1,36 @@
+package server
+
+import (
+	"context"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/internal/adminsocket"
+)
+
+// deadlineAdmin answers a request for an issuer with the time that its caller allows.
+type deadlineAdmin struct {
+	chanceryv1.UnimplementedAdminServer
+}
+
+func (deadlineAdmin) RequestIssuer(
+	ctx context.Context, _ *chanceryv1.RequestIssuerRequest,
+) (*chanceryv1.RequestIssuerResponse, error) {
+	deadline, _ := ctx.Deadline()
+	return &chanceryv1.RequestIssuerResponse{Request: []byte(time.Until(deadline).String())}, nil
+}
+
+func TestIssuerRequestOutwaitsACloudKMS(t *testing.T) {
+	socket := filepath.Join(t.TempDir(), "s")
+	l, err := adminsocket.Listen(socket)
+	if err != nil {
+		t.Fatal(err)
+	}
+	go adminsocket.Serve(t.Context(), l, deadlineAdmin{})
+	answer, err := RequestIssuer(t.Context(), Target{Address: socket}, false)
+	if allowed, _ := time.ParseDuration(string(answer)); err != nil || allowed <= 6*time.Minute {
+		t.Errorf("the call may take %s: %v", answer, err)
+	}
+}

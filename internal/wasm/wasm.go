@@ -30,21 +30,44 @@ func Constant(n int) Code {
 	return append(Code{0x41}, digits...)
 }
 
-// Instructions on parameters, locals and values. Comparisons are unsigned.
+// Get reads a parameter or local.
+func Get(local byte) Code { return Code{0x20, local} }
 
-func Get(local byte) Code             { return Code{0x20, local} }
+// Set writes a parameter or local.
 func Set(local byte, value Code) Code { return slices.Concat(value, Code{0x21, local}) }
-func Drop(value Code) Code            { return slices.Concat(value, Code{0x1a}) }
-func Exit(value Code) Code            { return slices.Concat(value, Code{0x0f}) }
-func IsZero(a Code) Code              { return slices.Concat(a, Code{0x45}) }
-func Equal(a, b Code) Code            { return slices.Concat(a, b, Code{0x46}) }
-func Less(a, b Code) Code             { return slices.Concat(a, b, Code{0x49}) }
-func Add(a, b Code) Code              { return slices.Concat(a, b, Code{0x6a}) }
-func Subtract(a, b Code) Code         { return slices.Concat(a, b, Code{0x6b}) }
-func Multiply(a, b Code) Code         { return slices.Concat(a, b, Code{0x6c}) }
-func Remainder(a, b Code) Code        { return slices.Concat(a, b, Code{0x70}) }
-func And(a, b Code) Code              { return slices.Concat(a, b, Code{0x71}) }
-func Or(a, b Code) Code               { return slices.Concat(a, b, Code{0x72}) }
+
+// Drop discards a value.
+func Drop(value Code) Code { return slices.Concat(value, Code{0x1a}) }
+
+// Exit returns a value from the function.
+func Exit(value Code) Code { return slices.Concat(value, Code{0x0f}) }
+
+// IsZero yields 1 if a is zero, and otherwise 0.
+func IsZero(a Code) Code { return slices.Concat(a, Code{0x45}) }
+
+// Equal yields 1 if a equals b.
+func Equal(a, b Code) Code { return slices.Concat(a, b, Code{0x46}) }
+
+// Less yields 1 if a is less than b, both unsigned.
+func Less(a, b Code) Code { return slices.Concat(a, b, Code{0x49}) }
+
+// Add yields a + b.
+func Add(a, b Code) Code { return slices.Concat(a, b, Code{0x6a}) }
+
+// Subtract yields a - b.
+func Subtract(a, b Code) Code { return slices.Concat(a, b, Code{0x6b}) }
+
+// Multiply yields a * b.
+func Multiply(a, b Code) Code { return slices.Concat(a, b, Code{0x6c}) }
+
+// Remainder yields a % b, both unsigned.
+func Remainder(a, b Code) Code { return slices.Concat(a, b, Code{0x70}) }
+
+// And yields a & b.
+func And(a, b Code) Code { return slices.Concat(a, b, Code{0x71}) }
+
+// Or yields a | b.
+func Or(a, b Code) Code { return slices.Concat(a, b, Code{0x72}) }
 
 // Load reads one byte.
 func Load(base int, index Code) Code { return slices.Concat(index, Code{0x2d, 0}, unsigned(base)) }

@@ -45,6 +45,7 @@ func TestEveryReportHasJSONOutput(t *testing.T) {
 		"bootstrap backup":  "run by the Helm chart; its output is a container log",
 		"bootstrap init":    "run by the Helm chart; its output is a container log",
 		"proxy capture":     "run by an injected init container; prints nothing",
+		"proxy drain":       "logs until it is stopped; has --log-format json",
 		"proxy probes":      "logs until it is stopped; has --log-format json",
 		"bootstrap prepare": "run by the Helm chart; its output is a container log",
 		"ui":                "serves a web console until it is stopped",

@@ -12,7 +12,7 @@ import (
 	"github.com/chancery-project/chancery/internal/registry"
 )
 
-// Every agent and proxy holds every destination, so each namespace has a budget of its own. There is no shared total.
+// An agent may need every destination, so each namespace has a budget of its own. There is no shared total.
 const (
 	// maxListeners limits a namespace's Service ports and the ports of its headless endpoints. Each is a listener and a
 	// cluster in every proxy.

@@ -97,6 +97,7 @@ func (s *Settings) Open(env Env) (*Controller, error) {
 	if c.injection, err = s.injection.open(env.Webhook); err != nil {
 		return nil, err
 	}
+	c.derived.usage.declare(env.Metrics)
 	env.Metrics.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "chancery_mesh_invalid_objects",
 		Help: "Objects of the service registry that are invalid, over a limit or in conflict.",

@@ -92,6 +92,7 @@ type derivation struct {
 	budgets   map[string]*budget // by namespace
 	domains   []trust.Domain     // of the pods' identities
 
+	usage  budgetUsage
 	rules  atomic.Pointer[destinationrule.Index]
 	found  sync.Map // []finding by the registry.Name of a Service
 	unsent sync.Map // a message by the name of each destination that closeEncoded replaced
@@ -126,6 +127,7 @@ func (c *Controller) derive(changes registry.Changes, all bool) map[string]*mesh
 	for namespace, names := range byNamespace {
 		c.deriveNamespace(namespace, names, next)
 	}
+	d.usage.measure(d.budgets, byNamespace)
 	c.derivePods(changes.Addresses, allPods, next)
 	return next
 }

@@ -98,6 +98,7 @@ type budget struct {
 	// oversized counts the Services that exceed maxServiceBytes. limited is set while any Service is closed.
 	oversized int
 	limited   bool
+	largest   int // encoded bytes of one Service; see budgetUsage
 }
 
 // set replaces or, with nil, removes an account.

@@ -28,7 +28,8 @@ func TestLargeSecretsAreNotCopiedForEachStream(t *testing.T) {
 		if err != nil || proto.Unmarshal(parts.Materialize(), got) != nil || !proto.Equal(got, want) {
 			t.Errorf("%T changed: %v", want, err)
 		}
-		if !slices.ContainsFunc(parts, func(b mem.Buffer) bool { return b.Len() > 0 && &b.ReadOnlyData()[0] == &large.Value[0] }) {
+		shared := func(b mem.Buffer) bool { return b.Len() > 0 && &b.ReadOnlyData()[0] == &large.Value[0] }
+		if !slices.ContainsFunc(parts, shared) {
 			t.Errorf("%T has a copy", want)
 		}
 	}

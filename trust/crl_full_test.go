@@ -30,7 +30,8 @@ func TestFullCRLs(t *testing.T) {
 	if short.Check(leaf) != nil || !bytes.Equal(block.Bytes, full) || !both.Are(short.DER()) {
 		t.Error("PEM should have the full CRL, and DER and the original set the short one")
 	}
-	if both.Equal(short) || both.Says(short) || !both.FullAre([][]byte{full}) || both.FullAre(nil) || !short.FullAre(nil) {
+	if both.Equal(short) || both.Says(short) || !both.FullAre([][]byte{full}) ||
+		both.FullAre(nil) || !short.FullAre(nil) {
 		t.Error("the full CRL makes no difference")
 	}
 	changed := bytes.Replace(full, []byte("261130090000Z"), []byte("261130090001Z"), 1)

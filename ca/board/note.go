@@ -75,8 +75,8 @@ func (n *Note) says(o *Note) bool {
 func (n *Note) means(o *Note) bool {
 	return n.Format == o.Format && n.LogID == o.LogID && n.Acknowledged == o.Acknowledged && n.Resolved == o.Resolved &&
 		n.Omitted == o.Omitted &&
-		n.Evidence.Goal.Equal(o.Evidence.Goal) && (identical(n.Revoked, o.Revoked) || slices.Equal(n.Revoked, o.Revoked)) &&
-		(n.packing() == nil) == (o.packing() == nil)
+		n.Evidence.Goal.Equal(o.Evidence.Goal) && (n.packing() == nil) == (o.packing() == nil) &&
+		(identical(n.Revoked, o.Revoked) || slices.Equal(n.Revoked, o.Revoked))
 }
 
 // version of the encoding. Version 1 had no evidence, and is read as empty evidence.

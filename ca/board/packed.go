@@ -177,7 +177,7 @@ func (p *packing) append(b []byte, s *keys.Sealer) []byte {
 
 var errMalformed = errors.New("it is malformed")
 
-// packed reads the rest of a note of packedVersion. If that is the same as in known, which may be nil, it returns known.
+// packed reads the rest of a note of packedVersion. It returns known, which may be nil, if that is the same.
 func (r *reader) packed(s *keys.Sealer, known *packing) (*packing, error) {
 	key, err := s.Open(r.take(int(r.number(packedOverhead))), keyContext)
 	if err != nil || r.bad || len(key) != len(serials.Key{}) {

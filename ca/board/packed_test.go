@@ -23,7 +23,8 @@ func issued(n, every int) (all []Revoked) {
 			if s.Next(serial[4:]); r.IntN(every) == 0 {
 				i++
 				expiry := 1_800_000_000 + int64(len(all)*86400/n+3600*r.IntN(3))
-				all = append(all, Revoked{hex.EncodeToString(serial), time.Unix(expiry, 0).UTC(), "00000000000000aa", "cc"})
+				all = append(all,
+					Revoked{hex.EncodeToString(serial), time.Unix(expiry, 0).UTC(), "00000000000000aa", "cc"})
 			}
 		}
 	}
@@ -38,7 +39,8 @@ func TestPackedListFitsKubernetes(t *testing.T) {
 	}
 	sealer := newSealer(t)
 	for _, every := range []int{1, 3} {
-		all := slices.SortedFunc(slices.Values(append(issued(n, every), many(50, 2)...)), compare) // also of an earlier release
+		all := append(issued(n, every), many(50, 2)...) // also of an earlier release
+		slices.SortFunc(all, compare)
 		shared, note := pack(slices.Clone(all), serialKey, room), sample()
 		note.Share(shared)
 		data := must(note.encode(sealer, td))

@@ -25,8 +25,8 @@ func (r *replica) seed(n int) {
 		for range min(n, 1000) {
 			r.log.NextSerial(serial[4:])
 			records = append(records, audit.Record{
-				Time: time.Now(), Event: audit.Intent, Serial: hex.EncodeToString(serial), SPIFFEID: web, Profile: "workload",
-				Issuer: issuer, NotAfter: &expiry,
+				Time: time.Now(), Event: audit.Intent, Serial: hex.EncodeToString(serial), SPIFFEID: web,
+				Profile: "workload", Issuer: issuer, NotAfter: &expiry,
 			})
 		}
 		must(0, r.issuance.Write(records))
@@ -41,7 +41,8 @@ func (r *replica) agentCRLs() *trust.CRLs {
 	for _, der := range l.Issuers {
 		issuers = append(issuers, must(x509.ParseCertificate(der)))
 	}
-	return must(must(trust.NewCRLs(l.Bundle, l.CRLs, issuers, time.Now())).WithFull(l.Bundle, l.FullCRLs, issuers, time.Now()))
+	short := must(trust.NewCRLs(l.Bundle, l.CRLs, issuers, time.Now()))
+	return must(short.WithFull(l.Bundle, l.FullCRLs, issuers, time.Now()))
 }
 
 // Beside an older replica the CRLs stay as that one can reproduce them, and the gap is reported. Its upgrade closes it.

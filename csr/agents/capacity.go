@@ -19,7 +19,8 @@ var limitName = regexp.MustCompile(`^[a-z][a-z0-9_]{0,63}$`)
 // validLimits copies the well-formed limits of a report.
 func validLimits(reported []*chanceryv1.Capacity) (all []*chanceryv1.Capacity) {
 	for _, c := range reported[:min(len(reported), maxNearLimits)] {
-		if u := (capacity.Usage{Used: c.GetUsed(), Limit: c.GetLimit()}); u.Near() && limitName.MatchString(c.GetName()) {
+		u := capacity.Usage{Used: c.GetUsed(), Limit: c.GetLimit()}
+		if u.Near() && limitName.MatchString(c.GetName()) {
 			all = append(all, &chanceryv1.Capacity{Name: c.GetName(), Used: u.Used, Limit: u.Limit})
 		}
 	}

@@ -209,8 +209,9 @@ func (j *journal) maintain() {
 	}
 }
 
-// compact replaces the file with the current consumers. Records that are added meanwhile follow them, and applying those
-// again is harmless. The caller holds writing, which is released while the bulk is written, so that issuance goes on.
+// compact replaces the file with the current consumers. Records that are added meanwhile follow them, and applying
+// those again is harmless. The caller holds writing, which is released while the bulk is written, so that issuance
+// goes on.
 func (j *journal) compact() {
 	j.compacting = true
 	j.writing.Unlock()

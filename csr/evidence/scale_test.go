@@ -105,7 +105,8 @@ func TestD2ManyClientsSurviveARestartAndACrash(t *testing.T) {
 		sleep(time.Second)
 		runtime.GC()
 		runtime.ReadMemStats(&after)
-		t.Logf("%d bytes of memory and %d of journal for each client", (after.HeapAlloc-before.HeapAlloc)/uint64(clients),
+		t.Logf("%d bytes of memory and %d of journal for each client",
+			(after.HeapAlloc-before.HeapAlloc)/uint64(clients),
 			must(os.Stat(filepath.Join(dir, "journal"))).Size()/int64(clients))
 		r.kill()
 		r = w.start("a", files)

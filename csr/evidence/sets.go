@@ -180,7 +180,8 @@ func (l *Ledger) sets(now time.Time) (out sets) {
 				out.Behind = append(out.Behind, board.Behind{Consumer: consumer, Until: time.Unix(int64(v.until), 0).UTC(), Here: v.here})
 				if v.why != "" && len(sample) < board.MaxBehind || len(sample) < 10*board.MaxSample {
 					why := cmp.Or(v.why, e.judge(&a, true).why)
-					sample = append(sample, board.Laggard{Consumer: consumer, Name: e.title(), Why: shorten(why, board.MaxWhy)})
+					sample = append(sample,
+						board.Laggard{Consumer: consumer, Name: e.title(), Why: shorten(why, board.MaxWhy)})
 				}
 				out.ask = out.ask || e.mayClear(&a)
 			default:

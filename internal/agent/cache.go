@@ -132,7 +132,9 @@ func sumOf(crls [][]byte) []byte {
 func (c *svidCache) loadFull(sum []byte) ([][]byte, error) {
 	u := new(chanceryv1.SyncUpdate)
 	if sum != nil {
-		c.full.Read(maxCache, func(data []byte) error { return proto.Unmarshal(bytes.TrimSuffix(data, []byte("\n")), u) })
+		c.full.Read(maxCache, func(data []byte) error {
+			return proto.Unmarshal(bytes.TrimSuffix(data, []byte("\n")), u)
+		})
 	}
 	if !bytes.Equal(sumOf(u.GetFullCrls()), sum) {
 		return nil, fmt.Errorf("%s does not have the CRLs that belong to it", c.full.Path)

@@ -41,7 +41,8 @@ func TestD13RevokeAFleet(t *testing.T) {
 			issuing.WaitReady(t)
 
 			m.api = m.member(ns, "api", "node-a")
-			m.inbound = StartServerEnvoy(t, EnvoyConfig{Name: "inbound", SDSSocket: m.api.agent.Socket, Upstream: StartEcho(t)})
+			m.inbound = StartServerEnvoy(t,
+				EnvoyConfig{Name: "inbound", SDSSocket: m.api.agent.Socket, Upstream: StartEcho(t)})
 			m.inbound.WaitReady(t, time.Minute)
 			good, bad, old := m.client(ns, "good"), m.client(ns, "bad"), m.member(ns, "old", "node-a").agent
 			old.Kill()
@@ -79,7 +80,8 @@ func TestD13RevokeAFleet(t *testing.T) {
 				t.Error(list)
 			}
 			for i, s := range f.servers {
-				t.Logf("server %d: %q %q", i, s.Metric(t, "process_resident_memory"), s.Metric(t, "chancery_capacity_used{name=\"revo"))
+				t.Logf("server %d: %q %q", i, s.Metric(t, "process_resident_memory"),
+					s.Metric(t, "chancery_capacity_used{name=\"revo"))
 			}
 		})
 	}
@@ -100,7 +102,8 @@ func seedLog(t *testing.T, dir string, n int, serial, issuer []byte) {
 			sequence.Next(next[4:])
 			records[j] = audit.Record{
 				Time: time.Now(), Event: audit.Intent, Serial: hex.EncodeToString(next), Profile: "workload",
-				SPIFFEID: fmt.Sprintf("spiffe://%s/ns/a/sa/b%d", trustDomain, i%10_000), Issuer: hex.EncodeToString(issuer),
+				SPIFFEID: fmt.Sprintf("spiffe://%s/ns/a/sa/b%d", trustDomain, i%10_000),
+				Issuer:   hex.EncodeToString(issuer),
 				NotAfter: new(time.Now().Add(time.Hour + time.Duration(i)*200*time.Millisecond)),
 			}
 			i++

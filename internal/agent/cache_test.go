@@ -1,0 +1,34 @@
+package agent
+
+import (
+	"log/slog"
+	"os"
+	"path/filepath"
+	"reflect"
+	"testing"
+
+	"github.com/chancery-project/chancery/api/chanceryv1"
+)
+
+func TestFullCRLsAreCachedInTheirOwnFile(t *testing.T) {
+	dir := t.TempDir()
+	config := &CacheConfig{File: filepath.Join(dir, "cache"), KeyFile: filepath.Join(dir, "key")}
+	c, err := openCache(config, slog.New(slog.DiscardHandler))
+	if err != nil {
+		t.Fatal(err)
+	}
+	c.entries = func() ([]cacheEntry, <-chan struct{}) { return nil, nil }
+	full := [][]byte{append(make([]byte, 1<<16), '\n')}
+	c.setUpdate(&chanceryv1.SyncUpdate{Crls: [][]byte{{1}}, FullCrls: full})
+	sum := c.fullSum
+	if got, err := c.loadFull(sum); err != nil || !reflect.DeepEqual(got, full) {
+		t.Errorf("read %d CRLs, %v", len(got), err)
+	}
+	if info, err := os.Stat(config.File); err != nil || info.Size() > 1<<10 {
+		t.Errorf("the file that is written with each SVID: %v, %v", info, err)
+	}
+	c.setUpdate(&chanceryv1.SyncUpdate{Crls: [][]byte{{2}}})
+	if _, err := c.loadFull(sum); err == nil {
+		t.Error("a cache is accepted without its full CRLs")
+	}
+}

@@ -99,14 +99,15 @@ func (l *Log) sizeOf(name string) (bytes int64) {
 func (l *Log) Usage(now time.Time) (total, expired int64, err error) {
 	l.maintaining.Lock()
 	defer l.maintaining.Unlock()
-	err = filepath.WalkDir(l.disk.dir, func(_ string, e fs.DirEntry, err error) error {
+	dir := l.disk.dir + string(filepath.Separator) // it may be a symbolic link
+	err = filepath.WalkDir(dir, func(_ string, e fs.DirEntry, err error) error {
 		if err == nil && !e.IsDir() {
 			var info fs.FileInfo
 			if info, err = e.Info(); err == nil {
 				total += info.Size()
 			}
 		}
-		if errors.Is(err, fs.ErrNotExist) { // a partial tile that was replaced
+		if errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrPermission) { // a replaced tile, or lost+found
 			return nil
 		}
 		return err

@@ -176,6 +176,12 @@ func (l *Ledger) Acknowledge(ctx context.Context, version, since uint64, goal do
 	if len(goal.Leave) > board.MaxLeave {
 		return errors.New("too many issuers are being retired at once")
 	}
+	// Between rotations no gate reads the sets, so an enrollment need not cost a pass over all consumers.
+	idle := l.since == 0 && since == 0 && l.goal.IsZero() && goal.IsZero()
+	if l.acknowledged && idle && now.Sub(l.made) < again {
+		b.Own(func(n *board.Note) { n.Acknowledged = version })
+		return nil
+	}
 	if !l.acknowledged || !l.goal.Equal(goal) || l.since != since {
 		l.phase = phase{true, goal, since}
 		l.pointed, l.changed, l.window = map[uint64]time.Time{}, nil, window{}

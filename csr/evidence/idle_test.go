@@ -1,0 +1,27 @@
+package evidence_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/chancery-project/chancery/ca/document"
+)
+
+// Each enrollment makes a new version of the document.
+func TestVersionsBetweenRotationsCostNoPassOverConsumers(t *testing.T) {
+	inTown(t, func(w *town) {
+		r := w.start("a")
+		for version := range uint64(3) {
+			r.ToClient(pod(int(version)), leaf(i1, 1, time.Hour))
+			if err := r.Acknowledge(t.Context(), version+1, 0, document.Goal{}); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if n := r.board.Mine(); n.Acknowledged != 3 || n.Evidence.Total != 1 {
+			t.Errorf("version %d is acknowledged, with %d consumers counted", n.Acknowledged, n.Evidence.Total)
+		}
+		r.acknowledge(4, trusts)
+		sleep(2 * time.Second)
+		r.expect("when a rotation starts", 3, 0)
+	})
+}

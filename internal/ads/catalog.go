@@ -121,21 +121,7 @@ func (c *catalog) apply(u feed.Update[*mesh.Resource]) {
 		c.cluster.Store(anyCluster(u.Put))
 	}
 	if u.Full {
-		for name := range c.destinations {
-			if u.Put[name] == nil {
-				u.Removed = append(u.Removed, name)
-			}
-		}
-		for key := range c.coverage {
-			if u.Put[key] == nil {
-				u.Removed = append(u.Removed, key)
-			}
-		}
-		for a := range c.pods {
-			if key := a.Key(); u.Put[key] == nil {
-				u.Removed = append(u.Removed, key)
-			}
-		}
+		u.Removed = append(u.Removed, c.missingFrom(u.Put)...)
 	}
 	// A server that does not know the node sends none, and the agent has not moved.
 	if r := u.Put[mesh.NodeKey]; r != nil && r.Node != c.node {
@@ -198,6 +184,25 @@ func (c *catalog) apply(u feed.Update[*mesh.Resource]) {
 	}
 	c.ranges.settle()
 	c.entries.Apply(put, removed)
+}
+
+// missingFrom returns the keys of what the catalog has and a whole table lacks. The caller holds mu.
+func (c *catalog) missingFrom(table map[string]*mesh.Resource) (keys []string) {
+	check := func(key string) {
+		if table[key] == nil {
+			keys = append(keys, key)
+		}
+	}
+	for name := range c.destinations {
+		check(name)
+	}
+	for key := range c.coverage {
+		check(key)
+	}
+	for a := range c.pods {
+		check(a.Key())
+	}
+	return keys
 }
 
 // known reports whether a server has sent the table. From then on, there are always settings.

@@ -109,6 +109,12 @@ func measure(ctx context.Context, binary, dir, state string, n int) error {
 	if err != nil {
 		return err
 	}
+	return measureCalls(ctx, binary, config, server, fleet, meter)
+}
+
+// measureCalls prints the cost of each kind of call to a server whose agents are connected.
+func measureCalls(ctx context.Context, binary, config string, server *parts.Process, fleet *fleet, meter *meter) error {
+	dir := filepath.Dir(config)
 	conn, err := adminclient.Dial(ctx, filepath.Join(dir, "admin.sock"))
 	if err != nil {
 		return err

@@ -49,11 +49,12 @@ func entriesOf(issuer string, lists ...[]entry) (out []entry) {
 	return out
 }
 
-// outdated returns the live replicas that can read neither packed lists nor a listing beyond MaxEntries. Caller holds
-// mu.
+// outdated returns the live replicas that can read neither packed lists nor a listing beyond MaxEntries. One without a
+// known status record does not count, or each start of a replica would take certificates off the CRLs. An older one
+// writes its record before it takes a CRL number. Caller holds mu.
 func (m *Manager) outdated(doc *authority.Document) (names []string) {
 	for _, l := range m.others(doc) {
-		if n := m.statusOf(l); l.DeclaredDead == nil && (n == nil || n.Format < board.PackedFormat) {
+		if n := m.statusOf(l); l.DeclaredDead == nil && n != nil && n.Format < board.PackedFormat {
 			names = append(names, nameOf(l))
 		}
 	}

@@ -101,4 +101,16 @@ func TestD13FleetWideRevocationThroughAnUpgrade(t *testing.T) {
 	if full := must(x509.ParseRevocationList(b.last.Load().FullCRLs[0])); len(full.RevokedCertificateEntries) != n+1 {
 		t.Errorf("the full CRL has %d entries", len(full.RevokedCertificateEntries))
 	}
+
+	// Neither a replica that has read no status record yet, nor one that has written none, takes entries off the CRLs.
+	a.end()
+	a = f.open("a")
+	must(0, a.manager.Refresh(t.Context()))
+	if raw := must(f.shop.Notes(t.Context()))["a"]; raw[0] == 2 {
+		t.Error("after a restart, the status record omits revoked certificates")
+	}
+	f.open("c")
+	if refresh(a); a.agentCRLs().Check(last) == nil {
+		t.Error("a revocation is lost while a replica joins")
+	}
 }

@@ -221,3 +221,9 @@ func nodeItems(o Origin) []meshItem {
 	node, _ := json.Marshal(mesh.Resource{Node: o.Node}) // a string cannot fail
 	return []meshItem{{key: mesh.NodeKey, value: node}}
 }
+
+// surcharge returns how many further messages an interest counts as. Its topics are applied under a lock that all
+// streams share, so a stream may send the largest one only about once a second.
+func surcharge(in *chanceryv1.MeshInterest) int {
+	return min(interestBurst, (len(in.GetAdd())+len(in.GetRemove()))*interestBurst/mesh.MaxTopics)
+}

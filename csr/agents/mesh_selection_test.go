@@ -32,6 +32,15 @@ func TestMeshInterestsAreChecked(t *testing.T) {
 	}
 }
 
+func TestLargeMeshInterestsCountAsSeveral(t *testing.T) {
+	for topics, want := range map[int]int{1: 0, 100: 0, mesh.MaxTopics / 2: interestRate, mesh.MaxTopics: interestBurst} {
+		all := addressTopics(topics)
+		if got := surcharge(&chanceryv1.MeshInterest{Add: all, Remove: all}); got != want {
+			t.Errorf("%d topics added and removed: %d more messages, want %d", topics, got, want)
+		}
+	}
+}
+
 func TestMeshSelectionsAreBoundedAndWokenOnlyForTheirTopics(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var table feed.Table[[]byte]

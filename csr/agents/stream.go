@@ -191,6 +191,7 @@ func (h *Hub) receive(s *stream, consumers *evidence.Stream, g grpc.ServerStream
 			if err := h.takeInterest(s, m); err != nil {
 				return err
 			}
+			interests.ReserveN(time.Now(), surcharge(m.GetMeshInterest()))
 			pace = interests
 			continue
 		}

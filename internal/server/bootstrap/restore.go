@@ -161,6 +161,7 @@ func writeRestored(
 	}
 	if damaged {
 		fmt.Fprintln(out, "The stored machines and registrations were damaged; those of the backup replace them.")
+		fmt.Fprintln(out, "Repeat the evictions and deletions made after the backup.")
 	}
 	for _, what := range kept {
 		fmt.Fprintf(out, "  kept: %s\n", what)

@@ -2,12 +2,19 @@ package board
 
 import (
 	"context"
+	"errors"
 	"fmt"
 )
 
 // Reseal prepares the notes for the removal of all sealing keys but the primary one. It rewrites the notes of replicas
 // that are not in live, and fails if a live replica still uses another key.
 func (b *Board) Reseal(ctx context.Context, live []string) error {
+	b.mu.Lock()
+	ready := b.ready
+	b.mu.Unlock()
+	if !ready { // the stored note is still that of the previous process
+		return errors.New("this server has just started and is still reading its logs; try again shortly")
+	}
 	if err := b.Write(ctx); err != nil {
 		return err
 	}
@@ -19,8 +26,8 @@ func (b *Board) Reseal(ctx context.Context, live []string) error {
 	for _, name := range live {
 		if _, err := decode(all[name], sealer.Primary(), td, name); err != nil {
 			return fmt.Errorf(
-				"replica %s does not use this server's primary sealing key; restart it with the same key file, or "+
-					"forget it if it is gone", name)
+				"replica %s does not use this server's primary sealing key; restart it with the same key file, try "+
+					"again if it has just started, or forget it if it is gone", name)
 		}
 		delete(all, name)
 	}

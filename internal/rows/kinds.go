@@ -249,3 +249,15 @@ func (k Kind[T]) Len(t *Table) int {
 	defer t.mu.RUnlock()
 	return t.state.counts[k.prefix]
 }
+
+// MostWithOneTag returns the largest number of entries that share a tag. It visits every tag.
+func (k Kind[T]) MostWithOneTag(t *Table) (most int) {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	for _, tagged := range t.state.byTag {
+		if len(tagged) > most && strings.HasPrefix(tagged[0].Key, k.prefix) {
+			most = len(tagged)
+		}
+	}
+	return most
+}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"maps"
 	"math/rand/v2"
 	"slices"
@@ -42,6 +43,20 @@ func TestMigrationSurvivesACrashAtEachStep(t *testing.T) {
 		if !crashed && step != 8 {
 			t.Errorf("the migration has %d steps", step)
 		}
+	}
+}
+
+func TestEachRunningReplicaLogsTheMoveOnce(t *testing.T) {
+	c := newCluster(t, fleet(fewRows+1, 10))
+	a, b := c.open("a"), c.open("b")
+	var log strings.Builder
+	a.config.Logger = slog.New(slog.NewTextHandler(&log, nil))
+	b.config.Logger = a.config.Logger
+	a.flush()
+	b.evict("vm1")
+	a.flush()
+	if strings.Count(log.String(), "older servers can no longer read the state\" format=7") != 2 {
+		t.Error(log.String())
 	}
 }
 

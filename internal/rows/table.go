@@ -85,6 +85,10 @@ func (t *Table) prepare(ctx context.Context, d *document.Document) (adopt func()
 		}
 	}
 	return func() {
+		if old := t.state.doc; old != nil && old.Rows == nil && d.Rows != nil {
+			t.config.Logger.Info("machines and registrations moved to rows; older servers can no longer read the state",
+				"format", d.Format)
+		}
 		t.mu.Lock()
 		defer t.mu.Unlock()
 		t.state.doc, t.state.shards = d, shards

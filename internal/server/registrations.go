@@ -2,6 +2,7 @@ package server
 
 import (
 	"github.com/chancery-project/chancery/internal/adminsocket"
+	"github.com/chancery-project/chancery/internal/capacity"
 	"github.com/chancery-project/chancery/internal/server/registrations"
 )
 
@@ -11,5 +12,6 @@ func (s *Server) openRegistrations() *registrations.Registry {
 		Rows: s.rows, Domain: s.authority.Domain(), Profile: s.settings.profile, Log: s.log,
 		ActorOf: adminsocket.ActorOf, Note: s.notes.Note,
 	})
+	capacity.Declare(s.registry, "registrations_per_target", s.registrations.Usage)
 	return s.registrations
 }

@@ -66,6 +66,11 @@ func New(c Config) *Registry {
 	return g
 }
 
+// Usage returns the number of registrations of the machine name or group that has the most, and their limit.
+func (g *Registry) Usage() (used, limit int64) {
+	return int64(rows.Registrations.MostWithOneTag(g.config.Rows)), maxPerTarget
+}
+
 // targetsOf returns the tags of a machine's registrations. m is nil if no machine of that name is enrolled.
 func targetsOf(name string, m *document.Machine) []rows.Tag {
 	if m == nil || m.Group == "" {

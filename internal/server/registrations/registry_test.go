@@ -258,6 +258,25 @@ func (f *fixture) fill(n int, machine string) {
 	})
 }
 
+func TestUsageIsThatOfTheFullestMachineOrGroup(t *testing.T) {
+	f := newFixture(t)
+	expect := func(want int64) {
+		t.Helper()
+		if used, limit := f.Usage(); used != want || limit != 400 {
+			t.Errorf("%d of %d are used, want %d of 400", used, limit, want)
+		}
+	}
+	expect(0) // the machines of a group do not count
+	f.create("/x", "", "web")
+	f.create("/y", "", "web")
+	f.create("/z", "a", "")
+	expect(2)
+	f.fill(280, "c")
+	expect(280)
+	must(f.DeleteRegistration(t.Context(), &pb.DeleteRegistrationRequest{Id: "0"}))
+	expect(279)
+}
+
 func TestAChangeWakesOnlyTheMachinesThatItConcerns(t *testing.T) {
 	f := newFixture(t)
 	f.fill(100, "elsewhere")

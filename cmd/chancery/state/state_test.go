@@ -248,6 +248,22 @@ func TestImportRefuses(t *testing.T) {
 	}
 }
 
+func TestImportSparesTheMarkThatAServerIsWriting(t *testing.T) {
+	s, exported := made(t)
+	unfinished := s.Place().Mark() + ".new"
+	if err := os.WriteFile(unfinished, []byte("{"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	ask := sure
+	ask.confirm = s.TrustDomain
+	if err := restore(t.Context(), s, exported, ask, t.Output()); err != nil {
+		t.Fatal(err)
+	}
+	if data, err := os.ReadFile(unfinished); string(data) != "{" {
+		t.Errorf("the server's file has %q: %v", data, err)
+	}
+}
+
 // TestD9ImportOverAnotherDocument: over a newer or an older one it goes above all that was seen, and says what is lost.
 func TestD9ImportOverAnotherDocument(t *testing.T) {
 	s, exported := made(t)

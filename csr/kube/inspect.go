@@ -26,7 +26,7 @@ func (c *Cluster) Pods() []PodRef {
 		return nil
 	}
 	c.pods.mu.RLock()
-	pods := slices.AppendSeq(make([]*pod, 0, len(c.pods.byHash)), maps.Values(c.pods.byHash))
+	pods := slices.AppendSeq(make([]*pod, 0, c.pods.byHash.Len()), c.pods.byHash.All())
 	c.pods.mu.RUnlock()
 	refs := make([]PodRef, len(pods))
 	for i, p := range pods {
@@ -42,7 +42,7 @@ func (c *Cluster) PodByHash(hash []byte) (_ PodRef, found bool) {
 	}
 	c.pods.mu.RLock()
 	defer c.pods.mu.RUnlock()
-	if p := c.pods.byHash[podHash(hash)]; p != nil {
+	if p := c.pods.byHash.Get(podHash(hash)); p != nil {
 		return p.ref(), true
 	}
 	return PodRef{}, false

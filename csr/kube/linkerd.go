@@ -174,7 +174,7 @@ func (c *Cluster) LinkerdHolders() ([]publish.Holder, error) {
 	}
 	w.mu.RLock()
 	defer w.mu.RUnlock()
-	for _, p := range w.byHash {
+	for p := range w.byHash.All() {
 		if !p.alive(now) {
 			continue
 		}
@@ -201,7 +201,7 @@ func (c *Cluster) ShowsRoots(hash []byte) bool {
 	roots, _ := w.linkerd.configMap()
 	w.mu.RLock()
 	defer w.mu.RUnlock()
-	p := w.byHash[podHash(hash)]
+	p := w.byHash.Get(podHash(hash))
 	return p != nil && p.alive(time.Now()) &&
 		slices.ContainsFunc(p.proxies(), func(x podwatch.Proxy) bool { return x.Roots != nil || roots != nil })
 }

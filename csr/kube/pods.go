@@ -10,6 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/chancery-project/chancery/csr"
+	"github.com/chancery-project/chancery/internal/keyed"
 	"github.com/chancery-project/chancery/internal/podwatch"
 	"github.com/chancery-project/chancery/internal/text"
 )
@@ -63,7 +64,7 @@ type podWatch struct {
 	nodeAgents bool // the cluster has some
 
 	mu     sync.RWMutex // guards the rest
-	byHash map[podHash]*pod
+	byHash *keyed.Set[podHash, pod]
 	byNode map[string]*nodeIndex // without pods that have no node yet
 	gone   map[podHash]struct{}  // pods that were seen and are no more; UIDs do not come back
 	ring   []podHash             // the same in order of their end, as a ring
@@ -73,7 +74,7 @@ type podWatch struct {
 func newPodWatch(cluster string, client *Client, log *slog.Logger) *podWatch {
 	w := &podWatch{
 		cluster: cluster, logger: log, maxOutage: DefaultMaxOutage, byNode: map[string]*nodeIndex{},
-		byHash: map[podHash]*pod{}, gone: map[podHash]struct{}{},
+		byHash: keyed.New(func(p *pod) podHash { return p.Hash }), gone: map[podHash]struct{}{},
 	}
 	w.shared = podwatch.New(podwatch.Config{
 		Client: client.pods, Logger: log, Changed: w.apply, Hash: func(uid string) [16]byte { return w.hashOf(uid) },
@@ -107,7 +108,7 @@ func (w *podWatch) missing(now time.Time) string {
 func (w *podWatch) size() int {
 	w.mu.RLock()
 	defer w.mu.RUnlock()
-	return len(w.byHash)
+	return w.byHash.Len()
 }
 
 // named returns the pod of a name and UID, or that it is gone. Neither: it was not seen, or the index is too old.
@@ -125,7 +126,7 @@ func (w *podWatch) named(n podName, uid string, now time.Time) (p *pod, gone boo
 func (w *podWatch) hashed(h podHash, now time.Time) (p *pod, gone bool) {
 	w.mu.RLock()
 	defer w.mu.RUnlock()
-	if p := w.byHash[h]; p != nil {
+	if p := w.byHash.Get(h); p != nil {
 		return w.ifUsable(p, now), false
 	}
 	_, gone = w.gone[h]
@@ -136,7 +137,7 @@ func (w *podWatch) hashed(h podHash, now time.Time) (p *pod, gone bool) {
 func (w *podWatch) has(uid string) bool {
 	w.mu.RLock()
 	defer w.mu.RUnlock()
-	return w.byHash[w.hashOf(uid)] != nil
+	return w.byHash.Get(w.hashOf(uid)) != nil
 }
 
 // ifUsable returns p, or nil if the index is too old.
@@ -167,15 +168,14 @@ func (w *podWatch) apply(changes []podwatch.Change) {
 	for _, c := range changes {
 		old, p := (*pod)(c.Old), (*pod)(c.New)
 		if old != nil && (p == nil || p.UID != old.UID) {
-			if known := w.byHash[old.Hash]; known != nil {
+			if known := w.byHash.Get(old.Hash); known != nil {
 				w.removeFromNode(known)
-				delete(w.byHash, old.Hash)
+				w.byHash.Delete(old.Hash)
 			}
 			w.bury(old.Hash)
 		}
 		if p != nil {
-			w.putOnNode(w.byHash[p.Hash], p)
-			w.byHash[p.Hash] = p
+			w.putOnNode(w.byHash.Put(p), p)
 		}
 	}
 }

@@ -409,8 +409,8 @@ func TestDeletedPodsAreForgottenInTime(t *testing.T) {
 		w.shared.Put(w.shared.Record(p))
 		w.shared.Drop(w.shared.Record(p))
 	}
-	if len(w.gone) != maxGone || len(w.ring) != maxGone || len(w.byHash)+len(w.byNode) != 0 {
-		t.Errorf("%d gone, %d in the ring, %d pods, %d nodes", len(w.gone), len(w.ring), len(w.byHash), len(w.byNode))
+	if len(w.gone) != maxGone || len(w.ring) != maxGone || w.byHash.Len()+len(w.byNode) != 0 {
+		t.Errorf("%d gone, %d in the ring, %d pods, %d nodes", len(w.gone), len(w.ring), w.byHash.Len(), len(w.byNode))
 	}
 	for i := range maxGone + 100 {
 		if _, gone := w.named(podName{"foo", "p"}, strconv.Itoa(i), time.Now()); gone != (i >= 100) {
@@ -427,11 +427,11 @@ func TestPodWatchIndexesStayInStep(t *testing.T) {
 	w.shared.Put(w.shared.Record(podAs("b", "3", "node-2", "web")))
 	w.shared.Drop(w.shared.Record(podAs("b", "2", "node-1", "web"))) // late: it is another pod now
 	want := map[string]string{"node-1": "1", "node-2": "3"}
-	if len(w.byNode) != len(want) || len(w.byHash) != 2 {
-		t.Errorf("nodes %v, %d hashes", w.byNode, len(w.byHash))
+	if len(w.byNode) != len(want) || w.byHash.Len() != 2 {
+		t.Errorf("nodes %v, %d hashes", w.byNode, w.byHash.Len())
 	}
 	for node, uid := range want {
-		if pods := w.byNode[node].pods; len(pods) != 1 || pods[0].UID != uid || pods[0] != w.byHash[pods[0].Hash] {
+		if pods := w.byNode[node].pods; len(pods) != 1 || pods[0].UID != uid || pods[0] != w.byHash.Get(pods[0].Hash) {
 			t.Errorf("%s: pods %v, want UID %s", node, pods, uid)
 		}
 	}
@@ -439,7 +439,7 @@ func TestPodWatchIndexesStayInStep(t *testing.T) {
 	if _, gone := w.named(podName{"foo", "a"}, "1", time.Now()); !gone {
 		t.Error("a pod that a new list lacks should be gone")
 	}
-	if w.shared.Get("foo", "a") != nil || len(w.byHash) != 1 || len(w.byNode) != 1 {
+	if w.shared.Get("foo", "a") != nil || w.byHash.Len() != 1 || len(w.byNode) != 1 {
 		t.Error("pods of the old list are left")
 	}
 }

@@ -14,7 +14,7 @@ func (c *Cluster) Running(hash []byte, namespace, account string) (running, know
 	}
 	w.mu.RLock()
 	defer w.mu.RUnlock()
-	p := w.byHash[podHash(hash)]
+	p := w.byHash.Get(podHash(hash))
 	if p == nil || !p.alive(now) {
 		return false, true
 	}

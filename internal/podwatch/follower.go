@@ -112,7 +112,7 @@ func (f *Follower) deliver() (ok bool) {
 		if replace = f.all && f.watch.listed; replace {
 			f.all = false
 			for _, names := range f.watch.pods {
-				for _, p := range names {
+				for p := range names.All() {
 					pods = append(pods, p)
 				}
 			}

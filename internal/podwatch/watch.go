@@ -13,6 +13,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 
+	"github.com/chancery-project/chancery/internal/keyed"
 	"github.com/chancery-project/chancery/internal/kube"
 )
 
@@ -43,6 +44,12 @@ type Needs struct {
 	Proxies func(*corev1.Pod) []Proxy
 }
 
+// Names holds the pods of a namespace by their name.
+type Names = keyed.Set[string, Pod]
+
+// NewNames returns an empty Names.
+func NewNames() *Names { return keyed.New(func(p *Pod) string { return p.Name }) }
+
 // Watch holds the live pods of one cluster. It is safe for concurrent use.
 type Watch struct {
 	config    Config
@@ -51,15 +58,15 @@ type Watch struct {
 	templates templates
 	private   bool // its only follower runs it
 
-	mu        sync.RWMutex               // guards the rest, and the state of followers
-	pods      map[string]map[string]*Pod // by namespace and name
+	mu        sync.RWMutex      // guards the rest, and the state of followers
+	pods      map[string]*Names // by namespace
 	listed    bool
 	followers map[*Follower]bool
 }
 
 // New returns a Watch, which contacts the API server only in Run.
 func New(c Config) *Watch {
-	w := &Watch{config: c, pods: map[string]map[string]*Pod{}, followers: map[*Follower]bool{}}
+	w := &Watch{config: c, pods: map[string]*Names{}, followers: map[*Follower]bool{}}
 	w.watch = &kube.Watch{
 		Resource: "pods", Fields: Live, Logger: c.Logger, List: func() runtime.Object { return &corev1.PodList{} },
 		Trim: w.trim,
@@ -136,7 +143,7 @@ func (w *Watch) trim(o runtime.Object) runtime.Object {
 func (w *Watch) Get(namespace, name string) *Pod {
 	w.mu.RLock()
 	defer w.mu.RUnlock()
-	return w.pods[namespace][name]
+	return w.pods[namespace].Get(name)
 }
 
 // Put adds or updates a pod. Put, Drop and Replace are what Run calls, and must not be called concurrently.
@@ -153,17 +160,16 @@ func (w *Watch) Put(p *Pod) {
 func (w *Watch) store(p *Pod) (old *Pod) {
 	names := w.pods[p.Namespace]
 	if names == nil {
-		names = map[string]*Pod{}
+		names = NewNames()
 		w.pods[p.Namespace] = names
 	}
-	old, names[p.Name] = names[p.Name], p
-	return old
+	return names.Put(p)
 }
 
 // Drop removes a pod, unless another one has its name by now.
 func (w *Watch) Drop(p *Pod) {
 	w.mu.Lock()
-	old := w.pods[p.Namespace][p.Name]
+	old := w.pods[p.Namespace].Get(p.Name)
 	known := old != nil && old.UID == p.UID
 	if known {
 		w.remove(old)
@@ -177,7 +183,7 @@ func (w *Watch) Drop(p *Pod) {
 }
 
 func (w *Watch) remove(p *Pod) {
-	if delete(w.pods[p.Namespace], p.Name); len(w.pods[p.Namespace]) == 0 {
+	if w.pods[p.Namespace].Delete(p.Name); w.pods[p.Namespace].Len() == 0 {
 		delete(w.pods, p.Namespace)
 	}
 }
@@ -187,17 +193,17 @@ func (w *Watch) Replace(all []*Pod) {
 	var changes []Change
 	w.mu.Lock()
 	before := w.pods
-	w.pods = make(map[string]map[string]*Pod, len(before))
+	w.pods = make(map[string]*Names, len(before))
 	for _, p := range all {
 		w.store(p)
-		if old := before[p.Namespace][p.Name]; old != p {
+		if old := before[p.Namespace].Get(p.Name); old != p {
 			changes = append(changes, Change{old, p})
 		}
-		delete(before[p.Namespace], p.Name)
+		before[p.Namespace].Delete(p.Name)
 	}
 	w.mu.Unlock()
 	for _, names := range before {
-		for _, p := range names {
+		for p := range names.All() {
 			changes = append(changes, Change{Old: p})
 		}
 	}

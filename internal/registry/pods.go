@@ -27,7 +27,7 @@ type podSet struct {
 // anyway.
 type podSpace struct {
 	quota
-	byName        map[string]*podwatch.Pod
+	byName        *podwatch.Names
 	entries       []*podwatch.Pod // oldest first
 	within, bytes int             // number and size of the first entries, which fit
 }
@@ -73,7 +73,7 @@ func (s *podSet) get(name Name) *podwatch.Pod {
 	if space == nil {
 		return nil
 	}
-	p := space.byName[name.Name]
+	p := space.byName.Get(name.Name)
 	if p != nil && space.within < len(space.entries) && podwatch.CompareAge(p, space.entries[space.within]) >= 0 {
 		return nil
 	}
@@ -172,7 +172,7 @@ func (s *podSet) set(name Name, p *podwatch.Pod) (affected []*podwatch.Pod) {
 	delete(s.registry.invalid, s.key(name))
 	space := s.spaces[name.Namespace]
 	if space == nil {
-		space = &podSpace{quota: s.registry.quotaIn(name.Namespace, quotaOf(Pods)), byName: map[string]*podwatch.Pod{}}
+		space = &podSpace{quota: s.registry.quotaIn(name.Namespace, quotaOf(Pods)), byName: podwatch.NewNames()}
 		s.spaces[name.Namespace] = space
 	}
 	space.set(name.Name, p, func(p *podwatch.Pod, admitted bool) {
@@ -195,7 +195,7 @@ func (s *podSet) set(name Name, p *podwatch.Pod) (affected []*podwatch.Pod) {
 
 // set calls moved for each record that enters or leaves the quota.
 func (s *podSpace) set(name string, p *podwatch.Pod, moved func(p *podwatch.Pod, admitted bool)) {
-	old := s.byName[name]
+	old := s.byName.Get(name)
 	if old == p {
 		return
 	}
@@ -206,11 +206,12 @@ func (s *podSpace) set(name string, p *podwatch.Pod, moved func(p *podwatch.Pod,
 		if s.entries = slices.Delete(s.entries, i, i+1); i < s.within {
 			evict(old)
 		}
-		delete(s.byName, name)
+		s.byName.Delete(name)
 	}
 	if p != nil {
 		i, _ := slices.BinarySearchFunc(s.entries, p, podwatch.CompareAge)
-		if s.entries, s.byName[p.Name] = slices.Insert(s.entries, i, p), p; i < s.within {
+		s.byName.Put(p)
+		if s.entries = slices.Insert(s.entries, i, p); i < s.within {
 			admit(p)
 		}
 	}

@@ -81,7 +81,7 @@ var shared = []string{
 	"internal/backoff", "internal/feed", "internal/kube", "internal/notify", "internal/pki", "internal/re2", "internal/strictjson",
 	"internal/limits", "internal/sys", "internal/text", "internal/xds", "internal/yamldoc", "internal/api/delivery",
 	"internal/auditline", "internal/capacity", "internal/httpguard", "internal/infile", "internal/mesh",
-	"internal/podwatch", "internal/serials",
+	"internal/keyed", "internal/podwatch", "internal/serials",
 }
 
 func layerOf(dir string) string {

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/chancery-project/chancery/internal/keyed"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -23,8 +24,8 @@ type Cluster struct {
 type space struct {
 	cluster   *Cluster
 	name      string
-	pods      map[string]*pod // includes pods that slices refer to but that have not been seen
-	workloads map[string]*pod
+	pods      *podSet // includes pods that slices refer to but that have not been seen
+	workloads *podSet
 	classes   map[classKey]*class
 	byLabel   map[label][]*class
 	services  map[string]*source
@@ -45,6 +46,11 @@ type pod struct {
 	uses  []use
 	epoch uint32
 }
+
+// podSet holds pods by their name.
+type podSet = keyed.Set[string, pod]
+
+func newPodSet() *podSet { return keyed.New(func(p *pod) string { return p.name }) }
 
 // use is an EndpointSlice's reference to a pod.
 type use struct {
@@ -109,9 +115,9 @@ func (c *Cluster) Unread() (kinds []Kind) {
 func (c *Cluster) older(kind Kind) (keys []Key) {
 	for _, sp := range c.spaces {
 		pods, sources := sp.of(kind)
-		for name, p := range pods {
+		for p := range pods.All() {
 			if p.class != nil && p.epoch != c.epoch {
-				keys = append(keys, Key{kind, sp.name, name})
+				keys = append(keys, Key{kind, sp.name, p.name})
 			}
 		}
 		for name, s := range sources {
@@ -124,7 +130,7 @@ func (c *Cluster) older(kind Kind) (keys []Key) {
 }
 
 // of returns the map that stores objects of a kind.
-func (sp *space) of(kind Kind) (map[string]*pod, map[string]*source) {
+func (sp *space) of(kind Kind) (*podSet, map[string]*source) {
 	switch kind {
 	case KindPod:
 		return sp.pods, nil
@@ -143,7 +149,8 @@ func (c *Cluster) put(o Object) {
 	sp := c.spaces[k.Namespace]
 	if sp == nil {
 		sp = &space{
-			cluster: c, name: strings.Clone(k.Namespace), pods: map[string]*pod{}, workloads: map[string]*pod{}, classes: map[classKey]*class{}, byLabel: map[label][]*class{}, services: map[string]*source{},
+			cluster: c, name: strings.Clone(k.Namespace), pods: newPodSet(), workloads: newPodSet(),
+			classes: map[classKey]*class{}, byLabel: map[label][]*class{}, services: map[string]*source{},
 			slices: map[string]*source{}, entries: map[string]*source{}, selectors: map[label][]*source{}, backends: map[string][]*source{},
 		}
 		c.spaces[sp.name] = sp
@@ -177,13 +184,13 @@ func (c *Cluster) drop(k Key) {
 		return
 	}
 	pods, sources := sp.of(k.Kind)
-	if p := pods[k.Name]; p != nil {
+	if p := pods.Get(k.Name); p != nil {
 		p.leave()
 		if k.Kind == KindWorkload {
 			delete(sp.problems, k.Name)
 		}
 		if p.uid = 0; len(p.uses) == 0 {
-			delete(pods, k.Name)
+			pods.Delete(k.Name)
 		}
 	}
 	if s := sources[k.Name]; s != nil {
@@ -195,17 +202,17 @@ func (c *Cluster) drop(k Key) {
 // tidy removes the namespace if it is empty.
 func (sp *space) tidy() {
 	sp.readmit()
-	if len(sp.pods)+len(sp.workloads)+len(sp.services)+len(sp.slices)+len(sp.entries) == 0 {
+	if sp.pods.Len()+sp.workloads.Len()+len(sp.services)+len(sp.slices)+len(sp.entries) == 0 {
 		delete(sp.cluster.spaces, sp.name)
 	}
 }
 
 // setPod adds or updates a pod or WorkloadEntry.
-func (sp *space) setPod(in map[string]*pod, name string, uid UID, key classKey) *pod {
-	p := in[name]
+func (sp *space) setPod(in *podSet, name string, uid UID, key classKey) *pod {
+	p := in.Get(name)
 	if p == nil {
 		p = &pod{name: name}
-		in[name] = p
+		in.Put(p)
 	}
 	p.epoch = sp.cluster.epoch
 	if p.class == nil || p.uid != uid || p.class.key != key {
@@ -221,7 +228,7 @@ func (sp *space) setWorkload(o *Workload) {
 		sp.problems = map[string]string{}
 	}
 	if o.Problem != "" {
-		p := sp.workloads[o.Name]
+		p := sp.workloads.Get(o.Name)
 		if p == nil { // no valid version was ever seen, so it contributes no identity
 			p = sp.setPod(sp.workloads, o.Name, 0, classKey{})
 		}
@@ -340,7 +347,7 @@ func (sp *space) unrefer(s *source) {
 		s.follow(r, -1)
 		i := slices.IndexFunc(r.pod.uses, func(u use) bool { return u.slice == s && u.uid == r.uid })
 		if r.pod.uses = slices.Delete(r.pod.uses, i, i+1); len(r.pod.uses) == 0 && r.pod.class == nil {
-			delete(sp.pods, r.pod.name)
+			sp.pods.Delete(r.pod.name)
 		}
 	}
 	s.refs = nil
@@ -350,10 +357,10 @@ func (sp *space) unrefer(s *source) {
 func (sp *space) refer(s *source, pods []PodRef) {
 	s.refs = make([]ref, 0, len(pods))
 	for _, want := range pods {
-		p := sp.pods[want.Name]
+		p := sp.pods.Get(want.Name)
 		if p == nil {
 			p = &pod{name: want.Name}
-			sp.pods[want.Name] = p
+			sp.pods.Put(p)
 		}
 		r := ref{p, want.UID}
 		if slices.Contains(s.refs, r) {

@@ -92,7 +92,7 @@ func (e *Engine) Pods(most int) (all []Pod) {
 	defer e.mu.Unlock()
 	for _, c := range e.clusters {
 		for _, sp := range c.spaces {
-			for _, p := range sp.pods {
+			for p := range sp.pods.All() {
 				if len(all) == most {
 					return all
 				}
@@ -155,11 +155,19 @@ func (w *why) source(s *source) {
 // members adds the pods that a selector matches.
 func (w *why) members(s *source, selected map[*class]bool, kind Kind) {
 	all, _ := s.space.of(kind)
-	for _, name := range slices.Sorted(maps.Keys(all)) {
-		if p := all[name]; selected[p.class] && !p.class.id.IsZero() {
+	for _, name := range sortedNames(all) {
+		if p := all.Get(name); selected[p.class] && !p.class.id.IsZero() {
 			w.because(p.class.id, s.title()+" selects "+string(kind)+" "+s.space.name+"/"+name+" ("+strings.Join(s.selector, ",")+")")
 		}
 	}
+}
+
+func sortedNames(pods *podSet) (names []string) {
+	for p := range pods.All() {
+		names = append(names, p.name)
+	}
+	slices.Sort(names)
+	return names
 }
 
 // problems adds the problems of an object and of the WorkloadEntries that it selects.
@@ -169,8 +177,9 @@ func (w *why) problems(s *source) {
 		wrong = append(wrong, s.title()+": "+p)
 	}
 	if s.space != nil {
-		for _, name := range slices.Sorted(maps.Keys(s.space.workloads)) {
-			if why := s.space.problems[name]; why != "" && slices.Contains(s.classes, s.space.workloads[name].class) {
+		for _, name := range sortedNames(s.space.workloads) {
+			why := s.space.problems[name]
+			if why != "" && slices.Contains(s.classes, s.space.workloads.Get(name).class) {
 				wrong = append(wrong, fmt.Sprintf("cluster %s: workloadentry %s/%s: %s",
 					s.space.cluster.name, s.space.name, name, why))
 			}

@@ -1,6 +1,7 @@
 package registry
 
 import (
+	"hash/maphash"
 	"maps"
 	"net/netip"
 	"slices"
@@ -15,11 +16,6 @@ func (r *Registry) index(o, other *Object, add bool) []Name {
 	}
 	slice := o.Value.(*Slice)
 	service := Key{o.Cluster, Services, Name{o.Namespace, slice.Service}}
-	space := clusterSpace{o.Cluster, o.Namespace}
-	if r.byPod[space] == nil {
-		r.byPod[space] = new(multimap[string, *Object])
-	}
-	byPod := r.byPod[space]
 	if add {
 		r.slices.add(service, o)
 	} else {
@@ -35,23 +31,26 @@ func (r *Registry) index(o, other *Object, add bool) []Name {
 	for i, e := range slice.Endpoints {
 		if e.Pod == "" {
 			continue
-		} else if add {
-			byPod.add(e.Pod, o)
+		}
+		pod := Key{o.Cluster, Pods, Name{o.Namespace, e.Pod}}
+		if add {
+			r.byPod.add(hashOf(pod), o)
 		} else {
-			byPod.remove(e.Pod, o)
+			r.byPod.remove(hashOf(pod), o)
 		}
 		if i >= len(alike) || alike[i] != e {
-			r.announce(Key{o.Cluster, Pods, Name{o.Namespace, e.Pod}}, nil, nil)
+			r.announce(pod, nil, nil)
 		}
-	}
-	if len(byPod.first) == 0 {
-		delete(r.byPod, space)
 	}
 	return []Name{service.Name}
 }
 
-// clusterSpace is a namespace of a cluster.
-type clusterSpace struct{ cluster, namespace string }
+// hash stands for a key in an index that has an entry for each pod, in 8 bytes.
+type hash uint64
+
+var hashSeed = maphash.MakeSeed()
+
+func hashOf[K comparable](key K) hash { return hash(maphash.Comparable(hashSeed, key)) }
 
 // ServicesOf returns the Services whose slices name a pod, in no order.
 func (r *Registry) ServicesOf(pod Key) []Name {
@@ -61,8 +60,10 @@ func (r *Registry) ServicesOf(pod Key) []Name {
 }
 
 func (r *Registry) servicesOf(pod Key) (all []Name) {
-	for slice := range r.byPod[clusterSpace{pod.Cluster, pod.Namespace}].of(pod.Name.Name) {
-		all = append(all, Name{pod.Namespace, slice.Value.(*Slice).Service})
+	for slice := range r.byPod.of(hashOf(Key{pod.Cluster, Pods, pod.Name})) {
+		if slice.Cluster == pod.Cluster && slice.Namespace == pod.Namespace {
+			all = append(all, Name{pod.Namespace, slice.Value.(*Slice).Service})
+		}
 	}
 	slices.SortFunc(all, Name.Compare)
 	return slices.Compact(all)
@@ -88,8 +89,10 @@ func (r *Registry) Holders(a netip.Addr) []*Object {
 	defer r.mu.RUnlock()
 	all := slices.Collect(r.holders.of(a))
 	for _, s := range r.pods {
-		for p := range s.at.of(a) {
-			all = append(all, s.object(p))
+		for p := range s.at.of(hashOf(a)) {
+			if slices.Contains(p.Addresses, a) {
+				all = append(all, s.object(p))
+			}
 		}
 	}
 	return all
@@ -113,7 +116,9 @@ func (r *Registry) Addresses() []netip.Addr {
 	defer r.mu.RUnlock()
 	all := slices.Collect(maps.Keys(r.holders.first))
 	for _, s := range r.pods {
-		all = slices.AppendSeq(all, maps.Keys(s.at.first))
+		for _, p := range s.all() {
+			all = append(all, p.Addresses...)
+		}
 	}
 	return all
 }

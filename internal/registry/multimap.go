@@ -43,12 +43,9 @@ func (m *multimap[K, V]) remove(key K, v V) {
 	}
 }
 
-// of iterates over the values of a key, in no order. m may be nil.
+// of iterates over the values of a key, in no order.
 func (m *multimap[K, V]) of(key K) iter.Seq[V] {
 	return func(yield func(V) bool) {
-		if m == nil {
-			return
-		}
 		if first, ok := m.first[key]; !ok || !yield(first) {
 			return
 		}

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"iter"
 	"maps"
-	"net/netip"
 	"slices"
 
 	"github.com/chancery-project/chancery/internal/podwatch"
@@ -20,7 +19,7 @@ type podSet struct {
 	registry *Registry
 	cluster  string
 	spaces   map[string]*podSpace
-	at       multimap[netip.Addr, *podwatch.Pod] // those within their quota
+	at       multimap[hash, *podwatch.Pod] // those within their quota, by address
 }
 
 // podSpace applies the quota to one namespace. Unlike a ledger it forgets nothing, because the watch holds every record
@@ -179,9 +178,9 @@ func (s *podSet) set(name Name, p *podwatch.Pod) (affected []*podwatch.Pod) {
 		affected = append(affected, p)
 		for _, a := range p.Addresses {
 			if admitted {
-				s.at.add(a, p)
+				s.at.add(hashOf(a), p)
 			} else {
-				s.at.remove(a, p)
+				s.at.remove(hashOf(a), p)
 			}
 		}
 		key := s.key(Name{p.Namespace, p.Name})

@@ -32,10 +32,10 @@ type Registry struct {
 	objects  map[part]map[Name]*Object
 	pods     map[string]*podSet // by cluster; the pods of the others are in objects
 	invalid  map[Key]*Object
-	restored map[Key]*Object                             // until their kind is listed
-	slices   multimap[Key, *Object]                      // by Service
-	byPod    map[clusterSpace]*multimap[string, *Object] // the slices that name each pod
-	holders  multimap[netip.Addr, *Object]               // those in objects
+	restored map[Key]*Object               // until their kind is listed
+	slices   multimap[Key, *Object]        // by Service
+	byPod    multimap[hash, *Object]       // the slices that name each pod
+	holders  multimap[netip.Addr, *Object] // those in objects
 	watches  map[*Watch]bool
 }
 
@@ -53,7 +53,7 @@ func New(clusters []string, kinds ...*Kind) *Registry {
 	return &Registry{
 		clusters: clusters, kinds: slices.Concat(builtIn, []*Kind{ServiceEntries, WorkloadEntries}, kinds),
 		objects: map[part]map[Name]*Object{}, invalid: map[Key]*Object{}, pods: map[string]*podSet{},
-		byPod: map[clusterSpace]*multimap[string, *Object]{}, watches: map[*Watch]bool{},
+		watches: map[*Watch]bool{},
 	}
 }
 

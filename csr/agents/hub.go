@@ -111,7 +111,7 @@ type stream struct {
 	id, remote, place  string
 	sent, acknowledged uint64
 	refused            string
-	served             []*chanceryv1.ServedSvid
+	served             servedList
 	bytes              int    // size of served
 	omitted            uint64 // SVIDs of the report that were not kept
 	notEnforcing       []string
@@ -288,11 +288,15 @@ func (h *Hub) answered() bool {
 
 // Served returns the SVIDs that agents report serving, and how many were dropped because of the limits.
 func (h *Hub) Served() (all []*chanceryv1.ServedByAgent, omitted uint64) {
+	var lists []servedList
 	h.mu.Lock()
-	defer h.mu.Unlock()
 	for s := range h.streams {
-		all = append(all, &chanceryv1.ServedByAgent{SpiffeId: s.id, Remote: s.remote, Served: s.served})
+		all, lists = append(all, &chanceryv1.ServedByAgent{SpiffeId: s.id, Remote: s.remote}), append(lists, s.served)
 		omitted += s.omitted
+	}
+	h.mu.Unlock()
+	for i, list := range lists {
+		all[i].Served = list.decode()
 	}
 	return all, omitted
 }

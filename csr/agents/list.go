@@ -32,19 +32,34 @@ type Agent struct {
 
 // Agents returns the connected agents that have sent their first request.
 func (h *Hub) Agents() []Agent {
+	all, served := h.snapshot()
+	for i := range all {
+		all[i].Served = served[i].decode()
+	}
+	return all
+}
+
+// AgentsWithoutSVIDs is like Agents, but leaves out Served, which is most of the cost.
+func (h *Hub) AgentsWithoutSVIDs() []Agent {
+	all, _ := h.snapshot()
+	return all
+}
+
+func (h *Hub) snapshot() (all []Agent, served []servedList) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	all := make([]Agent, 0, len(h.streams))
+	all, served = make([]Agent, 0, len(h.streams)), make([]servedList, 0, len(h.streams))
 	for s := range h.streams {
 		if s.reported {
 			all = append(all, Agent{
-				ID: s.id, Remote: s.remote, Origin: s.origin, Pod: s.pod, NodeMode: s.nodeMode, Served: s.served,
+				ID: s.id, Remote: s.remote, Origin: s.origin, Pod: s.pod, NodeMode: s.nodeMode,
 				Omitted: s.omitted, Pending: h.current != nil && s.acknowledged < h.current.content,
 				Rejected: s.refused, stream: s,
 			})
+			served = append(served, s.served)
 		}
 	}
-	return all
+	return all, served
 }
 
 // Policies returns the server's current generation of a workload's policies, and any reason why the agent does not get

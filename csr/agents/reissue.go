@@ -190,9 +190,9 @@ func (s *stream) toReplace(issuers [][]byte) int {
 		return 1
 	}
 	n := int(s.omitted)
-	for _, x := range s.served {
+	for of := range s.served.values(fieldServedIssuer) {
 		// The first release does not report issuers.
-		if of := x.GetIssuer(); len(of) == 0 || slices.ContainsFunc(issuers, func(id []byte) bool {
+		if len(of) == 0 || slices.ContainsFunc(issuers, func(id []byte) bool {
 			return bytes.Equal(id, of)
 		}) {
 			n++

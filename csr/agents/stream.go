@@ -167,7 +167,7 @@ func (h *Hub) leave(s *stream) {
 	defer h.mu.Unlock()
 	delete(h.streams, s)
 	h.dequeue(s)
-	h.keep(s, nil)
+	h.keep(s, nil, servedList{})
 	h.keepFormer(s, nil)
 	h.slots.add(s.place, -1)
 }
@@ -256,6 +256,7 @@ func (h *Hub) take(s *stream, m *chanceryv1.SyncRequest) error {
 	for i := range lines {
 		lines[i] = text.Shorten(lines[i], maxText)
 	}
+	list := newServedList(m.GetServed())
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if _, open := h.streams[s]; !open {
@@ -270,7 +271,7 @@ func (h *Hub) take(s *stream, m *chanceryv1.SyncRequest) error {
 	s.refused, s.notEnforcing = text.Shorten(m.GetRefused(), maxText), lines
 	s.reported, s.nodeMode = true, m.GetNode()
 	s.nearLimits = validLimits(m.GetNearLimits())
-	h.keep(s, m.GetServed())
+	h.keep(s, m.GetServed(), list)
 	h.keepFormer(s, m.GetFormerNames())
 	if h.enqueue(s) { // only now is it known what the agent has to replace
 		h.grantReissue()
@@ -284,18 +285,18 @@ func sizeOf(x *chanceryv1.ServedSvid) int {
 		len(x.GetIssuer()) + len(x.GetPodHash())
 }
 
-// keep replaces a stream's reported SVIDs, up to the limits. The caller holds mu.
-func (h *Hub) keep(s *stream, served []*chanceryv1.ServedSvid) {
-	h.kept -= len(s.served)
+// keep replaces a stream's reported SVIDs, up to the limits. list is served, encoded. The caller holds mu.
+func (h *Hub) keep(s *stream, served []*chanceryv1.ServedSvid, list servedList) {
+	h.kept -= s.served.n
 	h.reportBytes.add(s.place, -s.bytes)
 	room := h.reportBytes.available(s.place)
 	n := 0
 	for s.bytes = 0; n < len(served) && h.kept+n < maxReported && s.bytes+sizeOf(served[n]) <= room; n++ {
 		s.bytes += sizeOf(served[n])
 	}
-	s.served, s.omitted = served[:n], uint64(len(served)-n)
-	if n < len(served) { // let the rest be garbage collected
-		s.served = slices.Clone(s.served)
+	s.served, s.omitted = list, uint64(len(served)-n)
+	if n < len(served) {
+		s.served = newServedList(served[:n])
 	}
 	h.kept += n
 	h.reportBytes.add(s.place, s.bytes)
@@ -362,8 +363,10 @@ func (h *Hub) behind() (out []string, reported map[string]bool) {
 		for _, w := range s.notEnforcing {
 			out = append(out, who+": "+w)
 		}
-		for _, x := range s.served {
-			reported[x.GetSpiffeId()] = true
+		for id := range s.served.values(fieldServedID) {
+			if !reported[string(id)] { // only the assignment copies it
+				reported[string(id)] = true
+			}
 		}
 	}
 	slices.Sort(out)

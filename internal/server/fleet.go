@@ -16,6 +16,7 @@ func (s *Server) openObservers(clusters map[string]csr.ClusterConfig) csr.Observ
 	s.fleet = fleet.New(fleet.Config{
 		Agents: s.distributor.Agents().Agents, Clusters: clusters, Revocations: s.distributor.Revoked,
 		Domain: s.authority.Present, DefaultTTL: s.settings.profile.DefaultTTL(),
+		Sampled: s.distributor.Agents().AgentsWithoutSVIDs,
 	})
 	return observers{s.openInspection(clusters), s.fleet}
 }

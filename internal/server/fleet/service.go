@@ -37,6 +37,8 @@ type Config struct {
 	Revocations func() *revocation.Set
 	Domain      func() trust.Domain
 	DefaultTTL  time.Duration
+	// Sampled is a cheaper form of Agents for Run, which reads no SVIDs. Optional.
+	Sampled func() []agents.Agent
 }
 
 // Service implements fleetv1.FleetServer. It is safe for concurrent use.
@@ -74,6 +76,10 @@ func New(c Config) *Service {
 
 // Run samples the agents until ctx is canceled, so that a survey can tell a reconnecting agent from a missing one.
 func (s *Service) Run(ctx context.Context) error {
+	connected := s.config.Sampled
+	if connected == nil {
+		connected = s.config.Agents
+	}
 	ticker := time.NewTicker(sampleInterval)
 	defer ticker.Stop()
 	for {
@@ -81,7 +87,7 @@ func (s *Service) Run(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		case <-ticker.C:
-			s.sample(s.config.Agents())
+			s.sample(connected())
 		}
 	}
 }

@@ -45,26 +45,47 @@ const retrySync = 30 * time.Second
 
 // sync serves one agent's stream, even if its identity is revoked. It reads nothing from an unauthenticated caller.
 func (s *Service) sync(g grpc.ServerStream) error {
-	if err := s.redirect(g.Context()); err != nil {
+	call, err := s.openSync(g)
+	if err != nil {
 		return err
+	}
+	defer call.release()
+	if err = s.agents.ServeCaller(&call.agent, call.stream); errors.Is(err, agents.ErrBusy) {
+		return call.refuseBusy(err)
+	}
+	return err
+}
+
+// syncCall is an authenticated call of Sync.
+type syncCall struct {
+	agent      agents.Caller
+	stream     grpc.ServerStream
+	release    func()
+	refuseBusy func(error) error
+}
+
+// openSync is apart from sync because its frame is large; see agents.Hub.ServeCaller.
+func (s *Service) openSync(g grpc.ServerStream) (*syncCall, error) {
+	if err := s.redirect(g.Context()); err != nil {
+		return nil, err
 	}
 	start := time.Now()
 	c, d := s.authenticateApart(g.Context())
-	if d == nil {
-		g, release := s.untilCutOff(c, g)
-		defer release()
-		err := s.agents.Serve(agents.Caller{
+	if d != nil {
+		return nil, s.refuse(c, d, start)
+	}
+	access := &syncAccess{s, c}
+	call := &syncCall{
+		agent: agents.Caller{
 			ID: c.ID.String(), Remote: c.remote, Place: c.place(), Pod: string(c.attestation.PodHash), Ends: c.Ends,
-			MaxAge: s.streamAge(c), Machine: s.machineOf(c), Access: &syncAccess{s, c},
+			MaxAge: s.streamAge(c), Machine: s.machineOf(c), Access: access,
 			Origin: agents.Origin(c.origin(s.isNodeAgent(c))),
 			Node:   &callerNode{s.clusters[c.Cluster].Cluster, c.Caller},
-		}, g)
-		if !errors.Is(err, agents.ErrBusy) {
-			return err
-		}
-		d = busy(retrySync, err.Error())
+		},
+		refuseBusy: func(err error) error { return s.refuse(access.caller, busy(retrySync, err.Error()), start) },
 	}
-	return s.refuse(c, d, start)
+	call.stream, call.release = s.untilCutOff(c, g)
+	return call, nil
 }
 
 // getBundle needs no authentication, and works even when nothing can be issued: an agent that missed a root rotation

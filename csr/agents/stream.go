@@ -51,42 +51,26 @@ const (
 var ErrBusy = errors.New("too many Sync streams")
 
 // Serve serves one stream until it closes, at the latest shortly after the caller's credential expires.
-func (h *Hub) Serve(c Caller, g grpc.ServerStream) error {
-	s := &stream{id: c.ID, node: c.Node, machine: c.Machine, remote: c.Remote, place: c.ID + " " + c.Place}
-	s.origin, s.pod, s.access = c.Origin, c.Pod, c.Access
-	s.fullCRLs = readsFullCRLs(g.Context())
-	s.timer = time.NewTimer(time.Hour) // reset whenever something is due
+func (h *Hub) Serve(c Caller, g grpc.ServerStream) error { return h.ServeCaller(&c, g) }
+
+// ServeCaller is Serve without copies of the caller on the stack. The collector shrinks the stack of a waiting stream
+// to 8 KiB only if its frames, with gRPC's, take less than 3,296 bytes.
+func (h *Hub) ServeCaller(c *Caller, g grpc.ServerStream) error {
+	s, over := newStream(c, g)
 	defer s.timer.Stop()
+	defer over.Stop()
 	if err := h.join(s); err != nil {
 		return err
 	}
 	defer h.leave(s)
-	over := time.NewTimer(c.lifetime(time.Now()))
-	defer over.Stop()
 	ctx, cancel := context.WithCancelCause(g.Context())
 	defer cancel(nil)
 	h.watchAccess(s, cancel)
-	go func() { // exits when the stream closes, at the latest after Serve returns
-		consumers := h.config.Ledger.Open(c.ID, c.Place, c.Remote)
-		consumers.InPod([]byte(c.Pod))
-		consumers.From(evidence.Origin(c.Origin))
-		defer consumers.Close()
-		cancel(h.receive(s, consumers, g))
-	}()
+	go h.startReceiving(s, c.Place, g, cancel)
 	for {
-		n, changed, _ := h.next(s, time.Now())
-		if changed == nil && ctx.Err() == nil {
-			m, err := h.encode(s, n)
-			if err != nil {
-				return err
-			}
-			if len(m.parts) == 0 && s.withheld.Load() {
-				continue
-			}
-			if err := g.SendMsg(m); err != nil {
-				return err
-			}
-			continue
+		changed, err := h.sendDue(ctx, s, g)
+		if err != nil {
+			return err
 		}
 		select {
 		case <-ctx.Done():
@@ -100,6 +84,35 @@ func (h *Hub) Serve(c Caller, g grpc.ServerStream) error {
 			return &moved{"the stream reached its maximum age; reconnect", moveSpread}
 		case <-changed:
 		case <-s.timer.C:
+		}
+	}
+}
+
+// newStream returns a caller's stream, and the timer of its end.
+func newStream(c *Caller, g grpc.ServerStream) (s *stream, over *time.Timer) {
+	s = &stream{id: c.ID, node: c.Node, machine: c.Machine, remote: c.Remote, place: c.ID + " " + c.Place}
+	s.origin, s.pod, s.access = c.Origin, c.Pod, c.Access
+	s.fullCRLs = readsFullCRLs(g.Context())
+	s.timer = time.NewTimer(time.Hour) // reset whenever something is due
+	return s, time.NewTimer(c.lifetime(time.Now()))
+}
+
+// sendDue sends messages until none is due or ctx is canceled. It returns the channel of Hub.next.
+func (h *Hub) sendDue(ctx context.Context, s *stream, g grpc.ServerStream) (<-chan struct{}, error) {
+	for {
+		n, changed, _ := h.next(s, time.Now())
+		if changed != nil || ctx.Err() != nil {
+			return changed, nil
+		}
+		m, err := h.encode(s, n)
+		if err != nil {
+			return nil, err
+		}
+		if len(m.parts) == 0 && s.withheld.Load() {
+			continue
+		}
+		if err := g.SendMsg(m); err != nil {
+			return nil, err
 		}
 	}
 }
@@ -170,6 +183,15 @@ func (h *Hub) leave(s *stream) {
 	h.keep(s, nil, servedList{})
 	h.keepFormer(s, nil)
 	h.slots.add(s.place, -1)
+}
+
+// startReceiving handles the agent's requests until the stream closes, at the latest after Serve returns.
+func (h *Hub) startReceiving(s *stream, place string, g grpc.ServerStream, cancel context.CancelCauseFunc) {
+	consumers := h.config.Ledger.Open(s.id, place, s.remote)
+	consumers.InPod([]byte(s.pod))
+	consumers.From(evidence.Origin(s.origin))
+	defer consumers.Close()
+	cancel(h.receive(s, consumers, g))
 }
 
 // receive handles the agent's requests until the stream closes.

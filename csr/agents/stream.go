@@ -9,7 +9,6 @@ import (
 	"strings"
 	"time"
 
-	"golang.org/x/time/rate"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/mem"
@@ -40,12 +39,6 @@ type Caller struct {
 	// Access is consulted for as long as the stream is open. Optional.
 	Access Access
 }
-
-// Rate limit for reading an agent's messages. Excess messages wait in the transport.
-const (
-	messageRate  = 5
-	messageBurst = 50
-)
 
 // ErrBusy means that there are too many streams.
 var ErrBusy = errors.New("too many Sync streams")
@@ -183,62 +176,6 @@ func (h *Hub) leave(s *stream) {
 	h.keep(s, nil, servedList{})
 	h.keepFormer(s, nil)
 	h.slots.add(s.place, -1)
-}
-
-// startReceiving handles the agent's requests until the stream closes, at the latest after Serve returns.
-func (h *Hub) startReceiving(s *stream, place string, g grpc.ServerStream, cancel context.CancelCauseFunc) {
-	consumers := h.config.Ledger.Open(s.id, place, s.remote)
-	consumers.InPod([]byte(s.pod))
-	consumers.From(evidence.Origin(s.origin))
-	defer consumers.Close()
-	cancel(h.receive(s, consumers, g))
-}
-
-// receive handles the agent's requests until the stream closes.
-func (h *Hub) receive(s *stream, consumers *evidence.Stream, g grpc.ServerStream) error {
-	reports, interests := rate.NewLimiter(messageRate, messageBurst), rate.NewLimiter(interestRate, interestBurst)
-	pace := reports   // that of the last message
-	told := uint64(0) // the highest version passed to Seen from this stream
-	var unknown []string
-	sendingPods := false
-	for {
-		if err := pace.Wait(g.Context()); err != nil {
-			return err
-		}
-		m := new(chanceryv1.SyncRequest)
-		if err := g.RecvMsg(m); err != nil {
-			return err
-		}
-		if m.GetMeshInterest().GetAlone() {
-			if err := h.takeInterest(s, m); err != nil {
-				return err
-			}
-			interests.ReserveN(time.Now(), surcharge(m.GetMeshInterest()))
-			pace = interests
-			continue
-		}
-		pace = reports
-		if err := h.take(s, m); err != nil {
-			return err
-		}
-		if m.GetNode() && s.node != nil && !sendingPods {
-			sendingPods = true
-			go h.sendPods(g.Context(), s)
-		}
-		for _, sub := range s.subscribers {
-			sub.subscribe(m)
-		}
-		unknown = h.unknown(m.GetUnknownAuthorities(), unknown)
-		consumers.Reads(m.GetReads())
-		if err := consumers.Say(m.GetConsumers()); err != nil {
-			return status.Error(codes.InvalidArgument, err.Error())
-		}
-		if mark := m.GetDocumentMark(); h.config.Seen != nil && mark.GetVersion() > told &&
-			mark.GetVersion() > h.config.Mark().GetVersion() {
-			told = mark.GetVersion()
-			h.config.Seen(g.Context(), mark)
-		}
-	}
 }
 
 func (h *Hub) take(s *stream, m *chanceryv1.SyncRequest) error {

@@ -1,0 +1,99 @@
+package agents
+
+import (
+	"context"
+	"time"
+
+	"golang.org/x/time/rate"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/csr/evidence"
+)
+
+// Rate limit for reading an agent's messages. Excess messages wait in the transport.
+const (
+	messageRate  = 5
+	messageBurst = 50
+)
+
+// receiver reads the requests of one stream.
+type receiver struct {
+	hub       *Hub
+	stream    *stream
+	transport grpc.ServerStream
+	consumers *evidence.Stream
+	cancel    context.CancelCauseFunc
+
+	reports, interests *rate.Limiter
+	pace               *rate.Limiter // that of the last message
+	told               uint64        // the highest version passed to Seen from this stream
+	unknown            []string
+	sendingPods        bool
+}
+
+// startReceiving handles the agent's requests until the stream closes, at the latest after Serve returns.
+func (h *Hub) startReceiving(s *stream, place string, g grpc.ServerStream, cancel context.CancelCauseFunc) {
+	r := &receiver{
+		hub: h, stream: s, transport: g, consumers: h.config.Ledger.Open(s.id, place, s.remote), cancel: cancel,
+		reports: rate.NewLimiter(messageRate, messageBurst), interests: rate.NewLimiter(interestRate, interestBurst),
+	}
+	r.pace = r.reports
+	r.consumers.InPod([]byte(s.pod))
+	r.consumers.From(evidence.Origin(s.origin))
+	r.run()
+}
+
+// run handles one request, and leaves the next to a new goroutine. This one's stack has grown, and would stay twice as
+// large as waiting needs.
+func (r *receiver) run() {
+	if err := r.receive(); err != nil {
+		r.cancel(err)
+		r.consumers.Close()
+		return
+	}
+	go r.run()
+}
+
+func (r *receiver) receive() error {
+	h, s, ctx := r.hub, r.stream, r.transport.Context()
+	if err := r.pace.Wait(ctx); err != nil {
+		return err
+	}
+	m := new(chanceryv1.SyncRequest)
+	if err := r.transport.RecvMsg(m); err != nil {
+		return err
+	}
+	if m.GetMeshInterest().GetAlone() {
+		if err := h.takeInterest(s, m); err != nil {
+			return err
+		}
+		r.interests.ReserveN(time.Now(), surcharge(m.GetMeshInterest()))
+		r.pace = r.interests
+		return nil
+	}
+	r.pace = r.reports
+	if err := h.take(s, m); err != nil {
+		return err
+	}
+	if m.GetNode() && s.node != nil && !r.sendingPods {
+		r.sendingPods = true
+		go h.sendPods(ctx, s)
+	}
+	for _, sub := range s.subscribers {
+		sub.subscribe(m)
+	}
+	r.unknown = h.unknown(m.GetUnknownAuthorities(), r.unknown)
+	r.consumers.Reads(m.GetReads())
+	if err := r.consumers.Say(m.GetConsumers()); err != nil {
+		return status.Error(codes.InvalidArgument, err.Error())
+	}
+	if mark := m.GetDocumentMark(); h.config.Seen != nil && mark.GetVersion() > r.told &&
+		mark.GetVersion() > h.config.Mark().GetVersion() {
+		r.told = mark.GetVersion()
+		h.config.Seen(ctx, mark)
+	}
+	return nil
+}

@@ -124,8 +124,9 @@ type stream struct {
 	subscribers []subscriber  // one per resource type; immutable after join
 	policies    *PolicyStream // also in subscribers
 
-	node Node
-	pods *chanceryv1.NodePods // waiting to be sent
+	node    Node
+	podFeed podFeed
+	pods    *chanceryv1.NodePods // waiting to be sent
 
 	machine Machine // nil for other callers
 

@@ -80,7 +80,7 @@ func (r *receiver) receive() error {
 	}
 	if m.GetNode() && s.node != nil && !r.sendingPods {
 		r.sendingPods = true
-		go h.sendPods(ctx, s)
+		s.podFeed.start()
 	}
 	for _, sub := range s.subscribers {
 		sub.subscribe(m)

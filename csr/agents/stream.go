@@ -77,6 +77,10 @@ func (h *Hub) ServeCaller(c *Caller, g grpc.ServerStream) error {
 			return &moved{"the stream reached its maximum age; reconnect", moveSpread}
 		case <-changed:
 		case <-s.timer.C:
+		case <-s.podFeed.changed:
+			h.queuePods(s)
+		case <-s.podFeed.due.C:
+			h.queuePods(s)
 		}
 	}
 }
@@ -87,12 +91,14 @@ func newStream(c *Caller, g grpc.ServerStream) (s *stream, over *time.Timer) {
 	s.origin, s.pod, s.access = c.Origin, c.Pod, c.Access
 	s.fullCRLs = readsFullCRLs(g.Context())
 	s.timer = time.NewTimer(time.Hour) // reset whenever something is due
+	s.podFeed = newPodFeed()
 	return s, time.NewTimer(c.lifetime(time.Now()))
 }
 
 // sendDue sends messages until none is due or ctx is canceled. It returns the channel of Hub.next.
 func (h *Hub) sendDue(ctx context.Context, s *stream, g grpc.ServerStream) (<-chan struct{}, error) {
 	for {
+		h.pollPods(s)
 		n, changed, _ := h.next(s, time.Now())
 		if changed != nil || ctx.Err() != nil {
 			return changed, nil

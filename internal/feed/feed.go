@@ -2,6 +2,7 @@
 package feed
 
 import (
+	"maps"
 	"sync"
 
 	"github.com/chancery-project/chancery/internal/notify"
@@ -33,9 +34,13 @@ type Update[V any] struct {
 func (t *Table[V]) Apply(put map[string]V, removed []string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if !t.known {
+	if !t.known { // every reader starts with the whole table, so nothing is logged
 		t.known, t.values, t.first = true, map[string]V{}, 1
-	} else if len(put)+len(removed) == 0 {
+		maps.Copy(t.values, put)
+		t.changed.Notify()
+		return
+	}
+	if len(put)+len(removed) == 0 {
 		return
 	}
 	for _, key := range removed {

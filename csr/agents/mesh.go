@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"slices"
 	"sync"
 	"time"
 
@@ -93,16 +94,18 @@ type meshItem struct {
 	field protowire.Number // of the marker or the value; 0 for fieldMeshValue
 }
 
-func (i meshItem) encode() []mem.Buffer {
-	inner := protowire.AppendVarint(protowire.AppendTag(nil, i.field, protowire.VarintType), 1)
+func (i meshItem) encode() (header, value mem.Buffer) {
+	var scratch [128]byte
+	inner := protowire.AppendVarint(protowire.AppendTag(scratch[:0], i.field, protowire.VarintType), 1)
 	if i.key != "" {
 		inner = protowire.AppendString(protowire.AppendTag(inner[:0], fieldMeshKey, protowire.BytesType), i.key)
 		inner = protowire.AppendTag(inner, cmp.Or(i.field, fieldMeshValue), protowire.BytesType)
 		inner = protowire.AppendVarint(inner, uint64(len(i.value)))
 	}
-	head := protowire.AppendVarint(protowire.AppendTag(nil, fieldMesh, protowire.BytesType),
-		uint64(len(inner)+len(i.value)))
-	return []mem.Buffer{mem.SliceBuffer(append(head, inner...)), mem.SliceBuffer(i.value)}
+	size := uint64(len(inner) + len(i.value))
+	head := make([]byte, 0, protowire.SizeTag(fieldMesh)+protowire.SizeVarint(size)+len(inner))
+	head = protowire.AppendVarint(protowire.AppendTag(head, fieldMesh, protowire.BytesType), size)
+	return mem.SliceBuffer(append(head, inner...)), mem.SliceBuffer(i.value)
 }
 
 func (s *meshStream) subscribe(m *chanceryv1.SyncRequest) {
@@ -158,8 +161,8 @@ func (s *meshStream) Parts() mem.BufferSlice {
 	if !continued {
 		s.refill()
 	}
-	var b batch
-	for len(s.queue) > 0 && (b.add(s.queue[0].encode()...) || len(b.parts) == 0) {
+	b := batch{parts: slices.Grow(mem.BufferSlice(nil), 2*min(len(s.queue), 64))}
+	for len(s.queue) > 0 && (b.add(s.queue[0].encode()) || len(b.parts) == 0) {
 		s.queue = s.queue[1:] // no value exceeds a batch: the server closes a destination before that
 	}
 	if len(s.queue) > 0 || continued {

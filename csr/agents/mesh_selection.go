@@ -264,6 +264,7 @@ func (s *meshSelection) take() []meshItem {
 	if end.field == 0 {
 		return nil
 	}
+	items = slices.Grow(items, len(steps)+1)
 	for _, step := range steps { // without the lock, because a patch takes time
 		items = append(items, step.item())
 	}

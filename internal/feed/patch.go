@@ -21,7 +21,7 @@ var (
 
 // Diff returns a patch that turns one value into another. It is short if they are JSON and share most objects.
 func Diff(from, to []byte) []byte {
-	offsets := map[uint64]int{}
+	offsets := make(map[uint64]int, min(bytes.Count(from, []byte("{")), 256))
 	for at, n := 0, 0; at < len(from); at += n {
 		n = nextObject(from[at:])
 		offsets[hashObject(from[at:at+n])] = at

@@ -252,6 +252,7 @@ func (c *Controller) scopeOf(cluster string) string {
 func (c *Controller) endpoints(
 	in registry.Instance, p registry.ServicePort, accounts map[string]bool, local map[netip.Addr]bool,
 ) (all []mesh.Endpoint) {
+	all = make([]mesh.Endpoint, 0, len(in.Endpoints))
 	for _, e := range in.Endpoints {
 		port := e.Port(p)
 		// Without its pod, an endpoint would look like one that needs plaintext.

@@ -28,11 +28,12 @@ type place struct{ namespace, label string }
 // places indexes workloads, to find those that an object may select without scanning all.
 type places struct {
 	at       map[place]map[*node]bool
+	only     map[place]*node // instead of at, for a label that one workload has, as most do
 	gateways map[*node]bool
 }
 
 func newPlaces() *places {
-	return &places{at: make(map[place]map[*node]bool), gateways: make(map[*node]bool)}
+	return &places{at: make(map[place]map[*node]bool), only: make(map[place]*node), gateways: make(map[*node]bool)}
 }
 
 // of returns a workload's index keys.
@@ -49,10 +50,17 @@ func label(k, v string) string { return k + "=" + v }
 
 func (p *places) add(n *node) {
 	for _, at := range of(&n.workload) {
-		if p.at[at] == nil {
-			p.at[at] = make(map[*node]bool)
+		switch first := p.only[at]; {
+		case p.at[at] != nil:
+			p.at[at][n] = true
+		case at.label == "":
+			p.at[at] = map[*node]bool{n: true}
+		case first == nil || first == n:
+			p.only[at] = n
+		default:
+			p.at[at] = map[*node]bool{first: true, n: true}
+			delete(p.only, at)
 		}
-		p.at[at][n] = true
 	}
 	if n.workload.EffectiveGateway() != nil {
 		p.gateways[n] = true
@@ -61,11 +69,21 @@ func (p *places) add(n *node) {
 
 func (p *places) remove(n *node) {
 	for _, at := range of(&n.workload) {
-		if delete(p.at[at], n); len(p.at[at]) == 0 {
+		if p.only[at] == n {
+			delete(p.only, at)
+		} else if delete(p.at[at], n); len(p.at[at]) == 0 {
 			delete(p.at, at)
 		}
 	}
 	delete(p.gateways, n)
+}
+
+// labeled returns the workloads of a key that has a label.
+func (p *places) labeled(at place) map[*node]bool {
+	if n := p.only[at]; n != nil {
+		return map[*node]bool{n: true}
+	}
+	return p.at[at]
 }
 
 // attached returns the workloads that an object attaches to.
@@ -79,7 +97,7 @@ func (p *places) attached(o *policy.Object, root string) iter.Seq[*node] {
 		among = p.at[at]
 		// Use the label that the fewest workloads have.
 		for k, v := range o.Target.Labels {
-			if with := p.at[place{at.namespace, label(k, v)}]; len(with) <= len(among) {
+			if with := p.labeled(place{at.namespace, label(k, v)}); len(with) <= len(among) {
 				among = with
 			}
 		}

@@ -9,7 +9,6 @@ import (
 	"strings"
 	"time"
 
-	"golang.org/x/time/rate"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/mem"
@@ -41,52 +40,30 @@ type Caller struct {
 	Access Access
 }
 
-// Rate limit for reading an agent's messages. Excess messages wait in the transport.
-const (
-	messageRate  = 5
-	messageBurst = 50
-)
-
 // ErrBusy means that there are too many streams.
 var ErrBusy = errors.New("too many Sync streams")
 
 // Serve serves one stream until it closes, at the latest shortly after the caller's credential expires.
-func (h *Hub) Serve(c Caller, g grpc.ServerStream) error {
-	s := &stream{id: c.ID, node: c.Node, machine: c.Machine, remote: c.Remote, place: c.ID + " " + c.Place}
-	s.origin, s.pod, s.access = c.Origin, c.Pod, c.Access
-	s.fullCRLs = readsFullCRLs(g.Context())
-	s.timer = time.NewTimer(time.Hour) // reset whenever something is due
+func (h *Hub) Serve(c Caller, g grpc.ServerStream) error { return h.ServeCaller(&c, g) }
+
+// ServeCaller is Serve without copies of the caller on the stack. The collector shrinks the stack of a waiting stream
+// to 8 KiB only if its frames, with gRPC's, take less than 3,296 bytes.
+func (h *Hub) ServeCaller(c *Caller, g grpc.ServerStream) error {
+	s, over := newStream(c, g)
 	defer s.timer.Stop()
+	defer over.Stop()
 	if err := h.join(s); err != nil {
 		return err
 	}
 	defer h.leave(s)
-	over := time.NewTimer(c.lifetime(time.Now()))
-	defer over.Stop()
 	ctx, cancel := context.WithCancelCause(g.Context())
 	defer cancel(nil)
 	h.watchAccess(s, cancel)
-	go func() { // exits when the stream closes, at the latest after Serve returns
-		consumers := h.config.Ledger.Open(c.ID, c.Place, c.Remote)
-		consumers.InPod([]byte(c.Pod))
-		consumers.From(evidence.Origin(c.Origin))
-		defer consumers.Close()
-		cancel(h.receive(s, consumers, g))
-	}()
+	go h.startReceiving(s, c.Place, g, cancel)
 	for {
-		n, changed, _ := h.next(s, time.Now())
-		if changed == nil && ctx.Err() == nil {
-			m, err := h.encode(s, n)
-			if err != nil {
-				return err
-			}
-			if len(m.parts) == 0 && s.withheld.Load() {
-				continue
-			}
-			if err := g.SendMsg(m); err != nil {
-				return err
-			}
-			continue
+		changed, err := h.sendDue(ctx, s, g)
+		if err != nil {
+			return err
 		}
 		select {
 		case <-ctx.Done():
@@ -100,6 +77,41 @@ func (h *Hub) Serve(c Caller, g grpc.ServerStream) error {
 			return &moved{"the stream reached its maximum age; reconnect", moveSpread}
 		case <-changed:
 		case <-s.timer.C:
+		case <-s.podFeed.changed:
+			h.queuePods(s)
+		case <-s.podFeed.due.C:
+			h.queuePods(s)
+		}
+	}
+}
+
+// newStream returns a caller's stream, and the timer of its end.
+func newStream(c *Caller, g grpc.ServerStream) (s *stream, over *time.Timer) {
+	s = &stream{id: c.ID, node: c.Node, machine: c.Machine, remote: c.Remote, place: c.ID + " " + c.Place}
+	s.origin, s.pod, s.access = c.Origin, c.Pod, c.Access
+	s.fullCRLs = readsFullCRLs(g.Context())
+	s.timer = time.NewTimer(time.Hour) // reset whenever something is due
+	s.podFeed = newPodFeed()
+	return s, time.NewTimer(c.lifetime(time.Now()))
+}
+
+// sendDue sends messages until none is due or ctx is canceled. It returns the channel of Hub.next.
+func (h *Hub) sendDue(ctx context.Context, s *stream, g grpc.ServerStream) (<-chan struct{}, error) {
+	for {
+		h.pollPods(s)
+		n, changed, _ := h.next(s, time.Now())
+		if changed != nil || ctx.Err() != nil {
+			return changed, nil
+		}
+		m, err := h.encode(s, n)
+		if err != nil {
+			return nil, err
+		}
+		if len(m.parts) == 0 && s.withheld.Load() {
+			continue
+		}
+		if err := g.SendMsg(m); err != nil {
+			return nil, err
 		}
 	}
 }
@@ -167,56 +179,9 @@ func (h *Hub) leave(s *stream) {
 	defer h.mu.Unlock()
 	delete(h.streams, s)
 	h.dequeue(s)
-	h.keep(s, nil)
+	h.keep(s, nil, servedList{})
 	h.keepFormer(s, nil)
 	h.slots.add(s.place, -1)
-}
-
-// receive handles the agent's requests until the stream closes.
-func (h *Hub) receive(s *stream, consumers *evidence.Stream, g grpc.ServerStream) error {
-	reports, interests := rate.NewLimiter(messageRate, messageBurst), rate.NewLimiter(interestRate, interestBurst)
-	pace := reports   // that of the last message
-	told := uint64(0) // the highest version passed to Seen from this stream
-	var unknown []string
-	sendingPods := false
-	for {
-		if err := pace.Wait(g.Context()); err != nil {
-			return err
-		}
-		m := new(chanceryv1.SyncRequest)
-		if err := g.RecvMsg(m); err != nil {
-			return err
-		}
-		if m.GetMeshInterest().GetAlone() {
-			if err := h.takeInterest(s, m); err != nil {
-				return err
-			}
-			interests.ReserveN(time.Now(), surcharge(m.GetMeshInterest()))
-			pace = interests
-			continue
-		}
-		pace = reports
-		if err := h.take(s, m); err != nil {
-			return err
-		}
-		if m.GetNode() && s.node != nil && !sendingPods {
-			sendingPods = true
-			go h.sendPods(g.Context(), s)
-		}
-		for _, sub := range s.subscribers {
-			sub.subscribe(m)
-		}
-		unknown = h.unknown(m.GetUnknownAuthorities(), unknown)
-		consumers.Reads(m.GetReads())
-		if err := consumers.Say(m.GetConsumers()); err != nil {
-			return status.Error(codes.InvalidArgument, err.Error())
-		}
-		if mark := m.GetDocumentMark(); h.config.Seen != nil && mark.GetVersion() > told &&
-			mark.GetVersion() > h.config.Mark().GetVersion() {
-			told = mark.GetVersion()
-			h.config.Seen(g.Context(), mark)
-		}
-	}
 }
 
 func (h *Hub) take(s *stream, m *chanceryv1.SyncRequest) error {
@@ -256,6 +221,7 @@ func (h *Hub) take(s *stream, m *chanceryv1.SyncRequest) error {
 	for i := range lines {
 		lines[i] = text.Shorten(lines[i], maxText)
 	}
+	list := newServedList(m.GetServed())
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if _, open := h.streams[s]; !open {
@@ -270,7 +236,7 @@ func (h *Hub) take(s *stream, m *chanceryv1.SyncRequest) error {
 	s.refused, s.notEnforcing = text.Shorten(m.GetRefused(), maxText), lines
 	s.reported, s.nodeMode = true, m.GetNode()
 	s.nearLimits = validLimits(m.GetNearLimits())
-	h.keep(s, m.GetServed())
+	h.keep(s, m.GetServed(), list)
 	h.keepFormer(s, m.GetFormerNames())
 	if h.enqueue(s) { // only now is it known what the agent has to replace
 		h.grantReissue()
@@ -284,18 +250,18 @@ func sizeOf(x *chanceryv1.ServedSvid) int {
 		len(x.GetIssuer()) + len(x.GetPodHash())
 }
 
-// keep replaces a stream's reported SVIDs, up to the limits. The caller holds mu.
-func (h *Hub) keep(s *stream, served []*chanceryv1.ServedSvid) {
-	h.kept -= len(s.served)
+// keep replaces a stream's reported SVIDs, up to the limits. list is served, encoded. The caller holds mu.
+func (h *Hub) keep(s *stream, served []*chanceryv1.ServedSvid, list servedList) {
+	h.kept -= s.served.n
 	h.reportBytes.add(s.place, -s.bytes)
 	room := h.reportBytes.available(s.place)
 	n := 0
 	for s.bytes = 0; n < len(served) && h.kept+n < maxReported && s.bytes+sizeOf(served[n]) <= room; n++ {
 		s.bytes += sizeOf(served[n])
 	}
-	s.served, s.omitted = served[:n], uint64(len(served)-n)
-	if n < len(served) { // let the rest be garbage collected
-		s.served = slices.Clone(s.served)
+	s.served, s.omitted = list, uint64(len(served)-n)
+	if n < len(served) {
+		s.served = newServedList(served[:n])
 	}
 	h.kept += n
 	h.reportBytes.add(s.place, s.bytes)
@@ -362,8 +328,10 @@ func (h *Hub) behind() (out []string, reported map[string]bool) {
 		for _, w := range s.notEnforcing {
 			out = append(out, who+": "+w)
 		}
-		for _, x := range s.served {
-			reported[x.GetSpiffeId()] = true
+		for id := range s.served.values(fieldServedID) {
+			if !reported[string(id)] { // only the assignment copies it
+				reported[string(id)] = true
+			}
 		}
 	}
 	slices.Sort(out)

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"iter"
 	"maps"
-	"net/netip"
 	"slices"
 
 	"github.com/chancery-project/chancery/internal/podwatch"
@@ -20,14 +19,14 @@ type podSet struct {
 	registry *Registry
 	cluster  string
 	spaces   map[string]*podSpace
-	at       multimap[netip.Addr, *podwatch.Pod] // those within their quota
+	at       multimap[hash, *podwatch.Pod] // those within their quota, by address
 }
 
 // podSpace applies the quota to one namespace. Unlike a ledger it forgets nothing, because the watch holds every record
 // anyway.
 type podSpace struct {
 	quota
-	byName        map[string]*podwatch.Pod
+	byName        *podwatch.Names
 	entries       []*podwatch.Pod // oldest first
 	within, bytes int             // number and size of the first entries, which fit
 }
@@ -73,7 +72,7 @@ func (s *podSet) get(name Name) *podwatch.Pod {
 	if space == nil {
 		return nil
 	}
-	p := space.byName[name.Name]
+	p := space.byName.Get(name.Name)
 	if p != nil && space.within < len(space.entries) && podwatch.CompareAge(p, space.entries[space.within]) >= 0 {
 		return nil
 	}
@@ -172,16 +171,16 @@ func (s *podSet) set(name Name, p *podwatch.Pod) (affected []*podwatch.Pod) {
 	delete(s.registry.invalid, s.key(name))
 	space := s.spaces[name.Namespace]
 	if space == nil {
-		space = &podSpace{quota: s.registry.quotaIn(name.Namespace, quotaOf(Pods)), byName: map[string]*podwatch.Pod{}}
+		space = &podSpace{quota: s.registry.quotaIn(name.Namespace, quotaOf(Pods)), byName: podwatch.NewNames()}
 		s.spaces[name.Namespace] = space
 	}
 	space.set(name.Name, p, func(p *podwatch.Pod, admitted bool) {
 		affected = append(affected, p)
 		for _, a := range p.Addresses {
 			if admitted {
-				s.at.add(a, p)
+				s.at.add(hashOf(a), p)
 			} else {
-				s.at.remove(a, p)
+				s.at.remove(hashOf(a), p)
 			}
 		}
 		key := s.key(Name{p.Namespace, p.Name})
@@ -195,7 +194,7 @@ func (s *podSet) set(name Name, p *podwatch.Pod) (affected []*podwatch.Pod) {
 
 // set calls moved for each record that enters or leaves the quota.
 func (s *podSpace) set(name string, p *podwatch.Pod, moved func(p *podwatch.Pod, admitted bool)) {
-	old := s.byName[name]
+	old := s.byName.Get(name)
 	if old == p {
 		return
 	}
@@ -206,11 +205,12 @@ func (s *podSpace) set(name string, p *podwatch.Pod, moved func(p *podwatch.Pod,
 		if s.entries = slices.Delete(s.entries, i, i+1); i < s.within {
 			evict(old)
 		}
-		delete(s.byName, name)
+		s.byName.Delete(name)
 	}
 	if p != nil {
 		i, _ := slices.BinarySearchFunc(s.entries, p, podwatch.CompareAge)
-		if s.entries, s.byName[p.Name] = slices.Insert(s.entries, i, p), p; i < s.within {
+		s.byName.Put(p)
+		if s.entries = slices.Insert(s.entries, i, p); i < s.within {
 			admit(p)
 		}
 	}

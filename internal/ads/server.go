@@ -119,7 +119,9 @@ func New(cfg Config) *Server {
 // Register adds the services to a gRPC server.
 func (s *Server) Register(g grpc.ServiceRegistrar) {
 	discoveryv3.RegisterAggregatedDiscoveryServiceServer(g, s)
-	cdsv3.RegisterClusterDiscoveryServiceServer(g, clusterAsks{server: s})
+	cds := cdsv3.ClusterDiscoveryService_ServiceDesc
+	cds.Methods = nil // the stub of FetchClusters would read the request of a caller that is not attested
+	g.RegisterService(&cds, clusterAsks{server: s})
 	reports := &useReports{server: s}
 	for _, other := range s.cfg.Beside {
 		other.Register(sharingLogs{g, reports})

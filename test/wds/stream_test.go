@@ -105,8 +105,13 @@ func TestStream(t *testing.T) {
 		}
 		news := c.news()
 		families, err := metrics.Gather()
-		if w.check(err); news != "" || !strings.Contains(log.String(), "bad address") ||
-			families[0].Metric[0].Counter.GetValue() != 1 {
+		var nacks float64
+		for _, f := range families {
+			if f.GetName() == "chancery_wds_nacks_total" {
+				nacks = f.Metric[0].Counter.GetValue()
+			}
+		}
+		if w.check(err); news != "" || !strings.Contains(log.String(), "bad address") || nacks != 1 {
 			w.Errorf("sent %q, logged %q, counted %v", news, &log, families)
 		}
 	})

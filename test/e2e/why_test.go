@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
@@ -177,8 +178,10 @@ func (s *whySite) testNACK(t *testing.T) {
 func (s *whySite) testMachine(t *testing.T) {
 	s.why(t, "vm", 1, "Machine vm has no usable identity: it is not enrolled")
 	a := joinMachineAgent(t, s.Server, "vm")
-	a.register(t, "/backup", "uid:1234")
-	s.why(t, "vm", 0, "Server and agent agree", "the agent holds, for spiffe://"+trustDomain+"/backup")
+	a.register(t, "/backup", fmt.Sprint("uid:", os.Getuid()))
+	s.why(t, "vm", 0, "Server and agent agree", "the agent holds, for spiffe://"+trustDomain+"/machine/vm")
+	MustRun(t, "svid", "fetch", "--socket", a.socket, "--id", "/backup") // only now does the agent request it
+	s.why(t, "vm", 0, " agree", "the agent holds, for spiffe://"+trustDomain+"/backup")
 }
 
 func (s *whySite) testSidecar(t *testing.T) {

@@ -77,6 +77,7 @@ test-release: ## builds a release, and installs its packages under systemd and i
 	bash test/run.sh release
 
 test-full: lint ## before a release, and after changes to rotation, state or parsers
+	bash test/tools/install.sh spire-agent
 	CHANCERY_FULL=1 bash test/run.sh tools build packages keystores e2e cluster rings+race nodes+fuzz release
 
 soak: tools ## rotations under kill -9 with ever new seeds, for RING_SOAK (2h); RING_SEED=N repeats one

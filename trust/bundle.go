@@ -21,6 +21,9 @@ type Bundle struct {
 	byKey      map[string]*x509.CertPool // the roots of each subject key identifier
 	crls       *CRLs
 	kin        []*Bundle // migration bundles of the same authority; not nested
+
+	followed []*x509.Certificate // see WithFollowed
+	peers    *Bundle             // the roots and the followed ones; nil if none are followed
 }
 
 // NewBundle checks and sorts the roots: each must be a CA certificate that may sign certificates, and none may occur
@@ -177,6 +180,7 @@ func (b *Bundle) DER() []byte { return ConcatDER(b.roots) }
 func (b *Bundle) SameRoots(o *Bundle) bool {
 	return o != nil && b.domain == o.domain &&
 		slices.EqualFunc(b.roots, o.roots, func(x, y *x509.Certificate) bool { return x.Equal(y) }) &&
+		slices.EqualFunc(b.followed, o.followed, (*x509.Certificate).Equal) &&
 		slices.EqualFunc(b.kin, o.kin, (*Bundle).SameRoots)
 }
 

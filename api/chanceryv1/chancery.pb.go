@@ -532,7 +532,7 @@ type SyncRequest struct {
 	Consumers *ConsumersState `protobuf:"bytes,6,opt,name=consumers,proto3" json:"consumers,omitempty"`
 	// What the agent can read of an update, as bits. 1: Bundle.kin; an agent without it counts as behind during a
 	// migration. 2: port policies; an agent without it gets them as DENY policies. 4: SyncUpdate.jwt.
-	// 8: SyncUpdate.queries.
+	// 8: SyncUpdate.queries. 16: Bundle.followed_roots.
 	Reads uint32 `protobuf:"varint,7,opt,name=reads,proto3" json:"reads,omitempty"`
 	// The services whose naming the agent wants, "NS/NAME", at most 2,000, in order.
 	Services []string `protobuf:"bytes,8,rep,name=services,proto3" json:"services,omitempty"`
@@ -2882,7 +2882,9 @@ type Bundle struct {
 	Roots [][]byte `protobuf:"bytes,3,rep,name=roots,proto3" json:"roots,omitempty"`
 	// The other trust domains of the same authority, in the order of their names: both domains of a migration, and former ones, which
 	// have no roots. Identities of the same path in all of them count as one; the roots of each vouch for its own identities only.
-	Kin           []*DomainRoots `protobuf:"bytes,4,rep,name=kin,proto3" json:"kin,omitempty"`
+	Kin []*DomainRoots `protobuf:"bytes,4,rep,name=kin,proto3" json:"kin,omitempty"`
+	// DER. The roots of another CA in this trust domain. They verify workloads to each other, and never a server.
+	FollowedRoots [][]byte `protobuf:"bytes,5,rep,name=followed_roots,json=followedRoots,proto3" json:"followed_roots,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2941,6 +2943,13 @@ func (x *Bundle) GetRoots() [][]byte {
 func (x *Bundle) GetKin() []*DomainRoots {
 	if x != nil {
 		return x.Kin
+	}
+	return nil
+}
+
+func (x *Bundle) GetFollowedRoots() [][]byte {
+	if x != nil {
+		return x.FollowedRoots
 	}
 	return nil
 }
@@ -8897,14 +8906,15 @@ const file_chancery_proto_rawDesc = "" +
 	"\vCertificate\x12\x1b\n" +
 	"\tspiffe_id\x18\x01 \x01(\tR\bspiffeId\x12\x14\n" +
 	"\x05chain\x18\x02 \x03(\fR\x05chain\x127\n" +
-	"\tnot_after\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\bnotAfter\"\x8d\x01\n" +
+	"\tnot_after\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\bnotAfter\"\xb4\x01\n" +
 	"\x06Bundle\x12!\n" +
 	"\ftrust_domain\x18\x01 \x01(\tR\vtrustDomain\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x02 \x01(\x04R\n" +
 	"generation\x12\x14\n" +
 	"\x05roots\x18\x03 \x03(\fR\x05roots\x12*\n" +
-	"\x03kin\x18\x04 \x03(\v2\x18.chancery.v1.DomainRootsR\x03kin\"F\n" +
+	"\x03kin\x18\x04 \x03(\v2\x18.chancery.v1.DomainRootsR\x03kin\x12%\n" +
+	"\x0efollowed_roots\x18\x05 \x03(\fR\rfollowedRoots\"F\n" +
 	"\vDomainRoots\x12!\n" +
 	"\ftrust_domain\x18\x01 \x01(\tR\vtrustDomain\x12\x14\n" +
 	"\x05roots\x18\x02 \x03(\fR\x05roots\"\x7f\n" +

@@ -192,6 +192,9 @@ var Catalogue = []Entry{
 		"A federated bundle has missed three refreshes, or was never fetched. The last one stays in use.",
 		"Check the endpoint's address, network and certificate (docs/federation.md). `chancery trust refresh` " +
 			"retries."},
+	{"spire.trust", warns,
+		"SPIRE's bundle is followed, and the workloads of one CA reject those of the other, or soon will.",
+		"Keep `chancery spire share --watch` running. See `chancery spire status` and docs/spire.md."},
 	{"bundle-endpoint.failing", both,
 		"The bundle endpoint's certificate cannot be reloaded, expires within a day, or has expired " +
 			"(critical). Federated peers then cannot fetch the roots.",

@@ -35,7 +35,8 @@ type State struct {
 	CRLs        *CRLs         `json:"crls,omitempty"`
 	Rotation    *Rotation     `json:"rotation,omitempty"` // under way
 	Clusters    []Cluster     `json:"clusters"`
-	JWT         *JWT          `json:"jwt,omitempty"` // nil if JWT-SVIDs are not in use
+	JWT         *JWT          `json:"jwt,omitempty"`   // nil if JWT-SVIDs are not in use
+	SPIRE       *SPIRE        `json:"spire,omitempty"` // nil if its bundle is not followed
 	Kubernetes  Kubernetes    `json:"kubernetes,omitzero"`
 	Policies    *Policies     `json:"policies,omitempty"`
 	// Federation lists foreign trust domains; BundleEndpoint is where others get our roots.

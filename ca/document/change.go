@@ -47,6 +47,7 @@ func (s *DomainState) Taint(kind AuthorityKind, id string, now time.Time) {
 // DropRoot removes a root and its issuers, and increments the bundle generation.
 func (s *DomainState) DropRoot(id string) {
 	s.Authorities = slices.DeleteFunc(s.Authorities, func(a Authority) bool { return a.RootID() == id })
+	s.Followed = s.Followed.retiring(id)
 	s.Generation++
 }
 

@@ -34,7 +34,7 @@ const (
 )
 
 // NewestFormat returns the newest document format that this binary reads.
-func NewestFormat() int { return rowsFormat }
+func NewestFormat() int { return followedFormat }
 
 // Document is the authority document: the state that all replicas must agree on. It is kept in a compare-and-swap
 // store, authenticated, with sealed keys.
@@ -86,6 +86,8 @@ type DomainState struct {
 	JWTKeys   []JWTKey            `json:"jwtKeys,omitempty"`
 	// JWTChanges counts the changes of the published JWT keys; see Sequence.
 	JWTChanges uint64 `json:"jwtChanges,omitempty"`
+	// Followed is the bundle of a SPIRE deployment in this trust domain, or nil.
+	Followed *Followed `json:"followed,omitempty"`
 }
 
 // BundleKey is the Ed25519 key that signs bundles. Agents pin its public key at enrollment, so a stolen root key is not

@@ -26,6 +26,9 @@ const legacyFormat = 3
 // Needs returns the lowest format that can express the document, so that older servers keep working until a new feature
 // is used. Such a feature requires that all servers read its format; see board.Lagging.
 func (d *Document) Needs() int {
+	if d.hasFollowed() {
+		return followedFormat
+	}
 	if d.Rows != nil {
 		return rowsFormat
 	}
@@ -222,6 +225,8 @@ func (d *Document) CheckMigration(td, to trust.Domain) error {
 	switch {
 	case s.Present(key) == to:
 		return fmt.Errorf("trust domain %s is already the current one", to)
+	case s.Followed != nil:
+		return errors.New("SPIRE's bundle is followed in this trust domain; finish with `chancery spire drop` first")
 	case d.Foreign[to.String()] != nil:
 		return fmt.Errorf("trust domain %s is federated; remove the federation first", to)
 	case len(s.Former) >= MaxFormerDomains && !slices.Contains(s.Former, to.String()):
@@ -317,6 +322,9 @@ func (d *Document) Bundle(td trust.Domain) (*trust.Bundle, error) {
 		roots[of] = append(roots[of], cert)
 	}
 	own, err := trust.NewBundle(present, state.Generation, roots[present])
+	if err == nil {
+		own, err = state.withFollowed(own)
+	}
 	if err != nil {
 		return nil, err
 	}

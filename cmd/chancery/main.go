@@ -38,6 +38,7 @@ import (
 	"github.com/chancery-project/chancery/cmd/chancery/revoke"
 	"github.com/chancery-project/chancery/cmd/chancery/rotate"
 	"github.com/chancery-project/chancery/cmd/chancery/server"
+	"github.com/chancery-project/chancery/cmd/chancery/spire"
 	"github.com/chancery-project/chancery/cmd/chancery/state"
 	"github.com/chancery-project/chancery/cmd/chancery/status"
 	"github.com/chancery-project/chancery/cmd/chancery/svid"
@@ -112,6 +113,7 @@ func newRoot() *cobra.Command {
 	root.AddCommand(ui.Command(dev.DefaultAdmin()))
 	root.AddCommand(join.Command(), machine.Command(), machine.TokenCommand())
 	root.AddCommand(jwt.Command(dev.DefaultAdmin()))
+	root.AddCommand(spire.Command(dev.DefaultAdmin()))
 	root.AddCommand(access.WhoAmICommand(), access.CertCommand())
 	walk(root, addCompletions)
 	return root

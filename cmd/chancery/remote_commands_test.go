@@ -85,6 +85,8 @@ var remoteReads = []remoteCase{
 	{"status", 0, `^trust domain +cluster.local$`},
 	{"trust diff cluster.local own.json", 0, ""},
 	{"trust export", 0, `x509-svid`},
+	{"spire status", 0, `is not followed`},
+	{"spire drop", 0, `is not followed`},
 	{"trust list", 0, `^cluster.local +own`},
 	{"trust migrate plan --to new.example", 0, `new.example`},
 	{"trust migrate status", 0, ""},
@@ -105,6 +107,8 @@ var remoteChanges = []remoteCase{
 	{"replica forget unknown", 1, `unknown`},
 	{"revoke spiffe://cluster.local/ns/foo/sa/gone", 0, `/sa/gone`},
 	{"restore spiffe://cluster.local/ns/foo/sa/gone", 0, `/sa/gone`},
+	{"spire follow other.json", 1, `BUNDLE_EMPTY`}, // it has only a Chancery's roots
+	{"spire share --spire-socket none.sock", 1, `is not followed`},
 	{"state export -o backup", 0, `^Exported version \d+ of the authority document of cluster.local\.$`},
 	{"state reseal", 0, `^The state is sealed with the first key`},
 	{"trust import other.example other.json", 0, `other.example`},

@@ -137,6 +137,7 @@ type stream struct {
 	pod      string // as in Caller
 	reported bool   // the agent has sent a request,
 	nodeMode bool   // which asked for the pods of its node
+	reads    uint32 // of its last request
 	queries  queryStream
 }
 

@@ -265,7 +265,7 @@ func (h *Hub) take(s *stream, m *chanceryv1.SyncRequest) error {
 		h.rejected.Inc()
 	}
 	s.refused, s.notEnforcing = text.Shorten(m.GetRefused(), maxText), lines
-	s.reported, s.nodeMode = true, m.GetNode()
+	s.reported, s.nodeMode, s.reads = true, m.GetNode(), m.GetReads()
 	h.keep(s, m.GetServed())
 	h.keepFormer(s, m.GetFormerNames())
 	return nil

@@ -14,6 +14,9 @@ import (
 // Roots returns the wire form of a bundle and its migration bundles.
 func Roots(b *trust.Bundle) *chanceryv1.Bundle {
 	m := &chanceryv1.Bundle{TrustDomain: b.Domain().String(), Generation: b.Generation(), Roots: raw(b)}
+	for _, root := range b.Followed() {
+		m.FollowedRoots = append(m.FollowedRoots, root.Raw)
+	}
 	for _, k := range b.Kin() {
 		m.Kin = append(m.Kin, &chanceryv1.DomainRoots{TrustDomain: k.Domain().String(), Roots: raw(k)})
 	}

@@ -35,7 +35,7 @@ func (c *Cache) Of(i *ca.Issuer, l *evidence.Ledger) *Chains {
 		r.der = append(r.der, x.Raw)
 	}
 	// of this CA's trust domains only, never federated ones
-	r.pem = append(r.pem, string(trust.EncodeCertificates(i.Bundle().All()...)))
+	r.pem = append(r.pem, string(trust.EncodeCertificates(i.Bundle().ForPeers().All()...)))
 	c.p.Store(r)
 	return r
 }

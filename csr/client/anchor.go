@@ -155,7 +155,14 @@ func ParseBundle(domain trust.Domain, b *chanceryv1.Bundle) (*trust.Bundle, erro
 	if bundle.Of(domain) == nil {
 		return nil, fmt.Errorf("the server returned the bundle of %q; expected %s", own, domain)
 	}
-	return bundle, nil
+	if len(b.GetFollowedRoots()) == 0 {
+		return bundle, nil
+	}
+	followed, err := ParseCertificates(b.GetFollowedRoots())
+	if err != nil {
+		return nil, fmt.Errorf("reading the followed roots of %s: %w", own, err)
+	}
+	return bundle.WithFollowed(followed)
 }
 
 func parseMigrationBundles(b *chanceryv1.Bundle) ([]*trust.Bundle, error) {

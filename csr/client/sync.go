@@ -71,6 +71,7 @@ const (
 	maxUpdate     = trust.MaxCRLBytes + trust.MaxSignedBundle + trust.MaxSignedFederation + 5*maxBatchBytes + 1<<20
 	readsKin      = 1 // bits of SyncRequest.reads
 	readsPorts    = 2
+	readsFollowed = 16
 	maxNames      = 20   // of unknown trust domains, and of former ones
 	maxMark       = 64   // bytes of a high-water mark's MAC
 	maxRefusal    = 1024 // bytes of a rejection reason
@@ -336,7 +337,7 @@ func (w *syncStream) sendRequest() (next wakeups, err error) {
 	}
 	var served []*trust.Identity
 	served, next.changed = w.config.Served()
-	w.state.Reads = readsKin | readsPorts | w.config.readsQueries()
+	w.state.Reads = readsKin | readsPorts | readsFollowed | w.config.readsQueries()
 	w.state.Served, w.state.NotEnforcing, w.state.DocumentMark = servedOf(served), w.config.notEnforcing(), w.highest()
 	if w.config.Consumers != nil {
 		w.state.Consumers, next.moved = w.config.Consumers()

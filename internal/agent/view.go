@@ -116,7 +116,7 @@ func (v *views) make(in inputs) *sds.View {
 		maps.Copy(next.Naming, v.naming)
 	}
 	if id := in.id; id != nil {
-		next.Identities, next.Bundles = []*trust.Identity{id}, []*trust.Bundle{id.Bundle}
+		next.Identities, next.Bundles = []*trust.Identity{id}, []*trust.Bundle{id.Bundle.ForPeers()}
 		if next.JWTKeys != nil {
 			next.JWT = []sds.JWTSource{v.keeper.jwt}
 		}

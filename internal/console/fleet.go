@@ -102,6 +102,9 @@ func answerOf(ctx context.Context, c *adminclient.Conn) (*adminstatus.Answer, er
 	if err == nil {
 		state.JWT, err = adminstatus.AskJWT(ctx, c)
 	}
+	if err == nil {
+		state.SPIRE, err = adminstatus.AskSPIRE(ctx, c)
+	}
 	if err != nil {
 		return nil, err
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/chancery-project/chancery/internal/api/jwtv1"
 	"github.com/chancery-project/chancery/internal/api/machinesv1"
 	"github.com/chancery-project/chancery/internal/api/registrationsv1"
+	"github.com/chancery-project/chancery/internal/api/spirev1"
 	"github.com/chancery-project/chancery/internal/server/admin"
 	"github.com/chancery-project/chancery/internal/server/machines"
 )
@@ -26,6 +27,7 @@ func (s *Server) service() admin.Service {
 			&jwtv1.JWTKeys_ServiceDesc:                 s.jwt.Admin(),
 			&registrationsv1.Registrations_ServiceDesc: s.registrations,
 			&inspectionv1.Inspection_ServiceDesc:       s.inspection,
+			&spirev1.SPIRE_ServiceDesc:                 s.following.Admin(),
 			&fleetv1.Fleet_ServiceDesc:                 s.fleet,
 		},
 	})

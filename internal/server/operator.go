@@ -12,6 +12,7 @@ import (
 	"github.com/chancery-project/chancery/internal/adminsocket"
 	"github.com/chancery-project/chancery/internal/api/jwtv1"
 	"github.com/chancery-project/chancery/internal/api/operatorv1"
+	"github.com/chancery-project/chancery/internal/api/spirev1"
 	"github.com/chancery-project/chancery/internal/server/admin"
 	"github.com/chancery-project/chancery/internal/server/operator"
 )
@@ -22,6 +23,7 @@ type Examination struct {
 	Config   string // absolute path of the config file
 	Status   *chanceryv1.GetStatusResponse
 	JWT      *jwtv1.JWTKeyList
+	SPIRE    *spirev1.FollowedStatus
 }
 
 // Doctor runs the checks of `chancery doctor` inside a server, and returns the report as JSON.
@@ -86,6 +88,9 @@ func (s *Server) diagnose(ctx context.Context, service admin.Service) (_ *operat
 		return nil, err
 	}
 	if e.JWT, err = s.jwt.Admin().ListJWTKeys(ctx, new(jwtv1.ListJWTKeysRequest)); err != nil {
+		return nil, err
+	}
+	if e.SPIRE, err = s.following.Admin().GetFollowed(ctx, new(spirev1.GetFollowedRequest)); err != nil {
 		return nil, err
 	}
 	report, err := c.doctor(ctx, e)

@@ -35,6 +35,7 @@ import (
 	"github.com/chancery-project/chancery/internal/server/distribution"
 	"github.com/chancery-project/chancery/internal/server/federating"
 	"github.com/chancery-project/chancery/internal/server/fleet"
+	"github.com/chancery-project/chancery/internal/server/following"
 	"github.com/chancery-project/chancery/internal/server/inspection"
 	"github.com/chancery-project/chancery/internal/server/jwtkeys"
 	"github.com/chancery-project/chancery/internal/server/logs"
@@ -71,6 +72,7 @@ type Server struct {
 	rotation    *staged.Manager
 	rotations   *admin.Rotations
 	federation  *federating.Controller
+	following   *following.Controller
 	rows        *rows.Table // machines, join tokens and registrations
 	machines    *machines.Registry
 	jwt         *jwtkeys.Controller
@@ -277,8 +279,9 @@ func (s *Server) openRotation(byName map[string]csr.ClusterConfig) {
 func (s *Server) openFederation() (err error) {
 	c := s.settings
 	s.openJWT()
+	s.openFollowing()
 	s.federation, err = federating.Open(federating.Config{
-		Wrap:  s.jwt.WithDiscovery,
+		Wrap: s.jwt.WithDiscovery, Followed: s.following.Fetches,
 		Place: c.federation, Domain: c.domain, Aliases: c.aliases, Authority: s.authority, Log: s.log, Own: s.own,
 		ActorOf: adminsocket.ActorOf, Note: s.notes.Note, Notes: s.board.All, Logger: s.logger, Metrics: s.registry,
 	})
@@ -484,6 +487,7 @@ func (s *Server) Run(stopCtx context.Context, started func()) error {
 	g.Go(func() error { return s.rootsFile().Run(ctx) })
 	g.Go(func() error { return s.replicas.Run(ctx) })
 	g.Go(func() error { return s.federation.Run(ctx) })
+	g.Go(func() error { return s.following.Run(ctx) })
 	g.Go(func() error { return s.rows.Run(ctx) })
 	g.Go(func() error { return s.machines.Run(ctx) })
 	g.Go(func() error { return s.jwt.Run(ctx) })

@@ -195,6 +195,10 @@ func (m *Manager) planNotes(doc *document.Document, q Asked, now time.Time) (not
 		}
 		add("replace copies of roots.pem (serverRoots of new agents, CA_ROOT_CA of Istio's agents and ztunnel) once the phase is distribute, and %s; "+
 			"a client that cannot renew holds the rotation, by name. Running agents need no change", deadline)
+		if doc.Of(m.config.Domain).Followed != nil {
+			add("gate %s waits until `chancery spire share` has given SPIRE the new root; SPIRE's workloads keep "+
+				"trusting the old root until it expires, even if it is compromised", stages.GateSPIRE)
+		}
 		if m.config.Holders != nil {
 			add("every pod with a Linkerd proxy must restart twice, in distribute and in retire; gate %s names the "+
 				"pods and waits for them, which the estimates do not include", stages.GateRestarts)

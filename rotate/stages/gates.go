@@ -57,7 +57,8 @@ func (v *view) gates() []Gate {
 	case document.PhasePrepare:
 		all = []Gate{v.successor()}
 	case document.PhaseDistribute:
-		all = []Gate{v.successor(), v.replicas(), v.restarts(), v.consumers(), v.readers(), v.stragglers(), v.issuers()}
+		all = []Gate{v.successor(), v.replicas(), v.restarts(), v.consumers(), v.readers(), v.stragglers(), v.issuers(),
+			v.spireHasRoot()}
 	case document.PhaseIssue:
 		all = []Gate{v.successor(), v.share()}
 		if v.goal.PinnedOnly {
@@ -66,7 +67,8 @@ func (v *view) gates() []Gate {
 	case document.PhaseActivate:
 		all = []Gate{v.successor(), v.replicas()}
 	case document.PhaseReissue:
-		all = []Gate{v.successor(), v.restarts(), v.consumers(), v.stragglers(), v.wait(), v.files(), v.issuers()}
+		all = []Gate{v.successor(), v.restarts(), v.consumers(), v.stragglers(), v.wait(), v.files(), v.issuers(),
+			v.spireLeftRoot()}
 	case document.PhaseRetire:
 		all = []Gate{v.replicas(), v.restarts(), v.consumers(), v.stragglers()}
 	default: // of a version to come
@@ -487,6 +489,7 @@ func Risk(p document.Phase, gate string) string {
 			GateReaders:    "lagging readers reject certificates under the new root",
 			GateStragglers: "consumers known only to a dead server may reject certificates of the new root or issuer",
 			GateIssuers:    "workloads of downstream servers reject certificates under the new root until they trust it",
+			GateSPIRE:      "SPIRE's workloads reject certificates under the new root",
 			GateRestarts:   restart,
 		},
 		document.PhaseIssue: {
@@ -498,6 +501,7 @@ func Risk(p document.Phase, gate string) string {
 			GateConsumers:  "lagging consumers present certificates that all peers reject",
 			GateStragglers: "consumers known only to a dead server may present certificates that all peers reject",
 			GateIssuers:    "all peers reject the certificates of downstream servers until those have a new issuer",
+			GateSPIRE:      "peers reject the certificates that SPIRE signs under the old root",
 			GateRestarts:   restart,
 		},
 		document.PhaseRetire: {

@@ -12,7 +12,7 @@
 #   install.sh packaging   GoReleaser, Syft and Helm, from conda-forge, for `make release`
 #   install.sh debian    a minimal Debian root file system with systemd and rpm, for `make test-release`; needs root
 #   install.sh actionlint   from conda-forge, for `make lint`
-#   install.sh spire-agent   for `make bench`
+#   install.sh spire-agent   for `make bench` and `make test-full`
 #   install.sh NAME...   only these
 #
 # Needs Go (1.26 or newer; it fetches the pinned toolchain itself), and python3 with pip. Runs again in no time: a tool is

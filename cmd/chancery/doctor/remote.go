@@ -25,7 +25,7 @@ func Inside(ctx context.Context, in server.Examination) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	state.JWT = adminstatus.JWTOf(in.JWT)
+	state.JWT, state.SPIRE = adminstatus.JWTOf(in.JWT), adminstatus.SPIREOf(in.SPIRE)
 	return json.Marshal((&exam{settings: in.Settings, config: in.Config, now: time.Now(), state: state}).run(ctx))
 }
 

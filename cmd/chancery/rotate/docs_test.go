@@ -29,7 +29,7 @@ func TestD3GatesAreDocumented(t *testing.T) {
 	text := page(t)
 	gates := []string{
 		stages.GateSuccessor, stages.GateReplicas, stages.GateConsumers, stages.GateReaders, stages.GateStragglers,
-		stages.GateWait, stages.GateFiles, stages.GateIssuers, stages.GateRestarts,
+		stages.GateWait, stages.GateFiles, stages.GateIssuers, stages.GateRestarts, stages.GateSPIRE,
 	}
 	overridable := 0
 	for _, g := range gates {

@@ -167,6 +167,9 @@ func (w summary) federation(s *checkup.State) {
 		}
 		w.row("federation", "%s, %s%s", f.TrustDomain, bundle, orError(f.Error))
 	}
+	if f := s.SPIRE; f != nil {
+		w.row("SPIRE", "followed, %d roots, %d JWT keys", f.Roots, f.JWTKeys)
+	}
 	if e := s.BundleEndpoint; e != nil {
 		w.row("bundle endpoint", "%s%s", e.Listen, orError(e.Error))
 	}

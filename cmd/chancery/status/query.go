@@ -74,6 +74,9 @@ func askState(ctx context.Context, address string, conn *adminclient.Conn) (*che
 	if err == nil {
 		s.JWT, err = adminstatus.AskJWT(ctx, conn.ClientConn)
 	}
+	if err == nil {
+		s.SPIRE, err = adminstatus.AskSPIRE(ctx, conn.ClientConn)
+	}
 	return s, err
 }
 

@@ -140,6 +140,8 @@ func (e *estimate) latest(phase document.Phase) (time.Time, bool) {
 		switch {
 		case g.Name == stages.GateRestarts && (!g.Passed || g.Want > 0 && r.Phase != document.PhaseRetire):
 			return time.Time{}, false // an admin restarts them, and again in retire
+		case g.Name == stages.GateSPIRE && !g.Passed && g.Until.IsZero():
+			return time.Time{}, false // an admin must act
 		case g.Passed:
 		case !g.Until.IsZero():
 			end = later(end, g.Until)

@@ -35,6 +35,7 @@ func (d Distributor) ProxyCRLs() (_ siblings.Lists, known bool) {
 // topology reads from the document which other CAs there are or may be.
 func (d Distributor) topology(now time.Time) (t siblings.Topology) {
 	state := d.config.Authority.Document().Domains[d.config.Domain.String()]
+	t.SPIRE = state.Followed != nil
 	for i := range state.Authorities {
 		a := &state.Authorities[i]
 		t.ExternalRoot = t.ExternalRoot || a.Kind == document.KindRoot && !a.HasKey()

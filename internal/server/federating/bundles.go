@@ -15,6 +15,7 @@ type known struct {
 	document *document.Document
 	own      *trust.Bundle          // with migration bundles; nil if invalid
 	served   []*spiffebundle.Bundle // the same with the JWT keys, the current trust domain first
+	endpoint []*spiffebundle.Bundle // the same with the followed roots and keys
 	ownErr   error
 	foreign  map[trust.Domain]*federated
 }
@@ -40,6 +41,9 @@ func (d *Controller) known() *known {
 	if k.ownErr == nil {
 		k.served, k.ownErr = jwtkeys.SPIFFEBundles(doc, d.config.Domain, d.config.Place.hint)
 	}
+	if k.endpoint = k.served; k.ownErr == nil && doc.Of(d.config.Domain).Followed != nil {
+		k.endpoint, k.ownErr = jwtkeys.WorkloadBundles(doc, d.config.Domain, d.config.Place.hint)
+	}
 	for name, stored := range doc.Foreign {
 		td, err := trust.ParseDomain(name)
 		if err != nil {
@@ -61,10 +65,10 @@ func (d *Controller) known() *known {
 	return k
 }
 
-// bundles returns the bundles of this CA's trust domains.
+// bundles returns the bundles of this CA's trust domains, for the endpoint.
 func (d *Controller) bundles() ([]*spiffebundle.Bundle, error) {
 	k := d.known()
-	return k.served, k.ownErr
+	return k.endpoint, k.ownErr
 }
 
 // verifier returns the local or federated bundle that verifies a relationship's endpoint, or the bootstrap bundle until

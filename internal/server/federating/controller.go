@@ -45,6 +45,7 @@ type Config struct {
 	Note      access.NoteFunc
 	Notes     func() []board.Note             // replica status records, to check format support; optional
 	Wrap      func(http.Handler) http.Handler // adds paths to the bundle endpoint; optional
+	Followed  func() []federation.Status      // the fetches of SPIRE's bundle, for the metrics; optional
 	Logger    *slog.Logger
 	Metrics   prometheus.Registerer // nil: none
 }

@@ -55,7 +55,11 @@ func (m metrics) Collect(ch chan<- prometheus.Metric) {
 		send(sinceDesc, prometheus.GaugeValue, float64(f.stored.Since.Unix()), td)
 	}
 	truth := map[bool]float64{true: 1}
-	for _, s := range m.controller.poller.Status() {
+	fetches := m.controller.poller.Status()
+	if followed := m.controller.config.Followed; followed != nil {
+		fetches = append(fetches, followed()...)
+	}
+	for _, s := range fetches {
 		td := s.Relationship.Domain
 		at := 0.0
 		if !s.LastSuccess.IsZero() {

@@ -149,6 +149,12 @@ func (c *Controller) list() *jwtv1.JWTKeyList {
 			list.Stalled = cmp.Or(list.Stalled, fmt.Sprintf("%s key %s waits for replica %s",
 				k.State, k.ID, strings.Join(info.WaitingFor, ", ")))
 		}
+		if awaitsSPIRE(c.stateOf(doc), &k, time.Now()) {
+			if info.Until = nil; time.Since(k.Since) >= stalledAfter {
+				list.Stalled = cmp.Or(list.Stalled,
+					fmt.Sprintf("prepared key %s waits for SPIRE to have it; run `chancery spire share`", k.ID))
+			}
+		}
 		list.Keys = append(list.Keys, info)
 	}
 	if _, err := c.Active(); err != nil && list.Enabled {

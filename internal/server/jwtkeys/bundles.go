@@ -104,7 +104,7 @@ func (c *Controller) publish(doc *document.Document) error {
 		return nil
 	}
 	now := &published{version: doc.Version, since: doc.Version, federated: c.federatedKeys(doc, was.federated)}
-	own, err := SPIFFEBundles(doc, c.env.Authority.Domain(), 0)
+	own, err := WorkloadBundles(doc, c.env.Authority.Domain(), 0)
 	if err != nil {
 		return err
 	}

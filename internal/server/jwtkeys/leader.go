@@ -52,7 +52,7 @@ func (c *Controller) nextStep(doc *document.Document, now time.Time) step {
 	case disabled && len(published) == 0 && s.JWTChanges > 0 && s.Rotation == nil:
 		return step{action: clearAll}
 	case prepared == nil:
-	case due(prepared),
+	case due(prepared) && !awaitsSPIRE(s, prepared, now),
 		active == nil && (len(unconfirmed(doc, prepared)) == 0 || now.Sub(prepared.Since) >= urgentWait):
 		return step{activate, prepared.ID}
 	}

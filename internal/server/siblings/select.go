@@ -15,6 +15,7 @@ import (
 type Topology struct {
 	ExternalRoot bool     // the key of a root is elsewhere, so it may have signed CAs that nobody declared
 	Downstream   []string // SPIFFE IDs of the servers with an unexpired issuer signed by this CA
+	SPIRE        bool     // the bundle of a SPIRE deployment is followed
 }
 
 // Selection is what proxies get, and why. It is immutable.
@@ -39,10 +40,13 @@ func (s *Selection) Revoked(c *x509.Certificate) bool {
 // siblings, but only if that set is complete and revokes something: empty CRLs protect nobody, and would make Envoy
 // refuse the workloads of a CA that was not declared.
 func (s *Set) Select(own Lists, b *trust.Bundle, t Topology, now time.Time) *Selection {
-	if len(s.sources) == 0 && !t.ExternalRoot && len(t.Downstream) == 0 {
+	if len(s.sources) == 0 && !t.ExternalRoot && len(t.Downstream) == 0 && !t.SPIRE {
 		return &Selection{Lists: own}
 	}
 	out := &Selection{Undeclared: t.ExternalRoot && len(s.sources) == 0}
+	if t.SPIRE {
+		out.Disabled = append(out.Disabled, "SPIRE's bundle is followed, and SPIRE publishes no CRLs")
+	}
 	for _, id := range t.Downstream {
 		if !slices.ContainsFunc(s.sources, func(src *source) bool { return src.Name == id }) {
 			out.Disabled = append(out.Disabled,

@@ -69,6 +69,10 @@ var roles = map[string]Role{
 
 	"Sealing/ResealState": Admin,
 
+	"SPIRE/GetFollowed":  Viewer,
+	"SPIRE/FollowBundle": Admin,
+	"SPIRE/DropFollowed": Admin,
+
 	"Traffic/DescribeCall": Viewer,
 }
 

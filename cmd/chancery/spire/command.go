@@ -1,0 +1,153 @@
+// Package spire implements `chancery spire`: the commands for moving over from SPIRE within one trust domain.
+package spire
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/spf13/cobra"
+	"google.golang.org/grpc"
+
+	"github.com/chancery-project/chancery/cmd/chancery/admin"
+	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/internal/api/spirev1"
+	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/spireapi"
+	"github.com/chancery-project/chancery/trust"
+)
+
+const (
+	callTimeout = time.Minute
+	watchEvery  = 5 * time.Second
+)
+
+var errNotFollowing = errors.New("SPIRE's bundle is not followed; start with `chancery spire follow`")
+
+// options are the flags of one subcommand.
+type options struct {
+	server               admin.Flags
+	format, socket       string
+	watch, force, dryRun bool
+
+	url, profile, endpointID, webRoots string
+	keyTTL                             time.Duration
+}
+
+// Command returns `chancery spire`. dev is the admin socket of `chancery dev`.
+func Command(dev string) *cobra.Command {
+	cmd := &cobra.Command{
+		Use: "spire", Short: "Move over from SPIRE within one trust domain", Args: cli.Group, RunE: cli.Help,
+		Long: "Makes the workloads of SPIRE and of this CA trust each other while they move. See docs/spire.md.",
+	}
+	for _, build := range []func(*options) *cobra.Command{followCommand, shareCommand, statusCommand, dropCommand} {
+		o := &options{server: admin.Flags{Dev: dev}}
+		sub := build(o)
+		o.server.Add(sub)
+		cli.AddFormat(sub, &o.format)
+		run := sub.RunE
+		sub.RunE = func(sub *cobra.Command, args []string) error {
+			if err := process.CheckFormat(o.format, "text", "json"); err != nil {
+				return err
+			}
+			if err := run(sub, args); err != nil {
+				return fmt.Errorf("spire %s: %w", sub.Name(), err)
+			}
+			return nil
+		}
+		cmd.AddCommand(sub)
+	}
+	return cmd
+}
+
+func statusCommand(o *options) *cobra.Command {
+	return &cobra.Command{
+		Use: "status", Short: "Show whether the workloads of both CAs trust each other", Args: cli.NoArgs,
+		Long: "Prints SPIRE's roots and JWT keys, their source, and any problems. Agents and fetches are those\n" +
+			"of the server that answers.\nExit code: 0 no problem, 2 a problem, 1 an error.",
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			st, err := o.status(cmd.Context())
+			if err != nil {
+				return err
+			}
+			if err := printStatus(cmd.OutOrStdout(), o.format, st); err != nil || len(st.GetProblems()) == 0 {
+				return err
+			}
+			return &cli.ExitError{Code: 2, Err: errors.New("there are problems")}
+		},
+	}
+}
+
+func (o *options) addSocket(cmd *cobra.Command) {
+	cmd.Flags().StringVar(&o.socket, "spire-socket", "", "the admin socket of spire-server, its socket_path")
+}
+
+// call makes one call of the admin service.
+func call[Q any](
+	ctx context.Context, o *options,
+	method func(spirev1.SPIREClient, context.Context, Q, ...grpc.CallOption) (*spirev1.FollowedStatus, error), q Q,
+) (st *spirev1.FollowedStatus, err error) {
+	err = o.server.CallConn(ctx, callTimeout, func(ctx context.Context, conn *grpc.ClientConn) (err error) {
+		st, err = method(spirev1.NewSPIREClient(conn), ctx, q)
+		return err
+	})
+	return st, err
+}
+
+func (o *options) status(ctx context.Context) (*spirev1.FollowedStatus, error) {
+	return call(ctx, o, spirev1.SPIREClient.GetFollowed, new(spirev1.GetFollowedRequest))
+}
+
+// withSPIRE calls the SPIRE server of a status's trust domain.
+func (o *options) withSPIRE(
+	ctx context.Context, st *spirev1.FollowedStatus, do func(context.Context, *spireapi.Client, trust.Domain) error,
+) error {
+	td, err := trust.ParseDomain(st.GetTrustDomain())
+	if err != nil {
+		return err
+	}
+	client, err := spireapi.Open(o.socket, td)
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	return do(ctx, client, td)
+}
+
+// step brings a status up to date, or returns nil if there is nothing to do.
+type step func(context.Context, *spirev1.FollowedStatus) (*spirev1.FollowedStatus, error)
+
+// keepUp repeats a step until the command is interrupted or SPIRE's bundle is dropped. It prints each change, and each
+// error once.
+func (o *options) keepUp(cmd *cobra.Command, next step) error {
+	ctx, failure := cmd.Context(), ""
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-time.After(watchEvery):
+		}
+		st, err := o.status(ctx)
+		if err == nil && !st.GetFollowing() {
+			fmt.Fprintln(cmd.ErrOrStderr(), "SPIRE's bundle was dropped; stopping.")
+			return nil
+		} else if err == nil {
+			st, err = next(ctx, st)
+		}
+		switch {
+		case err == nil && st.GetChanged():
+			if err := printStatus(cmd.OutOrStdout(), o.format, st); err != nil {
+				return err
+			}
+			fallthrough
+		case err == nil:
+			failure = ""
+		case ctx.Err() == nil && err.Error() != failure:
+			failure = err.Error()
+			fmt.Fprintf(cmd.ErrOrStderr(), "%s; retrying every %s\n", process.Printable(failure), watchEvery)
+		}
+	}
+}

@@ -34,7 +34,8 @@ type acknowledgments struct {
 
 // expectAcknowledgments returns nil unless the stream's client has opted in.
 func expectAcknowledgments(ctx context.Context, sub *subscription) *acknowledgments {
-	if sub.api != APIX509SVID || !slices.Contains(metadata.ValueFromIncomingContext(ctx, delivery.Header), "true") {
+	optedIn := slices.Contains(metadata.ValueFromIncomingContext(ctx, delivery.Header), "true")
+	if sub.api != APIX509SVID || !optedIn || sub.peer.For != "" { // the Broker API has no receipts
 		return nil
 	}
 	return &acknowledgments{sub: sub, inUse: consumers.Observed{Contexts: map[string]uint64{sub.api: 0}}}

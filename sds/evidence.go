@@ -35,7 +35,7 @@ func (s *Server) join(sub *subscription) *consumers.Stream {
 	if table == nil {
 		return nil
 	}
-	stream := table.Join(consumers.ProcessOf(sub.peer), sub.api)
+	stream := table.JoinFor(consumers.ProcessOf(sub.peer), sub.peer.For, sub.api)
 	if sub.pod != nil {
 		stream.SetPod(sub.pod.Name, sub.peer.PodUID)
 	}

@@ -89,6 +89,10 @@ func Serve(ctx context.Context, s *Settings, logger *slog.Logger) error {
 	if server, err = sds.NewServer(serving); err != nil {
 		return s.configError(err)
 	}
+	serveBrokers, err := s.listenForBrokers(m, server, registry, config)
+	if err != nil {
+		return s.configError(err)
+	}
 	registry.MustRegister(Expiries(m.keepers)...)
 	registry.MustRegister(append(Evidence(m.keepers), healthCollector{m})...)
 	logger.Info("agent is serving",
@@ -103,6 +107,7 @@ func Serve(ctx context.Context, s *Settings, logger *slog.Logger) error {
 		return process.HTTP{Metrics: registry, Ready: m.ready, Texts: pages}.Run(ctx, metrics)
 	})
 	g.Go(func() error { return server.Run(ctx, l) })
+	g.Go(func() error { return serveBrokers(ctx) })
 	return g.Wait()
 }
 

@@ -77,6 +77,9 @@ type Config struct {
 	// Machine makes the agent serve the registrations of an enrolled machine; `{}` turns it on. The enrollment takes
 	// the place of ServerRoots, TrustDomain, Cluster, TokenFile and Bundle. Default: none.
 	Machine *MachineConfig `json:"machine,omitempty"`
+	// Broker serves the SPIFFE Broker API, with which listed proxies get the SVIDs of other workloads of this node or
+	// machine. It requires Node or Machine. Default: off.
+	Broker *BrokerConfig `json:"broker,omitempty"`
 	// Cache keeps SVIDs and their keys across restarts, encrypted. `{}` turns it on. Default: on in node mode
 	// and machine mode, otherwise off.
 	Cache *CacheConfig `json:"cache,omitempty"`
@@ -158,6 +161,7 @@ type Settings struct {
 	naming map[string][]trust.ID          // by NAMESPACE/NAME
 	rules  *policy.Workload               // the workload whose policies are served; nil if none are
 
+	brokers  []trust.ID      // broker.ids
 	enrolled *enroll.Machine // set by LoadEnrollment
 }
 
@@ -187,13 +191,19 @@ func (s *Settings) complete() (*Settings, error) {
 	process.SetDefault(&s.Metrics, "127.0.0.1:9444")
 	paths := []*string{&s.ServerRoots, &s.TokenFile, &s.Socket, &s.Consumers, &s.Bundle, &s.AddrFile, &s.LabelsFile}
 	paths = append(paths, s.setStateDefaults()...)
+	if s.Broker != nil {
+		process.SetDefault(&s.Broker.Socket, defaultBrokerSocket)
+		paths = append(paths, &s.Broker.Socket)
+	}
 	for i := range s.Files {
 		paths = append(paths, &s.Files[i])
 	}
 	if err := process.Absolute(s.file, paths...); err != nil {
 		return nil, err
 	}
-	checks := []func() error{s.checkPresent, s.parse, s.parseIdentity, s.parseNode, s.parseNaming, s.parseWorkload}
+	checks := []func() error{
+		s.checkPresent, s.parse, s.parseIdentity, s.parseNode, s.parseNaming, s.parseWorkload, s.parseBroker,
+	}
 	for _, check := range checks {
 		if err := check(); err != nil {
 			return nil, s.configError(err)

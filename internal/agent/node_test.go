@@ -50,6 +50,7 @@ type nodeSite struct {
 	dir, binary, listen, metrics string
 	server                       *process.Process
 	caller                       atomic.Value // the pod UID of the next connection
+	processes                    sync.Map     // the pod UIDs of other processes than the test, by PID
 }
 
 func (s *nodeSite) write(name, text string) {
@@ -81,7 +82,12 @@ func (s *nodeSite) startAgent(mode string) (stop func()) {
 	settings := must(parseConfig(fmt.Appendf(nil, `{server: %q, serverRoots: roots.pem, trustDomain: cluster.local,
   tokenFile: token, socket: s/a.sock, metrics: "127.0.0.1:0", files: [files], cache: {keyFile: cache.key}, %s}`,
 		s.listen, mode), s.dir+"/agent.yaml"))
-	settings.podUID = func(sds.Peer) (string, error) { return s.caller.Load().(string), nil }
+	settings.podUID = func(p sds.Peer) (string, error) {
+		if uid, known := s.processes.Load(int(p.PID)); known {
+			return uid.(string), nil
+		}
+		return s.caller.Load().(string), nil
+	}
 	ctx, cancel := context.WithCancel(s.Context())
 	var wg sync.WaitGroup
 	wg.Go(func() {
@@ -151,7 +157,8 @@ func TestNode(t *testing.T) {
 	web1, web2, db := s.pod("web-1", "web", "a"), s.pod("web-2", "web", "a"), s.pod("db", "db", "a")
 	s.write("token", must(s.api.PodToken(t.Context(), agent)))
 	s.checkAuthorization(agent, web1, db, remote)
-	const nodeMode = "node: {stateDir: state}"
+	const nodeMode = "node: {stateDir: state}, " +
+		"broker: {socket: b/broker.sock, ids: [spiffe://cluster.local/ns/default/sa/proxy]}"
 	stop := s.startAgent(nodeMode)
 
 	t.Log("a pod sees only its own key and files")
@@ -173,6 +180,8 @@ func TestNode(t *testing.T) {
 
 	s.checkADS(web1, remote)
 	token := s.checkJWT(web1, web2, db)
+
+	checkBrokerEvidence := s.checkBroker(agent, web1, remote)
 
 	t.Log("a deleted pod is evicted and disconnected")
 	stream, _ := s.subscribe(web2, sds.NameDefault)
@@ -220,6 +229,7 @@ func TestNode(t *testing.T) {
 		}
 		return nil
 	})
+	checkBrokerEvidence()
 	stop()
 
 	t.Log("the cache also works in sidecar mode")
@@ -314,10 +324,14 @@ func (s *nodeSite) checkAuthorization(agent, web, db, remote *corev1.Pod) {
 
 func TestNodeConfigErrors(t *testing.T) {
 	for config, want := range map[string]string{
-		"node: {}":                                              "trustDomain is missing",
-		"trustDomain: a, node: {}, labels: {}":                  "labels cannot be combined with node",
-		"trustDomain: a, node: {cgroupRoot: k8s}":               "node.cgroupRoot",
-		"trustDomain: a, node: {stateDir: /run/chancery/state}": "which pods mount",
+		"node: {}":                             "trustDomain is missing",
+		"trustDomain: a, node: {}, labels: {}": "labels cannot be combined with node",
+		"identity: spiffe://a/b, broker: {ids: [spiffe://a/b]}":                 "broker requires node or machine",
+		"trustDomain: a, node: {}, broker: {}":                                  "broker.ids is empty",
+		"trustDomain: a, node: {}, broker: {ids: [proxy]}":                      "broker.ids[0]",
+		"trustDomain: a, node: {}, broker: {ids: [a], socket: /run/chancery/b}": "which pods mount",
+		"trustDomain: a, node: {cgroupRoot: k8s}":                               "node.cgroupRoot",
+		"trustDomain: a, node: {stateDir: /run/chancery/state}":                 "which pods mount",
 	} {
 		_, err := parseConfig([]byte("{server: 'a:1', serverRoots: r, tokenFile: t, "+config+"}"), "/etc/agent.yaml")
 		if err == nil || !strings.Contains(err.Error(), want) {

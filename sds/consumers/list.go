@@ -41,7 +41,9 @@ func (t *Table) Consumers(podUID string) (all []Consumer) {
 		if c.PodUID != podUID {
 			continue
 		}
-		one := Consumer{Process: c.process(), Name: c.name(), API: c.API, Connected: len(c.streams) > 0}
+		one := Consumer{
+			Process: Process{c.UID, c.PID, c.Start}, Name: c.name(), API: c.API, Connected: len(c.streams) > 0,
+		}
 		for _, h := range c.SVIDs {
 			if !h.ended(now) {
 				one.SVIDs = append(one.SVIDs, ServedSVID{h.Serial, h.Issuer, h.NotAfter, h.Acked})

@@ -21,6 +21,7 @@ type row struct {
 	Node   string `json:"node,omitempty"`
 	Pod    string `json:"pod,omitempty"` // in node mode
 	PodUID string `json:"podUID,omitempty"`
+	For    string `json:"for,omitempty"` // the workload, if the process is a broker
 	// InMemory is set if the process does not export its keys. It names the PID namespace in which PID is valid.
 	InMemory string      `json:"inMemory,omitempty"`
 	SVIDs    []handed    `json:"svids"` // in the order served
@@ -70,8 +71,6 @@ func (b *hexBytes) UnmarshalText(text []byte) (err error) {
 }
 
 func (b hexBytes) equal(o hexBytes) bool { return bytes.Equal(b, o) }
-
-func (r *row) process() Process { return Process{r.UID, r.PID, r.Start} }
 
 // find returns the index of an SVID, or -1.
 func (r *row) find(name, version string) int {
@@ -134,6 +133,12 @@ func (r *row) name() string {
 	if r.Count > 1 {
 		return fmt.Sprintf("%d disconnected processes, uid %d", r.Count, r.UID)
 	}
+	if r.For != "" && r.Pod != "" {
+		return fmt.Sprintf("pod %s, broker pid %d", r.Pod, r.PID)
+	}
+	if r.For != "" {
+		return fmt.Sprintf("%s, broker pid %d", r.For, r.PID)
+	}
 	if r.Pod != "" {
 		return fmt.Sprintf("pod %s, pid %d", r.Pod, r.PID)
 	}
@@ -157,7 +162,7 @@ func (r *row) check() error {
 	case len(r.Contexts) > maxContexts+1:
 		return fmt.Errorf("too many validation contexts (%d)", len(r.Contexts))
 	case len(r.API) > maxNode || len(r.Node) > maxNode || len(r.Boot) > maxNode || len(r.Pod) > maxPod ||
-		len(r.PodUID) > maxNode || len(r.InMemory) > maxNode:
+		len(r.PodUID) > maxNode || len(r.InMemory) > maxNode || len(r.For) > maxPod:
 		return errors.New("a text field is too long")
 	case len(r.Rejected) > maxRejected+1:
 		return fmt.Errorf("too many rejections (%d)", len(r.Rejected))

@@ -131,15 +131,17 @@ func (t *Table) ID() []byte { return bytes.Clone(t.id[:]) }
 func (t *Table) Close() error { return sys.Unlock(t.lock) }
 
 // Join registers a stream that a process has opened. Call Leave when it closes.
-func (t *Table) Join(p Process, api string) *Stream {
+func (t *Table) Join(p Process, api string) *Stream { return t.JoinFor(p, "", api) }
+
+// joinRow registers a stream of the consumer that r identifies.
+func (t *Table) joinRow(r row, api string) *Stream {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	c := t.live[p]
+	c := t.live[r.process()]
 	if c == nil {
-		c = &consumer{
-			row: row{UID: p.UID, PID: p.PID, Start: p.Start, Boot: t.boot, Count: 1}, streams: map[*Stream]struct{}{},
-		}
-		t.live[p] = c
+		r.Boot, r.Count = t.boot, 1
+		c = &consumer{row: r, streams: map[*Stream]struct{}{}}
+		t.live[r.process()] = c
 	}
 	if c.API == "" {
 		c.API = api

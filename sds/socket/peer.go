@@ -38,6 +38,9 @@ type Peer struct {
 	PodUID   string
 	PodError error
 
+	// For names the workload that the process acts for as a broker. It is empty if the process acts for itself.
+	For string
+
 	executable sys.FileID // see SameExecutable
 	unverified bool       // the kernel supports pidfds and gave none, so PID may already belong to another process
 }

@@ -208,6 +208,8 @@ agent:
   namespace: chancery-agents
   createNamespace: true
   kubeletDir: /var/lib/kubelet
+  # Service accounts, as NAMESPACE/NAME, whose pods may get the SVIDs of all pods of their node (docs/broker.md).
+  brokers: []
   # Merged over the generated agent.yaml (docs/config.md).
   config: {}
   resources:

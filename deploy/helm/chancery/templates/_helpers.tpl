@@ -192,6 +192,13 @@ node:
   {{- if include "chancery.injection" . }}
   captureInstaller: /run/chancery-capture/installer.sock
   {{- end }}
+{{- with .Values.agent.brokers }}
+broker:
+  ids:
+  {{- range . }}
+  - {{ printf "spiffe://%s/ns/%s" $.Values.trustDomain (replace "/" "/sa/" .) | quote }}
+  {{- end }}
+{{- end }}
 {{- end }}
 
 {{- define "chancery.agentConfig" -}}

@@ -1,5 +1,6 @@
 {{- if .Values.agent.enabled }}
 {{- $config := include "chancery.agentConfig" . }}
+{{- $broker := hasKey (fromYaml $config) "broker" }}
 {{- $kubelet := clean .Values.agent.kubeletDir }}
 {{- /* Also with mesh.injection.capture=pod: pods from before that setting need it whenever their sandbox restarts. */}}
 {{- $capture := include "chancery.injection" . }}
@@ -91,6 +92,9 @@ spec:
         - {name: roots, mountPath: /etc/chancery/roots, readOnly: true}
         - {name: token, mountPath: /etc/chancery/token, readOnly: true}
         - {name: socket, mountPath: /run/chancery}
+        {{- if $broker }}
+        - {name: broker, mountPath: /run/chancery-broker}
+        {{- end }}
         - {name: cache-key, mountPath: /run/chancery-agent}
         - {name: state, mountPath: /var/lib/chancery-agent}
         {{- if $capture }}
@@ -132,6 +136,9 @@ spec:
         projected:
           sources: [{serviceAccountToken: {path: token, audience: chancery}}]
       - {name: socket, hostPath: {type: DirectoryOrCreate, path: /run/chancery}}
+      {{- if $broker }}
+      - {name: broker, hostPath: {type: DirectoryOrCreate, path: /run/chancery-broker}}
+      {{- end }}
       - {name: cache-key, hostPath: {type: DirectoryOrCreate, path: /run/chancery-agent}}
       - {name: state, hostPath: {type: DirectoryOrCreate, path: /var/lib/chancery-agent}}
       - {name: pods, hostPath: {path: {{ print $kubelet "/pods" | quote }}, type: Directory}}

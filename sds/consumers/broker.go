@@ -1,0 +1,37 @@
+package consumers
+
+import (
+	"hash/fnv"
+
+	"github.com/chancery-project/chancery/internal/text"
+)
+
+// A broker has a row for each workload that it represents, because it keeps separate SVIDs and roots for each.
+
+// JoinFor is Join for a stream that a broker has opened for a workload. An empty workload is the process itself.
+func (t *Table) JoinFor(p Process, workload, api string) *Stream {
+	return t.joinRow(row{UID: p.UID, PID: p.PID, Start: p.Start, For: text.Clip(workload, maxPod)}, api)
+}
+
+// ReleaseWorkload forgets what a broker holds for a workload that has exited. The Broker API makes it drop that.
+func (t *Table) ReleaseWorkload(broker Process, workload string) {
+	r := row{UID: broker.UID, PID: broker.PID, Start: broker.Start, For: text.Clip(workload, maxPod)}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if c := t.live[r.process()]; c != nil && r.For != "" && len(c.streams) == 0 {
+		delete(t.live, r.process())
+		t.dirty = true
+		t.tell()
+	}
+}
+
+// process returns the row's key in the table.
+func (r *row) process() Process {
+	p := Process{r.UID, r.PID, r.Start}
+	if r.For != "" {
+		h := fnv.New64a()
+		h.Write([]byte(r.For))
+		p.Start ^= h.Sum64()
+	}
+	return p
+}

@@ -1,0 +1,27 @@
+package platforms
+
+import (
+	"slices"
+	"strings"
+	"testing"
+
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+)
+
+func TestBrokers(t *testing.T) {
+	const agents = "DaemonSet/chancery-agent"
+	off := render(t)
+	if _, on := configOf(t, off, "chancery-agent", "agent.yaml")["broker"]; on ||
+		strings.Contains(off[agents], "broker") {
+		t.Error("the Broker API is on by default")
+	}
+	on := render(t, "--set", "agent.brokers={mesh/proxy}", "--set", "trustDomain=example.org")
+	ids, _, _ := unstructured.NestedStringSlice(configOf(t, on, "chancery-agent", "agent.yaml"), "broker", "ids")
+	if !slices.Equal(ids, []string{"spiffe://example.org/ns/mesh/sa/proxy"}) ||
+		strings.Count(on[agents], "/run/chancery-broker") != 2 {
+		t.Errorf("broker.ids is %q, with this DaemonSet:\n%s", ids, on[agents])
+	}
+	if _, err := tryRender(t, "--set", "agent.brokers={proxy}"); err == nil {
+		t.Error("a broker without a namespace was accepted")
+	}
+}

@@ -339,7 +339,7 @@ func TestMoveFromSPIRE(t *testing.T) {
 	tr.step("two have moved, and SPIRE signs under a new root")
 
 	before := m.ours()
-	m.chancery("rotate", "start", "--root")
+	m.chancery("rotate", "start", "--root", "--now")
 	m.await("the rotation waits for SPIRE", func() error {
 		return contains(m.chancery("rotate", "status"), "run `chancery spire share`")
 	})

@@ -138,6 +138,7 @@ type stream struct {
 	pod      string // as in Caller
 	reported bool   // the agent has sent a request,
 	nodeMode bool   // which asked for the pods of its node
+	reads    uint32 // of its last request
 	queries  queryStream
 
 	fullCRLs   bool                   // the agent reads them

@@ -234,7 +234,7 @@ func (h *Hub) take(s *stream, m *chanceryv1.SyncRequest) error {
 		h.rejected.Inc()
 	}
 	s.refused, s.notEnforcing = text.Shorten(m.GetRefused(), maxText), lines
-	s.reported, s.nodeMode = true, m.GetNode()
+	s.reported, s.nodeMode, s.reads = true, m.GetNode(), m.GetReads()
 	s.nearLimits = validLimits(m.GetNearLimits())
 	h.keep(s, m.GetServed(), list)
 	h.keepFormer(s, m.GetFormerNames())

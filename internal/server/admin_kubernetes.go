@@ -3,8 +3,8 @@ package server
 import (
 	"fmt"
 
-	"github.com/chancery-project/chancery/internal/kubeadmin/auth"
 	"github.com/chancery-project/chancery/internal/server/admin/access"
+	"github.com/chancery-project/chancery/internal/server/admin/kubeauth"
 	"github.com/chancery-project/chancery/internal/server/clusters"
 )
 
@@ -29,7 +29,7 @@ func (s *Settings) authenticators(svids access.Authenticator) ([]access.Authenti
 	if cluster == nil || err != nil {
 		return []access.Authenticator{svids}, err
 	}
-	users, err := auth.New(cluster.Kubeconfig)
+	users, err := kubeauth.New(cluster.Kubeconfig)
 	if err != nil {
 		return nil, fmt.Errorf("kubernetesAdmins: %w", err)
 	}

@@ -2,7 +2,7 @@ package server
 
 import (
 	"github.com/chancery-project/chancery/csr"
-	"github.com/chancery-project/chancery/internal/server/inspection"
+	"github.com/chancery-project/chancery/internal/server/admin/inspection"
 )
 
 // openInspection follows the distributor, which has the agents.

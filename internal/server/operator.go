@@ -14,7 +14,7 @@ import (
 	"github.com/chancery-project/chancery/internal/api/operatorv1"
 	"github.com/chancery-project/chancery/internal/api/spirev1"
 	"github.com/chancery-project/chancery/internal/server/admin"
-	"github.com/chancery-project/chancery/internal/server/operator"
+	"github.com/chancery-project/chancery/internal/server/admin/operator"
 )
 
 // Examination is what a running server knows about itself, for a Doctor.

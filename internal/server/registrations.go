@@ -3,7 +3,7 @@ package server
 import (
 	"github.com/chancery-project/chancery/internal/adminsocket"
 	"github.com/chancery-project/chancery/internal/capacity"
-	"github.com/chancery-project/chancery/internal/server/registrations"
+	"github.com/chancery-project/chancery/internal/server/machines/registrations"
 )
 
 // openRegistrations follows openNaming, which creates s.notes.

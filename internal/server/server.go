@@ -27,29 +27,29 @@ import (
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/internal/adminsocket"
 	"github.com/chancery-project/chancery/internal/capacity"
-	"github.com/chancery-project/chancery/internal/events"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/rows"
 	"github.com/chancery-project/chancery/internal/server/admin"
+	"github.com/chancery-project/chancery/internal/server/admin/inspection"
 	"github.com/chancery-project/chancery/internal/server/admin/remote"
 	"github.com/chancery-project/chancery/internal/server/clusters"
 	"github.com/chancery-project/chancery/internal/server/distribution"
-	"github.com/chancery-project/chancery/internal/server/federating"
+	"github.com/chancery-project/chancery/internal/server/events"
+	serverfederation "github.com/chancery-project/chancery/internal/server/federation"
 	"github.com/chancery-project/chancery/internal/server/fleet"
 	"github.com/chancery-project/chancery/internal/server/following"
-	"github.com/chancery-project/chancery/internal/server/inspection"
 	"github.com/chancery-project/chancery/internal/server/jwtkeys"
+	"github.com/chancery-project/chancery/internal/server/linkerd"
 	"github.com/chancery-project/chancery/internal/server/logs"
 	"github.com/chancery-project/chancery/internal/server/machines"
-	"github.com/chancery-project/chancery/internal/server/meshes"
+	"github.com/chancery-project/chancery/internal/server/machines/registrations"
+	servermesh "github.com/chancery-project/chancery/internal/server/mesh"
 	"github.com/chancery-project/chancery/internal/server/naming"
 	"github.com/chancery-project/chancery/internal/server/policies"
-	"github.com/chancery-project/chancery/internal/server/proxies"
 	"github.com/chancery-project/chancery/internal/server/publishing"
-	"github.com/chancery-project/chancery/internal/server/registrations"
 	"github.com/chancery-project/chancery/internal/server/signing"
+	"github.com/chancery-project/chancery/internal/server/webhook"
 	"github.com/chancery-project/chancery/internal/text"
-	"github.com/chancery-project/chancery/internal/webhook"
 	"github.com/chancery-project/chancery/rotate"
 	"github.com/chancery-project/chancery/rotate/staged"
 	"github.com/chancery-project/chancery/trust"
@@ -72,14 +72,14 @@ type Server struct {
 	distributor *distribution.Distributor
 	rotation    *staged.Manager
 	rotations   *admin.Rotations
-	federation  *federating.Controller
+	federation  *serverfederation.Controller
 	following   *following.Controller
 	rows        *rows.Table // machines, join tokens and registrations
 	machines    *machines.Registry
 	jwt         *jwtkeys.Controller
-	mesh        *meshes.Controller   // nil if not configured
-	naming      *naming.Controller   // nil if not configured
-	policies    *policies.Controller // nil if not configured
+	mesh        *servermesh.Controller // nil if not configured
+	naming      *naming.Controller     // nil if not configured
+	policies    *policies.Controller   // nil if not configured
 	events      []*events.Recorder
 	notes       *adminsocket.Notes
 	parent      *Renewer // nil without one
@@ -91,7 +91,7 @@ type Server struct {
 	report      *admin.Reporter
 	keeper      *rotate.Keeper // renews the server's own certificate
 	grpc        *csr.Server
-	proxies     *proxies.Endpoint // serves Linkerd proxies; may be nil
+	proxies     *linkerd.Endpoint // serves Linkerd proxies; may be nil
 	registry    *prometheus.Registry
 	wasReady    atomic.Bool  // at least once since startup
 	listener    net.Listener // set by Listen
@@ -172,7 +172,7 @@ func Open(ctx context.Context, settings *Settings, logger *slog.Logger) (_ *Serv
 	if err != nil {
 		return nil, settings.configError(err)
 	}
-	below = append(below, s.mesh.ServeZtunnel(meshes.ZtunnelEnv{
+	below = append(below, s.mesh.ServeZtunnel(servermesh.ZtunnelEnv{
 		Service: service, Policies: s.policies.Follow(), Linkerd: settings.Linkerd != nil, Domain: s.authority.Present,
 	})...)
 	below = append(below, service.EnrollmentService(s.machines.Enroll))
@@ -239,7 +239,7 @@ func (s *Server) openNaming() (err error) {
 	if err != nil {
 		return err
 	}
-	s.mesh, err = c.mesh.Open(meshes.Env{
+	s.mesh, err = c.mesh.Open(servermesh.Env{
 		GoodFile: c.meshObjects(), PolicyFiles: c.policies.Files(), PodWatch: pods,
 		Naming: s.naming, Policies: s.policies.Attacher(), ActorOf: adminsocket.ActorOf, Logger: s.logger,
 		Metrics:      s.registry,
@@ -283,7 +283,7 @@ func (s *Server) openFederation() (err error) {
 	c := s.settings
 	s.openJWT()
 	s.openFollowing()
-	s.federation, err = federating.Open(federating.Config{
+	s.federation, err = serverfederation.Open(serverfederation.Config{
 		Wrap: s.jwt.WithDiscovery, Followed: s.following.Fetches,
 		Place: c.federation, Domain: c.domain, Aliases: c.aliases, Authority: s.authority, Log: s.log, Own: s.own,
 		ActorOf: adminsocket.ActorOf, Note: s.notes.Note, Notes: s.board.All, Logger: s.logger, Metrics: s.registry,

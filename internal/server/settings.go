@@ -19,12 +19,12 @@ import (
 	"github.com/chancery-project/chancery/internal/server/admin"
 	"github.com/chancery-project/chancery/internal/server/admin/remote"
 	"github.com/chancery-project/chancery/internal/server/clusters"
-	"github.com/chancery-project/chancery/internal/server/federating"
+	serverfederation "github.com/chancery-project/chancery/internal/server/federation"
 	"github.com/chancery-project/chancery/internal/server/jwtkeys"
-	"github.com/chancery-project/chancery/internal/server/meshes"
+	serverlinkerd "github.com/chancery-project/chancery/internal/server/linkerd"
+	servermesh "github.com/chancery-project/chancery/internal/server/mesh"
 	"github.com/chancery-project/chancery/internal/server/naming"
 	"github.com/chancery-project/chancery/internal/server/policies"
-	"github.com/chancery-project/chancery/internal/server/proxies"
 	"github.com/chancery-project/chancery/internal/server/publishing"
 	"github.com/chancery-project/chancery/internal/server/siblings"
 	"github.com/chancery-project/chancery/internal/server/signing"
@@ -52,10 +52,10 @@ type Settings struct {
 	clusters    *clusters.Clusters
 	naming      *naming.Settings   // nil if not configured
 	policies    *policies.Settings // nil if not configured
-	linkerd     proxies.Settings
-	mesh        *meshes.Settings // nil if not configured
-	stateStore  *stores.Settings // where the state is stored
-	federation  *federating.Settings
+	linkerd     serverlinkerd.Settings
+	mesh        *servermesh.Settings // nil if not configured
+	stateStore  *stores.Settings     // where the state is stored
+	federation  *serverfederation.Settings
 	jwt         *jwtkeys.Settings // nil if not configured
 	signing     *signing.Plan
 	publishing  *publishing.Plan
@@ -148,7 +148,7 @@ func (s *Settings) parse() (err error) {
 	if s.lifetimes, err = ParseLifetimes(s.Lifetimes, s.profile.DefaultTTL()); err != nil {
 		return err
 	}
-	if s.federation, err = federating.Parse(s.Federation, s.BundleEndpoint, s.domain, s.aliases); err != nil {
+	if s.federation, err = serverfederation.Parse(s.Federation, s.BundleEndpoint, s.domain, s.aliases); err != nil {
 		return err
 	}
 	if s.rotation, err = admin.ParseRotation(s.Rotation.AtLeast(s.federation.Readers()), s.profile.MaxTTL(),
@@ -170,13 +170,13 @@ func (s *Settings) parse() (err error) {
 	if s.clusters, err = clusters.Parse(s.Clusters); err != nil {
 		return err
 	}
-	if s.linkerd, err = proxies.Parse(s.Linkerd, s.profile, s.Clusters); err != nil {
+	if s.linkerd, err = serverlinkerd.Parse(s.Linkerd, s.profile, s.Clusters); err != nil {
 		return err
 	}
 	if s.naming, err = naming.Parse(s.Naming, s.domain, s.Clusters); err != nil {
 		return err
 	}
-	if s.mesh, err = meshes.Parse(s.Mesh, s.clusters); err != nil {
+	if s.mesh, err = servermesh.Parse(s.Mesh, s.clusters); err != nil {
 		return err
 	}
 	root, clusterDomain := s.mesh.Names()

@@ -20,8 +20,8 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/adminsocket"
 	_ "github.com/chancery-project/chancery/internal/agent" // for the descriptors of its services
+	_ "github.com/chancery-project/chancery/internal/agent/csi"
 	"github.com/chancery-project/chancery/internal/api/operatorv1"
-	_ "github.com/chancery-project/chancery/internal/csi"
 	"github.com/chancery-project/chancery/internal/server/admin/access"
 )
 

@@ -119,8 +119,8 @@ func usesKubernetes(dir string) bool {
 		"cmd/chancery/server/policies/kube", "csr/kube", "csr/signers/kube", "internal/kube",
 		"internal/server/bootstrap", "internal/server/policies", "policy/istio/kube", "trust/kube",
 		"trust/naming/kube", "trust/publish/kube",
-		"internal/events", "internal/podwatch", "internal/registry", "internal/inject", "internal/webhook",
-		"internal/kubeadmin/auth", "internal/kubeadmin/dial", "internal/preflight",
+		"internal/server/events", "internal/podwatch", "internal/registry", "internal/inject", "internal/server/webhook",
+		"internal/server/admin/kubeauth", "internal/kubeadmin/dial", "internal/preflight",
 	}, dir)
 }
 

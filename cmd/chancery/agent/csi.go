@@ -10,8 +10,8 @@ import (
 
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	"github.com/chancery-project/chancery/internal/agent"
+	"github.com/chancery-project/chancery/internal/agent/csi"
 	"github.com/chancery-project/chancery/internal/capture"
-	"github.com/chancery-project/chancery/internal/csi"
 	"github.com/chancery-project/chancery/internal/process"
 )
 

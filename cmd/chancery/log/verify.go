@@ -20,7 +20,7 @@ import (
 	"github.com/chancery-project/chancery/internal/api/operatorv1"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/server"
-	"github.com/chancery-project/chancery/internal/server/operator"
+	"github.com/chancery-project/chancery/internal/server/admin/operator"
 	"github.com/chancery-project/chancery/internal/sys"
 )
 

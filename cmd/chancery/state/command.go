@@ -29,7 +29,7 @@ import (
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/rows"
 	"github.com/chancery-project/chancery/internal/server"
-	"github.com/chancery-project/chancery/internal/server/operator"
+	"github.com/chancery-project/chancery/internal/server/admin/operator"
 )
 
 // Command returns `chancery state`.

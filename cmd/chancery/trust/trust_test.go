@@ -35,7 +35,7 @@ func TestFieldsAreDocumented(t *testing.T) {
 			t.Errorf("there is no row for chancery trust %s", c.Name())
 		}
 	}
-	metrics, err := os.ReadFile("../../../internal/server/federating/metrics.go")
+	metrics, err := os.ReadFile("../../../internal/server/federation/metrics.go")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -32,8 +32,8 @@ import (
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/internal/adminclient"
 	"github.com/chancery-project/chancery/internal/kubeadmin"
-	"github.com/chancery-project/chancery/internal/kubeadmin/auth"
 	"github.com/chancery-project/chancery/internal/server/admin/access"
+	"github.com/chancery-project/chancery/internal/server/admin/kubeauth"
 	"github.com/chancery-project/chancery/test/apiserver"
 	"github.com/chancery-project/chancery/test/process"
 	"github.com/chancery-project/chancery/trust"
@@ -80,7 +80,7 @@ var serverID = trust.SystemID(must(trust.ParseDomain("example.org")), "server").
 // fixture adds servers and users to a world.
 type fixture struct {
 	*world
-	auth     *auth.Authenticator
+	auth     *kubeauth.Authenticator
 	guard    *access.Guard
 	ahead    atomic.Int64 // of the servers' clock
 	clientCA *tls.Certificate
@@ -105,7 +105,7 @@ func start(t *testing.T) *fixture {
 	t.Cleanup(f.Stop)
 	t.Cleanup(clients.Clear)
 	f.install("admin.admins.users={alice,system:serviceaccount:ca:robot},admin.viewers.groups={oncall}")
-	f.auth = must(auth.New(f.kubeconfig(&clientcmdapi.AuthInfo{Token: f.token("chancery")})))
+	f.auth = must(kubeauth.New(f.kubeconfig(&clientcmdapi.AuthInfo{Token: f.token("chancery")})))
 	f.auth.Now = func() time.Time { return time.Now().Add(time.Duration(f.ahead.Load())) }
 	log := must(audit.Open(filepath.Join(dir, "audit.jsonl")))
 	t.Cleanup(func() { log.Close() })

@@ -18,7 +18,7 @@ import (
 	"github.com/chancery-project/chancery/internal/api/machinesv1"
 	"github.com/chancery-project/chancery/internal/enroll"
 	"github.com/chancery-project/chancery/internal/rows"
-	"github.com/chancery-project/chancery/internal/server/machineid"
+	"github.com/chancery-project/chancery/internal/server/machines/machineid"
 	"github.com/chancery-project/chancery/internal/text"
 )
 

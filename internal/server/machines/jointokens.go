@@ -23,7 +23,7 @@ import (
 	"github.com/chancery-project/chancery/internal/rows"
 	"github.com/chancery-project/chancery/internal/selector"
 	"github.com/chancery-project/chancery/internal/server/admin/access"
-	"github.com/chancery-project/chancery/internal/server/machineid"
+	"github.com/chancery-project/chancery/internal/server/machines/machineid"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust"
 )

@@ -3,7 +3,7 @@ package naming
 import (
 	"strings"
 
-	"github.com/chancery-project/chancery/internal/events"
+	"github.com/chancery-project/chancery/internal/server/events"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/trust/naming"
 )

@@ -20,7 +20,7 @@ import (
 	"github.com/chancery-project/chancery/internal/server/admin/access"
 	"github.com/chancery-project/chancery/internal/server/clusters"
 	"github.com/chancery-project/chancery/internal/server/pods"
-	"github.com/chancery-project/chancery/internal/webhook"
+	"github.com/chancery-project/chancery/internal/server/webhook"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/attach"
 	"github.com/chancery-project/chancery/policy/istio"

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/events"
+	"github.com/chancery-project/chancery/internal/server/events"
 )
 
 // Notices returns a function that lists the problems of a cluster's objects, for their authors. Not every object gets

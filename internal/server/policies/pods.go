@@ -9,7 +9,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/grpc"
 
-	"github.com/chancery-project/chancery/internal/server/inbound"
+	"github.com/chancery-project/chancery/internal/server/linkerd/inbound"
 	"github.com/chancery-project/chancery/internal/server/pods"
 	"github.com/chancery-project/chancery/policy"
 )

@@ -12,7 +12,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	kubeclient "github.com/chancery-project/chancery/internal/kube"
-	"github.com/chancery-project/chancery/internal/webhook"
+	"github.com/chancery-project/chancery/internal/server/webhook"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/istio/kube"
 	"github.com/chancery-project/chancery/trust"

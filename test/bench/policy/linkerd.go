@@ -18,7 +18,7 @@ import (
 	"github.com/chancery-project/chancery/internal/frontend"
 	"github.com/chancery-project/chancery/internal/linkerd"
 	"github.com/chancery-project/chancery/internal/notify"
-	"github.com/chancery-project/chancery/internal/server/inbound"
+	"github.com/chancery-project/chancery/internal/server/linkerd/inbound"
 	"github.com/chancery-project/chancery/internal/server/pods"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/attach"

@@ -1,0 +1,34 @@
+package mesh
+
+import (
+	"slices"
+	"testing"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/chancery-project/chancery/internal/capacity"
+	"github.com/chancery-project/chancery/internal/registry"
+)
+
+func TestUsageIsThatOfTheFullestNamespace(t *testing.T) {
+	var u budgetUsage
+	reg := prometheus.NewRegistry()
+	u.declare(reg)
+	all := map[string]*budget{"a": {services: map[string]*account{}}, "b": {services: map[string]*account{}}}
+	set := func(namespace, name string, a *account) (used []int64) {
+		all[namespace].set(name, a)
+		u.measure(all, map[string][]registry.Name{namespace: {{Namespace: namespace, Name: name}}})
+		for _, x := range capacity.Read(reg) { // namespace bytes, ports, Service bytes
+			used = append(used, x.Used)
+		}
+		return used
+	}
+	set("a", "x", &account{cost: cost{1, 10, 100}})
+	set("a", "y", &account{cost: cost{2, 30, 100}})
+	if got := set("b", "x", &account{cost: cost{5, 20, 50}}); !slices.Equal(got, []int64{200, 5, 30}) {
+		t.Errorf("got %v", got)
+	}
+	if got := set("a", "y", nil); !slices.Equal(got, []int64{100, 5, 20}) {
+		t.Errorf("after a deletion: %v", got)
+	}
+}

@@ -1,0 +1,139 @@
+// Package mesh runs the client side of the mesh on a server. It feeds the service registry from clusters and files,
+// derives the destinations that agents configure their proxies with, and reports invalid objects.
+package mesh
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+
+	"k8s.io/apimachinery/pkg/util/validation"
+
+	"github.com/chancery-project/chancery/internal/kuma"
+	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/registry"
+	"github.com/chancery-project/chancery/internal/server/clusters"
+)
+
+// Config is the group `mesh`.
+type Config struct {
+	// Clusters lists the clusters whose services are watched. They also feed secure naming. Proxies get nothing until
+	// all have synced.
+	Clusters []ClusterConfig `json:"clusters,omitempty"`
+	// Files lists files or directories with further Services, EndpointSlices, pods and DestinationRules, which count in
+	// every cluster. They are read and reloaded like `policy.files`.
+	Files []string `json:"files,omitempty"`
+	// Passthrough lets a proxy's connections to unknown addresses leave unchanged. Default true.
+	Passthrough *bool `json:"passthrough,omitempty"`
+	// Kuma configures Kuma's permissions for external services.
+	Kuma kuma.Config `json:"kuma,omitzero"`
+	// RootNamespace holds the DestinationRules that apply in all namespaces. Default istio-system.
+	RootNamespace string `json:"rootNamespace,omitempty"`
+	// ClusterDomain is the DNS domain of Services. Default cluster.local.
+	ClusterDomain string `json:"clusterDomain,omitempty"`
+	// Ztunnel serves workloads and policies to ztunnel on `listen`. Gateways are then watched too.
+	Ztunnel *ZtunnelConfig `json:"ztunnel,omitempty"`
+	// Injection enables the webhook that adds proxies to pods (docs/injection.md).
+	Injection *InjectionConfig `json:"injection,omitempty"`
+}
+
+// ClusterConfig is a watched cluster.
+type ClusterConfig struct {
+	// Name is an entry of `clusters` with API server access. Required.
+	Name string `json:"name"`
+	// Network names the clusters whose pods can reach each other. Default: one network for all.
+	Network string `json:"network,omitempty"`
+}
+
+// Paths are the fields that name files.
+func (c *Config) Paths() (all []*string) {
+	if c == nil {
+		return nil
+	}
+	for i := range c.Files {
+		all = append(all, &c.Files[i])
+	}
+	return all
+}
+
+// Read returns the input files, for the check that no path has two uses.
+func (c *Config) Read() (all []process.File) {
+	for i, path := range c.Paths() {
+		all = append(all, process.File{Field: fmt.Sprintf("mesh.files[%d]", i), Path: *path})
+	}
+	return all
+}
+
+// Settings is a validated Config.
+type Settings struct {
+	config      Config // with defaults
+	passthrough bool
+	kubeconfigs []string   // of config.Clusters; empty: in-cluster
+	injection   *injection // may be nil
+}
+
+// Parse validates the group. It returns nil if the group is absent.
+func Parse(c *Config, known *clusters.Clusters) (*Settings, error) {
+	if c == nil {
+		return nil, nil
+	}
+	s := &Settings{config: *c, passthrough: c.Passthrough == nil || *c.Passthrough}
+	s.config.RootNamespace = cmp.Or(c.RootNamespace, "istio-system")
+	s.config.ClusterDomain = cmp.Or(c.ClusterDomain, "cluster.local")
+	if err := c.Kuma.Check(); err != nil {
+		return nil, fmt.Errorf("mesh.kuma.%w", err)
+	}
+	switch {
+	case len(c.Clusters)+len(c.Files) == 0:
+		return nil, errors.New("mesh: clusters and files are both empty; set one, or remove mesh")
+	case slices.Contains(c.Files, ""):
+		return nil, errors.New("mesh.files: an entry is empty")
+	case len(validation.IsDNS1123Label(s.config.RootNamespace)) > 0:
+		return nil, fmt.Errorf("mesh.rootNamespace: invalid namespace %.80q", c.RootNamespace)
+	case len(validation.IsDNS1123Subdomain(s.config.ClusterDomain)) > 0:
+		return nil, fmt.Errorf("mesh.clusterDomain: invalid DNS name %.80q", c.ClusterDomain)
+	}
+	if err := c.Ztunnel.validate(); err != nil {
+		return nil, err
+	}
+	for i, one := range c.Clusters {
+		field := fmt.Sprintf("mesh.clusters[%d].name", i)
+		if one.Name == "" || slices.ContainsFunc(c.Clusters[:i],
+			func(o ClusterConfig) bool { return o.Name == one.Name }) {
+			return nil, fmt.Errorf("%s: is missing or listed twice", field)
+		}
+		found, err := known.WithServer(field, one.Name)
+		if err != nil {
+			return nil, err
+		}
+		s.kubeconfigs = append(s.kubeconfigs, found.Kubeconfig)
+	}
+	var err error
+	if s.injection, err = parseInjection(c.Injection, known); err != nil {
+		return nil, err
+	}
+	return s, nil
+}
+
+// Clusters returns the names of the registry's clusters, including that of the files.
+func (s *Settings) Clusters() (names []string) {
+	if s == nil {
+		return nil
+	}
+	for _, c := range s.config.Clusters {
+		names = append(names, c.Name)
+	}
+	if len(s.config.Files) > 0 {
+		names = append(names, registry.Files)
+	}
+	return names
+}
+
+// Names returns the root namespace and the cluster domain, which secure naming defaults to.
+func (s *Settings) Names() (root, domain string) {
+	if s == nil {
+		return "", ""
+	}
+	return s.config.RootNamespace, s.config.ClusterDomain
+}

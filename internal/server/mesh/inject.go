@@ -1,0 +1,88 @@
+package mesh
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+
+	"k8s.io/apimachinery/pkg/util/validation"
+
+	"github.com/chancery-project/chancery/internal/inject"
+	"github.com/chancery-project/chancery/internal/kube"
+	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/server/clusters"
+	"github.com/chancery-project/chancery/internal/server/webhook"
+)
+
+// InjectionConfig configures the webhook that adds proxies to pods.
+type InjectionConfig struct {
+	// Listen is the webhook's HTTPS address, such as 0.0.0.0:9445. Its Service's name must be in `serverNames`.
+	// Required.
+	Listen string `json:"listen"`
+	// Configuration is the MutatingWebhookConfiguration whose caBundle the leader maintains. Default chancery-inject.
+	Configuration string `json:"configuration,omitempty"`
+	// Cluster is the entry of `clusters` that has the configuration. Default: the only one with API server access.
+	Cluster string `json:"cluster,omitempty"`
+	// Pod describes the injected containers.
+	Pod inject.Config `json:"pod"`
+}
+
+// injection is a validated InjectionConfig.
+type injection struct {
+	listen, configuration, kubeconfig string
+	injector                          *inject.Injector
+}
+
+func parseInjection(c *InjectionConfig, known *clusters.Clusters) (*injection, error) {
+	if c == nil {
+		return nil, nil
+	}
+	in := &injection{listen: c.Listen, configuration: cmp.Or(c.Configuration, "chancery-inject")}
+	if c.Listen == "" {
+		return nil, errors.New("mesh.injection.listen is missing; set an address such as 0.0.0.0:9445")
+	}
+	if len(validation.IsDNS1123Subdomain(in.configuration)) > 0 {
+		return nil, fmt.Errorf("mesh.injection.configuration: invalid name %.80q", c.Configuration)
+	}
+	cluster, err := known.WithServer("mesh.injection.cluster", c.Cluster)
+	if err != nil {
+		return nil, err
+	}
+	in.kubeconfig = cluster.Kubeconfig
+	if in.injector, err = inject.New(c.Pod); err != nil {
+		return nil, fmt.Errorf("mesh.injection.pod.%w", err)
+	}
+	return in, process.CheckAddress("mesh.injection.listen", c.Listen)
+}
+
+// Injection returns the injection webhook, or nil if it is not configured.
+func (c *Controller) Injection() *webhook.Server {
+	if c == nil {
+		return nil
+	}
+	return c.injection
+}
+
+func (in *injection) open(env webhook.Env) (*webhook.Server, error) {
+	if in == nil {
+		return nil, nil
+	}
+	cfg, client, err := kube.Client(in.kubeconfig)
+	if err != nil {
+		return nil, fmt.Errorf("mesh.injection: %w", err)
+	}
+	if err := in.injector.ReadConstraints(cfg, client); err != nil {
+		return nil, fmt.Errorf("mesh.injection: %w", err)
+	}
+	bundle, err := webhook.NewBundle(cfg, client, webhook.Configuration{
+		Kind: "MutatingWebhookConfiguration", Name: in.configuration,
+		Manifest: "the chart's injection.yaml", RBAC: "the chart's rbac.yaml",
+	})
+	if err != nil {
+		return nil, fmt.Errorf("mesh.injection: %w", err)
+	}
+	return &webhook.Server{
+		Env: env, Name: "injection", Key: "mesh.injection.listen", Address: in.listen,
+		Path: inject.Path, Handler: in.injector, Bundle: bundle,
+	}, nil
+}

@@ -1,0 +1,65 @@
+package mesh
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"io/fs"
+	"time"
+
+	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/registry"
+	"github.com/chancery-project/chancery/internal/strictjson"
+)
+
+const (
+	goodFormat   = 1
+	maxGoodBytes = 256 << 20
+	saveInterval = time.Second
+)
+
+// goodFile is the stored form of the last valid objects.
+type goodFile struct {
+	Format  int              `json:"format"`
+	Objects []registry.Saved `json:"objects"`
+}
+
+// restore loads the last valid objects, so that a restart does not drop a rule whose newest version is invalid.
+func (c *Controller) restore() {
+	var all []registry.Saved
+	err := strictjson.EachObject(c.env.GoodFile, maxGoodBytes, "format", goodFormat, func(s registry.Saved) {
+		if c.registry.Restorable(s) {
+			all = append(all, s)
+		}
+	})
+	if err == nil {
+		c.registry.Restore(all)
+	} else if !errors.Is(err, fs.ErrNotExist) {
+		c.env.Logger.Warn("cannot load the mesh's last valid objects; invalid ones will close their targets",
+			"file", c.env.GoodFile, "reason", err.Error())
+	}
+}
+
+// save keeps the file current until ctx is canceled.
+func (c *Controller) save(ctx context.Context, w *registry.Watch) error {
+	tick := time.NewTicker(saveInterval)
+	defer tick.Stop()
+	for dirty, failing := true, false; ctx.Err() == nil; {
+		select {
+		case <-ctx.Done():
+		case <-tick.C:
+		}
+		if dirty = w.Take().Has(c.registry.Persistent()...) || dirty; !dirty || !c.registry.Synced() {
+			continue
+		}
+		data, err := json.Marshal(goodFile{goodFormat, c.registry.Save()})
+		if err == nil {
+			err = process.ReplaceFile(c.env.GoodFile, data, 0o600)
+		}
+		if err != nil && !failing {
+			c.env.Logger.Warn("cannot save the mesh's last valid objects; retrying", "reason", err.Error())
+		}
+		dirty, failing = err != nil, err != nil
+	}
+	return nil
+}

@@ -37,7 +37,7 @@ step_static() {
 	"$CHANCERY_TOOLS/shellcheck" .ci/run test/run.sh test/{cluster,release}/testdata/*.sh deploy/release/*.sh
 	"$CHANCERY_TOOLS/actionlint/bin/actionlint" -shellcheck "$CHANCERY_TOOLS/shellcheck" .github/workflows/*.yaml
 	lint_python test/e2e/testdata/*.py internal/kuma/testdata/*.py
-	lint_javascript internal/console/assets/*.js test/console/testdata/*.js
+	lint_javascript internal/admin/console/assets/*.js test/console/testdata/*.js
 }
 
 lint_javascript() {

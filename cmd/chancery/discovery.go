@@ -11,7 +11,7 @@ import (
 
 	"github.com/chancery-project/chancery/cmd/chancery/admin"
 	"github.com/chancery-project/chancery/cmd/chancery/dev"
-	"github.com/chancery-project/chancery/internal/adminclient"
+	adminclient "github.com/chancery-project/chancery/internal/admin/client"
 	"github.com/chancery-project/chancery/internal/adminsocket"
 	"github.com/chancery-project/chancery/internal/server"
 )

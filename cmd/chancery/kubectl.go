@@ -12,7 +12,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/chancery-project/chancery/internal/kubeadmin/dial"
+	kubeadmin "github.com/chancery-project/chancery/internal/admin/kube"
 )
 
 const (
@@ -66,19 +66,19 @@ func findCluster(cmd *cobra.Command, args []string) error {
 		return nil
 	case !needsServer(cmd, args):
 		address = admin.Value.String()
-	case strings.HasPrefix(env, dial.Scheme):
+	case strings.HasPrefix(env, kubeadmin.Scheme):
 		address = env
 	default:
-		address = dial.Scheme
+		address = kubeadmin.Scheme
 	}
-	if !strings.HasPrefix(address, dial.Scheme) {
+	if !strings.HasPrefix(address, kubeadmin.Scheme) {
 		if (address != "" || flags.Changed("config")) &&
 			(flags.Changed("context") || flags.Changed("kubeconfig") && !ownKubeconfig) {
 			return errors.New("--context and --kubeconfig select a cluster, but -c or --admin selects another server")
 		}
 		return nil
 	}
-	a, err := dial.Parse(address)
+	a, err := kubeadmin.Parse(address)
 	if err != nil {
 		return err
 	}

@@ -26,7 +26,7 @@ import (
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/internal/adminclient"
+	adminclient "github.com/chancery-project/chancery/internal/admin/client"
 	"github.com/chancery-project/chancery/internal/adminsocket"
 	"github.com/chancery-project/chancery/internal/api/accessv1"
 	"github.com/chancery-project/chancery/internal/server/admin/access"

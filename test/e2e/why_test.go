@@ -15,9 +15,9 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/chancery-project/chancery/internal/adminclient"
+	adminclient "github.com/chancery-project/chancery/internal/admin/client"
+	adminwhy "github.com/chancery-project/chancery/internal/admin/why"
 	"github.com/chancery-project/chancery/internal/api/inspectionv1"
-	"github.com/chancery-project/chancery/internal/diagnosis"
 )
 
 // whySite is a server that watches a real API server, with the service account "agent" in nodeAgents.
@@ -193,9 +193,9 @@ func (s *whySite) testSidecar(t *testing.T) {
 	})
 	first := fmt.Sprintf("%x", s.lists(t, pod, "agent").Serial)
 	s.why(t, name, 0, "Server, agent and proxy agree", "has acknowledged SVID "+first, "server, agent and proxy have")
-	var report diagnosis.Report
+	var report adminwhy.Report
 	out := MustRun(t, "why", name, "-c", s.Config, "--cluster", "Kubernetes", "-o", "json")
-	if err := json.Unmarshal([]byte(out), &report); err != nil || report.Verdict != diagnosis.Healthy ||
+	if err := json.Unmarshal([]byte(out), &report); err != nil || report.Verdict != adminwhy.Healthy ||
 		report.SPIFFEID != pod.SPIFFEID(trustDomain) {
 		t.Errorf("%v\n%s", err, out)
 	}

@@ -120,7 +120,7 @@ func usesKubernetes(dir string) bool {
 		"internal/server/bootstrap", "internal/server/policies", "policy/istio/kube", "trust/kube",
 		"trust/naming/kube", "trust/publish/kube",
 		"internal/server/events", "internal/podwatch", "internal/registry", "internal/inject", "internal/server/webhook",
-		"internal/server/admin/kubeauth", "internal/kubeadmin/dial", "internal/preflight",
+		"internal/server/admin/kubeauth", "internal/admin/kube", "internal/admin/preflight",
 	}, dir)
 }
 

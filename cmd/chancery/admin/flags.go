@@ -15,7 +15,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/internal/adminclient"
+	adminclient "github.com/chancery-project/chancery/internal/admin/client"
 	"github.com/chancery-project/chancery/internal/adminsocket"
 	"github.com/chancery-project/chancery/internal/server"
 )

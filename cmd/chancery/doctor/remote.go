@@ -12,8 +12,8 @@ import (
 
 	"github.com/chancery-project/chancery/ca/checkup"
 	"github.com/chancery-project/chancery/cmd/chancery/status"
-	"github.com/chancery-project/chancery/internal/adminclient"
-	"github.com/chancery-project/chancery/internal/adminstatus"
+	adminclient "github.com/chancery-project/chancery/internal/admin/client"
+	adminstatus "github.com/chancery-project/chancery/internal/admin/status"
 	"github.com/chancery-project/chancery/internal/api/operatorv1"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/server"

@@ -15,7 +15,7 @@ import (
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/cmd/chancery/status"
-	"github.com/chancery-project/chancery/internal/adminclient"
+	adminclient "github.com/chancery-project/chancery/internal/admin/client"
 	"github.com/chancery-project/chancery/internal/pki"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/server"

@@ -10,7 +10,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/issuelog"
 	"github.com/chancery-project/chancery/ca/issuelog/verify"
-	"github.com/chancery-project/chancery/internal/adminclient"
+	adminclient "github.com/chancery-project/chancery/internal/admin/client"
 	"github.com/chancery-project/chancery/internal/api/operatorv1"
 )
 

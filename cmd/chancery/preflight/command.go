@@ -10,7 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	"github.com/chancery-project/chancery/internal/preflight"
+	"github.com/chancery-project/chancery/internal/admin/preflight"
 	"github.com/chancery-project/chancery/internal/process"
 )
 

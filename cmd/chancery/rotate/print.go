@@ -8,7 +8,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/checkup"
-	"github.com/chancery-project/chancery/internal/adminstatus"
+	adminstatus "github.com/chancery-project/chancery/internal/admin/status"
 	"github.com/chancery-project/chancery/internal/process"
 )
 

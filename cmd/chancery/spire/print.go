@@ -8,10 +8,10 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/checkup"
+	"github.com/chancery-project/chancery/internal/admin/spireapi"
 	"github.com/chancery-project/chancery/internal/api/spirev1"
 	"github.com/chancery-project/chancery/internal/pki"
 	"github.com/chancery-project/chancery/internal/process"
-	"github.com/chancery-project/chancery/internal/spireapi"
 	"github.com/chancery-project/chancery/internal/text"
 )
 

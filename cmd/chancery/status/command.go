@@ -1,6 +1,6 @@
 // Package status implements `chancery status`, and the report that it shares with `chancery doctor`.
 //
-// It uses only the servers' responses. The findings come from ca/checkup and internal/adminstatus.
+// It uses only the servers' responses. The findings come from ca/checkup and internal/admin/status.
 package status
 
 import (
@@ -14,7 +14,7 @@ import (
 	"github.com/chancery-project/chancery/ca/checkup"
 	"github.com/chancery-project/chancery/cmd/chancery/admin"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	"github.com/chancery-project/chancery/internal/adminclient"
+	adminclient "github.com/chancery-project/chancery/internal/admin/client"
 	"github.com/chancery-project/chancery/internal/process"
 )
 

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/checkup"
-	"github.com/chancery-project/chancery/internal/adminstatus"
+	adminstatus "github.com/chancery-project/chancery/internal/admin/status"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/text"
 )

@@ -11,9 +11,9 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/checkup"
-	"github.com/chancery-project/chancery/internal/adminclient"
+	adminclient "github.com/chancery-project/chancery/internal/admin/client"
+	adminstatus "github.com/chancery-project/chancery/internal/admin/status"
 	"github.com/chancery-project/chancery/internal/adminsocket"
-	"github.com/chancery-project/chancery/internal/adminstatus"
 )
 
 // askTimeout bounds a call to a server.

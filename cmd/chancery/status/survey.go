@@ -9,8 +9,8 @@ import (
 	"sync"
 
 	"github.com/chancery-project/chancery/ca/checkup"
-	"github.com/chancery-project/chancery/internal/adminclient"
-	"github.com/chancery-project/chancery/internal/adminstatus"
+	adminclient "github.com/chancery-project/chancery/internal/admin/client"
+	adminstatus "github.com/chancery-project/chancery/internal/admin/status"
 )
 
 // Examiner returns the findings of one replica, whose state is known. It is called concurrently.

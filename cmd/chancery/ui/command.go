@@ -14,8 +14,8 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/cmd/chancery/admin"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/internal/admin/console"
 	"github.com/chancery-project/chancery/internal/adminsocket"
-	"github.com/chancery-project/chancery/internal/console"
 )
 
 // checkTimeout bounds the first call to the server.

@@ -9,8 +9,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/chancery-project/chancery/cmd/chancery/admin"
-	"github.com/chancery-project/chancery/internal/adminclient"
-	"github.com/chancery-project/chancery/internal/diagnosis"
+	adminclient "github.com/chancery-project/chancery/internal/admin/client"
+	"github.com/chancery-project/chancery/internal/admin/why"
 	"github.com/chancery-project/chancery/internal/explain"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/policy"
@@ -44,8 +44,8 @@ func (f *callFlags) given(cmd *cobra.Command) bool {
 	return slices.ContainsFunc(append([]string{"from", "to", "tcp"}, requestFlags...), cmd.Flags().Changed)
 }
 
-func (f *callFlags) call(cmd *cobra.Command) (diagnosis.Call, error) {
-	c := diagnosis.Call{Request: f.request}
+func (f *callFlags) call(cmd *cobra.Command) (why.Call, error) {
+	c := why.Call{Request: f.request}
 	switch http := slices.ContainsFunc(requestFlags, cmd.Flags().Changed); {
 	case f.from == "" || f.to == "":
 		return c, errors.New("a call needs both --from NAMESPACE/POD and --to SERVICE")
@@ -77,7 +77,7 @@ func (f *callFlags) run(cmd *cobra.Command, server *admin.Flags, cluster, format
 	if err != nil {
 		return fmt.Errorf("why: %w", err)
 	}
-	if c.Ends, err = diagnosis.ParseCall(f.from, f.to, cluster); err != nil {
+	if c.Ends, err = why.ParseCall(f.from, f.to, cluster); err != nil {
 		return fmt.Errorf("why: %w", err)
 	}
 	ctx, out := cmd.Context(), cmd.OutOrStdout()
@@ -89,7 +89,7 @@ func (f *callFlags) run(cmd *cobra.Command, server *admin.Flags, cluster, format
 	for _, conn := range conns {
 		defer conn.Close()
 	}
-	report, err := diagnosis.RunCall(ctx, address, conns, dialErr, c)
+	report, err := why.RunCall(ctx, address, conns, dialErr, c)
 	if err != nil {
 		return fmt.Errorf("why: %w", err)
 	}

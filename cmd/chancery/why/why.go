@@ -1,4 +1,4 @@
-// Package why implements `chancery why`. The findings come from internal/diagnosis.
+// Package why implements `chancery why`. The findings come from internal/admin/why.
 package why
 
 import (
@@ -11,9 +11,9 @@ import (
 
 	"github.com/chancery-project/chancery/cmd/chancery/admin"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	"github.com/chancery-project/chancery/internal/adminclient"
+	adminclient "github.com/chancery-project/chancery/internal/admin/client"
+	"github.com/chancery-project/chancery/internal/admin/why"
 	"github.com/chancery-project/chancery/internal/api/inspectionv1"
-	"github.com/chancery-project/chancery/internal/diagnosis"
 	"github.com/chancery-project/chancery/internal/process"
 )
 
@@ -48,7 +48,7 @@ func Command() *cobra.Command {
 			if call.given(cmd) {
 				return call.run(cmd, &server, cluster, format)
 			}
-			q, err := diagnosis.ParseSubject(args[0], cluster)
+			q, err := why.ParseSubject(args[0], cluster)
 			if err != nil {
 				return fmt.Errorf("why: %w", err)
 			}
@@ -73,7 +73,7 @@ func run(
 	for _, c := range conns {
 		defer c.Close()
 	}
-	report, err := diagnosis.Run(ctx, address, conns, dialErr, q)
+	report, err := why.Run(ctx, address, conns, dialErr, q)
 	if err != nil {
 		return fmt.Errorf("why: %w", err)
 	}
@@ -85,21 +85,21 @@ func run(
 	return exitWith(report.Verdict)
 }
 
-func exitWith(v diagnosis.Verdict) error {
+func exitWith(v why.Verdict) error {
 	switch v {
-	case diagnosis.Unhealthy:
+	case why.Unhealthy:
 		return errors.New("why: found a problem")
-	case diagnosis.Incomplete:
+	case why.Incomplete:
 		return &cli.ExitError{Code: exitIncomplete, Err: errors.New("why: the answer is incomplete")}
 	}
 	return nil
 }
 
-func printReport(out io.Writer, r diagnosis.Report) {
+func printReport(out io.Writer, r why.Report) {
 	fmt.Fprintf(out, "%s\n\n", r.Summary)
 	for _, c := range r.Checks {
 		status := string(c.Status)
-		if c.Status == diagnosis.Problem {
+		if c.Status == why.Problem {
 			status = "PROBLEM"
 		}
 		fmt.Fprintf(out, "%-8s %-12s %s\n", status, c.Name, c.Text)

@@ -8,8 +8,8 @@ import (
 	"testing/synctest"
 
 	"github.com/chancery-project/chancery/csr/agents"
+	"github.com/chancery-project/chancery/internal/admin/why"
 	"github.com/chancery-project/chancery/internal/call"
-	"github.com/chancery-project/chancery/internal/diagnosis"
 	"github.com/chancery-project/chancery/policy"
 )
 
@@ -50,39 +50,39 @@ func TestCallsAreExplained(t *testing.T) {
  spec: {nodeName: a, containers: [{name: a, image: a}]}}`
 	for _, x := range []struct {
 		name, from, to, objects, policies string
-		verdict                           diagnosis.Verdict
+		verdict                           why.Verdict
 		want                              string
 	}{
-		{"allowed", "web", "cart", cart, strict, diagnosis.Healthy, "is allowed"},
-		{"host name", "web", "cart.shop.svc:80", cart, "", diagnosis.Healthy, "to shop/cart:80 is allowed"},
+		{"allowed", "web", "cart", cart, strict, why.Healthy, "is allowed"},
+		{"host name", "web", "cart.shop.svc:80", cart, "", why.Healthy, "to shop/cart:80 is allowed"},
 		{"deny", "web", "shop/cart", cart,
 			authorize(`{selector: {matchLabels: {app: cart}}, action: DENY,
  rules: [{to: [{operation: {ports: ["80"]}}]}, {from: [{source: {ipBlocks: [10.1.0.8]}}]}]}`),
-			diagnosis.Unhealthy, "rule 1 of the DENY policy AuthorizationPolicy shop/p matches, so the server's proxy " +
+			why.Unhealthy, "rule 1 of the DENY policy AuthorizationPolicy shop/p matches, so the server's proxy " +
 				"answers 403"},
 		{"no allow", "web", "cart", cart, authorize("{rules: [{from: [{source: {namespaces: [bank]}}]}]}"),
-			diagnosis.Unhealthy, "none matches, so the server's proxy answers 403. AuthorizationPolicy shop/p"},
+			why.Unhealthy, "none matches, so the server's proxy answers 403. AuthorizationPolicy shop/p"},
 		{"allow", "web", "cart", cart, authorize("{rules: [{from: [{source: {namespaces: [shop]}}]}]}"),
-			diagnosis.Healthy, "is allowed"},
+			why.Healthy, "is allowed"},
 		{"invalid policy", "web", "cart", cart, authorize("{action: DENY, rules: [{to: [{operation: {path: [/a]}}]}]}"),
-			diagnosis.Unhealthy, "shop/p is invalid"},
+			why.Unhealthy, "shop/p is invalid"},
 		{"protocol matters", "web", "cart", detected,
 			authorize("{action: DENY, rules: [{to: [{operation: {paths: [/a]}}]}]}"),
-			diagnosis.Incomplete, "another protocol than HTTP is denied"},
-		{"strict", "bare", "cart", cart, strict, diagnosis.Unhealthy, "shop/strict is STRICT and the client has no proxy"},
-		{"permissive", "bare", "cart", cart, "", diagnosis.Healthy, "is allowed"},
-		{"rule disables", "web", "cart", withTLS("{mode: DISABLE}"), strict, diagnosis.Unhealthy, "sets the mode DISABLE"},
+			why.Incomplete, "another protocol than HTTP is denied"},
+		{"strict", "bare", "cart", cart, strict, why.Unhealthy, "shop/strict is STRICT and the client has no proxy"},
+		{"permissive", "bare", "cart", cart, "", why.Healthy, "is allowed"},
+		{"rule disables", "web", "cart", withTLS("{mode: DISABLE}"), strict, why.Unhealthy, "sets the mode DISABLE"},
 		{"naming", "web", "cart", withTLS("{mode: ISTIO_MUTUAL, subjectAltNames: [spiffe://cluster.local/other]}"), "",
-			diagnosis.Unhealthy, "a DestinationRule accepts only spiffe://cluster.local/other"},
-		{"closed", "web", "cart", withTLS("{mode: TYPO}"), "", diagnosis.Unhealthy,
+			why.Unhealthy, "a DestinationRule accepts only spiffe://cluster.local/other"},
+		{"closed", "web", "cart", withTLS("{mode: TYPO}"), "", why.Unhealthy,
 			"the destination is closed, so the client's proxy answers 503: DestinationRule shop/"},
-		{"no endpoints", "web", "cart", cartWith("http", ""), "", diagnosis.Unhealthy, "has no endpoints"},
+		{"no endpoints", "web", "cart", cartWith("http", ""), "", why.Unhealthy, "has no endpoints"},
 		{"not ready", "web", "cart", cartWith("tcp", "{conditions: {ready: false}, "+endpoint+"}"), "",
-			diagnosis.Unhealthy, "no endpoint is ready on this port (1 in total), so the client's proxy closes"},
-		{"no pod", "web", "cart", cartWith("http", "{addresses: [10.1.0.3]}"), strict, diagnosis.Healthy, "is allowed"},
-		{"no port", "web", "cart:8080", cart, "", diagnosis.Unhealthy, "no such TCP port; it has [80]"},
-		{"no service", "web", "other", cart, "", diagnosis.Unhealthy, "no service shop/other"},
-		{"cilium", "web", "cart", cart + cilium, "", diagnosis.Incomplete, "Cilium runs on the client's node"},
+			why.Unhealthy, "no endpoint is ready on this port (1 in total), so the client's proxy closes"},
+		{"no pod", "web", "cart", cartWith("http", "{addresses: [10.1.0.3]}"), strict, why.Healthy, "is allowed"},
+		{"no port", "web", "cart:8080", cart, "", why.Unhealthy, "no such TCP port; it has [80]"},
+		{"no service", "web", "other", cart, "", why.Unhealthy, "no service shop/other"},
+		{"cilium", "web", "cart", cart + cilium, "", why.Incomplete, "Cilium runs on the client's node"},
 		{"no client", "other", "cart", cart, "", "", "the mesh has no pod shop/other"},
 	} {
 		t.Run(x.name, func(t *testing.T) {
@@ -104,8 +104,8 @@ func TestCallsAreExplained(t *testing.T) {
 }
 
 // explainCall returns the verdict and the summary of a GET, or an error's text.
-func (m *fileMesh) explainCall(from, to string) (diagnosis.Verdict, string) {
-	q, err := diagnosis.ParseCall(from, to, "")
+func (m *fileMesh) explainCall(from, to string) (why.Verdict, string) {
+	q, err := why.ParseCall(from, to, "")
 	if err != nil {
 		m.Fatal(err)
 	}
@@ -119,6 +119,6 @@ func (m *fileMesh) explainCall(from, to string) (diagnosis.Verdict, string) {
 	if err := json.Unmarshal(resp.GetFacts(), &facts); err != nil {
 		m.Fatal(err)
 	}
-	r := diagnosis.DiagnoseCall(diagnosis.Call{Ends: q, Request: policy.Request{Method: "GET", Path: "/"}}, &facts)
+	r := why.DiagnoseCall(why.Call{Ends: q, Request: policy.Request{Method: "GET", Path: "/"}}, &facts)
 	return r.Verdict, r.Summary
 }

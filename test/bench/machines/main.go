@@ -16,7 +16,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/chancery-project/chancery/internal/adminclient"
+	adminclient "github.com/chancery-project/chancery/internal/admin/client"
 	"github.com/chancery-project/chancery/internal/api/machinesv1"
 	"github.com/chancery-project/chancery/internal/api/registrationsv1"
 	"github.com/chancery-project/chancery/internal/enroll"

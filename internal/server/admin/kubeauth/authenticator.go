@@ -13,7 +13,7 @@ import (
 	"golang.org/x/sync/singleflight"
 	"golang.org/x/time/rate"
 
-	"github.com/chancery-project/chancery/internal/kubeadmin"
+	kubeadmin "github.com/chancery-project/chancery/internal/admin/kube"
 	"github.com/chancery-project/chancery/internal/server/admin/access"
 )
 

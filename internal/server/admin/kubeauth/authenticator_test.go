@@ -23,8 +23,8 @@ import (
 	"k8s.io/client-go/rest"
 	clientcmdapi "k8s.io/client-go/tools/clientcmd/api"
 
+	kubeadmin "github.com/chancery-project/chancery/internal/admin/kube"
 	"github.com/chancery-project/chancery/internal/kube"
-	"github.com/chancery-project/chancery/internal/kubeadmin"
 	"github.com/chancery-project/chancery/internal/pki/pkitest"
 	"github.com/chancery-project/chancery/internal/server/admin/access"
 	"github.com/chancery-project/chancery/test/apiserver"

@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/chancery-project/chancery/csr/jwt/jwttest"
-	"github.com/chancery-project/chancery/internal/kubeadmin"
+	kubeadmin "github.com/chancery-project/chancery/internal/admin/kube"
 	"github.com/chancery-project/chancery/trust"
 )
 

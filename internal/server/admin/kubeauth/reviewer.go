@@ -17,8 +17,8 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/client-go/rest"
 
+	kubeadmin "github.com/chancery-project/chancery/internal/admin/kube"
 	"github.com/chancery-project/chancery/internal/kube"
-	"github.com/chancery-project/chancery/internal/kubeadmin"
 	"github.com/chancery-project/chancery/internal/server/admin/access"
 	"github.com/chancery-project/chancery/trust"
 )

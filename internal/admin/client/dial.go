@@ -1,0 +1,135 @@
+// Package client connects to the admin API of running servers. An address is the path of an admin socket, or has
+// the form SCHEME://..., such as tls://HOST:PORT, and may then reach several replicas.
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+
+	"google.golang.org/grpc"
+)
+
+// maxResponse bounds a response; the list of SVIDs that agents serve is at most 48 MiB.
+const maxResponse = 64 << 20
+
+// Conn is a connection to one server.
+type Conn struct {
+	*grpc.ClientConn
+	// Name tells the user which server this is: a socket path, HOST:PORT or a pod.
+	Name string
+	// OnClose releases what the connection depends on, such as a tunnel. It is optional.
+	OnClose func()
+}
+
+// NewConn returns a connection to a gRPC target, with the options that every admin connection needs.
+func NewConn(name, target string, options ...grpc.DialOption) (*Conn, error) {
+	options = append(slices.Clip(options), grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxResponse)))
+	conn, err := grpc.NewClient(target, options...)
+	if err != nil {
+		return nil, err
+	}
+	return &Conn{ClientConn: conn, Name: name}, nil
+}
+
+// Close closes the connection.
+func (c *Conn) Close() error {
+	err := c.ClientConn.Close()
+	if c.OnClose != nil {
+		c.OnClose()
+	}
+	return err
+}
+
+// Target is one server that an address reaches.
+type Target struct {
+	Name string
+	// Dial connects to the server, and fails if it is unreachable. The connection must outlive ctx.
+	Dial func(ctx context.Context) (*Conn, error)
+}
+
+// Resolver returns the servers that an address reaches, in the order of preference. It gets the whole address.
+type Resolver func(ctx context.Context, address string) ([]Target, error)
+
+var resolvers = map[string]Resolver{}
+
+// Register adds the addresses that start with scheme + "://". Call it only during initialization.
+func Register(scheme string, r Resolver) { resolvers[scheme] = r }
+
+// IsRemote reports whether an address has a scheme, and so is not the path of a socket.
+func IsRemote(address string) bool {
+	scheme, _, ok := strings.Cut(address, "://")
+	return ok && !strings.Contains(scheme, "/")
+}
+
+func resolve(ctx context.Context, address string) ([]Target, error) {
+	if !IsRemote(address) {
+		return []Target{socketTarget(address)}, nil
+	}
+	scheme, _, _ := strings.Cut(address, "://")
+	resolver, ok := resolvers[scheme]
+	if !ok {
+		return nil, fmt.Errorf("admin address %q has an unknown scheme; use the path of a socket, or %s://", address,
+			strings.Join(slices.Sorted(maps.Keys(resolvers)), ":// or "))
+	}
+	targets, err := resolver(ctx, address)
+	if err == nil && len(targets) == 0 {
+		err = fmt.Errorf("admin address %q reaches no server", address)
+	}
+	return targets, err
+}
+
+// Dial connects to the first reachable server of an address. Its errors are ready for the user.
+func Dial(ctx context.Context, address string) (*Conn, error) {
+	targets, err := resolve(ctx, address)
+	if err != nil {
+		return nil, err
+	}
+	var failures []error
+	for _, t := range targets {
+		conn, err := t.Dial(ctx)
+		if err == nil {
+			return conn, nil
+		}
+		// A fault of the client's credentials is the same for every server.
+		if !slices.ContainsFunc(failures, func(e error) bool { return strings.HasSuffix(e.Error(), err.Error()) }) {
+			failures = append(failures, naming(t, err))
+		}
+	}
+	return nil, errors.Join(failures...)
+}
+
+// DialAll connects to every server of an address. If some are unreachable, it returns the connections to the others
+// and an error that names those that failed.
+func DialAll(ctx context.Context, address string) ([]*Conn, error) {
+	targets, err := resolve(ctx, address)
+	if err != nil {
+		return nil, err
+	}
+	conns, failures := make([]*Conn, len(targets)), make([]error, len(targets))
+	var wg sync.WaitGroup
+	for i, t := range targets {
+		wg.Go(func() {
+			conn, err := t.Dial(ctx)
+			if err != nil {
+				failures[i] = naming(t, err)
+				return
+			}
+			conns[i] = conn
+		})
+	}
+	wg.Wait()
+	return slices.DeleteFunc(conns, func(c *Conn) bool { return c == nil }), errors.Join(failures...)
+}
+
+// naming adds the target's name to an error that lacks it.
+func naming(t Target, err error) error {
+	if strings.Contains(err.Error(), t.Name) {
+		return err
+	}
+	return fmt.Errorf("%s: %w", t.Name, err)
+}

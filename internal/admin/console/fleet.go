@@ -1,0 +1,215 @@
+package console
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/ca/checkup"
+	adminclient "github.com/chancery-project/chancery/internal/admin/client"
+	adminstatus "github.com/chancery-project/chancery/internal/admin/status"
+)
+
+// statusTimeout leaves time for the page if one replica hangs.
+const statusTimeout = pageTimeout / 2
+
+// replica is a server that reported its status for the current page.
+type replica struct {
+	Name   string
+	State  *checkup.State
+	answer *adminstatus.Answer
+	conn   *adminclient.Conn
+}
+
+// problem is a finding and the replicas that report it.
+type problem struct {
+	checkup.Finding
+	Replicas []string // empty if there is only one
+}
+
+// fleet is what the replicas report for one page.
+type fleet struct {
+	Address  string
+	Replicas []*replica // the leader first
+	Problems []problem  // the worst first
+	// Unasked are the live replicas that did not answer.
+	Unasked []string
+	// Unknown is what was not checked, or has not settled.
+	Unknown []string
+	// Gaps say which of this page's calls failed.
+	Gaps []string
+
+	parser     *exportParser
+	failures   []error
+	identities []identity // once this page has asked for them
+}
+
+// survey asks every replica for its status.
+func (s *servers) survey(ctx context.Context) *fleet {
+	f, fresh := s.ask(ctx)
+	switch {
+	case fresh:
+	case len(f.Replicas) == 0: // the connections may have outlived their server
+		s.reset(0)
+		f, _ = s.ask(ctx)
+	case len(f.failures)+len(f.Unasked) > 0 && s.reset(redialInterval):
+		f, _ = s.ask(ctx)
+	}
+	f.judge()
+	return f
+}
+
+func (s *servers) ask(ctx context.Context) (f *fleet, fresh bool) {
+	f = &fleet{Address: s.address, parser: &s.parser}
+	dialing, cancel := context.WithTimeout(ctx, statusTimeout)
+	defer cancel()
+	conns, fresh, err := s.get(dialing)
+	if err != nil {
+		f.failures = append(f.failures, err)
+	}
+	answers, errs := each(conns, func(c *adminclient.Conn) (*adminstatus.Answer, error) { return answerOf(ctx, c) })
+	for i, c := range conns {
+		if errs[i] != nil {
+			f.failures = append(f.failures, adminclient.Explain(s.address, errs[i]))
+			continue
+		}
+		f.add(c, answers[i])
+	}
+	if state := f.State(); state != nil && state.Store != nil {
+		for _, r := range state.Store.Replicas {
+			if r.DeclaredDead == nil && f.Replica(r.Name) == nil {
+				f.Unasked = append(f.Unasked, r.Name)
+			}
+		}
+	}
+	return f, fresh
+}
+
+func answerOf(ctx context.Context, c *adminclient.Conn) (*adminstatus.Answer, error) {
+	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
+	defer cancel()
+	resp, err := chanceryv1.NewAdminClient(c).GetStatus(ctx, new(chanceryv1.GetStatusRequest))
+	if err != nil {
+		return nil, err
+	}
+	state, err := adminstatus.StateOf(resp)
+	if err == nil {
+		state.JWT, err = adminstatus.AskJWT(ctx, c)
+	}
+	if err == nil {
+		state.SPIRE, err = adminstatus.AskSPIRE(ctx, c)
+	}
+	if err != nil {
+		return nil, err
+	}
+	a := &adminstatus.Answer{State: state}
+	a.Agents, a.AgentsErr = adminstatus.AskAgents(ctx, c)
+	return a, nil
+}
+
+func (f *fleet) add(c *adminclient.Conn, a *adminstatus.Answer) {
+	state := a.State
+	r, at := &replica{Name: c.Name, State: state, answer: a, conn: c}, len(f.Replicas)
+	if store := state.Store; store != nil {
+		if r.Name = store.Replica; store.Driver == store.Replica {
+			at = 0
+		}
+	}
+	if f.Replica(r.Name) == nil { // two addresses may reach one replica
+		f.Replicas = slices.Insert(f.Replicas, at, r)
+	}
+}
+
+// judge merges the replicas' findings.
+func (f *fleet) judge() {
+	if len(f.Replicas) == 0 {
+		f.Problems = []problem{{Finding: checkup.Finding{ID: "server.down", Severity: checkup.Critical,
+			Subject: "the server", Problem: "cannot be queried: " + checkup.OneLine(fmt.Sprint(errors.Join(f.failures...))),
+			Meaning: "Its health is unknown. If no replica is running, nothing is issued.",
+			Remedy:  "Check that the server is running, and that this machine and user may reach its admin address."}}}
+		return
+	}
+	var findings []checkup.Finding
+	reporters := map[checkup.Finding][]string{}
+	var answers []*adminstatus.Answer
+	for _, r := range f.Replicas {
+		answers = append(answers, r.answer)
+		for _, one := range checkup.Judge(r.State) {
+			if reporters[one] == nil {
+				findings = append(findings, one)
+			}
+			reporters[one] = append(reporters[one], r.Name)
+		}
+	}
+	in := adminstatus.Assess(answers, f.failures)
+	findings, f.Unknown = append(findings, in.Findings...), in.Unknown
+	checkup.Sort(findings)
+	for _, one := range findings {
+		p := problem{Finding: one}
+		if len(f.Replicas)+len(f.Unasked) > 1 {
+			p.Replicas = reporters[one]
+		}
+		f.Problems = append(f.Problems, p)
+	}
+}
+
+// State returns the status of the leader, or else of any replica. It is nil if none answered.
+func (f *fleet) State() *checkup.State {
+	if len(f.Replicas) == 0 {
+		return nil
+	}
+	return f.Replicas[0].State
+}
+
+// Replica returns the named replica if it answered.
+func (f *fleet) Replica(name string) *replica {
+	for _, r := range f.Replicas {
+		if r.Name == name {
+			return r
+		}
+	}
+	return nil
+}
+
+// Now returns the server's clock, which is the one that decides expiry.
+func (f *fleet) Now() time.Time {
+	if s := f.State(); s != nil {
+		return s.Time
+	}
+	return time.Now()
+}
+
+func (f *fleet) admin() chanceryv1.AdminClient { return chanceryv1.NewAdminClient(f.Replicas[0].conn) }
+
+// explain makes the error of a call readable.
+func (f *fleet) explain(err error) error {
+	if status.Code(err) == codes.Unimplemented {
+		return errors.New("the server is too old for this page; upgrade it")
+	}
+	return adminclient.Explain(f.Address, err)
+}
+
+// gather calls all replicas. It fails only if all do, and records other failures in f.Gaps.
+func gather[R any](f *fleet, call func(*adminclient.Conn) (R, error)) ([]R, error) {
+	results, errs := each(f.Replicas, func(r *replica) (R, error) { return call(r.conn) })
+	var answers []R
+	var gaps []string
+	for i, r := range f.Replicas {
+		if errs[i] != nil {
+			gaps = append(gaps, fmt.Sprintf("Replica %s did not answer: %v", r.Name, f.explain(errs[i])))
+		} else {
+			answers = append(answers, results[i])
+		}
+	}
+	if len(answers) == 0 {
+		return nil, f.explain(errs[0])
+	}
+	f.Gaps = append(f.Gaps, gaps...)
+	return answers, nil
+}

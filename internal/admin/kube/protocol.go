@@ -1,0 +1,39 @@
+// Package kubeadmin defines how an admin proves a Kubernetes identity to a server without sending it a credential.
+// Package dial is the client's side, and package auth the server's.
+//
+// The client generates a key and creates a CertificateSigningRequest for it, the session, which nobody approves or
+// signs. The API server writes the creator's name and groups into it, and they cannot be changed. The client then
+// connects by TLS with a self-signed certificate for that key, and names the session in each call. The server reads the
+// session, compares the keys, and gets the user's role from a SubjectAccessReview.
+//
+// An aggregated API would need no session, but an unavailable APIService blocks the deletion of every namespace.
+package kube
+
+import "time"
+
+const (
+	// SignerName marks a CertificateSigningRequest as a session.
+	SignerName = "chancery.dev/admin-session"
+	// SessionPrefix starts the name of a session; 32 random hex digits follow. A controller that files requests for
+	// other people's keys does not choose such names, so it cannot be made to lend its identity.
+	SessionPrefix = "chancery-admin-"
+	// SessionHeader is the gRPC metadata key that names the session.
+	SessionHeader = "chancery-kubernetes-session"
+	// SessionLifetime bounds how long a session outlasts its user's credential or group memberships.
+	SessionLifetime = 15 * time.Minute
+)
+
+// The permissions that RBAC decides. They are cluster-scoped, so that no RoleBinding grants them, and have verbs of
+// their own, so that a role that may read everything does not either.
+const (
+	Group     = "admin.chancery.dev"
+	Resource  = "servers"
+	VerbView  = "view"
+	VerbAdmin = "administer"
+)
+
+// The ClusterRoles of the chart.
+const (
+	ViewerRole = "chancery-viewer"
+	AdminRole  = "chancery-admin"
+)

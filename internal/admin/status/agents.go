@@ -1,0 +1,235 @@
+package status
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/chancery-project/chancery/ca/checkup"
+	"github.com/chancery-project/chancery/internal/api/fleetv1"
+)
+
+const (
+	// settleTime is how long an agent may take to start, to move to another replica, or to accept new roots.
+	settleTime = 30 * time.Second
+	// minRejections ignores an agent that rejects the server once and then fetches the new roots.
+	minRejections = 3
+	// recoveredAfter is how long a host with a connected agent must have stopped rejecting the server.
+	recoveredAfter = 10 * time.Second
+	// maxNamed limits the agents that one line names.
+	maxNamed = 5
+)
+
+var errNoSurvey = errors.New("its version does not report them; upgrade it")
+
+// AskAgents returns a server's survey of its agents.
+func AskAgents(ctx context.Context, conn grpc.ClientConnInterface) (*fleetv1.SurveyAgentsResponse, error) {
+	r, err := fleetv1.NewFleetClient(conn).SurveyAgents(ctx, new(fleetv1.SurveyAgentsRequest))
+	if status.Code(err) == codes.Unimplemented {
+		return nil, errNoSurvey
+	}
+	return r, err
+}
+
+// AgentSummary counts the agents of the replicas that answered, each agent once.
+type AgentSummary struct {
+	Connected int  `json:"connected"`
+	UpToDate  int  `json:"upToDate"` // have the latest roots and CRLs
+	Failing   int  `json:"failing"`  // cannot get an SVID, or reject the roots
+	Complete  bool `json:"complete"` // every replica reported its agents
+
+	Nodes          int `json:"nodes"` // that have pods, in clusters with node agents
+	NodesConnected int `json:"nodesConnected"`
+}
+
+// assessAgents counts and judges the agents.
+func (in *Installation) assessAgents(answers []*Answer) {
+	sum := &in.Agents
+	sum.Complete = len(answers) == len(in.Replicas)
+	// An agent that is moving can have a stream at two replicas, while those with one key at one replica are distinct.
+	connected := map[string][]*fleetv1.SurveyedAgent{}
+	for _, a := range answers {
+		if a.Agents == nil {
+			sum.Complete = false
+			in.unknown("the health of the agents of replica %s: %v", a.Name(), a.AgentsErr)
+			if c := a.State.CRLs; c != nil {
+				sum.Connected, sum.UpToDate = sum.Connected+int(c.Agents), sum.UpToDate+int(c.Acknowledged)
+			}
+		}
+		own := map[string][]*fleetv1.SurveyedAgent{}
+		for _, x := range a.Agents.GetAgents() {
+			own[x.GetKey()] = append(own[x.GetKey()], x)
+		}
+		for key, list := range own {
+			if len(list) > len(connected[key]) {
+				connected[key] = list
+			}
+		}
+	}
+	agents := slices.Concat(slices.Collect(maps.Values(connected))...)
+	in.judgeConnected(agents)
+	rejected := in.judgeHandshakes(answers, agents)
+	in.judgeExpected(answers, connected, rejected)
+}
+
+func (in *Installation) judgeConnected(agents []*fleetv1.SurveyedAgent) {
+	var without, overdue, rejecting, unsettled []string
+	for _, a := range agents {
+		in.Agents.Connected++
+		if !a.GetPending() && a.GetRejection() == "" {
+			in.Agents.UpToDate++
+		}
+		rejects := a.GetRejection() != "" && (a.GetFailure() != "" || a.GetRejectingFor().AsDuration() >= settleTime)
+		if rejects || a.GetFailure() != "" {
+			in.Agents.Failing++
+		}
+		if rejects {
+			rejecting = append(rejecting, a.GetName()+": "+a.GetRejection())
+		} else if a.GetRejection() != "" {
+			unsettled = append(unsettled, a.GetName()+": it has not accepted the roots: "+a.GetRejection())
+		}
+		switch {
+		case a.GetWithoutSvid():
+			without = append(without, a.GetName()+": "+a.GetFailure())
+		case a.GetFailure() != "":
+			overdue = append(overdue, a.GetName()+": "+a.GetFailure())
+		case a.GetUnknown() != "":
+			unsettled = append(unsettled, a.GetName()+": "+a.GetUnknown())
+		}
+	}
+	if len(without) > 0 {
+		in.Findings = append(in.Findings, checkup.Found("agent.failing", checkup.Critical, count(without, "agent"),
+			"cannot give every workload a valid SVID: %s", some(without)))
+	}
+	if len(overdue) > 0 {
+		in.Findings = append(in.Findings, checkup.Found("agent.failing", checkup.Warning, count(overdue, "agent"),
+			"cannot renew: %s", some(overdue)))
+	}
+	if len(rejecting) > 0 {
+		in.Findings = append(in.Findings, checkup.Found("agent.rejects-ca", checkup.Warning, count(rejecting, "agent"),
+			"rejected the roots and CRLs: %s", some(rejecting)))
+	}
+	if len(unsettled) > 0 {
+		in.unknown("the health of %s: %s", count(unsettled, "agent"), some(unsettled))
+	}
+}
+
+// judgeHandshakes reports the hosts that keep rejecting the server's certificate, and whether there are any. It is only
+// a warning, because they are not authenticated.
+func (in *Installation) judgeHandshakes(answers []*Answer, agents []*fleetv1.SurveyedAgent) bool {
+	hasAgent := map[string]bool{}
+	for _, a := range agents {
+		hasAgent[a.GetHost()] = true
+	}
+	counts := map[string]uint64{}
+	for _, a := range answers {
+		for _, r := range a.Agents.GetRejecting() {
+			if !hasAgent[r.GetHost()] || r.GetSinceLast().AsDuration() < recoveredAfter {
+				counts[r.GetHost()] += r.GetCount()
+			}
+		}
+	}
+	var hosts []string
+	for host, n := range counts {
+		if n >= minRejections {
+			hosts = append(hosts, fmt.Sprintf("%s, %d times", host, n))
+		}
+	}
+	if len(hosts) > 0 {
+		in.Findings = append(in.Findings, checkup.Found("agent.rejects-ca", checkup.Warning, count(hosts, "host"),
+			"rejected the server's certificate: %s", some(hosts)))
+	}
+	return len(hosts) > 0
+}
+
+// judgeExpected reports the nodes and pods whose agent is connected to no replica. While some host rejects the server,
+// a missing node agent is not assumed to be starting.
+func (in *Installation) judgeExpected(answers []*Answer, connected map[string][]*fleetv1.SurveyedAgent, rejected bool) {
+	expected, absence := map[string]*fleetv1.ExpectedAgent{}, map[string]time.Duration{}
+	informed, unsynced := map[string]bool{}, map[string]int{}
+	surveys := 0
+	for _, a := range answers {
+		if a.Agents != nil {
+			surveys++
+		}
+		for _, cluster := range a.Agents.GetUnsyncedClusters() {
+			unsynced[cluster]++
+		}
+		for _, e := range a.Agents.GetExpected() {
+			// The shortest absence counts. A replica that has just started has not seen any for long, so it counts
+			// only if no other knows the agent; otherwise a crash loop would hide every missing agent.
+			key, d := e.GetKey(), e.GetAbsentFor().AsDuration()
+			if expected[key] == nil || !a.State.Starting() && (d < absence[key] || !informed[key]) {
+				expected[key], absence[key], informed[key] = e, d, !a.State.Starting()
+			}
+		}
+	}
+	for _, cluster := range slices.Sorted(maps.Keys(unsynced)) {
+		if unsynced[cluster] == surveys {
+			in.unknown("the nodes of cluster %s, whose pod watch is not synced", cluster)
+		}
+	}
+	var broken, bare, sidecars, unsettled []string
+	for key, e := range expected {
+		if e.GetNode() {
+			in.Agents.Nodes++
+		}
+		switch settled := absence[key] >= settleTime; {
+		case connected[key] != nil && e.GetNode():
+			in.Agents.NodesConnected++
+		case connected[key] != nil:
+		case !in.Agents.Complete:
+			unsettled = append(unsettled, e.GetName())
+		case e.GetAgentPod() != "" && (settled || rejected):
+			broken = append(broken, fmt.Sprintf("%s (agent pod %s)", e.GetName(), e.GetAgentPod()))
+		case !settled:
+			unsettled = append(unsettled, e.GetName())
+		case e.GetNode():
+			bare = append(bare, e.GetName())
+		default:
+			sidecars = append(sidecars, e.GetName())
+		}
+	}
+	if len(broken) > 0 {
+		in.Findings = append(in.Findings, checkup.Found("node.no-agent", checkup.Critical, count(broken, "node"),
+			"cannot give new pods an identity, because the agent is connected to no replica: %s", some(broken)))
+	}
+	if len(bare) > 0 {
+		in.Findings = append(in.Findings, checkup.Found("node.no-agent", checkup.Warning, count(bare, "node"),
+			"with pods but no agent pod: %s", some(bare)))
+	}
+	if len(sidecars) > 0 {
+		in.Findings = append(in.Findings, checkup.Found("agent.disconnected", checkup.Warning,
+			count(sidecars, "running pod"), "lost the connection to all replicas: %s", some(sidecars)))
+	}
+	if len(unsettled) > 0 && in.Agents.Complete {
+		in.unknown("%s not connected yet, and may be starting: %s", count(unsettled, "agent"), some(unsettled))
+	} else if len(unsettled) > 0 {
+		in.unknown("%s not seen at the replicas that reported theirs: %s", count(unsettled, "agent"), some(unsettled))
+	}
+}
+
+// count returns the length of a list with a noun, such as "2 nodes".
+func count(list []string, noun string) string {
+	if len(list) == 1 {
+		return "1 " + noun
+	}
+	return fmt.Sprintf("%d %ss", len(list), noun)
+}
+
+// some sorts a list and joins its first entries.
+func some(list []string) string {
+	slices.Sort(list)
+	if n := len(list); n > maxNamed {
+		return fmt.Sprintf("%s; and %d more", strings.Join(list[:maxNamed], "; "), n-maxNamed)
+	}
+	return strings.Join(list, "; ")
+}

@@ -1,0 +1,147 @@
+package status
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"unicode"
+
+	"github.com/chancery-project/chancery/ca/checkup"
+	"github.com/chancery-project/chancery/internal/api/fleetv1"
+)
+
+// Answer is what one replica reported.
+type Answer struct {
+	State     *checkup.State
+	Agents    *fleetv1.SurveyAgentsResponse // nil if AgentsErr is set
+	AgentsErr error
+}
+
+// Name returns the replica's name.
+func (a *Answer) Name() string {
+	if a.State.Store == nil {
+		return "server"
+	}
+	return a.State.Store.Replica
+}
+
+// Installation summarizes all replicas and their agents. Its JSON is part of the output of `chancery status`.
+type Installation struct {
+	Replicas []ReplicaSummary `json:"replicas"`
+	Agents   AgentSummary     `json:"agents"`
+
+	// Findings are those that no single replica's state shows.
+	Findings []checkup.Finding `json:"-"`
+	// Unknown describes what was not checked, or has not settled.
+	Unknown []string `json:"-"`
+}
+
+// ReplicaSummary is a replica that has not been declared dead.
+type ReplicaSummary struct {
+	Name     string `json:"name"`
+	Answered bool   `json:"answered"`
+	NotReady string `json:"notReady,omitempty"`
+	Agents   *int   `json:"agents,omitempty"` // nil if unknown
+}
+
+// Assess joins the answers, of which there is at least one and at most one from each replica. failures are the errors
+// of the servers that were asked and did not answer.
+func Assess(answers []*Answer, failures []error) *Installation {
+	in := new(Installation)
+	for _, a := range answers {
+		r := ReplicaSummary{Name: a.Name(), Answered: true, NotReady: a.State.NotReady}
+		if a.Agents != nil {
+			r.Agents = new(len(a.Agents.GetAgents()))
+		} else if c := a.State.CRLs; c != nil {
+			r.Agents = new(int(c.Agents))
+		}
+		in.Replicas = append(in.Replicas, r)
+	}
+	in.addUnanswered(answers, failures)
+	for _, a := range answers {
+		prefix := ""
+		if len(in.Replicas) > 1 {
+			prefix = "replica " + a.Name() + ": "
+		}
+		for _, what := range checkup.Pending(a.State) {
+			in.Unknown = append(in.Unknown, prefix+what)
+		}
+		if s := a.State; s.Starting() && len(in.Replicas) > 1 { // a crash loop looks like this
+			in.unknown("replica %s started only %s ago", a.Name(), checkup.Span(s.Time.Sub(*s.Started)))
+		}
+	}
+	in.assessAgents(answers)
+	slices.SortFunc(in.Replicas, func(a, b ReplicaSummary) int { return strings.Compare(a.Name, b.Name) })
+	return in
+}
+
+func (in *Installation) unknown(format string, args ...any) {
+	in.Unknown = append(in.Unknown, checkup.OneLine(fmt.Sprintf(format, args...)))
+}
+
+// addUnanswered adds the replicas that are known only from their status records.
+func (in *Installation) addUnanswered(answers []*Answer, failures []error) {
+	var names []string
+	for _, a := range answers {
+		if a.State.Store == nil {
+			continue
+		}
+		for _, r := range a.State.Store.Replicas {
+			listed := slices.ContainsFunc(in.Replicas, func(x ReplicaSummary) bool { return x.Name == r.Name })
+			if listed || r.Own || r.DeclaredDead != nil {
+				continue
+			}
+			in.Replicas, names = append(in.Replicas, ReplicaSummary{Name: r.Name}), append(names, r.Name)
+			record := "has never reported"
+			if r.Seen != nil {
+				record = "last reported " + checkup.Span(max(0, a.State.Time.Sub(*r.Seen))) + " ago"
+			}
+			if len(failures) == 0 {
+				in.unknown("the health and the agents of replica %s, which %s; to ask it too, name all replicas in "+
+					"--admin, or use `kubectl chancery`", r.Name, record)
+			} else {
+				in.unknown("the health and the agents of replica %s, which %s", r.Name, record)
+			}
+		}
+	}
+	if len(failures) == 0 {
+		return
+	}
+	subject := "a server"
+	if len(names) > 0 {
+		subject = "replica " + strings.Join(names, ", ")
+	}
+	in.Findings = append(in.Findings,
+		checkup.Found("replica.unreachable", checkup.Warning, subject, "did not answer: %v", errors.Join(failures...)))
+}
+
+// MergeFindings lists each finding of the named replicas once. If there are several replicas, it says which of them
+// report it. Findings that differ only in their numbers, such as ages, count as one.
+func MergeFindings(replicas []string, findings [][]checkup.Finding) (all []checkup.Finding) {
+	type key struct {
+		finding checkup.Finding
+		repeat  int // tells such findings of one replica apart
+	}
+	index := map[key]int{}
+	var reporters [][]string
+	for i, list := range findings {
+		repeats := map[checkup.Finding]int{}
+		for _, f := range list {
+			alike := f
+			alike.Problem = strings.Join(strings.FieldsFunc(f.Problem, unicode.IsDigit), "")
+			k := key{alike, repeats[alike]}
+			repeats[alike]++
+			if _, ok := index[k]; !ok {
+				index[k], all, reporters = len(all), append(all, f), append(reporters, nil)
+			}
+			reporters[index[k]] = append(reporters[index[k]], replicas[i])
+		}
+	}
+	if len(replicas) > 1 {
+		for i := range all {
+			all[i].Problem += " (reported by " + strings.Join(reporters[i], ", ") + ")"
+		}
+	}
+	return all
+}

@@ -1,0 +1,121 @@
+package status
+
+import (
+	"errors"
+	"strings"
+	"testing"
+	"time"
+
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	"github.com/chancery-project/chancery/ca/checkup"
+	"github.com/chancery-project/chancery/internal/api/fleetv1"
+)
+
+// healthyPair returns the answers of two replicas. The agent of the only node is connected to the second.
+func healthyPair() []*Answer {
+	now := time.Now()
+	var all []*Answer
+	for _, name := range []string{"a", "b"} {
+		store := &checkup.Store{Replica: name, Confirmed: &now, Replicas: []checkup.Replica{
+			{Name: "a", Own: name == "a", Seen: &now}, {Name: "b", Own: name == "b", Seen: &now},
+			{Name: "dead", DeclaredDead: &now},
+		}}
+		all = append(all, &Answer{
+			State: &checkup.State{Time: now, Running: true, Started: new(now.Add(-time.Hour)), Store: store},
+			Agents: &fleetv1.SurveyAgentsResponse{Expected: []*fleetv1.ExpectedAgent{
+				{Key: "n", Name: "node n", Node: true, AgentPod: "x/agent", AbsentFor: durationpb.New(time.Hour)},
+			}},
+		})
+	}
+	all[1].Agents.Agents = []*fleetv1.SurveyedAgent{{Key: "n", Name: "node n", Host: "10.0.0.1"}}
+	return all
+}
+
+func TestAssess(t *testing.T) {
+	type world struct {
+		a, b     *Answer
+		agent    *fleetv1.SurveyedAgent
+		failures []error
+	}
+	leave := func(w *world) { w.b.Agents.Agents = nil }
+	justLeft := func(w *world) { leave(w); w.b.Agents.Expected[0].AbsentFor = durationpb.New(time.Second) }
+	reject := func(w *world, count uint64, ago time.Duration) {
+		w.a.Agents.Rejecting = []*fleetv1.RejectingClient{
+			{Host: "10.0.0.1", Count: count, SinceLast: durationpb.New(ago)},
+		}
+	}
+	each := func(w *world, change func(*fleetv1.ExpectedAgent)) {
+		change(w.a.Agents.Expected[0])
+		change(w.b.Agents.Expected[0])
+	}
+	for _, c := range []struct {
+		name              string
+		change            func(*world)
+		connected         int
+		findings, unknown string
+	}{
+		{"healthy", func(*world) {}, 1, "", ""},
+		{"agent at both replicas", func(w *world) { w.a.Agents.Agents = w.b.Agents.Agents }, 1, "", ""},
+		{"agent moving", justLeft, 0, "", "may be starting: node n"},
+		{"agent gone", leave, 0, "critical node.no-agent", ""},
+		{"agent gone while a replica restarts", func(w *world) { justLeft(w); w.b.State.Started = &w.b.State.Time },
+			0, "critical node.no-agent", "replica b started only 0 s ago"},
+		{"no agent pod", func(w *world) { leave(w); each(w, func(e *fleetv1.ExpectedAgent) { e.AgentPod = "" }) },
+			0, "warning node.no-agent", ""},
+		{"sidecar gone", func(w *world) {
+			leave(w)
+			each(w, func(e *fleetv1.ExpectedAgent) { e.AgentPod, e.Node = "", false })
+		}, 0, "warning agent.disconnected", ""},
+		{"handshakes rejected", func(w *world) { justLeft(w); reject(w, 3, 0) },
+			0, "warning agent.rejects-ca, critical node.no-agent", ""},
+		{"one handshake rejected", func(w *world) { reject(w, 1, 0) }, 1, "", ""},
+		{"recovered from rejecting", func(w *world) { reject(w, 9, 20*time.Second) }, 1, "", ""},
+		{"update deferred", func(w *world) { w.agent.Rejection = "unfit" }, 1, "", "unfit"},
+		{"update rejected", func(w *world) {
+			w.agent.Rejection, w.agent.RejectingFor = "x", durationpb.New(time.Minute)
+		}, 1, "warning agent.rejects-ca", ""},
+		{"renewal overdue", func(w *world) { w.agent.Failure = "x" }, 1, "warning agent.failing", ""},
+		{"SVID expired", func(w *world) { w.agent.Failure, w.agent.WithoutSvid = "x", true },
+			1, "critical agent.failing", ""},
+		{"replica not asked", func(w *world) { w.b = nil }, 0, "", "replica b, which last reported 0 s ago"},
+		{"replica cut off", func(w *world) { w.b, w.failures = nil, []error{errors.New("timeout")} },
+			0, "warning replica.unreachable", "not seen at the replicas that reported theirs: node n"},
+		{"older replica", func(w *world) {
+			w.b.Agents, w.b.AgentsErr, w.b.State.CRLs = nil, errNoSurvey, &checkup.CRLs{Agents: 1}
+		}, 1, "", "agents of replica b: its version"},
+		{"no pod watch", func(w *world) {
+			w.a.Agents.UnsyncedClusters, w.b.Agents.UnsyncedClusters = []string{"k"}, []string{"k"}
+		}, 1, "", "nodes of cluster k"},
+	} {
+		pair := healthyPair()
+		w := &world{a: pair[0], b: pair[1], agent: pair[1].Agents.Agents[0]}
+		if c.change(w); w.b == nil {
+			pair = pair[:1]
+		}
+		in := Assess(pair, w.failures)
+		var found []string
+		for _, f := range in.Findings {
+			found = append(found, string(f.Severity)+" "+f.ID)
+		}
+		unknown := strings.Join(in.Unknown, "\n")
+		if strings.Join(found, ", ") != c.findings || in.Agents.Connected != c.connected || len(in.Replicas) != 2 ||
+			!strings.Contains(unknown, c.unknown) || (unknown == "") != (c.unknown == "") {
+			t.Errorf("%s: %+v", c.name, in)
+		}
+	}
+}
+
+func TestMergeFindings(t *testing.T) {
+	late := func(problem string) checkup.Finding { return checkup.Finding{ID: "late", Problem: problem} }
+	var got []string
+	for _, f := range MergeFindings([]string{"a", "b"}, [][]checkup.Finding{
+		{late("by 9 s"), late("by 70 s")}, {late("by 10 s"), late("for another reason")},
+	}) {
+		got = append(got, f.Problem)
+	}
+	const want = "by 9 s (reported by a, b)|by 70 s (reported by a)|for another reason (reported by b)"
+	if strings.Join(got, "|") != want {
+		t.Errorf("got %q", got)
+	}
+}

@@ -1,0 +1,109 @@
+package why
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+	"sync"
+
+	adminclient "github.com/chancery-project/chancery/internal/admin/client"
+	"github.com/chancery-project/chancery/internal/api/inspectionv1"
+	"github.com/chancery-project/chancery/internal/api/trafficv1"
+	"github.com/chancery-project/chancery/internal/call"
+)
+
+// maxPods limits the pods of a call that are diagnosed: the client, and the first servers.
+const maxPods = 4
+
+// ParseCall returns the request for a call from NAMESPACE/POD to [NAMESPACE/]SERVICE[:PORT]. cluster may be empty.
+func ParseCall(from, to, cluster string) (*trafficv1.DescribeCallRequest, error) {
+	namespace, pod, _ := strings.Cut(from, "/")
+	if namespace == "" || pod == "" || strings.Contains(pod, "/") {
+		return nil, fmt.Errorf("--from %.80q is not NAMESPACE/POD", from)
+	}
+	q := &trafficv1.DescribeCallRequest{Cluster: cluster, PodNamespace: namespace, Pod: pod}
+	name, digits, hasPort := strings.Cut(strings.ToLower(to), ":")
+	port, err := strconv.ParseUint(digits, 10, 16)
+	var qualified bool
+	if q.ServiceNamespace, q.Service, qualified = strings.Cut(name, "/"); !qualified {
+		q.ServiceNamespace, q.Service = serviceOfHost(name, namespace)
+	}
+	if q.ServiceNamespace == "" || q.Service == "" || hasPort && (err != nil || port == 0) {
+		return nil, fmt.Errorf("--to %.80q is not [NAMESPACE/]SERVICE[:PORT] or a service's host name; an IP "+
+			"address, a URL or a host outside the cluster cannot be checked", to)
+	}
+	q.Port = uint32(port)
+	return q, nil
+}
+
+// serviceOfHost returns the service that a pod in a namespace reaches by a host name, or empty strings.
+func serviceOfHost(host, from string) (namespace, service string) {
+	switch labels := strings.Split(strings.TrimSuffix(host, "."), "."); {
+	case len(labels) == 1:
+		return from, labels[0]
+	case len(labels) == 2 || labels[2] == "svc":
+		return labels[1], labels[0]
+	case len(labels) > 3 && labels[3] == "svc": // a pod of a headless service
+		return labels[2], labels[1]
+	}
+	return "", ""
+}
+
+// RunCall asks a server about a call, and all servers about its pods. dialErr is the error of adminclient.DialAll, if
+// any.
+func RunCall(
+	ctx context.Context, address string, conns []*adminclient.Conn, dialErr error, c Call,
+) (CallReport, error) {
+	f, err := describeCall(ctx, address, conns, c.Ends)
+	if f == nil {
+		return CallReport{}, cmp.Or(err, dialErr, errors.New("no server to ask"))
+	}
+	var subjects []*inspectionv1.InspectWorkloadRequest
+	add := func(w call.Workload) {
+		// Only agents report their state, and only a cluster's pods can be looked up.
+		if w.Proxy == call.Envoy && w.Cluster != "" && w.Name != "" && len(subjects) < maxPods {
+			subjects = append(subjects,
+				&inspectionv1.InspectWorkloadRequest{Cluster: w.Cluster, Namespace: w.Namespace, Pod: w.Name})
+		}
+	}
+	add(f.Client)
+	for _, b := range f.Backends {
+		add(b.Workload)
+	}
+	pods := make([]Report, len(subjects))
+	var wg sync.WaitGroup
+	for i, subject := range subjects {
+		wg.Go(func() {
+			var err error
+			if pods[i], err = Run(ctx, address, conns, dialErr, subject); err != nil {
+				name := "pod " + subject.GetNamespace() + "/" + subject.GetPod()
+				pods[i] = Report{Subject: name, Verdict: Incomplete, Summary: name + " was not checked: " + err.Error()}
+			}
+		})
+	}
+	wg.Wait()
+	return DiagnoseCall(c, f, pods...), ctx.Err()
+}
+
+// describeCall returns the first server's facts, or else the first error.
+func describeCall(
+	ctx context.Context, address string, conns []*adminclient.Conn, q *trafficv1.DescribeCallRequest,
+) (_ *call.Facts, failure error) {
+	for _, conn := range conns {
+		limited, cancel := context.WithTimeout(ctx, askTimeout)
+		resp, err := trafficv1.NewTrafficClient(conn).DescribeCall(limited, q)
+		cancel()
+		f := new(call.Facts)
+		if err = adminclient.Explain(address, err); err == nil {
+			if err = json.Unmarshal(resp.GetFacts(), f); err == nil {
+				return f, nil
+			}
+		}
+		failure = cmp.Or(failure, err)
+	}
+	return nil, failure
+}

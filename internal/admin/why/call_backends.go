@@ -1,0 +1,250 @@
+package why
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/chancery-project/chancery/internal/call"
+	"github.com/chancery-project/chancery/internal/mesh"
+	"github.com/chancery-project/chancery/policy"
+	"github.com/chancery-project/chancery/policy/witness"
+	"github.com/chancery-project/chancery/trust"
+)
+
+// revokedPolicy is the name of the DENY policy in which servers list the revoked identities.
+const revokedPolicy = "chancery:revoked-identities"
+
+// backendsName names a group of endpoints by its first.
+func backendsName(b *call.Backends) string {
+	name := b.Address
+	if b.Name != "" {
+		name = b.Namespace + "/" + b.Name
+	}
+	return fmt.Sprint(name, ":", b.Port)
+}
+
+func describeBackends(b *call.Backends) string {
+	if b.Count > 1 {
+		return fmt.Sprintf("%s and %d more", backendsName(b), b.Count-1)
+	}
+	return backendsName(b)
+}
+
+// checkBackends follows the call to one kind of endpoint.
+func (d *callDiagnosis) checkBackends(b *call.Backends) {
+	at := describeBackends(b)
+	e, err := (*policy.Effective)(nil), error(nil)
+	if b.Policies != nil {
+		e, err = policy.NewEffective(b.Policies)
+	}
+	mtls := d.usesMTLS(b)
+	if !d.checkTransport(b, e, mtls) || mtls && !d.checkNaming(b, e) {
+		return
+	}
+	switch {
+	case b.Proxy == call.None:
+		d.add("policy", Note, "", "%s: the port has no proxy, so no policy is enforced", at)
+	case b.Proxy == call.Linkerd:
+		d.add("policy", Unknown, "run `chancery policy explain`", "the policies of Linkerd's proxy at %s were not "+
+			"evaluated", at)
+	case err != nil:
+		d.add("policy", Unknown, "use the server's version of this command", "the policies of %s cannot be read: %v",
+			at, err)
+	case e == nil:
+		d.add("policy", Unknown, "run `chancery policy status`", "the server has no policies for %s", at)
+	default:
+		d.checkPolicies(b, e, mtls)
+	}
+}
+
+// usesMTLS reports whether the client's proxy uses mesh mTLS.
+func (d *callDiagnosis) usesMTLS(b *call.Backends) bool {
+	switch mode := d.f.Port.TLS.Mode; d.f.Client.Proxy {
+	case call.Envoy:
+		return mode == mesh.MeshMutual || mode == mesh.Auto && b.MTLS
+	case call.Ztunnel, call.Linkerd:
+		return b.Proxy == d.f.Client.Proxy
+	}
+	return false
+}
+
+// checkTransport compares the client's transport with what the server accepts, and reports whether they fit.
+func (d *callDiagnosis) checkTransport(b *call.Backends, e *policy.Effective, mtls bool) bool {
+	at, client, rule := describeBackends(b), d.f.Client.Proxy, d.f.Port.TLS.Mode
+	mode, from := policy.Permissive, (*policy.Ref)(nil)
+	if e != nil && b.Proxy != call.Linkerd {
+		mode, from = e.Mode(b.Port)
+	}
+	by, effect := "its PeerAuthentication", "the server's proxy closes the connection"
+	if from != nil {
+		by = from.String()
+	}
+	if client == call.Envoy && d.http() {
+		effect += " and the client's answers 503"
+	}
+	const fixRule = "remove the DestinationRule's tls.mode, so that automatic mTLS applies"
+	switch strict := mode == policy.Strict && !mtls; {
+	case strict && client == call.None:
+		d.add("mtls", Problem, "inject a proxy into the client, or make the port PERMISSIVE",
+			"%s: %s is STRICT and the client has no proxy, so %s", at, by, effect)
+	case strict && client == call.Envoy && rule != mesh.Auto:
+		d.add("mtls", Problem, fixRule, "%s: %s is STRICT and a DestinationRule sets the mode %s, so %s", at, by, rule,
+			effect)
+	case strict:
+		d.add("mtls", Problem, "give both the same kind of proxy, or make the port PERMISSIVE",
+			"%s: %s is STRICT, and the client's %s sends plaintext to %s, so %s", at, by, client, b.Proxy, effect)
+	case mtls && client == call.Envoy && b.Proxy != call.Envoy:
+		d.add("mtls", Problem, fixRule, "%s: a DestinationRule demands mesh mTLS and the server has no Envoy, so %s",
+			at, d.refusal("the client's proxy", 503))
+	case mtls && client == call.Envoy && mode == policy.Disable:
+		d.add("mtls", Problem, fixRule, "%s: a DestinationRule demands mesh mTLS and %s is DISABLE, so %s", at, by,
+			d.refusal("the client's proxy", 503))
+	case mtls:
+		d.add("mtls", OK, "", "%s: mesh mTLS", at)
+		return true
+	case client == call.Envoy && (rule == mesh.Simple || rule == mesh.Mutual):
+		d.add("mtls", Unknown, "", "a DestinationRule sets the mode %s for %s, and its certificates were not checked",
+			rule, at)
+		return true
+	default:
+		d.add("mtls", Note, "", "%s: plaintext, which it accepts", at)
+		return true
+	}
+	return false
+}
+
+// checkNaming checks that the client accepts the server's identity, and reports whether the call goes on.
+func (d *callDiagnosis) checkNaming(b *call.Backends, e *policy.Effective) bool {
+	if d.f.Client.Proxy != call.Envoy {
+		return true
+	}
+	at, id := describeBackends(b), d.idOf(b.Workload)
+	accepted, source, fix := d.f.Identities, "secure naming", "run `chancery naming show "+d.service()+" --why`"
+	if sans := d.f.Port.TLS.SANs; len(sans) > 0 {
+		accepted, source, fix = sans, "a DestinationRule", "correct the rule's subjectAltNames"
+	}
+	same := func(name string) bool {
+		domain, path, _ := strings.Cut(strings.TrimPrefix(name, "spiffe://"), "/")
+		return slices.Contains(d.f.TrustDomains, domain) && path == "ns/"+b.Namespace+"/sa/"+b.Account
+	}
+	effect := d.refusal("the client's proxy", 503)
+	switch {
+	case len(accepted) == 0:
+		d.add("naming", Problem, fix, "%s: secure naming lists no identity for the service, so %s", at, effect)
+	case b.Account == "":
+		d.add("naming", Unknown, "", "%s has no pod, so its identity is unknown; the client accepts %s", at,
+			strings.Join(accepted, ", "))
+		return true
+	case !slices.ContainsFunc(accepted, same):
+		d.add("naming", Problem, fix, "%s: it has the identity %s, and %s accepts only %s, so %s", at, id, source,
+			strings.Join(accepted, ", "), effect)
+	case isRevoked(e, id):
+		d.add("naming", Problem, "if that is no longer intended, run `chancery restore "+id+"`",
+			"%s: its identity %s is revoked, so %s", at, id, effect)
+	default:
+		d.add("naming", OK, "", "%s: the client accepts %s", at, id)
+		return true
+	}
+	return false
+}
+
+func isRevoked(e *policy.Effective, name string) bool {
+	id, err := trust.ParseID(name)
+	return err == nil && e != nil && slices.ContainsFunc(e.Explain(policy.Query{Peer: policy.Peer{ID: id}}).Tried,
+		func(t policy.Tried) bool { return t.Matched && t.Policy.Name == revokedPolicy })
+}
+
+// query returns the call as the server's proxy sees it.
+func (d *callDiagnosis) query(b *call.Backends, mtls bool) policy.Query {
+	ip, _ := netip.ParseAddr(b.Address)
+	q := policy.Query{Capability: policy.TCP, Destination: netip.AddrPortFrom(ip, b.Port)}
+	if mtls {
+		q.Peer.ID, _ = trust.ParseID(d.idOf(d.f.Client))
+		q.Peer.ServerName = d.f.Port.TLS.SNI
+	}
+	if i := slices.IndexFunc(d.f.Client.Addresses, func(a netip.Addr) bool { return a.Is4() == ip.Is4() }); i >= 0 {
+		q.Peer.Source = d.f.Client.Addresses[i]
+	}
+	mode, protocol := d.f.Port.TLS.Mode, b.Policies.Port(b.Port).Protocol
+	switch {
+	case b.Proxy == call.Ztunnel:
+		q.Capability = policy.Ztunnel
+	case d.f.Client.Proxy == call.Envoy && (mode == mesh.Simple || mode == mesh.Mutual):
+	case protocol == policy.ProtocolOpaque || protocol == policy.ProtocolTLS:
+	case d.http() || protocol != policy.ProtocolDetect:
+		request := d.Call.Request
+		request.Host = cmp.Or(request.Host, d.f.Host)
+		q.Capability, q.Request = policy.HTTP, &request
+	}
+	return q
+}
+
+func (d *callDiagnosis) checkPolicies(b *call.Backends, e *policy.Effective, mtls bool) {
+	at, q := describeBackends(b), d.query(b, mtls)
+	t := e.Explain(q)
+	d.decisions = append(d.decisions, CallDecision{backendsName(b), b.Count, q.Capability, t.Decision})
+	what, effect := "the connection", "the server's proxy closes it"
+	if r := q.Request; r != nil {
+		path, _, _ := strings.Cut(r.Path, "?") // a query can hold secrets
+		what, effect = r.Method+" "+path, "the server's proxy answers 403"
+	}
+	switch t.Decision.Outcome {
+	case policy.Denied:
+		if by := t.Decision.Policy; by != nil && by.Name == revokedPolicy {
+			d.add("policy", Problem, "if that is no longer intended, run `chancery restore "+q.Peer.ID.String()+"`",
+				"%s: the client's identity %s is revoked, so the server's proxy refuses it", at, q.Peer.ID)
+			return
+		}
+		d.add("policy", Problem, "see each rule with `chancery policy explain`", "%s: %s is %s, so %s%s", at, what,
+			strings.TrimSuffix(t.Why, "."), effect, misses(t))
+	case policy.NeedsExternal:
+		d.add("policy", Unknown, "read the provider's log", "on %s to %s, %s", what, at, t.Why)
+	default:
+		d.add("policy", OK, "", "%s: %s is %s", at, what, t.Why)
+		if t.DryRun != nil && t.DryRun.Outcome == policy.Denied {
+			d.add("policy", Note, "", "%s: the dry-run policies would deny it", at)
+		}
+	}
+	d.checkAssumptions(b, e, q, t.Decision.Outcome)
+}
+
+// misses says why the first few ALLOW rules do not match, if that is the reason of a denial.
+func misses(t policy.Trace) string {
+	const most = 3
+	var all []string
+	for _, x := range t.Tried {
+		if t.Decision.Policy == nil && x.Action == policy.Allow && !x.DryRun && !x.Matched && len(all) < most {
+			all = append(all, fmt.Sprintf(". %s: %s", x.Policy, x.Why))
+		}
+	}
+	return strings.Join(all, "")
+}
+
+// checkAssumptions reports what the decision rests on and the real call may not share.
+func (d *callDiagnosis) checkAssumptions(
+	b *call.Backends, e *policy.Effective, q policy.Query, outcome policy.Outcome,
+) {
+	if b.Name == "" {
+		d.add("policy", Unknown, "", "the labels of %s are unknown, so policies with a selector were not evaluated",
+			describeBackends(b))
+	}
+	for _, note := range witness.Unsaid(e.Set(), &q) {
+		d.add("policy", Note, "", "%s", note)
+	}
+	if q.Request == nil {
+		return
+	}
+	if len(e.Set().Requests) > 0 && q.Request.Claims == nil {
+		d.add("policy", Note, "give its claims with --claim, or verify one with `chancery policy explain --jwt`",
+			"the server verifies tokens, and the result is for a request without one")
+	}
+	if q.Capability = policy.TCP; d.f.Port.Protocol == mesh.Unknown && d.Protocol == "" {
+		if t := e.Explain(q); t.Decision.Outcome != outcome {
+			d.add("policy", Unknown, "give --tcp or --path, or declare the port's protocol",
+				"the port's protocol is detected, and another protocol than HTTP is %s", t.Why)
+		}
+	}
+}

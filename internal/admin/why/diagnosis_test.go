@@ -1,0 +1,217 @@
+package why
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	pb "github.com/chancery-project/chancery/internal/api/inspectionv1"
+)
+
+const web = "spiffe://example.org/ns/foo/sa/web"
+
+func at(minutes int) *timestamppb.Timestamp {
+	return timestamppb.New(time.Date(2030, 1, 1, 12, minutes, 0, 0, time.UTC))
+}
+
+// svid returns a certificate that was issued so many minutes before the answer.
+func svid(serial byte, age int, via string) *certificate {
+	return &certificate{
+		SpiffeId: web, Serial: []byte{serial}, Issuer: []byte{0xab}, Issued: at(-age), NotAfter: at(60 - age), Via: via,
+		Acknowledged: true,
+	}
+}
+
+// site has the parts of a healthy pod's facts, for a case to change.
+type site struct {
+	Facts
+	*answer
+	agent    *pb.InspectedAgent
+	held     *pb.AgentIdentity
+	proxy    *pb.AgentConsumer
+	policies *pb.AgentPolicies
+}
+
+func healthy() *site {
+	s := &site{
+		held: &pb.AgentIdentity{Svid: svid(2, 5, ""), BundleGeneration: 3},
+		proxy: &pb.AgentConsumer{
+			Name: "envoy", Connected: true, Svids: []*certificate{svid(2, 5, "")}, HasRoots: true, BundleGeneration: 3,
+		},
+		policies: &pb.AgentPolicies{Known: true, Confirmed: true, Generation: 7, Proxies: 1, Acknowledged: 7},
+	}
+	s.agent = &pb.InspectedAgent{
+		Kind: kindNode, SpiffeId: "spiffe://example.org/ns/sys/sa/agent", Pod: "sys/agent-1", PolicyGeneration: 7,
+		Report: &pb.AgentReport{
+			Time: at(0), Identities: []*pb.AgentIdentity{s.held}, Consumers: []*pb.AgentConsumer{s.proxy},
+			Policies: s.policies,
+		},
+	}
+	s.answer = &answer{
+		Replica: "a", Time: at(0), SpiffeId: web, BundleGeneration: 3, Agents: []*pb.InspectedAgent{s.agent},
+		Issued: []*certificate{svid(2, 5, kindNode)},
+		Pod: &pb.InspectedPod{
+			Cluster: "east", Watched: true, Found: true, InWatch: true, Live: true, Node: "n1", ServiceAccount: "web",
+			Phase: "Running", NodeAgents: []string{"sys/agent"},
+		},
+	}
+	s.Facts = Facts{Request: &pb.InspectWorkloadRequest{Namespace: "foo", Pod: "web-1"}, Answers: []*answer{s.answer}}
+	return s
+}
+
+func (s *site) noAgent() { s.Agents, s.Issued = nil, nil }
+
+// replica adds a replica without agents.
+func (s *site) replica() *answer {
+	b := proto.CloneOf(s.answer)
+	b.Replica, b.Agents, b.Issued = "b", nil, nil
+	s.Answers = append([]*answer{b}, s.Answers...)
+	return b
+}
+
+func refusal(caller, pod, reason string, age int) []*pb.RecentRefusal {
+	return []*pb.RecentRefusal{{Caller: caller, Pod: pod, Reason: reason, Count: 2, Last: at(-age)}}
+}
+
+var cases = []struct {
+	name    string
+	change  func(*site)
+	verdict Verdict
+	want    string // in the summary, or in "STATUS NAME: TEXT; FIX" of a check
+}{
+	{"healthy", func(*site) {}, Healthy, "Server, agent and proxy agree"},
+	{"no proxy", func(s *site) { s.agent.Report.Consumers = nil }, Healthy, "Server and agent agree; no proxy"},
+	{"agent on another replica", func(s *site) { s.replica() }, Healthy, "on replica a"},
+
+	{"no such pod", func(s *site) { s.Pod.Found = false }, Unhealthy, "no usable identity: there is no such pod"},
+	{"terminated", func(s *site) { s.Pod.Live, s.Pod.Phase = false, "Failed" }, Unhealthy, "has terminated"},
+	{"deletion overdue", func(s *site) { s.Pod.Live = false }, Unhealthy, "has a problem: it is no longer issued"},
+	{"not scheduled", func(s *site) { s.Pod.Node = "" }, Unhealthy, "not scheduled"},
+	{"watch down", func(s *site) { s.Pod.WatchError = "broken" }, Unhealthy, "problem pod: the pod watch is down"},
+	{"API server down", func(s *site) { s.Pod.Found, s.Pod.WatchError, s.Pod.LookupError = false, "x", "y" },
+		Unhealthy, "has a problem: the server's pod watch is down"},
+	{"not watched", func(s *site) { s.Pod = &pb.InspectedPod{} }, Incomplete, "unknown pod: the server does not watch"},
+	{"not watched, no agent", func(s *site) { s.noAgent(); s.Pod = &pb.InspectedPod{} }, Incomplete, "may or may not"},
+
+	{"account deleted", func(s *site) { s.Pod.AccountDeleted = true }, Unhealthy, "web was deleted"},
+	{"profile", func(s *site) { s.IdentityError = "not this path" },
+		Unhealthy, "problem identity: its identity cannot"},
+	{"migration", func(s *site) { s.Migration, s.SpiffeId = "a to b", "spiffe://b/ns/foo/sa/web" }, Healthy,
+		"note svid: the agent's SVID is for " + web},
+	{"revoked", func(s *site) { s.Revoked = true }, Unhealthy, "no usable identity: " + web + " is revoked"},
+	{"agent revoked", func(s *site) { s.agent.Revoked = true }, Unhealthy, "own identity"},
+	{"cannot issue", func(s *site) { s.NotReady = "disk" }, Unhealthy, "problem server: the server cannot issue: disk"},
+	{"one replica cannot issue", func(s *site) { s.replica().NotReady = "disk" }, Healthy, "note server"},
+
+	{"no agent on the node", (*site).noAgent, Unhealthy, "no node agent (sys/agent) runs on node n1"},
+	{"no node agents", func(s *site) { s.noAgent(); s.Pod.NodeAgents = nil }, Unhealthy, "has no nodeAgents"},
+	{"agent never connected", func(s *site) { s.noAgent(); s.Pod.NodeAgentPods = []string{"sys/agent-1"} },
+		Unhealthy, "sys/agent-1 on node n1 is not connected"},
+	{"agent disconnected", func(s *site) { s.Agents = nil },
+		Unhealthy, "has a problem: its node agent is not connected"},
+	{"sidecar disconnected beside a node agent", func(s *site) { s.Issued = append(s.Issued, svid(9, 1, kindSidecar)) },
+		Unhealthy, "its sidecar agent is not connected"},
+	{"unlisted", func(s *site) { s.Issued, s.agent.Unlisted = nil, true }, Unhealthy, "add sys/agent to the cluster's"},
+	{"no agent, replica not asked", func(s *site) { s.noAgent(); s.Unasked = []string{"b"} }, Incomplete,
+		"unknown agent"},
+	{"replica not asked", func(s *site) { s.Unasked = []string{"b"} }, Incomplete, "replica b was not asked"},
+	{"no answer", func(s *site) { s.Answers = nil }, Incomplete, "no replica answered"},
+
+	{"older agent", func(s *site) { s.agent.Report, s.agent.Served = nil, []*certificate{svid(2, 5, "")} }, Incomplete,
+		"has the identity " + web + ", but not everything could be checked"},
+	{"direct client", func(s *site) { s.Agents, s.Issued[0].Via = nil, "istio" }, Incomplete,
+		"unknown proxy: an Istio proxy does not report"},
+	{"direct client, revoked SVID",
+		func(s *site) { s.Agents, s.Issued[0].Via, s.Issued[0].Revoked = nil, "ztunnel", true },
+		Unhealthy, "which is revoked"},
+
+	{"no SVID", func(s *site) { s.held.Svid, s.held.Error = nil, "BUSY" }, Unhealthy, "the agent has no SVID: BUSY"},
+	{"pod unknown to the agent", func(s *site) { s.agent.Report.Identities = nil }, Unhealthy, "does not know it yet"},
+	{"renewal fails", func(s *site) { s.held.Error = "timeout" }, Unhealthy, "last renewal failed: timeout"},
+	{"expired", func(s *site) { s.held.Svid.NotAfter = at(0) }, Unhealthy, "no usable identity: the agent holds 02"},
+	{"revocations not loaded", func(s *site) { s.held.Svid.RevocationUnknown = true }, Incomplete, "still loading"},
+	{"newer SVID elsewhere", func(s *site) { s.replica().Issued = []*certificate{svid(3, 1, kindNode)} }, Unhealthy,
+		"but the server last issued 03"},
+	{"older SVID elsewhere", func(s *site) { s.replica().Issued = []*certificate{svid(1, 30, kindNode)} }, Healthy,
+		"the last that the server issued"},
+	{"server restarted", func(s *site) { s.Issued = nil }, Incomplete, "unknown svid"},
+
+	{"old bundle", func(s *site) { s.replica().BundleGeneration = 4 }, Unhealthy, "generation 4, but the agent has 3"},
+	{"update rejected", func(s *site) { s.agent.UpdateRejected = "bad CRL" }, Unhealthy, "roots and CRLs: bad CRL"},
+	{"NACK", func(s *site) { s.proxy.Rejections = []*pb.ProxyRejection{{Resource: "ROOTCA", Message: "a\x1b[2J\nb"}} },
+		Unhealthy, "rejected ROOTCA: a [2J b"},
+	{"no ACK", func(s *site) { s.proxy.Svids[0].Acknowledged = false }, Unhealthy, "has not acknowledged 02"},
+	{"SVID withheld", func(s *site) { s.proxy.Svids[0] = svid(1, 30, "") }, Unhealthy, "still has 01"},
+	{"proxy has old roots", func(s *site) { s.proxy.BundleGeneration = 2 }, Unhealthy, "bundle generation 2, but"},
+	{"proxy has its own roots", func(s *site) { s.proxy.HasRoots = false }, Incomplete, "roots elsewhere"},
+	{"proxy has only roots", func(s *site) { s.proxy.Svids = nil }, Healthy, "Server and agent agree"},
+	{"wrong secret name", func(s *site) { s.proxy.UnknownNames = []string{"typo"} }, Unhealthy, "requests typo"},
+	{"proxy left", func(s *site) { s.proxy.Connected, s.proxy.Svids[0] = false, svid(1, 30, "") }, Incomplete,
+		"may still use 01"},
+	{"too many consumers", func(s *site) { s.agent.Report.Omitted = 2 }, Incomplete, "2 more"},
+
+	{"no policies", func(s *site) { s.policies.Known = false }, Unhealthy, "deny all traffic"},
+	{"agent has old policies", func(s *site) { s.agent.PolicyGeneration = 8 }, Unhealthy, "8, but the agent has 7"},
+	{"proxy has old policies", func(s *site) { s.policies.Acknowledged = 6 }, Unhealthy, "acknowledged only 6"},
+	{"server has no policies", func(s *site) { s.agent.PolicyGeneration = 0 }, Incomplete, "unknown policies"},
+	{"policy NACK", func(s *site) { s.policies.Rejections = []*pb.ProxyRejection{{By: "envoy", Message: "regex"}} },
+		Unhealthy, "envoy rejected the policies: regex"},
+
+	{"refused", func(s *site) { s.Refusals = refusal(web, "foo/web-1", "BUSY", 1) }, Unhealthy, "problem refusals"},
+	{"refused, then issued", func(s *site) { s.Refusals = refusal(web, "foo/web-1", "BUSY", 6) }, Healthy,
+		"note refusals"},
+	{"refusal at its address", func(s *site) { s.Refusals = refusal("", "", "TOKEN_AUDIENCE", 1) }, Healthy,
+		"note refusals"},
+	{"its token is refused", func(s *site) { s.noAgent(); s.Refusals = refusal("", "", "TOKEN_AUDIENCE", 1) },
+		Unhealthy, "no usable identity: the server refused an unauthenticated caller"},
+	{"attestation", func(s *site) {
+		s.agent.Report.Consumers, s.agent.Report.Refusals = nil, refusal("", "uid", "uid_not_allowed", 1)
+	}, Unhealthy, "allowUIDs"},
+
+	{"machine not enrolled", func(s *site) { s.Request.Machine = "vm" },
+		Unhealthy, "Machine vm has no usable identity"},
+	{"machine", func(s *site) {
+		s.Request.Machine, s.Pod, s.Machine = "vm", nil, &pb.InspectedMachine{Enrolled: true}
+		s.agent.Kind, s.Issued[0].Via = kindMachine, kindMachine
+	}, Healthy, "the agent holds, for " + web},
+}
+
+func TestDiagnose(t *testing.T) {
+	for _, c := range cases {
+		s := healthy()
+		c.change(s)
+		r := Diagnose(s.Facts)
+		lines := []string{r.Summary}
+		for _, x := range r.Checks {
+			lines = append(lines, string(x.Status)+" "+x.Name+": "+x.Text+"; "+x.Fix)
+		}
+		all := strings.Join(lines, "\n")
+		if r.Verdict != c.verdict || !strings.Contains(all, c.want) || strings.Contains(all, "%!") {
+			t.Errorf("%s: verdict %s; want %s and %q in\n%s", c.name, r.Verdict, c.verdict, c.want, all)
+		}
+		if strings.Contains(r.Summary, "agree") != (r.Verdict == Healthy) {
+			t.Errorf("%s: verdict %s with summary %q", c.name, r.Verdict, r.Summary)
+		}
+		if slices.ContainsFunc(r.Checks, func(x Check) bool { return x.Status == Problem && x.Fix == "" }) {
+			t.Errorf("%s: a problem does not say what to do:\n%s", c.name, all)
+		}
+	}
+}
+
+func TestParseSubject(t *testing.T) {
+	for _, bad := range [][2]string{{"", ""}, {"/web", ""}, {"foo/", ""}, {"a/b/c", ""}, {"web", "east"}} {
+		if q, err := ParseSubject(bad[0], bad[1]); err == nil {
+			t.Errorf("%q: %v", bad, q)
+		}
+	}
+	if q, err := ParseSubject("foo/web ", "east"); err != nil || q.Cluster+q.Namespace+q.Pod+q.Machine != "eastfooweb" {
+		t.Error(q, err)
+	}
+	if q, err := ParseSubject("vm", ""); err != nil || q.Machine != "vm" {
+		t.Error(q, err)
+	}
+}

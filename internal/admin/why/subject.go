@@ -1,0 +1,146 @@
+package why
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	"github.com/chancery-project/chancery/internal/api/inspectionv1"
+)
+
+const fixAPIServer = "check the server's access to the Kubernetes API server with `chancery status`"
+
+// pod returns the best description of the pod: one that the API server confirmed, if there is any.
+func (d *diagnosis) pod() *inspectionv1.InspectedPod {
+	for _, a := range d.Answers {
+		if p := a.GetPod(); p.GetWatched() && p.GetLookupError() == "" {
+			return p
+		}
+	}
+	return d.Answers[0].GetPod()
+}
+
+// checkSubject checks that the pod or machine exists, and reports whether further checks make sense.
+func (d *diagnosis) checkSubject() bool {
+	if d.Request.GetMachine() == "" {
+		return d.checkPod()
+	}
+	if !slices.ContainsFunc(d.Answers, func(a *answer) bool { return a.GetMachine().GetEnrolled() }) {
+		d.add("machine", Problem, "check the name with `chancery machine list`, or enroll it with `chancery join`; "+
+			"a pod is named NAMESPACE/POD", "it is not enrolled, or its enrollment expired or was evicted")
+		return false
+	}
+	d.add("machine", OK, "", "it is enrolled")
+	return true
+}
+
+func (d *diagnosis) checkPod() bool {
+	p := d.pod()
+	switch {
+	case !p.GetWatched():
+		d.add("pod", Unknown, "give the cluster a kubeconfig, or inCluster: true, in the server's config",
+			"the server does not watch the pods of cluster %s, so it knows only those that call it", p.GetCluster())
+		return true
+	case !p.GetFound() && p.GetLookupError() != "" && p.GetWatchError() != "":
+		d.unsure = true
+		d.add("pod", Problem, fixAPIServer, "the server's pod watch is down (%s), and looking up the pod failed: %s",
+			p.GetWatchError(), p.GetLookupError())
+	case !p.GetFound() && p.GetLookupError() != "":
+		d.add("pod", Problem, fixAPIServer, "the server's watch has no such live pod, and looking it up failed: %s",
+			p.GetLookupError())
+	case !p.GetFound():
+		d.add("pod", Problem, "check the namespace, the name and the cluster", "there is no such pod in cluster %s",
+			p.GetCluster())
+	case !p.GetLive() && (p.GetPhase() == "Succeeded" || p.GetPhase() == "Failed"):
+		d.add("pod", Problem, "ask about the pod that replaced it", "it has terminated (phase %s)", p.GetPhase())
+	case !p.GetLive():
+		d.unsure = true
+		d.add("pod", Problem, "check its node, or ask about the pod that replaced it",
+			"it is no longer issued certificates: its deletion is overdue, or it is not pending or running (phase %s)",
+			cmp.Or(p.GetPhase(), "unknown"))
+	case p.GetNode() == "":
+		d.add("pod", Problem, "see its events with `kubectl describe pod`", "it is not scheduled to a node yet")
+	default:
+		d.checkWatches(p)
+		return true
+	}
+	return false
+}
+
+func (d *diagnosis) checkWatches(p *inspectionv1.InspectedPod) {
+	d.add("pod", OK, "", "%s on node %s in cluster %s", strings.ToLower(cmp.Or(p.GetPhase(), "live")), p.GetNode(),
+		p.GetCluster())
+	for _, a := range d.Answers {
+		switch seen := a.GetPod(); {
+		case seen.GetWatchError() != "":
+			d.add("pod", Problem, fixAPIServer, "the pod watch%s is down, so node agents learn of no new pods: %s",
+				d.on(a), seen.GetWatchError())
+		case seen.GetWatched() && !seen.GetInWatch():
+			d.behind("pod", fixAPIServer, "the pod watch%s has not seen it yet", d.on(a))
+		}
+	}
+}
+
+// checkIdentity checks the expected SPIFFE ID and its revocation.
+func (d *diagnosis) checkIdentity() {
+	var refused, migration string
+	for _, a := range d.Answers {
+		d.report.SPIFFEID = cmp.Or(d.report.SPIFFEID, a.GetSpiffeId())
+		refused, migration = cmp.Or(refused, a.GetIdentityError()), cmp.Or(migration, a.GetMigration())
+		d.revoked = d.revoked || a.GetRevoked()
+	}
+	id, p := d.report.SPIFFEID, d.pod()
+	what := id
+	if p.GetServiceAccount() != "" {
+		what = "service account " + p.GetServiceAccount() + " gets " + id
+	}
+	if migration != "" {
+		what += " at this stage of the migration from " + migration
+	}
+	switch {
+	case p.GetAccountDeleted():
+		d.add("identity", Problem, "create the ServiceAccount again, and restart the pod",
+			"its service account %s was deleted", p.GetServiceAccount())
+	case refused != "":
+		d.add("identity", Problem, "check the service account, the server's profile and `chancery rotate status`",
+			"its identity cannot be issued: %s", refused)
+	case id == "":
+		d.add("identity", Unknown, "", "its service account is not known")
+	case p.GetAccountError() != "":
+		d.add("identity", Unknown, fixAPIServer, "%s, if it still exists: %s", what, p.GetAccountError())
+	default:
+		d.add("identity", OK, "", "%s", what)
+	}
+	if d.revoked {
+		d.add("revocation", Problem, "if that is no longer intended, run `chancery restore "+id+"`",
+			"%s is revoked", id)
+	} else if id != "" {
+		d.add("revocation", OK, "", "the identity is not revoked")
+	}
+}
+
+// checkServers checks that some replica can issue. Callers fail over to it.
+func (d *diagnosis) checkServers() {
+	ready := 0
+	for _, a := range d.Answers {
+		if a.GetNotReady() == "" {
+			ready++
+		}
+	}
+	status := Note
+	switch {
+	case ready > 0 && len(d.Answers) > 1:
+		d.add("server", OK, "", "%d of %d replicas can issue certificates", ready, len(d.Answers))
+	case ready > 0:
+		d.add("server", OK, "", "it can issue certificates")
+	case d.partial():
+		status = Unknown
+	default:
+		status = Problem
+	}
+	for _, a := range d.Answers {
+		if why := a.GetNotReady(); why != "" {
+			d.add("server", status, "run `chancery status`", "the server%s cannot issue: %s", d.on(a), why)
+		}
+	}
+}

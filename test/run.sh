@@ -36,7 +36,7 @@ step_static() {
 	bash test/tools/install.sh shellcheck actionlint
 	"$CHANCERY_TOOLS/shellcheck" .ci/run test/run.sh test/{cluster,release}/testdata/*.sh deploy/release/*.sh
 	"$CHANCERY_TOOLS/actionlint/bin/actionlint" -shellcheck "$CHANCERY_TOOLS/shellcheck" .github/workflows/*.yaml
-	lint_python test/e2e/testdata/*.py internal/kuma/testdata/*.py
+	lint_python test/e2e/testdata/*.py internal/mesh/kuma/testdata/*.py
 	lint_javascript internal/admin/console/assets/*.js test/console/testdata/*.js
 }
 

@@ -12,7 +12,7 @@ import (
 	"google.golang.org/grpc/status"
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/chancery-project/chancery/internal/ads"
+	"github.com/chancery-project/chancery/internal/mesh/ads"
 )
 
 const nodeServices = `{apiVersion: v1, kind: Service, metadata: {name: db, namespace: default},

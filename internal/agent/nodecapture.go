@@ -9,8 +9,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/capture"
 	"github.com/chancery-project/chancery/internal/limits"
+	"github.com/chancery-project/chancery/internal/mesh/capture"
 	"github.com/chancery-project/chancery/sds"
 	"github.com/chancery-project/chancery/sds/socket"
 )

@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/capture"
+	"github.com/chancery-project/chancery/internal/mesh/capture"
 	"github.com/chancery-project/chancery/sds"
 	"github.com/chancery-project/chancery/sds/socket"
 	"github.com/chancery-project/chancery/test/process"

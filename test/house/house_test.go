@@ -77,10 +77,10 @@ var layers = map[string][]string{
 
 // shared are the internal packages that import no other layer.
 var shared = []string{
-	"internal/closer", "internal/wasm",
+	"internal/wasm/closer", "internal/wasm",
 	"internal/backoff", "internal/feed", "internal/kube", "internal/notify", "internal/pki", "internal/re2", "internal/strictjson",
 	"internal/limits", "internal/sys", "internal/text", "internal/xds", "internal/yamldoc", "internal/api/delivery",
-	"internal/auditline", "internal/capacity", "internal/httpguard", "internal/infile", "internal/mesh",
+	"internal/auditline", "internal/capacity", "internal/wasm/httpguard", "internal/infile", "internal/mesh",
 	"internal/keyed", "internal/podwatch", "internal/serials",
 }
 
@@ -119,7 +119,7 @@ func usesKubernetes(dir string) bool {
 		"cmd/chancery/server/policies/kube", "csr/kube", "csr/signers/kube", "internal/kube",
 		"internal/server/bootstrap", "internal/server/policies", "policy/istio/kube", "trust/kube",
 		"trust/naming/kube", "trust/publish/kube",
-		"internal/server/events", "internal/podwatch", "internal/registry", "internal/inject", "internal/server/webhook",
+		"internal/server/events", "internal/podwatch", "internal/mesh/registry", "internal/mesh/inject", "internal/server/webhook",
 		"internal/server/admin/kubeauth", "internal/admin/kube", "internal/admin/preflight",
 	}, dir)
 }
@@ -135,7 +135,7 @@ func TestRestrictedLibraries(t *testing.T) {
 		{"k8s.io/api/", usesKubernetes, "it is not listed in usesKubernetes"},
 		{"github.com/envoyproxy/go-control-plane", func(r string) bool {
 			return r == "sds" || strings.HasPrefix(r, "sds/") || r == "internal/xds" || r == "policy/envoy" ||
-				strings.HasPrefix(r, "internal/ads") || strings.Contains(r, "/wds") || strings.HasPrefix(r, "policy/envoy/")
+				strings.HasPrefix(r, "internal/mesh/ads") || strings.Contains(r, "/wds") || strings.HasPrefix(r, "policy/envoy/")
 		}, "Envoy's API is known only in the packages that serve or compile xDS"},
 		{"github.com/jackc/", func(r string) bool { return r == "ca/store/postgres" || r == "ca/store/postgres/pgtest" }, "only the store knows its engine"},
 		{"modernc.org/sqlite", func(r string) bool { return r == "ca/store" }, "only the store knows its engine"},

@@ -34,8 +34,8 @@ import (
 
 	"github.com/chancery-project/chancery/api/istiosecurity"
 	"github.com/chancery-project/chancery/api/istioworkload"
-	"github.com/chancery-project/chancery/internal/ads"
-	"github.com/chancery-project/chancery/internal/wds"
+	"github.com/chancery-project/chancery/internal/mesh/ads"
+	"github.com/chancery-project/chancery/internal/mesh/wds"
 )
 
 type request = discoveryv3.DeltaDiscoveryRequest

@@ -19,9 +19,9 @@ import (
 
 	"github.com/chancery-project/chancery/api/istiosecurity"
 	pb "github.com/chancery-project/chancery/api/istioworkload"
-	"github.com/chancery-project/chancery/internal/registry"
-	"github.com/chancery-project/chancery/internal/wds"
-	"github.com/chancery-project/chancery/internal/wds/route"
+	"github.com/chancery-project/chancery/internal/mesh/registry"
+	"github.com/chancery-project/chancery/internal/mesh/wds"
+	"github.com/chancery-project/chancery/internal/mesh/wds/route"
 )
 
 type (

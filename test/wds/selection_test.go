@@ -10,9 +10,9 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 
 	pb "github.com/chancery-project/chancery/api/istioworkload"
-	"github.com/chancery-project/chancery/internal/registry"
-	"github.com/chancery-project/chancery/internal/wds"
-	"github.com/chancery-project/chancery/internal/wds/route"
+	"github.com/chancery-project/chancery/internal/mesh/registry"
+	"github.com/chancery-project/chancery/internal/mesh/wds"
+	"github.com/chancery-project/chancery/internal/mesh/wds/route"
 )
 
 // Rows that need resources which Chancery never publishes edit the received state.

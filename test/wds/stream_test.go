@@ -16,8 +16,8 @@ import (
 	"google.golang.org/genproto/googleapis/rpc/status"
 
 	"github.com/chancery-project/chancery/internal/frontend"
-	"github.com/chancery-project/chancery/internal/registry"
-	"github.com/chancery-project/chancery/internal/wds"
+	"github.com/chancery-project/chancery/internal/mesh/registry"
+	"github.com/chancery-project/chancery/internal/mesh/wds"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/attach"
 	"github.com/chancery-project/chancery/policy/ztunnel/evaluate"

@@ -11,7 +11,7 @@ import (
 
 	"github.com/chancery-project/chancery/internal/frontend"
 	"github.com/chancery-project/chancery/internal/manifests"
-	"github.com/chancery-project/chancery/internal/registry"
+	"github.com/chancery-project/chancery/internal/mesh/registry"
 	"github.com/chancery-project/chancery/internal/unenforced"
 	"github.com/chancery-project/chancery/internal/yamldoc"
 	"github.com/chancery-project/chancery/policy"

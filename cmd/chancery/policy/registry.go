@@ -5,10 +5,10 @@ import (
 	"encoding/json"
 	"slices"
 
-	"github.com/chancery-project/chancery/internal/destinationrule"
-	"github.com/chancery-project/chancery/internal/registry"
+	"github.com/chancery-project/chancery/internal/mesh/destinationrule"
+	"github.com/chancery-project/chancery/internal/mesh/registry"
+	"github.com/chancery-project/chancery/internal/mesh/wds"
 	"github.com/chancery-project/chancery/internal/unenforced"
-	"github.com/chancery-project/chancery/internal/wds"
 	"github.com/chancery-project/chancery/internal/yamldoc"
 	model "github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/lint"

@@ -5,8 +5,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/chancery-project/chancery/internal/destinationrule"
-	"github.com/chancery-project/chancery/internal/registry"
+	"github.com/chancery-project/chancery/internal/mesh/destinationrule"
+	"github.com/chancery-project/chancery/internal/mesh/registry"
 	model "github.com/chancery-project/chancery/policy"
 )
 

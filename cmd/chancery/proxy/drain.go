@@ -9,8 +9,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	"github.com/chancery-project/chancery/internal/capture"
-	"github.com/chancery-project/chancery/internal/inject/drain"
+	"github.com/chancery-project/chancery/internal/mesh/capture"
+	"github.com/chancery-project/chancery/internal/mesh/inject/drain"
 )
 
 func drainCommand() *cobra.Command {

@@ -9,7 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	"github.com/chancery-project/chancery/internal/inject/probe"
+	"github.com/chancery-project/chancery/internal/mesh/inject/probe"
 )
 
 func probesCommand() *cobra.Command {

@@ -7,8 +7,8 @@ import (
 	"strings"
 
 	"github.com/chancery-project/chancery/internal/api/trafficv1"
-	"github.com/chancery-project/chancery/internal/call"
 	"github.com/chancery-project/chancery/internal/mesh"
+	"github.com/chancery-project/chancery/internal/mesh/call"
 	"github.com/chancery-project/chancery/policy"
 )
 

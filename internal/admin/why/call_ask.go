@@ -13,7 +13,7 @@ import (
 	adminclient "github.com/chancery-project/chancery/internal/admin/client"
 	"github.com/chancery-project/chancery/internal/api/inspectionv1"
 	"github.com/chancery-project/chancery/internal/api/trafficv1"
-	"github.com/chancery-project/chancery/internal/call"
+	"github.com/chancery-project/chancery/internal/mesh/call"
 )
 
 // maxPods limits the pods of a call that are diagnosed: the client, and the first servers.

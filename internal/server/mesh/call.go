@@ -14,12 +14,12 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/chancery-project/chancery/csr/agents"
-	"github.com/chancery-project/chancery/internal/ads"
 	"github.com/chancery-project/chancery/internal/api/trafficv1"
-	"github.com/chancery-project/chancery/internal/call"
-	"github.com/chancery-project/chancery/internal/destinationrule"
 	"github.com/chancery-project/chancery/internal/mesh"
-	"github.com/chancery-project/chancery/internal/registry"
+	"github.com/chancery-project/chancery/internal/mesh/ads"
+	"github.com/chancery-project/chancery/internal/mesh/call"
+	"github.com/chancery-project/chancery/internal/mesh/destinationrule"
+	"github.com/chancery-project/chancery/internal/mesh/registry"
 	"github.com/chancery-project/chancery/policy"
 )
 

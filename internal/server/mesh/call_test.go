@@ -9,7 +9,7 @@ import (
 
 	"github.com/chancery-project/chancery/csr/agents"
 	"github.com/chancery-project/chancery/internal/admin/why"
-	"github.com/chancery-project/chancery/internal/call"
+	"github.com/chancery-project/chancery/internal/mesh/call"
 	"github.com/chancery-project/chancery/policy"
 )
 

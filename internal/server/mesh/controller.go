@@ -14,15 +14,15 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/chancery-project/chancery/internal/capacity"
-	"github.com/chancery-project/chancery/internal/destinationrule"
 	"github.com/chancery-project/chancery/internal/feed"
+	"github.com/chancery-project/chancery/internal/mesh/destinationrule"
+	"github.com/chancery-project/chancery/internal/mesh/registry"
+	"github.com/chancery-project/chancery/internal/mesh/wds"
 	"github.com/chancery-project/chancery/internal/podwatch"
-	"github.com/chancery-project/chancery/internal/registry"
 	"github.com/chancery-project/chancery/internal/server/admin/access"
 	"github.com/chancery-project/chancery/internal/server/naming"
 	"github.com/chancery-project/chancery/internal/server/policies"
 	"github.com/chancery-project/chancery/internal/server/webhook"
-	"github.com/chancery-project/chancery/internal/wds"
 	"github.com/chancery-project/chancery/policy/attach"
 )
 

@@ -3,7 +3,7 @@ package mesh
 import (
 	"path"
 
-	"github.com/chancery-project/chancery/internal/registry"
+	"github.com/chancery-project/chancery/internal/mesh/registry"
 	"github.com/chancery-project/chancery/internal/server/events"
 )
 

@@ -6,7 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/registry"
+	"github.com/chancery-project/chancery/internal/mesh/registry"
 )
 
 func TestAFaultInDerivationDoesNotEndTheServer(t *testing.T) {

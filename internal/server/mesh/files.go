@@ -3,7 +3,7 @@ package mesh
 import (
 	"fmt"
 
-	"github.com/chancery-project/chancery/internal/registry"
+	"github.com/chancery-project/chancery/internal/mesh/registry"
 	"github.com/chancery-project/chancery/internal/server/policies"
 	"github.com/chancery-project/chancery/internal/unenforced"
 	"github.com/chancery-project/chancery/internal/yamldoc"

@@ -10,7 +10,7 @@ import (
 	"testing/synctest"
 
 	"github.com/chancery-project/chancery/internal/mesh"
-	"github.com/chancery-project/chancery/internal/registry"
+	"github.com/chancery-project/chancery/internal/mesh/registry"
 )
 
 func repeated(n int, format func(i int) string) string {

@@ -11,9 +11,9 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/internal/kuma"
 	"github.com/chancery-project/chancery/internal/mesh"
-	"github.com/chancery-project/chancery/internal/registry"
+	"github.com/chancery-project/chancery/internal/mesh/kuma"
+	"github.com/chancery-project/chancery/internal/mesh/registry"
 	"github.com/chancery-project/chancery/internal/yamldoc"
 )
 

@@ -7,8 +7,8 @@ import (
 	"io/fs"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/mesh/registry"
 	"github.com/chancery-project/chancery/internal/process"
-	"github.com/chancery-project/chancery/internal/registry"
 	"github.com/chancery-project/chancery/internal/strictjson"
 )
 

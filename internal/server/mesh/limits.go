@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/internal/mesh"
-	"github.com/chancery-project/chancery/internal/registry"
+	"github.com/chancery-project/chancery/internal/mesh/registry"
 )
 
 // An agent may need every destination, so each namespace has a budget of its own. There is no shared total.

@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/chancery-project/chancery/internal/mesh"
-	"github.com/chancery-project/chancery/internal/registry"
+	"github.com/chancery-project/chancery/internal/mesh/registry"
 	"github.com/chancery-project/chancery/policy"
 )
 

@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/internal/wds"
+	"github.com/chancery-project/chancery/internal/mesh/wds"
 )
 
 func TestStatusCoversAmbient(t *testing.T) {

@@ -8,8 +8,8 @@ import (
 	"strings"
 
 	"github.com/chancery-project/chancery/internal/frontend"
-	"github.com/chancery-project/chancery/internal/kuma"
-	"github.com/chancery-project/chancery/internal/registry"
+	"github.com/chancery-project/chancery/internal/mesh/kuma"
+	"github.com/chancery-project/chancery/internal/mesh/registry"
 	"github.com/chancery-project/chancery/internal/unenforced"
 	"github.com/chancery-project/chancery/internal/yamldoc"
 )

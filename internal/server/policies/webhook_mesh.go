@@ -6,9 +6,9 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	exact "k8s.io/apimachinery/pkg/util/json"
 
-	"github.com/chancery-project/chancery/internal/destinationrule"
-	"github.com/chancery-project/chancery/internal/kuma"
-	"github.com/chancery-project/chancery/internal/registry"
+	"github.com/chancery-project/chancery/internal/mesh/destinationrule"
+	"github.com/chancery-project/chancery/internal/mesh/kuma"
+	"github.com/chancery-project/chancery/internal/mesh/registry"
 	"github.com/chancery-project/chancery/policy"
 )
 

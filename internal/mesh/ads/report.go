@@ -1,0 +1,47 @@
+package ads
+
+import (
+	"time"
+
+	accesslogv3 "github.com/envoyproxy/go-control-plane/envoy/config/accesslog/v3"
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+	grpclogv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/access_loggers/grpc/v3"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	"github.com/chancery-project/chancery/internal/wasm/closer"
+	"github.com/chancery-project/chancery/policy/envoy"
+)
+
+// reportEvery is how often a proxy reports each open inbound TCP connection and HTTP request to the agent, which closes
+// those that the policies now deny; see sds/rbac. One report can be lost, and the next is still within 30 s of a change.
+// Tests shorten it.
+var reportEvery = 10 * time.Second
+
+func reportConnections(scope string) *accesslogv3.AccessLog {
+	return reportLog(&grpclogv3.TcpGrpcAccessLogConfig{CommonConfig: reportConfig(scope)})
+}
+
+func reportRequests(scope string) *accesslogv3.AccessLog {
+	return reportLog(&grpclogv3.HttpGrpcAccessLogConfig{
+		CommonConfig:                  reportConfig(scope),
+		AdditionalRequestHeadersToLog: []string{":method"}, // the built-in field has only the standard ones
+	})
+}
+
+func reportLog(config proto.Message) *accesslogv3.AccessLog {
+	return &accesslogv3.AccessLog{
+		Name: "agent", Filter: onlyTypes(tcpPeriodic, httpPeriodic),
+		ConfigType: &accesslogv3.AccessLog_TypedConfig{TypedConfig: pack(config)},
+	}
+}
+
+func reportConfig(scope string) *grpclogv3.CommonGrpcAccessLogConfig {
+	return &grpclogv3.CommonGrpcAccessLogConfig{
+		LogName: closer.Filter + scope, TransportApiVersion: corev3.ApiVersion_V3,
+		GrpcService: &corev3.GrpcService{TargetSpecifier: &corev3.GrpcService_EnvoyGrpc_{
+			EnvoyGrpc: &corev3.GrpcService_EnvoyGrpc{ClusterName: envoy.DefaultAgentCluster},
+		}},
+		BufferFlushInterval: durationpb.New(reportEvery / 10), FilterStateObjectsToLog: []string{closer.HandleKey},
+	}
+}

@@ -1,0 +1,147 @@
+package destinationrule
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/chancery-project/chancery/internal/mesh"
+	"github.com/chancery-project/chancery/internal/mesh/registry"
+)
+
+// share is what one namespace has for one service.
+type share struct {
+	namespace string
+	groups    []*group // the most specific host first
+	exports   bool     // it is the service's namespace or the root namespace
+	// size counts the rules that would be sent, and wildcardSize those of them that have a wildcard.
+	size, wildcardSize int
+	exceeded           string // the limit that closes it, if any
+}
+
+// matching calls f for each host that matches a service, in order of precedence.
+func (x *Index) matching(service registry.Name, f func(byNamespace map[string]*group, wildcard bool)) {
+	host := x.hostOf(service)
+	f(x.groups[""], true)
+	f(x.groups[host], false)
+	for i := 0; x.wildcards && i <= len(host); i++ {
+		f(x.groups["*"+host[i:]], true)
+	}
+}
+
+func (s *share) add(g *group, wildcard bool) {
+	size := g.ownSize
+	if s.exports {
+		size += g.exportedSize
+	}
+	if s.groups, s.size = append(s.groups, g), s.size+size; wildcard {
+		s.wildcardSize += size
+	}
+}
+
+// Cost describes the rules that a service's own namespace has for it.
+type Cost struct {
+	// Bytes is the size of all of them, and Largest that of the TLS settings of one.
+	Bytes, Largest int
+	// Views is the number of different settings that clients may get from them.
+	Views int
+}
+
+// Cost returns the cost of a service's own rules. It does not depend on any other namespace.
+func (x *Index) Cost(service registry.Name) (c Cost) {
+	s := share{exports: true}
+	x.matching(service, func(byNamespace map[string]*group, wildcard bool) {
+		if g := byNamespace[service.Namespace]; g != nil {
+			s.add(g, wildcard)
+		}
+	})
+	if s.size > maxServiceBytes {
+		return Cost{}
+	}
+	for _, g := range s.groups {
+		c.Largest, c.Views = max(c.Largest, g.largest), c.Views+g.views
+	}
+	c.Bytes = s.size
+	return c
+}
+
+// For returns a service's rules in Istio's order: a client uses one of its own namespace, or else one that the
+// service's namespace exports to it, or else one of the root namespace. Envoy has the given number of clusters for it.
+func (x *Index) For(service registry.Name, clusters int) (rules []mesh.Rule, problems []Problem) {
+	shares := x.shares(service, clusters)
+	var closed []string
+	for _, namespace := range slices.Sorted(maps.Keys(shares)) {
+		s := shares[namespace]
+		if s.exceeded != "" {
+			closed = append(closed, namespace)
+			largest := slices.MaxFunc(s.groups, func(a, b *group) int { return a.ownSize - b.ownSize })
+			problems = append(problems, Problem{largest.rules[0].Object, s.exceeded,
+				"the traffic that those rules target is closed", true})
+			continue
+		}
+		for _, g := range s.groups {
+			rules = append(rules, g.own...)
+		}
+	}
+	if closed != nil {
+		rules = append(rules, mesh.Rule{Namespaces: closed, TLS: mesh.ClosedTLS()})
+	}
+	for _, namespace := range slices.Compact([]string{service.Namespace, x.config.RootNamespace}) {
+		s := shares[namespace]
+		if s == nil {
+			continue
+		}
+		for _, g := range s.groups {
+			if s.exceeded != "" && len(g.exported) > 0 {
+				return append(rules, mesh.Rule{TLS: mesh.ClosedTLS()}), problems
+			}
+			rules = append(rules, g.exported...)
+			for _, o := range g.withFiles {
+				problems = append(problems, Problem{o, "it is exported and names files, which only a client's own " +
+					"namespace and the root namespace may", "its Services are closed for other namespaces", true})
+			}
+		}
+	}
+	return rules, problems
+}
+
+// shares returns the share of each namespace that has rules for a service, with the limits applied.
+func (x *Index) shares(service registry.Name, clusters int) map[string]*share {
+	shares := map[string]*share{}
+	x.matching(service, func(byNamespace map[string]*group, wildcard bool) {
+		for namespace, g := range byNamespace {
+			if shares[namespace] == nil {
+				exports := namespace == service.Namespace || namespace == x.config.RootNamespace
+				shares[namespace] = &share{namespace: namespace, exports: exports}
+			}
+			shares[namespace].add(g, wildcard)
+		}
+	})
+	exceed := func(what string, limit int) string { return fmt.Sprintf("%s exceed %d bytes", what, limit) }
+	var clients []*share
+	for _, s := range shares {
+		switch {
+		case s.size > maxServiceBytes:
+			s.exceeded = exceed("the namespace's rules for one service", maxServiceBytes)
+		case s.exports:
+		case s.wildcardSize > maxWildcardBytes:
+			s.exceeded = exceed("the namespace's wildcard rules for a service of another", maxWildcardBytes)
+		case s.size*clusters > maxCopiedBytes:
+			s.exceeded = exceed("the namespace's rules for a service, times its ports and headless endpoints,",
+				maxCopiedBytes)
+		default:
+			clients = append(clients, s)
+		}
+	}
+	slices.SortFunc(clients, func(a, b *share) int {
+		return cmp.Or(a.size-b.size, cmp.Compare(a.namespace, b.namespace))
+	})
+	total := 0
+	for _, s := range clients {
+		if total += s.size; total > maxClientsBytes {
+			s.exceeded = exceed("the rules of all namespaces for one service", maxClientsBytes)
+		}
+	}
+	return shares
+}

@@ -1,0 +1,154 @@
+package inject
+
+import (
+	"encoding/json"
+	"fmt"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
+	"k8s.io/apimachinery/pkg/util/intstr"
+
+	"github.com/chancery-project/chancery/internal/mesh/capture"
+	"github.com/chancery-project/chancery/internal/mesh/inject/drain"
+	"github.com/chancery-project/chancery/internal/mesh/inject/probe"
+)
+
+// Names of what is injected.
+const (
+	probesContainer = "chancery-probes"
+	initContainer   = "chancery-init"
+	proxyContainer  = "chancery-proxy"
+	drainContainer  = "chancery-drain"
+	socketVolume    = "chancery-proxy-socket"
+	bootstrapVolume = "chancery-proxy-bootstrap"
+)
+
+const (
+	socketDir     = "/run/chancery"
+	bootstrapDir  = "/etc/chancery-proxy"
+	bootstrapFile = bootstrapDir + "/bootstrap.json"
+	// helperUID is not the proxy's, whose connections to its own pod are captured.
+	helperUID = 65532
+)
+
+var volumes = []corev1.Volume{
+	{Name: socketVolume, VolumeSource: corev1.VolumeSource{
+		CSI: &corev1.CSIVolumeSource{Driver: "csi.chancery.dev", ReadOnly: new(true)},
+	}},
+	{Name: bootstrapVolume, VolumeSource: corev1.VolumeSource{
+		// The cluster autoscaler does not evict a pod with an emptyDir on disk.
+		EmptyDir: &corev1.EmptyDirVolumeSource{Medium: corev1.StorageMediumMemory},
+	}},
+}
+
+func isInjected(c corev1.Container) bool {
+	return c.Name == initContainer || c.Name == proxyContainer || isHelper(&c)
+}
+
+func isHelper(c *corev1.Container) bool { return c.Name == probesContainer || c.Name == drainContainer }
+
+// containers returns the init containers that precede the pod's own, which therefore can use the mesh.
+func (in *Injector) containers(pod *corev1.Pod, targets probe.Targets) ([]corev1.Container, error) {
+	setup, err := in.setup(pod.Annotations, len(targets) > 0)
+	if err != nil || len(targets) == 0 {
+		return []corev1.Container{setup, in.proxy(), in.drain()}, err
+	}
+	probes, err := in.probes(targets)
+	return []corev1.Container{probes, setup, in.proxy(), in.drain()}, err
+}
+
+func (in *Injector) container(name string, uid int64) corev1.Container {
+	return corev1.Container{
+		Name: name, Image: in.image, ImagePullPolicy: in.pullPolicy, Resources: *in.resources.DeepCopy(),
+		TerminationMessagePolicy: corev1.TerminationMessageFallbackToLogsOnError,
+		SecurityContext: &corev1.SecurityContext{
+			RunAsUser: &uid, RunAsGroup: &uid, RunAsNonRoot: new(uid != 0),
+			AllowPrivilegeEscalation: new(false), ReadOnlyRootFilesystem: new(true),
+			Capabilities:   &corev1.Capabilities{Drop: []corev1.Capability{"ALL"}},
+			SeccompProfile: &corev1.SeccompProfile{Type: corev1.SeccompProfileTypeRuntimeDefault},
+		},
+	}
+}
+
+// helper returns a small sidecar. Its limit counts against quotas, so it is lower than the proxy's.
+func (in *Injector) helper(name string) corev1.Container {
+	c := in.container(name, helperUID)
+	c.RestartPolicy = new(corev1.ContainerRestartPolicyAlways)
+	lower(c.Resources.Requests, corev1.ResourceCPU, resource.MustParse("5m"))
+	lower(c.Resources.Requests, corev1.ResourceMemory, resource.MustParse("16Mi"))
+	lower(c.Resources.Limits, corev1.ResourceMemory, resource.MustParse("128Mi"))
+	return c
+}
+
+func fromField(name, path string) corev1.EnvVar {
+	return corev1.EnvVar{Name: name, ValueFrom: &corev1.EnvVarSource{
+		FieldRef: &corev1.ObjectFieldSelector{FieldPath: path},
+	}}
+}
+
+func (in *Injector) setup(annotations map[string]string, hasProbes bool) (corev1.Container, error) {
+	c := in.container(initContainer, helperUID)
+	if in.capture == capture.ByNode {
+		c.Args = []string{"proxy", "capture", "--via-agent=" + socketDir + "/" + capture.SocketName}
+		c.VolumeMounts = []corev1.VolumeMount{{Name: socketVolume, MountPath: socketDir, ReadOnly: true}}
+	} else {
+		c = in.container(initContainer, 0)
+		c.SecurityContext.Capabilities.Add = []corev1.Capability{"NET_ADMIN"}
+		c.Args = []string{"proxy", "capture", "--node-ip=$(NODE_IP)"}
+		c.Env = []corev1.EnvVar{fromField("NODE_IP", "status.hostIP")}
+	}
+	c.Args = append(c.Args, "--pod-ip=$(POD_IPS)", "--bootstrap="+bootstrapFile)
+	c.Env = append(c.Env, fromField("POD_IPS", "status.podIPs"))
+	c.VolumeMounts = append(c.VolumeMounts, corev1.VolumeMount{Name: bootstrapVolume, MountPath: bootstrapDir})
+	for _, key := range []string{excludeInboundPorts, excludeOutboundPorts, excludeOutboundNetworks} {
+		list := annotations[key]
+		if key == excludeInboundPorts && hasProbes {
+			list = strings.TrimPrefix(fmt.Sprintf("%s,%d", list, probe.Port), ",")
+		}
+		_, err := capture.ParsePorts(list)
+		if key == excludeOutboundNetworks {
+			_, err = capture.ParseNetworks(list)
+		}
+		if err != nil {
+			return c, fmt.Errorf("annotation %s: %w", key, err)
+		}
+		if list != "" {
+			c.Args = append(c.Args, "--"+strings.TrimPrefix(key, annotationPrefix)+"="+list)
+		}
+	}
+	return c, nil
+}
+
+func (in *Injector) proxy() corev1.Container {
+	c := in.container(proxyContainer, capture.ProxyUID)
+	c.Image, c.RestartPolicy = in.proxyImage, new(corev1.ContainerRestartPolicyAlways)
+	c.Command = []string{"envoy"} // the stock entry point expects root
+	// By default, Envoy starts a thread for each of the node's cores.
+	c.Args = []string{"-c", bootstrapFile, "--concurrency", "2", "--disable-hot-restart", "--log-level", "warn",
+		"--file-flush-interval-msec", "1000"}
+	c.Args = append(c.Args, drain.EnvoyArgs(bootstrapDir)...)
+	c.VolumeMounts = []corev1.VolumeMount{
+		{Name: socketVolume, MountPath: socketDir, ReadOnly: true},
+		{Name: bootstrapVolume, MountPath: bootstrapDir, ReadOnly: true},
+	}
+	c.StartupProbe = &corev1.Probe{ // the next container waits for it
+		PeriodSeconds: 1, TimeoutSeconds: 3, FailureThreshold: 600,
+		ProbeHandler: corev1.ProbeHandler{
+			HTTPGet: &corev1.HTTPGetAction{Path: "/healthz/ready", Port: intstr.FromInt32(capture.ReadyPort)},
+		},
+	}
+	return c
+}
+
+func (in *Injector) probes(targets probe.Targets) (corev1.Container, error) {
+	c := in.helper(probesContainer)
+	data, err := json.Marshal(targets)
+	c.Args = []string{"proxy", "probes", "--pod-ip=$(POD_IP)"}
+	c.Env = []corev1.EnvVar{
+		{Name: probe.Env, Value: strings.ReplaceAll(string(data), "$", `\u0024`)}, // the kubelet expands $(NAME)
+		fromField("POD_IP", "status.podIP"),
+		{Name: "GOMAXPROCS", Value: "1"},
+	}
+	return c, err
+}

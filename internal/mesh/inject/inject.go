@@ -1,0 +1,141 @@
+// Package inject is the mutating admission webhook that adds a proxy and traffic capture to pods.
+package inject
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/chancery-project/chancery/internal/mesh"
+	"github.com/chancery-project/chancery/internal/mesh/capture"
+	"github.com/chancery-project/chancery/internal/mesh/inject/probe"
+)
+
+// Label opts a namespace or a pod in with the value Enabled, and a pod out with Disabled. The webhook configuration's
+// selectors decide which pods the webhook sees.
+const (
+	Label    = "chancery.dev/inject"
+	Enabled  = "enabled"
+	Disabled = "disabled"
+)
+
+// Annotations of a pod that exclude traffic from capture. Without the prefix, each is a flag of `proxy capture`.
+const (
+	annotationPrefix        = "chancery.dev/"
+	excludeInboundPorts     = annotationPrefix + "exclude-inbound-ports"
+	excludeOutboundPorts    = annotationPrefix + "exclude-outbound-ports"
+	excludeOutboundNetworks = annotationPrefix + "exclude-outbound-networks"
+)
+
+// operation is an operation of a JSON patch. A patch keeps the fields that this version's types lack.
+type operation struct {
+	Op    string `json:"op"`
+	Path  string `json:"path"`
+	Value any    `json:"value,omitempty"`
+}
+
+// skipped reports whether a pod gets no proxy. A mirror pod only describes what a kubelet already runs.
+func skipped(pod *corev1.Pod) bool {
+	_, mirror := pod.Annotations[corev1.MirrorPodAnnotationKey]
+	return mirror || pod.Spec.HostNetwork || pod.Labels[Label] == Disabled
+}
+
+// patch injects a pod. It also serves a reinvocation, and replaces the injected parts of a copied pod.
+func (in *Injector) patch(pod *corev1.Pod, namespace func() *constraints) ([]operation, error) {
+	if err := check(pod); err != nil {
+		return nil, err
+	}
+	ops, targets, err := rewriteProbes(pod)
+	if err != nil {
+		return nil, err
+	}
+	containers, err := in.containers(pod, targets)
+	if err != nil {
+		return nil, err
+	}
+	annotated, err := parseResourceAnnotations(pod.Annotations)
+	if err != nil {
+		return nil, err
+	}
+	namespace = sync.OnceValue(namespace)
+	for i, c := range containers {
+		if changed := earlier(pod, c.Name); changed != nil {
+			containers[i] = merge(*changed, c)
+		} else {
+			namespace().fit(&containers[i])
+		}
+		override(&containers[i], annotated)
+	}
+	if pod.Labels == nil {
+		ops = append(ops, operation{"add", "/metadata/labels", struct{}{}})
+	}
+	ops = append(ops, operation{"add", "/metadata/uid", injectedUID},
+		setLabel(mesh.ProxyLabel, mesh.ProxyLabelValue), setLabel(capture.Label, in.capture))
+	return slices.Concat(ops,
+		prepend("/spec/initContainers", pod.Spec.InitContainers, containers, isInjected),
+		prepend("/spec/volumes", pod.Spec.Volumes, volumes, func(v corev1.Volume) bool {
+			return v.Name == socketVolume || v.Name == bootstrapVolume
+		}),
+		prepend("/spec/imagePullSecrets", pod.Spec.ImagePullSecrets, in.pullSecrets,
+			func(s corev1.LocalObjectReference) bool { return slices.Contains(in.pullSecrets, s) })), nil
+}
+
+func setLabel(key, value string) operation {
+	return operation{"add", "/metadata/labels/" + strings.ReplaceAll(key, "/", "~1"), value}
+}
+
+// prepend puts items at the start of a list, and removes the old items that they replace.
+func prepend[T any](path string, old, items []T, replaced func(T) bool) []operation {
+	if len(old) == 0 && len(items) > 0 {
+		return []operation{{"add", path, items}}
+	}
+	var ops []operation
+	for i, item := range slices.Backward(old) {
+		if replaced(item) {
+			ops = append(ops, operation{Op: "remove", Path: fmt.Sprintf("%s/%d", path, i)})
+		}
+	}
+	for i, item := range items {
+		ops = append(ops, operation{"add", fmt.Sprintf("%s/%d", path, i), item})
+	}
+	return ops
+}
+
+// check rejects a pod in which the proxy would not work, or that would bypass it unnoticed.
+func check(pod *corev1.Pod) error {
+	if value, ok := pod.Labels[Label]; ok && value != Enabled {
+		return fmt.Errorf("label %s is %.70q; use %s or %s", Label, value, Enabled, Disabled)
+	}
+	if os := pod.Spec.OS; os != nil && os.Name != corev1.Linux {
+		return errors.New("the proxy needs Linux")
+	}
+	reserved := []int32{capture.AdminPort, capture.OutboundPort, capture.InboundPort, probe.Port, capture.ReadyPort}
+	for _, c := range slices.DeleteFunc(slices.Concat(pod.Spec.InitContainers, pod.Spec.Containers), isInjected) {
+		if c.Name == "istio-proxy" || c.Name == "linkerd-proxy" {
+			return fmt.Errorf("container %s is another mesh's proxy", c.Name)
+		}
+		if uid := userOf(pod, &c); uid != nil && *uid == capture.ProxyUID {
+			return fmt.Errorf("container %s runs as user %d, whose traffic bypasses the proxy", c.Name, *uid)
+		}
+		for _, p := range c.Ports {
+			if slices.Contains(reserved, p.ContainerPort) && (p.Protocol == "" || p.Protocol == corev1.ProtocolTCP) {
+				return fmt.Errorf("container %s uses port %d, which the proxy needs", c.Name, p.ContainerPort)
+			}
+		}
+	}
+	return nil
+}
+
+func userOf(pod *corev1.Pod, c *corev1.Container) *int64 {
+	if s := c.SecurityContext; s != nil && s.RunAsUser != nil {
+		return s.RunAsUser
+	}
+	if s := pod.Spec.SecurityContext; s != nil {
+		return s.RunAsUser
+	}
+	return nil
+}

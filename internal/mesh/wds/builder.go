@@ -1,0 +1,268 @@
+package wds
+
+import (
+	"context"
+	"net/netip"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/chancery-project/chancery/internal/feed"
+	"github.com/chancery-project/chancery/internal/mesh/registry"
+	"github.com/chancery-project/chancery/policy"
+)
+
+// builder keeps the view of one cluster's ztunnels up to date. Only table and warnings are used by other goroutines.
+type builder struct {
+	*Config
+	cluster string
+	table   feed.Table[*Resource]
+
+	gateways
+	domain      string
+	batch       batch
+	policies    policies
+	built       map[registry.Name]*service
+	dependents  map[registry.Name]bool // the Services that depend on others
+	memberships map[registry.Key]map[registry.Name]membership
+	pods        map[registry.Key]bool
+	claims      claims
+	entries     entries
+	shares      map[string]*share    // by namespace
+	fullest     atomic.Pointer[size] // of shares, for other goroutines
+	warnings    warnings
+	gatewayKeys []string
+}
+
+// batch collects changes, which readers see all at once.
+type batch map[string]*Resource // nil for a removal
+
+func (b batch) put(r *Resource)   { b[keyOf(r)] = r }
+func (b batch) remove(key string) { b[key] = nil }
+
+// replace removes the resources with the given keys and adds others, whose keys it returns.
+func (b batch) replace(before []string, resources []*Resource) (keys []string) {
+	for _, key := range before {
+		b.remove(key)
+	}
+	for _, r := range resources {
+		b.put(r)
+		keys = append(keys, keyOf(r))
+	}
+	return keys
+}
+
+func newBuilder(c *Config, cluster string) *builder {
+	return &builder{
+		Config: c, cluster: cluster, batch: batch{}, built: map[registry.Name]*service{},
+		dependents: map[registry.Name]bool{}, memberships: map[registry.Key]map[registry.Name]membership{},
+		pods: map[registry.Key]bool{}, shares: map[string]*share{},
+		claims:   claims{map[netip.Addr][]claim{}, map[registry.Key][]claim{}},
+		warnings: warnings{found: map[registry.Key][]warning{}},
+	}
+}
+
+// home returns the cluster that objects belong to: files are part of every cluster.
+func (b *builder) home(cluster string) string {
+	if cluster == registry.Files {
+		return b.cluster
+	}
+	return cluster
+}
+
+func (b *builder) local(cluster string) bool     { return b.home(cluster) == b.cluster }
+func (b *builder) network(cluster string) string { return b.Networks[b.home(cluster)] }
+func (b *builder) visible(cluster string) bool   { return b.local(cluster) || !b.SingleCluster }
+
+// reachable reports whether clients can dial the pods of a cluster.
+func (b *builder) reachable(cluster string) bool {
+	return b.visible(cluster) && b.network(cluster) == b.network(b.cluster)
+}
+
+// clusterObject returns a Namespace or Node of a cluster or of the files, or nil.
+func (b *builder) clusterObject(cluster string, kind *registry.Kind, name string) *registry.Object {
+	key := registry.Key{Cluster: b.home(cluster), Kind: kind, Name: registry.Name{Name: name}}
+	if o := b.Registry.Get(key); o != nil {
+		return o
+	}
+	key.Cluster = registry.Files
+	return b.Registry.Get(key)
+}
+
+func (b *builder) namespace(o *registry.Object) *registry.Object {
+	return b.clusterObject(o.Cluster, registry.Namespaces, o.Namespace)
+}
+
+// domainPoll is how often a change of the trust domain is looked for.
+const domainPoll = time.Second
+
+func (b *builder) run(ctx context.Context) {
+	watch := b.Registry.Watch()
+	b.policies = policies{
+		ctx: ctx, follow: b.Follow, perPod: b.PerPod, logger: b.Logger, wake: func() { watch.Touch() }, batch: &b.batch,
+		groups: map[string]*group{}, ofPod: map[registry.Key]*group{}, users: map[string]int{},
+	}
+	if !b.awaitPolicies(ctx) {
+		return
+	}
+	tick := time.NewTicker(domainPoll)
+	defer tick.Stop()
+	for published := false; ; {
+		select {
+		case <-ctx.Done():
+			return
+		case <-watch.Wake:
+		case <-tick.C:
+		}
+		if !b.Registry.Synced() {
+			continue
+		}
+		b.update(watch.Take())
+		// A client that reconnects would drop the pods that the first version lacks.
+		if published = published || b.policies.unknown == 0; published {
+			b.publish()
+		}
+	}
+}
+
+func (b *builder) awaitPolicies(ctx context.Context) bool {
+	if b.Follow == nil {
+		return true
+	}
+	probe := b.Follow(policy.Workload{Namespace: "default"})
+	defer probe.Close()
+	for {
+		set, _, changed := probe.Set()
+		if set != nil {
+			return true
+		}
+		select {
+		case <-ctx.Done():
+			return false
+		case <-changed:
+		}
+	}
+}
+
+func (b *builder) publish() {
+	b.applyQuotas()
+	var removed []string
+	for key, r := range b.batch {
+		before, had := b.table.Get(key)
+		if r == nil && had {
+			removed = append(removed, key)
+		}
+		if r == nil || had && before.Version == r.Version {
+			delete(b.batch, key)
+		}
+	}
+	b.table.Apply(b.batch, removed)
+	b.batch = batch{}
+}
+
+// update rebuilds what the changes may affect.
+func (b *builder) update(c registry.Changes) {
+	domain := b.TrustDomain()
+	all := domain != b.domain
+	b.domain = domain
+	if all || b.gateways.affected(c) {
+		all = b.resolveGateways() || all
+	}
+	if all {
+		b.gatewayKeys = b.batch.replace(b.gatewayKeys, b.buildNetworkGateways())
+		for _, o := range b.Registry.List(registry.Services) {
+			c.Objects[o.Key], c.Services[o.Name] = true, true
+		}
+		for _, o := range b.Registry.List(registry.Pods) {
+			c.Objects[o.Key] = true
+		}
+	}
+	pods := b.affected(c)
+	if addresses := b.updateClaims(c.Services, pods); all || b.entries.affected(c, addresses) {
+		b.updateEntries()
+	}
+	for name := range c.Services {
+		b.updateService(name, pods)
+	}
+	defer b.policies.update(pods)()
+	for key := range pods {
+		if r := b.buildPod(key); r != nil {
+			b.batch.put(r)
+			b.pods[key] = true
+		} else if b.pods[key] {
+			b.batch.remove(prefixes[AddressType] + PodUID(key.Cluster, key.Name))
+			delete(b.pods, key)
+		}
+	}
+}
+
+// affected returns the pods to rebuild, and adds the Services that are affected indirectly.
+func (b *builder) affected(c registry.Changes) (pods map[registry.Key]bool) {
+	pods = map[registry.Key]bool{}
+	namespaces, nodes := map[string]bool{}, map[string]bool{}
+	for key := range c.Objects {
+		switch key.Kind {
+		case registry.Pods:
+			pods[key] = true
+		case registry.Namespaces:
+			namespaces[key.Name.Name] = true
+		case registry.Nodes:
+			nodes[key.Name.Name] = true
+		}
+	}
+	if len(namespaces) > 0 { // a Service that is not in the view may have become GLOBAL
+		for _, o := range b.Registry.List(registry.Services) {
+			if namespaces[o.Namespace] {
+				c.Services[o.Name] = true
+			}
+		}
+	}
+	if len(namespaces)+len(nodes) > 0 {
+		for key := range b.pods {
+			o := b.Registry.Get(key)
+			if o != nil && (namespaces[key.Namespace] || nodes[o.Value.(*registry.Pod).Node]) {
+				pods[key] = true
+			}
+		}
+	}
+	for name := range b.dependents {
+		if slices.ContainsFunc(b.built[name].depends, func(n registry.Name) bool { return c.Services[n] }) {
+			c.Services[name] = true
+		}
+	}
+	return pods
+}
+
+// updateService rebuilds a Service, and adds the pods whose membership has changed to dirty.
+func (b *builder) updateService(name registry.Name, dirty map[registry.Key]bool) {
+	defer b.warnings.collect(registry.Key{Kind: registry.Services, Name: name})()
+	before := b.built[name]
+	if before == nil {
+		before = &service{}
+	}
+	now, resources := b.buildService(name)
+	delete(b.dependents, name)
+	if b.built[name] = now; now == nil {
+		delete(b.built, name)
+		now = &service{}
+	} else if now.depends != nil {
+		b.dependents[name] = true
+	}
+	now.keys = b.batch.replace(before.keys, resources)
+	for pod := range before.members {
+		if _, stays := now.members[pod]; !stays {
+			if delete(b.memberships[pod], name); len(b.memberships[pod]) == 0 {
+				delete(b.memberships, pod)
+			}
+			dirty[pod] = true
+		}
+	}
+	for pod, m := range now.members {
+		if old, was := before.members[pod]; !was || !old.equal(m) {
+			if b.memberships[pod] == nil {
+				b.memberships[pod] = map[registry.Name]membership{}
+			}
+			b.memberships[pod][name], dirty[pod] = m, true
+		}
+	}
+}

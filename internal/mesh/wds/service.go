@@ -1,0 +1,235 @@
+package wds
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	"google.golang.org/protobuf/types/known/wrapperspb"
+
+	pb "github.com/chancery-project/chancery/api/istioworkload"
+	"github.com/chancery-project/chancery/internal/mesh/registry"
+)
+
+const annotationDistribution = "networking.istio.io/traffic-distribution"
+
+// Each endpoint lists each port, so a small Service with many of both would take a lot of memory.
+const manyPorts, maxEndpointPorts = 100, 20_000
+
+// service is what a view has derived from a Service.
+type service struct {
+	keys    []string // of its resources
+	members map[registry.Key]membership
+	depends []registry.Name // see setWaypoints
+}
+
+// membership is what an endpoint's workload says about a Service.
+type membership struct {
+	ports    [][2]uint16 // the Service's and the endpoint's
+	waypoint bool        // the Service has twins
+	// allowAll is the health policy. ztunnel applies it when it receives a workload, so a change must resend those.
+	allowAll bool
+}
+
+func (m membership) equal(o membership) bool {
+	return m.waypoint == o.waypoint && m.allowAll == o.allowAll && slices.Equal(m.ports, o.ports)
+}
+
+// join lists a Service and its twins in a workload.
+func (b *builder) join(w *pb.Workload, name registry.Name, m membership) {
+	list := &pb.PortList{}
+	for _, p := range m.ports {
+		list.Ports = append(list.Ports, &pb.Port{ServicePort: uint32(p[0]), TargetPort: uint32(p[1])})
+	}
+	if w.Services == nil {
+		w.Services = map[string]*pb.PortList{}
+	}
+	w.Services[name.Namespace+"/"+b.twinHost(name, anywhere)] = list
+	if m.waypoint {
+		if w.Network == b.network(b.cluster) {
+			w.Services[name.Namespace+"/"+b.twinHost(name, sameNetwork)] = list
+		}
+		if !b.SingleCluster {
+			w.Services[name.Namespace+"/"+b.twinHost(name, sameCluster)] = list
+		}
+	}
+}
+
+// instances returns the instances of a Service that the view has, the local ones first, and whether it is GLOBAL.
+func (b *builder) instances(name registry.Name) (all []registry.Instance, global bool) {
+	var remote []registry.Instance
+	global = !b.SingleCluster
+	for _, in := range b.Registry.Service(name) {
+		switch is := b.Scopes.global(b.namespace(in.Object), in.Object); {
+		case in.External:
+		case b.local(in.Cluster):
+			all, global = append(all, in), global && is
+		case is:
+			remote = append(remote, in)
+		}
+	}
+	if global {
+		all = append(all, remote...)
+	}
+	return all, global
+}
+
+// usable reports whether ztunnel may select an endpoint of a Service.
+func usable(base registry.Instance, e registry.Endpoint) bool {
+	if e.Owner != nil {
+		return base.PublishNotReady || e.Owner.Value.(*registry.Pod).Ready
+	}
+	return e.Pod == "" && (base.PublishNotReady || e.Ready)
+}
+
+// buildService returns the resources of a Service: itself, its twins, and those of its endpoints that are not pods.
+func (b *builder) buildService(name registry.Name) (out *service, resources []*Resource) {
+	instances, global := b.instances(name)
+	if len(instances) == 0 {
+		return nil, nil
+	}
+	base := instances[0]
+	out = &service{members: map[registry.Key]membership{}}
+	s := &pb.Service{
+		Name: name.Name, Namespace: name.Namespace, Hostname: b.twinHost(name, anywhere), Canonical: true,
+		LoadBalancing: b.loadBalancing(base),
+	}
+	for _, p := range base.Ports {
+		s.Ports = append(s.Ports, &pb.Port{ServicePort: uint32(p.Number), TargetPort: uint32(p.Target)})
+	}
+	for _, in := range instances {
+		for _, a := range in.Addresses {
+			if b.reachable(in.Cluster) && !b.keeps(in.Object, a) {
+				continue
+			}
+			s.Addresses = append(s.Addresses, &pb.NetworkAddress{Network: b.network(in.Cluster), Address: a.AsSlice()})
+		}
+		if len(in.Ports) > manyPorts && len(in.Ports)*len(in.Endpoints) > maxEndpointPorts {
+			b.warn(in.Object, "its endpoints are left out: with more than %d ports, the limit is %d for all endpoints",
+				manyPorts, maxEndpointPorts)
+		} else if b.reachable(in.Cluster) {
+			resources = append(resources, b.endpoints(out, base, in)...)
+		} else if w := b.behindGateway(s, base, in); w != nil {
+			resources = append(resources, workloadResource(w, ""))
+		}
+	}
+	limit := anywhere
+	if !b.SingleCluster {
+		if s.Extensions = scopeExtension(global); !global {
+			limit = sameCluster
+		}
+	}
+	if !b.gateways.services[name] {
+		out.depends = b.setWaypoints(s, base.Object, limit)
+	} else if resources = append(resources, serviceResource(b.twin(s, sameNetwork))); !b.SingleCluster {
+		resources = append(resources, serviceResource(b.twin(s, sameCluster)))
+	}
+	return out, append(resources, serviceResource(s))
+}
+
+func (b *builder) membership(base, in registry.Instance, e registry.Endpoint) membership {
+	m := membership{waypoint: b.gateways.services[base.Name], allowAll: base.PublishNotReady}
+	for _, p := range in.Ports {
+		if target := e.Port(p); target != 0 {
+			m.ports = append(m.ports, [2]uint16{p.Number, target})
+		}
+	}
+	return m
+}
+
+// endpoints records the pods of an instance as members, and returns workloads for its other endpoints.
+func (b *builder) endpoints(out *service, base, in registry.Instance) (resources []*Resource) {
+	for _, e := range in.Endpoints {
+		m := b.membership(base, in, e)
+		if e.Owner != nil {
+			// A pod is in several slices if it has both IP families, or while it moves.
+			for _, p := range out.members[e.Owner.Key].ports {
+				if !slices.ContainsFunc(m.ports, func(q [2]uint16) bool { return p[0] == q[0] }) {
+					m.ports = append(m.ports, p)
+				}
+			}
+			out.members[e.Owner.Key] = m
+		} else if e.Pod == "" {
+			w := b.workload(in.Cluster, "/Service/"+in.Name.String()+"/"+e.Address.String())
+			w.Name, w.Namespace, w.Node = in.Name.Name, in.Namespace, e.Node
+			w.Addresses, w.Locality = [][]byte{e.Address.AsSlice()}, &pb.Locality{Zone: e.Zone}
+			w.NetworkMode = pb.NetworkMode_HOST_NETWORK // a slice must not claim a pod's address
+			if !e.Ready {
+				w.Status = pb.WorkloadStatus_UNHEALTHY
+			}
+			b.join(w, in.Name, m)
+			resources = append(resources, workloadResource(w, m.salt(in.Name)))
+		}
+	}
+	return resources
+}
+
+func (m membership) salt(name registry.Name) string {
+	if m.allowAll {
+		return name.String() + " "
+	}
+	return ""
+}
+
+// behindGateway returns one workload for the pods of an instance on another network, and adds their identities to the
+// Service. It returns nil if none can be reached.
+func (b *builder) behindGateway(s *pb.Service, base, in registry.Instance) *pb.Workload {
+	via, pods := b.networks[b.network(in.Cluster)], map[registry.Key]bool{}
+	if via == nil {
+		return nil
+	}
+	for _, e := range in.Endpoints {
+		if e.Owner == nil || tunnel(e.Owner) != pb.TunnelProtocol_HBONE {
+			continue
+		}
+		id := "spiffe://" + b.domain + "/ns/" + in.Namespace + "/sa/" + e.Owner.Value.(*registry.Pod).Account
+		if i, found := slices.BinarySearch(s.SubjectAltNames, id); !found {
+			s.SubjectAltNames = slices.Insert(s.SubjectAltNames, i, id)
+		}
+		if usable(base, e) {
+			pods[e.Owner.Key] = true
+		}
+	}
+	if len(pods) == 0 {
+		return nil
+	}
+	w := b.workload(in.Cluster, "/Service/"+in.Name.String())
+	w.Name, w.Namespace, w.TunnelProtocol = in.Name.Name, in.Namespace, pb.TunnelProtocol_HBONE
+	w.Capacity = wrapperspb.UInt32(uint32(len(pods)))
+	if g := via.Value.(*gateway); g.address.IsValid() {
+		w.NetworkGateway = byAddress(w.Network, g.address.AsSlice(), g.port)
+	} else {
+		w.NetworkGateway = byHostname(via.Namespace, g.hostname, g.port)
+	}
+	m := membership{waypoint: b.gateways.services[in.Name]}
+	for _, p := range in.Ports { // the other side resolves the target port
+		m.ports = append(m.ports, [2]uint16{p.Number, p.Number})
+	}
+	b.join(w, in.Name, m)
+	return w
+}
+
+func (b *builder) loadBalancing(in registry.Instance) *pb.LoadBalancing {
+	lb := &pb.LoadBalancing{}
+	if in.PublishNotReady {
+		lb.HealthPolicy = pb.LoadBalancing_ALLOW_ALL
+	}
+	distribution := cmp.Or(in.TrafficDistribution, in.Annotations[annotationDistribution])
+	if namespace := b.namespace(in.Object); namespace != nil {
+		distribution = cmp.Or(distribution, namespace.Annotations[annotationDistribution])
+	}
+	zone := []pb.LoadBalancing_Scope{sameNetwork, pb.LoadBalancing_REGION, pb.LoadBalancing_ZONE}
+	switch distribution = strings.ToLower(distribution); {
+	case in.NodeLocal: // nodes of different clusters may have the same name
+		lb.Mode = pb.LoadBalancing_STRICT
+		lb.RoutingPreference = []pb.LoadBalancing_Scope{sameCluster, pb.LoadBalancing_NODE}
+	case distribution == "preferclose" || distribution == "prefersamezone":
+		lb.Mode, lb.RoutingPreference = pb.LoadBalancing_FAILOVER, zone
+	case distribution == "prefersamenode":
+		lb.Mode = pb.LoadBalancing_FAILOVER
+		lb.RoutingPreference = append(zone, pb.LoadBalancing_SUBZONE, pb.LoadBalancing_NODE)
+	case !in.PublishNotReady:
+		return nil
+	}
+	return lb
+}

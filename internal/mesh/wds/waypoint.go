@@ -1,0 +1,288 @@
+package wds
+
+import (
+	"cmp"
+	"maps"
+	"net/netip"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+
+	"k8s.io/apimachinery/pkg/labels"
+
+	pb "github.com/chancery-project/chancery/api/istioworkload"
+	"github.com/chancery-project/chancery/internal/mesh/registry"
+)
+
+const (
+	labelWaypoint    = "istio.io/use-waypoint"
+	labelCanary      = "istio.io/use-waypoint-canary"
+	annotationWeight = "istio.io/use-waypoint-canary-weight"
+
+	anywhere    = pb.LoadBalancing_UNSPECIFIED_SCOPE
+	sameCluster = pb.LoadBalancing_CLUSTER
+	sameNetwork = pb.LoadBalancing_NETWORK
+)
+
+// waypoint is a Gateway, resolved to what is published.
+type waypoint struct {
+	*gateway
+	service registry.Name // zero if its address is not a Service's
+	pod     registry.Key  // if its address is a pod's
+}
+
+// gateways is what a view derives from all Gateways.
+type gateways struct {
+	waypoints map[registry.Key]waypoint
+	services  map[registry.Name]bool      // of the waypoints
+	networks  map[string]*registry.Object // the gateway of each other network
+	// byAddress has the namespaces in which Services and pods decide what a waypoint's IP address means.
+	byAddress map[string]bool
+}
+
+func (g *gateways) affected(c registry.Changes) bool {
+	for key := range c.Objects {
+		holder := key.Kind == registry.Services || key.Kind == registry.Pods
+		if key.Kind == Gateways || holder && g.byAddress[key.Namespace] {
+			return true
+		}
+	}
+	return false
+}
+
+// resolveGateways reports whether the result has changed.
+func (b *builder) resolveGateways() bool {
+	defer b.warnings.collect(registry.Key{Kind: Gateways})()
+	holders := sync.OnceValue(b.addressHolders)
+	g := gateways{
+		waypoints: map[registry.Key]waypoint{}, services: map[registry.Name]bool{},
+		networks: map[string]*registry.Object{}, byAddress: map[string]bool{},
+	}
+	for _, o := range b.Registry.List(Gateways) {
+		w, network := waypoint{gateway: o.Value.(*gateway)}, b.network(o.Cluster)
+		switch {
+		case w.port == 0 || !b.visible(o.Cluster):
+			continue
+		case w.eastWest && o.Namespace != b.rootNamespace() && !slices.Contains(b.GatewayNamespaces, o.Namespace):
+			b.warn(o, "it is ignored: a network gateway must be in %s or in mesh.ztunnel.gatewayNamespaces",
+				b.rootNamespace())
+			continue
+		case w.eastWest:
+			if !b.reachable(o.Cluster) && g.networks[network] == nil && (w.hostname != "" || w.address.IsValid()) {
+				g.networks[network] = o
+			}
+			continue
+		case w.hostname != "":
+			if rest, ok := strings.CutSuffix(w.hostname, ".svc."+b.ClusterDomain); ok && strings.Count(rest, ".") == 1 {
+				w.service.Name, w.service.Namespace, _ = strings.Cut(rest, ".")
+			}
+		case w.address.IsValid():
+			w.service, w.pod = b.ownerOf(o, holders()[namespacedAddress{o.Namespace, w.address}])
+			g.byAddress[o.Namespace] = true
+		default: // no controller has written its status
+			w.service = o.Name
+		}
+		if w.service.Namespace != o.Namespace { // a waypoint's Service has no waypoint, so it must not be another's
+			w.service = registry.Name{}
+		}
+		g.waypoints[o.Key], g.services[w.service] = w, true
+	}
+	before := b.gateways
+	b.gateways = g
+	return !maps.Equal(g.waypoints, before.waypoints) || !maps.Equal(g.networks, before.networks)
+}
+
+type namespacedAddress struct {
+	namespace string
+	address   netip.Addr
+}
+
+// addressHolders returns the Services and then the pods that have each address.
+func (b *builder) addressHolders() map[namespacedAddress][]registry.Key {
+	all := map[namespacedAddress][]registry.Key{}
+	add := func(o *registry.Object, addresses []netip.Addr) {
+		for _, a := range addresses {
+			at := namespacedAddress{o.Namespace, a}
+			all[at] = append(all[at], o.Key)
+		}
+	}
+	for _, o := range b.Registry.List(registry.Services) {
+		add(o, o.Value.(*registry.Service).Addresses)
+	}
+	for _, o := range b.Registry.List(registry.Pods) {
+		add(o, o.Value.(*registry.Pod).Addresses)
+	}
+	return all
+}
+
+// ownerOf selects among the holders of a Gateway's IP address: a Service in its cluster, or a pod, preferably local.
+func (b *builder) ownerOf(o *registry.Object, holders []registry.Key) (service registry.Name, pod registry.Key) {
+	for _, key := range holders {
+		if key.Kind == registry.Services && b.home(key.Cluster) == b.home(o.Cluster) {
+			return key.Name, pod
+		}
+		if key.Kind == registry.Pods && b.reachable(key.Cluster) && (pod.Kind == nil || b.local(key.Cluster)) {
+			pod = key
+		}
+	}
+	return service, pod
+}
+
+// waypointNamed returns a Gateway of a cluster or of the files.
+func (b *builder) waypointNamed(cluster string, name registry.Name) waypoint {
+	if w, ok := b.waypoints[registry.Key{Cluster: b.home(cluster), Kind: Gateways, Name: name}]; ok {
+		return w
+	}
+	return b.waypoints[registry.Key{Cluster: registry.Files, Kind: Gateways, Name: name}]
+}
+
+// use is an object's choice of a waypoint. Its gateway is nil if that is missing or does not allow the namespace.
+type use struct {
+	waypoint
+	name registry.Name
+	// refused is the Gateway if it exists and may not be used.
+	refused *gateway
+	from    *registry.Object // has the label: the object or its namespace
+}
+
+// uses returns the waypoint that a label of an object, or else of its namespace, names.
+func (b *builder) uses(o *registry.Object, label string) (u use, ok bool) {
+	namespace := b.namespace(o)
+	if u.from = o; o.Labels[label] == "" && namespace != nil {
+		u.from = namespace
+	}
+	u.name.Namespace, u.name.Name = cmp.Or(u.from.Labels[label+"-namespace"], o.Namespace), u.from.Labels[label]
+	if u.name.Name == "" || u.name.Name == "none" {
+		return u, false
+	}
+	w := b.waypointNamed(o.Cluster, u.name)
+	if w.gateway != nil && (u.name.Namespace == o.Namespace ||
+		w.namespaces != nil && namespace != nil && w.namespaces.Matches(labels.Set(namespace.Labels))) {
+		u.waypoint = w
+	} else {
+		u.refused = w.gateway
+	}
+	return u, true
+}
+
+func forServices(g *gateway) bool  { return g.services }
+func forWorkloads(g *gateway) bool { return g.workloads }
+
+// waypointFor returns the waypoint that connections to an object must pass. A namespace's label does not apply if it
+// names a waypoint for another kind of traffic; the object's own label always does.
+func (b *builder) waypointFor(o *registry.Object, suits func(*gateway) bool) (use, bool) {
+	u, ok := b.uses(o, labelWaypoint)
+	if g := cmp.Or(u.gateway, u.refused); g != nil && !suits(g) {
+		u.waypoint, u.refused, ok = waypoint{}, g, u.from == o
+	}
+	return u, ok
+}
+
+// required is address for a waypoint that connections must pass. It warns if they cannot.
+func (b *builder) required(u use, limit pb.LoadBalancing_Scope) *pb.GatewayAddress {
+	why := ""
+	switch {
+	case u.refused != nil:
+		why = "does not allow this namespace, or is not for this kind of traffic"
+	case u.gateway == nil:
+		why = "is missing or invalid"
+	case u.service == registry.Name{} && !b.usablePod(u, limit):
+		why = "has no usable address in its namespace"
+	}
+	if why != "" {
+		b.warn(u.from, "connections fail: waypoint %s %s", u.name, why)
+	}
+	return b.address(u, limit)
+}
+
+// twinHost returns the hostname of a waypoint's Service, or of its twin for a limit.
+func (b *builder) twinHost(name registry.Name, limit pb.LoadBalancing_Scope) string {
+	host := name.Name + "." + name.Namespace + ".svc." + b.ClusterDomain
+	if limit == anywhere {
+		return host
+	}
+	return host + ".same-" + strings.ToLower(limit.String()) + ".internal"
+}
+
+// twin returns a copy of a waypoint's Service that has no address and selects only endpoints within a limit. The twin
+// for a network is balanced like the Service, since endpoints on other networks do not join it.
+func (b *builder) twin(s *pb.Service, limit pb.LoadBalancing_Scope) *pb.Service {
+	lb := s.LoadBalancing
+	if limit == sameCluster && lb.GetMode() != pb.LoadBalancing_STRICT { // a STRICT one starts with the cluster
+		lb = &pb.LoadBalancing{
+			Mode: pb.LoadBalancing_STRICT, RoutingPreference: []pb.LoadBalancing_Scope{limit},
+			HealthPolicy: lb.GetHealthPolicy(),
+		}
+	}
+	return &pb.Service{
+		Name: s.Name, Namespace: s.Namespace, Ports: s.Ports, LoadBalancing: lb,
+		Hostname: b.twinHost(registry.Name{Namespace: s.Namespace, Name: s.Name}, limit),
+	}
+}
+
+// address returns the reference to a waypoint within a limit. For a waypoint that cannot be used, it names a host that
+// does not exist, so that connections fail instead of bypassing the waypoint's policies.
+func (b *builder) address(u use, limit pb.LoadBalancing_Scope) *pb.GatewayAddress {
+	switch {
+	case u.service != registry.Name{}:
+		return byHostname(u.service.Namespace, b.twinHost(u.service, limit), u.port)
+	case b.usablePod(u, limit):
+		return byAddress(b.network(u.pod.Cluster), u.address.AsSlice(), u.port)
+	}
+	return byHostname(u.name.Namespace, u.name.Name+".unusable-waypoint.invalid", hbonePort)
+}
+
+func (b *builder) usablePod(u use, limit pb.LoadBalancing_Scope) bool {
+	return u.pod.Kind != nil && (limit != sameCluster || b.local(u.pod.Cluster))
+}
+
+func byHostname(namespace, host string, port uint32) *pb.GatewayAddress {
+	to := &pb.NamespacedHostname{Namespace: namespace, Hostname: host}
+	return &pb.GatewayAddress{Destination: &pb.GatewayAddress_Hostname{Hostname: to}, HboneMtlsPort: port}
+}
+
+func byAddress(network string, ip []byte, port uint32) *pb.GatewayAddress {
+	to := &pb.NetworkAddress{Network: network, Address: ip}
+	return &pb.GatewayAddress{Destination: &pb.GatewayAddress_Address{Address: to}, HboneMtlsPort: port}
+}
+
+// setWaypoints sets a Service's waypoint and canary. It returns the Services whose endpoints the result depends on.
+func (b *builder) setWaypoints(s *pb.Service, o *registry.Object, limit pb.LoadBalancing_Scope) []registry.Name {
+	primary, ok := b.waypointFor(o, forServices)
+	if !ok {
+		return nil
+	}
+	s.Waypoint = b.required(primary, limit)
+	canary, ok := b.uses(o, labelCanary)
+	if !ok || primary.gateway == nil || canary.gateway == nil || !canary.services ||
+		primary.from == o && canary.from != o {
+		return nil
+	}
+	weight, err := strconv.Atoi(cmp.Or(o.Annotations[annotationWeight], canary.from.Annotations[annotationWeight]))
+	if err != nil || weight <= 0 || weight > 100 {
+		return nil
+	}
+	// ztunnel draws a waypoint before it looks for an endpoint, so one without endpoints would fail its share.
+	for i, weight := range []int{100 - weight, weight} {
+		if u := []use{primary, canary}[i]; weight > 0 && b.serving(u, limit) {
+			s.WeightedWaypoints = append(s.WeightedWaypoints,
+				&pb.WeightedWaypoint{Destination: b.address(u, limit), Weight: uint32(weight)})
+		}
+	}
+	return []registry.Name{primary.service, canary.service}
+}
+
+// serving reports whether a waypoint has a usable endpoint within a limit.
+func (b *builder) serving(u use, limit pb.LoadBalancing_Scope) bool {
+	instances, _ := b.instances(u.service)
+	for _, in := range instances {
+		routed := b.reachable(in.Cluster) || b.networks[b.network(in.Cluster)] != nil
+		if b.local(in.Cluster) || limit == anywhere && routed {
+			if slices.ContainsFunc(in.Endpoints, func(e registry.Endpoint) bool { return usable(instances[0], e) }) {
+				return true
+			}
+		}
+	}
+	return b.usablePod(u, limit)
+}

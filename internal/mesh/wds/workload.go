@@ -1,0 +1,123 @@
+package wds
+
+import (
+	"cmp"
+	"maps"
+	"net/netip"
+	"slices"
+
+	pb "github.com/chancery-project/chancery/api/istioworkload"
+	"github.com/chancery-project/chancery/internal/mesh/registry"
+	"github.com/chancery-project/chancery/policy"
+)
+
+// PodUID returns the name of a pod's resource. ztunnel recognizes pods by this form.
+func PodUID(cluster string, pod registry.Name) string { return cluster + "//Pod/" + pod.String() }
+
+// workload returns the fields that all workloads of a cluster have.
+func (b *builder) workload(cluster, path string) *pb.Workload {
+	return &pb.Workload{
+		Uid: cluster + "/" + path, ClusterId: b.home(cluster), Network: b.network(cluster), TrustDomain: b.domain,
+	}
+}
+
+// nativeTunnel reports whether a pod terminates HBONE itself.
+func nativeTunnel(pod *registry.Object) bool {
+	g := policy.GatewayOf(pod.Labels)
+	return pod.Labels["networking.istio.io/tunnel"] == "http" || g != nil && g.Waypoint
+}
+
+// UsesHBONE reports whether ztunnel reaches a pod with mTLS.
+func UsesHBONE(pod *registry.Object) bool { return tunnel(pod) == pb.TunnelProtocol_HBONE }
+
+func tunnel(pod *registry.Object) pb.TunnelProtocol {
+	if pod.Annotations["ambient.istio.io/redirection"] == "enabled" || nativeTunnel(pod) {
+		return pb.TunnelProtocol_HBONE
+	}
+	return pb.TunnelProtocol_NONE
+}
+
+// buildPod returns a pod's resource, or nil if it must not be published.
+func (b *builder) buildPod(key registry.Key) *Resource {
+	defer b.warnings.collect(key)()
+	o := b.Registry.Get(key)
+	if o == nil || !b.reachable(key.Cluster) {
+		b.policies.leave(key)
+		return nil
+	}
+	pod, l := o.Value.(*registry.Pod), o.Labels
+	w := b.workload(key.Cluster, "/Pod/"+key.Name.String())
+	if b.local(key.Cluster) && !pod.HostNetwork {
+		var known bool
+		if w.AuthorizationPolicies, known = b.policies.join(o); !known {
+			return nil
+		}
+	}
+	w.Name, w.Namespace, w.ServiceAccount, w.Node = key.Name.Name, key.Namespace, pod.Account, pod.Node
+	w.TunnelProtocol, w.NativeTunnel = tunnel(o), nativeTunnel(o)
+	w.WorkloadName, w.WorkloadType = cmp.Or(pod.OwnerName, w.Name), pb.WorkloadType_POD
+	switch pod.OwnerKind {
+	case "Deployment":
+		w.WorkloadType = pb.WorkloadType_DEPLOYMENT
+	case "Job":
+		w.WorkloadType = pb.WorkloadType_JOB
+	}
+	w.CanonicalName = cmp.Or(l["service.istio.io/canonical-name"], l["app.kubernetes.io/name"], l["app"],
+		w.WorkloadName)
+	w.CanonicalRevision = cmp.Or(l["service.istio.io/canonical-revision"], l["app.kubernetes.io/version"], l["version"],
+		"latest")
+	for _, a := range pod.Addresses {
+		w.Addresses = append(w.Addresses, a.AsSlice())
+	}
+	if !pod.Ready {
+		w.Status = pb.WorkloadStatus_UNHEALTHY
+	}
+	if pod.HostNetwork || slices.ContainsFunc(pod.Addresses, func(a netip.Addr) bool { return !b.keeps(o, a) }) {
+		w.NetworkMode = pb.NetworkMode_HOST_NETWORK // ztunnel does not look such a workload up by address
+	}
+	if node := b.clusterObject(key.Cluster, registry.Nodes, pod.Node); node != nil {
+		w.Locality = &pb.Locality{
+			Region: node.Labels["topology.kubernetes.io/region"], Zone: node.Labels["topology.kubernetes.io/zone"],
+			Subzone: node.Labels["topology.istio.io/subzone"],
+		}
+	}
+	var salt string
+	isWaypoint, memberships := false, b.memberships[key]
+	for _, name := range slices.SortedFunc(maps.Keys(memberships), registry.Name.Compare) {
+		m := memberships[name]
+		b.join(w, name, m)
+		salt, isWaypoint = salt+m.salt(name), isWaypoint || m.waypoint
+	}
+	b.setWaypoint(w, o, isWaypoint)
+	return workloadResource(w, salt)
+}
+
+// setWaypoint sets the waypoint for connections to a pod's address or, if it is a waypoint itself, its binding.
+func (b *builder) setWaypoint(w *pb.Workload, o *registry.Object, isWaypoint bool) {
+	if g := policy.GatewayOf(o.Labels); g != nil {
+		own := b.waypointNamed(o.Cluster, registry.Name{Namespace: o.Namespace, Name: g.Name})
+		if own.gateway != nil && own.binding != nil {
+			w.ApplicationTunnel = &pb.ApplicationTunnel{Protocol: own.binding.protocol, Port: own.binding.port}
+		}
+		isWaypoint = isWaypoint || g.Waypoint || own.gateway != nil
+	}
+	if u, ok := b.waypointFor(o, forWorkloads); ok && !isWaypoint && u.pod != o.Key {
+		w.Waypoint = b.required(u, sameNetwork)
+	}
+}
+
+// buildNetworkGateways returns a workload for the gateway of each other network, from which ztunnel takes its identity.
+func (b *builder) buildNetworkGateways() (resources []*Resource) {
+	for _, o := range b.networks {
+		w := b.workload(o.Cluster, Gateways.Group+"/Gateway/"+o.Name.String())
+		w.Name, w.Namespace, w.TunnelProtocol = o.Name.Name, o.Namespace, pb.TunnelProtocol_HBONE
+		w.ServiceAccount = cmp.Or(o.Annotations[annotationAccount], w.Name)
+		if g := o.Value.(*gateway); g.address.IsValid() {
+			w.Addresses = [][]byte{g.address.AsSlice()}
+		} else {
+			w.Hostname = g.hostname
+		}
+		resources = append(resources, workloadResource(w, ""))
+	}
+	return resources
+}

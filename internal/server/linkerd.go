@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"github.com/chancery-project/chancery/csr"
-	"github.com/chancery-project/chancery/internal/linkerd"
+	"github.com/chancery-project/chancery/internal/policy/linkerd"
 	"github.com/chancery-project/chancery/internal/server/clusters"
 )
 

@@ -8,7 +8,7 @@ import (
 	"github.com/chancery-project/chancery/internal/mesh/destinationrule"
 	"github.com/chancery-project/chancery/internal/mesh/registry"
 	"github.com/chancery-project/chancery/internal/mesh/wds"
-	"github.com/chancery-project/chancery/internal/unenforced"
+	"github.com/chancery-project/chancery/internal/policy/unenforced"
 	"github.com/chancery-project/chancery/internal/yamldoc"
 	model "github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/lint"

@@ -6,7 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/chancery-project/chancery/internal/manifests"
+	"github.com/chancery-project/chancery/internal/policy/manifests"
 )
 
 // Standard input, as an argument and in messages.

@@ -24,7 +24,7 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	adminclient "github.com/chancery-project/chancery/internal/admin/client"
 	"github.com/chancery-project/chancery/internal/api/inspectionv1"
-	"github.com/chancery-project/chancery/internal/frontend"
+	"github.com/chancery-project/chancery/internal/policy/frontend"
 	roles "github.com/chancery-project/chancery/internal/server/admin/access"
 	"github.com/chancery-project/chancery/policy"
 )

@@ -12,7 +12,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	adminclient "github.com/chancery-project/chancery/internal/admin/client"
-	"github.com/chancery-project/chancery/internal/frontend"
+	"github.com/chancery-project/chancery/internal/policy/frontend"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/attach"
 	"github.com/chancery-project/chancery/policy/workloads"

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/explain"
+	"github.com/chancery-project/chancery/internal/policy/explain"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/assert"
 	"github.com/chancery-project/chancery/policy/witness"

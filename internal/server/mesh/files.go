@@ -4,8 +4,8 @@ import (
 	"fmt"
 
 	"github.com/chancery-project/chancery/internal/mesh/registry"
+	"github.com/chancery-project/chancery/internal/policy/unenforced"
 	"github.com/chancery-project/chancery/internal/server/policies"
-	"github.com/chancery-project/chancery/internal/unenforced"
 	"github.com/chancery-project/chancery/internal/yamldoc"
 )
 

@@ -11,7 +11,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/manifests"
+	"github.com/chancery-project/chancery/internal/policy/manifests"
 	"github.com/chancery-project/chancery/internal/sys"
 )
 

@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/manifests"
+	"github.com/chancery-project/chancery/internal/policy/manifests"
 )
 
 // place is a folder with a watcher on it and on one file elsewhere.

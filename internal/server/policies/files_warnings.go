@@ -7,10 +7,10 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/chancery-project/chancery/internal/frontend"
 	"github.com/chancery-project/chancery/internal/mesh/kuma"
 	"github.com/chancery-project/chancery/internal/mesh/registry"
-	"github.com/chancery-project/chancery/internal/unenforced"
+	"github.com/chancery-project/chancery/internal/policy/frontend"
+	"github.com/chancery-project/chancery/internal/policy/unenforced"
 	"github.com/chancery-project/chancery/internal/yamldoc"
 )
 

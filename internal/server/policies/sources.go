@@ -7,8 +7,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/frontend"
 	"github.com/chancery-project/chancery/internal/mesh/registry"
+	"github.com/chancery-project/chancery/internal/policy/frontend"
 	"github.com/chancery-project/chancery/internal/yamldoc"
 	"github.com/chancery-project/chancery/policy"
 )

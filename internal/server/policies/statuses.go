@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/linkerd"
+	"github.com/chancery-project/chancery/internal/policy/linkerd"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/istio/kube"

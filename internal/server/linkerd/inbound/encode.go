@@ -12,7 +12,7 @@ import (
 	pbnet "github.com/linkerd/linkerd2-proxy-api/go/net"
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/chancery-project/chancery/internal/linkerd"
+	"github.com/chancery-project/chancery/internal/policy/linkerd"
 	"github.com/chancery-project/chancery/policy"
 )
 

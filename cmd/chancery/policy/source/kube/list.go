@@ -14,11 +14,11 @@ import (
 	"strings"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/frontend"
 	"github.com/chancery-project/chancery/internal/kube"
 	"github.com/chancery-project/chancery/internal/mesh/destinationrule"
 	"github.com/chancery-project/chancery/internal/mesh/kuma"
 	"github.com/chancery-project/chancery/internal/mesh/registry"
+	"github.com/chancery-project/chancery/internal/policy/frontend"
 )
 
 // Bounds on what is read.

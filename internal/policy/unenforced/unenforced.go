@@ -9,12 +9,12 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/chancery-project/chancery/internal/frontend"
-	"github.com/chancery-project/chancery/internal/linkerd"
-	"github.com/chancery-project/chancery/internal/manifests"
 	"github.com/chancery-project/chancery/internal/mesh/destinationrule"
 	"github.com/chancery-project/chancery/internal/mesh/kuma"
 	"github.com/chancery-project/chancery/internal/mesh/registry"
+	"github.com/chancery-project/chancery/internal/policy/frontend"
+	"github.com/chancery-project/chancery/internal/policy/linkerd"
+	"github.com/chancery-project/chancery/internal/policy/manifests"
 	"github.com/chancery-project/chancery/internal/yamldoc"
 )
 

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/enroll"
+	"github.com/chancery-project/chancery/internal/machine/enroll"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/sds"

@@ -12,8 +12,8 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/csr/client"
+	"github.com/chancery-project/chancery/internal/machine/selector"
 	"github.com/chancery-project/chancery/internal/notify"
-	"github.com/chancery-project/chancery/internal/selector"
 	"github.com/chancery-project/chancery/internal/sys"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/sds"

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/csr/client"
-	"github.com/chancery-project/chancery/internal/selector"
+	"github.com/chancery-project/chancery/internal/machine/selector"
 	"github.com/chancery-project/chancery/sds"
 	"github.com/chancery-project/chancery/trust"
 )

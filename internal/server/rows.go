@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"github.com/chancery-project/chancery/internal/capacity"
-	"github.com/chancery-project/chancery/internal/rows"
+	"github.com/chancery-project/chancery/internal/machine/rows"
 )
 
 // openRows follows the authority and the board.

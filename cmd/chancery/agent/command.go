@@ -10,7 +10,7 @@ import (
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	"github.com/chancery-project/chancery/cmd/chancery/join"
 	"github.com/chancery-project/chancery/internal/agent"
-	"github.com/chancery-project/chancery/internal/enroll"
+	"github.com/chancery-project/chancery/internal/machine/enroll"
 	"github.com/chancery-project/chancery/internal/process"
 )
 

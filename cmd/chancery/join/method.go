@@ -10,8 +10,8 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/chancery-project/chancery/internal/api/machinesv1"
-	"github.com/chancery-project/chancery/internal/enroll"
-	"github.com/chancery-project/chancery/internal/enroll/proof"
+	"github.com/chancery-project/chancery/internal/machine/enroll"
+	"github.com/chancery-project/chancery/internal/machine/enroll/proof"
 )
 
 const defaultAudience = "chancery"

@@ -24,7 +24,7 @@ import (
 	"github.com/chancery-project/chancery/cmd/chancery/join"
 	"github.com/chancery-project/chancery/csr/client"
 	"github.com/chancery-project/chancery/internal/adminsocket"
-	"github.com/chancery-project/chancery/internal/enroll"
+	"github.com/chancery-project/chancery/internal/machine/enroll"
 	"github.com/chancery-project/chancery/internal/pki/pkitest"
 	"github.com/chancery-project/chancery/internal/server"
 	"github.com/chancery-project/chancery/trust"

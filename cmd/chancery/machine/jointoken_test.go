@@ -21,7 +21,7 @@ import (
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/csr/client"
 	"github.com/chancery-project/chancery/csr/jwt/jwttest"
-	"github.com/chancery-project/chancery/internal/enroll"
+	"github.com/chancery-project/chancery/internal/machine/enroll"
 	"github.com/chancery-project/chancery/internal/pki/pkitest"
 	"github.com/chancery-project/chancery/internal/server"
 	"github.com/chancery-project/chancery/internal/server/machines"

@@ -18,8 +18,8 @@ import (
 
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/csr/jwt/jwttest"
-	"github.com/chancery-project/chancery/internal/enroll"
-	"github.com/chancery-project/chancery/internal/enroll/proof"
+	"github.com/chancery-project/chancery/internal/machine/enroll"
+	"github.com/chancery-project/chancery/internal/machine/enroll/proof"
 	"github.com/chancery-project/chancery/internal/pki/pkitest"
 	"github.com/chancery-project/chancery/trust"
 )

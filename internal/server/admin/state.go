@@ -14,7 +14,7 @@ import (
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/internal/adminsocket"
-	"github.com/chancery-project/chancery/internal/rows"
+	"github.com/chancery-project/chancery/internal/machine/rows"
 	"github.com/chancery-project/chancery/internal/server/admin/access"
 )
 

@@ -14,7 +14,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/keys"
 	statestore "github.com/chancery-project/chancery/ca/store/kube"
-	"github.com/chancery-project/chancery/internal/rows"
+	"github.com/chancery-project/chancery/internal/machine/rows"
 	"github.com/chancery-project/chancery/internal/server/exportfile"
 )
 

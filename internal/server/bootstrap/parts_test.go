@@ -10,7 +10,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/replica"
 	statestore "github.com/chancery-project/chancery/ca/store/kube"
-	"github.com/chancery-project/chancery/internal/rows"
+	"github.com/chancery-project/chancery/internal/machine/rows"
 )
 
 // largeState checks the backup and the restore of a state with rows, which exceeds one Secret. r has a CA.

@@ -18,7 +18,7 @@ import (
 	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/ca/store"
 	statestore "github.com/chancery-project/chancery/ca/store/kube"
-	"github.com/chancery-project/chancery/internal/rows"
+	"github.com/chancery-project/chancery/internal/machine/rows"
 	"github.com/chancery-project/chancery/internal/server"
 	"github.com/chancery-project/chancery/internal/text"
 )

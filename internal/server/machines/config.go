@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"log/slog"
 
-	"github.com/chancery-project/chancery/internal/enroll"
-	"github.com/chancery-project/chancery/internal/enroll/proof"
+	"github.com/chancery-project/chancery/internal/machine/enroll"
+	"github.com/chancery-project/chancery/internal/machine/enroll/proof"
 	"github.com/chancery-project/chancery/internal/process"
 )
 

@@ -16,8 +16,8 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/internal/api/machinesv1"
-	"github.com/chancery-project/chancery/internal/enroll"
-	"github.com/chancery-project/chancery/internal/rows"
+	"github.com/chancery-project/chancery/internal/machine/enroll"
+	"github.com/chancery-project/chancery/internal/machine/rows"
 	"github.com/chancery-project/chancery/internal/server/machines/machineid"
 	"github.com/chancery-project/chancery/internal/text"
 )

@@ -22,8 +22,8 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/csr"
-	"github.com/chancery-project/chancery/internal/enroll"
-	"github.com/chancery-project/chancery/internal/rows"
+	"github.com/chancery-project/chancery/internal/machine/enroll"
+	"github.com/chancery-project/chancery/internal/machine/rows"
 	"github.com/chancery-project/chancery/internal/server/admin/access"
 	"github.com/chancery-project/chancery/trust"
 )

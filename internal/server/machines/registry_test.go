@@ -28,10 +28,10 @@ import (
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/csr/jwt/jwttest"
 	"github.com/chancery-project/chancery/internal/api/machinesv1"
-	"github.com/chancery-project/chancery/internal/enroll"
+	"github.com/chancery-project/chancery/internal/machine/enroll"
+	"github.com/chancery-project/chancery/internal/machine/rows"
 	"github.com/chancery-project/chancery/internal/pki/pkitest"
 	"github.com/chancery-project/chancery/internal/process"
-	"github.com/chancery-project/chancery/internal/rows"
 	"github.com/chancery-project/chancery/trust"
 )
 

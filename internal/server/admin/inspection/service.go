@@ -17,7 +17,7 @@ import (
 	"github.com/chancery-project/chancery/csr/evidence"
 	"github.com/chancery-project/chancery/csr/kube"
 	"github.com/chancery-project/chancery/internal/api/inspectionv1"
-	"github.com/chancery-project/chancery/internal/rows"
+	"github.com/chancery-project/chancery/internal/machine/rows"
 	"github.com/chancery-project/chancery/trust"
 )
 

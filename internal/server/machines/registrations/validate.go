@@ -12,9 +12,9 @@ import (
 
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/api/registrationsv1"
-	"github.com/chancery-project/chancery/internal/enroll"
-	"github.com/chancery-project/chancery/internal/rows"
-	"github.com/chancery-project/chancery/internal/selector"
+	"github.com/chancery-project/chancery/internal/machine/enroll"
+	"github.com/chancery-project/chancery/internal/machine/rows"
+	"github.com/chancery-project/chancery/internal/machine/selector"
 	"github.com/chancery-project/chancery/internal/server/machines/machineid"
 )
 

@@ -15,7 +15,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/store"
-	"github.com/chancery-project/chancery/internal/serials"
+	"github.com/chancery-project/chancery/internal/pki/serials"
 )
 
 const (

@@ -13,8 +13,8 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/csr/evidence"
-	"github.com/chancery-project/chancery/internal/capacity"
 	"github.com/chancery-project/chancery/internal/feed"
+	"github.com/chancery-project/chancery/internal/limits/capacity"
 	"github.com/chancery-project/chancery/trust"
 )
 

@@ -24,7 +24,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/chancery-project/chancery/csr/jwt/jwttest"
-	"github.com/chancery-project/chancery/internal/podwatch"
+	"github.com/chancery-project/chancery/internal/kube/podwatch"
 )
 
 // TestMain takes out client-go's global error handlers: one sleeps until a millisecond after the last error, which may

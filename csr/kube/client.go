@@ -12,7 +12,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/chancery-project/chancery/internal/kube"
-	"github.com/chancery-project/chancery/internal/podwatch"
+	"github.com/chancery-project/chancery/internal/kube/podwatch"
 )
 
 // Client makes the few sorts of requests that a Cluster needs of its API server.

@@ -9,7 +9,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/chancery-project/chancery/csr"
-	"github.com/chancery-project/chancery/internal/podwatch"
+	"github.com/chancery-project/chancery/internal/kube/podwatch"
 )
 
 func TestFollowersOfThePodWatchCannotStopIssuance(t *testing.T) {

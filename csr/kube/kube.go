@@ -19,7 +19,7 @@ import (
 	"github.com/chancery-project/chancery/csr/jwt"
 	"github.com/chancery-project/chancery/internal/infile"
 	"github.com/chancery-project/chancery/internal/kube"
-	"github.com/chancery-project/chancery/internal/podwatch"
+	"github.com/chancery-project/chancery/internal/kube/podwatch"
 )
 
 // Mode says when a token goes to the API server's TokenReview.

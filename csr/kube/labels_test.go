@@ -7,7 +7,7 @@ import (
 
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/csr/jwt/jwttest"
-	"github.com/chancery-project/chancery/internal/podwatch"
+	"github.com/chancery-project/chancery/internal/kube/podwatch"
 )
 
 func TestAPodWithTooManyLabelsIsLeftOutOfItsNode(t *testing.T) {

@@ -16,8 +16,8 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 
 	"github.com/chancery-project/chancery/internal/kube"
+	"github.com/chancery-project/chancery/internal/kube/podwatch"
 	"github.com/chancery-project/chancery/internal/pki"
-	"github.com/chancery-project/chancery/internal/podwatch"
 	"github.com/chancery-project/chancery/trust/publish"
 )
 

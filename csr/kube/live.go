@@ -12,7 +12,7 @@ import (
 
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/csr/jwt"
-	"github.com/chancery-project/chancery/internal/podwatch"
+	"github.com/chancery-project/chancery/internal/kube/podwatch"
 )
 
 // maxListed bounds the pods of one namespace on one node that we ask for; the kubelet's default is 110 in all.

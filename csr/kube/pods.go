@@ -11,7 +11,7 @@ import (
 
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/internal/keyed"
-	"github.com/chancery-project/chancery/internal/podwatch"
+	"github.com/chancery-project/chancery/internal/kube/podwatch"
 	"github.com/chancery-project/chancery/internal/text"
 )
 

@@ -20,7 +20,7 @@ import (
 
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/csr/jwt/jwttest"
-	"github.com/chancery-project/chancery/internal/podwatch"
+	"github.com/chancery-project/chancery/internal/kube/podwatch"
 )
 
 // watching is a cluster whose pods are watched, in a synctest bubble.

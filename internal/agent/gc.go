@@ -5,7 +5,7 @@ import (
 	"os"
 	"runtime/debug"
 
-	"github.com/chancery-project/chancery/internal/memlimit"
+	"github.com/chancery-project/chancery/internal/process/memlimit"
 )
 
 // gcPercent is the agent's default GOGC. The agent shares every node's memory with workloads, and allocates so little

@@ -3,7 +3,7 @@ package agent
 import (
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/chancery-project/chancery/internal/gauge"
+	"github.com/chancery-project/chancery/internal/process"
 )
 
 var (
@@ -27,12 +27,12 @@ func (c healthCollector) Describe(ch chan<- *prometheus.Desc) {
 
 // Collect implements prometheus.Collector.
 func (c healthCollector) Collect(ch chan<- prometheus.Metric) {
-	ch <- prometheus.MustNewConstMetric(timeDesc, prometheus.GaugeValue, gauge.UnixSeconds())
-	ch <- prometheus.MustNewConstMetric(readyDesc, prometheus.GaugeValue, gauge.Truth(c.mode.ready() == nil))
+	ch <- prometheus.MustNewConstMetric(timeDesc, prometheus.GaugeValue, process.UnixSeconds())
+	ch <- prometheus.MustNewConstMetric(readyDesc, prometheus.GaugeValue, process.Truth(c.mode.ready() == nil))
 	lowest := map[string]float64{}
 	for _, k := range c.mode.keepers() {
 		if id, _ := k.Current(); id != nil {
-			name, ratio := id.ID.String(), gauge.RemainingRatio(id.Leaf())
+			name, ratio := id.ID.String(), process.RemainingRatio(id.Leaf())
 			if other, ok := lowest[name]; !ok || ratio < other {
 				lowest[name] = ratio
 			}
@@ -49,7 +49,7 @@ func (n *node) podsWithoutSVID() prometheus.Collector {
 		Name: "chancery_agent_pods_without_svid", Help: "Pods on this node for which the agent has no SVID (node mode).",
 	}, func() (count float64) {
 		for _, m := range n.members() {
-			count += gauge.Truth(m.identity() == nil)
+			count += process.Truth(m.identity() == nil)
 		}
 		return count
 	})

@@ -7,7 +7,7 @@ import (
 	"runtime/metrics"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/memlimit"
+	"github.com/chancery-project/chancery/internal/process/memlimit"
 )
 
 // An idle server uses a few MB, so at Go's default the collector would run every few hundred requests. Allowing three

@@ -8,8 +8,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/chancery-project/chancery/ca/checkup"
-	"github.com/chancery-project/chancery/internal/gauge"
 	"github.com/chancery-project/chancery/internal/kube"
+	"github.com/chancery-project/chancery/internal/process"
 )
 
 var (
@@ -48,8 +48,8 @@ func (c healthCollector) Collect(ch chan<- prometheus.Metric) {
 	send := func(d *prometheus.Desc, value float64, labels ...string) {
 		ch <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, value, labels...)
 	}
-	send(timeDesc, gauge.UnixSeconds())
-	send(readyDesc, gauge.Truth(c.ready() == nil))
+	send(timeDesc, process.UnixSeconds())
+	send(readyDesc, process.Truth(c.ready() == nil))
 	if estimate := c.rotations.Current().GetPhaseEstimate(); estimate != nil {
 		send(estimateDesc, estimate.AsDuration().Seconds())
 	}
@@ -66,7 +66,7 @@ func (c healthCollector) Collect(ch chan<- prometheus.Metric) {
 func (c healthCollector) collectCertificates(send sendGauge) {
 	if own := c.own(); own != nil { // without an ID, which would start a series at each renewal
 		send(remainingDesc, time.Until(own.NotAfter()).Seconds(), checkup.KindServer, "")
-		send(ratioDesc, gauge.RemainingRatio(own.Leaf()), checkup.KindServer, "")
+		send(ratioDesc, process.RemainingRatio(own.Leaf()), checkup.KindServer, "")
 	}
 	var chain, roots []*x509.Certificate
 	if i := c.authority.InUse(); i != nil {

@@ -2,7 +2,7 @@ package server
 
 import (
 	"github.com/chancery-project/chancery/internal/adminsocket"
-	"github.com/chancery-project/chancery/internal/capacity"
+	"github.com/chancery-project/chancery/internal/limits/capacity"
 	"github.com/chancery-project/chancery/internal/server/machines/registrations"
 )
 

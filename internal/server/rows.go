@@ -3,7 +3,7 @@ package server
 import (
 	"context"
 
-	"github.com/chancery-project/chancery/internal/capacity"
+	"github.com/chancery-project/chancery/internal/limits/capacity"
 	"github.com/chancery-project/chancery/internal/machine/rows"
 )
 

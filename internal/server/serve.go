@@ -6,8 +6,8 @@ import (
 	"os"
 	"runtime"
 
-	"github.com/chancery-project/chancery/internal/memlimit"
 	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/process/memlimit"
 )
 
 // Serve runs a server as the main job of this process, until ctx is canceled.

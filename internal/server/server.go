@@ -26,7 +26,7 @@ import (
 	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/internal/adminsocket"
-	"github.com/chancery-project/chancery/internal/capacity"
+	"github.com/chancery-project/chancery/internal/limits/capacity"
 	"github.com/chancery-project/chancery/internal/machine/rows"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/server/admin"

@@ -80,8 +80,8 @@ var shared = []string{
 	"internal/wasm/closer", "internal/wasm",
 	"internal/backoff", "internal/feed", "internal/kube", "internal/notify", "internal/pki", "internal/re2", "internal/strictjson",
 	"internal/limits", "internal/sys", "internal/text", "internal/xds", "internal/yamldoc", "internal/api/delivery",
-	"internal/auditline", "internal/capacity", "internal/wasm/httpguard", "internal/infile", "internal/mesh",
-	"internal/keyed", "internal/podwatch", "internal/serials",
+	"internal/auditline", "internal/limits/capacity", "internal/wasm/httpguard", "internal/infile", "internal/mesh",
+	"internal/keyed", "internal/kube/podwatch", "internal/pki/serials",
 }
 
 func layerOf(dir string) string {
@@ -119,7 +119,7 @@ func usesKubernetes(dir string) bool {
 		"cmd/chancery/server/policies/kube", "csr/kube", "csr/signers/kube", "internal/kube",
 		"internal/server/bootstrap", "internal/server/policies", "policy/istio/kube", "trust/kube",
 		"trust/naming/kube", "trust/publish/kube",
-		"internal/server/events", "internal/podwatch", "internal/mesh/registry", "internal/mesh/inject", "internal/server/webhook",
+		"internal/server/events", "internal/kube/podwatch", "internal/mesh/registry", "internal/mesh/inject", "internal/server/webhook",
 		"internal/server/admin/kubeauth", "internal/admin/kube", "internal/admin/preflight",
 	}, dir)
 }

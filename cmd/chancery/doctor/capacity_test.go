@@ -9,7 +9,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"github.com/chancery-project/chancery/ca/checkup"
-	"github.com/chancery-project/chancery/internal/capacity"
+	"github.com/chancery-project/chancery/internal/limits/capacity"
 )
 
 func TestAgentLimitsAreReadFromItsMetrics(t *testing.T) {

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/podwatch"
+	"github.com/chancery-project/chancery/internal/kube/podwatch"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/policy"
 	namingkube "github.com/chancery-project/chancery/trust/naming/kube"

@@ -12,8 +12,8 @@ import (
 
 	discoveryv1 "k8s.io/api/discovery/v1"
 
+	"github.com/chancery-project/chancery/internal/kube/podwatch"
 	"github.com/chancery-project/chancery/internal/mesh"
-	"github.com/chancery-project/chancery/internal/podwatch"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/trust/naming"
 )

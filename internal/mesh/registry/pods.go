@@ -7,7 +7,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/chancery-project/chancery/internal/podwatch"
+	"github.com/chancery-project/chancery/internal/kube/podwatch"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/trust/naming"
 	namingkube "github.com/chancery-project/chancery/trust/naming/kube"

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/chancery-project/chancery/internal/capacity"
+	"github.com/chancery-project/chancery/internal/limits/capacity"
 	"github.com/chancery-project/chancery/internal/mesh/registry"
 )
 

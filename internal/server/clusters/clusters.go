@@ -13,7 +13,7 @@ import (
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/csr/kube"
 	api "github.com/chancery-project/chancery/internal/kube"
-	"github.com/chancery-project/chancery/internal/podwatch"
+	"github.com/chancery-project/chancery/internal/kube/podwatch"
 )
 
 // Cluster tracks a cluster's readiness. One that has never been ready keeps the server unready, so that a bad rollout

@@ -3,7 +3,7 @@ package logs
 import (
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/chancery-project/chancery/internal/gauge"
+	"github.com/chancery-project/chancery/internal/process"
 )
 
 var (
@@ -40,7 +40,7 @@ func (c diskCollector) Collect(ch chan<- prometheus.Metric) {
 		}
 		for desc, value := range map[*prometheus.Desc]float64{
 			sizeDesc: float64(m.Size), availableDesc: float64(m.Available), inodesDesc: inodes,
-			fullDesc: gauge.Truth(m.full),
+			fullDesc: process.Truth(m.full),
 		} {
 			ch <- prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, value, d.dir)
 		}

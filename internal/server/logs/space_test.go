@@ -13,7 +13,7 @@ import (
 	"github.com/chancery-project/chancery/ca/durable/durabletest"
 	"github.com/chancery-project/chancery/ca/issuelog/issuelogtest"
 	"github.com/chancery-project/chancery/ca/issuelog/verify"
-	"github.com/chancery-project/chancery/internal/capacity"
+	"github.com/chancery-project/chancery/internal/limits/capacity"
 	"github.com/chancery-project/chancery/internal/sys"
 	"github.com/chancery-project/chancery/test/process"
 )

@@ -5,7 +5,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/chancery-project/chancery/internal/capacity"
+	"github.com/chancery-project/chancery/internal/limits/capacity"
 	"github.com/chancery-project/chancery/internal/mesh/registry"
 )
 

@@ -14,9 +14,9 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/internal/capacity"
 	api "github.com/chancery-project/chancery/internal/kube"
-	"github.com/chancery-project/chancery/internal/podwatch"
+	"github.com/chancery-project/chancery/internal/kube/podwatch"
+	"github.com/chancery-project/chancery/internal/limits/capacity"
 	"github.com/chancery-project/chancery/internal/policy/frontend"
 	"github.com/chancery-project/chancery/internal/server/admin/access"
 	"github.com/chancery-project/chancery/policy"

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/podwatch"
+	"github.com/chancery-project/chancery/internal/kube/podwatch"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/workloads"

@@ -13,8 +13,8 @@ import (
 
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/csr/agents"
-	"github.com/chancery-project/chancery/internal/capacity"
-	"github.com/chancery-project/chancery/internal/podwatch"
+	"github.com/chancery-project/chancery/internal/kube/podwatch"
+	"github.com/chancery-project/chancery/internal/limits/capacity"
 	"github.com/chancery-project/chancery/internal/policy/frontend"
 	"github.com/chancery-project/chancery/internal/policy/linkerd"
 	"github.com/chancery-project/chancery/internal/server/admin/access"

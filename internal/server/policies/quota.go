@@ -10,7 +10,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/chancery-project/chancery/internal/capacity"
+	"github.com/chancery-project/chancery/internal/limits/capacity"
 	"github.com/chancery-project/chancery/internal/policy/linkerd"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/attach"

@@ -1,7 +1,7 @@
 package kube
 
 import (
-	"github.com/chancery-project/chancery/internal/podwatch"
+	"github.com/chancery-project/chancery/internal/kube/podwatch"
 	"github.com/chancery-project/chancery/trust/naming"
 )
 

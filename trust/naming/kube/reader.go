@@ -17,7 +17,7 @@ import (
 
 	"github.com/chancery-project/chancery/internal/backoff"
 	"github.com/chancery-project/chancery/internal/kube"
-	"github.com/chancery-project/chancery/internal/podwatch"
+	"github.com/chancery-project/chancery/internal/kube/podwatch"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust/naming"
 )

@@ -11,7 +11,7 @@ import (
 
 // Findings and alerts send their readers to the table in docs/sizing.md.
 func TestEveryLimitIsDocumented(t *testing.T) {
-	page, err := os.ReadFile("../../docs/sizing.md")
+	page, err := os.ReadFile("../../../docs/sizing.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -22,7 +22,7 @@ func TestEveryLimitIsDocumented(t *testing.T) {
 	}
 	declaration, declared := regexp.MustCompile(`(?:capacity\.Declare\([\w.]+, |\tdeclare\()"(\w+)"`), map[string]bool{}
 	for _, dir := range []string{"ca", "csr", "internal", "policy", "rotate", "sds", "trust"} {
-		err := filepath.WalkDir("../../"+dir, func(path string, _ fs.DirEntry, err error) error {
+		err := filepath.WalkDir("../../../"+dir, func(path string, _ fs.DirEntry, err error) error {
 			if err != nil || !strings.HasSuffix(path, ".go") || strings.HasSuffix(path, "_test.go") {
 				return err
 			}

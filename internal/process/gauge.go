@@ -1,5 +1,4 @@
-// Package gauge computes values that the metrics of servers and agents have in common.
-package gauge
+package process
 
 import (
 	"crypto/x509"

@@ -12,7 +12,6 @@ import (
 	"github.com/chancery-project/chancery/cmd/chancery/admin"
 	"github.com/chancery-project/chancery/cmd/chancery/dev"
 	adminclient "github.com/chancery-project/chancery/internal/admin/client"
-	"github.com/chancery-project/chancery/internal/adminsocket"
 	"github.com/chancery-project/chancery/internal/server"
 )
 
@@ -111,7 +110,7 @@ func findServer(cmd *cobra.Command, args []string) error {
 		}
 	case address != "": // the command needs a config, and the user does not mean the dev server
 		return nil
-	case slices.Contains(neverDev, name) || adminsocket.Probe(cmd.Context(), dev.DefaultAdmin()) != nil:
+	case slices.Contains(neverDev, name) || adminclient.Probe(cmd.Context(), dev.DefaultAdmin()) != nil:
 		return nil
 	default:
 		socket = dev.DefaultAdmin()

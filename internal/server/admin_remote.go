@@ -6,7 +6,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/adminsocket"
 	"github.com/chancery-project/chancery/internal/server/admin/access"
 	"github.com/chancery-project/chancery/internal/server/admin/remote"
 	"github.com/chancery-project/chancery/trust"
@@ -48,7 +47,7 @@ func (s *Server) openAccess() (err error) {
 	})
 	s.access.service, err = remote.NewService(remote.ServiceConfig{
 		SVIDs: svids, Profile: c.Profile, IssuerFor: s.authority.IssuerFor, Ledger: s.distributor.Consumers(),
-		Replica: c.stateStore.Replica(), Log: s.log, ActorOf: adminsocket.ActorOf,
+		Replica: c.stateStore.Replica(), Log: s.log, ActorOf: access.ActorOf,
 	})
 	return err
 }

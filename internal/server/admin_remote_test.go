@@ -27,7 +27,6 @@ import (
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/document"
 	adminclient "github.com/chancery-project/chancery/internal/admin/client"
-	"github.com/chancery-project/chancery/internal/adminsocket"
 	"github.com/chancery-project/chancery/internal/api/accessv1"
 	"github.com/chancery-project/chancery/internal/server/admin/access"
 	"github.com/chancery-project/chancery/internal/server/admin/remote"
@@ -153,7 +152,7 @@ func callEmpty(ctx context.Context, conn *grpc.ClientConn, method string) error 
 func TestD14EveryRPCForEveryRole(t *testing.T) {
 	s := startRemote(t, "jwt: {}\n")
 	var methods []string
-	for service, info := range adminsocket.NewServer(s.service()).GetServiceInfo() {
+	for service, info := range access.NewServer(s.service()).GetServiceInfo() {
 		for _, m := range info.Methods {
 			methods = append(methods, "/"+service+"/"+m.Name)
 		}
@@ -373,7 +372,7 @@ func TestClientVerifiesTheServer(t *testing.T) {
 		t.Fatalf("got %d connections and %v", len(all), err)
 	}
 	all[0].Close()
-	err = adminsocket.WithConn(ctx, "tls://"+s.listener.Addr().String(), time.Minute,
+	err = adminclient.WithConn(ctx, "tls://"+s.listener.Addr().String(), time.Minute,
 		func(ctx context.Context, conn *grpc.ClientConn) error { _, err := whoAmI(ctx, conn); return err })
 	if err == nil || !strings.Contains(err.Error(), "adminListen") {
 		t.Errorf("with the main listener: %v", err)

@@ -18,8 +18,8 @@ import (
 	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/store"
-	"github.com/chancery-project/chancery/internal/adminsocket"
 	serveradmin "github.com/chancery-project/chancery/internal/server/admin"
+	"github.com/chancery-project/chancery/internal/server/admin/access"
 	"github.com/chancery-project/chancery/sds/socket"
 )
 
@@ -70,11 +70,11 @@ func TestD14AdminSocket(t *testing.T) {
 
 	ctx, stop := context.WithCancel(t.Context())
 	ended := make(chan error, 1)
-	l, err := adminsocket.Listen(s.AdminSocket())
+	l, err := access.Listen(s.AdminSocket())
 	if err != nil {
 		t.Fatal(err)
 	}
-	go func() { ended <- adminsocket.Serve(ctx, l, admin) }()
+	go func() { ended <- access.Serve(ctx, l, admin) }()
 	if info, err := os.Stat(s.AdminSocket()); err != nil || info.Mode().Perm() != 0o600 {
 		t.Errorf("the socket has mode %v (%v), want 0600", info.Mode(), err)
 	}

@@ -1,7 +1,7 @@
 package server
 
 import (
-	"github.com/chancery-project/chancery/internal/adminsocket"
+	"github.com/chancery-project/chancery/internal/server/admin/access"
 	"github.com/chancery-project/chancery/internal/server/following"
 )
 
@@ -9,6 +9,6 @@ import (
 func (s *Server) openFollowing() {
 	s.following = following.New(following.Env{
 		Authority: s.authority, Agents: s.distributor.Agents(), CheckFormat: s.board.CheckFormat, Log: s.log,
-		ActorOf: adminsocket.ActorOf, Note: s.notes.Note, Logger: s.logger,
+		ActorOf: access.ActorOf, Note: s.notes.Note, Logger: s.logger,
 	})
 }

@@ -1,7 +1,7 @@
 package server
 
 import (
-	"github.com/chancery-project/chancery/internal/adminsocket"
+	"github.com/chancery-project/chancery/internal/server/admin/access"
 	"github.com/chancery-project/chancery/internal/server/jwtkeys"
 )
 
@@ -10,6 +10,6 @@ func (s *Server) openJWT() {
 	s.jwt = s.settings.jwt.Open(jwtkeys.Env{
 		Authority: s.authority, Agents: s.distributor.Agents(), Replicas: s.board, Sealer: s.sealer,
 		BundleSigner: s.distributor.BundleSigner, Readers: s.settings.federation.Readers(),
-		Log: s.log, ActorOf: adminsocket.ActorOf, Note: s.notes.Note, Logger: s.logger, Metrics: s.registry,
+		Log: s.log, ActorOf: access.ActorOf, Note: s.notes.Note, Logger: s.logger, Metrics: s.registry,
 	})
 }

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strconv"
 
-	"github.com/chancery-project/chancery/internal/adminsocket"
+	"github.com/chancery-project/chancery/internal/server/admin/access"
 	"github.com/chancery-project/chancery/internal/server/machines"
 )
 
@@ -18,7 +18,7 @@ func (s *Server) openMachines() (err error) {
 		Replica: s.authority.Hold, Rows: s.rows, Board: s.board, Profile: s.settings.profile,
 		Address: func() string { return outsideAddress(s.listener.Addr().(*net.TCPAddr), c.ServerNames) },
 		Revoked: func(id string) bool { return s.distributor.Revoked().Identity(id) },
-		Log:     s.log, ActorOf: adminsocket.ActorOf, Note: s.notes.Note, Logger: s.logger, Metrics: s.registry,
+		Log:     s.log, ActorOf: access.ActorOf, Note: s.notes.Note, Logger: s.logger, Metrics: s.registry,
 	})
 	return err
 }

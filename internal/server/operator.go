@@ -9,11 +9,11 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/internal/adminsocket"
 	"github.com/chancery-project/chancery/internal/api/jwtv1"
 	"github.com/chancery-project/chancery/internal/api/operatorv1"
 	"github.com/chancery-project/chancery/internal/api/spirev1"
 	"github.com/chancery-project/chancery/internal/server/admin"
+	"github.com/chancery-project/chancery/internal/server/admin/access"
 	"github.com/chancery-project/chancery/internal/server/admin/operator"
 )
 
@@ -36,7 +36,7 @@ func (s *Settings) SetDoctor(d Doctor) { s.doctor = d }
 func (s *Server) withOperator(service admin.Service) admin.Service {
 	c := s.settings
 	service.More[&operatorv1.Operator_ServiceDesc] = operator.New(operator.Config{
-		ActorOf: adminsocket.ActorOf, Note: s.notes.Note, Admin: service, Describe: s.describe,
+		ActorOf: access.ActorOf, Note: s.notes.Note, Admin: service, Describe: s.describe,
 		Diagnose:   func(ctx context.Context) (*operatorv1.Diagnosis, error) { return s.diagnose(ctx, service) },
 		SealingKey: c.State.SealingKey, AuditLog: c.AuditLog, LogDir: c.IssuanceLog, LogKey: s.logKey(),
 	})

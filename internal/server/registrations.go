@@ -1,8 +1,8 @@
 package server
 
 import (
-	"github.com/chancery-project/chancery/internal/adminsocket"
 	"github.com/chancery-project/chancery/internal/limits/capacity"
+	"github.com/chancery-project/chancery/internal/server/admin/access"
 	"github.com/chancery-project/chancery/internal/server/machines/registrations"
 )
 
@@ -10,7 +10,7 @@ import (
 func (s *Server) openRegistrations() *registrations.Registry {
 	s.registrations = registrations.New(registrations.Config{
 		Rows: s.rows, Domain: s.authority.Domain(), Profile: s.settings.profile, Log: s.log,
-		ActorOf: adminsocket.ActorOf, Note: s.notes.Note,
+		ActorOf: access.ActorOf, Note: s.notes.Note,
 	})
 	capacity.Declare(s.registry, "registrations_per_target", s.registrations.Usage)
 	return s.registrations

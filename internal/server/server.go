@@ -25,11 +25,11 @@ import (
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/csr"
-	"github.com/chancery-project/chancery/internal/adminsocket"
 	"github.com/chancery-project/chancery/internal/limits/capacity"
 	"github.com/chancery-project/chancery/internal/machine/rows"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/server/admin"
+	"github.com/chancery-project/chancery/internal/server/admin/access"
 	"github.com/chancery-project/chancery/internal/server/admin/inspection"
 	"github.com/chancery-project/chancery/internal/server/admin/remote"
 	"github.com/chancery-project/chancery/internal/server/clusters"
@@ -81,7 +81,7 @@ type Server struct {
 	naming      *naming.Controller     // nil if not configured
 	policies    *policies.Controller   // nil if not configured
 	events      []*events.Recorder
-	notes       *adminsocket.Notes
+	notes       *access.Notes
 	parent      *Renewer // nil without one
 	clusters    []*clusters.Cluster
 	signer      *signing.Signer       // signs Kubernetes requests; may be nil
@@ -137,7 +137,7 @@ func Open(ctx context.Context, settings *Settings, logger *slog.Logger) (_ *Serv
 		return nil, settings.configError(err)
 	}
 	s.replicas = admin.OpenReplicas(admin.ReplicasConfig{
-		Place: settings.stateStore, Authority: s.authority, Board: s.board, Log: s.log, ActorOf: adminsocket.ActorOf,
+		Place: settings.stateStore, Authority: s.authority, Board: s.board, Log: s.log, ActorOf: access.ActorOf,
 		Metrics: s.registry,
 	})
 	s.sampler = newSampler(s.registry, logger)
@@ -195,7 +195,7 @@ func (s *Server) openDistribution(clusterNames []string) {
 	s.distributor = distribution.Open(distribution.Config{
 		Domain: c.domain, Authority: s.authority, Sealer: s.sealer, Issuance: s.issuance, Board: s.board,
 		Log: s.log, Clusters: clusterNames,
-		ActorOf: adminsocket.ActorOf, Naming: s.naming.Source(), Policies: s.policies.Follow(), Own: s.ownSerial,
+		ActorOf: access.ActorOf, Naming: s.naming.Source(), Policies: s.policies.Follow(), Own: s.ownSerial,
 		Leaf: s.ownLeaf, Profile: c.profile, Logger: s.logger, Metrics: s.registry,
 		ConsumersFile: filepath.Join(c.State.Dir, "consumers.sealed"),
 		Mesh:          s.mesh.Resources(),
@@ -215,11 +215,11 @@ func (s *Server) openDistribution(clusterNames []string) {
 
 // openNaming opens naming, policies and the mesh. It precedes the distributor, which sends their data to agents.
 func (s *Server) openNaming() (err error) {
-	s.notes = adminsocket.NewNotes(s.log)
+	s.notes = access.NewNotes(s.log)
 	pods := clusters.PodWatches(s.clusters)
 	s.naming, err = s.settings.naming.Open(naming.Env{
 		Document: s.authority.Document, Domain: s.settings.domain, Aliases: s.settings.aliases,
-		ActorOf: adminsocket.ActorOf, Note: s.notes.Note, Logger: s.logger, Metrics: s.registry, PodWatch: pods,
+		ActorOf: access.ActorOf, Note: s.notes.Note, Logger: s.logger, Metrics: s.registry, PodWatch: pods,
 	})
 	if err != nil {
 		return err
@@ -232,7 +232,7 @@ func (s *Server) openNaming() (err error) {
 	s.policies, err = c.policies.Open(policies.Env{
 		Linkerd: mesh, Proxies: proxies, MeshFiles: c.mesh.FileSources(), PodWatch: pods,
 		Document: s.authority.Document, Domain: c.domain, Aliases: c.aliases, Foreign: c.federation.Domains(),
-		ActorOf: adminsocket.ActorOf, Note: s.notes.Note,
+		ActorOf: access.ActorOf, Note: s.notes.Note,
 		Pods: s.naming.Pods, KeysFile: c.PolicyKeys(), GoodFile: c.PolicyObjects(), Drives: s.authority.Drives,
 		Own: s.own, Logger: s.logger, Metrics: s.registry,
 	})
@@ -241,7 +241,7 @@ func (s *Server) openNaming() (err error) {
 	}
 	s.mesh, err = c.mesh.Open(servermesh.Env{
 		GoodFile: c.meshObjects(), PolicyFiles: c.policies.Files(), PodWatch: pods,
-		Naming: s.naming, Policies: s.policies.Attacher(), ActorOf: adminsocket.ActorOf, Logger: s.logger,
+		Naming: s.naming, Policies: s.policies.Attacher(), ActorOf: access.ActorOf, Logger: s.logger,
 		Metrics:      s.registry,
 		TrustDomains: func() []string { return policies.LocalDomains(s.authority.Document(), c.domain, c.aliases) },
 		Webhook: webhook.Env{
@@ -274,7 +274,7 @@ func (s *Server) openRotation(byName map[string]csr.ClusterConfig) {
 		Metrics: s.registry, ReissueTime: s.distributor.ReissueTime, CheckFormat: s.board.CheckFormat,
 	})
 	s.rotations = admin.OpenRotations(admin.RotationsConfig{
-		Manager: s.rotation, ActorOf: adminsocket.ActorOf, Note: s.notes.Note,
+		Manager: s.rotation, ActorOf: access.ActorOf, Note: s.notes.Note,
 	})
 }
 
@@ -286,7 +286,7 @@ func (s *Server) openFederation() (err error) {
 	s.federation, err = serverfederation.Open(serverfederation.Config{
 		Wrap: s.jwt.WithDiscovery, Followed: s.following.Fetches,
 		Place: c.federation, Domain: c.domain, Aliases: c.aliases, Authority: s.authority, Log: s.log, Own: s.own,
-		ActorOf: adminsocket.ActorOf, Note: s.notes.Note, Notes: s.board.All, Logger: s.logger, Metrics: s.registry,
+		ActorOf: access.ActorOf, Note: s.notes.Note, Notes: s.board.All, Logger: s.logger, Metrics: s.registry,
 	})
 	if err == nil {
 		s.distributor.Agents().OnUnknown(s.federation.Unknown)
@@ -460,7 +460,7 @@ func (s *Server) Listen() (listen, metrics net.Addr, err error) {
 	if s.metrics, err = process.Listen("metrics", s.settings.Metrics); err != nil {
 		return nil, nil, s.settings.configError(err)
 	}
-	if s.admin, err = adminsocket.Listen(s.settings.AdminSocket()); err != nil {
+	if s.admin, err = access.Listen(s.settings.AdminSocket()); err != nil {
 		return nil, nil, err
 	}
 	if s.access.listener, err = remote.Listen(s.settings.remote); err != nil {
@@ -525,7 +525,7 @@ func (s *Server) Run(stopCtx context.Context, started func()) error {
 	}
 	g.Go(func() error { return process.HTTP{Metrics: s.registry, Ready: s.readyToServe}.Run(ctx, s.metrics) })
 	service := s.service() // one for both listeners, so that they share its limits
-	g.Go(func() error { return adminsocket.Serve(ctx, s.admin, service, s.access.guard.Options()...) })
+	g.Go(func() error { return access.Serve(ctx, s.admin, service, s.access.guard.Options()...) })
 	g.Go(func() error { return s.access.listener.Serve(ctx, service, s.access.guard, s.adminCertificate) })
 	g.Go(func() error { return ReopenAuditLog(ctx, s.log, s.logger) })
 	go RetryAuditLog(ctx, s.log, s.logger) // not waited for: a write to a hung disk never returns

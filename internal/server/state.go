@@ -12,7 +12,7 @@ import (
 	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/store"
-	"github.com/chancery-project/chancery/internal/adminsocket"
+	adminclient "github.com/chancery-project/chancery/internal/admin/client"
 	"github.com/chancery-project/chancery/internal/server/logs"
 )
 
@@ -34,13 +34,13 @@ func (s *Settings) EitherWay(
 func (s *Settings) eitherWay(ctx context.Context, timeout time.Duration,
 	direct func() error, ask func(context.Context, chanceryv1.AdminClient) error,
 ) error {
-	if err := adminsocket.Probe(ctx, s.AdminSocket()); errors.Is(err, adminsocket.ErrDown) || err != nil &&
+	if err := adminclient.Probe(ctx, s.AdminSocket()); errors.Is(err, adminclient.ErrDown) || err != nil &&
 		!s.stateStore.Shared() {
 		if err := direct(); !errors.Is(err, store.ErrLocked) {
 			return err
 		}
 	}
-	return adminsocket.With(ctx, s.AdminSocket(), timeout, ask)
+	return adminclient.With(ctx, s.AdminSocket(), timeout, ask)
 }
 
 // Listed returns the public keys of the issuance logs that the authority document lists.

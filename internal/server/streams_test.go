@@ -18,7 +18,6 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/internal/adminsocket"
 	_ "github.com/chancery-project/chancery/internal/agent" // for the descriptors of its services
 	_ "github.com/chancery-project/chancery/internal/agent/csi"
 	"github.com/chancery-project/chancery/internal/api/operatorv1"
@@ -103,7 +102,7 @@ func TestD14OpenAdminStreamsEnd(t *testing.T) {
 		"is revoked": s.valid(victor), "expired": s.svid(alice, time.Now().Add(2*time.Second)),
 	} {
 		conn := s.dial(cert)
-		for service, info := range adminsocket.NewServer(s.service()).GetServiceInfo() {
+		for service, info := range access.NewServer(s.service()).GetServiceInfo() {
 			for _, m := range info.Methods {
 				if name := service + "." + m.Name; streams[name] == "access.Guard" {
 					desc := &grpc.StreamDesc{ClientStreams: true, ServerStreams: true} // the request is never sent
@@ -148,7 +147,7 @@ func TestViewerCannotFillTheAuditLog(t *testing.T) {
 		must(0, plan(&chanceryv1.Predicate{SpiffeId: fmt.Sprint("spiffe://cluster.local/a", i)}))
 	}
 	callAll := func() int {
-		for service, info := range adminsocket.NewServer(s.service()).GetServiceInfo() {
+		for service, info := range access.NewServer(s.service()).GetServiceInfo() {
 			for _, m := range info.Methods {
 				if role, _ := access.RoleFor("/" + service + "/" + m.Name); role == access.Viewer {
 					_ = callEmpty(t.Context(), conn, "/"+service+"/"+m.Name)

@@ -7,7 +7,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/internal/adminsocket"
+	adminclient "github.com/chancery-project/chancery/internal/admin/client"
 	"github.com/chancery-project/chancery/internal/api/operatorv1"
 )
 
@@ -37,14 +37,14 @@ func (t Target) eitherWay(ctx context.Context, timeout time.Duration,
 	direct func() error, ask func(context.Context, chanceryv1.AdminClient) error,
 ) error {
 	if t.Address != "" {
-		return adminsocket.With(ctx, t.Address, timeout, ask)
+		return adminclient.With(ctx, t.Address, timeout, ask)
 	}
 	return t.Settings.eitherWay(ctx, timeout, direct, ask)
 }
 
 // Operator calls f with a client for the server at the target's address.
 func (t Target) Operator(ctx context.Context, f func(context.Context, operatorv1.OperatorClient) error) error {
-	return adminsocket.WithConn(ctx, t.Address, adminTimeout, func(ctx context.Context, conn *grpc.ClientConn) error {
+	return adminclient.WithConn(ctx, t.Address, adminTimeout, func(ctx context.Context, conn *grpc.ClientConn) error {
 		return f(ctx, operatorv1.NewOperatorClient(conn))
 	})
 }

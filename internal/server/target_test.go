@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/internal/adminsocket"
+	"github.com/chancery-project/chancery/internal/server/admin/access"
 )
 
 // deadlineAdmin answers a request for an issuer with the time that its caller allows.
@@ -24,11 +24,11 @@ func (deadlineAdmin) RequestIssuer(
 
 func TestIssuerRequestOutwaitsACloudKMS(t *testing.T) {
 	socket := filepath.Join(t.TempDir(), "s")
-	l, err := adminsocket.Listen(socket)
+	l, err := access.Listen(socket)
 	if err != nil {
 		t.Fatal(err)
 	}
-	go adminsocket.Serve(t.Context(), l, deadlineAdmin{})
+	go access.Serve(t.Context(), l, deadlineAdmin{})
 	answer, err := RequestIssuer(t.Context(), Target{Address: socket}, false)
 	if allowed, _ := time.ParseDuration(string(answer)); err != nil || allowed <= 6*time.Minute {
 		t.Errorf("the call may take %s: %v", answer, err)

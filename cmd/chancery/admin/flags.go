@@ -16,7 +16,6 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	adminclient "github.com/chancery-project/chancery/internal/admin/client"
-	"github.com/chancery-project/chancery/internal/adminsocket"
 	"github.com/chancery-project/chancery/internal/server"
 )
 
@@ -102,7 +101,7 @@ func (f *Flags) CallConn(ctx context.Context, timeout time.Duration,
 	if err != nil {
 		return err
 	}
-	return adminsocket.WithConn(ctx, address, timeout, do)
+	return adminclient.WithConn(ctx, address, timeout, do)
 }
 
 // Path returns the server's admin address: the path of its socket, or a remote address.
@@ -116,7 +115,7 @@ func (f *Flags) Path(ctx context.Context) (string, error) {
 			return "", err
 		}
 		return s.AdminSocket(), nil
-	case f.Dev != "" && adminsocket.Probe(ctx, f.Dev) == nil:
+	case f.Dev != "" && adminclient.Probe(ctx, f.Dev) == nil:
 		if f.cmd != nil { // a flag was given with an empty value; otherwise the root command has filled in Socket
 			fmt.Fprintf(f.cmd.ErrOrStderr(), "Using the dev server in %s.\n", filepath.Dir(f.Dev))
 			f.Socket = f.Dev

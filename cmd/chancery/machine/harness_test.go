@@ -23,7 +23,7 @@ import (
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/cmd/chancery/join"
 	"github.com/chancery-project/chancery/csr/client"
-	"github.com/chancery-project/chancery/internal/adminsocket"
+	adminclient "github.com/chancery-project/chancery/internal/admin/client"
 	"github.com/chancery-project/chancery/internal/machine/enroll"
 	"github.com/chancery-project/chancery/internal/pki/pkitest"
 	"github.com/chancery-project/chancery/internal/server"
@@ -118,7 +118,7 @@ func (s *testServer) run(line string) string {
 
 func (s *testServer) admin(f func(context.Context, chanceryv1.AdminClient) error) {
 	s.t.Helper()
-	check(s.t, adminsocket.With(s.t.Context(), s.settings.AdminSocket(), time.Minute, f))
+	check(s.t, adminclient.With(s.t.Context(), s.settings.AdminSocket(), time.Minute, f))
 }
 
 func (s *testServer) machines() (all []enrolled) {

@@ -20,7 +20,6 @@ import (
 	"github.com/chancery-project/chancery/cmd/chancery/admin"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	adminclient "github.com/chancery-project/chancery/internal/admin/client"
-	"github.com/chancery-project/chancery/internal/adminsocket"
 	"github.com/chancery-project/chancery/internal/api/operatorv1"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/server/distribution"
@@ -92,7 +91,7 @@ func send(
 	if err != nil {
 		return nil, err
 	}
-	err = adminsocket.WithConn(ctx, address, timeout, func(ctx context.Context, conn *grpc.ClientConn) (err error) {
+	err = adminclient.WithConn(ctx, address, timeout, func(ctx context.Context, conn *grpc.ClientConn) (err error) {
 		if req.GetDryRun() && adminclient.IsRemote(address) {
 			resp, err = operatorv1.NewOperatorClient(conn).PlanRevocation(ctx, req)
 		} else {

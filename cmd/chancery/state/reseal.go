@@ -12,7 +12,7 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/cmd/chancery/admin"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	"github.com/chancery-project/chancery/internal/adminsocket"
+	adminclient "github.com/chancery-project/chancery/internal/admin/client"
 	"github.com/chancery-project/chancery/internal/process"
 )
 
@@ -34,7 +34,7 @@ func resealCommand() *cobra.Command {
 				resp, err = chanceryv1.NewSealingClient(conn).ResealState(ctx, new(chanceryv1.ResealStateRequest))
 				return err
 			}
-			if err := adminsocket.WithConn(cmd.Context(), socket, time.Minute, reseal); err != nil {
+			if err := adminclient.WithConn(cmd.Context(), socket, time.Minute, reseal); err != nil {
 				return fmt.Errorf("state reseal: %w", err)
 			}
 			return printResealed(cmd.OutOrStdout(), format, resp.GetRemainingKeys())

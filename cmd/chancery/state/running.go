@@ -12,16 +12,16 @@ import (
 	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/replica"
-	"github.com/chancery-project/chancery/internal/adminsocket"
+	adminclient "github.com/chancery-project/chancery/internal/admin/client"
 	"github.com/chancery-project/chancery/internal/process"
 )
 
 // askServer fails if a local server is running.
 func (r *restoring) askServer(ctx context.Context) error {
 	socket := r.settings.AdminSocket()
-	if err := adminsocket.Probe(ctx, socket); err == nil {
+	if err := adminclient.Probe(ctx, socket); err == nil {
 		return fmt.Errorf("a server is running on %s: stop it and all others that use this store", socket)
-	} else if !errors.Is(err, adminsocket.ErrDown) {
+	} else if !errors.Is(err, adminclient.ErrDown) {
 		return fmt.Errorf("cannot determine whether a local server is running: %w", err)
 	}
 	return nil

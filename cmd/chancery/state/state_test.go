@@ -20,8 +20,8 @@ import (
 	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/ca/store/postgres/pgtest"
-	"github.com/chancery-project/chancery/internal/adminsocket"
 	"github.com/chancery-project/chancery/internal/server"
+	"github.com/chancery-project/chancery/internal/server/admin/access"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -458,7 +458,7 @@ func TestImportIntoASharedStoreThatIsInUse(t *testing.T) {
 	stopped := sure
 	stopped.stopped = []string{"ca-1"}
 
-	l, err := adminsocket.Listen(s.AdminSocket())
+	l, err := access.Listen(s.AdminSocket())
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -13,7 +13,6 @@ import (
 	"github.com/chancery-project/chancery/ca/checkup"
 	adminclient "github.com/chancery-project/chancery/internal/admin/client"
 	adminstatus "github.com/chancery-project/chancery/internal/admin/status"
-	"github.com/chancery-project/chancery/internal/adminsocket"
 )
 
 // askTimeout bounds a call to a server.
@@ -22,7 +21,7 @@ const askTimeout = 10 * time.Second
 // Errors returned by Ask.
 var (
 	// ErrDown means that nothing is listening on the socket.
-	ErrDown = adminsocket.ErrDown
+	ErrDown = adminclient.ErrDown
 	// ErrSilent means that the server is listening but did not respond in time.
 	ErrSilent = errors.New("the server did not respond")
 )
@@ -51,7 +50,7 @@ func probe(ctx context.Context, address string) error {
 	if adminclient.IsRemote(address) {
 		return nil
 	}
-	if err := adminsocket.Probe(ctx, address); err != nil {
+	if err := adminclient.Probe(ctx, address); err != nil {
 		return queryError(address, err)
 	}
 	return nil

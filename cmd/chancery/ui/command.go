@@ -14,8 +14,8 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/cmd/chancery/admin"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	adminclient "github.com/chancery-project/chancery/internal/admin/client"
 	"github.com/chancery-project/chancery/internal/admin/console"
-	"github.com/chancery-project/chancery/internal/adminsocket"
 )
 
 // checkTimeout bounds the first call to the server.
@@ -59,7 +59,7 @@ func (f *flags) run(ctx context.Context, stdout, stderr io.Writer) error {
 		return err
 	}
 	// A wrong address or missing credentials are better reported here than in a browser.
-	err = adminsocket.With(ctx, address, checkTimeout, func(ctx context.Context, c chanceryv1.AdminClient) error {
+	err = adminclient.With(ctx, address, checkTimeout, func(ctx context.Context, c chanceryv1.AdminClient) error {
 		_, err := c.GetStatus(ctx, new(chanceryv1.GetStatusRequest))
 		return err
 	})

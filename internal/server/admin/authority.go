@@ -12,7 +12,6 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/authority"
-	"github.com/chancery-project/chancery/internal/adminsocket"
 	"github.com/chancery-project/chancery/internal/server/admin/access"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -44,7 +43,7 @@ func DescribeAuthority(d *authority.Document) (*chanceryv1.GetAuthoritiesRespons
 func (s Service) GetAuthorities(
 	ctx context.Context, _ *chanceryv1.GetAuthoritiesRequest,
 ) (*chanceryv1.GetAuthoritiesResponse, error) {
-	if err := access.Audited(ctx, adminsocket.ActorOf, s.Log, "authority show"); err != nil {
+	if err := access.Audited(ctx, access.ActorOf, s.Log, "authority show"); err != nil {
 		return nil, err
 	}
 	resp, err := DescribeAuthority(s.Authority.Document())
@@ -58,7 +57,7 @@ func (s Service) GetAuthorities(
 func (s Service) RequestIssuer(
 	ctx context.Context, r *chanceryv1.RequestIssuerRequest,
 ) (*chanceryv1.RequestIssuerResponse, error) {
-	actor, err := adminsocket.ActorOf(ctx)
+	actor, err := access.ActorOf(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -73,7 +72,7 @@ func (s Service) RequestIssuer(
 func (s Service) ImportIssuer(
 	ctx context.Context, r *chanceryv1.ImportIssuerRequest,
 ) (*chanceryv1.ImportIssuerResponse, error) {
-	actor, err := adminsocket.ActorOf(ctx)
+	actor, err := access.ActorOf(ctx)
 	if err != nil {
 		return nil, err
 	}

@@ -13,7 +13,6 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/store"
-	"github.com/chancery-project/chancery/internal/adminsocket"
 	"github.com/chancery-project/chancery/internal/machine/rows"
 	"github.com/chancery-project/chancery/internal/server/admin/access"
 )
@@ -74,7 +73,7 @@ func (e Exporter) warn(err error) {
 func (s Service) ExportState(
 	ctx context.Context, _ *chanceryv1.ExportStateRequest,
 ) (*chanceryv1.ExportStateResponse, error) {
-	if err := access.Audited(ctx, adminsocket.ActorOf, s.Log, "state export"); err != nil {
+	if err := access.Audited(ctx, access.ActorOf, s.Log, "state export"); err != nil {
 		return nil, err
 	}
 	data, err := s.Export(ctx)
@@ -88,7 +87,7 @@ func (s Service) ExportState(
 func (s Service) ResealState(
 	ctx context.Context, _ *chanceryv1.ResealStateRequest,
 ) (*chanceryv1.ResealStateResponse, error) {
-	if err := access.Audited(ctx, adminsocket.ActorOf, s.Log, "state reseal"); err != nil {
+	if err := access.Audited(ctx, access.ActorOf, s.Log, "state reseal"); err != nil {
 		return nil, err
 	}
 	remaining, err := s.Reseal(ctx)

@@ -22,7 +22,7 @@ import (
 	"github.com/chancery-project/chancery/ca/issuelog"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/csr"
-	"github.com/chancery-project/chancery/internal/adminsocket"
+	"github.com/chancery-project/chancery/internal/server/admin/access"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -46,7 +46,7 @@ type ReportConfig struct {
 	Own         func() *trust.Identity
 	Recent      *csr.Tally
 	Log         *audit.Log
-	Notes       *adminsocket.Notes
+	Notes       *access.Notes
 	AuditLog    string // file
 	Issuance    *issuelog.Log
 	IssuanceLog string                              // directory; empty if none
@@ -245,7 +245,7 @@ func optionalTime(t time.Time) *timestamppb.Timestamp {
 
 // GetStatus returns the server's health.
 func (s Service) GetStatus(ctx context.Context, _ *chanceryv1.GetStatusRequest) (*chanceryv1.GetStatusResponse, error) {
-	actor, err := adminsocket.ActorOf(ctx)
+	actor, err := access.ActorOf(ctx)
 	if err != nil {
 		return nil, err
 	}

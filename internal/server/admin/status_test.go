@@ -22,7 +22,7 @@ import (
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/csr"
-	"github.com/chancery-project/chancery/internal/adminsocket"
+	"github.com/chancery-project/chancery/internal/server/admin/access"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -63,7 +63,7 @@ func parts(t *testing.T) ReportConfig {
 		Domain: td, MaxTTL: p.MaxTTL(), Ready: func() error { return nil }, WasReady: func() bool { return true }, Authority: keeper, Own: func() *trust.Identity { return nil },
 		Health:  keys.NewHealth(keys.HealthConfig{Keys: func() []keys.Watched { return append(keeper.Keys(), gone) }, Logger: slog.New(slog.DiscardHandler), Metrics: prometheus.NewRegistry()}),
 		Signing: func() string { return "no right" }, Publishing: func() string { return "another manager" }, Naming: func() (string, bool) { return "pods cannot be read", true },
-		Recent: csr.NewTally(), Log: log, Notes: adminsocket.NewNotes(log), AuditLog: file, Issuance: issued, IssuanceLog: logDir,
+		Recent: csr.NewTally(), Log: log, Notes: access.NewNotes(log), AuditLog: file, Issuance: issued, IssuanceLog: logDir,
 	}
 }
 

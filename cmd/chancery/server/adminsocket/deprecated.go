@@ -10,41 +10,42 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/audit"
-	"github.com/chancery-project/chancery/internal/adminsocket"
+	adminclient "github.com/chancery-project/chancery/internal/admin/client"
+	"github.com/chancery-project/chancery/internal/server/admin/access"
 )
 
 // Deprecated: Notes is not supported API.
-type Notes = adminsocket.Notes
+type Notes = access.Notes
 
 // Deprecated: NewNotes is not supported API.
 func NewNotes(log *audit.Log) *Notes {
-	return adminsocket.NewNotes(log)
+	return access.NewNotes(log)
 }
 
 // Deprecated: Listen is not supported API.
 func Listen(path string) (net.Listener, error) {
-	return adminsocket.Listen(path)
+	return access.Listen(path)
 }
 
 // Deprecated: Serve is not supported API.
 func Serve(ctx context.Context, l net.Listener, admin chanceryv1.AdminServer) error {
-	return adminsocket.Serve(ctx, l, admin)
+	return access.Serve(ctx, l, admin)
 }
 
 // Deprecated: ActorOf is not supported API.
 func ActorOf(ctx context.Context) (string, error) {
-	return adminsocket.ActorOf(ctx)
+	return access.ActorOf(ctx)
 }
 
 // Deprecated: ErrDown is not supported API.
-var ErrDown = adminsocket.ErrDown
+var ErrDown = adminclient.ErrDown
 
 // Deprecated: Probe is not supported API.
 func Probe(ctx context.Context, path string) error {
-	return adminsocket.Probe(ctx, path)
+	return adminclient.Probe(ctx, path)
 }
 
 // Deprecated: With is not supported API.
 func With(ctx context.Context, path string, patience time.Duration, f func(context.Context, chanceryv1.AdminClient) error) error {
-	return adminsocket.With(ctx, path, patience, f)
+	return adminclient.With(ctx, path, patience, f)
 }

@@ -16,7 +16,6 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/csr/admission"
 	adminclient "github.com/chancery-project/chancery/internal/admin/client"
-	"github.com/chancery-project/chancery/internal/adminsocket"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/server/admin/access"
 	"github.com/chancery-project/chancery/trust"
@@ -77,7 +76,7 @@ func (l *Listener) Serve(
 		}
 		return nil, errors.New("no server certificate yet")
 	}
-	g := adminsocket.NewServer(admin, append(guard.Options(),
+	g := access.NewServer(admin, append(guard.Options(),
 		grpc.Creds(admission.LimitHandshakes(credentials.NewTLS(config), admission.HandshakeConfig{})),
 		grpc.ConnectionTimeout(10*time.Second), grpc.MaxHeaderListSize(16<<10), grpc.MaxConcurrentStreams(32),
 		grpc.KeepaliveParams(keepalive.ServerParameters{

@@ -5,12 +5,12 @@ import (
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/server/admin"
 	"github.com/chancery-project/chancery/internal/server/clusters"
-	"github.com/chancery-project/chancery/internal/server/federation"
+	serverfederation "github.com/chancery-project/chancery/internal/server/federation"
 	"github.com/chancery-project/chancery/internal/server/jwtkeys"
-	"github.com/chancery-project/chancery/internal/server/linkerd"
+	serverlinkerd "github.com/chancery-project/chancery/internal/server/linkerd"
 	"github.com/chancery-project/chancery/internal/server/logs"
 	"github.com/chancery-project/chancery/internal/server/machines"
-	"github.com/chancery-project/chancery/internal/server/mesh"
+	servermesh "github.com/chancery-project/chancery/internal/server/mesh"
 	"github.com/chancery-project/chancery/internal/server/naming"
 	"github.com/chancery-project/chancery/internal/server/policies"
 	"github.com/chancery-project/chancery/internal/server/publishing"
@@ -106,10 +106,10 @@ type Config struct {
 	// control of authorization. The last valid objects are kept in policy-objects.json in `state.dir`.
 	Policy *policies.Config `json:"policy,omitempty"`
 	// Mesh enables the service registry, from which proxies are configured (docs/mesh.md).
-	Mesh *mesh.Config `json:"mesh,omitempty"`
+	Mesh *servermesh.Config `json:"mesh,omitempty"`
 	// Linkerd sets the names and defaults of Linkerd's policies, and serves Linkerd proxies
 	// (docs/linkerd-identity.md).
-	Linkerd *linkerd.Config `json:"linkerd,omitempty"`
+	Linkerd *serverlinkerd.Config `json:"linkerd,omitempty"`
 	// JWT enables JWT-SVIDs (docs/jwt.md); `jwt: {}` uses the defaults. Once a key exists, servers of versions without
 	// JWT-SVIDs cannot read the state.
 	JWT *jwtkeys.Config `json:"jwt,omitempty"`
@@ -134,9 +134,9 @@ type Config struct {
 	Connections ConnectionsConfig `json:"connections,omitzero"`
 	// Federation lists up to 100 federated trust domains (docs/federation.md). None may be the local trust domain, a
 	// former one or an alias. Write access to `roots` or `bootstrap` allows impersonating that trust domain.
-	Federation []federation.RelationshipConfig `json:"federation,omitempty"`
+	Federation []serverfederation.RelationshipConfig `json:"federation,omitempty"`
 	// BundleEndpoint serves this trust domain's roots to federated peers, without authentication.
-	BundleEndpoint *federation.EndpointConfig `json:"bundleEndpoint,omitempty"`
+	BundleEndpoint *serverfederation.EndpointConfig `json:"bundleEndpoint,omitempty"`
 }
 
 // IssuerConfig names the directory of a plugged-in issuer. Exactly one field is set.

@@ -39,7 +39,7 @@ import (
 	"github.com/chancery-project/chancery/internal/server/fleet"
 	"github.com/chancery-project/chancery/internal/server/following"
 	"github.com/chancery-project/chancery/internal/server/jwtkeys"
-	"github.com/chancery-project/chancery/internal/server/linkerd"
+	serverlinkerd "github.com/chancery-project/chancery/internal/server/linkerd"
 	"github.com/chancery-project/chancery/internal/server/logs"
 	"github.com/chancery-project/chancery/internal/server/machines"
 	"github.com/chancery-project/chancery/internal/server/machines/registrations"
@@ -91,7 +91,7 @@ type Server struct {
 	report      *admin.Reporter
 	keeper      *rotate.Keeper // renews the server's own certificate
 	grpc        *csr.Server
-	proxies     *linkerd.Endpoint // serves Linkerd proxies; may be nil
+	proxies     *serverlinkerd.Endpoint // serves Linkerd proxies; may be nil
 	registry    *prometheus.Registry
 	wasReady    atomic.Bool  // at least once since startup
 	listener    net.Listener // set by Listen

@@ -1,5 +1,9 @@
-// Package kubeadmin defines how an admin proves a Kubernetes identity to a server without sending it a credential.
-// Package dial is the client's side, and package auth the server's.
+package kube
+
+import "time"
+
+// An admin proves a Kubernetes identity to a server without sending it a credential. Package kubeauth is the server's
+// side.
 //
 // The client generates a key and creates a CertificateSigningRequest for it, the session, which nobody approves or
 // signs. The API server writes the creator's name and groups into it, and they cannot be changed. The client then
@@ -7,9 +11,6 @@
 // session, compares the keys, and gets the user's role from a SubjectAccessReview.
 //
 // An aggregated API would need no session, but an unavailable APIService blocks the deletion of every namespace.
-package kube
-
-import "time"
 
 const (
 	// SignerName marks a CertificateSigningRequest as a session.

@@ -10,8 +10,8 @@ import (
 	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/internal/api/trafficv1"
 	"github.com/chancery-project/chancery/internal/server/distribution"
-	"github.com/chancery-project/chancery/internal/server/federation"
-	"github.com/chancery-project/chancery/internal/server/mesh"
+	serverfederation "github.com/chancery-project/chancery/internal/server/federation"
+	servermesh "github.com/chancery-project/chancery/internal/server/mesh"
 	"github.com/chancery-project/chancery/internal/server/naming"
 	"github.com/chancery-project/chancery/internal/server/policies"
 )
@@ -23,10 +23,10 @@ type Service struct {
 	Desk // Revoke, Restore, ListRevocations and ListServed
 
 	Rotations  *Rotations
-	Naming     *naming.Controller   // nil if not configured
-	Policies   *policies.Controller // nil if not configured
-	Mesh       *mesh.Controller     // nil if not configured
-	Federation *federation.Controller
+	Naming     *naming.Controller     // nil if not configured
+	Policies   *policies.Controller   // nil if not configured
+	Mesh       *servermesh.Controller // nil if not configured
+	Federation *serverfederation.Controller
 	Authority  *authority.Keeper
 	Log        *audit.Log
 	Report     *Reporter
@@ -40,7 +40,7 @@ type Service struct {
 
 // Register registers chancery.v1.Traffic and the services in More.
 func (s Service) Register(r grpc.ServiceRegistrar) {
-	trafficv1.RegisterTrafficServer(r, mesh.Traffic{Controller: s.Mesh, Follow: s.Policies.Follow().Follow})
+	trafficv1.RegisterTrafficServer(r, servermesh.Traffic{Controller: s.Mesh, Follow: s.Policies.Follow().Follow})
 	for desc, implementation := range s.More {
 		r.RegisterService(desc, implementation)
 	}
@@ -104,7 +104,7 @@ func (s Service) ShowNaming(
 }
 
 // MeshServer returns the service chancery.v1.Mesh, which refuses calls if the mesh is not configured.
-func (s Service) MeshServer() chanceryv1.MeshServer { return mesh.Service{Controller: s.Mesh} }
+func (s Service) MeshServer() chanceryv1.MeshServer { return servermesh.Service{Controller: s.Mesh} }
 
 // ListPolicies returns the status of each policy.
 func (s Service) ListPolicies(

@@ -1,4 +1,4 @@
-// Package adminsocket forwards to internal/adminsocket.
+// Package adminsocket forwards to internal/server/admin/access and internal/admin/client.
 //
 // Deprecated: this package is not supported API. It remains so that existing programs compile.
 package adminsocket

@@ -8,11 +8,13 @@ import (
 
 	"github.com/chancery-project/chancery/internal/server/admin/access"
 	"github.com/chancery-project/chancery/internal/server/admin/remote"
+	"github.com/chancery-project/chancery/internal/server/distribution"
 	"github.com/chancery-project/chancery/trust"
 )
 
 // adminAccess decides who may call the admin API, and serves it over TLS.
 type adminAccess struct {
+	settings *remote.Settings
 	guard    *access.Guard
 	service  *remote.Service
 	listener *remote.Listener // set by Listen; nil if not configured
@@ -30,27 +32,39 @@ func (s *Settings) parseRemote() (err error) {
 	return err
 }
 
-// openAccess follows the distributor, which knows the revocations and taints.
-func (s *Server) openAccess() (err error) {
+func (s *core) openAccess(d *distribution.Distributor) (*adminAccess, error) {
 	c := s.settings
 	svids := &remote.SVIDs{
-		Settings: c.remote, Domain: c.domain, Document: s.authority.Document, Revocations: s.distributor.Revoked,
-		Tainted: s.distributor.Tainted,
+		Settings: c.remote, Domain: c.domain, Document: s.authority.Document, Revocations: d.Revoked,
+		Tainted: d.Tainted,
 	}
 	svids.Warn(s.logger)
 	authenticators, err := c.authenticators(svids)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	s.access.guard = access.NewGuard(access.GuardConfig{
+	a := &adminAccess{settings: c.remote}
+	a.guard = access.NewGuard(access.GuardConfig{
 		Authenticators: authenticators, Log: s.log, Logger: s.logger, Metrics: s.registry,
 	})
-	s.access.service, err = remote.NewService(remote.ServiceConfig{
-		SVIDs: svids, Profile: c.Profile, IssuerFor: s.authority.IssuerFor, Ledger: s.distributor.Consumers(),
+	a.service, err = remote.NewService(remote.ServiceConfig{
+		SVIDs: svids, Profile: c.Profile, IssuerFor: s.authority.IssuerFor, Ledger: d.Consumers(),
 		Replica: c.stateStore.Replica(), Log: s.log, ActorOf: access.ActorOf,
 	})
+	return a, err
+}
+
+// Listen implements listener.
+func (a *adminAccess) Listen() (err error) {
+	a.listener, err = remote.Listen(a.settings)
 	return err
 }
+
+// AddrLine implements listener.
+func (a *adminAccess) AddrLine() string { return a.listener.AddrLine() }
+
+// Close implements listener.
+func (a *adminAccess) Close() { a.listener.Close() }
 
 // adminCertificate returns the certificate for an admin who expects the server in a trust domain. During a rotation it
 // prefers the old root, which every admin has; during a migration, admins may be in either domain.

@@ -14,7 +14,7 @@ import (
 )
 
 // issueOwn issues the server's certificate under the active issuer.
-func (s *Server) issueOwn(ctx context.Context, key crypto.Signer) (rotate.Issued, error) {
+func (s *core) issueOwn(ctx context.Context, key crypto.Signer) (rotate.Issued, error) {
 	issuer, err := s.authority.Issuer()
 	if err != nil {
 		return rotate.Issued{}, err
@@ -22,7 +22,7 @@ func (s *Server) issueOwn(ctx context.Context, key crypto.Signer) (rotate.Issued
 	return s.issueOwnBy(ctx, issuer, key)
 }
 
-func (s *Server) issueOwnBy(ctx context.Context, issuer *ca.Issuer, key crypto.Signer) (rotate.Issued, error) {
+func (s *core) issueOwnBy(ctx context.Context, issuer *ca.Issuer, key crypto.Signer) (rotate.Issued, error) {
 	token, err := issuer.Prepare(ca.ServerProfile(), ca.Request{
 		ID: trust.SystemID(issuer.Domain(), "server"), PublicKey: key.Public(), DNSNames: s.settings.dns,
 		IPs:       s.settings.ips,
@@ -42,23 +42,19 @@ func (s *Server) issueOwnBy(ctx context.Context, issuer *ca.Issuer, key crypto.S
 	return rotate.Issued{Chain: append([]*x509.Certificate{leaf}, issuer.Chain()...), Bundle: issuer.Bundle()}, nil
 }
 
-func (s *Server) own() *trust.Identity {
+func (s *core) own() *trust.Identity {
 	id, _ := s.keeper.Current()
 	return id
 }
 
-// ownLeaf may be called before the keeper exists.
-func (s *Server) ownLeaf() *x509.Certificate {
-	if s.keeper == nil {
-		return nil
-	}
+func (s *core) ownLeaf() *x509.Certificate {
 	if own := s.own(); own != nil {
 		return own.Leaf()
 	}
 	return nil
 }
 
-func (s *Server) ownSerial() string {
+func (s *core) ownSerial() string {
 	if own := s.own(); own != nil {
 		return own.Serial()
 	}

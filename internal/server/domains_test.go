@@ -19,7 +19,7 @@ import (
 
 func opened(t *testing.T, s *Settings, log *bytes.Buffer) *Server {
 	t.Helper()
-	server := &Server{settings: s, logger: slog.New(slog.NewTextHandler(log, nil)), registry: prometheus.NewRegistry()}
+	server := &Server{core: core{settings: s, logger: slog.New(slog.NewTextHandler(log, nil)), registry: prometheus.NewRegistry()}}
 	if err := server.openState(t.Context()); err != nil {
 		server.Close()
 		t.Fatal(err)

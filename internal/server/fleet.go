@@ -2,6 +2,7 @@ package server
 
 import (
 	"github.com/chancery-project/chancery/csr"
+	"github.com/chancery-project/chancery/internal/server/distribution"
 	"github.com/chancery-project/chancery/internal/server/fleet"
 )
 
@@ -11,12 +12,12 @@ type observers struct {
 	csr.HandshakeObserver
 }
 
-// openObservers follows the distributor, which has the agents.
-func (s *Server) openObservers(clusters map[string]csr.ClusterConfig) csr.Observer {
-	s.fleet = fleet.New(fleet.Config{
-		Agents: s.distributor.Agents().Agents, Clusters: clusters, Revocations: s.distributor.Revoked,
+func (s *core) openFleet(d *distribution.Distributor, clusters map[string]csr.ClusterConfig) *fleet.Service {
+	f := fleet.New(fleet.Config{
+		Agents: d.Agents().Agents, Clusters: clusters, Revocations: d.Revoked,
 		Domain: s.authority.Present, DefaultTTL: s.settings.profile.DefaultTTL(),
-		Sampled: s.distributor.Agents().AgentsWithoutSVIDs,
+		Sampled: d.Agents().AgentsWithoutSVIDs,
 	})
-	return observers{s.openInspection(clusters), s.fleet}
+	s.add(f)
+	return f
 }

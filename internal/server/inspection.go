@@ -3,15 +3,16 @@ package server
 import (
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/internal/server/admin/inspection"
+	"github.com/chancery-project/chancery/internal/server/distribution"
 )
 
-// openInspection follows the distributor, which has the agents.
-func (s *Server) openInspection(clusters map[string]csr.ClusterConfig) *inspection.Service {
-	s.inspection = inspection.New(inspection.Config{
+func (s *core) openInspection(
+	d *distribution.Distributor, clusters map[string]csr.ClusterConfig, ready func() error,
+) *inspection.Service {
+	return inspection.New(inspection.Config{
 		Replica: s.settings.stateStore.Replica(), Domain: s.settings.domain, Document: s.authority.Document,
 		Rows:    s.rows,
-		Issuers: s.authority.Issuers, Ready: s.ready, Revocations: s.distributor.Revoked, Profile: s.settings.profile,
-		Agents: s.distributor.Agents(), Clusters: clusters,
+		Issuers: s.authority.Issuers, Ready: ready, Revocations: d.Revoked, Profile: s.settings.profile,
+		Agents: d.Agents(), Clusters: clusters,
 	})
-	return s.inspection
 }

@@ -27,7 +27,7 @@ func configIn(t *testing.T, dir, more string) *Settings {
 // openAndClose does what a server does with its state.
 func openAndClose(t *testing.T, s *Settings) error {
 	t.Helper()
-	server := &Server{settings: s, logger: discard, registry: prometheus.NewRegistry()}
+	server := &Server{core: core{settings: s, logger: discard, registry: prometheus.NewRegistry()}}
 	defer server.Close()
 	return server.openState(t.Context())
 }

@@ -6,18 +6,22 @@ import (
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/internal/policy/linkerd"
 	"github.com/chancery-project/chancery/internal/server/clusters"
+	serverlinkerd "github.com/chancery-project/chancery/internal/server/linkerd"
+	"github.com/chancery-project/chancery/internal/server/policies"
 )
 
 // openLinkerd assembles the services for Linkerd proxies, if linkerd.listen is set.
-func (s *Server) openLinkerd(service *csr.Service) (err error) {
-	if s.proxies, err = s.settings.linkerd.Open(service, s.own); s.proxies == nil {
-		return err
+// They stop with the issuance API, so they are not among the components.
+func (s *core) openLinkerd(service *csr.Service, controller *policies.Controller) (*serverlinkerd.Endpoint, error) {
+	e, err := s.settings.linkerd.Open(service, s.own)
+	if e == nil {
+		return nil, err
 	}
-	s.policies.ServeLinkerdRechecked(s.proxies.Server, func(ctx context.Context) (string, string, error) {
-		p, err := s.proxies.Server.Peer(ctx)
+	controller.ServeLinkerdRechecked(e.Server, func(ctx context.Context) (string, string, error) {
+		p, err := e.Server.Peer(ctx)
 		return p.Namespace, p.ServiceAccount, err
-	}, s.proxies.Server.Recheck)
-	return nil
+	}, e.Server.Recheck)
+	return e, nil
 }
 
 // linkerdPolicies returns the settings of the group `linkerd`, or nil, and the cluster whose proxies get policies.

@@ -8,19 +8,21 @@ import (
 	"strconv"
 
 	"github.com/chancery-project/chancery/internal/server/admin/access"
+	"github.com/chancery-project/chancery/internal/server/distribution"
 	"github.com/chancery-project/chancery/internal/server/machines"
 )
 
-// openMachines follows openDistribution.
-func (s *Server) openMachines() (err error) {
+// openMachines takes a function for the address of the issuance API, which is known only after Listen.
+func (s *core) openMachines(d *distribution.Distributor, listen func() net.Addr) (*machines.Registry, error) {
 	c := s.settings
-	s.machines, err = machines.Open(c.Machines, machines.Env{
+	r, err := machines.Open(c.Machines, machines.Env{
 		Replica: s.authority.Hold, Rows: s.rows, Board: s.board, Profile: s.settings.profile,
-		Address: func() string { return outsideAddress(s.listener.Addr().(*net.TCPAddr), c.ServerNames) },
-		Revoked: func(id string) bool { return s.distributor.Revoked().Identity(id) },
+		Address: func() string { return outsideAddress(listen().(*net.TCPAddr), c.ServerNames) },
+		Revoked: func(id string) bool { return d.Revoked().Identity(id) },
 		Log:     s.log, ActorOf: access.ActorOf, Note: s.notes.Note, Logger: s.logger, Metrics: s.registry,
 	})
-	return err
+	s.add(r)
+	return r, err
 }
 
 // outsideAddress guesses where machines reach the server: at the address that it listens on or, if that is every

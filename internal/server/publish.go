@@ -1,23 +1,25 @@
 package server
 
 import (
+	"github.com/chancery-project/chancery/internal/server/distribution"
 	"github.com/chancery-project/chancery/internal/server/publishing"
 	"github.com/chancery-project/chancery/internal/server/siblings"
 	"github.com/chancery-project/chancery/trust"
 )
 
 // openPublishing creates the controller that publishes roots, CRLs and istiod's certificate to Kubernetes.
-func (s *Server) openPublishing() (err error) {
-	s.publisher, err = s.settings.publishing.Open(publishing.Env{
+func (s *core) openPublishing(d *distribution.Distributor) (*publishing.Publisher, error) {
+	p, err := s.settings.publishing.Open(publishing.Env{
 		Bundle: func() (*trust.Bundle, error) { return s.authority.Document().Bundle(s.settings.domain) },
 		Drives: s.authority.Drives, Logger: s.logger, Metrics: s.registry,
 		LinkerdNamespace: s.settings.linkerd.Mesh.ControlNamespace,
-		Issuer:           s.authority.Issuer, MaxTTL: s.settings.profile.MaxTTL(), Ledger: s.distributor.Consumers(),
+		Issuer:           s.authority.Issuer, MaxTTL: s.settings.profile.MaxTTL(), Ledger: d.Consumers(),
 		CRLs: func() (*trust.Bundle, siblings.Lists) {
-			b := s.distributor.CRLBundle() // first, so that the CRLs are never older than it
-			lists, _ := s.distributor.ProxyCRLs()
+			b := d.CRLBundle() // first, so that the CRLs are never older than it
+			lists, _ := d.ProxyCRLs()
 			return b, lists
 		},
 	})
-	return err
+	s.add(p)
+	return p, err
 }

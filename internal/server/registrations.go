@@ -6,12 +6,11 @@ import (
 	"github.com/chancery-project/chancery/internal/server/machines/registrations"
 )
 
-// openRegistrations follows openNaming, which creates s.notes.
-func (s *Server) openRegistrations() *registrations.Registry {
-	s.registrations = registrations.New(registrations.Config{
+func (s *core) openRegistrations() *registrations.Registry {
+	r := registrations.New(registrations.Config{
 		Rows: s.rows, Domain: s.authority.Domain(), Profile: s.settings.profile, Log: s.log,
 		ActorOf: access.ActorOf, Note: s.notes.Note,
 	})
-	capacity.Declare(s.registry, "registrations_per_target", s.registrations.Usage)
-	return s.registrations
+	capacity.Declare(s.registry, "registrations_per_target", r.Usage)
+	return r
 }

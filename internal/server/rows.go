@@ -7,8 +7,7 @@ import (
 	"github.com/chancery-project/chancery/internal/machine/rows"
 )
 
-// openRows follows the authority and the board.
-func (s *Server) openRows(ctx context.Context) (err error) {
+func (s *core) openRows(ctx context.Context) (err error) {
 	s.rows, err = rows.Open(ctx, rows.Config{
 		Replica: s.authority.Hold, Store: s.store, CheckFormat: s.board.CheckFormat, Logger: s.logger,
 	})

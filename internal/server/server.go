@@ -8,7 +8,6 @@ import (
 	"log/slog"
 	"maps"
 	"net"
-	"path/filepath"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -16,99 +15,74 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/chancery-project/chancery/ca"
-	"github.com/chancery-project/chancery/ca/audit"
-	"github.com/chancery-project/chancery/ca/authority"
-	"github.com/chancery-project/chancery/ca/board"
-	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/ca/issuelog"
-	"github.com/chancery-project/chancery/ca/keys"
-	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/csr"
-	"github.com/chancery-project/chancery/internal/limits/capacity"
-	"github.com/chancery-project/chancery/internal/machine/rows"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/server/admin"
 	"github.com/chancery-project/chancery/internal/server/admin/access"
 	"github.com/chancery-project/chancery/internal/server/admin/inspection"
-	"github.com/chancery-project/chancery/internal/server/admin/remote"
 	"github.com/chancery-project/chancery/internal/server/clusters"
 	"github.com/chancery-project/chancery/internal/server/distribution"
-	"github.com/chancery-project/chancery/internal/server/events"
 	serverfederation "github.com/chancery-project/chancery/internal/server/federation"
 	"github.com/chancery-project/chancery/internal/server/fleet"
 	"github.com/chancery-project/chancery/internal/server/following"
 	"github.com/chancery-project/chancery/internal/server/jwtkeys"
 	serverlinkerd "github.com/chancery-project/chancery/internal/server/linkerd"
-	"github.com/chancery-project/chancery/internal/server/logs"
 	"github.com/chancery-project/chancery/internal/server/machines"
 	"github.com/chancery-project/chancery/internal/server/machines/registrations"
 	servermesh "github.com/chancery-project/chancery/internal/server/mesh"
-	"github.com/chancery-project/chancery/internal/server/naming"
-	"github.com/chancery-project/chancery/internal/server/policies"
 	"github.com/chancery-project/chancery/internal/server/publishing"
 	"github.com/chancery-project/chancery/internal/server/signing"
-	"github.com/chancery-project/chancery/internal/server/webhook"
 	"github.com/chancery-project/chancery/internal/text"
-	"github.com/chancery-project/chancery/rotate"
 	"github.com/chancery-project/chancery/rotate/staged"
 	"github.com/chancery-project/chancery/trust"
 )
 
 // Server is everything that `chancery server` runs. Call Open, Listen, Run and Close, in that order.
 type Server struct {
-	settings    *Settings
-	logger      *slog.Logger
-	log         *audit.Log
-	issuance    *issuelog.Log // nil without one
-	logs        *logs.Manager
-	store       store.Store
-	sealer      *keys.Sealer
-	keys        KeyStore // nil if keys are sealed in the state
-	health      *keys.Health
-	authority   *authority.Keeper
-	board       *board.Board // replica status records
-	replicas    *admin.Replicas
-	distributor *distribution.Distributor
-	rotation    *staged.Manager
-	rotations   *admin.Rotations
-	federation  *serverfederation.Controller
-	following   *following.Controller
-	rows        *rows.Table // machines, join tokens and registrations
-	machines    *machines.Registry
-	jwt         *jwtkeys.Controller
-	mesh        *servermesh.Controller // nil if not configured
-	naming      *naming.Controller     // nil if not configured
-	policies    *policies.Controller   // nil if not configured
-	events      []*events.Recorder
-	notes       *access.Notes
-	parent      *Renewer // nil without one
-	clusters    []*clusters.Cluster
-	signer      *signing.Signer       // signs Kubernetes requests; may be nil
-	publisher   *publishing.Publisher // publishes roots to Kubernetes; may be nil
-	sampler     *ca.Sampler
-	requests    *csr.Metrics
-	report      *admin.Reporter
-	keeper      *rotate.Keeper // renews the server's own certificate
-	grpc        *csr.Server
-	proxies     *serverlinkerd.Endpoint // serves Linkerd proxies; may be nil
-	registry    *prometheus.Registry
-	wasReady    atomic.Bool  // at least once since startup
-	listener    net.Listener // set by Listen
-	metrics     net.Listener // set by Listen
-	admin       net.Listener // set by Listen
+	core
+	sources
 
-	access        adminAccess
-	outgoingCert  outgoingCertificate
+	// The components that the admin API, the status or the shutdown needs.
+	clusters      []*clusters.Cluster
+	distributor   *distribution.Distributor
+	publisher     *publishing.Publisher // publishes roots to Kubernetes; may be nil
+	signer        *signing.Signer       // signs Kubernetes requests; may be nil
+	rotation      *staged.Manager
+	rotations     *admin.Rotations
+	replicas      *admin.Replicas
+	federation    *serverfederation.Controller
+	following     *following.Controller
+	jwt           *jwtkeys.Controller
+	machines      *machines.Registry
 	registrations *registrations.Registry
 	inspection    *inspection.Service
 	fleet         *fleet.Service
+	access        *adminAccess
+	requests      *csr.Metrics
+	report        *admin.Reporter
+	grpc          *csr.Server
+	proxies       *serverlinkerd.Endpoint // serves Linkerd proxies; may be nil
+
+	listener  net.Listener // set by Listen
+	metrics   net.Listener // set by Listen
+	admin     net.Listener // set by Listen
+	listeners []listener
+
+	wasReady     atomic.Bool // at least once since startup
+	outgoingCert outgoingCertificate
+}
+
+// listener is a component with an optional address. Its methods do nothing if that is not configured.
+type listener interface {
+	Listen() error
+	AddrLine() string // for the address file
+	Close()
 }
 
 // Open assembles a server. It reports missing dependencies before anything listens, and config errors before it touches
 // the state or the audit log.
 func Open(ctx context.Context, settings *Settings, logger *slog.Logger) (_ *Server, err error) {
-	s := &Server{settings: settings, logger: logger, registry: process.NewRegistry()}
+	s := &Server{core: core{settings: settings, logger: logger, registry: process.NewRegistry()}}
 	defer func() {
 		if err != nil {
 			s.Close()
@@ -118,69 +92,19 @@ func Open(ctx context.Context, settings *Settings, logger *slog.Logger) (_ *Serv
 	if s.clusters, byName, err = settings.clusters.Open(logger, s.registry); err != nil {
 		return nil, settings.configError(err)
 	}
-	if err := s.openState(ctx); err != nil {
+	for _, c := range s.clusters {
+		s.add(componentFunc(c.Run))
+	}
+	if err := s.open(ctx); err != nil {
 		return nil, err
 	}
-	if s.issuance != nil {
-		s.registry.MustRegister(IssuanceLogEntries(s.issuance))
-	}
-	s.health = keys.NewHealth(keys.HealthConfig{Keys: s.authority.Keys, Logger: logger, Metrics: s.registry})
-	if err := s.openNaming(); err != nil {
+	if err := s.assemble(byName); err != nil {
 		return nil, settings.configError(err)
 	}
-	s.openDistribution(slices.Collect(maps.Keys(byName)))
-	if err := s.openPublishing(); err != nil {
-		return nil, settings.configError(err)
-	}
-	s.openRotation(byName)
-	if err := errors.Join(s.openFederation(), s.openMachines(), s.openAccess()); err != nil {
-		return nil, settings.configError(err)
-	}
-	s.replicas = admin.OpenReplicas(admin.ReplicasConfig{
-		Place: settings.stateStore, Authority: s.authority, Board: s.board, Log: s.log, ActorOf: access.ActorOf,
-		Metrics: s.registry,
-	})
-	s.sampler = newSampler(s.registry, logger)
-	s.requests = csr.NewMetrics(s.registry)
-	service, err := csr.NewService(csr.Config{
-		Domain: settings.domain, Present: s.authority.Present, Issuers: s.authority.Issuers, Aliases: settings.aliases,
-		Profile: settings.profile, Clusters: byName, Admission: settings.admission,
-		Log: s.log, Sampler: s.sampler, Logger: logger, Metrics: s.requests,
-		Revocations: s.distributor.Revoked, Agents: s.distributor.Agents(), Checkpoints: s.distributor.Checkpoints,
-		Bundles: s.distributor.Bundles(), Tainted: s.distributor.Tainted,
-		MaxConnectionAge: settings.connections.MaxAge, DrainDelay: settings.connections.DrainDelay,
-		Outgoing: s.outgoing, MinTLSVersion: settings.minTLS, Registrations: s.openRegistrations(), Machines: s.machines,
-		Observer: s.openObservers(byName),
-	})
-	if err != nil {
+	if err := s.assembleIssuance(byName); err != nil {
 		return nil, err
 	}
-	s.signer, err = settings.signing.Open(signing.Env{
-		Domain: settings.domain, Authority: s.authority, Profile: settings.profile, Clusters: byName, Log: s.log,
-		Sampler: s.sampler, Agents: s.distributor.Agents(),
-		Revocations: s.distributor.Revoked, Logger: logger, Metrics: s.registry,
-	})
-	if err != nil {
-		return nil, settings.configError(err)
-	}
-	s.keeper = rotate.NewKeeper(rotate.KeeperConfig{
-		ID: trust.SystemID(s.authority.Present(), "server"), Issue: s.issueOwn, Logger: logger,
-	})
-	// Picks up new roots, and replaces at once a certificate that expired while there was no issuer.
-	s.authority.OnUse(func() { s.keeper.Renew(0) })
-	below, err := DownstreamServices(service, settings.domain, s.authority, settings.grants)
-	if err != nil {
-		return nil, settings.configError(err)
-	}
-	below = append(below, s.mesh.ServeZtunnel(servermesh.ZtunnelEnv{
-		Service: service, Policies: s.policies.Follow(), Linkerd: settings.Linkerd != nil, Domain: s.authority.Present,
-	})...)
-	below = append(below, service.EnrollmentService(s.machines.Enroll))
-	below = append(below, service.JWTService(s.jwt))
-	s.grpc = csr.NewServer(service, s.own, append(below, s.distributor.SiblingService())...)
-	if err := s.openLinkerd(service); err != nil {
-		return nil, settings.configError(err)
-	}
+	s.listeners = []listener{s.access, s.federation, s.policies, s.proxies, s.mesh.Injection(), s.jwt}
 	s.report = s.newReport()
 	s.registry.MustRegister(healthCollector{s}, process.Expiries{
 		Name: "chancery_ca_certificate_expiry_seconds", Read: s.expiries,
@@ -189,209 +113,71 @@ func Open(ctx context.Context, settings *Settings, logger *slog.Logger) (_ *Serv
 	return s, nil
 }
 
-// openDistribution connects the sources of bundles, naming and policies to the agents.
-func (s *Server) openDistribution(clusterNames []string) {
-	c := s.settings
-	s.distributor = distribution.Open(distribution.Config{
-		Domain: c.domain, Authority: s.authority, Sealer: s.sealer, Issuance: s.issuance, Board: s.board,
-		Log: s.log, Clusters: clusterNames,
-		ActorOf: access.ActorOf, Naming: s.naming.Source(), Policies: s.policies.Follow(), Own: s.ownSerial,
-		Leaf: s.ownLeaf, Profile: c.profile, Logger: s.logger, Metrics: s.registry,
-		ConsumersFile: filepath.Join(c.State.Dir, "consumers.sealed"),
-		Mesh:          s.mesh.Resources(),
-		ReissueRate:   c.Rotation.ReissueRate,
-		Siblings:      c.Siblings, SiblingsDir: c.State.Dir,
-	})
-	for _, cluster := range s.clusters {
-		cluster.OnTerminated(s.distributor.Consumers().PodTerminated)
-	}
-	s.naming.OnChange(func(services ...string) {
-		s.distributor.Agents().NamingChanged(services...)
-		s.mesh.NamingChanged(services...)
-	})
-	capacity.Declare(s.registry, "policy_subscription_bytes", s.distributor.Agents().PolicyUsage)
-	s.policies.ReportedBy(s.distributor.Agents().Policies, s.distributor.Agents().PolicyProblems)
-}
-
-// openNaming opens naming, policies and the mesh. It precedes the distributor, which sends their data to agents.
-func (s *Server) openNaming() (err error) {
-	s.notes = access.NewNotes(s.log)
-	pods := clusters.PodWatches(s.clusters)
-	s.naming, err = s.settings.naming.Open(naming.Env{
-		Document: s.authority.Document, Domain: s.settings.domain, Aliases: s.settings.aliases,
-		ActorOf: access.ActorOf, Note: s.notes.Note, Logger: s.logger, Metrics: s.registry, PodWatch: pods,
-	})
+// assemble opens the components that issuance depends on.
+func (s *Server) assemble(byName map[string]csr.ClusterConfig) error {
+	src, err := s.openSources(s.clusters)
 	if err != nil {
 		return err
 	}
-	c := s.settings
-	mesh, proxies, err := c.linkerdPolicies()
+	d := s.openDistribution(src, s.clusters, slices.Collect(maps.Keys(byName)))
+	publisher, err := s.openPublishing(d)
 	if err != nil {
 		return err
 	}
-	s.policies, err = c.policies.Open(policies.Env{
-		Linkerd: mesh, Proxies: proxies, MeshFiles: c.mesh.FileSources(), PodWatch: pods,
-		Document: s.authority.Document, Domain: c.domain, Aliases: c.aliases, Foreign: c.federation.Domains(),
-		ActorOf: access.ActorOf, Note: s.notes.Note,
-		Pods: s.naming.Pods, KeysFile: c.PolicyKeys(), GoodFile: c.PolicyObjects(), Drives: s.authority.Drives,
-		Own: s.own, Logger: s.logger, Metrics: s.registry,
-	})
-	if err != nil {
-		return err
-	}
-	s.mesh, err = c.mesh.Open(servermesh.Env{
-		GoodFile: c.meshObjects(), PolicyFiles: c.policies.Files(), PodWatch: pods,
-		Naming: s.naming, Policies: s.policies.Attacher(), ActorOf: access.ActorOf, Logger: s.logger,
-		Metrics:      s.registry,
-		TrustDomains: func() []string { return policies.LocalDomains(s.authority.Document(), c.domain, c.aliases) },
-		Webhook: webhook.Env{
-			Own: s.own, Leader: s.authority.Drives, Logger: s.logger,
-			Roots: func() (*trust.Bundle, error) { return s.authority.Document().Bundle(c.domain) },
-		},
-	})
-	if err != nil {
-		return err
-	}
-	return s.openEvents()
-}
-
-// former returns the remaining uses of a trust domain that a migration is leaving.
-func (s *Server) former(from trust.Domain) []staged.Use {
-	return append(append(admin.FormerUses(s.distributor.Agents().Former)(from), s.naming.Former(from)...),
-		s.policies.Former(from)...)
-}
-
-// openRotation follows the distributor: a rotation relies on what replicas report as published.
-func (s *Server) openRotation(byName map[string]csr.ClusterConfig) {
-	c := s.settings
-	s.rotation = staged.New(staged.Config{
-		Domain: c.domain, Authority: s.authority, Notes: s.board.All, Changed: s.board.Changed,
-		Floor: c.rotation.Readers, Propagation: c.publishing.Floor(),
-		Unpublished: s.publisher.Unpublished, LeafTTL: c.profile.MaxTTL(), Typical: c.profile.DefaultTTL(),
-		RootMaxAge: c.rotation.RootMaxAge, Former: s.former, Holders: c.linkerd.WatchRoots(byName),
-		Blind:   func() []string { return s.distributor.Agents().NotEnforcing(time.Now()) },
-		Refuses: admin.RefusesMigration(c.aliases, c.federation.Domains()), Log: s.log, Logger: s.logger,
-		Metrics: s.registry, ReissueTime: s.distributor.ReissueTime, CheckFormat: s.board.CheckFormat,
-	})
+	rotation := s.openRotation(d, src, publisher, byName)
 	s.rotations = admin.OpenRotations(admin.RotationsConfig{
-		Manager: s.rotation, ActorOf: access.ActorOf, Note: s.notes.Note,
+		Manager: rotation, ActorOf: access.ActorOf, Note: s.notes.Note,
 	})
+	jwt, followed := s.openJWT(d), s.openFollowing(d)
+	s.sources, s.distributor, s.publisher, s.rotation, s.jwt, s.following = src, d, publisher, rotation, jwt, followed
+
+	var federationErr, machinesErr, accessErr error
+	s.federation, federationErr = s.openFederation(d, jwt, followed)
+	s.machines, machinesErr = s.openMachines(d, func() net.Addr { return s.listener.Addr() })
+	s.access, accessErr = s.openAccess(d)
+	if err := errors.Join(federationErr, machinesErr, accessErr); err != nil {
+		return err
+	}
+	s.replicas, s.registrations = s.openReplicas(), s.openRegistrations()
+	s.fleet, s.inspection = s.openFleet(d, byName), s.openInspection(d, byName, s.ready)
+	return nil
 }
 
-// openFederation follows openNaming, which creates s.notes.
-func (s *Server) openFederation() (err error) {
-	c := s.settings
-	s.openJWT()
-	s.openFollowing()
-	s.federation, err = serverfederation.Open(serverfederation.Config{
-		Wrap: s.jwt.WithDiscovery, Followed: s.following.Fetches,
-		Place: c.federation, Domain: c.domain, Aliases: c.aliases, Authority: s.authority, Log: s.log, Own: s.own,
-		ActorOf: access.ActorOf, Note: s.notes.Note, Notes: s.board.All, Logger: s.logger, Metrics: s.registry,
+// assembleIssuance opens the services that sign for clients.
+func (s *Server) assembleIssuance(byName map[string]csr.ClusterConfig) error {
+	c, d, sampler := s.settings, s.distributor, s.openSampler()
+	s.requests = csr.NewMetrics(s.registry)
+	service, err := csr.NewService(csr.Config{
+		Domain: c.domain, Present: s.authority.Present, Issuers: s.authority.Issuers, Aliases: c.aliases,
+		Profile: c.profile, Clusters: byName, Admission: c.admission,
+		Log: s.log, Sampler: sampler, Logger: s.logger, Metrics: s.requests,
+		Revocations: d.Revoked, Agents: d.Agents(), Checkpoints: d.Checkpoints,
+		Bundles: d.Bundles(), Tainted: d.Tainted,
+		MaxConnectionAge: c.connections.MaxAge, DrainDelay: c.connections.DrainDelay,
+		Outgoing: s.outgoing, MinTLSVersion: c.minTLS, Registrations: s.registrations, Machines: s.machines,
+		Observer: observers{s.inspection, s.fleet},
 	})
-	if err == nil {
-		s.distributor.Agents().OnUnknown(s.federation.Unknown)
-	}
-	return err
-}
-
-// rootsFile maintains roots.pem, which a new replica lacks and a rotation changes.
-func (s *Server) rootsFile() admin.RootsFile {
-	return admin.RootsFile{
-		Path: s.settings.rootsFile(), Logger: s.logger,
-		Bundle: func() (*trust.Bundle, error) { return s.authority.Document().Bundle(s.settings.domain) },
-		Write:  func() error { return s.settings.WriteRoots(s.authority.Document()) },
-	}
-}
-
-// openState opens store, sealing key, audit log and authority; the caller closes s on error.
-func (s *Server) openState(ctx context.Context) (err error) {
-	c := s.settings
-	if s.store, err = c.stateStore.Open(ctx, s.logger); err != nil {
-		return c.explainStore(err)
-	}
-	if s.sealer, err = keys.LoadSealer(c.State.SealingKey); err != nil {
+	if err != nil {
 		return err
 	}
-	if s.log, err = c.OpenAuditLog(); err != nil {
-		return err
-	}
-	if err := s.firstLog(ctx); err != nil {
-		return err
-	}
-	var listed authority.LogState
-	if s.issuance, listed, err = OpenIssuanceLog(c.IssuanceLog, s.log, s.logger); err != nil {
-		return err
-	}
-	s.logs = logs.New(logs.Env{
-		Config: c.Logs, Audit: s.log, AuditPath: c.AuditLog, Issuance: s.issuance, StateDir: c.State.Dir,
-		Profile: c.profile.Name(), MaxTTL: c.profile.MaxTTL(), Logger: s.logger, Metrics: s.registry,
-	})
-	if err := s.log.Append(audit.Record{
-		Event: audit.Started, Detail: "server of trust domain " + c.TrustDomain,
-	}); err != nil {
-		return err
-	}
-	if s.keys, err = c.keys.Open(ctx, s.sealer, s.logger); err != nil {
+	if s.signer, err = s.openSigner(d, sampler, byName); err != nil {
 		return c.configError(err)
 	}
-	s.authority, err = authority.Open(ctx, authority.Config{
-		Domain: c.domain, Store: s.store, Sealer: s.sealer, Log: s.log, Logger: s.logger,
-		Replica: c.stateStore.Replica(), Mark: c.stateStore.Mark(), Plugged: c.Issuer.plugged(), Keys: s.keys,
-		KeyType: c.keys.Type(),
-		RootTTL: c.lifetimes.Root, IssuerTTL: c.lifetimes.Issuer, IssuanceLog: listed, Profiles: c.Profiles(),
-		Parented: c.parent != nil,
-	})
+	// Picks up new roots, and replaces at once a certificate that expired while there was no issuer.
+	s.authority.OnUse(func() { s.keeper.Renew(0) })
+	more, err := DownstreamServices(service, c.domain, s.authority, c.grants)
 	if err != nil {
-		return err
+		return c.configError(err)
 	}
-	s.board = board.Open(board.Config{
-		Store: s.store, Sealer: s.sealer, Domain: c.domain, Replica: c.stateStore.Replica(),
-		Format: document.NewestFormat(), Logger: s.logger,
-	})
-	if err := s.openRows(ctx); err != nil {
-		return err
+	more = append(more, s.mesh.ServeZtunnel(servermesh.ZtunnelEnv{
+		Service: service, Policies: s.policies.Follow(), Linkerd: c.Linkerd != nil, Domain: s.authority.Present,
+	})...)
+	more = append(more, service.EnrollmentService(s.machines.Enroll), service.JWTService(s.jwt), d.SiblingService())
+	s.grpc = csr.NewServer(service, s.own, more...)
+	if s.proxies, err = s.openLinkerd(service, s.policies); err != nil {
+		return c.configError(err)
 	}
-	s.parent, err = c.parent.Open(ParentEnv{
-		Domain: c.domain, Authority: s.authority, Log: s.log, Logger: s.logger, Metrics: s.registry,
-		MinLife: c.profile.DefaultTTL(),
-	})
-	return err
-}
-
-// firstLog creates the issuance log of a replica that the document does not list as live. A listed replica already had
-// a log, and its loss must be reported.
-func (s *Server) firstLog(ctx context.Context) error {
-	c := s.settings
-	data, version, err := s.store.Load(ctx)
-	if err != nil {
-		return c.explainStore(err)
-	}
-	doc, err := authority.DecodeDocument(data, version, s.sealer)
-	if err != nil {
-		return err
-	}
-	c.InLine(doc)
-	if now := doc.Present(c.domain).String(); now != c.TrustDomain {
-		s.logger.Warn(
-			"trustDomain in the config is not the authority's current trust domain because of a migration; the "+
-				"config still works", "trustDomain", c.TrustDomain, "present", now)
-	}
-	made, err := FirstIssuanceLog(c.IssuanceLog, authority.Config{
-		Domain: c.domain, Replica: c.stateStore.Replica(),
-	}, doc)
-	if made {
-		s.logger.Info("issuance log created", "dir", c.IssuanceLog, "replica", c.stateStore.Replica())
-	}
-	return err
-}
-
-func newSampler(reg prometheus.Registerer, logger *slog.Logger) *ca.Sampler {
-	found := prometheus.NewCounter(prometheus.CounterOpts{
-		Name: "chancery_ca_lint_findings_total",
-		Help: "Sampled certificates that failed an RFC lint after issuance. Each one is a bug.",
-	})
-	reg.MustRegister(found)
-	return &ca.Sampler{Logger: logger, Found: found.Inc}
+	return nil
 }
 
 // Registry returns where the server's metrics are registered.
@@ -452,7 +238,7 @@ func (s *Server) readyToServe() error {
 	return s.ready()
 }
 
-// Listen opens the two addresses and the admin socket, so that one in use is an error before anything runs.
+// Listen opens all addresses and the admin socket, so that one in use is an error before anything runs.
 func (s *Server) Listen() (listen, metrics net.Addr, err error) {
 	if s.listener, err = process.Listen("listen", s.settings.Listen); err != nil {
 		return nil, nil, s.settings.configError(err)
@@ -463,12 +249,11 @@ func (s *Server) Listen() (listen, metrics net.Addr, err error) {
 	if s.admin, err = access.Listen(s.settings.AdminSocket()); err != nil {
 		return nil, nil, err
 	}
-	if s.access.listener, err = remote.Listen(s.settings.remote); err != nil {
-		return nil, nil, s.settings.configError(err)
+	var errs []error
+	for _, l := range s.listeners {
+		errs = append(errs, l.Listen())
 	}
-	if err := errors.Join(
-		s.federation.Listen(), s.policies.Listen(), s.proxies.Listen(), s.mesh.Injection().Listen(), s.jwt.Listen(),
-	); err != nil {
+	if err := errors.Join(errs...); err != nil {
 		return nil, nil, s.settings.configError(err)
 	}
 	return s.listener.Addr(), s.metrics.Addr(), nil
@@ -483,51 +268,13 @@ func (s *Server) Run(stopCtx context.Context, started func()) error {
 	serving, stop := context.WithCancel(ctx) // until told to stop, or until something else fails
 	defer stop()
 	defer context.AfterFunc(stopCtx, stop)()
-	g.Go(func() error { return s.authority.Run(ctx) })
-	g.Go(func() error { return s.logs.Run(ctx) })
-	g.Go(func() error { return s.board.Run(ctx) })
-	g.Go(func() error { return s.rotation.Run(ctx) })
-	g.Go(func() error { return s.rootsFile().Run(ctx) })
-	g.Go(func() error { return s.replicas.Run(ctx) })
-	g.Go(func() error { return s.federation.Run(ctx) })
-	g.Go(func() error { return s.following.Run(ctx) })
-	g.Go(func() error { return s.rows.Run(ctx) })
-	g.Go(func() error { return s.machines.Run(ctx) })
-	g.Go(func() error { return s.jwt.Run(ctx) })
-	g.Go(func() error { return s.fleet.Run(ctx) })
-	g.Go(func() error {
-		return s.store.Watch(ctx, func() {
-			s.authority.Wake()
-			s.board.Wake()
-		})
-	})
-	g.Go(func() error { return s.parent.Run(ctx) })
-	g.Go(func() error { return s.signer.Run(ctx) })
-	g.Go(func() error { return s.publisher.Run(ctx) })
-	g.Go(func() error { return s.health.Run(ctx) })
-	g.Go(func() error { return s.sampler.Run(ctx) })
-	if s.issuance != nil {
-		g.Go(func() error { return s.issuance.Run(ctx) })
-	}
-	g.Go(func() error { return s.distributor.Run(ctx) })
-	g.Go(func() error { return s.naming.Run(ctx) })
-	g.Go(func() error { return s.policies.Run(ctx) })
-	g.Go(func() error { return s.mesh.Run(ctx) })
-	for _, r := range s.events {
-		g.Go(func() error { return r.Run(ctx) })
-	}
-	g.Go(func() error {
-		s.parent.Wait(ctx, s.authority)
-		return s.keeper.Run(ctx)
-	})
-	for _, c := range s.clusters {
+	for _, c := range s.components {
 		g.Go(func() error { return c.Run(ctx) })
 	}
 	g.Go(func() error { return process.HTTP{Metrics: s.registry, Ready: s.readyToServe}.Run(ctx, s.metrics) })
 	service := s.service() // one for both listeners, so that they share its limits
 	g.Go(func() error { return access.Serve(ctx, s.admin, service, s.access.guard.Options()...) })
 	g.Go(func() error { return s.access.listener.Serve(ctx, service, s.access.guard, s.adminCertificate) })
-	g.Go(func() error { return ReopenAuditLog(ctx, s.log, s.logger) })
 	go RetryAuditLog(ctx, s.log, s.logger) // not waited for: a write to a hung disk never returns
 	g.Go(func() error { return s.watchReady(serving, started) })
 	g.Go(func() error {
@@ -542,9 +289,12 @@ func (s *Server) Run(stopCtx context.Context, started func()) error {
 
 // watchReady keeps gRPC health in step with readiness and writes the address file.
 func (s *Server) watchReady(ctx context.Context, started func()) error {
-	addrs := fmt.Sprintf("%s%s%s%slisten=%s\nmetrics=%s\n", s.federation.AddrLine(), s.policies.AddrLine(),
-		s.mesh.Injection().AddrLine(), s.proxies.AddrLine(), s.listener.Addr(), s.metrics.Addr())
-	if err := process.WriteAddrFile(s.settings.AddrFile, s.access.listener.AddrLine()+s.jwt.AddrLine()+addrs); err != nil {
+	var addrs string
+	for _, l := range s.listeners {
+		addrs += l.AddrLine()
+	}
+	addrs += fmt.Sprintf("listen=%s\nmetrics=%s\n", s.listener.Addr(), s.metrics.Addr())
+	if err := process.WriteAddrFile(s.settings.AddrFile, addrs); err != nil {
 		return err
 	}
 	WatchReadiness(ctx, ReadinessConfig{
@@ -565,27 +315,8 @@ func (s *Server) Close() {
 			l.Close()
 		}
 	}
-	s.access.listener.Close()
-	s.federation.Close()
-	s.jwt.Close()
-	s.policies.Close()
-	s.mesh.Injection().Close()
-	s.proxies.Close()
-	if s.log != nil {
-		s.log.Close()
+	for _, l := range s.listeners {
+		l.Close()
 	}
-	if s.issuance != nil { // after the log that it mirrors
-		if err := s.issuance.Close(); err != nil {
-			s.logger.Error("cannot close the issuance log; the next start adds its last entries to the tree",
-				"reason", err.Error())
-		}
-	}
-	if s.keys != nil {
-		if err := s.keys.Close(); err != nil {
-			s.logger.Warn("cannot close the key store", "reason", err.Error())
-		}
-	}
-	if s.store != nil {
-		s.store.Close()
-	}
+	s.close()
 }

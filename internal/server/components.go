@@ -1,0 +1,176 @@
+package server
+
+import (
+	"path/filepath"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/chancery-project/chancery/ca"
+	"github.com/chancery-project/chancery/csr"
+	"github.com/chancery-project/chancery/internal/limits/capacity"
+	"github.com/chancery-project/chancery/internal/server/admin"
+	"github.com/chancery-project/chancery/internal/server/admin/access"
+	"github.com/chancery-project/chancery/internal/server/clusters"
+	"github.com/chancery-project/chancery/internal/server/distribution"
+	serverfederation "github.com/chancery-project/chancery/internal/server/federation"
+	"github.com/chancery-project/chancery/internal/server/following"
+	"github.com/chancery-project/chancery/internal/server/jwtkeys"
+	servermesh "github.com/chancery-project/chancery/internal/server/mesh"
+	"github.com/chancery-project/chancery/internal/server/naming"
+	"github.com/chancery-project/chancery/internal/server/policies"
+	"github.com/chancery-project/chancery/internal/server/publishing"
+	"github.com/chancery-project/chancery/internal/server/signing"
+	"github.com/chancery-project/chancery/internal/server/webhook"
+	"github.com/chancery-project/chancery/rotate/staged"
+	"github.com/chancery-project/chancery/trust"
+)
+
+// sources are the components whose data the distributor sends to agents. Each is nil if it is not configured.
+type sources struct {
+	naming   *naming.Controller
+	policies *policies.Controller
+	mesh     *servermesh.Controller
+}
+
+// openSources opens naming, policies and the mesh, and the recorders of their Events.
+func (s *core) openSources(all []*clusters.Cluster) (src sources, err error) {
+	pods := clusters.PodWatches(all)
+	src.naming, err = s.settings.naming.Open(naming.Env{
+		Document: s.authority.Document, Domain: s.settings.domain, Aliases: s.settings.aliases,
+		ActorOf: access.ActorOf, Note: s.notes.Note, Logger: s.logger, Metrics: s.registry, PodWatch: pods,
+	})
+	if err != nil {
+		return src, err
+	}
+	c := s.settings
+	mesh, proxies, err := c.linkerdPolicies()
+	if err != nil {
+		return src, err
+	}
+	src.policies, err = c.policies.Open(policies.Env{
+		Linkerd: mesh, Proxies: proxies, MeshFiles: c.mesh.FileSources(), PodWatch: pods,
+		Document: s.authority.Document, Domain: c.domain, Aliases: c.aliases, Foreign: c.federation.Domains(),
+		ActorOf: access.ActorOf, Note: s.notes.Note,
+		Pods: src.naming.Pods, KeysFile: c.PolicyKeys(), GoodFile: c.PolicyObjects(), Drives: s.authority.Drives,
+		Own: s.own, Logger: s.logger, Metrics: s.registry,
+	})
+	if err != nil {
+		return src, err
+	}
+	src.mesh, err = c.mesh.Open(servermesh.Env{
+		GoodFile: c.meshObjects(), PolicyFiles: c.policies.Files(), PodWatch: pods,
+		Naming: src.naming, Policies: src.policies.Attacher(), ActorOf: access.ActorOf, Logger: s.logger,
+		Metrics:      s.registry,
+		TrustDomains: func() []string { return policies.LocalDomains(s.authority.Document(), c.domain, c.aliases) },
+		Webhook: webhook.Env{
+			Own: s.own, Leader: s.authority.Drives, Logger: s.logger,
+			Roots: func() (*trust.Bundle, error) { return s.authority.Document().Bundle(c.domain) },
+		},
+	})
+	if err != nil {
+		return src, err
+	}
+	s.add(src.naming, src.policies, src.mesh)
+	return src, s.openEvents(src)
+}
+
+// openDistribution connects the sources of bundles, naming and policies to the agents.
+func (s *core) openDistribution(src sources, all []*clusters.Cluster, clusterNames []string) *distribution.Distributor {
+	c := s.settings
+	d := distribution.Open(distribution.Config{
+		Domain: c.domain, Authority: s.authority, Sealer: s.sealer, Issuance: s.issuance, Board: s.board,
+		Log: s.log, Clusters: clusterNames,
+		ActorOf: access.ActorOf, Naming: src.naming.Source(), Policies: src.policies.Follow(), Own: s.ownSerial,
+		Leaf: s.ownLeaf, Profile: c.profile, Logger: s.logger, Metrics: s.registry,
+		ConsumersFile: filepath.Join(c.State.Dir, "consumers.sealed"),
+		Mesh:          src.mesh.Resources(),
+		ReissueRate:   c.Rotation.ReissueRate,
+		Siblings:      c.Siblings, SiblingsDir: c.State.Dir,
+	})
+	for _, cluster := range all {
+		cluster.OnTerminated(d.Consumers().PodTerminated)
+	}
+	src.naming.OnChange(func(services ...string) {
+		d.Agents().NamingChanged(services...)
+		src.mesh.NamingChanged(services...)
+	})
+	capacity.Declare(s.registry, "policy_subscription_bytes", d.Agents().PolicyUsage)
+	src.policies.ReportedBy(d.Agents().Policies, d.Agents().PolicyProblems)
+	s.add(d)
+	return d
+}
+
+// former returns the remaining uses of a trust domain that a migration is leaving.
+func former(from trust.Domain, d *distribution.Distributor, src sources) []staged.Use {
+	return append(append(admin.FormerUses(d.Agents().Former)(from), src.naming.Former(from)...),
+		src.policies.Former(from)...)
+}
+
+func (s *core) openRotation(
+	d *distribution.Distributor, src sources, publisher *publishing.Publisher, byName map[string]csr.ClusterConfig,
+) *staged.Manager {
+	c := s.settings
+	m := staged.New(staged.Config{
+		Domain: c.domain, Authority: s.authority, Notes: s.board.All, Changed: s.board.Changed,
+		Floor: c.rotation.Readers, Propagation: c.publishing.Floor(),
+		Unpublished: publisher.Unpublished, LeafTTL: c.profile.MaxTTL(), Typical: c.profile.DefaultTTL(),
+		RootMaxAge: c.rotation.RootMaxAge, Holders: c.linkerd.WatchRoots(byName),
+		Former:  func(from trust.Domain) []staged.Use { return former(from, d, src) },
+		Blind:   func() []string { return d.Agents().NotEnforcing(time.Now()) },
+		Refuses: admin.RefusesMigration(c.aliases, c.federation.Domains()), Log: s.log, Logger: s.logger,
+		Metrics: s.registry, ReissueTime: d.ReissueTime, CheckFormat: s.board.CheckFormat,
+	})
+	s.add(m)
+	return m
+}
+
+func (s *core) openFederation(
+	d *distribution.Distributor, jwt *jwtkeys.Controller, followed *following.Controller,
+) (*serverfederation.Controller, error) {
+	c := s.settings
+	f, err := serverfederation.Open(serverfederation.Config{
+		Wrap: jwt.WithDiscovery, Followed: followed.Fetches,
+		Place: c.federation, Domain: c.domain, Aliases: c.aliases, Authority: s.authority, Log: s.log, Own: s.own,
+		ActorOf: access.ActorOf, Note: s.notes.Note, Notes: s.board.All, Logger: s.logger, Metrics: s.registry,
+	})
+	if err != nil {
+		return nil, err
+	}
+	d.Agents().OnUnknown(f.Unknown)
+	s.add(f)
+	return f, nil
+}
+
+func (s *core) openReplicas() *admin.Replicas {
+	r := admin.OpenReplicas(admin.ReplicasConfig{
+		Place: s.settings.stateStore, Authority: s.authority, Board: s.board, Log: s.log, ActorOf: access.ActorOf,
+		Metrics: s.registry,
+	})
+	s.add(r)
+	return r
+}
+
+func (s *core) openSampler() *ca.Sampler {
+	found := prometheus.NewCounter(prometheus.CounterOpts{
+		Name: "chancery_ca_lint_findings_total",
+		Help: "Sampled certificates that failed an RFC lint after issuance. Each one is a bug.",
+	})
+	s.registry.MustRegister(found)
+	sampler := &ca.Sampler{Logger: s.logger, Found: found.Inc}
+	s.add(sampler)
+	return sampler
+}
+
+// openSigner returns nil unless the server signs Kubernetes requests.
+func (s *core) openSigner(
+	d *distribution.Distributor, sampler *ca.Sampler, byName map[string]csr.ClusterConfig,
+) (*signing.Signer, error) {
+	c := s.settings
+	signer, err := c.signing.Open(signing.Env{
+		Domain: c.domain, Authority: s.authority, Profile: c.profile, Clusters: byName, Log: s.log,
+		Sampler: sampler, Agents: d.Agents(), Revocations: d.Revoked, Logger: s.logger, Metrics: s.registry,
+	})
+	s.add(signer)
+	return signer, err
+}

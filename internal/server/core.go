@@ -1,0 +1,204 @@
+package server
+
+import (
+	"context"
+	"log/slog"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/chancery-project/chancery/ca/audit"
+	"github.com/chancery-project/chancery/ca/authority"
+	"github.com/chancery-project/chancery/ca/board"
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/issuelog"
+	"github.com/chancery-project/chancery/ca/keys"
+	"github.com/chancery-project/chancery/ca/store"
+	"github.com/chancery-project/chancery/internal/machine/rows"
+	"github.com/chancery-project/chancery/internal/server/admin"
+	"github.com/chancery-project/chancery/internal/server/admin/access"
+	"github.com/chancery-project/chancery/internal/server/logs"
+	"github.com/chancery-project/chancery/rotate"
+	"github.com/chancery-project/chancery/trust"
+)
+
+// core is what every component may depend on: the settings, the CA's state, the logs and the server's certificate.
+//
+// Each open method of core creates one component and adds it to components. It gets the other components that it needs
+// as arguments, so the compiler checks the order in which Open calls them.
+type core struct {
+	settings  *Settings
+	logger    *slog.Logger
+	registry  *prometheus.Registry
+	log       *audit.Log
+	notes     *access.Notes
+	issuance  *issuelog.Log // nil without one
+	logs      *logs.Manager
+	store     store.Store
+	sealer    *keys.Sealer
+	keys      KeyStore // nil if keys are sealed in the state
+	health    *keys.Health
+	authority *authority.Keeper
+	board     *board.Board   // replica status records
+	rows      *rows.Table    // machines, join tokens and registrations
+	parent    *Renewer       // nil without one
+	keeper    *rotate.Keeper // renews the server's own certificate
+
+	components []component
+}
+
+// component runs from the server's start until its last request is answered. An error stops the server.
+type component interface {
+	Run(context.Context) error
+}
+
+// componentFunc adapts a function to component.
+type componentFunc func(context.Context) error
+
+// Run implements component.
+func (f componentFunc) Run(ctx context.Context) error { return f(ctx) }
+
+func (s *core) add(c ...component) { s.components = append(s.components, c...) }
+
+// open opens the state and adds the components that maintain it. The caller closes s on error.
+func (s *core) open(ctx context.Context) error {
+	if err := s.openState(ctx); err != nil {
+		return err
+	}
+	if s.issuance != nil {
+		s.registry.MustRegister(IssuanceLogEntries(s.issuance))
+		s.add(s.issuance)
+	}
+	s.notes = access.NewNotes(s.log)
+	s.health = keys.NewHealth(keys.HealthConfig{Keys: s.authority.Keys, Logger: s.logger, Metrics: s.registry})
+	s.keeper = rotate.NewKeeper(rotate.KeeperConfig{
+		ID: trust.SystemID(s.authority.Present(), "server"), Issue: s.issueOwn, Logger: s.logger,
+	})
+	s.add(s.authority, s.logs, s.board, s.rows, s.parent, s.health, s.rootsFile(),
+		componentFunc(s.watchStore), componentFunc(s.renewOwn),
+		componentFunc(func(ctx context.Context) error { return ReopenAuditLog(ctx, s.log, s.logger) }))
+	return nil
+}
+
+func (s *core) watchStore(ctx context.Context) error {
+	return s.store.Watch(ctx, func() {
+		s.authority.Wake()
+		s.board.Wake()
+	})
+}
+
+func (s *core) renewOwn(ctx context.Context) error {
+	s.parent.Wait(ctx, s.authority)
+	return s.keeper.Run(ctx)
+}
+
+// rootsFile maintains roots.pem, which a new replica lacks and a rotation changes.
+func (s *core) rootsFile() admin.RootsFile {
+	return admin.RootsFile{
+		Path: s.settings.rootsFile(), Logger: s.logger,
+		Bundle: func() (*trust.Bundle, error) { return s.authority.Document().Bundle(s.settings.domain) },
+		Write:  func() error { return s.settings.WriteRoots(s.authority.Document()) },
+	}
+}
+
+// openState opens store, sealing key, audit log and authority; the caller closes s on error.
+func (s *core) openState(ctx context.Context) (err error) {
+	c := s.settings
+	if s.store, err = c.stateStore.Open(ctx, s.logger); err != nil {
+		return c.explainStore(err)
+	}
+	if s.sealer, err = keys.LoadSealer(c.State.SealingKey); err != nil {
+		return err
+	}
+	if s.log, err = c.OpenAuditLog(); err != nil {
+		return err
+	}
+	if err := s.firstLog(ctx); err != nil {
+		return err
+	}
+	var listed authority.LogState
+	if s.issuance, listed, err = OpenIssuanceLog(c.IssuanceLog, s.log, s.logger); err != nil {
+		return err
+	}
+	s.logs = logs.New(logs.Env{
+		Config: c.Logs, Audit: s.log, AuditPath: c.AuditLog, Issuance: s.issuance, StateDir: c.State.Dir,
+		Profile: c.profile.Name(), MaxTTL: c.profile.MaxTTL(), Logger: s.logger, Metrics: s.registry,
+	})
+	if err := s.log.Append(audit.Record{
+		Event: audit.Started, Detail: "server of trust domain " + c.TrustDomain,
+	}); err != nil {
+		return err
+	}
+	if s.keys, err = c.keys.Open(ctx, s.sealer, s.logger); err != nil {
+		return c.configError(err)
+	}
+	s.authority, err = authority.Open(ctx, authority.Config{
+		Domain: c.domain, Store: s.store, Sealer: s.sealer, Log: s.log, Logger: s.logger,
+		Replica: c.stateStore.Replica(), Mark: c.stateStore.Mark(), Plugged: c.Issuer.plugged(), Keys: s.keys,
+		KeyType: c.keys.Type(),
+		RootTTL: c.lifetimes.Root, IssuerTTL: c.lifetimes.Issuer, IssuanceLog: listed, Profiles: c.Profiles(),
+		Parented: c.parent != nil,
+	})
+	if err != nil {
+		return err
+	}
+	s.board = board.Open(board.Config{
+		Store: s.store, Sealer: s.sealer, Domain: c.domain, Replica: c.stateStore.Replica(),
+		Format: document.NewestFormat(), Logger: s.logger,
+	})
+	if err := s.openRows(ctx); err != nil {
+		return err
+	}
+	s.parent, err = c.parent.Open(ParentEnv{
+		Domain: c.domain, Authority: s.authority, Log: s.log, Logger: s.logger, Metrics: s.registry,
+		MinLife: c.profile.DefaultTTL(),
+	})
+	return err
+}
+
+// firstLog creates the issuance log of a replica that the document does not list as live. A listed replica already had
+// a log, and its loss must be reported.
+func (s *core) firstLog(ctx context.Context) error {
+	c := s.settings
+	data, version, err := s.store.Load(ctx)
+	if err != nil {
+		return c.explainStore(err)
+	}
+	doc, err := authority.DecodeDocument(data, version, s.sealer)
+	if err != nil {
+		return err
+	}
+	c.InLine(doc)
+	if now := doc.Present(c.domain).String(); now != c.TrustDomain {
+		s.logger.Warn(
+			"trustDomain in the config is not the authority's current trust domain because of a migration; the "+
+				"config still works", "trustDomain", c.TrustDomain, "present", now)
+	}
+	made, err := FirstIssuanceLog(c.IssuanceLog, authority.Config{
+		Domain: c.domain, Replica: c.stateStore.Replica(),
+	}, doc)
+	if made {
+		s.logger.Info("issuance log created", "dir", c.IssuanceLog, "replica", c.stateStore.Replica())
+	}
+	return err
+}
+
+// close works on a partly opened core.
+func (s *core) close() {
+	if s.log != nil {
+		s.log.Close()
+	}
+	if s.issuance != nil { // after the log that it mirrors
+		if err := s.issuance.Close(); err != nil {
+			s.logger.Error("cannot close the issuance log; the next start adds its last entries to the tree",
+				"reason", err.Error())
+		}
+	}
+	if s.keys != nil {
+		if err := s.keys.Close(); err != nil {
+			s.logger.Warn("cannot close the key store", "reason", err.Error())
+		}
+	}
+	if s.store != nil {
+		s.store.Close()
+	}
+}

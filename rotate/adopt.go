@@ -37,11 +37,11 @@ func (k *Keeper) adopt(b *trust.Bundle, enforce bool) error {
 	if b.Of(k.config.ID.Domain()) == nil { // a migration makes another one of the authority's domains the first
 		return fmt.Errorf("the bundle is of %s; expected %s", b.Domain(), k.config.ID.Domain())
 	}
-	if b.Generation() < k.roots && k.works() {
-		return k.older(b)
+	if b.Generation() < k.rootsGeneration && k.hasValidSVID() {
+		return k.olderError(b)
 	}
 	if k.current == nil {
-		k.adopted, k.roots = b, b.Generation()
+		k.adopted, k.rootsGeneration = b, b.Generation()
 		return nil
 	}
 	next, err := k.current.WithBundle(b, time.Now())
@@ -51,17 +51,17 @@ func (k *Keeper) adopt(b *trust.Bundle, enforce bool) error {
 	if err != nil {
 		next = k.current
 	}
-	k.adopted, k.roots = b, b.Generation()
+	k.adopted, k.rootsGeneration = b, b.Generation()
 	k.swap(next, b)
 	return nil
 }
 
 // works reports whether there is an SVID that has not ended. mu is held.
-func (k *Keeper) works() bool { return k.current != nil && time.Now().Before(k.current.NotAfter()) }
+func (k *Keeper) hasValidSVID() bool { return k.current != nil && time.Now().Before(k.current.NotAfter()) }
 
-func (k *Keeper) older(b *trust.Bundle) error {
+func (k *Keeper) olderError(b *trust.Bundle) error {
 	return trust.NewOlder(fmt.Sprintf("the bundle has generation %d, but generation %d is already in use",
-		b.Generation(), k.roots))
+		b.Generation(), k.rootsGeneration))
 }
 
 // Withheld says why CRLs that were adopted are not shown; "" if they are, or if there are none.
@@ -77,15 +77,15 @@ func (k *Keeper) Withheld() string {
 //
 // Roots of an answer are shown under the generation that Adopt took last, 0 before: what stands for a generation are its roots and
 // its CRLs, and an answer has none of those (decision D22).
-func (k *Keeper) newest(next *trust.Identity) (*trust.Bundle, error) {
+func (k *Keeper) bundleFor(next *trust.Identity) (*trust.Bundle, error) {
 	from := next.Bundle.Generation()
-	if k.adopted != nil && from <= k.roots {
+	if k.adopted != nil && from <= k.rootsGeneration {
 		_, err := next.WithBundle(k.adopted, time.Now())
 		switch {
 		case err == nil:
 			return k.adopted, nil
-		case from < k.roots && k.works():
-			return nil, fmt.Errorf("invalid response: %w", k.older(next.Bundle))
+		case from < k.rootsGeneration && k.hasValidSVID():
+			return nil, fmt.Errorf("invalid response: %w", k.olderError(next.Bundle))
 		}
 	}
 	if k.adopted == nil {
@@ -93,12 +93,12 @@ func (k *Keeper) newest(next *trust.Identity) (*trust.Bundle, error) {
 	} else {
 		k.adopted = next.Bundle.WithGeneration(k.adopted.Generation()).WithCRLs(k.adopted.CRLs())
 	}
-	k.roots = from
+	k.rootsGeneration = from
 	return k.adopted, nil
 }
 
 // look brings what is shown in line with the time. mu is not held.
-func (k *Keeper) look() {
+func (k *Keeper) recheckCRLs() {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if k.current != nil && k.adopted != nil && k.adopted.CRLs() != nil {
@@ -110,41 +110,41 @@ func (k *Keeper) look() {
 // returns what is shown. mu is held.
 func (k *Keeper) swap(id *trust.Identity, b *trust.Bundle) *trust.Identity {
 	crls := b.CRLs()
-	trouble := ""
+	reason := ""
 	if crls != nil {
 		if err := crls.Covers(id.Leaf(), time.Now()); err != nil {
-			b, trouble = b.WithCRLs(nil), err.Error()
+			b, reason = b.WithCRLs(nil), err.Error()
 		}
 	}
-	if trouble != k.withheld {
-		k.withheld = trouble
-		if trouble == "" {
+	if reason != k.withheld {
+		k.withheld = reason
+		if reason == "" {
 			k.config.Logger.Info("CRLs are served again", "spiffe_id", k.config.ID.String())
 		} else {
 			k.config.Logger.Error("not serving CRLs, because proxies would reject peers that are not revoked",
-				"spiffe_id", k.config.ID.String(), "reason", trouble)
+				"spiffe_id", k.config.ID.String(), "reason", reason)
 		}
 	}
-	k.noteRevoked(id, crls)
+	k.signalIfRevoked(id, crls)
 	if k.current != nil && id.Leaf() == k.current.Leaf() && b.SameRoots(k.current.Bundle) &&
 		b.Generation() == k.current.Bundle.Generation() && b.CRLs().Equal(k.current.Bundle.CRLs()) {
 		return k.current
 	}
-	shown := *id
-	shown.Bundle = b
-	k.current = &shown
+	served := *id
+	served.Bundle = b
+	k.current = &served
 	close(k.changed)
 	k.changed = make(chan struct{})
 	return k.current
 }
 
 // noteRevoked wakes Run if the SVID is on a CRL, once for each SVID. mu is held.
-func (k *Keeper) noteRevoked(id *trust.Identity, crls *trust.CRLs) {
+func (k *Keeper) signalIfRevoked(id *trust.Identity, crls *trust.CRLs) {
 	err := crls.Check(id.Leaf())
-	if err == nil || k.reported == id.Leaf() {
+	if err == nil || k.revokedLeaf == id.Leaf() {
 		return
 	}
-	k.reported = id.Leaf()
+	k.revokedLeaf = id.Leaf()
 	k.config.Logger.Error("the current SVID was revoked; requesting a new one",
 		"spiffe_id", k.config.ID.String(), "reason", err.Error())
 	select {

@@ -76,7 +76,7 @@ func wantCRLs(t *testing.T, k *Keeper, n int, withheld string) {
 }
 
 // CRLs without that of the own issuer, or with one that has ended, would make Envoy refuse peers that are not revoked.
-func TestD22CRLsThatDoNotFitAreWithheld(t *testing.T) {
+func TestD22IncompleteOrExpiredCRLsAreWithheld(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a := newAuthority(t, 10*time.Hour)
 		other := newAuthority(t, time.Hour)
@@ -141,7 +141,7 @@ func TestAdoptedBundlesAreKeptOverRenewals(t *testing.T) {
 
 // D22: what stands for a generation are its roots and its CRLs. An answer brings newer roots, but no CRLs: it does not count as the
 // generation until that has come by Adopt, or a rotation would go on before its new issuer's CRL is there.
-func TestD22AnAnswerIsNoGeneration(t *testing.T) {
+func TestD22ResponseDoesNotAdvanceTheGeneration(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, other := newAuthority(t, time.Hour), newAuthority(t, time.Hour)
 		k := startKeeper(t, a, nil)
@@ -149,7 +149,7 @@ func TestD22AnAnswerIsNoGeneration(t *testing.T) {
 			t.Errorf("before anything was adopted generation %d is shown", id.Bundle.Generation())
 		}
 		adopt(t, k, a.bundle(1, 24*time.Hour, []*authority{a}))
-		a.answer(a.bundle(2, 24*time.Hour, []*authority{a, other}).WithCRLs(nil))
+		a.respondWith(a.bundle(2, 24*time.Hour, []*authority{a, other}).WithCRLs(nil))
 		_, changed := k.Current()
 		<-changed // renewed
 		id, _ := k.Current()
@@ -168,7 +168,7 @@ func TestD22AnAnswerIsNoGeneration(t *testing.T) {
 
 // D4: a server that was asleep while the roots changed signs under one that is gone. Its answers are refused, as often as it gives
 // any; the SVID in use stays.
-func TestD4AnswersOfAServerThatWasAsleep(t *testing.T) {
+func TestD4ResponsesOfAStaleServerAreRejected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		old, next := newAuthority(t, time.Hour), newAuthority(t, time.Hour)
 		var mu sync.Mutex // guards both
@@ -194,7 +194,7 @@ func TestD4AnswersOfAServerThatWasAsleep(t *testing.T) {
 				return next.issue(ctx, key)
 			},
 		})
-		next.answer(next.bundle(3, time.Hour, []*authority{next}).WithCRLs(nil))
+		next.respondWith(next.bundle(3, time.Hour, []*authority{next}).WithCRLs(nil))
 		ctx, cancel := context.WithCancel(t.Context())
 		go k.Run(ctx)
 		defer cancel()
@@ -222,7 +222,7 @@ func TestD4AnswersOfAServerThatWasAsleep(t *testing.T) {
 }
 
 // D6: roots that do not vouch for the SVID in use are refused, as a server's word (invariant 7); as the authority's they count.
-func TestD6EnforcedRootsCount(t *testing.T) {
+func TestD6EnforcedRootsAreServed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, other := newAuthority(t, time.Hour), newAuthority(t, time.Hour)
 		k := startKeeper(t, a, nil)

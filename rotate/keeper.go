@@ -26,15 +26,15 @@ const (
 	checkEvery = 10 * time.Second
 	// Renewals fall between these parts of an SVID's life. One that many may have got at the same moment, since it is a keeper's
 	// first or was asked for in a hurry, may be renewed sooner: so that no more than twice as many come at a time as on average.
-	earliest, soonest, latest = 0.25, 0.35, 0.65
+	earliestSyncedRenewal, earliestRenewal, latestRenewal = 0.25, 0.35, 0.65
 	// revokedSpread bounds how long a keeper whose SVID was revoked waits before it asks for another: a revocation can
 	// meet a whole fleet at once.
 	revokedSpread = 5 * time.Second
 
 	// patient and urgent are the parts of an SVID's life that a keeper waits at the least, where a server asks for patience, and
 	// at the most in any case; but shortest is the least that it may be urged to.
-	patient, urgent = 50, 4
-	shortest        = time.Second
+	busyDivisor, expiryDivisor = 50, 4
+	minPause        = time.Second
 	// replacePause is the longest pause after a transient refusal, while the SVID in use must be replaced.
 	replacePause = 2 * time.Second
 )
@@ -62,7 +62,7 @@ type Keeper struct {
 	config KeeperConfig
 
 	revoked chan struct{}      // full once the SVID in use is found to be revoked
-	hurry   chan time.Duration // what Renew asked for and Run has not taken up
+	renewSoon   chan time.Duration // what Renew asked for and Run has not taken up
 
 	retry   chan time.Duration // likewise for Retry
 	failing bool               // the last attempt failed, and no server said when to try again; used only by Run
@@ -71,15 +71,15 @@ type Keeper struct {
 	current  *trust.Identity
 	changed  chan struct{}     // closed when current is replaced
 	adopted  *trust.Bundle     // the newest roots, with the CRLs and under the generation that Adopt took last; nil before the first
-	roots    uint64            // the generation that those roots are of
-	reported *x509.Certificate // leaf that was found to be revoked last
-	unwanted *x509.Certificate // the leaf that Replace was last called for
+	rootsGeneration    uint64            // the generation that those roots are of
+	revokedLeaf *x509.Certificate // leaf that was found to be revoked last
+	replaceLeaf *x509.Certificate // the leaf that Replace was last called for
 	withheld string            // why the adopted CRLs are not in current's bundle; "" if they are, or there are none
 }
 
 // NewKeeper returns a keeper that holds nothing yet; Run fetches.
 func NewKeeper(c KeeperConfig) *Keeper {
-	return &Keeper{config: c, changed: make(chan struct{}), revoked: make(chan struct{}, 1), hurry: make(chan time.Duration, 1), retry: make(chan time.Duration, 1)}
+	return &Keeper{config: c, changed: make(chan struct{}), revoked: make(chan struct{}, 1), renewSoon: make(chan time.Duration, 1), retry: make(chan time.Duration, 1)}
 }
 
 // Renew has Run renew at a moment within a time from now, unless it does so sooner by itself: because what may issue has changed,
@@ -87,7 +87,7 @@ func NewKeeper(c KeeperConfig) *Keeper {
 // yet the first counts. It does not block.
 func (k *Keeper) Renew(within time.Duration) {
 	select {
-	case k.hurry <- within:
+	case k.renewSoon <- within:
 	default:
 	}
 }
@@ -98,7 +98,7 @@ func (k *Keeper) Renew(within time.Duration) {
 func (k *Keeper) Replace(within time.Duration) {
 	k.mu.Lock()
 	if k.current != nil {
-		k.unwanted = k.current.Leaf()
+		k.replaceLeaf = k.current.Leaf()
 	}
 	k.mu.Unlock()
 	k.Renew(within)
@@ -115,7 +115,7 @@ func (k *Keeper) limitPause(err error, wait time.Duration) time.Duration {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if t, ok := errors.AsType[transient](err); !ok || !t.Transient() || k.current == nil ||
-		k.unwanted != k.current.Leaf() {
+		k.replaceLeaf != k.current.Leaf() {
 		return wait
 	}
 	return min(wait, replacePause-mrand.N(replacePause/2))
@@ -142,7 +142,7 @@ func (k *Keeper) Restore(got Issued, key crypto.Signer, received time.Time) erro
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.adopted, k.roots = got.Bundle, got.Bundle.Generation()
+	k.adopted, k.rootsGeneration = got.Bundle, got.Bundle.Generation()
 	k.swap(id, got.Bundle)
 	return nil
 }
@@ -158,9 +158,9 @@ func (k *Keeper) Current() (*trust.Identity, <-chan struct{}) {
 // Run fetches and renews until ctx ends.
 func (k *Keeper) Run(ctx context.Context) error {
 	var tries Tries
-	together := true // others may have got an SVID at the same moment
+	synced := true // others may have got an SVID at the same moment
 	if restored, _ := k.Current(); restored != nil {
-		together = k.sleepUntil(ctx, renewAt(restored.ReceivedAt, restored.NotAfter(), together, mrand.Float64()))
+		synced = k.sleepUntil(ctx, renewAt(restored.ReceivedAt, restored.NotAfter(), synced, mrand.Float64()))
 	}
 	for ctx.Err() == nil {
 		next, err := k.renew(ctx)
@@ -172,19 +172,19 @@ func (k *Keeper) Run(ctx context.Context) error {
 			k.config.Observe(err)
 		}
 		if err != nil {
-			wait := k.limitPause(err, tries.Pause(err, k.left()))
-			k.failing = !tries.asked
+			wait := k.limitPause(err, tries.Pause(err, k.remaining()))
+			k.failing = !tries.retryAfter
 			k.logFailure(err, wait)
 			if k.sleepUntil(ctx, time.Now().Add(wait)) {
-				tries, together = Tries{}, true // things are not as they were
+				tries, synced = Tries{}, true // things are not as they were
 			}
 			continue
 		}
 		tries = Tries{}
-		at := renewAt(next.ReceivedAt, next.NotAfter(), together, mrand.Float64())
+		at := renewAt(next.ReceivedAt, next.NotAfter(), synced, mrand.Float64())
 		k.config.Logger.Info("identity renewed", "spiffe_id", k.config.ID.String(), "serial", next.Serial(),
 			"not_after", next.NotAfter().UTC(), "renew_at", at.UTC().Truncate(time.Second))
-		together = k.sleepUntil(ctx, at)
+		synced = k.sleepUntil(ctx, at)
 	}
 	return nil
 }
@@ -210,7 +210,7 @@ func (k *Keeper) renew(ctx context.Context) (*trust.Identity, error) {
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	b, err := k.newest(next)
+	b, err := k.bundleFor(next)
 	if err != nil {
 		return nil, err
 	}
@@ -236,19 +236,19 @@ func (k *Keeper) logFailure(err error, wait time.Duration) {
 
 // renewAt returns when to renew: around half of the life that was left on receipt, not of the backdated validity (decision
 // D20), at a moment drawn once for each SVID; draw is from [0, 1).
-func renewAt(received, notAfter time.Time, together bool, draw float64) time.Time {
-	from := soonest
-	if together {
-		from = earliest
+func renewAt(received, notAfter time.Time, synced bool, draw float64) time.Time {
+	from := earliestRenewal
+	if synced {
+		from = earliestSyncedRenewal
 	}
-	return received.Add(time.Duration(float64(notAfter.Sub(received)) * (from + (latest-from)*draw)))
+	return received.Add(time.Duration(float64(notAfter.Sub(received)) * (from + (latestRenewal-from)*draw)))
 }
 
 // left returns the life that the identity has left; none if there is none, or a revoked one.
-func (k *Keeper) left() time.Duration {
+func (k *Keeper) remaining() time.Duration {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if k.current == nil || k.reported == k.current.Leaf() {
+	if k.current == nil || k.revokedLeaf == k.current.Leaf() {
 		return 0
 	}
 	return time.Until(k.current.NotAfter())
@@ -257,11 +257,11 @@ func (k *Keeper) left() time.Duration {
 // Tries spaces tries that fail. The zero value is for the first.
 type Tries struct {
 	backoff time.Duration // after the last failure; 0 before any
-	asked   bool          // the last failure was a server that said when to come again
+	retryAfter   bool          // the last failure was a server that said when to come again
 }
 
 // patience is an error of a server that says when to come again.
-type patience interface {
+type retryAfterError interface {
 	error
 	RetryAfter() time.Duration
 }
@@ -270,14 +270,14 @@ type patience interface {
 // a server asked for, if that is more. A server that asks for patience after none had answered is back: then the backoff begins
 // anew, or an outage would last a minute longer for those that have waited longest.
 func (t *Tries) Pause(err error, left time.Duration) time.Duration {
-	var p patience
-	asked := errors.As(err, &p) && p.RetryAfter() > 0
-	if t.backoff == 0 || asked && !t.asked {
+	var p retryAfterError
+	retryAfter := errors.As(err, &p) && p.RetryAfter() > 0
+	if t.backoff == 0 || retryAfter && !t.retryAfter {
 		t.backoff = firstBackoff
 	} else {
 		t.backoff = min(2*t.backoff, maxBackoff)
 	}
-	t.asked = asked
+	t.retryAfter = retryAfter
 	return pause(p, t.backoff, left)
 }
 
@@ -285,29 +285,29 @@ func (t *Tries) Pause(err error, left time.Duration) time.Duration {
 // no less than that. A server that asks for patience is left in peace the longer, the more life the SVID in use has left, for
 // those that need it now; and whoever comes to the end of it comes oftener, whatever the server says: a quarter of what is left,
 // but not more than once a second.
-func pause(asked patience, backoff, left time.Duration) time.Duration {
+func pause(busy retryAfterError, backoff, left time.Duration) time.Duration {
 	wait := backoff
-	if asked != nil && asked.RetryAfter() > 0 {
+	if busy != nil && busy.RetryAfter() > 0 {
 		// At most a minute: the old identity may not have longer.
-		wait = min(max(wait, asked.RetryAfter(), left/patient), maxBackoff)
+		wait = min(max(wait, busy.RetryAfter(), left/busyDivisor), maxBackoff)
 		wait += time.Duration(0.2 * mrand.Float64() * float64(wait)) // so that those refused together do not come back together
 	} else {
 		wait = time.Duration(float64(wait) * (0.8 + 0.4*mrand.Float64()))
 	}
 	if left > 0 {
-		wait = min(wait, max(left/urgent, shortest))
+		wait = min(wait, max(left/expiryDivisor, minPause))
 	}
 	return wait
 }
 
 // sleepUntil waits for a point of the wall clock; or, urged by Renew or because the SVID in use is found to be revoked, for one
 // drawn at random that is sooner. Meanwhile it sees to CRLs that have come to their end.
-func (k *Keeper) sleepUntil(ctx context.Context, at time.Time) (urged bool) {
+func (k *Keeper) sleepUntil(ctx context.Context, at time.Time) (hurried bool) {
 	at = at.Round(0) // compare by wall clock
 	for {
 		left := at.Sub(time.Now().Round(0))
 		if left <= 0 {
-			return urged
+			return hurried
 		}
 		within := time.Duration(-1)
 		timer := time.NewTimer(min(left, checkEvery))
@@ -317,7 +317,7 @@ func (k *Keeper) sleepUntil(ctx context.Context, at time.Time) (urged bool) {
 			return false
 		case <-k.revoked:
 			within = revokedSpread
-		case within = <-k.hurry:
+		case within = <-k.renewSoon:
 		case d := <-k.retry:
 			if k.failing {
 				within = d
@@ -326,11 +326,11 @@ func (k *Keeper) sleepUntil(ctx context.Context, at time.Time) (urged bool) {
 		}
 		timer.Stop()
 		if within >= 0 {
-			urged = true
+			hurried = true
 			if sooner := time.Now().Add(mrand.N(within + 1)).Round(0); sooner.Before(at) {
 				at = sooner
 			}
 		}
-		k.look()
+		k.recheckCRLs()
 	}
 }

@@ -37,7 +37,7 @@ type authority struct {
 	fail   error
 	other  bool          // answer with a certificate for somebody else
 	host   string        // trust domain of the certificates; empty: td
-	shown  *trust.Bundle // to answer with; nil: generation 1 of the root alone
+	responseBundle  *trust.Bundle // to answer with; nil: generation 1 of the root alone
 	issued []time.Time
 	keys   []crypto.PublicKey
 }
@@ -90,8 +90,8 @@ func (a *authority) issue(ctx context.Context, key crypto.Signer) (Issued, error
 	if err != nil {
 		return Issued{}, err
 	}
-	if a.shown != nil {
-		bundle = a.shown
+	if a.responseBundle != nil {
+		bundle = a.responseBundle
 	}
 	a.issued = append(a.issued, time.Now())
 	a.keys = append(a.keys, key.Public())
@@ -105,10 +105,10 @@ func (a *authority) set(fail error, other bool) {
 }
 
 // answer has all answers bring a bundle.
-func (a *authority) answer(b *trust.Bundle) {
+func (a *authority) respondWith(b *trust.Bundle) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.shown = b
+	a.responseBundle = b
 }
 
 func (a *authority) id() trust.ID {
@@ -186,7 +186,7 @@ func TestD20HalfLifeCountsFromReceipt(t *testing.T) {
 }
 
 func TestInvariant7WorkingIdentityStays(t *testing.T) {
-	for name, bend := range map[string]func(*authority){
+	for name, fault := range map[string]func(*authority){
 		"server down":   func(a *authority) { a.set(errors.New("down"), false) },
 		"wrong answers": func(a *authority) { a.set(nil, true) },
 	} {
@@ -200,7 +200,7 @@ func TestInvariant7WorkingIdentityStays(t *testing.T) {
 					}
 				})
 				first, changed := k.Current()
-				bend(a)
+				fault(a)
 				time.Sleep(59 * time.Minute)
 				if now, _ := k.Current(); now != first {
 					t.Fatal("the identity was replaced")
@@ -224,7 +224,7 @@ type askedToWait struct{ d time.Duration }
 func (askedToWait) Error() string               { return "busy" }
 func (a askedToWait) RetryAfter() time.Duration { return a.d }
 
-func TestKeeperWaitsAsTheServerSays(t *testing.T) {
+func TestKeeperHonorsRetryAfter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a := newAuthority(t, time.Hour)
 		a.set(askedToWait{20 * time.Second}, false)
@@ -239,7 +239,7 @@ func TestKeeperWaitsAsTheServerSays(t *testing.T) {
 }
 
 // An SVID that comes to its end while the servers are away is tried for oftener, and no server's word keeps its keeper from it.
-func TestKeeperTriesOftenerNearTheEnd(t *testing.T) {
+func TestKeeperRetriesMoreOftenNearExpiry(t *testing.T) {
 	for name, fail := range map[string]error{"down": errors.New("down"), "busy": askedToWait{30 * time.Second}} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

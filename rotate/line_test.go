@@ -16,7 +16,7 @@ import (
 )
 
 // lineOf is a bundle of a domain with kin.
-func lineOf(t *testing.T, generation uint64, domain string, root *authority, kin map[string]*authority) *trust.Bundle {
+func migrationBundle(t *testing.T, generation uint64, domain string, root *authority, kin map[string]*authority) *trust.Bundle {
 	t.Helper()
 	one := func(name string, a *authority) *trust.Bundle {
 		td, err := trust.ParseDomain(name)
@@ -46,7 +46,7 @@ func lineOf(t *testing.T, generation uint64, domain string, root *authority, kin
 
 // TestD10AKeeperFollowsItsLine: the bundle of a migration has two domains, answers may be of either for the same path, and in the end the
 // other domain comes first; and back. What is of another authority, or vouches for nobody any more, is refused as ever.
-func TestD10AKeeperFollowsItsLine(t *testing.T) {
+func TestD10KeeperFollowsAMigration(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		old, next := newAuthority(t, time.Hour), newAuthority(t, time.Hour)
 		next.host = "new"
@@ -75,17 +75,17 @@ func TestD10AKeeperFollowsItsLine(t *testing.T) {
 			return *failed.Load()
 		}
 		shows("at first", "spiffe://td/ns/foo/sa/web", 0)
-		next.answer(lineOf(t, 1, "new", next, nil))
+		next.respondWith(migrationBundle(t, 1, "new", next, nil))
 		by.Store(next)
 		if err := renew(); err == nil || !strings.Contains(err.Error(), "; requested ") {
 			t.Errorf("an answer of a domain that nobody has named: %v", err)
 		}
 		by.Store(old)
-		both := lineOf(t, 2, "td", old, map[string]*authority{"new": next})
+		both := migrationBundle(t, 2, "td", old, map[string]*authority{"new": next})
 		adopt(t, k, both)
 		shows("accepted", "spiffe://td/ns/foo/sa/web", 2)
 
-		next.answer(both)
+		next.respondWith(both)
 		next.set(nil, true)
 		by.Store(next)
 		if err := renew(); err == nil || !strings.Contains(err.Error(), "/sa/other") {
@@ -97,7 +97,7 @@ func TestD10AKeeperFollowsItsLine(t *testing.T) {
 		}
 		shows("moved", "spiffe://new/ns/foo/sa/web", 2)
 
-		over := lineOf(t, 3, "new", next, map[string]*authority{"td": nil})
+		over := migrationBundle(t, 3, "new", next, map[string]*authority{"td": nil})
 		adopt(t, k, over)
 		shows("over", "spiffe://new/ns/foo/sa/web", 3)
 		if now, _ := k.Current(); now.Bundle.Domain().String() != "new" {
@@ -107,28 +107,28 @@ func TestD10AKeeperFollowsItsLine(t *testing.T) {
 		if !errors.As(err, &older) {
 			t.Errorf("the bundle before: %v", err)
 		}
-		if err := k.Adopt(lineOf(t, 4, "new", next, nil)); err == nil || !strings.Contains(err.Error(), "expected td") {
+		if err := k.Adopt(migrationBundle(t, 4, "new", next, nil)); err == nil || !strings.Contains(err.Error(), "expected td") {
 			t.Errorf("a bundle that has forgotten the own domain: %v", err)
 		}
-		unfit, err := (*Unfit)(nil), k.Adopt(lineOf(t, 4, "td", old, map[string]*authority{"new": nil}))
+		unfit, err := (*Unfit)(nil), k.Adopt(migrationBundle(t, 4, "td", old, map[string]*authority{"new": nil}))
 		if !errors.As(err, &unfit) {
 			t.Errorf("roots that do not vouch for the SVID in use: %v", err)
 		}
-		next.answer(over)
+		next.respondWith(over)
 		if err := renew(); err != nil {
 			t.Fatal(err)
 		}
 		shows("renewed", "spiffe://new/ns/foo/sa/web", 3)
 
 		// And back.
-		back := lineOf(t, 4, "new", next, map[string]*authority{"td": old})
+		back := migrationBundle(t, 4, "new", next, map[string]*authority{"td": old})
 		adopt(t, k, back)
-		old.answer(back)
+		old.respondWith(back)
 		by.Store(old)
 		if err := renew(); err != nil {
 			t.Fatal(err)
 		}
-		adopt(t, k, lineOf(t, 5, "td", old, map[string]*authority{"new": nil}))
+		adopt(t, k, migrationBundle(t, 5, "td", old, map[string]*authority{"new": nil}))
 		shows("back", "spiffe://td/ns/foo/sa/web", 5)
 	})
 }

@@ -34,7 +34,7 @@ func TestPause(t *testing.T) {
 	} {
 		seen := map[time.Duration]bool{}
 		for range 200 { // of random draws
-			var asked patience
+			var asked retryAfterError
 			errors.As(tc.err, &asked)
 			wait := pause(asked, tc.backoff, tc.left)
 			if wait < tc.least || wait > tc.most {
@@ -50,7 +50,7 @@ func TestPause(t *testing.T) {
 
 // Failures double the pause, up to a minute. A server that asks for patience after none had answered is back: the pause begins
 // anew, and doubles again if it goes on asking for little.
-func TestTriesBeginAnewWhenAServerIsBack(t *testing.T) {
+func TestBackoffResetsWhenAServerIsBack(t *testing.T) {
 	down, busy := errors.New("down"), fmt.Errorf("asking: %w", askedToWait{time.Millisecond})
 	var tries Tries
 	want := func(step string, err error, most time.Duration) {
@@ -72,7 +72,7 @@ func TestTriesBeginAnewWhenAServerIsBack(t *testing.T) {
 
 // TestRenewUrges: what may issue has changed, so a keeper that waits after a failure, or for half of its SVID's life, does not wait
 // on. It keeps to the time that it is given.
-func TestRenewUrges(t *testing.T) {
+func TestRenewShortensTheWait(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a := newAuthority(t, time.Hour)
 		a.set(errors.New("no issuer"), false)

@@ -37,19 +37,19 @@ func Check(m *chanceryv1.ConsumersState, now time.Time) error {
 	if n := len(m.GetLagging()); n > maxLagging {
 		return fmt.Errorf("consumers: %d lagging consumers reported; the limit is %d", n, maxLagging)
 	}
-	most := now.Add(ca.LeafTTLLimit + time.Hour)
-	if t := m.GetUntil(); t != nil && (t.CheckValid() != nil || t.AsTime().After(most) || t.GetSeconds() < 0) {
+	limit := now.Add(ca.LeafTTLLimit + time.Hour)
+	if t := m.GetUntil(); t != nil && (t.CheckValid() != nil || t.AsTime().After(limit) || t.GetSeconds() < 0) {
 		return fmt.Errorf("consumers: invalid latest SVID expiry %v; no SVID from this server expires after %s",
-			t, text.Time(most))
+			t, text.Time(limit))
 	}
 	for _, h := range m.GetHeld() {
 		if n := len(h.GetIssuer()); n == 0 || n > maxIssuer {
 			return fmt.Errorf("consumers: issuer key ID is %d bytes long; expected 1 to %d", n, maxIssuer)
 		}
-		if t := h.GetUntil(); t == nil || t.CheckValid() != nil || t.AsTime().After(most) || t.GetSeconds() < 0 {
+		if t := h.GetUntil(); t == nil || t.CheckValid() != nil || t.AsTime().After(limit) || t.GetSeconds() < 0 {
 			return fmt.Errorf(
 				"consumers: SVIDs of issuer %x have invalid expiry %v; no SVID from this server expires after %s",
-				h.GetIssuer(), t, text.Time(most))
+				h.GetIssuer(), t, text.Time(limit))
 		}
 	}
 	for _, x := range m.GetLagging() {
@@ -66,15 +66,15 @@ func Check(m *chanceryv1.ConsumersState, now time.Time) error {
 }
 
 // statement is an agent's report on one stream.
-type statement struct {
+type report struct {
 	stream *Stream // nil once it is gone
-	began  int64   // the stream; for the order of two
+	opened  int64   // the stream; for the order of two
 	at     int64   // when it was said last; the stream's end, once it is gone
-	blind  bool    // it keeps no table
-	kin    bool    // it reads the other trust domains of a bundle
-	life   uint32  // of certificates at most, where it is blind
-	low    uint64
-	ends   uint32
+	noTable  bool    // it keeps no table
+	readsKin    bool    // it reads the other trust domains of a bundle
+	maxLifetime   uint32  // of certificates at most, where it is blind
+	generation    uint64
+	expiry   uint32
 	held   []leaf
 	pods   map[uint64]string // by issuer, one pod that holds an SVID from it
 
@@ -82,16 +82,16 @@ type statement struct {
 	omitted int      // consumers that are not in details
 }
 
-func (x *statement) until(now int64) uint32 {
-	end := x.ends
+func (x *report) lastExpiry(now int64) uint32 {
+	end := x.expiry
 	for _, h := range x.held {
 		end = max(end, h.until)
 	}
-	if x.blind {
+	if x.noTable {
 		if x.stream == nil {
 			now = x.at
 		}
-		return uint32(now/1000) + x.life
+		return uint32(now/1000) + x.maxLifetime
 	}
 	return end
 }
@@ -130,15 +130,15 @@ func (l *Ledger) Open(identity, place, remote string) *Stream {
 // consumers are unknown.
 func (s *Stream) Say(m *chanceryv1.ConsumersState) error {
 	l := s.ledger
-	consumer := hash("agent without a table", s.ledger.same(s.identity), s.place)
+	consumer := hash("agent without a table", s.ledger.canonicalID(s.identity), s.place)
 	if m != nil {
-		consumer = Agent(s.ledger.same(s.identity), m.GetAgent())
+		consumer = Agent(s.ledger.canonicalID(s.identity), m.GetAgent())
 	}
 	if s.consumer != 0 && s.consumer != consumer { // it lost its table; what it said before stands
 		s.Close()
 	}
 	now := time.Now()
-	x := s.statement(m, now)
+	x := s.newReport(m, now)
 	name := s.origin.agentName(s.identity) + " at " + s.remote
 	sh := l.shard(consumer)
 	sh.mu.Lock()
@@ -148,49 +148,49 @@ func (s *Stream) Say(m *chanceryv1.ConsumersState) error {
 		e = l.add(sh, consumer, name)
 	}
 	if e == nil {
-		l.ends(&l.over, time.Unix(int64(x.until(now.UnixMilli())), 0))
+		l.raiseExpiry(&l.overflowExpiry, time.Unix(int64(x.lastExpiry(now.UnixMilli())), 0))
 		return nil
 	}
 	e.agent, e.identity, e.origin = true, s.identity, s.origin
-	e.runsIn([]byte(s.pod))
+	e.setPod([]byte(s.pod))
 	e.name = shorten(name, board.MaxName)
-	if err := l.put(e, x); err != nil {
+	if err := l.addReport(e, x); err != nil {
 		return err
 	}
 	s.consumer = consumer
-	e.given = slices.DeleteFunc(e.given, func(g leaf) bool { return x.covers(g) })
+	e.issued = slices.DeleteFunc(e.issued, func(g leaf) bool { return x.covers(g) })
 	l.dirty.Store(true)
 	return nil
 }
 
 // covers reports whether a report includes an issued certificate, or shows that it was received and replaced since.
-func (x *statement) covers(g leaf) bool {
-	if x.blind {
+func (x *report) covers(g leaf) bool {
+	if x.noTable {
 		return false
 	}
-	return x.at-g.at > delivery.Milliseconds() || slices.ContainsFunc(x.held, func(h leaf) bool { return h.issuer == g.issuer && h.until >= g.until })
+	return x.at-g.at > deliveryTime.Milliseconds() || slices.ContainsFunc(x.held, func(h leaf) bool { return h.issuer == g.issuer && h.until >= g.until })
 }
 
-func (s *Stream) statement(m *chanceryv1.ConsumersState, now time.Time) statement {
-	x := statement{stream: s, began: s.began, kin: s.reads&ReadsKin != 0, at: now.UnixMilli(), blind: m == nil, low: m.GetGeneration(), ends: uint32(max(0, m.GetUntil().GetSeconds()))}
-	if x.blind {
-		x.life = uint32(s.ledger.config.MaxLife / time.Second)
+func (s *Stream) newReport(m *chanceryv1.ConsumersState, now time.Time) report {
+	x := report{stream: s, opened: s.began, readsKin: s.reads&ReadsKin != 0, at: now.UnixMilli(), noTable: m == nil, generation: m.GetGeneration(), expiry: uint32(max(0, m.GetUntil().GetSeconds()))}
+	if x.noTable {
+		x.maxLifetime = uint32(s.ledger.config.MaxLife / time.Second)
 		return x
 	}
 	if m.GetUntil().GetNanos() > 0 {
-		x.ends++
+		x.expiry++
 	}
 	for _, h := range m.GetHeld() {
 		end := h.GetUntil().GetSeconds()
 		if h.GetUntil().GetNanos() > 0 {
 			end++
 		}
-		x.held = append(x.held, leaf{issuer: issuerOf(h.GetIssuer()), until: uint32(end), at: x.at})
+		x.held = append(x.held, leaf{issuer: issuerKey(h.GetIssuer()), until: uint32(end), at: x.at})
 		if h.GetPod() != "" {
 			if x.pods == nil {
 				x.pods = map[uint64]string{}
 			}
-			x.pods[issuerOf(h.GetIssuer())] = strings.Clone(shorten(h.GetPod(), maxName))
+			x.pods[issuerKey(h.GetIssuer())] = strings.Clone(shorten(h.GetPod(), maxName))
 		}
 	}
 	x.details, x.omitted = detailsOf(m, s.origin.detailLimit())
@@ -199,11 +199,11 @@ func (s *Stream) statement(m *chanceryv1.ConsumersState, now time.Time) statemen
 
 // put records a report. An agent has one stream, so a newer stream supersedes an older one. If the older one keeps
 // reporting, two processes share one table, and the worst of their reports applies.
-func (l *Ledger) put(e *entry, x statement) error {
-	if !e.twice && !x.blind { // those without a table share a name, and any number of them may
-		for i := range e.said {
-			if o := &e.said[i]; o.stream != nil && o.stream != x.stream && o.began > x.began {
-				e.twice = true
+func (l *Ledger) addReport(e *entry, x report) error {
+	if !e.sharedTable && !x.noTable { // those without a table share a name, and any number of them may
+		for i := range e.reports {
+			if o := &e.reports[i]; o.stream != nil && o.stream != x.stream && o.opened > x.opened {
+				e.sharedTable = true
 				l.config.Logger.Warn(
 					"two agents share one consumer table, as happens with a copied disk; each needs its own", "agent",
 					e.name)
@@ -211,20 +211,20 @@ func (l *Ledger) put(e *entry, x statement) error {
 			}
 		}
 	}
-	e.said = slices.DeleteFunc(e.said, func(o statement) bool {
-		return o.stream == x.stream || o.stream == nil && (!e.twice || o.until(x.at) <= uint32(x.at/1000))
+	e.reports = slices.DeleteFunc(e.reports, func(o report) bool {
+		return o.stream == x.stream || o.stream == nil && (!e.sharedTable || o.lastExpiry(x.at) <= uint32(x.at/1000))
 	})
-	if len(e.said) >= maxSaid && !x.blind {
-		i := slices.IndexFunc(e.said, func(o statement) bool { return o.stream == nil })
+	if len(e.reports) >= maxReports && !x.noTable {
+		i := slices.IndexFunc(e.reports, func(o report) bool { return o.stream == nil })
 		if i < 0 {
 			return fmt.Errorf("consumers: %d streams claim the same agent ID; each agent needs its own consumer table",
-				len(e.said)+1)
+				len(e.reports)+1)
 		}
-		x.low = min(x.low, e.said[i].low)
-		x.held = append(x.held, leaf{issuer: 0, until: e.said[i].until(x.at)})
-		e.said = slices.Delete(e.said, i, i+1)
+		x.generation = min(x.generation, e.reports[i].generation)
+		x.held = append(x.held, leaf{issuer: 0, until: e.reports[i].lastExpiry(x.at)})
+		e.reports = slices.Delete(e.reports, i, i+1)
 	}
-	e.said = append(e.said, x)
+	e.reports = append(e.reports, x)
 	return nil
 }
 
@@ -243,15 +243,15 @@ func (s *Stream) Close() {
 	if e == nil {
 		return
 	}
-	i := slices.IndexFunc(e.said, func(o statement) bool { return o.stream == s })
+	i := slices.IndexFunc(e.reports, func(o report) bool { return o.stream == s })
 	if i < 0 {
 		return
 	}
-	if newer := slices.ContainsFunc(e.said, func(o statement) bool { return o.stream != nil && o.began > s.began }); newer && !e.twice {
-		e.said = slices.Delete(e.said, i, i+1)
+	if newer := slices.ContainsFunc(e.reports, func(o report) bool { return o.stream != nil && o.opened > s.began }); newer && !e.sharedTable {
+		e.reports = slices.Delete(e.reports, i, i+1)
 		return
 	}
-	if e.said[i].stream = nil; e.said[i].blind {
-		e.said[i].at = time.Now().UnixMilli()
+	if e.reports[i].stream = nil; e.reports[i].noTable {
+		e.reports[i].at = time.Now().UnixMilli()
 	}
 }

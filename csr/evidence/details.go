@@ -35,22 +35,22 @@ func detailsOf(m *chanceryv1.ConsumersState, limit int) (all []detail, omitted i
 	for i := range all {
 		c := reported[i]
 		all[i] = detail{
-			Name: bounded(c.GetName(), maxName), Pod: bounded(c.GetPod(), maxName), Why: bounded(c.GetWhy(), maxWhy),
+			Name: shortenCopy(c.GetName(), maxName), Pod: shortenCopy(c.GetPod(), maxName), Why: shortenCopy(c.GetWhy(), maxWhy),
 			Generation: c.GetGeneration(), Disconnected: !c.GetConnected(),
 		}
 		for _, id := range c.GetIssuers()[:min(len(c.GetIssuers()), maxHeld)] {
-			all[i].Issuers = append(all[i].Issuers, issuerOf(id))
+			all[i].Issuers = append(all[i].Issuers, issuerKey(id))
 		}
 	}
 	return all, len(reported) - len(all) + int(m.GetOmitted())
 }
 
 // bounded is shorten for text that is kept: it does not retain the rest.
-func bounded(s string, most int) string {
-	if len(s) <= most {
+func shortenCopy(s string, limit int) string {
+	if len(s) <= limit {
 		return s
 	}
-	return strings.Clone(shorten(s, most))
+	return strings.Clone(shorten(s, limit))
 }
 
 // podOfConsumer returns the pod in the name of a node agent's consumer, which is "pod NAMESPACE/NAME, pid N".
@@ -65,14 +65,14 @@ func podOfConsumer(name string) string {
 
 // lagging returns the consumers of a report that have not reached the goal, each with a reason. Connected ones come
 // first, because they are the ones that an override is sure to break.
-func (x *statement) lagging(a *aim) (all []detail) {
+func (x *report) lagging(a *target) (all []detail) {
 	const oldSVID = "still has an SVID from the old issuer"
-	leaves := a.leaves(x.held) > 0
+	holdsOld := a.oldExpiry(x.held) > 0
 	for _, d := range x.details {
 		switch {
 		case d.Generation < a.generation:
 			d.Why = cmp.Or(d.Why, "its agent has not applied the new roots")
-		case leaves && slices.ContainsFunc(d.Issuers, a.isLeaving):
+		case holdsOld && slices.ContainsFunc(d.Issuers, a.isLeaving):
 			d.Why = cmp.Or(d.Why, oldSVID)
 		default:
 			continue
@@ -86,7 +86,7 @@ func (x *statement) lagging(a *aim) (all []detail) {
 		}
 	}
 	slices.SortStableFunc(all, func(a, b detail) int { return cmp.Compare(a.rank(), b.rank()) })
-	if x.omitted > 0 && (leaves || x.low < a.generation) {
+	if x.omitted > 0 && (holdsOld || x.generation < a.generation) {
 		all = append(all, detail{Name: fmt.Sprintf("up to %d other consumers", x.omitted), Why: "not listed by name"})
 	}
 	return all
@@ -100,18 +100,18 @@ func (d detail) rank() int {
 }
 
 // summary explains in one line of a status record why an agent is behind. It counts the consumers that do not fit.
-func (x *statement) summary(a *aim) string {
+func (x *report) summary(a *target) string {
 	var parts []string
 	switch {
-	case x.blind:
+	case x.noTable:
 		parts = append(parts, "its version does not report consumers, so it blocks the gate as long as it renews: "+
 			"upgrade it, or override the gate")
-	case x.stream != nil && a.kin && !x.kin:
+	case x.stream != nil && a.kin && !x.readsKin:
 		return "its version does not support trust domain migration: upgrade it"
 	}
 	if x.stream == nil {
 		parts = append(parts, fmt.Sprintf("disconnected since %s; its last reported certificate expires at %s",
-			moment(x.at), stamp(x.until(a.now))))
+			formatMillis(x.at), formatSeconds(x.lastExpiry(a.now))))
 	}
 	lagging := x.lagging(a)
 	for _, d := range lagging {
@@ -126,12 +126,12 @@ func (x *statement) summary(a *aim) string {
 			issuers = "issuer"
 		}
 		return fmt.Sprintf("its consumers have bundle generation %d and certificates from %d %s",
-			x.low, len(x.held), issuers)
+			x.generation, len(x.held), issuers)
 	}
-	const room = board.MaxWhy - len("; and 1000 more")
-	line := shorten(parts[0], room)
+	const maxLength = board.MaxWhy - len("; and 1000 more")
+	line := shorten(parts[0], maxLength)
 	for i, p := range parts[1:] {
-		if len(line)+len("; ")+len(p) > room {
+		if len(line)+len("; ")+len(p) > maxLength {
 			return fmt.Sprintf("%s; and %d more", line, len(parts)-1-i)
 		}
 		line += "; " + p

@@ -15,7 +15,7 @@ import (
 
 // TestEveryEndOfEveryConsumer checks the table in docs/rotation.md for the consumers that a server tracks itself, with
 // and without a crash of the server. Package consumers has the same test for the processes behind an agent.
-func TestEveryEndOfEveryConsumer(t *testing.T) {
+func TestWhenEachKindOfConsumerIsReleased(t *testing.T) {
 	podHash := bytes.Repeat([]byte{7}, 16)
 	agent := func(pod []byte, o evidence.Origin) func(*replica) {
 		return func(r *replica) {
@@ -23,7 +23,7 @@ func TestEveryEndOfEveryConsumer(t *testing.T) {
 			s := r.open(1)
 			s.InPod(pod)
 			s.From(o)
-			r.say(s, state(1, 1, i1))
+			r.report(s, state(1, 1, i1))
 			s.Close()
 		}
 	}
@@ -58,7 +58,7 @@ func TestEveryEndOfEveryConsumer(t *testing.T) {
 		for _, end := range []string{silent, exited, forceDeleted, evicted, revoked, expired, removed} {
 			t.Run(kind.name+"/"+end, func(t *testing.T) {
 				dir := t.TempDir()
-				inTown(t, func(w *town) {
+				inWorld(t, func(w *world) {
 					var ended atomic.Bool
 					start := func() *replica {
 						r := w.start("a", w.journaled(dir))
@@ -74,7 +74,7 @@ func TestEveryEndOfEveryConsumer(t *testing.T) {
 					}
 					r := start()
 					kind.start(r)
-					r.acknowledge(2, leaves)
+					r.acknowledge(2, leaveOldIssuer)
 					sleep(15 * time.Second)
 					r.expect("before", 1, 0)
 
@@ -95,7 +95,7 @@ func TestEveryEndOfEveryConsumer(t *testing.T) {
 
 					r.kill()
 					r = start()
-					r.acknowledge(3, leaves)
+					r.acknowledge(3, leaveOldIssuer)
 					sleep(15 * time.Second)
 					if e := r.expect("after a crash of the server", want, 0); !e.Lost.IsZero() {
 						t.Errorf("unknown consumers count until %v", e.Lost)
@@ -108,7 +108,7 @@ func TestEveryEndOfEveryConsumer(t *testing.T) {
 
 // TestEveryLaggingConsumerIsNamed: exited processes must not hide a live pod.
 func TestEveryLaggingConsumerIsNamed(t *testing.T) {
-	inTown(t, func(w *town) {
+	inWorld(t, func(w *world) {
 		r := w.start("a")
 		m := state(1, 0, i1, i2)
 		for n := range 110 {
@@ -125,8 +125,8 @@ func TestEveryLaggingConsumerIsNamed(t *testing.T) {
 		}
 		s := r.open(1)
 		s.From(evidence.Origin{Cluster: "east", Node: "n2", NodeAgent: true})
-		r.say(s, m)
-		r.acknowledge(2, leaves)
+		r.report(s, m)
+		r.acknowledge(2, leaveOldIssuer)
 		sleep(15 * time.Second)
 
 		if e := r.expect("connected", 1, 0); !named(e, "node east/n2", "pod demo/live, pid 8: still has an SVID") ||
@@ -147,7 +147,7 @@ func TestEveryLaggingConsumerIsNamed(t *testing.T) {
 
 		// A sidecar agent cannot make the server remember as many.
 		m.Agent = agentID(2)
-		r.say(r.open(2), m)
+		r.report(r.open(2), m)
 		if all, _ := r.Laggards(time.Now(), 1000); len(all) != 111+6 ||
 			!slices.ContainsFunc(all, func(l evidence.Laggard) bool { return l.Process == "up to 107 other consumers" }) {
 			t.Errorf("%d listed", len(all))

@@ -27,9 +27,9 @@ func (l *Ledger) holdsOnlyRemoved(e *entry) bool {
 	if len(l.removed) == 0 {
 		return false
 	}
-	held := slices.Clone(e.given)
-	for _, x := range e.said {
-		if x.blind {
+	held := slices.Clone(e.issued)
+	for _, x := range e.reports {
+		if x.noTable {
 			return false
 		}
 		held = append(held, x.held...)

@@ -38,7 +38,7 @@ func FuzzSay(f *testing.F) {
 }
 
 // BenchmarkAnswer measures what the ledger adds to each certificate.
-func BenchmarkAnswer(b *testing.B) {
+func BenchmarkRecordCertificate(b *testing.B) {
 	l := evidence.New(evidence.Config{MaxLife: time.Hour})
 	calls := l.Calls(i1, 1)
 	x := leaf(i1, 1, time.Hour)

@@ -9,7 +9,7 @@ import (
 
 // Each enrollment makes a new version of the document.
 func TestVersionsBetweenRotationsCostNoPassOverConsumers(t *testing.T) {
-	inTown(t, func(w *town) {
+	inWorld(t, func(w *world) {
 		r := w.start("a")
 		for version := range uint64(3) {
 			r.ToClient(pod(int(version)), leaf(i1, 1, time.Hour))
@@ -20,7 +20,7 @@ func TestVersionsBetweenRotationsCostNoPassOverConsumers(t *testing.T) {
 		if n := r.board.Mine(); n.Acknowledged != 3 || n.Evidence.Total != 1 {
 			t.Errorf("version %d is acknowledged, with %d consumers counted", n.Acknowledged, n.Evidence.Total)
 		}
-		r.acknowledge(4, trusts)
+		r.acknowledge(4, trustNewBundle)
 		sleep(2 * time.Second)
 		r.expect("when a rotation starts", 3, 0)
 	})

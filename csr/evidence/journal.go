@@ -97,11 +97,11 @@ func (j *journal) addCertificate(consumer uint64, e *entry, x Leaf) uint64 {
 	if j == nil {
 		return 0
 	}
-	if e.recorded.issuer != x.key() || int64(e.recorded.until) < x.NotAfter.Unix() {
-		e.recorded = leaf{issuer: x.key(), until: uint32(x.NotAfter.Add(journalSlack).Unix())}
+	if e.journaled.issuer != x.key() || int64(e.journaled.until) < x.NotAfter.Unix() {
+		e.journaled = leaf{issuer: x.key(), until: uint32(x.NotAfter.Add(journalSlack).Unix())}
 		j.mu.Lock()
 		defer j.mu.Unlock()
-		e.sequence = j.add(e.journalRecord(consumer, []leaf{e.recorded}))
+		e.sequence = j.add(e.journalRecord(consumer, []leaf{e.journaled}))
 	}
 	return e.sequence
 }

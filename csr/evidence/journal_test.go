@@ -14,42 +14,42 @@ import (
 )
 
 // journaled keeps a replica's consumers in dir.
-func (w *town) journaled(dir string) func(*evidence.Config) {
+func (w *world) journaled(dir string) func(*evidence.Config) {
 	return func(c *evidence.Config) {
 		c.File, c.Journal, c.Sealer = filepath.Join(dir, "sealed"), filepath.Join(dir, "journal"), w.sealer
 	}
 }
 
 func TestJournalSurvivesACrash(t *testing.T) {
-	edit := func(f func([]byte) []byte) func(*town, string) {
-		return func(_ *town, dir string) {
+	edit := func(f func([]byte) []byte) func(*world, string) {
+		return func(_ *world, dir string) {
 			file := filepath.Join(dir, "journal")
 			must(0, os.WriteFile(file, f(must(os.ReadFile(file))), 0o600))
 		}
 	}
 	for name, c := range map[string]struct {
-		between  func(w *town, dir string)
+		between  func(w *world, dir string)
 		complete bool
 	}{
-		"nothing":       {func(*town, string) {}, true},
-		"another crash": {func(w *town, dir string) { w.start("a", w.journaled(dir)).kill() }, true},
-		"a clean run":   {func(w *town, dir string) { w.start("a", w.journaled(dir)).stop() }, true},
-		"a crash without the store": {func(w *town, dir string) {
-			w.shop.down.Store(true)
+		"nothing":       {func(*world, string) {}, true},
+		"another crash": {func(w *world, dir string) { w.start("a", w.journaled(dir)).kill() }, true},
+		"a clean run":   {func(w *world, dir string) { w.start("a", w.journaled(dir)).stop() }, true},
+		"a crash without the store": {func(w *world, dir string) {
+			w.store.down.Store(true)
 			w.start("a", w.journaled(dir)).kill()
 		}, true},
 		"a torn write":              {edit(func(b []byte) []byte { return append(b, "00ff [{\"Cons\x00\x00"...) }), true},
 		"a damaged line":            {edit(bytes.ToUpper), false},
 		"an empty file":             {edit(func([]byte) []byte { return nil }), false},
-		"a version with no journal": {func(w *town, _ string) { w.start("a").kill() }, false},
-		"such a version, and a crash": {func(w *town, dir string) {
+		"a version with no journal": {func(w *world, _ string) { w.start("a").kill() }, false},
+		"such a version, and a crash": {func(w *world, dir string) {
 			w.start("a").kill()
 			w.start("a", w.journaled(dir)).kill()
 		}, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			dir := t.TempDir()
-			inTown(t, func(w *town) {
+			inWorld(t, func(w *world) {
 				r := w.start("a", w.journaled(dir))
 				r.ToClient(pod(1), leaf(i1, 1, time.Hour))
 				r.ToAgent(nameOf(2), agentID(2), leaf(i1, 1, time.Hour))
@@ -59,9 +59,9 @@ func TestJournalSurvivesACrash(t *testing.T) {
 				sleep(5 * time.Minute)
 
 				r = w.start("a", w.journaled(dir))
-				r.acknowledge(2, trusts)
+				r.acknowledge(2, trustNewBundle)
 				sleep(15 * time.Second)
-				if lost := r.said().Lost; lost.IsZero() != c.complete {
+				if lost := r.stored().Lost; lost.IsZero() != c.complete {
 					t.Fatalf("unknown consumers count until %v", lost)
 				}
 				if !c.complete {
@@ -71,7 +71,7 @@ func TestJournalSurvivesACrash(t *testing.T) {
 				if !named(e, nameOf(1), "") || !named(e, nameOf(2), "since its restart") {
 					t.Errorf("%+v", e.Sample)
 				}
-				r.say(r.open(2), state(2, 2, i1))
+				r.report(r.open(2), state(2, 2, i1))
 				sleep(15 * time.Second)
 				r.expect("the agent is back", 1, 0)
 				sleep(time.Hour)
@@ -85,7 +85,7 @@ func TestJournalSurvivesACrash(t *testing.T) {
 func TestJournalKeepsConcurrentIssuance(t *testing.T) {
 	const workers, each = 20, 25
 	dir := t.TempDir()
-	inTown(t, func(w *town) {
+	inWorld(t, func(w *world) {
 		r := w.start("a", w.journaled(dir))
 		for range 12 {
 			var wg sync.WaitGroup
@@ -104,7 +104,7 @@ func TestJournalKeepsConcurrentIssuance(t *testing.T) {
 		}
 		r.kill()
 		r = w.start("a", w.journaled(dir))
-		r.acknowledge(2, leaves)
+		r.acknowledge(2, leaveOldIssuer)
 		sleep(58 * time.Minute)
 		if e := r.expect("before the last certificates expire", workers*each, 0); !e.Lost.IsZero() {
 			t.Errorf("unknown consumers count until %v", e.Lost)
@@ -120,9 +120,9 @@ func TestJournalThatCannotBeWritten(t *testing.T) {
 	}{"full disk": {true, 0}, "read-only disk": {false, 0}, "repaired": {true, 2 * time.Minute}} {
 		t.Run(name, func(t *testing.T) {
 			dir := t.TempDir()
-			inTown(t, func(w *town) {
+			inWorld(t, func(w *world) {
 				r := w.start("a", w.journaled(dir))
-				r.acknowledge(1, trusts)
+				r.acknowledge(1, trustNewBundle)
 				restore := durable.Inject(dir, func(s durable.Step, do func(int) error) error {
 					if s.Kind == durable.Remove && c.removable {
 						return do(-1)
@@ -136,9 +136,9 @@ func TestJournalThatCannotBeWritten(t *testing.T) {
 				r.kill()
 
 				r = w.start("a", w.journaled(dir))
-				r.acknowledge(2, leaves)
+				r.acknowledge(2, leaveOldIssuer)
 				sleep(15 * time.Second)
-				if e := r.said(); e.Lost.IsZero() != (c.repair > 0) || c.repair > 0 && len(e.Behind) != 1 {
+				if e := r.stored(); e.Lost.IsZero() != (c.repair > 0) || c.repair > 0 && len(e.Behind) != 1 {
 					t.Errorf("%+v", e)
 				}
 			})
@@ -148,22 +148,22 @@ func TestJournalThatCannotBeWritten(t *testing.T) {
 
 func TestCrashDoesNotRestartAPhase(t *testing.T) {
 	dir := t.TempDir()
-	inTown(t, func(w *town) {
+	inWorld(t, func(w *world) {
 		r := w.start("a", w.journaled(dir))
 		r.ToClient(pod(1), leaf(i1, 1, time.Hour))
 		r.ToClient(pod(2), leaf(i1, 2, time.Hour))
-		r.acknowledge(2, trusts)
+		r.acknowledge(2, trustNewBundle)
 		sleep(15 * time.Second)
 		r.expect("before", 1, 0)
 		r.kill()
 
 		r = w.start("a", w.journaled(dir))
-		r.acknowledge(2, trusts)
+		r.acknowledge(2, trustNewBundle)
 		sleep(15 * time.Second)
 		if e := r.expect("the same phase", 1, 0); !named(e, nameOf(1), "") {
 			t.Errorf("%+v", e.Sample)
 		}
-		r.acknowledge(3, leaves)
+		r.acknowledge(3, leaveOldIssuer)
 		sleep(15 * time.Second)
 		r.expect("the next phase", 2, 0)
 	})

@@ -26,10 +26,10 @@ const (
 	// maxConsumers bounds those that are known one by one. Each takes about 1 kB.
 	maxConsumers = 300_000
 	// maxGiven and maxSaid bound what is kept of one consumer: certificates apart, and streams that say they are it.
-	maxGiven = 8
-	maxSaid  = 8
+	maxIssued = 8
+	maxReports  = 8
 	// delivery is how long an answer may be under way to an agent that says meanwhile what it holds.
-	delivery = 10 * time.Second
+	deliveryTime = 10 * time.Second
 )
 
 // Config configures a Ledger.
@@ -63,39 +63,39 @@ type Ledger struct {
 	shards [shards]shard
 	count  atomic.Int64 // of consumers
 	limit  atomic.Int64 // maxConsumers, except in tests
-	over   atomic.Int64 // when the last certificate of those ends that did not fit, in Unix seconds
-	issued atomic.Int64 // and of anybody
-	life   atomic.Int64 // the longest life of a certificate
+	overflowExpiry   atomic.Int64 // when the last certificate of those ends that did not fit, in Unix seconds
+	lastExpiry atomic.Int64 // and of anybody
+	maxLifetime   atomic.Int64 // the longest life of a certificate
 	dirty  atomic.Bool  // the sets may have changed
 	closed atomic.Bool  // nothing is signed any more
 	calls  sync.Map     // of *Calls, by what they go by
 	// entering counts those who do not know yet to which of these they belong.
 	entering atomic.Int64
-	names    *rate.Sometimes
+	dropLog    *rate.Sometimes
 	failures failures
 	journal  *journal // nil without one
 
 	mu sync.Mutex // guards all below; taken before a shard's and before the board's
 	phase
-	former     former
+	previous     previousProcess
 	restored   coverage // of the entries that were loaded at the start
-	snapshot   bool     // they are from a snapshot
+	fromSnapshot   bool     // they are from a snapshot
 	window     window
 	terminated map[uint64]termination               // by podKey
-	known      bool                                 // former was looked for
-	told       []board.Note                         // of others, as they were last looked at
+	inherited      bool                                 // former was looked for
+	peerRecords       []board.Note                         // of others, as they were last looked at
 	changed    <-chan struct{}                      // of the board, then
-	made       time.Time                            // when the sets were made last
-	ahead      time.Time                            // as in the own note
-	hurries    *rate.Limiter                        // of writes that do not wait
-	ask        func()                               // see Ask
-	asked      time.Time                            // when it was called last
+	lastScan       time.Time                            // when the sets were made last
+	maxNotAfter      time.Time                            // as in the own note
+	urgentWrites    *rate.Limiter                        // of writes that do not wait
+	requestReports        func()                               // see Ask
+	lastRequest      time.Time                            // when it was called last
 	running    func(Client) (running, known bool)   // see WatchPods
 	excluded   func(identity string, o Origin) bool // see WatchExclusions
 	removed    []uint64                             // see SetRemoved
-	rootsShown func(Client) bool                    // see WatchRoots
-	cut        time.Time                            // when the store last failed to take what was announced in time
-	pointed    map[uint64]time.Time                 // consumers that others have as behind, and since when we know it
+	rootsVisible func(Client) bool                    // see WatchRoots
+	announceFailed        time.Time                            // when the store last failed to take what was announced in time
+	peerLagging    map[uint64]time.Time                 // consumers that others have as behind, and since when we know it
 }
 
 // phase is what the sets are about.
@@ -106,7 +106,7 @@ type phase struct {
 }
 
 // former is what the process before this one left.
-type former struct {
+type previousProcess struct {
 	goal         document.Goal
 	acknowledged uint64
 	behind       []board.Behind
@@ -127,11 +127,11 @@ type entry struct {
 	origin   Origin // of an agent
 	pod      uint64 // podKey of the consumer's pod; 0 if unknown
 	agent    bool
-	twice    bool        // two processes at least say that they are it
-	said     []statement // of agents: of each stream, and the last one of those that are gone
-	given    []leaf      // agents: not covered by what they said; clients: all that may be in use, the last one last
+	sharedTable    bool        // two processes at least say that they are it
+	reports     []report // of agents: of each stream, and the last one of those that are gone
+	issued    []leaf      // agents: not covered by what they said; clients: all that may be in use, the last one last
 
-	recorded  leaf   // the journal covers its certificates from this issuer up to this expiry,
+	journaled  leaf   // the journal covers its certificates from this issuer up to this expiry,
 	sequence  uint64 // once this record is on disk
 	recovered bool   // it was loaded from the journal, so what it had acknowledged is unknown,
 	reached   uint64 // except that it had reached the goal of the phase that began with this version
@@ -140,18 +140,18 @@ type entry struct {
 	client   *Client // as of its last call, if it renews
 	holder   *Client // likewise, whether or not it renews,
 	latest   *Leaf   // and the certificate of that call
-	low      uint64  // the lowest generation that it may be at,
-	last     uint64  // and that of the last answer,
-	answered int64   // which was sent then;
-	proof    int64   // a call after that shows that it has arrived,
+	minGeneration      uint64  // the lowest generation that it may be at,
+	lastGeneration     uint64  // and that of the last answer,
+	respondedAt int64   // which was sent then;
+	confirmAfter    int64   // a call after that shows that it has arrived,
 	serial   uint64  // or one that comes with this certificate
-	sure     int64   // when the last answer was sent that is known to have arrived; 0: none is
-	before   uint64  // the consumer whose certificate this one's renews, where each has a name of its own
-	keep     uint32  // known until then at least
+	confirmedAt     int64   // when the last answer was sent that is known to have arrived; 0: none is
+	predecessor   uint64  // the consumer whose certificate this one's renews, where each has a name of its own
+	keepUntil     uint32  // known until then at least
 }
 
 // title names the consumer for people. A client's name is not stored, since there may be very many.
-func (e *entry) title() string {
+func (e *entry) displayName() string {
 	if e.name == "" && e.holder != nil {
 		return shorten(e.holder.name(), board.MaxName)
 	}
@@ -219,12 +219,12 @@ func New(c Config) *Ledger {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
 	l := &Ledger{
-		config: c, start: time.Now(), names: &rate.Sometimes{First: 10, Interval: time.Second}, hurries: rate.NewLimiter(rate.Every(20*time.Second), 3),
-		pointed: map[uint64]time.Time{}, terminated: map[uint64]termination{},
+		config: c, start: time.Now(), dropLog: &rate.Sometimes{First: 10, Interval: time.Second}, urgentWrites: rate.NewLimiter(rate.Every(20*time.Second), 3),
+		peerLagging: map[uint64]time.Time{}, terminated: map[uint64]termination{},
 	}
 	l.failures.byHost, l.failures.byName = map[string]failure{}, map[uint64]failure{}
 	l.limit.Store(maxConsumers)
-	l.life.Store(int64(c.Life))
+	l.maxLifetime.Store(int64(c.Life))
 	for i := range l.shards {
 		l.shards[i].all = map[uint64]*entry{}
 	}
@@ -247,7 +247,7 @@ func hash(parts ...string) uint64 {
 }
 
 // same returns an identity as all servers name it, whichever trust domain of the line it is in now.
-func (l *Ledger) same(identity string) string {
+func (l *Ledger) canonicalID(identity string) string {
 	of := l.config.Line
 	if path := document.IdentityPath(identity); !of.IsZero() && path != identity && strings.TrimPrefix(identity[:len(identity)-len(path)], "spiffe://") != of.String() {
 		return of.URI() + path
@@ -267,10 +267,10 @@ func (c *Client) consumer(identity string) uint64 {
 }
 
 // bearer names who holds a certificate and nothing else that is known.
-func bearer(serial string) uint64 { return hash("serial", serial) }
+func bearerID(serial string) uint64 { return hash("serial", serial) }
 
 // issuerOf shortens the ID of an issuer, which is a hash. 0 stands for any.
-func issuerOf(id []byte) uint64 {
+func issuerKey(id []byte) uint64 {
 	var b [8]byte
 	copy(b[:], id)
 	return max(binary.BigEndian.Uint64(b[:]), 1)
@@ -299,7 +299,7 @@ func (l *Ledger) add(s *shard, consumer uint64, name string) *entry {
 }
 
 // ends notes when a certificate ends that was signed.
-func (l *Ledger) ends(at *atomic.Int64, notAfter time.Time) {
+func (l *Ledger) raiseExpiry(at *atomic.Int64, notAfter time.Time) {
 	for end := notAfter.Unix(); ; {
 		if have := at.Load(); have >= end || at.CompareAndSwap(have, end) {
 			return
@@ -317,17 +317,17 @@ func (l *Ledger) ToAgentInPod(identity string, id, pod []byte, x Leaf) {
 
 // ToAgentFrom is ToAgentInPod for an agent whose origin is known. It returns once the agent is in the journal.
 func (l *Ledger) ToAgentFrom(identity string, id, pod []byte, o Origin, x Leaf) {
-	l.record(Agent(l.same(identity), id), x, func() string { return o.agentName(identity) }, func(e *entry) {
+	l.record(Agent(l.canonicalID(identity), id), x, func() string { return o.agentName(identity) }, func(e *entry) {
 		o.NodeAgent = o.NodeAgent || e.origin.NodeAgent
 		e.agent, e.identity, e.origin = true, identity, o
-		e.runsIn(pod)
-		e.give(leaf{x.key(), uint32(x.NotAfter.Unix()), time.Now().UnixMilli()})
+		e.setPod(pod)
+		e.addIssued(leaf{x.key(), uint32(x.NotAfter.Unix()), time.Now().UnixMilli()})
 	})
 }
 
 // record applies an issued certificate to its consumer's entry, and returns once the journal has it.
 func (l *Ledger) record(consumer uint64, x Leaf, name func() string, apply func(*entry)) {
-	l.ends(&l.issued, x.NotAfter)
+	l.raiseExpiry(&l.lastExpiry, x.NotAfter)
 	s := l.shard(consumer)
 	s.mu.Lock()
 	e := s.all[consumer]
@@ -336,7 +336,7 @@ func (l *Ledger) record(consumer uint64, x Leaf, name func() string, apply func(
 	}
 	var sequence uint64
 	if e == nil {
-		l.ends(&l.over, x.NotAfter)
+		l.raiseExpiry(&l.overflowExpiry, x.NotAfter)
 		sequence = l.journal.addUnlisted(x.NotAfter)
 	} else {
 		apply(e)
@@ -345,21 +345,21 @@ func (l *Ledger) record(consumer uint64, x Leaf, name func() string, apply func(
 	s.mu.Unlock()
 	l.dirty.Store(true)
 	if !l.journal.sync(sequence) { // only the status record can tell the next process
-		l.ends(&l.over, x.NotAfter)
+		l.raiseExpiry(&l.overflowExpiry, x.NotAfter)
 	}
 }
 
 // give adds a certificate. Of one issuer's the last end counts; what is too much is put together.
-func (e *entry) give(x leaf) {
-	if i := slices.IndexFunc(e.given, func(o leaf) bool { return o.issuer == x.issuer }); i >= 0 {
-		x.until = max(x.until, e.given[i].until)
-		e.given = slices.Delete(e.given, i, i+1)
+func (e *entry) addIssued(x leaf) {
+	if i := slices.IndexFunc(e.issued, func(o leaf) bool { return o.issuer == x.issuer }); i >= 0 {
+		x.until = max(x.until, e.issued[i].until)
+		e.issued = slices.Delete(e.issued, i, i+1)
 	}
-	if len(e.given) >= maxGiven {
-		e.given[1].until, e.given[1].issuer = max(e.given[0].until, e.given[1].until), 0
-		e.given = slices.Delete(e.given, 0, 1)
+	if len(e.issued) >= maxIssued {
+		e.issued[1].until, e.issued[1].issuer = max(e.issued[0].until, e.issued[1].until), 0
+		e.issued = slices.Delete(e.issued, 0, 1)
 	}
-	e.given = append(e.given, x)
+	e.issued = append(e.issued, x)
 }
 
 // ToClient records a call from a client without a table, and its response. It returns once the client is in the journal.
@@ -367,46 +367,46 @@ func (l *Ledger) ToClient(c Client, x Leaf) {
 	now := time.Now().UnixMilli()
 	identity := c.Identity
 	if !c.Exact {
-		identity = l.same(identity)
+		identity = l.canonicalID(identity)
 	}
-	consumer, before := c.consumer(identity), uint64(0)
+	consumer, predecessor := c.consumer(identity), uint64(0)
 	if len(c.Pod) == 0 {
-		consumer = bearer(x.Serial)
+		consumer = bearerID(x.Serial)
 		if c.Shown != "" {
-			before = bearer(c.Shown)
-			l.arrived(before, now)
+			predecessor = bearerID(c.Shown)
+			l.confirmDelivery(predecessor, now)
 		}
 	}
 	if c.Caller == c.Identity {
 		c.Caller = c.Identity // share the bytes
 	}
 	l.record(consumer, x, func() string { return "" }, func(e *entry) {
-		e.answer(c.Shown, x, now)
-		e.before, e.holder, e.latest = before, &c, &x
+		e.recordResponse(c.Shown, x, now)
+		e.predecessor, e.holder, e.latest = predecessor, &c, &x
 		if c.Renews {
 			e.client = &c
 			l.failures.recovered(&c)
 		}
-		e.runsIn(c.Pod)
+		e.setPod(c.Pod)
 	})
 }
 
 // answer notes a call and its answer.
-func (e *entry) answer(shown string, x Leaf, now int64) {
-	if e.answered > 0 && (now >= e.proof || shown != "" && serialOf(shown) == e.serial) {
-		e.low, e.sure = e.last, e.answered
-		e.given = e.given[max(0, len(e.given)-1):]
+func (e *entry) recordResponse(shown string, x Leaf, now int64) {
+	if e.respondedAt > 0 && (now >= e.confirmAfter || shown != "" && serialKey(shown) == e.serial) {
+		e.minGeneration, e.confirmedAt = e.lastGeneration, e.respondedAt
+		e.issued = e.issued[max(0, len(e.issued)-1):]
 	}
-	if e.answered == 0 || x.Generation < e.low { // a first answer that does not arrive leaves it without a certificate
-		e.low = x.Generation
+	if e.respondedAt == 0 || x.Generation < e.minGeneration { // a first answer that does not arrive leaves it without a certificate
+		e.minGeneration = x.Generation
 	}
-	e.last, e.answered, e.serial = x.Generation, now, serialOf(x.Serial)
-	e.proof = now + max(x.NotAfter.UnixMilli()-now, 0)/4 // an earlier call may be a retry after a lost response
-	e.give(leaf{x.key(), uint32(x.NotAfter.Unix()), now})
+	e.lastGeneration, e.respondedAt, e.serial = x.Generation, now, serialKey(x.Serial)
+	e.confirmAfter = now + max(x.NotAfter.UnixMilli()-now, 0)/4 // an earlier call may be a retry after a lost response
+	e.addIssued(leaf{x.key(), uint32(x.NotAfter.Unix()), now})
 }
 
 // serialOf shortens a serial, which ends with random bits.
-func serialOf(hex string) uint64 {
+func serialKey(hex string) uint64 {
 	x, err := strconv.ParseUint(hex[max(0, len(hex)-16):], 16, 64)
 	if err != nil {
 		return 0
@@ -415,7 +415,7 @@ func serialOf(hex string) uint64 {
 }
 
 // arrived notes that the certificate of a bearer has arrived: it came with it. What it renewed is not in use any more.
-func (l *Ledger) arrived(consumer uint64, now int64) {
+func (l *Ledger) confirmDelivery(consumer uint64, now int64) {
 	s := l.shard(consumer)
 	s.mu.Lock()
 	e := s.all[consumer]
@@ -423,34 +423,34 @@ func (l *Ledger) arrived(consumer uint64, now int64) {
 		s.mu.Unlock()
 		return
 	}
-	e.low, e.sure = e.last, e.answered
-	before, last, sent, keep := e.before, e.last, e.answered, e.until(now)
+	e.minGeneration, e.confirmedAt = e.lastGeneration, e.respondedAt
+	predecessor, last, sent, keep := e.predecessor, e.lastGeneration, e.respondedAt, e.lastExpiry(now)
 	s.mu.Unlock()
-	if before == 0 {
+	if predecessor == 0 {
 		return
 	}
-	s = l.shard(before)
+	s = l.shard(predecessor)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if e = s.all[before]; e == nil { // one of another replica, which may have it as behind
-		e = l.add(s, before, "")
+	if e = s.all[predecessor]; e == nil { // one of another replica, which may have it as behind
+		e = l.add(s, predecessor, "")
 	}
 	if e != nil {
-		e.low, e.last, e.sure, e.given, e.keep = last, last, sent, nil, max(e.keep, keep)
+		e.minGeneration, e.lastGeneration, e.confirmedAt, e.issued, e.keepUntil = last, last, sent, nil, max(e.keepUntil, keep)
 	}
 }
 
 // until returns when the last certificate ends that the consumer may hold.
-func (e *entry) until(now int64) uint32 {
-	end := e.keep
-	for _, x := range e.given {
+func (e *entry) lastExpiry(now int64) uint32 {
+	end := e.keepUntil
+	for _, x := range e.issued {
 		end = max(end, x.until)
 	}
-	for i := range e.said {
-		end = max(end, e.said[i].until(now))
+	for i := range e.reports {
+		end = max(end, e.reports[i].lastExpiry(now))
 	}
 	return end
 }
 
 // shorten bounds text from the network to most bytes, including the ellipsis.
-func shorten(s string, most int) string { return text.Shorten(s, most-len("...")) }
+func shorten(s string, limit int) string { return text.Shorten(s, limit-len("...")) }

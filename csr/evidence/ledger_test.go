@@ -22,17 +22,17 @@ import (
 // TestD1SilenceIsNoAcknowledgement: who was given a certificate is behind until it says otherwise, or the certificate ends; so is who keeps
 // no table, and who is gone. It is named when nobody waits for it any more.
 func TestD1SilenceIsNoAcknowledgement(t *testing.T) {
-	inTown(t, func(w *town) {
+	inWorld(t, func(w *world) {
 		r := w.start("a")
 		given, old, gone, blind := r.open(1), r.open(2), r.open(3), r.open(4)
 		for i := 1; i <= 3; i++ {
 			r.ToAgent(nameOf(i), agentID(i), leaf(i1, 1, time.Hour))
 		}
-		r.say(old, state(2, 1, i1))
-		r.say(gone, state(3, 1, i1))
-		r.say(blind, nil)
+		r.report(old, state(2, 1, i1))
+		r.report(gone, state(3, 1, i1))
+		r.report(blind, nil)
 		gone.Close()
-		r.acknowledge(5, trusts)
+		r.acknowledge(5, trustNewBundle)
 		sleep(2 * time.Second)
 		e := r.expect("at first", 4, 0)
 		for who, why := range map[string]string{nameOf(1): "it was issued a certificate", nameOf(2): "generation 1", nameOf(3): "disconnected since", nameOf(4): "does not report consumers"} {
@@ -51,18 +51,18 @@ func TestD1SilenceIsNoAcknowledgement(t *testing.T) {
 		}
 		m := state(2, 1, i1)
 		m.Lagging = []*chanceryv1.LaggingConsumer{{Name: "envoy 17", Generation: 1, Why: "Failed to load trusted CA certificates"}}
-		r.say(old, m)
-		if sleep(12 * time.Second); !named(r.said(), nameOf(2), "envoy 17: Failed to load trusted CA certificates") {
-			t.Errorf("a proxy's own words are lost: %+v", r.said().Sample)
+		r.report(old, m)
+		if sleep(12 * time.Second); !named(r.stored(), nameOf(2), "envoy 17: Failed to load trusted CA certificates") {
+			t.Errorf("a proxy's own words are lost: %+v", r.stored().Sample)
 		}
-		r.say(given, state(1, 2, i1))
-		r.say(old, state(2, 3, i1))
+		r.report(given, state(1, 2, i1))
+		r.report(old, state(2, 3, i1))
 		sleep(12 * time.Second)
 		r.expect("two have it", 2, 0)
 		sleep(time.Hour)
 		e = r.expect("the one that is gone has no certificate any more", 1, 0)
-		if !named(e, nameOf(4), "does not report") || r.words.count("no longer waiting for an agent") != 1 || r.words.count(nameOf(3)) != 1 {
-			t.Errorf("left is %+v; logged was %q", e.Sample, r.words.all)
+		if !named(e, nameOf(4), "does not report") || r.logs.count("no longer waiting for an agent") != 1 || r.logs.count(nameOf(3)) != 1 {
+			t.Errorf("left is %+v; logged was %q", e.Sample, r.logs.all)
 		}
 		blind.Close()
 		sleep(23 * time.Hour)
@@ -74,15 +74,15 @@ func TestD1SilenceIsNoAcknowledgement(t *testing.T) {
 
 // TestD1WhoCannotReadKin is behind for as long as the bundle has a second trust domain, whatever it says: it passed over that, and would
 // refuse certificates of it.
-func TestD1WhoCannotReadKin(t *testing.T) {
-	inTown(t, func(w *town) {
+func TestD1AgentWithoutMigrationSupportLags(t *testing.T) {
+	inWorld(t, func(w *world) {
 		var kin atomic.Bool
 		r := w.start("a", func(c *evidence.Config) { c.Kin = kin.Load })
 		reads, old := r.open(1), r.open(2)
 		reads.Reads(evidence.ReadsKin)
-		r.say(reads, state(1, 2, i2))
-		r.say(old, state(2, 2, i2))
-		r.acknowledge(5, trusts)
+		r.report(reads, state(1, 2, i2))
+		r.report(old, state(2, 2, i2))
+		r.acknowledge(5, trustNewBundle)
 		sleep(2 * time.Second)
 		r.expect("as long as there is no kin", 0, 0)
 		kin.Store(true)
@@ -94,10 +94,10 @@ func TestD1WhoCannotReadKin(t *testing.T) {
 		old.Close()
 		again := r.open(2) // it was updated
 		again.Reads(evidence.ReadsKin | 6)
-		r.say(again, state(2, 2, i2))
+		r.report(again, state(2, 2, i2))
 		sleep(12 * time.Second)
 		r.expect("once it can", 0, 0)
-		r.say(r.open(3), nil)
+		r.report(r.open(3), nil)
 		sleep(12 * time.Second)
 		if e := r.expect("one without a table", 1, 0); !named(e, nameOf(3), "does not report consumers") {
 			t.Errorf("behind is %+v", e.Sample)
@@ -111,7 +111,7 @@ func TestD1WhoCannotReadKin(t *testing.T) {
 // TestD3ClientsCountByTheirNextCall: an answer counts once the call after it comes, or when its certificate ends. A call that comes too soon
 // is one for an answer that was lost. Each identity that a node agent asks for counts apart.
 func TestD3ClientsCountByTheirNextCall(t *testing.T) {
-	inTown(t, func(w *town) {
+	inWorld(t, func(w *world) {
 		r := w.start("a")
 		for i := 1; i <= 3; i++ {
 			r.ToClient(pod(i), leaf(i1, 1, time.Hour))
@@ -120,7 +120,7 @@ func TestD3ClientsCountByTheirNextCall(t *testing.T) {
 		r.ToClient(node, leaf(i1, 1, time.Hour))
 		node.Identity = nameOf(8)
 		r.ToClient(node, leaf(i1, 1, time.Hour))
-		r.acknowledge(5, trusts)
+		r.acknowledge(5, trustNewBundle)
 		sleep(2 * time.Second)
 		e := r.expect("at first", 5, 0)
 		if !named(e, nameOf(8)+" for "+nameOf(0)+" on east/n1", "has not called again since 2000-01-01T00:00:02Z; its certificate expires at 2000-01-01T01:00:02Z") {
@@ -148,7 +148,7 @@ func TestD3ClientsCountByTheirNextCall(t *testing.T) {
 // TestD3LeavesAreReplacedByTheirSuccessor: a client holds an issuer's leaf until the call after the successor's answer; one that shows the
 // successor has it, however soon. Callers without a pod are told apart by what they show.
 func TestD3LeavesAreReplacedByTheirSuccessor(t *testing.T) {
-	inTown(t, func(w *town) {
+	inWorld(t, func(w *world) {
 		r := w.start("a")
 		vm := func(shown string) evidence.Client {
 			return evidence.Client{Cluster: "vms", Identity: nameOf(5), Caller: nameOf(5), Shown: shown}
@@ -158,7 +158,7 @@ func TestD3LeavesAreReplacedByTheirSuccessor(t *testing.T) {
 		r.ToClient(mtls, leaf(i1, 1, time.Hour))
 		r.ToClient(vm(""), first)
 		r.ToClient(vm(""), second) // another machine with the same name
-		r.acknowledge(5, leaves)
+		r.acknowledge(5, leaveOldIssuer)
 		sleep(2 * time.Second)
 		r.expect("at first", 4, 0)
 		next, own := leaf(i2, 1, time.Hour), leaf(i2, 1, time.Hour)
@@ -185,19 +185,19 @@ func TestD3LeavesAreReplacedByTheirSuccessor(t *testing.T) {
 // TestLeaveGoalOfAgents: what an agent was given counts until it says that it has it, or has replaced it; it is asked if nothing else makes it
 // speak. Answers under way and the server's own certificate count, too.
 func TestLeaveGoalOfAgents(t *testing.T) {
-	inTown(t, func(w *town) {
+	inWorld(t, func(w *world) {
 		var own atomic.Value
 		own.Store(i1)
 		r := w.start("a", func(c *evidence.Config) {
 			c.Own = func() (string, time.Time) { return own.Load().(string), time.Now().Add(time.Hour) }
 		})
 		s := r.open(1)
-		r.say(s, state(1, 1, i1))
+		r.report(s, state(1, 1, i1))
 		r.ToAgent(nameOf(1), agentID(1), leaf(i1, 1, time.Hour))
-		r.say(s, state(1, 1, i2)) // may have been sent before the answer came
+		r.report(s, state(1, 1, i2)) // may have been sent before the answer came
 		call := r.Calls(i1, 2)
 		evidence.Enter(r.Ledger, func() (int, *evidence.Calls) { return 0, call })
-		r.acknowledge(5, leaves)
+		r.acknowledge(5, leaveOldIssuer)
 		sleep(2 * time.Second)
 		e := r.expect("at first", 3, 0)
 		if !named(e, "being signed", i1) || !named(e, "own certificate", i1) {
@@ -210,10 +210,10 @@ func TestLeaveGoalOfAgents(t *testing.T) {
 		if sleep(12 * time.Second); r.asked.Load() == 0 || r.asked.Load() > 3 {
 			t.Errorf("it was asked %d times", r.asked.Load())
 		}
-		r.say(s, state(1, 1, i2))
+		r.report(s, state(1, 1, i2))
 		sleep(12 * time.Second)
 		r.expect("it has said so again", 0, 0)
-		r.say(s, state(1, 1, i1, i2))
+		r.report(s, state(1, 1, i1, i2))
 		sleep(12 * time.Second)
 		r.expect("it still has one", 1, 0)
 	})
@@ -221,14 +221,14 @@ func TestLeaveGoalOfAgents(t *testing.T) {
 
 // TestTwoWithOneTable: a stream that is left behind does not count, but two agents with a copied table both do, and each alone.
 func TestTwoWithOneTable(t *testing.T) {
-	inTown(t, func(w *town) {
+	inWorld(t, func(w *world) {
 		r := w.start("a")
 		before := r.open(1)
-		r.say(before, state(1, 1))
-		r.acknowledge(5, trusts)
+		r.report(before, state(1, 1))
+		r.acknowledge(5, trustNewBundle)
 		sleep(time.Millisecond)
 		after := r.open(1)
-		r.say(after, state(1, 2))
+		r.report(after, state(1, 2))
 		sleep(2 * time.Second)
 		r.expect("the connection may live", 1, 0)
 		before.Close()
@@ -236,14 +236,14 @@ func TestTwoWithOneTable(t *testing.T) {
 		r.expect("it was the old connection", 0, 0)
 		sleep(time.Millisecond)
 		copied := r.open(1)
-		r.say(copied, state(1, 1))
-		r.say(after, state(1, 2))
+		r.report(copied, state(1, 1))
+		r.report(after, state(1, 2))
 		copied.Close()
-		r.say(after, state(1, 2))
+		r.report(after, state(1, 2))
 		sleep(12 * time.Second)
 		r.expect("the copy is gone, and what it served is not", 1, 0)
-		if r.words.count("two agents share one consumer table") != 1 {
-			t.Errorf("logged was %q", r.words.all)
+		if r.logs.count("two agents share one consumer table") != 1 {
+			t.Errorf("logged was %q", r.logs.all)
 		}
 		sleep(time.Hour)
 		r.expect("it has ended", 0, 0)
@@ -260,7 +260,7 @@ func TestTwoWithOneTable(t *testing.T) {
 			t.Errorf("%d streams are one agent: %v", len(many), err)
 		}
 		stranger := r.Open(nameOf(2), "", "") // knows the ID, and is somebody else
-		r.say(stranger, state(1, 0))
+		r.report(stranger, state(1, 0))
 		sleep(12 * time.Second)
 		if e := r.expect("a stranger speaks for itself", 1, 0); !named(e, nameOf(2), "generation 0") {
 			t.Errorf("it says %+v", e.Sample)
@@ -270,7 +270,7 @@ func TestTwoWithOneTable(t *testing.T) {
 
 // TestD2ConsumersBeyondTheBound: who does not fit is waited for without a name, until the certificate ends.
 func TestD2ConsumersBeyondTheBound(t *testing.T) {
-	inTown(t, func(w *town) {
+	inWorld(t, func(w *world) {
 		r := w.start("a")
 		r.SetLimit(40_000)
 		last := time.Time{}
@@ -279,7 +279,7 @@ func TestD2ConsumersBeyondTheBound(t *testing.T) {
 			r.ToClient(pod(i), x)
 			last = x.NotAfter
 		}
-		r.acknowledge(5, trusts)
+		r.acknowledge(5, trustNewBundle)
 		sleep(2 * time.Second)
 		e := r.expect("at first", board.MaxBehind, 0)
 		if !e.Lost.Equal(last.UTC()) || e.Total != 40_000 || len(e.Sample) != board.MaxSample {
@@ -293,7 +293,7 @@ func TestD2ConsumersBeyondTheBound(t *testing.T) {
 }
 
 // TestBoundsOfWhatAgentsSay: what is not as the API says is refused, in words that name the field.
-func TestBoundsOfWhatAgentsSay(t *testing.T) {
+func TestInvalidAgentReportsAreRejected(t *testing.T) {
 	now := time.Now()
 	many := func(n int) []*chanceryv1.HeldIssuer {
 		out := make([]*chanceryv1.HeldIssuer, n)
@@ -368,7 +368,7 @@ func TestTwentyThousandConsumers(t *testing.T) {
 	if each > 1000 {
 		t.Errorf("an agent takes %d bytes", each)
 	}
-	for i, goal := range []document.Goal{trusts, leaves} {
+	for i, goal := range []document.Goal{trustNewBundle, leaveOldIssuer} {
 		begun := time.Now()
 		if err := l.Acknowledge(t.Context(), uint64(i+1), uint64(i+1), goal); err != nil {
 			t.Fatal(err)
@@ -383,12 +383,12 @@ func TestTwentyThousandConsumers(t *testing.T) {
 
 // TestAnswersUnderWayByAnOlderBundleCount: a call that began before this replica took over the bundle may end long after it has said so in
 // its note: its client has old roots then, and nobody knew of it. One that began after waits for nobody.
-func TestAnswersUnderWayByAnOlderBundleCount(t *testing.T) {
-	inTown(t, func(w *town) {
+func TestCallsInProgressWithAnOlderBundleCount(t *testing.T) {
+	inWorld(t, func(w *world) {
 		r := w.start("a")
 		before := evidence.Enter(r.Ledger, func() (*evidence.Calls, *evidence.Calls) { c := r.Calls(i1, 1); return c, c })
 		now := evidence.Enter(r.Ledger, func() (*evidence.Calls, *evidence.Calls) { c := r.Calls(i1, 2); return c, c })
-		r.acknowledge(5, trusts)
+		r.acknowledge(5, trustNewBundle)
 		sleep(2 * time.Second)
 		if e := r.expect("an answer with the old roots is under way", 1, 0); !named(e, "being signed", "generation 1") {
 			t.Errorf("it says %+v", e.Sample)
@@ -406,7 +406,7 @@ func TestAnswersUnderWayByAnOlderBundleCount(t *testing.T) {
 // TestD3TwoNamesOfOneIdentity: who asks for an identity by its very name in each trust domain of a migration may use both certificates: the
 // new one's renewal says nothing of the old one, which counts until it ends. Whose domain the plan chooses has one at a time.
 func TestD3TwoNamesOfOneIdentity(t *testing.T) {
-	inTown(t, func(w *town) {
+	inWorld(t, func(w *world) {
 		r := w.start("a", func(c *evidence.Config) { c.Line = td })
 		for i, exact := range []bool{false, true} {
 			c := pod(i + 1)
@@ -419,7 +419,7 @@ func TestD3TwoNamesOfOneIdentity(t *testing.T) {
 				sleep(20 * time.Minute)
 			}
 		}
-		r.acknowledge(5, leaves)
+		r.acknowledge(5, leaveOldIssuer)
 		sleep(12 * time.Second)
 		r.expect("the old name's certificate is valid still", 1, 0)
 		sleep(4 * time.Hour)

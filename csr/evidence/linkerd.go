@@ -7,15 +7,15 @@ import "github.com/chancery-project/chancery/ca/board"
 func (l *Ledger) WatchRoots(shown func(Client) bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.rootsShown = shown
+	l.rootsVisible = shown
 }
 
 // judgeEntry returns a consumer's verdict. A client with FixedRoots never gets a bundle, so it cannot reach a
 // generation. That holds up only a root rotation, and only if nothing else tracks its roots. The caller holds mu and
 // the shard.
-func (l *Ledger) judgeEntry(e *entry, a aim) verdict {
+func (l *Ledger) evaluate(e *entry, a target) verdict {
 	fixed := e.client != nil && e.client.FixedRoots
-	if fixed && (!l.goal.Live || l.rootsShown != nil && l.rootsShown(*e.client)) {
+	if fixed && (!l.goal.Live || l.rootsVisible != nil && l.rootsVisible(*e.client)) {
 		a.generation = 0
 	}
 	v := e.judge(&a, false)

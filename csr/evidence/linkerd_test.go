@@ -10,7 +10,7 @@ import (
 )
 
 func TestProxyWithUnknownRootsHoldsARootRotation(t *testing.T) {
-	inTown(t, func(w *town) {
+	inWorld(t, func(w *world) {
 		var shown atomic.Bool
 		r, proxy := w.start("a"), sidecar(1)
 		proxy.FixedRoots, proxy.PodName = true, "web-0"

@@ -21,8 +21,8 @@ func (l *Ledger) Holdings(now time.Time) []Holding {
 		s := &l.shards[i]
 		s.mu.Lock()
 		for _, e := range s.all {
-			if e.holder != nil && e.latest != nil && len(e.given) > 0 && now.Before(e.latest.NotAfter) {
-				all = append(all, Holding{e.holder, e.latest, time.UnixMilli(e.answered)})
+			if e.holder != nil && e.latest != nil && len(e.issued) > 0 && now.Before(e.latest.NotAfter) {
+				all = append(all, Holding{e.holder, e.latest, time.UnixMilli(e.respondedAt)})
 			}
 		}
 		s.mu.Unlock()
@@ -62,18 +62,18 @@ func (l *Ledger) Laggards(now time.Time, limit int) (all []Laggard, omitted int)
 	if l.goal.IsZero() {
 		return nil, 0
 	}
-	a := l.aimOf(l.goal, now)
+	a := l.targetOf(l.goal, now)
 	for i := range l.shards {
 		s := &l.shards[i]
 		s.mu.Lock()
 		for consumer, e := range s.all {
-			switch v := l.judgeEntry(e, a); {
-			case !v.behind || int64(v.last)*1000 <= a.now || l.released(e) || !v.here && l.settledElsewhere(consumer):
+			switch v := l.evaluate(e, a); {
+			case !v.behind || int64(v.lastExpiry)*1000 <= a.now || l.released(e) || !v.here && l.settledElsewhere(consumer):
 			case len(all) >= limit:
 				omitted++
 			default:
 				all = append(all, e.laggards(&a, Laggard{
-					Consumer: consumer, Name: e.title(), Why: cmp.Or(v.why, e.judge(&a, true).why),
+					Consumer: consumer, Name: e.displayName(), Why: cmp.Or(v.why, e.judge(&a, true).why),
 					Until: time.Unix(int64(v.until), 0), Connected: v.here,
 				})...)
 			}
@@ -88,8 +88,8 @@ func (l *Ledger) settledElsewhere(consumer uint64) bool {
 	if _, settled := l.window.settled[consumer]; settled {
 		return true
 	}
-	for i := range l.told {
-		if n := &l.told[i]; n.Acknowledged >= l.since && n.Evidence.Goal.Equal(l.goal) {
+	for i := range l.peerRecords {
+		if n := &l.peerRecords[i]; n.Acknowledged >= l.since && n.Evidence.Goal.Equal(l.goal) {
 			if _, settled := slices.BinarySearch(n.Evidence.Settled, consumer); settled {
 				return true
 			}
@@ -99,7 +99,7 @@ func (l *Ledger) settledElsewhere(consumer uint64) bool {
 }
 
 // laggards returns one copy of whole for each lagging consumer that an agent has described, or else whole itself.
-func (e *entry) laggards(a *aim, whole Laggard) (out []Laggard) {
+func (e *entry) laggards(a *target, whole Laggard) (out []Laggard) {
 	if whole.Node, whole.Machine = e.origin.node(), e.origin.Machine; e.holder != nil {
 		whole.Pod, whole.Machine = e.holder.CallerPod, e.holder.Machine
 		if whole.Machine == "" {
@@ -111,15 +111,15 @@ func (e *entry) laggards(a *aim, whole Laggard) (out []Laggard) {
 			whole.PodKey = e.pod
 		}
 	}
-	for i := range e.said {
-		x := &e.said[i]
+	for i := range e.reports {
+		x := &e.reports[i]
 		for _, d := range x.lagging(a) {
 			one := whole
 			if one.Process, one.Why = d.Name, d.Why; d.Pod != "" {
 				one.Pod, one.PodKey = d.Pod, 0
 			}
 			if x.stream == nil {
-				one.Why = "its agent has been disconnected since " + moment(x.at)
+				one.Why = "its agent has been disconnected since " + formatMillis(x.at)
 			}
 			out = append(out, one)
 		}

@@ -20,14 +20,14 @@ const (
 	// retryWindow is how long a failed attempt shows that a client is alive. ztunnel retries at least every 3 minutes.
 	retryWindow = 5 * time.Minute
 	// holdAhead is how far ahead a live client is listed as behind. It outlasts two missed status records.
-	holdAhead = 4 * board.Beat
+	holdMargin = 4 * board.Beat
 	// maxFailures bounds each map of failures, which unauthenticated callers can add to.
 	maxFailures = 10_000
 )
 
 // failures holds the recent attempts that got no certificate. Its lock is taken last.
 type failures struct {
-	wanted atomic.Bool // a root rotation is in progress
+	enabled atomic.Bool // a root rotation is in progress
 
 	mu     sync.Mutex
 	byHost map[string]failure
@@ -53,16 +53,16 @@ func (l *Ledger) WatchPods(running func(Client) (running, known bool)) {
 // Failed records a failed TLS handshake or a refused request. The caller need not be authenticated: a failure only
 // prolongs the wait for clients that were issued a certificate at that address and are due to renew it.
 func (l *Ledger) Failed(remote, reason string) {
-	record(l, l.failures.byHost, host(remote), failure{Reason: shorten(reason, board.MaxWhy/2)})
+	recordFailure(l, l.failures.byHost, host(remote), failure{Reason: shorten(reason, board.MaxWhy/2)})
 }
 
 // RefusedDomain records that a client asked by name for an identity in a trust domain that is not issued now.
 func (l *Ledger) RefusedDomain(c Client) {
-	record(l, l.failures.byName, c.nameKey(), failure{Client: &c})
+	recordFailure(l, l.failures.byName, c.nameKey(), failure{Client: &c})
 }
 
-func record[K comparable](l *Ledger, all map[K]failure, key K, f failure) {
-	if !l.failures.wanted.Load() {
+func recordFailure[K comparable](l *Ledger, all map[K]failure, key K, f failure) {
+	if !l.failures.enabled.Load() {
 		return
 	}
 	l.failures.mu.Lock()
@@ -76,7 +76,7 @@ func record[K comparable](l *Ledger, all map[K]failure, key K, f failure) {
 
 // recovered records that the failures at a client's address no longer concern it.
 func (fs *failures) recovered(c *Client) {
-	if !fs.wanted.Load() {
+	if !fs.enabled.Load() {
 		return
 	}
 	fs.mu.Lock()
@@ -91,10 +91,10 @@ func (fs *failures) recovered(c *Client) {
 }
 
 // of returns why a client has failed since it was due to renew, or "".
-func (fs *failures) of(e *entry) string {
+func (fs *failures) reasonFor(e *entry) string {
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
-	if f := fs.byHost[host(e.client.Remote)]; f.At.UnixMilli() >= e.proof && !f.Recovered[e.client.Identity] {
+	if f := fs.byHost[host(e.client.Remote)]; f.At.UnixMilli() >= e.confirmAfter && !f.Recovered[e.client.Identity] {
 		return f.Reason
 	}
 	return ""
@@ -120,44 +120,44 @@ func host(remote string) string {
 }
 
 // heldUntil moves in steps, so that the status record does not change each second.
-func (a *aim) heldUntil() uint32 {
-	return uint32(time.UnixMilli(a.now).Truncate(board.Beat).Add(holdAhead).Unix())
+func (a *target) heldUntil() uint32 {
+	return uint32(time.UnixMilli(a.now).Truncate(board.Beat).Add(holdMargin).Unix())
 }
 
 // stuck reports whether a client must renew again to reach the goal.
-func (a *aim) stuck(e *entry) bool {
+func (a *target) mustRenew(e *entry) bool {
 	switch {
 	case e.client.pins(a.from): // it never gets a successor under this name; see pinned
 		return false
 	case a.generation > 0:
-		return e.low < a.generation
+		return e.minGeneration < a.generation
 	}
-	return slices.Contains(a.leave, e.given[len(e.given)-1].issuer)
+	return slices.Contains(a.leave, e.issued[len(e.issued)-1].issuer)
 }
 
 // prolong keeps a live client in the ledger, also for later phases, and keeps it behind if it has yet to reach the goal.
 // The caller holds mu and the shard.
-func (l *Ledger) prolong(e *entry, a *aim, v *verdict) {
-	if !l.goal.Live || e.client == nil || len(e.given) == 0 {
+func (l *Ledger) prolong(e *entry, a *target, v *verdict) {
+	if !l.goal.Live || e.client == nil || len(e.issued) == 0 {
 		return
 	}
 	running, known := l.isRunning(e.client)
-	failed := l.failures.of(e)
+	failed := l.failures.reasonFor(e)
 	if !running && (known || failed == "") {
 		return
 	}
-	expiry := v.last
-	v.last = max(v.last, a.heldUntil())
-	if !a.stuck(e) || l.goal.Urgent {
+	expiry := v.lastExpiry
+	v.lastExpiry = max(v.lastExpiry, a.heldUntil())
+	if !a.mustRenew(e) || l.goal.Urgent {
 		return
 	}
-	v.behind, v.until = true, v.last
+	v.behind, v.until = true, v.lastExpiry
 	switch {
 	case failed != "":
-		v.why = board.NeedsAction + fmt.Sprintf("it cannot renew (%s); its certificate's expiry is %s", failed, stamp(expiry))
+		v.why = board.NeedsAction + fmt.Sprintf("it cannot renew (%s); its certificate's expiry is %s", failed, formatSeconds(expiry))
 	case int64(expiry)*1000 <= a.now:
 		v.why = board.NeedsAction + fmt.Sprintf("its pod is running, but its certificate expired at %s; check that it "+
-			"can reach the server and has the current roots (CA_ROOT_CA)", stamp(expiry))
+			"can reach the server and has the current roots (CA_ROOT_CA)", formatSeconds(expiry))
 	}
 }
 

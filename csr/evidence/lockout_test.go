@@ -47,7 +47,7 @@ func TestRunningPodCountsBeyondExpiry(t *testing.T) {
 	for name, goal := range map[string]document.Goal{"reissue": reissuing, "retire": retiring} {
 		for _, end := range []string{"renews", "stops"} {
 			t.Run(name+"/"+end, func(t *testing.T) {
-				inTown(t, func(w *town) {
+				inWorld(t, func(w *world) {
 					var stopped atomic.Bool
 					r := w.start("a")
 					r.WatchPods(func(c evidence.Client) (bool, bool) { return c.Identity == nameOf(1) && !stopped.Load(), true })
@@ -70,11 +70,11 @@ func TestRunningPodCountsBeyondExpiry(t *testing.T) {
 }
 
 func TestWhenRunningPodsAreNotWaitedFor(t *testing.T) {
-	inTown(t, func(w *town) {
+	inWorld(t, func(w *world) {
 		r := w.start("a")
 		r.WatchPods(func(evidence.Client) (bool, bool) { return true, true })
 		r.ToClient(sidecar(1), leaf(i1, 1, time.Hour))
-		r.acknowledge(2, leaves)
+		r.acknowledge(2, leaveOldIssuer)
 		sleep(2 * time.Hour)
 		r.expect("rotation of the issuer", 0, 0)
 
@@ -91,7 +91,7 @@ func TestWhenRunningPodsAreNotWaitedFor(t *testing.T) {
 }
 
 func TestClientThatExpiresBetweenPhasesIsRemembered(t *testing.T) {
-	inTown(t, func(w *town) {
+	inWorld(t, func(w *world) {
 		r := w.start("a")
 		r.WatchPods(func(evidence.Client) (bool, bool) { return true, true })
 		r.ToClient(sidecar(1), leaf(i2, 1, time.Hour))
@@ -106,7 +106,7 @@ func TestClientThatExpiresBetweenPhasesIsRemembered(t *testing.T) {
 
 func TestFailingClientCountsWhileItRetries(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "consumers")
-	inTown(t, func(w *town) {
+	inWorld(t, func(w *world) {
 		start := func() *replica { return w.start("a", func(c *evidence.Config) { c.File, c.Sealer = file, w.sealer }) }
 		r := start()
 		r.ToClient(sidecar(1), leaf(i1, 1, time.Hour))
@@ -130,7 +130,7 @@ func TestFailingClientCountsWhileItRetries(t *testing.T) {
 }
 
 func TestFailuresOfOthersAtAnAddress(t *testing.T) {
-	inTown(t, func(w *town) {
+	inWorld(t, func(w *world) {
 		r := w.start("a")
 		machine := sidecar(1)
 		machine.Pod = nil // so each of its certificates is a consumer
@@ -145,10 +145,10 @@ func TestFailuresOfOthersAtAnAddress(t *testing.T) {
 }
 
 func TestMigrationWaitsForClientsThatAskByName(t *testing.T) {
-	inTown(t, func(w *town) {
+	inWorld(t, func(w *world) {
 		a, b := w.start("a"), w.start("b")
 		a.ToClient(sidecar(2), leaf(i1, 1, time.Hour)) // gets the new domain without asking
-		a.say(a.open(3), state(3, 1, i1))
+		a.report(a.open(3), state(3, 1, i1))
 		a.ToClient(ztunnel("cluster.local"), leaf(i1, 1, time.Hour))
 		a.acknowledge(2, switching)
 		b.acknowledge(2, switching)
@@ -169,7 +169,7 @@ func TestMigrationWaitsForClientsThatAskByName(t *testing.T) {
 }
 
 func TestRefusedClientCountsUntilItMoves(t *testing.T) {
-	inTown(t, func(w *town) {
+	inWorld(t, func(w *world) {
 		r := w.start("a")
 		r.WatchPods(func(evidence.Client) (bool, bool) { return true, true })
 		r.ToClient(ztunnel("cluster.local"), leaf(i1, 1, time.Minute))

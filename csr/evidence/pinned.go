@@ -11,7 +11,7 @@ import (
 // by name. ztunnel does, and it keeps renewing an old name after it has moved. So a client has moved once it holds the
 // same path in the new domain, from any replica, whatever else it asks for.
 type pinned struct {
-	aim   *aim
+	aim   *target
 	old   map[uint64]pin // by Client.nameKey
 	moved map[uint64]bool
 }
@@ -31,10 +31,10 @@ func (c *Client) nameKey() uint64 {
 	return hash("name", c.Cluster, holder, document.IdentityPath(c.Identity))
 }
 
-func newPinned(a *aim, refused []*Client) *pinned {
+func newPinned(a *target, refused []*Client) *pinned {
 	p := &pinned{a, map[uint64]pin{}, map[uint64]bool{}}
 	for _, c := range refused {
-		if c.pins(a.from) && a.waits {
+		if c.pins(a.from) && a.gated {
 			p.old[c.nameKey()] = pin{c, a.heldUntil(), "it is refused, because it asks for the old trust domain by name; " +
 				"switch it to the new one, or roll back"}
 		}
@@ -44,7 +44,7 @@ func newPinned(a *aim, refused []*Client) *pinned {
 
 // add records a consumer that counts until the given time.
 func (p *pinned) add(e *entry, until uint32) {
-	if p.aim.from == "" || e.client == nil || !e.client.Exact || len(e.given) == 0 {
+	if p.aim.from == "" || e.client == nil || !e.client.Exact || len(e.issued) == 0 {
 		return
 	}
 	switch key := e.client.nameKey(); {
@@ -57,9 +57,9 @@ func (p *pinned) add(e *entry, until uint32) {
 
 // report lists the clients that have not moved, and settles those that other replicas wait for. It marks both kinds in
 // judged, which holds what the previous process listed.
-func (p *pinned) report(out *sets, pointed map[uint64]time.Time, judged map[uint64]bool) (sample []board.Laggard) {
+func (p *pinned) report(out *scanResult, peerLagging map[uint64]time.Time, judged map[uint64]bool) (sample []board.Laggard) {
 	for key := range p.moved {
-		if _, ok := pointed[key]; ok {
+		if _, ok := peerLagging[key]; ok {
 			out.Settled = append(out.Settled, key)
 		}
 		judged[key] = true

@@ -27,7 +27,7 @@ func podKey(hash []byte) uint64 {
 	return binary.BigEndian.Uint64(hash)
 }
 
-func (e *entry) runsIn(pod []byte) {
+func (e *entry) setPod(pod []byte) {
 	if key := podKey(pod); e.pod == 0 {
 		e.pod = key
 	} else if e.pod != key {
@@ -49,5 +49,5 @@ func (l *Ledger) PodTerminated(pod []byte, hostPath bool) {
 // released reports whether a consumer ended with its pod. The caller holds mu and the shard.
 func (l *Ledger) released(e *entry) bool {
 	t, ok := l.terminated[e.pod]
-	return ok && !(e.agent && t.hostPath) && !slices.ContainsFunc(e.said, func(x statement) bool { return x.stream != nil })
+	return ok && !(e.agent && t.hostPath) && !slices.ContainsFunc(e.reports, func(x report) bool { return x.stream != nil })
 }

@@ -16,7 +16,7 @@ func (l *Ledger) openJournal() {
 			j.logger.Warn("cannot read the consumer journal; rotations wait until earlier certificates expire",
 				"file", j.file, "reason", err.Error())
 			l.restored = coverage{}
-			l.issued.Store(0)
+			l.lastExpiry.Store(0)
 			for i := range l.shards {
 				clear(l.shards[i].all)
 			}
@@ -54,14 +54,14 @@ func (l *Ledger) replay(records []journalRecord) {
 			}
 			e.name, e.pod, e.holder = r.Name, r.Pod, r.Client
 			e.agent, e.identity, e.origin = r.Agent, r.Identity, r.Origin
-			e.give(leaf{x.Issuer, x.Until, start})
+			e.addIssued(leaf{x.Issuer, x.Until, start})
 			if !e.agent {
-				e.answered, e.proof = start, start+(int64(x.Until)*1000-start)/4 // as in answer
+				e.respondedAt, e.confirmAfter = start, start+(int64(x.Until)*1000-start)/4 // as in answer
 			}
 			if r.Client != nil && r.Client.Renews {
 				e.client = r.Client
 			}
-			l.ends(&l.issued, time.Unix(int64(x.Until), 0))
+			l.raiseExpiry(&l.lastExpiry, time.Unix(int64(x.Until), 0))
 		}
 	}
 }
@@ -73,7 +73,7 @@ func (l *Ledger) resume() {
 		return
 	}
 	behind := map[uint64]bool{}
-	for _, b := range l.former.behind {
+	for _, b := range l.previous.behind {
 		behind[b.Consumer] = true
 	}
 	l.each(func(consumer uint64, e *entry) {
@@ -87,13 +87,13 @@ func (l *Ledger) resume() {
 func (l *Ledger) journalRecords(all []journalRecord, shard int) []journalRecord {
 	l.shards[shard].each(func(consumer uint64, e *entry) {
 		var held []leaf
-		for _, x := range e.said {
-			if held = append(held, x.held...); x.blind {
-				held = append(held, leaf{until: x.until(time.Now().UnixMilli())})
+		for _, x := range e.reports {
+			if held = append(held, x.held...); x.noTable {
+				held = append(held, leaf{until: x.lastExpiry(time.Now().UnixMilli())})
 			}
 		}
-		if held = slices.Concat(held, e.given); e.recorded.until > 0 {
-			held = append(held, e.recorded)
+		if held = slices.Concat(held, e.issued); e.journaled.until > 0 {
+			held = append(held, e.journaled)
 		}
 		if len(held) > 0 {
 			all = append(all, e.journalRecord(consumer, held))

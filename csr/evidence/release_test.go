@@ -12,13 +12,13 @@ import (
 )
 
 func TestTerminatedPodsAreReleased(t *testing.T) {
-	inTown(t, func(w *town) {
+	inWorld(t, func(w *world) {
 		r := w.start("a")
 		hash := func(n int) []byte { return bytes.Repeat([]byte{byte(n)}, 16) }
 		agent := func(n, pod int) *evidence.Stream {
 			s := r.open(n)
 			s.InPod(hash(pod))
-			r.say(s, state(n, 1, i1))
+			r.report(s, state(n, 1, i1))
 			return s
 		}
 		client := pod(1)
@@ -30,7 +30,7 @@ func TestTerminatedPodsAreReleased(t *testing.T) {
 		agent(5, 50).Close() // its table moved from a pod that may still run
 		agent(5, 5).Close()
 		agent(6, 6).Close() // only silent
-		r.acknowledge(2, leaves)
+		r.acknowledge(2, leaveOldIssuer)
 		sleep(time.Minute)
 		r.expect("before", 6, 0)
 		for n := 1; n <= 5; n++ {
@@ -47,11 +47,11 @@ func TestSnapshot(t *testing.T) {
 	for _, between := range []string{"nothing", "clean run", "crash", "crash and clean run", "stale file", "corrupt file"} {
 		t.Run(between, func(t *testing.T) {
 			file := filepath.Join(t.TempDir(), "consumers")
-			inTown(t, func(w *town) {
+			inWorld(t, func(w *world) {
 				start := func() *replica { return w.start("a", func(c *evidence.Config) { c.File, c.Sealer = file, w.sealer }) }
 				r := start()
 				r.ToClient(pod(1), leaf(i1, 1, time.Hour))
-				r.say(r.open(2), state(2, 1, i1))
+				r.report(r.open(2), state(2, 1, i1))
 				r.stop()
 				saved := must(os.ReadFile(file))
 				if strings.Contains(between, "crash") {
@@ -68,10 +68,10 @@ func TestSnapshot(t *testing.T) {
 				}
 				sleep(5 * time.Minute)
 				r = start()
-				r.acknowledge(2, trusts)
+				r.acknowledge(2, trustNewBundle)
 				sleep(15 * time.Second)
 				complete := between == "nothing" || between == "clean run"
-				if lost := r.said().Lost; lost.IsZero() != complete {
+				if lost := r.stored().Lost; lost.IsZero() != complete {
 					t.Fatalf("unknown consumers count until %v", lost)
 				}
 				if complete {
@@ -79,7 +79,7 @@ func TestSnapshot(t *testing.T) {
 						t.Errorf("the restored clients are %v", got)
 					}
 					r.expect("restored", 2, 0)
-					r.say(r.open(2), state(2, 2, i1))
+					r.report(r.open(2), state(2, 2, i1))
 					sleep(15 * time.Second)
 					r.expect("the agent is back", 1, 0)
 				}

@@ -18,20 +18,20 @@ const (
 	// consumersPerTick spaces the passes over a large ledger, so that they take a small share of a core.
 	consumersPerTick = 25_000
 	// again is how often that is done in any case, and how often agents are asked.
-	again = 10 * time.Second
+	scanInterval = 10 * time.Second
 	// seldom is the same where nobody waits for what they say: each certificate that is renewed would be news.
-	seldom = 5 * time.Minute
+	slowScanInterval = 5 * time.Minute
 	// leastLeeway and mostLeeway bound leeway; the most are two beats of the board, so that one that fails holds up nobody.
-	leastLeeway, mostLeeway = 20 * time.Second, 2 * board.Beat
+	minLeeway, maxLeeway = 20 * time.Second, 2 * board.Beat
 	// patience is how long a certificate waits that ends later than was announced.
-	patience = 2 * time.Second
+	announceTimeout = 2 * time.Second
 	// cutOff is how long nobody waits after one has waited in vain.
-	cutOff = 10 * time.Second
+	announceBackoff = 10 * time.Second
 )
 
 // leeway is how far beyond a new certificate's expiry the announced maximum NotAfter lies. After a crash a rotation
 // waits that much longer, so it is small for short lifetimes, at the cost of more status writes.
-func (l *Ledger) leeway() time.Duration { return min(mostLeeway, max(leastLeeway, l.config.MaxLife)) }
+func (l *Ledger) leeway() time.Duration { return min(maxLeeway, max(minLeeway, l.config.MaxLife)) }
 
 // Calls counts the calls that may sign with one issuer, and answer with one generation of the bundle, at this moment.
 type Calls struct{ n atomic.Int64 }
@@ -55,7 +55,7 @@ func Enter[T any](l *Ledger, of func() (T, *Calls)) T {
 }
 
 // settle waits until nobody is between finding out the issuer and counting itself; that takes nanoseconds.
-func (l *Ledger) settle() bool {
+func (l *Ledger) awaitEntering() bool {
 	for range 10_000 {
 		if l.entering.Load() == 0 {
 			return true
@@ -66,17 +66,17 @@ func (l *Ledger) settle() bool {
 }
 
 // by is what a call goes by.
-type by struct {
+type callKey struct {
 	issuer     string
 	generation uint64
 }
 
 // Calls returns the counter of an issuer, named in hex, with a generation of the bundle.
 func (l *Ledger) Calls(issuer string, generation uint64) *Calls {
-	if c, ok := l.calls.Load(by{issuer, generation}); ok {
+	if c, ok := l.calls.Load(callKey{issuer, generation}); ok {
 		return c.(*Calls)
 	}
-	c, _ := l.calls.LoadOrStore(by{issuer, generation}, new(Calls))
+	c, _ := l.calls.LoadOrStore(callKey{issuer, generation}, new(Calls))
 	return c.(*Calls)
 }
 
@@ -95,10 +95,10 @@ func (l *Ledger) Reserve(ctx context.Context, notAfter time.Time) (until time.Ti
 	if b == nil || notAfter.Unix() <= b.Announced() {
 		return until, nil
 	}
-	if !l.extend(notAfter) {
-		return l.usual(), nil
+	if !l.announceLater(notAfter) {
+		return l.fallbackExpiry(), nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, announceTimeout)
 	defer cancel()
 	ticker := time.NewTicker(5 * time.Millisecond)
 	defer ticker.Stop()
@@ -106,12 +106,12 @@ func (l *Ledger) Reserve(ctx context.Context, notAfter time.Time) (until time.Ti
 		select {
 		case <-ctx.Done():
 			l.mu.Lock()
-			l.cut = time.Now()
+			l.announceFailed = time.Now()
 			l.mu.Unlock()
 			l.config.Logger.Warn(
 				"cannot announce a longer certificate lifetime to other replicas; using the default lifetime",
 				"not_after", notAfter.UTC(), "usual", l.config.Life)
-			return l.usual(), nil
+			return l.fallbackExpiry(), nil
 		case <-ticker.C:
 		}
 	}
@@ -119,30 +119,30 @@ func (l *Ledger) Reserve(ctx context.Context, notAfter time.Time) (until time.Ti
 }
 
 // usual is when a certificate ends of which others need not be told, or that ends no later than they were.
-func (l *Ledger) usual() time.Time {
+func (l *Ledger) fallbackExpiry() time.Time {
 	until := time.Now().Add(l.config.Life)
-	if told := time.Unix(l.config.Board.Announced(), 0); told.After(until) {
-		return told
+	if announced := time.Unix(l.config.Board.Announced(), 0); announced.After(until) {
+		return announced
 	}
 	return until
 }
 
 // extend has a later end announced, and reports whether that is worth waiting for.
-func (l *Ledger) extend(notAfter time.Time) bool {
+func (l *Ledger) announceLater(notAfter time.Time) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	now := time.Now()
-	if !l.cut.IsZero() && now.Sub(l.cut) < cutOff {
+	if !l.announceFailed.IsZero() && now.Sub(l.announceFailed) < announceBackoff {
 		return false
 	}
-	if life := notAfter.Sub(now) + time.Second; life > time.Duration(l.life.Load()) {
-		l.life.Store(int64(life))
+	if life := notAfter.Sub(now) + time.Second; life > time.Duration(l.maxLifetime.Load()) {
+		l.maxLifetime.Store(int64(life))
 	}
-	if l.take(now) {
-		if l.ahead.Before(notAfter) {
-			l.ahead = time.Time{} // the next step is made now
+	if l.inheritOnce(now) {
+		if l.maxNotAfter.Before(notAfter) {
+			l.maxNotAfter = time.Time{} // the next step is made now
 		}
-		ahead := l.announce(now)
+		ahead := l.nextMaxNotAfter(now)
 		l.config.Board.Vouch(func(e *board.Evidence) {
 			if ahead.After(e.Ahead) {
 				e.Ahead = ahead
@@ -157,7 +157,7 @@ func (l *Ledger) extend(notAfter time.Time) bool {
 func (l *Ledger) Ask(f func()) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.ask = f
+	l.requestReports = f
 }
 
 // Acknowledge writes to the replica's status record that it has applied a document version, along with its evidence for
@@ -172,36 +172,36 @@ func (l *Ledger) Acknowledge(ctx context.Context, version, since uint64, goal do
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	now := time.Now()
-	l.take(now)
+	l.inheritOnce(now)
 	if len(goal.Leave) > board.MaxLeave {
 		return errors.New("too many issuers are being retired at once")
 	}
 	// Between rotations no gate reads the sets, so an enrollment need not cost a pass over all consumers.
 	idle := l.since == 0 && since == 0 && l.goal.IsZero() && goal.IsZero()
-	if l.acknowledged && idle && now.Sub(l.made) < again {
+	if l.acknowledged && idle && now.Sub(l.lastScan) < scanInterval {
 		b.Own(func(n *board.Note) { n.Acknowledged = version })
 		return nil
 	}
 	if !l.acknowledged || !l.goal.Equal(goal) || l.since != since {
 		l.phase = phase{true, goal, since}
-		l.pointed, l.changed, l.window = map[uint64]time.Time{}, nil, window{}
+		l.peerLagging, l.changed, l.window = map[uint64]time.Time{}, nil, window{}
 		l.resume()
 	}
 	l.goal = goal // Equal ignores some fields
-	l.failures.wanted.Store(goal.Live)
-	l.point(now)
-	e := l.look(now)
+	l.failures.enabled.Store(goal.Live)
+	l.readPeers(now)
+	e := l.buildEvidence(now)
 	b.Own(func(n *board.Note) { n.Acknowledged, n.Evidence = version, e.Evidence })
 	return nil
 }
 
 // take takes over what the former process left, once. Caller holds mu; the board knows it.
-func (l *Ledger) take(now time.Time) bool {
+func (l *Ledger) inheritOnce(now time.Time) bool {
 	n, known := l.config.Board.Former()
-	if l.known || !known {
-		return l.known
+	if l.inherited || !known {
+		return l.inherited
 	}
-	l.known = true
+	l.inherited = true
 	l.inherit(n)
 	covered := coverage{Instances: []uint64{l.config.Board.Mine().Instance}, Unlisted: l.unlisted()}
 	if n != nil { // its record stays in the store until this process writes one
@@ -216,99 +216,99 @@ func (l *Ledger) take(now time.Time) bool {
 func (l *Ledger) inherit(n *board.Note) {
 	if n == nil {
 		if l.config.Served {
-			l.former.lost = l.start.Add(l.config.MaxLife + time.Minute)
+			l.previous.lost = l.start.Add(l.config.MaxLife + time.Minute)
 		}
 		return
 	}
 	e := &n.Evidence
-	l.former = former{
+	l.previous = previousProcess{
 		goal: e.Goal, acknowledged: n.Acknowledged, behind: e.Behind, lost: e.Lost, ahead: e.Ahead, unlisted: e.Ahead,
 	}
 	switch {
 	case slices.Contains(l.restored.Instances, n.Instance): // no other process has run since
-		l.former.unlisted = l.restored.Unlisted
-		l.former.listed = !time.Now().Before(l.former.unlisted)
-		if l.snapshot && l.former.lost.After(l.former.unlisted) { // for consumers that did not fit in the record
-			l.former.lost = l.former.unlisted
+		l.previous.unlisted = l.restored.Unlisted
+		l.previous.listed = !time.Now().Before(l.previous.unlisted)
+		if l.fromSnapshot && l.previous.lost.After(l.previous.unlisted) { // for consumers that did not fit in the record
+			l.previous.lost = l.previous.unlisted
 		}
 	case e.Ahead.IsZero(): // of a version that announced nothing
-		l.former.lost = l.start.Add(l.config.MaxLife + time.Minute)
+		l.previous.lost = l.start.Add(l.config.MaxLife + time.Minute)
 	case l.start.Sub(n.Seen) > l.leeway(): // it may have gone on without the store, beyond what it had announced, if it had not just stopped
 		if span := min(e.Ahead.Sub(n.Seen), l.config.MaxLife+l.leeway()); span > 0 {
-			l.former.ahead = l.start.Add(span)
-			l.former.unlisted = l.former.ahead
+			l.previous.ahead = l.start.Add(span)
+			l.previous.unlisted = l.previous.ahead
 		}
 	}
 }
 
 // unlisted returns when the last certificate expires whose holder has no entry. The caller holds mu.
 func (l *Ledger) unlisted() time.Time {
-	return slices.MaxFunc([]time.Time{l.former.unlisted, l.former.lost, time.Unix(l.over.Load(), 0)}, time.Time.Compare)
+	return slices.MaxFunc([]time.Time{l.previous.unlisted, l.previous.lost, time.Unix(l.overflowExpiry.Load(), 0)}, time.Time.Compare)
 }
 
 // look makes the sets. Caller holds mu.
-func (l *Ledger) look(now time.Time) sets {
+func (l *Ledger) buildEvidence(now time.Time) scanResult {
 	l.dirty.Store(false)
-	l.made = now
-	e := l.sets(now)
-	e.Ahead = l.announce(now)
-	if l.ask != nil && e.ask && now.Sub(l.asked) >= again {
-		l.asked = now
-		l.ask()
+	l.lastScan = now
+	e := l.scan(now)
+	e.Ahead = l.nextMaxNotAfter(now)
+	if l.requestReports != nil && e.needReports && now.Sub(l.lastRequest) >= scanInterval {
+		l.lastRequest = now
+		l.requestReports()
 	}
 	return e
 }
 
 // announce returns up to when certificates may end. It is moved in steps, so that a note is not new for it each time. Caller holds mu.
-func (l *Ledger) announce(now time.Time) time.Time {
-	next := now.Add(time.Duration(l.life.Load()) + l.leeway())
-	if last := time.Unix(l.issued.Load(), 0); last.After(next) {
+func (l *Ledger) nextMaxNotAfter(now time.Time) time.Time {
+	next := now.Add(time.Duration(l.maxLifetime.Load()) + l.leeway())
+	if last := time.Unix(l.lastExpiry.Load(), 0); last.After(next) {
 		next = last
 	}
-	if l.former.ahead.After(next) { // what the process before that one signed is in no other note
-		next = l.former.ahead
+	if l.previous.ahead.After(next) { // what the process before that one signed is in no other note
+		next = l.previous.ahead
 	}
-	if next = next.Add(time.Second).Truncate(time.Second).UTC(); next.Sub(l.ahead) >= again {
-		l.ahead = next
+	if next = next.Add(time.Second).Truncate(time.Second).UTC(); next.Sub(l.maxNotAfter) >= scanInterval {
+		l.maxNotAfter = next
 	}
-	return l.ahead
+	return l.maxNotAfter
 }
 
 // post brings the own note up to date, if there is something new. Caller holds mu.
-func (l *Ledger) post(now time.Time) {
+func (l *Ledger) updateRecord(now time.Time) {
 	b := l.config.Board
-	if !l.take(now) {
+	if !l.inheritOnce(now) {
 		return
 	}
-	l.point(now)
+	l.readPeers(now)
 	if !l.acknowledged { // what the former process said stands, and more is announced
 		b.Vouch(func(e *board.Evidence) {
-			if ahead := l.announce(now); ahead.After(e.Ahead) {
+			if ahead := l.nextMaxNotAfter(now); ahead.After(e.Ahead) {
 				e.Ahead = ahead
 			}
 		})
-		if b.Announced() < l.ahead.Add(-l.leeway()).Unix() { // nothing was, for this process
+		if b.Announced() < l.maxNotAfter.Add(-l.leeway()).Unix() { // nothing was, for this process
 			b.Hurry()
 		}
 		return
 	}
-	if b.Announced() < now.Add(time.Duration(l.life.Load())+l.leeway()/2).Unix() { // before a certificate has to wait for it
-		ahead := l.announce(now)
+	if b.Announced() < now.Add(time.Duration(l.maxLifetime.Load())+l.leeway()/2).Unix() { // before a certificate has to wait for it
+		ahead := l.nextMaxNotAfter(now)
 		b.Vouch(func(e *board.Evidence) { e.Ahead = ahead })
 		b.Hurry()
 	}
 	pause := tick * time.Duration(l.count.Load()/consumersPerTick)
-	due := !l.goal.IsZero() && l.dirty.Load() && now.Sub(l.made) >= pause || now.Sub(l.made) >= again
+	due := !l.goal.IsZero() && l.dirty.Load() && now.Sub(l.lastScan) >= pause || now.Sub(l.lastScan) >= scanInterval
 	if l.goal.Shown {
-		due = now.Sub(l.made) >= seldom
+		due = now.Sub(l.lastScan) >= slowScanInterval
 	}
 	if due {
-		e, empty := l.look(now), false
-		b.Vouch(func(was *board.Evidence) {
-			empty = len(e.Behind) == 0 && len(was.Behind) > 0 || e.rest == 0 && len(e.Settled) > len(was.Settled)
-			*was = e.Evidence
+		e, unblocked := l.buildEvidence(now), false
+		b.Vouch(func(record *board.Evidence) {
+			unblocked = len(e.Behind) == 0 && len(record.Behind) > 0 || e.unsettled == 0 && len(e.Settled) > len(record.Settled)
+			*record = e.Evidence
 		})
-		if empty && l.hurries.AllowN(now, 1) { // a gate may have waited for that one
+		if unblocked && l.urgentWrites.AllowN(now, 1) { // a gate may have waited for that one
 			b.Hurry()
 		}
 	}
@@ -324,8 +324,8 @@ func (l *Ledger) Run(ctx context.Context) error {
 	defer ticker.Stop()
 	for known := false; ; {
 		l.mu.Lock()
-		l.post(time.Now())
-		if l.known && !known { // from here on it is not urgent
+		l.updateRecord(time.Now())
+		if l.inherited && !known { // from here on it is not urgent
 			known = true
 			ticker.Reset(tick)
 		}
@@ -345,25 +345,25 @@ func (l *Ledger) close() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	now := time.Now()
-	if !l.take(now) {
+	if !l.inheritOnce(now) {
 		return
 	}
-	signing := !l.settle()
+	signing := !l.awaitEntering()
 	l.calls.Range(func(_, c any) bool { signing = signing || c.(*Calls).n.Load() > 0; return true })
 	var e board.Evidence
 	if l.acknowledged {
-		e = l.look(now).Evidence
+		e = l.buildEvidence(now).Evidence
 	} else {
 		e = l.config.Board.Mine().Evidence
 	}
 	if !signing {
-		if e.Ahead = time.Unix(max(l.issued.Load(), now.Unix()), 0).UTC(); l.former.ahead.After(e.Ahead) {
-			e.Ahead = l.former.ahead
+		if e.Ahead = time.Unix(max(l.lastExpiry.Load(), now.Unix()), 0).UTC(); l.previous.ahead.After(e.Ahead) {
+			e.Ahead = l.previous.ahead
 		}
 		if err := l.save(now); err != nil {
 			l.config.Logger.Warn("cannot save the consumers; after the restart, rotations may wait for longer",
 				"reason", err.Error())
 		}
 	}
-	l.config.Board.Vouch(func(was *board.Evidence) { *was = e })
+	l.config.Board.Vouch(func(record *board.Evidence) { *record = e })
 }

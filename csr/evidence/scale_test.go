@@ -22,8 +22,8 @@ func (r *replica) call(first, end int, issuer string, generation uint64) {
 
 // waits reports whether the consumers gate would wait for a replica's consumers.
 func (r *replica) waits(other *replica) bool {
-	e, settled := r.said(), map[uint64]bool{}
-	for _, c := range other.said().Settled {
+	e, settled := r.stored(), map[uint64]bool{}
+	for _, c := range other.stored().Settled {
 		settled[c] = true
 	}
 	for _, b := range e.Behind {
@@ -41,16 +41,16 @@ func TestD2ClientsBeyondAStatusRecordAreSettled(t *testing.T) {
 	if process.Full() {
 		clients, room = 200_000, 256<<10 // as in Kubernetes
 	}
-	inTown(t, func(w *town) {
-		w.shop.room = room
+	inWorld(t, func(w *world) {
+		w.store.maxRecord = room
 		a, b := w.start("a"), w.start("b")
 		for i := range clients {
 			a.ToClient(pod(i), leaf(i1, 1, 20*time.Hour))
 		}
-		a.acknowledge(5, trusts)
-		b.acknowledge(5, trusts)
+		a.acknowledge(5, trustNewBundle)
+		b.acknowledge(5, trustNewBundle)
 		sleep(90 * time.Second)
-		if e := a.said(); len(e.Behind) == 0 || len(e.Behind) > clients/5 || e.Total != uint64(clients) || !a.waits(b) {
+		if e := a.stored(); len(e.Behind) == 0 || len(e.Behind) > clients/5 || e.Total != uint64(clients) || !a.waits(b) {
 			t.Fatalf("%d of %d are listed", len(e.Behind), e.Total)
 		}
 		renew := func(first, end int) { // the second call shows that the first answer arrived
@@ -62,17 +62,17 @@ func TestD2ClientsBeyondAStatusRecordAreSettled(t *testing.T) {
 			}
 		}
 		renew(1, clients)
-		for deadline := time.Now().Add(20 * time.Minute); len(a.said().Behind) > 1; sleep(time.Second) {
+		for deadline := time.Now().Add(20 * time.Minute); len(a.stored().Behind) > 1; sleep(time.Second) {
 			if !a.waits(b) || time.Now().After(deadline) {
-				t.Fatalf("%d are listed; the gate waits: %v", len(a.said().Behind), a.waits(b))
+				t.Fatalf("%d are listed; the gate waits: %v", len(a.stored().Behind), a.waits(b))
 			}
 		}
-		if e := a.said(); !a.waits(b) || !e.Lost.IsZero() || !named(e, nameOf(0), "has not called") {
+		if e := a.stored(); !a.waits(b) || !e.Lost.IsZero() || !named(e, nameOf(0), "has not called") {
 			t.Errorf("with one client behind: %+v", e)
 		}
 		renew(0, 1)
 		if sleep(30 * time.Second); a.waits(b) {
-			t.Errorf("all have renewed: %+v", a.said())
+			t.Errorf("all have renewed: %+v", a.stored())
 		}
 	})
 }
@@ -84,7 +84,7 @@ func TestD2ManyClientsSurviveARestartAndACrash(t *testing.T) {
 	}
 	dir := t.TempDir()
 	defer durabletest.WithoutSyncs(dir)()
-	inTown(t, func(w *town) {
+	inWorld(t, func(w *world) {
 		files := func(c *evidence.Config) {
 			c.File, c.Journal, c.Sealer = filepath.Join(dir, "sealed"), filepath.Join(dir, "journal"), w.sealer
 		}
@@ -111,15 +111,15 @@ func TestD2ManyClientsSurviveARestartAndACrash(t *testing.T) {
 		r.kill()
 		r = w.start("a", files)
 		known("after a crash", r)
-		r.acknowledge(5, trusts)
+		r.acknowledge(5, trustNewBundle)
 		sleep(2 * time.Second)
-		if r.said().Lost.IsZero() {
+		if r.stored().Lost.IsZero() {
 			t.Error("the consumers that are not listed do not count")
 		}
 		r.stop()
 		r = w.start("a", files)
 		known("after a restart", r)
-		r.acknowledge(5, trusts)
+		r.acknowledge(5, trustNewBundle)
 		if all, _ := r.Laggards(time.Now(), 1); len(all) != 1 || all[0].Name == "" {
 			t.Errorf("laggards: %v", all)
 		}
@@ -127,7 +127,7 @@ func TestD2ManyClientsSurviveARestartAndACrash(t *testing.T) {
 			r.PodTerminated(pod(first+i).Pod, false)
 		}
 		sleep(30 * time.Second)
-		if e := r.said(); len(e.Behind) > 0 || !e.Lost.IsZero() {
+		if e := r.stored(); len(e.Behind) > 0 || !e.Lost.IsZero() {
 			t.Errorf("all are gone, but %d are behind, and others until %s", len(e.Behind), e.Lost)
 		}
 	})

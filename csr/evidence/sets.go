@@ -14,7 +14,7 @@ import (
 )
 
 // aim is a goal as entries are held against it.
-type aim struct {
+type target struct {
 	generation uint64
 	leave      []uint64
 	kin        bool  // the bundle has other trust domains of the same authority
@@ -22,11 +22,11 @@ type aim struct {
 
 	from       string // see document.Goal
 	pinnedOnly bool
-	waits      bool // a gate depends on the goal
+	gated      bool // a gate depends on the goal
 }
 
-func (l *Ledger) aimOf(g document.Goal, now time.Time) aim {
-	a := aim{now: now.UnixMilli(), from: g.From, pinnedOnly: g.PinnedOnly, waits: !g.IsZero() && !g.Shown}
+func (l *Ledger) targetOf(g document.Goal, now time.Time) target {
+	a := target{now: now.UnixMilli(), from: g.From, pinnedOnly: g.PinnedOnly, gated: !g.IsZero() && !g.Shown}
 	if g.PinnedOnly {
 		return a
 	}
@@ -38,10 +38,10 @@ func (l *Ledger) aimOf(g document.Goal, now time.Time) aim {
 }
 
 // isLeaving reports whether certificates of an issuer must be replaced. Issuer 0 may be any.
-func (a *aim) isLeaving(issuer uint64) bool { return issuer == 0 || slices.Contains(a.leave, issuer) }
+func (a *target) isLeaving(issuer uint64) bool { return issuer == 0 || slices.Contains(a.leave, issuer) }
 
 // leaves returns when the last of some certificates ends that should be left behind; 0: there is none.
-func (a *aim) leaves(all []leaf) (end uint32) {
+func (a *target) oldExpiry(all []leaf) (end uint32) {
 	for _, x := range all {
 		if a.isLeaving(x.issuer) {
 			end = max(end, x.until)
@@ -58,77 +58,77 @@ type verdict struct {
 	behind bool
 	here   bool   // it says so itself, and is connected
 	until  uint32 // how long that counts at most
-	last   uint32 // when its last certificate ends
+	lastExpiry   uint32 // when its last certificate ends
 	why    string
 
 	excluded bool // see WatchExclusions
 }
 
-func stamp(end uint32) string { return text.Time(time.Unix(int64(end), 0)) }
+func formatSeconds(end uint32) string { return text.Time(time.Unix(int64(end), 0)) }
 
-func moment(at int64) string { return text.Time(time.UnixMilli(at)) }
+func formatMillis(at int64) string { return text.Time(time.UnixMilli(at)) }
 
 // judge holds a consumer against a goal. The words are made for those asked for only: ten thousand need none.
-func (e *entry) judge(a *aim, words bool) (v verdict) {
-	v.last = e.until(a.now)
-	if int64(v.last)*1000 <= a.now {
+func (e *entry) judge(a *target, explain bool) (v verdict) {
+	v.lastExpiry = e.lastExpiry(a.now)
+	if int64(v.lastExpiry)*1000 <= a.now {
 		return v
 	}
 	behind := func(until uint32, here bool, why func() string) {
-		if v.behind, v.until, v.here = true, max(v.until, until), v.here || here; words && v.why == "" {
+		if v.behind, v.until, v.here = true, max(v.until, until), v.here || here; explain && v.why == "" {
 			v.why = why()
 		}
 	}
 	if !e.agent {
-		if a.generation > 0 && e.low < a.generation && len(e.given) > 0 {
-			behind(v.last, false, e.called)
+		if a.generation > 0 && e.minGeneration < a.generation && len(e.issued) > 0 {
+			behind(v.lastExpiry, false, e.silenceReason)
 		}
-		if end := a.leaves(e.given); end > 0 {
-			behind(end, false, e.called)
+		if end := a.oldExpiry(e.issued); end > 0 {
+			behind(end, false, e.silenceReason)
 		}
 		return v
 	}
-	for i := range e.said {
-		x := &e.said[i]
-		said := func() string { return x.summary(a) }
-		if x.blind && (a.generation > 0 || len(a.leave) > 0) || a.kin && !x.kin || a.generation > 0 && x.low < a.generation {
-			behind(v.last, x.stream != nil, said)
+	for i := range e.reports {
+		x := &e.reports[i]
+		reported := func() string { return x.summary(a) }
+		if x.noTable && (a.generation > 0 || len(a.leave) > 0) || a.kin && !x.readsKin || a.generation > 0 && x.generation < a.generation {
+			behind(v.lastExpiry, x.stream != nil, reported)
 		}
-		if end := a.leaves(x.held); end > 0 {
-			behind(end, x.stream != nil, said)
+		if end := a.oldExpiry(x.held); end > 0 {
+			behind(end, x.stream != nil, reported)
 		}
 	}
-	given := func() string {
-		if e.recovered && len(e.said) == 0 {
-			return "has not reported to this server since its restart; its last certificate expires by " + stamp(v.last)
+	unreported := func() string {
+		if e.recovered && len(e.reports) == 0 {
+			return "has not reported to this server since its restart; its last certificate expires by " + formatSeconds(v.lastExpiry)
 		}
 		return fmt.Sprintf(
 			"it was issued a certificate at %s that expires at %s, and has not reported to this server since",
-			moment(e.given[len(e.given)-1].at), stamp(v.last))
+			formatMillis(e.issued[len(e.issued)-1].at), formatSeconds(v.lastExpiry))
 	}
-	if a.generation > 0 && len(e.said) == 0 {
-		behind(v.last, false, given)
+	if a.generation > 0 && len(e.reports) == 0 {
+		behind(v.lastExpiry, false, unreported)
 	}
-	if end := a.leaves(e.given); end > 0 {
-		behind(end, false, given)
+	if end := a.oldExpiry(e.issued); end > 0 {
+		behind(end, false, unreported)
 	}
 	return v
 }
 
 // called says of a client how long it has not called.
-func (e *entry) called() string {
+func (e *entry) silenceReason() string {
 	return fmt.Sprintf("has not called again since %s; its certificate expires at %s",
-		moment(e.answered), stamp(e.until(0)))
+		formatMillis(e.respondedAt), formatSeconds(e.lastExpiry(0)))
 }
 
 // proved reports whether it is known that a consumer which is not behind was so after some time; ask, whether it would tell if asked.
-func (e *entry) proved(after time.Time) (proved, ask bool) {
+func (e *entry) confirmedAfter(after time.Time) (proved, ask bool) {
 	t := after.UnixMilli()
 	if !e.agent {
-		return e.sure > t, false
+		return e.confirmedAt > t, false
 	}
-	for i := range e.said {
-		x := &e.said[i]
+	for i := range e.reports {
+		x := &e.reports[i]
 		proved = proved || x.at > t
 		ask = ask || x.stream != nil
 	}
@@ -136,28 +136,28 @@ func (e *entry) proved(after time.Time) (proved, ask bool) {
 }
 
 // heardSince reports whether the consumer has confirmed its state at or after t.
-func (e *entry) heardSince(t time.Time) bool {
-	proved, _ := e.proved(t.Add(-time.Millisecond))
+func (e *entry) confirmedSince(t time.Time) bool {
+	proved, _ := e.confirmedAfter(t.Add(-time.Millisecond))
 	return proved
 }
 
 // sets are what a look at all consumers gave.
-type sets struct {
+type scanResult struct {
 	board.Evidence
-	ask  bool // somebody would be less behind, or is settled, if it said again how it is
-	rest int  // of those that others have as behind, so many are not settled here
+	needReports  bool // somebody would be less behind, or is settled, if it said again how it is
+	unsettled int  // of those that others have as behind, so many are not settled here
 }
 
 // sets looks at all consumers. Caller holds mu.
-func (l *Ledger) sets(now time.Time) (out sets) {
+func (l *Ledger) scan(now time.Time) (out scanResult) {
 	out.Goal = l.goal
-	a := l.aimOf(l.goal, now)
+	a := l.targetOf(l.goal, now)
 	var sample []board.Laggard
-	l.others(&out, &sample, now) // first: who is not under way any more is in the shards
+	l.addUntracked(&out, &sample, now) // first: who is not under way any more is in the shards
 	judged := map[uint64]bool{}  // of those that the former process had as behind
-	inherits := l.inherits() && !l.former.listed
+	inherits := l.inherits() && !l.previous.listed
 	if inherits {
-		for _, b := range l.former.behind {
+		for _, b := range l.previous.behind {
 			judged[b.Consumer] = false
 		}
 	}
@@ -166,10 +166,10 @@ func (l *Ledger) sets(now time.Time) (out sets) {
 		s := &l.shards[i]
 		s.mu.Lock()
 		for consumer, e := range s.all {
-			v := l.judgeEntry(e, a)
+			v := l.evaluate(e, a)
 			switch {
-			case int64(v.last)*1000 <= a.now:
-				l.drop(s, consumer, e, &a)
+			case int64(v.lastExpiry)*1000 <= a.now:
+				l.dropExpired(s, consumer, e, &a)
 				continue
 			case l.released(e):
 				delete(s.all, consumer)
@@ -181,28 +181,28 @@ func (l *Ledger) sets(now time.Time) (out sets) {
 				if v.why != "" && len(sample) < board.MaxBehind || len(sample) < 10*board.MaxSample {
 					why := cmp.Or(v.why, e.judge(&a, true).why)
 					sample = append(sample,
-						board.Laggard{Consumer: consumer, Name: e.title(), Why: shorten(why, board.MaxWhy)})
+						board.Laggard{Consumer: consumer, Name: e.displayName(), Why: shorten(why, board.MaxWhy)})
 				}
-				out.ask = out.ask || e.mayClear(&a)
+				out.needReports = out.needReports || e.reportWouldHelp(&a)
 			default:
-				if since, pointed := l.pointed[consumer]; pointed {
-					proved, ask := e.proved(l.window.since(e, since))
-					if out.ask = out.ask || ask; proved {
+				if since, listed := l.peerLagging[consumer]; listed {
+					proved, ask := e.confirmedAfter(l.window.confirmAfter(e, since))
+					if out.needReports = out.needReports || ask; proved {
 						out.Settled = append(out.Settled, consumer)
 					}
 				}
 			}
-			pins.add(e, v.last)
+			pins.add(e, v.lastExpiry)
 			// Otherwise nothing is known of it that the previous process did not know.
-			if _, is := judged[consumer]; is && (v.behind || v.excluded || e.heardSince(l.start)) {
+			if _, is := judged[consumer]; is && (v.behind || v.excluded || e.confirmedSince(l.start)) {
 				judged[consumer] = true
 			}
 		}
 		s.mu.Unlock()
 	}
-	sample = append(sample, pins.report(&out, l.pointed, judged)...)
+	sample = append(sample, pins.report(&out, l.peerLagging, judged)...)
 	if inherits {
-		for _, b := range l.former.behind {
+		for _, b := range l.previous.behind {
 			if !judged[b.Consumer] && now.Before(b.Until) {
 				b.Here = false
 				out.Behind = append(out.Behind, b)
@@ -215,23 +215,23 @@ func (l *Ledger) sets(now time.Time) (out sets) {
 		}
 	}
 	maps.DeleteFunc(l.terminated, func(_ uint64, t termination) bool { return now.Sub(t.at) > terminationMemory })
-	l.bound(&out.Evidence, sample, &a, now)
-	out.rest = len(l.pointed) - len(out.Settled)
+	l.fitToRecord(&out.Evidence, sample, &a, now)
+	out.unsettled = len(l.peerLagging) - len(out.Settled)
 	return out
 }
 
 // mayClear reports whether an agent is behind by what it was given only, and would say that it has it or not if it were asked. Caller
 // holds the shard.
-func (e *entry) mayClear(a *aim) bool {
-	if a.leaves(e.given) == 0 || a.now-e.given[len(e.given)-1].at <= delivery.Milliseconds() {
+func (e *entry) reportWouldHelp(a *target) bool {
+	if a.oldExpiry(e.issued) == 0 || a.now-e.issued[len(e.issued)-1].at <= deliveryTime.Milliseconds() {
 		return false
 	}
-	return slices.ContainsFunc(e.said, func(x statement) bool { return x.stream != nil && !x.blind })
+	return slices.ContainsFunc(e.reports, func(x report) bool { return x.stream != nil && !x.noTable })
 }
 
 // drop forgets who has no certificate any more, and names agents that were waited for. Caller holds the shard.
-func (l *Ledger) drop(s *shard, consumer uint64, e *entry, a *aim) {
-	if slices.ContainsFunc(e.said, func(x statement) bool { return x.stream != nil }) { // it is there, and holds nothing now
+func (l *Ledger) dropExpired(s *shard, consumer uint64, e *entry, a *target) {
+	if slices.ContainsFunc(e.reports, func(x report) bool { return x.stream != nil }) { // it is there, and holds nothing now
 		return
 	}
 	delete(s.all, consumer)
@@ -240,7 +240,7 @@ func (l *Ledger) drop(s *shard, consumer uint64, e *entry, a *aim) {
 		before := *a
 		before.now = 0
 		if e.judge(&before, false).behind {
-			l.names.Do(func() {
+			l.dropLog.Do(func() {
 				l.config.Logger.Info(
 					"no longer waiting for an agent: it did not report before its last certificate from this server "+
 						"expired", "agent", e.name)
@@ -251,7 +251,7 @@ func (l *Ledger) drop(s *shard, consumer uint64, e *entry, a *aim) {
 
 // others adds the consumers without an entry: calls in progress, and the server's own certificate. Their names are
 // hashed into consumer IDs and must not change. The caller holds mu.
-func (l *Ledger) others(out *sets, sample *[]board.Laggard, now time.Time) {
+func (l *Ledger) addUntracked(out *scanResult, sample *[]board.Laggard, now time.Time) {
 	if l.goal.IsZero() || l.goal.PinnedOnly {
 		return
 	}
@@ -261,11 +261,11 @@ func (l *Ledger) others(out *sets, sample *[]board.Laggard, now time.Time) {
 		*sample = append([]board.Laggard{{Consumer: c, Name: name, Why: why}}, *sample...)
 	}
 	const what = "certificates that are being signed"
-	if !l.settle() {
+	if !l.awaitEntering() {
 		add(what, "", "a moment ago", now.Add(l.config.MaxLife))
 	}
 	l.calls.Range(func(k, c any) bool {
-		if k := k.(by); c.(*Calls).n.Load() > 0 && (slices.Contains(l.goal.Leave, k.issuer) || k.generation < l.goal.Generation) {
+		if k := k.(callKey); c.(*Calls).n.Load() > 0 && (slices.Contains(l.goal.Leave, k.issuer) || k.generation < l.goal.Generation) {
 			add(what, fmt.Sprintf("%s %d", k.issuer, k.generation), fmt.Sprintf(
 				"by issuer %s, with bundle generation %d, a moment ago", k.issuer, k.generation),
 				now.Add(l.config.MaxLife))
@@ -281,17 +281,17 @@ func (l *Ledger) others(out *sets, sample *[]board.Laggard, now time.Time) {
 }
 
 // bound puts the sets into the form of a note. Caller holds mu.
-func (l *Ledger) bound(e *board.Evidence, sample []board.Laggard, a *aim, now time.Time) {
+func (l *Ledger) fitToRecord(e *board.Evidence, sample []board.Laggard, a *target, now time.Time) {
 	behind, settled := l.config.Board.EvidenceRoom()
 	e.Behind = l.withoutSettled(e.Behind, behind)
 	slices.SortFunc(e.Behind, func(a, b board.Behind) int { return cmp.Compare(a.Consumer, b.Consumer) })
 	slices.Sort(e.Settled)
-	lost := time.Unix(l.over.Load(), 0)
-	if !l.inherits() && l.former.unlisted.After(lost) {
-		lost = l.former.unlisted
+	lost := time.Unix(l.overflowExpiry.Load(), 0)
+	if !l.inherits() && l.previous.unlisted.After(lost) {
+		lost = l.previous.unlisted
 	}
-	if l.former.lost.After(lost) {
-		lost = l.former.lost
+	if l.previous.lost.After(lost) {
+		lost = l.previous.lost
 	}
 	if len(e.Behind) > behind {
 		for _, b := range e.Behind[behind:] {
@@ -309,7 +309,7 @@ func (l *Ledger) bound(e *board.Evidence, sample []board.Laggard, a *aim, now ti
 	if l.window.settled != nil {
 		sample = l.sampleOf(e.Behind, sample, a)
 	}
-	slices.SortStableFunc(sample, func(a, b board.Laggard) int { return cmp.Compare(plain(a.Why), plain(b.Why)) })
+	slices.SortStableFunc(sample, func(a, b board.Laggard) int { return cmp.Compare(reasonRank(a.Why), reasonRank(b.Why)) })
 	sample = slices.Clone(sample[:min(len(sample), board.MaxSample)])
 	slices.SortFunc(sample, func(a, b board.Laggard) int { return cmp.Compare(a.Consumer, b.Consumer) })
 	e.Sample = slices.CompactFunc(sample, func(a, b board.Laggard) bool { return a.Consumer == b.Consumer })
@@ -317,12 +317,12 @@ func (l *Ledger) bound(e *board.Evidence, sample []board.Laggard, a *aim, now ti
 
 // plain ranks reasons: first those that need action, then what an agent or a proxy reported, then the rest. Its
 // prefixes must match the messages of this file.
-func plain(why string) int {
+func reasonRank(why string) int {
 	if strings.HasPrefix(why, board.NeedsAction) {
 		return -1
 	}
-	for _, ours := range []string{"has not called", "has not reported", "it was issued", "its consumers have"} {
-		if strings.HasPrefix(why, ours) {
+	for _, generic := range []string{"has not called", "has not reported", "it was issued", "its consumers have"} {
+		if strings.HasPrefix(why, generic) {
 			return 1
 		}
 	}
@@ -331,11 +331,11 @@ func plain(why string) int {
 
 // inherits reports whether what the former process said of this goal stands: its sets had everybody. Caller holds mu.
 func (l *Ledger) inherits() bool {
-	return l.acknowledged && l.former.acknowledged >= l.since && l.former.goal.Equal(l.goal) && !l.goal.IsZero()
+	return l.acknowledged && l.previous.acknowledged >= l.since && l.previous.goal.Equal(l.goal) && !l.goal.IsZero()
 }
 
 // point notes whom others have as behind. What is settled here has to be newer than that. Caller holds mu.
-func (l *Ledger) point(now time.Time) {
+func (l *Ledger) readPeers(now time.Time) {
 	if l.config.Board == nil {
 		return
 	}
@@ -344,27 +344,27 @@ func (l *Ledger) point(now time.Time) {
 		return
 	}
 	l.changed = changed
-	l.told = l.config.Board.Others()
-	was := l.pointed
-	l.pointed = map[uint64]time.Time{}
+	l.peerRecords = l.config.Board.Others()
+	previous := l.peerLagging
+	l.peerLagging = map[uint64]time.Time{}
 	if l.goal.IsZero() {
 		return
 	}
-	for i := range l.told {
-		n := &l.told[i]
+	for i := range l.peerRecords {
+		n := &l.peerRecords[i]
 		if n.Acknowledged < l.since || !n.Evidence.Goal.Equal(l.goal) {
 			continue
 		}
-		l.window.hear(n, now)
+		l.window.observe(n, now)
 		for _, b := range n.Evidence.Behind {
-			if !now.Before(b.Until) || len(l.pointed) >= maxConsumers {
+			if !now.Before(b.Until) || len(l.peerLagging) >= maxConsumers {
 				continue
 			}
-			since, known := was[b.Consumer]
+			since, known := previous[b.Consumer]
 			if !known {
 				since = now
 			}
-			l.pointed[b.Consumer] = since
+			l.peerLagging[b.Consumer] = since
 		}
 	}
 	l.dirty.Store(true)

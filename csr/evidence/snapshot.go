@@ -37,7 +37,7 @@ type savedEntry struct {
 	Answered, Proof, Sure          int64
 	Keep                           uint32
 	Given                          []savedLeaf
-	Said                           []savedStatement
+	Said                           []savedReport
 	Client                         *Client `json:",omitempty"`
 	Holder                         *Client `json:",omitempty"` // only if it is not Client
 	Latest                         *Leaf   `json:",omitempty"`
@@ -46,7 +46,7 @@ type savedEntry struct {
 	Recovered                      bool    `json:",omitempty"`
 }
 
-type savedStatement struct {
+type savedReport struct {
 	Began, At  int64
 	Blind, Kin bool
 	Life, Ends uint32
@@ -78,22 +78,22 @@ func loadLeaves(all []savedLeaf) (out []leaf) {
 
 func (e *entry) saved(now time.Time) savedEntry {
 	s := savedEntry{
-		Name: e.name, Agent: e.agent, Twice: e.twice, Pod: e.pod, Low: e.low, Last: e.last, Serial: e.serial, Before: e.before,
-		Answered: e.answered, Proof: e.proof, Sure: e.sure, Keep: e.keep, Given: saveLeaves(e.given), Client: e.client,
+		Name: e.name, Agent: e.agent, Twice: e.sharedTable, Pod: e.pod, Low: e.minGeneration, Last: e.lastGeneration, Serial: e.serial, Before: e.predecessor,
+		Answered: e.respondedAt, Proof: e.confirmAfter, Sure: e.confirmedAt, Keep: e.keepUntil, Given: saveLeaves(e.issued), Client: e.client,
 		Latest: e.latest, Identity: e.identity, Origin: e.origin, Recovered: e.recovered,
 	}
 	if e.holder != e.client {
 		s.Holder = e.holder
 	}
-	for _, x := range e.said {
-		if x.blind && x.stream != nil {
+	for _, x := range e.reports {
+		if x.noTable && x.stream != nil {
 			x.at = now.UnixMilli()
 		} // as when its stream closes
 		if x.stream != nil || now.UnixMilli()-x.at < time.Minute.Milliseconds() { // it will report them again
 			x.details, x.omitted = nil, x.omitted+len(x.details)
 		}
-		s.Said = append(s.Said, savedStatement{
-			Began: x.began, At: x.at, Blind: x.blind, Kin: x.kin, Life: x.life, Ends: x.ends, Low: x.low,
+		s.Said = append(s.Said, savedReport{
+			Began: x.opened, At: x.at, Blind: x.noTable, Kin: x.readsKin, Life: x.maxLifetime, Ends: x.expiry, Low: x.generation,
 			Held: saveLeaves(x.held), Details: x.details, Omitted: x.omitted,
 		})
 	}
@@ -102,14 +102,14 @@ func (e *entry) saved(now time.Time) savedEntry {
 
 func (s *savedEntry) load() *entry {
 	e := &entry{
-		name: s.Name, agent: s.Agent, twice: s.Twice, pod: s.Pod, low: s.Low, last: s.Last, serial: s.Serial, before: s.Before,
-		answered: s.Answered, proof: s.Proof, sure: s.Sure, keep: s.Keep, given: loadLeaves(s.Given), client: s.Client,
+		name: s.Name, agent: s.Agent, sharedTable: s.Twice, pod: s.Pod, minGeneration: s.Low, lastGeneration: s.Last, serial: s.Serial, predecessor: s.Before,
+		respondedAt: s.Answered, confirmAfter: s.Proof, confirmedAt: s.Sure, keepUntil: s.Keep, issued: loadLeaves(s.Given), client: s.Client,
 		holder: cmp.Or(s.Holder, s.Client), latest: s.Latest, identity: s.Identity, origin: s.Origin,
 		recovered: s.Recovered,
 	}
 	for _, x := range s.Said {
-		e.said = append(e.said, statement{
-			began: x.Began, at: x.At, blind: x.Blind, kin: x.Kin, life: x.Life, ends: x.Ends, low: x.Low,
+		e.reports = append(e.reports, report{
+			opened: x.Began, at: x.At, noTable: x.Blind, readsKin: x.Kin, maxLifetime: x.Life, expiry: x.Ends, generation: x.Low,
 			held: loadLeaves(x.Held), details: x.Details, omitted: x.Omitted,
 		})
 	}
@@ -129,7 +129,7 @@ func (l *Ledger) save(now time.Time) error {
 	s.Failed, s.Refused = maps.Clone(l.failures.byHost), maps.Clone(l.failures.byName)
 	l.failures.mu.Unlock()
 	encode := l.encodeWhole
-	if l.count.Load() > wholeEntries {
+	if l.count.Load() > maxSinglePartEntries {
 		encode = l.encodeParts
 	}
 	data, err := encode(&s, now)
@@ -173,7 +173,7 @@ func (l *Ledger) restore() {
 	maps.Copy(l.failures.byHost, s.Failed)
 	maps.Copy(l.failures.byName, s.Refused)
 	l.restored = coverage{Instances: []uint64{s.Instance}, Unlisted: s.Unlisted}
-	l.snapshot = true
+	l.fromSnapshot = true
 }
 
 // takeSnapshot reads the file and empties it. Otherwise, if this process signed and crashed before its first note,

@@ -16,7 +16,7 @@ import (
 const (
 	partsMagic = "chancery consumers 2\n"
 	// wholeEntries is the most that are written in one piece, which earlier versions can read.
-	wholeEntries = 20_000
+	maxSinglePartEntries = 20_000
 	maxPart      = 256 << 20
 )
 

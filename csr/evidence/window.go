@@ -16,23 +16,23 @@ import (
 // settled it, and the next one takes its place.
 
 // inFlight bounds how long after a replica's first report for a goal a client may still get an earlier answer from it.
-const inFlight = time.Minute
+const inFlightTime = time.Minute
 
 // window is the state of that exchange for one phase.
 type window struct {
 	settled map[uint64]struct{} // own consumers that other replicas have settled, and need not repeat
-	voices  map[string]bool     // the replicas that have reported for the goal
-	heard   time.Time           // when the last of them first did
+	reporters  map[string]bool     // the replicas that have reported for the goal
+	lastJoined   time.Time           // when the last of them first did
 	partial bool                // one of them has listed only part of its consumers
 }
 
 // hear records another replica's report for the current goal.
-func (w *window) hear(n *board.Note, now time.Time) {
-	if w.voices == nil {
-		w.voices = map[string]bool{}
+func (w *window) observe(n *board.Note, now time.Time) {
+	if w.reporters == nil {
+		w.reporters = map[string]bool{}
 	}
-	if !w.voices[n.Replica] {
-		w.voices[n.Replica], w.heard = true, now
+	if !w.reporters[n.Replica] {
+		w.reporters[n.Replica], w.lastJoined = true, now
 	}
 	w.partial = w.partial || !n.Evidence.Lost.IsZero()
 }
@@ -40,18 +40,18 @@ func (w *window) hear(n *board.Note, now time.Time) {
 // since returns after when a consumer must have confirmed its state to be settled, given when another replica first
 // listed it. A client cannot fall behind at a replica that has reported for the goal, so it need not call again only
 // because it had no place in the list before.
-func (w *window) since(e *entry, listed time.Time) time.Time {
-	if at := w.heard.Add(inFlight); w.partial && !e.agent && at.Before(listed) {
+func (w *window) confirmAfter(e *entry, listed time.Time) time.Time {
+	if at := w.lastJoined.Add(inFlightTime); w.partial && !e.agent && at.Before(listed) {
 		return at
 	}
 	return listed
 }
 
 // withoutSettled removes the consumers that other replicas have settled from a long list. The caller holds mu.
-func (l *Ledger) withoutSettled(behind []board.Behind, room int) []board.Behind {
+func (l *Ledger) withoutSettled(behind []board.Behind, limit int) []board.Behind {
 	w := &l.window
 	if w.settled == nil {
-		if len(behind) <= room/8 { // the other replicas have room to keep settling them
+		if len(behind) <= limit/8 { // the other replicas have room to keep settling them
 			return behind
 		}
 		w.settled = map[uint64]struct{}{}
@@ -68,7 +68,7 @@ func (l *Ledger) withoutSettled(behind []board.Behind, room int) []board.Behind 
 }
 
 // sampleOf reduces a sample to the consumers that are listed, and fills it up with others of them. The caller holds mu.
-func (l *Ledger) sampleOf(listed []board.Behind, sample []board.Laggard, a *aim) []board.Laggard {
+func (l *Ledger) sampleOf(listed []board.Behind, sample []board.Laggard, a *target) []board.Laggard {
 	sample = slices.DeleteFunc(sample, func(x board.Laggard) bool {
 		_, found := slices.BinarySearchFunc(listed, x.Consumer,
 			func(b board.Behind, c uint64) int { return cmp.Compare(b.Consumer, c) })
@@ -83,7 +83,7 @@ func (l *Ledger) sampleOf(listed []board.Behind, sample []board.Laggard, a *aim)
 		e := s.all[b.Consumer]
 		if e != nil && !slices.ContainsFunc(sample, func(x board.Laggard) bool { return x.Consumer == b.Consumer }) {
 			why := shorten(e.judge(a, true).why, board.MaxWhy)
-			sample = append(sample, board.Laggard{Consumer: b.Consumer, Name: e.title(), Why: why})
+			sample = append(sample, board.Laggard{Consumer: b.Consumer, Name: e.displayName(), Why: why})
 		}
 		s.mu.Unlock()
 	}

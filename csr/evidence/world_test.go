@@ -42,21 +42,21 @@ const (
 )
 
 var (
-	trusts = document.Goal{Generation: 2}
-	leaves = document.Goal{Leave: []string{i1}}
+	trustNewBundle = document.Goal{Generation: 2}
+	leaveOldIssuer = document.Goal{Leave: []string{i1}}
 )
 
 // shop is a real store that counts, and that can be out of reach.
-type shop struct {
+type countingStore struct {
 	*store.SQLite
 	down        atomic.Bool
 	puts, reads atomic.Int64
-	room        int // of a note; 0 for the default
+	maxRecord        int // of a note; 0 for the default
 }
 
-func (s *shop) NoteRoom() int { return cmp.Or(s.room, store.MaxNote) }
+func (s *countingStore) NoteRoom() int { return cmp.Or(s.maxRecord, store.MaxNote) }
 
-func (s *shop) PutNote(ctx context.Context, replica string, data []byte) error {
+func (s *countingStore) PutNote(ctx context.Context, replica string, data []byte) error {
 	s.puts.Add(1)
 	if s.down.Load() {
 		return errors.New("the store is out of reach")
@@ -64,7 +64,7 @@ func (s *shop) PutNote(ctx context.Context, replica string, data []byte) error {
 	return s.SQLite.PutNote(ctx, replica, data)
 }
 
-func (s *shop) Notes(ctx context.Context) (map[string][]byte, error) {
+func (s *countingStore) Notes(ctx context.Context) (map[string][]byte, error) {
 	s.reads.Add(1)
 	if s.down.Load() {
 		return nil, errors.New("the store is out of reach")
@@ -73,15 +73,15 @@ func (s *shop) Notes(ctx context.Context) (map[string][]byte, error) {
 }
 
 // words keeps what a ledger logs.
-type words struct {
+type logRecorder struct {
 	slog.Handler
 	mu  sync.Mutex
 	all []string
 }
 
-func (w *words) Enabled(context.Context, slog.Level) bool { return true }
+func (w *logRecorder) Enabled(context.Context, slog.Level) bool { return true }
 
-func (w *words) Handle(_ context.Context, r slog.Record) error {
+func (w *logRecorder) Handle(_ context.Context, r slog.Record) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	line := r.Message
@@ -90,7 +90,7 @@ func (w *words) Handle(_ context.Context, r slog.Record) error {
 	return nil
 }
 
-func (w *words) count(part string) (n int) {
+func (w *logRecorder) count(part string) (n int) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, l := range w.all {
@@ -102,27 +102,27 @@ func (w *words) count(part string) (n int) {
 }
 
 // town is a store with replicas on it.
-type town struct {
+type world struct {
 	t      *testing.T
-	shop   *shop
+	store   *countingStore
 	sealer *keys.Sealer
 	wg     sync.WaitGroup
 	stops  []func()
 }
 
 // inTown runs a test by a clock that jumps.
-func inTown(t *testing.T, f func(w *town)) {
+func inWorld(t *testing.T, f func(w *world)) {
 	t.Helper()
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
-		w := &town{t: t, sealer: must(keys.CreateSealer(filepath.Join(dir, "k")))}
-		w.shop = &shop{SQLite: must(store.CreateSQLite(t.Context(), filepath.Join(dir, "state.db")))}
+		w := &world{t: t, sealer: must(keys.CreateSealer(filepath.Join(dir, "k")))}
+		w.store = &countingStore{SQLite: must(store.CreateSQLite(t.Context(), filepath.Join(dir, "state.db")))}
 		defer func() {
 			for _, stop := range w.stops {
 				stop()
 			}
 			w.wg.Wait()
-			w.shop.Close()
+			w.store.Close()
 		}()
 		f(w)
 	})
@@ -133,17 +133,17 @@ type replica struct {
 	*evidence.Ledger
 	t     *testing.T
 	board *board.Board
-	words *words
+	logs *logRecorder
 	stop  func() // in order
 	kill  func() // without a last note
 	asked atomic.Int64
 }
 
-func (w *town) start(name string, change ...func(*evidence.Config)) *replica {
+func (w *world) start(name string, change ...func(*evidence.Config)) *replica {
 	w.t.Helper()
-	r := &replica{t: w.t, words: &words{Handler: slog.DiscardHandler}}
-	r.board = board.Open(board.Config{Store: w.shop, Sealer: w.sealer, Domain: td, Replica: name, Logger: slog.New(slog.NewTextHandler(w.t.Output(), nil))})
-	c := evidence.Config{Board: r.board, Life: time.Hour, MaxLife: 24 * time.Hour, Logger: slog.New(r.words)}
+	r := &replica{t: w.t, logs: &logRecorder{Handler: slog.DiscardHandler}}
+	r.board = board.Open(board.Config{Store: w.store, Sealer: w.sealer, Domain: td, Replica: name, Logger: slog.New(slog.NewTextHandler(w.t.Output(), nil))})
+	c := evidence.Config{Board: r.board, Life: time.Hour, MaxLife: 24 * time.Hour, Logger: slog.New(r.logs)}
 	for _, f := range change {
 		f(&c)
 	}
@@ -162,9 +162,9 @@ func (w *town) start(name string, change ...func(*evidence.Config)) *replica {
 	}
 	run(r.board.Run)
 	run(r.Run)
-	run(func(ctx context.Context) error { return w.shop.Watch(ctx, r.board.Wake) })
+	run(func(ctx context.Context) error { return w.store.Watch(ctx, r.board.Wake) })
 	r.stop = sync.OnceFunc(func() { cancel(); one.Wait() })
-	r.kill = func() { r.board.Last(func() {}); r.shutOut(w); r.stop(); w.shop.down.Store(false) }
+	r.kill = func() { r.board.Last(func() {}); r.cutOffStore(w); r.stop(); w.store.down.Store(false) }
 	w.stops = append(w.stops, r.stop)
 	r.board.Own(func(n *board.Note) { n.LogID = 1 << 24 })
 	sleep(2 * time.Second)
@@ -172,7 +172,7 @@ func (w *town) start(name string, change ...func(*evidence.Config)) *replica {
 }
 
 // shutOut keeps the last note from being written.
-func (r *replica) shutOut(w *town) { w.shop.down.Store(true) }
+func (r *replica) cutOffStore(w *world) { w.store.down.Store(true) }
 
 // sleep lets time pass.
 func sleep(d time.Duration) { time.Sleep(d); synctest.Wait() }
@@ -186,7 +186,7 @@ func (r *replica) acknowledge(version uint64, goal document.Goal) {
 }
 
 // said returns the replica's evidence as it lies in the store.
-func (r *replica) said() board.Evidence {
+func (r *replica) stored() board.Evidence {
 	r.t.Helper()
 	for _, n := range r.board.All() {
 		if n.Replica == r.board.Replica() {
@@ -200,7 +200,7 @@ func (r *replica) said() board.Evidence {
 // expect holds the sets in the store against how many should be in them.
 func (r *replica) expect(when string, behind, settled int) board.Evidence {
 	r.t.Helper()
-	e := r.said()
+	e := r.stored()
 	if len(e.Behind) != behind || len(e.Settled) != settled {
 		r.t.Errorf("%s: %d behind and %d settled; want %d and %d: %+v", when, len(e.Behind), len(e.Settled), behind, settled, e)
 	}
@@ -234,7 +234,7 @@ func (r *replica) open(n int) *evidence.Stream {
 	return r.Open(nameOf(n), fmt.Sprint("node ", n), fmt.Sprintf("192.0.2.1:%d", n))
 }
 
-func (r *replica) say(s *evidence.Stream, m *chanceryv1.ConsumersState) {
+func (r *replica) report(s *evidence.Stream, m *chanceryv1.ConsumersState) {
 	r.t.Helper()
 	if err := evidence.Check(m, time.Now()); err != nil {
 		r.t.Fatal(err)

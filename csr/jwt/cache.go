@@ -9,8 +9,8 @@ import (
 )
 
 const (
-	maxVerdicts = 10_000
-	maxCached   = 60 * time.Second // maximum age of a cached result
+	maxCacheEntries = 10_000
+	maxCacheAge   = 60 * time.Second // maximum age of a cached result
 )
 
 // digest is the SHA-256 of a token. The cache holds digests, so that a memory dump reveals no tokens.
@@ -18,32 +18,32 @@ type digest = [sha256.Size]byte
 
 // verdicts caches successful signature verifications. When it is full, it evicts the entry of a small random sample
 // that expires first. An attacker needs valid tokens to evict others, and gains nothing by it.
-type verdicts struct {
+type tokenCache struct {
 	limit int
 	mu    sync.Mutex // guards m
-	m     map[digest]*verdict
+	m     map[digest]*verifiedToken
 }
 
-func newVerdicts(limit int) *verdicts {
-	return &verdicts{limit: limit, m: map[digest]*verdict{}}
+func newTokenCache(limit int) *tokenCache {
+	return &tokenCache{limit: limit, m: map[digest]*verifiedToken{}}
 }
 
 // get returns the verdict of a token, or nil if there is none, if it is over, or if its key has left the key set.
-func (c *verdicts) get(d *digest, now time.Time) *verdict {
+func (c *tokenCache) get(d *digest, now time.Time) *verifiedToken {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	v := c.m[*d]
 	if v == nil {
 		return nil
 	}
-	if !now.Before(v.until) || v.key != nil && v.key.retired.Load() {
+	if !now.Before(v.cacheUntil) || v.key != nil && v.key.retired.Load() {
 		delete(c.m, *d)
 		return nil
 	}
 	return v
 }
 
-func (c *verdicts) put(d *digest, v *verdict) {
+func (c *tokenCache) put(d *digest, v *verifiedToken) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if _, ok := c.m[*d]; !ok && len(c.m) >= c.limit {
@@ -53,8 +53,8 @@ func (c *verdicts) put(d *digest, v *verdict) {
 }
 
 // sweep drops what is over, once a minute until ctx ends, so that a burst of callers does not keep its memory.
-func (c *verdicts) sweep(ctx context.Context) {
-	tick := time.NewTicker(maxCached)
+func (c *tokenCache) sweep(ctx context.Context) {
+	tick := time.NewTicker(maxCacheAge)
 	defer tick.Stop()
 	for {
 		select {
@@ -62,20 +62,20 @@ func (c *verdicts) sweep(ctx context.Context) {
 			return
 		case now := <-tick.C:
 			c.mu.Lock()
-			maps.DeleteFunc(c.m, func(_ digest, v *verdict) bool { return !now.Before(v.until) })
+			maps.DeleteFunc(c.m, func(_ digest, v *verifiedToken) bool { return !now.Before(v.cacheUntil) })
 			c.mu.Unlock()
 		}
 	}
 }
 
 // evict drops one of up to 8 entries. A range over a map starts at a random place.
-func (c *verdicts) evict() {
+func (c *tokenCache) evict() {
 	var first digest
 	var until time.Time
 	n := 0
 	for d, v := range c.m {
-		if n == 0 || v.until.Before(until) {
-			first, until = d, v.until
+		if n == 0 || v.cacheUntil.Before(until) {
+			first, until = d, v.cacheUntil
 		}
 		if n++; n == 8 {
 			break

@@ -52,7 +52,7 @@ func (a *audience) UnmarshalJSON(b []byte) error {
 
 // readClaims reads a payload and checks all that stays the same for as long as the token lives. Times and audience
 // are for checkTimes.
-func (v *Verifier) readClaims(payload []byte) (*verdict, error) {
+func (v *Verifier) readClaims(payload []byte) (*verifiedToken, error) {
 	malformed := func(format string, args ...any) error {
 		return refuse(csr.ReasonTokenMalformed, "invalid token claims: "+format, args...)
 	}
@@ -60,8 +60,8 @@ func (v *Verifier) readClaims(payload []byte) (*verdict, error) {
 	if err := json.Unmarshal(payload, &w); err != nil {
 		return nil, malformed("not a JSON object with the expected types")
 	}
-	t := &verdict{audiences: w.Audience, unlisted: !slices.Contains(v.issuers, w.Issuer)}
-	if t.unlisted && !v.mayAsk(w.Issuer) {
+	t := &verifiedToken{audiences: w.Audience, unlisted: !slices.Contains(v.issuers, w.Issuer)}
+	if t.unlisted && !v.mayReview(w.Issuer) {
 		return nil, v.wrongIssuer(w.Issuer)
 	}
 	var err error

@@ -94,7 +94,7 @@ func FuzzKeySet(f *testing.F) {
 				t.Error("a private key")
 			}
 			for _, o := range set[:i] {
-				if k.id == o.id && k.alg == o.alg && sameKind(k, o) {
+				if k.id == o.id && k.alg == o.alg && shareAlgorithm(k, o) {
 					t.Errorf("two keys have the ID %q", k.id)
 				}
 			}

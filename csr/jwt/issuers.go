@@ -52,7 +52,7 @@ func (v *Verifier) keysFor(p *parsedToken) *keyring {
 // mayAsk reports whether the API server's verdict decides on a token of an unlisted issuer. Another cluster's token is
 // not sent, since it is a bearer credential. Neither is one whose issuer is an accepted audience, which makes it a
 // pod's default token.
-func (v *Verifier) mayAsk(issuer string) bool {
+func (v *Verifier) mayReview(issuer string) bool {
 	return v.ask != nil && !slices.Contains(v.foreign, issuer) && !slices.Contains(v.audiences, issuer)
 }
 

@@ -84,7 +84,7 @@ func (r *keyring) replace(ctx context.Context) error {
 	}
 	if err == nil {
 		r.loaded.Store(time.Now().Unix())
-		if r.use(set) {
+		if r.install(set) {
 			r.log.Info("token keys loaded", "keys", len(set), "left_out", skipped)
 		}
 	}
@@ -111,7 +111,7 @@ func (r *keyring) read(ctx context.Context) ([]byte, error) {
 
 // use puts a set in force. Keys that it has in common with the old one stay the same objects; the others retire, and
 // with them the verdicts that rest on them.
-func (r *keyring) use(set keySet) (changed bool) {
+func (r *keyring) install(set keySet) (changed bool) {
 	var old keySet
 	if p := r.set.Load(); p != nil {
 		old = *p
@@ -139,7 +139,7 @@ func (r *keyring) find(ctx context.Context, kid string, alg jose.SignatureAlgori
 	if k := r.current().find(kid, alg); k != nil {
 		return k, nil
 	}
-	err := r.reloadSome(ctx)
+	err := r.reloadRateLimited(ctx)
 	if k := r.current().find(kid, alg); k != nil {
 		return k, nil
 	}
@@ -153,7 +153,7 @@ func (r *keyring) find(ctx context.Context, kid string, alg jose.SignatureAlgori
 }
 
 // reloadSome is reload for whoever can send a token: one load in 10 s. In between it returns how the last one ended.
-func (r *keyring) reloadSome(ctx context.Context) error {
+func (r *keyring) reloadRateLimited(ctx context.Context) error {
 	a := r.last.Load()
 	if a != nil && time.Since(a.at) < minReload {
 		return a.err

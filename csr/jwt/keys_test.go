@@ -114,7 +114,7 @@ func TestParseKeySet(t *testing.T) {
 	}
 }
 
-func TestD18VerdictIsDroppedWithItsKey(t *testing.T) {
+func TestD18CachedTokenIsDroppedWithItsKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		file := jwttest.File(t, jwttest.KeySet(t, "p256", "rsa"))
 		c := newVerifier(t, Config{Keys: opener(file)})

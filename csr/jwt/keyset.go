@@ -33,7 +33,7 @@ type key struct {
 }
 
 // fits reports whether the key can verify the algorithm's signatures.
-func (k *key) fits(alg jose.SignatureAlgorithm) bool {
+func (k *key) supports(alg jose.SignatureAlgorithm) bool {
 	if k.alg != "" && k.alg != string(alg) {
 		return false
 	}
@@ -68,7 +68,7 @@ func (s keySet) find(kid string, alg jose.SignatureAlgorithm) *key {
 	var found *key
 	for _, k := range s {
 		switch {
-		case !k.fits(alg) || kid != "" && k.id != kid:
+		case !k.supports(alg) || kid != "" && k.id != kid:
 		case kid != "":
 			return k
 		case found != nil:
@@ -102,7 +102,7 @@ func parseKeySet(data []byte) (set keySet, skipped []string, err error) {
 					"it may have been exposed", i)
 		}
 		k, err := parseKey(r)
-		if err == nil && slices.ContainsFunc(set, func(o *key) bool { return o.id == k.id && o.alg == k.alg && sameKind(o, k) }) {
+		if err == nil && slices.ContainsFunc(set, func(o *key) bool { return o.id == k.id && o.alg == k.alg && shareAlgorithm(o, k) }) {
 			err = fmt.Errorf("duplicate key ID %.80q", k.id)
 		}
 		if err != nil {
@@ -157,12 +157,12 @@ func parseKey(raw []byte) (*key, error) {
 	if p, ok := jwk.Key.(*rsa.PublicKey); ok && p.N.BitLen() < minRSABits {
 		return nil, fmt.Errorf("key has %d bits; at least %d are required", p.N.BitLen(), minRSABits)
 	}
-	if !slices.ContainsFunc(algorithms, k.fits) {
+	if !slices.ContainsFunc(algorithms, k.supports) {
 		return nil, errors.New("alg does not match the key type")
 	}
 	return k, nil
 }
 
-func sameKind(a, b *key) bool {
-	return slices.ContainsFunc(algorithms, func(alg jose.SignatureAlgorithm) bool { return a.fits(alg) && b.fits(alg) })
+func shareAlgorithm(a, b *key) bool {
+	return slices.ContainsFunc(algorithms, func(alg jose.SignatureAlgorithm) bool { return a.supports(alg) && b.supports(alg) })
 }

@@ -34,7 +34,7 @@ func (s *Signatures) Verify(ctx context.Context, token string) ([]byte, error) {
 		return nil, refuse(csr.ReasonTokenKey, "the token's algorithm %.40q is not supported", p.alg)
 	}
 	if time.Since(time.Unix(s.keys.loaded.Load(), 0)) > s.keys.poll {
-		_ = s.keys.reloadSome(ctx) // logged; find reports it if the key is missing
+		_ = s.keys.reloadRateLimited(ctx) // logged; find reports it if the key is missing
 	}
 	k, err := s.keys.find(ctx, p.kid, p.alg)
 	if err != nil {

@@ -177,7 +177,7 @@ func TestVerifyWithoutKeyIDNeedsOneKey(t *testing.T) {
 	jwttest.WantDenial(t, err, codes.Unauthenticated, csr.ReasonTokenKey)
 }
 
-func TestD18CacheEndsWithTheToken(t *testing.T) {
+func TestD18CacheEntryExpiresWithTheToken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := fileVerifier(t, "p256")
 		token := jwttest.Sign(t, "p256", "p256", jose.ES256, jwttest.Claims(jwttest.Set("exp", time.Now().Unix()+90)))
@@ -227,9 +227,9 @@ func TestD18BadTokensAreNotCached(t *testing.T) {
 
 func TestD18CacheIsBounded(t *testing.T) {
 	now := time.Now()
-	c := newVerdicts(100)
+	c := newTokenCache(100)
 	for i := range 1000 {
-		c.put(&digest{byte(i), byte(i >> 8)}, &verdict{until: now.Add(time.Minute)})
+		c.put(&digest{byte(i), byte(i >> 8)}, &verifiedToken{cacheUntil: now.Add(time.Minute)})
 	}
 	if len(c.m) != 100 {
 		t.Errorf("%d entries, want 100", len(c.m))
@@ -241,7 +241,7 @@ func TestCacheIsSwept(t *testing.T) {
 		c := fileVerifier(t, "p256")
 		run(t, c)
 		verify(t, c, jwttest.Sign(t, "p256", "p256", jose.ES256, jwttest.Claims()))
-		time.Sleep(3 * maxCached)
+		time.Sleep(3 * maxCacheAge)
 		c.cache.mu.Lock()
 		defer c.cache.mu.Unlock()
 		if len(c.cache.m) != 0 {

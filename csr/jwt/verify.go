@@ -64,7 +64,7 @@ type Verifier struct {
 	audiences []string
 	keys      *keyring // nil without Config.Keys
 	ask       func(context.Context, string) (Answer, error)
-	cache     *verdicts
+	cache     *tokenCache
 
 	scope string // separates the cache entries of verifiers that share the cache
 
@@ -78,7 +78,7 @@ func New(cfg Config) (*Verifier, error) {
 	}
 	v := &Verifier{
 		issuers: []string{cfg.Issuer}, foreign: slices.Clone(cfg.Foreign), ownKeys: map[string]*keyring{},
-		audiences: slices.Clone(cfg.Audiences), ask: cfg.Ask, cache: newVerdicts(maxVerdicts),
+		audiences: slices.Clone(cfg.Audiences), ask: cfg.Ask, cache: newTokenCache(maxCacheEntries),
 		hits: new(atomic.Uint64), misses: new(atomic.Uint64),
 	}
 	if cfg.Keys != nil {
@@ -187,11 +187,11 @@ func (v *Verifier) Verify(ctx context.Context, token string, now time.Time) (csr
 // VerifySince is like Verify, but also accepts a token that was valid at since and has expired by now. The result's
 // Ends is then in the past.
 func (v *Verifier) VerifySince(ctx context.Context, token string, since, now time.Time) (csr.Caller, error) {
-	t, err := v.verdict(ctx, token, since, now)
+	t, err := v.lookup(ctx, token, since, now)
 	if err != nil {
 		return csr.Caller{}, err
 	}
-	if err := v.checkTimes(t, since, now); err != nil {
+	if err := v.checkAudienceAndTimes(t, since, now); err != nil {
 		return csr.Caller{}, err
 	}
 	caller := t.caller
@@ -200,18 +200,18 @@ func (v *Verifier) VerifySince(ctx context.Context, token string, since, now tim
 }
 
 // verdict is what is known of a token whose signature verified, or that its issuer vouched for. It is immutable.
-type verdict struct {
+type verifiedToken struct {
 	caller    csr.Caller
 	audiences []string
 	expires   time.Time
 	notBefore time.Time // the later of nbf and iat
 	unlisted  bool      // its issuer is not configured, so only the API server can vouch for it
 	key       *key      // nil if the issuer vouched
-	until     time.Time // when this verdict ends
+	cacheUntil     time.Time // when this verdict ends
 }
 
 // verdict verifies a token, or finds that it did so a short while ago.
-func (v *Verifier) verdict(ctx context.Context, token string, since, now time.Time) (*verdict, error) {
+func (v *Verifier) lookup(ctx context.Context, token string, since, now time.Time) (*verifiedToken, error) {
 	if len(token) > maxToken {
 		return nil, refuse(csr.ReasonTokenMalformed, "the token is %d bytes long; at most %d are allowed", len(token), maxToken)
 	}
@@ -220,7 +220,7 @@ func (v *Verifier) verdict(ctx context.Context, token string, since, now time.Ti
 		if err != nil {
 			return nil, err
 		}
-		return v.asked(ctx, p, since, now)
+		return v.review(ctx, p, since, now)
 	}
 	d := digest(sha256.Sum256([]byte(token)))
 	if v.scope != "" { // a TokenReview answers for one audience only
@@ -244,11 +244,11 @@ func (v *Verifier) verdict(ctx context.Context, token string, since, now time.Ti
 }
 
 // verify checks a token's signature and claims with the issuer's keys, or where it may, by asking.
-func (v *Verifier) verify(ctx context.Context, p *parsedToken, since, now time.Time) (*verdict, error) {
+func (v *Verifier) verify(ctx context.Context, p *parsedToken, since, now time.Time) (*verifiedToken, error) {
 	k, err := v.findKey(ctx, p)
 	if err != nil {
 		if v.ask != nil {
-			return v.asked(ctx, p, since, now)
+			return v.review(ctx, p, since, now)
 		}
 		return nil, err
 	}
@@ -261,10 +261,10 @@ func (v *Verifier) verify(ctx context.Context, p *parsedToken, since, now time.T
 		return nil, err
 	}
 	if t.unlisted {
-		return v.asked(ctx, p, since, now)
+		return v.review(ctx, p, since, now)
 	}
 	t.key = k
-	t.until = earlier(t.expires, now.Add(maxCached))
+	t.cacheUntil = earlier(t.expires, now.Add(maxCacheAge))
 	return t, nil
 }
 
@@ -277,12 +277,12 @@ func (v *Verifier) findKey(ctx context.Context, p *parsedToken) (*key, error) {
 
 // asked asks the issuer about a token. What the token claims is only used to refuse it without asking: a token of
 // another cluster, for another audience or past its time is not sent anywhere. Who calls is what the answer says.
-func (v *Verifier) asked(ctx context.Context, p *parsedToken, since, now time.Time) (*verdict, error) {
+func (v *Verifier) review(ctx context.Context, p *parsedToken, since, now time.Time) (*verifiedToken, error) {
 	t, err := v.readClaims(p.payload)
 	if err != nil {
 		return nil, err
 	}
-	if err := v.checkTimes(t, since, now); err != nil {
+	if err := v.checkAudienceAndTimes(t, since, now); err != nil {
 		return nil, err
 	}
 	answer, err := v.ask(ctx, p.token)
@@ -290,12 +290,12 @@ func (v *Verifier) asked(ctx context.Context, p *parsedToken, since, now time.Ti
 		return nil, err
 	}
 	t.caller, t.audiences = answer.Caller, answer.Audiences
-	t.until = earlier(t.expires, now.Add(maxCached))
+	t.cacheUntil = earlier(t.expires, now.Add(maxCacheAge))
 	return t, nil
 }
 
 // checkTimes checks audience and times, on every call.
-func (v *Verifier) checkTimes(t *verdict, since, now time.Time) error {
+func (v *Verifier) checkAudienceAndTimes(t *verifiedToken, since, now time.Time) error {
 	if !slices.ContainsFunc(t.audiences, func(a string) bool { return slices.Contains(v.audiences, a) }) {
 		return refuse(csr.ReasonTokenAudience, "the token's audience is %.200q; expected one of %q",
 			t.audiences, v.audiences)
@@ -310,7 +310,7 @@ func (v *Verifier) checkTimes(t *verdict, since, now time.Time) error {
 	return nil
 }
 
-func (t *verdict) validAt(at time.Time) bool {
+func (t *verifiedToken) validAt(at time.Time) bool {
 	return at.Before(t.expires) && !at.Add(leeway).Before(t.notBefore)
 }
 

@@ -31,87 +31,87 @@ type Named struct {
 }
 
 // usages are those that a certificate of a workload has; of an RSA key key encipherment if the profile says so.
-var usages = []string{"digital signature", "key encipherment", "server auth", "client auth"}
+var allowedUsages = []string{"digital signature", "key encipherment", "server auth", "client auth"}
 
 // Named decides on an approved CertificateSigningRequest and signs it. This is the only case in which the identity
 // comes from the CSR, limited to what the config allows the requester.
 func (s *Signer) Named(ctx context.Context, n Named) (*Signed, *Refusal) {
 	who := audit.Requester{Method: "CertificateSigningRequest", User: n.User, Cluster: s.config.Cluster, CredentialID: "CertificateSigningRequest " + n.Object}
-	signed, asked, r := s.named(ctx, n, who)
+	signed, requested, r := s.named(ctx, n, who)
 	if r != nil {
-		s.denied(r, asked, who)
+		s.auditRefusal(r, requested, who)
 	}
 	return signed, r
 }
 
-func (s *Signer) named(ctx context.Context, n Named, who audit.Requester) (_ *Signed, asked string, _ *Refusal) {
+func (s *Signer) named(ctx context.Context, n Named, who audit.Requester) (_ *Signed, requested string, _ *Refusal) {
 	allowed := s.config.Requesters[n.User]
 	if allowed == nil {
-		return nil, "", never(ReasonRequester,
+		return nil, "", permanent(ReasonRequester,
 			"user %.200q may not use this signer: it is not listed under signing.csrSigner.requesters in the "+
 				"server's config", n.User)
 	}
 	for _, u := range n.Usages {
-		if !slices.Contains(usages, u) {
-			return nil, "", never(ReasonUsages, "usage %.100q is not allowed; the allowed usages are %s",
-				u, strings.Join(usages, ", "))
+		if !slices.Contains(allowedUsages, u) {
+			return nil, "", permanent(ReasonUsages, "usage %.100q is not allowed; the allowed usages are %s",
+				u, strings.Join(allowedUsages, ", "))
 		}
 	}
-	id, req, r := readNamed(n.Request)
+	id, req, r := parseNamed(n.Request)
 	if r != nil {
 		return nil, "", r
 	}
 	switch {
 	case id.Reserved():
-		return nil, id.String(), never(ReasonNames, "paths under /chancery/ are reserved; %s is never issued this way", id)
+		return nil, id.String(), permanent(ReasonNames, "paths under /chancery/ are reserved; %s is never issued this way", id)
 	case !allowed.AllowsPath(id):
-		return nil, id.String(), never(ReasonNames,
+		return nil, id.String(), permanent(ReasonNames,
 			"user %.200q may not request %s: its ids in signing.csrSigner.requesters do not match it", n.User, id)
 	}
 	ttl := n.Lifetime
 	if ttl > 0 {
 		ttl = max(ttl, ca.MinTTL)
 	}
-	signed, r := s.sign(ctx, order{id: id, exact: true, key: req.PublicKey, ttl: ttl, root: s.config.Root, requester: who, node: s.config.Cluster})
+	signed, r := s.sign(ctx, issueRequest{id: id, exact: true, key: req.PublicKey, ttl: ttl, root: s.config.Root, requester: who, node: s.config.Cluster})
 	if r != nil && r.Reason == csr.ReasonIdentity { // such as another trust domain: the request will always ask for it
-		r = never(ReasonNames, "%s", r.Detail)
+		r = permanent(ReasonNames, "%s", r.Detail)
 	}
 	return signed, id.String(), r
 }
 
 // readNamed reads a request for one SPIFFE ID.
-func readNamed(text []byte) (trust.ID, *pkcs10.Request, *Refusal) {
+func parseNamed(text []byte) (trust.ID, *pkcs10.Request, *Refusal) {
 	if len(text) > 2*maxCSR { // before the decoder works on it
-		return trust.ID{}, nil, never(ReasonRequest, "spec.request has %d bytes of PEM; the limit is %d",
+		return trust.ID{}, nil, permanent(ReasonRequest, "spec.request has %d bytes of PEM; the limit is %d",
 			len(text), 2*maxCSR)
 	}
 	block, rest := pem.Decode(text)
 	if block == nil || block.Type != "CERTIFICATE REQUEST" || strings.TrimSpace(string(rest)) != "" {
-		return trust.ID{}, nil, never(ReasonRequest, "spec.request must be one PEM block of type CERTIFICATE REQUEST")
+		return trust.ID{}, nil, permanent(ReasonRequest, "spec.request must be one PEM block of type CERTIFICATE REQUEST")
 	}
 	req, r := parse(block.Bytes)
 	if r != nil {
 		return trust.ID{}, nil, r
 	}
-	if err := noAuthority(block.Bytes); err != nil {
-		return trust.ID{}, nil, never(ReasonRequest, "%v", err)
+	if err := rejectCA(block.Bytes); err != nil {
+		return trust.ID{}, nil, permanent(ReasonRequest, "%v", err)
 	}
 	names, err := namesOf(req)
 	switch {
 	case err != nil:
-		return trust.ID{}, nil, never(ReasonNames, "%v", err)
+		return trust.ID{}, nil, permanent(ReasonNames, "%v", err)
 	case len(names) != 1:
-		return trust.ID{}, nil, never(ReasonNames, "the request has %d URIs; an SVID has exactly one, its SPIFFE ID", len(names))
+		return trust.ID{}, nil, permanent(ReasonNames, "the request has %d URIs; an SVID has exactly one, its SPIFFE ID", len(names))
 	}
 	id, err := trust.ParseID(names[0])
 	if err != nil {
-		return trust.ID{}, nil, never(ReasonNames, "%v", err)
+		return trust.ID{}, nil, permanent(ReasonNames, "%v", err)
 	}
 	return id, req, nil
 }
 
 // noAuthority refuses a request for a signing certificate. None would be given; but who asks for one should hear that.
-func noAuthority(der []byte) error {
+func rejectCA(der []byte) error {
 	x, err := x509.ParseCertificateRequest(der)
 	if err != nil {
 		return fmt.Errorf("cannot parse the PKCS #10 request: %w", err)

@@ -36,37 +36,37 @@ func (s *Signer) Pod(ctx context.Context, p Pod) (*Signed, *Refusal) {
 	}
 	signed, r := s.pod(ctx, p, who)
 	if r != nil {
-		s.denied(r, "", who)
+		s.auditRefusal(r, "", who)
 	}
 	return signed, r
 }
 
 func (s *Signer) pod(ctx context.Context, p Pod, who audit.Requester) (*Signed, *Refusal) {
 	if len(p.Annotations) > 0 {
-		return nil, never(ReasonAnnotations, "userAnnotations are not supported, but the volume has %.200s",
+		return nil, permanent(ReasonAnnotations, "userAnnotations are not supported, but the volume has %.200s",
 			strings.Join(slices.Sorted(maps.Keys(p.Annotations)), ", "))
 	}
 	id, err := trust.WorkloadID(s.config.Domain, p.Namespace, p.ServiceAccount)
 	if err != nil {
-		return nil, never(ReasonRequest, "%v", err)
+		return nil, permanent(ReasonRequest, "%v", err)
 	}
 	key, r := keyOf(p.Request)
 	if r != nil {
 		return nil, r
 	}
-	if p.MaxLife < leastLife {
-		return nil, never(ReasonRequest, "maxExpirationSeconds is %s; it must be at least %s", p.MaxLife, leastLife)
+	if p.MaxLife < minPodLifetime {
+		return nil, permanent(ReasonRequest, "maxExpirationSeconds is %s; it must be at least %s", p.MaxLife, minPodLifetime)
 	}
 	hash := csr.PodHash(s.config.Cluster, p.UID)
 	// The API server has compared the request with the pod, which may have gone since.
 	if err := s.config.Alive(ctx, p.Namespace, p.ServiceAccount, p.Node, hash); err != nil {
 		if d, ok := errors.AsType[*csr.Denial](err); ok {
-			return nil, later(d.Reason, "%s", d.Detail)
+			return nil, transient(d.Reason, "%s", d.Detail)
 		}
-		return nil, later(csr.ReasonInternal, "%v", err)
+		return nil, transient(csr.ReasonInternal, "%v", err)
 	}
-	return s.sign(ctx, order{
-		id: id, key: key, least: leastLife, most: min(s.config.PodLife, p.MaxLife), requester: who, node: s.config.Cluster + "/" + p.Node,
+	return s.sign(ctx, issueRequest{
+		id: id, key: key, minLifetime: minPodLifetime, maxLifetime: min(s.config.PodLife, p.MaxLife), requester: who, node: s.config.Cluster + "/" + p.Node,
 		attestation: &ca.Attestation{Cluster: s.config.Cluster, PodHash: hash, Node: p.Node, Time: time.Now()},
 	})
 }
@@ -81,9 +81,9 @@ func keyOf(der []byte) (crypto.PublicKey, *Refusal) {
 	names, err := namesOf(req)
 	switch {
 	case err != nil:
-		return nil, never(ReasonNames, "%v", err)
+		return nil, permanent(ReasonNames, "%v", err)
 	case len(names) > 0:
-		return nil, never(ReasonNames,
+		return nil, permanent(ReasonNames,
 			"stubPKCS10Request asks for %.200q; it must have no names, because the identity comes from the pod",
 			names[0])
 	}
@@ -93,17 +93,17 @@ func keyOf(der []byte) (crypto.PublicKey, *Refusal) {
 // parse reads a request and checks the proof of possession.
 func parse(der []byte) (*pkcs10.Request, *Refusal) {
 	if len(der) == 0 || len(der) > maxCSR {
-		return nil, never(ReasonRequest, "the PKCS #10 request has %d bytes of DER; expected 1 to %d", len(der), maxCSR)
+		return nil, permanent(ReasonRequest, "the PKCS #10 request has %d bytes of DER; expected 1 to %d", len(der), maxCSR)
 	}
 	req, err := pkcs10.Parse(der)
 	if err != nil {
-		return nil, never(ReasonRequest, "cannot parse the PKCS #10 request: %v", err)
+		return nil, permanent(ReasonRequest, "cannot parse the PKCS #10 request: %v", err)
 	}
 	if _, err := ca.TypeOf(req.PublicKey); err != nil { // before the signature, whose cost grows with the key
-		return nil, never(ReasonKeyType, "%v; use a keyType such as ECDSAP256", err)
+		return nil, permanent(ReasonKeyType, "%v; use a keyType such as ECDSAP256", err)
 	}
 	if err := req.CheckSignature(); err != nil {
-		return nil, never(ReasonRequest, "the PKCS #10 request's signature does not prove possession of its key: %v", err)
+		return nil, permanent(ReasonRequest, "the PKCS #10 request's signature does not prove possession of its key: %v", err)
 	}
 	return req, nil
 }

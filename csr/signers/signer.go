@@ -24,8 +24,8 @@ import (
 
 // The API's limits on the lifetime of pod certificates, and on their refresh time.
 const (
-	leastLife    = time.Hour
-	refreshClear = 10 * time.Minute // of either end
+	minPodLifetime    = time.Hour
+	refreshMargin = 10 * time.Minute // of either end
 )
 
 // Config configures a Signer.
@@ -93,29 +93,29 @@ const (
 	ReasonUsages      = "UnsupportedUsages"
 )
 
-func never(reason, format string, args ...any) *Refusal {
+func permanent(reason, format string, args ...any) *Refusal {
 	return &Refusal{Final: true, Reason: reason, Detail: fmt.Sprintf(format, args...)}
 }
 
-func later(reason, format string, args ...any) *Refusal {
+func transient(reason, format string, args ...any) *Refusal {
 	return &Refusal{Reason: reason, Detail: fmt.Sprintf(format, args...)}
 }
 
 // order is one certificate that is asked for.
-type order struct {
+type issueRequest struct {
 	id          trust.ID
 	exact       bool // this very name or none, also during a migration
 	key         crypto.PublicKey
 	attestation *ca.Attestation
 	ttl         time.Duration // if life is not bounded
-	least, most time.Duration // of NotAfter - NotBefore; 0: not bounded
+	minLifetime, maxLifetime time.Duration // of NotAfter - NotBefore; 0: not bounded
 	root        bool          // in the chain
 	requester   audit.Requester
 	node        string
 }
 
 // sign has an order signed.
-func (s *Signer) sign(ctx context.Context, o order) (*Signed, *Refusal) {
+func (s *Signer) sign(ctx context.Context, o issueRequest) (*Signed, *Refusal) {
 	var id trust.ID
 	var err error
 	shared := evidence.Enter(s.config.Ledger, func() (*answers.Chains, *evidence.Calls) {
@@ -134,38 +134,38 @@ func (s *Signer) sign(ctx context.Context, o order) (*Signed, *Refusal) {
 	defer shared.Leave()
 	switch {
 	case errors.Is(err, ca.ErrName):
-		return nil, refusal(err)
+		return nil, refusalOf(err)
 	case err != nil:
-		return nil, later(csr.ReasonNotReady, "%v", err)
+		return nil, transient(csr.ReasonNotReady, "%v", err)
 	}
 	if s.revoked(o.id) || s.revoked(id) {
-		return nil, later(csr.ReasonRevoked, "%s is revoked; it gets no certificate until an admin restores it", id)
+		return nil, transient(csr.ReasonRevoked, "%s is revoked; it gets no certificate until an admin restores it", id)
 	}
 	issuer := shared.Issuer()
 	draft, err := s.draft(issuer, o, id)
 	if err != nil {
-		return nil, refusal(err)
+		return nil, refusalOf(err)
 	}
 	switch until, err := s.config.Ledger.Reserve(ctx, draft.Certificate().NotAfter); {
 	case err != nil:
-		return nil, later(csr.ReasonNotReady, "%v", err)
+		return nil, transient(csr.ReasonNotReady, "%v", err)
 	case !until.IsZero(): // others could not be told of it
 		issuer = issuer.Until(until)
 		if draft, err = s.draft(issuer, o, id); err != nil {
-			return nil, refusal(err)
+			return nil, refusalOf(err)
 		}
 	}
 	leaf := draft.Certificate()
 	token, err := draft.Prepare()
 	if err != nil {
-		return nil, refusal(err)
+		return nil, refusalOf(err)
 	}
 	cert, err := issuer.Issue(ctx, token)
 	if err != nil {
-		return nil, refusal(err)
+		return nil, refusalOf(err)
 	}
-	s.count(o, id, cert, shared)
-	return s.answer(o, id, cert, leaf, shared.Issuer()), nil
+	s.recordIssued(o, id, cert, shared)
+	return s.result(o, id, cert, leaf, shared.Issuer()), nil
 }
 
 func (s *Signer) revoked(id trust.ID) bool {
@@ -174,7 +174,7 @@ func (s *Signer) revoked(id trust.ID) bool {
 
 // count records an issued certificate. It counts until it expires, because there is no evidence of when a pod starts to
 // use the next one.
-func (s *Signer) count(o order, id trust.ID, cert *ca.Certificate, shared *answers.Chains) {
+func (s *Signer) recordIssued(o issueRequest, id trust.ID, cert *ca.Certificate, shared *answers.Chains) {
 	s.config.Sampler.Offer(cert)
 	if s.config.Issued != nil {
 		s.config.Issued(API, id.String(), cert.NotAfter)
@@ -187,36 +187,36 @@ func (s *Signer) count(o order, id trust.ID, cert *ca.Certificate, shared *answe
 
 // draft drafts the certificate. Where its life is bounded, backdating included, the draft shows what that comes to, and the next one has the
 // difference made up for.
-func (s *Signer) draft(i *ca.Issuer, o order, id trust.ID) (*ca.Draft, error) {
+func (s *Signer) draft(i *ca.Issuer, o issueRequest, id trust.ID) (*ca.Draft, error) {
 	r := ca.Request{ID: id, PublicKey: o.key, TTL: o.ttl, Attestation: o.attestation, Requester: o.requester}
-	if o.most == 0 {
+	if o.maxLifetime == 0 {
 		return i.Draft(s.config.Profile, r)
 	}
-	r.TTL = o.most
+	r.TTL = o.maxLifetime
 	for range 4 { // the seconds may have changed in between
 		d, err := i.Draft(s.config.Profile, r)
 		if err != nil {
 			return nil, err
 		}
 		switch life := d.Certificate().NotAfter.Sub(d.Certificate().NotBefore); {
-		case life <= o.most && life >= o.least:
+		case life <= o.maxLifetime && life >= o.minLifetime:
 			return d, nil
-		case life < o.least && !d.Certificate().NotAfter.Before(i.NotAfter()):
-			return nil, tooShort(i, o.least)
+		case life < o.minLifetime && !d.Certificate().NotAfter.Before(i.NotAfter()):
+			return nil, tooShort(i, o.minLifetime)
 		default: // longer by what it is backdated, or shorter since the issuer is younger than that
-			r.TTL += o.most - life
+			r.TTL += o.maxLifetime - life
 		}
 	}
 	return nil, fmt.Errorf("%w: no lifetime between %s and %s is allowed by profile %s",
-		ca.ErrNotReady, o.least, o.most, s.config.Profile.Name())
+		ca.ErrNotReady, o.minLifetime, o.maxLifetime, s.config.Profile.Name())
 }
 
-func tooShort(i *ca.Issuer, least time.Duration) error {
+func tooShort(i *ca.Issuer, minLifetime time.Duration) error {
 	return fmt.Errorf("%w: the issuer's chain expires at %s, and pod certificates must be valid for at least %s",
-		ca.ErrNotReady, text.Time(i.NotAfter()), least)
+		ca.ErrNotReady, text.Time(i.NotAfter()), minLifetime)
 }
 
-func (s *Signer) answer(o order, id trust.ID, cert *ca.Certificate, leaf *x509.Certificate, i *ca.Issuer) *Signed {
+func (s *Signer) result(o issueRequest, id trust.ID, cert *ca.Certificate, leaf *x509.Certificate, i *ca.Issuer) *Signed {
 	chain := trust.EncodeCertificates(&x509.Certificate{Raw: cert.DER})
 	chain = append(chain, trust.EncodeCertificates(i.Chain()...)...)
 	if o.root {
@@ -230,35 +230,35 @@ func (s *Signer) answer(o order, id trust.ID, cert *ca.Certificate, leaf *x509.C
 func refreshAt(notBefore, notAfter, now time.Time) time.Time {
 	left := notAfter.Sub(now)
 	at := now.Add(left*2/5 + rand.N(left/5+1)).Truncate(time.Second)
-	if least := notBefore.Add(refreshClear); at.Before(least) {
-		at = least
+	if earliest := notBefore.Add(refreshMargin); at.Before(earliest) {
+		at = earliest
 	}
-	if most := notAfter.Add(-refreshClear); at.After(most) {
-		at = most
+	if latest := notAfter.Add(-refreshMargin); at.After(latest) {
+		at = latest
 	}
 	return at
 }
 
 // refusal maps the errors of package ca. What depends on the config is no final refusal.
-func refusal(err error) *Refusal {
+func refusalOf(err error) *Refusal {
 	switch {
 	case errors.Is(err, ca.ErrKey):
-		return never(ReasonKeyType, "%v", err)
+		return permanent(ReasonKeyType, "%v", err)
 	case errors.Is(err, ca.ErrName):
-		return later(csr.ReasonIdentity, "%v", err)
+		return transient(csr.ReasonIdentity, "%v", err)
 	case errors.Is(err, ca.ErrNotReady):
-		return later(csr.ReasonNotReady, "%v", err)
+		return transient(csr.ReasonNotReady, "%v", err)
 	}
-	return later(csr.ReasonInternal, "%v", err)
+	return transient(csr.ReasonInternal, "%v", err)
 }
 
 // denied puts a refusal into the audit log. Nothing was signed, so nobody waits for the disk.
-func (s *Signer) denied(r *Refusal, asked string, who audit.Requester) {
+func (s *Signer) auditRefusal(r *Refusal, requested string, who audit.Requester) {
 	if !s.denials.Allow() {
 		return
 	}
 	detail := text.Shorten(r.Detail, 500)
-	err := s.config.Log.Note(audit.Record{Event: audit.Denied, SPIFFEID: asked, Reason: r.Reason, Detail: detail, Requester: who})
+	err := s.config.Log.Note(audit.Record{Event: audit.Denied, SPIFFEID: requested, Reason: r.Reason, Detail: detail, Requester: who})
 	if err != nil {
 		s.config.Logger.Error("refusal not written to the audit log", "reason", err.Error())
 	}

@@ -79,12 +79,12 @@ func (p *pluggedWorld) change(names string, made *ca.Created, roots ...*x509.Cer
 }
 
 // goOn has a driver look, and all acknowledge, for some minutes.
-func (p *pluggedWorld) goOn(driver string, minutes int) {
+func (p *pluggedWorld) advance(leader string, minutes int) {
 	p.t.Helper()
 	for range minutes {
-		s := p.drives(driver)
+		s := p.makeLeader(leader)
 		s.k.Mind(p.t.Context())
-		s.m.look(p.t.Context(), time.Now())
+		s.m.reconcile(p.t.Context(), time.Now())
 		p.acknowledge(p.names()...)
 		time.Sleep(time.Minute)
 	}
@@ -120,11 +120,11 @@ func (p *pluggedWorld) waits() string {
 
 // TestD7PluggedInRootByItsSteps: two servers whose files change at different times go through the three steps; each that comes too early waits
 // or is refused, and nothing is cut off.
-func TestD7PluggedInRootByItsSteps(t *testing.T) {
+func TestD7PluggedInRootRotatesInThreeSteps(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		p := newPluggedWorld(t, "a b")
-		a, b := p.drives("a"), p.all["b"]
-		p.goOn("a", 2)
+		a, b := p.makeLeader("a"), p.all["b"]
+		p.advance("a", 2)
 		p.expect("at first", "", p.old, 1)
 		if err := a.m.Start(t.Context(), "test", Asked{Kind: document.KindRoot, Reason: document.ReasonAsked}); err == nil || !strings.Contains(err.Error(), "(1) add the new root") {
 			t.Errorf("by command: %v", err)
@@ -137,16 +137,16 @@ func TestD7PluggedInRootByItsSteps(t *testing.T) {
 			if change(); p.refused["a"] == nil || !strings.Contains(p.refused["a"].Error(), "(2) when") {
 				t.Errorf("%s: %v", name, p.refused["a"])
 			}
-			p.goOn("a", 2)
+			p.advance("a", 2)
 			p.expect(name, "", p.old, 1)
 		}
 
 		// 1: the other's files first, which does not drive; then the driver's.
 		p.change("b", p.old, p.old.Root, p.new.Root)
-		p.goOn("a", 2)
+		p.advance("a", 2)
 		p.expect("who does not drive", "", p.old, 1)
 		p.change("a", p.old, p.old.Root, p.new.Root)
-		p.goOn("a", 3)
+		p.advance("a", 3)
 		p.expect("the first step", document.PhaseDistribute, p.old, 2)
 		r := p.state().Rotation
 		if r.Reason != document.ReasonFiles || r.ToRoot != authority.CertificateID(p.new.Root) || r.FromRoot != authority.CertificateID(p.old.Root) || r.ToIssuer != "" {
@@ -172,46 +172,46 @@ func TestD7PluggedInRootByItsSteps(t *testing.T) {
 		p.change("a", p.old, p.old.Root, p.new.Root)
 
 		// 2, while somebody has not got the new root: the key is held, and waits.
-		b.numb = true
+		b.stalled = true
 		p.acknowledge("a", "b")
 		delete(p.notes, "b")
 		p.change("a b", p.new, p.old.Root, p.new.Root)
 		if p.refused["a"] != nil || p.refused["b"] != nil {
 			t.Fatal(p.refused)
 		}
-		p.goOn("a", 3)
+		p.advance("a", 3)
 		p.expect("the second step, too early", document.PhaseDistribute, p.old, 2)
 		if w := p.waits(); !strings.Contains(w, "replica b") || p.state().Rotation.ToIssuer != "" {
 			t.Errorf("it waits for %s; %+v", w, p.state().Rotation)
 		}
 		// 2, at one of them only.
-		b.numb = false
+		b.stalled = false
 		p.change("b", p.old, p.old.Root, p.new.Root)
 		p.restart("b") // so that it holds the new key no more
-		p.goOn("a", 5)
+		p.advance("a", 5)
 		p.expect("the second step at one", document.PhaseDistribute, p.old, 2)
 		if r := p.state().Rotation; r.ToIssuer != authority.CertificateID(p.new.Issuer) {
 			t.Errorf("%+v", r)
 		}
 		p.change("b", p.new, p.old.Root, p.new.Root)
-		p.goOn("a", 3)
+		p.advance("a", 3)
 		p.expect("the second step at both", document.PhaseReissue, p.new, 2)
 		if w := p.waits(); !strings.Contains(w, "remove the old root") {
 			t.Errorf("it waits for %s", w)
 		}
 		// Former files do not bring the former issuer back; who has them leaves driving to others.
 		p.change("a", p.old, p.old.Root, p.new.Root)
-		p.goOn("a", 1)
+		p.advance("a", 1)
 		if a.k.TakeLease(t.Context()) {
 			t.Error("it drives by former files")
 		}
-		p.goOn("b", 3)
+		p.advance("b", 3)
 		p.expect("former files", document.PhaseReissue, p.new, 2)
 		p.change("a", p.new, p.old.Root, p.new.Root)
 		if err := a.m.Change(t.Context(), "test", Change{What: "rollback"}); err == nil || !strings.Contains(err.Error(), "files") {
 			t.Errorf("rollback: %v", err)
 		}
-		p.goOn("a", 90)
+		p.advance("a", 90)
 		p.expect("long after", document.PhaseReissue, p.new, 2)
 
 		// 3, at the driver.
@@ -219,61 +219,61 @@ func TestD7PluggedInRootByItsSteps(t *testing.T) {
 		if p.refused["a"] != nil {
 			t.Fatal(p.refused["a"])
 		}
-		p.goOn("a", 4)
+		p.advance("a", 4)
 		p.expect("the third step", "", p.new, 1)
 		if past := p.state().Past; len(past) != 1 || past[0].Outcome != stages.OutcomeDone || past[0].Reason != document.ReasonFiles {
 			t.Errorf("%+v", past)
 		}
 
 		// The other has the old root in its files still: it drives, starts anew, and brings nothing back.
-		p.goOn("b", 3)
+		p.advance("b", 3)
 		b = p.restart("b")
-		p.goOn("b", 3)
+		p.advance("b", 3)
 		p.expect("the old root in a file", "", p.new, 1)
 		if !strings.Contains(b.log.String(), "remove it from the root file") {
 			t.Errorf("its log does not say so:\n%s", b.log)
 		}
 		p.change("b", p.new, p.new.Root)
-		p.goOn("b", 2)
+		p.advance("b", 2)
 		p.expect("in the end", "", p.new, 1)
 	})
 }
 
 // TestD7RootThatIsTakenBack: before anything is signed under it, a root that was added can be taken back, by the files or by an admin; and
 // may come again later. A file that never had it takes nothing back.
-func TestD7RootThatIsTakenBack(t *testing.T) {
+func TestD7AddedRootCanBeWithdrawn(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		p := newPluggedWorld(t, "a b")
-		p.drives("a")
+		p.makeLeader("a")
 		p.change("a", p.old, p.old.Root, p.new.Root)
-		p.goOn("a", 3)
+		p.advance("a", 3)
 		p.expect("added", document.PhaseDistribute, p.old, 2)
-		p.goOn("b", 3) // its files never had it
+		p.advance("b", 3) // its files never had it
 		p.expect("at the other", document.PhaseDistribute, p.old, 2)
 		p.change("a", p.old, p.old.Root)
-		p.goOn("b", 2)
+		p.advance("b", 2)
 		p.expect("taken back, at who does not drive", document.PhaseDistribute, p.old, 2)
-		p.goOn("a", 3)
+		p.advance("a", 3)
 		p.expect("taken back", "", p.old, 1)
 		p.all["a"].audited(t, `"actor":"files"`, "was removed from the issuer files")
 
 		p.change("a", p.old, p.old.Root, p.new.Root)
-		p.goOn("a", 3)
+		p.advance("a", 3)
 		p.expect("added again", document.PhaseDistribute, p.old, 2)
 		if err := p.all["b"].m.Change(t.Context(), "test", Change{What: "abort"}); err != nil {
 			t.Fatal(err)
 		}
-		p.goOn("a", 3)
+		p.advance("a", 3)
 		p.expect("aborted, and in the file still", "", p.old, 1)
 		a := p.restart("a")
-		p.goOn("a", 3)
+		p.advance("a", 3)
 		p.expect("after a start", "", p.old, 1)
 		if !strings.Contains(a.log.String(), "which was aborted: remove it from the root file") {
 			t.Errorf("its log does not say so:\n%s", a.log)
 		}
 		p.change("a", p.old, p.old.Root)
 		p.change("a", p.old, p.old.Root, p.new.Root)
-		p.goOn("a", 3)
+		p.advance("a", 3)
 		p.expect("taken out and added", document.PhaseDistribute, p.old, 2)
 	})
 }
@@ -283,9 +283,9 @@ func TestD7RootThatIsTakenBack(t *testing.T) {
 func TestD7IssuerUnderTheSameRootDuringASwap(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		p := newPluggedWorld(t, "a")
-		p.drives("a")
+		p.makeLeader("a")
 		p.change("a", p.old, p.old.Root, p.new.Root)
-		p.goOn("a", 3)
+		p.advance("a", 3)
 		under := func(made *ca.Created) *ca.Created {
 			next := *made
 			root := must(ca.NewIssuer(ca.IssuerConfig{
@@ -299,23 +299,23 @@ func TestD7IssuerUnderTheSameRootDuringASwap(t *testing.T) {
 		}
 		second := under(p.old)
 		p.change("a", second, p.old.Root, p.new.Root)
-		p.goOn("a", 3)
+		p.advance("a", 3)
 		p.expect("renewed", document.PhaseDistribute, second, 2)
 		if r := p.state().Rotation; r.FromIssuer != authority.CertificateID(second.Issuer) || r.ToIssuer != "" {
 			t.Errorf("%+v", r)
 		}
 		p.change("a", p.new, p.old.Root, p.new.Root)
-		p.goOn("a", 4)
+		p.advance("a", 4)
 		p.expect("the new one", document.PhaseReissue, p.new, 2)
 		third := under(p.new)
 		p.change("a", third, p.old.Root, p.new.Root)
-		p.goOn("a", 3)
+		p.advance("a", 3)
 		p.expect("renewed again", document.PhaseReissue, third, 2)
 		if r := p.state().Rotation; r.ToIssuer != authority.CertificateID(third.Issuer) {
 			t.Errorf("%+v", r)
 		}
 		p.change("a", third, p.new.Root)
-		p.goOn("a", 90)
+		p.advance("a", 90)
 		p.expect("in the end", "", third, 1)
 	})
 }

@@ -14,25 +14,25 @@ import (
 )
 
 // full is a store that takes no document while it is told so, and goes on otherwise: this server keeps its lease.
-type full struct {
+type fullStore struct {
 	store.Store
-	is bool
+	full bool
 }
 
-func (f *full) Replace(ctx context.Context, old, next uint64, data []byte) error {
-	if f.is {
+func (f *fullStore) Replace(ctx context.Context, old, next uint64, data []byte) error {
+	if f.full {
 		return errors.New("no space left on device")
 	}
 	return f.Store.Replace(ctx, old, next, data)
 }
 
-func (s *server) lines(t *testing.T, words string) int {
+func (s *server) auditCount(t *testing.T, substring string) int {
 	t.Helper()
 	data, err := os.ReadFile(s.audit)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return strings.Count(string(data), words)
+	return strings.Count(string(data), substring)
 }
 
 // TestFullStoreDoesNotFillTheAuditLog: a step that cannot be stored for an hour is in the audit log once, and a start by policy now and then;
@@ -40,35 +40,35 @@ func (s *server) lines(t *testing.T, words string) int {
 func TestFullStoreDoesNotFillTheAuditLog(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		w := newWorld(t, "a", nil)
-		f := &full{Store: w.store}
+		f := &fullStore{Store: w.store}
 		w.store = f
 		a := w.start("a", f)
 		w.begin(t, "a", document.KindRoot)
-		w.until("a", document.PhaseDistribute)
+		w.runUntil("a", document.PhaseDistribute)
 		w.acknowledge("a")
 		hour := func() {
-			f.is = true
+			f.full = true
 			for range 360 {
 				if !a.k.Drives() {
-					w.drives("a")
+					w.makeLeader("a")
 				}
-				a.m.look(t.Context(), time.Now())
+				a.m.reconcile(t.Context(), time.Now())
 				time.Sleep(10 * time.Second)
 			}
-			f.is = false
+			f.full = false
 		}
 		hour()
-		w.until("a", document.PhaseActivate)
-		if n := a.lines(t, "all consumers trust the successor"); n != 1 {
+		w.runUntil("a", document.PhaseActivate)
+		if n := a.auditCount(t, "all consumers trust the successor"); n != 1 {
 			t.Errorf("the step is in the audit log %d times", n)
 		}
-		w.until("a", "")
+		w.runUntil("a", "")
 		time.Sleep(51 * time.Hour)
-		w.drives("a")
-		before := a.lines(t, "rotate start")
+		w.makeLeader("a")
+		before := a.auditCount(t, "rotate start")
 		hour()
-		w.until("a", document.PhaseDistribute)
-		if n := a.lines(t, "rotate start") - before; n < 2 || n > 70 {
+		w.runUntil("a", document.PhaseDistribute)
+		if n := a.auditCount(t, "rotate start") - before; n < 2 || n > 70 {
 			t.Errorf("the start by policy is in the audit log %d times", n)
 		}
 	})
@@ -80,10 +80,10 @@ func TestGatesThatFlapDoNotFillTheLog(t *testing.T) {
 		w := newWorld(t, "a", nil)
 		a := w.all["a"]
 		w.begin(t, "a", document.KindRoot)
-		w.until("a", document.PhaseDistribute)
-		a.m.look(t.Context(), time.Now())
+		w.runUntil("a", document.PhaseDistribute)
+		a.m.reconcile(t.Context(), time.Now())
 		for i := range 7200 {
-			a.m.noteGates([]stages.Gate{{Name: stages.GateConsumers, Passed: i%2 == 0}}, a.k.Document().Rotating(td), time.Now())
+			a.m.logPassedGates([]stages.Gate{{Name: stages.GateConsumers, Passed: i%2 == 0}}, a.k.Document().Rotating(td), time.Now())
 			time.Sleep(time.Second)
 		}
 		if n := strings.Count(a.log.String(), "gate=consumers"); n != 2 {

@@ -56,14 +56,14 @@ type Config struct {
 type Manager struct {
 	config Config
 	wake   chan struct{}
-	seen   watched         // of Run's goroutine
-	retry  retry           // likewise, of making a successor,
-	starts retry           // and of starting a rotation
-	told   map[string]bool // what the audit log has of a step that could not be stored yet; likewise
-	ended  *prometheus.CounterVec
+	logged   logState         // of Run's goroutine
+	successorRetry  retry           // likewise, of making a successor,
+	startRetry retry           // and of starting a rotation
+	audited   map[string]bool // what the audit log has of a step that could not be stored yet; likewise
+	finished  *prometheus.CounterVec
 
 	mu      sync.Mutex // guards trouble
-	trouble string     // why the driver could not go on, when it last tried
+	lastError string     // why the driver could not go on, when it last tried
 }
 
 // New returns a manager. From here on the authority leaves the renewal of issuers that it signs itself to it.
@@ -71,14 +71,14 @@ func New(c Config) *Manager {
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
-	m := &Manager{config: c, wake: make(chan struct{}, 1), told: map[string]bool{}}
-	m.ended = prometheus.NewCounterVec(prometheus.CounterOpts{
+	m := &Manager{config: c, wake: make(chan struct{}, 1), audited: map[string]bool{}}
+	m.finished = prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "chancery_ca_rotations_ended_total", Help: "Root and issuer rotations that finished since the server started, by kind and outcome.",
 	}, []string{"kind", "outcome"})
 	if c.Metrics != nil {
-		c.Metrics.MustRegister(m.ended, collector{m})
+		c.Metrics.MustRegister(m.finished, collector{m})
 	}
-	m.seen.begin(c.Authority.Document(), c.Domain)
+	m.logged.init(c.Authority.Document(), c.Domain)
 	c.Authority.Staged()
 	return m
 }
@@ -100,7 +100,7 @@ func (m *Manager) Run(ctx context.Context) error {
 	defer ticker.Stop()
 	for {
 		changed := m.config.Changed()
-		m.look(ctx, time.Now())
+		m.reconcile(ctx, time.Now())
 		select {
 		case <-ctx.Done():
 			return nil
@@ -111,7 +111,7 @@ func (m *Manager) Run(ctx context.Context) error {
 	}
 }
 
-func (m *Manager) poke() {
+func (m *Manager) wakeUp() {
 	select {
 	case m.wake <- struct{}{}:
 	default:
@@ -119,46 +119,46 @@ func (m *Manager) poke() {
 }
 
 // look does once what there is to do.
-func (m *Manager) look(ctx context.Context, now time.Time) {
+func (m *Manager) reconcile(ctx context.Context, now time.Time) {
 	a := m.config.Authority
-	m.observe(a.Document(), now)
+	m.logChanges(a.Document(), now)
 	if !a.Drives() {
-		m.setTrouble(nil)
+		m.setLastError(nil)
 		return
 	}
-	err := m.drive(ctx, now)
+	err := m.lead(ctx, now)
 	if errors.Is(err, replica.ErrNotDriver) || ctx.Err() != nil {
 		return
 	}
-	m.setTrouble(err)
-	m.observe(a.Document(), now)
-	m.warn(a.Document(), now)
+	m.setLastError(err)
+	m.logChanges(a.Document(), now)
+	m.warnIfStalled(a.Document(), now)
 }
 
-func (m *Manager) setTrouble(err error) {
-	said := ""
+func (m *Manager) setLastError(err error) {
+	message := ""
 	if err != nil {
-		said = err.Error()
+		message = err.Error()
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if said != "" && said != m.trouble {
-		m.config.Logger.Error("rotation step failed; retrying", "reason", said)
+	if message != "" && message != m.lastError {
+		m.config.Logger.Error("rotation step failed; retrying", "reason", message)
 	}
-	m.trouble = said
+	m.lastError = message
 }
 
 // drive starts what is to be started, and moves what is under way as far as it goes.
-func (m *Manager) drive(ctx context.Context, now time.Time) error {
+func (m *Manager) lead(ctx context.Context, now time.Time) error {
 	for range maxSteps {
 		doc := m.config.Authority.Document()
 		if doc.Rotating(m.config.Domain) == nil {
-			if err := m.begin(ctx, doc, now); err != nil || m.config.Authority.Document() == doc {
+			if err := m.startIfDue(ctx, doc, now); err != nil || m.config.Authority.Document() == doc {
 				return err
 			}
 			continue
 		}
-		e, err := m.files(ctx, now)
+		e, err := m.followFiles(ctx, now)
 		if err != nil {
 			return err
 		}
@@ -169,7 +169,7 @@ func (m *Manager) drive(ctx context.Context, now time.Time) error {
 		if err != nil || !moved {
 			return err
 		}
-		m.observe(m.config.Authority.Document(), now)
+		m.logChanges(m.config.Authority.Document(), now)
 	}
 	return nil
 }
@@ -201,26 +201,26 @@ func (m *Manager) floor(reason document.Reason) time.Duration {
 }
 
 // errMoved: the document is another than the one that was looked at.
-var errMoved = errors.New("the authority document changed concurrently")
+var errConcurrentChange = errors.New("the authority document changed concurrently")
 
 // advance goes one step, if there is one. What is told of it is in the audit log before: once, however often the store does not take it.
 func (m *Manager) advance(ctx context.Context, e stages.Evidence, now time.Time) (moved bool, _ error) {
 	a, td := m.config.Authority, m.config.Domain
 	doc := a.Document()
 	if id := doc.Rotating(td).ID; a.LacksSuccessor(id, now) { // also one that waits for so long that it would end soon
-		if !m.retry.isDue(now) {
-			return false, m.retry.last
+		if !m.successorRetry.isDue(now) {
+			return false, m.successorRetry.last
 		}
-		return true, m.retry.note(a.MakeSuccessors(ctx, id), now)
+		return true, m.successorRetry.record(a.MakeSuccessors(ctx, id), now)
 	}
-	m.noteGates(stages.Gates(doc, td, e, now), doc.Rotating(td), now)
+	m.logPassedGates(stages.Gates(doc, td, e, now), doc.Rotating(td), now)
 	next, actions := stages.Next(doc, td, e, now)
 	for _, act := range actions {
-		if act.Event != "" && !m.told[act.Event] {
+		if act.Event != "" && !m.audited[act.Event] {
 			if err := m.config.Log.Append(audit.Record{Event: audit.Admin, Actor: "server " + a.Replica(), Detail: act.Event}); err != nil {
 				return false, fmt.Errorf("writing the rotation step to the audit log: %w", err)
 			}
-			m.told[act.Event] = true
+			m.audited[act.Event] = true
 		}
 	}
 	if next == doc {
@@ -228,25 +228,25 @@ func (m *Manager) advance(ctx context.Context, e stages.Evidence, now time.Time)
 	}
 	err := a.Drive(ctx, func(n *document.Document) error {
 		if r := n.Rotating(td); r != nil && r.ID != doc.Rotating(td).ID {
-			return errMoved
+			return errConcurrentChange
 		}
 		next, actions := stages.Next(n, td, e, now)
 		if next == n || a.LacksSuccessor(n.Rotating(td).ID, now) {
 			return replica.ErrUnchanged
 		}
 		for _, act := range actions {
-			if act.Event != "" && !m.told[act.Event] {
-				return errMoved
+			if act.Event != "" && !m.audited[act.Event] {
+				return errConcurrentChange
 			}
 		}
 		*n = *next
 		return nil
 	})
-	if errors.Is(err, errMoved) {
+	if errors.Is(err, errConcurrentChange) {
 		return true, nil
 	}
 	if err == nil {
-		clear(m.told)
+		clear(m.audited)
 		for _, act := range actions {
 			m.config.Logger.Info(act.Event)
 		}
@@ -263,7 +263,7 @@ type retry struct {
 
 func (r *retry) isDue(now time.Time) bool { return !now.Before(r.next) }
 
-func (r *retry) note(err error, now time.Time) error {
+func (r *retry) record(err error, now time.Time) error {
 	if err == nil {
 		*r = retry{}
 		return nil
@@ -275,7 +275,7 @@ func (r *retry) note(err error, now time.Time) error {
 
 // files does what plugged-in files ask of a rotation that follows them, and returns the evidence with what they have. Without them it
 // does not go on: what is missing in files that are not there would count as taken out.
-func (m *Manager) files(ctx context.Context, now time.Time) (stages.Evidence, error) {
+func (m *Manager) followFiles(ctx context.Context, now time.Time) (stages.Evidence, error) {
 	a, td := m.config.Authority, m.config.Domain
 	e, r := m.evidence(), a.Document().Rotating(td)
 	if r.Reason != document.ReasonFiles {
@@ -290,19 +290,19 @@ func (m *Manager) files(ctx context.Context, now time.Time) (stages.Evidence, er
 			"rotation %s follows plugged-in issuer files, but this server has none; set `issuer` in its config, "+
 				"as on the other servers", r.ID)
 	}
-	m.hint(step.Hint)
+	m.logFilesHint(step.Hint)
 	e.Files = m.rootsInFiles(r, now)
 	if step.Kind == authority.SwapBack {
-		return e, m.abortByFiles(ctx, r, now)
+		return e, m.abortFromFiles(ctx, r, now)
 	}
 	if step.Kind != authority.SwapNext || r.Phase != document.PhaseDistribute || r.Paused != nil {
 		return e, nil
 	}
 	cert := set.Chain[0]
-	if r.ToIssuer == authority.CertificateID(cert) || r.ToIssuer == "" && !allBut(stages.Gates(a.Document(), td, e, now), stages.GateSuccessor) {
+	if r.ToIssuer == authority.CertificateID(cert) || r.ToIssuer == "" && !allPassedExcept(stages.Gates(a.Document(), td, e, now), stages.GateSuccessor) {
 		return e, nil
 	}
-	if err := m.note("files", fmt.Sprintf("rotation %s of the root: the issuer files contain issuer %s",
+	if err := m.audit("files", fmt.Sprintf("rotation %s of the root: the issuer files contain issuer %s",
 		r.ID, authority.CertificateID(cert))); err != nil {
 		return e, err
 	}
@@ -334,7 +334,7 @@ func (m *Manager) rootsInFiles(r *document.Rotation, now time.Time) (ids []strin
 }
 
 // allBut reports whether all gates have passed but one.
-func allBut(gates []stages.Gate, name string) bool {
+func allPassedExcept(gates []stages.Gate, name string) bool {
 	for _, g := range gates {
 		if !g.Passed && g.Name != name {
 			return false
@@ -343,8 +343,8 @@ func allBut(gates []stages.Gate, name string) bool {
 	return true
 }
 
-func (m *Manager) abortByFiles(ctx context.Context, r *document.Rotation, now time.Time) error {
-	if err := m.note("files", fmt.Sprintf(
+func (m *Manager) abortFromFiles(ctx context.Context, r *document.Rotation, now time.Time) error {
+	if err := m.audit("files", fmt.Sprintf(
 		"rotation %s of the root: aborted, because root %s was removed from the issuer files",
 		r.ID, r.ToRoot)); err != nil {
 		return err
@@ -357,6 +357,6 @@ func (m *Manager) abortByFiles(ctx context.Context, r *document.Rotation, now ti
 	})
 }
 
-func (m *Manager) note(actor, detail string) error {
+func (m *Manager) audit(actor, detail string) error {
 	return m.config.Log.Append(audit.Record{Event: audit.Admin, Actor: actor, Detail: detail})
 }

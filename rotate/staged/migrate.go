@@ -24,7 +24,7 @@ type Use struct {
 }
 
 // askedFor is what was asked for when a rotation began.
-func askedFor(r *document.Rotation) Asked {
+func requestOf(r *document.Rotation) Asked {
 	q := Asked{Kind: r.Kind, Reason: r.Reason}
 	if m := r.Migration; m != nil {
 		to, err := trust.ParseDomain(m.To)
@@ -37,7 +37,7 @@ func askedFor(r *document.Rotation) Asked {
 
 // refuses says why there can be no migration to a trust domain now that package stages cannot know: this server's config, and what other
 // servers can read.
-func (m *Manager) refuses(doc *document.Document, to trust.Domain) error {
+func (m *Manager) checkServers(doc *document.Document, to trust.Domain) error {
 	if m.config.Refuses != nil {
 		if err := m.config.Refuses(to); err != nil {
 			return err
@@ -47,23 +47,23 @@ func (m *Manager) refuses(doc *document.Document, to trust.Domain) error {
 	for _, l := range doc.Live() {
 		live = append(live, l.Replica)
 	}
-	if less := board.Lagging(live, m.config.Notes(), document.Format); len(less) > 0 {
+	if outdated := board.Lagging(live, m.config.Notes(), document.Format); len(outdated) > 0 {
 		return fmt.Errorf(
 			"replica %s does not support migrations (document format %d); upgrade every server first, or remove a "+
 				"lost one with `chancery replica forget NAME`",
-			strings.Join(less, ", "), document.Format)
+			strings.Join(outdated, ", "), document.Format)
 	}
 	return nil
 }
 
 // mayMigrate says why there can be no migration now.
-func (m *Manager) mayMigrate(doc *document.Document, t *stages.Target) error {
-	tried := doc.Clone()
-	err := stages.Start(tried, m.config.Domain, stages.Request{Kind: document.KindRoot, Reason: document.ReasonAsked, Actor: "plan", ID: "plan", Migrate: t}, time.Now())
+func (m *Manager) checkMigration(doc *document.Document, t *stages.Target) error {
+	trial := doc.Clone()
+	err := stages.Start(trial, m.config.Domain, stages.Request{Kind: document.KindRoot, Reason: document.ReasonAsked, Actor: "plan", ID: "plan", Migrate: t}, time.Now())
 	if doc.Rotating(m.config.Domain) != nil { // the plan says so, and is worth having
 		err = doc.CheckMigration(m.config.Domain, t.Domain)
 	}
-	return errors.Join(err, m.refuses(doc, t.Domain))
+	return errors.Join(err, m.checkServers(doc, t.Domain))
 }
 
 // migrationPhases are those of a rotation of the root, as a migration has them.
@@ -112,7 +112,7 @@ func (m *Manager) migrationNotes(doc *document.Document, to trust.Domain) (notes
 		"switch all workloads to %s at once (Istio's meshConfig.trustDomain), then run `issue --share 100`. The migration waits until "+
 		"each ztunnel holds the new names; it keeps asking for the old ones afterwards, and those refusals are harmless", to)
 	add("tokens, namespaces, service accounts and DNS names do not change")
-	for _, u := range m.federates(doc, from) {
+	for _, u := range m.federationUses(doc, from) {
 		add("%s federates: %s", u.Who, u.Detail)
 	}
 	add("afterwards, set trustDomain to %s in the config of each server and agent; until then %s keeps "+
@@ -121,25 +121,25 @@ func (m *Manager) migrationNotes(doc *document.Document, to trust.Domain) (notes
 }
 
 // former returns what still has to do with the trust domain that a migration leaves.
-func (m *Manager) former(doc *document.Document, now time.Time) []Use {
+func (m *Manager) formerDomainUses(doc *document.Document, now time.Time) []Use {
 	r := doc.Rotating(m.config.Domain)
 	from, err := trust.ParseDomain(r.Migration.From)
 	if err != nil {
 		return nil
 	}
 	var all []Use
-	names, n := stages.Presents(doc, m.config.Domain, m.known(r, now), now)
+	names, n := stages.Presents(doc, m.config.Domain, m.currentEvidence(r, now), now)
 	for _, name := range names {
 		all = append(all, Use{Kind: "presents", Who: name, Detail: "has a certificate of " + from.String(), Count: n})
 	}
 	if m.config.Former != nil {
 		all = append(all, m.config.Former(from)...)
 	}
-	return append(all, m.federates(doc, from)...)
+	return append(all, m.federationUses(doc, from)...)
 }
 
 // federates returns the foreign trust domains whose admins have to hear of a migration.
-func (m *Manager) federates(doc *document.Document, from trust.Domain) (all []Use) {
+func (m *Manager) federationUses(doc *document.Document, from trust.Domain) (all []Use) {
 	for name := range doc.Foreign {
 		all = append(all, Use{Kind: "federates", Who: name, Detail: fmt.Sprintf(
 			"if it also trusts %s, it must federate with the new domain before certificates are issued there", from)})

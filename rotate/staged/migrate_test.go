@@ -15,7 +15,7 @@ import (
 
 var newTD = must(trust.ParseDomain("new.example"))
 
-func moving(share int, namespaces ...string) Asked {
+func migrationRequest(share int, namespaces ...string) Asked {
 	return Asked{Kind: document.KindRoot, Reason: document.ReasonAsked, Migrate: &stages.Target{Domain: newTD, Share: share, Namespaces: namespaces}}
 }
 
@@ -23,18 +23,18 @@ func moving(share int, namespaces ...string) Asked {
 func TestMigration(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		w := newWorld(t, "a b", nil)
-		a, b := w.drives("a"), w.all["b"]
+		a, b := w.makeLeader("a"), w.all["b"]
 		w.acknowledge("a", "b")
-		p, err := b.m.Plan(moving(0))
+		p, err := b.m.Plan(migrationRequest(0))
 		if err != nil || len(p.Phases) != 6 || p.Phases[2].Phase != document.PhaseIssue || !strings.Contains(fmt.Sprint(p.Notes), "spiffe://new.example/") {
 			t.Fatalf("%v: %+v", err, p)
 		}
-		if err := b.m.Start(t.Context(), "uid 0", moving(0, "a")); err != nil {
+		if err := b.m.Start(t.Context(), "uid 0", migrationRequest(0, "a")); err != nil {
 			t.Fatal(err)
 		}
 		b.audited(t, `"actor":"uid 0"`, "trust migrate start: migration", "from cluster.local to new.example, issuing to identities of the namespace a")
-		w.until("a", document.PhaseIssue)
-		w.keysFit()
+		w.runUntil("a", document.PhaseIssue)
+		w.checkKeyStore()
 		s := w.state()
 		bundle := must(a.k.Document().Bundle(td))
 		if s.Generation != 2 || bundle.Domain() != td || len(bundle.Roots()) != 1 || len(bundle.Kin()) != 1 || bundle.Kin()[0].Domain() != newTD || len(bundle.Kin()[0].Roots()) != 1 {
@@ -42,7 +42,7 @@ func TestMigration(t *testing.T) {
 		}
 		w.behind = []board.Behind{{Consumer: 7, Until: time.Now().Add(300 * time.Minute)}}
 		for range 3 {
-			a.m.look(t.Context(), time.Now())
+			a.m.reconcile(t.Context(), time.Now())
 			w.acknowledge("a", "b")
 			time.Sleep(time.Hour)
 		}
@@ -55,12 +55,12 @@ func TestMigration(t *testing.T) {
 			t.Fatal(err)
 		}
 		b.audited(t, `"actor":"uid 0"`, "trust migrate issue: migration", "issuing to all identities")
-		w.until("a", document.PhaseReissue)
+		w.runUntil("a", document.PhaseReissue)
 		if w.state().Present(td) != td {
 			t.Error("the line has its new name before the old root is gone")
 		}
-		w.until("a", "")
-		w.keysFit()
+		w.runUntil("a", "")
+		w.checkKeyStore()
 		s = w.state()
 		if s.Present(td) != newTD || fmt.Sprint(s.Former) != "[cluster.local]" || s.Past[0].Outcome != stages.OutcomeDone || len(s.Authorities) != 2 || b.m.Status().Domain != newTD {
 			t.Fatalf("%s, formerly %v: %+v", s.Present(td), s.Former, s.Past)
@@ -73,12 +73,12 @@ func TestMigration(t *testing.T) {
 				t.Fatal(err)
 			}
 			if outcome == stages.OutcomeRolledBack {
-				w.until("a", document.PhaseReissue)
+				w.runUntil("a", document.PhaseReissue)
 				if err := a.m.Change(t.Context(), "uid 0", Change{What: "rollback"}); err != nil {
 					t.Fatal(err)
 				}
 			}
-			w.until("a", "")
+			w.runUntil("a", "")
 			if got := w.state().Past[0].Outcome; got != outcome {
 				t.Fatalf("it ended as %s, not %s", got, outcome)
 			}
@@ -86,7 +86,7 @@ func TestMigration(t *testing.T) {
 				t.Errorf("after a rollback the line is %s", w.state().Present(td))
 			}
 		}
-		w.keysFit()
+		w.checkKeyStore()
 		if s := w.state(); s.Present(td) != td || fmt.Sprint(s.Former) != "[new.example]" || len(s.Authorities) != 2 {
 			t.Errorf("%s, formerly %v", s.Present(td), s.Former)
 		}
@@ -97,13 +97,13 @@ func TestMigration(t *testing.T) {
 func TestD24MigrationNeedsAllServers(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		w := newWorld(t, "a b", nil)
-		a := w.drives("a")
+		a := w.makeLeader("a")
 		refused := func(want string) {
 			t.Helper()
-			if err := a.m.Start(t.Context(), "uid 0", moving(0)); err == nil || !strings.Contains(err.Error(), want) {
+			if err := a.m.Start(t.Context(), "uid 0", migrationRequest(0)); err == nil || !strings.Contains(err.Error(), want) {
 				t.Errorf("start: %v; want %q", err, want)
 			}
-			if _, err := a.m.Plan(moving(0)); err == nil || !strings.Contains(err.Error(), want) {
+			if _, err := a.m.Plan(migrationRequest(0)); err == nil || !strings.Contains(err.Error(), want) {
 				t.Errorf("plan: %v; want %q", err, want)
 			}
 			if w.phase() != "" {
@@ -127,7 +127,7 @@ func TestD24MigrationNeedsAllServers(t *testing.T) {
 			t.Fatal(err)
 		}
 		refused("federated")
-		to := moving(0)
+		to := migrationRequest(0)
 		to.Migrate.Domain = must(trust.ParseDomain("third.example"))
 		p, err := a.m.Plan(to)
 		if err != nil || !slices.ContainsFunc(p.Notes, func(n string) bool { return strings.HasPrefix(n, "new.example federates: ") }) {

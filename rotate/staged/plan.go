@@ -26,17 +26,17 @@ type PlannedPhase struct {
 }
 
 // moment is what it takes until all servers, and the agents that are connected, have a document.
-const moment = 15 * time.Second
+const propagationEstimate = 15 * time.Second
 
 // silent is how long ago a replica that lives was heard of at most.
-const silent = 5 * board.Beat / 2
+const maxSilence = 5 * board.Beat / 2
 
 // Plan says what a rotation would do and how long each phase may take, and changes nothing. An error says why there can be none.
 func (m *Manager) Plan(q Asked) (Plan, error) {
 	doc, now := m.config.Authority.Document(), time.Now()
 	p, err := m.outline(doc, q, now)
 	if err == nil && q.Migrate != nil {
-		err = m.mayMigrate(doc, q.Migrate)
+		err = m.checkMigration(doc, q.Migrate)
 	}
 	if err != nil {
 		return Plan{}, err
@@ -52,7 +52,7 @@ func (m *Manager) outline(doc *document.Document, q Asked, now time.Time) (Plan,
 		return Plan{}, fmt.Errorf("the kind of rotation must be %q or %q, not %.40q",
 			document.KindRoot, document.KindIssuer, kind)
 	}
-	if err := m.refusal(q); err != nil {
+	if err := m.checkSupported(q); err != nil {
 		return Plan{}, err
 	}
 	issuer, err := doc.Active(c.Domain, document.KindIssuer)
@@ -86,19 +86,19 @@ func (m *Manager) outline(doc *document.Document, q Asked, now time.Time) (Plan,
 }
 
 // longest is how long certificates that are valid now, or issued soon, may count: by what servers have announced, at most what profiles allow.
-func (m *Manager) longest(now time.Time) time.Duration {
-	life := m.usual()
+func (m *Manager) longestLifetime(now time.Time) time.Duration {
+	lifetime := m.typicalLifetime()
 	for _, n := range m.config.Notes() {
-		life = max(life, n.Evidence.Ahead.Sub(now))
+		lifetime = max(lifetime, n.Evidence.Ahead.Sub(now))
 		for _, b := range n.Evidence.Behind {
-			life = max(life, b.Until.Sub(now))
+			lifetime = max(lifetime, b.Until.Sub(now))
 		}
 	}
-	return min(life, max(m.config.LeafTTL, m.usual())).Round(time.Second)
+	return min(lifetime, max(m.config.LeafTTL, m.typicalLifetime())).Round(time.Second)
 }
 
 // usual is the life of most leaves.
-func (m *Manager) usual() time.Duration {
+func (m *Manager) typicalLifetime() time.Duration {
 	if m.config.Typical > 0 {
 		return m.config.Typical
 	}
@@ -106,12 +106,12 @@ func (m *Manager) usual() time.Duration {
 }
 
 func (m *Manager) rootPhases(reason document.Reason, now time.Time) []PlannedPhase {
-	longest, floor := m.longest(now), m.floor(reason)
+	longest, floor := m.longestLifetime(now), m.floor(reason)
 	consumers := "each agent and its consumers have acknowledged the new bundle; other clients have renewed, or their " +
 		"certificates have expired"
 	distribute := PlannedPhase{
 		Phase: document.PhaseDistribute, Does: "distributes a bundle with both roots; the old issuer keeps signing",
-		WaitsFor: []string{"each server has the new document", consumers}, Least: max(floor, 0), Most: max(longest, floor+moment),
+		WaitsFor: []string{"each server has the new document", consumers}, Least: max(floor, 0), Most: max(longest, floor+propagationEstimate),
 	}
 	if floor > 0 {
 		distribute.WaitsFor = append(distribute.WaitsFor, fmt.Sprintf(
@@ -121,14 +121,14 @@ func (m *Manager) rootPhases(reason document.Reason, now time.Time) []PlannedPha
 		Phase: document.PhaseReissue, Does: "certificates of the old root's issuers are replaced as they are renewed",
 		WaitsFor: []string{"each consumer has acknowledged a certificate under the new root, or its old one has expired",
 			"if a server is cut off, the certificates that it may have signed have expired"},
-		Least: m.usual() / 2, Most: longest,
+		Least: m.typicalLifetime() / 2, Most: longest,
 	}
 	return []PlannedPhase{
 		{Phase: document.PhasePrepare, Does: "creates a new root and an issuer under it, with new keys",
 			WaitsFor: []string{"the key store"}},
 		distribute,
 		{Phase: document.PhaseActivate, Does: "the new issuer takes over signing",
-			WaitsFor: []string{"each server signs with it"}, Most: moment},
+			WaitsFor: []string{"each server signs with it"}, Most: propagationEstimate},
 		reissue,
 		{Phase: document.PhaseRetire, Does: "removes the old root from the bundle and deletes its keys",
 			WaitsFor: []string{"each server has the new document", consumers}, Most: longest},
@@ -136,7 +136,7 @@ func (m *Manager) rootPhases(reason document.Reason, now time.Time) []PlannedPha
 }
 
 func (m *Manager) issuerPhases(now time.Time) []PlannedPhase {
-	longest := m.longest(now)
+	longest := m.longestLifetime(now)
 	return []PlannedPhase{
 		{Phase: document.PhasePrepare, Does: "creates a new issuer under the same root, with a new key",
 			WaitsFor: []string{"the key store"}},
@@ -148,11 +148,11 @@ func (m *Manager) issuerPhases(now time.Time) []PlannedPhase {
 			Most: longest,
 		},
 		{Phase: document.PhaseActivate, Does: "the new issuer takes over signing",
-			WaitsFor: []string{"each server signs with it"}, Most: moment},
+			WaitsFor: []string{"each server signs with it"}, Most: propagationEstimate},
 		{
 			Phase: document.PhaseReissue, Does: "certificates of the old issuer are replaced as they are renewed; its CRL is published until they " +
 				"expire",
-			WaitsFor: []string{"each consumer has acknowledged a certificate of the new issuer, or its old one has expired"}, Least: m.usual() / 2, Most: longest,
+			WaitsFor: []string{"each consumer has acknowledged a certificate of the new issuer, or its old one has expired"}, Least: m.typicalLifetime() / 2, Most: longest,
 		},
 	}
 }
@@ -218,16 +218,16 @@ func (m *Manager) planNotes(doc *document.Document, q Asked, now time.Time) (not
 				"issuer until it expires or its root is removed", len(blind), strings.Join(named, ", "))
 		}
 	}
-	heard := map[string]time.Time{}
+	lastSeen := map[string]time.Time{}
 	for _, n := range m.config.Notes() {
-		heard[n.Replica] = n.Seen
+		lastSeen[n.Replica] = n.Seen
 	}
 	for _, l := range doc.Live() {
-		switch at, ok := heard[l.Replica]; {
+		switch at, ok := lastSeen[l.Replica]; {
 		case !ok:
 			add("replica %s has never reported; every gate waits for it, unless you run `chancery replica forget %s`",
 				l.Replica, l.Replica)
-		case now.Sub(at) > silent:
+		case now.Sub(at) > maxSilence:
 			add("replica %s last reported at %s; every gate waits for it, unless you run `chancery replica forget %s`",
 				l.Replica, at.UTC().Format(time.RFC3339), l.Replica)
 		}

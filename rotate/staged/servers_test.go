@@ -21,14 +21,14 @@ import (
 )
 
 // running is a server with all that is in a rotation, running; its consumers are none.
-type running struct {
+type runningServer struct {
 	*server
 	board *board.Board
 	stop  func()
 }
 
 // run starts one.
-func (w *world) run(name string) *running {
+func (w *world) run(name string) *runningServer {
 	w.t.Helper()
 	s := w.start(name, w.store)
 	b := board.Open(board.Config{Store: w.store, Sealer: w.config.Sealer, Domain: td, Replica: name, Format: document.Format, Logger: s.m.config.Logger})
@@ -60,11 +60,11 @@ func (w *world) run(name string) *running {
 			}
 		})
 	}
-	return &running{s, b, func() { cancel(); wg.Wait() }}
+	return &runningServer{s, b, func() { cancel(); wg.Wait() }}
 }
 
 // failOver restarts the leader, once there is one.
-func (w *world) failOver(all map[string]*running) {
+func (w *world) failOver(all map[string]*runningServer) {
 	w.t.Helper()
 	for range 600 {
 		for name, s := range all {
@@ -93,7 +93,7 @@ func TestServersRotateByThemselves(t *testing.T) {
 			_, ok := released.Load(phase)
 			return !ok
 		}
-		all := map[string]*running{}
+		all := map[string]*runningServer{}
 		for _, name := range []string{"a", "b"} {
 			all[name] = w.run(name)
 		}
@@ -127,7 +127,7 @@ func TestServersRotateByThemselves(t *testing.T) {
 		if s := w.state(); len(s.Past) != 1 || s.Past[0].Outcome != stages.OutcomeDone || s.Get(document.KindIssuer, first) != nil || s.Generation != 3 {
 			t.Errorf("%+v, generation %d", s.Past, s.Generation)
 		}
-		w.keysFit()
+		w.checkKeyStore()
 
 		second := w.issues(all["a"].server)
 		for begun := time.Now(); len(w.state().Past) < 2; time.Sleep(time.Minute) {
@@ -149,7 +149,7 @@ func TestServersRotateByThemselves(t *testing.T) {
 
 // TestShortLives: with issuers of 20 s, as tests and demos have them, no moment is without one that signs, and a root's rotation comes to its end
 // between those of issuers.
-func TestShortLives(t *testing.T) {
+func TestShortIssuerLifetimes(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		w := newWorld(t, "a b", func(c *authority.Config) {
 			c.Profiles = []*ca.Profile{must(ca.NewProfile("workload", ca.ProfileConfig{KeyTypes: []string{"p256"}, MaxTTL: "10s", DefaultTTL: "10s"}))}
@@ -186,7 +186,7 @@ func TestShortLives(t *testing.T) {
 		if n := strings.Count(a.log.String(), "kind=issuer outcome=done"); roots > 1 || issuers == 0 || n < 5 || strings.Count(a.log.String(), "kind=root outcome=done") != 1 {
 			t.Errorf("%d issuers were rotated, and %d roots of the last %d:\n%s", n, roots, len(w.state().Past), a.log)
 		}
-		for _, s := range []*running{a, b} {
+		for _, s := range []*runningServer{a, b} {
 			if strings.Contains(s.log.String(), "level=ERROR") {
 				t.Errorf("errors at %s:\n%s", s.name, s.log)
 			}
@@ -198,7 +198,7 @@ func TestShortLives(t *testing.T) {
 func TestPlan(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		w := newWorld(t, "a b", nil)
-		a := w.drives("a")
+		a := w.makeLeader("a")
 		w.acknowledge("a", "b")
 		a.m.config.Floor, a.m.config.Typical = 10*time.Minute, 20*time.Minute
 		a.m.config.Blind = func() []string { return []string{"envoy 7", "spiffe-helper", "c", "d", "e", "f"} }

@@ -28,10 +28,10 @@ func bubble(t *testing.T, f func(t *testing.T)) {
 func TestRootRotation(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		w := newWorld(t, "a b", nil)
-		a, b := w.drives("a"), w.all["b"]
+		a, b := w.makeLeader("a"), w.all["b"]
 		before := w.state()
 		r1, i1 := must(a.k.Document().Active(td, document.KindRoot)), must(a.k.Document().Active(td, document.KindIssuer))
-		a.m.look(t.Context(), time.Now())
+		a.m.reconcile(t.Context(), time.Now())
 		if len(w.state().Authorities) != 2 || w.phase() != "" {
 			t.Fatal("something began by itself")
 		}
@@ -43,7 +43,7 @@ func TestRootRotation(t *testing.T) {
 			t.Errorf("a second one: %v", err)
 		}
 
-		w.until("a", document.PhaseDistribute)
+		w.runUntil("a", document.PhaseDistribute)
 		s := w.state()
 		r := s.Rotation
 		if s.Generation != before.Generation+1 || r.Generation != s.Generation || r.FromRoot != r1.ID || r.FromIssuer != i1.ID || s.Get(document.KindRoot, r.ToRoot) == nil {
@@ -52,13 +52,13 @@ func TestRootRotation(t *testing.T) {
 		if got := w.issues(a); got != i1.ID {
 			t.Errorf("issuer %s signs", got)
 		}
-		w.keysFit()
+		w.checkKeyStore()
 
 		// One that does not acknowledge is waited for, by name; so is one whose consumers are behind.
-		b.numb = true
+		b.stalled = true
 		for range 3 {
 			w.acknowledge("a", "b")
-			w.drives("a").m.look(t.Context(), time.Now())
+			w.makeLeader("a").m.reconcile(t.Context(), time.Now())
 			time.Sleep(time.Minute)
 		}
 		st := b.m.Status()
@@ -67,18 +67,18 @@ func TestRootRotation(t *testing.T) {
 		}) {
 			t.Fatalf("phase %s; %+v", w.phase(), st.Gates)
 		}
-		b.numb = false
+		b.stalled = false
 		w.behind = []board.Behind{{Consumer: 7, Until: time.Now().Add(30 * time.Minute)}}
 		for range 3 {
 			w.acknowledge("a", "b")
-			w.drives("a").m.look(t.Context(), time.Now())
+			w.makeLeader("a").m.reconcile(t.Context(), time.Now())
 		}
 		if w.phase() != document.PhaseDistribute {
 			t.Fatal("a consumer that is behind does not count")
 		}
 		w.behind = nil
 		w.acknowledge("a", "b")
-		w.drives("a").m.look(t.Context(), time.Now())
+		w.makeLeader("a").m.reconcile(t.Context(), time.Now())
 		if w.phase() != document.PhaseActivate {
 			t.Fatalf("phase %s", w.phase())
 		}
@@ -88,27 +88,27 @@ func TestRootRotation(t *testing.T) {
 				t.Errorf("%s signs with %s", x.name, got)
 			}
 		}
-		w.until("a", document.PhaseReissue)
+		w.runUntil("a", document.PhaseReissue)
 		begun := time.Now()
-		w.until("a", document.PhaseRetire)
+		w.runUntil("a", document.PhaseRetire)
 		if time.Since(begun) > time.Minute {
 			t.Errorf("the root stayed for %s, though no server was cut off", time.Since(begun))
 		}
 		if s := w.state(); s.Get(document.KindRoot, r1.ID) != nil || s.Get(document.KindIssuer, i1.ID) != nil || s.Generation != before.Generation+2 {
 			t.Errorf("generation %d, with %d authorities", s.Generation, len(s.Authorities))
 		}
-		w.until("a", "")
+		w.runUntil("a", "")
 		s = w.state()
 		if len(s.Past) != 1 || s.Past[0].Outcome != stages.OutcomeDone || len(s.Authorities) != 2 || must(a.k.Document().Active(td, document.KindRoot)).ID != r.ToRoot {
 			t.Fatalf("in the end: %+v; %d authorities", s.Past, len(s.Authorities))
 		}
-		w.keysFit() // the old root's is deleted
+		w.checkKeyStore() // the old root's is deleted
 		for _, words := range [][]string{{"successor is prepared, and distributed"}, {"now signs"}, {"replacing the previous issuer's certificates"}, {"removing it from the bundle"}, {"of the root: done"}} {
 			a.audited(t, append(words, "server a", r.ID)...)
 		}
 		time.Sleep(time.Second)
 		b.k.Follow(t.Context())
-		b.m.look(t.Context(), time.Now())
+		b.m.reconcile(t.Context(), time.Now())
 		for _, x := range []*server{a, b} {
 			if !strings.Contains(x.log.String(), "outcome=done") || !strings.Contains(x.log.String(), "phase=retire") && x == a {
 				t.Errorf("the log of %s does not tell of it:\n%s", x.name, x.log)
@@ -128,7 +128,7 @@ func TestRootRotation(t *testing.T) {
 
 // TestCrashOfTheDriverAtEachWrite: whichever write of a rotation the driver dies at, before it or after, its successor brings the rotation
 // to the same end, and no key is lost or left.
-func TestCrashOfTheDriverAtEachWrite(t *testing.T) {
+func TestLeaderCrashAtEachWrite(t *testing.T) {
 	for _, made := range []bool{false, true} {
 		for n, done := 0, false; !done; n++ {
 			if n > 30 {
@@ -137,16 +137,16 @@ func TestCrashOfTheDriverAtEachWrite(t *testing.T) {
 			t.Run(fmt.Sprint(made, " ", n), func(t *testing.T) {
 				bubble(t, func(t *testing.T) {
 					w := newWorld(t, "a b", nil)
-					if err := w.drives("b").m.Start(t.Context(), "test", Asked{Kind: document.KindRoot, Reason: document.ReasonAsked}); err != nil {
+					if err := w.makeLeader("b").m.Start(t.Context(), "test", Asked{Kind: document.KindRoot, Reason: document.ReasonAsked}); err != nil {
 						t.Fatal(err)
 					}
 					id := w.state().Rotation.ID
-					f := &failing{Store: w.store, left: -1}
+					f := &failingStore{Store: w.store, left: -1}
 					a := w.start("a", f)
-					w.drives("a")
-					f.left, f.made = n, made
+					w.makeLeader("a")
+					f.left, f.applied = n, made
 					for range 150 {
-						a.m.look(t.Context(), time.Now())
+						a.m.reconcile(t.Context(), time.Now())
 						if f.dead {
 							break
 						}
@@ -163,10 +163,10 @@ func TestCrashOfTheDriverAtEachWrite(t *testing.T) {
 					if !f.dead {
 						t.Fatal("it did not come to the write")
 					}
-					w.drives("b")
+					w.makeLeader("b")
 					w.acknowledge("b")
 					w.start("a", w.store)
-					w.until("b", "")
+					w.runUntil("b", "")
 					s := w.state()
 					if len(s.Past) != 1 || s.Past[0].ID != id || s.Past[0].Outcome != stages.OutcomeDone || len(s.Authorities) != 2 || s.Generation != 3 {
 						t.Errorf("it ended with %+v, generation %d, %d authorities", s.Past, s.Generation, len(s.Authorities))
@@ -194,8 +194,8 @@ func TestLeaseMovesAtEachStep(t *testing.T) {
 		var seen []document.Phase
 		for n := range 400 {
 			name := []string{"a", "b"}[n%2]
-			w.drives(name).m.look(t.Context(), time.Now())
-			w.all[[]string{"b", "a"}[n%2]].m.look(t.Context(), time.Now())
+			w.makeLeader(name).m.reconcile(t.Context(), time.Now())
+			w.all[[]string{"b", "a"}[n%2]].m.reconcile(t.Context(), time.Now())
 			if p := w.phase(); len(seen) == 0 || seen[len(seen)-1] != p {
 				seen = append(seen, p)
 			}
@@ -212,7 +212,7 @@ func TestLeaseMovesAtEachStep(t *testing.T) {
 		if s := w.state(); len(s.Authorities) != 2 || s.Generation != 3 || len(s.Past) != 1 {
 			t.Errorf("%d authorities, generation %d, past %+v", len(s.Authorities), s.Generation, s.Past)
 		}
-		w.keysFit()
+		w.checkKeyStore()
 	})
 }
 
@@ -222,7 +222,7 @@ func TestD6Compromise(t *testing.T) {
 		t.Run(string(kind), func(t *testing.T) {
 			bubble(t, func(t *testing.T) {
 				w := newWorld(t, "a b", nil)
-				a := w.drives("a")
+				a := w.makeLeader("a")
 				plan, err := a.m.Plan(Asked{Kind: kind, Reason: document.ReasonCompromised})
 				if err != nil || plan.FromRoot == "" || len(plan.Phases) != 5 || !strings.Contains(strings.Join(plan.Notes, "\n"), "tainted immediately") ||
 					(kind == document.KindIssuer) != strings.Contains(strings.Join(plan.Notes, "\n"), "X509_V_FLAG_CRL_CHECK_ALL") || !strings.Contains(strings.Join(plan.Notes, "\n"), "gets a new key") {
@@ -237,7 +237,7 @@ func TestD6Compromise(t *testing.T) {
 					t.Fatalf("%+v; issuer %+v", r, x)
 				}
 				for _, phase := range []document.Phase{document.PhasePrepare, document.PhaseDistribute, document.PhaseActivate, document.PhaseReissue} {
-					w.until("a", phase)
+					w.runUntil("a", phase)
 					version := a.k.Document().Version
 					for _, what := range []string{"abort", "rollback"} {
 						if err := a.m.Change(t.Context(), "test", Change{What: what}); err == nil || a.k.Document().Version != version {
@@ -245,12 +245,12 @@ func TestD6Compromise(t *testing.T) {
 						}
 					}
 				}
-				w.until("a", "")
+				w.runUntil("a", "")
 				s := w.state()
 				if s.Get(document.KindRoot, r.FromRoot) != nil || s.Get(document.KindIssuer, r.FromIssuer) != nil || s.Past[0].Outcome != stages.OutcomeDone {
 					t.Errorf("in the end there are %d authorities, %+v", len(s.Authorities), s.Past)
 				}
-				w.keysFit() // the tainted keys are gone, too
+				w.checkKeyStore() // the tainted keys are gone, too
 			})
 		})
 	}
@@ -266,12 +266,12 @@ func TestRollbackInEachPhase(t *testing.T) {
 			t.Run(fmt.Sprint(kind, " ", phase), func(t *testing.T) {
 				bubble(t, func(t *testing.T) {
 					w := newWorld(t, "a b", nil)
-					a := w.drives("a")
+					a := w.makeLeader("a")
 					if err := a.m.Start(t.Context(), "test", Asked{Kind: kind, Reason: document.ReasonAsked}); err != nil {
 						t.Fatal(err)
 					}
 					r := w.state().Rotation
-					w.until("a", phase)
+					w.runUntil("a", phase)
 					err := w.all["b"].m.Change(t.Context(), "uid 7", Change{What: "rollback", Rotation: r.ID})
 					if phase == document.PhaseRetire {
 						if err == nil || !strings.Contains(err.Error(), "another rotation") {
@@ -283,7 +283,7 @@ func TestRollbackInEachPhase(t *testing.T) {
 						t.Fatal(err)
 					}
 					w.all["b"].audited(t, `"actor":"uid 7"`, "rotate rollback: rotation "+r.ID)
-					w.until("a", "")
+					w.runUntil("a", "")
 					s := w.state()
 					want := stages.OutcomeAborted
 					if phase == document.PhaseActivate || phase == document.PhaseReissue {
@@ -301,7 +301,7 @@ func TestRollbackInEachPhase(t *testing.T) {
 					if roots := must(a.k.Document().Bundle(td)).Roots(); len(roots) != 1 {
 						t.Errorf("%d roots", len(roots))
 					}
-					w.keysFit()
+					w.checkKeyStore()
 				})
 			})
 		}
@@ -312,16 +312,16 @@ func TestRollbackInEachPhase(t *testing.T) {
 func TestInvariant10ChangesAreAuditedFirst(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		w := newWorld(t, "a b", nil)
-		a, b := w.drives("a"), w.all["b"]
+		a, b := w.makeLeader("a"), w.all["b"]
 		if err := b.m.Change(t.Context(), "test", Change{What: "pause"}); err == nil || !strings.Contains(err.Error(), "no rotation") {
 			t.Errorf("without a rotation: %v", err)
 		}
 		if err := a.m.Start(t.Context(), "test", Asked{Kind: document.KindRoot, Reason: document.ReasonAsked}); err != nil {
 			t.Fatal(err)
 		}
-		w.until("a", document.PhaseDistribute)
+		w.runUntil("a", document.PhaseDistribute)
 		id := w.state().Rotation.ID
-		b.numb = true
+		b.stalled = true
 		for name, c := range map[string]Change{
 			"another rotation": {What: "pause", Rotation: "ff"}, "no such change": {What: "stop"}, "no such gate": {What: "override", Gate: "door", Because: "x"},
 			"no reason": {What: "override", Gate: stages.GateReplicas}, "not paused": {What: "resume"},
@@ -333,23 +333,23 @@ func TestInvariant10ChangesAreAuditedFirst(t *testing.T) {
 		if err := b.m.Change(t.Context(), "uid 1", Change{What: "pause", Rotation: id}); err != nil {
 			t.Fatal(err)
 		}
-		b.numb = false
+		b.stalled = false
 		for range 5 {
 			w.acknowledge("a", "b")
-			w.drives("a").m.look(t.Context(), time.Now())
+			w.makeLeader("a").m.reconcile(t.Context(), time.Now())
 			time.Sleep(30 * time.Minute)
 		}
 		if w.phase() != document.PhaseDistribute || !strings.Contains(a.log.String(), "rotation is paused") {
 			t.Errorf("while paused it went on to %s:\n%s", w.phase(), a.log)
 		}
-		b.numb = true
+		b.stalled = true
 		if err := a.m.Change(t.Context(), "uid 2", Change{What: "resume"}); err != nil {
 			t.Fatal(err)
 		}
 		delete(w.notes, "b") // it was never heard of
 		w.acknowledge("a")
 		for range 3 {
-			w.drives("a").m.look(t.Context(), time.Now())
+			w.makeLeader("a").m.reconcile(t.Context(), time.Now())
 			time.Sleep(40 * time.Minute)
 		}
 		if n := strings.Count(a.log.String(), "rotation is waiting"); n != 1 || !strings.Contains(a.log.String(), "replica b") {
@@ -361,7 +361,7 @@ func TestInvariant10ChangesAreAuditedFirst(t *testing.T) {
 			}
 			a.audited(t, `"actor":"uid 3"`, "gate "+gate, "b burnt down")
 		}
-		w.drives("a").m.look(t.Context(), time.Now())
+		w.makeLeader("a").m.reconcile(t.Context(), time.Now())
 		if w.phase() != document.PhaseActivate {
 			t.Errorf("with both gates overridden it is in %s: %+v", w.phase(), a.m.Status().Gates)
 		}
@@ -375,9 +375,9 @@ func TestInvariant10ChangesAreAuditedFirst(t *testing.T) {
 			t.Error("it was paused without a line in the audit log")
 		}
 		w.acknowledge("a", "b")
-		b.numb = false
+		b.stalled = false
 		w.acknowledge("b")
-		a.m.look(t.Context(), time.Now())
+		a.m.reconcile(t.Context(), time.Now())
 		if w.phase() != document.PhaseActivate || !strings.Contains(a.m.Status().Trouble, "audit log") {
 			t.Errorf("it went from version %d to %d, %s: %q", version, a.k.Document().Version, w.phase(), a.m.Status().Trouble)
 		}
@@ -388,17 +388,17 @@ func TestInvariant10ChangesAreAuditedFirst(t *testing.T) {
 func TestD11Policy(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		w := newWorld(t, "a b", nil)
-		first := w.issues(w.drives("a"))
+		first := w.issues(w.makeLeader("a"))
 		for range 45 { // hours, of 100
 			w.acknowledge("a", "b")
-			w.drives("a").m.look(t.Context(), time.Now())
+			w.makeLeader("a").m.reconcile(t.Context(), time.Now())
 			time.Sleep(time.Hour)
 		}
 		if w.state().Rotation != nil || len(w.state().Authorities) != 2 {
 			t.Fatal("before half of its life something began")
 		}
 		time.Sleep(6 * time.Hour)
-		w.drives("a").m.look(t.Context(), time.Now())
+		w.makeLeader("a").m.reconcile(t.Context(), time.Now())
 		r := w.state().Rotation
 		if r == nil || r.Kind != document.KindIssuer || r.Reason != document.ReasonPolicy || r.FromIssuer != first {
 			t.Fatalf("past half of its life: %+v", r)
@@ -414,44 +414,44 @@ func TestD11Policy(t *testing.T) {
 		}
 		for _, later := range []time.Duration{0, 30 * time.Minute, 31 * time.Minute} {
 			time.Sleep(later)
-			w.drives("a").m.look(t.Context(), time.Now())
+			w.makeLeader("a").m.reconcile(t.Context(), time.Now())
 			if (w.state().Rotation != nil) != (later == 31*time.Minute) {
 				t.Errorf("after another %s: %+v", later, w.state().Rotation)
 			}
 		}
-		w.until("a", "")
+		w.runUntil("a", "")
 		if got := w.issues(w.all["a"]); got == first {
 			t.Error("the old issuer signs")
 		}
-		w.keysFit()
+		w.checkKeyStore()
 
 		// A root has no age unless an admin says so.
 		w.age = 40 * time.Hour
 		w.acknowledge("a", "b")
-		if w.drives("a").m.look(t.Context(), time.Now()); w.state().Rotation != nil {
+		if w.makeLeader("a").m.reconcile(t.Context(), time.Now()); w.state().Rotation != nil {
 			t.Fatal("a root is rotated, and no admin wrote a policy")
 		}
 		w.start("a", w.store)
-		w.drives("a").m.look(t.Context(), time.Now())
+		w.makeLeader("a").m.reconcile(t.Context(), time.Now())
 		if r := w.state().Rotation; r == nil || r.Kind != document.KindRoot || r.Reason != document.ReasonPolicy {
 			t.Fatalf("with a policy: %+v", r)
 		}
-		w.until("a", "")
+		w.runUntil("a", "")
 		if s := w.state(); len(s.Past) != 3 || len(s.Authorities) != 2 {
 			t.Errorf("past %+v", s.Past)
 		}
-		w.keysFit()
+		w.checkKeyStore()
 	})
 }
 
 // TestIssuerThatEndsIsFollowed: gates that do not pass, a pause, a driver that does nothing: an issuer ends, and certificates go on.
-func TestIssuerThatEndsIsFollowed(t *testing.T) {
+func TestExpiringIssuerIsAlwaysReplaced(t *testing.T) {
 	for name, c := range map[string]struct {
 		kind document.AuthorityKind
 		hold func(w *world, a *server)
 		want func(w *world, r *document.Rotation, signs string) bool
 	}{
-		"gates": {document.KindIssuer, func(w *world, a *server) { w.all["b"].numb = true }, func(w *world, r *document.Rotation, signs string) bool {
+		"gates": {document.KindIssuer, func(w *world, a *server) { w.all["b"].stalled = true }, func(w *world, r *document.Rotation, signs string) bool {
 			return signs == r.ToIssuer && r.FromIssuer != signs // by an override of the policy
 		}},
 		"pause": {document.KindIssuer, func(w *world, a *server) {
@@ -461,22 +461,22 @@ func TestIssuerThatEndsIsFollowed(t *testing.T) {
 		}, func(w *world, r *document.Rotation, signs string) bool {
 			return signs == r.FromIssuer
 		}},
-		"root": {document.KindRoot, func(w *world, a *server) { w.all["b"].numb = true }, func(w *world, r *document.Rotation, signs string) bool {
+		"root": {document.KindRoot, func(w *world, a *server) { w.all["b"].stalled = true }, func(w *world, r *document.Rotation, signs string) bool {
 			return w.state().Get(document.KindIssuer, signs).RootID() == r.FromRoot && r.FromIssuer == signs && r.Phase == document.PhaseDistribute
 		}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			bubble(t, func(t *testing.T) {
 				w := newWorld(t, "a b", func(c *authority.Config) { c.IssuerTTL = 10 * time.Hour })
-				a := w.drives("a")
+				a := w.makeLeader("a")
 				first := w.issues(a)
 				if err := a.m.Start(t.Context(), "test", Asked{Kind: c.kind, Reason: document.ReasonAsked}); err != nil {
 					t.Fatal(err)
 				}
-				w.until("a", document.PhaseDistribute)
+				w.runUntil("a", document.PhaseDistribute)
 				c.hold(w, a)
 				for range 12 * 60 { // minutes; two hours more than it lives
-					w.drives("a").m.look(t.Context(), time.Now())
+					w.makeLeader("a").m.reconcile(t.Context(), time.Now())
 					a.k.Mind(t.Context())
 					w.acknowledge("a", "b")
 					w.issues(a)
@@ -486,13 +486,13 @@ func TestIssuerThatEndsIsFollowed(t *testing.T) {
 					t.Errorf("issuer %s signs; it was %s, and the rotation is %+v", signs, first, w.state().Rotation)
 				}
 				// It goes on to its end.
-				w.all["b"].numb = false
+				w.all["b"].stalled = false
 				if name == "pause" {
 					if err := a.m.Change(t.Context(), "test", Change{What: "resume"}); err != nil {
 						t.Fatal(err)
 					}
 				}
-				w.until("a", "")
+				w.runUntil("a", "")
 				if got := w.issues(a); w.state().Get(document.KindIssuer, got) == nil {
 					t.Errorf("issuer %s signs", got)
 				}
@@ -502,19 +502,19 @@ func TestIssuerThatEndsIsFollowed(t *testing.T) {
 }
 
 // TestSuccessorThatCannotBeMade: a key store that fails is told, tried again ever more seldom, and the lease goes to another server.
-func TestSuccessorThatCannotBeMade(t *testing.T) {
+func TestKeyStoreFailureIsReportedAndRetried(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		w := newWorld(t, "a b", nil)
-		a := w.drives("a")
+		a := w.makeLeader("a")
 		if err := a.m.Start(t.Context(), "test", Asked{Kind: document.KindRoot, Reason: document.ReasonAsked}); err != nil {
 			t.Fatal(err)
 		}
 		w.keys.fail(fmt.Errorf("the token is gone"))
 		tries := 0
 		for range 600 {
-			before := a.m.retry.wait
-			a.m.look(t.Context(), time.Now())
-			if a.m.retry.wait != before {
+			before := a.m.successorRetry.wait
+			a.m.reconcile(t.Context(), time.Now())
+			if a.m.successorRetry.wait != before {
 				tries++
 			}
 			time.Sleep(time.Second)
@@ -530,16 +530,16 @@ func TestSuccessorThatCannotBeMade(t *testing.T) {
 		}
 		w.keys.fail(nil)
 		time.Sleep(maxRetry)
-		w.until("b", "")
-		w.keysFit()
+		w.runUntil("b", "")
+		w.checkKeyStore()
 	})
 }
 
 // TestWhatCannotBeRotatedHere: the answer says what to do instead, and nothing is changed.
-func TestWhatCannotBeRotatedHere(t *testing.T) {
+func TestUnsupportedRotationsNameTheRemedy(t *testing.T) {
 	made := must(ca.Create(t.Context(), ca.CreateConfig{Domain: td, LogID: ca.MinLogID, Log: must(newLog(t))}))
 	w := newWorld(t, "a", func(c *authority.Config) { c.Roots, c.Parented = append(c.Roots, made.Root), true })
-	a := w.drives("a")
+	a := w.makeLeader("a")
 	for kind, want := range map[document.AuthorityKind]string{document.KindRoot: "chancery authority ceremony", document.KindIssuer: "by a parent CA", "key": `"root" or "issuer"`} {
 		if err := a.m.Start(t.Context(), "test", Asked{Kind: kind, Reason: document.ReasonAsked}); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v", kind, err)
@@ -551,7 +551,7 @@ func TestWhatCannotBeRotatedHere(t *testing.T) {
 	if err := a.m.Start(t.Context(), "test", Asked{Kind: document.KindRoot, Reason: document.ReasonPolicy}); err == nil {
 		t.Error("somebody starts what only a policy does")
 	}
-	if a.m.look(t.Context(), time.Now()); a.m.Status().Rotation != nil || a.m.Status().Trouble != "" || bytes.Contains(a.log.Bytes(), []byte("rotation")) {
+	if a.m.reconcile(t.Context(), time.Now()); a.m.Status().Rotation != nil || a.m.Status().Trouble != "" || bytes.Contains(a.log.Bytes(), []byte("rotation")) {
 		t.Errorf("%s", a.log)
 	}
 }

@@ -34,11 +34,11 @@ func (m *Manager) Start(ctx context.Context, actor string, q Asked) error {
 	m.config.Authority.Follow(ctx) // so that the answer is about the newest document
 	return m.start(ctx, m.config.Authority.Change, stages.Request{
 		Kind: q.Kind, Reason: q.Reason, Actor: actor, Migrate: q.Migrate, Deadline: q.Deadline,
-	}, m.readable)
+	}, m.checkDeadlineFormat)
 }
 
 // readable refuses a deadline that a live replica could not read.
-func (m *Manager) readable(next *document.Document) error {
+func (m *Manager) checkDeadlineFormat(next *document.Document) error {
 	if m.config.CheckFormat == nil || next.Rotating(m.config.Domain).Deadline.IsZero() {
 		return nil
 	}
@@ -63,11 +63,11 @@ func (m *Manager) start(ctx context.Context, change changer, q stages.Request, a
 		}
 		return also(d)
 	}
-	if err := m.refusal(Asked{Kind: q.Kind, Reason: q.Reason, Migrate: q.Migrate}); err != nil {
+	if err := m.checkSupported(Asked{Kind: q.Kind, Reason: q.Reason, Migrate: q.Migrate}); err != nil {
 		return err
 	}
-	tried := c.Authority.Document().Clone()
-	if err := do(tried); err != nil {
+	trial := c.Authority.Document().Clone()
+	if err := do(trial); err != nil {
 		return err
 	}
 	detail := fmt.Sprintf("rotate start: rotation %s of the %s, reason %s", q.ID, q.Kind, q.Reason)
@@ -78,23 +78,23 @@ func (m *Manager) start(ctx context.Context, change changer, q stages.Request, a
 		detail += ", preempting rotation " + r.ID
 	}
 	if q.Migrate != nil {
-		if err := m.refuses(tried, q.Migrate.Domain); err != nil {
+		if err := m.checkServers(trial, q.Migrate.Domain); err != nil {
 			return err
 		}
-		detail = "trust migrate start: " + stages.Told(tried.Rotating(c.Domain))
+		detail = "trust migrate start: " + stages.Told(trial.Rotating(c.Domain))
 	}
-	if err := m.note(q.Actor, detail); err != nil {
+	if err := m.audit(q.Actor, detail); err != nil {
 		return err
 	}
 	if err := change(ctx, do); err != nil {
 		return err
 	}
-	m.poke()
+	m.wakeUp()
 	return nil
 }
 
 // refusal says why a rotation cannot be made here, and what to do instead.
-func (m *Manager) refusal(q Asked) error {
+func (m *Manager) checkSupported(q Asked) error {
 	if q.Reason == document.ReasonCompromised {
 		q.Kind = document.KindRoot
 	}
@@ -147,7 +147,7 @@ func (m *Manager) Change(ctx context.Context, actor string, c Change) error {
 			if err := stages.SetDeadline(d, td, actor, c.Deadline, now); err != nil {
 				return err
 			}
-			return m.readable(d)
+			return m.checkDeadlineFormat(d)
 		case "issue":
 			return stages.Issue(d, td, actor, c.Share, c.Namespaces, now)
 		}
@@ -156,58 +156,58 @@ func (m *Manager) Change(ctx context.Context, actor string, c Change) error {
 	}
 	m.config.Authority.Follow(ctx) // so that the answer is about the newest document
 	doc := m.config.Authority.Document()
-	tried := doc.Clone()
-	if err := do(tried); err != nil {
+	trial := doc.Clone()
+	if err := do(trial); err != nil {
 		return err
 	}
 	c.Rotation = doc.Rotating(td).ID // what was tried, and no other
-	if err := m.note(actor, c.detail(doc.Rotating(td), tried.Rotating(td))); err != nil {
+	if err := m.audit(actor, c.auditDetail(doc.Rotating(td), trial.Rotating(td))); err != nil {
 		return err
 	}
 	if err := m.config.Authority.Change(ctx, do); err != nil {
 		return err
 	}
-	m.poke()
+	m.wakeUp()
 	return nil
 }
 
 // detail is what the audit log has of a change, which makes one rotation another.
-func (c Change) detail(was, is *document.Rotation) string {
+func (c Change) auditDetail(before, after *document.Rotation) string {
 	command := "rotate"
-	if was.Migration != nil {
+	if before.Migration != nil {
 		command = "trust migrate"
 	}
 	switch c.What {
 	case "override":
 		return fmt.Sprintf("%s override: gate %s of rotation %s, because %q", command, c.Gate, c.Rotation, c.Because)
 	case "retire":
-		return fmt.Sprintf("rotate retire: root %s is removed in phase %s of rotation %s, because %q", was.FromRoot, was.Phase, c.Rotation, c.Because)
+		return fmt.Sprintf("rotate retire: root %s is removed in phase %s of rotation %s, because %q", before.FromRoot, before.Phase, c.Rotation, c.Because)
 	case "deadline":
 		return fmt.Sprintf("rotate deadline: rotation %s proceeds without lagging consumers in %s",
 			c.Rotation, c.Deadline)
 	case "issue":
-		return fmt.Sprintf("%s issue: %s", command, stages.Told(is))
+		return fmt.Sprintf("%s issue: %s", command, stages.Told(after))
 	}
 	return fmt.Sprintf("%s %s: rotation %s", command, c.What, c.Rotation)
 }
 
 // begin starts what files or the policy ask for, while no rotation is under way.
-func (m *Manager) begin(ctx context.Context, doc *document.Document, now time.Time) error {
+func (m *Manager) startIfDue(ctx context.Context, doc *document.Document, now time.Time) error {
 	set, step, err := m.config.Authority.Swap(now)
 	if err != nil {
 		return err
 	}
 	if set != nil {
-		return m.beginByFiles(ctx, doc, step, authority.CertificateID(set.Chain[0]), now)
+		return m.startFromFiles(ctx, doc, step, authority.CertificateID(set.Chain[0]), now)
 	}
-	kind, why := m.due(doc, now)
+	kind, why := m.dueByPolicy(doc, now)
 	if why == "" {
 		return nil
 	}
-	if !m.starts.isDue(now) {
-		return m.starts.last
+	if !m.startRetry.isDue(now) {
+		return m.startRetry.last
 	}
-	err = m.starts.note(m.start(ctx, m.config.Authority.Drive, stages.Request{Kind: kind, Reason: document.ReasonPolicy, Actor: "policy"}, nil), now)
+	err = m.startRetry.record(m.start(ctx, m.config.Authority.Drive, stages.Request{Kind: kind, Reason: document.ReasonPolicy, Actor: "policy"}, nil), now)
 	if err == nil {
 		m.config.Logger.Info("rotation started by policy", "kind", string(kind), "reason", why)
 	}
@@ -215,17 +215,17 @@ func (m *Manager) begin(ctx context.Context, doc *document.Document, now time.Ti
 }
 
 // beginByFiles starts the rotation to a root that was added to plugged-in files. Their issuer is the active one by then.
-func (m *Manager) beginByFiles(ctx context.Context, doc *document.Document, step authority.SwapStep, issuer string, now time.Time) error {
-	m.hint(step.Hint)
-	using, err := doc.Active(m.config.Domain, document.KindIssuer)
-	if step.Kind != authority.SwapAdd || err != nil || using.ID != issuer {
+func (m *Manager) startFromFiles(ctx context.Context, doc *document.Document, step authority.SwapStep, issuer string, now time.Time) error {
+	m.logFilesHint(step.Hint)
+	active, err := doc.Active(m.config.Domain, document.KindIssuer)
+	if step.Kind != authority.SwapAdd || err != nil || active.ID != issuer {
 		return err
 	}
-	if !m.starts.isDue(now) {
-		return m.starts.last
+	if !m.startRetry.isDue(now) {
+		return m.startRetry.last
 	}
 	q := stages.Request{Kind: document.KindRoot, Reason: document.ReasonFiles, Actor: "files"}
-	err = m.starts.note(m.start(ctx, m.config.Authority.Drive, q, func(next *document.Document) error {
+	err = m.startRetry.record(m.start(ctx, m.config.Authority.Drive, q, func(next *document.Document) error {
 		if b, err := next.Bundle(m.config.Domain); err != nil || slices.ContainsFunc(b.Roots(), step.Root.Equal) {
 			return cmp.Or(err, replica.ErrUnchanged) // by another one's files, meanwhile
 		}
@@ -239,7 +239,7 @@ func (m *Manager) beginByFiles(ctx context.Context, doc *document.Document, step
 }
 
 // due says what the policy rotates now, and why; empty: nothing.
-func (m *Manager) due(doc *document.Document, now time.Time) (document.AuthorityKind, string) {
+func (m *Manager) dueByPolicy(doc *document.Document, now time.Time) (document.AuthorityKind, string) {
 	c := m.config
 	if c.Authority.Rotatable(document.KindIssuer) != nil {
 		return "", ""
@@ -248,7 +248,7 @@ func (m *Manager) due(doc *document.Document, now time.Time) (document.Authority
 	if err != nil {
 		return "", ""
 	}
-	if cert, err := root.X509(); err == nil && c.RootMaxAge > 0 && now.Sub(cert.NotBefore) >= c.RootMaxAge && !m.rests(doc, document.KindRoot, now, 24*time.Hour) {
+	if cert, err := root.X509(); err == nil && c.RootMaxAge > 0 && now.Sub(cert.NotBefore) >= c.RootMaxAge && !m.inCooldown(doc, document.KindRoot, now, 24*time.Hour) {
 		return document.KindRoot, fmt.Sprintf("root %s is older than %s", root.ID, c.RootMaxAge)
 	}
 	issuer, err := doc.Active(c.Domain, document.KindIssuer)
@@ -256,16 +256,16 @@ func (m *Manager) due(doc *document.Document, now time.Time) (document.Authority
 		return "", ""
 	}
 	begin, life, err := issuer.Life()
-	if err == nil && now.Sub(begin) > life/2 && !m.rests(doc, document.KindIssuer, now, min(time.Hour, life/8)) {
+	if err == nil && now.Sub(begin) > life/2 && !m.inCooldown(doc, document.KindIssuer, now, min(time.Hour, life/8)) {
 		return document.KindIssuer, fmt.Sprintf("issuer %s is past half of its lifetime", issuer.ID)
 	}
 	return "", ""
 }
 
 // rests reports whether somebody ended a rotation of a kind before its time a while ago: the policy leaves them some time.
-func (m *Manager) rests(doc *document.Document, kind document.AuthorityKind, now time.Time, long time.Duration) bool {
+func (m *Manager) inCooldown(doc *document.Document, kind document.AuthorityKind, now time.Time, cooldown time.Duration) bool {
 	for _, p := range doc.Of(m.config.Domain).Past {
-		if p.Kind == kind && p.Outcome != stages.OutcomeDone && now.Sub(p.Ended) < long {
+		if p.Kind == kind && p.Outcome != stages.OutcomeDone && now.Sub(p.Ended) < cooldown {
 			return true
 		}
 	}

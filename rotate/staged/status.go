@@ -37,23 +37,23 @@ func (m *Manager) Status() Status {
 		out.Rotation, out.Past = state.Rotation, state.Past
 	}
 	if out.Rotation != nil {
-		e := m.known(out.Rotation, now)
+		e := m.currentEvidence(out.Rotation, now)
 		out.Gates, out.RemovedBy = stages.Gates(doc, m.config.Domain, e, now), stages.RemovedBy(out.Rotation, e, now)
 		if out.Rotation.Migration != nil {
-			out.Former = m.former(doc, now)
+			out.Former = m.formerDomainUses(doc, now)
 		}
-		if p, err := m.outline(doc, askedFor(out.Rotation), now); err == nil { // estimates; without them the rest is still worth saying
+		if p, err := m.outline(doc, requestOf(out.Rotation), now); err == nil { // estimates; without them the rest is still worth saying
 			out.Phases = p.Phases
 		}
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	out.Trouble = m.trouble
+	out.Trouble = m.lastError
 	return out
 }
 
 // known is the evidence as one looks at it who changes nothing.
-func (m *Manager) known(r *document.Rotation, now time.Time) stages.Evidence {
+func (m *Manager) currentEvidence(r *document.Rotation, now time.Time) stages.Evidence {
 	e := m.evidence()
 	if r.Reason == document.ReasonFiles {
 		e.Files = m.rootsInFiles(r, now)
@@ -62,53 +62,53 @@ func (m *Manager) known(r *document.Rotation, now time.Time) stages.Evidence {
 }
 
 // watched is what Run has seen, so that each thing is told once.
-type watched struct {
+type logState struct {
 	id     string
 	phase  document.Phase
 	paused bool
 	back   bool
-	gates  map[string]bool      // that have passed
-	passed map[string]time.Time // when that was told last
-	since  time.Time            // when a warning is due counts from here
-	ended  map[string]bool      // IDs of rotations that have ended
-	hinted string
+	gatePassed  map[string]bool      // that have passed
+	gateLoggedAt map[string]time.Time // when that was told last
+	lastWarning  time.Time            // when a warning is due counts from here
+	finished  map[string]bool      // IDs of rotations that have ended
+	hint string
 	hintAt time.Time
 }
 
 // begin takes what has ended by now for told.
-func (w *watched) begin(doc *document.Document, td trust.Domain) {
-	w.ended = map[string]bool{}
+func (w *logState) init(doc *document.Document, td trust.Domain) {
+	w.finished = map[string]bool{}
 	if state := doc.Of(td); state != nil {
 		for _, p := range state.Past {
-			w.ended[p.ID] = true
+			w.finished[p.ID] = true
 		}
 	}
 }
 
 // observe tells what has become of rotations since the last look. Each server does, whoever drives.
-func (m *Manager) observe(doc *document.Document, now time.Time) {
+func (m *Manager) logChanges(doc *document.Document, now time.Time) {
 	state := doc.Of(m.config.Domain)
 	if state == nil {
 		return
 	}
-	log, w := m.config.Logger, &m.seen
-	over := map[string]bool{}
+	log, w := m.config.Logger, &m.logged
+	finished := map[string]bool{}
 	for _, p := range slices.Backward(state.Past) {
-		over[p.ID] = true
-		if !w.ended[p.ID] {
-			m.ended.WithLabelValues(string(p.Kind), p.Outcome).Inc()
+		finished[p.ID] = true
+		if !w.finished[p.ID] {
+			m.finished.WithLabelValues(string(p.Kind), p.Outcome).Inc()
 			log.Info("rotation finished",
 				"rotation", p.ID, "kind", string(p.Kind), "outcome", p.Outcome, "took", p.Ended.Sub(p.Started).Truncate(time.Second).String())
 		}
 	}
-	w.ended = over
+	w.finished = finished
 	r := state.Rotation
 	if r == nil {
 		w.id = ""
 		return
 	}
 	if r.ID != w.id || r.Phase != w.phase || r.Back != w.back {
-		w.id, w.phase, w.back, w.gates, w.passed, w.since = r.ID, r.Phase, r.Back, map[string]bool{}, map[string]time.Time{}, now
+		w.id, w.phase, w.back, w.gatePassed, w.gateLoggedAt, w.lastWarning = r.ID, r.Phase, r.Back, map[string]bool{}, map[string]time.Time{}, now
 		log.Info("rotation entered a new phase",
 			"rotation", r.ID, "kind", string(r.Kind), "reason", string(r.Reason), "phase", string(r.Phase), "back", r.Back,
 			"from", cmpOr(r.FromRoot, r.FromIssuer), "to", cmpOr(r.ToRoot, r.ToIssuer), "generation", state.Generation)
@@ -129,18 +129,18 @@ func cmpOr(root, issuer string) string {
 
 // noteGates tells which gates have passed since the last look: one that passes again and again, as consumers come and go, now and then. It
 // is for the driver.
-func (m *Manager) noteGates(gates []stages.Gate, r *document.Rotation, now time.Time) {
-	w := &m.seen
+func (m *Manager) logPassedGates(gates []stages.Gate, r *document.Rotation, now time.Time) {
+	w := &m.logged
 	if w.id != r.ID || w.phase != r.Phase {
 		return
 	}
 	for _, g := range gates {
-		if last, told := w.passed[g.Name]; g.Passed && !w.gates[g.Name] && (!told || now.Sub(last) >= warnEvery) {
-			w.passed[g.Name] = now
+		if last, logged := w.gateLoggedAt[g.Name]; g.Passed && !w.gatePassed[g.Name] && (!logged || now.Sub(last) >= warnEvery) {
+			w.gateLoggedAt[g.Name] = now
 			m.config.Logger.Info("rotation gate passed",
 				"rotation", r.ID, "phase", string(r.Phase), "gate", g.Name, "overridden", g.Overridden, "have", g.Have, "want", g.Want)
 		}
-		w.gates[g.Name] = g.Passed
+		w.gatePassed[g.Name] = g.Passed
 	}
 }
 
@@ -148,19 +148,19 @@ func (m *Manager) noteGates(gates []stages.Gate, r *document.Rotation, now time.
 const warnEvery = time.Hour
 
 // warn says whom a rotation waits for that has been in one phase for long. It is for the driver.
-func (m *Manager) warn(doc *document.Document, now time.Time) {
-	r, w := doc.Rotating(m.config.Domain), &m.seen
-	if r == nil || now.Sub(w.since) < warnEvery {
+func (m *Manager) warnIfStalled(doc *document.Document, now time.Time) {
+	r, w := doc.Rotating(m.config.Domain), &m.logged
+	if r == nil || now.Sub(w.lastWarning) < warnEvery {
 		return
 	}
-	w.since = now
+	w.lastWarning = now
 	if r.Paused != nil {
 		m.config.Logger.Warn("rotation is paused",
 			"rotation", r.ID, "phase", string(r.Phase), "by", r.PausedBy, "since", r.Paused.UTC())
 		return
 	}
 	var waits []string
-	for _, g := range stages.Gates(doc, m.config.Domain, m.known(r, now), now) {
+	for _, g := range stages.Gates(doc, m.config.Domain, m.currentEvidence(r, now), now) {
 		if !g.Passed {
 			waits = append(waits, fmt.Sprintf("%s: %s", g.Name, strings.Join(g.Waiting, "; ")))
 		}
@@ -170,12 +170,12 @@ func (m *Manager) warn(doc *document.Document, now time.Time) {
 }
 
 // hint says now and then what plugged-in files should have.
-func (m *Manager) hint(text string) {
-	w, now := &m.seen, time.Now()
-	if text == "" || text == w.hinted && now.Sub(w.hintAt) < warnEvery {
+func (m *Manager) logFilesHint(text string) {
+	w, now := &m.logged, time.Now()
+	if text == "" || text == w.hint && now.Sub(w.hintAt) < warnEvery {
 		return
 	}
-	w.hinted, w.hintAt = text, now
+	w.hint, w.hintAt = text, now
 	m.config.Logger.Warn("the issuer files are in use but need a change", "reason", text)
 }
 
@@ -189,17 +189,17 @@ var (
 	sinceDesc = prometheus.NewDesc("chancery_ca_rotation_phase_seconds",
 		"Time spent in the rotation's current phase; absent if none is in progress.", nil, nil)
 	gateDesc = prometheus.NewDesc("chancery_ca_rotation_gate_passed", "1 if a gate of the rotation's phase has passed, else 0.", []string{"gate"}, nil)
-	waitDesc = prometheus.NewDesc("chancery_ca_rotation_gate_missing",
+	missingDesc = prometheus.NewDesc("chancery_ca_rotation_gate_missing",
 		"Number of replicas or consumers that a gate is waiting for.", []string{"gate"}, nil)
 	pauseDesc = prometheus.NewDesc("chancery_ca_rotation_paused",
 		"1 if the rotation is paused, else 0; absent if none is in progress.", nil, nil)
-	stuckDesc = prometheus.NewDesc("chancery_ca_rotation_failing",
+	failingDesc = prometheus.NewDesc("chancery_ca_rotation_failing",
 		"1 if this server is the leader and its last rotation step failed, else 0.", nil, nil)
 )
 
 // Describe implements prometheus.Collector.
 func (c collector) Describe(ch chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{phaseDesc, sinceDesc, gateDesc, waitDesc, pauseDesc, stuckDesc} {
+	for _, d := range []*prometheus.Desc{phaseDesc, sinceDesc, gateDesc, missingDesc, pauseDesc, failingDesc} {
 		ch <- d
 	}
 }
@@ -209,20 +209,20 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 	send := func(d *prometheus.Desc, value float64, labels ...string) {
 		ch <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, value, labels...)
 	}
-	truth := map[bool]float64{true: 1}
+	gaugeValue := map[bool]float64{true: 1}
 	s := c.m.Status()
-	send(stuckDesc, truth[s.Trouble != ""])
+	send(failingDesc, gaugeValue[s.Trouble != ""])
 	r := s.Rotation
 	if r == nil {
 		return
 	}
 	send(phaseDesc, 1, string(r.Kind), string(r.Reason), string(r.Phase))
 	send(sinceDesc, time.Since(r.Since).Seconds())
-	send(pauseDesc, truth[r.Paused != nil])
+	send(pauseDesc, gaugeValue[r.Paused != nil])
 	for _, g := range s.Gates {
-		send(gateDesc, truth[g.Passed], g.Name)
+		send(gateDesc, gaugeValue[g.Passed], g.Name)
 		if g.Want > 0 {
-			send(waitDesc, float64(g.Want-min(g.Have, g.Want)), g.Name)
+			send(missingDesc, float64(g.Want-min(g.Have, g.Want)), g.Name)
 		}
 	}
 }

@@ -39,14 +39,14 @@ var td = must(trust.ParseDomain("cluster.local"))
 const leafTTL = time.Hour
 
 // counted is a key store that knows which keys it has.
-type counted struct {
+type trackingKeyStore struct {
 	keys.Store
 	mu     sync.Mutex
 	refs   map[string]bool
 	broken error
 }
 
-func (c *counted) Generate(ctx context.Context, kt ca.KeyType) (string, error) {
+func (c *trackingKeyStore) Generate(ctx context.Context, kt ca.KeyType) (string, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.broken != nil {
@@ -60,13 +60,13 @@ func (c *counted) Generate(ctx context.Context, kt ca.KeyType) (string, error) {
 }
 
 // fail makes Generate return err, or work again if that is nil.
-func (c *counted) fail(err error) {
+func (c *trackingKeyStore) fail(err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.broken = err
 }
 
-func (c *counted) Delete(ctx context.Context, ref string) error {
+func (c *trackingKeyStore) Delete(ctx context.Context, ref string) error {
 	err := c.Store.Delete(ctx, ref)
 	if err == nil {
 		c.mu.Lock()
@@ -77,29 +77,29 @@ func (c *counted) Delete(ctx context.Context, ref string) error {
 }
 
 // failing is a store whose n-th change fails from now on: it is not made, or made, and nobody hears of it.
-type failing struct {
+type failingStore struct {
 	store.Store
 	left int // changes until then; below 0: none fails
-	made bool
+	applied bool
 	dead bool // after it, nothing answers
 }
 
 var errGone = errors.New("the store is gone")
 
-func (f *failing) Load(ctx context.Context) ([]byte, uint64, error) {
+func (f *failingStore) Load(ctx context.Context) ([]byte, uint64, error) {
 	if f.dead {
 		return nil, 0, errGone
 	}
 	return f.Store.Load(ctx)
 }
 
-func (f *failing) Replace(ctx context.Context, old, next uint64, data []byte) error {
+func (f *failingStore) Replace(ctx context.Context, old, next uint64, data []byte) error {
 	if f.dead {
 		return errGone
 	}
 	if f.left == 0 {
 		f.dead = true
-		if f.made {
+		if f.applied {
 			if err := f.Store.Replace(ctx, old, next, data); err != nil {
 				return err
 			}
@@ -115,7 +115,7 @@ type world struct {
 	t      *testing.T
 	store  store.Store
 	config authority.Config // of each, but for name, log and mark
-	keys   *counted
+	keys   *trackingKeyStore
 	notes  map[string]board.Note
 	behind []board.Behind // of whoever acknowledges
 	all    map[string]*server
@@ -133,7 +133,7 @@ type server struct {
 	m     *Manager
 	log   *bytes.Buffer
 	audit string
-	numb  bool // it does not take over what the document has
+	stalled  bool // it does not take over what the document has
 	reg   *prometheus.Registry
 }
 
@@ -143,7 +143,7 @@ func newWorld(t *testing.T, names string, change func(*authority.Config)) *world
 	dir := t.TempDir()
 	st := must(store.CreateSQLite(t.Context(), filepath.Join(dir, "state.db")))
 	t.Cleanup(func() { st.Close() })
-	w := &world{t: t, leaf: leafTTL, store: st, notes: map[string]board.Note{}, all: map[string]*server{}, keys: &counted{Store: keys.NewMemory(), refs: map[string]bool{}}}
+	w := &world{t: t, leaf: leafTTL, store: st, notes: map[string]board.Note{}, all: map[string]*server{}, keys: &trackingKeyStore{Store: keys.NewMemory(), refs: map[string]bool{}}}
 	w.config = authority.Config{
 		Domain: td, Store: st, Sealer: must(keys.CreateSealer(filepath.Join(dir, "key"))), Keys: w.keys, KeyType: ca.P256,
 		Profiles: []*ca.Profile{must(ca.NewProfile("workload", ca.ProfileConfig{KeyTypes: []string{"p256"}, MaxTTL: leafTTL.String()}))},
@@ -199,7 +199,7 @@ func (w *world) start(name string, st store.Store) *server {
 }
 
 // drives makes a server the one that drives.
-func (w *world) drives(name string) *server {
+func (w *world) makeLeader(name string) *server {
 	w.t.Helper()
 	s := w.all[name]
 	for other := range w.all {
@@ -221,7 +221,7 @@ func (w *world) acknowledge(names ...string) {
 	for _, name := range names {
 		s := w.all[name]
 		s.k.Follow(w.t.Context())
-		if s.numb || s.k.HoldsPrepared(w.t.Context()) != nil {
+		if s.stalled || s.k.HoldsPrepared(w.t.Context()) != nil {
 			continue
 		}
 		doc := s.k.Document()
@@ -252,20 +252,20 @@ func (w *world) phase() document.Phase {
 }
 
 // until has a driver go on, and all acknowledge, until a phase has begun; empty: until the end.
-func (w *world) until(driver string, want document.Phase) {
+func (w *world) runUntil(leader string, want document.Phase) {
 	w.t.Helper()
 	for range 200 {
 		if w.phase() == want {
 			return
 		}
-		w.drives(driver).m.look(w.t.Context(), time.Now())
+		w.makeLeader(leader).m.reconcile(w.t.Context(), time.Now())
 		if w.phase() == want {
 			return
 		}
 		w.acknowledge(w.names()...)
 		time.Sleep(time.Minute)
 	}
-	w.t.Fatalf("phase %q was not reached; %q with %+v\n%s", want, w.phase(), w.all[driver].m.Status().Gates, w.all[driver].log)
+	w.t.Fatalf("phase %q was not reached; %q with %+v\n%s", want, w.phase(), w.all[leader].m.Status().Gates, w.all[leader].log)
 }
 
 // issues has a server issue a leaf, which everybody with its bundle accepts, and returns its issuer's ID.
@@ -308,7 +308,7 @@ func (s *server) audited(t *testing.T, words ...string) {
 }
 
 // keysFit fails the test unless the key store has the keys that the document names, and no others.
-func (w *world) keysFit() {
+func (w *world) checkKeyStore() {
 	w.t.Helper()
 	want := map[string]bool{}
 	for _, a := range w.state().Authorities {

@@ -48,7 +48,7 @@ func Start(d *document.Document, td trust.Domain, q Request, now time.Time) erro
 	s := d.Of(td)
 	compromised := q.Reason == document.ReasonCompromised
 	if r := s.Rotation; r != nil && !compromised {
-		return underWay(r)
+		return inProgressError(r)
 	}
 	if !root.HasKey() && q.Reason != document.ReasonFiles {
 		return fmt.Errorf("the key of root %s is kept elsewhere, so this server cannot create a successor; change the "+
@@ -60,7 +60,7 @@ func Start(d *document.Document, td trust.Domain, q Request, now time.Time) erro
 	}
 	var m *document.Migration
 	if q.Migrate != nil {
-		if m, err = migration(d, td, *q.Migrate); err != nil {
+		if m, err = newMigration(d, td, *q.Migrate); err != nil {
 			return err
 		}
 	}
@@ -118,19 +118,19 @@ func checkActor(actor string) error {
 	return nil
 }
 
-func underWay(r *document.Rotation) error {
+func inProgressError(r *document.Rotation) error {
 	if r.Migration != nil {
 		return fmt.Errorf(
 			"%s is in progress, in phase %s; wait for it to finish, or use `chancery trust migrate abort` (before "+
-				"the new domain is issued) or `rollback`", name(r), r.Phase)
+				"the new domain is issued) or `rollback`", describe(r), r.Phase)
 	}
 	return fmt.Errorf(
 		"%s is in progress, in phase %s; wait for it to finish, or use `chancery rotate abort` (before the "+
-			"successor signs) or `rollback`", name(r), r.Phase)
+			"successor signs) or `rollback`", describe(r), r.Phase)
 }
 
 // change returns the rotation that an admin changes.
-func change(d *document.Document, td trust.Domain, actor string) (*document.DomainState, *document.Rotation, error) {
+func currentRotation(d *document.Document, td trust.Domain, actor string) (*document.DomainState, *document.Rotation, error) {
 	if err := checkActor(actor); err != nil {
 		return nil, nil, err
 	}
@@ -143,7 +143,7 @@ func change(d *document.Document, td trust.Domain, actor string) (*document.Doma
 
 // Pause holds a rotation where it is. What servers and consumers do in its phase goes on.
 func Pause(d *document.Document, td trust.Domain, actor string, now time.Time) error {
-	_, r, err := change(d, td, actor)
+	_, r, err := currentRotation(d, td, actor)
 	switch {
 	case err != nil:
 		return err
@@ -157,7 +157,7 @@ func Pause(d *document.Document, td trust.Domain, actor string, now time.Time) e
 
 // Resume ends a pause.
 func Resume(d *document.Document, td trust.Domain, actor string, _ time.Time) error {
-	_, r, err := change(d, td, actor)
+	_, r, err := currentRotation(d, td, actor)
 	switch {
 	case err != nil:
 		return err
@@ -171,15 +171,15 @@ func Resume(d *document.Document, td trust.Domain, actor string, _ time.Time) er
 // Abort ends a rotation whose successor has signed nothing yet: it leaves the document. Where it is in the bundle, that gets another
 // generation.
 func Abort(d *document.Document, td trust.Domain, actor string, now time.Time) error {
-	s, r, err := change(d, td, actor)
+	s, r, err := currentRotation(d, td, actor)
 	switch {
 	case err != nil:
 		return err
 	case r.Phase != document.PhasePrepare && r.Phase != document.PhaseDistribute:
 		return fmt.Errorf("%s is in phase %s, and its successor has already signed; use `%s rollback`",
-			name(r), r.Phase, command(r))
+			describe(r), r.Phase, commandName(r))
 	}
-	if err := untainted(s, r.FromRoot, r.FromIssuer); err != nil {
+	if err := checkUntainted(s, r.FromRoot, r.FromIssuer); err != nil {
 		return err
 	}
 	dropSuccessor(s)
@@ -202,7 +202,7 @@ func dropSuccessor(s *document.DomainState) {
 // Rollback makes the predecessor sign again: everybody still trusts it. What the successor has signed is replaced in turn, before its
 // root leaves. Before the successor signs, it is Abort.
 func Rollback(d *document.Document, td trust.Domain, actor string, now time.Time) error {
-	s, r, err := change(d, td, actor)
+	s, r, err := currentRotation(d, td, actor)
 	if err != nil {
 		return err
 	}
@@ -226,25 +226,25 @@ func Rollback(d *document.Document, td trust.Domain, actor string, now time.Time
 	case !issuer.HasKey():
 		return fmt.Errorf("the key of issuer %s is no longer available, so it cannot sign again", r.FromIssuer)
 	}
-	if err := mayTurn(r); err != nil {
+	if err := checkReversible(r); err != nil {
 		return err
 	}
-	if err := untainted(s, r.FromRoot, r.FromIssuer); err != nil {
+	if err := checkUntainted(s, r.FromRoot, r.FromIssuer); err != nil {
 		return err
 	}
-	turn(s, r, now)
+	reverseMigration(s, r, now)
 	if root != nil {
 		s.Activate(document.KindRoot, root.ID, now)
 	}
 	s.Activate(document.KindIssuer, issuer.ID, now)
 	r.FromRoot, r.ToRoot, r.FromIssuer, r.ToIssuer, r.Back = r.ToRoot, r.FromRoot, r.ToIssuer, r.FromIssuer, !r.Back
 	r.Paused, r.PausedBy = nil, ""
-	(&view{d: d, now: now}).begin(r, document.PhaseActivate)
+	(&view{d: d, now: now}).beginPhase(r, document.PhaseActivate)
 	return nil
 }
 
 // untainted refuses to let an authority sign, or go on to sign, whose key may be known to others (decision D6).
-func untainted(s *document.DomainState, root, issuer string) error {
+func checkUntainted(s *document.DomainState, root, issuer string) error {
 	for _, a := range []*document.Authority{s.Get(document.KindRoot, root), s.Get(document.KindIssuer, issuer)} {
 		if a != nil && a.Tainted != nil {
 			return fmt.Errorf("%s %s has been tainted since %s and must not sign again; the rotation has to finish",
@@ -256,7 +256,7 @@ func untainted(s *document.DomainState, root, issuer string) error {
 
 // Override notes somebody's word for a gate of the present phase. See Risk.
 func Override(d *document.Document, td trust.Domain, o document.Override, now time.Time) error {
-	_, r, err := change(d, td, o.Actor)
+	_, r, err := currentRotation(d, td, o.Actor)
 	if err != nil {
 		return err
 	}
@@ -271,7 +271,7 @@ func Override(d *document.Document, td trust.Domain, o document.Override, now ti
 	case len(r.Overrides) >= maxOverrides:
 		return fmt.Errorf("rotation %s has reached the limit of %d overrides", r.ID, len(r.Overrides))
 	}
-	o.Phase, o.Time = r.Phase, v.stamp()
+	o.Phase, o.Time = r.Phase, v.overrideTime()
 	r.Overrides = append(r.Overrides, o)
 	return nil
 }

@@ -50,23 +50,23 @@ func preempt(d *document.Document, td trust.Domain, now time.Time) {
 // Retire removes a compromised root from the bundle without waiting for any gate. Consumers that do not have the new root
 // and a certificate under it fail until they do.
 func Retire(d *document.Document, td trust.Domain, actor, because string, now time.Time) error {
-	s, r, err := change(d, td, actor)
+	s, r, err := currentRotation(d, td, actor)
 	if err != nil {
 		return err
 	}
-	v := look(d, td, Evidence{}, now)
+	v := newView(d, td, Evidence{}, now)
 	switch {
 	case because == "" || len(because) > maxBecause:
 		return fmt.Errorf("the reason has %d bytes; it must have 1 to %d", len(because), maxBecause)
 	case r.Reason != document.ReasonCompromised:
-		return fmt.Errorf("%s is not for a compromised key; run `chancery rotate start --root --reason compromised` first", name(r))
+		return fmt.Errorf("%s is not for a compromised key; run `chancery rotate start --root --reason compromised` first", describe(r))
 	case r.Phase == document.PhaseRetire:
 		return fmt.Errorf("root %s is already removed", r.FromRoot)
 	}
 	if problems := v.successor().Waiting; len(problems) > 0 {
 		return fmt.Errorf("root %s has no replacement: %s", r.FromRoot, problems[0])
 	}
-	r.Overrides = append(r.Overrides, document.Override{Gate: document.OverrideAll, Phase: r.Phase, Because: because, Actor: actor, Time: v.stamp()})
+	r.Overrides = append(r.Overrides, document.Override{Gate: document.OverrideAll, Phase: r.Phase, Because: because, Actor: actor, Time: v.overrideTime()})
 	r.Paused, r.PausedBy = nil, ""
 	v.activate(s)
 	v.retire(s)

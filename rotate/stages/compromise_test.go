@@ -12,7 +12,7 @@ import (
 )
 
 // driveUntil advances a rotation whose replicas all vouch, without letting time pass. It stops at a phase, or at the end.
-func driveUntil(t *testing.T, d *document.Document, phase document.Phase, successor func(*document.Document, Make)) {
+func advanceUntil(t *testing.T, d *document.Document, phase document.Phase, successor func(*document.Document, Make)) {
 	t.Helper()
 	for range 10 {
 		if r := domain(d).Rotation; r == nil || r.Phase == phase {
@@ -45,7 +45,7 @@ func TestCompromisePreemptsAnything(t *testing.T) {
 			if err := s.begin(first); err != nil {
 				t.Fatal(err)
 			}
-			if driveUntil(t, s.doc, phase, add); s.dom().Rotation == nil {
+			if advanceUntil(t, s.doc, phase, addSuccessor); s.dom().Rotation == nil {
 				continue
 			} // it has no such phase
 			t.Run(first+"/"+string(phase), func(t *testing.T) {
@@ -56,11 +56,11 @@ func TestCompromisePreemptsAnything(t *testing.T) {
 				if err := errors.Join(Pause(s.doc, td, "admin", epoch), s.begin("root compromised")); err != nil {
 					t.Fatal(err)
 				}
-				driveUntil(t, s.doc, document.PhaseReissue, addThird)
+				advanceUntil(t, s.doc, document.PhaseReissue, addThird)
 				if accepts(s.doc) != inUse || len(s.dom().Hurried()) != bits.OnesCount8(inUse) {
 					t.Errorf("issuers %b are in use, but %b are trusted and %v replaced", inUse, accepts(s.doc), s.dom().Hurried())
 				}
-				driveUntil(t, s.doc, "", nil)
+				advanceUntil(t, s.doc, "", nil)
 				if d := s.dom(); len(d.Authorities) != 2 || d.Authorities[0].ID != "R3" || d.Past[1].Outcome != document.OutcomePreempted || d.Present(td).String() != wantDomain {
 					t.Errorf("at the end: %+v", d)
 				}
@@ -76,7 +76,7 @@ func TestRetire(t *testing.T) {
 			if err := s.begin(start); err != nil {
 				t.Fatal(err)
 			}
-			driveUntil(t, s.doc, phase, add)
+			advanceUntil(t, s.doc, phase, addSuccessor)
 			err := Retire(s.doc, td, "admin", "in use by the thief", epoch)
 			if (err == nil) != (possible && start != "root") {
 				t.Errorf("%s, %s: %v", start, phase, err)
@@ -93,9 +93,9 @@ func TestWaitHoldsForASilentReplica(t *testing.T) {
 	if err := s.begin("root compromised"); err != nil {
 		t.Fatal(err)
 	}
-	driveUntil(t, s.doc, document.PhaseReissue, add)
+	advanceUntil(t, s.doc, document.PhaseReissue, addSuccessor)
 	e := Evidence{Notes: []board.Note{{Replica: "a", Acknowledged: s.doc.Version, Evidence: board.Evidence{Goal: s.dom().Goal()}}}}
-	if g := look(s.doc, td, e, at(1)).wait(); g.Passed || g.Until.Sub(epoch) < time.Hour {
+	if g := newView(s.doc, td, e, at(1)).wait(); g.Passed || g.Until.Sub(epoch) < time.Hour {
 		t.Errorf("%+v", g)
 	}
 }
@@ -105,7 +105,7 @@ func TestPreemptionTaintsAnIssuerStoredAfterTheSuccessor(t *testing.T) {
 	if err := s.begin("root"); err != nil {
 		t.Fatal(err)
 	}
-	driveUntil(t, s.doc, document.PhaseDistribute, add)
+	advanceUntil(t, s.doc, document.PhaseDistribute, addSuccessor)
 	slices.Reverse(s.dom().Authorities) // an issuer that is renewed during a rotation comes last
 	if err := s.begin("root compromised"); err != nil {
 		t.Fatal(err)

@@ -12,7 +12,7 @@ import (
 )
 
 // crowd is a rotation that waits for ten thousand consumers of its replicas, some of which have words.
-func crowd(t testing.TB) (*document.Document, Evidence, time.Time) {
+func largeRotation(t testing.TB) (*document.Document, Evidence, time.Time) {
 	t.Helper()
 	w := &world{start: root(), consumer: onlyC}
 	s := w.first()
@@ -21,7 +21,7 @@ func crowd(t testing.TB) (*document.Document, Evidence, time.Time) {
 		if phaseOf(s.doc) == string(document.PhaseDistribute) {
 			break
 		}
-		s = w.calm(s)
+		s = w.healthyMinute(s)
 	}
 	now := epoch.Add(time.Hour)
 	e := Evidence{LeafTTL: time.Hour}
@@ -39,8 +39,8 @@ func crowd(t testing.TB) (*document.Document, Evidence, time.Time) {
 }
 
 // BenchmarkLook is what the driver does each second.
-func BenchmarkLook(b *testing.B) {
-	d, e, now := crowd(b)
+func BenchmarkGatesAndNext(b *testing.B) {
+	d, e, now := largeRotation(b)
 	b.ReportAllocs()
 	for b.Loop() {
 		Gates(d, td, e, now)
@@ -52,21 +52,21 @@ func BenchmarkLook(b *testing.B) {
 
 // TestACrowdHasFewWords: those with words are named first, then who counts for the least time, and how many more there are. Nobody makes
 // words for ten thousand each second.
-func TestACrowdHasFewWords(t *testing.T) {
-	d, e, now := crowd(t)
+func TestGateNamesOnlyAFewOfManyConsumers(t *testing.T) {
+	d, e, now := largeRotation(t)
 	gates := Gates(d, td, e, now)
 	i := slices.IndexFunc(gates, func(g Gate) bool { return g.Name == GateConsumers })
 	g := gates[i]
 	if len(g.Waiting) != maxWaiting+1 || g.Want-g.Have != 10_000 || g.Waiting[maxWaiting] != fmt.Sprintf("and %d more", 10_000-maxWaiting) {
 		t.Fatalf("%d words, %d of %d: %q", len(g.Waiting), g.Have, g.Want, g.Waiting)
 	}
-	for i, words := range g.Waiting[:maxWaiting] {
+	for i, line := range g.Waiting[:maxWaiting] {
 		want := fmt.Sprintf("agent %d: silent (", i)
 		if i >= 3 {
 			want = fmt.Sprintf("consumer %016x (", 5000+i-3)
 		}
-		if !strings.HasPrefix(words, want) {
-			t.Errorf("%d. is %q; want %q", i, words, want)
+		if !strings.HasPrefix(line, want) {
+			t.Errorf("%d. is %q; want %q", i, line, want)
 		}
 	}
 	if n := testing.AllocsPerRun(3, func() { Gates(d, td, e, now) }); n > 1000 {
@@ -76,8 +76,8 @@ func TestACrowdHasFewWords(t *testing.T) {
 
 // TestD2CutOffReplicaSignsBeyondItsNote: one that was cut off for long before it was declared dead has signed until then, for as long as
 // its certificates live: that its last note's time has passed says nothing.
-func TestD2CutOffReplicaSignsBeyondItsNote(t *testing.T) {
-	d, e, now := crowd(t)
+func TestD2CutOffReplicaSignsBeyondItsAnnouncedExpiry(t *testing.T) {
+	d, e, now := largeRotation(t)
 	e.LeafTTL = 24 * time.Hour
 	d = d.Clone()
 	dead := now.Add(-10 * time.Minute)
@@ -86,11 +86,11 @@ func TestD2CutOffReplicaSignsBeyondItsNote(t *testing.T) {
 	n.Acknowledged, n.Seen = 0, now.Add(-30*time.Hour)
 	for _, life := range []time.Duration{time.Hour, 12 * time.Hour} {
 		n.Evidence.Ahead = n.Seen.Add(life)
-		v := look(d, td, e, now)
+		v := newView(d, td, e, now)
 		if v.now = dead.Add(life); v.stragglers().Name == "" {
 			t.Errorf("with certificates of %s it is not waited for that long", life)
 		}
-		if v.now = dead.Add(life + settled + 2*skew); v.stragglers().Name != "" {
+		if v.now = dead.Add(life + deadGrace + 2*clockSkew); v.stragglers().Name != "" {
 			t.Errorf("with certificates of %s: %+v", life, v.stragglers())
 		}
 	}

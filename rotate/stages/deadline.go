@@ -36,7 +36,7 @@ func CheckDeadline(reason document.Reason, d time.Duration) error {
 
 // SetDeadline sets or moves the deadline of a rotation for a compromised key.
 func SetDeadline(d *document.Document, td trust.Domain, actor string, in time.Duration, now time.Time) error {
-	_, r, err := change(d, td, actor)
+	_, r, err := currentRotation(d, td, actor)
 	if err != nil {
 		return err
 	}
@@ -63,12 +63,12 @@ func RemovedBy(r *document.Rotation, e Evidence, now time.Time) time.Time {
 		return later(r.Deadline, end).Add(stepTime)
 	}
 	for _, p := range phases {
-		end = later(later(r.Deadline, now), end.Add(grace(p, e))).Add(stepTime)
+		end = later(later(r.Deadline, now), end.Add(gracePeriod(p, e))).Add(stepTime)
 	}
 	return end
 }
 
-func grace(p document.Phase, e Evidence) time.Duration {
+func gracePeriod(p document.Phase, e Evidence) time.Duration {
 	if p == document.PhaseReissue {
 		return DeadlineGrace + e.ReissueTime
 	}
@@ -80,7 +80,7 @@ func (v *view) limitByDeadline(g *Gate) {
 	if v.r.Deadline.IsZero() || v.r.Paused != nil || g.Passed || g.Name == GateSuccessor {
 		return
 	}
-	if end := later(v.r.Deadline, v.r.Since.Add(grace(v.r.Phase, v.e))); g.Until.IsZero() || end.Before(g.Until) {
+	if end := later(v.r.Deadline, v.r.Since.Add(gracePeriod(v.r.Phase, v.e))); g.Until.IsZero() || end.Before(g.Until) {
 		g.Until = end
 	}
 }
@@ -91,12 +91,12 @@ func (v *view) overdue(gates []Gate) bool {
 		slices.ContainsFunc(gates, func(g Gate) bool { return g.Name == GateSuccessor }) {
 		return false
 	}
-	responding := !v.replicas().Passed || slices.ContainsFunc(v.behind(), func(b board.Behind) bool { return b.Here })
-	return !responding || !v.now.Before(v.r.Since.Add(grace(v.r.Phase, v.e)))
+	responding := !v.replicas().Passed || slices.ContainsFunc(v.lagging(), func(b board.Behind) bool { return b.Here })
+	return !responding || !v.now.Before(v.r.Since.Add(gracePeriod(v.r.Phase, v.e)))
 }
 
 // skip passes the remaining gates, and records whom each was waiting for.
-func (v *view) skip(s *document.DomainState, gates []Gate) (events []Action) {
+func (v *view) skipGates(s *document.DomainState, gates []Gate) (events []Action) {
 	for i := range gates {
 		g := &gates[i]
 		if g.Passed {
@@ -104,7 +104,7 @@ func (v *view) skip(s *document.DomainState, gates []Gate) (events []Action) {
 		}
 		g.Passed = true
 		s.Rotation.Overrides = append(s.Rotation.Overrides, document.Override{
-			Gate: g.Name, Phase: v.r.Phase, Because: skipped(g), Actor: document.ActorDeadline, Time: v.stamp(),
+			Gate: g.Name, Phase: v.r.Phase, Because: skippedNames(g), Actor: document.ActorDeadline, Time: v.overrideTime(),
 		})
 		events = append(events, v.event("the deadline has passed; gate %s of phase %s no longer waits for: %s",
 			g.Name, v.r.Phase, strings.Join(g.Waiting, "; ")))
@@ -113,7 +113,7 @@ func (v *view) skip(s *document.DomainState, gates []Gate) (events []Action) {
 }
 
 // skipped names as many of those that a gate waited for as fit into an override. The audit log has all of them.
-func skipped(g *Gate) string {
+func skippedNames(g *Gate) string {
 	const more = "; and others, which the audit log names"
 	names := make([]string, len(g.Waiting))
 	for i, line := range g.Waiting {

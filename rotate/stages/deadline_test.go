@@ -54,7 +54,7 @@ func TestDeadline(t *testing.T) {
 				d.Version++
 				next, actions := Next(d, td, e, now)
 				if d = next; len(actions) > 0 && actions[0].Make != nil {
-					add(d, *actions[0].Make)
+					addSuccessor(d, *actions[0].Make)
 				} else if r := domain(d).Rotation; r != nil && r.Phase == phase {
 					now = now.Add(time.Second)
 				}
@@ -90,7 +90,7 @@ func TestDeadlineNeedsASuccessorAndRespectsAPause(t *testing.T) {
 	if next, _ := Next(s.doc, td, Evidence{}, at(60)); domain(next).Rotation.Phase != document.PhasePrepare {
 		t.Errorf("without a successor: %+v", domain(next).Rotation)
 	}
-	driveUntil(t, s.doc, document.PhaseDistribute, add)
+	advanceUntil(t, s.doc, document.PhaseDistribute, addSuccessor)
 	if err := Pause(s.doc, td, "admin", epoch); err != nil {
 		t.Fatal(err)
 	}
@@ -117,7 +117,7 @@ func TestSkippedNamesFitIntoAnOverride(t *testing.T) {
 	for i := range maxWaiting {
 		g.Waiting = append(g.Waiting, fmt.Sprintf("machine %s%d: disconnected", strings.Repeat("é", 50), i))
 	}
-	if got := skipped(g); len(got) > maxBecause || !strings.Contains(got, "the audit log names") {
+	if got := skippedNames(g); len(got) > maxBecause || !strings.Contains(got, "the audit log names") {
 		t.Errorf("%d bytes: %s", len(got), got)
 	}
 }

@@ -63,7 +63,7 @@ func (w *world) key(s *state, buf []byte) []byte {
 			k.time(*s.doc.Logs[i].DeclaredDead, 3)
 		}
 		if v.doc != s.doc {
-			k.document(v.doc, false, i == 1 && w.mortal(s))
+			k.document(v.doc, false, i == 1 && w.mayBeDeclaredDead(s))
 		}
 		for x := range v.entries {
 			for l := range v.entries[x] {
@@ -71,14 +71,14 @@ func (w *world) key(s *state, buf []byte) []byte {
 				if k.bool(e.known); !e.known {
 					continue
 				}
-				k.bool(e.blind, e.seen != 0 && e.seen == version(v.doc), e.confirmed != 0 && e.confirmed == version(v.doc), e.version >= k.base, w.rules.settles && e.confirmed != 0)
-				k.byte(byte(e.gen), byte(e.ans))
+				k.bool(e.noKin, e.seen != 0 && e.seen == version(v.doc), e.confirmed != 0 && e.confirmed == version(v.doc), e.version >= k.base, w.rules.settles && e.confirmed != 0)
+				k.byte(byte(e.gen), byte(e.lastGen))
 				k.minute(e.held[0], 0)
 				k.minute(e.held[1], 0)
 				k.minute(e.until, 0)
 			}
 		}
-		ahead := i == 1 && w.mortal(s)
+		ahead := i == 1 && w.mayBeDeclaredDead(s)
 		k.note(s.notes[i], ahead)
 		if s.board[i] != s.notes[i] {
 			k.note(s.board[i], ahead)
@@ -86,13 +86,13 @@ func (w *world) key(s *state, buf []byte) []byte {
 	}
 	for x := range s.con {
 		if c := &s.con[x]; w.consumer[x] {
-			k.bool(c.blind, c.deleted, c.terminated)
-			k.byte(c.trust, byte(c.gen), byte(c.leaf), c.life, byte(c.known))
+			k.bool(c.noKin, c.deleted, c.terminated)
+			k.byte(c.trust, byte(c.gen), byte(c.leaf), c.incarnation, byte(c.known))
 			k.minute(c.until, 0)
 			k.minute(c.unknown, 0)
 		}
 	}
-	k.byte(s.reads, byte(s.age), byte(s.faults), byte(s.orders))
+	k.byte(s.reads, byte(s.age), byte(s.faults), byte(s.commandsLeft))
 	return k.b
 }
 
@@ -157,8 +157,8 @@ func (k *key) note(n *board.Note, ahead bool) {
 // outcome of an exploration.
 type outcome struct {
 	states int
-	all    bool   // there are no others
-	bad    string // what must never be and came true, first by the length of its history
+	exhaustive    bool   // there are no others
+	violation    string // what must never be and came true, first by the length of its history
 	path   string // the history
 }
 
@@ -175,17 +175,17 @@ func (w *world) explore(limit int, progress bool) outcome {
 	first := w.first()
 	nodes := []node{{parent: -1, state: &first}}
 	seen := map[string]int32{string(w.key(&first, nil)): 0}
-	good := map[string]bool{}
-	var calm []edge
+	finishing := map[string]bool{}
+	var faultFree []edge
 	var buf []byte
 	for i := 0; i < len(nodes); i++ {
 		from := nodes[i].state
 		nodes[i].state = nil
 		for _, st := range w.steps(from, "") {
 			to := st.to
-			if to.bad != "" {
+			if to.violation != "" {
 				nodes = append(nodes, node{int32(i), st.label, nil, false})
-				return outcome{len(seen), false, to.bad, w.history(nodes, len(nodes)-1)}
+				return outcome{len(seen), false, to.violation, w.history(nodes, len(nodes)-1)}
 			}
 			buf = w.key(&to, buf)
 			is, known := seen[string(buf)]
@@ -193,7 +193,7 @@ func (w *world) explore(limit int, progress bool) outcome {
 				is = int32(len(nodes))
 			}
 			if progress && !w.fault(st.label) {
-				calm = append(calm, edge{int32(i), is})
+				faultFree = append(faultFree, edge{int32(i), is})
 			}
 			if known {
 				continue
@@ -204,13 +204,13 @@ func (w *world) explore(limit int, progress bool) outcome {
 			seen[string(buf)] = is
 			nodes = append(nodes, node{int32(i), st.label, &to, to.ended()})
 			if progress && is%64 == 0 {
-				if why := w.ends(to, good); why != "" {
+				if why := w.checkProgress(to, finishing); why != "" {
 					return outcome{len(seen), false, why, w.history(nodes, len(nodes)-1)}
 				}
 			}
 		}
 	}
-	if at := stuck(nodes, calm); progress && at >= 0 {
+	if at := stuck(nodes, faultFree); progress && at >= 0 {
 		return outcome{len(seen), true, "no progress: it never ends", w.history(nodes, at)}
 	}
 	return outcome{len(seen), true, "", ""}
@@ -261,11 +261,11 @@ func (w *world) history(nodes []node, at int) string {
 	for ; nodes[at].parent >= 0; at = int(nodes[at].parent) {
 		labels = append([]string{nodes[at].label}, labels...)
 	}
-	return w.told(labels)
+	return w.narrate(labels)
 }
 
 // told plays a history, and tells it with the phases that it comes to.
-func (w *world) told(labels []string) string {
+func (w *world) narrate(labels []string) string {
 	s := w.first()
 	var b strings.Builder
 	last := ""
@@ -316,14 +316,14 @@ func (s *state) phase() string {
 }
 
 // patience is after how many minutes a rotation must have ended once faults stop.
-const patience = 30
+const maxMinutes = 30
 
 // ends says why a rotation does not come to its end though nothing fails any more: servers which are down are declared dead, or come back
 // if no other is left, everybody does what is to be done, and nobody overrides anything.
-func (w *world) ends(s state, good map[string]bool) string {
-	s.faults, s.orders = 0, 0
-	var way []string
-	for range patience {
+func (w *world) checkProgress(s state, good map[string]bool) string {
+	s.faults, s.commandsLeft = 0, 0
+	var visited []string
+	for range maxMinutes {
 		if s.dom().Rotation == nil && (len(s.dom().Past) > 0 || len(w.start) == 0) {
 			break
 		}
@@ -331,33 +331,33 @@ func (w *world) ends(s state, good map[string]bool) string {
 		if good[k] {
 			break
 		}
-		way = append(way, k)
-		if s = w.calm(s); s.bad != "" {
-			return s.bad + " (once faults stop)"
+		visited = append(visited, k)
+		if s = w.healthyMinute(s); s.violation != "" {
+			return s.violation + " (once faults stop)"
 		}
 	}
-	if r := s.dom().Rotation; r != nil && len(way) >= patience {
-		var words []string
+	if r := s.dom().Rotation; r != nil && len(visited) >= maxMinutes {
+		var reasons []string
 		for _, g := range Gates(s.doc, td, w.evidence(&s), at(s.now)) {
 			if !g.Passed {
-				words = append(words, g.Name+": "+strings.Join(g.Waiting, ", "))
+				reasons = append(reasons, g.Name+": "+strings.Join(g.Waiting, ", "))
 			}
 		}
-		return fmt.Sprintf("no progress: after %d minutes without faults it is in phase %s, and waits: %s", patience, r.Phase, strings.Join(words, "; "))
+		return fmt.Sprintf("no progress: after %d minutes without faults it is in phase %s, and waits: %s", maxMinutes, r.Phase, strings.Join(reasons, "; "))
 	}
-	for _, k := range way {
+	for _, k := range visited {
 		good[k] = true
 	}
 	return ""
 }
 
 // calm is a minute in which everybody does what is to be done.
-func (w *world) calm(s state) state {
+func (w *world) healthyMinute(s state) state {
 	var bad string
 	act := func(label string) {
 		for _, st := range w.steps(&s, label) {
-			if s = st.to; s.bad != "" && bad == "" {
-				bad = s.bad
+			if s = st.to; s.violation != "" && bad == "" {
+				bad = s.violation
 			}
 		}
 	}
@@ -365,10 +365,10 @@ func (w *world) calm(s state) state {
 		act("start " + w.start[0])
 	}
 	if r := s.dom().Rotation; r != nil && r.Paused != nil {
-		_ = w.order(&s, "resume")
+		_ = w.runCommand(&s, "resume")
 	}
 	if r := s.dom().Rotation; r != nil && r.Migration != nil {
-		_ = w.order(&s, "issue 100")
+		_ = w.runCommand(&s, "issue 100")
 	}
 	for _, n := range consumerNames {
 		act(n + " is updated")
@@ -399,7 +399,7 @@ func (w *world) calm(s state) state {
 	act("r reads a")
 	act("minute")
 	if bad != "" {
-		s.bad = bad
+		s.violation = bad
 	}
 	return s
 }

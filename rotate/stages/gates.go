@@ -38,12 +38,12 @@ type Gate struct {
 	Have, Want uint64
 	Waiting    []string  // who or what is missing, and why; some of them
 	Until      time.Time // when it passes at the latest by itself, if nothing changes; zero: not known
-	more       int       // that Waiting would have
+	omitted       int       // that Waiting would have
 }
 
 // Gates returns the gates of the phase that the rotation of a trust domain is in; none without one.
 func Gates(d *document.Document, td trust.Domain, e Evidence, now time.Time) []Gate {
-	v := look(d, td, e, now)
+	v := newView(d, td, e, now)
 	if v == nil {
 		return nil
 	}
@@ -82,8 +82,8 @@ func (v *view) gates() []Gate {
 			g.Passed, g.Overridden = true, true
 		}
 		v.limitByDeadline(g)
-		if keep := min(len(g.Waiting), maxWaiting); len(g.Waiting)-keep+g.more > 0 {
-			g.Waiting, g.more = append(g.Waiting[:keep:keep], fmt.Sprintf("and %d more", len(g.Waiting)-keep+g.more)), 0
+		if keep := min(len(g.Waiting), maxWaiting); len(g.Waiting)-keep+g.omitted > 0 {
+			g.Waiting, g.omitted = append(g.Waiting[:keep:keep], fmt.Sprintf("and %d more", len(g.Waiting)-keep+g.omitted)), 0
 		}
 	}
 	return all
@@ -113,12 +113,12 @@ func (v *view) successor() Gate {
 	case v.r.Kind != document.KindRoot && v.r.Kind != document.KindIssuer:
 		g.Waiting = []string{fmt.Sprintf("rotation kind %.40q is unknown to this version", v.r.Kind)}
 	case v.r.Kind == document.KindRoot && root == nil:
-		g.Waiting = []string{"the new root has not been created yet" + v.behindDriver()}
+		g.Waiting = []string{"the new root has not been created yet" + v.leaderLag()}
 	case issuer == nil && files && v.r.Phase == document.PhaseDistribute:
 		g.Waiting = []string{"once all consumers trust the new root, replace the certificate and key in the plugged-in files with " +
 			"an issuer under it"}
 	case issuer == nil && !(files && v.r.Phase == document.PhasePrepare):
-		g.Waiting = []string{"the new issuer has not been created yet" + v.behindDriver()}
+		g.Waiting = []string{"the new issuer has not been created yet" + v.leaderLag()}
 	case issuer != nil && v.r.Kind == document.KindRoot && issuer.RootID() != root.ID:
 		g.Waiting = []string{fmt.Sprintf("issuer %s is not under root %s", issuer.ID, root.ID)}
 	case root != nil && root.Tainted != nil || issuer != nil && issuer.Tainted != nil:
@@ -132,12 +132,12 @@ func (v *view) successor() Gate {
 }
 
 // behindDriver says in words if the replica that takes the steps does not go by this document, as one that is down or too old to read it.
-func (v *view) behindDriver() string {
+func (v *view) leaderLag() string {
 	if v.d.Driver == nil {
 		return ""
 	}
 	name := v.d.Driver.Replica
-	switch n := v.note(name); {
+	switch n := v.record(name); {
 	case n == nil:
 		return fmt.Sprintf(": the leader, replica %s, has not reported its status", name)
 	case n.Acknowledged < v.r.Version:
@@ -148,7 +148,7 @@ func (v *view) behindDriver() string {
 }
 
 // note returns the note of a replica; nil if there is none.
-func (v *view) note(replica string) *board.Note {
+func (v *view) record(replica string) *board.Note {
 	for i := range v.e.Notes {
 		if v.e.Notes[i].Replica == replica {
 			return &v.e.Notes[i]
@@ -162,7 +162,7 @@ func (v *view) replicas() Gate {
 	g := Gate{Name: GateReplicas}
 	for _, l := range v.d.Live() {
 		g.Want++
-		if n := v.note(l.Replica); n == nil {
+		if n := v.record(l.Replica); n == nil {
 			g.Waiting = append(g.Waiting, fmt.Sprintf("replica %s has not reported its status yet", l.Replica))
 		} else if n.Acknowledged < v.r.Version {
 			g.Waiting = append(g.Waiting, fmt.Sprintf("replica %s has document version %d; the phase began with %d",
@@ -177,7 +177,7 @@ func (v *view) replicas() Gate {
 
 // vouches reports whether a note's sets are about what this phase asks for. What was learnt before its version was taken over is in
 // them, and whoever was served later got what that version has.
-func (v *view) vouches(n *board.Note) bool {
+func (v *view) coversPhase(n *board.Note) bool {
 	return n != nil && n.Acknowledged >= v.r.Version && n.Evidence.Goal.Equal(v.goal)
 }
 
@@ -187,35 +187,35 @@ func (v *view) consumers() Gate {
 	g := Gate{Name: GateConsumers}
 	silent := false
 	for _, l := range v.d.Live() {
-		if n := v.note(l.Replica); !v.vouches(n) {
+		if n := v.record(l.Replica); !v.coversPhase(n) {
 			silent = true
 			g.Waiting = append(g.Waiting, fmt.Sprintf("replica %s has not reported its consumers yet", l.Replica))
 		} else {
 			g.Want += n.Evidence.Total
 		}
 	}
-	behind := v.behind()
+	behind := v.lagging()
 	for _, b := range behind {
-		if g.Until = later(g.Until, b.Until.Add(skew)); silent {
+		if g.Until = later(g.Until, b.Until.Add(clockSkew)); silent {
 			g.Until = time.Time{}
 		}
 	}
 	n := uint64(len(behind))
 	g.Want = max(g.Want, n)
 	g.Have = g.Want - n
-	words := v.words(behind)
-	g.Waiting, g.more = append(g.Waiting, words...), len(behind)-len(words)
-	if slices.ContainsFunc(words, needsAction) {
+	lines := v.describeLagging(behind)
+	g.Waiting, g.omitted = append(g.Waiting, lines...), len(behind)-len(lines)
+	if slices.ContainsFunc(lines, needsAction) {
 		g.Until = time.Time{}
 	}
 	g.Passed = !silent && n == 0 && len(v.d.Live()) > 0
-	for _, n := range v.voices() { // those whom nobody can name count as well (decision D2)
-		if until := n.Evidence.Lost.Add(skew); !n.Evidence.Lost.IsZero() && v.now.Before(until) {
+	for _, n := range v.phaseRecords() { // those whom nobody can name count as well (decision D2)
+		if until := n.Evidence.Lost.Add(clockSkew); !n.Evidence.Lost.IsZero() && v.now.Before(until) {
 			g.Passed = false
 			g.Waiting = append(g.Waiting, fmt.Sprintf(
 				"replica %s has lost track of some consumers, after a restart or because there are too many; they "+
 					"count until %s", n.Replica, stamp(n.Evidence.Lost)))
-			if !silent && !slices.ContainsFunc(words, needsAction) {
+			if !silent && !slices.ContainsFunc(lines, needsAction) {
 				g.Until = later(g.Until, until)
 			}
 		}
@@ -225,13 +225,13 @@ func (v *view) consumers() Gate {
 
 // behind merges the sets of the notes that vouch, sorted by consumer. Another replica cannot settle a consumer that is
 // connected to a live replica and reports itself as behind, because that report is newer.
-func (v *view) behind() []board.Behind {
+func (v *view) lagging() []board.Behind {
 	var all []board.Behind
 	settled := map[uint64]bool{}
-	for _, n := range v.voices() {
-		live, set := v.lives(n.Replica), make([]board.Behind, 0, len(n.Evidence.Behind))
+	for _, n := range v.phaseRecords() {
+		live, set := v.isLive(n.Replica), make([]board.Behind, 0, len(n.Evidence.Behind))
 		for _, b := range n.Evidence.Behind {
-			if b.Here = b.Here && live; v.now.Before(b.Until.Add(skew)) {
+			if b.Here = b.Here && live; v.now.Before(b.Until.Add(clockSkew)) {
 				set = append(set, b)
 			}
 		}
@@ -264,22 +264,22 @@ func union(a, b []board.Behind) []board.Behind {
 }
 
 // reportsTo reports whether a note lists a consumer as behind by the consumer's own report.
-func reportsTo(n *board.Note, consumer uint64) bool {
+func selfReported(n *board.Note, consumer uint64) bool {
 	i, found := slices.BinarySearchFunc(n.Evidence.Behind, consumer,
 		func(b board.Behind, c uint64) int { return cmp.Compare(b.Consumer, c) })
 	return found && n.Evidence.Behind[i].Here
 }
 
-func (v *view) lives(replica string) bool {
+func (v *view) isLive(replica string) bool {
 	return slices.ContainsFunc(v.d.Live(), func(l document.LogState) bool { return l.Replica == replica })
 }
 
 // voices returns the notes that vouch, of replicas that are listed.
-func (v *view) voices() []*board.Note {
+func (v *view) phaseRecords() []*board.Note {
 	var all []*board.Note
 	names := map[string]bool{}
 	for _, l := range v.d.Logs {
-		if n := v.note(l.Replica); !names[l.Replica] && v.vouches(n) {
+		if n := v.record(l.Replica); !names[l.Replica] && v.coversPhase(n) {
 			all = append(all, n)
 		}
 		names[l.Replica] = true
@@ -288,19 +288,19 @@ func (v *view) voices() []*board.Note {
 }
 
 // words describes at most maxWaiting of the consumers that are behind, those with a reason first.
-func (v *view) words(behind []board.Behind) []string {
-	why, voices := map[uint64]string{}, v.voices()
-	for _, n := range voices {
+func (v *view) describeLagging(behind []board.Behind) []string {
+	why, records := map[uint64]string{}, v.phaseRecords()
+	for _, n := range records {
 		for _, l := range n.Evidence.Sample {
 			// The consumer's own report overrides what another replica infers.
-			if reportsTo(n, l.Consumer) ||
-				!slices.ContainsFunc(voices, func(o *board.Note) bool { return reportsTo(o, l.Consumer) }) {
+			if selfReported(n, l.Consumer) ||
+				!slices.ContainsFunc(records, func(o *board.Note) bool { return selfReported(o, l.Consumer) }) {
 				why[l.Consumer] = fmt.Sprintf("%s: %s", l.Name, l.Why)
 			}
 		}
 	}
 	order := func(a, b board.Behind) int {
-		return cmp.Or(cmp.Compare(rank(why[a.Consumer]), rank(why[b.Consumer])), a.Until.Compare(b.Until), cmp.Compare(a.Consumer, b.Consumer))
+		return cmp.Or(cmp.Compare(displayRank(why[a.Consumer]), displayRank(why[b.Consumer])), a.Until.Compare(b.Until), cmp.Compare(a.Consumer, b.Consumer))
 	}
 	var first []board.Behind // in order
 	for _, b := range behind {
@@ -327,7 +327,7 @@ func (v *view) words(behind []board.Behind) []string {
 func needsAction(reason string) bool { return strings.Contains(reason, ": "+board.NeedsAction) }
 
 // rank orders consumers for display: those that need action, then those with a reason, then the rest.
-func rank(reason string) int {
+func displayRank(reason string) int {
 	switch {
 	case needsAction(reason):
 		return 0
@@ -358,7 +358,7 @@ func (v *view) readers() Gate {
 			v.e.Floor))
 		return g
 	}
-	g.Until = v.r.Spread.Add(v.e.Floor + skew)
+	g.Until = v.r.Spread.Add(v.e.Floor + clockSkew)
 	if g.Passed = !v.now.Before(g.Until); !g.Passed {
 		g.Waiting = []string{"readers of published roots have until " + stamp(g.Until)}
 	}
@@ -378,7 +378,7 @@ func (v *view) stragglers() Gate {
 		if l.DeclaredDead == nil {
 			continue
 		}
-		until, why := v.straggles(l, names[l.Replica])
+		until, why := v.stragglersUntil(l, names[l.Replica])
 		if !v.now.Before(until) {
 			continue
 		}
@@ -393,33 +393,33 @@ func (v *view) stragglers() Gate {
 
 // straggles returns until when certificates may be valid that a dead replica signed. A paused one may wake, and sign by the document
 // that it knew: no longer than that document's earliest end of the old root, which was a window ahead at most (decision D4).
-func (v *view) straggles(dead *document.LogState, followed bool) (until time.Time, why string) {
-	n, at := v.note(dead.Replica), dead.DeclaredDead.Add(settled)
-	woken := at.Add(max(window(v.e.LeafTTL), v.span(n)) + skew)
+func (v *view) stragglersUntil(dead *document.LogState, replaced bool) (until time.Time, why string) {
+	n, at := v.record(dead.Replica), dead.DeclaredDead.Add(deadGrace)
+	resumed := at.Add(max(signingWindow(v.e.LeafTTL), v.announcedLifetime(n)) + clockSkew)
 	switch {
-	case followed: // the note is that of a live replica of its name, which has taken over what its own said
-		return woken, "if it is still running, its certificates may be valid"
-	case v.vouches(n):
+	case replaced: // the note is that of a live replica of its name, which has taken over what its own said
+		return resumed, "if it is still running, its certificates may be valid"
+	case v.coversPhase(n):
 		return time.Time{}, ""
 	case n == nil && v.e.LeafTTL <= 0:
-		return at.Add(ca.LeafTTLLimit + skew), "it left no status record, and its certificates may be valid"
+		return at.Add(ca.LeafTTLLimit + clockSkew), "it left no status record, and its certificates may be valid"
 	case n == nil:
-		return later(at.Add(v.e.LeafTTL+skew), woken), "it left no status record, and its certificates may be valid"
+		return later(at.Add(v.e.LeafTTL+clockSkew), resumed), "it left no status record, and its certificates may be valid"
 	}
-	return later(n.Evidence.Stragglers(v.goal).Add(skew), woken), "certificates that only it tracked may be valid"
+	return later(n.Evidence.Stragglers(v.goal).Add(clockSkew), resumed), "certificates that only it tracked may be valid"
 }
 
 // span is how far ahead a replica announced what it signed, as it wrote its note: one that is cut off from the store goes on to sign
 // certificates of that life until it ends, beyond what lies in the store.
-func (v *view) span(n *board.Note) time.Duration {
+func (v *view) announcedLifetime(n *board.Note) time.Duration {
 	if n == nil || n.Seen.IsZero() || n.Evidence.Ahead.IsZero() {
 		return 0
 	}
-	most := v.e.LeafTTL
-	if most <= 0 {
-		most = ca.LeafTTLLimit
+	limit := v.e.LeafTTL
+	if limit <= 0 {
+		limit = ca.LeafTTLLimit
 	}
-	return min(n.Evidence.Ahead.Sub(n.Seen), most)
+	return min(n.Evidence.Ahead.Sub(n.Seen), limit)
 }
 
 // wait keeps the root until nothing is valid that a server may have signed under it which the store did not confirm (decision D4).
@@ -430,10 +430,10 @@ func (v *view) wait() Gate {
 	if !v.mayBeCutOff() {
 		return Gate{Name: GateWait, Passed: true}
 	}
-	g := Gate{Name: GateWait, Until: v.r.NotBefore.Add(skew)}
+	g := Gate{Name: GateWait, Until: v.r.NotBefore.Add(clockSkew)}
 	if g.Passed = !v.now.Before(g.Until); !g.Passed {
 		g.Waiting = []string{"a server that was cut off may have signed under the old root until " + stamp(g.Until)}
-		if v.now.Sub(v.r.Since) < settled && v.stragglers().Name == "" { // healthy replicas report within seconds
+		if v.now.Sub(v.r.Since) < deadGrace && v.stragglers().Name == "" { // healthy replicas report within seconds
 			g.Until, g.Waiting = time.Time{}, []string{"not every server has reported yet"}
 		}
 	}
@@ -443,7 +443,7 @@ func (v *view) wait() Gate {
 // mayBeCutOff reports whether some replica may have signed certificates that no note lists. A replica that vouches for
 // this phase has stopped signing under the old root and has listed every holder.
 func (v *view) mayBeCutOff() bool {
-	silent := func(l document.LogState) bool { return !v.vouches(v.note(l.Replica)) }
+	silent := func(l document.LogState) bool { return !v.coversPhase(v.record(l.Replica)) }
 	return slices.ContainsFunc(v.d.Live(), silent) || v.stragglers().Name != ""
 }
 
@@ -464,8 +464,8 @@ func (v *view) files() Gate {
 func (v *view) issuers() Gate {
 	g := Gate{Name: GateIssuers}
 	for _, root := range v.s.LeavingRoots() {
-		for _, x := range document.DownstreamUnder(v.s.Below, root, v.now.Add(-skew)) {
-			g.Until = later(g.Until, x.Until.Add(skew))
+		for _, x := range document.DownstreamUnder(v.s.Below, root, v.now.Add(-clockSkew)) {
+			g.Until = later(g.Until, x.Until.Add(clockSkew))
 			g.Waiting = append(g.Waiting, fmt.Sprintf(
 				"downstream server %s has an issuer under root %s, which it pins, until %s", x.To, x.Root, stamp(x.Until)))
 		}

@@ -113,27 +113,27 @@ var readerHistories = []struct{ name, text string }{
 
 func TestHistories(t *testing.T) {
 	for _, h := range histories {
-		t.Run(h.name, func(t *testing.T) { tell(t, h.text, false) })
+		t.Run(h.name, func(t *testing.T) { runHistory(t, h.text, false) })
 	}
 	for _, h := range readerHistories {
-		t.Run(h.name, func(t *testing.T) { tell(t, h.text, true) })
+		t.Run(h.name, func(t *testing.T) { runHistory(t, h.text, true) })
 	}
 }
 
-func tell(t *testing.T, text string, reader bool) {
+func runHistory(t *testing.T, text string, reader bool) {
 	text = strings.ReplaceAll(text, "${", "`")
-	w := &world{start: []string{"root", "issuer", "root compromised", "issuer compromised", "migrate 0", "migrate 100", "migrate e"}, consumer: [people]bool{true, true, true}, reader: reader,
-		faults: 9, kinds: "die sleep", orders: 9, commands: slices.Concat(orders, overrides, []string{"issue e", "issue 50", "issue 100"}), life: 2}
+	w := &world{start: []string{"root", "issuer", "root compromised", "issuer compromised", "migrate 0", "migrate 100", "migrate e"}, consumer: [numConsumers]bool{true, true, true}, reader: reader,
+		faults: 9, kinds: "die sleep", maxCommands: 9, commands: slices.Concat(adminCommands, overrides, []string{"issue e", "issue 50", "issue 100"}), life: 2}
 	s := w.first()
 	for _, part := range strings.Split(text, ";") {
 		part = strings.Join(strings.Fields(part), " ")
 		label, want, expects := strings.Cut(part, "-> ")
 		var err error
-		if s, err = w.tellOne(s, strings.TrimSpace(label)); err != nil {
+		if s, err = w.runStep(s, strings.TrimSpace(label)); err != nil {
 			t.Fatalf("%s: %v", part, err)
 		}
-		if s.bad != "" {
-			t.Fatalf("%s: %s", part, s.bad)
+		if s.violation != "" {
+			t.Fatalf("%s: %s", part, s.violation)
 		}
 		if expects {
 			if err := w.expect(&s, want); err != nil {
@@ -149,13 +149,13 @@ func tell(t *testing.T, text string, reader bool) {
 }
 
 // tellOne plays what stands between two semicolons.
-func (w *world) tellOne(s state, label string) (state, error) {
+func (w *world) runStep(s state, label string) (state, error) {
 	if order, why, is := strings.Cut(strings.TrimPrefix(label, "refused "), ": "); is && strings.HasPrefix(label, "refused ") {
 		next, err := s, error(nil)
 		if kind, start := strings.CutPrefix(order, "start "); start {
 			err = next.begin(kind)
 		} else {
-			err = w.order(&next, order)
+			err = w.runCommand(&next, order)
 		}
 		if err == nil || !strings.Contains(err.Error(), why) {
 			return s, fmt.Errorf("the error is %v", err)
@@ -201,16 +201,16 @@ func (w *world) expect(s *state, want string) error {
 	if got := s.phase(); got != want {
 		return fmt.Errorf("the phase is %s", got)
 	}
-	var names, words []string
+	var names, reasons []string
 	for _, g := range Gates(s.doc, td, w.evidence(s), at(s.now)) {
 		if !g.Passed {
-			names, words = append(names, g.Name), append(words, g.Waiting...)
+			names, reasons = append(names, g.Name), append(reasons, g.Waiting...)
 		}
 	}
 	if got := strings.Join(names, ", "); hasGates && got != waits {
-		return fmt.Errorf("it waits for %s: %s", got, strings.Join(words, "; "))
+		return fmt.Errorf("it waits for %s: %s", got, strings.Join(reasons, "; "))
 	}
-	if got := strings.Join(words, "; "); !strings.Contains(got, says) {
+	if got := strings.Join(reasons, "; "); !strings.Contains(got, says) {
 		return fmt.Errorf("it says %s", got)
 	}
 	return nil

@@ -26,7 +26,7 @@ type Target struct {
 const All = 100
 
 // name says in words what is under way.
-func name(r *document.Rotation) string {
+func describe(r *document.Rotation) string {
 	if m := r.Migration; m != nil {
 		from, to := m.From, m.To
 		if r.Back {
@@ -38,7 +38,7 @@ func name(r *document.Rotation) string {
 }
 
 // command is that with which an admin changes what is under way.
-func command(r *document.Rotation) string {
+func commandName(r *document.Rotation) string {
 	if r.Migration != nil {
 		return "chancery trust migrate"
 	}
@@ -50,22 +50,22 @@ func Told(r *document.Rotation) string {
 	if r == nil || r.Migration == nil {
 		return "nothing"
 	}
-	return name(r) + ", issuing to " + shareOf(r.Migration)
+	return describe(r) + ", issuing to " + describeShare(r.Migration)
 }
 
 // Presents names consumers that hold a certificate of the domain that a migration leaves, and says how many there are, where the phase
 // tells: in issue and reissue.
 func Presents(d *document.Document, td trust.Domain, e Evidence, now time.Time) (names []string, n uint64) {
-	v := look(d, td, e, now)
+	v := newView(d, td, e, now)
 	if v == nil || v.r.Migration == nil || len(v.goal.Leave) == 0 {
 		return nil, 0
 	}
-	behind := v.behind()
-	return v.words(behind), uint64(len(behind))
+	behind := v.lagging()
+	return v.describeLagging(behind), uint64(len(behind))
 }
 
 // migration checks where one would lead to.
-func migration(d *document.Document, td trust.Domain, t Target) (*document.Migration, error) {
+func newMigration(d *document.Document, td trust.Domain, t Target) (*document.Migration, error) {
 	if t.Domain.String() == "" {
 		return nil, errors.New("the migration has no target trust domain")
 	}
@@ -73,11 +73,11 @@ func migration(d *document.Document, td trust.Domain, t Target) (*document.Migra
 		return nil, err
 	}
 	m := &document.Migration{From: d.Present(td).String(), To: t.Domain.String()}
-	return grow(m, t.Share, t.Namespaces)
+	return widen(m, t.Share, t.Namespaces)
 }
 
 // grow returns a migration with which more identities have certificates of the new domain.
-func grow(m *document.Migration, share int, namespaces []string) (*document.Migration, error) {
+func widen(m *document.Migration, share int, namespaces []string) (*document.Migration, error) {
 	if m.Share == All && share < All {
 		return nil, fmt.Errorf("all identities already get %s, and the share cannot shrink; use `rollback` to go back", m.To)
 	}
@@ -93,7 +93,7 @@ func grow(m *document.Migration, share int, namespaces []string) (*document.Migr
 }
 
 // shareOf says in words who gets certificates of the new domain in phase issue.
-func shareOf(m *document.Migration) string {
+func describeShare(m *document.Migration) string {
 	switch n := len(m.Namespaces); {
 	case m.Share == All:
 		return "all identities"
@@ -102,15 +102,15 @@ func shareOf(m *document.Migration) string {
 	case n == 0:
 		return fmt.Sprintf("%d %% of all identities", m.Share)
 	case m.Share == 0:
-		return "identities of " + namespacesOf(m)
+		return "identities of " + describeNamespaces(m)
 	}
-	return fmt.Sprintf("%d %% of all identities, and those of %s", m.Share, namespacesOf(m))
+	return fmt.Sprintf("%d %% of all identities, and those of %s", m.Share, describeNamespaces(m))
 }
 
-func namespacesOf(m *document.Migration) string {
-	const most = 5
-	if n := len(m.Namespaces); n > most {
-		return fmt.Sprintf("the namespaces %s and %d more", strings.Join(m.Namespaces[:most], ", "), n-most)
+func describeNamespaces(m *document.Migration) string {
+	const maxListed = 5
+	if n := len(m.Namespaces); n > maxListed {
+		return fmt.Sprintf("the namespaces %s and %d more", strings.Join(m.Namespaces[:maxListed], ", "), n-maxListed)
 	} else if n > 1 {
 		return "the namespaces " + strings.Join(m.Namespaces, ", ")
 	}
@@ -120,30 +120,30 @@ func namespacesOf(m *document.Migration) string {
 // Issue lets more identities have certificates of the new domain: a share of a hundred at least, and namespaces beside those that have it already. Both
 // only grow.
 func Issue(d *document.Document, td trust.Domain, actor string, share *int, namespaces []string, _ time.Time) error {
-	_, r, err := change(d, td, actor)
+	_, r, err := currentRotation(d, td, actor)
 	if err != nil {
 		return err
 	}
 	m := r.Migration
 	switch {
 	case m == nil:
-		return fmt.Errorf("%s is not a migration, so it has no share", name(r))
+		return fmt.Errorf("%s is not a migration, so it has no share", describe(r))
 	case r.Back:
-		return fmt.Errorf("%s was rolled back; %s is no longer issued", name(r), m.From)
+		return fmt.Errorf("%s was rolled back; %s is no longer issued", describe(r), m.From)
 	case r.Phase != document.PhasePrepare && r.Phase != document.PhaseDistribute && r.Phase != document.PhaseIssue:
-		return fmt.Errorf("%s is in phase %s; all identities already get certificates of %s", name(r), r.Phase, m.To)
+		return fmt.Errorf("%s is in phase %s; all identities already get certificates of %s", describe(r), r.Phase, m.To)
 	case share == nil && len(namespaces) == 0:
 		return errors.New("specify a share or namespaces")
 	}
 	if share == nil {
 		share = &m.Share
 	}
-	next, err := grow(m, *share, namespaces)
+	next, err := widen(m, *share, namespaces)
 	if err != nil {
 		return err
 	}
 	if next.Share == m.Share && len(next.Namespaces) == len(m.Namespaces) {
-		return fmt.Errorf("%s already issues to %s", name(r), shareOf(m))
+		return fmt.Errorf("%s already issues to %s", describe(r), describeShare(m))
 	}
 	if r.Phase == document.PhaseIssue && next.Share == All && m.Share < All {
 		r.Version = d.Version // the goal changes, so earlier evidence does not apply
@@ -162,17 +162,17 @@ func (v *view) share() Gate {
 	if !g.Passed {
 		g.Waiting = []string{fmt.Sprintf(
 			"%s get %s; run `chancery trust migrate issue --share N` to move more, with N = %d to move all",
-			shareOf(m), m.To, All)}
+			describeShare(m), m.To, All)}
 	}
 	return g
 }
 
 // mayTurn refuses to go back where that would not lead to where it was before.
-func mayTurn(r *document.Rotation) error {
+func checkReversible(r *document.Rotation) error {
 	if m := r.Migration; m != nil && r.Back && m.Share < All {
 		return fmt.Errorf(
 			"%s was rolled back while %s, and reversing that would move all of them; let it finish, then start it "+
-				"again", name(r),
+				"again", describe(r),
 			"only some identities had the new domain")
 	}
 	return nil
@@ -180,7 +180,7 @@ func mayTurn(r *document.Rotation) error {
 
 // turn has the domains of a migration change places, with its roots. What is left behind in phase issue has signed, and is an issuer like
 // any other that retires.
-func turn(s *document.DomainState, r *document.Rotation, now time.Time) {
+func reverseMigration(s *document.DomainState, r *document.Rotation, now time.Time) {
 	m := r.Migration
 	if m == nil {
 		return

@@ -10,7 +10,7 @@ import (
 )
 
 // TestD24MigrationsThatAreRefused: to a domain that is federated, or another authority's, or the one that there is; and for a key that others know.
-func TestD24MigrationsThatAreRefused(t *testing.T) {
+func TestD24InvalidMigrationsAreRefused(t *testing.T) {
 	s := (&world{}).first()
 	for _, c := range []struct {
 		name   string
@@ -51,11 +51,11 @@ func TestD24MigrationsThatAreRefused(t *testing.T) {
 }
 
 // TestAMigrationLeadsBack: the line has the name of a former domain again, with another root; what it was called meanwhile is a former one.
-func TestAMigrationLeadsBack(t *testing.T) {
+func TestMigrationBackToAFormerDomain(t *testing.T) {
 	w := &world{start: []string{"migrate 100"}, consumer: onlyE}
 	s := w.first()
 	for range 20 {
-		s = w.calm(s)
+		s = w.healthyMinute(s)
 	}
 	d := s.dom()
 	if s.phase() != OutcomeDone || d.Present(td) != newTD || len(d.Former) != 1 || d.Past[0].Migration.To != "new" {
@@ -87,7 +87,7 @@ func TestPresents(t *testing.T) {
 	s := w.first()
 	var seen []string
 	for _, label := range strings.Split("start migrate e;drive;b follows;4 minutes;b writes;drive;b follows;c renews b;b writes;issue 100;b follows;drive;b follows;drive;b follows", ";") {
-		next, err := w.tellOne(s, label)
+		next, err := w.runStep(s, label)
 		if err != nil {
 			t.Fatalf("%s: %v", label, err)
 		}
@@ -103,12 +103,12 @@ func TestPresents(t *testing.T) {
 }
 
 // TestShareOfAllHasNoLess says that all have the new domain, not between which numbers a share may be.
-func TestShareOfAllHasNoLess(t *testing.T) {
+func TestFullShareCannotShrink(t *testing.T) {
 	m := &document.Migration{From: "old.example", To: "new.example", Share: All}
-	if _, err := grow(m, 10, nil); err == nil || !strings.Contains(err.Error(), "all identities already get new.example") {
+	if _, err := widen(m, 10, nil); err == nil || !strings.Contains(err.Error(), "all identities already get new.example") {
 		t.Error(err)
 	}
-	if _, err := grow(m, All, nil); err != nil {
+	if _, err := widen(m, All, nil); err != nil {
 		t.Error(err)
 	}
 }

@@ -9,11 +9,11 @@ import (
 )
 
 var (
-	onlyE     = [people]bool{0: true}
-	onlyC     = [people]bool{2: true}
-	eAndC     = [people]bool{0: true, 2: true}
-	eAndF     = [people]bool{0: true, 1: true}
-	orders    = []string{"abort", "rollback", "pause", "resume"}
+	onlyE     = [numConsumers]bool{0: true}
+	onlyC     = [numConsumers]bool{2: true}
+	eAndC     = [numConsumers]bool{0: true, 2: true}
+	eAndF     = [numConsumers]bool{0: true, 1: true}
+	adminCommands    = []string{"abort", "rollback", "pause", "resume"}
 	overrides = []string{"override replicas", "override consumers", "override readers", "override stragglers"}
 )
 
@@ -21,28 +21,28 @@ func root() []string { return []string{"root"} }
 
 // worlds are those that are explored to their ends; those that only `make test-full` explores come last.
 func worlds() (small, large []*world) {
-	only2 := [people]uint8{2, 2, 2} // everybody knows b only
+	only2 := [numConsumers]uint8{2, 2, 2} // everybody knows b only
 	small = []*world{
 		{name: "an issuer, a client", start: []string{"issuer"}, consumer: onlyC},
 		{name: "an agent of two servers", start: root(), consumer: onlyE},
-		{name: "a compromised issuer, orders", start: []string{"issuer compromised"}, consumer: onlyC, home: only2, commands: orders, orders: 2},
+		{name: "a compromised issuer, orders", start: []string{"issuer compromised"}, consumer: onlyC, home: only2, commands: adminCommands, maxCommands: 2},
 		{name: "an agent, a death", start: root(), consumer: onlyE, home: only2, faults: 1, kinds: "die"},
 		{name: "a deleted pod", start: root(), consumer: onlyC, home: only2, faults: 1, kinds: "delete"},
 		{name: "a clean restart", start: root(), consumer: onlyE, home: only2, faults: 1, kinds: "stop"},
-		{name: "overrides", start: root(), consumer: onlyC, home: only2, commands: overrides, orders: 2},
-		{name: "a migration, an agent", start: []string{"migrate 0"}, consumer: onlyE, home: only2, commands: []string{"issue e", "issue 100"}, orders: 1},
-		{name: "a migration, an agent that reads no kin", start: []string{"migrate 100"}, consumer: onlyE, home: only2, blind: onlyE},
-		{name: "a migration that is taken back", start: []string{"migrate 0"}, consumer: onlyC, home: only2, commands: []string{"issue c", "issue 100", "rollback", "abort"}, orders: 2},
+		{name: "overrides", start: root(), consumer: onlyC, home: only2, commands: overrides, maxCommands: 2},
+		{name: "a migration, an agent", start: []string{"migrate 0"}, consumer: onlyE, home: only2, commands: []string{"issue e", "issue 100"}, maxCommands: 1},
+		{name: "a migration, an agent that reads no kin", start: []string{"migrate 100"}, consumer: onlyE, home: only2, noKin: onlyE},
+		{name: "a migration that is taken back", start: []string{"migrate 0"}, consumer: onlyC, home: only2, commands: []string{"issue c", "issue 100", "rollback", "abort"}, maxCommands: 2},
 	}
 	return small, []*world{
 		{name: "a client, a reader", start: root(), consumer: onlyC, reader: true},
-		{name: "a compromised root, orders", start: []string{"root compromised"}, consumer: onlyC, commands: orders, orders: 2},
-		{name: "orders", start: root(), consumer: onlyC, commands: orders, orders: 2},
-		{name: "orders for an issuer, a death", start: []string{"issuer"}, consumer: onlyC, home: only2, commands: orders, orders: 2, faults: 1, kinds: "die"},
+		{name: "a compromised root, orders", start: []string{"root compromised"}, consumer: onlyC, commands: adminCommands, maxCommands: 2},
+		{name: "orders", start: root(), consumer: onlyC, commands: adminCommands, maxCommands: 2},
+		{name: "orders for an issuer, a death", start: []string{"issuer"}, consumer: onlyC, home: only2, commands: adminCommands, maxCommands: 2, faults: 1, kinds: "die"},
 		{name: "a client, a paused signer", start: root(), consumer: onlyC, faults: 1, kinds: "sleep"},
 		{name: "a client, two faults", start: root(), consumer: onlyC, home: only2, faults: 2, kinds: "die sleep"},
 		{name: "an issuer, a death", start: []string{"issuer"}, consumer: onlyC, faults: 1, kinds: "die sleep"},
-		{name: "an agent, a client", start: root(), consumer: eAndC, home: [people]uint8{0: 2}},
+		{name: "an agent, a client", start: root(), consumer: eAndC, home: [numConsumers]uint8{0: 2}},
 		{name: "an agent loses its table", start: root(), consumer: onlyE, home: only2, faults: 1, kinds: "forget"},
 		{name: "a driver that sees old notes, a death", start: root(), consumer: onlyC, home: only2, faults: 1, kinds: "die", board: true},
 		{name: "a clean restart, a crash, a deleted pod", start: root(), consumer: onlyC, home: only2, faults: 2, kinds: "stop die delete"},
@@ -50,10 +50,10 @@ func worlds() (small, large []*world) {
 		{name: "longer leaves", start: root(), consumer: onlyC, life: 2},
 		{name: "a migration, an agent, a client", start: []string{"migrate c"}, consumer: eAndC, home: only2, commands: []string{"issue 100"}},
 		{name: "a migration, a reader", start: []string{"migrate 0"}, consumer: onlyC, home: only2, reader: true, commands: []string{"issue 100"}},
-		{name: "a migration, orders", start: []string{"migrate 0"}, consumer: onlyC, home: only2, commands: []string{"issue c", "issue 100", "rollback", "pause", "resume"}, orders: 2},
-		{name: "a migration, a death", start: []string{"migrate 100"}, consumer: onlyC, home: only2, commands: []string{"rollback"}, orders: 1, faults: 1, kinds: "die"},
-		{name: "a migration, a paused signer", start: []string{"migrate 100"}, consumer: onlyC, home: only2, commands: []string{"rollback"}, orders: 1, faults: 1, kinds: "sleep"},
-		{name: "two agents, one of each server", start: root(), consumer: eAndF, home: [people]uint8{2, 1}},
+		{name: "a migration, orders", start: []string{"migrate 0"}, consumer: onlyC, home: only2, commands: []string{"issue c", "issue 100", "rollback", "pause", "resume"}, maxCommands: 2},
+		{name: "a migration, a death", start: []string{"migrate 100"}, consumer: onlyC, home: only2, commands: []string{"rollback"}, maxCommands: 1, faults: 1, kinds: "die"},
+		{name: "a migration, a paused signer", start: []string{"migrate 100"}, consumer: onlyC, home: only2, commands: []string{"rollback"}, maxCommands: 1, faults: 1, kinds: "sleep"},
+		{name: "two agents, one of each server", start: root(), consumer: eAndF, home: [numConsumers]uint8{2, 1}},
 	}
 }
 
@@ -70,9 +70,9 @@ func TestD2D4Exploration(t *testing.T) {
 		o := w.explore(maxStates, true)
 		sum += o.states
 		fmt.Printf("%-40s %7d states\n", w.name, o.states)
-		if o.bad != "" {
-			t.Errorf("%s: %s\n%s", w.name, o.bad, o.path)
-		} else if !o.all {
+		if o.violation != "" {
+			t.Errorf("%s: %s\n%s", w.name, o.violation, o.path)
+		} else if !o.exhaustive {
 			t.Errorf("%s: more than %d states", w.name, maxStates)
 		}
 	}

@@ -49,13 +49,13 @@ func rotations(s *document.DomainState) (all []*document.Rotation) {
 }
 
 // notes is a machine that reads notes otherwise.
-func notes(f func(d *document.Document, n *board.Note, dead, vouches bool, now time.Time)) rules {
+func mutateRecords(f func(d *document.Document, n *board.Note, dead, vouches bool, now time.Time)) rules {
 	return rules{input: func(d *document.Document, e *Evidence, now time.Time) {
-		v := look(d, td, *e, now)
+		v := newView(d, td, *e, now)
 		changed := make([]board.Note, 0, servers)
 		for _, n := range e.Notes {
 			dead := slices.ContainsFunc(d.Logs, func(l document.LogState) bool { return l.Replica == n.Replica && l.DeclaredDead != nil })
-			vouches := v != nil && v.vouches(&n)
+			vouches := v != nil && v.coversPhase(&n)
 			n.Evidence.Behind, n.Evidence.Settled = slices.Clone(n.Evidence.Behind), slices.Clone(n.Evidence.Settled)
 			f(d, &n, dead, vouches, now)
 			changed = append(changed, n)
@@ -65,7 +65,7 @@ func notes(f func(d *document.Document, n *board.Note, dead, vouches bool, now t
 }
 
 // dead is a machine that takes the entries of dead replicas otherwise.
-func dead(f func(d *document.Document, e *Evidence)) rules {
+func mutateDeadReplicas(f func(d *document.Document, e *Evidence)) rules {
 	return rules{
 		input: func(d *document.Document, e *Evidence, _ time.Time) {
 			f(d, e)
@@ -74,7 +74,7 @@ func dead(f func(d *document.Document, e *Evidence)) rules {
 	}
 }
 
-func longAgo(d *document.Document) {
+func backdateDeaths(d *document.Document) {
 	for i := range d.Logs {
 		if at := d.Logs[i].DeclaredDead; at != nil {
 			old := at.Add(-time.Hour)
@@ -84,13 +84,13 @@ func longAgo(d *document.Document) {
 }
 
 func mutants() []mutant {
-	two := world{start: root(), consumer: eAndC, home: [people]uint8{0: 2}}
+	two := world{start: root(), consumer: eAndC, home: [numConsumers]uint8{0: 2}}
 	client := world{start: root(), consumer: onlyC}
 	reader := world{start: root(), consumer: onlyC, reader: true}
-	dies := world{start: root(), consumer: eAndC, home: [people]uint8{2, 0, 2}, faults: 1, kinds: "die"}
+	dies := world{start: root(), consumer: eAndC, home: [numConsumers]uint8{2, 0, 2}, faults: 1, kinds: "die"}
 	sleeps := world{start: root(), consumer: onlyC, faults: 1, kinds: "sleep"}
-	taint := world{start: []string{"root compromised"}, consumer: onlyC, commands: []string{"abort", "rollback"}, orders: 1}
-	back := world{start: root(), consumer: onlyC, commands: []string{"rollback"}, orders: 1}
+	taint := world{start: []string{"root compromised"}, consumer: onlyC, commands: []string{"abort", "rollback"}, maxCommands: 1}
+	back := world{start: root(), consumer: onlyC, commands: []string{"rollback"}, maxCommands: 1}
 	agent := world{start: root(), consumer: onlyE}
 	quit := func(d *document.Document, now time.Time) { domain(d).EndRotation(OutcomeAborted, now) }
 	return append([]mutant{
@@ -106,39 +106,39 @@ func mutants() []mutant {
 				r.Spread = r.Since
 			}
 		}}, reader},
-		{"vacuous acknowledgement: who says nothing has nobody behind (D1)", notes(func(d *document.Document, n *board.Note, _, vouches bool, _ time.Time) {
+		{"vacuous acknowledgement: who says nothing has nobody behind (D1)", mutateRecords(func(d *document.Document, n *board.Note, _, vouches bool, _ time.Time) {
 			if !vouches {
 				n.Acknowledged, n.Evidence = math.MaxUint64, board.Evidence{Goal: domain(d).Goal()}
 			}
 		}), client},
-		{"sets about another phase count (D2)", notes(func(d *document.Document, n *board.Note, _, _ bool, _ time.Time) {
+		{"sets about another phase count (D2)", mutateRecords(func(d *document.Document, n *board.Note, _, _ bool, _ time.Time) {
 			n.Acknowledged, n.Evidence.Goal = math.MaxUint64, domain(d).Goal()
 		}), client},
 		{"evidence is lost with its replica: what it announced does not count (D2)", rules{input: func(d *document.Document, e *Evidence, now time.Time) {
-			longAgo(d)
-			notes(func(_ *document.Document, n *board.Note, _, _ bool, _ time.Time) { n.Evidence.Ahead = time.Time{} }).input(d, e, now)
-		}, output: dead(nil).output}, dies},
-		{"a stale signer is not reckoned with: it signs until its root may leave (D4)", dead(func(d *document.Document, _ *Evidence) {
-			longAgo(d)
+			backdateDeaths(d)
+			mutateRecords(func(_ *document.Document, n *board.Note, _, _ bool, _ time.Time) { n.Evidence.Ahead = time.Time{} }).input(d, e, now)
+		}, output: mutateDeadReplicas(nil).output}, dies},
+		{"a stale signer is not reckoned with: it signs until its root may leave (D4)", mutateDeadReplicas(func(d *document.Document, _ *Evidence) {
+			backdateDeaths(d)
 			if r := domain(d).Rotation; r != nil && r.Phase == document.PhaseReissue {
 				r.NotBefore = time.Time{}
 			}
 		}), sleeps},
-		{"a replica that is declared dead is forgotten (D4)", dead(func(d *document.Document, e *Evidence) {
+		{"a replica that is declared dead is forgotten (D4)", mutateDeadReplicas(func(d *document.Document, e *Evidence) {
 			d.Logs = slices.DeleteFunc(d.Logs, func(l document.LogState) bool { return l.DeclaredDead != nil })
 		}), dies},
-		{"what a dead replica's note lists does not count (D2)", notes(func(_ *document.Document, n *board.Note, dead, _ bool, _ time.Time) {
+		{"what a dead replica's note lists does not count (D2)", mutateRecords(func(_ *document.Document, n *board.Note, dead, _ bool, _ time.Time) {
 			if dead {
 				n.Evidence.Behind = nil
 			}
 		}), dies},
-		{"a consumer that nobody knows counts as acknowledged (D1)", notes(func(_ *document.Document, n *board.Note, _, _ bool, _ time.Time) {
+		{"a consumer that nobody knows counts as acknowledged (D1)", mutateRecords(func(_ *document.Document, n *board.Note, _, _ bool, _ time.Time) {
 			n.Evidence.Lost = time.Time{}
 		}), dies},
 		{"a force-deleted pod counts as terminated (D1)", rules{trustsDeletion: true}, world{start: root(), consumer: onlyC, faults: 1, kinds: "delete"}},
 		{"a clean restart forgets its consumers (D1)", rules{emptySnapshot: true}, world{start: root(), consumer: onlyC, faults: 1, kinds: "stop"}},
 		{"a server settles by what it learnt in a phase before (D2)", rules{settles: true}, client},
-		{"a consumer stops to count before its certificate ends (D1)", notes(func(_ *document.Document, n *board.Note, _, _ bool, now time.Time) {
+		{"a consumer stops to count before its certificate ends (D1)", mutateRecords(func(_ *document.Document, n *board.Note, _, _ bool, now time.Time) {
 			n.Evidence.Behind = slices.DeleteFunc(n.Evidence.Behind, func(b board.Behind) bool { return b.Until.Before(now.Add(90 * time.Second)) })
 		}), client},
 		{"the successor signs as soon as it is made", rules{output: func(_, d *document.Document, now time.Time) {
@@ -201,7 +201,7 @@ func mutants() []mutant {
 				return nil
 			}
 			return Abort(d, td, "admin", now)
-		}}, world{start: root(), consumer: onlyC, commands: []string{"abort"}, orders: 1}},
+		}}, world{start: root(), consumer: onlyC, commands: []string{"abort"}, maxCommands: 1}},
 		{"a phase's version moves with the document: no acknowledgement is ever enough", rules{input: func(d *document.Document, _ *Evidence, _ time.Time) {
 			if r := domain(d).Rotation; r != nil {
 				r.Version = d.Version
@@ -212,14 +212,14 @@ func mutants() []mutant {
 
 // migrationMutants are wrong in what a migration has beside a rotation of the root.
 func migrationMutants() []mutant {
-	only2 := [people]uint8{2, 2, 2}
-	client := world{start: []string{"migrate 0"}, consumer: onlyC, home: only2, commands: []string{"issue c", "issue 100"}, orders: 1}
+	only2 := [numConsumers]uint8{2, 2, 2}
+	client := world{start: []string{"migrate 0"}, consumer: onlyC, home: only2, commands: []string{"issue c", "issue 100"}, maxCommands: 1}
 	agent := world{start: []string{"migrate 100"}, consumer: onlyE, home: only2}
 	both := world{start: []string{"migrate 100"}, consumer: eAndC, home: only2}
-	blind := world{start: []string{"migrate 100"}, consumer: eAndC, home: only2, blind: onlyE}
-	back := world{start: []string{"migrate 0"}, consumer: onlyC, home: only2, commands: []string{"issue c", "rollback", "abort"}, orders: 2}
+	blind := world{start: []string{"migrate 100"}, consumer: eAndC, home: only2, noKin: onlyE}
+	back := world{start: []string{"migrate 0"}, consumer: onlyC, home: only2, commands: []string{"issue c", "rollback", "abort"}, maxCommands: 2}
 	sleeps := world{start: []string{"migrate 0"}, consumer: onlyC, commands: []string{"issue 100"}, faults: 1, kinds: "sleep"}
-	dies := world{start: []string{"migrate 100"}, consumer: onlyC, home: only2, commands: []string{"rollback"}, orders: 1, faults: 1, kinds: "die"}
+	dies := world{start: []string{"migrate 100"}, consumer: onlyC, home: only2, commands: []string{"rollback"}, maxCommands: 1, faults: 1, kinds: "die"}
 	in := func(d *document.Document, p document.Phase) *document.Rotation {
 		if r := domain(d).Rotation; r != nil && r.Phase == p {
 			return r
@@ -233,7 +233,7 @@ func migrationMutants() []mutant {
 			}
 		}}, both},
 		{"migration: distribute does not wait for consumers", without(document.PhaseDistribute, GateConsumers), both},
-		{"migration: who reads one domain only counts for both", rules{kinless: true}, blind},
+		{"migration: who reads one domain only counts for both", rules{ignoresKin: true}, blind},
 		{"migration: phase issue ends before the share is whole", rules{input: func(d *document.Document, _ *Evidence, _ time.Time) {
 			if r := in(d, document.PhaseIssue); r != nil {
 				r.Migration.Share = All
@@ -294,10 +294,10 @@ func migrationMutants() []mutant {
 			return nil
 		}}, back},
 		{"migration: a rollback does not wait for servers that issue the new domain", without(document.PhaseActivate, GateReplicas),
-			world{start: []string{"migrate 100"}, consumer: onlyE, commands: []string{"rollback"}, orders: 1}},
+			world{start: []string{"migrate 100"}, consumer: onlyE, commands: []string{"rollback"}, maxCommands: 1}},
 		{"migration: a rollback does not reckon with what the dead signed", without(document.PhaseReissue, GateStragglers), dies},
-		{"migration: a server that was cut off while both signed is not reckoned with (D4)", dead(func(d *document.Document, _ *Evidence) {
-			longAgo(d)
+		{"migration: a server that was cut off while both signed is not reckoned with (D4)", mutateDeadReplicas(func(d *document.Document, _ *Evidence) {
+			backdateDeaths(d)
 			if r := in(d, document.PhaseReissue); r != nil {
 				r.NotBefore = time.Time{}
 			}
@@ -315,15 +315,15 @@ func TestMutants(t *testing.T) {
 		w := m.world
 		w.name, w.rules = m.name, m.rules
 		o := w.explore(150_000, false)
-		if o.bad == "" { // it does no harm; perhaps it does nothing
+		if o.violation == "" { // it does no harm; perhaps it does nothing
 			o = w.explore(150_000, true)
 		}
-		if o.bad == "" {
-			t.Errorf("%s: not caught in %d states (all: %v)", m.name, o.states, o.all)
+		if o.violation == "" {
+			t.Errorf("%s: not caught in %d states (all: %v)", m.name, o.states, o.exhaustive)
 			continue
 		}
 		caught++
-		fmt.Printf("mutant: %s\n    %s\n    %s\n", m.name, o.path, o.bad)
+		fmt.Printf("mutant: %s\n    %s\n    %s\n", m.name, o.path, o.violation)
 	}
 	fmt.Printf("mutants caught: %d of %d\n", caught, len(all))
 }

@@ -23,7 +23,7 @@ func (v *view) spireHasRoot() Gate {
 		return Gate{Name: GateSPIRE, Waiting: []string{
 			fmt.Sprintf("SPIRE's bundle lacks root %s; run `chancery spire share`", v.r.ToRoot)}}
 	}
-	g := Gate{Name: GateSPIRE, Until: seen.Add(max(SPIRELead, v.e.Floor) + skew)}
+	g := Gate{Name: GateSPIRE, Until: seen.Add(max(SPIRELead, v.e.Floor) + clockSkew)}
 	if g.Passed = !v.now.Before(g.Until); !g.Passed {
 		g.Waiting = []string{"SPIRE has the new root; its agents and readers have until " + stamp(g.Until)}
 	}

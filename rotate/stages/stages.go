@@ -43,19 +43,19 @@ type Make struct {
 
 const (
 	// skew is how far clocks may differ.
-	skew = 5 * time.Second
+	clockSkew = 5 * time.Second
 	// settled is how long after a replica was declared dead it may have taken itself for alive, and its last note may be on its way.
-	settled = 30 * time.Second
+	deadGrace = 30 * time.Second
 	// maxWindow bounds window.
-	maxWindow = time.Hour
+	maxSigningWindow = time.Hour
 )
 
 // window is how long a leaf may live from now on that a replica signs without knowing how the rotation stands (decision D4).
-func window(leafTTL time.Duration) time.Duration {
+func signingWindow(leafTTL time.Duration) time.Duration {
 	if leafTTL <= 0 {
-		return maxWindow
+		return maxSigningWindow
 	}
-	return min(leafTTL, maxWindow)
+	return min(leafTTL, maxSigningWindow)
 }
 
 // Next returns the document in which the rotation of a trust domain has gone on, by one step at most, and what is to be done beside. It
@@ -63,13 +63,13 @@ func window(leafTTL time.Duration) time.Duration {
 //
 // Whatever it decides can be lost: it decides the same again. Evidence may be old, since what a note vouches for stays true.
 func Next(d *document.Document, td trust.Domain, e Evidence, now time.Time) (*document.Document, []Action) {
-	v := look(d, td, e, now)
+	v := newView(d, td, e, now)
 	if v == nil {
 		return d, nil
 	}
 	next := d.Clone()
 	s := next.Of(td)
-	changed := v.mindTime(s)
+	changed := v.extendNotBefore(s)
 	if v.r.Paused != nil {
 		return pick(changed, next, d), nil
 	}
@@ -80,13 +80,13 @@ func Next(d *document.Document, td trust.Domain, e Evidence, now time.Time) (*do
 		}
 		return pick(changed, next, d), []Action{{Make: &m}}
 	}
-	if v.follow(s) {
+	if v.restartPhase(s) {
 		return next, nil // its gates begin anew
 	}
 	var events []Action
 	gates := v.gates()
-	if over := v.endsSoon(gates); over != nil {
-		s.Rotation.Overrides = append(s.Rotation.Overrides, over...)
+	if overrides := v.expiryOverrides(gates); overrides != nil {
+		s.Rotation.Overrides = append(s.Rotation.Overrides, overrides...)
 		events = append(events, v.event(
 			"the active issuer expires soon; activating its successor without evidence that all consumers have "+
 				"its CRL"))
@@ -96,13 +96,13 @@ func Next(d *document.Document, td trust.Domain, e Evidence, now time.Time) (*do
 		}
 	}
 	if v.overdue(gates) {
-		events = append(events, v.skip(s, gates)...)
+		events = append(events, v.skipGates(s, gates)...)
 	}
-	if passed(gates) {
-		events = append(events, v.step(next, s))
+	if allPassed(gates) {
+		events = append(events, v.nextPhase(next, s))
 		return next, events
 	}
-	return pick(v.noteSpread(s, gates) || changed, next, d), events
+	return pick(v.recordSpread(s, gates) || changed, next, d), events
 }
 
 func pick(changed bool, next, d *document.Document) *document.Document {
@@ -112,7 +112,7 @@ func pick(changed bool, next, d *document.Document) *document.Document {
 	return d
 }
 
-func passed(gates []Gate) bool {
+func allPassed(gates []Gate) bool {
 	for _, g := range gates {
 		if !g.Passed {
 			return false
@@ -133,7 +133,7 @@ type view struct {
 }
 
 // look returns nil while there is no rotation.
-func look(d *document.Document, td trust.Domain, e Evidence, now time.Time) *view {
+func newView(d *document.Document, td trust.Domain, e Evidence, now time.Time) *view {
 	s := d.Of(td)
 	if s == nil || s.Rotation == nil {
 		return nil
@@ -143,15 +143,15 @@ func look(d *document.Document, td trust.Domain, e Evidence, now time.Time) *vie
 }
 
 func (v *view) event(format string, args ...any) Action {
-	return Action{Event: fmt.Sprintf("%s: ", name(v.r)) + fmt.Sprintf(format, args...)}
+	return Action{Event: fmt.Sprintf("%s: ", describe(v.r)) + fmt.Sprintf(format, args...)}
 }
 
 // mindTime moves the earliest time at which the predecessor's root may leave ahead, while the predecessor signs. Once half of the
 // window is left, so that the document changes seldom and a replica that is cut off can sign leaves of a useful life.
-func (v *view) mindTime(s *document.DomainState) bool {
-	w := window(v.e.LeafTTL)
-	early := v.r.Phase == document.PhasePrepare || v.r.Phase == document.PhaseDistribute || v.r.Phase == document.PhaseIssue
-	if v.r.Kind != document.KindRoot || !early || v.r.NotBefore.Sub(v.now) >= w/2 {
+func (v *view) extendNotBefore(s *document.DomainState) bool {
+	w := signingWindow(v.e.LeafTTL)
+	predecessorSigns := v.r.Phase == document.PhasePrepare || v.r.Phase == document.PhaseDistribute || v.r.Phase == document.PhaseIssue
+	if v.r.Kind != document.KindRoot || !predecessorSigns || v.r.NotBefore.Sub(v.now) >= w/2 {
 		return false
 	}
 	s.Rotation.NotBefore = v.now.Add(w).UTC()
@@ -159,7 +159,7 @@ func (v *view) mindTime(s *document.DomainState) bool {
 }
 
 // noteSpread notes when each replica has the phase's document. Until then readers may have been given the roots of before.
-func (v *view) noteSpread(s *document.DomainState, gates []Gate) bool {
+func (v *view) recordSpread(s *document.DomainState, gates []Gate) bool {
 	if v.r.Phase != document.PhaseDistribute || v.e.Floor <= 0 || !v.r.Spread.IsZero() || len(v.e.Unpublished) > 0 {
 		return false
 	}
@@ -173,7 +173,7 @@ func (v *view) noteSpread(s *document.DomainState, gates []Gate) bool {
 }
 
 // follow is for what enters the bundle while it is distributed already: the issuer that plugged-in files bring after their root.
-func (v *view) follow(s *document.DomainState) bool {
+func (v *view) restartPhase(s *document.DomainState) bool {
 	if v.r.Phase != document.PhaseDistribute || s.Generation == v.r.Generation {
 		return false
 	}
@@ -183,26 +183,26 @@ func (v *view) follow(s *document.DomainState) bool {
 
 // endsSoon overrides the gates of an issuer's rotation whose predecessor is about to end: to sign nothing at all is worse than leaves
 // which some do not take before they have the CRL.
-func (v *view) endsSoon(gates []Gate) (over []document.Override) {
+func (v *view) expiryOverrides(gates []Gate) (overrides []document.Override) {
 	from := v.s.Get(document.KindIssuer, v.r.FromIssuer)
 	if v.r.Kind != document.KindIssuer || v.r.Phase != document.PhaseDistribute || from == nil || v.lacksSuccessor() {
 		return nil
 	}
-	begin, life, err := from.Life()
-	end := begin.Add(life)
-	if err != nil || end.Sub(v.now) >= min(v.e.LeafTTL, life/6) {
+	begin, lifetime, err := from.Life()
+	expiry := begin.Add(lifetime)
+	if err != nil || expiry.Sub(v.now) >= min(v.e.LeafTTL, lifetime/6) {
 		return nil
 	}
 	for _, g := range gates {
 		if !g.Passed && Risk(v.r.Phase, g.Name) != "" {
-			over = append(over, document.Override{Gate: g.Name, Phase: v.r.Phase, Because: "the active issuer expires at " + end.UTC().Format(time.RFC3339), Actor: "policy", Time: v.stamp()})
+			overrides = append(overrides, document.Override{Gate: g.Name, Phase: v.r.Phase, Because: "the active issuer expires at " + expiry.UTC().Format(time.RFC3339), Actor: "policy", Time: v.overrideTime()})
 		}
 	}
-	return over
+	return overrides
 }
 
 // stamp is the time of an override, never before the phase began, whatever clock says so.
-func (v *view) stamp() time.Time {
+func (v *view) overrideTime() time.Time {
 	if v.now.Before(v.r.Since) {
 		return v.r.Since
 	}
@@ -210,35 +210,35 @@ func (v *view) stamp() time.Time {
 }
 
 // step goes to the next phase: next is the document to be stored, s its part of the trust domain.
-func (v *view) step(next *document.Document, s *document.DomainState) Action {
+func (v *view) nextPhase(next *document.Document, s *document.DomainState) Action {
 	r := s.Rotation
 	switch r.Phase {
 	case document.PhasePrepare:
-		v.begin(r, document.PhaseDistribute)
+		v.beginPhase(r, document.PhaseDistribute)
 		r.Generation = s.Generation
 		return v.event("the successor is prepared, and distributed with generation %d", s.Generation)
 	case document.PhaseDistribute:
 		if m := r.Migration; m != nil {
-			v.begin(r, document.PhaseIssue)
+			v.beginPhase(r, document.PhaseIssue)
 			return v.event("all consumers trust both domains; issuer %s now signs for %s of %s",
-				r.ToIssuer, shareOf(m), m.To)
+				r.ToIssuer, describeShare(m), m.To)
 		}
 		return v.activate(s)
 	case document.PhaseIssue:
 		return v.activate(s)
 	case document.PhaseActivate:
-		v.begin(r, document.PhaseReissue)
+		v.beginPhase(r, document.PhaseReissue)
 		return v.event("every server signs with issuer %s; replacing the previous issuer's certificates", r.ToIssuer)
 	case document.PhaseReissue:
 		if r.Kind == document.KindIssuer {
-			return v.end(s)
+			return v.finish(s)
 		}
 		v.retire(s)
 		return v.event(
 			"no consumer presents a certificate under root %s any more; removing it from the bundle in generation "+
 				"%d", r.FromRoot, s.Generation)
 	}
-	return v.end(s)
+	return v.finish(s)
 }
 
 // retire removes the old roots from the bundle.
@@ -252,7 +252,7 @@ func (v *view) retire(s *document.DomainState) {
 			s.Become(v.key, to)
 		}
 	}
-	v.begin(r, document.PhaseRetire)
+	v.beginPhase(r, document.PhaseRetire)
 	r.Generation = s.Generation
 }
 
@@ -263,12 +263,12 @@ func (v *view) activate(s *document.DomainState) Action {
 		s.Activate(document.KindRoot, r.ToRoot, v.now)
 	}
 	s.Activate(document.KindIssuer, r.ToIssuer, v.now)
-	v.begin(r, document.PhaseActivate)
+	v.beginPhase(r, document.PhaseActivate)
 	return v.event("all consumers trust the successor; issuer %s now signs", r.ToIssuer)
 }
 
 // begin begins a phase with the document that is made.
-func (v *view) begin(r *document.Rotation, p document.Phase) {
+func (v *view) beginPhase(r *document.Rotation, p document.Phase) {
 	r.Phase, r.Version, r.Since, r.Generation, r.Spread = p, v.d.Version, v.now.UTC(), 0, time.Time{}
 	for _, o := range r.Overrides {
 		if !o.Time.Before(r.Since) { // by a clock that is ahead: it was for the phase before
@@ -277,7 +277,7 @@ func (v *view) begin(r *document.Rotation, p document.Phase) {
 	}
 }
 
-func (v *view) end(s *document.DomainState) Action {
+func (v *view) finish(s *document.DomainState) Action {
 	outcome := OutcomeDone
 	if v.r.Back {
 		outcome = OutcomeRolledBack

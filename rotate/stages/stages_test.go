@@ -29,7 +29,7 @@ func FuzzNext(f *testing.F) {
 	f.Add(must(json.Marshal(m.doc)), must(json.Marshal(*m.notes[1])), int64(90))
 	for range 4 {
 		f.Add(must(json.Marshal(s.doc)), must(json.Marshal(*s.notes[1])), int64(90))
-		s = w.calm(s)
+		s = w.healthyMinute(s)
 	}
 	for _, text := range []string{`{}`, `{"domains":{"td":null}}`, `{"domains":{"td":{"rotation":{}}}}`,
 		`{"domains":{"td":{"rotation":{"phase":"reissue","kind":"root","fromRoot":"x"}}},"logs":[{"replica":"a"},{"replica":"a","declaredDead":"2026-12-01T00:00:00Z"}]}`} {
@@ -40,12 +40,12 @@ func FuzzNext(f *testing.F) {
 		if json.Unmarshal(doc, d) != nil || json.Unmarshal(note, &n) != nil || second < -1<<33 || second > 1<<33 {
 			return
 		}
-		use(t, d, Evidence{Notes: []board.Note{n}, LeafTTL: time.Minute, Floor: time.Minute}, epoch.Add(time.Duration(second)*time.Second))
+		checkPurity(t, d, Evidence{Notes: []board.Note{n}, LeafTTL: time.Minute, Floor: time.Minute}, epoch.Add(time.Duration(second)*time.Second))
 	})
 }
 
 // use calls all that there is.
-func use(t *testing.T, d *document.Document, e Evidence, now time.Time) {
+func checkPurity(t *testing.T, d *document.Document, e Evidence, now time.Time) {
 	t.Helper()
 	before, err := json.Marshal(d)
 	if err != nil {
@@ -115,16 +115,16 @@ func TestNextInRandomWorlds(t *testing.T) {
 		runs = 15
 	}
 	for run := range runs {
-		w := &world{start: []string{[]string{"root", "issuer", "root compromised", "migrate 0"}[run%4]}, consumer: [people]bool{true, true, true}, reader: run%2 == 0, faults: 9, orders: 9,
-			kinds: "die sleep forget", commands: slices.Concat(orders, overrides, []string{"issue e", "issue 100"}), blind: [people]bool{run%3 == 0}, board: run%5 == 0, lag: run%7 == 0}
+		w := &world{start: []string{[]string{"root", "issuer", "root compromised", "migrate 0"}[run%4]}, consumer: [numConsumers]bool{true, true, true}, reader: run%2 == 0, faults: 9, maxCommands: 9,
+			kinds: "die sleep forget", commands: slices.Concat(adminCommands, overrides, []string{"issue e", "issue 100"}), noKin: [numConsumers]bool{run%3 == 0}, board: run%5 == 0, lag: run%7 == 0}
 		s := w.first()
 		for range 120 {
 			all := w.steps(&s, "")
 			st := all[r.IntN(len(all))]
-			if s = st.to; s.bad != "" {
-				t.Fatalf("run %d: %s", run, s.bad)
+			if s = st.to; s.violation != "" {
+				t.Fatalf("run %d: %s", run, s.violation)
 			}
-			use(t, s.doc, w.evidence(&s), at(s.now))
+			checkPurity(t, s.doc, w.evidence(&s), at(s.now))
 		}
 	}
 }
@@ -204,7 +204,7 @@ func TestD7PluggedFilesGoInSteps(t *testing.T) {
 }
 
 // TestAnIssuerThatEndsSoonIsFollowedWithoutEvidence: nothing signed at all is worse.
-func TestAnIssuerThatEndsSoonIsFollowedWithoutEvidence(t *testing.T) {
+func TestExpiringIssuerIsReplacedWithoutEvidence(t *testing.T) {
 	made := must(ca.Create(t.Context(), ca.CreateConfig{Domain: td, IssuerTTL: 60 * time.Hour, LogID: ca.MinLogID, Log: must(audit.Open(filepath.Join(t.TempDir(), "log")))}))
 	sealer := must(keys.CreateSealer(filepath.Join(t.TempDir(), "key")))
 	d := document.New()
@@ -217,7 +217,7 @@ func TestAnIssuerThatEndsSoonIsFollowedWithoutEvidence(t *testing.T) {
 	if err := Start(d, td, Request{Kind: document.KindIssuer, Reason: document.ReasonPolicy, Actor: "policy", ID: "1"}, time.Now()); err != nil {
 		t.Fatal(err)
 	}
-	add(d, Make{Under: domain(d).Authorities[0].ID})
+	addSuccessor(d, Make{Under: domain(d).Authorities[0].ID})
 	e := Evidence{LeafTTL: 24 * time.Hour}
 	d, _ = Next(d, td, e, time.Now())
 	if next, _ := Next(d, td, e, made.Issuer.NotAfter.Add(-11*time.Hour)); next != d {
@@ -232,7 +232,7 @@ func TestAnIssuerThatEndsSoonIsFollowedWithoutEvidence(t *testing.T) {
 
 // TestD2SettledIsOlderThanWhoIsHere: a consumer that is connected to a live replica and says that it is behind is not settled by what
 // another replica heard of it before; once the replica is declared dead, it is.
-func TestD2SettledIsOlderThanWhoIsHere(t *testing.T) {
+func TestD2ConnectedConsumerCannotBeSettledElsewhere(t *testing.T) {
 	now := epoch.Add(time.Hour)
 	goal := document.Goal{Generation: 2}
 	d := document.New()
@@ -243,7 +243,7 @@ func TestD2SettledIsOlderThanWhoIsHere(t *testing.T) {
 		{Replica: "a", Acknowledged: 1, Evidence: board.Evidence{Goal: goal, Behind: []board.Behind{behind}}},
 		{Replica: "b", Acknowledged: 1, Evidence: board.Evidence{Goal: goal, Settled: []uint64{7}}},
 	}}
-	waits := func() int { return len(look(d, td, e, now).behind()) }
+	waits := func() int { return len(newView(d, td, e, now).lagging()) }
 	if n := waits(); n != 1 {
 		t.Errorf("%d are behind, want the one that says so", n)
 	}
@@ -256,7 +256,7 @@ func TestD2SettledIsOlderThanWhoIsHere(t *testing.T) {
 }
 
 // TestDriverThatIsBehindIsNamed: while nothing is made, it is said which server should, if that one is down or too old for the document.
-func TestDriverThatIsBehindIsNamed(t *testing.T) {
+func TestLaggingLeaderIsNamed(t *testing.T) {
 	d := document.New()
 	d.Logs = []document.LogState{{ID: 1 << 24, Replica: "a"}, {ID: 1<<24 + 1, Replica: "b"}}
 	d.State(td).Rotation = &document.Rotation{ID: "r", Kind: document.KindRoot, Phase: document.PhasePrepare, Version: 5}

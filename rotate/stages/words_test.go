@@ -12,7 +12,7 @@ import (
 
 // TestWordsAreThoseOfWhoIsConnected: of a consumer that several servers have as behind, the one to which it is connected knows why; the
 // others only know that they gave it a certificate.
-func TestWordsAreThoseOfWhoIsConnected(t *testing.T) {
+func TestReasonComesFromTheConnectedReplica(t *testing.T) {
 	now := epoch
 	d := document.New()
 	d.Version = 5

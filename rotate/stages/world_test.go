@@ -27,13 +27,13 @@ func must[T any](v T, err error) T {
 const (
 	floor   = 2 // minutes
 	servers = 2
-	people  = 3 // consumers: e and f are agents, c is a client without one
+	numConsumers  = 3 // consumers: e and f are agents, c is a client without one
 )
 
 var (
 	epoch         = time.Date(2026, 12, 1, 0, 0, 0, 0, time.UTC)
 	serverNames   = [servers]string{"a", "b"}
-	consumerNames = [people]string{"e", "f", "c"}
+	consumerNames = [numConsumers]string{"e", "f", "c"}
 	issuerIDs     = [2]string{"I1", "I2"}
 )
 
@@ -48,7 +48,7 @@ type rules struct {
 	// settles has servers take a consumer for settled by a call of any phase: what is wrong then is not the machine.
 	settles bool
 	// kinless has servers take the word of an agent for both domains of a migration that reads one only: likewise.
-	kinless bool
+	ignoresKin bool
 	// trustsDeletion releases a consumer whose pod was only deleted; emptySnapshot restarts cleanly without the entries.
 	trustsDeletion, emptySnapshot bool
 }
@@ -57,37 +57,37 @@ type rules struct {
 type world struct {
 	name     string
 	start    []string // what an admin starts, one of these
-	consumer [people]bool
-	home     [people]uint8 // servers that it knows, as bits; 0: both
+	consumer [numConsumers]bool
+	home     [numConsumers]uint8 // servers that it knows, as bits; 0: both
 	reader   bool
 	faults   int8 // how many of die, pause, lose
 	kinds    string
 	commands []string
-	orders   int8         // how many of these
+	maxCommands   int8         // how many of these
 	board    bool         // the driver's view of the notes may be old
 	lag      bool         // a may read and write at other times, too; else it does both at once
 	life     int16        // of a leaf, in minutes; 0: one
-	blind    [people]bool // agents that read no kin before they are updated
+	noKin    [numConsumers]bool // agents that read no kin before they are updated
 	rules    rules
 }
 
 // entry is what a server knows of a consumer.
 type entry struct {
 	known     bool
-	gen, ans  int16    // generation acknowledged; of the last answer
+	gen, lastGen  int16    // generation acknowledged; of the last answer
 	held      [2]int16 // until when it may hold a leaf of an issuer
 	until     int16
 	version   uint64 // of the document by which this server worked when it was told
 	seen      uint64 // the phase in which the last answer was given, after another server's note of that phase which lists it; 0: not so
 	confirmed uint64 // seen of the answer that a call has confirmed
-	blind     bool   // it reads no kin
+	noKin     bool   // it reads no kin
 }
 
 type server struct {
 	up, paused bool
 	saved      bool // it stopped cleanly, and its entries are in a snapshot
 	doc        *document.Document
-	entries    [people][2]entry // by incarnation
+	entries    [numConsumers][2]entry // by incarnation
 	lost       int16            // until when what a process of before signed may be valid
 }
 
@@ -96,10 +96,10 @@ type consumer struct {
 	gen                 int16 // of that
 	leaf                int8  // issuer
 	until               int16 // of the leaf
-	life                uint8 // incarnation of the agent's table
+	incarnation                uint8 // incarnation of the agent's table
 	unknown             int16 // until when it does not know what it served before
 	known               int16 // the generation of its agent, which has not forgotten it; 0: it has
-	blind               bool  // its agent reads no kin
+	noKin               bool  // its agent reads no kin
 	deleted, terminated bool  // its pod; one that is only deleted keeps using its leaf
 }
 
@@ -108,14 +108,14 @@ type state struct {
 	doc    *document.Document
 	now    int16
 	srv    [servers]server
-	con    [people]consumer
+	con    [numConsumers]consumer
 	notes  [servers]*board.Note
 	board  [servers]*board.Note
 	reads  uint8 // what the reader trusts
 	age    int8  // of that
 	faults int8
-	orders int8
-	bad    string // what must never be, which has come true in the last step
+	commandsLeft int8
+	violation    string // what must never be, which has come true in the last step
 }
 
 // label is a step in the notation of histories.
@@ -124,7 +124,7 @@ type step struct {
 	to    state
 }
 
-func (w *world) leaf() int16 { return max(w.life, 1) }
+func (w *world) leafLifetime() int16 { return max(w.life, 1) }
 
 func authority(kind document.AuthorityKind, id, root string, as document.AuthorityState) document.Authority {
 	return document.Authority{ID: id, Kind: kind, Root: root, State: as, KeyRef: td.String() + ":" + id}
@@ -137,18 +137,18 @@ func certified(a *document.Authority) string {
 }
 
 // identities are those of consumers, by name. Their namespaces have these names.
-var identities = [people]trust.ID{must(trust.WorkloadID(td, "e", "x")), must(trust.WorkloadID(td, "f", "x")), must(trust.WorkloadID(td, "c", "x"))}
+var identities = [numConsumers]trust.ID{must(trust.WorkloadID(td, "e", "x")), must(trust.WorkloadID(td, "f", "x")), must(trust.WorkloadID(td, "c", "x"))}
 
 // first is the state in which all is well: everybody holds a leaf of I1.
 func (w *world) first() state {
-	leafLife := w.leaf()
+	leafLife := w.leafLifetime()
 	doc := &document.Document{Format: document.Format, Version: 10, Domains: map[string]*document.DomainState{td.String(): {
 		Generation: 1, Authorities: []document.Authority{authority(document.KindRoot, "R1", "", document.StateActive), authority(document.KindIssuer, "I1", "R1", document.StateActive)},
 	}}}
 	for i, n := range serverNames {
 		doc.Logs = append(doc.Logs, document.LogState{ID: uint32(i + 1), Replica: n})
 	}
-	s := state{doc: doc, faults: w.faults, orders: w.orders, reads: 1}
+	s := state{doc: doc, faults: w.faults, commandsLeft: w.maxCommands, reads: 1}
 	for i := range s.srv {
 		s.srv[i].up, s.srv[i].doc = true, doc
 	}
@@ -156,9 +156,9 @@ func (w *world) first() state {
 		if !w.consumer[x] {
 			continue
 		}
-		s.con[x] = consumer{trust: 1, gen: 1, leaf: 0, until: leafLife, known: 1, blind: w.blind[x]}
+		s.con[x] = consumer{trust: 1, gen: 1, leaf: 0, until: leafLife, known: 1, noKin: w.noKin[x]}
 		e := &s.srv[w.servedBy(x)].entries[x][0]
-		*e = entry{known: true, gen: 1, ans: 1, until: leafLife, version: 10, blind: w.blind[x]}
+		*e = entry{known: true, gen: 1, lastGen: 1, until: leafLife, version: 10, noKin: w.noKin[x]}
 		e.held[0] = leafLife
 	}
 	for i := range s.srv {
@@ -205,7 +205,7 @@ func acceptsOwn(d *document.Document) (bits uint8) {
 
 // reads returns the issuers that a consumer accepts with what a server has.
 func (c *consumer) reads(d *document.Document) uint8 {
-	if c.blind {
+	if c.noKin {
 		return acceptsOwn(d)
 	}
 	return accepts(d)
@@ -241,12 +241,12 @@ func (w *world) writeNote(s *state, i int) {
 	v := &s.srv[i]
 	goal := domain(v.doc).Goal()
 	n := &board.Note{Replica: serverNames[i], Acknowledged: v.doc.Version}
-	n.Evidence = board.Evidence{Goal: goal, Ahead: at(s.now + w.leaf() + 1)}
+	n.Evidence = board.Evidence{Goal: goal, Ahead: at(s.now + w.leafLifetime() + 1)}
 	other := s.notes[1-i]
 	for x := range v.entries {
 		for life := range v.entries[x] {
 			e := &v.entries[x][life]
-			until, fresh := e.behind(goal, hasKin(v.doc) && !w.rules.kinless), e.confirmed != 0 && (e.confirmed == version(v.doc) || w.rules.settles)
+			until, fresh := e.behind(goal, hasKin(v.doc) && !w.rules.ignoresKin), e.confirmed != 0 && (e.confirmed == version(v.doc) || w.rules.settles)
 			if x < 2 { // an agent keeps the newest generation, and its word of leaves counts if nobody signs with the old issuer any more
 				fresh = goal.Generation != 0 || domain(v.doc).Rotation != nil && e.version >= domain(v.doc).Rotation.Version
 			}
@@ -274,7 +274,7 @@ func (e *entry) behind(g document.Goal, kin bool) int16 {
 	if g.PinnedOnly { // no consumer of the model asks by name
 		return -1
 	}
-	if g.Generation != 0 && (uint64(e.gen) < g.Generation || kin && e.blind) {
+	if g.Generation != 0 && (uint64(e.gen) < g.Generation || kin && e.noKin) {
 		return e.until
 	}
 	until := int16(-1)
@@ -287,16 +287,16 @@ func (e *entry) behind(g document.Goal, kin bool) int16 {
 }
 
 // take is an answer of a server to a consumer: a leaf until some minute, and the roots that the server has.
-func (s *state) take(x, i int, until int16) bool {
+func (s *state) receiveLeaf(x, i int, until int16) bool {
 	v, c := &s.srv[i], &s.con[x]
 	by, gen := signer(v.doc, x), int16(domain(v.doc).Generation)
 	if by < 0 {
 		return false
 	}
-	e := &v.entries[x][c.life]
+	e := &v.entries[x][c.incarnation]
 	if x == 2 { // no agent: the call confirms what was answered before, and takes all of this answer
 		if e.known {
-			e.gen, e.confirmed, e.held = e.ans, e.seen, [2]int16{}
+			e.gen, e.confirmed, e.held = e.lastGen, e.seen, [2]int16{}
 			e.held[c.leaf] = c.until
 		}
 		other := s.notes[1-i]
@@ -305,14 +305,14 @@ func (s *state) take(x, i int, until int16) bool {
 			slices.ContainsFunc(other.Evidence.Behind, func(b board.Behind) bool { return b.Consumer == hash(x, 0) }) {
 			e.seen = version(v.doc)
 		}
-		e.ans, c.trust, c.gen = gen, accepts(v.doc), gen
+		e.lastGen, c.trust, c.gen = gen, accepts(v.doc), gen
 	} else if gen > c.known {
 		c.trust, c.gen, c.known = c.reads(v.doc), gen, gen
 	}
 	if c.trust&(1<<by) == 0 {
 		return false // invariant 7: it would not verify
 	}
-	e.known, e.held[by], e.until, e.version, e.blind = true, max(e.held[by], until), max(e.until, until), v.doc.Version, c.blind
+	e.known, e.held[by], e.until, e.version, e.noKin = true, max(e.held[by], until), max(e.until, until), v.doc.Version, c.noKin
 	c.leaf, c.until = by, until
 	return true
 }
@@ -332,10 +332,10 @@ func (w *world) signs(s *state, i int) int16 {
 	if !v.up || v.paused || s.notes[i] == nil {
 		return 0
 	}
-	full := s.now + w.leaf()
+	full := s.now + w.leafLifetime()
 	announced := int16(s.notes[i].Evidence.Ahead.Sub(epoch) / time.Minute)
 	if !s.dead(i) {
-		if announced < full && i == 1 && w.mortal(s) {
+		if announced < full && i == 1 && w.mayBeDeclaredDead(s) {
 			return 0 // it writes its note first
 		}
 		return full
@@ -362,14 +362,14 @@ func (s *state) change(f func(d *document.Document) error) error {
 	for i := range domain(next).Authorities {
 		a := &domain(next).Authorities[i]
 		if old := domain(before).Get(a.Kind, a.ID); a.Tainted != nil && a.State == document.StateActive && (old == nil || old.State != document.StateActive) {
-			s.bad = fmt.Sprintf("D6: tainted %s %s became active", a.Kind, a.ID)
+			s.violation = fmt.Sprintf("D6: tainted %s %s became active", a.Kind, a.ID)
 		}
 	}
 	return nil
 }
 
 func (w *world) evidence(s *state) Evidence {
-	e := Evidence{LeafTTL: time.Duration(w.leaf()) * time.Minute}
+	e := Evidence{LeafTTL: time.Duration(w.leafLifetime()) * time.Minute}
 	if w.reader {
 		e.Floor = floor * time.Minute
 	}
@@ -384,7 +384,7 @@ func (w *world) evidence(s *state) Evidence {
 var errNothing = fmt.Errorf("nothing to do")
 
 // drive is the driver's step: one write at most. That it may not happen is its crash.
-func (w *world) drive(s *state) error {
+func (w *world) leaderStep(s *state) error {
 	return s.change(func(d *document.Document) error {
 		e, now, given := w.evidence(s), at(s.now), d
 		if w.rules.input != nil {
@@ -395,7 +395,7 @@ func (w *world) drive(s *state) error {
 		for _, a := range actions {
 			if a.Make != nil {
 				next = next.Clone()
-				add(next, *a.Make)
+				addSuccessor(next, *a.Make)
 				next, _ = Next(next, td, e, now)
 			}
 		}
@@ -427,7 +427,7 @@ func same(a, b *document.Document) bool {
 }
 
 // add enters what the machine wants made, as the driver does.
-func add(d *document.Document, m Make) {
+func addSuccessor(d *document.Document, m Make) {
 	s := domain(d)
 	s.Generation++
 	under := m.Under
@@ -453,9 +453,9 @@ func (w *world) steps(s *state, only string) []step {
 			return
 		}
 		n := *s
-		n.bad = ""
+		n.violation = ""
 		if f(&n) {
-			if w.follow(s, &n); n.bad == "" {
+			if w.syncServerA(s, &n); n.violation == "" {
 				w.check(&n)
 			}
 			all = append(all, step{label, n})
@@ -472,7 +472,7 @@ func (w *world) steps(s *state, only string) []step {
 		return all // it has ended, and nobody comes late
 	}
 	if r != nil {
-		do("drive", func(n *state) bool { return w.drive(n) == nil })
+		do("drive", func(n *state) bool { return w.leaderStep(n) == nil })
 	}
 	if w.board {
 		do("board", func(n *state) bool { n.board = n.notes; return s.board != s.notes })
@@ -486,12 +486,12 @@ func (w *world) steps(s *state, only string) []step {
 		}
 	}
 	for _, c := range w.commands {
-		if free := c == "resume" || c == "issue 100"; r != nil && (s.orders > 0 || free) {
+		if free := c == "resume" || c == "issue 100"; r != nil && (s.commandsLeft > 0 || free) {
 			do(c, func(n *state) bool {
 				if !free {
-					n.orders--
+					n.commandsLeft--
 				}
-				return w.order(n, c) == nil
+				return w.runCommand(n, c) == nil
 			})
 		}
 	}
@@ -500,7 +500,7 @@ func (w *world) steps(s *state, only string) []step {
 }
 
 // follow has a read what is new and write its note at once, so that there are fewer states; b is the one that lags.
-func (w *world) follow(before, n *state) {
+func (w *world) syncServerA(before, n *state) {
 	v := &n.srv[0]
 	if w.lag || v.doc == n.doc && v.entries == before.srv[0].entries && n.notes[1] == before.notes[1] && n.now == before.now {
 		return
@@ -510,11 +510,11 @@ func (w *world) follow(before, n *state) {
 	if w.writeNote(n, 0); note != nil && equalNotes(note, n.notes[0]) {
 		n.notes[0] = note
 	}
-	w.shown(n)
+	w.publishRecords(n)
 }
 
 // mortal reports whether it matters what b announces, and what it knows of times: it may be declared dead, or is.
-func (w *world) mortal(s *state) bool {
+func (w *world) mayBeDeclaredDead(s *state) bool {
 	b := &s.srv[1]
 	return s.faults > 0 && (strings.Contains(w.kinds, "die") || strings.Contains(w.kinds, "sleep") || strings.Contains(w.kinds, "stop")) || !b.up || b.paused || s.dead(1)
 }
@@ -558,7 +558,7 @@ func (w *world) minute(n *state) bool {
 }
 
 // order is an admin's command.
-func (w *world) order(s *state, c string) error {
+func (w *world) runCommand(s *state, c string) error {
 	now := at(s.now)
 	return s.change(func(d *document.Document) error {
 		gate, override := strings.CutPrefix(c, "override ")
@@ -604,7 +604,7 @@ func (w *world) serverSteps(s *state, i int, do func(string, func(*state) bool))
 			if v.doc != s.doc {
 				do(name+" reads", func(n *state) bool { n.srv[i].doc = n.doc; return true })
 			}
-			do(name+" writes", func(n *state) bool { w.writeNote(n, i); w.shown(n); return !equalNotes(s.notes[i], n.notes[i]) })
+			do(name+" writes", func(n *state) bool { w.writeNote(n, i); w.publishRecords(n); return !equalNotes(s.notes[i], n.notes[i]) })
 		}
 		if w.reader {
 			do("r reads "+name, func(n *state) bool {
@@ -630,7 +630,7 @@ func (w *world) serverSteps(s *state, i int, do func(string, func(*state) bool))
 		do(name+" stops", func(n *state) bool {
 			n.faults--
 			w.writeNote(n, i)
-			w.shown(n)
+			w.publishRecords(n)
 			if n.srv[i].up, n.srv[i].saved = false, true; w.rules.emptySnapshot {
 				clear(n.srv[i].entries[:])
 			}
@@ -649,7 +649,7 @@ func (w *world) serverSteps(s *state, i int, do func(string, func(*state) bool))
 }
 
 // shown is when the driver sees the notes at once.
-func (w *world) shown(s *state) {
+func (w *world) publishRecords(s *state) {
 	if !w.board {
 		s.board = s.notes
 	}
@@ -680,8 +680,8 @@ func (w *world) restart(s *state, i int) bool {
 	} else if n := s.notes[i]; n != nil {
 		s.srv[i].lost = int16(n.Evidence.Ahead.Sub(epoch) / time.Minute)
 		// As in evidence.Ledger: after a stale note, the process may have signed until now.
-		if s.srv[i].lost < s.now+w.leaf() {
-			s.srv[i].lost = s.now + w.leaf() + 1
+		if s.srv[i].lost < s.now+w.leafLifetime() {
+			s.srv[i].lost = s.now + w.leafLifetime() + 1
 		}
 	}
 	if s.dead(i) {
@@ -700,9 +700,9 @@ func (w *world) consumerSteps(s *state, x int, do func(string, func(*state) bool
 		if w.home[x] != 0 && w.home[x]&(1<<i) == 0 {
 			continue
 		}
-		if c := &s.con[x]; c.until-s.now <= (w.leaf()+1)/2 || c.leaf != signer(v.doc, x) {
+		if c := &s.con[x]; c.until-s.now <= (w.leafLifetime()+1)/2 || c.leaf != signer(v.doc, x) {
 			if until := w.signs(s, i); until > c.until || until > 0 && x != 2 && c.leaf != signer(v.doc, x) { // a client that calls sooner tries again: it had no answer
-				do(name+" renews "+serverNames[i], func(n *state) bool { return n.take(x, i, until) })
+				do(name+" renews "+serverNames[i], func(n *state) bool { return n.receiveLeaf(x, i, until) })
 			}
 		}
 		if x == 2 || !v.up || v.paused || s.dead(i) {
@@ -721,17 +721,17 @@ func (w *world) consumerSteps(s *state, x int, do func(string, func(*state) bool
 		}
 		do(name+" reports "+serverNames[i], func(n *state) bool { return n.report(x, i) })
 	}
-	if s.con[x].blind {
+	if s.con[x].noKin {
 		do(name+" is updated", func(n *state) bool { // its agent asks for the roots anew
-			n.con[x].blind, n.con[x].known = false, 0
+			n.con[x].noKin, n.con[x].known = false, 0
 			return true
 		})
 	}
-	if x < 2 && s.con[x].life == 0 && w.can(s, "forget") {
+	if x < 2 && s.con[x].incarnation == 0 && w.can(s, "forget") {
 		do(name+" loses its table", func(n *state) bool {
 			n.faults--
 			c := &n.con[x]
-			c.life, c.known, c.unknown = 1, 0, c.until
+			c.incarnation, c.known, c.unknown = 1, 0, c.until
 			return true
 		})
 	}
@@ -747,7 +747,7 @@ func (w *world) podSteps(s *state, x int, do func(string, func(*state) bool)) {
 		do(name+" terminates", func(n *state) bool { n.con[x].terminated, n.con[x].until = true, 0; return true })
 	}
 	for i := range s.srv {
-		if v := &s.srv[i]; v.up && v.entries[x][c.life].known && (c.terminated || c.deleted && w.rules.trustsDeletion) {
+		if v := &s.srv[i]; v.up && v.entries[x][c.incarnation].known && (c.terminated || c.deleted && w.rules.trustsDeletion) {
 			do(serverNames[i]+" releases "+name, func(n *state) bool { n.srv[i].entries[x] = [2]entry{}; return true })
 		}
 	}
@@ -755,12 +755,12 @@ func (w *world) podSteps(s *state, x int, do func(string, func(*state) bool)) {
 
 // report is an agent's word to a server of what it has.
 func (s *state) report(x, i int) bool {
-	c, before := &s.con[x], s.srv[i].entries[x][s.con[x].life]
-	e := &s.srv[i].entries[x][c.life]
+	c, before := &s.con[x], s.srv[i].entries[x][s.con[x].incarnation]
+	e := &s.srv[i].entries[x][c.incarnation]
 	if !s.live(x) {
 		return false
 	}
-	*e = entry{known: true, gen: c.known, until: c.until, version: s.srv[i].doc.Version, blind: c.blind}
+	*e = entry{known: true, gen: c.known, until: c.until, version: s.srv[i].doc.Version, noKin: c.noKin}
 	if c.unknown >= s.now {
 		e.gen = 0
 	}
@@ -770,7 +770,7 @@ func (s *state) report(x, i int) bool {
 
 // check looks whether what must never be is so.
 func (w *world) check(s *state) {
-	if s.bad != "" {
+	if s.violation != "" {
 		return
 	}
 	d := s.dom()
@@ -778,20 +778,20 @@ func (w *world) check(s *state) {
 	for i := range d.Authorities {
 		if a := &d.Authorities[i]; a.State == document.StateActive {
 			if active[a.Kind] != nil {
-				s.bad = "two active authorities"
+				s.violation = "two active authorities"
 			}
 			active[a.Kind] = a
 		}
 	}
 	if r, i := active[document.KindRoot], active[document.KindIssuer]; r == nil || i == nil || i.Root != r.ID {
-		s.bad = "no active issuer under an active root"
+		s.violation = "no active issuer under an active root"
 		return
 	}
-	if s.bad = wrongDomain(d, active[document.KindIssuer]); s.bad != "" {
+	if s.violation = wrongDomain(d, active[document.KindIssuer]); s.violation != "" {
 		return
 	}
 	if d.Rotation == nil && (active[document.KindRoot].Tainted != nil || active[document.KindIssuer].Tainted != nil) {
-		s.bad = "D6: a tainted authority signs, and nothing is in progress against it"
+		s.violation = "D6: a tainted authority signs, and nothing is in progress against it"
 	}
 	if overridden(d) {
 		return
@@ -801,15 +801,15 @@ func (w *world) check(s *state) {
 			continue
 		}
 		if accepts(s.doc)&(1<<s.con[x].leaf) == 0 {
-			s.bad = w.broken(s, x, "who has the newest roots")
+			s.violation = w.rejection(s, x, "who has the newest roots")
 		}
 		for y := range s.con {
 			if s.live(y) && s.con[y].trust&(1<<s.con[x].leaf) == 0 {
-				s.bad = w.broken(s, x, consumerNames[y])
+				s.violation = w.rejection(s, x, consumerNames[y])
 			}
 		}
 		if w.reader && s.reads&(1<<s.con[x].leaf) == 0 {
-			s.bad = w.broken(s, x, "the reader")
+			s.violation = w.rejection(s, x, "the reader")
 		}
 	}
 }
@@ -831,7 +831,7 @@ func wrongDomain(d *document.DomainState, signs *document.Authority) string {
 	return ""
 }
 
-func (w *world) broken(s *state, x int, who string) string {
+func (w *world) rejection(s *state, x int, who string) string {
 	leaf := issuerIDs[s.con[x].leaf]
 	inv := "invariant 4"
 	if s.dom().Get(document.KindIssuer, leaf) == nil {

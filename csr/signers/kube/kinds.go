@@ -16,13 +16,13 @@ import (
 )
 
 // pods are PodCertificateRequests.
-type pods struct{ signer *signers.Signer }
+type podRequests struct{ signer *signers.Signer }
 
-func (pods) resource() string      { return "podcertificaterequests" }
-func (pods) empty() runtime.Object { return &certificatesv1.PodCertificateRequest{} }
-func (pods) list() runtime.Object  { return &certificatesv1.PodCertificateRequestList{} }
+func (podRequests) resource() string      { return "podcertificaterequests" }
+func (podRequests) empty() runtime.Object { return &certificatesv1.PodCertificateRequest{} }
+func (podRequests) list() runtime.Object  { return &certificatesv1.PodCertificateRequestList{} }
 
-func (pods) read(o runtime.Object) *request {
+func (podRequests) read(o runtime.Object) *request {
 	p, ok := o.(*certificatesv1.PodCertificateRequest)
 	if !ok {
 		return nil
@@ -37,7 +37,7 @@ func (pods) read(o runtime.Object) *request {
 	return r
 }
 
-func (k pods) decide(ctx context.Context, o runtime.Object) (*signers.Signed, *signers.Refusal) {
+func (k podRequests) decide(ctx context.Context, o runtime.Object) (*signers.Signed, *signers.Refusal) {
 	p := o.(*certificatesv1.PodCertificateRequest)
 	life := 24 * time.Hour // the API's default
 	if s := p.Spec.MaxExpirationSeconds; s != nil {
@@ -49,12 +49,12 @@ func (k pods) decide(ctx context.Context, o runtime.Object) (*signers.Signed, *s
 	})
 }
 
-func (pods) settle(o runtime.Object, s *signers.Signed, r *signers.Refusal) runtime.Object {
+func (podRequests) withStatus(o runtime.Object, s *signers.Signed, r *signers.Refusal) runtime.Object {
 	p := o.(*certificatesv1.PodCertificateRequest)
-	out := &certificatesv1.PodCertificateRequest{TypeMeta: typeMeta("PodCertificateRequest"), ObjectMeta: sameObject(p.ObjectMeta), Spec: p.Spec}
+	out := &certificatesv1.PodCertificateRequest{TypeMeta: typeMeta("PodCertificateRequest"), ObjectMeta: objectRef(p.ObjectMeta), Spec: p.Spec}
 	condition := metav1.Condition{Status: metav1.ConditionTrue, LastTransitionTime: metav1.Now()}
 	if s == nil {
-		condition.Type, condition.Reason, condition.Message = certificatesv1.PodCertificateRequestConditionTypeDenied, r.Reason, message(r.Detail)
+		condition.Type, condition.Reason, condition.Message = certificatesv1.PodCertificateRequestConditionTypeDenied, r.Reason, conditionMessage(r.Detail)
 		out.Status.Conditions = []metav1.Condition{condition}
 		return out
 	}
@@ -67,19 +67,19 @@ func (pods) settle(o runtime.Object, s *signers.Signed, r *signers.Refusal) runt
 }
 
 // named are CertificateSigningRequests.
-type named struct{ signer *signers.Signer }
+type signingRequests struct{ signer *signers.Signer }
 
-func (named) resource() string      { return "certificatesigningrequests" }
-func (named) empty() runtime.Object { return &certificatesv1.CertificateSigningRequest{} }
-func (named) list() runtime.Object  { return &certificatesv1.CertificateSigningRequestList{} }
+func (signingRequests) resource() string      { return "certificatesigningrequests" }
+func (signingRequests) empty() runtime.Object { return &certificatesv1.CertificateSigningRequest{} }
+func (signingRequests) list() runtime.Object  { return &certificatesv1.CertificateSigningRequestList{} }
 
-func (named) read(o runtime.Object) *request {
+func (signingRequests) read(o runtime.Object) *request {
 	c, ok := o.(*certificatesv1.CertificateSigningRequest)
 	if !ok {
 		return nil
 	}
 	r := &request{name: c.Name, uid: string(c.UID), node: c.Spec.Username, identity: c.Spec.Username}
-	if has(c, certificatesv1.CertificateApproved) && !has(c, certificatesv1.CertificateDenied) && !has(c, certificatesv1.CertificateFailed) &&
+	if hasCondition(c, certificatesv1.CertificateApproved) && !hasCondition(c, certificatesv1.CertificateDenied) && !hasCondition(c, certificatesv1.CertificateFailed) &&
 		len(c.Status.Certificate) == 0 && c.DeletionTimestamp == nil {
 		c.ManagedFields = nil
 		r.object = c
@@ -87,13 +87,13 @@ func (named) read(o runtime.Object) *request {
 	return r
 }
 
-func has(c *certificatesv1.CertificateSigningRequest, t certificatesv1.RequestConditionType) bool {
+func hasCondition(c *certificatesv1.CertificateSigningRequest, t certificatesv1.RequestConditionType) bool {
 	return slices.ContainsFunc(c.Status.Conditions, func(x certificatesv1.CertificateSigningRequestCondition) bool {
 		return x.Type == t && cmp.Or(x.Status, corev1.ConditionTrue) == corev1.ConditionTrue
 	})
 }
 
-func (k named) decide(ctx context.Context, o runtime.Object) (*signers.Signed, *signers.Refusal) {
+func (k signingRequests) decide(ctx context.Context, o runtime.Object) (*signers.Signed, *signers.Refusal) {
 	c := o.(*certificatesv1.CertificateSigningRequest)
 	n := signers.Named{Object: c.Name + " " + string(c.UID), User: c.Spec.Username, Request: c.Spec.Request}
 	for _, u := range c.Spec.Usages {
@@ -105,10 +105,10 @@ func (k named) decide(ctx context.Context, o runtime.Object) (*signers.Signed, *
 	return k.signer.Named(ctx, n)
 }
 
-func (named) settle(o runtime.Object, s *signers.Signed, r *signers.Refusal) runtime.Object {
+func (signingRequests) withStatus(o runtime.Object, s *signers.Signed, r *signers.Refusal) runtime.Object {
 	c := o.(*certificatesv1.CertificateSigningRequest)
 	out := &certificatesv1.CertificateSigningRequest{
-		TypeMeta: typeMeta("CertificateSigningRequest"), ObjectMeta: sameObject(c.ObjectMeta), Spec: c.Spec,
+		TypeMeta: typeMeta("CertificateSigningRequest"), ObjectMeta: objectRef(c.ObjectMeta), Spec: c.Spec,
 		Status: certificatesv1.CertificateSigningRequestStatus{Conditions: slices.Clone(c.Status.Conditions)},
 	}
 	if s != nil {
@@ -117,7 +117,7 @@ func (named) settle(o runtime.Object, s *signers.Signed, r *signers.Refusal) run
 	}
 	now := metav1.Now()
 	out.Status.Conditions = append(out.Status.Conditions, certificatesv1.CertificateSigningRequestCondition{
-		Type: certificatesv1.CertificateFailed, Status: corev1.ConditionTrue, Reason: r.Reason, Message: message(r.Detail), LastUpdateTime: now, LastTransitionTime: now,
+		Type: certificatesv1.CertificateFailed, Status: corev1.ConditionTrue, Reason: r.Reason, Message: conditionMessage(r.Detail), LastUpdateTime: now, LastTransitionTime: now,
 	})
 	return out
 }
@@ -127,9 +127,9 @@ func typeMeta(kind string) metav1.TypeMeta {
 }
 
 // sameObject is what says which object, and which version of it, a write is about.
-func sameObject(m metav1.ObjectMeta) metav1.ObjectMeta {
+func objectRef(m metav1.ObjectMeta) metav1.ObjectMeta {
 	return metav1.ObjectMeta{Namespace: m.Namespace, Name: m.Name, UID: m.UID, ResourceVersion: m.ResourceVersion}
 }
 
 // message bounds what goes into a condition.
-func message(s string) string { return text.Shorten(s, 1000) }
+func conditionMessage(s string) string { return text.Shorten(s, 1000) }

@@ -31,7 +31,7 @@ import (
 )
 
 // callTime bounds each call to the API server.
-const callTime = 10 * time.Second
+const callTimeout = 10 * time.Second
 
 // Config says what is signed.
 type Config struct {
@@ -50,7 +50,7 @@ type Controller struct {
 	config  Config
 	client  rest.Interface
 	http    *http.Client
-	lines   []*line
+	queues   []*signerQueue
 	metrics *metrics
 }
 
@@ -70,10 +70,10 @@ func New(c Config, signer *signers.Signer) (*Controller, error) {
 	}
 	ctl := &Controller{config: c, client: client, http: transport, metrics: newMetrics(c.Metrics)}
 	if c.PodSigner != "" {
-		ctl.lines = append(ctl.lines, ctl.newLine(scheme, pods{signer}, c.PodSigner))
+		ctl.queues = append(ctl.queues, ctl.newQueue(scheme, podRequests{signer}, c.PodSigner))
 	}
 	if c.NamedSigner != "" {
-		ctl.lines = append(ctl.lines, ctl.newLine(scheme, named{signer}, c.NamedSigner))
+		ctl.queues = append(ctl.queues, ctl.newQueue(scheme, signingRequests{signer}, c.NamedSigner))
 	}
 	return ctl, nil
 }
@@ -82,11 +82,11 @@ func New(c Config, signer *signers.Signer) (*Controller, error) {
 func (c *Controller) Run(ctx context.Context) error {
 	defer c.http.CloseIdleConnections()
 	for {
-		if !wait(ctx, c.config.Drives) {
+		if !waitUntil(ctx, c.config.Drives) {
 			return nil
 		}
 		c.config.Logger.Info("this replica is signing Kubernetes certificate requests")
-		c.drive(ctx)
+		c.runAsLeader(ctx)
 		if ctx.Err() != nil {
 			return nil
 		}
@@ -95,10 +95,10 @@ func (c *Controller) Run(ctx context.Context) error {
 }
 
 // wait waits until something is so. False: ctx ended.
-func wait(ctx context.Context, so func() bool) bool {
+func waitUntil(ctx context.Context, condition func() bool) bool {
 	ticker := time.NewTicker(time.Second)
 	defer ticker.Stop()
-	for !so() {
+	for !condition() {
 		select {
 		case <-ctx.Done():
 			return false
@@ -108,14 +108,14 @@ func wait(ctx context.Context, so func() bool) bool {
 	return ctx.Err() == nil
 }
 
-func (c *Controller) drive(ctx context.Context) {
+func (c *Controller) runAsLeader(ctx context.Context) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	var g errgroup.Group
-	for _, l := range c.lines {
+	for _, l := range c.queues {
 		g.Go(func() error { l.run(ctx); return nil })
 	}
-	wait(ctx, func() bool { return !c.config.Drives() })
+	waitUntil(ctx, func() bool { return !c.config.Drives() })
 	cancel()
 	_ = g.Wait() // none fails
 }
@@ -126,8 +126,8 @@ func (c *Controller) Trouble() map[string]error {
 		return nil
 	}
 	out := map[string]error{}
-	for _, l := range c.lines {
-		if err := l.trouble(); err != nil {
+	for _, l := range c.queues {
+		if err := l.err(); err != nil {
 			out[l.signer] = err
 		}
 	}

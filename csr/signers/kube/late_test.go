@@ -13,7 +13,7 @@ import (
 )
 
 // TestWhatIsTrouble: a request that waits for a minute is trouble of ours, unless its pod is gone or its identity is revoked.
-func TestWhatIsTrouble(t *testing.T) {
+func TestOverdueRequestsAreReported(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		refused := func(reason string) error { return &signers.Refusal{Reason: reason, Detail: "so it is"} }
 		for name, c := range map[string]struct {
@@ -27,12 +27,12 @@ func TestWhatIsTrouble(t *testing.T) {
 			"not tried yet":      {nil, "faster than they are signed"},
 		} {
 			r := &request{namespace: "shop", name: "web", since: time.Now(), err: c.err}
-			l := &line{requests: map[string]*request{r.key(): r}}
-			if err := l.late(); err != nil {
+			l := &signerQueue{requests: map[string]*request{r.key(): r}}
+			if err := l.overdueError(); err != nil {
 				t.Errorf("%s: at once: %v", name, err)
 			}
-			time.Sleep(troubling)
-			if err := l.late(); (err != nil) != (c.trouble != "") || err != nil && !strings.Contains(err.Error(), c.trouble) {
+			time.Sleep(overdueAfter)
+			if err := l.overdueError(); (err != nil) != (c.trouble != "") || err != nil && !strings.Contains(err.Error(), c.trouble) {
 				t.Errorf("%s: %v, want %q", name, err, c.trouble)
 			}
 		}
@@ -40,9 +40,9 @@ func TestWhatIsTrouble(t *testing.T) {
 }
 
 // TestMessageIsText: what is cut is cut between letters; an API server takes no half of one.
-func TestMessageIsText(t *testing.T) {
+func TestConditionMessageIsValidUTF8(t *testing.T) {
 	for n := range 4 {
-		if got := message(strings.Repeat("x", n) + strings.Repeat("ü", 1000)); !utf8.ValidString(got) || len(got) > 1003 || len(got) < 990 {
+		if got := conditionMessage(strings.Repeat("x", n) + strings.Repeat("ü", 1000)); !utf8.ValidString(got) || len(got) > 1003 || len(got) < 990 {
 			t.Errorf("%d bytes, valid %t", len(got), utf8.ValidString(got))
 		}
 	}

@@ -24,12 +24,12 @@ const (
 	// maxWaiting bounds the requests that are known. What is more is found again when the others are done.
 	maxWaiting = 20_000
 	// backoffFirst and backoffMost bound the time between two tries of one request.
-	backoffFirst = 500 * time.Millisecond
-	backoffMost  = 30 * time.Second
+	backoffInitial = 500 * time.Millisecond
+	backoffMax  = 30 * time.Second
 	// fresh is how long after its NotBefore a certificate may be written that was signed before; then another is signed. The API server
 	// takes none after five minutes.
-	fresh     = 4 * time.Minute
-	troubling = time.Minute // a request that waits longer for us is trouble
+	maxUnwrittenAge     = 4 * time.Minute
+	overdueAfter = time.Minute // a request that waits longer for us is trouble
 )
 
 // kind is one of the two APIs.
@@ -42,7 +42,7 @@ type kind interface {
 	// decide has it signed or refused.
 	decide(ctx context.Context, o runtime.Object) (*signers.Signed, *signers.Refusal)
 	// settle returns the object with the status for what was decided. A nil Signed is a final refusal.
-	settle(o runtime.Object, s *signers.Signed, r *signers.Refusal) runtime.Object
+	withStatus(o runtime.Object, s *signers.Signed, r *signers.Refusal) runtime.Object
 }
 
 // request is one that waits.
@@ -54,17 +54,17 @@ type request struct {
 	signed  *signers.Signed  // but not written yet
 	refusal *signers.Refusal // final, but not written yet
 	since   time.Time
-	tries   int
-	at      *admission.Item[*request] // in the queue
+	attempts   int
+	item      *admission.Item[*request] // in the queue
 	working bool
-	again   *time.Timer // until the next try
+	retry   *time.Timer // until the next try
 	err     error       // of the last try
 }
 
 func (r *request) key() string { return r.namespace + "/" + r.name }
 
 // line is the queue of one signer.
-type line struct {
+type signerQueue struct {
 	c      *Controller
 	kind   kind
 	signer string
@@ -73,14 +73,14 @@ type line struct {
 	mu       sync.Mutex // guards the rest
 	requests map[string]*request
 	queue    *admission.Queue[*request]
-	news     chan struct{} // there may be something in the queue
-	over     bool          // some did not fit
+	wake     chan struct{} // there may be something in the queue
+	overflowed     bool          // some did not fit
 	restart  func()        // follows anew
-	began    time.Time     // to follow
+	started    time.Time     // to follow
 }
 
-func (c *Controller) newLine(scheme *runtime.Scheme, k kind, signer string) *line {
-	l := &line{c: c, kind: k, signer: signer}
+func (c *Controller) newQueue(scheme *runtime.Scheme, k kind, signer string) *signerQueue {
+	l := &signerQueue{c: c, kind: k, signer: signer}
 	l.reset()
 	l.watch = &kube.Watch{
 		Client: c.client, Scheme: scheme, Resource: k.resource(), Fields: "spec.signerName=" + signer, Object: k.empty(), List: k.list, Logger: c.config.Logger,
@@ -94,67 +94,67 @@ func (c *Controller) newLine(scheme *runtime.Scheme, k kind, signer string) *lin
 	return l
 }
 
-func (l *line) reset() {
+func (l *signerQueue) reset() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, r := range l.requests {
-		if r.again != nil {
-			r.again.Stop()
+		if r.retry != nil {
+			r.retry.Stop()
 		}
 	}
-	l.requests, l.queue, l.over = map[string]*request{}, admission.NewQueue[*request](), false
-	l.news = make(chan struct{}, workers)
+	l.requests, l.queue, l.overflowed = map[string]*request{}, admission.NewQueue[*request](), false
+	l.wake = make(chan struct{}, workers)
 }
 
 // run follows and signs until ctx ends.
-func (l *line) run(ctx context.Context) {
+func (l *signerQueue) run(ctx context.Context) {
 	l.mu.Lock()
-	l.began = time.Now()
+	l.started = time.Now()
 	l.mu.Unlock()
 	var working sync.WaitGroup
 	for range workers {
 		working.Go(func() { l.work(ctx) })
 	}
 	for ctx.Err() == nil {
-		following, restart := context.WithCancel(ctx)
+		watchCtx, restart := context.WithCancel(ctx)
 		l.mu.Lock()
 		l.restart = restart
 		l.mu.Unlock()
-		l.watch.Run(following)
+		l.watch.Run(watchCtx)
 		restart()
 	}
 	working.Wait()
 	l.reset()
 }
 
-func (l *line) put(o runtime.Object) {
+func (l *signerQueue) put(o runtime.Object) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.take(o)
+	l.add(o)
 }
 
 // take notes an object. Caller holds mu.
-func (l *line) take(o runtime.Object) {
+func (l *signerQueue) add(o runtime.Object) {
 	r := l.kind.read(o)
 	if r == nil {
 		return
 	}
-	was := l.requests[r.key()]
+	old := l.requests[r.key()]
 	if r.object == nil { // settled
-		if was != nil {
-			l.forget(was)
+		if old != nil {
+			l.forget(old)
 		}
 		return
 	}
-	if was != nil && was.uid == r.uid {
-		was.object = r.object
+	if old != nil && old.uid == r.uid {
+		old.object = r.object
 		return
 	}
-	if was != nil {
-		l.forget(was)
+	if old != nil {
+		l.forget(old)
 	}
 	if len(l.requests) >= maxWaiting {
-		l.over = true
+		l.overflowed = true
 		return
 	}
 	r.since = time.Now()
@@ -163,80 +163,80 @@ func (l *line) take(o runtime.Object) {
 }
 
 // push puts a request into the queue. Caller holds mu.
-func (l *line) push(r *request) {
-	r.at = l.queue.Push(r.node, r.identity, r.since, r)
+func (l *signerQueue) push(r *request) {
+	r.item = l.queue.Push(r.node, r.identity, r.since, r)
 	select {
-	case l.news <- struct{}{}:
+	case l.wake <- struct{}{}:
 	default: // all workers have been woken
 	}
 }
 
-func (l *line) drop(o runtime.Object) {
+func (l *signerQueue) drop(o runtime.Object) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if r := l.kind.read(o); r != nil {
-		if was := l.requests[r.key()]; was != nil && was.uid == r.uid {
-			l.forget(was)
+		if old := l.requests[r.key()]; old != nil && old.uid == r.uid {
+			l.forget(old)
 		}
 	}
 }
 
-func (l *line) replace(all []runtime.Object) {
+func (l *signerQueue) replace(all []runtime.Object) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	there := map[string]bool{}
+	listed := map[string]bool{}
 	for _, o := range all {
 		if r := l.kind.read(o); r != nil {
-			there[r.key()] = true
+			listed[r.key()] = true
 		}
-		l.take(o)
+		l.add(o)
 	}
 	for key, r := range l.requests {
-		if !there[key] {
+		if !listed[key] {
 			l.forget(r)
 		}
 	}
 }
 
 // forget is for what is settled or gone. Caller holds mu.
-func (l *line) forget(r *request) {
-	if r.at != nil {
-		l.queue.Remove(r.at)
-		r.at = nil
+func (l *signerQueue) forget(r *request) {
+	if r.item != nil {
+		l.queue.Remove(r.item)
+		r.item = nil
 	}
-	if r.again != nil {
-		r.again.Stop()
+	if r.retry != nil {
+		r.retry.Stop()
 	}
 	if l.requests[r.key()] == r {
 		delete(l.requests, r.key())
 	}
-	if l.over && len(l.requests) < maxWaiting/2 && l.restart != nil {
-		l.over = false
+	if l.overflowed && len(l.requests) < maxWaiting/2 && l.restart != nil {
+		l.overflowed = false
 		l.restart()
 	}
 }
 
 // work works on what is next until ctx ends.
-func (l *line) work(ctx context.Context) {
+func (l *signerQueue) work(ctx context.Context) {
 	for ctx.Err() == nil {
 		r, o := l.next()
 		if r == nil {
 			select {
 			case <-ctx.Done():
 				return
-			case <-l.news:
+			case <-l.wake:
 			}
 			continue
 		}
-		err := l.try(ctx, r, o)
+		err := l.process(ctx, r, o)
 		if ctx.Err() != nil {
 			return
 		}
-		l.done(ctx, r, err)
+		l.finish(ctx, r, err)
 	}
 }
 
-func (l *line) next() (*request, runtime.Object) {
+func (l *signerQueue) next() (*request, runtime.Object) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	item := l.queue.Next()
@@ -244,13 +244,13 @@ func (l *line) next() (*request, runtime.Object) {
 		return nil, nil
 	}
 	r := item.Value
-	r.at, r.working = nil, true
+	r.item, r.working = nil, true
 	return r, r.object
 }
 
 // try decides on a request, unless that is done already, and writes its status.
-func (l *line) try(ctx context.Context, r *request, o runtime.Object) error {
-	if r.signed != nil && time.Since(r.signed.NotBefore) > fresh {
+func (l *signerQueue) process(ctx context.Context, r *request, o runtime.Object) error {
+	if r.signed != nil && time.Since(r.signed.NotBefore) > maxUnwrittenAge {
 		r.signed = nil
 	}
 	if r.signed == nil && r.refusal == nil {
@@ -267,9 +267,9 @@ func (l *line) try(ctx context.Context, r *request, o runtime.Object) error {
 		}
 		r.signed, r.refusal = signed, refused
 	}
-	ctx, cancel := context.WithTimeout(ctx, callTime)
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	body := l.kind.settle(o, r.signed, r.refusal)
+	body := l.kind.withStatus(o, r.signed, r.refusal)
 	err := l.c.client.Put().NamespaceIfScoped(r.namespace, r.namespace != "").Resource(l.kind.resource()).Name(r.name).SubResource("status").Body(body).Do(ctx).Error()
 	if err != nil {
 		l.c.metrics.failed.WithLabelValues(l.kind.resource()).Inc()
@@ -279,7 +279,7 @@ func (l *line) try(ctx context.Context, r *request, o runtime.Object) error {
 }
 
 // done notes what became of a try: what failed comes again.
-func (l *line) done(ctx context.Context, r *request, err error) {
+func (l *signerQueue) finish(ctx context.Context, r *request, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	r.working, r.err = false, err
@@ -290,7 +290,7 @@ func (l *line) done(ctx context.Context, r *request, err error) {
 		l.forget(r)
 		return
 	}
-	if r.tries == 0 {
+	if r.attempts == 0 {
 		level := l.c.config.Logger.Warn
 		if apierrors.IsConflict(err) {
 			level = l.c.config.Logger.Debug
@@ -298,37 +298,37 @@ func (l *line) done(ctx context.Context, r *request, err error) {
 		level("certificate request failed; will retry",
 			"resource", l.kind.resource(), "request", r.key(), "reason", err.Error())
 	}
-	pause := backoff.Backoff{Initial: backoffFirst, Max: backoffMost, Jitter: 0.5}.Delay(r.tries)
-	r.tries++
-	r.again = time.AfterFunc(pause, func() {
+	pause := backoff.Backoff{Initial: backoffInitial, Max: backoffMax, Jitter: 0.5}.Delay(r.attempts)
+	r.attempts++
+	r.retry = time.AfterFunc(pause, func() {
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		if ctx.Err() == nil && l.requests[r.key()] == r && r.at == nil && !r.working {
+		if ctx.Err() == nil && l.requests[r.key()] == r && r.item == nil && !r.working {
 			l.push(r)
 		}
 	})
 }
 
 // trouble returns why requests wait, if they do for long.
-func (l *line) trouble() error {
+func (l *signerQueue) err() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if err := l.watch.Err(); err != nil {
-		if errors.Is(err, kube.ErrNotListed) && time.Since(l.began) < troubling {
+		if errors.Is(err, kube.ErrNotListed) && time.Since(l.started) < overdueAfter {
 			return nil
 		}
 		return err
 	}
-	return l.late()
+	return l.overdueError()
 }
 
 // late returns why requests wait for long. Those of pods that are gone, and of identities that are revoked, are as they should be. Caller holds mu.
-func (l *line) late() error {
+func (l *signerQueue) overdueError() error {
 	late := 0
 	var first *request
 	for _, r := range l.requests {
 		refused, _ := errors.AsType[*signers.Refusal](r.err)
-		if time.Since(r.since) < troubling || refused != nil && (refused.Reason == csr.ReasonPodGone || refused.Reason == csr.ReasonRevoked) {
+		if time.Since(r.since) < overdueAfter || refused != nil && (refused.Reason == csr.ReasonPodGone || refused.Reason == csr.ReasonRevoked) {
 			continue
 		}
 		late++
@@ -342,5 +342,5 @@ func (l *line) late() error {
 	case first == nil:
 		return errors.New("requests arrive faster than they are signed")
 	}
-	return fmt.Errorf("%d requests have been pending for more than %s; %s: %w", late, troubling, first.key(), first.err)
+	return fmt.Errorf("%d requests have been pending for more than %s; %s: %w", late, overdueAfter, first.key(), first.err)
 }

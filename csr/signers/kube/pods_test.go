@@ -27,7 +27,7 @@ func TestD20PodCertificate(t *testing.T) {
 	p := w.pod("web-1")
 	for _, most := range []int32{3600, 5000, 86400, 7862400} {
 		key := newKey()
-		asked := w.ask(p, stub(key), func(r *certificatesv1.PodCertificateRequest) { r.Spec.MaxExpirationSeconds = &most })
+		asked := w.request(p, stub(key), func(r *certificatesv1.PodCertificateRequest) { r.Spec.MaxExpirationSeconds = &most })
 		got := w.settled(asked, "Issued")
 		leaf := w.chain([]byte(got.Status.CertificateChain))
 		if want := fmt.Sprintf("spiffe://cluster.local/ns/%s/sa/web", w.namespace); len(leaf.URIs) != 1 || leaf.URIs[0].String() != want {
@@ -67,7 +67,7 @@ func TestPodCertificateDenied(t *testing.T) {
 		}, "InvalidUnverifiedUserAnnotations"},
 		"names": {stub(newKey(), "spiffe://cluster.local/ns/other/sa/admin"), nil, "NamesNotAllowed"},
 	} {
-		asked := w.ask(p, tc.request, func(r *certificatesv1.PodCertificateRequest) {
+		asked := w.request(p, tc.request, func(r *certificatesv1.PodCertificateRequest) {
 			if tc.change != nil {
 				tc.change(r)
 			}
@@ -89,7 +89,7 @@ func TestPodCertificateDenied(t *testing.T) {
 }
 
 // TestOurTroubleIsNotFailed: while there is no issuer, or one that is about to end, requests stay untouched; then they are met.
-func TestOurTroubleIsNotFailed(t *testing.T) {
+func TestTransientErrorsLeaveRequestsPending(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	p := w.pod("web-1")
@@ -97,7 +97,7 @@ func TestOurTroubleIsNotFailed(t *testing.T) {
 	for name, bad := range map[string]*ca.Issuer{"no issuer": nil, "an issuer that ends": good.Until(time.Now().Add(30 * time.Minute))} {
 		before := w.auditLines("denied", "NOT_READY")
 		w.issuer.Store(bad)
-		asked := w.ask(p, stub(newKey()))
+		asked := w.request(p, stub(newKey()))
 		process.Eventually(t, 30*time.Second, name+": it is tried again", func() error {
 			if n := w.auditLines("denied", "NOT_READY"); n < before+3 {
 				return fmt.Errorf("%d refusals", n-before)
@@ -119,7 +119,7 @@ func TestRevokedIdentityWaits(t *testing.T) {
 	w := newWorld(t, func(_ *world, _ *Config, c *signers.Config) { c.Revocations = set.Load })
 	p := w.pod("web-1")
 	set.Store(revocation.NewSet([]string{"spiffe://cluster.local/ns/" + w.namespace + "/sa/web"}, nil, true))
-	asked := w.ask(p, stub(newKey()))
+	asked := w.request(p, stub(newKey()))
 	process.Eventually(t, 30*time.Second, "it is refused again and again", func() error {
 		if n := w.auditLines("denied", "IDENTITY_REVOKED"); n < 3 {
 			return fmt.Errorf("%d refusals", n)
@@ -139,8 +139,8 @@ func TestPodThatIsGone(t *testing.T) {
 	var config *signers.Config
 	w := newWorld(t, func(_ *world, _ *Config, c *signers.Config) { config = c })
 	p := w.pod("web-1")
-	w.letGo()
-	asked := w.ask(p, stub(newKey()))
+	w.resign()
+	asked := w.request(p, stub(newKey()))
 	now := int64(0)
 	if err := w.Client.CoreV1().Pods(w.namespace).Delete(t.Context(), p.Name, metav1.DeleteOptions{GracePeriodSeconds: &now}); err != nil {
 		t.Fatal(err)
@@ -151,7 +151,7 @@ func TestPodThatIsGone(t *testing.T) {
 		}
 		return nil
 	})
-	w.drives.Store(true)
+	w.leader.Store(true)
 	process.Eventually(t, 60*time.Second, "it is refused", func() error {
 		if w.auditLines("denied", "POD_GONE") == 0 {
 			return fmt.Errorf("not yet")

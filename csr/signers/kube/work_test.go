@@ -28,7 +28,7 @@ import (
 
 // TestRightsThatLack: each right of the shipped role is needed, and what lacks is named. (This API server streams what there is with the watch;
 // list is for those that do not.)
-func TestRightsThatLack(t *testing.T) {
+func TestMissingPermissionsAreNamed(t *testing.T) {
 	t.Parallel()
 	for _, tc := range []struct {
 		resource string
@@ -56,10 +56,10 @@ func TestRightsThatLack(t *testing.T) {
 			})
 			var asked *certificatesv1.PodCertificateRequest
 			if tc.asks {
-				asked = w.ask(w.pod("web-1"), stub(newKey()))
+				asked = w.request(w.pod("web-1"), stub(newKey()))
 			}
 			process.Eventually(t, 30*time.Second, "what lacks is named", func() error {
-				for _, l := range w.controller.lines {
+				for _, l := range w.controller.queues {
 					l.mu.Lock()
 					errs := []error{}
 					for _, r := range l.requests {
@@ -90,24 +90,24 @@ func TestRightsThatLack(t *testing.T) {
 
 // TestOnlyTheDriverSigns: who does not drive does nothing and keeps nothing; who takes over signs what waits, and what was signed by the one
 // before and not written is signed anew, once.
-func TestOnlyTheDriverSigns(t *testing.T) {
+func TestOnlyTheLeaderSigns(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
-	w.letGo()
+	w.resign()
 	p := w.pod("web-1")
-	asked := w.ask(p, stub(newKey()))
+	asked := w.request(p, stub(newKey()))
 	time.Sleep(2 * time.Second) // it looks once a second whether it drives
 	if got := w.get(asked); len(got.Status.Conditions) > 0 || w.auditLines("intent", "PodCertificateRequest") > 0 {
 		t.Errorf("it was signed: %+v", got.Status)
 	}
-	for _, l := range w.controller.lines {
+	for _, l := range w.controller.queues {
 		if l.watch.Err() == nil {
 			t.Error("it follows requests")
 		}
 	}
-	w.drives.Store(true)
+	w.leader.Store(true)
 	w.settled(asked, "Issued")
-	w.letGo()
+	w.resign()
 }
 
 // TestSignedAndNotWritten: what was signed by a server that ended before it wrote the status is signed anew by the next one, once.
@@ -119,14 +119,14 @@ func TestSignedAndNotWritten(t *testing.T) {
 		role.Name = "crash-" + w.namespace
 		c.Kubeconfig = account(w.t, w.Server, w.namespace, role)
 	})
-	asked := w.ask(w.pod("web-1"), stub(newKey()))
+	asked := w.request(w.pod("web-1"), stub(newKey()))
 	process.Eventually(t, 30*time.Second, "it is signed", func() error {
 		if w.auditLines("issued", "") == 0 {
 			return errors.New("not yet")
 		}
 		return nil
 	})
-	w.letGo()
+	w.resign()
 	before := w.auditLines("intent", "PodCertificateRequest")
 	roles := w.Client.RbacV1().ClusterRoles()
 	for _, r := range must(roles.List(t.Context(), metav1.ListOptions{})).Items {
@@ -135,7 +135,7 @@ func TestSignedAndNotWritten(t *testing.T) {
 			must(roles.Update(t.Context(), &r, metav1.UpdateOptions{}))
 		}
 	}
-	w.drives.Store(true)
+	w.leader.Store(true)
 	w.chain([]byte(w.settled(asked, "Issued").Status.CertificateChain))
 	if n := w.auditLines("intent", "PodCertificateRequest"); n != before+1 {
 		t.Errorf("%d certificates were signed by the first, %d in all", before, n)
@@ -143,14 +143,14 @@ func TestSignedAndNotWritten(t *testing.T) {
 }
 
 // letGo ends this replica's driving, and waits until it works on nothing.
-func (w *world) letGo() {
+func (w *world) resign() {
 	w.t.Helper()
-	for _, l := range w.controller.lines { // one that has not begun would look as if it had let go
+	for _, l := range w.controller.queues { // one that has not begun would look as if it had let go
 		process.Eventually(w.t, 40*time.Second, "it follows requests", l.watch.Err)
 	}
-	w.drives.Store(false)
+	w.leader.Store(false)
 	process.Eventually(w.t, 20*time.Second, "it lets go", func() error {
-		for _, l := range w.controller.lines {
+		for _, l := range w.controller.queues {
 			if l.watch.Err() == nil {
 				return errors.New("it follows requests")
 			}
@@ -161,7 +161,7 @@ func (w *world) letGo() {
 
 // TestD3PodCertificatesCountUntilTheyEnd: each is a consumer of its own for as long as it lives, whatever its pod asks for later: nobody
 // knows whether the pod's processes use the next one, or which roots they read.
-func TestD3PodCertificatesCountUntilTheyEnd(t *testing.T) {
+func TestD3PodCertificatesCountUntilTheyExpire(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	st := must(store.CreateSQLite(t.Context(), filepath.Join(dir, "state.db")))
@@ -178,7 +178,7 @@ func TestD3PodCertificatesCountUntilTheyEnd(t *testing.T) {
 	hour := int32(3600)
 	ends := map[int64]bool{}
 	for range 3 {
-		got := w.settled(w.ask(p, stub(newKey()), func(r *certificatesv1.PodCertificateRequest) { r.Spec.MaxExpirationSeconds = &hour }), "Issued")
+		got := w.settled(w.request(p, stub(newKey()), func(r *certificatesv1.PodCertificateRequest) { r.Spec.MaxExpirationSeconds = &hour }), "Issued")
 		ends[got.Status.NotAfter.Unix()] = true
 	}
 	for version, goal := range map[uint64]document.Goal{5: {Generation: 2}, 6: {Leave: []string{w.issuer.Load().SKI()}}} {
@@ -205,13 +205,13 @@ func TestBurstOfANode(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	p := w.pod("web-1")
-	w.letGo()
+	w.resign()
 	const many = 110
 	var asked []*certificatesv1.PodCertificateRequest
 	for range many {
-		asked = append(asked, w.ask(p, stub(newKey())))
+		asked = append(asked, w.request(p, stub(newKey())))
 	}
-	w.drives.Store(true)
+	w.leader.Store(true)
 	process.Eventually(t, 60*time.Second, "some are met", func() error {
 		if w.auditLines("issued", "") < 10 {
 			return errors.New("not yet")

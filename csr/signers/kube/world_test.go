@@ -108,7 +108,7 @@ type world struct {
 	kubeconfig             string // of the account chancery/chancery of this test
 	made                   *ca.Created
 	issuer                 atomic.Pointer[ca.Issuer] // nil: not ready
-	drives                 atomic.Bool
+	leader                 atomic.Bool
 	logPath                string
 	log                    *audit.Log
 	profile                *ca.Profile
@@ -117,7 +117,7 @@ type world struct {
 	output                 *bytes.Buffer
 }
 
-var errAway = errors.New("opening the key of the issuer: the token is away")
+var errNoIssuer = errors.New("opening the key of the issuer: the token is away")
 
 // manifest reads the ClusterRole of a file in deploy/kubernetes.
 func clusterRole(t testing.TB, file, name string) *rbacv1.ClusterRole {
@@ -181,27 +181,27 @@ func newWorld(t testing.TB, options ...option) *world {
 	t.Cleanup(func() { w.log.Close() })
 	w.made = must(ca.Create(t.Context(), ca.CreateConfig{Domain: td, LogID: ca.MinLogID + 1, Log: w.log}))
 	w.issuer.Store(w.newIssuer())
-	w.drives.Store(true)
+	w.leader.Store(true)
 	w.profile = must(ca.NewProfile("workload", ca.ProfileConfig{}))
 	w.ledger = evidence.New(evidence.Config{Life: w.profile.DefaultTTL(), MaxLife: w.profile.MaxTTL()})
 	logger := slog.New(slog.NewTextHandler(t.Output(), nil))
 	cluster := must(pods2.New(pods2.Config{
 		Name: "Kubernetes", Issuer: s.Issuer, Audiences: []string{"istio-ca"}, Client: must(pods2.NewClient(w.kubeconfig)), Logger: logger, Metrics: prometheus.NewRegistry(),
 	}))
-	c := Config{Kubeconfig: w.kubeconfig, PodSigner: w.podSigner, NamedSigner: w.namedSigner, Drives: w.drives.Load, Logger: logger, Metrics: prometheus.NewRegistry()}
+	c := Config{Kubeconfig: w.kubeconfig, PodSigner: w.podSigner, NamedSigner: w.namedSigner, Drives: w.leader.Load, Logger: logger, Metrics: prometheus.NewRegistry()}
 	sc := signers.Config{
 		Domain: td, Profile: w.profile, Cluster: "Kubernetes", Alive: cluster.Alive, PodLife: 24 * time.Hour, Log: w.log, Sampler: &ca.Sampler{}, Ledger: w.ledger, Logger: logger,
 		IssuerFor: func(id trust.ID) (*ca.Issuer, trust.ID, error) {
 			if i := w.issuer.Load(); i != nil {
 				return i, id, nil
 			}
-			return nil, id, errAway
+			return nil, id, errNoIssuer
 		},
 		IssuerOf: func(trust.ID) (*ca.Issuer, error) {
 			if i := w.issuer.Load(); i != nil {
 				return i, nil
 			}
-			return nil, errAway
+			return nil, errNoIssuer
 		},
 		Requesters: map[string]*ca.Profile{istiod: must(ca.NewProfile("requester", ca.ProfileConfig{IDPaths: []string{"/ns/" + w.namespace + "/sa/*"}}))},
 	}
@@ -265,7 +265,7 @@ func stub(key crypto.Signer, uris ...string) []byte {
 }
 
 // ask asks for a certificate for a pod as the kubelet does, as the user of its node.
-func (w *world) ask(p *corev1.Pod, request []byte, change ...func(*certificatesv1.PodCertificateRequest)) *certificatesv1.PodCertificateRequest {
+func (w *world) request(p *corev1.Pod, request []byte, change ...func(*certificatesv1.PodCertificateRequest)) *certificatesv1.PodCertificateRequest {
 	w.t.Helper()
 	ctx := w.t.Context()
 	n := must(w.Client.CoreV1().Nodes().Get(ctx, node, metav1.GetOptions{}))

@@ -7,34 +7,35 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// Unfit is the error of a bundle that the SVID in use does not verify against.
+// Unfit is the error for a bundle against which the current SVID does not verify.
 type Unfit struct{ err error }
 
-// Error says why.
+// Error implements error.
 func (u *Unfit) Error() string {
 	return "the SVID in use does not verify against the new roots: " + u.err.Error()
 }
 
-// Unwrap returns the details.
+// Unwrap returns the verification error.
 func (u *Unfit) Unwrap() error { return u.err }
 
-// Adopt takes over the roots and CRLs of the trust domain as they are now, and those of its kin; they show with the SVID as one snapshot. It
-// refuses, by an *Unfit, a bundle that the SVID in use does not verify against (invariant 7), and by a *trust.Older one that has
-// been replaced.
+// Adopt installs the current roots and CRLs of the trust domain, including its migration bundles, and serves them with
+// the SVID as one snapshot. It returns an *Unfit if the current SVID does not verify against the bundle (invariant 7),
+// and a *trust.Older if the bundle has been superseded.
 //
-// CRLs under which the SVID itself would be refused, though it is on none, are out of date and would cut peers off:
-// Envoy refuses every leaf of an issuer without a current CRL once it has any. They are kept, and shown as soon as they
-// fit. An SVID that is on them is replaced as soon as the server gives another; until then it stays.
+// CRLs that do not cover the SVID's own issuer are out of date, and would cut off peers: once Envoy has any CRL, it
+// rejects every leaf whose issuer has no current one. Such CRLs are kept, but served only once they cover the SVID. A
+// revoked SVID stays in use until the server issues a replacement.
 func (k *Keeper) Adopt(b *trust.Bundle) error { return k.adopt(b, false) }
 
-// Enforce is Adopt for roots that do not vouch for the SVID in use any more, by the word of the authority and not of a server alone:
-// that of a root that is tainted, say (decision D6). It works for no peer that knows, and must not keep us from knowing.
+// Enforce is like Adopt, but also accepts roots against which the current SVID does not verify, as after the removal of
+// a tainted root (decision D6). The caller must have verified that the CA, and not only a server, vouches for them.
+// Up-to-date peers reject the SVID anyway, so it must not keep this workload on the old roots.
 func (k *Keeper) Enforce(b *trust.Bundle) error { return k.adopt(b, true) }
 
 func (k *Keeper) adopt(b *trust.Bundle, enforce bool) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if b.Of(k.config.ID.Domain()) == nil { // a migration makes another one of the authority's domains the first
+	if b.Of(k.config.ID.Domain()) == nil { // after a migration, the ID's domain is no longer the primary one
 		return fmt.Errorf("the bundle is of %s; expected %s", b.Domain(), k.config.ID.Domain())
 	}
 	if b.Generation() < k.rootsGeneration && k.hasValidSVID() {
@@ -56,27 +57,29 @@ func (k *Keeper) adopt(b *trust.Bundle, enforce bool) error {
 	return nil
 }
 
-// works reports whether there is an SVID that has not ended. mu is held.
-func (k *Keeper) hasValidSVID() bool { return k.current != nil && time.Now().Before(k.current.NotAfter()) }
+// hasValidSVID reports whether there is an unexpired SVID. The caller holds mu.
+func (k *Keeper) hasValidSVID() bool {
+	return k.current != nil && time.Now().Before(k.current.NotAfter())
+}
 
 func (k *Keeper) olderError(b *trust.Bundle) error {
 	return trust.NewOlder(fmt.Sprintf("the bundle has generation %d, but generation %d is already in use",
 		b.Generation(), k.rootsGeneration))
 }
 
-// Withheld says why CRLs that were adopted are not shown; "" if they are, or if there are none.
+// Withheld returns why the adopted CRLs are not served, or "" if they are served or there are none.
 func (k *Keeper) Withheld() string {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.withheld
 }
 
-// newest returns the bundle to show with a new SVID: the newer of that which came with it and the one that there is; a change of
-// roots can overtake an answer. An SVID that only roots vouch for which have been replaced is refused: a server that was asleep
-// signed it (decision D4). mu is held.
+// bundleFor returns the bundle to serve with a new SVID: the newer of the response's and the adopted one, because a
+// root update can overtake a response. It rejects an SVID that verifies only against superseded roots, which a stale
+// server signed (decision D4), unless there is no valid SVID. The caller holds mu.
 //
-// Roots of an answer are shown under the generation that Adopt took last, 0 before: what stands for a generation are its roots and
-// its CRLs, and an answer has none of those (decision D22).
+// Roots from a response are served under the last adopted generation, or 0 if there is none. A generation stands for
+// roots and CRLs together, and a response has no CRLs (decision D22).
 func (k *Keeper) bundleFor(next *trust.Identity) (*trust.Bundle, error) {
 	from := next.Bundle.Generation()
 	if k.adopted != nil && from <= k.rootsGeneration {
@@ -97,7 +100,7 @@ func (k *Keeper) bundleFor(next *trust.Identity) (*trust.Bundle, error) {
 	return k.adopted, nil
 }
 
-// look brings what is shown in line with the time. mu is not held.
+// recheckCRLs stops serving CRLs that have expired.
 func (k *Keeper) recheckCRLs() {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -106,8 +109,8 @@ func (k *Keeper) recheckCRLs() {
 	}
 }
 
-// swap shows an SVID with a bundle that it verifies against, less CRLs that do not fit, if that is anything new. It
-// returns what is shown. mu is held.
+// swap serves an SVID with a bundle, without its CRLs if they do not cover the SVID, and returns the result. It
+// notifies readers only if something changed. The caller holds mu.
 func (k *Keeper) swap(id *trust.Identity, b *trust.Bundle) *trust.Identity {
 	crls := b.CRLs()
 	reason := ""
@@ -138,7 +141,7 @@ func (k *Keeper) swap(id *trust.Identity, b *trust.Bundle) *trust.Identity {
 	return k.current
 }
 
-// noteRevoked wakes Run if the SVID is on a CRL, once for each SVID. mu is held.
+// signalIfRevoked wakes Run if the SVID is on a CRL, once for each SVID. The caller holds mu.
 func (k *Keeper) signalIfRevoked(id *trust.Identity, crls *trust.CRLs) {
 	err := crls.Check(id.Leaf())
 	if err == nil || k.revokedLeaf == id.Leaf() {

@@ -17,8 +17,8 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// bundle returns a generation of the roots with a CRL for each of the authorities, which must be roots; revoked serials
-// are on the first.
+// bundle returns a bundle with a CRL from each of the issuers, which must be roots. The first CRL lists the revoked
+// serials.
 func (a *authority) bundle(generation uint64, life time.Duration, issuers []*authority, revoked ...int64) *trust.Bundle {
 	a.t.Helper()
 	td, err := trust.ParseDomain("td")
@@ -63,7 +63,7 @@ func adopt(t *testing.T, k *Keeper, b *trust.Bundle) {
 	}
 }
 
-// wantCRLs checks how many CRLs are shown, and what is said of others.
+// wantCRLs checks how many CRLs are served, and the reason for withholding them.
 func wantCRLs(t *testing.T, k *Keeper, n int, withheld string) {
 	t.Helper()
 	id, _ := k.Current()
@@ -75,7 +75,7 @@ func wantCRLs(t *testing.T, k *Keeper, n int, withheld string) {
 	}
 }
 
-// CRLs without that of the own issuer, or with one that has ended, would make Envoy refuse peers that are not revoked.
+// If the CRL of the SVID's issuer is missing or expired, Envoy would reject peers that are not revoked.
 func TestD22IncompleteOrExpiredCRLsAreWithheld(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a := newAuthority(t, 10*time.Hour)
@@ -91,7 +91,7 @@ func TestD22IncompleteOrExpiredCRLsAreWithheld(t *testing.T) {
 		adopt(t, k, a.bundle(2, time.Hour, []*authority{a, other}))
 		wantCRLs(t, k, 2, "")
 
-		time.Sleep(58 * time.Minute) // nobody brings newer ones
+		time.Sleep(58 * time.Minute) // no newer CRLs arrive
 		wantCRLs(t, k, 2, "")
 		time.Sleep(time.Minute + checkEvery)
 		wantCRLs(t, k, 0, "expires at")
@@ -104,7 +104,7 @@ func TestD22IncompleteOrExpiredCRLsAreWithheld(t *testing.T) {
 
 func TestAdoptedBundlesAreKeptOverRenewals(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a := newAuthority(t, time.Hour) // answers with generation 1 and its own root
+		a := newAuthority(t, time.Hour) // responds with generation 1 and its own root
 		other := newAuthority(t, time.Hour)
 		a.set(errors.New("not yet"), false)
 		k := startKeeper(t, a, nil)
@@ -126,7 +126,7 @@ func TestAdoptedBundlesAreKeptOverRenewals(t *testing.T) {
 		}
 		wantCRLs(t, k, 2, "")
 
-		// The same again changes nothing that anybody would be told of.
+		// Adopting the same bundle again notifies no reader.
 		same := a.bundle(3, 24*time.Hour, []*authority{a})
 		adopt(t, k, same)
 		_, changed = k.Current()
@@ -139,8 +139,8 @@ func TestAdoptedBundlesAreKeptOverRenewals(t *testing.T) {
 	})
 }
 
-// D22: what stands for a generation are its roots and its CRLs. An answer brings newer roots, but no CRLs: it does not count as the
-// generation until that has come by Adopt, or a rotation would go on before its new issuer's CRL is there.
+// A generation stands for roots and CRLs together. A response brings newer roots but no CRLs, so its generation is
+// reported only after Adopt. Otherwise a rotation could advance before the new issuer's CRL has arrived.
 func TestD22ResponseDoesNotAdvanceTheGeneration(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, other := newAuthority(t, time.Hour), newAuthority(t, time.Hour)
@@ -166,8 +166,8 @@ func TestD22ResponseDoesNotAdvanceTheGeneration(t *testing.T) {
 	})
 }
 
-// D4: a server that was asleep while the roots changed signs under one that is gone. Its answers are refused, as often as it gives
-// any; the SVID in use stays.
+// A server that missed a rotation signs under a removed root. Each of its responses is rejected, and the current SVID
+// stays.
 func TestD4ResponsesOfAStaleServerAreRejected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		old, next := newAuthority(t, time.Hour), newAuthority(t, time.Hour)
@@ -221,7 +221,7 @@ func TestD4ResponsesOfAStaleServerAreRejected(t *testing.T) {
 	})
 }
 
-// D6: roots that do not vouch for the SVID in use are refused, as a server's word (invariant 7); as the authority's they count.
+// Adopt rejects roots against which the current SVID does not verify (invariant 7), but Enforce accepts them.
 func TestD6EnforcedRootsAreServed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, other := newAuthority(t, time.Hour), newAuthority(t, time.Hour)
@@ -268,7 +268,7 @@ func TestInvariant7AdoptRefuses(t *testing.T) {
 	})
 }
 
-// A revoked SVID stays until there is another, and another is asked for at once, not at half of its life.
+// A revoked SVID stays until it is replaced, and the replacement is requested at once, not at half of the lifetime.
 func TestD6RevokedSVIDIsReplaced(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a := newAuthority(t, 24*time.Hour)
@@ -283,7 +283,7 @@ func TestD6RevokedSVIDIsReplaced(t *testing.T) {
 		}
 		time.Sleep(30 * time.Second)
 		a.set(nil, false)
-		<-changed // tries with backoff, not in 12 hours
+		<-changed // retried with backoff, not after 12 hours
 		next, _ := k.Current()
 		if next.Leaf() == first.Leaf() || time.Since(a.times()[1]) > 2*time.Minute {
 			t.Error("no other SVID soon after the identity was restored")
@@ -291,7 +291,7 @@ func TestD6RevokedSVIDIsReplaced(t *testing.T) {
 		if n := len(a.times()); n != 2 {
 			t.Errorf("%d SVIDs were issued, want 2", n)
 		}
-		adopt(t, k, a.bundle(2, 48*time.Hour, []*authority{a}, 2)) // names the old one still
+		adopt(t, k, a.bundle(2, 48*time.Hour, []*authority{a}, 2)) // still lists only the old SVID
 		time.Sleep(time.Minute)
 		if n := len(a.times()); n != 2 {
 			t.Errorf("%d SVIDs were issued because of a CRL that names another", n)

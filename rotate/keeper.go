@@ -17,74 +17,81 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// How a keeper spaces its tries.
+// Timing of renewals and retries.
 const (
 	firstBackoff = 500 * time.Millisecond
 	maxBackoff   = time.Minute
 	callTimeout  = 15 * time.Second
-	// checkEvery bounds a sleep. Timers stop while a machine is suspended; the wall clock, read at each check, does not.
+	// checkEvery bounds a sleep. Timers stop while a machine is suspended, but the wall clock, which each check reads,
+	// does not.
 	checkEvery = 10 * time.Second
-	// Renewals fall between these parts of an SVID's life. One that many may have got at the same moment, since it is a keeper's
-	// first or was asked for in a hurry, may be renewed sooner: so that no more than twice as many come at a time as on average.
-	earliestSyncedRenewal, earliestRenewal, latestRenewal = 0.25, 0.35, 0.65
-	// revokedSpread bounds how long a keeper whose SVID was revoked waits before it asks for another: a revocation can
-	// meet a whole fleet at once.
+	// An SVID is renewed at a random point between these fractions of its lifetime.
+	earliestRenewal, latestRenewal = 0.35, 0.65
+	// earliestSyncedRenewal widens the range for an SVID that many agents may have received at the same moment: the
+	// first one, or one that was requested early. That keeps the peak renewal rate below twice the average.
+	earliestSyncedRenewal = 0.25
+	// revokedSpread bounds the random delay before a revoked SVID is replaced, because a revocation can affect a whole
+	// fleet at once.
 	revokedSpread = 5 * time.Second
 
-	// patient and urgent are the parts of an SVID's life that a keeper waits at the least, where a server asks for patience, and
-	// at the most in any case; but shortest is the least that it may be urged to.
+	// These divide the SVID's remaining lifetime. The first gives the minimum pause after a server has asked for one.
+	// The second gives the maximum pause after any error, but that limit is never below minPause.
 	busyDivisor, expiryDivisor = 50, 4
-	minPause        = time.Second
+	minPause                   = time.Second
 	// replacePause is the longest pause after a transient refusal, while the SVID in use must be replaced.
 	replacePause = 2 * time.Second
 )
 
-// Issued is a certificate as it was answered, not yet verified.
+// Issued is the server's response, not yet verified.
 type Issued struct {
 	Chain  []*x509.Certificate // leaf first, no root
 	Bundle *trust.Bundle
 }
 
-// KeeperConfig says what a keeper keeps.
+// KeeperConfig configures a Keeper.
 type KeeperConfig struct {
 	ID trust.ID
-	// Issue gets a certificate for the key. It is called with a deadline. An error that has a method
-	// RetryAfter() time.Duration postpones the next try by at least that long.
+	// Issue requests a certificate for the key. Its context has a deadline. An error with a method RetryAfter()
+	// time.Duration postpones the next attempt by that long, but for less if that exceeds a minute or the SVID is close
+	// to expiry.
 	Issue  func(ctx context.Context, key crypto.Signer) (Issued, error)
 	Logger *slog.Logger
-	// Observe is told the outcome of each try, for metrics; may be nil.
+	// Observe receives the outcome of each attempt, for metrics. May be nil.
 	Observe func(error)
 }
 
-// Keeper holds an identity and renews it: with a new P-256 key each time, at half of its life, give or take a seventh
-// drawn once for each certificate so that a fleet does not renew in step.
+// Keeper holds an SVID and renews it, each time with a new P-256 key. It renews at a random point around half of the
+// lifetime, so that a fleet does not renew in step.
 type Keeper struct {
 	config KeeperConfig
 
-	revoked chan struct{}      // full once the SVID in use is found to be revoked
-	renewSoon   chan time.Duration // what Renew asked for and Run has not taken up
+	revoked   chan struct{}      // signaled when the current SVID is found on a CRL
+	renewSoon chan time.Duration // a pending request from Renew
 
-	retry   chan time.Duration // likewise for Retry
-	failing bool               // the last attempt failed, and no server said when to try again; used only by Run
+	retry   chan time.Duration // a pending request from Retry
+	failing bool               // the last attempt failed without a RetryAfter; used only by Run
 
-	mu       sync.Mutex // guards all below; they change together
-	current  *trust.Identity
-	changed  chan struct{}     // closed when current is replaced
-	adopted  *trust.Bundle     // the newest roots, with the CRLs and under the generation that Adopt took last; nil before the first
-	rootsGeneration    uint64            // the generation that those roots are of
-	revokedLeaf *x509.Certificate // leaf that was found to be revoked last
-	replaceLeaf *x509.Certificate // the leaf that Replace was last called for
-	withheld string            // why the adopted CRLs are not in current's bundle; "" if they are, or there are none
+	mu              sync.Mutex // guards the fields below, which change together
+	current         *trust.Identity
+	changed         chan struct{}     // closed when current is replaced
+	adopted         *trust.Bundle     // the newest roots, with the last adopted CRLs and generation; nil at first
+	rootsGeneration uint64            // the true generation of those roots
+	revokedLeaf     *x509.Certificate // the leaf that was last found to be revoked
+	replaceLeaf     *x509.Certificate // the leaf that Replace was last called for
+	withheld        string            // see Withheld
 }
 
-// NewKeeper returns a keeper that holds nothing yet; Run fetches.
+// NewKeeper returns a keeper without an SVID. Run fetches the first.
 func NewKeeper(c KeeperConfig) *Keeper {
-	return &Keeper{config: c, changed: make(chan struct{}), revoked: make(chan struct{}, 1), renewSoon: make(chan time.Duration, 1), retry: make(chan time.Duration, 1)}
+	return &Keeper{
+		config: c, changed: make(chan struct{}), revoked: make(chan struct{}, 1),
+		renewSoon: make(chan time.Duration, 1), retry: make(chan time.Duration, 1),
+	}
 }
 
-// Renew has Run renew at a moment within a time from now, unless it does so sooner by itself: because what may issue has changed,
-// so that a try that failed may succeed, or because the SVID in use is to be replaced. Of several calls that Run has not taken up
-// yet the first counts. It does not block.
+// Renew makes Run renew at a random time within the given duration, unless it would do so sooner anyway. Call it when
+// the SVID should be replaced, or when a failed attempt may now succeed because the issuer has changed. If several
+// calls are pending, the first applies. It does not block.
 func (k *Keeper) Renew(within time.Duration) {
 	select {
 	case k.renewSoon <- within:
@@ -147,18 +154,18 @@ func (k *Keeper) Restore(got Issued, key crypto.Signer, received time.Time) erro
 	return nil
 }
 
-// Current returns the identity, nil before the first, and a channel that is closed when there is a newer one. It
-// never blocks. What it returns may have ended, if nothing newer could be had: callers that authenticate look at NotAfter.
+// Current returns the identity, or nil before the first, and a channel that is closed when it changes. It never blocks.
+// The identity may have expired if renewal has failed, so callers that authenticate with it must check NotAfter.
 func (k *Keeper) Current() (*trust.Identity, <-chan struct{}) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.current, k.changed
 }
 
-// Run fetches and renews until ctx ends.
+// Run fetches and renews the SVID until ctx is canceled.
 func (k *Keeper) Run(ctx context.Context) error {
 	var tries Tries
-	synced := true // others may have got an SVID at the same moment
+	synced := true // other agents may have received their SVIDs at the same moment
 	if restored, _ := k.Current(); restored != nil {
 		synced = k.sleepUntil(ctx, renewAt(restored.ReceivedAt, restored.NotAfter(), synced, mrand.Float64()))
 	}
@@ -176,7 +183,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 			k.failing = !tries.retryAfter
 			k.logFailure(err, wait)
 			if k.sleepUntil(ctx, time.Now().Add(wait)) {
-				tries, synced = Tries{}, true // things are not as they were
+				tries, synced = Tries{}, true // conditions have changed, so reset the backoff
 			}
 			continue
 		}
@@ -189,7 +196,8 @@ func (k *Keeper) Run(ctx context.Context) error {
 	return nil
 }
 
-// renew gets one certificate for a new key, verifies it as a whole and swaps it in at one stroke (invariants 6, 7).
+// renew requests a certificate for a new key, verifies the whole response, and swaps it in atomically (invariants 6,
+// 7).
 func (k *Keeper) renew(ctx context.Context) (*trust.Identity, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
@@ -215,14 +223,16 @@ func (k *Keeper) renew(ctx context.Context) (*trust.Identity, error) {
 		return nil, err
 	}
 	select {
-	case <-k.revoked: // that was the one before
+	case <-k.revoked: // the signal was for the previous SVID
 	default:
 	}
 	return k.swap(next, b), nil
 }
 
 func (k *Keeper) logFailure(err error, wait time.Duration) {
-	args := []any{"spiffe_id", k.config.ID.String(), "reason", err.Error(), "retry_in", wait.Round(time.Millisecond).String()}
+	args := []any{
+		"spiffe_id", k.config.ID.String(), "reason", err.Error(), "retry_in", wait.Round(time.Millisecond).String(),
+	}
 	current, _ := k.Current()
 	switch {
 	case current == nil:
@@ -230,12 +240,13 @@ func (k *Keeper) logFailure(err error, wait time.Duration) {
 	case time.Now().After(current.NotAfter()):
 		k.config.Logger.Error("identity expired and cannot be renewed", args...)
 	default:
-		k.config.Logger.Warn("identity not renewed; the old one stays in use", append(args, "not_after", current.NotAfter().UTC())...)
+		k.config.Logger.Warn("identity not renewed; the old one stays in use",
+			append(args, "not_after", current.NotAfter().UTC())...)
 	}
 }
 
-// renewAt returns when to renew: around half of the life that was left on receipt, not of the backdated validity (decision
-// D20), at a moment drawn once for each SVID; draw is from [0, 1).
+// renewAt returns when to renew, given a random draw from [0, 1). The lifetime counts from receipt, not from the
+// backdated NotBefore (decision D20).
 func renewAt(received, notAfter time.Time, synced bool, draw float64) time.Time {
 	from := earliestRenewal
 	if synced {
@@ -244,7 +255,7 @@ func renewAt(received, notAfter time.Time, synced bool, draw float64) time.Time 
 	return received.Add(time.Duration(float64(notAfter.Sub(received)) * (from + (latestRenewal-from)*draw)))
 }
 
-// left returns the life that the identity has left; none if there is none, or a revoked one.
+// remaining returns the SVID's remaining lifetime, or 0 if there is no SVID or it is revoked.
 func (k *Keeper) remaining() time.Duration {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -254,21 +265,21 @@ func (k *Keeper) remaining() time.Duration {
 	return time.Until(k.current.NotAfter())
 }
 
-// Tries spaces tries that fail. The zero value is for the first.
+// Tries is the backoff state of consecutive failed attempts. The zero value is ready to use.
 type Tries struct {
-	backoff time.Duration // after the last failure; 0 before any
-	retryAfter   bool          // the last failure was a server that said when to come again
+	backoff    time.Duration // after the last failure; 0 before the first
+	retryAfter bool          // the last error had a RetryAfter
 }
 
-// patience is an error of a server that says when to come again.
+// retryAfterError is the error of a server that says when to retry.
 type retryAfterError interface {
 	error
 	RetryAfter() time.Duration
 }
 
-// Pause returns how long to wait after an error, where left is the life of the SVID in use: the backoff, which doubles; or what
-// a server asked for, if that is more. A server that asks for patience after none had answered is back: then the backoff begins
-// anew, or an outage would last a minute longer for those that have waited longest.
+// Pause returns how long to wait after an error, given the SVID's remaining lifetime: the backoff, which doubles, or
+// the server's RetryAfter if that is longer. A RetryAfter that follows other errors shows that a server is back, and
+// resets the backoff. Otherwise an outage would last a minute longer for the agents that have waited longest.
 func (t *Tries) Pause(err error, left time.Duration) time.Duration {
 	var p retryAfterError
 	retryAfter := errors.As(err, &p) && p.RetryAfter() > 0
@@ -281,16 +292,16 @@ func (t *Tries) Pause(err error, left time.Duration) time.Duration {
 	return pause(p, t.backoff, left)
 }
 
-// pause returns how long to wait after an error: the backoff, give or take a fifth; or, if the server says when to come again,
-// no less than that. A server that asks for patience is left in peace the longer, the more life the SVID in use has left, for
-// those that need it now; and whoever comes to the end of it comes oftener, whatever the server says: a quarter of what is left,
-// but not more than once a second.
+// pause returns the backoff with 20% jitter. If the server has sent a RetryAfter, it waits at least that long, and
+// longer the more lifetime is left, which leaves the server to more urgent clients. Close to expiry it retries sooner
+// whatever the server says: after a quarter of the remaining lifetime, but that limit is never below a second.
 func pause(busy retryAfterError, backoff, left time.Duration) time.Duration {
 	wait := backoff
 	if busy != nil && busy.RetryAfter() > 0 {
-		// At most a minute: the old identity may not have longer.
+		// At most a minute, before jitter, because the SVID may not last longer.
 		wait = min(max(wait, busy.RetryAfter(), left/busyDivisor), maxBackoff)
-		wait += time.Duration(0.2 * mrand.Float64() * float64(wait)) // so that those refused together do not come back together
+		// Spread out the clients that were refused together.
+		wait += time.Duration(0.2 * mrand.Float64() * float64(wait))
 	} else {
 		wait = time.Duration(float64(wait) * (0.8 + 0.4*mrand.Float64()))
 	}
@@ -300,8 +311,8 @@ func pause(busy retryAfterError, backoff, left time.Duration) time.Duration {
 	return wait
 }
 
-// sleepUntil waits for a point of the wall clock; or, urged by Renew or because the SVID in use is found to be revoked, for one
-// drawn at random that is sooner. Meanwhile it sees to CRLs that have come to their end.
+// sleepUntil waits until a wall-clock time. Renew, Retry or a revocation moves that to a random earlier time, and
+// sleepUntil then returns true. Meanwhile it withdraws expired CRLs.
 func (k *Keeper) sleepUntil(ctx context.Context, at time.Time) (hurried bool) {
 	at = at.Round(0) // compare by wall clock
 	for {

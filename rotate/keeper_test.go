@@ -26,20 +26,20 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// authority is a CA in memory whose answers a test can bend.
+// authority is an in-memory CA whose responses a test can alter.
 type authority struct {
 	t    *testing.T
 	key  crypto.Signer
 	root *x509.Certificate
 	ttl  time.Duration
 
-	mu     sync.Mutex // guards all below
-	fail   error
-	other  bool          // answer with a certificate for somebody else
-	host   string        // trust domain of the certificates; empty: td
-	responseBundle  *trust.Bundle // to answer with; nil: generation 1 of the root alone
-	issued []time.Time
-	keys   []crypto.PublicKey
+	mu             sync.Mutex // guards all below
+	fail           error
+	other          bool          // respond with a certificate for another identity
+	host           string        // trust domain of the certificates; empty for td
+	responseBundle *trust.Bundle // nil for generation 1 with only its root
+	issued         []time.Time
+	keys           []crypto.PublicKey
 }
 
 func newAuthority(t *testing.T, ttl time.Duration) *authority {
@@ -104,7 +104,7 @@ func (a *authority) set(fail error, other bool) {
 	a.fail, a.other = fail, other
 }
 
-// answer has all answers bring a bundle.
+// respondWith sets the bundle in all responses.
 func (a *authority) respondWith(b *trust.Bundle) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -170,7 +170,7 @@ func TestKeeperRenewsAtHalfLifeWithNewKeys(t *testing.T) {
 	})
 }
 
-// D20: half life counts from receipt; with a lifetime of the size of the backdating it would otherwise be over at once.
+// The lifetime counts from receipt. Otherwise an SVID whose lifetime is close to the backdating would be due at once.
 func TestD20HalfLifeCountsFromReceipt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a := newAuthority(t, 20*time.Second)
@@ -238,7 +238,7 @@ func TestKeeperHonorsRetryAfter(t *testing.T) {
 	})
 }
 
-// An SVID that comes to its end while the servers are away is tried for oftener, and no server's word keeps its keeper from it.
+// As an SVID nears expiry during an outage, retries become more frequent, even if the server asks for a longer pause.
 func TestKeeperRetriesMoreOftenNearExpiry(t *testing.T) {
 	for name, fail := range map[string]error{"down": errors.New("down"), "busy": askedToWait{30 * time.Second}} {
 		t.Run(name, func(t *testing.T) {
@@ -250,7 +250,7 @@ func TestKeeperRetriesMoreOftenNearExpiry(t *testing.T) {
 				a.set(fail, false)
 				time.Sleep(time.Until(id.NotAfter()))
 				synctest.Wait()
-				between := func(from, to time.Duration) (n int) { // before the end
+				between := func(from, to time.Duration) (n int) { // measured back from the expiry
 					for _, at := range tries[1:] {
 						if left := id.NotAfter().Sub(at); left < from && left >= to {
 							n++
@@ -261,7 +261,8 @@ func TestKeeperRetriesMoreOftenNearExpiry(t *testing.T) {
 				if n := between(20*time.Minute, 10*time.Minute); n < 8 || n > 20 {
 					t.Errorf("%d tries in ten minutes with time left", n)
 				}
-				if n := between(time.Minute, 10*time.Second); n < 5 || n > 9 { // each a quarter of what is left
+				if n := between(time.Minute, 10*time.Second); n < 5 || n > 9 {
+					// Each pause is a quarter of the remaining lifetime.
 					t.Errorf("%d tries in the last minute but ten seconds", n)
 				}
 				if n := between(10*time.Second, 0); n < 6 || n > 11 {
@@ -272,8 +273,8 @@ func TestKeeperRetriesMoreOftenNearExpiry(t *testing.T) {
 	}
 }
 
-// TestRenewalsSpread: of a fleet that came up at one moment, no more than twice as many renew at a time as on average over a life,
-// from the first life on.
+// In a fleet that starts at the same moment, the peak renewal rate is at most twice the average, from the first
+// lifetime on.
 func TestRenewalsSpread(t *testing.T) {
 	const agents, lives, parts = 20_000, 4, 50
 	var begin time.Time

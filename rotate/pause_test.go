@@ -48,8 +48,8 @@ func TestPause(t *testing.T) {
 	}
 }
 
-// Failures double the pause, up to a minute. A server that asks for patience after none had answered is back: the pause begins
-// anew, and doubles again if it goes on asking for little.
+// Failures double the pause, up to a minute. A RetryAfter that follows other errors resets the backoff, which doubles
+// again if the server keeps asking for short pauses.
 func TestBackoffResetsWhenAServerIsBack(t *testing.T) {
 	down, busy := errors.New("down"), fmt.Errorf("asking: %w", askedToWait{time.Millisecond})
 	var tries Tries
@@ -59,7 +59,7 @@ func TestBackoffResetsWhenAServerIsBack(t *testing.T) {
 			t.Errorf("%s: waits %s; want about %s", step, wait, most*8/10)
 		}
 	}
-	const all = 1200 * time.Millisecond // of a second, with the most jitter
+	const all = 1200 * time.Millisecond // one second with maximum jitter
 	for i, s := range []time.Duration{500, 1000, 2000, 4000, 8000, 16000, 32000, 60000, 60000} {
 		want(fmt.Sprint("down ", i), down, s*all/1000)
 	}
@@ -70,8 +70,7 @@ func TestBackoffResetsWhenAServerIsBack(t *testing.T) {
 	want("busy again", busy, all/2)
 }
 
-// TestRenewUrges: what may issue has changed, so a keeper that waits after a failure, or for half of its SVID's life, does not wait
-// on. It keeps to the time that it is given.
+// Renew cuts short both the backoff after a failure and the wait for the next renewal, within the given time.
 func TestRenewShortensTheWait(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a := newAuthority(t, time.Hour)

@@ -65,23 +65,25 @@ func Check(m *chanceryv1.ConsumersState, now time.Time) error {
 	return nil
 }
 
-// statement is an agent's report on one stream.
+// report is an agent's latest report on one stream.
 type report struct {
-	stream *Stream // nil once it is gone
-	opened  int64   // the stream; for the order of two
-	at     int64   // when it was said last; the stream's end, once it is gone
-	noTable  bool    // it keeps no table
-	readsKin    bool    // it reads the other trust domains of a bundle
-	maxLifetime   uint32  // of certificates at most, where it is blind
-	generation    uint64
-	expiry   uint32
-	held   []leaf
-	pods   map[uint64]string // by issuer, one pod that holds an SVID from it
+	stream      *Stream           // nil once it has closed
+	opened      int64             // when the stream opened, in nanoseconds; orders two streams
+	at          int64             // when it was received, in milliseconds; with noTable, when the stream closed
+	noTable     bool              // the agent keeps no consumer table, so its consumers are unknown
+	readsKin    bool              // the agent supports migration bundles
+	maxLifetime uint32            // with noTable, the longest lifetime of its certificates, in seconds
+	generation  uint64            // the lowest bundle generation among the agent and its consumers
+	expiry      uint32            // of the last certificate that it holds
+	held        []leaf            // the last expiry for each issuer
+	pods        map[uint64]string // by issuer, one pod that holds an SVID from it
 
 	details []detail // its consumers, for display
 	omitted int      // consumers that are not in details
 }
 
+// lastExpiry returns when the last certificate that the report covers expires. An agent without a table may hold one of
+// the maximum lifetime from the last moment that it was connected.
 func (x *report) lastExpiry(now int64) uint32 {
 	end := x.expiry
 	for _, h := range x.held {
@@ -104,9 +106,9 @@ type Stream struct {
 	pod      string // as in Client.Pod
 	remote   string
 	origin   Origin
-	began    int64
-	consumer uint64 // 0 before it has said anything
-	reads    uint32 // what it can read of an update
+	opened   int64
+	consumer uint64 // 0 before the first report
+	reads    uint32 // see Reads
 }
 
 // ReadsKin is the bit of SyncRequest.reads that stands for Bundle.kin.
@@ -121,9 +123,9 @@ func (s *Stream) InPod(pod []byte) { s.pod = string(pod) }
 // From records where the agent runs.
 func (s *Stream) From(o Origin) { s.origin = o }
 
-// Open returns a stream of an agent that authenticated as an identity; place tells agents without a table apart.
+// Open returns the stream of an agent that authenticated as identity. Place distinguishes agents without a table.
 func (l *Ledger) Open(identity, place, remote string) *Stream {
-	return &Stream{ledger: l, identity: identity, place: place, remote: remote, began: time.Now().UnixNano()}
+	return &Stream{ledger: l, identity: identity, place: place, remote: remote, opened: time.Now().UnixNano()}
 }
 
 // Say replaces the agent's report. It must have passed Check. m is nil for an agent without a consumer table, whose
@@ -134,7 +136,7 @@ func (s *Stream) Say(m *chanceryv1.ConsumersState) error {
 	if m != nil {
 		consumer = Agent(s.ledger.canonicalID(s.identity), m.GetAgent())
 	}
-	if s.consumer != 0 && s.consumer != consumer { // it lost its table; what it said before stands
+	if s.consumer != 0 && s.consumer != consumer { // the agent lost its table; its earlier report stays in effect
 		s.Close()
 	}
 	now := time.Now()
@@ -168,11 +170,16 @@ func (x *report) covers(g leaf) bool {
 	if x.noTable {
 		return false
 	}
-	return x.at-g.at > deliveryTime.Milliseconds() || slices.ContainsFunc(x.held, func(h leaf) bool { return h.issuer == g.issuer && h.until >= g.until })
+	return x.at-g.at > deliveryTime.Milliseconds() || slices.ContainsFunc(x.held, func(h leaf) bool {
+		return h.issuer == g.issuer && h.until >= g.until
+	})
 }
 
 func (s *Stream) newReport(m *chanceryv1.ConsumersState, now time.Time) report {
-	x := report{stream: s, opened: s.began, readsKin: s.reads&ReadsKin != 0, at: now.UnixMilli(), noTable: m == nil, generation: m.GetGeneration(), expiry: uint32(max(0, m.GetUntil().GetSeconds()))}
+	x := report{
+		stream: s, opened: s.opened, readsKin: s.reads&ReadsKin != 0, at: now.UnixMilli(), noTable: m == nil,
+		generation: m.GetGeneration(), expiry: uint32(max(0, m.GetUntil().GetSeconds())),
+	}
 	if x.noTable {
 		x.maxLifetime = uint32(s.ledger.config.MaxLife / time.Second)
 		return x
@@ -197,10 +204,10 @@ func (s *Stream) newReport(m *chanceryv1.ConsumersState, now time.Time) report {
 	return x
 }
 
-// put records a report. An agent has one stream, so a newer stream supersedes an older one. If the older one keeps
-// reporting, two processes share one table, and the worst of their reports applies.
+// addReport records a report. An agent has one stream, so a newer stream supersedes an older one. If the older one
+// keeps reporting, two processes share one table, and the worst of their reports applies.
 func (l *Ledger) addReport(e *entry, x report) error {
-	if !e.sharedTable && !x.noTable { // those without a table share a name, and any number of them may
+	if !e.sharedTable && !x.noTable { // any number of agents without a table may share a consumer ID
 		for i := range e.reports {
 			if o := &e.reports[i]; o.stream != nil && o.stream != x.stream && o.opened > x.opened {
 				e.sharedTable = true
@@ -247,7 +254,8 @@ func (s *Stream) Close() {
 	if i < 0 {
 		return
 	}
-	if newer := slices.ContainsFunc(e.reports, func(o report) bool { return o.stream != nil && o.opened > s.began }); newer && !e.sharedTable {
+	newer := slices.ContainsFunc(e.reports, func(o report) bool { return o.stream != nil && o.opened > s.opened })
+	if newer && !e.sharedTable {
 		e.reports = slices.Delete(e.reports, i, i+1)
 		return
 	}

@@ -15,7 +15,7 @@ import (
 type detail struct {
 	Name, Pod, Why string   `json:",omitempty"`
 	Generation     uint64   `json:",omitempty"`
-	Issuers        []uint64 `json:",omitempty"` // as from issuerOf
+	Issuers        []uint64 `json:",omitempty"` // see issuerKey
 	Disconnected   bool     `json:",omitempty"`
 }
 
@@ -35,8 +35,8 @@ func detailsOf(m *chanceryv1.ConsumersState, limit int) (all []detail, omitted i
 	for i := range all {
 		c := reported[i]
 		all[i] = detail{
-			Name: shortenCopy(c.GetName(), maxName), Pod: shortenCopy(c.GetPod(), maxName), Why: shortenCopy(c.GetWhy(), maxWhy),
-			Generation: c.GetGeneration(), Disconnected: !c.GetConnected(),
+			Name: shortenCopy(c.GetName(), maxName), Pod: shortenCopy(c.GetPod(), maxName),
+			Why: shortenCopy(c.GetWhy(), maxWhy), Generation: c.GetGeneration(), Disconnected: !c.GetConnected(),
 		}
 		for _, id := range c.GetIssuers()[:min(len(c.GetIssuers()), maxHeld)] {
 			all[i].Issuers = append(all[i].Issuers, issuerKey(id))
@@ -45,7 +45,7 @@ func detailsOf(m *chanceryv1.ConsumersState, limit int) (all []detail, omitted i
 	return all, len(reported) - len(all) + int(m.GetOmitted())
 }
 
-// bounded is shorten for text that is kept: it does not retain the rest.
+// shortenCopy is shorten for text that is kept: the result does not pin the memory of a longer s.
 func shortenCopy(s string, limit int) string {
 	if len(s) <= limit {
 		return s
@@ -64,7 +64,7 @@ func podOfConsumer(name string) string {
 }
 
 // lagging returns the consumers of a report that have not reached the goal, each with a reason. Connected ones come
-// first, because they are the ones that an override is sure to break.
+// first, because an override is sure to break them.
 func (x *report) lagging(a *target) (all []detail) {
 	const oldSVID = "still has an SVID from the old issuer"
 	holdsOld := a.oldExpiry(x.held) > 0
@@ -99,7 +99,7 @@ func (d detail) rank() int {
 	return 0
 }
 
-// summary explains in one line of a status record why an agent is behind. It counts the consumers that do not fit.
+// summary explains why an agent lags, in one line that fits a status record. It counts the consumers that do not fit.
 func (x *report) summary(a *target) string {
 	var parts []string
 	switch {
@@ -121,12 +121,10 @@ func (x *report) summary(a *target) string {
 		parts = append(parts, d.Name)
 	}
 	if len(parts) == 0 {
-		issuers := "issuers"
-		if len(x.held) == 1 {
-			issuers = "issuer"
+		if x.generation < a.generation {
+			return fmt.Sprintf("has not acknowledged bundle generation %d", a.generation)
 		}
-		return fmt.Sprintf("its consumers have bundle generation %d and certificates from %d %s",
-			x.generation, len(x.held), issuers)
+		return "has not replaced its certificates from the old issuer"
 	}
 	const maxLength = board.MaxWhy - len("; and 1000 more")
 	line := shorten(parts[0], maxLength)

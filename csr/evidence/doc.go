@@ -1,14 +1,19 @@
-// Package evidence tracks this server's consumers: which bundle each trusts, and from which issuers it may hold
-// certificates. From that it derives two sets for the replica's status record: the consumers that are behind the
-// document's goal, and those that other replicas list as behind but are known here to have caught up.
+// Package evidence tracks this replica's consumers: which bundle generation each trusts, and from which issuers it may
+// hold certificates. From that it derives the evidence in the replica's status record, on which the gates of
+// rotate/stages rely: the consumers that lag behind the document's goal (Behind), and those that other replicas list as
+// lagging but that have since reached the goal here (Settled).
 //
-// An agent counts by its reports, plus each certificate issued to it since. A client without an agent counts by the
-// responses it was sent: a later call shows that the previous response arrived. A consumer is tracked until the last
-// certificate it may hold expires, unless its pod has terminated or it can never renew. Consumers beyond the limit are
-// waited for anonymously. During a root rotation, a client that is alive but does not renew counts for longer.
+// An agent's state is its latest report, plus each certificate issued to it since. A client without an agent is judged
+// by the responses that it was sent: a later call shows that the previous response arrived. Silence is never an
+// acknowledgment. A consumer is tracked until the last certificate that it may hold expires, unless its pod has
+// terminated or it can never renew. During a root rotation, a client that is alive but does not renew counts for
+// longer.
 //
-// A consumer is in the journal before it gets a certificate, so a crash loses none.
+// The evidence must not miss a consumer. Calls in progress count as lagging if they use an old issuer or bundle. A
+// consumer is in the journal before it gets a certificate, so a crash loses none. Consumers that cannot be named,
+// because of a limit or a lost journal, block the gates until their certificates must have expired (Lost).
 //
-// Silence is never an acknowledgement. No certificate expires later than announced to the other replicas, as long as
-// they can be reached. Issuance waits for the store only for a certificate with an unusually long lifetime.
+// The replica also announces a maximum NotAfter in advance (Ahead), which is how long the others wait if it dies. No
+// certificate expires later, as long as the store is reachable. Issuance waits for the store only for a certificate
+// with an unusually long lifetime.
 package evidence

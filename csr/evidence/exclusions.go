@@ -22,7 +22,8 @@ func (l *Ledger) SetRemoved(issuers []string) {
 	}
 }
 
-// holdsOnlyRemoved requires mu and the entry's shard.
+// holdsOnlyRemoved reports whether all of a consumer's certificates are under removed roots. The caller holds mu and
+// the entry's shard.
 func (l *Ledger) holdsOnlyRemoved(e *entry) bool {
 	if len(l.removed) == 0 {
 		return false
@@ -34,10 +35,12 @@ func (l *Ledger) holdsOnlyRemoved(e *entry) bool {
 		}
 		held = append(held, x.held...)
 	}
-	return len(held) > 0 && !slices.ContainsFunc(held, func(x leaf) bool { return !slices.Contains(l.removed, x.issuer) })
+	return len(held) > 0 && !slices.ContainsFunc(held, func(x leaf) bool {
+		return !slices.Contains(l.removed, x.issuer)
+	})
 }
 
-// isExcluded requires mu and the entry's shard.
+// isExcluded reports whether gates ignore a consumer; see WatchExclusions. The caller holds mu and the entry's shard.
 func (l *Ledger) isExcluded(e *entry) bool {
 	switch c := e.holder; {
 	case l.holdsOnlyRemoved(e):

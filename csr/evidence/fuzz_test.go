@@ -10,7 +10,7 @@ import (
 	"github.com/chancery-project/chancery/csr/evidence"
 )
 
-// FuzzSay: whatever an agent says, we do not panic, and what passes the checks is taken.
+// No report causes a panic, and Say accepts every report that passes Check.
 func FuzzSay(f *testing.F) {
 	for _, m := range []*chanceryv1.ConsumersState{state(1, 1, i1, i2), {Agent: agentID(2)}, {}} {
 		b, err := proto.Marshal(m)
@@ -37,7 +37,7 @@ func FuzzSay(f *testing.F) {
 	})
 }
 
-// BenchmarkAnswer measures what the ledger adds to each certificate.
+// BenchmarkRecordCertificate measures what the ledger adds to each issuance.
 func BenchmarkRecordCertificate(b *testing.B) {
 	l := evidence.New(evidence.Config{MaxLife: time.Hour})
 	calls := l.Calls(i1, 1)

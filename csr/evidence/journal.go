@@ -60,12 +60,12 @@ type journal struct {
 	tail            []journalRecord // flushed while compacting
 }
 
-// coverage says for which processes a set of entries is complete.
+// coverage identifies the server processes whose consumers are all in a set of entries.
 type coverage struct {
-	// Instances are as in status records. Entries are complete only if one of these wrote the replica's last record;
-	// otherwise another process has signed since.
+	// Instances identify processes, as in status records. The entries are complete only if one of these wrote the
+	// replica's last record; otherwise another process may have signed since.
 	Instances []uint64  `json:",omitempty"`
-	Unlisted  time.Time `json:",omitzero"` // when the last certificate expires whose holder has no entry
+	Unlisted  time.Time `json:",omitzero"` // last expiry of a certificate whose holder has no entry
 }
 
 // journalRecord is a new coverage, the release of a consumer, or certificates of a consumer.
@@ -254,7 +254,8 @@ func (j *journal) writeEntries() (*replacement, error) {
 	}
 	var records []journalRecord
 	for shard := 0; shard < shards && err == nil; shard++ {
-		if records = j.entries(records, shard); len(records) >= recordsPerLine || shard == shards-1 && len(records) > 0 {
+		if records = j.entries(records, shard); len(records) >= recordsPerLine ||
+			shard == shards-1 && len(records) > 0 {
 			err, records = j.write(next, records), records[:0]
 		}
 	}

@@ -112,7 +112,7 @@ func TestJournalKeepsConcurrentIssuance(t *testing.T) {
 	})
 }
 
-// TestJournalThatCannotBeWritten never makes the next process believe that it knows all consumers.
+// After a failed write, the next process must never assume that it knows all consumers.
 func TestJournalThatCannotBeWritten(t *testing.T) {
 	for name, c := range map[string]struct {
 		removable bool

@@ -23,18 +23,18 @@ import (
 
 const (
 	shards = 32
-	// maxConsumers bounds those that are known one by one. Each takes about 1 kB.
+	// maxConsumers bounds the consumers that are tracked individually. Each takes about 1 kB.
 	maxConsumers = 300_000
-	// maxGiven and maxSaid bound what is kept of one consumer: certificates apart, and streams that say they are it.
-	maxIssued = 8
-	maxReports  = 8
-	// delivery is how long an answer may be under way to an agent that says meanwhile what it holds.
+	// maxIssued and maxReports bound the certificates and the streams that are kept for one consumer.
+	maxIssued  = 8
+	maxReports = 8
+	// deliveryTime is how long a response may take to reach an agent. A report within that time may not include it.
 	deliveryTime = 10 * time.Second
 )
 
 // Config configures a Ledger.
 type Config struct {
-	Board *board.Board // where the sets go; nil for nowhere
+	Board *board.Board // publishes the evidence; may be nil
 	// Life is the default certificate lifetime, and MaxLife the maximum.
 	Life, MaxLife time.Duration
 	// Served is set if an earlier process of this replica may have signed certificates without leaving a status record.
@@ -56,61 +56,61 @@ type Config struct {
 	Logger  *slog.Logger // nil for none
 }
 
-// Ledger keeps the consumers of this replica. Its methods are safe for concurrent use.
+// Ledger tracks the consumers of this replica. Its methods are safe for concurrent use.
 type Ledger struct {
-	config Config
-	start  time.Time
-	shards [shards]shard
-	count  atomic.Int64 // of consumers
-	limit  atomic.Int64 // maxConsumers, except in tests
-	overflowExpiry   atomic.Int64 // when the last certificate of those ends that did not fit, in Unix seconds
-	lastExpiry atomic.Int64 // and of anybody
-	maxLifetime   atomic.Int64 // the longest life of a certificate
-	dirty  atomic.Bool  // the sets may have changed
-	closed atomic.Bool  // nothing is signed any more
-	calls  sync.Map     // of *Calls, by what they go by
-	// entering counts those who do not know yet to which of these they belong.
+	config         Config
+	start          time.Time
+	shards         [shards]shard
+	count          atomic.Int64 // of consumers
+	limit          atomic.Int64 // maxConsumers, except in tests
+	overflowExpiry atomic.Int64 // last expiry of a certificate that no entry or journal covers, in Unix seconds
+	lastExpiry     atomic.Int64 // last expiry of any issued certificate, in Unix seconds
+	maxLifetime    atomic.Int64 // longest lifetime requested so far, and at least the default
+	dirty          atomic.Bool  // the evidence may have changed since the last scan
+	closed         atomic.Bool  // the final status record is being written, so nothing may be signed
+	calls          sync.Map     // *Calls by callKey
+	// entering counts the calls that have not selected their issuer yet, and so are not in calls.
 	entering atomic.Int64
-	dropLog    *rate.Sometimes
+	dropLog  *rate.Sometimes
 	failures failures
 	journal  *journal // nil without one
 
-	mu sync.Mutex // guards all below; taken before a shard's and before the board's
+	mu sync.Mutex // guards the fields below; taken before a shard's lock and the board's
 	phase
-	previous     previousProcess
-	restored   coverage // of the entries that were loaded at the start
-	fromSnapshot   bool     // they are from a snapshot
-	window     window
-	terminated map[uint64]termination               // by podKey
-	inherited      bool                                 // former was looked for
-	peerRecords       []board.Note                         // of others, as they were last looked at
-	changed    <-chan struct{}                      // of the board, then
-	lastScan       time.Time                            // when the sets were made last
-	maxNotAfter      time.Time                            // as in the own note
-	urgentWrites    *rate.Limiter                        // of writes that do not wait
-	requestReports        func()                               // see Ask
-	lastRequest      time.Time                            // when it was called last
-	running    func(Client) (running, known bool)   // see WatchPods
-	excluded   func(identity string, o Origin) bool // see WatchExclusions
-	removed    []uint64                             // see SetRemoved
-	rootsVisible func(Client) bool                    // see WatchRoots
-	announceFailed        time.Time                            // when the store last failed to take what was announced in time
-	peerLagging    map[uint64]time.Time                 // consumers that others have as behind, and since when we know it
+	previous       previousProcess
+	restored       coverage // of the entries that were loaded at the start
+	fromSnapshot   bool     // those entries came from a snapshot, not the journal
+	window         window
+	terminated     map[uint64]termination // by podKey
+	inherited      bool                   // previous has been set
+	peerRecords    []board.Note           // the other replicas' status records, as last read
+	changed        <-chan struct{}        // the board's change signal at that time
+	lastScan       time.Time
+	maxNotAfter    time.Time                            // as announced in this replica's status record
+	urgentWrites   *rate.Limiter                        // limits status writes that skip the usual delay
+	requestReports func()                               // see Ask
+	lastRequest    time.Time                            // when requestReports was last called
+	running        func(Client) (running, known bool)   // see WatchPods
+	excluded       func(identity string, o Origin) bool // see WatchExclusions
+	removed        []uint64                             // see SetRemoved
+	rootsVisible   func(Client) bool                    // see WatchRoots
+	announceFailed time.Time                            // when an announcement last timed out
+	peerLagging    map[uint64]time.Time                 // consumers that other replicas list, and since when
 }
 
-// phase is what the sets are about.
+// phase is the goal for which the evidence is computed.
 type phase struct {
-	acknowledged bool // the rest was set
+	acknowledged bool // Acknowledge has set the other fields
 	goal         document.Goal
-	since        uint64 // the document's version in which the goal was set
+	since        uint64 // the document version that set the goal
 }
 
-// former is what the process before this one left.
+// previousProcess is the evidence that this replica's previous process left in its status record.
 type previousProcess struct {
 	goal         document.Goal
 	acknowledged uint64
 	behind       []board.Behind
-	lost, ahead  time.Time // as in Evidence
+	lost, ahead  time.Time // see board.Evidence
 	unlisted     time.Time // when the last certificate expires whose holder has no entry
 	listed       bool      // every consumer of that process has an entry, so behind adds none
 }
@@ -120,37 +120,38 @@ type shard struct {
 	all map[uint64]*entry
 }
 
-// entry is one consumer. Times are in milliseconds, ends in seconds.
+// entry is one consumer. Times are Unix milliseconds in an int64, and expiries Unix seconds in a uint32.
 type entry struct {
-	name     string // see title
-	identity string // of an agent
-	origin   Origin // of an agent
-	pod      uint64 // podKey of the consumer's pod; 0 if unknown
-	agent    bool
-	sharedTable    bool        // two processes at least say that they are it
-	reports     []report // of agents: of each stream, and the last one of those that are gone
-	issued    []leaf      // agents: not covered by what they said; clients: all that may be in use, the last one last
+	name        string // see displayName
+	identity    string // of an agent
+	origin      Origin // of an agent
+	pod         uint64 // podKey of the consumer's pod; 0 if unknown
+	agent       bool
+	sharedTable bool     // at least two processes report under this agent ID
+	reports     []report // of an agent: one for each open stream, and the last of a closed one
+	// issued holds, oldest first, an agent's certificates that no report covers, or all that a client may still use.
+	issued []leaf
 
-	journaled  leaf   // the journal covers its certificates from this issuer up to this expiry,
-	sequence  uint64 // once this record is on disk
-	recovered bool   // it was loaded from the journal, so what it had acknowledged is unknown,
-	reached   uint64 // except that it had reached the goal of the phase that began with this version
+	journaled leaf   // the journal covers its certificates from this issuer up to this expiry
+	sequence  uint64 // of the journal record that covers them
+	recovered bool   // it was loaded from the journal, so its acknowledgments are unknown
+	reached   uint64 // if recovered, the start version of a phase whose goal it had reached
 
-	// Of clients.
-	client   *Client // as of its last call, if it renews
-	holder   *Client // likewise, whether or not it renews,
-	latest   *Leaf   // and the certificate of that call
-	minGeneration      uint64  // the lowest generation that it may be at,
-	lastGeneration     uint64  // and that of the last answer,
-	respondedAt int64   // which was sent then;
-	confirmAfter    int64   // a call after that shows that it has arrived,
-	serial   uint64  // or one that comes with this certificate
-	confirmedAt     int64   // when the last answer was sent that is known to have arrived; 0: none is
-	predecessor   uint64  // the consumer whose certificate this one's renews, where each has a name of its own
-	keepUntil     uint32  // known until then at least
+	// The remaining fields are for clients without an agent.
+	client         *Client // as of its last call, if it renews
+	holder         *Client // as of its last call, whether or not it renews
+	latest         *Leaf   // the certificate of that call
+	minGeneration  uint64  // the lowest bundle generation that it may have
+	lastGeneration uint64  // the generation in the last response
+	respondedAt    int64   // when the last response was sent
+	confirmAfter   int64   // a call from this time on shows that the last response arrived
+	serial         uint64  // of the last certificate; a call that presents it shows the same
+	confirmedAt    int64   // when the last response that is known to have arrived was sent, or 0
+	predecessor    uint64  // for a bearer, the consumer whose certificate it renewed
+	keepUntil      uint32  // the entry is kept at least until then
 }
 
-// title names the consumer for people. A client's name is not stored, since there may be very many.
+// displayName names the consumer in messages. A client's name is not stored, since there may be very many clients.
 func (e *entry) displayName() string {
 	if e.name == "" && e.holder != nil {
 		return shorten(e.holder.name(), board.MaxName)
@@ -158,27 +159,27 @@ func (e *entry) displayName() string {
 	return e.name
 }
 
-// leaf is a certificate that was given.
+// leaf is the compact form of an issued certificate: its issuerKey, its expiry, and when it was issued or reported.
 type leaf struct {
 	issuer uint64
 	until  uint32
 	at     int64
 }
 
-// Leaf is a certificate that was issued.
+// Leaf is an issued certificate.
 type Leaf struct {
-	Issuer     string // hex, as the document names it
+	Issuer     string // ID in hex, as in the document
 	Serial     string // hex
-	Generation uint64 // of the bundle in the answer
+	Generation uint64 // of the bundle in the response
 	NotAfter   time.Time
 }
 
 // Client is a caller without an agent's consumer table. Each identity that a node agent requests is a separate client.
 type Client struct {
 	Cluster  string
-	Pod      []byte // hash of its UID, as in certificates; empty if it is none, or not known
-	Identity string // that was asked for
-	Shown    string // serial of the certificate that the call came with, hex; empty for none
+	Pod      []byte // hash of its UID, as in certificates; empty if it has no known pod
+	Identity string // the requested SPIFFE ID
+	Shown    string // serial of the certificate that the caller presented, in hex; may be empty
 	// Exact is set if the identity was requested by name. Such a client may also hold the same path in another of the
 	// CA's trust domains, and a new certificate for one does not replace the other.
 	Exact bool
@@ -187,8 +188,8 @@ type Client struct {
 	// FixedRoots is set for a Linkerd proxy, which reads its roots only at start.
 	FixedRoots bool `json:",omitempty"`
 
-	Caller, Place, Remote string // for people
-	PodName               string `json:",omitempty"` // likewise
+	Caller, Place, Remote string // for display
+	PodName               string `json:",omitempty"` // for display
 
 	// API is the one that it called, and CallerPod the NAMESPACE/NAME of its token's pod. Both may be empty.
 	API, CallerPod string `json:",omitempty"`
@@ -196,7 +197,7 @@ type Client struct {
 	Machine, MachineUID string `json:",omitempty"`
 }
 
-// name says who a client is.
+// name describes a client in messages.
 func (c *Client) name() string {
 	name := c.Identity
 	if c.Caller != c.Identity {
@@ -219,8 +220,9 @@ func New(c Config) *Ledger {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
 	l := &Ledger{
-		config: c, start: time.Now(), dropLog: &rate.Sometimes{First: 10, Interval: time.Second}, urgentWrites: rate.NewLimiter(rate.Every(20*time.Second), 3),
-		peerLagging: map[uint64]time.Time{}, terminated: map[uint64]termination{},
+		config: c, start: time.Now(), dropLog: &rate.Sometimes{First: 10, Interval: time.Second},
+		urgentWrites: rate.NewLimiter(rate.Every(20*time.Second), 3),
+		peerLagging:  map[uint64]time.Time{}, terminated: map[uint64]termination{},
 	}
 	l.failures.byHost, l.failures.byName = map[string]failure{}, map[uint64]failure{}
 	l.limit.Store(maxConsumers)
@@ -236,7 +238,8 @@ func New(c Config) *Ledger {
 	return l
 }
 
-// hash names a consumer by what makes it one.
+// hash derives a consumer ID from the fields that identify the consumer. Replicas compare these IDs, so the inputs must
+// not change.
 func hash(parts ...string) uint64 {
 	b := make([]byte, 0, 256)
 	for _, p := range parts {
@@ -246,10 +249,12 @@ func hash(parts ...string) uint64 {
 	return binary.BigEndian.Uint64(sum[:8])
 }
 
-// same returns an identity as all servers name it, whichever trust domain of the line it is in now.
+// canonicalID maps an identity to the lineage's trust domain, so that all replicas give a consumer the same ID
+// throughout a migration.
 func (l *Ledger) canonicalID(identity string) string {
 	of := l.config.Line
-	if path := document.IdentityPath(identity); !of.IsZero() && path != identity && strings.TrimPrefix(identity[:len(identity)-len(path)], "spiffe://") != of.String() {
+	if path := document.IdentityPath(identity); !of.IsZero() && path != identity &&
+		strings.TrimPrefix(identity[:len(identity)-len(path)], "spiffe://") != of.String() {
 		return of.URI() + path
 	}
 	return identity
@@ -266,17 +271,17 @@ func (c *Client) consumer(identity string) uint64 {
 	return hash("client", c.Cluster, string(c.Pod), identity)
 }
 
-// bearer names who holds a certificate and nothing else that is known.
+// bearerID returns the consumer ID of a client without a pod, which is known only by its certificate.
 func bearerID(serial string) uint64 { return hash("serial", serial) }
 
-// issuerOf shortens the ID of an issuer, which is a hash. 0 stands for any.
+// issuerKey shortens an issuer's ID, which is a hash. It never returns 0, which stands for any issuer.
 func issuerKey(id []byte) uint64 {
 	var b [8]byte
 	copy(b[:], id)
 	return max(binary.BigEndian.Uint64(b[:]), 1)
 }
 
-// key is issuerOf for an ID in hex; what is none may be any.
+// key is issuerKey for the leaf's issuer. An invalid ID gives 0, which matches any issuer.
 func (l Leaf) key() uint64 {
 	x, err := strconv.ParseUint((l.Issuer + "0000000000000000")[:16], 16, 64)
 	if err != nil {
@@ -287,7 +292,7 @@ func (l Leaf) key() uint64 {
 
 func (l *Ledger) shard(consumer uint64) *shard { return &l.shards[consumer%shards] }
 
-// add makes a consumer that is new; nil if there is no room. Caller holds the shard.
+// add creates an entry, or returns nil if the ledger is full. The caller holds the shard.
 func (l *Ledger) add(s *shard, consumer uint64, name string) *entry {
 	if l.count.Load() >= l.limit.Load() {
 		return nil
@@ -298,7 +303,7 @@ func (l *Ledger) add(s *shard, consumer uint64, name string) *entry {
 	return e
 }
 
-// ends notes when a certificate ends that was signed.
+// raiseExpiry raises at to notAfter, if that is later.
 func (l *Ledger) raiseExpiry(at *atomic.Int64, notAfter time.Time) {
 	for end := notAfter.Unix(); ; {
 		if have := at.Load(); have >= end || at.CompareAndSwap(have, end) {
@@ -344,12 +349,13 @@ func (l *Ledger) record(consumer uint64, x Leaf, name func() string, apply func(
 	}
 	s.mu.Unlock()
 	l.dirty.Store(true)
-	if !l.journal.sync(sequence) { // only the status record can tell the next process
+	if !l.journal.sync(sequence) { // only the status record can now warn the next process
 		l.raiseExpiry(&l.overflowExpiry, x.NotAfter)
 	}
 }
 
-// give adds a certificate. Of one issuer's the last end counts; what is too much is put together.
+// addIssued adds a certificate, keeping the last expiry for each issuer. At the limit, the two oldest are merged into
+// one that matches any issuer.
 func (e *entry) addIssued(x leaf) {
 	if i := slices.IndexFunc(e.issued, func(o leaf) bool { return o.issuer == x.issuer }); i >= 0 {
 		x.until = max(x.until, e.issued[i].until)
@@ -391,21 +397,23 @@ func (l *Ledger) ToClient(c Client, x Leaf) {
 	})
 }
 
-// answer notes a call and its answer.
+// recordResponse records a client's call and its response. The call confirms the previous response if it presents that
+// certificate, or comes too late to be a retry (decision D3).
 func (e *entry) recordResponse(shown string, x Leaf, now int64) {
 	if e.respondedAt > 0 && (now >= e.confirmAfter || shown != "" && serialKey(shown) == e.serial) {
 		e.minGeneration, e.confirmedAt = e.lastGeneration, e.respondedAt
 		e.issued = e.issued[max(0, len(e.issued)-1):]
 	}
-	if e.respondedAt == 0 || x.Generation < e.minGeneration { // a first answer that does not arrive leaves it without a certificate
+	if e.respondedAt == 0 || x.Generation < e.minGeneration { // if its first response is lost, it has no certificate
 		e.minGeneration = x.Generation
 	}
 	e.lastGeneration, e.respondedAt, e.serial = x.Generation, now, serialKey(x.Serial)
-	e.confirmAfter = now + max(x.NotAfter.UnixMilli()-now, 0)/4 // an earlier call may be a retry after a lost response
+	// An earlier call may be a retry after a lost response.
+	e.confirmAfter = now + max(x.NotAfter.UnixMilli()-now, 0)/4
 	e.addIssued(leaf{x.key(), uint32(x.NotAfter.Unix()), now})
 }
 
-// serialOf shortens a serial, which ends with random bits.
+// serialKey shortens a serial to its last 64 bits, which are unpredictable.
 func serialKey(hex string) uint64 {
 	x, err := strconv.ParseUint(hex[max(0, len(hex)-16):], 16, 64)
 	if err != nil {
@@ -414,12 +422,13 @@ func serialKey(hex string) uint64 {
 	return x
 }
 
-// arrived notes that the certificate of a bearer has arrived: it came with it. What it renewed is not in use any more.
+// confirmDelivery records that a bearer has presented its certificate, so the certificate that it renewed is no longer
+// in use.
 func (l *Ledger) confirmDelivery(consumer uint64, now int64) {
 	s := l.shard(consumer)
 	s.mu.Lock()
 	e := s.all[consumer]
-	if e == nil { // of another replica
+	if e == nil { // another replica issued it
 		s.mu.Unlock()
 		return
 	}
@@ -432,15 +441,16 @@ func (l *Ledger) confirmDelivery(consumer uint64, now int64) {
 	s = l.shard(predecessor)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if e = s.all[predecessor]; e == nil { // one of another replica, which may have it as behind
+	if e = s.all[predecessor]; e == nil { // another replica issued it, and may list it as lagging
 		e = l.add(s, predecessor, "")
 	}
 	if e != nil {
-		e.minGeneration, e.lastGeneration, e.confirmedAt, e.issued, e.keepUntil = last, last, sent, nil, max(e.keepUntil, keep)
+		e.minGeneration, e.lastGeneration, e.confirmedAt = last, last, sent
+		e.issued, e.keepUntil = nil, max(e.keepUntil, keep)
 	}
 }
 
-// until returns when the last certificate ends that the consumer may hold.
+// lastExpiry returns when the last certificate that the consumer may hold expires.
 func (e *entry) lastExpiry(now int64) uint32 {
 	end := e.keepUntil
 	for _, x := range e.issued {
@@ -452,5 +462,5 @@ func (e *entry) lastExpiry(now int64) uint32 {
 	return end
 }
 
-// shorten bounds text from the network to most bytes, including the ellipsis.
+// shorten bounds text from the network to limit bytes, including the ellipsis.
 func shorten(s string, limit int) string { return text.Shorten(s, limit-len("...")) }

@@ -19,8 +19,8 @@ import (
 	"github.com/chancery-project/chancery/csr/evidence"
 )
 
-// TestD1SilenceIsNoAcknowledgement: who was given a certificate is behind until it says otherwise, or the certificate ends; so is who keeps
-// no table, and who is gone. It is named when nobody waits for it any more.
+// An agent that was issued a certificate lags until it reports or the certificate expires. So do agents without a
+// table, and disconnected ones. One that expires while lagging is logged.
 func TestD1SilenceIsNoAcknowledgement(t *testing.T) {
 	inWorld(t, func(w *world) {
 		r := w.start("a")
@@ -35,7 +35,10 @@ func TestD1SilenceIsNoAcknowledgement(t *testing.T) {
 		r.acknowledge(5, trustNewBundle)
 		sleep(2 * time.Second)
 		e := r.expect("at first", 4, 0)
-		for who, why := range map[string]string{nameOf(1): "it was issued a certificate", nameOf(2): "generation 1", nameOf(3): "disconnected since", nameOf(4): "does not report consumers"} {
+		for who, why := range map[string]string{
+			nameOf(1): "it was issued a certificate", nameOf(2): "has not acknowledged bundle generation 2",
+			nameOf(3): "disconnected since", nameOf(4): "does not report consumers",
+		} {
 			if !named(e, who, why) {
 				t.Errorf("nobody says of %s that %s: %+v", who, why, e.Sample)
 			}
@@ -72,8 +75,8 @@ func TestD1SilenceIsNoAcknowledgement(t *testing.T) {
 	})
 }
 
-// TestD1WhoCannotReadKin is behind for as long as the bundle has a second trust domain, whatever it says: it passed over that, and would
-// refuse certificates of it.
+// An agent without migration support lags while the bundle has a second trust domain, whatever it reports, because it
+// ignores that domain and would reject its certificates.
 func TestD1AgentWithoutMigrationSupportLags(t *testing.T) {
 	inWorld(t, func(w *world) {
 		var kin atomic.Bool
@@ -108,8 +111,8 @@ func TestD1AgentWithoutMigrationSupportLags(t *testing.T) {
 	})
 }
 
-// TestD3ClientsCountByTheirNextCall: an answer counts once the call after it comes, or when its certificate ends. A call that comes too soon
-// is one for an answer that was lost. Each identity that a node agent asks for counts apart.
+// A response counts once the client calls again, or its certificate expires. A call that comes too soon may be a retry
+// after a lost response. Each identity that a node agent requests counts separately.
 func TestD3ClientsCountByTheirNextCall(t *testing.T) {
 	inWorld(t, func(w *world) {
 		r := w.start("a")
@@ -126,12 +129,12 @@ func TestD3ClientsCountByTheirNextCall(t *testing.T) {
 		if !named(e, nameOf(8)+" for "+nameOf(0)+" on east/n1", "has not called again since 2000-01-01T00:00:02Z; its certificate expires at 2000-01-01T01:00:02Z") {
 			t.Errorf("it says %+v", e.Sample)
 		}
-		r.ToClient(pod(9), leaf(i1, 2, time.Hour)) // a new one has what it is given, or nothing
+		r.ToClient(pod(9), leaf(i1, 2, time.Hour)) // a new client has this response or no certificate at all
 		r.ToClient(pod(1), leaf(i1, 2, time.Hour))
 		r.ToClient(pod(2), leaf(i1, 2, time.Hour))
 		sleep(time.Minute)
 		r.expect("two have called once", 5, 0)
-		r.ToClient(pod(1), leaf(i1, 2, time.Hour)) // too soon: it may have got nothing
+		r.ToClient(pod(1), leaf(i1, 2, time.Hour)) // too soon: the response may have been lost
 		sleep(30 * time.Minute)
 		r.expect("one has called again at once", 5, 0)
 		r.ToClient(pod(1), leaf(i1, 2, time.Hour))
@@ -139,14 +142,15 @@ func TestD3ClientsCountByTheirNextCall(t *testing.T) {
 		sleep(12 * time.Second)
 		r.expect("two have called again", 3, 0)
 		sleep(30 * time.Minute)
-		if e := r.expect("the others' certificates have ended", 0, 0); e.Total != 2 { // and the new one's
+		// The new client's certificate has expired too.
+		if e := r.expect("the others' certificates have expired", 0, 0); e.Total != 2 {
 			t.Errorf("%d are known", e.Total)
 		}
 	})
 }
 
-// TestD3LeavesAreReplacedByTheirSuccessor: a client holds an issuer's leaf until the call after the successor's answer; one that shows the
-// successor has it, however soon. Callers without a pod are told apart by what they show.
+// A client holds an old leaf until the call after its replacement, or until it presents the replacement, however soon.
+// Callers without a pod are distinguished by the certificate that they present.
 func TestD3LeavesAreReplacedByTheirSuccessor(t *testing.T) {
 	inWorld(t, func(w *world) {
 		r := w.start("a")
@@ -182,8 +186,8 @@ func TestD3LeavesAreReplacedByTheirSuccessor(t *testing.T) {
 	})
 }
 
-// TestLeaveGoalOfAgents: what an agent was given counts until it says that it has it, or has replaced it; it is asked if nothing else makes it
-// speak. Answers under way and the server's own certificate count, too.
+// A certificate issued to an agent counts until a report covers it, and the ledger requests that report. Calls in
+// progress and the server's own certificate count too.
 func TestLeaveGoalOfAgents(t *testing.T) {
 	inWorld(t, func(w *world) {
 		var own atomic.Value
@@ -194,7 +198,7 @@ func TestLeaveGoalOfAgents(t *testing.T) {
 		s := r.open(1)
 		r.report(s, state(1, 1, i1))
 		r.ToAgent(nameOf(1), agentID(1), leaf(i1, 1, time.Hour))
-		r.report(s, state(1, 1, i2)) // may have been sent before the answer came
+		r.report(s, state(1, 1, i2)) // may have been sent before the response arrived
 		call := r.Calls(i1, 2)
 		evidence.Enter(r.Ledger, func() (int, *evidence.Calls) { return 0, call })
 		r.acknowledge(5, leaveOldIssuer)
@@ -215,11 +219,13 @@ func TestLeaveGoalOfAgents(t *testing.T) {
 		r.expect("it has said so again", 0, 0)
 		r.report(s, state(1, 1, i1, i2))
 		sleep(12 * time.Second)
-		r.expect("it still has one", 1, 0)
+		if e := r.expect("it still has one", 1, 0); !named(e, nameOf(1), "has not replaced its certificates") {
+			t.Errorf("the sample is %+v", e.Sample)
+		}
 	})
 }
 
-// TestTwoWithOneTable: a stream that is left behind does not count, but two agents with a copied table both do, and each alone.
+// A superseded stream stops counting when it closes. Two agents with a copied table both count, each by its own report.
 func TestTwoWithOneTable(t *testing.T) {
 	inWorld(t, func(w *world) {
 		r := w.start("a")
@@ -259,16 +265,17 @@ func TestTwoWithOneTable(t *testing.T) {
 		if err == nil || len(many) > 10 || !strings.Contains(err.Error(), "its own consumer table") {
 			t.Errorf("%d streams are one agent: %v", len(many), err)
 		}
-		stranger := r.Open(nameOf(2), "", "") // knows the ID, and is somebody else
+		stranger := r.Open(nameOf(2), "", "") // the same agent ID under another identity
 		r.report(stranger, state(1, 0))
 		sleep(12 * time.Second)
-		if e := r.expect("a stranger speaks for itself", 1, 0); !named(e, nameOf(2), "generation 0") {
+		e := r.expect("another identity is a separate consumer", 1, 0)
+		if !named(e, nameOf(2), "has not acknowledged bundle generation 2") {
 			t.Errorf("it says %+v", e.Sample)
 		}
 	})
 }
 
-// TestD2ConsumersBeyondTheBound: who does not fit is waited for without a name, until the certificate ends.
+// Consumers beyond the limit are waited for anonymously, until their certificates expire.
 func TestD2ConsumersBeyondTheBound(t *testing.T) {
 	inWorld(t, func(w *world) {
 		r := w.start("a")
@@ -292,7 +299,7 @@ func TestD2ConsumersBeyondTheBound(t *testing.T) {
 	})
 }
 
-// TestBoundsOfWhatAgentsSay: what is not as the API says is refused, in words that name the field.
+// The error for an invalid report names the field.
 func TestInvalidAgentReportsAreRejected(t *testing.T) {
 	now := time.Now()
 	many := func(n int) []*chanceryv1.HeldIssuer {
@@ -340,7 +347,7 @@ func TestInvalidAgentReportsAreRejected(t *testing.T) {
 	}
 }
 
-// TestTwentyThousandConsumers: what they cost in memory, and that the sets are made in milliseconds.
+// TestTwentyThousandConsumers bounds the memory per agent, and logs the duration of a scan.
 func TestTwentyThousandConsumers(t *testing.T) {
 	inUse := func() int64 {
 		runtime.GC()
@@ -381,8 +388,8 @@ func TestTwentyThousandConsumers(t *testing.T) {
 	runtime.KeepAlive(streams)
 }
 
-// TestAnswersUnderWayByAnOlderBundleCount: a call that began before this replica took over the bundle may end long after it has said so in
-// its note: its client has old roots then, and nobody knew of it. One that began after waits for nobody.
+// A call that began with an older bundle may finish long after the replica has acknowledged the new one. Its client
+// then has old roots, so the call itself must count. A call with the new bundle does not.
 func TestCallsInProgressWithAnOlderBundleCount(t *testing.T) {
 	inWorld(t, func(w *world) {
 		r := w.start("a")
@@ -403,8 +410,8 @@ func TestCallsInProgressWithAnOlderBundleCount(t *testing.T) {
 	})
 }
 
-// TestD3TwoNamesOfOneIdentity: who asks for an identity by its very name in each trust domain of a migration may use both certificates: the
-// new one's renewal says nothing of the old one, which counts until it ends. Whose domain the plan chooses has one at a time.
+// A client that requests an identity by name in both domains of a migration may use both certificates, so the old one
+// counts until it expires. A client whose domain the server chooses holds one at a time.
 func TestD3TwoNamesOfOneIdentity(t *testing.T) {
 	inWorld(t, func(w *world) {
 		r := w.start("a", func(c *evidence.Config) { c.Line = td })

@@ -2,17 +2,18 @@ package evidence
 
 import "github.com/chancery-project/chancery/ca/board"
 
-// WatchRoots sets the function that reports whether the roots of a client with FixedRoots can be read from its pod. A
-// rotation then waits for the pod, and not here. The function must not block.
+// WatchRoots sets the function that reports whether the roots of a client with FixedRoots can be read from its pod. If
+// so, the restarts gate waits for that pod, and the ledger does not. The function must not block.
 func (l *Ledger) WatchRoots(shown func(Client) bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.rootsVisible = shown
 }
 
-// judgeEntry returns a consumer's verdict. A client with FixedRoots never gets a bundle, so it cannot reach a
-// generation. That holds up only a root rotation, and only if nothing else tracks its roots. The caller holds mu and
-// the shard.
+// evaluate returns a consumer's verdict: that of judge, adjusted for lockouts, exclusions and crash recovery.
+//
+// A client with FixedRoots never gets a bundle, so it cannot reach a generation. That blocks only a root rotation, and
+// only if nothing else tracks its roots. The caller holds mu and the shard.
 func (l *Ledger) evaluate(e *entry, a target) verdict {
 	fixed := e.client != nil && e.client.FixedRoots
 	if fixed && (!l.goal.Live || l.rootsVisible != nil && l.rootsVisible(*e.client)) {

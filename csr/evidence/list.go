@@ -68,7 +68,8 @@ func (l *Ledger) Laggards(now time.Time, limit int) (all []Laggard, omitted int)
 		s.mu.Lock()
 		for consumer, e := range s.all {
 			switch v := l.evaluate(e, a); {
-			case !v.behind || int64(v.lastExpiry)*1000 <= a.now || l.released(e) || !v.here && l.settledElsewhere(consumer):
+			case !v.behind || int64(v.lastExpiry)*1000 <= a.now || l.released(e) ||
+				!v.here && l.settledElsewhere(consumer):
 			case len(all) >= limit:
 				omitted++
 			default:
@@ -83,7 +84,7 @@ func (l *Ledger) Laggards(now time.Time, limit int) (all []Laggard, omitted int)
 	return all[:min(len(all), limit)], omitted + max(0, len(all)-limit)
 }
 
-// settledElsewhere requires mu.
+// settledElsewhere reports whether another replica has settled a consumer for the current goal. The caller holds mu.
 func (l *Ledger) settledElsewhere(consumer uint64) bool {
 	if _, settled := l.window.settled[consumer]; settled {
 		return true

@@ -13,13 +13,13 @@ import (
 	"github.com/chancery-project/chancery/ca/board"
 )
 
-// This file keeps a root rotation from passing over clients that it has locked out. A client without an agent normally
-// stops counting when its certificate expires. If it is alive and has not renewed, the expiry is an outage instead.
+// This file keeps a root rotation from finishing while it has locked clients out. A client without an agent normally
+// stops counting when its certificate expires. But if it is alive and has not renewed, that expiry is an outage.
 
 const (
 	// retryWindow is how long a failed attempt shows that a client is alive. ztunnel retries at least every 3 minutes.
 	retryWindow = 5 * time.Minute
-	// holdAhead is how far ahead a live client is listed as behind. It outlasts two missed status records.
+	// holdMargin is how far ahead a live client is listed as lagging. It outlasts two missed status records.
 	holdMargin = 4 * board.Beat
 	// maxFailures bounds each map of failures, which unauthenticated callers can add to.
 	maxFailures = 10_000
@@ -34,7 +34,7 @@ type failures struct {
 	byName map[uint64]failure // requests for a trust domain that is not issued, by Client.nameKey
 }
 
-// failure is also a stored form, in snapshot.
+// failure is one failed attempt. It is stored in snapshots.
 type failure struct {
 	At        time.Time
 	Reason    string
@@ -90,7 +90,7 @@ func (fs *failures) recovered(c *Client) {
 	}
 }
 
-// of returns why a client has failed since it was due to renew, or "".
+// reasonFor returns why a client has failed since it was due to renew, or "".
 func (fs *failures) reasonFor(e *entry) string {
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
@@ -119,12 +119,13 @@ func host(remote string) string {
 	return remote
 }
 
-// heldUntil moves in steps, so that the status record does not change each second.
+// heldUntil returns until when a live client counts. It moves in steps, so that the status record does not change every
+// second.
 func (a *target) heldUntil() uint32 {
 	return uint32(time.UnixMilli(a.now).Truncate(board.Beat).Add(holdMargin).Unix())
 }
 
-// stuck reports whether a client must renew again to reach the goal.
+// mustRenew reports whether a client must renew again to reach the goal.
 func (a *target) mustRenew(e *entry) bool {
 	switch {
 	case e.client.pins(a.from): // it never gets a successor under this name; see pinned
@@ -135,8 +136,8 @@ func (a *target) mustRenew(e *entry) bool {
 	return slices.Contains(a.leave, e.issued[len(e.issued)-1].issuer)
 }
 
-// prolong keeps a live client in the ledger, also for later phases, and keeps it behind if it has yet to reach the goal.
-// The caller holds mu and the shard.
+// prolong keeps a live client in the ledger beyond its expiry, also for later phases, and keeps it lagging until it
+// reaches the goal. The caller holds mu and the shard.
 func (l *Ledger) prolong(e *entry, a *target, v *verdict) {
 	if !l.goal.Live || e.client == nil || len(e.issued) == 0 {
 		return
@@ -154,7 +155,8 @@ func (l *Ledger) prolong(e *entry, a *target, v *verdict) {
 	v.behind, v.until = true, v.lastExpiry
 	switch {
 	case failed != "":
-		v.why = board.NeedsAction + fmt.Sprintf("it cannot renew (%s); its certificate's expiry is %s", failed, formatSeconds(expiry))
+		v.why = board.NeedsAction + fmt.Sprintf("it cannot renew (%s); its certificate's expiry is %s", failed,
+			formatSeconds(expiry))
 	case int64(expiry)*1000 <= a.now:
 		v.why = board.NeedsAction + fmt.Sprintf("its pod is running, but its certificate expired at %s; check that it "+
 			"can reach the server and has the current roots (CA_ROOT_CA)", formatSeconds(expiry))

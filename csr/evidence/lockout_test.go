@@ -20,7 +20,7 @@ var (
 	switched  = document.Goal{Leave: []string{i1}, Live: true, From: "cluster.local"}
 )
 
-// sidecar is a client with an address of its own.
+// sidecar returns a renewing client with its own address.
 func sidecar(n int) evidence.Client {
 	c := pod(n)
 	c.Renews, c.Remote = true, fmt.Sprintf("192.0.2.%d:4000", n)
@@ -34,7 +34,8 @@ func ztunnel(domain string) evidence.Client {
 	return c
 }
 
-// held checks that exactly one consumer is behind, with a reason that calls for action, and for some time to come.
+// held checks that exactly one consumer lags, that it needs action, and that it counts for at least two more
+// heartbeats.
 func (r *replica) held(when, who, why string) {
 	r.t.Helper()
 	e := r.expect(when, 1, 0)

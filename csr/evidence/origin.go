@@ -17,7 +17,7 @@ func (o Origin) node() string {
 	return o.Cluster + "/" + o.Node
 }
 
-// agentName names an agent for people. Node agents share one identity, and so may machines.
+// agentName names an agent in messages. The identity is not enough: node agents share one, and so may machines.
 func (o Origin) agentName(identity string) string {
 	name := "agent " + identity
 	switch {

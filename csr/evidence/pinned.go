@@ -35,8 +35,9 @@ func newPinned(a *target, refused []*Client) *pinned {
 	p := &pinned{a, map[uint64]pin{}, map[uint64]bool{}}
 	for _, c := range refused {
 		if c.pins(a.from) && a.gated {
-			p.old[c.nameKey()] = pin{c, a.heldUntil(), "it is refused, because it asks for the old trust domain by name; " +
-				"switch it to the new one, or roll back"}
+			p.old[c.nameKey()] = pin{c, a.heldUntil(),
+				"it is refused, because it asks for the old trust domain by name; " +
+					"switch it to the new one, or roll back"}
 		}
 	}
 	return p
@@ -51,13 +52,17 @@ func (p *pinned) add(e *entry, until uint32) {
 	case !e.client.pins(p.aim.from):
 		p.moved[key] = true
 	case p.aim.pinnedOnly && until > p.old[key].until:
-		p.old[key] = pin{e.client, until, "it asks for the old trust domain by name, and would be refused; switch it to the new one"}
+		p.old[key] = pin{
+			e.client, until, "it asks for the old trust domain by name, and would be refused; switch it to the new one",
+		}
 	}
 }
 
-// report lists the clients that have not moved, and settles those that other replicas wait for. It marks both kinds in
-// judged, which holds what the previous process listed.
-func (p *pinned) report(out *scanResult, peerLagging map[uint64]time.Time, judged map[uint64]bool) (sample []board.Laggard) {
+// report lists the clients that have not moved, and settles the moved ones that other replicas wait for. It marks both
+// kinds in judged, so that they are not also inherited from the previous process.
+func (p *pinned) report(
+	out *scanResult, peerLagging map[uint64]time.Time, judged map[uint64]bool,
+) (sample []board.Laggard) {
 	for key := range p.moved {
 		if _, ok := peerLagging[key]; ok {
 			out.Settled = append(out.Settled, key)

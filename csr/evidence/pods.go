@@ -11,7 +11,8 @@ const (
 	// terminationMemory covers the time until a terminated agent's stream times out.
 	terminationMemory = 10 * time.Minute
 	maxTerminations   = 100_000
-	// severalPods marks an agent whose table has moved between pods. The end of one says nothing about the others.
+	// severalPods marks an agent whose table has moved between pods. One of them terminating proves nothing about the
+	// others.
 	severalPods = math.MaxUint64
 )
 
@@ -46,8 +47,10 @@ func (l *Ledger) PodTerminated(pod []byte, hostPath bool) {
 	}
 }
 
-// released reports whether a consumer ended with its pod. The caller holds mu and the shard.
+// released reports whether a consumer terminated with its pod. The caller holds mu and the shard.
 func (l *Ledger) released(e *entry) bool {
 	t, ok := l.terminated[e.pod]
-	return ok && !(e.agent && t.hostPath) && !slices.ContainsFunc(e.reports, func(x report) bool { return x.stream != nil })
+	return ok && !(e.agent && t.hostPath) && !slices.ContainsFunc(e.reports, func(x report) bool {
+		return x.stream != nil
+	})
 }

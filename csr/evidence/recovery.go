@@ -56,7 +56,7 @@ func (l *Ledger) replay(records []journalRecord) {
 			e.agent, e.identity, e.origin = r.Agent, r.Identity, r.Origin
 			e.addIssued(leaf{x.Issuer, x.Until, start})
 			if !e.agent {
-				e.respondedAt, e.confirmAfter = start, start+(int64(x.Until)*1000-start)/4 // as in answer
+				e.respondedAt, e.confirmAfter = start, start+(int64(x.Until)*1000-start)/4 // see recordResponse
 			}
 			if r.Client != nil && r.Client.Renews {
 				e.client = r.Client

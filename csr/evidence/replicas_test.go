@@ -10,7 +10,7 @@ import (
 	"github.com/chancery-project/chancery/csr/evidence"
 )
 
-// left joins what two replicas say, as a gate does.
+// stillLagging merges the evidence of two replicas as the consumers gate does, and counts the result.
 func stillLagging(a, b board.Evidence) (n int) {
 	settled := map[uint64]bool{}
 	for _, e := range []board.Evidence{a, b} {
@@ -29,8 +29,8 @@ func stillLagging(a, b board.Evidence) (n int) {
 	return len(behind)
 }
 
-// TestD2WhoIsBehindHereIsSettledElsewhere: agents that got a certificate here and have their stream there, and clients that call one server
-// and then another, are behind until the other one knows better, by what it learnt after it heard of them.
+// A consumer that got its certificate from one replica and then uses another lags until the second one settles it,
+// based on a confirmation that is newer than the first one's listing.
 func TestD2AnotherReplicaSettlesALaggingConsumer(t *testing.T) {
 	inWorld(t, func(w *world) {
 		a, b := w.start("a"), w.start("b")
@@ -40,7 +40,7 @@ func TestD2AnotherReplicaSettlesALaggingConsumer(t *testing.T) {
 		a.ToClient(pod(2), leaf(i1, 1, time.Hour))
 		b.ToClient(pod(2), leaf(i1, 2, time.Hour)) // b is ahead of a
 		sleep(20 * time.Minute)
-		b.ToClient(pod(2), leaf(i1, 2, time.Hour)) // the answer before has come, and it may have called a since
+		b.ToClient(pod(2), leaf(i1, 2, time.Hour)) // confirms the previous response, but it may have called a since
 		a.acknowledge(5, trustNewBundle)
 		b.acknowledge(5, trustNewBundle)
 		sleep(20 * time.Second)
@@ -53,17 +53,18 @@ func TestD2AnotherReplicaSettlesALaggingConsumer(t *testing.T) {
 			t.Errorf("%d are left", n)
 		}
 		sleep(20 * time.Minute)
-		b.ToClient(pod(2), leaf(i1, 2, time.Hour)) // sent before b heard that a has it as behind
+		b.ToClient(pod(2), leaf(i1, 2, time.Hour)) // confirms a response from before b saw a's listing
 		sleep(20 * time.Minute)
 		b.ToClient(pod(2), leaf(i1, 2, time.Hour))
 		sleep(12 * time.Second)
-		if n := stillLagging(a.expect("the client has it, a", 0, 0), b.expect("the client has it, b", 0, 0)); n != 0 { // a's certificates have ended
+		// The certificates from a have expired.
+		if n := stillLagging(a.expect("the client has it, a", 0, 0), b.expect("the client has it, b", 0, 0)); n != 0 {
 			t.Errorf("%d are left", n)
 		}
 	})
 }
 
-// TestD2SettledIsNewerThanBehind: what an agent said before the other replica said that it is behind proves nothing; it is asked.
+// A report from before another replica listed the agent proves nothing, so a new report is requested.
 func TestD2SettledIsNewerThanBehind(t *testing.T) {
 	inWorld(t, func(w *world) {
 		a, b := w.start("a"), w.start("b")
@@ -92,7 +93,7 @@ func TestD2SettledIsNewerThanBehind(t *testing.T) {
 		if sleep(time.Minute); b.asked.Load() != asked {
 			t.Error("it is asked, though it has answered")
 		}
-		again := a.open(1) // at the other one it says something else
+		again := a.open(1) // it reports differently to the other replica
 		a.report(again, state(1, 1, i1))
 		sleep(12 * time.Second)
 		if n := stillLagging(a.expect("a", 1, 0), b.expect("b", 0, 1)); n != 1 {
@@ -101,8 +102,9 @@ func TestD2SettledIsNewerThanBehind(t *testing.T) {
 	})
 }
 
-// TestD2EvidenceDoesNotVanish: after a kill the sets stand for the goal that they were made for; for another nobody can name who was
-// served, so all that was announced has to end. An orderly stop leaves what was signed, and no more.
+// After a crash without a journal, the sets stay valid for their own goal. For any other goal the consumers are
+// unknown, and count until the announced maximum NotAfter. After a clean stop they count only until the last actual
+// expiry.
 func TestD2EvidenceDoesNotVanish(t *testing.T) {
 	inWorld(t, func(w *world) {
 		r := w.start("a")
@@ -165,7 +167,7 @@ func TestD2EvidenceDoesNotVanish(t *testing.T) {
 		}
 		r.kill()
 		sleep(time.Hour)
-		r = w.start("a") // the store may have been away until just before the kill
+		r = w.start("a") // the store may have been unreachable until just before the crash
 		r.acknowledge(10, leaveOldIssuer)
 		sleep(2 * time.Second)
 		if e = r.stored(); e.Lost.Before(time.Now().Add(time.Hour)) {
@@ -184,8 +186,8 @@ func TestD2EvidenceDoesNotVanish(t *testing.T) {
 	})
 }
 
-// TestD2EndsAreAnnounced: what is usual waits for nothing and asks the store for nothing; what is unusual waits until others were told,
-// once; and without the store nobody waits for long.
+// A certificate with the default lifetime neither waits nor touches the store. A longer one waits once, until it is
+// announced. Without the store, few requests wait, and only briefly.
 func TestD2MaximumNotAfterIsAnnounced(t *testing.T) {
 	inWorld(t, func(w *world) {
 		r := w.start("a", func(c *evidence.Config) { c.Life, c.MaxLife = time.Hour, 24*time.Hour })
@@ -248,8 +250,7 @@ func TestD2MaximumNotAfterIsAnnounced(t *testing.T) {
 	})
 }
 
-// TestD2TenThousandAgentsCostTheStoreTenWritesAMinute: all of them acknowledge over half a minute, at two servers, and go on to acknowledge
-// the next phase.
+// 10,000 agents on two servers acknowledge each of two phases over half a minute.
 func TestD2TenThousandAgentsCostTheStoreTenWritesAMinute(t *testing.T) {
 	inWorld(t, func(w *world) {
 		const agents = 10_000
@@ -293,8 +294,8 @@ func TestD2TenThousandAgentsCostTheStoreTenWritesAMinute(t *testing.T) {
 	})
 }
 
-// TestD2WhatIsOnlyShownIsNoNews: phase issue of a migration may last for weeks, and each certificate of the old trust domain that is renewed
-// changes who presents it; nobody waits for them there, so the store is spared. The next phase says at once how it stands.
+// The phase issue of a migration may last for weeks, and every renewal changes the set of lagging consumers. No gate
+// waits for that set, so it is written rarely. The next phase is reported at once.
 func TestD2InformationalGoalCausesFewWrites(t *testing.T) {
 	inWorld(t, func(w *world) {
 		const agents = 600
@@ -315,7 +316,7 @@ func TestD2InformationalGoalCausesFewWrites(t *testing.T) {
 		}
 		writes := w.store.puts.Load() - before
 		t.Logf("%d writes in %d minutes", writes, agents/60)
-		if writes > 2*agents/60 { // a beat a minute, and what is announced
+		if writes > 2*agents/60 { // one heartbeat a minute, plus the announcements
 			t.Errorf("%d writes in %d minutes", writes, agents/60)
 		}
 		sleep(7 * time.Minute)

@@ -13,19 +13,21 @@ import (
 )
 
 const (
-	// tick is how often the sets are looked at while something changes.
+	// tick is the interval between scans while consumers change.
 	tick = time.Second
 	// consumersPerTick spaces the passes over a large ledger, so that they take a small share of a core.
 	consumersPerTick = 25_000
-	// again is how often that is done in any case, and how often agents are asked.
+	// scanInterval is the maximum interval between scans, and the minimum between requests for reports.
 	scanInterval = 10 * time.Second
-	// seldom is the same where nobody waits for what they say: each certificate that is renewed would be news.
+	// slowScanInterval applies to a goal that no gate waits for, where each renewal would otherwise cause a status
+	// write.
 	slowScanInterval = 5 * time.Minute
-	// leastLeeway and mostLeeway bound leeway; the most are two beats of the board, so that one that fails holds up nobody.
+	// minLeeway and maxLeeway bound leeway. The maximum is two heartbeat intervals, so that one failed heartbeat does
+	// not delay issuance.
 	minLeeway, maxLeeway = 20 * time.Second, 2 * board.Beat
-	// patience is how long a certificate waits that ends later than was announced.
+	// announceTimeout is how long a certificate waits for a later maximum NotAfter to be announced.
 	announceTimeout = 2 * time.Second
-	// cutOff is how long nobody waits after one has waited in vain.
+	// announceBackoff is how long no certificate waits after that has timed out.
 	announceBackoff = 10 * time.Second
 )
 
@@ -33,13 +35,14 @@ const (
 // waits that much longer, so it is small for short lifetimes, at the cost of more status writes.
 func (l *Ledger) leeway() time.Duration { return min(maxLeeway, max(minLeeway, l.config.MaxLife)) }
 
-// Calls counts the calls that may sign with one issuer, and answer with one generation of the bundle, at this moment.
+// Calls counts the calls in progress that use one issuer and one bundle generation. Their consumers are not in the
+// ledger yet.
 type Calls struct{ n atomic.Int64 }
 
-// Enter counts a call by another issuer than that which the function Enter was told of; it is called from within.
+// Enter counts a call that may also use a second issuer. It must be called from the callback of the function Enter.
 func (c *Calls) Enter() { c.n.Add(1) }
 
-// Leave ends what Enter began, once all that was given is noted.
+// Leave finishes a call. Its certificates must have been recorded in the ledger.
 func (c *Calls) Leave() { c.n.Add(-1) }
 
 // Enter begins a call: of selects the issuer and returns its Calls, or nil if there is none. A scan of the counters
@@ -54,7 +57,8 @@ func Enter[T any](l *Ledger, of func() (T, *Calls)) T {
 	return x
 }
 
-// settle waits until nobody is between finding out the issuer and counting itself; that takes nanoseconds.
+// awaitEntering waits until no call is between selecting its issuer and incrementing its counter, which takes
+// nanoseconds. It returns false if it gives up.
 func (l *Ledger) awaitEntering() bool {
 	for range 10_000 {
 		if l.entering.Load() == 0 {
@@ -65,13 +69,13 @@ func (l *Ledger) awaitEntering() bool {
 	return false
 }
 
-// by is what a call goes by.
+// callKey is the issuer and the bundle generation that a call uses.
 type callKey struct {
 	issuer     string
 	generation uint64
 }
 
-// Calls returns the counter of an issuer, named in hex, with a generation of the bundle.
+// Calls returns the counter for an issuer ID in hex and a bundle generation.
 func (l *Ledger) Calls(issuer string, generation uint64) *Calls {
 	if c, ok := l.calls.Load(callKey{issuer, generation}); ok {
 		return c.(*Calls)
@@ -118,7 +122,8 @@ func (l *Ledger) Reserve(ctx context.Context, notAfter time.Time) (until time.Ti
 	return until, nil
 }
 
-// usual is when a certificate ends of which others need not be told, or that ends no later than they were.
+// fallbackExpiry returns the latest expiry that needs no announcement: that of the default lifetime, or the announced
+// maximum if that is later.
 func (l *Ledger) fallbackExpiry() time.Time {
 	until := time.Now().Add(l.config.Life)
 	if announced := time.Unix(l.config.Board.Announced(), 0); announced.After(until) {
@@ -127,7 +132,7 @@ func (l *Ledger) fallbackExpiry() time.Time {
 	return until
 }
 
-// extend has a later end announced, and reports whether that is worth waiting for.
+// announceLater requests the announcement of a later maximum NotAfter, and reports whether to wait for it.
 func (l *Ledger) announceLater(notAfter time.Time) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -140,7 +145,7 @@ func (l *Ledger) announceLater(notAfter time.Time) bool {
 	}
 	if l.inheritOnce(now) {
 		if l.maxNotAfter.Before(notAfter) {
-			l.maxNotAfter = time.Time{} // the next step is made now
+			l.maxNotAfter = time.Time{} // force the next step now
 		}
 		ahead := l.nextMaxNotAfter(now)
 		l.config.Board.Vouch(func(e *board.Evidence) {
@@ -160,11 +165,11 @@ func (l *Ledger) Ask(f func()) {
 	l.requestReports = f
 }
 
-// Acknowledge writes to the replica's status record that it has applied a document version, along with its evidence for
-// the goal that the document has had since an earlier version.
+// Acknowledge writes to the replica's status record that it has applied a document version, together with its evidence
+// for the goal. Since is the version that set the goal.
 func (l *Ledger) Acknowledge(ctx context.Context, version, since uint64, goal document.Goal) error {
 	b := l.config.Board
-	if _, known := b.Former(); !known { // its first read has failed so far
+	if _, known := b.Former(); !known { // the board has not read the store yet
 		if err := b.Read(ctx); err != nil {
 			return err
 		}
@@ -195,7 +200,8 @@ func (l *Ledger) Acknowledge(ctx context.Context, version, since uint64, goal do
 	return nil
 }
 
-// take takes over what the former process left, once. Caller holds mu; the board knows it.
+// inheritOnce loads the previous process's evidence, unless it has already. It returns false until the board has read
+// the store. The caller holds mu.
 func (l *Ledger) inheritOnce(now time.Time) bool {
 	n, known := l.config.Board.Former()
 	if l.inherited || !known {
@@ -211,8 +217,8 @@ func (l *Ledger) inheritOnce(now time.Time) bool {
 	return true
 }
 
-// inherit takes what the previous process's status record says about its consumers. n is nil if there is none. The
-// caller holds mu.
+// inherit loads the evidence from the previous process's status record n, which is nil if there is none, and determines
+// how long its unknown consumers count. The caller holds mu.
 func (l *Ledger) inherit(n *board.Note) {
 	if n == nil {
 		if l.config.Served {
@@ -228,12 +234,14 @@ func (l *Ledger) inherit(n *board.Note) {
 	case slices.Contains(l.restored.Instances, n.Instance): // no other process has run since
 		l.previous.unlisted = l.restored.Unlisted
 		l.previous.listed = !time.Now().Before(l.previous.unlisted)
-		if l.fromSnapshot && l.previous.lost.After(l.previous.unlisted) { // for consumers that did not fit in the record
+		if l.fromSnapshot && l.previous.lost.After(l.previous.unlisted) {
+			// Lost also covered consumers that did not fit in the record, but the snapshot has those.
 			l.previous.lost = l.previous.unlisted
 		}
-	case e.Ahead.IsZero(): // of a version that announced nothing
+	case e.Ahead.IsZero(): // written by a version that announced no maximum NotAfter
 		l.previous.lost = l.start.Add(l.config.MaxLife + time.Minute)
-	case l.start.Sub(n.Seen) > l.leeway(): // it may have gone on without the store, beyond what it had announced, if it had not just stopped
+	// After a stale record, it may have kept signing while cut off from the store, beyond the announced maximum.
+	case l.start.Sub(n.Seen) > l.leeway():
 		if span := min(e.Ahead.Sub(n.Seen), l.config.MaxLife+l.leeway()); span > 0 {
 			l.previous.ahead = l.start.Add(span)
 			l.previous.unlisted = l.previous.ahead
@@ -243,10 +251,11 @@ func (l *Ledger) inherit(n *board.Note) {
 
 // unlisted returns when the last certificate expires whose holder has no entry. The caller holds mu.
 func (l *Ledger) unlisted() time.Time {
-	return slices.MaxFunc([]time.Time{l.previous.unlisted, l.previous.lost, time.Unix(l.overflowExpiry.Load(), 0)}, time.Time.Compare)
+	return slices.MaxFunc([]time.Time{l.previous.unlisted, l.previous.lost, time.Unix(l.overflowExpiry.Load(), 0)},
+		time.Time.Compare)
 }
 
-// look makes the sets. Caller holds mu.
+// buildEvidence scans the consumers, and requests reports from the agents if that would help. The caller holds mu.
 func (l *Ledger) buildEvidence(now time.Time) scanResult {
 	l.dirty.Store(false)
 	l.lastScan = now
@@ -259,13 +268,14 @@ func (l *Ledger) buildEvidence(now time.Time) scanResult {
 	return e
 }
 
-// announce returns up to when certificates may end. It is moved in steps, so that a note is not new for it each time. Caller holds mu.
+// nextMaxNotAfter returns the maximum NotAfter to announce. It moves in steps, so that not every scan changes the
+// status record. The caller holds mu.
 func (l *Ledger) nextMaxNotAfter(now time.Time) time.Time {
 	next := now.Add(time.Duration(l.maxLifetime.Load()) + l.leeway())
 	if last := time.Unix(l.lastExpiry.Load(), 0); last.After(next) {
 		next = last
 	}
-	if l.previous.ahead.After(next) { // what the process before that one signed is in no other note
+	if l.previous.ahead.After(next) { // no other record covers the previous process
 		next = l.previous.ahead
 	}
 	if next = next.Add(time.Second).Truncate(time.Second).UTC(); next.Sub(l.maxNotAfter) >= scanInterval {
@@ -274,25 +284,26 @@ func (l *Ledger) nextMaxNotAfter(now time.Time) time.Time {
 	return l.maxNotAfter
 }
 
-// post brings the own note up to date, if there is something new. Caller holds mu.
+// updateRecord updates this replica's status record if that is due. The caller holds mu.
 func (l *Ledger) updateRecord(now time.Time) {
 	b := l.config.Board
 	if !l.inheritOnce(now) {
 		return
 	}
 	l.readPeers(now)
-	if !l.acknowledged { // what the former process said stands, and more is announced
+	if !l.acknowledged { // keep the previous process's evidence, and only raise the maximum NotAfter
 		b.Vouch(func(e *board.Evidence) {
 			if ahead := l.nextMaxNotAfter(now); ahead.After(e.Ahead) {
 				e.Ahead = ahead
 			}
 		})
-		if b.Announced() < l.maxNotAfter.Add(-l.leeway()).Unix() { // nothing was, for this process
+		if b.Announced() < l.maxNotAfter.Add(-l.leeway()).Unix() { // this process has announced nothing yet
 			b.Hurry()
 		}
 		return
 	}
-	if b.Announced() < now.Add(time.Duration(l.maxLifetime.Load())+l.leeway()/2).Unix() { // before a certificate has to wait for it
+	// Announce before a certificate has to wait for it.
+	if b.Announced() < now.Add(time.Duration(l.maxLifetime.Load())+l.leeway()/2).Unix() {
 		ahead := l.nextMaxNotAfter(now)
 		b.Vouch(func(e *board.Evidence) { e.Ahead = ahead })
 		b.Hurry()
@@ -305,10 +316,11 @@ func (l *Ledger) updateRecord(now time.Time) {
 	if due {
 		e, unblocked := l.buildEvidence(now), false
 		b.Vouch(func(record *board.Evidence) {
-			unblocked = len(e.Behind) == 0 && len(record.Behind) > 0 || e.unsettled == 0 && len(e.Settled) > len(record.Settled)
+			unblocked = len(e.Behind) == 0 && len(record.Behind) > 0 ||
+				e.unsettled == 0 && len(e.Settled) > len(record.Settled)
 			*record = e.Evidence
 		})
-		if unblocked && l.urgentWrites.AllowN(now, 1) { // a gate may have waited for that one
+		if unblocked && l.urgentWrites.AllowN(now, 1) { // a gate may be waiting for this change
 			b.Hurry()
 		}
 	}
@@ -325,7 +337,7 @@ func (l *Ledger) Run(ctx context.Context) error {
 	for known := false; ; {
 		l.mu.Lock()
 		l.updateRecord(time.Now())
-		if l.inherited && !known { // from here on it is not urgent
+		if l.inherited && !known { // fast polling is needed only for the first announcement
 			known = true
 			ticker.Reset(tick)
 		}

@@ -50,10 +50,11 @@ func TestD2ClientsBeyondAStatusRecordAreSettled(t *testing.T) {
 		a.acknowledge(5, trustNewBundle)
 		b.acknowledge(5, trustNewBundle)
 		sleep(90 * time.Second)
-		if e := a.stored(); len(e.Behind) == 0 || len(e.Behind) > clients/5 || e.Total != uint64(clients) || !a.waits(b) {
+		if e := a.stored(); len(e.Behind) == 0 || len(e.Behind) > clients/5 || e.Total != uint64(clients) ||
+			!a.waits(b) {
 			t.Fatalf("%d of %d are listed", len(e.Behind), e.Total)
 		}
-		renew := func(first, end int) { // the second call shows that the first answer arrived
+		renew := func(first, end int) { // the second call shows that the first response arrived
 			for i := first; i < end; i++ {
 				c, x := pod(i), leaf(i1, 2, time.Hour)
 				b.ToClient(c, x)

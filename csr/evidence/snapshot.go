@@ -20,16 +20,17 @@ const (
 )
 
 // snapshot is the ledger of a process that has stopped signing. It is complete only if that process also wrote the
-// replica's last note. After a crash there is none, and the journal takes its place.
+// replica's last status record. After a crash there is none, and the journal takes its place.
 type snapshot struct {
-	Instance uint64    // of the process, as in its notes
+	Instance uint64    // identifies the process, as in its status records
 	Unlisted time.Time // when the last certificate expires whose holder is not in Entries
 	Entries  map[uint64]savedEntry
 	Failed   map[string]failure `json:",omitempty"`
 	Refused  map[uint64]failure `json:",omitempty"`
 }
 
-// savedEntry, savedStatement and savedLeaf are the stored forms of entry, statement and leaf.
+// savedEntry, savedReport and savedLeaf are the stored forms of entry, report and leaf. Their field names are part of
+// the format.
 type savedEntry struct {
 	Name                           string
 	Agent, Twice                   bool
@@ -78,23 +79,24 @@ func loadLeaves(all []savedLeaf) (out []leaf) {
 
 func (e *entry) saved(now time.Time) savedEntry {
 	s := savedEntry{
-		Name: e.name, Agent: e.agent, Twice: e.sharedTable, Pod: e.pod, Low: e.minGeneration, Last: e.lastGeneration, Serial: e.serial, Before: e.predecessor,
-		Answered: e.respondedAt, Proof: e.confirmAfter, Sure: e.confirmedAt, Keep: e.keepUntil, Given: saveLeaves(e.issued), Client: e.client,
+		Name: e.name, Agent: e.agent, Twice: e.sharedTable, Pod: e.pod, Low: e.minGeneration, Last: e.lastGeneration,
+		Serial: e.serial, Before: e.predecessor, Answered: e.respondedAt, Proof: e.confirmAfter, Sure: e.confirmedAt,
+		Keep: e.keepUntil, Given: saveLeaves(e.issued), Client: e.client,
 		Latest: e.latest, Identity: e.identity, Origin: e.origin, Recovered: e.recovered,
 	}
 	if e.holder != e.client {
 		s.Holder = e.holder
 	}
 	for _, x := range e.reports {
-		if x.noTable && x.stream != nil {
+		if x.noTable && x.stream != nil { // as when its stream closes
 			x.at = now.UnixMilli()
-		} // as when its stream closes
+		}
 		if x.stream != nil || now.UnixMilli()-x.at < time.Minute.Milliseconds() { // it will report them again
 			x.details, x.omitted = nil, x.omitted+len(x.details)
 		}
 		s.Said = append(s.Said, savedReport{
-			Began: x.opened, At: x.at, Blind: x.noTable, Kin: x.readsKin, Life: x.maxLifetime, Ends: x.expiry, Low: x.generation,
-			Held: saveLeaves(x.held), Details: x.details, Omitted: x.omitted,
+			Began: x.opened, At: x.at, Blind: x.noTable, Kin: x.readsKin, Life: x.maxLifetime, Ends: x.expiry,
+			Low: x.generation, Held: saveLeaves(x.held), Details: x.details, Omitted: x.omitted,
 		})
 	}
 	return s
@@ -102,15 +104,16 @@ func (e *entry) saved(now time.Time) savedEntry {
 
 func (s *savedEntry) load() *entry {
 	e := &entry{
-		name: s.Name, agent: s.Agent, sharedTable: s.Twice, pod: s.Pod, minGeneration: s.Low, lastGeneration: s.Last, serial: s.Serial, predecessor: s.Before,
-		respondedAt: s.Answered, confirmAfter: s.Proof, confirmedAt: s.Sure, keepUntil: s.Keep, issued: loadLeaves(s.Given), client: s.Client,
+		name: s.Name, agent: s.Agent, sharedTable: s.Twice, pod: s.Pod, minGeneration: s.Low, lastGeneration: s.Last,
+		serial: s.Serial, predecessor: s.Before, respondedAt: s.Answered, confirmAfter: s.Proof, confirmedAt: s.Sure,
+		keepUntil: s.Keep, issued: loadLeaves(s.Given), client: s.Client,
 		holder: cmp.Or(s.Holder, s.Client), latest: s.Latest, identity: s.Identity, origin: s.Origin,
 		recovered: s.Recovered,
 	}
 	for _, x := range s.Said {
 		e.reports = append(e.reports, report{
-			opened: x.Began, at: x.At, noTable: x.Blind, readsKin: x.Kin, maxLifetime: x.Life, expiry: x.Ends, generation: x.Low,
-			held: loadLeaves(x.Held), details: x.Details, omitted: x.Omitted,
+			opened: x.Began, at: x.At, noTable: x.Blind, readsKin: x.Kin, maxLifetime: x.Life, expiry: x.Ends,
+			generation: x.Low, held: loadLeaves(x.Held), details: x.Details, omitted: x.Omitted,
 		})
 	}
 	return e
@@ -176,8 +179,8 @@ func (l *Ledger) restore() {
 	l.fromSnapshot = true
 }
 
-// takeSnapshot reads the file and empties it. Otherwise, if this process signed and crashed before its first note,
-// the next one would take the snapshot to be complete.
+// takeSnapshot reads the file and empties it. Otherwise, if this process signed and crashed before writing its first
+// status record, the next one would consider the snapshot complete.
 func (l *Ledger) takeSnapshot() (*snapshot, map[uint64]*entry, error) {
 	info, err := os.Stat(l.config.File)
 	switch {

@@ -15,9 +15,9 @@ import (
 // entries, and each of the others has those of one shard. Only one part at a time is held as JSON.
 const (
 	partsMagic = "chancery consumers 2\n"
-	// wholeEntries is the most that are written in one piece, which earlier versions can read.
+	// maxSinglePartEntries is the largest snapshot that is written in one piece, which earlier versions can read.
 	maxSinglePartEntries = 20_000
-	maxPart      = 256 << 20
+	maxPart              = 256 << 20
 )
 
 func partContext(i int) string { return fmt.Sprintf("consumers of a server, format 2, part %d", i) }

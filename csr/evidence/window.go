@@ -15,18 +15,19 @@ import (
 // blocks the gate for the others. A consumer leaves the list when it catches up here, or once another replica has
 // settled it, and the next one takes its place.
 
-// inFlight bounds how long after a replica's first report for a goal a client may still get an earlier answer from it.
+// inFlightTime bounds how long after a replica's first record for a goal a client may still get an older response from
+// it.
 const inFlightTime = time.Minute
 
 // window is the state of that exchange for one phase.
 type window struct {
-	settled map[uint64]struct{} // own consumers that other replicas have settled, and need not repeat
+	settled    map[uint64]struct{} // own consumers that other replicas have settled, and need not repeat
 	reporters  map[string]bool     // the replicas that have reported for the goal
-	lastJoined   time.Time           // when the last of them first did
-	partial bool                // one of them has listed only part of its consumers
+	lastJoined time.Time           // when the last of them first reported
+	partial    bool                // one of them has listed only part of its consumers
 }
 
-// hear records another replica's report for the current goal.
+// observe records that another replica has reported for the current goal.
 func (w *window) observe(n *board.Note, now time.Time) {
 	if w.reporters == nil {
 		w.reporters = map[string]bool{}
@@ -37,9 +38,9 @@ func (w *window) observe(n *board.Note, now time.Time) {
 	w.partial = w.partial || !n.Evidence.Lost.IsZero()
 }
 
-// since returns after when a consumer must have confirmed its state to be settled, given when another replica first
-// listed it. A client cannot fall behind at a replica that has reported for the goal, so it need not call again only
-// because it had no place in the list before.
+// confirmAfter returns the time after which a consumer must have confirmed its state to be settled, given when another
+// replica first listed it. A client cannot fall behind at a replica that has reported for the goal, so it need not call
+// again only because it did not fit in the list earlier.
 func (w *window) confirmAfter(e *entry, listed time.Time) time.Time {
 	if at := w.lastJoined.Add(inFlightTime); w.partial && !e.agent && at.Before(listed) {
 		return at
@@ -67,7 +68,7 @@ func (l *Ledger) withoutSettled(behind []board.Behind, limit int) []board.Behind
 	})
 }
 
-// sampleOf reduces a sample to the consumers that are listed, and fills it up with others of them. The caller holds mu.
+// sampleOf reduces a sample to the listed consumers, and fills it up with other listed ones. The caller holds mu.
 func (l *Ledger) sampleOf(listed []board.Behind, sample []board.Laggard, a *target) []board.Laggard {
 	sample = slices.DeleteFunc(sample, func(x board.Laggard) bool {
 		_, found := slices.BinarySearchFunc(listed, x.Consumer,

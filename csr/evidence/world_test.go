@@ -35,7 +35,7 @@ func must[T any](v T, err error) T {
 
 var td = must(trust.ParseDomain("cluster.local"))
 
-// Issuers in the tests: the old one and the new.
+// The IDs of the old and the new issuer.
 const (
 	i1 = "1111111111111111111111111111111111111111"
 	i2 = "2222222222222222222222222222222222222222"
@@ -46,12 +46,12 @@ var (
 	leaveOldIssuer = document.Goal{Leave: []string{i1}}
 )
 
-// shop is a real store that counts, and that can be out of reach.
+// countingStore is a real store that counts its calls, and can be made unreachable.
 type countingStore struct {
 	*store.SQLite
 	down        atomic.Bool
 	puts, reads atomic.Int64
-	maxRecord        int // of a note; 0 for the default
+	maxRecord   int // in bytes; 0 for the default
 }
 
 func (s *countingStore) NoteRoom() int { return cmp.Or(s.maxRecord, store.MaxNote) }
@@ -59,7 +59,7 @@ func (s *countingStore) NoteRoom() int { return cmp.Or(s.maxRecord, store.MaxNot
 func (s *countingStore) PutNote(ctx context.Context, replica string, data []byte) error {
 	s.puts.Add(1)
 	if s.down.Load() {
-		return errors.New("the store is out of reach")
+		return errors.New("the store is unreachable")
 	}
 	return s.SQLite.PutNote(ctx, replica, data)
 }
@@ -67,12 +67,12 @@ func (s *countingStore) PutNote(ctx context.Context, replica string, data []byte
 func (s *countingStore) Notes(ctx context.Context) (map[string][]byte, error) {
 	s.reads.Add(1)
 	if s.down.Load() {
-		return nil, errors.New("the store is out of reach")
+		return nil, errors.New("the store is unreachable")
 	}
 	return s.SQLite.Notes(ctx)
 }
 
-// words keeps what a ledger logs.
+// logRecorder keeps a ledger's log messages.
 type logRecorder struct {
 	slog.Handler
 	mu  sync.Mutex
@@ -101,16 +101,16 @@ func (w *logRecorder) count(part string) (n int) {
 	return n
 }
 
-// town is a store with replicas on it.
+// world is a store with its replicas.
 type world struct {
 	t      *testing.T
-	store   *countingStore
+	store  *countingStore
 	sealer *keys.Sealer
 	wg     sync.WaitGroup
 	stops  []func()
 }
 
-// inTown runs a test by a clock that jumps.
+// inWorld runs a test with a new store and a fake clock.
 func inWorld(t *testing.T, f func(w *world)) {
 	t.Helper()
 	dir := t.TempDir()
@@ -128,14 +128,14 @@ func inWorld(t *testing.T, f func(w *world)) {
 	})
 }
 
-// replica is a server as far as it matters here.
+// replica is a ledger with its status record.
 type replica struct {
 	*evidence.Ledger
 	t     *testing.T
 	board *board.Board
-	logs *logRecorder
-	stop  func() // in order
-	kill  func() // without a last note
+	logs  *logRecorder
+	stop  func() // stops cleanly
+	kill  func() // stops without a final status record
 	asked atomic.Int64
 }
 
@@ -171,13 +171,13 @@ func (w *world) start(name string, change ...func(*evidence.Config)) *replica {
 	return r
 }
 
-// shutOut keeps the last note from being written.
+// cutOffStore prevents the final status record from being written.
 func (r *replica) cutOffStore(w *world) { w.store.down.Store(true) }
 
-// sleep lets time pass.
+// sleep advances the fake clock, and waits for the background work.
 func sleep(d time.Duration) { time.Sleep(d); synctest.Wait() }
 
-// acknowledge has the replica take over a version of the document.
+// acknowledge applies a document version that starts a phase with the given goal.
 func (r *replica) acknowledge(version uint64, goal document.Goal) {
 	r.t.Helper()
 	if err := r.Acknowledge(r.t.Context(), version, version, goal); err != nil {
@@ -185,7 +185,7 @@ func (r *replica) acknowledge(version uint64, goal document.Goal) {
 	}
 }
 
-// said returns the replica's evidence as it lies in the store.
+// stored returns the replica's evidence as it is in the store.
 func (r *replica) stored() board.Evidence {
 	r.t.Helper()
 	for _, n := range r.board.All() {
@@ -197,7 +197,7 @@ func (r *replica) stored() board.Evidence {
 	return board.Evidence{}
 }
 
-// expect holds the sets in the store against how many should be in them.
+// expect checks the sizes of the stored sets.
 func (r *replica) expect(when string, behind, settled int) board.Evidence {
 	r.t.Helper()
 	e := r.stored()
@@ -211,7 +211,7 @@ func agentID(n int) []byte { return fmt.Appendf(nil, "agent %010d", n) }
 
 func nameOf(n int) string { return fmt.Sprintf("spiffe://cluster.local/ns/foo/sa/a%d", n) }
 
-// state is what an agent says: the generation, and issuers that are held for an hour.
+// state returns an agent's report: its generation, and certificates from the issuers that expire in an hour.
 func state(n int, generation uint64, issuers ...string) *chanceryv1.ConsumersState {
 	end := timestamppb.New(time.Now().Add(time.Hour).Truncate(time.Second))
 	m := &chanceryv1.ConsumersState{Agent: agentID(n), Generation: generation, Until: end, Consumers: 1}
@@ -229,7 +229,7 @@ func unhex(s string) []byte {
 	return b
 }
 
-// open opens a stream of an agent.
+// open opens the stream of agent n.
 func (r *replica) open(n int) *evidence.Stream {
 	return r.Open(nameOf(n), fmt.Sprint("node ", n), fmt.Sprintf("192.0.2.1:%d", n))
 }
@@ -246,7 +246,7 @@ func (r *replica) report(s *evidence.Stream, m *chanceryv1.ConsumersState) {
 
 var serials atomic.Int64
 
-// leaf is a certificate as of now.
+// leaf returns a certificate that is issued now.
 func leaf(issuer string, generation uint64, life time.Duration) evidence.Leaf {
 	return evidence.Leaf{Issuer: issuer, Generation: generation, Serial: fmt.Sprintf("%040x", serials.Add(1)), NotAfter: time.Now().Add(life).Truncate(time.Second)}
 }
@@ -255,7 +255,7 @@ func pod(n int) evidence.Client {
 	return evidence.Client{Cluster: "east", Pod: fmt.Appendf(nil, "pod %d", n), Identity: nameOf(n), Caller: nameOf(n), Remote: fmt.Sprintf("192.0.2.2:%d", n)}
 }
 
-// named reports whether the sample has words for somebody.
+// named reports whether the sample has a consumer whose name and reason contain the given texts.
 func named(e board.Evidence, who, why string) bool {
 	return slices.ContainsFunc(e.Sample, func(l board.Laggard) bool { return strings.Contains(l.Name, who) && strings.Contains(l.Why, why) })
 }

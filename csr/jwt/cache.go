@@ -10,14 +10,14 @@ import (
 
 const (
 	maxCacheEntries = 10_000
-	maxCacheAge   = 60 * time.Second // maximum age of a cached result
+	maxCacheAge     = 60 * time.Second
 )
 
 // digest is the SHA-256 of a token. The cache holds digests, so that a memory dump reveals no tokens.
 type digest = [sha256.Size]byte
 
-// verdicts caches successful signature verifications. When it is full, it evicts the entry of a small random sample
-// that expires first. An attacker needs valid tokens to evict others, and gains nothing by it.
+// tokenCache caches successful verifications. When it is full, it evicts the entry of a small random sample that
+// expires first. An attacker needs valid tokens to evict others, and gains nothing by it.
 type tokenCache struct {
 	limit int
 	mu    sync.Mutex // guards m
@@ -28,7 +28,7 @@ func newTokenCache(limit int) *tokenCache {
 	return &tokenCache{limit: limit, m: map[digest]*verifiedToken{}}
 }
 
-// get returns the verdict of a token, or nil if there is none, if it is over, or if its key has left the key set.
+// get returns a cached token, or nil if there is none, its entry has expired, or its key has left the key set.
 func (c *tokenCache) get(d *digest, now time.Time) *verifiedToken {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -52,7 +52,7 @@ func (c *tokenCache) put(d *digest, v *verifiedToken) {
 	c.m[*d] = v
 }
 
-// sweep drops what is over, once a minute until ctx ends, so that a burst of callers does not keep its memory.
+// sweep drops expired entries once a minute until ctx is canceled, to free the memory of a burst of callers.
 func (c *tokenCache) sweep(ctx context.Context) {
 	tick := time.NewTicker(maxCacheAge)
 	defer tick.Stop()
@@ -68,7 +68,7 @@ func (c *tokenCache) sweep(ctx context.Context) {
 	}
 }
 
-// evict drops one of up to 8 entries. A range over a map starts at a random place.
+// evict drops the first to expire of up to 8 entries. Map iteration starts at a random position.
 func (c *tokenCache) evict() {
 	var first digest
 	var until time.Time

@@ -8,13 +8,13 @@ import (
 	"strings"
 	"time"
 
-	"github.com/go-jose/go-jose/v4/json" // unlike encoding/json it tells "iss" from "ISS" and refuses duplicates
+	"github.com/go-jose/go-jose/v4/json" // unlike encoding/json, it is case-sensitive and rejects duplicate keys
 	"k8s.io/apimachinery/pkg/util/validation"
 
 	"github.com/chancery-project/chancery/csr"
 )
 
-// wireClaims is a service-account token's payload. What we do not use is left out.
+// wireClaims holds the claims of a service-account token that this package uses.
 type wireClaims struct {
 	Issuer     string      `json:"iss"`
 	Subject    string      `json:"sub"`
@@ -41,7 +41,7 @@ type objRef struct {
 // audience is the aud claim: a string or an array of strings (RFC 7519 section 4.1.3).
 type audience []string
 
-// UnmarshalJSON reads both forms.
+// UnmarshalJSON accepts both forms.
 func (a *audience) UnmarshalJSON(b []byte) error {
 	if len(b) > 0 && b[0] == '"' {
 		*a = []string{""}
@@ -50,8 +50,8 @@ func (a *audience) UnmarshalJSON(b []byte) error {
 	return json.Unmarshal(b, (*[]string)(a))
 }
 
-// readClaims reads a payload and checks all that stays the same for as long as the token lives. Times and audience
-// are for checkTimes.
+// readClaims parses a payload, and checks the issuer and the claims' syntax. The audience and the times are left to
+// checkAudienceAndTimes, which runs on every call.
 func (v *Verifier) readClaims(payload []byte) (*verifiedToken, error) {
 	malformed := func(format string, args ...any) error {
 		return refuse(csr.ReasonTokenMalformed, "invalid token claims: "+format, args...)
@@ -104,8 +104,8 @@ func date(name string, f float64) (time.Time, error) {
 	return time.Unix(int64(math.Floor(f)), 0), nil
 }
 
-// caller reads who the token is for. The subject says it; the Kubernetes claims, as far as they are there, must agree.
-// Issuers that only look like Kubernetes may leave them out: such a token is bound to no pod.
+// caller returns the service account in the subject. The Kubernetes claims must agree with it if they are present.
+// Issuers that only imitate Kubernetes may omit them; such a token is not bound to a pod.
 func (w *wireClaims) caller() (csr.Caller, error) {
 	var c csr.Caller
 	ns, sa, err := ParseUser(w.Subject)
@@ -132,7 +132,7 @@ func (w *wireClaims) caller() (csr.Caller, error) {
 		}
 	}
 	if w.ID != "" {
-		c.CredentialID = "JTI=" + w.ID // as the API server writes it into its own audit log
+		c.CredentialID = "JTI=" + w.ID // the format of the API server's audit log
 		if len(w.ID) > 256 || !printable(w.ID) {
 			return c, errors.New("jti must be at most 256 printable characters")
 		}
@@ -140,7 +140,7 @@ func (w *wireClaims) caller() (csr.Caller, error) {
 	return c, nil
 }
 
-// ParseUser takes a user name system:serviceaccount:NAMESPACE:NAME apart and checks both parts.
+// ParseUser parses and validates a user name of the form system:serviceaccount:NAMESPACE:NAME.
 func ParseUser(s string) (namespace, account string, err error) {
 	rest, ok := strings.CutPrefix(s, "system:serviceaccount:")
 	namespace, account, ok2 := strings.Cut(rest, ":")
@@ -161,7 +161,7 @@ func CheckAccount(namespace, account string) error {
 	return nil
 }
 
-// CheckPod checks what a token, or an answer about it, says of its pod.
+// CheckPod validates the pod name and UID from a token or a TokenReview.
 func CheckPod(name, uid string) error {
 	if len(validation.IsDNS1123Subdomain(name)) > 0 {
 		return errors.New("name is not a DNS-1123 subdomain")
@@ -172,7 +172,7 @@ func CheckPod(name, uid string) error {
 	return nil
 }
 
-// printable reports whether s has only visible ASCII characters, so that it can go into a log as it is.
+// printable reports whether s has only visible ASCII characters, so that it can be logged without escaping.
 func printable(s string) bool {
 	return !strings.ContainsFunc(s, func(r rune) bool { return r <= ' ' || r > '~' })
 }

@@ -18,8 +18,8 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// FuzzToken: no token makes us panic, and one that is accepted has a signature that the standard library verifies
-// over its very bytes, made by the key that its header names, and names an account that makes a SPIFFE ID.
+// No token causes a panic. An accepted token has a signature that the standard library verifies over its exact bytes,
+// and names a service account that forms a SPIFFE ID.
 func FuzzToken(f *testing.F) {
 	c := fileVerifier(f, "p256", "ed")
 	forever := jwttest.Set("exp", 4e9)
@@ -46,7 +46,7 @@ func FuzzToken(f *testing.F) {
 	})
 }
 
-// FuzzClaims: no payload, however signed, makes us panic or take on names that make no SPIFFE ID.
+// No payload causes a panic, or yields names that do not form a SPIFFE ID.
 func FuzzClaims(f *testing.F) {
 	c := fileVerifier(f, "ed")
 	domain, _ := trust.ParseDomain("cluster.local")
@@ -68,7 +68,7 @@ func FuzzClaims(f *testing.F) {
 	})
 }
 
-// FuzzKeySet: keys that are taken are public, strong, of a kind that fits an algorithm, and each can be told from the others.
+// Accepted keys are public, strong enough, and distinguishable by ID and algorithm.
 func FuzzKeySet(f *testing.F) {
 	f.Add(jwttest.KeySet(f, "p256"))
 	f.Add(jwttest.KeySet(f, "ed", "p256"))

@@ -49,9 +49,9 @@ func (v *Verifier) keysFor(p *parsedToken) *keyring {
 	return v.keys
 }
 
-// mayAsk reports whether the API server's verdict decides on a token of an unlisted issuer. Another cluster's token is
-// not sent, since it is a bearer credential. Neither is one whose issuer is an accepted audience, which makes it a
-// pod's default token.
+// mayReview reports whether a token of an unlisted issuer may be sent in a TokenReview. Another cluster's token is not
+// sent, since it is a bearer credential. Neither is one whose issuer is an accepted audience, which makes it a pod's
+// default token.
 func (v *Verifier) mayReview(issuer string) bool {
 	return v.ask != nil && !slices.Contains(v.foreign, issuer) && !slices.Contains(v.audiences, issuer)
 }

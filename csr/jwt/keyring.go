@@ -19,29 +19,29 @@ import (
 )
 
 const (
-	minReload     = 10 * time.Second // between loads that unknown key IDs cause, and after a failure
+	minReload     = 10 * time.Second // minimum interval for loads caused by tokens; maximum after a failure
 	reloadTimeout = 10 * time.Second
 )
 
-// keyring holds an issuer's current keys and loads them anew.
+// keyring holds and reloads an issuer's keys.
 type keyring struct {
 	open func(context.Context) (io.ReadCloser, error)
 	poll time.Duration
 	log  *slog.Logger
 
 	set    atomic.Pointer[keySet] // nil before the first load
-	loaded atomic.Int64           // Unix seconds of the last good load
+	loaded atomic.Int64           // last successful load, in Unix seconds
 	last   atomic.Pointer[attempt]
-	flight singleflight.Group // of loads
+	flight singleflight.Group // merges concurrent loads
 }
 
-// attempt is how a load ended.
+// attempt is the result of a load.
 type attempt struct {
 	at  time.Time
 	err error
 }
 
-// run loads the keys now and then, sooner after a failure, until ctx ends.
+// run reloads the keys periodically, and sooner after a failure, until ctx is canceled.
 func (r *keyring) run(ctx context.Context) {
 	for {
 		wait := r.poll
@@ -56,7 +56,8 @@ func (r *keyring) run(ctx context.Context) {
 	}
 }
 
-// reload loads the keys, or waits for the load that runs. One that ended after the caller saw the last attempt will do.
+// reload loads the keys, or waits for the load in progress. If a load has finished since last, it returns that result
+// instead.
 func (r *keyring) reload(ctx context.Context, last *attempt) error {
 	ch := r.flight.DoChan("", func() (any, error) {
 		if a := r.last.Load(); a != last {
@@ -72,7 +73,7 @@ func (r *keyring) reload(ctx context.Context, last *attempt) error {
 	}
 }
 
-// replace loads the keys and puts them in force. On an error the last good ones stay. One call runs at a time.
+// replace loads and installs the keys. On an error, the previous keys stay in use. Calls must not overlap.
 func (r *keyring) replace(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, reloadTimeout)
 	defer cancel()
@@ -88,9 +89,10 @@ func (r *keyring) replace(ctx context.Context) error {
 			r.log.Info("token keys loaded", "keys", len(set), "left_out", skipped)
 		}
 	}
-	// Only now: who sees this attempt must see its keys too.
+	// Publish the attempt last, so that a caller that sees it also sees its keys.
 	prev := r.last.Swap(&attempt{time.Now(), err})
-	if err != nil && (prev == nil || prev.err == nil || prev.err.Error() != err.Error()) { // else it would fill the log
+	// Log a repeated error only once.
+	if err != nil && (prev == nil || prev.err == nil || prev.err.Error() != err.Error()) {
 		r.log.Error("loading token keys failed; keeping the last good keys, if any", "error", err)
 	}
 	return err
@@ -102,15 +104,16 @@ func (r *keyring) read(ctx context.Context) ([]byte, error) {
 		return nil, err
 	}
 	defer body.Close()
-	data, err := io.ReadAll(io.LimitReader(body, maxKeySet+1)) // one more, so that parseKeySet sees it is too large
+	// The extra byte lets parseKeySet detect an oversized set.
+	data, err := io.ReadAll(io.LimitReader(body, maxKeySet+1))
 	if err != nil {
 		return nil, fmt.Errorf("reading the key set: %w", err)
 	}
 	return data, nil
 }
 
-// use puts a set in force. Keys that it has in common with the old one stay the same objects; the others retire, and
-// with them the verdicts that rest on them.
+// install replaces the key set. Unchanged keys keep their objects. The others are retired, which invalidates the cached
+// tokens that they verified.
 func (r *keyring) install(set keySet) (changed bool) {
 	var old keySet
 	if p := r.set.Load(); p != nil {
@@ -133,8 +136,8 @@ func (r *keyring) install(set keySet) (changed bool) {
 	return changed
 }
 
-// find returns the key for a token's key ID and algorithm. If there is none it loads the keys once, unless that was
-// just tried: the issuer may have a new key.
+// find returns the key for a token's key ID and algorithm. If there is none, it reloads the keys, subject to the rate
+// limit, because the issuer may have added one.
 func (r *keyring) find(ctx context.Context, kid string, alg jose.SignatureAlgorithm) (*key, error) {
 	if k := r.current().find(kid, alg); k != nil {
 		return k, nil
@@ -143,7 +146,7 @@ func (r *keyring) find(ctx context.Context, kid string, alg jose.SignatureAlgori
 	if k := r.current().find(kid, alg); k != nil {
 		return k, nil
 	}
-	if err != nil { // the key may be one that we could not get
+	if err != nil { // the key may be in the set that failed to load
 		return nil, &csr.Denial{
 			Code: codes.Unavailable, Reason: csr.ReasonNotReady,
 			Detail: fmt.Sprintf("no key %.80q for %s, and loading keys failed: %v", kid, alg, err),
@@ -152,7 +155,8 @@ func (r *keyring) find(ctx context.Context, kid string, alg jose.SignatureAlgori
 	return nil, refuse(csr.ReasonTokenKey, "the issuer has no key %.80q for %s", kid, alg)
 }
 
-// reloadSome is reload for whoever can send a token: one load in 10 s. In between it returns how the last one ended.
+// reloadRateLimited is reload for loads that unauthenticated callers can cause. Within minReload of the last attempt,
+// it returns that attempt's error instead.
 func (r *keyring) reloadRateLimited(ctx context.Context) error {
 	a := r.last.Load()
 	if a != nil && time.Since(a.at) < minReload {

@@ -24,7 +24,7 @@ import (
 	"github.com/chancery-project/chancery/csr/jwt/jwttest"
 )
 
-// source is a key set that changes, fails and counts who reads it.
+// source is a key set that can change or fail, and counts its reads.
 type source struct {
 	mu    sync.Mutex // guards the rest
 	data  []byte
@@ -74,7 +74,7 @@ func TestParseKeySet(t *testing.T) {
 	for name, tc := range map[string]struct {
 		keys    []string
 		n       int
-		skipped string // part of why one was left out
+		skipped string // part of the reason for skipping a key
 		err     string
 	}{
 		"all kinds":        {[]string{jwk(public("rsa")), good, jwk(public("p384")), jwk(public("p521")), jwk(public("ed"))}, 5, "", ""},
@@ -175,7 +175,7 @@ func TestUnknownKeyLoadsKeysOnce(t *testing.T) {
 		if n := s.count(); n != 2 {
 			t.Errorf("%d loads, want 2", n)
 		}
-		for i := range 100 { // and many made-up ones
+		for i := range 100 { // and many invented key IDs
 			_, err := verify(t, c, jwttest.Sign(t, "p256", fmt.Sprint(i), jose.ES256, jwttest.Claims()))
 			jwttest.WantDenial(t, err, codes.Unauthenticated, csr.ReasonTokenKey)
 		}
@@ -184,7 +184,7 @@ func TestUnknownKeyLoadsKeysOnce(t *testing.T) {
 		}
 		time.Sleep(minReload)
 		s.set(nil, errors.New("down"))
-		for range 2 { // the second time the answer is that of the first
+		for range 2 { // the second call reuses the first one's error
 			_, err := verify(t, c, jwttest.Sign(t, "p256", "new", jose.ES256, jwttest.Claims()))
 			jwttest.WantDenial(t, err, codes.Unavailable, csr.ReasonNotReady)
 		}
@@ -201,7 +201,7 @@ func TestKeySetIsBounded(t *testing.T) {
 	}
 }
 
-// zeros is a reader without an end.
+// zeros is an endless reader.
 type zeros struct{}
 
 func (zeros) Read(p []byte) (int, error) { clear(p); return len(p), nil }

@@ -23,16 +23,16 @@ const (
 	minRSABits = 2048
 )
 
-// key is one public key. A key that stays in the set over a reload stays the same object, so that verdicts can point
-// at it and end with it.
+// key is one public key. It remains the same object across reloads while it is in the set, so that cached tokens can
+// refer to it and become invalid with it.
 type key struct {
 	id      string
-	alg     string // if the set says so, the only algorithm
+	alg     string // if set, the only algorithm that it may verify
 	public  crypto.PublicKey
 	retired atomic.Bool // it has left the set
 }
 
-// fits reports whether the key can verify the algorithm's signatures.
+// supports reports whether the key can verify the algorithm's signatures.
 func (k *key) supports(alg jose.SignatureAlgorithm) bool {
 	if k.alg != "" && k.alg != string(alg) {
 		return false
@@ -63,7 +63,7 @@ func (k *key) same(o *key) bool {
 // keySet is an immutable set of keys.
 type keySet []*key
 
-// find returns the key of the ID that fits the algorithm. A token without a key ID gets the only key that fits.
+// find returns the key with the given ID that supports the algorithm. Without an ID, exactly one key must support it.
 func (s keySet) find(kid string, alg jose.SignatureAlgorithm) *key {
 	var found *key
 	for _, k := range s {
@@ -80,8 +80,9 @@ func (s keySet) find(kid string, alg jose.SignatureAlgorithm) *key {
 	return found
 }
 
-// parseKeySet reads a JSON Web Key Set. A key of a kind that we do not know is left out, as RFC 7517 section 5 wants:
-// newer API servers publish post-quantum keys. skipped says which and why. A private or symmetric key spoils the set.
+// parseKeySet parses a JSON Web Key Set. It ignores unsupported keys, as RFC 7517 section 5 recommends, because newer
+// API servers publish post-quantum keys; skipped lists them with the reasons. A private or symmetric key makes the
+// whole set invalid.
 func parseKeySet(data []byte) (set keySet, skipped []string, err error) {
 	if len(data) > maxKeySet {
 		return nil, nil, fmt.Errorf("the key set is larger than %d bytes", maxKeySet)
@@ -102,7 +103,8 @@ func parseKeySet(data []byte) (set keySet, skipped []string, err error) {
 					"it may have been exposed", i)
 		}
 		k, err := parseKey(r)
-		if err == nil && slices.ContainsFunc(set, func(o *key) bool { return o.id == k.id && o.alg == k.alg && shareAlgorithm(o, k) }) {
+		if err == nil && slices.ContainsFunc(set,
+			func(o *key) bool { return o.id == k.id && o.alg == k.alg && shareAlgorithm(o, k) }) {
 			err = fmt.Errorf("duplicate key ID %.80q", k.id)
 		}
 		if err != nil {
@@ -164,5 +166,7 @@ func parseKey(raw []byte) (*key, error) {
 }
 
 func shareAlgorithm(a, b *key) bool {
-	return slices.ContainsFunc(algorithms, func(alg jose.SignatureAlgorithm) bool { return a.supports(alg) && b.supports(alg) })
+	return slices.ContainsFunc(algorithms, func(alg jose.SignatureAlgorithm) bool {
+		return a.supports(alg) && b.supports(alg)
+	})
 }

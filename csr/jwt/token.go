@@ -10,22 +10,22 @@ import (
 	"github.com/chancery-project/chancery/csr"
 )
 
-// algorithms are what a token may be signed with. Neither symmetric ones nor "none" are ever among them.
+// algorithms lists the accepted signature algorithms. It must never include a symmetric one or "none".
 var algorithms = []jose.SignatureAlgorithm{
 	jose.RS256, jose.RS384, jose.RS512, jose.PS256, jose.PS384, jose.PS512,
 	jose.ES256, jose.ES384, jose.ES512, jose.EdDSA,
 }
 
-// parsedToken is a token whose form is right. Nothing of it is verified.
+// parsedToken is a well-formed token that has not been verified.
 type parsedToken struct {
 	token   string
 	kid     string
 	alg     jose.SignatureAlgorithm
-	jws     *jose.JSONWebSignature // nil if we do not know the algorithm
+	jws     *jose.JSONWebSignature // nil if the algorithm is unsupported
 	payload []byte
 }
 
-// parseToken takes a compact JWS apart. It is strict about base64, so that a token has one form only.
+// parseToken parses a compact JWS. It requires canonical base64, so that a token has only one encoding.
 func parseToken(token string) (*parsedToken, error) {
 	malformed := func(why string) error {
 		return refuse(csr.ReasonTokenMalformed, "the token is not a compact JWS: %s", why)
@@ -36,7 +36,7 @@ func parseToken(token string) (*parsedToken, error) {
 	}
 	p := &parsedToken{token: token}
 	for i, part := range parts {
-		if strings.ContainsAny(part, "\r\n") { // which the decoder would skip
+		if strings.ContainsAny(part, "\r\n") { // the decoder would skip them
 			return nil, malformed("it contains a line break")
 		}
 		b, err := base64.RawURLEncoding.Strict().DecodeString(part)

@@ -164,7 +164,7 @@ func TestVerifyForm(t *testing.T) {
 	}
 }
 
-// nonCanonical changes the token's last bits, which its signature does not need.
+// nonCanonical flips an unused trailing bit of the signature's base64.
 func nonCanonical(token string) string {
 	const digits = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_"
 	last := strings.IndexByte(digits, token[len(token)-1])
@@ -188,7 +188,7 @@ func TestD18CacheEntryExpiresWithTheToken(t *testing.T) {
 		}{
 			{0, 0, 1, ""},
 			{59 * time.Second, 1, 1, ""},
-			{1 * time.Second, 1, 2, ""}, // 60 s are over
+			{1 * time.Second, 1, 2, ""}, // the entry is 60 s old
 			{29 * time.Second, 2, 2, ""},
 			{1 * time.Second, 2, 3, csr.ReasonTokenExpired},
 		} {

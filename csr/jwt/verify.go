@@ -20,43 +20,44 @@ import (
 
 const (
 	maxToken = 16 << 10
-	// leeway is how far the issuer's clock may be ahead of ours; expiry has none.
+	// leeway is how far the issuer's clock may be ahead. It does not apply to expiry.
 	leeway = 30 * time.Second
 )
 
-// Config says which tokens are accepted and how they are verified. It needs Keys, Ask or both.
+// Config defines which tokens are accepted and how they are verified. It needs Keys, Ask or both.
 type Config struct {
 	// Issuer is the exact "iss" of the tokens, such as https://kubernetes.default.svc.
 	Issuer string
 	// Additional lists the cluster's other issuers.
 	Additional []Issuer
-	// Foreign lists the issuers of other clusters. Ask is not called for their tokens, unless they are also ours.
+	// Foreign lists the issuers of other clusters. Ask is not called for their tokens, unless this cluster lists the
+	// issuer too.
 	Foreign []string
-	// Audiences holds what tokens must be meant for; one of them is enough. The issuer itself is refused here: it is
-	// the audience of the API server, so every pod's default token would do.
+	// Audiences lists the accepted audiences; a token needs one of them. It must not include the issuer, which is the
+	// API server's audience: every pod's default token would be accepted.
 	Audiences []string
-	// Keys opens the issuer's JSON Web Key Set, whose size is bounded here. Nil: no keys are used and no verdict is
-	// cached; each call asks. Trusted: who can change what it reads can be anybody.
+	// Keys opens the issuer's JSON Web Key Set. The verifier bounds its size. If Keys is nil, nothing is cached and
+	// every token goes to Ask. Write access to the key set allows impersonating any workload.
 	Keys func(context.Context) (io.ReadCloser, error)
-	// Poll is how often Run opens Keys, less up to a fifth at random so that replicas do not do it in step. Needed with
-	// Keys.
+	// Poll is the interval at which Run reloads Keys, minus up to 20% of jitter so that replicas do not reload in step.
+	// It is required with Keys.
 	Poll time.Duration
-	// Ask asks the API server about a token that no key fits, or whose issuer is not listed. It is never called for a
-	// bad signature, audience or time. Its errors go to the caller as they are. Nil: such tokens are refused.
-	// Trusted like Keys.
+	// Ask requests a TokenReview for a token that matches no key, or whose issuer is not listed. It is never called for
+	// a bad signature, audience or time. Its errors are returned unchanged. If it is nil, such tokens are refused. It
+	// is trusted like Keys.
 	Ask func(ctx context.Context, token string) (Answer, error)
-	// Logger is for what happens apart from calls. Nil: nothing is logged.
+	// Logger receives the results of loading keys. May be nil.
 	Logger *slog.Logger
 }
 
-// Answer is what an issuer says of a token that it vouches for.
+// Answer is the result of a successful TokenReview.
 type Answer struct {
 	Caller    csr.Caller // without ID, Method, Cluster and AttestedAt
 	Audiences []string
 }
 
-// Verifier verifies the tokens of one issuer. It is safe for concurrent use. Until Run runs, keys are fetched as calls
-// need them.
+// Verifier verifies the tokens of one cluster. It is safe for concurrent use. Until Run is called, keys are loaded on
+// demand.
 type Verifier struct {
 	issuers   []string
 	foreign   []string
@@ -71,7 +72,7 @@ type Verifier struct {
 	hits, misses *atomic.Uint64
 }
 
-// New checks the configuration. It loads no keys yet.
+// New validates the config and returns a verifier. It does not load keys.
 func New(cfg Config) (*Verifier, error) {
 	if err := cfg.check(); err != nil {
 		return nil, err
@@ -128,7 +129,7 @@ func (cfg *Config) check() error {
 	return cfg.checkAdditional()
 }
 
-// Run keeps the keys up to date and the cache small. It blocks until ctx ends and returns nil then.
+// Run reloads the keys and sweeps the cache until ctx is canceled. It always returns nil.
 func (v *Verifier) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	wg.Go(func() { v.cache.sweep(ctx) })
@@ -142,7 +143,7 @@ func (v *Verifier) Run(ctx context.Context) error {
 	return nil
 }
 
-// Load loads the keys now. On an error the last good ones, if any, stay in force.
+// Load loads the main issuer's keys now. On an error, the previous keys stay in use.
 func (v *Verifier) Load(ctx context.Context) error {
 	if v.keys == nil {
 		return nil
@@ -150,8 +151,8 @@ func (v *Verifier) Load(ctx context.Context) error {
 	return v.keys.reload(ctx, v.keys.last.Load())
 }
 
-// Ready returns nil if keys are loaded or none are used, else why not. An additional issuer that is unreachable
-// affects only its own tokens.
+// Ready returns an error if keys are configured but not loaded. An additional issuer that is unreachable affects only
+// its own tokens.
 func (v *Verifier) Ready() error {
 	if v.keys == nil {
 		return nil
@@ -159,14 +160,14 @@ func (v *Verifier) Ready() error {
 	return v.keys.ready()
 }
 
-// Stats is what a verifier did so far and has now.
+// Stats holds a verifier's counters and the state of its keys.
 type Stats struct {
-	Hits, Misses uint64    // look-ups in the cache
-	Keys         int       // keys in force
+	Hits, Misses uint64    // cache lookups
+	Keys         int       // keys in use
 	Loaded       time.Time // when they were last loaded; zero if never
 }
 
-// Stats returns how things stand.
+// Stats returns the current statistics.
 func (v *Verifier) Stats() Stats {
 	s := Stats{Hits: v.hits.Load(), Misses: v.misses.Load()}
 	if v.keys != nil {
@@ -178,8 +179,8 @@ func (v *Verifier) Stats() Stats {
 	return s
 }
 
-// Verify returns the caller that a token identifies now, without ID, Method, Cluster and AttestedAt. Errors are of type
-// *csr.Denial, if Ask's are, and never quote the token.
+// Verify returns the caller that a token identifies, without ID, Method, Cluster and AttestedAt. Errors are of type
+// *csr.Denial, provided that Ask's are, and never quote the token.
 func (v *Verifier) Verify(ctx context.Context, token string, now time.Time) (csr.Caller, error) {
 	return v.VerifySince(ctx, token, now, now)
 }
@@ -199,21 +200,23 @@ func (v *Verifier) VerifySince(ctx context.Context, token string, since, now tim
 	return caller, nil
 }
 
-// verdict is what is known of a token whose signature verified, or that its issuer vouched for. It is immutable.
+// verifiedToken holds the claims of a token that passed a signature check or a TokenReview. It is immutable once
+// cached.
 type verifiedToken struct {
-	caller    csr.Caller
-	audiences []string
-	expires   time.Time
-	notBefore time.Time // the later of nbf and iat
-	unlisted  bool      // its issuer is not configured, so only the API server can vouch for it
-	key       *key      // nil if the issuer vouched
-	cacheUntil     time.Time // when this verdict ends
+	caller     csr.Caller
+	audiences  []string
+	expires    time.Time
+	notBefore  time.Time // the later of nbf and iat
+	unlisted   bool      // its issuer is not configured, so it needs a TokenReview
+	key        *key      // nil after a TokenReview
+	cacheUntil time.Time
 }
 
-// verdict verifies a token, or finds that it did so a short while ago.
+// lookup returns a token from the cache, or verifies and caches it.
 func (v *Verifier) lookup(ctx context.Context, token string, since, now time.Time) (*verifiedToken, error) {
 	if len(token) > maxToken {
-		return nil, refuse(csr.ReasonTokenMalformed, "the token is %d bytes long; at most %d are allowed", len(token), maxToken)
+		return nil, refuse(csr.ReasonTokenMalformed, "the token is %d bytes long; at most %d are allowed", len(token),
+			maxToken)
 	}
 	if v.keys == nil {
 		p, err := parseToken(token)
@@ -243,7 +246,8 @@ func (v *Verifier) lookup(ctx context.Context, token string, since, now time.Tim
 	return t, nil
 }
 
-// verify checks a token's signature and claims with the issuer's keys, or where it may, by asking.
+// verify checks a token's signature and claims with the issuer's keys, and falls back to a TokenReview where that is
+// allowed.
 func (v *Verifier) verify(ctx context.Context, p *parsedToken, since, now time.Time) (*verifiedToken, error) {
 	k, err := v.findKey(ctx, p)
 	if err != nil {
@@ -275,8 +279,9 @@ func (v *Verifier) findKey(ctx context.Context, p *parsedToken) (*key, error) {
 	return v.keysFor(p).find(ctx, p.kid, p.alg)
 }
 
-// asked asks the issuer about a token. What the token claims is only used to refuse it without asking: a token of
-// another cluster, for another audience or past its time is not sent anywhere. Who calls is what the answer says.
+// review verifies a token with a TokenReview. Its unverified claims are used only to refuse it early, so that a token
+// of another cluster, for another audience or outside its validity is never sent. The caller's identity comes from the
+// review.
 func (v *Verifier) review(ctx context.Context, p *parsedToken, since, now time.Time) (*verifiedToken, error) {
 	t, err := v.readClaims(p.payload)
 	if err != nil {
@@ -294,7 +299,7 @@ func (v *Verifier) review(ctx context.Context, p *parsedToken, since, now time.T
 	return t, nil
 }
 
-// checkTimes checks audience and times, on every call.
+// checkAudienceAndTimes runs on every call, also for cached tokens.
 func (v *Verifier) checkAudienceAndTimes(t *verifiedToken, since, now time.Time) error {
 	if !slices.ContainsFunc(t.audiences, func(a string) bool { return slices.Contains(v.audiences, a) }) {
 		return refuse(csr.ReasonTokenAudience, "the token's audience is %.200q; expected one of %q",
@@ -314,7 +319,7 @@ func (t *verifiedToken) validAt(at time.Time) bool {
 	return at.Before(t.expires) && !at.Add(leeway).Before(t.notBefore)
 }
 
-// Expired returns the denial of a token that expired at a time.
+// Expired returns the denial for a token that expired at the given time.
 func Expired(at time.Time) error {
 	return refuse(csr.ReasonTokenExpired, "the token expired at %s", text.Time(at))
 }
@@ -326,7 +331,7 @@ func earlier(a, b time.Time) time.Time {
 	return b
 }
 
-// refuse makes a denial of a token. Its detail must not quote the token.
+// refuse returns the denial of a token. Its detail must not quote the token.
 func refuse(reason, format string, args ...any) error {
 	return &csr.Denial{Code: codes.Unauthenticated, Reason: reason, Detail: fmt.Sprintf(format, args...)}
 }

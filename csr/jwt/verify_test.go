@@ -69,7 +69,7 @@ func TestNewRefuses(t *testing.T) {
 	}
 }
 
-// TestD18Ask goes over what is asked and what is kept of an answer; which tokens are asked about is in csr/kube.
+// TestD18Ask checks when Ask is called and how its answer is cached. Package csr/kube tests which tokens are reviewed.
 func TestD18Ask(t *testing.T) {
 	answer := Answer{Caller: csr.Caller{Namespace: "bar", ServiceAccount: "db"}, Audiences: []string{jwttest.Audience}}
 	for name, tc := range map[string]struct {
@@ -93,8 +93,8 @@ func TestD18Ask(t *testing.T) {
 					if got.Ends.Before(time.Now()) {
 						t.Errorf("the token is said to end at %s", got.Ends)
 					}
-					got.Ends = time.Time{}                  // it is the token's
-					if err != nil || got != answer.Caller { // the answer's, not the token's
+					got.Ends = time.Time{}                  // taken from the token
+					if err != nil || got != answer.Caller { // taken from the review, not the token
 						t.Errorf("got %+v and %v", got, err)
 					}
 				}

@@ -21,22 +21,26 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// Named is what a CertificateSigningRequest says that has been approved.
+// Named is an approved CertificateSigningRequest.
 type Named struct {
 	Object   string   // name and UID of the request, for the audit log
-	User     string   // who made it, as the API server knows
+	User     string   // its creator, as authenticated by the API server
 	Request  []byte   // PKCS #10 in PEM
-	Usages   []string // as the API spells them
+	Usages   []string // as named in the Kubernetes API
 	Lifetime time.Duration
 }
 
-// usages are those that a certificate of a workload has; of an RSA key key encipherment if the profile says so.
+// allowedUsages are those of a workload certificate. It has key encipherment only with an RSA key, and if the profile
+// allows it.
 var allowedUsages = []string{"digital signature", "key encipherment", "server auth", "client auth"}
 
 // Named decides on an approved CertificateSigningRequest and signs it. This is the only case in which the identity
 // comes from the CSR, limited to what the config allows the requester.
 func (s *Signer) Named(ctx context.Context, n Named) (*Signed, *Refusal) {
-	who := audit.Requester{Method: "CertificateSigningRequest", User: n.User, Cluster: s.config.Cluster, CredentialID: "CertificateSigningRequest " + n.Object}
+	who := audit.Requester{
+		Method: "CertificateSigningRequest", User: n.User, Cluster: s.config.Cluster,
+		CredentialID: "CertificateSigningRequest " + n.Object,
+	}
 	signed, requested, r := s.named(ctx, n, who)
 	if r != nil {
 		s.auditRefusal(r, requested, who)
@@ -63,7 +67,8 @@ func (s *Signer) named(ctx context.Context, n Named, who audit.Requester) (_ *Si
 	}
 	switch {
 	case id.Reserved():
-		return nil, id.String(), permanent(ReasonNames, "paths under /chancery/ are reserved; %s is never issued this way", id)
+		return nil, id.String(), permanent(ReasonNames,
+			"paths under /chancery/ are reserved; %s is never issued this way", id)
 	case !allowed.AllowsPath(id):
 		return nil, id.String(), permanent(ReasonNames,
 			"user %.200q may not request %s: its ids in signing.csrSigner.requesters do not match it", n.User, id)
@@ -72,22 +77,25 @@ func (s *Signer) named(ctx context.Context, n Named, who audit.Requester) (_ *Si
 	if ttl > 0 {
 		ttl = max(ttl, ca.MinTTL)
 	}
-	signed, r := s.sign(ctx, issueRequest{id: id, exact: true, key: req.PublicKey, ttl: ttl, root: s.config.Root, requester: who, node: s.config.Cluster})
-	if r != nil && r.Reason == csr.ReasonIdentity { // such as another trust domain: the request will always ask for it
+	signed, r := s.sign(ctx, issueRequest{
+		id: id, exact: true, key: req.PublicKey, ttl: ttl, root: s.config.Root, requester: who, node: s.config.Cluster,
+	})
+	if r != nil && r.Reason == csr.ReasonIdentity { // such as another trust domain; the request cannot change
 		r = permanent(ReasonNames, "%s", r.Detail)
 	}
 	return signed, id.String(), r
 }
 
-// readNamed reads a request for one SPIFFE ID.
+// parseNamed parses a PEM request that names exactly one SPIFFE ID.
 func parseNamed(text []byte) (trust.ID, *pkcs10.Request, *Refusal) {
-	if len(text) > 2*maxCSR { // before the decoder works on it
+	if len(text) > 2*maxCSR { // bound the decoder's work
 		return trust.ID{}, nil, permanent(ReasonRequest, "spec.request has %d bytes of PEM; the limit is %d",
 			len(text), 2*maxCSR)
 	}
 	block, rest := pem.Decode(text)
 	if block == nil || block.Type != "CERTIFICATE REQUEST" || strings.TrimSpace(string(rest)) != "" {
-		return trust.ID{}, nil, permanent(ReasonRequest, "spec.request must be one PEM block of type CERTIFICATE REQUEST")
+		return trust.ID{}, nil, permanent(ReasonRequest,
+			"spec.request must be one PEM block of type CERTIFICATE REQUEST")
 	}
 	req, r := parse(block.Bytes)
 	if r != nil {
@@ -101,7 +109,8 @@ func parseNamed(text []byte) (trust.ID, *pkcs10.Request, *Refusal) {
 	case err != nil:
 		return trust.ID{}, nil, permanent(ReasonNames, "%v", err)
 	case len(names) != 1:
-		return trust.ID{}, nil, permanent(ReasonNames, "the request has %d URIs; an SVID has exactly one, its SPIFFE ID", len(names))
+		return trust.ID{}, nil, permanent(ReasonNames,
+			"the request has %d URIs; an SVID has exactly one, its SPIFFE ID", len(names))
 	}
 	id, err := trust.ParseID(names[0])
 	if err != nil {
@@ -110,7 +119,8 @@ func parseNamed(text []byte) (trust.ID, *pkcs10.Request, *Refusal) {
 	return id, req, nil
 }
 
-// noAuthority refuses a request for a signing certificate. None would be given; but who asks for one should hear that.
+// rejectCA refuses a request for a CA certificate. The extension would be ignored anyway, but the requester should
+// know.
 func rejectCA(der []byte) error {
 	x, err := x509.ParseCertificateRequest(der)
 	if err != nil {
@@ -132,8 +142,9 @@ func rejectCA(der []byte) error {
 	return nil
 }
 
-// namesOf returns the URIs that a request names. Any other name is an error: crypto/x509 skips some types of names in silence. Istio's
-// requests have an organisation with an empty value, which names nobody.
+// namesOf returns the URIs in a request, and an error if it has any other name. It parses the SANs itself, because
+// crypto/x509 silently skips some types. It accepts empty subject values, because Istio's requests have an empty
+// organization.
 func namesOf(req *pkcs10.Request) (uris []string, err error) {
 	for _, a := range req.Subject {
 		if len(a.Value) > 0 {

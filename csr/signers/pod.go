@@ -19,19 +19,20 @@ import (
 // maxCSR bounds a CSR in DER: an RSA-8192 request with a 2,048-byte ID has under 5 kB.
 const maxCSR = 16 << 10
 
-// Pod is what a PodCertificateRequest says, as the API server admitted it: a node asks for a pod that runs on it.
+// Pod is a PodCertificateRequest. The API server has verified that the requesting node runs the pod.
 type Pod struct {
 	Namespace, Name, UID, ServiceAccount, Node string
 	Request                                    []byte        // PKCS #10, DER
-	MaxLife                                    time.Duration // of NotAfter - NotBefore
+	MaxLife                                    time.Duration // maximum of NotAfter - NotBefore
 	Annotations                                map[string]string
 	Object                                     string // name of the request, for the audit log
 }
 
-// Pod decides on a PodCertificateRequest and has it signed.
+// Pod decides on a PodCertificateRequest and signs it.
 func (s *Signer) Pod(ctx context.Context, p Pod) (*Signed, *Refusal) {
 	who := audit.Requester{
-		Method: "PodCertificateRequest", Cluster: s.config.Cluster, Namespace: p.Namespace, ServiceAccount: p.ServiceAccount, Pod: p.Name, PodUID: p.UID,
+		Method: "PodCertificateRequest", Cluster: s.config.Cluster, Namespace: p.Namespace,
+		ServiceAccount: p.ServiceAccount, Pod: p.Name, PodUID: p.UID,
 		Node: p.Node, CredentialID: "PodCertificateRequest " + p.Namespace + "/" + p.Object,
 	}
 	signed, r := s.pod(ctx, p, who)
@@ -55,10 +56,11 @@ func (s *Signer) pod(ctx context.Context, p Pod, who audit.Requester) (*Signed, 
 		return nil, r
 	}
 	if p.MaxLife < minPodLifetime {
-		return nil, permanent(ReasonRequest, "maxExpirationSeconds is %s; it must be at least %s", p.MaxLife, minPodLifetime)
+		return nil, permanent(ReasonRequest, "maxExpirationSeconds is %.0f; it must be at least %.0f",
+			p.MaxLife.Seconds(), minPodLifetime.Seconds())
 	}
 	hash := csr.PodHash(s.config.Cluster, p.UID)
-	// The API server has compared the request with the pod, which may have gone since.
+	// The API server checked the pod on admission, but the pod may have been deleted since.
 	if err := s.config.Alive(ctx, p.Namespace, p.ServiceAccount, p.Node, hash); err != nil {
 		if d, ok := errors.AsType[*csr.Denial](err); ok {
 			return nil, transient(d.Reason, "%s", d.Detail)
@@ -66,7 +68,8 @@ func (s *Signer) pod(ctx context.Context, p Pod, who audit.Requester) (*Signed, 
 		return nil, transient(csr.ReasonInternal, "%v", err)
 	}
 	return s.sign(ctx, issueRequest{
-		id: id, key: key, minLifetime: minPodLifetime, maxLifetime: min(s.config.PodLife, p.MaxLife), requester: who, node: s.config.Cluster + "/" + p.Node,
+		id: id, key: key, minLifetime: minPodLifetime, maxLifetime: min(s.config.PodLife, p.MaxLife), requester: who,
+		node:        s.config.Cluster + "/" + p.Node,
 		attestation: &ca.Attestation{Cluster: s.config.Cluster, PodHash: hash, Node: p.Node, Time: time.Now()},
 	})
 }
@@ -90,10 +93,11 @@ func keyOf(der []byte) (crypto.PublicKey, *Refusal) {
 	return req.PublicKey, nil
 }
 
-// parse reads a request and checks the proof of possession.
+// parse parses a DER request and checks its proof of possession.
 func parse(der []byte) (*pkcs10.Request, *Refusal) {
 	if len(der) == 0 || len(der) > maxCSR {
-		return nil, permanent(ReasonRequest, "the PKCS #10 request has %d bytes of DER; expected 1 to %d", len(der), maxCSR)
+		return nil, permanent(ReasonRequest, "the PKCS #10 request has %d bytes of DER; expected 1 to %d", len(der),
+			maxCSR)
 	}
 	req, err := pkcs10.Parse(der)
 	if err != nil {
@@ -103,7 +107,8 @@ func parse(der []byte) (*pkcs10.Request, *Refusal) {
 		return nil, permanent(ReasonKeyType, "%v; use a keyType such as ECDSAP256", err)
 	}
 	if err := req.CheckSignature(); err != nil {
-		return nil, permanent(ReasonRequest, "the PKCS #10 request's signature does not prove possession of its key: %v", err)
+		return nil, permanent(ReasonRequest,
+			"the PKCS #10 request's signature does not prove possession of its key: %v", err)
 	}
 	return req, nil
 }

@@ -24,66 +24,68 @@ import (
 
 // The API's limits on the lifetime of pod certificates, and on their refresh time.
 const (
-	minPodLifetime    = time.Hour
-	refreshMargin = 10 * time.Minute // of either end
+	minPodLifetime = time.Hour
+	refreshMargin  = 10 * time.Minute // minimum distance from NotBefore and NotAfter
 )
 
 // Config configures a Signer.
 type Config struct {
 	Domain trust.Domain
-	// IssuerFor returns the issuer of an identity and the name that it has there; an error means not ready.
+	// IssuerFor returns the issuer for an identity, and the identity in that issuer's trust domain. An error means not
+	// ready.
 	IssuerFor func(trust.ID) (*ca.Issuer, trust.ID, error)
-	// IssuerOf returns the issuer of an identity exactly as it is; an error that wraps ca.ErrName means that the plan does not allow it.
+	// IssuerOf returns the issuer for exactly this identity. An error that wraps ca.ErrName means that its trust domain
+	// is not being issued.
 	IssuerOf func(trust.ID) (*ca.Issuer, error)
 	Profile  *ca.Profile
-	// Cluster is the name of the cluster whose API server is asked, and Alive whether a pod lives there, as csr.Cluster has it.
+	// Cluster names the cluster of the requests. Alive checks that a pod is live there, as in csr.Cluster.
 	Cluster string
 	Alive   func(ctx context.Context, namespace, account, node string, hash []byte) error
-	// PodLife is how long certificates of pods live, backdating included, unless the request wants less.
+	// PodLife is the lifetime of pod certificates, including backdating, unless the request asks for less.
 	PodLife time.Duration
-	// Requesters says which paths of IDs each user may have by CertificateSigningRequest.
+	// Requesters holds the ID paths that each user may request with a CertificateSigningRequest.
 	Requesters map[string]*ca.Profile
 	// Root appends the root to chains of CertificateSigningRequests.
 	Root        bool
 	Log         *audit.Log
 	Sampler     *ca.Sampler
 	Ledger      *evidence.Ledger
-	Issued      func(api, id string, notAfter time.Time) // told of each certificate; may be nil
-	Revocations func() *revocation.Set                   // nil: nothing is ever revoked
+	Issued      func(api, id string, notAfter time.Time) // called for each certificate; may be nil
+	Revocations func() *revocation.Set                   // nil if nothing is ever revoked
 	Logger      *slog.Logger
 }
 
-// Signer signs. Its methods are safe for concurrent use.
+// Signer signs Kubernetes certificate requests. Its methods are safe for concurrent use.
 type Signer struct {
 	config  Config
 	chains  answers.Cache
-	denials *rate.Limiter // of audit records that requests can cause
+	denials *rate.Limiter // limits the audit records of refusals
 }
 
 // New returns a signer.
 func New(c Config) *Signer { return &Signer{config: c, denials: rate.NewLimiter(10, 200)} }
 
-// API is what certificates count as that are issued here, beside the two APIs of csr.
+// API labels the certificates that this package issues, as distinct from those of the APIs in csr.
 const API = "kubernetes"
 
-// Signed is a certificate as a request's status has it.
+// Signed is an issued certificate, in the form that a request's status needs.
 type Signed struct {
 	Chain                        []byte // PEM, the leaf first
 	NotBefore, NotAfter, Refresh time.Time
 	ID                           string
 }
 
-// Refusal is why nothing was signed.
+// Refusal is the reason why a request was not signed.
 type Refusal struct {
-	Final  bool   // the request can never be met; else another try may
-	Reason string // stable; one of the API's for conditions, or of csr
+	Final  bool   // the request can never succeed; otherwise a retry may
+	Reason string // stable: a Reason constant of this package or of csr
 	Detail string
 }
 
 // Error returns reason and detail.
 func (r *Refusal) Error() string { return r.Reason + ": " + r.Detail }
 
-// Reasons of final refusals, as conditions have them. The first two are the API's.
+// Reasons of final refusals, as written to conditions. Kubernetes defines the first two.
 const (
 	ReasonKeyType     = "UnsupportedKeyType"
 	ReasonAnnotations = "InvalidUnverifiedUserAnnotations"
@@ -101,20 +103,20 @@ func transient(reason, format string, args ...any) *Refusal {
 	return &Refusal{Reason: reason, Detail: fmt.Sprintf(format, args...)}
 }
 
-// order is one certificate that is asked for.
+// issueRequest is a validated request for one certificate.
 type issueRequest struct {
-	id          trust.ID
-	exact       bool // this very name or none, also during a migration
-	key         crypto.PublicKey
-	attestation *ca.Attestation
-	ttl         time.Duration // if life is not bounded
-	minLifetime, maxLifetime time.Duration // of NotAfter - NotBefore; 0: not bounded
-	root        bool          // in the chain
-	requester   audit.Requester
-	node        string
+	id                       trust.ID
+	exact                    bool // issue exactly this ID or nothing, even during a migration
+	key                      crypto.PublicKey
+	attestation              *ca.Attestation
+	ttl                      time.Duration // used if maxLifetime is 0
+	minLifetime, maxLifetime time.Duration // bounds on NotAfter - NotBefore; 0 for none
+	root                     bool          // append the roots to the chain
+	requester                audit.Requester
+	node                     string
 }
 
-// sign has an order signed.
+// sign issues a certificate and records it in the ledger.
 func (s *Signer) sign(ctx context.Context, o issueRequest) (*Signed, *Refusal) {
 	var id trust.ID
 	var err error
@@ -149,7 +151,7 @@ func (s *Signer) sign(ctx context.Context, o issueRequest) (*Signed, *Refusal) {
 	switch until, err := s.config.Ledger.Reserve(ctx, draft.Certificate().NotAfter); {
 	case err != nil:
 		return nil, transient(csr.ReasonNotReady, "%v", err)
-	case !until.IsZero(): // others could not be told of it
+	case !until.IsZero(): // its expiry could not be announced to the other replicas
 		issuer = issuer.Until(until)
 		if draft, err = s.draft(issuer, o, id); err != nil {
 			return nil, refusalOf(err)
@@ -172,7 +174,7 @@ func (s *Signer) revoked(id trust.ID) bool {
 	return s.config.Revocations != nil && s.config.Revocations().Identity(id.String())
 }
 
-// count records an issued certificate. It counts until it expires, because there is no evidence of when a pod starts to
+// recordIssued records a certificate. It counts until it expires, because there is no evidence of when a pod starts to
 // use the next one.
 func (s *Signer) recordIssued(o issueRequest, id trust.ID, cert *ca.Certificate, shared *answers.Chains) {
 	s.config.Sampler.Offer(cert)
@@ -185,15 +187,15 @@ func (s *Signer) recordIssued(o issueRequest, id trust.ID, cert *ca.Certificate,
 	}, shared.Leaf(cert))
 }
 
-// draft drafts the certificate. Where its life is bounded, backdating included, the draft shows what that comes to, and the next one has the
-// difference made up for.
+// draft drafts the certificate. Lifetime bounds include backdating, which only a draft reveals, so it corrects the TTL
+// by the difference and drafts again.
 func (s *Signer) draft(i *ca.Issuer, o issueRequest, id trust.ID) (*ca.Draft, error) {
 	r := ca.Request{ID: id, PublicKey: o.key, TTL: o.ttl, Attestation: o.attestation, Requester: o.requester}
 	if o.maxLifetime == 0 {
 		return i.Draft(s.config.Profile, r)
 	}
 	r.TTL = o.maxLifetime
-	for range 4 { // the seconds may have changed in between
+	for range 4 { // the clock may tick between drafts
 		d, err := i.Draft(s.config.Profile, r)
 		if err != nil {
 			return nil, err
@@ -203,7 +205,7 @@ func (s *Signer) draft(i *ca.Issuer, o issueRequest, id trust.ID) (*ca.Draft, er
 			return d, nil
 		case life < o.minLifetime && !d.Certificate().NotAfter.Before(i.NotAfter()):
 			return nil, tooShort(i, o.minLifetime)
-		default: // longer by what it is backdated, or shorter since the issuer is younger than that
+		default: // too long by the backdating, or too short because a new issuer limits backdating
 			r.TTL += o.maxLifetime - life
 		}
 	}
@@ -216,17 +218,22 @@ func tooShort(i *ca.Issuer, minLifetime time.Duration) error {
 		ca.ErrNotReady, text.Time(i.NotAfter()), minLifetime)
 }
 
-func (s *Signer) result(o issueRequest, id trust.ID, cert *ca.Certificate, leaf *x509.Certificate, i *ca.Issuer) *Signed {
+func (s *Signer) result(
+	o issueRequest, id trust.ID, cert *ca.Certificate, leaf *x509.Certificate, i *ca.Issuer,
+) *Signed {
 	chain := trust.EncodeCertificates(&x509.Certificate{Raw: cert.DER})
 	chain = append(chain, trust.EncodeCertificates(i.Chain()...)...)
 	if o.root {
-		chain = append(chain, trust.EncodeCertificates(i.Bundle().All()...)...) // with those of a migration's other domain
+		chain = append(chain, trust.EncodeCertificates(i.Bundle().All()...)...) // includes a migration's other domain
 	}
-	return &Signed{Chain: chain, NotBefore: leaf.NotBefore, NotAfter: leaf.NotAfter, Refresh: refreshAt(leaf.NotBefore, leaf.NotAfter, time.Now()), ID: id.String()}
+	return &Signed{
+		Chain: chain, NotBefore: leaf.NotBefore, NotAfter: leaf.NotAfter,
+		Refresh: refreshAt(leaf.NotBefore, leaf.NotAfter, time.Now()), ID: id.String(),
+	}
 }
 
-// refreshAt is when half of the life is over that is left, give or take a tenth, so that pods which started together do not come together
-// again.
+// refreshAt returns a random time between 40% and 60% of the remaining lifetime, within the API's limits, so that pods
+// that started together do not renew together.
 func refreshAt(notBefore, notAfter, now time.Time) time.Time {
 	left := notAfter.Sub(now)
 	at := now.Add(left*2/5 + rand.N(left/5+1)).Truncate(time.Second)
@@ -239,7 +246,7 @@ func refreshAt(notBefore, notAfter, now time.Time) time.Time {
 	return at
 }
 
-// refusal maps the errors of package ca. What depends on the config is no final refusal.
+// refusalOf maps an error of package ca to a refusal. Errors that depend on the config are not final.
 func refusalOf(err error) *Refusal {
 	switch {
 	case errors.Is(err, ca.ErrKey):
@@ -252,13 +259,15 @@ func refusalOf(err error) *Refusal {
 	return transient(csr.ReasonInternal, "%v", err)
 }
 
-// denied puts a refusal into the audit log. Nothing was signed, so nobody waits for the disk.
+// auditRefusal appends a refusal to the audit log. Nothing was signed, so it does not wait for the disk.
 func (s *Signer) auditRefusal(r *Refusal, requested string, who audit.Requester) {
 	if !s.denials.Allow() {
 		return
 	}
 	detail := text.Shorten(r.Detail, 500)
-	err := s.config.Log.Note(audit.Record{Event: audit.Denied, SPIFFEID: requested, Reason: r.Reason, Detail: detail, Requester: who})
+	err := s.config.Log.Note(audit.Record{
+		Event: audit.Denied, SPIFFEID: requested, Reason: r.Reason, Detail: detail, Requester: who,
+	})
 	if err != nil {
 		s.config.Logger.Error("refusal not written to the audit log", "reason", err.Error())
 	}

@@ -31,13 +31,13 @@ func writeFiles(t *testing.T, dir string, made *ca.Created, roots ...*x509.Certi
 	}
 }
 
-// pluggedWorld is a world of servers that each have files of their own.
+// pluggedWorld is a world in which each server has its own plugged-in files.
 type pluggedWorld struct {
 	*world
 	dirs     map[string]string
 	log      *audit.Log
 	old, new *ca.Created
-	refused  map[string]error // what became of the last files of each
+	refused  map[string]error // each server's result of loading its last files
 }
 
 func newPluggedWorld(t *testing.T, names string) *pluggedWorld {
@@ -63,13 +63,13 @@ func newPluggedWorld(t *testing.T, names string) *pluggedWorld {
 	return p
 }
 
-// restart starts a server anew, on the files that it has.
+// restart restarts a server with its current files.
 func (p *pluggedWorld) restart(name string) *server {
 	p.config.Plugged = &authority.Plugged{Dir: p.dirs[name], Layout: files.CACerts}
 	return p.world.start(name, p.store)
 }
 
-// change changes the files of servers, and has them look.
+// change rewrites the files of the named servers, and has them load the files.
 func (p *pluggedWorld) change(names string, made *ca.Created, roots ...*x509.Certificate) {
 	p.t.Helper()
 	for _, name := range strings.Fields(names) {
@@ -78,7 +78,7 @@ func (p *pluggedWorld) change(names string, made *ca.Created, roots ...*x509.Cer
 	}
 }
 
-// goOn has a driver look, and all acknowledge, for some minutes.
+// advance runs the leader, and has all servers acknowledge, once a minute.
 func (p *pluggedWorld) advance(leader string, minutes int) {
 	p.t.Helper()
 	for range minutes {
@@ -107,7 +107,7 @@ func (p *pluggedWorld) expect(when string, phase document.Phase, signs *ca.Creat
 	}
 }
 
-// waits reports what the gates say is waited for.
+// waits returns the text of the waiting gates.
 func (p *pluggedWorld) waits() string {
 	var all []string
 	for _, g := range p.all["a"].m.Status().Gates {
@@ -118,8 +118,8 @@ func (p *pluggedWorld) waits() string {
 	return strings.Join(all, "\n")
 }
 
-// TestD7PluggedInRootByItsSteps: two servers whose files change at different times go through the three steps; each that comes too early waits
-// or is refused, and nothing is cut off.
+// Two servers whose files change at different times go through the three steps. A step that comes too early waits or is
+// refused, and issuance never stops.
 func TestD7PluggedInRootRotatesInThreeSteps(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		p := newPluggedWorld(t, "a b")
@@ -130,7 +130,7 @@ func TestD7PluggedInRootRotatesInThreeSteps(t *testing.T) {
 			t.Errorf("by command: %v", err)
 		}
 
-		// All at once.
+		// Several steps at once.
 		for name, change := range map[string]func(){
 			"another CA": func() { p.change("a", p.new, p.new.Root) }, "both roots and the new key": func() { p.change("a", p.new, p.old.Root, p.new.Root) },
 		} {
@@ -141,7 +141,7 @@ func TestD7PluggedInRootRotatesInThreeSteps(t *testing.T) {
 			p.expect(name, "", p.old, 1)
 		}
 
-		// 1: the other's files first, which does not drive; then the driver's.
+		// Step 1, first on the follower and then on the leader.
 		p.change("b", p.old, p.old.Root, p.new.Root)
 		p.advance("a", 2)
 		p.expect("who does not drive", "", p.old, 1)
@@ -160,7 +160,7 @@ func TestD7PluggedInRootRotatesInThreeSteps(t *testing.T) {
 			t.Error("another rotation was rolled back")
 		}
 
-		// 3 before 2.
+		// Step 3 before step 2.
 		p.change("a", p.old, p.new.Root)
 		if p.refused["a"] == nil { // the issuer does not even verify
 			t.Error("the old root was left out while its issuer signs")
@@ -171,7 +171,7 @@ func TestD7PluggedInRootRotatesInThreeSteps(t *testing.T) {
 		}
 		p.change("a", p.old, p.old.Root, p.new.Root)
 
-		// 2, while somebody has not got the new root: the key is held, and waits.
+		// Step 2 while a replica lacks the new root: the key is loaded, but not used.
 		b.stalled = true
 		p.acknowledge("a", "b")
 		delete(p.notes, "b")
@@ -184,10 +184,10 @@ func TestD7PluggedInRootRotatesInThreeSteps(t *testing.T) {
 		if w := p.waits(); !strings.Contains(w, "replica b") || p.state().Rotation.ToIssuer != "" {
 			t.Errorf("it waits for %s; %+v", w, p.state().Rotation)
 		}
-		// 2, at one of them only.
+		// Step 2 on one server only.
 		b.stalled = false
 		p.change("b", p.old, p.old.Root, p.new.Root)
-		p.restart("b") // so that it holds the new key no more
+		p.restart("b") // so that it forgets the new key
 		p.advance("a", 5)
 		p.expect("the second step at one", document.PhaseDistribute, p.old, 2)
 		if r := p.state().Rotation; r.ToIssuer != authority.CertificateID(p.new.Issuer) {
@@ -199,7 +199,7 @@ func TestD7PluggedInRootRotatesInThreeSteps(t *testing.T) {
 		if w := p.waits(); !strings.Contains(w, "remove the old root") {
 			t.Errorf("it waits for %s", w)
 		}
-		// Former files do not bring the former issuer back; who has them leaves driving to others.
+		// Reverted files do not reactivate the old issuer, and their server does not become the leader.
 		p.change("a", p.old, p.old.Root, p.new.Root)
 		p.advance("a", 1)
 		if a.k.TakeLease(t.Context()) {
@@ -214,7 +214,7 @@ func TestD7PluggedInRootRotatesInThreeSteps(t *testing.T) {
 		p.advance("a", 90)
 		p.expect("long after", document.PhaseReissue, p.new, 2)
 
-		// 3, at the driver.
+		// Step 3, on the leader.
 		p.change("a", p.new, p.new.Root)
 		if p.refused["a"] != nil {
 			t.Fatal(p.refused["a"])
@@ -225,7 +225,7 @@ func TestD7PluggedInRootRotatesInThreeSteps(t *testing.T) {
 			t.Errorf("%+v", past)
 		}
 
-		// The other has the old root in its files still: it drives, starts anew, and brings nothing back.
+		// The other server still has the old root in its files. Neither leading nor restarting brings that root back.
 		p.advance("b", 3)
 		b = p.restart("b")
 		p.advance("b", 3)
@@ -239,8 +239,8 @@ func TestD7PluggedInRootRotatesInThreeSteps(t *testing.T) {
 	})
 }
 
-// TestD7RootThatIsTakenBack: before anything is signed under it, a root that was added can be taken back, by the files or by an admin; and
-// may come again later. A file that never had it takes nothing back.
+// Until it signs, an added root can be withdrawn through the files or by an admin, and added again later. Files that
+// never had it do not withdraw it.
 func TestD7AddedRootCanBeWithdrawn(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		p := newPluggedWorld(t, "a b")
@@ -278,8 +278,8 @@ func TestD7AddedRootCanBeWithdrawn(t *testing.T) {
 	})
 }
 
-// TestD7IssuerUnderTheSameRootDuringASwap: cert-manager does not wait for us. An issuer that is renewed under its root while a root rotates
-// is used by the steps of every renewal, and the rotation goes on from it.
+// cert-manager renews issuers regardless of rotations. An issuer that is renewed under the same root during a root
+// rotation is activated as usual, and the rotation continues with it.
 func TestD7IssuerUnderTheSameRootDuringASwap(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		p := newPluggedWorld(t, "a")

@@ -20,16 +20,16 @@ import (
 	"github.com/chancery-project/chancery/trust/publish"
 )
 
-// Config is what a Manager is made of.
+// Config configures a Manager.
 type Config struct {
 	Domain    trust.Domain
 	Authority *authority.Keeper
-	Notes     func() []board.Note    // of all replicas, the own one included, the newest known of each
-	Changed   func() <-chan struct{} // closed when they have changed; asked for before Notes
+	Notes     func() []board.Note    // see stages.Evidence
+	Changed   func() <-chan struct{} // closed when Notes changes; called before Notes
 	Floor     time.Duration          // see stages.Evidence
 	// Propagation is how long roots published in Kubernetes take to reach pods. It raises Floor, except in urgent rotations.
 	Propagation time.Duration
-	// Unpublished: see stages.Evidence; asked each second. May be nil.
+	// Unpublished: see stages.Evidence. It is called every second. May be nil.
 	Unpublished func() []string
 	// Holders: see stages.Evidence. May be nil.
 	Holders func() ([]publish.Holder, error)
@@ -37,13 +37,15 @@ type Config struct {
 	ReissueTime func() time.Duration
 	// CheckFormat refuses a change that a live replica could not read. May be nil.
 	CheckFormat func(next *document.Document) error
-	LeafTTL     time.Duration // longest life of a leaf
-	Typical     time.Duration // life of most, for estimates; zero: LeafTTL
-	// RootMaxAge is the age at which a root is rotated by itself; 0: never. An admin sets it (decision D11).
+	LeafTTL     time.Duration // maximum leaf lifetime
+	Typical     time.Duration // typical leaf lifetime, for estimates; zero means LeafTTL
+	// RootMaxAge is the age at which the root is rotated automatically; 0 for never. Only an admin sets it (decision
+	// D11).
 	RootMaxAge time.Duration
-	// Refuses says why the config of this server does not let it become another trust domain; nil: it has nothing against any.
+	// Refuses returns an error if this server's config rules out a migration to a trust domain. May be nil.
 	Refuses func(trust.Domain) error
-	// Former returns what this server knows that names or allows a trust domain which is left; may be nil.
+	// Former returns the names and policies on this server that still refer to a migration's old trust domain. May be
+	// nil.
 	Former func(trust.Domain) []Use
 	// Blind names consumers that cannot enforce CRLs, for plans; may be nil.
 	Blind   func() []string
@@ -52,28 +54,32 @@ type Config struct {
 	Metrics prometheus.Registerer // may be nil
 }
 
-// Manager drives rotations.
+// Manager runs the rotations of one CA.
 type Manager struct {
 	config Config
 	wake   chan struct{}
-	logged   logState         // of Run's goroutine
-	successorRetry  retry           // likewise, of making a successor,
-	startRetry retry           // and of starting a rotation
-	audited   map[string]bool // what the audit log has of a step that could not be stored yet; likewise
-	finished  *prometheus.CounterVec
 
-	mu      sync.Mutex // guards trouble
-	lastError string     // why the driver could not go on, when it last tried
+	// These fields are used only by Run's goroutine.
+	logged         logState
+	successorRetry retry
+	startRetry     retry
+	audited        map[string]bool // audited events of a step that is not stored yet
+
+	finished *prometheus.CounterVec
+
+	mu        sync.Mutex // guards lastError
+	lastError string     // why the leader's last pass failed; empty if it did not
 }
 
-// New returns a manager. From here on the authority leaves the renewal of issuers that it signs itself to it.
+// New returns a manager. From then on, the authority leaves the renewal of locally signed issuers to it.
 func New(c Config) *Manager {
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
 	m := &Manager{config: c, wake: make(chan struct{}, 1), audited: map[string]bool{}}
 	m.finished = prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "chancery_ca_rotations_ended_total", Help: "Root and issuer rotations that finished since the server started, by kind and outcome.",
+		Name: "chancery_ca_rotations_ended_total",
+		Help: "Root and issuer rotations that finished since the server started, by kind and outcome.",
 	}, []string{"kind", "outcome"})
 	if c.Metrics != nil {
 		c.Metrics.MustRegister(m.finished, collector{m})
@@ -84,17 +90,17 @@ func New(c Config) *Manager {
 }
 
 const (
-	// tick is how often the driver looks though nothing woke it: gates pass by time, too.
+	// tick is the interval between passes without a wake-up, because gates also pass with time.
 	tick = time.Second
-	// maxSteps bounds how far one look goes.
+	// maxSteps bounds the steps of one pass.
 	maxSteps = 10
-	// firstRetry and maxRetry bound how soon it is tried again to make a successor, or to start a rotation: each try makes keys, or a
-	// line in the audit log.
+	// firstRetry and maxRetry bound the backoff for creating a successor and for starting a rotation. Each attempt
+	// generates keys or writes an audit record.
 	firstRetry = 2 * time.Second
 	maxRetry   = time.Minute
 )
 
-// Run follows rotations, and drives them while this server is the one that does, until ctx ends.
+// Run logs the progress of rotations, and advances them while this replica is the leader, until ctx is canceled.
 func (m *Manager) Run(ctx context.Context) error {
 	ticker := time.NewTicker(tick)
 	defer ticker.Stop()
@@ -118,7 +124,7 @@ func (m *Manager) wakeUp() {
 	}
 }
 
-// look does once what there is to do.
+// reconcile runs one pass of the rotation loop.
 func (m *Manager) reconcile(ctx context.Context, now time.Time) {
 	a := m.config.Authority
 	m.logChanges(a.Document(), now)
@@ -148,7 +154,7 @@ func (m *Manager) setLastError(err error) {
 	m.lastError = message
 }
 
-// drive starts what is to be started, and moves what is under way as far as it goes.
+// lead starts a rotation that is due, and advances the current one until a gate waits.
 func (m *Manager) lead(ctx context.Context, now time.Time) error {
 	for range maxSteps {
 		doc := m.config.Authority.Document()
@@ -162,7 +168,7 @@ func (m *Manager) lead(ctx context.Context, now time.Time) error {
 		if err != nil {
 			return err
 		}
-		if m.config.Authority.Document().Rotating(m.config.Domain) == nil { // they ended it
+		if m.config.Authority.Document().Rotating(m.config.Domain) == nil { // followFiles aborted it
 			continue
 		}
 		moved, err := m.advance(ctx, e, now)
@@ -174,7 +180,7 @@ func (m *Manager) lead(ctx context.Context, now time.Time) error {
 	return nil
 }
 
-// evidence is what is known now. Files are added by who follows them.
+// evidence returns the current evidence without Files, which the caller adds.
 func (m *Manager) evidence() stages.Evidence {
 	e := stages.Evidence{
 		Notes: m.config.Notes(), Floor: m.floor(document.ReasonAsked), LeafTTL: m.config.LeafTTL,
@@ -200,14 +206,17 @@ func (m *Manager) floor(reason document.Reason) time.Duration {
 	return max(m.config.Floor, m.config.Propagation)
 }
 
-// errMoved: the document is another than the one that was looked at.
+// errConcurrentChange means that the document changed after the step was audited.
 var errConcurrentChange = errors.New("the authority document changed concurrently")
 
-// advance goes one step, if there is one. What is told of it is in the audit log before: once, however often the store does not take it.
+// advance takes the next step, if there is one. The step is audited before it is stored, and only once, however often
+// storing fails. It is computed again from the newest document, and dropped if that gives an event that was not
+// audited.
 func (m *Manager) advance(ctx context.Context, e stages.Evidence, now time.Time) (moved bool, _ error) {
 	a, td := m.config.Authority, m.config.Domain
 	doc := a.Document()
-	if id := doc.Rotating(td).ID; a.LacksSuccessor(id, now) { // also one that waits for so long that it would end soon
+	// A successor is also replaced if it has waited until close to its expiry.
+	if id := doc.Rotating(td).ID; a.LacksSuccessor(id, now) {
 		if !m.successorRetry.isDue(now) {
 			return false, m.successorRetry.last
 		}
@@ -217,7 +226,7 @@ func (m *Manager) advance(ctx context.Context, e stages.Evidence, now time.Time)
 	next, actions := stages.Next(doc, td, e, now)
 	for _, act := range actions {
 		if act.Event != "" && !m.audited[act.Event] {
-			if err := m.config.Log.Append(audit.Record{Event: audit.Admin, Actor: "server " + a.Replica(), Detail: act.Event}); err != nil {
+			if err := m.audit("server "+a.Replica(), act.Event); err != nil {
 				return false, fmt.Errorf("writing the rotation step to the audit log: %w", err)
 			}
 			m.audited[act.Event] = true
@@ -254,7 +263,7 @@ func (m *Manager) advance(ctx context.Context, e stages.Evidence, now time.Time)
 	return a.Document().Version > doc.Version, err
 }
 
-// retry spaces tries that fail.
+// retry is the exponential backoff of a failing operation.
 type retry struct {
 	next time.Time
 	wait time.Duration
@@ -273,8 +282,9 @@ func (r *retry) record(err error, now time.Time) error {
 	return err
 }
 
-// files does what plugged-in files ask of a rotation that follows them, and returns the evidence with what they have. Without them it
-// does not go on: what is missing in files that are not there would count as taken out.
+// followFiles applies changes of the plugged-in files to a rotation that follows them, and returns the evidence
+// including their roots. It fails on a server without such files, where the old root would look as if it had been
+// removed.
 func (m *Manager) followFiles(ctx context.Context, now time.Time) (stages.Evidence, error) {
 	a, td := m.config.Authority, m.config.Domain
 	e, r := m.evidence(), a.Document().Rotating(td)
@@ -299,7 +309,8 @@ func (m *Manager) followFiles(ctx context.Context, now time.Time) (stages.Eviden
 		return e, nil
 	}
 	cert := set.Chain[0]
-	if r.ToIssuer == authority.CertificateID(cert) || r.ToIssuer == "" && !allPassedExcept(stages.Gates(a.Document(), td, e, now), stages.GateSuccessor) {
+	if r.ToIssuer == authority.CertificateID(cert) ||
+		r.ToIssuer == "" && !allPassedExcept(stages.Gates(a.Document(), td, e, now), stages.GateSuccessor) {
 		return e, nil
 	}
 	if err := m.audit("files", fmt.Sprintf("rotation %s of the root: the issuer files contain issuer %s",
@@ -308,10 +319,11 @@ func (m *Manager) followFiles(ctx context.Context, now time.Time) (stages.Eviden
 	}
 	return e, a.Drive(ctx, func(next *document.Document) error {
 		s := next.State(td)
-		if now := s.Rotation; now == nil || now.ID != r.ID || now.Phase != document.PhaseDistribute || now.ToIssuer != r.ToIssuer {
+		if now := s.Rotation; now == nil || now.ID != r.ID || now.Phase != document.PhaseDistribute ||
+			now.ToIssuer != r.ToIssuer {
 			return replica.ErrUnchanged
 		}
-		if r.ToIssuer != "" { // the files have changed once more
+		if r.ToIssuer != "" { // the issuer in the files has changed again
 			s.DropIssuer(r.ToIssuer)
 			s.Rotation.ToIssuer = ""
 		}
@@ -319,7 +331,8 @@ func (m *Manager) followFiles(ctx context.Context, now time.Time) (stages.Eviden
 	})
 }
 
-// rootsInFiles returns the IDs of the roots in the files, and of one that is lacking there for another reason than that it was taken out.
+// rootsInFiles returns the IDs of the roots in the plugged-in files. It includes the old root unless that was removed
+// as a valid last step, so that unreadable or unexpected files do not pass the gate.
 func (m *Manager) rootsInFiles(r *document.Rotation, now time.Time) (ids []string) {
 	set, step, err := m.config.Authority.Swap(now)
 	if set != nil {
@@ -333,7 +346,7 @@ func (m *Manager) rootsInFiles(r *document.Rotation, now time.Time) (ids []strin
 	return ids
 }
 
-// allBut reports whether all gates have passed but one.
+// allPassedExcept reports whether all gates other than the named one have passed.
 func allPassedExcept(gates []stages.Gate, name string) bool {
 	for _, g := range gates {
 		if !g.Passed && g.Name != name {

@@ -13,17 +13,15 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// This file has what a migration to another trust domain has beside a rotation of the root.
-
-// Use is something that still presents, names or allows the trust domain that a migration leaves.
+// Use is something that still presents, names or allows a migration's old trust domain.
 type Use struct {
 	Kind   string // "presents", "names", "allows" or "federates"
 	Who    string
 	Detail string
-	Count  uint64 // how many there are of the kind in all, where not each is listed; 0: this one
+	Count  uint64 // total of this kind, if not all are listed; otherwise 0
 }
 
-// askedFor is what was asked for when a rotation began.
+// requestOf reconstructs the request that started a rotation.
 func requestOf(r *document.Rotation) Asked {
 	q := Asked{Kind: r.Kind, Reason: r.Reason}
 	if m := r.Migration; m != nil {
@@ -35,8 +33,8 @@ func requestOf(r *document.Rotation) Asked {
 	return q
 }
 
-// refuses says why there can be no migration to a trust domain now that package stages cannot know: this server's config, and what other
-// servers can read.
+// checkServers checks the preconditions of a migration that package stages cannot see: this server's config, and the
+// document format that each live replica supports.
 func (m *Manager) checkServers(doc *document.Document, to trust.Domain) error {
 	if m.config.Refuses != nil {
 		if err := m.config.Refuses(to); err != nil {
@@ -56,17 +54,19 @@ func (m *Manager) checkServers(doc *document.Document, to trust.Domain) error {
 	return nil
 }
 
-// mayMigrate says why there can be no migration now.
+// checkMigration returns an error if the migration could not start.
 func (m *Manager) checkMigration(doc *document.Document, t *stages.Target) error {
 	trial := doc.Clone()
-	err := stages.Start(trial, m.config.Domain, stages.Request{Kind: document.KindRoot, Reason: document.ReasonAsked, Actor: "plan", ID: "plan", Migrate: t}, time.Now())
-	if doc.Rotating(m.config.Domain) != nil { // the plan says so, and is worth having
+	err := stages.Start(trial, m.config.Domain, stages.Request{
+		Kind: document.KindRoot, Reason: document.ReasonAsked, Actor: "plan", ID: "plan", Migrate: t,
+	}, time.Now())
+	if doc.Rotating(m.config.Domain) != nil { // only a note in the plan, which is still useful
 		err = doc.CheckMigration(m.config.Domain, t.Domain)
 	}
 	return errors.Join(err, m.checkServers(doc, t.Domain))
 }
 
-// migrationPhases are those of a rotation of the root, as a migration has them.
+// migrationPhases adapts the planned phases of a root rotation to a migration.
 func migrationPhases(all []PlannedPhase, from trust.Domain, t *stages.Target) []PlannedPhase {
 	const pinned = "each client that asks for identities by name, such as ztunnel, has asked for the new names"
 	issue := PlannedPhase{
@@ -76,8 +76,9 @@ func migrationPhases(all []PlannedPhase, from trust.Domain, t *stages.Target) []
 		WaitsFor: []string{"you to move all identities with `chancery trust migrate issue`", pinned},
 	}
 	if t.Share >= stages.All {
-		issue.Does, issue.WaitsFor = "all identities get the new domain at once; use `start --share N` or `--namespace NS` to move only "+
-			"some", []string{pinned}
+		issue.Does = "all identities get the new domain at once; use `start --share N` or `--namespace NS` to move " +
+			"only some"
+		issue.WaitsFor = []string{pinned}
 	}
 	all = slices.Clone(all)
 	for i := range all {
@@ -95,14 +96,15 @@ func migrationPhases(all []PlannedPhase, from trust.Domain, t *stages.Target) []
 			p.Does = fmt.Sprintf("certificates of %s are replaced as they are renewed", from)
 		case document.PhaseRetire:
 			p.Does = fmt.Sprintf(
-				"removes the root of %s from the bundle and deletes its keys; the trust domain is now %s", from, t.Domain)
+				"removes the root of %s from the bundle and deletes its keys; the trust domain is now %s", from,
+				t.Domain)
 		}
 	}
 	at := slices.IndexFunc(all, func(p PlannedPhase) bool { return p.Phase == document.PhaseActivate })
 	return slices.Insert(all, at, issue)
 }
 
-// migrationNotes says what to know, and to change, before a migration.
+// migrationNotes returns what an admin must know or change before a migration.
 func (m *Manager) migrationNotes(doc *document.Document, to trust.Domain) (notes []string) {
 	from := doc.Present(m.config.Domain)
 	add := func(format string, args ...any) { notes = append(notes, fmt.Sprintf(format, args...)) }
@@ -120,7 +122,7 @@ func (m *Manager) migrationNotes(doc *document.Document, to trust.Domain) (notes
 	return notes
 }
 
-// former returns what still has to do with the trust domain that a migration leaves.
+// formerDomainUses returns what still uses a migration's old trust domain.
 func (m *Manager) formerDomainUses(doc *document.Document, now time.Time) []Use {
 	r := doc.Rotating(m.config.Domain)
 	from, err := trust.ParseDomain(r.Migration.From)
@@ -138,7 +140,7 @@ func (m *Manager) formerDomainUses(doc *document.Document, now time.Time) []Use 
 	return append(all, m.federationUses(doc, from)...)
 }
 
-// federates returns the foreign trust domains whose admins have to hear of a migration.
+// federationUses returns the federated trust domains, whose admins must be told of a migration.
 func (m *Manager) federationUses(doc *document.Document, from trust.Domain) (all []Use) {
 	for name := range doc.Foreign {
 		all = append(all, Use{Kind: "federates", Who: name, Detail: fmt.Sprintf(

@@ -19,7 +19,8 @@ func migrationRequest(share int, namespaces ...string) Asked {
 	return Asked{Kind: document.KindRoot, Reason: document.ReasonAsked, Migrate: &stages.Target{Domain: newTD, Share: share, Namespaces: namespaces}}
 }
 
-// TestMigration goes all the way with two servers, and back: what is in the document, the log and the status, and which keys are left.
+// TestMigration migrates two servers to a new trust domain and back, and checks the document, the audit log, the status
+// and the remaining keys.
 func TestMigration(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		w := newWorld(t, "a b", nil)
@@ -57,7 +58,7 @@ func TestMigration(t *testing.T) {
 		b.audited(t, `"actor":"uid 0"`, "trust migrate issue: migration", "issuing to all identities")
 		w.runUntil("a", document.PhaseReissue)
 		if w.state().Present(td) != td {
-			t.Error("the line has its new name before the old root is gone")
+			t.Error("the CA has its new name before the old root is gone")
 		}
 		w.runUntil("a", "")
 		w.checkKeyStore()
@@ -83,7 +84,7 @@ func TestMigration(t *testing.T) {
 				t.Fatalf("it ended as %s, not %s", got, outcome)
 			}
 			if outcome == stages.OutcomeRolledBack && w.state().Present(td) != newTD {
-				t.Errorf("after a rollback the line is %s", w.state().Present(td))
+				t.Errorf("after a rollback the CA is %s", w.state().Present(td))
 			}
 		}
 		w.checkKeyStore()
@@ -93,14 +94,15 @@ func TestMigration(t *testing.T) {
 	})
 }
 
-// TestD24MigrationNeedsAllServers: and nothing in the config of the one that is asked against it; else neither document nor audit log has anything of it.
+// A migration is refused, and does not start, unless every replica supports it and the server's config allows it.
 func TestD24MigrationNeedsAllServers(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		w := newWorld(t, "a b", nil)
 		a := w.makeLeader("a")
 		refused := func(want string) {
 			t.Helper()
-			if err := a.m.Start(t.Context(), "uid 0", migrationRequest(0)); err == nil || !strings.Contains(err.Error(), want) {
+			if err := a.m.Start(t.Context(), "uid 0", migrationRequest(0)); err == nil ||
+				!strings.Contains(err.Error(), want) {
 				t.Errorf("start: %v; want %q", err, want)
 			}
 			if _, err := a.m.Plan(migrationRequest(0)); err == nil || !strings.Contains(err.Error(), want) {

@@ -10,14 +10,14 @@ import (
 	"github.com/chancery-project/chancery/rotate/stages"
 )
 
-// Plan is what a rotation would do.
+// Plan describes what a rotation would do.
 type Plan struct {
-	FromRoot, FromIssuer string   // what would be replaced
-	Notes                []string // what to know before
+	FromRoot, FromIssuer string   // IDs of the authorities that would be replaced
+	Notes                []string // what an admin should know beforehand
 	Phases               []PlannedPhase
 }
 
-// PlannedPhase is a phase of a Plan. Least and Most are estimates; both zero if it takes a moment.
+// PlannedPhase is a phase of a Plan. Least and Most estimate its duration, and are zero if that is negligible.
 type PlannedPhase struct {
 	Phase       document.Phase
 	Does        string
@@ -25,13 +25,14 @@ type PlannedPhase struct {
 	Least, Most time.Duration
 }
 
-// moment is what it takes until all servers, and the agents that are connected, have a document.
+// propagationEstimate is how long a new document takes to reach all servers and connected agents.
 const propagationEstimate = 15 * time.Second
 
-// silent is how long ago a replica that lives was heard of at most.
+// maxSilence is the greatest age of a healthy replica's status record.
 const maxSilence = 5 * board.Beat / 2
 
-// Plan says what a rotation would do and how long each phase may take, and changes nothing. An error says why there can be none.
+// Plan describes what a rotation would do and how long each phase may take, without changing anything. It returns an
+// error if the rotation is impossible.
 func (m *Manager) Plan(q Asked) (Plan, error) {
 	doc, now := m.config.Authority.Document(), time.Now()
 	p, err := m.outline(doc, q, now)
@@ -45,7 +46,8 @@ func (m *Manager) Plan(q Asked) (Plan, error) {
 	return p, nil
 }
 
-// outline is a plan without notes, which ask about each agent: who follows a rotation looks every second.
+// outline returns a plan without notes. Notes inspect every agent, which is too expensive for a status that is polled
+// every second.
 func (m *Manager) outline(doc *document.Document, q Asked, now time.Time) (Plan, error) {
 	c, kind, reason := m.config, q.Kind, q.Reason
 	if kind != document.KindRoot && kind != document.KindIssuer {
@@ -85,7 +87,8 @@ func (m *Manager) outline(doc *document.Document, q Asked, now time.Time) (Plan,
 	return p, nil
 }
 
-// longest is how long certificates that are valid now, or issued soon, may count: by what servers have announced, at most what profiles allow.
+// longestLifetime estimates how long current and soon-to-be-issued certificates can block a gate. It uses what the
+// replicas have announced, capped at what the profiles allow.
 func (m *Manager) longestLifetime(now time.Time) time.Duration {
 	lifetime := m.typicalLifetime()
 	for _, n := range m.config.Notes() {
@@ -97,7 +100,6 @@ func (m *Manager) longestLifetime(now time.Time) time.Duration {
 	return min(lifetime, max(m.config.LeafTTL, m.typicalLifetime())).Round(time.Second)
 }
 
-// usual is the life of most leaves.
 func (m *Manager) typicalLifetime() time.Duration {
 	if m.config.Typical > 0 {
 		return m.config.Typical
@@ -111,7 +113,8 @@ func (m *Manager) rootPhases(reason document.Reason, now time.Time) []PlannedPha
 		"certificates have expired"
 	distribute := PlannedPhase{
 		Phase: document.PhaseDistribute, Does: "distributes a bundle with both roots; the old issuer keeps signing",
-		WaitsFor: []string{"each server has the new document", consumers}, Least: max(floor, 0), Most: max(longest, floor+propagationEstimate),
+		WaitsFor: []string{"each server has the new document", consumers}, Least: max(floor, 0),
+		Most: max(longest, floor+propagationEstimate),
 	}
 	if floor > 0 {
 		distribute.WaitsFor = append(distribute.WaitsFor, fmt.Sprintf(
@@ -150,9 +153,13 @@ func (m *Manager) issuerPhases(now time.Time) []PlannedPhase {
 		{Phase: document.PhaseActivate, Does: "the new issuer takes over signing",
 			WaitsFor: []string{"each server signs with it"}, Most: propagationEstimate},
 		{
-			Phase: document.PhaseReissue, Does: "certificates of the old issuer are replaced as they are renewed; its CRL is published until they " +
+			Phase: document.PhaseReissue,
+			Does: "certificates of the old issuer are replaced as they are renewed; its CRL is published until they " +
 				"expire",
-			WaitsFor: []string{"each consumer has acknowledged a certificate of the new issuer, or its old one has expired"}, Least: m.typicalLifetime() / 2, Most: longest,
+			WaitsFor: []string{
+				"each consumer has acknowledged a certificate of the new issuer, or its old one has expired",
+			},
+			Least: m.typicalLifetime() / 2, Most: longest,
 		},
 	}
 }
@@ -166,8 +173,10 @@ func (m *Manager) planNotes(doc *document.Document, q Asked, now time.Time) (not
 	if q.Migrate != nil {
 		notes = m.migrationNotes(doc, q.Migrate.Domain)
 	}
-	if reason.Urgent() && m.config.Propagation > m.config.Floor && (kind == document.KindRoot || reason == document.ReasonCompromised) {
-		add("programs that read roots from a ConfigMap or ClusterTrustBundle are not waited for, and may reject new certificates for up to %s; set rotation.readers to wait for them", m.config.Propagation)
+	if reason.Urgent() && m.config.Propagation > m.config.Floor &&
+		(kind == document.KindRoot || reason == document.ReasonCompromised) {
+		add("programs that read roots from a ConfigMap or ClusterTrustBundle are not waited for, and may reject new "+
+			"certificates for up to %s; set rotation.readers to wait for them", m.config.Propagation)
 	}
 	if r := doc.Rotating(m.config.Domain); r != nil && reason == document.ReasonCompromised {
 		add("rotation %s, in phase %s, would be preempted, and its new keys replaced too", r.ID, r.Phase)
@@ -189,12 +198,13 @@ func (m *Manager) planNotes(doc *document.Document, q Asked, now time.Time) (not
 	if kind == document.KindRoot || reason == document.ReasonCompromised {
 		add("the new root gets a new key (%s); the old root's key is deleted when it retires",
 			m.config.Authority.KeyPlace())
-		deadline := "before retire, until when the server stays verifiable under the old root"
+		deadline := "retire"
 		if reason == document.ReasonCompromised {
-			deadline = "before activate, when the server stops using the old root"
+			deadline = "activate, when the server stops using the old root"
 		}
-		add("replace copies of roots.pem (serverRoots of new agents, CA_ROOT_CA of Istio's agents and ztunnel) once the phase is distribute, and %s; "+
-			"a client that cannot renew holds the rotation, by name. Running agents need no change", deadline)
+		add("replace copies of roots.pem (serverRoots of new agents, CA_ROOT_CA of Istio's agents and ztunnel) after "+
+			"distribute begins and before %s. The rotation waits for clients that cannot renew. Running agents need "+
+			"no change", deadline)
 		if doc.Of(m.config.Domain).Followed != nil {
 			add("gate %s waits until `chancery spire share` has given SPIRE the new root; SPIRE's workloads keep "+
 				"trusting the old root until it expires, even if it is compromised", stages.GateSPIRE)
@@ -204,7 +214,8 @@ func (m *Manager) planNotes(doc *document.Document, q Asked, now time.Time) (not
 				"pods and waits for them, which the estimates do not include", stages.GateRestarts)
 		}
 	}
-	if root, err := doc.Active(m.config.Domain, document.KindRoot); err == nil && (kind == document.KindRoot || reason == document.ReasonCompromised) {
+	if root, err := doc.Active(m.config.Domain, document.KindRoot); err == nil &&
+		(kind == document.KindRoot || reason == document.ReasonCompromised) {
 		for _, x := range document.DownstreamUnder(doc.Of(m.config.Domain).Below, root.ID, now) {
 			add("downstream server %s has an issuer under this root and pins the root; gate %s waits until that "+
 				"issuer expires, at %s or later if it is renewed",

@@ -20,14 +20,14 @@ import (
 	"github.com/chancery-project/chancery/rotate/stages"
 )
 
-// running is a server with all that is in a rotation, running; its consumers are none.
+// runningServer is a server whose rotation components run in the background. It has no consumers.
 type runningServer struct {
 	*server
 	board *board.Board
 	stop  func()
 }
 
-// run starts one.
+// run starts a runningServer.
 func (w *world) run(name string) *runningServer {
 	w.t.Helper()
 	s := w.start(name, w.store)
@@ -147,8 +147,8 @@ func TestServersRotateByThemselves(t *testing.T) {
 	})
 }
 
-// TestShortLives: with issuers of 20 s, as tests and demos have them, no moment is without one that signs, and a root's rotation comes to its end
-// between those of issuers.
+// With 20 s issuers, as in tests and demos, there is always an issuer that signs, and a root rotation finishes between
+// the issuer rotations.
 func TestShortIssuerLifetimes(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		w := newWorld(t, "a b", func(c *authority.Config) {
@@ -194,7 +194,7 @@ func TestShortIssuerLifetimes(t *testing.T) {
 	})
 }
 
-// TestPlan: what would happen is said from what there is, and nothing happens.
+// A plan reflects the current state, and changes nothing.
 func TestPlan(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		w := newWorld(t, "a b", nil)
@@ -238,6 +238,12 @@ func TestPlan(t *testing.T) {
 			if !strings.Contains(notes, want) {
 				t.Errorf("the notes lack %q:\n%s", want, notes)
 			}
+		}
+		if want := "after distribute begins and before retire. The rotation waits"; !strings.Contains(notes, want) {
+			t.Errorf("the notes lack %q:\n%s", want, notes)
+		}
+		if got := strings.Join(root.Phases[1].WaitsFor, "\n"); !strings.HasSuffix(got, "have had 10m0s") {
+			t.Errorf("distribute waits for %s", got)
 		}
 		if a.k.Document().Version != version || a.m.Status().Rotation != nil {
 			t.Error("a plan changed something")

@@ -18,13 +18,14 @@ import (
 	"github.com/chancery-project/chancery/rotate/stages"
 )
 
-// bubble runs a test with a clock of its own.
+// bubble runs a test with a fake clock.
 func bubble(t *testing.T, f func(t *testing.T)) {
 	t.Helper()
 	synctest.Test(t, f)
 }
 
-// TestRootRotation goes all the way with two servers: what signs when, who is waited for, what is told, and what is left.
+// TestRootRotation runs a whole rotation with two servers, and checks the signer and the gates in each phase, the logs,
+// and the remaining keys.
 func TestRootRotation(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		w := newWorld(t, "a b", nil)
@@ -35,7 +36,8 @@ func TestRootRotation(t *testing.T) {
 		if len(w.state().Authorities) != 2 || w.phase() != "" {
 			t.Fatal("something began by itself")
 		}
-		if err := b.m.Start(t.Context(), "uid 0", Asked{Kind: document.KindRoot, Reason: document.ReasonAsked}); err != nil { // not who drives
+		// A replica that is not the leader accepts the command.
+		if err := b.m.Start(t.Context(), "uid 0", Asked{Kind: document.KindRoot, Reason: document.ReasonAsked}); err != nil {
 			t.Fatal(err)
 		}
 		b.audited(t, `"actor":"uid 0"`, "rotate start: rotation", "of the root, reason asked")
@@ -54,7 +56,7 @@ func TestRootRotation(t *testing.T) {
 		}
 		w.checkKeyStore()
 
-		// One that does not acknowledge is waited for, by name; so is one whose consumers are behind.
+		// The gates wait for a replica that does not acknowledge, and name it. They also wait for lagging consumers.
 		b.stalled = true
 		for range 3 {
 			w.acknowledge("a", "b")
@@ -102,7 +104,7 @@ func TestRootRotation(t *testing.T) {
 		if len(s.Past) != 1 || s.Past[0].Outcome != stages.OutcomeDone || len(s.Authorities) != 2 || must(a.k.Document().Active(td, document.KindRoot)).ID != r.ToRoot {
 			t.Fatalf("in the end: %+v; %d authorities", s.Past, len(s.Authorities))
 		}
-		w.checkKeyStore() // the old root's is deleted
+		w.checkKeyStore() // the old root's key is deleted
 		for _, words := range [][]string{{"successor is prepared, and distributed"}, {"now signs"}, {"replacing the previous issuer's certificates"}, {"removing it from the bundle"}, {"of the root: done"}} {
 			a.audited(t, append(words, "server a", r.ID)...)
 		}
@@ -126,8 +128,8 @@ func TestRootRotation(t *testing.T) {
 	})
 }
 
-// TestCrashOfTheDriverAtEachWrite: whichever write of a rotation the driver dies at, before it or after, its successor brings the rotation
-// to the same end, and no key is lost or left.
+// The leader dies just before or just after each write of a rotation. The next leader finishes the same rotation, and
+// no key in use is lost.
 func TestLeaderCrashAtEachWrite(t *testing.T) {
 	for _, made := range []bool{false, true} {
 		for n, done := 0, false; !done; n++ {
@@ -153,11 +155,11 @@ func TestLeaderCrashAtEachWrite(t *testing.T) {
 						w.acknowledge("a", "b")
 						time.Sleep(time.Minute)
 						if w.phase() == "" {
-							done = true // it took fewer writes
+							done = true // the rotation has fewer than n writes
 							return
 						}
 						if !a.k.TakeLease(t.Context()) {
-							break // that was the write
+							break // the failing write was this one
 						}
 					}
 					if !f.dead {
@@ -184,7 +186,7 @@ func TestLeaderCrashAtEachWrite(t *testing.T) {
 	}
 }
 
-// TestLeaseMovesAtEachStep: two managers take turns, and each believes now and then that it drives still.
+// The lease alternates between two managers, and the one that has just lost it still runs a pass.
 func TestLeaseMovesAtEachStep(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		w := newWorld(t, "a b", nil)
@@ -216,7 +218,8 @@ func TestLeaseMovesAtEachStep(t *testing.T) {
 	})
 }
 
-// TestD6Compromise: a tainted authority never signs again, whatever an admin asks for, and leaves every bundle; of a compromised issuer its root, too.
+// No admin command makes a tainted authority sign again, and it is removed from the bundle. A compromised issuer takes
+// its root with it.
 func TestD6Compromise(t *testing.T) {
 	for _, kind := range []document.AuthorityKind{document.KindRoot, document.KindIssuer} {
 		t.Run(string(kind), func(t *testing.T) {
@@ -256,7 +259,8 @@ func TestD6Compromise(t *testing.T) {
 	}
 }
 
-// TestRollbackInEachPhase: in each phase before retire the way back is open, for roots and issuers; at its end all is as it was.
+// Root and issuer rotations can be rolled back in every phase before retire, which restores the original signer and
+// roots.
 func TestRollbackInEachPhase(t *testing.T) {
 	for _, kind := range []document.AuthorityKind{document.KindRoot, document.KindIssuer} {
 		for _, phase := range []document.Phase{document.PhasePrepare, document.PhaseDistribute, document.PhaseActivate, document.PhaseReissue, document.PhaseRetire} {
@@ -308,7 +312,8 @@ func TestRollbackInEachPhase(t *testing.T) {
 	}
 }
 
-// TestPauseOverrideAndAudit: who pauses, resumes and overrides is in the audit log before it happens; without that nothing does.
+// Pause, resume and override are audited with their actor before they take effect. Without the audit log, nothing
+// changes.
 func TestInvariant10ChangesAreAuditedFirst(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		w := newWorld(t, "a b", nil)
@@ -346,7 +351,7 @@ func TestInvariant10ChangesAreAuditedFirst(t *testing.T) {
 		if err := a.m.Change(t.Context(), "uid 2", Change{What: "resume"}); err != nil {
 			t.Fatal(err)
 		}
-		delete(w.notes, "b") // it was never heard of
+		delete(w.notes, "b") // as if it had never reported
 		w.acknowledge("a")
 		for range 3 {
 			w.makeLeader("a").m.reconcile(t.Context(), time.Now())
@@ -384,12 +389,12 @@ func TestInvariant10ChangesAreAuditedFirst(t *testing.T) {
 	})
 }
 
-// TestPolicy: an issuer is rotated at half of its life; a root at the age that an admin set (decision D11), and never without.
+// An issuer is rotated at half of its lifetime. A root is rotated only at an age that an admin has set.
 func TestD11Policy(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		w := newWorld(t, "a b", nil)
 		first := w.issues(w.makeLeader("a"))
-		for range 45 { // hours, of 100
+		for range 45 { // hours; the issuer lasts 100
 			w.acknowledge("a", "b")
 			w.makeLeader("a").m.reconcile(t.Context(), time.Now())
 			time.Sleep(time.Hour)
@@ -408,7 +413,7 @@ func TestD11Policy(t *testing.T) {
 		if w.all["a"].k.Document().Prepared(td) != nil {
 			t.Error("the authority prepares another one beside it")
 		}
-		// Somebody stops it: the policy leaves them time, and comes back.
+		// After an abort, the policy waits for its cooldown and then starts again.
 		if err := w.all["a"].m.Change(t.Context(), "test", Change{What: "abort"}); err != nil {
 			t.Fatal(err)
 		}
@@ -425,7 +430,7 @@ func TestD11Policy(t *testing.T) {
 		}
 		w.checkKeyStore()
 
-		// A root has no age unless an admin says so.
+		// A root has no maximum age by default.
 		w.age = 40 * time.Hour
 		w.acknowledge("a", "b")
 		if w.makeLeader("a").m.reconcile(t.Context(), time.Now()); w.state().Rotation != nil {
@@ -444,7 +449,7 @@ func TestD11Policy(t *testing.T) {
 	})
 }
 
-// TestIssuerThatEndsIsFollowed: gates that do not pass, a pause, a driver that does nothing: an issuer ends, and certificates go on.
+// Issuance continues past an issuer's expiry, even if gates do not pass or the rotation is paused.
 func TestExpiringIssuerIsAlwaysReplaced(t *testing.T) {
 	for name, c := range map[string]struct {
 		kind document.AuthorityKind
@@ -452,7 +457,7 @@ func TestExpiringIssuerIsAlwaysReplaced(t *testing.T) {
 		want func(w *world, r *document.Rotation, signs string) bool
 	}{
 		"gates": {document.KindIssuer, func(w *world, a *server) { w.all["b"].stalled = true }, func(w *world, r *document.Rotation, signs string) bool {
-			return signs == r.ToIssuer && r.FromIssuer != signs // by an override of the policy
+			return signs == r.ToIssuer && r.FromIssuer != signs // through the policy's override
 		}},
 		"pause": {document.KindIssuer, func(w *world, a *server) {
 			if err := a.m.Change(w.t.Context(), "test", Change{What: "pause"}); err != nil {
@@ -475,7 +480,7 @@ func TestExpiringIssuerIsAlwaysReplaced(t *testing.T) {
 				}
 				w.runUntil("a", document.PhaseDistribute)
 				c.hold(w, a)
-				for range 12 * 60 { // minutes; two hours more than it lives
+				for range 12 * 60 { // minutes; two hours beyond the issuer's lifetime
 					w.makeLeader("a").m.reconcile(t.Context(), time.Now())
 					a.k.Mind(t.Context())
 					w.acknowledge("a", "b")
@@ -485,7 +490,7 @@ func TestExpiringIssuerIsAlwaysReplaced(t *testing.T) {
 				if signs := w.issues(a); signs == first || !c.want(w, w.state().Rotation, signs) {
 					t.Errorf("issuer %s signs; it was %s, and the rotation is %+v", signs, first, w.state().Rotation)
 				}
-				// It goes on to its end.
+				// The rotation can still finish.
 				w.all["b"].stalled = false
 				if name == "pause" {
 					if err := a.m.Change(t.Context(), "test", Change{What: "resume"}); err != nil {
@@ -501,7 +506,7 @@ func TestExpiringIssuerIsAlwaysReplaced(t *testing.T) {
 	}
 }
 
-// TestSuccessorThatCannotBeMade: a key store that fails is told, tried again ever more seldom, and the lease goes to another server.
+// A failing key store is reported once and retried with backoff, and another server can then finish the rotation.
 func TestKeyStoreFailureIsReportedAndRetried(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		w := newWorld(t, "a b", nil)
@@ -519,7 +524,7 @@ func TestKeyStoreFailureIsReportedAndRetried(t *testing.T) {
 			}
 			time.Sleep(time.Second)
 			if !a.k.TakeLease(t.Context()) {
-				break // it leaves it to others
+				break // it gave up the lease
 			}
 		}
 		if got := a.m.Status().Trouble; !strings.Contains(got, "the token is gone") || w.phase() != document.PhasePrepare {
@@ -535,7 +540,7 @@ func TestKeyStoreFailureIsReportedAndRetried(t *testing.T) {
 	})
 }
 
-// TestWhatCannotBeRotatedHere: the answer says what to do instead, and nothing is changed.
+// With a parent CA, Start and Plan fail with an error that names the remedy, and change nothing.
 func TestUnsupportedRotationsNameTheRemedy(t *testing.T) {
 	made := must(ca.Create(t.Context(), ca.CreateConfig{Domain: td, LogID: ca.MinLogID, Log: must(newLog(t))}))
 	w := newWorld(t, "a", func(c *authority.Config) { c.Roots, c.Parented = append(c.Roots, made.Root), true })

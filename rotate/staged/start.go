@@ -16,28 +16,28 @@ import (
 	"github.com/chancery-project/chancery/rotate/stages"
 )
 
-// This file starts rotations, and has what admins change in one that is under way.
+// This file starts rotations, and applies admin commands to the one in progress.
 
-// Asked is what somebody asks for.
+// Asked is an admin's request for a rotation.
 type Asked struct {
 	Kind     document.AuthorityKind
 	Reason   document.Reason
-	Migrate  *stages.Target // to another trust domain; Kind is KindRoot then. May be nil
+	Migrate  *stages.Target // if set, the target of a migration; Kind must be KindRoot
 	Deadline time.Duration  // see stages.Request
 }
 
-// Start starts a rotation that somebody asks for. It can be called on any server.
+// Start starts a rotation at an admin's request. It can be called on any replica.
 func (m *Manager) Start(ctx context.Context, actor string, q Asked) error {
 	if q.Reason != document.ReasonAsked && !q.Reason.Urgent() {
 		return fmt.Errorf("the reason must be %q or empty, not %.40q", document.ReasonCompromised, q.Reason)
 	}
-	m.config.Authority.Follow(ctx) // so that the answer is about the newest document
+	m.config.Authority.Follow(ctx) // validate against the newest document
 	return m.start(ctx, m.config.Authority.Change, stages.Request{
 		Kind: q.Kind, Reason: q.Reason, Actor: actor, Migrate: q.Migrate, Deadline: q.Deadline,
 	}, m.checkDeadlineFormat)
 }
 
-// readable refuses a deadline that a live replica could not read.
+// checkDeadlineFormat refuses a deadline that a live replica could not read.
 func (m *Manager) checkDeadlineFormat(next *document.Document) error {
 	if m.config.CheckFormat == nil || next.Rotating(m.config.Domain).Deadline.IsZero() {
 		return nil
@@ -48,11 +48,14 @@ func (m *Manager) checkDeadlineFormat(next *document.Document) error {
 	return nil
 }
 
-// changer is one of the ways to change the document.
+// changer stores a document change, either as the leader or from any replica.
 type changer func(ctx context.Context, f func(next *document.Document) error) error
 
-// start tries a start on a copy, notes it, and stores it. Also does more to the same document.
-func (m *Manager) start(ctx context.Context, change changer, q stages.Request, also func(next *document.Document) error) error {
+// start tries the request on a copy of the document, audits it, and then stores it. If also is not nil, it runs as part
+// of the same change.
+func (m *Manager) start(
+	ctx context.Context, change changer, q stages.Request, also func(next *document.Document) error,
+) error {
 	c, now := m.config, time.Now()
 	var id [8]byte
 	rand.Read(id[:])
@@ -93,7 +96,7 @@ func (m *Manager) start(ctx context.Context, change changer, q stages.Request, a
 	return nil
 }
 
-// refusal says why a rotation cannot be made here, and what to do instead.
+// checkSupported returns an error, with the remedy, if this CA's source of keys does not allow the rotation.
 func (m *Manager) checkSupported(q Asked) error {
 	if q.Reason == document.ReasonCompromised {
 		q.Kind = document.KindRoot
@@ -107,19 +110,20 @@ func (m *Manager) checkSupported(q Asked) error {
 	return m.config.Authority.Rotatable(q.Kind)
 }
 
-// Change is what an admin changes in a rotation that is under way.
+// Change is an admin command for the rotation in progress.
 type Change struct {
 	What     string        // pause, resume, abort, rollback, override, retire, deadline, or a migration's issue
-	Gate     string        // of override
-	Because  string        // of override and retire
-	Rotation string        // its ID; empty: whichever is under way
-	Deadline time.Duration // of deadline, counted from now
-	// Of issue: see stages.Issue.
+	Gate     string        // for override
+	Because  string        // for override and retire
+	Rotation string        // the rotation's ID; empty for whichever is in progress
+	Deadline time.Duration // for deadline, counted from now
+	// For issue: see stages.Issue.
 	Share      *int
 	Namespaces []string
 }
 
-// Change makes a change that somebody asks for. It can be called on any server.
+// Change tries an admin command on a copy of the document, audits it, and then stores it. It can be called on any
+// replica.
 func (m *Manager) Change(ctx context.Context, actor string, c Change) error {
 	td, now := m.config.Domain, time.Now()
 	do := func(d *document.Document) error {
@@ -154,13 +158,13 @@ func (m *Manager) Change(ctx context.Context, actor string, c Change) error {
 		return fmt.Errorf("unknown change %.40q; use pause, resume, abort, rollback, retire, deadline, override or issue",
 			c.What)
 	}
-	m.config.Authority.Follow(ctx) // so that the answer is about the newest document
+	m.config.Authority.Follow(ctx) // validate against the newest document
 	doc := m.config.Authority.Document()
 	trial := doc.Clone()
 	if err := do(trial); err != nil {
 		return err
 	}
-	c.Rotation = doc.Rotating(td).ID // what was tried, and no other
+	c.Rotation = doc.Rotating(td).ID // apply it only to the rotation that is audited
 	if err := m.audit(actor, c.auditDetail(doc.Rotating(td), trial.Rotating(td))); err != nil {
 		return err
 	}
@@ -171,7 +175,7 @@ func (m *Manager) Change(ctx context.Context, actor string, c Change) error {
 	return nil
 }
 
-// detail is what the audit log has of a change, which makes one rotation another.
+// auditDetail describes a command for the audit log, given the rotation before and after it.
 func (c Change) auditDetail(before, after *document.Rotation) string {
 	command := "rotate"
 	if before.Migration != nil {
@@ -181,7 +185,8 @@ func (c Change) auditDetail(before, after *document.Rotation) string {
 	case "override":
 		return fmt.Sprintf("%s override: gate %s of rotation %s, because %q", command, c.Gate, c.Rotation, c.Because)
 	case "retire":
-		return fmt.Sprintf("rotate retire: root %s is removed in phase %s of rotation %s, because %q", before.FromRoot, before.Phase, c.Rotation, c.Because)
+		return fmt.Sprintf("rotate retire: root %s is removed in phase %s of rotation %s, because %q", before.FromRoot,
+			before.Phase, c.Rotation, c.Because)
 	case "deadline":
 		return fmt.Sprintf("rotate deadline: rotation %s proceeds without lagging consumers in %s",
 			c.Rotation, c.Deadline)
@@ -191,7 +196,7 @@ func (c Change) auditDetail(before, after *document.Rotation) string {
 	return fmt.Sprintf("%s %s: rotation %s", command, c.What, c.Rotation)
 }
 
-// begin starts what files or the policy ask for, while no rotation is under way.
+// startIfDue starts a rotation if the plugged-in files or the policy call for one. None may be in progress.
 func (m *Manager) startIfDue(ctx context.Context, doc *document.Document, now time.Time) error {
 	set, step, err := m.config.Authority.Swap(now)
 	if err != nil {
@@ -207,15 +212,19 @@ func (m *Manager) startIfDue(ctx context.Context, doc *document.Document, now ti
 	if !m.startRetry.isDue(now) {
 		return m.startRetry.last
 	}
-	err = m.startRetry.record(m.start(ctx, m.config.Authority.Drive, stages.Request{Kind: kind, Reason: document.ReasonPolicy, Actor: "policy"}, nil), now)
+	err = m.startRetry.record(m.start(ctx, m.config.Authority.Drive,
+		stages.Request{Kind: kind, Reason: document.ReasonPolicy, Actor: "policy"}, nil), now)
 	if err == nil {
 		m.config.Logger.Info("rotation started by policy", "kind", string(kind), "reason", why)
 	}
 	return err
 }
 
-// beginByFiles starts the rotation to a root that was added to plugged-in files. Their issuer is the active one by then.
-func (m *Manager) startFromFiles(ctx context.Context, doc *document.Document, step authority.SwapStep, issuer string, now time.Time) error {
+// startFromFiles starts a rotation to a root that was added to the plugged-in files, once their issuer is the active
+// one.
+func (m *Manager) startFromFiles(
+	ctx context.Context, doc *document.Document, step authority.SwapStep, issuer string, now time.Time,
+) error {
 	m.logFilesHint(step.Hint)
 	active, err := doc.Active(m.config.Domain, document.KindIssuer)
 	if step.Kind != authority.SwapAdd || err != nil || active.ID != issuer {
@@ -227,7 +236,7 @@ func (m *Manager) startFromFiles(ctx context.Context, doc *document.Document, st
 	q := stages.Request{Kind: document.KindRoot, Reason: document.ReasonFiles, Actor: "files"}
 	err = m.startRetry.record(m.start(ctx, m.config.Authority.Drive, q, func(next *document.Document) error {
 		if b, err := next.Bundle(m.config.Domain); err != nil || slices.ContainsFunc(b.Roots(), step.Root.Equal) {
-			return cmp.Or(err, replica.ErrUnchanged) // by another one's files, meanwhile
+			return cmp.Or(err, replica.ErrUnchanged) // another replica has added it meanwhile
 		}
 		return next.AddSuccessors(m.config.Domain, nil, &document.Made{Certificate: step.Root}, nil)
 	}), now)
@@ -238,7 +247,7 @@ func (m *Manager) startFromFiles(ctx context.Context, doc *document.Document, st
 	return err
 }
 
-// due says what the policy rotates now, and why; empty: nothing.
+// dueByPolicy returns the kind of authority that is due for rotation, and the reason. Both are empty if none is.
 func (m *Manager) dueByPolicy(doc *document.Document, now time.Time) (document.AuthorityKind, string) {
 	c := m.config
 	if c.Authority.Rotatable(document.KindIssuer) != nil {
@@ -248,11 +257,12 @@ func (m *Manager) dueByPolicy(doc *document.Document, now time.Time) (document.A
 	if err != nil {
 		return "", ""
 	}
-	if cert, err := root.X509(); err == nil && c.RootMaxAge > 0 && now.Sub(cert.NotBefore) >= c.RootMaxAge && !m.inCooldown(doc, document.KindRoot, now, 24*time.Hour) {
+	if cert, err := root.X509(); err == nil && c.RootMaxAge > 0 && now.Sub(cert.NotBefore) >= c.RootMaxAge &&
+		!m.inCooldown(doc, document.KindRoot, now, 24*time.Hour) {
 		return document.KindRoot, fmt.Sprintf("root %s is older than %s", root.ID, c.RootMaxAge)
 	}
 	issuer, err := doc.Active(c.Domain, document.KindIssuer)
-	if err != nil || issuer.Ended(now) { // what has ended is renewed at once, by the authority
+	if err != nil || issuer.Ended(now) { // the authority itself replaces an expired issuer at once
 		return "", ""
 	}
 	begin, life, err := issuer.Life()
@@ -262,8 +272,11 @@ func (m *Manager) dueByPolicy(doc *document.Document, now time.Time) (document.A
 	return "", ""
 }
 
-// rests reports whether somebody ended a rotation of a kind before its time a while ago: the policy leaves them some time.
-func (m *Manager) inCooldown(doc *document.Document, kind document.AuthorityKind, now time.Time, cooldown time.Duration) bool {
+// inCooldown reports whether a rotation of this kind was recently aborted, rolled back or preempted. The policy then
+// gives the admin time before it starts another.
+func (m *Manager) inCooldown(
+	doc *document.Document, kind document.AuthorityKind, now time.Time, cooldown time.Duration,
+) bool {
 	for _, p := range doc.Of(m.config.Domain).Past {
 		if p.Kind == kind && p.Outcome != stages.OutcomeDone && now.Sub(p.Ended) < cooldown {
 			return true

@@ -1,6 +1,7 @@
 package staged
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -13,23 +14,23 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// This file says how a rotation stands: to admins, in the log, and in numbers.
+// This file reports the state of rotations: to admins, in the log and as metrics.
 
-// Status is how rotations stand, as far as this server knows.
+// Status is the state of rotations as this replica knows it.
 type Status struct {
-	Rotation *document.Rotation // under way; nil: none is. Callers must not change it
-	Gates    []stages.Gate      // of its phase
-	Phases   []PlannedPhase     // as one would be planned now; nil if that cannot be told
+	Rotation *document.Rotation // nil if none is in progress; read-only
+	Gates    []stages.Gate      // of the current phase
+	Phases   []PlannedPhase     // current estimates; nil if unavailable
 	Past     []document.PastRotation
-	Former   []Use        // of a migration: what still has to do with the trust domain that is left
-	Trouble  string       // why this server, if it drives, could not go on when it last tried
+	Former   []Use        // in a migration, what still uses the old trust domain
+	Trouble  string       // why the last step failed, if this replica is the leader
 	Version  uint64       // of the document
-	Domain   trust.Domain // the present one
+	Domain   trust.Domain // the current trust domain
 	// RemovedBy is the latest time at which a deadline removes the compromised root; zero if none will.
 	RemovedBy time.Time
 }
 
-// Status returns how rotations stand.
+// Status returns the state of rotations.
 func (m *Manager) Status() Status {
 	doc, now := m.config.Authority.Document(), time.Now()
 	out := Status{Version: doc.Version, Domain: doc.Present(m.config.Domain)}
@@ -42,7 +43,7 @@ func (m *Manager) Status() Status {
 		if out.Rotation.Migration != nil {
 			out.Former = m.formerDomainUses(doc, now)
 		}
-		if p, err := m.outline(doc, requestOf(out.Rotation), now); err == nil { // estimates; without them the rest is still worth saying
+		if p, err := m.outline(doc, requestOf(out.Rotation), now); err == nil { // the estimates are optional
 			out.Phases = p.Phases
 		}
 	}
@@ -52,7 +53,7 @@ func (m *Manager) Status() Status {
 	return out
 }
 
-// known is the evidence as one looks at it who changes nothing.
+// currentEvidence returns the complete evidence. Unlike followFiles, it has no side effects.
 func (m *Manager) currentEvidence(r *document.Rotation, now time.Time) stages.Evidence {
 	e := m.evidence()
 	if r.Reason == document.ReasonFiles {
@@ -61,21 +62,21 @@ func (m *Manager) currentEvidence(r *document.Rotation, now time.Time) stages.Ev
 	return e
 }
 
-// watched is what Run has seen, so that each thing is told once.
+// logState is what Run has already logged, so that it logs each event once.
 type logState struct {
-	id     string
-	phase  document.Phase
-	paused bool
-	back   bool
-	gatePassed  map[string]bool      // that have passed
-	gateLoggedAt map[string]time.Time // when that was told last
-	lastWarning  time.Time            // when a warning is due counts from here
-	finished  map[string]bool      // IDs of rotations that have ended
-	hint string
-	hintAt time.Time
+	id           string
+	phase        document.Phase
+	paused       bool
+	back         bool
+	gatePassed   map[string]bool      // each gate's state in the last pass
+	gateLoggedAt map[string]time.Time // when each gate was last logged as passed
+	lastWarning  time.Time            // or the start of the phase, if there was none
+	finished     map[string]bool      // IDs of finished rotations
+	hint         string
+	hintAt       time.Time
 }
 
-// begin takes what has ended by now for told.
+// init treats the rotations that have already finished as logged.
 func (w *logState) init(doc *document.Document, td trust.Domain) {
 	w.finished = map[string]bool{}
 	if state := doc.Of(td); state != nil {
@@ -85,7 +86,7 @@ func (w *logState) init(doc *document.Document, td trust.Domain) {
 	}
 }
 
-// observe tells what has become of rotations since the last look. Each server does, whoever drives.
+// logChanges logs and counts what has changed since the last pass. It runs on every replica.
 func (m *Manager) logChanges(doc *document.Document, now time.Time) {
 	state := doc.Of(m.config.Domain)
 	if state == nil {
@@ -98,7 +99,8 @@ func (m *Manager) logChanges(doc *document.Document, now time.Time) {
 		if !w.finished[p.ID] {
 			m.finished.WithLabelValues(string(p.Kind), p.Outcome).Inc()
 			log.Info("rotation finished",
-				"rotation", p.ID, "kind", string(p.Kind), "outcome", p.Outcome, "took", p.Ended.Sub(p.Started).Truncate(time.Second).String())
+				"rotation", p.ID, "kind", string(p.Kind), "outcome", p.Outcome,
+				"took", p.Ended.Sub(p.Started).Truncate(time.Second).String())
 		}
 	}
 	w.finished = finished
@@ -108,10 +110,12 @@ func (m *Manager) logChanges(doc *document.Document, now time.Time) {
 		return
 	}
 	if r.ID != w.id || r.Phase != w.phase || r.Back != w.back {
-		w.id, w.phase, w.back, w.gatePassed, w.gateLoggedAt, w.lastWarning = r.ID, r.Phase, r.Back, map[string]bool{}, map[string]time.Time{}, now
+		w.id, w.phase, w.back, w.lastWarning = r.ID, r.Phase, r.Back, now
+		w.gatePassed, w.gateLoggedAt = map[string]bool{}, map[string]time.Time{}
 		log.Info("rotation entered a new phase",
-			"rotation", r.ID, "kind", string(r.Kind), "reason", string(r.Reason), "phase", string(r.Phase), "back", r.Back,
-			"from", cmpOr(r.FromRoot, r.FromIssuer), "to", cmpOr(r.ToRoot, r.ToIssuer), "generation", state.Generation)
+			"rotation", r.ID, "kind", string(r.Kind), "reason", string(r.Reason), "phase", string(r.Phase),
+			"back", r.Back, "from", cmp.Or(r.FromRoot, r.FromIssuer), "to", cmp.Or(r.ToRoot, r.ToIssuer),
+			"generation", state.Generation)
 	}
 	if paused := r.Paused != nil; paused != w.paused {
 		w.paused = paused
@@ -119,35 +123,29 @@ func (m *Manager) logChanges(doc *document.Document, now time.Time) {
 	}
 }
 
-// cmpOr is the root of a rotation, or, without one, the issuer.
-func cmpOr(root, issuer string) string {
-	if root != "" {
-		return root
-	}
-	return issuer
-}
-
-// noteGates tells which gates have passed since the last look: one that passes again and again, as consumers come and go, now and then. It
-// is for the driver.
+// logPassedGates logs the gates that have passed since the last pass. A gate that flaps, as consumers come and go, is
+// logged once per warnEvery. It runs on the leader.
 func (m *Manager) logPassedGates(gates []stages.Gate, r *document.Rotation, now time.Time) {
 	w := &m.logged
 	if w.id != r.ID || w.phase != r.Phase {
 		return
 	}
 	for _, g := range gates {
-		if last, logged := w.gateLoggedAt[g.Name]; g.Passed && !w.gatePassed[g.Name] && (!logged || now.Sub(last) >= warnEvery) {
+		if last, logged := w.gateLoggedAt[g.Name]; g.Passed && !w.gatePassed[g.Name] &&
+			(!logged || now.Sub(last) >= warnEvery) {
 			w.gateLoggedAt[g.Name] = now
 			m.config.Logger.Info("rotation gate passed",
-				"rotation", r.ID, "phase", string(r.Phase), "gate", g.Name, "overridden", g.Overridden, "have", g.Have, "want", g.Want)
+				"rotation", r.ID, "phase", string(r.Phase), "gate", g.Name, "overridden", g.Overridden, "have", g.Have,
+				"want", g.Want)
 		}
 		w.gatePassed[g.Name] = g.Passed
 	}
 }
 
-// warnEvery is how often it is said whom a rotation waits for.
+// warnEvery is the minimum interval between repetitions of a log message.
 const warnEvery = time.Hour
 
-// warn says whom a rotation waits for that has been in one phase for long. It is for the driver.
+// warnIfStalled logs what a rotation is waiting for, once per warnEvery in the same phase. It runs on the leader.
 func (m *Manager) warnIfStalled(doc *document.Document, now time.Time) {
 	r, w := doc.Rotating(m.config.Domain), &m.logged
 	if r == nil || now.Sub(w.lastWarning) < warnEvery {
@@ -169,7 +167,7 @@ func (m *Manager) warnIfStalled(doc *document.Document, now time.Time) {
 		"rotation", r.ID, "phase", string(r.Phase), "since", r.Since.UTC(), "waits_for", waits)
 }
 
-// hint says now and then what plugged-in files should have.
+// logFilesHint logs a change that the plugged-in files need. It repeats the same text once per warnEvery.
 func (m *Manager) logFilesHint(text string) {
 	w, now := &m.logged, time.Now()
 	if text == "" || text == w.hint && now.Sub(w.hintAt) < warnEvery {
@@ -179,7 +177,7 @@ func (m *Manager) logFilesHint(text string) {
 	m.config.Logger.Warn("the issuer files are in use but need a change", "reason", text)
 }
 
-// collector gives the state of a rotation in numbers. It waits for nothing but memory.
+// collector exports the state of rotations as metrics. It does no I/O.
 type collector struct{ m *Manager }
 
 var (
@@ -188,7 +186,8 @@ var (
 		[]string{"kind", "reason", "phase"}, nil)
 	sinceDesc = prometheus.NewDesc("chancery_ca_rotation_phase_seconds",
 		"Time spent in the rotation's current phase; absent if none is in progress.", nil, nil)
-	gateDesc = prometheus.NewDesc("chancery_ca_rotation_gate_passed", "1 if a gate of the rotation's phase has passed, else 0.", []string{"gate"}, nil)
+	gateDesc = prometheus.NewDesc("chancery_ca_rotation_gate_passed",
+		"1 if a gate of the rotation's phase has passed, else 0.", []string{"gate"}, nil)
 	missingDesc = prometheus.NewDesc("chancery_ca_rotation_gate_missing",
 		"Number of replicas or consumers that a gate is waiting for.", []string{"gate"}, nil)
 	pauseDesc = prometheus.NewDesc("chancery_ca_rotation_paused",

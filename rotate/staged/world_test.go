@@ -38,7 +38,7 @@ var td = must(trust.ParseDomain("cluster.local"))
 
 const leafTTL = time.Hour
 
-// counted is a key store that knows which keys it has.
+// trackingKeyStore records which keys exist.
 type trackingKeyStore struct {
 	keys.Store
 	mu     sync.Mutex
@@ -76,12 +76,13 @@ func (c *trackingKeyStore) Delete(ctx context.Context, ref string) error {
 	return err
 }
 
-// failing is a store whose n-th change fails from now on: it is not made, or made, and nobody hears of it.
+// failingStore fails one write, and every call after it. If applied is set, that write is stored although it returns an
+// error.
 type failingStore struct {
 	store.Store
-	left int // changes until then; below 0: none fails
+	left    int // writes until the failure; negative for never
 	applied bool
-	dead bool // after it, nothing answers
+	dead    bool // the failure has happened
 }
 
 var errGone = errors.New("the store is gone")
@@ -110,34 +111,33 @@ func (f *failingStore) Replace(ctx context.Context, old, next uint64, data []byt
 	return f.Store.Replace(ctx, old, next, data)
 }
 
-// world is servers on one store, with what they told each other.
+// world is a set of servers that share a store and their status records.
 type world struct {
 	t      *testing.T
 	store  store.Store
-	config authority.Config // of each, but for name, log and mark
+	config authority.Config // common to all servers; see configOf
 	keys   *trackingKeyStore
 	notes  map[string]board.Note
-	behind []board.Behind // of whoever acknowledges
+	behind []board.Behind // reported by every server that acknowledges
 	all    map[string]*server
 	age    time.Duration // RootMaxAge
-	leaf   time.Duration // LeafTTL of servers that start
+	leaf   time.Duration // LeafTTL of new servers
 
 	// held reports whether running servers are denied the status records that end a phase. It may be nil.
 	held func(document.Phase) bool
 }
 
-// server is one of them.
 type server struct {
-	name  string
-	k     *authority.Keeper
-	m     *Manager
-	log   *bytes.Buffer
-	audit string
-	stalled  bool // it does not take over what the document has
-	reg   *prometheus.Registry
+	name    string
+	k       *authority.Keeper
+	m       *Manager
+	log     *bytes.Buffer
+	audit   string
+	stalled bool // it does not acknowledge new documents
+	reg     *prometheus.Registry
 }
 
-// newWorld makes the authority and some servers; change may change the config before.
+// newWorld creates the CA and starts the named servers. If change is not nil, it edits the config first.
 func newWorld(t *testing.T, names string, change func(*authority.Config)) *world {
 	t.Helper()
 	dir := t.TempDir()
@@ -163,7 +163,7 @@ func newWorld(t *testing.T, names string, change func(*authority.Config)) *world
 	return w
 }
 
-// configOf is the config of one server, with a log of its own.
+// configOf returns a server's config, with its own logs.
 func (w *world) configOf(name string, log *bytes.Buffer) (_ authority.Config, auditLog string) {
 	w.t.Helper()
 	dir := filepath.Join(w.t.TempDir(), name)
@@ -178,7 +178,7 @@ func (w *world) configOf(name string, log *bytes.Buffer) (_ authority.Config, au
 	return c, auditLog
 }
 
-// start starts a server on a store, in place of the one of its name.
+// start starts a server, replacing any of the same name.
 func (w *world) start(name string, st store.Store) *server {
 	w.t.Helper()
 	s := &server{name: name, log: &bytes.Buffer{}, reg: prometheus.NewRegistry()}
@@ -198,7 +198,7 @@ func (w *world) start(name string, st store.Store) *server {
 	return s
 }
 
-// drives makes a server the one that drives.
+// makeLeader gives a server the lease.
 func (w *world) makeLeader(name string) *server {
 	w.t.Helper()
 	s := w.all[name]
@@ -215,7 +215,7 @@ func (w *world) makeLeader(name string) *server {
 	return s
 }
 
-// acknowledge has servers do what package revocation does once all is published, and what their agents say.
+// acknowledge writes the servers' status records for the newest document, in place of packages revocation and evidence.
 func (w *world) acknowledge(names ...string) {
 	w.t.Helper()
 	for _, name := range names {
@@ -233,7 +233,7 @@ func (w *world) acknowledge(names ...string) {
 
 func (w *world) names() []string { return slices.Sorted(maps.Keys(w.all)) }
 
-// state is what the newest document says.
+// state returns the trust domain's state in the stored document.
 func (w *world) state() *document.DomainState {
 	w.t.Helper()
 	data, version, err := w.store.Load(w.t.Context())
@@ -243,7 +243,7 @@ func (w *world) state() *document.DomainState {
 	return must(document.Decode(data, version, w.config.Sealer)).Domains[td.String()]
 }
 
-// phase is that of the rotation under way; empty without one.
+// phase returns the current phase, or "" without a rotation.
 func (w *world) phase() document.Phase {
 	if r := w.state().Rotation; r != nil {
 		return r.Phase
@@ -251,7 +251,8 @@ func (w *world) phase() document.Phase {
 	return ""
 }
 
-// until has a driver go on, and all acknowledge, until a phase has begun; empty: until the end.
+// runUntil runs the leader, and has all servers acknowledge, until a phase begins. An empty phase means the end of the
+// rotation.
 func (w *world) runUntil(leader string, want document.Phase) {
 	w.t.Helper()
 	for range 200 {
@@ -268,7 +269,7 @@ func (w *world) runUntil(leader string, want document.Phase) {
 	w.t.Fatalf("phase %q was not reached; %q with %+v\n%s", want, w.phase(), w.all[leader].m.Status().Gates, w.all[leader].log)
 }
 
-// issues has a server issue a leaf, which everybody with its bundle accepts, and returns its issuer's ID.
+// issues issues a leaf, checks that it verifies against the server's bundle, and returns its issuer's ID.
 func (w *world) issues(s *server) string {
 	w.t.Helper()
 	issuer, err := s.k.Issuer()
@@ -307,7 +308,7 @@ func (s *server) audited(t *testing.T, words ...string) {
 	t.Errorf("the audit log of %s has no line with %q", s.name, words)
 }
 
-// keysFit fails the test unless the key store has the keys that the document names, and no others.
+// checkKeyStore fails the test unless the key store has exactly the keys that the document names.
 func (w *world) checkKeyStore() {
 	w.t.Helper()
 	want := map[string]bool{}

@@ -6,33 +6,37 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust"
 )
 
-// This file has what admins change. Each function changes d, which is to be stored, or returns an error and leaves it as it is.
+// This file has the admin commands. Each either modifies d, which the caller then stores, or returns an error and
+// leaves d unchanged.
 
-// Request asks for a rotation.
+// Request describes a rotation to start.
 type Request struct {
 	Kind   document.AuthorityKind
 	Reason document.Reason
 	Actor  string
-	ID     string // drawn by the caller: 8 bytes in hex
-	// Migrate asks for a successor of another trust domain; Kind is KindRoot then, and Reason ReasonAsked. May be nil.
+	ID     string // 8 random bytes in hex, chosen by the caller
+	// Migrate, if set, puts the successor in another trust domain. Kind must then be KindRoot, and Reason ReasonAsked.
 	Migrate *Target
 	// Deadline is how long a rotation for a compromised key waits for lagging consumers; 0 for no limit.
 	Deadline time.Duration
 }
 
-// Bounds of what an admin says.
+// Limits on admin input.
 const (
 	maxActor     = 256
 	maxBecause   = 500
 	maxOverrides = 32
 )
 
-// Start begins a rotation. With a compromised key the predecessor is tainted at once; of an issuer, its root is replaced too, since
-// verifiers look for revoked leaves only, so that an issuer cannot be taken from them in another way (decision D6).
-// A compromise preempts any rotation or migration in progress.
+// Start starts a rotation.
+//
+// For a compromised key, it preempts any rotation or migration in progress and taints the predecessor at once. A
+// compromised issuer also replaces its root: verifiers check only leaves against CRLs, so removing the root is the only
+// way to make them reject the issuer (decision D6).
 func Start(d *document.Document, td trust.Domain, q Request, now time.Time) error {
 	if err := q.check(); err != nil {
 		return err
@@ -74,7 +78,8 @@ func Start(d *document.Document, td trust.Domain, q Request, now time.Time) erro
 		q.Kind = document.KindRoot
 	}
 	r := &document.Rotation{
-		ID: q.ID, Kind: q.Kind, Reason: q.Reason, Actor: q.Actor, FromIssuer: issuer.ID, Started: now.UTC(), Phase: document.PhasePrepare, Since: now.UTC(), Version: d.Version,
+		ID: q.ID, Kind: q.Kind, Reason: q.Reason, Actor: q.Actor, FromIssuer: issuer.ID, Started: now.UTC(),
+		Phase: document.PhasePrepare, Since: now.UTC(), Version: d.Version,
 		Migration: m,
 	}
 	if q.Kind == document.KindRoot {
@@ -84,7 +89,7 @@ func Start(d *document.Document, td trust.Domain, q Request, now time.Time) erro
 		r.Deadline = now.Add(q.Deadline).UTC()
 	}
 	s.Rotation = r
-	d.DropPrepared(td) // it never signed
+	d.DropPrepared(td) // a prepared issuer has never signed
 	return nil
 }
 
@@ -97,7 +102,8 @@ func (q Request) check() error {
 		return errors.New("the rotation has no ID")
 	case q.Reason == document.ReasonFiles && q.Kind != document.KindRoot:
 		return errors.New("a new plugged-in issuer under the same root needs no rotation")
-	case q.Reason != document.ReasonAsked && q.Reason != document.ReasonPolicy && !q.Reason.Urgent() && q.Reason != document.ReasonFiles:
+	case q.Reason != document.ReasonAsked && q.Reason != document.ReasonPolicy && !q.Reason.Urgent() &&
+		q.Reason != document.ReasonFiles:
 		return fmt.Errorf("unknown reason %.40q", q.Reason)
 	case q.Migrate != nil && (q.Kind != document.KindRoot || q.Reason != document.ReasonAsked):
 		return errors.New(
@@ -129,8 +135,10 @@ func inProgressError(r *document.Rotation) error {
 			"successor signs) or `rollback`", describe(r), r.Phase)
 }
 
-// change returns the rotation that an admin changes.
-func currentRotation(d *document.Document, td trust.Domain, actor string) (*document.DomainState, *document.Rotation, error) {
+// currentRotation validates the actor of a command, and returns the rotation in progress.
+func currentRotation(
+	d *document.Document, td trust.Domain, actor string,
+) (*document.DomainState, *document.Rotation, error) {
 	if err := checkActor(actor); err != nil {
 		return nil, nil, err
 	}
@@ -141,7 +149,7 @@ func currentRotation(d *document.Document, td trust.Domain, actor string) (*docu
 	return s, s.Rotation, nil
 }
 
-// Pause holds a rotation where it is. What servers and consumers do in its phase goes on.
+// Pause holds a rotation in its current phase. Servers and consumers keep working towards that phase's goal.
 func Pause(d *document.Document, td trust.Domain, actor string, now time.Time) error {
 	_, r, err := currentRotation(d, td, actor)
 	switch {
@@ -155,7 +163,7 @@ func Pause(d *document.Document, td trust.Domain, actor string, now time.Time) e
 	return nil
 }
 
-// Resume ends a pause.
+// Resume continues a paused rotation.
 func Resume(d *document.Document, td trust.Domain, actor string, _ time.Time) error {
 	_, r, err := currentRotation(d, td, actor)
 	switch {
@@ -168,8 +176,8 @@ func Resume(d *document.Document, td trust.Domain, actor string, _ time.Time) er
 	return nil
 }
 
-// Abort ends a rotation whose successor has signed nothing yet: it leaves the document. Where it is in the bundle, that gets another
-// generation.
+// Abort cancels a rotation whose successor has not signed yet, and removes the successor from the document. If the
+// successor was in the bundle, the bundle gets a new generation.
 func Abort(d *document.Document, td trust.Domain, actor string, now time.Time) error {
 	s, r, err := currentRotation(d, td, actor)
 	switch {
@@ -195,12 +203,13 @@ func dropSuccessor(s *document.DomainState) {
 		s.DropRoot(r.ToRoot)
 	case s.Get(document.KindIssuer, r.ToIssuer) != nil:
 		s.DropIssuer(r.ToIssuer)
-		s.Generation++ // whoever took this one's CRL for part of it
+		s.Generation++ // consumers may have received its CRL as part of the current generation
 	}
 }
 
-// Rollback makes the predecessor sign again: everybody still trusts it. What the successor has signed is replaced in turn, before its
-// root leaves. Before the successor signs, it is Abort.
+// Rollback makes the predecessor sign again, which is safe until retire because all consumers still trust it. The
+// rotation continues from activate with the two sides swapped, so the successor's certificates are replaced before its
+// root is removed. If the successor has not signed yet, Rollback is the same as Abort.
 func Rollback(d *document.Document, td trust.Domain, actor string, now time.Time) error {
 	s, r, err := currentRotation(d, td, actor)
 	if err != nil {
@@ -243,18 +252,19 @@ func Rollback(d *document.Document, td trust.Domain, actor string, now time.Time
 	return nil
 }
 
-// untainted refuses to let an authority sign, or go on to sign, whose key may be known to others (decision D6).
+// checkUntainted returns an error if the root or the issuer is tainted. Abort and Rollback call it, because they leave
+// the predecessor signing (decision D6).
 func checkUntainted(s *document.DomainState, root, issuer string) error {
 	for _, a := range []*document.Authority{s.Get(document.KindRoot, root), s.Get(document.KindIssuer, issuer)} {
 		if a != nil && a.Tainted != nil {
 			return fmt.Errorf("%s %s has been tainted since %s and must not sign again; the rotation has to finish",
-				a.Kind, a.ID, stamp(*a.Tainted))
+				a.Kind, a.ID, text.Time(*a.Tainted))
 		}
 	}
 	return nil
 }
 
-// Override notes somebody's word for a gate of the present phase. See Risk.
+// Override records an admin's decision to pass a gate of the current phase without evidence. See Risk.
 func Override(d *document.Document, td trust.Domain, o document.Override, now time.Time) error {
 	_, r, err := currentRotation(d, td, o.Actor)
 	if err != nil {

@@ -9,10 +9,11 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// preempt ends the rotation in progress, if any, to make way for one with a compromised key. The active issuer keeps signing.
+// preempt cancels the rotation in progress, if any, so that one for a compromised key can start. The active issuer
+// keeps signing.
 //
-// The successor's keys were stored beside the stolen one, so they are not kept either. A successor that has signed nothing
-// is dropped. Otherwise both sides are tainted and stay trusted until their certificates are replaced.
+// The successor's keys were stored beside the stolen one, so they are not kept either. A successor that has signed
+// nothing is dropped. Otherwise both sides are tainted, and stay trusted until their certificates are replaced.
 func preempt(d *document.Document, td trust.Domain, now time.Time) {
 	s := d.Of(td)
 	r := s.Rotation
@@ -37,7 +38,7 @@ func preempt(d *document.Document, td trust.Domain, now time.Time) {
 			s.Become(key, a.DomainOf(s.Present(key)))
 		}
 	}
-	if m := r.Migration; m != nil { // certificates of the other trust domain remain ours
+	if m := r.Migration; m != nil { // certificates of the other trust domain are still valid
 		for _, name := range []string{m.From, m.To} {
 			if name != s.Present(key).String() && !slices.Contains(s.Former, name) {
 				s.Former = append(s.Former, name)
@@ -59,14 +60,18 @@ func Retire(d *document.Document, td trust.Domain, actor, because string, now ti
 	case because == "" || len(because) > maxBecause:
 		return fmt.Errorf("the reason has %d bytes; it must have 1 to %d", len(because), maxBecause)
 	case r.Reason != document.ReasonCompromised:
-		return fmt.Errorf("%s is not for a compromised key; run `chancery rotate start --root --reason compromised` first", describe(r))
+		return fmt.Errorf(
+			"%s is not for a compromised key; run `chancery rotate start --root --reason compromised` first",
+			describe(r))
 	case r.Phase == document.PhaseRetire:
 		return fmt.Errorf("root %s is already removed", r.FromRoot)
 	}
 	if problems := v.successor().Waiting; len(problems) > 0 {
 		return fmt.Errorf("root %s has no replacement: %s", r.FromRoot, problems[0])
 	}
-	r.Overrides = append(r.Overrides, document.Override{Gate: document.OverrideAll, Phase: r.Phase, Because: because, Actor: actor, Time: v.overrideTime()})
+	r.Overrides = append(r.Overrides, document.Override{
+		Gate: document.OverrideAll, Phase: r.Phase, Because: because, Actor: actor, Time: v.overrideTime(),
+	})
 	r.Paused, r.PausedBy = nil, ""
 	v.activate(s)
 	v.retire(s)

@@ -11,7 +11,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 )
 
-// driveUntil advances a rotation whose replicas all vouch, without letting time pass. It stops at a phase, or at the end.
+// advanceUntil advances a rotation to a phase, or to its end, with full evidence and without letting time pass.
 func advanceUntil(t *testing.T, d *document.Document, phase document.Phase, successor func(*document.Document, Make)) {
 	t.Helper()
 	for range 10 {
@@ -45,9 +45,9 @@ func TestCompromisePreemptsAnything(t *testing.T) {
 			if err := s.begin(first); err != nil {
 				t.Fatal(err)
 			}
-			if advanceUntil(t, s.doc, phase, addSuccessor); s.dom().Rotation == nil {
+			if advanceUntil(t, s.doc, phase, addSuccessor); s.dom().Rotation == nil { // it has no such phase
 				continue
-			} // it has no such phase
+			}
 			t.Run(first+"/"+string(phase), func(t *testing.T) {
 				inUse, wantDomain := accepts(s.doc), certified(must(s.doc.Active(td, document.KindIssuer)))
 				if phase == document.PhasePrepare || phase == document.PhaseDistribute {

@@ -17,7 +17,7 @@ import (
 // absent consumer would make the rotation skip the re-issue for all healthy ones.
 const DeadlineGrace = 30 * time.Second
 
-// stepTime allows for the leader, which looks once a second, to store a step.
+// stepTime allows for the leader, which reconciles once a second, to store a step.
 const stepTime = 2 * time.Second
 
 // maxDeadline rejects deadlines that are probably typos.
@@ -47,8 +47,8 @@ func SetDeadline(d *document.Document, td trust.Domain, actor string, in time.Du
 	return nil
 }
 
-// RemovedBy returns the latest time at which a rotation's deadline removes the old root. In retire, it is the time from
-// which the last grace period counts. It is zero if the rotation has no deadline or is paused.
+// RemovedBy returns the latest time at which a rotation's deadline removes the old root. In retire, it returns the
+// start of the last grace period. It is zero if the rotation has no deadline or is paused.
 func RemovedBy(r *document.Rotation, e Evidence, now time.Time) time.Time {
 	if r.Deadline.IsZero() || r.Paused != nil {
 		return time.Time{}
@@ -75,7 +75,7 @@ func gracePeriod(p document.Phase, e Evidence) time.Duration {
 	return DeadlineGrace
 }
 
-// limitByDeadline lowers the time until which a gate is said to wait.
+// limitByDeadline lowers a gate's Until to the time at which the deadline skips the gate.
 func (v *view) limitByDeadline(g *Gate) {
 	if v.r.Deadline.IsZero() || v.r.Paused != nil || g.Passed || g.Name == GateSuccessor {
 		return
@@ -85,7 +85,8 @@ func (v *view) limitByDeadline(g *Gate) {
 	}
 }
 
-// overdue reports whether the deadline ends the phase now. It never does without a usable successor.
+// overdue reports whether the deadline finishes the phase now. It never does without a usable successor. Lagging
+// replicas and connected consumers first get the phase's grace period.
 func (v *view) overdue(gates []Gate) bool {
 	if v.r.Deadline.IsZero() || v.now.Before(v.r.Deadline) ||
 		slices.ContainsFunc(gates, func(g Gate) bool { return g.Name == GateSuccessor }) {
@@ -95,7 +96,7 @@ func (v *view) overdue(gates []Gate) bool {
 	return !responding || !v.now.Before(v.r.Since.Add(gracePeriod(v.r.Phase, v.e)))
 }
 
-// skip passes the remaining gates, and records whom each was waiting for.
+// skipGates passes the remaining gates, and records what each was waiting for.
 func (v *view) skipGates(s *document.DomainState, gates []Gate) (events []Action) {
 	for i := range gates {
 		g := &gates[i]
@@ -104,7 +105,8 @@ func (v *view) skipGates(s *document.DomainState, gates []Gate) (events []Action
 		}
 		g.Passed = true
 		s.Rotation.Overrides = append(s.Rotation.Overrides, document.Override{
-			Gate: g.Name, Phase: v.r.Phase, Because: skippedNames(g), Actor: document.ActorDeadline, Time: v.overrideTime(),
+			Gate: g.Name, Phase: v.r.Phase, Because: skippedNames(g), Actor: document.ActorDeadline,
+			Time: v.overrideTime(),
 		})
 		events = append(events, v.event("the deadline has passed; gate %s of phase %s no longer waits for: %s",
 			g.Name, v.r.Phase, strings.Join(g.Waiting, "; ")))
@@ -112,7 +114,8 @@ func (v *view) skipGates(s *document.DomainState, gates []Gate) (events []Action
 	return events
 }
 
-// skipped names as many of those that a gate waited for as fit into an override. The audit log has all of them.
+// skippedNames lists what a gate was waiting for, shortened to fit into an override. The audit log has the gate's full
+// text.
 func skippedNames(g *Gate) string {
 	const more = "; and others, which the audit log names"
 	names := make([]string, len(g.Waiting))

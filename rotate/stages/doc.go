@@ -1,6 +1,87 @@
-// Package stages is the state machine of rotations and migrations: phases, gates and admin commands, as pure functions
-// of the authority document, the evidence and the time.
+// Package stages is the state machine of CA rotations and trust domain migrations. Its phases, gates and admin commands
+// are pure functions of the authority document, the evidence and the time. Package rotate/staged performs the side
+// effects, and stores each step as one compare-and-swap, so a crash cannot leave half a step.
 //
-// A gate passes only on evidence or a named override, a tainted authority is never reactivated, and only one rotation
-// runs at a time. Package rotate/staged performs the side effects.
+// # Invariants
+//
+//   - Publish before signing: every consumer has the successor's root and CRL before the successor signs a leaf
+//     (invariant 4 in DESIGN.md).
+//   - Expire before removing: a root leaves the bundle only when every leaf under it has been replaced or has expired
+//     (invariant 5).
+//   - A tainted authority is never reactivated, and its rotation cannot be aborted.
+//   - At most one rotation runs at a time. Only a compromise preempts it.
+//
+// The first two ensure that every peer accepts every leaf in use.
+//
+// # Phases
+//
+//	prepare     the successor is created
+//	distribute  both are trusted, and the predecessor signs
+//	issue       only in a migration: each trust domain signs for its share of the identities
+//	activate    the replicas switch to the successor
+//	reissue     the predecessor's leaves are replaced
+//	retire      the old root is removed; an issuer rotation skips this
+//
+// A phase finishes when all of its gates pass at the same time. In every phase but retire, the successor gate requires
+// a complete, untainted successor. A rollback swaps the two sides and returns to activate, so the same gates apply.
+//
+// # Evidence
+//
+// A phase has a goal ([document.Goal]): a bundle generation to trust, or issuers to stop using. Each replica's status
+// record ([board.Note]) has the document version that the replica has applied, the goal that it derived from that,
+// the set of its consumers that lag behind the goal, and an upper bound on the NotAfter of its certificates. Package
+// csr/evidence computes these.
+//
+// A record covers a phase if it has the phase's goal and at least the version that began the phase. It then stays
+// valid, because consumers that the replica serves later get what the phase requires. So any leader may act on an old
+// record, even that of a dead replica. A missing record, or one for another phase, is never an acknowledgment.
+//
+// Consumers move between replicas, so the gates join sets and never add counts. A listed consumer stops counting when
+// its last certificate expires, or when another replica settles it, which means that it has since seen the consumer
+// reach the goal. Consumers that a replica cannot name count until their certificates must have expired.
+//
+// # Publish before signing
+//
+// The gates of distribute cover each kind of verifier:
+//
+//	replicas    servers: every live replica has applied the phase's document, so none serves the old bundle
+//	consumers   agents, proxies and clients: every live replica's record covers the phase, and no consumer lags
+//	stragglers  consumers known only to a dead replica: its certificates have expired
+//	readers     readers of published roots: Evidence.Floor has passed since all replicas and copies had the roots
+//	restarts    Linkerd proxies: their pods started with the new root (Evidence.Holders)
+//	issuers     workloads of downstream servers: their issuers under the old root, listed in the document, have expired
+//	spire       SPIRE's workloads: its bundle, as recorded in the document, has had the new root for long enough
+//
+// # Expire before removing
+//
+// First, the replicas gate of activate shows that no live replica signs with the predecessor any more. The set of old
+// leaves can then only shrink, and the gates of reissue wait until it is empty:
+//
+//	consumers   no record that covers the phase lists a consumer with an unexpired leaf of the predecessor
+//	stragglers  the leaves that only a dead replica knew of have expired
+//	wait        Rotation.NotBefore has passed, unless every replica is accounted for
+//	issuers     the issuers of downstream servers under the old root have expired
+//	spire       SPIRE has its own root, so it does not sign under the old one
+//	files       the plugged-in files no longer have the old root (Evidence.Files)
+//
+// The wait gate is for a replica that is paused or cut off from the store, and keeps signing with a stale document.
+// Such a replica caps its leaves at that document's Rotation.NotBefore (see Bounded in ca/authority). [Next] only moves
+// that time forward, so the capped leaves expire before the root is removed.
+//
+// The remaining gates protect neither invariant. In issue, share waits for the admin, and consumers for the clients
+// that request the old trust domain by name. After distribute, restarts keeps checking the roots of Linkerd proxies.
+// The gates of retire confirm that no consumer still trusts the old root.
+//
+// # Assumptions and exceptions
+//
+// The argument assumes that clocks differ by at most 5 s, that replicas and agents report honestly, and that readers
+// fetch the roots within Evidence.Floor. It does not cover consumers that an admin has evicted or revoked.
+//
+// Four things pass a gate without evidence, and so give up the first two invariants for lagging consumers. Each is
+// recorded as an override in the document: [Override], whose cost [Risk] describes; the deadline of a rotation for a
+// compromised key; [Retire]; and an issuer rotation whose predecessor is about to expire.
+//
+// TestD2D4Exploration checks the invariants, and that rotations finish, in every reachable state of a small model
+// with crashes, pauses and admin commands. TestMutants checks that the model detects weakened gates. The model has no
+// deadlines, Linkerd proxies, downstream servers, SPIRE or plugged-in files, which have separate tests.
 package stages

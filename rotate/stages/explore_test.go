@@ -10,9 +10,10 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 )
 
-// This file explores a world from its first state through all that can happen, in order of the length of histories.
+// This file explores all reachable states of a world, breadth first.
 
-// key is a state as far as anything can come of it: times are seen from now, and versions from the phase's.
+// key encodes the parts of a state that affect its future. Times are relative to now, and versions to the phase's, so
+// that equivalent states have equal keys.
 type key struct {
 	b    []byte
 	now  int16
@@ -31,7 +32,7 @@ func (k *key) bool(all ...bool) {
 	k.b = append(k.b, b)
 }
 
-// minute is a time that counts from some minutes ago on.
+// minute encodes a time relative to now. Times more than back minutes ago are all equal.
 func (k *key) minute(t, back int16) { k.b = append(k.b, byte(max(t-k.now, -back-1))) }
 
 func (k *key) time(t time.Time, back int16) {
@@ -154,12 +155,12 @@ func (k *key) note(n *board.Note, ahead bool) {
 	k.byte(0)
 }
 
-// outcome of an exploration.
+// outcome is the result of an exploration.
 type outcome struct {
-	states int
-	exhaustive    bool   // there are no others
-	violation    string // what must never be and came true, first by the length of its history
-	path   string // the history
+	states     int
+	exhaustive bool   // every reachable state was visited
+	violation  string // the violation with the shortest history, if any
+	path       string // that history
 }
 
 type node struct {
@@ -169,8 +170,8 @@ type node struct {
 	ended  bool
 }
 
-// explore looks at states until there are no more, something is bad, or there are limit of them. With progress, each must come to an end
-// once faults stop.
+// explore visits states until none is left, one violates an invariant, or limit is reached. With progress, it also
+// checks that the rotation can finish from each state once faults stop.
 func (w *world) explore(limit int, progress bool) outcome {
 	first := w.first()
 	nodes := []node{{parent: -1, state: &first}}
@@ -218,7 +219,8 @@ func (w *world) explore(limit int, progress bool) outcome {
 
 type edge struct{ from, to int32 }
 
-// fault reports whether a step is a fault, or an admin's order: none of these is needed to come to an end, but for an end of a pause.
+// fault reports whether a step is a fault or an optional admin command. A rotation must be able to finish without
+// those; it may need only "resume" and "issue 100".
 func (w *world) fault(label string) bool {
 	for _, f := range []string{"dies", "sleeps", "loses its table", "stops", "is deleted", "terminates"} {
 		if strings.HasSuffix(label, f) {
@@ -230,7 +232,7 @@ func (w *world) fault(label string) bool {
 
 func (s *state) ended() bool { return s.dom().Rotation == nil && len(s.dom().Past) > 0 }
 
-// stuck returns a state from which no end can be reached without faults; -1 if there is none.
+// stuck returns a state from which the rotation cannot finish without faults, or -1.
 func stuck(nodes []node, edges []edge) int {
 	into := make([][]int32, len(nodes))
 	for _, e := range edges {
@@ -255,7 +257,7 @@ func stuck(nodes []node, edges []edge) int {
 	return slices.Index(reached, false)
 }
 
-// history is the way to a state, in the notation.
+// history returns the steps that lead to a state, in the notation of history_test.go.
 func (w *world) history(nodes []node, at int) string {
 	var labels []string
 	for ; nodes[at].parent >= 0; at = int(nodes[at].parent) {
@@ -264,7 +266,7 @@ func (w *world) history(nodes []node, at int) string {
 	return w.narrate(labels)
 }
 
-// told plays a history, and tells it with the phases that it comes to.
+// narrate replays steps, and returns them annotated with each change of phase.
 func (w *world) narrate(labels []string) string {
 	s := w.first()
 	var b strings.Builder
@@ -287,7 +289,7 @@ func (w *world) narrate(labels []string) string {
 	return b.String()
 }
 
-// play takes the one step of a name.
+// play takes the step with the given label.
 func (w *world) play(s state, label string) (state, error) {
 	for _, st := range w.steps(&s, label) {
 		return st.to, nil
@@ -299,7 +301,7 @@ func (w *world) play(s state, label string) (state, error) {
 	return s, fmt.Errorf("%q cannot happen now; what can is %s", label, strings.Join(names, "; "))
 }
 
-// phase is where a rotation stands, or how it ended.
+// phase returns the rotation's phase, or its outcome.
 func (s *state) phase() string {
 	d := s.dom()
 	switch {
@@ -315,11 +317,11 @@ func (s *state) phase() string {
 	return "none"
 }
 
-// patience is after how many minutes a rotation must have ended once faults stop.
+// maxMinutes is how soon a rotation must finish once faults stop.
 const maxMinutes = 30
 
-// ends says why a rotation does not come to its end though nothing fails any more: servers which are down are declared dead, or come back
-// if no other is left, everybody does what is to be done, and nobody overrides anything.
+// checkProgress runs healthy minutes without overrides, and describes the problem if the rotation does not finish. good
+// caches the states from which it is known to finish.
 func (w *world) checkProgress(s state, good map[string]bool) string {
 	s.faults, s.commandsLeft = 0, 0
 	var visited []string
@@ -351,7 +353,8 @@ func (w *world) checkProgress(s state, good map[string]bool) string {
 	return ""
 }
 
-// calm is a minute in which everybody does what is to be done.
+// healthyMinute runs one minute without faults: paused servers wake, crashed ones are declared dead, and all servers
+// and consumers catch up.
 func (w *world) healthyMinute(s state) state {
 	var bad string
 	act := func(label string) {

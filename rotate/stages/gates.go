@@ -10,38 +10,42 @@ import (
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust"
 )
 
-// Names of gates. Those that Risk knows can be overridden.
+// Gate names. The package comment explains what each protects, and Risk which can be overridden.
 const (
-	GateSuccessor  = "successor"  // there are keys and certificates to go on with
-	GateReplicas   = "replicas"   // each replica works by the document in which the phase began
-	GateConsumers  = "consumers"  // everybody who was handed a certificate has what the phase asks for, or holds no valid one any more
-	GateReaders    = "readers"    // those who only read roots have had the time for it
-	GateStragglers = "stragglers" // certificates have ended that replicas may have signed which nobody can ask any more
-	GateWait       = "wait"       // certificates have ended that servers which were cut off may have signed
-	GateFiles      = "files"      // plugged-in files have left the predecessor out
-	GateShare      = "share"      // an admin has let all identities have certificates of the new domain
-	GateIssuers    = "issuers"    // issuers have ended that servers below have under the old root
+	GateSuccessor  = "successor"  // the successor exists, is untainted, and is active from activate on
+	GateReplicas   = "replicas"   // every live replica has applied the document that began the phase
+	GateConsumers  = "consumers"  // every consumer has reached the phase's goal, or its certificates have expired
+	GateReaders    = "readers"    // readers that cannot acknowledge roots have had time to fetch them
+	GateStragglers = "stragglers" // certificates from dead replicas have expired
+	GateWait       = "wait"       // certificates from replicas that were cut off from the store have expired
+	GateFiles      = "files"      // the old root has been removed from the plugged-in files
+	GateShare      = "share"      // an admin has moved all identities to the new trust domain
+	GateIssuers    = "issuers"    // the issuers of downstream servers under the old root have expired
 	GateRestarts   = "restarts"   // pods with Linkerd proxies have restarted with the roots of the phase
 )
 
-// maxWaiting bounds the words of a gate.
+// maxWaiting is how many lines of Gate.Waiting are kept.
 const maxWaiting = 20
 
-// Gate is what a phase waits for. Have and Want are for people; a set that is empty passes a gate, never a sum.
+// Gate is a condition that must hold before a rotation leaves its phase. Have and Want are for display: the consumers
+// gate passes when the set of lagging consumers is empty, never by comparing counts.
+//
+// Within this package, a Gate without a name means that the gate does not apply.
 type Gate struct {
 	Name       string
 	Passed     bool
 	Overridden bool
 	Have, Want uint64
-	Waiting    []string  // who or what is missing, and why; some of them
-	Until      time.Time // when it passes at the latest by itself, if nothing changes; zero: not known
-	omitted       int       // that Waiting would have
+	Waiting    []string  // what is missing and why; a last line counts what is not listed
+	Until      time.Time // when it passes at the latest if nothing changes; zero if unknown
+	omitted    int       // lines that were left out of Waiting
 }
 
-// Gates returns the gates of the phase that the rotation of a trust domain is in; none without one.
+// Gates returns the gates of the current phase of a trust domain's rotation, or nil if none is in progress.
 func Gates(d *document.Document, td trust.Domain, e Evidence, now time.Time) []Gate {
 	v := newView(d, td, e, now)
 	if v == nil {
@@ -50,7 +54,7 @@ func Gates(d *document.Document, td trust.Domain, e Evidence, now time.Time) []G
 	return v.gates()
 }
 
-// gates returns all that must have passed before the next phase.
+// gates returns the gates that must all pass at the same time for the phase to finish.
 func (v *view) gates() []Gate {
 	var all []Gate
 	switch v.r.Phase {
@@ -71,7 +75,7 @@ func (v *view) gates() []Gate {
 			v.spireLeftRoot()}
 	case document.PhaseRetire:
 		all = []Gate{v.replicas(), v.restarts(), v.consumers(), v.stragglers()}
-	default: // of a version to come
+	default: // written by a newer version: never advance
 		all = []Gate{{Name: GateSuccessor, Waiting: []string{fmt.Sprintf("phase %.40q is unknown to this version",
 			v.r.Phase)}}}
 	}
@@ -83,27 +87,30 @@ func (v *view) gates() []Gate {
 		}
 		v.limitByDeadline(g)
 		if keep := min(len(g.Waiting), maxWaiting); len(g.Waiting)-keep+g.omitted > 0 {
-			g.Waiting, g.omitted = append(g.Waiting[:keep:keep], fmt.Sprintf("and %d more", len(g.Waiting)-keep+g.omitted)), 0
+			g.Waiting = append(g.Waiting[:keep:keep], fmt.Sprintf("and %d more", len(g.Waiting)-keep+g.omitted))
+			g.omitted = 0
 		}
 	}
 	return all
 }
 
-// overridden reports whether somebody's word stands for a gate. It stands for one phase, and not for the same one after a rollback or a
-// restore.
+// overridden reports whether a gate has a valid override. An override applies to one phase, and not to a repetition of
+// that phase after a rollback or a restore, which starts at a later Since.
 func (v *view) overridden(gate string) bool {
 	return slices.ContainsFunc(v.r.Overrides, func(o document.Override) bool {
 		return o.Gate == gate && o.Phase == v.r.Phase && !o.Time.Before(v.r.Since) && Risk(o.Phase, gate) != ""
 	})
 }
 
-// lacksSuccessor reports whether something must be made, or come, before the successor can be distributed.
+// lacksSuccessor reports whether the successor must still be created or imported before it can be distributed. With
+// plugged-in files, the root is distributed before its issuer arrives.
 func (v *view) lacksSuccessor() bool {
 	root := v.r.Kind == document.KindRoot && v.s.Get(document.KindRoot, v.r.ToRoot) == nil
 	return root || v.r.Reason != document.ReasonFiles && v.s.Get(document.KindIssuer, v.r.ToIssuer) == nil
 }
 
-// successor is a gate only while something is amiss: what is to follow must be there, untainted, and from the phase activate on in use.
+// successor checks that the successor exists, is untainted and, from activate on, is active. The gate appears only when
+// it fails.
 func (v *view) successor() Gate {
 	g := Gate{Name: GateSuccessor}
 	root, issuer := v.s.Get(document.KindRoot, v.r.ToRoot), v.s.Get(document.KindIssuer, v.r.ToIssuer)
@@ -131,7 +138,8 @@ func (v *view) successor() Gate {
 	return g
 }
 
-// behindDriver says in words if the replica that takes the steps does not go by this document, as one that is down or too old to read it.
+// leaderLag explains a missing successor if the leader has not applied the phase's document, for example because it is
+// down or too old to read it. Otherwise it returns "".
 func (v *view) leaderLag() string {
 	if v.d.Driver == nil {
 		return ""
@@ -147,7 +155,7 @@ func (v *view) leaderLag() string {
 	return ""
 }
 
-// note returns the note of a replica; nil if there is none.
+// record returns a replica's status record, or nil if it has none.
 func (v *view) record(replica string) *board.Note {
 	for i := range v.e.Notes {
 		if v.e.Notes[i].Replica == replica {
@@ -157,7 +165,7 @@ func (v *view) record(replica string) *board.Note {
 	return nil
 }
 
-// replicas waits until each that lives works by the document in which the phase began (decision D4).
+// replicas waits until every live replica has applied the document version that began the phase (decision D4).
 func (v *view) replicas() Gate {
 	g := Gate{Name: GateReplicas}
 	for _, l := range v.d.Live() {
@@ -171,18 +179,20 @@ func (v *view) replicas() Gate {
 			g.Have++
 		}
 	}
-	g.Passed = g.Want > 0 && g.Have == g.Want // a document without replicas is none that anybody works by
+	g.Passed = g.Want > 0 && g.Have == g.Want // a document without live replicas proves nothing
 	return g
 }
 
-// vouches reports whether a note's sets are about what this phase asks for. What was learnt before its version was taken over is in
-// them, and whoever was served later got what that version has.
+// coversPhase reports whether a status record is valid evidence for this phase: its replica has applied the phase's
+// document, and computed its sets for the phase's goal. Consumers that it served earlier are then in those sets if they
+// lag, and those that it serves later get what the phase requires. So such a record stays valid however old it is.
 func (v *view) coversPhase(n *board.Note) bool {
 	return n != nil && n.Acknowledged >= v.r.Version && n.Evidence.Goal.Equal(v.goal)
 }
 
-// consumers waits until nobody is behind by any note that vouches, and each live replica has one. Notes of the dead count as well: what
-// they say stays true. A consumer counts until the last certificate ends that it may hold (decisions D1, D2).
+// consumers waits until every live replica has a record that covers the phase, and no such record lists a lagging
+// consumer. Records of dead replicas count too, because they stay valid. A consumer counts until the last certificate
+// that it may hold expires (decisions D1, D2).
 func (v *view) consumers() Gate {
 	g := Gate{Name: GateConsumers}
 	silent := false
@@ -209,12 +219,12 @@ func (v *view) consumers() Gate {
 		g.Until = time.Time{}
 	}
 	g.Passed = !silent && n == 0 && len(v.d.Live()) > 0
-	for _, n := range v.phaseRecords() { // those whom nobody can name count as well (decision D2)
+	for _, n := range v.phaseRecords() { // consumers that a replica cannot name count too (decision D2)
 		if until := n.Evidence.Lost.Add(clockSkew); !n.Evidence.Lost.IsZero() && v.now.Before(until) {
 			g.Passed = false
 			g.Waiting = append(g.Waiting, fmt.Sprintf(
 				"replica %s has lost track of some consumers, after a restart or because there are too many; they "+
-					"count until %s", n.Replica, stamp(n.Evidence.Lost)))
+					"count until %s", n.Replica, text.Time(n.Evidence.Lost)))
 			if !silent && !slices.ContainsFunc(lines, needsAction) {
 				g.Until = later(g.Until, until)
 			}
@@ -223,8 +233,9 @@ func (v *view) consumers() Gate {
 	return g
 }
 
-// behind merges the sets of the notes that vouch, sorted by consumer. Another replica cannot settle a consumer that is
-// connected to a live replica and reports itself as behind, because that report is newer.
+// lagging returns the consumers that have not reached the goal, sorted by ID: the union of the Behind sets of all
+// records that cover the phase, without expired consumers and those that a replica has settled. A consumer that is
+// connected to a live replica and reports itself as lagging cannot be settled, because that report is newer.
 func (v *view) lagging() []board.Behind {
 	var all []board.Behind
 	settled := map[uint64]bool{}
@@ -243,7 +254,7 @@ func (v *view) lagging() []board.Behind {
 	return slices.DeleteFunc(all, func(b board.Behind) bool { return !b.Here && settled[b.Consumer] })
 }
 
-// union merges two sets that are sorted by consumer. One that is in both counts until the later time.
+// union merges two sets that are sorted by consumer. A consumer that is in both counts until the later time.
 func union(a, b []board.Behind) []board.Behind {
 	if len(a) == 0 {
 		return b
@@ -263,7 +274,7 @@ func union(a, b []board.Behind) []board.Behind {
 	return append(append(out, a...), b...)
 }
 
-// reportsTo reports whether a note lists a consumer as behind by the consumer's own report.
+// selfReported reports whether a record lists a consumer as lagging based on the consumer's own report.
 func selfReported(n *board.Note, consumer uint64) bool {
 	i, found := slices.BinarySearchFunc(n.Evidence.Behind, consumer,
 		func(b board.Behind, c uint64) int { return cmp.Compare(b.Consumer, c) })
@@ -274,7 +285,7 @@ func (v *view) isLive(replica string) bool {
 	return slices.ContainsFunc(v.d.Live(), func(l document.LogState) bool { return l.Replica == replica })
 }
 
-// voices returns the notes that vouch, of replicas that are listed.
+// phaseRecords returns the records that cover the phase, one for each live or dead replica in the document.
 func (v *view) phaseRecords() []*board.Note {
 	var all []*board.Note
 	names := map[string]bool{}
@@ -287,7 +298,8 @@ func (v *view) phaseRecords() []*board.Note {
 	return all
 }
 
-// words describes at most maxWaiting of the consumers that are behind, those with a reason first.
+// describeLagging returns one line each for at most maxWaiting lagging consumers, ordered by displayRank and expiry. It
+// does not sort or format the others, because it runs every second and there may be tens of thousands.
 func (v *view) describeLagging(behind []board.Behind) []string {
 	why, records := map[uint64]string{}, v.phaseRecords()
 	for _, n := range records {
@@ -300,9 +312,10 @@ func (v *view) describeLagging(behind []board.Behind) []string {
 		}
 	}
 	order := func(a, b board.Behind) int {
-		return cmp.Or(cmp.Compare(displayRank(why[a.Consumer]), displayRank(why[b.Consumer])), a.Until.Compare(b.Until), cmp.Compare(a.Consumer, b.Consumer))
+		return cmp.Or(cmp.Compare(displayRank(why[a.Consumer]), displayRank(why[b.Consumer])), a.Until.Compare(b.Until),
+			cmp.Compare(a.Consumer, b.Consumer))
 	}
-	var first []board.Behind // in order
+	var first []board.Behind // sorted by order
 	for _, b := range behind {
 		if len(first) == maxWaiting && order(b, first[maxWaiting-1]) > 0 {
 			continue
@@ -317,7 +330,7 @@ func (v *view) describeLagging(behind []board.Behind) []string {
 			name = fmt.Sprintf("consumer %016x", b.Consumer)
 		}
 		if !needsAction(name) {
-			name = fmt.Sprintf("%s (counts until %s)", name, stamp(b.Until))
+			name = fmt.Sprintf("%s (waiting until %s at the latest)", name, text.Time(b.Until))
 		}
 		out = append(out, name)
 	}
@@ -326,7 +339,7 @@ func (v *view) describeLagging(behind []board.Behind) []string {
 
 func needsAction(reason string) bool { return strings.Contains(reason, ": "+board.NeedsAction) }
 
-// rank orders consumers for display: those that need action, then those with a reason, then the rest.
+// displayRank orders consumers: those that need action, then those with a reason, then the rest.
 func displayRank(reason string) int {
 	switch {
 	case needsAction(reason):
@@ -337,8 +350,6 @@ func displayRank(reason string) int {
 	return 2
 }
 
-func stamp(t time.Time) string { return t.UTC().Format(time.RFC3339) }
-
 func later(a, b time.Time) time.Time {
 	if b.After(a) {
 		return b
@@ -346,7 +357,8 @@ func later(a, b time.Time) time.Time {
 	return a
 }
 
-// readers waits for those who read roots and cannot say so, from when the last replica had the new ones to give (decision D3).
+// readers gives readers that cannot acknowledge roots Evidence.Floor to fetch them. The wait starts at Rotation.Spread,
+// because until then a reader may have been served the old roots (decision D3).
 func (v *view) readers() Gate {
 	if v.e.Floor <= 0 {
 		return Gate{}
@@ -360,13 +372,13 @@ func (v *view) readers() Gate {
 	}
 	g.Until = v.r.Spread.Add(v.e.Floor + clockSkew)
 	if g.Passed = !v.now.Before(g.Until); !g.Passed {
-		g.Waiting = []string{"readers of published roots have until " + stamp(g.Until)}
+		g.Waiting = []string{"readers of published roots have until " + text.Time(g.Until)}
 	}
 	return g
 }
 
-// stragglers waits for what dead replicas may have signed for consumers whom nobody else knows (decision D2). One whose note
-// vouches has said all: whom it served later was given what the phase asks for.
+// stragglers waits for the certificates that dead replicas may have issued to consumers that no status record lists
+// (decision D2). The gate appears only while it waits.
 func (v *view) stragglers() Gate {
 	g := Gate{Name: GateStragglers, Passed: true}
 	names := map[string]bool{}
@@ -383,7 +395,8 @@ func (v *view) stragglers() Gate {
 			continue
 		}
 		g.Passed, g.Until = false, later(g.Until, until)
-		g.Waiting = append(g.Waiting, fmt.Sprintf("replica %s was declared dead; %s until %s", l.Replica, why, stamp(until)))
+		g.Waiting = append(g.Waiting,
+			fmt.Sprintf("replica %s was declared dead; %s until %s", l.Replica, why, text.Time(until)))
 	}
 	if g.Passed {
 		return Gate{}
@@ -391,26 +404,34 @@ func (v *view) stragglers() Gate {
 	return g
 }
 
-// straggles returns until when certificates may be valid that a dead replica signed. A paused one may wake, and sign by the document
-// that it knew: no longer than that document's earliest end of the old root, which was a window ahead at most (decision D4).
+// stragglersUntil returns when the last unlisted certificate of a dead replica expires, and a reason for display.
+// Replaced is set if a live replica has the same name.
+//
+// A replica that was declared dead may only be paused or cut off, and keep signing with its stale document. That
+// document caps certificates at its Rotation.NotBefore, which is at most one signing window ahead (decision D4). The
+// wait covers that window, the lifetime that the replica announced, and the maximum NotAfter in its last record.
 func (v *view) stragglersUntil(dead *document.LogState, replaced bool) (until time.Time, why string) {
 	n, at := v.record(dead.Replica), dead.DeclaredDead.Add(deadGrace)
 	resumed := at.Add(max(signingWindow(v.e.LeafTTL), v.announcedLifetime(n)) + clockSkew)
 	switch {
-	case replaced: // the note is that of a live replica of its name, which has taken over what its own said
+	case replaced: // the record now belongs to the live replica, which has inherited the dead one's evidence
 		return resumed, "if it is still running, its certificates may be valid"
+	// Its record lists every lagging consumer, and the consumers gate waits for those.
 	case v.coversPhase(n):
 		return time.Time{}, ""
 	case n == nil && v.e.LeafTTL <= 0:
 		return at.Add(ca.LeafTTLLimit + clockSkew), "it left no status record, and its certificates may be valid"
 	case n == nil:
-		return later(at.Add(v.e.LeafTTL+clockSkew), resumed), "it left no status record, and its certificates may be valid"
+		return later(at.Add(v.e.LeafTTL+clockSkew), resumed),
+			"it left no status record, and its certificates may be valid"
 	}
-	return later(n.Evidence.Stragglers(v.goal).Add(clockSkew), resumed), "certificates that only it tracked may be valid"
+	return later(n.Evidence.Stragglers(v.goal).Add(clockSkew), resumed),
+		"certificates that only it tracked may be valid"
 }
 
-// span is how far ahead a replica announced what it signed, as it wrote its note: one that is cut off from the store goes on to sign
-// certificates of that life until it ends, beyond what lies in the store.
+// announcedLifetime returns how far ahead of its last status record a replica announced its maximum NotAfter. A replica
+// that is cut off from the store keeps signing certificates of that lifetime until it stops, so they can outlive the
+// maximum in the stored record.
 func (v *view) announcedLifetime(n *board.Note) time.Duration {
 	if n == nil || n.Seen.IsZero() || n.Evidence.Ahead.IsZero() {
 		return 0
@@ -422,7 +443,8 @@ func (v *view) announcedLifetime(n *board.Note) time.Duration {
 	return min(n.Evidence.Ahead.Sub(n.Seen), limit)
 }
 
-// wait keeps the root until nothing is valid that a server may have signed under it which the store did not confirm (decision D4).
+// wait keeps the old root until Rotation.NotBefore if some replica may be cut off from the store. Such a replica signs
+// nothing under the old root that expires later (decision D4).
 func (v *view) wait() Gate {
 	if v.r.Kind != document.KindRoot {
 		return Gate{}
@@ -432,7 +454,7 @@ func (v *view) wait() Gate {
 	}
 	g := Gate{Name: GateWait, Until: v.r.NotBefore.Add(clockSkew)}
 	if g.Passed = !v.now.Before(g.Until); !g.Passed {
-		g.Waiting = []string{"a server that was cut off may have signed under the old root until " + stamp(g.Until)}
+		g.Waiting = []string{"a server that was cut off may have signed under the old root until " + text.Time(g.Until)}
 		if v.now.Sub(v.r.Since) < deadGrace && v.stragglers().Name == "" { // healthy replicas report within seconds
 			g.Until, g.Waiting = time.Time{}, []string{"not every server has reported yet"}
 		}
@@ -440,14 +462,14 @@ func (v *view) wait() Gate {
 	return g
 }
 
-// mayBeCutOff reports whether some replica may have signed certificates that no note lists. A replica that vouches for
-// this phase has stopped signing under the old root and has listed every holder.
+// mayBeCutOff reports whether some replica may have signed certificates that no record lists. A replica whose record
+// covers this phase has stopped signing under the old root, and has listed every holder.
 func (v *view) mayBeCutOff() bool {
 	silent := func(l document.LogState) bool { return !v.coversPhase(v.record(l.Replica)) }
 	return slices.ContainsFunc(v.d.Live(), silent) || v.stragglers().Name != ""
 }
 
-// files waits for the last step of a change of plugged-in files (decision D7).
+// files waits for the last step of a change of plugged-in files: the removal of the old root (decision D7).
 func (v *view) files() Gate {
 	if v.r.Reason != document.ReasonFiles {
 		return Gate{}
@@ -459,15 +481,17 @@ func (v *view) files() Gate {
 	return g
 }
 
-// issuers waits for servers below. What they sign is worth nothing once the root above them has left; and what they serve knows their
-// roots alone, which are pinned there, so that it refuses what the successor signs. Neither is heard of here.
+// issuers waits until the issuers of downstream servers under the old root have expired. Their workloads trust only the
+// pinned old root, so they would reject the successor's certificates, and their own certificates stop verifying when
+// that root is removed. They send no evidence, so only expiry or an override passes the gate.
 func (v *view) issuers() Gate {
 	g := Gate{Name: GateIssuers}
 	for _, root := range v.s.LeavingRoots() {
 		for _, x := range document.DownstreamUnder(v.s.Below, root, v.now.Add(-clockSkew)) {
 			g.Until = later(g.Until, x.Until.Add(clockSkew))
 			g.Waiting = append(g.Waiting, fmt.Sprintf(
-				"downstream server %s has an issuer under root %s, which it pins, until %s", x.To, x.Root, stamp(x.Until)))
+				"downstream server %s has an issuer under root %s, which it pins, until %s", x.To, x.Root,
+				text.Time(x.Until)))
 		}
 	}
 	if len(g.Waiting) == 0 {
@@ -476,7 +500,8 @@ func (v *view) issuers() Gate {
 	return g
 }
 
-// Risk says what an admin risks who overrides a gate in a phase; empty where that cannot be.
+// Risk describes what can break if an admin overrides a gate in a phase. It returns "" if the gate cannot be
+// overridden.
 func Risk(p document.Phase, gate string) string {
 	retire := "some consumers keep trusting the old root; clients that cannot renew stay locked out, and are no " +
 		"longer reported"
@@ -511,7 +536,7 @@ func Risk(p document.Phase, gate string) string {
 	}[p][gate]
 }
 
-// active returns the active authority of a kind; nil if there is none.
+// active returns the active authority of a kind, or nil.
 func (v *view) active(kind document.AuthorityKind) *document.Authority {
 	for i := range v.s.Authorities {
 		if a := &v.s.Authorities[i]; a.Kind == kind && a.State == document.StateActive {

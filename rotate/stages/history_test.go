@@ -8,17 +8,24 @@ import (
 	"testing"
 )
 
-// A history is steps between semicolons, such as histories of mutants have, and what is expected after one: "-> PHASE", with "waits
-// GATE, GATE" for the gates that have not passed, and "says TEXT" for words of one of these. In the world are servers a, which has
-// everything at once, and b; e and f are agents (e of a, f of b at first), c is a client without agent that b served; r reads roots.
+// A history is a list of steps separated by semicolons. A step may be followed by an expectation: "-> PHASE", then
+// optionally "waits GATE, GATE" for the gates that have not passed, and "says TEXT" for text in one of them.
 //
-//	b reads      takes over the newest document       b writes     writes its note               b follows    both
-//	e syncs b    has the roots of b                   e renews b   has a leaf of b               e reports b  tells b what it has
-//	b dies, b restarts, b sleeps, b wakes, b declared dead, b registers (finds out that it is not)
-//	drive        the driver's step, if there is one          minute, 2 minutes    time goes by; leaves live two
-//	no STEP      it must not be possible              refused ORDER: TEXT  an admin is told why not
+// The servers are a, which is never behind, and b. The agents e and f start at a and b; c is a client of b without an
+// agent; r only reads roots.
+//
+//	b reads, b writes    b applies the newest document, or writes its status record; "b follows" does both
+//	e syncs b            e gets the roots from b
+//	e renews b           e gets a leaf from b
+//	e reports b          e reports its state to b
+//	b dies, b restarts, b sleeps, b wakes, b declared dead
+//	b registers          b finds that it was declared dead, and registers again
+//	drive                the leader takes a step, if there is one
+//	minute, 2 minutes    time passes; leaves last two minutes
+//	no STEP              the step must be impossible
+//	refused CMD: TEXT    an admin command fails with TEXT
 var histories = []struct{ name, text string }{
-	{"a root, from begin to end", `
+	{"a whole root rotation", `
 		start root -> prepare waits successor says the new root has not been created yet;
 		drive -> distribute waits replicas, consumers says replica b has document version 10;
 		b follows -> distribute waits consumers;
@@ -30,33 +37,33 @@ var histories = []struct{ name, text string }{
 		b follows; e renews a; e reports a; f renews b; f reports b; c renews b; minute; c renews b; b writes; drive -> done`},
 	{"a gate waits for a replica that is alive and silent (D4)", `
 		start root; drive; 9 minutes; drive -> distribute waits replicas, consumers says replica b has document version 10`},
-	{"nobody's word is no acknowledgement (D1)", `
+	{"silence is not an acknowledgment (D1)", `
 		start root; drive; b reads; 9 minutes; drive -> distribute waits replicas, consumers says replica b has not reported its consumers yet`},
-	{"an agent that is off counts until its leaf ends, connected or not (D1)", `
+	{"an agent that is off counts until its leaf expires, connected or not (D1)", `
 		start root; drive; b follows; minute; c renews b; f syncs a; f reports a; minute; b writes; c renews b; b writes;
-		drive -> distribute waits consumers says consumer 0000000000000001 (counts until 2026-12-01T00:02:00Z); minute; drive -> activate`},
-	{"each hash may acknowledge elsewhere (D2)", `
+		drive -> distribute waits consumers says consumer 0000000000000001 (waiting until 2026-12-01T00:02:00Z at the latest); minute; drive -> activate`},
+	{"a consumer may acknowledge at another replica (D2)", `
 		start root; drive; b follows; e syncs a; e reports a; minute; f renews b; b writes; 2 minutes; b writes;
 		drive -> distribute waits consumers says consumer 0000000000000003; f renews a; f reports a; drive -> activate`},
-	{"a replica that is gone blocks until what it announced has passed (D2)", `
+	{"a dead replica blocks until its announced maximum NotAfter (D2)", `
 		start root; drive; b dies; b declared dead -> distribute waits consumers, stragglers says certificates that only it tracked may be valid;
 		3 minutes; drive -> distribute waits stragglers; minute; drive -> activate`},
-	{"a dead replica's note that vouches has said all (D2)", `
+	{"a dead replica's record that covers the phase is complete (D2)", `
 		start root; drive; b follows; b dies; b declared dead -> distribute waits consumers; minute; drive -> distribute waits consumers;
 		2 minutes; drive -> activate`},
 	{"a replica that comes back must acknowledge, too (D4)", `
 		start root; drive; b dies; b declared dead; 4 minutes; b restarts -> distribute waits replicas, consumers;
 		drive -> distribute; b writes -> distribute waits consumers says has lost track of some consumers; 4 minutes; b writes; drive -> activate waits replicas`},
-	{"what a process of before signed blocks its next one (D2)", `
+	{"certificates from before a crash block the gate (D2)", `
 		start root; drive; b dies; b restarts; b writes -> distribute waits consumers says they count until 2026-12-01T00:03:00Z;
 		4 minutes; b writes; drive -> activate`},
-	{"a paused signer wakes after the end: it signs nothing any more (D4)", `
+	{"a paused replica that wakes after retire signs nothing (D4)", `
 		start root; drive; b follows; 3 minutes; b writes; b sleeps; b declared dead; drive -> activate; drive -> reissue waits stragglers, wait;
 		2 minutes; drive -> reissue; 2 minutes; drive -> retire; b wakes; no c renews b; no f renews b`},
-	{"a pause holds; it goes on where it was", `
+	{"resume continues where the pause stopped", `
 		start root; pause -> prepare (paused); drive -> prepare (paused); refused pause: already paused by admin; resume -> prepare; refused resume: is not paused;
 		drive -> distribute`},
-	{"abort before the successor signs: removing it from the bundle", `
+	{"abort removes a successor that has not signed", `
 		start root; drive; b follows; e syncs a; abort -> aborted; refused abort: no rotation is in progress; e syncs a; minute; e renews a`},
 	{"abort is refused once the successor signs, and names rollback", `
 		start root; drive; b follows; 4 minutes; b writes; drive -> activate; refused abort: chancery rotate rollback;
@@ -66,24 +73,24 @@ var histories = []struct{ name, text string }{
 		start root; drive; b follows; 4 minutes; b writes; drive -> activate; b follows; e renews a; rollback -> activate (back); b follows;
 		drive -> reissue (back); b follows -> reissue (back) waits consumers says consumer 0000000000000001; refused abort: rollback;
 		e renews a; e reports a -> reissue (back); 3 minutes; drive -> retire (back)`},
-	{"a rollback can be rolled back, and not from retire", `
+	{"a rollback can be rolled back, except from retire", `
 		start root; drive; b follows; 4 minutes; b writes; drive; rollback -> activate (back); rollback -> activate waits replicas;
 		b follows; drive -> reissue; b follows; 3 minutes; drive -> retire; refused rollback: start another rotation`},
-	{"a compromised key: no way back (D6)", `
+	{"a compromise cannot be aborted or rolled back (D6)", `
 		start root compromised -> prepare; refused abort: has been tainted; drive; refused rollback: has been tainted; b follows; 4 minutes; b writes; drive -> activate;
 		refused rollback: must not sign again`},
-	{"a compromised issuer takes its root along (D6)", `
+	{"a compromised issuer also replaces its root (D6)", `
 		start issuer compromised -> prepare waits successor says the new root; refused abort: issuer I1 has been tainted`},
 	{"an issuer under the same root", `
 		start issuer -> prepare waits successor says the new issuer; drive -> distribute waits replicas, consumers; b follows; 3 minutes; b writes; drive -> activate;
 		b follows; drive -> reissue; b follows; drive -> done`},
-	{"an override stands for one gate in one phase", `
+	{"an override applies to one gate in one phase", `
 		start root; drive; refused override wait: has no gate; refused override files: has no gate; override consumers -> distribute waits replicas;
 		refused override consumers: already; override replicas; drive -> activate waits replicas; refused override consumers: has no gate;
 		override replicas; rollback -> activate (back) waits replicas`},
 	{"one at a time", `
 		start root; refused start issuer: is in progress, in phase prepare; refused start migrate 0: rotation 1 of the root is in progress; refused issue 100: is not a migration`},
-	{"a migration, from begin to end (D10)", `
+	{"a whole migration (D10)", `
 		start migrate 0 -> prepare waits successor; refused start root: migration 1 from td to new is in progress, in phase prepare; refused start root: or use ${chancery trust migrate abort;
 		drive -> distribute waits replicas, consumers; b follows; e syncs a; e reports a; f syncs b; f reports b; minute; c renews b; b writes; minute; c renews b; e renews a; e reports a;
 		f renews b; f reports b; b writes; drive -> issue waits share says run ${chancery trust migrate issue --share N;
@@ -94,19 +101,19 @@ var histories = []struct{ name, text string }{
 		b writes -> reissue; drive -> retire; refused rollback: start another`},
 	{"a migration is aborted before the new domain is issued", `
 		start migrate 100; drive; b follows; e syncs a; abort -> aborted; e syncs a; minute; e renews a`},
-	{"a rollback replaces what the new domain had, and cannot be taken back to a part", `
+	{"the rollback of a partial migration cannot be reversed", `
 		start migrate e; drive; b follows; 4 minutes; b writes; drive -> issue waits share; b follows; e renews a; e reports a; rollback -> activate (back) waits replicas;
 		refused rollback: was rolled back while only some; refused issue 100: new is no longer issued; b follows; drive -> reissue (back);
 		b follows -> reissue (back) waits consumers says consumer 0000000000000001; e renews a; e reports a; 3 minutes; drive -> retire (back); b follows; drive -> rolled back`},
-	{"a rollback of all can be taken back", `
+	{"the rollback of a full migration can be reversed", `
 		start migrate 100; drive; b follows; 4 minutes; b writes; drive -> issue waits consumers; b follows; drive -> activate; rollback -> activate (back); rollback -> activate`},
 	{"a migration holds while it is paused", `
 		start migrate 100; drive; b follows; 4 minutes; b writes; pause; drive -> distribute (paused); resume; drive -> issue`},
 }
 
-// readerHistories are those with somebody who only reads roots.
+// readerHistories also have a reader of published roots.
 var readerHistories = []struct{ name, text string }{
-	{"readers of roots are given their time, from when each replica has the new ones (D3)", `
+	{"the wait for readers starts when every replica has the roots (D3)", `
 		start root; drive; 2 minutes; r reads b; minute; drive -> distribute waits replicas, consumers, readers says from when every replica has the roots;
 		b follows; drive -> distribute waits readers says published roots have until; r reads b; 2 minutes; drive -> distribute waits readers; r reads b; minute; drive -> activate`},
 }
@@ -148,7 +155,7 @@ func runHistory(t *testing.T, text string, reader bool) {
 	}
 }
 
-// tellOne plays what stands between two semicolons.
+// runStep runs one step of a history.
 func (w *world) runStep(s state, label string) (state, error) {
 	if order, why, is := strings.Cut(strings.TrimPrefix(label, "refused "), ": "); is && strings.HasPrefix(label, "refused ") {
 		next, err := s, error(nil)

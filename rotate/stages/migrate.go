@@ -11,21 +11,21 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// This file has what a migration to another trust domain has beside a rotation of the root: a phase in which both domains are issued, and,
-// in the very change that takes the old root out, another name for the line.
+// A migration is a root rotation with two additions: the phase issue, in which both trust domains sign, and the
+// renaming of the CA's trust domain, in the same document change that removes the old root.
 
-// Target is where a migration leads to.
+// Target is the destination of a migration.
 type Target struct {
 	Domain trust.Domain
-	// Who gets certificates of it as soon as everybody trusts it: see document.Migration.
+	// Share and Namespaces select the identities that move once all consumers trust Domain. See document.Migration.
 	Share      int
 	Namespaces []string
 }
 
-// All is the share that ends the phase issue.
+// All is the share, in percent, that finishes the phase issue.
 const All = 100
 
-// name says in words what is under way.
+// describe names a rotation or migration in messages.
 func describe(r *document.Rotation) string {
 	if m := r.Migration; m != nil {
 		from, to := m.From, m.To
@@ -37,7 +37,7 @@ func describe(r *document.Rotation) string {
 	return fmt.Sprintf("rotation %s of the %s", r.ID, r.Kind)
 }
 
-// command is that with which an admin changes what is under way.
+// commandName returns the command that manages a rotation or migration.
 func commandName(r *document.Rotation) string {
 	if r.Migration != nil {
 		return "chancery trust migrate"
@@ -45,7 +45,7 @@ func commandName(r *document.Rotation) string {
 	return "chancery rotate"
 }
 
-// Told says in words what a migration is, and who is issued the new domain, for the audit log.
+// Told describes a migration, and the identities that get the new trust domain, for the audit log.
 func Told(r *document.Rotation) string {
 	if r == nil || r.Migration == nil {
 		return "nothing"
@@ -53,8 +53,8 @@ func Told(r *document.Rotation) string {
 	return describe(r) + ", issuing to " + describeShare(r.Migration)
 }
 
-// Presents names consumers that hold a certificate of the domain that a migration leaves, and says how many there are, where the phase
-// tells: in issue and reissue.
+// Presents describes some of the consumers that hold a certificate of a migration's old trust domain, and counts all of
+// them. They are known only in the phases issue and reissue.
 func Presents(d *document.Document, td trust.Domain, e Evidence, now time.Time) (names []string, n uint64) {
 	v := newView(d, td, e, now)
 	if v == nil || v.r.Migration == nil || len(v.goal.Leave) == 0 {
@@ -64,7 +64,7 @@ func Presents(d *document.Document, td trust.Domain, e Evidence, now time.Time) 
 	return v.describeLagging(behind), uint64(len(behind))
 }
 
-// migration checks where one would lead to.
+// newMigration validates a target, and returns the migration to it.
 func newMigration(d *document.Document, td trust.Domain, t Target) (*document.Migration, error) {
 	if t.Domain.String() == "" {
 		return nil, errors.New("the migration has no target trust domain")
@@ -76,10 +76,11 @@ func newMigration(d *document.Document, td trust.Domain, t Target) (*document.Mi
 	return widen(m, t.Share, t.Namespaces)
 }
 
-// grow returns a migration with which more identities have certificates of the new domain.
+// widen returns a copy of m with a new share, which must not be smaller, and additional namespaces.
 func widen(m *document.Migration, share int, namespaces []string) (*document.Migration, error) {
 	if m.Share == All && share < All {
-		return nil, fmt.Errorf("all identities already get %s, and the share cannot shrink; use `rollback` to go back", m.To)
+		return nil, fmt.Errorf("all identities already get %s, and the share cannot shrink; use `rollback` to go back",
+			m.To)
 	}
 	if share < m.Share || share > All {
 		return nil, fmt.Errorf(
@@ -92,7 +93,7 @@ func widen(m *document.Migration, share int, namespaces []string) (*document.Mig
 	return next, next.Check()
 }
 
-// shareOf says in words who gets certificates of the new domain in phase issue.
+// describeShare describes the identities that get the new trust domain in the phase issue.
 func describeShare(m *document.Migration) string {
 	switch n := len(m.Namespaces); {
 	case m.Share == All:
@@ -117,8 +118,8 @@ func describeNamespaces(m *document.Migration) string {
 	return "the namespace " + m.Namespaces[0]
 }
 
-// Issue lets more identities have certificates of the new domain: a share of a hundred at least, and namespaces beside those that have it already. Both
-// only grow.
+// Issue moves more identities to the new trust domain: it raises the share, in percent, and adds namespaces. Neither
+// can shrink.
 func Issue(d *document.Document, td trust.Domain, actor string, share *int, namespaces []string, _ time.Time) error {
 	_, r, err := currentRotation(d, td, actor)
 	if err != nil {
@@ -131,7 +132,8 @@ func Issue(d *document.Document, td trust.Domain, actor string, share *int, name
 	case r.Back:
 		return fmt.Errorf("%s was rolled back; %s is no longer issued", describe(r), m.From)
 	case r.Phase != document.PhasePrepare && r.Phase != document.PhaseDistribute && r.Phase != document.PhaseIssue:
-		return fmt.Errorf("%s is in phase %s; all identities already get certificates of %s", describe(r), r.Phase, m.To)
+		return fmt.Errorf("%s is in phase %s; all identities already get certificates of %s", describe(r), r.Phase,
+			m.To)
 	case share == nil && len(namespaces) == 0:
 		return errors.New("specify a share or namespaces")
 	}
@@ -152,11 +154,13 @@ func Issue(d *document.Document, td trust.Domain, actor string, share *int, name
 	return nil
 }
 
-// share is the gate of phase issue: that both domains are issued ends once an admin says so.
+// share keeps both trust domains signing until an admin has moved all identities.
 func (v *view) share() Gate {
 	m := v.r.Migration
-	if m == nil { // no rotation is in this phase but a migration
-		return Gate{Name: GateShare, Waiting: []string{"this rotation is in phase issue but has no new trust domain; run `chancery rotate rollback`"}}
+	if m == nil { // only migrations have this phase
+		return Gate{Name: GateShare, Waiting: []string{
+			"this rotation is in phase issue but has no new trust domain; run `chancery rotate rollback`",
+		}}
 	}
 	g := Gate{Name: GateShare, Have: uint64(m.Share), Want: All, Passed: m.Share >= All}
 	if !g.Passed {
@@ -167,7 +171,8 @@ func (v *view) share() Gate {
 	return g
 }
 
-// mayTurn refuses to go back where that would not lead to where it was before.
+// checkReversible refuses to reverse the rollback of a partial migration. That would move all identities, instead of
+// restoring the earlier share.
 func checkReversible(r *document.Rotation) error {
 	if m := r.Migration; m != nil && r.Back && m.Share < All {
 		return fmt.Errorf(
@@ -178,15 +183,17 @@ func checkReversible(r *document.Rotation) error {
 	return nil
 }
 
-// turn has the domains of a migration change places, with its roots. What is left behind in phase issue has signed, and is an issuer like
-// any other that retires.
+// reverseMigration swaps the trust domains of a migration for a rollback. In the phase issue the successor has signed
+// although it is only prepared, so it is marked as retiring, like any other former signer.
 func reverseMigration(s *document.DomainState, r *document.Rotation, now time.Time) {
 	m := r.Migration
 	if m == nil {
 		return
 	}
 	at := now.UTC().Truncate(time.Second)
-	for _, a := range []*document.Authority{s.Get(document.KindRoot, r.ToRoot), s.Get(document.KindIssuer, r.ToIssuer)} {
+	for _, a := range []*document.Authority{
+		s.Get(document.KindRoot, r.ToRoot), s.Get(document.KindIssuer, r.ToIssuer),
+	} {
 		if a != nil && a.State == document.StatePrepared {
 			a.State, a.Retired = document.StateRetiring, &at
 		}

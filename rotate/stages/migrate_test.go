@@ -9,7 +9,8 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// TestD24MigrationsThatAreRefused: to a domain that is federated, or another authority's, or the one that there is; and for a key that others know.
+// A migration is refused for a target that is current, federated or another CA's, for a compromised key, and for an
+// invalid share.
 func TestD24InvalidMigrationsAreRefused(t *testing.T) {
 	s := (&world{}).first()
 	for _, c := range []struct {
@@ -50,7 +51,7 @@ func TestD24InvalidMigrationsAreRefused(t *testing.T) {
 	}
 }
 
-// TestAMigrationLeadsBack: the line has the name of a former domain again, with another root; what it was called meanwhile is a former one.
+// A CA can migrate back to a former trust domain, with a new root. The domain that it leaves becomes a former one.
 func TestMigrationBackToAFormerDomain(t *testing.T) {
 	w := &world{start: []string{"migrate 100"}, consumer: onlyE}
 	s := w.first()
@@ -68,7 +69,7 @@ func TestMigrationBackToAFormerDomain(t *testing.T) {
 	}
 	q := Request{Kind: document.KindRoot, Reason: document.ReasonAsked, Actor: "admin", ID: "2", Migrate: &Target{Domain: td, Share: All}}
 	back := s.doc.Clone()
-	if err := Start(back, newTD, q, at(s.now)); err != nil { // the line is known by each of its names
+	if err := Start(back, newTD, q, at(s.now)); err != nil { // any domain of the lineage finds the CA
 		t.Fatal(err)
 	}
 	if m := back.Rotating(td).Migration; m.From != "new" || m.To != "td" || Told(back.Rotating(td)) != "migration 2 from new to td, issuing to all identities" {
@@ -81,7 +82,7 @@ func TestMigrationBackToAFormerDomain(t *testing.T) {
 	}
 }
 
-// TestPresents: who holds a certificate of the domain that is left is named while both are issued, and while they are replaced.
+// Holders of certificates of the old trust domain are listed in the phases issue and reissue.
 func TestPresents(t *testing.T) {
 	w := &world{start: []string{"migrate e"}, consumer: eAndC, commands: []string{"issue 100"}, life: 2}
 	s := w.first()
@@ -96,13 +97,13 @@ func TestPresents(t *testing.T) {
 			seen = append(seen, fmt.Sprintf("%s: %d %s", s.phase(), n, names))
 		}
 	}
-	const c = "1 [consumer 0000000000000005 (counts until 2026-12-01T00:06:00Z)]"
+	const c = "1 [consumer 0000000000000005 (waiting until 2026-12-01T00:06:00Z at the latest)]"
 	if got := strings.Join(seen, "; "); got != "issue: "+c+"; reissue: "+c { // at a share of 100, issue lists only clients that ask by name
 		t.Error(got)
 	}
 }
 
-// TestShareOfAllHasNoLess says that all have the new domain, not between which numbers a share may be.
+// The error says that all identities have moved, instead of giving an empty range of shares.
 func TestFullShareCannotShrink(t *testing.T) {
 	m := &document.Migration{From: "old.example", To: "new.example", Share: All}
 	if _, err := widen(m, 10, nil); err == nil || !strings.Contains(err.Error(), "all identities already get new.example") {

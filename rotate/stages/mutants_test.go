@@ -11,14 +11,14 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 )
 
-// mutant is a machine that is wrong in one way: production Next and commands, with what they are given, or return, changed.
+// mutant is the production state machine with one defect, injected by changing its inputs or outputs.
 type mutant struct {
 	name  string
 	rules rules
 	world world
 }
 
-// without is a machine that lacks a gate of a phase: it is given an override, and forgets it.
+// without removes a gate from a phase, by adding an override to the input and deleting it from the output.
 func without(p document.Phase, gate string) rules {
 	return rules{
 		input: func(d *document.Document, _ *Evidence, _ time.Time) {
@@ -48,7 +48,7 @@ func rotations(s *document.DomainState) (all []*document.Rotation) {
 	return all
 }
 
-// notes is a machine that reads notes otherwise.
+// mutateRecords changes each status record before the state machine sees it.
 func mutateRecords(f func(d *document.Document, n *board.Note, dead, vouches bool, now time.Time)) rules {
 	return rules{input: func(d *document.Document, e *Evidence, now time.Time) {
 		v := newView(d, td, *e, now)
@@ -64,7 +64,7 @@ func mutateRecords(f func(d *document.Document, n *board.Note, dead, vouches boo
 	}}
 }
 
-// dead is a machine that takes the entries of dead replicas otherwise.
+// mutateDeadReplicas changes the replicas in the input document, and restores them in the output.
 func mutateDeadReplicas(f func(d *document.Document, e *Evidence)) rules {
 	return rules{
 		input: func(d *document.Document, e *Evidence, _ time.Time) {
@@ -97,16 +97,16 @@ func mutants() []mutant {
 		{"distribute does not wait for consumers", without(document.PhaseDistribute, GateConsumers), two},
 		{"distribute does not wait for replicas", without(document.PhaseDistribute, GateReplicas), reader},
 		{"distribute does not wait for readers", without(document.PhaseDistribute, GateReaders), reader},
-		{"distribute does not wait for what the dead signed", without(document.PhaseDistribute, GateStragglers), dies},
+		{"distribute does not wait for stragglers", without(document.PhaseDistribute, GateStragglers), dies},
 		{"activate does not wait for replicas", without(document.PhaseActivate, GateReplicas), agent},
 		{"reissue does not wait for consumers", without(document.PhaseReissue, GateConsumers), client},
-		{"reissue does not wait for what the dead signed", without(document.PhaseReissue, GateStragglers), dies},
+		{"reissue does not wait for stragglers", without(document.PhaseReissue, GateStragglers), dies},
 		{"readers count from when the phase begins (D3)", rules{input: func(d *document.Document, _ *Evidence, _ time.Time) {
 			if r := domain(d).Rotation; r != nil && r.Phase == document.PhaseDistribute {
 				r.Spread = r.Since
 			}
 		}}, reader},
-		{"vacuous acknowledgement: who says nothing has nobody behind (D1)", mutateRecords(func(d *document.Document, n *board.Note, _, vouches bool, _ time.Time) {
+		{"a silent replica counts as having no lagging consumers (D1)", mutateRecords(func(d *document.Document, n *board.Note, _, vouches bool, _ time.Time) {
 			if !vouches {
 				n.Acknowledged, n.Evidence = math.MaxUint64, board.Evidence{Goal: domain(d).Goal()}
 			}
@@ -114,31 +114,32 @@ func mutants() []mutant {
 		{"sets about another phase count (D2)", mutateRecords(func(d *document.Document, n *board.Note, _, _ bool, _ time.Time) {
 			n.Acknowledged, n.Evidence.Goal = math.MaxUint64, domain(d).Goal()
 		}), client},
-		{"evidence is lost with its replica: what it announced does not count (D2)", rules{input: func(d *document.Document, e *Evidence, now time.Time) {
+		{"a dead replica's announced maximum NotAfter is ignored (D2)", rules{input: func(d *document.Document, e *Evidence, now time.Time) {
 			backdateDeaths(d)
 			mutateRecords(func(_ *document.Document, n *board.Note, _, _ bool, _ time.Time) { n.Evidence.Ahead = time.Time{} }).input(d, e, now)
 		}, output: mutateDeadReplicas(nil).output}, dies},
-		{"a stale signer is not reckoned with: it signs until its root may leave (D4)", mutateDeadReplicas(func(d *document.Document, _ *Evidence) {
+		{"a replica that signs with a stale document is ignored (D4)", mutateDeadReplicas(func(d *document.Document, _ *Evidence) {
 			backdateDeaths(d)
 			if r := domain(d).Rotation; r != nil && r.Phase == document.PhaseReissue {
 				r.NotBefore = time.Time{}
 			}
 		}), sleeps},
-		{"a replica that is declared dead is forgotten (D4)", mutateDeadReplicas(func(d *document.Document, e *Evidence) {
-			d.Logs = slices.DeleteFunc(d.Logs, func(l document.LogState) bool { return l.DeclaredDead != nil })
-		}), dies},
-		{"what a dead replica's note lists does not count (D2)", mutateRecords(func(_ *document.Document, n *board.Note, dead, _ bool, _ time.Time) {
+		{"a replica that is declared dead is forgotten (D4)",
+			mutateDeadReplicas(func(d *document.Document, e *Evidence) {
+				d.Logs = slices.DeleteFunc(d.Logs, func(l document.LogState) bool { return l.DeclaredDead != nil })
+			}), dies},
+		{"a dead replica's lagging consumers are ignored (D2)", mutateRecords(func(_ *document.Document, n *board.Note, dead, _ bool, _ time.Time) {
 			if dead {
 				n.Evidence.Behind = nil
 			}
 		}), dies},
-		{"a consumer that nobody knows counts as acknowledged (D1)", mutateRecords(func(_ *document.Document, n *board.Note, _, _ bool, _ time.Time) {
+		{"an unknown consumer counts as acknowledged (D1)", mutateRecords(func(_ *document.Document, n *board.Note, _, _ bool, _ time.Time) {
 			n.Evidence.Lost = time.Time{}
 		}), dies},
 		{"a force-deleted pod counts as terminated (D1)", rules{trustsDeletion: true}, world{start: root(), consumer: onlyC, faults: 1, kinds: "delete"}},
 		{"a clean restart forgets its consumers (D1)", rules{emptySnapshot: true}, world{start: root(), consumer: onlyC, faults: 1, kinds: "stop"}},
-		{"a server settles by what it learnt in a phase before (D2)", rules{settles: true}, client},
-		{"a consumer stops to count before its certificate ends (D1)", mutateRecords(func(_ *document.Document, n *board.Note, _, _ bool, now time.Time) {
+		{"a server settles on evidence from an earlier phase (D2)", rules{settles: true}, client},
+		{"a consumer stops counting before its certificate expires (D1)", mutateRecords(func(_ *document.Document, n *board.Note, _, _ bool, now time.Time) {
 			n.Evidence.Behind = slices.DeleteFunc(n.Evidence.Behind, func(b board.Behind) bool { return b.Until.Before(now.Add(90 * time.Second)) })
 		}), client},
 		{"the successor signs as soon as it is made", rules{output: func(_, d *document.Document, now time.Time) {
@@ -210,7 +211,7 @@ func mutants() []mutant {
 	}, migrationMutants()...)
 }
 
-// migrationMutants are wrong in what a migration has beside a rotation of the root.
+// migrationMutants have defects in the steps that are specific to migrations.
 func migrationMutants() []mutant {
 	only2 := [numConsumers]uint8{2, 2, 2}
 	client := world{start: []string{"migrate 0"}, consumer: onlyC, home: only2, commands: []string{"issue c", "issue 100"}, maxCommands: 1}
@@ -227,13 +228,14 @@ func migrationMutants() []mutant {
 		return nil
 	}
 	return []mutant{
-		{"migration: both sign before everybody trusts both", rules{output: func(_, d *document.Document, _ time.Time) {
-			if r := in(d, document.PhaseDistribute); r != nil {
-				r.Phase, r.Version, r.Generation = document.PhaseIssue, d.Version, 0
-			}
-		}}, both},
+		{"migration: both sign before all consumers trust both",
+			rules{output: func(_, d *document.Document, _ time.Time) {
+				if r := in(d, document.PhaseDistribute); r != nil {
+					r.Phase, r.Version, r.Generation = document.PhaseIssue, d.Version, 0
+				}
+			}}, both},
 		{"migration: distribute does not wait for consumers", without(document.PhaseDistribute, GateConsumers), both},
-		{"migration: who reads one domain only counts for both", rules{ignoresKin: true}, blind},
+		{"migration: an agent without migration support counts", rules{ignoresKin: true}, blind},
 		{"migration: phase issue ends before the share is whole", rules{input: func(d *document.Document, _ *Evidence, _ time.Time) {
 			if r := in(d, document.PhaseIssue); r != nil {
 				r.Migration.Share = All
@@ -248,22 +250,22 @@ func migrationMutants() []mutant {
 				r.Migration.Share = 0
 			}
 		}}, client},
-		{"migration: the line is renamed once the new domain signs", rules{output: func(_, d *document.Document, _ time.Time) {
+		{"migration: the CA is renamed once the new domain signs", rules{output: func(_, d *document.Document, _ time.Time) {
 			if r := in(d, document.PhaseActivate); r != nil {
 				domain(d).Domain = r.Migration.To
 			}
 		}}, agent},
-		{"migration: the line is renamed, by its books, before its end", rules{output: func(_, d *document.Document, _ time.Time) {
+		{"migration: the CA is renamed in reissue", rules{output: func(_, d *document.Document, _ time.Time) {
 			if in(d, document.PhaseReissue) != nil {
 				domain(d).Become(td, newTD)
 			}
 		}}, agent},
-		{"migration: the line keeps its name at the end", rules{output: func(_, d *document.Document, _ time.Time) {
+		{"migration: the CA keeps its name at the end", rules{output: func(_, d *document.Document, _ time.Time) {
 			if in(d, document.PhaseRetire) != nil {
 				domain(d).Domain, domain(d).Former = "", nil
 			}
 		}}, agent},
-		{"migration: the line is renamed at the end of a rollback", rules{output: func(_, d *document.Document, _ time.Time) {
+		{"migration: the CA is renamed at the end of a rollback", rules{output: func(_, d *document.Document, _ time.Time) {
 			if r := in(d, document.PhaseRetire); r != nil && r.Back {
 				domain(d).Become(td, newTD)
 			}
@@ -295,8 +297,8 @@ func migrationMutants() []mutant {
 		}}, back},
 		{"migration: a rollback does not wait for servers that issue the new domain", without(document.PhaseActivate, GateReplicas),
 			world{start: []string{"migrate 100"}, consumer: onlyE, commands: []string{"rollback"}, maxCommands: 1}},
-		{"migration: a rollback does not reckon with what the dead signed", without(document.PhaseReissue, GateStragglers), dies},
-		{"migration: a server that was cut off while both signed is not reckoned with (D4)", mutateDeadReplicas(func(d *document.Document, _ *Evidence) {
+		{"migration: a rollback ignores certificates of dead replicas", without(document.PhaseReissue, GateStragglers), dies},
+		{"migration: a server that was cut off while both signed is ignored (D4)", mutateDeadReplicas(func(d *document.Document, _ *Evidence) {
 			backdateDeaths(d)
 			if r := in(d, document.PhaseReissue); r != nil {
 				r.NotBefore = time.Time{}
@@ -305,7 +307,8 @@ func migrationMutants() []mutant {
 	}
 }
 
-// TestMutants: each machine that is wrong in one way comes to what must never be, or never to its end, and the shortest history shows how.
+// The exploration must catch every mutant, by a violated invariant or a lack of progress. It prints the shortest
+// history.
 func TestMutants(t *testing.T) {
 	all, caught := mutants(), 0
 	if testing.Short() { // worlds without faults are small
@@ -315,7 +318,7 @@ func TestMutants(t *testing.T) {
 		w := m.world
 		w.name, w.rules = m.name, m.rules
 		o := w.explore(150_000, false)
-		if o.violation == "" { // it does no harm; perhaps it does nothing
+		if o.violation == "" { // it is safe, so check its progress
 			o = w.explore(150_000, true)
 		}
 		if o.violation == "" {

@@ -8,7 +8,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 )
 
-// TestD3ReadersCountFromPublication: what is read is published first, or readers could not have read it: their time counts from then.
+// The wait for readers starts only when all copies of the roots are published, because they could not be read before.
 func TestD3ReadersCountFromPublication(t *testing.T) {
 	now := time.Date(2026, 11, 30, 12, 0, 0, 0, time.UTC)
 	v := &view{now: now, r: &document.Rotation{Phase: document.PhaseDistribute}, e: Evidence{Floor: time.Minute, Unpublished: []string{"ConfigMap a/b"}}}

@@ -44,7 +44,7 @@ func (v *view) restarts() Gate {
 	return g
 }
 
-// rootsProblem describes how a holder falls short of the phase, or returns "".
+// rootsProblem describes why a holder's roots do not satisfy the phase, or returns "".
 func (v *view) rootsProblem(h publish.Holder, removed map[string]bool) string {
 	switch {
 	case !slices.Contains(h.Roots, v.r.ToRoot):

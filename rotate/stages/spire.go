@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/text"
 )
 
 // GateSPIRE holds a root rotation until the workloads of a followed SPIRE deployment are ready for it.
@@ -25,12 +26,12 @@ func (v *view) spireHasRoot() Gate {
 	}
 	g := Gate{Name: GateSPIRE, Until: seen.Add(max(SPIRELead, v.e.Floor) + clockSkew)}
 	if g.Passed = !v.now.Before(g.Until); !g.Passed {
-		g.Waiting = []string{"SPIRE has the new root; its agents and readers have until " + stamp(g.Until)}
+		g.Waiting = []string{"SPIRE has the new root; its agents and readers have until " + text.Time(g.Until)}
 	}
 	return g
 }
 
-// spireLeftRoot keeps a root under which SPIRE signs too, unless it is compromised.
+// spireLeftRoot keeps the old root while SPIRE may sign under it too, unless the root is compromised.
 func (v *view) spireLeftRoot() Gate {
 	f := v.s.Followed
 	if f == nil || len(f.Roots) > 0 || v.r.Kind != document.KindRoot || v.r.Reason == document.ReasonCompromised {

@@ -6,22 +6,23 @@ import (
 
 	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/publish"
 )
 
-// Evidence is what is known beside the document.
+// Evidence is the input of the gates, apart from the document and the time.
 type Evidence struct {
-	// Notes of all replicas, the own one included, the newest known of each, also of those that were declared dead.
+	// Notes holds the newest known status record of each replica, including this one and those declared dead.
 	Notes []board.Note
-	// Floor is how long those need who read roots and cannot acknowledge them (decision D3); 0: there are none.
+	// Floor is how long readers that cannot acknowledge roots need to fetch them (decision D3); 0 if there are none.
 	Floor time.Duration
-	// Unpublished says what they read and does not have the roots of the document yet, as far as the driver knows: the floor counts from when
-	// nothing is.
+	// Unpublished names the published copies of the roots that the leader has not updated yet. The wait for readers
+	// starts only when it is empty.
 	Unpublished []string
-	// LeafTTL is the longest life of a leaf in any profile.
+	// LeafTTL is the longest leaf lifetime of any profile.
 	LeafTTL time.Duration
-	// Files are the IDs of the roots in plugged-in files, where a rotation comes from those.
+	// Files holds the IDs of the roots in the plugged-in files, if the rotation follows those.
 	Files []string
 	// Holders returns the roots of Linkerd proxies, or an error if they are not known. Nil if no proxies are served.
 	Holders func() ([]publish.Holder, error)
@@ -29,28 +30,29 @@ type Evidence struct {
 	ReissueTime time.Duration
 }
 
-// Action is something to do beside the change of the document.
+// Action is a side effect that the caller of Next must perform.
 type Action struct {
-	Make  *Make  // nil: nothing is to be made
-	Event string // for the log and the audit log; empty: nothing to tell
+	Make  *Make  // nil if nothing is to be created
+	Event string // for the server log and the audit log; may be empty
 }
 
-// Make asks for the successor's keys and certificates. They enter the document prepared, in one change.
+// Make requests the successor's keys and certificates. The caller adds them to the document as prepared, in one change.
 type Make struct {
-	Root  bool   // a root, and an issuer under it
-	Under string // else an issuer under this root
+	Root  bool   // create a root and an issuer under it
+	Under string // otherwise, create an issuer under the root with this ID
 }
 
 const (
-	// skew is how far clocks may differ.
+	// clockSkew is the assumed maximum difference between clocks.
 	clockSkew = 5 * time.Second
-	// settled is how long after a replica was declared dead it may have taken itself for alive, and its last note may be on its way.
-	deadGrace = 30 * time.Second
-	// maxWindow bounds window.
+	// deadGrace is how long a replica that was declared dead may still consider itself live, and its last status record
+	// may still arrive.
+	deadGrace        = 30 * time.Second
 	maxSigningWindow = time.Hour
 )
 
-// window is how long a leaf may live from now on that a replica signs without knowing how the rotation stands (decision D4).
+// signingWindow is the longest lifetime of a leaf that a replica signs without knowing the rotation's current state
+// (decision D4).
 func signingWindow(leafTTL time.Duration) time.Duration {
 	if leafTTL <= 0 {
 		return maxSigningWindow
@@ -58,10 +60,12 @@ func signingWindow(leafTTL time.Duration) time.Duration {
 	return min(leafTTL, maxSigningWindow)
 }
 
-// Next returns the document in which the rotation of a trust domain has gone on, by one step at most, and what is to be done beside. It
-// returns d itself if nothing changes, and never changes d. The version of d is the one under which the result is to be stored.
+// Next advances a trust domain's rotation by at most one step, and returns the new document and the side effects to
+// perform. It never modifies d, and returns d itself if nothing changes. d.Version must be the version under which the
+// result will be stored.
 //
-// Whatever it decides can be lost: it decides the same again. Evidence may be old, since what a note vouches for stays true.
+// Next is deterministic, so a result that is lost in a crash is computed again. Status records may be old, because one
+// that covers the phase stays valid.
 func Next(d *document.Document, td trust.Domain, e Evidence, now time.Time) (*document.Document, []Action) {
 	v := newView(d, td, e, now)
 	if v == nil {
@@ -81,7 +85,7 @@ func Next(d *document.Document, td trust.Domain, e Evidence, now time.Time) (*do
 		return pick(changed, next, d), []Action{{Make: &m}}
 	}
 	if v.restartPhase(s) {
-		return next, nil // its gates begin anew
+		return next, nil // the gates need evidence for the new version
 	}
 	var events []Action
 	gates := v.gates()
@@ -121,9 +125,10 @@ func allPassed(gates []Gate) bool {
 	return true
 }
 
-// view is a rotation under way, and what is known of it.
+// view is a rotation in progress together with its evidence. Its document is read-only: methods that make changes take
+// the state of a clone.
 type view struct {
-	key  trust.Domain // of the line
+	key  trust.Domain // the document's key for the trust domain lineage
 	d    *document.Document
 	s    *document.DomainState
 	r    *document.Rotation
@@ -132,7 +137,7 @@ type view struct {
 	now  time.Time
 }
 
-// look returns nil while there is no rotation.
+// newView returns nil if no rotation is in progress.
 func newView(d *document.Document, td trust.Domain, e Evidence, now time.Time) *view {
 	s := d.Of(td)
 	if s == nil || s.Rotation == nil {
@@ -146,11 +151,14 @@ func (v *view) event(format string, args ...any) Action {
 	return Action{Event: fmt.Sprintf("%s: ", describe(v.r)) + fmt.Sprintf(format, args...)}
 }
 
-// mindTime moves the earliest time at which the predecessor's root may leave ahead, while the predecessor signs. Once half of the
-// window is left, so that the document changes seldom and a replica that is cut off can sign leaves of a useful life.
+// extendNotBefore keeps Rotation.NotBefore ahead of the clock while the predecessor signs, even during a pause.
+// Replicas that are cut off from the store cap their leaves at that time, and the wait gate keeps the old root until
+// then. It moves when half of the window is left, so that the document rarely changes and capped leaves still have a
+// useful lifetime.
 func (v *view) extendNotBefore(s *document.DomainState) bool {
 	w := signingWindow(v.e.LeafTTL)
-	predecessorSigns := v.r.Phase == document.PhasePrepare || v.r.Phase == document.PhaseDistribute || v.r.Phase == document.PhaseIssue
+	predecessorSigns := v.r.Phase == document.PhasePrepare || v.r.Phase == document.PhaseDistribute ||
+		v.r.Phase == document.PhaseIssue
 	if v.r.Kind != document.KindRoot || !predecessorSigns || v.r.NotBefore.Sub(v.now) >= w/2 {
 		return false
 	}
@@ -158,7 +166,8 @@ func (v *view) extendNotBefore(s *document.DomainState) bool {
 	return true
 }
 
-// noteSpread notes when each replica has the phase's document. Until then readers may have been given the roots of before.
+// recordSpread starts the wait for readers, once every replica has the phase's document and all copies of the roots are
+// published.
 func (v *view) recordSpread(s *document.DomainState, gates []Gate) bool {
 	if v.r.Phase != document.PhaseDistribute || v.e.Floor <= 0 || !v.r.Spread.IsZero() || len(v.e.Unpublished) > 0 {
 		return false
@@ -172,7 +181,8 @@ func (v *view) recordSpread(s *document.DomainState, gates []Gate) bool {
 	return false
 }
 
-// follow is for what enters the bundle while it is distributed already: the issuer that plugged-in files bring after their root.
+// restartPhase makes distribute require new evidence if the bundle changed during the phase, as when plugged-in files
+// add an issuer after its root. It reports whether it did.
 func (v *view) restartPhase(s *document.DomainState) bool {
 	if v.r.Phase != document.PhaseDistribute || s.Generation == v.r.Generation {
 		return false
@@ -181,8 +191,8 @@ func (v *view) restartPhase(s *document.DomainState) bool {
 	return true
 }
 
-// endsSoon overrides the gates of an issuer's rotation whose predecessor is about to end: to sign nothing at all is worse than leaves
-// which some do not take before they have the CRL.
+// expiryOverrides returns overrides for the waiting gates of an issuer rotation whose predecessor is about to expire.
+// Issuing nothing would be worse than issuing leaves that some consumers reject until they have the new CRL.
 func (v *view) expiryOverrides(gates []Gate) (overrides []document.Override) {
 	from := v.s.Get(document.KindIssuer, v.r.FromIssuer)
 	if v.r.Kind != document.KindIssuer || v.r.Phase != document.PhaseDistribute || from == nil || v.lacksSuccessor() {
@@ -195,13 +205,17 @@ func (v *view) expiryOverrides(gates []Gate) (overrides []document.Override) {
 	}
 	for _, g := range gates {
 		if !g.Passed && Risk(v.r.Phase, g.Name) != "" {
-			overrides = append(overrides, document.Override{Gate: g.Name, Phase: v.r.Phase, Because: "the active issuer expires at " + expiry.UTC().Format(time.RFC3339), Actor: "policy", Time: v.overrideTime()})
+			overrides = append(overrides, document.Override{
+				Gate: g.Name, Phase: v.r.Phase, Because: "the active issuer expires at " + text.Time(expiry),
+				Actor: "policy", Time: v.overrideTime(),
+			})
 		}
 	}
 	return overrides
 }
 
-// stamp is the time of an override, never before the phase began, whatever clock says so.
+// overrideTime returns the timestamp of a new override. It is never before the start of the phase, so that the override
+// applies even if this clock is behind.
 func (v *view) overrideTime() time.Time {
 	if v.now.Before(v.r.Since) {
 		return v.r.Since
@@ -209,7 +223,7 @@ func (v *view) overrideTime() time.Time {
 	return v.now.UTC()
 }
 
-// step goes to the next phase: next is the document to be stored, s its part of the trust domain.
+// nextPhase moves to the next phase. s is the trust domain's state in next, the document to be stored.
 func (v *view) nextPhase(next *document.Document, s *document.DomainState) Action {
 	r := s.Rotation
 	switch r.Phase {
@@ -241,14 +255,14 @@ func (v *view) nextPhase(next *document.Document, s *document.DomainState) Actio
 	return v.finish(s)
 }
 
-// retire removes the old roots from the bundle.
+// retire removes the old roots from the bundle, and completes a migration's change of name.
 func (v *view) retire(s *document.DomainState) {
 	r := s.Rotation
 	for _, id := range s.LeavingRoots() {
 		s.DropRoot(id)
 	}
 	if m := r.Migration; m != nil && !r.Back {
-		if to, err := trust.ParseDomain(m.To); err == nil { // it was checked when it came
+		if to, err := trust.ParseDomain(m.To); err == nil { // validated when the migration started
 			s.Become(v.key, to)
 		}
 	}
@@ -256,7 +270,7 @@ func (v *view) retire(s *document.DomainState) {
 	r.Generation = s.Generation
 }
 
-// activate has the successor sign, and nobody else.
+// activate makes the successor the only signer.
 func (v *view) activate(s *document.DomainState) Action {
 	r := s.Rotation
 	if r.Kind == document.KindRoot {
@@ -267,11 +281,12 @@ func (v *view) activate(s *document.DomainState) Action {
 	return v.event("all consumers trust the successor; issuer %s now signs", r.ToIssuer)
 }
 
-// begin begins a phase with the document that is made.
+// beginPhase starts a phase at the document version that is being written, which invalidates all earlier evidence and
+// overrides.
 func (v *view) beginPhase(r *document.Rotation, p document.Phase) {
 	r.Phase, r.Version, r.Since, r.Generation, r.Spread = p, v.d.Version, v.now.UTC(), 0, time.Time{}
 	for _, o := range r.Overrides {
-		if !o.Time.Before(r.Since) { // by a clock that is ahead: it was for the phase before
+		if !o.Time.Before(r.Since) { // stamped by a clock that is ahead; it must not apply to this phase
 			r.Since = o.Time.Add(time.Nanosecond)
 		}
 	}
@@ -286,7 +301,7 @@ func (v *view) finish(s *document.DomainState) Action {
 	return v.event("%s", outcome)
 }
 
-// How rotations end.
+// Outcomes of rotations. See also document.OutcomePreempted.
 const (
 	OutcomeDone       = "done"
 	OutcomeAborted    = "aborted"

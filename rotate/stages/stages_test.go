@@ -18,8 +18,7 @@ import (
 	"github.com/chancery-project/chancery/ca/keys"
 )
 
-// FuzzNext: whatever a document and evidence say, nothing here panics; Next changes nothing that it was given, decides the same again, and
-// has nothing to add to what it has decided.
+// FuzzNext applies checkPurity to arbitrary documents and status records.
 func FuzzNext(f *testing.F) {
 	w := &world{start: root(), consumer: onlyC}
 	s := w.first()
@@ -44,7 +43,8 @@ func FuzzNext(f *testing.F) {
 	})
 }
 
-// use calls all that there is.
+// checkPurity checks that nothing panics, that Next is deterministic, leaves its input unchanged and does not advance
+// twice on the same evidence, and that a refused command changes nothing.
 func checkPurity(t *testing.T, d *document.Document, e Evidence, now time.Time) {
 	t.Helper()
 	before, err := json.Marshal(d)
@@ -61,7 +61,7 @@ func checkPurity(t *testing.T, d *document.Document, e Evidence, now time.Time) 
 	if !reflect.DeepEqual(next, again) || !reflect.DeepEqual(actions, actions2) || fmt.Sprint(Gates(d, td, e, now)) != gates {
 		t.Fatalf("the second time it is otherwise: %s", before)
 	}
-	if next != d && acknowledged(e) < d.Version { // as stored: nobody has acknowledged this version yet
+	if next != d && acknowledged(e) < d.Version { // no replica has acknowledged the new version yet
 		stored := next.Clone()
 		stored.Version++
 		if more, _ := Next(stored, td, e, now); more != stored && phaseOf(next) != phaseOf(d) && phaseOf(more) != phaseOf(next) {
@@ -107,7 +107,7 @@ func phaseOf(d *document.Document) string {
 	return "none"
 }
 
-// TestNextInRandomWorlds plays random histories, with all that can fail, and calls everything in each state.
+// TestNextInRandomWorlds applies checkPurity to each state of random histories with faults.
 func TestNextInRandomWorlds(t *testing.T) {
 	r := rand.New(rand.NewPCG(6, 1))
 	runs := 60
@@ -129,7 +129,7 @@ func TestNextInRandomWorlds(t *testing.T) {
 	}
 }
 
-// files is a document with plugged-in files' root and issuer, made by hand.
+// filesDoc returns a document whose root and issuer have no stored keys, as with plugged-in files.
 func filesDoc() *document.Document {
 	w := &world{start: root()}
 	d := w.first().doc.Clone()
@@ -139,8 +139,8 @@ func filesDoc() *document.Document {
 	return d
 }
 
-// TestD7PluggedFilesGoInSteps: the new root is distributed before the files may bring its issuer, each replica must hold that, and the old
-// root leaves once the files have left it out.
+// The new root is distributed before the files supply its issuer, every replica must then hold that issuer, and the old
+// root is removed only after it has left the files.
 func TestD7PluggedFilesGoInSteps(t *testing.T) {
 	d := filesDoc()
 	if err := Start(d, td, Request{Kind: document.KindRoot, Reason: document.ReasonAsked, Actor: "admin", ID: "1"}, epoch); err == nil || !strings.Contains(err.Error(), "is kept elsewhere") {
@@ -183,7 +183,7 @@ func TestD7PluggedFilesGoInSteps(t *testing.T) {
 	s = domain(d)
 	s.Authorities, s.Rotation.ToIssuer = append(s.Authorities, authority(document.KindIssuer, "I2", "R2", document.StatePrepared)), "I2"
 	s.Generation++
-	step(document.PhaseDistribute, "replicas consumers") // all must hold the issuer, and have its CRL
+	step(document.PhaseDistribute, "replicas consumers") // every replica needs the issuer and its CRL
 	acknowledge()
 	step(document.PhaseActivate, GateReplicas)
 	if err := Rollback(d.Clone(), td, "admin", now); err == nil || !strings.Contains(err.Error(), "plugged-in files") {
@@ -203,7 +203,7 @@ func TestD7PluggedFilesGoInSteps(t *testing.T) {
 	}
 }
 
-// TestAnIssuerThatEndsSoonIsFollowedWithoutEvidence: nothing signed at all is worse.
+// Issuing nothing would be worse than activating a successor without evidence.
 func TestExpiringIssuerIsReplacedWithoutEvidence(t *testing.T) {
 	made := must(ca.Create(t.Context(), ca.CreateConfig{Domain: td, IssuerTTL: 60 * time.Hour, LogID: ca.MinLogID, Log: must(audit.Open(filepath.Join(t.TempDir(), "log")))}))
 	sealer := must(keys.CreateSealer(filepath.Join(t.TempDir(), "key")))
@@ -230,8 +230,8 @@ func TestExpiringIssuerIsReplacedWithoutEvidence(t *testing.T) {
 	}
 }
 
-// TestD2SettledIsOlderThanWhoIsHere: a consumer that is connected to a live replica and says that it is behind is not settled by what
-// another replica heard of it before; once the replica is declared dead, it is.
+// A consumer that reports itself as lagging to a live replica is not settled by another replica's older evidence. Once
+// the first replica is declared dead, it is.
 func TestD2ConnectedConsumerCannotBeSettledElsewhere(t *testing.T) {
 	now := epoch.Add(time.Hour)
 	goal := document.Goal{Generation: 2}
@@ -255,7 +255,7 @@ func TestD2ConnectedConsumerCannotBeSettledElsewhere(t *testing.T) {
 	}
 }
 
-// TestDriverThatIsBehindIsNamed: while nothing is made, it is said which server should, if that one is down or too old for the document.
+// While the successor is missing, the gate names the leader if it is down or has not applied the document.
 func TestLaggingLeaderIsNamed(t *testing.T) {
 	d := document.New()
 	d.Logs = []document.LogState{{ID: 1 << 24, Replica: "a"}, {ID: 1<<24 + 1, Replica: "b"}}

@@ -12,8 +12,9 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// This file is a small world around the production machine: servers, agents, a client without one, a reader of roots, an admin, and a
-// clock. What is true of them stands beside what the notes say. A minute is the step of time.
+// This file is a small model around the production state machine: two servers, agents, a client without an agent, a
+// reader of roots, an admin, and a clock that moves in minutes. It tracks their true state separately from what the
+// status records say.
 
 var td, newTD = must(trust.ParseDomain("td")), must(trust.ParseDomain("new"))
 
@@ -25,9 +26,9 @@ func must[T any](v T, err error) T {
 }
 
 const (
-	floor   = 2 // minutes
-	servers = 2
-	numConsumers  = 3 // consumers: e and f are agents, c is a client without one
+	floor        = 2 // minutes
+	servers      = 2
+	numConsumers = 3 // consumers: e and f are agents, c is a client without one
 )
 
 var (
@@ -39,48 +40,48 @@ var (
 
 func at(minute int16) time.Time { return epoch.Add(time.Duration(minute) * time.Minute) }
 
-// rules say what is different in a world with a mutant of the machine. The zero rules are production.
+// rules inject a mutant's defect. The zero value is production behavior.
 type rules struct {
-	input  func(d *document.Document, e *Evidence, now time.Time) // changes what the machine is given
-	output func(before, d *document.Document, now time.Time)      // and what it returns
+	input  func(d *document.Document, e *Evidence, now time.Time) // changes the input of Next
+	output func(before, d *document.Document, now time.Time)      // changes its output
 	abort  func(d *document.Document, now time.Time) error
 	back   func(d *document.Document, now time.Time) error
-	// settles has servers take a consumer for settled by a call of any phase: what is wrong then is not the machine.
+	// settles makes servers settle a consumer by a call from any phase. This defect is in the servers' evidence.
 	settles bool
-	// kinless has servers take the word of an agent for both domains of a migration that reads one only: likewise.
+	// ignoresKin makes servers count an agent without migration support as trusting both domains.
 	ignoresKin bool
 	// trustsDeletion releases a consumer whose pod was only deleted; emptySnapshot restarts cleanly without the entries.
 	trustsDeletion, emptySnapshot bool
 }
 
-// world is what can happen in it.
+// world defines the actors of a model and the events that may happen.
 type world struct {
-	name     string
-	start    []string // what an admin starts, one of these
-	consumer [numConsumers]bool
-	home     [numConsumers]uint8 // servers that it knows, as bits; 0: both
-	reader   bool
-	faults   int8 // how many of die, pause, lose
-	kinds    string
-	commands []string
-	maxCommands   int8         // how many of these
-	board    bool         // the driver's view of the notes may be old
-	lag      bool         // a may read and write at other times, too; else it does both at once
-	life     int16        // of a leaf, in minutes; 0: one
-	noKin    [numConsumers]bool // agents that read no kin before they are updated
-	rules    rules
+	name        string
+	start       []string // the rotations that an admin may start; see begin
+	consumer    [numConsumers]bool
+	home        [numConsumers]uint8 // bit set of the servers that each consumer uses; 0 for both
+	reader      bool
+	faults      int8 // maximum number of faults, of the listed kinds
+	kinds       string
+	commands    []string
+	maxCommands int8
+	board       bool               // the leader may see stale status records
+	lag         bool               // server a may lag too; otherwise it reads and writes immediately
+	life        int16              // leaf lifetime in minutes; 0 means 1
+	noKin       [numConsumers]bool // agents without migration support until they are updated
+	rules       rules
 }
 
 // entry is what a server knows of a consumer.
 type entry struct {
-	known     bool
-	gen, lastGen  int16    // generation acknowledged; of the last answer
-	held      [2]int16 // until when it may hold a leaf of an issuer
-	until     int16
-	version   uint64 // of the document by which this server worked when it was told
-	seen      uint64 // the phase in which the last answer was given, after another server's note of that phase which lists it; 0: not so
-	confirmed uint64 // seen of the answer that a call has confirmed
-	noKin     bool   // it reads no kin
+	known        bool
+	gen, lastGen int16    // the acknowledged generation, and that of the last response
+	held         [2]int16 // by issuer, until when it may hold a leaf
+	until        int16
+	version      uint64 // the server's document version at the last contact
+	seen         uint64 // phase of the last response, if another server had listed it in that phase; else 0
+	confirmed    uint64 // the value of seen for the last response that a call confirmed
+	noKin        bool   // it has no migration support
 }
 
 type server struct {
@@ -88,37 +89,37 @@ type server struct {
 	saved      bool // it stopped cleanly, and its entries are in a snapshot
 	doc        *document.Document
 	entries    [numConsumers][2]entry // by incarnation
-	lost       int16            // until when what a process of before signed may be valid
+	lost       int16                  // last expiry of a previous process's certificates
 }
 
 type consumer struct {
-	trust               uint8 // issuers that it accepts, by the roots, and CRLs, that it has
-	gen                 int16 // of that
-	leaf                int8  // issuer
-	until               int16 // of the leaf
-	incarnation                uint8 // incarnation of the agent's table
-	unknown             int16 // until when it does not know what it served before
-	known               int16 // the generation of its agent, which has not forgotten it; 0: it has
-	noKin               bool  // its agent reads no kin
-	deleted, terminated bool  // its pod; one that is only deleted keeps using its leaf
+	trust               uint8 // bit set of the issuers that its roots and CRLs accept
+	gen                 int16 // generation of those roots
+	leaf                int8  // index of its leaf's issuer
+	until               int16 // expiry of the leaf
+	incarnation         uint8 // of the agent's table
+	unknown             int16 // after losing its table, until when its earlier consumers are unknown
+	known               int16 // the generation that its agent remembers, or 0
+	noKin               bool  // its agent has no migration support
+	deleted, terminated bool  // of its pod; a pod that is only deleted keeps using its leaf
 }
 
-// state is a state of the world. It is copied by value; what it points to is never changed.
+// state is one state of the model. It is copied by value, and what it points to is immutable.
 type state struct {
-	doc    *document.Document
-	now    int16
-	srv    [servers]server
-	con    [numConsumers]consumer
-	notes  [servers]*board.Note
-	board  [servers]*board.Note
-	reads  uint8 // what the reader trusts
-	age    int8  // of that
-	faults int8
+	doc          *document.Document
+	now          int16
+	srv          [servers]server
+	con          [numConsumers]consumer
+	notes        [servers]*board.Note
+	board        [servers]*board.Note
+	reads        uint8 // bit set of the issuers that the reader accepts
+	age          int8  // minutes since the reader last read
+	faults       int8
 	commandsLeft int8
-	violation    string // what must never be, which has come true in the last step
+	violation    string // the invariant that the last step violated, if any
 }
 
-// label is a step in the notation of histories.
+// step is a transition. Its label is in the notation of history_test.go.
 type step struct {
 	label string
 	to    state
@@ -130,16 +131,16 @@ func authority(kind document.AuthorityKind, id, root string, as document.Authori
 	return document.Authority{ID: id, Kind: kind, Root: root, State: as, KeyRef: td.String() + ":" + id}
 }
 
-// certified is the trust domain for which an authority signs, whatever the document says.
+// certified returns the trust domain that an authority really signs for, independently of the document's Domain fields.
 func certified(a *document.Authority) string {
 	domain, _, _ := strings.Cut(a.KeyRef, ":")
 	return domain
 }
 
-// identities are those of consumers, by name. Their namespaces have these names.
+// identities holds each consumer's SPIFFE ID. The namespace is the consumer's name.
 var identities = [numConsumers]trust.ID{must(trust.WorkloadID(td, "e", "x")), must(trust.WorkloadID(td, "f", "x")), must(trust.WorkloadID(td, "c", "x"))}
 
-// first is the state in which all is well: everybody holds a leaf of I1.
+// first returns the initial state, in which every consumer holds a leaf of I1.
 func (w *world) first() state {
 	leafLife := w.leafLifetime()
 	doc := &document.Document{Format: document.Format, Version: 10, Domains: map[string]*document.DomainState{td.String(): {
@@ -168,7 +169,7 @@ func (w *world) first() state {
 	return s
 }
 
-// servedBy is the server that served somebody first: a for e, b for the others, as long as they know it.
+// servedBy returns a consumer's initial server: a for e and b for the others, unless home says otherwise.
 func (w *world) servedBy(x int) int {
 	if w.home[x] != 0 {
 		return int(w.home[x] >> 1)
@@ -180,12 +181,13 @@ func (s *state) dom() *document.DomainState { return s.doc.Domains[td.String()] 
 
 func domain(d *document.Document) *document.DomainState { return d.Domains[td.String()] }
 
-// accepts returns the issuers that somebody with the roots and CRLs of a document accepts, as bits.
+// accepts returns the bit set of the issuers that a document's roots and CRLs accept.
 func accepts(d *document.Document) (bits uint8) {
 	for i := range issuerIDs {
 		s := domain(d)
 		if a := s.Get(document.KindIssuer, issuerIDs[i]); a != nil {
-			if r := s.Get(document.KindRoot, a.Root); r != nil && r.DomainOf(s.Present(td)).String() == certified(a) { // roots vouch for their own domain only
+			if r := s.Get(document.KindRoot, a.Root); r != nil && r.DomainOf(s.Present(td)).String() == certified(a) {
+				// A root is valid only for its own domain.
 				bits |= 1 << i
 			}
 		}
@@ -193,7 +195,7 @@ func accepts(d *document.Document) (bits uint8) {
 	return bits
 }
 
-// acceptsOwn is likewise, of somebody who reads the roots of one domain only.
+// acceptsOwn is accepts for an agent without migration support, which reads only the current domain's roots.
 func acceptsOwn(d *document.Document) (bits uint8) {
 	for i, id := range issuerIDs {
 		if s := domain(d); accepts(d)&(1<<i) != 0 && certified(s.Get(document.KindIssuer, id)) == s.Present(td).String() {
@@ -203,7 +205,7 @@ func acceptsOwn(d *document.Document) (bits uint8) {
 	return bits
 }
 
-// reads returns the issuers that a consumer accepts with what a server has.
+// reads returns the issuers that a consumer accepts after syncing a document.
 func (c *consumer) reads(d *document.Document) uint8 {
 	if c.noKin {
 		return acceptsOwn(d)
@@ -219,7 +221,7 @@ func hasKin(d *document.Document) bool {
 	})
 }
 
-// signer returns the issuer that signs by a document for a consumer.
+// signer returns the index of the issuer that a document selects for a consumer, or -1.
 func signer(d *document.Document, x int) int8 {
 	if second := domain(d).Second(); second != nil && domain(d).Rotation.Gives(identities[x]) {
 		return int8(slices.Index(issuerIDs[:], second.ID))
@@ -236,7 +238,7 @@ func (s *state) live(x int) bool { return s.con[x].until > s.now }
 
 func (s *state) dead(i int) bool { return s.doc.Logs[i].DeclaredDead != nil }
 
-// writeNote has a server say what it knows. It announces a minute more than a leaf lives.
+// writeNote writes a server's status record. Its maximum NotAfter is one minute beyond a new leaf's expiry.
 func (w *world) writeNote(s *state, i int) {
 	v := &s.srv[i]
 	goal := domain(v.doc).Goal()
@@ -247,7 +249,9 @@ func (w *world) writeNote(s *state, i int) {
 		for life := range v.entries[x] {
 			e := &v.entries[x][life]
 			until, fresh := e.behind(goal, hasKin(v.doc) && !w.rules.ignoresKin), e.confirmed != 0 && (e.confirmed == version(v.doc) || w.rules.settles)
-			if x < 2 { // an agent keeps the newest generation, and its word of leaves counts if nobody signs with the old issuer any more
+			// An agent's generation never goes back. Its report of leaves counts only once the old issuer has stopped
+			// signing.
+			if x < 2 {
 				fresh = goal.Generation != 0 || domain(v.doc).Rotation != nil && e.version >= domain(v.doc).Rotation.Version
 			}
 			id := hash(x, life)
@@ -269,7 +273,7 @@ func (w *world) writeNote(s *state, i int) {
 
 func hash(x, life int) uint64 { return uint64(2*x + life + 1) }
 
-// behind returns until when a consumer counts as not having reached a goal; -1 if it has.
+// behind returns until when a consumer lags behind a goal, or -1 if it has reached it.
 func (e *entry) behind(g document.Goal, kin bool) int16 {
 	if g.PinnedOnly { // no consumer of the model asks by name
 		return -1
@@ -286,7 +290,7 @@ func (e *entry) behind(g document.Goal, kin bool) int16 {
 	return until
 }
 
-// take is an answer of a server to a consumer: a leaf until some minute, and the roots that the server has.
+// receiveLeaf delivers server i's response to consumer x: a leaf with the given expiry, and the server's roots.
 func (s *state) receiveLeaf(x, i int, until int16) bool {
 	v, c := &s.srv[i], &s.con[x]
 	by, gen := signer(v.doc, x), int16(domain(v.doc).Generation)
@@ -294,7 +298,7 @@ func (s *state) receiveLeaf(x, i int, until int16) bool {
 		return false
 	}
 	e := &v.entries[x][c.incarnation]
-	if x == 2 { // no agent: the call confirms what was answered before, and takes all of this answer
+	if x == 2 { // without an agent, the call confirms the previous response, and the roots are always replaced
 		if e.known {
 			e.gen, e.confirmed, e.held = e.lastGen, e.seen, [2]int16{}
 			e.held[c.leaf] = c.until
@@ -317,7 +321,7 @@ func (s *state) receiveLeaf(x, i int, until int16) bool {
 	return true
 }
 
-// version is that in which the phase began which a server knows.
+// version returns the document version that began the current phase, or 0.
 func version(d *document.Document) uint64 {
 	if r := domain(d).Rotation; r != nil {
 		return r.Version
@@ -325,8 +329,8 @@ func version(d *document.Document) uint64 {
 	return 0
 }
 
-// signs returns until when a server signs a leaf; zero if it does not. One that was declared dead and does not know it is held by what
-// it announced, or by the rotation that it knows (decision D4).
+// signs returns the expiry of a leaf that a server would sign now, or 0 if it does not sign. A server that was declared
+// dead without knowing it is limited by its announced maximum, or by the rotation's NotBefore (decision D4).
 func (w *world) signs(s *state, i int) int16 {
 	v := &s.srv[i]
 	if !v.up || v.paused || s.notes[i] == nil {
@@ -336,7 +340,7 @@ func (w *world) signs(s *state, i int) int16 {
 	announced := int16(s.notes[i].Evidence.Ahead.Sub(epoch) / time.Minute)
 	if !s.dead(i) {
 		if announced < full && i == 1 && w.mayBeDeclaredDead(s) {
-			return 0 // it writes its note first
+			return 0 // it must announce a later maximum first
 		}
 		return full
 	}
@@ -383,7 +387,7 @@ func (w *world) evidence(s *state) Evidence {
 
 var errNothing = fmt.Errorf("nothing to do")
 
-// drive is the driver's step: one write at most. That it may not happen is its crash.
+// leaderStep makes at most one write. A leader's crash is modeled by not taking the step.
 func (w *world) leaderStep(s *state) error {
 	return s.change(func(d *document.Document) error {
 		e, now, given := w.evidence(s), at(s.now), d
@@ -411,7 +415,7 @@ func (w *world) leaderStep(s *state) error {
 	})
 }
 
-// same reports whether nothing of a rotation differs.
+// same reports whether two documents have the same rotation state.
 func same(a, b *document.Document) bool {
 	x, y := domain(a), domain(b)
 	if x.Generation != y.Generation || (x.Rotation == nil) != (y.Rotation == nil) || len(x.Authorities) != len(y.Authorities) {
@@ -426,7 +430,7 @@ func same(a, b *document.Document) bool {
 	return same && fmt.Sprint(p) == fmt.Sprint(q)
 }
 
-// add enters what the machine wants made, as the driver does.
+// addSuccessor adds the requested successor to the document, as the leader does.
 func addSuccessor(d *document.Document, m Make) {
 	s := domain(d)
 	s.Generation++
@@ -445,7 +449,7 @@ func addSuccessor(d *document.Document, m Make) {
 	s.Rotation.ToIssuer = "I2"
 }
 
-// steps returns all that can happen, or the one step of a name.
+// steps returns all possible transitions, or only the one with the given label.
 func (w *world) steps(s *state, only string) []step {
 	var all []step
 	do := func(label string, f func(n *state) bool) {
@@ -466,10 +470,10 @@ func (w *world) steps(s *state, only string) []step {
 		for _, kind := range w.start {
 			do("start "+kind, func(n *state) bool { return n.begin(kind) == nil })
 		}
-		return all // what can happen before can happen as well before the driver's first step
+		return all // anything that can happen earlier can also happen before the leader's first step
 	}
 	if r == nil && w.faults == 0 {
-		return all // it has ended, and nobody comes late
+		return all // it has finished, and no server can return late
 	}
 	if r != nil {
 		do("drive", func(n *state) bool { return w.leaderStep(n) == nil })
@@ -499,7 +503,8 @@ func (w *world) steps(s *state, only string) []step {
 	return all
 }
 
-// follow has a read what is new and write its note at once, so that there are fewer states; b is the one that lags.
+// syncServerA makes a apply each new document and write its record immediately, which reduces the number of states.
+// Only b lags.
 func (w *world) syncServerA(before, n *state) {
 	v := &n.srv[0]
 	if w.lag || v.doc == n.doc && v.entries == before.srv[0].entries && n.notes[1] == before.notes[1] && n.now == before.now {
@@ -513,13 +518,14 @@ func (w *world) syncServerA(before, n *state) {
 	w.publishRecords(n)
 }
 
-// mortal reports whether it matters what b announces, and what it knows of times: it may be declared dead, or is.
+// mayBeDeclaredDead reports whether b is or can still be declared dead. Only then do its announced times matter.
 func (w *world) mayBeDeclaredDead(s *state) bool {
 	b := &s.srv[1]
 	return s.faults > 0 && (strings.Contains(w.kinds, "die") || strings.Contains(w.kinds, "sleep") || strings.Contains(w.kinds, "stop")) || !b.up || b.paused || s.dead(1)
 }
 
-// begin starts a rotation: "root", "issuer", or either with "compromised"; or "migrate" and a share, or a namespace.
+// begin starts a rotation: "root" or "issuer", optionally followed by "compromised", or "migrate" with a share or a
+// namespace.
 func (s *state) begin(what string) error {
 	q := Request{Kind: document.KindRoot, Reason: document.ReasonAsked, Actor: "admin", ID: "1"}
 	if who, is := strings.CutPrefix(what, "migrate "); is {
@@ -542,7 +548,7 @@ func (s *state) begin(what string) error {
 func (w *world) minute(n *state) bool {
 	if n.now++; w.reader {
 		if n.age++; n.age > floor {
-			return false // it reads in time
+			return false // the reader always reads within the floor
 		}
 	}
 	for i := range n.srv {
@@ -557,7 +563,7 @@ func (w *world) minute(n *state) bool {
 	return true
 }
 
-// order is an admin's command.
+// runCommand applies an admin command.
 func (w *world) runCommand(s *state, c string) error {
 	now := at(s.now)
 	return s.change(func(d *document.Document) error {
@@ -592,19 +598,23 @@ func (w *world) can(s *state, fault string) bool {
 	return s.faults > 0 && strings.Contains(w.kinds, fault)
 }
 
-// serverSteps are those of one server. Faults befall b alone: the names of a and b mean nothing, their consumers differ.
+// serverSteps adds a server's transitions. Only b has faults: the servers are symmetric apart from their consumers.
 func (w *world) serverSteps(s *state, i int, do func(string, func(*state) bool)) {
 	v, name := &s.srv[i], serverNames[i]
 	runs := v.up && !v.paused
 	switch {
-	case runs && s.dead(i): // it finds out
+	case runs && s.dead(i): // it learns that it was declared dead
 		do(name+" registers", func(n *state) bool { return n.register(i) })
 	case runs:
 		if i != 0 || w.lag {
 			if v.doc != s.doc {
 				do(name+" reads", func(n *state) bool { n.srv[i].doc = n.doc; return true })
 			}
-			do(name+" writes", func(n *state) bool { w.writeNote(n, i); w.publishRecords(n); return !equalNotes(s.notes[i], n.notes[i]) })
+			do(name+" writes", func(n *state) bool {
+				w.writeNote(n, i)
+				w.publishRecords(n)
+				return !equalNotes(s.notes[i], n.notes[i])
+			})
 		}
 		if w.reader {
 			do("r reads "+name, func(n *state) bool {
@@ -648,7 +658,7 @@ func (w *world) serverSteps(s *state, i int, do func(string, func(*state) bool))
 	}
 }
 
-// shown is when the driver sees the notes at once.
+// publishRecords shows the leader the newest status records, unless the world lets it see stale ones.
 func (w *world) publishRecords(s *state) {
 	if !w.board {
 		s.board = s.notes
@@ -664,14 +674,14 @@ func (s *state) forget(i int) bool {
 	return s.change(func(d *document.Document) error { _, err := d.Forget(serverNames[i], at(s.now)); return err }) == nil
 }
 
-// register is a server that was declared dead, and is not.
+// register revives a running server that was declared dead.
 func (s *state) register(i int) bool {
 	err := s.change(func(d *document.Document) error { d.Logs[i].DeclaredDead = nil; return nil })
 	s.srv[i].doc = s.doc
 	return err == nil
 }
 
-// restart is a process anew: it knows its snapshot, or else only what its note announced.
+// restart starts a new process, which knows its snapshot, or else only the maximum NotAfter in its last record.
 func (w *world) restart(s *state, i int) bool {
 	before := s.srv[i]
 	s.srv[i] = server{up: true, doc: s.doc}
@@ -679,7 +689,7 @@ func (w *world) restart(s *state, i int) bool {
 		s.srv[i].entries, s.srv[i].lost = before.entries, before.lost
 	} else if n := s.notes[i]; n != nil {
 		s.srv[i].lost = int16(n.Evidence.Ahead.Sub(epoch) / time.Minute)
-		// As in evidence.Ledger: after a stale note, the process may have signed until now.
+		// As in evidence.Ledger: after a stale record, the process may have signed until now.
 		if s.srv[i].lost < s.now+w.leafLifetime() {
 			s.srv[i].lost = s.now + w.leafLifetime() + 1
 		}
@@ -701,7 +711,8 @@ func (w *world) consumerSteps(s *state, x int, do func(string, func(*state) bool
 			continue
 		}
 		if c := &s.con[x]; c.until-s.now <= (w.leafLifetime()+1)/2 || c.leaf != signer(v.doc, x) {
-			if until := w.signs(s, i); until > c.until || until > 0 && x != 2 && c.leaf != signer(v.doc, x) { // a client that calls sooner tries again: it had no answer
+			// An earlier call from a client would be a retry after a lost response.
+			if until := w.signs(s, i); until > c.until || until > 0 && x != 2 && c.leaf != signer(v.doc, x) {
 				do(name+" renews "+serverNames[i], func(n *state) bool { return n.receiveLeaf(x, i, until) })
 			}
 		}
@@ -722,7 +733,7 @@ func (w *world) consumerSteps(s *state, x int, do func(string, func(*state) bool
 		do(name+" reports "+serverNames[i], func(n *state) bool { return n.report(x, i) })
 	}
 	if s.con[x].noKin {
-		do(name+" is updated", func(n *state) bool { // its agent asks for the roots anew
+		do(name+" is updated", func(n *state) bool { // its agent requests the roots again
 			n.con[x].noKin, n.con[x].known = false, 0
 			return true
 		})
@@ -747,13 +758,14 @@ func (w *world) podSteps(s *state, x int, do func(string, func(*state) bool)) {
 		do(name+" terminates", func(n *state) bool { n.con[x].terminated, n.con[x].until = true, 0; return true })
 	}
 	for i := range s.srv {
-		if v := &s.srv[i]; v.up && v.entries[x][c.incarnation].known && (c.terminated || c.deleted && w.rules.trustsDeletion) {
+		if v := &s.srv[i]; v.up && v.entries[x][c.incarnation].known &&
+			(c.terminated || c.deleted && w.rules.trustsDeletion) {
 			do(serverNames[i]+" releases "+name, func(n *state) bool { n.srv[i].entries[x] = [2]entry{}; return true })
 		}
 	}
 }
 
-// report is an agent's word to a server of what it has.
+// report delivers an agent's state to a server, and returns whether that changed anything.
 func (s *state) report(x, i int) bool {
 	c, before := &s.con[x], s.srv[i].entries[x][s.con[x].incarnation]
 	e := &s.srv[i].entries[x][c.incarnation]
@@ -768,7 +780,7 @@ func (s *state) report(x, i int) bool {
 	return *e != before
 }
 
-// check looks whether what must never be is so.
+// check sets s.violation if an invariant is violated. After an override, peers may reject leaves.
 func (w *world) check(s *state) {
 	if s.violation != "" {
 		return
@@ -814,8 +826,8 @@ func (w *world) check(s *state) {
 	}
 }
 
-// wrongDomain says if the line is not of the trust domain that it should be: the new one once the old root has left, and not before; or if all
-// get certificates of the new one before an admin says so.
+// wrongDomain describes a violation of a migration's rules: the CA takes the new name exactly when the old root is
+// removed, and all identities move only when an admin says so.
 func wrongDomain(d *document.DomainState, signs *document.Authority) string {
 	r := d.Rotation
 	if r != nil && r.Migration != nil && !r.Back && signs.ID == r.ToIssuer && r.Migration.Share < All {
@@ -824,9 +836,9 @@ func wrongDomain(d *document.DomainState, signs *document.Authority) string {
 	first := d.Get(document.KindRoot, "R1")
 	switch present := d.Present(td).String(); {
 	case first != nil && present != td.String():
-		return fmt.Sprintf("the line is called %s, and its old root is still there", present)
+		return fmt.Sprintf("the CA is called %s, and its old root is still there", present)
 	case first == nil && present != certified(d.Get(document.KindRoot, "R2")):
-		return fmt.Sprintf("the line is called %s, and its old root is gone", present)
+		return fmt.Sprintf("the CA is called %s, and its old root is gone", present)
 	}
 	return ""
 }

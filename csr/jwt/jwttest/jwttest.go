@@ -22,20 +22,22 @@ import (
 	"github.com/chancery-project/chancery/csr"
 )
 
-// What Claims says of issuer and audience.
+// The issuer and audience of Claims.
 const (
 	Issuer   = "https://kubernetes.default.svc"
 	Audience = "istio-ca"
 )
 
-// Keys are made once: RSA keys are dear. The others are the same in each process, so that the seeds of a fuzz test
-// mean the same to its workers.
+// Keys returns the test keys by ID. They are generated once, because RSA keys are expensive. The other keys are the
+// same in every process, so that fuzz seeds are also valid in the fuzzing workers.
 var Keys = sync.OnceValue(func() map[string]crypto.Signer {
 	keys := map[string]crypto.Signer{}
 	for _, id := range []string{"rsa", "rsa2"} {
 		keys[id], _ = rsa.GenerateKey(rand.Reader, 2048)
 	}
-	for id, curve := range map[string]elliptic.Curve{"p256": elliptic.P256(), "p384": elliptic.P384(), "p521": elliptic.P521()} {
+	for id, curve := range map[string]elliptic.Curve{
+		"p256": elliptic.P256(), "p384": elliptic.P384(), "p521": elliptic.P521(),
+	} {
 		size := (curve.Params().BitSize + 7) / 8
 		keys[id], _ = ecdsa.ParseRawPrivateKey(curve, append(make([]byte, size-1), 7))
 	}
@@ -43,7 +45,7 @@ var Keys = sync.OnceValue(func() map[string]crypto.Signer {
 	return keys
 })
 
-// KeySet returns a key set of the public halves.
+// KeySet returns a key set with the public keys of the given IDs.
 func KeySet(t testing.TB, ids ...string) []byte {
 	t.Helper()
 	var set jose.JSONWebKeySet
@@ -57,7 +59,7 @@ func KeySet(t testing.TB, ids ...string) []byte {
 	return b
 }
 
-// File writes data to a file that lives as long as the test.
+// File writes data to a temporary file and returns its path.
 func File(t testing.TB, data []byte) string {
 	t.Helper()
 	name := filepath.Join(t.TempDir(), "jwks.json")
@@ -99,10 +101,10 @@ func SetKube(name string, value any) func(Object) {
 	return func(c Object) { c["kubernetes.io"].(Object)[name] = value }
 }
 
-// Unset leaves a claim out.
+// Unset removes a claim.
 func Unset(name string) func(Object) { return func(c Object) { delete(c, name) } }
 
-// Sign makes a token. An empty kid leaves the header's key ID out.
+// Sign returns a signed token. If kid is empty, the header has no key ID.
 func Sign(t testing.TB, key, kid string, alg jose.SignatureAlgorithm, claims any) string {
 	t.Helper()
 	payload, ok := claims.([]byte)
@@ -133,7 +135,7 @@ func SignWith(t testing.TB, key any, alg jose.SignatureAlgorithm, payload []byte
 	return token
 }
 
-// WantDenial checks code and reason; an empty reason wants success.
+// WantDenial checks the code and reason of a denial. An empty reason expects success.
 func WantDenial(t testing.TB, err error, code codes.Code, reason string) {
 	t.Helper()
 	if reason == "" {

@@ -15,7 +15,7 @@ import (
 	"github.com/chancery-project/chancery/internal/text"
 )
 
-// pods are PodCertificateRequests.
+// podRequests implements kind for PodCertificateRequests.
 type podRequests struct{ signer *signers.Signer }
 
 func (podRequests) resource() string      { return "podcertificaterequests" }
@@ -28,10 +28,11 @@ func (podRequests) read(o runtime.Object) *request {
 		return nil
 	}
 	r := &request{
-		namespace: p.Namespace, name: p.Name, uid: string(p.UID), node: string(p.Spec.NodeName), identity: p.Namespace + "/" + p.Spec.ServiceAccountName,
+		namespace: p.Namespace, name: p.Name, uid: string(p.UID), node: string(p.Spec.NodeName),
+		identity: p.Namespace + "/" + p.Spec.ServiceAccountName,
 	}
 	if len(p.Status.Conditions) == 0 && p.DeletionTimestamp == nil {
-		p.ManagedFields = nil // nearly half of it
+		p.ManagedFields = nil // nearly half of the object's size
 		r.object = p
 	}
 	return r
@@ -44,29 +45,35 @@ func (k podRequests) decide(ctx context.Context, o runtime.Object) (*signers.Sig
 		life = time.Duration(*s) * time.Second
 	}
 	return k.signer.Pod(ctx, signers.Pod{
-		Namespace: p.Namespace, Name: p.Spec.PodName, UID: string(p.Spec.PodUID), ServiceAccount: p.Spec.ServiceAccountName, Node: string(p.Spec.NodeName),
+		Namespace: p.Namespace, Name: p.Spec.PodName, UID: string(p.Spec.PodUID),
+		ServiceAccount: p.Spec.ServiceAccountName, Node: string(p.Spec.NodeName),
 		Request: p.Spec.StubPKCS10Request, MaxLife: life, Annotations: p.Spec.UnverifiedUserAnnotations, Object: p.Name,
 	})
 }
 
 func (podRequests) withStatus(o runtime.Object, s *signers.Signed, r *signers.Refusal) runtime.Object {
 	p := o.(*certificatesv1.PodCertificateRequest)
-	out := &certificatesv1.PodCertificateRequest{TypeMeta: typeMeta("PodCertificateRequest"), ObjectMeta: objectRef(p.ObjectMeta), Spec: p.Spec}
+	out := &certificatesv1.PodCertificateRequest{
+		TypeMeta: typeMeta("PodCertificateRequest"), ObjectMeta: objectRef(p.ObjectMeta), Spec: p.Spec,
+	}
 	condition := metav1.Condition{Status: metav1.ConditionTrue, LastTransitionTime: metav1.Now()}
 	if s == nil {
-		condition.Type, condition.Reason, condition.Message = certificatesv1.PodCertificateRequestConditionTypeDenied, r.Reason, conditionMessage(r.Detail)
+		condition.Type, condition.Reason, condition.Message =
+			certificatesv1.PodCertificateRequestConditionTypeDenied, r.Reason, conditionMessage(r.Detail)
 		out.Status.Conditions = []metav1.Condition{condition}
 		return out
 	}
-	condition.Type, condition.Reason, condition.Message = certificatesv1.PodCertificateRequestConditionTypeIssued, "Issued", "issued "+s.ID
+	condition.Type, condition.Reason, condition.Message =
+		certificatesv1.PodCertificateRequestConditionTypeIssued, "Issued", "issued "+s.ID
 	notBefore, refresh, notAfter := metav1.NewTime(s.NotBefore), metav1.NewTime(s.Refresh), metav1.NewTime(s.NotAfter)
 	out.Status = certificatesv1.PodCertificateRequestStatus{
-		Conditions: []metav1.Condition{condition}, CertificateChain: string(s.Chain), NotBefore: &notBefore, BeginRefreshAt: &refresh, NotAfter: &notAfter,
+		Conditions: []metav1.Condition{condition}, CertificateChain: string(s.Chain), NotBefore: &notBefore,
+		BeginRefreshAt: &refresh, NotAfter: &notAfter,
 	}
 	return out
 }
 
-// named are CertificateSigningRequests.
+// signingRequests implements kind for CertificateSigningRequests.
 type signingRequests struct{ signer *signers.Signer }
 
 func (signingRequests) resource() string      { return "certificatesigningrequests" }
@@ -79,7 +86,8 @@ func (signingRequests) read(o runtime.Object) *request {
 		return nil
 	}
 	r := &request{name: c.Name, uid: string(c.UID), node: c.Spec.Username, identity: c.Spec.Username}
-	if hasCondition(c, certificatesv1.CertificateApproved) && !hasCondition(c, certificatesv1.CertificateDenied) && !hasCondition(c, certificatesv1.CertificateFailed) &&
+	if hasCondition(c, certificatesv1.CertificateApproved) && !hasCondition(c, certificatesv1.CertificateDenied) &&
+		!hasCondition(c, certificatesv1.CertificateFailed) &&
 		len(c.Status.Certificate) == 0 && c.DeletionTimestamp == nil {
 		c.ManagedFields = nil
 		r.object = c
@@ -117,7 +125,8 @@ func (signingRequests) withStatus(o runtime.Object, s *signers.Signed, r *signer
 	}
 	now := metav1.Now()
 	out.Status.Conditions = append(out.Status.Conditions, certificatesv1.CertificateSigningRequestCondition{
-		Type: certificatesv1.CertificateFailed, Status: corev1.ConditionTrue, Reason: r.Reason, Message: conditionMessage(r.Detail), LastUpdateTime: now, LastTransitionTime: now,
+		Type: certificatesv1.CertificateFailed, Status: corev1.ConditionTrue, Reason: r.Reason,
+		Message: conditionMessage(r.Detail), LastUpdateTime: now, LastTransitionTime: now,
 	})
 	return out
 }
@@ -126,10 +135,10 @@ func typeMeta(kind string) metav1.TypeMeta {
 	return metav1.TypeMeta{APIVersion: certificatesv1.SchemeGroupVersion.String(), Kind: kind}
 }
 
-// sameObject is what says which object, and which version of it, a write is about.
+// objectRef returns the metadata that identifies an object and its version in an update.
 func objectRef(m metav1.ObjectMeta) metav1.ObjectMeta {
 	return metav1.ObjectMeta{Namespace: m.Namespace, Name: m.Name, UID: m.UID, ResourceVersion: m.ResourceVersion}
 }
 
-// message bounds what goes into a condition.
+// conditionMessage bounds the text of a condition.
 func conditionMessage(s string) string { return text.Shorten(s, 1000) }

@@ -30,14 +30,15 @@ import (
 	"github.com/chancery-project/chancery/internal/kube"
 )
 
-// callTime bounds each call to the API server.
+// callTimeout bounds each status update.
 const callTimeout = 10 * time.Second
 
-// Config says what is signed.
+// Config configures a Controller.
 type Config struct {
-	// Kubeconfig reaches the API server; empty: the service account of the pod that the server runs in.
+	// Kubeconfig is the path of a kubeconfig. If it is empty, the pod's service account is used.
 	Kubeconfig string
-	// PodSigner and NamedSigner are the signer names of PodCertificateRequests and CertificateSigningRequests; empty: none are signed.
+	// PodSigner and NamedSigner are the signer names for PodCertificateRequests and CertificateSigningRequests. An
+	// empty name disables that kind.
 	PodSigner, NamedSigner string
 	// Drives reports whether this replica is the leader. It is polled every second.
 	Drives  func() bool
@@ -45,23 +46,24 @@ type Config struct {
 	Metrics prometheus.Registerer
 }
 
-// Controller signs what the API server holds.
+// Controller signs the certificate requests of one cluster.
 type Controller struct {
 	config  Config
 	client  rest.Interface
 	http    *http.Client
-	queues   []*signerQueue
+	queues  []*signerQueue
 	metrics *metrics
 }
 
-// New makes a controller. It asks the API server nothing.
+// New returns a controller. It does not contact the API server.
 func New(c Config, signer *signers.Signer) (*Controller, error) {
 	cfg, transport, err := kube.Client(c.Kubeconfig)
 	if err != nil {
 		return nil, err
 	}
 	scheme := runtime.NewScheme()
-	scheme.AddKnownTypes(certificatesv1.SchemeGroupVersion, &certificatesv1.PodCertificateRequest{}, &certificatesv1.PodCertificateRequestList{},
+	scheme.AddKnownTypes(certificatesv1.SchemeGroupVersion, &certificatesv1.PodCertificateRequest{},
+		&certificatesv1.PodCertificateRequestList{},
 		&certificatesv1.CertificateSigningRequest{}, &certificatesv1.CertificateSigningRequestList{})
 	metav1.AddToGroupVersion(scheme, certificatesv1.SchemeGroupVersion)
 	client, err := kube.Group(cfg, transport, scheme, certificatesv1.SchemeGroupVersion)
@@ -94,7 +96,7 @@ func (c *Controller) Run(ctx context.Context) error {
 	}
 }
 
-// wait waits until something is so. False: ctx ended.
+// waitUntil polls a condition every second. It returns false if ctx is canceled.
 func waitUntil(ctx context.Context, condition func() bool) bool {
 	ticker := time.NewTicker(time.Second)
 	defer ticker.Stop()
@@ -117,7 +119,7 @@ func (c *Controller) runAsLeader(ctx context.Context) {
 	}
 	waitUntil(ctx, func() bool { return !c.config.Drives() })
 	cancel()
-	_ = g.Wait() // none fails
+	_ = g.Wait() // the goroutines return no errors
 }
 
 // Trouble returns the errors that block signing, by signer name. It is nil if this replica is not the leader.
@@ -137,7 +139,8 @@ func (c *Controller) Trouble() map[string]error {
 // hint adds the missing permissions to an error.
 func hint(err error, resource, signer string) error {
 	switch {
-	case apierrors.IsForbidden(err), apierrors.IsInvalid(err) && strings.Contains(err.Error(), `not permitted to "sign"`):
+	case apierrors.IsForbidden(err),
+		apierrors.IsInvalid(err) && strings.Contains(err.Error(), `not permitted to "sign"`):
 		return fmt.Errorf(
 			"%w; the server's service account needs permission to list and watch %s, to update %s/status, and the "+
 				"verb sign on signers %s, all in certificates.k8s.io, as in deploy/kubernetes/signing/rbac.yaml",

@@ -2,7 +2,7 @@ package kube
 
 import "github.com/prometheus/client_golang/prometheus"
 
-// metrics count what becomes of requests. The label resource is podcertificaterequests or certificatesigningrequests.
+// metrics counts the outcomes of requests. The label resource is podcertificaterequests or certificatesigningrequests.
 type metrics struct {
 	decided *prometheus.CounterVec
 	failed  *prometheus.CounterVec

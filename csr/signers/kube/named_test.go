@@ -28,14 +28,14 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// istioClient does what istiod does as a registration authority (security/pkg/k8s/chiron and pki/ra): it makes a request, approves it itself,
-// watches it, and deletes it.
+// istioClient acts like istiod as a registration authority (security/pkg/k8s/chiron and pki/ra): it creates a request,
+// approves it, watches it, and deletes it.
 type istioClient struct {
 	w      *world
 	client *kubernetes.Clientset
 }
 
-// asIstiod returns a client with the rights that Istio's chart gives istiod for this.
+// asIstiod returns a client with the permissions that Istio's chart gives istiod.
 func (w *world) asIstiod(user string) istioClient {
 	w.t.Helper()
 	ctx := w.t.Context()
@@ -79,7 +79,7 @@ func (c istioClient) approve(o *certificatesv1.CertificateSigningRequest) {
 	must(c.client.CertificatesV1().CertificateSigningRequests().UpdateApproval(c.w.t.Context(), o.Name, o, metav1.UpdateOptions{}))
 }
 
-// read waits, by a watch, for the certificate or the condition Failed.
+// read watches a request until it has a certificate or the condition Failed.
 func (c istioClient) read(o *certificatesv1.CertificateSigningRequest) ([]byte, error) {
 	c.w.t.Helper()
 	ctx, cancel := context.WithTimeout(c.w.t.Context(), 60*time.Second)
@@ -103,7 +103,7 @@ func (c istioClient) read(o *certificatesv1.CertificateSigningRequest) ([]byte, 
 	return nil, errors.New("no answer")
 }
 
-// sign is all of it.
+// sign submits, approves, reads and deletes a request.
 func (c istioClient) sign(request []byte, life time.Duration, usages ...certificatesv1.KeyUsage) ([]byte, error) {
 	c.w.t.Helper()
 	o := c.submit(request, life, usages...)
@@ -115,15 +115,15 @@ func (c istioClient) sign(request []byte, life time.Duration, usages ...certific
 	return chain, err
 }
 
-// istioRequest is what Istio's agents send: an organisation with an empty value, and the ID.
+// istioRequest returns a CSR like that of Istio's agents, with an empty organization and the SPIFFE ID.
 func istioRequest(key crypto.Signer, id string) []byte {
 	return pemOf(must(x509.CreateCertificateRequest(rand.Reader, &x509.CertificateRequest{
 		Subject: pkix.Name{Organization: []string{""}}, URIs: []*url.URL{must(url.Parse(id))},
 	}, key)))
 }
 
-// TestD17NamedBySigningRequest: istiod, as a registration authority, gets certificates of the names that it approved, within the paths that
-// the config lists for it; nobody else gets any, and it gets no others.
+// As a registration authority, istiod gets certificates for the names that it approved, within the paths that the
+// config allows it. Other requesters and other names are refused.
 func TestD17NamedBySigningRequest(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, func(_ *world, _ *Config, c *signers.Config) { c.Root = true })
@@ -137,10 +137,12 @@ func TestD17NamedBySigningRequest(t *testing.T) {
 	if len(leaf.URIs) != 1 || leaf.URIs[0].String() != id || leaf.IsCA || leaf.NotAfter.Sub(leaf.NotBefore) != 2*time.Hour+ca.DefaultBackdate {
 		t.Errorf("it is of %v, CA %t, from %s to %s", leaf.URIs, leaf.IsCA, leaf.NotBefore, leaf.NotAfter)
 	}
-	if att, err := ca.AttestationOf(leaf); att != nil || err != nil { // no token has proved anything: it renews nothing by itself (decision D16)
+	// No token was presented, so the certificate cannot renew itself (decision D16).
+	if att, err := ca.AttestationOf(leaf); att != nil || err != nil {
 		t.Errorf("attestation %+v, %v", att, err)
 	}
-	if !strings.HasSuffix(string(chain), string(w.issuer.Load().Bundle().PEM())) { // Istio takes the last one for the root
+	if !strings.HasSuffix(string(chain), string(w.issuer.Load().Bundle().PEM())) {
+		// Istio treats the last one as the root.
 		t.Error("the root is not the last of the chain")
 	}
 	other := w.asIstiod("system:serviceaccount:kube-system:other")
@@ -172,7 +174,7 @@ func TestD17NamedBySigningRequest(t *testing.T) {
 	}
 }
 
-// TestD17NamesAreNeverSubstituted: a name that the plan of a migration does not have now is a refusal that says which to ask for.
+// During a migration, a name in a domain that is not being issued is refused, with the name to request instead.
 func TestD17NamesAreNeverSubstituted(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, func(w *world, _ *Config, c *signers.Config) {
@@ -186,7 +188,7 @@ func TestD17NamesAreNeverSubstituted(t *testing.T) {
 	}
 }
 
-// TestSigningRequestWaits: what is not approved, or cannot be signed now, is left as it is.
+// A request that is not approved, or cannot be signed yet, is left unchanged.
 func TestSigningRequestWaits(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)

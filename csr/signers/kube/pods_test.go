@@ -19,8 +19,8 @@ import (
 	"github.com/chancery-project/chancery/test/process"
 )
 
-// TestD20PodCertificate: a node asks for a pod of its own, and gets an SVID of the pod's account whose life, backdating included, is within
-// what it asked for and an hour; with an attestation as other SVIDs have it; through the audit log; in one write.
+// A node requests a certificate for one of its pods, and gets an SVID of the pod's service account. It has an
+// attestation, is audited, and has the requested lifetime including backdating, up to the configured one.
 func TestD20PodCertificate(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
@@ -50,7 +50,7 @@ func TestD20PodCertificate(t *testing.T) {
 	}
 }
 
-// TestPodCertificateDenied: what can never be met is denied with a reason, and nothing is signed.
+// A request that can never succeed is denied with a reason, and nothing is signed.
 func TestPodCertificateDenied(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
@@ -76,7 +76,8 @@ func TestPodCertificateDenied(t *testing.T) {
 		if c := got.Status.Conditions[0]; c.Reason != tc.reason || got.Status.CertificateChain != "" {
 			t.Errorf("%s: %s: %s", name, c.Reason, c.Message)
 		}
-		process.Eventually(t, 30*time.Second, name+": the audit log says so", func() error { // nobody waits for the disk on account of a refusal
+		process.Eventually(t, 30*time.Second, name+": the audit log says so", func() error {
+			// Refusals are audited asynchronously.
 			if n := w.auditLines("denied", tc.reason); n != 1 {
 				return fmt.Errorf("%d lines", n)
 			}
@@ -88,7 +89,8 @@ func TestPodCertificateDenied(t *testing.T) {
 	}
 }
 
-// TestOurTroubleIsNotFailed: while there is no issuer, or one that is about to end, requests stay untouched; then they are met.
+// Without an issuer, or with one that is about to expire, requests stay unchanged. They are signed once there is a
+// usable one.
 func TestTransientErrorsLeaveRequestsPending(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
@@ -112,7 +114,7 @@ func TestTransientErrorsLeaveRequestsPending(t *testing.T) {
 	}
 }
 
-// TestRevokedIdentityWaits: an identity that is revoked gets nothing and is not told that it failed; once it is restored it is met.
+// The request of a revoked identity is neither signed nor failed. It is signed once the identity is restored.
 func TestRevokedIdentityWaits(t *testing.T) {
 	t.Parallel()
 	var set atomic.Pointer[revocation.Set]
@@ -133,7 +135,7 @@ func TestRevokedIdentityWaits(t *testing.T) {
 	w.chain([]byte(w.settled(asked, "Issued").Status.CertificateChain))
 }
 
-// TestPodThatIsGone gets nothing, though its request is still there.
+// A deleted pod gets no certificate, even if its request still exists.
 func TestPodThatIsGone(t *testing.T) {
 	t.Parallel()
 	var config *signers.Config

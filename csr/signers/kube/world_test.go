@@ -61,7 +61,8 @@ func must[T any](v T, err error) T {
 	return v
 }
 
-// shared is the API server of all tests here, with the node authorizer and NodeRestriction: what a node asks for is checked.
+// shared is the API server of all tests. It runs the node authorizer and NodeRestriction, so a node's requests are
+// checked.
 var shared struct {
 	sync.Mutex // guards the rest
 	server     *apiserver.Server
@@ -99,15 +100,15 @@ func server(t testing.TB) *apiserver.Server {
 	return shared.server
 }
 
-// world is a signer for a namespace of its own, with the rights of deploy/kubernetes and no others.
+// world is a controller with its own namespace, and exactly the permissions in deploy/kubernetes.
 type world struct {
 	*apiserver.Server
 	t                      testing.TB
 	namespace              string
-	podSigner, namedSigner string // of this test alone
-	kubeconfig             string // of the account chancery/chancery of this test
+	podSigner, namedSigner string // unique to this test
+	kubeconfig             string // of this test's server account
 	made                   *ca.Created
-	issuer                 atomic.Pointer[ca.Issuer] // nil: not ready
+	issuer                 atomic.Pointer[ca.Issuer] // nil if not ready
 	leader                 atomic.Bool
 	logPath                string
 	log                    *audit.Log
@@ -119,7 +120,7 @@ type world struct {
 
 var errNoIssuer = errors.New("opening the key of the issuer: the token is away")
 
-// manifest reads the ClusterRole of a file in deploy/kubernetes.
+// clusterRole reads a ClusterRole from a file in deploy/kubernetes.
 func clusterRole(t testing.TB, file, name string) *rbacv1.ClusterRole {
 	t.Helper()
 	data, err := os.ReadFile(filepath.Join("../../../deploy/kubernetes", file))
@@ -136,7 +137,7 @@ func clusterRole(t testing.TB, file, name string) *rbacv1.ClusterRole {
 	return nil
 }
 
-// role is the shipped one for this test's signer names.
+// role returns the shipped signing role, with this test's signer names.
 func (w *world) role() *rbacv1.ClusterRole {
 	role := clusterRole(w.t, "signing/rbac.yaml", "chancery-signing")
 	for i := range role.Rules {
@@ -147,7 +148,7 @@ func (w *world) role() *rbacv1.ClusterRole {
 	return role
 }
 
-// account makes a service account with the given rights and returns a kubeconfig for it.
+// account creates a service account with the given roles, and returns the path of its kubeconfig.
 func account(t testing.TB, s *apiserver.Server, namespace string, roles ...*rbacv1.ClusterRole) string {
 	t.Helper()
 	ctx := t.Context()
@@ -232,7 +233,7 @@ func (w *world) as(user string, groups ...string) *kubernetes.Clientset {
 	return must(kubernetes.NewForConfig(cfg))
 }
 
-// pod makes a pod on the node that has a volume for a certificate of the signer.
+// pod creates a pod on the node, with a projected certificate volume for the signer.
 func (w *world) pod(name string) *corev1.Pod {
 	w.t.Helper()
 	ctx := w.t.Context()
@@ -264,7 +265,7 @@ func stub(key crypto.Signer, uris ...string) []byte {
 	return must(x509.CreateCertificateRequest(rand.Reader, r, key))
 }
 
-// ask asks for a certificate for a pod as the kubelet does, as the user of its node.
+// request creates a PodCertificateRequest as the kubelet of the pod's node.
 func (w *world) request(p *corev1.Pod, request []byte, change ...func(*certificatesv1.PodCertificateRequest)) *certificatesv1.PodCertificateRequest {
 	w.t.Helper()
 	ctx := w.t.Context()
@@ -310,7 +311,7 @@ func (w *world) settled(p *certificatesv1.PodCertificateRequest, condition strin
 	return out
 }
 
-// chain reads and verifies a chain as any peer does who has the root alone.
+// chain verifies a PEM chain against the root alone, and returns its leaf.
 func (w *world) chain(text []byte) *x509.Certificate {
 	w.t.Helper()
 	certs := must(trust.ParseCertificates(text))

@@ -12,19 +12,21 @@ import (
 	"github.com/chancery-project/chancery/csr/signers"
 )
 
-// TestWhatIsTrouble: a request that waits for a minute is trouble of ours, unless its pod is gone or its identity is revoked.
+// A request that is pending for a minute is reported as an error, unless its pod is gone or its identity is revoked.
 func TestOverdueRequestsAreReported(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		refused := func(reason string) error { return &signers.Refusal{Reason: reason, Detail: "so it is"} }
+		refused := func(reason string) error { return &signers.Refusal{Reason: reason, Detail: "detail"} }
 		for name, c := range map[string]struct {
 			err     error
 			trouble string
 		}{
-			"pod gone":           {refused(csr.ReasonPodGone), ""},
-			"identity revoked":   {refused(csr.ReasonRevoked), ""},
-			"no issuer":          {refused(csr.ReasonNotReady), csr.ReasonNotReady},
-			"status not written": {errors.New("no right"), "no right"},
-			"not tried yet":      {nil, "faster than they are signed"},
+			"pod gone":         {refused(csr.ReasonPodGone), ""},
+			"identity revoked": {refused(csr.ReasonRevoked), ""},
+			"no issuer":        {refused(csr.ReasonNotReady), csr.ReasonNotReady},
+			"status not written": {
+				errors.New("forbidden"), "been pending for more than 1m0s; shop/web: forbidden",
+			},
+			"not tried yet": {nil, "faster than they are signed"},
 		} {
 			r := &request{namespace: "shop", name: "web", since: time.Now(), err: c.err}
 			l := &signerQueue{requests: map[string]*request{r.key(): r}}
@@ -39,7 +41,7 @@ func TestOverdueRequestsAreReported(t *testing.T) {
 	})
 }
 
-// TestMessageIsText: what is cut is cut between letters; an API server takes no half of one.
+// A long message is cut between characters, because the API server rejects invalid UTF-8.
 func TestConditionMessageIsValidUTF8(t *testing.T) {
 	for n := range 4 {
 		if got := conditionMessage(strings.Repeat("x", n) + strings.Repeat("ü", 1000)); !utf8.ValidString(got) || len(got) > 1003 || len(got) < 990 {

@@ -10,8 +10,8 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 )
 
-// TestWordsAreThoseOfWhoIsConnected: of a consumer that several servers have as behind, the one to which it is connected knows why; the
-// others only know that they gave it a certificate.
+// If several replicas list a consumer, the reason comes from the one that it is connected to. The others know only that
+// they issued it a certificate.
 func TestReasonComesFromTheConnectedReplica(t *testing.T) {
 	now := epoch
 	d := document.New()

@@ -11,7 +11,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 )
 
-// crowd is a rotation that waits for ten thousand consumers of its replicas, some of which have words.
+// largeRotation returns a rotation that waits for 10,000 consumers, three of which have a name and a reason.
 func largeRotation(t testing.TB) (*document.Document, Evidence, time.Time) {
 	t.Helper()
 	w := &world{start: root(), consumer: onlyC}
@@ -38,7 +38,7 @@ func largeRotation(t testing.TB) (*document.Document, Evidence, time.Time) {
 	return s.doc, e, now
 }
 
-// BenchmarkLook is what the driver does each second.
+// BenchmarkGatesAndNext measures the leader's work in each second of a rotation.
 func BenchmarkGatesAndNext(b *testing.B) {
 	d, e, now := largeRotation(b)
 	b.ReportAllocs()
@@ -50,8 +50,8 @@ func BenchmarkGatesAndNext(b *testing.B) {
 	}
 }
 
-// TestACrowdHasFewWords: those with words are named first, then who counts for the least time, and how many more there are. Nobody makes
-// words for ten thousand each second.
+// A gate lists consumers with a reason first, then those that expire soonest, and counts the rest. It must not format
+// all 10,000 every second.
 func TestGateNamesOnlyAFewOfManyConsumers(t *testing.T) {
 	d, e, now := largeRotation(t)
 	gates := Gates(d, td, e, now)
@@ -74,8 +74,8 @@ func TestGateNamesOnlyAFewOfManyConsumers(t *testing.T) {
 	}
 }
 
-// TestD2CutOffReplicaSignsBeyondItsNote: one that was cut off for long before it was declared dead has signed until then, for as long as
-// its certificates live: that its last note's time has passed says nothing.
+// A replica that was cut off long before it was declared dead may have signed until then. The wait must cover one more
+// certificate lifetime, even though the maximum NotAfter in its last record has passed.
 func TestD2CutOffReplicaSignsBeyondItsAnnouncedExpiry(t *testing.T) {
 	d, e, now := largeRotation(t)
 	e.LeafTTL = 24 * time.Hour

@@ -9,8 +9,8 @@ import (
 	"github.com/chancery-project/chancery/rotate/stages"
 )
 
-// TestIssuersBelowHoldTheRoot: a root under which a server below has an issuer is neither followed nor retired before that has ended,
-// unless an admin says so in each of the two phases; an issuer's rotation is none of its business.
+// While a downstream server has an unexpired issuer under the root, distribute and reissue each wait unless an admin
+// overrides them. An issuer rotation does not wait.
 func TestDownstreamIssuersBlockRootRotation(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		w := newWorld(t, "a", nil)

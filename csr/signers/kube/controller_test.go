@@ -26,8 +26,8 @@ import (
 	"github.com/chancery-project/chancery/test/process"
 )
 
-// TestRightsThatLack: each right of the shipped role is needed, and what lacks is named. (This API server streams what there is with the watch;
-// list is for those that do not.)
+// Each permission of the shipped role is needed, and the error names a missing one. This API server streams the initial
+// objects in the watch; list is for those that do not.
 func TestMissingPermissionsAreNamed(t *testing.T) {
 	t.Parallel()
 	for _, tc := range []struct {
@@ -80,7 +80,8 @@ func TestMissingPermissionsAreNamed(t *testing.T) {
 				if got := w.get(asked); len(got.Status.Conditions) > 0 {
 					t.Errorf("its status is %+v", got.Status)
 				}
-				if n := w.auditLines("intent", "PodCertificateRequest"); n != 1 { // signed once, and written again and again
+				// It is signed once, although the write is retried.
+				if n := w.auditLines("intent", "PodCertificateRequest"); n != 1 {
 					t.Errorf("%d certificates were signed for a status that cannot be written", n)
 				}
 			}
@@ -88,15 +89,14 @@ func TestMissingPermissionsAreNamed(t *testing.T) {
 	}
 }
 
-// TestOnlyTheDriverSigns: who does not drive does nothing and keeps nothing; who takes over signs what waits, and what was signed by the one
-// before and not written is signed anew, once.
+// A replica that is not the leader neither watches nor signs. It signs the pending requests when it becomes the leader.
 func TestOnlyTheLeaderSigns(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	w.resign()
 	p := w.pod("web-1")
 	asked := w.request(p, stub(newKey()))
-	time.Sleep(2 * time.Second) // it looks once a second whether it drives
+	time.Sleep(2 * time.Second) // leadership is polled once a second
 	if got := w.get(asked); len(got.Status.Conditions) > 0 || w.auditLines("intent", "PodCertificateRequest") > 0 {
 		t.Errorf("it was signed: %+v", got.Status)
 	}
@@ -110,7 +110,7 @@ func TestOnlyTheLeaderSigns(t *testing.T) {
 	w.resign()
 }
 
-// TestSignedAndNotWritten: what was signed by a server that ended before it wrote the status is signed anew by the next one, once.
+// If a leader stops between signing and writing the status, the next one signs exactly once more.
 func TestSignedAndNotWritten(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, func(w *world, c *Config, _ *signers.Config) {
@@ -142,10 +142,10 @@ func TestSignedAndNotWritten(t *testing.T) {
 	}
 }
 
-// letGo ends this replica's driving, and waits until it works on nothing.
+// resign gives up leadership, and waits until the watches have stopped.
 func (w *world) resign() {
 	w.t.Helper()
-	for _, l := range w.controller.queues { // one that has not begun would look as if it had let go
+	for _, l := range w.controller.queues { // a watch that has not started yet would look stopped
 		process.Eventually(w.t, 40*time.Second, "it follows requests", l.watch.Err)
 	}
 	w.leader.Store(false)
@@ -159,8 +159,8 @@ func (w *world) resign() {
 	})
 }
 
-// TestD3PodCertificatesCountUntilTheyEnd: each is a consumer of its own for as long as it lives, whatever its pod asks for later: nobody
-// knows whether the pod's processes use the next one, or which roots they read.
+// Each pod certificate is a separate consumer until it expires, whatever its pod requests later. There is no evidence
+// of which certificate or roots the pod's processes use.
 func TestD3PodCertificatesCountUntilTheyExpire(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -200,7 +200,7 @@ func TestD3PodCertificatesCountUntilTheyExpire(t *testing.T) {
 	}
 }
 
-// TestBurstOfANode: a kubelet that restarts asks for all of its pods at once; all are met, and each is signed once.
+// A restarted kubelet requests certificates for all of its pods at once. Each request is signed exactly once.
 func TestBurstOfANode(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)

@@ -18,73 +18,75 @@ import (
 )
 
 const (
-	// workers is how many requests of one kind are worked on at a time: a kubelet that restarts asks anew for each volume of its node, and
-	// what comes over gRPC should not wait for them.
+	// workers is how many requests of one kind are processed at a time. A restarted kubelet sends a request for every
+	// volume on its node, and those must not delay gRPC callers.
 	workers = 8
-	// maxWaiting bounds the requests that are known. What is more is found again when the others are done.
+	// maxWaiting bounds the pending requests in memory. The others are listed again once there is room.
 	maxWaiting = 20_000
-	// backoffFirst and backoffMost bound the time between two tries of one request.
+	// backoffInitial and backoffMax bound the time between two attempts for one request.
 	backoffInitial = 500 * time.Millisecond
-	backoffMax  = 30 * time.Second
-	// fresh is how long after its NotBefore a certificate may be written that was signed before; then another is signed. The API server
-	// takes none after five minutes.
-	maxUnwrittenAge     = 4 * time.Minute
-	overdueAfter = time.Minute // a request that waits longer for us is trouble
+	backoffMax     = 30 * time.Second
+	// maxUnwrittenAge is how long after its NotBefore a signed certificate may still be written. After that a new one
+	// is signed, because the API server rejects those older than five minutes.
+	maxUnwrittenAge = 4 * time.Minute
+	overdueAfter    = time.Minute // a request that is pending for longer is reported as an error
 )
 
-// kind is one of the two APIs.
+// kind adapts one of the two request APIs.
 type kind interface {
 	resource() string
 	empty() runtime.Object
 	list() runtime.Object
-	// read returns what is known of an object; nil if nothing is to be done about it.
+	// read converts an object, or returns nil if it has another type. The result has no object if it needs no decision.
 	read(o runtime.Object) *request
-	// decide has it signed or refused.
+	// decide signs or refuses a request.
 	decide(ctx context.Context, o runtime.Object) (*signers.Signed, *signers.Refusal)
-	// settle returns the object with the status for what was decided. A nil Signed is a final refusal.
+	// withStatus returns the object with the decision in its status. A nil Signed means a final refusal.
 	withStatus(o runtime.Object, s *signers.Signed, r *signers.Refusal) runtime.Object
 }
 
-// request is one that waits.
+// request is a pending certificate request.
 type request struct {
 	namespace, name, uid string
-	node, identity       string // whose turn it takes
+	node, identity       string // keys for fair queuing
 	object               runtime.Object
 
-	signed  *signers.Signed  // but not written yet
-	refusal *signers.Refusal // final, but not written yet
-	since   time.Time
-	attempts   int
-	item      *admission.Item[*request] // in the queue
-	working bool
-	retry   *time.Timer // until the next try
-	err     error       // of the last try
+	signed   *signers.Signed  // signed, but not written yet
+	refusal  *signers.Refusal // final, but not written yet
+	since    time.Time
+	attempts int
+	item     *admission.Item[*request] // nil unless it is queued
+	working  bool
+	retry    *time.Timer // fires at the next attempt
+	err      error       // of the last attempt
 }
 
 func (r *request) key() string { return r.namespace + "/" + r.name }
 
-// line is the queue of one signer.
+// signerQueue holds the pending requests of one signer name.
 type signerQueue struct {
 	c      *Controller
 	kind   kind
 	signer string
 	watch  *kube.Watch
 
-	mu       sync.Mutex // guards the rest
-	requests map[string]*request
-	queue    *admission.Queue[*request]
-	wake     chan struct{} // there may be something in the queue
-	overflowed     bool          // some did not fit
-	restart  func()        // follows anew
-	started    time.Time     // to follow
+	mu         sync.Mutex // guards the rest
+	requests   map[string]*request
+	queue      *admission.Queue[*request]
+	wake       chan struct{} // signals the workers that the queue may have items
+	overflowed bool          // requests were dropped at maxWaiting
+	restart    func()        // restarts the watch, which lists all requests again
+	started    time.Time     // when run began
 }
 
 func (c *Controller) newQueue(scheme *runtime.Scheme, k kind, signer string) *signerQueue {
 	l := &signerQueue{c: c, kind: k, signer: signer}
 	l.reset()
 	l.watch = &kube.Watch{
-		Client: c.client, Scheme: scheme, Resource: k.resource(), Fields: "spec.signerName=" + signer, Object: k.empty(), List: k.list, Logger: c.config.Logger,
-		Put: l.put, Drop: l.drop, Replace: l.replace, Hint: func(err error) error { return hint(err, k.resource(), signer) },
+		Client: c.client, Scheme: scheme, Resource: k.resource(), Fields: "spec.signerName=" + signer,
+		Object: k.empty(), List: k.list, Logger: c.config.Logger,
+		Put: l.put, Drop: l.drop, Replace: l.replace,
+		Hint: func(err error) error { return hint(err, k.resource(), signer) },
 	}
 	c.metrics.waiting(k.resource(), func() float64 {
 		l.mu.Lock()
@@ -106,7 +108,7 @@ func (l *signerQueue) reset() {
 	l.wake = make(chan struct{}, workers)
 }
 
-// run follows and signs until ctx ends.
+// run watches and signs requests until ctx is canceled.
 func (l *signerQueue) run(ctx context.Context) {
 	l.mu.Lock()
 	l.started = time.Now()
@@ -133,14 +135,14 @@ func (l *signerQueue) put(o runtime.Object) {
 	l.add(o)
 }
 
-// take notes an object. Caller holds mu.
+// add queues, updates or forgets the request of an object. The caller holds mu.
 func (l *signerQueue) add(o runtime.Object) {
 	r := l.kind.read(o)
 	if r == nil {
 		return
 	}
 	old := l.requests[r.key()]
-	if r.object == nil { // settled
+	if r.object == nil { // it needs no decision
 		if old != nil {
 			l.forget(old)
 		}
@@ -162,7 +164,7 @@ func (l *signerQueue) add(o runtime.Object) {
 	l.push(r)
 }
 
-// push puts a request into the queue. Caller holds mu.
+// push queues a request. The caller holds mu.
 func (l *signerQueue) push(r *request) {
 	r.item = l.queue.Push(r.node, r.identity, r.since, r)
 	select {
@@ -198,7 +200,8 @@ func (l *signerQueue) replace(all []runtime.Object) {
 	}
 }
 
-// forget is for what is settled or gone. Caller holds mu.
+// forget removes a request that is decided or deleted. After an overflow, it restarts the watch once there is room. The
+// caller holds mu.
 func (l *signerQueue) forget(r *request) {
 	if r.item != nil {
 		l.queue.Remove(r.item)
@@ -216,7 +219,7 @@ func (l *signerQueue) forget(r *request) {
 	}
 }
 
-// work works on what is next until ctx ends.
+// work processes queued requests until ctx is canceled.
 func (l *signerQueue) work(ctx context.Context) {
 	for ctx.Err() == nil {
 		r, o := l.next()
@@ -248,7 +251,7 @@ func (l *signerQueue) next() (*request, runtime.Object) {
 	return r, r.object
 }
 
-// try decides on a request, unless that is done already, and writes its status.
+// process decides on a request, unless an earlier attempt did, and writes its status.
 func (l *signerQueue) process(ctx context.Context, r *request, o runtime.Object) error {
 	if r.signed != nil && time.Since(r.signed.NotBefore) > maxUnwrittenAge {
 		r.signed = nil
@@ -270,7 +273,8 @@ func (l *signerQueue) process(ctx context.Context, r *request, o runtime.Object)
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	body := l.kind.withStatus(o, r.signed, r.refusal)
-	err := l.c.client.Put().NamespaceIfScoped(r.namespace, r.namespace != "").Resource(l.kind.resource()).Name(r.name).SubResource("status").Body(body).Do(ctx).Error()
+	err := l.c.client.Put().NamespaceIfScoped(r.namespace, r.namespace != "").Resource(l.kind.resource()).
+		Name(r.name).SubResource("status").Body(body).Do(ctx).Error()
 	if err != nil {
 		l.c.metrics.failed.WithLabelValues(l.kind.resource()).Inc()
 		err = fmt.Errorf("writing the status: %w", hint(err, l.kind.resource(), l.signer))
@@ -278,13 +282,13 @@ func (l *signerQueue) process(ctx context.Context, r *request, o runtime.Object)
 	return err
 }
 
-// done notes what became of a try: what failed comes again.
+// finish records the result of an attempt, and schedules a retry if it failed.
 func (l *signerQueue) finish(ctx context.Context, r *request, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	r.working, r.err = false, err
 	switch {
-	case l.requests[r.key()] != r: // gone meanwhile
+	case l.requests[r.key()] != r: // removed meanwhile
 		return
 	case err == nil, apierrors.IsNotFound(err):
 		l.forget(r)
@@ -309,7 +313,7 @@ func (l *signerQueue) finish(ctx context.Context, r *request, err error) {
 	})
 }
 
-// trouble returns why requests wait, if they do for long.
+// err returns an error if the watch is failing or requests are overdue.
 func (l *signerQueue) err() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -322,13 +326,15 @@ func (l *signerQueue) err() error {
 	return l.overdueError()
 }
 
-// late returns why requests wait for long. Those of pods that are gone, and of identities that are revoked, are as they should be. Caller holds mu.
+// overdueError returns an error if requests have been pending for too long. Those of deleted pods and revoked
+// identities are expected to be. The caller holds mu.
 func (l *signerQueue) overdueError() error {
 	late := 0
 	var first *request
 	for _, r := range l.requests {
 		refused, _ := errors.AsType[*signers.Refusal](r.err)
-		if time.Since(r.since) < overdueAfter || refused != nil && (refused.Reason == csr.ReasonPodGone || refused.Reason == csr.ReasonRevoked) {
+		if time.Since(r.since) < overdueAfter ||
+			refused != nil && (refused.Reason == csr.ReasonPodGone || refused.Reason == csr.ReasonRevoked) {
 			continue
 		}
 		late++
@@ -342,5 +348,6 @@ func (l *signerQueue) overdueError() error {
 	case first == nil:
 		return errors.New("requests arrive faster than they are signed")
 	}
-	return fmt.Errorf("%d requests have been pending for more than %s; %s: %w", late, overdueAfter, first.key(), first.err)
+	return fmt.Errorf("%d requests have been pending for more than %s; %s: %w",
+		late, overdueAfter, first.key(), first.err)
 }

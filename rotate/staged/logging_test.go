@@ -13,7 +13,7 @@ import (
 	"github.com/chancery-project/chancery/rotate/stages"
 )
 
-// full is a store that takes no document while it is told so, and goes on otherwise: this server keeps its lease.
+// fullStore rejects document writes while full is set. Everything else works, so the server keeps its lease.
 type fullStore struct {
 	store.Store
 	full bool
@@ -35,8 +35,8 @@ func (s *server) auditCount(t *testing.T, substring string) int {
 	return strings.Count(string(data), substring)
 }
 
-// TestFullStoreDoesNotFillTheAuditLog: a step that cannot be stored for an hour is in the audit log once, and a start by policy now and then;
-// once there is room, both are done.
+// A step that cannot be stored for an hour is audited once, and a start by policy with backoff. Both succeed once the
+// store has room.
 func TestFullStoreDoesNotFillTheAuditLog(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		w := newWorld(t, "a", nil)
@@ -74,7 +74,7 @@ func TestFullStoreDoesNotFillTheAuditLog(t *testing.T) {
 	})
 }
 
-// TestGatesThatFlapDoNotFillTheLog: a gate that passes once more each second is told once an hour.
+// A gate that flaps every second is logged once an hour.
 func TestGatesThatFlapDoNotFillTheLog(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		w := newWorld(t, "a", nil)

@@ -13,11 +13,11 @@ import (
 	"github.com/chancery-project/chancery/internal/text"
 )
 
-// aim is a goal as entries are held against it.
+// target is a goal in the form that entries are compared with.
 type target struct {
 	generation uint64
 	leave      []uint64
-	kin        bool  // the bundle has other trust domains of the same authority
+	kin        bool  // the bundle includes migration bundles
 	now        int64 // milliseconds
 
 	from       string // see document.Goal
@@ -38,9 +38,11 @@ func (l *Ledger) targetOf(g document.Goal, now time.Time) target {
 }
 
 // isLeaving reports whether certificates of an issuer must be replaced. Issuer 0 may be any.
-func (a *target) isLeaving(issuer uint64) bool { return issuer == 0 || slices.Contains(a.leave, issuer) }
+func (a *target) isLeaving(issuer uint64) bool {
+	return issuer == 0 || slices.Contains(a.leave, issuer)
+}
 
-// leaves returns when the last of some certificates ends that should be left behind; 0: there is none.
+// oldExpiry returns the last expiry among the certificates that must be replaced, or 0 if none of them is still valid.
 func (a *target) oldExpiry(all []leaf) (end uint32) {
 	for _, x := range all {
 		if a.isLeaving(x.issuer) {
@@ -53,13 +55,13 @@ func (a *target) oldExpiry(all []leaf) (end uint32) {
 	return end
 }
 
-// verdict is how a consumer stands to a goal.
+// verdict is a consumer's state relative to a goal.
 type verdict struct {
-	behind bool
-	here   bool   // it says so itself, and is connected
-	until  uint32 // how long that counts at most
-	lastExpiry   uint32 // when its last certificate ends
-	why    string
+	behind     bool
+	here       bool   // it is connected, and lags according to its own report
+	until      uint32 // how long it counts as lagging at most
+	lastExpiry uint32 // of any certificate that it may hold
+	why        string
 
 	excluded bool // see WatchExclusions
 }
@@ -68,7 +70,8 @@ func formatSeconds(end uint32) string { return text.Time(time.Unix(int64(end), 0
 
 func formatMillis(at int64) string { return text.Time(time.UnixMilli(at)) }
 
-// judge holds a consumer against a goal. The words are made for those asked for only: ten thousand need none.
+// judge reports whether a consumer lags behind the goal. It formats a reason only if explain is set, because a scan
+// needs few of them.
 func (e *entry) judge(a *target, explain bool) (v verdict) {
 	v.lastExpiry = e.lastExpiry(a.now)
 	if int64(v.lastExpiry)*1000 <= a.now {
@@ -91,7 +94,8 @@ func (e *entry) judge(a *target, explain bool) (v verdict) {
 	for i := range e.reports {
 		x := &e.reports[i]
 		reported := func() string { return x.summary(a) }
-		if x.noTable && (a.generation > 0 || len(a.leave) > 0) || a.kin && !x.readsKin || a.generation > 0 && x.generation < a.generation {
+		if x.noTable && (a.generation > 0 || len(a.leave) > 0) || a.kin && !x.readsKin ||
+			a.generation > 0 && x.generation < a.generation {
 			behind(v.lastExpiry, x.stream != nil, reported)
 		}
 		if end := a.oldExpiry(x.held); end > 0 {
@@ -100,7 +104,8 @@ func (e *entry) judge(a *target, explain bool) (v verdict) {
 	}
 	unreported := func() string {
 		if e.recovered && len(e.reports) == 0 {
-			return "has not reported to this server since its restart; its last certificate expires by " + formatSeconds(v.lastExpiry)
+			return "has not reported to this server since its restart; its last certificate expires by " +
+				formatSeconds(v.lastExpiry)
 		}
 		return fmt.Sprintf(
 			"it was issued a certificate at %s that expires at %s, and has not reported to this server since",
@@ -115,13 +120,14 @@ func (e *entry) judge(a *target, explain bool) (v verdict) {
 	return v
 }
 
-// called says of a client how long it has not called.
+// silenceReason explains why a client lags.
 func (e *entry) silenceReason() string {
 	return fmt.Sprintf("has not called again since %s; its certificate expires at %s",
 		formatMillis(e.respondedAt), formatSeconds(e.lastExpiry(0)))
 }
 
-// proved reports whether it is known that a consumer which is not behind was so after some time; ask, whether it would tell if asked.
+// confirmedAfter reports whether a consumer has confirmed its state after a time. If not, ask reports whether it is a
+// connected agent, from which a report can be requested.
 func (e *entry) confirmedAfter(after time.Time) (proved, ask bool) {
 	t := after.UnixMilli()
 	if !e.agent {
@@ -135,26 +141,28 @@ func (e *entry) confirmedAfter(after time.Time) (proved, ask bool) {
 	return proved, !proved && ask
 }
 
-// heardSince reports whether the consumer has confirmed its state at or after t.
+// confirmedSince reports whether the consumer has confirmed its state at or after t.
 func (e *entry) confirmedSince(t time.Time) bool {
 	proved, _ := e.confirmedAfter(t.Add(-time.Millisecond))
 	return proved
 }
 
-// sets are what a look at all consumers gave.
+// scanResult lists the lagging and the settled consumers.
 type scanResult struct {
 	board.Evidence
-	needReports  bool // somebody would be less behind, or is settled, if it said again how it is
-	unsettled int  // of those that others have as behind, so many are not settled here
+	needReports bool // a fresh report could clear or settle an agent
+	unsettled   int  // how many consumers that other replicas list are not settled here
 }
 
-// sets looks at all consumers. Caller holds mu.
+// scan evaluates all consumers, and drops those that have expired or terminated. The caller holds mu.
 func (l *Ledger) scan(now time.Time) (out scanResult) {
 	out.Goal = l.goal
 	a := l.targetOf(l.goal, now)
 	var sample []board.Laggard
-	l.addUntracked(&out, &sample, now) // first: who is not under way any more is in the shards
-	judged := map[uint64]bool{}  // of those that the former process had as behind
+	// Calls in progress come first: one that has finished by now has its entry in the shards.
+	l.addUntracked(&out, &sample, now)
+	// For each consumer that the previous process listed, judged is set if this process has newer evidence.
+	judged := map[uint64]bool{}
 	inherits := l.inherits() && !l.previous.listed
 	if inherits {
 		for _, b := range l.previous.behind {
@@ -177,7 +185,8 @@ func (l *Ledger) scan(now time.Time) (out scanResult) {
 				l.journal.addRelease(consumer)
 				continue
 			case v.behind:
-				out.Behind = append(out.Behind, board.Behind{Consumer: consumer, Until: time.Unix(int64(v.until), 0).UTC(), Here: v.here})
+				out.Behind = append(out.Behind,
+					board.Behind{Consumer: consumer, Until: time.Unix(int64(v.until), 0).UTC(), Here: v.here})
 				if v.why != "" && len(sample) < board.MaxBehind || len(sample) < 10*board.MaxSample {
 					why := cmp.Or(v.why, e.judge(&a, true).why)
 					sample = append(sample,
@@ -193,7 +202,7 @@ func (l *Ledger) scan(now time.Time) (out scanResult) {
 				}
 			}
 			pins.add(e, v.lastExpiry)
-			// Otherwise nothing is known of it that the previous process did not know.
+			// In the other cases, the previous process's verdict still applies.
 			if _, is := judged[consumer]; is && (v.behind || v.excluded || e.confirmedSince(l.start)) {
 				judged[consumer] = true
 			}
@@ -220,8 +229,8 @@ func (l *Ledger) scan(now time.Time) (out scanResult) {
 	return out
 }
 
-// mayClear reports whether an agent is behind by what it was given only, and would say that it has it or not if it were asked. Caller
-// holds the shard.
+// reportWouldHelp reports whether a connected agent lags because of an issued certificate that its next report would
+// cover. The caller holds the shard.
 func (e *entry) reportWouldHelp(a *target) bool {
 	if a.oldExpiry(e.issued) == 0 || a.now-e.issued[len(e.issued)-1].at <= deliveryTime.Milliseconds() {
 		return false
@@ -229,9 +238,10 @@ func (e *entry) reportWouldHelp(a *target) bool {
 	return slices.ContainsFunc(e.reports, func(x report) bool { return x.stream != nil && !x.noTable })
 }
 
-// drop forgets who has no certificate any more, and names agents that were waited for. Caller holds the shard.
+// dropExpired removes a consumer whose certificates have all expired, and logs it if it is an agent that was lagging.
+// The caller holds the shard.
 func (l *Ledger) dropExpired(s *shard, consumer uint64, e *entry, a *target) {
-	if slices.ContainsFunc(e.reports, func(x report) bool { return x.stream != nil }) { // it is there, and holds nothing now
+	if slices.ContainsFunc(e.reports, func(x report) bool { return x.stream != nil }) { // still connected
 		return
 	}
 	delete(s.all, consumer)
@@ -249,15 +259,16 @@ func (l *Ledger) dropExpired(s *shard, consumer uint64, e *entry, a *target) {
 	}
 }
 
-// others adds the consumers without an entry: calls in progress, and the server's own certificate. Their names are
-// hashed into consumer IDs and must not change. The caller holds mu.
+// addUntracked adds the consumers without an entry: calls in progress, and the server's own certificate. Their names
+// are hashed into consumer IDs and must not change. The caller holds mu.
 func (l *Ledger) addUntracked(out *scanResult, sample *[]board.Laggard, now time.Time) {
 	if l.goal.IsZero() || l.goal.PinnedOnly {
 		return
 	}
 	add := func(name, what, why string, until time.Time) {
 		c := hash(name, l.config.Board.Replica(), what)
-		out.Behind = append(out.Behind, board.Behind{Consumer: c, Until: until.Truncate(time.Second).Add(time.Second).UTC()})
+		out.Behind = append(out.Behind,
+			board.Behind{Consumer: c, Until: until.Truncate(time.Second).Add(time.Second).UTC()})
 		*sample = append([]board.Laggard{{Consumer: c, Name: name, Why: why}}, *sample...)
 	}
 	const what = "certificates that are being signed"
@@ -265,7 +276,8 @@ func (l *Ledger) addUntracked(out *scanResult, sample *[]board.Laggard, now time
 		add(what, "", "a moment ago", now.Add(l.config.MaxLife))
 	}
 	l.calls.Range(func(k, c any) bool {
-		if k := k.(callKey); c.(*Calls).n.Load() > 0 && (slices.Contains(l.goal.Leave, k.issuer) || k.generation < l.goal.Generation) {
+		if k := k.(callKey); c.(*Calls).n.Load() > 0 &&
+			(slices.Contains(l.goal.Leave, k.issuer) || k.generation < l.goal.Generation) {
 			add(what, fmt.Sprintf("%s %d", k.issuer, k.generation), fmt.Sprintf(
 				"by issuer %s, with bundle generation %d, a moment ago", k.issuer, k.generation),
 				now.Add(l.config.MaxLife))
@@ -280,7 +292,8 @@ func (l *Ledger) addUntracked(out *scanResult, sample *[]board.Laggard, now time
 	}
 }
 
-// bound puts the sets into the form of a note. Caller holds mu.
+// fitToRecord sorts and truncates the evidence for a status record. Lost covers every lagging consumer that is not
+// listed. The caller holds mu.
 func (l *Ledger) fitToRecord(e *board.Evidence, sample []board.Laggard, a *target, now time.Time) {
 	behind, settled := l.config.Board.EvidenceRoom()
 	e.Behind = l.withoutSettled(e.Behind, behind)
@@ -309,19 +322,21 @@ func (l *Ledger) fitToRecord(e *board.Evidence, sample []board.Laggard, a *targe
 	if l.window.settled != nil {
 		sample = l.sampleOf(e.Behind, sample, a)
 	}
-	slices.SortStableFunc(sample, func(a, b board.Laggard) int { return cmp.Compare(reasonRank(a.Why), reasonRank(b.Why)) })
+	slices.SortStableFunc(sample, func(a, b board.Laggard) int {
+		return cmp.Compare(reasonRank(a.Why), reasonRank(b.Why))
+	})
 	sample = slices.Clone(sample[:min(len(sample), board.MaxSample)])
 	slices.SortFunc(sample, func(a, b board.Laggard) int { return cmp.Compare(a.Consumer, b.Consumer) })
 	e.Sample = slices.CompactFunc(sample, func(a, b board.Laggard) bool { return a.Consumer == b.Consumer })
 }
 
-// plain ranks reasons: first those that need action, then what an agent or a proxy reported, then the rest. Its
-// prefixes must match the messages of this file.
+// reasonRank orders reasons: those that need action, then what an agent or a proxy reported, then the generic ones. Its
+// prefix must match the generic reasons of judge and summary.
 func reasonRank(why string) int {
 	if strings.HasPrefix(why, board.NeedsAction) {
 		return -1
 	}
-	for _, generic := range []string{"has not called", "has not reported", "it was issued", "its consumers have"} {
+	for _, generic := range []string{"has not ", "it was issued"} {
 		if strings.HasPrefix(why, generic) {
 			return 1
 		}
@@ -329,12 +344,14 @@ func reasonRank(why string) int {
 	return 0
 }
 
-// inherits reports whether what the former process said of this goal stands: its sets had everybody. Caller holds mu.
+// inherits reports whether the previous process's record covers the current phase, so that it lists all of that
+// process's lagging consumers. The caller holds mu.
 func (l *Ledger) inherits() bool {
 	return l.acknowledged && l.previous.acknowledged >= l.since && l.previous.goal.Equal(l.goal) && !l.goal.IsZero()
 }
 
-// point notes whom others have as behind. What is settled here has to be newer than that. Caller holds mu.
+// readPeers records which consumers the other replicas list as lagging, and when each was first seen there. Only a
+// confirmation that is newer than that can settle one. The caller holds mu.
 func (l *Ledger) readPeers(now time.Time) {
 	if l.config.Board == nil {
 		return
@@ -370,7 +387,7 @@ func (l *Ledger) readPeers(now time.Time) {
 	l.dirty.Store(true)
 }
 
-// Goal returns what the sets are about, and how many consumers are known.
+// Goal returns the current goal and the number of tracked consumers.
 func (l *Ledger) Goal() (document.Goal, int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

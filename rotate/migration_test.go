@@ -15,8 +15,11 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// lineOf is a bundle of a domain with kin.
-func migrationBundle(t *testing.T, generation uint64, domain string, root *authority, kin map[string]*authority) *trust.Bundle {
+// migrationBundle returns a trust domain's bundle together with migration bundles. A nil authority gives a domain no
+// roots.
+func migrationBundle(
+	t *testing.T, generation uint64, domain string, root *authority, kin map[string]*authority,
+) *trust.Bundle {
 	t.Helper()
 	one := func(name string, a *authority) *trust.Bundle {
 		td, err := trust.ParseDomain(name)
@@ -44,8 +47,8 @@ func migrationBundle(t *testing.T, generation uint64, domain string, root *autho
 	return b
 }
 
-// TestD10AKeeperFollowsItsLine: the bundle of a migration has two domains, answers may be of either for the same path, and in the end the
-// other domain comes first; and back. What is of another authority, or vouches for nobody any more, is refused as ever.
+// During a migration, the bundle has two trust domains, and an SVID may have the same path in either. The keeper
+// follows to the new domain and back, and still rejects unknown domains, other paths and older bundles.
 func TestD10KeeperFollowsAMigration(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		old, next := newAuthority(t, time.Hour), newAuthority(t, time.Hour)
@@ -107,7 +110,8 @@ func TestD10KeeperFollowsAMigration(t *testing.T) {
 		if !errors.As(err, &older) {
 			t.Errorf("the bundle before: %v", err)
 		}
-		if err := k.Adopt(migrationBundle(t, 4, "new", next, nil)); err == nil || !strings.Contains(err.Error(), "expected td") {
+		if err := k.Adopt(migrationBundle(t, 4, "new", next, nil)); err == nil ||
+			!strings.Contains(err.Error(), "expected td") {
 			t.Errorf("a bundle that has forgotten the own domain: %v", err)
 		}
 		unfit, err := (*Unfit)(nil), k.Adopt(migrationBundle(t, 4, "td", old, map[string]*authority{"new": nil}))

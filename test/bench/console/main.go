@@ -94,7 +94,7 @@ func measure(dir, binary string, identities, rounds int) [][]time.Duration {
 	defer ui.Kill()
 	parts.Check(ui.Await(patience, "the rotation to wait for the agents", func() error {
 		out, err := exec.CommandContext(ctx, binary, "rotate", "status", "-c", config).Output()
-		if err == nil && (!bytes.Contains(out, []byte("counts until")) || !strings.Contains(ui.Log(), "token=")) {
+		if err == nil && (!bytes.Contains(out, []byte("waiting until")) || !strings.Contains(ui.Log(), "token=")) {
 			err = fmt.Errorf("not yet: %s", out)
 		}
 		return err

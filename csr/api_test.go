@@ -252,7 +252,7 @@ func TestNativeBatchSizes(t *testing.T) {
 		}
 	}
 	if _, err := w.native(call{}, slices.Repeat([]*chanceryv1.CertificateRequest{one}, 101)...); err != nil {
-		wantStatus(t, err, codes.Unauthenticated, csr.ReasonNoCredential, "") // nobody learns the limit without a credential
+		wantStatus(t, err, codes.Unauthenticated, csr.ReasonNoCredential, "") // the limit is not revealed
 	}
 }
 

@@ -335,7 +335,7 @@ func TestD17Impersonation(t *testing.T) {
 	}
 }
 
-// What ztunnel gets for a pod says nothing of that pod, so nobody can renew it by certificate.
+// A certificate that ztunnel gets for a pod does not attest that pod, so it cannot be used for renewal.
 func TestD16ImpersonatedCertificateIsNotRenewed(t *testing.T) {
 	w := newWorld(t, withPods)
 	key := newKey()

@@ -131,7 +131,8 @@ func TestD19ANewPodOvertakesABatchThatHoldsTheOnlySlot(t *testing.T) {
 	}
 }
 
-// With a hint, a released agent pauses for a fiftieth of its SVID's remaining life. Without, it pauses half a second.
+// With a retry hint, a released agent pauses for a fiftieth of its SVID's remaining lifetime. Without one, it pauses
+// for half a second.
 func TestABusyAnswerToAReissueHasNoHintAndSparesNewPods(t *testing.T) {
 	hub := agents.New(agents.Config{})
 	w := newWorld(t, func(_ *world, c *csr.Config) {

@@ -72,7 +72,7 @@ func read(t testing.TB, m *chanceryv1.SignedBundle, pinned ed25519.PublicKey) *c
 	return b
 }
 
-// TestD6GetBundleIsForAnybody, also while nothing can be issued; who may not ask for it hears no reason of ours.
+// GetBundle needs no credential, and works while issuance is down. A refused caller learns no internal reason.
 func TestD6GetBundleIsForAnybody(t *testing.T) {
 	var s signing
 	w := newWorld(t, s.in)
@@ -130,7 +130,7 @@ func TestD6AnswersCarryTheSignedBundle(t *testing.T) {
 	}
 }
 
-// TestBoundOfOpenMethods: strangers' calls of GetBundle are bounded, and keep neither health out nor those who are known.
+// Unauthenticated GetBundle calls are bounded, and block neither health checks nor authenticated callers.
 func TestBoundOfOpenMethods(t *testing.T) {
 	held, begun := make(chan struct{}), make(chan struct{}, csr.MaxPublicCalls)
 	var s signing
@@ -170,8 +170,8 @@ func TestBoundOfOpenMethods(t *testing.T) {
 			t.Error(err)
 		}
 	}
-	// Nothing of a stranger's is read: the answer comes though nothing was sent.
-	for ctx := t.Context(); ; { // until the server has seen the end of one
+	// An unauthenticated caller's message is not read: the response arrives although nothing was sent.
+	for ctx := t.Context(); ; { // until the server has noticed that one has finished
 		stream, err := conn.NewStream(ctx, &grpc.StreamDesc{ClientStreams: true, ServerStreams: true}, chanceryv1.Issuance_GetBundle_FullMethodName)
 		if err != nil {
 			t.Fatal(err)
@@ -196,8 +196,8 @@ func (w *world) second() (root *x509.Certificate, issuer func(generation uint64,
 	}
 }
 
-// TestInvariant6ClientsFollowTheBundle: whose certificate is taken follows the roots of the moment, over the same connection and
-// without a restart; under a root that has left the bundle nobody renews.
+// Client certificates are verified against the current roots, on the same connection and without a restart. A
+// certificate under a removed root cannot be renewed.
 func TestInvariant6ClientsFollowTheBundle(t *testing.T) {
 	w := newWorld(t, withPods)
 	root1, first := w.made.Root, w.issuer.Load()
@@ -268,8 +268,8 @@ func (x *taints) in(_ *world, c *csr.Config) {
 	}
 }
 
-// TestD16TaintedIssuer: whose certificate leads to a root by a tainted key alone may have made it himself. It renews nothing and opens
-// no stream, while a token counts, beside it or alone.
+// A certificate that chains only through a tainted key may be forged. It can neither renew nor open a stream, but a
+// token is still accepted, with or without it.
 func TestD16TaintedIssuer(t *testing.T) {
 	var x taints
 	w := newWorld(t, withPods, x.in)

@@ -135,7 +135,7 @@ func issuersToken(id trust.ID) string {
 	return must(must(signer.Sign(claims)).CompactSerialize())
 }
 
-// call asks as whoever the token says, showing own, if that is not nil.
+// call sends a request with a token, and with own as the client certificate if that is not nil.
 func (w *issuersWorld) call(token string, own *trust.Identity, r *chanceryv1.SignIssuerRequest) ([]*x509.Certificate, error) {
 	tls := trust.ClientTLS(trust.SystemID(issuersTd, "server"), trust.Only(w.roots), func() *trust.Identity { return own })
 	conn := must(grpc.NewClient(w.addr, grpc.WithTransportCredentials(credentials.NewTLS(tls))))
@@ -215,7 +215,7 @@ func TestD20ListedCallersGetWhatTheirGrantSays(t *testing.T) {
 	}
 }
 
-// Nobody gets an issuer by default: not a workload, not by a certificate, not without anything. Nothing is signed then.
+// By default no caller gets an issuer, with a workload's token, a certificate or no credential, and nothing is signed.
 func TestNobodyElseGetsAnIssuer(t *testing.T) {
 	w := issuersNewWorld(t)
 	profile := must(ca.NewProfile("workload", ca.ProfileConfig{}))
@@ -251,7 +251,7 @@ func TestNobodyElseGetsAnIssuer(t *testing.T) {
 	if after := intents(); after != before {
 		t.Errorf("%d certificates were signed", after-before)
 	}
-	w.log.Close() // which writes what waits
+	w.log.Close() // flushes pending records
 	if log := string(must(os.ReadFile(w.logPath))); strings.Count(log, `"event":"denied"`) < 8 {
 		t.Error("not every refusal is in the audit log")
 	}

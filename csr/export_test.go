@@ -19,7 +19,7 @@ func (s *Service) Issue(ctx context.Context, r *chanceryv1.IssueRequest) (proto.
 	return s.issueBatch(ctx, func(m proto.Message) error { proto.Merge(m, r); return nil })
 }
 
-// Idle reports whether admission holds no slot and nobody waits for one.
+// Idle reports whether admission has no slot in use and no waiting caller.
 func (s *Service) Idle() bool {
 	inFlight, queued, waiting := s.admission.State()
 	return inFlight == 0 && queued == 0 && waiting == 0

@@ -90,7 +90,7 @@ func TestInvariant2KeyOnlyFromTheCSR(t *testing.T) {
 	}
 }
 
-// While the issuer changes all the time, each answer's leaf, chain and roots are of one issuer.
+// While the issuer changes constantly, each response's leaf, chain and roots belong to one issuer.
 func TestInvariant6LeafChainAndRootsAreOneSnapshot(t *testing.T) {
 	w := newWorld(t)
 	var issuers []*ca.Issuer
@@ -218,7 +218,7 @@ func TestLongTextFromTheNetworkIsShortenedInTheLogs(t *testing.T) {
 	}
 }
 
-// No token gets into an audit log, a server log or an answer, whatever is wrong with it.
+// No token appears in the audit log, the server log or a response, whatever is wrong with it.
 func TestTokensAreNowhere(t *testing.T) {
 	w := newWorld(t, withPods, withBroken("broken", func() error { return fmt.Errorf("no details") }),
 		withBroken("panics", func() error { panic("bug") }))

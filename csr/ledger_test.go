@@ -93,7 +93,7 @@ func TestD3EveryAnswerCounts(t *testing.T) {
 			t.Errorf("not named: %q of %+v", words, n.Evidence.Sample)
 		}
 	}
-	expect(5, document.Goal{Generation: 1}, 1, // nobody knows which bundle it has
+	expect(5, document.Goal{Generation: 1}, 1, // its bundle is unknown
 		"agent spiffe://cluster.local/ns/istio-system/sa/ztunnel in pod istio-system/ztunnel-0 on Kubernetes/node-1")
 	expect(6, document.Goal{Generation: 2}, 4, "")
 	expect(7, document.Goal{Leave: []string{w.issuer.Load().SKI()}}, 4, "")

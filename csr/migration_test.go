@@ -27,7 +27,7 @@ import (
 
 var newDomain = must(trust.ParseDomain("new.example"))
 
-// moving is a world whose authority lies in a real store, and migrates from cluster.local to new.example.
+// moving is a world whose CA is in a real store, and migrates from cluster.local to new.example.
 type moving struct {
 	*world
 	keeper  *authority.Keeper
@@ -180,7 +180,7 @@ func TestD17MigrationIssuesByThePlanOrExactly(t *testing.T) {
 	web, zt := bearer(token(claims{uid: "uid-web"})), bearer(ztunnel())
 	newWeb, newDB := in(newDomain, webURI), in(newDomain, dbURI)
 
-	// Everybody is to trust the new trust domain; nobody gets it.
+	// All consumers must trust the new trust domain, but none is issued it yet.
 	m.istioHas(web, "", webURI)
 	old := m.has(web, webURI, askNative(newWeb))
 	m.refused(zt, newDB, csr.ReasonDomain, "request "+dbURI)

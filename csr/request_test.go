@@ -302,7 +302,7 @@ func FuzzCSR(f *testing.F) {
 			return
 		}
 		req, err := x509.ParseCertificateRequest(der)
-		if err != nil { // it also looks into strings and extensions that nobody reads here: package pkcs10's own fuzzing compares
+		if err != nil { // it also parses unused strings and extensions; package pkcs10 fuzzes the difference
 			return
 		}
 		if err := req.CheckSignature(); err != nil {

@@ -29,8 +29,8 @@ func (r *revoking) in(_ *world, c *csr.Config) { c.Revocations = r.set.Load }
 
 func serialOf(i *trust.Identity) string { return fmt.Sprintf("%x", i.Leaf().SerialNumber.Bytes()) }
 
-// TestRevokedIdentityGetsNothing: on both APIs, by token and by certificate, for itself and through a node agent; all
-// others do, and so does it once it is restored.
+// A revoked identity is refused on both APIs, by token and by certificate, directly and through a node agent. Other
+// identities are served, and so is this one once it is restored.
 func TestRevokedIdentityGetsNothing(t *testing.T) {
 	var r revoking
 	w := newWorld(t, withPods, r.in)
@@ -71,7 +71,7 @@ func freshPod(uid string) *ca.Attestation {
 	return a
 }
 
-// TestD16RevokedCertificateRenewsNothing: whoever holds its key; a good token does, also beside it.
+// A revoked certificate cannot be used for renewal. A valid token can, even together with it.
 func TestD16RevokedCertificateRenewsNothing(t *testing.T) {
 	var r revoking
 	w := newWorld(t, withPods, r.in)

@@ -67,7 +67,7 @@ func TestServerListsItsServices(t *testing.T) {
 	}
 }
 
-// A stranger's message is not read, let alone kept: the answer comes before the first byte of it.
+// An unauthenticated caller's message is never read: the response arrives before its first byte.
 func TestStrangersAreAnsweredBeforeTheirMessageIsRead(t *testing.T) {
 	w := newWorld(t)
 	conn := w.dial(nil)

@@ -114,7 +114,7 @@ func TestOrder(t *testing.T) {
 	}
 }
 
-// TestTCPDisabled: where mTLS is off, a client of TCP that speaks it is taken, and nobody saw its identity. ztunnel knows no DISABLE.
+// With mTLS disabled, a TCP client that speaks it is accepted, but has no identity. ztunnel does not support DISABLE.
 func TestTCPDisabled(t *testing.T) {
 	s := set(authz(policy.Allow, "p", from(on(policy.FieldPrincipal, "*"))))
 	s.Peer.Mode = policy.Disable
@@ -126,7 +126,8 @@ func TestTCPDisabled(t *testing.T) {
 	}
 }
 
-// TestD26_BrokenDenies: an object that is not valid and never was denies everything on its target, whatever it would do, whoever enforces it, also in a dry run.
+// An invalid object without an earlier valid version denies everything on its target, for any action and enforcer, and
+// also in a dry run.
 func TestD26_BrokenDenies(t *testing.T) {
 	for _, c := range []policy.Capability{policy.HTTP, policy.TCP, policy.Ztunnel} {
 		for _, compat := range []string{"", policy.CompatIstio} {

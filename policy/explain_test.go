@@ -92,7 +92,7 @@ func TestExplainWords(t *testing.T) {
 	}
 }
 
-// TestExplainHasNoSecrets: what a request has in headers, claims and metadata is not told, as it may be what lets somebody in.
+// An explanation never quotes a request's headers, claims or metadata, which may be credentials.
 func TestExplainHasNoSecrets(t *testing.T) {
 	q := request(t)
 	q.Request.Headers["authorization"] = []string{"Bearer hunter2"}

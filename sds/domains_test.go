@@ -77,8 +77,8 @@ func answer(t *testing.T, v *View, name string) string {
 	return subjects(t, s)
 }
 
-// Both domains of a migration are one authority: plain contexts have the roots of both, those of a domain its own, and those of a former
-// one nobody. Foreign roots are nowhere but under their own names and in ALL (decision D24).
+// Both domains of a migration belong to one CA. Plain contexts have the roots of both, a domain's context only its own,
+// and a former domain's none. Federated roots appear only under their own names and in ALL (decision D24).
 func TestD24KinAndForeignDomainsInEachContext(t *testing.T) {
 	old, next, gone, foreign := newCA(t, "old.test"), newCA(t, "new.test"), former(t, "gone.test"), newCA(t, "foreign.test")
 	web, moved := old.identity("/ns/foo/sa/web"), next.identity("/ns/foo/sa/web")
@@ -169,8 +169,8 @@ func TestD24ServicesOfForeignIdentities(t *testing.T) {
 	}
 }
 
-// During a migration a context of one of the two domains says nothing of who has the roots of both: it is none of those that a rotation goes
-// by (decision D1).
+// During a migration, a context for one of the two domains does not show that the proxy has the roots of both, so it is
+// no evidence for the rotation (decision D1).
 func TestD1ContextsOfOneDomainDuringAMigration(t *testing.T) {
 	old, next, gone := newCA(t, "old.test"), newCA(t, "new.test"), former(t, "gone.test")
 	for _, c := range []struct {
@@ -398,7 +398,8 @@ func (h *holder) wait(t *testing.T, want string) {
 	}
 }
 
-// A service is asked for as long as somebody has its name; until there is a word a proxy waits, and never gets a context without matchers.
+// A service is subscribed to while any proxy requests its name. Until the first update a proxy waits, and never gets a
+// context without matchers.
 func TestD25AServiceIsAskedFor(t *testing.T) {
 	ca := newCA(t, "own.test")
 	web := ca.identity("/web")

@@ -19,7 +19,7 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// openTable opens a table of consumers in a folder, and lets go of it at the end.
+// openTable opens a consumer table in a directory, and closes it at the end of the test.
 func openTable(t *testing.T, dir string) *consumers.Table {
 	t.Helper()
 	table, err := consumers.Open(consumers.Config{File: filepath.Join(dir, "consumers")})
@@ -175,8 +175,8 @@ func TestD1ReplacedOnceAcknowledged(t *testing.T) {
 	waitState(t, table, "all have the successor", 1, func(s consumers.State) bool { return len(s.Held) == 1 })
 }
 
-// TestD1AFullDisk: what the table cannot have is handed to nobody, who had one keeps it, and roots go out as ever. Once the disk is
-// well, all get theirs without asking.
+// An SVID that the table cannot record is not delivered. Consumers keep the ones they have, and still get roots. Once
+// the disk recovers, all get their SVIDs without asking again.
 func TestD1AFullDisk(t *testing.T) {
 	ca := newCA(t, "cluster.local")
 	old, next := ca.identity("/ns/foo/sa/web"), ca.identity("/ns/foo/sa/web")
@@ -230,8 +230,8 @@ func TestD1AFullDisk(t *testing.T) {
 	want(t, "the workload's serial", x.DefaultSVID().Certificates[0].SerialNumber.String(), next.Leaf().SerialNumber.String())
 }
 
-// TestD5RootsBeforeTheLeafThatNeedsThem: where roots and SVID change together a proxy that knows only the old root gets the new SVID
-// once it has acknowledged the new one, and keeps what works until then; it gets it in any case when that works no more.
+// If the roots and the SVID change together, a proxy with only the old root keeps its working SVID until it has
+// acknowledged the new root. It gets the new SVID regardless once the old one stops working.
 func TestD5RootsBeforeTheLeafThatNeedsThem(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ca, other := newCA(t, "cluster.local"), newCA(t, "cluster.local")
@@ -262,7 +262,7 @@ func TestD5RootsBeforeTheLeafThatNeedsThem(t *testing.T) {
 		wantIdentity(t, leaf.next()["default"], next)
 		leaf.ack()
 
-		// Back, and the proxy does not take the roots: it keeps what works, and it is said.
+		// The change is reversed, and the proxy rejects the roots. It keeps its working SVID, and that is reported.
 		only := other.bundle()
 		box.set(View{Identities: []*trust.Identity{next}, Bundles: []*trust.Bundle{only}})
 		roots.next()
@@ -277,12 +277,12 @@ func TestD5RootsBeforeTheLeafThatNeedsThem(t *testing.T) {
 		if n := strings.Count(a.log.String(), "proxy has not acknowledged the new roots"); n != 1 {
 			t.Errorf("it is said %d times", n)
 		}
-		// Its end is near: what peers take counts now.
+		// Close to its expiry, it is replaced by one that peers accept.
 		time.Sleep(35 * time.Minute)
 		wantIdentity(t, leaf.next()["default"], old)
 		leaf.ack()
 
-		// The root above what it has leaves the bundle: no reason to wait.
+		// The root of its SVID leaves the bundle, so there is no reason to wait.
 		fresh := other.identity("/ns/foo/sa/web")
 		box.set(View{Identities: []*trust.Identity{fresh}, Bundles: []*trust.Bundle{other.bundle()}})
 		wantIdentity(t, leaf.next()["default"], fresh)

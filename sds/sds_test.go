@@ -617,7 +617,8 @@ func TestDelta(t *testing.T) {
 	d.send(&discoveryv3.DeltaDiscoveryRequest{TypeUrl: typeURL, ResourceNamesUnsubscribe: []string{"default"}})
 	a.waitFor("unsubscribed", func(st StreamStatus) bool { return len(st.Resources) == 2 })
 
-	// A federated domain goes. Envoy ignores a removal, so the roots are first replaced by a CA that nobody has.
+	// A federated domain is removed. Envoy ignores a removal, so its roots are first replaced by a CA whose key was
+	// discarded.
 	box.set(View{Identities: []*trust.Identity{renewed}, Bundles: []*trust.Bundle{ownBundle}})
 	roots, err := trust.ParseCertificates([]byte(trustedCA(d.next()["spiffe://other.test"])))
 	must(t, err)

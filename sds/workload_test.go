@@ -84,7 +84,7 @@ func TestWorkloadAPIWithGoSpiffe(t *testing.T) {
 	want(t, "SVIDs", len(x.SVIDs), 1)
 	want(t, "serial", x.DefaultSVID().Certificates[0].SerialNumber.String(), renewed.Leaf().SerialNumber.String())
 
-	// The federated domain goes, the own one trusts nobody any more: both reach the client as full state.
+	// The federated domain is removed, and the local bundle becomes empty. Both reach the client as full state.
 	box.set(View{Identities: []*trust.Identity{renewed}, Bundles: []*trust.Bundle{ca.emptyBundle()}})
 	x = <-w.updates
 	want(t, "bundles", x.Bundles.Len(), 1)

@@ -16,7 +16,8 @@ func idOf(t testing.TB, s string) ID {
 	return id
 }
 
-// TestNaming: nothing read, no such service, nobody and somebody are four answers, and only the last one permits.
+// Not synced, no such service, an empty list and a list of identities are four distinct results. Only the last
+// authorizes a peer.
 func TestNaming(t *testing.T) {
 	n := NewNaming()
 	a, b, c := idOf(t, "spiffe://td/a"), idOf(t, "spiffe://td/b"), idOf(t, "spiffe://td/c")

@@ -545,7 +545,7 @@ func FuzzParseKey(f *testing.F) {
 	})
 }
 
-// Key identifiers are hints: they say where to look first, and take nobody out of the bundle.
+// Key identifiers are only hints: they order the search, but exclude no root of the bundle.
 func TestVerifyWhateverKeyIdentifiersSay(t *testing.T) {
 	root, other := newTestCA(t, "one name"), newTestCA(t, "one name")
 	cas := map[string]*testCA{

@@ -39,7 +39,7 @@ type Log struct {
 	closing  chan struct{} // closed with closed, to end waits
 	spare    []byte        // of the last batch, to be filled again
 	copies   []Record      // likewise
-	begun    time.Time     // of the commit under way; zero if there is none
+	begun    time.Time     // of the commit in progress; zero if there is none
 	failed   error         // of the last commit
 
 	io   sync.Mutex    // guards file; held while writing
@@ -50,7 +50,7 @@ type Log struct {
 type batch struct {
 	lines   []byte
 	copies  []Record      // of the lines, for the mirror; empty without one
-	urgent  chan struct{} // closed once somebody waits for the commit
+	urgent  chan struct{} // closed once a caller waits for the commit
 	waiters int           // urgent is closed by the first
 	done    chan struct{} // closed after the commit
 	err     error         // set before done is closed
@@ -184,7 +184,7 @@ func (l *Log) flush() {
 	}
 }
 
-// await returns when a batch should be committed: at once if somebody waits for it.
+// await returns when a batch should be committed, which is at once if a caller waits for it.
 func (l *Log) await(b *batch) {
 	timer := time.NewTimer(noteDelay)
 	defer timer.Stop()

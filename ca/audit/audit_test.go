@@ -242,10 +242,10 @@ func BenchmarkAppendParallel16(b *testing.B) {
 	})
 }
 
-// What waits for a disk that does not answer is bounded.
+// The records that wait for a hung disk are bounded.
 func TestBoundOfWhatWaits(t *testing.T) {
 	l := open(t, filepath.Join(t.TempDir(), "audit.jsonl"))
-	l.io.Lock() // as a write that hangs holds it
+	l.io.Lock() // as a hung write does
 	detail := strings.Repeat("x", maxDetail)
 	const perMiB = 1 << 20 / maxDetail
 	n := 0
@@ -258,7 +258,7 @@ func TestBoundOfWhatWaits(t *testing.T) {
 		}
 	}
 	l.io.Unlock()
-	if n /= perMiB; n < 15 || n > 40 { // a part may be on its way to the disk
+	if n /= perMiB; n < 15 || n > 40 { // some may be in the write in progress
 		t.Errorf("%d MiB were taken", n)
 	}
 }

@@ -29,7 +29,7 @@ func work(l *audit.Log, told func(detail string)) {
 	}
 	add()
 	add()
-	_ = l.Note(audit.Record{Event: audit.Issued, Detail: "noted"}) // confirmed by nobody
+	_ = l.Note(audit.Record{Event: audit.Issued, Detail: "noted"}) // never confirmed
 	add()
 	l.Reopen()
 	add()
@@ -65,8 +65,8 @@ func checkFile(t *testing.T, name, path string, confirmed []string, torn int) {
 	}
 }
 
-// TestInvariant10AuditFaultsAtEachStep fails each step of the log's work, in each way. What was confirmed is in the file, what
-// failed was told, and the log goes on by itself.
+// Each step of the log's work fails in each way. Confirmed records are in the file, failures are reported, and the log
+// recovers by itself.
 func TestInvariant10AuditFaultsAtEachStep(t *testing.T) {
 	total := oneFault(t, -1, "")
 	if total < 12 {
@@ -149,7 +149,7 @@ func TestInvariant10AuditAfterACrash(t *testing.T) {
 	}
 }
 
-// TestCloseTellsWhatWasNotWritten: a record that nobody waited for is not lost in silence.
+// Close reports the loss of an asynchronous record.
 func TestCloseTellsWhatWasNotWritten(t *testing.T) {
 	dir := t.TempDir()
 	d := durabletest.Watch(t, dir)

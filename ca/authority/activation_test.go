@@ -77,7 +77,7 @@ func TestD22IssuerIsPreparedBeforeItSigns(t *testing.T) {
 	}
 }
 
-// TestCRLNumbersNeverGoBack, whoever asks; who has not seen the last document gets none.
+// CRL numbers only increase, whichever replica asks. One with a stale document gets no number.
 func TestCRLNumbersNeverGoBack(t *testing.T) {
 	c := setup(t, t.TempDir())
 	if _, err := Init(t.Context(), c, "test"); err != nil {

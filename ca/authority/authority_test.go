@@ -23,7 +23,7 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// setup makes a real store, sealing key and audit log in a folder.
+// setup makes a real store, sealing key and audit log in a directory.
 func setup(t *testing.T, dir string) Config {
 	t.Helper()
 	td, err := trust.ParseDomain("cluster.local")

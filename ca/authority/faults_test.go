@@ -102,8 +102,8 @@ func quick(t *testing.T, dir string) Config {
 	return c
 }
 
-// TestChangeFaultsAtEachStep fails each step of what changes a document, in each way: the renewal of an issuer, and request and
-// import of one that is signed elsewhere.
+// Each step of a document change fails in each way, for the renewal of an issuer and for the request and import of an
+// externally signed one.
 func TestChangeFaultsAtEachStep(t *testing.T) {
 	root, rootCert := parentCA(t)
 	changes := map[string]struct {
@@ -114,7 +114,7 @@ func TestChangeFaultsAtEachStep(t *testing.T) {
 		"renewal": {
 			prepare: func(*testing.T, *Config) {},
 			do:      func(t *testing.T, k *Keeper) error { return k.renew(t.Context()) },
-			least:   3, // and two more, if the result is noted by then
+			least:   3, // plus two, if the result has been logged by then
 		},
 		"request and import": {
 			prepare: func(_ *testing.T, c *Config) { c.Roots = []*x509.Certificate{rootCert} },
@@ -159,7 +159,7 @@ func TestChangeFaultsAtEachStep(t *testing.T) {
 				return steps
 			}
 			whole(t, name, dir, c, confirmed, before)
-			if err != nil { // the next try works, on what it finds, or on what it has caught up with
+			if err != nil { // a retry succeeds, whether or not the failed change was stored
 				if err := change.do(t, k); err != nil {
 					t.Errorf("%s: the next try: %v", name, err)
 				}

@@ -350,7 +350,7 @@ func TestOfflineRoot(t *testing.T) {
 	}
 }
 
-// A chain from another root is refused, and a document that somebody else changed is not overwritten.
+// A chain from another root is refused, and a concurrent change of the document is not overwritten.
 func TestImportThatFailsChangesNothing(t *testing.T) {
 	root, cert := parentCA(t)
 	stranger, _ := parentCA(t)

@@ -26,7 +26,7 @@ func TestParentedOpensWithoutAnIssuer(t *testing.T) {
 		if _, err := k.Issuer(); err == nil || k.KeyName() != "" || len(k.Keys()) != 0 || len(k.Expiries()) != 0 {
 			t.Errorf("there is an issuer: %v", err)
 		}
-		k.reconcileIssuer(t.Context(), time.Now()) // does nothing, and stands that there is none
+		k.reconcileIssuer(t.Context(), time.Now()) // does nothing, and tolerates the missing issuer
 		der, err := k.Request(t.Context(), "test", false)
 		if err != nil {
 			t.Fatal(err)

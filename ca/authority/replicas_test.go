@@ -48,7 +48,7 @@ type recorded struct {
 	store.Store
 	calls atomic.Int64
 	down  atomic.Bool
-	lose  atomic.Bool // of the next change nobody hears that it was made
+	lose  atomic.Bool // the next change is stored, but its response is lost
 
 	mu   sync.Mutex // guards data, and keeps it in the order of the store
 	data [][]byte
@@ -234,7 +234,8 @@ func TestActivatedTwice(t *testing.T) {
 	}
 }
 
-// TestRequestsAtTheSameTime: one wins, the other is told, and no request is replaced by somebody who did not see it.
+// Of two concurrent requests one wins and the other gets an error. A caller never replaces a request that it has not
+// seen.
 func TestRequestsAtTheSameTime(t *testing.T) {
 	root, rootCert := parentCA(t)
 	c := quick(t, t.TempDir())
@@ -501,8 +502,8 @@ func TestNoStoreCallOnTheIssuingPath(t *testing.T) {
 	}
 }
 
-// TestD7PluggedInFilesOfSeveralReplicas change at other times: the driver prepares what its files have, nobody signs with it until
-// each replica holds it, and who lacks the active one's key is not ready.
+// The replicas' files change at different times. The leader prepares the issuer in its files, no replica signs with it
+// until all hold it, and a replica without the active issuer's key is not ready.
 func TestD7PluggedInFilesOfSeveralReplicas(t *testing.T) {
 	c := quick(t, t.TempDir())
 	made := newCA(t, c)
@@ -634,7 +635,7 @@ func TestD4ImportWaitsForReplicas(t *testing.T) {
 				}
 				return []*x509.Certificate{answer(t, root, der, 30*24*time.Hour)}
 			}
-			if err := a.Import(t.Context(), "test", ask()); err != nil { // the first one: nobody waits for it
+			if err := a.Import(t.Context(), "test", ask()); err != nil { // the first issuer does not wait
 				t.Fatal(err)
 			}
 			first := a.issuer.Load().SKI()

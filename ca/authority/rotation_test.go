@@ -101,7 +101,7 @@ func TestD4UnconfirmedReplicaSignsNothingThatOutlivesItsRoot(t *testing.T) {
 			rotating(t, k, KindRoot)
 		}
 
-		// A rotation that was started and that nobody has driven yet does not stop everything when the store goes away just then.
+		// Issuance continues if the store fails after a rotation has started but before the leader's first step.
 		begun = time.Now()
 		if err := k.Change(t.Context(), func(next *Document) error {
 			next.State(c.Domain).Rotation.Since, next.State(c.Domain).Rotation.NotBefore = begun, time.Time{}

@@ -17,7 +17,7 @@ import (
 	"github.com/chancery-project/chancery/ca/store"
 )
 
-// shop is a real store that counts, and that can be out of reach.
+// shop is a real store that counts its calls, and can be made unreachable.
 type shop struct {
 	*store.SQLite
 	down        atomic.Bool
@@ -245,8 +245,8 @@ func TestStoreOutOfReach(t *testing.T) {
 	})
 }
 
-// TestTwinIsFound: two processes under one name, such as two pods with one config, both find out; one that follows another of its
-// own runs is none.
+// Two processes with one replica name, such as two pods with one config, both detect the conflict. A restart is not a
+// conflict.
 func TestTwinIsFound(t *testing.T) {
 	inYard(t, func(y *yard) {
 		first := y.open("a")

@@ -87,7 +87,7 @@ func settledOf(n int) (all []uint64) {
 	return all
 }
 
-// TestNoteSurvives: what is written is read, to the last field, and nobody else's place or key will do.
+// Every field of a status record survives a round trip. It cannot be read as another replica's, or with another key.
 func TestNoteSurvives(t *testing.T) {
 	s := newSealer(t)
 	for name, n := range map[string]Note{"all": sample(), "nothing": {Replica: "a", Seen: time.UnixMilli(0).UTC()}, "many": {Replica: "a", Seen: time.UnixMilli(1).UTC(), Revoked: many(1000, 3)}} {
@@ -120,7 +120,7 @@ func TestNoteSurvives(t *testing.T) {
 
 func errOf(_ *Note, err error) error { return err }
 
-// TestNoteHasRoomForALog: as many certificates as all CRLs have fit into the note of one replica.
+// One replica's status record has room for as many certificates as all CRLs can list.
 func TestNoteHasRoomForALog(t *testing.T) {
 	n := Note{Replica: "a", Seen: time.Now(), Checkpoint: strings.Repeat("x", MaxCheckpoint), Revoked: many(MaxRevoked, 100)}
 	data := must(n.encode(newSealer(t), td))
@@ -215,8 +215,8 @@ func TestNotesOfOtherBinaries(t *testing.T) {
 	}
 }
 
-// FuzzNote: whatever lies in the store does not make us panic; what is accepted has this one encoding, and without the sealing
-// key nothing is.
+// No stored data causes a panic. An accepted record has exactly one encoding, and none is accepted without the sealing
+// key.
 func FuzzNote(f *testing.F) {
 	s := newSealer(f)
 	for _, n := range []Note{sample(), {Replica: "a", Seen: time.UnixMilli(0)}, {Replica: "a", Seen: time.UnixMilli(5), Revoked: many(20, 3), Evidence: Evidence{Behind: behindOf(5), Settled: settledOf(3)}}} {

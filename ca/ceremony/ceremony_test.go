@@ -341,7 +341,7 @@ func TestFailureLeavesNothing(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := p.steps[1].made.draft.Prepare(); err != nil { // as if somebody had used it already
+	if _, err := p.steps[1].made.draft.Prepare(); err != nil { // as if it had been used already
 		t.Fatal(err)
 	}
 	if err := p.Sign(t.Context()); err == nil || !strings.Contains(err.Error(), "the draft was already used") {
@@ -385,7 +385,7 @@ func TestNothingIsOverwritten(t *testing.T) {
 	if err := os.Remove(left); err != nil {
 		t.Fatal(err)
 	}
-	// Made by somebody else between plan and end, and empty, which rename would replace.
+	// Another process creates the directory after planning. It is empty, so a rename would replace it.
 	p := plan()
 	if err := os.Mkdir(filepath.Join(dir, "made"), 0o700); err != nil {
 		t.Fatal(err)
@@ -412,7 +412,7 @@ func soon(text string) string {
 	return strings.ReplaceAll(text, "NOTAFTER", time.Now().Add(30*24*time.Hour).UTC().Format("2006-01-02T15:04:05Z"))
 }
 
-// TestCrashLeavesAllOrNothing kills ceremonies at any moment: the folder of results is there complete, or not at all.
+// TestCrashLeavesAllOrNothing kills ceremonies at random moments. The output directory is either complete or absent.
 func TestCrashLeavesAllOrNothing(t *testing.T) {
 	if dir := os.Getenv("CEREMONY_TEST_DIR"); dir != "" { // we are the one to be killed
 		fmt.Println("begun")

@@ -19,8 +19,8 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// outcome holds what a ceremony left to what it said: the folder is there complete, or not at all; it is there if it ended without
-// an error, and not there if it ended with one; and the audit log has the intent of each certificate in it.
+// outcome checks a ceremony's files against its result. The directory is complete or absent: present after a success,
+// and absent after an error. The audit log has the intent of each certificate in it.
 func outcome(t *testing.T, name, dir string, ended bool, err error) {
 	t.Helper()
 	made := filepath.Join(dir, "made")

@@ -121,7 +121,7 @@ func usages(u x509.KeyUsage) []string {
 	return out
 }
 
-// extensions names every extension, by number if it is none that should be there.
+// extensions names every extension, and unexpected ones by their OID.
 func extensions(c *x509.Certificate) []string {
 	names := map[string]string{
 		tbs.OIDKeyUsage.String(): "key usage", tbs.OIDBasic.String(): "basic constraints", tbs.OIDSKI.String(): "key ID",

@@ -11,8 +11,8 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// TestD6RestoringForgetsNoTaint: an older document does not make an authority trustworthy again, whether the taint stands in the
-// document that is replaced or the authority has left it already; and agents find the key that they have pinned.
+// Restoring an older document does not clear a taint, whether the replaced document still has the tainted authority or
+// has removed it. Agents still find their pinned key.
 func TestD6RestoringForgetsNoTaint(t *testing.T) {
 	sealer := must(keys.CreateSealer(filepath.Join(t.TempDir(), "key")))
 	old := New()
@@ -46,7 +46,7 @@ func TestD6RestoringForgetsNoTaint(t *testing.T) {
 	if again := KeepExport(n, now); len(again) > 0 {
 		t.Errorf("a second time: %q", again)
 	}
-	// One that has a key keeps its own; and one that is tainted already its time.
+	// A document that has a bundle key keeps it, and an authority that is already tainted keeps its taint time.
 	s.Authorities[0].Tainted = &started
 	other := must(now.ReissueBy(now.Version, Import{Actor: "Alice"}))
 	own := New()

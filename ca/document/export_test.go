@@ -57,7 +57,7 @@ func TestExportComesBack(t *testing.T) {
 	}
 }
 
-// TestD9ExportIsAuthenticated: every byte of an export counts, and its words say what is wrong.
+// Changing any byte of an export is detected, and the error names the cause.
 func TestD9ExportIsAuthenticated(t *testing.T) {
 	s := sealer(t)
 	text, _, err := MakeExport(stored(s), 5, s, "ca-1", ExportFromStore, time.Now())
@@ -117,7 +117,7 @@ func compact(data []byte) []byte {
 	return b.Bytes()
 }
 
-// FuzzExport: without the sealing key nothing is accepted, and what was authenticated makes nobody panic.
+// Nothing is accepted without the sealing key, and no authenticated input causes a panic.
 func FuzzExport(f *testing.F) {
 	s := sealer(f)
 	text, _, err := MakeExport(stored(s), 5, s, "ca-1", ExportFromStore, time.Now())

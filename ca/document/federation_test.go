@@ -51,7 +51,7 @@ func root(t testing.TB, size int) *x509.Certificate {
 	return c
 }
 
-// numbered is a bundle; a number below 0 is none.
+// numbered returns a bundle with a sequence number, or without one if n is negative.
 func numbered(t testing.TB, n int, roots ...*x509.Certificate) *spiffebundle.Bundle {
 	b := &spiffebundle.Bundle{Domain: foreignDomain(t, "b.example"), Roots: roots}
 	if n >= 0 {
@@ -60,7 +60,7 @@ func numbered(t testing.TB, n int, roots ...*x509.Certificate) *spiffebundle.Bun
 	return b
 }
 
-// TestSequenceNeverGoesBack: each pair of a stored bundle and one that comes.
+// TestSequenceNeverGoesBack checks each pair of a stored and an incoming bundle.
 func TestSequenceNeverGoesBack(t *testing.T) {
 	one, two := root(t, 1), root(t, 1)
 	for _, c := range []struct {

@@ -146,7 +146,7 @@ func (s *DomainState) TaintJWTKey(id string, now time.Time) bool {
 	return true
 }
 
-// taintJWTKeys withdraws every key. Whoever obtained a root's or an issuer's key may have these too.
+// taintJWTKeys withdraws every key. An attacker who obtained a root's or an issuer's key may have these too.
 func (s *DomainState) taintJWTKeys(now time.Time) {
 	for _, k := range s.PublishedJWTKeys() {
 		s.TaintJWTKey(k.ID, now)

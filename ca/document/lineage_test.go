@@ -109,7 +109,8 @@ func TestD10AMigrationHasTwoRootsThatAreNotShared(t *testing.T) {
 	}
 }
 
-// TestD17WhoGetsWhichDomain: nobody before all trust it, then its share, the same ones as it grows, then all; after a rollback nobody.
+// No identity gets the new domain until all consumers trust it. Then its share does, and those keep it as the share
+// grows to all. After a rollback none does.
 func TestD17WhoGetsWhichDomain(t *testing.T) {
 	d, _ := migrating(t, PhasePrepare)
 	s, to := d.State(td), domain("new.example")

@@ -8,8 +8,8 @@ import (
 	"github.com/chancery-project/chancery/ca/keys"
 )
 
-// TestD9FollowsTellsLinesApart: a document knows the versions before it, whichever of them somebody saw last; one from another line
-// does not pass, as long as it can know.
+// A document recognizes each of its earlier versions, and rejects one from another version history, as far back as it
+// can tell.
 func TestD9FollowsTellsLinesApart(t *testing.T) {
 	sealer := must(keys.CreateSealer(filepath.Join(t.TempDir(), "key")))
 	line := func(d *Document, by string, n int) (all []*Document, hashes []string) {

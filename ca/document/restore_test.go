@@ -9,8 +9,8 @@ import (
 	"github.com/chancery-project/chancery/ca/keys"
 )
 
-// TestD9RestoredIsAboveAllThatWasSeen: what was restored has a version, CRL numbers and bundle generations that nobody can take
-// for a step back; also if the same export is restored a second time, after the numbers have moved on.
+// A restored document's version, CRL numbers and bundle generations never look like a rollback, even if the same export
+// is restored again after they have advanced.
 func TestD9RestoredIsAboveAllThatWasSeen(t *testing.T) {
 	sealer := must(keys.CreateSealer(filepath.Join(t.TempDir(), "key")))
 	d := New()

@@ -7,7 +7,7 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// TestD4TaintIsNoted in the version that brings it, whoever does it, and never again.
+// A taint is recorded in the version that introduces it, whichever change does so, and in no later one.
 func TestD4TaintIsNoted(t *testing.T) {
 	d := New()
 	d.State(td).Authorities = []Authority{{ID: "aa", Kind: KindRoot}, {ID: "aa", Kind: KindIssuer}, {ID: "bb", Kind: KindIssuer}}

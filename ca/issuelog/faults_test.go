@@ -18,7 +18,7 @@ import (
 	"github.com/chancery-project/chancery/test/process"
 )
 
-// history is what somebody was told about a log.
+// history is what a log's callers were told.
 type history struct {
 	created    bool
 	written    []string // serials that Write confirmed
@@ -163,8 +163,8 @@ func oneFault(t *testing.T, n int, mode durabletest.Mode) (steps int) {
 	return steps
 }
 
-// TestInvariant10LogAfterACrash: whatever the moment at which the process ends, the next start has all entries that were
-// confirmed; where the machine ends, all that a checkpoint covers. It needs nobody's help, and never makes a fork.
+// After a process crash at any moment, the next start has all confirmed entries. After a machine crash, it has all that
+// a checkpoint covers. Recovery needs no help, and never forks the log.
 func TestInvariant10LogAfterACrash(t *testing.T) {
 	defer issuelog.SetBootID("first")()
 	dir := t.TempDir()

@@ -147,8 +147,8 @@ func FuzzJournal(f *testing.F) {
 	})
 }
 
-// FuzzFolder changes a file of a log. What is changed below a checkpoint is found; a server that opens the log all the same
-// continues the checkpoint that somebody kept, and what it then has verifies.
+// FuzzFolder changes a file of a log. A change that a checkpoint covers is detected. If a server still opens the log,
+// it extends the saved checkpoint, and the result verifies.
 func FuzzFolder(f *testing.F) {
 	dir := f.TempDir()
 	c := faultConfig(dir)

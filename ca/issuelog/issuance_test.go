@@ -19,7 +19,7 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// mint issues real certificates with both logs below a folder.
+// mint issues real certificates, with both logs in one directory.
 type mint struct {
 	t       *testing.T
 	domain  trust.Domain

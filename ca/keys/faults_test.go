@@ -14,8 +14,8 @@ import (
 	"github.com/chancery-project/chancery/test/process"
 )
 
-// TestSealingKeyFaultsAtEachStep: after any fault or crash there is no sealing key, or the one whose maker was told so, and a
-// second call makes one where there is none.
+// After any fault or crash there is either no sealing key, or the one whose creation was reported. A second call
+// creates a missing one.
 func TestSealingKeyFaultsAtEachStep(t *testing.T) {
 	again := func(t *testing.T, name, path string, made *keys.Sealer) {
 		t.Helper()
@@ -177,7 +177,7 @@ func fileID(path string) string {
 	return name[:len(name)-len(filepath.Ext(name))]
 }
 
-// TestKeyFilesOnAFullDisk: what could not be written whole is not there, and the folder works once there is room.
+// A key that could not be written completely is absent, and the directory works again once there is room.
 func TestKeyFilesOnAFullDisk(t *testing.T) {
 	defer keys.SetWorkFactor(1)()
 	disk := durabletest.SmallDisk(t, 256<<10)

@@ -59,7 +59,7 @@ func TestFilesContract(t *testing.T) {
 	})
 }
 
-// What lies in the folder is encrypted, for its owner only, and complete.
+// The files are encrypted, complete, and accessible only to their owner.
 func TestFilesAtRest(t *testing.T) {
 	c := filesConfig(t)
 	keystest.New(t, openFiles(t, c), ca.P256)
@@ -182,12 +182,12 @@ func BenchmarkSign(b *testing.B) {
 	})
 }
 
-// Files of secrets and keys are read up to their bounds, and regular files only.
+// Secret and key files must be regular files within their size limits.
 func TestBoundsOfKeyFiles(t *testing.T) {
 	dir := t.TempDir()
 	path := filepath.Join(dir, "secret")
 	write(t, path, strings.Repeat("x", 65537), 0o600)
-	pipe := filepath.Join(dir, "pipe") // that nobody writes to: opening it would wait for that
+	pipe := filepath.Join(dir, "pipe") // has no writer, so opening it would block
 	if err := syscall.Mkfifo(pipe, 0o600); err != nil {
 		t.Fatal(err)
 	}

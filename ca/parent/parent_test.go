@@ -148,7 +148,7 @@ func uris(texts ...string) (out []*url.URL) {
 	return out
 }
 
-// Every certificate that would break in a verifier's hands is refused, by name. Those that are only weak are accepted.
+// Every certificate that a verifier would reject is refused, with the reason. Those that are only weak are accepted.
 func TestCheckRefuses(t *testing.T) {
 	none := func(*x509.Certificate) {}
 	for name, tc := range map[string]struct {

@@ -11,7 +11,7 @@ import (
 	"github.com/chancery-project/chancery/ca/keys"
 )
 
-// FuzzMark: whatever lies in the file, it is the mark that was written, or an error.
+// Any file content gives either the high-water mark that was written, or an error.
 func FuzzMark(f *testing.F) {
 	dir := f.TempDir()
 	sealer := must(keys.CreateSealer(filepath.Join(dir, "key")))

@@ -55,7 +55,7 @@ func (s *hung) GiveUp(ctx context.Context, holder string) error {
 	return s.Store.GiveUp(ctx, holder)
 }
 
-// TestStoreThatHangs keeps nobody who only looks, and a server that is told to stop no longer than changes on their way are given.
+// A hung store does not block readers, and delays a shutdown only by the timeout of the changes in progress.
 func TestStoreThatHangs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
@@ -119,7 +119,7 @@ func TestStoreThatHangs(t *testing.T) {
 	})
 }
 
-// TestRolledBackStaysSo: a store that was rolled back is no better for being out of reach as well.
+// A rollback is still reported after the store has also become unreachable.
 func TestRolledBackStaysSo(t *testing.T) {
 	w := newWorld(t)
 	f := &faulty{Store: w.store}

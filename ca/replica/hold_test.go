@@ -216,8 +216,8 @@ func (f *faulty) Replace(ctx context.Context, old, next uint64, data []byte) err
 	return f.replace
 }
 
-// TestWriteThatFailedAndHappened is recognised, also if another replica has changed the document since. One that did not happen is
-// an error, and of one of which nobody can know the next change finds out.
+// A write that returned an error but was stored is recognized, even if another replica has changed the document since.
+// One that was not stored is an error. If the outcome is unknown, the next change determines it.
 func TestWriteThatFailedAndHappened(t *testing.T) {
 	w := newWorld(t)
 	b := w.open(w.config("b"))

@@ -12,8 +12,8 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 )
 
-// TestPausedDriverThatWakesWritesNothing: it was paused for longer than its lease, another one drives, and whatever it believes,
-// the document keeps it from writing. One whose clock stood still meanwhile believes that it has the lease.
+// A leader that was paused beyond its lease cannot write once another has taken over, because the document has the new
+// term. That holds even if its clock stood still, so that it believes it has the lease.
 func TestPausedDriverThatWakesWritesNothing(t *testing.T) {
 	for name, clockStood := range map[string]bool{"its clock went on": false, "its clock stood still": true} {
 		t.Run(name, func(t *testing.T) {
@@ -184,8 +184,8 @@ func TestTwoUnderOneNameDoNotTakeTurns(t *testing.T) {
 	})
 }
 
-// TestDriverThatCannotLeavesItToOthers: to those that can. Where there is none, it takes the lease again, in the same term, so that
-// nothing is written.
+// A leader that cannot do its work releases the lease to replicas that can. If there is none, it takes the lease again
+// in the same term, so that nothing is written.
 func TestDriverThatCannotLeavesItToOthers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
@@ -227,7 +227,7 @@ func TestDriverThatCannotLeavesItToOthers(t *testing.T) {
 	})
 }
 
-// TestAloneItDrivesWhateverIsWrong: there is nobody to leave it to.
+// A single replica stays the leader despite errors, because no other can take over.
 func TestAloneItDrivesWhateverIsWrong(t *testing.T) {
 	w := newWorld(t)
 	h := w.open(w.config("a"))

@@ -37,7 +37,7 @@ func (r *rollback) Load(ctx context.Context) ([]byte, uint64, error) {
 
 func (r *rollback) to(data []byte, version uint64) { r.data, r.version = data, version }
 
-// TestD9OlderDocumentIsRefused at a start, and by a server that runs, which goes on with the one that it has.
+// An older document is refused at startup and by a running server, which keeps its current one.
 func TestD9OlderDocumentIsRefused(t *testing.T) {
 	w := newWorld(t)
 	st := &rollback{Store: w.store}
@@ -49,7 +49,8 @@ func TestD9OlderDocumentIsRefused(t *testing.T) {
 		t.Fatal(err)
 	}
 	last, data := w.stored()
-	// Other content under the same version, and a version that does not follow: both with the sealing key, from another line.
+	// Other content under the same version, and a later version from another history. Both are sealed with the right
+	// key.
 	forked := must(must(document.Decode(old, oldVersion, w.sealer)).Next(old))
 	forked.By = "b"
 	forkedData := must(forked.Encode(w.sealer))
@@ -88,7 +89,7 @@ func TestD9OlderDocumentIsRefused(t *testing.T) {
 		}
 		w.open(w.config("a"))
 	}
-	// What `state import` gives is above all that was seen: it is followed, and started with.
+	// The result of `state import` is newer than any version seen, so both a running and a starting server accept it.
 	again := must(must(document.Decode(old, oldVersion, w.sealer)).Reissue(last.Version))
 	if err := w.store.Replace(t.Context(), last.Version, again.Version, must(again.Encode(w.sealer))); err != nil {
 		t.Fatal(err)
@@ -128,8 +129,8 @@ func TestD9WhoIsBehindDoesNotDrive(t *testing.T) {
 	}
 }
 
-// TestD2FirstStart: a replica knows whether a process before it may have served somebody: the mark of `authority init` tells of no
-// document, and who is not registered has worked by none.
+// A replica knows whether an earlier process may have issued certificates. The high-water mark from `authority init`
+// names no document, and an unregistered replica has applied none.
 func TestD2FirstStart(t *testing.T) {
 	w := newWorld(t)
 	init, new := w.config("a"), w.config("b")
@@ -336,8 +337,8 @@ func lastOf(marks []any) any {
 	return marks[len(marks)-1]
 }
 
-// TestD9AgentsKnowBetter: a server that an agent tells of a newer document looks for it at once. If it does not find it within half a
-// minute, the store was rolled back, and it stops to serve.
+// A server that hears of a newer document from an agent looks for it at once. If it does not find it within half a
+// minute, the store was rolled back, and the server stops serving.
 func TestD9AgentsKnowBetter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
@@ -434,7 +435,7 @@ func TestD9NoCodePassesForAnother(t *testing.T) {
 	}
 }
 
-// taint is a change that taints an authority, and makes one where there is none.
+// taint is a change that taints an authority, which it creates if necessary.
 func taint(next *document.Document) error {
 	now := time.Now().UTC()
 	s := next.State(td)

@@ -103,8 +103,8 @@ func TestHostWithAnotherName(t *testing.T) {
 	}
 }
 
-// TestForgottenReplica: nobody waits for it any more; it leaves the document once what it issued has ended; it takes its entry up
-// again if it comes back before, even while it runs. One that lost its log is a new one.
+// No gate waits for a forgotten replica, and it leaves the document once its certificates have expired. If it returns
+// before that, even without a restart, it revives its entry. One that lost its log registers as a new replica.
 func TestForgottenReplica(t *testing.T) {
 	w := newWorld(t)
 	a := w.open(w.config("a"))

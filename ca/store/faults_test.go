@@ -40,10 +40,10 @@ func writeForever(path string) error {
 	return err
 }
 
-// TestKillWhileReplacing kills a process at any moment while it changes the document: what is left is the version that it
-// had told of, or the next one, whole, and the next process opens it without help.
+// TestKillWhileReplacing kills a process at random moments while it changes the document. The store then has the last
+// confirmed version or the next one, complete, and opens without help.
 func TestKillWhileReplacing(t *testing.T) {
-	if path := os.Getenv("STORE_TEST_PATH"); path != "" { // we are the one to be killed
+	if path := os.Getenv("STORE_TEST_PATH"); path != "" { // this is the child process
 		fmt.Println(writeForever(path))
 		return
 	}
@@ -69,10 +69,10 @@ func TestKillWhileReplacing(t *testing.T) {
 			if _, err := fmt.Sscanf(lines.Text(), "have %d", &told); err != nil {
 				t.Fatalf("the process says %q", lines.Text())
 			}
-			if !begun && (kill%2 == 0 || told > last) { // each second one has written something, however slow the machine is
+			if !begun && (kill%2 == 0 || told > last) { // every second child writes, even on a slow machine
 				begun = true
 				go func() {
-					<-time.After(rand.N(20 * time.Millisecond)) // not a wait for anything: the moment of the crash
+					<-time.After(rand.N(20 * time.Millisecond)) // randomizes the moment of the crash
 					_ = cmd.Process.Kill()
 				}()
 			}
@@ -169,7 +169,7 @@ func TestReplaceThatFailsOrNot(t *testing.T) {
 	}
 }
 
-// TestDocumentThatIsTooLarge: who can write the database cannot make the server read more than it should.
+// Write access to the database cannot make the server read beyond the size limit.
 func TestDocumentThatIsTooLarge(t *testing.T) {
 	s := create(t, filepath.Join(t.TempDir(), "state.db"))
 	for _, tc := range []struct {

@@ -10,7 +10,7 @@ import (
 	"testing"
 )
 
-// listing returns the names, sizes and modes of what lies in a folder.
+// listing returns the names, sizes and modes of the files in a directory.
 func listing(t *testing.T, dir string) map[string]look {
 	t.Helper()
 	entries, err := os.ReadDir(dir)
@@ -28,8 +28,8 @@ func listing(t *testing.T, dir string) map[string]look {
 	return all
 }
 
-// TestReadLeavesNoTrace: whether a process holds the store, crashed or ended, Read gives what was last stored, and changes
-// nothing in its folder.
+// Read returns the last stored document and changes nothing in the directory, whether a process holds the store, has
+// crashed or has exited.
 func TestReadLeavesNoTrace(t *testing.T) {
 	tmp := t.TempDir()
 	t.Setenv("TMPDIR", tmp)

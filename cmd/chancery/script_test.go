@@ -32,13 +32,13 @@ func (m tests) Run() int {
 	return m.M.Run()
 }
 
-// TestScripts runs testdata/script/*.txtar, each in a folder of its own, with the real command.
+// TestScripts runs testdata/script/*.txtar, each in a directory of its own, with the real command.
 func TestScripts(t *testing.T) {
 	testscript.Run(t, testscript.Params{
 		Dir:                 "testdata/script",
 		RequireExplicitExec: true,
 		Setup: func(env *testscript.Env) error {
-			// Without --dir, `chancery dev` works in here and not in the home of whoever runs the test.
+			// Without --dir, `chancery dev` must use this directory instead of the user's home.
 			env.Setenv("XDG_STATE_HOME", filepath.Join(env.WorkDir, "state"))
 			return nil
 		},

@@ -13,7 +13,7 @@ import (
 	"time"
 )
 
-// acquire asks for a slot, as somebody without an SVID.
+// acquire requests a slot as a caller without an SVID.
 func (a *Admission) acquire(ctx context.Context, node, identity string) error {
 	return a.Acquire(ctx, Request{Node: node, Identity: identity})
 }
@@ -383,7 +383,7 @@ func TestD19RememberedRatesAreBounded(t *testing.T) {
 	})
 }
 
-// Random callers with random patience: in the end nobody waits, no slot is lost, and at no time were there too many.
+// With random callers and timeouts, the limit is never exceeded, and in the end no caller waits and no slot is lost.
 func TestD19NoSlotIsLostWhateverCallersDo(t *testing.T) {
 	for seed := range uint64(30) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {

@@ -73,7 +73,7 @@ func (w *world) shake(result *error) net.Conn {
 	return theirs
 }
 
-// No more are computed at a time than there are places, however many come, and all that come in time are.
+// Concurrent handshakes never exceed the number of slots, and all that arrive in time are completed.
 func TestD19HandshakesAtOnceAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(HandshakeConfig{AtOnce: 3, MaxWait: time.Minute}, 10*time.Millisecond)
@@ -83,7 +83,7 @@ func TestD19HandshakesAtOnceAreBounded(t *testing.T) {
 			w.wait.Go(func() { c.Write([]byte("ab")) })
 		}
 		w.wait.Wait()
-		// 20 rounds of three; which of them come last may leave places free for the two steps of one.
+		// 20 rounds of three. The last handshakes may leave slots unused between their two steps.
 		if n, took := w.most.Load(), time.Since(begun); n != 3 || took < 200*time.Millisecond || took > 220*time.Millisecond || len(w.did) != 60 {
 			t.Errorf("%d at a time, %d steps, in %s; want 3, 60, 200ms to 220ms", n, len(w.did), took)
 		}

@@ -161,8 +161,8 @@ func TestWhatIsDueFirstComesFirstWithinARound(t *testing.T) {
 	}
 }
 
-// A node that asks again as soon as it is served, always for what is due at once, takes every second turn from one other, not
-// all; and the many that do so take one each before whoever waits is served.
+// A node that always has an urgent request takes only every second turn from another node. Many such nodes take one
+// turn each before a waiting caller is served.
 func TestWhoAsksAgainAtOnceDoesNotShutOutOthers(t *testing.T) {
 	for _, greedy := range []int{1, 10, 100} {
 		q := NewQueue[string]()
@@ -200,8 +200,8 @@ func TestServedKeysAreBounded(t *testing.T) {
 	}
 }
 
-// Who leaves a full queue is of a node that has far more there than the one who comes, however soon that is due; else he is one
-// of those due last. Nobody leaves for who is due later.
+// A full queue drops a request of a node that has far more queued than the newcomer's, however urgent it is. Otherwise
+// it drops one of the least urgent, but never in favor of a less urgent one.
 func TestD19WhoGivesWay(t *testing.T) {
 	q := NewQueue[int]()
 	at := func(s int) time.Time { return start.Add(time.Duration(s) * time.Second) }

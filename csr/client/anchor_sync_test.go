@@ -119,10 +119,10 @@ func bundleKey() ed25519.PrivateKey {
 	return must(key, err)
 }
 
-// TestD6RotationSleptThrough: an agent that was off while all roots were replaced meets a server that neither serverRoots nor what it
-// kept vouches for. It asks for the bundle, shows nothing of itself, believes the pinned key alone, and goes on; what left the bundle
-// vouches for nobody any more, though serverRoots have it still. Without a pinned key, or with another, it says what to do, and the
-// server gets no token.
+// An agent that was off during a whole root rotation cannot verify the server with serverRoots or its cached bundle. It
+// fetches the bundle without sending a credential, verifies it with the pinned key, and continues. The removed root is
+// no longer trusted, although serverRoots still has it. Without a pinned key, or with another one, the error names the
+// remedy and the server gets no token.
 func TestD6RotationSleptThrough(t *testing.T) {
 	before, after := newWorld(t), newWorld(t)
 	key := bundleKey()
@@ -141,7 +141,7 @@ func TestD6RotationSleptThrough(t *testing.T) {
 	wantIssued(t, agent(file, old))
 
 	now := after.newSigning(key, 3, after.made.Root)
-	c := agent(file, now) // a start later
+	c := agent(file, now) // after a restart
 	i := wantIssued(t, c)
 	if i.Bundle.Generation() != 3 || !i.Bundle.Roots()[0].Equal(after.made.Root) {
 		t.Errorf("the bundle is of generation %d", i.Bundle.Generation())
@@ -152,7 +152,7 @@ func TestD6RotationSleptThrough(t *testing.T) {
 	if !strings.Contains(log.String(), "accepted roots signed by the pinned bundle key from a previously unverifiable server") {
 		t.Errorf("it said %s", &log)
 	}
-	// serverRoots have the old root alone still. It has left.
+	// serverRoots still has only the old root, which has been removed.
 	tokens, _ := old.shown()
 	if _, err := issue(t, agent(file, old)); err == nil || !strings.Contains(err.Error(), "chancery authority show -o pem") {
 		t.Errorf("a server under the root that left: %v", err)
@@ -179,7 +179,7 @@ func TestD6RotationSleptThrough(t *testing.T) {
 		if tokens, asked := tc.server.shown(); tokens != 0 || strings.Join(asked, "") != "" {
 			t.Errorf("%s: the server was shown %d tokens, and %q", name, tokens, asked)
 		}
-		// The one command helps: where nothing is pinned, or the pinned key has signed the server's bundle.
+		// The suggested command helps if no key is pinned, or if the pinned key has signed the server's bundle.
 		if name == "nothing was kept" {
 			wantIssued(t, agent(tc.file, tc.server, after.made.Root))
 		}
@@ -400,8 +400,7 @@ func TestD13AgentLeavesAServerThatStaysBehind(t *testing.T) {
 	}
 }
 
-// TestD6AStreamUnderARootThatLeft: whoever has the key of a root that was retired cannot pose as the server to agents that come anew; nor
-// does it keep those that it has.
+// The key of a retired root cannot be used to impersonate the server, on new connections or on existing streams.
 func TestD6AStreamUnderARootThatLeft(t *testing.T) {
 	w := newWorld(t)
 	key, next := bundleKey(), w.authority()

@@ -65,7 +65,7 @@ func open(t *testing.T, dir string) (*Anchor, *strings.Builder) {
 	return must(OpenAnchor(AnchorConfig{File: filepath.Join(dir, "bundle"), Domain: td, Logger: slog.New(slog.NewTextHandler(log, nil))})), log
 }
 
-// TestD6OncePinned: from the first signed bundle on its key alone changes the roots, also after a restart.
+// After the first signed bundle, only its key can change the roots, also after a restart.
 func TestD6OncePinned(t *testing.T) {
 	dir := t.TempDir()
 	a, _ := open(t, dir)
@@ -78,7 +78,7 @@ func TestD6OncePinned(t *testing.T) {
 	if _, err := a.Offer(sign(other, bundle(10, two))); err == nil || !strings.Contains(err.Error(), "no bundle key is pinned") {
 		t.Errorf("from somebody who was not verified: %v", err)
 	}
-	// What is signed counts, whatever stands beside it.
+	// The signed bundle applies, not the unsigned one beside it.
 	if b := must(a.Take(bundle(5, two), sign(key, bundle(3, one)))); b.Generation() != 3 || !b.Roots()[0].Equal(one) || !a.Pinned() {
 		t.Errorf("generation %d", b.Generation())
 	}
@@ -133,7 +133,7 @@ func is[E error](err error) bool {
 	return ok
 }
 
-// TestD6ARootThatLeft: it is known over restarts, until it comes back by a bundle.
+// A removed root is remembered across restarts, until a bundle adds it again.
 func TestD6ARootThatLeft(t *testing.T) {
 	dir := t.TempDir()
 	a, _ := open(t, dir)
@@ -210,9 +210,9 @@ func TestFaultsOfTheFile(t *testing.T) {
 	}
 }
 
-// Whatever the file holds makes an error, or something that the key in it has signed.
-// TestD10TheLine: the bundle that the pinned key has signed may be of another domain of the same authority by now, the own one is among
-// its kin; and the roots of each vouch for its own identities only. Nobody's word but that key's is taken for it.
+// After a migration, the bundle that the pinned key has signed may be that of another domain of the same CA, with the
+// agent's own domain as a migration bundle. Each domain's roots verify only its own identities. Only the pinned key can
+// make that change.
 func TestD10TheLine(t *testing.T) {
 	key, r1, r2 := newKey(), newRoot("r1"), newRoot("r2")
 	old := must(trust.ParseDomain("old"))
@@ -265,6 +265,7 @@ func TestD10TheLine(t *testing.T) {
 	}
 }
 
+// Any file content gives an error, or a bundle that the file's pinned key has signed.
 func FuzzParse(f *testing.F) {
 	dir := f.TempDir()
 	a := must(OpenAnchor(AnchorConfig{File: filepath.Join(dir, "bundle"), Domain: td}))

@@ -77,7 +77,7 @@ func (c *Client) open(a Address, config *tls.Config) (*grpc.ClientConn, error) {
 
 // serverBundle returns the roots that verify a server: the configured ones and those of the newest bundle. The file may
 // lag behind a rotation, or be ahead of one that this agent missed. A root that was removed from the bundle is excluded
-// even if the file still lists it: whoever stole its key could otherwise collect the agent's tokens.
+// even if the file still lists it: an attacker with its key could otherwise collect the agent's tokens.
 func (c *Client) serverBundle() (*trust.Bundle, error) {
 	roots, err := c.config.Roots()
 	c.mu.Lock()

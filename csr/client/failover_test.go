@@ -331,7 +331,7 @@ func TestNamesWithSeveralAddresses(t *testing.T) {
 	if err := w.issueWithin(20*time.Second, 1, name)[0]; err == nil || !strings.Contains(err.Error(), "chancery.test") {
 		t.Errorf("a name server that does not answer: %v", err)
 	}
-	w.wantAll(w.issueWithin(15*time.Second, 4, name, w.addr)) // the lookup holds up nobody for long
+	w.wantAll(w.issueWithin(15*time.Second, 4, name, w.addr)) // the lookup does not block callers for long
 }
 
 // withHub gives a server a hub of its own, which has something to send.

@@ -142,8 +142,8 @@ func TestD15AFirstContactDuringAMigration(t *testing.T) {
 	}
 }
 
-// TestD6ForeignDomainsAndNamingOverSync: what is said of foreign trust domains counts by the pinned key alone and does not keep roots from
-// being taken; services are asked for when somebody wants them, and what is said of them alone is no update to acknowledge.
+// Federated bundles are accepted only if the pinned key signed them, and do not block root updates. Services are
+// subscribed to on demand, and an update that has only naming needs no acknowledgment.
 func TestD6ForeignDomainsAndNamingOverSync(t *testing.T) {
 	w := newWorld(t)
 	key := bundleKey()

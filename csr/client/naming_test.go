@@ -79,7 +79,7 @@ func TestD26TheLastWordStands(t *testing.T) {
 	var log strings.Builder
 	n := OpenNaming(NamingConfig{Logger: slog.New(slog.NewTextHandler(&log, nil))})
 	hold(t, n, "foo/web", "foo/api")
-	n.take(t, "", said("foo/other", "spiffe://td/a")) // nobody asks for that
+	n.take(t, "", said("foo/other", "spiffe://td/a")) // not subscribed to
 	n.take(t, "foo/web=spiffe://td/a,spiffe://td/b", said("foo/web", "spiffe://td/a", "spiffe://td/b"))
 	n.take(t, "foo/web=spiffe://td/a,spiffe://td/b")
 	n.take(t, "foo/web=spiffe://td/a,spiffe://td/b", said("foo/web", "spiffe://td/a", "spiffe://td/b"))
@@ -100,7 +100,8 @@ func TestD26TheLastWordStands(t *testing.T) {
 	n.take(t, "foo/api=spiffe://td/x foo/web=", said("foo/api", "spiffe://td/x"), said("foo/web"))
 }
 
-// A service is asked for from the moment that somebody wants it until a while after the last one does; many at once are told in one.
+// A service is subscribed to from its first user until a while after its last. Simultaneous changes are sent in one
+// message.
 func TestWhatIsAskedFor(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := OpenNaming(NamingConfig{})
@@ -141,7 +142,8 @@ func TestWhatIsAskedFor(t *testing.T) {
 	})
 }
 
-// Whoever wants a service again at the moment at which it is forgotten has what is known of it: servers, who are not asked anew, would not say it again.
+// A service that is requested again just as it is being dropped keeps its data. The subscription does not change, so
+// the server would not send it again.
 func TestAServiceIsWantedAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := OpenNaming(NamingConfig{})
@@ -187,7 +189,7 @@ func TestThereIsRoomForSoMany(t *testing.T) {
 		n.Drop("foo/0007")
 		time.Sleep(time.Second)
 		n.Drop("foo/0003")
-		hold(t, n, "foo/more") // in the place of who is wanted by nobody for longest
+		hold(t, n, "foo/more") // replaces the service that has been unused for longest
 		if asked := n.askedFor(); strings.Contains(asked, "foo/0007") || !strings.Contains(asked, "foo/0003") || !strings.Contains(asked, "foo/more") {
 			t.Error("the wrong one has given way")
 		}

@@ -115,7 +115,7 @@ func TestParentNeedsAToken(t *testing.T) {
 	}
 }
 
-// A server whose config lists nobody does not know the API.
+// A server whose config lists no downstream servers does not serve the API.
 func TestParentThatSignsForNobody(t *testing.T) {
 	w := newWorld(t)
 	if _, err := client.NewParent(w.config()).Sign(t.Context(), nil); status.Code(err) != codes.Unimplemented {

@@ -16,8 +16,8 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// TestPoliciesOverSync: the workload is asked for with the first word of a stream; what is said of it counts without an update to acknowledge, and the
-// agent says when whoever enforces it has it; another server's generations are its own.
+// The first message of a stream subscribes to the workload's policies. They apply without an update to acknowledge, and
+// the agent reports when the enforcer has them. Each server has its own generations.
 func TestPoliciesOverSync(t *testing.T) {
 	w := newWorld(t)
 	s, addr := w.newSyncing()

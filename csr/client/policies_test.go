@@ -215,8 +215,8 @@ func TestAcknowledgements(t *testing.T) {
 	eq(t, "when nobody is left", n.asked().GetAcknowledged(), 0)
 }
 
-// Other labels are another workload: it is asked for under another key, and what is said of the former is none of its business; until there is a
-// word, what counted before does.
+// New labels make a new workload, with a subscription under another key that ignores updates for the old one. The
+// previous policies apply until the first update.
 func TestOtherLabels(t *testing.T) {
 	p := newProxies()
 	n := p.open("", web, nil)
@@ -254,7 +254,7 @@ func TestOtherLabels(t *testing.T) {
 func TestRun(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
-		file := filepath.Join(dir, "sub", "policies") // whose folder is not there
+		file := filepath.Join(dir, "sub", "policies") // in a missing directory
 		var log strings.Builder
 		p := newProxies()
 		n := p.open(file, web, &log)
@@ -340,7 +340,7 @@ func TestPoliciesFaultsOfTheFile(t *testing.T) {
 	}
 }
 
-// Whatever lies in the file is refused, or is a set for the own workload.
+// Any file content is either rejected, or is a policy set for this workload.
 func FuzzPoliciesParse(f *testing.F) {
 	data, err := setFor(web, 1, "a").Encode()
 	if err != nil {

@@ -273,7 +273,7 @@ func (a *syncAgent) metric(name string) (sum float64) {
 	return sum
 }
 
-// Any fault refuses the whole update, says why, and leaves what there was; the next good one is taken.
+// Any error rejects the whole update with a reason, and keeps the previous state. The next valid update is accepted.
 func TestSyncRefusesAsAWhole(t *testing.T) {
 	w := newWorld(t)
 	other := w.authority()

@@ -77,7 +77,7 @@ func (c *Cluster) WatchLinkerd(namespace string) bool {
 func (l *linkerdRoots) put(o runtime.Object) {
 	m := o.(*corev1.ConfigMap)
 	roots := l.parse(m.Data[publish.LinkerdKey])
-	var written time.Time // whoever changes a key becomes its manager, with a new time
+	var written time.Time // changing a key makes the writer its manager, with a new time
 	for _, e := range m.ManagedFields {
 		if e.Time != nil && e.Time.After(written) && e.FieldsV1 != nil &&
 			bytes.Contains(e.FieldsV1.GetRawBytes(), []byte(`"f:`+publish.LinkerdKey+`"`)) {

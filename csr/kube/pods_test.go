@@ -172,7 +172,7 @@ func TestD18PodNotSeenYet(t *testing.T) {
 		}
 		w.s.with(func() { w.s.hang, w.s.down = false, true })
 		w.auth(codes.Unavailable, csr.ReasonPodUnknown, pod1)
-		w.auth(0, "") // the one that was seen needs nobody
+		w.auth(0, "") // a known pod needs no lookup
 	})
 }
 
@@ -218,7 +218,7 @@ func TestD18BrokenWatch(t *testing.T) {
 		if w.c.Ready() == nil {
 			w.Error("ready with a broken watch")
 		}
-		w.s.remove("foo", "web-0") // nobody tells us
+		w.s.remove("foo", "web-0") // without a watch event
 		w.s.with(func() { w.s.down = false })
 		w.auth(codes.Unauthenticated, csr.ReasonPodGone) // one GET knows
 		w.s.put(podAs("web-0", "uid-1", "node-1", "web"))

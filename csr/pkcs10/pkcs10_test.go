@@ -99,7 +99,7 @@ func compare(t *testing.T, der []byte) *pkcs10.Request {
 	if err != nil {
 		return nil
 	}
-	if x.PublicKey == nil { // of a kind that is in no certificate, such as X25519; nobody certifies it here either
+	if x.PublicKey == nil { // a type that is never certified, such as X25519
 		if _, err := ca.TypeOf(r.PublicKey); err == nil {
 			t.Errorf("key %v, crypto/x509 knows none", r.PublicKey)
 		}

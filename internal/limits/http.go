@@ -108,7 +108,7 @@ func (g *guarded) do(f func()) {
 func (g *guarded) close() { g.do(func() { g.closed = true }) }
 
 // Listener limits the connections of l. When it is full, a new connection replaces the oldest one of the host that has
-// the most, so that idle connections keep nobody out. It waits while that one is younger than a second.
+// the most, so that idle connections cannot lock others out. It waits while that one is younger than a second.
 func Listener(l net.Listener, connections int) net.Listener {
 	return &listener{l, newPool(connections)}
 }

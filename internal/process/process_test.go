@@ -145,7 +145,7 @@ func TestProfilesOnLoopbackOnly(t *testing.T) {
 	}
 }
 
-// What a process lacks names files, keys and clusters: that is not for whoever reaches a public address.
+// Readiness reasons name files, keys and clusters, so they are not served on a public address.
 func TestReasonsOnLoopbackOnly(t *testing.T) {
 	h := HTTP{Metrics: NewRegistry(), Ready: func() error { return errors.New("key of issuer 4f2a: the token is gone") }}
 	for host, told := range map[string]bool{"127.0.0.1": true, "::1": true, "0.0.0.0": false, "::": false, "192.0.2.1": false} {
@@ -213,7 +213,7 @@ func TestReplaceFile(t *testing.T) {
 			t.Errorf("mode %v under umask 077, want %v: %v", info.Mode(), mode, err)
 		}
 	}
-	// A link that somebody else put there is not followed.
+	// A symlink that another user planted is not followed.
 	victim := filepath.Join(t.TempDir(), "victim")
 	if err := errors.Join(os.WriteFile(victim, []byte("mine"), 0o600), os.Symlink(victim, path+".new")); err != nil {
 		t.Fatal(err)
@@ -241,7 +241,7 @@ func TestOutput(t *testing.T) {
 	}
 }
 
-// TestBoundsOfHTTP: who does not send, or does not read, does not keep a connection for ever.
+// A client that does not send, or does not read, cannot keep a connection forever.
 func TestBoundsOfHTTP(t *testing.T) {
 	h := HTTP{Metrics: NewRegistry(), Ready: func() error { return nil }}
 	l, err := net.Listen("tcp", "127.0.0.1:0")

@@ -23,7 +23,7 @@ import (
 	"github.com/chancery-project/chancery/sds/socket"
 )
 
-// TestD14AdminSocket: root and the server's own user get an answer, nobody else, and who asked is in the audit log.
+// Only root and the server's own user get a response, and the audit log names the caller.
 func TestD14AdminSocket(t *testing.T) {
 	dir := t.TempDir()
 	text := strings.Replace(minimal, "state/state.db", "state.db", 1)

@@ -232,7 +232,7 @@ func TestClusterErrors(t *testing.T) {
 	}
 }
 
-// TestD12SharedStoresNeedSharedKeys: keys in a folder of one server are refused where others work on the same state.
+// A key directory on one server is refused if the state is shared with others.
 func TestD12SharedStoresNeedSharedKeys(t *testing.T) {
 	stores := map[string]string{
 		"sqlite":     "sqlite: s.db",

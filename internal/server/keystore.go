@@ -124,7 +124,7 @@ func (c *SecretsConfig) check() error {
 // Type returns the type of new keys; empty means the default.
 func (p *KeySettings) Type() ca.KeyType { return p.kind }
 
-// Local reports whether new keys would be out of reach of other servers.
+// Local reports whether new keys would be inaccessible to other servers.
 func (p *KeySettings) Local() bool { return p.config.Dir != "" }
 
 // Open opens the key store. It returns nil if keys are sealed in the state.

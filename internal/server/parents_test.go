@@ -57,7 +57,7 @@ func TestParentConfigErrors(t *testing.T) {
 	}
 }
 
-// TestParentPathsAreAbsolute: files that a parent is reached by count from the config's folder, as all do.
+// Like all paths in the config, those of a parent's files are relative to the config's directory.
 func TestParentPathsAreAbsolute(t *testing.T) {
 	for _, text := range []string{
 		"parent: {files: {tls: F}}", "parent: {files: {cacerts: F}}", "parent: {chancery: {server: 'a:1', serverRoots: F, tokenFile: F}}",

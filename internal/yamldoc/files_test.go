@@ -10,7 +10,8 @@ import (
 	"testing"
 )
 
-// TestFiles: folders within count, and links, as a ConfigMap's volume has them; what is hidden does not, and a link that leads back ends.
+// Subdirectories and symlinks are followed, as a ConfigMap volume needs. Hidden entries are skipped, and a symlink
+// cycle terminates.
 func TestFiles(t *testing.T) {
 	t.Chdir(t.TempDir())
 	for _, name := range []string{"p/a.yaml", "p/notes.txt", "p/.draft.yaml", "p/team/deny.yml", "p/..1/b.json", "p/..1/shop/c.yaml"} {

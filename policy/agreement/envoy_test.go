@@ -278,8 +278,8 @@ func address(a netip.AddrPort) *corev3.Address {
 	}}}
 }
 
-// listeners are those of a case that somebody asks, as they were compiled, but for what lies around the policies: the workload itself is a fixed answer, or
-// an echo; secrets are static; and metadata come from a header, or from the PROXY protocol.
+// listeners returns the compiled listeners that a case's requests use, with their surroundings replaced: the workload
+// is a fixed response or an echo, secrets are static, and metadata comes from a header or the PROXY protocol.
 func (w *world) listeners(t *testing.T, c policytest.Case, p envoy.Protocol) (all []*listenerv3.Listener) {
 	t.Helper()
 	e, err := policy.NewEffective(c.Set)

@@ -26,7 +26,7 @@ import (
 // simpleCustom is the input of those cases that have none of their own.
 const simpleCustom = "custom-simple-http-in.yaml"
 
-// expected returns the cases of a folder by their inputs: the names of their outputs, in order.
+// expected returns the cases of a directory by their inputs: the names of their outputs, in order.
 func expected(t *testing.T, dir string) map[string][][]string {
 	t.Helper()
 	outs, err := filepath.Glob(filepath.Join(dir, "*-out*.yaml"))

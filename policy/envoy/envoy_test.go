@@ -62,7 +62,7 @@ func names(policies map[string]*rbacv3.Policy) string {
 	return strings.Join(slices.Sorted(maps.Keys(policies)), " ")
 }
 
-// everything: the policy matches all, whoever asks for whatever.
+// everything reports whether the policy matches every principal and request.
 func everything(p *rbacv3.Policy) bool {
 	return len(p.GetPermissions()) == 1 && p.Permissions[0].GetAndRules().GetRules()[0].GetAny() && p.Principals[0].GetAndIds().GetIds()[0].GetAny()
 }

@@ -11,15 +11,15 @@ import (
 	"github.com/chancery-project/chancery/policy/jwt"
 )
 
-// TestKeySet: what can be read is kept as it is, and nobody's key is always there, once.
+// Readable keys are kept unchanged, and the placeholder key is always present exactly once.
 func TestKeySet(t *testing.T) {
 	other := strings.Replace(nobody, `"kid":"`, `"kid":"other `, 1)
 	for _, c := range []struct {
 		in   string
-		kept int // besides nobody's
+		kept int // besides the placeholder
 	}{
 		{"", 0}, {jwt.NoKeys, 0}, {"no json", 0}, {"[]", 0}, {`{"keys":7}`, 0}, {`{"Keys":[` + other + `]}`, 0}, {`{"keys":[]}`, 0},
-		{`{"keys":[` + other + `],"keys":[]}`, 0}, // twice: nobody knows which is meant
+		{`{"keys":[` + other + `],"keys":[]}`, 0}, // a duplicate member is ambiguous
 		{`{"keys":[{"kty":"EC"},3,` + other + `,null]}`, 1},
 		{`{"keys":[` + other + `,` + other + `],"more":1}`, 2},
 	} {

@@ -74,8 +74,9 @@ func inboundAuthorization(name string, action policy.Action, provider string, ru
 	return &policy.Authorization{Ref: policy.Ref{Kind: "AuthorizationPolicy", Namespace: "foo", Name: name}, Action: action, Provider: provider, Rules: rules}
 }
 
-// TestProviders: a real provider is asked about what CUSTOM matches, by whoever is named, and by nobody else; also over the extensions that an agent
-// serves, of which one can ask: the others' matches are denied. "a" and "a-b" are told apart.
+// Only the provider that a CUSTOM policy names is asked about the requests that it matches. That also holds for the
+// extensions that an agent serves, which can call only one provider: the matches of the others are denied. "a" and
+// "a-b" are distinct.
 func TestProviders(t *testing.T) {
 	w := newWorld(t)
 	a, b := serve(t), serve(t)

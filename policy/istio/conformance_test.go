@@ -70,7 +70,7 @@ func readExpected(t *testing.T, d yamldoc.Document) (want string, object policy.
 	return want, Options{}.ParseJSON(text, d.At("here"))
 }
 
-// TestConformanceInputs: each policy of the other folders is taken, with a model of its own.
+// Each policy in the other directories is accepted, and has a distinct model.
 func TestConformanceInputs(t *testing.T) {
 	for _, folder := range []string{"istio-authz-http", "istio-authz-tcp", "istio-ambient"} {
 		files, _ := filepath.Glob(filepath.Join(conformance.Dir(t, folder), "*-in.yaml"))

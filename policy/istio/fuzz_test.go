@@ -65,7 +65,7 @@ func clauseHolds(t *testing.T, c policy.Clause) {
 	}
 }
 
-// FuzzParse: no file and no object makes the reader fail, and what comes of it holds what is promised. Two readings are equal.
+// No file or object breaks the parser, the result satisfies the model's invariants, and parsing is deterministic.
 func FuzzParse(f *testing.F) {
 	files, _ := filepath.Glob(filepath.Join("testdata", "seeds", "*.yaml"))
 	for _, file := range files {

@@ -202,7 +202,7 @@ func TestCertificates(t *testing.T) {
 	}
 }
 
-// TestErrorsDoNotQuoteTokens: what is wrong with a token is said without a word of it.
+// An error explains what is wrong with a token without quoting any of it.
 func TestErrorsDoNotQuoteTokens(t *testing.T) {
 	k := key(t, "ES256", "e")
 	const marked = "MARKEDSECRET"

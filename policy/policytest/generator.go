@@ -379,7 +379,8 @@ func (g *Generator) rule(action policy.Action, address netip.Addr) policy.Rule {
 	return rule
 }
 
-// clause draws matches of different fields. What nobody sees here is there as well: what an enforcer does with it is part of what is to be equal.
+// clause draws matches of different fields. It includes fields that are not visible here, because enforcers must also
+// agree on how they handle those.
 func (g *Generator) clause(place string, action policy.Action, n int, address netip.Addr) policy.Clause {
 	var c policy.Clause
 	for range n {

@@ -65,7 +65,7 @@ func TestRead(t *testing.T) {
 	}
 }
 
-// TestOfPod: pods of one workload are one, whoever says that they are there.
+// The pods of one workload are merged, whichever source lists them.
 func TestOfPod(t *testing.T) {
 	for _, c := range []struct{ name, label, value, want string }{
 		{"cart-6f7d8-x2x1z", "pod-template-hash", "6f7d8", "cart"},

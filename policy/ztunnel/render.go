@@ -132,7 +132,7 @@ func presence() *istiosecurity.StringMatch {
 	return &istiosecurity.StringMatch{MatchType: &istiosecurity.StringMatch_Presence{Presence: &emptypb.Empty{}}}
 }
 
-// never is a principal that nobody has: a SPIFFE ID does not begin with a slash.
+// never returns a match that no principal satisfies: a SPIFFE ID does not begin with a slash.
 func never() *istiosecurity.StringMatch { return prefix("/") }
 
 // ofDomains expresses trust domains as principal prefixes. A trust domain suffix falls in the middle of a principal, so

@@ -243,7 +243,8 @@ func wantCode(t *testing.T, err error, code codes.Code, text string) {
 	}
 }
 
-// Each name is answered by all three methods, also for a port; what is none of ours stays without an answer by itself.
+// Each name is served by all three methods, also for a port. An unknown name gets no response, without affecting the
+// others.
 func TestNames(t *testing.T) {
 	w := start(t)
 	w.enforce(setOf(1, "DENY bad"))
@@ -275,7 +276,7 @@ func TestNames(t *testing.T) {
 	slices.Sort(others)
 	eq(t, "delta, absent", fmt.Sprintf("%q", r.GetRemovedResources()), fmt.Sprintf("%q", others))
 
-	// Whoever comes again with what it has is sent what is new alone.
+	// A client that reconnects with its versions is sent only what is new.
 	w.enforce(setOf(2, "DENY bad", "ALLOW good"))
 	again, err := w.client.DeltaExtensionConfigs(t.Context())
 	must(t, err)
@@ -290,7 +291,7 @@ func TestNames(t *testing.T) {
 	must(t, again.Send(&discoveryv3.DeltaDiscoveryRequest{ResponseNonce: r.GetNonce()}))
 }
 
-// TestD26NothingKnown: who asks is left to wait for a while, and then told to deny everything, until something is known; what is known then stays
+// Without policies, a client first waits, and is then told to deny everything until they arrive. Once known, they stay
 // known.
 func TestD26NothingKnown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -323,7 +324,7 @@ func TestD26NothingKnown(t *testing.T) {
 		if e := w.workload.Effective(); e == nil || e.Set().Generation != 7 {
 			t.Error("what was enforced before does not stand")
 		}
-		// One whose word comes in time is not told to deny.
+		// If the policies arrive in time, no denial is sent.
 		w.workload = NewWorkload(nil)
 		c = w.sotw("chancery.http.deny")
 		time.Sleep(firstPoliciesTimeout / 2)
@@ -396,7 +397,7 @@ func TestRejections(t *testing.T) {
 	}
 }
 
-// Who is refused learns no reason, and requests are bounded.
+// A refused client learns no reason, and requests are bounded.
 func TestRefusals(t *testing.T) {
 	w := start(t)
 	w.enforce(setOf(1))
@@ -429,7 +430,7 @@ func TestRefusals(t *testing.T) {
 	}
 }
 
-// The same policies give the same versions, whoever compiles them: an agent that was restarted changes nothing for its proxies.
+// The same policies always compile to the same versions, so restarting an agent changes nothing for its proxies.
 func TestVersionsLast(t *testing.T) {
 	versions := func() map[string]string {
 		w := NewWorkload(nil)
@@ -466,7 +467,7 @@ func TestVersionsLast(t *testing.T) {
 	}
 }
 
-// TestPortsStay: who asks for more ports than there is room for keeps nobody from what is new who was served before.
+// A client that exceeds the limit on ports does not block updates for the ports that are already served.
 func TestPortsStay(t *testing.T) {
 	w := start(t)
 	w.enforce(setOf(1, "DENY bad"))

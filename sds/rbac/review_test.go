@@ -18,8 +18,8 @@ import (
 	"github.com/chancery-project/chancery/policy/policytest"
 )
 
-// A report lacks headers and metadata, and may lack more. What the policies allow must stay open all the same, and what
-// they deny by other attributes must close.
+// A report lacks headers and metadata, and may lack more. Connections that the policies allow must still stay open, and
+// those that they deny by other attributes must close.
 func TestReviewAgreesWithDecide(t *testing.T) {
 	tokens := pkitest.Must(policytest.NewTokens(time.Now()))
 	for _, capability := range []policy.Capability{policy.HTTP, policy.TCP} {

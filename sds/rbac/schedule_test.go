@@ -109,7 +109,7 @@ func TestSchedules(t *testing.T) {
 				check(fmt.Sprint("event ", i))
 			}
 			change()
-			end, err := m.w.Enforce(setOf(1, "DENY e", "ALLOW f")) // which nobody has rejected
+			end, err := m.w.Enforce(setOf(1, "DENY e", "ALLOW f")) // no proxy has rejected this one
 			must(t, err)
 			for range 200 {
 				for _, name := range httpChain {

@@ -155,8 +155,8 @@ func (m *model) admits(q policytest.Query, now time.Time) bool {
 	return r.Outcome == policy.Allowed
 }
 
-// TestPassage: while a proxy goes from some policies to others, filter by filter in any order, it lets nothing pass that both deny, and denies nothing that
-// both let pass.
+// While a proxy moves between two policy sets, one filter at a time in any order, it allows nothing that both deny, and
+// denies nothing that both allow.
 func TestPassage(t *testing.T) {
 	now := time.Now()
 	tokens, err := policytest.NewTokens(now)
@@ -185,8 +185,8 @@ func TestPassage(t *testing.T) {
 						}
 					}
 				}
-				// Where tokens begin or cease to be looked at, rules of the other side may see claims that they were not made for.
-				// And what CUSTOM was and is to be asked about is denied while it becomes another one.
+				// When token validation starts or stops, the other set's rules may see claims that they were not
+				// written for. And requests that match CUSTOM in both sets are denied while the provider changes.
 				exact := len(cases[0].Set.Requests) == len(cases[1].Set.Requests) && !(providers(cases[0].Set) && providers(cases[1].Set))
 				m := newModel(t, draw, chain)
 				verdicts := func() []bool {
@@ -305,7 +305,8 @@ func TestPassageOfRejected(t *testing.T) {
 	}
 }
 
-// TestPassageEnds: a proxy that never answers is told the rest; it holds nobody off, and nothing is left of a proxy that goes.
+// A proxy that never acknowledges still gets the remaining steps, and blocks no other proxy. No state remains after it
+// disconnects.
 func TestPassageEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nothing := func() {}

@@ -134,8 +134,8 @@ func isSocket(path string) (bool, error) {
 	return true, nil
 }
 
-// removeStale removes a socket only when the kernel says that nobody listens on it (ECONNREFUSED). Any other answer,
-// such as a full backlog, can come from a live process.
+// removeStale removes a socket only when the kernel says that no process listens on it (ECONNREFUSED). Any other
+// result, such as a full backlog, can come from a live process.
 func removeStale(path string) error {
 	if there, err := isSocket(path); !there || err != nil {
 		return err

@@ -1,8 +1,8 @@
-// Package apiserver owns the real API server of tests: a kube-apiserver with its etcd on loopback, as test/tools installs them,
-// without controllers, scheduler or kubelet.
+// Package apiserver runs a real API server for tests: a kube-apiserver with its etcd on free loopback ports, as
+// test/tools installs them, without controllers, scheduler or kubelet.
 //
-// It refuses fixed ports. Nobody creates default service accounts or removes namespaces there, so tests make what they
-// need under names of their own.
+// Default service accounts are not created and namespaces are not removed, so tests create what they need under their
+// own names.
 package apiserver
 
 import (
@@ -148,7 +148,7 @@ func (s *Server) startAPIServer(c Config, etcdURL string) error {
 		Args: []string{
 			"--etcd-servers=" + etcdURL,
 			"--bind-address=127.0.0.1", "--advertise-address=127.0.0.1", fmt.Sprintf("--secure-port=%d", port),
-			// Nobody reads the Service "kubernetes", and its endpoints may not be loopback addresses.
+			// The Service "kubernetes" is unused, and its endpoints may not be loopback addresses.
 			"--endpoint-reconciler-type=none", "--service-cluster-ip-range=10.0.0.0/24",
 			"--tls-cert-file=" + s.CAFile, "--tls-private-key-file=" + file("apiserver.key"), "--token-auth-file=" + file("tokens.csv"),
 			"--service-account-issuer=" + Issuer, "--service-account-jwks-uri=" + s.URL + "/openid/v1/jwks",

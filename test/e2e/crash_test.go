@@ -10,8 +10,8 @@ import (
 	"time"
 )
 
-// TestKillServerUnderLoad: whatever the moment of a kill -9, the audit log has the intent of each certificate that somebody got
-// (invariant 10), and no more than its last line is torn.
+// After a kill -9 at any moment, the audit log has the intent of every certificate that a client received (invariant
+// 10), and at most its last line is torn.
 func TestKillServerUnderLoad(t *testing.T) {
 	k := SharedKube(t)
 	pod := k.RunPod(t, k.Namespace(t, "crash"), "web", "web-1", "node-a")
@@ -28,7 +28,7 @@ func TestKillServerUnderLoad(t *testing.T) {
 			return nil
 		})
 		server.Kill()
-		serials, _ := got.soFar() // of before the restart: nobody issues now
+		serials, _ := got.soFar() // from before the restart; nothing is issued now
 		server.Start(t)
 		intents, torn := server.Audit(t, func(a auditLine) bool { return a.Event == "intent" && a.Serial != "" }) // CRLs have none
 		if torn > kill {

@@ -288,9 +288,10 @@ spec:
     when: [{key: source.namespace, values: [NS]}]
 `
 
-// TestPoliciesReachEnvoy: policies in the server's files decide what Envoys let through whose listeners name our filters, and what the agent answers to
-// checks. While they change again and again under load no request fails and no connection ends. What an Envoy rejects is said on the server. With
-// the server gone, and the agent and Envoy started anew, the last policies count; for a workload of which nothing was ever known nobody gets in (D26).
+// Policies in the server's files control Envoys whose listeners name the agent's filters, and the agent's authorization
+// checks. Repeated changes under load fail no request and close no connection. An Envoy's rejection is reported on the
+// server. With the server down and the agent and Envoy restarted, the last policies still apply. A workload that never
+// had any denies everything (D26).
 func TestPoliciesReachEnvoy(t *testing.T) {
 	t.Parallel()
 	Tool(t, "envoy")
@@ -401,7 +402,7 @@ spec:
 	writeFile(t, labels, "app=\"web\"\n", 0o600)
 	until(t, http.Listen, "/admin", 403, "with the labels of before /admin is")
 
-	// An Envoy that cannot take a filter rejects it, lets nobody in, and is named on the server.
+	// An Envoy that cannot load a filter rejects it, denies all requests, and is named on the server.
 	wrong := startRuled(t, ruled{EnvoyConfig: EnvoyConfig{Name: "wrong", SDSSocket: web.Socket, Upstream: cfg.Upstream}, Wrong: true})
 	Eventually(t, 30*time.Second, "the server says that an Envoy has rejected the policies", func() error {
 		out, _, err := Run(t, "", "policy", "status", "-c", server.Config)
@@ -442,7 +443,8 @@ spec:
 	}
 }
 
-// flips has a DENY become an ALLOW and back, which both let nobody reach /flip: two filters of Envoy change, and at no moment one of both is missing.
+// flips changes a DENY into an ALLOW and back. Both refuse /flip, and each change updates two of Envoy's filters, so
+// one of the two must be in effect at all times.
 func flips(t *testing.T, http *Envoy, file func(string)) {
 	t.Helper()
 	const object = `

@@ -108,7 +108,7 @@ func startEnvoy(t testing.TB, cfg EnvoyConfig, bootstrap *template.Template) *En
 	return runEnvoy(t, cfg.Name, dir, writeBootstrap(t, dir, cfg, bootstrap))
 }
 
-// runEnvoy starts an Envoy with a bootstrap in a folder of its own.
+// runEnvoy starts an Envoy with a bootstrap in a directory of its own.
 func runEnvoy(t testing.TB, name, dir, config string) *Envoy {
 	t.Helper()
 	adminFile := filepath.Join(dir, "admin-address")

@@ -48,9 +48,9 @@ func bundleOf(t testing.TB, name string, roots ...*testCA) *trust.Bundle {
 	return b
 }
 
-// TestD24ForeignRootsInEnvoy: what each SDS name makes an Envoy 1.40 accept, where the authority has two trust domains and federates with
-// two others. A foreign SVID is taken by the names that are for it, and by no other; and a foreign root that signs an identity of ours, or of
-// another foreign domain, is refused by each of them.
+// TestD24ForeignRootsInEnvoy checks what each SDS name makes Envoy 1.40 accept, for a CA with two trust domains that
+// federates with two others. A federated SVID is accepted only under the names for its domain. An SVID that a federated
+// root signed for a local identity, or for another federated domain, is rejected under every name.
 func TestD24ForeignRootsInEnvoy(t *testing.T) {
 	t.Parallel()
 	Tool(t, "envoy")
@@ -102,7 +102,8 @@ func TestD24ForeignRootsInEnvoy(t *testing.T) {
 		"service:s/both":         "12",
 		"service:s/none":         "",
 	} {
-		// Plain contexts do not bind a root to a domain: what the own root signs of a foreign name is no worse than what it signs anyway.
+		// Plain contexts do not bind a root to a domain. That is harmless for the local root, which can sign any local
+		// identity anyway.
 		forged := ""
 		if name == "ROOTCA" || name == "spiffe://cluster.local" {
 			forged = "D"

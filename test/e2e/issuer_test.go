@@ -19,7 +19,7 @@ import (
 	"google.golang.org/grpc"
 )
 
-// layout is a way to lay an issuer's files into a folder.
+// layout is a way to arrange an issuer's files in a directory.
 type layout struct {
 	name  string // in the server's config
 	files func(issuer *testCA, between []*testCA, roots ...*testCA) map[string]string
@@ -56,7 +56,8 @@ func keyPEM(key crypto.Signer) string {
 	return string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der}))
 }
 
-// mountSecret replaces the files of a folder the way a kubelet updates a mounted Secret: by swapping the link ..data.
+// mountSecret replaces the files of a directory the way a kubelet updates a mounted Secret: by swapping the link
+// ..data.
 func mountSecret(t *testing.T, dir string, files map[string]string) {
 	t.Helper()
 	version := "..v" + rand.Text()

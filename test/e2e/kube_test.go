@@ -18,8 +18,8 @@ import (
 	"github.com/chancery-project/chancery/test/apiserver"
 )
 
-// Kube is a running API server with its etcd: no controllers, no scheduler, no kubelet. Nobody creates default service
-// accounts or removes namespaces, so tests make what they need under names of their own.
+// Kube is a running API server with its etcd, without controllers, scheduler or kubelet. Default service accounts are
+// not created and namespaces are not removed, so tests create what they need under their own names.
 type Kube struct{ *apiserver.Server }
 
 // Pod names a pod and what a token for it says.

@@ -27,7 +27,7 @@ type LoadConfig struct {
 	Limit   time.Duration // it ends after that by itself; 0: loadLimit
 	Timeout time.Duration // of a request; 0: loadTimeout
 
-	Seen func(Passage) // is shown each request that passed; nil: nobody
+	Seen func(Passage) // called for each successful request; may be nil
 }
 
 // Load is a running load. It ends with Stop, with the test, or by itself after loadLimit.

@@ -17,7 +17,7 @@ import (
 	"github.com/chancery-project/chancery/test/process"
 )
 
-// startLogged starts a server with an issuance log, and returns its folder too.
+// startLogged starts a server with an issuance log, and returns its directory too.
 func startLogged(t *testing.T, cluster clusterYAML) (*Server, string) {
 	t.Helper()
 	s := NewServer(t, serverYAML{Clusters: []clusterYAML{cluster}, IssuanceLog: "log"})
@@ -49,8 +49,8 @@ func searchLog(t *testing.T, args ...string) []logEntry {
 	return all
 }
 
-// TestKillServerFiftyTimes: whatever the moment of a kill -9, the issuance log verifies after the next start, continues every
-// checkpoint that was seen before, and lacks no certificate that a client got.
+// After a kill -9 at any moment, the issuance log verifies at the next start, extends every earlier checkpoint, and has
+// every certificate that a client received.
 func TestKillServerFiftyTimes(t *testing.T) {
 	k := SharedKube(t)
 	pod := k.RunPod(t, k.Namespace(t, "log"), "web", "web-1", "node-a")
@@ -63,7 +63,7 @@ func TestKillServerFiftyTimes(t *testing.T) {
 	earlier := filepath.Join(t.TempDir(), "earlier")
 	for kill := 1; kill <= kills; kill++ {
 		before, _ := got.soFar()
-		want := 20 + rand.IntN(400) // some of the kills hit within the first second, some a checkpoint being made
+		want := 20 + rand.IntN(400) // some kills come in the first second, some during a checkpoint
 		Eventually(t, 30*time.Second, fmt.Sprintf("certificates are issued before kill %d", kill), func() error {
 			if serials, err := got.soFar(); len(serials)-len(before) < want {
 				return fmt.Errorf("%d since the last start; last error: %w", len(serials)-len(before), err)
@@ -86,8 +86,8 @@ func TestKillServerFiftyTimes(t *testing.T) {
 	}
 	server.WaitReady(t)
 	server.Kill()
-	serials, _ := got.soFar() // of before the restart: nobody issues now
-	server.Start(t)           // puts into the tree what the last kill left in the journal
+	serials, _ := got.soFar() // from before the restart; nothing is issued now
+	server.Start(t)           // adds the entries in the journal to the tree
 	t.Log(MustRun(t, "log", "verify", dir, "--checkpoint", earlier))
 	intents, certificates := map[string]bool{}, 0
 	for _, e := range searchLog(t, "--log", dir, "--since", "1h") {

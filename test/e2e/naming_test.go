@@ -20,7 +20,8 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-// network stands for what leads a client to a server: routes, DNS, ARP. Whoever controls it decides where connections go.
+// network stands for what leads a client to a server: routes, DNS and ARP. An attacker who controls it can redirect
+// connections.
 type network struct {
 	Addr string // HOST:PORT that clients know
 	to   atomic.Pointer[string]
@@ -171,8 +172,8 @@ func refuses(t *testing.T, client *Envoy, stat, what string) {
 	}
 }
 
-// TestSecureNaming is the example of seed 004: the service datastore is run by the infra team; the test team has a certificate that is as valid as any, and
-// a network that leads to its server. Nobody but the infra team's servers gets a request, also while the service changes its account.
+// The infra team runs the service datastore. The test team has an equally valid certificate, and redirects the network
+// to its own server. Only the infra team's servers get requests, even while the service changes its account.
 func TestSecureNaming(t *testing.T) {
 	t.Parallel()
 	Tool(t, "envoy")

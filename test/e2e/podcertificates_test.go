@@ -165,9 +165,10 @@ func rotationOf(t *testing.T, s *Server) *rotationJSON {
 	return out.Rotation
 }
 
-// TestD3PodCertificates: a pod of a real cluster, with the rights that deploy/kubernetes gives and no others, gets its SVID by Kubernetes' own
-// API, and its roots by a ClusterTrustBundle; an outage of the CA is no failure; and a rotation publishes the new root, to the canary first,
-// before anything is signed under it, and waits until certificates have ended that nobody can acknowledge.
+// With exactly the permissions in deploy/kubernetes, a pod of a real cluster gets its SVID through the Kubernetes API,
+// and its roots from a ClusterTrustBundle. An outage of the CA does not fail the request. A rotation publishes the new
+// root, to the canary first, before signing under it, and waits for the expiry of certificates that cannot be
+// acknowledged.
 func TestD3PodCertificates(t *testing.T) {
 	t.Parallel()
 	up, err := apiserver.Launch(apiserver.Config{

@@ -47,9 +47,9 @@ func (m *policyMesh) watchPasses() (done func() (sent, passed int)) {
 	return func() (int, int) { end(); return sent, passed }
 }
 
-// TestOlderPoliciesAreRefused: of two servers one has lost its API server when a denial is applied. The agent, which has it from the other one, fails over to
-// it, is restarted there, and goes on to deny: no request passes. The stale server says who refuses it and why. Once it reaches its API server again, what is new
-// comes through.
+// One of two servers has lost its API server when a denial is applied. The agent gets the denial from the other, fails
+// over to the stale server and restarts there, and still denies every request. The stale server reports which agents
+// refuse its policies and why. Updates resume once it reaches its API server again.
 func TestOlderPoliciesAreRefused(t *testing.T) {
 	t.Parallel()
 	Tool(t, "envoy")
@@ -83,7 +83,7 @@ func TestOlderPoliciesAreRefused(t *testing.T) {
 		servers[i].WaitReady(t)
 	}
 	fresh, stale := servers[0], servers[1]
-	toStale := startRelay(t, "") // agents do not get there yet
+	toStale := startRelay(t, "") // agents cannot reach it yet
 	m.server = fresh
 	m.startWorkloads(web, []string{fresh.Listen, toStale.addr}, tokens.Name)
 	m.server = stale

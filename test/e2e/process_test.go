@@ -37,8 +37,8 @@ func httpGet(client *http.Client, url string) ([]byte, error) { return process.H
 
 func freePort() (int, error) { return process.FreePort() }
 
-// SocketDir returns a folder with a short name for Unix sockets, whose paths the kernel limits to 107 bytes. It is removed at
-// the end of the test.
+// SocketDir returns a directory with a short name for Unix sockets, whose paths the kernel limits to 107 bytes. It is
+// removed at the end of the test.
 func SocketDir(t testing.TB) string {
 	t.Helper()
 	dir, err := os.MkdirTemp(sharedDir(), "")
@@ -49,7 +49,7 @@ func SocketDir(t testing.TB) string {
 	return dir
 }
 
-// writeFile writes a file and the folders above it.
+// writeFile writes a file and creates its parent directories.
 func writeFile(t testing.TB, path, text string, mode os.FileMode) {
 	t.Helper()
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
@@ -60,8 +60,8 @@ func writeFile(t testing.TB, path, text string, mode os.FileMode) {
 	}
 }
 
-// sharedDir is the folder of what lasts as long as the test process (the binary, the API server) and of sockets. While the process
-// lives it holds a lock in there.
+// sharedDir is the directory for sockets and for what lasts as long as the test process, such as the binary and the API
+// server. The process holds a lock in it.
 var sharedDir = sync.OnceValue(func() string {
 	dir, err := os.MkdirTemp("/tmp", "e2e-")
 	if err != nil {
@@ -81,7 +81,7 @@ var sharedDir = sync.OnceValue(func() string {
 	return dir
 })
 
-// sweep removes the folders of test processes that have died before their TestMain could, such as by a timeout.
+// sweep removes the directories of test processes that died before their TestMain could clean up, as after a timeout.
 func sweep() {
 	locks, _ := filepath.Glob("/tmp/e2e-*/lock")
 	for _, path := range locks {

@@ -44,9 +44,9 @@ rules:
 - level: None
 `
 
-// TestDeployKubernetes: what lies in deploy/kubernetes is what it says, with a real API server. The manifests apply as they stand and
-// have no field that Kubernetes does not know; their pods are such as the strictest pod security admits; and a server, and
-// `authority init`, need each right that rbac.yaml gives them, and no other.
+// TestDeployKubernetes checks deploy/kubernetes on a real API server. The manifests apply unchanged and have no unknown
+// fields, and their pods pass the strictest pod security level. A server and `authority init` need every permission in
+// rbac.yaml, and no other.
 func TestDeployKubernetes(t *testing.T) {
 	t.Parallel()
 	k := &Kube{apiserver.Start(t, auditPolicy)}
@@ -206,7 +206,8 @@ func (k *Kube) restricted(t *testing.T, all []*unstructured.Unstructured) {
 	}
 }
 
-// pod is a folder with what a pod of the StatefulSet has, and its user: owners and modes as the kubelet sets them, where the test may.
+// pod is a directory with the files of a StatefulSet pod, and its user. Owners and modes are as the kubelet sets them,
+// as far as the test's privileges allow.
 type pod struct {
 	dir, config, binary string
 	as                  *syscall.Credential // nil: the test's own

@@ -19,10 +19,9 @@ import (
 var syncFaults = regexp.MustCompile(
 	`(?m)^chancery_agent_(sync_updates_total\{result="refused"\}|log_inconsistencies_total\{.*\}) [1-9].*$`)
 
-// TestD22RevokeAgainstLiveEnvoys: a client that is revoked is refused within seconds by an Envoy that was there all along;
-// clients under the former and the present issuer lose no request meanwhile, while the root is offline and the server comes
-// and goes. Connections that stand go on. A restored client gets another certificate, which works. Sessions may be resumed,
-// as is Envoy's default.
+// A running Envoy rejects a revoked client within seconds. Clients under the previous and the current issuer lose no
+// request, although the root is offline and the server restarts. Open connections continue. A restored client gets a
+// new, working certificate. Session resumption is on, as by default in Envoy.
 func TestD22RevokeAgainstLiveEnvoys(t *testing.T) {
 	t.Parallel()
 	Tool(t, "envoy")
@@ -49,11 +48,11 @@ func TestD22RevokeAgainstLiveEnvoys(t *testing.T) {
 	m.saysWhoDoesNotEnforce()
 	m.goesOnWithoutTheServer()
 
-	// Restored, it gets another certificate; the revoked one stays so.
+	// Once restored, it gets a new certificate. The revoked one stays revoked.
 	revoked := m.bad.serial()
 	MustRun(t, "restore", m.bad.id, "-c", m.server.Config)
 	m.bad.waitServed(revoked)
-	// By serial: the identity is not touched, so that its agent gets another certificate by itself.
+	// Revocation by serial does not affect the identity, so its agent gets a new certificate by itself.
 	revoked = m.bad.serial()
 	m.revoke(revoked, "--reason", "keyCompromise")
 	m.bad.waitServed(revoked)

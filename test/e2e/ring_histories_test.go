@@ -12,8 +12,9 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 )
 
-// TestRing proves rotations on real parts (decision D8): whatever is rotated, rolled back or killed, no request is lost, counted on
-// both sides; and what was retired is refused. $RING_SEED repeats what the killer did.
+// TestRing tests rotations on real components (decision D8). Whatever is rotated, rolled back or killed, neither
+// clients nor servers count a lost request, and retired certificates are rejected. $RING_SEED repeats a sequence of
+// kills.
 func TestRing(t *testing.T) {
 	t.Parallel()
 	seed := ringSeed(t)

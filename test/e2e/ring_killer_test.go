@@ -31,7 +31,7 @@ func (k *killer) start(every time.Duration) {
 
 func (k *killer) stop() { k.every = 0 }
 
-// soon has the next kill come within two seconds: in each phase somebody is killed, unless it is over sooner.
+// soon schedules the next kill within two seconds, so that every phase that lasts that long has one.
 func (k *killer) soon() { k.next = time.Now().Add(k.between(0, 2*time.Second)) }
 
 func (k *killer) plan() { k.next = time.Now().Add(k.between(k.every/2, k.every*3/2)) }
@@ -81,7 +81,7 @@ func (r *ring) signal(p *Process, sig syscall.Signal) {
 	}
 }
 
-// tick kills somebody if it is time for that. It returns once all are back.
+// tick kills a process if that is due, and returns once all are running again.
 func (k *killer) tick() {
 	if k.every == 0 || time.Now().Before(k.next) {
 		return

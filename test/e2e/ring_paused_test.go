@@ -26,8 +26,8 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 )
 
-// TestD4PausedReplica: a server is paused before a root rotation, declared dead by name so that the rotation goes on, and woken after
-// the old root was retired. Whatever it answers before it finds out is refused by our agents, and by Envoy.
+// A server is paused before a root rotation, declared dead so that the rotation continues, and resumed after the old
+// root is retired. Agents and Envoy reject anything that it issues before it notices.
 func TestD4PausedReplica(t *testing.T) {
 	t.Parallel()
 	r := startRing(t, ringConfig{Seed: ringSeed(t), Nodes: 2})
@@ -38,7 +38,7 @@ func TestD4PausedReplica(t *testing.T) {
 	w := newWaker(r, p)
 	before := r.authorities()
 	r.signal(paused.Process, syscall.SIGSTOP)
-	defer func() { _ = paused.Signal(syscall.SIGCONT) }() // it may have ended
+	defer func() { _ = paused.Signal(syscall.SIGCONT) }() // it may have exited
 
 	id := r.begin("--root")
 	r.reaches(id, document.PhaseDistribute, rotationLimit)

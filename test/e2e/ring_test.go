@@ -43,11 +43,11 @@ type ringConfig struct {
 	TTL   time.Duration // of all SVIDs; 0: ringTTL
 	Pilot bool          // with an Istio agent
 	Nodes int           // 0: 4
-	// Also is another trust domain, whose identities everybody admits beside those of the same path; every other Envoy is of another namespace
-	// then. Empty: there is none.
+	// Also is a second trust domain, in which all members accept the same paths. Every second Envoy is then in another
+	// namespace. It may be empty.
 	Also    string
 	Servers int           // 0: ringServers
-	Kill    time.Duration // mean time between two kills while a rotation is under way; 0: nobody is killed
+	Kill    time.Duration // mean time between kills during a rotation; 0 for none
 }
 
 const (
@@ -196,7 +196,7 @@ func ringSeed(t *testing.T) uint64 {
 	return seed
 }
 
-// ringKill is the mean time between two kills: $RING_KILL, or what the test says. 0s: nobody is killed.
+// ringKill returns the mean time between kills: $RING_KILL, or the test's default. 0s disables them.
 func ringKill(t *testing.T, usual time.Duration) time.Duration {
 	t.Helper()
 	return ringDuration(t, "RING_KILL", usual)
@@ -299,7 +299,7 @@ func (r *ring) addresses() (all []string) {
 	return all
 }
 
-// member makes a pod and its agent, which has a file of its own with the roots of now: nobody will put newer ones into it.
+// member creates a pod and its agent. The agent has its own file with the current roots, which is never updated.
 func (r *ring) member(ns, name string) (Pod, *Agent) {
 	r.t.Helper()
 	pod := r.k.RunPod(r.t, ns, name, name, "node-"+name)

@@ -149,7 +149,7 @@ func TestSecretKeysContract(t *testing.T) {
 	})
 }
 
-// TestSecretKeysAtRest: what lies in the cluster is sealed, immutable and says whose it is.
+// The Secrets in the cluster are sealed and immutable, and name their owner.
 func TestSecretKeysAtRest(t *testing.T) {
 	t.Parallel()
 	k := SharedKube(t)

@@ -536,7 +536,7 @@ func (f *federated) begins(profile string) {
 	}
 }
 
-// anyway connects with an SVID of SPIRE's to whoever serves, and returns what became of it.
+// anyway connects with a SPIRE SVID, accepting any server, and returns the result.
 func (f *federated) anyway(svid *x509svid.SVID) error {
 	cert := tls.Certificate{PrivateKey: svid.PrivateKey}
 	for _, c := range svid.Certificates {

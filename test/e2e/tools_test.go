@@ -29,10 +29,10 @@ func repoRoot(t testing.TB) string {
 	return process.Root(t)
 }
 
-// buildChancery builds the binary at most once in a test process; the folder is removed by TestMain.
+// buildChancery builds the binary at most once in a test process; the directory is removed by TestMain.
 var buildChancery = sync.OnceValues(func() (string, error) {
 	bin := filepath.Join(sharedDir(), "chancery")
-	// By import path: the working directory of a test lies in the module.
+	// Use the import path, which works because a test's working directory is inside the module.
 	cmd := exec.Command("go", "build", "-o", bin, "github.com/chancery-project/chancery/cmd/chancery")
 	out, err := cmd.CombinedOutput()
 	if err != nil {

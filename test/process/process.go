@@ -29,7 +29,7 @@ type Config struct {
 	Args []string // without the program's name
 	Dir  string   // working directory; empty: the test's
 	Env  []string // the whole environment; nil: the test's own
-	Log  string   // file for both outputs; empty: NAME.log in a folder of the test
+	Log  string   // file for both outputs; empty: NAME.log in a directory of the test
 
 	As *syscall.Credential // whom it runs as; nil: the test's user
 }
@@ -242,9 +242,10 @@ func HTTPGet(client *http.Client, url string) ([]byte, error) {
 	return body, nil
 }
 
-// FreePort asks the system for a port on loopback, for programs that cannot take port 0 and say what they got, or that come back
-// under their old address. A socket stays bound to it, without listening, until this process ends: Linux then picks the port for
-// nobody else, refuses connections to it, and lets a server listen there that sets SO_REUSEADDR, as servers do.
+// FreePort reserves a loopback port, for programs that cannot listen on port 0 and report the result, or that restart
+// on their old address. A socket stays bound to it, without listening, until this process exits. Linux then assigns the
+// port to no other socket, refuses connections to it, and lets a server that sets SO_REUSEADDR listen there, as servers
+// do.
 func FreePort() (int, error) {
 	fd, err := syscall.Socket(syscall.AF_INET, syscall.SOCK_STREAM|syscall.SOCK_CLOEXEC, 0)
 	if err != nil {

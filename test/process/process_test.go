@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// TestFreePortStaysFree: the system gives it to nobody else, and who was told it can listen there, stop, and listen again.
+// The system does not assign the port to another socket, and its user can listen, stop and listen again.
 func TestFreePortStaysFree(t *testing.T) {
 	seen := map[int]bool{}
 	for range 500 { // of ports that were let go, a dozen would come twice

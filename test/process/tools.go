@@ -72,7 +72,7 @@ func toolsDir(t testing.TB) string {
 	return filepath.Join(Root(t), ".tools")
 }
 
-// Root is the folder of the module, above the working directory of `go test`.
+// Root returns the module's directory, above the working directory of `go test`.
 func Root(t testing.TB) string {
 	t.Helper()
 	dir, err := os.Getwd()

@@ -20,7 +20,8 @@ const (
 	billingID = "spiffe://corp.test/billing"
 )
 
-// TestReleasePackages takes each package through its life on a machine with systemd. Debian's rpm installs the rpm.
+// TestReleasePackages takes each package through its life cycle on a machine with systemd. Debian's rpm installs the
+// rpm.
 func TestReleasePackages(t *testing.T) {
 	d := openDist(t)
 	for format, commands := range map[string]struct{ install, reinstall, remove string }{

@@ -309,7 +309,7 @@ func TestUnknownAuthority(t *testing.T) {
 			if at := w.times(td); len(at) != 2 || w.sequence(td) != 2 {
 				t.Errorf("asked at %v", at)
 			}
-			for range 3600 { // somebody goes on showing a certificate of his own making
+			for range 3600 { // a peer keeps presenting a forged certificate
 				w.poller.Unknown(td)
 				time.Sleep(time.Second)
 			}

@@ -81,7 +81,8 @@ func want(t *testing.T, e *Engine, service, ids string) {
 	}
 }
 
-// TestWhoMayServe has each way in which an object names an identity: research/istio.md 4, but that an empty list means nobody.
+// TestWhoMayServe covers each way in which an object names an identity, as in Istio, except that an empty list
+// authorizes no identity.
 func TestWhoMayServe(t *testing.T) {
 	web := labels("app=web")
 	pod := func(name, account string, l ...string) *Pod {
@@ -164,7 +165,7 @@ func TestWhoMayServe(t *testing.T) {
 	}
 }
 
-// TestD25OnlyOwnAndRootNamespace: nobody elsewhere can say who serves a service.
+// Objects in other namespaces cannot name a service's identities.
 func TestD25OnlyOwnAndRootNamespace(t *testing.T) {
 	e, east := open(t, nil)
 	east.Put(&Service{Namespace: "infra", Name: "datastore", Selector: labels("app=datastore")})
@@ -248,7 +249,7 @@ func TestD25GraceIsBounded(t *testing.T) {
 		synctest.Wait()
 		want(t, e, "shop/web", both)
 
-		// A service that is gone is known as long as somebody may still serve it.
+		// A deleted service stays known while an identity may still serve it.
 		east.Drop(Key{KindService, "shop", "web"})
 		want(t, e, "shop/web", both)
 		time.Sleep(2 * time.Second)
@@ -395,7 +396,7 @@ func TestBrokenEntriesKeepTheLastGood(t *testing.T) {
 	}
 }
 
-// TestBounds: what nobody should have is cut, and said.
+// Input beyond the limits is truncated, and that is reported.
 func TestBounds(t *testing.T) {
 	e, east := open(t, nil)
 	ids := make([]string, 0, MaxNamed+1)

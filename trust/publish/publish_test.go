@@ -5,7 +5,8 @@ import (
 	"time"
 )
 
-// TestCanaryBeforeLive walks through a rotation: the canary has each set first, the live one when the lead is over, whoever writes it.
+// In a rotation the canary gets each set of roots first, and the live bundle after the lead time, whichever replica
+// writes it.
 func TestCanaryBeforeLive(t *testing.T) {
 	now := time.Date(2026, 11, 30, 12, 0, 0, 0, time.UTC)
 	const lead = 10 * time.Minute

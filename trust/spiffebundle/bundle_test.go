@@ -119,7 +119,7 @@ func TestParse(t *testing.T) {
 		if got.HasSequence || got.RefreshHint != 0 || got.Domain.String() != "td" {
 			t.Errorf("%s: sequence, refresh hint or domain out of nowhere", name)
 		}
-		// A bundle without keys that can be used is empty: it trusts nobody.
+		// A bundle without usable keys is empty, and trusts no certificate.
 		if own, err := got.Trust(); err != nil || len(own.Roots()) != len(tc.roots) {
 			t.Errorf("%s: as what is trusted: %v", name, err)
 		}

@@ -1,7 +1,7 @@
-// Package issuelogtest owns made-up entries for tests and benchmarks of the issuance log: intents and certificates that
-// fit each other as those of a server do, without the price of real signatures.
+// Package issuelogtest generates entries for tests and benchmarks of the issuance log: intents and certificates that
+// match each other like a server's, without the cost of real signatures.
 //
-// It refuses to be used outside tests: its certificates are signed by nobody.
+// It is only for tests, because its certificates have no valid signature.
 package issuelogtest
 
 import (

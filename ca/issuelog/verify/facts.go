@@ -107,7 +107,7 @@ func guessSerial(data []byte) string {
 }
 
 // ledger has the state of each serial. It is all that Log keeps of an entry: 33 bytes, so that a log of a million
-// entries needs little memory. Keys and hashes are halves of SHA-256, which nobody can make collide.
+// entries needs little memory. Keys and hashes are halves of SHA-256, for which finding a collision is impractical.
 type ledger map[[16]byte]standing
 
 type standing struct {

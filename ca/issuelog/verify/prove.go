@@ -121,7 +121,7 @@ func (r *Reader) IndexOf(t time.Time) (int64, error) {
 	return max(0, int64(n)-1) * issuelog.TileWidth, failed
 }
 
-// Proof shows that the entries of one serial are in the log, to whoever has the log's public key.
+// Proof shows any holder of the log's public key that the entries of one serial are in the log.
 type Proof struct {
 	Checkpoint string       `json:"checkpoint"`
 	Entries    []ProofEntry `json:"entries"`

@@ -159,7 +159,7 @@ func TestMissingAndCutFilesAreNamed(t *testing.T) {
 	}
 }
 
-// TestD21RebuiltLogIsAFork: the log's key cannot make a history disappear that a checkpoint outside has seen.
+// Even with the log's key, a rebuilt history is detected by a checkpoint that was saved elsewhere.
 func TestD21RebuiltLogIsAFork(t *testing.T) {
 	records := issuelogtest.Pairs(0, 300)
 	dir := build(t, records, "")

@@ -11,7 +11,7 @@ import (
 // PIN is that of the tokens that SoftHSM makes.
 const PIN = "48151623"
 
-// Token is a token of SoftHSM in a folder of the test's.
+// Token is a SoftHSM token in a temporary directory.
 type Token struct {
 	URI     string // with module-path, token and pin-source
 	Module  string // the library

@@ -12,7 +12,7 @@ import (
 // managedBy marks keys as ours, in labels and names.
 const managedBy = "chancery"
 
-// newName returns a name for a key that nobody has used.
+// newName returns an unused key name.
 func newName() string {
 	var b [16]byte
 	rand.Read(b[:])

@@ -26,7 +26,7 @@ func openURI(t testing.TB, uri string) *Store {
 	return s
 }
 
-// fromEnv returns where the test may make keys in the real service; if nobody says so, it is skipped.
+// fromEnv returns where the test may create keys in the real service. It skips the test if the variable is not set.
 func fromEnv(t *testing.T, name, like string) string {
 	t.Helper()
 	uri := os.Getenv(name)

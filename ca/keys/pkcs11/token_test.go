@@ -75,7 +75,7 @@ func library(t *testing.T, hsm keystest.Token) (*p11.Ctx, uint) {
 	return lib, slots[0]
 }
 
-// The token itself says that the key cannot be taken out.
+// The token itself reports that the key cannot be extracted.
 func TestSoftHSMKeyIsSensitive(t *testing.T) {
 	hsm := keystest.SoftHSM(t)
 	s := openToken(t, hsm.URI)

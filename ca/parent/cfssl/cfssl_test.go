@@ -166,7 +166,7 @@ func TestKeyIndirectionIsRejected(t *testing.T) {
 	}
 }
 
-// An answer with status 200 that is none of success is a refusal too.
+// A response with status 200 that does not report success is also a refusal.
 func TestSuccessThatIsNone(t *testing.T) {
 	w := parenttest.NewWorld(t)
 	for body, want := range map[string]string{

@@ -14,7 +14,7 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// lay writes a CA into a folder, in both layouts.
+// lay writes a CA into a directory, in both layouts.
 func lay(t *testing.T, dir string, ca *parenttest.CA, root *x509.Certificate) {
 	t.Helper()
 	key, err := trust.EncodeKey(ca.Key)
@@ -38,8 +38,8 @@ func parentIn(w *parenttest.World, dir string, l files.Layout, ttl time.Duration
 	return New(Config{Dir: dir, Layout: l, Domain: w.Domain, TTL: ttl, Log: w.Log, LogID: func() uint32 { return w.Keeper.LogID() }})
 }
 
-// The contract, as far as files can break it: a CA that is below the root or the root itself signs, is swapped for another
-// one under the same root, and whatever else the folder becomes, the issuer in use stays.
+// The parent contract, as it applies to files: a root or an intermediate signs and can be replaced by another under the
+// same root. Any other change of the directory leaves the current issuer in use.
 func TestContract(t *testing.T) {
 	for name, l := range map[string]files.Layout{"cacerts": files.CACerts, "tls": files.TLS} {
 		t.Run(name, func(t *testing.T) {

@@ -147,7 +147,7 @@ func TestContractKubernetesLoginAndNamedIssuer(t *testing.T) {
 	}
 }
 
-// A credential that is refused is in the error in no form, even if the other side repeats it.
+// A rejected credential never appears in the error, even if Vault echoes it.
 func TestSecretsStayOutOfErrors(t *testing.T) {
 	w := parenttest.NewWorld(t)
 	p := parenttest.NewPeer(w)

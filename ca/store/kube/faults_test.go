@@ -283,7 +283,7 @@ func TestAnswerLost(t *testing.T) {
 	if d, err := s.document(ctx); err != nil || string(d.change) != string(packed[changeField]) || d.version != 2 {
 		t.Errorf("the change cannot be known: %+v, %v", d, err)
 	}
-	// Somebody else's change of the same bytes to the same version is not ours.
+	// Another writer's change to the same bytes and version is still a conflict.
 	if err := s.Replace(ctx, 1, 2, []byte("two")); !errors.Is(err, store.ErrConflict) {
 		t.Errorf("the same change by somebody else: %v", err)
 	}

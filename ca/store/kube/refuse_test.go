@@ -124,8 +124,8 @@ func leaseOf(holder string, seconds, changes int32, renewed time.Time) record {
 	}})
 }
 
-// TestLeaseByObservation: a lease is over when it was seen unchanged for its life, whatever the holder's clock says, and whatever
-// life somebody wrote into it.
+// A lease expires once it has been observed unchanged for its lifetime, regardless of the holder's clock and of the
+// lifetime written in the object.
 func TestLeaseByObservation(t *testing.T) {
 	for name, tc := range map[string]struct {
 		seconds int32

@@ -118,7 +118,7 @@ func TestConfigRefuses(t *testing.T) {
 	}
 }
 
-// TestConfigNeverQuotesAPassword, wherever in a URL somebody puts one.
+// Errors never quote a password, wherever in the URL it is.
 func TestConfigNeverQuotesAPassword(t *testing.T) {
 	for _, url := range []string{
 		"postgres://chancery:hunter2@db.example/chancery", "postgres://chancery:hunter2@db.example", "postgres://:hunter2@db.example/chancery",
@@ -136,7 +136,7 @@ func TestConfigNeverQuotesAPassword(t *testing.T) {
 	}
 }
 
-// TestPasswordIsReadForEachConnection: it may be exchanged while we run, and is never somebody else's to read.
+// The password file may be replaced while the server runs, and must not be readable by others.
 func TestPasswordIsReadForEachConnection(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "password")
 	target, err := Config{URL: "postgres://chancery@db.example/chancery", PasswordFile: file}.parse()

@@ -38,7 +38,7 @@ func TestWhatSomebodyElseWrote(t *testing.T) {
 		{fmt.Sprintf("SELECT 'a', convert_to(repeat('x', %d), 'UTF8')", store.MaxNote+1), `"a" is too large: 1048577 bytes (limit 1048576)`},
 		{fmt.Sprintf("SELECT 'r' || n, 'x' FROM generate_series(1, %d) n", store.MaxNotes), ""},
 		{fmt.Sprintf("SELECT 'r' || n, 'x' FROM generate_series(1, %d) n", store.MaxNotes+1), "more than 256 replica status records"},
-		{"SELECT repeat('x', 2000), 'x'", ""}, // a name that nobody has
+		{"SELECT repeat('x', 2000), 'x'", ""}, // an impossible replica name
 	} {
 		c.Exec(t, db, "DELETE FROM chancery.note", "INSERT INTO chancery.note "+tc.rows)
 		all, err := s.Notes(t.Context())
@@ -46,15 +46,15 @@ func TestWhatSomebodyElseWrote(t *testing.T) {
 			t.Errorf("%s: %d notes, %v; want %q", tc.rows, len(all), err, tc.want)
 		}
 	}
-	// A lease for ever, or by nobody that can be.
+	// A lease that never expires, held under an invalid name.
 	c.Exec(t, db, "INSERT INTO chancery.lease VALUES (1, 'X Y', 'infinity')")
 	if held, by, err := s.Hold(t.Context(), "a", time.Second); held || by != "X Y" || err != nil {
 		t.Errorf("held %t by %q, %v", held, by, err)
 	}
 }
 
-// TestDefaultsOfTheDatabase do not change what we do: what is confirmed is on disk, callers conflict and do not fail, and nobody
-// else's functions are called.
+// The database's defaults do not affect the store: confirmed writes are on disk, concurrent callers get conflicts
+// instead of failures, and no other user's functions are called.
 func TestDefaultsOfTheDatabase(t *testing.T) {
 	c := pgtest.Shared(t)
 	db := c.Database(t)

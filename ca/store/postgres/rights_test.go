@@ -212,7 +212,7 @@ func TestSchemasAreApart(t *testing.T) {
 	}
 }
 
-// TestConcurrentMigrations: whoever comes at the same time makes tables once; and an upgrade is made once.
+// Concurrent callers create the tables once, and apply an upgrade once.
 func TestConcurrentMigrations(t *testing.T) {
 	c := pgtest.Shared(t)
 	url := c.URL(c.Database(t), pgtest.Admin)

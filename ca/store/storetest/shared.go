@@ -133,7 +133,7 @@ func holding(t *testing.T, s store.Lease, holder string, life time.Duration, wan
 func lease(t *testing.T, c Config) {
 	all := open(t, c, 2)
 	a, b, ctx := all[0], all[1], t.Context()
-	must(t, a.GiveUp(ctx, "a")) // nobody has it
+	must(t, a.GiveUp(ctx, "a")) // the lease is free
 	holding(t, a, "a", time.Minute, "a")
 	holding(t, b, "b", time.Minute, "a")
 	holding(t, a, "a", time.Minute, "a")
@@ -233,5 +233,5 @@ func boundsOfLease(t *testing.T, c Config) {
 		_, _, err := s.Hold(ctx, "a", life)
 		refused(t, c, fmt.Sprintf("a lease of %s", life), err, nil)
 	}
-	holding(t, s, "b", time.Minute, "b") // nobody got it
+	holding(t, s, "b", time.Minute, "b") // the lease did not move
 }

@@ -111,7 +111,7 @@ func watch(t *testing.T, c Config) {
 	must(t, other.Replace(ctx, 20, 21, documentOf(21)))
 	idle.seesVersion(t, 21) // the other one goes on
 	again := watching(t, own)
-	again.seesVersion(t, 21) // what was changed while nobody watched
+	again.seesVersion(t, 21) // changed while the watch was down
 	ctx, stop := context.WithCancel(t.Context())
 	stop()
 	if err := ended("Watch", func() error { return own.Watch(ctx, func() {}) }); err != nil {
@@ -119,7 +119,8 @@ func watch(t *testing.T, c Config) {
 	}
 }
 
-// slowWatcher: what changes while changed is at work is told of after it; it holds nobody up, and is not called twice at a time.
+// slowWatcher checks that a change during the callback is reported after it, and that a slow callback blocks no writer
+// and is never called concurrently.
 func slowWatcher(t *testing.T, c Config) {
 	all := open(t, c, 2)
 	ctx, stop := context.WithCancel(t.Context())

@@ -185,7 +185,8 @@ func manyWriters(t *testing.T, c Config) {
 	}
 }
 
-// confirmed: who loads after a change was confirmed, by any handle, sees it, or a later one; and nobody sees a mix of two.
+// confirmed checks that a load after a confirmed change, through any handle, returns that version or a later one, and
+// never a mix of two.
 func confirmed(t *testing.T, c Config) {
 	all := open(t, c, 4)
 	const last = 60

@@ -104,7 +104,7 @@ func TestInspectCertificate(t *testing.T) {
 	}
 }
 
-// TestInspectDoesNotSteerTerminals: names come from whoever made the certificate.
+// Names in a certificate are untrusted, and must not control the terminal.
 func TestInspectDoesNotSteerTerminals(t *testing.T) {
 	got := text(t, certificate(t, &x509.Certificate{Subject: pkix.Name{CommonName: "a\x1b[2Jb"}}))
 	got += text(t, pem.EncodeToMemory(&pem.Block{Type: "A\x1b[2J", Bytes: []byte("x")}))

@@ -58,7 +58,8 @@ func TestFieldsAreDocumented(t *testing.T) {
 	}
 }
 
-// TestShow: nobody, somebody, somebody who leaves, and nothing known are told apart; what objects say cannot play with a terminal.
+// The output distinguishes an empty list, an identity, an identity in its grace period, and an unknown service. Text
+// from objects cannot control the terminal.
 func TestShow(t *testing.T) {
 	now := time.Date(2026, 11, 30, 12, 0, 0, 0, time.UTC)
 	one := func(s *chanceryv1.NamedService) *chanceryv1.ShowNamingResponse {

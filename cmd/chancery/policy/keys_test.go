@@ -17,7 +17,7 @@ import (
 	"github.com/go-jose/go-jose/v4/jwt"
 )
 
-// issuing is a folder with policies for tokens of several issuers, whose keys are in files or nowhere.
+// issuing is a directory with policies for tokens of several issuers, whose keys are in files or nowhere.
 type issuing struct {
 	t    *testing.T
 	dir  string

@@ -31,7 +31,8 @@ const (
 	test     = "---\napiVersion: chancery.dev/v1\nkind: PolicyTest\nassertions: [{to: \"shop/cart:80\", from: plaintext, want: allow}]\n"
 )
 
-// TestFolder: a folder is read with all below it, files of other kinds are left alone, and what is no policy and no workload is named.
+// A directory is read recursively. Files of other types are ignored, and objects that are neither policies nor
+// workloads are reported.
 func TestFolder(t *testing.T) {
 	dir := t.TempDir()
 	write(t, dir, "a.yaml", allow+workload)
@@ -122,7 +123,7 @@ func TestMesh(t *testing.T) {
 	}
 }
 
-// TestForTest: a test is about the files that it names, from its own folder, or about its own file.
+// A test applies to the files that it names, relative to its own directory, or else to its own file.
 func TestForTest(t *testing.T) {
 	dir := t.TempDir()
 	own := write(t, dir, "own.yaml", allow+workload+test)

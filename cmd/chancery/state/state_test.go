@@ -39,7 +39,7 @@ clusters:
 - {name: k8s, issuer: "https://k8s.example", audiences: [chancery], jwksFile: jwks.json}
 `
 
-// load writes a config into a folder and reads it.
+// load writes a config into a directory and reads it.
 func load(t *testing.T, dir, text string) *server.Settings {
 	t.Helper()
 	for _, sub := range []string{"store", "key"} {
@@ -58,7 +58,7 @@ func load(t *testing.T, dir, text string) *server.Settings {
 	return s
 }
 
-// made is a folder with an authority, and an export of it.
+// made is a directory with an authority, and an export of it.
 func made(t *testing.T) (s *server.Settings, exported string) {
 	t.Helper()
 	s = load(t, t.TempDir(), config)

@@ -59,7 +59,7 @@ func TestList(t *testing.T) {
 	}
 }
 
-// TestStatusFromSeveralAtOnce: the notes of others are one list for all who ask, and nobody may write behind its end.
+// Concurrent status calls share one slice of the other replicas' records, so none may append to it.
 func TestStatusFromSeveralAtOnce(t *testing.T) {
 	dir := t.TempDir()
 	st, err := store.CreateSQLite(t.Context(), filepath.Join(dir, "state.db"))

@@ -26,7 +26,7 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// parts makes the parts of a server in a folder.
+// parts makes the parts of a server in a directory.
 func parts(t *testing.T) ReportConfig {
 	t.Helper()
 	dir := t.TempDir()

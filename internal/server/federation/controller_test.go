@@ -142,8 +142,8 @@ func (w *world) federated() []RelationshipConfig {
 	return []RelationshipConfig{{TrustDomain: "b.example", URL: w.web, Profile: "https_web", Roots: w.pool}}
 }
 
-// TestReplicasThatReadNone: the first foreign bundle waits until each server reads documents that have one, since those of the version before
-// could not go on; the next one waits for nobody.
+// The first federated bundle waits until every server supports documents that have one, because older servers could not
+// continue. Later bundles do not wait.
 func TestReplicasThatReadNone(t *testing.T) {
 	w := newWorld(t).serve()
 	a := w.server("a", w.federated())
@@ -304,7 +304,7 @@ func TestUnknownAuthority(t *testing.T) {
 	}
 }
 
-// TestInvariant10AuditBeforeTrust: what the audit log cannot take is not trusted, whoever wants it, nor forgotten.
+// If the audit log cannot be written, no bundle is trusted or removed, whoever requests it.
 func TestInvariant10AuditBeforeTrust(t *testing.T) {
 	w := newWorld(t).serve()
 	a := w.server("a", w.federated())

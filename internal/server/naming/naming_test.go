@@ -205,7 +205,7 @@ func TestD25NoGrace(t *testing.T) {
 	}
 }
 
-// TestShowNaming: who asks is known first, and what is not known does not pass for nobody.
+// The caller is authenticated first, and an unknown service is not reported as having no identities.
 func TestShowNaming(t *testing.T) {
 	var doc atomic.Pointer[document.Document]
 	doc.Store(&document.Document{Version: 1, Domains: map[string]*document.DomainState{"td": {}}})
@@ -239,7 +239,8 @@ func TestShowNaming(t *testing.T) {
 	}
 }
 
-// TestAClusterThatWasNeverRead: nothing is said, the admin is told why, and metrics show it. Nobody was asked anything before Run.
+// Until a cluster has synced, no naming is published, and the admin API and metrics show why. No request is made before
+// Run.
 func TestAClusterThatWasNeverRead(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "kubeconfig")
 	text := "apiVersion: v1\nkind: Config\nclusters: [{name: c, cluster: {server: 'https://127.0.0.1:1'}}]\ncontexts: [{name: c, context: {cluster: c, user: u}}]\nusers: [{name: u, user: {token: x}}]\ncurrent-context: c\n"

@@ -37,7 +37,7 @@ func domain(t *testing.T, name string) trust.Domain {
 
 type who struct{}
 
-// world is a desk over a folder of files, which runs until the test ends.
+// world is a controller for a directory of policy files, which runs until the test ends.
 type world struct {
 	*Controller
 	t   *testing.T

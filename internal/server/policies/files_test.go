@@ -17,7 +17,7 @@ import (
 	"github.com/chancery-project/chancery/internal/policy/manifests"
 )
 
-// place is a folder with a watcher on it and on one file elsewhere.
+// place is a directory with a watcher on it and on one file elsewhere.
 type place struct {
 	t         *testing.T
 	dir, file string

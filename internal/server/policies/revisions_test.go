@@ -80,7 +80,7 @@ func TestNobodySeesHalf(t *testing.T) {
 	}
 }
 
-// TestMostClusters: of more clusters than agents compare nothing is said.
+// With more clusters than agents can compare, no resource versions are sent.
 func TestMostClusters(t *testing.T) {
 	var b Readings
 	for i := range 200 {

@@ -30,8 +30,8 @@ func shipped(t *testing.T, file string, index int, into any) {
 	}
 }
 
-// TestKeep: with the rights of deploy/kubernetes, and not with one less, the caBundle of the configuration there is put right, whoever changed it, and nothing
-// else is.
+// With the permissions in deploy/kubernetes, each of which is needed, the webhook's caBundle is restored after any
+// change. Nothing else is modified.
 func TestKeep(t *testing.T) {
 	s := apiserver.Start(t, "")
 	ctx := t.Context()

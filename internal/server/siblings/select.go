@@ -13,7 +13,7 @@ import (
 
 // Topology is what the authority document says about other CAs.
 type Topology struct {
-	ExternalRoot bool     // the key of a root is elsewhere, so it may have signed CAs that nobody declared
+	ExternalRoot bool     // a root's key is external, so it may have signed undeclared CAs
 	Downstream   []string // SPIFFE IDs of the servers with an unexpired issuer signed by this CA
 	SPIRE        bool     // the bundle of a SPIRE deployment is followed
 }
@@ -37,7 +37,7 @@ func (s *Selection) Revoked(c *x509.Certificate) bool {
 }
 
 // Select returns what proxies get. Where no other CA can exist, that is own. Otherwise it is own with the CRLs of all
-// siblings, but only if that set is complete and revokes something: empty CRLs protect nobody, and would make Envoy
+// siblings, but only if that set is complete and revokes something: empty CRLs give no protection, and would make Envoy
 // refuse the workloads of a CA that was not declared.
 func (s *Set) Select(own Lists, b *trust.Bundle, t Topology, now time.Time) *Selection {
 	if len(s.sources) == 0 && !t.ExternalRoot && len(t.Downstream) == 0 && !t.SPIRE {

@@ -71,7 +71,8 @@ func runTwo(ctx context.Context, stdout io.Writer, c config, dir string, request
 	return load.err()
 }
 
-// startReplica starts a server of its own folder on the database; the first makes the authority. A core of -1 is any.
+// startReplica starts a server on the database, with its own directory. The first one creates the CA. A core of -1
+// means any.
 func startReplica(ctx context.Context, binary, dir string, database *pgtest.Cluster, n, core, conns int) (*target, error) {
 	own := filepath.Join(dir, fmt.Sprintf("server-%d", n))
 	if err := os.Mkdir(own, 0o700); err != nil {

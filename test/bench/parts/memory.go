@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// Memory is what a process holds, in units of 1,000,000 bytes: all resident pages, and those it shares with nobody
-// and no file. Clean pages of the binary count in the first only.
+// Memory is a process's memory in units of 1,000,000 bytes: all resident pages, and the private ones that no file
+// backs. Clean pages of the binary count only in the first.
 type Memory struct {
 	RSS     float64
 	Private float64

@@ -35,8 +35,9 @@ const (
 	floorBytes    = 2400 // of CRLs and roots in an update, as Chancery's has
 )
 
-// floor is the least that a server can do that pushes to all streams and counts who has what: nobody authenticates, nothing is remembered
-// but two numbers for each stream. It has the buffers and windows of Chancery's server, which are smaller than gRPC's own.
+// floor is the minimal server that pushes to all streams and counts their acknowledgments. It authenticates nothing,
+// and keeps only two numbers for each stream. It has the buffers and windows of Chancery's server, which are smaller
+// than gRPC's defaults.
 type floor struct {
 	chanceryv1.UnimplementedIssuanceServer
 	done string

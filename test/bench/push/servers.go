@@ -128,7 +128,7 @@ func orStop(t *target, err error) error {
 	return err
 }
 
-// launch starts a program in a folder and reads where it listens, and its roots.
+// launch starts a program in a directory and reads where it listens, and its roots.
 func (t *target) launch(dir, path string, args ...string) (err error) {
 	t.process, err = process.Launch(process.Config{Name: t.name, Path: path, Args: args, Dir: dir, Log: filepath.Join(dir, t.name+".log")})
 	if err != nil {
@@ -184,7 +184,7 @@ func (t *target) settled(ctx context.Context) (float64, error) {
 	return private(t.process.PID())
 }
 
-// private returns what a process holds that it shares with nobody and no file, in bytes.
+// private returns a process's private memory that no file backs, in bytes.
 func private(pid int) (float64, error) {
 	m, err := parts.ReadMemory(pid)
 	if err == nil && m.Private == 0 {

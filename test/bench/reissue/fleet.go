@@ -162,7 +162,7 @@ type player struct {
 	n  counts
 }
 
-// play plays what is in a folder until the parent is gone: its end of our standard input closes.
+// play runs the fleet described in a directory until the parent exits, which closes standard input.
 func play(ctx context.Context, dir string) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

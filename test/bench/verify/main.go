@@ -76,8 +76,8 @@ type world struct {
 	bundles map[trust.Domain]*trust.Bundle
 }
 
-// newWorld makes the authorities of all trust domains. Roots of one trust domain have names of their own, or one name, as where somebody renews a root
-// under the old name.
+// newWorld creates the CAs of all trust domains. The roots of one domain have distinct names, or equal ones, as when a
+// root is renewed under its old name.
 func newWorld(equalNames bool) (*world, error) {
 	w := &world{bundles: map[trust.Domain]*trust.Bundle{}}
 	for d := range domains {

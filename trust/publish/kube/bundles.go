@@ -42,7 +42,7 @@ type found struct {
 	label, signer string
 	ours          bool
 	other         string // manager of a field of ours, if that is not us
-	edited        bool   // somebody has changed the roots, which were ours
+	edited        bool   // another writer has changed the published roots
 }
 
 func newBundles(p *Publisher) *bundles {
@@ -215,7 +215,7 @@ func (b *bundles) step(ctx context.Context) error {
 		errs = append(errs, b.write(ctx, publish.Canary, want.Roots, canary, map[string]string{publish.SinceAnnotation: next.Since.Format(time.RFC3339)}))
 	}
 	switch {
-	case next.Live, live.edited && live.Roots != want.Roots: // nobody reads what was there before: it is not waited for the canary
+	case next.Live, live.edited && live.Roots != want.Roots: // the old roots are unused: skip the canary
 		errs = append(errs, b.write(ctx, publish.Live, want.Roots, live, nil))
 	case live.label != publish.Live && live.Roots != "":
 		errs = append(errs, b.write(ctx, publish.Live, live.Roots, live, nil))

@@ -295,7 +295,7 @@ func (x *mesh) report(m *configMaps, now time.Time) {
 	x.config.Report(progress)
 }
 
-// staleForIstio names the ConfigMaps of Istio that are outdated, whoever manages them.
+// staleForIstio names Istio's outdated ConfigMaps, regardless of who manages them.
 func (m *configMaps) staleForIstio(want publish.Contents) string {
 	if err := m.unknown(); err != nil {
 		return err.Error()

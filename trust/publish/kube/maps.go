@@ -47,7 +47,7 @@ func (p place) String() string { return p.namespace + "/" + p.name }
 
 // object is what is kept of a ConfigMap that is there, or should be.
 type object struct {
-	data    map[string]string // our keys, as it has them; nil: there is none
+	data    map[string]string // the current values of the published keys; nil if it does not exist
 	ours    bool
 	other   string // manager of one of the keys, if that is not us
 	existed bool   // pods may have mounted it

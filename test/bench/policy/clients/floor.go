@@ -27,7 +27,7 @@ type floor struct {
 	changed chan struct{}
 	has     map[*uint64]bool // what each stream has acknowledged
 	behind  int
-	all     chan struct{} // closed when nobody is behind
+	all     chan struct{} // closed when no stream lags
 }
 
 func startFloor(path string, clients, bytes int) (*floor, error) {

@@ -58,6 +58,9 @@ func (i *Issuer) draft(p *Profile, r *Request) (*Draft, error) {
 		NotAfter: &c.NotAfter, KeyType: string(kt), TBSHash: hex.EncodeToString(sum[:]),
 		Clamped: r.TTL > 0 && c.NotAfter.Before(now.Add(r.TTL).Truncate(time.Second)), Requester: r.Requester,
 	}
+	if p.workloadNames {
+		intent.Detail = describeNames(r.DNSNames, i.commonName(p, r))
+	}
 	return &Draft{issuer: i, message: message, intent: intent, notAfter: c.NotAfter, made: now}, nil
 }
 

@@ -290,7 +290,7 @@ func (i *Issuer) subject(c *lint.Contents, p *Profile, r *Request, spki []byte, 
 		IssuerAlgorithm: i.algorithm.ID,
 		IssuerNotAfter:  i.notAfter, IssuerPathLen: i.pathLen,
 		AskedID: r.ID.String(), AskedSPKI: spki, AskedDNS: len(r.DNSNames), AskedIPs: len(r.IPs),
-		AskedFirstDNS: r.DNSIdentity,
+		AskedFirstDNS: r.DNSIdentity, AskedDNSNames: r.DNSNames, AskedCommonName: i.commonName(p, r),
 	}
 	if r.DNSIdentity != "" {
 		s.AskedDNS++
@@ -312,6 +312,9 @@ func (i *Issuer) template(p *Profile, r *Request, kt KeyType, now time.Time) (*t
 	if err == nil && r.DNSIdentity != "" {
 		err = i.permits(r.DNSIdentity, now)
 	}
+	if err == nil && p.workloadNames {
+		err = i.CheckNames(r.DNSNames, r.CommonName)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -324,7 +327,7 @@ func (i *Issuer) template(p *Profile, r *Request, kt KeyType, now time.Time) (*t
 		return nil, fmt.Errorf("%w: %w", ErrKey, err)
 	}
 	t := &tbs.Template{
-		Serial: i.serial(), Algorithm: i.algorithm.ID, Issuer: i.name, Subject: tbs.EmptyName,
+		Serial: i.serial(), Algorithm: i.algorithm.ID, Issuer: i.name, Subject: tbs.Name(i.commonName(p, r)),
 		NotBefore: notBefore, NotAfter: notAfter, SPKI: spki, SKI: ski, AKI: i.ski,
 		KeyUsage: x509.KeyUsageDigitalSignature, URI: r.ID.String(), DNS: r.DNSNames, IPs: r.IPs,
 		FirstDNS: r.DNSIdentity,

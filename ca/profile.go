@@ -59,6 +59,7 @@ type Profile struct {
 	defaultPaths, anyPath        bool // see ForMachines
 	keyEncipherment              bool
 	names                        bool      // DNS names and IPs may be asked for: only the server's own profile
+	workloadNames                bool      // see WithNames
 	ca                           bool      // signing certificates: only the root and issuer profiles
 	required                     pki.Names // see Requiring
 	dnsIdentity                  string    // the sample of ForLinkerd; empty in other profiles
@@ -189,7 +190,11 @@ func (p *Profile) allows(r *Request, kt KeyType) error {
 	if (r.DNSIdentity != "") != (p.dnsIdentity != "") {
 		return fmt.Errorf("%w: a DNS identity is required for Linkerd proxies, and issued to nobody else", ErrName)
 	}
-	if n := len(r.DNSNames) + len(r.IPs); n > 0 && !p.names || n > maxNames {
+	if r.CommonName != "" && !p.workloadNames {
+		return fmt.Errorf("%w: profile %s does not issue a common name", ErrName, p.name)
+	}
+	names := p.names || p.workloadNames && len(r.IPs) == 0
+	if n := len(r.DNSNames) + len(r.IPs); n > 0 && !names || n > maxNames {
 		return fmt.Errorf("%w: profile %s does not issue %d DNS names and IPs", ErrName, p.name, n)
 	}
 	return nil
@@ -291,7 +296,8 @@ type Request struct {
 	TTL       time.Duration // 0 or less: the profile's default
 
 	DNSIdentity string       // the first SAN; only under a profile from ForLinkerd
-	DNSNames    []string     // only under the server profile
+	DNSNames    []string     // only under the server profile, or one from WithNames
+	CommonName  string       // only under a profile from WithNames
 	IPs         []netip.Addr // only under the server profile
 	CA          *CARequest   // set for signing certificates, under the root and issuer profiles
 

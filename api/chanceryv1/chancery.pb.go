@@ -1524,7 +1524,10 @@ type SyncUpdate struct {
 	Queries []*AgentQuery `protobuf:"bytes,16,rep,name=queries,proto3" json:"queries,omitempty"`
 	// crls lists at most 50,000 certificates. If more are revoked, these CRLs replace those of the same issuer and
 	// number, and list all. They are sent only on streams with the header chancery-full-crls. In all at most 16 MiB.
-	FullCrls      [][]byte `protobuf:"bytes,30,rep,name=full_crls,json=fullCrls,proto3" json:"full_crls,omitempty"`
+	FullCrls [][]byte `protobuf:"bytes,30,rep,name=full_crls,json=fullCrls,proto3" json:"full_crls,omitempty"`
+	// Sent after each change to agents with bit 256 in SyncRequest.reads, if pods can opt in to DNS names. An update of
+	// version 0 may bring this alone.
+	PodNames      *PodNames `protobuf:"bytes,31,opt,name=pod_names,json=podNames,proto3" json:"pod_names,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1678,6 +1681,59 @@ func (x *SyncUpdate) GetFullCrls() [][]byte {
 	return nil
 }
 
+func (x *SyncUpdate) GetPodNames() *PodNames {
+	if x != nil {
+		return x.PodNames
+	}
+	return nil
+}
+
+// PodNames has the DNS names that the SVIDs of an agent's pods would get now. The agent renews those that differ.
+type PodNames struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Only those with names.
+	Pods          []*PodNames_Pod `protobuf:"bytes,1,rep,name=pods,proto3" json:"pods,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PodNames) Reset() {
+	*x = PodNames{}
+	mi := &file_chancery_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PodNames) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PodNames) ProtoMessage() {}
+
+func (x *PodNames) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PodNames.ProtoReflect.Descriptor instead.
+func (*PodNames) Descriptor() ([]byte, []int) {
+	return file_chancery_proto_rawDescGZIP(), []int{19}
+}
+
+func (x *PodNames) GetPods() []*PodNames_Pod {
+	if x != nil {
+		return x.Pods
+	}
+	return nil
+}
+
 // MeshInterest changes the topics that an agent subscribes to. The agent sends the next one after the answer.
 type MeshInterest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1700,7 +1756,7 @@ type MeshInterest struct {
 
 func (x *MeshInterest) Reset() {
 	*x = MeshInterest{}
-	mi := &file_chancery_proto_msgTypes[19]
+	mi := &file_chancery_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1712,7 +1768,7 @@ func (x *MeshInterest) String() string {
 func (*MeshInterest) ProtoMessage() {}
 
 func (x *MeshInterest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[19]
+	mi := &file_chancery_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1725,7 +1781,7 @@ func (x *MeshInterest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MeshInterest.ProtoReflect.Descriptor instead.
 func (*MeshInterest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{19}
+	return file_chancery_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *MeshInterest) GetSerial() uint64 {
@@ -1802,7 +1858,7 @@ type MeshChange struct {
 
 func (x *MeshChange) Reset() {
 	*x = MeshChange{}
-	mi := &file_chancery_proto_msgTypes[20]
+	mi := &file_chancery_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1814,7 +1870,7 @@ func (x *MeshChange) String() string {
 func (*MeshChange) ProtoMessage() {}
 
 func (x *MeshChange) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[20]
+	mi := &file_chancery_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1827,7 +1883,7 @@ func (x *MeshChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MeshChange.ProtoReflect.Descriptor instead.
 func (*MeshChange) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{20}
+	return file_chancery_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *MeshChange) GetKey() string {
@@ -1894,7 +1950,7 @@ type GetExternalServicesRequest struct {
 
 func (x *GetExternalServicesRequest) Reset() {
 	*x = GetExternalServicesRequest{}
-	mi := &file_chancery_proto_msgTypes[21]
+	mi := &file_chancery_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1906,7 +1962,7 @@ func (x *GetExternalServicesRequest) String() string {
 func (*GetExternalServicesRequest) ProtoMessage() {}
 
 func (x *GetExternalServicesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[21]
+	mi := &file_chancery_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1919,7 +1975,7 @@ func (x *GetExternalServicesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetExternalServicesRequest.ProtoReflect.Descriptor instead.
 func (*GetExternalServicesRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{21}
+	return file_chancery_proto_rawDescGZIP(), []int{22}
 }
 
 type GetExternalServicesResponse struct {
@@ -1932,7 +1988,7 @@ type GetExternalServicesResponse struct {
 
 func (x *GetExternalServicesResponse) Reset() {
 	*x = GetExternalServicesResponse{}
-	mi := &file_chancery_proto_msgTypes[22]
+	mi := &file_chancery_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1944,7 +2000,7 @@ func (x *GetExternalServicesResponse) String() string {
 func (*GetExternalServicesResponse) ProtoMessage() {}
 
 func (x *GetExternalServicesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[22]
+	mi := &file_chancery_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1957,7 +2013,7 @@ func (x *GetExternalServicesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetExternalServicesResponse.ProtoReflect.Descriptor instead.
 func (*GetExternalServicesResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{22}
+	return file_chancery_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *GetExternalServicesResponse) GetStatus() []byte {
@@ -1979,7 +2035,7 @@ type ExplainRouteRequest struct {
 
 func (x *ExplainRouteRequest) Reset() {
 	*x = ExplainRouteRequest{}
-	mi := &file_chancery_proto_msgTypes[23]
+	mi := &file_chancery_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1991,7 +2047,7 @@ func (x *ExplainRouteRequest) String() string {
 func (*ExplainRouteRequest) ProtoMessage() {}
 
 func (x *ExplainRouteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[23]
+	mi := &file_chancery_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2004,7 +2060,7 @@ func (x *ExplainRouteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainRouteRequest.ProtoReflect.Descriptor instead.
 func (*ExplainRouteRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{23}
+	return file_chancery_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ExplainRouteRequest) GetFrom() string {
@@ -2031,7 +2087,7 @@ type ExplainRouteResponse struct {
 
 func (x *ExplainRouteResponse) Reset() {
 	*x = ExplainRouteResponse{}
-	mi := &file_chancery_proto_msgTypes[24]
+	mi := &file_chancery_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2043,7 +2099,7 @@ func (x *ExplainRouteResponse) String() string {
 func (*ExplainRouteResponse) ProtoMessage() {}
 
 func (x *ExplainRouteResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[24]
+	mi := &file_chancery_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2056,7 +2112,7 @@ func (x *ExplainRouteResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainRouteResponse.ProtoReflect.Descriptor instead.
 func (*ExplainRouteResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{24}
+	return file_chancery_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ExplainRouteResponse) GetSteps() []string {
@@ -2097,7 +2153,7 @@ type RouteHop struct {
 
 func (x *RouteHop) Reset() {
 	*x = RouteHop{}
-	mi := &file_chancery_proto_msgTypes[25]
+	mi := &file_chancery_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2109,7 +2165,7 @@ func (x *RouteHop) String() string {
 func (*RouteHop) ProtoMessage() {}
 
 func (x *RouteHop) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[25]
+	mi := &file_chancery_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2122,7 +2178,7 @@ func (x *RouteHop) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouteHop.ProtoReflect.Descriptor instead.
 func (*RouteHop) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{25}
+	return file_chancery_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *RouteHop) GetShare() float64 {
@@ -2196,7 +2252,7 @@ type GetMeshStatusRequest struct {
 
 func (x *GetMeshStatusRequest) Reset() {
 	*x = GetMeshStatusRequest{}
-	mi := &file_chancery_proto_msgTypes[26]
+	mi := &file_chancery_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2208,7 +2264,7 @@ func (x *GetMeshStatusRequest) String() string {
 func (*GetMeshStatusRequest) ProtoMessage() {}
 
 func (x *GetMeshStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[26]
+	mi := &file_chancery_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2221,7 +2277,7 @@ func (x *GetMeshStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMeshStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetMeshStatusRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{26}
+	return file_chancery_proto_rawDescGZIP(), []int{27}
 }
 
 type GetMeshStatusResponse struct {
@@ -2245,7 +2301,7 @@ type GetMeshStatusResponse struct {
 
 func (x *GetMeshStatusResponse) Reset() {
 	*x = GetMeshStatusResponse{}
-	mi := &file_chancery_proto_msgTypes[27]
+	mi := &file_chancery_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2257,7 +2313,7 @@ func (x *GetMeshStatusResponse) String() string {
 func (*GetMeshStatusResponse) ProtoMessage() {}
 
 func (x *GetMeshStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[27]
+	mi := &file_chancery_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2270,7 +2326,7 @@ func (x *GetMeshStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMeshStatusResponse.ProtoReflect.Descriptor instead.
 func (*GetMeshStatusResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{27}
+	return file_chancery_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *GetMeshStatusResponse) GetSynced() bool {
@@ -2357,7 +2413,7 @@ type InvalidMeshObject struct {
 
 func (x *InvalidMeshObject) Reset() {
 	*x = InvalidMeshObject{}
-	mi := &file_chancery_proto_msgTypes[28]
+	mi := &file_chancery_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2369,7 +2425,7 @@ func (x *InvalidMeshObject) String() string {
 func (*InvalidMeshObject) ProtoMessage() {}
 
 func (x *InvalidMeshObject) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[28]
+	mi := &file_chancery_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2382,7 +2438,7 @@ func (x *InvalidMeshObject) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InvalidMeshObject.ProtoReflect.Descriptor instead.
 func (*InvalidMeshObject) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{28}
+	return file_chancery_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *InvalidMeshObject) GetKind() string {
@@ -2453,7 +2509,7 @@ type IssueRequest struct {
 
 func (x *IssueRequest) Reset() {
 	*x = IssueRequest{}
-	mi := &file_chancery_proto_msgTypes[29]
+	mi := &file_chancery_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2465,7 +2521,7 @@ func (x *IssueRequest) String() string {
 func (*IssueRequest) ProtoMessage() {}
 
 func (x *IssueRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[29]
+	mi := &file_chancery_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2478,7 +2534,7 @@ func (x *IssueRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IssueRequest.ProtoReflect.Descriptor instead.
 func (*IssueRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{29}
+	return file_chancery_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *IssueRequest) GetRequests() []*CertificateRequest {
@@ -2517,7 +2573,7 @@ type CertificateRequest struct {
 
 func (x *CertificateRequest) Reset() {
 	*x = CertificateRequest{}
-	mi := &file_chancery_proto_msgTypes[30]
+	mi := &file_chancery_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2529,7 +2585,7 @@ func (x *CertificateRequest) String() string {
 func (*CertificateRequest) ProtoMessage() {}
 
 func (x *CertificateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[30]
+	mi := &file_chancery_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2542,7 +2598,7 @@ func (x *CertificateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CertificateRequest.ProtoReflect.Descriptor instead.
 func (*CertificateRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{30}
+	return file_chancery_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *CertificateRequest) GetCsr() []byte {
@@ -2603,7 +2659,7 @@ type IssueResponse struct {
 
 func (x *IssueResponse) Reset() {
 	*x = IssueResponse{}
-	mi := &file_chancery_proto_msgTypes[31]
+	mi := &file_chancery_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2615,7 +2671,7 @@ func (x *IssueResponse) String() string {
 func (*IssueResponse) ProtoMessage() {}
 
 func (x *IssueResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[31]
+	mi := &file_chancery_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2628,7 +2684,7 @@ func (x *IssueResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IssueResponse.ProtoReflect.Descriptor instead.
 func (*IssueResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{31}
+	return file_chancery_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *IssueResponse) GetResults() []*Result {
@@ -2672,7 +2728,7 @@ type Result struct {
 
 func (x *Result) Reset() {
 	*x = Result{}
-	mi := &file_chancery_proto_msgTypes[32]
+	mi := &file_chancery_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2684,7 +2740,7 @@ func (x *Result) String() string {
 func (*Result) ProtoMessage() {}
 
 func (x *Result) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[32]
+	mi := &file_chancery_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2697,7 +2753,7 @@ func (x *Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Result.ProtoReflect.Descriptor instead.
 func (*Result) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{32}
+	return file_chancery_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *Result) GetOutcome() isResult_Outcome {
@@ -2756,7 +2812,7 @@ type Refusal struct {
 
 func (x *Refusal) Reset() {
 	*x = Refusal{}
-	mi := &file_chancery_proto_msgTypes[33]
+	mi := &file_chancery_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2768,7 +2824,7 @@ func (x *Refusal) String() string {
 func (*Refusal) ProtoMessage() {}
 
 func (x *Refusal) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[33]
+	mi := &file_chancery_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2781,7 +2837,7 @@ func (x *Refusal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Refusal.ProtoReflect.Descriptor instead.
 func (*Refusal) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{33}
+	return file_chancery_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Refusal) GetCode() uint32 {
@@ -2824,7 +2880,7 @@ type Certificate struct {
 
 func (x *Certificate) Reset() {
 	*x = Certificate{}
-	mi := &file_chancery_proto_msgTypes[34]
+	mi := &file_chancery_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2836,7 +2892,7 @@ func (x *Certificate) String() string {
 func (*Certificate) ProtoMessage() {}
 
 func (x *Certificate) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[34]
+	mi := &file_chancery_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2849,7 +2905,7 @@ func (x *Certificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Certificate.ProtoReflect.Descriptor instead.
 func (*Certificate) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{34}
+	return file_chancery_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *Certificate) GetSpiffeId() string {
@@ -2891,7 +2947,7 @@ type Bundle struct {
 
 func (x *Bundle) Reset() {
 	*x = Bundle{}
-	mi := &file_chancery_proto_msgTypes[35]
+	mi := &file_chancery_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2903,7 +2959,7 @@ func (x *Bundle) String() string {
 func (*Bundle) ProtoMessage() {}
 
 func (x *Bundle) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[35]
+	mi := &file_chancery_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2916,7 +2972,7 @@ func (x *Bundle) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Bundle.ProtoReflect.Descriptor instead.
 func (*Bundle) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{35}
+	return file_chancery_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *Bundle) GetTrustDomain() string {
@@ -2965,7 +3021,7 @@ type DomainRoots struct {
 
 func (x *DomainRoots) Reset() {
 	*x = DomainRoots{}
-	mi := &file_chancery_proto_msgTypes[36]
+	mi := &file_chancery_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2977,7 +3033,7 @@ func (x *DomainRoots) String() string {
 func (*DomainRoots) ProtoMessage() {}
 
 func (x *DomainRoots) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[36]
+	mi := &file_chancery_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2990,7 +3046,7 @@ func (x *DomainRoots) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DomainRoots.ProtoReflect.Descriptor instead.
 func (*DomainRoots) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{36}
+	return file_chancery_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *DomainRoots) GetTrustDomain() string {
@@ -3022,7 +3078,7 @@ type Federation struct {
 
 func (x *Federation) Reset() {
 	*x = Federation{}
-	mi := &file_chancery_proto_msgTypes[37]
+	mi := &file_chancery_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3034,7 +3090,7 @@ func (x *Federation) String() string {
 func (*Federation) ProtoMessage() {}
 
 func (x *Federation) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[37]
+	mi := &file_chancery_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3047,7 +3103,7 @@ func (x *Federation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Federation.ProtoReflect.Descriptor instead.
 func (*Federation) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{37}
+	return file_chancery_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *Federation) GetTrustDomain() string {
@@ -3085,7 +3141,7 @@ type ForeignBundle struct {
 
 func (x *ForeignBundle) Reset() {
 	*x = ForeignBundle{}
-	mi := &file_chancery_proto_msgTypes[38]
+	mi := &file_chancery_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3097,7 +3153,7 @@ func (x *ForeignBundle) String() string {
 func (*ForeignBundle) ProtoMessage() {}
 
 func (x *ForeignBundle) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[38]
+	mi := &file_chancery_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3110,7 +3166,7 @@ func (x *ForeignBundle) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForeignBundle.ProtoReflect.Descriptor instead.
 func (*ForeignBundle) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{38}
+	return file_chancery_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *ForeignBundle) GetTrustDomain() string {
@@ -3149,7 +3205,7 @@ type SignedFederation struct {
 
 func (x *SignedFederation) Reset() {
 	*x = SignedFederation{}
-	mi := &file_chancery_proto_msgTypes[39]
+	mi := &file_chancery_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3161,7 +3217,7 @@ func (x *SignedFederation) String() string {
 func (*SignedFederation) ProtoMessage() {}
 
 func (x *SignedFederation) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[39]
+	mi := &file_chancery_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3174,7 +3230,7 @@ func (x *SignedFederation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SignedFederation.ProtoReflect.Descriptor instead.
 func (*SignedFederation) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{39}
+	return file_chancery_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *SignedFederation) GetFederation() []byte {
@@ -3214,7 +3270,7 @@ type ServiceIdentities struct {
 
 func (x *ServiceIdentities) Reset() {
 	*x = ServiceIdentities{}
-	mi := &file_chancery_proto_msgTypes[40]
+	mi := &file_chancery_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3226,7 +3282,7 @@ func (x *ServiceIdentities) String() string {
 func (*ServiceIdentities) ProtoMessage() {}
 
 func (x *ServiceIdentities) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[40]
+	mi := &file_chancery_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3239,7 +3295,7 @@ func (x *ServiceIdentities) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceIdentities.ProtoReflect.Descriptor instead.
 func (*ServiceIdentities) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{40}
+	return file_chancery_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *ServiceIdentities) GetService() string {
@@ -3284,7 +3340,7 @@ type StartRotationRequest struct {
 
 func (x *StartRotationRequest) Reset() {
 	*x = StartRotationRequest{}
-	mi := &file_chancery_proto_msgTypes[41]
+	mi := &file_chancery_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3296,7 +3352,7 @@ func (x *StartRotationRequest) String() string {
 func (*StartRotationRequest) ProtoMessage() {}
 
 func (x *StartRotationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[41]
+	mi := &file_chancery_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3309,7 +3365,7 @@ func (x *StartRotationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartRotationRequest.ProtoReflect.Descriptor instead.
 func (*StartRotationRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{41}
+	return file_chancery_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *StartRotationRequest) GetKind() string {
@@ -3368,7 +3424,7 @@ type PlanRotationResponse struct {
 
 func (x *PlanRotationResponse) Reset() {
 	*x = PlanRotationResponse{}
-	mi := &file_chancery_proto_msgTypes[42]
+	mi := &file_chancery_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3380,7 +3436,7 @@ func (x *PlanRotationResponse) String() string {
 func (*PlanRotationResponse) ProtoMessage() {}
 
 func (x *PlanRotationResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[42]
+	mi := &file_chancery_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3393,7 +3449,7 @@ func (x *PlanRotationResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlanRotationResponse.ProtoReflect.Descriptor instead.
 func (*PlanRotationResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{42}
+	return file_chancery_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *PlanRotationResponse) GetPhases() []*PlannedPhase {
@@ -3438,7 +3494,7 @@ type PlannedPhase struct {
 
 func (x *PlannedPhase) Reset() {
 	*x = PlannedPhase{}
-	mi := &file_chancery_proto_msgTypes[43]
+	mi := &file_chancery_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3450,7 +3506,7 @@ func (x *PlannedPhase) String() string {
 func (*PlannedPhase) ProtoMessage() {}
 
 func (x *PlannedPhase) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[43]
+	mi := &file_chancery_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3463,7 +3519,7 @@ func (x *PlannedPhase) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlannedPhase.ProtoReflect.Descriptor instead.
 func (*PlannedPhase) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{43}
+	return file_chancery_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *PlannedPhase) GetPhase() string {
@@ -3509,7 +3565,7 @@ type GetRotationRequest struct {
 
 func (x *GetRotationRequest) Reset() {
 	*x = GetRotationRequest{}
-	mi := &file_chancery_proto_msgTypes[44]
+	mi := &file_chancery_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3521,7 +3577,7 @@ func (x *GetRotationRequest) String() string {
 func (*GetRotationRequest) ProtoMessage() {}
 
 func (x *GetRotationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[44]
+	mi := &file_chancery_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3534,7 +3590,7 @@ func (x *GetRotationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetRotationRequest.ProtoReflect.Descriptor instead.
 func (*GetRotationRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{44}
+	return file_chancery_proto_rawDescGZIP(), []int{45}
 }
 
 type ChangeRotationRequest struct {
@@ -3557,7 +3613,7 @@ type ChangeRotationRequest struct {
 
 func (x *ChangeRotationRequest) Reset() {
 	*x = ChangeRotationRequest{}
-	mi := &file_chancery_proto_msgTypes[45]
+	mi := &file_chancery_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3569,7 +3625,7 @@ func (x *ChangeRotationRequest) String() string {
 func (*ChangeRotationRequest) ProtoMessage() {}
 
 func (x *ChangeRotationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[45]
+	mi := &file_chancery_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3582,7 +3638,7 @@ func (x *ChangeRotationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeRotationRequest.ProtoReflect.Descriptor instead.
 func (*ChangeRotationRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{45}
+	return file_chancery_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *ChangeRotationRequest) GetChange() string {
@@ -3653,7 +3709,7 @@ type RotationStatus struct {
 
 func (x *RotationStatus) Reset() {
 	*x = RotationStatus{}
-	mi := &file_chancery_proto_msgTypes[46]
+	mi := &file_chancery_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3665,7 +3721,7 @@ func (x *RotationStatus) String() string {
 func (*RotationStatus) ProtoMessage() {}
 
 func (x *RotationStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[46]
+	mi := &file_chancery_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3678,7 +3734,7 @@ func (x *RotationStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotationStatus.ProtoReflect.Descriptor instead.
 func (*RotationStatus) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{46}
+	return file_chancery_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *RotationStatus) GetRotation() *Rotation {
@@ -3739,7 +3795,7 @@ type FormerUse struct {
 
 func (x *FormerUse) Reset() {
 	*x = FormerUse{}
-	mi := &file_chancery_proto_msgTypes[47]
+	mi := &file_chancery_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3751,7 +3807,7 @@ func (x *FormerUse) String() string {
 func (*FormerUse) ProtoMessage() {}
 
 func (x *FormerUse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[47]
+	mi := &file_chancery_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3764,7 +3820,7 @@ func (x *FormerUse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FormerUse.ProtoReflect.Descriptor instead.
 func (*FormerUse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{47}
+	return file_chancery_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *FormerUse) GetKind() string {
@@ -3838,7 +3894,7 @@ type Rotation struct {
 
 func (x *Rotation) Reset() {
 	*x = Rotation{}
-	mi := &file_chancery_proto_msgTypes[48]
+	mi := &file_chancery_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3850,7 +3906,7 @@ func (x *Rotation) String() string {
 func (*Rotation) ProtoMessage() {}
 
 func (x *Rotation) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[48]
+	mi := &file_chancery_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3863,7 +3919,7 @@ func (x *Rotation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rotation.ProtoReflect.Descriptor instead.
 func (*Rotation) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{48}
+	return file_chancery_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *Rotation) GetId() string {
@@ -4074,7 +4130,7 @@ type Gate struct {
 
 func (x *Gate) Reset() {
 	*x = Gate{}
-	mi := &file_chancery_proto_msgTypes[49]
+	mi := &file_chancery_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4086,7 +4142,7 @@ func (x *Gate) String() string {
 func (*Gate) ProtoMessage() {}
 
 func (x *Gate) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[49]
+	mi := &file_chancery_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4099,7 +4155,7 @@ func (x *Gate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Gate.ProtoReflect.Descriptor instead.
 func (*Gate) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{49}
+	return file_chancery_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *Gate) GetName() string {
@@ -4164,7 +4220,7 @@ type RotationOverride struct {
 
 func (x *RotationOverride) Reset() {
 	*x = RotationOverride{}
-	mi := &file_chancery_proto_msgTypes[50]
+	mi := &file_chancery_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4176,7 +4232,7 @@ func (x *RotationOverride) String() string {
 func (*RotationOverride) ProtoMessage() {}
 
 func (x *RotationOverride) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[50]
+	mi := &file_chancery_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4189,7 +4245,7 @@ func (x *RotationOverride) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotationOverride.ProtoReflect.Descriptor instead.
 func (*RotationOverride) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{50}
+	return file_chancery_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *RotationOverride) GetGate() string {
@@ -4235,7 +4291,7 @@ type ListReplicasRequest struct {
 
 func (x *ListReplicasRequest) Reset() {
 	*x = ListReplicasRequest{}
-	mi := &file_chancery_proto_msgTypes[51]
+	mi := &file_chancery_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4247,7 +4303,7 @@ func (x *ListReplicasRequest) String() string {
 func (*ListReplicasRequest) ProtoMessage() {}
 
 func (x *ListReplicasRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[51]
+	mi := &file_chancery_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4260,7 +4316,7 @@ func (x *ListReplicasRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListReplicasRequest.ProtoReflect.Descriptor instead.
 func (*ListReplicasRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{51}
+	return file_chancery_proto_rawDescGZIP(), []int{52}
 }
 
 type ListReplicasResponse struct {
@@ -4275,7 +4331,7 @@ type ListReplicasResponse struct {
 
 func (x *ListReplicasResponse) Reset() {
 	*x = ListReplicasResponse{}
-	mi := &file_chancery_proto_msgTypes[52]
+	mi := &file_chancery_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4287,7 +4343,7 @@ func (x *ListReplicasResponse) String() string {
 func (*ListReplicasResponse) ProtoMessage() {}
 
 func (x *ListReplicasResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[52]
+	mi := &file_chancery_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4300,7 +4356,7 @@ func (x *ListReplicasResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListReplicasResponse.ProtoReflect.Descriptor instead.
 func (*ListReplicasResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{52}
+	return file_chancery_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *ListReplicasResponse) GetReplicas() []*Replica {
@@ -4346,7 +4402,7 @@ type Replica struct {
 
 func (x *Replica) Reset() {
 	*x = Replica{}
-	mi := &file_chancery_proto_msgTypes[53]
+	mi := &file_chancery_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4358,7 +4414,7 @@ func (x *Replica) String() string {
 func (*Replica) ProtoMessage() {}
 
 func (x *Replica) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[53]
+	mi := &file_chancery_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4371,7 +4427,7 @@ func (x *Replica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replica.ProtoReflect.Descriptor instead.
 func (*Replica) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{53}
+	return file_chancery_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *Replica) GetName() string {
@@ -4460,7 +4516,7 @@ type ForgetReplicaRequest struct {
 
 func (x *ForgetReplicaRequest) Reset() {
 	*x = ForgetReplicaRequest{}
-	mi := &file_chancery_proto_msgTypes[54]
+	mi := &file_chancery_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4472,7 +4528,7 @@ func (x *ForgetReplicaRequest) String() string {
 func (*ForgetReplicaRequest) ProtoMessage() {}
 
 func (x *ForgetReplicaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[54]
+	mi := &file_chancery_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4485,7 +4541,7 @@ func (x *ForgetReplicaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetReplicaRequest.ProtoReflect.Descriptor instead.
 func (*ForgetReplicaRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{54}
+	return file_chancery_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *ForgetReplicaRequest) GetName() string {
@@ -4503,7 +4559,7 @@ type ForgetReplicaResponse struct {
 
 func (x *ForgetReplicaResponse) Reset() {
 	*x = ForgetReplicaResponse{}
-	mi := &file_chancery_proto_msgTypes[55]
+	mi := &file_chancery_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4515,7 +4571,7 @@ func (x *ForgetReplicaResponse) String() string {
 func (*ForgetReplicaResponse) ProtoMessage() {}
 
 func (x *ForgetReplicaResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[55]
+	mi := &file_chancery_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4528,7 +4584,7 @@ func (x *ForgetReplicaResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetReplicaResponse.ProtoReflect.Descriptor instead.
 func (*ForgetReplicaResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{55}
+	return file_chancery_proto_rawDescGZIP(), []int{56}
 }
 
 type ResealStateRequest struct {
@@ -4539,7 +4595,7 @@ type ResealStateRequest struct {
 
 func (x *ResealStateRequest) Reset() {
 	*x = ResealStateRequest{}
-	mi := &file_chancery_proto_msgTypes[56]
+	mi := &file_chancery_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4551,7 +4607,7 @@ func (x *ResealStateRequest) String() string {
 func (*ResealStateRequest) ProtoMessage() {}
 
 func (x *ResealStateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[56]
+	mi := &file_chancery_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4564,7 +4620,7 @@ func (x *ResealStateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResealStateRequest.ProtoReflect.Descriptor instead.
 func (*ResealStateRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{56}
+	return file_chancery_proto_rawDescGZIP(), []int{57}
 }
 
 type ResealStateResponse struct {
@@ -4577,7 +4633,7 @@ type ResealStateResponse struct {
 
 func (x *ResealStateResponse) Reset() {
 	*x = ResealStateResponse{}
-	mi := &file_chancery_proto_msgTypes[57]
+	mi := &file_chancery_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4589,7 +4645,7 @@ func (x *ResealStateResponse) String() string {
 func (*ResealStateResponse) ProtoMessage() {}
 
 func (x *ResealStateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[57]
+	mi := &file_chancery_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4602,7 +4658,7 @@ func (x *ResealStateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResealStateResponse.ProtoReflect.Descriptor instead.
 func (*ResealStateResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{57}
+	return file_chancery_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *ResealStateResponse) GetRemainingKeys() []string {
@@ -4620,7 +4676,7 @@ type ExportStateRequest struct {
 
 func (x *ExportStateRequest) Reset() {
 	*x = ExportStateRequest{}
-	mi := &file_chancery_proto_msgTypes[58]
+	mi := &file_chancery_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4632,7 +4688,7 @@ func (x *ExportStateRequest) String() string {
 func (*ExportStateRequest) ProtoMessage() {}
 
 func (x *ExportStateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[58]
+	mi := &file_chancery_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4645,7 +4701,7 @@ func (x *ExportStateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportStateRequest.ProtoReflect.Descriptor instead.
 func (*ExportStateRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{58}
+	return file_chancery_proto_rawDescGZIP(), []int{59}
 }
 
 type ExportStateResponse struct {
@@ -4658,7 +4714,7 @@ type ExportStateResponse struct {
 
 func (x *ExportStateResponse) Reset() {
 	*x = ExportStateResponse{}
-	mi := &file_chancery_proto_msgTypes[59]
+	mi := &file_chancery_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4670,7 +4726,7 @@ func (x *ExportStateResponse) String() string {
 func (*ExportStateResponse) ProtoMessage() {}
 
 func (x *ExportStateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[59]
+	mi := &file_chancery_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4683,7 +4739,7 @@ func (x *ExportStateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportStateResponse.ProtoReflect.Descriptor instead.
 func (*ExportStateResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{59}
+	return file_chancery_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *ExportStateResponse) GetExport() []byte {
@@ -4708,7 +4764,7 @@ type Predicate struct {
 
 func (x *Predicate) Reset() {
 	*x = Predicate{}
-	mi := &file_chancery_proto_msgTypes[60]
+	mi := &file_chancery_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4720,7 +4776,7 @@ func (x *Predicate) String() string {
 func (*Predicate) ProtoMessage() {}
 
 func (x *Predicate) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[60]
+	mi := &file_chancery_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4733,7 +4789,7 @@ func (x *Predicate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Predicate.ProtoReflect.Descriptor instead.
 func (*Predicate) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{60}
+	return file_chancery_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *Predicate) GetSerial() string {
@@ -4778,7 +4834,7 @@ type RevokeRequest struct {
 
 func (x *RevokeRequest) Reset() {
 	*x = RevokeRequest{}
-	mi := &file_chancery_proto_msgTypes[61]
+	mi := &file_chancery_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4790,7 +4846,7 @@ func (x *RevokeRequest) String() string {
 func (*RevokeRequest) ProtoMessage() {}
 
 func (x *RevokeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[61]
+	mi := &file_chancery_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4803,7 +4859,7 @@ func (x *RevokeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeRequest.ProtoReflect.Descriptor instead.
 func (*RevokeRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{61}
+	return file_chancery_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *RevokeRequest) GetPredicate() *Predicate {
@@ -4858,7 +4914,7 @@ type RevokeResponse struct {
 
 func (x *RevokeResponse) Reset() {
 	*x = RevokeResponse{}
-	mi := &file_chancery_proto_msgTypes[62]
+	mi := &file_chancery_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4870,7 +4926,7 @@ func (x *RevokeResponse) String() string {
 func (*RevokeResponse) ProtoMessage() {}
 
 func (x *RevokeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[62]
+	mi := &file_chancery_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4883,7 +4939,7 @@ func (x *RevokeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeResponse.ProtoReflect.Descriptor instead.
 func (*RevokeResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{62}
+	return file_chancery_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *RevokeResponse) GetCertificates() []*RevokedCertificate {
@@ -4961,7 +5017,7 @@ type RevokedCertificate struct {
 
 func (x *RevokedCertificate) Reset() {
 	*x = RevokedCertificate{}
-	mi := &file_chancery_proto_msgTypes[63]
+	mi := &file_chancery_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4973,7 +5029,7 @@ func (x *RevokedCertificate) String() string {
 func (*RevokedCertificate) ProtoMessage() {}
 
 func (x *RevokedCertificate) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[63]
+	mi := &file_chancery_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4986,7 +5042,7 @@ func (x *RevokedCertificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokedCertificate.ProtoReflect.Descriptor instead.
 func (*RevokedCertificate) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{63}
+	return file_chancery_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *RevokedCertificate) GetSerial() string {
@@ -5026,7 +5082,7 @@ type RestoreRequest struct {
 
 func (x *RestoreRequest) Reset() {
 	*x = RestoreRequest{}
-	mi := &file_chancery_proto_msgTypes[64]
+	mi := &file_chancery_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5038,7 +5094,7 @@ func (x *RestoreRequest) String() string {
 func (*RestoreRequest) ProtoMessage() {}
 
 func (x *RestoreRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[64]
+	mi := &file_chancery_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5051,7 +5107,7 @@ func (x *RestoreRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreRequest.ProtoReflect.Descriptor instead.
 func (*RestoreRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{64}
+	return file_chancery_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *RestoreRequest) GetSpiffeId() string {
@@ -5069,7 +5125,7 @@ type RestoreResponse struct {
 
 func (x *RestoreResponse) Reset() {
 	*x = RestoreResponse{}
-	mi := &file_chancery_proto_msgTypes[65]
+	mi := &file_chancery_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5081,7 +5137,7 @@ func (x *RestoreResponse) String() string {
 func (*RestoreResponse) ProtoMessage() {}
 
 func (x *RestoreResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[65]
+	mi := &file_chancery_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5094,7 +5150,7 @@ func (x *RestoreResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreResponse.ProtoReflect.Descriptor instead.
 func (*RestoreResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{65}
+	return file_chancery_proto_rawDescGZIP(), []int{66}
 }
 
 type ListRevocationsRequest struct {
@@ -5105,7 +5161,7 @@ type ListRevocationsRequest struct {
 
 func (x *ListRevocationsRequest) Reset() {
 	*x = ListRevocationsRequest{}
-	mi := &file_chancery_proto_msgTypes[66]
+	mi := &file_chancery_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5117,7 +5173,7 @@ func (x *ListRevocationsRequest) String() string {
 func (*ListRevocationsRequest) ProtoMessage() {}
 
 func (x *ListRevocationsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[66]
+	mi := &file_chancery_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5130,7 +5186,7 @@ func (x *ListRevocationsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRevocationsRequest.ProtoReflect.Descriptor instead.
 func (*ListRevocationsRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{66}
+	return file_chancery_proto_rawDescGZIP(), []int{67}
 }
 
 type ListRevocationsResponse struct {
@@ -5150,7 +5206,7 @@ type ListRevocationsResponse struct {
 
 func (x *ListRevocationsResponse) Reset() {
 	*x = ListRevocationsResponse{}
-	mi := &file_chancery_proto_msgTypes[67]
+	mi := &file_chancery_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5162,7 +5218,7 @@ func (x *ListRevocationsResponse) String() string {
 func (*ListRevocationsResponse) ProtoMessage() {}
 
 func (x *ListRevocationsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[67]
+	mi := &file_chancery_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5175,7 +5231,7 @@ func (x *ListRevocationsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRevocationsResponse.ProtoReflect.Descriptor instead.
 func (*ListRevocationsResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{67}
+	return file_chancery_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *ListRevocationsResponse) GetRevocations() []*Revocation {
@@ -5237,7 +5293,7 @@ type Revocation struct {
 
 func (x *Revocation) Reset() {
 	*x = Revocation{}
-	mi := &file_chancery_proto_msgTypes[68]
+	mi := &file_chancery_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5249,7 +5305,7 @@ func (x *Revocation) String() string {
 func (*Revocation) ProtoMessage() {}
 
 func (x *Revocation) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[68]
+	mi := &file_chancery_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5262,7 +5318,7 @@ func (x *Revocation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Revocation.ProtoReflect.Descriptor instead.
 func (*Revocation) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{68}
+	return file_chancery_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *Revocation) GetId() string {
@@ -5322,7 +5378,7 @@ type ListServedRequest struct {
 
 func (x *ListServedRequest) Reset() {
 	*x = ListServedRequest{}
-	mi := &file_chancery_proto_msgTypes[69]
+	mi := &file_chancery_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5334,7 +5390,7 @@ func (x *ListServedRequest) String() string {
 func (*ListServedRequest) ProtoMessage() {}
 
 func (x *ListServedRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[69]
+	mi := &file_chancery_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5347,7 +5403,7 @@ func (x *ListServedRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServedRequest.ProtoReflect.Descriptor instead.
 func (*ListServedRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{69}
+	return file_chancery_proto_rawDescGZIP(), []int{70}
 }
 
 type ListServedResponse struct {
@@ -5361,7 +5417,7 @@ type ListServedResponse struct {
 
 func (x *ListServedResponse) Reset() {
 	*x = ListServedResponse{}
-	mi := &file_chancery_proto_msgTypes[70]
+	mi := &file_chancery_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5373,7 +5429,7 @@ func (x *ListServedResponse) String() string {
 func (*ListServedResponse) ProtoMessage() {}
 
 func (x *ListServedResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[70]
+	mi := &file_chancery_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5386,7 +5442,7 @@ func (x *ListServedResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServedResponse.ProtoReflect.Descriptor instead.
 func (*ListServedResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{70}
+	return file_chancery_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *ListServedResponse) GetAgents() []*ServedByAgent {
@@ -5415,7 +5471,7 @@ type ServedByAgent struct {
 
 func (x *ServedByAgent) Reset() {
 	*x = ServedByAgent{}
-	mi := &file_chancery_proto_msgTypes[71]
+	mi := &file_chancery_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5427,7 +5483,7 @@ func (x *ServedByAgent) String() string {
 func (*ServedByAgent) ProtoMessage() {}
 
 func (x *ServedByAgent) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[71]
+	mi := &file_chancery_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5440,7 +5496,7 @@ func (x *ServedByAgent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServedByAgent.ProtoReflect.Descriptor instead.
 func (*ServedByAgent) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{71}
+	return file_chancery_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *ServedByAgent) GetSpiffeId() string {
@@ -5474,7 +5530,7 @@ type RequestIssuerRequest struct {
 
 func (x *RequestIssuerRequest) Reset() {
 	*x = RequestIssuerRequest{}
-	mi := &file_chancery_proto_msgTypes[72]
+	mi := &file_chancery_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5486,7 +5542,7 @@ func (x *RequestIssuerRequest) String() string {
 func (*RequestIssuerRequest) ProtoMessage() {}
 
 func (x *RequestIssuerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[72]
+	mi := &file_chancery_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5499,7 +5555,7 @@ func (x *RequestIssuerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequestIssuerRequest.ProtoReflect.Descriptor instead.
 func (*RequestIssuerRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{72}
+	return file_chancery_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *RequestIssuerRequest) GetFresh() bool {
@@ -5519,7 +5575,7 @@ type RequestIssuerResponse struct {
 
 func (x *RequestIssuerResponse) Reset() {
 	*x = RequestIssuerResponse{}
-	mi := &file_chancery_proto_msgTypes[73]
+	mi := &file_chancery_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5531,7 +5587,7 @@ func (x *RequestIssuerResponse) String() string {
 func (*RequestIssuerResponse) ProtoMessage() {}
 
 func (x *RequestIssuerResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[73]
+	mi := &file_chancery_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5544,7 +5600,7 @@ func (x *RequestIssuerResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequestIssuerResponse.ProtoReflect.Descriptor instead.
 func (*RequestIssuerResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{73}
+	return file_chancery_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *RequestIssuerResponse) GetRequest() []byte {
@@ -5564,7 +5620,7 @@ type ImportIssuerRequest struct {
 
 func (x *ImportIssuerRequest) Reset() {
 	*x = ImportIssuerRequest{}
-	mi := &file_chancery_proto_msgTypes[74]
+	mi := &file_chancery_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5576,7 +5632,7 @@ func (x *ImportIssuerRequest) String() string {
 func (*ImportIssuerRequest) ProtoMessage() {}
 
 func (x *ImportIssuerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[74]
+	mi := &file_chancery_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5589,7 +5645,7 @@ func (x *ImportIssuerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportIssuerRequest.ProtoReflect.Descriptor instead.
 func (*ImportIssuerRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{74}
+	return file_chancery_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *ImportIssuerRequest) GetCertificates() [][]byte {
@@ -5607,7 +5663,7 @@ type ImportIssuerResponse struct {
 
 func (x *ImportIssuerResponse) Reset() {
 	*x = ImportIssuerResponse{}
-	mi := &file_chancery_proto_msgTypes[75]
+	mi := &file_chancery_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5619,7 +5675,7 @@ func (x *ImportIssuerResponse) String() string {
 func (*ImportIssuerResponse) ProtoMessage() {}
 
 func (x *ImportIssuerResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[75]
+	mi := &file_chancery_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5632,7 +5688,7 @@ func (x *ImportIssuerResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportIssuerResponse.ProtoReflect.Descriptor instead.
 func (*ImportIssuerResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{75}
+	return file_chancery_proto_rawDescGZIP(), []int{76}
 }
 
 type GetAuthoritiesRequest struct {
@@ -5643,7 +5699,7 @@ type GetAuthoritiesRequest struct {
 
 func (x *GetAuthoritiesRequest) Reset() {
 	*x = GetAuthoritiesRequest{}
-	mi := &file_chancery_proto_msgTypes[76]
+	mi := &file_chancery_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5655,7 +5711,7 @@ func (x *GetAuthoritiesRequest) String() string {
 func (*GetAuthoritiesRequest) ProtoMessage() {}
 
 func (x *GetAuthoritiesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[76]
+	mi := &file_chancery_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5668,7 +5724,7 @@ func (x *GetAuthoritiesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetAuthoritiesRequest.ProtoReflect.Descriptor instead.
 func (*GetAuthoritiesRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{76}
+	return file_chancery_proto_rawDescGZIP(), []int{77}
 }
 
 type GetAuthoritiesResponse struct {
@@ -5680,7 +5736,7 @@ type GetAuthoritiesResponse struct {
 
 func (x *GetAuthoritiesResponse) Reset() {
 	*x = GetAuthoritiesResponse{}
-	mi := &file_chancery_proto_msgTypes[77]
+	mi := &file_chancery_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5692,7 +5748,7 @@ func (x *GetAuthoritiesResponse) String() string {
 func (*GetAuthoritiesResponse) ProtoMessage() {}
 
 func (x *GetAuthoritiesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[77]
+	mi := &file_chancery_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5705,7 +5761,7 @@ func (x *GetAuthoritiesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetAuthoritiesResponse.ProtoReflect.Descriptor instead.
 func (*GetAuthoritiesResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{77}
+	return file_chancery_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *GetAuthoritiesResponse) GetDomains() []*DomainAuthorities {
@@ -5728,7 +5784,7 @@ type DomainAuthorities struct {
 
 func (x *DomainAuthorities) Reset() {
 	*x = DomainAuthorities{}
-	mi := &file_chancery_proto_msgTypes[78]
+	mi := &file_chancery_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5740,7 +5796,7 @@ func (x *DomainAuthorities) String() string {
 func (*DomainAuthorities) ProtoMessage() {}
 
 func (x *DomainAuthorities) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[78]
+	mi := &file_chancery_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5753,7 +5809,7 @@ func (x *DomainAuthorities) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DomainAuthorities.ProtoReflect.Descriptor instead.
 func (*DomainAuthorities) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{78}
+	return file_chancery_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *DomainAuthorities) GetTrustDomain() string {
@@ -5803,7 +5859,7 @@ type Authority struct {
 
 func (x *Authority) Reset() {
 	*x = Authority{}
-	mi := &file_chancery_proto_msgTypes[79]
+	mi := &file_chancery_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5815,7 +5871,7 @@ func (x *Authority) String() string {
 func (*Authority) ProtoMessage() {}
 
 func (x *Authority) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[79]
+	mi := &file_chancery_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5828,7 +5884,7 @@ func (x *Authority) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Authority.ProtoReflect.Descriptor instead.
 func (*Authority) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{79}
+	return file_chancery_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *Authority) GetId() string {
@@ -5889,7 +5945,7 @@ type Capacity struct {
 
 func (x *Capacity) Reset() {
 	*x = Capacity{}
-	mi := &file_chancery_proto_msgTypes[80]
+	mi := &file_chancery_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5901,7 +5957,7 @@ func (x *Capacity) String() string {
 func (*Capacity) ProtoMessage() {}
 
 func (x *Capacity) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[80]
+	mi := &file_chancery_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5914,7 +5970,7 @@ func (x *Capacity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Capacity.ProtoReflect.Descriptor instead.
 func (*Capacity) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{80}
+	return file_chancery_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *Capacity) GetName() string {
@@ -5960,7 +6016,7 @@ type GetStatusRequest struct {
 
 func (x *GetStatusRequest) Reset() {
 	*x = GetStatusRequest{}
-	mi := &file_chancery_proto_msgTypes[81]
+	mi := &file_chancery_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5972,7 +6028,7 @@ func (x *GetStatusRequest) String() string {
 func (*GetStatusRequest) ProtoMessage() {}
 
 func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[81]
+	mi := &file_chancery_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5985,7 +6041,7 @@ func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetStatusRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{81}
+	return file_chancery_proto_rawDescGZIP(), []int{82}
 }
 
 type GetStatusResponse struct {
@@ -6051,7 +6107,7 @@ type GetStatusResponse struct {
 
 func (x *GetStatusResponse) Reset() {
 	*x = GetStatusResponse{}
-	mi := &file_chancery_proto_msgTypes[82]
+	mi := &file_chancery_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6063,7 +6119,7 @@ func (x *GetStatusResponse) String() string {
 func (*GetStatusResponse) ProtoMessage() {}
 
 func (x *GetStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[82]
+	mi := &file_chancery_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6076,7 +6132,7 @@ func (x *GetStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{82}
+	return file_chancery_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *GetStatusResponse) GetTime() *timestamppb.Timestamp {
@@ -6313,7 +6369,7 @@ type ListTrustRequest struct {
 
 func (x *ListTrustRequest) Reset() {
 	*x = ListTrustRequest{}
-	mi := &file_chancery_proto_msgTypes[83]
+	mi := &file_chancery_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6325,7 +6381,7 @@ func (x *ListTrustRequest) String() string {
 func (*ListTrustRequest) ProtoMessage() {}
 
 func (x *ListTrustRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[83]
+	mi := &file_chancery_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6338,7 +6394,7 @@ func (x *ListTrustRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTrustRequest.ProtoReflect.Descriptor instead.
 func (*ListTrustRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{83}
+	return file_chancery_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *ListTrustRequest) GetTrustDomain() string {
@@ -6360,7 +6416,7 @@ type ListTrustResponse struct {
 
 func (x *ListTrustResponse) Reset() {
 	*x = ListTrustResponse{}
-	mi := &file_chancery_proto_msgTypes[84]
+	mi := &file_chancery_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6372,7 +6428,7 @@ func (x *ListTrustResponse) String() string {
 func (*ListTrustResponse) ProtoMessage() {}
 
 func (x *ListTrustResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[84]
+	mi := &file_chancery_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6385,7 +6441,7 @@ func (x *ListTrustResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTrustResponse.ProtoReflect.Descriptor instead.
 func (*ListTrustResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{84}
+	return file_chancery_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *ListTrustResponse) GetDomains() []*TrustedDomain {
@@ -6425,7 +6481,7 @@ type TrustedDomain struct {
 
 func (x *TrustedDomain) Reset() {
 	*x = TrustedDomain{}
-	mi := &file_chancery_proto_msgTypes[85]
+	mi := &file_chancery_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6437,7 +6493,7 @@ func (x *TrustedDomain) String() string {
 func (*TrustedDomain) ProtoMessage() {}
 
 func (x *TrustedDomain) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[85]
+	mi := &file_chancery_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6450,7 +6506,7 @@ func (x *TrustedDomain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrustedDomain.ProtoReflect.Descriptor instead.
 func (*TrustedDomain) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{85}
+	return file_chancery_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *TrustedDomain) GetTrustDomain() string {
@@ -6529,7 +6585,7 @@ type Relationship struct {
 
 func (x *Relationship) Reset() {
 	*x = Relationship{}
-	mi := &file_chancery_proto_msgTypes[86]
+	mi := &file_chancery_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6541,7 +6597,7 @@ func (x *Relationship) String() string {
 func (*Relationship) ProtoMessage() {}
 
 func (x *Relationship) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[86]
+	mi := &file_chancery_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6554,7 +6610,7 @@ func (x *Relationship) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Relationship.ProtoReflect.Descriptor instead.
 func (*Relationship) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{86}
+	return file_chancery_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *Relationship) GetUrl() string {
@@ -6628,7 +6684,7 @@ type ImportTrustRequest struct {
 
 func (x *ImportTrustRequest) Reset() {
 	*x = ImportTrustRequest{}
-	mi := &file_chancery_proto_msgTypes[87]
+	mi := &file_chancery_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6640,7 +6696,7 @@ func (x *ImportTrustRequest) String() string {
 func (*ImportTrustRequest) ProtoMessage() {}
 
 func (x *ImportTrustRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[87]
+	mi := &file_chancery_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6653,7 +6709,7 @@ func (x *ImportTrustRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportTrustRequest.ProtoReflect.Descriptor instead.
 func (*ImportTrustRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{87}
+	return file_chancery_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *ImportTrustRequest) GetTrustDomain() string {
@@ -6693,7 +6749,7 @@ type ImportTrustResponse struct {
 
 func (x *ImportTrustResponse) Reset() {
 	*x = ImportTrustResponse{}
-	mi := &file_chancery_proto_msgTypes[88]
+	mi := &file_chancery_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6705,7 +6761,7 @@ func (x *ImportTrustResponse) String() string {
 func (*ImportTrustResponse) ProtoMessage() {}
 
 func (x *ImportTrustResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[88]
+	mi := &file_chancery_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6718,7 +6774,7 @@ func (x *ImportTrustResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportTrustResponse.ProtoReflect.Descriptor instead.
 func (*ImportTrustResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{88}
+	return file_chancery_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *ImportTrustResponse) GetChanged() bool {
@@ -6738,7 +6794,7 @@ type RefreshTrustRequest struct {
 
 func (x *RefreshTrustRequest) Reset() {
 	*x = RefreshTrustRequest{}
-	mi := &file_chancery_proto_msgTypes[89]
+	mi := &file_chancery_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6750,7 +6806,7 @@ func (x *RefreshTrustRequest) String() string {
 func (*RefreshTrustRequest) ProtoMessage() {}
 
 func (x *RefreshTrustRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[89]
+	mi := &file_chancery_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6763,7 +6819,7 @@ func (x *RefreshTrustRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RefreshTrustRequest.ProtoReflect.Descriptor instead.
 func (*RefreshTrustRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{89}
+	return file_chancery_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *RefreshTrustRequest) GetTrustDomain() string {
@@ -6782,7 +6838,7 @@ type RefreshTrustResponse struct {
 
 func (x *RefreshTrustResponse) Reset() {
 	*x = RefreshTrustResponse{}
-	mi := &file_chancery_proto_msgTypes[90]
+	mi := &file_chancery_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6794,7 +6850,7 @@ func (x *RefreshTrustResponse) String() string {
 func (*RefreshTrustResponse) ProtoMessage() {}
 
 func (x *RefreshTrustResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[90]
+	mi := &file_chancery_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6807,7 +6863,7 @@ func (x *RefreshTrustResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RefreshTrustResponse.ProtoReflect.Descriptor instead.
 func (*RefreshTrustResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{90}
+	return file_chancery_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *RefreshTrustResponse) GetDomains() []*TrustedDomain {
@@ -6827,7 +6883,7 @@ type ShowNamingRequest struct {
 
 func (x *ShowNamingRequest) Reset() {
 	*x = ShowNamingRequest{}
-	mi := &file_chancery_proto_msgTypes[91]
+	mi := &file_chancery_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6839,7 +6895,7 @@ func (x *ShowNamingRequest) String() string {
 func (*ShowNamingRequest) ProtoMessage() {}
 
 func (x *ShowNamingRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[91]
+	mi := &file_chancery_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6852,7 +6908,7 @@ func (x *ShowNamingRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShowNamingRequest.ProtoReflect.Descriptor instead.
 func (*ShowNamingRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{91}
+	return file_chancery_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *ShowNamingRequest) GetService() string {
@@ -6875,7 +6931,7 @@ type ShowNamingResponse struct {
 
 func (x *ShowNamingResponse) Reset() {
 	*x = ShowNamingResponse{}
-	mi := &file_chancery_proto_msgTypes[92]
+	mi := &file_chancery_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6887,7 +6943,7 @@ func (x *ShowNamingResponse) String() string {
 func (*ShowNamingResponse) ProtoMessage() {}
 
 func (x *ShowNamingResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[92]
+	mi := &file_chancery_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6900,7 +6956,7 @@ func (x *ShowNamingResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShowNamingResponse.ProtoReflect.Descriptor instead.
 func (*ShowNamingResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{92}
+	return file_chancery_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *ShowNamingResponse) GetServices() []*NamedService {
@@ -6937,7 +6993,7 @@ type NamedService struct {
 
 func (x *NamedService) Reset() {
 	*x = NamedService{}
-	mi := &file_chancery_proto_msgTypes[93]
+	mi := &file_chancery_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6949,7 +7005,7 @@ func (x *NamedService) String() string {
 func (*NamedService) ProtoMessage() {}
 
 func (x *NamedService) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[93]
+	mi := &file_chancery_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6962,7 +7018,7 @@ func (x *NamedService) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NamedService.ProtoReflect.Descriptor instead.
 func (*NamedService) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{93}
+	return file_chancery_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *NamedService) GetService() string {
@@ -7007,7 +7063,7 @@ type NamedIdentity struct {
 
 func (x *NamedIdentity) Reset() {
 	*x = NamedIdentity{}
-	mi := &file_chancery_proto_msgTypes[94]
+	mi := &file_chancery_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7019,7 +7075,7 @@ func (x *NamedIdentity) String() string {
 func (*NamedIdentity) ProtoMessage() {}
 
 func (x *NamedIdentity) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[94]
+	mi := &file_chancery_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7032,7 +7088,7 @@ func (x *NamedIdentity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NamedIdentity.ProtoReflect.Descriptor instead.
 func (*NamedIdentity) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{94}
+	return file_chancery_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *NamedIdentity) GetSpiffeId() string {
@@ -7074,7 +7130,7 @@ type ListPoliciesRequest struct {
 
 func (x *ListPoliciesRequest) Reset() {
 	*x = ListPoliciesRequest{}
-	mi := &file_chancery_proto_msgTypes[95]
+	mi := &file_chancery_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7086,7 +7142,7 @@ func (x *ListPoliciesRequest) String() string {
 func (*ListPoliciesRequest) ProtoMessage() {}
 
 func (x *ListPoliciesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[95]
+	mi := &file_chancery_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7099,7 +7155,7 @@ func (x *ListPoliciesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListPoliciesRequest.ProtoReflect.Descriptor instead.
 func (*ListPoliciesRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{95}
+	return file_chancery_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *ListPoliciesRequest) GetNamespace() string {
@@ -7135,7 +7191,7 @@ type ListPoliciesResponse struct {
 
 func (x *ListPoliciesResponse) Reset() {
 	*x = ListPoliciesResponse{}
-	mi := &file_chancery_proto_msgTypes[96]
+	mi := &file_chancery_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7147,7 +7203,7 @@ func (x *ListPoliciesResponse) String() string {
 func (*ListPoliciesResponse) ProtoMessage() {}
 
 func (x *ListPoliciesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[96]
+	mi := &file_chancery_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7160,7 +7216,7 @@ func (x *ListPoliciesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListPoliciesResponse.ProtoReflect.Descriptor instead.
 func (*ListPoliciesResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{96}
+	return file_chancery_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *ListPoliciesResponse) GetPolicies() []*PolicyStatus {
@@ -7220,7 +7276,7 @@ type PolicyStatus struct {
 
 func (x *PolicyStatus) Reset() {
 	*x = PolicyStatus{}
-	mi := &file_chancery_proto_msgTypes[97]
+	mi := &file_chancery_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7232,7 +7288,7 @@ func (x *PolicyStatus) String() string {
 func (*PolicyStatus) ProtoMessage() {}
 
 func (x *PolicyStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[97]
+	mi := &file_chancery_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7245,7 +7301,7 @@ func (x *PolicyStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PolicyStatus.ProtoReflect.Descriptor instead.
 func (*PolicyStatus) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{97}
+	return file_chancery_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *PolicyStatus) GetStatus() []byte {
@@ -7284,7 +7340,7 @@ type ExportPoliciesRequest struct {
 
 func (x *ExportPoliciesRequest) Reset() {
 	*x = ExportPoliciesRequest{}
-	mi := &file_chancery_proto_msgTypes[98]
+	mi := &file_chancery_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7296,7 +7352,7 @@ func (x *ExportPoliciesRequest) String() string {
 func (*ExportPoliciesRequest) ProtoMessage() {}
 
 func (x *ExportPoliciesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[98]
+	mi := &file_chancery_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7309,7 +7365,7 @@ func (x *ExportPoliciesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportPoliciesRequest.ProtoReflect.Descriptor instead.
 func (*ExportPoliciesRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{98}
+	return file_chancery_proto_rawDescGZIP(), []int{99}
 }
 
 type ExportPoliciesResponse struct {
@@ -7333,7 +7389,7 @@ type ExportPoliciesResponse struct {
 
 func (x *ExportPoliciesResponse) Reset() {
 	*x = ExportPoliciesResponse{}
-	mi := &file_chancery_proto_msgTypes[99]
+	mi := &file_chancery_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7345,7 +7401,7 @@ func (x *ExportPoliciesResponse) String() string {
 func (*ExportPoliciesResponse) ProtoMessage() {}
 
 func (x *ExportPoliciesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[99]
+	mi := &file_chancery_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7358,7 +7414,7 @@ func (x *ExportPoliciesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportPoliciesResponse.ProtoReflect.Descriptor instead.
 func (*ExportPoliciesResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{99}
+	return file_chancery_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *ExportPoliciesResponse) GetMesh() []byte {
@@ -7410,6 +7466,59 @@ func (x *ExportPoliciesResponse) GetLinkerd() []byte {
 	return nil
 }
 
+type PodNames_Pod struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// As in ServedSvid.
+	PodHash       []byte   `protobuf:"bytes,1,opt,name=pod_hash,json=podHash,proto3" json:"pod_hash,omitempty"`
+	DnsNames      []string `protobuf:"bytes,2,rep,name=dns_names,json=dnsNames,proto3" json:"dns_names,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PodNames_Pod) Reset() {
+	*x = PodNames_Pod{}
+	mi := &file_chancery_proto_msgTypes[103]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PodNames_Pod) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PodNames_Pod) ProtoMessage() {}
+
+func (x *PodNames_Pod) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_proto_msgTypes[103]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PodNames_Pod.ProtoReflect.Descriptor instead.
+func (*PodNames_Pod) Descriptor() ([]byte, []int) {
+	return file_chancery_proto_rawDescGZIP(), []int{19, 0}
+}
+
+func (x *PodNames_Pod) GetPodHash() []byte {
+	if x != nil {
+		return x.PodHash
+	}
+	return nil
+}
+
+func (x *PodNames_Pod) GetDnsNames() []string {
+	if x != nil {
+		return x.DnsNames
+	}
+	return nil
+}
+
 type GetStatusResponse_Policies struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// What could not be read for a minute, or not yet; empty if all is followed.
@@ -7440,7 +7549,7 @@ type GetStatusResponse_Policies struct {
 
 func (x *GetStatusResponse_Policies) Reset() {
 	*x = GetStatusResponse_Policies{}
-	mi := &file_chancery_proto_msgTypes[102]
+	mi := &file_chancery_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7452,7 +7561,7 @@ func (x *GetStatusResponse_Policies) String() string {
 func (*GetStatusResponse_Policies) ProtoMessage() {}
 
 func (x *GetStatusResponse_Policies) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[102]
+	mi := &file_chancery_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7465,7 +7574,7 @@ func (x *GetStatusResponse_Policies) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Policies.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Policies) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{82, 0}
+	return file_chancery_proto_rawDescGZIP(), []int{83, 0}
 }
 
 func (x *GetStatusResponse_Policies) GetError() string {
@@ -7581,7 +7690,7 @@ type GetStatusResponse_Federated struct {
 
 func (x *GetStatusResponse_Federated) Reset() {
 	*x = GetStatusResponse_Federated{}
-	mi := &file_chancery_proto_msgTypes[103]
+	mi := &file_chancery_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7593,7 +7702,7 @@ func (x *GetStatusResponse_Federated) String() string {
 func (*GetStatusResponse_Federated) ProtoMessage() {}
 
 func (x *GetStatusResponse_Federated) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[103]
+	mi := &file_chancery_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7606,7 +7715,7 @@ func (x *GetStatusResponse_Federated) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Federated.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Federated) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{82, 1}
+	return file_chancery_proto_rawDescGZIP(), []int{83, 1}
 }
 
 func (x *GetStatusResponse_Federated) GetTrustDomain() string {
@@ -7650,7 +7759,7 @@ type GetStatusResponse_BundleEndpoint struct {
 
 func (x *GetStatusResponse_BundleEndpoint) Reset() {
 	*x = GetStatusResponse_BundleEndpoint{}
-	mi := &file_chancery_proto_msgTypes[104]
+	mi := &file_chancery_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7662,7 +7771,7 @@ func (x *GetStatusResponse_BundleEndpoint) String() string {
 func (*GetStatusResponse_BundleEndpoint) ProtoMessage() {}
 
 func (x *GetStatusResponse_BundleEndpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[104]
+	mi := &file_chancery_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7675,7 +7784,7 @@ func (x *GetStatusResponse_BundleEndpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_BundleEndpoint.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_BundleEndpoint) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{82, 2}
+	return file_chancery_proto_rawDescGZIP(), []int{83, 2}
 }
 
 func (x *GetStatusResponse_BundleEndpoint) GetListen() string {
@@ -7717,7 +7826,7 @@ type GetStatusResponse_Document struct {
 
 func (x *GetStatusResponse_Document) Reset() {
 	*x = GetStatusResponse_Document{}
-	mi := &file_chancery_proto_msgTypes[105]
+	mi := &file_chancery_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7729,7 +7838,7 @@ func (x *GetStatusResponse_Document) String() string {
 func (*GetStatusResponse_Document) ProtoMessage() {}
 
 func (x *GetStatusResponse_Document) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[105]
+	mi := &file_chancery_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7742,7 +7851,7 @@ func (x *GetStatusResponse_Document) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Document.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Document) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{82, 3}
+	return file_chancery_proto_rawDescGZIP(), []int{83, 3}
 }
 
 func (x *GetStatusResponse_Document) GetVersion() uint64 {
@@ -7798,7 +7907,7 @@ type GetStatusResponse_Log struct {
 
 func (x *GetStatusResponse_Log) Reset() {
 	*x = GetStatusResponse_Log{}
-	mi := &file_chancery_proto_msgTypes[106]
+	mi := &file_chancery_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7810,7 +7919,7 @@ func (x *GetStatusResponse_Log) String() string {
 func (*GetStatusResponse_Log) ProtoMessage() {}
 
 func (x *GetStatusResponse_Log) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[106]
+	mi := &file_chancery_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7823,7 +7932,7 @@ func (x *GetStatusResponse_Log) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Log.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Log) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{82, 4}
+	return file_chancery_proto_rawDescGZIP(), []int{83, 4}
 }
 
 func (x *GetStatusResponse_Log) GetId() uint32 {
@@ -7866,7 +7975,7 @@ type GetStatusResponse_Store struct {
 
 func (x *GetStatusResponse_Store) Reset() {
 	*x = GetStatusResponse_Store{}
-	mi := &file_chancery_proto_msgTypes[107]
+	mi := &file_chancery_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7878,7 +7987,7 @@ func (x *GetStatusResponse_Store) String() string {
 func (*GetStatusResponse_Store) ProtoMessage() {}
 
 func (x *GetStatusResponse_Store) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[107]
+	mi := &file_chancery_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7891,7 +8000,7 @@ func (x *GetStatusResponse_Store) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Store.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Store) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{82, 5}
+	return file_chancery_proto_rawDescGZIP(), []int{83, 5}
 }
 
 func (x *GetStatusResponse_Store) GetKind() string {
@@ -7982,7 +8091,7 @@ type GetStatusResponse_Certificate struct {
 
 func (x *GetStatusResponse_Certificate) Reset() {
 	*x = GetStatusResponse_Certificate{}
-	mi := &file_chancery_proto_msgTypes[108]
+	mi := &file_chancery_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7994,7 +8103,7 @@ func (x *GetStatusResponse_Certificate) String() string {
 func (*GetStatusResponse_Certificate) ProtoMessage() {}
 
 func (x *GetStatusResponse_Certificate) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[108]
+	mi := &file_chancery_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8007,7 +8116,7 @@ func (x *GetStatusResponse_Certificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Certificate.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Certificate) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{82, 6}
+	return file_chancery_proto_rawDescGZIP(), []int{83, 6}
 }
 
 func (x *GetStatusResponse_Certificate) GetKind() string {
@@ -8064,7 +8173,7 @@ type GetStatusResponse_Key struct {
 
 func (x *GetStatusResponse_Key) Reset() {
 	*x = GetStatusResponse_Key{}
-	mi := &file_chancery_proto_msgTypes[109]
+	mi := &file_chancery_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8076,7 +8185,7 @@ func (x *GetStatusResponse_Key) String() string {
 func (*GetStatusResponse_Key) ProtoMessage() {}
 
 func (x *GetStatusResponse_Key) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[109]
+	mi := &file_chancery_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8089,7 +8198,7 @@ func (x *GetStatusResponse_Key) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Key.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Key) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{82, 7}
+	return file_chancery_proto_rawDescGZIP(), []int{83, 7}
 }
 
 func (x *GetStatusResponse_Key) GetName() string {
@@ -8149,7 +8258,7 @@ type GetStatusResponse_Outcome struct {
 
 func (x *GetStatusResponse_Outcome) Reset() {
 	*x = GetStatusResponse_Outcome{}
-	mi := &file_chancery_proto_msgTypes[110]
+	mi := &file_chancery_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8161,7 +8270,7 @@ func (x *GetStatusResponse_Outcome) String() string {
 func (*GetStatusResponse_Outcome) ProtoMessage() {}
 
 func (x *GetStatusResponse_Outcome) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[110]
+	mi := &file_chancery_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8174,7 +8283,7 @@ func (x *GetStatusResponse_Outcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Outcome.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Outcome) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{82, 8}
+	return file_chancery_proto_rawDescGZIP(), []int{83, 8}
 }
 
 func (x *GetStatusResponse_Outcome) GetOutcome() string {
@@ -8224,7 +8333,7 @@ type GetStatusResponse_Disk struct {
 
 func (x *GetStatusResponse_Disk) Reset() {
 	*x = GetStatusResponse_Disk{}
-	mi := &file_chancery_proto_msgTypes[111]
+	mi := &file_chancery_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8236,7 +8345,7 @@ func (x *GetStatusResponse_Disk) String() string {
 func (*GetStatusResponse_Disk) ProtoMessage() {}
 
 func (x *GetStatusResponse_Disk) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[111]
+	mi := &file_chancery_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8249,7 +8358,7 @@ func (x *GetStatusResponse_Disk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Disk.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Disk) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{82, 9}
+	return file_chancery_proto_rawDescGZIP(), []int{83, 9}
 }
 
 func (x *GetStatusResponse_Disk) GetPath() string {
@@ -8315,7 +8424,7 @@ type GetStatusResponse_AuditLog struct {
 
 func (x *GetStatusResponse_AuditLog) Reset() {
 	*x = GetStatusResponse_AuditLog{}
-	mi := &file_chancery_proto_msgTypes[112]
+	mi := &file_chancery_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8327,7 +8436,7 @@ func (x *GetStatusResponse_AuditLog) String() string {
 func (*GetStatusResponse_AuditLog) ProtoMessage() {}
 
 func (x *GetStatusResponse_AuditLog) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[112]
+	mi := &file_chancery_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8340,7 +8449,7 @@ func (x *GetStatusResponse_AuditLog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_AuditLog.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_AuditLog) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{82, 10}
+	return file_chancery_proto_rawDescGZIP(), []int{83, 10}
 }
 
 func (x *GetStatusResponse_AuditLog) GetPath() string {
@@ -8390,7 +8499,7 @@ type GetStatusResponse_IssuanceLog struct {
 
 func (x *GetStatusResponse_IssuanceLog) Reset() {
 	*x = GetStatusResponse_IssuanceLog{}
-	mi := &file_chancery_proto_msgTypes[113]
+	mi := &file_chancery_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8402,7 +8511,7 @@ func (x *GetStatusResponse_IssuanceLog) String() string {
 func (*GetStatusResponse_IssuanceLog) ProtoMessage() {}
 
 func (x *GetStatusResponse_IssuanceLog) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[113]
+	mi := &file_chancery_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8415,7 +8524,7 @@ func (x *GetStatusResponse_IssuanceLog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_IssuanceLog.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_IssuanceLog) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{82, 11}
+	return file_chancery_proto_rawDescGZIP(), []int{83, 11}
 }
 
 func (x *GetStatusResponse_IssuanceLog) GetDir() string {
@@ -8491,7 +8600,7 @@ type GetStatusResponse_Crls struct {
 
 func (x *GetStatusResponse_Crls) Reset() {
 	*x = GetStatusResponse_Crls{}
-	mi := &file_chancery_proto_msgTypes[114]
+	mi := &file_chancery_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8503,7 +8612,7 @@ func (x *GetStatusResponse_Crls) String() string {
 func (*GetStatusResponse_Crls) ProtoMessage() {}
 
 func (x *GetStatusResponse_Crls) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[114]
+	mi := &file_chancery_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8516,7 +8625,7 @@ func (x *GetStatusResponse_Crls) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Crls.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Crls) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{82, 12}
+	return file_chancery_proto_rawDescGZIP(), []int{83, 12}
 }
 
 func (x *GetStatusResponse_Crls) GetOff() []string {
@@ -8604,7 +8713,7 @@ type GetStatusResponse_Cluster struct {
 
 func (x *GetStatusResponse_Cluster) Reset() {
 	*x = GetStatusResponse_Cluster{}
-	mi := &file_chancery_proto_msgTypes[115]
+	mi := &file_chancery_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8616,7 +8725,7 @@ func (x *GetStatusResponse_Cluster) String() string {
 func (*GetStatusResponse_Cluster) ProtoMessage() {}
 
 func (x *GetStatusResponse_Cluster) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[115]
+	mi := &file_chancery_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8629,7 +8738,7 @@ func (x *GetStatusResponse_Cluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Cluster.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Cluster) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{82, 13}
+	return file_chancery_proto_rawDescGZIP(), []int{83, 13}
 }
 
 func (x *GetStatusResponse_Cluster) GetName() string {
@@ -8796,7 +8905,7 @@ const file_chancery_proto_rawDesc = "" +
 	"\x10certificate_hash\x18\x03 \x01(\fR\x0fcertificateHash\x127\n" +
 	"\tnot_after\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\bnotAfter\x12\x16\n" +
 	"\x06issuer\x18\x05 \x01(\fR\x06issuer\x12\x19\n" +
-	"\bpod_hash\x18\x06 \x01(\fR\apodHash\"\xa0\x06\n" +
+	"\bpod_hash\x18\x06 \x01(\fR\apodHash\"\xd4\x06\n" +
 	"\n" +
 	"SyncUpdate\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\x04R\aversion\x12+\n" +
@@ -8818,7 +8927,13 @@ const file_chancery_proto_rawDesc = "" +
 	"\rregistrations\x18\x0e \x01(\v2!.chancery.v1.MachineRegistrationsR\rregistrations\x12/\n" +
 	"\x03jwt\x18\x0f \x01(\v2\x1d.chancery.v1.SignedJWTBundlesR\x03jwt\x121\n" +
 	"\aqueries\x18\x10 \x03(\v2\x17.chancery.v1.AgentQueryR\aqueries\x12\x1b\n" +
-	"\tfull_crls\x18\x1e \x03(\fR\bfullCrls\"\xa6\x01\n" +
+	"\tfull_crls\x18\x1e \x03(\fR\bfullCrls\x122\n" +
+	"\tpod_names\x18\x1f \x01(\v2\x15.chancery.v1.PodNamesR\bpodNames\"x\n" +
+	"\bPodNames\x12-\n" +
+	"\x04pods\x18\x01 \x03(\v2\x19.chancery.v1.PodNames.PodR\x04pods\x1a=\n" +
+	"\x03Pod\x12\x19\n" +
+	"\bpod_hash\x18\x01 \x01(\fR\apodHash\x12\x1b\n" +
+	"\tdns_names\x18\x02 \x03(\tR\bdnsNames\"\xa6\x01\n" +
 	"\fMeshInterest\x12\x16\n" +
 	"\x06serial\x18\x01 \x01(\x04R\x06serial\x12\x18\n" +
 	"\arestart\x18\x02 \x01(\bR\arestart\x12\x10\n" +
@@ -9431,7 +9546,7 @@ func file_chancery_proto_rawDescGZIP() []byte {
 	return file_chancery_proto_rawDescData
 }
 
-var file_chancery_proto_msgTypes = make([]protoimpl.MessageInfo, 116)
+var file_chancery_proto_msgTypes = make([]protoimpl.MessageInfo, 118)
 var file_chancery_proto_goTypes = []any{
 	(*GetBundleRequest)(nil),                 // 0: chancery.v1.GetBundleRequest
 	(*SignedBundle)(nil),                     // 1: chancery.v1.SignedBundle
@@ -9452,307 +9567,311 @@ var file_chancery_proto_goTypes = []any{
 	(*DocumentMark)(nil),                     // 16: chancery.v1.DocumentMark
 	(*ServedSvid)(nil),                       // 17: chancery.v1.ServedSvid
 	(*SyncUpdate)(nil),                       // 18: chancery.v1.SyncUpdate
-	(*MeshInterest)(nil),                     // 19: chancery.v1.MeshInterest
-	(*MeshChange)(nil),                       // 20: chancery.v1.MeshChange
-	(*GetExternalServicesRequest)(nil),       // 21: chancery.v1.GetExternalServicesRequest
-	(*GetExternalServicesResponse)(nil),      // 22: chancery.v1.GetExternalServicesResponse
-	(*ExplainRouteRequest)(nil),              // 23: chancery.v1.ExplainRouteRequest
-	(*ExplainRouteResponse)(nil),             // 24: chancery.v1.ExplainRouteResponse
-	(*RouteHop)(nil),                         // 25: chancery.v1.RouteHop
-	(*GetMeshStatusRequest)(nil),             // 26: chancery.v1.GetMeshStatusRequest
-	(*GetMeshStatusResponse)(nil),            // 27: chancery.v1.GetMeshStatusResponse
-	(*InvalidMeshObject)(nil),                // 28: chancery.v1.InvalidMeshObject
-	(*IssueRequest)(nil),                     // 29: chancery.v1.IssueRequest
-	(*CertificateRequest)(nil),               // 30: chancery.v1.CertificateRequest
-	(*IssueResponse)(nil),                    // 31: chancery.v1.IssueResponse
-	(*Result)(nil),                           // 32: chancery.v1.Result
-	(*Refusal)(nil),                          // 33: chancery.v1.Refusal
-	(*Certificate)(nil),                      // 34: chancery.v1.Certificate
-	(*Bundle)(nil),                           // 35: chancery.v1.Bundle
-	(*DomainRoots)(nil),                      // 36: chancery.v1.DomainRoots
-	(*Federation)(nil),                       // 37: chancery.v1.Federation
-	(*ForeignBundle)(nil),                    // 38: chancery.v1.ForeignBundle
-	(*SignedFederation)(nil),                 // 39: chancery.v1.SignedFederation
-	(*ServiceIdentities)(nil),                // 40: chancery.v1.ServiceIdentities
-	(*StartRotationRequest)(nil),             // 41: chancery.v1.StartRotationRequest
-	(*PlanRotationResponse)(nil),             // 42: chancery.v1.PlanRotationResponse
-	(*PlannedPhase)(nil),                     // 43: chancery.v1.PlannedPhase
-	(*GetRotationRequest)(nil),               // 44: chancery.v1.GetRotationRequest
-	(*ChangeRotationRequest)(nil),            // 45: chancery.v1.ChangeRotationRequest
-	(*RotationStatus)(nil),                   // 46: chancery.v1.RotationStatus
-	(*FormerUse)(nil),                        // 47: chancery.v1.FormerUse
-	(*Rotation)(nil),                         // 48: chancery.v1.Rotation
-	(*Gate)(nil),                             // 49: chancery.v1.Gate
-	(*RotationOverride)(nil),                 // 50: chancery.v1.RotationOverride
-	(*ListReplicasRequest)(nil),              // 51: chancery.v1.ListReplicasRequest
-	(*ListReplicasResponse)(nil),             // 52: chancery.v1.ListReplicasResponse
-	(*Replica)(nil),                          // 53: chancery.v1.Replica
-	(*ForgetReplicaRequest)(nil),             // 54: chancery.v1.ForgetReplicaRequest
-	(*ForgetReplicaResponse)(nil),            // 55: chancery.v1.ForgetReplicaResponse
-	(*ResealStateRequest)(nil),               // 56: chancery.v1.ResealStateRequest
-	(*ResealStateResponse)(nil),              // 57: chancery.v1.ResealStateResponse
-	(*ExportStateRequest)(nil),               // 58: chancery.v1.ExportStateRequest
-	(*ExportStateResponse)(nil),              // 59: chancery.v1.ExportStateResponse
-	(*Predicate)(nil),                        // 60: chancery.v1.Predicate
-	(*RevokeRequest)(nil),                    // 61: chancery.v1.RevokeRequest
-	(*RevokeResponse)(nil),                   // 62: chancery.v1.RevokeResponse
-	(*RevokedCertificate)(nil),               // 63: chancery.v1.RevokedCertificate
-	(*RestoreRequest)(nil),                   // 64: chancery.v1.RestoreRequest
-	(*RestoreResponse)(nil),                  // 65: chancery.v1.RestoreResponse
-	(*ListRevocationsRequest)(nil),           // 66: chancery.v1.ListRevocationsRequest
-	(*ListRevocationsResponse)(nil),          // 67: chancery.v1.ListRevocationsResponse
-	(*Revocation)(nil),                       // 68: chancery.v1.Revocation
-	(*ListServedRequest)(nil),                // 69: chancery.v1.ListServedRequest
-	(*ListServedResponse)(nil),               // 70: chancery.v1.ListServedResponse
-	(*ServedByAgent)(nil),                    // 71: chancery.v1.ServedByAgent
-	(*RequestIssuerRequest)(nil),             // 72: chancery.v1.RequestIssuerRequest
-	(*RequestIssuerResponse)(nil),            // 73: chancery.v1.RequestIssuerResponse
-	(*ImportIssuerRequest)(nil),              // 74: chancery.v1.ImportIssuerRequest
-	(*ImportIssuerResponse)(nil),             // 75: chancery.v1.ImportIssuerResponse
-	(*GetAuthoritiesRequest)(nil),            // 76: chancery.v1.GetAuthoritiesRequest
-	(*GetAuthoritiesResponse)(nil),           // 77: chancery.v1.GetAuthoritiesResponse
-	(*DomainAuthorities)(nil),                // 78: chancery.v1.DomainAuthorities
-	(*Authority)(nil),                        // 79: chancery.v1.Authority
-	(*Capacity)(nil),                         // 80: chancery.v1.Capacity
-	(*GetStatusRequest)(nil),                 // 81: chancery.v1.GetStatusRequest
-	(*GetStatusResponse)(nil),                // 82: chancery.v1.GetStatusResponse
-	(*ListTrustRequest)(nil),                 // 83: chancery.v1.ListTrustRequest
-	(*ListTrustResponse)(nil),                // 84: chancery.v1.ListTrustResponse
-	(*TrustedDomain)(nil),                    // 85: chancery.v1.TrustedDomain
-	(*Relationship)(nil),                     // 86: chancery.v1.Relationship
-	(*ImportTrustRequest)(nil),               // 87: chancery.v1.ImportTrustRequest
-	(*ImportTrustResponse)(nil),              // 88: chancery.v1.ImportTrustResponse
-	(*RefreshTrustRequest)(nil),              // 89: chancery.v1.RefreshTrustRequest
-	(*RefreshTrustResponse)(nil),             // 90: chancery.v1.RefreshTrustResponse
-	(*ShowNamingRequest)(nil),                // 91: chancery.v1.ShowNamingRequest
-	(*ShowNamingResponse)(nil),               // 92: chancery.v1.ShowNamingResponse
-	(*NamedService)(nil),                     // 93: chancery.v1.NamedService
-	(*NamedIdentity)(nil),                    // 94: chancery.v1.NamedIdentity
-	(*ListPoliciesRequest)(nil),              // 95: chancery.v1.ListPoliciesRequest
-	(*ListPoliciesResponse)(nil),             // 96: chancery.v1.ListPoliciesResponse
-	(*PolicyStatus)(nil),                     // 97: chancery.v1.PolicyStatus
-	(*ExportPoliciesRequest)(nil),            // 98: chancery.v1.ExportPoliciesRequest
-	(*ExportPoliciesResponse)(nil),           // 99: chancery.v1.ExportPoliciesResponse
-	nil,                                      // 100: chancery.v1.NodePod.LabelsEntry
-	nil,                                      // 101: chancery.v1.PolicyWorkload.LabelsEntry
-	(*GetStatusResponse_Policies)(nil),       // 102: chancery.v1.GetStatusResponse.Policies
-	(*GetStatusResponse_Federated)(nil),      // 103: chancery.v1.GetStatusResponse.Federated
-	(*GetStatusResponse_BundleEndpoint)(nil), // 104: chancery.v1.GetStatusResponse.BundleEndpoint
-	(*GetStatusResponse_Document)(nil),       // 105: chancery.v1.GetStatusResponse.Document
-	(*GetStatusResponse_Log)(nil),            // 106: chancery.v1.GetStatusResponse.Log
-	(*GetStatusResponse_Store)(nil),          // 107: chancery.v1.GetStatusResponse.Store
-	(*GetStatusResponse_Certificate)(nil),    // 108: chancery.v1.GetStatusResponse.Certificate
-	(*GetStatusResponse_Key)(nil),            // 109: chancery.v1.GetStatusResponse.Key
-	(*GetStatusResponse_Outcome)(nil),        // 110: chancery.v1.GetStatusResponse.Outcome
-	(*GetStatusResponse_Disk)(nil),           // 111: chancery.v1.GetStatusResponse.Disk
-	(*GetStatusResponse_AuditLog)(nil),       // 112: chancery.v1.GetStatusResponse.AuditLog
-	(*GetStatusResponse_IssuanceLog)(nil),    // 113: chancery.v1.GetStatusResponse.IssuanceLog
-	(*GetStatusResponse_Crls)(nil),           // 114: chancery.v1.GetStatusResponse.Crls
-	(*GetStatusResponse_Cluster)(nil),        // 115: chancery.v1.GetStatusResponse.Cluster
-	(*timestamppb.Timestamp)(nil),            // 116: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),              // 117: google.protobuf.Duration
-	(*MachineRegistrations)(nil),             // 118: chancery.v1.MachineRegistrations
-	(*SignedJWTBundles)(nil),                 // 119: chancery.v1.SignedJWTBundles
+	(*PodNames)(nil),                         // 19: chancery.v1.PodNames
+	(*MeshInterest)(nil),                     // 20: chancery.v1.MeshInterest
+	(*MeshChange)(nil),                       // 21: chancery.v1.MeshChange
+	(*GetExternalServicesRequest)(nil),       // 22: chancery.v1.GetExternalServicesRequest
+	(*GetExternalServicesResponse)(nil),      // 23: chancery.v1.GetExternalServicesResponse
+	(*ExplainRouteRequest)(nil),              // 24: chancery.v1.ExplainRouteRequest
+	(*ExplainRouteResponse)(nil),             // 25: chancery.v1.ExplainRouteResponse
+	(*RouteHop)(nil),                         // 26: chancery.v1.RouteHop
+	(*GetMeshStatusRequest)(nil),             // 27: chancery.v1.GetMeshStatusRequest
+	(*GetMeshStatusResponse)(nil),            // 28: chancery.v1.GetMeshStatusResponse
+	(*InvalidMeshObject)(nil),                // 29: chancery.v1.InvalidMeshObject
+	(*IssueRequest)(nil),                     // 30: chancery.v1.IssueRequest
+	(*CertificateRequest)(nil),               // 31: chancery.v1.CertificateRequest
+	(*IssueResponse)(nil),                    // 32: chancery.v1.IssueResponse
+	(*Result)(nil),                           // 33: chancery.v1.Result
+	(*Refusal)(nil),                          // 34: chancery.v1.Refusal
+	(*Certificate)(nil),                      // 35: chancery.v1.Certificate
+	(*Bundle)(nil),                           // 36: chancery.v1.Bundle
+	(*DomainRoots)(nil),                      // 37: chancery.v1.DomainRoots
+	(*Federation)(nil),                       // 38: chancery.v1.Federation
+	(*ForeignBundle)(nil),                    // 39: chancery.v1.ForeignBundle
+	(*SignedFederation)(nil),                 // 40: chancery.v1.SignedFederation
+	(*ServiceIdentities)(nil),                // 41: chancery.v1.ServiceIdentities
+	(*StartRotationRequest)(nil),             // 42: chancery.v1.StartRotationRequest
+	(*PlanRotationResponse)(nil),             // 43: chancery.v1.PlanRotationResponse
+	(*PlannedPhase)(nil),                     // 44: chancery.v1.PlannedPhase
+	(*GetRotationRequest)(nil),               // 45: chancery.v1.GetRotationRequest
+	(*ChangeRotationRequest)(nil),            // 46: chancery.v1.ChangeRotationRequest
+	(*RotationStatus)(nil),                   // 47: chancery.v1.RotationStatus
+	(*FormerUse)(nil),                        // 48: chancery.v1.FormerUse
+	(*Rotation)(nil),                         // 49: chancery.v1.Rotation
+	(*Gate)(nil),                             // 50: chancery.v1.Gate
+	(*RotationOverride)(nil),                 // 51: chancery.v1.RotationOverride
+	(*ListReplicasRequest)(nil),              // 52: chancery.v1.ListReplicasRequest
+	(*ListReplicasResponse)(nil),             // 53: chancery.v1.ListReplicasResponse
+	(*Replica)(nil),                          // 54: chancery.v1.Replica
+	(*ForgetReplicaRequest)(nil),             // 55: chancery.v1.ForgetReplicaRequest
+	(*ForgetReplicaResponse)(nil),            // 56: chancery.v1.ForgetReplicaResponse
+	(*ResealStateRequest)(nil),               // 57: chancery.v1.ResealStateRequest
+	(*ResealStateResponse)(nil),              // 58: chancery.v1.ResealStateResponse
+	(*ExportStateRequest)(nil),               // 59: chancery.v1.ExportStateRequest
+	(*ExportStateResponse)(nil),              // 60: chancery.v1.ExportStateResponse
+	(*Predicate)(nil),                        // 61: chancery.v1.Predicate
+	(*RevokeRequest)(nil),                    // 62: chancery.v1.RevokeRequest
+	(*RevokeResponse)(nil),                   // 63: chancery.v1.RevokeResponse
+	(*RevokedCertificate)(nil),               // 64: chancery.v1.RevokedCertificate
+	(*RestoreRequest)(nil),                   // 65: chancery.v1.RestoreRequest
+	(*RestoreResponse)(nil),                  // 66: chancery.v1.RestoreResponse
+	(*ListRevocationsRequest)(nil),           // 67: chancery.v1.ListRevocationsRequest
+	(*ListRevocationsResponse)(nil),          // 68: chancery.v1.ListRevocationsResponse
+	(*Revocation)(nil),                       // 69: chancery.v1.Revocation
+	(*ListServedRequest)(nil),                // 70: chancery.v1.ListServedRequest
+	(*ListServedResponse)(nil),               // 71: chancery.v1.ListServedResponse
+	(*ServedByAgent)(nil),                    // 72: chancery.v1.ServedByAgent
+	(*RequestIssuerRequest)(nil),             // 73: chancery.v1.RequestIssuerRequest
+	(*RequestIssuerResponse)(nil),            // 74: chancery.v1.RequestIssuerResponse
+	(*ImportIssuerRequest)(nil),              // 75: chancery.v1.ImportIssuerRequest
+	(*ImportIssuerResponse)(nil),             // 76: chancery.v1.ImportIssuerResponse
+	(*GetAuthoritiesRequest)(nil),            // 77: chancery.v1.GetAuthoritiesRequest
+	(*GetAuthoritiesResponse)(nil),           // 78: chancery.v1.GetAuthoritiesResponse
+	(*DomainAuthorities)(nil),                // 79: chancery.v1.DomainAuthorities
+	(*Authority)(nil),                        // 80: chancery.v1.Authority
+	(*Capacity)(nil),                         // 81: chancery.v1.Capacity
+	(*GetStatusRequest)(nil),                 // 82: chancery.v1.GetStatusRequest
+	(*GetStatusResponse)(nil),                // 83: chancery.v1.GetStatusResponse
+	(*ListTrustRequest)(nil),                 // 84: chancery.v1.ListTrustRequest
+	(*ListTrustResponse)(nil),                // 85: chancery.v1.ListTrustResponse
+	(*TrustedDomain)(nil),                    // 86: chancery.v1.TrustedDomain
+	(*Relationship)(nil),                     // 87: chancery.v1.Relationship
+	(*ImportTrustRequest)(nil),               // 88: chancery.v1.ImportTrustRequest
+	(*ImportTrustResponse)(nil),              // 89: chancery.v1.ImportTrustResponse
+	(*RefreshTrustRequest)(nil),              // 90: chancery.v1.RefreshTrustRequest
+	(*RefreshTrustResponse)(nil),             // 91: chancery.v1.RefreshTrustResponse
+	(*ShowNamingRequest)(nil),                // 92: chancery.v1.ShowNamingRequest
+	(*ShowNamingResponse)(nil),               // 93: chancery.v1.ShowNamingResponse
+	(*NamedService)(nil),                     // 94: chancery.v1.NamedService
+	(*NamedIdentity)(nil),                    // 95: chancery.v1.NamedIdentity
+	(*ListPoliciesRequest)(nil),              // 96: chancery.v1.ListPoliciesRequest
+	(*ListPoliciesResponse)(nil),             // 97: chancery.v1.ListPoliciesResponse
+	(*PolicyStatus)(nil),                     // 98: chancery.v1.PolicyStatus
+	(*ExportPoliciesRequest)(nil),            // 99: chancery.v1.ExportPoliciesRequest
+	(*ExportPoliciesResponse)(nil),           // 100: chancery.v1.ExportPoliciesResponse
+	nil,                                      // 101: chancery.v1.NodePod.LabelsEntry
+	nil,                                      // 102: chancery.v1.PolicyWorkload.LabelsEntry
+	(*PodNames_Pod)(nil),                     // 103: chancery.v1.PodNames.Pod
+	(*GetStatusResponse_Policies)(nil),       // 104: chancery.v1.GetStatusResponse.Policies
+	(*GetStatusResponse_Federated)(nil),      // 105: chancery.v1.GetStatusResponse.Federated
+	(*GetStatusResponse_BundleEndpoint)(nil), // 106: chancery.v1.GetStatusResponse.BundleEndpoint
+	(*GetStatusResponse_Document)(nil),       // 107: chancery.v1.GetStatusResponse.Document
+	(*GetStatusResponse_Log)(nil),            // 108: chancery.v1.GetStatusResponse.Log
+	(*GetStatusResponse_Store)(nil),          // 109: chancery.v1.GetStatusResponse.Store
+	(*GetStatusResponse_Certificate)(nil),    // 110: chancery.v1.GetStatusResponse.Certificate
+	(*GetStatusResponse_Key)(nil),            // 111: chancery.v1.GetStatusResponse.Key
+	(*GetStatusResponse_Outcome)(nil),        // 112: chancery.v1.GetStatusResponse.Outcome
+	(*GetStatusResponse_Disk)(nil),           // 113: chancery.v1.GetStatusResponse.Disk
+	(*GetStatusResponse_AuditLog)(nil),       // 114: chancery.v1.GetStatusResponse.AuditLog
+	(*GetStatusResponse_IssuanceLog)(nil),    // 115: chancery.v1.GetStatusResponse.IssuanceLog
+	(*GetStatusResponse_Crls)(nil),           // 116: chancery.v1.GetStatusResponse.Crls
+	(*GetStatusResponse_Cluster)(nil),        // 117: chancery.v1.GetStatusResponse.Cluster
+	(*timestamppb.Timestamp)(nil),            // 118: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),              // 119: google.protobuf.Duration
+	(*MachineRegistrations)(nil),             // 120: chancery.v1.MachineRegistrations
+	(*SignedJWTBundles)(nil),                 // 121: chancery.v1.SignedJWTBundles
 }
 var file_chancery_proto_depIdxs = []int32{
-	116, // 0: chancery.v1.ConsumersState.until:type_name -> google.protobuf.Timestamp
+	118, // 0: chancery.v1.ConsumersState.until:type_name -> google.protobuf.Timestamp
 	4,   // 1: chancery.v1.ConsumersState.held:type_name -> chancery.v1.HeldIssuer
 	5,   // 2: chancery.v1.ConsumersState.lagging:type_name -> chancery.v1.LaggingConsumer
 	3,   // 3: chancery.v1.ConsumersState.details:type_name -> chancery.v1.ReportedConsumer
-	116, // 4: chancery.v1.HeldIssuer.until:type_name -> google.protobuf.Timestamp
-	117, // 5: chancery.v1.Reissue.within:type_name -> google.protobuf.Duration
+	118, // 4: chancery.v1.HeldIssuer.until:type_name -> google.protobuf.Timestamp
+	119, // 5: chancery.v1.Reissue.within:type_name -> google.protobuf.Duration
 	17,  // 6: chancery.v1.SyncRequest.served:type_name -> chancery.v1.ServedSvid
 	16,  // 7: chancery.v1.SyncRequest.document_mark:type_name -> chancery.v1.DocumentMark
 	2,   // 8: chancery.v1.SyncRequest.consumers:type_name -> chancery.v1.ConsumersState
 	12,  // 9: chancery.v1.SyncRequest.workloads:type_name -> chancery.v1.PolicyWorkload
 	9,   // 10: chancery.v1.SyncRequest.answers:type_name -> chancery.v1.AgentAnswer
-	19,  // 11: chancery.v1.SyncRequest.mesh_interest:type_name -> chancery.v1.MeshInterest
-	80,  // 12: chancery.v1.SyncRequest.near_limits:type_name -> chancery.v1.Capacity
+	20,  // 11: chancery.v1.SyncRequest.mesh_interest:type_name -> chancery.v1.MeshInterest
+	81,  // 12: chancery.v1.SyncRequest.near_limits:type_name -> chancery.v1.Capacity
 	11,  // 13: chancery.v1.NodePods.pods:type_name -> chancery.v1.NodePod
-	100, // 14: chancery.v1.NodePod.labels:type_name -> chancery.v1.NodePod.LabelsEntry
-	101, // 15: chancery.v1.PolicyWorkload.labels:type_name -> chancery.v1.PolicyWorkload.LabelsEntry
+	101, // 14: chancery.v1.NodePod.labels:type_name -> chancery.v1.NodePod.LabelsEntry
+	102, // 15: chancery.v1.PolicyWorkload.labels:type_name -> chancery.v1.PolicyWorkload.LabelsEntry
 	14,  // 16: chancery.v1.PolicyWorkload.rejections:type_name -> chancery.v1.PolicyRejection
 	13,  // 17: chancery.v1.PolicyWorkload.newer:type_name -> chancery.v1.PolicyReading
 	13,  // 18: chancery.v1.PolicySet.readings:type_name -> chancery.v1.PolicyReading
-	116, // 19: chancery.v1.ServedSvid.not_after:type_name -> google.protobuf.Timestamp
-	35,  // 20: chancery.v1.SyncUpdate.bundle:type_name -> chancery.v1.Bundle
+	118, // 19: chancery.v1.ServedSvid.not_after:type_name -> google.protobuf.Timestamp
+	36,  // 20: chancery.v1.SyncUpdate.bundle:type_name -> chancery.v1.Bundle
 	16,  // 21: chancery.v1.SyncUpdate.document_mark:type_name -> chancery.v1.DocumentMark
 	1,   // 22: chancery.v1.SyncUpdate.signed_bundle:type_name -> chancery.v1.SignedBundle
 	6,   // 23: chancery.v1.SyncUpdate.reissue:type_name -> chancery.v1.Reissue
-	39,  // 24: chancery.v1.SyncUpdate.federation:type_name -> chancery.v1.SignedFederation
-	40,  // 25: chancery.v1.SyncUpdate.naming:type_name -> chancery.v1.ServiceIdentities
+	40,  // 24: chancery.v1.SyncUpdate.federation:type_name -> chancery.v1.SignedFederation
+	41,  // 25: chancery.v1.SyncUpdate.naming:type_name -> chancery.v1.ServiceIdentities
 	15,  // 26: chancery.v1.SyncUpdate.policies:type_name -> chancery.v1.PolicySet
 	10,  // 27: chancery.v1.SyncUpdate.node:type_name -> chancery.v1.NodePods
-	20,  // 28: chancery.v1.SyncUpdate.mesh:type_name -> chancery.v1.MeshChange
-	118, // 29: chancery.v1.SyncUpdate.registrations:type_name -> chancery.v1.MachineRegistrations
-	119, // 30: chancery.v1.SyncUpdate.jwt:type_name -> chancery.v1.SignedJWTBundles
+	21,  // 28: chancery.v1.SyncUpdate.mesh:type_name -> chancery.v1.MeshChange
+	120, // 29: chancery.v1.SyncUpdate.registrations:type_name -> chancery.v1.MachineRegistrations
+	121, // 30: chancery.v1.SyncUpdate.jwt:type_name -> chancery.v1.SignedJWTBundles
 	8,   // 31: chancery.v1.SyncUpdate.queries:type_name -> chancery.v1.AgentQuery
-	25,  // 32: chancery.v1.ExplainRouteResponse.hops:type_name -> chancery.v1.RouteHop
-	28,  // 33: chancery.v1.GetMeshStatusResponse.invalid:type_name -> chancery.v1.InvalidMeshObject
-	30,  // 34: chancery.v1.IssueRequest.requests:type_name -> chancery.v1.CertificateRequest
-	117, // 35: chancery.v1.CertificateRequest.lifetime:type_name -> google.protobuf.Duration
-	116, // 36: chancery.v1.CertificateRequest.replaces_until:type_name -> google.protobuf.Timestamp
-	32,  // 37: chancery.v1.IssueResponse.results:type_name -> chancery.v1.Result
-	35,  // 38: chancery.v1.IssueResponse.bundle:type_name -> chancery.v1.Bundle
-	1,   // 39: chancery.v1.IssueResponse.signed_bundle:type_name -> chancery.v1.SignedBundle
-	34,  // 40: chancery.v1.Result.certificate:type_name -> chancery.v1.Certificate
-	33,  // 41: chancery.v1.Result.refusal:type_name -> chancery.v1.Refusal
-	117, // 42: chancery.v1.Refusal.retry_after:type_name -> google.protobuf.Duration
-	116, // 43: chancery.v1.Certificate.not_after:type_name -> google.protobuf.Timestamp
-	36,  // 44: chancery.v1.Bundle.kin:type_name -> chancery.v1.DomainRoots
-	38,  // 45: chancery.v1.Federation.bundles:type_name -> chancery.v1.ForeignBundle
-	117, // 46: chancery.v1.StartRotationRequest.deadline:type_name -> google.protobuf.Duration
-	43,  // 47: chancery.v1.PlanRotationResponse.phases:type_name -> chancery.v1.PlannedPhase
-	117, // 48: chancery.v1.PlannedPhase.least:type_name -> google.protobuf.Duration
-	117, // 49: chancery.v1.PlannedPhase.most:type_name -> google.protobuf.Duration
-	117, // 50: chancery.v1.ChangeRotationRequest.deadline:type_name -> google.protobuf.Duration
-	48,  // 51: chancery.v1.RotationStatus.rotation:type_name -> chancery.v1.Rotation
-	48,  // 52: chancery.v1.RotationStatus.past:type_name -> chancery.v1.Rotation
-	116, // 53: chancery.v1.RotationStatus.time:type_name -> google.protobuf.Timestamp
-	47,  // 54: chancery.v1.RotationStatus.former:type_name -> chancery.v1.FormerUse
-	116, // 55: chancery.v1.Rotation.started:type_name -> google.protobuf.Timestamp
-	116, // 56: chancery.v1.Rotation.since:type_name -> google.protobuf.Timestamp
-	116, // 57: chancery.v1.Rotation.paused:type_name -> google.protobuf.Timestamp
-	116, // 58: chancery.v1.Rotation.ended:type_name -> google.protobuf.Timestamp
-	49,  // 59: chancery.v1.Rotation.gates:type_name -> chancery.v1.Gate
-	50,  // 60: chancery.v1.Rotation.overrides:type_name -> chancery.v1.RotationOverride
-	116, // 61: chancery.v1.Rotation.latest:type_name -> google.protobuf.Timestamp
-	117, // 62: chancery.v1.Rotation.phase_estimate:type_name -> google.protobuf.Duration
-	116, // 63: chancery.v1.Rotation.deadline:type_name -> google.protobuf.Timestamp
-	116, // 64: chancery.v1.Rotation.trusted_until:type_name -> google.protobuf.Timestamp
-	116, // 65: chancery.v1.Gate.until:type_name -> google.protobuf.Timestamp
-	116, // 66: chancery.v1.RotationOverride.time:type_name -> google.protobuf.Timestamp
-	53,  // 67: chancery.v1.ListReplicasResponse.replicas:type_name -> chancery.v1.Replica
-	116, // 68: chancery.v1.Replica.seen:type_name -> google.protobuf.Timestamp
-	116, // 69: chancery.v1.Replica.declared_dead:type_name -> google.protobuf.Timestamp
-	116, // 70: chancery.v1.Predicate.issued_before:type_name -> google.protobuf.Timestamp
-	60,  // 71: chancery.v1.RevokeRequest.predicate:type_name -> chancery.v1.Predicate
-	117, // 72: chancery.v1.RevokeRequest.wait:type_name -> google.protobuf.Duration
-	63,  // 73: chancery.v1.RevokeResponse.certificates:type_name -> chancery.v1.RevokedCertificate
-	116, // 74: chancery.v1.RevokedCertificate.not_after:type_name -> google.protobuf.Timestamp
-	68,  // 75: chancery.v1.ListRevocationsResponse.revocations:type_name -> chancery.v1.Revocation
-	60,  // 76: chancery.v1.Revocation.predicate:type_name -> chancery.v1.Predicate
-	116, // 77: chancery.v1.Revocation.time:type_name -> google.protobuf.Timestamp
-	116, // 78: chancery.v1.Revocation.restored:type_name -> google.protobuf.Timestamp
-	71,  // 79: chancery.v1.ListServedResponse.agents:type_name -> chancery.v1.ServedByAgent
-	17,  // 80: chancery.v1.ServedByAgent.served:type_name -> chancery.v1.ServedSvid
-	78,  // 81: chancery.v1.GetAuthoritiesResponse.domains:type_name -> chancery.v1.DomainAuthorities
-	79,  // 82: chancery.v1.DomainAuthorities.authorities:type_name -> chancery.v1.Authority
-	116, // 83: chancery.v1.Authority.tainted:type_name -> google.protobuf.Timestamp
-	116, // 84: chancery.v1.GetStatusResponse.time:type_name -> google.protobuf.Timestamp
-	116, // 85: chancery.v1.GetStatusResponse.started:type_name -> google.protobuf.Timestamp
-	105, // 86: chancery.v1.GetStatusResponse.document:type_name -> chancery.v1.GetStatusResponse.Document
-	108, // 87: chancery.v1.GetStatusResponse.certificates:type_name -> chancery.v1.GetStatusResponse.Certificate
-	117, // 88: chancery.v1.GetStatusResponse.max_ttl:type_name -> google.protobuf.Duration
-	109, // 89: chancery.v1.GetStatusResponse.keys:type_name -> chancery.v1.GetStatusResponse.Key
-	110, // 90: chancery.v1.GetStatusResponse.outcomes:type_name -> chancery.v1.GetStatusResponse.Outcome
-	112, // 91: chancery.v1.GetStatusResponse.audit_log:type_name -> chancery.v1.GetStatusResponse.AuditLog
-	113, // 92: chancery.v1.GetStatusResponse.issuance_log:type_name -> chancery.v1.GetStatusResponse.IssuanceLog
-	115, // 93: chancery.v1.GetStatusResponse.clusters:type_name -> chancery.v1.GetStatusResponse.Cluster
-	114, // 94: chancery.v1.GetStatusResponse.crls:type_name -> chancery.v1.GetStatusResponse.Crls
-	107, // 95: chancery.v1.GetStatusResponse.store:type_name -> chancery.v1.GetStatusResponse.Store
-	48,  // 96: chancery.v1.GetStatusResponse.rotation:type_name -> chancery.v1.Rotation
-	102, // 97: chancery.v1.GetStatusResponse.policies:type_name -> chancery.v1.GetStatusResponse.Policies
-	103, // 98: chancery.v1.GetStatusResponse.federation:type_name -> chancery.v1.GetStatusResponse.Federated
-	104, // 99: chancery.v1.GetStatusResponse.bundle_endpoint:type_name -> chancery.v1.GetStatusResponse.BundleEndpoint
-	111, // 100: chancery.v1.GetStatusResponse.disks:type_name -> chancery.v1.GetStatusResponse.Disk
-	80,  // 101: chancery.v1.GetStatusResponse.capacity:type_name -> chancery.v1.Capacity
-	80,  // 102: chancery.v1.GetStatusResponse.agent_capacity:type_name -> chancery.v1.Capacity
-	85,  // 103: chancery.v1.ListTrustResponse.domains:type_name -> chancery.v1.TrustedDomain
-	116, // 104: chancery.v1.ListTrustResponse.time:type_name -> google.protobuf.Timestamp
-	116, // 105: chancery.v1.TrustedDomain.since:type_name -> google.protobuf.Timestamp
-	86,  // 106: chancery.v1.TrustedDomain.relationship:type_name -> chancery.v1.Relationship
-	116, // 107: chancery.v1.Relationship.last_success:type_name -> google.protobuf.Timestamp
-	116, // 108: chancery.v1.Relationship.last_try:type_name -> google.protobuf.Timestamp
-	116, // 109: chancery.v1.Relationship.next_try:type_name -> google.protobuf.Timestamp
-	117, // 110: chancery.v1.Relationship.refresh_hint:type_name -> google.protobuf.Duration
-	85,  // 111: chancery.v1.RefreshTrustResponse.domains:type_name -> chancery.v1.TrustedDomain
-	93,  // 112: chancery.v1.ShowNamingResponse.services:type_name -> chancery.v1.NamedService
-	94,  // 113: chancery.v1.NamedService.identities:type_name -> chancery.v1.NamedIdentity
-	116, // 114: chancery.v1.NamedIdentity.until:type_name -> google.protobuf.Timestamp
-	97,  // 115: chancery.v1.ListPoliciesResponse.policies:type_name -> chancery.v1.PolicyStatus
-	14,  // 116: chancery.v1.PolicyStatus.rejections:type_name -> chancery.v1.PolicyRejection
-	116, // 117: chancery.v1.GetStatusResponse.Federated.since:type_name -> google.protobuf.Timestamp
-	86,  // 118: chancery.v1.GetStatusResponse.Federated.relationship:type_name -> chancery.v1.Relationship
-	116, // 119: chancery.v1.GetStatusResponse.BundleEndpoint.not_after:type_name -> google.protobuf.Timestamp
-	106, // 120: chancery.v1.GetStatusResponse.Document.logs:type_name -> chancery.v1.GetStatusResponse.Log
-	116, // 121: chancery.v1.GetStatusResponse.Document.requested:type_name -> google.protobuf.Timestamp
-	116, // 122: chancery.v1.GetStatusResponse.Store.confirmed:type_name -> google.protobuf.Timestamp
-	53,  // 123: chancery.v1.GetStatusResponse.Store.replicas:type_name -> chancery.v1.Replica
-	116, // 124: chancery.v1.GetStatusResponse.Store.imported:type_name -> google.protobuf.Timestamp
-	116, // 125: chancery.v1.GetStatusResponse.Store.changed:type_name -> google.protobuf.Timestamp
-	116, // 126: chancery.v1.GetStatusResponse.Certificate.tainted:type_name -> google.protobuf.Timestamp
-	116, // 127: chancery.v1.GetStatusResponse.Key.checked:type_name -> google.protobuf.Timestamp
-	117, // 128: chancery.v1.GetStatusResponse.Key.took:type_name -> google.protobuf.Duration
-	116, // 129: chancery.v1.GetStatusResponse.Key.waiting:type_name -> google.protobuf.Timestamp
-	117, // 130: chancery.v1.GetStatusResponse.Disk.observed:type_name -> google.protobuf.Duration
-	116, // 131: chancery.v1.GetStatusResponse.Disk.pruned:type_name -> google.protobuf.Timestamp
-	116, // 132: chancery.v1.GetStatusResponse.IssuanceLog.checkpoint:type_name -> google.protobuf.Timestamp
-	116, // 133: chancery.v1.GetStatusResponse.IssuanceLog.sequenced:type_name -> google.protobuf.Timestamp
-	116, // 134: chancery.v1.GetStatusResponse.Crls.failing:type_name -> google.protobuf.Timestamp
-	116, // 135: chancery.v1.GetStatusResponse.Crls.ends:type_name -> google.protobuf.Timestamp
-	116, // 136: chancery.v1.GetStatusResponse.Crls.published:type_name -> google.protobuf.Timestamp
-	29,  // 137: chancery.v1.Issuance.Issue:input_type -> chancery.v1.IssueRequest
-	7,   // 138: chancery.v1.Issuance.Sync:input_type -> chancery.v1.SyncRequest
-	0,   // 139: chancery.v1.Issuance.GetBundle:input_type -> chancery.v1.GetBundleRequest
-	26,  // 140: chancery.v1.Mesh.GetMeshStatus:input_type -> chancery.v1.GetMeshStatusRequest
-	23,  // 141: chancery.v1.Mesh.ExplainRoute:input_type -> chancery.v1.ExplainRouteRequest
-	21,  // 142: chancery.v1.Mesh.GetExternalServices:input_type -> chancery.v1.GetExternalServicesRequest
-	76,  // 143: chancery.v1.Admin.GetAuthorities:input_type -> chancery.v1.GetAuthoritiesRequest
-	72,  // 144: chancery.v1.Admin.RequestIssuer:input_type -> chancery.v1.RequestIssuerRequest
-	74,  // 145: chancery.v1.Admin.ImportIssuer:input_type -> chancery.v1.ImportIssuerRequest
-	61,  // 146: chancery.v1.Admin.Revoke:input_type -> chancery.v1.RevokeRequest
-	64,  // 147: chancery.v1.Admin.Restore:input_type -> chancery.v1.RestoreRequest
-	66,  // 148: chancery.v1.Admin.ListRevocations:input_type -> chancery.v1.ListRevocationsRequest
-	69,  // 149: chancery.v1.Admin.ListServed:input_type -> chancery.v1.ListServedRequest
-	81,  // 150: chancery.v1.Admin.GetStatus:input_type -> chancery.v1.GetStatusRequest
-	51,  // 151: chancery.v1.Admin.ListReplicas:input_type -> chancery.v1.ListReplicasRequest
-	54,  // 152: chancery.v1.Admin.ForgetReplica:input_type -> chancery.v1.ForgetReplicaRequest
-	58,  // 153: chancery.v1.Admin.ExportState:input_type -> chancery.v1.ExportStateRequest
-	41,  // 154: chancery.v1.Admin.PlanRotation:input_type -> chancery.v1.StartRotationRequest
-	41,  // 155: chancery.v1.Admin.StartRotation:input_type -> chancery.v1.StartRotationRequest
-	44,  // 156: chancery.v1.Admin.GetRotation:input_type -> chancery.v1.GetRotationRequest
-	83,  // 157: chancery.v1.Admin.ListTrust:input_type -> chancery.v1.ListTrustRequest
-	87,  // 158: chancery.v1.Admin.ImportTrust:input_type -> chancery.v1.ImportTrustRequest
-	89,  // 159: chancery.v1.Admin.RefreshTrust:input_type -> chancery.v1.RefreshTrustRequest
-	91,  // 160: chancery.v1.Admin.ShowNaming:input_type -> chancery.v1.ShowNamingRequest
-	95,  // 161: chancery.v1.Admin.ListPolicies:input_type -> chancery.v1.ListPoliciesRequest
-	98,  // 162: chancery.v1.Admin.ExportPolicies:input_type -> chancery.v1.ExportPoliciesRequest
-	45,  // 163: chancery.v1.Admin.ChangeRotation:input_type -> chancery.v1.ChangeRotationRequest
-	56,  // 164: chancery.v1.Sealing.ResealState:input_type -> chancery.v1.ResealStateRequest
-	31,  // 165: chancery.v1.Issuance.Issue:output_type -> chancery.v1.IssueResponse
-	18,  // 166: chancery.v1.Issuance.Sync:output_type -> chancery.v1.SyncUpdate
-	1,   // 167: chancery.v1.Issuance.GetBundle:output_type -> chancery.v1.SignedBundle
-	27,  // 168: chancery.v1.Mesh.GetMeshStatus:output_type -> chancery.v1.GetMeshStatusResponse
-	24,  // 169: chancery.v1.Mesh.ExplainRoute:output_type -> chancery.v1.ExplainRouteResponse
-	22,  // 170: chancery.v1.Mesh.GetExternalServices:output_type -> chancery.v1.GetExternalServicesResponse
-	77,  // 171: chancery.v1.Admin.GetAuthorities:output_type -> chancery.v1.GetAuthoritiesResponse
-	73,  // 172: chancery.v1.Admin.RequestIssuer:output_type -> chancery.v1.RequestIssuerResponse
-	75,  // 173: chancery.v1.Admin.ImportIssuer:output_type -> chancery.v1.ImportIssuerResponse
-	62,  // 174: chancery.v1.Admin.Revoke:output_type -> chancery.v1.RevokeResponse
-	65,  // 175: chancery.v1.Admin.Restore:output_type -> chancery.v1.RestoreResponse
-	67,  // 176: chancery.v1.Admin.ListRevocations:output_type -> chancery.v1.ListRevocationsResponse
-	70,  // 177: chancery.v1.Admin.ListServed:output_type -> chancery.v1.ListServedResponse
-	82,  // 178: chancery.v1.Admin.GetStatus:output_type -> chancery.v1.GetStatusResponse
-	52,  // 179: chancery.v1.Admin.ListReplicas:output_type -> chancery.v1.ListReplicasResponse
-	55,  // 180: chancery.v1.Admin.ForgetReplica:output_type -> chancery.v1.ForgetReplicaResponse
-	59,  // 181: chancery.v1.Admin.ExportState:output_type -> chancery.v1.ExportStateResponse
-	42,  // 182: chancery.v1.Admin.PlanRotation:output_type -> chancery.v1.PlanRotationResponse
-	46,  // 183: chancery.v1.Admin.StartRotation:output_type -> chancery.v1.RotationStatus
-	46,  // 184: chancery.v1.Admin.GetRotation:output_type -> chancery.v1.RotationStatus
-	84,  // 185: chancery.v1.Admin.ListTrust:output_type -> chancery.v1.ListTrustResponse
-	88,  // 186: chancery.v1.Admin.ImportTrust:output_type -> chancery.v1.ImportTrustResponse
-	90,  // 187: chancery.v1.Admin.RefreshTrust:output_type -> chancery.v1.RefreshTrustResponse
-	92,  // 188: chancery.v1.Admin.ShowNaming:output_type -> chancery.v1.ShowNamingResponse
-	96,  // 189: chancery.v1.Admin.ListPolicies:output_type -> chancery.v1.ListPoliciesResponse
-	99,  // 190: chancery.v1.Admin.ExportPolicies:output_type -> chancery.v1.ExportPoliciesResponse
-	46,  // 191: chancery.v1.Admin.ChangeRotation:output_type -> chancery.v1.RotationStatus
-	57,  // 192: chancery.v1.Sealing.ResealState:output_type -> chancery.v1.ResealStateResponse
-	165, // [165:193] is the sub-list for method output_type
-	137, // [137:165] is the sub-list for method input_type
-	137, // [137:137] is the sub-list for extension type_name
-	137, // [137:137] is the sub-list for extension extendee
-	0,   // [0:137] is the sub-list for field type_name
+	19,  // 32: chancery.v1.SyncUpdate.pod_names:type_name -> chancery.v1.PodNames
+	103, // 33: chancery.v1.PodNames.pods:type_name -> chancery.v1.PodNames.Pod
+	26,  // 34: chancery.v1.ExplainRouteResponse.hops:type_name -> chancery.v1.RouteHop
+	29,  // 35: chancery.v1.GetMeshStatusResponse.invalid:type_name -> chancery.v1.InvalidMeshObject
+	31,  // 36: chancery.v1.IssueRequest.requests:type_name -> chancery.v1.CertificateRequest
+	119, // 37: chancery.v1.CertificateRequest.lifetime:type_name -> google.protobuf.Duration
+	118, // 38: chancery.v1.CertificateRequest.replaces_until:type_name -> google.protobuf.Timestamp
+	33,  // 39: chancery.v1.IssueResponse.results:type_name -> chancery.v1.Result
+	36,  // 40: chancery.v1.IssueResponse.bundle:type_name -> chancery.v1.Bundle
+	1,   // 41: chancery.v1.IssueResponse.signed_bundle:type_name -> chancery.v1.SignedBundle
+	35,  // 42: chancery.v1.Result.certificate:type_name -> chancery.v1.Certificate
+	34,  // 43: chancery.v1.Result.refusal:type_name -> chancery.v1.Refusal
+	119, // 44: chancery.v1.Refusal.retry_after:type_name -> google.protobuf.Duration
+	118, // 45: chancery.v1.Certificate.not_after:type_name -> google.protobuf.Timestamp
+	37,  // 46: chancery.v1.Bundle.kin:type_name -> chancery.v1.DomainRoots
+	39,  // 47: chancery.v1.Federation.bundles:type_name -> chancery.v1.ForeignBundle
+	119, // 48: chancery.v1.StartRotationRequest.deadline:type_name -> google.protobuf.Duration
+	44,  // 49: chancery.v1.PlanRotationResponse.phases:type_name -> chancery.v1.PlannedPhase
+	119, // 50: chancery.v1.PlannedPhase.least:type_name -> google.protobuf.Duration
+	119, // 51: chancery.v1.PlannedPhase.most:type_name -> google.protobuf.Duration
+	119, // 52: chancery.v1.ChangeRotationRequest.deadline:type_name -> google.protobuf.Duration
+	49,  // 53: chancery.v1.RotationStatus.rotation:type_name -> chancery.v1.Rotation
+	49,  // 54: chancery.v1.RotationStatus.past:type_name -> chancery.v1.Rotation
+	118, // 55: chancery.v1.RotationStatus.time:type_name -> google.protobuf.Timestamp
+	48,  // 56: chancery.v1.RotationStatus.former:type_name -> chancery.v1.FormerUse
+	118, // 57: chancery.v1.Rotation.started:type_name -> google.protobuf.Timestamp
+	118, // 58: chancery.v1.Rotation.since:type_name -> google.protobuf.Timestamp
+	118, // 59: chancery.v1.Rotation.paused:type_name -> google.protobuf.Timestamp
+	118, // 60: chancery.v1.Rotation.ended:type_name -> google.protobuf.Timestamp
+	50,  // 61: chancery.v1.Rotation.gates:type_name -> chancery.v1.Gate
+	51,  // 62: chancery.v1.Rotation.overrides:type_name -> chancery.v1.RotationOverride
+	118, // 63: chancery.v1.Rotation.latest:type_name -> google.protobuf.Timestamp
+	119, // 64: chancery.v1.Rotation.phase_estimate:type_name -> google.protobuf.Duration
+	118, // 65: chancery.v1.Rotation.deadline:type_name -> google.protobuf.Timestamp
+	118, // 66: chancery.v1.Rotation.trusted_until:type_name -> google.protobuf.Timestamp
+	118, // 67: chancery.v1.Gate.until:type_name -> google.protobuf.Timestamp
+	118, // 68: chancery.v1.RotationOverride.time:type_name -> google.protobuf.Timestamp
+	54,  // 69: chancery.v1.ListReplicasResponse.replicas:type_name -> chancery.v1.Replica
+	118, // 70: chancery.v1.Replica.seen:type_name -> google.protobuf.Timestamp
+	118, // 71: chancery.v1.Replica.declared_dead:type_name -> google.protobuf.Timestamp
+	118, // 72: chancery.v1.Predicate.issued_before:type_name -> google.protobuf.Timestamp
+	61,  // 73: chancery.v1.RevokeRequest.predicate:type_name -> chancery.v1.Predicate
+	119, // 74: chancery.v1.RevokeRequest.wait:type_name -> google.protobuf.Duration
+	64,  // 75: chancery.v1.RevokeResponse.certificates:type_name -> chancery.v1.RevokedCertificate
+	118, // 76: chancery.v1.RevokedCertificate.not_after:type_name -> google.protobuf.Timestamp
+	69,  // 77: chancery.v1.ListRevocationsResponse.revocations:type_name -> chancery.v1.Revocation
+	61,  // 78: chancery.v1.Revocation.predicate:type_name -> chancery.v1.Predicate
+	118, // 79: chancery.v1.Revocation.time:type_name -> google.protobuf.Timestamp
+	118, // 80: chancery.v1.Revocation.restored:type_name -> google.protobuf.Timestamp
+	72,  // 81: chancery.v1.ListServedResponse.agents:type_name -> chancery.v1.ServedByAgent
+	17,  // 82: chancery.v1.ServedByAgent.served:type_name -> chancery.v1.ServedSvid
+	79,  // 83: chancery.v1.GetAuthoritiesResponse.domains:type_name -> chancery.v1.DomainAuthorities
+	80,  // 84: chancery.v1.DomainAuthorities.authorities:type_name -> chancery.v1.Authority
+	118, // 85: chancery.v1.Authority.tainted:type_name -> google.protobuf.Timestamp
+	118, // 86: chancery.v1.GetStatusResponse.time:type_name -> google.protobuf.Timestamp
+	118, // 87: chancery.v1.GetStatusResponse.started:type_name -> google.protobuf.Timestamp
+	107, // 88: chancery.v1.GetStatusResponse.document:type_name -> chancery.v1.GetStatusResponse.Document
+	110, // 89: chancery.v1.GetStatusResponse.certificates:type_name -> chancery.v1.GetStatusResponse.Certificate
+	119, // 90: chancery.v1.GetStatusResponse.max_ttl:type_name -> google.protobuf.Duration
+	111, // 91: chancery.v1.GetStatusResponse.keys:type_name -> chancery.v1.GetStatusResponse.Key
+	112, // 92: chancery.v1.GetStatusResponse.outcomes:type_name -> chancery.v1.GetStatusResponse.Outcome
+	114, // 93: chancery.v1.GetStatusResponse.audit_log:type_name -> chancery.v1.GetStatusResponse.AuditLog
+	115, // 94: chancery.v1.GetStatusResponse.issuance_log:type_name -> chancery.v1.GetStatusResponse.IssuanceLog
+	117, // 95: chancery.v1.GetStatusResponse.clusters:type_name -> chancery.v1.GetStatusResponse.Cluster
+	116, // 96: chancery.v1.GetStatusResponse.crls:type_name -> chancery.v1.GetStatusResponse.Crls
+	109, // 97: chancery.v1.GetStatusResponse.store:type_name -> chancery.v1.GetStatusResponse.Store
+	49,  // 98: chancery.v1.GetStatusResponse.rotation:type_name -> chancery.v1.Rotation
+	104, // 99: chancery.v1.GetStatusResponse.policies:type_name -> chancery.v1.GetStatusResponse.Policies
+	105, // 100: chancery.v1.GetStatusResponse.federation:type_name -> chancery.v1.GetStatusResponse.Federated
+	106, // 101: chancery.v1.GetStatusResponse.bundle_endpoint:type_name -> chancery.v1.GetStatusResponse.BundleEndpoint
+	113, // 102: chancery.v1.GetStatusResponse.disks:type_name -> chancery.v1.GetStatusResponse.Disk
+	81,  // 103: chancery.v1.GetStatusResponse.capacity:type_name -> chancery.v1.Capacity
+	81,  // 104: chancery.v1.GetStatusResponse.agent_capacity:type_name -> chancery.v1.Capacity
+	86,  // 105: chancery.v1.ListTrustResponse.domains:type_name -> chancery.v1.TrustedDomain
+	118, // 106: chancery.v1.ListTrustResponse.time:type_name -> google.protobuf.Timestamp
+	118, // 107: chancery.v1.TrustedDomain.since:type_name -> google.protobuf.Timestamp
+	87,  // 108: chancery.v1.TrustedDomain.relationship:type_name -> chancery.v1.Relationship
+	118, // 109: chancery.v1.Relationship.last_success:type_name -> google.protobuf.Timestamp
+	118, // 110: chancery.v1.Relationship.last_try:type_name -> google.protobuf.Timestamp
+	118, // 111: chancery.v1.Relationship.next_try:type_name -> google.protobuf.Timestamp
+	119, // 112: chancery.v1.Relationship.refresh_hint:type_name -> google.protobuf.Duration
+	86,  // 113: chancery.v1.RefreshTrustResponse.domains:type_name -> chancery.v1.TrustedDomain
+	94,  // 114: chancery.v1.ShowNamingResponse.services:type_name -> chancery.v1.NamedService
+	95,  // 115: chancery.v1.NamedService.identities:type_name -> chancery.v1.NamedIdentity
+	118, // 116: chancery.v1.NamedIdentity.until:type_name -> google.protobuf.Timestamp
+	98,  // 117: chancery.v1.ListPoliciesResponse.policies:type_name -> chancery.v1.PolicyStatus
+	14,  // 118: chancery.v1.PolicyStatus.rejections:type_name -> chancery.v1.PolicyRejection
+	118, // 119: chancery.v1.GetStatusResponse.Federated.since:type_name -> google.protobuf.Timestamp
+	87,  // 120: chancery.v1.GetStatusResponse.Federated.relationship:type_name -> chancery.v1.Relationship
+	118, // 121: chancery.v1.GetStatusResponse.BundleEndpoint.not_after:type_name -> google.protobuf.Timestamp
+	108, // 122: chancery.v1.GetStatusResponse.Document.logs:type_name -> chancery.v1.GetStatusResponse.Log
+	118, // 123: chancery.v1.GetStatusResponse.Document.requested:type_name -> google.protobuf.Timestamp
+	118, // 124: chancery.v1.GetStatusResponse.Store.confirmed:type_name -> google.protobuf.Timestamp
+	54,  // 125: chancery.v1.GetStatusResponse.Store.replicas:type_name -> chancery.v1.Replica
+	118, // 126: chancery.v1.GetStatusResponse.Store.imported:type_name -> google.protobuf.Timestamp
+	118, // 127: chancery.v1.GetStatusResponse.Store.changed:type_name -> google.protobuf.Timestamp
+	118, // 128: chancery.v1.GetStatusResponse.Certificate.tainted:type_name -> google.protobuf.Timestamp
+	118, // 129: chancery.v1.GetStatusResponse.Key.checked:type_name -> google.protobuf.Timestamp
+	119, // 130: chancery.v1.GetStatusResponse.Key.took:type_name -> google.protobuf.Duration
+	118, // 131: chancery.v1.GetStatusResponse.Key.waiting:type_name -> google.protobuf.Timestamp
+	119, // 132: chancery.v1.GetStatusResponse.Disk.observed:type_name -> google.protobuf.Duration
+	118, // 133: chancery.v1.GetStatusResponse.Disk.pruned:type_name -> google.protobuf.Timestamp
+	118, // 134: chancery.v1.GetStatusResponse.IssuanceLog.checkpoint:type_name -> google.protobuf.Timestamp
+	118, // 135: chancery.v1.GetStatusResponse.IssuanceLog.sequenced:type_name -> google.protobuf.Timestamp
+	118, // 136: chancery.v1.GetStatusResponse.Crls.failing:type_name -> google.protobuf.Timestamp
+	118, // 137: chancery.v1.GetStatusResponse.Crls.ends:type_name -> google.protobuf.Timestamp
+	118, // 138: chancery.v1.GetStatusResponse.Crls.published:type_name -> google.protobuf.Timestamp
+	30,  // 139: chancery.v1.Issuance.Issue:input_type -> chancery.v1.IssueRequest
+	7,   // 140: chancery.v1.Issuance.Sync:input_type -> chancery.v1.SyncRequest
+	0,   // 141: chancery.v1.Issuance.GetBundle:input_type -> chancery.v1.GetBundleRequest
+	27,  // 142: chancery.v1.Mesh.GetMeshStatus:input_type -> chancery.v1.GetMeshStatusRequest
+	24,  // 143: chancery.v1.Mesh.ExplainRoute:input_type -> chancery.v1.ExplainRouteRequest
+	22,  // 144: chancery.v1.Mesh.GetExternalServices:input_type -> chancery.v1.GetExternalServicesRequest
+	77,  // 145: chancery.v1.Admin.GetAuthorities:input_type -> chancery.v1.GetAuthoritiesRequest
+	73,  // 146: chancery.v1.Admin.RequestIssuer:input_type -> chancery.v1.RequestIssuerRequest
+	75,  // 147: chancery.v1.Admin.ImportIssuer:input_type -> chancery.v1.ImportIssuerRequest
+	62,  // 148: chancery.v1.Admin.Revoke:input_type -> chancery.v1.RevokeRequest
+	65,  // 149: chancery.v1.Admin.Restore:input_type -> chancery.v1.RestoreRequest
+	67,  // 150: chancery.v1.Admin.ListRevocations:input_type -> chancery.v1.ListRevocationsRequest
+	70,  // 151: chancery.v1.Admin.ListServed:input_type -> chancery.v1.ListServedRequest
+	82,  // 152: chancery.v1.Admin.GetStatus:input_type -> chancery.v1.GetStatusRequest
+	52,  // 153: chancery.v1.Admin.ListReplicas:input_type -> chancery.v1.ListReplicasRequest
+	55,  // 154: chancery.v1.Admin.ForgetReplica:input_type -> chancery.v1.ForgetReplicaRequest
+	59,  // 155: chancery.v1.Admin.ExportState:input_type -> chancery.v1.ExportStateRequest
+	42,  // 156: chancery.v1.Admin.PlanRotation:input_type -> chancery.v1.StartRotationRequest
+	42,  // 157: chancery.v1.Admin.StartRotation:input_type -> chancery.v1.StartRotationRequest
+	45,  // 158: chancery.v1.Admin.GetRotation:input_type -> chancery.v1.GetRotationRequest
+	84,  // 159: chancery.v1.Admin.ListTrust:input_type -> chancery.v1.ListTrustRequest
+	88,  // 160: chancery.v1.Admin.ImportTrust:input_type -> chancery.v1.ImportTrustRequest
+	90,  // 161: chancery.v1.Admin.RefreshTrust:input_type -> chancery.v1.RefreshTrustRequest
+	92,  // 162: chancery.v1.Admin.ShowNaming:input_type -> chancery.v1.ShowNamingRequest
+	96,  // 163: chancery.v1.Admin.ListPolicies:input_type -> chancery.v1.ListPoliciesRequest
+	99,  // 164: chancery.v1.Admin.ExportPolicies:input_type -> chancery.v1.ExportPoliciesRequest
+	46,  // 165: chancery.v1.Admin.ChangeRotation:input_type -> chancery.v1.ChangeRotationRequest
+	57,  // 166: chancery.v1.Sealing.ResealState:input_type -> chancery.v1.ResealStateRequest
+	32,  // 167: chancery.v1.Issuance.Issue:output_type -> chancery.v1.IssueResponse
+	18,  // 168: chancery.v1.Issuance.Sync:output_type -> chancery.v1.SyncUpdate
+	1,   // 169: chancery.v1.Issuance.GetBundle:output_type -> chancery.v1.SignedBundle
+	28,  // 170: chancery.v1.Mesh.GetMeshStatus:output_type -> chancery.v1.GetMeshStatusResponse
+	25,  // 171: chancery.v1.Mesh.ExplainRoute:output_type -> chancery.v1.ExplainRouteResponse
+	23,  // 172: chancery.v1.Mesh.GetExternalServices:output_type -> chancery.v1.GetExternalServicesResponse
+	78,  // 173: chancery.v1.Admin.GetAuthorities:output_type -> chancery.v1.GetAuthoritiesResponse
+	74,  // 174: chancery.v1.Admin.RequestIssuer:output_type -> chancery.v1.RequestIssuerResponse
+	76,  // 175: chancery.v1.Admin.ImportIssuer:output_type -> chancery.v1.ImportIssuerResponse
+	63,  // 176: chancery.v1.Admin.Revoke:output_type -> chancery.v1.RevokeResponse
+	66,  // 177: chancery.v1.Admin.Restore:output_type -> chancery.v1.RestoreResponse
+	68,  // 178: chancery.v1.Admin.ListRevocations:output_type -> chancery.v1.ListRevocationsResponse
+	71,  // 179: chancery.v1.Admin.ListServed:output_type -> chancery.v1.ListServedResponse
+	83,  // 180: chancery.v1.Admin.GetStatus:output_type -> chancery.v1.GetStatusResponse
+	53,  // 181: chancery.v1.Admin.ListReplicas:output_type -> chancery.v1.ListReplicasResponse
+	56,  // 182: chancery.v1.Admin.ForgetReplica:output_type -> chancery.v1.ForgetReplicaResponse
+	60,  // 183: chancery.v1.Admin.ExportState:output_type -> chancery.v1.ExportStateResponse
+	43,  // 184: chancery.v1.Admin.PlanRotation:output_type -> chancery.v1.PlanRotationResponse
+	47,  // 185: chancery.v1.Admin.StartRotation:output_type -> chancery.v1.RotationStatus
+	47,  // 186: chancery.v1.Admin.GetRotation:output_type -> chancery.v1.RotationStatus
+	85,  // 187: chancery.v1.Admin.ListTrust:output_type -> chancery.v1.ListTrustResponse
+	89,  // 188: chancery.v1.Admin.ImportTrust:output_type -> chancery.v1.ImportTrustResponse
+	91,  // 189: chancery.v1.Admin.RefreshTrust:output_type -> chancery.v1.RefreshTrustResponse
+	93,  // 190: chancery.v1.Admin.ShowNaming:output_type -> chancery.v1.ShowNamingResponse
+	97,  // 191: chancery.v1.Admin.ListPolicies:output_type -> chancery.v1.ListPoliciesResponse
+	100, // 192: chancery.v1.Admin.ExportPolicies:output_type -> chancery.v1.ExportPoliciesResponse
+	47,  // 193: chancery.v1.Admin.ChangeRotation:output_type -> chancery.v1.RotationStatus
+	58,  // 194: chancery.v1.Sealing.ResealState:output_type -> chancery.v1.ResealStateResponse
+	167, // [167:195] is the sub-list for method output_type
+	139, // [139:167] is the sub-list for method input_type
+	139, // [139:139] is the sub-list for extension type_name
+	139, // [139:139] is the sub-list for extension extendee
+	0,   // [0:139] is the sub-list for field type_name
 }
 
 func init() { file_chancery_proto_init() }
@@ -9762,20 +9881,20 @@ func file_chancery_proto_init() {
 	}
 	file_chancery_jwt_proto_init()
 	file_chancery_registration_proto_init()
-	file_chancery_proto_msgTypes[32].OneofWrappers = []any{
+	file_chancery_proto_msgTypes[33].OneofWrappers = []any{
 		(*Result_Certificate)(nil),
 		(*Result_Refusal)(nil),
 	}
-	file_chancery_proto_msgTypes[41].OneofWrappers = []any{}
-	file_chancery_proto_msgTypes[45].OneofWrappers = []any{}
-	file_chancery_proto_msgTypes[111].OneofWrappers = []any{}
+	file_chancery_proto_msgTypes[42].OneofWrappers = []any{}
+	file_chancery_proto_msgTypes[46].OneofWrappers = []any{}
+	file_chancery_proto_msgTypes[113].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_chancery_proto_rawDesc), len(file_chancery_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   116,
+			NumMessages:   118,
 			NumExtensions: 0,
 			NumServices:   4,
 		},

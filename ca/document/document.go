@@ -57,6 +57,8 @@ type Document struct {
 	Machines      map[string]*Machine      `json:"machines,omitempty"`      // by name
 	JoinTokens    map[string]*JoinToken    `json:"joinTokens,omitempty"`    // by ID
 	Registrations map[string]*Registration `json:"registrations,omitempty"` // by ID
+	// RegistrationTerms is set once a registration has had names or lifetimes, because rows do not show in Needs.
+	RegistrationTerms bool `json:"registrationTerms,omitempty"`
 	// UsedTokens holds the digests of the OIDC tokens and certificate proofs that have enrolled a machine, with their
 	// expiry.
 	UsedTokens map[string]time.Time `json:"usedTokens,omitempty"`

@@ -29,6 +29,9 @@ func (d *Document) Needs() int {
 	if d.hasFollowed() {
 		return followedFormat
 	}
+	if d.RegistrationTerms {
+		return followedFormat
+	}
 	if d.Rows != nil {
 		return rowsFormat
 	}

@@ -12,11 +12,22 @@ type Registration struct {
 	Group     string    `json:"group,omitempty"`
 	Selectors []string  `json:"selectors"`
 	Hint      string    `json:"hint,omitempty"`
-	Created   time.Time `json:"created"`
+	Created   time.Time `json:"created"` // orders a process's identities; an update keeps it
+
+	// These need Document.RegistrationTerms.
+	DNSNames   []string `json:"dnsNames,omitempty"`
+	CommonName string   `json:"commonName,omitempty"`
+	TTL        int64    `json:"ttlSeconds,omitempty"`    // of X.509-SVIDs; 0 for the profile's default
+	JWTTTL     int64    `json:"jwtTTLSeconds,omitempty"` // of JWT-SVIDs; 0 for the server's default
+}
+
+// HasTerms reports whether the registration sets a name or a lifetime.
+func (r *Registration) HasTerms() bool {
+	return len(r.DNSNames) > 0 || r.CommonName != "" || r.TTL != 0 || r.JWTTTL != 0
 }
 
 func (r *Registration) clone() *Registration {
 	n := *r
-	n.Selectors = slices.Clone(r.Selectors)
+	n.Selectors, n.DNSNames = slices.Clone(r.Selectors), slices.Clone(r.DNSNames)
 	return &n
 }

@@ -8,8 +8,11 @@ package lint
 import (
 	"bytes"
 	"crypto/x509"
+	"crypto/x509/pkix"
+	"encoding/asn1"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/chancery-project/chancery/ca/tbs"
@@ -44,6 +47,8 @@ type Subject struct {
 	AskedSPKI          []byte            // DER, the public key
 	AskedDNS, AskedIPs int               // how many
 	AskedFirstDNS      string            // the DNS identity, which must be the first SAN; empty for none
+	AskedDNSNames      []string          // the other DNS names; nil checks only their number
+	AskedCommonName    string            // of a leaf, which has no other subject; empty for none
 	Existing           *x509.Certificate // that this one is a cross-certificate of; nil for others
 }
 
@@ -214,11 +219,26 @@ var Lints = []Lint{
 		if s.FirstDNS != s.AskedFirstDNS {
 			return fmt.Errorf("the DNS identity is %q; requested %q", s.FirstDNS, s.AskedFirstDNS)
 		}
-		if s.DNS != s.AskedDNS || s.IPs != s.AskedIPs || s.OtherNames != 0 {
+		if s.DNS != s.AskedDNS || s.IPs != s.AskedIPs || s.OtherNames != 0 ||
+			s.AskedDNSNames != nil && !slices.Equal(s.DNSNames, s.AskedDNSNames) {
 			return errors.New("names were added or lost")
+		}
+		if !s.CA && !hasOnlyCommonName(s.Subject, s.AskedCommonName) {
+			return fmt.Errorf("the subject is not the requested common name %q", s.AskedCommonName)
 		}
 		return nil
 	}},
+}
+
+// hasOnlyCommonName reports whether a name in DER consists of a common name, or is empty if that is.
+func hasOnlyCommonName(der []byte, commonName string) bool {
+	if commonName == "" {
+		return bytes.Equal(der, tbs.EmptyName)
+	}
+	var name pkix.RDNSequence
+	_, err := asn1.Unmarshal(der, &name)
+	return err == nil && len(name) == 1 && len(name[0]) == 1 &&
+		name[0][0].Type.Equal(asn1.ObjectIdentifier{2, 5, 4, 3}) && name[0][0].Value == commonName
 }
 
 // Run applies every lint and returns all that fail, each with its name and section.

@@ -32,8 +32,9 @@ type Contents struct {
 	PathLen                int // -1 for no bound
 	SKI, AKI               []byte
 	URIs                   []string
-	DNS, IPs, OtherNames   int    // how many
-	FirstDNS               string // the first SAN, if it is a DNS name
+	DNS, IPs, OtherNames   int      // how many
+	FirstDNS               string   // the first SAN, if it is a DNS name
+	DNSNames               []string // those after the first SAN
 }
 
 // Extension is one extension.
@@ -229,6 +230,8 @@ func (c *Contents) readSAN(in cryptobyte.String) bool {
 		case cbasn1.Tag(2).ContextSpecific():
 			if c.DNS++; first {
 				c.FirstDNS = string(name)
+			} else {
+				c.DNSNames = append(c.DNSNames, string(name))
 			}
 		case cbasn1.Tag(7).ContextSpecific():
 			c.IPs++

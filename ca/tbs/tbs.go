@@ -291,6 +291,23 @@ func Assemble(tbs, algorithm, signature []byte) ([]byte, error) {
 // EmptyName is a name without any part, in DER.
 var EmptyName = []byte{0x30, 0x00}
 
+// Name returns, in DER, the name whose only part is a common name, or EmptyName if that is empty.
+func Name(commonName string) []byte {
+	if commonName == "" {
+		return EmptyName
+	}
+	b := cryptobyte.NewBuilder(nil)
+	b.AddASN1(cbasn1.SEQUENCE, func(b *cryptobyte.Builder) {
+		b.AddASN1(cbasn1.SET, func(b *cryptobyte.Builder) {
+			b.AddASN1(cbasn1.SEQUENCE, func(b *cryptobyte.Builder) {
+				b.AddASN1ObjectIdentifier(asn1.ObjectIdentifier{2, 5, 4, 3})
+				b.AddASN1(cbasn1.UTF8String, func(b *cryptobyte.Builder) { b.AddBytes([]byte(commonName)) })
+			})
+		})
+	})
+	return b.BytesOrPanic()
+}
+
 // Key returns a public key's SubjectPublicKeyInfo in DER. P-256, the usual case, has a path that is ten times faster.
 func Key(pub crypto.PublicKey) ([]byte, error) {
 	k, ok := pub.(*ecdsa.PublicKey)

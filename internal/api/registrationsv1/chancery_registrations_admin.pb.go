@@ -33,7 +33,12 @@ type RegistrationInfo struct {
 	Hint      string                 `protobuf:"bytes,6,opt,name=hint,proto3" json:"hint,omitempty"`
 	Created   *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=created,proto3" json:"created,omitempty"`
 	// How many enrolled machines it applies to.
-	Machines      uint32 `protobuf:"varint,8,opt,name=machines,proto3" json:"machines,omitempty"`
+	Machines   uint32   `protobuf:"varint,8,opt,name=machines,proto3" json:"machines,omitempty"`
+	DnsNames   []string `protobuf:"bytes,9,rep,name=dns_names,json=dnsNames,proto3" json:"dns_names,omitempty"`
+	CommonName string   `protobuf:"bytes,10,opt,name=common_name,json=commonName,proto3" json:"common_name,omitempty"`
+	// 0 for the server's default.
+	TtlSeconds    int64 `protobuf:"varint,11,opt,name=ttl_seconds,json=ttlSeconds,proto3" json:"ttl_seconds,omitempty"`
+	JwtTtlSeconds int64 `protobuf:"varint,12,opt,name=jwt_ttl_seconds,json=jwtTtlSeconds,proto3" json:"jwt_ttl_seconds,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -124,15 +129,49 @@ func (x *RegistrationInfo) GetMachines() uint32 {
 	return 0
 }
 
+func (x *RegistrationInfo) GetDnsNames() []string {
+	if x != nil {
+		return x.DnsNames
+	}
+	return nil
+}
+
+func (x *RegistrationInfo) GetCommonName() string {
+	if x != nil {
+		return x.CommonName
+	}
+	return ""
+}
+
+func (x *RegistrationInfo) GetTtlSeconds() int64 {
+	if x != nil {
+		return x.TtlSeconds
+	}
+	return 0
+}
+
+func (x *RegistrationInfo) GetJwtTtlSeconds() int64 {
+	if x != nil {
+		return x.JwtTtlSeconds
+	}
+	return 0
+}
+
 type CreateRegistrationRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// A SPIFFE ID or its path.
 	SpiffeId string `protobuf:"bytes,1,opt,name=spiffe_id,json=spiffeId,proto3" json:"spiffe_id,omitempty"`
 	// Exactly one of machine and group.
-	Machine       string   `protobuf:"bytes,2,opt,name=machine,proto3" json:"machine,omitempty"`
-	Group         string   `protobuf:"bytes,3,opt,name=group,proto3" json:"group,omitempty"`
-	Selectors     []string `protobuf:"bytes,4,rep,name=selectors,proto3" json:"selectors,omitempty"`
-	Hint          string   `protobuf:"bytes,5,opt,name=hint,proto3" json:"hint,omitempty"`
+	Machine   string   `protobuf:"bytes,2,opt,name=machine,proto3" json:"machine,omitempty"`
+	Group     string   `protobuf:"bytes,3,opt,name=group,proto3" json:"group,omitempty"`
+	Selectors []string `protobuf:"bytes,4,rep,name=selectors,proto3" json:"selectors,omitempty"`
+	Hint      string   `protobuf:"bytes,5,opt,name=hint,proto3" json:"hint,omitempty"`
+	// A server without ApplyRegistrations ignores the rest.
+	DnsNames   []string `protobuf:"bytes,6,rep,name=dns_names,json=dnsNames,proto3" json:"dns_names,omitempty"`
+	CommonName string   `protobuf:"bytes,7,opt,name=common_name,json=commonName,proto3" json:"common_name,omitempty"`
+	// 0 for the server's default.
+	TtlSeconds    int64 `protobuf:"varint,8,opt,name=ttl_seconds,json=ttlSeconds,proto3" json:"ttl_seconds,omitempty"`
+	JwtTtlSeconds int64 `protobuf:"varint,9,opt,name=jwt_ttl_seconds,json=jwtTtlSeconds,proto3" json:"jwt_ttl_seconds,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -202,10 +241,39 @@ func (x *CreateRegistrationRequest) GetHint() string {
 	return ""
 }
 
+func (x *CreateRegistrationRequest) GetDnsNames() []string {
+	if x != nil {
+		return x.DnsNames
+	}
+	return nil
+}
+
+func (x *CreateRegistrationRequest) GetCommonName() string {
+	if x != nil {
+		return x.CommonName
+	}
+	return ""
+}
+
+func (x *CreateRegistrationRequest) GetTtlSeconds() int64 {
+	if x != nil {
+		return x.TtlSeconds
+	}
+	return 0
+}
+
+func (x *CreateRegistrationRequest) GetJwtTtlSeconds() int64 {
+	if x != nil {
+		return x.JwtTtlSeconds
+	}
+	return 0
+}
+
 type CreateRegistrationResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Registration  *RegistrationInfo      `protobuf:"bytes,1,opt,name=registration,proto3" json:"registration,omitempty"`
 	Existed       bool                   `protobuf:"varint,2,opt,name=existed,proto3" json:"existed,omitempty"`
+	Warnings      []string               `protobuf:"bytes,3,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -252,6 +320,13 @@ func (x *CreateRegistrationResponse) GetExisted() bool {
 		return x.Existed
 	}
 	return false
+}
+
+func (x *CreateRegistrationResponse) GetWarnings() []string {
+	if x != nil {
+		return x.Warnings
+	}
+	return nil
 }
 
 type ListRegistrationsRequest struct {
@@ -427,6 +502,7 @@ func (x *DeleteRegistrationRequest) GetId() string {
 type DeleteRegistrationResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Registration  *RegistrationInfo      `protobuf:"bytes,1,opt,name=registration,proto3" json:"registration,omitempty"`
+	Warnings      []string               `protobuf:"bytes,2,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -468,11 +544,334 @@ func (x *DeleteRegistrationResponse) GetRegistration() *RegistrationInfo {
 	return nil
 }
 
+func (x *DeleteRegistrationResponse) GetWarnings() []string {
+	if x != nil {
+		return x.Warnings
+	}
+	return nil
+}
+
+type UpdateRegistrationRequest struct {
+	state  protoimpl.MessageState     `protogen:"open.v1"`
+	Id     string                     `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Values *CreateRegistrationRequest `protobuf:"bytes,2,opt,name=values,proto3" json:"values,omitempty"`
+	// The names of the fields to take from values. Either of machine and group replaces both.
+	Fields        []string `protobuf:"bytes,3,rep,name=fields,proto3" json:"fields,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UpdateRegistrationRequest) Reset() {
+	*x = UpdateRegistrationRequest{}
+	mi := &file_chancery_registrations_admin_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UpdateRegistrationRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UpdateRegistrationRequest) ProtoMessage() {}
+
+func (x *UpdateRegistrationRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_registrations_admin_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UpdateRegistrationRequest.ProtoReflect.Descriptor instead.
+func (*UpdateRegistrationRequest) Descriptor() ([]byte, []int) {
+	return file_chancery_registrations_admin_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *UpdateRegistrationRequest) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *UpdateRegistrationRequest) GetValues() *CreateRegistrationRequest {
+	if x != nil {
+		return x.Values
+	}
+	return nil
+}
+
+func (x *UpdateRegistrationRequest) GetFields() []string {
+	if x != nil {
+		return x.Fields
+	}
+	return nil
+}
+
+// RegistrationChange lacks before for a creation, and after for a deletion.
+type RegistrationChange struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Before        *RegistrationInfo      `protobuf:"bytes,1,opt,name=before,proto3" json:"before,omitempty"`
+	After         *RegistrationInfo      `protobuf:"bytes,2,opt,name=after,proto3" json:"after,omitempty"`
+	Warnings      []string               `protobuf:"bytes,3,rep,name=warnings,proto3" json:"warnings,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RegistrationChange) Reset() {
+	*x = RegistrationChange{}
+	mi := &file_chancery_registrations_admin_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RegistrationChange) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RegistrationChange) ProtoMessage() {}
+
+func (x *RegistrationChange) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_registrations_admin_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RegistrationChange.ProtoReflect.Descriptor instead.
+func (*RegistrationChange) Descriptor() ([]byte, []int) {
+	return file_chancery_registrations_admin_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *RegistrationChange) GetBefore() *RegistrationInfo {
+	if x != nil {
+		return x.Before
+	}
+	return nil
+}
+
+func (x *RegistrationChange) GetAfter() *RegistrationInfo {
+	if x != nil {
+		return x.After
+	}
+	return nil
+}
+
+func (x *RegistrationChange) GetWarnings() []string {
+	if x != nil {
+		return x.Warnings
+	}
+	return nil
+}
+
+type ApplyRegistrationsRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Length-delimited FileEntry messages, compressed with gzip, so that a large file fits in one request.
+	Entries []byte `protobuf:"bytes,1,opt,name=entries,proto3" json:"entries,omitempty"`
+	// Also delete the registrations that are not among the entries.
+	Prune  bool `protobuf:"varint,2,opt,name=prune,proto3" json:"prune,omitempty"`
+	DryRun bool `protobuf:"varint,3,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
+	// Why the client cannot use the file. If set, the server audits the refusal and changes nothing.
+	FileError string `protobuf:"bytes,4,opt,name=file_error,json=fileError,proto3" json:"file_error,omitempty"`
+	// The file is valid, but has entries that cannot be carried over.
+	Unsupported   bool `protobuf:"varint,5,opt,name=unsupported,proto3" json:"unsupported,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ApplyRegistrationsRequest) Reset() {
+	*x = ApplyRegistrationsRequest{}
+	mi := &file_chancery_registrations_admin_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ApplyRegistrationsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ApplyRegistrationsRequest) ProtoMessage() {}
+
+func (x *ApplyRegistrationsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_registrations_admin_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ApplyRegistrationsRequest.ProtoReflect.Descriptor instead.
+func (*ApplyRegistrationsRequest) Descriptor() ([]byte, []int) {
+	return file_chancery_registrations_admin_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *ApplyRegistrationsRequest) GetEntries() []byte {
+	if x != nil {
+		return x.Entries
+	}
+	return nil
+}
+
+func (x *ApplyRegistrationsRequest) GetPrune() bool {
+	if x != nil {
+		return x.Prune
+	}
+	return false
+}
+
+func (x *ApplyRegistrationsRequest) GetDryRun() bool {
+	if x != nil {
+		return x.DryRun
+	}
+	return false
+}
+
+func (x *ApplyRegistrationsRequest) GetFileError() string {
+	if x != nil {
+		return x.FileError
+	}
+	return ""
+}
+
+func (x *ApplyRegistrationsRequest) GetUnsupported() bool {
+	if x != nil {
+		return x.Unsupported
+	}
+	return false
+}
+
+type FileEntry struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Where it is in the file, for messages.
+	Source        string                     `protobuf:"bytes,1,opt,name=source,proto3" json:"source,omitempty"`
+	Registration  *CreateRegistrationRequest `protobuf:"bytes,2,opt,name=registration,proto3" json:"registration,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FileEntry) Reset() {
+	*x = FileEntry{}
+	mi := &file_chancery_registrations_admin_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FileEntry) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FileEntry) ProtoMessage() {}
+
+func (x *FileEntry) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_registrations_admin_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FileEntry.ProtoReflect.Descriptor instead.
+func (*FileEntry) Descriptor() ([]byte, []int) {
+	return file_chancery_registrations_admin_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *FileEntry) GetSource() string {
+	if x != nil {
+		return x.Source
+	}
+	return ""
+}
+
+func (x *FileEntry) GetRegistration() *CreateRegistrationRequest {
+	if x != nil {
+		return x.Registration
+	}
+	return nil
+}
+
+type ApplyRegistrationsResponse struct {
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Changes   []*RegistrationChange  `protobuf:"bytes,1,rep,name=changes,proto3" json:"changes,omitempty"`
+	Unchanged uint32                 `protobuf:"varint,2,opt,name=unchanged,proto3" json:"unchanged,omitempty"`
+	// How many registrations remain that are not among the entries.
+	Unlisted      uint32 `protobuf:"varint,3,opt,name=unlisted,proto3" json:"unlisted,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ApplyRegistrationsResponse) Reset() {
+	*x = ApplyRegistrationsResponse{}
+	mi := &file_chancery_registrations_admin_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ApplyRegistrationsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ApplyRegistrationsResponse) ProtoMessage() {}
+
+func (x *ApplyRegistrationsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_registrations_admin_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ApplyRegistrationsResponse.ProtoReflect.Descriptor instead.
+func (*ApplyRegistrationsResponse) Descriptor() ([]byte, []int) {
+	return file_chancery_registrations_admin_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *ApplyRegistrationsResponse) GetChanges() []*RegistrationChange {
+	if x != nil {
+		return x.Changes
+	}
+	return nil
+}
+
+func (x *ApplyRegistrationsResponse) GetUnchanged() uint32 {
+	if x != nil {
+		return x.Unchanged
+	}
+	return 0
+}
+
+func (x *ApplyRegistrationsResponse) GetUnlisted() uint32 {
+	if x != nil {
+		return x.Unlisted
+	}
+	return 0
+}
+
 var File_chancery_registrations_admin_proto protoreflect.FileDescriptor
 
 const file_chancery_registrations_admin_proto_rawDesc = "" +
 	"\n" +
-	"\"chancery_registrations_admin.proto\x12\vchancery.v1\x1a\x1fgoogle/protobuf/timestamp.proto\"\xf3\x01\n" +
+	"\"chancery_registrations_admin.proto\x12\vchancery.v1\x1a\x1fgoogle/protobuf/timestamp.proto\"\xfa\x02\n" +
 	"\x10RegistrationInfo\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1b\n" +
 	"\tspiffe_id\x18\x02 \x01(\tR\bspiffeId\x12\x18\n" +
@@ -481,16 +880,30 @@ const file_chancery_registrations_admin_proto_rawDesc = "" +
 	"\tselectors\x18\x05 \x03(\tR\tselectors\x12\x12\n" +
 	"\x04hint\x18\x06 \x01(\tR\x04hint\x124\n" +
 	"\acreated\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\acreated\x12\x1a\n" +
-	"\bmachines\x18\b \x01(\rR\bmachines\"\x9a\x01\n" +
+	"\bmachines\x18\b \x01(\rR\bmachines\x12\x1b\n" +
+	"\tdns_names\x18\t \x03(\tR\bdnsNames\x12\x1f\n" +
+	"\vcommon_name\x18\n" +
+	" \x01(\tR\n" +
+	"commonName\x12\x1f\n" +
+	"\vttl_seconds\x18\v \x01(\x03R\n" +
+	"ttlSeconds\x12&\n" +
+	"\x0fjwt_ttl_seconds\x18\f \x01(\x03R\rjwtTtlSeconds\"\xa1\x02\n" +
 	"\x19CreateRegistrationRequest\x12\x1b\n" +
 	"\tspiffe_id\x18\x01 \x01(\tR\bspiffeId\x12\x18\n" +
 	"\amachine\x18\x02 \x01(\tR\amachine\x12\x14\n" +
 	"\x05group\x18\x03 \x01(\tR\x05group\x12\x1c\n" +
 	"\tselectors\x18\x04 \x03(\tR\tselectors\x12\x12\n" +
-	"\x04hint\x18\x05 \x01(\tR\x04hint\"y\n" +
+	"\x04hint\x18\x05 \x01(\tR\x04hint\x12\x1b\n" +
+	"\tdns_names\x18\x06 \x03(\tR\bdnsNames\x12\x1f\n" +
+	"\vcommon_name\x18\a \x01(\tR\n" +
+	"commonName\x12\x1f\n" +
+	"\vttl_seconds\x18\b \x01(\x03R\n" +
+	"ttlSeconds\x12&\n" +
+	"\x0fjwt_ttl_seconds\x18\t \x01(\x03R\rjwtTtlSeconds\"\x95\x01\n" +
 	"\x1aCreateRegistrationResponse\x12A\n" +
 	"\fregistration\x18\x01 \x01(\v2\x1d.chancery.v1.RegistrationInfoR\fregistration\x12\x18\n" +
-	"\aexisted\x18\x02 \x01(\bR\aexisted\"\x86\x01\n" +
+	"\aexisted\x18\x02 \x01(\bR\aexisted\x12\x1a\n" +
+	"\bwarnings\x18\x03 \x03(\tR\bwarnings\"\x86\x01\n" +
 	"\x18ListRegistrationsRequest\x12\x18\n" +
 	"\amachine\x18\x01 \x01(\tR\amachine\x12\x14\n" +
 	"\x05group\x18\x02 \x01(\tR\x05group\x12\x1b\n" +
@@ -501,13 +914,38 @@ const file_chancery_registrations_admin_proto_rawDesc = "" +
 	"\rregistrations\x18\x01 \x03(\v2\x1d.chancery.v1.RegistrationInfoR\rregistrations\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"+\n" +
 	"\x19DeleteRegistrationRequest\x12\x0e\n" +
-	"\x02id\x18\x01 \x01(\tR\x02id\"_\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\"{\n" +
 	"\x1aDeleteRegistrationResponse\x12A\n" +
-	"\fregistration\x18\x01 \x01(\v2\x1d.chancery.v1.RegistrationInfoR\fregistration2\xc1\x02\n" +
+	"\fregistration\x18\x01 \x01(\v2\x1d.chancery.v1.RegistrationInfoR\fregistration\x12\x1a\n" +
+	"\bwarnings\x18\x02 \x03(\tR\bwarnings\"\x83\x01\n" +
+	"\x19UpdateRegistrationRequest\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12>\n" +
+	"\x06values\x18\x02 \x01(\v2&.chancery.v1.CreateRegistrationRequestR\x06values\x12\x16\n" +
+	"\x06fields\x18\x03 \x03(\tR\x06fields\"\x9c\x01\n" +
+	"\x12RegistrationChange\x125\n" +
+	"\x06before\x18\x01 \x01(\v2\x1d.chancery.v1.RegistrationInfoR\x06before\x123\n" +
+	"\x05after\x18\x02 \x01(\v2\x1d.chancery.v1.RegistrationInfoR\x05after\x12\x1a\n" +
+	"\bwarnings\x18\x03 \x03(\tR\bwarnings\"\xa5\x01\n" +
+	"\x19ApplyRegistrationsRequest\x12\x18\n" +
+	"\aentries\x18\x01 \x01(\fR\aentries\x12\x14\n" +
+	"\x05prune\x18\x02 \x01(\bR\x05prune\x12\x17\n" +
+	"\adry_run\x18\x03 \x01(\bR\x06dryRun\x12\x1d\n" +
+	"\n" +
+	"file_error\x18\x04 \x01(\tR\tfileError\x12 \n" +
+	"\vunsupported\x18\x05 \x01(\bR\vunsupported\"o\n" +
+	"\tFileEntry\x12\x16\n" +
+	"\x06source\x18\x01 \x01(\tR\x06source\x12J\n" +
+	"\fregistration\x18\x02 \x01(\v2&.chancery.v1.CreateRegistrationRequestR\fregistration\"\x91\x01\n" +
+	"\x1aApplyRegistrationsResponse\x129\n" +
+	"\achanges\x18\x01 \x03(\v2\x1f.chancery.v1.RegistrationChangeR\achanges\x12\x1c\n" +
+	"\tunchanged\x18\x02 \x01(\rR\tunchanged\x12\x1a\n" +
+	"\bunlisted\x18\x03 \x01(\rR\bunlisted2\x87\x04\n" +
 	"\rRegistrations\x12e\n" +
 	"\x12CreateRegistration\x12&.chancery.v1.CreateRegistrationRequest\x1a'.chancery.v1.CreateRegistrationResponse\x12b\n" +
 	"\x11ListRegistrations\x12%.chancery.v1.ListRegistrationsRequest\x1a&.chancery.v1.ListRegistrationsResponse\x12e\n" +
-	"\x12DeleteRegistration\x12&.chancery.v1.DeleteRegistrationRequest\x1a'.chancery.v1.DeleteRegistrationResponseBCZAgithub.com/chancery-project/chancery/internal/api/registrationsv1b\x06proto3"
+	"\x12DeleteRegistration\x12&.chancery.v1.DeleteRegistrationRequest\x1a'.chancery.v1.DeleteRegistrationResponse\x12]\n" +
+	"\x12UpdateRegistration\x12&.chancery.v1.UpdateRegistrationRequest\x1a\x1f.chancery.v1.RegistrationChange\x12e\n" +
+	"\x12ApplyRegistrations\x12&.chancery.v1.ApplyRegistrationsRequest\x1a'.chancery.v1.ApplyRegistrationsResponseBCZAgithub.com/chancery-project/chancery/internal/api/registrationsv1b\x06proto3"
 
 var (
 	file_chancery_registrations_admin_proto_rawDescOnce sync.Once
@@ -521,7 +959,7 @@ func file_chancery_registrations_admin_proto_rawDescGZIP() []byte {
 	return file_chancery_registrations_admin_proto_rawDescData
 }
 
-var file_chancery_registrations_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
+var file_chancery_registrations_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
 var file_chancery_registrations_admin_proto_goTypes = []any{
 	(*RegistrationInfo)(nil),           // 0: chancery.v1.RegistrationInfo
 	(*CreateRegistrationRequest)(nil),  // 1: chancery.v1.CreateRegistrationRequest
@@ -530,24 +968,38 @@ var file_chancery_registrations_admin_proto_goTypes = []any{
 	(*ListRegistrationsResponse)(nil),  // 4: chancery.v1.ListRegistrationsResponse
 	(*DeleteRegistrationRequest)(nil),  // 5: chancery.v1.DeleteRegistrationRequest
 	(*DeleteRegistrationResponse)(nil), // 6: chancery.v1.DeleteRegistrationResponse
-	(*timestamppb.Timestamp)(nil),      // 7: google.protobuf.Timestamp
+	(*UpdateRegistrationRequest)(nil),  // 7: chancery.v1.UpdateRegistrationRequest
+	(*RegistrationChange)(nil),         // 8: chancery.v1.RegistrationChange
+	(*ApplyRegistrationsRequest)(nil),  // 9: chancery.v1.ApplyRegistrationsRequest
+	(*FileEntry)(nil),                  // 10: chancery.v1.FileEntry
+	(*ApplyRegistrationsResponse)(nil), // 11: chancery.v1.ApplyRegistrationsResponse
+	(*timestamppb.Timestamp)(nil),      // 12: google.protobuf.Timestamp
 }
 var file_chancery_registrations_admin_proto_depIdxs = []int32{
-	7, // 0: chancery.v1.RegistrationInfo.created:type_name -> google.protobuf.Timestamp
-	0, // 1: chancery.v1.CreateRegistrationResponse.registration:type_name -> chancery.v1.RegistrationInfo
-	0, // 2: chancery.v1.ListRegistrationsResponse.registrations:type_name -> chancery.v1.RegistrationInfo
-	0, // 3: chancery.v1.DeleteRegistrationResponse.registration:type_name -> chancery.v1.RegistrationInfo
-	1, // 4: chancery.v1.Registrations.CreateRegistration:input_type -> chancery.v1.CreateRegistrationRequest
-	3, // 5: chancery.v1.Registrations.ListRegistrations:input_type -> chancery.v1.ListRegistrationsRequest
-	5, // 6: chancery.v1.Registrations.DeleteRegistration:input_type -> chancery.v1.DeleteRegistrationRequest
-	2, // 7: chancery.v1.Registrations.CreateRegistration:output_type -> chancery.v1.CreateRegistrationResponse
-	4, // 8: chancery.v1.Registrations.ListRegistrations:output_type -> chancery.v1.ListRegistrationsResponse
-	6, // 9: chancery.v1.Registrations.DeleteRegistration:output_type -> chancery.v1.DeleteRegistrationResponse
-	7, // [7:10] is the sub-list for method output_type
-	4, // [4:7] is the sub-list for method input_type
-	4, // [4:4] is the sub-list for extension type_name
-	4, // [4:4] is the sub-list for extension extendee
-	0, // [0:4] is the sub-list for field type_name
+	12, // 0: chancery.v1.RegistrationInfo.created:type_name -> google.protobuf.Timestamp
+	0,  // 1: chancery.v1.CreateRegistrationResponse.registration:type_name -> chancery.v1.RegistrationInfo
+	0,  // 2: chancery.v1.ListRegistrationsResponse.registrations:type_name -> chancery.v1.RegistrationInfo
+	0,  // 3: chancery.v1.DeleteRegistrationResponse.registration:type_name -> chancery.v1.RegistrationInfo
+	1,  // 4: chancery.v1.UpdateRegistrationRequest.values:type_name -> chancery.v1.CreateRegistrationRequest
+	0,  // 5: chancery.v1.RegistrationChange.before:type_name -> chancery.v1.RegistrationInfo
+	0,  // 6: chancery.v1.RegistrationChange.after:type_name -> chancery.v1.RegistrationInfo
+	1,  // 7: chancery.v1.FileEntry.registration:type_name -> chancery.v1.CreateRegistrationRequest
+	8,  // 8: chancery.v1.ApplyRegistrationsResponse.changes:type_name -> chancery.v1.RegistrationChange
+	1,  // 9: chancery.v1.Registrations.CreateRegistration:input_type -> chancery.v1.CreateRegistrationRequest
+	3,  // 10: chancery.v1.Registrations.ListRegistrations:input_type -> chancery.v1.ListRegistrationsRequest
+	5,  // 11: chancery.v1.Registrations.DeleteRegistration:input_type -> chancery.v1.DeleteRegistrationRequest
+	7,  // 12: chancery.v1.Registrations.UpdateRegistration:input_type -> chancery.v1.UpdateRegistrationRequest
+	9,  // 13: chancery.v1.Registrations.ApplyRegistrations:input_type -> chancery.v1.ApplyRegistrationsRequest
+	2,  // 14: chancery.v1.Registrations.CreateRegistration:output_type -> chancery.v1.CreateRegistrationResponse
+	4,  // 15: chancery.v1.Registrations.ListRegistrations:output_type -> chancery.v1.ListRegistrationsResponse
+	6,  // 16: chancery.v1.Registrations.DeleteRegistration:output_type -> chancery.v1.DeleteRegistrationResponse
+	8,  // 17: chancery.v1.Registrations.UpdateRegistration:output_type -> chancery.v1.RegistrationChange
+	11, // 18: chancery.v1.Registrations.ApplyRegistrations:output_type -> chancery.v1.ApplyRegistrationsResponse
+	14, // [14:19] is the sub-list for method output_type
+	9,  // [9:14] is the sub-list for method input_type
+	9,  // [9:9] is the sub-list for extension type_name
+	9,  // [9:9] is the sub-list for extension extendee
+	0,  // [0:9] is the sub-list for field type_name
 }
 
 func init() { file_chancery_registrations_admin_proto_init() }
@@ -561,7 +1013,7 @@ func file_chancery_registrations_admin_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_chancery_registrations_admin_proto_rawDesc), len(file_chancery_registrations_admin_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   7,
+			NumMessages:   12,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

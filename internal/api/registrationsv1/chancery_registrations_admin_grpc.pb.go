@@ -22,6 +22,8 @@ const (
 	Registrations_CreateRegistration_FullMethodName = "/chancery.v1.Registrations/CreateRegistration"
 	Registrations_ListRegistrations_FullMethodName  = "/chancery.v1.Registrations/ListRegistrations"
 	Registrations_DeleteRegistration_FullMethodName = "/chancery.v1.Registrations/DeleteRegistration"
+	Registrations_UpdateRegistration_FullMethodName = "/chancery.v1.Registrations/UpdateRegistration"
+	Registrations_ApplyRegistrations_FullMethodName = "/chancery.v1.Registrations/ApplyRegistrations"
 )
 
 // RegistrationsClient is the client API for Registrations service.
@@ -34,6 +36,10 @@ type RegistrationsClient interface {
 	CreateRegistration(ctx context.Context, in *CreateRegistrationRequest, opts ...grpc.CallOption) (*CreateRegistrationResponse, error)
 	ListRegistrations(ctx context.Context, in *ListRegistrationsRequest, opts ...grpc.CallOption) (*ListRegistrationsResponse, error)
 	DeleteRegistration(ctx context.Context, in *DeleteRegistrationRequest, opts ...grpc.CallOption) (*DeleteRegistrationResponse, error)
+	// UpdateRegistration replaces a registration with one that has a new ID and the same place in the order.
+	UpdateRegistration(ctx context.Context, in *UpdateRegistrationRequest, opts ...grpc.CallOption) (*RegistrationChange, error)
+	// ApplyRegistrations makes all changes or none.
+	ApplyRegistrations(ctx context.Context, in *ApplyRegistrationsRequest, opts ...grpc.CallOption) (*ApplyRegistrationsResponse, error)
 }
 
 type registrationsClient struct {
@@ -74,6 +80,26 @@ func (c *registrationsClient) DeleteRegistration(ctx context.Context, in *Delete
 	return out, nil
 }
 
+func (c *registrationsClient) UpdateRegistration(ctx context.Context, in *UpdateRegistrationRequest, opts ...grpc.CallOption) (*RegistrationChange, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(RegistrationChange)
+	err := c.cc.Invoke(ctx, Registrations_UpdateRegistration_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *registrationsClient) ApplyRegistrations(ctx context.Context, in *ApplyRegistrationsRequest, opts ...grpc.CallOption) (*ApplyRegistrationsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ApplyRegistrationsResponse)
+	err := c.cc.Invoke(ctx, Registrations_ApplyRegistrations_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // RegistrationsServer is the server API for Registrations service.
 // All implementations must embed UnimplementedRegistrationsServer
 // for forward compatibility.
@@ -84,6 +110,10 @@ type RegistrationsServer interface {
 	CreateRegistration(context.Context, *CreateRegistrationRequest) (*CreateRegistrationResponse, error)
 	ListRegistrations(context.Context, *ListRegistrationsRequest) (*ListRegistrationsResponse, error)
 	DeleteRegistration(context.Context, *DeleteRegistrationRequest) (*DeleteRegistrationResponse, error)
+	// UpdateRegistration replaces a registration with one that has a new ID and the same place in the order.
+	UpdateRegistration(context.Context, *UpdateRegistrationRequest) (*RegistrationChange, error)
+	// ApplyRegistrations makes all changes or none.
+	ApplyRegistrations(context.Context, *ApplyRegistrationsRequest) (*ApplyRegistrationsResponse, error)
 	mustEmbedUnimplementedRegistrationsServer()
 }
 
@@ -102,6 +132,12 @@ func (UnimplementedRegistrationsServer) ListRegistrations(context.Context, *List
 }
 func (UnimplementedRegistrationsServer) DeleteRegistration(context.Context, *DeleteRegistrationRequest) (*DeleteRegistrationResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method DeleteRegistration not implemented")
+}
+func (UnimplementedRegistrationsServer) UpdateRegistration(context.Context, *UpdateRegistrationRequest) (*RegistrationChange, error) {
+	return nil, status.Error(codes.Unimplemented, "method UpdateRegistration not implemented")
+}
+func (UnimplementedRegistrationsServer) ApplyRegistrations(context.Context, *ApplyRegistrationsRequest) (*ApplyRegistrationsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ApplyRegistrations not implemented")
 }
 func (UnimplementedRegistrationsServer) mustEmbedUnimplementedRegistrationsServer() {}
 func (UnimplementedRegistrationsServer) testEmbeddedByValue()                       {}
@@ -178,6 +214,42 @@ func _Registrations_DeleteRegistration_Handler(srv interface{}, ctx context.Cont
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Registrations_UpdateRegistration_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(UpdateRegistrationRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(RegistrationsServer).UpdateRegistration(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Registrations_UpdateRegistration_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(RegistrationsServer).UpdateRegistration(ctx, req.(*UpdateRegistrationRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Registrations_ApplyRegistrations_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ApplyRegistrationsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(RegistrationsServer).ApplyRegistrations(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Registrations_ApplyRegistrations_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(RegistrationsServer).ApplyRegistrations(ctx, req.(*ApplyRegistrationsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Registrations_ServiceDesc is the grpc.ServiceDesc for Registrations service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -196,6 +268,14 @@ var Registrations_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "DeleteRegistration",
 			Handler:    _Registrations_DeleteRegistration_Handler,
+		},
+		{
+			MethodName: "UpdateRegistration",
+			Handler:    _Registrations_UpdateRegistration_Handler,
+		},
+		{
+			MethodName: "ApplyRegistrations",
+			Handler:    _Registrations_ApplyRegistrations_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

@@ -1,0 +1,91 @@
+package ca
+
+import (
+	"crypto/x509"
+	"encoding/asn1"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/chancery-project/chancery/internal/pki/hostname"
+)
+
+// WithNames returns a copy of p that also issues Request.DNSNames and Request.CommonName. The caller decides who may
+// have which name.
+func (p *Profile) WithNames() *Profile {
+	next := *p
+	next.workloadNames = true
+	return &next
+}
+
+// CheckNames returns an ErrName error if a workload's names are not in canonical form, or if the name constraints of
+// the issuer's chain forbid them. commonName may be empty.
+func (i *Issuer) CheckNames(dns []string, commonName string) error {
+	now := time.Now()
+	for _, name := range dns {
+		if canonical, _ := hostname.Parse(name); name == "" || canonical != name {
+			return fmt.Errorf("%w: %.260q is not a canonical DNS name", ErrName, name)
+		}
+		if err := i.permits(name, now); err != nil {
+			return err
+		}
+	}
+	if commonName == "" {
+		return nil
+	}
+	if err := hostname.CheckCommonName(commonName); err != nil {
+		return fmt.Errorf("%w: %w", ErrName, err)
+	}
+	if slices.ContainsFunc(i.path, constrainsSubjects) {
+		return fmt.Errorf("%w: the issuer's chain constrains subjects, so it cannot certify a common name", ErrName)
+	}
+	if len(dns) == 0 && strings.Contains(commonName, ".") && !strings.ContainsAny(commonName, "@ ") {
+		return i.permits(strings.ToLower(commonName), now) // OpenSSL applies DNS constraints to such a common name
+	}
+	return nil
+}
+
+// commonName returns a leaf's common name, or "". A workload's default is its first DNS name that fits.
+func (i *Issuer) commonName(p *Profile, r *Request) string {
+	if r.CommonName != "" || !p.workloadNames || slices.ContainsFunc(i.path, constrainsSubjects) {
+		return r.CommonName
+	}
+	for _, name := range r.DNSNames {
+		if len(name) <= hostname.MaxCommonName {
+			return name
+		}
+	}
+	return ""
+}
+
+// constrainsSubjects reports whether a CA has directory name constraints, from which only an empty subject is exempt.
+func constrainsSubjects(c *x509.Certificate) bool {
+	const directoryName = 4
+	type subtree struct{ Base asn1.RawValue }
+	for _, e := range c.Extensions {
+		if !e.Id.Equal(asn1.ObjectIdentifier{2, 5, 29, 30}) {
+			continue
+		}
+		var constraints struct {
+			Permitted []subtree `asn1:"optional,tag:0"`
+			Excluded  []subtree `asn1:"optional,tag:1"`
+		}
+		_, err := asn1.Unmarshal(e.Value, &constraints)
+		return err != nil || slices.ContainsFunc(append(constraints.Permitted, constraints.Excluded...),
+			func(s subtree) bool { return s.Base.Tag == directoryName })
+	}
+	return false
+}
+
+// describeNames lists a workload's names for the audit log.
+func describeNames(dns []string, commonName string) string {
+	var all []string
+	if commonName != "" {
+		all = append(all, "CN="+commonName)
+	}
+	for _, name := range dns {
+		all = append(all, "DNS:"+name)
+	}
+	return strings.Join(all, ", ")
+}

@@ -159,9 +159,11 @@ func (c *caller) current() (*sds.View, <-chan struct{}) {
 	switch {
 	case c.evicted:
 		next.Withdrawn = reasonEvicted
-	case len(next.Identities) > 0:
+	case len(next.Identities) > 0 && len(c.view.Identities) == 0:
 	case slices.ContainsFunc(c.matched, func(r *registration) bool { return r.ctx.Err() != nil }):
-		return c.view, changed // follow is about to find out whether another registration takes over
+		// follow is about to find out whether another registration takes over. Until then the default must not change.
+		return c.view, changed
+	case len(next.Identities) > 0:
 	case len(c.matched) == 0 || len(c.view.Identities) > 0:
 		next.Withdrawn = reasonWithdrawn
 	}

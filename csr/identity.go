@@ -16,7 +16,8 @@ type grant struct {
 	by    *answers.Chains // of the issuer that signs it
 	id    trust.ID
 	att   *ca.Attestation
-	exact bool // requested by name, so a migration must not change its trust domain
+	exact bool  // requested by name, so a migration must not change its trust domain
+	terms Terms // of a registration
 }
 
 // identity returns the ID to issue, its issuer and its attestation: the caller's own or, for a node agent, that of a
@@ -77,7 +78,7 @@ func exactly(call *IssuerCall, id trust.ID, att *ca.Attestation) (grant, *Denial
 	case denied != nil:
 		return grant{}, &Denial{Code: codes.PermissionDenied, Reason: ReasonDomain, Detail: denied.Error()}
 	}
-	return grant{by, id, att, true}, nil
+	return grant{by: by, id: id, att: att, exact: true}, nil
 }
 
 func notAllowed(format string, args ...any) *Denial {

@@ -67,6 +67,8 @@ type Config struct {
 	Machines Machines
 	// Observer is told of refusals, and of certificates for agents. Optional.
 	Observer Observer
+	// Names decides on DNS names and common names. Without it, none are issued.
+	Names Names
 }
 
 // Service answers certificate requests. Its methods are safe for concurrent use.
@@ -102,6 +104,7 @@ type Service struct {
 	registrations  Registrations
 	machineProfile *ca.Profile
 	observer       Observer // may be nil
+	names          Names    // may be nil
 }
 
 // NewService returns a service.
@@ -133,7 +136,7 @@ func NewService(c Config) (*Service, error) {
 	s := &Service{
 		maxAge: c.MaxConnectionAge, drainDelay: c.DrainDelay, outgoing: c.Outgoing, minTLS: c.MinTLSVersion,
 		revocations: c.Revocations, agents: c.Agents, ledger: c.Agents.Ledger(), checkpoints: c.Checkpoints,
-		bundles: c.Bundles, tainted: c.Tainted, machines: c.Machines, observer: c.Observer,
+		bundles: c.Bundles, tainted: c.Tainted, machines: c.Machines, observer: c.Observer, names: c.Names,
 		present: c.Present, issuers: c.Issuers, aliases: c.Aliases, profile: c.Profile, clusters: c.Clusters,
 		admission: admission.New(c.Admission),
 		log:       c.Log, sampler: c.Sampler, logger: c.Logger, metrics: c.Metrics,
@@ -247,7 +250,8 @@ func (s *Service) authorize(ctx context.Context, call *IssuerCall, c caller, a c
 	if d := s.stillAllowed(id, c); d != nil {
 		return o, d
 	}
-	o.profile, o.request = s.profile, ca.Request{ID: id, TTL: a.lifetime, Attestation: o.att, Requester: c.requester()}
+	lifetime := o.terms.lifetime(a.lifetime)
+	o.profile, o.request = s.profile, ca.Request{ID: id, TTL: lifetime, Attestation: o.att, Requester: c.requester()}
 	if c.Machine != "" {
 		o.profile = s.machineProfile
 	}
@@ -256,12 +260,15 @@ func (s *Service) authorize(ctx context.Context, call *IssuerCall, c caller, a c
 		d = checkPossession(l.csr)
 	} else {
 		o.request.PublicKey, d = parseCSR(a.csr, id, func(name string) bool { return call.Says(name, id, s.aliases) })
+		if d == nil {
+			d = s.addNames(c, &o)
+		}
 	}
 	if d != nil {
 		return o, d
 	}
 	var err error
-	if o.issuer, err = s.reserve(ctx, o.by.Issuer(), a.lifetime); err != nil {
+	if o.issuer, err = s.reserve(ctx, o.by.Issuer(), lifetime); err != nil {
 		return o, notReady(err)
 	}
 	return o, nil

@@ -109,6 +109,10 @@ func (s *Service) issueJWT(
 	if err != nil {
 		return nil, notReady(err)
 	}
+	if ttl := g.terms.JWTTTL; ttl > 0 && ttl < key.TTL { // never longer: a retired key stays published for key.TTL
+		key = new(*key)
+		key.TTL = ttl
+	}
 	return s.signJWT(key, c, g.id, r.GetAudiences(), now)
 }
 

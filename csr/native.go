@@ -78,7 +78,7 @@ func (s *Service) openSync(g grpc.ServerStream) (*syncCall, error) {
 	call := &syncCall{
 		agent: agents.Caller{
 			ID: c.ID.String(), Remote: c.remote, Place: c.place(), Pod: string(c.attestation.PodHash), Ends: c.Ends,
-			MaxAge: s.streamAge(c), Machine: s.machineOf(c), Access: access,
+			MaxAge: s.streamAge(c), Machine: s.machineOf(c), Access: access, PodNames: s.podNamesOf(c),
 			Origin: agents.Origin(c.origin(s.isNodeAgent(c))),
 			Node:   &callerNode{s.clusters[c.Cluster].Cluster, c.Caller},
 		},

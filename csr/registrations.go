@@ -27,7 +27,7 @@ type Registrations interface {
 
 // registeredIdentity authorizes every request of a machine, and every request that names a registration. The identity
 // follows a migration's plan. Revoking a machine's own identity also stops it from obtaining those of its workloads.
-func (s *Service) registeredIdentity(call *IssuerCall, c caller, a certRequest) (grant, *Denial) {
+func (s *Service) registeredIdentity(call *IssuerCall, c caller, a certRequest) (g grant, d *Denial) {
 	switch {
 	case c.Machine == "" || s.registrations == nil:
 		return grant{}, notAllowed("%s is not an enrolled machine, so it cannot request a registration", c.ID)
@@ -39,6 +39,10 @@ func (s *Service) registeredIdentity(call *IssuerCall, c caller, a certRequest) 
 	}
 	registration := cmp.Or(a.registration, MachineRegistration)
 	id, ok := s.registrations.Identity(c.Machine, c.MachineUID, registration)
+	var terms Terms
+	if source, has := s.registrations.(TermsSource); has && ok {
+		terms, ok = source.Terms(registration)
+	}
 	if !ok {
 		return grant{}, &Denial{
 			Code: codes.PermissionDenied, Reason: ReasonRegistration,
@@ -46,6 +50,13 @@ func (s *Service) registeredIdentity(call *IssuerCall, c caller, a certRequest) 
 			RetryAfter: defaultRetry, // the agent may have it from a replica with a newer document
 		}
 	}
+	g, d = registeredAs(call, c, a, id)
+	g.terms = terms
+	return g, d
+}
+
+// registeredAs grants a registration's ID, in the form that the request names.
+func registeredAs(call *IssuerCall, c caller, a certRequest, id trust.ID) (grant, *Denial) {
 	if a.identity == "" {
 		return planned(call, id, &c.attestation)
 	}
@@ -57,7 +68,8 @@ func (s *Service) registeredIdentity(call *IssuerCall, c caller, a certRequest) 
 	case err != nil:
 		return grant{}, notAllowed("%v", err)
 	case asked.Path() != id.Path():
-		return grant{}, notAllowed("registration %s grants %s, not %s", registration, id, asked)
+		return grant{}, notAllowed("registration %s grants %s, not %s", cmp.Or(a.registration, MachineRegistration),
+			id, asked)
 	case a.api == agents.Istio:
 		return exactly(call, asked, &c.attestation)
 	}

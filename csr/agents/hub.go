@@ -128,6 +128,8 @@ type stream struct {
 	podFeed podFeed
 	pods    *chanceryv1.NodePods // waiting to be sent
 
+	podNames PodNames // may be nil
+
 	machine Machine // nil for other callers
 
 	access   Access                  // may be nil

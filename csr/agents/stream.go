@@ -38,6 +38,8 @@ type Caller struct {
 	Origin Origin
 	// Access is consulted for as long as the stream is open. Optional.
 	Access Access
+	// PodNames is set if the caller's pods can have DNS names.
+	PodNames PodNames
 }
 
 // ErrBusy means that there are too many streams.
@@ -89,7 +91,7 @@ func (h *Hub) ServeCaller(c *Caller, g grpc.ServerStream) error {
 func newStream(c *Caller, g grpc.ServerStream) (s *stream, over *time.Timer) {
 	s = &stream{id: c.ID, node: c.Node, machine: c.Machine, remote: c.Remote, place: c.ID + " " + c.Place}
 	s.origin, s.pod, s.access = c.Origin, c.Pod, c.Access
-	s.fullCRLs = readsFullCRLs(g.Context())
+	s.fullCRLs, s.podNames = readsFullCRLs(g.Context()), c.PodNames
 	s.timer = time.NewTimer(time.Hour) // reset whenever something is due
 	s.podFeed = newPodFeed()
 	return s, time.NewTimer(c.lifetime(time.Now()))

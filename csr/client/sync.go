@@ -67,8 +67,8 @@ const (
 	maxWithin = time.Hour
 
 	maxServed     = 1000
-	maxBatchBytes = 4 << 20 // each for naming, policies, the mesh, pods and JWT bundles
-	maxUpdate     = trust.MaxCRLBytes + trust.MaxSignedBundle + trust.MaxSignedFederation + 5*maxBatchBytes + 1<<20
+	maxBatchBytes = 4 << 20 // each for naming, policies, the mesh, pods, their names and JWT bundles
+	maxUpdate     = trust.MaxCRLBytes + trust.MaxSignedBundle + trust.MaxSignedFederation + 6*maxBatchBytes + 1<<20
 	readsKin      = 1 // bits of SyncRequest.reads
 	readsPorts    = 2
 	readsFollowed = 16
@@ -111,6 +111,8 @@ type SyncConfig struct {
 	Reconnect <-chan struct{}
 	// Report answers a server's query about a workload; see chanceryv1.AgentQuery. It must not block. Optional.
 	Report func(podUID string) []byte
+	// Renew is called with a served SVID whose pod has other DNS names by now. It must not block. Optional.
+	Renew func(*x509.Certificate)
 }
 
 // Restore verifies an update that SyncConfig.Applied received in an earlier run, and returns its roots and CRLs. It
@@ -195,6 +197,7 @@ type syncStream struct {
 	verified    *trust.Bundle          // the bundle that the server was last verified against
 	foreign     string                 // the last error logged for federated bundles
 	distrusted  <-chan time.Time       // closes the stream of a server that is no longer trusted
+	podNames    podNames
 }
 
 // follow runs one stream until it closes. began reports whether an update arrived.
@@ -280,6 +283,7 @@ func (w *syncStream) handleUpdate(u *chanceryv1.SyncUpdate) {
 	if w.config.Registrations != nil && u.GetRegistrations() != nil {
 		w.config.Registrations(u.GetRegistrations())
 	}
+	w.podNames.receive(u.GetPodNames(), &w.config)
 	for _, r := range w.types {
 		r.receive(u)
 	}
@@ -339,6 +343,7 @@ func (w *syncStream) sendRequest() (next wakeups, err error) {
 	var served []*trust.Identity
 	served, next.changed = w.config.Served()
 	w.state.Reads = readsKin | readsPorts | readsFollowed | w.config.readsQueries()
+	w.state.Reads |= w.config.readsPodNames()
 	w.state.Served, w.state.NotEnforcing, w.state.DocumentMark = servedOf(served), w.config.notEnforcing(), w.highest()
 	w.state.NearLimits = w.Client.config.Metrics.nearLimits()
 	if w.config.Consumers != nil {
@@ -447,6 +452,7 @@ func (w *syncStream) requestReissue() {
 // retry applies the last update again if it was rejected or deferred, because the cause may be gone.
 func (w *syncStream) retry() {
 	w.requestReissue() // a new SVID may again be from an old issuer
+	w.podNames.check(&w.config)
 	if w.open != nil {
 		w.take(w.open)
 	}

@@ -111,7 +111,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 		s := client.SyncConfig{
 			Served: k.served, Apply: k.apply, NotEnforcing: k.notices, Reissue: k.reissue, Names: k.names,
 		}
-		s.Connected, s.Report = k.reconnected, k.report
+		s.Connected, s.Report, s.Renew = k.reconnected, k.report, k.rename
 		if k.cache != nil {
 			s.Applied = k.cache.setUpdate
 		}

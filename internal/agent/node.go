@@ -79,7 +79,7 @@ func (n *node) run(ctx context.Context) error {
 	g.Go(func() error { n.releaseTerminated(ctx); return nil })
 	g.Go(func() error { return n.serveCapture(ctx) })
 	n.follow(ctx, g, client.SyncConfig{
-		Pods: func(list *chanceryv1.NodePods) { n.setPods(ctx, list) }, Reconnect: n.reconnect,
+		Pods: func(list *chanceryv1.NodePods) { n.setPods(ctx, list) }, Reconnect: n.reconnect, Renew: n.rename,
 	})
 	return g.Wait()
 }

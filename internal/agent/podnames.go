@@ -1,0 +1,24 @@
+package agent
+
+import (
+	"crypto/x509"
+	"time"
+)
+
+// renameSpread is the time over which the pods of a Service renew after its names change.
+const renameSpread = 2 * time.Second
+
+// rename implements client.SyncConfig.Renew for one identity.
+func (k *Keeper) rename(leaf *x509.Certificate) {
+	if id, _ := k.Current(); id != nil && id.Leaf().Equal(leaf) {
+		k.logger.Info("the pod's DNS names have changed; renewing its SVID")
+		k.Renew(renameSpread)
+	}
+}
+
+// rename implements client.SyncConfig.Renew for a pool.
+func (p *pool) rename(leaf *x509.Certificate) {
+	for _, m := range p.members() {
+		m.rename(leaf)
+	}
+}

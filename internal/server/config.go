@@ -5,6 +5,7 @@ import (
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/server/admin"
 	"github.com/chancery-project/chancery/internal/server/clusters"
+	"github.com/chancery-project/chancery/internal/server/dnsnames"
 	serverfederation "github.com/chancery-project/chancery/internal/server/federation"
 	"github.com/chancery-project/chancery/internal/server/jwtkeys"
 	serverlinkerd "github.com/chancery-project/chancery/internal/server/linkerd"
@@ -115,6 +116,8 @@ type Config struct {
 	JWT *jwtkeys.Config `json:"jwt,omitempty"`
 	// Profile sets the lifetimes and key types of workload certificates.
 	Profile ca.ProfileConfig `json:"profile,omitzero"`
+	// DNSNames bounds the DNS names and common names of workloads, and lets pods opt in to them (docs/dns-names.md).
+	DNSNames *dnsnames.Config `json:"dnsNames,omitempty"`
 	// Machines configures the enrollment of machines outside Kubernetes (docs/machines.md). Join tokens need none.
 	Machines *machines.Config `json:"machines,omitempty"`
 	// Clusters lists the Kubernetes clusters whose tokens are accepted, if any. Each needs one of `jwksFile`,

@@ -6,10 +6,11 @@ import (
 	"github.com/chancery-project/chancery/internal/server/machines/registrations"
 )
 
-func (s *core) openRegistrations() *registrations.Registry {
+func (s *core) openRegistrations(names registrations.Names) *registrations.Registry {
 	r := registrations.New(registrations.Config{
 		Rows: s.rows, Domain: s.authority.Domain(), Profile: s.settings.profile, Log: s.log,
 		ActorOf: access.ActorOf, Note: s.notes.Note,
+		Names: names, Issuer: s.authority.Issuer, JWTTTL: s.settings.jwt.TokenTTL(), CheckFormat: s.board.CheckFormat,
 	})
 	capacity.Declare(s.registry, "registrations_per_target", r.Usage)
 	return r

@@ -22,6 +22,7 @@ import (
 	"github.com/chancery-project/chancery/internal/server/admin/inspection"
 	"github.com/chancery-project/chancery/internal/server/clusters"
 	"github.com/chancery-project/chancery/internal/server/distribution"
+	"github.com/chancery-project/chancery/internal/server/dnsnames"
 	serverfederation "github.com/chancery-project/chancery/internal/server/federation"
 	"github.com/chancery-project/chancery/internal/server/fleet"
 	"github.com/chancery-project/chancery/internal/server/following"
@@ -55,6 +56,7 @@ type Server struct {
 	jwt           *jwtkeys.Controller
 	machines      *machines.Registry
 	registrations *registrations.Registry
+	names         *dnsnames.Guard
 	inspection    *inspection.Service
 	fleet         *fleet.Service
 	access        *adminAccess
@@ -138,7 +140,10 @@ func (s *Server) assemble(byName map[string]csr.ClusterConfig) error {
 	if err := errors.Join(federationErr, machinesErr, accessErr); err != nil {
 		return err
 	}
-	s.replicas, s.registrations = s.openReplicas(), s.openRegistrations()
+	if s.names, err = s.openDNSNames(byName); err != nil {
+		return err
+	}
+	s.replicas, s.registrations = s.openReplicas(), s.openRegistrations(s.names)
 	s.fleet, s.inspection = s.openFleet(d, byName), s.openInspection(d, byName, s.ready)
 	return nil
 }
@@ -155,7 +160,7 @@ func (s *Server) assembleIssuance(byName map[string]csr.ClusterConfig) error {
 		Bundles: d.Bundles(), Tainted: d.Tainted,
 		MaxConnectionAge: c.connections.MaxAge, DrainDelay: c.connections.DrainDelay,
 		Outgoing: s.outgoing, MinTLSVersion: c.minTLS, Registrations: s.registrations, Machines: s.machines,
-		Observer: observers{s.inspection, s.fleet},
+		Observer: observers{s.inspection, s.fleet}, Names: s.names,
 	})
 	if err != nil {
 		return err

@@ -19,6 +19,7 @@ import (
 	"github.com/chancery-project/chancery/internal/server/admin"
 	"github.com/chancery-project/chancery/internal/server/admin/remote"
 	"github.com/chancery-project/chancery/internal/server/clusters"
+	"github.com/chancery-project/chancery/internal/server/dnsnames"
 	serverfederation "github.com/chancery-project/chancery/internal/server/federation"
 	"github.com/chancery-project/chancery/internal/server/jwtkeys"
 	serverlinkerd "github.com/chancery-project/chancery/internal/server/linkerd"
@@ -49,6 +50,7 @@ type Settings struct {
 	minTLS      uint16
 	dns         []string // with ips, the names in the server's certificate
 	ips         []netip.Addr
+	dnsNames    dnsnames.Settings // of workloads
 	clusters    *clusters.Clusters
 	naming      *naming.Settings   // nil if not configured
 	policies    *policies.Settings // nil if not configured
@@ -255,7 +257,7 @@ func (s *Settings) checkFiles() error {
 		}, {Field: "auditLog", Path: s.AuditLog},
 		{Field: "the high-water mark file", Path: s.stateStore.Mark()},
 		{Field: "issuanceLog", Path: s.IssuanceLog}, {Field: "addrFile", Path: s.AddrFile},
-		{Field: "keys.dir", Path: s.Keys.Dir},
+		{Field: "keys.dir", Path: s.Keys.Dir}, {Field: "the record of server names", Path: s.serverNamesFile()},
 		{Field: "the roots file for agents",
 			Path: s.rootsFile()}, {Field: "the admin socket", Path: s.AdminSocket()}, {Field: "the JWKS cache",
 			Path: s.PolicyKeys()}, {Field: "the policy cache",
@@ -290,8 +292,11 @@ func (s *Settings) checkFiles() error {
 	return process.CheckDistinct(written, read)
 }
 
-// parseNames splits the server's names into DNS names and IPs.
+// parseNames reads the bounds of workloads' names, and splits the server's own into DNS names and IPs.
 func (s *Settings) parseNames() (err error) {
+	if s.dnsNames, err = dnsnames.Parse(s.DNSNames); err != nil {
+		return err
+	}
 	s.dns, s.ips, err = ParseNames(s.ServerNames, s.Listen)
 	for _, name := range s.linkerd.ServerNames {
 		if !slices.Contains(s.dns, name) {

@@ -81,7 +81,7 @@ var shared = []string{
 	"internal/backoff", "internal/feed", "internal/kube", "internal/notify", "internal/pki", "internal/re2", "internal/strictjson",
 	"internal/limits", "internal/sys", "internal/text", "internal/xds", "internal/yamldoc", "internal/api/delivery",
 	"internal/auditline", "internal/limits/capacity", "internal/wasm/httpguard", "internal/infile", "internal/mesh",
-	"internal/keyed", "internal/kube/podwatch", "internal/pki/serials",
+	"internal/keyed", "internal/kube/podwatch", "internal/pki/serials", "internal/pki/hostname",
 }
 
 func layerOf(dir string) string {
@@ -120,7 +120,7 @@ func usesKubernetes(dir string) bool {
 		"internal/server/bootstrap", "internal/server/policies", "policy/istio/kube", "trust/kube",
 		"trust/naming/kube", "trust/publish/kube",
 		"internal/server/events", "internal/kube/podwatch", "internal/mesh/registry", "internal/mesh/inject", "internal/server/webhook",
-		"internal/server/admin/kubeauth", "internal/admin/kube", "internal/admin/preflight",
+		"internal/server/admin/kubeauth", "internal/admin/kube", "internal/admin/preflight", "internal/server/dnsnames",
 	}, dir)
 }
 

@@ -64,6 +64,13 @@ jwt:
   # Keys of the group `jwt` (docs/config.md). With an issuer, the Service chancery-oidc:8081 serves OIDC discovery.
   config: {}
 
+# DNS names and common names for pods that opt in, and for registrations (docs/dns-names.md). The servers then read
+# Services, webhook configurations, CRDs and APIServices.
+dnsNames:
+  enabled: false
+  # Keys of the group `dnsNames` (docs/config.md), such as allow.
+  config: {}
+
 # The service registry, from which agents configure Envoy proxies (docs/mesh.md).
 mesh:
   enabled: false

@@ -118,8 +118,8 @@ func parseIssuer(issuer string) (string, error) {
 	return p, nil
 }
 
-// tokenTTL returns the token lifetime, or 0 if JWT-SVIDs are not enabled.
-func (s *Settings) tokenTTL() time.Duration {
+// TokenTTL returns the token lifetime, or 0 if JWT-SVIDs are not enabled.
+func (s *Settings) TokenTTL() time.Duration {
 	if s == nil {
 		return 0
 	}

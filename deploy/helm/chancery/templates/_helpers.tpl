@@ -149,6 +149,10 @@ policy:
 {{- end }}
 jwt: {{ toJson $jwt }}
 {{- end }}
+{{- if (.Values.dnsNames).enabled }}
+{{- $names := dict "services" true "clusterDomain" .Values.clusterDomain }}
+dnsNames: {{ mergeOverwrite $names (.Values.dnsNames.config | default dict) | toJson }}
+{{- end }}
 {{- if (.Values.mesh).enabled }}
 mesh: {{ mergeOverwrite (include "chancery.meshConfig" . | fromYaml) (.Values.mesh.config | default dict) | toJson }}
 {{- end }}

@@ -66,6 +66,8 @@ var roles = map[string]Role{
 	"Registrations/CreateRegistration": Admin,
 	"Registrations/ListRegistrations":  Viewer,
 	"Registrations/DeleteRegistration": Admin,
+	"Registrations/UpdateRegistration": Admin,
+	"Registrations/ApplyRegistrations": Admin,
 
 	"Sealing/ResealState": Admin,
 

@@ -26,14 +26,14 @@ func (g *Registry) CreateRegistration(
 	if err != nil {
 		return nil, err
 	}
-	r, err := g.parse(q)
-	if err != nil {
-		return nil, status.Error(codes.InvalidArgument, err.Error())
+	const command = "registration create"
+	r, refused := g.validate(ctx, q)
+	if refused != nil {
+		return nil, g.failed(actor, command, refused)
 	}
 	id := idOf(r)
-	if err := access.Record(g.config.Log, actor, fmt.Sprintf(
-		"registration create %s: %s on %s, selectors %q, hint %q", id, r.Path, targetOf(r), r.Selectors, r.Hint,
-	)); err != nil {
+	creation := change{after: entry{Name: id, Value: r}}
+	if err := access.Record(g.config.Log, actor, creation.String()); err != nil {
 		return nil, err
 	}
 	var existing *document.Registration
@@ -41,16 +41,16 @@ func (g *Registry) CreateRegistration(
 		if existing = rows.Registrations.Get(tx, id); existing != nil {
 			return nil
 		}
-		return add(tx, id, r)
+		return g.write(tx, []change{creation})
 	})
 	if err != nil {
-		return nil, access.ChangeError(err, listCommand)
+		return nil, g.failed(actor, command, err)
 	}
 	if existing != nil {
 		r = existing
 	}
 	return &registrationsv1.CreateRegistrationResponse{
-		Registration: g.describer()(id, r), Existed: existing != nil,
+		Registration: g.describer()(id, r), Existed: existing != nil, Warnings: g.warnings(r),
 	}, nil
 }
 
@@ -95,17 +95,31 @@ func (g *Registry) DeleteRegistration(
 			"a machine's own identity cannot be deleted; use `chancery machine evict NAME`")
 	}
 	var deleted *document.Registration
-	err := g.config.Rows.Change(ctx, func(tx *rows.Tx) error {
-		if deleted = rows.Registrations.Get(tx, id); deleted == nil {
-			return fmt.Errorf("no registration has the ID %.80q; see the first column of `%s`", id, listCommand)
+	var warnings []string
+	err := g.config.Rows.Change(ctx, func(tx *rows.Tx) (err error) {
+		if deleted, err = get(tx, id); err != nil {
+			return err
 		}
 		rows.Registrations.Delete(tx, id)
+		warnings = lostPlace(tx, deleted)
 		return nil
 	})
 	if err != nil {
 		return nil, access.ChangeError(err, listCommand)
 	}
-	return &registrationsv1.DeleteRegistrationResponse{Registration: g.describer()(id, deleted)}, nil
+	return &registrationsv1.DeleteRegistrationResponse{Registration: g.describer()(id, deleted), Warnings: warnings}, nil
+}
+
+// lostPlace warns if a deleted registration leaves its SPIFFE ID to a newer one, as when it is changed by hand.
+func lostPlace(v rows.View, deleted *document.Registration) []string {
+	for _, e := range rows.Registrations.Find(v, rows.TargetOf(deleted)) {
+		if e.Value.Path == deleted.Path && e.Value.Created.After(deleted.Created) {
+			return []string{fmt.Sprintf("registration %s also gives %s, but is newer, so a process with several "+
+				"identities may now have another default. `chancery registration update` keeps the order",
+				e.Name, deleted.Path)}
+		}
+	}
+	return nil
 }
 
 // describer returns a function that describes a registration, with the number of machines that it applies to now.
@@ -125,6 +139,7 @@ func (g *Registry) describer() func(id string, r *document.Registration) *regist
 		return &registrationsv1.RegistrationInfo{
 			Id: id, SpiffeId: domain.URI() + r.Path, Machine: r.Machine, Group: r.Group, Selectors: r.Selectors,
 			Hint: r.Hint, Created: timestamppb.New(r.Created), Machines: uint32(machines),
+			DnsNames: r.DNSNames, CommonName: r.CommonName, TtlSeconds: r.TTL, JwtTtlSeconds: r.JWTTTL,
 		}
 	}
 }

@@ -28,6 +28,12 @@ type Config struct {
 	Log     *audit.Log
 	ActorOf access.ActorFunc
 	Note    access.NoteFunc
+
+	Names  Names
+	Issuer func() (*ca.Issuer, error) // the active one, for its name constraints
+	JWTTTL time.Duration              // the longest lifetime of JWT-SVIDs; 0 if they are not enabled
+	// CheckFormat returns an error if a live replica could not read a document.
+	CheckFormat func(*document.Document) error
 }
 
 // Registry implements csr.Registrations and the service chancery.v1.Registrations.

@@ -79,6 +79,8 @@ func (f *fixture) open(name string) (*replica.Hold, *Registry) {
 		})),
 		Domain: c.Domain, Note: func(string, string) {}, Profile: must(ca.NewProfile("workload", ca.ProfileConfig{})),
 		ActorOf: func(context.Context) (string, error) { return "alice", nil },
+		Names:   reservedCA{}, Issuer: func() (*ca.Issuer, error) { return nil, ca.ErrNotReady },
+		CheckFormat: func(*document.Document) error { return f.oldReplica },
 	})
 }
 

@@ -5,7 +5,6 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 	"time"
 	"unicode"
@@ -13,7 +12,6 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/api/registrationsv1"
 	"github.com/chancery-project/chancery/internal/machine/enroll"
-	"github.com/chancery-project/chancery/internal/machine/rows"
 	"github.com/chancery-project/chancery/internal/machine/selector"
 	"github.com/chancery-project/chancery/internal/server/machines/machineid"
 )
@@ -24,7 +22,7 @@ const (
 	maxPerTarget = 400
 )
 
-// parse validates a request.
+// parse validates a request, except for its names and lifetimes.
 func (g *Registry) parse(q *registrationsv1.CreateRegistrationRequest) (*document.Registration, error) {
 	domains := g.config.Rows.Document().Names(g.config.Domain)
 	id, err := machineid.Parse(q.GetSpiffeId(), domains, g.config.Profile)
@@ -52,25 +50,13 @@ func (g *Registry) parse(q *registrationsv1.CreateRegistrationRequest) (*documen
 
 // idOf derives a registration's ID from its contents, so that an ID never changes its meaning.
 func idOf(r *document.Registration) string {
-	sum := sha256.Sum256(fmt.Appendf(nil, "chancery registration v1\n%s\n%s\n%s\n%s\n%s", r.Path, r.Machine, r.Group,
-		r.Hint, strings.Join(r.Selectors, "\n")))
+	contents := fmt.Appendf(nil, "chancery registration v1\n%s\n%s\n%s\n%s\n%s", r.Path, r.Machine, r.Group,
+		r.Hint, strings.Join(r.Selectors, "\n"))
+	if r.HasTerms() {
+		contents = fmt.Appendf(contents, "\n\n%q\n%s\n%d\n%d", r.DNSNames, r.CommonName, r.TTL, r.JWTTTL)
+	}
+	sum := sha256.Sum256(contents)
 	return hex.EncodeToString(sum[:10])
-}
-
-// add adds a new registration, if its target has room for it.
-func add(tx *rows.Tx, id string, r *document.Registration) error {
-	others := rows.Registrations.Find(tx, rows.TargetOf(r))
-	for _, other := range others {
-		if other.Value.Path == r.Path && slices.Equal(other.Value.Selectors, r.Selectors) {
-			return fmt.Errorf("registration %s differs only in its hint, %q; delete it first",
-				other.Name, other.Value.Hint)
-		}
-	}
-	if len(others) >= maxPerTarget {
-		return fmt.Errorf("%s already has %d registrations, which is the limit", targetOf(r), len(others))
-	}
-	rows.Registrations.Put(tx, id, r)
-	return nil
 }
 
 // targetOf describes the machine or the group that a registration is for.

@@ -1,0 +1,224 @@
+package registrations
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/chancery-project/chancery/ca/audit"
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/api/registrationsv1"
+	"github.com/chancery-project/chancery/internal/machine/rows"
+	"github.com/chancery-project/chancery/internal/server/admin/access"
+)
+
+// Reasons of refusals, besides those of names in package csr. They are stable.
+const (
+	ReasonInvalid     = "REGISTRATION_INVALID"
+	ReasonConflict    = "REGISTRATION_CONFLICT"
+	ReasonLimit       = "REGISTRATION_LIMIT"
+	ReasonFile        = "FILE_INVALID"
+	ReasonUnsupported = "ENTRY_UNSUPPORTED"
+	ReasonReplica     = "REPLICA_TOO_OLD"
+)
+
+// refusal is an error with a stable reason. Nothing was changed.
+type refusal struct {
+	code            codes.Code
+	reason, message string
+}
+
+func (r *refusal) Error() string { return r.reason + ": " + r.message }
+
+func invalid(reason string, err error) *refusal {
+	return &refusal{codes.InvalidArgument, reason, err.Error()}
+}
+
+func refuse(reason, format string, args ...any) *refusal {
+	return &refusal{codes.FailedPrecondition, reason, fmt.Sprintf(format, args...)}
+}
+
+// failed returns the status for the error of a command, and audits it if it is a refusal.
+func (g *Registry) failed(actor, command string, err error) error {
+	if errors.Is(err, rows.ErrFull) {
+		err = refuse(ReasonLimit, "%v", err)
+	}
+	r, refused := errors.AsType[*refusal](err)
+	if !refused {
+		return access.ChangeError(err, listCommand)
+	}
+	// The audit log reports its own write errors.
+	_ = g.config.Log.Append(audit.Record{
+		Event: audit.Denied, Reason: r.reason, Actor: actor, Detail: command + ": " + r.message,
+	})
+	return status.Error(r.code, r.Error())
+}
+
+// entry is a registration with its ID.
+type entry = rows.Entry[document.Registration]
+
+// change creates after, deletes before, or replaces one with the other. The missing one is zero.
+type change struct{ before, after entry }
+
+func (c change) String() string {
+	switch {
+	case c.before.Value == nil:
+		return fmt.Sprintf("registration create %s: %s", c.after.Name, summary(c.after.Value))
+	case c.after.Value == nil:
+		return fmt.Sprintf("registration delete %q", c.before.Name)
+	}
+	return fmt.Sprintf("registration update %s to %s: %s", c.before.Name, c.after.Name, summary(c.after.Value))
+}
+
+// summary describes a registration for the audit log.
+func summary(r *document.Registration) string {
+	text := fmt.Sprintf("%s on %s, selectors %q, hint %q", r.Path, targetOf(r), r.Selectors, r.Hint)
+	if r.HasTerms() {
+		text += fmt.Sprintf(", DNS names %q, common name %q, TTL %ds, JWT TTL %ds", r.DNSNames, r.CommonName, r.TTL,
+			r.JWTTTL)
+	}
+	return text
+}
+
+// errDryRun abandons a transaction.
+var errDryRun = errors.New("dry run")
+
+// transact plans changes and, unless dryRun is set, audits and stores them. It plans twice, because the audit log
+// comes first, and stores nothing if the plans differ.
+func (g *Registry) transact(
+	ctx context.Context, actor, command string, dryRun bool, plan func(*rows.Tx) ([]change, error),
+) (changes []change, err error) {
+	err = g.config.Rows.Change(ctx, func(tx *rows.Tx) (err error) {
+		if changes, err = plan(tx); err == nil {
+			err = g.write(tx, changes)
+		}
+		if err == nil {
+			err = errDryRun
+		}
+		return err
+	})
+	if !errors.Is(err, errDryRun) {
+		return nil, g.failed(actor, command, err)
+	}
+	if dryRun {
+		g.config.Note(actor, command+", dry run")
+		return changes, nil
+	}
+	if err := g.audit(actor, command, changes); err != nil {
+		return nil, err
+	}
+	err = g.config.Rows.Change(ctx, func(tx *rows.Tx) error {
+		again, err := plan(tx)
+		if err != nil {
+			return err
+		}
+		if !slices.EqualFunc(changes, again, func(a, b change) bool {
+			return a.before.Name == b.before.Name && a.after.Name == b.after.Name
+		}) {
+			return refuse(ReasonConflict, "the registrations were changed meanwhile; run the command again")
+		}
+		return g.write(tx, again)
+	})
+	if err != nil {
+		return nil, g.failed(actor, command, err)
+	}
+	return changes, nil
+}
+
+// audit records each change. It waits for the disk only now and then, which also covers the earlier records.
+func (g *Registry) audit(actor, command string, changes []change) error {
+	const perSync = 500
+	for i, c := range changes {
+		write := g.config.Log.Note
+		if i%perSync == perSync-1 {
+			write = g.config.Log.Append
+		}
+		if err := write(audit.Record{Event: audit.Admin, Actor: actor, Detail: c.String()}); err != nil {
+			return status.Error(codes.Unavailable, err.Error())
+		}
+	}
+	return access.Record(g.config.Log, actor, fmt.Sprintf("%s: %d changed", command, len(changes)))
+}
+
+// write makes changes in a transaction, and checks the machines and groups that gain a registration.
+func (g *Registry) write(tx *rows.Tx, changes []change) error {
+	for _, c := range changes {
+		if c.before.Value != nil {
+			rows.Registrations.Delete(tx, c.before.Name)
+		}
+	}
+	byTarget := map[rows.Tag]map[string]entry{} // by keyOf
+	for _, c := range changes {
+		r := c.after.Value
+		if r == nil {
+			continue
+		}
+		tag := rows.TargetOf(r)
+		if byTarget[tag] == nil {
+			byTarget[tag] = map[string]entry{}
+			for _, e := range rows.Registrations.Find(tx, tag) {
+				byTarget[tag][keyOf(e.Value)] = e
+			}
+		}
+		if err := admit(byTarget[tag], r); err != nil {
+			return err
+		}
+		byTarget[tag][keyOf(r)] = c.after
+		rows.Registrations.Put(tx, c.after.Name, r)
+		if d := tx.Document(); r.HasTerms() && !d.RegistrationTerms {
+			d.RegistrationTerms = true
+			if err := g.config.CheckFormat(d); err != nil {
+				return refuse(ReasonReplica, "names and lifetimes need every server to be upgraded: %v", err)
+			}
+		}
+	}
+	return nil
+}
+
+// admit checks a new registration against the others of its target.
+func admit(others map[string]entry, r *document.Registration) error {
+	if other, found := others[keyOf(r)]; found {
+		return refuse(ReasonConflict, "registration %s differs only in its hint, names or lifetimes, if at all; "+
+			"change it with `chancery registration update`", other.Name)
+	}
+	if len(others) >= maxPerTarget {
+		return refuse(ReasonLimit, "%s already has %d registrations, which is the limit", targetOf(r), len(others))
+	}
+	return nil
+}
+
+// grantOf is the same for the registrations that give one SPIFFE ID on one machine or group.
+func grantOf(r *document.Registration) string { return targetOf(r) + " " + r.Path }
+
+// keyOf is the same for registrations that cannot both exist.
+func keyOf(r *document.Registration) string {
+	return grantOf(r) + "\n" + strings.Join(r.Selectors, "\n")
+}
+
+// replacing returns the change that puts r in the place of a registration.
+func replacing(before entry, r *document.Registration) change {
+	after := *r
+	after.Created = before.Value.Created
+	return change{before, entry{Name: idOf(r), Value: &after}}
+}
+
+// describeChanges converts changes for a response.
+func (g *Registry) describeChanges(changes []change) (all []*registrationsv1.RegistrationChange) {
+	describe := g.describer()
+	for _, c := range changes {
+		m := new(registrationsv1.RegistrationChange)
+		if c.before.Value != nil {
+			m.Before = describe(c.before.Name, c.before.Value)
+		}
+		if c.after.Value != nil {
+			m.After, m.Warnings = describe(c.after.Name, c.after.Value), g.warnings(c.after.Value)
+		}
+		all = append(all, m)
+	}
+	return all
+}

@@ -1,0 +1,108 @@
+package registrations
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"google.golang.org/grpc/codes"
+
+	"github.com/chancery-project/chancery/ca"
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/csr"
+	"github.com/chancery-project/chancery/internal/api/registrationsv1"
+	"github.com/chancery-project/chancery/internal/machine/rows"
+	"github.com/chancery-project/chancery/internal/pki/hostname"
+)
+
+// Names decides which names registrations may have.
+type Names interface {
+	// Await waits briefly until Check can decide.
+	Await(context.Context)
+	// Check is that of csr.Names.
+	Check(dns []string, commonName string) *csr.Denial
+}
+
+// Terms implements csr.TermsSource.
+func (g *Registry) Terms(registration string) (csr.Terms, bool) {
+	if registration == csr.MachineRegistration {
+		return csr.Terms{}, true
+	}
+	r := rows.Registrations.Get(g.config.Rows, registration)
+	if r == nil {
+		return csr.Terms{}, false
+	}
+	return csr.Terms{DNSNames: r.DNSNames, CommonName: r.CommonName, TTL: seconds(r.TTL), JWTTTL: seconds(r.JWTTTL)}, true
+}
+
+func seconds(n int64) time.Duration { return time.Duration(n) * time.Second }
+
+// parseTerms validates the names and lifetimes of a request, and sets them in r.
+func parseTerms(q *registrationsv1.CreateRegistrationRequest, r *document.Registration) error {
+	if n := len(q.GetDnsNames()); n > hostname.MaxNames {
+		return fmt.Errorf("%d DNS names are too many; the limit is %d", n, hostname.MaxNames)
+	}
+	for _, text := range q.GetDnsNames() {
+		name, err := hostname.Parse(text)
+		if err != nil {
+			return err
+		}
+		if !slices.Contains(r.DNSNames, name) {
+			r.DNSNames = append(r.DNSNames, name)
+		}
+	}
+	if r.CommonName = q.GetCommonName(); r.CommonName != "" {
+		if err := hostname.CheckCommonName(r.CommonName); err != nil {
+			return err
+		}
+	}
+	r.TTL, r.JWTTTL = q.GetTtlSeconds(), q.GetJwtTtlSeconds()
+	least, most := int64(ca.MinTTL/time.Second), int64(ca.RootTTLLimit/time.Second)
+	for _, ttl := range []int64{r.TTL, r.JWTTTL} {
+		if ttl != 0 && (ttl < least || ttl > most) {
+			return fmt.Errorf("a lifetime of %d seconds is out of range; the minimum is %s", ttl, ca.MinTTL)
+		}
+	}
+	return nil
+}
+
+// validate parses a request, and checks its names as signing will.
+func (g *Registry) validate(
+	ctx context.Context, q *registrationsv1.CreateRegistrationRequest,
+) (*document.Registration, *refusal) {
+	r, err := g.parse(q)
+	if err == nil {
+		err = parseTerms(q, r)
+	}
+	if err != nil {
+		return nil, invalid(ReasonInvalid, err)
+	}
+	if len(r.DNSNames) == 0 && r.CommonName == "" {
+		return r, nil
+	}
+	g.config.Names.Await(ctx)
+	if d := g.config.Names.Check(r.DNSNames, r.CommonName); d != nil {
+		// Clients take other codes for a failure of the connection or of their own credential.
+		return nil, &refusal{codes.FailedPrecondition, d.Reason, d.Detail}
+	}
+	if issuer, err := g.config.Issuer(); err == nil {
+		if err := issuer.CheckNames(r.DNSNames, r.CommonName); err != nil {
+			return nil, refuse(csr.ReasonNameNotAllowed, "%v", err)
+		}
+	}
+	return r, nil
+}
+
+// warnings names the lifetimes of a registration that the server's config shortens.
+func (g *Registry) warnings(r *document.Registration) (all []string) {
+	if limit := g.config.Profile.MaxTTL(); seconds(r.TTL) > limit {
+		all = append(all, fmt.Sprintf("X.509-SVIDs of %s last %s, not %s, because of profile.maxTTL", r.Path, limit,
+			seconds(r.TTL)))
+	}
+	if limit := g.config.JWTTTL; limit > 0 && seconds(r.JWTTTL) > limit {
+		all = append(all, fmt.Sprintf("JWT-SVIDs of %s last %s, not %s, because of jwt.ttl", r.Path, limit,
+			seconds(r.JWTTTL)))
+	}
+	return all
+}

@@ -104,6 +104,8 @@ var remoteChanges = []remoteCase{
 	{"machine evict vm", 1, `vm`},
 	{"registration create --id /app --group all --selector uid:1000", 0, `/app`},
 	{"registration delete unknown", 1, `unknown`},
+	{"registration update unknown --hint new", 1, `unknown`},
+	{"registration apply -f other.json", 1, `FILE_INVALID`},
 	{"replica forget unknown", 1, `unknown`},
 	{"revoke spiffe://cluster.local/ns/foo/sa/gone", 0, `/sa/gone`},
 	{"restore spiffe://cluster.local/ns/foo/sa/gone", 0, `/sa/gone`},

@@ -27,8 +27,10 @@ import (
 	"github.com/chancery-project/chancery/csr/client"
 	"github.com/chancery-project/chancery/internal/admin/preflight"
 	"github.com/chancery-project/chancery/internal/agent"
+	"github.com/chancery-project/chancery/internal/infile"
 	"github.com/chancery-project/chancery/internal/kube"
 	"github.com/chancery-project/chancery/internal/machine/enroll"
+	"github.com/chancery-project/chancery/internal/machine/regfile"
 	"github.com/chancery-project/chancery/internal/mesh/registry"
 	"github.com/chancery-project/chancery/internal/pki"
 	"github.com/chancery-project/chancery/internal/process"
@@ -126,6 +128,13 @@ var readers = []reader{
 	{"chart values", "", func(file string) error {
 		return second(preflight.Sources{Files: []string{file}}.Load())
 	}, repeated("x: [", "{},", 15*mib, "{}]"), tooDense},
+	{"registrations", "", func(file string) error {
+		data, err := infile.Read(file, regfile.MaxSize)
+		if err != nil {
+			return err
+		}
+		return second(regfile.Parse(data, nil))
+	}, repeated("[", "1,", 7*mib, "1]"), tooDense},
 	{"last valid objects", "", lastGood, repeated(`{"version":1,"objects":[{"from":"`, "x", 17*mib, `"}]}`), "an object"},
 	{"naming cache", "", func(file string) error {
 		return logged(func(l *slog.Logger) { client.OpenNaming(client.NamingConfig{File: file, Logger: l}) })

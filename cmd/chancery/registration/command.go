@@ -22,7 +22,7 @@ func Command() *cobra.Command {
 		Use: "registration", Short: "Give identities to the processes of enrolled machines",
 		Args: cli.Group, RunE: cli.Help,
 	}
-	cmd.AddCommand(createCommand(), listCommand(), deleteCommand())
+	cmd.AddCommand(createCommand(), listCommand(), updateCommand(), deleteCommand(), applyCommand())
 	return cmd
 }
 
@@ -53,31 +53,33 @@ func call[Request, Response any](
 }
 
 func createCommand() *cobra.Command {
-	c, q := new(common), new(pb.CreateRegistrationRequest)
+	c, f := new(common), new(fields)
 	cmd := &cobra.Command{
 		Use:   "create --id ID --machine NAME|--group GROUP --selector TYPE:VALUE... -c FILE|--admin ADDRESS",
 		Short: "Give an identity to the processes that match all selectors", Args: cli.NoArgs,
 		Long: "Gives a SPIFFE ID to the processes that match all selectors, on one machine or on each machine of a " +
-			"group.\nSelectors are uid:N, user:NAME, gid:N, group:NAME, unit:NAME.service, path:/FILE and " +
-			"sha256:HEX.\nCreating the same registration again changes nothing.",
+			"group.\nSelectors are uid:N, user:NAME, gid:N, group:NAME, unit:NAME.service, path:/FILE, " +
+			"sha256:HEX and container-*.\nCreating the same registration again changes nothing.",
+		Example: "  chancery registration create --id /db --machine db-1 --selector user:postgres " +
+			"--dns-name db.example.org -c server.yaml",
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			q, err := f.request(cmd)
+			if err != nil {
+				return err
+			}
+			if err := checkSupport(cmd, c, q); err != nil {
+				return err
+			}
 			resp, err := call(cmd, c, q, pb.RegistrationsClient.CreateRegistration)
 			if err != nil {
 				return err
 			}
 			r := viewOf(resp.GetRegistration())
-			if r.Machines == 0 {
-				fmt.Fprintf(cmd.ErrOrStderr(), "Warning: no enrolled machine matches %s yet.\n", r.target())
-			}
+			warn(cmd, append(resp.GetWarnings(), unmatched(r)...)...)
 			return printCreated(cmd.OutOrStdout(), c.format, r, resp.GetExisted())
 		},
 	}
-	flags := cmd.Flags()
-	flags.StringVar(&q.SpiffeId, "id", "", "SPIFFE ID to give, or its path")
-	flags.StringVar(&q.Machine, "machine", "", "name of the machine that runs the workload")
-	flags.StringVar(&q.Group, "group", "", "group of the machines that run the workload")
-	flags.StringArrayVar(&q.Selectors, "selector", nil, "condition on the process, as TYPE:VALUE (repeatable)")
-	flags.StringVar(&q.Hint, "hint", "", "label by which a workload with several SVIDs chooses one")
+	f.add(cmd)
 	c.add(cmd)
 	return cmd
 }
@@ -119,6 +121,7 @@ func deleteCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
+			warn(cmd, resp.GetWarnings()...)
 			return printDeleted(cmd.OutOrStdout(), c.format, viewOf(resp.GetRegistration()))
 		},
 	}

@@ -3,9 +3,12 @@ package registration
 import (
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"text/tabwriter"
 	"time"
+
+	"github.com/spf13/cobra"
 
 	pb "github.com/chancery-project/chancery/internal/api/registrationsv1"
 	"github.com/chancery-project/chancery/internal/process"
@@ -21,13 +24,53 @@ type view struct {
 	Hint      string    `json:"hint,omitempty"`
 	Created   time.Time `json:"created"`
 	Machines  uint32    `json:"machines"`
+
+	DNSNames   []string `json:"dnsNames,omitempty"`
+	CommonName string   `json:"commonName,omitempty"`
+	TTL        string   `json:"ttl,omitempty"`
+	JWTTTL     string   `json:"jwtTTL,omitempty"`
 }
 
 func viewOf(r *pb.RegistrationInfo) view {
 	return view{
 		r.GetId(), r.GetSpiffeId(), r.GetMachine(), r.GetGroup(), r.GetSelectors(), r.GetHint(),
 		r.GetCreated().AsTime().Truncate(time.Second), r.GetMachines(),
+		r.GetDnsNames(), r.GetCommonName(), lifetime(r.GetTtlSeconds()), lifetime(r.GetJwtTtlSeconds()),
 	}
+}
+
+func lifetime(seconds int64) string {
+	if seconds == 0 {
+		return ""
+	}
+	return (time.Duration(seconds) * time.Second).String()
+}
+
+// terms lists the names and lifetimes that are set.
+func (v view) terms() string {
+	var all []string
+	for _, term := range [][2]string{
+		{"dns", strings.Join(v.DNSNames, ",")}, {"cn", v.CommonName}, {"ttl", v.TTL}, {"jwt-ttl", v.JWTTTL},
+	} {
+		if term[1] != "" {
+			all = append(all, term[0]+"="+term[1])
+		}
+	}
+	return process.Printable(strings.Join(all, " "))
+}
+
+func warn(cmd *cobra.Command, warnings ...string) {
+	for _, w := range warnings {
+		fmt.Fprintf(cmd.ErrOrStderr(), "Warning: %s.\n", process.Printable(w))
+	}
+}
+
+// unmatched returns a warning if a registration applies to no machine.
+func unmatched(v view) []string {
+	if v.Machines > 0 {
+		return nil
+	}
+	return []string{"no enrolled machine matches " + v.target() + " yet"}
 }
 
 func (v view) target() string {
@@ -40,7 +83,11 @@ func (v view) target() string {
 func (v view) selectors() string { return process.Printable(strings.Join(v.Selectors, " ")) }
 
 func (v view) String() string {
-	return fmt.Sprintf("%s for %s on %s", v.SPIFFEID, v.selectors(), v.target())
+	text := fmt.Sprintf("%s for %s on %s", v.SPIFFEID, v.selectors(), v.target())
+	if terms := v.terms(); terms != "" {
+		text += ", with " + terms
+	}
+	return text
 }
 
 func printCreated(out io.Writer, format string, v view, existed bool) error {
@@ -80,10 +127,18 @@ func printList(out io.Writer, format string, all []*pb.RegistrationInfo) error {
 		return err
 	}
 	table := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(table, "REGISTRATION\tSPIFFE ID\tFOR\tMACHINES\tSELECTORS\tHINT")
+	header := "REGISTRATION\tSPIFFE ID\tFOR\tMACHINES\tSELECTORS\tHINT"
+	withTerms := slices.ContainsFunc(views, func(v view) bool { return v.terms() != "" })
+	if withTerms {
+		header += "\tNAMES AND LIFETIMES"
+	}
+	fmt.Fprintln(table, header)
 	for _, v := range views {
-		fmt.Fprintf(table, "%s\t%s\t%s\t%d\t%s\t%s\n", v.ID, v.SPIFFEID, v.target(), v.Machines, v.selectors(),
-			process.Printable(v.Hint))
+		last := process.Printable(v.Hint)
+		if withTerms {
+			last += "\t" + v.terms()
+		}
+		fmt.Fprintf(table, "%s\t%s\t%s\t%d\t%s\t%s\n", v.ID, v.SPIFFEID, v.target(), v.Machines, v.selectors(), last)
 	}
 	return table.Flush()
 }

@@ -1,0 +1,181 @@
+package registration
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	pb "github.com/chancery-project/chancery/internal/api/registrationsv1"
+	"github.com/chancery-project/chancery/internal/infile"
+	"github.com/chancery-project/chancery/internal/machine/regfile"
+	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/text"
+)
+
+// applyFlags holds the flags of `registration apply`.
+type applyFlags struct {
+	common
+	files, parents      []string
+	dryRun, prune, skip bool
+}
+
+func applyCommand() *cobra.Command {
+	a := new(applyFlags)
+	cmd := &cobra.Command{
+		Use:   "apply -f FILE -c FILE|--admin ADDRESS",
+		Short: "Create and update registrations from a file", Args: cli.NoArgs,
+		Long: "Makes all changes that a YAML or JSON file needs, or none. The file lists registrations, or is the " +
+			"output of\n`spire-server entry show -output json`. Changed registrations keep their place in the order.",
+		Example: "  chancery registration apply -f registrations.yaml --prune --dry-run -c server.yaml",
+		RunE:    func(cmd *cobra.Command, _ []string) error { return a.run(cmd) },
+	}
+	flags := cmd.Flags()
+	flags.StringArrayVarP(&a.files, "file", "f", nil, "file with registrations, or - for standard input (repeatable)")
+	flags.BoolVar(&a.dryRun, "dry-run", false, "show the changes without making them")
+	flags.BoolVar(&a.prune, "prune", false, "delete every registration that is not in the files")
+	flags.BoolVar(&a.skip, "skip-unsupported", false, "leave out the entries of SPIRE's that cannot be carried over")
+	flags.StringArrayVar(&a.parents, "parent", nil,
+		"target for a parent ID of SPIRE's, as ID=machine:NAME or ID=group:NAME (repeatable)")
+	a.add(cmd)
+	return cmd
+}
+
+func (a *applyFlags) run(cmd *cobra.Command) error {
+	if len(a.files) == 0 {
+		return errors.New("registration apply: specify -f FILE")
+	}
+	parents, err := regfile.ParseParents(a.parents)
+	if err != nil {
+		return fmt.Errorf("registration apply: --parent: %w", err)
+	}
+	q := &pb.ApplyRegistrationsRequest{Prune: a.prune, DryRun: a.dryRun}
+	f, err := a.read(cmd.InOrStdin(), parents)
+	if _, unreadable := errors.AsType[*fs.PathError](err); unreadable {
+		return fmt.Errorf("registration apply: %w", err)
+	}
+	if err == nil {
+		warn(cmd, f.Notes...)
+		for _, why := range f.Unsupported {
+			warn(cmd, "cannot carry over "+why)
+		}
+		q.Entries, err = pb.PackEntries(f.Entries)
+	}
+	if err == nil && len(f.Unsupported) > 0 && !a.skip {
+		q.Unsupported, err = true, fmt.Errorf("%d of SPIRE's entries cannot be carried over, such as %s. Nothing was "+
+			"changed; --skip-unsupported applies the others", len(f.Unsupported), f.Unsupported[0])
+	}
+	if err != nil {
+		return a.refuse(cmd, q.Unsupported, err)
+	}
+	resp, err := call(cmd, &a.common, q, pb.RegistrationsClient.ApplyRegistrations)
+	if err != nil {
+		return err
+	}
+	return a.print(cmd, resp, f)
+}
+
+// read joins the files.
+func (a *applyFlags) read(stdin io.Reader, parents map[string]regfile.Target) (*regfile.File, error) {
+	all := new(regfile.File)
+	for _, name := range a.files {
+		var data []byte
+		var err error
+		if name == "-" {
+			name = "standard input"
+			data, err = infile.ReadAll(name, stdin, regfile.MaxSize)
+		} else {
+			data, err = infile.Read(name, regfile.MaxSize)
+		}
+		if err != nil {
+			return nil, err
+		}
+		f, err := regfile.Parse(data, parents)
+		if err != nil {
+			return nil, fmt.Errorf("%s: %w", name, err)
+		}
+		for _, e := range f.Entries {
+			if len(a.files) > 1 {
+				e.Source = strings.ToValidUTF8(name, "?") + ", " + e.Source
+			}
+		}
+		all.Entries, all.Notes = append(all.Entries, f.Entries...), append(all.Notes, f.Notes...)
+		all.Unsupported = append(all.Unsupported, f.Unsupported...)
+	}
+	return all, nil
+}
+
+// refuse has the server audit the refusal of a file. The error names the cause even if no server answers.
+func (a *applyFlags) refuse(cmd *cobra.Command, unsupported bool, cause error) error {
+	problem := process.Printable(text.Shorten(cause.Error(), 2000))
+	_, err := call(cmd, &a.common, &pb.ApplyRegistrationsRequest{FileError: problem, Unsupported: unsupported},
+		pb.RegistrationsClient.ApplyRegistrations)
+	if err != nil && strings.Contains(err.Error(), problem) {
+		return err
+	}
+	return errors.Join(fmt.Errorf("registration apply: %s", problem), err)
+}
+
+// applied is the JSON output of `registration apply`.
+type applied struct {
+	DryRun      bool      `json:"dryRun"`
+	Created     []view    `json:"created"`
+	Updated     []updated `json:"updated"`
+	Deleted     []view    `json:"deleted"`
+	Unchanged   uint32    `json:"unchanged"`
+	Unlisted    uint32    `json:"unlisted"`
+	Notes       []string  `json:"notes,omitempty"`
+	Unsupported []string  `json:"unsupported,omitempty"`
+}
+
+type updated struct {
+	Before view `json:"before"`
+	After  view `json:"after"`
+}
+
+func (a *applyFlags) print(cmd *cobra.Command, resp *pb.ApplyRegistrationsResponse, f *regfile.File) error {
+	result := applied{
+		a.dryRun, []view{}, []updated{}, []view{}, resp.GetUnchanged(), resp.GetUnlisted(), f.Notes, f.Unsupported,
+	}
+	var out bytes.Buffer
+	warned := map[string]bool{}
+	for _, c := range resp.GetChanges() {
+		before, after := viewOf(c.GetBefore()), viewOf(c.GetAfter())
+		switch {
+		case c.GetAfter() == nil:
+			result.Deleted = append(result.Deleted, before)
+			fmt.Fprintf(&out, "delete %s: %s\n", before.ID, before)
+			continue
+		case c.GetBefore() == nil:
+			result.Created = append(result.Created, after)
+			fmt.Fprintf(&out, "create %s: %s\n", after.ID, after)
+		default:
+			result.Updated = append(result.Updated, updated{before, after})
+			fmt.Fprintf(&out, "update %s: %s\n   was %s: %s\n", after.ID, after, before.ID, before)
+		}
+		for _, w := range append(c.GetWarnings(), unmatched(after)...) {
+			if !warned[w] {
+				warned[w] = true
+				warn(cmd, w)
+			}
+		}
+	}
+	if a.format == "json" {
+		return process.WriteJSON(cmd.OutOrStdout(), result)
+	}
+	summary := "%d created, %d updated, %d deleted, %d unchanged.\n"
+	if a.dryRun {
+		summary = "Dry run: %d to create, %d to update, %d to delete, %d unchanged.\n"
+	}
+	fmt.Fprintf(&out, summary, len(result.Created), len(result.Updated), len(result.Deleted), result.Unchanged)
+	if result.Unlisted > 0 {
+		fmt.Fprintf(&out, "Not in the file: %d, which --prune deletes.\n", result.Unlisted)
+	}
+	_, err := out.WriteTo(cmd.OutOrStdout())
+	return err
+}

@@ -1,0 +1,71 @@
+package registration
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	pb "github.com/chancery-project/chancery/internal/api/registrationsv1"
+)
+
+// fields holds the flags that describe a registration.
+type fields struct {
+	values      pb.CreateRegistrationRequest
+	ttl, jwtTTL time.Duration
+}
+
+// fieldOfFlag pairs each flag with its field of the request.
+var fieldOfFlag = [][2]string{
+	{"id", "spiffe_id"}, {"machine", "machine"}, {"group", "group"}, {"selector", "selectors"}, {"hint", "hint"},
+	{"dns-name", "dns_names"}, {"common-name", "common_name"}, {"ttl", "ttl_seconds"}, {"jwt-ttl", "jwt_ttl_seconds"},
+}
+
+func (f *fields) add(cmd *cobra.Command) {
+	flags, q := cmd.Flags(), &f.values
+	flags.StringVar(&q.SpiffeId, "id", "", "SPIFFE ID to give, or its path")
+	flags.StringVar(&q.Machine, "machine", "", "name of the machine that runs the workload")
+	flags.StringVar(&q.Group, "group", "", "group of the machines that run the workload")
+	flags.StringArrayVar(&q.Selectors, "selector", nil, "condition on the process, as TYPE:VALUE (repeatable)")
+	flags.StringVar(&q.Hint, "hint", "", "label by which a workload with several SVIDs chooses one")
+	flags.StringSliceVar(&q.DnsNames, "dns-name", nil, "DNS name to add to the certificate (repeatable)")
+	flags.StringVar(&q.CommonName, "common-name", "", "common name of the certificate (default: the first DNS name)")
+	cli.AddDuration(cmd, &f.ttl, "ttl", 0, "lifetime of X.509-SVIDs (default: the server's profile.defaultTTL)")
+	cli.AddDuration(cmd, &f.jwtTTL, "jwt-ttl", 0, "lifetime of JWT-SVIDs (default: the server's jwt.ttl)")
+}
+
+// request returns the values of the flags.
+func (f *fields) request(cmd *cobra.Command) (*pb.CreateRegistrationRequest, error) {
+	if f.ttl%time.Second != 0 || f.jwtTTL%time.Second != 0 {
+		return nil, fmt.Errorf("registration %s: --ttl and --jwt-ttl must be whole seconds", cmd.Name())
+	}
+	q := &f.values
+	q.TtlSeconds, q.JwtTtlSeconds = int64(f.ttl/time.Second), int64(f.jwtTTL/time.Second)
+	q.DnsNames = slices.DeleteFunc(q.DnsNames, func(name string) bool { return name == "" })
+	return q, nil
+}
+
+// changedFields returns the fields whose flags were given.
+func changedFields(cmd *cobra.Command) (names []string) {
+	for _, pair := range fieldOfFlag {
+		if cmd.Flags().Changed(pair[0]) {
+			names = append(names, pair[1])
+		}
+	}
+	return names
+}
+
+// checkSupport fails if the server is too old for the names or lifetimes of a request, which it would ignore.
+func checkSupport(cmd *cobra.Command, c *common, q *pb.CreateRegistrationRequest) error {
+	if len(q.GetDnsNames()) == 0 && q.GetCommonName() == "" && q.GetTtlSeconds() == 0 && q.GetJwtTtlSeconds() == 0 {
+		return nil
+	}
+	none, err := pb.PackEntries(nil)
+	if err == nil {
+		_, err = call(cmd, c, &pb.ApplyRegistrationsRequest{Entries: none, DryRun: true},
+			pb.RegistrationsClient.ApplyRegistrations)
+	}
+	return err
+}

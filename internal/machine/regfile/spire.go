@@ -1,0 +1,279 @@
+package regfile
+
+import (
+	"encoding/json/jsontext"
+	"encoding/json/v2"
+	"errors"
+	"fmt"
+	"maps"
+	"path"
+	"slices"
+	"strings"
+
+	pb "github.com/chancery-project/chancery/internal/api/registrationsv1"
+	"github.com/chancery-project/chancery/internal/machine/selector"
+	"github.com/chancery-project/chancery/internal/pki/hostname"
+	"github.com/chancery-project/chancery/internal/yamldoc"
+)
+
+const (
+	spireServer = "/spire/server"
+	spireAgents = "/spire/agent/"
+)
+
+// Target is a machine or a group.
+type Target struct{ Machine, Group string }
+
+func (t Target) String() string {
+	if t.Group != "" {
+		return "group " + t.Group
+	}
+	return "machine " + t.Machine
+}
+
+// ParseParents reads mappings of the form PARENT=machine:NAME or PARENT=group:NAME, where PARENT is a SPIFFE ID or its
+// path. The result is keyed by path.
+func ParseParents(texts []string) (map[string]Target, error) {
+	parents := map[string]Target{}
+	for _, text := range texts {
+		parent, target, _ := strings.Cut(text, "=")
+		if rest, ok := strings.CutPrefix(parent, "spiffe://"); ok {
+			_, rest, _ = strings.Cut(rest, "/")
+			parent = "/" + rest
+		}
+		switch kind, name, _ := strings.Cut(target, ":"); {
+		case kind == "machine" && name != "":
+			parents[parent] = Target{Machine: name}
+		case kind == "group" && name != "":
+			parents[parent] = Target{Group: name}
+		default:
+			return nil, fmt.Errorf("%q is invalid: use ID=machine:NAME or ID=group:NAME", text)
+		}
+	}
+	return parents, nil
+}
+
+type spireID struct {
+	TrustDomain string `json:"trust_domain"`
+	Path        string `json:"path"`
+}
+
+func (id spireID) String() string { return "spiffe://" + id.TrustDomain + id.Path }
+
+// spireEntry is spire.api.types.Entry in JSON.
+type spireEntry struct {
+	ID        string  `json:"id"`
+	SPIFFEID  spireID `json:"spiffe_id"`
+	Parent    spireID `json:"parent_id"`
+	Selectors []struct {
+		Type  string `json:"type"`
+		Value string `json:"value"`
+	} `json:"selectors"`
+	Hint     string   `json:"hint"`
+	DNSNames []string `json:"dns_names"`
+	TTL      lifetime `json:"x509_svid_ttl"`
+	JWTTTL   lifetime `json:"jwt_svid_ttl"`
+
+	raw jsontext.Value
+}
+
+// decodedFields are the fields of spireEntry, and those that only describe the record.
+var decodedFields = []string{
+	"id", "spiffe_id", "parent_id", "selectors", "hint", "dns_names", "x509_svid_ttl", "jwt_svid_ttl", "created_at",
+	"revision_number",
+}
+
+// otherFields explains the fields that a registration lacks. Without an essential one, it would grant more.
+var otherFields = map[string]struct {
+	essential bool
+	why       string
+}{
+	"admin":          {false, "list the ID in the server's `admins` instead"},
+	"downstream":     {false, "downstream servers are listed in the server's `issuers`"},
+	"federates_with": {false, "every workload gets the bundles of all trust domains in the server's `federation`"},
+	"expires_at":     {true, "registrations do not expire"},
+	"store_svid":     {true, "there are no SVID stores"},
+}
+
+// selectorTypes maps the start of SPIRE's selectors to that of ours.
+var selectorTypes = map[string]string{
+	"unix:uid:": "uid:", "unix:user:": "user:", "unix:path:": "path:", "unix:sha256:": "sha256:",
+	"unix:gid:": "gid:", "unix:group:": "group:", "unix:supplementary_gid:": "gid:",
+	"unix:supplementary_group:": "group:", "systemd:id:": "unit:",
+	"docker:label:": "container-label:", "docker:image_id:": "container-image:",
+	"docker:image_config_digest:": "container-digest:",
+}
+
+func (e *spireEntry) String() string {
+	return fmt.Sprintf("entry %.60s (%.100s)", e.ID, e.SPIFFEID.Path)
+}
+
+// namesNodes reports whether the entry gives agents another ID, for other entries to have as their parent.
+func (e *spireEntry) namesNodes() bool { return e.Parent.Path == spireServer || e.namesOneNode() }
+
+// namesOneNode recognizes the entry that `spire-server token generate -spiffeID` creates.
+func (e *spireEntry) namesOneNode() bool {
+	return len(e.Selectors) == 1 && e.Selectors[0].Type == "spiffe_id" &&
+		strings.Contains(e.Selectors[0].Value, spireAgents)
+}
+
+// addSPIRE converts SPIRE's entries.
+func (f *File) addSPIRE(items []jsontext.Value, given map[string]Target) error {
+	entries := make([]*spireEntry, len(items))
+	for i, item := range items {
+		e := &spireEntry{raw: item}
+		err := yamldoc.DecodingError(json.Unmarshal(item, e))
+		if err == nil && (e.SPIFFEID.Path == "" || e.Parent.Path == "") {
+			err = errors.New("spiffe_id or parent_id is missing")
+		}
+		if err != nil {
+			return fmt.Errorf("entries[%d]: %w; expected the output of `spire-server entry show -output json`", i, err)
+		}
+		entries[i] = e
+	}
+	// SPIRE's agents give a workload its SVIDs in this order, so it keeps its default.
+	slices.SortStableFunc(entries, func(a, b *spireEntry) int { return strings.Compare(a.ID, b.ID) })
+	p := newParents(entries, given)
+	for _, parent := range slices.Sorted(maps.Keys(given)) {
+		if len(entries) > 0 && !slices.ContainsFunc(entries, func(e *spireEntry) bool { return e.Parent.Path == parent }) {
+			return fmt.Errorf("--parent: no entry has the parent %s", parent)
+		}
+	}
+	for _, e := range entries {
+		if e.namesNodes() {
+			f.Notes = append(f.Notes, fmt.Sprintf("%s names nodes, and needs no registration; enroll them as machines", e))
+			continue
+		}
+		q, notes, err := convert(e)
+		var target Target
+		if err == nil {
+			target, err = p.targetOf(e.Parent.Path, &f.Notes)
+		}
+		if err != nil {
+			f.Unsupported = append(f.Unsupported, fmt.Sprintf("%s: %v", e, err))
+			continue
+		}
+		q.Machine, q.Group = target.Machine, target.Group
+		f.Entries = append(f.Entries, &pb.FileEntry{Source: e.String(), Registration: q})
+		for _, note := range notes {
+			f.Notes = append(f.Notes, fmt.Sprintf("%s: %s", e, note))
+		}
+	}
+	return nil
+}
+
+// convert returns an entry's registration without its target, and how it differs. It never drops a selector.
+func convert(e *spireEntry) (q *pb.CreateRegistrationRequest, notes []string, err error) {
+	q = &pb.CreateRegistrationRequest{
+		SpiffeId: e.SPIFFEID.String(), Hint: e.Hint, DnsNames: e.DNSNames, TtlSeconds: int64(e.TTL),
+		JwtTtlSeconds: int64(e.JWTTTL),
+	}
+	for _, s := range e.Selectors {
+		key, value, _ := strings.Cut(s.Value, ":")
+		switch start := selectorTypes[s.Type+":"+key+":"]; {
+		case s.Type == "k8s":
+			return nil, nil, errors.New("it selects pods, which get /ns/NAMESPACE/sa/ACCOUNT without a registration")
+		case start == "":
+			return nil, nil, fmt.Errorf("selector %.100q has no equivalent", s.Type+":"+s.Value)
+		case key == "label":
+			q.Selectors = append(q.Selectors, start+strings.Replace(value, ":", "=", 1))
+		case start == "gid:" || start == "group:":
+			notes = append(notes, fmt.Sprintf("%.100s matches both primary and supplementary groups", start+value))
+			fallthrough
+		default:
+			q.Selectors = append(q.Selectors, start+value)
+		}
+	}
+	if _, err := selector.ParseAll(q.Selectors); err != nil {
+		return nil, nil, err
+	}
+	for _, name := range e.DNSNames {
+		if _, err := hostname.Parse(name); err != nil {
+			return nil, nil, err
+		}
+	}
+	var fields map[string]jsontext.Value
+	if err := json.Unmarshal(e.raw, &fields); err != nil {
+		return nil, nil, err
+	}
+	for _, name := range slices.Sorted(maps.Keys(fields)) {
+		if slices.Contains(decodedFields, name) || isZero(fields[name]) {
+			continue
+		}
+		switch field, known := otherFields[name]; {
+		case !known:
+			return nil, nil, fmt.Errorf("field %.40q is unknown, and may restrict the entry", name)
+		case field.essential:
+			return nil, nil, fmt.Errorf("%s cannot be carried over: %s", name, field.why)
+		default:
+			notes = append(notes, fmt.Sprintf("%s is not carried over: %s", name, field.why))
+		}
+	}
+	return q, notes, nil
+}
+
+// isZero reports whether a field has protobuf's default value.
+func isZero(v jsontext.Value) bool {
+	v = v.Clone()
+	return v.Compact() == nil && slices.Contains([]string{"null", "false", "0", `"0"`, `""`, "[]", "{}"}, string(v))
+}
+
+// parents maps the parents of entries, by path, to machines and groups.
+type parents struct {
+	given     map[string]Target
+	machines  map[string]string // the name that an entry gives a single agent, by its ID and by that of the entry
+	groups    map[string]bool   // IDs that entries give to several agents
+	workloads map[string]bool
+	taken     map[Target]string // the parent for which each was derived
+	noted     map[string]bool
+}
+
+func newParents(entries []*spireEntry, given map[string]Target) *parents {
+	p := &parents{
+		given: given, machines: map[string]string{}, groups: map[string]bool{}, workloads: map[string]bool{},
+		taken: map[Target]string{}, noted: map[string]bool{},
+	}
+	count := map[string]int{}
+	for _, e := range entries {
+		if e.namesNodes() {
+			count[e.SPIFFEID.Path]++
+		}
+	}
+	for _, e := range entries {
+		switch id := e.SPIFFEID.Path; {
+		case e.namesOneNode() && count[id] == 1:
+			_, agent, _ := strings.Cut(e.Selectors[0].Value, spireAgents)
+			p.machines[id], p.machines[spireAgents+agent] = id, id
+		case e.namesNodes():
+			p.groups[id] = true
+		default:
+			p.workloads[id] = true
+		}
+	}
+	return p
+}
+
+// targetOf returns the target of a parent's entries, and notes it the first time if it is derived.
+func (p *parents) targetOf(parent string, notes *[]string) (Target, error) {
+	if t, ok := p.given[parent]; ok {
+		return t, nil
+	}
+	nameOf := func(id string) string { return strings.ReplaceAll(strings.TrimPrefix(id, "/"), "/", "-") }
+	t, source := Target{Group: nameOf(parent)}, parent
+	switch alias := p.machines[parent]; {
+	case alias != "":
+		t, source = Target{Machine: nameOf(alias)}, alias
+	case strings.HasPrefix(parent, spireAgents):
+		t = Target{Machine: path.Base(parent)}
+	case p.workloads[parent] && !p.groups[parent]:
+		return t, fmt.Errorf("its parent %s is a workload; name a machine or group with --parent", parent)
+	}
+	if other := p.taken[t]; other != "" && other != source {
+		return t, fmt.Errorf("the parents %s and %s would both become %s; map one with --parent", other, parent, t)
+	}
+	if p.taken[t] = source; !p.noted[parent] {
+		p.noted[parent] = true
+		*notes = append(*notes, fmt.Sprintf("parent %s becomes %s; --parent changes that", parent, t))
+	}
+	return t, nil
+}

@@ -44,6 +44,9 @@ var violations = []broken{
 	{lint: "leaf_ext_key_usage", bytes: func(b []byte) []byte { // clientAuth becomes codeSigning
 		return replace(b, []byte{0x2b, 6, 1, 5, 5, 7, 3, 2}, []byte{0x2b, 6, 1, 5, 5, 7, 3, 3})
 	}},
+	{lint: "what_was_asked", template: func(t *tbs.Template) { t.Subject = tbs.Name("added") }},
+	{lint: "what_was_asked", held: func(l *lint.Subject) { l.AskedCommonName = "lost" }},
+	{lint: "what_was_asked", held: func(l *lint.Subject) { l.AskedDNSNames = []string{"lost"} }},
 	{lint: "version_3", held: func(l *lint.Subject) { l.Version = 1 }},
 	{lint: "serial", template: func(t *tbs.Template) { t.Serial = []byte{0} }},
 	{lint: "serial", template: func(t *tbs.Template) { t.Serial = append([]byte{1}, make([]byte, 20)...) }},

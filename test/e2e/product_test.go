@@ -67,6 +67,7 @@ type serverYAML struct {
 	Linkerd        map[string]any    `json:"linkerd,omitempty"`
 	JWT            any               `json:"jwt,omitempty"` // a map
 	Mesh           map[string]any    `json:"mesh,omitempty"`
+	DNSNames       map[string]any    `json:"dnsNames,omitempty"`
 }
 
 type clusterYAML struct {

@@ -223,6 +223,16 @@ func (c *Cluster) TLS(t testing.TB) string {
 	return file
 }
 
+// Write replaces files of the data directory, given by their names.
+func (c *Cluster) Write(t testing.TB, files map[string]string) {
+	t.Helper()
+	for name, text := range files {
+		if err := c.write(name, text); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
 // Reload makes it read its configuration again, and waits until a parameter has its new value.
 func (c *Cluster) Reload(t testing.TB, parameter, value string) {
 	t.Helper()

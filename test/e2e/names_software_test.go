@@ -48,7 +48,8 @@ func (s *software) load(name string) {
 		"ssl_ca_file = 'bundle.pem'\ntest.reloads = %d\n", s.reloads)
 	s.db.Write(t, files)
 	s.db.Reload(t, "test.reloads", fmt.Sprint(s.reloads))
-	s.bao.must(t, "auth/cert/certs/app", map[string]any{"certificate": files["bundle.pem"], "allowed_common_names": "app"}, nil)
+	s.bao.must(t, "auth/cert/certs/app",
+		map[string]any{"certificate": files["bundle.pem"], "allowed_common_names": "app"}, nil)
 	if s.nginx == nil {
 		s.startNginx()
 		return

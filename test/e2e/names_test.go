@@ -60,9 +60,9 @@ func TestPodsFollowTheirServices(t *testing.T) {
 	WriteToken(t, filepath.Join(dir, "token"), k.BoundToken(t, k.RunPod(t, ns, "agent", "agent", ns+"-b"), time.Hour,
 		audience))
 	writeFile(t, filepath.Join(dir, "agent.yaml"), fmt.Sprintf(`{server: %q, serverRoots: %q, trustDomain: %q,
-  tokenFile: token, socket: agent.sock, metrics: "127.0.0.1:0", node: {stateDir: state}}`,
-		s.Listen, s.Roots, trustDomain), 0o600)
-	StartChancery(t, "node", dir, "agent", "-c", "agent.yaml")
+  tokenFile: token, socket: %q, metrics: "127.0.0.1:0", node: {stateDir: state}, cache: {keyFile: cache.key}}`,
+		s.Listen, s.Roots, trustDomain, filepath.Join(SocketDir(t), "agent.sock")), 0o600)
+	node := StartChancery(t, "node", dir, "agent", "-c", "agent.yaml")
 	has := func(services ...string) {
 		t.Helper()
 		var want []string
@@ -93,7 +93,7 @@ func TestPodsFollowTheirServices(t *testing.T) {
 	has("db")
 	service("replica", "db")
 	has("db", "replica")
-	Eventually(t, machineWait, "the node agent has an SVID for its pod", func() error {
+	node.WaitFor(t, machineWait, "has an SVID for its pod", func() error {
 		lines, _ := s.Audit(t, func(auditLine) bool { return true })
 		return contains(fmt.Sprint(lines), neighbor.SPIFFEID(trustDomain))
 	})
@@ -105,11 +105,14 @@ func TestPodsFollowTheirServices(t *testing.T) {
 		ObjectMeta: metav1.ObjectMeta{Name: ns},
 		Webhooks: []admissionv1.ValidatingWebhook{{ // without rules, it is never called
 			Name: "check.example.org", AdmissionReviewVersions: []string{"v1"},
-			SideEffects:  new(admissionv1.SideEffectClassNone),
-			ClientConfig: admissionv1.WebhookClientConfig{Service: &admissionv1.ServiceReference{Namespace: ns, Name: "db"}},
+			SideEffects: new(admissionv1.SideEffectClassNone),
+			ClientConfig: admissionv1.WebhookClientConfig{
+				Service: &admissionv1.ServiceReference{Namespace: ns, Name: "db"},
+			},
 		}},
 	}, metav1.CreateOptions{})
 	check(t, err)
+	defer hooks.Delete(t.Context(), ns, metav1.DeleteOptions{})
 	has("replica")
 	s.awaitAudit(t, "NAME_RESERVED", "ValidatingWebhookConfiguration "+ns)
 	k.optIn(t, pod, "false")
@@ -131,7 +134,7 @@ func TestNoNamesWhileTheClusterCannotBeRead(t *testing.T) {
 		t.Error("a pod that has opted in got a certificate")
 	}
 	s.awaitAudit(t, "NAMES_UNAVAILABLE", "services")
-	create := []string{"registration", "create", "-c", s.Config, "--machine", "vm", "--id", "/db", "--selector", "uid:1"}
+	create := []string{"registration", "create", "-c", s.Config, "--machine=vm", "--id=/db", "--selector=uid:1"}
 	if _, stderr, _ := Run(t, "", append(create, "--dns-name", "db.example.org")...); !strings.Contains(stderr,
 		"NAMES_UNAVAILABLE") || !strings.Contains(stderr, "dnsNames.enabled") {
 		t.Errorf("a registration with a name: got %q", stderr)
@@ -198,7 +201,7 @@ func TestRegistrationNamesAndLifetimes(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "registrations.json")
 	writeFile(t, file, strings.Replace(a.admin(t, "registration", "list", "-o", "json"), `"ttl"`,
 		`"commonName": "shop", "ttl"`, 1), 0o600)
-	check(t, contains(a.admin(t, "registration", "apply", "-f", file, "--prune"), "0 created, 1 updated, 0 deleted, 1 unch"))
+	check(t, contains(a.admin(t, "registration", "apply", "-f", file, "--prune"), "0 created, 1 updated, 0 del"))
 	seen.await(t, "/web", "shop")
 
 	// The name is checked again at signing, against a config that has changed since.

@@ -24,6 +24,7 @@ const (
 // Target is a machine or a group.
 type Target struct{ Machine, Group string }
 
+// String returns "machine NAME" or "group NAME".
 func (t Target) String() string {
 	if t.Group != "" {
 		return "group " + t.Group
@@ -135,13 +136,14 @@ func (f *File) addSPIRE(items []jsontext.Value, given map[string]Target) error {
 	slices.SortStableFunc(entries, func(a, b *spireEntry) int { return strings.Compare(a.ID, b.ID) })
 	p := newParents(entries, given)
 	for _, parent := range slices.Sorted(maps.Keys(given)) {
-		if len(entries) > 0 && !slices.ContainsFunc(entries, func(e *spireEntry) bool { return e.Parent.Path == parent }) {
+		isChild := func(e *spireEntry) bool { return e.Parent.Path == parent }
+		if len(entries) > 0 && !slices.ContainsFunc(entries, isChild) {
 			return fmt.Errorf("--parent: no entry has the parent %s", parent)
 		}
 	}
 	for _, e := range entries {
 		if e.namesNodes() {
-			f.Notes = append(f.Notes, fmt.Sprintf("%s names nodes, and needs no registration; enroll them as machines", e))
+			f.Notes = append(f.Notes, e.String()+" names nodes, and needs no registration; enroll them as machines")
 			continue
 		}
 		q, notes, err := convert(e)

@@ -77,7 +77,8 @@ func TestAllowAndDeny(t *testing.T) {
 	}, Env{})
 	expect(t, g, "", "a.example.org a.b.example.org *.example.org a.example.com *.example.com app_1 a.edge.example.org")
 	expect(t, g, csr.ReasonNameNotAllowed, "example.org badexample.org a.b.example.com *.b.example.com app_2")
-	expect(t, g, csr.ReasonNameReserved, "lb.edge.example.org *.edge.example.org a.b.corp.example.org *.corp.example.org")
+	expect(t, g, csr.ReasonNameReserved,
+		"lb.edge.example.org *.edge.example.org a.b.corp.example.org *.corp.example.org")
 	expect(t, open(t, &Config{Allow: []string{}}, Env{}), csr.ReasonNameNotAllowed, "db db.example.org")
 	for _, p := range []string{"", "a.*.org", "db*.example.org", "***.org", "*.*.example.org", "https://a"} {
 		if _, err := Parse(&Config{Deny: []string{p}}); err == nil {

@@ -107,7 +107,9 @@ func (g *Registry) DeleteRegistration(
 	if err != nil {
 		return nil, access.ChangeError(err, listCommand)
 	}
-	return &registrationsv1.DeleteRegistrationResponse{Registration: g.describer()(id, deleted), Warnings: warnings}, nil
+	return &registrationsv1.DeleteRegistrationResponse{
+		Registration: g.describer()(id, deleted), Warnings: warnings,
+	}, nil
 }
 
 // lostPlace warns if a deleted registration leaves its SPIFFE ID to a newer one, as when it is changed by hand.

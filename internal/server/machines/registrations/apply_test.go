@@ -77,7 +77,8 @@ func TestUpdateKeepsTheDefaultIdentity(t *testing.T) {
 	id := f.create("/web", "c", "").GetId()
 	f.create("/web-admin", "c", "")
 	update := func(values *request, fields ...string) error {
-		c, err := f.UpdateRegistration(t.Context(), &pb.UpdateRegistrationRequest{Id: id, Values: values, Fields: fields})
+		c, err := f.UpdateRegistration(t.Context(),
+			&pb.UpdateRegistrationRequest{Id: id, Values: values, Fields: fields})
 		if err == nil {
 			id = c.GetAfter().GetId()
 		}

@@ -33,7 +33,9 @@ func (g *Registry) Terms(registration string) (csr.Terms, bool) {
 	if r == nil {
 		return csr.Terms{}, false
 	}
-	return csr.Terms{DNSNames: r.DNSNames, CommonName: r.CommonName, TTL: seconds(r.TTL), JWTTTL: seconds(r.JWTTTL)}, true
+	return csr.Terms{
+		DNSNames: r.DNSNames, CommonName: r.CommonName, TTL: seconds(r.TTL), JWTTTL: seconds(r.JWTTTL),
+	}, true
 }
 
 func seconds(n int64) time.Duration { return time.Duration(n) * time.Second }

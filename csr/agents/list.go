@@ -51,15 +51,19 @@ func (h *Hub) snapshot() (all []Agent, served []servedList) {
 	all, served = make([]Agent, 0, len(h.streams)), make([]servedList, 0, len(h.streams))
 	for s := range h.streams {
 		if s.reported {
-			all = append(all, Agent{
-				ID: s.id, Remote: s.remote, Origin: s.origin, Pod: s.pod, NodeMode: s.nodeMode,
-				Omitted: s.omitted, Pending: h.current != nil && s.acknowledged < h.current.content,
-				Rejected: s.refused, stream: s,
-			})
-			served = append(served, s.served)
+			all, served = append(all, h.describe(s)), append(served, s.served)
 		}
 	}
 	return all, served
+}
+
+// describe returns a stream's agent without Served. The caller holds mu.
+func (h *Hub) describe(s *stream) Agent {
+	return Agent{
+		ID: s.id, Remote: s.remote, Origin: s.origin, Pod: s.pod, NodeMode: s.nodeMode,
+		Omitted: s.omitted, Pending: h.current != nil && s.acknowledged < h.current.content,
+		Rejected: s.refused, stream: s,
+	}
 }
 
 // Policies returns the server's current generation of a workload's policies, and any reason why the agent does not get

@@ -3,7 +3,6 @@ package attach
 import (
 	"cmp"
 	"iter"
-	"maps"
 	"slices"
 	"strings"
 
@@ -129,34 +128,72 @@ func (a *Attacher) Subscribed() (count int) {
 
 // Workloads returns the subscribed workloads, sorted by namespace, service account and name.
 func (a *Attacher) Workloads() []policy.Workload {
-	a.mu.Lock()
-	nodes := slices.Collect(maps.Values(a.followed))
-	names := make(map[*node][]string, len(nodes))
-	for _, n := range nodes {
-		names[n] = n.names()
+	all := a.subscribed()
+	out := make([]policy.Workload, len(all))
+	for i, w := range all {
+		out[i] = *w.node.named(w.name)
 	}
-	a.mu.Unlock()
-	slices.SortFunc(nodes, func(x, y *node) int { return strings.Compare(x.key, y.key) })
-	out := make([]policy.Workload, 0, len(nodes))
-	for _, n := range nodes { // key and workload never change
-		for _, name := range names[n] {
-			out = append(out, *n.named(name))
-		}
-	}
-	slices.SortStableFunc(out, func(x, y policy.Workload) int {
-		return cmp.Or(strings.Compare(x.Namespace, y.Namespace), strings.Compare(x.ServiceAccount, y.ServiceAccount),
-			strings.Compare(x.Name, y.Name))
-	})
 	return out
 }
 
 // EncodedWorkloads iterates over the subscribed workloads and their JSON, in the order of Workloads.
 func (a *Attacher) EncodedWorkloads() iter.Seq2[policy.Workload, string] {
 	return func(yield func(policy.Workload, string) bool) {
-		for _, w := range a.Workloads() {
-			if !yield(w, keyOf(w)) {
+		for _, w := range a.subscribed() {
+			if !yield(*w.node.named(w.name), w.encode()) {
 				return
 			}
 		}
 	}
+}
+
+// namedNode is a subscribed workload. The key and the workload of a node never change, so reading them needs no lock.
+type namedNode struct {
+	node *node
+	name string
+}
+
+func (a *Attacher) subscribed() []namedNode {
+	a.mu.Lock()
+	all := make([]namedNode, 0, len(a.followed))
+	for _, n := range a.followed {
+		if len(n.users) == 0 {
+			all = append(all, namedNode{n, n.workload.Name})
+		}
+		for _, s := range n.users {
+			all = append(all, namedNode{n, s.name})
+		}
+	}
+	a.mu.Unlock()
+	slices.SortFunc(all, func(x, y namedNode) int {
+		if c := strings.Compare(x.node.workload.Namespace, y.node.workload.Namespace); c != 0 {
+			return c
+		}
+		if c := strings.Compare(x.node.workload.ServiceAccount, y.node.workload.ServiceAccount); c != 0 {
+			return c
+		}
+		return cmp.Or(strings.Compare(x.name, y.name), strings.Compare(x.node.key, y.node.key))
+	})
+	return slices.Compact(all)
+}
+
+// encode returns the workload's JSON. Inserting the name into the node's key is much cheaper than encoding it all.
+func (w namedNode) encode() string {
+	n := w.node
+	if w.name == n.workload.Name {
+		return n.key
+	}
+	namespace, account := n.workload.Namespace, n.workload.ServiceAccount
+	if n.workload.Name != "" || !isPlain(namespace) || !isPlain(account) || !isPlain(w.name) {
+		return keyOf(*n.named(w.name))
+	}
+	at := len(`{"namespace":"","serviceAccount":""`) + len(namespace) + len(account)
+	return n.key[:at] + `,"name":"` + w.name + `"` + n.key[at:]
+}
+
+// isPlain reports whether s is a non-empty Kubernetes name, which JSON does not escape.
+func isPlain(s string) bool {
+	return s != "" && !strings.ContainsFunc(s, func(r rune) bool {
+		return (r < 'a' || r > 'z') && (r < '0' || r > '9') && r != '-' && r != '.'
+	})
 }

@@ -16,7 +16,7 @@ func (s *core) openFleet(d *distribution.Distributor, clusters map[string]csr.Cl
 	f := fleet.New(fleet.Config{
 		Agents: d.Agents().Agents, Clusters: clusters, Revocations: d.Revoked,
 		Domain: s.authority.Present, DefaultTTL: s.settings.profile.DefaultTTL(),
-		Sampled: d.Agents().AgentsWithoutSVIDs,
+		Sampled: d.Agents().AgentsWithoutSVIDs, Scan: d.Agents().Scan,
 	})
 	s.add(f)
 	return f

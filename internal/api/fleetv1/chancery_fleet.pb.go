@@ -25,7 +25,12 @@ const (
 )
 
 type SurveyAgentsRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Return a summary, and list only the agents that may have a problem and the expected sidecars that are not
+	// connected here.
+	Summarize bool `protobuf:"varint,1,opt,name=summarize,proto3" json:"summarize,omitempty"`
+	// With summarize: also fill in AgentSummary.nodes.
+	ByNode        bool `protobuf:"varint,2,opt,name=by_node,json=byNode,proto3" json:"by_node,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -60,6 +65,20 @@ func (*SurveyAgentsRequest) Descriptor() ([]byte, []int) {
 	return file_chancery_fleet_proto_rawDescGZIP(), []int{0}
 }
 
+func (x *SurveyAgentsRequest) GetSummarize() bool {
+	if x != nil {
+		return x.Summarize
+	}
+	return false
+}
+
+func (x *SurveyAgentsRequest) GetByNode() bool {
+	if x != nil {
+		return x.ByNode
+	}
+	return false
+}
+
 type SurveyAgentsResponse struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	Agents    []*SurveyedAgent       `protobuf:"bytes,1,rep,name=agents,proto3" json:"agents,omitempty"`
@@ -67,8 +86,10 @@ type SurveyAgentsResponse struct {
 	Rejecting []*RejectingClient     `protobuf:"bytes,3,rep,name=rejecting,proto3" json:"rejecting,omitempty"`
 	// Clusters with node agents whose pod watch is not synced, so that their nodes are missing from expected.
 	UnsyncedClusters []string `protobuf:"bytes,4,rep,name=unsynced_clusters,json=unsyncedClusters,proto3" json:"unsynced_clusters,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// Set if it was requested. An older server ignores the request, and lists all agents.
+	Summary       *AgentSummary `protobuf:"bytes,5,opt,name=summary,proto3" json:"summary,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *SurveyAgentsResponse) Reset() {
@@ -129,6 +150,190 @@ func (x *SurveyAgentsResponse) GetUnsyncedClusters() []string {
 	return nil
 }
 
+func (x *SurveyAgentsResponse) GetSummary() *AgentSummary {
+	if x != nil {
+		return x.Summary
+	}
+	return nil
+}
+
+// AgentSummary describes all connected agents, including the listed ones. A fingerprint is the first 8 bytes of a
+// SHA-256 hash, big-endian.
+type AgentSummary struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The fingerprint of each agent's SurveyedAgent.key, sorted.
+	Keys []uint64 `protobuf:"fixed64,1,rep,packed,name=keys,proto3" json:"keys,omitempty"`
+	// The distinct fingerprints of their hosts, sorted.
+	Hosts         []uint64        `protobuf:"fixed64,2,rep,packed,name=hosts,proto3" json:"hosts,omitempty"`
+	Nodes         []*SurveyedNode `protobuf:"bytes,3,rep,name=nodes,proto3" json:"nodes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AgentSummary) Reset() {
+	*x = AgentSummary{}
+	mi := &file_chancery_fleet_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AgentSummary) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AgentSummary) ProtoMessage() {}
+
+func (x *AgentSummary) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_fleet_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AgentSummary.ProtoReflect.Descriptor instead.
+func (*AgentSummary) Descriptor() ([]byte, []int) {
+	return file_chancery_fleet_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *AgentSummary) GetKeys() []uint64 {
+	if x != nil {
+		return x.Keys
+	}
+	return nil
+}
+
+func (x *AgentSummary) GetHosts() []uint64 {
+	if x != nil {
+		return x.Hosts
+	}
+	return nil
+}
+
+func (x *AgentSummary) GetNodes() []*SurveyedNode {
+	if x != nil {
+		return x.Nodes
+	}
+	return nil
+}
+
+// SurveyedNode is a node or a machine with agents that are connected to this replica.
+type SurveyedNode struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Cluster string                 `protobuf:"bytes,1,opt,name=cluster,proto3" json:"cluster,omitempty"`
+	// Empty for the agents whose credential names no node.
+	Name    string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	Machine bool   `protobuf:"varint,3,opt,name=machine,proto3" json:"machine,omitempty"`
+	// As in AgentSummary.keys: its node or machine agents, and its other agents.
+	Agents   []uint64 `protobuf:"fixed64,4,rep,packed,name=agents,proto3" json:"agents,omitempty"`
+	Sidecars []uint64 `protobuf:"fixed64,5,rep,packed,name=sidecars,proto3" json:"sidecars,omitempty"`
+	// Of a node or machine agent: NAMESPACE/NAME of its pod if that is known, its address, and the SVIDs that it serves.
+	AgentPod   string `protobuf:"bytes,6,opt,name=agent_pod,json=agentPod,proto3" json:"agent_pod,omitempty"`
+	AgentHost  string `protobuf:"bytes,7,opt,name=agent_host,json=agentHost,proto3" json:"agent_host,omitempty"`
+	AgentSvids uint64 `protobuf:"varint,8,opt,name=agent_svids,json=agentSvids,proto3" json:"agent_svids,omitempty"`
+	// Agents of either kind that have not acknowledged the last roots and CRLs.
+	Pending       uint64 `protobuf:"varint,9,opt,name=pending,proto3" json:"pending,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SurveyedNode) Reset() {
+	*x = SurveyedNode{}
+	mi := &file_chancery_fleet_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SurveyedNode) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SurveyedNode) ProtoMessage() {}
+
+func (x *SurveyedNode) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_fleet_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SurveyedNode.ProtoReflect.Descriptor instead.
+func (*SurveyedNode) Descriptor() ([]byte, []int) {
+	return file_chancery_fleet_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *SurveyedNode) GetCluster() string {
+	if x != nil {
+		return x.Cluster
+	}
+	return ""
+}
+
+func (x *SurveyedNode) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *SurveyedNode) GetMachine() bool {
+	if x != nil {
+		return x.Machine
+	}
+	return false
+}
+
+func (x *SurveyedNode) GetAgents() []uint64 {
+	if x != nil {
+		return x.Agents
+	}
+	return nil
+}
+
+func (x *SurveyedNode) GetSidecars() []uint64 {
+	if x != nil {
+		return x.Sidecars
+	}
+	return nil
+}
+
+func (x *SurveyedNode) GetAgentPod() string {
+	if x != nil {
+		return x.AgentPod
+	}
+	return ""
+}
+
+func (x *SurveyedNode) GetAgentHost() string {
+	if x != nil {
+		return x.AgentHost
+	}
+	return ""
+}
+
+func (x *SurveyedNode) GetAgentSvids() uint64 {
+	if x != nil {
+		return x.AgentSvids
+	}
+	return 0
+}
+
+func (x *SurveyedNode) GetPending() uint64 {
+	if x != nil {
+		return x.Pending
+	}
+	return 0
+}
+
 // SurveyedAgent is an agent with an open Sync stream.
 type SurveyedAgent struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -155,7 +360,7 @@ type SurveyedAgent struct {
 
 func (x *SurveyedAgent) Reset() {
 	*x = SurveyedAgent{}
-	mi := &file_chancery_fleet_proto_msgTypes[2]
+	mi := &file_chancery_fleet_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -167,7 +372,7 @@ func (x *SurveyedAgent) String() string {
 func (*SurveyedAgent) ProtoMessage() {}
 
 func (x *SurveyedAgent) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_fleet_proto_msgTypes[2]
+	mi := &file_chancery_fleet_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -180,7 +385,7 @@ func (x *SurveyedAgent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SurveyedAgent.ProtoReflect.Descriptor instead.
 func (*SurveyedAgent) Descriptor() ([]byte, []int) {
-	return file_chancery_fleet_proto_rawDescGZIP(), []int{2}
+	return file_chancery_fleet_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *SurveyedAgent) GetKey() string {
@@ -257,14 +462,17 @@ type ExpectedAgent struct {
 	// NAMESPACE/NAME of the node agent's pod; empty if the node has none.
 	AgentPod string `protobuf:"bytes,4,opt,name=agent_pod,json=agentPod,proto3" json:"agent_pod,omitempty"`
 	// Since this replica last saw it connected, or else first saw the node with this agent pod.
-	AbsentFor     *durationpb.Duration `protobuf:"bytes,5,opt,name=absent_for,json=absentFor,proto3" json:"absent_for,omitempty"`
+	AbsentFor *durationpb.Duration `protobuf:"bytes,5,opt,name=absent_for,json=absentFor,proto3" json:"absent_for,omitempty"`
+	// As in SurveyedNode. Empty from older servers.
+	Cluster       string `protobuf:"bytes,6,opt,name=cluster,proto3" json:"cluster,omitempty"`
+	NodeName      string `protobuf:"bytes,7,opt,name=node_name,json=nodeName,proto3" json:"node_name,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ExpectedAgent) Reset() {
 	*x = ExpectedAgent{}
-	mi := &file_chancery_fleet_proto_msgTypes[3]
+	mi := &file_chancery_fleet_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -276,7 +484,7 @@ func (x *ExpectedAgent) String() string {
 func (*ExpectedAgent) ProtoMessage() {}
 
 func (x *ExpectedAgent) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_fleet_proto_msgTypes[3]
+	mi := &file_chancery_fleet_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -289,7 +497,7 @@ func (x *ExpectedAgent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExpectedAgent.ProtoReflect.Descriptor instead.
 func (*ExpectedAgent) Descriptor() ([]byte, []int) {
-	return file_chancery_fleet_proto_rawDescGZIP(), []int{3}
+	return file_chancery_fleet_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *ExpectedAgent) GetKey() string {
@@ -327,6 +535,20 @@ func (x *ExpectedAgent) GetAbsentFor() *durationpb.Duration {
 	return nil
 }
 
+func (x *ExpectedAgent) GetCluster() string {
+	if x != nil {
+		return x.Cluster
+	}
+	return ""
+}
+
+func (x *ExpectedAgent) GetNodeName() string {
+	if x != nil {
+		return x.NodeName
+	}
+	return ""
+}
+
 // RejectingClient is an address from which TLS handshakes were aborted because of the server's certificate.
 type RejectingClient struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -340,7 +562,7 @@ type RejectingClient struct {
 
 func (x *RejectingClient) Reset() {
 	*x = RejectingClient{}
-	mi := &file_chancery_fleet_proto_msgTypes[4]
+	mi := &file_chancery_fleet_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -352,7 +574,7 @@ func (x *RejectingClient) String() string {
 func (*RejectingClient) ProtoMessage() {}
 
 func (x *RejectingClient) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_fleet_proto_msgTypes[4]
+	mi := &file_chancery_fleet_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -365,7 +587,7 @@ func (x *RejectingClient) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RejectingClient.ProtoReflect.Descriptor instead.
 func (*RejectingClient) Descriptor() ([]byte, []int) {
-	return file_chancery_fleet_proto_rawDescGZIP(), []int{4}
+	return file_chancery_fleet_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *RejectingClient) GetHost() string {
@@ -393,13 +615,32 @@ var File_chancery_fleet_proto protoreflect.FileDescriptor
 
 const file_chancery_fleet_proto_rawDesc = "" +
 	"\n" +
-	"\x14chancery_fleet.proto\x12\vchancery.v1\x1a\x1egoogle/protobuf/duration.proto\"\x15\n" +
-	"\x13SurveyAgentsRequest\"\xeb\x01\n" +
+	"\x14chancery_fleet.proto\x12\vchancery.v1\x1a\x1egoogle/protobuf/duration.proto\"L\n" +
+	"\x13SurveyAgentsRequest\x12\x1c\n" +
+	"\tsummarize\x18\x01 \x01(\bR\tsummarize\x12\x17\n" +
+	"\aby_node\x18\x02 \x01(\bR\x06byNode\"\xa0\x02\n" +
 	"\x14SurveyAgentsResponse\x122\n" +
 	"\x06agents\x18\x01 \x03(\v2\x1a.chancery.v1.SurveyedAgentR\x06agents\x126\n" +
 	"\bexpected\x18\x02 \x03(\v2\x1a.chancery.v1.ExpectedAgentR\bexpected\x12:\n" +
 	"\trejecting\x18\x03 \x03(\v2\x1c.chancery.v1.RejectingClientR\trejecting\x12+\n" +
-	"\x11unsynced_clusters\x18\x04 \x03(\tR\x10unsyncedClusters\"\x98\x02\n" +
+	"\x11unsynced_clusters\x18\x04 \x03(\tR\x10unsyncedClusters\x123\n" +
+	"\asummary\x18\x05 \x01(\v2\x19.chancery.v1.AgentSummaryR\asummary\"i\n" +
+	"\fAgentSummary\x12\x12\n" +
+	"\x04keys\x18\x01 \x03(\x06R\x04keys\x12\x14\n" +
+	"\x05hosts\x18\x02 \x03(\x06R\x05hosts\x12/\n" +
+	"\x05nodes\x18\x03 \x03(\v2\x19.chancery.v1.SurveyedNodeR\x05nodes\"\x81\x02\n" +
+	"\fSurveyedNode\x12\x18\n" +
+	"\acluster\x18\x01 \x01(\tR\acluster\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\x12\x18\n" +
+	"\amachine\x18\x03 \x01(\bR\amachine\x12\x16\n" +
+	"\x06agents\x18\x04 \x03(\x06R\x06agents\x12\x1a\n" +
+	"\bsidecars\x18\x05 \x03(\x06R\bsidecars\x12\x1b\n" +
+	"\tagent_pod\x18\x06 \x01(\tR\bagentPod\x12\x1d\n" +
+	"\n" +
+	"agent_host\x18\a \x01(\tR\tagentHost\x12\x1f\n" +
+	"\vagent_svids\x18\b \x01(\x04R\n" +
+	"agentSvids\x12\x18\n" +
+	"\apending\x18\t \x01(\x04R\apending\"\x98\x02\n" +
 	"\rSurveyedAgent\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
@@ -409,14 +650,16 @@ const file_chancery_fleet_proto_rawDesc = "" +
 	"\rrejecting_for\x18\x06 \x01(\v2\x19.google.protobuf.DurationR\frejectingFor\x12\x18\n" +
 	"\afailure\x18\a \x01(\tR\afailure\x12!\n" +
 	"\fwithout_svid\x18\b \x01(\bR\vwithoutSvid\x12\x18\n" +
-	"\aunknown\x18\t \x01(\tR\aunknown\"\xa0\x01\n" +
+	"\aunknown\x18\t \x01(\tR\aunknown\"\xd7\x01\n" +
 	"\rExpectedAgent\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
 	"\x04node\x18\x03 \x01(\bR\x04node\x12\x1b\n" +
 	"\tagent_pod\x18\x04 \x01(\tR\bagentPod\x128\n" +
 	"\n" +
-	"absent_for\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\tabsentFor\"u\n" +
+	"absent_for\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\tabsentFor\x12\x18\n" +
+	"\acluster\x18\x06 \x01(\tR\acluster\x12\x1b\n" +
+	"\tnode_name\x18\a \x01(\tR\bnodeName\"u\n" +
 	"\x0fRejectingClient\x12\x12\n" +
 	"\x04host\x18\x01 \x01(\tR\x04host\x12\x14\n" +
 	"\x05count\x18\x02 \x01(\x04R\x05count\x128\n" +
@@ -437,29 +680,33 @@ func file_chancery_fleet_proto_rawDescGZIP() []byte {
 	return file_chancery_fleet_proto_rawDescData
 }
 
-var file_chancery_fleet_proto_msgTypes = make([]protoimpl.MessageInfo, 5)
+var file_chancery_fleet_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
 var file_chancery_fleet_proto_goTypes = []any{
 	(*SurveyAgentsRequest)(nil),  // 0: chancery.v1.SurveyAgentsRequest
 	(*SurveyAgentsResponse)(nil), // 1: chancery.v1.SurveyAgentsResponse
-	(*SurveyedAgent)(nil),        // 2: chancery.v1.SurveyedAgent
-	(*ExpectedAgent)(nil),        // 3: chancery.v1.ExpectedAgent
-	(*RejectingClient)(nil),      // 4: chancery.v1.RejectingClient
-	(*durationpb.Duration)(nil),  // 5: google.protobuf.Duration
+	(*AgentSummary)(nil),         // 2: chancery.v1.AgentSummary
+	(*SurveyedNode)(nil),         // 3: chancery.v1.SurveyedNode
+	(*SurveyedAgent)(nil),        // 4: chancery.v1.SurveyedAgent
+	(*ExpectedAgent)(nil),        // 5: chancery.v1.ExpectedAgent
+	(*RejectingClient)(nil),      // 6: chancery.v1.RejectingClient
+	(*durationpb.Duration)(nil),  // 7: google.protobuf.Duration
 }
 var file_chancery_fleet_proto_depIdxs = []int32{
-	2, // 0: chancery.v1.SurveyAgentsResponse.agents:type_name -> chancery.v1.SurveyedAgent
-	3, // 1: chancery.v1.SurveyAgentsResponse.expected:type_name -> chancery.v1.ExpectedAgent
-	4, // 2: chancery.v1.SurveyAgentsResponse.rejecting:type_name -> chancery.v1.RejectingClient
-	5, // 3: chancery.v1.SurveyedAgent.rejecting_for:type_name -> google.protobuf.Duration
-	5, // 4: chancery.v1.ExpectedAgent.absent_for:type_name -> google.protobuf.Duration
-	5, // 5: chancery.v1.RejectingClient.since_last:type_name -> google.protobuf.Duration
-	0, // 6: chancery.v1.Fleet.SurveyAgents:input_type -> chancery.v1.SurveyAgentsRequest
-	1, // 7: chancery.v1.Fleet.SurveyAgents:output_type -> chancery.v1.SurveyAgentsResponse
-	7, // [7:8] is the sub-list for method output_type
-	6, // [6:7] is the sub-list for method input_type
-	6, // [6:6] is the sub-list for extension type_name
-	6, // [6:6] is the sub-list for extension extendee
-	0, // [0:6] is the sub-list for field type_name
+	4, // 0: chancery.v1.SurveyAgentsResponse.agents:type_name -> chancery.v1.SurveyedAgent
+	5, // 1: chancery.v1.SurveyAgentsResponse.expected:type_name -> chancery.v1.ExpectedAgent
+	6, // 2: chancery.v1.SurveyAgentsResponse.rejecting:type_name -> chancery.v1.RejectingClient
+	2, // 3: chancery.v1.SurveyAgentsResponse.summary:type_name -> chancery.v1.AgentSummary
+	3, // 4: chancery.v1.AgentSummary.nodes:type_name -> chancery.v1.SurveyedNode
+	7, // 5: chancery.v1.SurveyedAgent.rejecting_for:type_name -> google.protobuf.Duration
+	7, // 6: chancery.v1.ExpectedAgent.absent_for:type_name -> google.protobuf.Duration
+	7, // 7: chancery.v1.RejectingClient.since_last:type_name -> google.protobuf.Duration
+	0, // 8: chancery.v1.Fleet.SurveyAgents:input_type -> chancery.v1.SurveyAgentsRequest
+	1, // 9: chancery.v1.Fleet.SurveyAgents:output_type -> chancery.v1.SurveyAgentsResponse
+	9, // [9:10] is the sub-list for method output_type
+	8, // [8:9] is the sub-list for method input_type
+	8, // [8:8] is the sub-list for extension type_name
+	8, // [8:8] is the sub-list for extension extendee
+	0, // [0:8] is the sub-list for field type_name
 }
 
 func init() { file_chancery_fleet_proto_init() }
@@ -473,7 +720,7 @@ func file_chancery_fleet_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_chancery_fleet_proto_rawDesc), len(file_chancery_fleet_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   5,
+			NumMessages:   7,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -25,7 +25,9 @@ const (
 )
 
 type ListIdentitiesRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Absent for all certificates, in no order.
+	Query         *IdentityQuery `protobuf:"bytes,1,opt,name=query,proto3" json:"query,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -60,20 +62,269 @@ func (*ListIdentitiesRequest) Descriptor() ([]byte, []int) {
 	return file_chancery_inspection_proto_rawDescGZIP(), []int{0}
 }
 
+func (x *ListIdentitiesRequest) GetQuery() *IdentityQuery {
+	if x != nil {
+		return x.Query
+	}
+	return nil
+}
+
+// IdentityQuery selects one page of certificates. Times are Unix seconds.
+type IdentityQuery struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Words that a certificate must all contain, in any case; at most 1,024 bytes.
+	Search string `protobuf:"bytes,1,opt,name=search,proto3" json:"search,omitempty"`
+	// The range of not_after; 0 for no bound.
+	ExpiresAfter int64 `protobuf:"varint,2,opt,name=expires_after,json=expiresAfter,proto3" json:"expires_after,omitempty"`
+	ExpiresBy    int64 `protobuf:"varint,3,opt,name=expires_by,json=expiresBy,proto3" json:"expires_by,omitempty"`
+	// Sort by not_after, and only then by SPIFFE ID.
+	ByExpiry bool `protobuf:"varint,4,opt,name=by_expiry,json=byExpiry,proto3" json:"by_expiry,omitempty"`
+	// The page follows this row, or precedes it if backward is set. The row need not exist any more.
+	Cursor   *IdentityInUse `protobuf:"bytes,5,opt,name=cursor,proto3" json:"cursor,omitempty"`
+	Backward bool           `protobuf:"varint,6,opt,name=backward,proto3" json:"backward,omitempty"`
+	// At most 1,000; 0 for only the counts.
+	Limit uint32 `protobuf:"varint,7,opt,name=limit,proto3" json:"limit,omitempty"`
+	// For IdentityCounts.by_expiry: ascending, at most 1,000.
+	ExpiryBounds []int64 `protobuf:"varint,8,rep,packed,name=expiry_bounds,json=expiryBounds,proto3" json:"expiry_bounds,omitempty"`
+	// Several replicas may list one holder. A client that joins their answers asks for the holders, and repeats the query
+	// with those that a replica must leave out. The counts of the replicas then add up.
+	WantHolders bool     `protobuf:"varint,9,opt,name=want_holders,json=wantHolders,proto3" json:"want_holders,omitempty"`
+	Superseded  []uint64 `protobuf:"fixed64,10,rep,packed,name=superseded,proto3" json:"superseded,omitempty"`
+	// If node is set, the search matches only the certificates with exactly this node and cluster.
+	Node          string `protobuf:"bytes,11,opt,name=node,proto3" json:"node,omitempty"`
+	Cluster       string `protobuf:"bytes,12,opt,name=cluster,proto3" json:"cluster,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *IdentityQuery) Reset() {
+	*x = IdentityQuery{}
+	mi := &file_chancery_inspection_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *IdentityQuery) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*IdentityQuery) ProtoMessage() {}
+
+func (x *IdentityQuery) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_inspection_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use IdentityQuery.ProtoReflect.Descriptor instead.
+func (*IdentityQuery) Descriptor() ([]byte, []int) {
+	return file_chancery_inspection_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *IdentityQuery) GetSearch() string {
+	if x != nil {
+		return x.Search
+	}
+	return ""
+}
+
+func (x *IdentityQuery) GetExpiresAfter() int64 {
+	if x != nil {
+		return x.ExpiresAfter
+	}
+	return 0
+}
+
+func (x *IdentityQuery) GetExpiresBy() int64 {
+	if x != nil {
+		return x.ExpiresBy
+	}
+	return 0
+}
+
+func (x *IdentityQuery) GetByExpiry() bool {
+	if x != nil {
+		return x.ByExpiry
+	}
+	return false
+}
+
+func (x *IdentityQuery) GetCursor() *IdentityInUse {
+	if x != nil {
+		return x.Cursor
+	}
+	return nil
+}
+
+func (x *IdentityQuery) GetBackward() bool {
+	if x != nil {
+		return x.Backward
+	}
+	return false
+}
+
+func (x *IdentityQuery) GetLimit() uint32 {
+	if x != nil {
+		return x.Limit
+	}
+	return 0
+}
+
+func (x *IdentityQuery) GetExpiryBounds() []int64 {
+	if x != nil {
+		return x.ExpiryBounds
+	}
+	return nil
+}
+
+func (x *IdentityQuery) GetWantHolders() bool {
+	if x != nil {
+		return x.WantHolders
+	}
+	return false
+}
+
+func (x *IdentityQuery) GetSuperseded() []uint64 {
+	if x != nil {
+		return x.Superseded
+	}
+	return nil
+}
+
+func (x *IdentityQuery) GetNode() string {
+	if x != nil {
+		return x.Node
+	}
+	return ""
+}
+
+func (x *IdentityQuery) GetCluster() string {
+	if x != nil {
+		return x.Cluster
+	}
+	return ""
+}
+
+// IdentityCounts describes the certificates that are not superseded. Times are Unix seconds.
+type IdentityCounts struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	InUse uint64                 `protobuf:"varint,1,opt,name=in_use,json=inUse,proto3" json:"in_use,omitempty"`
+	// Of those that match the search: how many expire by each of expiry_bounds and after the previous one, then how many
+	// expire later; and the last expiry.
+	ByExpiry   []uint64 `protobuf:"varint,2,rep,packed,name=by_expiry,json=byExpiry,proto3" json:"by_expiry,omitempty"`
+	LastExpiry int64    `protobuf:"varint,3,opt,name=last_expiry,json=lastExpiry,proto3" json:"last_expiry,omitempty"`
+	// Those that also expire in the range, and how many of them sort before the cursor. The cursor's own row is among
+	// these unless the query is backward.
+	Matching     uint64 `protobuf:"varint,4,opt,name=matching,proto3" json:"matching,omitempty"`
+	BeforeCursor uint64 `protobuf:"varint,5,opt,name=before_cursor,json=beforeCursor,proto3" json:"before_cursor,omitempty"`
+	// With want_holders, for each certificate in use: a fingerprint of its holder, and its expiry.
+	Holders        []uint64 `protobuf:"fixed64,6,rep,packed,name=holders,proto3" json:"holders,omitempty"`
+	HolderExpiries []int64  `protobuf:"varint,7,rep,packed,name=holder_expiries,json=holderExpiries,proto3" json:"holder_expiries,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *IdentityCounts) Reset() {
+	*x = IdentityCounts{}
+	mi := &file_chancery_inspection_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *IdentityCounts) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*IdentityCounts) ProtoMessage() {}
+
+func (x *IdentityCounts) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_inspection_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use IdentityCounts.ProtoReflect.Descriptor instead.
+func (*IdentityCounts) Descriptor() ([]byte, []int) {
+	return file_chancery_inspection_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *IdentityCounts) GetInUse() uint64 {
+	if x != nil {
+		return x.InUse
+	}
+	return 0
+}
+
+func (x *IdentityCounts) GetByExpiry() []uint64 {
+	if x != nil {
+		return x.ByExpiry
+	}
+	return nil
+}
+
+func (x *IdentityCounts) GetLastExpiry() int64 {
+	if x != nil {
+		return x.LastExpiry
+	}
+	return 0
+}
+
+func (x *IdentityCounts) GetMatching() uint64 {
+	if x != nil {
+		return x.Matching
+	}
+	return 0
+}
+
+func (x *IdentityCounts) GetBeforeCursor() uint64 {
+	if x != nil {
+		return x.BeforeCursor
+	}
+	return 0
+}
+
+func (x *IdentityCounts) GetHolders() []uint64 {
+	if x != nil {
+		return x.Holders
+	}
+	return nil
+}
+
+func (x *IdentityCounts) GetHolderExpiries() []int64 {
+	if x != nil {
+		return x.HolderExpiries
+	}
+	return nil
+}
+
 type ListIdentitiesResponse struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
 	Replica    string                 `protobuf:"bytes,1,opt,name=replica,proto3" json:"replica,omitempty"`
 	Time       *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=time,proto3" json:"time,omitempty"`
 	Identities []*IdentityInUse       `protobuf:"bytes,3,rep,name=identities,proto3" json:"identities,omitempty"`
 	// Certificates that are left out because there are too many.
-	Omitted       uint64 `protobuf:"varint,4,opt,name=omitted,proto3" json:"omitted,omitempty"`
+	Omitted uint64 `protobuf:"varint,4,opt,name=omitted,proto3" json:"omitted,omitempty"`
+	// Set if the query was applied. An older server ignores it, and lists all certificates.
+	Counts        *IdentityCounts `protobuf:"bytes,5,opt,name=counts,proto3" json:"counts,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ListIdentitiesResponse) Reset() {
 	*x = ListIdentitiesResponse{}
-	mi := &file_chancery_inspection_proto_msgTypes[1]
+	mi := &file_chancery_inspection_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -85,7 +336,7 @@ func (x *ListIdentitiesResponse) String() string {
 func (*ListIdentitiesResponse) ProtoMessage() {}
 
 func (x *ListIdentitiesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_inspection_proto_msgTypes[1]
+	mi := &file_chancery_inspection_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -98,7 +349,7 @@ func (x *ListIdentitiesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListIdentitiesResponse.ProtoReflect.Descriptor instead.
 func (*ListIdentitiesResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_inspection_proto_rawDescGZIP(), []int{1}
+	return file_chancery_inspection_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *ListIdentitiesResponse) GetReplica() string {
@@ -129,6 +380,13 @@ func (x *ListIdentitiesResponse) GetOmitted() uint64 {
 	return 0
 }
 
+func (x *ListIdentitiesResponse) GetCounts() *IdentityCounts {
+	if x != nil {
+		return x.Counts
+	}
+	return nil
+}
+
 // IdentityInUse is a certificate and its holder. The SVIDs of disconnected agents are not listed. A direct client that
 // has renewed at another replica is listed by both: of those with the same spiffe_id, pod and via, keep the last to
 // expire.
@@ -155,7 +413,7 @@ type IdentityInUse struct {
 
 func (x *IdentityInUse) Reset() {
 	*x = IdentityInUse{}
-	mi := &file_chancery_inspection_proto_msgTypes[2]
+	mi := &file_chancery_inspection_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -167,7 +425,7 @@ func (x *IdentityInUse) String() string {
 func (*IdentityInUse) ProtoMessage() {}
 
 func (x *IdentityInUse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_inspection_proto_msgTypes[2]
+	mi := &file_chancery_inspection_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -180,7 +438,7 @@ func (x *IdentityInUse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IdentityInUse.ProtoReflect.Descriptor instead.
 func (*IdentityInUse) Descriptor() ([]byte, []int) {
-	return file_chancery_inspection_proto_rawDescGZIP(), []int{2}
+	return file_chancery_inspection_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *IdentityInUse) GetSpiffeId() string {
@@ -247,14 +505,18 @@ func (x *IdentityInUse) GetCluster() string {
 }
 
 type ListRefusalsRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// As in IdentityQuery.
+	Search string `protobuf:"bytes,1,opt,name=search,proto3" json:"search,omitempty"`
+	// The most refusals to return; 0 for all.
+	Limit         uint32 `protobuf:"varint,2,opt,name=limit,proto3" json:"limit,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ListRefusalsRequest) Reset() {
 	*x = ListRefusalsRequest{}
-	mi := &file_chancery_inspection_proto_msgTypes[3]
+	mi := &file_chancery_inspection_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -266,7 +528,7 @@ func (x *ListRefusalsRequest) String() string {
 func (*ListRefusalsRequest) ProtoMessage() {}
 
 func (x *ListRefusalsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_inspection_proto_msgTypes[3]
+	mi := &file_chancery_inspection_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -279,7 +541,21 @@ func (x *ListRefusalsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRefusalsRequest.ProtoReflect.Descriptor instead.
 func (*ListRefusalsRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_inspection_proto_rawDescGZIP(), []int{3}
+	return file_chancery_inspection_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *ListRefusalsRequest) GetSearch() string {
+	if x != nil {
+		return x.Search
+	}
+	return ""
+}
+
+func (x *ListRefusalsRequest) GetLimit() uint32 {
+	if x != nil {
+		return x.Limit
+	}
+	return 0
 }
 
 type ListRefusalsResponse struct {
@@ -288,14 +564,16 @@ type ListRefusalsResponse struct {
 	// The start of the replica's process. Earlier refusals are only in its audit log.
 	Since *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=since,proto3" json:"since,omitempty"`
 	// The most recent first.
-	Refusals      []*RecentRefusal `protobuf:"bytes,3,rep,name=refusals,proto3" json:"refusals,omitempty"`
+	Refusals []*RecentRefusal `protobuf:"bytes,3,rep,name=refusals,proto3" json:"refusals,omitempty"`
+	// Matching refusals beyond the limit. An older server ignores the request, and lists all refusals.
+	Omitted       uint64 `protobuf:"varint,4,opt,name=omitted,proto3" json:"omitted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ListRefusalsResponse) Reset() {
 	*x = ListRefusalsResponse{}
-	mi := &file_chancery_inspection_proto_msgTypes[4]
+	mi := &file_chancery_inspection_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -307,7 +585,7 @@ func (x *ListRefusalsResponse) String() string {
 func (*ListRefusalsResponse) ProtoMessage() {}
 
 func (x *ListRefusalsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_inspection_proto_msgTypes[4]
+	mi := &file_chancery_inspection_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -320,7 +598,7 @@ func (x *ListRefusalsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRefusalsResponse.ProtoReflect.Descriptor instead.
 func (*ListRefusalsResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_inspection_proto_rawDescGZIP(), []int{4}
+	return file_chancery_inspection_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *ListRefusalsResponse) GetReplica() string {
@@ -342,6 +620,13 @@ func (x *ListRefusalsResponse) GetRefusals() []*RecentRefusal {
 		return x.Refusals
 	}
 	return nil
+}
+
+func (x *ListRefusalsResponse) GetOmitted() uint64 {
+	if x != nil {
+		return x.Omitted
+	}
+	return 0
 }
 
 // RecentRefusal counts the refusals of one caller for one reason.
@@ -366,7 +651,7 @@ type RecentRefusal struct {
 
 func (x *RecentRefusal) Reset() {
 	*x = RecentRefusal{}
-	mi := &file_chancery_inspection_proto_msgTypes[5]
+	mi := &file_chancery_inspection_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -378,7 +663,7 @@ func (x *RecentRefusal) String() string {
 func (*RecentRefusal) ProtoMessage() {}
 
 func (x *RecentRefusal) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_inspection_proto_msgTypes[5]
+	mi := &file_chancery_inspection_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -391,7 +676,7 @@ func (x *RecentRefusal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecentRefusal.ProtoReflect.Descriptor instead.
 func (*RecentRefusal) Descriptor() ([]byte, []int) {
-	return file_chancery_inspection_proto_rawDescGZIP(), []int{5}
+	return file_chancery_inspection_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *RecentRefusal) GetReason() string {
@@ -467,7 +752,7 @@ type ListLaggingRequest struct {
 
 func (x *ListLaggingRequest) Reset() {
 	*x = ListLaggingRequest{}
-	mi := &file_chancery_inspection_proto_msgTypes[6]
+	mi := &file_chancery_inspection_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -479,7 +764,7 @@ func (x *ListLaggingRequest) String() string {
 func (*ListLaggingRequest) ProtoMessage() {}
 
 func (x *ListLaggingRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_inspection_proto_msgTypes[6]
+	mi := &file_chancery_inspection_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -492,7 +777,7 @@ func (x *ListLaggingRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListLaggingRequest.ProtoReflect.Descriptor instead.
 func (*ListLaggingRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_inspection_proto_rawDescGZIP(), []int{6}
+	return file_chancery_inspection_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *ListLaggingRequest) GetLimit() uint32 {
@@ -516,7 +801,7 @@ type ListLaggingResponse struct {
 
 func (x *ListLaggingResponse) Reset() {
 	*x = ListLaggingResponse{}
-	mi := &file_chancery_inspection_proto_msgTypes[7]
+	mi := &file_chancery_inspection_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -528,7 +813,7 @@ func (x *ListLaggingResponse) String() string {
 func (*ListLaggingResponse) ProtoMessage() {}
 
 func (x *ListLaggingResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_inspection_proto_msgTypes[7]
+	mi := &file_chancery_inspection_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -541,7 +826,7 @@ func (x *ListLaggingResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListLaggingResponse.ProtoReflect.Descriptor instead.
 func (*ListLaggingResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_inspection_proto_rawDescGZIP(), []int{7}
+	return file_chancery_inspection_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *ListLaggingResponse) GetReplica() string {
@@ -597,7 +882,7 @@ type Laggard struct {
 
 func (x *Laggard) Reset() {
 	*x = Laggard{}
-	mi := &file_chancery_inspection_proto_msgTypes[8]
+	mi := &file_chancery_inspection_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -609,7 +894,7 @@ func (x *Laggard) String() string {
 func (*Laggard) ProtoMessage() {}
 
 func (x *Laggard) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_inspection_proto_msgTypes[8]
+	mi := &file_chancery_inspection_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -622,7 +907,7 @@ func (x *Laggard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Laggard.ProtoReflect.Descriptor instead.
 func (*Laggard) Descriptor() ([]byte, []int) {
-	return file_chancery_inspection_proto_rawDescGZIP(), []int{8}
+	return file_chancery_inspection_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Laggard) GetConsumer() uint64 {
@@ -701,7 +986,7 @@ type InspectWorkloadRequest struct {
 
 func (x *InspectWorkloadRequest) Reset() {
 	*x = InspectWorkloadRequest{}
-	mi := &file_chancery_inspection_proto_msgTypes[9]
+	mi := &file_chancery_inspection_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -713,7 +998,7 @@ func (x *InspectWorkloadRequest) String() string {
 func (*InspectWorkloadRequest) ProtoMessage() {}
 
 func (x *InspectWorkloadRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_inspection_proto_msgTypes[9]
+	mi := &file_chancery_inspection_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -726,7 +1011,7 @@ func (x *InspectWorkloadRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InspectWorkloadRequest.ProtoReflect.Descriptor instead.
 func (*InspectWorkloadRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_inspection_proto_rawDescGZIP(), []int{9}
+	return file_chancery_inspection_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *InspectWorkloadRequest) GetCluster() string {
@@ -787,7 +1072,7 @@ type InspectWorkloadResponse struct {
 
 func (x *InspectWorkloadResponse) Reset() {
 	*x = InspectWorkloadResponse{}
-	mi := &file_chancery_inspection_proto_msgTypes[10]
+	mi := &file_chancery_inspection_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -799,7 +1084,7 @@ func (x *InspectWorkloadResponse) String() string {
 func (*InspectWorkloadResponse) ProtoMessage() {}
 
 func (x *InspectWorkloadResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_inspection_proto_msgTypes[10]
+	mi := &file_chancery_inspection_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -812,7 +1097,7 @@ func (x *InspectWorkloadResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InspectWorkloadResponse.ProtoReflect.Descriptor instead.
 func (*InspectWorkloadResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_inspection_proto_rawDescGZIP(), []int{10}
+	return file_chancery_inspection_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *InspectWorkloadResponse) GetReplica() string {
@@ -936,7 +1221,7 @@ type InspectedPod struct {
 
 func (x *InspectedPod) Reset() {
 	*x = InspectedPod{}
-	mi := &file_chancery_inspection_proto_msgTypes[11]
+	mi := &file_chancery_inspection_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -948,7 +1233,7 @@ func (x *InspectedPod) String() string {
 func (*InspectedPod) ProtoMessage() {}
 
 func (x *InspectedPod) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_inspection_proto_msgTypes[11]
+	mi := &file_chancery_inspection_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -961,7 +1246,7 @@ func (x *InspectedPod) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InspectedPod.ProtoReflect.Descriptor instead.
 func (*InspectedPod) Descriptor() ([]byte, []int) {
-	return file_chancery_inspection_proto_rawDescGZIP(), []int{11}
+	return file_chancery_inspection_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *InspectedPod) GetCluster() string {
@@ -1078,7 +1363,7 @@ type InspectedMachine struct {
 
 func (x *InspectedMachine) Reset() {
 	*x = InspectedMachine{}
-	mi := &file_chancery_inspection_proto_msgTypes[12]
+	mi := &file_chancery_inspection_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1090,7 +1375,7 @@ func (x *InspectedMachine) String() string {
 func (*InspectedMachine) ProtoMessage() {}
 
 func (x *InspectedMachine) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_inspection_proto_msgTypes[12]
+	mi := &file_chancery_inspection_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1103,7 +1388,7 @@ func (x *InspectedMachine) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InspectedMachine.ProtoReflect.Descriptor instead.
 func (*InspectedMachine) Descriptor() ([]byte, []int) {
-	return file_chancery_inspection_proto_rawDescGZIP(), []int{12}
+	return file_chancery_inspection_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *InspectedMachine) GetEnrolled() bool {
@@ -1143,7 +1428,7 @@ type InspectedAgent struct {
 
 func (x *InspectedAgent) Reset() {
 	*x = InspectedAgent{}
-	mi := &file_chancery_inspection_proto_msgTypes[13]
+	mi := &file_chancery_inspection_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1155,7 +1440,7 @@ func (x *InspectedAgent) String() string {
 func (*InspectedAgent) ProtoMessage() {}
 
 func (x *InspectedAgent) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_inspection_proto_msgTypes[13]
+	mi := &file_chancery_inspection_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1168,7 +1453,7 @@ func (x *InspectedAgent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InspectedAgent.ProtoReflect.Descriptor instead.
 func (*InspectedAgent) Descriptor() ([]byte, []int) {
-	return file_chancery_inspection_proto_rawDescGZIP(), []int{13}
+	return file_chancery_inspection_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *InspectedAgent) GetKind() string {
@@ -1284,7 +1569,7 @@ type InspectedCertificate struct {
 
 func (x *InspectedCertificate) Reset() {
 	*x = InspectedCertificate{}
-	mi := &file_chancery_inspection_proto_msgTypes[14]
+	mi := &file_chancery_inspection_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1296,7 +1581,7 @@ func (x *InspectedCertificate) String() string {
 func (*InspectedCertificate) ProtoMessage() {}
 
 func (x *InspectedCertificate) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_inspection_proto_msgTypes[14]
+	mi := &file_chancery_inspection_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1309,7 +1594,7 @@ func (x *InspectedCertificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InspectedCertificate.ProtoReflect.Descriptor instead.
 func (*InspectedCertificate) Descriptor() ([]byte, []int) {
-	return file_chancery_inspection_proto_rawDescGZIP(), []int{14}
+	return file_chancery_inspection_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *InspectedCertificate) GetSpiffeId() string {
@@ -1399,7 +1684,7 @@ type AgentReport struct {
 
 func (x *AgentReport) Reset() {
 	*x = AgentReport{}
-	mi := &file_chancery_inspection_proto_msgTypes[15]
+	mi := &file_chancery_inspection_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1411,7 +1696,7 @@ func (x *AgentReport) String() string {
 func (*AgentReport) ProtoMessage() {}
 
 func (x *AgentReport) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_inspection_proto_msgTypes[15]
+	mi := &file_chancery_inspection_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1424,7 +1709,7 @@ func (x *AgentReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AgentReport.ProtoReflect.Descriptor instead.
 func (*AgentReport) Descriptor() ([]byte, []int) {
-	return file_chancery_inspection_proto_rawDescGZIP(), []int{15}
+	return file_chancery_inspection_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *AgentReport) GetIdentities() []*AgentIdentity {
@@ -1491,7 +1776,7 @@ type AgentIdentity struct {
 
 func (x *AgentIdentity) Reset() {
 	*x = AgentIdentity{}
-	mi := &file_chancery_inspection_proto_msgTypes[16]
+	mi := &file_chancery_inspection_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1503,7 +1788,7 @@ func (x *AgentIdentity) String() string {
 func (*AgentIdentity) ProtoMessage() {}
 
 func (x *AgentIdentity) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_inspection_proto_msgTypes[16]
+	mi := &file_chancery_inspection_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1516,7 +1801,7 @@ func (x *AgentIdentity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AgentIdentity.ProtoReflect.Descriptor instead.
 func (*AgentIdentity) Descriptor() ([]byte, []int) {
-	return file_chancery_inspection_proto_rawDescGZIP(), []int{16}
+	return file_chancery_inspection_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *AgentIdentity) GetName() string {
@@ -1569,7 +1854,7 @@ type AgentConsumer struct {
 
 func (x *AgentConsumer) Reset() {
 	*x = AgentConsumer{}
-	mi := &file_chancery_inspection_proto_msgTypes[17]
+	mi := &file_chancery_inspection_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1581,7 +1866,7 @@ func (x *AgentConsumer) String() string {
 func (*AgentConsumer) ProtoMessage() {}
 
 func (x *AgentConsumer) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_inspection_proto_msgTypes[17]
+	mi := &file_chancery_inspection_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1594,7 +1879,7 @@ func (x *AgentConsumer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AgentConsumer.ProtoReflect.Descriptor instead.
 func (*AgentConsumer) Descriptor() ([]byte, []int) {
-	return file_chancery_inspection_proto_rawDescGZIP(), []int{17}
+	return file_chancery_inspection_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *AgentConsumer) GetName() string {
@@ -1665,7 +1950,7 @@ type ProxyRejection struct {
 
 func (x *ProxyRejection) Reset() {
 	*x = ProxyRejection{}
-	mi := &file_chancery_inspection_proto_msgTypes[18]
+	mi := &file_chancery_inspection_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1677,7 +1962,7 @@ func (x *ProxyRejection) String() string {
 func (*ProxyRejection) ProtoMessage() {}
 
 func (x *ProxyRejection) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_inspection_proto_msgTypes[18]
+	mi := &file_chancery_inspection_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1690,7 +1975,7 @@ func (x *ProxyRejection) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProxyRejection.ProtoReflect.Descriptor instead.
 func (*ProxyRejection) Descriptor() ([]byte, []int) {
-	return file_chancery_inspection_proto_rawDescGZIP(), []int{18}
+	return file_chancery_inspection_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ProxyRejection) GetResource() string {
@@ -1730,7 +2015,7 @@ type AgentPolicies struct {
 
 func (x *AgentPolicies) Reset() {
 	*x = AgentPolicies{}
-	mi := &file_chancery_inspection_proto_msgTypes[19]
+	mi := &file_chancery_inspection_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1742,7 +2027,7 @@ func (x *AgentPolicies) String() string {
 func (*AgentPolicies) ProtoMessage() {}
 
 func (x *AgentPolicies) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_inspection_proto_msgTypes[19]
+	mi := &file_chancery_inspection_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1755,7 +2040,7 @@ func (x *AgentPolicies) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AgentPolicies.ProtoReflect.Descriptor instead.
 func (*AgentPolicies) Descriptor() ([]byte, []int) {
-	return file_chancery_inspection_proto_rawDescGZIP(), []int{19}
+	return file_chancery_inspection_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *AgentPolicies) GetKnown() bool {
@@ -1804,15 +2089,43 @@ var File_chancery_inspection_proto protoreflect.FileDescriptor
 
 const file_chancery_inspection_proto_rawDesc = "" +
 	"\n" +
-	"\x19chancery_inspection.proto\x12\vchancery.v1\x1a\x1fgoogle/protobuf/timestamp.proto\"\x17\n" +
-	"\x15ListIdentitiesRequest\"\xb8\x01\n" +
+	"\x19chancery_inspection.proto\x12\vchancery.v1\x1a\x1fgoogle/protobuf/timestamp.proto\"I\n" +
+	"\x15ListIdentitiesRequest\x120\n" +
+	"\x05query\x18\x01 \x01(\v2\x1a.chancery.v1.IdentityQueryR\x05query\"\x84\x03\n" +
+	"\rIdentityQuery\x12\x16\n" +
+	"\x06search\x18\x01 \x01(\tR\x06search\x12#\n" +
+	"\rexpires_after\x18\x02 \x01(\x03R\fexpiresAfter\x12\x1d\n" +
+	"\n" +
+	"expires_by\x18\x03 \x01(\x03R\texpiresBy\x12\x1b\n" +
+	"\tby_expiry\x18\x04 \x01(\bR\bbyExpiry\x122\n" +
+	"\x06cursor\x18\x05 \x01(\v2\x1a.chancery.v1.IdentityInUseR\x06cursor\x12\x1a\n" +
+	"\bbackward\x18\x06 \x01(\bR\bbackward\x12\x14\n" +
+	"\x05limit\x18\a \x01(\rR\x05limit\x12#\n" +
+	"\rexpiry_bounds\x18\b \x03(\x03R\fexpiryBounds\x12!\n" +
+	"\fwant_holders\x18\t \x01(\bR\vwantHolders\x12\x1e\n" +
+	"\n" +
+	"superseded\x18\n" +
+	" \x03(\x06R\n" +
+	"superseded\x12\x12\n" +
+	"\x04node\x18\v \x01(\tR\x04node\x12\x18\n" +
+	"\acluster\x18\f \x01(\tR\acluster\"\xe9\x01\n" +
+	"\x0eIdentityCounts\x12\x15\n" +
+	"\x06in_use\x18\x01 \x01(\x04R\x05inUse\x12\x1b\n" +
+	"\tby_expiry\x18\x02 \x03(\x04R\bbyExpiry\x12\x1f\n" +
+	"\vlast_expiry\x18\x03 \x01(\x03R\n" +
+	"lastExpiry\x12\x1a\n" +
+	"\bmatching\x18\x04 \x01(\x04R\bmatching\x12#\n" +
+	"\rbefore_cursor\x18\x05 \x01(\x04R\fbeforeCursor\x12\x18\n" +
+	"\aholders\x18\x06 \x03(\x06R\aholders\x12'\n" +
+	"\x0fholder_expiries\x18\a \x03(\x03R\x0eholderExpiries\"\xed\x01\n" +
 	"\x16ListIdentitiesResponse\x12\x18\n" +
 	"\areplica\x18\x01 \x01(\tR\areplica\x12.\n" +
 	"\x04time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12:\n" +
 	"\n" +
 	"identities\x18\x03 \x03(\v2\x1a.chancery.v1.IdentityInUseR\n" +
 	"identities\x12\x18\n" +
-	"\aomitted\x18\x04 \x01(\x04R\aomitted\"\x81\x02\n" +
+	"\aomitted\x18\x04 \x01(\x04R\aomitted\x123\n" +
+	"\x06counts\x18\x05 \x01(\v2\x1b.chancery.v1.IdentityCountsR\x06counts\"\x81\x02\n" +
 	"\rIdentityInUse\x12\x1b\n" +
 	"\tspiffe_id\x18\x01 \x01(\tR\bspiffeId\x12\x10\n" +
 	"\x03pod\x18\x02 \x01(\tR\x03pod\x12\x12\n" +
@@ -1822,12 +2135,15 @@ const file_chancery_inspection_proto_rawDesc = "" +
 	"\x06issuer\x18\x06 \x01(\fR\x06issuer\x127\n" +
 	"\tnot_after\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\bnotAfter\x12\x18\n" +
 	"\arevoked\x18\b \x01(\bR\arevoked\x12\x18\n" +
-	"\acluster\x18\t \x01(\tR\acluster\"\x15\n" +
-	"\x13ListRefusalsRequest\"\x9a\x01\n" +
+	"\acluster\x18\t \x01(\tR\acluster\"C\n" +
+	"\x13ListRefusalsRequest\x12\x16\n" +
+	"\x06search\x18\x01 \x01(\tR\x06search\x12\x14\n" +
+	"\x05limit\x18\x02 \x01(\rR\x05limit\"\xb4\x01\n" +
 	"\x14ListRefusalsResponse\x12\x18\n" +
 	"\areplica\x18\x01 \x01(\tR\areplica\x120\n" +
 	"\x05since\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x126\n" +
-	"\brefusals\x18\x03 \x03(\v2\x1a.chancery.v1.RecentRefusalR\brefusals\"\x97\x02\n" +
+	"\brefusals\x18\x03 \x03(\v2\x1a.chancery.v1.RecentRefusalR\brefusals\x12\x18\n" +
+	"\aomitted\x18\x04 \x01(\x04R\aomitted\"\x97\x02\n" +
 	"\rRecentRefusal\x12\x16\n" +
 	"\x06reason\x18\x01 \x01(\tR\x06reason\x12\x16\n" +
 	"\x06detail\x18\x02 \x01(\tR\x06detail\x12\x16\n" +
@@ -1982,72 +2298,77 @@ func file_chancery_inspection_proto_rawDescGZIP() []byte {
 	return file_chancery_inspection_proto_rawDescData
 }
 
-var file_chancery_inspection_proto_msgTypes = make([]protoimpl.MessageInfo, 20)
+var file_chancery_inspection_proto_msgTypes = make([]protoimpl.MessageInfo, 22)
 var file_chancery_inspection_proto_goTypes = []any{
 	(*ListIdentitiesRequest)(nil),   // 0: chancery.v1.ListIdentitiesRequest
-	(*ListIdentitiesResponse)(nil),  // 1: chancery.v1.ListIdentitiesResponse
-	(*IdentityInUse)(nil),           // 2: chancery.v1.IdentityInUse
-	(*ListRefusalsRequest)(nil),     // 3: chancery.v1.ListRefusalsRequest
-	(*ListRefusalsResponse)(nil),    // 4: chancery.v1.ListRefusalsResponse
-	(*RecentRefusal)(nil),           // 5: chancery.v1.RecentRefusal
-	(*ListLaggingRequest)(nil),      // 6: chancery.v1.ListLaggingRequest
-	(*ListLaggingResponse)(nil),     // 7: chancery.v1.ListLaggingResponse
-	(*Laggard)(nil),                 // 8: chancery.v1.Laggard
-	(*InspectWorkloadRequest)(nil),  // 9: chancery.v1.InspectWorkloadRequest
-	(*InspectWorkloadResponse)(nil), // 10: chancery.v1.InspectWorkloadResponse
-	(*InspectedPod)(nil),            // 11: chancery.v1.InspectedPod
-	(*InspectedMachine)(nil),        // 12: chancery.v1.InspectedMachine
-	(*InspectedAgent)(nil),          // 13: chancery.v1.InspectedAgent
-	(*InspectedCertificate)(nil),    // 14: chancery.v1.InspectedCertificate
-	(*AgentReport)(nil),             // 15: chancery.v1.AgentReport
-	(*AgentIdentity)(nil),           // 16: chancery.v1.AgentIdentity
-	(*AgentConsumer)(nil),           // 17: chancery.v1.AgentConsumer
-	(*ProxyRejection)(nil),          // 18: chancery.v1.ProxyRejection
-	(*AgentPolicies)(nil),           // 19: chancery.v1.AgentPolicies
-	(*timestamppb.Timestamp)(nil),   // 20: google.protobuf.Timestamp
+	(*IdentityQuery)(nil),           // 1: chancery.v1.IdentityQuery
+	(*IdentityCounts)(nil),          // 2: chancery.v1.IdentityCounts
+	(*ListIdentitiesResponse)(nil),  // 3: chancery.v1.ListIdentitiesResponse
+	(*IdentityInUse)(nil),           // 4: chancery.v1.IdentityInUse
+	(*ListRefusalsRequest)(nil),     // 5: chancery.v1.ListRefusalsRequest
+	(*ListRefusalsResponse)(nil),    // 6: chancery.v1.ListRefusalsResponse
+	(*RecentRefusal)(nil),           // 7: chancery.v1.RecentRefusal
+	(*ListLaggingRequest)(nil),      // 8: chancery.v1.ListLaggingRequest
+	(*ListLaggingResponse)(nil),     // 9: chancery.v1.ListLaggingResponse
+	(*Laggard)(nil),                 // 10: chancery.v1.Laggard
+	(*InspectWorkloadRequest)(nil),  // 11: chancery.v1.InspectWorkloadRequest
+	(*InspectWorkloadResponse)(nil), // 12: chancery.v1.InspectWorkloadResponse
+	(*InspectedPod)(nil),            // 13: chancery.v1.InspectedPod
+	(*InspectedMachine)(nil),        // 14: chancery.v1.InspectedMachine
+	(*InspectedAgent)(nil),          // 15: chancery.v1.InspectedAgent
+	(*InspectedCertificate)(nil),    // 16: chancery.v1.InspectedCertificate
+	(*AgentReport)(nil),             // 17: chancery.v1.AgentReport
+	(*AgentIdentity)(nil),           // 18: chancery.v1.AgentIdentity
+	(*AgentConsumer)(nil),           // 19: chancery.v1.AgentConsumer
+	(*ProxyRejection)(nil),          // 20: chancery.v1.ProxyRejection
+	(*AgentPolicies)(nil),           // 21: chancery.v1.AgentPolicies
+	(*timestamppb.Timestamp)(nil),   // 22: google.protobuf.Timestamp
 }
 var file_chancery_inspection_proto_depIdxs = []int32{
-	20, // 0: chancery.v1.ListIdentitiesResponse.time:type_name -> google.protobuf.Timestamp
-	2,  // 1: chancery.v1.ListIdentitiesResponse.identities:type_name -> chancery.v1.IdentityInUse
-	20, // 2: chancery.v1.IdentityInUse.not_after:type_name -> google.protobuf.Timestamp
-	20, // 3: chancery.v1.ListRefusalsResponse.since:type_name -> google.protobuf.Timestamp
-	5,  // 4: chancery.v1.ListRefusalsResponse.refusals:type_name -> chancery.v1.RecentRefusal
-	20, // 5: chancery.v1.RecentRefusal.first:type_name -> google.protobuf.Timestamp
-	20, // 6: chancery.v1.RecentRefusal.last:type_name -> google.protobuf.Timestamp
-	8,  // 7: chancery.v1.ListLaggingResponse.laggards:type_name -> chancery.v1.Laggard
-	20, // 8: chancery.v1.Laggard.until:type_name -> google.protobuf.Timestamp
-	20, // 9: chancery.v1.InspectWorkloadResponse.time:type_name -> google.protobuf.Timestamp
-	11, // 10: chancery.v1.InspectWorkloadResponse.pod:type_name -> chancery.v1.InspectedPod
-	12, // 11: chancery.v1.InspectWorkloadResponse.machine:type_name -> chancery.v1.InspectedMachine
-	13, // 12: chancery.v1.InspectWorkloadResponse.agents:type_name -> chancery.v1.InspectedAgent
-	14, // 13: chancery.v1.InspectWorkloadResponse.issued:type_name -> chancery.v1.InspectedCertificate
-	5,  // 14: chancery.v1.InspectWorkloadResponse.refusals:type_name -> chancery.v1.RecentRefusal
-	15, // 15: chancery.v1.InspectedAgent.report:type_name -> chancery.v1.AgentReport
-	14, // 16: chancery.v1.InspectedAgent.served:type_name -> chancery.v1.InspectedCertificate
-	20, // 17: chancery.v1.InspectedCertificate.not_after:type_name -> google.protobuf.Timestamp
-	20, // 18: chancery.v1.InspectedCertificate.issued:type_name -> google.protobuf.Timestamp
-	16, // 19: chancery.v1.AgentReport.identities:type_name -> chancery.v1.AgentIdentity
-	17, // 20: chancery.v1.AgentReport.consumers:type_name -> chancery.v1.AgentConsumer
-	19, // 21: chancery.v1.AgentReport.policies:type_name -> chancery.v1.AgentPolicies
-	5,  // 22: chancery.v1.AgentReport.refusals:type_name -> chancery.v1.RecentRefusal
-	20, // 23: chancery.v1.AgentReport.time:type_name -> google.protobuf.Timestamp
-	14, // 24: chancery.v1.AgentIdentity.svid:type_name -> chancery.v1.InspectedCertificate
-	14, // 25: chancery.v1.AgentConsumer.svids:type_name -> chancery.v1.InspectedCertificate
-	18, // 26: chancery.v1.AgentConsumer.rejections:type_name -> chancery.v1.ProxyRejection
-	18, // 27: chancery.v1.AgentPolicies.rejections:type_name -> chancery.v1.ProxyRejection
-	0,  // 28: chancery.v1.Inspection.ListIdentities:input_type -> chancery.v1.ListIdentitiesRequest
-	3,  // 29: chancery.v1.Inspection.ListRefusals:input_type -> chancery.v1.ListRefusalsRequest
-	6,  // 30: chancery.v1.Inspection.ListLagging:input_type -> chancery.v1.ListLaggingRequest
-	9,  // 31: chancery.v1.Inspection.InspectWorkload:input_type -> chancery.v1.InspectWorkloadRequest
-	1,  // 32: chancery.v1.Inspection.ListIdentities:output_type -> chancery.v1.ListIdentitiesResponse
-	4,  // 33: chancery.v1.Inspection.ListRefusals:output_type -> chancery.v1.ListRefusalsResponse
-	7,  // 34: chancery.v1.Inspection.ListLagging:output_type -> chancery.v1.ListLaggingResponse
-	10, // 35: chancery.v1.Inspection.InspectWorkload:output_type -> chancery.v1.InspectWorkloadResponse
-	32, // [32:36] is the sub-list for method output_type
-	28, // [28:32] is the sub-list for method input_type
-	28, // [28:28] is the sub-list for extension type_name
-	28, // [28:28] is the sub-list for extension extendee
-	0,  // [0:28] is the sub-list for field type_name
+	1,  // 0: chancery.v1.ListIdentitiesRequest.query:type_name -> chancery.v1.IdentityQuery
+	4,  // 1: chancery.v1.IdentityQuery.cursor:type_name -> chancery.v1.IdentityInUse
+	22, // 2: chancery.v1.ListIdentitiesResponse.time:type_name -> google.protobuf.Timestamp
+	4,  // 3: chancery.v1.ListIdentitiesResponse.identities:type_name -> chancery.v1.IdentityInUse
+	2,  // 4: chancery.v1.ListIdentitiesResponse.counts:type_name -> chancery.v1.IdentityCounts
+	22, // 5: chancery.v1.IdentityInUse.not_after:type_name -> google.protobuf.Timestamp
+	22, // 6: chancery.v1.ListRefusalsResponse.since:type_name -> google.protobuf.Timestamp
+	7,  // 7: chancery.v1.ListRefusalsResponse.refusals:type_name -> chancery.v1.RecentRefusal
+	22, // 8: chancery.v1.RecentRefusal.first:type_name -> google.protobuf.Timestamp
+	22, // 9: chancery.v1.RecentRefusal.last:type_name -> google.protobuf.Timestamp
+	10, // 10: chancery.v1.ListLaggingResponse.laggards:type_name -> chancery.v1.Laggard
+	22, // 11: chancery.v1.Laggard.until:type_name -> google.protobuf.Timestamp
+	22, // 12: chancery.v1.InspectWorkloadResponse.time:type_name -> google.protobuf.Timestamp
+	13, // 13: chancery.v1.InspectWorkloadResponse.pod:type_name -> chancery.v1.InspectedPod
+	14, // 14: chancery.v1.InspectWorkloadResponse.machine:type_name -> chancery.v1.InspectedMachine
+	15, // 15: chancery.v1.InspectWorkloadResponse.agents:type_name -> chancery.v1.InspectedAgent
+	16, // 16: chancery.v1.InspectWorkloadResponse.issued:type_name -> chancery.v1.InspectedCertificate
+	7,  // 17: chancery.v1.InspectWorkloadResponse.refusals:type_name -> chancery.v1.RecentRefusal
+	17, // 18: chancery.v1.InspectedAgent.report:type_name -> chancery.v1.AgentReport
+	16, // 19: chancery.v1.InspectedAgent.served:type_name -> chancery.v1.InspectedCertificate
+	22, // 20: chancery.v1.InspectedCertificate.not_after:type_name -> google.protobuf.Timestamp
+	22, // 21: chancery.v1.InspectedCertificate.issued:type_name -> google.protobuf.Timestamp
+	18, // 22: chancery.v1.AgentReport.identities:type_name -> chancery.v1.AgentIdentity
+	19, // 23: chancery.v1.AgentReport.consumers:type_name -> chancery.v1.AgentConsumer
+	21, // 24: chancery.v1.AgentReport.policies:type_name -> chancery.v1.AgentPolicies
+	7,  // 25: chancery.v1.AgentReport.refusals:type_name -> chancery.v1.RecentRefusal
+	22, // 26: chancery.v1.AgentReport.time:type_name -> google.protobuf.Timestamp
+	16, // 27: chancery.v1.AgentIdentity.svid:type_name -> chancery.v1.InspectedCertificate
+	16, // 28: chancery.v1.AgentConsumer.svids:type_name -> chancery.v1.InspectedCertificate
+	20, // 29: chancery.v1.AgentConsumer.rejections:type_name -> chancery.v1.ProxyRejection
+	20, // 30: chancery.v1.AgentPolicies.rejections:type_name -> chancery.v1.ProxyRejection
+	0,  // 31: chancery.v1.Inspection.ListIdentities:input_type -> chancery.v1.ListIdentitiesRequest
+	5,  // 32: chancery.v1.Inspection.ListRefusals:input_type -> chancery.v1.ListRefusalsRequest
+	8,  // 33: chancery.v1.Inspection.ListLagging:input_type -> chancery.v1.ListLaggingRequest
+	11, // 34: chancery.v1.Inspection.InspectWorkload:input_type -> chancery.v1.InspectWorkloadRequest
+	3,  // 35: chancery.v1.Inspection.ListIdentities:output_type -> chancery.v1.ListIdentitiesResponse
+	6,  // 36: chancery.v1.Inspection.ListRefusals:output_type -> chancery.v1.ListRefusalsResponse
+	9,  // 37: chancery.v1.Inspection.ListLagging:output_type -> chancery.v1.ListLaggingResponse
+	12, // 38: chancery.v1.Inspection.InspectWorkload:output_type -> chancery.v1.InspectWorkloadResponse
+	35, // [35:39] is the sub-list for method output_type
+	31, // [31:35] is the sub-list for method input_type
+	31, // [31:31] is the sub-list for extension type_name
+	31, // [31:31] is the sub-list for extension extendee
+	0,  // [0:31] is the sub-list for field type_name
 }
 
 func init() { file_chancery_inspection_proto_init() }
@@ -2061,7 +2382,7 @@ func file_chancery_inspection_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_chancery_inspection_proto_rawDesc), len(file_chancery_inspection_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   20,
+			NumMessages:   22,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

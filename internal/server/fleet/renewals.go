@@ -1,7 +1,6 @@
 package fleet
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -44,7 +43,7 @@ func (s *Service) checkRenewals(ctx context.Context, connected []agents.Agent, o
 	suspects := make([][]suspect, len(connected))
 	var due []int
 	for i, a := range connected {
-		if why := cmp.Or(a.NodePods().GetError(), a.Registrations().GetError()); why != "" {
+		if why := listError(a); why != "" {
 			out[i].Failure, out[i].WithoutSvid = "it is not told of new workloads: "+why, true
 		} else if a.Omitted > 0 {
 			out[i].Unknown = "the server has no room for its list of SVIDs"

@@ -6,8 +6,8 @@ import (
 	"cmp"
 	"context"
 	"encoding/hex"
+	"iter"
 	"net"
-	"strings"
 	"sync"
 	"time"
 
@@ -39,6 +39,8 @@ type Config struct {
 	DefaultTTL  time.Duration
 	// Sampled is a cheaper form of Agents for Run, which reads no SVIDs. Optional.
 	Sampled func() []agents.Agent
+	// Scan is a form of Agents that keeps none in memory, for summaries.
+	Scan func() iter.Seq[agents.Agent]
 }
 
 // Service implements fleetv1.FleetServer. It is safe for concurrent use.
@@ -60,7 +62,8 @@ type expected struct {
 	since    time.Time // when it was last connected, or first expected
 	agentPod string    // of a node
 
-	cluster, pod, id string // of a sidecar
+	cluster, node string
+	pod, id       string // of a sidecar
 }
 
 // New returns a service that has observed nothing yet.
@@ -94,10 +97,16 @@ func (s *Service) Run(ctx context.Context) error {
 
 // SurveyAgents implements fleetv1.FleetServer.
 func (s *Service) SurveyAgents(
-	ctx context.Context, _ *fleetv1.SurveyAgentsRequest,
+	ctx context.Context, q *fleetv1.SurveyAgentsRequest,
 ) (*fleetv1.SurveyAgentsResponse, error) {
-	connected := s.config.Agents()
-	out := &fleetv1.SurveyAgentsResponse{UnsyncedClusters: s.sample(connected), Rejecting: s.handshakes.list()}
+	out := &fleetv1.SurveyAgentsResponse{Rejecting: s.handshakes.list()}
+	var connected []agents.Agent
+	if q.GetSummarize() {
+		out.Summary, connected = s.summarize(q.GetByNode()) // Run samples the others
+	} else {
+		connected = s.config.Agents()
+	}
+	out.UnsyncedClusters = s.sample(connected)
 	s.mu.Lock()
 	for _, a := range connected {
 		key, name := s.identify(a)
@@ -111,9 +120,12 @@ func (s *Service) SurveyAgents(
 	}
 	for _, table := range []map[string]*expected{s.nodes, s.sidecars} {
 		for key, e := range table {
+			if e.pod != "" && isConnected(out.Summary, key) {
+				continue
+			}
 			out.Expected = append(out.Expected, &fleetv1.ExpectedAgent{
 				Key: key, Name: e.name, Node: e.pod == "", AgentPod: e.agentPod,
-				AbsentFor: durationpb.New(time.Since(e.since)),
+				AbsentFor: durationpb.New(time.Since(e.since)), Cluster: e.cluster, NodeName: e.node,
 			})
 		}
 	}
@@ -133,8 +145,8 @@ func (s *Service) sample(connected []agents.Agent) (unsynced []string) {
 			unsynced = append(unsynced, cluster)
 		}
 		for _, n := range list {
-			key, name := s.identifyNode(cluster, n.Name)
-			e := &expected{name: name, since: now, agentPod: n.AgentPod}
+			key, name := string(appendNodeKey(nil, cluster, n.Name)), s.nodeName(cluster, n.Name)
+			e := &expected{name: name, since: now, agentPod: n.AgentPod, cluster: cluster, node: n.Name}
 			if old := s.nodes[key]; old != nil && old.agentPod == e.agentPod { // a new agent pod gets time to start
 				e.since = old.since
 			}
@@ -149,7 +161,9 @@ func (s *Service) sample(connected []agents.Agent) (unsynced []string) {
 		if e := nodes[key]; e != nil {
 			e.since = now
 		} else if !a.NodeMode && a.Pod != "" {
-			s.sidecars[key] = &expected{name: name, since: now, cluster: a.Origin.Cluster, pod: a.Pod, id: a.ID}
+			s.sidecars[key] = &expected{
+				name: name, since: now, cluster: a.Origin.Cluster, node: a.Origin.Node, pod: a.Pod, id: a.ID,
+			}
 		}
 	}
 	for key, e := range s.sidecars {
@@ -173,22 +187,35 @@ func (s *Service) needsSVID(cluster string, pod []byte, id trust.ID) bool {
 
 // identify returns an agent's key and its name for people.
 func (s *Service) identify(a agents.Agent) (key, name string) {
+	key = string(appendKey(make([]byte, 0, 128), a))
 	switch o := a.Origin; {
 	case a.IsMachine():
-		return "machine " + o.Node, "machine " + o.Node
+		return key, key
 	case a.NodeMode && o.Node != "":
-		return s.identifyNode(o.Cluster, o.Node)
-	case a.Pod != "" && o.PodName != "":
-		return "pod " + hex.EncodeToString([]byte(a.Pod)), "pod " + o.PodName + s.ofCluster(o.Cluster)
-	case a.Pod != "": // it authenticated with its SVID, which does not name the pod
-		return "pod " + hex.EncodeToString([]byte(a.Pod)), a.ID + " at " + hostOf(a.Remote)
+		return key, s.nodeName(o.Cluster, o.Node)
+	case a.Pod != "" && o.PodName != "": // an SVID, unlike a token, does not name the pod
+		return key, "pod " + o.PodName + s.ofCluster(o.Cluster)
 	}
-	return a.ID + " " + a.Remote, a.ID + " at " + hostOf(a.Remote)
+	return key, a.ID + " at " + hostOf(a.Remote)
 }
 
-func (s *Service) identifyNode(cluster, node string) (key, name string) {
-	return strings.Join([]string{"node", cluster, node}, " "), "node " + node + s.ofCluster(cluster)
+func appendKey(to []byte, a agents.Agent) []byte {
+	switch o := a.Origin; {
+	case a.IsMachine():
+		return append(append(to, "machine "...), o.Node...)
+	case a.NodeMode && o.Node != "":
+		return appendNodeKey(to, o.Cluster, o.Node)
+	case a.Pod != "":
+		return hex.AppendEncode(append(to, "pod "...), []byte(a.Pod))
+	}
+	return append(to, a.ID+" "+a.Remote...)
 }
+
+func appendNodeKey(to []byte, cluster, node string) []byte {
+	return append(to, "node "+cluster+" "+node...)
+}
+
+func (s *Service) nodeName(cluster, node string) string { return "node " + node + s.ofCluster(cluster) }
 
 func (s *Service) ofCluster(name string) string {
 	if len(s.config.Clusters) < 2 {

@@ -22,15 +22,12 @@ const (
 
 // agentsOf returns the connected agents that serve the subject, or ask to. Unlisted ones come last.
 func (s *Service) agentsOf(w *subject) []agents.Agent {
-	found := slices.DeleteFunc(s.config.Agents.Agents(), func(a agents.Agent) bool {
-		switch {
-		case a.Origin.Cluster != w.cluster:
-			return true
-		case w.isMachine() || a.NodeMode:
-			return w.node == "" || a.Origin.Node != w.node
+	var found []agents.Agent
+	for a := range s.config.Agents.Scan() {
+		if w.isServedBy(a) {
+			found = append(found, a.Clone())
 		}
-		return !w.is(a.Pod, a.Origin.PodName)
-	})
+	}
 	rank := func(a agents.Agent) int {
 		if w.unlisted(a) {
 			return 1
@@ -41,6 +38,16 @@ func (s *Service) agentsOf(w *subject) []agents.Agent {
 		return cmp.Or(rank(a)-rank(b), cmp.Compare(a.Remote, b.Remote))
 	})
 	return found[:min(len(found), maxAgents)]
+}
+
+func (w *subject) isServedBy(a agents.Agent) bool {
+	switch {
+	case a.Origin.Cluster != w.cluster:
+		return false
+	case w.isMachine() || a.NodeMode:
+		return w.node != "" && a.Origin.Node == w.node
+	}
+	return w.is(a.Pod, a.Origin.PodName)
 }
 
 func (w *subject) unlisted(a agents.Agent) bool {

@@ -3,16 +3,22 @@ package inspection
 import (
 	"cmp"
 	"context"
+	"hash/maphash"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/csr/agents"
 	"github.com/chancery-project/chancery/csr/evidence"
+	"github.com/chancery-project/chancery/internal/admin/paging"
 	"github.com/chancery-project/chancery/internal/api/inspectionv1"
 	"github.com/chancery-project/chancery/internal/text"
 )
@@ -26,76 +32,105 @@ const (
 
 // ListIdentities returns the SVIDs that connected agents report, and the last certificate of each direct client.
 func (s *Service) ListIdentities(
-	context.Context, *inspectionv1.ListIdentitiesRequest,
+	_ context.Context, q *inspectionv1.ListIdentitiesRequest,
 ) (*inspectionv1.ListIdentitiesResponse, error) {
-	now, pods, revoked := time.Now(), s.pods(), s.config.Revocations()
+	now, revoked := time.Now(), s.config.Revocations()
 	resp := &inspectionv1.ListIdentitiesResponse{Replica: s.config.Replica, Time: timestamppb.New(now)}
-	connected := s.config.Agents.Agents()
-	resp.Identities = make([]*inspectionv1.IdentityInUse, 0, len(connected))
-	size, listed := 0, make(map[string]bool, len(connected))
-	add := func(x *inspectionv1.IdentityInUse) {
-		if listed[string(x.Serial)] { // an agent without a consumer table is also in the ledger
-			return
+	if query := q.GetQuery(); query != nil {
+		selector, err := paging.NewSelector(query)
+		if err != nil {
+			return nil, status.Error(codes.InvalidArgument, err.Error())
 		}
-		if size += 90 + len(x.SpiffeId) + len(x.Pod) + len(x.Node) + len(x.Cluster); size > maxIdentityBytes {
-			resp.Omitted++
-			return
-		}
-		listed[string(x.Serial)] = true
-		x.Revoked, _ = isRevoked(revoked, x.Serial)
-		resp.Identities = append(resp.Identities, x)
-	}
-	for _, a := range connected {
-		resp.Omitted += a.Omitted
-		for _, x := range a.Served {
-			if now.Before(x.GetNotAfter().AsTime()) {
-				add(servedIdentity(&a, x, pods))
+		resp.Omitted = s.eachIdentity(now, func(x *inspectionv1.IdentityInUse) {
+			if query.GetSearch() != "" { // otherwise only the page needs it
+				x.Revoked, _ = isRevoked(revoked, x.Serial)
 			}
-		}
+			selector.Add(x)
+		})
+		resp.Identities, resp.Counts = selector.Result()
+	} else {
+		size := 0
+		unknown := s.eachIdentity(now, func(x *inspectionv1.IdentityInUse) {
+			if size += 90 + len(x.SpiffeId) + len(x.Pod) + len(x.Node) + len(x.Cluster); size > maxIdentityBytes {
+				resp.Omitted++
+			} else {
+				resp.Identities = append(resp.Identities, proto.CloneOf(x))
+			}
+		})
+		resp.Omitted += unknown
 	}
-	for _, h := range s.config.Agents.Ledger().Holdings(now) {
-		add(clientIdentity(h, pods))
+	for _, x := range resp.Identities {
+		x.Revoked, _ = isRevoked(revoked, x.Serial)
 	}
 	return resp, nil
 }
 
-func servedIdentity(
-	a *agents.Agent, x *chanceryv1.ServedSvid, pods map[uint64]watchedPod,
-) *inspectionv1.IdentityInUse {
-	out := &inspectionv1.IdentityInUse{
+// eachIdentity calls visit for each certificate in use, with a message that is valid only during the call. It returns
+// the number of SVIDs that agents reported and the server had no room for.
+func (s *Service) eachIdentity(now time.Time, visit func(*inspectionv1.IdentityInUse)) (omitted uint64) {
+	row, seed, listed := new(inspectionv1.IdentityInUse), maphash.MakeSeed(), map[uint64]struct{}{}
+	once := func() { // an agent without a consumer table is also in the ledger
+		key := maphash.Bytes(seed, row.Serial)
+		if _, repeated := listed[key]; !repeated {
+			listed[key] = struct{}{}
+			visit(row)
+		}
+	}
+	for a := range s.config.Agents.Scan() {
+		omitted += a.Omitted
+		for _, x := range a.Served {
+			if now.Before(x.GetNotAfter().AsTime()) {
+				s.describeServed(row, &a, x)
+				once()
+			}
+		}
+	}
+	for _, h := range s.config.Agents.Ledger().Holdings(now) {
+		s.describeClient(row, h)
+		once()
+	}
+	return omitted
+}
+
+func (s *Service) describeServed(out *inspectionv1.IdentityInUse, a *agents.Agent, x *chanceryv1.ServedSvid) {
+	*out = inspectionv1.IdentityInUse{
 		SpiffeId: x.GetSpiffeId(), Node: a.Origin.Node, Via: "agent", Serial: x.GetSerial(), Issuer: x.GetIssuer(),
 		NotAfter: x.GetNotAfter(),
 	}
 	if a.Origin.Cluster == csr.MachineCluster {
 		out.Via = kindMachine
-		return out
+		return
 	}
 	out.Cluster = a.Origin.Cluster
 	if !a.NodeMode {
 		if out.Pod = a.Origin.PodName; out.Pod == "" {
-			if p, ok := pods[evidence.PodKey([]byte(a.Pod))]; ok {
-				out.Pod = p.name()
-			}
+			out.Pod, _ = s.podByHash(out.Cluster, []byte(a.Pod))
 		}
-	} else if p, ok := pods[evidence.PodKey(x.GetPodHash())]; ok && p.cluster == out.Cluster && p.Node == out.Node {
-		out.Pod = p.name() // the hash is self-reported, so it counts only for a pod of the agent's node
+	} else if pod, node := s.podByHash(out.Cluster, x.GetPodHash()); node == out.Node {
+		out.Pod = pod // the hash is self-reported, so it counts only for a pod of the agent's node
 	}
-	return out
 }
 
-func clientIdentity(h evidence.Holding, pods map[uint64]watchedPod) *inspectionv1.IdentityInUse {
+func (s *Service) describeClient(out *inspectionv1.IdentityInUse, h evidence.Holding) {
 	c := h.Client
-	out := &inspectionv1.IdentityInUse{
-		SpiffeId: c.Identity, Pod: c.CallerPod, Node: nodeOf(c), Via: apiOf(c), Serial: unhex(h.Leaf.Serial),
-		Issuer: unhex(h.Leaf.Issuer), NotAfter: timestamppb.New(h.Leaf.NotAfter),
+	pod, _ := s.podByHash(c.Cluster, c.Pod)
+	*out = inspectionv1.IdentityInUse{
+		SpiffeId: c.Identity, Pod: cmp.Or(pod, c.CallerPod), Node: nodeOf(c), Via: apiOf(c),
+		Serial: unhex(h.Leaf.Serial), Issuer: unhex(h.Leaf.Issuer), NotAfter: timestamppb.New(h.Leaf.NotAfter),
 	}
 	if c.Cluster != csr.MachineCluster {
 		out.Cluster = c.Cluster
 	}
-	if p, ok := pods[evidence.PodKey(c.Pod)]; ok {
-		out.Pod = p.name()
+}
+
+// podByHash returns NAMESPACE/NAME and the node of a watched pod, or empty strings.
+func (s *Service) podByHash(cluster string, hash []byte) (pod, node string) {
+	if c := s.clusters[cluster]; c != nil {
+		if p, ok := c.PodByHash(hash); ok {
+			return p.Namespace + "/" + p.Name, p.Node
+		}
 	}
-	return out
+	return "", ""
 }
 
 func nodeOf(c *evidence.Client) string { return strings.TrimPrefix(c.Place, c.Cluster+"/") }
@@ -116,10 +151,12 @@ func (s *Service) ListLagging(
 	for _, l := range s.config.Document().Live() {
 		resp.LiveReplicas = append(resp.LiveReplicas, l.Replica)
 	}
-	pods := s.pods()
+	pods := sync.OnceValue(s.pods)
 	for _, l := range all {
-		if p, ok := pods[l.PodKey]; ok && l.Pod == "" {
-			l.Pod = p.name()
+		if l.Pod == "" && l.PodKey != 0 {
+			if p := pods()[l.PodKey]; p != nil {
+				l.Pod = p.Namespace + "/" + p.Name
+			}
 		}
 		resp.Laggards = append(resp.Laggards, &inspectionv1.Laggard{
 			Consumer: l.Consumer, Pod: l.Pod, Name: l.Name, Why: text.Shorten(l.Why, maxDetail),

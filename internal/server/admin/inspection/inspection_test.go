@@ -8,6 +8,9 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
 	"github.com/chancery-project/chancery/ca/revocation"
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/csr/agents"
@@ -127,6 +130,33 @@ func TestListIdentitiesHasTheLastCertificateOfEachClient(t *testing.T) {
 	got := fmt.Sprintf("%s %s %s %x %x", x.Pod, x.Node, x.Via, x.Serial, x.Issuer)
 	if got != "foo/web-1 n1 istio 02 0a0b" {
 		t.Error(got)
+	}
+}
+
+func TestListsAreSearchedAndPaged(t *testing.T) {
+	s := newService(30)
+	for i := range 30 {
+		issueToClient(s, i, fmt.Sprintf("%04x", i), time.Hour)
+		s.Refused(csr.RefusedRequest{Remote: fmt.Sprintf("10.0.0.%d:1", i), Denial: new(csr.Denial)})
+	}
+	query := &inspectionv1.IdentityQuery{Search: "FOO/WEB-1", Limit: 2}
+	resp, err := s.ListIdentities(t.Context(), &inspectionv1.ListIdentitiesRequest{Query: query})
+	if rows, c := resp.GetIdentities(), resp.GetCounts(); err != nil || len(rows) != 2 || rows[0].Pod != "foo/web-1" ||
+		rows[1].Pod != "foo/web-10" || c.GetInUse() != 30 || c.GetMatching() != 11 {
+		t.Error(resp, err)
+	}
+	refusals, err := s.ListRefusals(t.Context(), &inspectionv1.ListRefusalsRequest{Search: "10.0.0.2", Limit: 3})
+	if rows := refusals.GetRefusals(); err != nil || len(rows) != 3 || rows[0].Remote != "10.0.0.29:1" ||
+		refusals.GetOmitted() != 8 {
+		t.Error(refusals, err)
+	}
+	for _, invalid := range []*inspectionv1.IdentityQuery{
+		{Search: strings.Repeat("a ", 513)}, {Limit: 1001}, {ExpiryBounds: []int64{2, 1}}, {ExpiryBounds: make([]int64, 1001)},
+	} {
+		_, err := s.ListIdentities(t.Context(), &inspectionv1.ListIdentitiesRequest{Query: invalid})
+		if status.Code(err) != codes.InvalidArgument {
+			t.Errorf("query %.80v: %v", invalid, err)
+		}
 	}
 }
 

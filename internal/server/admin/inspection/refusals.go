@@ -9,9 +9,12 @@ import (
 	"sync"
 	"time"
 
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/chancery-project/chancery/csr"
+	"github.com/chancery-project/chancery/internal/admin/paging"
 	"github.com/chancery-project/chancery/internal/api/inspectionv1"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust"
@@ -142,10 +145,17 @@ func (s *Service) podOfRequest(r csr.RefusedRequest) string {
 
 // ListRefusals returns the recent refusals.
 func (s *Service) ListRefusals(
-	context.Context, *inspectionv1.ListRefusalsRequest,
+	_ context.Context, q *inspectionv1.ListRefusalsRequest,
 ) (*inspectionv1.ListRefusalsResponse, error) {
-	return &inspectionv1.ListRefusalsResponse{
-		Replica: s.config.Replica, Since: timestamppb.New(s.started),
-		Refusals: s.refusals.list(func(*refusal) bool { return true }),
-	}, nil
+	search, err := paging.NewSearch(q.GetSearch())
+	if err != nil {
+		return nil, status.Error(codes.InvalidArgument, err.Error())
+	}
+	all := s.refusals.list(func(*refusal) bool { return true })
+	all = slices.DeleteFunc(all, func(r *inspectionv1.RecentRefusal) bool { return !search.MatchesRefusal(r) })
+	resp := &inspectionv1.ListRefusalsResponse{Replica: s.config.Replica, Since: timestamppb.New(s.started), Refusals: all}
+	if limit, n := uint64(q.GetLimit()), uint64(len(all)); limit > 0 && n > limit {
+		resp.Refusals, resp.Omitted = all[:limit], n-limit
+	}
+	return resp, nil
 }

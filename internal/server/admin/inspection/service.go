@@ -1,5 +1,5 @@
 // Package inspection serves chancery.v1.Inspection: what one replica knows about identities, refusals and workloads.
-// It only collects facts. Package diagnosis judges them.
+// It only collects facts. Package why judges them.
 package inspection
 
 import (
@@ -63,21 +63,13 @@ func New(c Config) *Service {
 	return s
 }
 
-// watchedPod is a pod in one of the watches.
-type watchedPod struct {
-	*kube.PodRef
-	cluster string
-}
-
-func (p watchedPod) name() string { return p.Namespace + "/" + p.Name }
-
 // pods returns the watched pods of all clusters, by evidence.PodKey.
-func (s *Service) pods() map[uint64]watchedPod {
-	all := map[uint64]watchedPod{}
-	for name, cluster := range s.clusters {
+func (s *Service) pods() map[uint64]*kube.PodRef {
+	all := map[uint64]*kube.PodRef{}
+	for _, cluster := range s.clusters {
 		pods := cluster.Pods()
 		for i := range pods {
-			all[evidence.PodKey(pods[i].Hash[:])] = watchedPod{&pods[i], name}
+			all[evidence.PodKey(pods[i].Hash[:])] = &pods[i]
 		}
 	}
 	return all

@@ -85,7 +85,8 @@ func (s *scenario) everyPage(t *testing.T) {
 		name, path string
 		want       []string
 	}{
-		{"healthy", "", []string{"No problems found", "Certificates in use 8", "Connected agents 8", "in use"}},
+		{"healthy", "", []string{"No problems found", "Certificates in use 8", "Connected agents 8", "10 y"}},
+		{"nodes", "nodes", []string{"worker-1 healthy 3 sidecars", "worker-3 healthy 2 sidecars", "1–3 of 3"}},
 		{"authority", "authority", []string{"root", "issuer", "in use", "ES256", "leader"}},
 		{"no-rotation", "rotation", []string{"No rotation is in progress", "chancery rotate start"}},
 		{"identities", "identities", []string{"spiffe://cluster.local/ns/shop/sa/cart", slowPod, "1–8 of 8"}},
@@ -97,6 +98,14 @@ func (s *scenario) everyPage(t *testing.T) {
 		s.reloadUntil(t, p.path, p.want...)
 		s.audit(t, p.name)
 	}
+	s.reloadUntil(t, "", "No problems")
+	if text := s.text(t, "body"); strings.Count(text, "No problems")+strings.Count(text, "Healthy") != 1 {
+		t.Errorf("the overview repeats that all is well: %s", text)
+	}
+	s.shows(t, "tr:has(.depth-0) + tr .depth-1", "issuer")
+	s.open(t, "nodes?q=worker-3")
+	s.load(t, 200, chromedp.Navigate(eval[string](t, s.browser, `document.querySelector("tbody a").href`)))
+	s.shows(t, "main", "Only on worker-3", slowPod, "1–2 of 2")
 }
 
 func (s *scenario) keyboard(t *testing.T) {
@@ -151,6 +160,8 @@ func (s *scenario) markup(t *testing.T) {
 	s.startAgent(t, "shop", "reviews", 0, fmt.Sprintf("cluster: %q\n", markup))
 	s.reloadUntil(t, "refusals", markup[:20])
 	s.audit(t, "refusals")
+	s.open(t, "")
+	s.shows(t, `.warning:has(a[href$="refusals"])`, "Refused in the last hour")
 	quoted := url.QueryEscape(`">` + markup)
 	for name, page := range map[string]string{
 		"markup-policy": "workload?name=shop/cart", "markup-name": "workload?name=x/" + url.QueryEscape("<img onerror>"),
@@ -175,6 +186,9 @@ func (s *scenario) rotation(t *testing.T) {
 	s.waitFor(t, "main", "of the root", "7 of 8")
 	s.waitFor(t, ".pods tbody:not(:has(tr + tr))", slowPod)
 	s.shows(t, "[aria-current=step]", "distribute")
+	if gates := s.text(t, ".gates"); strings.Contains(gates, "ledger") {
+		t.Errorf("the gate repeats the reason of the pod: %s", gates)
+	}
 	s.audit(t, "rotation")
 
 	s.resize(t, 1280, 300)
@@ -191,6 +205,7 @@ func (s *scenario) rotation(t *testing.T) {
 	s.open(t, "")
 	s.shows(t, ".pods", slowPod)
 	s.audit(t, "overview")
+	s.reloadUntil(t, "nodes", "worker-3 updating 1 agent has not acknowledged")
 
 	s.open(t, "rotation")
 	s.tabTo(t, "#pause")

@@ -97,13 +97,18 @@ func (m *mesh) startServer(t *testing.T) {
 }
 
 func (m *mesh) startAgent(t *testing.T, namespace, account string, n int, config string) *process.Process {
-	w, err := m.tokens.Pod(namespace, account, account+podSuffix, fmt.Sprintf("worker-%d", n%3+1))
+	return m.startPod(t, account, namespace, account, account+podSuffix, n%3, config)
+}
+
+// startPod starts a sidecar agent, whose files start with name.
+func (m *mesh) startPod(t *testing.T, name, namespace, account, pod string, node int, config string) *process.Process {
+	w, err := m.tokens.Pod(namespace, account, pod, fmt.Sprintf("worker-%d", node+1))
 	must(t, err)
-	m.write(t, account+".token", w.Token)
-	m.write(t, account+".yaml", fmt.Sprintf("server: %[1]s\nserverRoots: roots.pem\nidentity: %[2]s\n"+
+	m.write(t, name+".token", w.Token)
+	m.write(t, name+".yaml", fmt.Sprintf("server: %[1]s\nserverRoots: roots.pem\nidentity: %[2]s\n"+
 		"tokenFile: %[3]s.token\nsocket: %[3]s.sock\nmetrics: 127.0.0.1:0\naddrFile: %[3]s.addr\n%[4]s",
-		m.listen, w.ID, account, config))
-	return m.start(t, account, "agent", "-c", account+".yaml")
+		m.listen, w.ID, name, config))
+	return m.start(t, name, "agent", "-c", name+".yaml")
 }
 
 func (m *mesh) ready(addrFile string) error {
@@ -124,13 +129,17 @@ func (m *mesh) start(t *testing.T, name string, args ...string) *process.Process
 // run runs a command against the server, and returns its output.
 func (m *mesh) run(t *testing.T, args ...string) string {
 	t.Helper()
-	cmd := exec.CommandContext(t.Context(), m.binary, append(args, "-c", "server.yaml")...)
-	cmd.Dir = m.dir
-	out, err := cmd.CombinedOutput()
+	out, err := m.command(t, append(args, "-c", "server.yaml")...).CombinedOutput()
 	if err != nil {
 		t.Fatalf("chancery %v: %v\n%s", args, err, out)
 	}
 	return string(out)
+}
+
+func (m *mesh) command(t *testing.T, args ...string) *exec.Cmd {
+	cmd := exec.CommandContext(t.Context(), m.binary, args...)
+	cmd.Dir = m.dir
+	return cmd
 }
 
 func (m *mesh) write(t *testing.T, name, text string) {

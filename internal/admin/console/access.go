@@ -6,6 +6,7 @@ import (
 	"net/url"
 	"slices"
 
+	"github.com/chancery-project/chancery/internal/admin/paging"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/workloads"
 )
@@ -28,10 +29,14 @@ func loadAccess(ctx context.Context, f *fleet, query url.Values) (any, error) {
 	if m == nil {
 		return new(access), err
 	}
+	search, err := paging.NewSearch(query.Get("q"))
+	if err != nil {
+		return nil, err
+	}
 	found := m.workloads
-	if words := searchOf(query); len(words) > 0 {
+	if query.Get("q") != "" {
 		found = slices.DeleteFunc(slices.Clone(found), func(w *workloads.Workload) bool {
-			return !words.matches(append(labelsOf(w), w.String(), w.ServiceAccount)...)
+			return !search.Matches(append(labelsOf(w), w.String(), w.ServiceAccount)...)
 		})
 	}
 	l := paginate(found, "access", query)

@@ -14,6 +14,7 @@ import (
 	"github.com/chancery-project/chancery/ca/checkup"
 	adminclient "github.com/chancery-project/chancery/internal/admin/client"
 	adminstatus "github.com/chancery-project/chancery/internal/admin/status"
+	"github.com/chancery-project/chancery/internal/api/fleetv1"
 )
 
 // statusTimeout leaves time for the page if one replica hangs.
@@ -25,6 +26,9 @@ type replica struct {
 	State  *checkup.State
 	answer *adminstatus.Answer
 	conn   *adminclient.Conn
+
+	keys      []uint64                 // the sorted fingerprints of its agents
+	recovered []*fleetv1.SurveyedAgent // stand for the agents at hosts that have rejected its certificate
 }
 
 // problem is a finding and the replicas that report it.
@@ -45,27 +49,26 @@ type fleet struct {
 	// Gaps say which of this page's calls failed.
 	Gaps []string
 
-	parser     *exportParser
-	failures   []error
-	identities []identity // once this page has asked for them
+	parser   *exportParser
+	failures []error
 }
 
-// survey asks every replica for its status.
-func (s *servers) survey(ctx context.Context) *fleet {
-	f, fresh := s.ask(ctx)
+// survey asks every replica for its status, and with byNode for its nodes.
+func (s *servers) survey(ctx context.Context, byNode bool) *fleet {
+	f, fresh := s.ask(ctx, byNode)
 	switch {
 	case fresh:
 	case len(f.Replicas) == 0: // the connections may have outlived their server
 		s.reset(0)
-		f, _ = s.ask(ctx)
+		f, _ = s.ask(ctx, byNode)
 	case len(f.failures)+len(f.Unasked) > 0 && s.reset(redialInterval):
-		f, _ = s.ask(ctx)
+		f, _ = s.ask(ctx, byNode)
 	}
 	f.judge()
 	return f
 }
 
-func (s *servers) ask(ctx context.Context) (f *fleet, fresh bool) {
+func (s *servers) ask(ctx context.Context, byNode bool) (f *fleet, fresh bool) {
 	f = &fleet{Address: s.address, parser: &s.parser}
 	dialing, cancel := context.WithTimeout(ctx, statusTimeout)
 	defer cancel()
@@ -73,7 +76,9 @@ func (s *servers) ask(ctx context.Context) (f *fleet, fresh bool) {
 	if err != nil {
 		f.failures = append(f.failures, err)
 	}
-	answers, errs := each(conns, func(c *adminclient.Conn) (*adminstatus.Answer, error) { return answerOf(ctx, c) })
+	answers, errs := each(conns, func(c *adminclient.Conn) (*adminstatus.Answer, error) {
+		return answerOf(ctx, c, byNode)
+	})
 	for i, c := range conns {
 		if errs[i] != nil {
 			f.failures = append(f.failures, adminclient.Explain(s.address, errs[i]))
@@ -91,7 +96,7 @@ func (s *servers) ask(ctx context.Context) (f *fleet, fresh bool) {
 	return f, fresh
 }
 
-func answerOf(ctx context.Context, c *adminclient.Conn) (*adminstatus.Answer, error) {
+func answerOf(ctx context.Context, c *adminclient.Conn, byNode bool) (*adminstatus.Answer, error) {
 	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
 	defer cancel()
 	resp, err := chanceryv1.NewAdminClient(c).GetStatus(ctx, new(chanceryv1.GetStatusRequest))
@@ -109,7 +114,7 @@ func answerOf(ctx context.Context, c *adminclient.Conn) (*adminstatus.Answer, er
 		return nil, err
 	}
 	a := &adminstatus.Answer{State: state}
-	a.Agents, a.AgentsErr = adminstatus.AskAgents(ctx, c)
+	a.Agents, a.AgentsErr = askAgents(ctx, c, byNode)
 	return a, nil
 }
 
@@ -137,9 +142,7 @@ func (f *fleet) judge() {
 	}
 	var findings []checkup.Finding
 	reporters := map[checkup.Finding][]string{}
-	var answers []*adminstatus.Answer
 	for _, r := range f.Replicas {
-		answers = append(answers, r.answer)
 		for _, one := range checkup.Judge(r.State) {
 			if reporters[one] == nil {
 				findings = append(findings, one)
@@ -147,7 +150,10 @@ func (f *fleet) judge() {
 			reporters[one] = append(reporters[one], r.Name)
 		}
 	}
-	in := adminstatus.Assess(answers, f.failures)
+	f.joinAgents()
+	in := f.assess(func(r *replica) ([]*fleetv1.SurveyedAgent, []*fleetv1.ExpectedAgent) {
+		return r.answer.Agents.Agents, r.answer.Agents.Expected
+	})
 	findings, f.Unknown = append(findings, in.Findings...), in.Unknown
 	checkup.Sort(findings)
 	for _, one := range findings {
@@ -210,6 +216,15 @@ func gather[R any](f *fleet, call func(*adminclient.Conn) (R, error)) ([]R, erro
 	if len(answers) == 0 {
 		return nil, f.explain(errs[0])
 	}
-	f.Gaps = append(f.Gaps, gaps...)
+	for _, gap := range gaps {
+		f.addGap(gap)
+	}
 	return answers, nil
+}
+
+// addGap records a gap once, although a page may repeat a call.
+func (f *fleet) addGap(gap string) {
+	if !slices.Contains(f.Gaps, gap) {
+		f.Gaps = append(f.Gaps, gap)
+	}
 }

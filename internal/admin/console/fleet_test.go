@@ -1,13 +1,13 @@
 package console
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"net"
 	"net/http"
-	"net/url"
 	"slices"
 	"strings"
 	"sync"
@@ -22,7 +22,10 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/ca/board"
 	adminclient "github.com/chancery-project/chancery/internal/admin/client"
+	"github.com/chancery-project/chancery/internal/admin/paging"
+	"github.com/chancery-project/chancery/internal/api/fleetv1"
 	"github.com/chancery-project/chancery/internal/api/inspectionv1"
 	"github.com/chancery-project/chancery/internal/policy/frontend"
 	roles "github.com/chancery-project/chancery/internal/server/admin/access"
@@ -48,7 +51,13 @@ func init() {
 type fakeReplica struct {
 	chanceryv1.UnimplementedAdminServer
 	inspectionv1.UnimplementedInspectionServer
+	fleetv1.UnimplementedFleetServer
 	name, notReady string
+	released       bool                          // it ignores queries
+	replicas       string                        // the live ones; empty for "a b c"
+	survey         *fleetv1.SurveyAgentsResponse // nil if it has no such call
+	laggards       []*inspectionv1.Laggard       // likewise
+	refusals       []*inspectionv1.RecentRefusal // likewise
 	identities     []*inspectionv1.IdentityInUse // nil fails the call
 	pods           int                           // in the policy export
 	objects        [][]byte                      // likewise
@@ -56,11 +65,13 @@ type fakeReplica struct {
 }
 
 func (r *fakeReplica) GetStatus(context.Context, *chanceryv1.GetStatusRequest) (*chanceryv1.GetStatusResponse, error) {
+	replicas := []*chanceryv1.Replica{{Name: "dead", DeclaredDead: timestamppb.Now()}}
+	for _, name := range strings.Fields(cmp.Or(r.replicas, "a b c")) {
+		replicas = append(replicas, &chanceryv1.Replica{Name: name})
+	}
 	return &chanceryv1.GetStatusResponse{Time: timestamppb.Now(), TrustDomain: "example.org", NotReady: r.notReady,
 		Policies: new(chanceryv1.GetStatusResponse_Policies),
-		Store: &chanceryv1.GetStatusResponse_Store{Replica: r.name, Driver: "b", Replicas: []*chanceryv1.Replica{
-			{Name: "a"}, {Name: "b"}, {Name: "c"}, {Name: "dead", DeclaredDead: timestamppb.Now()},
-		}}}, nil
+		Store:    &chanceryv1.GetStatusResponse_Store{Replica: r.name, Driver: "b", Replicas: replicas}}, nil
 }
 
 func (r *fakeReplica) GetRotation(context.Context, *chanceryv1.GetRotationRequest) (*chanceryv1.RotationStatus, error) {
@@ -72,12 +83,56 @@ func (r *fakeReplica) GetRotation(context.Context, *chanceryv1.GetRotationReques
 }
 
 func (r *fakeReplica) ListIdentities(
-	context.Context, *inspectionv1.ListIdentitiesRequest,
+	_ context.Context, q *inspectionv1.ListIdentitiesRequest,
 ) (*inspectionv1.ListIdentitiesResponse, error) {
 	if r.identities == nil {
 		return nil, status.Error(codes.Unavailable, "overloaded")
 	}
-	return &inspectionv1.ListIdentitiesResponse{Replica: r.name, Identities: r.identities}, nil
+	resp := &inspectionv1.ListIdentitiesResponse{Replica: r.name, Identities: r.identities}
+	if r.released {
+		return resp, nil
+	}
+	selector, err := paging.NewSelector(q.GetQuery())
+	if err != nil {
+		return nil, err
+	}
+	for _, x := range r.identities {
+		selector.Add(x)
+	}
+	resp.Identities, resp.Counts = selector.Result()
+	return resp, nil
+}
+
+var errUnimplemented = status.Error(codes.Unimplemented, "unknown method")
+
+func (r *fakeReplica) ListRefusals(
+	_ context.Context, q *inspectionv1.ListRefusalsRequest,
+) (*inspectionv1.ListRefusalsResponse, error) {
+	if r.refusals == nil {
+		return nil, errUnimplemented
+	}
+	all, n := slices.Clone(r.refusals), len(r.refusals)
+	if !r.released {
+		all = slices.DeleteFunc(all, func(x *inspectionv1.RecentRefusal) bool { return !strings.Contains(x.Detail, q.Search) })
+		n = min(len(all), int(q.Limit))
+	}
+	return &inspectionv1.ListRefusalsResponse{Refusals: all[:n], Omitted: uint64(len(all) - n)}, nil
+}
+
+func (r *fakeReplica) ListLagging(
+	context.Context, *inspectionv1.ListLaggingRequest,
+) (*inspectionv1.ListLaggingResponse, error) {
+	if r.laggards == nil {
+		return nil, errUnimplemented
+	}
+	return &inspectionv1.ListLaggingResponse{Laggards: r.laggards}, nil
+}
+
+func (r *fakeReplica) SurveyAgents(context.Context, *fleetv1.SurveyAgentsRequest) (*fleetv1.SurveyAgentsResponse, error) {
+	if r.survey == nil {
+		return nil, errUnimplemented
+	}
+	return r.survey, nil
 }
 
 func (r *fakeReplica) ExportPolicies(
@@ -101,6 +156,7 @@ func (r *fakeReplica) serve(t *testing.T) string {
 	}))
 	chanceryv1.RegisterAdminServer(g, r)
 	inspectionv1.RegisterInspectionServer(g, r)
+	fleetv1.RegisterFleetServer(g, r)
 	go g.Serve(l)
 	t.Cleanup(g.Stop)
 	return l.Addr().String()
@@ -134,9 +190,9 @@ func TestReplicasAreMerged(t *testing.T) {
 	b := &fakeReplica{name: "b",
 		identities: []*inspectionv1.IdentityInUse{inUse("x/moved", 3, time.Hour), inUse("x/two", 4, time.Hour)}}
 	get := browse(t, a.serve(t), "gone", b.serve(t))
-	get("", "its key is missing", "<br>on a</div>", "missing: c.", "gone refused the connection",
+	get("", "its key is missing", "<br>on a</div>", "the agents of replica c,", "gone refused the connection",
 		"the health of the agents of replica a: its version does not report them")
-	if body := get("identities", "1–3 of 3", "ab03"); strings.Contains(body, "ab01") {
+	if body := get("identities", "1–3 of 3", "ab03", "missing: c."); strings.Contains(body, "ab01") {
 		t.Error("a certificate that was renewed at another replica is still listed")
 	}
 	get("rotation", "of-b") // the leader's
@@ -205,40 +261,19 @@ func TestOnlyViewerRPCsAreCalled(t *testing.T) {
 	}
 }
 
-func TestPagination(t *testing.T) {
-	r := &fakeReplica{name: "a"}
-	for i := range 120 {
-		r.identities = append(r.identities, inUse("x/web", byte(i), time.Duration(200-i)*time.Hour))
+func TestEachReasonForAWaitIsShownOnce(t *testing.T) {
+	a := &fakeReplica{name: "a", laggards: []*inspectionv1.Laggard{
+		{Consumer: 1, Pod: "a/b-1", Name: "pod a/b-1", Why: "<b>slow</b>", Connected: true},
+		{Consumer: 2, Machine: "<b>vm", Process: "pid 7", Name: "agent x", Why: "stale", Connected: true},
+	}}
+	b := &fakeReplica{name: "b", laggards: []*inspectionv1.Laggard{{Consumer: 1, Name: "pod a/b-1", Why: "outdated"}}}
+	body := browse(t, a.serve(t), b.serve(t))("rotation", "Listed below", "&lt;b&gt;vm", "pid 7")
+	if strings.Count(body, "slow") != 1 || strings.Contains(body, "outdated") || strings.Contains(body, "<b>") {
+		t.Error(body)
 	}
-	get := browse(t, r.serve(t))
-	get("identities?q=web", "1–50 of 120", `rel="next" href="./identities?page=2&amp;q=web"`)
-	get("identities?page=99", "101–120 of 120", `rel="prev" href="./identities?page=2"`)
-	get("identities?page=-1&sort=expiry&expires=nonsense", "1–50 of 120", "ab77")
-	get("identities?q=nothing", "No certificate matches")
-}
-
-func TestEachBarListsWhatItCounts(t *testing.T) {
-	now := time.Now()
-	for _, longest := range []time.Duration{0, time.Second, time.Minute, day, day + 1, 90 * day, 20 * 365 * day} {
-		all := []identity{{Expires: now.Add(-time.Second)}}
-		for i := range time.Duration(25) {
-			all = append(all, identity{Expires: now.Add(longest / 24 * i)})
-		}
-		total := 0
-		for _, b := range newHistogram(all, now, nil).Bars {
-			u, _ := url.Parse(b.Link)
-			listed := 0
-			for _, x := range all {
-				if rangeOf(u.Query().Get("expires")).contains(x.Expires.Sub(now)) {
-					listed++
-				}
-			}
-			if total += b.Count; listed != b.Count {
-				t.Errorf("up to %s: bar %s counts %d and lists %d", longest, b.End(), b.Count, listed)
-			}
-		}
-		if total != len(all) {
-			t.Errorf("up to %s: the bars count %d of %d", longest, total, len(all))
-		}
+	kept := []string{"replica c has not reported its consumers yet", "agent y: is at a replica that was not asked",
+		"agent x: " + board.NeedsAction + "restart it"}
+	if got := unexplained(append(slices.Clone(kept), "agent x: stale"), a.laggards, false); !slices.Equal(got, kept) {
+		t.Errorf("the gate shows %q", got)
 	}
 }

@@ -3,8 +3,11 @@ package console
 import (
 	"fmt"
 	"net/url"
+	"slices"
 	"strings"
 	"time"
+
+	"github.com/chancery-project/chancery/internal/api/inspectionv1"
 )
 
 const (
@@ -34,11 +37,29 @@ type bar struct {
 	Selected bool
 }
 
-func newHistogram(all []identity, now time.Time, query url.Values) *histogram {
-	var longest time.Duration
-	for i := range all {
-		longest = max(longest, all[i].Expires.Sub(now))
+// barEnds are the upper bounds of the bars of all widths, in order. Servers count the certificates between them, so
+// that the width can be chosen after adding up the counts.
+var barEnds = func() (all []time.Duration) {
+	for _, width := range barWidths {
+		for i := range time.Duration(maxBars) {
+			all = append(all, (i+1)*width)
+		}
 	}
+	slices.Sort(all)
+	return slices.Compact(all)
+}()
+
+// expiryBounds returns barEnds for a query.
+func expiryBounds(now time.Time) (all []int64) {
+	for _, end := range barEnds {
+		all = append(all, now.Add(end).Unix())
+	}
+	return all
+}
+
+// newHistogram takes the counts of a query with expiryBounds(now).
+func newHistogram(counts *inspectionv1.IdentityCounts, now time.Time, query url.Values) *histogram {
+	longest := max(0, time.Unix(counts.LastExpiry, 0).Sub(now.Truncate(time.Second)))
 	var width time.Duration
 	for _, width = range barWidths {
 		if longest <= maxBars*width {
@@ -46,9 +67,12 @@ func newHistogram(all []identity, now time.Time, query url.Values) *histogram {
 		}
 	}
 	h := &histogram{Bars: make([]bar, maxBars)}
-	for i := range all {
-		b := &h.Bars[min(max(all[i].Expires.Sub(now)-1, 0)/width, maxBars-1)]
-		b.Count++
+	for i, n := range counts.ByExpiry {
+		b := &h.Bars[maxBars-1]
+		if i < len(barEnds) {
+			b = &h.Bars[min((barEnds[i]-1)/width, maxBars-1)]
+		}
+		b.Count += int(n)
 		h.Most = max(h.Most, b.Count)
 	}
 	for i := range h.Bars {
@@ -61,7 +85,8 @@ func newHistogram(all []identity, now time.Time, query url.Values) *histogram {
 			b.Height = max(2, 100*b.Count/h.Most)
 		}
 		name := fmt.Sprintf("%s-%s", b.From, b.To)
-		b.Link, b.Selected = link("identities", query, "page", "", "expires", name), name == query.Get("expires")
+		b.Link = link("identities", query, "after", "", "before", "", "expires", name)
+		b.Selected = name == query.Get("expires")
 	}
 	return h
 }
@@ -77,7 +102,13 @@ func rangeOf(s string) *bar {
 	return &bar{From: from, To: to}
 }
 
-func (b bar) contains(left time.Duration) bool { return (left > b.From || b.From == 0) && left <= b.To }
+// bounds returns the range for a query.
+func (b bar) bounds(now time.Time) (after, by int64) {
+	if b.From > 0 {
+		after = now.Add(b.From).Unix()
+	}
+	return after, now.Add(b.To).Unix()
+}
 
 // Top returns the distance from the top of the chart, in percent.
 func (b bar) Top() int { return 100 - b.Height }

@@ -3,116 +3,175 @@ package console
 import (
 	"cmp"
 	"context"
-	"encoding/hex"
+	"encoding/base64"
 	"fmt"
 	"net/url"
 	"slices"
-	"strings"
-	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/protobuf/proto"
 
 	adminclient "github.com/chancery-project/chancery/internal/admin/client"
+	"github.com/chancery-project/chancery/internal/admin/paging"
 	"github.com/chancery-project/chancery/internal/api/inspectionv1"
 )
 
 // largeResponse admits the longest lists that a server sends.
 var largeResponse = grpc.MaxCallRecvMsgSize(64 << 20)
 
-// identity is a certificate in use.
-type identity struct {
-	ID, Cluster, Pod, Node, Via, Serial, Issuer string
-	Expires                                     time.Time
-	Revoked                                     bool
-}
-
 type identities struct {
-	listing[identity]
-	Search, Sort string
-	InUse        int
-	Expiry       *histogram // of the rows that match the search
-	Range        *bar       // the part of Expiry that is listed; nil for all
-	AllRanges    string     // a link without Range
+	listing[*inspectionv1.IdentityInUse]
+	Search, Sort  string
+	Node, Cluster string // the only node that is listed; empty for all
+	InUse         uint64
+	Expiry        *histogram // of the rows that match the search
+	Range         *bar       // the part of Expiry that is listed; nil for all
+	Unfiltered    string     // a link without Node and Range
 }
 
 func loadIdentities(ctx context.Context, f *fleet, query url.Values) (any, error) {
-	all, err := askIdentities(ctx, f)
+	first := link("identities", query, "after", "", "before", "")
+	v := &identities{Search: query.Get("q"), Sort: query.Get("sort"), Node: query.Get("node"),
+		Cluster: query.Get("cluster"), Range: rangeOf(query.Get("expires")),
+		Unfiltered: link("identities", nil, "q", query.Get("q"), "sort", query.Get("sort"))}
+	now := f.Now()
+	q := &inspectionv1.IdentityQuery{Search: v.Search, Node: v.Node, Cluster: v.Cluster, ByExpiry: v.Sort == "expiry",
+		Limit: pageSize, ExpiryBounds: expiryBounds(now), Cursor: parseCursor(query.Get("after"))}
+	if before := parseCursor(query.Get("before")); before != nil {
+		q.Cursor, q.Backward = before, true
+	}
+	if v.Range != nil {
+		q.ExpiresAfter, q.ExpiresBy = v.Range.bounds(now)
+	}
+	rows, counts, err := askIdentities(ctx, f, q)
+	if err == nil && len(rows) == 0 && counts.Matching > 0 { // the rows beyond the cursor are gone
+		q.Cursor, q.Backward = nil, false
+		rows, counts, err = askIdentities(ctx, f, q)
+	}
 	if err != nil {
 		return nil, err
 	}
-	v := &identities{Search: query.Get("q"), Sort: query.Get("sort"), InUse: len(all),
-		AllRanges: link("identities", query, "page", "", "expires", "")}
-	words, now := searchOf(query), f.Now()
-	all = slices.DeleteFunc(all, func(x identity) bool {
-		state := ""
-		if x.Revoked {
-			state = "revoked"
-		}
-		return !words.matches(x.ID, x.Pod, x.Node, x.Via, x.Serial, x.Issuer, state)
-	})
-	v.Expiry = newHistogram(all, now, query)
-	if v.Range = rangeOf(query.Get("expires")); v.Range != nil {
-		all = slices.DeleteFunc(all, func(x identity) bool { return !v.Range.contains(x.Expires.Sub(now)) })
+	v.InUse, v.Expiry = counts.InUse, newHistogram(counts, now, query)
+	skipped := int(counts.BeforeCursor)
+	if q.Backward {
+		skipped -= len(rows)
 	}
-	slices.SortFunc(all, func(a, b identity) int {
-		if c := a.Expires.Compare(b.Expires); c != 0 && v.Sort == "expiry" {
-			return c
-		}
-		if c := strings.Compare(a.ID, b.ID); c != 0 {
-			return c
-		}
-		return cmp.Or(strings.Compare(a.Pod, b.Pod), strings.Compare(a.Node, b.Node), strings.Compare(a.Serial, b.Serial))
-	})
-	v.listing = paginate(all, "identities", query)
+	v.Rows, v.First, v.Last, v.Total = rows, skipped+1, skipped+len(rows), int(counts.Matching)
+	if len(rows) == 0 {
+		return v, nil
+	}
+	if skipped > pageSize {
+		v.Previous = link("identities", query, "after", "", "before", cursorOf(rows[0]))
+	} else if skipped > 0 {
+		v.Previous = first
+	}
+	if v.Last < v.Total {
+		v.Next = link("identities", query, "before", "", "after", cursorOf(rows[len(rows)-1]))
+	}
 	return v, nil
 }
 
-// askIdentities merges the replicas' lists.
-func askIdentities(ctx context.Context, f *fleet) ([]identity, error) {
-	if f.identities != nil {
-		return f.identities, nil
-	}
-	answers, err := gather(f, func(c *adminclient.Conn) (*inspectionv1.ListIdentitiesResponse, error) {
-		return inspectionv1.NewInspectionClient(c).ListIdentities(ctx, new(inspectionv1.ListIdentitiesRequest),
-			largeResponse)
-	})
-	for _, a := range answers {
-		if n := a.GetOmitted(); n > 0 {
-			f.Gaps = append(f.Gaps, fmt.Sprintf("Replica %s omitted %s certificates because it has too many.",
-				a.GetReplica(), number(n)))
-		}
-	}
-	f.identities = mergeIdentities(answers)
-	return f.identities, err
+// cursorOf encodes a row for a link. Unlike a page number, it tells each replica where its part of the page starts.
+func cursorOf(x *inspectionv1.IdentityInUse) string {
+	data, _ := proto.Marshal(x) // it was decoded from protobuf
+	return base64.RawURLEncoding.EncodeToString(data)
 }
 
-// mergeIdentities lists each holder once, although two replicas report one that has moved between them.
-func mergeIdentities(answers []*inspectionv1.ListIdentitiesResponse) []identity {
-	var all []identity
-	type holder struct{ id, cluster, pod, via, serial string }
-	index := map[holder]int{}
-	for _, a := range answers {
-		earlier := len(all) // rows of other replicas
-		all = slices.Grow(all, len(a.GetIdentities()))
-		for _, x := range a.GetIdentities() {
-			row := identity{ID: x.GetSpiffeId(), Cluster: x.GetCluster(), Pod: x.GetPod(), Node: x.GetNode(),
-				Via: x.GetVia(), Serial: hex.EncodeToString(x.GetSerial()), Issuer: hex.EncodeToString(x.GetIssuer()),
-				Expires: x.GetNotAfter().AsTime(), Revoked: x.GetRevoked()}
-			h := holder{id: row.ID, cluster: row.Cluster, pod: row.Pod, via: row.Via}
-			if row.Pod == "" {
-				h.serial = row.Serial
-			}
-			if i, ok := index[h]; ok && i < earlier {
-				if row.Expires.After(all[i].Expires) {
-					all[i] = row
-				}
-				continue
-			}
-			if len(answers) > 1 && row.Pod+row.Serial != "" {
-				index[h] = len(all)
-			}
-			all = append(all, row)
+// parseCursor returns nil for anything but a result of cursorOf.
+func parseCursor(s string) *inspectionv1.IdentityInUse {
+	x := new(inspectionv1.IdentityInUse)
+	if data, err := base64.RawURLEncoding.DecodeString(s); err != nil || s == "" || proto.Unmarshal(data, x) != nil {
+		return nil
+	}
+	return x
+}
+
+// identitySource is one replica's answer to a query.
+type identitySource struct {
+	conn    *adminclient.Conn
+	whole   *inspectionv1.ListIdentitiesResponse // from a server that ignores queries
+	rows    []*inspectionv1.IdentityInUse
+	counts  *inspectionv1.IdentityCounts
+	omitted uint64
+}
+
+func (s *identitySource) ask(ctx context.Context, q *inspectionv1.IdentityQuery) error {
+	selector, err := paging.NewSelector(q)
+	if err != nil {
+		return err
+	}
+	if s.whole == nil {
+		resp, err := inspectionv1.NewInspectionClient(s.conn).ListIdentities(ctx,
+			&inspectionv1.ListIdentitiesRequest{Query: q}, largeResponse)
+		if err != nil {
+			return err
+		}
+		if s.rows, s.counts, s.omitted = resp.GetIdentities(), resp.GetCounts(), resp.GetOmitted(); s.counts != nil {
+			return nil
+		}
+		s.whole = resp
+	}
+	for _, x := range s.whole.GetIdentities() {
+		selector.Add(x)
+	}
+	s.rows, s.counts = selector.Result()
+	return nil
+}
+
+// askIdentities returns a page of the certificates of all replicas. It counts each holder once, although two replicas
+// report one that has moved between them.
+func askIdentities(
+	ctx context.Context, f *fleet, q *inspectionv1.IdentityQuery,
+) ([]*inspectionv1.IdentityInUse, *inspectionv1.IdentityCounts, error) {
+	q.WantHolders = len(f.Replicas) > 1
+	sources, err := gather(f, func(c *adminclient.Conn) (*identitySource, error) {
+		s := &identitySource{conn: c}
+		return s, s.ask(ctx, q)
+	})
+	if err != nil {
+		return nil, nil, err
+	}
+	if err := removeSuperseded(ctx, sources, q); err != nil {
+		return nil, nil, f.explain(err)
+	}
+	var rows []*inspectionv1.IdentityInUse
+	var omitted uint64
+	sum := &inspectionv1.IdentityCounts{ByExpiry: make([]uint64, len(q.ExpiryBounds)+1)}
+	for _, s := range sources {
+		rows, omitted = append(rows, s.rows...), omitted+s.omitted
+		sum.InUse += s.counts.InUse
+		sum.Matching += s.counts.Matching
+		sum.BeforeCursor += s.counts.BeforeCursor
+		sum.LastExpiry = max(sum.LastExpiry, s.counts.LastExpiry)
+		for i := range min(len(s.counts.ByExpiry), len(sum.ByExpiry)) {
+			sum.ByExpiry[i] += s.counts.ByExpiry[i]
 		}
 	}
-	return all
+	if omitted > 0 {
+		f.addGap(fmt.Sprintf("The list lacks %s, because there are too many.",
+			plural(omitted, "certificate", "certificates")))
+	}
+	slices.SortFunc(rows, paging.Compare(q))
+	n := min(len(rows), int(q.Limit))
+	if q.Backward {
+		return rows[len(rows)-n:], sum, nil
+	}
+	return rows[:n], sum, nil
+}
+
+// removeSuperseded repeats the query at the replicas that list a holder whose latest certificate is at another.
+func removeSuperseded(ctx context.Context, sources []*identitySource, q *inspectionv1.IdentityQuery) error {
+	var counts []*inspectionv1.IdentityCounts
+	for _, s := range sources {
+		counts = append(counts, s.counts)
+	}
+	superseded := paging.Superseded(counts)
+	_, errs := each(sources, func(s *identitySource) (struct{}, error) {
+		again := proto.CloneOf(q)
+		if again.WantHolders, again.Superseded = false, superseded[slices.Index(sources, s)]; again.Superseded == nil {
+			return struct{}{}, nil
+		}
+		return struct{}{}, s.ask(ctx, again)
+	})
+	return cmp.Or(errs...)
 }

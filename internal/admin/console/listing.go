@@ -7,7 +7,10 @@ import (
 	"strings"
 )
 
-const pageSize = 50
+const (
+	pageSize = 50
+	maxPages = 1_000_000 // keeps the number of a row from overflowing
+)
 
 // listing is one page of a table's rows.
 type listing[T any] struct {
@@ -18,10 +21,15 @@ type listing[T any] struct {
 
 // paginate selects the page that the query names, or the nearest that exists.
 func paginate[T any](rows []T, path string, query url.Values) listing[T] {
-	last := max(1, (len(rows)+pageSize-1)/pageSize)
-	n := min(max(integer(query.Get("page")), 1), last)
-	from, to := (n-1)*pageSize, min(n*pageSize, len(rows))
-	l := listing[T]{Rows: rows[from:to], First: from + 1, Last: to, Total: len(rows)}
+	return paginateFirst(rows, len(rows), path, query)
+}
+
+// paginateFirst is like paginate, but takes only the first of total rows. They must reach to the end of the page.
+func paginateFirst[T any](rows []T, total int, path string, query url.Values) listing[T] {
+	last := max(1, (total+pageSize-1)/pageSize)
+	n := min(pageOf(query), last)
+	from, to := min((n-1)*pageSize, len(rows)), min(n*pageSize, len(rows))
+	l := listing[T]{Rows: rows[from:to], First: from + 1, Last: to, Total: total}
 	if n > 1 {
 		l.Previous = link(path, query, "page", strconv.Itoa(n-1))
 	}
@@ -30,6 +38,8 @@ func paginate[T any](rows []T, path string, query url.Values) listing[T] {
 	}
 	return l
 }
+
+func pageOf(query url.Values) int { return min(max(integer(query.Get("page")), 1), maxPages) }
 
 // link returns a relative URL with the query, in which the named parameters are replaced. An empty value removes one.
 func link(path string, query url.Values, changes ...string) string {
@@ -40,22 +50,4 @@ func link(path string, query url.Values, changes ...string) string {
 	}
 	maps.DeleteFunc(changed, func(_ string, values []string) bool { return values[0] == "" })
 	return strings.TrimSuffix("./"+path+"?"+changed.Encode(), "?")
-}
-
-// search holds the words that a row must all contain, in any case.
-type search []string
-
-func searchOf(query url.Values) search { return strings.Fields(strings.ToLower(query.Get("q"))) }
-
-func (s search) matches(fields ...string) bool {
-	if len(s) == 0 {
-		return true
-	}
-	text := strings.ToLower(strings.Join(fields, " "))
-	for _, word := range s {
-		if !strings.Contains(text, word) {
-			return false
-		}
-	}
-	return true
 }

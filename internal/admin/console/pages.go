@@ -16,6 +16,7 @@ type page struct {
 	Section string
 
 	template string
+	byNode   bool // it needs the agents of each node
 	load     func(context.Context, *fleet, url.Values) (any, error)
 }
 
@@ -23,6 +24,7 @@ var pages = []page{
 	{Path: "", Title: "Overview", Refresh: 10, template: "overview", load: loadOverview},
 	{Path: "authority", Title: "Authority", template: "authority", load: loadAuthority},
 	{Path: "rotation", Title: "Rotation", Refresh: 2, template: "rotation", load: loadRotation},
+	{Path: "nodes", Title: "Nodes", template: "nodes", byNode: true, load: loadNodes},
 	{Path: "identities", Title: "Identities", template: "identities", load: loadIdentities},
 	{Path: "refusals", Title: "Refusals", template: "refusals", load: loadRefusals},
 	{Path: "access", Title: "Access", template: "access", load: loadAccess},
@@ -40,6 +42,9 @@ type view struct {
 	Error string // why there is no Data
 }
 
+// ListsProblems reports whether the page shows the findings, so that the layout need not summarize them.
+func (v *view) ListsProblems() bool { return v.State() == nil || v.Page.Path == "" }
+
 func (c *Console) servePage(w http.ResponseWriter, r *http.Request) {
 	path, ok := c.session.page(r)
 	if !ok {
@@ -54,7 +59,7 @@ func (c *Console) servePage(w http.ResponseWriter, r *http.Request) {
 	ctx, cancel := context.WithTimeout(r.Context(), pageTimeout)
 	defer cancel()
 	query := r.URL.Query()
-	v := &view{Page: pages[i], Pages: pages, Self: link(path, query), fleet: c.servers.survey(ctx)}
+	v := &view{Page: pages[i], Pages: pages, Self: link(path, query), fleet: c.servers.survey(ctx, pages[i].byNode)}
 	if v.State() == nil {
 		render(w, http.StatusBadGateway, "failure", v)
 		return

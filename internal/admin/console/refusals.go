@@ -7,6 +7,7 @@ import (
 	"time"
 
 	adminclient "github.com/chancery-project/chancery/internal/admin/client"
+	"github.com/chancery-project/chancery/internal/admin/paging"
 	"github.com/chancery-project/chancery/internal/api/inspectionv1"
 )
 
@@ -22,25 +23,32 @@ type refusals struct {
 }
 
 func loadRefusals(ctx context.Context, f *fleet, query url.Values) (any, error) {
+	search, err := paging.NewSearch(query.Get("q"))
+	if err != nil {
+		return nil, err
+	}
+	// Each replica may have all rows up to the end of the page.
+	request := &inspectionv1.ListRefusalsRequest{Search: query.Get("q"), Limit: uint32(pageOf(query) * pageSize)}
 	answers, err := gather(f, func(c *adminclient.Conn) (*inspectionv1.ListRefusalsResponse, error) {
-		return inspectionv1.NewInspectionClient(c).ListRefusals(ctx, new(inspectionv1.ListRefusalsRequest), largeResponse)
+		return inspectionv1.NewInspectionClient(c).ListRefusals(ctx, request, largeResponse)
 	})
 	if err != nil {
 		return nil, err
 	}
-	v, words := &refusals{Search: query.Get("q")}, searchOf(query)
+	v, omitted := &refusals{Search: query.Get("q")}, 0
 	var all []refusal
 	for _, a := range answers {
+		omitted += int(a.GetOmitted())
 		if since := timeOf(a.GetSince()); since.After(v.Since) {
 			v.Since = since
 		}
 		for _, r := range a.GetRefusals() {
-			if words.matches(r.GetReason(), r.GetDetail(), r.GetCaller(), r.GetRequested(), r.GetPod(), r.GetRemote()) {
+			if search.MatchesRefusal(r) { // an older server ignores the search
 				all = append(all, refusal{r, a.GetReplica()})
 			}
 		}
 	}
 	slices.SortStableFunc(all, func(a, b refusal) int { return timeOf(b.Last).Compare(timeOf(a.Last)) })
-	v.listing = paginate(all, "refusals", query)
+	v.listing = paginateFirst(all, len(all)+omitted, "refusals", query)
 	return v, nil
 }

@@ -2,9 +2,11 @@ package console
 
 import (
 	"embed"
+	"encoding/hex"
 	"fmt"
 	"html/template"
 	"io"
+	"math"
 	"net/http"
 	"regexp"
 	"strconv"
@@ -25,7 +27,7 @@ var files embed.FS
 var templates = sync.OnceValue(func() *template.Template {
 	return template.Must(template.New("").Funcs(template.FuncMap{
 		"ago": ago, "left": left, "stamp": stamp, "number": number, "plural": plural, "short": short,
-		"join": strings.Join, "quoted": quoted, "mentions": mentions, "pairs": pairs,
+		"join": strings.Join, "quoted": quoted, "mentions": mentions, "pairs": pairs, "hex": hex.EncodeToString,
 	}).ParseFS(files, "templates/*.html"))
 })
 
@@ -88,7 +90,14 @@ func stamp(v any) string {
 }
 
 // ago returns the time from v to now.
-func ago(now, v any) string { return checkup.Span(max(0, timeOf(now).Sub(timeOf(v)))) }
+func ago(now, v any) string {
+	const year = 365 * day
+	d := max(0, timeOf(now).Sub(timeOf(v)))
+	if d < year {
+		return checkup.Span(d)
+	}
+	return fmt.Sprintf("%g y", math.Round(10*float64(d)/float64(year))/10)
+}
 
 // left returns the time from now to v.
 func left(now, v any) string { return ago(v, now) }

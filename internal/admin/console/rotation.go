@@ -2,6 +2,7 @@ package console
 
 import (
 	"context"
+	"fmt"
 	"maps"
 	"net/url"
 	"slices"
@@ -9,6 +10,7 @@ import (
 	"sync"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/ca/checkup"
 	adminclient "github.com/chancery-project/chancery/internal/admin/client"
 	adminstatus "github.com/chancery-project/chancery/internal/admin/status"
@@ -23,9 +25,9 @@ type rotations struct {
 
 type rotation struct {
 	*chanceryv1.Rotation
-	// Pods are the first of those that the gate "consumers" waits for, and MorePods counts the rest.
-	Pods     []*inspectionv1.Laggard
-	MorePods int
+	// Laggards are the first of the consumers that the gate "consumers" waits for, and MoreLaggards counts the rest.
+	Laggards     []*inspectionv1.Laggard
+	MoreLaggards int
 }
 
 // phase is a step of a rotation. State is done, current or pending.
@@ -52,7 +54,7 @@ func askRotation(ctx context.Context, f *fleet) (*rotations, error) {
 	all := &rotations{Former: resp.GetFormer()}
 	if r := resp.GetRotation(); r != nil {
 		all.Current = &rotation{Rotation: r}
-		all.Current.askPods(ctx, f)
+		all.Current.askLaggards(ctx, f)
 	}
 	for _, r := range resp.GetPast() {
 		all.Past = append(all.Past, &rotation{Rotation: r})
@@ -60,53 +62,89 @@ func askRotation(ctx context.Context, f *fleet) (*rotations, error) {
 	return all, nil
 }
 
-// askPods lists the pods that hold the rotation up.
-func (r *rotation) askPods(ctx context.Context, f *fleet) {
-	if !slices.ContainsFunc(r.Gates, func(g *chanceryv1.Gate) bool { return g.Name == "consumers" && !g.Passed }) {
+// askLaggards lists the consumers that hold the rotation up, pods first and each pod once.
+func (r *rotation) askLaggards(ctx context.Context, f *fleet) {
+	gate := slices.IndexFunc(r.Gates, func(g *chanceryv1.Gate) bool { return g.Name == "consumers" && !g.Passed })
+	if gate < 0 {
 		return
 	}
 	answers, err := gather(f, func(c *adminclient.Conn) (*inspectionv1.ListLaggingResponse, error) {
 		return inspectionv1.NewInspectionClient(c).ListLagging(ctx, new(inspectionv1.ListLaggingRequest))
 	})
 	if err != nil {
-		f.Gaps = append(f.Gaps, "The pods that the rotation waits for could not be listed: "+err.Error())
+		f.addGap("The consumers that the rotation waits for could not be listed: " + err.Error())
 	}
-	pods := map[string]*inspectionv1.Laggard{}
+	var all []*inspectionv1.Laggard
+	connected := map[uint64]bool{}
 	sidecars := sync.OnceValue(func() map[string]string { return askSidecars(ctx, f) })
 	for _, a := range answers {
-		r.MorePods += int(a.GetOmitted())
+		r.MoreLaggards += int(a.GetOmitted())
 		for _, l := range a.GetLaggards() {
-			if id, _, _ := strings.Cut(l.GetName(), " at "); l.GetPod() == "" && l.GetConnected() {
+			if id, _, _ := strings.Cut(l.Name, " at "); l.Pod+l.Machine+l.Node == "" && l.Connected {
 				l.Pod = sidecars()[strings.TrimPrefix(id, "agent ")]
 			}
-			if l.GetPod() != "" && !pods[l.GetPod()].GetConnected() {
-				pods[l.GetPod()] = l
-			}
+			all, connected[l.Consumer] = append(all, l), connected[l.Consumer] || l.Connected
 		}
 	}
-	for _, name := range slices.Sorted(maps.Keys(pods)) {
-		r.Pods = append(r.Pods, pods[name])
+	r.Gates[gate].Waiting = unexplained(r.Gates[gate].Waiting, all, r.MoreLaggards > 0)
+	rows := map[string]*inspectionv1.Laggard{}
+	for _, l := range all {
+		key := "0" + l.Pod
+		if l.Pod == "" {
+			key = fmt.Sprintf("1%s %x %s", l.Machine, l.Consumer, l.Process)
+		}
+		if l.Connected == connected[l.Consumer] && !rows[key].GetConnected() {
+			rows[key] = l
+		}
 	}
-	r.limitPods(pageSize)
+	for _, key := range slices.Sorted(maps.Keys(rows)) {
+		r.Laggards = append(r.Laggards, rows[key])
+	}
+	r.limitLaggards(pageSize)
 }
 
-// askSidecars returns the pod of each identity that only one pod has. A server that does not watch pods names a
-// lagging sidecar only by its identity. On an error the gate's own sentences have to do.
-func askSidecars(ctx context.Context, f *fleet) map[string]string {
-	all, _ := askIdentities(ctx, f)
-	pods := make(map[string]string, len(all))
-	for _, x := range all {
-		if other, seen := pods[x.ID]; seen && other != x.Pod {
-			x.Pod = ""
+// unexplained returns the sentences of the gate "consumers" that the table of laggards does not repeat. If the laggards
+// are only a sample, the table stands for all that need no action.
+func unexplained(sentences []string, laggards []*inspectionv1.Laggard, sample bool) []string {
+	if len(laggards) == 0 {
+		return sentences
+	}
+	return slices.DeleteFunc(sentences, func(s string) bool {
+		if strings.HasPrefix(s, "replica ") {
+			return false
 		}
-		pods[x.ID] = x.Pod
+		if strings.Contains(s, board.NeedsAction) {
+			same := func(l *inspectionv1.Laggard) bool { return s == l.Name+": "+l.Why }
+			return len(laggards) <= overviewLaggards && slices.ContainsFunc(laggards, same) // a longer table may be cut
+		}
+		return sample || strings.HasPrefix(s, "and ") || slices.ContainsFunc(laggards, func(l *inspectionv1.Laggard) bool {
+			return strings.HasPrefix(s, l.Name+": ") || strings.HasPrefix(s, fmt.Sprintf("consumer %016x", l.Consumer))
+		})
+	})
+}
+
+// askSidecars returns the pod of each identity that only one pod has. An older server that does not watch pods names a
+// lagging sidecar only by its identity. It also ignores the query, to which others answer with no rows.
+func askSidecars(ctx context.Context, f *fleet) map[string]string {
+	sources, _ := gather(f, func(c *adminclient.Conn) (*identitySource, error) {
+		s := &identitySource{conn: c}
+		return s, s.ask(ctx, new(inspectionv1.IdentityQuery))
+	})
+	pods := map[string]string{}
+	for _, s := range sources {
+		for _, x := range s.whole.GetIdentities() {
+			if other, seen := pods[x.SpiffeId]; seen && other != x.Pod {
+				x.Pod = ""
+			}
+			pods[x.SpiffeId] = x.Pod
+		}
 	}
 	return pods
 }
 
-func (r *rotation) limitPods(n int) {
-	if len(r.Pods) > n {
-		r.Pods, r.MorePods = r.Pods[:n], r.MorePods+len(r.Pods)-n
+func (r *rotation) limitLaggards(n int) {
+	if len(r.Laggards) > n {
+		r.Laggards, r.MoreLaggards = r.Laggards[:n], r.MoreLaggards+len(r.Laggards)-n
 	}
 }
 

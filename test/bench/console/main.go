@@ -6,7 +6,6 @@
 package main
 
 import (
-	"bytes"
 	"context"
 	"flag"
 	"fmt"
@@ -31,36 +30,61 @@ const (
 	patience   = time.Minute
 )
 
-// pages lists the requests, each with text that shows that the page has its data. {n} is the number of identities.
-var pages = []struct{ name, path, want string }{
-	{"overview", "", "<dd>{n}</dd>"},
+// page is a request, with text that shows that the page has its data. {n} is the number of identities.
+type page struct{ name, path, want string }
+
+var pages = []page{
+	{"overview", "", ">{n}<"},
 	{"authority", "authority", "in use"},
-	{"rotation", "rotation", "Waiting for pod"},
+	{"rotation", "rotation", `class="pods"`},
+	{"nodes", "nodes", "sidecar"},
 	{"identities", "identities", "of {n}<"},
-	{"identities, search", "identities?q=cluster.local+app&sort=expiry&page=100", "of {n}<"},
+	{"identities, search", "identities?q=cluster.local+app&sort=expiry", "of {n}<"},
 	{"refusals", "refusals", "<tbody>"},
 	{"access", "access", "of {n}<"},
 	{"who may call, explain", "workload?name=bench-1/app-1&from=bench-2/app-2", "Rules tried"},
 	{"pod", "pod?name=bench-1/app-1-5d9c7b6f4-x2x7k", "bench-1/sa/app-1"},
 }
 
+// result has the time of each request for a page, and the cost of all.
+type result struct {
+	times []time.Duration
+	usage
+}
+
+// usage is the CPU time of the two processes, and the bytes that the console has read.
+type usage struct {
+	server, console time.Duration
+	bytes           int64
+}
+
+func usageOf(server, console int) (u usage) {
+	u.server, u.console = parts.Must(parts.CPUTime(server)), parts.Must(parts.CPUTime(console))
+	parts.Must(fmt.Sscanf(string(parts.Must(os.ReadFile(fmt.Sprintf("/proc/%d/io", console)))), "rchar: %d", &u.bytes))
+	return u
+}
+
 func main() {
 	identities := flag.Int("identities", 10_000, "number of identities")
 	rounds := flag.Int("rounds", 20, "requests for each page")
+	skip := flag.String("skip", "", "a page to leave out, such as one that an older CHANCERY_BIN lacks")
 	flag.Parse()
+	pages = slices.DeleteFunc(pages, func(p page) bool { return p.name == *skip })
 	dir := parts.Must(os.MkdirTemp("", "console"))
 	defer os.RemoveAll(dir)
 	binary := parts.Must(parts.Binary(context.Background(), dir))
 	few := measure(filepath.Join(dir, "few"), binary, baseline, *rounds)
 	many := measure(filepath.Join(dir, "many"), binary, *identities, *rounds)
 	fmt.Printf("Time for a page in ms, median and slowest of %d; the target is %v\n", *rounds, target)
-	fmt.Printf("%-24s %17s %17s\n", "identities", fmt.Sprint(baseline), fmt.Sprint(*identities))
+	fmt.Printf("Then the mean cost with %d identities: CPU in ms, and KiB from the server\n", *identities)
+	fmt.Printf("%-24s %17d %17d %6s %8s %8s %8s\n", "identities", baseline, *identities, "", "server", "console", "KiB")
 	for i, p := range pages {
-		verdict := "met"
-		if slices.Max(many[i]) >= target {
+		verdict, r, n := "met", many[i], float64(*rounds)
+		if slices.Max(r.times) >= target {
 			verdict = "MISSED"
 		}
-		fmt.Printf("%-24s %s %s  %s\n", p.name, summary(few[i]), summary(many[i]), verdict)
+		fmt.Printf("%-24s %s %s %6s %8.1f %8.1f %8.0f\n", p.name, summary(few[i].times), summary(r.times), verdict,
+			r.server.Seconds()*1e3/n, r.console.Seconds()*1e3/n, float64(r.bytes)/1024/n)
 	}
 }
 
@@ -69,8 +93,8 @@ func summary(times []time.Duration) string {
 	return fmt.Sprintf("%8.1f %8.1f", times[len(times)/2].Seconds()*1e3, slices.Max(times).Seconds()*1e3)
 }
 
-// measure returns the times of each page.
-func measure(dir, binary string, identities, rounds int) [][]time.Duration {
+// measure returns the result of each page.
+func measure(dir, binary string, identities, rounds int) []result {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	parts.Check(os.Mkdir(dir, 0o700))
@@ -94,7 +118,7 @@ func measure(dir, binary string, identities, rounds int) [][]time.Duration {
 	defer ui.Kill()
 	parts.Check(ui.Await(patience, "the rotation to wait for the agents", func() error {
 		out, err := exec.CommandContext(ctx, binary, "rotate", "status", "-c", config).Output()
-		if err == nil && (!bytes.Contains(out, []byte("waiting until")) || !strings.Contains(ui.Log(), "token=")) {
+		if err == nil && (!strings.Contains(string(out), "/app-") || !strings.Contains(ui.Log(), "token=")) {
 			err = fmt.Errorf("not yet: %s", out)
 		}
 		return err
@@ -107,19 +131,23 @@ func measure(dir, binary string, identities, rounds int) [][]time.Duration {
 	base := parts.Must(login.Location()).String()
 
 	count := regexp.MustCompile(`\B(\d{3})$`).ReplaceAllString(fmt.Sprint(identities), ",$1")
-	times := make([][]time.Duration, len(pages))
+	results := make([]result, len(pages))
 	for range rounds {
 		for i, p := range pages {
-			start := time.Now()
+			r, before, start := &results[i], usageOf(server.PID(), ui.PID()), time.Now()
 			body := string(parts.Must(process.HTTPGet(client, base+p.path)))
-			times[i] = append(times[i], time.Since(start))
+			r.times = append(r.times, time.Since(start))
+			after := usageOf(server.PID(), ui.PID())
+			r.server += after.server - before.server
+			r.console += after.console - before.console
+			r.bytes += after.bytes - before.bytes
 			want := strings.ReplaceAll(p.want, "{n}", count)
 			if !strings.Contains(body, want) || strings.Contains(body, "Incomplete.") {
 				panic(fmt.Sprintf("page %s is incomplete or lacks %q:\n%.4000s", p.name, want, body))
 			}
 		}
 	}
-	return times
+	return results
 }
 
 // policies returns a policy for each namespace, and one for every tenth workload.

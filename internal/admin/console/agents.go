@@ -1,0 +1,109 @@
+package console
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	adminclient "github.com/chancery-project/chancery/internal/admin/client"
+	"github.com/chancery-project/chancery/internal/admin/paging"
+	adminstatus "github.com/chancery-project/chancery/internal/admin/status"
+	"github.com/chancery-project/chancery/internal/api/fleetv1"
+)
+
+// askAgents is like adminstatus.AskAgents, but the server lists only the agents that may have a problem.
+func askAgents(ctx context.Context, c *adminclient.Conn, byNode bool) (*fleetv1.SurveyAgentsResponse, error) {
+	r, err := fleetv1.NewFleetClient(c).SurveyAgents(ctx, &fleetv1.SurveyAgentsRequest{Summarize: true, ByNode: byNode},
+		largeResponse)
+	if status.Code(err) == codes.Unimplemented {
+		return nil, errors.New("its version does not report them; upgrade it")
+	}
+	return r, err
+}
+
+func fingerprint(s string) uint64 { return paging.Fingerprint([]byte(s)) }
+
+func hasFingerprint(sorted []uint64, s string) bool {
+	_, found := slices.BinarySearch(sorted, fingerprint(s))
+	return found
+}
+
+// joinAgents accounts for the healthy agents, which a summary does not list, so that the surveys get the same findings
+// as full ones. An expected agent is not missing if it is connected to any replica.
+func (f *fleet) joinAgents() {
+	for _, r := range f.Replicas {
+		if r.keys = r.answer.Agents.GetSummary().GetKeys(); r.answer.Agents.GetSummary() == nil {
+			for _, a := range r.answer.Agents.GetAgents() {
+				r.keys = append(r.keys, fingerprint(a.GetKey()))
+			}
+			slices.Sort(r.keys)
+		}
+	}
+	for _, r := range f.Replicas {
+		survey := r.answer.Agents
+		if survey == nil {
+			continue
+		}
+		survey.Expected = slices.DeleteFunc(survey.Expected, func(e *fleetv1.ExpectedAgent) bool {
+			return slices.ContainsFunc(f.Replicas, func(o *replica) bool { return hasFingerprint(o.keys, e.GetKey()) })
+		})
+		for _, client := range survey.Rejecting {
+			host := client.GetHost()
+			if slices.ContainsFunc(f.Replicas, func(o *replica) bool {
+				return hasFingerprint(o.answer.Agents.GetSummary().GetHosts(), host)
+			}) {
+				r.recovered = append(r.recovered, &fleetv1.SurveyedAgent{Key: "host " + host, Host: host})
+			}
+		}
+	}
+}
+
+// assess judges the replicas with the agents that pick selects from each survey. Its counts of agents are not valid.
+func (f *fleet) assess(
+	pick func(*replica) ([]*fleetv1.SurveyedAgent, []*fleetv1.ExpectedAgent),
+) *adminstatus.Installation {
+	var answers []*adminstatus.Answer
+	for _, r := range f.Replicas {
+		a := *r.answer
+		if all := a.Agents; all != nil {
+			agents, expected := pick(r)
+			a.Agents = &fleetv1.SurveyAgentsResponse{Agents: slices.Concat(agents, r.recovered), Expected: expected,
+				Rejecting: all.Rejecting, UnsyncedClusters: all.UnsyncedClusters}
+		}
+		answers = append(answers, &a)
+	}
+	return adminstatus.Assess(answers, f.failures)
+}
+
+// connectedAgents counts the agents of the replicas that answered.
+func (f *fleet) connectedAgents() (n int) {
+	var lists [][]uint64
+	for _, r := range f.Replicas {
+		if lists = append(lists, r.keys); r.answer.Agents == nil && r.State.CRLs != nil {
+			n += int(r.State.CRLs.Agents)
+		}
+	}
+	return n + countAgents(lists)
+}
+
+// countAgents counts the keys of several replicas. An agent that is moving can have a stream at two replicas, while
+// those with one key at one replica are distinct.
+func countAgents(lists [][]uint64) (n int) {
+	if len(lists) == 1 {
+		return len(lists[0])
+	}
+	most := map[uint64]int{}
+	for _, keys := range lists {
+		own := make(map[uint64]int, len(keys))
+		for _, key := range keys {
+			if own[key]++; own[key] > most[key] {
+				most[key]++
+				n++
+			}
+		}
+	}
+	return n
+}

@@ -1,0 +1,185 @@
+package console
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/url"
+	"slices"
+	"strings"
+
+	"github.com/chancery-project/chancery/ca/checkup"
+	"github.com/chancery-project/chancery/internal/admin/paging"
+	"github.com/chancery-project/chancery/internal/api/fleetv1"
+)
+
+// nodeStates are the states of a node, in the order of the page.
+var nodeStates = []string{string(checkup.Critical), string(checkup.Warning), "unknown", "updating", "healthy"}
+
+// node is a node or a machine, as all replicas report it. Without a name, it has the agents whose node is not known.
+type node struct {
+	Cluster, Name string
+	Machine       bool
+	// HasAgent is set if a node or machine agent is connected, and NeedsAgent if one is expected but is not.
+	HasAgent, NeedsAgent bool
+	AgentPod, AgentHost  string
+	SVIDs                uint64 // of that agent
+	Sidecars             int
+	Replicas             []string
+	State                string
+	Notes                []string // the reasons for State
+
+	sidecars [][]uint64 // by replica
+	pending  uint64
+	doubtful map[*replica][]*fleetv1.SurveyedAgent
+	missing  map[*replica][]*fleetv1.ExpectedAgent
+}
+
+type nodes struct {
+	listing[*node]
+	Search string
+	// Complete is set if every replica reported its nodes, and knows which need an agent.
+	Complete        bool
+	SeveralClusters bool
+}
+
+// nodeTable has the nodes by cluster and name.
+type nodeTable map[[2]string]*node
+
+func (t nodeTable) get(cluster, name string) *node {
+	key := [2]string{cluster, name}
+	if t[key] == nil {
+		t[key] = &node{Cluster: cluster, Name: name}
+	}
+	return t[key]
+}
+
+// loadNodes pages in the console: a replica sends only one row for each node, and cannot tell which are missing.
+func loadNodes(_ context.Context, f *fleet, query url.Values) (any, error) {
+	search, err := paging.NewSearch(query.Get("q"))
+	if err != nil {
+		return nil, err
+	}
+	table, reported := nodeTable{}, 0
+	for _, r := range f.Replicas {
+		if r.answer.Agents.GetSummary() == nil {
+			f.addGap(fmt.Sprintf("Replica %s did not report its nodes: %v", r.Name,
+				cmp.Or(r.answer.AgentsErr, errors.New("its version is too old; upgrade it"))))
+			continue
+		}
+		table.add(r)
+		reported++
+	}
+	// Whatever is found without any agent is about the replicas, and belongs to no node.
+	common := f.assess(func(*replica) ([]*fleetv1.SurveyedAgent, []*fleetv1.ExpectedAgent) { return nil, nil })
+	v := &nodes{Search: query.Get("q"), SeveralClusters: len(f.State().Clusters) > 1,
+		Complete: common.Agents.Complete && reported == len(f.Replicas) && len(f.failures) == 0}
+	var rows []*node
+	for _, n := range table {
+		n.judge(f, common.Findings, common.Unknown, v.Complete)
+		kind := "node"
+		if n.Machine {
+			kind, n.Cluster = "machine", ""
+		}
+		if search.Matches(n.Name, n.Cluster, kind, n.State, n.AgentPod, n.AgentHost, strings.Join(n.Replicas, " ")) {
+			rows = append(rows, n)
+		}
+	}
+	for _, cluster := range f.unsyncedClusters() {
+		v.Complete = false
+		f.addGap("The pod watch of cluster " + cluster + " is not synced, so its nodes without an agent are missing.")
+	}
+	slices.SortFunc(rows, func(a, b *node) int {
+		return cmp.Or(slices.Index(nodeStates, a.State)-slices.Index(nodeStates, b.State),
+			strings.Compare(a.Name, b.Name), strings.Compare(a.Cluster, b.Cluster))
+	})
+	v.listing = paginate(rows, "nodes", query)
+	return v, nil
+}
+
+// unsyncedClusters returns the clusters whose nodes no replica knows.
+func (f *fleet) unsyncedClusters() (clusters []string) {
+	first := true
+	for _, r := range f.Replicas {
+		if survey := r.answer.Agents; survey != nil {
+			if first {
+				clusters, first = slices.Clone(survey.UnsyncedClusters), false
+			}
+			clusters = slices.DeleteFunc(clusters, func(c string) bool { return !slices.Contains(survey.UnsyncedClusters, c) })
+		}
+	}
+	return clusters
+}
+
+// add enters the survey of a replica.
+func (t nodeTable) add(r *replica) {
+	survey, doubtful := r.answer.Agents, map[uint64][]*fleetv1.SurveyedAgent{}
+	for _, a := range survey.GetAgents() {
+		key := fingerprint(a.GetKey())
+		doubtful[key] = append(doubtful[key], a)
+	}
+	for _, x := range survey.GetSummary().GetNodes() {
+		n := t.get(x.GetCluster(), x.GetName())
+		n.Machine, n.Replicas = x.GetMachine(), append(n.Replicas, r.Name)
+		n.sidecars, n.pending = append(n.sidecars, x.GetSidecars()), n.pending+x.GetPending()
+		if len(x.GetAgents()) > 0 {
+			n.HasAgent, n.AgentPod, n.AgentHost, n.SVIDs = true, x.GetAgentPod(), x.GetAgentHost(), x.GetAgentSvids()
+		}
+		for _, key := range slices.Concat(x.GetAgents(), x.GetSidecars()) {
+			n.doubtful = appendAt(n.doubtful, r, doubtful[key]...)
+			delete(doubtful, key)
+		}
+	}
+	for _, e := range survey.GetExpected() {
+		n := t.get(e.GetCluster(), e.GetNodeName())
+		if n.missing = appendAt(n.missing, r, e); e.GetNode() {
+			n.NeedsAgent, n.AgentPod = true, e.GetAgentPod()
+		}
+	}
+}
+
+func appendAt[T any](m map[*replica][]T, r *replica, values ...T) map[*replica][]T {
+	if len(values) == 0 {
+		return m
+	}
+	if m == nil {
+		m = map[*replica][]T{}
+	}
+	m[r] = append(m[r], values...)
+	return m
+}
+
+// judge applies the checks of `chancery status` to the node's agents alone, and leaves out the common results.
+func (n *node) judge(f *fleet, commonFindings []checkup.Finding, commonUnknown []string, complete bool) {
+	n.Sidecars = countAgents(n.sidecars)
+	slices.Sort(n.Replicas)
+	state := len(nodeStates) - 1
+	note := func(level, text string) {
+		state, n.Notes = min(state, slices.Index(nodeStates, level)), append(n.Notes, text)
+	}
+	if len(n.doubtful)+len(n.missing) > 0 {
+		in := f.assess(func(r *replica) ([]*fleetv1.SurveyedAgent, []*fleetv1.ExpectedAgent) {
+			return n.doubtful[r], n.missing[r]
+		})
+		for _, x := range in.Findings {
+			sameSubject := func(c checkup.Finding) bool { return c.ID == x.ID && c.Subject == x.Subject }
+			if !slices.ContainsFunc(commonFindings, sameSubject) {
+				note(string(x.Severity), x.Subject+" "+x.Problem)
+			}
+		}
+		for _, what := range in.Unknown {
+			if !slices.Contains(commonUnknown, what) {
+				note("unknown", what)
+			}
+		}
+	}
+	if n.pending > 0 {
+		note("updating", plural(n.pending, "agent has", "agents have")+" not acknowledged the latest roots and CRLs")
+	}
+	// A node or machine agent is checked by the replica that it is connected to. Sidecars may be at any replica.
+	if !complete && !n.Machine && (n.Sidecars > 0 || !n.HasAgent) {
+		state = min(state, slices.Index(nodeStates, "unknown"))
+	}
+	n.State = nodeStates[state]
+}

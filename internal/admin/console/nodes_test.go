@@ -1,0 +1,71 @@
+package console
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	"github.com/chancery-project/chancery/internal/api/fleetv1"
+)
+
+func surveyOf(nodes ...*fleetv1.SurveyedNode) *fleetv1.SurveyAgentsResponse {
+	sum := &fleetv1.AgentSummary{Nodes: nodes, Hosts: []uint64{fingerprint("10.0.0.1")}}
+	for _, n := range nodes {
+		sum.Keys = slices.Concat(sum.Keys, n.Agents, n.Sidecars)
+	}
+	slices.Sort(sum.Keys)
+	survey := &fleetv1.SurveyAgentsResponse{Summary: sum}
+	for _, name := range []string{"at-a", "at-b", "down"} {
+		survey.Expected = append(survey.Expected, &fleetv1.ExpectedAgent{Key: name, Name: "node " + name, Node: true,
+			NodeName: name, AgentPod: "system/agent-" + name, AbsentFor: durationpb.New(time.Hour)})
+	}
+	return survey
+}
+
+func fingerprints(keys ...string) (all []uint64) {
+	for _, key := range keys {
+		all = append(all, fingerprint(key))
+	}
+	return all
+}
+
+func TestNodesAreJoinedAcrossReplicas(t *testing.T) {
+	a := &fakeReplica{name: "a", replicas: "a b", survey: surveyOf(
+		&fleetv1.SurveyedNode{Name: "at-a", Agents: fingerprints("at-a")},
+		&fleetv1.SurveyedNode{Name: "shared", Sidecars: fingerprints("one", "moving")},
+		&fleetv1.SurveyedNode{Name: "<b>vm", Machine: true, Agents: fingerprints("vm")})}
+	a.survey.Agents = []*fleetv1.SurveyedAgent{{Key: "vm", Name: "machine <b>vm", Failure: "<b>denied"}}
+	a.survey.Rejecting = []*fleetv1.RejectingClient{{Host: "10.0.0.1", Count: 9, SinceLast: durationpb.New(time.Minute)}}
+	b := &fakeReplica{name: "b", replicas: "a b", survey: surveyOf(
+		&fleetv1.SurveyedNode{Name: "at-b", Agents: fingerprints("at-b"), Pending: 1},
+		&fleetv1.SurveyedNode{Name: "shared", Sidecars: fingerprints("moving", "two")})}
+	check := func(body, want string) {
+		t.Helper()
+		var got []string
+		for _, row := range strings.Split(body, `<th scope="row"`)[1:] {
+			got = append(got, matches(`>([^<]+)</a>`, row)[0]+" "+matches(`class="badge[^>]*>(\w+)`, row)[0])
+		}
+		if strings.Join(got, ", ") != want || strings.Contains(body, "<b>") {
+			t.Errorf("the nodes are %q; want %s:\n%s", got, want, body)
+		}
+	}
+	get := browse(t, a.serve(t), b.serve(t))
+	check(get("nodes", "3 sidecars", "a, b", "connected to no replica: node down", "&lt;b&gt;denied"),
+		"down critical, <b>vm warning, at-b updating, at-a healthy, shared healthy")
+	check(get("nodes?q=Machine"), "<b>vm warning")
+	if body := get("", `<a href="./nodes">6</a>`, "<strong>1 node</strong>"); strings.Contains(body, "10.0.0.1") {
+		t.Error("a host whose agent has connected since is reported as rejecting the server")
+	}
+
+	// Without b's agents, none is known to be missing, and b may have more sidecars.
+	const partial = "<b>vm warning, at-b unknown, down unknown, shared unknown, at-a healthy"
+	check(browse(t, a.serve(t), "gone")("nodes", "missing: b."), partial)
+	released := &fakeReplica{name: "b", replicas: "a b"}
+	check(browse(t, a.serve(t), released.serve(t))("nodes", "Replica b did not report its nodes"), partial)
+	if body := browse(t, released.serve(t))("nodes", "No node was reported"); strings.Contains(body, "healthy") {
+		t.Error(body)
+	}
+}

@@ -1,0 +1,128 @@
+package console
+
+import (
+	"fmt"
+	"html"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/chancery-project/chancery/internal/admin/paging"
+	"github.com/chancery-project/chancery/internal/api/inspectionv1"
+)
+
+// matches returns the first group of each match.
+func matches(pattern, body string) (all []string) {
+	for _, m := range regexp.MustCompile(pattern).FindAllStringSubmatch(body, -1) {
+		all = append(all, html.UnescapeString(m[1]))
+	}
+	return all
+}
+
+// walk follows the links to the last page and back, and checks that the pages hold exactly the wanted rows.
+func walk(t *testing.T, get func(string, ...string) string, page, rowPattern string, want []string) {
+	t.Helper()
+	pages := slices.Collect(slices.Chunk(want, pageSize))
+	for n, step := 0, 1; ; n += step {
+		body := get(page, fmt.Sprintf(">%d–%d of %d<", n*pageSize+1, n*pageSize+len(pages[n]), len(want)))
+		if got := matches(rowPattern, body); !slices.Equal(got, pages[n]) {
+			t.Fatalf("page %d has %q; want %q", n+1, got, pages[n])
+		}
+		next, previous := matches(`rel="next" href="./(.*?)"`, body), matches(`rel="prev" href="./(.*?)"`, body)
+		if (next == nil) != (n == len(pages)-1) || (previous == nil) != (n == 0) {
+			t.Fatalf("page %d of %d links to %q and %q", n+1, len(pages), previous, next)
+		}
+		if next == nil {
+			step = -1
+		}
+		switch {
+		case step > 0:
+			page = next[0]
+		case previous == nil:
+			return
+		default:
+			page = previous[0]
+		}
+	}
+}
+
+func TestIdentitiesArePagedAcrossReplicas(t *testing.T) {
+	replicas := []*fakeReplica{{name: "a"}, {name: "b"}, {name: "c", released: true}}
+	var byName, onNode []string
+	for i := range 230 {
+		pod, home := fmt.Sprintf("x/web-%03d", i), i*i/700%3
+		x := inUse(pod, byte(i), time.Duration(300-i)*time.Hour)
+		x.Node = fmt.Sprint("n", i%2*9+1) // n1 or n10
+		replicas[home].identities = append(replicas[home].identities, x)
+		switch other := replicas[(home+1)%3]; i % 5 {
+		case 0: // it has renewed since, and the old certificate sorts far from the new one
+			other.identities = append(other.identities, inUse(pod, 0xff, time.Minute))
+		case 1: // its agent is moving
+			other.identities = append(other.identities, x)
+		}
+		if byName = append(byName, pod); i%2 == 0 {
+			onNode = append(onNode, pod)
+		}
+	}
+	get := browse(t, replicas[0].serve(t), replicas[1].serve(t), replicas[2].serve(t))
+	const row = `cluster=">(.*?)</a>`
+	byExpiry := slices.Clone(byName)
+	slices.Reverse(byExpiry)
+	walk(t, get, "identities", row, byName)
+	walk(t, get, "identities?sort=expiry&expires=nonsense&after=nonsense", row, byExpiry)
+	walk(t, get, "identities?q=WEB-1+example", row, byName[100:200])
+	walk(t, get, "identities?node=n1", row, onNode)
+	walk(t, get, "identities?after="+cursorOf(inUse("x/z", 0, 0)), row, byName)
+	get("", `<a href="./identities">230</a>`)
+	get("identities?q=abff", "No certificate matches", "Show all 230")
+	get("identities?q="+strings.Repeat("a", 1025), "the limit is 1024")
+}
+
+func TestRefusalsArePagedAcrossReplicas(t *testing.T) {
+	replicas := []*fakeReplica{{name: "a"}, {name: "b", released: true}, {name: "c"}}
+	var all []string
+	now := time.Now()
+	for i := range 230 {
+		r, detail := replicas[i*i/7000%3], fmt.Sprintf("row-%03d", i)
+		r.refusals, all = append(r.refusals, &inspectionv1.RecentRefusal{
+			Detail: detail, Last: timestamppb.New(now.Add(-time.Duration(i) * time.Second)),
+		}), append(all, detail)
+	}
+	get := browse(t, replicas[0].serve(t), replicas[1].serve(t), replicas[2].serve(t))
+	walk(t, get, "refusals?page=-1", `(row-\d{3})`, all)
+	walk(t, get, "refusals?q=row-1", `(row-\d{3})`, all[100:200])
+	get("refusals?page=9223372036854775807", "201–230 of 230")
+}
+
+func TestEachBarListsWhatItCounts(t *testing.T) {
+	now := time.Now()
+	for _, longest := range []time.Duration{0, time.Second, time.Minute, day, day + time.Second, 90 * day, 7300 * day} {
+		count := func(q *inspectionv1.IdentityQuery) *inspectionv1.IdentityCounts {
+			selector, err := paging.NewSelector(q)
+			if err != nil {
+				t.Fatal(err)
+			}
+			selector.Add(&inspectionv1.IdentityInUse{NotAfter: timestamppb.New(now.Add(-time.Second))})
+			for i := range time.Duration(25) {
+				selector.Add(&inspectionv1.IdentityInUse{NotAfter: timestamppb.New(now.Add(longest / 24 * i))})
+			}
+			_, counts := selector.Result()
+			return counts
+		}
+		total := 0
+		for _, b := range newHistogram(count(&inspectionv1.IdentityQuery{ExpiryBounds: expiryBounds(now)}), now, nil).Bars {
+			q := new(inspectionv1.IdentityQuery)
+			q.ExpiresAfter, q.ExpiresBy = rangeOf(matches(`expires=(.*)`, b.Link)[0]).bounds(now)
+			if total += b.Count; int(count(q).Matching) != b.Count {
+				t.Errorf("up to %s: bar %s counts %d and lists %d", longest, b.End(), b.Count, count(q).Matching)
+			}
+		}
+		if total != 26 {
+			t.Errorf("up to %s: the bars count %d of 26", longest, total)
+		}
+	}
+}

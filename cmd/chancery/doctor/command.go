@@ -17,6 +17,7 @@ import (
 	"github.com/chancery-project/chancery/cmd/chancery/admin"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	"github.com/chancery-project/chancery/cmd/chancery/status"
+	adminstatus "github.com/chancery-project/chancery/internal/admin/status"
 	"github.com/chancery-project/chancery/internal/agent"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/server"
@@ -43,7 +44,7 @@ func Command() *cobra.Command {
 			if err := process.CheckFormat(format, "text", "json"); err != nil {
 				return err
 			}
-			var r *status.Report
+			var r *adminstatus.Report
 			var err error
 			switch {
 			case selected.Socket == "":
@@ -58,7 +59,7 @@ func Command() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return show(cmd.OutOrStdout(), format, r)
+			return show(cmd.OutOrStdout(), format, (*status.Report)(r))
 		},
 	}
 	selected.AddSocket(cmd)
@@ -69,7 +70,7 @@ func Command() *cobra.Command {
 }
 
 // examine looks at whatever the config is of.
-func examine(ctx context.Context, file string, offline bool) (*status.Report, error) {
+func examine(ctx context.Context, file string, offline bool) (*adminstatus.Report, error) {
 	data, err := process.ReadConfig(file)
 	if err != nil {
 		return nil, err

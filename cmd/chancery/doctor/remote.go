@@ -11,9 +11,8 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/checkup"
-	"github.com/chancery-project/chancery/cmd/chancery/status"
 	adminclient "github.com/chancery-project/chancery/internal/admin/client"
-	adminstatus "github.com/chancery-project/chancery/internal/admin/status"
+	"github.com/chancery-project/chancery/internal/admin/status"
 	"github.com/chancery-project/chancery/internal/api/operatorv1"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/server"
@@ -21,11 +20,11 @@ import (
 
 // Inside is the server.Doctor. Because the state is known, its checks open neither the store nor a key store.
 func Inside(ctx context.Context, in server.Examination) ([]byte, error) {
-	state, err := adminstatus.StateOf(in.Status)
+	state, err := status.StateOf(in.Status)
 	if err != nil {
 		return nil, err
 	}
-	state.JWT, state.SPIRE = adminstatus.JWTOf(in.JWT), adminstatus.SPIREOf(in.SPIRE)
+	state.JWT, state.SPIRE = status.JWTOf(in.JWT), status.SPIREOf(in.SPIRE)
 	return json.Marshal((&exam{settings: in.Settings, config: in.Config, now: time.Now(), state: state}).run(ctx))
 }
 

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"fmt"
 	"io"
 	"os"
 	"path/filepath"
@@ -20,7 +21,7 @@ import (
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/ca/store"
-	"github.com/chancery-project/chancery/cmd/chancery/status"
+	"github.com/chancery-project/chancery/internal/admin/status"
 	"github.com/chancery-project/chancery/internal/server"
 )
 
@@ -225,7 +226,7 @@ func TestServerThatIsDown(t *testing.T) {
 				t.Errorf("found %v, want %v", got, c.want)
 			}
 			text := new(bytes.Buffer)
-			r.PrintFindings(text)
+			fmt.Fprint(text, r.Findings)
 			if !strings.Contains(text.String(), c.says) {
 				t.Errorf("it does not say %q:\n%s", c.says, text)
 			}
@@ -449,13 +450,11 @@ func TestServerThatIsDownIsToldSo(t *testing.T) {
 			t.Errorf("a key was not tried: %+v", k)
 		}
 	}
-	if err := r.Err("doctor"); err == nil || !strings.Contains(err.Error(), "1 critical") {
-		t.Error(err)
+	if code := r.Severity.ExitCode(); code != 3 {
+		t.Errorf("exit code %d", code)
 	}
 	var out bytes.Buffer
-	if err := show(&out, "json", r); err == nil {
-		t.Error("a critical finding is no error")
-	}
+	p.must(json.NewEncoder(&out).Encode(r))
 	var got2 struct {
 		Severity string
 		Checked  []string

@@ -5,7 +5,6 @@ package status
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 
@@ -14,7 +13,7 @@ import (
 	"github.com/chancery-project/chancery/ca/checkup"
 	"github.com/chancery-project/chancery/cmd/chancery/admin"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	adminclient "github.com/chancery-project/chancery/internal/admin/client"
+	adminstatus "github.com/chancery-project/chancery/internal/admin/status"
 	"github.com/chancery-project/chancery/internal/process"
 )
 
@@ -48,7 +47,8 @@ func Command() *cobra.Command {
 }
 
 func run(ctx context.Context, socket, format string, out io.Writer) error {
-	r, err := Survey(ctx, socket, nil)
+	survey, err := adminstatus.Survey(ctx, socket, nil)
+	r := (*Report)(survey)
 	if f, ok := FindingOf(err, socket); ok {
 		r = NewReport([]checkup.Finding{f})
 	} else if err != nil {
@@ -62,18 +62,4 @@ func run(ctx context.Context, socket, format string, out io.Writer) error {
 	}
 	r.PrintSummary(out)
 	return r.Err("status")
-}
-
-// FindingOf converts an error from Ask to a finding, if it describes the server's health.
-func FindingOf(err error, socket string) (checkup.Finding, bool) {
-	switch {
-	case errors.Is(err, ErrDown):
-		return checkup.Found("server.down", checkup.Critical, "server", "is not listening on %s", socket), true
-	case errors.Is(err, adminclient.ErrUnreachable):
-		return checkup.Found("server.down", checkup.Critical, "server", "is unreachable: %v", err), true
-	case errors.Is(err, ErrSilent):
-		return checkup.Found("server.silent", checkup.Critical, "server", "did not respond on %s within %s",
-			socket, askTimeout), true
-	}
-	return checkup.Finding{}, false
 }

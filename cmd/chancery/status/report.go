@@ -3,7 +3,6 @@ package status
 import (
 	"fmt"
 	"io"
-	"slices"
 
 	"github.com/chancery-project/chancery/ca/checkup"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
@@ -11,37 +10,11 @@ import (
 	"github.com/chancery-project/chancery/internal/process"
 )
 
-// Report is what status and doctor print as JSON. Its shape is stable: fields are added, never changed.
-type Report struct {
-	Severity checkup.Severity  `json:"severity"` // the worst of the findings
-	Findings []checkup.Finding `json:"findings"`
-	// Complete is true if everything was checked. Unknown lists what was not, or has not settled, and is no finding.
-	Complete bool           `json:"complete"`
-	Unknown  []string       `json:"unknown"`
-	Checked  []string       `json:"checked,omitempty"` // the checks that doctor ran
-	CA       *checkup.State `json:"ca,omitempty"`      // absent if unknown
-	Agent    any            `json:"agent,omitempty"`   // set by doctor for an agent
-
-	Installation *adminstatus.Installation `json:"installation,omitempty"` // absent if no server answered
-}
+// Report is the result of status or doctor, with the methods that print it.
+type Report adminstatus.Report
 
 // NewReport sorts the findings, the worst first.
-func NewReport(findings []checkup.Finding) *Report {
-	if findings == nil {
-		findings = []checkup.Finding{}
-	}
-	checkup.Sort(findings)
-	unchecked := slices.ContainsFunc(findings, func(f checkup.Finding) bool {
-		return slices.Contains([]string{"unchecked", "server.down", "server.silent", "replica.unreachable"}, f.ID)
-	})
-	return &Report{Severity: checkup.Worst(findings), Findings: findings, Complete: !unchecked, Unknown: []string{}}
-}
-
-// AddUnknown records what was not checked. It does not change the severity.
-func (r *Report) AddUnknown(what ...string) {
-	r.Unknown = append(r.Unknown, what...)
-	r.Complete = r.Complete && len(what) == 0
-}
+func NewReport(findings []checkup.Finding) *Report { return (*Report)(adminstatus.NewReport(findings)) }
 
 // Err returns an error with the exit code of the worst finding, or nil if the severity is OK.
 func (r *Report) Err(command string) error {

@@ -10,7 +10,6 @@ import (
 
 	"github.com/chancery-project/chancery/ca/checkup"
 	adminclient "github.com/chancery-project/chancery/internal/admin/client"
-	adminstatus "github.com/chancery-project/chancery/internal/admin/status"
 )
 
 // Examiner returns the findings of one replica, whose state is known. It is called concurrently.
@@ -21,7 +20,7 @@ type Examiner func(context.Context, *adminclient.Conn, *checkup.State) ([]checku
 func Survey(ctx context.Context, address string, examine Examiner) (*Report, error) {
 	conns, failures := dialAll(ctx, address)
 	type reply struct {
-		answer   adminstatus.Answer
+		answer   Answer
 		findings []checkup.Finding
 		err      error
 	}
@@ -36,7 +35,7 @@ func Survey(ctx context.Context, address string, examine Examiner) (*Report, err
 			if a.State, r.err = askState(limited, address, conn); r.err != nil {
 				return
 			}
-			a.Agents, a.AgentsErr = adminstatus.AskAgents(limited, conn)
+			a.Agents, a.AgentsErr = AskAgents(limited, conn)
 			if examine == nil {
 				r.findings = checkup.Judge(a.State)
 			} else {
@@ -45,7 +44,7 @@ func Survey(ctx context.Context, address string, examine Examiner) (*Report, err
 		})
 	}
 	wg.Wait()
-	var answers []*adminstatus.Answer
+	var answers []*Answer
 	var names []string
 	var findings [][]checkup.Finding
 	var refusal error
@@ -59,8 +58,8 @@ func Survey(ctx context.Context, address string, examine Examiner) (*Report, err
 	if len(answers) == 0 {
 		return nil, cmp.Or(refusal, errors.Join(failures...))
 	}
-	in := adminstatus.Assess(answers, failures)
-	r := NewReport(append(in.Findings, adminstatus.MergeFindings(names, findings)...))
+	in := Assess(answers, failures)
+	r := NewReport(append(in.Findings, MergeFindings(names, findings)...))
 	r.CA, r.Installation = answers[0].State, in
 	r.AddUnknown(in.Unknown...)
 	return r, nil

@@ -1,0 +1,93 @@
+package status
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/ca/checkup"
+	adminclient "github.com/chancery-project/chancery/internal/admin/client"
+)
+
+// askTimeout bounds a call to a server.
+const askTimeout = 10 * time.Second
+
+// Errors returned by Ask.
+var (
+	// ErrDown means that nothing is listening on the socket.
+	ErrDown = adminclient.ErrDown
+	// ErrSilent means that the server is listening but did not respond in time.
+	ErrSilent = errors.New("the server did not respond")
+)
+
+// Ask queries the health of one running server at an admin address. Survey covers all replicas.
+func Ask(ctx context.Context, address string) (*checkup.State, error) {
+	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	defer cancel()
+	if err := probe(ctx, address); err != nil {
+		return nil, err
+	}
+	conn, err := adminclient.Dial(ctx, address)
+	if err != nil {
+		return nil, err
+	}
+	defer conn.Close()
+	return askState(ctx, address, conn)
+}
+
+func queryError(address string, err error) error {
+	return fmt.Errorf("querying the server %s: %w", adminclient.Describe(address), err)
+}
+
+// probe checks that something listens on an admin socket. It accepts any remote address.
+func probe(ctx context.Context, address string) error {
+	if adminclient.IsRemote(address) {
+		return nil
+	}
+	if err := adminclient.Probe(ctx, address); err != nil {
+		return queryError(address, err)
+	}
+	return nil
+}
+
+func askState(ctx context.Context, address string, conn *adminclient.Conn) (*checkup.State, error) {
+	resp, err := chanceryv1.NewAdminClient(conn).GetStatus(ctx, new(chanceryv1.GetStatusRequest))
+	switch {
+	case status.Code(err) == codes.DeadlineExceeded:
+		err = fmt.Errorf("%w within %s", ErrSilent, askTimeout)
+	case err != nil && adminclient.IsRemote(address):
+		return nil, adminclient.Explain(address, err)
+	case status.Code(err) == codes.Unimplemented:
+		err = errors.New("the server is too old to report its status; restart it with this version")
+	}
+	if err != nil {
+		return nil, queryError(address, err)
+	}
+	s, err := StateOf(resp)
+	if err == nil {
+		s.JWT, err = AskJWT(ctx, conn.ClientConn)
+	}
+	if err == nil {
+		s.SPIRE, err = AskSPIRE(ctx, conn.ClientConn)
+	}
+	return s, err
+}
+
+// FindingOf converts an error from Ask to a finding, if it describes the server's health.
+func FindingOf(err error, socket string) (checkup.Finding, bool) {
+	switch {
+	case errors.Is(err, ErrDown):
+		return checkup.Found("server.down", checkup.Critical, "server", "is not listening on %s", socket), true
+	case errors.Is(err, adminclient.ErrUnreachable):
+		return checkup.Found("server.down", checkup.Critical, "server", "is unreachable: %v", err), true
+	case errors.Is(err, ErrSilent):
+		return checkup.Found("server.silent", checkup.Critical, "server", "did not respond on %s within %s",
+			socket, askTimeout), true
+	}
+	return checkup.Finding{}, false
+}

@@ -1,0 +1,39 @@
+package status
+
+import (
+	"slices"
+
+	"github.com/chancery-project/chancery/ca/checkup"
+)
+
+// Report is what status and doctor print as JSON. Its shape is stable: fields are added, never changed.
+type Report struct {
+	Severity checkup.Severity  `json:"severity"` // the worst of the findings
+	Findings []checkup.Finding `json:"findings"`
+	// Complete is true if everything was checked. Unknown lists what was not, or has not settled, and is no finding.
+	Complete bool           `json:"complete"`
+	Unknown  []string       `json:"unknown"`
+	Checked  []string       `json:"checked,omitempty"` // the checks that doctor ran
+	CA       *checkup.State `json:"ca,omitempty"`      // absent if unknown
+	Agent    any            `json:"agent,omitempty"`   // set by doctor for an agent
+
+	Installation *Installation `json:"installation,omitempty"` // absent if no server answered
+}
+
+// NewReport sorts the findings, the worst first.
+func NewReport(findings []checkup.Finding) *Report {
+	if findings == nil {
+		findings = []checkup.Finding{}
+	}
+	checkup.Sort(findings)
+	unchecked := slices.ContainsFunc(findings, func(f checkup.Finding) bool {
+		return slices.Contains([]string{"unchecked", "server.down", "server.silent", "replica.unreachable"}, f.ID)
+	})
+	return &Report{Severity: checkup.Worst(findings), Findings: findings, Complete: !unchecked, Unknown: []string{}}
+}
+
+// AddUnknown records what was not checked. It does not change the severity.
+func (r *Report) AddUnknown(what ...string) {
+	r.Unknown = append(r.Unknown, what...)
+	r.Complete = r.Complete && len(what) == 0
+}

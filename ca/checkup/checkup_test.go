@@ -302,7 +302,7 @@ func TestCatalogue(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	made := idsInCode(t, ".", "../../cmd/chancery/doctor", "../../internal/admin/status")
+	made := idsInCode(t, ".", "../../internal/admin/doctor", "../../internal/admin/status")
 	seen := map[string]bool{}
 	for _, e := range Catalogue {
 		for s := range made[e.ID] {

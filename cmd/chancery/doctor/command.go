@@ -1,12 +1,8 @@
-// Package doctor implements `chancery doctor`, which diagnoses a server or an agent on its own machine.
-//
-// It queries a running server, and reads the files of a stopped one. It writes no file, takes no lock and tries no PIN.
-// Anything that it cannot check is reported as a finding.
+// Package doctor implements `chancery doctor`. The checks are in internal/admin/doctor.
 package doctor
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -17,11 +13,10 @@ import (
 	"github.com/chancery-project/chancery/cmd/chancery/admin"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	"github.com/chancery-project/chancery/cmd/chancery/status"
+	checks "github.com/chancery-project/chancery/internal/admin/doctor"
 	adminstatus "github.com/chancery-project/chancery/internal/admin/status"
-	"github.com/chancery-project/chancery/internal/agent"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/server"
-	"github.com/chancery-project/chancery/internal/yamldoc"
 )
 
 // Command returns `chancery doctor`.
@@ -48,13 +43,13 @@ func Command() *cobra.Command {
 			var err error
 			switch {
 			case selected.Socket == "":
-				r, err = examine(cmd.Context(), selected.Config, offline)
+				r, err = checks.Examine(cmd.Context(), selected.Config, offline)
 			case selected.Config != "":
 				err = errors.New("doctor: -c and --admin are mutually exclusive: a server checks only its own config")
 			case offline:
 				err = errors.New("doctor: --offline reads the files of a stopped server; use -c FILE on its host")
 			default:
-				r, err = askDiagnosis(cmd.Context(), selected.Socket, cmd.ErrOrStderr())
+				r, err = checks.ExamineRemote(cmd.Context(), selected.Socket, cmd.ErrOrStderr())
 			}
 			if err != nil {
 				return err
@@ -69,42 +64,9 @@ func Command() *cobra.Command {
 	return cmd
 }
 
-// examine looks at whatever the config is of.
-func examine(ctx context.Context, file string, offline bool) (*adminstatus.Report, error) {
-	data, err := process.ReadConfig(file)
-	if err != nil {
-		return nil, err
-	}
-	if isAgents(data) {
-		s, err := agent.Load(file)
-		if err != nil {
-			return nil, err
-		}
-		return examineAgent(ctx, s, offline), nil
-	}
-	s, err := server.Load(file)
-	if err != nil {
-		return nil, err
-	}
-	if err := process.Absolute(".", &file); err != nil {
-		return nil, err
-	}
-	return examineServer(ctx, s, file, offline), nil
-}
-
-// isAgents reports whether a config is an agent's: it has fields that only an agent's has. One that does not parse is left to
-// the server's reader, whose errors say what is wrong.
-func isAgents(data []byte) bool {
-	var fields map[string]any
-	if text, err := yamldoc.One(data); err != nil || json.Unmarshal(text, &fields) != nil {
-		return false
-	}
-	for _, name := range []string{"tokenFile", "serverRoots", "identity", "machine"} {
-		if _, ok := fields[name]; ok {
-			return true
-		}
-	}
-	return false
+// Inside is the server.Doctor: it runs the checks inside a running server.
+func Inside(ctx context.Context, in server.Examination) ([]byte, error) {
+	return checks.Inside(ctx, in)
 }
 
 func show(out io.Writer, format string, r *status.Report) error {

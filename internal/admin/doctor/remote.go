@@ -31,8 +31,8 @@ func Inside(ctx context.Context, in server.Examination) ([]byte, error) {
 // diagnoseTimeout bounds the checks of one server.
 const diagnoseTimeout = time.Minute
 
-// askDiagnosis has every replica of an address check itself, and says on notes where the checks ran.
-func askDiagnosis(ctx context.Context, address string, notes io.Writer) (*status.Report, error) {
+// ExamineRemote has every replica of an address check itself, and says on notes where the checks ran.
+func ExamineRemote(ctx context.Context, address string, notes io.Writer) (*status.Report, error) {
 	var mu sync.Mutex
 	var places, checked []string
 	diagnose := func(ctx context.Context, conn *adminclient.Conn, _ *checkup.State) ([]checkup.Finding, error) {

@@ -1,0 +1,54 @@
+// Package doctor diagnoses a server or an agent on its own machine, for `chancery doctor`.
+//
+// It queries a running server, and reads the files of a stopped one. It writes no file, takes no lock and tries no PIN.
+// Anything that it cannot check is reported as a finding.
+package doctor
+
+import (
+	"context"
+	"encoding/json"
+
+	"github.com/chancery-project/chancery/internal/admin/status"
+	"github.com/chancery-project/chancery/internal/agent"
+	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/server"
+	"github.com/chancery-project/chancery/internal/yamldoc"
+)
+
+// Examine looks at whatever the config is of.
+func Examine(ctx context.Context, file string, offline bool) (*status.Report, error) {
+	data, err := process.ReadConfig(file)
+	if err != nil {
+		return nil, err
+	}
+	if isAgents(data) {
+		s, err := agent.Load(file)
+		if err != nil {
+			return nil, err
+		}
+		return examineAgent(ctx, s, offline), nil
+	}
+	s, err := server.Load(file)
+	if err != nil {
+		return nil, err
+	}
+	if err := process.Absolute(".", &file); err != nil {
+		return nil, err
+	}
+	return examineServer(ctx, s, file, offline), nil
+}
+
+// isAgents reports whether a config is an agent's: it has fields that only an agent's has. One that does not parse is left to
+// the server's reader, whose errors say what is wrong.
+func isAgents(data []byte) bool {
+	var fields map[string]any
+	if text, err := yamldoc.One(data); err != nil || json.Unmarshal(text, &fields) != nil {
+		return false
+	}
+	for _, name := range []string{"tokenFile", "serverRoots", "identity", "machine"} {
+		if _, ok := fields[name]; ok {
+			return true
+		}
+	}
+	return false
+}

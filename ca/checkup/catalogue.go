@@ -124,6 +124,10 @@ var Catalogue = []Entry{
 			"policies, or deny if they have none.",
 		"Check the permissions (deploy/kubernetes/policy/rbac.yaml), the API server and the YAML files. See " +
 			"`chancery policy status`."},
+	{"policy.jwks", warns,
+		"The keys of a JWT issuer have never been fetched, so its tokens are rejected. Policy changes are still " +
+			"applied.",
+		"Check the policy's `jwksUri`, that the servers can reach it, and `policy.jwks` in their config."},
 	{"policy.rejected", criticals,
 		"A proxy rejected its compiled policies, and enforces the previous ones, if it had any.",
 		"`chancery policy status` shows the proxy's error. Usually the proxy is too old for a filter; " +

@@ -231,7 +231,13 @@ func TestJudge(t *testing.T) {
 		{"no policies are known yet", func(s *State) {
 			s.Policies, s.Started = &Policies{Error: "not read yet", Unread: true}, ago(s, time.Second)
 		}, ""},
-		{"policies are well", func(s *State) { s.Policies = &Policies{Objects: 3} }, ""},
+		{"a jwksUri is unreachable", func(s *State) {
+			s.Policies = &Policies{Error: `keys of issuer "https://a/keys": refused`}
+		}, "warning policy.jwks"},
+		{"a jwksUri and a source are unreachable", func(s *State) {
+			s.Policies = &Policies{Error: `forbidden; keys of issuer "https://a/keys": refused`}
+		}, "warning policy.jwks, warning policy.failing"},
+		{"policies are healthy", func(s *State) { s.Policies = &Policies{Objects: 3} }, ""},
 		{"an invalid policy", func(s *State) { s.Policies = &Policies{Objects: 3, Invalid: 1} }, "warning policy.invalid"},
 		{"a rejected policy", func(s *State) { s.Policies = &Policies{Rejected: 1, Rejections: []string{"no such filter"}} }, "critical policy.rejected"},
 		{"agents know newer policies", func(s *State) { s.Policies = &Policies{Older: 1, OlderNames: []string{"shop/web"}} }, "warning policy.older"},

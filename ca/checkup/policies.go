@@ -1,6 +1,10 @@
 package checkup
 
-import "strings"
+import (
+	"strings"
+
+	"github.com/chancery-project/chancery/internal/text/human"
+)
 
 // Policies is how a server stands with policies, where its config has some.
 type Policies struct {
@@ -23,40 +27,49 @@ type Policies struct {
 	DegradedNames []string `json:"degradedNames,omitempty"`
 }
 
+// keysError starts each error of a JWKS fetch in Policies.Error. Servers of all versions list these last.
+const keysError = `keys of issuer "`
+
 func (s *State) judgePolicies() (all []Finding) {
 	p := s.Policies
 	if p == nil {
 		return nil
 	}
 	subject := "policies of trust domain " + s.TrustDomain
+	sources, keys, noKeys := strings.Cut(p.Error, keysError)
+	sources = strings.TrimSuffix(sources, "; ")
+	if noKeys {
+		all = append(all, Found("policy.jwks", Warning, subject, "reject tokens whose keys cannot be fetched: %s",
+			keysError+keys))
+	}
 	switch {
-	case p.Error != "" && !p.Unread:
-		all = append(all, Found("policy.failing", Warning, subject, "are stale: %s", p.Error))
+	case sources != "" && !p.Unread:
+		all = append(all, Found("policy.failing", Warning, subject, "are stale: %s", sources))
 	case p.Unread && !s.young():
-		all = append(all, Found("policy.failing", Critical, subject, "are not sent to agents: %s", p.Error))
-	case p.Unread && !onlyWaiting(p.Error):
-		all = append(all, Found("policy.failing", Warning, subject, "are not sent to agents yet: %s", p.Error))
+		all = append(all, Found("policy.failing", Critical, subject, "are not sent to agents: %s", sources))
+	case p.Unread && !onlyWaiting(sources):
+		all = append(all, Found("policy.failing", Warning, subject, "are not sent to agents yet: %s", sources))
 	}
 	if p.Rejected > 0 {
 		all = append(all, Found("policy.rejected", Critical, subject,
-			"%d workloads have proxies that enforce earlier policies: %s",
-			p.Rejected, strings.Join(p.Rejections, "; ")))
+			"%s proxies that enforce earlier policies: %s",
+			human.Phrase(p.Rejected, "workload has", "workloads have"), strings.Join(p.Rejections, "; ")))
 	}
 	if p.Older > 0 {
-		all = append(all, Found("policy.older", Warning, subject, "this server is behind: %d workloads keep newer policies than it has read: %s", p.Older, strings.Join(p.OlderNames, "; ")))
+		all = append(all, Found("policy.older", Warning, subject, "this server is behind: %s newer policies than it has read: %s", human.Phrase(p.Older, "workload keeps", "workloads keep"), strings.Join(p.OlderNames, "; ")))
 	}
 	if p.Invalid > 0 {
-		all = append(all, Found("policy.invalid", Warning, subject, "%d of %d objects are invalid: %s",
-			p.Invalid, p.Objects, strings.Join(p.InvalidNames, "; ")))
+		all = append(all, Found("policy.invalid", Warning, subject, "include %s of %d: %s",
+			human.Count(p.Invalid, "invalid object"), p.Objects, strings.Join(p.InvalidNames, "; ")))
 	}
 	if p.Unresolved > 0 {
-		all = append(all, Found("policy.unresolved", Warning, subject, "%d objects have unresolved references: %s",
-			p.Unresolved, strings.Join(p.UnresolvedNames, "; ")))
+		all = append(all, Found("policy.unresolved", Warning, subject, "include %s with unresolved references: %s",
+			human.Count(p.Unresolved, "object"), strings.Join(p.UnresolvedNames, "; ")))
 	}
 	if p.Degraded > 0 {
 		all = append(all, Found("policy.degraded", Warning, subject,
-			"%d workloads have older agents that deny more than their policies do: %s",
-			p.Degraded, strings.Join(p.DegradedNames, "; ")))
+			"are stricter than written for %s with older agents: %s",
+			human.Count(p.Degraded, "workload"), strings.Join(p.DegradedNames, "; ")))
 	}
 	if p.WriteError != "" {
 		all = append(all, Found("policy.unwritten", Warning, subject, "%s", p.WriteError))

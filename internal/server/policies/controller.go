@@ -242,12 +242,7 @@ func (d *Controller) trouble(long time.Duration) (all []string) {
 	}
 	slices.Sort(untold)
 	all = append(all, untold[:min(len(untold), maxNamed)]...)
-	for _, k := range d.fetcher.Status() {
-		if k.Error != "" && k.Fetched.IsZero() {
-			all = append(all, fmt.Sprintf("keys of issuer %q: %s", k.Issuer+k.URI, k.Error))
-		}
-	}
-	return all
+	return append(all, d.missingKeys()...) // last, because ca/checkup cuts them off to make a finding of their own
 }
 
 // unread reports whether agents get no policies yet.

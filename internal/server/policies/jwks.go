@@ -1,11 +1,13 @@
 package policies
 
 import (
+	"cmp"
 	"context"
 	"crypto/x509"
 	"errors"
 	"fmt"
 	"io/fs"
+	"slices"
 	"time"
 
 	"github.com/chancery-project/chancery/internal/pki"
@@ -87,4 +89,29 @@ func (d *Controller) storeKeys() error {
 	}
 	d.stored = string(state)
 	return nil
+}
+
+// missingKeys describes the key sets that have never been fetched, each with the first policy that uses it.
+func (d *Controller) missingKeys() (all []string) {
+	missing := slices.DeleteFunc(d.fetcher.Status(), func(k fetch.Status) bool {
+		return k.Error == "" || !k.Fetched.IsZero()
+	})
+	if len(missing) == 0 {
+		return nil
+	}
+	usedBy := map[string]string{} // by jwksUri, or by issuer if the keys are discovered
+	for _, o := range d.intake.Objects() {
+		if o.Request == nil {
+			continue
+		}
+		for _, rule := range o.Request.Rules {
+			if source := cmp.Or(rule.JWKSURI, rule.Issuer); rule.JWKS == "" && usedBy[source] == "" {
+				usedBy[source] = ", used by " + o.Ref.String()
+			}
+		}
+	}
+	for _, k := range missing {
+		all = append(all, fmt.Sprintf("keys of issuer %q%s: %s", k.Issuer+k.URI, usedBy[k.Issuer+k.URI], k.Error))
+	}
+	return all
 }

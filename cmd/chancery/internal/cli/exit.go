@@ -1,6 +1,6 @@
 package cli
 
-// ExitError is an error with an exit code other than 1. The command's help documents the code.
+// ExitError is an error with an exit code other than 1. The command's help and docs/operations.md document it.
 type ExitError struct {
 	Code int
 	Err  error

@@ -7,6 +7,7 @@ import (
 
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/internal/text/human"
 )
 
 // AddFormat adds -o, for text or json, to a command without a PreRunE. The value is checked before the command runs.
@@ -19,6 +20,7 @@ func AddFormat(cmd *cobra.Command, format *string) {
 func AddDuration(cmd *cobra.Command, d *time.Duration, name string, value time.Duration, usage string) {
 	*d = value
 	cmd.Flags().Var((*durationValue)(d), name, usage)
+	cmd.Flags().Lookup(name).DefValue = human.FlagValue(value)
 }
 
 type durationValue time.Duration

@@ -1,0 +1,117 @@
+package main
+
+import (
+	"errors"
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/spf13/cobra"
+
+	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+)
+
+func TestEveryCommandHasAGroup(t *testing.T) {
+	help := stdoutOf(t, "--help")
+	if _, ungrouped, found := strings.Cut(help, "Additional Commands:"); found {
+		t.Errorf("add these to groups in help.go:%s", ungrouped)
+	}
+	for _, g := range groups {
+		_, section, _ := strings.Cut(help, "\n"+g.title+":\n")
+		section, _, _ = strings.Cut(section, "\n\n")
+		for _, name := range g.commands {
+			if !strings.Contains("\n"+section, "\n  "+name+" ") {
+				t.Errorf("the group %q lacks %s:\n%s", g.title, name, help)
+			}
+		}
+	}
+}
+
+var (
+	shellNoise = regexp.MustCompile(`(?m)\\\n|(^| )#.*`) // line continuations and comments
+	shellValue = regexp.MustCompile(`\$\([^)]*\)|"[^"]*"|'[^']*'`)
+	invocation = regexp.MustCompile(`(?:^|\s)chancery ([^|;&<>\n]*)`)
+)
+
+// parseExample parses the arguments of an example as cobra does before it runs the command.
+func parseExample(line string) (*cobra.Command, error) {
+	cmd, rest, err := newRoot().Find(strings.Fields(line))
+	if err != nil {
+		return nil, err
+	}
+	if err := cmd.ParseFlags(rest); err != nil {
+		return nil, err
+	}
+	return cmd, errors.Join(cmd.ValidateArgs(cmd.Flags().Args()), cmd.ValidateRequiredFlags(), cmd.ValidateFlagGroups())
+}
+
+func TestExamplesParse(t *testing.T) {
+	for _, bad := range []string{"rotat", "rotate begin", "rotate start --roo", "restore", "dev --svid-ttl soon"} {
+		if _, err := parseExample(bad); err == nil {
+			t.Errorf("the check accepts %q", bad)
+		}
+	}
+	var covered []string
+	walk(newRoot(), func(cmd *cobra.Command) {
+		script := shellValue.ReplaceAllString(shellNoise.ReplaceAllString(cmd.Example, " "), "1")
+		for _, m := range invocation.FindAllStringSubmatch(script, -1) {
+			if found, err := parseExample(m[1]); err != nil {
+				t.Errorf("chancery %s: %v", m[1], err)
+			} else if strings.HasPrefix(found.CommandPath(), cmd.CommandPath()) {
+				covered = append(covered, commandName(cmd))
+			}
+		}
+		if cmd.Example != "" && !slices.Contains(covered, commandName(cmd)) {
+			t.Errorf("no example of %s runs it:\n%s", commandName(cmd), cmd.Example)
+		}
+	})
+	for name := range examples {
+		if !slices.Contains(covered, name) {
+			t.Errorf("the help of %q lacks its examples", name)
+		}
+	}
+}
+
+func TestHelpOfEveryCommand(t *testing.T) {
+	page := regexp.MustCompile(`(\S*?)(docs/[\w-]+\.md)`)
+	links := 0
+	walk(newRoot(), func(cmd *cobra.Command) {
+		for _, m := range page.FindAllStringSubmatch(cmd.Short+"\n"+cmd.Long+"\n"+cmd.UsageString(), -1) {
+			links++
+			if _, err := os.Stat("../../" + m[2]); err != nil || !strings.HasSuffix(m[1], cli.ProjectURL) {
+				t.Errorf("%s cites %s, which is not the URL of a page (%v)", cmd.CommandPath(), m[0], err)
+			}
+		}
+		for line := range strings.SplitSeq(cmd.Long, "\n") {
+			if len(line) > helpWidth {
+				t.Errorf("%s has a line of %d columns: %s", cmd.CommandPath(), len(line), line)
+			}
+		}
+		before, _, found := strings.Cut(cmd.Use, "--admin")
+		if found && strings.Count(before, "[") == strings.Count(before, "]") {
+			t.Errorf("the usage shows the server as required: %s", cmd.UseLine())
+		}
+	})
+	if links == 0 {
+		t.Error("found no links to the manual")
+	}
+	alerts, err := os.ReadFile("../../deploy/helm/chancery/files/alerts.yaml")
+	if err != nil || !strings.Contains(string(alerts), cli.ProjectURL+"docs/") {
+		t.Errorf("the chart does not link to %s (%v)", cli.ProjectURL, err)
+	}
+}
+
+func TestFormatHelpKeepsEveryWord(t *testing.T) {
+	words, word := strings.Repeat("word ", 22), strings.Repeat("x", helpWidth+1)
+	for text, want := range map[string]string{
+		words + "docs/a.md says\nmore.": words[:len(words)-1] + "\n" + cli.ProjectURL + "docs/a.md says more.",
+		words + "docs/a.md.\nExit code": words[:len(words)-1] + "\n" + cli.ProjectURL + "docs/a.md.\nExit code",
+		word:                            word,
+	} {
+		if got := formatHelp(text); got != want || formatHelp(got) != got {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}

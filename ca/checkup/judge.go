@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/chancery-project/chancery/internal/text/human"
 )
 
 // The thresholds. What renews itself does so at half of its life, so neither a 7-day issuer nor a 24-hour certificate of a
@@ -188,9 +190,9 @@ func (s *State) judgeLogs() (all []Finding) {
 	case l.Error != "":
 		all = append(all, Found("issuance-log.failed", Critical, subject, "cannot be written: %s", l.Error))
 	case l.CheckpointError != "":
-		all = append(all, Found("issuance-log.late", Warning, subject, "%d entries wait for a checkpoint: %s", l.Size-l.Covered, l.CheckpointError))
+		all = append(all, Found("issuance-log.late", Warning, subject, "has %s waiting for a checkpoint: %s", human.Count(l.Size-l.Covered, "entry"), l.CheckpointError))
 	case late:
-		all = append(all, Found("issuance-log.late", Warning, subject, "%d entries have waited for a checkpoint for %s", l.Size-l.Covered, Span(s.Time.Sub(*l.Sequenced))))
+		all = append(all, Found("issuance-log.late", Warning, subject, "has had %s waiting for a checkpoint for %s", human.Count(l.Size-l.Covered, "entry"), Span(s.Time.Sub(*l.Sequenced))))
 	}
 	return all
 }
@@ -223,7 +225,7 @@ func (s *State) judgeCRLs() (all []Finding) {
 		}
 	}
 	if n := c.Agents - min(c.Agents, c.Acknowledged); n > 0 && c.Published != nil && s.Time.Sub(*c.Published) >= lateAgent {
-		all = append(all, Found("crl.unacknowledged", Warning, subject, "has %d of %d connected agents that lack the roots and CRLs of %s ago", n, c.Agents, Span(s.Time.Sub(*c.Published))))
+		all = append(all, Found("crl.unacknowledged", Warning, subject, "has %d of %s without the roots and CRLs of %s ago", n, human.Count(c.Agents, "connected agent"), Span(s.Time.Sub(*c.Published))))
 	}
 	return all
 }
@@ -277,7 +279,7 @@ func (s *State) judgeRequests() (all []Finding) {
 				"%d failed with an internal error in the last hour", n.Hour))
 		case reason == busy && n.Minute > 0:
 			all = append(all, Found("requests.busy", Warning, "requests",
-				"%d were rejected in the last minute because of overload", n.Minute))
+				"%s rejected in the last minute because of overload", human.Phrase(n.Minute, "was", "were")))
 		}
 	}
 	return all

@@ -1,6 +1,10 @@
 package checkup
 
-import "time"
+import (
+	"time"
+
+	"github.com/chancery-project/chancery/internal/text/human"
+)
 
 // Storage is the state of a server's disks and log retention.
 type Storage struct {
@@ -23,6 +27,14 @@ type Disk struct {
 	Exhausted bool `json:"exhausted,omitempty"`
 }
 
+// RetentionText returns the retention for people, such as "7 d" or "forever".
+func (s *Storage) RetentionText() string {
+	if d, err := time.ParseDuration(s.Retention); err == nil {
+		return human.Duration(d)
+	}
+	return s.Retention
+}
+
 func (s *Storage) judge(now time.Time) (all []Finding) {
 	if s == nil {
 		return nil
@@ -42,7 +54,7 @@ func (s *Storage) judge(now time.Time) (all []Finding) {
 		}
 		if d.Pruned != nil && now.Sub(*d.Pruned) < 24*time.Hour {
 			all = append(all, Found("logs.pruned-early", Warning, "disk of "+d.Path,
-				"is too small for a retention of %s; entries were deleted early at %s", s.Retention, stamp(*d.Pruned)))
+				"is too small for a retention of %s; entries were deleted early at %s", s.RetentionText(), stamp(*d.Pruned)))
 		}
 	}
 	return all

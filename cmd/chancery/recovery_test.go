@@ -381,7 +381,7 @@ func storeLostTest(t *testing.T, blocks []string) {
 	}
 
 	out := s.sh(blocks[0])
-	if !strings.Contains(out, "1 revocations") || !strings.Contains(out, "Revocations made after the export are lost") || !strings.Contains(out, "Restored as version 4294967296, by "+admin+" (unix:") {
+	if !strings.Contains(out, " 1 revocation\n") || !strings.Contains(out, "Revocations made after the export are lost") || !strings.Contains(out, "Restored as version 4294967296, by "+admin+" (unix:") {
 		t.Error(out)
 	}
 	s.serve()

@@ -54,7 +54,7 @@ var remoteReads = []remoteCase{
 	{"authority show -o json", 0, `"bundleKey"`},
 	{"join-token list", 0, ""},
 	{"jwt keys -o json", 0, `"active"`},
-	{"log audit --against agents", 0, `^1 agents serve 1 certificates; 0 of them`},
+	{"log audit --against agents", 0, `^1 agent serves 1 certificate; 0 of them`},
 	{"log events --event started -o json", 0, `"replica":"server","record":\{.*"event":"started"`},
 	{"log prove SERIAL", 0, `signed a tree`},
 	{"log prove abcd", 1, `serial abcd: not in the log`},
@@ -345,7 +345,7 @@ func TestLogsOfSeveralReplicasFromALaptop(t *testing.T) {
 	viewer.expect("log search "+serial, 0, ` issued `+serial)
 	viewer.expect("log prove "+serial, 0, `signed a tree`)
 	viewer.expect("log prove abcd", 1, `(?s)not in the log.*not in the log`)
-	viewer.expect("log audit --against agents", 0, `^1 agents serve 1 certificates; 0 of them`)
+	viewer.expect("log audit --against agents", 0, `^1 agent serves 1 certificate; 0 of them`)
 	viewer.expect("log events --event started", 0, `(?s)  ca-1  started.*  ca-2  started`)
 	viewer.expect("log verify", 0, `(?s): clean\n.*: clean\n`)
 	if o := viewer.run("log verify --key " + second.path("log/log.pub")); o.code != 0 ||

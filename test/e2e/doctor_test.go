@@ -126,7 +126,7 @@ func TestStatusAndDoctor(t *testing.T) {
 		t.Errorf("%+v", h.CA)
 	}
 	waitFound(t, 10*time.Second, "doctor", server.Config, beside)
-	text := MustRun(t, "status", "-c", server.Config)
+	text := MustRun(t, "status", "--verbose", "-c", server.Config)
 	for _, want := range []string{
 		"ready, started ", "issuer  ", "(100 %)  in use", "sealed in the state: signs", "TOKEN_MALFORMED: ",
 		"Kubernetes ready", "0, covering 0 certificates", "next update ", "0 connected, 0 with",

@@ -175,7 +175,7 @@ func TestJWTKeysThroughRecovery(t *testing.T) {
 	t.Parallel()
 	s := startJWTServer(t, map[string]any{})
 	first := s.sign()
-	if out := s.run("status"); !strings.Contains(out, first.GetKeyId()) {
+	if out := s.run("status", "--verbose"); !strings.Contains(out, first.GetKeyId()) {
 		t.Errorf("the status lacks the key:\n%s", out)
 	}
 	_, sequence := s.bundle()

@@ -63,7 +63,7 @@ func TestOrdinaryEventsDoNotStallARotation(t *testing.T) {
 	a.await("revoke --issued-before 0s --dry-run", `(?s)WARNING.*rotate start --issuer --now`)
 	old := regexp.MustCompile(`replaces root (\w+)`).FindStringSubmatch(a.run("rotate start --root --now"))[1]
 	a.await("rotate status -o json", `"outcome": "done"`)
-	if out, _, _ := Run(t, "", a.args("status")...); !strings.Contains(out, "key") || regexp.MustCompile("key.*"+old).MatchString(out) {
+	if out, _, _ := Run(t, "", a.args("status --verbose")...); !strings.Contains(out, "key") || regexp.MustCompile("key.*"+old).MatchString(out) {
 		t.Errorf("status must list keys, but not the deleted one:\n%s", out)
 	}
 

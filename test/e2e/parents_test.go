@@ -229,7 +229,7 @@ func TestParentFiles(t *testing.T) {
 	verifiesUnder(t, server, ask, server.Roots)
 	server.waitIssuers(t, 3)
 	// Lives of seconds are judged as near their end, most of them being backdated: the exit code says so.
-	if out, _, _ := Run(t, "", "status", "-c", server.Config); !strings.Contains(out, "renewed by: parent") {
+	if out, _, _ := Run(t, "", "status", "--verbose", "-c", server.Config); !strings.Contains(out, "renewed by: parent") {
 		t.Errorf("status does not tell who renews the issuer:\n%s", out)
 	}
 

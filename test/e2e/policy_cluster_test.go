@@ -297,7 +297,7 @@ func (m *policyMesh) rejects() {
 	}
 	m.wait("the object says that a proxy rejects it", conditions("Accepted=True Attached=True Programmed=False"))
 	out, says, err := Run(m.t, "", "policy", "status", m.ns+"/deny", "-c", m.server.Config)
-	if err == nil || !strings.Contains(out, "REJECTED") || !strings.Contains(out, "chancery.http.deny") || !strings.Contains(says, "proxies reject 1 objects") {
+	if err == nil || !strings.Contains(out, "REJECTED") || !strings.Contains(out, "chancery.http.deny") || !strings.Contains(says, "proxies reject 1 object") {
 		m.t.Errorf("%v: %s%s", err, out, says)
 	}
 	if out, _, _ := Run(m.t, "", "status", "-c", m.server.Config); !strings.Contains(out, "policy.rejected") {

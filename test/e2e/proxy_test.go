@@ -97,7 +97,7 @@ func TestProxyFromFiles(t *testing.T) {
 
 	plaintext("no inbound requests", true)
 	expectMTLS()
-	plaintext("No plaintext in 1 entries", false)
+	plaintext("No plaintext in 1 entry", false)
 	if _, err := call(inbound); err != nil {
 		t.Fatal(err)
 	}

@@ -212,7 +212,7 @@ func (f *serverFleet) survivesTheStore() {
 	f.load.more(500, "while the store is dead")
 	for i, s := range f.servers {
 		Eventually(f.t, time.Minute, fmt.Sprintf("status of server %d tells of the store", i), func() error {
-			out, _, _ := Run(f.t, "", "status", "-c", s.Config)
+			out, _, _ := Run(f.t, "", "status", "--verbose", "-c", s.Config)
 			if !strings.Contains(out, ", FAILS: ") {
 				return errors.New(out)
 			}
@@ -230,7 +230,7 @@ func (f *serverFleet) survivesTheStore() {
 	f.store.restart()
 	for i, s := range f.servers {
 		Eventually(f.t, time.Minute, fmt.Sprintf("status of server %d is at peace with the store", i), func() error {
-			if out, _, _ := Run(f.t, "", "status", "-c", s.Config); strings.Contains(out, ", FAILS: ") {
+			if out, _, _ := Run(f.t, "", "status", "--verbose", "-c", s.Config); strings.Contains(out, ", FAILS: ") {
 				return errors.New(out)
 			}
 			return nil

@@ -23,7 +23,7 @@ import (
 func Command() *cobra.Command {
 	var selected admin.Flags
 	var format string
-	var offline bool
+	var offline, verbose bool
 	cmd := &cobra.Command{
 		Use: "doctor -c FILE|--admin ADDRESS", Short: "Diagnose a server or an agent", Args: cli.NoArgs,
 		Long: "Checks the server or agent of a config file: its own status if it is running, the chain, keys, logs, " +
@@ -54,13 +54,14 @@ func Command() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return show(cmd.OutOrStdout(), format, (*status.Report)(r))
+			return show(cmd.OutOrStdout(), format, verbose, (*status.Report)(r))
 		},
 	}
 	selected.AddSocket(cmd)
 	cmd.Flags().StringVarP(&selected.Config, "config", "c", "", "config file of a server or an agent (YAML)")
 	cmd.Flags().StringVarP(&format, "output", "o", "text", "text or json")
 	cmd.Flags().BoolVar(&offline, "offline", false, "the server or agent is meant to be down: check only files")
+	cmd.Flags().BoolVarP(&verbose, "verbose", "v", false, "also print the state of the server, as status does")
 	return cmd
 }
 
@@ -69,14 +70,18 @@ func Inside(ctx context.Context, in server.Examination) ([]byte, error) {
 	return checks.Inside(ctx, in)
 }
 
-func show(out io.Writer, format string, r *status.Report) error {
+func show(out io.Writer, format string, verbose bool, r *status.Report) error {
 	if format == "json" {
 		if err := process.WriteJSON(out, r); err != nil {
 			return err
 		}
 		return r.Err("doctor")
 	}
-	r.PrintSummary(out)
+	if verbose {
+		r.PrintSummary(out)
+	} else {
+		r.PrintProblems(out)
+	}
 	fmt.Fprintf(out, "\nchecked: %s\n", strings.Join(r.Checked, ", "))
 	return r.Err("doctor")
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	"github.com/chancery-project/chancery/internal/api/jwtv1"
 	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/text/human"
 )
 
 const (
@@ -144,7 +145,8 @@ func (o *options) taint(cmd *cobra.Command, args []string) error {
 		missing = append(missing, "replica "+strings.Join(names, ", ")+" has not confirmed it")
 	}
 	if n := list.GetAgentsBehind(); n > 0 {
-		missing = append(missing, fmt.Sprintf("%d of this server's agents have not acknowledged it", n))
+		missing = append(missing,
+			human.Phrase(n, "of this server's agents has", "of this server's agents have")+" not acknowledged it")
 	}
 	if list.GetError() != "" {
 		missing = append(missing, "no key signs yet")

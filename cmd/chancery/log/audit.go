@@ -21,6 +21,7 @@ import (
 	adminclient "github.com/chancery-project/chancery/internal/admin/client"
 	"github.com/chancery-project/chancery/internal/api/operatorv1"
 	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/text/human"
 )
 
 func auditCommand() *cobra.Command {
@@ -138,9 +139,10 @@ func (s *sources) audit(ctx context.Context, served *chanceryv1.ListServedRespon
 	}
 	if v.Omitted > 0 {
 		missing = append(missing, fmt.Errorf(
-			"%d SVIDs reported by agents exceeded the server's limit and were not checked", v.Omitted))
+			"%s reported by agents exceeded the server's limit and could not be checked", human.Count(v.Omitted, "SVID")))
 	}
-	found := fmt.Errorf("log audit: %d certificates in use are not in any log", len(v.NotLogged))
+	found := fmt.Errorf("log audit: %s not in any log",
+		human.Phrase(len(v.NotLogged), "certificate in use is", "certificates in use are"))
 	switch err := incomplete(missing); {
 	case err != nil && len(v.NotLogged) > 0:
 		return &cli.ExitError{Code: 2, Err: errors.Join(found, err)}
@@ -223,8 +225,8 @@ func (v *audited) print(out io.Writer, format string) error {
 	if format == "json" {
 		return process.WriteJSON(out, v)
 	}
-	fmt.Fprintf(out, "%d agents serve %d certificates; %d of them are not in any log\n",
-		v.Agents, v.Certificates, len(v.NotLogged))
+	fmt.Fprintf(out, "%s %s; %s not in any log\n", human.Phrase(v.Agents, "agent serves", "agents serve"),
+		human.Count(v.Certificates, "certificate"), human.Phrase(len(v.NotLogged), "of them is", "of them are"))
 	for _, c := range v.NotLogged {
 		fmt.Fprintln(out, process.Printable(fmt.Sprintf("%s  serial %s  until %s  served by %s: %s",
 			c.SPIFFEID, c.Serial, c.NotAfter.Format(time.RFC3339), c.Agents[0], c.Problem)))

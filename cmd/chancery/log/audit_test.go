@@ -55,7 +55,7 @@ func TestAuditFindsCertificatesThatNoLogHas(t *testing.T) {
 		return out.String(), err
 	}
 	good := []*chanceryv1.ServedSvid{svid(0, issuelogtest.ID(0)), svid(299, issuelogtest.ID(299)), svid(1000, issuelogtest.ID(1000))}
-	if out, err := run("", good...); err != nil || !strings.Contains(out, "1 agents serve 3 certificates; 0 of them are not in any log") {
+	if out, err := run("", good...); err != nil || !strings.Contains(out, "1 agent serves 3 certificates; 0 of them are not in any log") {
 		t.Errorf("%q, %v", out, err)
 	}
 	another := svid(2, issuelogtest.ID(2))

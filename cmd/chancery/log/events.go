@@ -21,6 +21,7 @@ import (
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/server"
 	"github.com/chancery-project/chancery/internal/server/admin/operator"
+	"github.com/chancery-project/chancery/internal/text/human"
 )
 
 // eventNames are the values of --event.
@@ -156,8 +157,8 @@ func (e *events) print(out, notes io.Writer, format string, limit int) error {
 		}
 	}
 	if e.more || len(newest) < len(e.all) {
-		fmt.Fprintf(notes, "chancery: log events: only the newest %d records are shown; raise --limit or filter them\n",
-			len(newest))
+		fmt.Fprintf(notes, "chancery: log events: only the newest %s shown; raise --limit or filter them\n",
+			human.Phrase(len(newest), "record is", "records are"))
 	} else if len(newest) == 0 && len(e.missing) == 0 {
 		fmt.Fprintln(notes, "chancery: log events: nothing found")
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/chancery-project/chancery/ca/issuelog/verify"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/text/human"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -94,7 +95,8 @@ func printProof(out io.Writer, format string, p *verify.Proof, publicKey string,
 	}
 	fmt.Fprintf(out, "%s signed a tree of size %d, root %v, that contains:\n", c.Origin, c.Size, c.Root)
 	for i, f := range found {
-		fmt.Fprintf(out, "entry %d (%d hashes to the root): %s\n", f.Index, len(p.Entries[i].Proof), describe(f))
+		fmt.Fprintf(out, "entry %d (%s to the root): %s\n", f.Index, human.Count(len(p.Entries[i].Proof), "hash"),
+			describe(f))
 	}
 	if certificate != nil {
 		fmt.Fprintln(out, "The certificate matches the logged intent.")

@@ -22,6 +22,7 @@ import (
 	"github.com/chancery-project/chancery/internal/server"
 	"github.com/chancery-project/chancery/internal/server/admin/operator"
 	"github.com/chancery-project/chancery/internal/sys"
+	"github.com/chancery-project/chancery/internal/text/human"
 )
 
 // verification is one run of `log verify`.
@@ -215,15 +216,17 @@ func printReport(out io.Writer, format, dir string, r *verify.Report) error {
 	} else if len(r.Findings) == 0 {
 		fmt.Fprintf(out, "%s: clean\n", r.Origin)
 		fmt.Fprintf(out, "tree size %d, root %v\n", r.Size, r.Root)
-		fmt.Fprintf(out, "%d intents, %d certificates, %d failed, %d intents without a result (count them as issued)\n",
-			r.Intents, r.Certificates, r.Failed, r.Open)
+		fmt.Fprintf(out, "%s, %s, %d failed, %s without a result (count them as issued)\n",
+			human.Count(r.Intents, "intent"), human.Count(r.Certificates, "certificate"), r.Failed,
+			human.Count(r.Open, "intent"))
 		if r.Pruned > 0 {
-			fmt.Fprintf(out, "%d expired entries were pruned; only their hashes were checked\n", r.Pruned)
+			fmt.Fprintf(out, "%s pruned; only their hashes were checked\n",
+				human.Phrase(r.Pruned, "expired entry was", "expired entries were"))
 		}
 		if r.Pending > 0 {
 			fmt.Fprintf(out,
-				"%d entries are pending in the journal; they are added to the tree within a second, or when the "+
-					"server starts\n", r.Pending)
+				"%s pending in the journal, to be added to the tree within a second, or when the "+
+					"server starts\n", human.Phrase(r.Pending, "entry is", "entries are"))
 		}
 	} else {
 		for _, f := range r.Findings {
@@ -231,7 +234,7 @@ func printReport(out io.Writer, format, dir string, r *verify.Report) error {
 		}
 	}
 	if n := len(r.Findings) + r.More; n > 0 {
-		return fmt.Errorf("%s: %d problems found (tree size %d)", dir, n, r.Size)
+		return fmt.Errorf("%s: %s found (tree size %d)", dir, human.Count(n, "problem"), r.Size)
 	}
 	return nil
 }

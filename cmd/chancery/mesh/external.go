@@ -15,6 +15,7 @@ import (
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	"github.com/chancery-project/chancery/internal/mesh/kuma"
 	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/text/human"
 )
 
 func externalCommand() *cobra.Command {
@@ -58,7 +59,7 @@ func printExternal(out io.Writer, s *kuma.Status) {
 		denied = "would lose access"
 	}
 	for _, one := range s.Services {
-		line("%s (%s at %s): %d workloads allowed; %s", one.Name, one.Host, one.VirtualIP, one.Allowed,
+		line("%s (%s at %s): %s allowed; %s", one.Name, one.Host, one.VirtualIP, human.Count(one.Allowed, "workload"),
 			cmp.Or(one.By, "no permission matches"))
 		if more := one.Denied - len(one.DeniedWorkloads); more > 0 {
 			one.DeniedWorkloads = append(one.DeniedWorkloads, fmt.Sprintf("and %d more", more))
@@ -73,5 +74,5 @@ func printExternal(out io.Writer, s *kuma.Status) {
 	for _, why := range s.Warnings {
 		line("warning: %s", why)
 	}
-	line("%d external services; the mode is %s", len(s.Services), s.Mode)
+	line("%s; the mode is %s", human.Count(len(s.Services), "external service"), s.Mode)
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/chancery-project/chancery/cmd/chancery/admin"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/text/human"
 )
 
 // statusJSON is -o json. Fields may be added but never changed.
@@ -121,7 +122,7 @@ func (s *statusJSON) print(out io.Writer) {
 			strings.Join(o.Errors, "; "), effect)
 	}
 	if s.Omitted > 0 {
-		line("and %d more invalid objects", s.Omitted)
+		line("and %s", human.Count(s.Omitted, "more invalid object"))
 	}
 	for _, why := range s.Warnings {
 		line("warning: %s", why)
@@ -130,6 +131,6 @@ func (s *statusJSON) print(out io.Writer) {
 		line("not synced: proxies keep the configuration that they have")
 		return
 	}
-	line("%d services with %d endpoints, %d of them with mTLS; passthrough is %s", s.Services, s.Endpoints,
-		s.MTLSEndpoints, map[bool]string{true: "on", false: "off"}[s.Passthrough])
+	line("%d services with %s, %d of them with mTLS; passthrough is %s", s.Services,
+		human.Count(s.Endpoints, "endpoint"), s.MTLSEndpoints, map[bool]string{true: "on", false: "off"}[s.Passthrough])
 }

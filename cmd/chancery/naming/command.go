@@ -15,6 +15,7 @@ import (
 	"github.com/chancery-project/chancery/cmd/chancery/admin"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/text/human"
 	"github.com/chancery-project/chancery/trust/naming"
 )
 
@@ -214,7 +215,7 @@ func list(out io.Writer, format string, resp *chanceryv1.ShowNamingResponse) err
 		}
 	}
 	if all.Omitted > 0 {
-		line("and %d more services", all.Omitted)
+		line("and %s", human.Count(all.Omitted, "more service"))
 	}
 	for _, t := range all.Trouble {
 		line("error: %s", t)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/text/human"
 	model "github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/lint"
 )
@@ -154,9 +155,10 @@ func (r *report) finish(out io.Writer, format string, strict bool) error {
 	}
 	switch {
 	case r.ErrorCount > 0:
-		return &cli.ExitError{Code: failed, Err: fmt.Errorf("policy check: %d errors", r.ErrorCount)}
+		return &cli.ExitError{Code: failed, Err: fmt.Errorf("policy check: %s", human.Count(r.ErrorCount, "error"))}
 	case strict && r.WarningCount > 0:
-		return &cli.ExitError{Code: failed, Err: fmt.Errorf("policy check: %d warnings with --strict", r.WarningCount)}
+		return &cli.ExitError{Code: failed,
+			Err: fmt.Errorf("policy check: %s with --strict", human.Count(r.WarningCount, "warning"))}
 	}
 	return nil
 }
@@ -181,7 +183,8 @@ func (r *report) print(p Printer) {
 	p.Notes(r.Notes)
 	over := ""
 	if n := r.PassedOverCount; n > 0 {
-		over = fmt.Sprintf("; %d other objects skipped", n)
+		over = fmt.Sprintf("; %s skipped", human.Count(n, "other object"))
 	}
-	p.Line("%d policies, %d workloads: %d errors, %d warnings%s", r.Objects, r.Workloads, r.ErrorCount, r.WarningCount, over)
+	p.Line("%s, %s: %s, %s%s", human.Count(r.Objects, "policy"), human.Count(r.Workloads, "workload"),
+		human.Count(r.ErrorCount, "error"), human.Count(r.WarningCount, "warning"), over)
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	"github.com/chancery-project/chancery/internal/policy/linkerd"
 	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/text/human"
 )
 
 func convertCommand() *cobra.Command {
@@ -76,7 +77,8 @@ func convert(cmd *cobra.Command, f *SourceFlags, format string) error {
 	if err := writeManifests(cmd.OutOrStdout(), manifests, format); err != nil || left == 0 {
 		return err
 	}
-	err = fmt.Errorf("%d of %d ServerAuthorizations were not converted", left, len(all))
+	err = fmt.Errorf("%d of %s not converted", left,
+		human.Phrase(len(all), "ServerAuthorization was", "ServerAuthorizations were"))
 	return &cli.ExitError{Code: failed, Err: err}
 }
 

@@ -11,6 +11,7 @@ import (
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	"github.com/chancery-project/chancery/internal/policy/explain"
 	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/text/human"
 	model "github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/assert"
 	"github.com/chancery-project/chancery/policy/compare"
@@ -84,11 +85,12 @@ func (d *diffFlags) verdict(r *diffJSON) error {
 	switch n := r.changed(); {
 	case len(r.Incomplete) > 0:
 		err = fmt.Errorf("policy diff: the comparison is incomplete for %s; raise --max-steps, or compare fewer "+
-			"changes at once", many(len(r.Incomplete), "workload"))
+			"changes at once", human.Count(len(r.Incomplete), "workload"))
 	case d.exitCode && n > 0:
-		err = fmt.Errorf("policy diff: the decision differs for %d requests", n)
+		err = fmt.Errorf("policy diff: the decision differs for %s", human.Count(n, "request"))
 	case d.exitCode && r.External.changed() > 0:
-		err = fmt.Errorf("policy diff: %s of access to external services", many(r.External.changed(), "change"))
+		err = fmt.Errorf("policy diff: %s of access to external services",
+			human.Count(r.External.changed(), "change"))
 	default:
 		return nil
 	}

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/chancery-project/chancery/internal/text/human"
 	model "github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/assert"
 )
@@ -94,24 +95,25 @@ func (r *diffJSON) print(out io.Writer) {
 		return
 	}
 	if r.Unchanged == r.Workloads {
-		p.Line("no changes: the same policies apply to each of the %d workloads", r.Workloads)
+		p.Line("no changes: the same policies apply to %s", human.Count(r.Workloads, "workload"))
 		return
 	}
 	n := r.changed()
-	p.Line("%d of %d requests change decision, over %d port and peer pairs; %d of %d workloads are unchanged",
-		n, r.Tried, r.Pairs, r.Unchanged, r.Workloads)
+	p.Line("%d of %s decision, over %s; %d of %s unchanged",
+		n, human.Phrase(r.Tried, "request changes", "requests change"), human.Count(r.Pairs, "port and peer pair"),
+		r.Unchanged, human.Phrase(r.Workloads, "workload is", "workloads are"))
 	if n > 0 {
 		var counts []string
 		for _, c := range []struct {
 			countJSON
 			what string
 		}{{r.NewlyDenied, "newly denied"}, {r.NewlyAllowed, "newly allowed"}, {r.NowAsked, "now decided by a provider"}} {
-			counts = append(counts, fmt.Sprintf("%d %s (over %d pairs)", c.Requests, c.what, c.Pairs))
+			counts = append(counts, fmt.Sprintf("%d %s (over %s)", c.Requests, c.what, human.Count(c.Pairs, "pair")))
 		}
 		p.Line("%s", strings.Join(counts, ", "))
 	}
 	if r.Omitted > 0 {
-		p.Line("%d of them are counted but not listed", r.Omitted)
+		p.Line("%s counted but not listed", human.Phrase(r.Omitted, "of them is", "of them are"))
 	}
 }
 

@@ -66,7 +66,7 @@ func TestDiffOfEditedWorkload(t *testing.T) {
 	for metadata, want := range map[string]string{
 		"labels: {tier: closed}": "shop/cart:80 from plaintext: allow -> deny",
 		"annotations: {config.linkerd.io/default-inbound-policy: deny}": "srv_name=deny",
-		"labels: {tier: open}": "each of the 1 workloads",
+		"labels: {tier: open}": "apply to 1 workload\n",
 	} {
 		out, _ := outputAndCode("diff", before, write(t, dir, "new.yaml", fmt.Sprintf(manifests, metadata)))
 		if !strings.Contains(out, want) {

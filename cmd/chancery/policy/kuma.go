@@ -13,6 +13,7 @@ import (
 	"github.com/chancery-project/chancery/internal/mesh"
 	"github.com/chancery-project/chancery/internal/mesh/kuma"
 	"github.com/chancery-project/chancery/internal/mesh/registry"
+	"github.com/chancery-project/chancery/internal/text/human"
 	"github.com/chancery-project/chancery/internal/yamldoc"
 	model "github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/lint"
@@ -230,5 +231,6 @@ func (d *externalDiff) print(p Printer) {
 		c := d.Changes[i]
 		p.Line("%s %s access to ExternalService %s: %s (before: %s)", c.Workload, c.Result, c.Service, c.New, c.Old)
 	})
-	p.Line("external services: %s of access among %s", many(d.changed(), "change"), many(d.Workloads, "workload"))
+	p.Line("external services: %s of access among %s",
+		human.Count(d.changed(), "change"), human.Count(d.Workloads, "workload"))
 }

@@ -67,7 +67,7 @@ func TestCheckValidatesRegistryObjects(t *testing.T) {
 		text, want string
 		code       int
 	}{
-		{rule, "1 policies, 0 workloads: 0 errors, 0 warnings\n", 0},
+		{rule, "1 policy, 0 workloads: 0 errors, 0 warnings\n", 0},
 		{strings.Replace(rule, "tls:", "tsl:", 1), "tsl", 1},
 		{strings.Replace(rule, "ISTIO_MUTUAL", "MUTUAL", 1), "spec.trafficPolicy.tls", 1},
 		{strings.Replace(rule, "DestinationRule", "Destinationrule", 1), "should be DestinationRule", 1},

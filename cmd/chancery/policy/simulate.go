@@ -18,6 +18,7 @@ import (
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	"github.com/chancery-project/chancery/internal/infile"
 	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/text/human"
 	model "github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/assert"
 	"github.com/chancery-project/chancery/policy/replay"
@@ -84,15 +85,17 @@ func (s *simulateFlags) verdict(r *simulation) error {
 	var why string
 	switch changed, open := r.NewlyDenied+r.NewlyAllowed, r.Untold+r.Unclear; {
 	case r.Lines > 0 && r.Unread == r.Lines:
-		why = fmt.Sprintf("--access-log: none of its %d lines could be parsed", r.Lines)
+		why = fmt.Sprintf("--access-log: none of its %s could be parsed", human.Count(r.Lines, "line"))
 	case s.exit && changed > 0:
-		why = fmt.Sprintf("the decision differs for %d requests", changed)
+		why = "the decision differs for " + human.Count(changed, "request")
 	case s.source.AllowIncomplete:
 		return nil
 	case r.Unread > 0:
-		why = fmt.Sprintf("%d of %d lines could not be parsed; --allow-incomplete accepts that", r.Unread, r.Lines)
+		why = fmt.Sprintf("%d of %s could not be parsed; --allow-incomplete accepts that",
+			r.Unread, human.Count(r.Lines, "line"))
 	case s.exit && open > 0:
-		why = fmt.Sprintf("the decision may differ for %d requests; --allow-incomplete accepts that", open)
+		why = fmt.Sprintf("the decision may differ for %s; --allow-incomplete accepts that",
+			human.Count(open, "request"))
 	default:
 		return nil
 	}
@@ -357,7 +360,8 @@ var ranks = map[string]int{"newly denied": 0, "newly allowed": 1, "untold": 2, "
 func (r *replayer) finish() *simulation {
 	if r.others > 0 {
 		r.out.Notes = append(r.out.Notes, fmt.Sprintf(
-			"%d lines name another workload, but were evaluated for %s; omit --for to use their own", r.others, r.to))
+			"%s evaluated for %s; omit --for to use the workload that a line names",
+			human.Phrase(r.others, "line names another workload, but was", "lines name another workload, but were"), r.to))
 	}
 	unlisted := r.out.Unread
 	r.out.Groups = []*replayGroup{}
@@ -367,13 +371,13 @@ func (r *replayer) finish() *simulation {
 	for _, why := range slices.SortedFunc(maps.Keys(r.problems), func(a, b string) int { return cmp.Compare(r.problems[a].line, r.problems[b].line) }) {
 		said := fmt.Sprintf("line %d: %s", r.problems[why].line, why)
 		if n := r.problems[why].more; n > 0 {
-			said += fmt.Sprintf(" (and %d more lines)", n)
+			said += fmt.Sprintf(" (and %s)", human.Count(n, "more line"))
 		}
 		r.out.Problems = append(r.out.Problems, said)
 		unlisted -= 1 + r.problems[why].more
 	}
 	if unlisted > 0 {
-		r.out.Problems = append(r.out.Problems, fmt.Sprintf("%d more lines with other errors", unlisted))
+		r.out.Problems = append(r.out.Problems, human.Count(unlisted, "more line")+" with other errors")
 	}
 	slices.SortFunc(r.out.Groups, func(a, b *replayGroup) int {
 		return cmp.Or(cmp.Compare(ranks[a.Result], ranks[b.Result]), cmp.Compare(b.Count, a.Count), cmp.Compare(a.Line, b.Line))
@@ -406,11 +410,11 @@ func (s *simulation) print(out io.Writer) {
 		p.Line("not parsed: %s", problem)
 	}
 	p.Notes(s.Notes)
-	p.Line("%d lines: %d newly denied, %d newly allowed, %d unchanged, %d undetermined, %d with no logged "+
-		"outcome, %d not parsed", s.Lines, s.NewlyDenied, s.NewlyAllowed,
+	p.Line("%s: %d newly denied, %d newly allowed, %d unchanged, %d undetermined, %d with no logged "+
+		"outcome, %d not parsed", human.Count(s.Lines, "line"), s.NewlyDenied, s.NewlyAllowed,
 		s.Same, s.Untold, s.Unclear, s.Unread)
 	if s.Omitted > 0 {
-		p.Line("%d lines are counted but not shown", s.Omitted)
+		p.Line("%s counted but not shown", human.Phrase(s.Omitted, "line is", "lines are"))
 	}
 }
 

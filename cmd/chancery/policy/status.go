@@ -16,6 +16,7 @@ import (
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	"github.com/chancery-project/chancery/internal/policy/linkerd"
 	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/text/human"
 	"github.com/chancery-project/chancery/policy"
 )
 
@@ -139,15 +140,15 @@ func showStatus(out io.Writer, format string, resp *chanceryv1.ListPoliciesRespo
 	}
 	switch {
 	case invalid > 0 && rejected > 0:
-		return fmt.Errorf("%d objects are invalid, and proxies reject %d", invalid, rejected)
+		return fmt.Errorf("%s invalid, and proxies reject %d", human.Phrase(invalid, "object is", "objects are"), rejected)
 	case invalid > 0:
-		return fmt.Errorf("%d objects are invalid", invalid)
+		return fmt.Errorf("%s invalid", human.Phrase(invalid, "object is", "objects are"))
 	case rejected > 0:
-		return fmt.Errorf("proxies reject %d objects", rejected)
+		return fmt.Errorf("proxies reject %s", human.Count(rejected, "object"))
 	case len(all.Trouble) > 0:
 		return errors.New("some policy sources cannot be read; their last known policies remain in effect")
 	case unresolved > 0:
-		return fmt.Errorf("%d objects have unresolved references", unresolved)
+		return fmt.Errorf("%s unresolved references", human.Phrase(unresolved, "object has", "objects have"))
 	case len(all.Degraded) > 0:
 		return errors.New("some agents are too old for their policies and deny more; upgrade them")
 	}
@@ -220,9 +221,9 @@ func state(p *policyJSON) string {
 	if len(p.Unresolved) > 0 {
 		s += ", UNRESOLVED"
 	}
-	s += fmt.Sprintf(", %d workloads", p.Attached)
+	s += ", " + human.Count(p.Attached, "workload")
 	if p.Agents > 0 {
-		s += fmt.Sprintf(", applied by %d of %d agents", p.Acknowledged, p.Agents)
+		s += fmt.Sprintf(", applied by %d of %s", p.Acknowledged, human.Count(p.Agents, "agent"))
 	}
 	if len(p.Rejections) > 0 {
 		s += ", REJECTED"

@@ -39,16 +39,16 @@ func TestShow(t *testing.T) {
 		{"fine", "text", &chanceryv1.ListPoliciesResponse{Policies: []*chanceryv1.PolicyStatus{one(fine, 7, 6)}},
 			"AuthorizationPolicy shop/web: accepted, 7 workloads, applied by 6 of 7 agents (a.yaml:1)\n  applies to shop/web-1, shop/web-2 and 5 more\n", ""},
 		{"broken", "text", &chanceryv1.ListPoliciesResponse{Policies: []*chanceryv1.PolicyStatus{one(broken, 0, 0), one(former, 0, 0)}, Omitted: 3},
-			"PeerAuthentication shop/p: INVALID, denies all traffic to its target, 1 workloads (cluster east)\n  error: spec.mtls.mode: is \ufffd[2J\n" +
+			"PeerAuthentication shop/p: INVALID, denies all traffic to its target, 1 workload (cluster east)\n  error: spec.mtls.mode: is \ufffd[2J\n" +
 				"PeerAuthentication shop/q: INVALID, last valid version in effect, 0 workloads ()\n  warning: not attached\nand 3 more\n", "2 objects are invalid"},
 		{"rejected", "text", &chanceryv1.ListPoliciesResponse{Policies: []*chanceryv1.PolicyStatus{one(fine, 1, 0, "no such filter")}},
-			"AuthorizationPolicy shop/web: accepted, 7 workloads, applied by 0 of 1 agents, REJECTED (a.yaml:1)\n  applies to shop/web-1, shop/web-2 and 5 more\n  rejected by envoy web-1: chancery.http.deny: no such filter\n",
-			"proxies reject 1 objects"},
-		{"both", "json", &chanceryv1.ListPoliciesResponse{Policies: []*chanceryv1.PolicyStatus{one(broken, 1, 0, "no")}}, `"why": "no"`, "1 objects are invalid, and proxies reject 1"},
+			"AuthorizationPolicy shop/web: accepted, 7 workloads, applied by 0 of 1 agent, REJECTED (a.yaml:1)\n  applies to shop/web-1, shop/web-2 and 5 more\n  rejected by envoy web-1: chancery.http.deny: no such filter\n",
+			"proxies reject 1 object"},
+		{"both", "json", &chanceryv1.ListPoliciesResponse{Policies: []*chanceryv1.PolicyStatus{one(broken, 1, 0, "no")}}, `"why": "no"`, "1 object is invalid, and proxies reject 1"},
 		{"json", "json", &chanceryv1.ListPoliciesResponse{Policies: []*chanceryv1.PolicyStatus{one(fine, 7, 6)}, Generation: 9}, `"acknowledged": 6`, ""},
 		{"unresolved", "text", &chanceryv1.ListPoliciesResponse{Policies: []*chanceryv1.PolicyStatus{one(dangling, 0, 0)}},
 			"AuthorizationPolicy.policy.linkerd.io shop/a: accepted, UNRESOLVED, 0 workloads ()\n" +
-				"  unresolved: spec.targetRef: is missing\n", "1 objects have unresolved references"},
+				"  unresolved: spec.targetRef: is missing\n", "1 object has unresolved references"},
 		{"group", "json", &chanceryv1.ListPoliciesResponse{Policies: []*chanceryv1.PolicyStatus{one(dangling, 0, 0)}},
 			`"group": "policy.linkerd.io"`, "unresolved"},
 		{"revoked", "text", &chanceryv1.ListPoliciesResponse{

@@ -10,6 +10,7 @@ import (
 
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/text/human"
 	model "github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/assert"
 )
@@ -234,7 +235,7 @@ func (r *testsJSON) print(p Printer, verbose bool) {
 		}
 	}
 	if r.Omitted > 0 && (verbose || r.Failed > maxListed) {
-		p.Line("%d results are counted but not listed", r.Omitted)
+		p.Line("%s counted but not listed", human.Phrase(r.Omitted, "result is", "results are"))
 	}
 	p.Line("%d passed, %d failed", r.Passed, r.Failed)
 }

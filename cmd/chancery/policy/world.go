@@ -7,6 +7,7 @@ import (
 
 	"github.com/chancery-project/chancery/internal/policy/frontend"
 	"github.com/chancery-project/chancery/internal/policy/linkerd"
+	"github.com/chancery-project/chancery/internal/text/human"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/assert"
 	"github.com/chancery-project/chancery/policy/attach"
@@ -151,20 +152,14 @@ func (w *World) Empty(names []string) error {
 		other += " (" + w.Notes[0] + ")"
 	}
 	return fmt.Errorf("no policy found in %s: read %s with %s, %s and %s%s. Policies are in the API groups %s; use "+
-		"--allow-empty to accept files without one", firstOf(names), many(len(w.seen), "file"),
-		many(len(w.Workloads), "workload"), many(len(w.Tests), "test"), many(len(w.Passed), "other object"), other,
+		"--allow-empty to accept files without one", firstOf(names), human.Count(len(w.seen), "file"),
+		human.Count(len(w.Workloads), "workload"), human.Count(len(w.Tests), "test"),
+		human.Count(len(w.Passed), "other object"), other,
 		strings.Join(kinds, ", "))
 }
 
 // maxNamed bounds the files that an error names.
 const maxNamed = 5
-
-func many(n int, what string) string {
-	if n == 1 {
-		return "1 " + what
-	}
-	return fmt.Sprintf("%d %ss", n, what)
-}
 
 // denying describes the effect of an invalid object. A server exports the last valid version if it has one.
 func denying(o policy.Object) string {

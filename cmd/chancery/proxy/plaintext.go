@@ -13,6 +13,7 @@ import (
 	"github.com/chancery-project/chancery/internal/mesh/ads/plaintext"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/internal/text/human"
 )
 
 // exitPlaintext is the exit code if a client sends plaintext.
@@ -89,7 +90,7 @@ func readLog(logs *plaintext.Scanner, name string, in io.Reader) (int, error) {
 
 func printReport(out io.Writer, r *plaintext.Report) error {
 	if len(r.Senders) == 0 {
-		_, err := fmt.Fprintf(out, "No plaintext in %d entries of %s.\n", r.MTLS,
+		_, err := fmt.Fprintf(out, "No plaintext in %s of %s.\n", human.Count(r.MTLS, "entry"),
 			text.Shorten(strings.Join(r.Workloads, ", "), 1000))
 		return err
 	}
@@ -100,7 +101,7 @@ func printReport(out io.Writer, r *plaintext.Report) error {
 			s.Refused)
 	}
 	if r.Damaged > 0 {
-		fmt.Fprintf(w, "Skipped %d damaged lines.\n", r.Damaged)
+		fmt.Fprintf(w, "Skipped %s.\n", human.Count(r.Damaged, "damaged line"))
 	}
 	return w.Flush()
 }

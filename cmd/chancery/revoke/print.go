@@ -11,6 +11,7 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/text/human"
 )
 
 // predicateJSON is a predicate in -o json.
@@ -156,8 +157,8 @@ func certificates(n uint64) string {
 
 // print prints how many agents have the CRLs, and which consumers ignore them.
 func (a audienceJSON) print(out io.Writer) {
-	fmt.Fprintf(out, "Agents: %d connected to this server, %d of them have the latest CRLs.\n",
-		a.Agents, a.Acknowledged)
+	fmt.Fprintf(out, "Agents: %d connected to this server, %s the latest CRLs.\n",
+		a.Agents, human.Phrase(a.Acknowledged, "of them has", "of them have"))
 	if len(a.NotEnforcing) > 0 {
 		fmt.Fprintln(out, "Not enforced by:")
 		for _, w := range a.NotEnforcing {

@@ -10,6 +10,7 @@ import (
 	"github.com/chancery-project/chancery/ca/checkup"
 	adminstatus "github.com/chancery-project/chancery/internal/admin/status"
 	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/text/human"
 )
 
 // lines are lines of text for people. What others wrote is made printable as a line is added.
@@ -56,7 +57,7 @@ func printPlan(out io.Writer, format, flags string, q *chanceryv1.StartRotationR
 		aside, between(p.Least, p.Most))
 	if d := q.GetDeadline(); d != nil {
 		l.add("After %s it proceeds without lagging consumers, whatever the phases above would take.",
-			checkup.Span(d.AsDuration()))
+			human.Duration(d.AsDuration()))
 	}
 	for _, n := range p.Notes {
 		l.add("Note: %s", n)
@@ -75,7 +76,7 @@ func startOf(q *chanceryv1.StartRotationRequest) string {
 			again += " --reason " + q.GetReason()
 		}
 		if q.GetDeadline() != nil {
-			again += " --deadline " + q.GetDeadline().AsDuration().String()
+			again += " --deadline " + human.FlagValue(q.GetDeadline().AsDuration())
 		}
 		return again
 	}
@@ -91,7 +92,7 @@ func startOf(q *chanceryv1.StartRotationRequest) string {
 
 // between writes how long something takes.
 func between(least, most float64) string {
-	span := func(s float64) string { return checkup.Span(time.Duration(s * float64(time.Second))) }
+	span := func(s float64) string { return human.Duration(time.Duration(s * float64(time.Second))) }
 	switch {
 	case most < 1:
 		return "a moment"
@@ -357,7 +358,7 @@ func gateLines(s *statusJSON, g *gateJSON) (l lines) {
 	if g.Want > 0 {
 		count = fmt.Sprintf("%s %d of %d", bar(g.Have, g.Want), g.Have, g.Want)
 	}
-	state := "waits"
+	state := "waiting"
 	switch {
 	case g.Overridden:
 		state = "OVERRIDDEN"

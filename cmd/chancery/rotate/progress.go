@@ -64,7 +64,7 @@ func short(s *statusJSON) string {
 		}
 	}
 	if len(waiting) > 0 {
-		words = append(words, "waits for "+strings.Join(waiting, ", "))
+		words = append(words, "waiting for "+strings.Join(waiting, ", "))
 	}
 	if x.Trouble != "" {
 		words = append(words, "ERROR: "+text.Shorten(x.Trouble, maxShortError))

@@ -51,11 +51,11 @@ func TestEveryFieldIsSaid(t *testing.T) {
 from root aa01 and issuer aa02
 to   root bb01 and issuer bb02
   done  prepare
-  now   distribute, for 12 s; estimated: at most 1 h 0 min
+  now   distribute, for 12 s; estimated: at most 1 h
           replicas    [####################] 2 of 2  passed
-          consumers   [########------------] 2 of 5  waits, 50 min 0 s at most
+          consumers   [########------------] 2 of 5  waiting, 50 min 0 s at most
             - spiffe://cluster.local/ns/foo/sa/web: ` + "\uFFFD" + `[2Jrejected it
-          readers                             waits, 25 min 0 s at most
+          readers                             waiting, 25 min 0 s at most
           stragglers                          OVERRIDDEN
   later activate
   later reissue
@@ -153,7 +153,7 @@ new domain: issued to namespaces web, shop, and to 50 of 100 other identities
   done  accept: prepare
   done  accept: distribute
   now   issue, for 12 s
-          share       [##########----------] 50 of 100  waits
+          share       [##########----------] 50 of 100  waiting
             - 50 of them
   later only: activate
   later only: reissue
@@ -231,11 +231,11 @@ func TestPlanIsSaid(t *testing.T) {
 1. prepare     makes a root
    takes:      a moment
 2. distribute  hands it out
-   takes:      1 s to 1 h 0 min
+   takes:      1 s to 1 h
    waits for:  replicas: all
    waits for:  consumers: all
 3. activate    signs with it
-   takes:      at most 1 min 0 s
+   takes:      at most 1 min
 Total: 1 s to 1 h 1 min, unless it is paused or a consumer lags for longer than a certificate's lifetime.
 Note: readers` + "\uFFFD" + ` cannot acknowledge
 Start it with ` + "`chancery rotate start --root --reason compromised -c server.yaml`" + `.
@@ -296,7 +296,7 @@ func TestWatchEnds(t *testing.T) {
 			}
 			const line = "2026-11-30T12:00:00Z  rotation 1a2b3c4d5e6f7081 of the root, phase distribute: " +
 				"stragglers OVERRIDDEN; " +
-				"waits for consumers (%d of 5), readers; ERROR: the store; is away"
+				"waiting for consumers (%d of 5), readers; ERROR: the store; is away"
 			if format == "text" && (all[0] != fmt.Sprintf(line, 2) || all[1] != fmt.Sprintf(line, 3) ||
 				!strings.Contains(all[2], outcome+" at ")) {
 				t.Errorf("%s", out.String())

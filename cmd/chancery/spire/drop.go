@@ -11,6 +11,7 @@ import (
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	"github.com/chancery-project/chancery/internal/admin/spireapi"
 	"github.com/chancery-project/chancery/internal/api/spirev1"
+	"github.com/chancery-project/chancery/internal/text/human"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -48,8 +49,8 @@ func (o *options) drop(cmd *cobra.Command, _ []string) error {
 		}); err != nil {
 			return err
 		}
-		found = fmt.Sprintf("SPIRE has %d live agents with %d identities",
-			len(r.Breaks.Agents), len(r.Breaks.Identities))
+		found = fmt.Sprintf("SPIRE has %s with %s",
+			human.Count(len(r.Breaks.Agents), "live agent"), human.Count(len(r.Breaks.Identities), "identity"))
 	}
 	safe := r.Breaks != nil && len(r.Breaks.Agents) == 0
 	if r.Dropped = !o.dryRun && (safe || o.force); r.Dropped {

@@ -16,6 +16,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/issuelog"
 	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/text/human"
 )
 
 // importReport describes what an import does and what it loses. It is the output of `state import -o json`.
@@ -95,7 +96,8 @@ func (r *restoring) printReport(out io.Writer, report *importReport) {
 		checkup.Span(max(0, time.Since(e.Time))))
 	for _, name := range slices.Sorted(maps.Keys(r.from.Domains)) {
 		state := r.from.Domains[name]
-		say("  trust domain %s: %d authorities, %d revocations", name, len(state.Authorities), len(state.Revocations))
+		say("  trust domain %s: %s, %s", name, human.Count(len(state.Authorities), "authority"),
+			human.Count(len(state.Revocations), "revocation"))
 		for i := range state.Authorities {
 			a := &state.Authorities[i]
 			if cert, err := a.X509(); err == nil && a.State != document.StateRetiring {

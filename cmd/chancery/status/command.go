@@ -25,28 +25,30 @@ const ExitCodes = "Exit codes: 0 no findings, 2 warnings, 3 critical findings, 1
 func Command() *cobra.Command {
 	var server admin.Flags
 	var format string
+	var verbose bool
 	cmd := &cobra.Command{
 		Use: "status -c FILE|--admin ADDRESS", Short: "Show the health of the servers and their agents",
 		Args: cli.NoArgs,
 		Long: "Queries every replica that the address reaches, and prints the problems of servers, nodes and\n" +
-			"agents, what is still unknown, and a summary of the certificates, keys, requests, logs and clusters.\n" +
-			"An admin socket reaches one replica, as root or the server's user. `chancery doctor` also checks\n" +
-			"files and hosts.\n" +
+			"agents, what is still unknown, and a summary of the expiries, the rotation and the agents. --verbose adds\n" +
+			"all certificates, keys, replicas, clusters, logs and disks. The viewer role is enough; an admin socket\n" +
+			"reaches one replica, as root or the server's user. `chancery doctor` also checks files and hosts.\n" +
 			"\n" + ExitCodes,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			socket, err := server.Path(cmd.Context())
 			if err != nil {
 				return err
 			}
-			return run(cmd.Context(), socket, format, cmd.OutOrStdout())
+			return run(cmd.Context(), socket, format, verbose, cmd.OutOrStdout())
 		},
 	}
 	server.Add(cmd)
 	cli.AddFormat(cmd, &format)
+	cmd.Flags().BoolVarP(&verbose, "verbose", "v", false, "print the full state of the server")
 	return cmd
 }
 
-func run(ctx context.Context, socket, format string, out io.Writer) error {
+func run(ctx context.Context, socket, format string, verbose bool, out io.Writer) error {
 	survey, err := adminstatus.Survey(ctx, socket, nil)
 	r := (*Report)(survey)
 	if f, ok := FindingOf(err, socket); ok {
@@ -54,12 +56,15 @@ func run(ctx context.Context, socket, format string, out io.Writer) error {
 	} else if err != nil {
 		return fmt.Errorf("status: %w", err)
 	}
-	if format == "json" {
+	switch {
+	case format == "json":
 		if err := process.WriteJSON(out, r); err != nil {
 			return err
 		}
-		return r.Err("status")
+	case verbose:
+		r.PrintSummary(out)
+	default:
+		r.printBrief(out)
 	}
-	r.PrintSummary(out)
 	return r.Err("status")
 }

@@ -13,6 +13,7 @@ import (
 	adminstatus "github.com/chancery-project/chancery/internal/admin/status"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/internal/text/human"
 )
 
 // summary prints labeled rows with aligned values. Every row has its label, so that the output can be filtered.
@@ -29,14 +30,7 @@ func (w summary) row(label, format string, args ...any) {
 func Print(out io.Writer, s *checkup.State) { summary{out: out}.print(s) }
 
 func (w summary) print(s *checkup.State) {
-	switch {
-	case !s.Running:
-		w.row("server", "not queried; this is the stored state")
-	case s.NotReady == "":
-		w.row("server", "ready, started %s", ago(s.Time, s.Started))
-	default:
-		w.row("server", "NOT READY, started %s", ago(s.Time, s.Started))
-	}
+	w.server(s)
 	w.replicas(s)
 	w.row("trust domain", "%s", s.TrustDomain)
 	if r := s.Rotation; r != nil {
@@ -64,16 +58,27 @@ func (w summary) print(s *checkup.State) {
 		w.store(s.Time, s.Store)
 	}
 	if a := s.AuditLog; a != nil {
-		w.row("audit log", "%s, %d kB%s", a.Path, (a.Bytes+1023)/1024, orError(a.Error))
+		w.row("audit log", "%s, %s%s", a.Path, human.Bytes(a.Bytes), orError(a.Error))
 	}
 	if l := s.IssuanceLog; l != nil {
-		w.row("issuance log", "%s, %d entries, checkpoint of %d signed %s%s%s",
-			l.Dir, l.Size, l.Covered, ago(s.Time, l.Checkpoint), orError(l.Error), orError(l.CheckpointError))
+		w.row("issuance log", "%s, %s, checkpoint of %d signed %s%s%s", l.Dir, human.Count(l.Size, "entry"),
+			l.Covered, ago(s.Time, l.Checkpoint), orError(l.Error), orError(l.CheckpointError))
 	}
 	if s.Storage != nil {
 		w.storage(s.Storage)
 	}
 	w.capacity(s.Capacity)
+}
+
+func (w summary) server(s *checkup.State) {
+	switch {
+	case !s.Running:
+		w.row("server", "not queried; this is the stored state")
+	case s.NotReady == "":
+		w.row("server", "ready, started %s", ago(s.Time, s.Started))
+	default:
+		w.row("server", "NOT READY, started %s", ago(s.Time, s.Started))
+	}
 }
 
 // rotation summarizes a rotation; `chancery rotate status` has the details.
@@ -155,7 +160,7 @@ func (w summary) crls(now time.Time, c *checkup.CRLs) {
 	if c.Ends != nil && len(c.Off) == 0 {
 		next = fmt.Sprintf("next update %s (%s left)", text.Time(*c.Ends), checkup.Span(c.Ends.Sub(now)))
 	}
-	w.row("revocations", "%d, covering %d certificates", c.Revocations, c.Certificates)
+	w.row("revocations", "%d, covering %s", c.Revocations, human.Count(c.Certificates, "certificate"))
 	w.row("CRLs", "%s%s", next, orError(c.Error))
 }
 
@@ -164,12 +169,12 @@ func (w summary) federation(s *checkup.State) {
 	for _, f := range s.Federation {
 		bundle := "no bundle yet"
 		if f.Since != nil {
-			bundle = fmt.Sprintf("%d roots, bundle accepted %s", f.Roots, ago(s.Time, f.Since))
+			bundle = fmt.Sprintf("%s, bundle accepted %s", human.Count(f.Roots, "root"), ago(s.Time, f.Since))
 		}
 		w.row("federation", "%s, %s%s", f.TrustDomain, bundle, orError(f.Error))
 	}
 	if f := s.SPIRE; f != nil {
-		w.row("SPIRE", "followed, %d roots, %d JWT keys", f.Roots, f.JWTKeys)
+		w.row("SPIRE", "followed, %s, %s", human.Count(f.Roots, "root"), human.Count(f.JWTKeys, "JWT key"))
 	}
 	if e := s.BundleEndpoint; e != nil {
 		w.row("bundle endpoint", "%s%s", e.Listen, orError(e.Error))
@@ -185,8 +190,8 @@ func (w summary) clusters(s *checkup.State) {
 		}
 	}
 	if p := s.Policies; p != nil {
-		w.row("policies", "%d objects, %d invalid, rejected by the proxies of %d workloads%s",
-			p.Objects, p.Invalid, p.Rejected, orError(p.Error))
+		w.row("policies", "%s, %d invalid, rejected by the proxies of %s%s",
+			human.Count(p.Objects, "object"), p.Invalid, human.Count(p.Rejected, "workload"), orError(p.Error))
 	}
 	k := s.Kubernetes
 	parts := [][2]string{{"signing", k.Signing}, {"publishing", k.Publishing}, {"secure naming", k.Naming}}
@@ -237,7 +242,7 @@ func ReplicaLine(now time.Time, r *checkup.Replica) string {
 func describeReplica(now time.Time, r *checkup.Replica) string {
 	parts := []string{r.Name, fmt.Sprintf("log %d", r.LogID)}
 	if r.LogSize != nil {
-		parts[1] += fmt.Sprintf(" with %d entries", *r.LogSize)
+		parts[1] += " with " + human.Count(*r.LogSize, "entry")
 	}
 	switch {
 	case r.Own:

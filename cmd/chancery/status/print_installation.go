@@ -4,12 +4,20 @@ import (
 	"fmt"
 
 	"github.com/chancery-project/chancery/ca/checkup"
+	"github.com/chancery-project/chancery/internal/text/human"
 )
 
 // replicas says how many replicas answered, and whose state the other rows show.
 func (w summary) replicas(s *checkup.State) {
-	if w.all == nil || len(w.all.Replicas) < 2 || s.Store == nil {
-		return
+	if answers := w.answers(); answers != "" && s.Store != nil {
+		w.row("replicas", "%s; keys, requests, logs and disks below are those of %s", answers, s.Store.Replica)
+	}
+}
+
+// answers counts the replicas that answered and that are ready. It is empty unless there are several replicas.
+func (w summary) answers() string {
+	if w.all == nil || len(w.all.Replicas) < 2 {
+		return ""
 	}
 	answered, ready := 0, 0
 	for _, r := range w.all.Replicas {
@@ -20,8 +28,7 @@ func (w summary) replicas(s *checkup.State) {
 			}
 		}
 	}
-	w.row("replicas", "%d of %d answered, %d ready; keys, requests, logs and disks below are those of %s",
-		answered, len(w.all.Replicas), ready, s.Store.Replica)
+	return fmt.Sprintf("%d of %d answered, %d ready", answered, len(w.all.Replicas), ready)
 }
 
 // answerOf returns what a replica's own answer adds to its status record.
@@ -37,7 +44,7 @@ func (w summary) answerOf(r *checkup.Replica) (more string) {
 		case x.NotReady != "":
 			return ", NOT READY"
 		case x.Agents != nil:
-			return fmt.Sprintf(", ready, %d agents", *x.Agents)
+			return ", ready, " + human.Count(*x.Agents, "agent")
 		}
 	}
 	return ""

@@ -8,6 +8,7 @@ import (
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	adminstatus "github.com/chancery-project/chancery/internal/admin/status"
 	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/text/human"
 )
 
 // Report is the result of status or doctor, with the methods that print it.
@@ -21,12 +22,31 @@ func (r *Report) Err(command string) error {
 	if r.Severity == checkup.OK {
 		return nil
 	}
-	return &cli.ExitError{Code: r.Severity.ExitCode(), Err: fmt.Errorf("%s: %d critical, %d warnings", command,
-		checkup.CountOf(r.Findings, checkup.Critical), checkup.CountOf(r.Findings, checkup.Warning))}
+	return &cli.ExitError{Code: r.Severity.ExitCode(), Err: fmt.Errorf("%s: %d critical, %s", command,
+		checkup.CountOf(r.Findings, checkup.Critical),
+		human.Count(checkup.CountOf(r.Findings, checkup.Warning), "warning"))}
 }
 
-// PrintSummary prints the findings, worst first, what is unknown, and then the state of the server if it is known.
+// PrintSummary prints the problems, and then the full state of the server if it is known.
 func (r *Report) PrintSummary(out io.Writer) {
+	r.PrintProblems(out)
+	if r.CA != nil {
+		fmt.Fprintln(out)
+		summary{out, r.Installation}.print(r.CA)
+	}
+}
+
+// printBrief is PrintSummary with only the main rows of the state.
+func (r *Report) printBrief(out io.Writer) {
+	r.PrintProblems(out)
+	if r.CA != nil {
+		fmt.Fprintln(out)
+		summary{out, r.Installation}.brief(r.CA)
+	}
+}
+
+// PrintProblems prints the findings, worst first, and what is unknown, or that there are none.
+func (r *Report) PrintProblems(out io.Writer) {
 	switch {
 	case len(r.Findings) > 0:
 	case len(r.Unknown) > 0:
@@ -38,10 +58,6 @@ func (r *Report) PrintSummary(out io.Writer) {
 	for _, what := range r.Unknown {
 		fmt.Fprintf(out, "%-8s  %s\n", "unknown", process.Printable(what))
 	}
-	if r.CA != nil {
-		fmt.Fprintln(out)
-		summary{out, r.Installation}.print(r.CA)
-	}
 }
 
 // PrintFindings prints each finding with its meaning and remedy.
@@ -49,7 +65,7 @@ func (r *Report) PrintFindings(out io.Writer) {
 	for _, f := range r.Findings {
 		fmt.Fprintf(out, "%-8s  %s  %s %s\n", f.Severity, f.ID, process.Printable(f.Subject),
 			process.Printable(f.Problem))
-		fmt.Fprintf(out, "          means: %s\n", f.Meaning)
-		fmt.Fprintf(out, "          do:    %s\n", f.Remedy)
+		fmt.Fprintf(out, "          means: %s\n", cli.LinkDocs(f.Meaning))
+		fmt.Fprintf(out, "          do:    %s\n", cli.LinkDocs(f.Remedy))
 	}
 }

@@ -64,7 +64,7 @@ func TestServersThatDoNotAnswer(t *testing.T) {
 		t.Errorf("a socket that a crash left: %v", err)
 	}
 	var out bytes.Buffer
-	err = run(t.Context(), socket, "json", &out)
+	err = run(t.Context(), socket, "json", false, &out)
 	if e, ok := errors.AsType[*cli.ExitError](err); !ok || e.Code != 3 || !strings.Contains(out.String(), `"id": "server.down"`) || strings.Contains(out.String(), `"ca"`) {
 		t.Errorf("%v: %s", err, out.String())
 	}
@@ -153,7 +153,7 @@ func TestEveryFieldOfAnAnswerArrives(t *testing.T) {
 		"replica          ca-2, log 33554432, seen 1 min 0 s ago, at version 6, leader\n",
 		"replica          ca-3, log 67108864, never seen, declared dead 1 h 0 min ago\n",
 		"replica          ca-4, log 134217728, never seen, UNUSABLE: changed\n",
-		"audit log        /a, 5 kB, FAILS: full\n",
+		"audit log        /a, 4.9 KiB, FAILS: full\n",
 		"issuance log     /l, 9 entries, checkpoint of 8 signed 1 min 0 s ago, FAILS: x, FAILS: y\n",
 	} {
 		if !strings.Contains(out.String(), want) {

@@ -7,18 +7,19 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/checkup"
+	"github.com/chancery-project/chancery/internal/text/human"
 )
 
 func (w summary) storage(s *checkup.Storage) {
-	w.row("log retention", "%s", s.Retention)
+	w.row("log retention", "%s", s.RetentionText())
 	for _, d := range s.Disks {
 		trend := "growth not measured yet"
 		if span := time.Duration(d.ObservedSeconds) * time.Second; d.DaysLeft != nil {
-			trend = fmt.Sprintf("%.0f days left at the growth rate of the last %s", *d.DaysLeft, checkup.Span(span))
+			trend = fmt.Sprintf("%.0f d left at the growth rate of the last %s", *d.DaysLeft, checkup.Span(span))
 		} else if span >= time.Minute {
 			trend = "no growth in the last " + checkup.Span(span)
 		}
-		w.row("disk", "%s, %d MiB free, %s", d.Path, d.FreeBytes>>20, trend)
+		w.row("disk", "%s, %s free, %s", d.Path, human.Bytes(d.FreeBytes), trend)
 	}
 }
 

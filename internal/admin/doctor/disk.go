@@ -10,6 +10,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/checkup"
 	"github.com/chancery-project/chancery/internal/sys"
+	"github.com/chancery-project/chancery/internal/text/human"
 )
 
 // room is what a file system has left.
@@ -57,7 +58,7 @@ const (
 )
 
 func judgeRoom(subject string, r room) []checkup.Finding {
-	says := fmt.Sprintf("has %d MiB left of %d MiB", r.free>>20, r.total>>20)
+	says := fmt.Sprintf("has %s left of %s", human.Bytes(r.free), human.Bytes(r.total))
 	severity := checkup.OK
 	switch {
 	case r.free < min(scarceBytes, r.total/scarcePart):
@@ -66,7 +67,7 @@ func judgeRoom(subject string, r room) []checkup.Finding {
 		severity = checkup.Warning
 	}
 	if r.inodes > 0 && severity == checkup.OK { // some file systems do not count them
-		says = fmt.Sprintf("has %d inodes left of %d", r.freeNodes, r.inodes)
+		says = fmt.Sprintf("has %s left of %d", human.Count(r.freeNodes, "inode"), r.inodes)
 		switch {
 		case r.freeNodes < r.inodes/100:
 			severity = checkup.Critical

@@ -8,6 +8,8 @@ import (
 
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/util/version"
+
+	"github.com/chancery-project/chancery/internal/text/human"
 )
 
 // minVersion is the chart's kubeVersion.
@@ -179,7 +181,7 @@ func (c *check) nodes(ctx context.Context) error {
 		c.report(Warning, "no node matches server.nodeSelector", "change server.nodeSelector, or add a node")
 	}
 	if !v.Agent.Enabled {
-		return c.pass("%d of %d nodes match server.nodeSelector", servers, len(nodes))
+		return c.pass("server.nodeSelector matches %d of %s", servers, human.Count(len(nodes), "node"))
 	}
 	if agents == 0 {
 		c.report(Warning, "no node that can run a DaemonSet matches agent.nodeSelector",
@@ -189,5 +191,6 @@ func (c *check) nodes(ctx context.Context) error {
 		c.report(Warning, "k0s has its own kubelet directory by default, so the kubelet would not find the CSI driver",
 			"--set agent.kubeletDir=/var/lib/k0s/kubelet")
 	}
-	return c.pass("of %d nodes, %d are selected for servers and %d for agents", len(nodes), servers, agents)
+	return c.pass("of %s, %s selected for servers and %d for agents", human.Count(len(nodes), "node"),
+		human.Phrase(servers, "is", "are"), agents)
 }

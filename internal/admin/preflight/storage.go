@@ -9,6 +9,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
+
+	"github.com/chancery-project/chancery/internal/text/human"
 )
 
 const (
@@ -54,7 +56,8 @@ func (c *check) storage(ctx context.Context) error {
 		return err
 	}
 	if free >= unbound {
-		return c.pass("%d PersistentVolumes are available for %d servers", free, unbound)
+		return c.pass("%s available for %s", human.Phrase(free, "PersistentVolume is", "PersistentVolumes are"),
+			human.Count(unbound, "server"))
 	}
 	problem := "the cluster has no default StorageClass"
 	if i >= 0 {
@@ -62,8 +65,8 @@ func (c *check) storage(ctx context.Context) error {
 	} else if name != "" {
 		problem = fmt.Sprintf("StorageClass %s does not exist", name)
 	}
-	c.report(Failed, fmt.Sprintf("%s, and %d of the %d volumes needed are available; servers would stay Pending",
-		problem, free, unbound), suggestClass(classes))
+	c.report(Failed, fmt.Sprintf("%s, and %d of the %s available; servers would stay Pending",
+		problem, free, human.Phrase(unbound, "volume needed is", "volumes needed are")), suggestClass(classes))
 	return nil
 }
 

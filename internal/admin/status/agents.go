@@ -15,6 +15,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/checkup"
 	"github.com/chancery-project/chancery/internal/api/fleetv1"
+	"github.com/chancery-project/chancery/internal/text/human"
 )
 
 const (
@@ -218,12 +219,7 @@ func (in *Installation) judgeExpected(answers []*Answer, connected map[string][]
 }
 
 // count returns the length of a list with a noun, such as "2 nodes".
-func count(list []string, noun string) string {
-	if len(list) == 1 {
-		return "1 " + noun
-	}
-	return fmt.Sprintf("%d %ss", len(list), noun)
-}
+func count(list []string, noun string) string { return human.Count(len(list), noun) }
 
 // some sorts a list and joins its first entries.
 func some(list []string) string {

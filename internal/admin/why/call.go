@@ -9,6 +9,7 @@ import (
 	"github.com/chancery-project/chancery/internal/api/trafficv1"
 	"github.com/chancery-project/chancery/internal/mesh"
 	"github.com/chancery-project/chancery/internal/mesh/call"
+	"github.com/chancery-project/chancery/internal/text/human"
 	"github.com/chancery-project/chancery/policy"
 )
 
@@ -212,7 +213,8 @@ func (d *callDiagnosis) checkEndpoints() bool {
 		d.add("endpoints", Problem, "run `chancery mesh status`", "no ready endpoint is usable, so %s", effect)
 	}
 	if f.Omitted > 0 {
-		d.add("endpoints", Unknown, "", "%d endpoints with other labels were not checked", f.Omitted)
+		d.add("endpoints", Unknown, "", "%s not checked",
+			human.Phrase(f.Omitted, "endpoint with other labels was", "endpoints with other labels were"))
 	}
 	if f.Waypoint {
 		d.add("policy", Unknown, "run `chancery policy explain` for the waypoint",
@@ -234,7 +236,7 @@ func (d *callDiagnosis) checkExternal(effect string) {
 		d.add("endpoints", Problem, "check the egress and the zones in `chancery mesh external`",
 			"the client can reach no backend of the external service, so %s", effect)
 	default:
-		d.add("policy", OK, "", "the client may use %d of the external service's %d backends",
-			f.Endpoints-len(f.Denials), f.Endpoints)
+		d.add("policy", OK, "", "the client may use %d of the external service's %s",
+			f.Endpoints-len(f.Denials), human.Count(f.Endpoints, "backend"))
 	}
 }

@@ -154,9 +154,9 @@ func (d *diagnosis) conclude() {
 	case unknown != nil && usable:
 		r.Verdict, summary = Incomplete, has+", but not everything could be checked: "+unknown.Text
 	case unknown != nil:
-		r.Verdict, summary = Incomplete, "may or may not have an identity: "+unknown.Text
+		r.Verdict, summary = Incomplete, "cannot be checked: "+unknown.Text
 	case !usable:
-		r.Verdict, summary = Incomplete, "may or may not have an identity: no holder reported a certificate"
+		r.Verdict, summary = Incomplete, "cannot be checked: no holder reported a certificate"
 	case d.connected == 0:
 		r.Verdict, summary = Healthy, has+". Server and agent agree; no proxy or workload is using it now"
 	default:

@@ -95,7 +95,7 @@ var cases = []struct {
 	{"API server down", func(s *site) { s.Pod.Found, s.Pod.WatchError, s.Pod.LookupError = false, "x", "y" },
 		Unhealthy, "has a problem: the server's pod watch is down"},
 	{"not watched", func(s *site) { s.Pod = &pb.InspectedPod{} }, Incomplete, "unknown pod: the server does not watch"},
-	{"not watched, no agent", func(s *site) { s.noAgent(); s.Pod = &pb.InspectedPod{} }, Incomplete, "may or may not"},
+	{"not watched, no agent", func(s *site) { s.noAgent(); s.Pod = &pb.InspectedPod{} }, Incomplete, "cannot be checked"},
 
 	{"account deleted", func(s *site) { s.Pod.AccountDeleted = true }, Unhealthy, "web was deleted"},
 	{"profile", func(s *site) { s.IdentityError = "not this path" },

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/chancery-project/chancery/internal/api/inspectionv1"
+	"github.com/chancery-project/chancery/internal/text/human"
 )
 
 const fixProxyLog = "check that the proxy is not stuck, and read its log"
@@ -38,7 +39,8 @@ func (d *diagnosis) checkConsumers(r *inspectionv1.AgentReport) {
 			"no proxy or workload is connected to the agent")
 	}
 	if n := r.GetOmitted(); n > 0 {
-		d.add("proxy", Unknown, "", "%d more consumers or identities were not checked", n)
+		d.add("proxy", Unknown, "", "%s not checked",
+			human.Phrase(n, "more consumer or identity was", "more consumers or identities were"))
 	}
 }
 

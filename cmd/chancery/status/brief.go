@@ -1,0 +1,49 @@
+package status
+
+import (
+	"slices"
+	"time"
+
+	"github.com/chancery-project/chancery/ca/checkup"
+	"github.com/chancery-project/chancery/internal/text"
+)
+
+// shortID is how many characters of a key ID the brief summary shows, as the console does.
+const shortID = 12
+
+// brief prints at most eight rows, whatever the size of the installation. It omits no problem, because every failure
+// in a state is also a finding or is listed as unknown.
+func (w summary) brief(s *checkup.State) {
+	if answers := w.answers(); answers != "" {
+		w.row("replicas", "%s", answers)
+	} else {
+		w.server(s)
+	}
+	w.row("trust domain", "%s", s.TrustDomain)
+	for _, kind := range []string{checkup.KindRoot, checkup.KindIssuer} {
+		if i := slices.IndexFunc(s.Certs, func(c checkup.Certificate) bool { return c.Kind == kind && c.InUse }); i >= 0 {
+			c := &s.Certs[i]
+			w.row(kind, "%s, %s", text.Clip(c.ID, shortID), expiry(c))
+		}
+	}
+	if s.Rotation != nil {
+		w.rotation(s.Time, s.Rotation)
+	} else {
+		w.row("rotation", "none in progress")
+	}
+	w.agents(s)
+	if r := s.Requests; r != nil {
+		where := ""
+		if w.answers() != "" && s.Store != nil {
+			where = ", by replica " + s.Store.Replica
+		}
+		w.row("requests", "%d issued and %d refused in the last hour%s", r.Issued.Hour, r.Refused.Hour, where)
+	}
+}
+
+func expiry(c *checkup.Certificate) string {
+	if c.SecondsLeft < 0 {
+		return "EXPIRED " + text.Time(c.NotAfter)
+	}
+	return "expires " + text.Time(c.NotAfter) + ", " + checkup.Span(time.Duration(c.SecondsLeft)*time.Second) + " left"
+}

@@ -1,0 +1,84 @@
+package status
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/chancery-project/chancery/ca/checkup"
+	adminstatus "github.com/chancery-project/chancery/internal/admin/status"
+)
+
+// largeReport is a healthy installation with something for every row of the verbose summary.
+func largeReport() *Report {
+	now := time.Date(2026, 11, 30, 12, 0, 0, 0, time.UTC)
+	certificate := func(kind, id string, inUse bool, left time.Duration) checkup.Certificate {
+		return checkup.Certificate{
+			Kind: kind, ID: strings.Repeat(id, 40), InUse: inUse, NotAfter: now.Add(left), SecondsLeft: int64(left.Seconds()),
+		}
+	}
+	r := NewReport(nil)
+	r.CA = &checkup.State{
+		Time: now, Running: true, Started: &now, TrustDomain: "cluster.local",
+		Certs: []checkup.Certificate{
+			certificate("root", "0", false, time.Hour), certificate("root", "a", true, 365*24*time.Hour),
+			certificate("intermediate", "b", true, 90*24*time.Hour), certificate("issuer", "c", true, 36*time.Hour),
+		},
+		Requests: &checkup.Requests{Issued: checkup.Count{Hour: 900}, Refused: checkup.Count{Hour: 2}},
+		Store:    &checkup.Store{Replica: "ca-0", Replicas: []checkup.Replica{{Name: "ca-0"}, {Name: "ca-1"}}},
+		Clusters: []checkup.Cluster{{Name: "east"}, {Name: "west"}}, Policies: &checkup.Policies{Objects: 1},
+		Federation: []checkup.Federated{{TrustDomain: "b.example", Since: &now, Roots: 1}},
+		Storage:    &checkup.Storage{Retention: "168h0m0s", Disks: []checkup.Disk{{Path: "/d", FreeBytes: 73498 << 20}}},
+	}
+	r.Installation = &adminstatus.Installation{
+		Replicas: []adminstatus.ReplicaSummary{{Name: "ca-0", Answered: true}, {Name: "ca-1", Answered: true}},
+		Agents:   adminstatus.AgentSummary{Connected: 3, UpToDate: 3, Complete: true, Nodes: 3, NodesConnected: 3},
+	}
+	return r
+}
+
+func TestHealthyStatusFitsInTenLines(t *testing.T) {
+	var out strings.Builder
+	largeReport().printBrief(&out)
+	const want = `No problems found.
+
+replicas         2 of 2 answered, 2 ready
+trust domain     cluster.local
+root             aaaaaaaaaaaa, expires 2027-11-30T12:00:00Z, 365 d left
+issuer           cccccccccccc, expires 2026-12-02T00:00:00Z, 1 d 12 h left
+rotation         none in progress
+agents           3 connected, 3 with the latest roots and CRLs
+nodes            3 with pods, 3 with a connected agent
+requests         900 issued and 2 refused in the last hour, by replica ca-0
+`
+	if out.String() != want {
+		t.Errorf("got\n%swant\n%s", &out, want)
+	}
+}
+
+func TestBriefStatusShowsEveryProblem(t *testing.T) {
+	r := largeReport()
+	r.CA.Certs[3].SecondsLeft = -1
+	r.Findings = []checkup.Finding{checkup.Found("key.failed", checkup.Critical, "key", "cannot sign")}
+	r.Unknown = []string{"the nodes of cluster west"}
+	var out strings.Builder
+	r.printBrief(&out)
+	for _, want := range []string{
+		"critical  key.failed  key cannot sign\n", "/blob/main/docs/keys.md", "unknown   the nodes of cluster west\n",
+		"cccccccccccc, EXPIRED 2026-",
+	} {
+		if !strings.Contains(out.String(), want) {
+			t.Errorf("no %q in\n%s", want, &out)
+		}
+	}
+}
+
+func TestVerboseStatusUsesSingularsAndUnits(t *testing.T) {
+	var out strings.Builder
+	largeReport().PrintSummary(&out)
+	for _, want := range []string{"b.example, 1 root, ", " 1 object, ", "retention    7 d\n", "/d, 71.8 GiB free"} {
+		if !strings.Contains(out.String(), want) {
+			t.Errorf("no %q in\n%s", want, &out)
+		}
+	}
+}

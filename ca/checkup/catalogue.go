@@ -2,7 +2,7 @@ package checkup
 
 import "slices"
 
-// Entry is what there is to say of a finding whatever it is found on.
+// Entry holds the parts of a finding that do not depend on its subject.
 type Entry struct {
 	ID         string
 	Severities []Severity // that it can have
@@ -24,13 +24,13 @@ var (
 	both      = []Severity{Warning, Critical}
 )
 
-// Catalogue lists all that can be found. IDs are stable: alerts match on them. docs/operations.md has a row for each, which a
-// test holds to this list.
+// Catalogue lists every finding. IDs are stable, because alerts match on them. A test checks that docs/operations.md
+// has a row for each.
 var Catalogue = []Entry{
 	{"unchecked", warns, "The check could not run, so the result is unknown.",
 		"Fix the stated cause, such as a missing permission, and check again."},
 
-	// The server and what it issues with.
+	// Server, issuer and clusters.
 	{"server.down", criticals,
 		"The server is not running. Agents use other replicas if there are any; otherwise nothing is issued.",
 		"Start it; other findings may show why it exited. If it is meant to be down, use --offline."},
@@ -221,7 +221,7 @@ var Catalogue = []Entry{
 		"The directory holds another log than the authority document lists, so the server does not start.",
 		"Restore the right directory, or correct issuanceLog."},
 
-	// The store, and other servers on it.
+	// Store and replicas.
 	{"store.down", both,
 		"The store is unavailable. Issuance continues until the issuer expires, or for up to an hour during a root " +
 			"rotation, but revocations, issuer renewals and imports fail. Critical after 5 minutes, " +
@@ -290,7 +290,7 @@ var Catalogue = []Entry{
 	{"roots-file.differs", warns, "Agents that use this file will reject this server, or trust others.",
 		"Find out who changed it; `chancery authority show -o pem` prints the roots."},
 
-	// The machine.
+	// Host.
 	{"file.exposed", both, "Other users can read a secret (critical; the server refuses most such files) or a log.",
 		"`chmod` it to the stated mode. Treat a secret in it as compromised."},
 	{"file.writable", warns, "Other users can write a file that the CA depends on (docs/security.md).",
@@ -319,7 +319,7 @@ var Catalogue = []Entry{
 			"wrong validity periods.",
 		"Check the clock (`timedatectl`, NTP)."},
 
-	// An agent.
+	// Agent.
 	{"node.no-agent", both,
 		"New pods on the node get no identity, and running ones cannot renew. Critical if its agent pod is " +
 			"connected to no replica; a warning if it has no agent pod.",

@@ -25,8 +25,8 @@ import (
 
 const day = 24 * time.Hour
 
-// certificate makes one that lives from a time for a while.
-func certificate(t *testing.T, name string, from time.Time, life time.Duration, isCA bool) *x509.Certificate {
+// certificate returns a self-signed certificate with the given validity.
+func certificate(t *testing.T, name string, from time.Time, lifetime time.Duration, isCA bool) *x509.Certificate {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -34,7 +34,7 @@ func certificate(t *testing.T, name string, from time.Time, life time.Duration, 
 	}
 	ski := sha256.Sum256([]byte(name))
 	template := &x509.Certificate{
-		SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: name}, NotBefore: from, NotAfter: from.Add(life), IsCA: isCA,
+		SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: name}, NotBefore: from, NotAfter: from.Add(lifetime), IsCA: isCA,
 		BasicConstraintsValid: true, SubjectKeyId: ski[:20],
 	}
 	der, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
@@ -48,19 +48,20 @@ func certificate(t *testing.T, name string, from time.Time, life time.Duration, 
 	return c
 }
 
-// life is a certificate of a CA in use.
-type life struct {
-	kind string
-	age  time.Duration
-	life time.Duration
+// lifetime describes a certificate in the active chain.
+type lifetime struct {
+	kind     string
+	age      time.Duration
+	lifetime time.Duration
 }
 
-// caWith is a healthy CA with the certificates given; without any, a root one year into ten, an issuer and a server.
-func caWith(t *testing.T, renewedBy string, lives ...life) *State {
+// caWith returns a healthy CA with the given certificates. The default is a one-year-old root, an issuer and a server
+// certificate.
+func caWith(t *testing.T, renewedBy string, lifetimes ...lifetime) *State {
 	t.Helper()
 	now := time.Date(2026, 11, 30, 12, 0, 0, 0, time.UTC)
-	if len(lives) == 0 {
-		lives = []life{{KindRoot, 365 * day, 3650 * day}, {KindIssuer, time.Hour, 7 * day}, {KindServer, time.Hour, day}}
+	if len(lifetimes) == 0 {
+		lifetimes = []lifetime{{KindRoot, 365 * day, 3650 * day}, {KindIssuer, time.Hour, 7 * day}, {KindServer, time.Hour, day}}
 	}
 	started, checked, sequenced := now.Add(-time.Hour), now.Add(-30*time.Second), now.Add(-time.Second)
 	s := &State{
@@ -71,13 +72,13 @@ func caWith(t *testing.T, renewedBy string, lives ...life) *State {
 		Clusters: []Cluster{{Name: "east", WasReady: true}, {Name: "west", WasReady: true}},
 		Requests: &Requests{Reasons: map[string]Count{"TOKEN_EXPIRED": {5, 5, 5}, "INTERNAL": {0, 0, 3}, "BUSY": {0, 7, 7}}},
 	}
-	for _, l := range lives {
-		s.Certs = append(s.Certs, NewCertificate(l.kind, "active", true, certificate(t, l.kind, now.Add(-l.age), l.life, l.kind != KindServer), now))
+	for _, l := range lifetimes {
+		s.Certs = append(s.Certs, NewCertificate(l.kind, "active", true, certificate(t, l.kind, now.Add(-l.age), l.lifetime, l.kind != KindServer), now))
 	}
 	return s
 }
 
-// judged gives the findings as "severity id".
+// judged returns the findings as "severity id".
 func judged(t *testing.T, s *State) []string {
 	t.Helper()
 	out := []string{}
@@ -90,66 +91,66 @@ func judged(t *testing.T, s *State) []string {
 	return out
 }
 
-// TestLives: a certificate's life against the thresholds, at real values: 10-year roots, 7-day issuers that renew at half,
-// 24-hour certificates of servers, cert-manager's 90 days renewed at a third, an offline root's 90-day issuers.
-func TestLives(t *testing.T) {
-	root, issuer, own := life{KindRoot, 365 * day, 3650 * day}, life{KindIssuer, 0, 7 * day}, life{KindServer, 0, day}
-	at := func(l life, age time.Duration) life { l.age = age; return l }
+// TestExpiryThresholds checks the expiry thresholds with realistic lifetimes: 10-year roots, 7-day issuers, 24-hour server
+// certificates, and 90-day issuers from cert-manager or an offline root.
+func TestExpiryThresholds(t *testing.T) {
+	root, issuer, own := lifetime{KindRoot, 365 * day, 3650 * day}, lifetime{KindIssuer, 0, 7 * day}, lifetime{KindServer, 0, day}
+	at := func(l lifetime, age time.Duration) lifetime { l.age = age; return l }
 	for _, c := range []struct {
 		name      string
 		renewedBy string
-		lives     []life
+		lifetimes []lifetime
 		want      []string
 	}{
-		{"fresh", RenewedByServer, []life{root, issuer, own}, nil},
-		{"issuer at half, about to be renewed", RenewedByServer, []life{root, at(issuer, 84*time.Hour), own}, nil},
-		{"issuer at half and a bit, renewal is tried again", RenewedByServer, []life{root, at(issuer, 92*time.Hour), own}, nil},
-		{"issuer not renewed for 9 hours", RenewedByServer, []life{root, at(issuer, 93*time.Hour), own}, []string{"critical issuer.overdue"}},
-		{"issuer with 9 %", RenewedByServer, []life{root, at(issuer, 153*time.Hour), own}, []string{"critical certificate.ending"}},
-		{"issuer ended", RenewedByServer, []life{root, at(issuer, 7*day), own}, []string{"critical certificate.ended"}},
-		{"issuer not begun", RenewedByServer, []life{root, at(issuer, -time.Minute), own}, []string{"critical certificate.not-begun"}},
-		{"server's own at 60 %, the latest that it is renewed", RenewedByServer, []life{root, issuer, at(own, 864*time.Minute)}, nil},
-		{"server's own with less than a third", RenewedByServer, []life{root, issuer, at(own, 961*time.Minute)}, []string{"warning certificate.ending"}},
-		{"server's own with a tenth", RenewedByServer, []life{root, issuer, at(own, 1297*time.Minute)}, []string{"critical certificate.ending"}},
-		{"root at half", RenewedByServer, []life{at(root, 1825*day), issuer, own}, nil},
-		{"root with a little more than a third", RenewedByServer, []life{at(root, 2433*day), issuer, own}, nil},
-		{"root with less than a third", RenewedByServer, []life{at(root, 2434*day), issuer, own}, []string{"warning certificate.ending"}},
-		{"root with less than a tenth", RenewedByServer, []life{at(root, 3286*day), issuer, own}, []string{"critical certificate.ending"}},
-		{"root too short for an issuer and a leaf", RenewedByServer, []life{at(life{KindRoot, 0, 10 * day}, 49*time.Hour), issuer, own}, []string{"critical root.too-short"}},
-		{"short root that is enough", RenewedByServer, []life{at(life{KindRoot, 0, 10 * day}, 47*time.Hour), issuer, own}, nil},
-		{"root of a ceremony, as long as its issuer", RenewedByImport, []life{root, {KindIssuer, 30 * day, 3285 * day}, own}, nil},
-		{"imported issuer after half: an admin is at it", RenewedByImport, []life{root, {KindIssuer, 59 * day, 90 * day}, own}, nil},
-		{"imported issuer with less than a third", RenewedByImport, []life{root, {KindIssuer, 61 * day, 90 * day}, own}, []string{"warning certificate.ending"}},
-		{"imported issuer with a tenth", RenewedByImport, []life{root, {KindIssuer, 82 * day, 90 * day}, own}, []string{"critical certificate.ending"}},
-		{"intermediate with less than a third", RenewedByImport, []life{root, {KindIntermediate, 300 * day, 365 * day}, issuer, own}, []string{"warning certificate.ending"}},
-		{"issuer of a parent at the latest that it is renewed", RenewedByParent, []life{root, at(issuer, 102*time.Hour), own}, nil},
-		{"issuer that a parent has not renewed with less than a third", RenewedByParent, []life{root, at(issuer, 113*time.Hour), own}, []string{"warning certificate.ending"}},
-		{"issuer that a parent has not renewed with a tenth", RenewedByParent, []life{root, at(issuer, 153*time.Hour), own}, []string{"critical certificate.ending"}},
-		{"issuer of a parent that ended", RenewedByParent, []life{root, at(issuer, 169*time.Hour), own}, []string{"critical certificate.ended"}},
-		{"plugged-in issuer at a third, when cert-manager renews", RenewedByFiles, []life{root, {KindIssuer, 62 * day, 90 * day}, own}, nil},
-		{"plugged-in issuer with less than a quarter", RenewedByFiles, []life{root, {KindIssuer, 68 * day, 90 * day}, own}, []string{"warning certificate.ending"}},
-		{"root ended: worst first, all of them", RenewedByServer, []life{at(root, 3651*day), at(issuer, 8*day), at(own, 17*time.Hour)},
+		{"fresh", RenewedByServer, []lifetime{root, issuer, own}, nil},
+		{"issuer at half, about to be renewed", RenewedByServer, []lifetime{root, at(issuer, 84*time.Hour), own}, nil},
+		{"issuer at half and a bit, renewal is tried again", RenewedByServer, []lifetime{root, at(issuer, 92*time.Hour), own}, nil},
+		{"issuer not renewed for 9 hours", RenewedByServer, []lifetime{root, at(issuer, 93*time.Hour), own}, []string{"critical issuer.overdue"}},
+		{"issuer with 9 %", RenewedByServer, []lifetime{root, at(issuer, 153*time.Hour), own}, []string{"critical certificate.ending"}},
+		{"issuer expired", RenewedByServer, []lifetime{root, at(issuer, 7*day), own}, []string{"critical certificate.ended"}},
+		{"issuer not begun", RenewedByServer, []lifetime{root, at(issuer, -time.Minute), own}, []string{"critical certificate.not-begun"}},
+		{"server's own at 60 %, the latest that it is renewed", RenewedByServer, []lifetime{root, issuer, at(own, 864*time.Minute)}, nil},
+		{"server's own with less than a third", RenewedByServer, []lifetime{root, issuer, at(own, 961*time.Minute)}, []string{"warning certificate.ending"}},
+		{"server's own with a tenth", RenewedByServer, []lifetime{root, issuer, at(own, 1297*time.Minute)}, []string{"critical certificate.ending"}},
+		{"root at half", RenewedByServer, []lifetime{at(root, 1825*day), issuer, own}, nil},
+		{"root with a little more than a third", RenewedByServer, []lifetime{at(root, 2433*day), issuer, own}, nil},
+		{"root with less than a third", RenewedByServer, []lifetime{at(root, 2434*day), issuer, own}, []string{"warning certificate.ending"}},
+		{"root with less than a tenth", RenewedByServer, []lifetime{at(root, 3286*day), issuer, own}, []string{"critical certificate.ending"}},
+		{"root too short for an issuer and a leaf", RenewedByServer, []lifetime{at(lifetime{KindRoot, 0, 10 * day}, 49*time.Hour), issuer, own}, []string{"critical root.too-short"}},
+		{"short root that is enough", RenewedByServer, []lifetime{at(lifetime{KindRoot, 0, 10 * day}, 47*time.Hour), issuer, own}, nil},
+		{"root of a ceremony, as long as its issuer", RenewedByImport, []lifetime{root, {KindIssuer, 30 * day, 3285 * day}, own}, nil},
+		{"imported issuer after half: an admin is at it", RenewedByImport, []lifetime{root, {KindIssuer, 59 * day, 90 * day}, own}, nil},
+		{"imported issuer with less than a third", RenewedByImport, []lifetime{root, {KindIssuer, 61 * day, 90 * day}, own}, []string{"warning certificate.ending"}},
+		{"imported issuer with a tenth", RenewedByImport, []lifetime{root, {KindIssuer, 82 * day, 90 * day}, own}, []string{"critical certificate.ending"}},
+		{"intermediate with less than a third", RenewedByImport, []lifetime{root, {KindIntermediate, 300 * day, 365 * day}, issuer, own}, []string{"warning certificate.ending"}},
+		{"issuer of a parent at the latest that it is renewed", RenewedByParent, []lifetime{root, at(issuer, 102*time.Hour), own}, nil},
+		{"issuer that a parent has not renewed with less than a third", RenewedByParent, []lifetime{root, at(issuer, 113*time.Hour), own}, []string{"warning certificate.ending"}},
+		{"issuer that a parent has not renewed with a tenth", RenewedByParent, []lifetime{root, at(issuer, 153*time.Hour), own}, []string{"critical certificate.ending"}},
+		{"issuer of a parent that expired", RenewedByParent, []lifetime{root, at(issuer, 169*time.Hour), own}, []string{"critical certificate.ended"}},
+		{"plugged-in issuer at a third, when cert-manager renews", RenewedByFiles, []lifetime{root, {KindIssuer, 62 * day, 90 * day}, own}, nil},
+		{"plugged-in issuer with less than a quarter", RenewedByFiles, []lifetime{root, {KindIssuer, 68 * day, 90 * day}, own}, []string{"warning certificate.ending"}},
+		{"root expired: worst first, all of them", RenewedByServer, []lifetime{at(root, 3651*day), at(issuer, 8*day), at(own, 17*time.Hour)},
 			[]string{"critical certificate.ended", "critical certificate.ended", "warning certificate.ending"}},
-		{"an issuer of minutes gets five before it is overdue", RenewedByServer, []life{root, {KindIssuer, 14 * time.Minute, 20 * time.Minute}, own}, []string{"warning certificate.ending"}},
+		{"an issuer of minutes gets five before it is overdue", RenewedByServer, []lifetime{root, {KindIssuer, 14 * time.Minute, 20 * time.Minute}, own}, []string{"warning certificate.ending"}},
 	} {
-		if got := judged(t, caWith(t, c.renewedBy, c.lives...)); !slices.Equal(got, c.want) {
+		if got := judged(t, caWith(t, c.renewedBy, c.lifetimes...)); !slices.Equal(got, c.want) {
 			t.Errorf("%s: %v, want %v", c.name, got, c.want)
 		}
 	}
 }
 
-// TestNoFalseAlarmInNormalLife follows a CA that renews as it should, hour by hour over a year: never a finding.
-func TestNoFalseAlarmInNormalLife(t *testing.T) {
+// TestNoFalseAlarmWithTimelyRenewal checks every hour of a year that a CA that renews on time has no finding.
+func TestNoFalseAlarmWithTimelyRenewal(t *testing.T) {
 	s := caWith(t, RenewedByServer)
 	for hour := range 365 * 24 {
 		age := time.Duration(hour) * time.Hour
 		s.Certs = nil
 		for _, l := range []struct {
-			kind        string
-			life, renew time.Duration
+			kind            string
+			lifetime, renew time.Duration
 		}{{KindRoot, 3650 * day, 3650 * day}, {KindIssuer, 7 * day, 84*time.Hour + time.Minute}, {KindServer, day, 864 * time.Minute}} {
 			born := s.Time.Add(-age % l.renew)
-			s.Certs = append(s.Certs, Certificate{Kind: l.kind, State: "active", InUse: true, NotBefore: born.Add(-time.Minute), NotAfter: born.Add(l.life)})
+			s.Certs = append(s.Certs, Certificate{Kind: l.kind, State: "active", InUse: true, NotBefore: born.Add(-time.Minute), NotAfter: born.Add(l.lifetime)})
 		}
 		if got := judged(t, s); len(got) > 0 {
 			t.Fatalf("in hour %d: %v", hour, got)
@@ -157,7 +158,7 @@ func TestNoFalseAlarmInNormalLife(t *testing.T) {
 	}
 }
 
-// TestJudge changes one thing of a healthy CA.
+// TestJudge introduces one fault at a time into a healthy CA.
 func TestJudge(t *testing.T) {
 	ago := func(s *State, d time.Duration) *time.Time { t := s.Time.Add(-d); return &t }
 	for _, c := range []struct {
@@ -174,17 +175,17 @@ func TestJudge(t *testing.T) {
 		{"never ready", func(s *State) { s.NotReady, s.WasReady = "no certificate yet", false }, "critical server.not-ready"},
 		{"no issuer", func(s *State) { s.Certs = s.Certs[:1]; s.Certs[0].InUse = false }, "critical issuer.missing"},
 		{"the root issues", func(s *State) { s.Certs = s.Certs[:1] }, ""},
-		{"retired issuer has ended", func(s *State) {
+		{"retired issuer has expired", func(s *State) {
 			s.Certs[1].InUse, s.Certs[1].NotAfter = false, s.Time.Add(-day)
 			s.Certs[0].InUse = true
 		}, ""},
-		{"another trusted root has ended", func(s *State) {
+		{"another trusted root has expired", func(s *State) {
 			s.Certs = append(s.Certs, Certificate{Kind: KindRoot, State: "active", NotAfter: s.Time.Add(-day)})
 		}, "warning root.ended"},
-		{"a tainted root has ended", func(s *State) {
+		{"a tainted root has expired", func(s *State) {
 			s.Certs = append(s.Certs, Certificate{Kind: KindRoot, State: "retiring", Tainted: ago(s, time.Hour), NotAfter: s.Time.Add(-day)})
 		}, "warning root.ended"},
-		{"issuer ended while the server is down", func(s *State) { s.Running, s.Certs[1].NotAfter = false, s.Time.Add(-day) }, "warning certificate.ended"},
+		{"issuer expired while the server is down", func(s *State) { s.Running, s.Certs[1].NotAfter = false, s.Time.Add(-day) }, "warning certificate.ended"},
 		{"issuer past half while the server is down", func(s *State) { s.Running, s.Certs[1].NotBefore = false, s.Time.Add(-8*day) }, ""},
 		{"issuer past half as the server starts", func(s *State) { s.Started, s.Certs[1].NotBefore = ago(s, time.Second), s.Time.Add(-8*day) }, ""},
 		{"issuer's key fails", func(s *State) { s.Keys[0].Error = "the token is gone" }, "critical key.failed"},
@@ -196,7 +197,7 @@ func TestJudge(t *testing.T) {
 		{"key not checked", func(s *State) { s.Keys[0].Checked = nil }, "warning key.unwatched"},
 		{"key not checked yet", func(s *State) { s.Keys[0].Checked, s.Started = nil, ago(s, time.Second) }, ""},
 		{"key not checked for long", func(s *State) { s.Keys[1].Checked = ago(s, 6*time.Minute) }, "warning key.unwatched"},
-		{"key not known", func(s *State) { s.Keys[1].Unknown = "no right" }, "warning unchecked"},
+		{"key not known", func(s *State) { s.Keys[1].Unknown = "no permission" }, "warning unchecked"},
 		{"audit log fails", func(s *State) { s.AuditLog.Error = "no space left" }, "critical audit-log.failed"},
 		{"audit log moved", func(s *State) { s.AuditLog.Moved = true }, "critical audit-log.moved"},
 		{"issuance log fails", func(s *State) { s.IssuanceLog.Error = "no space left" }, "critical issuance-log.failed"},
@@ -249,7 +250,7 @@ func TestJudge(t *testing.T) {
 		{"the only cluster lost", func(s *State) { s.Clusters = s.Clusters[:1]; s.Clusters[0].NotReady = "no watch" }, "critical cluster.lost"},
 		{"internal errors", func(s *State) { s.Requests.Reasons["INTERNAL"] = Count{0, 1, 1} }, "warning requests.internal"},
 		{"too many requests", func(s *State) { s.Requests.Reasons["BUSY"] = Count{1, 1, 1} }, "warning requests.busy"},
-		{"refusals of strangers", func(s *State) { s.Requests.Reasons["TOKEN_SIGNATURE"] = Count{1e6, 1e6, 1e6} }, ""},
+		{"unauthenticated callers are refused", func(s *State) { s.Requests.Reasons["TOKEN_SIGNATURE"] = Count{1e6, 1e6, 1e6} }, ""},
 	} {
 		s := caWith(t, RenewedByServer)
 		c.change(s)
@@ -259,7 +260,7 @@ func TestJudge(t *testing.T) {
 	}
 }
 
-func TestFindingSaysEverything(t *testing.T) {
+func TestFindingHasEveryField(t *testing.T) {
 	s := caWith(t, RenewedByServer)
 	s.Keys[0].Error = "the token is gone\nand its library"
 	f := Judge(s)[0]
@@ -283,7 +284,7 @@ func TestSeverities(t *testing.T) {
 		t.Errorf("sorted as %s", got)
 	}
 	if Worst(nil) != OK || Worst(all) != Critical || Worst(all[2:]) != Warning || CountOf(all, Critical) != 2 {
-		t.Error("the worst is not")
+		t.Error("wrong worst severity or count")
 	}
 	if OK.ExitCode() != 0 || Warning.ExitCode() != 2 || Critical.ExitCode() != 3 {
 		t.Error("exit codes are 0, 2 and 3")
@@ -301,8 +302,8 @@ func TestSpan(t *testing.T) {
 	}
 }
 
-// TestCatalogue: each finding that the code makes is in the catalogue with that severity, each of the catalogue is made, and
-// docs/operations.md has a row for each with these very words.
+// TestCatalogue checks that the code, the catalogue and docs/operations.md have the same findings, severities and
+// texts.
 func TestCatalogue(t *testing.T) {
 	docs, err := os.ReadFile("../../docs/operations.md")
 	if err != nil {
@@ -343,8 +344,8 @@ func TestCatalogue(t *testing.T) {
 	}
 }
 
-// idsInCode returns the first argument of each call of Found, or of a method found, with the severities that are given as
-// constants, in lower case; empty for one that is computed.
+// idsInCode returns the ID in each call of Found or found, with its severities in lower case. A computed severity is
+// empty.
 func idsInCode(t *testing.T, dirs ...string) map[string]map[string]bool {
 	t.Helper()
 	ids := map[string]map[string]bool{}
@@ -399,7 +400,7 @@ func nameOf(e ast.Expr) string {
 	return ""
 }
 
-// TestShapeOfJSON holds what docs/operations.md promises: names of fields, and those that are always there.
+// TestShapeOfJSON checks the fields that docs/operations.md documents as always present.
 func TestShapeOfJSON(t *testing.T) {
 	s := caWith(t, RenewedByServer)
 	s.Started = nil
@@ -421,12 +422,12 @@ func TestShapeOfJSON(t *testing.T) {
 	}
 }
 
-// An issuer that ended while no server ran is no more than a warning where a start brings the next one.
-func TestIssuerThatEndedWhileNoServerRan(t *testing.T) {
+// An issuer that expired while the server was down is only a warning if the server renews it at startup.
+func TestIssuerExpiredWhileServerWasDown(t *testing.T) {
 	for renewedBy, want := range map[string]string{
 		RenewedByServer: "warning certificate.ended", RenewedByParent: "warning certificate.ended", RenewedByImport: "critical certificate.ended",
 	} {
-		s := caWith(t, renewedBy, life{KindRoot, 365 * day, 3650 * day}, life{KindIssuer, 8 * day, 7 * day})
+		s := caWith(t, renewedBy, lifetime{KindRoot, 365 * day, 3650 * day}, lifetime{KindIssuer, 8 * day, 7 * day})
 		s.Running, s.Started = false, nil
 		if got := judged(t, s); !slices.Contains(got, want) {
 			t.Errorf("renewed by %s: %v, want %s", renewedBy, got, want)

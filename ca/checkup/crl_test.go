@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// TestCRLs: what is found of revocation, from what a server says.
+// TestCRLs checks the findings about revocation.
 func TestCRLs(t *testing.T) {
 	healthy := func(s *State) *CRLs {
 		ends, published := s.Time.Add(3*day+12*time.Hour), s.Time.Add(-time.Hour)

@@ -2,46 +2,48 @@ package checkup
 
 import "time"
 
-// Federated is a foreign trust domain that has a bundle here, or shall have one.
+// Federated is a federated trust domain that has a bundle or is configured to get one.
 type Federated struct {
 	TrustDomain string     `json:"trustDomain"`
-	Since       *time.Time `json:"since,omitempty"` // when its bundle was taken over; absent: there is none yet
+	Since       *time.Time `json:"since,omitempty"` // when its bundle was accepted; nil if there is none yet
 	Roots       int        `json:"roots"`
-	URL         string     `json:"url,omitempty"`                // of its endpoint; empty where the config names none
-	RefreshHint float64    `json:"refreshHintSeconds,omitempty"` // that the bundle has
+	URL         string     `json:"url,omitempty"`                // of its endpoint; empty if none is configured
+	RefreshHint float64    `json:"refreshHintSeconds,omitempty"` // from the bundle
 	LastSuccess *time.Time `json:"lastSuccess,omitempty"`        // of a fetch by this server
 	LastTry     *time.Time `json:"lastTry,omitempty"`
-	NextTry     *time.Time `json:"nextTry,omitempty"` // absent: another server does
-	Error       string     `json:"error,omitempty"`   // of the last try
+	NextTry     *time.Time `json:"nextTry,omitempty"` // nil unless this server is the leader
+	Error       string     `json:"error,omitempty"`   // of the last fetch
 }
 
-// BundleEndpoint is where others get the roots.
+// BundleEndpoint is the state of the endpoint that serves this CA's bundle.
 type BundleEndpoint struct {
 	Listen   string     `json:"listen"`
-	Error    string     `json:"error,omitempty"`    // why its certificate could not be read again
-	NotAfter *time.Time `json:"notAfter,omitempty"` // of its certificate; absent: it shows the server's own
+	Error    string     `json:"error,omitempty"`    // why its certificate could not be reloaded
+	NotAfter *time.Time `json:"notAfter,omitempty"` // of its certificate; nil if it uses the server's SVID
 }
 
-// The thresholds. A bundle is fetched at its refresh hint, within the bounds of trust/federation.
+// Thresholds for federation. A bundle is fetched at its refresh hint, within the bounds that trust/federation sets.
 const (
-	refreshDefault  = 5 * time.Minute
-	refreshShortest = time.Minute
-	refreshLongest  = time.Hour
-	lateRefreshes   = 3 // a new root is shown for so many periods at the least before it signs
-	endingWeb       = 24 * time.Hour
+	refreshDefault        = 5 * time.Minute
+	refreshShortest       = time.Minute
+	refreshLongest        = time.Hour
+	lateRefreshes         = 3 // a new root is published for at least this many intervals before it signs
+	endpointExpiryWarning = 24 * time.Hour
 )
 
-// judgeFederation looks at foreign bundles that are not kept up to date, and at the endpoint that shows ours.
+// judgeFederation reports stale federated bundles, and problems with the bundle endpoint's certificate.
 func (s *State) judgeFederation() (all []Finding) {
 	for i := range s.Federation {
 		f := &s.Federation[i]
 		subject := "trust domain " + f.TrustDomain
 		switch since := s.Time.Sub(f.lastSuccess(s)); {
-		case f.Error == "" || s.young():
+		case f.Error == "" || s.justStarted():
 		case f.Since == nil:
-			all = append(all, Found("federation.failing", Warning, subject, "is federated and has no bundle yet: %s", f.Error))
-		case since > lateRefreshes*f.every():
-			all = append(all, Found("federation.failing", Warning, subject, "is federated and its bundle was not fetched for %s: %s", Span(since), f.Error))
+			all = append(all, Found("federation.failing", Warning, subject, "is federated and has no bundle yet: %s",
+				f.Error))
+		case since > lateRefreshes*f.refreshInterval():
+			all = append(all, Found("federation.failing", Warning, subject,
+				"is federated and its bundle was not fetched for %s: %s", Span(since), f.Error))
 		}
 	}
 	e := s.BundleEndpoint
@@ -56,14 +58,14 @@ func (s *State) judgeFederation() (all []Finding) {
 	case e.Error != "":
 		all = append(all, Found("bundle-endpoint.failing", Warning, subject, "still uses its previous certificate: %s",
 			e.Error))
-	case e.NotAfter != nil && e.NotAfter.Sub(s.Time) < endingWeb:
+	case e.NotAfter != nil && e.NotAfter.Sub(s.Time) < endpointExpiryWarning:
 		all = append(all, Found("bundle-endpoint.failing", Warning, subject,
 			"has a certificate that expires in %s, at %s", Span(e.NotAfter.Sub(s.Time)), stamp(*e.NotAfter)))
 	}
 	return all
 }
 
-// lastSuccess is when the bundle was fetched last, or the server started to try.
+// lastSuccess returns the time of the last successful fetch, or else the server's start.
 func (f *Federated) lastSuccess(s *State) time.Time {
 	if f.LastSuccess != nil {
 		return *f.LastSuccess
@@ -71,7 +73,7 @@ func (f *Federated) lastSuccess(s *State) time.Time {
 	return s.startedOr(s.Time)
 }
 
-func (f *Federated) every() time.Duration {
+func (f *Federated) refreshInterval() time.Duration {
 	hint := time.Duration(f.RefreshHint * float64(time.Second))
 	if hint == 0 {
 		hint = refreshDefault

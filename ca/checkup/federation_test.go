@@ -33,17 +33,17 @@ func TestFederation(t *testing.T) {
 		{"imported", func(s *State, f *Federated) {
 			*f = Federated{TrustDomain: "b.example", Since: new(s.Time.Add(-1000 * day)), Roots: 1}
 		}, nil},
-		{"an endpoint that is well", func(s *State, _ *Federated) {
+		{"an endpoint that is healthy", func(s *State, _ *Federated) {
 			s.BundleEndpoint = &BundleEndpoint{Listen: ":1", NotAfter: new(s.Time.Add(25 * time.Hour))}
 		}, nil},
 		{"an endpoint with our own", func(s *State, _ *Federated) { s.BundleEndpoint = &BundleEndpoint{Listen: ":1"} }, nil},
-		{"an endpoint that does not read", func(s *State, _ *Federated) {
+		{"an endpoint that cannot reload its certificate", func(s *State, _ *Federated) {
 			s.BundleEndpoint = &BundleEndpoint{Listen: ":1", NotAfter: new(s.Time.Add(25 * time.Hour)), Error: "no such file"}
 		}, []string{"warning bundle-endpoint.failing"}},
-		{"an endpoint whose certificate ends", func(s *State, _ *Federated) {
+		{"an endpoint whose certificate expires soon", func(s *State, _ *Federated) {
 			s.BundleEndpoint = &BundleEndpoint{Listen: ":1", NotAfter: new(s.Time.Add(23 * time.Hour))}
 		}, []string{"warning bundle-endpoint.failing"}},
-		{"an endpoint whose certificate has ended", func(s *State, _ *Federated) {
+		{"an endpoint whose certificate has expired", func(s *State, _ *Federated) {
 			s.BundleEndpoint = &BundleEndpoint{Listen: ":1", NotAfter: new(s.Time), Error: "no such file"}
 		}, []string{"critical bundle-endpoint.failing"}},
 	} {

@@ -13,26 +13,26 @@ type Severity string
 // The severities.
 const (
 	OK       Severity = "ok"
-	Warning  Severity = "warning"  // nothing fails now; somebody should act
-	Critical Severity = "critical" // something fails, or soon will
+	Warning  Severity = "warning"  // nothing is failing, but action is needed
+	Critical Severity = "critical" // something is failing, or soon will
 )
 
 func (s Severity) rank() int { return slices.Index([]Severity{OK, Warning, Critical}, s) }
 
-// ExitCode is that of commands that report findings. 1 stays for a command that could not do its work.
+// ExitCode returns the exit code of status and doctor. Code 1 is reserved for a command that failed.
 func (s Severity) ExitCode() int { return [...]int{0, 2, 3}[s.rank()] }
 
-// Finding is something that is wrong, or that could not be checked.
+// Finding is a problem, or a check that could not run.
 type Finding struct {
 	ID       string   `json:"id"` // stable; see the catalogue
 	Severity Severity `json:"severity"`
-	Subject  string   `json:"subject"` // of what: a certificate, key, file or cluster
+	Subject  string   `json:"subject"` // such as a certificate, key, file or cluster
 	Problem  string   `json:"problem"`
 	Meaning  string   `json:"meaning"`
 	Remedy   string   `json:"remedy"`
 }
 
-// Found makes a finding of the catalogue. The problem follows the subject in a sentence.
+// Found returns a finding from the catalogue. The subject and the problem form a sentence.
 func Found(id string, s Severity, subject, problem string, args ...any) Finding {
 	e, ok := entry(id)
 	if !ok {
@@ -41,20 +41,20 @@ func Found(id string, s Severity, subject, problem string, args ...any) Finding 
 	return Finding{id, s, subject, OneLine(fmt.Sprintf(problem, args...)), e.Meaning, e.Remedy}
 }
 
-// OneLine writes what several joined errors say in one line.
+// OneLine joins the lines of a multi-line error with semicolons.
 func OneLine(s string) string { return strings.ReplaceAll(strings.TrimRight(s, "\n"), "\n", "; ") }
 
-// Unchecked is the finding that something could not be checked.
+// Unchecked returns the finding for a check that could not run.
 func Unchecked(what string, why error) Finding {
 	return Found("unchecked", Warning, what, "could not be checked: %v", why)
 }
 
-// Sort puts the worst first; those alike stay in their order.
+// Sort orders findings by severity, the worst first. It is stable.
 func Sort(all []Finding) {
 	slices.SortStableFunc(all, func(a, b Finding) int { return cmp.Compare(b.Severity.rank(), a.Severity.rank()) })
 }
 
-// Worst is the worst severity among findings.
+// Worst returns the highest severity of the findings.
 func Worst(all []Finding) Severity {
 	worst := OK
 	for _, f := range all {
@@ -65,7 +65,7 @@ func Worst(all []Finding) Severity {
 	return worst
 }
 
-// CountOf returns how many findings there are of a severity.
+// CountOf returns the number of findings with a severity.
 func CountOf(all []Finding, s Severity) (n int) {
 	for _, f := range all {
 		if f.Severity == s {

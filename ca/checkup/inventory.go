@@ -12,18 +12,20 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// Inventory is what an authority document, and the chain in use, say of a trust domain.
+// Inventory describes a trust domain's authorities, from the authority document and the active chain.
 type Inventory struct {
 	Document  Document
 	RenewedBy string
 	Certs     []Certificate
-	Stores    map[string]string // by "issuer ID" or "root ID", where its key lies
+	Stores    map[string]string // key locations, by "issuer ID" or "root ID"
 }
 
-// Take makes the inventory. chain is what signs, the issuing certificate first; plugged says that it comes from files, whose
-// roots may then be more than the document's. It is empty where there is no issuer yet.
-func Take(d *authority.Document, td trust.Domain, chain, roots []*x509.Certificate, plugged bool, now time.Time) (*Inventory, error) {
-	inv := &Inventory{RenewedBy: RenewedByServer, Stores: map[string]string{}, Document: Document{Version: d.Version, Logs: []Log{}}}
+// Take returns the inventory. chain is the active chain, starting with the issuer, and is empty if there is no issuer
+// yet. If plugged is set, it comes from plugged-in files, and roots may include some that the document lacks.
+func Take(d *authority.Document, td trust.Domain, chain, roots []*x509.Certificate, plugged bool,
+	now time.Time) (*Inventory, error) {
+	inv := &Inventory{RenewedBy: RenewedByServer, Stores: map[string]string{},
+		Document: Document{Version: d.Version, Logs: []Log{}}}
 	for _, l := range d.Logs {
 		inv.Document.Logs = append(inv.Document.Logs, Log{l.ID, l.Key, l.Replica, l.DeclaredDead != nil})
 	}
@@ -65,7 +67,7 @@ func Take(d *authority.Document, td trust.Domain, chain, roots []*x509.Certifica
 	if state == nil {
 		return inv, nil
 	}
-	for i := range state.Authorities { // those that are neither trusted nor sign any more
+	for i := range state.Authorities { // add those that are in neither the bundle nor the chain
 		c, err := state.Authorities[i].X509()
 		if err != nil {
 			return nil, err
@@ -75,7 +77,7 @@ func Take(d *authority.Document, td trust.Domain, chain, roots []*x509.Certifica
 	return inv, nil
 }
 
-// read takes down what a domain's part of the document says.
+// read records the trust domain's entry in the document.
 func (inv *Inventory) read(d *document.DomainState, states map[string]string, tainted map[string]*time.Time) error {
 	inv.Document.Generation = d.Generation
 	if key := d.PublicBundleKey(); key != nil {
@@ -100,13 +102,13 @@ func (inv *Inventory) read(d *document.DomainState, states map[string]string, ta
 	return nil
 }
 
-// Where a key can lie, besides in a key store.
+// Key locations other than a key store.
 const (
 	StoreState     = "sealed in the state"
 	StoreElsewhere = "kept elsewhere"
 )
 
-// StoreOf says where an authority's key lies.
+// StoreOf describes where an authority's key is stored.
 func StoreOf(a *authority.Authority) string {
 	switch scheme, _, _ := strings.Cut(a.KeyRef, ":"); {
 	case scheme == "file":
@@ -125,7 +127,7 @@ func StoreOf(a *authority.Authority) string {
 	return StoreElsewhere
 }
 
-// isParent reports whether a root vouches for a certificate, by names and identifiers; or is it.
+// isParent reports whether c is the root or names it as its issuer. It does not verify the signature.
 func isParent(root, c *x509.Certificate) bool {
 	return root.Equal(c) || bytes.Equal(root.RawSubject, c.RawIssuer) &&
 		(len(c.AuthorityKeyId) == 0 || len(root.SubjectKeyId) == 0 || bytes.Equal(root.SubjectKeyId, c.AuthorityKeyId))

@@ -17,7 +17,7 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// setup is a real authority in a folder.
+// setup creates a real authority in a temporary directory.
 func setup(t *testing.T) (authority.Config, *authority.Document) {
 	t.Helper()
 	dir := t.TempDir()
@@ -62,7 +62,7 @@ func parts(t *testing.T, c authority.Config, doc *authority.Document) (chain, ro
 	return chain, bundle.Roots()
 }
 
-// briefly writes an inventory as "kind state use".
+// briefly formats an inventory as "kind state use".
 func briefly(inv *Inventory) []string {
 	var out []string
 	for _, c := range inv.Certs {
@@ -103,7 +103,7 @@ func TestTake(t *testing.T) {
 		t.Errorf("a plugged-in issuer is renewed by %s", got)
 	}
 
-	// The next issuer, with a key in a store. The former one retires; and there is a root that does not sign.
+	// Add a root that does not sign, and replace the issuer with one whose key is in a key store.
 	made, err := ca.Create(t.Context(), ca.CreateConfig{Domain: c.Domain, LogID: doc.Logs[0].ID, Log: c.Log})
 	if err != nil {
 		t.Fatal(err)
@@ -121,13 +121,13 @@ func TestTake(t *testing.T) {
 	inv = take(t, c, doc, false)
 	got := briefly(inv)
 	slices.Sort(got)
-	// next.Issuer stands where an intermediate would, so neither root is its parent.
+	// next.Issuer is in an intermediate's position, so neither root is its parent.
 	if want := []string{"intermediate active in use", "issuer active in use", "issuer retiring", "root active", "root active"}; !slices.Equal(got, want) {
 		t.Errorf("after a change of the issuer: %v, want %v", got, want)
 	}
 	for _, x := range inv.Certs {
 		if x.Kind == KindIssuer && x.InUse && inv.Stores[x.Name()] != "encrypted file" {
-			t.Errorf("its key lies %q", inv.Stores[x.Name()])
+			t.Errorf("its key store is %q", inv.Stores[x.Name()])
 		}
 	}
 	if inv.RenewedBy != RenewedByImport || inv.Document.Generation != 2 {
@@ -174,7 +174,7 @@ func TestStoreOf(t *testing.T) {
 		StoreElsewhere: {}, StoreState: {Key: []byte{1}}, "encrypted file": {KeyRef: "file:ab"}, "token": {KeyRef: "pkcs11:id=ab"}, "cloud KMS": {KeyRef: "awskms:x"}, "Kubernetes Secret": {KeyRef: "secret:ab"}, "key store other": {KeyRef: "other:x"},
 	} {
 		if got := StoreOf(&a); got != want {
-			t.Errorf("%+v lies %q, want %q", a, got, want)
+			t.Errorf("%+v is stored in %q, want %q", a, got, want)
 		}
 	}
 }

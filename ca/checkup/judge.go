@@ -10,34 +10,35 @@ import (
 	"github.com/chancery-project/chancery/internal/text/human"
 )
 
-// The thresholds. What renews itself does so at half of its life, so neither a 7-day issuer nor a 24-hour certificate of a
-// server ever has less than 2/5 left; cert-manager renews at a third, so plugged-in files get until a quarter.
+// Thresholds. Chancery renews at half of the lifetime, so a 7-day issuer or a 24-hour server certificate always has at
+// least 2/5 left. cert-manager renews with a third left, so plugged-in files warn only below a quarter.
 const (
 	warnShare     = 1.0 / 3
 	warnFiles     = 1.0 / 4
 	criticalShare = 1.0 / 10
-	// An issuer is renewed at half of its life, and tried again each minute: a twentieth later something is wrong.
+	// An issuer is renewed at half of its lifetime, with a retry every minute. It is overdue a twentieth later.
 	overdueShare = 1.0 / 20
-	overdueLeast = 5 * time.Minute
+	minOverdue   = 5 * time.Minute
 
 	slowKey      = time.Second
-	silentKey    = 5 * time.Second // no answer yet; after 30 s the server itself calls the key failed
+	silentKey    = 5 * time.Second // a pending signature; the server marks the key as failed after 30 s
 	staleKey     = 5 * time.Minute // keys are checked once a minute
-	startTime    = 30 * time.Second
+	startupGrace = 30 * time.Second
 	lateSequence = time.Minute // checkpoints are made once a second
 
-	shortCRL  = 3 * 24 * time.Hour // a CRL of 7 days is signed anew when it has 3.5 left
-	endingCRL = 24 * time.Hour
-	failCRL   = 5 * time.Minute // it is tried again each half a minute
-	lateAgent = 5 * time.Minute // agents that are connected have an update within a second
+	shortCRL    = 3 * 24 * time.Hour // a 7-day CRL is renewed with 3.5 days left
+	criticalCRL = 24 * time.Hour
+	failCRL     = 5 * time.Minute // a failed update is retried every 30 s
+	lateAgent   = 5 * time.Minute // connected agents get an update within a second
 )
 
-// Judge returns what is wrong with a CA, the worst first.
+// Judge returns the findings of a CA, the worst first.
 func Judge(s *State) []Finding {
 	var all []Finding
 	all = append(all, s.judgeServer()...)
 	if s.IssuerFiles != "" {
-		all = append(all, Found("issuer-files.unusable", Warning, "issuer files", "were rejected, and the last good issuer stays in use: %s", s.IssuerFiles))
+		all = append(all, Found("issuer-files.unusable", Warning, "issuer files",
+			"were rejected, and the last good issuer stays in use: %s", s.IssuerFiles))
 	}
 	for i := range s.Certs {
 		all = append(all, s.judgeCertificate(&s.Certs[i])...)
@@ -63,12 +64,12 @@ func Judge(s *State) []Finding {
 	return all
 }
 
-// young reports whether a server may not have come round to everything yet.
-func (s *State) young() bool { return s.Started != nil && s.Time.Sub(*s.Started) < startTime }
+// justStarted reports whether the server started so recently that its first checks may still be running.
+func (s *State) justStarted() bool { return s.Started != nil && s.Time.Sub(*s.Started) < startupGrace }
 
-// unlessStarting softens what is normal while a server starts.
+// unlessStarting lowers a severity to Warning while the server starts and has not been ready yet.
 func (s *State) unlessStarting(x Severity) Severity {
-	if s.young() && !s.WasReady {
+	if s.justStarted() && !s.WasReady {
 		return Warning
 	}
 	return x
@@ -76,10 +77,12 @@ func (s *State) unlessStarting(x Severity) Severity {
 
 func (s *State) judgeServer() (all []Finding) {
 	if s.NotReady != "" {
-		all = append(all, Found("server.not-ready", s.unlessStarting(Critical), "server of "+s.TrustDomain, "cannot issue: %s", s.NotReady))
+		all = append(all, Found("server.not-ready", s.unlessStarting(Critical), "server of "+s.TrustDomain,
+			"cannot issue: %s", s.NotReady))
 	}
 	issuing := slices.ContainsFunc(s.Certs, func(c Certificate) bool { return c.Kind == KindIssuer && c.InUse })
-	if s.Document != nil && !issuing && !slices.ContainsFunc(s.Certs, func(c Certificate) bool { return c.Kind == KindRoot && c.InUse }) {
+	if s.Document != nil && !issuing &&
+		!slices.ContainsFunc(s.Certs, func(c Certificate) bool { return c.Kind == KindRoot && c.InUse }) {
 		all = append(all, Found("issuer.missing", Critical, "trust domain "+s.TrustDomain, "has no active issuer"))
 	}
 	return append(all, s.judgeBundleKey()...)
@@ -93,7 +96,7 @@ func (s *State) judgeCertificate(c *Certificate) []Finding {
 		return []Finding{Found("root.ended", Warning, c.Name(), "is still trusted although it expired %s ago, at %s",
 			Span(-left), stamp(c.NotAfter))}
 	case !c.InUse:
-		return nil // a retired issuer may end; nothing is signed under a root that is not in use
+		return nil // nothing new is signed under it, so it may expire
 	case now.Before(c.NotBefore):
 		return []Finding{Found("certificate.not-begun", Critical, c.Name(), "becomes valid in %s, at %s",
 			Span(-now.Sub(c.NotBefore)), stamp(c.NotBefore))}
@@ -108,41 +111,44 @@ func (s *State) judgeCertificate(c *Certificate) []Finding {
 		return []Finding{Found("certificate.ended", Critical, c.Name(), "expired %s ago, at %s",
 			Span(-left), stamp(c.NotAfter))}
 	}
-	return s.judgeLife(c, left)
+	return s.judgeLifetime(c, left)
 }
 
-func (s *State) judgeLife(c *Certificate, left time.Duration) []Finding {
-	life, self := c.life(), s.RenewedBy == RenewedByServer
+func (s *State) judgeLifetime(c *Certificate, left time.Duration) []Finding {
+	lifetime, self := c.lifetime(), s.RenewedBy == RenewedByServer
 	warn := warnShare
 	if s.RenewedBy == RenewedByFiles && c.Kind != KindServer {
 		warn = warnFiles
 	}
-	share := left.Seconds() / life.Seconds()
-	says := fmt.Sprintf("has %s left, %.0f %% of its lifetime; it expires at %s",
+	share := left.Seconds() / lifetime.Seconds()
+	problem := fmt.Sprintf("has %s left, %.0f %% of its lifetime; it expires at %s",
 		Span(left), 100*share, stamp(c.NotAfter))
-	if need := s.rootNeeds(); c.Kind == KindRoot && self && left < need {
+	if need := s.minRootLifetime(); c.Kind == KindRoot && self && left < need {
 		return []Finding{Found("root.too-short", Critical, c.Name(),
-			"%s, sooner than a new issuer and its certificates need (%s)", says, Span(need))}
+			"%s, sooner than a new issuer and its certificates need (%s)", problem, Span(need))}
 	}
 	if share < criticalShare {
-		return []Finding{Found("certificate.ending", Critical, c.Name(), "%s", says)}
+		return []Finding{Found("certificate.ending", Critical, c.Name(), "%s", problem)}
 	}
-	late := s.Time.Sub(c.NotBefore.Add(life / 2))
-	if c.Kind == KindIssuer && self && s.Running && late > max(overdueLeast, time.Duration(overdueShare*float64(life))) && !s.young() {
-		return []Finding{Found("issuer.overdue", Critical, c.Name(), "should have been renewed %s ago, and %s", Span(late), says)}
+	late := s.Time.Sub(c.NotBefore.Add(lifetime / 2))
+	if c.Kind == KindIssuer && self && s.Running &&
+		late > max(minOverdue, time.Duration(overdueShare*float64(lifetime))) && !s.justStarted() {
+		return []Finding{Found("issuer.overdue", Critical, c.Name(), "should have been renewed %s ago, and %s",
+			Span(late), problem)}
 	}
 	if share < warn {
-		return []Finding{Found("certificate.ending", Warning, c.Name(), "%s", says)}
+		return []Finding{Found("certificate.ending", Warning, c.Name(), "%s", problem)}
 	}
 	return nil
 }
 
-// rootNeeds is how long a root should live so that a whole issuer, and a whole certificate at its end, fit under it.
-func (s *State) rootNeeds() time.Duration {
+// minRootLifetime returns the lifetime that a root must have left to cover a new issuer and the last leaf that it
+// signs.
+func (s *State) minRootLifetime() time.Duration {
 	need := time.Duration(s.MaxTTL * float64(time.Second))
 	for i := range s.Certs {
 		if c := &s.Certs[i]; c.Kind == KindIssuer && c.InUse {
-			need += c.life()
+			need += c.lifetime()
 		}
 	}
 	return need
@@ -151,7 +157,7 @@ func (s *State) rootNeeds() time.Duration {
 func (s *State) judgeKey(k *Key) []Finding {
 	severity := Critical
 	if !strings.HasPrefix(k.Name, KindIssuer+" ") {
-		severity = Warning // needed at the next renewal only
+		severity = Warning // a root key is needed only for the next issuer
 	}
 	subject := "key of " + k.Name
 	switch {
@@ -163,8 +169,10 @@ func (s *State) judgeKey(k *Key) []Finding {
 		return []Finding{Found("key.slow", Warning, subject, "(%s) has not responded for %s",
 			k.Store, Span(s.Time.Sub(*k.Waiting)))}
 	case k.SignSeconds > slowKey.Seconds():
-		return []Finding{Found("key.slow", Warning, subject, "(%s) took %.1f s for a signature", k.Store, k.SignSeconds)}
-	case s.Running && k.Waiting == nil && (k.Checked == nil && !s.young() || k.Checked != nil && s.Time.Sub(*k.Checked) > staleKey):
+		return []Finding{Found("key.slow", Warning, subject, "(%s) took %.1f s for a signature", k.Store,
+			k.SignSeconds)}
+	case s.Running && k.Waiting == nil &&
+		(k.Checked == nil && !s.justStarted() || k.Checked != nil && s.Time.Sub(*k.Checked) > staleKey):
 		return []Finding{Found("key.unwatched", Warning, subject, "was not checked within the last %s", Span(staleKey))}
 	}
 	return nil
@@ -174,10 +182,12 @@ func (s *State) judgeLogs() (all []Finding) {
 	all = append(all, s.Storage.judge(s.Time)...)
 	if a := s.AuditLog; a != nil {
 		if a.Error != "" {
-			all = append(all, Found("audit-log.failed", Critical, "audit log "+a.Path, "cannot be written: %s", a.Error))
+			all = append(all, Found("audit-log.failed", Critical, "audit log "+a.Path, "cannot be written: %s",
+				a.Error))
 		}
 		if a.Moved {
-			all = append(all, Found("audit-log.moved", Critical, "audit log "+a.Path, "is not the file that the server writes to"))
+			all = append(all, Found("audit-log.moved", Critical, "audit log "+a.Path,
+				"is not the file that the server writes to"))
 		}
 	}
 	l := s.IssuanceLog
@@ -190,14 +200,16 @@ func (s *State) judgeLogs() (all []Finding) {
 	case l.Error != "":
 		all = append(all, Found("issuance-log.failed", Critical, subject, "cannot be written: %s", l.Error))
 	case l.CheckpointError != "":
-		all = append(all, Found("issuance-log.late", Warning, subject, "has %s waiting for a checkpoint: %s", human.Count(l.Size-l.Covered, "entry"), l.CheckpointError))
+		all = append(all, Found("issuance-log.late", Warning, subject, "has %s waiting for a checkpoint: %s",
+			human.Count(l.Size-l.Covered, "entry"), l.CheckpointError))
 	case late:
-		all = append(all, Found("issuance-log.late", Warning, subject, "has had %s waiting for a checkpoint for %s", human.Count(l.Size-l.Covered, "entry"), Span(s.Time.Sub(*l.Sequenced))))
+		all = append(all, Found("issuance-log.late", Warning, subject, "has had %s waiting for a checkpoint for %s",
+			human.Count(l.Size-l.Covered, "entry"), Span(s.Time.Sub(*l.Sequenced))))
 	}
 	return all
 }
 
-// judgeCRLs looks at CRLs that may have been made late, incompletely or not at all, and at agents that lack them.
+// judgeCRLs reports CRLs that are missing, incomplete or overdue, and agents that have not acknowledged them.
 func (s *State) judgeCRLs() (all []Finding) {
 	c := s.CRLs
 	if c == nil {
@@ -214,27 +226,33 @@ func (s *State) judgeCRLs() (all []Finding) {
 		all = append(all, Found("crl.stale", Critical, subject, "has not been updated for %s: %s",
 			Span(s.Time.Sub(*c.Failing)), c.Error))
 	}
-	if c.Ends != nil && len(c.Off) == 0 && !s.young() {
-		if short, left := s.crlEnds(c); short {
+	if c.Ends != nil && len(c.Off) == 0 && !s.justStarted() {
+		if short, left := s.crlOverdue(c); short {
 			severity := Warning
-			if left < endingCRL {
+			if left < criticalCRL {
 				severity = Critical
 			}
 			all = append(all, Found("crl.stale", severity, subject,
 				"has an overdue CRL whose next update is in %s, at %s", Span(left), stamp(*c.Ends)))
 		}
 	}
-	if n := c.Agents - min(c.Agents, c.Acknowledged); n > 0 && c.Published != nil && s.Time.Sub(*c.Published) >= lateAgent {
-		all = append(all, Found("crl.unacknowledged", Warning, subject, "has %d of %s without the roots and CRLs of %s ago", n, human.Count(c.Agents, "connected agent"), Span(s.Time.Sub(*c.Published))))
+	if n := c.Agents - min(c.Agents, c.Acknowledged); n > 0 && c.Published != nil &&
+		s.Time.Sub(*c.Published) >= lateAgent {
+		all = append(all, Found("crl.unacknowledged", Warning, subject,
+			"has %d of %s without the roots and CRLs of %s ago", n, human.Count(c.Agents, "connected agent"),
+			Span(s.Time.Sub(*c.Published))))
 	}
 	return all
 }
 
-// crlEnds reports whether the first CRL to end is overdue, and what it has left. One that ends with its issuer is not.
-func (s *State) crlEnds(c *CRLs) (short bool, left time.Duration) {
+// crlOverdue reports whether the earliest CRL is overdue, and the time until its next update. A CRL that expires with
+// its
+// issuer cannot be extended, so it is not overdue.
+func (s *State) crlOverdue(c *CRLs) (short bool, left time.Duration) {
 	left = c.Ends.Sub(s.Time)
 	for i := range s.Certs {
-		if x := &s.Certs[i]; (x.Kind == KindIssuer || x.Kind == KindIntermediate || x.Kind == KindRoot) && x.NotAfter.Sub(*c.Ends).Abs() < time.Minute {
+		if x := &s.Certs[i]; (x.Kind == KindIssuer || x.Kind == KindIntermediate || x.Kind == KindRoot) &&
+			x.NotAfter.Sub(*c.Ends).Abs() < time.Minute {
 			return false, left
 		}
 	}
@@ -255,13 +273,14 @@ func (s *State) judgeClusters() (all []Finding) {
 			all = append(all, Found("cluster.lost", Critical, "cluster "+c.Name,
 				"is no longer ready, and no other cluster is: %s", c.NotReady))
 		default:
-			all = append(all, Found("cluster.not-ready", s.unlessStarting(Critical), "cluster "+c.Name, "has not been ready since the start: %s", c.NotReady))
+			all = append(all, Found("cluster.not-ready", s.unlessStarting(Critical), "cluster "+c.Name,
+				"has not been ready since the start: %s", c.NotReady))
 		}
 	}
 	return all
 }
 
-// Outcomes that say something of the server, not of who asked. They are those of package csr.
+// The outcomes from package csr that indicate a fault of the server, not of the caller.
 const (
 	internal = "INTERNAL"
 	busy     = "BUSY"
@@ -287,7 +306,7 @@ func (s *State) judgeRequests() (all []Finding) {
 
 func stamp(t time.Time) string { return t.UTC().Format(time.RFC3339) }
 
-// Span writes a time span for people, in two units at most.
+// Span formats an age or a remaining time in at most two units.
 func Span(d time.Duration) string {
 	const day = 24 * time.Hour
 	switch {

@@ -1,11 +1,11 @@
 package checkup
 
-// Kubernetes is what keeps a server from what it does in Kubernetes beside answering calls, most of it where it drives; empty if nothing does.
+// Kubernetes holds the errors of a server's Kubernetes controllers, most of which run only on the leader.
 type Kubernetes struct {
 	Signing    string `json:"signingError,omitempty"`    // of PodCertificateRequests and CertificateSigningRequests
 	Publishing string `json:"publishingError,omitempty"` // of roots
-	Naming     string `json:"namingError,omitempty"`     // of who may serve what: what cannot be read, by any server that has naming
-	Unread     bool   `json:"namingUnread,omitempty"`    // nothing was ever read, so nothing is said
+	Naming     string `json:"namingError,omitempty"`     // sources of secure naming that cannot be read
+	Unread     bool   `json:"namingUnread,omitempty"`    // secure naming has never synced
 	Mesh       string `json:"meshError,omitempty"`       // failing sources and invalid objects of the service registry
 }
 
@@ -15,7 +15,8 @@ func (s *State) judgeKubernetes() (all []Finding) {
 			"cannot sign Kubernetes requests: %s", e))
 	}
 	if e := s.Kubernetes.Publishing; e != "" {
-		all = append(all, Found("publishing.failing", Warning, "roots of trust domain "+s.TrustDomain, "are not published everywhere in Kubernetes: %s", e))
+		all = append(all, Found("publishing.failing", Warning, "roots of trust domain "+s.TrustDomain,
+			"are not published everywhere in Kubernetes: %s", e))
 	}
 	if e := s.Kubernetes.Mesh; e != "" {
 		all = append(all, Found("mesh.failing", Warning, "service registry", "is incomplete or stale: %s", e))
@@ -25,7 +26,7 @@ func (s *State) judgeKubernetes() (all []Finding) {
 	case !s.Kubernetes.Unread:
 		all = append(all, Found("naming.failing", Warning, "secure naming of trust domain "+s.TrustDomain,
 			"uses cached data: %s", e))
-	case !s.young():
+	case !s.justStarted():
 		all = append(all, Found("naming.failing", Critical, "secure naming of trust domain "+s.TrustDomain,
 			"has no data for any service: %s", e))
 	case !onlyWaiting(e):

@@ -59,7 +59,7 @@ func Pending(s *State) (all []string) {
 }
 
 // Starting reports whether the server started too recently for its agents and the other replicas to have reported.
-func (s *State) Starting() bool { return s.young() }
+func (s *State) Starting() bool { return s.justStarted() }
 
 // onlyWaiting reports whether a list of reasons says no more than that sources have not been read yet.
 func onlyWaiting(reasons string) bool {

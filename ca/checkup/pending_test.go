@@ -8,23 +8,23 @@ import (
 
 // Every failure in a state is either a finding or pending, and never both.
 func TestNoFailureIsSilent(t *testing.T) {
-	young := func(s *State) { s.Started = new(s.Time.Add(-time.Second)) }
+	justStarted := func(s *State) { s.Started = new(s.Time.Add(-time.Second)) }
 	for _, c := range []struct {
 		name             string
 		change           func(*State)
 		finding, pending string
 	}{
 		{"healthy", func(*State) {}, "", ""},
-		{"healthy and young", young, "", ""},
-		{"key", func(s *State) { young(s); s.Keys[0].Checked = nil }, "", "key of issuer a has not been checked"},
-		{"bundle key", func(s *State) { young(s); s.Document.BundleKey = "" }, "", "bundle key"},
-		{"store", func(s *State) { young(s); s.Store = new(Store) }, "", "not confirmed"},
+		{"healthy and young", justStarted, "", ""},
+		{"key", func(s *State) { justStarted(s); s.Keys[0].Checked = nil }, "", "key of issuer a has not been checked"},
+		{"bundle key", func(s *State) { justStarted(s); s.Document.BundleKey = "" }, "", "bundle key"},
+		{"store", func(s *State) { justStarted(s); s.Store = new(Store) }, "", "not confirmed"},
 		{"policies loading", func(s *State) {
-			young(s)
+			justStarted(s)
 			s.Policies = &Policies{Unread: true, Error: "files: not synced yet"}
 		}, "", "policies are not loaded"},
 		{"malformed policy file", func(s *State) {
-			young(s)
+			justStarted(s)
 			s.Policies = &Policies{Unread: true, Error: "files: not synced yet; policy.yaml: line 1"}
 		}, "warning policy.failing", ""},
 		{"policy file just broke", func(s *State) { s.Retrying = []string{"a.yaml: line 1"} }, "", "a.yaml: line 1"},
@@ -32,11 +32,11 @@ func TestNoFailureIsSilent(t *testing.T) {
 			s.Retrying, s.Policies = []string{"a.yaml: line 1"}, &Policies{Error: "a.yaml: line 1"}
 		}, "warning policy.failing", ""},
 		{"naming loading", func(s *State) {
-			young(s)
+			justStarted(s)
 			s.Kubernetes = Kubernetes{Unread: true, Naming: "cluster a: not synced yet"}
 		}, "", "secure naming"},
 		{"naming forbidden", func(s *State) {
-			young(s)
+			justStarted(s)
 			s.Kubernetes = Kubernetes{Unread: true, Naming: "services: forbidden"}
 		}, "warning naming.failing", ""},
 		{"CRL retried", func(s *State) { s.CRLs = &CRLs{Error: "no key", Failing: &s.Time} }, "", "no key"},

@@ -6,18 +6,19 @@ import (
 	"github.com/chancery-project/chancery/internal/text/human"
 )
 
-// Policies is how a server stands with policies, where its config has some.
+// Policies is the state of a server's policies, if it has any configured.
 type Policies struct {
-	Error        string   `json:"error,omitempty"`      // what cannot be read
-	Unread       bool     `json:"unread,omitempty"`     // agents are told nothing, since not all has been read once
+	Error        string   `json:"error,omitempty"`      // sources and key sets that cannot be read
+	Unread       bool     `json:"unread,omitempty"`     // not all sources have synced, so agents get no policies
 	WriteError   string   `json:"writeError,omitempty"` // of statuses, and of the webhook's configuration
 	Objects      int      `json:"objects"`
 	Invalid      int      `json:"invalid"`
-	InvalidNames []string `json:"invalidObjects,omitempty"` // the first, each with what is wrong
-	Rejected     int      `json:"rejected"`                 // workloads whose proxies reject what was compiled
-	Rejections   []string `json:"rejections,omitempty"`     // the first, in the proxies' words
-	Older        int      `json:"older"`                    // workloads whose agents keep newer policies than this server has read
-	OlderNames   []string `json:"olderNames,omitempty"`     // the first, each with what it knows
+	InvalidNames []string `json:"invalidObjects,omitempty"` // the first few, with their errors
+	Rejected     int      `json:"rejected"`                 // workloads whose proxies reject the compiled policies
+	Rejections   []string `json:"rejections,omitempty"`     // the first few, with the proxies' errors
+	// workloads whose agents keep newer policies than this server has read
+	Older      int      `json:"older"`
+	OlderNames []string `json:"olderNames,omitempty"` // the first few, with the versions that they have
 
 	// Unresolved counts the objects that refer to missing or invalid ones.
 	Unresolved      int      `json:"unresolved,omitempty"`
@@ -45,7 +46,7 @@ func (s *State) judgePolicies() (all []Finding) {
 	switch {
 	case sources != "" && !p.Unread:
 		all = append(all, Found("policy.failing", Warning, subject, "are stale: %s", sources))
-	case p.Unread && !s.young():
+	case p.Unread && !s.justStarted():
 		all = append(all, Found("policy.failing", Critical, subject, "are not sent to agents: %s", sources))
 	case p.Unread && !onlyWaiting(sources):
 		all = append(all, Found("policy.failing", Warning, subject, "are not sent to agents yet: %s", sources))
@@ -56,7 +57,9 @@ func (s *State) judgePolicies() (all []Finding) {
 			human.Phrase(p.Rejected, "workload has", "workloads have"), strings.Join(p.Rejections, "; ")))
 	}
 	if p.Older > 0 {
-		all = append(all, Found("policy.older", Warning, subject, "this server is behind: %s newer policies than it has read: %s", human.Phrase(p.Older, "workload keeps", "workloads keep"), strings.Join(p.OlderNames, "; ")))
+		all = append(all, Found("policy.older", Warning, subject,
+			"this server is behind: %s newer policies than it has read: %s",
+			human.Phrase(p.Older, "workload keeps", "workloads keep"), strings.Join(p.OlderNames, "; ")))
 	}
 	if p.Invalid > 0 {
 		all = append(all, Found("policy.invalid", Warning, subject, "include %s of %d: %s",

@@ -8,7 +8,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 )
 
-// Rotation is one of root or issuer that is under way.
+// Rotation is a root or issuer rotation, or a migration, that is in progress.
 type Rotation struct {
 	ID            string     `json:"id"`
 	Kind          string     `json:"kind"` // "root" or "issuer"
@@ -18,28 +18,28 @@ type Rotation struct {
 	Started       time.Time  `json:"started"`
 	Phase         string     `json:"phase"`
 	Since         time.Time  `json:"phaseSince"`
-	PhaseEstimate *float64   `json:"phaseEstimateSeconds,omitempty"` // at most; absent where it is not known
+	PhaseEstimate *float64   `json:"phaseEstimateSeconds,omitempty"` // an upper bound; nil if unknown
 	Latest        *time.Time `json:"latestEnd,omitempty"`
 	TrustedUntil  *time.Time `json:"trustedUntil,omitempty"` // when a compromised root leaves the bundle at the latest
 	Paused        *time.Time `json:"paused,omitempty"`
 	PausedBy      string     `json:"pausedBy,omitempty"`
 	Back          bool       `json:"rolledBack"`
-	Trouble       string     `json:"trouble,omitempty"` // why its driver could not go on
-	Gates         []Gate     `json:"gates"`             // of the phase; empty where no server said
+	Trouble       string     `json:"trouble,omitempty"` // the leader's last error
+	Gates         []Gate     `json:"gates"`             // of the current phase; empty if read from files
 	Overrides     []Override `json:"overrides"`
 }
 
-// Gate is what the phase of a rotation waits for.
+// Gate is a condition that must hold before a phase finishes.
 type Gate struct {
 	Name       string   `json:"name"`
 	Passed     bool     `json:"passed"`
 	Overridden bool     `json:"overridden"`
-	Have       uint64   `json:"have"` // of Want are there; both 0 for one that counts nothing
+	Have       uint64   `json:"have"` // progress towards Want; both are 0 for a gate without a count
 	Want       uint64   `json:"want"`
-	Waiting    []string `json:"waiting"` // some of those who are missing, and why
+	Waiting    []string `json:"waiting"` // a sample of what it waits for, with reasons
 }
 
-// Override is somebody's word that a gate passes without its evidence.
+// Override records that a gate was passed without its evidence.
 type Override struct {
 	Gate    string    `json:"gate"`
 	Phase   string    `json:"phase"`
@@ -48,14 +48,15 @@ type Override struct {
 	Time    time.Time `json:"time"`
 }
 
-// RotationOf describes the rotation that a document has, without its gates; nil for none.
+// RotationOf returns the rotation in a document, without its gates, or nil if there is none.
 func RotationOf(d *document.DomainState) *Rotation {
 	if d == nil || d.Rotation == nil {
 		return nil
 	}
 	r := d.Rotation
 	out := &Rotation{
-		ID: r.ID, Kind: string(r.Kind), Reason: string(r.Reason), Started: r.Started, Phase: string(r.Phase), Since: r.Since, Paused: r.Paused, PausedBy: r.PausedBy, Back: r.Back,
+		ID: r.ID, Kind: string(r.Kind), Reason: string(r.Reason), Started: r.Started, Phase: string(r.Phase),
+		Since: r.Since, Paused: r.Paused, PausedBy: r.PausedBy, Back: r.Back,
 		Gates: []Gate{}, Overrides: []Override{},
 	}
 	if m := r.Migration; m != nil {
@@ -67,17 +68,17 @@ func RotationOf(d *document.DomainState) *Rotation {
 	return out
 }
 
-// The thresholds of rotations.
+// Thresholds for rotations.
 const (
-	lateFactor    = 2                // how many times its estimate a phase may take,
-	lateLeast     = 10 * time.Minute // and at least
-	lateUnknown   = 24 * time.Hour   // where there is no estimate
-	troubleAfter  = 2 * time.Minute  // what fails for a moment is tried again each second
-	longPause     = 24 * time.Hour
-	longPauseLost = time.Hour // of one whose key others may know
+	lateFactor           = 2                // a phase may take this multiple of its estimate
+	minPhaseTimeout      = 10 * time.Minute // but is never late before this
+	defaultPhaseTimeout  = 24 * time.Hour   // for a phase without an estimate
+	failingAfter         = 2 * time.Minute  // a failed step is retried every second
+	longPause            = 24 * time.Hour
+	longPauseCompromised = time.Hour // for a rotation after a compromise
 )
 
-// judgeRotation looks at a rotation that does not get on, and at what an admin took upon himself.
+// judgeRotation reports a rotation that is stalled, paused for long or failing, and its overrides.
 func (s *State) judgeRotation() (all []Finding) {
 	r := s.Rotation
 	if r == nil {
@@ -86,20 +87,24 @@ func (s *State) judgeRotation() (all []Finding) {
 	subject := r.Name()
 	most := longPause
 	if r.Reason == string(document.ReasonCompromised) {
-		most = longPauseLost
+		most = longPauseCompromised
 	}
 	since := s.Time.Sub(r.Since)
 	switch {
 	case r.Paused != nil && s.Time.Sub(*r.Paused) > most:
-		all = append(all, Found("rotation.paused", Warning, subject, "has been paused for %s, by %s, in phase %s", Span(s.Time.Sub(*r.Paused)), r.PausedBy, r.Phase))
-	case r.Paused == nil && since > r.patience():
-		all = append(all, Found("rotation.waiting", Warning, subject, "has been in phase %s for %s%s", r.Phase, Span(since), r.waitsFor()))
+		all = append(all, Found("rotation.paused", Warning, subject, "has been paused for %s, by %s, in phase %s",
+			Span(s.Time.Sub(*r.Paused)), r.PausedBy, r.Phase))
+	case r.Paused == nil && since > r.phaseTimeout():
+		all = append(all, Found("rotation.waiting", Warning, subject, "has been in phase %s for %s%s", r.Phase,
+			Span(since), r.waitsFor()))
 	}
-	if r.Trouble != "" && since > troubleAfter {
+	if r.Trouble != "" && since > failingAfter {
 		all = append(all, Found("rotation.failing", Warning, subject, "is failing in phase %s: %s", r.Phase, r.Trouble))
 	}
 	for _, o := range r.Overrides {
-		all = append(all, Found("rotation.overridden", Warning, subject, "passed gate %s of phase %s without its evidence, by %s at %s: %s", o.Gate, o.Phase, o.Actor, stamp(o.Time), o.Because))
+		all = append(all, Found("rotation.overridden", Warning, subject,
+			"passed gate %s of phase %s without its evidence, by %s at %s: %s", o.Gate, o.Phase, o.Actor,
+			stamp(o.Time), o.Because))
 	}
 	return all
 }
@@ -113,10 +118,10 @@ func (r *Rotation) exposure(now time.Time) string {
 	return "; the root stays trusted for up to " + Span(max(0, r.TrustedUntil.Sub(now))) + " more"
 }
 
-// Name says what is under way.
+// Name returns the subject of findings about the rotation.
 func (r *Rotation) Name() string {
 	from, to := r.FromDomain, r.ToDomain
-	if r.Back { // it leads back, and keeps its name
+	if r.Back { // a rollback swaps the domains; name the original direction
 		from, to = to, from
 	}
 	if to != "" {
@@ -125,18 +130,18 @@ func (r *Rotation) Name() string {
 	return "rotation " + r.ID + " of the " + r.Kind
 }
 
-// patience is how long a phase may last without a word.
-func (r *Rotation) patience() time.Duration {
-	if r.Phase == string(document.PhaseIssue) { // of a migration: as long as an admin wants
+// phaseTimeout returns how long the phase may last before it is reported.
+func (r *Rotation) phaseTimeout() time.Duration {
+	if r.Phase == string(document.PhaseIssue) { // a migration stays in this phase until an admin moves it on
 		return math.MaxInt64
 	}
 	if r.PhaseEstimate == nil {
-		return lateUnknown
+		return defaultPhaseTimeout
 	}
-	return max(lateLeast, time.Duration(lateFactor**r.PhaseEstimate*float64(time.Second)))
+	return max(minPhaseTimeout, time.Duration(lateFactor**r.PhaseEstimate*float64(time.Second)))
 }
 
-// waitsFor names the gates that have not passed.
+// waitsFor lists the gates that have not passed.
 func (r *Rotation) waitsFor() string {
 	var words []string
 	for _, g := range r.Gates {

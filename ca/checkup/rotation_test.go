@@ -9,7 +9,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 )
 
-// TestRotations: what is found of one that does not get on.
+// TestRotations checks the findings about stalled rotations.
 func TestRotations(t *testing.T) {
 	for _, c := range []struct {
 		name   string
@@ -32,11 +32,11 @@ func TestRotations(t *testing.T) {
 		{"paused for long", func(s *State, r *Rotation) {
 			r.Since, r.Paused = s.Time.Add(-25*time.Hour), new(s.Time.Add(-25*time.Hour))
 		}, []string{"warning rotation.paused"}},
-		{"paused though the key is known", func(s *State, r *Rotation) {
+		{"paused after a compromise", func(s *State, r *Rotation) {
 			r.Reason, r.Paused = string(document.ReasonCompromised), new(s.Time.Add(-61*time.Minute))
 		}, []string{"warning rotation.paused"}},
-		{"trouble for a moment", func(_ *State, r *Rotation) { r.Trouble = "no key" }, nil},
-		{"trouble", func(s *State, r *Rotation) { r.Trouble, r.Since = "no key", s.Time.Add(-3*time.Minute) }, []string{"warning rotation.failing"}},
+		{"failing briefly", func(_ *State, r *Rotation) { r.Trouble = "no key" }, nil},
+		{"failing", func(s *State, r *Rotation) { r.Trouble, r.Since = "no key", s.Time.Add(-3*time.Minute) }, []string{"warning rotation.failing"}},
 		{"overridden", func(s *State, r *Rotation) {
 			r.Overrides = []Override{{"consumers", "distribute", "they are gone", "unix:eve", s.Time}}
 		}, []string{"warning rotation.overridden"}},
@@ -58,10 +58,10 @@ func TestRotations(t *testing.T) {
 	}
 }
 
-// TestRotationOfADocument: what files say of one, for doctor while no server runs.
+// TestRotationOfADocument covers the rotation that doctor reads from the store of a stopped server.
 func TestRotationOfADocument(t *testing.T) {
 	if RotationOf(nil) != nil || RotationOf(new(document.DomainState)) != nil {
-		t.Error("there is a rotation in nothing")
+		t.Error("an empty document has a rotation")
 	}
 	at := time.Now()
 	r := RotationOf(&document.DomainState{Rotation: &document.Rotation{

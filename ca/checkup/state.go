@@ -12,18 +12,17 @@ import (
 	"github.com/chancery-project/chancery/internal/pki"
 )
 
-// State is what is known of a CA at a moment. Its JSON is that of `chancery status -o json`; docs/operations.md promises its
-// shape.
+// State is a snapshot of a CA. Its JSON is part of `chancery status -o json`, which docs/operations.md documents.
 type State struct {
 	Time        time.Time     `json:"time"`
-	Running     bool          `json:"running"` // a server said so; else it was read from files
+	Running     bool          `json:"running"` // false if the state was read from files
 	Started     *time.Time    `json:"started,omitempty"`
 	TrustDomain string        `json:"trustDomain"`
 	NotReady    string        `json:"notReady,omitempty"` // why nothing can be issued
-	WasReady    bool          `json:"wasReady"`           // since the start
+	WasReady    bool          `json:"wasReady"`           // at any time since startup
 	Document    *Document     `json:"document,omitempty"`
 	Store       *Store        `json:"store,omitempty"`
-	RenewedBy   string        `json:"issuerRenewedBy"`            // RenewedByServer, RenewedByImport, RenewedByFiles or RenewedByParent
+	RenewedBy   string        `json:"issuerRenewedBy"`            // one of the RenewedBy constants
 	IssuerFiles string        `json:"issuerFilesError,omitempty"` // why the plugged-in files were rejected
 	MaxTTL      float64       `json:"leafMaxSeconds"`
 	Certs       []Certificate `json:"certificates"`
@@ -33,13 +32,13 @@ type State struct {
 	IssuanceLog *IssuanceLog  `json:"issuanceLog,omitempty"`
 	Storage     *Storage      `json:"storage,omitempty"`
 	CRLs        *CRLs         `json:"crls,omitempty"`
-	Rotation    *Rotation     `json:"rotation,omitempty"` // under way
+	Rotation    *Rotation     `json:"rotation,omitempty"` // nil if none is in progress
 	Clusters    []Cluster     `json:"clusters"`
 	JWT         *JWT          `json:"jwt,omitempty"`   // nil if JWT-SVIDs are not in use
 	SPIRE       *SPIRE        `json:"spire,omitempty"` // nil if its bundle is not followed
 	Kubernetes  Kubernetes    `json:"kubernetes,omitzero"`
 	Policies    *Policies     `json:"policies,omitempty"`
-	// Federation lists foreign trust domains; BundleEndpoint is where others get our roots.
+	// Federation lists the federated trust domains, and BundleEndpoint serves this CA's bundle to them.
 	Federation     []Federated     `json:"federation,omitempty"`
 	BundleEndpoint *BundleEndpoint `json:"bundleEndpoint,omitempty"`
 	// Retrying lists the current failures of watches and sources, including those too recent to be findings.
@@ -49,12 +48,12 @@ type State struct {
 	AgentCapacity []Capacity `json:"agentCapacity,omitempty"`
 }
 
-// Who renews an issuer.
+// The values of State.RenewedBy.
 const (
 	RenewedByServer = "server"
-	RenewedByImport = "import" // an admin: the root's key is kept elsewhere
-	RenewedByFiles  = "files"  // whoever puts plugged-in files in place
-	RenewedByParent = "parent" // the server, with a parent that signs
+	RenewedByImport = "import" // an admin, because the root's key is external
+	RenewedByFiles  = "files"  // the tool that writes the plugged-in files
+	RenewedByParent = "parent" // the server, from a parent CA
 )
 
 // Document is the state of the authority document.
@@ -66,26 +65,26 @@ type Document struct {
 	Created    *time.Time `json:"-"` // when the newest authority was added
 	// BundleKey is the fingerprint of the key that agents pin; empty if there is none.
 	BundleKey      string `json:"bundleKey,omitempty"`
-	BundleKeyError string `json:"bundleKeyError,omitempty"` // why it signs nothing
+	BundleKeyError string `json:"bundleKeyError,omitempty"` // why it cannot sign
 }
 
 // Log is a log that the document lists.
 type Log struct {
 	ID      uint32 `json:"id"`
 	Key     string `json:"key,omitempty"`
-	Replica string `json:"-"` // whose it is, where the document was read; see Store for a server that runs
+	Replica string `json:"-"` // its owner; set only if the state was read from files
 	Dead    bool   `json:"-"`
 }
 
-// Store is how a server stands to its store, and to others on it.
+// Store is the state of the store and of the replicas that share it.
 type Store struct {
-	Kind      string     `json:"kind"` // StoreSQLite, or of several servers: StorePostgres, StoreKubernetes
+	Kind      string     `json:"kind"` // StoreSQLite, StorePostgres or StoreKubernetes
 	Place     string     `json:"place"`
 	Replica   string     `json:"replica"`
-	Confirmed *time.Time `json:"confirmed,omitempty"` // when it last confirmed that the document is the newest
-	Error     string     `json:"error,omitempty"`     // why it does not now
-	Changed   *time.Time `json:"changed,omitempty"`   // when this server took over, or wrote, the version that it works by
-	Driver    string     `json:"driver,omitempty"`    // the replica that renews issuers
+	Confirmed *time.Time `json:"confirmed,omitempty"` // when it last confirmed that the document is current
+	Error     string     `json:"error,omitempty"`     // of the last call
+	Changed   *time.Time `json:"changed,omitempty"`   // when this server loaded or wrote the current version
+	Driver    string     `json:"driver,omitempty"`    // the leader
 	Replicas  []Replica  `json:"replicas"`
 	Imported  *time.Time `json:"imported,omitempty"` // when the document was last restored from an export
 	By        string     `json:"importedBy,omitempty"`
@@ -98,19 +97,19 @@ const (
 	StoreKubernetes = "kubernetes"
 )
 
-// Replica is one of the servers on a store.
+// Replica is one of the servers that share a store.
 type Replica struct {
 	Name         string     `json:"name"`
 	LogID        uint32     `json:"logId"`
 	LogKey       string     `json:"logKey,omitempty"`
 	Own          bool       `json:"own"`
-	Drives       bool       `json:"drives"`
+	Drives       bool       `json:"drives"`         // it is the leader
 	Seen         *time.Time `json:"seen,omitempty"` // by its own clock
-	Acknowledged uint64     `json:"acknowledged"`   // version of the document; 0: not known
+	Acknowledged uint64     `json:"acknowledged"`   // the document version that it uses; 0 if unknown
 	DeclaredDead *time.Time `json:"declaredDead,omitempty"`
-	LogSize      *int64     `json:"logEntries,omitempty"`     // as it told last
+	LogSize      *int64     `json:"logEntries,omitempty"`     // as last reported
 	Format       uint32     `json:"documentFormat,omitempty"` // the highest that it reads
-	Trouble      string     `json:"trouble,omitempty"`        // why what it tells cannot be used
+	Trouble      string     `json:"trouble,omitempty"`        // why its status record is invalid
 }
 
 // Kinds of certificates.
@@ -126,35 +125,36 @@ type Certificate struct {
 	Kind        string    `json:"kind"`
 	ID          string    `json:"id"` // subject key identifier in hex
 	State       string    `json:"state"`
-	InUse       bool      `json:"inUse"` // part of the chain that signs now
+	InUse       bool      `json:"inUse"` // part of the active chain
 	Subject     string    `json:"subject"`
 	NotBefore   time.Time `json:"notBefore"`
 	NotAfter    time.Time `json:"notAfter"`
-	SecondsLeft int64     `json:"secondsLeft"` // below 0 once it has ended
-	ShareLeft   float64   `json:"shareLeft"`   // of its life, 0 to 1
+	SecondsLeft int64     `json:"secondsLeft"` // negative after expiry
+	ShareLeft   float64   `json:"shareLeft"`   // of its lifetime, from 0 to 1
 	DER         []byte    `json:"-"`
-	// Tainted is since when others may know its key.
+	// Tainted is when its key was declared compromised.
 	Tainted *time.Time `json:"tainted,omitempty"`
 }
 
 // NewCertificate describes a certificate.
 func NewCertificate(kind, state string, inUse bool, c *x509.Certificate, now time.Time) Certificate {
-	left, life := c.NotAfter.Sub(now), c.NotAfter.Sub(c.NotBefore)
+	left, lifetime := c.NotAfter.Sub(now), c.NotAfter.Sub(c.NotBefore)
 	share := 0.0
-	if life > 0 {
-		share = min(max(left.Seconds()/life.Seconds(), 0), 1)
+	if lifetime > 0 {
+		share = min(max(left.Seconds()/lifetime.Seconds(), 0), 1)
 	}
 	subject := c.Subject.String()
 	if len(c.URIs) == 1 {
 		subject = c.URIs[0].String()
 	}
 	return Certificate{
-		Kind: kind, ID: pki.ID(c), State: state, InUse: inUse, Subject: subject, NotBefore: c.NotBefore.UTC(), NotAfter: c.NotAfter.UTC(),
+		Kind: kind, ID: pki.ID(c), State: state, InUse: inUse, Subject: subject, NotBefore: c.NotBefore.UTC(),
+		NotAfter:    c.NotAfter.UTC(),
 		SecondsLeft: int64(left.Seconds()), ShareLeft: share, DER: c.Raw,
 	}
 }
 
-// Name is what findings call the certificate.
+// Name returns the subject of findings about the certificate.
 func (c *Certificate) Name() string {
 	if c.Kind == KindServer {
 		return "the server's own certificate"
@@ -162,12 +162,12 @@ func (c *Certificate) Name() string {
 	return c.Kind + " " + c.ID
 }
 
-func (c *Certificate) life() time.Duration { return c.NotAfter.Sub(c.NotBefore) }
+func (c *Certificate) lifetime() time.Duration { return c.NotAfter.Sub(c.NotBefore) }
 
 // Key is an authority's private key.
 type Key struct {
 	Name        string     `json:"name"`  // "issuer ID" or "root ID"
-	Store       string     `json:"store"` // where it lies
+	Store       string     `json:"store"` // where it is stored
 	Checked     *time.Time `json:"checked,omitempty"`
 	SignSeconds float64    `json:"signSeconds"`
 	Waiting     *time.Time `json:"waitingSince,omitempty"` // for a signature
@@ -175,14 +175,14 @@ type Key struct {
 	Unknown     string     `json:"unknown,omitempty"` // why it was not checked
 }
 
-// Requests counts how requests for certificates ended.
+// Requests counts certificate requests by outcome.
 type Requests struct {
 	Issued  Count            `json:"issued"`
 	Refused Count            `json:"refused"`
 	Reasons map[string]Count `json:"refusedByReason"`
 }
 
-// Count is how often something happened.
+// Count is the number of events in three periods.
 type Count struct {
 	Minute uint64 `json:"lastMinute"`
 	Hour   uint64 `json:"lastHour"`
@@ -218,25 +218,25 @@ type IssuanceLog struct {
 	CheckpointError string     `json:"checkpointError,omitempty"`
 }
 
-// CRLs is the state of revocations, and of agents as far as it concerns them.
+// CRLs is the state of revocations and of their delivery to agents.
 type CRLs struct {
 	Off          []string   `json:"off,omitempty"`   // why there are none
 	Stale        []string   `json:"stale,omitempty"` // what they lack
-	Error        string     `json:"error,omitempty"` // why they are not up to date,
+	Error        string     `json:"error,omitempty"` // why the last update failed
 	Failing      *time.Time `json:"failingSince,omitempty"`
-	Ends         *time.Time `json:"ends,omitempty"` // the first of them
+	Ends         *time.Time `json:"ends,omitempty"` // the earliest next update
 	Revocations  uint64     `json:"revocations"`
-	Certificates uint64     `json:"certificates"` // that are revoked and have not ended
+	Certificates uint64     `json:"certificates"` // revoked and not yet expired
 	Agents       uint32     `json:"agents"`
 	Acknowledged uint32     `json:"agentsUpToDate"`
-	Published    *time.Time `json:"published,omitempty"` // the last roots and CRLs
+	Published    *time.Time `json:"published,omitempty"` // when roots and CRLs were last sent
 }
 
 // Cluster is a cluster whose tokens are accepted.
 type Cluster struct {
 	Name     string `json:"name"`
 	NotReady string `json:"notReady,omitempty"`
-	WasReady bool   `json:"wasReady"` // once since the start
+	WasReady bool   `json:"wasReady"` // at any time since startup
 	// LacksSigningKey is set if the key set lacks the key of the server's own token, and TokenReview is off.
 	LacksSigningKey bool `json:"lacksSigningKey,omitempty"`
 }

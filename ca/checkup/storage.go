@@ -45,7 +45,8 @@ func (s *Storage) judge(now time.Time) (all []Finding) {
 	for _, d := range s.Disks {
 		switch {
 		case d.Full:
-			all = append(all, Found("disk.low", Critical, "disk of "+d.Path, "is full, except for the space reserved for admin actions"))
+			all = append(all, Found("disk.low", Critical, "disk of "+d.Path,
+				"is full, except for the space reserved for admin actions"))
 		case d.Exhausted:
 			all = append(all, Found("disk.low", Warning, "disk of "+d.Path,
 				"keeps filling, because the remaining log entries are needed to revoke unexpired certificates"))
@@ -54,7 +55,8 @@ func (s *Storage) judge(now time.Time) (all []Finding) {
 		}
 		if d.Pruned != nil && now.Sub(*d.Pruned) < 24*time.Hour {
 			all = append(all, Found("logs.pruned-early", Warning, "disk of "+d.Path,
-				"is too small for a retention of %s; entries were deleted early at %s", s.RetentionText(), stamp(*d.Pruned)))
+				"is too small for a retention of %s; entries were deleted early at %s", s.RetentionText(),
+				stamp(*d.Pruned)))
 		}
 	}
 	return all

@@ -5,23 +5,24 @@ import (
 	"time"
 )
 
-// The thresholds of stores. The document is looked at each 10 s and replicas write at least once a minute.
+// Thresholds for the store. A replica polls the document every 10 s, and writes its status record at least once a
+// minute.
 const (
-	lateStore    = 30 * time.Second // as long as decision D4 lets a replica go without
-	downStore    = 5 * time.Minute  // nothing can be revoked all that time; as long as CRLs may fail
-	lateReplica  = 3 * time.Minute
-	lostReplica  = time.Hour
-	behindAfter  = 2 * time.Minute // a replica takes over a change within seconds
-	clockReplica = time.Minute     // how far its clock may be ahead of ours
+	lateStore      = 30 * time.Second // a replica must confirm the document this often
+	downStore      = 5 * time.Minute  // equal to failCRL, because revocation fails meanwhile
+	lateReplica    = 3 * time.Minute
+	lostReplica    = time.Hour
+	behindAfter    = 2 * time.Minute // a replica loads a change within seconds
+	maxReplicaSkew = time.Minute     // how far another replica's clock may be ahead
 )
 
-// judgeStore looks at a store that does not answer, and at servers on it that are gone or behind.
+// judgeStore reports an unavailable store, and replicas that are silent or behind.
 func (s *State) judgeStore() (all []Finding) {
 	st := s.Store
 	if st == nil {
 		return nil
 	}
-	if f, found := s.judgeFresh(st); found {
+	if f, found := s.judgeConfirmation(st); found {
 		all = append(all, f)
 	}
 	for i := range st.Replicas {
@@ -32,9 +33,9 @@ func (s *State) judgeStore() (all []Finding) {
 	return all
 }
 
-// judgeFresh judges how long the store has not confirmed the document. While it does not, nothing is revoked and no issuer renewed: so
-// it is critical once that has been due, or for longer than revocations may take.
-func (s *State) judgeFresh(st *Store) (Finding, bool) {
+// judgeConfirmation reports a store that has not confirmed the document recently. Revocations and issuer renewals fail
+// meanwhile, so it is critical after downStore, or once the issuer is due for renewal.
+func (s *State) judgeConfirmation(st *Store) (Finding, bool) {
 	since := s.Time.Sub(s.startedOr(s.Time))
 	if st.Confirmed != nil {
 		since = s.Time.Sub(*st.Confirmed)
@@ -51,7 +52,8 @@ func (s *State) judgeFresh(st *Store) (Finding, bool) {
 	if since > downStore || s.renewalDue() {
 		severity = Critical
 	}
-	return Found("store.down", severity, subject, "has not confirmed the authority document for %s: %s", Span(since), why), true
+	return Found("store.down", severity, subject, "has not confirmed the authority document for %s: %s", Span(since),
+		why), true
 }
 
 func (s *State) startedOr(t time.Time) time.Time {
@@ -61,10 +63,10 @@ func (s *State) startedOr(t time.Time) time.Time {
 	return t
 }
 
-// renewalDue reports whether the issuer in use is past half of its life.
+// renewalDue reports whether the active issuer is past half of its lifetime.
 func (s *State) renewalDue() bool {
 	for i := range s.Certs {
-		if c := &s.Certs[i]; c.Kind == KindIssuer && c.InUse && s.Time.After(c.NotBefore.Add(c.life()/2)) {
+		if c := &s.Certs[i]; c.Kind == KindIssuer && c.InUse && s.Time.After(c.NotBefore.Add(c.lifetime()/2)) {
 			return true
 		}
 	}
@@ -79,7 +81,7 @@ func (s *State) judgeReplica(st *Store, r *Replica) (all []Finding) {
 	if r.DeclaredDead != nil {
 		return all
 	}
-	if s.young() { // what others tell may not have been read yet
+	if s.justStarted() { // the status records may not have been read yet
 		return all
 	}
 	switch {
@@ -91,9 +93,10 @@ func (s *State) judgeReplica(st *Store, r *Replica) (all []Finding) {
 			severity = Critical
 		}
 		all = append(all, Found("replica.gone", severity, subject, "last reported %s ago", Span(s.Time.Sub(*r.Seen))))
-	case r.Seen.Sub(s.Time) > clockReplica:
-		all = append(all, Found("clock.behind", Warning, "clock", "is at %s, and %s wrote at %s", stamp(s.Time), subject, stamp(*r.Seen)))
-	case s.Document != nil && r.Acknowledged < s.Document.Version && s.documentOlder(st, behindAfter):
+	case r.Seen.Sub(s.Time) > maxReplicaSkew:
+		all = append(all, Found("clock.behind", Warning, "clock", "is at %s, and %s wrote at %s", stamp(s.Time),
+			subject, stamp(*r.Seen)))
+	case s.Document != nil && r.Acknowledged < s.Document.Version && s.unchangedFor(st, behindAfter):
 		all = append(all, Found("replica.behind", Warning, subject, "%s", behind(r.Acknowledged, s.Document.Version)))
 	}
 	return all
@@ -106,7 +109,7 @@ func behind(has, want uint64) string {
 	return fmt.Sprintf("has version %d of the document; the newest is %d", has, want)
 }
 
-// documentOlder reports whether the document in use has been the newest for so long, as far as is known.
-func (s *State) documentOlder(st *Store, d time.Duration) bool {
+// unchangedFor reports whether the document is known to have been unchanged for longer than d.
+func (s *State) unchangedFor(st *Store, d time.Duration) bool {
 	return st.Changed != nil && s.Time.Sub(*st.Changed) > d
 }

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// TestStores: what is found of a store, and of the servers on it.
+// TestStores checks the findings about the store and its replicas.
 func TestStores(t *testing.T) {
 	ago := func(s *State, d time.Duration) *time.Time { at := s.Time.Add(-d); return &at }
 	pastHalf := func(s *State) {
@@ -40,7 +40,7 @@ func TestStores(t *testing.T) {
 		{"a replica that is ahead", func(_ *State, st *Store) { st.Replicas[1].Acknowledged = 6 }, nil},
 		{"a replica of another key", func(_ *State, st *Store) { st.Replicas[1].Trouble = "it was changed" }, []string{"warning replica.refused"}},
 		{"a replica whose clock is ahead", func(s *State, st *Store) { st.Replicas[1].Seen = ago(s, -2*time.Minute) }, []string{"warning clock.behind"}},
-		{"ourselves, by nobody's word", func(_ *State, st *Store) { st.Replicas[0].Seen, st.Replicas[0].Acknowledged = nil, 0 }, nil},
+		{"this replica has no status record", func(_ *State, st *Store) { st.Replicas[0].Seen, st.Replicas[0].Acknowledged = nil, 0 }, nil},
 	} {
 		s := caWith(t, RenewedByServer)
 		s.Document.Version = 5
@@ -60,8 +60,8 @@ func TestStores(t *testing.T) {
 	}
 }
 
-// TestReplicaThatIsBehindIsToldWithNumbers, so that one sees how far.
-func TestReplicaThatIsBehindIsToldWithNumbers(t *testing.T) {
+// The finding about a replica that is behind has both versions.
+func TestReplicaBehindNamesVersions(t *testing.T) {
 	if got := behind(3, 7); !strings.Contains(got, "version 3") || !strings.Contains(got, "newest is 7") {
 		t.Error(got)
 	}

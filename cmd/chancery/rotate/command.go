@@ -17,17 +17,17 @@ import (
 	serveradmin "github.com/chancery-project/chancery/internal/server/admin"
 )
 
-// patience is how long the server may take: a change is a write to the store, tried again after a conflict.
-const patience = 30 * time.Second
+// callTimeout bounds an admin call. A change writes to the store, and is retried after a conflict.
+const callTimeout = 30 * time.Second
 
-// Asker has the flags of a subcommand that asks a server about what is under way, and says what it answers. There is one for each.
+// Asker holds the flags of one subcommand, calls the server and prints its response.
 type Asker struct {
-	name   string // of the command whose subcommand it is, such as "rotate"
+	name   string // the parent command, such as "rotate"
 	server admin.Flags
 	format string
 }
 
-// NewAsker returns one for a subcommand of `chancery NAME`. Dev is the admin socket of `chancery dev`.
+// NewAsker returns an Asker for a subcommand of `chancery NAME`. dev is the admin socket of `chancery dev`.
 func NewAsker(name, dev string) *Asker { return &Asker{name: name, server: admin.Flags{Dev: dev}} }
 
 // Add adds the flags.
@@ -36,18 +36,18 @@ func (c *Asker) Add(cmd *cobra.Command, formats string) {
 	cmd.Flags().StringVarP(&c.format, "output", "o", "text", formats)
 }
 
-// Ask asks the server, and names the subcommand in what goes wrong.
+// Ask calls the server, and prefixes errors with the subcommand's name.
 func (c *Asker) Ask(ctx context.Context, name string, do func(context.Context, chanceryv1.AdminClient) error) error {
 	if err := process.CheckFormat(c.format, "text", "json"); err != nil {
 		return err
 	}
-	if err := c.server.Call(ctx, patience, do); err != nil {
+	if err := c.server.Call(ctx, callTimeout, do); err != nil {
 		return fmt.Errorf("%s %s: %w", c.name, name, err)
 	}
 	return nil
 }
 
-// Plan asks what a rotation would do, and prints it.
+// Plan prints what a rotation would do.
 func (c *Asker) Plan(cmd *cobra.Command, q *chanceryv1.StartRotationRequest) error {
 	var resp *chanceryv1.PlanRotationResponse
 	err := c.Ask(cmd.Context(), "plan", func(ctx context.Context, a chanceryv1.AdminClient) (err error) {
@@ -60,7 +60,7 @@ func (c *Asker) Plan(cmd *cobra.Command, q *chanceryv1.StartRotationRequest) err
 	return printPlan(cmd.OutOrStdout(), c.format, c.server.Again(), q, resp)
 }
 
-// Start starts a rotation, and prints that it has begun.
+// Start starts a rotation and prints the result.
 func (c *Asker) Start(cmd *cobra.Command, q *chanceryv1.StartRotationRequest) error {
 	var resp *chanceryv1.RotationStatus
 	err := c.Ask(cmd.Context(), "start", func(ctx context.Context, a chanceryv1.AdminClient) (err error) {
@@ -79,7 +79,7 @@ func (c *Asker) Start(cmd *cobra.Command, q *chanceryv1.StartRotationRequest) er
 	return nil
 }
 
-// Command returns `chancery rotate`. Dev is the admin socket of `chancery dev`, which is asked if it answers and no server is named.
+// Command returns `chancery rotate`. dev is the admin socket of `chancery dev`, which is used if no server is selected.
 func Command(dev string) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "rotate", Short: "Rotate the root or the issuer", Args: cli.Group, RunE: cli.Help,
@@ -98,24 +98,25 @@ func Command(dev string) *cobra.Command {
 	return cmd
 }
 
-// what are the flags that say what shall be rotated.
-type what struct {
+// what selects the kind of rotation.
+type rotationFlags struct {
 	root, issuer, now bool
 	reason, deadline  string
 }
 
-func (w *what) add(cmd *cobra.Command) {
+func (w *rotationFlags) add(cmd *cobra.Command) {
 	cmd.Flags().BoolVar(&w.root, "root", false, "rotate the root and its issuer")
 	cmd.Flags().BoolVar(&w.issuer, "issuer", false, "rotate the issuer under the same root")
-	cmd.Flags().BoolVar(&w.now, "now", false, "replace certificates at once instead of at their renewal; does not wait for readers of published ConfigMaps")
+	cmd.Flags().BoolVar(&w.now, "now", false,
+		"replace certificates at once instead of at their renewal; does not wait for readers of published ConfigMaps")
 	cmd.Flags().StringVar(&w.reason, "reason", "",
 		"compromised: the key may be stolen, so replace everything under it as fast as possible")
 	cmd.Flags().StringVar(&w.deadline, "deadline", "",
 		"with --reason compromised: proceed without lagging consumers after this long, such as 2m")
 }
 
-// request checks what was asked for.
-func (w *what) request() (*chanceryv1.StartRotationRequest, error) {
+// request validates the flags and returns their request.
+func (w *rotationFlags) request() (*chanceryv1.StartRotationRequest, error) {
 	q := &chanceryv1.StartRotationRequest{Kind: "root", Reason: w.reason}
 	switch {
 	case w.root == w.issuer:
@@ -137,7 +138,7 @@ func (w *what) request() (*chanceryv1.StartRotationRequest, error) {
 }
 
 func planCommand(c *Asker) *cobra.Command {
-	var w what
+	var w rotationFlags
 	cmd := &cobra.Command{
 		Use:   "plan --root|--issuer [--now] [--reason compromised [--deadline D]] -c FILE|--admin ADDRESS",
 		Short: "Show what a rotation would do, and how long it may take",
@@ -159,7 +160,7 @@ func planCommand(c *Asker) *cobra.Command {
 }
 
 func startCommand(c *Asker) *cobra.Command {
-	var w what
+	var w rotationFlags
 	cmd := &cobra.Command{
 		Use:   "start --root|--issuer [--now] [--reason compromised [--deadline D]] -c FILE|--admin ADDRESS",
 		Short: "Start a rotation", Args: cli.NoArgs,
@@ -181,7 +182,7 @@ func startCommand(c *Asker) *cobra.Command {
 	return cmd
 }
 
-// changes are the subcommands that change a rotation and need no more than its ID.
+// changes lists the subcommands whose request needs only the ID of the rotation.
 var changes = []struct{ name, short, long string }{
 	{"pause", "Pause the rotation",
 		"Keeps the rotation in its phase until `chancery rotate resume`. Certificates are still issued and " +
@@ -199,17 +200,17 @@ var changes = []struct{ name, short, long string }{
 			"after this one instead."},
 }
 
-// target are the flags and the argument that name a change.
-type target struct{ rotation, because string }
+// target holds the flags of a change: the ID of the rotation, and the reason.
+type changeFlags struct{ rotation, because string }
 
-func (t *target) add(cmd *cobra.Command) {
+func (t *changeFlags) add(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&t.rotation, "rotation", "",
 		"act only on the rotation with this ID (default: the current one)")
 }
 
-// ChangeCommand returns a subcommand that changes what is under way.
+// ChangeCommand returns a subcommand that changes the current rotation.
 func ChangeCommand(c *Asker, name, short, long string) *cobra.Command {
-	var t target
+	var t changeFlags
 	cmd := &cobra.Command{
 		Use: name + " -c FILE|--admin ADDRESS", Short: short, Long: long, Args: cli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -221,8 +222,9 @@ func ChangeCommand(c *Asker, name, short, long string) *cobra.Command {
 	return cmd
 }
 
-// isAbout refuses to change a rotation of the root or an issuer by a command for migrations. A migration is a rotation, too.
-func (c *Asker) isAbout(x *chanceryv1.Rotation) error {
+// checkKind returns an error if a migration command would change a plain rotation. The reverse is allowed, because a
+// migration is a rotation.
+func (c *Asker) checkKind(x *chanceryv1.Rotation) error {
 	if "chancery "+c.name == migrate && x != nil && x.GetToDomain() == "" {
 		return fmt.Errorf(
 			"no migration is in progress, but rotation %s of the %s is, in phase %s; see `chancery rotate status`",
@@ -231,19 +233,19 @@ func (c *Asker) isAbout(x *chanceryv1.Rotation) error {
 	return nil
 }
 
-// Change asks for a change of the rotation under way, and prints what that has led to: of that very one, also if it ends and another begins
-// meanwhile.
+// Change applies a change to the current rotation and prints the result. The request names the rotation's ID, so it
+// cannot affect another one that starts meanwhile.
 func (c *Asker) Change(cmd *cobra.Command, q *chanceryv1.ChangeRotationRequest) error {
 	var resp *chanceryv1.RotationStatus
 	err := c.Ask(cmd.Context(), q.GetChange(), func(ctx context.Context, a chanceryv1.AdminClient) (err error) {
 		if resp, err = a.GetRotation(ctx, new(chanceryv1.GetRotationRequest)); err != nil {
 			return err
 		}
-		if err := c.isAbout(resp.GetRotation()); err != nil {
+		if err := c.checkKind(resp.GetRotation()); err != nil {
 			return err
 		}
 		if q.Rotation == "" {
-			q.Rotation = resp.GetRotation().GetId() // empty if there is none: the server says so
+			q.Rotation = resp.GetRotation().GetId() // if there is none, the server returns the error
 		}
 		resp, err = a.ChangeRotation(ctx, q)
 		return err
@@ -267,7 +269,7 @@ func statusCommand(c *Asker) *cobra.Command {
 			"back, and 1 on an error or interrupt. If none is in progress, it is that of the last one.")
 }
 
-// StatusCommand returns the subcommand that shows what is under way.
+// StatusCommand returns the subcommand that shows the current rotation.
 func StatusCommand(c *Asker, short, long string) *cobra.Command {
 	var watch bool
 	cmd := &cobra.Command{

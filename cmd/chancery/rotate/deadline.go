@@ -20,7 +20,7 @@ var errDeadlineIgnored = errors.New("rotate start: the rotation has started WITH
 	"version has none; `chancery rotate retire` removes the root without waiting")
 
 func deadlineCommand(c *Asker) *cobra.Command {
-	var t target
+	var t changeFlags
 	cmd := &cobra.Command{
 		Use:   "deadline DURATION -c FILE|--admin ADDRESS",
 		Short: "Limit how long a compromised root waits for lagging consumers", Args: cli.OneArg,
@@ -31,7 +31,8 @@ func deadlineCommand(c *Asker) *cobra.Command {
 			if err != nil {
 				return fmt.Errorf("rotate deadline: %w", err)
 			}
-			return c.Change(cmd, &chanceryv1.ChangeRotationRequest{Change: "deadline", Deadline: d, Rotation: t.rotation})
+			return c.Change(cmd, &chanceryv1.ChangeRotationRequest{Change: "deadline", Deadline: d,
+				Rotation: t.rotation})
 		},
 	}
 	t.add(cmd)
@@ -76,7 +77,7 @@ func exposure(s *statusJSON) (l lines) {
 	return l
 }
 
-// skipped names those that a finished rotation's deadline proceeded without.
+// skipped lists the gates that a finished rotation passed because of its deadline.
 func skipped(x *rotationJSON) (l lines) {
 	for _, o := range x.Overrides {
 		if o.Actor == document.ActorDeadline {

@@ -23,8 +23,8 @@ func page(t *testing.T) string {
 	return string(data)
 }
 
-// TestD3GatesAreDocumented: docs/rotation.md has a row for each gate, and says what an override risks in the very words of
-// rotate/stages, whose floor for readers (decision D3) is a gate of its own.
+// TestD3GatesAreDocumented checks that docs/rotation.md has a row for each gate, including the minimum wait for
+// readers, and quotes the risk of each override as rotate/stages states it.
 func TestD3GatesAreDocumented(t *testing.T) {
 	text := page(t)
 	gates := []string{
@@ -56,7 +56,7 @@ func TestD3GatesAreDocumented(t *testing.T) {
 	}
 }
 
-// TestFieldsAreDocumented: docs/rotation.md knows every field of -o json.
+// TestFieldsAreDocumented checks that docs/rotation.md lists every field of -o json.
 func TestFieldsAreDocumented(t *testing.T) {
 	_, section, _ := strings.Cut(page(t), "\n## JSON\n")
 	for _, v := range []any{statusJSON{}, rotationJSON{}, gateJSON{}, overrideJSON{}, planJSON{}, phaseJSON{},
@@ -70,7 +70,7 @@ func TestFieldsAreDocumented(t *testing.T) {
 	}
 }
 
-// TestCommandsOfTheDocs: each `chancery rotate ...` that docs/rotation.md shows is one that there is, with flags that it has.
+// TestCommandsOfTheDocs checks that docs/rotation.md shows every subcommand, and only commands and flags that exist.
 func TestCommandsOfTheDocs(t *testing.T) {
 	seen := map[string]bool{}
 	for _, line := range regexp.MustCompile("chancery (rotate [^`#\n]*)").FindAllStringSubmatch(page(t), -1) {
@@ -96,7 +96,7 @@ func TestCommandsOfTheDocs(t *testing.T) {
 	}
 }
 
-// checkHelp: the usage names no flag that there is not.
+// checkHelp checks that every flag in a usage line exists.
 func checkHelp(t *testing.T, cmd *cobra.Command) {
 	for _, flag := range regexp.MustCompile(`--([a-z-]+)`).FindAllStringSubmatch(cmd.Use, -1) {
 		if cmd.Flags().Lookup(flag[1]) == nil {

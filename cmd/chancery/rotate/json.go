@@ -9,9 +9,9 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 )
 
-// The shape of -o json. It is stable: fields are added, never changed. docs/rotation.md has them all.
+// The output of -o json, which docs/rotation.md documents. Fields are added, never changed.
 
-// statusJSON is `chancery rotate status -o json`, and what the commands that change something print.
+// statusJSON is the output of `chancery rotate status` and of the commands that change a rotation.
 type statusJSON struct {
 	TrustDomain string         `json:"trustDomain"`
 	Time        time.Time      `json:"time"`
@@ -22,7 +22,7 @@ type statusJSON struct {
 	Lagging     *laggingJSON   `json:"lagging,omitempty"`
 }
 
-// useJSON is something that has to do with the trust domain which a migration leaves.
+// useJSON is a remaining use of a migration's old trust domain.
 type useJSON struct {
 	Kind   string `json:"kind"`
 	Who    string `json:"who"`
@@ -104,7 +104,8 @@ type phaseJSON struct {
 }
 
 func statusOf(r *chanceryv1.RotationStatus) statusJSON {
-	s := statusJSON{TrustDomain: r.GetTrustDomain(), Time: r.GetTime().AsTime(), Version: r.GetVersion(), Past: []rotationJSON{}}
+	s := statusJSON{TrustDomain: r.GetTrustDomain(), Time: r.GetTime().AsTime(), Version: r.GetVersion(),
+		Past: []rotationJSON{}}
 	if x := r.GetRotation(); x != nil {
 		one := rotationOf(x)
 		s.Rotation = &one
@@ -120,36 +121,44 @@ func statusOf(r *chanceryv1.RotationStatus) statusJSON {
 
 func rotationOf(x *chanceryv1.Rotation) rotationJSON {
 	r := rotationJSON{
-		ID: x.GetId(), Kind: x.GetKind(), Reason: x.GetReason(), Actor: x.GetActor(), FromRoot: x.GetFromRoot(), FromIssuer: x.GetFromIssuer(), ToRoot: x.GetToRoot(), ToIssuer: x.GetToIssuer(),
-		Started: x.GetStarted().AsTime(), Phase: x.GetPhase(), Since: x.GetSince().AsTime(), Latest: timeOf(x.GetLatest()), Paused: timeOf(x.GetPaused()), PausedBy: x.GetPausedBy(), Back: x.GetBack(),
-		Gates: []gateJSON{}, Overrides: []overrideJSON{}, Trouble: x.GetTrouble(), Ended: timeOf(x.GetEnded()), Outcome: x.GetOutcome(),
+		ID: x.GetId(), Kind: x.GetKind(), Reason: x.GetReason(), Actor: x.GetActor(), FromRoot: x.GetFromRoot(),
+		FromIssuer: x.GetFromIssuer(), ToRoot: x.GetToRoot(), ToIssuer: x.GetToIssuer(),
+		Started: x.GetStarted().AsTime(), Phase: x.GetPhase(), Since: x.GetSince().AsTime(),
+		Latest: timeOf(x.GetLatest()), Paused: timeOf(x.GetPaused()), PausedBy: x.GetPausedBy(), Back: x.GetBack(),
+		Gates: []gateJSON{}, Overrides: []overrideJSON{}, Trouble: x.GetTrouble(), Ended: timeOf(x.GetEnded()),
+		Outcome:  x.GetOutcome(),
 		Deadline: timeOf(x.GetDeadline()), TrustedUntil: timeOf(x.GetTrustedUntil()),
 	}
 	if x.GetToDomain() != "" {
-		r.FromDomain, r.ToDomain, r.Share, r.Namespaces = x.GetFromDomain(), x.GetToDomain(), new(x.GetShare()), x.GetNamespaces()
+		r.FromDomain, r.ToDomain, r.Share, r.Namespaces = x.GetFromDomain(), x.GetToDomain(), new(x.GetShare()),
+			x.GetNamespaces()
 	}
 	if d := x.GetPhaseEstimate(); d != nil {
 		r.PhaseEstimate = new(d.AsDuration().Seconds())
 	}
 	for _, g := range x.GetGates() {
-		r.Gates = append(r.Gates, gateJSON{g.GetName(), g.GetPassed(), g.GetOverridden(), g.GetHave(), g.GetWant(), orEmpty(g.GetWaiting()), timeOf(g.GetUntil())})
+		r.Gates = append(r.Gates, gateJSON{g.GetName(), g.GetPassed(), g.GetOverridden(), g.GetHave(), g.GetWant(),
+			orEmpty(g.GetWaiting()), timeOf(g.GetUntil())})
 	}
 	for _, o := range x.GetOverrides() {
-		r.Overrides = append(r.Overrides, overrideJSON{o.GetGate(), o.GetPhase(), o.GetBecause(), o.GetActor(), o.GetTime().AsTime()})
+		r.Overrides = append(r.Overrides, overrideJSON{o.GetGate(), o.GetPhase(), o.GetBecause(), o.GetActor(),
+			o.GetTime().AsTime()})
 	}
 	return r
 }
 
 func planOf(q *chanceryv1.StartRotationRequest, r *chanceryv1.PlanRotationResponse) planJSON {
-	p := planJSON{Kind: q.GetKind(), Reason: q.GetReason(), ToDomain: q.GetToDomain(), FromRoot: r.GetFromRoot(), FromIssuer: r.GetFromIssuer(), Phases: []phaseJSON{}, Notes: orEmpty(r.GetNotes())}
+	p := planJSON{Kind: q.GetKind(), Reason: q.GetReason(), ToDomain: q.GetToDomain(), FromRoot: r.GetFromRoot(),
+		FromIssuer: r.GetFromIssuer(), Phases: []phaseJSON{}, Notes: orEmpty(r.GetNotes())}
 	if p.Reason == "" {
 		p.Reason = "asked"
 	}
-	if p.FromRoot != "" { // a compromised issuer takes its root along
+	if p.FromRoot != "" { // a compromised issuer rotates its root too
 		p.Kind = "root"
 	}
 	for _, x := range r.GetPhases() {
-		one := phaseJSON{x.GetPhase(), x.GetDoes(), orEmpty(x.GetWaitsFor()), secondsOf(x.GetLeast()), secondsOf(x.GetMost())}
+		one := phaseJSON{x.GetPhase(), x.GetDoes(), orEmpty(x.GetWaitsFor()), secondsOf(x.GetLeast()),
+			secondsOf(x.GetMost())}
 		p.Phases = append(p.Phases, one)
 		p.Least, p.Most = p.Least+one.Least, p.Most+one.Most
 	}

@@ -25,7 +25,7 @@ const (
 // laggingJSON lists the consumers that the gate consumers waits for.
 type laggingJSON struct {
 	Consumers []laggardJSON `json:"consumers"`
-	// Unlisted counts the lagging agents, clients and consumers that the replicas that answered cannot vouch for.
+	// Unlisted counts the lagging agents, clients and consumers that the responses may not describe.
 	Unlisted uint64   `json:"unlisted"`
 	Errors   []string `json:"errors,omitempty"` // of the replicas that did not answer
 }
@@ -59,7 +59,8 @@ func (l laggardJSON) String() string {
 	return strings.Join(names, ", ") + ": " + l.Why
 }
 
-// fullStatus returns the status with every lagging consumer. A status record has room for only a few names, so this asks
+// fullStatus returns the status with every lagging consumer. A status record has room for only a few names, so this
+// asks
 // each replica that the address reaches.
 func (c *Asker) fullStatus(ctx context.Context) (statusJSON, error) {
 	resp, err := c.status(ctx)
@@ -117,7 +118,7 @@ func mergeLagging(answers []*inspectionv1.ListLaggingResponse, behind uint64) *l
 			listed[l.GetConsumer()] = append(listed[l.GetConsumer()], l)
 		}
 		for consumer, all := range listed {
-			if known := best[consumer]; known == nil || knowsMore(all[0], known[0]) {
+			if known := best[consumer]; known == nil || moreInformative(all[0], known[0]) {
 				best[consumer] = all
 			}
 		}
@@ -146,7 +147,8 @@ func mergeLagging(answers []*inspectionv1.ListLaggingResponse, behind uint64) *l
 func allAnswered(answers []*inspectionv1.ListLaggingResponse) bool {
 	for _, a := range answers {
 		for _, name := range a.GetLiveReplicas() {
-			if !slices.ContainsFunc(answers, func(o *inspectionv1.ListLaggingResponse) bool { return o.GetReplica() == name }) {
+			if !slices.ContainsFunc(answers,
+				func(o *inspectionv1.ListLaggingResponse) bool { return o.GetReplica() == name }) {
 				return false
 			}
 		}
@@ -154,7 +156,7 @@ func allAnswered(answers []*inspectionv1.ListLaggingResponse) bool {
 	return true
 }
 
-func knowsMore(a, b *inspectionv1.Laggard) bool {
+func moreInformative(a, b *inspectionv1.Laggard) bool {
 	switch {
 	case a.GetConnected() != b.GetConnected():
 		return a.GetConnected()

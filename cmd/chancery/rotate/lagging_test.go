@@ -94,7 +94,7 @@ func TestProgressKeepsThePhasesOnASmallTerminal(t *testing.T) {
 	for i := range 20 {
 		s.Rotation.Gates[1].Waiting = append(s.Rotation.Gates[1].Waiting, fmt.Sprint(strings.Repeat("long name ", 12), i))
 	}
-	got := progress(&s, &screen{size: func() (int, int) { return 80, 24 }}).fold(80)
+	got := progress(&s, &screen{size: func() (int, int) { return 80, 24 }}).wrap(80)
 	if text := strings.Join(got, "\n"); len(got) >= 24 || !strings.Contains(text, "later retire") ||
 		!strings.Contains(text, "- long name") ||
 		!strings.Contains(text, "[########------------]") ||

@@ -17,9 +17,9 @@ import (
 	"github.com/chancery-project/chancery/rotate/stages"
 )
 
-// OverrideCommand returns the subcommand that lets a gate pass.
+// OverrideCommand returns the subcommand that passes a gate without its evidence.
 func OverrideCommand(c *Asker) *cobra.Command {
-	var t target
+	var t changeFlags
 	var dryRun bool
 	cmd := &cobra.Command{
 		Use:   "override GATE --dry-run|--because TEXT -c FILE|--admin ADDRESS",

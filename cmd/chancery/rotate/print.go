@@ -13,7 +13,7 @@ import (
 	"github.com/chancery-project/chancery/internal/text/human"
 )
 
-// lines are lines of text for people. What others wrote is made printable as a line is added.
+// lines is text output. add escapes control characters, because servers and agents supply some of the text.
 type lines []string
 
 func (l *lines) add(format string, args ...any) {
@@ -31,21 +31,24 @@ func (l lines) print(out io.Writer) error {
 
 func stamp(t time.Time) string { return t.UTC().Format(time.RFC3339) }
 
-func printPlan(out io.Writer, format, flags string, q *chanceryv1.StartRotationRequest, r *chanceryv1.PlanRotationResponse) error {
+func printPlan(out io.Writer, format, flags string, q *chanceryv1.StartRotationRequest,
+	r *chanceryv1.PlanRotationResponse) error {
 	p := planOf(q, r)
 	if format == "json" {
 		return process.WriteJSON(out, p)
 	}
 	var l lines
 	if p.ToDomain != "" {
-		l.add("A migration to %s would replace%s. Nothing has been changed.", p.ToDomain, authorities(p.FromRoot, p.FromIssuer))
+		l.add("A migration to %s would replace%s. Nothing has been changed.", p.ToDomain,
+			authorities(p.FromRoot, p.FromIssuer))
 	} else {
-		l.add("A rotation of the %s would replace%s. Nothing has been changed.", p.Kind, authorities(p.FromRoot, p.FromIssuer))
+		l.add("A rotation of the %s would replace%s. Nothing has been changed.", p.Kind,
+			authorities(p.FromRoot, p.FromIssuer))
 	}
 	aside := ""
 	for i, x := range p.Phases {
 		if l.add("%d. %-10s  %s", i+1, x.Phase, x.Does); x.Phase != phaseIssue || len(x.WaitsFor) == 0 {
-			l.add("   takes:      %s", between(x.Least, x.Most))
+			l.add("   takes:      %s", durationRange(x.Least, x.Most))
 		} else {
 			aside = ", excluding phase issue"
 		}
@@ -54,7 +57,7 @@ func printPlan(out io.Writer, format, flags string, q *chanceryv1.StartRotationR
 		}
 	}
 	l.add("Total%s: %s, unless it is paused or a consumer lags for longer than a certificate's lifetime.",
-		aside, between(p.Least, p.Most))
+		aside, durationRange(p.Least, p.Most))
 	if d := q.GetDeadline(); d != nil {
 		l.add("After %s it proceeds without lagging consumers, whatever the phases above would take.",
 			human.Duration(d.AsDuration()))
@@ -62,36 +65,36 @@ func printPlan(out io.Writer, format, flags string, q *chanceryv1.StartRotationR
 	for _, n := range p.Notes {
 		l.add("Note: %s", n)
 	}
-	l.add("Start it with `%s%s`.", startOf(q), flags)
+	l.add("Start it with `%s%s`.", startLine(q), flags)
 	return l.print(out)
 }
 
-// startOf is the command that asks for a rotation.
-func startOf(q *chanceryv1.StartRotationRequest) string {
+// startLine returns the command line that starts the requested rotation.
+func startLine(q *chanceryv1.StartRotationRequest) string {
 	if q.GetToDomain() == "" {
-		again := "chancery rotate start --" + q.GetKind()
+		line := "chancery rotate start --" + q.GetKind()
 		if q.GetReason() == "now" {
-			again += " --now"
+			line += " --now"
 		} else if q.GetReason() != "" {
-			again += " --reason " + q.GetReason()
+			line += " --reason " + q.GetReason()
 		}
 		if q.GetDeadline() != nil {
-			again += " --deadline " + human.FlagValue(q.GetDeadline().AsDuration())
+			line += " --deadline " + human.FlagValue(q.GetDeadline().AsDuration())
 		}
-		return again
+		return line
 	}
-	again := migrate + " start --to " + q.GetToDomain()
+	line := migrate + " start --to " + q.GetToDomain()
 	if q.Share != nil {
-		again += fmt.Sprintf(" --share %d", q.GetShare())
+		line += fmt.Sprintf(" --share %d", q.GetShare())
 	}
 	for _, ns := range q.GetNamespaces() {
-		again += " --namespace " + ns
+		line += " --namespace " + ns
 	}
-	return again
+	return line
 }
 
-// between writes how long something takes.
-func between(least, most float64) string {
+// durationRange formats a range of durations, which are given in seconds.
+func durationRange(least, most float64) string {
 	span := func(s float64) string { return human.Duration(time.Duration(s * float64(time.Second))) }
 	switch {
 	case most < 1:
@@ -104,23 +107,23 @@ func between(least, most float64) string {
 	return span(least) + " to " + span(most)
 }
 
-// authorities names root and issuer, as far as they are known.
+// authorities names a root and an issuer, either of which may be empty.
 func authorities(root, issuer string) string {
-	words := ""
+	text := ""
 	if root != "" {
-		words += " root " + root
+		text += " root " + root
 	}
 	if root != "" && issuer != "" {
-		words += " and"
+		text += " and"
 	}
 	if issuer != "" {
-		words += " issuer " + issuer
+		text += " issuer " + issuer
 	}
-	return words
+	return text
 }
 
-// printChanged prints what a command that changes something has led to. The flags are those with which the same server is asked again.
-func printChanged(out io.Writer, format, flags, did string, r *chanceryv1.RotationStatus) error {
+// printChanged prints the status after a change. flags select the same server in suggested commands.
+func printChanged(out io.Writer, format, flags, action string, r *chanceryv1.RotationStatus) error {
 	s := statusOf(r)
 	if format == "json" {
 		return process.WriteJSON(out, s)
@@ -129,10 +132,10 @@ func printChanged(out io.Writer, format, flags, did string, r *chanceryv1.Rotati
 	switch x := s.Rotation; {
 	case x == nil && len(s.Past) > 0: // such as after an abort
 		l.add("%s", pastLine(&s.Past[0]))
-		l = append(l, afterwards(&s.Past[0])...)
+		l = append(l, nextSteps(&s.Past[0])...)
 	case x == nil:
 		l.add("No rotation is in progress.")
-	case did == "started":
+	case action == "started":
 		l.add("%s has started: it replaces%s.", title(x), authorities(x.FromRoot, x.FromIssuer))
 		l.add("Watch it with `%s status -w%s`.", command(x), flags)
 	default:
@@ -145,11 +148,11 @@ func printStatus(out io.Writer, format string, s statusJSON) error {
 	if format == "json" {
 		return process.WriteJSON(out, s)
 	}
-	return append(table(&s), past(&s)...).print(out)
+	return append(table(&s), pastLines(&s)...).print(out)
 }
 
-// past says how rotations have ended.
-func past(s *statusJSON) (l lines) {
+// pastLines lists the outcomes of finished rotations.
+func pastLines(s *statusJSON) (l lines) {
 	for i := range s.Past {
 		l.add("%s", pastLine(&s.Past[i]))
 		l = append(l, skipped(&s.Past[i])...)
@@ -162,18 +165,18 @@ func pastLine(x *rotationJSON) string {
 	if x.Ended != nil {
 		took, at = ", after "+checkup.Span(x.Ended.Sub(x.Started)), " at "+stamp(*x.Ended)
 	}
-	words := fmt.Sprintf("%s, %s: %s%s%s.", title(x), why(x), x.Outcome, at, took)
+	text := fmt.Sprintf("%s, %s: %s%s%s.", title(x), startedBy(x), x.Outcome, at, took)
 	switch n := len(x.Overrides); {
 	case n == 1:
-		words += " A gate was overridden."
+		text += " A gate was overridden."
 	case n > 1:
-		words += fmt.Sprintf(" %d gates were overridden.", n)
+		text += fmt.Sprintf(" %d gates were overridden.", n)
 	}
-	return words
+	return text
 }
 
-// why says who or what started a rotation.
-func why(x *rotationJSON) string {
+// startedBy describes who or what started a rotation.
+func startedBy(x *rotationJSON) string {
 	switch x.Reason {
 	case "policy":
 		return "started by policy"
@@ -185,10 +188,10 @@ func why(x *rotationJSON) string {
 	return "started by " + x.Actor
 }
 
-// migrate is the command for migrations; phaseIssue is the phase that they alone have.
+// migrate is the command for migrations, and phaseIssue the phase that only they have.
 const migrate, phaseIssue = "chancery trust migrate", "issue"
 
-// command is the one with which what is under way is changed.
+// command returns the command that controls a rotation or migration.
 func command(x *rotationJSON) string {
 	if x.ToDomain != "" {
 		return migrate
@@ -196,7 +199,7 @@ func command(x *rotationJSON) string {
 	return "chancery rotate"
 }
 
-// title says what is under way. After a rollback a migration leads back, and keeps its name.
+// title names a rotation or migration. A rollback swaps the domains, so this restores the original direction.
 func title(x *rotationJSON) string {
 	from, to := x.FromDomain, x.ToDomain
 	if x.Back {
@@ -208,7 +211,7 @@ func title(x *rotationJSON) string {
 	return fmt.Sprintf("Rotation %s of the %s", x.ID, x.Kind)
 }
 
-// kindOf is what to call it in the middle of a sentence.
+// kindOf returns "migration" or "rotation".
 func kindOf(x *rotationJSON) string {
 	if x.ToDomain != "" {
 		return "migration"
@@ -216,11 +219,11 @@ func kindOf(x *rotationJSON) string {
 	return "rotation"
 }
 
-// phases are those of a rotation, in order.
+// phases returns the phases of a rotation, in order.
 func phases(x *rotationJSON) []string { return adminstatus.Phases(x.Kind, x.ToDomain != "") }
 
-// shown is a phase as the table has it. Those of a migration have the name of what they are for.
-func shown(x *rotationJSON, phase string) string {
+// phaseLabel returns a phase's label. In a migration, it starts with the migration's name for the phase.
+func phaseLabel(x *rotationJSON, phase string) string {
 	switch {
 	case x.ToDomain == "":
 	case phase == "prepare" || phase == "distribute":
@@ -231,14 +234,14 @@ func shown(x *rotationJSON, phase string) string {
 	return phase
 }
 
-// table shows the rotation under way.
+// table renders the current rotation with its phases and gates.
 func table(s *statusJSON) (l lines) {
 	x := s.Rotation
 	if x == nil {
 		l.add("No rotation is in progress.")
 		return l
 	}
-	l.add("%s, %s, %s ago", title(x), why(x), checkup.Span(max(0, s.Time.Sub(x.Started))))
+	l.add("%s, %s, %s ago", title(x), startedBy(x), checkup.Span(max(0, s.Time.Sub(x.Started))))
 	if x.Back {
 		l.add("ROLLED BACK: the successor is being removed")
 	}
@@ -247,43 +250,44 @@ func table(s *statusJSON) (l lines) {
 		l.add("to  %s", to)
 	}
 	if x.Paused != nil {
-		l.add("PAUSED by %s, %s ago: no gate passes until `%s resume`", x.PausedBy, checkup.Span(max(0, s.Time.Sub(*x.Paused))), command(x))
+		l.add("PAUSED by %s, %s ago: no gate passes until `%s resume`", x.PausedBy,
+			checkup.Span(max(0, s.Time.Sub(*x.Paused))), command(x))
 	}
 	if x.Share != nil && !x.Back {
-		l.add("new domain: %s", moved(x))
+		l.add("new domain: %s", migrated(x))
 	}
 	state := "done"
 	for _, p := range phases(x) {
 		if p != x.Phase {
 			if x.Back && (p == "prepare" || p == "distribute" || p == phaseIssue) {
-				continue // it went back from a later phase
+				continue // a rollback does not repeat these phases
 			}
-			l.add("  %-5s %s", state, shown(x, p))
+			l.add("  %-5s %s", state, phaseLabel(x, p))
 			continue
 		}
 		state = "later"
 		estimate := ""
 		if x.PhaseEstimate != nil {
-			estimate = "; estimated: " + between(0, *x.PhaseEstimate)
+			estimate = "; estimated: " + durationRange(0, *x.PhaseEstimate)
 		}
-		l.add("  now   %s, for %s%s", shown(x, p), checkup.Span(max(0, s.Time.Sub(x.Since))), estimate)
+		l.add("  now   %s, for %s%s", phaseLabel(x, p), checkup.Span(max(0, s.Time.Sub(x.Since))), estimate)
 		for i := range x.Gates {
 			l = append(l, gateLines(s, &x.Gates[i])...)
 		}
 	}
-	l = append(l, former(s)...)
+	l = append(l, formerUses(s)...)
 	if x.Trouble != "" {
 		l.add("ERROR: %s", x.Trouble)
 	}
 	for _, o := range x.Overrides {
 		l.add("overridden: gate %s of %s, by %s at %s: %s", o.Gate, o.Phase, o.Actor, stamp(o.Time), o.Because)
 	}
-	l.add("%s", ends(s))
+	l.add("%s", timing(s))
 	return append(l, exposure(s)...)
 }
 
-// moved says who is given the new domain of a migration.
-func moved(x *rotationJSON) string {
+// migrated describes which identities get the new trust domain of a migration.
+func migrated(x *rotationJSON) string {
 	switch n := len(x.Namespaces); {
 	case x.Phase == "prepare" || x.Phase == "distribute":
 		return "not issued until all consumers trust it"
@@ -298,8 +302,8 @@ func moved(x *rotationJSON) string {
 		strings.Join(x.Namespaces, ", "), *x.Share)
 }
 
-// former says what still has to do with the domain that a migration leaves.
-func former(s *statusJSON) (l lines) {
+// formerUses lists what still uses the old trust domain of a migration.
+func formerUses(s *statusJSON) (l lines) {
 	last := ""
 	for _, u := range s.Former {
 		if u.Kind != last {
@@ -314,8 +318,8 @@ func former(s *statusJSON) (l lines) {
 	return l
 }
 
-// afterwards says what to do once a migration is done.
-func afterwards(x *rotationJSON) (l lines) {
+// nextSteps lists the manual steps after a completed migration.
+func nextSteps(x *rotationJSON) (l lines) {
 	if x.ToDomain != "" && x.Outcome == "done" && !x.Back {
 		l.add("Now set trustDomain to %s in the config of each server and agent; %s keeps working until then. "+
 			"Remove %s from", x.ToDomain, x.FromDomain, x.FromDomain)
@@ -324,8 +328,8 @@ func afterwards(x *rotationJSON) (l lines) {
 	return l
 }
 
-// ends says when a rotation ends.
-func ends(s *statusJSON) string {
+// timing describes the elapsed time and the latest finish.
+func timing(s *statusJSON) string {
 	x := s.Rotation
 	elapsed := "elapsed " + checkup.Span(max(0, s.Time.Sub(x.Started)))
 	switch {
@@ -338,10 +342,10 @@ func ends(s *statusJSON) string {
 		elapsed, checkup.Span(max(0, x.Latest.Sub(s.Time))), stamp(*x.Latest))
 }
 
-// barWidth is that of a progress bar.
+// barWidth is the width of a progress bar, in columns.
 const barWidth = 20
 
-// bar draws how much of something is there.
+// bar renders a progress bar.
 func bar(have, want uint64) string {
 	full := barWidth
 	if want > 0 {

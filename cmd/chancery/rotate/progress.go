@@ -10,14 +10,14 @@ import (
 	"github.com/chancery-project/chancery/internal/text"
 )
 
-// maxShortError bounds an error in the line that short returns.
+// maxShortError bounds an error in the line that progressLine returns.
 const maxShortError = 120
 
 // progress returns the table for a terminal. If that is too tall, it gives each consumer one row, and lists fewer
 // until all phases fit.
 func progress(s *statusJSON, screen *screen) lines {
 	width, height := screen.size()
-	if l := table(s); len(l.fold(width)) < height {
+	if l := table(s); len(l.wrap(width)) < height {
 		return l
 	}
 	fitted, x := *s, *s.Rotation
@@ -29,20 +29,20 @@ func progress(s *statusJSON, screen *screen) lines {
 			all := g.Waiting
 			g.Waiting = nil
 			for _, line := range all[:min(len(all), most)] {
-				g.Waiting = append(g.Waiting, cut(line, width-len(waitingPrefix)))
+				g.Waiting = append(g.Waiting, truncate(line, width-len(waitingPrefix)))
 			}
 			if len(all) > most {
 				g.Waiting = append(g.Waiting, fmt.Sprintf("... `%s status` lists all", command(&x)))
 			}
 		}
-		if l := table(&fitted); most == 0 || len(l.fold(width)) < height {
+		if l := table(&fitted); most == 0 || len(l.wrap(width)) < height {
 			return l
 		}
 	}
 }
 
-// short returns the phase and its waiting gates in one line. It changes only when they do.
-func short(s *statusJSON) string {
+// progressLine returns the phase and its waiting gates in one line. It changes only when they do.
+func progressLine(s *statusJSON) string {
 	x := s.Rotation
 	var words []string
 	if x.Back {
@@ -70,7 +70,7 @@ func short(s *statusJSON) string {
 		words = append(words, "ERROR: "+text.Shorten(x.Trouble, maxShortError))
 	}
 	name := title(x)
-	line := strings.ToLower(name[:1]) + name[1:] + ", phase " + shown(x, x.Phase)
+	line := strings.ToLower(name[:1]) + name[1:] + ", phase " + phaseLabel(x, x.Phase)
 	if len(words) > 0 {
 		line += ": " + strings.Join(words, "; ")
 	}

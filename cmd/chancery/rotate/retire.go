@@ -15,7 +15,7 @@ import (
 )
 
 func retireCommand(c *Asker) *cobra.Command {
-	var t target
+	var t changeFlags
 	var dryRun bool
 	cmd := &cobra.Command{
 		Use:   "retire --dry-run|--because TEXT -c FILE|--admin ADDRESS",

@@ -21,7 +21,7 @@ var now = time.Date(2026, 11, 30, 12, 0, 0, 0, time.UTC)
 
 func at(d time.Duration) *timestamppb.Timestamp { return timestamppb.New(now.Add(d)) }
 
-// full is a status in which every field is set; what others wrote tries to steer a terminal.
+// full returns a status with every field set, and with terminal escape sequences in its free text.
 func full() *chanceryv1.RotationStatus {
 	return &chanceryv1.RotationStatus{
 		TrustDomain: "cluster.local", Version: 17, Time: timestamppb.New(now),
@@ -41,8 +41,8 @@ func full() *chanceryv1.RotationStatus {
 	}
 }
 
-// TestEveryFieldIsSaid, and no text of others steers the terminal.
-func TestEveryFieldIsSaid(t *testing.T) {
+// TestStatusPrintsEveryField also checks that escape sequences are neutralized.
+func TestStatusPrintsEveryField(t *testing.T) {
 	var out bytes.Buffer
 	if err := printStatus(&out, "text", statusOf(full())); err != nil {
 		t.Fatal(err)
@@ -83,8 +83,8 @@ Rotation 0000000000000002 of the issuer, started by policy: done at 2026-11-30T1
 	}
 }
 
-// TestWhatElseIsSaid: a pause, a rollback, an end that cannot be told, and nothing at all.
-func TestWhatElseIsSaid(t *testing.T) {
+// TestStatusVariants covers a pause, a rollback, an unknown finish time, and no rotation.
+func TestStatusVariants(t *testing.T) {
 	for name, c := range map[string]struct {
 		change func(*chanceryv1.RotationStatus)
 		want   []string
@@ -96,12 +96,12 @@ func TestWhatElseIsSaid(t *testing.T) {
 			[]string{"PAUSED by unix:eve\uFFFD, 1 h 0 min ago: no gate passes until `chancery rotate resume`", "it cannot finish while it is paused"}, "at the latest"},
 		"rolled back": {func(r *chanceryv1.RotationStatus) { r.Rotation.Back, r.Rotation.Phase = true, "reissue" },
 			[]string{"ROLLED BACK", "  done  activate\n  now   reissue", "  later retire"}, "prepare"},
-		"unknown end":    {func(r *chanceryv1.RotationStatus) { r.Rotation.Latest = nil }, []string{"the finish time is unknown"}, "at the latest"},
-		"compromised":    {func(r *chanceryv1.RotationStatus) { r.Rotation.Reason = "compromised" }, []string{"of the root, COMPROMISED, started by unix:alice"}, "policy, 1"},
-		"files":          {func(r *chanceryv1.RotationStatus) { r.Rotation.Reason = "files" }, []string{"started by a change of plugged-in files"}, "unix:alice"},
-		"issuer":         {func(r *chanceryv1.RotationStatus) { r.Rotation.Kind = "issuer" }, []string{"  later reissue\n"}, "retire"},
-		"none under way": {func(r *chanceryv1.RotationStatus) { r.Rotation = nil }, []string{"No rotation is in progress.\nRotation 0000000000000002"}, "from root"},
-		"never any":      {func(r *chanceryv1.RotationStatus) { r.Rotation, r.Past = nil, nil }, []string{"No rotation is in progress.\n"}, "Rotation"},
+		"unknown end":      {func(r *chanceryv1.RotationStatus) { r.Rotation.Latest = nil }, []string{"the finish time is unknown"}, "at the latest"},
+		"compromised":      {func(r *chanceryv1.RotationStatus) { r.Rotation.Reason = "compromised" }, []string{"of the root, COMPROMISED, started by unix:alice"}, "policy, 1"},
+		"files":            {func(r *chanceryv1.RotationStatus) { r.Rotation.Reason = "files" }, []string{"started by a change of plugged-in files"}, "unix:alice"},
+		"issuer":           {func(r *chanceryv1.RotationStatus) { r.Rotation.Kind = "issuer" }, []string{"  later reissue\n"}, "retire"},
+		"none in progress": {func(r *chanceryv1.RotationStatus) { r.Rotation = nil }, []string{"No rotation is in progress.\nRotation 0000000000000002"}, "from root"},
+		"never any":        {func(r *chanceryv1.RotationStatus) { r.Rotation, r.Past = nil, nil }, []string{"No rotation is in progress.\n"}, "Rotation"},
 		"overrides": {func(r *chanceryv1.RotationStatus) {
 			r.Past[0].Outcome, r.Past[0].Overrides = "rolled back", append(r.Rotation.Overrides, r.Rotation.Overrides...)
 		}, []string{"rolled back at 2026-11-30T11:00:00Z, after 1 h 0 min. 2 gates were overridden."}, "policy: done"},
@@ -123,8 +123,8 @@ func TestWhatElseIsSaid(t *testing.T) {
 	}
 }
 
-// moving is a migration in phase issue.
-func moving() *chanceryv1.RotationStatus {
+// migrating returns a migration in phase issue.
+func migrating() *chanceryv1.RotationStatus {
 	r := full()
 	x := r.Rotation
 	x.FromDomain, x.ToDomain, x.Share, x.Namespaces, x.Phase = "old.example", "new.example", 50, []string{"web", "shop"}, "issue"
@@ -136,9 +136,9 @@ func moving() *chanceryv1.RotationStatus {
 	return r
 }
 
-// TestAMigrationIsSaid: which domains, who has the new one, and who still presents the old; by the names of its own phases and commands.
-func TestAMigrationIsSaid(t *testing.T) {
-	said := func(r *chanceryv1.RotationStatus) string {
+// TestMigrationStatus checks a migration's domains, phases, commands and remaining uses of the old domain.
+func TestMigrationStatus(t *testing.T) {
+	render := func(r *chanceryv1.RotationStatus) string {
 		var out bytes.Buffer
 		if err := printStatus(&out, "text", statusOf(r)); err != nil {
 			t.Fatal(err)
@@ -165,7 +165,7 @@ still federates old.example:
     - other.example: tell them
 elapsed 1 min 0 s; the finish time is unknown
 `
-	if got := said(moving()); got != want {
+	if got := render(migrating()); got != want {
 		t.Errorf("got\n%s\nwant\n%s", got, want)
 	}
 	for want, change := range map[string]func(x *chanceryv1.Rotation){
@@ -177,43 +177,43 @@ elapsed 1 min 0 s; the finish time is unknown
 		"from new.example to old.example, started by":       func(x *chanceryv1.Rotation) { x.Back = true },
 		"ROLLED BACK: the successor is being removed\n":     func(x *chanceryv1.Rotation) { x.Back, x.Phase = true, "activate" },
 	} {
-		r := moving()
+		r := migrating()
 		change(r.Rotation)
-		if got := said(r); !strings.Contains(got, want) {
+		if got := render(r); !strings.Contains(got, want) {
 			t.Errorf("it does not say %q:\n%s", want, got)
 		}
 	}
 	var out bytes.Buffer
-	r := moving()
+	r := migrating()
 	r.Past, r.Rotation = []*chanceryv1.Rotation{r.Rotation}, nil
 	r.Past[0].Outcome, r.Past[0].Ended = "done", at(0)
 	w := watcher{name: "trust migrate", out: &out, id: r.Past[0].Id}
-	if ended, err := w.show(statusOf(r)); !ended || err != nil || !strings.Contains(out.String(), "set trustDomain to new.example") {
-		t.Errorf("%t, %v: %s", ended, err, out.String())
+	if finished, err := w.show(statusOf(r)); !finished || err != nil || !strings.Contains(out.String(), "set trustDomain to new.example") {
+		t.Errorf("%t, %v: %s", finished, err, out.String())
 	}
 	q := &chanceryv1.StartRotationRequest{Kind: "root", ToDomain: "new.example", Share: new(uint32(0)), Namespaces: []string{"a", "b"}}
-	if got := startOf(q); got != "chancery trust migrate start --to new.example --share 0 --namespace a --namespace b" {
+	if got := startLine(q); got != "chancery trust migrate start --to new.example --share 0 --namespace a --namespace b" {
 		t.Error(got)
 	}
 }
 
-// TestCommandsForMigrations change no other rotation; those for rotations change both.
+// Migration commands change only migrations, while rotation commands change both.
 func TestCommandsForMigrations(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		of   *chanceryv1.RotationStatus
 		want string
 	}{
-		{"rotate", full(), ""}, {"rotate", moving(), ""}, {"trust migrate", moving(), ""}, {"trust migrate", &chanceryv1.RotationStatus{}, ""},
+		{"rotate", full(), ""}, {"rotate", migrating(), ""}, {"trust migrate", migrating(), ""}, {"trust migrate", &chanceryv1.RotationStatus{}, ""},
 		{"trust migrate", full(), "no migration is in progress, but rotation 1a2b3c4d5e6f7081 of the root is, in phase distribute; see `chancery rotate status`"},
 	} {
-		if err := NewAsker(c.name, "").isAbout(c.of.GetRotation()); (err == nil) != (c.want == "") || err != nil && err.Error() != c.want {
+		if err := NewAsker(c.name, "").checkKind(c.of.GetRotation()); (err == nil) != (c.want == "") || err != nil && err.Error() != c.want {
 			t.Errorf("%s: %v; want %q", c.name, err, c.want)
 		}
 	}
 }
 
-func TestPlanIsSaid(t *testing.T) {
+func TestPlanOutput(t *testing.T) {
 	q := &chanceryv1.StartRotationRequest{Kind: "root", Reason: "compromised"}
 	r := &chanceryv1.PlanRotationResponse{
 		FromRoot: "aa01", FromIssuer: "aa02", Notes: []string{"readers\x1b cannot acknowledge"},
@@ -253,15 +253,15 @@ Start it with ` + "`chancery rotate start --root --reason compromised -c server.
 	}
 }
 
-// statuses are what a server says one after the other: under way, a gate further, the clock alone, and the end.
+// statuses returns successive responses: in progress, a gate's progress, a change of only the time, and the outcome.
 func statuses(outcome string) []statusJSON {
 	first, second, third, last := full(), full(), full(), full()
 	second.Rotation.Gates[1].Have = 3
 	third.Rotation.Gates[1].Have = 3
 	third.Time, third.Rotation.Latest = at(time.Second), at(3*time.Hour)
-	ended := last.Rotation
-	ended.Ended, ended.Outcome, ended.Gates = at(time.Minute), outcome, nil
-	last.Rotation, last.Past = nil, append([]*chanceryv1.Rotation{ended}, last.Past...)
+	finished := last.Rotation
+	finished.Ended, finished.Outcome, finished.Gates = at(time.Minute), outcome, nil
+	last.Rotation, last.Past = nil, append([]*chanceryv1.Rotation{finished}, last.Past...)
 	var all []statusJSON
 	for _, r := range []*chanceryv1.RotationStatus{first, second, third, last} {
 		all = append(all, statusOf(r))
@@ -269,19 +269,19 @@ func statuses(outcome string) []statusJSON {
 	return all
 }
 
-// TestWatchEnds: with 0 if the rotation was done, with 2 if it was taken back; a line for each change.
-func TestWatchEnds(t *testing.T) {
+// TestWatchExitCode checks that a watch prints a line per change, and exits with 2 if the rotation was undone.
+func TestWatchExitCode(t *testing.T) {
 	for outcome, code := range map[string]int{"done": 0, "aborted": 2, "rolled back": 2} {
 		for _, format := range []string{"text", "json"} {
 			var out bytes.Buffer
 			w := &watcher{format: format, out: &out}
 			for i, s := range statuses(outcome) {
-				ended, err := w.show(s)
-				if ended != (i == 3) {
-					t.Fatalf("status %d: ended %t, %v", i, ended, err)
+				finished, err := w.show(s)
+				if finished != (i == 3) {
+					t.Fatalf("status %d: finished %t, %v", i, finished, err)
 				}
 				e, failed := errors.AsType[*cli.ExitError](err)
-				if failed != (ended && code != 0) || failed && e.Code != code || !failed && err != nil {
+				if failed != (finished && code != 0) || failed && e.Code != code || !failed && err != nil {
 					t.Errorf("%s: %v", outcome, err)
 				}
 			}
@@ -305,39 +305,39 @@ func TestWatchEnds(t *testing.T) {
 	}
 }
 
-// TestWatchOfOneThatIsOver: none under way ends at once, as the last one did; one that is followed is not mistaken for the next.
-func TestWatchOfOneThatIsOver(t *testing.T) {
+// Without a rotation in progress, a watch returns the last one's outcome. It never switches to the next rotation.
+func TestWatchOfFinishedRotation(t *testing.T) {
 	all := statuses("aborted")
 	w := &watcher{format: "text", out: t.Output()}
-	if ended, err := w.show(all[3]); !ended || err == nil || !strings.Contains(err.Error(), "rotation 1a2b3c4d5e6f7081 was aborted") {
-		t.Errorf("%t, %v", ended, err)
+	if finished, err := w.show(all[3]); !finished || err == nil || !strings.Contains(err.Error(), "rotation 1a2b3c4d5e6f7081 was aborted") {
+		t.Errorf("%t, %v", finished, err)
 	}
-	moved := all[3].Past[0]
-	moved.FromDomain, moved.ToDomain = "old.example", "new.example"
+	migrated := all[3].Past[0]
+	migrated.FromDomain, migrated.ToDomain = "old.example", "new.example"
 	w = &watcher{format: "text", out: t.Output()}
-	if ended, err := w.show(statusJSON{Past: []rotationJSON{moved}}); !ended || err == nil || !strings.Contains(err.Error(), "migration 1a2b3c4d5e6f7081 was aborted") {
-		t.Errorf("%t, %v", ended, err)
+	if finished, err := w.show(statusJSON{Past: []rotationJSON{migrated}}); !finished || err == nil || !strings.Contains(err.Error(), "migration 1a2b3c4d5e6f7081 was aborted") {
+		t.Errorf("%t, %v", finished, err)
 	}
 	w = &watcher{format: "text", out: t.Output()}
-	if ended, err := w.show(statusJSON{}); !ended || err != nil {
-		t.Errorf("%t, %v", ended, err)
+	if finished, err := w.show(statusJSON{}); !finished || err != nil {
+		t.Errorf("%t, %v", finished, err)
 	}
 	next := all[0]
 	other := *next.Rotation
 	other.ID = "ffffffffffffffff"
 	next.Rotation, next.Past = &other, all[3].Past
 	w = &watcher{format: "text", out: t.Output(), id: "1a2b3c4d5e6f7081"}
-	if ended, err := w.show(next); !ended || err == nil || !strings.Contains(err.Error(), "was aborted") {
-		t.Errorf("the next one is in progress: %t, %v", ended, err)
+	if finished, err := w.show(next); !finished || err == nil || !strings.Contains(err.Error(), "was aborted") {
+		t.Errorf("the next one is in progress: %t, %v", finished, err)
 	}
 	next.Past = nil
-	if ended, err := w.show(next); !ended || err == nil || !strings.Contains(err.Error(), "too long ago") {
-		t.Errorf("forgotten: %t, %v", ended, err)
+	if finished, err := w.show(next); !finished || err == nil || !strings.Contains(err.Error(), "too long ago") {
+		t.Errorf("forgotten: %t, %v", finished, err)
 	}
 }
 
-// TestScreenDrawsOverItself: each table takes the place of the one before, whatever the lengths.
-func TestScreenDrawsOverItself(t *testing.T) {
+// TestScreenRedrawsInPlace checks that each table replaces the previous one, whatever their lengths.
+func TestScreenRedrawsInPlace(t *testing.T) {
 	var out bytes.Buffer
 	s := &screen{out: &out, size: func() (int, int) { return 20, 6 }}
 	draw := func(l ...string) string {
@@ -359,7 +359,7 @@ func TestScreenDrawsOverItself(t *testing.T) {
 	w := &watcher{format: "text", screen: s}
 	s.drawn = lines{"table"}
 	for range 3 {
-		if err := w.silent(errors.New("gone")); err != nil || !slices.Equal(s.drawn, lines{"table"}) || s.rows != 3 {
+		if err := w.showRetry(errors.New("gone")); err != nil || !slices.Equal(s.drawn, lines{"table"}) || s.rows != 3 {
 			t.Errorf("%v: %q, %d rows", err, s.drawn, s.rows)
 		}
 	}

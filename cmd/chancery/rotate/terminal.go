@@ -7,13 +7,13 @@ import (
 	"github.com/chancery-project/chancery/internal/sys"
 )
 
-// Bounds of what a terminal says of its size: one that says nothing, or nonsense, counts as 80 by 24.
+// A terminal that reports no size, or less than the minimum, is assumed to have the standard size.
 const (
 	minWidth, minHeight = 20, 5
 	stdWidth, stdHeight = 80, 24
 )
 
-// screenOf returns a screen on a terminal; nil if out is none, or one that cannot move its cursor.
+// screenOf returns a screen for out, or nil if out is not a terminal that can move its cursor.
 func screenOf(out io.Writer) *screen {
 	raw := out
 	if wrapper, ok := out.(interface{ Unwrap() io.Writer }); ok {

@@ -10,7 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// terminal opens a pseudo terminal: what is written to the second file can be read from the first.
+// terminal opens a pseudo-terminal.
 func terminal(t *testing.T, width, height uint16) (master, slave *os.File) {
 	t.Helper()
 	master, err := os.OpenFile("/dev/ptmx", os.O_RDWR|unix.O_NOCTTY, 0)
@@ -35,7 +35,7 @@ func terminal(t *testing.T, width, height uint16) (master, slave *os.File) {
 	return master, slave
 }
 
-// TestWatchOnATerminal: the table is drawn over itself, in lines that fit; elsewhere there are no control characters.
+// TestWatchOnATerminal checks that the table is redrawn in place and fits the width, and only on a terminal.
 func TestWatchOnATerminal(t *testing.T) {
 	t.Setenv("TERM", "xterm")
 	master, slave := terminal(t, 60, 30)
@@ -44,7 +44,7 @@ func TestWatchOnATerminal(t *testing.T) {
 		t.Fatal("a terminal is not taken for one")
 	}
 	all := statuses("done")
-	rows := 1 // of the end
+	rows := 1 // the outcome
 	for _, s := range all {
 		if _, err := w.show(s); err != nil {
 			t.Fatal(err)
@@ -60,7 +60,7 @@ func TestWatchOnATerminal(t *testing.T) {
 		}
 		got += string(read[:n])
 	}
-	if n := strings.Count(got, fmt.Sprintf("\x1b[%dA", len(table(&all[0]).fold(60)))); n != 3 {
+	if n := strings.Count(got, fmt.Sprintf("\x1b[%dA", len(table(&all[0]).wrap(60)))); n != 3 {
 		t.Errorf("drawn over %d times, want 3:\n%q", n, got)
 	}
 	for _, line := range strings.Split(got, "\n") {
@@ -95,11 +95,11 @@ func TestWatchOnATerminal(t *testing.T) {
 	}
 }
 
-// TestTableIsFolded: on a narrow terminal it can be read who is waited for, and why; only where there are too few rows lines are cut.
-func TestTableIsFolded(t *testing.T) {
+// TestTableIsWrapped checks that long lines are wrapped, and are truncated only if there are too few rows.
+func TestTableIsWrapped(t *testing.T) {
 	l := lines{"short", "      - agent spiffe://td/a: its proxy says no", strings.Repeat("x", 45)}
 	want := lines{"short", "      - agent spiffe://td/a:", "          its proxy says no", strings.Repeat("x", 30), "    " + strings.Repeat("x", 15)}
-	if got := l.fold(30); !slices.Equal(got, want) {
+	if got := l.wrap(30); !slices.Equal(got, want) {
 		t.Errorf("got %q", got)
 	}
 	for height, fits := range map[int]bool{6: true, 5: false} {

@@ -15,23 +15,23 @@ import (
 )
 
 const (
-	lookEvery = time.Second
-	// silentFor is how long a watch goes on though the server does not answer: it may be starting again.
-	silentFor = 5 * time.Minute
+	pollInterval = time.Second
+	// retryTimeout is how long a watch retries a server that does not respond, such as during a restart.
+	retryTimeout = 5 * time.Minute
 )
 
-// watch follows a rotation to its end.
+// watch polls a rotation until it finishes.
 func (c *Asker) watch(ctx context.Context, out io.Writer) error {
 	w := &watcher{name: c.name, format: c.format, out: out, screen: screenOf(out)}
-	ticker := time.NewTicker(lookEvery)
+	ticker := time.NewTicker(pollInterval)
 	defer ticker.Stop()
-	var failing time.Time // since when the server does not answer; zero: it does
+	var failing time.Time // when the server stopped responding; zero while it responds
 	for first := true; ; first = false {
 		r, err := c.status(ctx)
 		switch {
 		case err == nil:
 			failing = time.Time{}
-			if ended, err := w.show(statusOf(r)); ended || err != nil {
+			if finished, err := w.show(statusOf(r)); finished || err != nil {
 				return err
 			}
 		case ctx.Err() != nil:
@@ -42,10 +42,10 @@ func (c *Asker) watch(ctx context.Context, out io.Writer) error {
 			if failing.IsZero() {
 				failing = time.Now()
 			}
-			if time.Since(failing) > silentFor {
+			if time.Since(failing) > retryTimeout {
 				return err
 			}
-			if err := w.silent(err); err != nil {
+			if err := w.showRetry(err); err != nil {
 				return err
 			}
 		}
@@ -57,23 +57,23 @@ func (c *Asker) watch(ctx context.Context, out io.Writer) error {
 	}
 }
 
-// watcher shows one rotation as it goes on.
+// watcher prints the progress of one rotation.
 type watcher struct {
 	name   string // of the command
 	format string
 	out    io.Writer
-	screen *screen // nil where lines go that are not drawn over
-	id     string  // of the rotation that is followed
-	last   string  // what was printed last
+	screen *screen // nil unless out is a terminal
+	id     string  // of the rotation being watched
+	last   string  // the previous output
 }
 
-// show shows what a server says, and reports whether the rotation has ended; the error is then how.
-func (w *watcher) show(s statusJSON) (ended bool, err error) {
+// show prints a status and reports whether the rotation has finished. If so, the error reflects its outcome.
+func (w *watcher) show(s statusJSON) (finished bool, err error) {
 	if w.id == "" && s.Rotation != nil {
 		w.id = s.Rotation.ID
 	}
 	if s.Rotation != nil && s.Rotation.ID == w.id {
-		return false, w.tell(&s)
+		return false, w.showProgress(&s)
 	}
 	var x *rotationJSON
 	for i := range s.Past {
@@ -82,7 +82,7 @@ func (w *watcher) show(s statusJSON) (ended bool, err error) {
 			break
 		}
 	}
-	if err := w.end(&s, x); err != nil {
+	if err := w.showOutcome(&s, x); err != nil {
 		return true, err
 	}
 	switch {
@@ -90,60 +90,61 @@ func (w *watcher) show(s statusJSON) (ended bool, err error) {
 		return true, fmt.Errorf("%s status: rotation %s finished too long ago for the server to know its outcome",
 			w.name, w.id)
 	case x != nil && x.Outcome != "done":
-		return true, &cli.ExitError{Code: 2, Err: fmt.Errorf("%s status: %s %s was %s", w.name, kindOf(x), x.ID, process.Printable(x.Outcome))}
+		return true, &cli.ExitError{Code: 2,
+			Err: fmt.Errorf("%s status: %s %s was %s", w.name, kindOf(x), x.ID, process.Printable(x.Outcome))}
 	}
 	return true, nil
 }
 
-// tell shows a rotation that is under way.
-func (w *watcher) tell(s *statusJSON) error {
+// showProgress prints a rotation that is in progress.
+func (w *watcher) showProgress(s *statusJSON) error {
 	switch {
 	case w.format == "json":
-		return w.object(s)
+		return w.printJSON(s)
 	case w.screen != nil:
 		return w.screen.draw(progress(s, w.screen))
 	}
-	return w.line(s.Time, short(s))
+	return w.printLine(s.Time, progressLine(s))
 }
 
-// end shows how a rotation has ended; x is nil for none.
-func (w *watcher) end(s *statusJSON, x *rotationJSON) error {
+// showOutcome prints the outcome of rotation x, which is nil if none is known.
+func (w *watcher) showOutcome(s *statusJSON, x *rotationJSON) error {
 	var l lines
 	switch {
 	case w.format == "json":
-		return w.object(s)
+		return w.printJSON(s)
 	case x == nil && w.id == "":
 		l.add("No rotation is in progress.")
 	case x != nil:
 		l.add("%s", pastLine(x))
 		l = append(l, skipped(x)...)
-		l = append(l, afterwards(x)...)
+		l = append(l, nextSteps(x)...)
 	}
 	if w.screen != nil {
-		if err := w.screen.draw(nil); err != nil { // the table is over; what stays is not cut
+		if err := w.screen.draw(nil); err != nil { // erase the table, so that the outcome is printed in full
 			return err
 		}
 	}
 	return l.print(w.out)
 }
 
-// silent says that the server does not answer now.
-func (w *watcher) silent(why error) error {
-	text := process.Printable(fmt.Sprintf("no response; retrying: %v", why))
+// showRetry reports that the server did not respond.
+func (w *watcher) showRetry(cause error) error {
+	text := process.Printable(fmt.Sprintf("no response; retrying: %v", cause))
 	switch {
 	case w.format == "json":
 		return nil
 	case w.screen != nil:
 		below := w.screen.drawn
 		err := w.screen.draw(append(slices.Clip(below), text))
-		w.screen.drawn = below // else each try would leave a line
+		w.screen.drawn = below // otherwise each retry would add a line
 		return err
 	}
-	return w.line(time.Now(), text)
+	return w.printLine(time.Now(), text)
 }
 
-// line prints a line unless it is the last one again.
-func (w *watcher) line(at time.Time, text string) error {
+// printLine prints a line unless it repeats the previous one.
+func (w *watcher) printLine(at time.Time, text string) error {
 	if text == w.last {
 		return nil
 	}
@@ -152,8 +153,8 @@ func (w *watcher) line(at time.Time, text string) error {
 	return err
 }
 
-// object prints a status as an object in a line, unless nothing but the clock has changed.
-func (w *watcher) object(s *statusJSON) error {
+// printJSON prints a status as one line of JSON, unless only its times have changed.
+func (w *watcher) printJSON(s *statusJSON) error {
 	without := *s
 	without.Time = time.Time{}
 	if s.Rotation != nil {
@@ -169,40 +170,41 @@ func (w *watcher) object(s *statusJSON) error {
 	return json.NewEncoder(w.out).Encode(s)
 }
 
-// screen draws lines over those that it drew before.
+// screen redraws lines in place on a terminal.
 type screen struct {
 	out   io.Writer
 	size  func() (width, height int)
-	drawn lines // those that were given last
-	rows  int   // of the terminal that they took
+	drawn lines // the lines of the last call
+	rows  int   // the terminal rows that they occupy
 }
 
-// draw replaces what was drawn. Lines are folded to the terminal's width, or cut where there is no room for that: a row that breaks by
-// itself would be counted as one.
+// draw replaces the previous lines. It wraps lines to the terminal's width, or truncates them if there are too few
+// rows, because a line that the terminal wrapped would make the row count wrong.
 func (s *screen) draw(l lines) error {
 	width, height := s.size()
 	var b bytes.Buffer
 	if s.rows > 0 {
 		fmt.Fprintf(&b, "\x1b[%dA", s.rows)
 	}
-	shown := l.fold(width)
-	if len(shown) >= height {
-		shown = l
+	visible := l.wrap(width)
+	if len(visible) >= height {
+		visible = l
 	}
-	if len(shown) >= height {
-		shown = append(append(lines{}, shown[:height-2]...), fmt.Sprintf("... and %d more lines: the terminal is too small", len(l)-height+2))
+	if len(visible) >= height {
+		visible = append(append(lines{}, visible[:height-2]...),
+			fmt.Sprintf("... and %d more lines: the terminal is too small", len(l)-height+2))
 	}
-	for _, line := range shown {
-		b.WriteString("\r" + cut(line, width) + "\x1b[K\n")
+	for _, line := range visible {
+		b.WriteString("\r" + truncate(line, width) + "\x1b[K\n")
 	}
-	b.WriteString("\x1b[J") // what is left of a longer table
-	s.drawn, s.rows = l, len(shown)
+	b.WriteString("\x1b[J") // erase the rest of a longer table
+	s.drawn, s.rows = l, len(visible)
 	_, err := s.out.Write(b.Bytes())
 	return err
 }
 
-// fold breaks lines that are longer than a number of columns, between words. What follows is indented.
-func (l lines) fold(width int) (all lines) {
+// wrap wraps long lines between words, and indents the continuations.
+func (l lines) wrap(width int) (all lines) {
 	for _, line := range l {
 		r := []rune(line)
 		indent := 0
@@ -229,8 +231,8 @@ func (l lines) fold(width int) (all lines) {
 	return all
 }
 
-// cut cuts a line to a number of columns, each rune taken for one.
-func cut(line string, width int) string {
+// truncate truncates a line to a width, counting one column for each rune.
+func truncate(line string, width int) string {
 	r := []rune(line)
 	if len(r) <= width {
 		return line

@@ -33,7 +33,7 @@ import (
 // agentTimeout bounds each call to server or agent.
 const agentTimeout = 5 * time.Second
 
-// agentFacts are what `doctor -o json` of an agent says beside the findings.
+// agentFacts is the agent's part of `doctor -o json`.
 type agentFacts struct {
 	Identity string      `json:"identity"`
 	Server   string      `json:"server"`
@@ -55,20 +55,22 @@ type svidFacts struct {
 	SecondsLeft int64     `json:"secondsLeft"`
 }
 
-// agentExam is one look at an agent.
+// agentExam holds the inputs and results of the checks of one agent.
 type agentExam struct {
 	exam
-	agent *agent.Settings
-	id    trust.ID
-	kept  *trust.Bundle // the newest one that the agent has; nil for none
-	facts agentFacts
+	agent  *agent.Settings
+	id     trust.ID
+	cached *trust.Bundle // the agent's cached bundle, or nil
+	facts  agentFacts
 }
 
-// examineAgent goes through all checks of an agent.
+// examineAgent runs all checks of an agent.
 func examineAgent(ctx context.Context, s *agent.Settings, offline bool) *status.Report {
-	e := &agentExam{exam: exam{offline: offline, now: time.Now()}, agent: s, facts: agentFacts{Identity: s.Identity, SVIDs: []svidFacts{}}}
+	e := &agentExam{exam: exam{offline: offline, now: time.Now()}, agent: s,
+		facts: agentFacts{Identity: s.Identity, SVIDs: []svidFacts{}}}
 	var err error
-	if e.id, err = trust.ParseID(s.Identity); err != nil && s.Node == nil && s.Machine == nil { // the config was checked
+	// unexpected: the config is valid
+	if e.id, err = trust.ParseID(s.Identity); err != nil && s.Node == nil && s.Machine == nil {
 		e.unchecked("identity", err)
 	}
 	type check struct {
@@ -97,7 +99,7 @@ func examineAgent(ctx context.Context, s *agent.Settings, offline bool) *status.
 	return r
 }
 
-// claims are what is read of a token, without verifying anything: only the server's verdict counts.
+// claims are a token's unverified claims. Only the server can verify them.
 type claims struct {
 	Issuer   string   `json:"iss"`
 	Subject  string   `json:"sub"`
@@ -119,7 +121,7 @@ func (a *audience) UnmarshalJSON(data []byte) error {
 	return json.Unmarshal(data, (*[]string)(a))
 }
 
-// claimsOf reads a token. Its error never quotes it.
+// claimsOf parses a token. Its error never contains the token.
 func claimsOf(token string) (*claims, error) {
 	parts := strings.Split(token, ".")
 	if len(parts) != 3 {
@@ -158,8 +160,8 @@ func (e *agentExam) checkToken(ctx context.Context) {
 
 func judgeToken(subject string, c *claims, id trust.ID, now time.Time) (all []checkup.Finding) {
 	if c.Expires > 0 {
-		end := time.Unix(int64(c.Expires), 0)
-		left := end.Sub(now)
+		expiry := time.Unix(int64(c.Expires), 0)
+		left := expiry.Sub(now)
 		switch {
 		case left <= 0:
 			all = append(all, checkup.Found("token.ending", checkup.Critical, subject, "expired %s ago",
@@ -178,8 +180,7 @@ func judgeToken(subject string, c *claims, id trust.ID, now time.Time) (all []ch
 	return all
 }
 
-// checkServer looks whether the servers prove to be those that the agent would talk to. One of several that cannot be reached
-// is a warning: the agent asks another.
+// checkServer verifies each server as the agent would. An unreachable server is only a warning if another is reachable.
 func (e *agentExam) checkServer(ctx context.Context) {
 	roots, err := client.RootsFile(e.agent.ServerRoots)()
 	subject := "roots " + e.agent.ServerRoots
@@ -195,9 +196,10 @@ func (e *agentExam) checkServer(ctx context.Context) {
 		e.found("roots.unusable", checkup.Critical, subject, "cannot be used: %v", err)
 		return
 	}
-	// What the agent has learned since counts beside the file, as it does for the agent: other roots, and other trust domains of a migration.
-	if kept, err := client.OpenAnchor(client.AnchorConfig{File: e.agent.Bundle, Domain: e.agent.Domain()}); err == nil {
-		e.kept = kept.Bundle()
+	// Like the agent, also trust its cached bundle, which may have newer roots or a migration's other trust domain.
+	if pinned, err := client.OpenAnchor(client.AnchorConfig{File: e.agent.Bundle,
+		Domain: e.agent.Domain()}); err == nil {
+		e.cached = pinned.Bundle()
 	}
 	unreachable := map[string]string{} // by address, why
 	all := e.agent.Addresses()
@@ -217,7 +219,7 @@ func (e *agentExam) checkServer(ctx context.Context) {
 	}
 }
 
-// tryServer connects to one server. It returns why that cannot be reached, and notes what else is wrong with it.
+// tryServer connects to one server. It returns why the server is unreachable, and adds findings for other problems.
 func (e *agentExam) tryServer(ctx context.Context, addr string, bundle *trust.Bundle) (unreachable string) {
 	ctx, cancel := context.WithTimeout(ctx, agentTimeout)
 	defer cancel()
@@ -229,7 +231,7 @@ func (e *agentExam) tryServer(ctx context.Context, addr string, bundle *trust.Bu
 	want := trust.SystemID(e.agent.Domain(), "server")
 	config := trust.ClientTLS(want, trust.Only(bundle), func() *trust.Identity { return nil })
 	config.VerifyConnection = func(cs tls.ConnectionState) error {
-		if e.kept != nil && client.VerifyServer(cs.PeerCertificates, e.kept) == nil {
+		if e.cached != nil && client.VerifyServer(cs.PeerCertificates, e.cached) == nil {
 			if why := client.VerifyAnyServer(cs.PeerCertificates, bundle.Roots()); why != nil {
 				e.found("roots.outdated", checkup.Warning, "roots "+e.agent.ServerRoots, "do not verify server %s: %v",
 					addr, why)
@@ -248,7 +250,7 @@ func (e *agentExam) tryServer(ctx context.Context, addr string, bundle *trust.Bu
 	return ""
 }
 
-// checkSocket asks the agent, if it runs, for the identity that it gives this user.
+// checkSocket fetches this user's SVIDs from the agent, if it is running.
 func (e *agentExam) checkSocket(ctx context.Context) {
 	if e.offline {
 		return
@@ -274,7 +276,7 @@ func (e *agentExam) checkSocket(ctx context.Context) {
 	got, err := workloadapi.FetchX509Context(ctx, workloadapi.WithAddr("unix://"+e.agent.Socket))
 	switch {
 	case grpcstatus.Code(err) == codes.PermissionDenied:
-		e.unchecked(subject, fmt.Errorf("user %s is not in allowUIDs", owner(uint32(os.Getuid()))))
+		e.unchecked(subject, fmt.Errorf("user %s is not in allowUIDs", userName(uint32(os.Getuid()))))
 		return
 	case err != nil:
 		e.found("agent.no-identity", checkup.Critical, subject, "serves no identity: %v", err)
@@ -282,32 +284,34 @@ func (e *agentExam) checkSocket(ctx context.Context) {
 	}
 	for _, svid := range got.SVIDs {
 		leaf := svid.Certificates[0]
-		e.facts.SVIDs = append(e.facts.SVIDs, svidFacts{svid.ID.String(), leaf.NotAfter.UTC(), int64(leaf.NotAfter.Sub(e.now).Seconds())})
+		e.facts.SVIDs = append(e.facts.SVIDs,
+			svidFacts{svid.ID.String(), leaf.NotAfter.UTC(), int64(leaf.NotAfter.Sub(e.now).Seconds())})
 		e.findings = append(e.findings, judgeSVID(svid.ID.String(), leaf.NotBefore, leaf.NotAfter, e.now)...)
 	}
 }
 
-// judgeSVID judges the life that is left. That begins with the receipt, not with the backdated NotBefore (decision D20).
+// judgeSVID reports an SVID that is close to expiry. Its lifetime excludes the backdating of NotBefore.
 func judgeSVID(id string, notBefore, notAfter, now time.Time) []checkup.Finding {
-	left, life := notAfter.Sub(now), ca.LeafLifetime(notBefore, notAfter)
+	left, lifetime := notAfter.Sub(now), ca.LeafLifetime(notBefore, notAfter)
 	severity := checkup.OK
 	switch {
 	case left <= 0:
 		return []checkup.Finding{checkup.Found("svid.ending", checkup.Critical, "SVID of "+id, "expired %s ago",
 			checkup.Span(-left))}
-	case left < life/10:
+	case left < lifetime/10:
 		severity = checkup.Critical
-	case left < life/3:
+	case left < lifetime/3:
 		severity = checkup.Warning
 	default:
 		return nil
 	}
-	return []checkup.Finding{checkup.Found("svid.ending", severity, "SVID of "+id, "has %s of %s left", checkup.Span(left), checkup.Span(life))}
+	return []checkup.Finding{checkup.Found("svid.ending", severity, "SVID of "+id, "has %s of %s left",
+		checkup.Span(left), checkup.Span(lifetime))}
 }
 
 func (e *agentExam) checkAgentFiles(context.Context) {
-	e.checkFolder(filepath.Dir(e.agent.Socket), -1)
-	e.checkFile(file{what: "roots", path: e.agent.ServerRoots, most: 0o644}, -1)
+	e.checkDirectory(filepath.Dir(e.agent.Socket), -1)
+	e.checkFile(file{what: "roots", path: e.agent.ServerRoots, maxMode: 0o644}, -1)
 	for _, dir := range e.agent.Files {
 		if _, err := os.ReadDir(dir); err != nil {
 			e.found("file.unreadable", checkup.Warning, "directory "+dir, "cannot be read: %v", err)

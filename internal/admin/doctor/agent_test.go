@@ -14,7 +14,7 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// jwt has the shape of a token with these claims; nobody verifies it here.
+// jwt returns a token with these claims and a fake signature.
 func jwt(claims string) string {
 	b64 := base64.RawURLEncoding.EncodeToString
 	return b64([]byte(`{"alg":"ES256"}`)) + "." + b64([]byte(claims)) + "." + b64([]byte("signature-of-the-token"))
@@ -37,7 +37,7 @@ func TestToken(t *testing.T) {
 	const good = `"sub":"system:serviceaccount:foo:web"`
 	for claims, want := range map[string][]string{
 		`{` + good + `,"aud":["istio-ca"],"iat":999000,"exp":1003600}`:                            {},
-		`{` + good + `,"aud":"istio-ca"}`:                                                         {}, // one that does not end
+		`{` + good + `,"aud":"istio-ca"}`:                                                         {}, // no expiry
 		`{` + good + `,"iat":996760,"exp":1000360}`:                                               {}, // a tenth left
 		`{` + good + `,"iat":996700,"exp":1000300}`:                                               {"warning token.ending"},
 		`{` + good + `,"iat":996400,"exp":1000000}`:                                               {"critical token.ending"},
@@ -68,7 +68,7 @@ func TestSVID(t *testing.T) {
 		want       []string
 	}{
 		{time.Hour, 30 * time.Minute, []string{}},
-		{time.Hour, 24 * time.Minute, []string{}}, // the latest that it is renewed
+		{time.Hour, 24 * time.Minute, []string{}}, // the latest renewal time
 		{time.Hour, 19 * time.Minute, []string{"warning svid.ending"}},
 		{time.Hour, 5 * time.Minute, []string{"critical svid.ending"}},
 		{time.Hour, -time.Second, []string{"critical svid.ending"}},
@@ -82,9 +82,9 @@ func TestSVID(t *testing.T) {
 	}
 }
 
-// TestAgentWithoutAnything: each thing that an agent needs and that is not there is found.
+// TestAgentWithoutAnything checks that each missing prerequisite of an agent is reported.
 func TestAgentWithoutAnything(t *testing.T) {
-	p := newPlace(t, config) // for real roots
+	p := newServerDir(t, config) // for real roots
 	p.write("agent.yaml", `
 server: 127.0.0.1:1
 serverRoots: state/roots.pem
@@ -94,7 +94,7 @@ socket: socket/agent.sock
 files: [nowhere]
 `, 0o600)
 	p.must(os.Mkdir(p.path("socket"), 0o700))
-	look := func(offline bool) []string {
+	examine := func(offline bool) []string {
 		t.Helper()
 		s, err := agent.Load(p.path("agent.yaml"))
 		p.must(err)
@@ -112,9 +112,9 @@ files: [nowhere]
 			t.Errorf("%s: %v, want %v", step, got, want)
 		}
 	}
-	want("nothing there", look(false), "critical token.unusable", "critical server.unreachable", "critical agent.down", "warning file.unreadable")
+	want("nothing there", examine(false), "critical token.unusable", "critical server.unreachable", "critical agent.down", "warning file.unreadable")
 	p.must(os.Mkdir(p.path("nowhere"), 0o700))
-	l, err := net.Listen("tcp", "127.0.0.1:0") // no server of ours
+	l, err := net.Listen("tcp", "127.0.0.1:0") // not a Chancery server
 	p.must(err)
 	defer l.Close()
 	go func() {
@@ -125,24 +125,24 @@ files: [nowhere]
 	single, err := os.ReadFile(p.path("agent.yaml"))
 	p.must(err)
 	p.write("agent.yaml", strings.Replace(string(single), "server: 127.0.0.1:1", "servers: [127.0.0.1:1, "+l.Addr().String()+"]", 1), 0o600)
-	want("one of two servers answers, but is none", look(true), "critical token.unusable", "critical server.unverified", "warning server.unreachable")
+	want("one of two servers answers, but is not a Chancery server", examine(true), "critical token.unusable", "critical server.unverified", "warning server.unreachable")
 	p.write("agent.yaml", string(single), 0o600)
 	p.write("token", jwt(`{"sub":"system:serviceaccount:foo:web","exp":99999999999}`)+"\n", 0o600)
-	want("a token", look(true), "critical server.unreachable")
+	want("a token", examine(true), "critical server.unreachable")
 	p.must(os.Chmod(p.path("socket"), 0o777))
-	want("a folder for everybody", look(true), "critical server.unreachable", "warning folder.writable")
+	want("a world-writable directory", examine(true), "critical server.unreachable", "warning folder.writable")
 	p.write("state/roots.pem", "hello", 0o644)
-	want("no roots", look(true), "critical roots.unusable", "warning folder.writable")
+	want("no roots", examine(true), "critical roots.unusable", "warning folder.writable")
 	p.write("token", "hello", 0o600)
-	want("no token", look(true), "critical token.unusable", "critical roots.unusable", "warning folder.writable")
+	want("no token", examine(true), "critical token.unusable", "critical roots.unusable", "warning folder.writable")
 }
 
-// TestWhoseConfig: fields that only one of both has tell them apart.
-func TestWhoseConfig(t *testing.T) {
+// TestIsAgentConfig checks that an agent's config is recognized by its fields.
+func TestIsAgentConfig(t *testing.T) {
 	for text, want := range map[string]bool{
 		config: false, "tokenFile: a": true, "server: a\nserverRoots: b\n": true, "identity: x": true, "": false, "a: [": false, "- a": false,
 	} {
-		if got := isAgents([]byte(text)); got != want {
+		if got := isAgentConfig([]byte(text)); got != want {
 			t.Errorf("%q is taken for an agent's: %v", text, got)
 		}
 	}

@@ -13,13 +13,13 @@ import (
 	"github.com/chancery-project/chancery/internal/text/human"
 )
 
-// room is what a file system has left.
-type room struct {
-	free, total       uint64 // bytes, as others than root have them
-	freeNodes, inodes uint64
+// freeSpace is the free space of a file system.
+type freeSpace struct {
+	free, total        uint64 // bytes; free excludes the space reserved for root
+	freeInodes, inodes uint64
 }
 
-// checkDisks looks at the room where a server writes, once for each file system.
+// checkDisks checks the free space of each file system that the server writes to.
 func (e *exam) checkDisks(context.Context) {
 	c := e.settings.Config
 	seen := map[uint64]bool{}
@@ -33,7 +33,7 @@ func (e *exam) checkDisks(context.Context) {
 		if p.path == "" {
 			continue
 		}
-		path, err := existing(p.path)
+		path, err := nearestExisting(p.path)
 		var disk sys.Disk
 		if err == nil {
 			disk, err = sys.DiskOf(path)
@@ -46,43 +46,43 @@ func (e *exam) checkDisks(context.Context) {
 			continue
 		}
 		seen[disk.Device] = true
-		e.findings = append(e.findings, judgeRoom("disk of "+p.what+" "+p.path,
-			room{free: disk.Available, total: disk.Size, freeNodes: disk.FreeInodes, inodes: disk.Inodes})...)
+		e.findings = append(e.findings, judgeFreeSpace("disk of "+p.what+" "+p.path,
+			freeSpace{free: disk.Available, total: disk.Size, freeInodes: disk.FreeInodes, inodes: disk.Inodes})...)
 	}
 }
 
-// The least room: so much, or so large a part of the disk if that is less.
+// The minimum free space is a number of bytes, or a fraction of the disk if that is less.
 const (
-	lowBytes, lowPart       = 1 << 30, 10
-	scarceBytes, scarcePart = 100 << 20, 50
+	lowBytes, lowFraction           = 1 << 30, 10
+	criticalBytes, criticalFraction = 100 << 20, 50
 )
 
-func judgeRoom(subject string, r room) []checkup.Finding {
-	says := fmt.Sprintf("has %s left of %s", human.Bytes(r.free), human.Bytes(r.total))
+func judgeFreeSpace(subject string, r freeSpace) []checkup.Finding {
+	problem := fmt.Sprintf("has %s left of %s", human.Bytes(r.free), human.Bytes(r.total))
 	severity := checkup.OK
 	switch {
-	case r.free < min(scarceBytes, r.total/scarcePart):
+	case r.free < min(criticalBytes, r.total/criticalFraction):
 		severity = checkup.Critical
-	case r.free < min(lowBytes, r.total/lowPart):
+	case r.free < min(lowBytes, r.total/lowFraction):
 		severity = checkup.Warning
 	}
 	if r.inodes > 0 && severity == checkup.OK { // some file systems do not count them
-		says = fmt.Sprintf("has %s left of %d", human.Count(r.freeNodes, "inode"), r.inodes)
+		problem = fmt.Sprintf("has %s left of %d", human.Count(r.freeInodes, "inode"), r.inodes)
 		switch {
-		case r.freeNodes < r.inodes/100:
+		case r.freeInodes < r.inodes/100:
 			severity = checkup.Critical
-		case r.freeNodes < r.inodes/20:
+		case r.freeInodes < r.inodes/20:
 			severity = checkup.Warning
 		}
 	}
 	if severity == checkup.OK {
 		return nil
 	}
-	return []checkup.Finding{checkup.Found("disk.low", severity, subject, "%s", says)}
+	return []checkup.Finding{checkup.Found("disk.low", severity, subject, "%s", problem)}
 }
 
-// existing returns the path, or the nearest folder above it that exists.
-func existing(path string) (string, error) {
+// nearestExisting returns the path, or its nearest ancestor that exists.
+func nearestExisting(path string) (string, error) {
 	for {
 		_, err := os.Stat(path)
 		if !errors.Is(err, fs.ErrNotExist) {
@@ -96,9 +96,9 @@ func existing(path string) (string, error) {
 	}
 }
 
-// isVolatile reports whether a file lies, or would lie, in memory.
+// isVolatile reports whether a path is on an in-memory file system. The file need not exist.
 func isVolatile(path string) (bool, error) {
-	path, err := existing(path)
+	path, err := nearestExisting(path)
 	if err != nil {
 		return false, err
 	}

@@ -15,13 +15,13 @@ import (
 	"github.com/chancery-project/chancery/internal/yamldoc"
 )
 
-// Examine looks at whatever the config is of.
+// Examine checks the server or agent that a config file describes.
 func Examine(ctx context.Context, file string, offline bool) (*status.Report, error) {
 	data, err := process.ReadConfig(file)
 	if err != nil {
 		return nil, err
 	}
-	if isAgents(data) {
+	if isAgentConfig(data) {
 		s, err := agent.Load(file)
 		if err != nil {
 			return nil, err
@@ -38,9 +38,9 @@ func Examine(ctx context.Context, file string, offline bool) (*status.Report, er
 	return examineServer(ctx, s, file, offline), nil
 }
 
-// isAgents reports whether a config is an agent's: it has fields that only an agent's has. One that does not parse is left to
-// the server's reader, whose errors say what is wrong.
-func isAgents(data []byte) bool {
+// isAgentConfig reports whether a config has a field that only an agent's has. A malformed config counts as a server's,
+// whose loader reports the error.
+func isAgentConfig(data []byte) bool {
 	var fields map[string]any
 	if text, err := yamldoc.One(data); err != nil || json.Unmarshal(text, &fields) != nil {
 		return false

@@ -21,7 +21,7 @@ func (e *agentExam) checkEnrollment(context.Context) {
 		e.found("enrollment.unusable", checkup.Critical, subject, "cannot be used: %v", err)
 	default:
 		e.facts.Identity, e.facts.Machine = m.ID.String(), m.Name
-		e.checkFolder(dir, -1)
-		e.checkFile(file{what: "machine key", path: filepath.Join(dir, "machine.json"), most: 0o600}, -1)
+		e.checkDirectory(dir, -1)
+		e.checkFile(file{what: "machine key", path: filepath.Join(dir, "machine.json"), maxMode: 0o600}, -1)
 	}
 }

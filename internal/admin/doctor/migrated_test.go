@@ -23,10 +23,10 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// TestAgentOfAFormerDomain: an agent whose config has the trust domain of before a migration works on, and its server is no stranger: the bundle
-// that it keeps says so. Without that the file of roots alone counts.
+// After a migration, an agent whose config names the old trust domain verifies its server by its cached bundle. Without
+// that bundle, only the roots file applies.
 func TestAgentOfAFormerDomain(t *testing.T) {
-	p := newPlace(t, config) // for roots of cluster.local
+	p := newServerDir(t, config) // for roots of cluster.local
 	uri := func(s string) []*url.URL {
 		u, err := url.Parse(s)
 		p.must(err)
@@ -64,12 +64,12 @@ tokenFile: token
 identity: spiffe://cluster.local/ns/foo/sa/web
 socket: socket/agent.sock
 `, 0o600)
-	look := func() []string {
+	examine := func() []string {
 		s, err := agent.Load(p.path("agent.yaml"))
 		p.must(err)
 		return ids(examineAgent(t.Context(), s, true).Findings)
 	}
-	if got := look(); !slices.Equal(got, []string{"critical server.unverified"}) {
+	if got := examine(); !slices.Equal(got, []string{"critical server.unverified"}) {
 		t.Errorf("roots of the file alone: %v", got)
 	}
 	data, err := proto.Marshal(&chanceryv1.Bundle{TrustDomain: "mesh.example", Generation: 3, Roots: [][]byte{rootDER}, Kin: []*chanceryv1.DomainRoots{{TrustDomain: "cluster.local"}}})
@@ -84,11 +84,11 @@ socket: socket/agent.sock
 	if _, err := kept.Take(nil, &chanceryv1.SignedBundle{Bundle: signed.Bundle, Signature: signed.Signature, Key: signed.Key}); err != nil {
 		t.Fatal(err)
 	}
-	if got := look(); !slices.Equal(got, []string{"warning roots.outdated"}) {
+	if got := examine(); !slices.Equal(got, []string{"warning roots.outdated"}) {
 		t.Errorf("with the bundle that it keeps: %v", got)
 	}
 	p.write("state/roots.pem", string(trust.EncodeCertificates(root)), 0o644)
-	if got := look(); len(got) > 0 {
+	if got := examine(); len(got) > 0 {
 		t.Errorf("with the new domain's root in the file, too: %v", got)
 	}
 }

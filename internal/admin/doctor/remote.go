@@ -31,7 +31,7 @@ func Inside(ctx context.Context, in server.Examination) ([]byte, error) {
 // diagnoseTimeout bounds the checks of one server.
 const diagnoseTimeout = time.Minute
 
-// ExamineRemote has every replica of an address check itself, and says on notes where the checks ran.
+// ExamineRemote has every replica of an address check itself, and writes to notes where the checks ran.
 func ExamineRemote(ctx context.Context, address string, notes io.Writer) (*status.Report, error) {
 	var mu sync.Mutex
 	var places, checked []string

@@ -25,10 +25,10 @@ import (
 // checkedInstallation names the checks of status.Survey.
 const checkedInstallation = "replicas, nodes and agents"
 
-// exam is one look at a server.
+// exam holds the inputs and results of the checks of one server.
 type exam struct {
 	settings *server.Settings
-	config   string // its file
+	config   string // path of the config file
 	offline  bool
 	now      time.Time
 
@@ -38,12 +38,13 @@ type exam struct {
 	checked  []string
 }
 
-// examineServer goes through all checks. None stops another.
+// examineServer runs all checks. A failed check does not stop the others.
 func examineServer(ctx context.Context, s *server.Settings, config string, offline bool) *status.Report {
 	return examineServerAt(ctx, s, config, offline, time.Now())
 }
 
-func examineServerAt(ctx context.Context, s *server.Settings, config string, offline bool, now time.Time) *status.Report {
+func examineServerAt(ctx context.Context, s *server.Settings, config string, offline bool,
+	now time.Time) *status.Report {
 	return (&exam{settings: s, config: config, offline: offline, now: now}).run(ctx)
 }
 
@@ -61,7 +62,7 @@ func (e *exam) run(ctx context.Context) *status.Report {
 		{"roots.pem", e.checkRoots},
 		{"audit log", e.checkAuditLog},
 		{"issuance log", e.checkIssuanceLog},
-		{"key locations", e.checkPlaces},
+		{"key locations", e.checkLocations},
 		{"files", e.checkFiles},
 		{"disks", e.checkDisks},
 		{"clock", e.checkClock},
@@ -88,7 +89,7 @@ func (e *exam) unchecked(what string, err error) {
 	e.findings = append(e.findings, checkup.Unchecked(what, err))
 }
 
-// askServer asks the server, if it runs.
+// askServer queries the server, if it is running.
 func (e *exam) askServer(ctx context.Context) {
 	if e.offline || e.state != nil {
 		return
@@ -107,7 +108,7 @@ func (e *exam) askServer(ctx context.Context) {
 	}
 }
 
-// judge hands over what is known; without it the checks that it would have made are named.
+// judge adds the findings of the state, or reports that they could not be checked.
 func (e *exam) judge(context.Context) {
 	if e.state == nil {
 		e.unchecked("chain and keys", errors.New("neither the server nor the state could be read; see the other findings"))
@@ -116,7 +117,7 @@ func (e *exam) judge(context.Context) {
 	e.findings = append(e.findings, checkup.Judge(e.state)...)
 }
 
-// checkRoots holds roots.pem to the roots that are trusted.
+// checkRoots compares roots.pem with the trusted roots.
 func (e *exam) checkRoots(context.Context) {
 	path := e.settings.RootsFile()
 	data, err := readSmall(path)
@@ -138,33 +139,35 @@ func (e *exam) checkRoots(context.Context) {
 	}
 	trusted := func(c checkup.Certificate) bool { return c.Kind == checkup.KindRoot && c.State != "tainted" }
 	for _, c := range e.state.Certs {
-		if trusted(c) && !slices.ContainsFunc(certs, func(x *x509.Certificate) bool { return string(x.Raw) == string(c.DER) }) {
+		if trusted(c) && !slices.ContainsFunc(certs,
+			func(x *x509.Certificate) bool { return string(x.Raw) == string(c.DER) }) {
 			e.found("roots-file.differs", checkup.Warning, path, "lacks root %s, which is trusted", c.ID)
 		}
 	}
 	for _, x := range certs {
-		if !slices.ContainsFunc(e.state.Certs, func(c checkup.Certificate) bool { return trusted(c) && string(x.Raw) == string(c.DER) }) {
+		if !slices.ContainsFunc(e.state.Certs,
+			func(c checkup.Certificate) bool { return trusted(c) && string(x.Raw) == string(c.DER) }) {
 			e.found("roots-file.differs", checkup.Warning, path, "contains root %x, which is not trusted here",
 				pki.KeyID(x))
 		}
 	}
 }
 
-// checkAuditLog looks whether a server could write its log. One that runs has said so itself.
+// checkAuditLog checks that a stopped server could write its audit log. A running one reports that itself.
 func (e *exam) checkAuditLog(context.Context) {
 	if e.running() {
 		return
 	}
 	path := e.settings.AuditLog
-	if err := canWrite(path); errors.Is(err, fs.ErrPermission) && e.isStranger() {
+	if err := canWrite(path); errors.Is(err, fs.ErrPermission) && e.isOtherUser() {
 		e.unchecked("audit log "+path, err)
 	} else if err != nil {
 		e.found("audit-log.unusable", checkup.Critical, "audit log "+path, "cannot be written: %v", err)
 	}
 }
 
-// checkIssuanceLog looks at the log's folder, and holds it to the authority document. A server that runs has done so, and says
-// itself how it gets on.
+// checkIssuanceLog checks a stopped server's issuance log against the authority document. A running one reports that
+// itself.
 func (e *exam) checkIssuanceLog(context.Context) {
 	dir := e.settings.IssuanceLog
 	if e.running() {
@@ -172,7 +175,8 @@ func (e *exam) checkIssuanceLog(context.Context) {
 	}
 	if dir == "" {
 		if listed, _ := e.listedLog(""); listed != "" {
-			e.found("issuance-log.other", checkup.Critical, "issuanceLog", "is not set, and the authority document lists %s", listed)
+			e.found("issuance-log.other", checkup.Critical, "issuanceLog",
+				"is not set, and the authority document lists %s", listed)
 		}
 		return
 	}
@@ -193,7 +197,7 @@ func (e *exam) checkIssuanceLog(context.Context) {
 	case errors.Is(err, fs.ErrNotExist) && e.state == nil:
 		e.unchecked(subject, errors.New("it does not exist, and it is not known whether the authority document lists it"))
 		return
-	case errors.Is(err, fs.ErrNotExist) && !e.listed(): // a new server makes it at its first start
+	case errors.Is(err, fs.ErrNotExist) && !e.listed(): // a new server creates it at its first start
 		return
 	case err != nil:
 		e.found("issuance-log.unusable", checkup.Critical, subject, "cannot be opened: %v", err)
@@ -204,23 +208,26 @@ func (e *exam) checkIssuanceLog(context.Context) {
 	case e.state == nil:
 		e.unchecked(subject, errors.New("the log that the authority document lists is unknown"))
 		return
-	case !registered: // it will be, at its first start
+	case !registered: // it registers at its first start
 	case listed == "":
-		e.found("issuance-log.other", checkup.Critical, subject, "is not listed in the authority document yet: run `chancery authority init` once")
+		e.found("issuance-log.other", checkup.Critical, subject,
+			"is not listed in the authority document yet: run `chancery authority init` once")
 	case listed != public:
-		e.found("issuance-log.other", checkup.Critical, subject, "is %s, and the authority document lists %s", public, listed)
+		e.found("issuance-log.other", checkup.Critical, subject, "is %s, and the authority document lists %s", public,
+			listed)
 	}
-	e.state.IssuanceLog = &checkup.IssuanceLog{Dir: dir, Size: c.Size, Covered: c.Size, Checkpoint: changed(filepath.Join(dir, issuelog.CheckpointFile))}
+	e.state.IssuanceLog = &checkup.IssuanceLog{Dir: dir, Size: c.Size, Covered: c.Size,
+		Checkpoint: modTime(filepath.Join(dir, issuelog.CheckpointFile))}
 }
 
-// listed reports whether the document lists this server, whatever its log.
+// listed reports whether the document lists this server, with any log.
 func (e *exam) listed() bool {
 	_, registered := e.listedLog("")
 	return registered
 }
 
-// listedLog returns the key of the log that the document lists for this server, whose log has a public key, and whether it lists this
-// server at all.
+// listedLog returns the log key that the document lists for this server, and whether it lists the server. public is the
+// key of the server's own log, if known.
 func (e *exam) listedLog(public string) (key string, registered bool) {
 	if e.state == nil || e.state.Document == nil {
 		return "", false
@@ -237,7 +244,7 @@ func (e *exam) listedLog(public string) (key string, registered bool) {
 	return "", false
 }
 
-// checkDomain says where the config has another name of the authority than the present one.
+// checkDomain reports a config that names a former or future trust domain of the CA.
 func (e *exam) checkDomain(context.Context) {
 	named := e.settings.TrustDomain
 	if e.state == nil || e.state.TrustDomain == "" || e.state.TrustDomain == named {
@@ -247,7 +254,7 @@ func (e *exam) checkDomain(context.Context) {
 		"has trustDomain %s, but the CA is now %s; both names work", named, e.state.TrustDomain)
 }
 
-// checkMark holds the state to the mark of what this server has seen (decision D9).
+// checkMark compares the stored document with this server's high-water mark, to detect a rollback.
 func (e *exam) checkMark(context.Context) {
 	path := e.settings.Place().Mark()
 	if e.running() {
@@ -269,20 +276,22 @@ func (e *exam) checkMark(context.Context) {
 	case errors.Is(err, fs.ErrPermission):
 		e.unchecked(subject, err)
 	case errors.Is(err, fs.ErrNotExist):
-		if registered && e.state.Document.Logs[0].Replica != "" { // else it is from before there were marks
-			e.found("mark.unusable", checkup.Critical, subject, "is missing, and the authority document lists this server, %s", e.settings.Place().Replica())
+		if registered && e.state.Document.Logs[0].Replica != "" { // older documents have no marks
+			e.found("mark.unusable", checkup.Critical, subject,
+				"is missing, and the authority document lists this server, %s", e.settings.Place().Replica())
 		}
 	case err != nil:
 		e.found("mark.unusable", checkup.Critical, subject, "cannot be used: %v", err)
 	case e.state.Document.Version < m.Version:
-		e.found("state.rolled-back", checkup.Critical, e.stateName(), "has version %d of the document, and this server has seen version %d", e.state.Document.Version, m.Version)
+		e.found("state.rolled-back", checkup.Critical, e.stateName(),
+			"has version %d of the document, and this server has seen version %d", e.state.Document.Version, m.Version)
 	}
 }
 
 func (e *exam) running() bool { return e.state != nil && e.state.Running }
 
-// checkPlaces looks whether what protects keys lies with them (decision D9).
-func (e *exam) checkPlaces(context.Context) {
+// checkLocations reports secrets that are stored beside the keys that they protect, and state on a tmpfs.
+func (e *exam) checkLocations(context.Context) {
 	c := e.settings.Config
 	if dir := filepath.Dir(c.State.SQLite); c.State.SQLite != "" && within(c.State.SealingKey, dir) {
 		e.found("sealing-key.beside-state", checkup.Warning, "sealing key "+c.State.SealingKey,
@@ -307,40 +316,44 @@ func (e *exam) checkPlaces(context.Context) {
 	}
 }
 
-// within reports whether a file lies in a folder or below it, symbolic links followed as far as they can be.
+// within reports whether a path is in or below a directory, after resolving symbolic links where possible.
 func within(path, dir string) bool {
-	rel, err := filepath.Rel(real(dir), real(path))
+	rel, err := filepath.Rel(resolveLinks(dir), resolveLinks(path))
 	return err == nil && rel != ".." && !strings.HasPrefix(rel, ".."+string(filepath.Separator))
 }
 
-func real(path string) string {
+func resolveLinks(path string) string {
 	if r, err := filepath.EvalSymlinks(path); err == nil {
 		return r
 	}
-	if r, err := filepath.EvalSymlinks(filepath.Dir(path)); err == nil { // of a file that does not exist
+	if r, err := filepath.EvalSymlinks(filepath.Dir(path)); err == nil { // the file may not exist
 		return filepath.Join(r, filepath.Base(path))
 	}
 	return path
 }
 
-// clockSlack is how far a time may lie ahead of ours, as those of file systems in the network may.
-const clockSlack = 5 * time.Minute
+// maxClockSkew is how far in the future a timestamp may be, to allow for network file systems.
+const maxClockSkew = 5 * time.Minute
 
-// checkClock looks for traces of a clock that was ahead of ours. Certificates that have not begun are judged elsewhere.
+// checkClock reports timestamps in the future. Package checkup reports certificates that are not yet valid.
 func (e *exam) checkClock(context.Context) {
 	c := e.settings.Config
-	for _, path := range []string{c.State.SQLite, c.State.SQLite + "-wal", e.settings.Place().Mark(), c.AuditLog, filepath.Join(c.IssuanceLog, issuelog.CheckpointFile)} {
-		if t := changed(path); t != nil && t.Sub(e.now) > clockSlack {
-			e.found("clock.behind", checkup.Warning, "clock", "is at %s, and %s was written at %s", stamp(e.now), path, stamp(*t))
+	for _, path := range []string{c.State.SQLite, c.State.SQLite + "-wal", e.settings.Place().Mark(), c.AuditLog,
+		filepath.Join(c.IssuanceLog, issuelog.CheckpointFile)} {
+		if t := modTime(path); t != nil && t.Sub(e.now) > maxClockSkew {
+			e.found("clock.behind", checkup.Warning, "clock", "is at %s, and %s was written at %s", stamp(e.now), path,
+				stamp(*t))
 			return
 		}
 	}
-	if e.state != nil && e.state.Document != nil && e.state.Document.Created != nil && e.state.Document.Created.Sub(e.now) > clockSlack {
-		e.found("clock.behind", checkup.Warning, "clock", "is at %s, and the authority document was changed at %s", stamp(e.now), stamp(*e.state.Document.Created))
+	if e.state != nil && e.state.Document != nil && e.state.Document.Created != nil &&
+		e.state.Document.Created.Sub(e.now) > maxClockSkew {
+		e.found("clock.behind", checkup.Warning, "clock", "is at %s, and the authority document was changed at %s",
+			stamp(e.now), stamp(*e.state.Document.Created))
 	}
 }
 
 func stamp(t time.Time) string { return t.UTC().Format(time.RFC3339) }
 
-// owner is who should own the files, for messages.
-func owner(uid uint32) string { return strings.TrimPrefix(process.UserName(uid), "unix:") }
+// userName returns a user's name for messages.
+func userName(uid uint32) string { return strings.TrimPrefix(process.UserName(uid), "unix:") }

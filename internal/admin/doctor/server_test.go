@@ -37,30 +37,30 @@ issuanceLog: logs/issued
 clusters: [{name: Kubernetes, issuer: https://kubernetes.default.svc, audiences: [istio-ca], jwksFile: jwks.json}]
 `
 
-// place is a server's folder.
-type place struct {
+// serverDir is a server's directory.
+type serverDir struct {
 	*testing.T
 	dir string
 }
 
-func (p place) path(name string) string { return filepath.Join(p.dir, name) }
+func (p serverDir) path(name string) string { return filepath.Join(p.dir, name) }
 
-func (p place) write(name, text string, mode os.FileMode) {
+func (p serverDir) write(name, text string, mode os.FileMode) {
 	p.Helper()
 	p.must(os.MkdirAll(filepath.Dir(p.path(name)), 0o700))
 	p.must(os.WriteFile(p.path(name), []byte(text), mode))
 	p.must(os.Chmod(p.path(name), mode))
 }
 
-func (p place) must(err error) {
+func (p serverDir) must(err error) {
 	p.Helper()
 	if err != nil {
 		p.Fatal(err)
 	}
 }
 
-// change changes the config.
-func (p place) change(old, by string) {
+// change replaces text in the config.
+func (p serverDir) change(old, by string) {
 	p.Helper()
 	data, err := os.ReadFile(p.path("server.yaml"))
 	p.must(err)
@@ -70,10 +70,10 @@ func (p place) change(old, by string) {
 	p.write("server.yaml", strings.Replace(string(data), old, by, 1), 0o600)
 }
 
-// newPlace makes a server as it should be: `authority init` was run, and it has never been started.
-func newPlace(t *testing.T, text string) place {
+// newServerDir returns a healthy server that has been initialized but never started.
+func newServerDir(t *testing.T, text string) serverDir {
 	t.Helper()
-	p := place{t, t.TempDir()}
+	p := serverDir{t, t.TempDir()}
 	p.must(os.Chmod(p.dir, 0o755)) // whatever the umask
 	p.write("server.yaml", text, 0o600)
 	p.write("jwks.json", jwks, 0o644)
@@ -85,15 +85,15 @@ func newPlace(t *testing.T, text string) place {
 	return p
 }
 
-func (p place) init(name string) {
+func (p serverDir) init(name string) {
 	p.Helper()
 	s, err := server.Load(p.path(name))
 	p.must(err)
 	p.must(server.Init(p.Context(), s, io.Discard))
 }
 
-// look returns what is found, as "severity id", without what depends on the machine that the test runs on.
-func (p place) look(offline bool, now time.Time) (*status.Report, []string) {
+// examine returns the findings as "severity id", except those that depend on the test machine.
+func (p serverDir) examine(offline bool, now time.Time) (*status.Report, []string) {
 	p.Helper()
 	s, err := server.Load(p.path("server.yaml"))
 	p.must(err)
@@ -107,47 +107,47 @@ func (p place) look(offline bool, now time.Time) (*status.Report, []string) {
 	return r, got
 }
 
-// TestServerThatIsDown breaks one thing of a server that does not run.
+// TestServerThatIsDown introduces one fault at a time into a stopped server.
 func TestServerThatIsDown(t *testing.T) {
 	const day = 24 * time.Hour
 	const inFiles = "keys: {dir: keys, passphraseFile: passwords/passphrase}\n"
 	unknown := []string{"warning unchecked", "warning unchecked", "warning unchecked", "warning unchecked"} // chain, mark, roots.pem, issuance log
 	for _, c := range []struct {
 		name   string
-		more   string // of the config, at init
-		change func(place)
-		after  time.Duration // on the clock
+		more   string // added to the config before init
+		change func(serverDir)
+		after  time.Duration // added to the current time
 		want   []string
 		says   string
 	}{
-		{name: "as it should be"},
+		{name: "healthy"},
 		{name: "keys in files", more: inFiles},
-		{name: "no sealing key", change: func(p place) { p.must(os.Remove(p.path("secrets/state.key"))) },
+		{name: "no sealing key", change: func(p serverDir) { p.must(os.Remove(p.path("secrets/state.key"))) },
 			want: append([]string{"critical sealing-key.unusable"}, unknown...)},
-		{name: "sealing key that others can read", change: func(p place) { p.must(os.Chmod(p.path("secrets/state.key"), 0o644)) },
+		{name: "sealing key that others can read", change: func(p serverDir) { p.must(os.Chmod(p.path("secrets/state.key"), 0o644)) },
 			want: append([]string{"critical sealing-key.unusable", "critical file.exposed"}, unknown...), says: "has mode 0644; it should be 0600"},
-		{name: "another sealing key", change: func(p place) {
+		{name: "another sealing key", change: func(p serverDir) {
 			p.write("secrets/state.key", "AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA=\n", 0o600)
 		}, want: append([]string{"critical state.refused"}, unknown...)},
-		{name: "no state", change: func(p place) { p.must(os.Remove(p.path("state/state.db"))) }, want: append([]string{"critical state.missing"}, unknown...)},
-		{name: "no database", change: func(p place) { p.write("state/state.db", strings.Repeat("x", 5000), 0o600) },
+		{name: "no state", change: func(p serverDir) { p.must(os.Remove(p.path("state/state.db"))) }, want: append([]string{"critical state.missing"}, unknown...)},
+		{name: "no database", change: func(p serverDir) { p.write("state/state.db", strings.Repeat("x", 5000), 0o600) },
 			want: append([]string{"critical state.refused"}, unknown...)},
-		{name: "a parent's secret that others can read", change: func(p place) {
+		{name: "a parent's secret that others can read", change: func(p serverDir) {
 			p.change("clusters:", "parent: {cfssl: {address: 'https://a', authKeyFile: auth.key}}\nclusters:")
 			p.write("auth.key", "00", 0o640)
 		}, want: []string{"critical file.exposed"}, says: "cfssl auth key"},
-		{name: "state that others can read", change: func(p place) { p.must(os.Chmod(p.path("state/state.db"), 0o640)) }, want: []string{"warning file.exposed"}},
-		{name: "folder that others can write", change: func(p place) { p.must(os.Chmod(p.path("state"), 0o777)) }, want: []string{"warning folder.writable"}},
-		{name: "config's folder that others can write", change: func(p place) { p.must(os.Chmod(p.dir, 0o777)) }, want: []string{"warning folder.writable"}},
-		{name: "no folder for the audit log", change: func(p place) { p.change("logs/audit.jsonl", "gone/audit.jsonl") },
+		{name: "state that others can read", change: func(p serverDir) { p.must(os.Chmod(p.path("state/state.db"), 0o640)) }, want: []string{"warning file.exposed"}},
+		{name: "directory that others can write", change: func(p serverDir) { p.must(os.Chmod(p.path("state"), 0o777)) }, want: []string{"warning folder.writable"}},
+		{name: "config's directory that others can write", change: func(p serverDir) { p.must(os.Chmod(p.dir, 0o777)) }, want: []string{"warning folder.writable"}},
+		{name: "no directory for the audit log", change: func(p serverDir) { p.change("logs/audit.jsonl", "gone/audit.jsonl") },
 			want: []string{"critical audit-log.unusable"}, says: "gone: no such file"},
-		{name: "audit log is a folder", change: func(p place) { p.change("logs/audit.jsonl", "logs") },
+		{name: "audit log is a directory", change: func(p serverDir) { p.change("logs/audit.jsonl", "logs") },
 			want: []string{"critical audit-log.unusable"}, says: "it is a directory"},
-		{name: "audit log for a log shipper", change: func(p place) { p.must(os.Chmod(p.path("logs/audit.jsonl"), 0o640)) }},
-		{name: "audit log for everybody", change: func(p place) { p.must(os.Chmod(p.path("logs/audit.jsonl"), 0o666)) },
+		{name: "audit log for a log shipper", change: func(p serverDir) { p.must(os.Chmod(p.path("logs/audit.jsonl"), 0o640)) }},
+		{name: "world-writable audit log", change: func(p serverDir) { p.must(os.Chmod(p.path("logs/audit.jsonl"), 0o666)) },
 			want: []string{"warning file.exposed", "warning file.writable"}},
-		{name: "no issuance log", change: func(p place) { p.must(os.RemoveAll(p.path("logs/issued"))) }, want: []string{"critical issuance-log.unusable"}},
-		{name: "a server that is forgotten, and new", change: func(p place) {
+		{name: "no issuance log", change: func(p serverDir) { p.must(os.RemoveAll(p.path("logs/issued"))) }, want: []string{"critical issuance-log.unusable"}},
+		{name: "a server that is forgotten, and new", change: func(p serverDir) {
 			s, err := server.Load(p.path("server.yaml"))
 			p.must(err)
 			st, err := s.OpenState(p.Context())
@@ -157,71 +157,71 @@ func TestServerThatIsDown(t *testing.T) {
 			p.must(err)
 			defer log.Close()
 			p.must(replica.Forget(p.Context(), st.Store, st.Sealer, log, "test", "server"))
-			p.must(os.RemoveAll(p.path("logs/issued"))) // it is made at the first start
+			p.must(os.RemoveAll(p.path("logs/issued"))) // the first start creates it
 		}},
-		{name: "issuance log left out", change: func(p place) { p.change("issuanceLog: logs/issued\n", "") }, want: []string{"critical issuance-log.other"}},
-		{name: "another issuance log", change: func(p place) {
+		{name: "issuance log left out", change: func(p serverDir) { p.change("issuanceLog: logs/issued\n", "") }, want: []string{"critical issuance-log.other"}},
+		{name: "another issuance log", change: func(p serverDir) {
 			p.must(os.RemoveAll(p.path("logs/issued")))
 			_, err := issuelog.Create(p.path("logs/issued"), "cluster.local/chancery/log/16909060")
 			p.must(err)
 		}, want: []string{"critical issuance-log.other"}},
-		{name: "checkpoint that was changed", change: func(p place) {
+		{name: "checkpoint that was changed", change: func(p serverDir) {
 			data, err := os.ReadFile(p.path("logs/issued/checkpoint"))
 			p.must(err)
 			p.write("logs/issued/checkpoint", strings.Replace(string(data), "\n", "\n1", 1), 0o600)
 		}, want: []string{"critical issuance-log.unusable"}},
-		{name: "key of the issuance log that others can read", change: func(p place) { p.must(os.Chmod(p.path("logs/issued/log.key"), 0o604)) },
+		{name: "key of the issuance log that others can read", change: func(p serverDir) { p.must(os.Chmod(p.path("logs/issued/log.key"), 0o604)) },
 			want: []string{"critical file.exposed"}},
-		{name: "no roots.pem", change: func(p place) { p.must(os.Remove(p.path("state/roots.pem"))) }, want: []string{"warning roots-file.missing"}},
-		{name: "another roots.pem", change: func(p place) {
-			other := newPlace(p.T, config)
+		{name: "no roots.pem", change: func(p serverDir) { p.must(os.Remove(p.path("state/roots.pem"))) }, want: []string{"warning roots-file.missing"}},
+		{name: "another roots.pem", change: func(p serverDir) {
+			other := newServerDir(p.T, config)
 			data, err := os.ReadFile(other.path("state/roots.pem"))
 			p.must(err)
 			p.write("state/roots.pem", string(data), 0o644)
 		}, want: []string{"warning roots-file.differs", "warning roots-file.differs"}, says: "lacks root"},
-		{name: "roots.pem of something else", change: func(p place) { p.write("state/roots.pem", "hello", 0o644) }, want: []string{"warning roots-file.differs"}},
-		{name: "passphrase beside the keys", more: inFiles, change: func(p place) {
+		{name: "roots.pem of something else", change: func(p serverDir) { p.write("state/roots.pem", "hello", 0o644) }, want: []string{"warning roots-file.differs"}},
+		{name: "passphrase beside the keys", more: inFiles, change: func(p serverDir) {
 			p.must(os.Rename(p.path("passwords/passphrase"), p.path("keys/passphrase")))
 			p.change("passwords/passphrase", "keys/passphrase")
 		}, want: []string{"warning passphrase.beside-keys"}},
-		{name: "another passphrase", more: inFiles, change: func(p place) { p.write("passwords/passphrase", "wrong horse battery staple", 0o600) },
+		{name: "another passphrase", more: inFiles, change: func(p serverDir) { p.write("passwords/passphrase", "wrong horse battery staple", 0o600) },
 			want: []string{"critical key.failed", "warning key.failed"}, says: "cannot decrypt"},
-		{name: "passphrase that others can read", more: inFiles, change: func(p place) { p.must(os.Chmod(p.path("passwords/passphrase"), 0o640)) },
+		{name: "passphrase that others can read", more: inFiles, change: func(p serverDir) { p.must(os.Chmod(p.path("passwords/passphrase"), 0o640)) },
 			want: []string{"critical key.failed", "critical file.exposed", "warning key.failed"}},
-		{name: "keys that are gone", more: inFiles, change: func(p place) { p.must(os.RemoveAll(p.path("keys"))) },
+		{name: "keys that are gone", more: inFiles, change: func(p serverDir) { p.must(os.RemoveAll(p.path("keys"))) },
 			want: []string{"critical key.failed", "warning key.failed"}},
-		{name: "key store left out", more: inFiles, change: func(p place) { p.change(inFiles, "") },
+		{name: "key store left out", more: inFiles, change: func(p serverDir) { p.change(inFiles, "") },
 			want: []string{"critical key.failed", "warning key.failed"}, says: "set `keys` in the config"},
-		{name: "no keys of the cluster", change: func(p place) { p.must(os.Remove(p.path("jwks.json"))) }, want: []string{"critical file.unreadable"}},
-		{name: "keys of the cluster that others can write", change: func(p place) { p.must(os.Chmod(p.path("jwks.json"), 0o666)) }, want: []string{"warning file.writable"}},
-		{name: "no policies", change: func(p place) { p.change("clusters:", "policy: {files: [policies]}\nclusters:") }, want: []string{"critical file.unreadable"}, says: "policies"},
-		{name: "policies that others can write", change: func(p place) {
+		{name: "no keys of the cluster", change: func(p serverDir) { p.must(os.Remove(p.path("jwks.json"))) }, want: []string{"critical file.unreadable"}},
+		{name: "keys of the cluster that others can write", change: func(p serverDir) { p.must(os.Chmod(p.path("jwks.json"), 0o666)) }, want: []string{"warning file.writable"}},
+		{name: "no policies", change: func(p serverDir) { p.change("clusters:", "policy: {files: [policies]}\nclusters:") }, want: []string{"critical file.unreadable"}, says: "policies"},
+		{name: "policies that others can write", change: func(p serverDir) {
 			p.change("clusters:", "policy: {files: [policies, more.yaml]}\nclusters:")
 			p.write("policies/a.yaml", "", 0o644)
 			p.must(os.Chmod(p.path("policies"), 0o777))
 			p.write("more.yaml", "", 0o644)
 		}, want: []string{"warning file.writable"}},
-		{name: "config that others can write", change: func(p place) { p.must(os.Chmod(p.path("server.yaml"), 0o622)) }, want: []string{"warning file.writable"}},
-		{name: "clock that was set back", change: func(p place) {
+		{name: "config that others can write", change: func(p serverDir) { p.must(os.Chmod(p.path("server.yaml"), 0o622)) }, want: []string{"warning file.writable"}},
+		{name: "clock that was set back", change: func(p serverDir) {
 			later := time.Now().Add(time.Hour)
 			p.must(os.Chtimes(p.path("logs/audit.jsonl"), later, later))
 		}, want: []string{"warning clock.behind"}},
 		{name: "before it was made", after: -time.Hour, want: []string{"critical certificate.not-begun", "critical certificate.not-begun", "warning clock.behind"}},
 		{name: "issuer past half: a server that starts renews it", after: 4 * day},
 		{name: "issuer with less than a third", after: 5 * day, want: []string{"warning certificate.ending"}},
-		{name: "issuer ended: a server that starts renews it", after: 8 * day, want: []string{"warning certificate.ended"}},
-		{name: "root ended", after: 3651 * day, want: []string{"critical certificate.ended", "warning certificate.ended"}},
+		{name: "issuer expired: a server that starts renews it", after: 8 * day, want: []string{"warning certificate.ended"}},
+		{name: "root expired", after: 3651 * day, want: []string{"critical certificate.ended", "warning certificate.ended"}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
 			if testing.Short() && c.more != "" && c.name != "another passphrase" {
 				t.Skip("each passphrase costs a second or two under the race detector")
 			}
-			p := newPlace(t, config+c.more)
+			p := newServerDir(t, config+c.more)
 			if c.change != nil {
 				c.change(p)
 			}
-			r, got := p.look(true, time.Now().Add(c.after))
+			r, got := p.examine(true, time.Now().Add(c.after))
 			if !slices.Equal(got, c.want) {
 				t.Errorf("found %v, want %v", got, c.want)
 			}
@@ -231,50 +231,50 @@ func TestServerThatIsDown(t *testing.T) {
 				t.Errorf("it does not say %q:\n%s", c.says, text)
 			}
 			if strings.Contains(text.String(), "horse") {
-				t.Errorf("it tells a passphrase:\n%s", text)
+				t.Errorf("it contains a passphrase:\n%s", text)
 			}
 		})
 	}
 }
 
-// TestD9SealingKeyBesideTheState: wherever in the state's folder the sealing key lies, and by whatever name, doctor warns.
+// Doctor warns about a sealing key anywhere in the state directory, also through symbolic links.
 func TestD9SealingKeyBesideTheState(t *testing.T) {
-	for name, change := range map[string]func(place){
-		"by default": func(p place) {
+	for name, change := range map[string]func(serverDir){
+		"by default": func(p serverDir) {
 			p.must(os.Rename(p.path("secrets/state.key"), p.path("state/state.key")))
 			p.change(", sealingKey: secrets/state.key", "")
 		},
-		"below it": func(p place) {
+		"below it": func(p serverDir) {
 			p.must(os.Rename(p.path("secrets"), p.path("state/secrets")))
 			p.change("secrets/state.key", "state/secrets/state.key")
 		},
-		"by a link to the key": func(p place) {
+		"by a link to the key": func(p serverDir) {
 			p.must(os.Rename(p.path("secrets/state.key"), p.path("state/state.key")))
 			p.must(os.Symlink(p.path("state/state.key"), p.path("secrets/state.key")))
 		},
-		"by a link to the folder": func(p place) {
+		"by a link to the directory": func(p serverDir) {
 			p.must(os.Rename(p.path("secrets/state.key"), p.path("state/state.key")))
 			p.must(os.Remove(p.path("secrets")))
 			p.must(os.Symlink("state", p.path("secrets")))
 		},
 	} {
-		p := newPlace(t, config)
+		p := newServerDir(t, config)
 		change(p)
-		if _, got := p.look(true, time.Now()); !slices.Equal(got, []string{"warning sealing-key.beside-state"}) {
+		if _, got := p.examine(true, time.Now()); !slices.Equal(got, []string{"warning sealing-key.beside-state"}) {
 			t.Errorf("%s: found %v", name, got)
 		}
 	}
-	p := newPlace(t, config)
-	p.must(os.Rename(p.path("secrets"), p.path("state-secrets"))) // whose name only begins like the state's folder
+	p := newServerDir(t, config)
+	p.must(os.Rename(p.path("secrets"), p.path("state-secrets"))) // its name has the state directory's as a prefix
 	p.change("secrets/state.key", "state-secrets/state.key")
-	if _, got := p.look(true, time.Now()); len(got) != 0 {
-		t.Errorf("in a folder of its own: found %v", got)
+	if _, got := p.examine(true, time.Now()); len(got) != 0 {
+		t.Errorf("in a directory of its own: found %v", got)
 	}
 }
 
-// TestTokenIsNotOpened: while the server is down nobody tries a PIN; that the keys were not checked is said.
+// While the server is down, doctor tries no PIN, and reports the keys as unchecked.
 func TestTokenIsNotOpened(t *testing.T) {
-	p := newPlace(t, config)
+	p := newServerDir(t, config)
 	s, err := server.Load(p.path("server.yaml"))
 	p.must(err)
 	sealer, err := keys.LoadSealer(s.State.SealingKey)
@@ -298,7 +298,7 @@ func TestTokenIsNotOpened(t *testing.T) {
 	p.write("pin", "4711", 0o644)
 	p.write("library.so", "", 0o777)
 	p.write("server.yaml", config+"keys: {pkcs11: \"pkcs11:module-path="+p.path("library.so")+";token=a?pin-source="+p.path("pin")+"\"}\n", 0o600)
-	r, got := p.look(true, time.Now())
+	r, got := p.examine(true, time.Now())
 	if !slices.Equal(got, []string{"critical file.exposed", "warning unchecked", "warning unchecked", "warning file.writable"}) {
 		t.Errorf("found %v", got)
 	}
@@ -309,9 +309,9 @@ func TestTokenIsNotOpened(t *testing.T) {
 	}
 }
 
-// TestTrustOfAServerThatIsDown: authorities whose key others may know, and the bundle key.
+// TestTrustOfAServerThatIsDown covers tainted authorities and the bundle key.
 func TestTrustOfAServerThatIsDown(t *testing.T) {
-	p := newPlace(t, config)
+	p := newServerDir(t, config)
 	s, err := server.Load(p.path("server.yaml"))
 	p.must(err)
 	change := func(f func(state *document.DomainState)) {
@@ -323,7 +323,7 @@ func TestTrustOfAServerThatIsDown(t *testing.T) {
 			return nil
 		}))
 	}
-	r, got := p.look(true, time.Now())
+	r, got := p.examine(true, time.Now())
 	if len(got) > 0 || len(r.CA.Document.BundleKey) != 32 || r.CA.Document.BundleKeyError != "" {
 		t.Fatalf("found %v; %+v", got, r.CA.Document)
 	}
@@ -334,7 +334,7 @@ func TestTrustOfAServerThatIsDown(t *testing.T) {
 		}
 		state.BundleKey.Key[20] ^= 1
 	})
-	r, got = p.look(true, time.Now())
+	r, got = p.examine(true, time.Now())
 	if !slices.Equal(got, []string{"critical bundle-key.unusable", "critical authority.tainted", "critical authority.tainted"}) {
 		t.Errorf("found %v", got)
 	}
@@ -343,17 +343,17 @@ func TestTrustOfAServerThatIsDown(t *testing.T) {
 			t.Errorf("%+v", f)
 		}
 	}
-	change(func(state *document.DomainState) { state.BundleKey = nil }) // as a version before this one left it: a start makes one
-	if _, got = p.look(true, time.Now()); slices.Contains(got, "critical bundle-key.unusable") {
+	change(func(state *document.DomainState) { state.BundleKey = nil }) // as older versions left it; the server creates one at startup
+	if _, got = p.examine(true, time.Now()); slices.Contains(got, "critical bundle-key.unusable") {
 		t.Errorf("found %v", got)
 	}
 }
 
-// TestPluggedInIssuer: certificates and key in files, as the CA of another folder.
+// TestPluggedInIssuer covers an issuer whose certificates and key are in files.
 func TestPluggedInIssuer(t *testing.T) {
-	plug := func(t *testing.T, change func(place)) []string {
+	plug := func(t *testing.T, change func(serverDir)) []string {
 		t.Helper()
-		p := place{t, t.TempDir()}
+		p := serverDir{t, t.TempDir()}
 		p.must(os.Chmod(p.dir, 0o755))
 		for _, dir := range []string{"state", "secrets", "logs", "passwords"} {
 			p.must(os.Mkdir(p.path(dir), 0o700))
@@ -363,19 +363,19 @@ func TestPluggedInIssuer(t *testing.T) {
 		p.must(os.Rename(pluggedFiles(t), p.path("testca")))
 		p.init("server.yaml")
 		change(p)
-		_, got := p.look(true, time.Now())
+		_, got := p.examine(true, time.Now())
 		return got
 	}
 	for _, c := range []struct {
 		name   string
-		change func(place)
+		change func(serverDir)
 		want   []string
 	}{
-		{"as it should be", func(place) {}, []string{}},
-		{"key that others can read", func(p place) { p.must(os.Chmod(p.path("testca/ca-key.pem"), 0o644)) }, []string{"warning file.exposed"}},
-		{"no key", func(p place) { p.must(os.Remove(p.path("testca/ca-key.pem"))) },
+		{"healthy", func(serverDir) {}, []string{}},
+		{"key that others can read", func(p serverDir) { p.must(os.Chmod(p.path("testca/ca-key.pem"), 0o644)) }, []string{"warning file.exposed"}},
+		{"no key", func(p serverDir) { p.must(os.Remove(p.path("testca/ca-key.pem"))) },
 			[]string{"critical issuer-files.unusable", "critical issuer.missing", "critical file.unreadable"}},
-		{"another CA's files", func(p place) {
+		{"another CA's files", func(p serverDir) {
 			p.must(os.RemoveAll(p.path("testca")))
 			p.must(os.Rename(pluggedFiles(p.T), p.path("testca")))
 		}, []string{"critical issuer-files.unusable", "critical chain.broken"}},
@@ -388,35 +388,35 @@ func TestPluggedInIssuer(t *testing.T) {
 	}
 }
 
-// TestFilesOfRoot: what belongs to root beside a state of somebody else was made by a command that root ran.
-func TestFilesOfRoot(t *testing.T) {
+// Doctor reports a file that root owns beside another user's state, as left by a command that ran as root.
+func TestFilesOwnedByRoot(t *testing.T) {
 	if os.Getuid() != 0 {
-		t.Skip("only root can give files away")
+		t.Skip("only root can change the owner of a file")
 	}
-	const somebody = 54321
-	p := newPlace(t, config)
+	const otherUser = 54321
+	p := newServerDir(t, config)
 	for _, name := range []string{"state", "state/state.db", "state/state.db.lock", "state/state.mark", "secrets", "secrets/state.key", "logs/issued", "logs/issued/log.key"} {
-		p.must(os.Chown(p.path(name), somebody, somebody))
+		p.must(os.Chown(p.path(name), otherUser, otherUser))
 	}
 	for _, name := range []string{"checkpoint", "journal.0", "journal.1"} {
-		p.must(os.Chown(p.path("logs/issued/"+name), somebody, somebody))
+		p.must(os.Chown(p.path("logs/issued/"+name), otherUser, otherUser))
 	}
-	r, got := p.look(true, time.Now())
+	r, got := p.examine(true, time.Now())
 	if !slices.Equal(got, []string{"warning file.owner"}) || !strings.Contains(r.Findings[0].Subject, "audit.jsonl") ||
 		!strings.Contains(r.Findings[0].Problem, "is owned by root, but the state by uid-54321") {
 		t.Errorf("found %v: %+v", got, r.Findings)
 	}
-	p.must(os.Chown(p.path("state"), somebody+1, somebody))
-	if _, got := p.look(true, time.Now()); !slices.Equal(got, []string{"warning file.owner", "warning folder.writable"}) {
-		t.Errorf("with a folder of a third one: %v", got)
+	p.must(os.Chown(p.path("state"), otherUser+1, otherUser))
+	if _, got := p.examine(true, time.Now()); !slices.Equal(got, []string{"warning file.owner", "warning folder.writable"}) {
+		t.Errorf("with a directory of a third one: %v", got)
 	}
 }
 
-// TestLookingChangesNothing: neither names, contents, modes nor times of what belongs to the server.
-func TestLookingChangesNothing(t *testing.T) {
-	p := newPlace(t, config+"keys: {dir: keys, passphraseFile: passwords/passphrase}\n")
+// Doctor changes neither the names, the modes nor the modification times of a server's files.
+func TestDoctorChangesNothing(t *testing.T) {
+	p := newServerDir(t, config+"keys: {dir: keys, passphraseFile: passwords/passphrase}\n")
 	before := snapshot(t, p.dir)
-	p.look(false, time.Now())
+	p.examine(false, time.Now())
 	if after := snapshot(t, p.dir); !slices.Equal(before, after) {
 		t.Errorf("before:\n%s\nafter:\n%s", strings.Join(before, "\n"), strings.Join(after, "\n"))
 	}
@@ -438,10 +438,10 @@ func snapshot(t *testing.T, dir string) (all []string) {
 	return all
 }
 
-// TestServerThatIsDownIsToldSo: unless it is meant to be.
-func TestServerThatIsDownIsToldSo(t *testing.T) {
-	p := newPlace(t, config)
-	r, got := p.look(false, time.Now())
+// A stopped server is critical without --offline.
+func TestStoppedServerIsCritical(t *testing.T) {
+	p := newServerDir(t, config)
+	r, got := p.examine(false, time.Now())
 	if !slices.Equal(got, []string{"critical server.down"}) || r.CA == nil || r.CA.Running || len(r.CA.Certs) != 2 || len(r.CA.Keys) != 2 {
 		t.Errorf("found %v, %+v", got, r.CA)
 	}
@@ -465,9 +465,9 @@ func TestServerThatIsDownIsToldSo(t *testing.T) {
 	}
 }
 
-// TestNothingGoesUnsaid: a doctor that is stopped before it has looked says what it has not looked at.
-func TestNothingGoesUnsaid(t *testing.T) {
-	p := newPlace(t, config)
+// A canceled run reports the checks that it skipped.
+func TestCanceledChecksAreReported(t *testing.T) {
+	p := newServerDir(t, config)
 	s, err := server.Load(p.path("server.yaml"))
 	p.must(err)
 	ctx, cancel := context.WithCancel(t.Context())
@@ -478,60 +478,60 @@ func TestNothingGoesUnsaid(t *testing.T) {
 	}
 }
 
-func TestRoom(t *testing.T) {
+func TestFreeSpace(t *testing.T) {
 	const gib = 1 << 30
 	for _, c := range []struct {
-		room room
-		want checkup.Severity
+		freeSpace freeSpace
+		want      checkup.Severity
 	}{
-		{room{free: 50 * gib, total: 100 * gib, freeNodes: 900, inodes: 1000}, checkup.OK},
-		{room{free: 2 * gib, total: 10000 * gib}, checkup.OK}, // a large disk: 2 GiB are days
-		{room{free: gib - 1, total: 10000 * gib}, checkup.Warning},
-		{room{free: gib / 5, total: gib}, checkup.OK}, // a small volume
-		{room{free: gib / 11, total: gib}, checkup.Warning},
-		{room{free: gib / 51, total: gib}, checkup.Critical},
-		{room{free: 99 << 20, total: 100 * gib}, checkup.Critical},
-		{room{free: 0, total: 100 * gib, freeNodes: 900, inodes: 1000}, checkup.Critical},
-		{room{free: 50 * gib, total: 100 * gib, freeNodes: 49, inodes: 1000}, checkup.Warning},
-		{room{free: 50 * gib, total: 100 * gib, freeNodes: 9, inodes: 1000}, checkup.Critical},
+		{freeSpace{free: 50 * gib, total: 100 * gib, freeInodes: 900, inodes: 1000}, checkup.OK},
+		{freeSpace{free: 2 * gib, total: 10000 * gib}, checkup.OK}, // a large disk: 2 GiB are days
+		{freeSpace{free: gib - 1, total: 10000 * gib}, checkup.Warning},
+		{freeSpace{free: gib / 5, total: gib}, checkup.OK}, // a small volume
+		{freeSpace{free: gib / 11, total: gib}, checkup.Warning},
+		{freeSpace{free: gib / 51, total: gib}, checkup.Critical},
+		{freeSpace{free: 99 << 20, total: 100 * gib}, checkup.Critical},
+		{freeSpace{free: 0, total: 100 * gib, freeInodes: 900, inodes: 1000}, checkup.Critical},
+		{freeSpace{free: 50 * gib, total: 100 * gib, freeInodes: 49, inodes: 1000}, checkup.Warning},
+		{freeSpace{free: 50 * gib, total: 100 * gib, freeInodes: 9, inodes: 1000}, checkup.Critical},
 	} {
-		if got := checkup.Worst(judgeRoom("disk", c.room)); got != c.want {
-			t.Errorf("%+v is %s, want %s", c.room, got, c.want)
+		if got := checkup.Worst(judgeFreeSpace("disk", c.freeSpace)); got != c.want {
+			t.Errorf("%+v is %s, want %s", c.freeSpace, got, c.want)
 		}
 	}
 }
 
-// TestD9MarkOfTheState: a mark that is missing or damaged, and a state that is older than it.
+// TestD9MarkOfTheState covers a missing or damaged high-water mark, and a state that is older than it.
 func TestD9MarkOfTheState(t *testing.T) {
 	for _, c := range []struct {
-		name string
-		harm func(p place, s *server.Settings)
-		want []string
+		name   string
+		damage func(p serverDir, s *server.Settings)
+		want   []string
 	}{
-		{"as it should be", func(place, *server.Settings) {}, []string{}},
-		{"missing", func(p place, s *server.Settings) { p.must(os.Remove(s.Place().Mark())) }, []string{"critical mark.unusable"}},
-		{"damaged", func(p place, s *server.Settings) { p.must(os.WriteFile(s.Place().Mark(), []byte("x"), 0o600)) }, []string{"critical mark.unusable"}},
-		{"ahead of the state", func(p place, s *server.Settings) {
+		{"healthy", func(serverDir, *server.Settings) {}, []string{}},
+		{"missing", func(p serverDir, s *server.Settings) { p.must(os.Remove(s.Place().Mark())) }, []string{"critical mark.unusable"}},
+		{"damaged", func(p serverDir, s *server.Settings) { p.must(os.WriteFile(s.Place().Mark(), []byte("x"), 0o600)) }, []string{"critical mark.unusable"}},
+		{"ahead of the state", func(p serverDir, s *server.Settings) {
 			sealer, err := keys.LoadSealer(s.State.SealingKey)
 			p.must(err)
 			p.must(replica.WriteMark(s.Place().Mark(), s.Domain(), sealer, replica.Mark{Version: 1 << 32, Hash: "00"}))
 		}, []string{"critical state.rolled-back"}},
 	} {
-		p := newPlace(t, config)
+		p := newServerDir(t, config)
 		s, err := server.Load(p.path("server.yaml"))
 		p.must(err)
-		c.harm(p, s)
-		if r, got := p.look(true, time.Now()); !slices.Equal(got, c.want) {
+		c.damage(p, s)
+		if r, got := p.examine(true, time.Now()); !slices.Equal(got, c.want) {
 			t.Errorf("%s: %v, want %v: %+v", c.name, got, c.want, r.Findings)
 		}
 	}
 }
 
-// TestStoreOutOfReach: a shared store that does not answer is a finding, and all that is no file goes on being looked at.
-func TestStoreOutOfReach(t *testing.T) {
-	p := newPlace(t, config)
+// An unreachable shared store is reported as such, not as a refused state.
+func TestUnreachableStore(t *testing.T) {
+	p := newServerDir(t, config)
 	p.change("sqlite: state/state.db", `postgres: {url: "postgres://nobody@127.0.0.1:1/none"}, replica: ca-1`)
-	r, got := p.look(true, time.Now())
+	r, got := p.examine(true, time.Now())
 	if !slices.Contains(got, "critical state.unreachable") || slices.Contains(got, "critical state.refused") {
 		t.Errorf("%v: %+v", got, r.Findings)
 	}
@@ -542,9 +542,9 @@ func TestStoreOutOfReach(t *testing.T) {
 	}
 }
 
-// TestConfigWithAFormerTrustDomain works, and is said.
+// A config that names a former trust domain works, and is a warning.
 func TestConfigWithAFormerTrustDomain(t *testing.T) {
-	p := newPlace(t, config)
+	p := newServerDir(t, config)
 	s, err := server.Load(p.path("server.yaml"))
 	p.must(err)
 	st, err := s.OpenState(t.Context())
@@ -555,7 +555,7 @@ func TestConfigWithAFormerTrustDomain(t *testing.T) {
 		return nil
 	}))
 	st.Store.Close()
-	r, got := p.look(true, time.Now())
+	r, got := p.examine(true, time.Now())
 	if !slices.Equal(got, []string{"warning config.other-domain"}) || r.CA.TrustDomain != "new.example" {
 		t.Fatalf("found %v of %s", got, r.CA.TrustDomain)
 	}
@@ -563,7 +563,7 @@ func TestConfigWithAFormerTrustDomain(t *testing.T) {
 		t.Errorf("%+v", f)
 	}
 	p.change("trustDomain: "+s.TrustDomain, "trustDomain: new.example")
-	if _, got := p.look(true, time.Now()); len(got) > 0 {
+	if _, got := p.examine(true, time.Now()); len(got) > 0 {
 		t.Errorf("with the present one: %v", got)
 	}
 }

@@ -24,12 +24,12 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// This file finds out from files what a server that does not run, or may not be asked, would say.
+// This file reads the state from the store and from files, for a server that is stopped or cannot be queried.
 
 // keyTimeout bounds the opening of a key store.
 const keyTimeout = 20 * time.Second
 
-// readState reads the authority document, unless the server has told all.
+// readState reads the authority document, unless the server has reported its state.
 func (e *exam) readState(ctx context.Context) {
 	if e.state != nil {
 		return
@@ -56,8 +56,9 @@ func (e *exam) readState(ctx context.Context) {
 		}
 	}
 	e.state = &checkup.State{
-		Time: e.now.UTC(), TrustDomain: doc.Present(td).String(), Document: &inv.Document, RenewedBy: inv.RenewedBy, MaxTTL: e.settings.MaxTTL().Seconds(),
-		Certs: inv.Certs, Clusters: []checkup.Cluster{}, Keys: e.keys(ctx, doc, td, sealer, inv.Stores),
+		Time: e.now.UTC(), TrustDomain: doc.Present(td).String(), Document: &inv.Document, RenewedBy: inv.RenewedBy,
+		MaxTTL: e.settings.MaxTTL().Seconds(),
+		Certs:  inv.Certs, Clusters: []checkup.Cluster{}, Keys: e.keys(ctx, doc, td, sealer, inv.Stores),
 		Rotation: checkup.RotationOf(doc.Of(td)),
 	}
 	if e.state.Certs == nil {
@@ -67,7 +68,7 @@ func (e *exam) readState(ctx context.Context) {
 
 func (e *exam) stateName() string { return "state " + e.settings.Place().String() }
 
-// document reads and authenticates the document; nil if that is not possible, which is a finding then.
+// document reads and authenticates the document. On failure it adds a finding and returns nil.
 func (e *exam) document(ctx context.Context) (*authority.Document, *keys.Sealer) {
 	c := e.settings.Config.State
 	data, version, err := e.settings.Place().Read(ctx)
@@ -119,7 +120,7 @@ func (e *exam) rows(ctx context.Context, sealer *keys.Sealer) {
 	}
 }
 
-// chain returns what would sign, and the roots; and looks whether they belong together.
+// chain returns the active chain and the roots, and checks that the chain verifies against them.
 func (e *exam) chain(doc *authority.Document, td trust.Domain) (chain, roots []*x509.Certificate) {
 	bundle, err := doc.Bundle(td)
 	if err != nil {
@@ -140,16 +141,17 @@ func (e *exam) chain(doc *authority.Document, td trust.Domain) (chain, roots []*
 	}
 	for _, c := range append(roots[:len(roots):len(roots)], chain...) {
 		if e.now.After(c.NotAfter) || e.now.Before(c.NotBefore) {
-			return chain, roots // its life is judged; whether it fits cannot be seen beside that
+			return chain, roots // the validity period has its own finding, and would make verification fail
 		}
 	}
 	if _, err := pki.Verify(chain, roots, pki.Names{}, e.now); err != nil {
-		e.found("chain.broken", checkup.Critical, fmt.Sprintf("issuer %x", pki.KeyID(chain[0])), "does not verify: %v", err)
+		e.found("chain.broken", checkup.Critical, fmt.Sprintf("issuer %x", pki.KeyID(chain[0])), "does not verify: %v",
+			err)
 	}
 	return chain, roots
 }
 
-// plugged reads plugged-in files.
+// plugged returns the chain in the plugged-in files, and checks that a server would accept them.
 func (e *exam) plugged(doc *authority.Document, td trust.Domain) []*x509.Certificate {
 	dir, set := e.readPlugged(checkup.Critical)
 	if set == nil {
@@ -163,7 +165,7 @@ func (e *exam) plugged(doc *authority.Document, td trust.Domain) []*x509.Certifi
 	return set.Chain
 }
 
-// readPlugged reads the files; nil if that is not possible, which is a finding then.
+// readPlugged reads the plugged-in files. On failure it adds a finding and returns a nil set.
 func (e *exam) readPlugged(s checkup.Severity) (dir string, set *files.Set) {
 	dir, layout := e.settings.Issuer.CACerts, files.CACerts
 	if dir == "" {
@@ -184,7 +186,8 @@ func (e *exam) readPlugged(s checkup.Severity) (dir string, set *files.Set) {
 	return dir, set
 }
 
-// checkPlugged looks whether a server that runs uses the files as they lie there: it goes on with the former ones when it cannot.
+// checkPlugged checks that a running server uses the current plugged-in files. It keeps the previous ones if it rejects
+// them.
 func (e *exam) checkPlugged(context.Context) {
 	e.checkWeak()
 	if e.settings.Issuer == nil || !e.running() || e.state.IssuerFiles != "" {
@@ -195,15 +198,19 @@ func (e *exam) checkPlugged(context.Context) {
 		return
 	}
 	trusted := func(x *x509.Certificate) bool {
-		return slices.ContainsFunc(e.state.Certs, func(c checkup.Certificate) bool { return c.Kind == checkup.KindRoot && bytes.Equal(c.DER, x.Raw) })
+		return slices.ContainsFunc(e.state.Certs,
+			func(c checkup.Certificate) bool { return c.Kind == checkup.KindRoot && bytes.Equal(c.DER, x.Raw) })
 	}
-	if slices.ContainsFunc(set.Roots, func(x *x509.Certificate) bool { return !trusted(x) && e.now.Before(x.NotAfter) }) {
+	if slices.ContainsFunc(set.Roots, func(x *x509.Certificate) bool {
+		return !trusted(x) &&
+			e.now.Before(x.NotAfter)
+	}) {
 		e.found("issuer-files.unusable", checkup.Warning, "issuer files "+dir,
 			"contain roots that the server does not trust; see its log")
 		return
 	}
 	uses := func(c checkup.Certificate) bool { return c.InUse && bytes.Equal(c.DER, set.Chain[0].Raw) }
-	if t := changed(dir); !slices.ContainsFunc(e.state.Certs, uses) && t != nil && e.now.Sub(*t) > pluggedLag {
+	if t := modTime(dir); !slices.ContainsFunc(e.state.Certs, uses) && t != nil && e.now.Sub(*t) > pluggedLag {
 		e.found("issuer-files.unusable", checkup.Warning, "issuer files "+dir,
 			"contain issuer %x, which the server does not use; see its log", pki.KeyID(set.Chain[0]))
 	}
@@ -229,18 +236,18 @@ func (e *exam) checkWeak() {
 	}
 }
 
-// pluggedLag is how long a server may take to see that files have changed: it looks every 5 s.
+// pluggedLag is how long a server may take to load changed files, which it polls every 5 s.
 const pluggedLag = 30 * time.Second
 
-// keys has the keys that a server would need make a signature each. They are opened where that does no harm: a token is not,
-// since each wrong PIN brings it closer to locking itself.
-func (e *exam) keys(ctx context.Context, doc *authority.Document, td trust.Domain, sealer *keys.Sealer, stores map[string]string) []checkup.Key {
+// keys makes a test signature with each active key. It does not open a PKCS#11 token, because wrong PINs lock it.
+func (e *exam) keys(ctx context.Context, doc *authority.Document, td trust.Domain, sealer *keys.Sealer,
+	stores map[string]string) []checkup.Key {
 	ctx, cancel := context.WithTimeout(ctx, keyTimeout)
 	defer cancel()
 	out := []checkup.Key{}
-	kept, storeErr := e.openStore(ctx, sealer)
-	if kept != nil {
-		defer kept.Close()
+	keyStore, storeErr := e.openStore(ctx, sealer)
+	if keyStore != nil {
+		defer keyStore.Close()
 	}
 	for _, kind := range []document.AuthorityKind{authority.KindIssuer, authority.KindRoot} {
 		a, err := doc.Active(td, kind)
@@ -249,7 +256,8 @@ func (e *exam) keys(ctx context.Context, doc *authority.Document, td trust.Domai
 		}
 		name := string(kind) + " " + a.ID
 		k := checkup.Key{Name: name, Store: stores[name]}
-		if took, err := tryKey(ctx, a, td, sealer, kept, storeErr); errors.Is(err, fs.ErrPermission) || errors.Is(err, errToken) {
+		if took, err := tryKey(ctx, a, td, sealer, keyStore, storeErr); errors.Is(err, fs.ErrPermission) ||
+			errors.Is(err, errToken) {
 			k.Unknown = err.Error()
 		} else {
 			now := time.Now()
@@ -267,7 +275,7 @@ var errToken = errors.New(
 	"the token is not opened while the server is down, because each wrong PIN counts; a running server " +
 		"reports on its keys")
 
-// openStore opens the key store of the config; nil without one.
+// openStore opens the configured key store, or returns nil if there is none.
 func (e *exam) openStore(ctx context.Context, sealer *keys.Sealer) (server.KeyStore, error) {
 	if e.settings.Keys.PKCS11 != "" {
 		return nil, errToken
@@ -280,19 +288,20 @@ func (e *exam) openStore(ctx context.Context, sealer *keys.Sealer) (server.KeySt
 }
 
 // tryKey makes a signature with an authority's key, and returns how long that took.
-func tryKey(ctx context.Context, a *authority.Authority, td trust.Domain, sealer *keys.Sealer, kept server.KeyStore, storeErr error) (time.Duration, error) {
+func tryKey(ctx context.Context, a *authority.Authority, td trust.Domain, sealer *keys.Sealer,
+	keyStore server.KeyStore, storeErr error) (time.Duration, error) {
 	if a.KeyRef != "" && storeErr != nil {
 		return 0, storeErr
 	}
 	var from keys.Store
-	if kept != nil { // else it would be an interface that holds nil
-		from = kept
+	if keyStore != nil { // avoid a non-nil interface that holds nil
+		from = keyStore
 	}
 	signer, err := a.OpenKey(ctx, td, sealer, from)
 	if err != nil {
 		return 0, err
 	}
-	began := time.Now()
+	start := time.Now()
 	err = keys.Check(signer)
-	return time.Since(began), err
+	return time.Since(start), err
 }

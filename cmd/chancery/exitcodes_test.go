@@ -100,7 +100,7 @@ func TestExitCodesAreDocumented(t *testing.T) {
 	documented, inHelp := documentedExitCodes(t), exitCodes{}
 	number := regexp.MustCompile(`\b\d\b`)
 	for name, cmd := range leafCommands() {
-		_, text, _ := strings.Cut(strings.ToLower(cmd.Long), "exit code")
+		_, text, _ := strings.Cut(strings.ToLower(strings.ReplaceAll(cmd.Long, "\n", " ")), "exit code")
 		inHelp.add(name, number.FindAllString(text, -1)...)
 	}
 	if !maps.EqualFunc(documented, inHelp, slices.Equal) {

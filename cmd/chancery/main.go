@@ -1,8 +1,8 @@
 // Command chancery is a certificate authority and identity service for service meshes. One binary holds the server, the
 // node agent and the admin commands.
 //
-// This package builds the root command and applies what all commands share: server discovery, help, shell completion and
-// exit codes. Each top-level command has its own package, which holds flags and printing.
+// This package builds the root command and applies what all commands share: server discovery, help, shell completion
+// and exit codes. Each top-level command has its own package, which holds flags and printing.
 package main
 
 import (
@@ -91,9 +91,10 @@ func newRoot() *cobra.Command {
 	root := &cobra.Command{
 		Use:   "chancery",
 		Short: "Certificate authority and identity service for service meshes",
-		Long: "Chancery issues X.509-SVIDs and JWT-SVIDs to Kubernetes pods and to the processes of enrolled machines.\n" +
-			"It serves them over SDS and the SPIFFE Workload API, rotates and revokes them, and configures proxies\n" +
-			"with authorization policies. The manual is at docs/README.md.\n\n" +
+		Long: "Chancery issues X.509-SVIDs and JWT-SVIDs to Kubernetes pods and to the processes of enrolled\n" +
+			"machines. It serves them over SDS and the SPIFFE Workload API, rotates and revokes them, and\n" +
+			"configures proxies with authorization policies.\n" +
+			"The manual is at docs/README.md.\n\n" +
 			"To try it on this machine, run `chancery dev`.\n\n" + discoveryHelp,
 		SilenceErrors: true, SilenceUsage: true, Version: b.String(), Args: cli.Group, RunE: cli.Help,
 		PersistentPreRunE: findServer,

@@ -139,7 +139,8 @@ func (s *sources) audit(ctx context.Context, served *chanceryv1.ListServedRespon
 	}
 	if v.Omitted > 0 {
 		missing = append(missing, fmt.Errorf(
-			"%s reported by agents exceeded the server's limit and could not be checked", human.Count(v.Omitted, "SVID")))
+			"%s reported by agents exceeded the server's limit and could not be checked",
+			human.Count(v.Omitted, "SVID")))
 	}
 	found := fmt.Errorf("log audit: %s not in any log",
 		human.Phrase(len(v.NotLogged), "certificate in use is", "certificates in use are"))

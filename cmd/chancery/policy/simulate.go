@@ -361,7 +361,8 @@ func (r *replayer) finish() *simulation {
 	if r.others > 0 {
 		r.out.Notes = append(r.out.Notes, fmt.Sprintf(
 			"%s evaluated for %s; omit --for to use the workload that a line names",
-			human.Phrase(r.others, "line names another workload, but was", "lines name another workload, but were"), r.to))
+			human.Phrase(r.others, "line names another workload, but was", "lines name another workload, but were"),
+			r.to))
 	}
 	unlisted := r.out.Unread
 	r.out.Groups = []*replayGroup{}

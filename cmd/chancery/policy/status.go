@@ -140,7 +140,8 @@ func showStatus(out io.Writer, format string, resp *chanceryv1.ListPoliciesRespo
 	}
 	switch {
 	case invalid > 0 && rejected > 0:
-		return fmt.Errorf("%s invalid, and proxies reject %d", human.Phrase(invalid, "object is", "objects are"), rejected)
+		return fmt.Errorf("%s invalid, and proxies reject %d", human.Phrase(invalid, "object is", "objects are"),
+			rejected)
 	case invalid > 0:
 		return fmt.Errorf("%s invalid", human.Phrase(invalid, "object is", "objects are"))
 	case rejected > 0:

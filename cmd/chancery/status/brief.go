@@ -21,7 +21,8 @@ func (w summary) brief(s *checkup.State) {
 	}
 	w.row("trust domain", "%s", s.TrustDomain)
 	for _, kind := range []string{checkup.KindRoot, checkup.KindIssuer} {
-		if i := slices.IndexFunc(s.Certs, func(c checkup.Certificate) bool { return c.Kind == kind && c.InUse }); i >= 0 {
+		inUse := func(c checkup.Certificate) bool { return c.Kind == kind && c.InUse }
+		if i := slices.IndexFunc(s.Certs, inUse); i >= 0 {
 			c := &s.Certs[i]
 			w.row(kind, "%s, %s", text.Clip(c.ID, shortID), expiry(c))
 		}

@@ -30,9 +30,10 @@ func Command() *cobra.Command {
 		Use: "status -c FILE|--admin ADDRESS", Short: "Show the health of the servers and their agents",
 		Args: cli.NoArgs,
 		Long: "Queries every replica that the address reaches, and prints the problems of servers, nodes and\n" +
-			"agents, what is still unknown, and a summary of the expiries, the rotation and the agents. --verbose adds\n" +
-			"all certificates, keys, replicas, clusters, logs and disks. The viewer role is enough; an admin socket\n" +
-			"reaches one replica, as root or the server's user. `chancery doctor` also checks files and hosts.\n" +
+			"agents, what is still unknown, and a summary of the expiries, the rotation and the agents.\n" +
+			"--verbose adds all certificates, keys, replicas, clusters, logs and disks.\n" +
+			"The viewer role is enough. An admin socket reaches one replica, as root or the server's user.\n" +
+			"`chancery doctor` also checks files and hosts.\n" +
 			"\n" + ExitCodes,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			socket, err := server.Path(cmd.Context())

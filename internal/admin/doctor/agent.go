@@ -197,8 +197,8 @@ func (e *agentExam) checkServer(ctx context.Context) {
 		return
 	}
 	// Like the agent, also trust its cached bundle, which may have newer roots or a migration's other trust domain.
-	if pinned, err := client.OpenAnchor(client.AnchorConfig{File: e.agent.Bundle,
-		Domain: e.agent.Domain()}); err == nil {
+	cache := client.AnchorConfig{File: e.agent.Bundle, Domain: e.agent.Domain()}
+	if pinned, err := client.OpenAnchor(cache); err == nil {
 		e.cached = pinned.Bundle()
 	}
 	unreachable := map[string]string{} // by address, why

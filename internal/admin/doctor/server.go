@@ -111,7 +111,8 @@ func (e *exam) askServer(ctx context.Context) {
 // judge adds the findings of the state, or reports that they could not be checked.
 func (e *exam) judge(context.Context) {
 	if e.state == nil {
-		e.unchecked("chain and keys", errors.New("neither the server nor the state could be read; see the other findings"))
+		e.unchecked("chain and keys",
+			errors.New("neither the server nor the state could be read; see the other findings"))
 		return
 	}
 	e.findings = append(e.findings, checkup.Judge(e.state)...)
@@ -195,7 +196,8 @@ func (e *exam) checkIssuanceLog(context.Context) {
 		e.unchecked(subject, err)
 		return
 	case errors.Is(err, fs.ErrNotExist) && e.state == nil:
-		e.unchecked(subject, errors.New("it does not exist, and it is not known whether the authority document lists it"))
+		e.unchecked(subject,
+			errors.New("it does not exist, and it is not known whether the authority document lists it"))
 		return
 	case errors.Is(err, fs.ErrNotExist) && !e.listed(): // a new server creates it at its first start
 		return

@@ -201,10 +201,8 @@ func (e *exam) checkPlugged(context.Context) {
 		return slices.ContainsFunc(e.state.Certs,
 			func(c checkup.Certificate) bool { return c.Kind == checkup.KindRoot && bytes.Equal(c.DER, x.Raw) })
 	}
-	if slices.ContainsFunc(set.Roots, func(x *x509.Certificate) bool {
-		return !trusted(x) &&
-			e.now.Before(x.NotAfter)
-	}) {
+	unknown := func(x *x509.Certificate) bool { return !trusted(x) && e.now.Before(x.NotAfter) }
+	if slices.ContainsFunc(set.Roots, unknown) {
 		e.found("issuer-files.unusable", checkup.Warning, "issuer files "+dir,
 			"contain roots that the server does not trust; see its log")
 		return

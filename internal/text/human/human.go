@@ -44,7 +44,7 @@ func Bytes[N integer](n N) string {
 
 const day = 24 * time.Hour
 
-// Duration returns a non-negative duration in at most two adjacent units, such as "7 d" or "1 h 30 min". It rounds down.
+// Duration returns a non-negative duration rounded down to two adjacent units, such as "7 d" or "1 h 30 min".
 func Duration(d time.Duration) string {
 	units := []struct {
 		size time.Duration

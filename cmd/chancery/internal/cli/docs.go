@@ -7,5 +7,5 @@ const ProjectURL = "https://github.com/chancery-project/chancery/blob/main/"
 
 var docsPath = regexp.MustCompile(`(^|[\s(])(docs/[\w-]+\.md)`)
 
-// LinkDocs replaces each path of a page in the manual with its URL, because the manual is not installed with the binary.
+// LinkDocs replaces the paths of the manual's pages with URLs, because the manual is not installed.
 func LinkDocs(text string) string { return docsPath.ReplaceAllString(text, "${1}"+ProjectURL+"$2") }

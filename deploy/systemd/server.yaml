@@ -3,3 +3,4 @@ trustDomain: example.org # CHANGE
 listen: 0.0.0.0:8443
 state: {sqlite: /var/lib/chancery/state.db}
 auditLog: /var/lib/chancery/audit.jsonl
+issuanceLog: /var/lib/chancery/log # revocation by machine or identity needs it

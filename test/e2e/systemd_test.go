@@ -69,4 +69,7 @@ func TestSystemdUnits(t *testing.T) {
 	if out := fetchAs(t, binary, 61001, root+"/run/chancery/agent.sock"); !strings.Contains(out, "example.org/web") {
 		t.Errorf("another user's process got: %s", out)
 	}
+	if out := admin("machine", "evict", "vm1", "--revoke"); !regexp.MustCompile(`revoked: [1-9]`).MatchString(out) {
+		t.Errorf("the shipped config cannot revoke a machine's certificates: %s", out)
+	}
 }

@@ -54,6 +54,9 @@ func newMachine(s *Settings, c KeeperConfig, cache *svidCache, reg prometheus.Re
 		},
 		list: &registrationList{replaced: make(chan struct{})},
 	}
+	if m.attestor.ContainerSockets = s.Machine.ContainerSockets; m.attestor.ContainerSockets == nil {
+		m.attestor.ContainerSockets = selector.DefaultContainerSockets()
+	}
 	m.connect()
 	m.members = func() (all []*poolMember) {
 		m.mu.Lock()

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"strings"
 
 	"github.com/chancery-project/chancery/internal/machine/enroll"
 )
@@ -14,6 +15,10 @@ type MachineConfig struct {
 	// StateDir is the directory with the machine's enrollment, as written by `chancery join`, and the agent's files.
 	// Anyone who can read it can obtain all identities of this machine. Default: /var/lib/chancery-agent.
 	StateDir string `json:"stateDir,omitempty"`
+	// ContainerSockets lists the API sockets of Docker and Podman, for container selectors (docs/containers.md). A path
+	// with {uid} is that of each user's rootless engine; root must serve the others. Default: /run/docker.sock,
+	// /run/podman/podman.sock, and both under /run/user/{uid}.
+	ContainerSockets []string `json:"containerSockets,omitempty"`
 }
 
 // FromConfig validates a Config that does not come from a file. Paths are relative to the working directory.
@@ -23,6 +28,11 @@ func FromConfig(c Config) (*Settings, error) { return (&Settings{Config: c}).com
 func (s *Settings) checkMachine() error {
 	if s.Machine == nil {
 		return nil
+	}
+	for _, socket := range s.Machine.ContainerSockets {
+		if !strings.HasPrefix(socket, "/") {
+			return fmt.Errorf("machine.containerSockets: %.80q is not an absolute path", socket)
+		}
 	}
 	const enrollment, registrations = "the enrollment determines it", "registrations determine the identities"
 	const noPolicies = "policies are not served on machines"

@@ -24,6 +24,9 @@ const (
 	ReasonBinaryUnreadable = "binary_unreadable"
 	ReasonBinaryDeleted    = "binary_deleted"
 	ReasonBinaryTooLarge   = "binary_too_large"
+
+	ReasonContainerUnknown  = "container_unknown"
+	ReasonEngineUnavailable = "container_engine_unavailable"
 )
 
 // Error is the failure of an attestor.
@@ -41,6 +44,8 @@ func (e *Error) Unwrap() error { return e.Err }
 // Attestor inspects processes, and caches the hashes of their binaries. The zero value is ready for concurrent use.
 type Attestor struct {
 	MaxBinarySize int64 // of binaries that are hashed; 0 means DefaultMaxBinarySize
+	// ContainerSockets are the API sockets of container engines; see DefaultContainerSockets. It has no default.
+	ContainerSockets []string
 
 	hashes hashCache
 }
@@ -53,18 +58,30 @@ type Process struct {
 	unit   func() (string, error)
 	binary func() (binary, error)
 	hash   func() (string, error)
+
+	placement func() (placement, error)
+	container func() (*container, error) // nil if the engines deny the placement
 }
 
 // Process returns the process of a peer. It reads nothing yet.
 func (a *Attestor) Process(peer socket.Peer) *Process {
 	limit := cmp.Or(a.MaxBinarySize, DefaultMaxBinarySize)
-	return &Process{
+	p := &Process{
 		peer:   peer,
 		groups: lazily(peer, func(dir string) ([]string, error) { return readGroups(dir, peer.UID) }),
 		unit:   lazily(peer, readUnit),
 		binary: lazily(peer, readBinary),
 		hash:   lazily(peer, func(dir string) (string, error) { return a.hashes.of(dir+"/exe", limit) }),
 	}
+	p.placement = lazily(peer, readPlacement)
+	p.container = lazily(peer, func(string) (*container, error) {
+		at, err := p.placement()
+		if err != nil {
+			return nil, err
+		}
+		return a.findContainer(at, func(pid int) (placement, error) { return readPlacement(fmt.Sprint("/proc/", pid)) })
+	})
+	return p
 }
 
 // lazily calls read at most once, with the peer's directory in /proc.
@@ -90,7 +107,7 @@ func lazily[T any](peer socket.Peer, read func(dir string) (T, error)) func() (T
 func (p *Process) Matches(set Set) (bool, error) {
 	var failure error
 	for _, s := range set {
-		ok, err := p.matches(s)
+		ok, err := p.matches(s, set)
 		if err == nil && !ok {
 			return false, nil
 		}
@@ -99,7 +116,7 @@ func (p *Process) Matches(set Set) (bool, error) {
 	return failure == nil && len(set) > 0, failure
 }
 
-func (p *Process) matches(s Selector) (bool, error) {
+func (p *Process) matches(s Selector, set Set) (bool, error) {
 	switch s.Type {
 	case UID:
 		return s.Value == decimal(p.peer.UID), nil
@@ -129,6 +146,8 @@ func (p *Process) matches(s Selector) (bool, error) {
 	case SHA256:
 		hash, err := p.hash()
 		return hash == s.Value, err
+	case ContainerOwner, ContainerName, ContainerImage, ContainerLabel, ContainerDigest:
+		return p.matchesContainer(s, set)
 	}
 	return false, nil
 }

@@ -34,10 +34,19 @@ const (
 	Unit   = "unit"
 	Path   = "path"
 	SHA256 = "sha256"
+
+	ContainerOwner  = "container-owner"
+	ContainerName   = "container-name"
+	ContainerImage  = "container-image"
+	ContainerLabel  = "container-label"
+	ContainerDigest = "container-digest"
 )
 
 // types is ordered by the cost of attestation.
-var types = []string{UID, User, GID, Group, Unit, Path, SHA256}
+var types = []string{
+	UID, User, GID, Group, Unit, Path, SHA256,
+	ContainerOwner, ContainerName, ContainerImage, ContainerLabel, ContainerDigest,
+}
 
 var (
 	accountName = regexp.MustCompile(`^[\pL\pN_.][\pL\pN_.@\\$ -]*$`)
@@ -99,8 +108,19 @@ func canonical(kind, value string) (string, error) {
 		if value = strings.ToLower(value); !digest.MatchString(value) {
 			return "", errors.New("the value must be 64 hexadecimal digits, as sha256sum prints them")
 		}
+	default:
+		return canonicalContainer(kind, value)
 	}
 	return value, nil
+}
+
+// excludes reports whether no process matches both selectors, which differ.
+func (s Selector) excludes(other Selector) bool {
+	if s.Type == ContainerLabel && other.Type == ContainerLabel {
+		key, _, _ := strings.Cut(s.Value, "=")
+		return strings.HasPrefix(other.Value, key+"=")
+	}
+	return s.Type == other.Type && s.Type != GID && s.Type != Group && s.Type != ContainerDigest
 }
 
 // Set holds the selectors of one registration, in canonical order.
@@ -124,7 +144,7 @@ func ParseAll(texts []string) (Set, error) {
 	})
 	set = slices.Compact(set)
 	for i := 1; i < len(set); i++ {
-		if a, b := set[i-1], set[i]; a.Type == b.Type && a.Type != GID && a.Type != Group {
+		if a, b := set[i-1], set[i]; a.excludes(b) {
 			return nil, fmt.Errorf("selectors %q and %q exclude each other: a process must match all selectors, "+
 				"so create one registration for each", a, b)
 		}

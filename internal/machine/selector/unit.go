@@ -19,16 +19,7 @@ func readUnit(dir string) (string, error) {
 // It is the first element of the path that is not a slice. Only root can create cgroups down to there. Anything below
 // may be delegated to a user's service manager or a container, which can choose any name.
 func unitOf(cgroups string) (string, error) {
-	var unified, legacy string
-	for line := range strings.Lines(cgroups) {
-		switch fields := strings.SplitN(strings.TrimSuffix(line, "\n"), ":", 3); {
-		case len(fields) < 3:
-		case fields[0] == "0":
-			unified = fields[2]
-		case fields[1] == "name=systemd":
-			legacy = fields[2]
-		}
-	}
+	unified, legacy := cgroupPaths(cgroups)
 	path := unified
 	if path == "" || path == "/" {
 		path = legacy
@@ -44,4 +35,18 @@ func unitOf(cgroups string) (string, error) {
 		}
 	}
 	return "", nil
+}
+
+// cgroupPaths returns a process's cgroups in the unified hierarchy and in systemd's of cgroup v1.
+func cgroupPaths(cgroups string) (unified, legacy string) {
+	for line := range strings.Lines(cgroups) {
+		switch fields := strings.SplitN(strings.TrimSuffix(line, "\n"), ":", 3); {
+		case len(fields) < 3:
+		case fields[0] == "0":
+			unified = fields[2]
+		case fields[1] == "name=systemd":
+			legacy = fields[2]
+		}
+	}
+	return unified, legacy
 }

@@ -1,0 +1,194 @@
+package selector
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/user"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// engineTimeout bounds all requests about one process.
+const engineTimeout = 5 * time.Second
+
+var (
+	// containerCgroup matches the cgroup of a container under Docker and Podman, with either cgroup driver.
+	containerCgroup = regexp.MustCompile(`^(?:docker-|libpod-|libpod-payload-)?([0-9a-f]{64})(?:\.scope)?$`)
+	userManager     = regexp.MustCompile(`^user@([0-9]+)\.service$`)
+	imageReference  = regexp.MustCompile(`^[A-Za-z0-9][\w.:/-]*(@sha256:[0-9a-f]{64})?$`)
+	containerName   = regexp.MustCompile(`^[A-Za-z0-9][\w.-]*$`)
+)
+
+// placement is the container that a process's cgroup names. Users can name their own cgroups, so it proves nothing
+// until the owner's engine confirms it.
+type placement struct {
+	id     string // empty if the cgroup names no container
+	cgroup string // the container's, with its hierarchy
+	owner  string // UID of the user whose service manager has the cgroup; otherwise 0
+}
+
+// container is what an engine reports about a running container.
+type container struct {
+	name, image string
+	labels      map[string]string
+	digests     func() ([]string, error) // the image's ID and its digests in registries
+}
+
+func readPlacement(dir string) (placement, error) {
+	cgroups, err := os.ReadFile(dir + "/cgroup")
+	if err != nil {
+		return placement{}, &Error{ReasonNotVisible, err}
+	}
+	return placementOf(string(cgroups))
+}
+
+// placementOf returns the outermost container in /proc/PID/cgroup. A container can choose the names below its own.
+func placementOf(cgroups string) (placement, error) {
+	unified, legacy := cgroupPaths(cgroups)
+	for hierarchy, path := range []string{unified, legacy} {
+		names, owner := strings.Split(path, "/"), "0"
+		for i, name := range names {
+			if name == ".." {
+				return placement{}, &Error{ReasonContainerUnknown,
+					errors.New("the process is outside the agent's cgroup namespace")}
+			}
+			if m := userManager.FindStringSubmatch(name); m != nil && owner == "0" {
+				if slices.ContainsFunc(names[1:i], func(s string) bool { return !strings.HasSuffix(s, ".slice") }) {
+					return placement{}, nil // below a delegated cgroup, whose owner may have made the name up
+				}
+				owner = m[1]
+			}
+			if m := containerCgroup.FindStringSubmatch(name); m != nil {
+				return placement{m[1], fmt.Sprint(hierarchy, ":", strings.Join(names[:i+1], "/")), owner}, nil
+			}
+		}
+	}
+	return placement{}, nil
+}
+
+// findContainer asks the owner's engines about a placement. It returns nil if the process is in none of their
+// containers. placementOfPID reads the placement of another process.
+func (a *Attestor) findContainer(at placement, placementOfPID func(int) (placement, error)) (*container, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), engineTimeout)
+	defer cancel()
+	var failure error
+	answered := false
+	for _, e := range enginesOf(a.ContainerSockets, at.owner) {
+		found, err := e.inspect(ctx, at.id)
+		switch {
+		case errors.Is(err, os.ErrNotExist): // not installed
+		case errors.Is(err, errNotFound):
+			answered = true
+		case err != nil:
+			failure = errors.Join(failure, err)
+		case !found.State.Running:
+			return nil, nil
+		default:
+			// Anyone can give a cgroup this container's name, but only the container has its first process.
+			first, err := placementOfPID(found.State.Pid)
+			if err != nil {
+				return nil, &Error{ReasonContainerUnknown, fmt.Errorf("container %.12s: %v", at.id, err)}
+			} else if first != at {
+				return nil, nil
+			}
+			return e.describe(found), nil
+		}
+	}
+	if failure == nil && !answered {
+		failure = fmt.Errorf("no engine of UID %s has a socket in machine.containerSockets", at.owner)
+	}
+	if failure != nil {
+		return nil, &Error{ReasonEngineUnavailable, failure}
+	}
+	return nil, nil
+}
+
+// matchesContainer matches one container selector of a set. Only root's engines count, unless the set names another
+// owner: a rootless engine says whatever its user wants.
+func (p *Process) matchesContainer(s Selector, set Set) (bool, error) {
+	at, err := p.placement()
+	if err != nil || at.id == "" {
+		return false, err
+	}
+	owner := "0"
+	if i := slices.IndexFunc(set, func(s Selector) bool { return s.Type == ContainerOwner }); i >= 0 {
+		if owner = set[i].Value; !number.MatchString(owner) {
+			u, err := user.Lookup(owner)
+			if err != nil {
+				return false, lookupError[user.UnknownUserError](err)
+			}
+			owner = u.Uid
+		}
+	}
+	if owner != at.owner {
+		return false, nil
+	}
+	c, err := p.container()
+	if c == nil {
+		return false, err
+	}
+	switch s.Type {
+	case ContainerName:
+		return c.name == s.Value, nil
+	case ContainerImage:
+		return fullReference(c.image) == s.Value, nil
+	case ContainerLabel:
+		key, want, _ := strings.Cut(s.Value, "=")
+		got, ok := c.labels[key]
+		return ok && got == want, nil
+	case ContainerDigest:
+		digests, err := c.digests()
+		return slices.Contains(digests, s.Value), err
+	}
+	return s.Type == ContainerOwner, nil
+}
+
+func canonicalContainer(kind, value string) (string, error) {
+	switch kind {
+	case ContainerOwner:
+		if n, err := strconv.ParseUint(value, 10, 32); err == nil {
+			return strconv.FormatUint(n, 10), nil
+		} else if !accountName.MatchString(value) || number.MatchString(value) {
+			return "", errors.New("the value must be a user's name or UID")
+		}
+	case ContainerName:
+		if !containerName.MatchString(value) {
+			return "", errors.New("the value must be a container's name, without a leading slash")
+		}
+	case ContainerImage:
+		if value = fullReference(value); !imageReference.MatchString(value) || len(kind)+1+len(value) > MaxLength {
+			return "", errors.New("the value must be an image, such as nginx:1.27 or registry.example/shop/web:2")
+		}
+	case ContainerLabel:
+		if key, _, ok := strings.Cut(value, "="); !ok || key == "" {
+			return "", errors.New("the value must be KEY=VALUE")
+		}
+	case ContainerDigest:
+		hash := strings.TrimPrefix(strings.ToLower(value), "sha256:")
+		if !digest.MatchString(hash) {
+			return "", errors.New("the value must be sha256: and 64 hexadecimal digits")
+		}
+		return "sha256:" + hash, nil
+	}
+	return value, nil
+}
+
+// fullReference adds Docker's default registry and tag to an image, which Podman reports with them and Docker without.
+func fullReference(image string) string {
+	host, rest, ok := strings.Cut(image, "/")
+	if !ok || !strings.ContainsAny(host, ".:") && host != "localhost" {
+		host, rest = "docker.io", image
+	}
+	if host == "docker.io" && !strings.Contains(rest, "/") {
+		rest = "library/" + rest
+	}
+	if !strings.Contains(rest, ":") {
+		rest += ":latest"
+	}
+	return host + "/" + rest
+}

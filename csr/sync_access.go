@@ -12,6 +12,12 @@ type podDeletions interface {
 	PodGone(hash []byte) bool
 }
 
+// machineContacts is implemented by Machines that record when each was last seen.
+type machineContacts interface {
+	// Seen records that an enrolled machine is connected. It does not block.
+	Seen(name, uid string)
+}
+
 // syncAccess implements agents.Access for the caller of a Sync stream.
 type syncAccess struct {
 	service *Service
@@ -34,6 +40,9 @@ func (a *syncAccess) denial() *Denial {
 	if c.Method == MethodMachine {
 		if err := s.machines.Enrolled(c.Machine, c.MachineUID); err != nil {
 			return asDenial(err)
+		}
+		if contacts, ok := s.machines.(machineContacts); ok {
+			contacts.Seen(c.Machine, c.MachineUID)
 		}
 		return nil
 	}

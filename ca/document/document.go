@@ -65,6 +65,8 @@ type Document struct {
 	Evictions  map[string]*Eviction `json:"evictions,omitempty"` // by the machine's name
 	// Rows is set once the five maps above have moved to the store's rows. They are then empty.
 	Rows *Rows `json:"rows,omitempty"`
+	// Purge is zero unless stale machines are purged.
+	Purge PurgeWatch `json:"purge,omitzero"`
 }
 
 // DomainState holds the authorities of one trust domain lineage: the trust domains that one CA has had through

@@ -26,7 +26,7 @@ const legacyFormat = 3
 // Needs returns the lowest format that can express the document, so that older servers keep working until a new feature
 // is used. Such a feature requires that all servers read its format; see board.Lagging.
 func (d *Document) Needs() int {
-	if d.hasFollowed() {
+	if d.hasFollowed() || d.hasLastSeen() {
 		return followedFormat
 	}
 	if d.RegistrationTerms {

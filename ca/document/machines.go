@@ -17,6 +17,24 @@ type Machine struct {
 	Subject   string    `json:"subject,omitempty"`   // whom its credential named, or the ID of its join token
 	Enrolled  time.Time `json:"enrolled"`
 	Expires   time.Time `json:"expires,omitzero"` // zero: enrolled until it is evicted
+	// LastSeen is a recent contact with a server. It is stored coarsely, and is zero until then; see Seen.
+	LastSeen time.Time `json:"lastSeen,omitzero"`
+}
+
+// Seen returns the time of the machine's last stored contact, which may be its enrollment.
+func (m *Machine) Seen() time.Time {
+	if m.LastSeen.IsZero() {
+		return m.Enrolled
+	}
+	return m.LastSeen
+}
+
+// PurgeWatch is the period in which the servers have recorded the contacts of machines without interruption. Only an
+// absence within it counts towards a purge.
+type PurgeWatch struct {
+	After time.Duration `json:"after"` // the absence after which a machine is purged
+	Since time.Time     `json:"since"`
+	Until time.Time     `json:"until"` // the leader advances it
 }
 
 // Expired reports whether the machine's enrollment had a lifetime that is over.
@@ -37,8 +55,8 @@ type JoinToken struct {
 
 // Eviction keeps an evicted machine from enrolling again with a credential that it still has.
 type Eviction struct {
-	Method  string    `json:"method"`
-	Subject string    `json:"subject"`
+	Method  string    `json:"method"`  // "*" if the subject is blocked in every method
+	Subject string    `json:"subject"` // empty if only the name is blocked
 	Time    time.Time `json:"time"`
 }
 
@@ -57,6 +75,27 @@ func (t *JoinToken) clone() *JoinToken {
 // hasEnrollment reports whether the document has any state of machine enrollment.
 func (d *Document) hasEnrollment() bool {
 	return len(d.Machines)+len(d.JoinTokens)+len(d.UsedTokens)+len(d.Evictions) > 0
+}
+
+// hasLastSeen reports whether the document tracks the contacts of machines.
+func (d *Document) hasLastSeen() bool {
+	for _, m := range d.Machines {
+		if m != nil && !m.LastSeen.IsZero() {
+			return true
+		}
+	}
+	return d.Purge.After != 0
+}
+
+// forgetContacts drops the last-seen times. Those of a backup are outdated, and older servers cannot read them.
+func (d *Document) forgetContacts() {
+	for _, m := range d.Machines {
+		if m != nil {
+			m.LastSeen = time.Time{}
+		}
+	}
+	d.Purge = PurgeWatch{}
+	d.Format = d.Needs()
 }
 
 // keepRefusals copies the used tokens and the evictions of the document that a restored one replaces, and describes the

@@ -15,7 +15,7 @@ type Import struct {
 }
 
 // ReissueBy is like Reissue, and records who restored the export. Replicas stay listed: one that lost its log or
-// high-water mark must be forgotten explicitly. Unused join tokens are dropped.
+// high-water mark must be forgotten explicitly. Unused join tokens and last-seen times are dropped.
 func (d *Document) ReissueBy(seen uint64, by Import) (*Document, error) {
 	if by.Actor == "" || len(by.Actor) > maxActor {
 		return nil, fmt.Errorf("the actor's name has %d bytes; it must have 1 to %d", len(by.Actor), maxActor)
@@ -28,5 +28,6 @@ func (d *Document) ReissueBy(seen uint64, by Import) (*Document, error) {
 	n.Imported = &by
 	// Such a token may have been used after the export.
 	maps.DeleteFunc(n.JoinTokens, func(_ string, t *JoinToken) bool { return t.Used.IsZero() })
+	n.forgetContacts()
 	return n, nil
 }

@@ -24,6 +24,7 @@ type attributes struct {
 	expires int64  // Unix milliseconds; 0 for never
 	order   int64  // sorts before the key
 	uid     string // of a machine
+	seen    int64  // of a machine, in Unix seconds
 }
 
 // Tag names a set of entries of one kind. The table has an index of all tags.
@@ -34,6 +35,12 @@ func InGroup(group string) Tag { return Tag("in/" + group) }
 
 // EnrolledBy tags the machine that a join token enrolled.
 func EnrolledBy(tokenID string) Tag { return Tag("by/" + tokenID) }
+
+// InstancePrefix begins the subject of an EC2 instance.
+const InstancePrefix = "ec2:"
+
+// OfInstance tags the machines whose subject is an EC2 instance.
+func OfInstance(subject string) Tag { return Tag("instance/" + subject) }
 
 // UnusedFor tags the unused join tokens for a machine.
 func UnusedFor(machine string) Tag { return Tag("for/" + machine) }
@@ -61,12 +68,14 @@ const MethodJoinToken = "join-token"
 // The kinds of entries. Registrations are ordered by their creation time, and the others by name.
 var (
 	Machines = Kind[document.Machine]{document.MachinePrefix, func(m *document.Machine) attributes {
-		a := attributes{expires: expiry(m.Expires), uid: m.UID}
+		a := attributes{expires: expiry(m.Expires), uid: m.UID, seen: m.Seen().Unix()}
 		if m.Group != "" {
 			a.tags = append(a.tags, InGroup(m.Group))
 		}
 		if m.Method == MethodJoinToken {
 			a.tags = append(a.tags, EnrolledBy(m.Subject))
+		} else if strings.HasPrefix(m.Subject, InstancePrefix) {
+			a.tags = append(a.tags, OfInstance(m.Subject))
 		}
 		return a
 	}}
@@ -137,6 +146,27 @@ func (k Kind[T]) Get(v View, name string) *T {
 func Enrolled(v View, name, uid string, now time.Time) bool {
 	r := v.get(Machines.prefix + name)
 	return r != nil && r.uid == uid && !r.expired(now.UnixMilli())
+}
+
+// Seen returns the stored contact of a machine, if it has this UID. It decodes nothing.
+func Seen(v View, name, uid string) (at time.Time, ok bool) {
+	if r := v.get(Machines.prefix + name); r != nil && r.uid == uid {
+		return time.Unix(r.seen, 0), true
+	}
+	return at, false
+}
+
+// Unseen returns the names of at most limit machines whose stored contact is before a time, and the number of machines
+// with a later one. It visits every machine.
+func Unseen(v View, since time.Time, limit int) (names []string, seen int) {
+	v.each(Machines.prefix, nil, func(r *row) {
+		if r.seen >= since.Unix() {
+			seen++
+		} else if len(names) < limit {
+			names = append(names, r.Key[len(Machines.prefix):])
+		}
+	})
+	return names, seen
 }
 
 // Find returns the entries that have any of the tags, in order.

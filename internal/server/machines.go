@@ -16,7 +16,7 @@ import (
 func (s *core) openMachines(d *distribution.Distributor, listen func() net.Addr) (*machines.Registry, error) {
 	c := s.settings
 	r, err := machines.Open(c.Machines, machines.Env{
-		Replica: s.authority.Hold, Rows: s.rows, Board: s.board, Profile: s.settings.profile,
+		Replica: s.authority.Hold, Rows: s.rows, Board: s.board, Profile: s.settings.profile, Sealer: s.sealer,
 		Address: func() string { return outsideAddress(listen().(*net.TCPAddr), c.ServerNames) },
 		Revoked: func(id string) bool { return d.Revoked().Identity(id) },
 		Log:     s.log, ActorOf: access.ActorOf, Note: s.notes.Note, Logger: s.logger, Metrics: s.registry,

@@ -23,8 +23,11 @@ func Command() *cobra.Command {
 		Use: "join TOKEN|-|--method NAME", Short: "Enroll this machine",
 		Long: "Enrolls this machine and writes the state directory that `chancery agent` uses. The credential is " +
 			"a join token\n(an argument, - for standard input, --token-file or $" + TokenEnv + "), or else an OIDC " +
-			"token or a\ncertificate for one of the server's methods. It is sent only after the server is verified. " +
-			"Other users can see\narguments in the process list. See docs/machines.md.",
+			"token, a\ncertificate, an EC2 instance identity or a TPM for one of the server's methods. It is sent " +
+			"only after the\nserver is verified. Other users can see arguments in the process list. See " +
+			"docs/machines.md.",
+		Example: "  chancery join --server ca.example.org:8443 --ca-pin PIN --method ec2 --aws\n" +
+			"  chancery join --server ca.example.org:8443 --ca-pin PIN --method metal --tpm",
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) > 1 { // not quoted: one may be a token
 				return fmt.Errorf("join takes at most one argument, the join token; got %d", len(args))

@@ -12,6 +12,7 @@ import (
 	"github.com/chancery-project/chancery/internal/api/machinesv1"
 	"github.com/chancery-project/chancery/internal/machine/enroll"
 	"github.com/chancery-project/chancery/internal/machine/enroll/proof"
+	"github.com/chancery-project/chancery/internal/machine/enroll/tpm"
 )
 
 const defaultAudience = "chancery"
@@ -22,6 +23,8 @@ type methodFlags struct {
 	tokenFile, audience string
 	gce, github         bool
 	certificate, key    string
+	aws, tpm            bool
+	device, endorsement string
 }
 
 func (m *methodFlags) add(cmd *cobra.Command) {
@@ -36,6 +39,12 @@ func (m *methodFlags) add(cmd *cobra.Command) {
 		"audience to request with --gce or --github-actions (default "+defaultAudience+")")
 	f.StringVar(&m.certificate, "certificate", "", "with --method: file with a certificate and its intermediates")
 	f.StringVar(&m.key, "key", "", "file with the key of --certificate (default: the same file)")
+	f.BoolVar(&m.aws, "aws", false, "with --method: use the instance identity document of this EC2 instance")
+	f.BoolVar(&m.tpm, "tpm", false, "with --method: use the endorsement key of this machine's TPM")
+	f.StringVar(&m.device, "tpm-device", "",
+		"device for --tpm, or an emulator's Unix socket (default "+tpm.DefaultDevice+")")
+	f.StringVar(&m.endorsement, "tpm-certificate", "",
+		"file with the endorsement certificate for --tpm (default: the one in the TPM)")
 }
 
 func (m *methodFlags) given() bool { return *m != methodFlags{} }
@@ -60,13 +69,25 @@ func (m *methodFlags) apply(o *enroll.Options) error {
 		sources++
 		o.Certificate = m.prove
 	}
+	if m.aws {
+		sources++
+		o.Instance = proof.InstanceIdentity
+	}
+	if m.tpm {
+		sources++
+		o.TPM = func() (enroll.TPM, error) { return openTPM(cmp.Or(m.device, tpm.DefaultDevice), m.endorsement) }
+	}
 	switch {
 	case !m.given():
 		return nil
 	case m.name == "":
-		return errors.New("--method is missing; it is required with a CA pin, roots, an OIDC token or a certificate")
+		return errors.New("--method is missing; it is required with a CA pin, roots, or a credential other than a " +
+			"join token")
 	case sources != 1:
-		return errors.New("--method needs exactly one of --oidc-token-file, --gce, --github-actions and --certificate")
+		return errors.New("--method needs exactly one of --oidc-token-file, --gce, --github-actions, " +
+			"--certificate, --aws and --tpm")
+	case m.device+m.endorsement != "" && !m.tpm:
+		return errors.New("--tpm-device and --tpm-certificate need --tpm")
 	case m.key != "" && m.certificate == "":
 		return errors.New("--key needs --certificate")
 	case m.audience != "" && !m.gce && !m.github:

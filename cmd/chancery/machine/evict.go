@@ -12,37 +12,70 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	"github.com/chancery-project/chancery/internal/api/machinesv1"
+	"github.com/chancery-project/chancery/internal/process"
 )
 
 // eviction is the output of `machine evict -o json`.
 type eviction struct {
-	Name       string   `json:"name"`
-	Blocked    bool     `json:"blocked"`           // it needs `machine allow` to enroll with its credential
-	Revoked    *uint64  `json:"revoked,omitempty"` // certificates; set by --revoke
-	Incomplete []string `json:"incomplete,omitempty"`
+	Name           string   `json:"name"`
+	Blocked        bool     `json:"blocked"` // it needs `machine allow` to enroll with its credential
+	Subject        string   `json:"subject,omitempty"`
+	SubjectBlocked bool     `json:"subjectBlocked,omitempty"`
+	ExemptMethod   string   `json:"exemptMethod,omitempty"` // in which the subject's other machines still enroll
+	Revoked        *uint64  `json:"revoked,omitempty"`      // certificates; set by --revoke
+	Incomplete     []string `json:"incomplete,omitempty"`
 }
 
 func evictCommand() *cobra.Command {
-	var revoke bool
+	var revoke, blockSubject bool
 	cmd := withServer(&cobra.Command{
-		Use: "evict NAME [--revoke]", Short: "Remove a machine, so that it gets no more SVIDs", Args: cli.OneArg,
+		Use: "evict NAME [--revoke] [--block-subject]", Short: "Remove a machine, so that it gets no more SVIDs",
+		Args: cli.OneArg,
 		Long: "Removes a machine's key and unused join tokens, and waits until every replica refuses it. A machine " +
-			"that enrolled\nwith an OIDC token or a certificate cannot enroll again until `chancery machine allow`. " +
-			"SVIDs that it has stay\nvalid until they expire; --revoke revokes its X.509-SVIDs, which needs the " +
-			"issuance log.\n\nExit code 2 (INCOMPLETE): the machine is evicted, but a replica has not confirmed it, " +
-			"or revocation is incomplete.",
-	}, func(ctx context.Context, in invocation) error { return evict(ctx, in, revoke) })
+			"that enrolled\nby a method cannot enroll again until `chancery machine allow`. The subject of a CI job, " +
+			"such as its repository,\nis blocked only with --block-subject. SVIDs that the machine has stay valid " +
+			"until they expire; --revoke revokes\nits X.509-SVIDs, which needs the issuance log.\n\nExit code 2 " +
+			"(INCOMPLETE): the machine is evicted, but a replica has not confirmed it, or revocation is incomplete.",
+		Example: "  chancery machine evict github-5f0c2a91d3e47b68 --block-subject --revoke",
+	}, func(ctx context.Context, in invocation) error { return evict(ctx, in, revoke, blockSubject) })
 	cmd.Flags().BoolVar(&revoke, "revoke", false, "also revoke the certificates of the machine and its workloads")
+	cmd.Flags().BoolVar(&blockSubject, "block-subject", false,
+		"also refuse every new machine with its subject, such as all jobs of its repository")
 	return cmd
 }
 
-func evict(ctx context.Context, in invocation, revoke bool) error {
+// blocks describes who can no longer enroll.
+func (e *eviction) blocks() (lines []string) {
+	if e.Blocked {
+		lines = append(lines, "It cannot enroll again until `chancery machine allow "+e.Name+"`.")
+	}
+	switch subject := process.Printable(e.Subject); {
+	case e.ExemptMethod != "":
+		lines = append(lines, "Until then, its subject "+subject+" can enroll only by method "+e.ExemptMethod+
+			", under other names.")
+	case e.SubjectBlocked:
+		lines = append(lines, "Nor can any other machine with its subject "+subject+".")
+	case subject != "":
+		lines = append(lines, "Its subject "+subject+" is not blocked, so a new token still enrolls; evicting with "+
+			"--block-subject prevents that.")
+	case e.Blocked:
+		lines = append(lines, "This older server also blocks its subject, which `chancery machine list` shows.")
+	}
+	return lines
+}
+
+func evict(ctx context.Context, in invocation, revoke, blockSubject bool) error {
 	e := eviction{Name: in.args[0]}
-	resp, err := in.EvictMachine(ctx, &machinesv1.EvictMachineRequest{Name: e.Name})
+	resp, err := in.EvictMachine(ctx, &machinesv1.EvictMachineRequest{Name: e.Name, BlockSubject: &blockSubject})
 	if err != nil {
 		return err
 	}
-	e.Blocked = resp.GetBlocked()
+	e.Blocked, e.Subject = resp.GetBlocked(), resp.GetSubject()
+	e.SubjectBlocked, e.ExemptMethod = resp.GetSubjectBlocked(), resp.GetExemptMethod()
+	if blockSubject && e.Blocked && e.Subject == "" {
+		e.Incomplete = append(e.Incomplete, "the server is too old for --block-subject: a method with a name "+
+			"template still admits the subject under other names")
+	}
 	for _, replica := range resp.GetUnconfirmed() {
 		e.Incomplete = append(e.Incomplete, "replica "+replica+" has not confirmed the eviction, and accepts the "+
 			"machine until it reads the store")
@@ -50,10 +83,7 @@ func evict(ctx context.Context, in invocation, revoke bool) error {
 	if revoke {
 		e.revoke(ctx, chanceryv1.NewAdminClient(in.conn), resp)
 	}
-	lines := []string{"Machine " + e.Name + " is evicted."}
-	if e.Blocked {
-		lines = append(lines, "It cannot enroll again until `chancery machine allow "+e.Name+"`.")
-	}
+	lines := append([]string{"Machine " + e.Name + " is evicted."}, e.blocks()...)
 	if e.Revoked != nil {
 		lines = append(lines, fmt.Sprintf("Certificates revoked: %d. `chancery revoke list` shows who enforces that.",
 			*e.Revoked))

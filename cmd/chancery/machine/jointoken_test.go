@@ -278,6 +278,8 @@ func TestEvictionClosesTheSyncStream(t *testing.T) {
 		})
 	})
 	<-connected
+	opened := time.Now()
+	eventually(t, "the open stream counts as a contact", func() bool { return s.machines()[0].LastSeen.After(opened) })
 	s.run("machine evict vm")
 	eventually(t, "the stream closes", func() bool { return len(refused) > 0 })
 	if reason := <-refused; reason != csr.ReasonMachineUnknown {

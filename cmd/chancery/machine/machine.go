@@ -70,10 +70,10 @@ func (in invocation) print(v any, format string, args ...any) error {
 func Command() *cobra.Command {
 	cmd := &cobra.Command{Use: "machine", Short: "List and evict machines outside Kubernetes",
 		Args: cli.Group, RunE: cli.Help}
-	cmd.AddCommand(evictCommand(), withServer(&cobra.Command{
+	cmd.AddCommand(evictCommand(), ekHashCommand(), withServer(&cobra.Command{
 		Use: "list", Short: "List enrolled machines, and evicted ones that may not enroll again", Args: cli.NoArgs,
 	}, list), withServer(&cobra.Command{
-		Use: "allow NAME", Short: "Let an evicted machine enroll again with its OIDC token or certificate",
+		Use: "allow NAME", Short: "Let an evicted machine enroll again, and unblock its subject",
 		Args: cli.OneArg,
 	}, allow), withServer(&cobra.Command{
 		Use: "ca-pin", Short: "Print the pin that `chancery join --ca-pin` verifies the server with", Args: cli.NoArgs,
@@ -110,6 +110,7 @@ type (
 		Subject   string    `json:"subject"`
 		Enrolled  time.Time `json:"enrolled"`
 		Expires   time.Time `json:"expires,omitzero"`
+		LastSeen  time.Time `json:"lastSeen,omitzero"`
 	}
 	blocked struct {
 		Name    string    `json:"name"`
@@ -134,9 +135,11 @@ func list(ctx context.Context, in invocation) error {
 	var rows, evictedRows [][]string
 	for _, m := range resp.GetMachines() {
 		e := enrolled{m.GetName(), m.GetUid(), m.GetSpiffeId(), m.GetGroup(), m.GetSelectors(), m.GetMethod(),
-			m.GetSubject(), timeOf(m.GetEnrolled()), timeOf(m.GetExpires())}
+			m.GetSubject(), timeOf(m.GetEnrolled()), timeOf(m.GetExpires()), timeOf(m.GetLastSeen())}
 		machines = append(machines, e)
-		rows = append(rows, []string{e.Name, e.SPIFFEID, e.Group, e.Method, when(e.Enrolled), when(e.Expires)})
+		rows = append(rows, []string{
+			e.Name, e.SPIFFEID, e.Group, e.Method, when(e.Enrolled), when(e.Expires), when(e.LastSeen),
+		})
 	}
 	for _, m := range resp.GetEvicted() {
 		e := blocked{m.GetName(), m.GetMethod(), m.GetSubject(), timeOf(m.GetEvicted())}
@@ -146,7 +149,7 @@ func list(ctx context.Context, in invocation) error {
 	if in.json {
 		return process.WriteJSON(in.out, map[string]any{"machines": machines, "evicted": evicted})
 	}
-	err = table(in.out, "NAME\tSPIFFE ID\tGROUP\tMETHOD\tENROLLED\tEXPIRES", rows,
+	err = table(in.out, "NAME\tSPIFFE ID\tGROUP\tMETHOD\tENROLLED\tEXPIRES\tLAST SEEN", rows,
 		"No machine is enrolled. Start with `chancery join-token create`.")
 	if err != nil || len(evicted) == 0 {
 		return err

@@ -15,9 +15,12 @@ import (
 	"time"
 
 	"github.com/go-jose/go-jose/v4"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/csr/jwt/jwttest"
+	"github.com/chancery-project/chancery/internal/api/machinesv1"
 	"github.com/chancery-project/chancery/internal/machine/enroll"
 	"github.com/chancery-project/chancery/internal/machine/enroll/proof"
 	"github.com/chancery-project/chancery/internal/pki/pkitest"
@@ -106,7 +109,9 @@ func TestOIDCEnrollment(t *testing.T) {
 	s.refusesSVID(csr.ReasonMachineUnknown, first)
 
 	// An eviction blocks that VM by any method, but not the other VMs of its service account.
-	s.run("machine evict web-1")
+	if out := s.run("machine evict web-1"); !strings.Contains(out, "account-1 can enroll only by method gce") {
+		t.Errorf("evict said: %s", out)
+	}
 	s.refusesJoin(csr.ReasonMachineEvicted, gce+i.file())
 	s.refusesJoin(csr.ReasonMachineEvicted, ci+i.file())
 	mustJoin(t, gce+i.file(jwttest.Set("instance", "web-2")))
@@ -115,13 +120,51 @@ func TestOIDCEnrollment(t *testing.T) {
 	}
 	s.run("machine allow web-1")
 	s.mustSVID(mustJoin(t, gce+i.file()))
+}
 
-	// Without a name from the token, an eviction blocks the subject.
-	job, parallelJob := mustJoin(t, ci+i.file()), mustJoin(t, ci+i.file())
-	s.run("machine evict " + job.Name)
+func TestEvictingAJobSparesItsRepository(t *testing.T) {
+	t.Parallel()
+	i := newIssuer(t)
+	s := start(t, i.config()+fmt.Sprintf("  - {name: runs, lifetime: 1h, oidc: {issuer: %q, audiences: [chancery], "+
+		"claims: {project: shop}, name: '{instance}'}}\n", i.url))
+	ci, runs, token := s.method("ci"), s.method("runs"), i.file()
+	job, parallelJob := mustJoin(t, ci+token), mustJoin(t, ci+i.file())
+	if out := s.run("machine evict " + job.Name); !strings.Contains(out, "subject account-1 is not blocked") {
+		t.Errorf("evict said: %s", out)
+	}
+	s.refusesSVID(csr.ReasonMachineUnknown, job)
+	s.refusesJoin(csr.ReasonTokenReplayed, ci+token)
+	if out := s.run("machine list"); strings.Contains(out, "Blocked") {
+		t.Errorf("a block remains:\n%s", out)
+	}
+
+	// A job with a name of its own loses only that.
+	s.run("machine evict " + mustJoin(t, runs+i.file()).Name)
+	s.refusesJoin(csr.ReasonMachineEvicted, runs+i.file())
+	next := mustJoin(t, ci+i.file())
+
+	// On request the block covers every method, even the job's own.
+	named := mustJoin(t, runs+i.file(jwttest.Set("instance", "run-2")))
+	if out := s.run("machine evict --block-subject " + named.Name); !strings.Contains(out, "its subject account-1.") {
+		t.Errorf("evict said: %s", out)
+	}
 	s.mustSVID(parallelJob)
 	s.refusesJoin(csr.ReasonMachineEvicted, ci+i.file())
+	s.refusesJoin(csr.ReasonMachineEvicted, runs+i.file(jwttest.Set("instance", "run-3")))
 	mustJoin(t, ci+i.file(jwttest.Set("sub", "account-2")))
+	s.run("machine allow " + named.Name)
+	mustJoin(t, ci+i.file())
+
+	// A released caller cannot ask for the block, and still gets it.
+	conn := pkitest.Must(grpc.NewClient("unix:"+s.settings.AdminSocket(),
+		grpc.WithTransportCredentials(insecure.NewCredentials())))
+	defer conn.Close()
+	resp, err := machinesv1.NewMachinesClient(conn).EvictMachine(t.Context(),
+		&machinesv1.EvictMachineRequest{Name: next.Name})
+	if err != nil || !resp.GetBlocked() {
+		t.Errorf("got %v, %v", resp, err)
+	}
+	s.refusesJoin(csr.ReasonMachineEvicted, ci+i.file())
 }
 
 func TestEnrollmentFollowsTheProfile(t *testing.T) {

@@ -29,12 +29,14 @@ type EnrollRequest struct {
 	Key []byte `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
 	// The name of a method in the server's config; empty for a join token.
 	Method string `protobuf:"bytes,2,opt,name=method,proto3" json:"method,omitempty"`
-	// A join token's secret or an OIDC token.
+	// A join token's secret, an OIDC token, or an EC2 instance identity document as PKCS #7.
 	Credential []byte `protobuf:"bytes,3,opt,name=credential,proto3" json:"credential,omitempty"`
 	// By the key, over "chancery enroll v1\n", the method, a newline and the credential.
 	Signature []byte `protobuf:"bytes,4,opt,name=signature,proto3" json:"signature,omitempty"`
 	// Instead of the credential, for an X.509 method.
-	Certificate   *CertificateProof `protobuf:"bytes,5,opt,name=certificate,proto3" json:"certificate,omitempty"`
+	Certificate *CertificateProof `protobuf:"bytes,5,opt,name=certificate,proto3" json:"certificate,omitempty"`
+	// Instead of the credential, for a TPM method.
+	Tpm           *TPMProof `protobuf:"bytes,6,opt,name=tpm,proto3" json:"tpm,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -104,6 +106,147 @@ func (x *EnrollRequest) GetCertificate() *CertificateProof {
 	return nil
 }
 
+func (x *EnrollRequest) GetTpm() *TPMProof {
+	if x != nil {
+		return x.Tpm
+	}
+	return nil
+}
+
+// TPMProof shows that the caller can use a TPM's endorsement key. A call without a secret returns a challenge and
+// changes nothing. Any replica accepts the second call.
+type TPMProof struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The RSA 2048 endorsement key, as a DER SubjectPublicKeyInfo.
+	EndorsementKey []byte `protobuf:"bytes,1,opt,name=endorsement_key,json=endorsementKey,proto3" json:"endorsement_key,omitempty"`
+	// DER, the key's certificate first. Empty if it has none.
+	Chain [][]byte `protobuf:"bytes,2,rep,name=chain,proto3" json:"chain,omitempty"`
+	// The challenge's time, and the secret that the TPM recovered from it.
+	Time          *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=time,proto3" json:"time,omitempty"`
+	Secret        []byte                 `protobuf:"bytes,4,opt,name=secret,proto3" json:"secret,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TPMProof) Reset() {
+	*x = TPMProof{}
+	mi := &file_chancery_machines_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TPMProof) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TPMProof) ProtoMessage() {}
+
+func (x *TPMProof) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_machines_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TPMProof.ProtoReflect.Descriptor instead.
+func (*TPMProof) Descriptor() ([]byte, []int) {
+	return file_chancery_machines_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *TPMProof) GetEndorsementKey() []byte {
+	if x != nil {
+		return x.EndorsementKey
+	}
+	return nil
+}
+
+func (x *TPMProof) GetChain() [][]byte {
+	if x != nil {
+		return x.Chain
+	}
+	return nil
+}
+
+func (x *TPMProof) GetTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Time
+	}
+	return nil
+}
+
+func (x *TPMProof) GetSecret() []byte {
+	if x != nil {
+		return x.Secret
+	}
+	return nil
+}
+
+// TPMChallenge is the input of TPM2_ActivateCredential.
+type TPMChallenge struct {
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	CredentialBlob []byte                 `protobuf:"bytes,1,opt,name=credential_blob,json=credentialBlob,proto3" json:"credential_blob,omitempty"`
+	EncryptedSeed  []byte                 `protobuf:"bytes,2,opt,name=encrypted_seed,json=encryptedSeed,proto3" json:"encrypted_seed,omitempty"`
+	Time           *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=time,proto3" json:"time,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *TPMChallenge) Reset() {
+	*x = TPMChallenge{}
+	mi := &file_chancery_machines_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TPMChallenge) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TPMChallenge) ProtoMessage() {}
+
+func (x *TPMChallenge) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_machines_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TPMChallenge.ProtoReflect.Descriptor instead.
+func (*TPMChallenge) Descriptor() ([]byte, []int) {
+	return file_chancery_machines_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *TPMChallenge) GetCredentialBlob() []byte {
+	if x != nil {
+		return x.CredentialBlob
+	}
+	return nil
+}
+
+func (x *TPMChallenge) GetEncryptedSeed() []byte {
+	if x != nil {
+		return x.EncryptedSeed
+	}
+	return nil
+}
+
+func (x *TPMChallenge) GetTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Time
+	}
+	return nil
+}
+
 // CertificateProof shows that the caller holds the key of a certificate.
 type CertificateProof struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -118,7 +261,7 @@ type CertificateProof struct {
 
 func (x *CertificateProof) Reset() {
 	*x = CertificateProof{}
-	mi := &file_chancery_machines_proto_msgTypes[1]
+	mi := &file_chancery_machines_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -130,7 +273,7 @@ func (x *CertificateProof) String() string {
 func (*CertificateProof) ProtoMessage() {}
 
 func (x *CertificateProof) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_machines_proto_msgTypes[1]
+	mi := &file_chancery_machines_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -143,7 +286,7 @@ func (x *CertificateProof) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CertificateProof.ProtoReflect.Descriptor instead.
 func (*CertificateProof) Descriptor() ([]byte, []int) {
-	return file_chancery_machines_proto_rawDescGZIP(), []int{1}
+	return file_chancery_machines_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *CertificateProof) GetChain() [][]byte {
@@ -173,14 +316,16 @@ type EnrollResponse struct {
 	// The clusterid to send with the machine's tokens.
 	Cluster string `protobuf:"bytes,2,opt,name=cluster,proto3" json:"cluster,omitempty"`
 	// A version of the authority document that has the machine.
-	Version       uint64 `protobuf:"varint,3,opt,name=version,proto3" json:"version,omitempty"`
+	Version uint64 `protobuf:"varint,3,opt,name=version,proto3" json:"version,omitempty"`
+	// Instead of the other fields, for a TPMProof without a secret.
+	Challenge     *TPMChallenge `protobuf:"bytes,4,opt,name=challenge,proto3" json:"challenge,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *EnrollResponse) Reset() {
 	*x = EnrollResponse{}
-	mi := &file_chancery_machines_proto_msgTypes[2]
+	mi := &file_chancery_machines_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -192,7 +337,7 @@ func (x *EnrollResponse) String() string {
 func (*EnrollResponse) ProtoMessage() {}
 
 func (x *EnrollResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_machines_proto_msgTypes[2]
+	mi := &file_chancery_machines_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -205,7 +350,7 @@ func (x *EnrollResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EnrollResponse.ProtoReflect.Descriptor instead.
 func (*EnrollResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_machines_proto_rawDescGZIP(), []int{2}
+	return file_chancery_machines_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *EnrollResponse) GetMachine() *EnrolledMachine {
@@ -229,6 +374,13 @@ func (x *EnrollResponse) GetVersion() uint64 {
 	return 0
 }
 
+func (x *EnrollResponse) GetChallenge() *TPMChallenge {
+	if x != nil {
+		return x.Challenge
+	}
+	return nil
+}
+
 // JoinTokenContent is what a printed join token encodes.
 type JoinTokenContent struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
@@ -245,7 +397,7 @@ type JoinTokenContent struct {
 
 func (x *JoinTokenContent) Reset() {
 	*x = JoinTokenContent{}
-	mi := &file_chancery_machines_proto_msgTypes[3]
+	mi := &file_chancery_machines_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -257,7 +409,7 @@ func (x *JoinTokenContent) String() string {
 func (*JoinTokenContent) ProtoMessage() {}
 
 func (x *JoinTokenContent) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_machines_proto_msgTypes[3]
+	mi := &file_chancery_machines_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -270,7 +422,7 @@ func (x *JoinTokenContent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinTokenContent.ProtoReflect.Descriptor instead.
 func (*JoinTokenContent) Descriptor() ([]byte, []int) {
-	return file_chancery_machines_proto_rawDescGZIP(), []int{3}
+	return file_chancery_machines_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *JoinTokenContent) GetServers() []string {
@@ -320,14 +472,16 @@ type EnrolledMachine struct {
 	Subject  string                 `protobuf:"bytes,7,opt,name=subject,proto3" json:"subject,omitempty"`
 	Enrolled *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=enrolled,proto3" json:"enrolled,omitempty"`
 	// Absent if the enrollment lasts until eviction.
-	Expires       *timestamppb.Timestamp `protobuf:"bytes,9,opt,name=expires,proto3" json:"expires,omitempty"`
+	Expires *timestamppb.Timestamp `protobuf:"bytes,9,opt,name=expires,proto3" json:"expires,omitempty"`
+	// The last contact that the answering replica knows of. Other replicas store theirs coarsely.
+	LastSeen      *timestamppb.Timestamp `protobuf:"bytes,10,opt,name=last_seen,json=lastSeen,proto3" json:"last_seen,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *EnrolledMachine) Reset() {
 	*x = EnrolledMachine{}
-	mi := &file_chancery_machines_proto_msgTypes[4]
+	mi := &file_chancery_machines_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -339,7 +493,7 @@ func (x *EnrolledMachine) String() string {
 func (*EnrolledMachine) ProtoMessage() {}
 
 func (x *EnrolledMachine) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_machines_proto_msgTypes[4]
+	mi := &file_chancery_machines_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -352,7 +506,7 @@ func (x *EnrolledMachine) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EnrolledMachine.ProtoReflect.Descriptor instead.
 func (*EnrolledMachine) Descriptor() ([]byte, []int) {
-	return file_chancery_machines_proto_rawDescGZIP(), []int{4}
+	return file_chancery_machines_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *EnrolledMachine) GetName() string {
@@ -418,6 +572,13 @@ func (x *EnrolledMachine) GetExpires() *timestamppb.Timestamp {
 	return nil
 }
 
+func (x *EnrolledMachine) GetLastSeen() *timestamppb.Timestamp {
+	if x != nil {
+		return x.LastSeen
+	}
+	return nil
+}
+
 type EvictedMachine struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -430,7 +591,7 @@ type EvictedMachine struct {
 
 func (x *EvictedMachine) Reset() {
 	*x = EvictedMachine{}
-	mi := &file_chancery_machines_proto_msgTypes[5]
+	mi := &file_chancery_machines_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -442,7 +603,7 @@ func (x *EvictedMachine) String() string {
 func (*EvictedMachine) ProtoMessage() {}
 
 func (x *EvictedMachine) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_machines_proto_msgTypes[5]
+	mi := &file_chancery_machines_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -455,7 +616,7 @@ func (x *EvictedMachine) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EvictedMachine.ProtoReflect.Descriptor instead.
 func (*EvictedMachine) Descriptor() ([]byte, []int) {
-	return file_chancery_machines_proto_rawDescGZIP(), []int{5}
+	return file_chancery_machines_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *EvictedMachine) GetName() string {
@@ -501,7 +662,7 @@ type JoinTokenInfo struct {
 
 func (x *JoinTokenInfo) Reset() {
 	*x = JoinTokenInfo{}
-	mi := &file_chancery_machines_proto_msgTypes[6]
+	mi := &file_chancery_machines_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -513,7 +674,7 @@ func (x *JoinTokenInfo) String() string {
 func (*JoinTokenInfo) ProtoMessage() {}
 
 func (x *JoinTokenInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_machines_proto_msgTypes[6]
+	mi := &file_chancery_machines_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -526,7 +687,7 @@ func (x *JoinTokenInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinTokenInfo.ProtoReflect.Descriptor instead.
 func (*JoinTokenInfo) Descriptor() ([]byte, []int) {
-	return file_chancery_machines_proto_rawDescGZIP(), []int{6}
+	return file_chancery_machines_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *JoinTokenInfo) GetId() string {
@@ -595,7 +756,7 @@ type CreateJoinTokenRequest struct {
 
 func (x *CreateJoinTokenRequest) Reset() {
 	*x = CreateJoinTokenRequest{}
-	mi := &file_chancery_machines_proto_msgTypes[7]
+	mi := &file_chancery_machines_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -607,7 +768,7 @@ func (x *CreateJoinTokenRequest) String() string {
 func (*CreateJoinTokenRequest) ProtoMessage() {}
 
 func (x *CreateJoinTokenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_machines_proto_msgTypes[7]
+	mi := &file_chancery_machines_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -620,7 +781,7 @@ func (x *CreateJoinTokenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateJoinTokenRequest.ProtoReflect.Descriptor instead.
 func (*CreateJoinTokenRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_machines_proto_rawDescGZIP(), []int{7}
+	return file_chancery_machines_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *CreateJoinTokenRequest) GetName() string {
@@ -676,7 +837,7 @@ type CreateJoinTokenResponse struct {
 
 func (x *CreateJoinTokenResponse) Reset() {
 	*x = CreateJoinTokenResponse{}
-	mi := &file_chancery_machines_proto_msgTypes[8]
+	mi := &file_chancery_machines_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -688,7 +849,7 @@ func (x *CreateJoinTokenResponse) String() string {
 func (*CreateJoinTokenResponse) ProtoMessage() {}
 
 func (x *CreateJoinTokenResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_machines_proto_msgTypes[8]
+	mi := &file_chancery_machines_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -701,7 +862,7 @@ func (x *CreateJoinTokenResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateJoinTokenResponse.ProtoReflect.Descriptor instead.
 func (*CreateJoinTokenResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_machines_proto_rawDescGZIP(), []int{8}
+	return file_chancery_machines_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *CreateJoinTokenResponse) GetToken() string {
@@ -737,7 +898,7 @@ type ListJoinTokensRequest struct {
 
 func (x *ListJoinTokensRequest) Reset() {
 	*x = ListJoinTokensRequest{}
-	mi := &file_chancery_machines_proto_msgTypes[9]
+	mi := &file_chancery_machines_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -749,7 +910,7 @@ func (x *ListJoinTokensRequest) String() string {
 func (*ListJoinTokensRequest) ProtoMessage() {}
 
 func (x *ListJoinTokensRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_machines_proto_msgTypes[9]
+	mi := &file_chancery_machines_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -762,7 +923,7 @@ func (x *ListJoinTokensRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListJoinTokensRequest.ProtoReflect.Descriptor instead.
 func (*ListJoinTokensRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_machines_proto_rawDescGZIP(), []int{9}
+	return file_chancery_machines_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ListJoinTokensRequest) GetPageSize() uint32 {
@@ -790,7 +951,7 @@ type ListJoinTokensResponse struct {
 
 func (x *ListJoinTokensResponse) Reset() {
 	*x = ListJoinTokensResponse{}
-	mi := &file_chancery_machines_proto_msgTypes[10]
+	mi := &file_chancery_machines_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -802,7 +963,7 @@ func (x *ListJoinTokensResponse) String() string {
 func (*ListJoinTokensResponse) ProtoMessage() {}
 
 func (x *ListJoinTokensResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_machines_proto_msgTypes[10]
+	mi := &file_chancery_machines_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -815,7 +976,7 @@ func (x *ListJoinTokensResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListJoinTokensResponse.ProtoReflect.Descriptor instead.
 func (*ListJoinTokensResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_machines_proto_rawDescGZIP(), []int{10}
+	return file_chancery_machines_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ListJoinTokensResponse) GetTokens() []*JoinTokenInfo {
@@ -841,7 +1002,7 @@ type DeleteJoinTokenRequest struct {
 
 func (x *DeleteJoinTokenRequest) Reset() {
 	*x = DeleteJoinTokenRequest{}
-	mi := &file_chancery_machines_proto_msgTypes[11]
+	mi := &file_chancery_machines_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -853,7 +1014,7 @@ func (x *DeleteJoinTokenRequest) String() string {
 func (*DeleteJoinTokenRequest) ProtoMessage() {}
 
 func (x *DeleteJoinTokenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_machines_proto_msgTypes[11]
+	mi := &file_chancery_machines_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -866,7 +1027,7 @@ func (x *DeleteJoinTokenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteJoinTokenRequest.ProtoReflect.Descriptor instead.
 func (*DeleteJoinTokenRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_machines_proto_rawDescGZIP(), []int{11}
+	return file_chancery_machines_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *DeleteJoinTokenRequest) GetId() string {
@@ -884,7 +1045,7 @@ type DeleteJoinTokenResponse struct {
 
 func (x *DeleteJoinTokenResponse) Reset() {
 	*x = DeleteJoinTokenResponse{}
-	mi := &file_chancery_machines_proto_msgTypes[12]
+	mi := &file_chancery_machines_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -896,7 +1057,7 @@ func (x *DeleteJoinTokenResponse) String() string {
 func (*DeleteJoinTokenResponse) ProtoMessage() {}
 
 func (x *DeleteJoinTokenResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_machines_proto_msgTypes[12]
+	mi := &file_chancery_machines_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -909,7 +1070,7 @@ func (x *DeleteJoinTokenResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteJoinTokenResponse.ProtoReflect.Descriptor instead.
 func (*DeleteJoinTokenResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_machines_proto_rawDescGZIP(), []int{12}
+	return file_chancery_machines_proto_rawDescGZIP(), []int{14}
 }
 
 type ListMachinesRequest struct {
@@ -924,7 +1085,7 @@ type ListMachinesRequest struct {
 
 func (x *ListMachinesRequest) Reset() {
 	*x = ListMachinesRequest{}
-	mi := &file_chancery_machines_proto_msgTypes[13]
+	mi := &file_chancery_machines_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -936,7 +1097,7 @@ func (x *ListMachinesRequest) String() string {
 func (*ListMachinesRequest) ProtoMessage() {}
 
 func (x *ListMachinesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_machines_proto_msgTypes[13]
+	mi := &file_chancery_machines_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -949,7 +1110,7 @@ func (x *ListMachinesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMachinesRequest.ProtoReflect.Descriptor instead.
 func (*ListMachinesRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_machines_proto_rawDescGZIP(), []int{13}
+	return file_chancery_machines_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ListMachinesRequest) GetPageSize() uint32 {
@@ -978,7 +1139,7 @@ type ListMachinesResponse struct {
 
 func (x *ListMachinesResponse) Reset() {
 	*x = ListMachinesResponse{}
-	mi := &file_chancery_machines_proto_msgTypes[14]
+	mi := &file_chancery_machines_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -990,7 +1151,7 @@ func (x *ListMachinesResponse) String() string {
 func (*ListMachinesResponse) ProtoMessage() {}
 
 func (x *ListMachinesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_machines_proto_msgTypes[14]
+	mi := &file_chancery_machines_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1003,7 +1164,7 @@ func (x *ListMachinesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMachinesResponse.ProtoReflect.Descriptor instead.
 func (*ListMachinesResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_machines_proto_rawDescGZIP(), []int{14}
+	return file_chancery_machines_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ListMachinesResponse) GetMachines() []*EnrolledMachine {
@@ -1028,15 +1189,18 @@ func (x *ListMachinesResponse) GetNextPageToken() string {
 }
 
 type EvictMachineRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// True blocks the machine's subject in every method. False spares the subject of a CI job, which other jobs share.
+	// If absent, a job's subject is blocked like that of any other machine.
+	BlockSubject  *bool `protobuf:"varint,2,opt,name=block_subject,json=blockSubject,proto3,oneof" json:"block_subject,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *EvictMachineRequest) Reset() {
 	*x = EvictMachineRequest{}
-	mi := &file_chancery_machines_proto_msgTypes[15]
+	mi := &file_chancery_machines_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1048,7 +1212,7 @@ func (x *EvictMachineRequest) String() string {
 func (*EvictMachineRequest) ProtoMessage() {}
 
 func (x *EvictMachineRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_machines_proto_msgTypes[15]
+	mi := &file_chancery_machines_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1061,7 +1225,7 @@ func (x *EvictMachineRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EvictMachineRequest.ProtoReflect.Descriptor instead.
 func (*EvictMachineRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_machines_proto_rawDescGZIP(), []int{15}
+	return file_chancery_machines_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *EvictMachineRequest) GetName() string {
@@ -1071,6 +1235,13 @@ func (x *EvictMachineRequest) GetName() string {
 	return ""
 }
 
+func (x *EvictMachineRequest) GetBlockSubject() bool {
+	if x != nil && x.BlockSubject != nil {
+		return *x.BlockSubject
+	}
+	return false
+}
+
 type EvictMachineResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Whether the machine now needs AllowMachine to enroll with its credential.
@@ -1078,15 +1249,21 @@ type EvictMachineResponse struct {
 	// Replicas that have not confirmed the eviction.
 	Unconfirmed []string `protobuf:"bytes,2,rep,name=unconfirmed,proto3" json:"unconfirmed,omitempty"`
 	// The machine as a node for Admin.Revoke, and the time after the wait.
-	Node          string                 `protobuf:"bytes,3,opt,name=node,proto3" json:"node,omitempty"`
-	Time          *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=time,proto3" json:"time,omitempty"`
+	Node string                 `protobuf:"bytes,3,opt,name=node,proto3" json:"node,omitempty"`
+	Time *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=time,proto3" json:"time,omitempty"`
+	// Whom the machine's credential named; empty for a join token.
+	Subject string `protobuf:"bytes,5,opt,name=subject,proto3" json:"subject,omitempty"`
+	// Whether other machines with that subject are refused too.
+	SubjectBlocked bool `protobuf:"varint,6,opt,name=subject_blocked,json=subjectBlocked,proto3" json:"subject_blocked,omitempty"`
+	// The method in which they may still enroll under other names, if any.
+	ExemptMethod  string `protobuf:"bytes,7,opt,name=exempt_method,json=exemptMethod,proto3" json:"exempt_method,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *EvictMachineResponse) Reset() {
 	*x = EvictMachineResponse{}
-	mi := &file_chancery_machines_proto_msgTypes[16]
+	mi := &file_chancery_machines_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1098,7 +1275,7 @@ func (x *EvictMachineResponse) String() string {
 func (*EvictMachineResponse) ProtoMessage() {}
 
 func (x *EvictMachineResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_machines_proto_msgTypes[16]
+	mi := &file_chancery_machines_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1111,7 +1288,7 @@ func (x *EvictMachineResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EvictMachineResponse.ProtoReflect.Descriptor instead.
 func (*EvictMachineResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_machines_proto_rawDescGZIP(), []int{16}
+	return file_chancery_machines_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *EvictMachineResponse) GetBlocked() bool {
@@ -1142,6 +1319,27 @@ func (x *EvictMachineResponse) GetTime() *timestamppb.Timestamp {
 	return nil
 }
 
+func (x *EvictMachineResponse) GetSubject() string {
+	if x != nil {
+		return x.Subject
+	}
+	return ""
+}
+
+func (x *EvictMachineResponse) GetSubjectBlocked() bool {
+	if x != nil {
+		return x.SubjectBlocked
+	}
+	return false
+}
+
+func (x *EvictMachineResponse) GetExemptMethod() string {
+	if x != nil {
+		return x.ExemptMethod
+	}
+	return ""
+}
+
 type AllowMachineRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -1151,7 +1349,7 @@ type AllowMachineRequest struct {
 
 func (x *AllowMachineRequest) Reset() {
 	*x = AllowMachineRequest{}
-	mi := &file_chancery_machines_proto_msgTypes[17]
+	mi := &file_chancery_machines_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1163,7 +1361,7 @@ func (x *AllowMachineRequest) String() string {
 func (*AllowMachineRequest) ProtoMessage() {}
 
 func (x *AllowMachineRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_machines_proto_msgTypes[17]
+	mi := &file_chancery_machines_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1176,7 +1374,7 @@ func (x *AllowMachineRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AllowMachineRequest.ProtoReflect.Descriptor instead.
 func (*AllowMachineRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_machines_proto_rawDescGZIP(), []int{17}
+	return file_chancery_machines_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *AllowMachineRequest) GetName() string {
@@ -1194,7 +1392,7 @@ type AllowMachineResponse struct {
 
 func (x *AllowMachineResponse) Reset() {
 	*x = AllowMachineResponse{}
-	mi := &file_chancery_machines_proto_msgTypes[18]
+	mi := &file_chancery_machines_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1206,7 +1404,7 @@ func (x *AllowMachineResponse) String() string {
 func (*AllowMachineResponse) ProtoMessage() {}
 
 func (x *AllowMachineResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_machines_proto_msgTypes[18]
+	mi := &file_chancery_machines_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1219,7 +1417,7 @@ func (x *AllowMachineResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AllowMachineResponse.ProtoReflect.Descriptor instead.
 func (*AllowMachineResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_machines_proto_rawDescGZIP(), []int{18}
+	return file_chancery_machines_proto_rawDescGZIP(), []int{20}
 }
 
 type GetCAPinRequest struct {
@@ -1230,7 +1428,7 @@ type GetCAPinRequest struct {
 
 func (x *GetCAPinRequest) Reset() {
 	*x = GetCAPinRequest{}
-	mi := &file_chancery_machines_proto_msgTypes[19]
+	mi := &file_chancery_machines_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1242,7 +1440,7 @@ func (x *GetCAPinRequest) String() string {
 func (*GetCAPinRequest) ProtoMessage() {}
 
 func (x *GetCAPinRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_machines_proto_msgTypes[19]
+	mi := &file_chancery_machines_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1255,7 +1453,7 @@ func (x *GetCAPinRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetCAPinRequest.ProtoReflect.Descriptor instead.
 func (*GetCAPinRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_machines_proto_rawDescGZIP(), []int{19}
+	return file_chancery_machines_proto_rawDescGZIP(), []int{21}
 }
 
 type GetCAPinResponse struct {
@@ -1267,7 +1465,7 @@ type GetCAPinResponse struct {
 
 func (x *GetCAPinResponse) Reset() {
 	*x = GetCAPinResponse{}
-	mi := &file_chancery_machines_proto_msgTypes[20]
+	mi := &file_chancery_machines_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1279,7 +1477,7 @@ func (x *GetCAPinResponse) String() string {
 func (*GetCAPinResponse) ProtoMessage() {}
 
 func (x *GetCAPinResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_machines_proto_msgTypes[20]
+	mi := &file_chancery_machines_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1292,7 +1490,7 @@ func (x *GetCAPinResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetCAPinResponse.ProtoReflect.Descriptor instead.
 func (*GetCAPinResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_machines_proto_rawDescGZIP(), []int{20}
+	return file_chancery_machines_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *GetCAPinResponse) GetPin() string {
@@ -1306,7 +1504,7 @@ var File_chancery_machines_proto protoreflect.FileDescriptor
 
 const file_chancery_machines_proto_rawDesc = "" +
 	"\n" +
-	"\x17chancery_machines.proto\x12\vchancery.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xb8\x01\n" +
+	"\x17chancery_machines.proto\x12\vchancery.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xe1\x01\n" +
 	"\rEnrollRequest\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\fR\x03key\x12\x16\n" +
 	"\x06method\x18\x02 \x01(\tR\x06method\x12\x1e\n" +
@@ -1314,15 +1512,26 @@ const file_chancery_machines_proto_rawDesc = "" +
 	"credential\x18\x03 \x01(\fR\n" +
 	"credential\x12\x1c\n" +
 	"\tsignature\x18\x04 \x01(\fR\tsignature\x12?\n" +
-	"\vcertificate\x18\x05 \x01(\v2\x1d.chancery.v1.CertificateProofR\vcertificate\"v\n" +
+	"\vcertificate\x18\x05 \x01(\v2\x1d.chancery.v1.CertificateProofR\vcertificate\x12'\n" +
+	"\x03tpm\x18\x06 \x01(\v2\x15.chancery.v1.TPMProofR\x03tpm\"\x91\x01\n" +
+	"\bTPMProof\x12'\n" +
+	"\x0fendorsement_key\x18\x01 \x01(\fR\x0eendorsementKey\x12\x14\n" +
+	"\x05chain\x18\x02 \x03(\fR\x05chain\x12.\n" +
+	"\x04time\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12\x16\n" +
+	"\x06secret\x18\x04 \x01(\fR\x06secret\"\x8e\x01\n" +
+	"\fTPMChallenge\x12'\n" +
+	"\x0fcredential_blob\x18\x01 \x01(\fR\x0ecredentialBlob\x12%\n" +
+	"\x0eencrypted_seed\x18\x02 \x01(\fR\rencryptedSeed\x12.\n" +
+	"\x04time\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\"v\n" +
 	"\x10CertificateProof\x12\x14\n" +
 	"\x05chain\x18\x01 \x03(\fR\x05chain\x12.\n" +
 	"\x04time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12\x1c\n" +
-	"\tsignature\x18\x03 \x01(\fR\tsignature\"|\n" +
+	"\tsignature\x18\x03 \x01(\fR\tsignature\"\xb5\x01\n" +
 	"\x0eEnrollResponse\x126\n" +
 	"\amachine\x18\x01 \x01(\v2\x1c.chancery.v1.EnrolledMachineR\amachine\x12\x18\n" +
 	"\acluster\x18\x02 \x01(\tR\acluster\x12\x18\n" +
-	"\aversion\x18\x03 \x01(\x04R\aversion\"\x99\x01\n" +
+	"\aversion\x18\x03 \x01(\x04R\aversion\x127\n" +
+	"\tchallenge\x18\x04 \x01(\v2\x19.chancery.v1.TPMChallengeR\tchallenge\"\x99\x01\n" +
 	"\x10JoinTokenContent\x12\x18\n" +
 	"\aservers\x18\x01 \x03(\tR\aservers\x12!\n" +
 	"\ftrust_domain\x18\x02 \x01(\tR\vtrustDomain\x12\x10\n" +
@@ -1330,7 +1539,7 @@ const file_chancery_machines_proto_rawDesc = "" +
 	"\n" +
 	"generation\x18\x04 \x01(\x04R\n" +
 	"generation\x12\x16\n" +
-	"\x06secret\x18\x05 \x01(\fR\x06secret\"\xa8\x02\n" +
+	"\x06secret\x18\x05 \x01(\fR\x06secret\"\xe1\x02\n" +
 	"\x0fEnrolledMachine\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x10\n" +
 	"\x03uid\x18\x02 \x01(\tR\x03uid\x12\x1b\n" +
@@ -1340,7 +1549,9 @@ const file_chancery_machines_proto_rawDesc = "" +
 	"\x06method\x18\x06 \x01(\tR\x06method\x12\x18\n" +
 	"\asubject\x18\a \x01(\tR\asubject\x126\n" +
 	"\benrolled\x18\b \x01(\v2\x1a.google.protobuf.TimestampR\benrolled\x124\n" +
-	"\aexpires\x18\t \x01(\v2\x1a.google.protobuf.TimestampR\aexpires\"\x8c\x01\n" +
+	"\aexpires\x18\t \x01(\v2\x1a.google.protobuf.TimestampR\aexpires\x127\n" +
+	"\tlast_seen\x18\n" +
+	" \x01(\v2\x1a.google.protobuf.TimestampR\blastSeen\"\x8c\x01\n" +
 	"\x0eEvictedMachine\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
 	"\x06method\x18\x02 \x01(\tR\x06method\x12\x18\n" +
@@ -1382,14 +1593,19 @@ const file_chancery_machines_proto_rawDesc = "" +
 	"\x14ListMachinesResponse\x128\n" +
 	"\bmachines\x18\x01 \x03(\v2\x1c.chancery.v1.EnrolledMachineR\bmachines\x125\n" +
 	"\aevicted\x18\x02 \x03(\v2\x1b.chancery.v1.EvictedMachineR\aevicted\x12&\n" +
-	"\x0fnext_page_token\x18\x03 \x01(\tR\rnextPageToken\")\n" +
+	"\x0fnext_page_token\x18\x03 \x01(\tR\rnextPageToken\"e\n" +
 	"\x13EvictMachineRequest\x12\x12\n" +
-	"\x04name\x18\x01 \x01(\tR\x04name\"\x96\x01\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12(\n" +
+	"\rblock_subject\x18\x02 \x01(\bH\x00R\fblockSubject\x88\x01\x01B\x10\n" +
+	"\x0e_block_subject\"\xfe\x01\n" +
 	"\x14EvictMachineResponse\x12\x18\n" +
 	"\ablocked\x18\x01 \x01(\bR\ablocked\x12 \n" +
 	"\vunconfirmed\x18\x02 \x03(\tR\vunconfirmed\x12\x12\n" +
 	"\x04node\x18\x03 \x01(\tR\x04node\x12.\n" +
-	"\x04time\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\")\n" +
+	"\x04time\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12\x18\n" +
+	"\asubject\x18\x05 \x01(\tR\asubject\x12'\n" +
+	"\x0fsubject_blocked\x18\x06 \x01(\bR\x0esubjectBlocked\x12#\n" +
+	"\rexempt_method\x18\a \x01(\tR\fexemptMethod\")\n" +
 	"\x13AllowMachineRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\"\x16\n" +
 	"\x14AllowMachineResponse\"\x11\n" +
@@ -1420,67 +1636,74 @@ func file_chancery_machines_proto_rawDescGZIP() []byte {
 	return file_chancery_machines_proto_rawDescData
 }
 
-var file_chancery_machines_proto_msgTypes = make([]protoimpl.MessageInfo, 21)
+var file_chancery_machines_proto_msgTypes = make([]protoimpl.MessageInfo, 23)
 var file_chancery_machines_proto_goTypes = []any{
 	(*EnrollRequest)(nil),           // 0: chancery.v1.EnrollRequest
-	(*CertificateProof)(nil),        // 1: chancery.v1.CertificateProof
-	(*EnrollResponse)(nil),          // 2: chancery.v1.EnrollResponse
-	(*JoinTokenContent)(nil),        // 3: chancery.v1.JoinTokenContent
-	(*EnrolledMachine)(nil),         // 4: chancery.v1.EnrolledMachine
-	(*EvictedMachine)(nil),          // 5: chancery.v1.EvictedMachine
-	(*JoinTokenInfo)(nil),           // 6: chancery.v1.JoinTokenInfo
-	(*CreateJoinTokenRequest)(nil),  // 7: chancery.v1.CreateJoinTokenRequest
-	(*CreateJoinTokenResponse)(nil), // 8: chancery.v1.CreateJoinTokenResponse
-	(*ListJoinTokensRequest)(nil),   // 9: chancery.v1.ListJoinTokensRequest
-	(*ListJoinTokensResponse)(nil),  // 10: chancery.v1.ListJoinTokensResponse
-	(*DeleteJoinTokenRequest)(nil),  // 11: chancery.v1.DeleteJoinTokenRequest
-	(*DeleteJoinTokenResponse)(nil), // 12: chancery.v1.DeleteJoinTokenResponse
-	(*ListMachinesRequest)(nil),     // 13: chancery.v1.ListMachinesRequest
-	(*ListMachinesResponse)(nil),    // 14: chancery.v1.ListMachinesResponse
-	(*EvictMachineRequest)(nil),     // 15: chancery.v1.EvictMachineRequest
-	(*EvictMachineResponse)(nil),    // 16: chancery.v1.EvictMachineResponse
-	(*AllowMachineRequest)(nil),     // 17: chancery.v1.AllowMachineRequest
-	(*AllowMachineResponse)(nil),    // 18: chancery.v1.AllowMachineResponse
-	(*GetCAPinRequest)(nil),         // 19: chancery.v1.GetCAPinRequest
-	(*GetCAPinResponse)(nil),        // 20: chancery.v1.GetCAPinResponse
-	(*timestamppb.Timestamp)(nil),   // 21: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),     // 22: google.protobuf.Duration
+	(*TPMProof)(nil),                // 1: chancery.v1.TPMProof
+	(*TPMChallenge)(nil),            // 2: chancery.v1.TPMChallenge
+	(*CertificateProof)(nil),        // 3: chancery.v1.CertificateProof
+	(*EnrollResponse)(nil),          // 4: chancery.v1.EnrollResponse
+	(*JoinTokenContent)(nil),        // 5: chancery.v1.JoinTokenContent
+	(*EnrolledMachine)(nil),         // 6: chancery.v1.EnrolledMachine
+	(*EvictedMachine)(nil),          // 7: chancery.v1.EvictedMachine
+	(*JoinTokenInfo)(nil),           // 8: chancery.v1.JoinTokenInfo
+	(*CreateJoinTokenRequest)(nil),  // 9: chancery.v1.CreateJoinTokenRequest
+	(*CreateJoinTokenResponse)(nil), // 10: chancery.v1.CreateJoinTokenResponse
+	(*ListJoinTokensRequest)(nil),   // 11: chancery.v1.ListJoinTokensRequest
+	(*ListJoinTokensResponse)(nil),  // 12: chancery.v1.ListJoinTokensResponse
+	(*DeleteJoinTokenRequest)(nil),  // 13: chancery.v1.DeleteJoinTokenRequest
+	(*DeleteJoinTokenResponse)(nil), // 14: chancery.v1.DeleteJoinTokenResponse
+	(*ListMachinesRequest)(nil),     // 15: chancery.v1.ListMachinesRequest
+	(*ListMachinesResponse)(nil),    // 16: chancery.v1.ListMachinesResponse
+	(*EvictMachineRequest)(nil),     // 17: chancery.v1.EvictMachineRequest
+	(*EvictMachineResponse)(nil),    // 18: chancery.v1.EvictMachineResponse
+	(*AllowMachineRequest)(nil),     // 19: chancery.v1.AllowMachineRequest
+	(*AllowMachineResponse)(nil),    // 20: chancery.v1.AllowMachineResponse
+	(*GetCAPinRequest)(nil),         // 21: chancery.v1.GetCAPinRequest
+	(*GetCAPinResponse)(nil),        // 22: chancery.v1.GetCAPinResponse
+	(*timestamppb.Timestamp)(nil),   // 23: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),     // 24: google.protobuf.Duration
 }
 var file_chancery_machines_proto_depIdxs = []int32{
-	1,  // 0: chancery.v1.EnrollRequest.certificate:type_name -> chancery.v1.CertificateProof
-	21, // 1: chancery.v1.CertificateProof.time:type_name -> google.protobuf.Timestamp
-	4,  // 2: chancery.v1.EnrollResponse.machine:type_name -> chancery.v1.EnrolledMachine
-	21, // 3: chancery.v1.EnrolledMachine.enrolled:type_name -> google.protobuf.Timestamp
-	21, // 4: chancery.v1.EnrolledMachine.expires:type_name -> google.protobuf.Timestamp
-	21, // 5: chancery.v1.EvictedMachine.evicted:type_name -> google.protobuf.Timestamp
-	21, // 6: chancery.v1.JoinTokenInfo.expires:type_name -> google.protobuf.Timestamp
-	22, // 7: chancery.v1.CreateJoinTokenRequest.ttl:type_name -> google.protobuf.Duration
-	6,  // 8: chancery.v1.CreateJoinTokenResponse.info:type_name -> chancery.v1.JoinTokenInfo
-	6,  // 9: chancery.v1.ListJoinTokensResponse.tokens:type_name -> chancery.v1.JoinTokenInfo
-	4,  // 10: chancery.v1.ListMachinesResponse.machines:type_name -> chancery.v1.EnrolledMachine
-	5,  // 11: chancery.v1.ListMachinesResponse.evicted:type_name -> chancery.v1.EvictedMachine
-	21, // 12: chancery.v1.EvictMachineResponse.time:type_name -> google.protobuf.Timestamp
-	0,  // 13: chancery.v1.Enrollment.Enroll:input_type -> chancery.v1.EnrollRequest
-	7,  // 14: chancery.v1.Machines.CreateJoinToken:input_type -> chancery.v1.CreateJoinTokenRequest
-	9,  // 15: chancery.v1.Machines.ListJoinTokens:input_type -> chancery.v1.ListJoinTokensRequest
-	11, // 16: chancery.v1.Machines.DeleteJoinToken:input_type -> chancery.v1.DeleteJoinTokenRequest
-	13, // 17: chancery.v1.Machines.ListMachines:input_type -> chancery.v1.ListMachinesRequest
-	15, // 18: chancery.v1.Machines.EvictMachine:input_type -> chancery.v1.EvictMachineRequest
-	17, // 19: chancery.v1.Machines.AllowMachine:input_type -> chancery.v1.AllowMachineRequest
-	19, // 20: chancery.v1.Machines.GetCAPin:input_type -> chancery.v1.GetCAPinRequest
-	2,  // 21: chancery.v1.Enrollment.Enroll:output_type -> chancery.v1.EnrollResponse
-	8,  // 22: chancery.v1.Machines.CreateJoinToken:output_type -> chancery.v1.CreateJoinTokenResponse
-	10, // 23: chancery.v1.Machines.ListJoinTokens:output_type -> chancery.v1.ListJoinTokensResponse
-	12, // 24: chancery.v1.Machines.DeleteJoinToken:output_type -> chancery.v1.DeleteJoinTokenResponse
-	14, // 25: chancery.v1.Machines.ListMachines:output_type -> chancery.v1.ListMachinesResponse
-	16, // 26: chancery.v1.Machines.EvictMachine:output_type -> chancery.v1.EvictMachineResponse
-	18, // 27: chancery.v1.Machines.AllowMachine:output_type -> chancery.v1.AllowMachineResponse
-	20, // 28: chancery.v1.Machines.GetCAPin:output_type -> chancery.v1.GetCAPinResponse
-	21, // [21:29] is the sub-list for method output_type
-	13, // [13:21] is the sub-list for method input_type
-	13, // [13:13] is the sub-list for extension type_name
-	13, // [13:13] is the sub-list for extension extendee
-	0,  // [0:13] is the sub-list for field type_name
+	3,  // 0: chancery.v1.EnrollRequest.certificate:type_name -> chancery.v1.CertificateProof
+	1,  // 1: chancery.v1.EnrollRequest.tpm:type_name -> chancery.v1.TPMProof
+	23, // 2: chancery.v1.TPMProof.time:type_name -> google.protobuf.Timestamp
+	23, // 3: chancery.v1.TPMChallenge.time:type_name -> google.protobuf.Timestamp
+	23, // 4: chancery.v1.CertificateProof.time:type_name -> google.protobuf.Timestamp
+	6,  // 5: chancery.v1.EnrollResponse.machine:type_name -> chancery.v1.EnrolledMachine
+	2,  // 6: chancery.v1.EnrollResponse.challenge:type_name -> chancery.v1.TPMChallenge
+	23, // 7: chancery.v1.EnrolledMachine.enrolled:type_name -> google.protobuf.Timestamp
+	23, // 8: chancery.v1.EnrolledMachine.expires:type_name -> google.protobuf.Timestamp
+	23, // 9: chancery.v1.EnrolledMachine.last_seen:type_name -> google.protobuf.Timestamp
+	23, // 10: chancery.v1.EvictedMachine.evicted:type_name -> google.protobuf.Timestamp
+	23, // 11: chancery.v1.JoinTokenInfo.expires:type_name -> google.protobuf.Timestamp
+	24, // 12: chancery.v1.CreateJoinTokenRequest.ttl:type_name -> google.protobuf.Duration
+	8,  // 13: chancery.v1.CreateJoinTokenResponse.info:type_name -> chancery.v1.JoinTokenInfo
+	8,  // 14: chancery.v1.ListJoinTokensResponse.tokens:type_name -> chancery.v1.JoinTokenInfo
+	6,  // 15: chancery.v1.ListMachinesResponse.machines:type_name -> chancery.v1.EnrolledMachine
+	7,  // 16: chancery.v1.ListMachinesResponse.evicted:type_name -> chancery.v1.EvictedMachine
+	23, // 17: chancery.v1.EvictMachineResponse.time:type_name -> google.protobuf.Timestamp
+	0,  // 18: chancery.v1.Enrollment.Enroll:input_type -> chancery.v1.EnrollRequest
+	9,  // 19: chancery.v1.Machines.CreateJoinToken:input_type -> chancery.v1.CreateJoinTokenRequest
+	11, // 20: chancery.v1.Machines.ListJoinTokens:input_type -> chancery.v1.ListJoinTokensRequest
+	13, // 21: chancery.v1.Machines.DeleteJoinToken:input_type -> chancery.v1.DeleteJoinTokenRequest
+	15, // 22: chancery.v1.Machines.ListMachines:input_type -> chancery.v1.ListMachinesRequest
+	17, // 23: chancery.v1.Machines.EvictMachine:input_type -> chancery.v1.EvictMachineRequest
+	19, // 24: chancery.v1.Machines.AllowMachine:input_type -> chancery.v1.AllowMachineRequest
+	21, // 25: chancery.v1.Machines.GetCAPin:input_type -> chancery.v1.GetCAPinRequest
+	4,  // 26: chancery.v1.Enrollment.Enroll:output_type -> chancery.v1.EnrollResponse
+	10, // 27: chancery.v1.Machines.CreateJoinToken:output_type -> chancery.v1.CreateJoinTokenResponse
+	12, // 28: chancery.v1.Machines.ListJoinTokens:output_type -> chancery.v1.ListJoinTokensResponse
+	14, // 29: chancery.v1.Machines.DeleteJoinToken:output_type -> chancery.v1.DeleteJoinTokenResponse
+	16, // 30: chancery.v1.Machines.ListMachines:output_type -> chancery.v1.ListMachinesResponse
+	18, // 31: chancery.v1.Machines.EvictMachine:output_type -> chancery.v1.EvictMachineResponse
+	20, // 32: chancery.v1.Machines.AllowMachine:output_type -> chancery.v1.AllowMachineResponse
+	22, // 33: chancery.v1.Machines.GetCAPin:output_type -> chancery.v1.GetCAPinResponse
+	26, // [26:34] is the sub-list for method output_type
+	18, // [18:26] is the sub-list for method input_type
+	18, // [18:18] is the sub-list for extension type_name
+	18, // [18:18] is the sub-list for extension extendee
+	0,  // [0:18] is the sub-list for field type_name
 }
 
 func init() { file_chancery_machines_proto_init() }
@@ -1488,13 +1711,14 @@ func file_chancery_machines_proto_init() {
 	if File_chancery_machines_proto != nil {
 		return
 	}
+	file_chancery_machines_proto_msgTypes[17].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_chancery_machines_proto_rawDesc), len(file_chancery_machines_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   21,
+			NumMessages:   23,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

@@ -148,7 +148,7 @@ type MachinesClient interface {
 	ListMachines(ctx context.Context, in *ListMachinesRequest, opts ...grpc.CallOption) (*ListMachinesResponse, error)
 	// EvictMachine removes a machine's key, and waits briefly for the other replicas to confirm.
 	EvictMachine(ctx context.Context, in *EvictMachineRequest, opts ...grpc.CallOption) (*EvictMachineResponse, error)
-	// AllowMachine lets an evicted machine enroll again with an OIDC token or a certificate.
+	// AllowMachine lets an evicted machine enroll again by a method.
 	AllowMachine(ctx context.Context, in *AllowMachineRequest, opts ...grpc.CallOption) (*AllowMachineResponse, error)
 	GetCAPin(ctx context.Context, in *GetCAPinRequest, opts ...grpc.CallOption) (*GetCAPinResponse, error)
 }
@@ -243,7 +243,7 @@ type MachinesServer interface {
 	ListMachines(context.Context, *ListMachinesRequest) (*ListMachinesResponse, error)
 	// EvictMachine removes a machine's key, and waits briefly for the other replicas to confirm.
 	EvictMachine(context.Context, *EvictMachineRequest) (*EvictMachineResponse, error)
-	// AllowMachine lets an evicted machine enroll again with an OIDC token or a certificate.
+	// AllowMachine lets an evicted machine enroll again by a method.
 	AllowMachine(context.Context, *AllowMachineRequest) (*AllowMachineResponse, error)
 	GetCAPin(context.Context, *GetCAPinRequest) (*GetCAPinResponse, error)
 	mustEmbedUnimplementedMachinesServer()

@@ -56,7 +56,13 @@ func (j *joiner) enroll(ctx context.Context, server string) (*enrollment, error)
 		return nil, err
 	}
 	defer conn.Close()
-	if e.response, err = machinesv1.NewEnrollmentClient(conn).Enroll(ctx, j.request); err != nil {
+	service := machinesv1.NewEnrollmentClient(conn)
+	if j.tpm != nil {
+		if err := j.answerChallenge(ctx, service, e.signed.GetKey()); err != nil {
+			return nil, err
+		}
+	}
+	if e.response, err = service.Enroll(ctx, j.request); err != nil {
 		return nil, explain(err)
 	}
 	return e, nil
@@ -133,6 +139,11 @@ var remedies = map[string]string{
 	"TOKEN_REPLAYED":     "the token has already enrolled a machine; each enrollment needs a new one",
 	"TOKEN_EXPIRED":      "the token has expired or is not valid yet; get a new one",
 	"METHOD_UNKNOWN":     "the server's config has no method of that name for this kind of credential",
+
+	"INSTANCE_TOO_OLD": "the instance started longer ago than the method's maxAge; stop and start it, raise maxAge, " +
+		"or use a join token",
+	"ENDORSEMENT_KEY_UNKNOWN": "the method does not list this TPM's key (`chancery machine ek-hash`), or needs its " +
+		"certificate (--tpm-certificate)",
 }
 
 // explain converts a status with a reason into a *client.Refused.

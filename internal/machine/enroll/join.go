@@ -30,8 +30,8 @@ const DefaultTimeout = 30 * time.Second
 // ErrEnrolled means that a state directory already has an enrollment.
 var ErrEnrolled = errors.New("this machine is already enrolled")
 
-// Options configure Join. Set Token, or else Method with Servers, one of CAPin and ServerRoots, and one of OIDCToken
-// and Certificate.
+// Options configure Join. Set Token, or else Method with Servers, one of CAPin and ServerRoots, and one of OIDCToken,
+// Certificate, Instance and TPM.
 type Options struct {
 	StateDir string        // empty: DefaultStateDir
 	Force    bool          // replace an existing enrollment
@@ -45,6 +45,18 @@ type Options struct {
 	ServerRoots string // PEM file
 	OIDCToken   func(context.Context) (string, error)
 	Certificate Prover
+	Instance    func(context.Context) ([]byte, error) // returns the signed EC2 instance identity document
+	TPM         func() (TPM, error)
+}
+
+// credentials counts the credentials for a method.
+func (o *Options) credentials() (n int) {
+	for _, set := range []bool{o.OIDCToken != nil, o.Certificate != nil, o.Instance != nil, o.TPM != nil} {
+		if set {
+			n++
+		}
+	}
+	return n
 }
 
 // Prover proves possession of a certificate's key, for one CA and one machine key.
@@ -58,6 +70,7 @@ type joiner struct {
 	domain      trust.Domain        // zero if unknown
 	generation  uint64              // of the oldest acceptable bundle
 	certificate Prover
+	tpm         TPM
 	request     *machinesv1.EnrollRequest
 }
 
@@ -78,6 +91,12 @@ func Join(ctx context.Context, o Options) (*Machine, error) {
 	if err != nil {
 		return nil, fmt.Errorf("cannot write the state directory; run as its owner, or choose another: %w", err)
 	}
+	if o.TPM != nil { // before the timeout, because a TPM may be slow to derive its key
+		if j.tpm, err = o.TPM(); err != nil {
+			return nil, err
+		}
+		defer j.tpm.Close()
+	}
 	ctx, cancel := context.WithTimeout(ctx, cmp.Or(o.Timeout, DefaultTimeout))
 	defer cancel()
 	r := j.request
@@ -87,6 +106,11 @@ func Join(ctx context.Context, o Options) (*Machine, error) {
 			return nil, err
 		}
 		r.Credential = []byte(token)
+	}
+	if o.Instance != nil {
+		if r.Credential, err = o.Instance(ctx); err != nil {
+			return nil, err
+		}
 	}
 	r.Key, r.Signature = key.Public().(ed25519.PublicKey), ed25519.Sign(key, RequestText(r.Method, r.Credential))
 	got, err := j.retry(ctx)
@@ -107,12 +131,12 @@ func (o *Options) joiner() (j *joiner, err error) {
 	switch {
 	case o.Token == "" && o.Method == "":
 		err = errors.New("no credential: give a join token, or the name of an enrollment method")
-	case o.Token != "" && (o.Method+o.CAPin+o.ServerRoots != "" || o.OIDCToken != nil || o.Certificate != nil):
+	case o.Token != "" && (o.Method+o.CAPin+o.ServerRoots != "" || o.credentials() > 0):
 		err = errors.New("a join token cannot be combined with a method, a CA pin, roots or another credential")
 	case o.Token != "":
 		err = j.useToken(o.Token)
-	case (o.OIDCToken == nil) == (o.Certificate == nil):
-		err = errors.New("an enrollment method needs exactly one credential: an OIDC token or a certificate")
+	case o.credentials() != 1:
+		err = errors.New("an enrollment method needs exactly one credential")
 	case (o.CAPin == "") == (o.ServerRoots == ""):
 		err = errors.New("to verify the server, give exactly one of the CA pin (`chancery machine ca-pin`) and a " +
 			"file with its roots")

@@ -3,25 +3,18 @@ package machines
 import (
 	"context"
 	"fmt"
-	"slices"
 	"strings"
-	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/internal/api/machinesv1"
 	"github.com/chancery-project/chancery/internal/machine/rows"
 	"github.com/chancery-project/chancery/internal/server/admin/access"
 	"github.com/chancery-project/chancery/trust"
 )
-
-// confirmTimeout is how long an eviction waits for the other replicas.
-const confirmTimeout = 15 * time.Second
 
 // evictionPages begins the tokens of the pages of evictions, which follow those of machines.
 const evictionPages = "evicted:"
@@ -36,7 +29,7 @@ func (r *Registry) describe(name string, m *document.Machine) *machinesv1.Enroll
 	id, _ := r.id(m.Path)
 	out := &machinesv1.EnrolledMachine{
 		Name: name, Uid: m.UID, SpiffeId: id.String(), Group: m.Group, Selectors: m.Selectors, Method: m.Method,
-		Subject: m.Subject, Enrolled: timestamppb.New(m.Enrolled),
+		Subject: m.Subject, Enrolled: timestamppb.New(m.Enrolled), LastSeen: timestamppb.New(r.lastSeen(name, m)),
 	}
 	if !m.Expires.IsZero() {
 		out.Expires = timestamppb.New(m.Expires)
@@ -97,62 +90,6 @@ func (s Service) changeMachine(ctx context.Context, verb, name string, f func(*r
 		return access.ChangeError(err, "chancery machine list")
 	}
 	return nil
-}
-
-// EvictMachine implements chancery.v1.Machines.
-func (s Service) EvictMachine(
-	ctx context.Context, q *machinesv1.EvictMachineRequest,
-) (*machinesv1.EvictMachineResponse, error) {
-	name := q.GetName()
-	resp := &machinesv1.EvictMachineResponse{Node: csr.MachineCluster + "/" + name}
-	var version uint64
-	err := s.changeMachine(ctx, "evict", name, func(tx *rows.Tx) error {
-		m := rows.Machines.Get(tx, name)
-		if m == nil {
-			return fmt.Errorf("no machine is enrolled as %s; `chancery machine list` prints them, and `chancery "+
-				"revoke --node %s` revokes the SVIDs of a former one", name, resp.Node)
-		}
-		rows.Machines.Delete(tx, name)
-		for _, t := range rows.JoinTokens.Find(tx, rows.UnusedFor(name)) { // it would let the machine back in
-			rows.JoinTokens.Delete(tx, t.Name)
-		}
-		if resp.Blocked, version = m.Method != methodJoinToken, tx.Document().Version; resp.Blocked {
-			rows.Evictions.Put(tx, name, &document.Eviction{
-				Method: m.Method, Subject: m.Subject, Time: time.Now().UTC().Truncate(time.Second),
-			})
-		}
-		return nil
-	})
-	if err != nil {
-		return nil, err
-	}
-	resp.Unconfirmed = s.waitForReplicas(ctx, version)
-	resp.Time = timestamppb.Now()
-	return resp, nil
-}
-
-// waitForReplicas waits until the other live replicas use a version of the document, and returns those that do not.
-func (r *Registry) waitForReplicas(ctx context.Context, version uint64) (behind []string) {
-	ctx, cancel := context.WithTimeout(ctx, confirmTimeout)
-	defer cancel()
-	for {
-		changed := r.env.Board.Changed()
-		behind = nil
-		for _, l := range r.document().Live() {
-			if l.Replica != r.env.Replica.Replica() && !slices.ContainsFunc(r.env.Board.Others(),
-				func(n board.Note) bool { return n.Replica == l.Replica && n.Acknowledged >= version }) {
-				behind = append(behind, l.Replica)
-			}
-		}
-		if len(behind) == 0 {
-			return nil
-		}
-		select {
-		case <-changed:
-		case <-ctx.Done():
-			return behind
-		}
-	}
 }
 
 // AllowMachine implements chancery.v1.Machines.

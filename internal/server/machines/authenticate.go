@@ -27,6 +27,7 @@ func (r *Registry) Authenticate(ctx context.Context, token string) (csr.Caller, 
 	if err := c.CheckTime(time.Now()); err != nil {
 		return csr.Caller{}, deny(codes.Unauthenticated, csr.ReasonTokenExpired, "%v", err)
 	}
+	r.returned(c.Name, m)
 	id, err := r.id(m.Path)
 	// Ends is not the token's expiry: a stream need not reconnect for a new token, because eviction closes it.
 	return csr.Caller{ID: id, Machine: c.Name, MachineUID: c.UID, Ends: m.Expires}, err
@@ -73,7 +74,7 @@ func (r *Registry) enrolled(name, uid string) (*document.Machine, error) {
 	switch m := live(r.env.Rows, name, time.Now()); {
 	case m == nil:
 		return nil, deny(codes.Unauthenticated, csr.ReasonMachineUnknown,
-			"machine %.130q is not enrolled: it was evicted, or its enrollment expired", name)
+			"machine %.130q is not enrolled: it was evicted or purged, or its enrollment expired", name)
 	case m.UID != uid:
 		return nil, deny(codes.Unauthenticated, csr.ReasonMachineUnknown,
 			"machine %s has enrolled again with another key", name)

@@ -4,6 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
+	"time"
 
 	"github.com/chancery-project/chancery/internal/machine/enroll"
 	"github.com/chancery-project/chancery/internal/machine/enroll/proof"
@@ -15,9 +17,11 @@ type Config struct {
 	// Servers are the addresses (HOST:PORT) that join tokens carry. Default: `listen` or, if that is every interface,
 	// its port at the first of `serverNames` or at the host's name.
 	Servers []string `json:"servers,omitempty"`
-	// Methods lists the ways to enroll without a join token. Each sets exactly one of `oidc` and `x509`. Removing one
-	// does not evict its machines.
+	// Methods lists the ways to enroll without a join token. Each sets exactly one of `oidc`, `x509`, `aws` and `tpm`.
+	// Removing one does not evict its machines.
 	Methods []MethodConfig `json:"methods,omitempty"`
+	// PurgeAfter removes machines that have not connected for this long, such as 30d. At least 1m. Default: never.
+	PurgeAfter string `json:"purgeAfter,omitempty"`
 }
 
 // MethodConfig is a named way to enroll.
@@ -32,6 +36,10 @@ type MethodConfig struct {
 	OIDC *proof.OIDCConfig `json:"oidc,omitempty"`
 	// X509 accepts certificates from another CA. Write access to its files allows enrolling.
 	X509 *proof.X509Config `json:"x509,omitempty"`
+	// AWS accepts EC2 instance identity documents. The first enrollment of an instance wins.
+	AWS *proof.AWSConfig `json:"aws,omitempty"`
+	// TPM accepts the endorsement keys of TPMs. Write access to its files allows enrolling.
+	TPM *proof.TPMConfig `json:"tpm,omitempty"`
 }
 
 // Paths returns the fields that name files. c may be nil.
@@ -40,7 +48,7 @@ func (c *Config) Paths() (paths []*string) {
 		return nil
 	}
 	for _, m := range c.Methods {
-		paths = append(append(paths, m.OIDC.Paths()...), m.X509.Paths()...)
+		paths = slices.Concat(paths, m.OIDC.Paths(), m.X509.Paths(), m.AWS.Paths(), m.TPM.Paths())
 	}
 	return paths
 }
@@ -55,8 +63,19 @@ func (c *Config) Check() error {
 			return fmt.Errorf("machines.servers: %w", err)
 		}
 	}
+	if _, err := c.purgeAfter(); err != nil {
+		return err
+	}
 	_, err := c.methods(nil)
 	return err
+}
+
+func (c *Config) purgeAfter() (time.Duration, error) {
+	after, err := process.Duration("machines.purgeAfter", c.PurgeAfter)
+	if after > 0 && after < minPurgeAfter {
+		return 0, fmt.Errorf("machines.purgeAfter: %s is less than a minute; use a value like 30d", c.PurgeAfter)
+	}
+	return after, err
 }
 
 // methods returns the methods by name. logger may be nil.
@@ -86,17 +105,25 @@ func (c MethodConfig) parse(logger *slog.Logger) (m *method, err error) {
 	if m.lifetime, err = process.Duration("lifetime", c.Lifetime); err != nil {
 		return nil, err
 	}
+	kinds := []bool{c.OIDC != nil, c.X509 != nil, c.AWS != nil, c.TPM != nil}
 	switch {
-	case (c.OIDC == nil) == (c.X509 == nil):
-		return nil, errors.New("set exactly one of oidc and x509")
+	case len(slices.DeleteFunc(kinds, func(set bool) bool { return !set })) != 1:
+		return nil, errors.New("set exactly one of oidc, x509, aws and tpm")
 	case c.OIDC != nil:
-		if m.oidc, err = proof.NewOIDC(*c.OIDC, logger); err != nil {
-			return nil, fmt.Errorf("oidc: %w", err)
-		}
+		m.kind, m.sharesSubjects = "oidc", c.OIDC.Name != ""
+		m.oidc, err = proof.NewOIDC(*c.OIDC, logger)
+	case c.X509 != nil:
+		m.kind, m.sharesSubjects = "x509", c.X509.Name != ""
+		m.x509, err = proof.NewX509(*c.X509)
+	case c.AWS != nil:
+		m.kind = "aws"
+		m.aws, err = proof.NewAWS(*c.AWS)
 	default:
-		if m.x509, err = proof.NewX509(*c.X509); err != nil {
-			return nil, fmt.Errorf("x509: %w", err)
-		}
+		m.kind = "tpm"
+		m.tpm, err = proof.NewTPM(*c.TPM)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", m.kind, err)
 	}
 	return m, nil
 }

@@ -64,8 +64,8 @@ func (c *candidate) admit(v rows.View, now time.Time) error {
 			"the token has already enrolled a machine; each enrollment needs a new one")
 	case have != nil && !(same && c.replaces):
 		return deny(codes.AlreadyExists, csr.ReasonMachineName,
-			"another machine has been enrolled as %s since %s; an admin can run `chancery machine evict %[1]s`",
-			c.name, text.Time(have.Enrolled))
+			"another machine has been enrolled as %s since %s; %s", c.name, text.Time(have.Enrolled),
+			replaceAdvice(c.name, have))
 	}
 	return nil
 }
@@ -91,6 +91,9 @@ func (r *Registry) enroll(ctx context.Context, call *csr.EnrollCall) (*machinesv
 	q, err := readRequest(call)
 	if err != nil {
 		return nil, err
+	}
+	if q.GetTpm() != nil && len(q.GetTpm().GetSecret()) == 0 {
+		return r.challenge(q)
 	}
 	var c *candidate
 	if q.GetMethod() == "" {

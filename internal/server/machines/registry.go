@@ -23,6 +23,7 @@ import (
 	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/internal/machine/enroll"
+	"github.com/chancery-project/chancery/internal/machine/enroll/proof"
 	"github.com/chancery-project/chancery/internal/machine/rows"
 	"github.com/chancery-project/chancery/internal/server/admin/access"
 	"github.com/chancery-project/chancery/trust"
@@ -46,6 +47,7 @@ type Env struct {
 	Rows    *rows.Table
 	Board   *board.Board
 	Profile *ca.Profile
+	Sealer  proof.MACKey         // derives the secrets of TPM challenges
 	Address func() string        // the default for Config.Servers
 	Revoked func(id string) bool // reports whether an identity is revoked
 	Log     *audit.Log
@@ -63,6 +65,10 @@ type Registry struct {
 	writes   *rate.Limiter
 	reload   reloader
 	verified tokenCache
+	contacts contacts
+
+	purgeAfter time.Duration // 0: never
+	settled    int           // healthy rounds in a row; only Run uses it
 }
 
 // Open returns a registry and registers its metrics. c may be nil.
@@ -75,15 +81,18 @@ func Open(c *Config, env Env) (*Registry, error) {
 		return nil, err
 	}
 	for i, m := range c.Methods {
-		if x := methods[m.Name].x509; x != nil {
-			if err := x.CheckFiles(); err != nil {
-				return nil, fmt.Errorf("machines.methods[%d]: x509: %w", i, err)
-			}
+		if err := methods[m.Name].checkFiles(); err != nil {
+			return nil, fmt.Errorf("machines.methods[%d]: %s: %w", i, methods[m.Name].kind, err)
 		}
 	}
+	purgeAfter, err := c.purgeAfter()
+	if err != nil {
+		return nil, err
+	}
 	r := &Registry{
-		env: env, methods: methods, servers: c.Servers,
-		writes: rate.NewLimiter(writeRate, writeBurst), reload: reloader{load: env.Replica.Follow},
+		env: env, methods: methods, servers: c.Servers, purgeAfter: purgeAfter,
+		contacts: contacts{overdue: make(chan struct{}, 1), last: map[enrollment]time.Time{}},
+		writes:   rate.NewLimiter(writeRate, writeBurst), reload: reloader{load: env.Replica.Follow},
 	}
 	env.Metrics.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "chancery_machines", Help: "Enrolled machines outside Kubernetes.",
@@ -106,24 +115,49 @@ func (r *Registry) bundleKey() ([]byte, error) {
 	return nil, errors.New("the CA has no bundle key yet; check `chancery status` and try again")
 }
 
-// Run removes expired machines and tokens while this replica is the leader, until ctx is canceled. They are refused
-// from the moment that they expire.
+// Run stores the contacts of machines until ctx is canceled. While this replica is the leader, it also purges stale
+// machines, and removes expired machines and tokens, which are refused from the moment that they expire.
 func (r *Registry) Run(ctx context.Context) error {
-	tick := time.NewTicker(pruneEvery)
+	failing := map[string]string{}
+	failed := func(what string, err error) bool {
+		if err == nil {
+			delete(failing, what)
+		} else if ctx.Err() == nil && failing[what] != err.Error() {
+			failing[what] = err.Error()
+			r.env.Logger.Warn(what, "reason", err.Error())
+		}
+		return err != nil
+	}
+	const notStored = "cannot store when machines were last seen"
+	tick := time.NewTimer(r.round())
 	defer tick.Stop()
-	for {
+	for overdue := r.contacts.overdue; ; {
 		select {
 		case <-ctx.Done():
 			return nil
+		case <-overdue:
+			if failed(notStored, r.storeContacts(ctx)) {
+				overdue = nil // until the next round
+			}
+			continue
 		case <-tick.C:
 		}
-		if !r.env.Replica.Drives() {
-			continue
+		overdue = r.contacts.overdue
+		failed(notStored, r.storeContacts(ctx))
+		if r.env.Replica.Drives() {
+			failed("cannot remove expired machines and join tokens", r.prune(ctx, time.Now()))
+			failed("not purging stale machines", r.purge(ctx, time.Now()))
+		} else {
+			r.settled = 0
 		}
-		if err := r.prune(ctx, time.Now()); err != nil && ctx.Err() == nil {
-			r.env.Logger.Warn("cannot remove expired machines and join tokens", "reason", err.Error())
-		}
+		tick.Reset(r.round())
 	}
+}
+
+// backlogged reports whether background changes should wait for the rows to be written.
+func backlogged(t *rows.Table) bool {
+	used, limit := t.Backlog()
+	return used > limit/2
 }
 
 // prune removes what has expired.
@@ -136,7 +170,7 @@ func (r *Registry) prune(ctx context.Context, now time.Time) error {
 // pruneKind removes the entries that had expired at a time. It stops while the backlog of the rows is high.
 func pruneKind[T any](ctx context.Context, t *rows.Table, kind rows.Kind[T], at time.Time) error {
 	for len(kind.Expired(t, at, 1)) > 0 {
-		if used, limit := t.Backlog(); used > limit/2 {
+		if backlogged(t) {
 			return nil
 		}
 		if err := t.Change(ctx, func(tx *rows.Tx) error {
@@ -158,7 +192,8 @@ func (r *Registry) add(ctx context.Context, share int, f func(tx *rows.Tx, now t
 		return f(tx, time.Now().UTC())
 	})
 	if errors.Is(err, rows.ErrFull) {
-		return deny(codes.FailedPrecondition, csr.ReasonMachineLimit, "%v", err)
+		return deny(codes.FailedPrecondition, csr.ReasonMachineLimit,
+			"%v; machines.purgeAfter or a method's lifetime removes machines automatically", err)
 	}
 	return err
 }

@@ -38,8 +38,9 @@ import (
 // fixture is a registry whose replica does not watch its store.
 type fixture struct {
 	*Registry
-	store  store.Store
-	sealer *keys.Sealer
+	store     store.Store
+	sealer    *keys.Sealer
+	auditFile string
 }
 
 // smallStore has no rows, and little room in the document.
@@ -78,7 +79,7 @@ func newFixture(t *testing.T) fixture {
 		Profile: pkitest.Must(ca.NewProfile("test", ca.ProfileConfig{})),
 		Note:    func(string, string) {}, Address: func() string { return "ca.example.org:8443" }, Log: log, Logger: logger,
 		ActorOf: func(context.Context) (string, error) { return "admin", nil }, Metrics: prometheus.NewRegistry(),
-	})), st, sealer}
+	})), st, sealer, filepath.Join(dir, "audit.jsonl")}
 }
 
 // elsewhere stores a change as another replica would.
@@ -224,8 +225,18 @@ func TestCallersShareLoadsOfTheStore(t *testing.T) {
 func TestInvalidConfig(t *testing.T) {
 	const x509 = "x509: {roots: r.pem}"
 	for text, want := range map[string]string{
-		"servers: [ca.example.org]":                                         "machines.servers: invalid server address",
-		"methods: [{name: a}]":                                              "methods[0]: set exactly one of oidc",
+		"servers: [ca.example.org]": "machines.servers: invalid server address",
+		"methods: [{name: a}]":      "methods[0]: set exactly one of oidc",
+		"purgeAfter: 10s":           "machines.purgeAfter: 10s is less than a minute",
+		"methods: [{name: a, tpm: {keysFile: k}, " + x509 + "}]":      "set exactly one of oidc",
+		"methods: [{name: a, tpm: {keysFile: missing}}]":              "methods[0]: tpm: ",
+		"methods: [{name: a, tpm: {roots: r.pem}}]":                   "tpm: claims is missing",
+		"methods: [{name: a, tpm: {keysFile: k, name: '{serial}'}}]":  "has no attribute",
+		"methods: [{name: a, aws: {certificates: c}}]":                "aws: accounts is missing",
+		"methods: [{name: a, aws: {certificates: c, accounts: '*'}}]": "12 digits in quotes",
+
+		"methods: [{name: a, aws: {certificates: c, accounts: 111122223333}}]": "aws: certificates",
+
 		"methods: [{" + x509 + "}]":                                         "invalid name",
 		"methods: [{name: join-token, " + x509 + "}]":                       "already in use",
 		"methods: [{name: a, " + x509 + "}, {name: a, " + x509 + "}]":       "methods[1]: the name a is already in use",

@@ -113,6 +113,16 @@ func (r rules) claims() []string {
 	return names
 }
 
+// checkClaims returns an error if the rules read a claim that a kind of credential never has.
+func (r rules) checkClaims(kind string, known []string) error {
+	for _, name := range r.claims() {
+		if !slices.Contains(known, name) {
+			return fmt.Errorf("%s has no attribute %.60q; use one of %q", kind, name, known)
+		}
+	}
+	return nil
+}
+
 // apply returns a result with Path and Name.
 func (r rules) apply(c claims) (out Result, err error) {
 	for _, name := range slices.Sorted(maps.Keys(r.checks)) {

@@ -1,6 +1,6 @@
-// Package proof verifies the credentials with which a machine enrolls, other than join tokens: OIDC tokens and X.509
-// certificates. It also obtains them on the machine. It keeps no record of enrollments: detecting a replay is up to the
-// caller, by Result.Use.
+// Package proof verifies the credentials with which a machine enrolls, other than join tokens: OIDC tokens, X.509
+// certificates, EC2 instance identity documents and TPMs. It also obtains them on the machine. It keeps no record of
+// enrollments: detecting a replay is up to the caller, by Result.Use.
 package proof
 
 import (
@@ -22,6 +22,11 @@ const (
 	ReasonCertificateExpired = "CERTIFICATE_EXPIRED" // or not valid yet
 	ReasonCertificateRevoked = "CERTIFICATE_REVOKED"
 	ReasonPossession         = "POSSESSION_INVALID" // the signature is wrong, too old, or for another key or CA
+
+	ReasonInstance         = "INSTANCE_IDENTITY_INVALID" // malformed, or not signed by a listed certificate
+	ReasonInstanceAge      = "INSTANCE_TOO_OLD"          // it started more than maxAge ago
+	ReasonInstanceEnrolled = "INSTANCE_ENROLLED"         // it has already enrolled another key
+	ReasonEndorsement      = "ENDORSEMENT_KEY_UNKNOWN"   // malformed, not listed, or without a certificate
 )
 
 // Result is what a verified credential says about a machine.

@@ -64,12 +64,7 @@ func NewX509(c X509Config) (*X509, error) {
 	if err != nil {
 		return nil, err
 	}
-	for _, name := range rules.claims() {
-		if !slices.Contains(certificateClaims, name) {
-			return nil, fmt.Errorf("a certificate has no attribute %.60q; use one of %q", name, certificateClaims)
-		}
-	}
-	return &X509{c, rules}, nil
+	return &X509{c, rules}, rules.checkClaims("a certificate", certificateClaims)
 }
 
 // CheckFiles reports whether the roots and CRLs can be read.
@@ -122,7 +117,7 @@ func (x *X509) Verify(p Possession, b Binding, now time.Time) (Result, error) {
 	return r, nil
 }
 
-func verifyChain(ders [][]byte, roots *x509.CertPool, now time.Time) ([][]*x509.Certificate, error) {
+func parseChain(ders [][]byte) ([]*x509.Certificate, error) {
 	if len(ders) == 0 || len(ders) > maxChain {
 		return nil, refuse(ReasonCertificate, "the chain has %d certificates; send 1 to %d", len(ders), maxChain)
 	}
@@ -137,12 +132,26 @@ func verifyChain(ders [][]byte, roots *x509.CertPool, now time.Time) ([][]*x509.
 		}
 		certs = append(certs, c)
 	}
+	return certs, nil
+}
+
+func verifyChain(ders [][]byte, roots *x509.CertPool, now time.Time) ([][]*x509.Certificate, error) {
+	certs, err := parseChain(ders)
+	if err != nil {
+		return nil, err
+	}
 	if certs[0].IsCA || !pki.Allows(certs[0], x509.KeyUsageDigitalSignature) {
 		return nil, refuse(ReasonCertificate, "the certificate is a CA's, or lacks the key usage digitalSignature")
 	}
+	return findPaths(certs, roots, x509.ExtKeyUsageClientAuth, now)
+}
+
+func findPaths(
+	certs []*x509.Certificate, roots *x509.CertPool, usage x509.ExtKeyUsage, now time.Time,
+) ([][]*x509.Certificate, error) {
 	paths, err := certs[0].Verify(x509.VerifyOptions{
 		Roots: roots, Intermediates: poolOf(certs[1:]), CurrentTime: now,
-		KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth},
+		KeyUsages: []x509.ExtKeyUsage{usage},
 	})
 	if invalid, ok := errors.AsType[x509.CertificateInvalidError](err); ok && invalid.Reason == x509.Expired {
 		return nil, refuse(ReasonCertificateExpired, "%v", err)

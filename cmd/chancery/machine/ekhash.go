@@ -1,0 +1,32 @@
+package machine
+
+import (
+	"fmt"
+
+	"github.com/spf13/cobra"
+
+	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/internal/machine/enroll/tpm"
+)
+
+func ekHashCommand() *cobra.Command {
+	var device, format string
+	cmd := &cobra.Command{
+		Use: "ek-hash", Short: "Print the hash of this machine's TPM endorsement key", Args: cli.NoArgs,
+		Long: "Prints the SHA-256 of the TPM's RSA 2048 endorsement key, for the keysFile of a TPM method. Run it on " +
+			"the machine;\nit needs no server. See docs/attestation.md.",
+		Example: "  chancery machine ek-hash",
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			d, err := tpm.Open(device)
+			if err != nil {
+				return fmt.Errorf("machine ek-hash: %w", err)
+			}
+			defer d.Close()
+			in := invocation{out: cmd.OutOrStdout(), json: format == "json"}
+			return in.print(map[string]any{"hash": d.Key.Hash()}, "%s", d.Key.Hash())
+		},
+	}
+	cmd.Flags().StringVar(&device, "tpm-device", tpm.DefaultDevice, "the TPM's device, or an emulator's Unix socket")
+	cli.AddFormat(cmd, &format)
+	return cmd
+}

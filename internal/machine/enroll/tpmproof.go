@@ -1,0 +1,37 @@
+package enroll
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/chancery-project/chancery/internal/api/machinesv1"
+)
+
+// TPM is an open TPM that can prove possession of its endorsement key.
+type TPM interface {
+	// Endorsement returns the key and its certificates.
+	Endorsement() *machinesv1.TPMProof
+	// Activate returns the secret of a challenge, if that was made for this CA and this machine key.
+	Activate(c *machinesv1.TPMChallenge, bundleKey, machineKey []byte) ([]byte, error)
+	Close() error
+}
+
+// answerChallenge requests a challenge, and puts its secret into the request.
+func (j *joiner) answerChallenge(ctx context.Context, server machinesv1.EnrollmentClient, bundleKey []byte) error {
+	j.request.Tpm = j.tpm.Endorsement()
+	response, err := server.Enroll(ctx, j.request)
+	if err != nil {
+		return explain(err)
+	}
+	challenge := response.GetChallenge()
+	if challenge == nil {
+		return errors.New("it sent no challenge for the TPM")
+	}
+	secret, err := j.tpm.Activate(challenge, bundleKey, j.request.GetKey())
+	if err != nil {
+		return fmt.Errorf("answering its challenge: %w", err)
+	}
+	j.request.Tpm.Time, j.request.Tpm.Secret = challenge.GetTime(), secret
+	return nil
+}

@@ -1,0 +1,88 @@
+// Package attest stands in for what a machine proves its identity with: a TPM, which swtpm emulates, and EC2's metadata
+// service. Neither touches a real one.
+package attest
+
+import (
+	"crypto/rand"
+	"crypto/x509"
+	"crypto/x509/pkix"
+	"encoding/asn1"
+	"math/big"
+	"net"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/google/go-tpm/tpm2"
+	"github.com/google/go-tpm/tpm2/transport"
+
+	"github.com/chancery-project/chancery/internal/pki/pkitest"
+	"github.com/chancery-project/chancery/test/process"
+)
+
+// TPM starts a new TPM, and returns its socket. It serves one connection at a time.
+func TPM(t testing.TB) string {
+	t.Helper()
+	tool := process.Tool(t, "swtpm")
+	dir := pkitest.Must(os.MkdirTemp("", "tpm")) // short enough for a socket
+	t.Cleanup(func() { os.RemoveAll(dir) })
+	socket := filepath.Join(dir, "socket")
+	process.Start(t, process.Config{Name: "swtpm", Path: tool, Args: []string{
+		"socket", "--tpm2", "--tpmstate", "dir=" + dir, "--server", "type=unixio,path=" + socket,
+		"--flags", "not-need-init,startup-clear",
+	}}).WaitFor(t, time.Minute, "its socket", func() error {
+		conn, err := net.Dial("unix", socket)
+		if err == nil {
+			conn.Close()
+		}
+		return err
+	})
+	return socket
+}
+
+// Provision does what a manufacturer does: it stores the endorsement key, and a padded certificate for it.
+func Provision(t testing.TB, socket string, manufacturer *pkitest.CA) {
+	t.Helper()
+	tpm := transport.FromReadWriteCloser(pkitest.Must(net.Dial("unix", socket)))
+	defer tpm.Close()
+	key := pkitest.Must(tpm2.CreatePrimary{
+		PrimaryHandle: tpm2.TPMRHEndorsement, InPublic: tpm2.New2B(tpm2.RSAEKTemplate),
+	}.Execute(tpm))
+	pkitest.Must(tpm2.EvictControl{
+		Auth: tpm2.TPMRHOwner, ObjectHandle: &tpm2.NamedHandle{Handle: key.ObjectHandle, Name: key.Name},
+		PersistentHandle: 0x81010001,
+	}.Execute(tpm))
+	pkitest.Must(tpm2.FlushContext{FlushHandle: key.ObjectHandle}.Execute(tpm))
+
+	public := pkitest.Must(tpm2.Pub(*pkitest.Must(key.OutPublic.Contents())))
+	data := append(EndorsementCertificate(manufacturer, public), 0xff, 0xff, 0xff)
+	index := tpm2.TPMSNVPublic{
+		NVIndex: 0x01c00002, NameAlg: tpm2.TPMAlgSHA256, DataSize: uint16(len(data)),
+		Attributes: tpm2.TPMANV{OwnerWrite: true, AuthRead: true, NoDA: true},
+	}
+	pkitest.Must(tpm2.NVDefineSpace{AuthHandle: tpm2.TPMRHOwner, PublicInfo: tpm2.New2B(index)}.Execute(tpm))
+	name, offset := pkitest.Must(tpm2.NVName(&index)), 0
+	for part := range slices.Chunk(data, 512) {
+		pkitest.Must(tpm2.NVWrite{
+			AuthHandle: tpm2.TPMRHOwner, NVIndex: tpm2.NamedHandle{Handle: index.NVIndex, Name: *name},
+			Data: tpm2.TPM2BMaxNVBuffer{Buffer: part}, Offset: uint16(offset),
+		}.Execute(tpm))
+		offset += len(part)
+	}
+}
+
+// EndorsementCertificate returns a certificate in the TCG's profile, with serial 2a: it has no subject, and a critical
+// subjectAltName with only a directory name.
+func EndorsementCertificate(manufacturer *pkitest.CA, key any) []byte {
+	model := pkix.RDNSequence{{{Type: asn1.ObjectIdentifier{2, 23, 133, 2, 2}, Value: "swtpm"}}}
+	names := pkitest.Must(asn1.Marshal([]asn1.RawValue{
+		{Class: asn1.ClassContextSpecific, Tag: 4, IsCompound: true, Bytes: pkitest.Must(asn1.Marshal(model))},
+	}))
+	return pkitest.Must(x509.CreateCertificate(rand.Reader, &x509.Certificate{
+		SerialNumber: big.NewInt(0x2a), NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(24 * time.Hour),
+		KeyUsage: x509.KeyUsageKeyEncipherment, UnknownExtKeyUsage: []asn1.ObjectIdentifier{{2, 23, 133, 8, 1}},
+		ExtraExtensions: []pkix.Extension{{Id: asn1.ObjectIdentifier{2, 5, 29, 17}, Critical: true, Value: names}},
+	}, manufacturer.Cert, key, manufacturer.Key))
+}

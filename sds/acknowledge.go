@@ -41,7 +41,7 @@ func expectAcknowledgments(ctx context.Context, sub *subscription) *acknowledgme
 	return &acknowledgments{sub: sub, inUse: consumers.Observed{Contexts: map[string]uint64{sub.api: 0}}}
 }
 
-// attach adds a new receipt and the CA's trust domains to a response that is about to be sent. a may be nil.
+// attach adds a new receipt, the CA's trust domains and its roots' CRLs to a response. a may be nil.
 func (a *acknowledgments) attach(response any, v *View) error {
 	r, ok := response.(*workload.X509SVIDResponse)
 	if a == nil || !ok {
@@ -49,7 +49,7 @@ func (a *acknowledgments) attach(response any, v *View) error {
 	}
 	d := &delivery.DeliveryDetails{Receipt: rand.Text()}
 	if own := v.Own(); own != nil {
-		d.LocalDomains = []string{own.Domain().String()}
+		d.LocalDomains, d.RootCrls = []string{own.Domain().String()}, own.CRLs().RootCRLs()
 		for _, b := range own.Kin() {
 			d.LocalDomains = append(d.LocalDomains, b.Domain().String())
 		}

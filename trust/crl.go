@@ -30,6 +30,7 @@ const crlMargin = time.Minute
 type CRLs struct {
 	lists []crl // in the order of their issuers
 	sum   [sha256.Size]byte
+	roots []crl // see WithRootCRLs; not part of sum
 }
 
 type crl struct {
@@ -310,7 +311,9 @@ func (c *CRLs) Follows(last *CRLs) error {
 }
 
 // Equal reports whether both sets hold the same CRLs.
-func (c *CRLs) Equal(o *CRLs) bool { return c.Sum() == o.Sum() }
+func (c *CRLs) Equal(o *CRLs) bool {
+	return c.Sum() == o.Sum() && slices.EqualFunc(c.RootCRLs(), o.RootCRLs(), bytes.Equal)
+}
 
 // Says reports whether both sets have identical signed contents. The signatures may differ, as when two servers signed
 // them.
@@ -337,7 +340,7 @@ func (c *CRLs) Are(ders [][]byte) bool {
 	return true
 }
 
-// Sum returns a hash of the set, zero for an empty one.
+// Sum returns a hash of the issuers' CRLs, zero for an empty set.
 func (c *CRLs) Sum() [sha256.Size]byte {
 	if c == nil {
 		return [sha256.Size]byte{}

@@ -1527,7 +1527,10 @@ type SyncUpdate struct {
 	FullCrls [][]byte `protobuf:"bytes,30,rep,name=full_crls,json=fullCrls,proto3" json:"full_crls,omitempty"`
 	// Sent after each change to agents with bit 256 in SyncRequest.reads, if pods can opt in to DNS names. An update of
 	// version 0 may bring this alone.
-	PodNames      *PodNames `protobuf:"bytes,31,opt,name=pod_names,json=podNames,proto3" json:"pod_names,omitempty"`
+	PodNames *PodNames `protobuf:"bytes,31,opt,name=pod_names,json=podNames,proto3" json:"pod_names,omitempty"`
+	// The CRLs of the roots whose keys the CA has, for programs that check the whole chain. They list no certificates,
+	// and are not for proxies. Empty if crls is. For a root without one, an agent keeps the CRL that it has.
+	RootCrls      [][]byte `protobuf:"bytes,40,rep,name=root_crls,json=rootCrls,proto3" json:"root_crls,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1684,6 +1687,13 @@ func (x *SyncUpdate) GetFullCrls() [][]byte {
 func (x *SyncUpdate) GetPodNames() *PodNames {
 	if x != nil {
 		return x.PodNames
+	}
+	return nil
+}
+
+func (x *SyncUpdate) GetRootCrls() [][]byte {
+	if x != nil {
+		return x.RootCrls
 	}
 	return nil
 }
@@ -8905,7 +8915,7 @@ const file_chancery_proto_rawDesc = "" +
 	"\x10certificate_hash\x18\x03 \x01(\fR\x0fcertificateHash\x127\n" +
 	"\tnot_after\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\bnotAfter\x12\x16\n" +
 	"\x06issuer\x18\x05 \x01(\fR\x06issuer\x12\x19\n" +
-	"\bpod_hash\x18\x06 \x01(\fR\apodHash\"\xd4\x06\n" +
+	"\bpod_hash\x18\x06 \x01(\fR\apodHash\"\xf1\x06\n" +
 	"\n" +
 	"SyncUpdate\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\x04R\aversion\x12+\n" +
@@ -8928,7 +8938,8 @@ const file_chancery_proto_rawDesc = "" +
 	"\x03jwt\x18\x0f \x01(\v2\x1d.chancery.v1.SignedJWTBundlesR\x03jwt\x121\n" +
 	"\aqueries\x18\x10 \x03(\v2\x17.chancery.v1.AgentQueryR\aqueries\x12\x1b\n" +
 	"\tfull_crls\x18\x1e \x03(\fR\bfullCrls\x122\n" +
-	"\tpod_names\x18\x1f \x01(\v2\x15.chancery.v1.PodNamesR\bpodNames\"x\n" +
+	"\tpod_names\x18\x1f \x01(\v2\x15.chancery.v1.PodNamesR\bpodNames\x12\x1b\n" +
+	"\troot_crls\x18( \x03(\fR\brootCrls\"x\n" +
 	"\bPodNames\x12-\n" +
 	"\x04pods\x18\x01 \x03(\v2\x19.chancery.v1.PodNames.PodR\x04pods\x1a=\n" +
 	"\x03Pod\x12\x19\n" +

@@ -68,6 +68,12 @@ func (h *Issuers) CRLSigners(ctx context.Context, doc *document.Document) ([]CRL
 	return out, nil
 }
 
+// RootSigner opens the key of a root, to sign its CRL. The key is not kept.
+func (a *Keeper) RootSigner(ctx context.Context, doc *document.Document, id string) (*ca.Issuer, error) {
+	root, _, err := a.held.Root(ctx, doc, id)
+	return root, err
+}
+
 func signsAlready(all []CRLSigner, cert *x509.Certificate) bool {
 	for _, s := range all {
 		if bytes.Equal(s.Chain[0].RawSubject, cert.RawSubject) && bytes.Equal(pki.KeyID(s.Chain[0]), pki.KeyID(cert)) {

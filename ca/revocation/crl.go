@@ -198,14 +198,20 @@ func (m *Manager) sign(ctx context.Context, s *authority.CRLSigner) (signed, err
 	return x, err
 }
 
-func (m *Manager) signEntries(ctx context.Context, s *authority.CRLSigner, entries []entry) (signed, error) {
+// request returns the request for an empty CRL with the listing's number and times.
+func (l *listing) request(issuer *ca.Issuer) ca.CRLRequest {
 	r := ca.CRLRequest{
-		Number: new(big.Int).SetUint64(m.at.Number), ThisUpdate: m.at.Time.Add(-crlBackdate), NextUpdate: m.at.Until,
-		UserCertsOnly: m.at.legacy, Requester: audit.Requester{Method: "revocation"},
+		Number: new(big.Int).SetUint64(l.Number), ThisUpdate: l.Time.Add(-crlBackdate), NextUpdate: l.Until,
+		UserCertsOnly: l.legacy, Requester: audit.Requester{Method: "revocation"},
 	}
-	if end := s.Issuer.NotAfter(); r.NextUpdate.After(end) {
+	if end := issuer.NotAfter(); r.NextUpdate.After(end) {
 		r.NextUpdate = end
 	}
+	return r
+}
+
+func (m *Manager) signEntries(ctx context.Context, s *authority.CRLSigner, entries []entry) (signed, error) {
+	r := m.at.request(s.Issuer)
 	r.Revoked = make([]x509.RevocationListEntry, 0, len(entries))
 	for _, e := range entries {
 		serial, err := hex.DecodeString(e.serial)
@@ -216,7 +222,11 @@ func (m *Manager) signEntries(ctx context.Context, s *authority.CRLSigner, entri
 			SerialNumber: new(big.Int).SetBytes(serial), RevocationTime: e.time, ReasonCode: e.reason,
 		})
 	}
-	draft, err := s.Issuer.DraftCRL(r)
+	return signCRL(ctx, s.Issuer, r)
+}
+
+func signCRL(ctx context.Context, issuer *ca.Issuer, r ca.CRLRequest) (signed, error) {
+	draft, err := issuer.DraftCRL(r)
 	if err != nil {
 		return signed{}, err
 	}
@@ -224,6 +234,6 @@ func (m *Manager) signEntries(ctx context.Context, s *authority.CRLSigner, entri
 	if err != nil {
 		return signed{}, err
 	}
-	der, err := s.Issuer.IssueCRL(ctx, token)
-	return signed{der: der, number: m.at.Number, ends: r.NextUpdate}, err
+	der, err := issuer.IssueCRL(ctx, token)
+	return signed{der: der, number: r.Number.Uint64(), ends: r.NextUpdate}, err
 }

@@ -49,6 +49,8 @@ type Lists struct {
 	Leave   []string // IDs of issuers whose leaves must be replaced early
 	// FullCRLs replace those of CRLs that lack entries because of MaxEntries. See trust.CRLs.WithFull.
 	FullCRLs [][]byte
+	// RootCRLs are those of the roots whose keys this CA has. They are not for proxies.
+	RootCRLs [][]byte
 }
 
 // Manager applies revocations and maintains the CRLs.
@@ -71,6 +73,7 @@ type Manager struct {
 	due        time.Time              // when to review the CRLs regardless
 	at         *listing               // what our CRLs list; nil before the first
 	last       map[string]signed      // by keyOf
+	roots      map[string]rootCRL     // by ID
 	failing    time.Time              // see State
 	without    time.Time              // since when an issuer lacks a required CRL; zero if none does
 	published  *Lists
@@ -314,7 +317,7 @@ func (m *Manager) refresh(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	m.publish(&Lists{Version: doc.Version, Bundle: bundle, CRLs: crls,
+	m.publish(&Lists{Version: doc.Version, Bundle: bundle, CRLs: crls, RootCRLs: m.rootCRLs(ctx, doc, signers, now),
 		Leave: doc.Domains[m.config.Domain.String()].Hurried()}, signers, off)
 	late = errors.Join(late, failed)
 	m.dirty = m.version != doc.Version // syncListing has loaded a newer document, which is not published yet
@@ -360,7 +363,7 @@ func (l *Lists) same(o *Lists) bool {
 		return slices.EqualFunc(a, b, func(x, y []byte) bool { return string(x) == string(y) })
 	}
 	return o != nil && l.Bundle.SameRoots(o.Bundle) && l.Bundle.Generation() == o.Bundle.Generation() &&
-		equal(l.CRLs, o.CRLs) && equal(l.FullCRLs, o.FullCRLs) &&
+		equal(l.CRLs, o.CRLs) && equal(l.FullCRLs, o.FullCRLs) && equal(l.RootCRLs, o.RootCRLs) &&
 		equal(l.Issuers, o.Issuers) && slices.Equal(l.Leave, o.Leave)
 }
 

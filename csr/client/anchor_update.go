@@ -19,8 +19,24 @@ func (a *Anchor) Update(u *chanceryv1.SyncUpdate, last *trust.Bundle, now time.T
 	if err != nil {
 		return nil, err
 	}
+	crls, err := issuerCRLs(u, bundle, last, now)
+	if err != nil {
+		return nil, err
+	}
+	var before *trust.CRLs
+	if last != nil {
+		before = last.CRLs()
+	}
+	if crls, err = crls.WithRootCRLs(bundle, u.GetRootCrls(), before, now); err != nil {
+		return nil, err
+	}
+	return bundle.WithCRLs(crls), nil
+}
+
+// issuerCRLs verifies the CRLs of an update's issuers.
+func issuerCRLs(u *chanceryv1.SyncUpdate, bundle, last *trust.Bundle, now time.Time) (*trust.CRLs, error) {
 	if last != nil && bundle.SameRoots(last) && last.CRLs().Are(u.GetCrls()) && last.CRLs().FullAre(u.GetFullCrls()) {
-		return bundle.WithCRLs(last.CRLs()), nil // the common case: nothing to parse
+		return last.CRLs(), nil // the common case: nothing to parse
 	}
 	if n := len(u.GetIssuers()); n > trust.MaxCRLs {
 		return nil, fmt.Errorf("%d issuer certificates; the limit is %d", n, trust.MaxCRLs)
@@ -49,7 +65,7 @@ func (a *Anchor) Update(u *chanceryv1.SyncUpdate, last *trust.Bundle, now time.T
 			crls = last.CRLs()
 		}
 	}
-	return bundle.WithCRLs(crls), nil
+	return crls, nil
 }
 
 // withFullCRLs requests SyncUpdate.full_crls. It is a header, because the first update does not wait for a request.

@@ -33,7 +33,9 @@ type DeliveryDetails struct {
 	Receipt string                 `protobuf:"bytes,50001,opt,name=receipt,proto3" json:"receipt,omitempty"`
 	// The names of the CA's own trust domains: the current one, the other side of a migration, and former ones. The
 	// Workload API lists the other side of a migration among the federated bundles.
-	LocalDomains  []string `protobuf:"bytes,50002,rep,name=local_domains,json=localDomains,proto3" json:"local_domains,omitempty"`
+	LocalDomains []string `protobuf:"bytes,50002,rep,name=local_domains,json=localDomains,proto3" json:"local_domains,omitempty"`
+	// The CRLs of the roots whose keys the CA has, in DER. Verifiers need them if they check the whole chain.
+	RootCrls      [][]byte `protobuf:"bytes,50003,rep,name=root_crls,json=rootCrls,proto3" json:"root_crls,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -78,6 +80,13 @@ func (x *DeliveryDetails) GetReceipt() string {
 func (x *DeliveryDetails) GetLocalDomains() []string {
 	if x != nil {
 		return x.LocalDomains
+	}
+	return nil
+}
+
+func (x *DeliveryDetails) GetRootCrls() [][]byte {
+	if x != nil {
+		return x.RootCrls
 	}
 	return nil
 }
@@ -175,10 +184,11 @@ var File_chancery_delivery_proto protoreflect.FileDescriptor
 
 const file_chancery_delivery_proto_rawDesc = "" +
 	"\n" +
-	"\x17chancery_delivery.proto\x12\vchancery.v1\"T\n" +
+	"\x17chancery_delivery.proto\x12\vchancery.v1\"s\n" +
 	"\x0fDeliveryDetails\x12\x1a\n" +
 	"\areceipt\x18ц\x03 \x01(\tR\areceipt\x12%\n" +
-	"\rlocal_domains\x18҆\x03 \x03(\tR\flocalDomains\"D\n" +
+	"\rlocal_domains\x18҆\x03 \x03(\tR\flocalDomains\x12\x1d\n" +
+	"\troot_crls\x18ӆ\x03 \x03(\fR\brootCrls\"D\n" +
 	"\x12AcknowledgeRequest\x12\x18\n" +
 	"\areceipt\x18\x01 \x01(\tR\areceipt\x12\x14\n" +
 	"\x05error\x18\x02 \x01(\tR\x05error\"\x15\n" +

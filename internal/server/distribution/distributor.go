@@ -248,6 +248,9 @@ func (d Distributor) send(signed *chanceryv1.SignedBundle) {
 	m := &chanceryv1.SyncUpdate{Bundle: answers.Roots(l.Bundle), SignedBundle: signed}
 	m.Crls, m.Issuers = inOrder(crls.CRLs), inOrder(crls.Issuers)
 	m.FullCrls = d.fullCRLs()
+	if len(m.Crls) > 0 {
+		m.RootCrls = l.RootCRLs
+	}
 	m.Federation = d.sent.foreign
 	if m.Reissue = d.reissue(l.Leave); m.Reissue != nil {
 		d.hub.SetReissueRate(d.reissueLimit())

@@ -1,0 +1,74 @@
+package revocation
+
+import (
+	"bytes"
+	"context"
+	"crypto"
+	"crypto/x509"
+	"errors"
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/chancery-project/chancery/ca/authority"
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/keys"
+)
+
+// lockableKeys is a key store in which one key can be made unavailable.
+type lockableKeys struct {
+	keys.Store
+	locked string
+}
+
+func (s *lockableKeys) Open(ctx context.Context, ref string) (crypto.Signer, error) {
+	if ref == s.locked {
+		return nil, errors.New("the key is disabled")
+	}
+	return s.Store.Open(ctx, ref)
+}
+
+func TestRootCRL(t *testing.T) {
+	store := &lockableKeys{Store: keys.NewMemory()}
+	inStore := func(c *authority.Config) { c.Keys = store }
+	w := start(t, t.TempDir(), true, inStore)
+	root := must(w.keeper.Document().Active(td, document.KindRoot))
+	first := w.refresh()
+	if len(first.RootCRLs) != 1 || len(first.CRLs) != 1 {
+		t.Fatalf("%d CRLs of roots and %d of issuers", len(first.RootCRLs), len(first.CRLs))
+	}
+	crl, issuers := must(x509.ParseRevocationList(first.RootCRLs[0])), must(x509.ParseRevocationList(first.CRLs[0]))
+	if err := crl.CheckSignatureFrom(must(root.X509())); err != nil || crl.Number.Cmp(issuers.Number) != 0 ||
+		!crl.NextUpdate.Equal(issuers.NextUpdate) {
+		t.Errorf("CRL %s until %s: %v", crl.Number, crl.NextUpdate, err)
+	}
+	if !bytes.Contains(must(os.ReadFile(filepath.Join(w.dir, "audit.jsonl"))), []byte(`"issuer":"`+root.ID+`"`)) {
+		t.Error("the audit log has no record of it")
+	}
+
+	w.revoke(authority.Predicate{Serial: serial(w.issue(web, "a"))})
+	if !bytes.Equal(w.last().RootCRLs[0], crl.Raw) {
+		t.Error("a revocation used the root's key")
+	}
+	later := func(d time.Duration) [][]byte {
+		return w.manager.rootCRLs(t.Context(), w.keeper.Document(), nil, time.Now().Add(d))
+	}
+	store.locked = root.KeyRef
+	if lists := later(crlLifetime * 2 / 3); len(lists) != 1 || !bytes.Equal(lists[0], crl.Raw) {
+		t.Error("without the key, the last CRL is not kept")
+	}
+	store.locked = ""
+	renewed := must(x509.ParseRevocationList(later(crlLifetime * 3 / 4)[0]))
+	if renewed.Number.Cmp(crl.Number) <= 0 || len(renewed.RevokedCertificateEntries) != 0 {
+		t.Errorf("the renewed CRL has number %s and %d entries", renewed.Number, len(renewed.RevokedCertificateEntries))
+	}
+
+	store.locked = root.KeyRef
+	w = w.restart(inStore)
+	leaf := w.issue(db, "a")
+	if r := w.revoke(authority.Predicate{Serial: serial(leaf)}); r.Delayed != nil || !w.listed()[serial(leaf)] ||
+		len(w.last().RootCRLs) != 0 {
+		t.Errorf("revoking without the root's key: %v, %d CRLs of roots", r.Delayed, len(w.last().RootCRLs))
+	}
+}

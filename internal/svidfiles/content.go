@@ -29,7 +29,9 @@ const (
 	trustStoreFile = "truststore.p12"
 )
 
-var fileNames = []string{chainFile, keyFile, rootsFile, crlFile, combinedFile, keyStoreFile, trustStoreFile}
+var fileNames = []string{
+	chainFile, keyFile, rootsFile, crlFile, combinedFile, keyStoreFile, trustStoreFile, tokenFile, keySetFile,
+}
 
 // Content is what a set holds.
 type Content struct {

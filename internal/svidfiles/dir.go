@@ -2,6 +2,7 @@ package svidfiles
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -127,7 +128,7 @@ func (d *directory) write(files []file) error {
 	if err := d.open(); err != nil {
 		return err
 	}
-	if err := d.checkForeign(files); err != nil {
+	if err := cmp.Or(d.checkKind(files), d.checkForeign(files)); err != nil {
 		return err
 	}
 	// Links to new names dangle until the swap, and so appear together with the rest.

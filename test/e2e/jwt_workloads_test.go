@@ -351,7 +351,7 @@ func TestJWTCommandsWithDev(t *testing.T) {
 	}
 	badInput(t, "--audience", "svid", "fetch", socket, "--jwt")
 	badInput(t, "requires --jwt", "svid", "fetch", socket, "--audience", "a")
-	badInput(t, "--write", append(fetch, "--write", dir)...)
+	badInput(t, "--format", append(fetch, "--write", dir, "--format", "pem")...)
 	badInput(t, "matches --id", append(fetch, "--id", "/other")...)
 	badInput(t, "is not spiffe://other.test/a", append(fetch, "--id", "spiffe://other.test/a")...)
 	badInput(t, "no agent is listening", append(fetch, "--socket", dir+"/none.sock")...)

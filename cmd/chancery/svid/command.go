@@ -50,6 +50,7 @@ func Command(usual ...string) *cobra.Command {
 		Use:   "watch [-- RELOAD-COMMAND...]",
 		Short: "Print the caller's SVIDs and bundles at each renewal, until interrupted",
 		Args:  reloadArgs, PreRunE: f.check,
+		Example: "  chancery svid watch --jwt --audience https://api.example --write /run/web/jwt",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return process.Ended(cmd.Context(), f.watch(cmd.Context(), cmd.OutOrStdout(), cmd.ErrOrStderr()))
 		},
@@ -61,15 +62,16 @@ func Command(usual ...string) *cobra.Command {
 		sub.Flags().StringVarP(&f.format, "output", "o", "text",
 			"text, json (watch: one object per line) or pem (includes the private key)")
 		sub.Flags().StringVar(&f.write, "write", "",
-			"also write the SVID, its key, the roots and the CRLs to this directory, as one atomic set")
+			"also write the SVID, its key, the roots and the CRLs to this directory, as one atomic set; with --jwt, "+
+				"the token and its key set")
 		sub.Flags().StringVar(&f.id, "id", "", "use only the identity with this SPIFFE ID or path")
 		sub.Flags().StringVar(&f.hint, "hint", "", "use only the identity with this hint")
 		sub.Flags().BoolVar(&f.federated, "federated", false,
-			"add the roots of federated trust domains to the files or to -o pem")
+			"add the roots or JWT keys of federated trust domains to the files or to -o pem")
 		f.writeFlags.register(sub)
 		cmd.AddCommand(sub)
 	}
-	f.addJWT(cmd, fetch)
+	f.addJWT(cmd, fetch, watch)
 	return cmd
 }
 

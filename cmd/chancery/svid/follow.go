@@ -136,6 +136,8 @@ type sink struct {
 	writer        *svidfiles.Writer // nil without --write
 	ready, warned bool
 	expiry        *time.Timer // see warnAtExpiry
+	crlWarning    *time.Timer // see warnAboutCRLs
+	crlProblem    string
 }
 
 func (s *sink) warn(err error) { warn(s.stderr, err) }
@@ -148,8 +150,10 @@ func (s *sink) open() (err error) {
 }
 
 func (s *sink) close() {
-	if s.expiry != nil {
-		s.expiry.Stop()
+	for _, t := range []*time.Timer{s.expiry, s.crlWarning} {
+		if t != nil {
+			t.Stop()
+		}
 	}
 	if s.writer != nil {
 		s.writer.Close()
@@ -203,13 +207,21 @@ func (s *sink) store(r response) error {
 	err := s.writer.Write(svidfiles.Content{
 		Chain: svid.Certificates, Key: svid.PrivateKey, Roots: r.roots(s.federated), CRLs: r.crlPEM(),
 	})
-	if err == nil && s.watching && !s.ready {
+	if err == nil {
+		s.warnAboutCRLs(r.checkCRLs(s.federated, time.Now()))
+		s.announce()
+	}
+	return err
+}
+
+// announce reports a watcher's first files to systemd.
+func (s *sink) announce() {
+	if s.watching && !s.ready {
 		s.ready = true
 		if err := notifyReady(); err != nil {
 			s.files.Warn(fmt.Errorf("notifying systemd: %w", err))
 		}
 	}
-	return err
 }
 
 // notifyReady tells systemd, under Type=notify, that the files exist and dependent units may start.

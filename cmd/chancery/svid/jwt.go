@@ -33,25 +33,34 @@ type jwtJSON struct {
 	Claims   map[string]any `json:"claims"`
 }
 
-// addJWT adds --jwt to `svid fetch`, and the command `svid validate`.
-func (f *flags) addJWT(parent, fetch *cobra.Command) {
+// addJWT adds --jwt to `svid fetch` and `svid watch`, and the command `svid validate`.
+func (f *flags) addJWT(parent, fetch, watch *cobra.Command) {
 	var jwt bool
 	var audiences []string
 	fetch.Flags().BoolVar(&jwt, "jwt", false,
-		"print a JWT-SVID instead; -o json lists one for each identity, with its claims")
-	fetch.Flags().StringArrayVar(&audiences, "audience", nil, "audience of the JWT-SVID; can be repeated")
-	checkX509, fetchX509 := fetch.PreRunE, fetch.RunE
-	fetch.PreRunE = func(cmd *cobra.Command, args []string) error {
-		if err := f.checkJWT(jwt, audiences); err != nil {
-			return err
+		"print or write a JWT-SVID instead; -o json prints one for each identity, with its claims")
+	watch.Flags().BoolVar(&jwt, "jwt", false, "keep a JWT-SVID in the directory of --write instead")
+	for _, sub := range []*cobra.Command{fetch, watch} {
+		sub.Flags().StringArrayVar(&audiences, "audience", nil, "audience of the JWT-SVID; can be repeated")
+		checkX509, runX509 := sub.PreRunE, sub.RunE
+		sub.PreRunE = func(cmd *cobra.Command, args []string) error {
+			if err := f.checkJWT(cmd, jwt, audiences); err != nil {
+				return err
+			}
+			return checkX509(cmd, args)
 		}
-		return checkX509(cmd, args)
-	}
-	fetch.RunE = func(cmd *cobra.Command, args []string) error {
-		if jwt {
-			return f.fetchJWT(cmd.Context(), cmd.OutOrStdout(), audiences)
+		sub.RunE = func(cmd *cobra.Command, args []string) error {
+			ctx, out, stderr := cmd.Context(), cmd.OutOrStdout(), cmd.ErrOrStderr()
+			switch {
+			case !jwt:
+				return runX509(cmd, args)
+			case sub == watch:
+				return process.Ended(ctx, f.watchJWT(ctx, out, stderr, audiences))
+			case f.write != "":
+				return f.writeJWT(ctx, out, stderr, audiences)
+			}
+			return f.fetchJWT(ctx, out, audiences)
 		}
-		return fetchX509(cmd, args)
 	}
 
 	validate := &cobra.Command{
@@ -72,7 +81,7 @@ func (f *flags) addJWT(parent, fetch *cobra.Command) {
 	parent.AddCommand(validate)
 }
 
-func (f *flags) checkJWT(jwt bool, audiences []string) error {
+func (f *flags) checkJWT(cmd *cobra.Command, jwt bool, audiences []string) error {
 	switch {
 	case !jwt && len(audiences) > 0:
 		return errors.New("--audience requires --jwt")
@@ -80,13 +89,16 @@ func (f *flags) checkJWT(jwt bool, audiences []string) error {
 		return nil
 	case len(audiences) == 0 || slices.Contains(audiences, ""):
 		return errors.New("--jwt requires a nonempty --audience, which names the service that will receive the token")
-	case f.write != "" || f.federated:
-		return errors.New("--jwt cannot be combined with --write or --federated, which are for X.509-SVIDs")
+	case cmd.Flags().Changed("format"):
+		return errors.New("--jwt cannot be combined with --format, which is for X.509-SVIDs")
+	case f.write == "" && (f.federated || cmd.Name() == "watch"):
+		return errors.New("--jwt needs --write with `svid watch` and with --federated")
 	}
 	return process.CheckFormat(f.format, "text", "json")
 }
 
-func (f *flags) fetchJWT(ctx context.Context, out io.Writer, audiences []string) error {
+// selectJWTs returns the unexpired tokens that match --id and --hint; at least one.
+func (f *flags) selectJWTs(ctx context.Context, audiences []string) ([]jwtJSON, error) {
 	params := jwtsvid.Params{Audience: audiences[0], ExtraAudiences: audiences[1:]}
 	params.Subject, _ = spiffeid.FromString(f.id) // a path is matched below
 	var svids []*jwtsvid.SVID
@@ -95,20 +107,29 @@ func (f *flags) fetchJWT(ctx context.Context, out io.Writer, audiences []string)
 		return err
 	})
 	if err != nil {
-		return err
+		return nil, err
 	}
 	var selected []jwtJSON
 	for _, s := range svids {
 		if (!strings.HasPrefix(f.id, "/") || s.ID.Path() == f.id) && (f.hint == "" || s.Hint == f.hint) {
 			if !time.Now().Before(s.Expiry) { // go-spiffe allows a minute
-				return expiredError("JWT-SVID", s.ID, s.Expiry)
+				return nil, expiredError("JWT-SVID", s.ID, s.Expiry)
 			}
 			selected = append(selected, jwtJSON{s.ID.String(), s.Hint, s.Marshal(), s.Expiry.UTC(), s.Claims})
 		}
 	}
+	if len(selected) == 0 {
+		return nil, errors.New(
+			"none of the caller's identities matches --id and --hint; `chancery svid fetch` lists them")
+	}
+	return selected, nil
+}
+
+func (f *flags) fetchJWT(ctx context.Context, out io.Writer, audiences []string) error {
+	selected, err := f.selectJWTs(ctx, audiences)
 	switch {
-	case len(selected) == 0:
-		return errors.New("none of the caller's identities matches --id and --hint; `chancery svid fetch` lists them")
+	case err != nil:
+		return err
 	case f.format == "json":
 		return process.WriteJSON(out, map[string]any{"svids": selected})
 	}

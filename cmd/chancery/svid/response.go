@@ -58,10 +58,13 @@ func (s *extrasStream) RecvMsg(m any) error {
 	return err
 }
 
-// crlPEM returns the CRLs as concatenated PEM blocks.
+// fileCRLs returns the CRLs of the issuers, and then those of the roots.
+func (e extras) fileCRLs() [][]byte { return slices.Concat(e.crls, e.details.GetRootCrls()) }
+
+// crlPEM returns fileCRLs as concatenated PEM blocks.
 func (e extras) crlPEM() []byte {
 	var out []byte
-	for _, der := range e.crls {
+	for _, der := range e.fileCRLs() {
 		out = append(out, pem.EncodeToMemory(&pem.Block{Type: "X509 CRL", Bytes: der})...)
 	}
 	return out

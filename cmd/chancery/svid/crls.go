@@ -1,0 +1,77 @@
+package svid
+
+import (
+	"bytes"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/chancery-project/chancery/internal/pki"
+	"github.com/chancery-project/chancery/internal/process"
+)
+
+const (
+	// crlGrace is how long a watcher waits before it warns: a starting agent may have an SVID before it has CRLs.
+	crlGrace = 3 * time.Second
+	// maxNamedCAs bounds the CAs that a warning names.
+	maxNamedCAs = 3
+)
+
+// checkCRLs returns an error if a verifier that checks the whole chain would reject unrevoked peers with crl.pem.
+func (r response) checkCRLs(federated bool, now time.Time) error {
+	if len(r.crls) == 0 {
+		return errors.New("crl.pem is empty, because the agent has no CRLs; do not use it for nginx's ssl_crl or " +
+			"libpq's sslcrl. `chancery status` shows whether CRLs are off")
+	}
+	lists, err := extras{crls: r.fileCRLs()}.parseCRLs()
+	if err != nil {
+		return err
+	}
+	lacking := func(cas []*x509.Certificate) (names []string) {
+		for _, ca := range cas {
+			if !slices.ContainsFunc(lists, func(l *x509.RevocationList) bool {
+				return bytes.Equal(l.RawIssuer, ca.RawSubject) && bytes.Equal(l.AuthorityKeyId, pki.KeyID(ca)) &&
+					now.Before(l.NextUpdate)
+			}) {
+				names = append(names, fmt.Sprintf("%q", process.Printable(ca.Subject.String())))
+			}
+		}
+		return names
+	}
+	names := lacking(slices.Concat(r.DefaultSVID().Certificates[1:], r.roots(false)))
+	remedy := "Give them a copy with that CA's own CRL appended, or no CRL file. If the server has that CA's key, " +
+		"upgrade the server and the agent, and check the key with `chancery status`"
+	if len(names) == 0 {
+		names = lacking(r.roots(federated))
+		remedy = "Federated trust domains publish no CRLs: append theirs to a copy, or omit --federated or the CRL file"
+	}
+	if len(names) == 0 {
+		return nil
+	}
+	if len(names) > maxNamedCAs {
+		names = append(names[:maxNamedCAs], "others")
+	}
+	return fmt.Errorf("crl.pem has no CRL of %s, so nginx's ssl_crl and libpq's sslcrl reject every peer below. %s",
+		strings.Join(names, ", "), remedy)
+}
+
+// warnAboutCRLs reports the result of checkCRLs when it changes.
+func (s *sink) warnAboutCRLs(err error) {
+	if fmt.Sprint(err) == s.crlProblem {
+		return
+	}
+	s.crlProblem = fmt.Sprint(err)
+	if s.crlWarning != nil {
+		s.crlWarning.Stop()
+	}
+	switch {
+	case err == nil:
+	case s.watching:
+		s.crlWarning = time.AfterFunc(crlGrace, func() { s.warn(fmt.Errorf("warning: %w", err)) })
+	default:
+		s.warn(fmt.Errorf("warning: %w", err))
+	}
+}

@@ -27,7 +27,8 @@ func TestMigration(t *testing.T) {
 		a, b := w.makeLeader("a"), w.all["b"]
 		w.acknowledge("a", "b")
 		p, err := b.m.Plan(migrationRequest(0))
-		if err != nil || len(p.Phases) != 6 || p.Phases[2].Phase != document.PhaseIssue || !strings.Contains(fmt.Sprint(p.Notes), "spiffe://new.example/") {
+		if err != nil || len(p.Phases) != 6 || p.Phases[2].Phase != document.PhaseIssue || !strings.Contains(fmt.Sprint(p.Notes), "spiffe://new.example/") ||
+			!strings.Contains(fmt.Sprint(p.Notes), "include_federated_domains") {
 			t.Fatalf("%v: %+v", err, p)
 		}
 		if err := b.m.Start(t.Context(), "uid 0", migrationRequest(0, "a")); err != nil {

@@ -71,7 +71,7 @@ func TestWorstRequests(t *testing.T) {
 		})
 	}
 	phase("stalled calls", func() { w.stallCalls(ctx, rpcs) })
-	for p, limit := range map[*process.Process]int{w.server: 256, w.agent: 128, w.csi: 128} {
+	for p, limit := range map[*process.Process]int{w.server: 256, w.agent: 128, w.machine: 128, w.csi: 128} {
 		if peak := peakMiB(p); peak >= limit {
 			t.Errorf("the %s took %d MiB; the limit is %d", p.Name, peak, limit)
 		}

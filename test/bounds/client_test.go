@@ -74,11 +74,12 @@ func (c caller) connect() client {
 // connection failed, which is no clear refusal.
 func (c client) call(ctx context.Context, method string, body io.Reader, toEnd bool) (*status.Status, error) {
 	scheme := "https"
-	if c.isSocket() {
+	if c.isSocket() && c.certificate == nil {
 		scheme = "http"
 	}
 	r := must(http.NewRequestWithContext(ctx, http.MethodPost, scheme+"://localhost"+method, body))
-	r.Header = http.Header{"Content-Type": {"application/grpc"}, "Workload.spiffe.io": {"true"}}
+	r.Header = http.Header{"Content-Type": {"application/grpc"}, "Workload.spiffe.io": {"true"},
+		"Broker.spiffe.io": {"true"}}
 	if c.token != "" {
 		r.Header.Set("Authorization", "Bearer "+c.token)
 	}

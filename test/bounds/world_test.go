@@ -31,11 +31,12 @@ func must[T any](v T, err error) T {
 	return v
 }
 
-// world is a server with every listener, an agent and a CSI driver.
+// world is a server with every listener, an agent, a machine agent that serves brokers, and a CSI driver.
 type world struct {
 	t                  *testing.T
 	bin, dir           string
 	server, agent, csi *process.Process
+	machine            *process.Process
 	addresses          map[string]string // by the name in the address files
 	token              string            // of a node agent, which may call the most
 }
@@ -81,6 +82,7 @@ jwt: {issuer: "https://ca.example.com", discovery: {listen: "127.0.0.1:0"}}
   labels: {app: web}, identity: "spiffe://cluster.local/ns/default/sa/web", metrics: "127.0.0.1:0",
   addrFile: agent.addr, allowUIDs: [%d]}`, w.addresses["listen"], allowedUID))
 	w.agent = w.start("agent", "agent ")
+	w.startMachine()
 	if err := os.Mkdir(w.path("plugins_registry"), 0o700); err != nil {
 		t.Fatal(err)
 	}
@@ -111,12 +113,30 @@ func (w *world) write(name, text string) {
 	}
 }
 
-func (w *world) command(args ...string) {
+func (w *world) command(args ...string) string {
 	cmd := exec.Command(w.bin, append(args, "-c", "server.yaml")...)
 	cmd.Dir = w.dir
-	if out, err := cmd.CombinedOutput(); err != nil {
-		w.t.Fatalf("chancery %s: %v\n%s", strings.Join(args, " "), err, out)
+	var stderr strings.Builder
+	cmd.Stderr = &stderr
+	out, err := cmd.Output()
+	if err != nil {
+		w.t.Fatalf("chancery %s: %v\n%s%s", strings.Join(args, " "), err, out, &stderr)
 	}
+	return strings.TrimSpace(string(out))
+}
+
+// startMachine starts an agent whose broker is the test's process, and writes the broker's SVID.
+func (w *world) startMachine() {
+	w.command("registration", "create", "--machine", "vm", "--id", "/proxy", "--selector", fmt.Sprint("uid:", os.Getuid()))
+	w.write("machine.yaml", `{machine: {stateDir: vm}, socket: machine.sock, metrics: "127.0.0.1:0",
+  broker: {socket: broker.sock, ids: ["spiffe://cluster.local/proxy"]}}`)
+	w.machine = process.Start(w.t, process.Config{Name: "machine agent", Path: w.bin, Args: []string{
+		"agent", "-c", w.path("machine.yaml"), "--join", w.command("join-token", "create", "--name", "vm"),
+	}})
+	w.machine.WaitFor(w.t, timeout, "serves the broker's SVID", func() error {
+		return exec.Command(w.bin, "svid", "fetch", "--socket", w.path("machine.sock"), "--id", "/proxy",
+			"--write", w.path("proxy")).Run()
+	})
 }
 
 // start starts the server or the agent, and records its addresses with a prefix.
@@ -137,6 +157,7 @@ func (w *world) start(name, prefix string) *process.Process {
 // callers returns each gRPC listener with each kind of credential.
 func (w *world) callers() []caller {
 	viewer := must(tls.LoadX509KeyPair(w.path("victor/svid.pem"), w.path("victor/svid_key.pem")))
+	broker := must(tls.LoadX509KeyPair(w.path("proxy/svid.pem"), w.path("proxy/svid_key.pem")))
 	all := []caller{
 		{name: "listen, anonymous", address: w.addresses["listen"], stranger: true},
 		{name: "listen, token", address: w.addresses["listen"], token: w.token},
@@ -145,6 +166,8 @@ func (w *world) callers() []caller {
 		{name: "admin, viewer", address: w.addresses["admin"], certificate: []tls.Certificate{viewer}, from: "127.0.0.3"},
 		{name: "admin socket", address: w.path("admin.sock"), admin: true},
 		{name: "csi", address: w.csiSocket(), admin: true},
+		{name: "broker, listed", address: w.path("broker.sock"), certificate: []tls.Certificate{broker}},
+		{name: "broker, not listed", address: w.path("broker.sock"), certificate: []tls.Certificate{viewer}, stranger: true},
 		w.workload(),
 	}
 	if os.Getuid() == 0 {

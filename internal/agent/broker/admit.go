@@ -35,6 +35,7 @@ const (
 	ReasonNotListed       = "BROKER_NOT_LISTED"
 	ReasonNotAttested     = "BROKER_NOT_ATTESTED"
 	ReasonRevoked         = "BROKER_REVOKED"
+	ReasonInvalidRequest  = "BROKER_REQUEST_INVALID"
 	ReasonNotReady        = "AGENT_NOT_READY"
 )
 
@@ -58,7 +59,7 @@ func (r *Refusal) GRPCStatus() *status.Status {
 		code, domain = codes.NotFound, "spiffe.io"
 	case ReasonNotEntitled:
 		domain = "spiffe.io"
-	case ReasonNoHeader:
+	case ReasonNoHeader, ReasonInvalidRequest:
 		code = codes.InvalidArgument
 	case ReasonUnauthenticated:
 		code = codes.Unauthenticated
@@ -78,6 +79,8 @@ type caller struct {
 	leaf *x509.Certificate
 	id   trust.ID
 	self *Workload
+
+	resolved bool // its reference named an existing workload
 }
 
 type callerKey struct{}
@@ -111,15 +114,21 @@ func (s *Server) admit(ctx context.Context, call func(context.Context) error) er
 		err = call(context.WithValue(ctx, callerKey{}, c))
 	}
 	if r, is := errors.AsType[*Refusal](err); is {
-		s.refusals.WithLabelValues(r.Reason).Inc()
-		level := slog.LevelWarn
-		if r.Reason == ReasonNotFound { // the usual end of a stream
-			level = slog.LevelDebug
-		}
-		limits.Logger(s.config.Logger, c.peer.Caller()).Log(ctx, level, "broker refused",
-			"broker", c.id.String(), "pid", c.peer.PID, "reason", r.Reason, "error", r.Message)
+		s.record(ctx, c, r)
 	}
 	return err
+}
+
+// record logs and counts a refusal.
+func (s *Server) record(ctx context.Context, c *caller, r *Refusal) {
+	s.refusals.WithLabelValues(r.Reason).Inc()
+	level := slog.LevelWarn
+	if r.Reason == ReasonNotFound && c.resolved { // the usual end of a stream
+		level = slog.LevelDebug
+	}
+	// The rate limit is per reason, so that frequent ones do not hide the others.
+	limits.Logger(s.config.Logger, c.peer.Caller()+" "+r.Reason).Log(ctx, level, "broker refused",
+		"broker", c.id.String(), "uid", c.peer.UID, "pid", c.peer.PID, "reason", r.Reason, "error", r.Message)
 }
 
 func (s *Server) identify(ctx context.Context, c *caller) (err error) {

@@ -18,6 +18,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus/testutil"
 	brokerpb "github.com/spiffe/go-spiffe/v2/exp/proto/spiffe/broker"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -125,6 +126,37 @@ func TestStreamsEndWithTheBrokersAccess(t *testing.T) {
 			w.self.set(c.next(w, w.self.view.Identities[0].Leaf()))
 			web.set(w.view("/web")) // must not be sent
 			w.expect(name, calls, c.code, c.reason)
+		})
+	}
+}
+
+func TestRefusalsAreLoggedAndCounted(t *testing.T) {
+	w := newWorld(t)
+	ref, _ := w.pod(uid(1), "/web")
+	agent, _ := w.pod(uid(2), "/agent")
+	fetch := func(ctx context.Context, api brokerpb.APIClient, ref *brokerpb.WorkloadReference, audience ...string) {
+		if _, err := api.FetchJWTSVID(ctx, &brokerpb.FetchJWTSVIDRequest{Reference: ref, Audience: audience}); err == nil {
+			t.Error("a call was not refused")
+		}
+	}
+	fetch(t.Context(), w.api, ref, "a")
+	fetch(w.ctx, brokerpb.NewAPIClient(w.dial(nil)), ref, "a")
+	fetch(w.ctx, brokerpb.NewAPIClient(w.dial(issue(w.ca, "/web"))), ref, "a")
+	fetch(w.ctx, brokerpb.NewAPIClient(w.dial(issue(w.ca, "/elsewhere"))), ref, "a")
+	fetch(w.ctx, w.api, nil, "a")
+	fetch(w.ctx, w.api, byPID(1<<30), "a")
+	fetch(w.ctx, w.api, agent, "a")
+	fetch(w.ctx, w.api, ref)
+	for _, reason := range []string{
+		ReasonNoHeader, ReasonUnauthenticated, ReasonNotListed, ReasonNotAttested, ReasonInvalidReference,
+		ReasonNotFound, ReasonNotEntitled, ReasonInvalidRequest,
+	} {
+		process.Eventually(t, time.Minute, reason+" is recorded", func() error {
+			log, n := string(must(os.ReadFile(w.logFile))), testutil.ToFloat64(w.server.refusals.WithLabelValues(reason))
+			if n == 0 || !strings.Contains(log, fmt.Sprintf("pid=%d reason=%s ", os.Getpid(), reason)) {
+				return fmt.Errorf("counted %v, and logged:\n%s", n, log)
+			}
+			return nil
 		})
 	}
 }
@@ -271,7 +303,8 @@ func TestJWTProfile(t *testing.T) {
 	if got := must(fetch(idOf("/admin").String(), "x")); !slices.Equal(got, []string{"/admin /admin x b"}) {
 		t.Errorf("one identity: %q", got)
 	}
-	w.expect("no audience", []func() error{func() error { _, err := fetch(""); return err }}, codes.InvalidArgument, "")
+	w.expect("no audience", []func() error{func() error { _, err := fetch(""); return err }},
+		codes.InvalidArgument, ReasonInvalidRequest)
 	w.expect("the broker's own identity", []func() error{func() error {
 		_, err := fetch(idOf("/proxy").String(), "x")
 		return err

@@ -6,6 +6,7 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"net"
 	"time"
@@ -94,7 +95,7 @@ func New(c Config) *Server {
 // Run serves on a Unix socket until ctx is canceled, and closes it.
 func (s *Server) Run(ctx context.Context, l net.Listener) error {
 	g := limits.NewServer(limits.Config{
-		Credentials: transport{credentials.NewTLS(s.tls()), s.config.Credentials}, Caller: callerOf,
+		Credentials: transport{credentials.NewTLS(s.tls()), s}, Caller: callerOf,
 		Method: methodLimits, Calls: maxCalls, Budget: budget, Held: heldBudget, Logger: s.config.Logger,
 	},
 		grpc.ConnectionTimeout(handshakeTimeout), grpc.MaxConcurrentStreams(4096), grpc.MaxHeaderListSize(64<<10),
@@ -138,11 +139,6 @@ func (s *Server) tls() *tls.Config {
 		if err == nil && !trust.ForTLS(cs.PeerCertificates[0], x509.ExtKeyUsageClientAuth) {
 			err = fmt.Errorf("the certificate of %s is not valid for TLS clients", id)
 		}
-		if err != nil {
-			s.refusals.WithLabelValues(ReasonUnauthenticated).Inc()
-			limits.Logger(s.config.Logger, "broker handshakes").Warn("broker refused",
-				"reason", ReasonUnauthenticated, "error", err.Error())
-		}
 		return err
 	}
 	return c
@@ -151,7 +147,7 @@ func (s *Server) tls() *tls.Config {
 // transport identifies the process at the other end of a connection, and then runs TLS.
 type transport struct {
 	credentials.TransportCredentials
-	kernel socket.Credentials
+	server *Server
 }
 
 // connection is the result of a handshake.
@@ -161,20 +157,28 @@ type connection struct {
 }
 
 func (t transport) ServerHandshake(raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
-	identified, process, err := t.kernel.ServerHandshake(raw)
+	identified, process, err := t.server.config.Credentials.ServerHandshake(raw)
 	if err != nil {
 		return nil, nil, err
 	}
+	peer := process.(socket.Info).Peer
 	conn, info, err := t.TransportCredentials.ServerHandshake(identified)
 	if err != nil {
+		reason := ReasonUnauthenticated
+		if t.server.config.Host.Own() == nil {
+			reason = ReasonNotReady
+		}
+		if !errors.Is(err, io.EOF) { // a probe that only connects
+			t.server.record(context.Background(), &caller{peer: peer}, refuse(reason, "TLS handshake: %v", err))
+		}
 		identified.Close()
 		return nil, nil, err
 	}
-	return conn, connection{info.(credentials.TLSInfo), process.(socket.Info).Peer}, nil
+	return conn, connection{info.(credentials.TLSInfo), peer}, nil
 }
 
 func (t transport) Clone() credentials.TransportCredentials {
-	return transport{t.TransportCredentials.Clone(), t.kernel}
+	return transport{t.TransportCredentials.Clone(), t.server}
 }
 
 func callerOf(info credentials.AuthInfo) limits.Caller {

@@ -39,6 +39,7 @@ func (s service) serve(ctx context.Context, ref *brokerpb.WorkloadReference, run
 	if err != nil {
 		return err
 	}
+	broker.resolved = true
 	own := config.Host.Own()
 	if own == nil {
 		return refuse(ReasonNotReady, "%v", errNoSVID)
@@ -75,10 +76,17 @@ func (s service) serve(ctx context.Context, ref *brokerpb.WorkloadReference, run
 	if why := c.valid(); why != nil {
 		return why
 	}
-	if status.Code(err) == codes.PermissionDenied {
-		return refuse(ReasonNotEntitled, "%s: %s", t.name, status.Convert(err).Message())
+	if reason := reasons[status.Code(err)]; reason != "" && ctx.Err() == nil { // not a lost connection
+		return refuse(reason, "%s: %s", t.name, status.Convert(err).Message())
 	}
 	return err
+}
+
+// reasons names the refusals of the Workload API.
+var reasons = map[codes.Code]string{
+	codes.PermissionDenied: ReasonNotEntitled,
+	codes.InvalidArgument:  ReasonInvalidRequest,
+	codes.Unavailable:      ReasonNotReady,
 }
 
 // relay is a Workload API stream whose responses go to a broker.

@@ -53,6 +53,9 @@ type world struct {
 	api    brokerpb.APIClient
 	ctx    context.Context // with the security header
 
+	server  *Server
+	logFile string
+
 	mu        sync.Mutex
 	own       *trust.Identity
 	processes map[int32]*fake
@@ -150,14 +153,18 @@ func newWorld(t *testing.T) *world {
 	w.self = &fake{view: w.view("/proxy")}
 	w.processes = map[int32]*fake{int32(os.Getpid()): w.self}
 	w.table = must(consumers.Open(consumers.Config{File: filepath.Join(dir, "consumers")}))
+	w.logFile = filepath.Join(dir, "log")
+	log := must(os.Create(w.logFile))
+	t.Cleanup(func() { log.Close() })
 	server := New(Config{
 		IDs: []trust.ID{idOf("/proxy"), idOf("/elsewhere")}, Host: w, Consumers: w.table,
-		Logger: slog.New(slog.DiscardHandler),
+		Logger: slog.New(slog.NewTextHandler(log, nil)),
 		Workloads: must(sds.NewServer(sds.Config{
 			Attest:    func(context.Context, sds.Peer) (sds.Source, error) { panic("the broker has no socket there") },
 			Consumers: func(sds.Peer) *consumers.Table { return w.table },
 		})),
 	})
+	w.server = server
 	l := must(socket.Listen(w.socket))
 	var running sync.WaitGroup
 	running.Go(func() {

@@ -52,7 +52,7 @@ func refuse(reason, format string, args ...any) error {
 
 // parse reads a SPIFFE bundle in JSON, or roots in PEM.
 func parse(td trust.Domain, data []byte) (b *spiffebundle.Bundle, err error) {
-	if data = bytes.TrimPrefix(data, []byte("\ufeff")); bytes.Contains(data, []byte("-----BEGIN ")) {
+	if data = []byte(pki.Text(data)); bytes.Contains(data, []byte("-----BEGIN ")) {
 		b, err = spiffebundle.ParsePEM(td, data)
 	} else {
 		b, err = spiffebundle.Parse(td, data)

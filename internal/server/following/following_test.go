@@ -136,6 +136,16 @@ func (s *site) audited(text string) int {
 	return strings.Count(string(pkitest.Must(os.ReadFile(s.auditFile))), text)
 }
 
+func TestBundleFileMayBeUTF16(t *testing.T) {
+	data := []byte{0xff, 0xfe}
+	for _, b := range bundle(5, cas(pkitest.New(t, "spire", nil)), "K") {
+		data = append(data, b, 0)
+	}
+	if b, err := parse(td, data); err != nil || len(b.Roots) != 1 || len(b.Keys) != 1 {
+		t.Errorf("got %+v, %v", b, err)
+	}
+}
+
 func TestRefusalsHaveAReasonAndARecordAndChangeNothing(t *testing.T) {
 	spire := pkitest.New(t, "spire", nil)
 	partner := pkitest.New(t, "partner", nil, func(s *pkitest.Spec) {

@@ -127,7 +127,8 @@ func (w *world) command(args ...string) string {
 
 // startMachine starts an agent whose broker is the test's process, and writes the broker's SVID.
 func (w *world) startMachine() {
-	w.command("registration", "create", "--machine", "vm", "--id", "/proxy", "--selector", fmt.Sprint("uid:", os.Getuid()))
+	w.command("registration", "create", "--machine", "vm", "--id", "/proxy",
+		"--selector", fmt.Sprint("uid:", os.Getuid()))
 	w.write("machine.yaml", `{machine: {stateDir: vm}, socket: machine.sock, metrics: "127.0.0.1:0",
   broker: {socket: broker.sock, ids: ["spiffe://cluster.local/proxy"]}}`)
 	w.machine = process.Start(w.t, process.Config{Name: "machine agent", Path: w.bin, Args: []string{
@@ -167,7 +168,8 @@ func (w *world) callers() []caller {
 		{name: "admin socket", address: w.path("admin.sock"), admin: true},
 		{name: "csi", address: w.csiSocket(), admin: true},
 		{name: "broker, listed", address: w.path("broker.sock"), certificate: []tls.Certificate{broker}},
-		{name: "broker, not listed", address: w.path("broker.sock"), certificate: []tls.Certificate{viewer}, stranger: true},
+		{name: "broker, not listed", address: w.path("broker.sock"), certificate: []tls.Certificate{viewer},
+			stranger: true},
 		w.workload(),
 	}
 	if os.Getuid() == 0 {

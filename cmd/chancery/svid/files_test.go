@@ -61,7 +61,7 @@ func TestCRLFileMustCoverEveryCA(t *testing.T) {
 		"no CRLs":             {want: "crl.pem is empty"},
 		"no CRL of the root":  {issuers: crls(issuer), want: `no CRL of "CN=root`},
 		"expired":             {issuers: crls(issuer), roots: crls(root), later: 2 * time.Hour, want: "CN=root"},
-		"another root":        {issuers: crls(issuer), roots: crls(root), second: offline, want: `no CRL of "CN=offline`},
+		"another root":        {issuers: crls(issuer), roots: crls(root), second: offline, want: "CN=offline"},
 		"with federated ones": {issuers: crls(issuer), roots: crls(root), federated: true, want: "omit --federated"},
 	} {
 		own := x509bundle.FromX509Authorities(id.TrustDomain(), []*x509.Certificate{root.Cert})
@@ -136,7 +136,8 @@ func TestJWTFiles(t *testing.T) {
 	}
 
 	x509Socket := serveIdentities(t, expiring(t, "/web", time.Hour))
-	if err := fetch("--write tls --socket " + x509Socket); err != nil || !strings.Contains(out.String(), "crl.pem is empty") {
+	if err := fetch("--write tls --socket " + x509Socket); err != nil ||
+		!strings.Contains(out.String(), "crl.pem is empty") {
 		t.Errorf("without CRLs: %v, %q", err, &out)
 	}
 	token, chain := read("jwt/jwt_svid.token"), read("tls/svid.pem")

@@ -135,7 +135,8 @@ func TestRefusalsAreLoggedAndCounted(t *testing.T) {
 	ref, _ := w.pod(uid(1), "/web")
 	agent, _ := w.pod(uid(2), "/agent")
 	fetch := func(ctx context.Context, api brokerpb.APIClient, ref *brokerpb.WorkloadReference, audience ...string) {
-		if _, err := api.FetchJWTSVID(ctx, &brokerpb.FetchJWTSVIDRequest{Reference: ref, Audience: audience}); err == nil {
+		q := &brokerpb.FetchJWTSVIDRequest{Reference: ref, Audience: audience}
+		if _, err := api.FetchJWTSVID(ctx, q); err == nil {
 			t.Error("a call was not refused")
 		}
 	}

@@ -122,6 +122,11 @@ func (s *DomainState) clone() *DomainState {
 		r.IssuedBefore, r.Restored, r.Until = clone(r.IssuedBefore), clone(r.Restored), clone(r.Until)
 	}
 	n.Former, n.JWTKeys = slices.Clone(s.Former), cloneJWTKeys(s.JWTKeys)
+	if n.Followed = clone(s.Followed); n.Followed != nil {
+		f := n.Followed
+		f.Roots, f.JWTKeys = slices.Clone(f.Roots), slices.Clone(f.JWTKeys)
+		f.Ours, f.Retired = maps.Clone(f.Ours), slices.Clone(f.Retired)
+	}
 	n.Requested, n.CRL, n.BundleKey = clone(s.Requested), clone(s.CRL), clone(s.BundleKey)
 	if n.Rotation = clone(s.Rotation); n.Rotation != nil {
 		n.Rotation.unshare()

@@ -8,6 +8,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/board"
+	"github.com/chancery-project/chancery/internal/text/human"
 )
 
 // detail is one consumer in an agent's report. It is used only to name what a gate waits for, and is stored in
@@ -87,7 +88,7 @@ func (x *report) lagging(a *target) (all []detail) {
 	}
 	slices.SortStableFunc(all, func(a, b detail) int { return cmp.Compare(a.rank(), b.rank()) })
 	if x.omitted > 0 && (holdsOld || x.generation < a.generation) {
-		all = append(all, detail{Name: fmt.Sprintf("up to %d other consumers", x.omitted), Why: "not listed by name"})
+		all = append(all, detail{Name: "up to " + human.Count(x.omitted, "other consumer"), Why: "not listed by name"})
 	}
 	return all
 }

@@ -19,6 +19,7 @@ import (
 	"github.com/chancery-project/chancery/csr/answers"
 	"github.com/chancery-project/chancery/csr/evidence"
 	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/internal/text/human"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -210,12 +211,12 @@ func (s *Signer) draft(i *ca.Issuer, o issueRequest, id trust.ID) (*ca.Draft, er
 		}
 	}
 	return nil, fmt.Errorf("%w: no lifetime between %s and %s is allowed by profile %s",
-		ca.ErrNotReady, o.minLifetime, o.maxLifetime, s.config.Profile.Name())
+		ca.ErrNotReady, human.Duration(o.minLifetime), human.Duration(o.maxLifetime), s.config.Profile.Name())
 }
 
 func tooShort(i *ca.Issuer, minLifetime time.Duration) error {
 	return fmt.Errorf("%w: the issuer's chain expires at %s, and pod certificates must be valid for at least %s",
-		ca.ErrNotReady, text.Time(i.NotAfter()), minLifetime)
+		ca.ErrNotReady, text.Time(i.NotAfter()), human.Duration(minLifetime))
 }
 
 func (s *Signer) result(

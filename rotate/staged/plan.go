@@ -7,6 +7,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/text/human"
 	"github.com/chancery-project/chancery/rotate/stages"
 )
 
@@ -118,7 +119,7 @@ func (m *Manager) rootPhases(reason document.Reason, now time.Time) []PlannedPha
 	}
 	if floor > 0 {
 		distribute.WaitsFor = append(distribute.WaitsFor, fmt.Sprintf(
-			"readers that cannot acknowledge (federated peers, ConfigMaps) have had %s", floor))
+			"readers that cannot acknowledge (federated peers, ConfigMaps) have had %s", human.Duration(floor)))
 	}
 	reissue := PlannedPhase{
 		Phase: document.PhaseReissue, Does: "certificates of the old root's issuers are replaced as they are renewed",
@@ -176,7 +177,7 @@ func (m *Manager) planNotes(doc *document.Document, q Asked, now time.Time) (not
 	if reason.Urgent() && m.config.Propagation > m.config.Floor &&
 		(kind == document.KindRoot || reason == document.ReasonCompromised) {
 		add("programs that read roots from a ConfigMap or ClusterTrustBundle are not waited for, and may reject new "+
-			"certificates for up to %s; set rotation.readers to wait for them", m.config.Propagation)
+			"certificates for up to %s; set rotation.readers to wait for them", human.Duration(m.config.Propagation))
 	}
 	if r := doc.Rotating(m.config.Domain); r != nil && reason == document.ReasonCompromised {
 		add("rotation %s, in phase %s, would be preempted, and its new keys replaced too", r.ID, r.Phase)

@@ -242,7 +242,7 @@ func TestPlan(t *testing.T) {
 		if want := "after distribute begins and before retire. The rotation waits"; !strings.Contains(notes, want) {
 			t.Errorf("the notes lack %q:\n%s", want, notes)
 		}
-		if got := strings.Join(root.Phases[1].WaitsFor, "\n"); !strings.HasSuffix(got, "have had 10m0s") {
+		if got := strings.Join(root.Phases[1].WaitsFor, "\n"); !strings.HasSuffix(got, "have had 10 min") {
 			t.Errorf("distribute waits for %s", got)
 		}
 		if a.k.Document().Version != version || a.m.Status().Rotation != nil {

@@ -13,6 +13,7 @@ import (
 	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/replica"
+	"github.com/chancery-project/chancery/internal/text/human"
 	"github.com/chancery-project/chancery/rotate/stages"
 )
 
@@ -259,7 +260,7 @@ func (m *Manager) dueByPolicy(doc *document.Document, now time.Time) (document.A
 	}
 	if cert, err := root.X509(); err == nil && c.RootMaxAge > 0 && now.Sub(cert.NotBefore) >= c.RootMaxAge &&
 		!m.inCooldown(doc, document.KindRoot, now, 24*time.Hour) {
-		return document.KindRoot, fmt.Sprintf("root %s is older than %s", root.ID, c.RootMaxAge)
+		return document.KindRoot, fmt.Sprintf("root %s is older than %s", root.ID, human.Duration(c.RootMaxAge))
 	}
 	issuer, err := doc.Active(c.Domain, document.KindIssuer)
 	if err != nil || issuer.Ended(now) { // the authority itself replaces an expired issuer at once

@@ -11,6 +11,7 @@ import (
 	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/internal/text/human"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -367,7 +368,7 @@ func (v *view) readers() Gate {
 	if v.r.Spread.IsZero() {
 		g.Waiting = append(slices.Clone(v.e.Unpublished), fmt.Sprintf(
 			"readers of published roots need %s from when every replica has the roots and they are published",
-			v.e.Floor))
+			human.Duration(v.e.Floor)))
 		return g
 	}
 	g.Until = v.r.Spread.Add(v.e.Floor + clockSkew)

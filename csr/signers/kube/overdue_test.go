@@ -24,7 +24,7 @@ func TestOverdueRequestsAreReported(t *testing.T) {
 			"identity revoked": {refused(csr.ReasonRevoked), ""},
 			"no issuer":        {refused(csr.ReasonNotReady), csr.ReasonNotReady},
 			"status not written": {
-				errors.New("forbidden"), "been pending for more than 1m0s; shop/web: forbidden",
+				errors.New("forbidden"), "1 request has been pending for more than 1 min; shop/web: forbidden",
 			},
 			"not tried yet": {nil, "faster than they are signed"},
 		} {

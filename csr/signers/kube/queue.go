@@ -15,6 +15,7 @@ import (
 	"github.com/chancery-project/chancery/csr/signers"
 	"github.com/chancery-project/chancery/internal/backoff"
 	"github.com/chancery-project/chancery/internal/kube"
+	"github.com/chancery-project/chancery/internal/text/human"
 )
 
 const (
@@ -348,6 +349,6 @@ func (l *signerQueue) overdueError() error {
 	case first == nil:
 		return errors.New("requests arrive faster than they are signed")
 	}
-	return fmt.Errorf("%d requests have been pending for more than %s; %s: %w",
-		late, overdueAfter, first.key(), first.err)
+	return fmt.Errorf("%s been pending for more than %s; %s: %w",
+		human.Phrase(late, "request has", "requests have"), human.Duration(overdueAfter), first.key(), first.err)
 }

@@ -29,7 +29,11 @@ func TryLock(f *os.File) error {
 // Unlock releases the lock of TryLock and closes the file. Closing alone does not release it while a child process that
 // was just forked still has the descriptor.
 func Unlock(f *os.File) error {
-	_ = unix.Flock(int(f.Fd()), unix.LOCK_UN) // if the file is closed already, Close reports that
+	// Control holds the descriptor, so a concurrent Close cannot make this unlock another file. If the file is closed
+	// already, Close reports that.
+	if raw, err := f.SyscallConn(); err == nil {
+		_ = raw.Control(func(fd uintptr) { _ = unix.Flock(int(fd), unix.LOCK_UN) })
+	}
 	return f.Close()
 }
 

@@ -168,9 +168,6 @@ func (m *Manager) lead(ctx context.Context, now time.Time) error {
 		if err != nil {
 			return err
 		}
-		if m.config.Authority.Document().Rotating(m.config.Domain) == nil { // followFiles aborted it
-			continue
-		}
 		moved, err := m.advance(ctx, e, now)
 		if err != nil || !moved {
 			return err
@@ -215,6 +212,9 @@ var errConcurrentChange = errors.New("the authority document changed concurrentl
 func (m *Manager) advance(ctx context.Context, e stages.Evidence, now time.Time) (moved bool, _ error) {
 	a, td := m.config.Authority, m.config.Domain
 	doc := a.Document()
+	if doc.Rotating(td) == nil { // an admin or followFiles has just aborted it
+		return true, nil
+	}
 	// A successor is also replaced if it has waited until close to its expiry.
 	if id := doc.Rotating(td).ID; a.LacksSuccessor(id, now) {
 		if !m.successorRetry.isDue(now) {
@@ -288,7 +288,7 @@ func (r *retry) record(err error, now time.Time) error {
 func (m *Manager) followFiles(ctx context.Context, now time.Time) (stages.Evidence, error) {
 	a, td := m.config.Authority, m.config.Domain
 	e, r := m.evidence(), a.Document().Rotating(td)
-	if r.Reason != document.ReasonFiles {
+	if r == nil || r.Reason != document.ReasonFiles {
 		return e, nil
 	}
 	set, step, err := a.Swap(now)

@@ -389,6 +389,31 @@ func TestInvariant10ChangesAreAuditedFirst(t *testing.T) {
 	})
 }
 
+func TestAbortDuringTheLeadersPass(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		w := newWorld(t, "a b", nil)
+		a := w.makeLeader("a")
+		if err := a.m.Start(t.Context(), "test", Asked{Kind: document.KindRoot, Reason: document.ReasonAsked}); err != nil {
+			t.Fatal(err)
+		}
+		w.runUntil("a", document.PhaseDistribute)
+
+		// The leader reads the status records after it has checked that a rotation runs.
+		notes := a.m.config.Notes
+		a.m.config.Notes = func() []board.Note {
+			a.m.config.Notes = notes
+			if err := a.m.Change(t.Context(), "test", Change{What: "abort"}); err != nil {
+				t.Error(err)
+			}
+			return notes()
+		}
+		w.makeLeader("a").m.reconcile(t.Context(), time.Now())
+		if r, trouble := w.state().Rotation, a.m.Status().Trouble; r != nil || trouble != "" {
+			t.Errorf("rotation = %+v, error = %q; want neither", r, trouble)
+		}
+	})
+}
+
 // An issuer is rotated at half of its lifetime. A root is rotated only at an age that an admin has set.
 func TestD11Policy(t *testing.T) {
 	bubble(t, func(t *testing.T) {

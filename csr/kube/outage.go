@@ -21,6 +21,14 @@ const (
 
 var _ csr.OutageCluster = (*Cluster)(nil)
 
+// MaxOutage returns how long known pods are served after the pod watch broke. It is zero without that watch.
+func (c *Cluster) MaxOutage() time.Duration {
+	if c.pods == nil {
+		return 0
+	}
+	return c.pods.maxOutage
+}
+
 // outage returns when the pod watch broke, if it is broken and its last state may still be used. w may be nil.
 func (w *podWatch) outage(now time.Time) (began time.Time, ok bool) {
 	if w == nil {

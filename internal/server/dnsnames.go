@@ -32,6 +32,7 @@ func (s *core) openDNSNames(byName map[string]csr.ClusterConfig) (*dnsnames.Guar
 		cluster := dnsnames.Cluster{Name: config.Name, Kubeconfig: config.Kubeconfig}
 		if k, ok := byName[config.Name].Cluster.(*kube.Cluster); ok {
 			cluster.Pods, cluster.Pod = k.PodWatch(), func(hash []byte) *podwatch.Pod { return podByHash(k, hash) }
+			cluster.MaxOutage = k.MaxOutage()
 		}
 		env.Clusters = append(env.Clusters, cluster)
 	}

@@ -110,14 +110,20 @@ func (c *cluster) current(now time.Time) (err error) {
 
 // servicesCurrent returns an error if the cluster's Services or its pods' labels may be out of date.
 func (c *cluster) servicesCurrent(now time.Time) error {
-	if lag, _ := c.Pods.Lag(now); lag > maxLag {
+	if lag, _ := c.Pods.Lag(now); lag > max(maxLag, c.MaxOutage) {
 		return fmt.Errorf("cluster %s: the watch of pods is broken", c.Name)
 	}
 	return c.lagging(c.serviceWatch, now)
 }
 
+// lagging returns an error if a watch's state may no longer be used. If it broke together with the pod watch, the API
+// server is unreachable, and its last state counts for as long as that of pods does.
 func (c *cluster) lagging(w *kube.Watch, now time.Time) error {
-	if lag, listed := w.Lag(now); listed && lag <= maxLag {
+	allowed := maxLag
+	if outage, listed := c.Pods.Lag(now); listed && outage < c.MaxOutage {
+		allowed += outage
+	}
+	if lag, listed := w.Lag(now); listed && lag <= allowed {
 		return nil
 	}
 	return fmt.Errorf("cluster %s: %w", c.Name, cmp.Or(w.Err(), errors.New(w.Resource+" may be out of date")))

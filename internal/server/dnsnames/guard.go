@@ -19,7 +19,7 @@ import (
 )
 
 const (
-	// maxLag is how long a watch may be broken before no more names are issued.
+	// maxLag is how long a watch may be broken, outside an API server outage, before no more names are issued.
 	maxLag = time.Minute
 	// firstListWait is how long an admin's call waits for watches that have just started.
 	firstListWait = 20 * time.Second
@@ -41,6 +41,8 @@ type Cluster struct {
 	Pods       *podwatch.Watch // nil if its API server cannot be reached
 	// Pod returns the pod with a csr.PodHash, or nil.
 	Pod func(hash []byte) *podwatch.Pod
+	// MaxOutage is how long after the pod watch broke the cluster's last state is still used.
+	MaxOutage time.Duration
 }
 
 // Guard implements csr.Names.

@@ -109,10 +109,14 @@ var lists = map[string][2]string{
 }
 
 // mockCluster returns a cluster that answers until down is canceled. A pod's hash is its name.
-func mockCluster(t *testing.T, down context.Context) Cluster {
+func mockCluster(t *testing.T, podsDown, othersDown context.Context) Cluster {
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", "application/json")
 		dir, resource := path.Split(r.URL.Path)
+		down := othersDown
+		if resource == "pods" {
+			down = podsDown
+		}
 		switch query := r.URL.Query(); {
 		case down.Err() != nil || query.Has("sendInitialEvents"):
 			w.WriteHeader(http.StatusForbidden)
@@ -132,7 +136,10 @@ func mockCluster(t *testing.T, down context.Context) Cluster {
 		t.Fatal(err)
 	}
 	pods := must(podwatch.Shared(nil).Open("east", file, quiet))
-	return Cluster{"east", file, pods, func(hash []byte) *podwatch.Pod { return pods.Get("shop", string(hash)) }}
+	return Cluster{
+		Name: "east", Kubeconfig: file, Pods: pods, MaxOutage: 24 * time.Hour,
+		Pod: func(hash []byte) *podwatch.Pod { return pods.Get("shop", string(hash)) },
+	}
 }
 
 func await(t *testing.T, what string, done func() bool) {
@@ -146,7 +153,7 @@ func await(t *testing.T, what string, done func() bool) {
 
 func TestNamesFromAClusterFailClosed(t *testing.T) {
 	up, takeDown := context.WithCancel(t.Context())
-	g := open(t, &Config{Services: true}, Env{Clusters: []Cluster{mockCluster(t, up)}})
+	g := open(t, &Config{Services: true}, Env{Clusters: []Cluster{mockCluster(t, t.Context(), up)}})
 	expect(t, g, csr.ReasonNamesUnavailable, "db.example.org")
 	var running sync.WaitGroup
 	running.Go(func() { g.Run(t.Context()) })
@@ -174,4 +181,28 @@ func TestNamesFromAClusterFailClosed(t *testing.T) {
 	if dns, omitted, failure := g.OfPod("east", []byte("plain")); dns != nil || omitted != nil || failure != nil {
 		t.Errorf("a pod that has not opted in: got %q, %v, %v", dns, omitted, failure)
 	}
+}
+
+func TestNamesAreIssuedThroughAnAPIServerOutage(t *testing.T) {
+	up, takeDown := context.WithCancel(t.Context())
+	g := open(t, &Config{Services: true}, Env{Clusters: []Cluster{mockCluster(t, up, up)}})
+	var running sync.WaitGroup
+	running.Go(func() { g.Run(t.Context()) })
+	t.Cleanup(running.Wait)
+	await(t, "the pod has names", func() bool {
+		dns, _, _ := g.OfPod("east", []byte("db-0"))
+		return dns != nil
+	})
+
+	takeDown()
+	c := g.clusters[0]
+	await(t, "names are refused after maxOutage", func() bool {
+		later := time.Now().Add(c.MaxOutage + time.Second)
+		return g.available(later) != nil && c.servicesCurrent(later) != nil
+	})
+	later := time.Now().Add(c.MaxOutage - time.Hour)
+	if denial, err := g.available(later), c.servicesCurrent(later); denial != nil || err != nil {
+		t.Errorf("an hour before maxOutage: got %v, %v", denial, err)
+	}
+	expect(t, g, csr.ReasonNameReserved, "hook.example.org check.shop.svc")
 }

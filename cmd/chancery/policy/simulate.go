@@ -85,7 +85,7 @@ func (s *simulateFlags) verdict(r *simulation) error {
 	var why string
 	switch changed, open := r.NewlyDenied+r.NewlyAllowed, r.Untold+r.Unclear; {
 	case r.Lines > 0 && r.Unread == r.Lines:
-		why = fmt.Sprintf("--access-log: none of its %s could be parsed", human.Count(r.Lines, "line"))
+		why = "--access-log: no line could be parsed"
 	case s.exit && changed > 0:
 		why = "the decision differs for " + human.Count(changed, "request")
 	case s.source.AllowIncomplete:

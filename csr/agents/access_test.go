@@ -50,7 +50,9 @@ func (a *scripted) Pods() (*chanceryv1.NodePods, <-chan struct{}) {
 }
 
 func (a *scripted) Registrations() (*chanceryv1.MachineRegistrations, <-chan struct{}) {
-	return &chanceryv1.MachineRegistrations{Version: 1}, nil
+	return &chanceryv1.MachineRegistrations{
+		Version: 1, Registrations: []*chanceryv1.Registration{{SpiffeId: "spiffe://td/ns/foo/sa/sa"}},
+	}, nil
 }
 
 func (a *scripted) RecvMsg(m any) error {
@@ -102,6 +104,7 @@ func TestRevokedAgentGetsOnlyTrustAndItsOwnPolicies(t *testing.T) {
 				Naming: func(string) ([]string, bool) { return []string{"spiffe://td/" + text()}, true }, Mesh: mesh,
 				Policies: PolicySource{Follow: func(w policy.Workload) PolicySubscription { return source.Follow(w) }},
 			})
+			h.SetMachineEntries(func(_, _, _ string) (*MachineEntry, <-chan struct{}) { return new(MachineEntry), nil })
 			source.Ready("files")
 			change := func() {
 				v := version.Add(1)

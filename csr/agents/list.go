@@ -2,6 +2,7 @@ package agents
 
 import (
 	"cmp"
+	"slices"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 )
@@ -68,12 +69,16 @@ func (h *Hub) describe(s *stream) Agent {
 
 // Policies returns the server's current generation of a workload's policies, and any reason why the agent does not get
 // them as they are. The generation is 0 if the agent has not subscribed or they are not known yet. The pod selects the
-// workload of a node agent.
+// workload of a node agent. Of a machine, it is the workload with the first key.
 func (a Agent) Policies(namespace, pod string) (generation uint64, problem string) {
 	s := a.stream.policies
 	s.registry.mu.Lock()
 	defer s.registry.mu.Unlock()
-	for _, it := range s.items {
+	items := s.items
+	if s.machine != nil && len(items) > 0 {
+		items = []*policyItem{slices.MinFunc(items, func(x, y *policyItem) int { return cmp.Compare(x.key, y.key) })}
+	}
+	for _, it := range items {
 		if a.NodeMode && (it.entry.workload.Namespace != namespace || it.name != pod) {
 			continue
 		}

@@ -36,8 +36,8 @@ const (
 )
 
 // meshType is the resource type for the mesh's destinations. A subscriber gets those of its topics, or all if it
-// names none. A machine gets none: machines get no proxy configuration. An agent that asks for pods also gets those of
-// its cluster, and its node's name.
+// names none. A machine gets them only while one of its workloads is in the mesh. An agent that asks for pods also gets
+// those of its cluster, and its node's name.
 type meshType struct {
 	table *feed.Table[[]byte]
 	index *meshIndex
@@ -64,11 +64,12 @@ func (h *Hub) takeInterest(s *stream, m *chanceryv1.SyncRequest) error {
 }
 
 func (t meshType) open(s *stream, wake func()) subscriber {
-	if s.machine != nil || s.origin.Machine != "" {
-		t.table = nil
-	}
 	ctx, cancel := context.WithCancel(context.Background())
-	return &meshStream{meshType: t, place: s.place, origin: s.origin, wake: wake, ctx: ctx, cancel: cancel}
+	m := &meshStream{meshType: t, place: s.place, origin: s.origin, wake: wake, ctx: ctx, cancel: cancel}
+	if s.machine != nil || s.origin.Machine != "" {
+		m.origin, m.admitted = Origin{}, s.policies.inMesh // a machine is in no cluster, and on no node
+	}
+	return m
 }
 
 type meshStream struct {
@@ -78,6 +79,7 @@ type meshStream struct {
 	wake     func()
 	ctx      context.Context
 	cancel   func()
+	admitted func() bool // nil if the agent always is; the stream is woken when that changes
 
 	mu         sync.Mutex // guards the rest
 	subscribed bool
@@ -154,7 +156,7 @@ func (s *meshStream) Close() {
 func (s *meshStream) Parts() mem.BufferSlice {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if !s.subscribed {
+	if !s.subscribed || s.admitted != nil && !s.admitted() {
 		return nil
 	}
 	continued := len(s.queue) > 0

@@ -51,7 +51,7 @@ func TestMeshSpansUpdates(t *testing.T) {
 	expect("0]")
 }
 
-func TestMachinesGetNoMeshTable(t *testing.T) {
+func TestMachinesOutsideTheMeshGetNoMeshTable(t *testing.T) {
 	var table feed.Table[[]byte]
 	table.Apply(map[string][]byte{"bank/ledger": []byte("{}")}, nil)
 	for machine, want := range map[string]bool{"": true, "ci": false} {

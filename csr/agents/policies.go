@@ -68,7 +68,8 @@ type PolicyReport struct {
 // was sent, and the agent's report on it. Its methods are safe for concurrent use.
 //
 // Sets are sent in the neutral policy model, which each agent compiles itself. An agent may subscribe only to workloads
-// of its own identity or node. Nothing is sent until the source is synced, so that agents keep the policies they have.
+// of its own identity, node or machine.
+// Nothing is sent until the source is synced, so that agents keep the policies they have.
 type PolicyRegistry struct {
 	config   PolicyConfig
 	warnings rate.Sometimes // of warnings
@@ -84,6 +85,8 @@ type PolicyRegistry struct {
 	problems map[*policyItem]struct{} // the items that Hub.PolicyProblems reports
 
 	namespaces map[string]namespaceUse
+
+	machineEntries MachineEntries // may be nil
 }
 
 // PolicyStream holds the policy subscriptions of one agent.
@@ -91,7 +94,8 @@ type PolicyStream struct {
 	registry             *PolicyRegistry
 	agent, remote, place string
 	wake                 func()
-	revoked              func() bool // may be nil
+	revoked              func() bool      // may be nil
+	machine              *machinePolicies // nil for other agents
 
 	items []*policyItem // the registry's lock guards this and the fields below
 	left  bool
@@ -175,6 +179,9 @@ func (d *PolicyRegistry) check(m *chanceryv1.SyncRequest) error {
 func (d *PolicyRegistry) open(s *stream, wake func()) subscriber {
 	s.policies = d.Open(s.id, s.remote, s.place, wake)
 	s.policies.revoked = s.revoked
+	if s.machine != nil {
+		s.policies.machine = &machinePolicies{Machine: s.machine, name: s.origin.Machine}
+	}
 	return s.policies
 }
 
@@ -206,8 +213,15 @@ func (s *PolicyStream) Ask(workloads []*chanceryv1.PolicyWorkload) {
 	if d.config.Follow == nil {
 		return
 	}
+	var registrations *chanceryv1.MachineRegistrations
+	if s.machine != nil && len(workloads) > 0 {
+		registrations, _ = s.machine.Registrations()
+	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
+	if s.machine != nil {
+		workloads = s.ofMachine(registrations, workloads)
+	}
 	if s.left || len(workloads) == 0 && len(s.items) == 0 {
 		return
 	}
@@ -252,8 +266,8 @@ func (s *PolicyStream) Ask(workloads []*chanceryv1.PolicyWorkload) {
 // own checks that a workload has the agent's authenticated identity, because the policies of other workloads are
 // confidential. Labels are self-reported, since the agent enforces the policies itself.
 func (s *PolicyStream) own(w *chanceryv1.PolicyWorkload) error {
-	if w.GetPodUid() != "" {
-		return nil // describePod found it on the agent's node
+	if w.GetPodUid() != "" || s.machine != nil {
+		return nil // describePod found it on the agent's node, or ofMachine among its registrations
 	}
 	id, err := trust.ParseID(s.agent)
 	if err != nil {

@@ -10,7 +10,11 @@ type changeNotifier interface {
 
 // follow subscribes to an item's policies. The caller holds mu.
 func (d *PolicyRegistry) follow(it *policyItem) {
-	it.subscription = d.config.Follow(it.workload())
+	if it.stream.machine != nil {
+		it.subscription = d.followMachine(it)
+	} else {
+		it.subscription = d.config.Follow(it.workload())
+	}
 	if n, ok := it.subscription.(changeNotifier); ok {
 		n.OnChange(it.announce)
 	} else {

@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -25,8 +26,12 @@ func (s *Settings) addADS(
 		beside = append(beside, service)
 	}
 	capacity.Declare(reg, "agent_mesh_topics", table.topics.usage)
+	cluster := s.Cluster
+	if s.Machine != nil {
+		cluster = cmp.Or(s.Machine.MeshCluster, cluster)
+	}
 	server := ads.New(ads.Config{
-		Table: table.Follow, Topics: &table.topics, Cluster: s.Cluster, Logger: logger, Metrics: reg, Beside: beside,
+		Table: table.Follow, Topics: &table.topics, Cluster: cluster, Logger: logger, Metrics: reg, Beside: beside,
 		Attest: func(ctx context.Context) (*ads.Workload, error) {
 			peer, ok := socket.PeerOf(ctx)
 			if !ok {
@@ -40,6 +45,9 @@ func (s *Settings) addADS(
 			if err != nil {
 				return nil, err
 			}
+			if why := mesh.WhyNotInMesh(rules.Table.Status().Set); why != "" {
+				return nil, errors.New(why)
+			}
 			return rules.workload(unlessRevoked(m.keeperOf(peer), source)), nil
 		},
 	})
@@ -51,9 +59,10 @@ func (s *sidecar) rulesOf(peer sds.Peer) (*Rules, error) { return s.policies.of(
 
 func (n *node) rulesOf(peer sds.Peer) (*Rules, error) { return n.policies.of(peer) }
 
-// withProxiesPage adds /proxies, unless any pod could read it about the others.
+// withProxiesPage adds /proxies, unless any pod or host could read it about other workloads.
 func (s *Settings) withProxiesPage(pages map[string]func() string, server *ads.Server) map[string]func() string {
-	if addr, err := netip.ParseAddrPort(s.Metrics); s.Node == nil || err == nil && addr.Addr().IsLoopback() {
+	sidecar := s.Node == nil && s.Machine == nil
+	if addr, err := netip.ParseAddrPort(s.Metrics); sidecar || err == nil && addr.Addr().IsLoopback() {
 		pages["/proxies"] = server.String
 	}
 	return pages

@@ -23,14 +23,11 @@ import (
 // refusalNotEnrolled is csr.ReasonMachineUnknown. The agent does not import the server's package.
 const refusalNotEnrolled = "MACHINE_NOT_ENROLLED"
 
-var errNoMachinePolicies = errors.New("policies and proxy configuration are not served on machines; remove ECDS, " +
-	"ext_authz and ADS from the proxy's config, and authorize peers by their SPIFFE IDs")
-
 // machine serves the registrations of an enrolled machine over one Sync stream.
 type machine struct {
 	pool
 	attestor    selector.Attestor
-	services    []sds.Service
+	policies    *machinePolicies
 	viewChanged notify.Signal // the view of some caller may have changed
 
 	list *registrationList // guarded by mu
@@ -57,6 +54,10 @@ func newMachine(s *Settings, c KeeperConfig, cache *svidCache, reg prometheus.Re
 	if m.attestor.ContainerSockets = s.Machine.ContainerSockets; m.attestor.ContainerSockets == nil {
 		m.attestor.ContainerSockets = selector.DefaultContainerSockets()
 	}
+	if m.policies, err = newMachinePolicies(m, reg); err != nil {
+		return nil, err
+	}
+	m.config.Client.Policies = m.policies
 	m.connect()
 	m.members = func() (all []*poolMember) {
 		m.mu.Lock()
@@ -73,8 +74,7 @@ func newMachine(s *Settings, c KeeperConfig, cache *svidCache, reg prometheus.Re
 		Name: "chancery_agent_registrations",
 		Help: "Registrations that the agent serves, including the machine's own identity (machine mode).",
 	}, func() float64 { return float64(len(m.current().all)) }))
-	m.services, err = RuleServices(RulesConfig{Of: m.rulesOf, Logger: c.Logger, Metrics: reg})
-	return m, err
+	return m, nil
 }
 
 func (m *machine) run(ctx context.Context) error {
@@ -150,6 +150,7 @@ func (m *machine) svidOf(r *registration) *trust.Identity {
 
 // setRegistrations adds new registrations, and drops the SVIDs of removed ones.
 func (m *machine) setRegistrations(ctx context.Context, list *chanceryv1.MachineRegistrations) {
+	defer m.policies.listed()
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	switch {
@@ -208,23 +209,24 @@ func (m *machine) evict(why string) {
 	if old.evicted != nil {
 		return
 	}
+	m.policies.listed()
 	sys.Remove(m.cache.file.Path) // in case the agent could not load it, and so would not replace it
 	m.cache.save()
 	m.config.Logger.Error("withdrew all identities", "reason", err.Error())
 }
 
 func (m *machine) configure(c *sds.Config) {
-	c.Attest, c.Also, c.Withdraws, c.Executables = m.attest, m.services, true, true
+	c.Attest, c.Also, c.Withdraws, c.Executables = m.attest, m.policies.services, true, true
 }
 
-func (m *machine) rulesOf(sds.Peer) (*Rules, error) { return nil, errNoMachinePolicies }
+func (m *machine) rulesOf(peer sds.Peer) (*Rules, error) { return m.policies.of(peer) }
 
 func (m *machine) ready() error { return m.readyFor(kindRegistration) }
 
 func (m *machine) pages() map[string]func() string {
 	pages := map[string]func() string{"/checkpoints": m.checkpoints}
 	if addr, err := netip.ParseAddrPort(m.settings.Metrics); err == nil && addr.Addr().IsLoopback() {
-		pages["/registrations"] = m.String
+		pages["/registrations"], pages["/policies"] = m.String, m.policies.String
 	}
 	return pages
 }

@@ -104,8 +104,8 @@ func TestMachineListsAndRefusals(t *testing.T) {
 			t.Errorf("%s: got %s, want %s", c.name, got, c.want)
 		}
 	}
-	if _, err := m.rulesOf(sds.Peer{}); err != errNoMachinePolicies {
-		t.Errorf("policies: %v", err)
+	if _, err := m.rulesOf(sds.Peer{UID: 7}); err == nil || !strings.Contains(err.Error(), "was evicted") {
+		t.Errorf("policies after the eviction: %v", err)
 	}
 }
 

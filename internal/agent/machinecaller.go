@@ -42,6 +42,17 @@ type caller struct {
 
 // attest implements sds.Attest. The source follows the registrations until ctx is canceled.
 func (m *machine) attest(ctx context.Context, peer sds.Peer) (sds.Source, error) {
+	c, list, err := m.callerOf(ctx, peer)
+	if err != nil {
+		return nil, err
+	}
+	awaitSVIDs(ctx, c.matched)
+	go c.follow(ctx, list)
+	return c.current, nil
+}
+
+// callerOf returns a caller that matches at least one registration of the returned list.
+func (m *machine) callerOf(ctx context.Context, peer sds.Peer) (*caller, *registrationList, error) {
 	list := m.current()
 	if !list.known {
 		select {
@@ -52,26 +63,24 @@ func (m *machine) attest(ctx context.Context, peer sds.Peer) (sds.Source, error)
 		list = m.current()
 	}
 	if list.evicted != nil {
-		return nil, &sds.Refused{Reason: reasonEvicted, Err: list.evicted}
+		return nil, nil, &sds.Refused{Reason: reasonEvicted, Err: list.evicted}
 	}
 	if !list.known {
-		return nil, &sds.Refused{Reason: reasonNoRegistrations, Err: m.ready()}
+		return nil, nil, &sds.Refused{Reason: reasonNoRegistrations, Err: m.ready()}
 	}
 	c := &caller{machine: m, peer: peer, view: new(sds.View)}
 	matched, err := c.match(list)
 	if failure, ok := errors.AsType[*selector.Error](err); ok {
-		return nil, &sds.Refused{Reason: failure.Reason, Err: err}
+		return nil, nil, &sds.Refused{Reason: failure.Reason, Err: err}
 	} else if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	if len(matched) == 0 {
-		return nil, &sds.Refused{Reason: reasonNotRegistered,
+		return nil, nil, &sds.Refused{Reason: reasonNotRegistered,
 			Err: errors.New("no registration matches the process; see `chancery registration list`")}
 	}
-	awaitSVIDs(ctx, matched)
 	c.matched = matched
-	go c.follow(ctx, list)
-	return c.current, nil
+	return c, list, nil
 }
 
 // match returns the registrations that the process matches, and an error if any could not be decided.
@@ -95,7 +104,7 @@ func (c *caller) match(list *registrationList) (matched []*registration, failure
 		}
 	}
 	c.verdicts = verdicts
-	return matched, failure
+	return c.machine.policies.keepDefault(c.peer, matched), failure
 }
 
 // awaitSVIDs waits for the first request of each registration, so that a caller does not get a partial set with the

@@ -19,6 +19,9 @@ type MachineConfig struct {
 	// with {uid} is that of each user's rootless engine; root must serve the others. Default: /run/docker.sock,
 	// /run/podman/podman.sock, and both under /run/user/{uid}.
 	ContainerSockets []string `json:"containerSockets,omitempty"`
+	// MeshCluster is the entry of the server's mesh.clusters whose services and pods the machine's proxies call. It is
+	// needed only if there are several. Default: the only one, or else none.
+	MeshCluster string `json:"meshCluster,omitempty"`
 }
 
 // FromConfig validates a Config that does not come from a file. Paths are relative to the working directory.
@@ -35,7 +38,7 @@ func (s *Settings) checkMachine() error {
 		}
 	}
 	const enrollment, registrations = "the enrollment determines it", "registrations determine the identities"
-	const noPolicies = "policies are not served on machines"
+	const entry = "a workload has the labels of its WorkloadEntry"
 	for _, f := range []struct {
 		name string
 		set  bool
@@ -46,8 +49,8 @@ func (s *Settings) checkMachine() error {
 		{"serverRoots", s.ServerRoots != "", enrollment}, {"tokenFile", s.TokenFile != "", enrollment},
 		{"trustDomain", s.TrustDomain != "", enrollment}, {"cluster", s.Cluster != "", enrollment},
 		{"bundle", s.Bundle != "", enrollment}, {"files", s.Files != nil, "every workload could read them"},
-		{"labels", s.Labels != nil, noPolicies}, {"labelsFile", s.LabelsFile != "", noPolicies},
-		{"gateway", s.Gateway != nil, noPolicies},
+		{"labels", s.Labels != nil, entry}, {"labelsFile", s.LabelsFile != "", entry},
+		{"gateway", s.Gateway != nil, entry},
 	} {
 		if f.set {
 			return fmt.Errorf("%s cannot be combined with machine, because %s; remove one", f.name, f.why)

@@ -95,20 +95,7 @@ func (p *nodePolicies) subscribe(pod *pod) *podRules {
 	if pod.ctx.Err() == nil {
 		p.node.workers.Go(func() { r.Table.Run(pod.ctx) })
 	}
-	go func() {
-		defer known()
-		for pod.ctx.Err() == nil {
-			_, changed := r.Table.Asked()
-			if r.Ready() == nil {
-				known()
-			}
-			p.changed.Notify()
-			select {
-			case <-changed:
-			case <-pod.ctx.Done():
-			}
-		}
-	}()
+	go r.announce(pod.ctx, known, &p.changed)
 	return r
 }
 

@@ -157,7 +157,7 @@ func (n *node) describe(podUID string, out *inspectionv1.AgentReport) {
 }
 
 func (m *machine) describe(_ string, out *inspectionv1.AgentReport) {
-	out.ListError = m.listError()
+	out.ListError, out.Policies = m.listError(), m.policies.describe()
 	all := m.members()
 	for _, r := range all[:min(len(all), maxReportedIdentities)] {
 		out.Identities = append(out.Identities, r.describe(r.name))

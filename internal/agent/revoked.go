@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"context"
 	"crypto/x509"
 	"errors"
 
@@ -59,4 +60,10 @@ func (n *node) keeperOf(peer sds.Peer) *Keeper {
 	return nil
 }
 
-func (m *machine) keeperOf(sds.Peer) *Keeper { return nil }
+func (m *machine) keeperOf(peer sds.Peer) *Keeper {
+	c, _, err := m.callerOf(context.Background(), peer)
+	if err != nil {
+		return nil
+	}
+	return c.matched[0].Keeper
+}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/csr/client"
+	"github.com/chancery-project/chancery/internal/notify"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/sds"
 	"github.com/chancery-project/chancery/sds/extauthz"
@@ -42,6 +43,22 @@ func (r *Rules) state() (client.PolicyState, <-chan struct{}) {
 		})
 	}
 	return s, changed
+}
+
+// announce passes on the changes of the subscription until ctx is canceled. It calls known once there are policies.
+func (r *Rules) announce(ctx context.Context, known func(), to *notify.Signal) {
+	defer known()
+	for ctx.Err() == nil {
+		_, changed := r.Table.Asked()
+		if r.Ready() == nil {
+			known()
+		}
+		to.Notify()
+		select {
+		case <-changed:
+		case <-ctx.Done():
+		}
+	}
 }
 
 // RulesConfig configures RuleServices.

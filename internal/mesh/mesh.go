@@ -49,6 +49,8 @@ type Destination struct {
 	Hosts []string `json:"hosts,omitempty"`
 	// Addresses are those that clients dial, by the client's cluster; under "" for clients of every cluster.
 	Addresses map[string][]netip.Addr `json:"addresses,omitempty"`
+	// LocalAddresses are like Addresses, but count only for the clients of the destination's namespace.
+	LocalAddresses map[string][]netip.Addr `json:"localAddresses,omitempty"`
 	// Headless marks a service whose clients dial the endpoints' own addresses.
 	Headless bool `json:"headless,omitempty"`
 	// NodeLocal marks a service whose endpoints may name a Node (internalTrafficPolicy: Local).

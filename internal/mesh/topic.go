@@ -67,7 +67,7 @@ func (d *Destination) Topics() []Topic {
 	for _, host := range d.Hosts {
 		all = append(all, HostTopic(host))
 	}
-	for _, byCluster := range []map[string][]netip.Addr{d.Addresses, d.Blocked} {
+	for _, byCluster := range []map[string][]netip.Addr{d.Addresses, d.LocalAddresses, d.Blocked} {
 		for _, addresses := range byCluster {
 			for _, ip := range addresses {
 				all = append(all, AddressTopic(ip))

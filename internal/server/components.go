@@ -95,6 +95,7 @@ func (s *core) openDistribution(src sources, all []*clusters.Cluster, clusterNam
 		d.Agents().NamingChanged(services...)
 		src.mesh.NamingChanged(services...)
 	})
+	d.Agents().SetMachineEntries(src.mesh.MachineEntries())
 	capacity.Declare(s.registry, "policy_subscription_bytes", d.Agents().PolicyUsage)
 	src.policies.ReportedBy(d.Agents().Policies, d.Agents().PolicyProblems)
 	s.add(d)

@@ -245,7 +245,7 @@ func TestMachineAgentFollowsRegistrationsUntilEviction(t *testing.T) {
 	}
 	_, err = (&Agent{Socket: a.socket}).filter(t.Context(), "chancery.http.allow")
 	wantDenial(t, err, "policies are not served")
-	a.WaitLog(t, machineWait, "not served on machines")
+	a.WaitLog(t, machineWait, "default identity is not in the mesh")
 
 	config := filepath.Join(a.dir, "agent.yaml")
 	writeFile(t, config, fmt.Sprintf("{machine: {stateDir: state}, socket: agent.sock, metrics: %q}", a.metrics), 0o600)

@@ -151,6 +151,9 @@ func (w *World) document(d yamldoc.Document, file string, kinds Kinds) error {
 			w.Workloads = append(w.Workloads, one)
 		}
 		return err
+	case w.addEntry(d, d.At(file), namespace):
+		w.registryDocument(d, d.At(file))
+		return nil
 	case w.registryDocument(d, d.At(file)):
 		return nil
 	}

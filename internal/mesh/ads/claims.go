@@ -22,8 +22,13 @@ const (
 	serviceAddress
 	yieldedAddress
 	endpointAddress
-	localAddress // counts only for the clients of the destination's namespace
+	// The last two count only for the clients of the destination's namespace.
+	localServiceAddress
+	localAddress // of an endpoint
 )
+
+// direct reports whether the address is an endpoint's own.
+func (p precedence) direct() bool { return p == endpointAddress || p == localAddress }
 
 // claim is a destination's claim to an address.
 type claim struct {
@@ -58,7 +63,7 @@ func namespaceOf(destination string) string {
 
 // change adds or removes a claim, and marks the destinations that may gain or lose the address.
 func (cs claims) change(c claim, add bool, dirty map[string]bool) {
-	if c.precedence != localAddress {
+	if c.precedence < localServiceAddress {
 		changeClaimant(cs.shared, c.address, c.claimant, add, dirty)
 		if len(cs.shared[c.address]) <= 1 {
 			for _, list := range cs.local[c.address] {
@@ -123,7 +128,7 @@ func addressesOf(d *mesh.Destination, cluster string) (out []claim) {
 		// Envoy would take an unspecified address for all addresses, and the proxy's own listeners are on loopback.
 		if ip.IsValid() && !ip.IsUnspecified() && !(ip.IsLoopback() && port == OutboundPort) && !seen[a] {
 			seen[a] = true
-			at := dialed{address: a, port: of, direct: p >= endpointAddress}
+			at := dialed{address: a, port: of, direct: p.direct()}
 			out = append(out, claim{at, claimant{p, d.Name, of}})
 		}
 	}
@@ -134,6 +139,9 @@ func addressesOf(d *mesh.Destination, cluster string) (out []claim) {
 	for _, p := range d.Ports {
 		for _, ip := range slices.Concat(d.Addresses[""], d.Addresses[cluster]) {
 			add(ip, p.Number, p.Number, own)
+		}
+		for _, ip := range slices.Concat(d.LocalAddresses[""], d.LocalAddresses[cluster]) {
+			add(ip, p.Number, p.Number, localServiceAddress)
 		}
 		for _, e := range p.Endpoints {
 			if !d.Headless || e.Cluster != "" && e.Cluster != cluster {

@@ -42,7 +42,7 @@ func (c *catalog) find(namespace string, a netip.AddrPort) match {
 	}
 	if len(list) > 0 {
 		m.entry, _ = c.entries.Get(list[0].name)
-		m.port, m.direct = list[0].of, list[0].precedence >= endpointAddress
+		m.port, m.direct = list[0].of, list[0].precedence.direct()
 	} else {
 		m.blocked = c.blocked[a.Addr()] > 0
 	}

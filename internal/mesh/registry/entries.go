@@ -2,7 +2,6 @@ package registry
 
 import (
 	"fmt"
-	"maps"
 	"net/netip"
 
 	"k8s.io/apimachinery/pkg/util/json"
@@ -25,7 +24,13 @@ type Entry struct {
 	Tunnel bool
 	// Unreadable is set if a field has the wrong type or an address is invalid. The rest is what could be read.
 	Unreadable bool
+	// Workload is set for a WorkloadEntry.
+	Workload *Workload
+	// Selected is set for a ServiceEntry that has a workloadSelector.
+	Selected *Service
 }
+
+const tunnelLabel = "networking.istio.io/tunnel"
 
 // maxEntryItems is Istio's limit on a ServiceEntry's hosts.
 const maxEntryItems = 256
@@ -73,9 +78,9 @@ func (r *entryReader) add(to []netip.Prefix, field, text string) []netip.Prefix 
 
 // endpoint notes the transport security that Istio would use for an endpoint.
 func (r *entryReader) endpoint(field string, e entryEndpoint) (tunnel bool) {
-	tunnel = e.Labels["networking.istio.io/tunnel"] == "http"
+	tunnel = e.Labels[tunnelLabel] == "http"
 	if r.Tunnel = r.Tunnel || tunnel; tunnel || e.Labels["security.istio.io/tlsMode"] == "istio" {
-		r.warn(field, "proxies are not sent this endpoint, and use no mTLS for it; list it in an EndpointSlice")
+		r.warn(field, "proxies are not sent this endpoint, and use no mTLS for it; use a WorkloadEntry")
 	}
 	return tunnel
 }
@@ -104,6 +109,7 @@ func parseServiceEntry(o *Object, data []byte) (any, []policy.Problem) {
 	for _, text := range in.Spec.Addresses {
 		r.Addresses = r.add(r.Addresses, "spec.addresses", text)
 	}
+	r.Selected = parseSelected(r, data)
 	for _, a := range in.Status.Addresses {
 		r.Allocated[a.Host] = r.add(r.Allocated[a.Host], "status.addresses", a.Value)
 	}
@@ -120,18 +126,7 @@ func parseServiceEntry(o *Object, data []byte) (any, []policy.Problem) {
 }
 
 func parseWorkloadEntry(o *Object, data []byte) (any, []policy.Problem) {
-	var in struct {
-		Spec entryEndpoint `json:"spec"`
-	}
 	r := &entryReader{Entry{Labels: map[string]string{}}, o}
-	r.decode(data, &in)
-	maps.Copy(r.Labels, in.Spec.Labels)
-	maps.Copy(r.Labels, o.Labels)
-	in.Spec.Labels = r.Labels
-	r.endpoint("spec.labels", in.Spec)
-	r.Tunnel = r.Tunnel || o.Annotations["ambient.istio.io/redirection"] == "enabled"
-	if _, err := netip.ParseAddr(in.Spec.Address); err == nil { // it may also be a host name or a socket
-		r.Addresses = r.add(nil, "spec.address", in.Spec.Address)
-	}
+	parseWorkload(r, data)
 	return &r.Entry, nil
 }

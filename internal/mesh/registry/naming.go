@@ -6,7 +6,7 @@ import (
 	"github.com/chancery-project/chancery/trust/naming"
 )
 
-// Istio's kinds that name identities. They supply no endpoints.
+// Istio's kinds that describe workloads outside Kubernetes, and their services.
 var (
 	ServiceEntries = &Kind{
 		Group: "networking.istio.io", Kind: "ServiceEntry", Resource: "serviceentries",

@@ -176,8 +176,10 @@ type ServicePort struct {
 	Name   string
 	Number uint16
 	// Target is 0 if it is a name, which each endpoint resolves.
-	Target   uint16
-	Protocol mesh.Protocol
+	Target uint16
+	// TargetName is that name.
+	TargetName string
+	Protocol   mesh.Protocol
 }
 
 func parseService(_ *Object, data []byte) (any, []policy.Problem) {
@@ -205,7 +207,7 @@ func parseService(_ *Object, data []byte) (any, []policy.Problem) {
 	}
 	for i, p := range spec.Ports {
 		port := ServicePort{Name: p.Name, Number: p.Port, Protocol: protocolOf(cmp.Or(p.AppProtocol, p.Name), p.Port)}
-		if _, named := p.TargetPort.(string); !named {
+		if port.TargetName, _ = p.TargetPort.(string); port.TargetName == "" {
 			number, _ := p.TargetPort.(float64)
 			port.Target = cmp.Or(uint16(number), p.Port)
 		}

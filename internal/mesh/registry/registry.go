@@ -251,14 +251,19 @@ type Instance struct {
 // Endpoint is a backend of an Instance.
 type Endpoint struct {
 	*SliceEndpoint
-	// Slice has the ports, in its Value.
+	// Slice has the ports, in its Value. It is an EndpointSlice, or a WorkloadEntry in a result of EndpointOf.
 	Slice *Object
 	// Owner is its pod; nil if it has none, or if that has not been seen.
 	Owner *Object
 }
 
 // Port returns the endpoint's port for a port of the Service, or 0.
-func (e Endpoint) Port(p ServicePort) uint16 { return e.Slice.Value.(*Slice).Ports[p.Name] }
+func (e Endpoint) Port(p ServicePort) uint16 {
+	if entry := e.Entry(); entry != nil {
+		return entry.Workload.port(p)
+	}
+	return e.Slice.Value.(*Slice).Ports[p.Name]
+}
 
 // Service returns a Service in each cluster that has it. A closed one has no endpoints.
 func (r *Registry) Service(name Name) (all []Instance) {

@@ -34,7 +34,7 @@ func (o *Object) measure(data []byte) int {
 	case *Service:
 		size += len(v.TrafficDistribution)
 		for _, p := range v.Ports {
-			size += entryOverhead + len(p.Name)
+			size += entryOverhead + len(p.Name) + len(p.TargetName)
 		}
 	case *Slice:
 		for name := range v.Ports {

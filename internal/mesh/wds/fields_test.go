@@ -15,21 +15,21 @@ import (
 const enforced, irrelevant, unsupported = fields.Enforced, fields.Irrelevant, fields.Unsupported
 
 func TestEntryFieldsAreClassified(t *testing.T) {
-	// Ports, endpoints and resolution say where traffic goes after the waypoint, which has its own controller.
+	// Network, locality, weight and resolution choose among endpoints, whose identities are checked in any case.
 	workload := fields.Table{
 		"address": enforced, "serviceAccount": enforced, "labels": enforced,
-		"ports": irrelevant, "network": irrelevant, "locality": irrelevant, "weight": irrelevant,
+		"ports": enforced, "network": irrelevant, "locality": irrelevant, "weight": irrelevant,
 	}
 	workload.Check(t, fields.Proto(new(networking.WorkloadEntry).ProtoReflect().Descriptor()))
 	service := fields.Table{
 		"hosts": enforced, "addresses": enforced, "exportTo": enforced, "subjectAltNames": enforced,
 		"workloadSelector.labels": enforced, "location": irrelevant, "resolution": irrelevant,
-		"ports.number": irrelevant, "ports.protocol": irrelevant, "ports.name": irrelevant,
-		"ports.targetPort": irrelevant,
+		"ports.number": enforced, "ports.protocol": enforced, "ports.name": enforced, "ports.targetPort": enforced,
 	}
 	for path, class := range workload {
 		service["endpoints."+path] = class
 	}
+	service["endpoints.ports"] = irrelevant   // proxies are not sent these endpoints
 	service["endpoints.labels"] = unsupported // a request for HBONE closes the entry
 	service.Check(t, fields.Proto(new(networking.ServiceEntry).ProtoReflect().Descriptor()))
 }

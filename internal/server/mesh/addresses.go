@@ -90,11 +90,17 @@ func (b *addressBook) holder(service *registry.Object, a netip.Addr) (best *regi
 	return best, onNode
 }
 
+// trusted reports whether only admins can write an instance.
+func (c *Controller) trusted(i registry.Instance) bool {
+	return i.Cluster == registry.Files || i.Namespace == c.settings.config.RootNamespace
+}
+
 // dialable returns the endpoints of a headless Service without those at another namespace's address, and the addresses
 // that count only for its own namespace's clients, because nothing shows that they are its own. Files and the root
 // namespace are trusted with addresses that nobody has.
 func (c *Controller) dialable(in *input, i registry.Instance) (kept []registry.Endpoint, local map[netip.Addr]bool) {
-	trusted := i.Cluster == registry.Files || i.Namespace == c.settings.config.RootNamespace
+	entry, _ := i.Value.(*registry.Entry)
+	trusted := c.trusted(i) && (entry == nil || !entry.Private)
 	local = map[netip.Addr]bool{}
 	var taken, unknown string // the first of each
 	for _, e := range i.Endpoints {

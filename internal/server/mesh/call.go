@@ -74,13 +74,20 @@ func (t Traffic) DescribeCall(
 	return &trafficv1.DescribeCallResponse{Facts: facts}, err
 }
 
-// findClient looks for a pod in the registry, and then among the workloads of connected agents.
+// findClient looks for a pod in the registry, then for a WorkloadEntry, and then among connected agents' workloads.
 func (c *Controller) findClient(cluster string, pod registry.Name) (party, error) {
 	var found []party
 	for _, in := range c.registry.Clusters() {
 		o := c.registry.Get(registry.Key{Cluster: in, Kind: registry.Pods, Name: pod})
 		if o != nil && (cluster == "" || in == cluster || in == registry.Files) {
 			found = append(found, partyOf(o))
+		}
+	}
+	if s := c.entries.space(pod.Namespace); s != nil && len(found) == 0 {
+		for _, o := range s.named[pod.Name] {
+			if cluster == "" || o.Cluster == cluster || o.Cluster == registry.Files {
+				found = append(found, partyOfEntry(o))
+			}
 		}
 	}
 	if len(found) == 0 {
@@ -116,6 +123,23 @@ func partyOf(o *registry.Object) party {
 	p := party{labels: o.Labels, node: pod.Node, Workload: call.Workload{
 		Namespace: o.Namespace, Name: o.Name.Name, Account: pod.Account, Addresses: pod.Addresses, Proxy: proxyOf(o),
 	}}
+	if o.Cluster != registry.Files {
+		p.Cluster = o.Cluster
+	}
+	return p
+}
+
+func partyOfEntry(o *registry.Object) party {
+	e := o.Value.(*registry.Entry)
+	p := party{labels: e.Labels, Workload: call.Workload{
+		Namespace: o.Namespace, Name: o.Name.Name, Account: e.Workload.Account,
+	}}
+	if a := e.Workload.Endpoint.Address; a.IsValid() {
+		p.Addresses = append(p.Addresses, a)
+	}
+	if e.Workload.Proxied {
+		p.Proxy = call.Envoy
+	}
 	if o.Cluster != registry.Files {
 		p.Cluster = o.Cluster
 	}
@@ -218,7 +242,8 @@ func (t Traffic) describeBackends(
 	ctx context.Context, f *call.Facts, client party, service registry.Name, usable []mesh.Endpoint,
 ) {
 	c, parties, ready := t.Controller, map[string]party{}, []mesh.Endpoint(nil)
-	for _, in := range c.registry.Service(service) {
+	instances, _ := c.instancesOf(service)
+	for _, in := range instances {
 		i := slices.IndexFunc(in.Ports, func(p registry.ServicePort) bool { return p.Number == f.Port.Number })
 		if scope := c.scopeOf(in.Cluster); i < 0 || scope != "" && scope != client.Cluster {
 			continue
@@ -226,7 +251,11 @@ func (t Traffic) describeBackends(
 		podless := c.podless(service.Namespace, f.Identities)
 		for _, e := range in.Endpoints {
 			p := podless
-			if e.Owner != nil {
+			if e.Entry() != nil && client.Proxy != call.Envoy { // only Envoy gets WorkloadEntries
+				continue
+			} else if e.Entry() != nil {
+				p = partyOfEntry(e.Slice)
+			} else if e.Owner != nil {
 				if p = partyOf(e.Owner); p.Proxy == call.Envoy &&
 					!e.Owner.Value.(*registry.Pod).Capture.Has(e.Port(in.Ports[i])) {
 					p.Proxy = call.None
@@ -241,8 +270,8 @@ func (t Traffic) describeBackends(
 			f.Ready++
 			ready = append(ready, mesh.Endpoint{Address: e.Address.String(), Port: e.Port(in.Ports[i])})
 			named := func(id string) bool { return strings.HasSuffix(id, "/ns/"+p.Namespace+"/sa/"+p.Account) }
-			if e.Owner != nil && p.Proxy == call.Envoy && !slices.ContainsFunc(f.Identities, named) &&
-				!slices.Contains(f.Unnamed, p.Account) {
+			if (e.Owner != nil || e.Entry() != nil) && p.Proxy == call.Envoy &&
+				!slices.ContainsFunc(f.Identities, named) && !slices.Contains(f.Unnamed, p.Account) {
 				f.Unnamed = append(f.Unnamed, p.Account)
 			}
 		}

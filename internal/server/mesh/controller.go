@@ -61,6 +61,7 @@ type Controller struct {
 
 	fault   atomic.Pointer[string] // of the last pass of publish
 	derived derivation
+	entries entryIndex
 	kuma    kumaState
 	table   table
 }

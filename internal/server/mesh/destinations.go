@@ -101,6 +101,7 @@ type derivation struct {
 // derive returns the destinations and pods that changes affect, or all. A removed one is nil.
 func (c *Controller) derive(changes registry.Changes, all bool) map[string]*mesh.Resource {
 	d, dirty := &c.derived, changes.Services
+	c.entries.update(c.registry, changes)
 	d.addresses.markUsers(changes.Addresses, dirty)
 	allPods := all
 	if before := d.rules.Load(); before == nil || changes.Has(destinationrule.Kind) {
@@ -114,6 +115,9 @@ func (c *Controller) derive(changes registry.Changes, all bool) map[string]*mesh
 	if all {
 		for _, o := range c.registry.List(registry.Services) {
 			dirty[o.Name] = true
+		}
+		for namespace := range c.entries.objects {
+			markReselected(namespace, nil, c.entries.space(namespace), dirty)
 		}
 	}
 	if d.budgets == nil {
@@ -178,7 +182,8 @@ type input struct {
 
 func (c *Controller) inputOf(name registry.Name) *input {
 	in := &input{name: name}
-	in.instances = slices.DeleteFunc(c.registry.Service(name), func(i registry.Instance) bool { return i.External })
+	in.instances, in.found = c.instancesOf(name)
+	in.instances = slices.DeleteFunc(in.instances, func(i registry.Instance) bool { return i.External })
 	in.headless = slices.ContainsFunc(in.instances, func(i registry.Instance) bool { return i.Headless })
 	in.identities, _ = c.env.Naming.Source()(name.String())
 	slices.Sort(in.identities)
@@ -192,14 +197,19 @@ func (c *Controller) destination(in *input, a *account) *mesh.Destination {
 		Name: in.name.String(), Addresses: map[string][]netip.Addr{}, Headless: in.headless,
 		Hosts: []string{short + ".svc." + c.settings.config.ClusterDomain, short + ".svc", short},
 	}
+	isEntry := in.instances[0].Kind == registry.ServiceEntries
+	if isEntry { // its author need not own the host, so it must not stand in for an ext_authz provider of that name
+		d.Hosts = nil
+	}
 	if a.closed != "" {
 		c.buildClosed(d, in, a.allowance)
 		return d
 	}
-	var problems []destinationrule.Problem
-	d.Identities = in.identities
-	d.Rules, problems = c.derived.rules.Load().For(in.name, a.cost.listeners)
-	in.found = append(in.found, ruleFindings(problems)...)
+	if d.Identities = in.identities; !isEntry {
+		var problems []destinationrule.Problem
+		d.Rules, problems = c.derived.rules.Load().For(in.name, a.cost.listeners)
+		in.found = append(in.found, ruleFindings(problems)...)
+	}
 	c.addInstances(d, in, in.instances)
 	return d
 }
@@ -215,13 +225,15 @@ func (c *Controller) addInstances(d *mesh.Destination, in *input, instances []re
 	index := map[uint16]int{}
 	for _, instance := range instances {
 		cluster := c.scopeOf(instance.Cluster)
-		if len(instance.Addresses) > 0 {
+		if instance.Kind == registry.ServiceEntries {
+			c.addEntryAddresses(d, in, instance)
+		} else if len(instance.Addresses) > 0 {
 			d.Addresses[cluster] = append(d.Addresses[cluster], instance.Addresses...)
+			d.Yields = append(d.Yields, c.yields(in, instance)...)
 		}
 		if !instance.Headless {
 			d.NodeLocal, d.Sticky = d.NodeLocal || instance.NodeLocal, d.Sticky || instance.Sticky
 		}
-		d.Yields = append(d.Yields, c.yields(in, instance)...)
 		var local map[netip.Addr]bool
 		if in.headless {
 			instance.Endpoints, local = c.dialable(in, instance)
@@ -259,8 +271,14 @@ func (c *Controller) endpoints(
 		if port == 0 || e.Pod != "" && e.Owner == nil {
 			continue
 		}
-		w := policy.Workload{Namespace: in.Namespace, Labels: cmp.Or(e.Owner, e.Slice).Labels}
-		mtls := w.Labels[mesh.ProxyLabel] == mesh.ProxyLabelValue && !c.disabled(w, port)
+		w, entry := policy.Workload{Namespace: in.Namespace, Labels: cmp.Or(e.Owner, e.Slice).Labels}, e.Entry()
+		mtls := w.Labels[mesh.ProxyLabel] == mesh.ProxyLabelValue
+		if entry != nil {
+			w.Labels, mtls = entry.Labels, entry.Workload.Proxied
+		}
+		if mtls = mtls && !c.disabled(w, port); mtls && entry != nil && !accounts[entry.Workload.Account] {
+			continue // names come before endpoints
+		}
 		if mtls && e.Owner != nil {
 			pod := e.Owner.Value.(*registry.Pod)
 			if mtls = pod.Capture.Has(port); mtls && !accounts[pod.Account] {

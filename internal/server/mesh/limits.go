@@ -199,6 +199,7 @@ func (c *Controller) closeEncoded(d *mesh.Destination, size int) *mesh.Resource 
 	c.derived.unsent.Store(d.Name, fmt.Sprintf("it has %d bytes; the limit is %d", size, maxEncodedBytes))
 	out := &mesh.Destination{
 		Name: d.Name, Hosts: d.Hosts, Addresses: d.Addresses, Yields: d.Yields, Headless: d.Headless,
+		LocalAddresses: d.LocalAddresses,
 	}
 	if x := d.External; x != nil {
 		out.External = &mesh.External{TrustDomain: x.TrustDomain, ByAddress: x.ByAddress}

@@ -1,0 +1,133 @@
+package registry
+
+import (
+	"cmp"
+	"maps"
+	"net/netip"
+
+	"k8s.io/apimachinery/pkg/util/json"
+
+	"github.com/chancery-project/chancery/internal/mesh"
+	"github.com/chancery-project/chancery/trust/naming"
+)
+
+// Workload is the workload that a WorkloadEntry describes.
+type Workload struct {
+	// Machine names the enrolled machine that runs it, if there is one.
+	Machine string
+	Account string
+	// Endpoint has no valid address if the entry has none, or a name.
+	Endpoint SliceEndpoint
+	Ports    map[string]uint16
+	// Proxied is set if it takes mTLS.
+	Proxied bool
+}
+
+// port returns the workload's port for a port of a service, or 0.
+func (w *Workload) port(p ServicePort) uint16 {
+	if p.TargetName != "" {
+		return cmp.Or(w.Ports[p.Name], w.Ports[p.TargetName])
+	}
+	return cmp.Or(w.Ports[p.Name], p.Target)
+}
+
+func parseWorkload(r *entryReader, data []byte) {
+	var in struct {
+		Spec struct {
+			entryEndpoint  `json:",inline"`
+			ServiceAccount string            `json:"serviceAccount"`
+			Ports          map[string]uint16 `json:"ports"`
+		} `json:"spec"`
+	}
+	r.decode(data, &in)
+	o, spec := r.object, &in.Spec
+	maps.Copy(r.Labels, spec.Labels)
+	maps.Copy(r.Labels, o.Labels)
+	if err := naming.CheckLabels(spec.Labels); err != nil {
+		r.Unreadable = true
+		r.warn("spec.labels", "%v", err)
+	}
+	if r.Tunnel = r.Labels[tunnelLabel] == "http"; r.Tunnel {
+		r.warn("spec.labels", "proxies use HBONE only for pods and waypoints")
+	}
+	r.Tunnel = r.Tunnel || o.Annotations["ambient.istio.io/redirection"] == "enabled"
+	mode, labeled := r.Labels[mesh.ProxyLabel]
+	r.Workload = &Workload{
+		Machine: cmp.Or(r.Labels[mesh.MachineLabel], o.Name.Name), Account: spec.ServiceAccount, Ports: spec.Ports,
+		Proxied: mode == mesh.ProxyLabelValue || !labeled && spec.ServiceAccount != "", // as in Istio
+	}
+	if r.Workload.Proxied && spec.ServiceAccount == "" {
+		r.warn("spec.serviceAccount", "is missing, so proxies are not sent this endpoint, which takes mTLS")
+	}
+	if a, err := netip.ParseAddr(spec.Address); err == nil && a.Zone() == "" {
+		r.Addresses = r.add(nil, "spec.address", spec.Address)
+		r.Workload.Endpoint = SliceEndpoint{Address: a.Unmap(), Ready: true}
+	} else if spec.Address != "" {
+		r.warn("spec.address", "is not an IP address, so proxies are not sent this endpoint")
+	}
+}
+
+// parseSelected returns the service that a ServiceEntry with a workloadSelector defines for each of its hosts, or nil.
+func parseSelected(r *entryReader, data []byte) *Service {
+	var in struct {
+		Spec struct {
+			WorkloadSelector any `json:"workloadSelector"`
+			Ports            []struct {
+				Name       string `json:"name"`
+				Protocol   string `json:"protocol"`
+				Number     uint16 `json:"number"`
+				TargetPort uint16 `json:"targetPort"`
+			} `json:"ports"`
+		} `json:"spec"`
+	}
+	err := json.Unmarshal(data, &in)
+	if in.Spec.WorkloadSelector == nil {
+		return nil
+	} else if err != nil {
+		r.warn("spec.ports", "%.200s", err)
+		return nil
+	}
+	s, seen := &Service{Headless: len(r.Addresses) == 0}, map[uint16]bool{0: true}
+	for _, p := range r.Addresses {
+		if p.IsSingleIP() {
+			s.Addresses = append(s.Addresses, p.Addr())
+		} else {
+			r.warn("spec.addresses", "Envoy selects the entry's workloads only by single addresses, not by ranges")
+		}
+	}
+	for _, p := range in.Spec.Ports {
+		if !seen[p.Number] && p.Protocol != "UDP" {
+			seen[p.Number] = true
+			s.Ports = append(s.Ports, ServicePort{
+				Name: p.Name, Number: p.Number, Target: cmp.Or(p.TargetPort, p.Number),
+				Protocol: protocolOf(cmp.Or(p.Protocol, p.Name), p.Number),
+			})
+		}
+	}
+	return s
+}
+
+// Selector returns the labels by which a Service or ServiceEntry selects workloads, as secure naming reads them. It is
+// empty if the object selects none.
+func (o *Object) Selector() naming.Labels {
+	switch n := o.named.(type) {
+	case *naming.Service:
+		if !n.External {
+			return n.Selector
+		}
+	case *naming.Entry:
+		return n.Selector
+	}
+	return ""
+}
+
+// EndpointOf returns a WorkloadEntry as an endpoint.
+func EndpointOf(entry *Object) Endpoint {
+	return Endpoint{SliceEndpoint: &entry.Value.(*Entry).Workload.Endpoint, Slice: entry}
+}
+
+// Entry returns the WorkloadEntry that an endpoint stands for, or nil.
+func (e Endpoint) Entry() *Entry {
+	entry, _ := e.Slice.Value.(*Entry)
+	return entry
+}

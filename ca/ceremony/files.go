@@ -3,7 +3,6 @@ package ceremony
 import (
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -27,14 +26,7 @@ func readBounded(path string, secret bool) ([]byte, error) {
 	if secret && info.Mode().Perm()&0o077 != 0 {
 		return nil, fmt.Errorf("%s has mode %04o; a private key must have mode 0600", path, info.Mode().Perm())
 	}
-	data, err := io.ReadAll(io.LimitReader(f, trust.MaxPEMBytes+1))
-	if err != nil {
-		return nil, err
-	}
-	if len(data) > trust.MaxPEMBytes {
-		return nil, fmt.Errorf("%s is larger than %d bytes", path, trust.MaxPEMBytes)
-	}
-	return data, nil
+	return infile.ReadAll(path, f, trust.MaxPEMBytes)
 }
 
 // set is a directory that appears atomically: files are written to a sibling directory, which is then renamed.

@@ -69,7 +69,7 @@ func TestBoundsOfFiles(t *testing.T) {
 			t.Fatal(err)
 		}
 		large(t, filepath.Join(c.Dir, name), size)
-		want := fmt.Sprintf("has more than %d bytes", size-1)
+		want := fmt.Sprintf("is larger than %d bytes", size-1)
 		if name != "log.pub" { // the server has its own
 			if _, err := issuelog.Open(c); err == nil || !strings.Contains(err.Error(), want) {
 				t.Errorf("the server, %s: %v", name, err)
@@ -82,7 +82,7 @@ func TestBoundsOfFiles(t *testing.T) {
 		if err == nil && len(report.Findings) == 0 {
 			t.Errorf("verify finds nothing wrong with %s", name)
 		}
-		if err == nil && strings.Contains(name, "entries") && !strings.Contains(report.Findings[0].Problem, "the limit is 16777472") && !strings.Contains(fmt.Sprint(report.Findings), "the limit is") {
+		if err == nil && strings.Contains(name, "entries") && !strings.Contains(report.Findings[0].Problem, "larger than 16777472") && !strings.Contains(fmt.Sprint(report.Findings), "larger than") {
 			t.Errorf("%s: %v", name, report.Findings)
 		}
 	}

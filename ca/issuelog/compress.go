@@ -9,6 +9,7 @@ import (
 	"github.com/klauspost/compress/zstd"
 
 	"github.com/chancery-project/chancery/ca/durable"
+	"github.com/chancery-project/chancery/internal/infile"
 )
 
 const compressedSuffix = ".zst"
@@ -19,7 +20,7 @@ var decoder = sync.OnceValues(func() (*zstd.Decoder, error) {
 
 // ReadCompressed reads a bundle that Maintain has compressed. path is the name it had before.
 func ReadCompressed(path string) ([]byte, error) {
-	data, err := readBounded(path+compressedSuffix, MaxBundle)
+	data, err := infile.Read(path+compressedSuffix, MaxBundle)
 	if err != nil {
 		return nil, err
 	}
@@ -42,7 +43,7 @@ func (l *Log) compress(ctx context.Context, p *Pruned, end int64) error {
 			continue
 		}
 		name := BundlePath(l.compressed, TileWidth)
-		data, err := readBounded(l.disk.path(name), MaxBundle)
+		data, err := infile.Read(l.disk.path(name), MaxBundle)
 		if errors.Is(err, fs.ErrNotExist) {
 			continue
 		} else if err != nil {

@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 
 	"github.com/chancery-project/chancery/ca/durable"
+	"github.com/chancery-project/chancery/internal/infile"
 )
 
 // disk writes the files of a log. Each method documents what is durable when it succeeds.
@@ -53,7 +54,7 @@ func (t *writer) write(name string, data []byte) error {
 		return fmt.Errorf("writing log: %w", err)
 	}
 	t.open = append(t.open, f)
-	if have, err := readBounded(path, len(data)); err != nil || !bytes.Equal(have, data) {
+	if have, err := infile.Read(path, len(data)); err != nil || !bytes.Equal(have, data) {
 		if err = f.Empty(); err == nil {
 			_, err = f.Write(data)
 		}

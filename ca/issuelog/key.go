@@ -8,7 +8,6 @@ import (
 	"encoding/base64"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -132,20 +131,7 @@ func deriveSerialKey(secret []byte) [sha256.Size]byte {
 func (l *Log) SerialKey() [32]byte { return l.serialKey }
 
 // ReadSmall reads a file that holds a few lines.
-func ReadSmall(path string) ([]byte, error) { return readBounded(path, 64<<10) }
-
-func readBounded(path string, most int) ([]byte, error) {
-	f, err := infile.Open(path)
-	if err != nil {
-		return nil, err
-	}
-	defer f.Close()
-	data, err := io.ReadAll(io.LimitReader(f, int64(most)+1))
-	if err == nil && len(data) > most {
-		err = fmt.Errorf("%s has more than %d bytes", path, most)
-	}
-	return data, err
-}
+func ReadSmall(path string) ([]byte, error) { return infile.Read(path, 64<<10) }
 
 // Checkpoint is a log's signed statement that its first Size entries hash to Root.
 type Checkpoint struct {

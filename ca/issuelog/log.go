@@ -22,6 +22,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/durable"
+	"github.com/chancery-project/chancery/internal/infile"
 	"github.com/chancery-project/chancery/internal/sys"
 )
 
@@ -367,7 +368,7 @@ func loadTree(dir string, size int64) (*TileTree, error) {
 			continue
 		}
 		name := TilePath(level, t.Tile(level), width)
-		data, err := readBounded(filepath.Join(dir, name), TileWidth*tlog.HashSize)
+		data, err := infile.Read(filepath.Join(dir, name), TileWidth*tlog.HashSize)
 		if err != nil {
 			return nil, err
 		}
@@ -380,7 +381,7 @@ func loadTree(dir string, size int64) (*TileTree, error) {
 	}
 	name := BundlePath(t.Tile(0), int(size%TileWidth))
 	var err error
-	if t.Bundle, err = readBounded(filepath.Join(dir, name), MaxBundle); err != nil {
+	if t.Bundle, err = infile.Read(filepath.Join(dir, name), MaxBundle); err != nil {
 		return nil, err
 	}
 	rest := t.Bundle

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"golang.org/x/mod/sumdb/note"
+
+	"github.com/chancery-project/chancery/internal/infile"
 )
 
 const (
@@ -37,7 +39,7 @@ func (p *Pruned) Lacks(bundle int64) bool {
 // ReadPruned reads and verifies a log's record of pruning. It is empty if nothing was pruned.
 func ReadPruned(dir, publicKey string) (*Pruned, error) {
 	p, path := &Pruned{Kept: map[int64]time.Time{}}, filepath.Join(dir, prunedFile)
-	data, err := readBounded(path, 64<<20)
+	data, err := infile.Read(path, 64<<20)
 	if errors.Is(err, fs.ErrNotExist) {
 		return p, nil
 	} else if err != nil {

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/durable"
+	"github.com/chancery-project/chancery/internal/infile"
 	"github.com/chancery-project/chancery/internal/sys"
 )
 
@@ -158,7 +159,7 @@ func (l *Log) ages(n int64) (written, expiry time.Time, err error) {
 		return a.written, a.expiry, nil
 	}
 	path := l.disk.path(BundlePath(n, TileWidth))
-	data, err := readBounded(path, MaxBundle)
+	data, err := infile.Read(path, MaxBundle)
 	if errors.Is(err, fs.ErrNotExist) {
 		data, err = ReadCompressed(path)
 	}

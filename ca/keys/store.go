@@ -18,6 +18,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/tbs"
+	"github.com/chancery-project/chancery/internal/infile"
 	"github.com/chancery-project/chancery/internal/sys"
 )
 
@@ -145,7 +146,7 @@ func readPrivate(what, path string) (string, error) {
 		return "", fmt.Errorf("%s %s is too large: %d bytes (limit %d, on one line)",
 			what, path, info.Size(), maxSecret)
 	}
-	data, err := io.ReadAll(io.LimitReader(f, maxSecret+1))
+	data, err := infile.ReadAll(path, f, maxSecret)
 	if err != nil {
 		return "", fmt.Errorf("reading %s: %w", what, err)
 	}

@@ -252,7 +252,7 @@ func TestTokenFiles(t *testing.T) {
 		name, content, want string
 	}{
 		{"empty", " \n", "is empty"},
-		{"too large", strings.Repeat("x", 17<<10), "larger than expected"},
+		{"too large", strings.Repeat("x", 17<<10), "larger than 16384 bytes"},
 		{"expired", token("old", -time.Minute), "token expired at"},
 		{"two lines", secret + "\n" + secret, "non-printable"},
 		{"not ASCII", secret + "ü", "non-printable"},

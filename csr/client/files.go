@@ -5,9 +5,7 @@ import (
 	"crypto/x509"
 	"encoding/base64"
 	"encoding/json"
-	"errors"
 	"fmt"
-	"io"
 	"strings"
 	"time"
 
@@ -20,7 +18,7 @@ const maxToken = 16 << 10 // bytes of a token file
 // TokenFile returns a token source that reads a file each time, as kubelet replaces projected tokens in place.
 func TokenFile(path string) func(context.Context) (string, error) {
 	return func(context.Context) (string, error) {
-		data, err := readBounded(path, maxToken)
+		data, err := infile.Read(path, maxToken)
 		if err != nil {
 			return "", fmt.Errorf("reading token: %w", err)
 		}
@@ -35,7 +33,7 @@ func TokenFile(path string) func(context.Context) (string, error) {
 // RootsFile returns a source of roots that reads a PEM file each time.
 func RootsFile(path string) func() ([]*x509.Certificate, error) {
 	return func() ([]*x509.Certificate, error) {
-		data, err := readBounded(path, trust.MaxPEMBytes)
+		data, err := infile.Read(path, trust.MaxPEMBytes)
 		if err != nil {
 			return nil, fmt.Errorf("reading server roots: %w", err)
 		}
@@ -45,19 +43,6 @@ func RootsFile(path string) func() ([]*x509.Certificate, error) {
 		}
 		return certs, nil
 	}
-}
-
-func readBounded(path string, most int) ([]byte, error) {
-	f, err := infile.Open(path)
-	if err != nil {
-		return nil, err
-	}
-	defer f.Close()
-	data, err := io.ReadAll(io.LimitReader(f, int64(most)+1))
-	if err == nil && len(data) > most {
-		err = errors.New(path + " is larger than expected")
-	}
-	return data, err
 }
 
 // TokenExpiry reads a JWT's exp claim without verifying the token.

@@ -81,12 +81,7 @@ func (d discovery) roots() (*x509.CertPool, error) {
 	if d.caFile == "" {
 		return nil, nil
 	}
-	f, err := infile.Open(d.caFile)
-	if err != nil {
-		return nil, err
-	}
-	defer f.Close()
-	data, err := io.ReadAll(io.LimitReader(f, maxDiscovery))
+	data, err := infile.Read(d.caFile, trust.MaxPEMBytes)
 	if err != nil {
 		return nil, err
 	}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"log/slog"
 	"maps"
 	"strconv"
@@ -84,17 +83,9 @@ func ParseLabels(data []byte) (map[string]string, error) {
 
 // ReadLabels reads a file of labels.
 func ReadLabels(file string) (map[string]string, error) {
-	f, err := infile.Open(file)
+	data, err := infile.Read(file, maxLabelsFile)
 	if err != nil {
 		return nil, err
-	}
-	defer f.Close()
-	data, err := io.ReadAll(io.LimitReader(f, maxLabelsFile+1))
-	if err != nil {
-		return nil, err
-	}
-	if len(data) > maxLabelsFile {
-		return nil, fmt.Errorf("%s is larger than %d bytes", file, maxLabelsFile)
 	}
 	labels, err := ParseLabels(data)
 	if err != nil {

@@ -93,6 +93,14 @@ func Read(path string, limit int) ([]byte, error) {
 	return ReadAll(path, f, limit)
 }
 
+// ReadOrStdin is like Read, but reads stdin if path is "-".
+func ReadOrStdin(path string, stdin io.Reader, limit int) ([]byte, error) {
+	if path == "-" {
+		return ReadAll("standard input", stdin, limit)
+	}
+	return Read(path, limit)
+}
+
 // ReadAll is like Read for an open file or any other reader. name is for errors.
 func ReadAll(name string, r io.Reader, limit int) ([]byte, error) {
 	var size int64

@@ -12,7 +12,6 @@ import (
 	"encoding/pem"
 	"errors"
 	"fmt"
-	"io"
 	"regexp"
 	"strings"
 
@@ -33,18 +32,7 @@ var (
 )
 
 // ReadFile reads a file of at most MaxFileSize bytes. It follows symbolic links.
-func ReadFile(path string) ([]byte, error) {
-	f, err := infile.Open(path)
-	if err != nil {
-		return nil, err
-	}
-	defer f.Close()
-	data, err := io.ReadAll(io.LimitReader(f, MaxFileSize+1))
-	if len(data) > MaxFileSize {
-		return nil, fmt.Errorf("%s: larger than %d bytes", path, MaxFileSize)
-	}
-	return data, err
-}
+func ReadFile(path string) ([]byte, error) { return infile.Read(path, MaxFileSize) }
 
 // IsBlank reports whether a file holds only white space, in any encoding that Decode reads.
 func IsBlank(data []byte) bool { return strings.TrimSpace(Text(data)) == "" }

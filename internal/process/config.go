@@ -4,7 +4,6 @@ import (
 	"encoding/json/v2"
 	"errors"
 	"fmt"
-	"io"
 	"net"
 	"path/filepath"
 	"time"
@@ -25,17 +24,9 @@ func ReadConfig(path string) ([]byte, error) {
 	if path == "" {
 		return nil, ErrNoConfig
 	}
-	f, err := infile.Open(path)
+	data, err := infile.Read(path, maxConfig)
 	if err != nil {
 		return nil, fmt.Errorf("reading config: %w", err)
-	}
-	defer f.Close()
-	data, err := io.ReadAll(io.LimitReader(f, maxConfig+1))
-	if err != nil {
-		return nil, fmt.Errorf("reading config %s: %w", path, err)
-	}
-	if len(data) > maxConfig {
-		return nil, fmt.Errorf("config %s is larger than %d bytes", path, maxConfig)
 	}
 	return data, nil
 }

@@ -10,6 +10,7 @@ import (
 	"syscall"
 
 	"github.com/chancery-project/chancery/ca/durable"
+	"github.com/chancery-project/chancery/internal/infile"
 	"github.com/chancery-project/chancery/internal/sys"
 )
 
@@ -145,6 +146,6 @@ func (h *handle) read(name string, accept func(fs.FileInfo) bool) ([]byte, bool)
 	if info, err := f.Stat(); err != nil || !accept(info) {
 		return nil, false
 	}
-	data, err := io.ReadAll(io.LimitReader(f, maxStored+1))
-	return data, err == nil && len(data) <= maxStored
+	data, err := infile.ReadAll(name, f, maxStored)
+	return data, err == nil
 }

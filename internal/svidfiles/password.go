@@ -48,12 +48,9 @@ func ReadPassword(path string) (string, error) {
 
 // readText reads a short file in UTF-8, or in UTF-16 with a byte order mark, without the surrounding white space.
 func readText(r io.Reader) (string, error) {
-	data, err := io.ReadAll(io.LimitReader(r, maxTextFile+1))
+	data, err := infile.ReadAll("the file", r, maxTextFile)
 	if err != nil {
 		return "", err
-	}
-	if len(data) > maxTextFile {
-		return "", fmt.Errorf("the file is larger than %d bytes", maxTextFile)
 	}
 	data, _, err = transform.Bytes(unicode.BOMOverride(transform.Nop), data)
 	return strings.TrimSpace(string(data)), err

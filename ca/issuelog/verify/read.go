@@ -3,7 +3,6 @@ package verify
 import (
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"path/filepath"
 	"runtime"
@@ -69,7 +68,7 @@ func (r *Reader) readEdge() bool {
 		if filepath.Base(name) == "0" { // of width 0: all are full
 			continue
 		}
-		data, err := readBounded(filepath.Join(r.Dir, name), issuelog.MaxBundle)
+		data, err := infile.Read(filepath.Join(r.Dir, name), issuelog.MaxBundle)
 		if err == nil {
 			r.edge[name] = data
 		}
@@ -82,7 +81,7 @@ func (r *Reader) read(name string) ([]byte, error) {
 	if data, ok := r.edge[name]; ok {
 		return data, nil
 	}
-	data, err := readBounded(filepath.Join(r.Dir, name), issuelog.MaxBundle)
+	data, err := infile.Read(filepath.Join(r.Dir, name), issuelog.MaxBundle)
 	if errors.Is(err, fs.ErrNotExist) {
 		data, err = issuelog.ReadCompressed(filepath.Join(r.Dir, name))
 	}
@@ -127,24 +126,6 @@ func (r *Reader) entries(n int64) ([]byte, error) {
 		return nil, errPruned
 	}
 	return r.readPrunable(issuelog.BundlePath(n, r.width(n)), lacks)
-}
-
-func readBounded(path string, most int64) ([]byte, error) {
-	f, err := infile.Open(path)
-	if err != nil {
-		return nil, err
-	}
-	defer f.Close()
-	info, err := f.Stat()
-	if err != nil {
-		return nil, err
-	}
-	if info.Size() > most {
-		return nil, fmt.Errorf("it has %d bytes; the limit is %d", info.Size(), most)
-	}
-	data := make([]byte, info.Size())
-	_, err = io.ReadFull(f, data)
-	return data, err
 }
 
 // bundles returns the number of bundles, and width the number of entries in one of them.

@@ -157,12 +157,7 @@ func (e *Endpoint) client() (*http.Client, error) {
 
 // Certificates reads a PEM file of certificates, bounded.
 func Certificates(path string) ([]*x509.Certificate, error) {
-	f, err := infile.Open(path)
-	if err != nil {
-		return nil, err
-	}
-	defer f.Close()
-	data, err := io.ReadAll(io.LimitReader(f, trust.MaxPEMBytes+1))
+	data, err := infile.Read(path, trust.MaxPEMBytes)
 	if err != nil {
 		return nil, err
 	}

@@ -11,7 +11,6 @@ import (
 	"encoding/pem"
 	"errors"
 	"fmt"
-	"io"
 	"slices"
 	"strings"
 	"time"
@@ -226,16 +225,12 @@ func (p *Parent) revoke(ctx context.Context, token string) {
 
 // readJWT reads a projected service-account token. The kubelet sets its mode.
 func readJWT(path string) (string, error) {
-	f, err := infile.Open(path)
-	if err != nil {
-		return "", fmt.Errorf("reading service-account token: %w", err)
-	}
-	defer f.Close()
-	data, err := io.ReadAll(io.LimitReader(f, maxJWT+1))
+	data, err := infile.Read(path, maxJWT)
+	_, tooLarge := errors.AsType[*infile.TooLargeError](err)
 	switch token := strings.TrimSpace(string(data)); {
-	case err != nil:
-		return "", fmt.Errorf("reading service-account token %s: %w", path, err)
-	case token == "" || len(data) > maxJWT || strings.ContainsAny(token, " \r\n"):
+	case err != nil && !tooLarge:
+		return "", fmt.Errorf("reading service-account token: %w", err)
+	case token == "" || strings.ContainsAny(token, " \r\n"):
 		return "", fmt.Errorf("%s must contain a single token", path)
 	default:
 		return token, nil

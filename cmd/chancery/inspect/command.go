@@ -4,9 +4,7 @@ package inspect
 
 import (
 	"bytes"
-	"errors"
 	"fmt"
-	"io"
 
 	"github.com/spf13/cobra"
 
@@ -32,7 +30,7 @@ func Command() *cobra.Command {
 			if err := process.CheckFormat(format, "text", "json", "cfssl"); err != nil {
 				return err
 			}
-			data, err := readInput(args[0], cmd.InOrStdin())
+			data, err := infile.ReadOrStdin(args[0], cmd.InOrStdin(), trust.MaxPEMBytes)
 			if err != nil {
 				return fmt.Errorf("inspect: %w", err)
 			}
@@ -59,25 +57,4 @@ func Command() *cobra.Command {
 	}
 	cmd.Flags().StringVarP(&format, "output", "o", "text", "text, json or cfssl")
 	return cmd
-}
-
-// readInput reads a file, or standard input for "-".
-func readInput(name string, stdin io.Reader) ([]byte, error) {
-	in := stdin
-	if name != "-" {
-		f, err := infile.Open(name)
-		if err != nil {
-			return nil, err
-		}
-		defer f.Close()
-		in = f
-	}
-	data, err := io.ReadAll(io.LimitReader(in, trust.MaxPEMBytes+1))
-	if err != nil {
-		return nil, err
-	}
-	if len(data) > trust.MaxPEMBytes {
-		return nil, errors.New(name + " is larger than the limit of 1 MiB")
-	}
-	return data, nil
 }

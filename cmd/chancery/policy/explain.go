@@ -243,12 +243,9 @@ func (q *explainFlags) token(stdin io.Reader) (string, error) {
 		defer f.Close()
 		in = f
 	}
-	data, err := io.ReadAll(io.LimitReader(in, maxToken+1))
+	data, err := infile.ReadAll("the token", in, maxToken)
 	if err != nil {
 		return "", fmt.Errorf("--jwt: %w", err)
-	}
-	if len(data) > maxToken {
-		return "", fmt.Errorf("--jwt: the token is larger than %d bytes", maxToken)
 	}
 	return strings.TrimSpace(string(data)), nil
 }

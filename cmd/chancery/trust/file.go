@@ -5,7 +5,6 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
-	"io"
 	"slices"
 
 	"github.com/spf13/cobra"
@@ -22,18 +21,9 @@ func readBundle(cmd *cobra.Command, name, domain, file string) (*spiffebundle.Bu
 	if err != nil {
 		return nil, fmt.Errorf("trust %s: %w", name, err)
 	}
-	in := cmd.InOrStdin()
-	if file != "-" {
-		f, err := infile.Open(file)
-		if err != nil {
-			return nil, fmt.Errorf("trust %s: %w", name, err)
-		}
-		defer f.Close()
-		in = f
-	}
-	data, err := io.ReadAll(io.LimitReader(in, spiffebundle.MaxBytes+1))
+	data, err := infile.ReadOrStdin(file, cmd.InOrStdin(), spiffebundle.MaxBytes)
 	if err != nil {
-		return nil, fmt.Errorf("trust %s: reading %s: %w", name, file, err)
+		return nil, fmt.Errorf("trust %s: %w", name, err)
 	}
 	var b *spiffebundle.Bundle
 	if bytes.Contains(data, []byte("-----BEGIN ")) {

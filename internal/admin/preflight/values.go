@@ -136,11 +136,7 @@ func (s Sources) Load() (v Values, err error) {
 }
 
 func (s Sources) read(file string) (fields, error) {
-	read := func() ([]byte, error) { return infile.Read(file, yamldoc.MaxFile) }
-	if file == "-" {
-		read = func() ([]byte, error) { return infile.ReadAll("standard input", s.Stdin, yamldoc.MaxFile) }
-	}
-	data, err := read()
+	data, err := infile.ReadOrStdin(file, s.Stdin, yamldoc.MaxFile)
 	if err != nil {
 		return nil, err
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/keys"
+	"github.com/chancery-project/chancery/internal/infile"
 	"github.com/chancery-project/chancery/internal/pki"
 )
 
@@ -18,8 +19,8 @@ const maxSize = document.MaxRowsExportSize
 
 // Read reads at most the size of the largest export.
 func Read(r io.Reader) ([]byte, error) {
-	data, err := io.ReadAll(io.LimitReader(r, maxSize+1))
-	if len(data) > maxSize {
+	data, err := infile.ReadAll("the export", r, maxSize)
+	if _, ok := errors.AsType[*infile.TooLargeError](err); ok {
 		return nil, errTooLarge
 	}
 	return data, err

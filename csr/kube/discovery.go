@@ -1,10 +1,10 @@
 package kube
 
 import (
+	"bytes"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
-	json "encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -13,40 +13,27 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/internal/infile"
+	"github.com/chancery-project/chancery/internal/oidc"
 	"github.com/chancery-project/chancery/trust"
 )
 
-const (
-	discoveryTimeout = 10 * time.Second
-	maxDiscovery     = 1 << 20 // bytes of the discovery document or the CA file
-)
+const discoveryTimeout = 10 * time.Second
 
 // discovery fetches an issuer's key set by OpenID Connect discovery.
 type discovery struct{ issuer, caFile string }
 
 func (d discovery) keySet(ctx context.Context) (io.ReadCloser, error) {
-	address := strings.TrimSuffix(d.issuer, "/") + "/.well-known/openid-configuration"
-	body, err := d.get(ctx, address)
+	data, err := d.fetch(ctx)
+	if _, ok := errors.AsType[*oidc.StatusError](err); ok {
+		err = fmt.Errorf("%w; if the issuer is not public, use kubeconfig instead of discovery", err)
+	}
 	if err != nil {
 		return nil, err
 	}
-	defer body.Close()
-	var doc struct {
-		Issuer string `json:"issuer"`
-		Keys   string `json:"jwks_uri"`
-	}
-	switch err := json.NewDecoder(io.LimitReader(body, maxDiscovery)).Decode(&doc); {
-	case err != nil:
-		return nil, fmt.Errorf("%s is not a JSON document of at most 1 MiB: %w", address, err)
-	case doc.Issuer != d.issuer:
-		return nil, fmt.Errorf("%s is for issuer %.200q, not %q", address, doc.Issuer, d.issuer)
-	case !strings.HasPrefix(doc.Keys, "https://"):
-		return nil, fmt.Errorf("%s: jwks_uri %.200q is not an https URL", address, doc.Keys)
-	}
-	return d.get(ctx, doc.Keys)
+	return io.NopCloser(bytes.NewReader(data)), nil
 }
 
-func (d discovery) get(ctx context.Context, address string) (io.ReadCloser, error) {
+func (d discovery) fetch(ctx context.Context) ([]byte, error) {
 	roots, err := d.roots()
 	if err != nil {
 		return nil, fmt.Errorf("discoveryCAFile %s: %w", d.caFile, err)
@@ -61,19 +48,15 @@ func (d discovery) get(ctx context.Context, address string) (io.ReadCloser, erro
 			return nil
 		},
 	}
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, address, nil)
+	issuer := oidc.Client{HTTP: client}
+	keys, err := issuer.KeysURL(ctx, d.issuer)
 	if err != nil {
-		return nil, err
+		return nil, fmt.Errorf("OIDC discovery for %s: %w", d.issuer, err)
 	}
-	resp, err := client.Do(req)
-	if err != nil {
-		return nil, err
+	if !strings.HasPrefix(keys, "https://") {
+		return nil, fmt.Errorf("OIDC discovery for %s: jwks_uri %.200q is not an https URL", d.issuer, keys)
 	}
-	if resp.StatusCode != http.StatusOK {
-		resp.Body.Close()
-		return nil, fmt.Errorf("GET %.300s: status %d; if the issuer is not public, use kubeconfig instead of discovery", address, resp.StatusCode)
-	}
-	return resp.Body, nil
+	return issuer.Get(ctx, keys)
 }
 
 // roots reads the CA file each time, so that it can be replaced. It returns nil for the system's roots.

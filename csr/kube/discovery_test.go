@@ -49,7 +49,7 @@ func TestDiscovery(t *testing.T) {
 		t.Error("an untrusted server was accepted")
 	}
 	for text, want := range map[string]string{
-		`<html>`:                          "not a JSON document",
+		`<html>`:                          "not a discovery document",
 		`{"issuer": "https://HOST/id/2"}`: "is for issuer",
 		`{"issuer": "https://HOST/id/1", "jwks_uri": "http://HOST/keys"}`:     "not an https URL",
 		`{"issuer": "https://HOST/id/1", "jwks_uri": "https://HOST/private"}`: "status 403",

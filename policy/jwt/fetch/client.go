@@ -3,20 +3,18 @@ package fetch
 import (
 	"context"
 	"crypto/tls"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"iter"
 	"maps"
 	"net"
 	"net/http"
 	"net/netip"
 	"net/url"
-	"strings"
 	"syscall"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/oidc"
 	"github.com/chancery-project/chancery/policy/jwt"
 )
 
@@ -27,7 +25,7 @@ const (
 
 // client makes the calls.
 type client struct {
-	http      *http.Client
+	oidc      oidc.Client
 	allowHTTP bool
 }
 
@@ -37,7 +35,9 @@ func newClient(c Config) *client {
 		Control: func(_, address string, _ syscall.RawConn) error { return checkAddress(address, c.AllowAddresses) },
 	}
 	cl := &client{allowHTTP: c.AllowHTTP}
-	cl.http = &http.Client{
+	cl.oidc.Check = cl.checkURL
+	cl.oidc.Header = http.Header{"Accept": {"application/jwk-set+json, application/json"}}
+	cl.oidc.HTTP = &http.Client{
 		Transport: &http.Transport{
 			TLSClientConfig: &tls.Config{MinVersion: tls.VersionTLS12, RootCAs: c.Roots},
 			// Fetches are minutes apart. No proxy is used, because it could reach addresses that the guard forbids.
@@ -112,22 +112,15 @@ func (c *client) checkURL(u *url.URL) error {
 	case u.Scheme == "http" && !c.allowHTTP:
 		return fmt.Errorf(
 			"%s: plain HTTP is not allowed, because an attacker on the network path could substitute keys; use "+
-				"https", shown(u))
+				"https", oidc.Redact(u))
 	case u.Scheme != "https" && u.Scheme != "http":
-		return fmt.Errorf("%s: scheme is not https", shown(u))
+		return fmt.Errorf("%s: scheme is not https", oidc.Redact(u))
 	case u.Host == "" || u.Opaque != "":
-		return fmt.Errorf("%s: URL has no host", shown(u))
+		return fmt.Errorf("%s: URL has no host", oidc.Redact(u))
 	case u.User != nil:
-		return fmt.Errorf("%s: URL contains a user name", shown(u))
+		return fmt.Errorf("%s: URL contains a user name", oidc.Redact(u))
 	}
 	return nil
-}
-
-// shown is a URL without what could be a secret.
-func shown(u *url.URL) string {
-	c := *u
-	c.User, c.RawQuery, c.Fragment = nil, "", ""
-	return fmt.Sprintf("%.200q", c.String())
 }
 
 // keys fetches a key set and returns it in canonical form.
@@ -149,7 +142,7 @@ func (c *client) find(ctx context.Context, s source) (string, error) {
 			return "", fmt.Errorf("discovery: %w", err)
 		}
 	}
-	body, err := c.get(ctx, uri)
+	body, err := c.oidc.Get(ctx, uri)
 	if err != nil {
 		return "", err
 	}
@@ -182,63 +175,7 @@ func (c *client) discover(ctx context.Context, issuer string) (string, error) {
 	if u, err := url.Parse(issuer); err != nil || u.Scheme != "https" && u.Scheme != "http" || u.RawQuery != "" || u.Fragment != "" {
 		return "", fmt.Errorf("issuer %.200q is not a URL usable for discovery; set jwksUri or jwks", issuer)
 	}
-	body, err := c.get(ctx, strings.TrimSuffix(issuer, "/")+"/.well-known/openid-configuration")
-	if err != nil {
-		return "", err
-	}
-	var document struct {
-		Issuer string `json:"issuer"`
-		URI    string `json:"jwks_uri"`
-	}
-	if err := json.Unmarshal(body, &document); err != nil {
-		return "", errors.New(
-			"the response is not a discovery document: it is not JSON, or its issuer or jwks_uri is not a string")
-	}
-	switch {
-	case document.Issuer != issuer:
-		return "", fmt.Errorf("the document is for issuer %.200q, not %.200q", document.Issuer, issuer)
-	case document.URI == "":
-		return "", errors.New("the document has no jwks_uri")
-	}
-	return document.URI, nil
-}
-
-func (c *client) get(ctx context.Context, uri string) ([]byte, error) {
-	u, err := url.Parse(uri)
-	if err != nil {
-		return nil, errors.New("invalid URI") // the error could quote a password
-	}
-	if err := c.checkURL(u); err != nil {
-		return nil, err
-	}
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, uri, nil)
-	if err != nil {
-		return nil, err
-	}
-	req.Header.Set("Accept", "application/jwk-set+json, application/json")
-	resp, err := c.http.Do(req)
-	if err != nil {
-		if e, ok := errors.AsType[*url.Error](err); ok {
-			at := u
-			if failed, perr := url.Parse(e.URL); perr == nil {
-				at = failed
-			}
-			err = fmt.Errorf("%s: %w", shown(at), e.Err)
-		}
-		return nil, err
-	}
-	defer resp.Body.Close()
-	if resp.StatusCode != http.StatusOK {
-		return nil, fmt.Errorf("%s returned HTTP status %d", shown(resp.Request.URL), resp.StatusCode)
-	}
-	data, err := io.ReadAll(io.LimitReader(resp.Body, MaxBody+1))
-	switch {
-	case err != nil:
-		return nil, fmt.Errorf("reading the response from %s: %w", shown(resp.Request.URL), err)
-	case len(data) > MaxBody:
-		return nil, fmt.Errorf("%s sent more than %d bytes", shown(resp.Request.URL), MaxBody)
-	}
-	return data, nil
+	return c.oidc.KeysURL(ctx, issuer)
 }
 
 func keysOf[V any](m map[source]V) iter.Seq[source] { return maps.Keys(m) }

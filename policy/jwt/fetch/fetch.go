@@ -19,6 +19,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/chancery-project/chancery/internal/backoff"
+	"github.com/chancery-project/chancery/internal/oidc"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/jwt"
@@ -36,7 +37,7 @@ const (
 	TimeoutMost = 30 * time.Second
 
 	// MaxBody limits a response's size, and MaxKeys its keys: a token without a kid is tried with each key.
-	MaxBody = 1 << 20
+	MaxBody = oidc.MaxResponse
 	MaxKeys = 256
 	// MaxSources is how many key sets there may be, MaxTotal how large all of them may be. One namespace gets at most a
 	// quarter of each.

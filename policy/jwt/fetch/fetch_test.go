@@ -314,7 +314,8 @@ func newPipes(t *testing.T, c Config) (*pipes, *Fetcher) {
 	t.Cleanup(func() { close(p.conns); server.Close() })
 	c.AllowHTTP = true
 	f := New(c)
-	f.client.http.Transport.(*http.Transport).DialContext = func(ctx context.Context, _, _ string) (net.Conn, error) {
+	transport := f.client.oidc.HTTP.Transport.(*http.Transport)
+	transport.DialContext = func(ctx context.Context, _, _ string) (net.Conn, error) {
 		a, b := net.Pipe()
 		select {
 		case p.conns <- b:

@@ -26,7 +26,7 @@ func TestSlowTenantsTakeNeitherAllSourcesNorAllSlots(t *testing.T) {
 		pipe, f := newPipes(t, Config{})
 		came, written := newKeys(t, 1)
 		pipe.say(came)
-		transport := f.client.http.Transport.(*http.Transport)
+		transport := f.client.oidc.HTTP.Transport.(*http.Transport)
 		dial := transport.DialContext
 		transport.DialContext = func(ctx context.Context, network, address string) (net.Conn, error) {
 			if strings.HasPrefix(address, "slow") {

@@ -5,22 +5,19 @@ import (
 	"context"
 	"crypto/tls"
 	"crypto/x509"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
-	"maps"
 	"net/http"
 	"net/netip"
 	"net/url"
 	"strings"
 	"time"
+
+	"github.com/chancery-project/chancery/internal/oidc"
 )
 
-const (
-	maxResponse = 1 << 20
-	httpTimeout = 10 * time.Second
-)
+const httpTimeout = 10 * time.Second
 
 // checkURL requires HTTPS, except on loopback.
 func checkURL(s string) error {
@@ -46,24 +43,16 @@ func (c OIDCConfig) discoverKeys(ctx context.Context) (io.ReadCloser, error) {
 	}
 	client := httpClient(roots)
 	defer client.CloseIdleConnections()
-	data, err := get(ctx, client, strings.TrimSuffix(c.Issuer, "/")+"/.well-known/openid-configuration", nil)
+	issuer := checked(client, nil)
+	keys, err := issuer.KeysURL(ctx, c.Issuer)
 	if err != nil {
 		return nil, fmt.Errorf("OIDC discovery: %w", err)
 	}
-	var doc struct {
-		Issuer string `json:"issuer"`
-		Keys   string `json:"jwks_uri"`
-	}
-	if json.Unmarshal(data, &doc) != nil || doc.Keys == "" {
-		return nil, errors.New("OIDC discovery: the response is not JSON with a jwks_uri")
-	}
-	if doc.Issuer != c.Issuer {
-		return nil, fmt.Errorf("OIDC discovery: the issuer calls itself %.100q, not %q", doc.Issuer, c.Issuer)
-	}
-	if strings.HasPrefix(c.Issuer, "https:") && !strings.HasPrefix(doc.Keys, "https:") {
+	if strings.HasPrefix(c.Issuer, "https:") && !strings.HasPrefix(keys, "https:") {
 		return nil, errors.New("OIDC discovery: jwks_uri does not use https")
 	}
-	if data, err = get(ctx, client, doc.Keys, nil); err != nil {
+	data, err := issuer.Get(ctx, keys)
+	if err != nil {
 		return nil, fmt.Errorf("fetching the issuer's keys: %w", err)
 	}
 	return io.NopCloser(bytes.NewReader(data)), nil
@@ -83,26 +72,7 @@ func httpClient(roots *x509.CertPool) *http.Client {
 	}
 }
 
-func get(ctx context.Context, client *http.Client, address string, header http.Header) ([]byte, error) {
-	if err := checkURL(address); err != nil {
-		return nil, err
-	}
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, address, nil)
-	if err != nil {
-		return nil, err
-	}
-	maps.Copy(req.Header, header)
-	resp, err := client.Do(req)
-	if err != nil {
-		return nil, err
-	}
-	defer resp.Body.Close()
-	if resp.StatusCode != http.StatusOK {
-		return nil, fmt.Errorf("%s%s answered with HTTP status %d", req.URL.Host, req.URL.Path, resp.StatusCode)
-	}
-	data, err := io.ReadAll(io.LimitReader(resp.Body, maxResponse+1))
-	if len(data) > maxResponse {
-		return nil, fmt.Errorf("the response of %s is larger than %d bytes", req.URL.Host, maxResponse)
-	}
-	return data, err
+// checked returns a client that applies checkURL to each request.
+func checked(client *http.Client, header http.Header) oidc.Client {
+	return oidc.Client{HTTP: client, Header: header, Check: func(u *url.URL) error { return checkURL(u.String()) }}
 }

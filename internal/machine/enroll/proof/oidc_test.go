@@ -123,7 +123,7 @@ func TestAlteredSignatureIsTheSameUse(t *testing.T) {
 
 func TestDiscoveryIsChecked(t *testing.T) {
 	for want, edit := range map[string]func(map[string]string){
-		"calls itself":       func(d map[string]string) { d["issuer"] += "2" },
+		"is for issuer":      func(d map[string]string) { d["issuer"] += "2" },
 		"does not use https": func(d map[string]string) { d["jwks_uri"] = strings.Replace(d["jwks_uri"], "s:", ":", 1) },
 		"status 404":         func(d map[string]string) { d["jwks_uri"] += "2" },
 	} {

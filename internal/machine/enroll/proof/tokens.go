@@ -49,7 +49,7 @@ func GitHubToken(ctx context.Context, audience string) (string, error) {
 	u.RawQuery = query.Encode()
 	client := httpClient(nil)
 	defer client.CloseIdleConnections()
-	data, err := get(ctx, client, u.String(), http.Header{"Authorization": {"Bearer " + secret}})
+	data, err := checked(client, http.Header{"Authorization": {"Bearer " + secret}}).Get(ctx, u.String())
 	if err != nil {
 		return "", fmt.Errorf("requesting an ID token from GitHub Actions: %w", err)
 	}

@@ -74,7 +74,7 @@ type Board struct {
 	others  map[string]*other // by replica
 	list    []Note            // of others
 	listed  func(string) bool // see Keep; nil: not known yet
-	changed chan struct{}     // closed at the next change of list or Err
+	changed notify.Guarded    // notified at the next change of list or Err
 	read    time.Time         // when all notes were read last; zero: never
 	failing [2]error          // why the last write and the last read failed
 	since   time.Time         // when the first of these failed
@@ -102,8 +102,7 @@ func Open(c Config) *Board {
 	rand.Read(b[:])
 	return &Board{
 		config: c, started: time.Now(), wake: make(chan struct{}, 1), others: map[string]*other{},
-		changed: make(chan struct{}),
-		own:     Note{Replica: c.Replica, Instance: binary.BigEndian.Uint64(b[:]), Format: c.Format},
+		own: Note{Replica: c.Replica, Instance: binary.BigEndian.Uint64(b[:]), Format: c.Format},
 	}
 }
 
@@ -195,7 +194,7 @@ func (b *Board) Others() []Note {
 func (b *Board) Changed() <-chan struct{} {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return b.changed
+	return b.changed.Next()
 }
 
 // Wake makes Run read the notes soon. It does not block: it is for store.Watch.
@@ -351,8 +350,7 @@ func (b *Board) tell() {
 			b.list = append(b.list, *n)
 		}
 	}
-	close(b.changed)
-	b.changed = make(chan struct{})
+	b.changed.Notify()
 }
 
 // Read reads the notes now. On success they are at least as new as the call.

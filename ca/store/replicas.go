@@ -122,7 +122,7 @@ func (s *SQLite) DropNote(ctx context.Context, replica string) error {
 func (s *SQLite) Watch(ctx context.Context, changed func()) error {
 	for {
 		s.mu.Lock()
-		next := s.changed
+		next := s.changed.Next()
 		s.mu.Unlock()
 		changed()
 		select {
@@ -139,8 +139,7 @@ func (s *SQLite) Watch(ctx context.Context, changed func()) error {
 func (s *SQLite) news() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	close(s.changed)
-	s.changed = make(chan struct{})
+	s.changed.Notify()
 }
 
 // why replaces the engine's error with ErrClosed or the context's error, if that was the cause.

@@ -15,6 +15,7 @@ import (
 	_ "modernc.org/sqlite" // the driver "sqlite"
 
 	"github.com/chancery-project/chancery/ca/durable"
+	"github.com/chancery-project/chancery/internal/notify"
 	"github.com/chancery-project/chancery/internal/sys"
 )
 
@@ -25,8 +26,8 @@ type SQLite struct {
 	lock *os.File
 	file os.FileInfo // of the database, as opened
 
-	mu      sync.Mutex    // guards both
-	changed chan struct{} // closed at the next change
+	mu      sync.Mutex     // guards both
+	changed notify.Guarded // notified at the next change
 	lease   lease
 
 	closing sync.Once
@@ -69,7 +70,7 @@ func openSQLite(ctx context.Context, path, mode string) (*SQLite, error) {
 		return nil, fmt.Errorf("opening state %s: %w", path, err)
 	}
 	db.SetMaxOpenConns(1)
-	s := &SQLite{db: db, path: path, lock: lock, changed: make(chan struct{}), closed: make(chan struct{})}
+	s := &SQLite{db: db, path: path, lock: lock, closed: make(chan struct{})}
 	const schema = `CREATE TABLE IF NOT EXISTS document (id INTEGER PRIMARY KEY CHECK (id = 1), version INTEGER NOT NULL, data BLOB NOT NULL);` + noteSchema + rowSchema
 	if _, err = db.ExecContext(ctx, schema); err == nil {
 		s.file, err = os.Stat(path)

@@ -15,6 +15,7 @@ import (
 	"github.com/chancery-project/chancery/csr/evidence"
 	"github.com/chancery-project/chancery/internal/feed"
 	"github.com/chancery-project/chancery/internal/limits/capacity"
+	"github.com/chancery-project/chancery/internal/notify"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -78,7 +79,7 @@ type Hub struct {
 	mu          sync.Mutex // guards all below
 	current     *update    // nil before the first Publish
 	news        time.Time  // see Published
-	changed     chan struct{}
+	changed     notify.Guarded
 	streams     map[*stream]struct{}
 	slots       quota     // one per stream
 	kept        int       // SVIDs in reports
@@ -162,7 +163,7 @@ func New(c Config) *Hub {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
 	h := &Hub{
-		config: c, start: time.Now(), ending: make(chan struct{}), changed: make(chan struct{}),
+		config: c, start: time.Now(), ending: make(chan struct{}),
 		streams: map[*stream]struct{}{}, issued: map[holder]time.Time{},
 		slots: newQuota(maxAgents, maxPlaceAgents), reportBytes: newQuota(maxReportBytes, maxPlaceReportBytes),
 		policies: NewPolicyRegistry(PolicyConfig{Follow: c.Policies.Follow, At: c.Policies.At, Logger: c.Logger}),
@@ -195,8 +196,7 @@ func (h *Hub) nextVersion() uint64 {
 // set installs an update and wakes all streams. The caller holds mu.
 func (h *Hub) set(u *update) {
 	h.current = u
-	close(h.changed)
-	h.changed = make(chan struct{})
+	h.changed.Notify()
 }
 
 // Published returns when bundle or CRLs changed last; zero before the first.

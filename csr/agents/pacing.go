@@ -77,7 +77,7 @@ func (h *Hub) next(s *stream, now time.Time) (n news, changed <-chan struct{}, a
 	defer h.mu.Unlock()
 	u := h.current
 	if u == nil {
-		return news{}, h.changed, time.Time{}
+		return news{}, h.changed.Next(), time.Time{}
 	}
 	due, again := h.isDue(s, u, now)
 	n.pods, s.pods = s.pods, nil
@@ -88,7 +88,7 @@ func (h *Hub) next(s *stream, now time.Time) (n news, changed <-chan struct{}, a
 		if s.timer.Stop(); !again.IsZero() {
 			s.timer.Reset(again.Sub(now))
 		}
-		return news{}, h.changed, again
+		return news{}, h.changed.Next(), again
 	}
 	if n.resources {
 		s.pending, s.paused = false, now.Add(resourceInterval)

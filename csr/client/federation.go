@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/internal/notify"
 	"github.com/chancery-project/chancery/internal/strictjson"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -37,7 +38,7 @@ type Federation struct {
 	mu      sync.Mutex // guards all below
 	signed  trust.SignedFederation
 	current *federationState // parsed from signed; nil before the first
-	changed signal
+	changed notify.Guarded
 }
 
 // federationState is a parsed and verified set of federated bundles.
@@ -174,7 +175,7 @@ func (d *Federation) Take(m *chanceryv1.SignedFederation) error {
 	d.signed, d.current = s, next
 	d.file.dirty.Store(true)
 	if !same {
-		d.changed.notify()
+		d.changed.Notify()
 	}
 	d.save()
 	return nil
@@ -193,7 +194,7 @@ func (d *Federation) Bundles() ([]*trust.Bundle, <-chan struct{}) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.current == nil {
-		return nil, d.changed.wait()
+		return nil, d.changed.Next()
 	}
-	return slices.Clip(d.current.bundles), d.changed.wait()
+	return slices.Clip(d.current.bundles), d.changed.Next()
 }

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/internal/notify"
 	"github.com/chancery-project/chancery/internal/strictjson"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -44,12 +45,12 @@ type NamingTable struct {
 
 	mu      sync.Mutex // guards all below
 	all     map[string]*subscription
-	leaving int      // how many of them are gone
-	asked   []string // sorted names; nil if out of date
-	asks    signal   // asked has changed
-	waiting bool     // a notification of asks is scheduled
+	leaving int            // how many of them are gone
+	asked   []string       // sorted names; nil if out of date
+	asks    notify.Guarded // asked has changed
+	waiting bool           // a notification of asks is scheduled
 	known   map[string][]trust.ID
-	changed signal // known has changed
+	changed notify.Guarded // known has changed
 	refused map[string]string
 }
 
@@ -217,7 +218,7 @@ func (t *NamingTable) set(known map[string][]trust.ID) {
 	}
 	t.known = known
 	t.file.dirty.Store(true)
-	t.changed.notify()
+	t.changed.Notify()
 }
 
 // ask schedules a request with the changed subscriptions. The caller holds mu.
@@ -230,7 +231,7 @@ func (t *NamingTable) ask() {
 		t.mu.Lock()
 		defer t.mu.Unlock()
 		t.waiting = false
-		t.asks.notify()
+		t.asks.Notify()
 	})
 }
 
@@ -242,7 +243,7 @@ func (t *NamingTable) Asked() ([]string, <-chan struct{}) {
 	if t.asked == nil {
 		t.rebuildAsked()
 	}
-	return t.asked, t.asks.wait()
+	return t.asked, t.asks.Next()
 }
 
 // rebuildAsked lists the subscribed services and removes those that are gone. The caller holds mu.
@@ -276,7 +277,7 @@ func (t *NamingTable) rebuildAsked() {
 func (t *NamingTable) Known() (map[string][]trust.ID, <-chan struct{}) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.known, t.changed.wait()
+	return t.known, t.changed.Next()
 }
 
 // Take applies a server's update. An unknown service gets an empty list.

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/internal/notify"
 	"github.com/chancery-project/chancery/internal/strictjson"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/policy"
@@ -66,7 +67,7 @@ type PolicyTable struct {
 	ours     bool           // set came from the current server
 	taken    uint64         // that server's generation that all consumers have, or 0
 	refused  *PolicyRefused // the last set, if it was rejected
-	asks     signal         // the result of Asked has changed
+	asks     notify.Guarded // the result of Asked has changed
 	known    readings       // highest resource versions of the accepted sets
 	older    *waits         // the last set, if it was rejected as older
 	waited   time.Duration  // part of olderGrace used before older.from
@@ -185,7 +186,7 @@ func (t *PolicyTable) Leave() {
 func (t *PolicyTable) forget() {
 	t.ours, t.taken, t.refused = false, 0, nil
 	t.stopWaiting()
-	t.asks.notify()
+	t.asks.Notify()
 }
 
 // Asked returns the subscription with its report, and a channel that is closed when that changes.
@@ -222,7 +223,7 @@ func (t *PolicyTable) Asked() ([]*chanceryv1.PolicyWorkload, <-chan struct{}) {
 			Consumer: text.Clip(r.GetConsumer(), maxResource), Why: text.Clip(r.GetWhy(), maxWhy),
 		})
 	}
-	return []*chanceryv1.PolicyWorkload{w}, t.asks.wait()
+	return []*chanceryv1.PolicyWorkload{w}, t.asks.Next()
 }
 
 // settle updates and returns the generation that all consumers have. The caller holds mu.
@@ -250,7 +251,7 @@ func (t *PolicyTable) take(s *chanceryv1.PolicySet) {
 	if s.GetKey() != t.key { // for earlier labels
 		return
 	}
-	defer t.asks.notify()
+	defer t.asks.Notify()
 	set, err := t.read(s.GetSet())
 	if err == nil && set.Generation != s.GetGeneration() {
 		err = fmt.Errorf("the policy set has generation %d, but the update declares %d",
@@ -345,7 +346,7 @@ func (t *PolicyTable) Run(ctx context.Context) error {
 		for changed := (<-chan struct{})(nil); ctx.Err() == nil; pause(ctx, policyReportInterval, changed) {
 			_, changed = t.config.State() // before the report, so that no change is missed
 			t.mu.Lock()
-			t.asks.notify()
+			t.asks.Notify()
 			t.mu.Unlock()
 		}
 	})

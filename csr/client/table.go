@@ -32,22 +32,3 @@ func (f *tableFile) flush(snapshot func() (any, error)) bool {
 	}
 	return saved
 }
-
-// signal announces the changes of a table to any number of readers. The table's lock guards it. The zero value is
-// ready to use.
-type signal struct{ next chan struct{} }
-
-// wait returns a channel that the next notify closes.
-func (s *signal) wait() <-chan struct{} {
-	if s.next == nil {
-		s.next = make(chan struct{})
-	}
-	return s.next
-}
-
-func (s *signal) notify() {
-	if s.next != nil {
-		close(s.next)
-		s.next = nil
-	}
-}

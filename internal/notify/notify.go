@@ -5,26 +5,40 @@ import "sync"
 
 // Signal announces that something changed. The zero value is ready, and it is safe for concurrent use.
 type Signal struct {
-	mu   sync.Mutex
-	next chan struct{}
+	mu      sync.Mutex
+	guarded Guarded
 }
 
 // Next returns a channel that the next call of Notify closes. Call it before reading the state that it guards.
 func (s *Signal) Next() <-chan struct{} {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.next == nil {
-		s.next = make(chan struct{})
-	}
-	return s.next
+	return s.guarded.Next()
 }
 
 // Notify wakes all waiters.
 func (s *Signal) Notify() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.next != nil {
-		close(s.next)
-		s.next = nil
+	s.guarded.Notify()
+}
+
+// Guarded is a Signal without a lock of its own, and the size of a pointer. Both methods need the exclusive lock of the
+// state that it belongs to.
+type Guarded struct{ next chan struct{} }
+
+// Next returns a channel that the next call of Notify closes.
+func (g *Guarded) Next() <-chan struct{} {
+	if g.next == nil {
+		g.next = make(chan struct{})
+	}
+	return g.next
+}
+
+// Notify wakes all waiters.
+func (g *Guarded) Notify() {
+	if g.next != nil {
+		close(g.next)
+		g.next = nil
 	}
 }

@@ -18,6 +18,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/notify"
 	"github.com/chancery-project/chancery/internal/sys"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/sds/socket"
@@ -97,7 +98,7 @@ type Table struct {
 	gone    []*consumer           // of earlier boots, and merged rows
 	bundle  *trust.Bundle         // see SetBundle
 	roots   map[string][]byte     // the key ID of the root above each issuer, as far as it is known
-	changed chan struct{}         // closed when the result of State changes
+	changed notify.Guarded        // notified when the result of State changes
 	dirty   bool                  // there are unwritten changes that are safe to lose
 	saved   time.Time             // when the file was last written
 	next    *batch                // the pending write; nil if none
@@ -526,13 +527,12 @@ func (t *Table) gather() {
 func (t *Table) Changed() <-chan struct{} {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.changed
+	return t.changed.Next()
 }
 
 // tell signals a change. mu is held.
 func (t *Table) tell() {
-	close(t.changed)
-	t.changed = make(chan struct{})
+	t.changed.Notify()
 }
 
 // count returns the number of rows. mu is held.

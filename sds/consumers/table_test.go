@@ -472,7 +472,7 @@ func FuzzLoad(f *testing.F) {
 	f.Add([]byte(`{"format":1,"agent":"000102030405060708090a0b0c0d0e0f","rows":[{"uid":0,"pid":1,"start":1,"count":1,"api":"x","svids":[{"name":"n","version":"v","issuer":"00","serial":"1","notAfter":"2026-01-01T00:00:00Z"}],"contexts":[{"name":"ROOTCA","generation":3}]}]}`))
 	f.Add([]byte(`{"format":1,"agent":"","rows":null}`))
 	f.Fuzz(func(t *testing.T, data []byte) {
-		a := &Table{live: map[Process]*consumer{}, changed: make(chan struct{})}
+		a := &Table{live: map[Process]*consumer{}}
 		if a.load(data) != nil {
 			return
 		}
@@ -481,7 +481,7 @@ func FuzzLoad(f *testing.F) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		b := &Table{live: map[Process]*consumer{}, changed: make(chan struct{})}
+		b := &Table{live: map[Process]*consumer{}}
 		if err := b.load(again); err != nil {
 			t.Fatalf("%s is not read again: %v", again, err)
 		}

@@ -22,6 +22,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/notify"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -53,7 +54,7 @@ type Watcher struct {
 
 	mu      sync.Mutex // guards what follows; not held while reading files
 	watched map[Ref]*watch
-	changed chan struct{} // closed, and replaced, when the content of any ref changes
+	changed notify.Guarded // notified when the content of any ref changes
 }
 
 type watch struct {
@@ -65,7 +66,7 @@ type watch struct {
 
 // New returns a watcher that reads nothing until a ref is held. The directories need not exist yet.
 func New(cfg Config) (*Watcher, error) {
-	w := &Watcher{log: cfg.Logger, watched: make(map[Ref]*watch), changed: make(chan struct{})}
+	w := &Watcher{log: cfg.Logger, watched: make(map[Ref]*watch)}
 	for _, d := range cfg.Dirs {
 		if d == "" {
 			return nil, errors.New("files: empty directory name; expected a path such as /etc/certs")
@@ -106,8 +107,7 @@ func (w *Watcher) Run(ctx context.Context) {
 func (w *Watcher) announce() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	close(w.changed)
-	w.changed = make(chan struct{})
+	w.changed.Notify()
 }
 
 // Hold reads a ref and watches it until Drop has been called as often as Hold. Files that are not there yet are
@@ -161,7 +161,7 @@ func (w *Watcher) Content(r Ref) *Content {
 func (w *Watcher) Changes() <-chan struct{} {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return w.changed
+	return w.changed.Next()
 }
 
 // load reads a ref's files and stores their content, unless it is invalid or the ref is no longer held. It reports

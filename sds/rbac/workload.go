@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/notify"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/envoy"
 	"github.com/chancery-project/chancery/sds/consumers"
@@ -28,12 +29,12 @@ type Workload struct {
 
 	mu           sync.Mutex // guards the rest, and all subscriptions
 	policies     *policies  // the latest set; nil until the first arrives or times out
-	changed      chan struct{}
+	changed      notify.Guarded
 	processes    map[consumers.Process]*process // those with at least one stream
 	state        State
-	stateDue     bool          // an update of state is scheduled
-	stateChanged chan struct{} // closed when state changes
-	waiting      *time.Timer   // for firstPoliciesTimeout
+	stateDue     bool           // an update of state is scheduled
+	stateChanged notify.Guarded // notified when state changes
+	waiting      *time.Timer    // for firstPoliciesTimeout
 	closing      closing
 }
 
@@ -55,8 +56,7 @@ func NewWorkload(logger *slog.Logger) *Workload {
 		logger = slog.New(slog.DiscardHandler)
 	}
 	w := &Workload{
-		logger: logger, changed: make(chan struct{}), processes: map[consumers.Process]*process{},
-		stateChanged: make(chan struct{}),
+		logger: logger, processes: map[consumers.Process]*process{},
 	}
 	w.waiting = time.AfterFunc(firstPoliciesTimeout, func() {
 		w.mu.Lock()
@@ -128,8 +128,7 @@ func (w *Workload) set(next *policies) {
 
 // wake makes all streams check for updates. mu is held.
 func (w *Workload) wake() {
-	close(w.changed)
-	w.changed = make(chan struct{})
+	w.changed.Notify()
 }
 
 // asked returns the scopes that are being served. mu is held.
@@ -170,14 +169,14 @@ func (w *Workload) Watch() (*policy.Effective, <-chan struct{}) {
 func (w *Workload) current() (*policies, <-chan struct{}) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return w.policies, w.changed
+	return w.policies, w.changed.Next()
 }
 
 // State returns the current State and a channel that is closed when it changes.
 func (w *Workload) State() (State, <-chan struct{}) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return w.state, w.stateChanged
+	return w.state, w.stateChanged.Next()
 }
 
 // scheduleStateUpdate updates the State after a short delay, because one change causes many ACKs. mu is held.
@@ -223,6 +222,5 @@ func (w *Workload) updateState() {
 		return
 	}
 	w.state = s
-	close(w.stateChanged)
-	w.stateChanged = make(chan struct{})
+	w.stateChanged.Notify()
 }

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/chancery-project/chancery/internal/notify"
 	"github.com/chancery-project/chancery/internal/policy/linkerd"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/attach"
@@ -28,9 +29,9 @@ type Intake struct {
 
 	mu      sync.Mutex // guards the rest; held while calling the attacher, to keep updates in order
 	objects map[string]map[policy.Ref]*kept
-	version uint64        // counts changes
-	changed chan struct{} // closed at the next change
-	quotas  *quotas       // nil unless limit was called
+	version uint64         // counts changes
+	changed notify.Guarded // notified at the next change
+	quotas  *quotas        // nil unless limit was called
 }
 
 // kept is one object of a source.
@@ -47,7 +48,7 @@ type kept struct {
 
 // NewIntake returns an empty Intake.
 func NewIntake(a *attach.Attacher, f *fetch.Fetcher) *Intake {
-	return &Intake{attacher: a, fetcher: f, objects: map[string]map[policy.Ref]*kept{}, changed: make(chan struct{})}
+	return &Intake{attacher: a, fetcher: f, objects: map[string]map[policy.Ref]*kept{}}
 }
 
 // Put adds or updates an object.

@@ -155,12 +155,11 @@ func (in *Intake) good() []goodObject {
 func (in *Intake) changes() <-chan struct{} {
 	in.mu.Lock()
 	defer in.mu.Unlock()
-	return in.changed
+	return in.changed.Next()
 }
 
 // touched signals a change. The caller holds mu.
 func (in *Intake) touched() {
 	in.version++
-	close(in.changed)
-	in.changed = make(chan struct{})
+	in.changed.Notify()
 }

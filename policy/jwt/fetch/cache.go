@@ -95,6 +95,6 @@ func (f *Fetcher) take(sets []keptSet) {
 		took = true
 	}
 	if took {
-		f.tell()
+		f.changed.Notify()
 	}
 }

@@ -19,6 +19,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/chancery-project/chancery/internal/backoff"
+	"github.com/chancery-project/chancery/internal/notify"
 	"github.com/chancery-project/chancery/internal/oidc"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/policy"
@@ -76,7 +77,7 @@ type Fetcher struct {
 	mu      sync.Mutex // guards all below, and what sources point to
 	sources map[source]*state
 	total   int // bytes of all keys
-	changed chan struct{}
+	changed notify.Guarded
 	// By namespace: the fetches in progress, and the sources beyond its share.
 	running, refused map[string]int
 }
@@ -121,7 +122,7 @@ func New(c Config) *Fetcher {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
 	f := &Fetcher{
-		cfg: c, client: newClient(c), wake: make(chan struct{}, 1), sources: map[source]*state{}, changed: make(chan struct{}),
+		cfg: c, client: newClient(c), wake: make(chan struct{}, 1), sources: map[source]*state{},
 		running: map[string]int{},
 	}
 	f.metrics = newMetrics(c.Metrics, f)
@@ -155,7 +156,7 @@ func (f *Fetcher) Want(requests []*policy.RequestAuthentication) {
 	}
 	if !maps.Equal(refused, f.refused) {
 		f.refused = refused
-		f.tell()
+		f.changed.Notify()
 	}
 	f.wakeUp()
 }
@@ -260,7 +261,7 @@ func (f *Fetcher) Problems(r *policy.RequestAuthentication) []policy.Problem {
 func (f *Fetcher) Changed() <-chan struct{} {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return f.changed
+	return f.changed.Next()
 }
 
 // Status is the fetch status of a key set.
@@ -371,7 +372,7 @@ func (f *Fetcher) fetch(ctx context.Context, s source, st *state, timeout time.D
 	was := st.err
 	if err != nil {
 		if st.err = err.Error(); st.err != was {
-			defer f.tell()
+			defer f.changed.Notify()
 		}
 		st.next = now.Add(retries.Delay(st.failures))
 		st.failures++
@@ -382,17 +383,12 @@ func (f *Fetcher) fetch(ctx context.Context, s source, st *state, timeout time.D
 	st.err, st.fetched, st.next, st.failures = "", now, now.Add(backoff.Jitter(Every, jitter)), 0
 	if keys == st.keys {
 		if was != "" {
-			f.tell()
+			f.changed.Notify()
 		}
 		return
 	}
 	f.cfg.Logger.Info("fetched JWT issuer keys", "source", s.String(), "first", st.keys == "")
 	f.total += len(keys) - len(st.keys)
 	st.keys = keys
-	f.tell()
-}
-
-func (f *Fetcher) tell() {
-	close(f.changed)
-	f.changed = make(chan struct{})
+	f.changed.Notify()
 }

@@ -135,7 +135,7 @@ func (f *Fetcher) makeRoom(st *state, size int) error {
 		victim.err = fmt.Sprintf("its keys were dropped for those of a namespace that uses less of the %d bytes of all",
 			MaxTotal)
 		used = f.bytesOf(st)
-		f.tell()
+		f.changed.Notify()
 	}
 	return nil
 }

@@ -48,6 +48,8 @@ type Watch struct {
 
 	Logger *slog.Logger
 
+	working func() // optional; called at the first list of a run and whenever a watch is established, with mu held
+
 	mu      sync.Mutex // guards the rest
 	failing error
 	since   time.Time // when failing became non-nil
@@ -152,6 +154,9 @@ func (r *run) established(w *Watch) {
 		w.Logger.Info("Kubernetes watch recovered", "resource", w.Resource)
 	}
 	w.open, w.failing, r.suspect = true, nil, false
+	if w.working != nil {
+		w.working()
+	}
 }
 
 // call runs a callback, unless this run is over.
@@ -206,6 +211,11 @@ func (r *run) Replace(list []any, version string) error {
 		all[i] = r.trim(o)
 	}
 	return r.call(func() {
+		r.update(func(w *Watch) {
+			if w.working != nil && !w.synced {
+				w.working()
+			}
+		})
 		if r.w.Version != nil {
 			r.w.Version(version, true)
 		}

@@ -6,27 +6,22 @@ import (
 	"log/slog"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	exact "k8s.io/apimachinery/pkg/util/json"
 	"k8s.io/client-go/rest"
 
-	"github.com/chancery-project/chancery/internal/backoff"
 	"github.com/chancery-project/chancery/internal/kube"
 	"github.com/chancery-project/chancery/internal/kube/podwatch"
 	"github.com/chancery-project/chancery/internal/text"
 )
 
-const (
-	// crdPoll is how often a cluster is asked for a kind that it does not serve.
-	crdPoll = 15 * time.Second
-	// refillPause is the shortest time between two lists of a namespace that was over its quota.
-	refillPause = time.Second
-)
+// refillPause is the shortest time between two lists of a namespace that was over its quota.
+const refillPause = time.Second
 
 // Cluster feeds a Registry from one API server. A kind without a CRD has no objects, and a failed request never counts
 // as an empty list.
@@ -40,15 +35,10 @@ type Cluster struct {
 // kindFeed follows one kind.
 type kindFeed struct {
 	part
-	gate    *gate
-	watches []*kube.Watch // one for each version
-	log     *slog.Logger
-
-	mu      sync.Mutex // guards the rest
-	current *kube.Watch
-	failed  error // of the last probe
-	since   time.Time
-	listed  bool
+	gate   *gate
+	watch  kube.KindWatch
+	log    *slog.Logger
+	listed atomic.Bool
 }
 
 // NewCluster returns a Cluster, which contacts the API server only in Run. An empty kubeconfig means in-cluster.
@@ -74,6 +64,10 @@ func NewCluster(r *Registry, name, kubeconfig string, shared podwatch.Shared, lo
 		}
 		f := &kindFeed{part: part{name, kind}, log: log.With("cluster", name, "resource", kind.Resource)}
 		f.gate = &gate{registry: r, part: f.part, quota: quotaOf(kind)}
+		f.watch = kube.KindWatch{OnAbsent: f.absent, Follow: f.follow, Logger: f.log}
+		if slices.Contains(builtIn, kind) { // never absent
+			f.watch.NotFound = func(_ context.Context, err error) error { return err }
+		}
 		cfg, types := json, [2]runtime.Object{&item{}, &itemList{}}
 		if own, ok := typedKinds[kind]; ok {
 			cfg, types = protobuf, own
@@ -83,19 +77,19 @@ func NewCluster(r *Registry, name, kubeconfig string, shared podwatch.Shared, lo
 			scheme.AddKnownTypeWithName(gv.WithKind(kind.Kind), types[0])
 			scheme.AddKnownTypeWithName(gv.WithKind(kind.Kind+"List"), types[1])
 			metav1.AddToGroupVersion(scheme, gv)
-			w := f.watch()
+			w := f.newWatch()
 			w.Scheme, w.Object, w.List = scheme, types[0], types[1].DeepCopyObject
 			if w.Client, err = kube.Group(cfg, httpClient, scheme, gv); err != nil {
 				return nil, err
 			}
-			f.watches = append(f.watches, w)
+			f.watch.Versions = append(f.watch.Versions, w)
 		}
 		c.feeds = append(c.feeds, f)
 	}
 	return c, nil
 }
 
-func (f *kindFeed) watch() *kube.Watch {
+func (f *kindFeed) newWatch() *kube.Watch {
 	return &kube.Watch{
 		Resource: f.kind.Resource, Logger: f.log,
 		Trim: func(o runtime.Object) runtime.Object { return f.decode(o) },
@@ -127,9 +121,7 @@ func (f *kindFeed) decode(o runtime.Object) *decoded {
 
 func (f *kindFeed) replace(all []*decoded) {
 	f.gate.replace(all)
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.listed = true
+	f.listed.Store(true)
 }
 
 // refill lists a namespace again when objects that were over its quota may fit, until ctx is canceled.
@@ -159,66 +151,25 @@ func (c *Cluster) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	wg.Go(func() { c.pods.Run(ctx) })
 	for _, f := range c.feeds {
-		wg.Go(func() { f.run(ctx) })
+		wg.Go(func() { f.watch.Run(ctx) })
 	}
 	wg.Wait()
 	return nil
 }
 
-func (f *kindFeed) run(ctx context.Context) {
-	for ctx.Err() == nil {
-		w, err := f.served(ctx)
-		f.mu.Lock()
-		if f.failed == nil && err != nil && ctx.Err() == nil {
-			f.since = time.Now()
-			f.log.Warn("cannot list objects for the service registry; retrying", "reason", err.Error())
-		}
-		first := !f.listed
-		f.current, f.failed = w, err
-		f.mu.Unlock()
-		pause := crdPoll
-		switch {
-		case err != nil:
-			pause = 2 * time.Second
-		case w == nil && first: // later, removing a CRD deletes its objects first
-			f.replace(nil)
-		case w != nil:
-			following, stop := context.WithCancel(ctx)
-			w.Hint = func(err error) error {
-				if apierrors.IsNotFound(err) {
-					stop()
-				}
-				return err
-			}
-			var refilling sync.WaitGroup
-			refilling.Go(func() { f.refill(following, w) })
-			w.Run(following)
-			stop()
-			refilling.Wait()
-			pause = time.Second
-		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(backoff.Jitter(pause, 0.1)):
-		}
-	}
+// follow runs the watch of the version that the cluster serves.
+func (f *kindFeed) follow(ctx context.Context, w *kube.Watch) {
+	var refilling sync.WaitGroup
+	refilling.Go(func() { f.refill(ctx, w) })
+	w.Run(ctx)
+	refilling.Wait()
 }
 
-// served returns the watch of the first version that the cluster serves, or nil if a custom kind has none.
-func (f *kindFeed) served(ctx context.Context) (_ *kube.Watch, err error) {
-	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
-	defer cancel()
-	for _, w := range f.watches {
-		if err = w.Client.Get().Resource(w.Resource).Param("limit", "1").Do(ctx).Error(); err == nil {
-			return w, nil
-		} else if !apierrors.IsNotFound(err) {
-			return nil, err
-		}
+// absent counts a missing CRD as an empty list, but only at the start: removing a CRD deletes its objects first.
+func (f *kindFeed) absent() {
+	if !f.listed.Load() {
+		f.replace(nil)
 	}
-	if slices.Contains(builtIn, f.kind) {
-		return nil, err
-	}
-	return nil, nil
 }
 
 // Trouble describes the kinds that have not been listed yet, or have failed for at least long.
@@ -234,13 +185,8 @@ func (c *Cluster) Trouble(long time.Duration) (all []string) {
 	since, err := c.pods.Failing()
 	describe(Pods, c.pods.Synced(), since, err)
 	for _, f := range c.feeds {
-		f.mu.Lock()
-		since, err := f.since, f.failed
-		if f.current != nil {
-			since, err = f.current.Failing()
-		}
-		describe(f.kind, f.listed, since, err)
-		f.mu.Unlock()
+		since, err := f.watch.Failing()
+		describe(f.kind, f.listed.Load(), since, err)
 	}
 	return all
 }

@@ -7,32 +7,13 @@ import (
 	"fmt"
 	"slices"
 
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
-	"k8s.io/client-go/rest"
 )
 
-// errAbsent means that the API server serves a kind in no version.
-var errAbsent = errors.New("no such kind")
-
-// served returns a client for the first version that the cluster serves. It returns errAbsent only if there is none, so
-// that policies in another version are not missed.
-func (f *feed) served(ctx context.Context) (client *rest.RESTClient, err error) {
-	for _, client = range f.clients {
-		asking, cancel := context.WithTimeout(ctx, requestTimeout)
-		err = client.Get().Resource(f.kind.Resource).Param("limit", "1").Do(asking).Error()
-		cancel()
-		if !apierrors.IsNotFound(err) {
-			return client, err
-		}
-	}
-	return nil, f.listed(ctx)
-}
-
-// listed returns errAbsent only if API discovery confirms that the kind is not served. A proxy in front of the API
-// server can also return 404, and that must not remove policies.
-func (f *feed) listed(ctx context.Context) error {
+// confirmAbsent returns nil only if API discovery confirms that the kind is served in no version. A proxy in front of
+// the API server can also return 404, and that must not remove policies.
+func (f *feed) confirmAbsent(ctx context.Context, _ error) error {
 	var groups metav1.APIGroupList
 	if err := f.discover(ctx, "/apis", "APIGroupList", &groups); err != nil {
 		return err
@@ -51,7 +32,7 @@ func (f *feed) listed(ctx context.Context) error {
 			}
 		}
 	}
-	return errAbsent
+	return nil
 }
 
 // advertised reports whether API discovery lists a resource or subresource.
@@ -64,7 +45,8 @@ func (f *feed) advertised(ctx context.Context, groupVersion, resource string) (b
 func (f *feed) discover(ctx context.Context, path, kind string, into any) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	body, err := f.clients[0].Get().AbsPath(path).SetHeader("Accept", runtime.ContentTypeJSON).Do(ctx).Raw()
+	client := f.watch.Versions[0].Client
+	body, err := client.Get().AbsPath(path).SetHeader("Accept", runtime.ContentTypeJSON).Do(ctx).Raw()
 	if err != nil {
 		return fmt.Errorf("API discovery: %w", err)
 	}

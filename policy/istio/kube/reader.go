@@ -20,21 +20,14 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/client-go/rest"
 
-	"github.com/chancery-project/chancery/internal/backoff"
 	"github.com/chancery-project/chancery/internal/kube"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/istio"
 )
 
-const (
-	// crdPollInterval is how often to check whether a cluster has a kind's CRD yet.
-	crdPollInterval = 15 * time.Second
-	// crdRetryDelay is the delay after that check fails.
-	crdRetryDelay = 3 * time.Second
-	// requestTimeout limits requests other than watches and full lists.
-	requestTimeout = 10 * time.Second
-)
+// requestTimeout limits requests other than watches and full lists.
+const requestTimeout = 10 * time.Second
 
 // Read is a policy from a cluster, with its JSON. That has no status, except for a route's acceptance.
 type Read struct {
@@ -96,6 +89,9 @@ func New(c Config) (*Reader, error) {
 			r: r, kind: k, scheme: runtime.NewScheme(), log: c.Logger.With("resource", k.resourceName()),
 			known: map[policy.Ref]*entry{},
 		}
+		f.watch = kube.KindWatch{
+			NotFound: f.confirmAbsent, OnAbsent: f.miss, Follow: f.follow, Hint: f.hint, Logger: f.log,
+		}
 		for _, version := range k.Versions {
 			v := schema.GroupVersion{Group: k.Group, Version: version}
 			f.scheme.AddKnownTypeWithName(v.WithKind(k.Kind), &object{})
@@ -105,9 +101,9 @@ func New(c Config) (*Reader, error) {
 			if err != nil {
 				return nil, fmt.Errorf("creating a client for the policies of %s: %w", c.Source, err)
 			}
-			f.clients = append(f.clients, client)
+			f.watch.Versions = append(f.watch.Versions, f.newWatch(client))
 		}
-		if len(f.clients) == 0 {
+		if len(k.Versions) == 0 {
 			return nil, fmt.Errorf("kind %s has no versions", k.Name())
 		}
 		r.feeds = append(r.feeds, f)
@@ -127,7 +123,7 @@ func (r *Reader) Kinds() (kinds []string) {
 func (r *Reader) Run(ctx context.Context) error {
 	var g sync.WaitGroup
 	for _, f := range r.feeds {
-		g.Go(func() { f.run(ctx) })
+		g.Go(func() { f.watch.Run(ctx) })
 	}
 	g.Wait()
 	return nil
@@ -168,11 +164,9 @@ func (r *Reader) Failing() (kinds []string) {
 // Absent names the kinds of which the cluster has no definition.
 func (r *Reader) Absent() (kinds []string) {
 	for _, f := range r.feeds {
-		f.mu.Lock()
-		if f.absent {
+		if f.watch.Absent() {
 			kinds = append(kinds, f.kind.Name())
 		}
-		f.mu.Unlock()
 	}
 	return kinds
 }
@@ -213,81 +207,45 @@ type lastWrite struct {
 
 // feed follows the objects of one kind.
 type feed struct {
-	r       *Reader
-	kind    Kind
-	clients []*rest.RESTClient // by version
-	scheme  *runtime.Scheme
-	log     *slog.Logger
+	r      *Reader
+	kind   Kind
+	watch  kube.KindWatch
+	scheme *runtime.Scheme
+	log    *slog.Logger
 
 	mu     sync.Mutex // guards the rest
-	failed error      // of the last list or watch; nil if it worked
-	since  time.Time  // when that began
-	absent bool       // the cluster has no such definition
 	read   bool       // it was read once
 	known  map[policy.Ref]*entry
 	upTo   string           // resourceVersion of what is about to be told anew
-	watch  *kube.Watch      // the one that runs, or the last
 	client *rest.RESTClient // of the version that is followed, or was last
 }
 
-func (f *feed) run(ctx context.Context) {
-	for ctx.Err() == nil {
-		client, err := f.served(ctx)
-		pause := time.Second
-		switch {
-		case ctx.Err() != nil:
-			return
-		case err == errAbsent:
-			f.miss()
-			pause = crdPollInterval
-		case err != nil:
-			f.note(f.hint(err))
-			pause = crdRetryDelay
-		default:
-			f.follow(ctx, client)
-		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(backoff.Jitter(pause+pause/8, 1.0/9)): // 1 to 1.25 times pause
-		}
+// newWatch returns the watch of one version.
+func (f *feed) newWatch(client *rest.RESTClient) *kube.Watch {
+	return &kube.Watch{
+		Client: client, Scheme: f.scheme, Resource: f.kind.Resource, Object: &object{},
+		List: func() runtime.Object { return &objects{} }, Logger: f.log,
+		Put: f.put, Drop: f.drop, Replace: f.replace, Version: f.version,
+		ListTrim: func() func(runtime.Object) runtime.Object { return f.r.budget.begin(f) },
 	}
+}
+
+// follow runs the watch of the version that the cluster serves.
+func (f *feed) follow(ctx context.Context, w *kube.Watch) {
+	f.mu.Lock()
+	f.client = w.Client.(*rest.RESTClient)
+	f.mu.Unlock()
+	w.Run(ctx)
+	f.r.budget.end(f)
 }
 
 // miss records that the cluster has no CRD for the kind, and so no objects.
 func (f *feed) miss() {
 	f.mu.Lock()
-	first := !f.absent
-	f.absent, f.failed, f.upTo = true, nil, "" // there is nothing that could be older
+	f.upTo = "" // there is nothing that could be older
 	f.mu.Unlock()
-	if first {
-		f.log.Info("the cluster has no CRD for this kind, so it has no such policies", "kind", f.kind.Name())
-		f.replace(nil)
-	}
-}
-
-// follow lists and watches until ctx ends, or the definition is gone.
-func (f *feed) follow(ctx context.Context, client *rest.RESTClient) {
-	ctx, stop := context.WithCancel(ctx)
-	defer stop()
-	w := &kube.Watch{
-		Client: client, Scheme: f.scheme, Resource: f.kind.Resource, Object: &object{},
-		List: func() runtime.Object { return &objects{} }, Logger: f.log,
-		Put: f.put, Drop: f.drop, Replace: f.replace, Version: f.version,
-		ListTrim: func() func(runtime.Object) runtime.Object { return f.r.budget.begin(f) },
-		Hint: func(err error) error {
-			if apierrors.IsNotFound(err) {
-				stop()
-				return err
-			}
-			f.note(f.hint(err))
-			return f.hint(err)
-		},
-	}
-	f.mu.Lock()
-	f.absent, f.watch, f.client = false, w, client
-	f.mu.Unlock()
-	w.Run(ctx)
-	f.r.budget.end(f)
+	f.log.Info("the cluster has no CRD for this kind, so it has no such policies", "kind", f.kind.Name())
+	f.replace(nil)
 }
 
 // hint says what an operator can do about an error.
@@ -299,26 +257,13 @@ func (f *feed) hint(err error) error {
 	return err
 }
 
-func (f *feed) note(err error) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if f.failed == nil && err != nil {
-		f.since = time.Now()
-	}
-	f.failed = err
-}
-
 func (f *feed) trouble(long time.Duration) string {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if f.watch != nil && f.watch.Err() == nil { // it works again, though nothing was told since
-		f.failed = nil
-	}
-	if f.failed == nil || time.Since(f.since) < long {
+	since, err := f.watch.Failing()
+	if err == nil || time.Since(since) < long {
 		return ""
 	}
 	return fmt.Sprintf("cannot read %s from %s since %s: %.300s",
-		f.kind.resourceName(), f.r.config.Source, text.Time(f.since), strings.ToValidUTF8(f.failed.Error(), "?"))
+		f.kind.resourceName(), f.r.config.Source, text.Time(since), strings.ToValidUTF8(err.Error(), "?"))
 }
 
 // parse parses an object. The entry is nil if the object is not a policy.
@@ -382,8 +327,8 @@ func (f *feed) put(x runtime.Object) {
 		f.drop(o) // it may have been a policy before
 		return
 	}
+	f.watch.ClearFailure()
 	f.mu.Lock()
-	f.failed = nil // the watch works
 	was := f.known[r.Ref]
 	f.mu.Unlock()
 	differs := was == nil || was.digest != e.digest
@@ -441,13 +386,14 @@ func (f *feed) replace(list []runtime.Object) {
 	upTo := f.upTo
 	f.mu.Unlock()
 	f.tell(upTo, true, func() { f.r.config.Replace(f.kind.Name(), all) })
+	f.watch.ClearFailure()
 	f.mu.Lock()
 	for ref, e := range next {
 		if was := f.known[ref]; was != nil && was.uid == e.uid {
 			e.last = was.last
 		}
 	}
-	f.known, f.read, f.failed = next, true, nil
+	f.known, f.read = next, true
 	f.mu.Unlock()
 	f.changed()
 }

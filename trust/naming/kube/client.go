@@ -1,7 +1,6 @@
 package kube
 
 import (
-	"context"
 	"fmt"
 	"net/http"
 
@@ -62,9 +61,4 @@ func open(cfg *rest.Config, client *http.Client, scheme *runtime.Scheme, gv sche
 		c.ContentType, c.AcceptContentTypes = runtime.ContentTypeJSON, runtime.ContentTypeJSON
 	}
 	return kube.Group(c, client, scheme, gv)
-}
-
-func (r *resource) get(ctx context.Context, o metav1.ListOptions) (runtime.Object, error) {
-	l := r.list()
-	return l, r.client.Get().Resource(r.name).VersionedParams(&o, runtime.NewParameterCodec(r.scheme)).Do(ctx).Into(l)
 }

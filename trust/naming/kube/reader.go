@@ -10,23 +10,14 @@ import (
 	"sync"
 	"time"
 
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/client-go/rest"
 
-	"github.com/chancery-project/chancery/internal/backoff"
 	"github.com/chancery-project/chancery/internal/kube"
 	"github.com/chancery-project/chancery/internal/kube/podwatch"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust/naming"
-)
-
-const (
-	// lookForDefinitions is the interval for checking whether Istio's CRDs have been installed.
-	lookForDefinitions = 30 * time.Second
-	// probeTimeout limits the check for a CRD.
-	probeTimeout = 10 * time.Second
 )
 
 // Config configures a Reader.
@@ -60,7 +51,7 @@ func New(c Config) (*Reader, error) {
 		if kind == naming.KindPod {
 			continue
 		}
-		r.feeds = append(r.feeds, &feed{kind: kind, resource: all[kind], to: c.Cluster, log: c.Logger.With("for", "secure naming")})
+		r.feeds = append(r.feeds, newFeed(kind, all[kind], c.Cluster, c.Logger.With("for", "secure naming")))
 	}
 	return r, nil
 }
@@ -70,7 +61,7 @@ func (r *Reader) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	wg.Go(func() { r.pods.Run(ctx) })
 	for _, f := range r.feeds {
-		wg.Go(func() { f.run(ctx) })
+		wg.Go(func() { f.watch.Run(ctx) })
 	}
 	wg.Wait()
 	return nil
@@ -95,101 +86,35 @@ type feed struct {
 	resource
 	kind naming.Kind
 	to   *naming.Cluster
-	log  *slog.Logger
 
-	mu     sync.Mutex // guards the rest
-	failed error      // of the last check for the definition
-	since  time.Time  // when that began
-	absent bool       // the cluster has no such definition
-	watch  *kube.Watch
-	stop   context.CancelFunc
-}
-
-func (f *feed) run(ctx context.Context) {
-	if !f.optional {
-		f.follow(ctx)
-		return
-	}
-	for ctx.Err() == nil {
-		pause := lookForDefinitions
-		asking, cancel := context.WithTimeout(ctx, probeTimeout)
-		_, err := f.get(asking, metav1.ListOptions{Limit: 1})
-		cancel()
-		switch {
-		case apierrors.IsNotFound(err):
-			f.miss()
-		case err != nil:
-			f.probeFailed(ctx, err)
-			pause = 5 * time.Second
-		default:
-			following, stop := context.WithCancel(ctx)
-			f.mu.Lock()
-			f.stop, f.absent = stop, false
-			f.mu.Unlock()
-			f.follow(following)
-			stop()
-			pause = time.Second
-		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(backoff.Jitter(pause+pause/8, 1.0/9)): // from pause to a quarter more
-		}
+	watch interface { // a KindWatch for a custom resource, and otherwise a Watch
+		Run(context.Context)
+		Failing() (since time.Time, err error)
 	}
 }
 
-// miss records that the CRD is not installed, which is common, so there are no objects of the kind.
-func (f *feed) miss() {
-	f.mu.Lock()
-	was, stop := f.absent, f.stop
-	f.absent, f.failed = true, nil
-	f.mu.Unlock()
-	if stop != nil {
-		stop()
-	}
-	if !was {
-		f.log.Debug("CRD is not installed in the cluster", "kind", string(f.kind))
-		f.to.Replace(f.kind, nil)
-	}
-}
-
-// follow lists and watches until ctx is canceled.
-func (f *feed) follow(ctx context.Context) {
+func newFeed(kind naming.Kind, r resource, to *naming.Cluster, log *slog.Logger) *feed {
+	f := &feed{kind: kind, resource: r, to: to}
 	w := &kube.Watch{
 		Client: f.client, Scheme: f.scheme, Resource: f.name, Object: f.one, List: f.list,
-		Logger: f.log, Trim: f.trim, Replace: f.replace,
+		Logger: log, Trim: f.trim, Replace: f.replace,
 		Put:  func(o runtime.Object) { f.to.Put(o.(*trimmed).kept) },
 		Drop: func(o runtime.Object) { f.to.Drop(o.(*trimmed).kept.Key()) },
-		Hint: func(err error) error {
-			if f.optional && apierrors.IsNotFound(err) {
-				f.miss()
-			}
-			return err
-		},
 	}
-	f.mu.Lock()
-	f.watch, f.failed = w, nil
-	f.mu.Unlock()
-	w.Run(ctx)
-}
-
-// probeFailed records that the check for a CustomResourceDefinition failed.
-func (f *feed) probeFailed(ctx context.Context, err error) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if f.failed == nil && ctx.Err() == nil {
-		f.since = time.Now()
-		f.log.Warn("Kubernetes list failed; retrying", "resource", f.name, "error", err)
+	if f.watch = w; f.optional {
+		f.watch = &kube.KindWatch{
+			Versions: []*kube.Watch{w}, Logger: log.With("resource", f.name),
+			OnAbsent: func() { // common, so not worth more than a debug message
+				log.Debug("CRD is not installed in the cluster", "kind", string(kind))
+				to.Replace(kind, nil)
+			},
+		}
 	}
-	f.failed = err
+	return f
 }
 
 func (f *feed) trouble(long time.Duration) string {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	since, err := f.since, f.failed
-	if err == nil && f.watch != nil {
-		since, err = f.watch.Failing()
-	}
+	since, err := f.watch.Failing()
 	if err == nil || time.Since(since) < long {
 		return ""
 	}

@@ -6110,7 +6110,9 @@ type GetStatusResponse struct {
 	// Failing sources and invalid objects of the service registry.
 	MeshError string `protobuf:"bytes,64,opt,name=mesh_error,json=meshError,proto3" json:"mesh_error,omitempty"`
 	// Current failures of watches and sources, including those that are too recent for the fields above.
-	Retrying      []string `protobuf:"bytes,65,rep,name=retrying,proto3" json:"retrying,omitempty"`
+	Retrying []string `protobuf:"bytes,65,rep,name=retrying,proto3" json:"retrying,omitempty"`
+	// Findings that the server has judged itself. Clients print them even if they do not know the ID.
+	Problems      []*GetStatusResponse_Problem `protobuf:"bytes,66,rep,name=problems,proto3" json:"problems,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6365,6 +6367,13 @@ func (x *GetStatusResponse) GetMeshError() string {
 func (x *GetStatusResponse) GetRetrying() []string {
 	if x != nil {
 		return x.Retrying
+	}
+	return nil
+}
+
+func (x *GetStatusResponse) GetProblems() []*GetStatusResponse_Problem {
+	if x != nil {
+		return x.Problems
 	}
 	return nil
 }
@@ -8779,6 +8788,77 @@ func (x *GetStatusResponse_Cluster) GetLacksSigningKey() bool {
 	return false
 }
 
+type GetStatusResponse_Problem struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The finding's ID, such as "mesh.failing".
+	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	// What it is about, and the rest of a sentence that starts with that.
+	Subject string `protobuf:"bytes,2,opt,name=subject,proto3" json:"subject,omitempty"`
+	Text    string `protobuf:"bytes,3,opt,name=text,proto3" json:"text,omitempty"`
+	// Otherwise it is a warning.
+	Critical      bool `protobuf:"varint,4,opt,name=critical,proto3" json:"critical,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetStatusResponse_Problem) Reset() {
+	*x = GetStatusResponse_Problem{}
+	mi := &file_chancery_proto_msgTypes[118]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetStatusResponse_Problem) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetStatusResponse_Problem) ProtoMessage() {}
+
+func (x *GetStatusResponse_Problem) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_proto_msgTypes[118]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetStatusResponse_Problem.ProtoReflect.Descriptor instead.
+func (*GetStatusResponse_Problem) Descriptor() ([]byte, []int) {
+	return file_chancery_proto_rawDescGZIP(), []int{83, 14}
+}
+
+func (x *GetStatusResponse_Problem) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *GetStatusResponse_Problem) GetSubject() string {
+	if x != nil {
+		return x.Subject
+	}
+	return ""
+}
+
+func (x *GetStatusResponse_Problem) GetText() string {
+	if x != nil {
+		return x.Text
+	}
+	return ""
+}
+
+func (x *GetStatusResponse_Problem) GetCritical() bool {
+	if x != nil {
+		return x.Critical
+	}
+	return false
+}
+
 var File_chancery_proto protoreflect.FileDescriptor
 
 const file_chancery_proto_rawDesc = "" +
@@ -9273,7 +9353,7 @@ const file_chancery_proto_rawDesc = "" +
 	"\x05limit\x18\x03 \x01(\x03R\x05limit\x12\x14\n" +
 	"\x05agent\x18\x04 \x01(\tR\x05agent\x12\x16\n" +
 	"\x06agents\x18\x05 \x01(\rR\x06agents\"\x12\n" +
-	"\x10GetStatusRequest\"\x94%\n" +
+	"\x10GetStatusRequest\"\xbd&\n" +
 	"\x11GetStatusResponse\x12.\n" +
 	"\x04time\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x124\n" +
 	"\astarted\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\astarted\x12!\n" +
@@ -9310,7 +9390,8 @@ const file_chancery_proto_rawDesc = "" +
 	"\x0eagent_capacity\x18G \x03(\v2\x15.chancery.v1.CapacityR\ragentCapacity\x12\x1d\n" +
 	"\n" +
 	"mesh_error\x18@ \x01(\tR\tmeshError\x12\x1a\n" +
-	"\bretrying\x18A \x03(\tR\bretrying\x1a\xb3\x03\n" +
+	"\bretrying\x18A \x03(\tR\bretrying\x12B\n" +
+	"\bproblems\x18B \x03(\v2&.chancery.v1.GetStatusResponse.ProblemR\bproblems\x1a\xb3\x03\n" +
 	"\bPolicies\x12\x14\n" +
 	"\x05error\x18\x01 \x01(\tR\x05error\x12\x16\n" +
 	"\x06unread\x18\x02 \x01(\bR\x06unread\x12\x18\n" +
@@ -9427,7 +9508,12 @@ const file_chancery_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1b\n" +
 	"\tnot_ready\x18\x02 \x01(\tR\bnotReady\x12\x1b\n" +
 	"\twas_ready\x18\x03 \x01(\bR\bwasReady\x12*\n" +
-	"\x11lacks_signing_key\x18\x04 \x01(\bR\x0flacksSigningKey\"5\n" +
+	"\x11lacks_signing_key\x18\x04 \x01(\bR\x0flacksSigningKey\x1ac\n" +
+	"\aProblem\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
+	"\asubject\x18\x02 \x01(\tR\asubject\x12\x12\n" +
+	"\x04text\x18\x03 \x01(\tR\x04text\x12\x1a\n" +
+	"\bcritical\x18\x04 \x01(\bR\bcritical\"5\n" +
 	"\x10ListTrustRequest\x12!\n" +
 	"\ftrust_domain\x18\x01 \x01(\tR\vtrustDomain\"y\n" +
 	"\x11ListTrustResponse\x124\n" +
@@ -9557,7 +9643,7 @@ func file_chancery_proto_rawDescGZIP() []byte {
 	return file_chancery_proto_rawDescData
 }
 
-var file_chancery_proto_msgTypes = make([]protoimpl.MessageInfo, 118)
+var file_chancery_proto_msgTypes = make([]protoimpl.MessageInfo, 119)
 var file_chancery_proto_goTypes = []any{
 	(*GetBundleRequest)(nil),                 // 0: chancery.v1.GetBundleRequest
 	(*SignedBundle)(nil),                     // 1: chancery.v1.SignedBundle
@@ -9677,18 +9763,19 @@ var file_chancery_proto_goTypes = []any{
 	(*GetStatusResponse_IssuanceLog)(nil),    // 115: chancery.v1.GetStatusResponse.IssuanceLog
 	(*GetStatusResponse_Crls)(nil),           // 116: chancery.v1.GetStatusResponse.Crls
 	(*GetStatusResponse_Cluster)(nil),        // 117: chancery.v1.GetStatusResponse.Cluster
-	(*timestamppb.Timestamp)(nil),            // 118: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),              // 119: google.protobuf.Duration
-	(*MachineRegistrations)(nil),             // 120: chancery.v1.MachineRegistrations
-	(*SignedJWTBundles)(nil),                 // 121: chancery.v1.SignedJWTBundles
+	(*GetStatusResponse_Problem)(nil),        // 118: chancery.v1.GetStatusResponse.Problem
+	(*timestamppb.Timestamp)(nil),            // 119: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),              // 120: google.protobuf.Duration
+	(*MachineRegistrations)(nil),             // 121: chancery.v1.MachineRegistrations
+	(*SignedJWTBundles)(nil),                 // 122: chancery.v1.SignedJWTBundles
 }
 var file_chancery_proto_depIdxs = []int32{
-	118, // 0: chancery.v1.ConsumersState.until:type_name -> google.protobuf.Timestamp
+	119, // 0: chancery.v1.ConsumersState.until:type_name -> google.protobuf.Timestamp
 	4,   // 1: chancery.v1.ConsumersState.held:type_name -> chancery.v1.HeldIssuer
 	5,   // 2: chancery.v1.ConsumersState.lagging:type_name -> chancery.v1.LaggingConsumer
 	3,   // 3: chancery.v1.ConsumersState.details:type_name -> chancery.v1.ReportedConsumer
-	118, // 4: chancery.v1.HeldIssuer.until:type_name -> google.protobuf.Timestamp
-	119, // 5: chancery.v1.Reissue.within:type_name -> google.protobuf.Duration
+	119, // 4: chancery.v1.HeldIssuer.until:type_name -> google.protobuf.Timestamp
+	120, // 5: chancery.v1.Reissue.within:type_name -> google.protobuf.Duration
 	17,  // 6: chancery.v1.SyncRequest.served:type_name -> chancery.v1.ServedSvid
 	16,  // 7: chancery.v1.SyncRequest.document_mark:type_name -> chancery.v1.DocumentMark
 	2,   // 8: chancery.v1.SyncRequest.consumers:type_name -> chancery.v1.ConsumersState
@@ -9702,7 +9789,7 @@ var file_chancery_proto_depIdxs = []int32{
 	14,  // 16: chancery.v1.PolicyWorkload.rejections:type_name -> chancery.v1.PolicyRejection
 	13,  // 17: chancery.v1.PolicyWorkload.newer:type_name -> chancery.v1.PolicyReading
 	13,  // 18: chancery.v1.PolicySet.readings:type_name -> chancery.v1.PolicyReading
-	118, // 19: chancery.v1.ServedSvid.not_after:type_name -> google.protobuf.Timestamp
+	119, // 19: chancery.v1.ServedSvid.not_after:type_name -> google.protobuf.Timestamp
 	36,  // 20: chancery.v1.SyncUpdate.bundle:type_name -> chancery.v1.Bundle
 	16,  // 21: chancery.v1.SyncUpdate.document_mark:type_name -> chancery.v1.DocumentMark
 	1,   // 22: chancery.v1.SyncUpdate.signed_bundle:type_name -> chancery.v1.SignedBundle
@@ -9712,68 +9799,68 @@ var file_chancery_proto_depIdxs = []int32{
 	15,  // 26: chancery.v1.SyncUpdate.policies:type_name -> chancery.v1.PolicySet
 	10,  // 27: chancery.v1.SyncUpdate.node:type_name -> chancery.v1.NodePods
 	21,  // 28: chancery.v1.SyncUpdate.mesh:type_name -> chancery.v1.MeshChange
-	120, // 29: chancery.v1.SyncUpdate.registrations:type_name -> chancery.v1.MachineRegistrations
-	121, // 30: chancery.v1.SyncUpdate.jwt:type_name -> chancery.v1.SignedJWTBundles
+	121, // 29: chancery.v1.SyncUpdate.registrations:type_name -> chancery.v1.MachineRegistrations
+	122, // 30: chancery.v1.SyncUpdate.jwt:type_name -> chancery.v1.SignedJWTBundles
 	8,   // 31: chancery.v1.SyncUpdate.queries:type_name -> chancery.v1.AgentQuery
 	19,  // 32: chancery.v1.SyncUpdate.pod_names:type_name -> chancery.v1.PodNames
 	103, // 33: chancery.v1.PodNames.pods:type_name -> chancery.v1.PodNames.Pod
 	26,  // 34: chancery.v1.ExplainRouteResponse.hops:type_name -> chancery.v1.RouteHop
 	29,  // 35: chancery.v1.GetMeshStatusResponse.invalid:type_name -> chancery.v1.InvalidMeshObject
 	31,  // 36: chancery.v1.IssueRequest.requests:type_name -> chancery.v1.CertificateRequest
-	119, // 37: chancery.v1.CertificateRequest.lifetime:type_name -> google.protobuf.Duration
-	118, // 38: chancery.v1.CertificateRequest.replaces_until:type_name -> google.protobuf.Timestamp
+	120, // 37: chancery.v1.CertificateRequest.lifetime:type_name -> google.protobuf.Duration
+	119, // 38: chancery.v1.CertificateRequest.replaces_until:type_name -> google.protobuf.Timestamp
 	33,  // 39: chancery.v1.IssueResponse.results:type_name -> chancery.v1.Result
 	36,  // 40: chancery.v1.IssueResponse.bundle:type_name -> chancery.v1.Bundle
 	1,   // 41: chancery.v1.IssueResponse.signed_bundle:type_name -> chancery.v1.SignedBundle
 	35,  // 42: chancery.v1.Result.certificate:type_name -> chancery.v1.Certificate
 	34,  // 43: chancery.v1.Result.refusal:type_name -> chancery.v1.Refusal
-	119, // 44: chancery.v1.Refusal.retry_after:type_name -> google.protobuf.Duration
-	118, // 45: chancery.v1.Certificate.not_after:type_name -> google.protobuf.Timestamp
+	120, // 44: chancery.v1.Refusal.retry_after:type_name -> google.protobuf.Duration
+	119, // 45: chancery.v1.Certificate.not_after:type_name -> google.protobuf.Timestamp
 	37,  // 46: chancery.v1.Bundle.kin:type_name -> chancery.v1.DomainRoots
 	39,  // 47: chancery.v1.Federation.bundles:type_name -> chancery.v1.ForeignBundle
-	119, // 48: chancery.v1.StartRotationRequest.deadline:type_name -> google.protobuf.Duration
+	120, // 48: chancery.v1.StartRotationRequest.deadline:type_name -> google.protobuf.Duration
 	44,  // 49: chancery.v1.PlanRotationResponse.phases:type_name -> chancery.v1.PlannedPhase
-	119, // 50: chancery.v1.PlannedPhase.least:type_name -> google.protobuf.Duration
-	119, // 51: chancery.v1.PlannedPhase.most:type_name -> google.protobuf.Duration
-	119, // 52: chancery.v1.ChangeRotationRequest.deadline:type_name -> google.protobuf.Duration
+	120, // 50: chancery.v1.PlannedPhase.least:type_name -> google.protobuf.Duration
+	120, // 51: chancery.v1.PlannedPhase.most:type_name -> google.protobuf.Duration
+	120, // 52: chancery.v1.ChangeRotationRequest.deadline:type_name -> google.protobuf.Duration
 	49,  // 53: chancery.v1.RotationStatus.rotation:type_name -> chancery.v1.Rotation
 	49,  // 54: chancery.v1.RotationStatus.past:type_name -> chancery.v1.Rotation
-	118, // 55: chancery.v1.RotationStatus.time:type_name -> google.protobuf.Timestamp
+	119, // 55: chancery.v1.RotationStatus.time:type_name -> google.protobuf.Timestamp
 	48,  // 56: chancery.v1.RotationStatus.former:type_name -> chancery.v1.FormerUse
-	118, // 57: chancery.v1.Rotation.started:type_name -> google.protobuf.Timestamp
-	118, // 58: chancery.v1.Rotation.since:type_name -> google.protobuf.Timestamp
-	118, // 59: chancery.v1.Rotation.paused:type_name -> google.protobuf.Timestamp
-	118, // 60: chancery.v1.Rotation.ended:type_name -> google.protobuf.Timestamp
+	119, // 57: chancery.v1.Rotation.started:type_name -> google.protobuf.Timestamp
+	119, // 58: chancery.v1.Rotation.since:type_name -> google.protobuf.Timestamp
+	119, // 59: chancery.v1.Rotation.paused:type_name -> google.protobuf.Timestamp
+	119, // 60: chancery.v1.Rotation.ended:type_name -> google.protobuf.Timestamp
 	50,  // 61: chancery.v1.Rotation.gates:type_name -> chancery.v1.Gate
 	51,  // 62: chancery.v1.Rotation.overrides:type_name -> chancery.v1.RotationOverride
-	118, // 63: chancery.v1.Rotation.latest:type_name -> google.protobuf.Timestamp
-	119, // 64: chancery.v1.Rotation.phase_estimate:type_name -> google.protobuf.Duration
-	118, // 65: chancery.v1.Rotation.deadline:type_name -> google.protobuf.Timestamp
-	118, // 66: chancery.v1.Rotation.trusted_until:type_name -> google.protobuf.Timestamp
-	118, // 67: chancery.v1.Gate.until:type_name -> google.protobuf.Timestamp
-	118, // 68: chancery.v1.RotationOverride.time:type_name -> google.protobuf.Timestamp
+	119, // 63: chancery.v1.Rotation.latest:type_name -> google.protobuf.Timestamp
+	120, // 64: chancery.v1.Rotation.phase_estimate:type_name -> google.protobuf.Duration
+	119, // 65: chancery.v1.Rotation.deadline:type_name -> google.protobuf.Timestamp
+	119, // 66: chancery.v1.Rotation.trusted_until:type_name -> google.protobuf.Timestamp
+	119, // 67: chancery.v1.Gate.until:type_name -> google.protobuf.Timestamp
+	119, // 68: chancery.v1.RotationOverride.time:type_name -> google.protobuf.Timestamp
 	54,  // 69: chancery.v1.ListReplicasResponse.replicas:type_name -> chancery.v1.Replica
-	118, // 70: chancery.v1.Replica.seen:type_name -> google.protobuf.Timestamp
-	118, // 71: chancery.v1.Replica.declared_dead:type_name -> google.protobuf.Timestamp
-	118, // 72: chancery.v1.Predicate.issued_before:type_name -> google.protobuf.Timestamp
+	119, // 70: chancery.v1.Replica.seen:type_name -> google.protobuf.Timestamp
+	119, // 71: chancery.v1.Replica.declared_dead:type_name -> google.protobuf.Timestamp
+	119, // 72: chancery.v1.Predicate.issued_before:type_name -> google.protobuf.Timestamp
 	61,  // 73: chancery.v1.RevokeRequest.predicate:type_name -> chancery.v1.Predicate
-	119, // 74: chancery.v1.RevokeRequest.wait:type_name -> google.protobuf.Duration
+	120, // 74: chancery.v1.RevokeRequest.wait:type_name -> google.protobuf.Duration
 	64,  // 75: chancery.v1.RevokeResponse.certificates:type_name -> chancery.v1.RevokedCertificate
-	118, // 76: chancery.v1.RevokedCertificate.not_after:type_name -> google.protobuf.Timestamp
+	119, // 76: chancery.v1.RevokedCertificate.not_after:type_name -> google.protobuf.Timestamp
 	69,  // 77: chancery.v1.ListRevocationsResponse.revocations:type_name -> chancery.v1.Revocation
 	61,  // 78: chancery.v1.Revocation.predicate:type_name -> chancery.v1.Predicate
-	118, // 79: chancery.v1.Revocation.time:type_name -> google.protobuf.Timestamp
-	118, // 80: chancery.v1.Revocation.restored:type_name -> google.protobuf.Timestamp
+	119, // 79: chancery.v1.Revocation.time:type_name -> google.protobuf.Timestamp
+	119, // 80: chancery.v1.Revocation.restored:type_name -> google.protobuf.Timestamp
 	72,  // 81: chancery.v1.ListServedResponse.agents:type_name -> chancery.v1.ServedByAgent
 	17,  // 82: chancery.v1.ServedByAgent.served:type_name -> chancery.v1.ServedSvid
 	79,  // 83: chancery.v1.GetAuthoritiesResponse.domains:type_name -> chancery.v1.DomainAuthorities
 	80,  // 84: chancery.v1.DomainAuthorities.authorities:type_name -> chancery.v1.Authority
-	118, // 85: chancery.v1.Authority.tainted:type_name -> google.protobuf.Timestamp
-	118, // 86: chancery.v1.GetStatusResponse.time:type_name -> google.protobuf.Timestamp
-	118, // 87: chancery.v1.GetStatusResponse.started:type_name -> google.protobuf.Timestamp
+	119, // 85: chancery.v1.Authority.tainted:type_name -> google.protobuf.Timestamp
+	119, // 86: chancery.v1.GetStatusResponse.time:type_name -> google.protobuf.Timestamp
+	119, // 87: chancery.v1.GetStatusResponse.started:type_name -> google.protobuf.Timestamp
 	107, // 88: chancery.v1.GetStatusResponse.document:type_name -> chancery.v1.GetStatusResponse.Document
 	110, // 89: chancery.v1.GetStatusResponse.certificates:type_name -> chancery.v1.GetStatusResponse.Certificate
-	119, // 90: chancery.v1.GetStatusResponse.max_ttl:type_name -> google.protobuf.Duration
+	120, // 90: chancery.v1.GetStatusResponse.max_ttl:type_name -> google.protobuf.Duration
 	111, // 91: chancery.v1.GetStatusResponse.keys:type_name -> chancery.v1.GetStatusResponse.Key
 	112, // 92: chancery.v1.GetStatusResponse.outcomes:type_name -> chancery.v1.GetStatusResponse.Outcome
 	114, // 93: chancery.v1.GetStatusResponse.audit_log:type_name -> chancery.v1.GetStatusResponse.AuditLog
@@ -9788,101 +9875,102 @@ var file_chancery_proto_depIdxs = []int32{
 	113, // 102: chancery.v1.GetStatusResponse.disks:type_name -> chancery.v1.GetStatusResponse.Disk
 	81,  // 103: chancery.v1.GetStatusResponse.capacity:type_name -> chancery.v1.Capacity
 	81,  // 104: chancery.v1.GetStatusResponse.agent_capacity:type_name -> chancery.v1.Capacity
-	86,  // 105: chancery.v1.ListTrustResponse.domains:type_name -> chancery.v1.TrustedDomain
-	118, // 106: chancery.v1.ListTrustResponse.time:type_name -> google.protobuf.Timestamp
-	118, // 107: chancery.v1.TrustedDomain.since:type_name -> google.protobuf.Timestamp
-	87,  // 108: chancery.v1.TrustedDomain.relationship:type_name -> chancery.v1.Relationship
-	118, // 109: chancery.v1.Relationship.last_success:type_name -> google.protobuf.Timestamp
-	118, // 110: chancery.v1.Relationship.last_try:type_name -> google.protobuf.Timestamp
-	118, // 111: chancery.v1.Relationship.next_try:type_name -> google.protobuf.Timestamp
-	119, // 112: chancery.v1.Relationship.refresh_hint:type_name -> google.protobuf.Duration
-	86,  // 113: chancery.v1.RefreshTrustResponse.domains:type_name -> chancery.v1.TrustedDomain
-	94,  // 114: chancery.v1.ShowNamingResponse.services:type_name -> chancery.v1.NamedService
-	95,  // 115: chancery.v1.NamedService.identities:type_name -> chancery.v1.NamedIdentity
-	118, // 116: chancery.v1.NamedIdentity.until:type_name -> google.protobuf.Timestamp
-	98,  // 117: chancery.v1.ListPoliciesResponse.policies:type_name -> chancery.v1.PolicyStatus
-	14,  // 118: chancery.v1.PolicyStatus.rejections:type_name -> chancery.v1.PolicyRejection
-	118, // 119: chancery.v1.GetStatusResponse.Federated.since:type_name -> google.protobuf.Timestamp
-	87,  // 120: chancery.v1.GetStatusResponse.Federated.relationship:type_name -> chancery.v1.Relationship
-	118, // 121: chancery.v1.GetStatusResponse.BundleEndpoint.not_after:type_name -> google.protobuf.Timestamp
-	108, // 122: chancery.v1.GetStatusResponse.Document.logs:type_name -> chancery.v1.GetStatusResponse.Log
-	118, // 123: chancery.v1.GetStatusResponse.Document.requested:type_name -> google.protobuf.Timestamp
-	118, // 124: chancery.v1.GetStatusResponse.Store.confirmed:type_name -> google.protobuf.Timestamp
-	54,  // 125: chancery.v1.GetStatusResponse.Store.replicas:type_name -> chancery.v1.Replica
-	118, // 126: chancery.v1.GetStatusResponse.Store.imported:type_name -> google.protobuf.Timestamp
-	118, // 127: chancery.v1.GetStatusResponse.Store.changed:type_name -> google.protobuf.Timestamp
-	118, // 128: chancery.v1.GetStatusResponse.Certificate.tainted:type_name -> google.protobuf.Timestamp
-	118, // 129: chancery.v1.GetStatusResponse.Key.checked:type_name -> google.protobuf.Timestamp
-	119, // 130: chancery.v1.GetStatusResponse.Key.took:type_name -> google.protobuf.Duration
-	118, // 131: chancery.v1.GetStatusResponse.Key.waiting:type_name -> google.protobuf.Timestamp
-	119, // 132: chancery.v1.GetStatusResponse.Disk.observed:type_name -> google.protobuf.Duration
-	118, // 133: chancery.v1.GetStatusResponse.Disk.pruned:type_name -> google.protobuf.Timestamp
-	118, // 134: chancery.v1.GetStatusResponse.IssuanceLog.checkpoint:type_name -> google.protobuf.Timestamp
-	118, // 135: chancery.v1.GetStatusResponse.IssuanceLog.sequenced:type_name -> google.protobuf.Timestamp
-	118, // 136: chancery.v1.GetStatusResponse.Crls.failing:type_name -> google.protobuf.Timestamp
-	118, // 137: chancery.v1.GetStatusResponse.Crls.ends:type_name -> google.protobuf.Timestamp
-	118, // 138: chancery.v1.GetStatusResponse.Crls.published:type_name -> google.protobuf.Timestamp
-	30,  // 139: chancery.v1.Issuance.Issue:input_type -> chancery.v1.IssueRequest
-	7,   // 140: chancery.v1.Issuance.Sync:input_type -> chancery.v1.SyncRequest
-	0,   // 141: chancery.v1.Issuance.GetBundle:input_type -> chancery.v1.GetBundleRequest
-	27,  // 142: chancery.v1.Mesh.GetMeshStatus:input_type -> chancery.v1.GetMeshStatusRequest
-	24,  // 143: chancery.v1.Mesh.ExplainRoute:input_type -> chancery.v1.ExplainRouteRequest
-	22,  // 144: chancery.v1.Mesh.GetExternalServices:input_type -> chancery.v1.GetExternalServicesRequest
-	77,  // 145: chancery.v1.Admin.GetAuthorities:input_type -> chancery.v1.GetAuthoritiesRequest
-	73,  // 146: chancery.v1.Admin.RequestIssuer:input_type -> chancery.v1.RequestIssuerRequest
-	75,  // 147: chancery.v1.Admin.ImportIssuer:input_type -> chancery.v1.ImportIssuerRequest
-	62,  // 148: chancery.v1.Admin.Revoke:input_type -> chancery.v1.RevokeRequest
-	65,  // 149: chancery.v1.Admin.Restore:input_type -> chancery.v1.RestoreRequest
-	67,  // 150: chancery.v1.Admin.ListRevocations:input_type -> chancery.v1.ListRevocationsRequest
-	70,  // 151: chancery.v1.Admin.ListServed:input_type -> chancery.v1.ListServedRequest
-	82,  // 152: chancery.v1.Admin.GetStatus:input_type -> chancery.v1.GetStatusRequest
-	52,  // 153: chancery.v1.Admin.ListReplicas:input_type -> chancery.v1.ListReplicasRequest
-	55,  // 154: chancery.v1.Admin.ForgetReplica:input_type -> chancery.v1.ForgetReplicaRequest
-	59,  // 155: chancery.v1.Admin.ExportState:input_type -> chancery.v1.ExportStateRequest
-	42,  // 156: chancery.v1.Admin.PlanRotation:input_type -> chancery.v1.StartRotationRequest
-	42,  // 157: chancery.v1.Admin.StartRotation:input_type -> chancery.v1.StartRotationRequest
-	45,  // 158: chancery.v1.Admin.GetRotation:input_type -> chancery.v1.GetRotationRequest
-	84,  // 159: chancery.v1.Admin.ListTrust:input_type -> chancery.v1.ListTrustRequest
-	88,  // 160: chancery.v1.Admin.ImportTrust:input_type -> chancery.v1.ImportTrustRequest
-	90,  // 161: chancery.v1.Admin.RefreshTrust:input_type -> chancery.v1.RefreshTrustRequest
-	92,  // 162: chancery.v1.Admin.ShowNaming:input_type -> chancery.v1.ShowNamingRequest
-	96,  // 163: chancery.v1.Admin.ListPolicies:input_type -> chancery.v1.ListPoliciesRequest
-	99,  // 164: chancery.v1.Admin.ExportPolicies:input_type -> chancery.v1.ExportPoliciesRequest
-	46,  // 165: chancery.v1.Admin.ChangeRotation:input_type -> chancery.v1.ChangeRotationRequest
-	57,  // 166: chancery.v1.Sealing.ResealState:input_type -> chancery.v1.ResealStateRequest
-	32,  // 167: chancery.v1.Issuance.Issue:output_type -> chancery.v1.IssueResponse
-	18,  // 168: chancery.v1.Issuance.Sync:output_type -> chancery.v1.SyncUpdate
-	1,   // 169: chancery.v1.Issuance.GetBundle:output_type -> chancery.v1.SignedBundle
-	28,  // 170: chancery.v1.Mesh.GetMeshStatus:output_type -> chancery.v1.GetMeshStatusResponse
-	25,  // 171: chancery.v1.Mesh.ExplainRoute:output_type -> chancery.v1.ExplainRouteResponse
-	23,  // 172: chancery.v1.Mesh.GetExternalServices:output_type -> chancery.v1.GetExternalServicesResponse
-	78,  // 173: chancery.v1.Admin.GetAuthorities:output_type -> chancery.v1.GetAuthoritiesResponse
-	74,  // 174: chancery.v1.Admin.RequestIssuer:output_type -> chancery.v1.RequestIssuerResponse
-	76,  // 175: chancery.v1.Admin.ImportIssuer:output_type -> chancery.v1.ImportIssuerResponse
-	63,  // 176: chancery.v1.Admin.Revoke:output_type -> chancery.v1.RevokeResponse
-	66,  // 177: chancery.v1.Admin.Restore:output_type -> chancery.v1.RestoreResponse
-	68,  // 178: chancery.v1.Admin.ListRevocations:output_type -> chancery.v1.ListRevocationsResponse
-	71,  // 179: chancery.v1.Admin.ListServed:output_type -> chancery.v1.ListServedResponse
-	83,  // 180: chancery.v1.Admin.GetStatus:output_type -> chancery.v1.GetStatusResponse
-	53,  // 181: chancery.v1.Admin.ListReplicas:output_type -> chancery.v1.ListReplicasResponse
-	56,  // 182: chancery.v1.Admin.ForgetReplica:output_type -> chancery.v1.ForgetReplicaResponse
-	60,  // 183: chancery.v1.Admin.ExportState:output_type -> chancery.v1.ExportStateResponse
-	43,  // 184: chancery.v1.Admin.PlanRotation:output_type -> chancery.v1.PlanRotationResponse
-	47,  // 185: chancery.v1.Admin.StartRotation:output_type -> chancery.v1.RotationStatus
-	47,  // 186: chancery.v1.Admin.GetRotation:output_type -> chancery.v1.RotationStatus
-	85,  // 187: chancery.v1.Admin.ListTrust:output_type -> chancery.v1.ListTrustResponse
-	89,  // 188: chancery.v1.Admin.ImportTrust:output_type -> chancery.v1.ImportTrustResponse
-	91,  // 189: chancery.v1.Admin.RefreshTrust:output_type -> chancery.v1.RefreshTrustResponse
-	93,  // 190: chancery.v1.Admin.ShowNaming:output_type -> chancery.v1.ShowNamingResponse
-	97,  // 191: chancery.v1.Admin.ListPolicies:output_type -> chancery.v1.ListPoliciesResponse
-	100, // 192: chancery.v1.Admin.ExportPolicies:output_type -> chancery.v1.ExportPoliciesResponse
-	47,  // 193: chancery.v1.Admin.ChangeRotation:output_type -> chancery.v1.RotationStatus
-	58,  // 194: chancery.v1.Sealing.ResealState:output_type -> chancery.v1.ResealStateResponse
-	167, // [167:195] is the sub-list for method output_type
-	139, // [139:167] is the sub-list for method input_type
-	139, // [139:139] is the sub-list for extension type_name
-	139, // [139:139] is the sub-list for extension extendee
-	0,   // [0:139] is the sub-list for field type_name
+	118, // 105: chancery.v1.GetStatusResponse.problems:type_name -> chancery.v1.GetStatusResponse.Problem
+	86,  // 106: chancery.v1.ListTrustResponse.domains:type_name -> chancery.v1.TrustedDomain
+	119, // 107: chancery.v1.ListTrustResponse.time:type_name -> google.protobuf.Timestamp
+	119, // 108: chancery.v1.TrustedDomain.since:type_name -> google.protobuf.Timestamp
+	87,  // 109: chancery.v1.TrustedDomain.relationship:type_name -> chancery.v1.Relationship
+	119, // 110: chancery.v1.Relationship.last_success:type_name -> google.protobuf.Timestamp
+	119, // 111: chancery.v1.Relationship.last_try:type_name -> google.protobuf.Timestamp
+	119, // 112: chancery.v1.Relationship.next_try:type_name -> google.protobuf.Timestamp
+	120, // 113: chancery.v1.Relationship.refresh_hint:type_name -> google.protobuf.Duration
+	86,  // 114: chancery.v1.RefreshTrustResponse.domains:type_name -> chancery.v1.TrustedDomain
+	94,  // 115: chancery.v1.ShowNamingResponse.services:type_name -> chancery.v1.NamedService
+	95,  // 116: chancery.v1.NamedService.identities:type_name -> chancery.v1.NamedIdentity
+	119, // 117: chancery.v1.NamedIdentity.until:type_name -> google.protobuf.Timestamp
+	98,  // 118: chancery.v1.ListPoliciesResponse.policies:type_name -> chancery.v1.PolicyStatus
+	14,  // 119: chancery.v1.PolicyStatus.rejections:type_name -> chancery.v1.PolicyRejection
+	119, // 120: chancery.v1.GetStatusResponse.Federated.since:type_name -> google.protobuf.Timestamp
+	87,  // 121: chancery.v1.GetStatusResponse.Federated.relationship:type_name -> chancery.v1.Relationship
+	119, // 122: chancery.v1.GetStatusResponse.BundleEndpoint.not_after:type_name -> google.protobuf.Timestamp
+	108, // 123: chancery.v1.GetStatusResponse.Document.logs:type_name -> chancery.v1.GetStatusResponse.Log
+	119, // 124: chancery.v1.GetStatusResponse.Document.requested:type_name -> google.protobuf.Timestamp
+	119, // 125: chancery.v1.GetStatusResponse.Store.confirmed:type_name -> google.protobuf.Timestamp
+	54,  // 126: chancery.v1.GetStatusResponse.Store.replicas:type_name -> chancery.v1.Replica
+	119, // 127: chancery.v1.GetStatusResponse.Store.imported:type_name -> google.protobuf.Timestamp
+	119, // 128: chancery.v1.GetStatusResponse.Store.changed:type_name -> google.protobuf.Timestamp
+	119, // 129: chancery.v1.GetStatusResponse.Certificate.tainted:type_name -> google.protobuf.Timestamp
+	119, // 130: chancery.v1.GetStatusResponse.Key.checked:type_name -> google.protobuf.Timestamp
+	120, // 131: chancery.v1.GetStatusResponse.Key.took:type_name -> google.protobuf.Duration
+	119, // 132: chancery.v1.GetStatusResponse.Key.waiting:type_name -> google.protobuf.Timestamp
+	120, // 133: chancery.v1.GetStatusResponse.Disk.observed:type_name -> google.protobuf.Duration
+	119, // 134: chancery.v1.GetStatusResponse.Disk.pruned:type_name -> google.protobuf.Timestamp
+	119, // 135: chancery.v1.GetStatusResponse.IssuanceLog.checkpoint:type_name -> google.protobuf.Timestamp
+	119, // 136: chancery.v1.GetStatusResponse.IssuanceLog.sequenced:type_name -> google.protobuf.Timestamp
+	119, // 137: chancery.v1.GetStatusResponse.Crls.failing:type_name -> google.protobuf.Timestamp
+	119, // 138: chancery.v1.GetStatusResponse.Crls.ends:type_name -> google.protobuf.Timestamp
+	119, // 139: chancery.v1.GetStatusResponse.Crls.published:type_name -> google.protobuf.Timestamp
+	30,  // 140: chancery.v1.Issuance.Issue:input_type -> chancery.v1.IssueRequest
+	7,   // 141: chancery.v1.Issuance.Sync:input_type -> chancery.v1.SyncRequest
+	0,   // 142: chancery.v1.Issuance.GetBundle:input_type -> chancery.v1.GetBundleRequest
+	27,  // 143: chancery.v1.Mesh.GetMeshStatus:input_type -> chancery.v1.GetMeshStatusRequest
+	24,  // 144: chancery.v1.Mesh.ExplainRoute:input_type -> chancery.v1.ExplainRouteRequest
+	22,  // 145: chancery.v1.Mesh.GetExternalServices:input_type -> chancery.v1.GetExternalServicesRequest
+	77,  // 146: chancery.v1.Admin.GetAuthorities:input_type -> chancery.v1.GetAuthoritiesRequest
+	73,  // 147: chancery.v1.Admin.RequestIssuer:input_type -> chancery.v1.RequestIssuerRequest
+	75,  // 148: chancery.v1.Admin.ImportIssuer:input_type -> chancery.v1.ImportIssuerRequest
+	62,  // 149: chancery.v1.Admin.Revoke:input_type -> chancery.v1.RevokeRequest
+	65,  // 150: chancery.v1.Admin.Restore:input_type -> chancery.v1.RestoreRequest
+	67,  // 151: chancery.v1.Admin.ListRevocations:input_type -> chancery.v1.ListRevocationsRequest
+	70,  // 152: chancery.v1.Admin.ListServed:input_type -> chancery.v1.ListServedRequest
+	82,  // 153: chancery.v1.Admin.GetStatus:input_type -> chancery.v1.GetStatusRequest
+	52,  // 154: chancery.v1.Admin.ListReplicas:input_type -> chancery.v1.ListReplicasRequest
+	55,  // 155: chancery.v1.Admin.ForgetReplica:input_type -> chancery.v1.ForgetReplicaRequest
+	59,  // 156: chancery.v1.Admin.ExportState:input_type -> chancery.v1.ExportStateRequest
+	42,  // 157: chancery.v1.Admin.PlanRotation:input_type -> chancery.v1.StartRotationRequest
+	42,  // 158: chancery.v1.Admin.StartRotation:input_type -> chancery.v1.StartRotationRequest
+	45,  // 159: chancery.v1.Admin.GetRotation:input_type -> chancery.v1.GetRotationRequest
+	84,  // 160: chancery.v1.Admin.ListTrust:input_type -> chancery.v1.ListTrustRequest
+	88,  // 161: chancery.v1.Admin.ImportTrust:input_type -> chancery.v1.ImportTrustRequest
+	90,  // 162: chancery.v1.Admin.RefreshTrust:input_type -> chancery.v1.RefreshTrustRequest
+	92,  // 163: chancery.v1.Admin.ShowNaming:input_type -> chancery.v1.ShowNamingRequest
+	96,  // 164: chancery.v1.Admin.ListPolicies:input_type -> chancery.v1.ListPoliciesRequest
+	99,  // 165: chancery.v1.Admin.ExportPolicies:input_type -> chancery.v1.ExportPoliciesRequest
+	46,  // 166: chancery.v1.Admin.ChangeRotation:input_type -> chancery.v1.ChangeRotationRequest
+	57,  // 167: chancery.v1.Sealing.ResealState:input_type -> chancery.v1.ResealStateRequest
+	32,  // 168: chancery.v1.Issuance.Issue:output_type -> chancery.v1.IssueResponse
+	18,  // 169: chancery.v1.Issuance.Sync:output_type -> chancery.v1.SyncUpdate
+	1,   // 170: chancery.v1.Issuance.GetBundle:output_type -> chancery.v1.SignedBundle
+	28,  // 171: chancery.v1.Mesh.GetMeshStatus:output_type -> chancery.v1.GetMeshStatusResponse
+	25,  // 172: chancery.v1.Mesh.ExplainRoute:output_type -> chancery.v1.ExplainRouteResponse
+	23,  // 173: chancery.v1.Mesh.GetExternalServices:output_type -> chancery.v1.GetExternalServicesResponse
+	78,  // 174: chancery.v1.Admin.GetAuthorities:output_type -> chancery.v1.GetAuthoritiesResponse
+	74,  // 175: chancery.v1.Admin.RequestIssuer:output_type -> chancery.v1.RequestIssuerResponse
+	76,  // 176: chancery.v1.Admin.ImportIssuer:output_type -> chancery.v1.ImportIssuerResponse
+	63,  // 177: chancery.v1.Admin.Revoke:output_type -> chancery.v1.RevokeResponse
+	66,  // 178: chancery.v1.Admin.Restore:output_type -> chancery.v1.RestoreResponse
+	68,  // 179: chancery.v1.Admin.ListRevocations:output_type -> chancery.v1.ListRevocationsResponse
+	71,  // 180: chancery.v1.Admin.ListServed:output_type -> chancery.v1.ListServedResponse
+	83,  // 181: chancery.v1.Admin.GetStatus:output_type -> chancery.v1.GetStatusResponse
+	53,  // 182: chancery.v1.Admin.ListReplicas:output_type -> chancery.v1.ListReplicasResponse
+	56,  // 183: chancery.v1.Admin.ForgetReplica:output_type -> chancery.v1.ForgetReplicaResponse
+	60,  // 184: chancery.v1.Admin.ExportState:output_type -> chancery.v1.ExportStateResponse
+	43,  // 185: chancery.v1.Admin.PlanRotation:output_type -> chancery.v1.PlanRotationResponse
+	47,  // 186: chancery.v1.Admin.StartRotation:output_type -> chancery.v1.RotationStatus
+	47,  // 187: chancery.v1.Admin.GetRotation:output_type -> chancery.v1.RotationStatus
+	85,  // 188: chancery.v1.Admin.ListTrust:output_type -> chancery.v1.ListTrustResponse
+	89,  // 189: chancery.v1.Admin.ImportTrust:output_type -> chancery.v1.ImportTrustResponse
+	91,  // 190: chancery.v1.Admin.RefreshTrust:output_type -> chancery.v1.RefreshTrustResponse
+	93,  // 191: chancery.v1.Admin.ShowNaming:output_type -> chancery.v1.ShowNamingResponse
+	97,  // 192: chancery.v1.Admin.ListPolicies:output_type -> chancery.v1.ListPoliciesResponse
+	100, // 193: chancery.v1.Admin.ExportPolicies:output_type -> chancery.v1.ExportPoliciesResponse
+	47,  // 194: chancery.v1.Admin.ChangeRotation:output_type -> chancery.v1.RotationStatus
+	58,  // 195: chancery.v1.Sealing.ResealState:output_type -> chancery.v1.ResealStateResponse
+	168, // [168:196] is the sub-list for method output_type
+	140, // [140:168] is the sub-list for method input_type
+	140, // [140:140] is the sub-list for extension type_name
+	140, // [140:140] is the sub-list for extension extendee
+	0,   // [0:140] is the sub-list for field type_name
 }
 
 func init() { file_chancery_proto_init() }
@@ -9905,7 +9993,7 @@ func file_chancery_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_chancery_proto_rawDesc), len(file_chancery_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   118,
+			NumMessages:   119,
 			NumExtensions: 0,
 			NumServices:   4,
 		},

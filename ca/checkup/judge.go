@@ -60,6 +60,7 @@ func Judge(s *State) []Finding {
 	all = append(all, s.judgeKubernetes()...)
 	all = append(all, s.judgePolicies()...)
 	all = append(all, s.judgeRequests()...)
+	all = s.withReported(all)
 	Sort(all)
 	return all
 }

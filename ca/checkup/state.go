@@ -46,6 +46,8 @@ type State struct {
 	// Capacity has the server's fixed limits, and AgentCapacity those that its agents are near.
 	Capacity      []Capacity `json:"capacity,omitempty"`
 	AgentCapacity []Capacity `json:"agentCapacity,omitempty"`
+	// Reported has the findings that the server has judged itself. Judge includes them.
+	Reported []Finding `json:"-"`
 }
 
 // The values of State.RenewedBy.

@@ -40,6 +40,14 @@ func (s *Server) exporter() admin.Exporter {
 	}
 }
 
+func (s *Server) meshProblems() []*admin.Problem {
+	why := s.mesh.Trouble()
+	if why == "" {
+		return nil
+	}
+	return []*admin.Problem{{Id: "mesh.failing", Subject: "service registry", Text: "is incomplete or stale: " + why}}
+}
+
 // newReport connects the server's components to its status report.
 func (s *Server) newReport() *admin.Reporter {
 	c := s.settings
@@ -52,6 +60,7 @@ func (s *Server) newReport() *admin.Reporter {
 		Signing: s.signer.Trouble, Publishing: s.publisher.Trouble, Naming: s.naming.Trouble,
 		Policies: s.policies.Status, Mesh: s.mesh.Trouble,
 		Failures: []func() []string{s.policies.Failures, s.naming.Failures, s.mesh.Failures},
+		Problems: []func() []*admin.Problem{s.meshProblems},
 	}
 	for _, k := range s.clusters {
 		r.Failures = append(r.Failures, k.Failures)

@@ -91,6 +91,9 @@ func StateOf(r *chanceryv1.GetStatusResponse) (*checkup.State, error) {
 	s.IssuerFiles, s.Retrying = r.GetIssuerFilesError(), r.GetRetrying()
 	s.Kubernetes = checkup.Kubernetes{Signing: r.GetSigningError(), Publishing: r.GetPublishingError(),
 		Naming: r.GetNamingError(), Unread: r.GetNamingUnread(), Mesh: r.GetMeshError()}
+	for _, p := range r.GetProblems() {
+		s.Reported = append(s.Reported, checkup.Reported(p.GetId(), p.GetCritical(), p.GetSubject(), p.GetText()))
+	}
 	return s, nil
 }
 

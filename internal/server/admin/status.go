@@ -63,7 +63,12 @@ type ReportConfig struct {
 	Store       func() *chanceryv1.GetStatusResponse_Store
 	Rotation    func() *chanceryv1.Rotation // the rotation in progress, or nil
 	Federation  func() ([]*chanceryv1.GetStatusResponse_Federated, *chanceryv1.GetStatusResponse_BundleEndpoint)
+	// Problems return findings that need no field of their own, only an entry in checkup.Catalogue. They must not block.
+	Problems []func() []*Problem
 }
+
+// Problem is a finding that the server judges itself.
+type Problem = chanceryv1.GetStatusResponse_Problem
 
 // ReportCluster is a cluster whose tokens are accepted.
 type ReportCluster struct {
@@ -140,6 +145,9 @@ func (r *Reporter) Status(actor string) (*chanceryv1.GetStatusResponse, error) {
 		for _, why := range all[:min(len(all), maxRetrying)] {
 			resp.Retrying = append(resp.Retrying, text.Shorten(why, maxRetryingText))
 		}
+	}
+	for _, problems := range c.Problems {
+		resp.Problems = append(resp.Problems, problems()...)
 	}
 	if c.Federation != nil {
 		resp.Federation, resp.BundleEndpoint = c.Federation()

@@ -1,0 +1,29 @@
+package checkup
+
+import "slices"
+
+// Reported returns the finding for a problem that a server has judged itself. A newer server may use an ID that is not
+// in this catalogue.
+func Reported(id string, critical bool, subject, problem string) Finding {
+	e, ok := entry(id)
+	if !ok {
+		e.Meaning = "The server reports a finding that this version of chancery does not know."
+		e.Remedy = "Look up its ID in docs/operations.md of the server's version."
+	}
+	severity := Warning
+	if critical {
+		severity = Critical
+	}
+	return Finding{id, severity, subject, OneLine(problem), e.Meaning, e.Remedy}
+}
+
+// withReported adds the server's own findings, except those that were also derived from the fields for older clients.
+func (s *State) withReported(all []Finding) []Finding {
+	derived := all
+	for _, r := range s.Reported {
+		if !slices.ContainsFunc(derived, func(f Finding) bool { return f.ID == r.ID && f.Subject == r.Subject }) {
+			all = append(all, r)
+		}
+	}
+	return all
+}

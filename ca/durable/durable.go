@@ -14,9 +14,11 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/chancery-project/chancery/internal/sys"
 )
@@ -215,12 +217,44 @@ func makeDirs(path string, then func(made string) error) error {
 }
 
 // Replace writes a file atomically, replacing any existing one. After an error the file has the old or the new content.
+// The file must have one writer at a time; see ReplaceShared.
 func Replace(path string, data []byte, mode os.FileMode) error {
 	tmp := path + ".new"
 	// left by a crash, maybe with another mode
 	if err := RemoveFile(tmp); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
+	return replaceVia(tmp, path, data, mode)
+}
+
+// leftoverAge is the age at which a temporary file is taken to be left by a crash. If its writer is only slow, that
+// write fails and leaves the file as it was.
+const leftoverAge = time.Hour
+
+// ReplaceShared is like Replace for a file that several processes may write at once; the last one wins. It lists the
+// directory on each call, to remove the temporary files of writers that crashed.
+func ReplaceShared(path string, data []byte, mode os.FileMode) error {
+	if err := replaceVia(path+"."+rand.Text()+".new", path, data, mode); err != nil {
+		return err
+	}
+	dir := filepath.Dir(path)
+	entries, _ := os.ReadDir(dir) // nothing reads leftovers, and the next call tries again
+	for _, e := range entries {
+		rest, ok := strings.CutPrefix(e.Name(), filepath.Base(path))
+		if !ok || !temporarySuffix.MatchString(rest) {
+			continue
+		}
+		if info, err := e.Info(); err == nil && time.Since(info.ModTime()) > leftoverAge {
+			_ = RemoveFile(filepath.Join(dir, e.Name()))
+		}
+	}
+	return nil
+}
+
+// temporarySuffix matches what Replace and ReplaceShared append to a file's name.
+var temporarySuffix = regexp.MustCompile(`^(\.[A-Z2-7]{26,})?\.new$`)
+
+func replaceVia(tmp, path string, data []byte, mode os.FileMode) error {
 	if err := WriteNew(tmp, data, mode); err != nil {
 		return errors.Join(err, ignoreMissing(RemoveFile(tmp))) // it may fill the disk
 	}

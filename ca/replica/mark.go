@@ -89,13 +89,13 @@ func CheckUnseen(path string, td trust.Domain, sealingKey string) error {
 			"%s away", seen, path)
 }
 
-// WriteMark writes a mark atomically.
+// WriteMark writes a mark atomically. A server and `state import` may do so at the same time.
 func WriteMark(path string, td trust.Domain, s *keys.Sealer, m Mark) error {
 	f := markFile{Format: 1, TrustDomain: td.String(), Version: m.Version, Hash: m.Hash}
 	f.MAC = s.MAC(f.text())
 	data, err := json.Marshal(f)
 	if err == nil {
-		err = durable.Replace(path, append(data, '\n'), 0o600)
+		err = durable.ReplaceShared(path, append(data, '\n'), 0o600)
 	}
 	if err != nil {
 		return fmt.Errorf("writing high-water mark %s: %w", path, err)

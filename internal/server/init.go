@@ -14,6 +14,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/authority"
+	"github.com/chancery-project/chancery/ca/durable"
 	"github.com/chancery-project/chancery/ca/files"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/replica"
@@ -167,8 +168,9 @@ func (s *Settings) WriteRoots(doc *authority.Document) error {
 	if err != nil {
 		return err
 	}
-	if err := process.ReplaceFile(s.rootsFile(), trust.EncodeCertificates(bundle.All()...), 0o644); err != nil {
-		return fmt.Errorf("%w; `chancery authority show -c %s -o pem` prints them", err, s.file)
+	path := s.rootsFile() // a server and a command may write it at the same time
+	if err := durable.ReplaceShared(path, trust.EncodeCertificates(bundle.All()...), 0o644); err != nil {
+		return fmt.Errorf("writing %s: %w; `chancery authority show -c %s -o pem` prints them", path, err, s.file)
 	}
 	return nil
 }

@@ -11,7 +11,6 @@ import (
 	"io"
 	"log/slog"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -370,23 +369,10 @@ func (r *restoring) write(ctx context.Context, next *document.Document, actor st
 	}
 	// The server does not start without a high-water mark for this document.
 	sum := sha256.Sum256(data)
-	if err := r.writeMark(replica.Mark{Version: next.Version, Hash: hex.EncodeToString(sum[:])}); err != nil {
+	mark := replica.Mark{Version: next.Version, Hash: hex.EncodeToString(sum[:])}
+	if err := replica.WriteMark(r.settings.Place().Mark(), r.settings.Domain(), r.sealer, mark); err != nil {
 		return fmt.Errorf("the state was restored as version %d, but writing the high-water mark failed: %w",
 			next.Version, err)
 	}
 	return nil
-}
-
-// writeMark replaces the high-water mark. A running server that has seen the import may be doing the same, so this must
-// not use the server's temporary file.
-func (r *restoring) writeMark(m replica.Mark) error {
-	path := r.settings.Place().Mark()
-	own := path + ".import"
-	if err := replica.WriteMark(own, r.settings.Domain(), r.sealer, m); err != nil {
-		return err
-	}
-	if err := durable.RenameFile(own, path); err != nil {
-		return err
-	}
-	return durable.SyncDirectory(filepath.Dir(path))
 }

@@ -86,7 +86,7 @@ func take(ctx context.Context, s *server.Settings, actor string) (out []byte, er
 			if err := log.Append(audit.Record{Event: audit.Admin, Actor: actor, Detail: "state export"}); err != nil {
 				return err
 			}
-			stored, err := rows.Load(ctx, st.Store, st.Sealer)
+			stored, err := rows.LoadFor(ctx, st.Store, st.Sealer, st.Data, st.Document)
 			if err == nil {
 				out, err = stored.Export(st.Sealer, s.Place().Replica(), time.Now())
 			}

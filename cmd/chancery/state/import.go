@@ -239,11 +239,9 @@ func (r *restoring) load(ctx context.Context, st store.Document) error {
 	case present.Of(r.settings.Domain()) == nil:
 		return fmt.Errorf("%s contains the authorities of another trust domain: %s", place, place.Another())
 	}
-	stored := &rows.Stored{Data: data, Document: present}
-	if present.Rows != nil {
-		if stored, r.damaged = rows.Load(ctx, st, r.sealer); stored == nil {
-			return r.damaged
-		}
+	var stored *rows.Stored
+	if stored, r.damaged = rows.LoadFor(ctx, st, r.sealer, data, present); stored == nil {
+		return r.damaged
 	}
 	r.data, r.version, r.present = stored.Data, stored.Document.Version, stored.Document
 	r.inline, err = stored.Inline()

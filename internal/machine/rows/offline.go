@@ -24,32 +24,44 @@ type Stored struct {
 // Load reads and authenticates a store's document and entries without a replica. Servers may be changing them. If only
 // the rows are damaged, it returns the document too, and an error that wraps replica.ErrRolledBack.
 func Load(ctx context.Context, st store.Document, s *keys.Sealer) (*Stored, error) {
+	data, version, err := st.Load(ctx)
+	if err != nil {
+		return nil, err
+	}
+	d, err := document.Decode(data, version, s)
+	if err != nil {
+		return nil, err
+	}
+	return LoadFor(ctx, st, s, data, d)
+}
+
+// LoadFor is like Load for a caller that has read the document already. The result may have a newer one.
+func LoadFor(
+	ctx context.Context, st store.Document, s *keys.Sealer, data []byte, d *document.Document,
+) (*Stored, error) {
 	l := loader{store.RowsOf(st), map[int]shard{}}
-	var last *Stored
-	var mismatch error
 	for range 30 {
-		data, version, err := st.Load(ctx)
+		stored := &Stored{Data: data, Document: d}
+		if d.Rows == nil {
+			return stored, nil
+		}
+		shards, mismatch := l.load(ctx, d, nil)
+		if mismatch == nil {
+			stored.Rows = allRows(shards)
+			return stored, nil
+		} else if !errors.Is(mismatch, replica.ErrRolledBack) {
+			return nil, mismatch
+		}
+		next, version, err := st.Load(ctx)
 		if err != nil {
 			return nil, err
+		} else if version == d.Version {
+			return stored, mismatch
 		}
-		if last != nil && last.Document.Version == version {
-			return last, mismatch
-		}
-		d, err := document.Decode(data, version, s)
-		if err != nil {
+		if d, err = document.Decode(next, version, s); err != nil {
 			return nil, err
 		}
-		if last = (&Stored{Data: data, Document: d}); d.Rows == nil {
-			return last, nil
-		}
-		shards, err := l.load(ctx, d, nil)
-		if err == nil {
-			last.Rows = allRows(shards)
-			return last, nil
-		}
-		if mismatch = err; !errors.Is(err, replica.ErrRolledBack) {
-			return nil, err
-		}
+		data = next
 	}
 	return nil, errors.New("the state changed during every attempt to read it; try again")
 }

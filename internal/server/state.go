@@ -12,7 +12,6 @@ import (
 	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/store"
-	adminclient "github.com/chancery-project/chancery/internal/admin/client"
 	"github.com/chancery-project/chancery/internal/server/logs"
 )
 
@@ -23,24 +22,11 @@ const (
 	keyTimeout = 8 * time.Minute
 )
 
-// EitherWay reads or changes the state through the local server if one is running, and directly otherwise. The socket
-// is probed first, because a shared store has no lock that would reveal a running server.
+// EitherWay is Target.EitherWay for the server of these settings.
 func (s *Settings) EitherWay(
 	ctx context.Context, direct func() error, ask func(context.Context, chanceryv1.AdminClient) error,
 ) error {
-	return s.eitherWay(ctx, adminTimeout, direct, ask)
-}
-
-func (s *Settings) eitherWay(ctx context.Context, timeout time.Duration,
-	direct func() error, ask func(context.Context, chanceryv1.AdminClient) error,
-) error {
-	if err := adminclient.Probe(ctx, s.AdminSocket()); errors.Is(err, adminclient.ErrDown) || err != nil &&
-		!s.stateStore.Shared() {
-		if err := direct(); !errors.Is(err, store.ErrLocked) {
-			return err
-		}
-	}
-	return adminclient.With(ctx, s.AdminSocket(), timeout, ask)
+	return Target{Settings: s}.EitherWay(ctx, direct, ask)
 }
 
 // Listed returns the public keys of the issuance logs that the authority document lists.

@@ -2,11 +2,13 @@ package server
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"google.golang.org/grpc"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/ca/store"
 	adminclient "github.com/chancery-project/chancery/internal/admin/client"
 	"github.com/chancery-project/chancery/internal/api/operatorv1"
 )
@@ -26,7 +28,8 @@ func LoadTarget(file, address string) (Target, error) {
 	return Target{Settings: s}, err
 }
 
-// EitherWay is Settings.EitherWay, except that an address never falls back to a local store.
+// EitherWay reads or changes the state through the server if it is running, and directly otherwise. An address never
+// falls back to a local store.
 func (t Target) EitherWay(
 	ctx context.Context, direct func() error, ask func(context.Context, chanceryv1.AdminClient) error,
 ) error {
@@ -39,7 +42,15 @@ func (t Target) eitherWay(ctx context.Context, timeout time.Duration,
 	if t.Address != "" {
 		return adminclient.With(ctx, t.Address, timeout, ask)
 	}
-	return t.Settings.eitherWay(ctx, timeout, direct, ask)
+	// The socket is probed first, because a shared store has no lock that would reveal a running server.
+	socket := t.Settings.AdminSocket()
+	err := adminclient.Probe(ctx, socket)
+	if errors.Is(err, adminclient.ErrDown) || err != nil && !t.Settings.stateStore.Shared() {
+		if err := direct(); !errors.Is(err, store.ErrLocked) {
+			return err
+		}
+	}
+	return adminclient.With(ctx, socket, timeout, ask)
 }
 
 // Operator calls f with a client for the server at the target's address.

@@ -28,6 +28,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	adminclient "github.com/chancery-project/chancery/internal/admin/client"
 	"github.com/chancery-project/chancery/internal/api/accessv1"
+	"github.com/chancery-project/chancery/internal/api/roles"
 	"github.com/chancery-project/chancery/internal/server/admin/access"
 	"github.com/chancery-project/chancery/internal/server/admin/remote"
 	"github.com/chancery-project/chancery/test/process"
@@ -189,9 +190,9 @@ func TestD14EveryRPCForEveryRole(t *testing.T) {
 	} {
 		before, refused := content(), 0
 		for _, method := range methods {
-			need, listed := access.RoleFor(method)
+			need, listed := roles.RoleFor(method)
 			if !listed {
-				t.Fatalf("%s has no role; add it to internal/server/admin/access/roles.go", method)
+				t.Fatalf("%s has no role; add it to internal/api/roles/roles.go", method)
 			}
 			conn := s.dial(c.cert)
 			err := callEmpty(t.Context(), conn, method)

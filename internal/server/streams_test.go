@@ -21,6 +21,7 @@ import (
 	_ "github.com/chancery-project/chancery/internal/agent" // for the descriptors of its services
 	_ "github.com/chancery-project/chancery/internal/agent/csi"
 	"github.com/chancery-project/chancery/internal/api/operatorv1"
+	"github.com/chancery-project/chancery/internal/api/roles"
 	"github.com/chancery-project/chancery/internal/server/admin/access"
 )
 
@@ -149,7 +150,7 @@ func TestViewerCannotFillTheAuditLog(t *testing.T) {
 	callAll := func() int {
 		for service, info := range access.NewServer(s.service()).GetServiceInfo() {
 			for _, m := range info.Methods {
-				if role, _ := access.RoleFor("/" + service + "/" + m.Name); role == access.Viewer {
+				if role, _ := roles.RoleFor("/" + service + "/" + m.Name); role == access.Viewer {
 					_ = callEmpty(t.Context(), conn, "/"+service+"/"+m.Name)
 				}
 			}

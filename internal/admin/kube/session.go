@@ -19,7 +19,7 @@ import (
 	"google.golang.org/grpc/status"
 	certificatesv1 "k8s.io/api/certificates/v1"
 
-	"github.com/chancery-project/chancery/internal/server/admin/access"
+	"github.com/chancery-project/chancery/internal/api/roles"
 )
 
 // renewAfter is the age at which a session is replaced.
@@ -116,12 +116,12 @@ func (s *session) unary(ctx context.Context, method string, request, reply any, 
 
 // withRemedy adds the RBAC permission and its role to the refusal of a call.
 func withRemedy(method string, err error) error {
-	need, listed := access.RoleFor(method)
+	need, listed := roles.RoleFor(method)
 	if status.Code(err) != codes.PermissionDenied || !listed {
 		return err
 	}
 	verb, role := VerbAdmin, AdminRole
-	if need == access.Viewer {
+	if need == roles.Viewer {
 		verb, role = VerbView, ViewerRole
 	}
 	return status.Errorf(codes.PermissionDenied,

@@ -6,27 +6,18 @@ import (
 	"errors"
 
 	"google.golang.org/grpc/metadata"
+
+	"github.com/chancery-project/chancery/internal/api/roles"
 )
 
-// Role is what a caller may do. A role includes the lower ones; the zero value may do nothing.
-type Role int
+// Role is what a caller may do.
+type Role = roles.Role
 
 // The roles.
 const (
-	Viewer Role = iota + 1 // changes nothing and reads no secret
-	Admin
+	Viewer = roles.Viewer
+	Admin  = roles.Admin
 )
-
-// String returns the name of the role.
-func (r Role) String() string {
-	switch r {
-	case Viewer:
-		return "viewer"
-	case Admin:
-		return "admin"
-	}
-	return "none"
-}
 
 // Caller is an authenticated caller of the admin API.
 type Caller struct {

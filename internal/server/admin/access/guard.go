@@ -18,6 +18,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/chancery-project/chancery/ca/audit"
+	"github.com/chancery-project/chancery/internal/api/roles"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/sds/socket"
 )
@@ -93,7 +94,7 @@ func (g *Guard) admit(ctx context.Context, method string) (context.Context, erro
 	if !ok {
 		from = new(peer.Peer)
 	}
-	need, listed := RoleFor(method)
+	need, listed := roles.RoleFor(method)
 	caller, refusal := g.identify(ctx, from)
 	if w, ok := from.LocalAddr.(Watcher); ok {
 		w.Called(refusal == nil && caller.Role >= Viewer)

@@ -1,0 +1,22 @@
+// Package roles defines the roles of the admin API and which one each RPC needs, for the server and its clients.
+package roles
+
+// Role is what a caller may do. A role includes the lower ones; the zero value may do nothing.
+type Role int
+
+// The roles.
+const (
+	Viewer Role = iota + 1 // changes nothing and reads no secret
+	Admin
+)
+
+// String returns the name of the role.
+func (r Role) String() string {
+	switch r {
+	case Viewer:
+		return "viewer"
+	case Admin:
+		return "admin"
+	}
+	return "none"
+}

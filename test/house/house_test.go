@@ -106,6 +106,10 @@ func TestImportRules(t *testing.T) {
 			if ours && from != to && to != "shared" && !forwarders[p.dir()] && !slices.Contains(layers[from], to) {
 				t.Errorf("%s imports %s; layer %s may import only %v", p.dir(), dir, from, layers[from])
 			}
+			client := strings.HasPrefix(p.dir(), "internal/admin/") || strings.HasPrefix(p.dir(), "internal/agent")
+			if ours && client && strings.HasPrefix(dir, "internal/server") && p.dir() != "internal/admin/doctor" {
+				t.Errorf("%s imports %s; only doctor, which reads a server's files, may import the server", p.dir(), dir)
+			}
 			if ours && forwarders[dir] {
 				t.Errorf("%s imports the deprecated package %s", p.dir(), dir)
 			}

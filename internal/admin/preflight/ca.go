@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/chancery-project/chancery/internal/server/bootstrap"
+	"github.com/chancery-project/chancery/internal/kube/layout"
 )
 
 // ca predicts the decision of bootstrap.Prepare, as far as that is possible without the sealing key.
@@ -25,7 +25,7 @@ func (c *check) ca(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	hasKey, err := c.exists(ctx, corePath("secrets", c.Namespace, bootstrap.KeySecret))
+	hasKey, err := c.exists(ctx, corePath("secrets", c.Namespace, layout.KeySecret))
 	if err != nil {
 		return err
 	}
@@ -33,7 +33,7 @@ func (c *check) ca(ctx context.Context) error {
 	switch hasCA := len(state.Data) > 0; {
 	case !hasKey && (hasCA || v.RestoreFrom != ""):
 		c.report(Failed, fmt.Sprintf("the existing CA or its backup needs the Secret %s/%s, which is missing",
-			c.Namespace, bootstrap.KeySecret), putBack)
+			c.Namespace, layout.KeySecret), putBack)
 		return nil
 	case hasCA:
 		if err := c.trustDomain(ctx); err != nil {
@@ -43,7 +43,7 @@ func (c *check) ca(ctx context.Context) error {
 			v.StateNamespace)
 	case v.RestoreFrom != "":
 		return c.pass("the backup and a sealing key exist; the install checks that the key opens it")
-	case state.Annotations[bootstrap.Marker] != "true":
+	case state.Annotations[layout.Marker] != "true":
 		if err := c.earlierCA(ctx); err != nil {
 			return err
 		}
@@ -70,7 +70,7 @@ func (c *check) needSecret(ctx context.Context, value, name string) error {
 		return err
 	}
 	if value == "restoreFrom" { // it may be deleted once it was restored
-		if state, err := c.state(ctx); err != nil || state.Annotations[bootstrap.RestoredFrom] == name {
+		if state, err := c.state(ctx); err != nil || state.Annotations[layout.RestoredFrom] == name {
 			return err
 		}
 	}
@@ -80,7 +80,7 @@ func (c *check) needSecret(ctx context.Context, value, name string) error {
 }
 
 func (c *check) earlierCA(ctx context.Context) error {
-	for _, o := range bootstrap.Traces(c.Namespace, c.Values.Backup.Namespace) {
+	for _, o := range layout.Traces(c.Namespace, c.Values.Backup.Namespace) {
 		if o.Namespace == "" { // backup.namespace may be null while backups are off
 			continue
 		}

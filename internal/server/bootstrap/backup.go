@@ -14,16 +14,15 @@ import (
 
 	"github.com/chancery-project/chancery/ca/keys"
 	statestore "github.com/chancery-project/chancery/ca/store/kube"
+	"github.com/chancery-project/chancery/internal/kube/layout"
 	"github.com/chancery-project/chancery/internal/machine/rows"
 	"github.com/chancery-project/chancery/internal/server/exportfile"
 )
 
 // A backup is a Secret with one compressed export, or with its first part. The names of dated backups sort by time.
 const (
-	backupPrefix = "chancery-backup-"
-	latestBackup = backupPrefix + "latest"
-	backupField  = "backup.json.gz"
-	backupLabel  = "chancery.dev/backup" // "dated", "latest" or "part"
+	backupField = "backup.json.gz"
+	backupLabel = "chancery.dev/backup" // "dated", "latest" or "part"
 )
 
 // Backup stores an export of the state in c.BackupNamespace and reads it back. Only then does it replace the latest
@@ -37,7 +36,7 @@ func Backup(ctx context.Context, c Config, sealer *keys.Sealer, keep int, now ti
 		return err
 	}
 	latest := new(corev1.Secret) // read before the state, which is then at least as new
-	hasLatest, err := k.get(ctx, "secrets", c.BackupNamespace, latestBackup, latest)
+	hasLatest, err := k.get(ctx, "secrets", c.BackupNamespace, layout.LatestBackup, latest)
 	if err != nil {
 		return err
 	}
@@ -61,10 +60,10 @@ func Backup(ctx context.Context, c Config, sealer *keys.Sealer, keep int, now ti
 		(!sameCA(doc, last) || doc.Version < last.Version) {
 		return fmt.Errorf("the state (version %d) was rolled back or replaced since the latest backup (version %d); "+
 			"restore that backup (docs/recovery.md), or delete Secret %s/%s to accept this state",
-			doc.Version, last.Version, c.BackupNamespace, latestBackup)
+			doc.Version, last.Version, c.BackupNamespace, layout.LatestBackup)
 	}
 
-	name := backupPrefix + now.UTC().Format("20060102-150405")
+	name := layout.BackupPrefix + now.UTC().Format("20060102-150405")
 	secrets := backupSecrets(name, packed)
 	for _, s := range secrets {
 		if err := k.create(ctx, "secrets", c.BackupNamespace, s); err != nil {
@@ -82,18 +81,18 @@ func Backup(ctx context.Context, c Config, sealer *keys.Sealer, keep int, now ti
 	if err != nil {
 		return fmt.Errorf("verifying Secret %s/%s: %w", c.BackupNamespace, name, err)
 	}
-	next := backupSecret(latestBackup, "latest", stored.Data[backupField])
+	next := backupSecret(layout.LatestBackup, "latest", stored.Data[backupField])
 	setParts(next, partsOf(stored))
 	if hasLatest {
 		latest.Data = next.Data
 		setParts(latest, partsOf(stored))
-		err = k.core.Put().Namespace(c.BackupNamespace).Resource("secrets").Name(latestBackup).Body(latest).
+		err = k.core.Put().Namespace(c.BackupNamespace).Resource("secrets").Name(layout.LatestBackup).Body(latest).
 			Do(ctx).Error()
 	} else {
 		err = k.create(ctx, "secrets", c.BackupNamespace, next)
 	}
 	if err != nil {
-		return fmt.Errorf("writing Secret %s/%s: %w", c.BackupNamespace, latestBackup, err)
+		return fmt.Errorf("writing Secret %s/%s: %w", c.BackupNamespace, layout.LatestBackup, err)
 	}
 	fmt.Fprintf(out, "Backed up version %d to Secret %s/%s, and verified it.\n",
 		export.Version, c.BackupNamespace, name)

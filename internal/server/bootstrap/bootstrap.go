@@ -24,21 +24,13 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/keys"
 	statestore "github.com/chancery-project/chancery/ca/store/kube"
+	"github.com/chancery-project/chancery/internal/kube/layout"
 	"github.com/chancery-project/chancery/internal/server"
 	"github.com/chancery-project/chancery/trust"
 )
 
-// Names that the chart and the plain manifests use.
-const (
-	keyField    = "state.key"
-	firstServer = "chancery-0"
-	rootsMap    = "chancery-roots"
-
-	// KeySecret is the name of the Secret with the sealing key.
-	KeySecret = "chancery-sealing-key"
-	// Marker is the annotation of the state's Secret that permits creating a root.
-	Marker = "chancery.dev/initialize"
-)
+// keyField is the sealing key's field in its Secret.
+const keyField = "state.key"
 
 // Config describes an installation.
 type Config struct {
@@ -57,13 +49,13 @@ func Prepare(ctx context.Context, c Config, out io.Writer) error {
 		return err
 	}
 	key := new(corev1.Secret)
-	hasKey, err := k.get(ctx, "secrets", c.Namespace, KeySecret, key)
+	hasKey, err := k.get(ctx, "secrets", c.Namespace, layout.KeySecret, key)
 	if err != nil {
 		return err
 	}
 	var sealer *keys.Sealer
 	if hasKey {
-		origin := fmt.Sprintf("%s in Secret %s/%s", keyField, c.Namespace, KeySecret)
+		origin := fmt.Sprintf("%s in Secret %s/%s", keyField, c.Namespace, layout.KeySecret)
 		if sealer, err = keys.ParseSealer(string(key.Data[keyField]), origin); err != nil {
 			return err
 		}
@@ -78,7 +70,7 @@ func Prepare(ctx context.Context, c Config, out io.Writer) error {
 	case hasCA && !hasKey:
 		return fmt.Errorf("namespace %s holds a CA, but its sealing key is missing; restore Secret %s/%s "+
 			"from your backup",
-			c.State.Namespace, c.Namespace, KeySecret)
+			c.State.Namespace, c.Namespace, layout.KeySecret)
 	case hasCA:
 		return verify(ctx, c, sealer, out)
 	case !marked:
@@ -88,7 +80,7 @@ func Prepare(ctx context.Context, c Config, out io.Writer) error {
 	}
 	if !hasKey {
 		if err := k.create(ctx, "secrets", c.Namespace, &corev1.Secret{
-			ObjectMeta: metav1.ObjectMeta{Name: KeySecret},
+			ObjectMeta: metav1.ObjectMeta{Name: layout.KeySecret},
 			StringData: map[string]string{keyField: keys.NewSealingKey()},
 		}); err != nil {
 			return err
@@ -97,7 +89,7 @@ func Prepare(ctx context.Context, c Config, out io.Writer) error {
 	if err := k.createState(ctx); err != nil {
 		return err
 	}
-	fmt.Fprintf(out, "No CA exists yet; %s will create one for %s.\n", firstServer, c.Domain)
+	fmt.Fprintf(out, "No CA exists yet; %s will create one for %s.\n", layout.FirstServer, c.Domain)
 	return nil
 }
 
@@ -151,7 +143,7 @@ func Init(ctx context.Context, s *server.Settings, roots []*x509.Certificate, ou
 		case !marked:
 			return fmt.Errorf("namespace %s holds no CA; restore the state (docs/recovery.md) or, during the first "+
 				"install, see the log of the Job chancery-prepare", k.config.Namespace)
-		case s.State.Replica == firstServer:
+		case s.State.Replica == layout.FirstServer:
 			if err := server.InitWithRoots(ctx, s, roots, out); err != nil {
 				return err
 			}

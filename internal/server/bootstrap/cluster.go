@@ -17,6 +17,7 @@ import (
 
 	statestore "github.com/chancery-project/chancery/ca/store/kube"
 	"github.com/chancery-project/chancery/internal/kube"
+	"github.com/chancery-project/chancery/internal/kube/layout"
 )
 
 // cluster makes the API requests of this package.
@@ -66,7 +67,7 @@ func (k *cluster) create(ctx context.Context, resource, namespace string, o runt
 func (k *cluster) state(ctx context.Context) (hasCA, marked bool, err error) {
 	s := new(corev1.Secret)
 	_, err = k.get(ctx, "secrets", k.config.Namespace, k.config.Name, s)
-	return len(s.Data) > 0, s.Annotations[Marker] == "true", err
+	return len(s.Data) > 0, s.Annotations[layout.Marker] == "true", err
 }
 
 // createState creates the namespace and the empty objects of the state. They belong to no Helm release, so neither an
@@ -96,7 +97,7 @@ func (k *cluster) createNamespace(ctx context.Context) error {
 }
 
 func (k *cluster) setMarker(ctx context.Context, value any) error {
-	return k.annotate(ctx, k.config.Namespace, k.config.Name, map[string]any{Marker: value})
+	return k.annotate(ctx, k.config.Namespace, k.config.Name, map[string]any{layout.Marker: value})
 }
 
 // annotate sets annotations of a Secret; nil removes one.

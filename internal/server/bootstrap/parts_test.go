@@ -10,6 +10,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/replica"
 	statestore "github.com/chancery-project/chancery/ca/store/kube"
+	"github.com/chancery-project/chancery/internal/kube/layout"
 	"github.com/chancery-project/chancery/internal/machine/rows"
 )
 
@@ -38,13 +39,13 @@ func (r *release) largeState() {
 	for range 3 {
 		must(r.backUp())
 	}
-	parts := partsOf(must(secrets.Get(ctx, latestBackup, metav1.GetOptions{})))
+	parts := partsOf(must(secrets.Get(ctx, layout.LatestBackup, metav1.GetOptions{})))
 	if n := len(must(secrets.List(ctx, metav1.ListOptions{})).Items); len(parts) != 1 || n != 5 {
 		r.Fatalf("the latest backup continues in %q, and two backups take %d Secrets", parts, n)
 	}
 	data := func(name string) []byte { return must(secrets.Get(ctx, name, metav1.GetOptions{})).Data[backupField] }
-	r.fails(r.restore(data(latestBackup)), "damaged")
-	r.put(partName(restoreSecret, 1), "part", data(parts[0]))
+	r.fails(r.restore(data(layout.LatestBackup)), "damaged")
+	r.put(partName(layout.RestoreSecret, 1), "part", data(parts[0]))
 
 	for _, lose := range []func(){
 		func() { r.remove(r.c.State.Namespace, statestore.ShardNames(statestore.DefaultName)[0]) },
@@ -52,7 +53,7 @@ func (r *release) largeState() {
 		r.loseState,
 	} {
 		lose()
-		r.check(r.restore(data(latestBackup)))
+		r.check(r.restore(data(layout.LatestBackup)))
 		restored := must(rows.Load(ctx, st.Store, st.Sealer))
 		if got := fmt.Sprint(len(restored.Rows), restored.Document.Format); got != fmt.Sprint(machines, 7) {
 			r.Fatalf("machines and format after the restore: %s", got)

@@ -16,6 +16,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/kube/layout"
 	"github.com/chancery-project/chancery/test/apiserver"
 	"github.com/chancery-project/chancery/test/process"
 )
@@ -82,16 +83,16 @@ func TestRenderedChart(t *testing.T) {
 
 	t.Log("the StatefulSet's new claim is no earlier CA")
 	r.check(r.prepare(""))
-	key := must(core.Secrets("chancery").Get(t.Context(), KeySecret, metav1.GetOptions{})).Data[keyField]
+	key := must(core.Secrets("chancery").Get(t.Context(), layout.KeySecret, metav1.GetOptions{})).Data[keyField]
 	r.check(os.WriteFile(filepath.Join(r.dir, keyField), key, 0o600))
-	r.start(firstServer)
+	r.start(layout.FirstServer)
 	root := must(r.document().Active(r.c.Domain, document.KindRoot)).ID
 
 	t.Log("it applies again, and with a new image")
 	r.check(r.kubectl(first, apply))
 	r.check(r.kubectl(r.render("image=chancery:2"), apply))
 	r.check(r.prepare(""))
-	r.expect(root, 0, firstServer)
+	r.expect(root, 0, layout.FirstServer)
 	if n := len(must(r.api.Client.BatchV1().Jobs("chancery").List(t.Context(), metav1.ListOptions{})).Items); n != 2 {
 		t.Errorf("there are %d Jobs, want one for each image", n)
 	}
@@ -99,7 +100,7 @@ func TestRenderedChart(t *testing.T) {
 		t.Error("the rendered chart has the pod of helm test")
 	}
 	for _, request := range []string{
-		"create secrets kube-system", "create namespaces /", "get secrets default/" + KeySecret,
+		"create secrets kube-system", "create namespaces /", "get secrets default/" + layout.KeySecret,
 		"patch secrets default/chancery-state", "get secrets chancery/other",
 	} {
 		if r.may(request) {
@@ -123,7 +124,7 @@ func TestRenderedChart(t *testing.T) {
 	t.Log("a lost state is not replaced: its status records, the claim's age and the volume each show the earlier CA")
 	r.loseState()
 	records := must(core.Secrets("chancery-state").Get(t.Context(), "chancery-state-notes", metav1.GetOptions{}))
-	records.Data = map[string][]byte{firstServer: []byte("record")}
+	records.Data = map[string][]byte{layout.FirstServer: []byte("record")}
 	must(core.Secrets("chancery-state").Update(t.Context(), records, metav1.UpdateOptions{}))
 	r.fails(r.prepare(""), "data-chancery-0 shows that there was one")
 
@@ -135,5 +136,5 @@ func TestRenderedChart(t *testing.T) {
 	r.fails(Prepare(t.Context(), moved, io.Discard), "data-chancery-0 shows that there was one")
 
 	r.check(must(connect(r.c.State)).createState(t.Context()))
-	r.fails(Init(t.Context(), r.settings(firstServer), nil, io.Discard), "this server has seen")
+	r.fails(Init(t.Context(), r.settings(layout.FirstServer), nil, io.Discard), "this server has seen")
 }

@@ -18,19 +18,16 @@ import (
 	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/ca/store"
 	statestore "github.com/chancery-project/chancery/ca/store/kube"
+	"github.com/chancery-project/chancery/internal/kube/layout"
 	"github.com/chancery-project/chancery/internal/machine/rows"
 	"github.com/chancery-project/chancery/internal/server"
 	"github.com/chancery-project/chancery/internal/text"
 )
 
 const (
-	// restoreSecret is the name that the guide uses for Config.RestoreFrom.
-	restoreSecret = "chancery-restore"
 	// usedAt is the annotation of a Secret that was restored. Each is restored once, so that a value left in the release
 	// cannot bring back an old state.
 	usedAt = "chancery.dev/restored-at"
-	// RestoredFrom is the annotation of the state's Secret that names that Secret, which may then be deleted.
-	RestoredFrom = "chancery.dev/restored-from"
 	// restoreActor is recorded in the document and in the audit logs.
 	restoreActor = "Helm value restoreFrom"
 )
@@ -39,7 +36,7 @@ const (
 func (k *cluster) restore(ctx context.Context, c Config, sealer *keys.Sealer, out io.Writer) error {
 	if sealer == nil {
 		return fmt.Errorf("restoreFrom needs the sealing key of the backup; create Secret %s/%s from it "+
-			"(docs/recovery.md)", c.Namespace, KeySecret)
+			"(docs/recovery.md)", c.Namespace, layout.KeySecret)
 	}
 	source, state := new(corev1.Secret), new(corev1.Secret)
 	name := fmt.Sprintf("Secret %s/%s", c.Namespace, c.RestoreFrom)
@@ -51,7 +48,7 @@ func (k *cluster) restore(ctx context.Context, c Config, sealer *keys.Sealer, ou
 		return err
 	}
 	switch hasCA, used := len(state.Data) > 0, source.Annotations[usedAt]; {
-	case hasCA && (used != "" || !found && state.Annotations[RestoredFrom] == c.RestoreFrom):
+	case hasCA && (used != "" || !found && state.Annotations[layout.RestoredFrom] == c.RestoreFrom):
 		return verify(ctx, c, sealer, out)
 	case !found:
 		return fmt.Errorf("restoreFrom names %s, which does not exist; create it from a backup (docs/recovery.md)", name)
@@ -64,7 +61,7 @@ func (k *cluster) restore(ctx context.Context, c Config, sealer *keys.Sealer, ou
 	export, backup, err := k.openRestore(ctx, c, slices.Collect(maps.Values(source.Data))[0], sealer)
 	if err != nil {
 		return fmt.Errorf("cannot restore the backup in %s with the sealing key in Secret %s/%s: %w",
-			name, c.Namespace, KeySecret, err)
+			name, c.Namespace, layout.KeySecret, err)
 	}
 	if err := checkDomain(backup, c.Domain, "the backup"); err != nil {
 		return err
@@ -87,7 +84,7 @@ func (k *cluster) restore(ctx context.Context, c Config, sealer *keys.Sealer, ou
 	}
 	// If these fail, the next attempt finds the restored state and keeps its contents.
 	if err := k.annotate(ctx, k.config.Namespace, k.config.Name,
-		map[string]any{Marker: nil, RestoredFrom: c.RestoreFrom}); err != nil {
+		map[string]any{layout.Marker: nil, layout.RestoredFrom: c.RestoreFrom}); err != nil {
 		return err
 	}
 	return k.annotate(ctx, c.Namespace, c.RestoreFrom, map[string]any{usedAt: text.Time(time.Now())})

@@ -23,6 +23,7 @@ import (
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/replica"
 	statestore "github.com/chancery-project/chancery/ca/store/kube"
+	"github.com/chancery-project/chancery/internal/kube/layout"
 	"github.com/chancery-project/chancery/internal/server"
 	"github.com/chancery-project/chancery/test/apiserver"
 	"github.com/chancery-project/chancery/test/process"
@@ -66,17 +67,17 @@ func newRelease(t *testing.T, api *apiserver.Server, name, key string) *release 
 		filepath.Join(process.Root(t), "deploy/helm/chancery"), "-n", name, "--kube-version", "1.34.0",
 		"--is-upgrade", "-s", "templates/prepare.yaml", "-s", "templates/backup.yaml", "--set", fmt.Sprintf(
 			"image=x,restoreFrom=%s,stateNamespace=%s,backup.namespace=%s",
-			restoreSecret, r.c.State.Namespace, r.c.BackupNamespace)).Output())
+			layout.RestoreSecret, r.c.State.Namespace, r.c.BackupNamespace)).Output())
 	apply := exec.Command(process.Tool(t, "kubernetes/bin/kubectl"), "apply", "--server-side", "--validate=false",
 		"-f", "-", "--kubeconfig", api.AdminKubeconfig, "--cache-dir", r.dir)
 	apply.Stdin = bytes.NewReader(objects)
 	if out, err := apply.CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
-	r.put(KeySecret, keyField, []byte(key))
+	r.put(layout.KeySecret, keyField, []byte(key))
 	// The API server learns of bindings with a delay.
 	for account, object := range map[string][2]string{
-		"chancery-prepare": {name, restoreSecret}, "chancery-backup": {r.c.BackupNamespace, latestBackup},
+		"chancery-prepare": {name, layout.RestoreSecret}, "chancery-backup": {r.c.BackupNamespace, layout.LatestBackup},
 	} {
 		k := must(connect(r.as(account).State))
 		process.Eventually(t, time.Minute, account+" has its permissions", func() error {
@@ -130,8 +131,8 @@ func (r *release) prepare(restoreFrom string) error {
 }
 
 func (r *release) restore(backup []byte) error {
-	r.put(restoreSecret, backupField, backup)
-	return r.prepare(restoreSecret)
+	r.put(layout.RestoreSecret, backupField, backup)
+	return r.prepare(layout.RestoreSecret)
 }
 
 // backUp keeps two backups, and returns the latest.
@@ -139,7 +140,7 @@ func (r *release) backUp() ([]byte, error) {
 	r.backups++
 	at := time.Date(2030, 1, r.backups, 0, 0, 0, 0, time.UTC)
 	err := Backup(r.Context(), r.as("chancery-backup"), r.sealer, 2, at, r.Output())
-	latest := must(r.api.Client.CoreV1().Secrets(r.c.BackupNamespace).Get(r.Context(), latestBackup,
+	latest := must(r.api.Client.CoreV1().Secrets(r.c.BackupNamespace).Get(r.Context(), layout.LatestBackup,
 		metav1.GetOptions{}))
 	return latest.Data[backupField], err
 }
@@ -224,7 +225,7 @@ func TestBackupAndRestore(t *testing.T) {
 	second := must(r.backUp())
 	var names []string
 	for _, s := range must(api.Client.CoreV1().Secrets("old-backups").List(t.Context(), metav1.ListOptions{})).Items {
-		names = append(names, strings.TrimPrefix(s.Name, backupPrefix))
+		names = append(names, strings.TrimPrefix(s.Name, layout.BackupPrefix))
 	}
 	if want := []string{"20300102-000000", "20300103-000000", "latest"}; !slices.Equal(names, want) {
 		t.Errorf("the backups are %q, want %q", names, want)
@@ -258,22 +259,22 @@ func TestBackupAndRestore(t *testing.T) {
 
 	t.Log("a fresh cluster refuses bad input")
 	r = newRelease(t, api, "new", key)
-	r.fails(r.prepare(restoreSecret), "which does not exist")
+	r.fails(r.prepare(layout.RestoreSecret), "which does not exist")
 	r.fails(r.restore(first[:len(first)/2]), "it is damaged")
 	r.fails(r.prepare(""), "shows that there was one")
-	r.remove("new", KeySecret)
+	r.remove("new", layout.KeySecret)
 	r.fails(r.restore(first), "needs the sealing key")
-	r.put(KeySecret, keyField, []byte(keys.NewSealingKey()))
+	r.put(layout.KeySecret, keyField, []byte(keys.NewSealingKey()))
 	r.fails(r.restore(first), "it was created with sealing key ID")
-	r.put(KeySecret, keyField, []byte(key))
+	r.put(layout.KeySecret, keyField, []byte(key))
 	other := r.as("chancery-prepare")
-	other.Domain, other.RestoreFrom = must(trust.ParseDomain("other.test")), restoreSecret
+	other.Domain, other.RestoreFrom = must(trust.ParseDomain("other.test")), layout.RestoreSecret
 	r.fails(Prepare(t.Context(), other, io.Discard), "the backup is for trust domain cluster.local")
 	left := must(api.Client.CoreV1().Secrets("new-state").List(t.Context(), metav1.ListOptions{}))
 	if len(left.Items) > 0 {
 		t.Fatalf("a refused restore created %s", left.Items[0].Name)
 	}
-	r.fails(Init(t.Context(), r.settings(firstServer), nil, io.Discard), "holds no CA")
+	r.fails(Init(t.Context(), r.settings(layout.FirstServer), nil, io.Discard), "holds no CA")
 
 	t.Log("and restores with fewer servers")
 	r.check(r.restore(first))
@@ -288,9 +289,9 @@ func TestBackupAndRestore(t *testing.T) {
 	r.revoke("bb")
 	r.revoke("cc")
 	version := r.document().Version
-	r.check(r.prepare(restoreSecret))
-	r.remove("new", restoreSecret)
-	r.check(r.prepare(restoreSecret))
+	r.check(r.prepare(layout.RestoreSecret))
+	r.remove("new", layout.RestoreSecret)
+	r.check(r.prepare(layout.RestoreSecret))
 	if got := r.document().Version; got != version {
 		t.Errorf("an upgrade changed version %d to %d", version, got)
 	}
@@ -303,7 +304,7 @@ func TestBackupAndRestore(t *testing.T) {
 
 	t.Log("a used Secret is not restored again")
 	r.loseState()
-	r.fails(r.prepare(restoreSecret), "was already restored")
+	r.fails(r.prepare(layout.RestoreSecret), "was already restored")
 
 	t.Log("a state with many machines")
 	r.check(r.restore(first))

@@ -6,25 +6,12 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/chancery-project/chancery/internal/kube/layout"
 )
 
-// Trace is an object of the core API group that a CA leaves behind when its state is deleted.
-type Trace struct{ Resource, Namespace, Name string }
-
-// Traces lists the objects whose presence keeps Prepare from creating a CA.
-func Traces(namespace, backupNamespace string) []Trace {
-	return []Trace{
-		{"persistentvolumeclaims", namespace, "data-" + firstServer},
-		{"configmaps", namespace, rootsMap},
-		{"configmaps", metav1.NamespaceDefault, rootsMap},
-		{"secrets", namespace, restoreSecret},
-		{"secrets", backupNamespace, latestBackup},
-	}
-}
-
 func (k *cluster) checkNoEarlierCA(ctx context.Context, c Config) error {
-	for _, o := range Traces(c.Namespace, c.BackupNamespace) {
+	for _, o := range layout.Traces(c.Namespace, c.BackupNamespace) {
 		found, err := k.get(ctx, o.Resource, o.Namespace, o.Name, nil)
 		if o.Resource == "secrets" && apierrors.IsForbidden(err) { // a chart without backups
 			continue
@@ -47,7 +34,7 @@ func (k *cluster) checkNoEarlierCA(ctx context.Context, c Config) error {
 // mayBeUsed reports whether a server may have run with a claim. Without Helm's hook order, the StatefulSet creates its
 // claims while Prepare starts. Such a claim is no older than the state's namespace, and no server has left a status
 // record there. If a claim was restored with an old volume, Init finds the high-water mark and still creates no root.
-func (k *cluster) mayBeUsed(ctx context.Context, o Trace) (bool, error) {
+func (k *cluster) mayBeUsed(ctx context.Context, o layout.Trace) (bool, error) {
 	namespace, claim, records := new(corev1.Namespace), new(corev1.PersistentVolumeClaim), new(corev1.Secret)
 	found, err := k.get(ctx, "namespaces", "", k.config.Namespace, namespace)
 	if apierrors.IsForbidden(err) { // Helm's hook, which runs before the StatefulSet is created

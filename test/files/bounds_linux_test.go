@@ -81,7 +81,13 @@ func command(args ...string) func(string) error {
 func watched(file string) error {
 	w := policies.NewWatcher(policies.FilesConfig{
 		Paths: []string{file}, Logger: slog.New(slog.DiscardHandler),
-		Take: func(file string, data []byte) error { return second(registry.New(nil).ReadFile(file, data)) },
+		Take: func(file string, data []byte) error {
+			docs, err := yamldoc.Read(data)
+			if err != nil {
+				return fmt.Errorf("%s: %w", file, err)
+			}
+			return second(registry.New(nil).ReadDocuments(file, docs))
+		},
 	})
 	if w.Look(); !w.Whole() {
 		return errors.New(strings.Join(w.Trouble(0), "; "))

@@ -171,8 +171,8 @@ func (p *parser) file(field string, s *dataSource) string {
 	if !path.IsAbs(s.File) {
 		p.unsupported(field, "must be `file` with an absolute path in the proxy's container; secrets are not read, and "+
 			"only caCert may be inline")
-	} else if top, _, _ := strings.Cut(path.Clean(s.File)[1:], "/"); top == "dev" || top == "proc" || top == "sys" {
-		p.unsupported(field, "must not be in /dev, /proc or /sys, where reading could block the proxy")
+	} else if err := mesh.CheckFile(path.Clean(s.File)); err != nil {
+		p.unsupported(field, err.Error())
 	}
 	return s.File
 }

@@ -10,17 +10,8 @@ import (
 	"github.com/chancery-project/chancery/policy"
 )
 
-// ReadFile returns the objects of the registry's kinds in a file, and skips its other documents. An error means that
-// the file's previous contents should stay in effect.
-func (r *Registry) ReadFile(path string, data []byte) ([]*Object, error) {
-	docs, err := yamldoc.Read(data)
-	if err != nil {
-		return nil, fmt.Errorf("%s: %w", path, err)
-	}
-	return r.ReadDocuments(path, docs)
-}
-
-// ReadDocuments is like ReadFile for a file that has been split into documents.
+// ReadDocuments returns the objects of the registry's kinds in a file, and skips its other documents. An error means
+// that the file's previous contents should stay in effect.
 func (r *Registry) ReadDocuments(path string, docs []yamldoc.Document) (all []*Object, _ error) {
 	for _, d := range docs {
 		if d = Typed(d); d.Kind == "" {

@@ -158,7 +158,7 @@ func (c *Controller) Run(ctx context.Context) error {
 func (c *Controller) takeFile(path string, data []byte) error {
 	all, err := c.readFile(path, data)
 	if err == nil {
-		c.fileKinds[path] = append(all, c.settings.kumaSelectors(data)...)
+		c.fileKinds[path] = all
 	}
 	return err
 }

@@ -37,5 +37,5 @@ func (c *Controller) readFile(path string, data []byte) ([]*registry.Object, err
 		sources.Policy = c.env.PolicyFiles
 		c.files.Review(path, docs, sources)
 	}
-	return all, err
+	return append(all, c.settings.kumaSelectors(docs)...), err
 }

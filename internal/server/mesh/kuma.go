@@ -31,12 +31,11 @@ func (s *Settings) kumaKinds() []*registry.Kind {
 	return append(slices.Clone(kuma.Kinds), kuma.Selectors)
 }
 
-// kumaSelectors returns a valid file's Services as kuma.Selectors, because ReadFile gives a document only one kind.
-func (s *Settings) kumaSelectors(data []byte) (all []*registry.Object) {
+// kumaSelectors returns a valid file's Services as kuma.Selectors, because a document otherwise has one kind.
+func (s *Settings) kumaSelectors(docs []yamldoc.Document) (all []*registry.Object) {
 	if !s.config.Kuma.On() {
 		return nil
 	}
-	docs, _ := yamldoc.Read(data)
 	for _, d := range docs {
 		if d.Kind == "Service" && d.Group() == "" {
 			all = append(all, registry.Decode(registry.Files, kuma.Selectors, d.JSON, "default"))

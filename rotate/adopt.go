@@ -136,8 +136,7 @@ func (k *Keeper) swap(id *trust.Identity, b *trust.Bundle) *trust.Identity {
 	served := *id
 	served.Bundle = b
 	k.current = &served
-	close(k.changed)
-	k.changed = make(chan struct{})
+	k.changed.Notify()
 	return k.current
 }
 

@@ -14,6 +14,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/notify"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -73,7 +74,7 @@ type Keeper struct {
 
 	mu              sync.Mutex // guards the fields below, which change together
 	current         *trust.Identity
-	changed         chan struct{}     // closed when current is replaced
+	changed         notify.Guarded    // notified when current is replaced
 	adopted         *trust.Bundle     // the newest roots, with the last adopted CRLs and generation; nil at first
 	rootsGeneration uint64            // the true generation of those roots
 	revokedLeaf     *x509.Certificate // the leaf that was last found to be revoked
@@ -84,7 +85,7 @@ type Keeper struct {
 // NewKeeper returns a keeper without an SVID. Run fetches the first.
 func NewKeeper(c KeeperConfig) *Keeper {
 	return &Keeper{
-		config: c, changed: make(chan struct{}), revoked: make(chan struct{}, 1),
+		config: c, revoked: make(chan struct{}, 1),
 		renewSoon: make(chan time.Duration, 1), retry: make(chan time.Duration, 1),
 	}
 }
@@ -159,7 +160,7 @@ func (k *Keeper) Restore(got Issued, key crypto.Signer, received time.Time) erro
 func (k *Keeper) Current() (*trust.Identity, <-chan struct{}) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	return k.current, k.changed
+	return k.current, k.changed.Next()
 }
 
 // Run fetches and renews the SVID until ctx is canceled.

@@ -51,6 +51,10 @@ var streams = map[string]string{
 	"envoy.service.cluster.v3.ClusterDiscoveryService.DeltaClusters":  onAgent,
 	"envoy.service.cluster.v3.ClusterDiscoveryService.StreamClusters": notServed,
 
+	"spiffe.broker.API.SubscribeToX509SVID":    onBroker,
+	"spiffe.broker.API.SubscribeToX509Bundles": onBroker,
+	"spiffe.broker.API.SubscribeToJWTBundles":  onBroker,
+
 	"csi.v1.SnapshotMetadata": notServed,
 
 	"grpc.health.v1.Health.Watch":                                   public,
@@ -61,6 +65,7 @@ var streams = map[string]string{
 const (
 	onAgent = "a deleted pod is disconnected, and a removed registration or an eviction withdraws the view; " +
 		"a revoked identity keeps only trust bundles, CRLs and its own policies"
+	onBroker  = "it ends with the broker's access, or with its workload"
 	public    = "it needs no credential"
 	notServed = "only its descriptor is linked"
 )

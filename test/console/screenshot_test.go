@@ -1,7 +1,6 @@
 package console
 
 import (
-	"errors"
 	"fmt"
 	"math/rand/v2"
 	"os"
@@ -38,12 +37,7 @@ func TestScreenshotForTheManual(t *testing.T) {
 		defer p.Signal(syscall.SIGCONT)
 	}
 	m.run(t, "rotate", "start", "--root")
-	process.Eventually(t, patience, "the other agents", func() error {
-		if b.open(t, ""); eval[int](t, b, `document.querySelectorAll(".pods tbody tr").length`) != 2 {
-			return errors.New(b.text(t, "main"))
-		}
-		return nil
-	})
+	b.reloadUntil(t, "", "36 of 38", "Listed below", slowPod)
 	eval[bool](t, b, `document.querySelector("footer").hidden = true`) // it shows a temporary directory
 	b.screenshot(t, "console")
 	for _, page := range []string{"nodes", "authority", "rotation", "identities", "refusals", "access"} {

@@ -128,7 +128,9 @@ func (r *fakeReplica) ListLagging(
 	return &inspectionv1.ListLaggingResponse{Laggards: r.laggards}, nil
 }
 
-func (r *fakeReplica) SurveyAgents(context.Context, *fleetv1.SurveyAgentsRequest) (*fleetv1.SurveyAgentsResponse, error) {
+func (r *fakeReplica) SurveyAgents(
+	context.Context, *fleetv1.SurveyAgentsRequest,
+) (*fleetv1.SurveyAgentsResponse, error) {
 	if r.survey == nil {
 		return nil, errUnimplemented
 	}
@@ -275,5 +277,8 @@ func TestEachReasonForAWaitIsShownOnce(t *testing.T) {
 		"agent x: " + board.NeedsAction + "restart it"}
 	if got := unexplained(append(slices.Clone(kept), "agent x: stale"), a.laggards, false); !slices.Equal(got, kept) {
 		t.Errorf("the gate shows %q", got)
+	}
+	if got := unexplained(slices.Clone(kept), a.laggards, true); !slices.Equal(got, []string{kept[0], kept[2]}) {
+		t.Errorf("although all replicas answered, the gate shows %q", got)
 	}
 }

@@ -86,7 +86,8 @@ func (r *rotation) askLaggards(ctx context.Context, f *fleet) {
 			all, connected[l.Consumer] = append(all, l), connected[l.Consumer] || l.Connected
 		}
 	}
-	r.Gates[gate].Waiting = unexplained(r.Gates[gate].Waiting, all, r.MoreLaggards > 0)
+	allAnswered := len(answers) == len(f.Replicas) && len(f.Unasked) == 0
+	r.Gates[gate].Waiting = unexplained(r.Gates[gate].Waiting, all, allAnswered || r.MoreLaggards > 0)
 	rows := map[string]*inspectionv1.Laggard{}
 	for _, l := range all {
 		key := "0" + l.Pod
@@ -103,9 +104,9 @@ func (r *rotation) askLaggards(ctx context.Context, f *fleet) {
 	r.limitLaggards(pageSize)
 }
 
-// unexplained returns the sentences of the gate "consumers" that the table of laggards does not repeat. If the laggards
-// are only a sample, the table stands for all that need no action.
-func unexplained(sentences []string, laggards []*inspectionv1.Laggard, sample bool) []string {
+// unexplained returns the sentences of the gate "consumers" that the table of laggards does not repeat. With
+// replace, the table stands for all consumers that need no action, because the sentences are older and only a sample.
+func unexplained(sentences []string, laggards []*inspectionv1.Laggard, replace bool) []string {
 	if len(laggards) == 0 {
 		return sentences
 	}
@@ -117,7 +118,7 @@ func unexplained(sentences []string, laggards []*inspectionv1.Laggard, sample bo
 			same := func(l *inspectionv1.Laggard) bool { return s == l.Name+": "+l.Why }
 			return len(laggards) <= overviewLaggards && slices.ContainsFunc(laggards, same) // a longer table may be cut
 		}
-		return sample || strings.HasPrefix(s, "and ") || slices.ContainsFunc(laggards, func(l *inspectionv1.Laggard) bool {
+		return replace || strings.HasPrefix(s, "and ") || slices.ContainsFunc(laggards, func(l *inspectionv1.Laggard) bool {
 			return strings.HasPrefix(s, l.Name+": ") || strings.HasPrefix(s, fmt.Sprintf("consumer %016x", l.Consumer))
 		})
 	})

@@ -108,7 +108,7 @@ var lists = map[string][2]string{
 			{"app": "db", "chancery.dev/dns-names": "true", "statefulset.kubernetes.io/pod-name": "db-0"}}}`},
 }
 
-// mockCluster returns a cluster that answers until down is canceled. A pod's hash is its name.
+// mockCluster returns a cluster that serves each kind until its context is canceled. A pod's hash is its name.
 func mockCluster(t *testing.T, podsDown, othersDown context.Context) Cluster {
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", "application/json")

@@ -24,8 +24,7 @@ var (
 	both      = []Severity{Warning, Critical}
 )
 
-// Catalogue lists every finding. IDs are stable, because alerts match on them. A test checks that docs/operations.md
-// has a row for each.
+// Catalogue lists every finding. IDs are stable, because alerts match on them. docs/findings.md is generated from it.
 var Catalogue = []Entry{
 	{"unchecked", warns, "The check could not run, so the result is unknown.",
 		"Fix the stated cause, such as a missing permission, and check again."},

@@ -9,12 +9,10 @@ import (
 	"crypto/x509/pkix"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"go/ast"
 	"go/parser"
 	"go/token"
 	"math/big"
-	"os"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -302,13 +300,8 @@ func TestSpan(t *testing.T) {
 	}
 }
 
-// TestCatalogue checks that the code, the catalogue and docs/operations.md have the same findings, severities and
-// texts.
+// TestCatalogue checks that the code and the catalogue have the same findings and severities.
 func TestCatalogue(t *testing.T) {
-	docs, err := os.ReadFile("../../docs/operations.md")
-	if err != nil {
-		t.Fatal(err)
-	}
 	made := idsInCode(t, ".", "../../internal/admin/doctor", "../../internal/admin/status")
 	seen := map[string]bool{}
 	for _, e := range Catalogue {
@@ -324,22 +317,10 @@ func TestCatalogue(t *testing.T) {
 		if made[e.ID] == nil {
 			t.Errorf("%s is never found", e.ID)
 		}
-		var words []string
-		for _, s := range e.Severities {
-			words = append(words, string(s))
-		}
-		if row := fmt.Sprintf("| `%s` | %s | %s | %s |\n", e.ID, strings.Join(words, ", "), e.Meaning, e.Remedy); !strings.Contains(string(docs), row) {
-			t.Errorf("docs/operations.md lacks the row:\n%s", row)
-		}
 	}
 	for id := range made {
 		if !seen[id] {
 			t.Errorf("%s is found and is not in the catalogue", id)
-		}
-	}
-	for line := range strings.Lines(string(docs)) {
-		if id, rest, ok := strings.Cut(strings.TrimPrefix(line, "| `"), "` |"); ok && strings.HasPrefix(line, "| `") && strings.Count(rest, "|") == 3 && !seen[id] {
-			t.Errorf("docs/operations.md has a row for %s, which is no finding", id)
 		}
 	}
 }

@@ -1,0 +1,31 @@
+package main
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/chancery-project/chancery/ca/checkup"
+)
+
+// findingsReference renders the catalogue of findings as a table, sorted by ID.
+func findingsReference() string {
+	entries := slices.Clone(checkup.Catalogue)
+	slices.SortFunc(entries, func(a, b checkup.Entry) int { return strings.Compare(a.ID, b.ID) })
+	var b strings.Builder
+	b.WriteString("\n| Finding | Severity | Meaning | Remedy |\n| --- | --- | --- | --- |\n")
+	for _, e := range entries {
+		var severities []string
+		for _, s := range e.Severities {
+			severities = append(severities, string(s))
+		}
+		fmt.Fprintf(&b, "| `%s` | %s | %s | %s |\n", e.ID, strings.Join(severities, ", "),
+			markdownCell(markdownText(e.Meaning)), markdownCell(markdownText(e.Remedy)))
+	}
+	return b.String()
+}
+
+func TestFindingsReference(t *testing.T) {
+	checkReferencePage(t, "docs/findings.md", findingsReference())
+}

@@ -19,6 +19,7 @@ import (
 	"k8s.io/client-go/tools/clientcmd"
 
 	adminclient "github.com/chancery-project/chancery/internal/admin/client"
+	"github.com/chancery-project/chancery/internal/api/kubesession"
 	"github.com/chancery-project/chancery/internal/kube"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -70,7 +71,7 @@ func openCluster(ctx context.Context, a Address) (*cluster, error) {
 		return nil, fmt.Errorf("using the kubeconfig: %w", err)
 	}
 	var role metav1.PartialObjectMetadata
-	err = c.get(ctx, &role, "/apis/rbac.authorization.k8s.io/v1/clusterroles", ViewerRole)
+	err = c.get(ctx, &role, "/apis/rbac.authorization.k8s.io/v1/clusterroles", kubesession.ViewerRole)
 	if err != nil && !apierrors.IsNotFound(err) && !apierrors.IsForbidden(err) {
 		return nil, c.explain("finding Chancery", err)
 	}
@@ -104,7 +105,7 @@ func (c *cluster) explain(doing string, err error) error {
 	switch {
 	case apierrors.IsForbidden(err):
 		return fmt.Errorf("%s: %w; a ClusterRoleBinding to %s or %s grants this", doing, err,
-			ViewerRole, AdminRole)
+			kubesession.ViewerRole, kubesession.AdminRole)
 	case apierrors.IsUnauthorized(err):
 		return fmt.Errorf("%s: the API server %s rejected the kubeconfig's credentials; log in again", doing,
 			c.config.Host)

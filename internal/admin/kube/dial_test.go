@@ -31,6 +31,7 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/audit"
 	adminclient "github.com/chancery-project/chancery/internal/admin/client"
+	"github.com/chancery-project/chancery/internal/api/kubesession"
 	"github.com/chancery-project/chancery/internal/server/admin/access"
 	"github.com/chancery-project/chancery/internal/server/admin/kubeauth"
 	"github.com/chancery-project/chancery/test/apiserver"
@@ -321,7 +322,7 @@ func testPods(t *testing.T, f *fixture) {
 
 // authenticate returns the caller's name or the reason for the refusal.
 func (f *fixture) authenticate(name string, c *tls.Certificate) string {
-	p := access.Peer{Metadata: metadata.Pairs(SessionHeader, name)}
+	p := access.Peer{Metadata: metadata.Pairs(kubesession.SessionHeader, name)}
 	if c != nil {
 		p.Chain = []*x509.Certificate{c.Leaf}
 	}
@@ -332,7 +333,7 @@ func (f *fixture) authenticate(name string, c *tls.Certificate) string {
 	return must(caller.Name, err)
 }
 
-func sessionName(n int) string { return fmt.Sprintf("%s%032x", SessionPrefix, n) }
+func sessionName(n int) string { return fmt.Sprintf("%s%032x", kubesession.SessionPrefix, n) }
 
 // request files a request for a key as the cluster's admin.
 func (f *fixture) request(name, signer string, c *tls.Certificate) string {
@@ -349,7 +350,7 @@ func (f *fixture) request(name, signer string, c *tls.Certificate) string {
 
 func testRefusals(t *testing.T, f *fixture) {
 	own := issue(nil, pkix.Name{CommonName: "own"}, "")
-	good := f.request(sessionName(1), SignerName, own)
+	good := f.request(sessionName(1), kubesession.SignerName, own)
 	for _, c := range []struct {
 		name  string
 		cert  *tls.Certificate
@@ -357,12 +358,12 @@ func testRefusals(t *testing.T, f *fixture) {
 		want  string
 	}{
 		{good, own, -time.Hour, "admin_not_yet_valid"},
-		{good, own, SessionLifetime - time.Minute, "kubernetes:admin"},
+		{good, own, kubesession.SessionLifetime - time.Minute, "kubernetes:admin"},
 		{good, f.root, 0, "admin_wrong_key"},
 		{good, nil, 0, "admin_wrong_key"},
-		{good, own, SessionLifetime, "admin_expired"},
+		{good, own, kubesession.SessionLifetime, "admin_expired"},
 		{f.request(sessionName(2), "example.org/other", own), own, 0, "admin_wrong_signer"},
-		{f.request("other", SignerName, own), own, 0, "admin_unknown_session"},
+		{f.request("other", kubesession.SignerName, own), own, 0, "admin_unknown_session"},
 		{sessionName(3), own, 0, "admin_unknown_session"},
 	} {
 		f.ahead.Store(int64(c.ahead))
@@ -378,7 +379,7 @@ func testRefusals(t *testing.T, f *fixture) {
 func testLimitAndOutage(t *testing.T, f *fixture) {
 	own, now := issue(nil, pkix.Name{CommonName: "own"}, ""), time.Now()
 	f.auth.Now = func() time.Time { return now }
-	good := f.request(sessionName(4), SignerName, own)
+	good := f.request(sessionName(4), kubesession.SignerName, own)
 	want := func(name, want string) {
 		t.Helper()
 		if got := f.authenticate(name, own); got != want {

@@ -19,11 +19,12 @@ import (
 	"google.golang.org/grpc/status"
 	certificatesv1 "k8s.io/api/certificates/v1"
 
+	"github.com/chancery-project/chancery/internal/api/kubesession"
 	"github.com/chancery-project/chancery/internal/api/roles"
 )
 
 // renewAfter is the age at which a session is replaced.
-const renewAfter = SessionLifetime * 4 / 5
+const renewAfter = kubesession.SessionLifetime * 4 / 5
 
 // session is the client's key and the request that binds it to the user. Renewal keeps the key, so that open
 // connections stay usable; a command that finds no current session generates a new one.
@@ -51,7 +52,7 @@ func openSession(ctx context.Context, c *cluster) (_ *session, err error) {
 	}
 	// Only the key counts; the server reads nothing else from this certificate.
 	template := &x509.Certificate{
-		Subject:   pkix.Name{CommonName: SignerName},
+		Subject:   pkix.Name{CommonName: kubesession.SignerName},
 		NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().AddDate(1, 0, 0),
 		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth},
 	}
@@ -73,17 +74,17 @@ func (s *session) current(ctx context.Context, refused string) (string, error) {
 		return s.name, nil
 	}
 	der, err := x509.CreateCertificateRequest(rand.Reader,
-		&x509.CertificateRequest{Subject: pkix.Name{CommonName: SignerName}}, s.key)
+		&x509.CertificateRequest{Subject: pkix.Name{CommonName: kubesession.SignerName}}, s.key)
 	if err != nil {
 		return "", err
 	}
 	request := certificatesv1.CertificateSigningRequest{Spec: certificatesv1.CertificateSigningRequestSpec{
 		Request:    pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: der}),
-		SignerName: SignerName, Usages: []certificatesv1.KeyUsage{certificatesv1.UsageDigitalSignature},
+		SignerName: kubesession.SignerName, Usages: []certificatesv1.KeyUsage{certificatesv1.UsageDigitalSignature},
 	}}
 	var random [16]byte
 	rand.Read(random[:])
-	request.Name = fmt.Sprintf("%s%x", SessionPrefix, random)
+	request.Name = fmt.Sprintf("%s%x", kubesession.SessionPrefix, random)
 	request.Annotations = map[string]string{
 		"kubernetes.io/description": "A session of kubectl chancery. It needs no approval, and is deleted after a day.",
 	}
@@ -120,13 +121,13 @@ func withRemedy(method string, err error) error {
 	if status.Code(err) != codes.PermissionDenied || !listed {
 		return err
 	}
-	verb, role := VerbAdmin, AdminRole
+	verb, role := kubesession.VerbAdmin, kubesession.AdminRole
 	if need == roles.Viewer {
-		verb, role = VerbView, ViewerRole
+		verb, role = kubesession.VerbView, kubesession.ViewerRole
 	}
 	return status.Errorf(codes.PermissionDenied,
 		"%s; the verb %s on %s.%s is needed, which a ClusterRoleBinding to the ClusterRole %s grants",
-		status.Convert(err).Message(), verb, Resource, Group, role)
+		status.Convert(err).Message(), verb, kubesession.Resource, kubesession.Group, role)
 }
 
 // stream names the session in a streaming call. That cannot be repeated, so a refusal only discards the session.
@@ -153,5 +154,5 @@ func (s *session) discard(name string) {
 }
 
 func named(ctx context.Context, name string) context.Context {
-	return metadata.AppendToOutgoingContext(ctx, SessionHeader, name)
+	return metadata.AppendToOutgoingContext(ctx, kubesession.SessionHeader, name)
 }

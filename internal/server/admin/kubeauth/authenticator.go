@@ -13,7 +13,7 @@ import (
 	"golang.org/x/sync/singleflight"
 	"golang.org/x/time/rate"
 
-	kubeadmin "github.com/chancery-project/chancery/internal/admin/kube"
+	"github.com/chancery-project/chancery/internal/api/kubesession"
 	"github.com/chancery-project/chancery/internal/server/admin/access"
 )
 
@@ -26,9 +26,9 @@ const (
 	maxSessions             = 1024
 )
 
-var sessionName = regexp.MustCompile("^" + kubeadmin.SessionPrefix + "[0-9a-f]{32}$")
+var sessionName = regexp.MustCompile("^" + kubesession.SessionPrefix + "[0-9a-f]{32}$")
 
-var verbs = map[access.Role]string{access.Viewer: kubeadmin.VerbView, access.Admin: kubeadmin.VerbAdmin}
+var verbs = map[access.Role]string{access.Viewer: kubesession.VerbView, access.Admin: kubesession.VerbAdmin}
 
 // user is a verified session.
 type user struct {
@@ -62,7 +62,7 @@ func New(kubeconfig string) (*Authenticator, error) {
 
 // Authenticate returns the user of the session that a call names, as kubernetes:USER.
 func (a *Authenticator) Authenticate(ctx context.Context, p access.Peer) (access.Caller, error) {
-	names := p.Metadata.Get(kubeadmin.SessionHeader)
+	names := p.Metadata.Get(kubesession.SessionHeader)
 	switch {
 	case len(names) == 0:
 		return access.Caller{}, access.ErrNoCredential
@@ -113,7 +113,7 @@ func (a *Authenticator) lookup(ctx context.Context, name string, leaf *x509.Cert
 	if err != nil {
 		return user{}, err
 	}
-	u := user{checked: now, expires: session.CreationTimestamp.Add(kubeadmin.SessionLifetime)}
+	u := user{checked: now, expires: session.CreationTimestamp.Add(kubesession.SessionLifetime)}
 	u.Name = "kubernetes:" + session.Spec.Username
 	for _, role := range []access.Role{access.Admin, access.Viewer} {
 		if allowed, err := a.reviewer.allowed(ctx, session.Spec, verbs[role]); err != nil {

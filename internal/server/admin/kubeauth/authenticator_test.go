@@ -23,7 +23,7 @@ import (
 	"k8s.io/client-go/rest"
 	clientcmdapi "k8s.io/client-go/tools/clientcmd/api"
 
-	kubeadmin "github.com/chancery-project/chancery/internal/admin/kube"
+	"github.com/chancery-project/chancery/internal/api/kubesession"
 	"github.com/chancery-project/chancery/internal/kube"
 	"github.com/chancery-project/chancery/internal/pki/pkitest"
 	"github.com/chancery-project/chancery/internal/server/admin/access"
@@ -51,7 +51,7 @@ func (c *cluster) must(_ any, err error) {
 func (c *cluster) grant(group, verb string) {
 	meta, rbac := metav1.ObjectMeta{Name: group}, c.api.Client.RbacV1()
 	c.must(rbac.ClusterRoles().Create(c.Context(), &rbacv1.ClusterRole{ObjectMeta: meta, Rules: []rbacv1.PolicyRule{
-		{APIGroups: []string{kubeadmin.Group}, Resources: []string{kubeadmin.Resource}, Verbs: []string{verb}},
+		{APIGroups: []string{kubesession.Group}, Resources: []string{kubesession.Resource}, Verbs: []string{verb}},
 		{APIGroups: []string{certificatesv1.GroupName}, Resources: []string{"*"}, Verbs: []string{"create"}},
 	}}, metav1.CreateOptions{}))
 	c.must(rbac.ClusterRoleBindings().Create(c.Context(), &rbacv1.ClusterRoleBinding{
@@ -60,10 +60,10 @@ func (c *cluster) grant(group, verb string) {
 	}, metav1.CreateOptions{}))
 }
 
-func sessionNumber(n int) string { return fmt.Sprintf("%s%032x", kubeadmin.SessionPrefix, n) }
+func sessionNumber(n int) string { return fmt.Sprintf("%s%032x", kubesession.SessionPrefix, n) }
 
 func peerOf(chain []*x509.Certificate, sessions ...string) access.Peer {
-	return access.Peer{Chain: chain, Metadata: metadata.MD{kubeadmin.SessionHeader: sessions}}
+	return access.Peer{Chain: chain, Metadata: metadata.MD{kubesession.SessionHeader: sessions}}
 }
 
 // session creates a session as a user, whose request claims to be from another.
@@ -122,12 +122,12 @@ func TestAuthenticator(t *testing.T) {
 	c := &cluster{T: t, api: apiserver.Start(t, "")}
 	c.auth = pkitest.Must(New(c.api.AdminKubeconfig))
 	c.auth.Now = func() time.Time { return c.now }
-	c.grant("admins", kubeadmin.VerbAdmin)
-	c.grant("viewers", kubeadmin.VerbView)
+	c.grant("admins", kubesession.VerbAdmin)
+	c.grant("viewers", kubesession.VerbView)
 	c.grant("readers", "get")
-	alice, victor := c.session("alice", "admins", kubeadmin.SignerName), c.session("victor", "viewers", kubeadmin.SignerName)
-	reader, other := c.session("rita", "readers", kubeadmin.SignerName), c.session("alice", "admins", "example.com/other")
-	leaving := c.session("alice", "admins", kubeadmin.SignerName)
+	alice, victor := c.session("alice", "admins", kubesession.SignerName), c.session("victor", "viewers", kubesession.SignerName)
+	reader, other := c.session("rita", "readers", kubesession.SignerName), c.session("alice", "admins", "example.com/other")
+	leaving := c.session("alice", "admins", kubesession.SignerName)
 	start := time.Now()
 
 	t.Log("the user is the session's creator, and the caller must have its key")
@@ -152,7 +152,7 @@ func TestAuthenticator(t *testing.T) {
 		sessionNumber(c.sessions), metav1.DeleteOptions{}))
 	process.Eventually(t, time.Minute, "RBAC has lost the binding", func() error {
 		user := certificatesv1.CertificateSigningRequestSpec{Username: "victor", Groups: []string{"viewers"}}
-		if allowed, err := c.auth.reviewer.allowed(t.Context(), user, kubeadmin.VerbView); allowed || err != nil {
+		if allowed, err := c.auth.reviewer.allowed(t.Context(), user, kubesession.VerbView); allowed || err != nil {
 			return fmt.Errorf("allowed: %t, %v", allowed, err)
 		}
 		return nil
@@ -169,7 +169,7 @@ func TestAuthenticator(t *testing.T) {
 	t.Log("a cached role does not outlast its session")
 	created := pkitest.Must(c.api.Client.CertificatesV1().CertificateSigningRequests().Get(t.Context(),
 		sessionNumber(1), metav1.GetOptions{})).CreationTimestamp
-	c.now = created.Add(kubeadmin.SessionLifetime - time.Second)
+	c.now = created.Add(kubesession.SessionLifetime - time.Second)
 	c.want(alice, "kubernetes:alice admin")
 	c.now = c.now.Add(time.Second)
 	c.want(alice, "admin_expired")

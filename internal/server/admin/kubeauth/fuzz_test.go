@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/chancery-project/chancery/csr/jwt/jwttest"
-	kubeadmin "github.com/chancery-project/chancery/internal/admin/kube"
+	"github.com/chancery-project/chancery/internal/api/kubesession"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -20,7 +20,7 @@ func FuzzSession(f *testing.F) {
 		f.Fatal(err)
 	}
 	request := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: der})
-	name := kubeadmin.SessionPrefix + strings.Repeat("a", 32)
+	name := kubesession.SessionPrefix + strings.Repeat("a", 32)
 	f.Add(name, request)
 	f.Add(name+"/../x", request[:80])
 	f.Add(name+"\n", der)

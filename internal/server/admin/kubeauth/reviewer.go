@@ -17,7 +17,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/client-go/rest"
 
-	kubeadmin "github.com/chancery-project/chancery/internal/admin/kube"
+	"github.com/chancery-project/chancery/internal/api/kubesession"
 	"github.com/chancery-project/chancery/internal/kube"
 	"github.com/chancery-project/chancery/internal/server/admin/access"
 	"github.com/chancery-project/chancery/trust"
@@ -60,11 +60,11 @@ func (r *reviewer) session(ctx context.Context, name string, key crypto.PublicKe
 		return nil, refuse("admin_unknown_session", "does not exist in the server's cluster")
 	case err != nil:
 		return nil, unavailable(err)
-	case s.Spec.SignerName != kubeadmin.SignerName:
+	case s.Spec.SignerName != kubesession.SignerName:
 		return nil, refuse("admin_wrong_signer", "is a request to another signer")
 	case !trust.SameKey(key, requestKey(s.Spec.Request)):
 		return nil, refuse("admin_wrong_key", "is for another key")
-	case now.Sub(created) >= kubeadmin.SessionLifetime:
+	case now.Sub(created) >= kubesession.SessionLifetime:
 		return nil, refuse("admin_expired", "has expired; if it is new, check the clocks in the cluster")
 	case created.Sub(now) > maxSkew:
 		return nil, refuse("admin_not_yet_valid", "is from the future; check the clocks in the cluster")
@@ -87,7 +87,7 @@ func (r *reviewer) allowed(ctx context.Context, user certificatesv1.CertificateS
 	review := &authorizationv1.SubjectAccessReview{Spec: authorizationv1.SubjectAccessReviewSpec{
 		User: user.Username, UID: user.UID, Groups: user.Groups, Extra: map[string]authorizationv1.ExtraValue{},
 		ResourceAttributes: &authorizationv1.ResourceAttributes{
-			Group: kubeadmin.Group, Resource: kubeadmin.Resource, Verb: verb,
+			Group: kubesession.Group, Resource: kubesession.Resource, Verb: verb,
 		},
 	}}
 	for key, values := range user.Extra {

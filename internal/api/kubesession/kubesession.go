@@ -1,9 +1,5 @@
-package kube
-
-import "time"
-
-// An admin proves a Kubernetes identity to a server without sending it a credential. Package kubeauth is the server's
-// side.
+// Package kubesession defines how an admin proves a Kubernetes identity to a server without sending it a credential.
+// internal/admin/kube is the client's side, and kubeauth the server's.
 //
 // The client generates a key and creates a CertificateSigningRequest for it, the session, which nobody approves or
 // signs. The API server writes the creator's name and groups into it, and they cannot be changed. The client then
@@ -11,6 +7,9 @@ import "time"
 // session, compares the keys, and gets the user's role from a SubjectAccessReview.
 //
 // An aggregated API would need no session, but an unavailable APIService blocks the deletion of every namespace.
+package kubesession
+
+import "time"
 
 const (
 	// SignerName marks a CertificateSigningRequest as a session.

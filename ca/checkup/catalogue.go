@@ -306,7 +306,7 @@ var Catalogue = []Entry{
 		"Use a path on a disk."},
 	{"disk.low", both,
 		"Issuance stops when the disk is full. Warning below 1 GiB (or a tenth, if less) or 5 % of inodes; " +
-			"critical below 100 MiB (or a fiftieth) or 1 %.",
+			"critical below 100 MiB (or a fiftieth) or 1 %. Also a warning if it will be full within 7 days.",
 		"Free some space, or set or lower `logs.retention`."},
 	{"logs.pruned-early", warns,
 		"The oldest log entries were deleted within the last day to keep the disk below `logs.maxDiskPercent`.",

@@ -292,7 +292,7 @@ func TestSeverities(t *testing.T) {
 func TestSpan(t *testing.T) {
 	for d, want := range map[time.Duration]string{
 		0: "0 s", 59 * time.Second: "59 s", 61 * time.Second: "1 min 1 s", 90 * time.Minute: "1 h 30 min", 25 * time.Hour: "1 d 1 h",
-		3650 * day: "3650 d", -time.Hour: "-1 h 0 min",
+		3650 * day: "3650 d", -time.Hour: "-1 h",
 	} {
 		if got := Span(d); got != want {
 			t.Errorf("%v: %q, want %q", d, got, want)

@@ -315,12 +315,6 @@ func Span(d time.Duration) string {
 		return "-" + Span(-d)
 	case d >= 10*day:
 		return fmt.Sprintf("%d d", d/day)
-	case d >= day:
-		return fmt.Sprintf("%d d %d h", d/day, d%day/time.Hour)
-	case d >= time.Hour:
-		return fmt.Sprintf("%d h %d min", d/time.Hour, d%time.Hour/time.Minute)
-	case d >= time.Minute:
-		return fmt.Sprintf("%d min %d s", d/time.Minute, d%time.Minute/time.Second)
 	}
-	return fmt.Sprintf("%d s", d/time.Second)
+	return human.Duration(d)
 }

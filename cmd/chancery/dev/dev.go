@@ -28,6 +28,7 @@ import (
 	"github.com/chancery-project/chancery/internal/server/jwtkeys"
 	"github.com/chancery-project/chancery/internal/server/stores"
 	"github.com/chancery-project/chancery/internal/sys"
+	"github.com/chancery-project/chancery/internal/text/human"
 	"github.com/chancery-project/chancery/sds"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -55,7 +56,8 @@ func (d *dev) path(name string) string { return filepath.Join(d.flags.dir, name)
 func (d *dev) run(ctx context.Context) error {
 	begun := time.Now()
 	if d.flags.ttl < ca.MinTTL || d.flags.ttl > ca.DefaultMaxTTL {
-		return fmt.Errorf("--svid-ttl %s is out of range (%s to %s)", d.flags.ttl, ca.MinTTL, ca.DefaultMaxTTL)
+		return fmt.Errorf("--svid-ttl %s is out of range (%s to %s)", human.FlagValue(d.flags.ttl),
+			human.FlagValue(ca.MinTTL), human.FlagValue(ca.DefaultMaxTTL))
 	}
 	if d.flags.dir == "" { // probably an unset variable; it would mean the current directory
 		return errors.New("--dir must not be empty")

@@ -12,6 +12,7 @@ import (
 
 	pb "github.com/chancery-project/chancery/internal/api/registrationsv1"
 	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/text/human"
 )
 
 // view is a registration in JSON output.
@@ -46,11 +47,20 @@ func lifetime(seconds int64) string {
 	return (time.Duration(seconds) * time.Second).String()
 }
 
+// shortLifetime rewrites a result of lifetime for people, such as "1h" for "1h0m0s".
+func shortLifetime(s string) string {
+	if d, err := time.ParseDuration(s); err == nil {
+		return human.FlagValue(d)
+	}
+	return s
+}
+
 // terms lists the names and lifetimes that are set.
 func (v view) terms() string {
 	var all []string
 	for _, term := range [][2]string{
-		{"dns", strings.Join(v.DNSNames, ",")}, {"cn", v.CommonName}, {"ttl", v.TTL}, {"jwt-ttl", v.JWTTTL},
+		{"dns", strings.Join(v.DNSNames, ",")}, {"cn", v.CommonName},
+		{"ttl", shortLifetime(v.TTL)}, {"jwt-ttl", shortLifetime(v.JWTTTL)},
 	} {
 		if term[1] != "" {
 			all = append(all, term[0]+"="+term[1])

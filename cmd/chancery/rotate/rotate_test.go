@@ -47,23 +47,23 @@ func TestStatusPrintsEveryField(t *testing.T) {
 	if err := printStatus(&out, "text", statusOf(full())); err != nil {
 		t.Fatal(err)
 	}
-	want := `Rotation 1a2b3c4d5e6f7081 of the root, started by unix:alice, 1 min 0 s ago
+	want := `Rotation 1a2b3c4d5e6f7081 of the root, started by unix:alice, 1 min ago
 from root aa01 and issuer aa02
 to   root bb01 and issuer bb02
   done  prepare
   now   distribute, for 12 s; estimated: at most 1 h
           replicas    [####################] 2 of 2  passed
-          consumers   [########------------] 2 of 5  waiting, 50 min 0 s at most
+          consumers   [########------------] 2 of 5  waiting, 50 min at most
             - spiffe://cluster.local/ns/foo/sa/web: ` + "\uFFFD" + `[2Jrejected it
-          readers                             waiting, 25 min 0 s at most
+          readers                             waiting, 25 min at most
           stragglers                          OVERRIDDEN
   later activate
   later reissue
   later retire
 ERROR: the store; is away
 overridden: gate stragglers of distribute, by unix:bob at 2026-11-30T11:59:59Z: gone` + "\uFFFD" + `[1m
-elapsed 1 min 0 s; it finishes in 2 h 0 min at the latest, at 2026-11-30T14:00:00Z, unless it is paused
-Rotation 0000000000000002 of the issuer, started by policy: done at 2026-11-30T11:00:00Z, after 1 h 0 min.
+elapsed 1 min; it finishes in 2 h at the latest, at 2026-11-30T14:00:00Z, unless it is paused
+Rotation 0000000000000002 of the issuer, started by policy: done at 2026-11-30T11:00:00Z, after 1 h.
 `
 	if out.String() != want {
 		t.Errorf("got\n%s\nwant\n%s", out.String(), want)
@@ -93,7 +93,7 @@ func TestStatusVariants(t *testing.T) {
 		"paused": {func(r *chanceryv1.RotationStatus) {
 			r.Rotation.Paused, r.Rotation.PausedBy = at(-time.Hour), "unix:eve\x1b"
 		},
-			[]string{"PAUSED by unix:eve\uFFFD, 1 h 0 min ago: no gate passes until `chancery rotate resume`", "it cannot finish while it is paused"}, "at the latest"},
+			[]string{"PAUSED by unix:eve\uFFFD, 1 h ago: no gate passes until `chancery rotate resume`", "it cannot finish while it is paused"}, "at the latest"},
 		"rolled back": {func(r *chanceryv1.RotationStatus) { r.Rotation.Back, r.Rotation.Phase = true, "reissue" },
 			[]string{"ROLLED BACK", "  done  activate\n  now   reissue", "  later retire"}, "prepare"},
 		"unknown end":      {func(r *chanceryv1.RotationStatus) { r.Rotation.Latest = nil }, []string{"the finish time is unknown"}, "at the latest"},
@@ -104,7 +104,7 @@ func TestStatusVariants(t *testing.T) {
 		"never any":        {func(r *chanceryv1.RotationStatus) { r.Rotation, r.Past = nil, nil }, []string{"No rotation is in progress.\n"}, "Rotation"},
 		"overrides": {func(r *chanceryv1.RotationStatus) {
 			r.Past[0].Outcome, r.Past[0].Overrides = "rolled back", append(r.Rotation.Overrides, r.Rotation.Overrides...)
-		}, []string{"rolled back at 2026-11-30T11:00:00Z, after 1 h 0 min. 2 gates were overridden."}, "policy: done"},
+		}, []string{"rolled back at 2026-11-30T11:00:00Z, after 1 h. 2 gates were overridden."}, "policy: done"},
 	} {
 		r := full()
 		c.change(r)
@@ -146,7 +146,7 @@ func TestMigrationStatus(t *testing.T) {
 		text, _, _ := strings.Cut(out.String(), "Rotation 0000000000000002")
 		return text
 	}
-	want := `Migration 1a2b3c4d5e6f7081 from old.example to new.example, started by unix:alice, 1 min 0 s ago
+	want := `Migration 1a2b3c4d5e6f7081 from old.example to new.example, started by unix:alice, 1 min ago
 from root aa01 and issuer aa02
 to   root bb01 and issuer bb02
 new domain: issued to namespaces web, shop, and to 50 of 100 other identities
@@ -163,7 +163,7 @@ still presents old.example (7 in total):
     - web-2: likewise
 still federates old.example:
     - other.example: tell them
-elapsed 1 min 0 s; the finish time is unknown
+elapsed 1 min; the finish time is unknown
 `
 	if got := render(migrating()); got != want {
 		t.Errorf("got\n%s\nwant\n%s", got, want)

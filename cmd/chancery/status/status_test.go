@@ -127,13 +127,13 @@ func TestEveryFieldOfAnAnswerArrives(t *testing.T) {
 	var out bytes.Buffer
 	Print(&out, s)
 	for _, want := range []string{
-		"server           NOT READY, started 3 h 0 min ago\ntrust domain     cluster.local\n",
-		"rotation         rotation a1 of the root, started 1 h 0 min ago, in phase distribute since " +
+		"server           NOT READY, started 3 h ago\ntrust domain     cluster.local\n",
+		"rotation         rotation a1 of the root, started 1 h ago, in phase distribute since " +
 			"2026-11-30T11:59:00Z, ROLLED BACK, PAUSED, waiting for consumers (1 of 2), FAILS: no key\n",
 		"  in use  TAINTED since 2026-11-30T11:00:00Z\n",
 		"issuer           renewed by: import\n",
-		"issuer           requested 1 h 0 min ago",
-		"key              issuer a, token: signs in 2ms, checked 1 min 0 s ago\n",
+		"issuer           requested 1 h ago",
+		"key              issuer a, token: signs in 2ms, checked 1 min ago\n",
 		"key              root b, token: CANNOT SIGN: gone\n",
 		"key              issuer c, : not checked yet\n",
 		"issued           1 in the last minute, 2 in the last hour, 3 since startup\n",
@@ -147,14 +147,14 @@ func TestEveryFieldOfAnAnswerArrives(t *testing.T) {
 		"document         version 7, bundle generation 3\n",
 		"bundle key       " + trust.KeyFingerprint([]byte("public")) + ", FAILS: changed\n",
 		"log              16909060  k\n",
-		"store            postgres, db, confirmed 1 min 0 s ago, FAILS: refused\n",
-		"store            restored from an export 1 d 0 h ago, by Alice\uFFFD[2J\n",
+		"store            postgres, db, confirmed 1 min ago, FAILS: refused\n",
+		"store            restored from an export 1 d ago, by Alice\uFFFD[2J\n",
 		"replica          ca-1, log 16777216 with 12 entries, this server, at version 7\n",
-		"replica          ca-2, log 33554432, seen 1 min 0 s ago, at version 6, leader\n",
-		"replica          ca-3, log 67108864, never seen, declared dead 1 h 0 min ago\n",
+		"replica          ca-2, log 33554432, seen 1 min ago, at version 6, leader\n",
+		"replica          ca-3, log 67108864, never seen, declared dead 1 h ago\n",
 		"replica          ca-4, log 134217728, never seen, UNUSABLE: changed\n",
 		"audit log        /a, 4.9 KiB, FAILS: full\n",
-		"issuance log     /l, 9 entries, checkpoint of 8 signed 1 min 0 s ago, FAILS: x, FAILS: y\n",
+		"issuance log     /l, 9 entries, checkpoint of 8 signed 1 min ago, FAILS: x, FAILS: y\n",
 	} {
 		if !strings.Contains(out.String(), want) {
 			t.Errorf("it does not print %q:\n%s", want, out.String())

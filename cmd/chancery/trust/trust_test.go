@@ -76,8 +76,8 @@ func TestList(t *testing.T) {
 	}
 	for i, want := range []string{
 		"TRUST DOMAIN RELATION ROOTS SEQUENCE AGE NEXT REFRESH ERROR",
-		"new.example own 0 3 1 h 0 min - it is not trusted",
-		"old.example former 0 3 1 h 0 min - -",
+		"new.example own 0 3 1 h - it is not trusted",
+		"old.example former 0 3 1 h - -",
 		"b.example federated 0 - 0 s in 1 min 30 s it is not trusted",
 		"c.example federated 0 - - elsewhere it says; \uFFFD[2Jthis",
 		"d.example federated 0 - 0 s never SPIFFE bundle of d.example: ",

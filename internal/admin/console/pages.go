@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"net/url"
 	"slices"
+	"strings"
 )
 
 // page is one page of the console. All have sibling paths, so that links are relative.
@@ -58,7 +59,7 @@ func (c *Console) servePage(w http.ResponseWriter, r *http.Request) {
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), pageTimeout)
 	defer cancel()
-	query := r.URL.Query()
+	query := validQuery(r.URL)
 	v := &view{Page: pages[i], Pages: pages, Self: link(path, query), fleet: c.servers.survey(ctx, pages[i].byNode)}
 	if v.State() == nil {
 		render(w, http.StatusBadGateway, "failure", v)
@@ -71,4 +72,15 @@ func (c *Console) servePage(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	render(w, http.StatusOK, v.Page.template, v)
+}
+
+// validQuery returns the parameters of a URL in valid UTF-8, which the admin API requires.
+func validQuery(u *url.URL) url.Values {
+	query := u.Query()
+	for _, values := range query {
+		for i, value := range values {
+			values[i] = strings.ToValidUTF8(value, "\uFFFD")
+		}
+	}
+	return query
 }

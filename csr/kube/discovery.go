@@ -54,7 +54,7 @@ func (d discovery) fetch(ctx context.Context) ([]byte, error) {
 		return nil, fmt.Errorf("OIDC discovery for %s: %w", d.issuer, err)
 	}
 	if !strings.HasPrefix(keys, "https://") {
-		return nil, fmt.Errorf("OIDC discovery for %s: jwks_uri %.200q is not an https URL", d.issuer, keys)
+		return nil, fmt.Errorf("OIDC discovery for %s: jwks_uri is not an https URL", d.issuer)
 	}
 	return issuer.Get(ctx, keys)
 }

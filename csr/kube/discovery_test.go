@@ -51,7 +51,7 @@ func TestDiscovery(t *testing.T) {
 	for text, want := range map[string]string{
 		`<html>`:                          "not a discovery document",
 		`{"issuer": "https://HOST/id/2"}`: "is for issuer",
-		`{"issuer": "https://HOST/id/1", "jwks_uri": "http://HOST/keys"}`:     "not an https URL",
+		`{"issuer": "https://HOST/id/1", "jwks_uri": "http://HOST/keys"}`:     "jwks_uri is not an https URL",
 		`{"issuer": "https://HOST/id/1", "jwks_uri": "https://HOST/private"}`: "status 403",
 	} {
 		document.Store(text)

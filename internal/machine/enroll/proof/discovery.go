@@ -22,8 +22,14 @@ const httpTimeout = 10 * time.Second
 // checkURL requires HTTPS, except on loopback.
 func checkURL(s string) error {
 	u, err := url.Parse(s)
-	if err != nil || u.Host == "" || u.User != nil {
-		return fmt.Errorf("%.100q is not a URL such as https://accounts.google.com", s)
+	const example = "a URL such as https://accounts.google.com"
+	switch {
+	case err != nil: // the error could quote a password
+		return errors.New("the address is not " + example)
+	case u.User != nil:
+		return fmt.Errorf("%s must not contain a user name or password", oidc.Redact(u))
+	case u.Host == "":
+		return fmt.Errorf("%s is not %s", oidc.Redact(u), example)
 	}
 	ip, _ := netip.ParseAddr(u.Hostname())
 	if u.Scheme != "https" && (u.Scheme != "http" || !ip.IsLoopback() && u.Hostname() != "localhost") {

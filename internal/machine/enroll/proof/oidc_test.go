@@ -136,6 +136,17 @@ func TestDiscoveryIsChecked(t *testing.T) {
 	}
 }
 
+func TestRefusedURLsAreRedacted(t *testing.T) {
+	for _, address := range []string{
+		"https://user:secret@issuer.example/keys", "https://user:secret@issuer.example:x/", "/keys?token=secret",
+		"http://issuer.example/keys?token=secret",
+	} {
+		if err := checkURL(address); err == nil || strings.Contains(err.Error(), "secret") {
+			t.Errorf("%s: %v", address, err)
+		}
+	}
+}
+
 func TestRemovedKeyStopsVerifying(t *testing.T) {
 	file := jwttest.File(t, jwttest.KeySet(t, "p256"))
 	synctest.Test(t, func(t *testing.T) {

@@ -84,7 +84,7 @@ func (w summary) server(s *checkup.State) {
 // rotation summarizes a rotation; `chancery rotate status` has the details.
 func (w summary) rotation(now time.Time, r *checkup.Rotation) {
 	line := fmt.Sprintf("%s, started %s, in phase %s since %s",
-		r.Name(), ago(now, &r.Started), r.Phase, text.Time(r.Since))
+		strings.TrimPrefix(r.Name(), "rotation "), ago(now, &r.Started), r.Phase, text.Time(r.Since))
 	if r.Back {
 		line += ", ROLLED BACK"
 	}

@@ -74,6 +74,7 @@ type Manager struct {
 	at         *listing               // what our CRLs list; nil before the first
 	last       map[string]signed      // by keyOf
 	roots      map[string]rootCRL     // by ID
+	rootWait   time.Duration          // see the constant
 	failing    time.Time              // see State
 	without    time.Time              // since when an issuer lacks a required CRL; zero if none does
 	published  *Lists
@@ -120,7 +121,7 @@ type State struct {
 func New(c Config) *Manager {
 	m := &Manager{
 		config: c, looked: make(chan struct{}), found: map[string]Certificate{}, last: map[string]signed{},
-		started: time.Now(), gather: gather,
+		started: time.Now(), gather: gather, rootWait: rootWait,
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -11,20 +11,33 @@ import (
 	"github.com/chancery-project/chancery/internal/pki"
 )
 
-// rootTimeout bounds the use of a root's key, which delays the issuers' CRLs.
-const rootTimeout = 5 * time.Second
+const (
+	// rootWait is how long the issuers' CRLs wait for a root's key. A later review collects a slower signature.
+	rootWait = 5 * time.Second
+	// rootOpenTimeout bounds opening a root's key, in the key stores that can cancel that.
+	rootOpenTimeout = 30 * time.Second
+)
 
 // rootCRL is the state of one root's CRL.
 type rootCRL struct {
 	signed
-	failed time.Time // of the last attempt; zero if it succeeded
+	failed  time.Time    // of the last attempt; zero if it succeeded
+	attempt *rootAttempt // nil unless one has yet to be collected
+	slow    bool         // an attempt has outlasted rootWait since the last success, so none is waited for
+}
+
+// rootAttempt is one use of a root's key. Its result may be read once done is closed.
+type rootAttempt struct {
+	done chan struct{}
+	crl  signed
+	err  error
 }
 
 // rootCRLs returns the CRLs of the roots whose keys this CA has, for verifiers that check the whole chain. They are
 // empty: a compromised issuer rotates its root, and listing it would reject workloads before they are re-issued.
 //
-// A root's key signs only at half of its CRL's lifetime, not for each revocation. Its failure is logged and delays
-// nothing else. Caller holds mu.
+// A root's key signs only at half of its CRL's lifetime, not for each revocation. Its failure is logged, and a
+// key that hangs delays the other CRLs only once. Caller holds mu.
 func (m *Manager) rootCRLs(
 	ctx context.Context, doc *authority.Document, issuers []authority.CRLSigner, now time.Time,
 ) (lists [][]byte) {
@@ -40,17 +53,12 @@ func (m *Manager) rootCRLs(
 		}
 		r := m.roots[a.ID]
 		due := r.number != m.at.Number && r.ends.Before(cert.NotAfter) && r.ends.Sub(now) < m.at.Until.Sub(m.at.Time)/2
-		if due && now.Sub(r.failed) >= reviewEvery {
-			x, err := m.signRoot(ctx, doc, a.ID)
-			if err == nil {
-				r = rootCRL{signed: x}
-			} else {
-				if r.failed.IsZero() && ctx.Err() == nil {
-					m.config.Logger.Warn("cannot sign a root's CRL, which nginx and libpq need; retrying every minute",
-						"root", a.ID, "reason", err.Error())
-				}
-				r.failed = now
-			}
+		if due && r.attempt == nil && now.Sub(r.failed) >= reviewEvery {
+			r.attempt = m.signRoot(ctx, doc, a.ID)
+			r.slow = r.slow || !r.attempt.wait(ctx, m.rootWait)
+		}
+		if r.attempt != nil {
+			r = m.collect(r, a.ID, now)
 		}
 		if next[a.ID] = r; now.Before(r.ends) {
 			lists = append(lists, r.der)
@@ -60,30 +68,50 @@ func (m *Manager) rootCRLs(
 	return lists
 }
 
-// signRoot signs a root's CRL with the number and times of the current listing, so that replicas agree on the content
-// of each number.
-func (m *Manager) signRoot(ctx context.Context, doc *authority.Document, id string) (signed, error) {
-	ctx, cancel := context.WithTimeout(ctx, rootTimeout)
-	defer cancel()
-	root, err := m.config.Authority.RootSigner(ctx, doc, id)
-	if err != nil {
-		return signed{}, err
-	}
-	// A key store's signer takes no context, so a slow signature is abandoned.
-	type result struct {
-		signed
-		err error
-	}
-	done, request := make(chan result, 1), m.at.request(root)
-	request.UserCertsOnly = false // it covers issuers
+// signRoot starts to sign a root's CRL with the number and times of the current listing, so that replicas agree on the
+// content of each number. It works in the background, because a key store may ignore the context and never return.
+// Caller holds mu.
+func (m *Manager) signRoot(ctx context.Context, doc *authority.Document, id string) *rootAttempt {
+	a := &rootAttempt{done: make(chan struct{})}
+	at := &listing{CRL: m.at.CRL} // never in the legacy form, which does not cover issuers
 	go func() {
-		x, err := signCRL(ctx, root, request)
-		done <- result{x, err}
+		defer close(a.done)
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), rootOpenTimeout)
+		defer cancel()
+		root, err := m.config.Authority.RootSigner(ctx, doc, id)
+		if a.err = err; err == nil {
+			a.crl, a.err = signCRL(ctx, root, at.request(root))
+		}
 	}()
+	return a
+}
+
+// wait reports whether the attempt finishes in time.
+func (a *rootAttempt) wait(ctx context.Context, limit time.Duration) bool {
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
 	select {
-	case r := <-done:
-		return r.signed, r.err
+	case <-a.done:
+		return true
 	case <-ctx.Done():
-		return signed{}, ctx.Err()
+		return false
 	}
+}
+
+// collect applies the result of a root's attempt, if it has finished.
+func (m *Manager) collect(r rootCRL, id string, now time.Time) rootCRL {
+	select {
+	case <-r.attempt.done:
+	default:
+		return r
+	}
+	if r.attempt.err == nil {
+		return rootCRL{signed: r.attempt.crl}
+	}
+	if r.failed.IsZero() {
+		m.config.Logger.Warn("cannot sign a root's CRL, which nginx and libpq need; retrying",
+			"root", id, "reason", r.attempt.err.Error())
+	}
+	r.failed, r.attempt = now, nil
+	return r
 }

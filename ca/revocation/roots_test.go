@@ -8,6 +8,8 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -70,5 +72,47 @@ func TestRootCRL(t *testing.T) {
 	if r := w.revoke(authority.Predicate{Serial: serial(leaf)}); r.Delayed != nil || !w.listed()[serial(leaf)] ||
 		len(w.last().RootCRLs) != 0 {
 		t.Errorf("revoking without the root's key: %v, %d CRLs of roots", r.Delayed, len(w.last().RootCRLs))
+	}
+}
+
+// hangingKeys is a key store that, like a PKCS#11 module, ignores the context while one key does not open.
+type hangingKeys struct {
+	keys.Store
+	hanging string
+	release chan struct{}
+	opened  atomic.Int32 // counts the calls for that key
+}
+
+func (s *hangingKeys) Open(ctx context.Context, ref string) (crypto.Signer, error) {
+	if ref == s.hanging {
+		s.opened.Add(1)
+		<-s.release
+	}
+	return s.Store.Open(ctx, ref)
+}
+
+func TestHangingRootKeyDoesNotBlockRevocations(t *testing.T) {
+	store := &hangingKeys{Store: keys.NewMemory(), release: make(chan struct{})}
+	w := start(t, t.TempDir(), true, func(c *authority.Config) { c.Keys = store })
+	root := must(w.keeper.Document().Active(td, document.KindRoot))
+	store.hanging, w.manager.rootWait = root.KeyRef, time.Millisecond
+	release := sync.OnceFunc(func() { close(store.release) })
+	defer release()
+	if first := w.refresh(); len(first.CRLs) != 1 || len(first.RootCRLs) != 0 {
+		t.Fatalf("%d CRLs of roots and %d of issuers", len(first.RootCRLs), len(first.CRLs))
+	}
+	review := func() [][]byte {
+		return w.manager.rootCRLs(t.Context(), w.keeper.Document(), nil, time.Now().Add(2*reviewEvery))
+	}
+	leaf := w.issue(web, "a")
+	w.revoke(authority.Predicate{Serial: serial(leaf)})
+	if !w.listed()[serial(leaf)] || len(review()) != 0 {
+		t.Fatal("the revocation is not listed, or the root has a CRL without its key")
+	}
+
+	release()
+	<-w.manager.roots[root.ID].attempt.done
+	if lists := review(); len(lists) != 1 || store.opened.Load() != 1 {
+		t.Errorf("%d CRLs of roots after %d uses of the key; want the late one", len(lists), store.opened.Load())
 	}
 }

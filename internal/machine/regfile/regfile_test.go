@@ -128,6 +128,31 @@ func TestNoEntryGrantsMoreThanInSPIRE(t *testing.T) {
 		"IP address")
 }
 
+func TestSPIREsDockerSelectors(t *testing.T) {
+	digest := "sha256:" + strings.Repeat("a", 64)
+	for value, want := range map[string]string{ // empty if unsupported
+		"label:com.example.app:web":     "container-label:com.example.app=web",
+		"label:url:http://a:80/x=y":     "container-label:url=http://a:80/x=y",
+		"label:empty:":                  "container-label:empty=",
+		"image_id:nginx:1.27":           "container-image:nginx:1.27",
+		"image_config_digest:" + digest: "container-digest:" + digest,
+		"label:a=b:c":                   "",
+		"label:a=b":                     "",
+		"label:padded:x ":               "",
+		"label:key":                     "",
+	} {
+		f := must(Parse(fmt.Appendf(nil, `{"entries": [{"spiffe_id": {"path": "/a"}, "parent_id": {"path": "/g"},
+			"selectors": [{"type": "docker", "value": %q}]}]}`, value), nil))
+		got := ""
+		for _, e := range f.Entries {
+			got += strings.Join(e.GetRegistration().GetSelectors(), " ")
+		}
+		if got != want || len(f.Entries)+len(f.Unsupported) != 1 {
+			t.Errorf("%q: got %q, want %q; unsupported: %q", value, got, want, f.Unsupported)
+		}
+	}
+}
+
 func FuzzParse(f *testing.F) {
 	f.Add(must(os.ReadFile("testdata/spire.json")))
 	f.Add(must(os.ReadFile("testdata/registrations.yaml")))

@@ -175,7 +175,7 @@ func convert(e *spireEntry) (q *pb.CreateRegistrationRequest, notes []string, er
 		switch start := selectorTypes[s.Type+":"+key+":"]; {
 		case s.Type == "k8s":
 			return nil, nil, errors.New("it selects pods, which get /ns/NAMESPACE/sa/ACCOUNT without a registration")
-		case start == "":
+		case start == "" || !keepsMeaning(key, value):
 			return nil, nil, fmt.Errorf("selector %.100q has no equivalent", s.Type+":"+s.Value)
 		case key == "label":
 			q.Selectors = append(q.Selectors, start+strings.Replace(value, ":", "=", 1))
@@ -212,6 +212,13 @@ func convert(e *spireEntry) (q *pb.CreateRegistrationRequest, notes []string, er
 		}
 	}
 	return q, notes, nil
+}
+
+// keepsMeaning reports whether a selector's value would match the same processes here. Our selectors are trimmed, and a
+// label's key ends at the first '='.
+func keepsMeaning(key, value string) bool {
+	name, _, _ := strings.Cut(value, ":")
+	return value == strings.TrimSpace(value) && (key != "label" || !strings.Contains(name, "="))
 }
 
 // isZero reports whether a field has protobuf's default value.

@@ -91,8 +91,12 @@ func TestPodsFollowTheirServices(t *testing.T) {
 	has()
 	k.optIn(t, pod, "true")
 	has("db")
+	check(t, os.Remove(sidecar.TokenFile)) // renewals by certificate must follow the Services too
 	service("replica", "db")
 	has("db", "replica")
+	renewed, err := sidecar.Leaf(t)
+	check(t, err)
+	renewedBy(t, s, renewed, "mtls")
 	node.WaitFor(t, machineWait, "has an SVID for its pod", func() error {
 		lines, _ := s.Audit(t, func(auditLine) bool { return true })
 		return contains(fmt.Sprint(lines), neighbor.SPIFFEID(trustDomain))
@@ -101,7 +105,7 @@ func TestPodsFollowTheirServices(t *testing.T) {
 	s.awaitAudit(t, "", "DNS:web."+ns+".svc")
 
 	hooks := k.Client.AdmissionregistrationV1().ValidatingWebhookConfigurations()
-	_, err := hooks.Create(t.Context(), &admissionv1.ValidatingWebhookConfiguration{
+	_, err = hooks.Create(t.Context(), &admissionv1.ValidatingWebhookConfiguration{
 		ObjectMeta: metav1.ObjectMeta{Name: ns},
 		Webhooks: []admissionv1.ValidatingWebhook{{ // without rules, it is never called
 			Name: "check.example.org", AdmissionReviewVersions: []string{"v1"},

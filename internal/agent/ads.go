@@ -48,7 +48,7 @@ func (s *Settings) addADS(
 			if why := mesh.WhyNotInMesh(rules.Table.Status().Set); why != "" {
 				return nil, errors.New(why)
 			}
-			return rules.workload(unlessRevoked(m.keeperOf(peer), source)), nil
+			return rules.workload(unlessRevoked(m.revocationOf(ctx, peer), source)), nil
 		},
 	})
 	c.Also = []sds.Service{server}

@@ -26,8 +26,8 @@ type mode interface {
 	// configure adds the attestation of callers and the policy services.
 	configure(*sds.Config)
 	rulesOf(sds.Peer) (*Rules, error)
-	// keeperOf returns the keeper of a proxy's identity, or nil.
-	keeperOf(sds.Peer) *Keeper
+	// revocationOf returns a function that reports whether a proxy's identity is revoked, until ctx is canceled.
+	revocationOf(context.Context, sds.Peer) func() bool
 	keepers() []*Keeper
 	ready() error
 	// pages are plain-text pages of the metrics endpoint, by path.

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/csr/client"
 	"github.com/chancery-project/chancery/internal/mesh"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/sds"
@@ -53,4 +54,26 @@ func TestAProxyOnAMachineKeepsTheIdentityOfItsPolicies(t *testing.T) {
 	if send(); !strings.Contains(mesh.WhyNotInMesh(r.Table.Status().Set), "no registration for /ns/shop/sa/a") {
 		t.Errorf("without its registration: %s", r)
 	}
+}
+
+func TestRevocationFollowsAnUpdatedRegistration(t *testing.T) {
+	m, list := offlineMachine(t)
+	list(1, "uid:7")
+	revoked := m.revocationOf(t.Context(), sds.Peer{UID: 7, GID: 9})
+	await := func(want bool) {
+		for changed := m.viewChanged.Next(); revoked() != want; changed = m.viewChanged.Next() {
+			<-changed
+		}
+	}
+	revoke := func() {
+		t.Helper()
+		if m.memberOf(m.current().all[0]).observeRevocation(&client.Refused{Reason: refusalRevoked}); !revoked() {
+			t.Error("the revocation of the current registration's identity is ignored")
+		}
+	}
+	await(false)
+	revoke()
+	list(2, "gid:9")
+	await(false)
+	revoke()
 }

@@ -37,19 +37,24 @@ func (k *Keeper) revoked() bool {
 	return refused != nil && id.Leaf().Equal(refused.leaf) || id.Bundle.CRLs().Check(id.Leaf()) != nil
 }
 
-// unlessRevoked returns a source whose views are empty while the keeper's identity is revoked, or if k is nil. A node
-// agent keeps receiving the mesh for its other pods, so the server cannot withhold it from this one.
-func unlessRevoked(k *Keeper, source sds.Source) sds.Source {
+// unlessRevoked returns a source whose views are empty while a proxy's identity is revoked. A node agent keeps
+// receiving the mesh for its other pods, so the server cannot withhold it from this one.
+func unlessRevoked(revoked func() bool, source sds.Source) sds.Source {
 	return func() (*sds.View, <-chan struct{}) {
 		view, changed := source()
-		if k == nil || k.revoked() {
+		if revoked() {
 			return new(sds.View), changed
 		}
 		return view, changed
 	}
 }
 
-func (s *sidecar) keeperOf(sds.Peer) *Keeper { return s.keeper }
+func (s *sidecar) revocationOf(context.Context, sds.Peer) func() bool { return s.keeper.revoked }
+
+func (n *node) revocationOf(_ context.Context, peer sds.Peer) func() bool {
+	k := n.keeperOf(peer)
+	return func() bool { return k == nil || k.revoked() }
+}
 
 func (n *node) keeperOf(peer sds.Peer) *Keeper {
 	n.mu.Lock()
@@ -60,10 +65,16 @@ func (n *node) keeperOf(peer sds.Peer) *Keeper {
 	return nil
 }
 
-func (m *machine) keeperOf(peer sds.Peer) *Keeper {
-	c, _, err := m.callerOf(context.Background(), peer)
+// revocationOf follows the process's default registration, because an update replaces that and its keeper.
+func (m *machine) revocationOf(ctx context.Context, peer sds.Peer) func() bool {
+	c, list, err := m.callerOf(ctx, peer)
 	if err != nil {
-		return nil
+		return func() bool { return true }
 	}
-	return c.matched[0].Keeper
+	go c.follow(ctx, list)
+	return func() bool {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		return len(c.matched) == 0 || c.matched[0].revoked()
+	}
 }

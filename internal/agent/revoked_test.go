@@ -58,7 +58,7 @@ func TestRevokedPodLearnsNothingNew(t *testing.T) {
 			ids = append(ids, fmt.Sprint("spiffe://td/db", len(ids)))
 			k.naming.Take([]*chanceryv1.ServiceIdentities{{Service: "bank/db", SpiffeIds: ids}})
 			view, _ := source()
-			forADS, _ := unlessRevoked(k, source)()
+			forADS, _ := unlessRevoked(k.revoked, source)()
 			if len(view.Naming["bank/db"]) != step.names || len(view.Bundles) != 1 ||
 				(trustOf(forADS.Bundles) == nil) != step.revoked {
 				t.Errorf("%+v: SDS has %v and %d bundles, ADS %d", step, view.Naming, len(view.Bundles), len(forADS.Bundles))

@@ -22,7 +22,8 @@ type Entry struct {
 	Labels map[string]string
 	// Tunnel is set if an endpoint must be reached by HBONE. Addresses then includes the endpoint's.
 	Tunnel bool
-	// Unreadable is set if a field has the wrong type or an address is invalid. The rest is what could be read.
+	// Unreadable is set if a field has the wrong type, an address is invalid, or a WorkloadEntry in a file has an
+	// unknown field. The rest is what could be read.
 	Unreadable bool
 	// Workload is set for a WorkloadEntry.
 	Workload *Workload

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"maps"
 	"net/netip"
+	"slices"
+	"strings"
 
 	"k8s.io/apimachinery/pkg/util/json"
 
@@ -41,6 +43,9 @@ func parseWorkload(r *entryReader, data []byte) {
 	}
 	r.decode(data, &in)
 	o, spec := r.object, &in.Spec
+	if o.Cluster == Files { // in a cluster, the CRD rejects or drops them
+		r.rejectUnknownFields(data)
+	}
 	maps.Copy(r.Labels, spec.Labels)
 	maps.Copy(r.Labels, o.Labels)
 	if err := naming.CheckLabels(spec.Labels); err != nil {
@@ -65,6 +70,37 @@ func parseWorkload(r *entryReader, data []byte) {
 	} else if spec.Address != "" {
 		r.warn("spec.address", "is not an IP address, so proxies are not sent this endpoint")
 	}
+}
+
+var (
+	workloadFields = []string{"address", "labels", "locality", "network", "ports", "serviceAccount", "weight"}
+	metadataFields = []string{
+		"annotations", "creationTimestamp", "deletionGracePeriodSeconds", "deletionTimestamp", "finalizers",
+		"generateName", "generation", "labels", "managedFields", "name", "namespace", "ownerReferences",
+		"resourceVersion", "selfLink", "uid",
+	}
+)
+
+// rejectUnknownFields makes a WorkloadEntry with a misspelled or misplaced field unreadable. Without its labels a
+// workload would escape the policies that select it, and without its account it would be called in plaintext.
+func (r *entryReader) rejectUnknownFields(data []byte) {
+	var top map[string]any
+	if json.Unmarshal(data, &top) != nil {
+		return // decode has reported it
+	}
+	check := func(prefix string, fields any, known []string, same func(a, b string) bool) {
+		object, _ := fields.(map[string]any)
+		for _, name := range slices.Sorted(maps.Keys(object)) {
+			if !slices.ContainsFunc(known, func(k string) bool { return same(k, name) }) {
+				r.Unreadable = true
+				r.warn(prefix+name, "unknown field, which makes the entry invalid")
+				return
+			}
+		}
+	}
+	check("", top, topFields, strings.EqualFold)
+	check("metadata.", top["metadata"], metadataFields, strings.EqualFold)
+	check("spec.", top["spec"], workloadFields, func(a, b string) bool { return a == b })
 }
 
 // parseSelected returns the service that a ServiceEntry with a workloadSelector defines for each of its hosts, or nil.

@@ -43,6 +43,8 @@ func TestServicesSelectWorkloadEntries(t *testing.T) {
 			{cartEntry("address: 192.0.2.1, labels: {security.istio.io/tlsMode: istio}"), ""},
 			{cartEntry("address: vm.example.com, serviceAccount: cart"), ""},
 			{cartEntry(cartVM + ", ports: {http: 70000}"), ""},
+			{cartEntry("address: 192.0.2.1, serviceaccount: cart"), ""},
+			{cartEntry(cartVM + ", network: a, locality: b, weight: 1"), " 192.0.2.1:8080,mtls"},
 			{entryYAML("Workload", "name: a, namespace: shop", cartVM+", labels: {app: cart}"), " 192.0.2.1:8080,mtls"},
 			{entryYAML("Workload", "name: vm1, namespace: tenant, labels: {app: cart}", cartVM), ""},
 			{entryYAML("Workload", "name: vm1, namespace: shop, labels: {app: web}", cartVM), ""},
@@ -129,6 +131,9 @@ func TestAMachineHasTheLabelsOfItsEntry(t *testing.T) {
 			{entryYAML("Workload", "name: vm2, namespace: shop", cartVM), "has no WorkloadEntry"},
 			{entryYAML("Workload", "name: vm1, namespace: tenant", cartVM), "has no WorkloadEntry"},
 			{cartEntry(cartVM + ", labels: {v: 1}"), "shop/vm1 is invalid"},
+			{cartEntry(cartVM + ", lables: {v: a}"), "shop/vm1 is invalid"},
+			{entryYAML("Workload", "name: vm1, namespace: shop, label: {v: a}", cartVM), "shop/vm1 is invalid"},
+			{strings.Replace(cartEntry(cartVM), "spec:", "labels: {v: a}, spec:", 1), "shop/vm1 is invalid"},
 			{cartEntry(cartVM) + second("x"), "with different labels"},
 		} {
 			m.write(selectingCart + c[0])

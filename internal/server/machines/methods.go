@@ -46,6 +46,12 @@ func (m *method) checkFiles() error {
 	return nil
 }
 
+// outlastsMachines reports whether a copy of an instance's document can still enroll after its machine was removed.
+func (m *method) outlastsMachines(purgeAfter time.Duration) bool {
+	outlasts := func(d time.Duration) bool { return d > 0 && m.aws.MaxAge() > d }
+	return m.aws != nil && (outlasts(m.lifetime) || outlasts(purgeAfter))
+}
+
 // methodOf returns the method of a request, and what a proof must be bound to.
 func (r *Registry) methodOf(q *machinesv1.EnrollRequest) (*method, proof.Binding, error) {
 	m := r.methods[q.GetMethod()]

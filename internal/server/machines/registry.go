@@ -89,6 +89,12 @@ func Open(c *Config, env Env) (*Registry, error) {
 	if err != nil {
 		return nil, err
 	}
+	for name, m := range methods {
+		if m.outlastsMachines(purgeAfter) {
+			env.Logger.Warn("a copy of an instance's identity document can enroll once its machine has expired or "+
+				"is purged; set aws.maxAge below lifetime and machines.purgeAfter", "method", name)
+		}
+	}
 	r := &Registry{
 		env: env, methods: methods, servers: c.Servers, purgeAfter: purgeAfter,
 		contacts: contacts{overdue: make(chan struct{}, 1), last: map[enrollment]time.Time{}},

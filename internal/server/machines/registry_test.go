@@ -258,3 +258,22 @@ func TestInvalidConfig(t *testing.T) {
 		}
 	}
 }
+
+func TestMaxAgeThatOutlastsMachines(t *testing.T) {
+	const aws = "aws: {certificates: c, accounts: '111122223333'}"
+	for text, want := range map[string]bool{
+		"methods: [{name: a, " + aws + "}]":                               false,
+		"purgeAfter: 7d\nmethods: [{name: a, lifetime: 1h, " + aws + "}]": false,
+		"purgeAfter: 30m\nmethods: [{name: a, " + aws + "}]":              true,
+		"methods: [{name: a, lifetime: 30m, " + aws + "}]":                true,
+		"methods: [{name: a, lifetime: 30m, tpm: {keysFile: k}}]":         false,
+	} {
+		var c Config
+		if err := process.DecodeConfig([]byte(text), &c); err != nil {
+			t.Fatal(err)
+		}
+		if got := pkitest.Must(c.methods(nil))["a"].outlastsMachines(pkitest.Must(c.purgeAfter())); got != want {
+			t.Errorf("%s: got %v", text, got)
+		}
+	}
+}

@@ -100,6 +100,9 @@ func NewAWS(c AWSConfig) (a *AWS, err error) {
 	return a, a.rules.checkClaims("an instance", instanceClaims)
 }
 
+// MaxAge returns how long after its start an instance may enroll.
+func (a *AWS) MaxAge() time.Duration { return a.maxAge }
+
 // CheckFiles reports whether the certificates can be read.
 func (a *AWS) CheckFiles() error {
 	_, err := a.load()

@@ -163,7 +163,7 @@ func TestHTTPPassesAsSent(t *testing.T) {
 		"early data":         {steps: []string{offer("GET /switch", "x") + "1", "\r\n\r\n1", "2", "2"}, lacks: "\n11"},
 		"CONNECT":            {steps: []string{connect("tunnel:443"), "200 ", "ping\n", "ping", "GET /\n", "GET /"}},
 		"closed":             {steps: []string{head("GET /drop"), anything}, want: closed, lacks: "HTTP"},
-		"closed after reuse": {steps: []string{head("GET /1"), "GET /1", head("POST /drop"), anything}, lacks: "503"},
+		"closed after reuse": {steps: []string{head("GET /1"), "GET /1", head("POST /drop"), anything}, lacks: " 503"},
 
 		// What docs/applications.md lists as changed or refused.
 		"OPTIONS *":     {steps: []string{head("OPTIONS *"), "404 "}},

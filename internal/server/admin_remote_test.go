@@ -206,7 +206,11 @@ func TestD14EveryRPCForEveryRole(t *testing.T) {
 				t.Errorf("%q calls %s: %v", c.name, method, err)
 			}
 		}
-		records := s.audited(func(r audit.Record) bool { return r.Event == audit.Denied && r.Actor == c.name })
+		invalid := []string{"FILE_INVALID", "REGISTRATION_INVALID", "BUNDLE_INVALID"} // an admin's empty requests
+		records := s.audited(func(r audit.Record) bool {
+			return r.Event == audit.Denied && r.Actor == c.name &&
+				(c.role < access.Admin || !slices.Contains(invalid, r.Reason))
+		})
 		if len(records) != min(refused, 60) || refused > 0 && records[0].Reason != c.reason {
 			t.Errorf("%q was refused %d times, with the audit records %+v", c.name, refused, records)
 		}

@@ -8,7 +8,6 @@ import (
 	"sync/atomic"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/internal/mesh"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -162,7 +161,7 @@ func (m *machineSubscription) use(e *MachineEntry) {
 	case old.entry != nil && old.entry.Problem == e.Problem && maps.Equal(old.entry.Labels, e.Labels):
 		return
 	case e.Problem != "":
-		next.denial = mesh.NotInMesh(w.Namespace, w.ServiceAccount, e.Problem)
+		next.denial = policy.NotInMesh(w.Namespace, w.ServiceAccount, e.Problem)
 	default:
 		w.Labels, w.Gateway = e.Labels, policy.GatewayOf(e.Labels)
 		next.policies = m.follow(w)

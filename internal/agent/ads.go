@@ -12,6 +12,7 @@ import (
 	"github.com/chancery-project/chancery/internal/limits/capacity"
 	"github.com/chancery-project/chancery/internal/mesh"
 	"github.com/chancery-project/chancery/internal/mesh/ads"
+	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/sds"
 	"github.com/chancery-project/chancery/sds/socket"
 	"github.com/chancery-project/chancery/trust"
@@ -45,7 +46,7 @@ func (s *Settings) addADS(
 			if err != nil {
 				return nil, err
 			}
-			if why := mesh.WhyNotInMesh(rules.Table.Status().Set); why != "" {
+			if why := policy.WhyNotInMesh(rules.Table.Status().Set); why != "" {
 				return nil, errors.New(why)
 			}
 			return rules.workload(unlessRevoked(m.revocationOf(ctx, peer), source)), nil

@@ -184,7 +184,7 @@ func (p *machinePolicies) denyIfRemoved(r *machineRules) {
 		return
 	}
 	w := r.Table.Status().Workload
-	denial := mesh.NotInMesh(w.Namespace, w.ServiceAccount, "the machine has no registration for "+r.path)
+	denial := policy.NotInMesh(w.Namespace, w.ServiceAccount, "the machine has no registration for "+r.path)
 	data, _ := denial.Encode() // if that failed, the table would report the empty set
 	p.take(r, &chanceryv1.PolicySet{Generation: denial.Generation, Set: data})
 }
@@ -195,7 +195,7 @@ func (p *machinePolicies) take(r *machineRules, set *chanceryv1.PolicySet) {
 	asked, _ := r.Table.Asked()
 	set.Key = asked[0].GetKey()
 	r.Table.Take([]*chanceryv1.PolicySet{set})
-	if why := mesh.WhyNotInMesh(r.Table.Status().Set); why != "" && why != mesh.WhyNotInMesh(before.Set) {
+	if why := policy.WhyNotInMesh(r.Table.Status().Set); why != "" && why != policy.WhyNotInMesh(before.Set) {
 		p.machine.config.Logger.Error("denying all traffic to a workload", "workload", r.path, "reason", why)
 	}
 }
@@ -241,7 +241,7 @@ func (p *machinePolicies) Older() bool {
 func (p *machinePolicies) String() string {
 	var parts []string
 	for _, r := range p.all() {
-		parts = append(parts, strings.TrimSpace(r.String()+"\n"+mesh.WhyNotInMesh(r.Table.Status().Set)))
+		parts = append(parts, strings.TrimSpace(r.String()+"\n"+policy.WhyNotInMesh(r.Table.Status().Set)))
 	}
 	return cmp.Or(strings.Join(parts, "\n\n"), "No process has requested policies.")
 }
@@ -252,9 +252,9 @@ func (p *machinePolicies) describe() (out *inspectionv1.AgentPolicies) {
 	for _, r := range slices.DeleteFunc(p.all(), func(r *machineRules) bool { return !p.registered(r) }) {
 		one := r.describe()
 		out, rejections = cmp.Or(out, one), append(rejections, one.Rejections...)
-		if why := mesh.WhyNotInMesh(r.Table.Status().Set); why != "" {
+		if why := policy.WhyNotInMesh(r.Table.Status().Set); why != "" {
 			rejections = append(rejections, &inspectionv1.ProxyRejection{
-				By: "the server", Resource: "the proxy of " + text.Clip(r.path, maxReportedName),
+				By: mesh.NotInMeshRejecter, Resource: "the proxy of " + text.Clip(r.path, maxReportedName),
 				Message: text.Clip(why, maxReportedText),
 			})
 		}

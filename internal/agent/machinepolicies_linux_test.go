@@ -8,7 +8,6 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/csr/client"
-	"github.com/chancery-project/chancery/internal/mesh"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/sds"
 )
@@ -51,7 +50,7 @@ func TestAProxyOnAMachineKeepsTheIdentityOfItsPolicies(t *testing.T) {
 	list("b")
 	expect(proxy, "[]")
 	expect(other, "[registration b]")
-	if send(); !strings.Contains(mesh.WhyNotInMesh(r.Table.Status().Set), "no registration for /ns/shop/sa/a") {
+	if send(); !strings.Contains(policy.WhyNotInMesh(r.Table.Status().Set), "no registration for /ns/shop/sa/a") {
 		t.Errorf("without its registration: %s", r)
 	}
 }

@@ -140,7 +140,7 @@ func TestMachineInTheMesh(t *testing.T) {
 	t.Log("without a WorkloadEntry the proxy gets no listener")
 	const noEntry = "namespace shop has no WorkloadEntry for machine vm1"
 	m.agent.WaitLog(t, machineWait, noEntry)
-	site.why(t, "vm1", 1, noEntry)
+	site.why(t, "vm1", 1, noEntry, "add or correct its WorkloadEntry")
 	m.expect(ledger, "http://127.0.0.1:15021/healthz/ready", "closed")
 
 	page := pkitest.Must(os.ReadFile(filepath.Join(repoRoot(t), "docs/machine-mesh.md")))

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/chancery-project/chancery/internal/api/inspectionv1"
+	"github.com/chancery-project/chancery/internal/mesh"
 )
 
 const fixAgentLog = "read the agent's log"
@@ -153,7 +154,11 @@ func (d *diagnosis) checkPolicies(a *inspectionv1.InspectedAgent) {
 	const fix = "run `chancery policy status`"
 	p, server := a.GetReport().GetPolicies(), a.GetPolicyGeneration()
 	for _, x := range p.GetRejections() {
-		d.add("policies", Problem, "correct the policy; "+fix, "%s rejected %s: %s", x.GetBy(),
+		remedy := "correct the policy; " + fix
+		if x.GetBy() == mesh.NotInMeshRejecter {
+			remedy = "add or correct its WorkloadEntry; run `chancery mesh status`"
+		}
+		d.add("policies", Problem, remedy, "%s rejected %s: %s", x.GetBy(),
 			cmp.Or(x.GetResource(), "the policies"), x.GetMessage())
 	}
 	switch {

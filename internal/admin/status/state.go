@@ -78,16 +78,7 @@ func StateOf(r *chanceryv1.GetStatusResponse) (*checkup.State, error) {
 		s.Clusters = append(s.Clusters, checkup.Cluster{Name: c.GetName(), NotReady: c.GetNotReady(),
 			WasReady: c.GetWasReady(), LacksSigningKey: c.GetLacksSigningKey()})
 	}
-	if p := r.GetPolicies(); p != nil {
-		s.Policies = &checkup.Policies{
-			Error: p.GetError(), Unread: p.GetUnread(), WriteError: p.GetWriteError(), Objects: int(p.GetObjects()),
-			Invalid: int(p.GetInvalid()), InvalidNames: p.GetInvalidNames(),
-			Rejected: int(p.GetRejected()), Rejections: p.GetRejections(),
-			Older: int(p.GetOlder()), OlderNames: p.GetOlderNames(),
-			Unresolved: int(p.GetUnresolved()), UnresolvedNames: p.GetUnresolvedNames(),
-			Degraded: int(p.GetDegraded()), DegradedNames: p.GetDegradedNames(),
-		}
-	}
+	s.Policies = policiesOf(r)
 	s.IssuerFiles, s.Retrying = r.GetIssuerFilesError(), r.GetRetrying()
 	s.Kubernetes = checkup.Kubernetes{Signing: r.GetSigningError(), Publishing: r.GetPublishingError(),
 		Naming: r.GetNamingError(), Unread: r.GetNamingUnread(), Mesh: r.GetMeshError()}
@@ -95,6 +86,21 @@ func StateOf(r *chanceryv1.GetStatusResponse) (*checkup.State, error) {
 		s.Reported = append(s.Reported, checkup.Reported(p.GetId(), p.GetCritical(), p.GetSubject(), p.GetText()))
 	}
 	return s, nil
+}
+
+func policiesOf(r *chanceryv1.GetStatusResponse) *checkup.Policies {
+	p := r.GetPolicies()
+	if p == nil {
+		return nil
+	}
+	return &checkup.Policies{
+		Error: p.GetError(), Unread: p.GetUnread(), WriteError: p.GetWriteError(), Objects: int(p.GetObjects()),
+		Invalid: int(p.GetInvalid()), InvalidNames: p.GetInvalidNames(),
+		Rejected: int(p.GetRejected()), Rejections: p.GetRejections(),
+		Older: int(p.GetOlder()), OlderNames: p.GetOlderNames(),
+		Unresolved: int(p.GetUnresolved()), UnresolvedNames: p.GetUnresolvedNames(),
+		Degraded: int(p.GetDegraded()), DegradedNames: p.GetDegradedNames(),
+	}
 }
 
 func federationOf(r *chanceryv1.GetStatusResponse) (all []checkup.Federated, e *checkup.BundleEndpoint) {

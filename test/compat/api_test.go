@@ -1,6 +1,7 @@
 package compat
 
 import (
+	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
@@ -42,6 +43,31 @@ func TestAPIDiffFollowsMovedTypes(t *testing.T) {
 			write(t, dir+"/internal/b/b.go", "package b; "+strings.ReplaceAll(source, "T", name))
 			if out, err := apidiff(t, dir, "api"); (err == nil) != (want == "") || !strings.Contains(out, want) {
 				t.Errorf("%s as %s: want %q, got %v\n%s", source, name, want, err, out)
+			}
+		}
+	}
+}
+
+func TestAPIDiffChecksExposedInternalTypes(t *testing.T) {
+	const released = "type T struct{ F int }; func (*T) M() {}"
+	for exposure, targets := range map[string][]string{"type T = b.T": {"b", "area/b"}, "func F(b.T) {}": {"area/b"}} {
+		for _, target := range targets {
+			dir := t.TempDir()
+			define := func(path, source string) {
+				os.RemoveAll(dir + "/internal")
+				write(t, dir+"/a/a.go", `package a; import "m/internal/`+path+`"; `+exposure)
+				write(t, dir+"/internal/"+path+"/b.go", "package b; "+source)
+			}
+			write(t, dir+"/go.mod", "module m\ngo 1.27")
+			define("b", released)
+			if out, err := apidiff(t, dir, "-w", "api"); err != nil {
+				t.Fatal(out)
+			}
+			for source, want := range map[string]string{released: "", "type T struct{ F int }": "M: removed"} {
+				define(target, source)
+				if out, err := apidiff(t, dir, "api"); (err == nil) != (want == "") || !strings.Contains(out, want) {
+					t.Errorf("%s, with %s in %s: want %q, got %v\n%s", exposure, source, target, want, err, out)
+				}
 			}
 		}
 	}

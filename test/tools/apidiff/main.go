@@ -3,7 +3,8 @@
 //	apidiff -w FILE   save the module's API
 //	apidiff FILE      list incompatible changes since then, and exit with 1 if there are any
 //
-// Unlike the upstream command, it follows a type that moved or was renamed, and left an alias behind.
+// Unlike the upstream command, it follows a type that moved or was renamed, and left an alias behind. It also checks the
+// types of internal packages that the API exposes by an alias. Those may move, because no other module can import them.
 package main
 
 import (
@@ -45,7 +46,7 @@ func run(file string, write bool) error {
 	var public []*types.Package
 	for _, p := range loaded {
 		current[p.PkgPath] = p.Types
-		if p.Name != "main" && !strings.Contains(p.PkgPath+"/", "/internal/") {
+		if p.Name != "main" && !isInternal(p.PkgPath) {
 			public = append(public, p.Types)
 		}
 	}
@@ -106,27 +107,80 @@ func (m module) compare(released []*types.Package) (problems error) {
 			problems = errors.Join(problems, fmt.Errorf("%s: package removed", old.Path()))
 			continue
 		}
-		problems = errors.Join(problems, m.changes(old, now, ""))
+		c := comparison{module: m, released: module{}, done: map[*types.Named]bool{}}
+		for _, p := range old.Imports() {
+			c.released[p.Path()] = p
+		}
+		c.changes(old, now, "")
 		for _, name := range old.Scope().Names() {
-			if t := m.named(old.Path(), name); t != nil && token.IsExported(name) && !isAlias(old, name) && isAlias(now, name) {
-				problems = errors.Join(problems, m.changes(old, definedAs(name, t), name))
+			t, was := m.named(old.Path(), name), module{old.Path(): old}.named(old.Path(), name)
+			if t != nil && was != nil && token.IsExported(name) && isAlias(now, name) &&
+				(!isAlias(old, name) || isInternal(was.Obj().Pkg().Path())) {
+				c.types(was, t)
 			}
 		}
+		problems = errors.Join(problems, c.problems)
 	}
 	return problems
 }
 
-// changes returns the incompatible changes of a package, or of only one of its types.
-func (m module) changes(old, now *types.Package, only string) (problems error) {
-	for _, c := range apidiff.Changes(old, now).Changes {
-		match := changed.FindStringSubmatch(c.Message)
-		onlyMoved := match != nil && m.resolve(old.Path(), match[1]) == m.resolve(now.Path(), match[2])
-		name := subject.FindString(strings.TrimPrefix(strings.TrimLeft(c.Message, "(*"), old.Path()+"."))
-		if !c.Compatible && !onlyMoved && !reworded(old, c) && (only == "" || name == only) {
-			problems = errors.Join(problems, fmt.Errorf("%s: %s", old.Path(), c.Message))
+func isInternal(path string) bool { return strings.Contains(path+"/", "/internal/") }
+
+// comparison collects the incompatible changes of one released package.
+type comparison struct {
+	module
+	released module // the packages that it refers to, with only the types that it needs
+	done     map[*types.Named]bool
+	problems error
+}
+
+// changes compares a package, or only one of its types.
+func (c *comparison) changes(old, now *types.Package, only string) {
+	for _, change := range apidiff.Changes(old, now).Changes {
+		name := subject.FindString(strings.TrimPrefix(strings.TrimLeft(change.Message, "(*"), old.Path()+"."))
+		if change.Compatible || reworded(old, change) || only != "" && name != only {
+			continue
+		}
+		match := changed.FindStringSubmatch(change.Message)
+		if match == nil || !c.onlyMoved(c.resolve(old.Path(), match[1]), c.resolve(now.Path(), match[2]), old.Path()) {
+			c.problems = errors.Join(c.problems, fmt.Errorf("%s: %s", old.Path(), change.Message))
 		}
 	}
-	return problems
+}
+
+// types compares the exported fields and methods of a released type with those of its successor.
+func (c *comparison) types(old, now *types.Named) {
+	if name := old.Obj().Name(); !c.done[old] {
+		c.done[old] = true
+		c.changes(old.Obj().Pkg(), definedAs(name, now), name)
+	}
+}
+
+// onlyMoved reports whether two resolved type expressions differ only in the packages of internal types, and compares
+// those types. path is the package that the old expression is relative to.
+func (c *comparison) onlyMoved(old, now, path string) bool {
+	if identifier.ReplaceAllString(old, "T") != identifier.ReplaceAllString(now, "T") {
+		return false
+	}
+	successors := identifier.FindAllString(now, -1)
+	for i, name := range identifier.FindAllString(old, -1) {
+		if name == successors[i] {
+			continue
+		}
+		was, t := c.released.lookup(path, name), c.lookup("", successors[i])
+		if was == nil || t == nil || !isInternal(was.Obj().Pkg().Path()) || was.Obj().Name() != t.Obj().Name() {
+			return false
+		}
+		c.types(was, t)
+	}
+	return true
+}
+
+// lookup returns the type with a name that is qualified, or relative to a package.
+func (m module) lookup(path, name string) *types.Named {
+	name = strings.TrimPrefix(name, "...")
+	dot := strings.LastIndexByte(name, '.')
+	return m.named(cmp.Or(name[:max(dot, 0)], path), name[dot+1:])
 }
 
 // reworded reports whether a change is to the value of a constant that holds text for people.
@@ -157,12 +211,11 @@ func (m module) named(path, name string) *types.Named {
 func (m module) resolve(path, s string) string {
 	s = strings.ReplaceAll(s, " any]", "]") // a generic alias is printed without its constraint
 	return identifier.ReplaceAllStringFunc(s, func(full string) string {
-		dot := strings.LastIndexByte(full, '.')
-		prefix, in := "", cmp.Or(full[:max(dot, 0)], path)
-		if rest, variadic := strings.CutPrefix(full, "..."); variadic {
-			prefix, in = "...", cmp.Or(rest[:max(dot-3, 0)], path)
+		prefix := ""
+		if strings.HasPrefix(full, "...") {
+			prefix = "..."
 		}
-		if t := m.named(in, full[dot+1:]); t != nil {
+		if t := m.lookup(path, full); t != nil {
 			return prefix + t.Obj().Pkg().Path() + "." + t.Obj().Name()
 		}
 		return full

@@ -35,7 +35,7 @@ func TestJWTFilesFollowATaint(t *testing.T) {
 			if keys.HasJWTAuthority(old) {
 				return errors.New("the bundle has the tainted key")
 			}
-			parsed, err := jose.ParseSigned(string(token), []jose.SignatureAlgorithm{jose.ES256})
+			parsed, err := jose.ParseSignedCompact(string(token), []jose.SignatureAlgorithm{jose.ES256})
 			check(t, err)
 			key = parsed.Signatures[0].Header.KeyID
 			return nil

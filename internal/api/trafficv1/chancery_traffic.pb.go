@@ -111,7 +111,7 @@ func (x *DescribeCallRequest) GetPort() uint32 {
 
 type DescribeCallResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The JSON of Facts in internal/call.
+	// The JSON of Facts in internal/mesh/call.
 	Facts         []byte `protobuf:"bytes,1,opt,name=facts,proto3" json:"facts,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -69,6 +69,14 @@ func TestWatchedObjectsEqualDecodedOnes(t *testing.T) {
 	}
 }
 
+func TestTypedNodesHaveNoNamespace(t *testing.T) {
+	const text = `{"metadata": {"namespace": "stray", "name": "a", "labels": {"topology.kubernetes.io/zone": "z"}}}`
+	got, want := decodeTyped("c", Nodes, parsed[corev1.Node](t, text)), Decode("c", Nodes, []byte(text), "")
+	if got.Name != (Name{"", "a"}) || !got.same(want) {
+		t.Errorf("got %+v, want %+v", got, want)
+	}
+}
+
 func TestOldestPodsCountInAnyOrder(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	r := New([]string{"c"})

@@ -24,6 +24,9 @@ func decodeTyped(cluster string, kind *Kind, in metav1.Object) *Object {
 		Created: in.GetCreationTimestamp().UTC(), Labels: podwatch.InternEntries(in.GetLabels()),
 		Annotations: podwatch.MeshEntries(in.GetAnnotations()),
 	}
+	if kind.ClusterScoped {
+		o.Namespace = ""
+	}
 	if slice, ok := in.(*discoveryv1.EndpointSlice); ok {
 		if o.Value, o.Errors = sliceOf(o, slice); len(o.Errors) == 0 {
 			o.named = namingkube.SliceOf(slice)

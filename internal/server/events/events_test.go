@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -18,7 +17,7 @@ type world struct {
 	notices []Notice
 	standby bool
 	writes  map[string]int
-	log     strings.Builder
+	logged  int
 }
 
 func start(t *testing.T, notices ...Notice) *world {
@@ -32,8 +31,14 @@ func start(t *testing.T, notices ...Notice) *world {
 	go newRecorder(create,
 		func() (all []Notice) { w.change(func() { all = w.notices }); return all },
 		func() (is bool) { w.change(func() { is = !w.standby }); return is },
-		slog.New(slog.NewTextHandler(&w.log, nil))).Run(t.Context())
+		slog.New(slog.NewTextHandler(w, nil))).Run(t.Context())
 	return w
+}
+
+// Write counts the lines of the log.
+func (w *world) Write(line []byte) (int, error) {
+	w.change(func() { w.logged++ })
+	return len(line), nil
 }
 
 func (w *world) change(f func()) {
@@ -59,7 +64,9 @@ func TestAProblemIsWrittenOnceAndRenewed(t *testing.T) {
 			}
 		}
 		expect(renewInterval-time.Minute, 1)
-		if tries, logged := w.after(0, "terminating"), strings.Count(w.log.String(), "\n"); tries < 2 || logged != 1 {
+		var logged int
+		w.change(func() { logged = w.logged })
+		if tries := w.after(0, "terminating"); tries < 2 || logged != 1 {
 			t.Errorf("a failing write was tried %d times and logged %d times", tries, logged)
 		}
 		expect(2*time.Minute, 2)

@@ -19,7 +19,7 @@ import (
 	"github.com/chancery-project/chancery/internal/server"
 )
 
-// The flags of tls:// addresses. The root command passes them to package adminclient in the context.
+// The flags of tls:// addresses. The root command passes them to the admin client in the context.
 const (
 	credentialsFlag = "admin-credentials"
 	serverIDFlag    = "admin-server-id"

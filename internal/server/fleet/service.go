@@ -1,5 +1,5 @@
 // Package fleet serves chancery.v1.Fleet: the health of one replica's agents, and the agents that it expects but does
-// not see. It only collects facts. Package adminstatus joins those of all replicas and judges them.
+// not see. It only collects facts. internal/admin/status joins those of all replicas and judges them.
 package fleet
 
 import (

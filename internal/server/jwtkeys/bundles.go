@@ -153,7 +153,7 @@ func (c *Controller) federatedKeys(doc *document.Document, was map[string]federa
 		}
 		one := federatedKeys{stored: f.Bundle}
 		td, _ := trust.ParseDomain(name)                            // checked when the document was decoded
-		if b, err := spiffebundle.Parse(td, f.Bundle); err == nil { // otherwise package federating logs it
+		if b, err := spiffebundle.Parse(td, f.Bundle); err == nil { // otherwise package federation logs it
 			var omitted []string
 			if one.jwks, omitted = keySet(b); len(omitted) > 0 {
 				c.env.Logger.Warn("ignoring invalid JWT keys of a federated bundle",

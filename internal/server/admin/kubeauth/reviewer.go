@@ -1,4 +1,4 @@
-// Package kubeauth identifies admins by their Kubernetes sessions, as package kubeadmin describes, and gets their roles
+// Package kubeauth identifies admins by their Kubernetes sessions, as package kubesession describes, and gets roles
 // from RBAC.
 package kubeauth
 

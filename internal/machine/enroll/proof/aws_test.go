@@ -6,6 +6,7 @@ import (
 	"crypto/rsa"
 	"net/http"
 	"net/http/httptest"
+	"os"
 	"os/exec"
 	"strings"
 	"testing"
@@ -61,7 +62,7 @@ func TestInstanceIdentity(t *testing.T) {
 
 // AWS sends BER with indefinite lengths and without certificates, as OpenSSL does when it streams.
 func TestInstanceIdentityInBER(t *testing.T) {
-	if _, err := exec.LookPath("openssl"); err != nil {
+	if _, err := exec.LookPath("openssl"); err != nil && os.Getenv("CI") != "true" {
 		t.Skip(err)
 	}
 	region := attest.Region(t)

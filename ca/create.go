@@ -14,6 +14,7 @@ import (
 	"github.com/chancery-project/chancery/ca/tbs"
 	"github.com/chancery-project/chancery/internal/pki"
 	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/internal/text/human"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -55,7 +56,8 @@ func Create(ctx context.Context, c CreateConfig) (*Created, error) {
 		c.IssuerTTL = DefaultIssuerTTL
 	}
 	if c.IssuerTTL > c.RootTTL {
-		return nil, fmt.Errorf("issuer lifetime %s exceeds the root lifetime %s", c.IssuerTTL, c.RootTTL)
+		return nil, fmt.Errorf("issuer lifetime %s exceeds the root lifetime %s",
+			human.FlagValue(c.IssuerTTL), human.FlagValue(c.RootTTL))
 	}
 	rootKey, err := keyOr(c.RootKey, c.KeyType)
 	if err != nil {

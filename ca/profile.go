@@ -11,6 +11,7 @@ import (
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/internal/pki"
 	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/internal/text/human"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -80,13 +81,16 @@ func NewProfile(name string, c ProfileConfig) (*Profile, error) {
 	}
 	switch {
 	case p.defaultTTL < MinTTL:
-		return nil, fmt.Errorf("profile %s: defaultTTL %s is below %s", name, p.defaultTTL, MinTTL)
+		return nil, fmt.Errorf("profile %s: defaultTTL %s is below %s", name, human.FlagValue(p.defaultTTL), MinTTL)
 	case p.maxTTL > LeafTTLLimit:
-		return nil, fmt.Errorf("profile %s: maxTTL %s is above %s", name, p.maxTTL, LeafTTLLimit)
+		return nil, fmt.Errorf("profile %s: maxTTL %s is above %s",
+			name, human.FlagValue(p.maxTTL), human.FlagValue(LeafTTLLimit))
 	case p.defaultTTL > p.maxTTL:
-		return nil, fmt.Errorf("profile %s: defaultTTL %s is above maxTTL %s", name, p.defaultTTL, p.maxTTL)
+		return nil, fmt.Errorf("profile %s: defaultTTL %s is above maxTTL %s",
+			name, human.FlagValue(p.defaultTTL), human.FlagValue(p.maxTTL))
 	case p.backdate < 0 || p.backdate > backdateLimit:
-		return nil, fmt.Errorf("profile %s: backdate %s is not between 0s and %s", name, p.backdate, backdateLimit)
+		return nil, fmt.Errorf("profile %s: backdate %s is not between 0s and %s",
+			name, human.FlagValue(p.backdate), human.FlagValue(backdateLimit))
 	}
 	if p.keyTypes, err = parseKeyTypes(c.KeyTypes); err != nil {
 		return nil, fmt.Errorf("profile %s: keyTypes: %w", name, err)

@@ -24,6 +24,7 @@ import (
 	"github.com/cloudflare/cfssl/config"
 
 	"github.com/chancery-project/chancery/ca"
+	"github.com/chancery-project/chancery/internal/text/human"
 )
 
 // MaxBytes bounds a config file.
@@ -244,9 +245,9 @@ func readExpiry(i *importer, field string, value jsontext.Value) {
 	}
 	switch {
 	case d > ca.LeafTTLLimit:
-		i.refuse(field, "%s is above the limit of %s", d, ca.LeafTTLLimit)
+		i.refuse(field, "%s is above the limit of %s", human.FlagValue(d), human.FlagValue(ca.LeafTTLLimit))
 	case d < ca.MinTTL:
-		i.refuse(field, "%s is below the minimum of %s", d, ca.MinTTL)
+		i.refuse(field, "%s is below the minimum of %s", human.FlagValue(d), ca.MinTTL)
 	}
 	i.Config.DefaultTTL, i.Config.MaxTTL = d.String(), d.String()
 }

@@ -17,6 +17,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/tbs"
 	"github.com/chancery-project/chancery/internal/pki"
+	"github.com/chancery-project/chancery/internal/text/human"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -205,7 +206,8 @@ var Lints = []Lint{
 		case s.NotAfter.After(s.IssuerNotAfter):
 			return fmt.Errorf("expires at %s, after its chain expires at %s", s.NotAfter, s.IssuerNotAfter)
 		case s.NotAfter.After(s.Now.Add(s.MaxTTL)):
-			return fmt.Errorf("expires at %s, later than the profile's maximum of %s from now", s.NotAfter, s.MaxTTL)
+			return fmt.Errorf("expires at %s, later than the profile's maximum of %s from now",
+				s.NotAfter, human.FlagValue(s.MaxTTL))
 		}
 		return nil
 	}},

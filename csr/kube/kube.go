@@ -20,6 +20,7 @@ import (
 	"github.com/chancery-project/chancery/internal/infile"
 	"github.com/chancery-project/chancery/internal/kube"
 	"github.com/chancery-project/chancery/internal/kube/podwatch"
+	"github.com/chancery-project/chancery/internal/text/human"
 )
 
 // Mode says when a token goes to the API server's TokenReview.
@@ -245,7 +246,8 @@ func (cfg *Config) check() error {
 	case cfg.Discovery && !strings.HasPrefix(cfg.Issuer, "https://"):
 		return fmt.Errorf("discovery needs an issuer that is an https URL, not %.200q", cfg.Issuer)
 	case cfg.MaxOutage != 0 && cfg.MaxOutage < MinMaxOutage:
-		return fmt.Errorf("maxOutage is %s; the minimum is %s", cfg.MaxOutage, MinMaxOutage)
+		return fmt.Errorf("maxOutage is %s; the minimum is %s",
+			human.FlagValue(cfg.MaxOutage), human.FlagValue(MinMaxOutage))
 	case cfg.DiscoveryCAFile != "" && !cfg.Discovery:
 		return errors.New("discoveryCAFile needs discovery: true")
 	case cfg.JWKSFile == "" && cfg.Client == nil && !cfg.Discovery:

@@ -178,7 +178,7 @@ func TestConfigErrors(t *testing.T) {
 		{"state:", "profile: {maxTTL: 1day}\nstate:", "profile", "like 90s"},
 		{"state:", "profile: {keyTypes: [dsa]}\nstate:", "profile", "keyTypes"},
 		{"state:", "admission: {maxWait: soon}\nstate:", "admission.maxWait", "like 90s"},
-		{"state:", "connections: {maxAge: 1s}\nstate:", "connections.maxAge", "between 1m0s"},
+		{"state:", "connections: {maxAge: 1s}\nstate:", "connections.maxAge", "between 1m and"},
 		{"state:", "admission: {maxQueue: -1}\nstate:", "admission", "not be negative"},
 		{"state:", "admission: {perNode: {burst: 3}}\nstate:", "admission.perNode", "above 0"},
 		{"state:", "admission: {global: {perSecond: -3}}\nstate:", "admission.global", "above 0"},

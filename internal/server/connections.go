@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/text/human"
 )
 
 // ConnectionsConfig controls when client connections close.
@@ -40,11 +41,11 @@ func ParseConnections(c ConnectionsConfig) (t ConnectionTimes, err error) {
 	}
 	if t.MaxAge != 0 && (t.MaxAge < minAge || t.MaxAge > maxAge) {
 		return t, fmt.Errorf("connections.maxAge: %s must be between %s and %s; omit it for the default",
-			t.MaxAge, minAge, maxAge)
+			human.FlagValue(t.MaxAge), human.FlagValue(minAge), human.FlagValue(maxAge))
 	}
 	if t.DrainDelay > maxDelay {
 		return t, fmt.Errorf("connections.drainDelay: %s must be at most %s; it delays every shutdown",
-			t.DrainDelay, maxDelay)
+			human.FlagValue(t.DrainDelay), human.FlagValue(maxDelay))
 	}
 	return t, nil
 }

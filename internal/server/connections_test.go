@@ -14,10 +14,10 @@ func TestParse(t *testing.T) {
 	}{
 		{ConnectionsConfig{}, ConnectionTimes{}, ""},
 		{ConnectionsConfig{"1m", "5m"}, ConnectionTimes{time.Minute, 5 * time.Minute}, ""},
-		{ConnectionsConfig{MaxAge: "59s"}, ConnectionTimes{}, "connections.maxAge: 59s must be between 1m0s and 24h0m0s"},
+		{ConnectionsConfig{MaxAge: "59s"}, ConnectionTimes{}, "connections.maxAge: 59s must be between 1m and 1d;"},
 		{ConnectionsConfig{MaxAge: "25h"}, ConnectionTimes{}, "must be between"},
 		{ConnectionsConfig{MaxAge: "long"}, ConnectionTimes{}, "connections.maxAge: \"long\" is not a duration"},
-		{ConnectionsConfig{DrainDelay: "6m"}, ConnectionTimes{}, "connections.drainDelay: 6m0s must be at most 5m0s"},
+		{ConnectionsConfig{DrainDelay: "6m"}, ConnectionTimes{}, "connections.drainDelay: 6m must be at most 5m;"},
 		{ConnectionsConfig{DrainDelay: "-1s"}, ConnectionTimes{}, "connections.drainDelay: -1s is negative"},
 	} {
 		got, err := ParseConnections(tc.in)

@@ -7,6 +7,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/text/human"
 )
 
 // LifetimesConfig sets the lifetimes of CA certificates.
@@ -41,14 +42,16 @@ func ParseLifetimes(c LifetimesConfig, leaf time.Duration) (*Lifetimes, error) {
 		return nil, fmt.Errorf(
 			"lifetimes.issuer: %s is below %s; it must be at least twice profile.defaultTTL, because an issuer is "+
 				"renewed at half its lifetime, and at least %s",
-			l.Issuer, least, minIssuerLifetime)
+			human.FlagValue(l.Issuer), human.FlagValue(least), human.FlagValue(minIssuerLifetime))
 	case l.Issuer > ca.IssuerTTLLimit:
-		return nil, fmt.Errorf("lifetimes.issuer: %s is above %s", l.Issuer, ca.IssuerTTLLimit)
+		return nil, fmt.Errorf("lifetimes.issuer: %s is above %s",
+			human.FlagValue(l.Issuer), human.FlagValue(ca.IssuerTTLLimit))
 	case l.Root < 2*l.Issuer:
 		return nil, fmt.Errorf("lifetimes.root: %s is below %s; it must be at least twice lifetimes.issuer",
-			l.Root, 2*l.Issuer)
+			human.FlagValue(l.Root), human.FlagValue(2*l.Issuer))
 	case l.Root > ca.RootTTLLimit:
-		return nil, fmt.Errorf("lifetimes.root: %s is above %s", l.Root, ca.RootTTLLimit)
+		return nil, fmt.Errorf("lifetimes.root: %s is above %s",
+			human.FlagValue(l.Root), human.FlagValue(ca.RootTTLLimit))
 	}
 	return l, nil
 }

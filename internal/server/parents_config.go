@@ -10,6 +10,7 @@ import (
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/text/human"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -227,7 +228,8 @@ func (p *ParentSettings) parseLifetime() error {
 
 func checkLifetime(field string, d time.Duration) error {
 	if d < minLifetime || d > maxLifetime {
-		return fmt.Errorf("%s: %s is not between %s and %s", field, d, minLifetime, maxLifetime)
+		return fmt.Errorf("%s: %s is not between %s and %s",
+			field, human.FlagValue(d), minLifetime, human.FlagValue(maxLifetime))
 	}
 	return nil
 }

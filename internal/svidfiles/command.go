@@ -10,6 +10,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/chancery-project/chancery/internal/text/human"
 )
 
 // Command reloads a program by running another, without a shell.
@@ -35,7 +37,7 @@ func (c Command) Reload(ctx context.Context) error {
 	case ctx.Err() != nil:
 		return ctx.Err()
 	case limited.Err() != nil:
-		return fmt.Errorf("%s was killed after %s; see --reload-timeout", c.Args[0], c.Timeout)
+		return fmt.Errorf("%s was killed after %s; see --reload-timeout", c.Args[0], human.FlagValue(c.Timeout))
 	default:
 		return fmt.Errorf("%s: %w", c.Args[0], err)
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/internal/text/human"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -29,7 +30,7 @@ func CheckDeadline(reason document.Reason, d time.Duration) error {
 	case reason != document.ReasonCompromised:
 		return errors.New("only a rotation with --reason compromised can have a deadline")
 	case d < time.Second || d > maxDeadline:
-		return fmt.Errorf("the deadline is %s; it must be between 1 second and 7 days", d)
+		return fmt.Errorf("the deadline is %s; it must be between 1 second and 7 days", human.FlagValue(d))
 	}
 	return nil
 }

@@ -70,7 +70,7 @@ func TestCFSSLProfiles(t *testing.T) {
 	writeFile(t, filepath.Join(dir, "defaults.json"), string(out), 0o600)
 	_, stderr, err := Run(t, "", "authority", "import-profile", filepath.Join(dir, "defaults.json"))
 	for _, want := range []string{
-		"profile www: expiry: 8760h0m0s is above the limit", `profile www: usages: Chancery certificates always have "client auth"`,
+		"profile www: expiry: 365d is above the limit", `profile www: usages: Chancery certificates always have "client auth"`,
 		"profile client: expiry", `profile client: usages: Chancery certificates always have "server auth"`,
 	} {
 		if err == nil || !strings.Contains(stderr, want) {

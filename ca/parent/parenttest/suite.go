@@ -119,7 +119,7 @@ func troubles(t *testing.T, c Config) {
 	w, p, r := start(t, c)
 	// The first issuer: refused if it is too short for what it will sign.
 	p.set(issues(w.Above, 10*time.Minute, nil), "")
-	if err := r.Renew(t.Context()); err == nil || !strings.Contains(err.Error(), "must be valid for at least 1h0m0s") {
+	if err := r.Renew(t.Context()); err == nil || !strings.Contains(err.Error(), "must be valid for at least 1h,") {
 		t.Fatalf("a first issuer of 10 minutes: %v", err)
 	}
 	p.set(issues(w.Above, Lifetime, nil), "")

@@ -22,6 +22,7 @@ import (
 	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/internal/backoff"
 	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/internal/text/human"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -327,7 +328,7 @@ func (r *Renewer) worthTaking(chain []*x509.Certificate, now time.Time) error {
 	case err != nil && left < r.config.MinLife:
 		return fmt.Errorf(
 			"chain expires in %s (%q); it must be valid for at least %s, the lifetime of the certificates it will "+
-				"sign", left, first.Subject, r.config.MinLife)
+				"sign", human.FlagValue(left), first.Subject, human.FlagValue(r.config.MinLife))
 	case left < max(r.config.MinLife, r.config.Asked/2):
 		r.config.Logger.Warn("parent CA granted a shorter lifetime than requested",
 			"parent", r.config.Name, "not_after", end,

@@ -6,6 +6,8 @@ import (
 	"runtime/debug"
 	"sync"
 	"time"
+
+	"github.com/chancery-project/chancery/internal/text/human"
 )
 
 const (
@@ -168,7 +170,8 @@ func (f *Follower) Failing() (since time.Time, err error) {
 	f.watch.mu.RLock()
 	defer f.watch.mu.RUnlock()
 	if f.fault == nil && !f.busy.IsZero() && time.Since(f.busy) >= maxBusy {
-		return f.busy, fmt.Errorf("%s has not processed the changes of pods for over %s", f.name, maxBusy)
+		return f.busy, fmt.Errorf("%s has not processed the changes of pods for over %s",
+			f.name, human.FlagValue(maxBusy))
 	}
 	return f.since, f.fault
 }

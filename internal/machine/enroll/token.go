@@ -8,6 +8,8 @@ import (
 
 	"github.com/go-jose/go-jose/v4"
 	"github.com/go-jose/go-jose/v4/jwt"
+
+	"github.com/chancery-project/chancery/internal/text/human"
 )
 
 const (
@@ -63,7 +65,7 @@ func (t *Token) Verify(key ed25519.PublicKey) error { return t.signed.Claims(key
 func (c Claims) CheckTime(now time.Time) error {
 	if c.Expires < now.Add(-clockSkew).Unix() || c.Expires > now.Add(tokenLifetime+clockSkew).Unix() {
 		return fmt.Errorf("the token of machine %s has expired, or the machine's clock is more than %s off",
-			c.Name, clockSkew)
+			c.Name, human.FlagValue(clockSkew))
 	}
 	return nil
 }

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/text/human"
 )
 
 // RotationConfig tunes root and issuer rotation.
@@ -49,7 +50,7 @@ func ParseRotation(c RotationConfig, leaf, root time.Duration, elsewhere bool) (
 	}
 	if t.Readers > maxReaders {
 		return t, fmt.Errorf("rotation.readers: %s is above %s; every root rotation waits that long",
-			t.Readers, maxReaders)
+			human.FlagValue(t.Readers), human.FlagValue(maxReaders))
 	}
 	switch least := 4 * (leaf + t.Readers); {
 	case t.RootMaxAge == 0:
@@ -60,11 +61,12 @@ func ParseRotation(c RotationConfig, leaf, root time.Duration, elsewhere bool) (
 	case t.RootMaxAge < least:
 		return t, fmt.Errorf(
 			"rotation.rootMaxAge: %s is below %s; it must be at least four times the sum of profile.maxTTL and "+
-				"rotation.readers, to allow for the length of a rotation", t.RootMaxAge, least)
+				"rotation.readers, to allow for the length of a rotation",
+			human.FlagValue(t.RootMaxAge), human.FlagValue(least))
 	case t.RootMaxAge > root/2:
 		return t, fmt.Errorf(
 			"rotation.rootMaxAge: %s is above %s; it must be at most half of lifetimes.root, to leave time for a "+
-				"delayed rotation", t.RootMaxAge, root/2)
+				"delayed rotation", human.FlagValue(t.RootMaxAge), human.FlagValue(root/2))
 	}
 	return t, nil
 }

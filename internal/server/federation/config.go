@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/text/human"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/federation"
 )
@@ -173,7 +174,7 @@ func (p *Settings) parseEndpoint() (err error) {
 		p.hint = defaultHint
 	case p.hint < shortestHint || p.hint > longestHint || p.hint%time.Second != 0:
 		return fmt.Errorf("bundleEndpoint.refreshHint: %s must be between %s and %s, in whole seconds; 5m is typical",
-			p.hint, shortestHint, longestHint)
+			human.FlagValue(p.hint), human.FlagValue(shortestHint), human.FlagValue(longestHint))
 	}
 	return nil
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/go-jose/go-jose/v4"
 
 	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/text/human"
 )
 
 // Config is the group `jwt` of the server's config.
@@ -94,7 +95,8 @@ func Parse(c *Config) (*Settings, error) {
 func seconds(field, value string, least, most time.Duration) (time.Duration, error) {
 	d, err := process.Duration(field, value)
 	if err == nil && (d < least || d > most || d%time.Second != 0) {
-		err = fmt.Errorf("%s: %s must be between %s and %s, in whole seconds", field, d, least, most)
+		err = fmt.Errorf("%s: %s must be between %s and %s, in whole seconds",
+			field, human.FlagValue(d), human.FlagValue(least), human.FlagValue(most))
 	}
 	return d, err
 }

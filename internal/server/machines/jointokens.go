@@ -25,6 +25,7 @@ import (
 	"github.com/chancery-project/chancery/internal/server/admin/access"
 	"github.com/chancery-project/chancery/internal/server/machines/machineid"
 	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/internal/text/human"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -152,7 +153,7 @@ func (r *Registry) newToken(
 ) (id string, t *document.JoinToken, content *machinesv1.JoinTokenContent, err error) {
 	ttl := q.GetTtl().AsDuration()
 	if ttl < time.Second || ttl > maxTokenTTL {
-		return "", nil, nil, fmt.Errorf("invalid lifetime %s: a join token lasts from 1s to 30d", ttl)
+		return "", nil, nil, fmt.Errorf("invalid lifetime %s: a join token lasts from 1s to 30d", human.FlagValue(ttl))
 	}
 	t = &document.JoinToken{Expires: time.Now().UTC().Add(ttl).Round(time.Second), Group: q.GetGroup()}
 	content = &machinesv1.JoinTokenContent{Secret: newSecret(t.Expires), Servers: q.GetServers()}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/server/clusters"
+	"github.com/chancery-project/chancery/internal/text/human"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/trust/naming"
 )
@@ -287,7 +288,7 @@ func parseProvider(c *ProviderConfig) (policy.Provider, error) {
 	case c.StatusOnError != 0 && (c.StatusOnError < 200 || c.StatusOnError > 599):
 		return out, fmt.Errorf("statusOnError: %d must be an HTTP status between 200 and 599", c.StatusOnError)
 	case out.Timeout > time.Hour:
-		return out, fmt.Errorf("timeout: %s must be at most 1h", out.Timeout)
+		return out, fmt.Errorf("timeout: %s must be at most 1h", human.FlagValue(out.Timeout))
 	case c.MaxBodyBytes == 0 && (c.PartialBody || c.PackAsBytes):
 		return out, errors.New("partialBody, packAsBytes: no body is sent without maxBodyBytes; set it, or remove them")
 	}

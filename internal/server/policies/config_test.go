@@ -70,7 +70,7 @@ func TestParse(t *testing.T) {
 		"provider, prefix":   {provider(func(p *ProviderConfig) { p.Type, p.PathPrefix = "http", "x" }), "pathPrefix: \"x\" must start with /"},
 		"provider, code":     {provider(func(p *ProviderConfig) { p.StatusOnError = 99 }), "statusOnError: 99"},
 		"provider, timeout":  {provider(func(p *ProviderConfig) { p.Timeout = "1x" }), `timeout: "1x" is not a duration`},
-		"provider, patient":  {provider(func(p *ProviderConfig) { p.Timeout = "2h" }), "timeout: 2h0m0s must be at most"},
+		"provider, patient":  {provider(func(p *ProviderConfig) { p.Timeout = "2h" }), "timeout: 2h must be at most"},
 		"provider, no body":  {provider(func(p *ProviderConfig) { p.PartialBody = true }), "no body is sent without maxBodyBytes"},
 		"provider twice": {files(func(c *Config) {
 			c.Providers = []ProviderConfig{{Name: "a", Type: "agent"}, {Name: "a", Type: "agent"}}

@@ -15,6 +15,7 @@ import (
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/server/clusters"
 	"github.com/chancery-project/chancery/internal/server/signing"
+	"github.com/chancery-project/chancery/internal/text/human"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/publish"
 )
@@ -142,7 +143,8 @@ func within(field, s string, def, least, most time.Duration) (time.Duration, err
 	}
 	d, err := process.Duration(field, s)
 	if err == nil && (d < least || d > most) {
-		err = fmt.Errorf("%s: %s must be between %s and %s", field, d, least, most)
+		err = fmt.Errorf("%s: %s must be between %s and %s",
+			field, human.FlagValue(d), human.FlagValue(least), human.FlagValue(most))
 	}
 	return d, err
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/server/clusters"
+	"github.com/chancery-project/chancery/internal/text/human"
 )
 
 // Config selects which Kubernetes certificate requests are signed.
@@ -125,14 +126,14 @@ func (p *Plan) parsePods(c PodsConfig, profile *ca.Profile) (err error) {
 	switch {
 	case profile.MaxTTL() < leastLife:
 		return fmt.Errorf("%s: profile.maxTTL is %s, but the API rejects pod certificates with a lifetime below %s",
-			field, profile.MaxTTL(), leastLife)
+			field, human.FlagValue(profile.MaxTTL()), human.FlagValue(leastLife))
 	case p.life < leastLife || p.life > profile.MaxTTL():
 		return fmt.Errorf("%s.lifetime: %s must be between %s (the API's minimum) and %s (profile.maxTTL)",
-			field, p.life, leastLife, profile.MaxTTL())
+			field, human.FlagValue(p.life), human.FlagValue(leastLife), human.FlagValue(profile.MaxTTL()))
 	case profile.Backdate() > maxBackdate:
 		return fmt.Errorf(
 			"%s: profile.backdate is %s; it must be at most %s, because the API rejects certificates backdated by "+
-				"five minutes or more", field, profile.Backdate(), maxBackdate)
+				"five minutes or more", field, human.FlagValue(profile.Backdate()), human.FlagValue(maxBackdate))
 	}
 	return nil
 }

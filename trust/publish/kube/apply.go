@@ -12,6 +12,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/rest"
+
+	"github.com/chancery-project/chancery/internal/text/human"
 )
 
 // Limits on how often an overwritten key is restored.
@@ -138,7 +140,7 @@ func (c *contest) force(ours bool, other string, always bool, now time.Time) (fo
 		c.held = other
 		return false, fmt.Errorf(
 			"%s overwrote it %d times in %s, each time after it was restored; give one of the two publishers a "+
-				"different name or different namespaces", other, mostHeals, healWindow)
+				"different name or different namespaces", other, mostHeals, human.FlagValue(healWindow))
 	}
 	c.heals = append(c.heals, now)
 	return true, nil

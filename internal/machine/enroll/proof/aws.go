@@ -13,6 +13,7 @@ import (
 	"github.com/smallstep/pkcs7"
 
 	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/internal/text/human"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -160,7 +161,7 @@ func (a *AWS) Verify(signed []byte, now time.Time) (Result, error) {
 		return Result{}, refuse(ReasonClaim, "region %.40q is not in regions", doc.Region)
 	case now.Sub(doc.PendingTime) > a.maxAge || doc.PendingTime.Sub(now) > possessionWindow:
 		return Result{}, refuse(ReasonInstanceAge, "instance %.40s started at %s, which is not within maxAge (%s)",
-			doc.InstanceID, text.Time(doc.PendingTime), a.maxAge)
+			doc.InstanceID, text.Time(doc.PendingTime), human.FlagValue(a.maxAge))
 	}
 	r, err := a.rules.apply(all)
 	if err != nil {

@@ -25,6 +25,7 @@ import (
 	"github.com/chancery-project/chancery/csr/evidence"
 	"github.com/chancery-project/chancery/internal/api/accessv1"
 	"github.com/chancery-project/chancery/internal/server/admin/access"
+	"github.com/chancery-project/chancery/internal/text/human"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -96,7 +97,7 @@ func (s *Service) IssueAdminCertificate(
 	}
 	if ttl != 0 && (ttl < ca.MinTTL || ttl > s.profile.MaxTTL()) {
 		return nil, status.Errorf(codes.InvalidArgument, "the lifetime %s must be between %s and profile.maxTTL, %s",
-			ttl, ca.MinTTL, s.profile.MaxTTL())
+			human.FlagValue(ttl), ca.MinTTL, human.FlagValue(s.profile.MaxTTL()))
 	}
 	key, err := keyOf(q.GetCsr())
 	if err != nil {

@@ -160,7 +160,7 @@ func (n *node) partition() (heal func()) {
 // manager exits too, as it does in a real cluster when it loses its lease. Otherwise it would afterwards take the missed
 // heartbeats for failed nodes, and remove every endpoint.
 func (n *node) stopAPIServer() (start func()) {
-	n.on(1).sh(`touch /run/outage; kill -9 "$(</run/kube-apiserver.pid)" "$(</run/kube-controller-manager.pid)"`)
+	n.on(1).sh(`touch /run/outage; cat /run/kube-{apiserver,controller-manager,scheduler}.pid | xargs kill -9`)
 	start = func() {
 		n.on(1).sh("rm -f /run/outage")
 		n.await("kubectl get --raw /readyz >/dev/null && echo 'is back'", "is back")

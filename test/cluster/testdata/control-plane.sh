@@ -31,7 +31,7 @@ until kubectl get --raw /readyz &>/dev/null; do sleep 1; done
 
 supervise kube-controller-manager --kubeconfig $K/super-admin.conf --leader-elect=false --secure-port 0 \
 	--root-ca-file $P/ca.crt --service-account-private-key-file $P/sa.key &>controllers.log &
-kube-scheduler --kubeconfig $K/scheduler.conf --leader-elect=false --secure-port 0 &>scheduler.log &
+supervise kube-scheduler --kubeconfig $K/scheduler.conf --leader-elect=false --secure-port 0 &>scheduler.log &
 cat >$K/Corefile <<X
 cluster.local:53 {
   bind $address

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"crypto/x509"
 	"encoding/json"
-	"fmt"
 	"net/url"
 	"regexp"
 	"slices"
@@ -15,6 +14,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/pki"
+	"github.com/chancery-project/chancery/internal/server/admin/access"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/spiffebundle"
 )
@@ -30,7 +30,6 @@ const (
 	ReasonFetch        = "FETCH_FAILED"
 	ReasonNotFollowing = "NOT_FOLLOWING"
 	ReasonMigrating    = "MIGRATION_IN_PROGRESS"
-	ReasonOldReplica   = "REPLICA_TOO_OLD"
 )
 
 const (
@@ -41,15 +40,6 @@ const (
 	maxBytes = 128 << 10
 )
 
-// refusal is why a request or a fetched bundle changed nothing.
-type refusal struct{ reason, message string }
-
-func (r *refusal) Error() string { return r.reason + ": " + r.message }
-
-func refuse(reason, format string, args ...any) error {
-	return &refusal{reason, fmt.Sprintf(format, args...)}
-}
-
 // parse reads a SPIFFE bundle in JSON, or roots in PEM.
 func parse(td trust.Domain, data []byte) (b *spiffebundle.Bundle, err error) {
 	if data = []byte(pki.Text(data)); bytes.Contains(data, []byte("-----BEGIN ")) {
@@ -58,7 +48,7 @@ func parse(td trust.Domain, data []byte) (b *spiffebundle.Bundle, err error) {
 		b, err = spiffebundle.Parse(td, data)
 	}
 	if err != nil {
-		return nil, refuse(ReasonInvalid, "%v; expected the output of `spire-server bundle show -format spiffe`", err)
+		return nil, access.Reject(ReasonInvalid, "%v; expected the output of `spire-server bundle show -format spiffe`", err)
 	}
 	return b, nil
 }
@@ -71,7 +61,7 @@ func accept(s *document.DomainState, b *spiffebundle.Bundle, force bool, now tim
 		was = &document.Followed{Retired: formerRoots(s)}
 	}
 	if b.Sequence < was.Sequence && !force {
-		return nil, refuse(ReasonOlder, "the bundle has sequence number %d, and %d was already accepted; "+
+		return nil, access.Reject(ReasonOlder, "the bundle has sequence number %d, and %d was already accepted; "+
 			"if SPIRE was restored or recreated, run `chancery spire follow --force FILE`", b.Sequence, was.Sequence)
 	}
 	f := &document.Followed{Sequence: b.Sequence, Retired: was.Retired, Ours: map[string]time.Time{}}
@@ -105,13 +95,13 @@ func accept(s *document.DomainState, b *spiffebundle.Bundle, force bool, now tim
 	}
 	switch {
 	case len(b.Roots) == 0 || len(f.Roots)+len(f.JWTKeys) == 0:
-		return nil, refuse(ReasonEmpty, "the bundle has no root, or nothing but this CA's roots and keys; "+
+		return nil, access.Reject(ReasonEmpty, "the bundle has no root, or nothing but this CA's roots and keys; "+
 			"to stop trusting SPIRE, run `chancery spire drop`")
 	case len(f.Roots) > maxRoots || len(f.JWTKeys) > maxKeys || size > maxBytes:
-		return nil, refuse(ReasonTooLarge, "the bundle has %d roots and %d JWT keys in %d bytes; the limits are "+
+		return nil, access.Reject(ReasonTooLarge, "the bundle has %d roots and %d JWT keys in %d bytes; the limits are "+
 			"%d, %d and %d", len(f.Roots), len(f.JWTKeys), size, maxRoots, maxKeys, maxBytes)
 	case !force && ofOtherDomain(theirs, was, b.Domain):
-		return nil, refuse(ReasonOtherDomain, "the roots name %.300s, not %s; federate with another trust domain, or "+
+		return nil, access.Reject(ReasonOtherDomain, "the roots name %.300s, not %s; federate with another trust domain, or "+
 			"add --force if they are those of SPIRE's upstream CA", theirs[0].URIs[0], b.Domain.URI())
 	}
 	return f, nil
@@ -158,7 +148,7 @@ func ofOtherDomain(roots []*x509.Certificate, was *document.Followed, td trust.D
 func normalize(k spiffebundle.Key) (json.RawMessage, error) {
 	var jwk jose.JSONWebKey
 	if jwk.UnmarshalJSON(k.JWK) != nil || !jwk.Valid() || !jwk.IsPublic() {
-		return nil, refuse(ReasonInvalid, "JWT key %.80q is not a valid public key", k.ID)
+		return nil, access.Reject(ReasonInvalid, "JWT key %.80q is not a valid public key", k.ID)
 	}
 	return jose.JSONWebKey{Key: jwk.Key, KeyID: k.ID, Use: useJWTSVID}.MarshalJSON()
 }

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"time"
 
-	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
@@ -41,14 +40,9 @@ func (s service) FollowBundle(ctx context.Context, q *spirev1.FollowBundleReques
 	if err == nil {
 		changed, err = s.store(ctx, u)
 	}
-	if r, is := errors.AsType[*refusal](err); is {
+	if r, is := errors.AsType[*access.Rejection](err); is {
 		s.audit(actor, r)
-		refused := status.New(codes.FailedPrecondition, r.Error())
-		info := &errdetails.ErrorInfo{Reason: r.reason, Domain: "chancery"}
-		if detailed, err := refused.WithDetails(info); err == nil {
-			refused = detailed
-		}
-		return nil, refused.Err()
+		return nil, r.Status()
 	} else if err != nil {
 		return nil, access.ChangeError(err, "chancery spire status")
 	}
@@ -95,7 +89,7 @@ func (c *Controller) updateOf(ctx context.Context, actor string, q *spirev1.Foll
 			return u, err
 		}
 	} else if e.URL == "" {
-		return u, refuse(ReasonInvalid, "the bundle is empty, and there is no endpoint to fetch it from")
+		return u, access.Reject(ReasonInvalid, "the bundle is empty, and there is no endpoint to fetch it from")
 	} else if u.endpoint == nil {
 		u.updateOnly = true
 	}
@@ -104,7 +98,7 @@ func (c *Controller) updateOf(ctx context.Context, actor string, q *spirev1.Foll
 		return u, err
 	}
 	if u.bundle, err = client.Fetch(ctx); err != nil {
-		return u, refuse(ReasonFetch, "%v", err)
+		return u, access.Reject(ReasonFetch, "%v", err)
 	}
 	u.source = e.URL
 	return u, nil
@@ -121,10 +115,10 @@ func (c *Controller) endpointFrom(m *spirev1.FollowedEndpoint) (e document.Follo
 	}
 	switch {
 	case len(e.Roots) > maxBytes:
-		return e, refuse(ReasonEndpoint, "the endpoint's roots have %d bytes; the limit is %d", len(e.Roots), maxBytes)
+		return e, access.Reject(ReasonEndpoint, "the endpoint's roots have %d bytes; the limit is %d", len(e.Roots), maxBytes)
 	case e.Profile != string(federation.SPIFFE):
 	case e.Roots != "":
-		return e, refuse(ReasonEndpoint, "roots apply only to the profile %s", federation.Web)
+		return e, access.Reject(ReasonEndpoint, "roots apply only to the profile %s", federation.Web)
 	default:
 		e.ID = cmp.Or(e.ID, c.domain().URI()+serverPath)
 	}

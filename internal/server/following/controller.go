@@ -131,10 +131,10 @@ func (c *Controller) poll(ctx context.Context, e document.FollowedEndpoint) (sto
 func (c *Controller) take(ctx context.Context, e document.FollowedEndpoint, b *spiffebundle.Bundle) (bool, error) {
 	u := update{bundle: b, actor: "server " + c.env.Authority.Replica(), source: e.URL, polled: &e}
 	changed, err := c.store(ctx, u)
-	r, is := errors.AsType[*refusal](err)
+	r, is := errors.AsType[*access.Rejection](err)
 	if !is {
 		c.refused.Store(nil)
-	} else if was := c.refused.Swap(&r.message); was == nil || *was != r.message {
+	} else if was := c.refused.Swap(&r.Message); was == nil || *was != r.Message {
 		c.audit(u.actor, r)
 	}
 	return changed, err
@@ -163,14 +163,14 @@ func (c *Controller) client(e document.FollowedEndpoint, known func() *document.
 	if e.ID != "" {
 		id, err := trust.ParseID(e.ID)
 		if err != nil || id.Domain() != td {
-			return nil, refuse(ReasonEndpoint, "the endpoint's ID %.300q is not a SPIFFE ID in %s", e.ID, td)
+			return nil, access.Reject(ReasonEndpoint, "the endpoint's ID %.300q is not a SPIFFE ID in %s", e.ID, td)
 		}
 		config.Relationship.EndpointID = id
 	}
 	if e.Roots != "" {
 		roots, err := trust.ParseCertificates([]byte(e.Roots))
 		if err != nil {
-			return nil, refuse(ReasonEndpoint, "the endpoint's roots: %v", err)
+			return nil, access.Reject(ReasonEndpoint, "the endpoint's roots: %v", err)
 		}
 		pool := x509.NewCertPool()
 		for _, root := range roots {
@@ -180,7 +180,7 @@ func (c *Controller) client(e document.FollowedEndpoint, known func() *document.
 	}
 	client, err := federation.NewClient(config)
 	if err != nil {
-		return nil, refuse(ReasonEndpoint, "%v", err)
+		return nil, access.Reject(ReasonEndpoint, "%v", err)
 	}
 	return client, nil
 }
@@ -204,7 +204,7 @@ func (c *Controller) apply(next *document.Document, u update) error {
 	case was == nil && u.updateOnly:
 		return errNotFollowing
 	case s.Rotation != nil && s.Rotation.Migration != nil || next.Present(c.env.Authority.Domain()) != u.bundle.Domain:
-		return refuse(ReasonMigrating, "a migration to another trust domain is in progress; finish it first")
+		return access.Reject(ReasonMigrating, "a migration to another trust domain is in progress; finish it first")
 	}
 	now := time.Now()
 	f, err := accept(s, u.bundle, u.force, now)
@@ -222,15 +222,15 @@ func (c *Controller) apply(next *document.Document, u update) error {
 		return replica.ErrUnchanged
 	}
 	if _, err := next.Bundle(u.bundle.Domain); err != nil {
-		return refuse(ReasonTooLarge, "%v", err)
+		return access.Reject(ReasonTooLarge, "%v", err)
 	}
 	if err := c.env.CheckFormat(next); err != nil {
-		return refuse(ReasonOldReplica, "%v", err)
+		return access.Reject(access.ReasonOldReplica, "%v", err)
 	}
 	return nil
 }
 
-var errNotFollowing = refuse(ReasonNotFollowing, "SPIRE's bundle is not followed; start with `chancery spire follow`")
+var errNotFollowing = access.Reject(ReasonNotFollowing, "SPIRE's bundle is not followed; start with `chancery spire follow`")
 
 // store audits and then stores a bundle, and reports whether that changed anything.
 func (c *Controller) store(ctx context.Context, u update) (changed bool, err error) {
@@ -270,11 +270,11 @@ func describe(f *document.Followed, u update) string {
 	return detail
 }
 
-// audit records a refusal. The audit log reports its own write errors.
-func (c *Controller) audit(actor string, r *refusal) {
-	_ = c.env.Log.Append(audit.Record{
-		Event: audit.Denied, Reason: r.reason, Actor: actor, Detail: "spire follow: " + text.Shorten(r.message, 1000),
-	})
+// audit records a rejection. Its message can quote a fetched bundle, so it is shortened.
+func (c *Controller) audit(actor string, r *access.Rejection) {
+	short := *r
+	short.Message = text.Shorten(r.Message, 1000)
+	short.Record(c.env.Log, actor, "spire follow")
 }
 
 // drop audits and then removes the followed bundle.

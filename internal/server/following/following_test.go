@@ -27,6 +27,7 @@ import (
 	"github.com/chancery-project/chancery/internal/api/spirev1"
 	"github.com/chancery-project/chancery/internal/pki"
 	"github.com/chancery-project/chancery/internal/pki/pkitest"
+	"github.com/chancery-project/chancery/internal/server/admin/access"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/spiffebundle"
 )
@@ -177,7 +178,7 @@ func TestRefusalsHaveAReasonAndARecordAndChangeNothing(t *testing.T) {
 		{ReasonEndpoint, endpoint(&spirev1.FollowedEndpoint{Url: "http://" + missing.Listener.Addr().String()}), nil},
 		{ReasonEndpoint, endpoint(&spirev1.FollowedEndpoint{Url: missing.URL, SpiffeId: "spiffe://other/a"}), nil},
 		{ReasonFetch, endpoint(&spirev1.FollowedEndpoint{Url: missing.URL}), nil},
-		{ReasonOldReplica, &request{Bundle: bundle(6, cas(spire))}, func(s *site) { s.oldReplica = true }},
+		{access.ReasonOldReplica, &request{Bundle: bundle(6, cas(spire))}, func(s *site) { s.oldReplica = true }},
 		{ReasonNotFollowing, &request{Bundle: bundle(6, cas(spire)), UpdateOnly: true}, func(s *site) {
 			pkitest.Must(s.Admin().DropFollowed(s.Context(), nil))
 		}},

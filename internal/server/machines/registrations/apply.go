@@ -10,6 +10,7 @@ import (
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/internal/api/registrationsv1"
 	"github.com/chancery-project/chancery/internal/machine/rows"
+	"github.com/chancery-project/chancery/internal/server/admin/access"
 	"github.com/chancery-project/chancery/internal/text"
 )
 
@@ -46,7 +47,7 @@ func (g *Registry) ApplyRegistrations(
 // problem.
 func (g *Registry) readEntries(
 	ctx context.Context, q *registrationsv1.ApplyRegistrationsRequest,
-) (wanted []entry, _ *refusal) {
+) (wanted []entry, _ *access.Rejection) {
 	if problem := errors.New(text.Shorten(q.GetFileError(), 4000)); q.GetUnsupported() {
 		return nil, invalid(ReasonUnsupported, problem)
 	} else if q.GetFileError() != "" {
@@ -54,7 +55,7 @@ func (g *Registry) readEntries(
 	}
 	type first struct{ id, source string }
 	seen := map[string]first{} // by keyOf
-	var problems []*refusal
+	var problems []*access.Rejection
 	for e, err := range registrationsv1.UnpackEntries(q.GetEntries()) {
 		if err != nil {
 			return nil, invalid(ReasonFile, err)
@@ -66,17 +67,17 @@ func (g *Registry) readEntries(
 			if earlier, found := seen[key]; !found {
 				seen[key], wanted = first{id, source}, append(wanted, entry{Name: id, Value: r})
 			} else if earlier.id != id {
-				refused = refuse(ReasonConflict, "it differs from %s only in its hint, names or lifetimes",
+				refused = access.Reject(ReasonConflict, "it differs from %s only in its hint, names or lifetimes",
 					earlier.source)
 			}
 		}
 		if refused == nil {
 			continue
 		}
-		if refused.reason == csr.ReasonNamesUnavailable {
+		if refused.Reason == csr.ReasonNamesUnavailable {
 			return nil, refused
 		}
-		refused.message = source + ": " + text.Shorten(refused.message, 400)
+		refused.Message = source + ": " + text.Shorten(refused.Message, 400)
 		if problems = append(problems, refused); len(problems) > maxProblems {
 			break
 		}
@@ -87,15 +88,15 @@ func (g *Registry) readEntries(
 	return nil, joinRefusals(problems)
 }
 
-func joinRefusals(all []*refusal) *refusal {
-	lines := []string{all[0].message}
+func joinRefusals(all []*access.Rejection) *access.Rejection {
+	lines := []string{all[0].Message}
 	for _, r := range all[1:min(len(all), maxProblems)] {
 		lines = append(lines, r.Error())
 	}
 	if len(all) > maxProblems {
 		lines = append(lines, fmt.Sprintf("stopped after %d problems", maxProblems))
 	}
-	return &refusal{all[0].code, all[0].reason, strings.Join(lines, "\n")}
+	return &access.Rejection{Code: all[0].Code, Reason: all[0].Reason, Message: strings.Join(lines, "\n")}
 }
 
 // applyPlan is the difference between the registrations and a file.

@@ -16,6 +16,7 @@ import (
 	"github.com/chancery-project/chancery/csr"
 	pb "github.com/chancery-project/chancery/internal/api/registrationsv1"
 	"github.com/chancery-project/chancery/internal/machine/rows"
+	"github.com/chancery-project/chancery/internal/server/admin/access"
 )
 
 // reservedCA reserves the name "ca".
@@ -194,7 +195,7 @@ func TestTermsWaitForEveryReplica(t *testing.T) {
 	}
 	f.config.CheckFormat = func(d *document.Document) error { return fmt.Errorf("needs format %d", d.Needs()) }
 	f.create("/plain", "c", "")
-	f.refused(ReasonReplica, "needs format 8", func() error {
+	f.refused(access.ReasonOldReplica, "needs format 8", func() error {
 		_, err := f.CreateRegistration(t.Context(), on("c", "/db", "uid:1", "db"))
 		return err
 	})

@@ -24,39 +24,23 @@ const (
 	ReasonLimit       = "REGISTRATION_LIMIT"
 	ReasonFile        = "FILE_INVALID"
 	ReasonUnsupported = "ENTRY_UNSUPPORTED"
-	ReasonReplica     = "REPLICA_TOO_OLD"
 )
 
-// refusal is an error with a stable reason. Nothing was changed.
-type refusal struct {
-	code            codes.Code
-	reason, message string
-}
-
-func (r *refusal) Error() string { return r.reason + ": " + r.message }
-
-func invalid(reason string, err error) *refusal {
-	return &refusal{codes.InvalidArgument, reason, err.Error()}
-}
-
-func refuse(reason, format string, args ...any) *refusal {
-	return &refusal{codes.FailedPrecondition, reason, fmt.Sprintf(format, args...)}
+func invalid(reason string, err error) *access.Rejection {
+	return &access.Rejection{Code: codes.InvalidArgument, Reason: reason, Message: err.Error()}
 }
 
 // failed returns the status for the error of a command, and audits it if it is a refusal.
 func (g *Registry) failed(actor, command string, err error) error {
 	if errors.Is(err, rows.ErrFull) {
-		err = refuse(ReasonLimit, "%v", err)
+		err = access.Reject(ReasonLimit, "%v", err)
 	}
-	r, refused := errors.AsType[*refusal](err)
+	r, refused := errors.AsType[*access.Rejection](err)
 	if !refused {
 		return access.ChangeError(err, listCommand)
 	}
-	// The audit log reports its own write errors.
-	_ = g.config.Log.Append(audit.Record{
-		Event: audit.Denied, Reason: r.reason, Actor: actor, Detail: command + ": " + r.message,
-	})
-	return status.Error(r.code, r.Error())
+	r.Record(g.config.Log, actor, command)
+	return r.Status()
 }
 
 // entry is a registration with its ID.
@@ -120,7 +104,7 @@ func (g *Registry) transact(
 		if !slices.EqualFunc(changes, again, func(a, b change) bool {
 			return a.before.Name == b.before.Name && a.after.Name == b.after.Name
 		}) {
-			return refuse(ReasonConflict, "the registrations were changed meanwhile; run the command again")
+			return access.Reject(ReasonConflict, "the registrations were changed meanwhile; run the command again")
 		}
 		return g.write(tx, again)
 	})
@@ -173,7 +157,7 @@ func (g *Registry) write(tx *rows.Tx, changes []change) error {
 		if d := tx.Document(); r.HasTerms() && !d.RegistrationTerms {
 			d.RegistrationTerms = true
 			if err := g.config.CheckFormat(d); err != nil {
-				return refuse(ReasonReplica, "names and lifetimes need every server to be upgraded: %v", err)
+				return access.Reject(access.ReasonOldReplica, "names and lifetimes need every server to be upgraded: %v", err)
 			}
 		}
 	}
@@ -183,11 +167,11 @@ func (g *Registry) write(tx *rows.Tx, changes []change) error {
 // admit checks a new registration against the others of its target.
 func admit(others map[string]entry, r *document.Registration) error {
 	if other, found := others[keyOf(r)]; found {
-		return refuse(ReasonConflict, "registration %s differs only in its hint, names or lifetimes, if at all; "+
+		return access.Reject(ReasonConflict, "registration %s differs only in its hint, names or lifetimes, if at all; "+
 			"change it with `chancery registration update`", other.Name)
 	}
 	if len(others) >= maxPerTarget {
-		return refuse(ReasonLimit, "%s already has %d registrations, which is the limit", targetOf(r), len(others))
+		return access.Reject(ReasonLimit, "%s already has %d registrations, which is the limit", targetOf(r), len(others))
 	}
 	return nil
 }

@@ -6,14 +6,13 @@ import (
 	"slices"
 	"time"
 
-	"google.golang.org/grpc/codes"
-
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/internal/api/registrationsv1"
 	"github.com/chancery-project/chancery/internal/machine/rows"
 	"github.com/chancery-project/chancery/internal/pki/hostname"
+	"github.com/chancery-project/chancery/internal/server/admin/access"
 )
 
 // Names decides which names registrations may have.
@@ -72,7 +71,7 @@ func parseTerms(q *registrationsv1.CreateRegistrationRequest, r *document.Regist
 // validate parses a request, and checks its names as signing will.
 func (g *Registry) validate(
 	ctx context.Context, q *registrationsv1.CreateRegistrationRequest,
-) (*document.Registration, *refusal) {
+) (*document.Registration, *access.Rejection) {
 	r, err := g.parse(q)
 	if err == nil {
 		err = parseTerms(q, r)
@@ -86,11 +85,11 @@ func (g *Registry) validate(
 	g.config.Names.Await(ctx)
 	if d := g.config.Names.Check(r.DNSNames, r.CommonName); d != nil {
 		// Clients take other codes for a failure of the connection or of their own credential.
-		return nil, &refusal{codes.FailedPrecondition, d.Reason, d.Detail}
+		return nil, access.Reject(d.Reason, "%s", d.Detail)
 	}
 	if issuer, err := g.config.Issuer(); err == nil {
 		if err := issuer.CheckNames(r.DNSNames, r.CommonName); err != nil {
-			return nil, refuse(csr.ReasonNameNotAllowed, "%v", err)
+			return nil, access.Reject(csr.ReasonNameNotAllowed, "%v", err)
 		}
 	}
 	return r, nil

@@ -50,10 +50,12 @@ type Key struct {
 	JWK     jsontext.Value
 }
 
-// The uses of entries.
+// UseJWT is the Use of a key that verifies JWT-SVIDs.
+const UseJWT = "jwt-svid"
+
+// The other uses of entries.
 const (
 	useX509 = "x509-svid"
-	useJWT  = "jwt-svid"
 	useWIT  = "wit-svid"
 )
 
@@ -156,8 +158,8 @@ func (b *Bundle) readEntry(data jsontext.Value) (why string, err error) {
 		return fmt.Sprintf("unknown key type %.40q; supported types are %q", kty, keyTypes), nil
 	case use == "":
 		return "missing use", nil
-	case use != useX509 && use != useJWT && use != useWIT:
-		return fmt.Sprintf("unknown use %.40q; supported uses are %s, %s and %s", use, useX509, useJWT, useWIT), nil
+	case use != useX509 && use != UseJWT && use != useWIT:
+		return fmt.Sprintf("unknown use %.40q; supported uses are %s, %s and %s", use, useX509, UseJWT, useWIT), nil
 	}
 	if private := e.private(); private != "" {
 		return "", fmt.Errorf(

@@ -87,7 +87,7 @@ func jwtKeysOf(b *spiffebundle.Bundle, others ...*spiffebundle.Bundle) (ids []st
 	for _, k := range b.Keys {
 		same := func(o spiffebundle.Key) bool { return bytes.Equal(o.JWK, k.JWK) }
 		has := func(o *spiffebundle.Bundle) bool { return slices.ContainsFunc(o.Keys, same) }
-		if k.Use == "jwt-svid" && !slices.ContainsFunc(others, has) {
+		if k.Use == spiffebundle.UseJWT && !slices.ContainsFunc(others, has) {
 			ids = append(ids, k.ID)
 		}
 	}

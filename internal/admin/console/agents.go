@@ -1,28 +1,12 @@
 package console
 
 import (
-	"context"
-	"errors"
 	"slices"
 
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
-
-	adminclient "github.com/chancery-project/chancery/internal/admin/client"
 	"github.com/chancery-project/chancery/internal/admin/paging"
 	adminstatus "github.com/chancery-project/chancery/internal/admin/status"
 	"github.com/chancery-project/chancery/internal/api/fleetv1"
 )
-
-// askAgents is like adminstatus.AskAgents, but the server lists only the agents that may have a problem.
-func askAgents(ctx context.Context, c *adminclient.Conn, byNode bool) (*fleetv1.SurveyAgentsResponse, error) {
-	r, err := fleetv1.NewFleetClient(c).SurveyAgents(ctx, &fleetv1.SurveyAgentsRequest{Summarize: true, ByNode: byNode},
-		largeResponse)
-	if status.Code(err) == codes.Unimplemented {
-		return nil, errors.New("its version does not report them; upgrade it")
-	}
-	return r, err
-}
 
 func fingerprint(s string) uint64 { return paging.Fingerprint([]byte(s)) }
 

@@ -23,8 +23,7 @@ import (
 )
 
 const (
-	useJWTSVID = "jwt-svid"
-	pageSize   = 500
+	pageSize = 500
 )
 
 // Client is a connection to a SPIRE server of one trust domain.
@@ -83,7 +82,7 @@ func (c *Client) Share(
 		lasts := func(a *types.JWTKey) bool {
 			return a.GetKeyId() == k.ID && a.GetExpiresAt() > now.Add(keyTTL/2).Unix()
 		}
-		if k.Use != useJWTSVID || slices.ContainsFunc(b.GetJwtAuthorities(), lasts) {
+		if k.Use != spiffebundle.UseJWT || slices.ContainsFunc(b.GetJwtAuthorities(), lasts) {
 			continue
 		}
 		var jwk jose.JSONWebKey
@@ -122,11 +121,11 @@ func (c *Client) convert(b *types.Bundle) (*spiffebundle.Bundle, error) {
 		if err != nil {
 			return nil, c.failed("parsing a JWT key", err)
 		}
-		jwk, err := jose.JSONWebKey{Key: public, KeyID: a.GetKeyId(), Use: useJWTSVID}.MarshalJSON()
+		jwk, err := jose.JSONWebKey{Key: public, KeyID: a.GetKeyId(), Use: spiffebundle.UseJWT}.MarshalJSON()
 		if err != nil {
 			return nil, c.failed("encoding a JWT key", err)
 		}
-		out.Keys = append(out.Keys, spiffebundle.Key{Use: useJWTSVID, ID: a.GetKeyId(), JWK: jwk})
+		out.Keys = append(out.Keys, spiffebundle.Key{Use: spiffebundle.UseJWT, ID: a.GetKeyId(), JWK: jwk})
 	}
 	return out, nil
 }

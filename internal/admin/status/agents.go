@@ -32,8 +32,10 @@ const (
 var errNoSurvey = errors.New("its version does not report them; upgrade it")
 
 // AskAgents returns a server's survey of its agents.
-func AskAgents(ctx context.Context, conn grpc.ClientConnInterface) (*fleetv1.SurveyAgentsResponse, error) {
-	r, err := fleetv1.NewFleetClient(conn).SurveyAgents(ctx, new(fleetv1.SurveyAgentsRequest))
+func AskAgents(
+	ctx context.Context, conn grpc.ClientConnInterface, q *fleetv1.SurveyAgentsRequest, options ...grpc.CallOption,
+) (*fleetv1.SurveyAgentsResponse, error) {
+	r, err := fleetv1.NewFleetClient(conn).SurveyAgents(ctx, q, options...)
 	if status.Code(err) == codes.Unimplemented {
 		return nil, errNoSurvey
 	}

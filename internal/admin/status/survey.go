@@ -10,6 +10,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/checkup"
 	adminclient "github.com/chancery-project/chancery/internal/admin/client"
+	"github.com/chancery-project/chancery/internal/api/fleetv1"
 )
 
 // Examiner returns the findings of one replica, whose state is known. It is called concurrently.
@@ -35,7 +36,7 @@ func Survey(ctx context.Context, address string, examine Examiner) (*Report, err
 			if a.State, r.err = askState(limited, address, conn); r.err != nil {
 				return
 			}
-			a.Agents, a.AgentsErr = AskAgents(limited, conn)
+			a.Agents, a.AgentsErr = AskAgents(limited, conn, new(fleetv1.SurveyAgentsRequest))
 			if examine == nil {
 				r.findings = checkup.Judge(a.State)
 			} else {

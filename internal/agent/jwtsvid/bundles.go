@@ -24,6 +24,7 @@ import (
 	"github.com/chancery-project/chancery/internal/strictjson"
 	"github.com/chancery-project/chancery/internal/sys"
 	"github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/trust/spiffebundle"
 )
 
 const (
@@ -37,7 +38,6 @@ const (
 
 	signaturePrefix = "chancery jwt bundles v1\n" // see SignedJWTBundles; it must never change
 
-	keyUse     = "jwt-svid"
 	minRSABits = 2048 // RFC 7518, sections 3.3 and 3.5
 )
 
@@ -229,7 +229,7 @@ func (s *keySets) add(m *chanceryv1.JWTBundle) error {
 	for _, entry := range raw.Keys {
 		var k jose.JSONWebKey
 		if k.UnmarshalJSON(entry) == nil && usable(k) {
-			keys[k.KeyID] = jose.JSONWebKey{Key: k.Key, KeyID: k.KeyID, Use: keyUse}
+			keys[k.KeyID] = jose.JSONWebKey{Key: k.Key, KeyID: k.KeyID, Use: spiffebundle.UseJWT}
 		}
 	}
 	set := jose.JSONWebKeySet{Keys: []jose.JSONWebKey{}}
@@ -243,7 +243,7 @@ func (s *keySets) add(m *chanceryv1.JWTBundle) error {
 
 // usable reports whether k is a public key for JWT-SVIDs, of a type that their algorithms take.
 func usable(k jose.JSONWebKey) bool {
-	if k.Use != keyUse || k.KeyID == "" {
+	if k.Use != spiffebundle.UseJWT || k.KeyID == "" {
 		return false
 	}
 	switch key := k.Key.(type) {

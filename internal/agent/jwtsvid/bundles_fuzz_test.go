@@ -10,11 +10,12 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/trust/spiffebundle"
 )
 
 // A federated domain chooses its key set. Workloads get only its public keys, in a form that their library reads.
 func FuzzKeySet(f *testing.F) {
-	f.Add(bundleOf("other.test", newJWK("a"), jose.JSONWebKey{Key: ecKey(elliptic.P256()), KeyID: "b", Use: keyUse}).Jwks)
+	f.Add(bundleOf("other.test", newJWK("a"), jose.JSONWebKey{Key: ecKey(elliptic.P256()), KeyID: "b", Use: spiffebundle.UseJWT}).Jwks)
 	f.Add([]byte(`{"keys":[null,{"kty":"oct","k":"AA","kid":"a","use":"jwt-svid"}]}`))
 	domain := must(trust.ParseDomain("other.test"))
 	f.Fuzz(func(t *testing.T, jwks []byte) {

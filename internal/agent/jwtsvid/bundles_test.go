@@ -22,6 +22,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/trust/spiffebundle"
 )
 
 var (
@@ -42,7 +43,7 @@ func pinned() ed25519.PublicKey { return bundleKey.Public().(ed25519.PublicKey) 
 func ecKey(curve elliptic.Curve) crypto.Signer { return must(ecdsa.GenerateKey(curve, rand.Reader)) }
 
 func publicJWK(id string, key crypto.Signer) jose.JSONWebKey {
-	return jose.JSONWebKey{Key: key.Public(), KeyID: id, Use: keyUse}
+	return jose.JSONWebKey{Key: key.Public(), KeyID: id, Use: spiffebundle.UseJWT}
 }
 
 func newJWK(id string) jose.JSONWebKey { return publicJWK(id, ecKey(elliptic.P256())) }
@@ -139,10 +140,10 @@ func TestOnlyJWTSVIDKeysAreServed(t *testing.T) {
 	b := OpenBundles("", pinned, discard)
 	publish(t, b, bundleOf("own.test",
 		newJWK("good"), withUse("x509-svid"), withUse("wit-svid"), withUse("sig"), withUse(""), newJWK(""),
-		jose.JSONWebKey{Key: ecKey(elliptic.P256()), KeyID: "private", Use: keyUse},
-		jose.JSONWebKey{Key: []byte("shared secret"), KeyID: "symmetric", Use: keyUse},
+		jose.JSONWebKey{Key: ecKey(elliptic.P256()), KeyID: "private", Use: spiffebundle.UseJWT},
+		jose.JSONWebKey{Key: []byte("shared secret"), KeyID: "symmetric", Use: spiffebundle.UseJWT},
 		publicJWK("ed25519", bundleKey), publicJWK("weak", must(rsa.GenerateKey(rand.Reader, 1024))),
-		map[string]string{"kty": "future", "kid": "unknown type", "use": keyUse},
+		map[string]string{"kty": "future", "kid": "unknown type", "use": spiffebundle.UseJWT},
 	), bundleOf("empty.test"))
 	sets := b.current.Load().encoded
 	got := must(jwtbundle.Parse(spiffeid.RequireTrustDomainFromString("own.test"), sets[web.Domain()]))

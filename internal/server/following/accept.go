@@ -33,7 +33,6 @@ const (
 )
 
 const (
-	useJWTSVID = "jwt-svid"
 	// maxRoots and maxKeys leave room for this CA's own in a bundle.
 	maxRoots = 64
 	maxKeys  = 64
@@ -82,7 +81,7 @@ func accept(s *document.DomainState, b *spiffebundle.Bundle, force bool, now tim
 	}
 	for _, k := range b.Keys {
 		switch {
-		case k.Use != useJWTSVID:
+		case k.Use != spiffebundle.UseJWT:
 		case s.JWTKey(k.ID) != nil:
 			seen(k.ID)
 		case !ownKeyID.MatchString(k.ID):
@@ -150,7 +149,7 @@ func normalize(k spiffebundle.Key) (json.RawMessage, error) {
 	if jwk.UnmarshalJSON(k.JWK) != nil || !jwk.Valid() || !jwk.IsPublic() {
 		return nil, access.Reject(ReasonInvalid, "JWT key %.80q is not a valid public key", k.ID)
 	}
-	return jose.JSONWebKey{Key: jwk.Key, KeyID: k.ID, Use: useJWTSVID}.MarshalJSON()
+	return jose.JSONWebKey{Key: jwk.Key, KeyID: k.ID, Use: spiffebundle.UseJWT}.MarshalJSON()
 }
 
 // verifier returns the roots that verify SPIRE's endpoint: its own or, if it has none, those that it shares with this

@@ -107,7 +107,7 @@ func bundle(sequence uint64, roots []*pkitest.CA, keyIDs ...string) []byte {
 	}
 	for _, id := range keyIDs {
 		key := pkitest.Must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))
-		jwk := pkitest.Must(jose.JSONWebKey{Key: key.Public(), KeyID: id, Use: useJWTSVID}.MarshalJSON())
+		jwk := pkitest.Must(jose.JSONWebKey{Key: key.Public(), KeyID: id, Use: spiffebundle.UseJWT}.MarshalJSON())
 		b.Keys = append(b.Keys, spiffebundle.Key{JWK: jwk})
 	}
 	return pkitest.Must(b.Marshal())

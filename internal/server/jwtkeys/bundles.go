@@ -19,8 +19,6 @@ import (
 	"github.com/chancery-project/chancery/trust/spiffebundle"
 )
 
-const useJWTSVID = "jwt-svid"
-
 // publicKeys returns the published keys with the given use.
 func publicKeys(s *document.DomainState, use string) ([]jose.JSONWebKey, error) {
 	all := []jose.JSONWebKey{}
@@ -43,7 +41,7 @@ func SPIFFEBundles(doc *document.Document, td trust.Domain, hint time.Duration) 
 		return nil, err
 	}
 	state := doc.Of(td)
-	jwks, err := publicKeys(state, useJWTSVID)
+	jwks, err := publicKeys(state, spiffebundle.UseJWT)
 	if err != nil {
 		return nil, err
 	}
@@ -53,7 +51,7 @@ func SPIFFEBundles(doc *document.Document, td trust.Domain, hint time.Duration) 
 		if err != nil {
 			return nil, fmt.Errorf("JWT key %s: %w", jwk.KeyID, err)
 		}
-		keys = append(keys, spiffebundle.Key{Use: useJWTSVID, ID: jwk.KeyID, JWK: data})
+		keys = append(keys, spiffebundle.Key{Use: spiffebundle.UseJWT, ID: jwk.KeyID, JWK: data})
 	}
 	slices.SortFunc(keys, func(a, b spiffebundle.Key) int { return strings.Compare(a.ID, b.ID) })
 	var all []*spiffebundle.Bundle
@@ -72,7 +70,7 @@ func SPIFFEBundles(doc *document.Document, td trust.Domain, hint time.Duration) 
 func keySet(b *spiffebundle.Bundle) (jwks []byte, omitted []string) {
 	var keys []json.RawMessage
 	for _, k := range b.Keys {
-		if k.Use != useJWTSVID {
+		if k.Use != spiffebundle.UseJWT {
 			continue
 		}
 		if jwk := new(jose.JSONWebKey); jwk.UnmarshalJSON(k.JWK) != nil || !jwk.Valid() || !jwk.IsPublic() {

@@ -20,7 +20,7 @@ func FollowedKeys(f *document.Followed) (keys []spiffebundle.Key) {
 			ID string `json:"kid"`
 		}
 		if json.Unmarshal(jwk, &header) == nil {
-			keys = append(keys, spiffebundle.Key{Use: useJWTSVID, ID: header.ID, JWK: jsontext.Value(jwk)})
+			keys = append(keys, spiffebundle.Key{Use: spiffebundle.UseJWT, ID: header.ID, JWK: jsontext.Value(jwk)})
 		}
 	}
 	return keys

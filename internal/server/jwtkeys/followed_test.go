@@ -6,13 +6,14 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/trust/spiffebundle"
 )
 
 func TestAKeyWaitsUntilSPIREHasIt(t *testing.T) {
 	bubble(t, func(t *testing.T, f *fleet) {
 		a := f.add("a", &Config{})
 		f.after(0)
-		first, jwk := a.signsWith(), must(publicKeys(a.c.state(), useJWTSVID))[0]
+		first, jwk := a.signsWith(), must(publicKeys(a.c.state(), spiffebundle.UseJWT))[0]
 		jwk.KeyID = "SPIRE"
 		follow := func(ours map[string]time.Time) {
 			a.change(t, func(d *document.Document) {

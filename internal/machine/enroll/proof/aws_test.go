@@ -98,8 +98,8 @@ func TestMetadataServiceFailures(t *testing.T) {
 		"status 307": func(w http.ResponseWriter, r *http.Request) {
 			http.Redirect(w, r, "/elsewhere", http.StatusTemporaryRedirect)
 		},
-		"more than":  func(w http.ResponseWriter, _ *http.Request) { w.Write(make([]byte, 1<<20)) },
-		"not base64": func(w http.ResponseWriter, _ *http.Request) { w.Write([]byte("<html>")) },
+		"is larger than": func(w http.ResponseWriter, _ *http.Request) { w.Write(make([]byte, 1<<20)) },
+		"not base64":     func(w http.ResponseWriter, _ *http.Request) { w.Write([]byte("<html>")) },
 	} {
 		server := httptest.NewServer(handler)
 		t.Setenv("AWS_EC2_METADATA_SERVICE_ENDPOINT", server.URL+"/")

@@ -6,10 +6,11 @@ import (
 	"encoding/base64"
 	"errors"
 	"fmt"
-	"io"
 	"net/http"
 	"os"
 	"strings"
+
+	"github.com/chancery-project/chancery/internal/infile"
 )
 
 // InstanceIdentity requests the signed instance identity document of this EC2 instance, by IMDSv2 only. The variable
@@ -51,10 +52,6 @@ func askMetadata(ctx context.Context, method, url, header, value string) (string
 	if response.StatusCode != http.StatusOK {
 		return "", fmt.Errorf("%s answered with status %d", url, response.StatusCode)
 	}
-	const limit = 2 * maxInstanceIdentity
-	body, err := io.ReadAll(io.LimitReader(response.Body, limit+1))
-	if len(body) > limit {
-		return "", fmt.Errorf("%s answered with more than %d bytes", url, limit)
-	}
+	body, err := infile.ReadAll("the response of "+url, response.Body, 2*maxInstanceIdentity)
 	return strings.TrimSpace(string(body)), err
 }

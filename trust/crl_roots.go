@@ -20,7 +20,11 @@ func (c *CRLs) WithRootCRLs(b *Bundle, ders [][]byte, last *CRLs, now time.Time)
 		return nil, nil
 	}
 	roots := b.All()
-	if len(ders) > MaxCRLs || len(slices.Concat(ders...)) > maxRootCRLBytes {
+	size := 0
+	for _, der := range ders {
+		size += len(der)
+	}
+	if len(ders) > MaxCRLs || size > maxRootCRLBytes {
 		return nil, fmt.Errorf("too many or too large CRLs of roots; the limits are %d and %d bytes",
 			MaxCRLs, maxRootCRLBytes)
 	}

@@ -150,14 +150,7 @@ func (h *nodeHost) Pod(ctx context.Context, namespace, name, uid string) (*broke
 	n := h.node
 	for timeout := time.After(unknownPodWait); ; {
 		changed := n.changed.Next()
-		n.mu.Lock()
-		found, listErr := n.pods[uid], n.listErr
-		for _, p := range n.pods {
-			if spec := p.spec.Load(); uid == "" && spec.Namespace == namespace && spec.Name == name {
-				found = p
-			}
-		}
-		n.mu.Unlock()
+		found, listErr := h.find(namespace, name, uid)
 		if found != nil {
 			if spec := found.spec.Load(); name == "" || spec.Namespace == namespace && spec.Name == name {
 				return found.brokered(), nil
@@ -176,6 +169,22 @@ func (h *nodeHost) Pod(ctx context.Context, namespace, name, uid string) (*broke
 		}
 		return nil, &broker.Refusal{Reason: broker.ReasonNotFound, Message: "this node runs no such pod"}
 	}
+}
+
+// find returns the pod with a UID or, without one, a name. The error is why the node has no current list of pods.
+func (h *nodeHost) find(namespace, name, uid string) (_ *pod, listErr error) {
+	n := h.node
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if uid != "" {
+		return n.pods[uid], n.listErr
+	}
+	for _, p := range n.pods {
+		if spec := p.spec.Load(); spec.Namespace == namespace && spec.Name == name {
+			return p, n.listErr
+		}
+	}
+	return nil, n.listErr
 }
 
 // machineHost implements broker.Host for the processes of a machine.

@@ -8,7 +8,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"regexp"
 	"strings"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
@@ -19,6 +18,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/keys"
+	"github.com/chancery-project/chancery/internal/text/pattern"
 )
 
 // awsPendingDays is the shortest wait before AWS deletes a key.
@@ -53,7 +53,7 @@ func (s awsService) create(ctx context.Context, kt ca.KeyType) (string, error) {
 	return "awskms:key-id=" + aws.ToString(out.KeyMetadata.KeyId), nil
 }
 
-var awsRef = regexp.MustCompile(`^awskms:key-id=([0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12})$`)
+var awsRef = pattern.New(`^awskms:key-id=([0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12})$`)
 
 func awsKeyID(ref string) (string, error) {
 	m := awsRef.FindStringSubmatch(ref)

@@ -8,7 +8,6 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"regexp"
 	"strings"
 
 	"github.com/Azure/azure-sdk-for-go/sdk/azcore"
@@ -19,6 +18,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/keys"
+	"github.com/chancery-project/chancery/internal/text/pattern"
 )
 
 // azureService makes keys and signers by go.step.sm/crypto, and deletes keys by a client of its own, which that lacks.
@@ -68,7 +68,7 @@ func (s azureService) create(_ context.Context, kt ca.KeyType) (string, error) {
 }
 
 // azureRef is what go.step.sm/crypto calls a key.
-var azureRef = regexp.MustCompile(`^azurekms:name=(chancery-[0-9a-f]{32});vault=([A-Za-z0-9-]{3,24})\?version=[0-9a-f]{32}$`)
+var azureRef = pattern.New(`^azurekms:name=(chancery-[0-9a-f]{32});vault=([A-Za-z0-9-]{3,24})\?version=[0-9a-f]{32}$`)
 
 func (s azureService) keyName(ref string) (string, error) {
 	m := azureRef.FindStringSubmatch(ref)

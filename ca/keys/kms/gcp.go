@@ -6,7 +6,6 @@ import (
 	"context"
 	"crypto"
 	"fmt"
-	"regexp"
 	"strings"
 	"time"
 
@@ -19,6 +18,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/keys"
+	"github.com/chancery-project/chancery/internal/text/pattern"
 )
 
 // gcpPoll is the polling interval while a key is being generated.
@@ -79,7 +79,7 @@ func (s gcpService) create(ctx context.Context, kt ca.KeyType) (string, error) {
 	}
 }
 
-var gcpRef = regexp.MustCompile(`^/cryptoKeys/[a-zA-Z0-9_-]{1,63}/cryptoKeyVersions/[0-9]{1,9}$`)
+var gcpRef = pattern.New(`^/cryptoKeys/[a-zA-Z0-9_-]{1,63}/cryptoKeyVersions/[0-9]{1,9}$`)
 
 func (s gcpService) version(ref string) (string, error) {
 	name, _ := strings.CutPrefix(ref, "gcpkms:")

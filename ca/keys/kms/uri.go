@@ -13,9 +13,10 @@ import (
 	"fmt"
 	"maps"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/chancery-project/chancery/internal/text/pattern"
 )
 
 // URI says which service holds the keys, and where in it.
@@ -26,7 +27,7 @@ type URI struct {
 
 // attribute describes a valid value; place marks the required attribute.
 type attribute struct {
-	form  *regexp.Regexp
+	form  pattern.Lazy
 	place bool
 	like  string
 }
@@ -36,23 +37,23 @@ var file = attribute{like: "an absolute path"}
 // schemes are the services, and what their URIs may say.
 var schemes = map[string]map[string]attribute{
 	"awskms": {
-		"region": {regexp.MustCompile(`^[a-z]{2}[a-z0-9-]{2,28}[0-9]$`), true, "a region, such as eu-central-1"},
-		"profile": {regexp.MustCompile(`^[A-Za-z0-9_.-]{1,64}$`), false,
+		"region": {pattern.New(`^[a-z]{2}[a-z0-9-]{2,28}[0-9]$`), true, "a region, such as eu-central-1"},
+		"profile": {pattern.New(`^[A-Za-z0-9_.-]{1,64}$`), false,
 			"a profile in the AWS shared config files"},
 		"credentials-file": file,
 	},
 	"gcpkms": {
 		"ring":             {ringForm, true, "projects/PROJECT/locations/LOCATION/keyRings/RING"},
-		"protection-level": {regexp.MustCompile(`^(software|hsm)$`), false, "software or hsm"},
+		"protection-level": {pattern.New(`^(software|hsm)$`), false, "software or hsm"},
 		"credentials-file": file,
 	},
 	"azurekms": {
-		"vault": {regexp.MustCompile(`^[A-Za-z][A-Za-z0-9-]{1,22}[A-Za-z0-9]$`), true, "the name of a Key Vault"},
-		"hsm":   {regexp.MustCompile(`^(true|false)$`), false, "true or false"},
+		"vault": {pattern.New(`^[A-Za-z][A-Za-z0-9-]{1,22}[A-Za-z0-9]$`), true, "the name of a Key Vault"},
+		"hsm":   {pattern.New(`^(true|false)$`), false, "true or false"},
 	},
 }
 
-var ringForm = regexp.MustCompile(`^projects/[a-z0-9:.-]{4,63}/locations/[a-zA-Z0-9_-]{1,63}/keyRings/[a-zA-Z0-9_-]{1,63}$`)
+var ringForm = pattern.New(`^projects/[a-z0-9:.-]{4,63}/locations/[a-zA-Z0-9_-]{1,63}/keyRings/[a-zA-Z0-9_-]{1,63}$`)
 
 const examples = "awskms:region=eu-central-1, gcpkms:ring=projects/P/locations/L/keyRings/R or azurekms:vault=NAME"
 

@@ -1,8 +1,10 @@
 package enroll
 
-import "regexp"
+import (
+	"github.com/chancery-project/chancery/internal/text/pattern"
+)
 
-var validName = regexp.MustCompile(`^[A-Za-z0-9][\w.-]{0,127}$`)
+var validName = pattern.New(`^[A-Za-z0-9][\w.-]{0,127}$`)
 
 // ValidName reports whether a machine, a group or a method may have the name.
 func ValidName(name string) bool { return validName.MatchString(name) }

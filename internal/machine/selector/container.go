@@ -6,11 +6,12 @@ import (
 	"fmt"
 	"os"
 	"os/user"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/chancery-project/chancery/internal/text/pattern"
 )
 
 // engineTimeout bounds all requests about one process.
@@ -18,10 +19,10 @@ const engineTimeout = 5 * time.Second
 
 var (
 	// containerCgroup matches the cgroup of a container under Docker and Podman, with either cgroup driver.
-	containerCgroup = regexp.MustCompile(`^(?:docker-|libpod-|libpod-payload-)?([0-9a-f]{64})(?:\.scope)?$`)
-	userManager     = regexp.MustCompile(`^user@([0-9]+)\.service$`)
-	imageReference  = regexp.MustCompile(`^[A-Za-z0-9][\w.:/-]*(@sha256:[0-9a-f]{64})?$`)
-	containerName   = regexp.MustCompile(`^[A-Za-z0-9][\w.-]*$`)
+	containerCgroup = pattern.New(`^(?:docker-|libpod-|libpod-payload-)?([0-9a-f]{64})(?:\.scope)?$`)
+	userManager     = pattern.New(`^user@([0-9]+)\.service$`)
+	imageReference  = pattern.New(`^[A-Za-z0-9][\w.:/-]*(@sha256:[0-9a-f]{64})?$`)
+	containerName   = pattern.New(`^[A-Za-z0-9][\w.-]*$`)
 )
 
 // placement is the container that a process's cgroup names. Users can name their own cgroups, so it proves nothing

@@ -11,12 +11,13 @@ import (
 	"fmt"
 	"math"
 	"path"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 	"unicode"
 	"unicode/utf8"
+
+	"github.com/chancery-project/chancery/internal/text/pattern"
 )
 
 // Limits of a selector and of a set.
@@ -49,10 +50,10 @@ var types = []string{
 }
 
 var (
-	accountName = regexp.MustCompile(`^[\pL\pN_.][\pL\pN_.@\\$ -]*$`)
-	number      = regexp.MustCompile(`^[0-9]+$`)
-	serviceName = regexp.MustCompile(`^[A-Za-z0-9:_.\\-]+(@[A-Za-z0-9:_.\\@-]+)?\.service$`)
-	digest      = regexp.MustCompile(`^[0-9a-f]{64}$`)
+	accountName = pattern.New(`^[\pL\pN_.][\pL\pN_.@\\$ -]*$`)
+	number      = pattern.New(`^[0-9]+$`)
+	serviceName = pattern.New(`^[A-Za-z0-9:_.\\-]+(@[A-Za-z0-9:_.\\@-]+)?\.service$`)
+	digest      = pattern.New(`^[0-9a-f]{64}$`)
 )
 
 // Selector is one condition on a process.

@@ -3,6 +3,7 @@ package ads
 import (
 	"math"
 	"slices"
+	"sync"
 
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
@@ -25,19 +26,25 @@ var (
 		}}
 	}()
 
-	sameHTTPVersion = upstreamHTTP(nil)
+	sameHTTPVersion = sync.OnceValue(func() map[string]*anypb.Any {
+		return upstreamHTTP(nil)
+	})
 
 	// With automatic mTLS, plaintext is the marked exception.
 	plaintextMark     = &structpb.Struct{Fields: map[string]*structpb.Value{"plaintext": structpb.NewBoolValue(true)}}
 	plaintextMetadata = &corev3.Metadata{
 		FilterMetadata: map[string]*structpb.Struct{"envoy.transport_socket_match": plaintextMark},
 	}
-	plaintextMatch = []*clusterv3.Cluster_TransportSocketMatch{{
-		Name: "plaintext", Match: plaintextMark, TransportSocket: rawSocket,
-	}}
-	rawSocket = &corev3.TransportSocket{
-		Name: "raw", ConfigType: &corev3.TransportSocket_TypedConfig{TypedConfig: pack(&rawv3.RawBuffer{})},
-	}
+	plaintextMatch = sync.OnceValue(func() []*clusterv3.Cluster_TransportSocketMatch {
+		return []*clusterv3.Cluster_TransportSocketMatch{{
+			Name: "plaintext", Match: plaintextMark, TransportSocket: rawSocket(),
+		}}
+	})
+	rawSocket = sync.OnceValue(func() *corev3.TransportSocket {
+		return &corev3.TransportSocket{
+			Name: "raw", ConfigType: &corev3.TransportSocket_TypedConfig{TypedConfig: pack(&rawv3.RawBuffer{})},
+		}
+	})
 )
 
 func httpOptions(o *upstreamv3.HttpProtocolOptions) map[string]*anypb.Any {
@@ -47,7 +54,7 @@ func httpOptions(o *upstreamv3.HttpProtocolOptions) map[string]*anypb.Any {
 func newCluster(name string, kind clusterv3.Cluster_DiscoveryType) *clusterv3.Cluster {
 	c := &clusterv3.Cluster{
 		Name: name, ClusterDiscoveryType: &clusterv3.Cluster_Type{Type: kind}, CircuitBreakers: noLimits,
-		TypedExtensionProtocolOptions: sameHTTPVersion,
+		TypedExtensionProtocolOptions: sameHTTPVersion(),
 	}
 	switch kind {
 	case clusterv3.Cluster_ORIGINAL_DST:
@@ -82,7 +89,7 @@ func secure(c *clusterv3.Cluster, d *mesh.Destination, p *mesh.Port, t Trust) {
 		}
 		c.TransportSocket = meshClient(t, names, p.TLS.SNI, p.Protocol)
 		if p.TLS.Mode == mesh.Auto {
-			c.TransportSocketMatches = plaintextMatch
+			c.TransportSocketMatches = plaintextMatch()
 		}
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"net/netip"
 	"slices"
 	"strconv"
+	"sync"
 	"time"
 
 	xdsmatcherv3 "github.com/cncf/xds/go/xds/type/matcher/v3"
@@ -80,7 +81,7 @@ func (o *own) dispatchListener(namedPorts []uint16) *listenerv3.Listener {
 	l := &listenerv3.Listener{
 		Name: captureListener, Address: addressOf(netip.AddrPortFrom(loopback, OutboundPort)),
 		TrafficDirection: corev3.TrafficDirection_OUTBOUND,
-		ListenerFilters:  []*listenerv3.ListenerFilter{originalDestination},
+		ListenerFilters:  []*listenerv3.ListenerFilter{originalDestination()},
 		FilterChains: []*listenerv3.FilterChain{
 			o.askChain(),
 			{Name: byNameChain, Filters: hopFilters(byNameChain+"|%DOWNSTREAM_LOCAL_PORT%",
@@ -144,7 +145,7 @@ func (o *own) askChain() *listenerv3.FilterChain {
 	}
 	p.AccessLog = append(p.AccessLog, &accesslogv3.AccessLog{
 		Name: "agent", Filter: onlyTypes(each, datav3.AccessLogType_TcpPeriodic),
-		ConfigType: &accesslogv3.AccessLog_TypedConfig{TypedConfig: useLog},
+		ConfigType: &accesslogv3.AccessLog_TypedConfig{TypedConfig: useLog()},
 	})
 	return &listenerv3.FilterChain{Name: askChain, Filters: hopFilters(dialedAddress, waitForCluster(p))}
 }
@@ -162,7 +163,7 @@ func onlyIf(logs []*accesslogv3.AccessLog, filter *logFilter) (out []*accesslogv
 	return out
 }
 
-var useLog = func() *anypb.Any {
+var useLog = sync.OnceValue(func() *anypb.Any {
 	service := agentAPI(corev3.ApiConfigSource_GRPC).GrpcServices[0]
 	service.InitialMetadata = []*corev3.HeaderValue{{Key: useLogName, Value: "1"}}
 	service.GetEnvoyGrpc().RetryPolicy = nil // the next entry opens a new stream
@@ -170,7 +171,7 @@ var useLog = func() *anypb.Any {
 		LogName: useLogName, GrpcService: service, TransportApiVersion: corev3.ApiVersion_V3,
 		BufferSizeBytes: wrapperspb.UInt32(0), // a connection may be waiting
 	}})
-}()
+})
 
 func waitForCluster(p *tcpproxyv3.TcpProxy) *tcpproxyv3.TcpProxy {
 	p.OnDemand = &tcpproxyv3.TcpProxy_OnDemand{OdcdsConfig: lookups, Timeout: durationpb.New(lookupTimeout)}

@@ -66,7 +66,7 @@ func hostHeader(address string) string {
 // backendSocket returns the transport for connections to an external backend itself.
 func backendSocket(b *mesh.Backend) *corev3.TransportSocket {
 	if b.TLS.Mode == mesh.Disable {
-		return rawSocket
+		return rawSocket()
 	}
 	socket, c := fileClient(b.TLS, ""), new(tlsv3.UpstreamTlsContext)
 	if socket.GetTypedConfig().UnmarshalTo(c) != nil || c.GetCommonTlsContext().GetValidationContext() == nil {
@@ -126,7 +126,7 @@ func (o *own) namedListener(port uint16, all []*mesh.Destination) *listenerv3.Li
 		DefaultFilterChain: tcpChain(unknown, logs),
 	}
 	o.alsoListen(l, netip.AddrPortFrom(netip.IPv6Unspecified(), port))
-	detectOutbound(l, port, tlsInspector, httpInspector)
+	detectOutbound(l, port, tlsInspector(), httpInspector())
 	l.DefaultFilterChain.Filters = withGuard(l.DefaultFilterChain.Filters) // a late request must not pass through
 	m := httpProxy("outbound", unknown, logs)
 	for _, d := range all {

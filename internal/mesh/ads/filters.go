@@ -26,11 +26,19 @@ import (
 const detectFor = time.Second
 
 var (
-	originalDestination = listenerFilter("envoy.filters.listener.original_dst", &originalv3.OriginalDst{})
-	tlsInspector        = listenerFilter("envoy.filters.listener.tls_inspector", &inspecttlsv3.TlsInspector{})
-	httpInspector       = listenerFilter("envoy.filters.listener.http_inspector", &inspecthttpv3.HttpInspector{})
+	originalDestination = sync.OnceValue(func() *listenerv3.ListenerFilter {
+		return listenerFilter("envoy.filters.listener.original_dst", &originalv3.OriginalDst{})
+	})
+	tlsInspector = sync.OnceValue(func() *listenerv3.ListenerFilter {
+		return listenerFilter("envoy.filters.listener.tls_inspector", &inspecttlsv3.TlsInspector{})
+	})
+	httpInspector = sync.OnceValue(func() *listenerv3.ListenerFilter {
+		return listenerFilter("envoy.filters.listener.http_inspector", &inspecthttpv3.HttpInspector{})
+	})
 
-	router = httpFilter("router", &routerv3.Router{SuppressEnvoyHeaders: true})
+	router = sync.OnceValue(func() *hcmv3.HttpFilter {
+		return httpFilter("router", &routerv3.Router{SuppressEnvoyHeaders: true})
+	})
 
 	// plainHTTP are the protocols that the HTTP inspector reports.
 	plainHTTP = []string{"http/1.0", "http/1.1", "h2c"}

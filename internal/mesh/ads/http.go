@@ -67,22 +67,22 @@ func httpProxy(
 		UpgradeConfigs: []*hcmv3.HttpConnectionManager_UpgradeConfig{
 			{UpgradeType: anyUpgrade}, {UpgradeType: "CONNECT"},
 		},
-		EarlyHeaderMutationExtensions: renameUpgrade,
+		EarlyHeaderMutationExtensions: renameUpgrade(),
 		MaxRequestHeadersKb:           wrapperspb.UInt32(maxHeadersKiB),
 		CommonHttpProtocolOptions:     &corev3.HttpProtocolOptions{MaxHeadersCount: wrapperspb.UInt32(maxHeaders)},
 		HttpProtocolOptions: &corev3.Http1ProtocolOptions{
 			AcceptHttp_10: true, DefaultHostForHttp_10: "localhost", IgnoreHttp_11Upgrade: upgradesToHTTP,
-			EnableTrailers: true, HeaderKeyFormat: keepCase,
+			EnableTrailers: true, HeaderKeyFormat: keepCase(),
 		},
-		LocalReplyConfig: inboundResets,
+		LocalReplyConfig: inboundResets(),
 	}
 	guard := inboundGuard()
 	if stats == "outbound" {
-		guard, m.LocalReplyConfig = outboundGuard(), outboundResets
+		guard, m.LocalReplyConfig = outboundGuard(), outboundResets()
 		// Without one, draining cannot shorten it.
 		m.CommonHttpProtocolOptions.IdleTimeout = noTimeout
 	}
-	m.HttpFilters = slices.Concat([]*hcmv3.HttpFilter{restoreUpgrade}, filters, []*hcmv3.HttpFilter{guard, router})
+	m.HttpFilters = slices.Concat([]*hcmv3.HttpFilter{restoreUpgrade()}, filters, []*hcmv3.HttpFilter{guard, router()})
 	return m
 }
 
@@ -95,7 +95,7 @@ func upstreamHTTP(idle *durationpb.Duration) map[string]*anypb.Any {
 		},
 		UpstreamProtocolOptions: &upstreamv3.HttpProtocolOptions_UseDownstreamProtocolConfig{
 			UseDownstreamProtocolConfig: &upstreamv3.HttpProtocolOptions_UseDownstreamHttpConfig{
-				HttpProtocolOptions:  &corev3.Http1ProtocolOptions{EnableTrailers: true, HeaderKeyFormat: keepCase},
+				HttpProtocolOptions:  &corev3.Http1ProtocolOptions{EnableTrailers: true, HeaderKeyFormat: keepCase()},
 				Http2ProtocolOptions: &corev3.Http2ProtocolOptions{},
 			},
 		},
@@ -108,13 +108,15 @@ func toApplication(c *clusterv3.Cluster) *clusterv3.Cluster {
 	return c
 }
 
-var keepCase = &corev3.Http1ProtocolOptions_HeaderKeyFormat{
-	HeaderFormat: &corev3.Http1ProtocolOptions_HeaderKeyFormat_StatefulFormatter{
-		StatefulFormatter: &corev3.TypedExtensionConfig{
-			Name: "case", TypedConfig: pack(&casev3.PreserveCaseFormatterConfig{ForwardReasonPhrase: true}),
+var keepCase = sync.OnceValue(func() *corev3.Http1ProtocolOptions_HeaderKeyFormat {
+	return &corev3.Http1ProtocolOptions_HeaderKeyFormat{
+		HeaderFormat: &corev3.Http1ProtocolOptions_HeaderKeyFormat_StatefulFormatter{
+			StatefulFormatter: &corev3.TypedExtensionConfig{
+				Name: "case", TypedConfig: pack(&casev3.PreserveCaseFormatterConfig{ForwardReasonPhrase: true}),
+			},
 		},
-	},
-}
+	}
+})
 
 // retrySafe repeats a request without side effects once, if its connection failed before any response. Clients do
 // that on connections that they reuse, but cannot know that the proxy reused one.
@@ -150,20 +152,24 @@ var upgradesToHTTP = func() (all []*matcherv3.StringMatcher) {
 }()
 
 var (
-	renameUpgrade = []*corev3.TypedExtensionConfig{{Name: "upgrade", TypedConfig: pack(&earlyv3.HeaderMutation{
-		Mutations: []*rulesv3.HeaderMutation{
-			removeHeader(upgradeHeader),
-			setHeader(upgradeHeader, "%REQ(upgrade)%", corev3.HeaderValueOption_ADD_IF_ABSENT),
-			// Envoy would drop a chunked body, so such an upgrade gets a name that it refuses.
-			setHeader("upgrade", anyUpgrade+"%REQ(transfer-encoding)%", corev3.HeaderValueOption_OVERWRITE_IF_EXISTS),
-		},
-	})}}
-	restoreUpgrade = httpFilter("upgrade", &mutationv3.HeaderMutation{Mutations: &mutationv3.Mutations{
-		RequestMutations: []*rulesv3.HeaderMutation{
-			setHeader("upgrade", "%REQ("+upgradeHeader+")%", corev3.HeaderValueOption_OVERWRITE_IF_EXISTS),
-			removeHeader(upgradeHeader),
-		},
-	}})
+	renameUpgrade = sync.OnceValue(func() []*corev3.TypedExtensionConfig {
+		return []*corev3.TypedExtensionConfig{{Name: "upgrade", TypedConfig: pack(&earlyv3.HeaderMutation{
+			Mutations: []*rulesv3.HeaderMutation{
+				removeHeader(upgradeHeader),
+				setHeader(upgradeHeader, "%REQ(upgrade)%", corev3.HeaderValueOption_ADD_IF_ABSENT),
+				// Envoy would drop a chunked body, so such an upgrade gets a name that it refuses.
+				setHeader("upgrade", anyUpgrade+"%REQ(transfer-encoding)%", corev3.HeaderValueOption_OVERWRITE_IF_EXISTS),
+			},
+		})}}
+	})
+	restoreUpgrade = sync.OnceValue(func() *hcmv3.HttpFilter {
+		return httpFilter("upgrade", &mutationv3.HeaderMutation{Mutations: &mutationv3.Mutations{
+			RequestMutations: []*rulesv3.HeaderMutation{
+				setHeader("upgrade", "%REQ("+upgradeHeader+")%", corev3.HeaderValueOption_OVERWRITE_IF_EXISTS),
+				removeHeader(upgradeHeader),
+			},
+		}})
+	})
 )
 
 func setHeader(name, value string, action corev3.HeaderValueOption_HeaderAppendAction) *rulesv3.HeaderMutation {
@@ -195,12 +201,16 @@ func streamGuard(root string) *hcmv3.HttpFilter {
 // it would without the proxy. Failures of the mesh itself stay 503. A client's proxy could not tell the two apart from
 // a closed connection, so the server's proxy sends it the marked response.
 var (
-	inboundResets = &hcmv3.LocalReplyConfig{Mappers: []*hcmv3.ResponseMapper{
-		markReset("connection.mtls", httpguard.Relay), markReset("true", "now"),
-	}}
-	outboundResets = &hcmv3.LocalReplyConfig{Mappers: []*hcmv3.ResponseMapper{
-		markReset("!has(upstream.uri_san_peer_certificate)", "now"),
-	}}
+	inboundResets = sync.OnceValue(func() *hcmv3.LocalReplyConfig {
+		return &hcmv3.LocalReplyConfig{Mappers: []*hcmv3.ResponseMapper{
+			markReset("connection.mtls", httpguard.Relay), markReset("true", "now"),
+		}}
+	})
+	outboundResets = sync.OnceValue(func() *hcmv3.LocalReplyConfig {
+		return &hcmv3.LocalReplyConfig{Mappers: []*hcmv3.ResponseMapper{
+			markReset("!has(upstream.uri_san_peer_certificate)", "now"),
+		}}
+	})
 )
 
 func markReset(condition, value string) *hcmv3.ResponseMapper {

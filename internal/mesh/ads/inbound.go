@@ -156,7 +156,7 @@ func (o *own) capturedInbound() *listenerv3.Listener {
 	}
 	l := o.inboundListener(netip.AddrPortFrom(netip.IPv4Unspecified(), InboundPort), inboundCluster, "", plaintext)
 	l.FilterChainMatcher = byValue(input("port", &inputsv3.DestinationPortInput{}), cases, others)
-	l.ListenerFilters = slices.Insert(l.ListenerFilters, 0, originalDestination)
+	l.ListenerFilters = slices.Insert(l.ListenerFilters, 0, originalDestination())
 	o.alsoListen(l, netip.AddrPortFrom(netip.IPv6Unspecified(), InboundPort))
 	return l
 }
@@ -179,7 +179,7 @@ func (o *own) inboundListener(address netip.AddrPort, cluster, scope string, pla
 		Name: "inbound|" + address.String(), Address: addressOf(address),
 		TrafficDirection: corev3.TrafficDirection_INBOUND, AccessLog: o.refusalLogs(),
 	}
-	detect(l, tlsInspector, httpInspector)
+	detect(l, tlsInspector(), httpInspector())
 	roots := o.proxy.clientRoots()
 	l.FilterChains = []*listenerv3.FilterChain{
 		{

@@ -3,6 +3,7 @@ package ads
 import (
 	"net/netip"
 	"slices"
+	"sync"
 
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
 	mutationv3 "github.com/envoyproxy/go-control-plane/envoy/config/common/mutation_rules/v3"
@@ -66,7 +67,7 @@ func makeInternal(l *listenerv3.Listener, name string) *listenerv3.Listener {
 	l.ListenerSpecifier = &listenerv3.Listener_InternalListener{
 		InternalListener: new(listenerv3.Listener_InternalListenerConfig),
 	}
-	l.ListenerFilters = slices.Insert(l.ListenerFilters, 0, originalDestination)
+	l.ListenerFilters = slices.Insert(l.ListenerFilters, 0, originalDestination())
 	return l
 }
 
@@ -114,14 +115,16 @@ func routeByAddress(m *hcmv3.HttpConnectionManager) {
 }
 
 // hopSocket passes the shared filter state on to an internal listener.
-var hopSocket = &corev3.TransportSocket{Name: "internal", ConfigType: &corev3.TransportSocket_TypedConfig{
-	TypedConfig: pack(&internalv3.InternalUpstreamTransport{TransportSocket: rawSocket}),
-}}
+var hopSocket = sync.OnceValue(func() *corev3.TransportSocket {
+	return &corev3.TransportSocket{Name: "internal", ConfigType: &corev3.TransportSocket_TypedConfig{
+		TypedConfig: pack(&internalv3.InternalUpstreamTransport{TransportSocket: rawSocket()}),
+	}}
+})
 
 // hopCluster returns a cluster that leads to an internal listener.
 func hopCluster(name, listener string) *clusterv3.Cluster {
 	c := newCluster(name, clusterv3.Cluster_STATIC)
-	c.AltStatName, c.TransportSocket, c.TypedExtensionProtocolOptions = "internal", hopSocket, nil
+	c.AltStatName, c.TransportSocket, c.TypedExtensionProtocolOptions = "internal", hopSocket(), nil
 	c.LoadAssignment = assignment(name, []*endpointv3.LbEndpoint{endpointAt(&corev3.Address{
 		Address: &corev3.Address_EnvoyInternalAddress{EnvoyInternalAddress: &corev3.EnvoyInternalAddress{
 			AddressNameSpecifier: &corev3.EnvoyInternalAddress_ServerListenerName{ServerListenerName: listener},

@@ -5,6 +5,7 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+	"sync"
 
 	accesslogv3 "github.com/envoyproxy/go-control-plane/envoy/config/accesslog/v3"
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
@@ -110,15 +111,17 @@ func (r *resources) addEDS(
 }
 
 // announceHTTP tells the server's proxy that a connection to a port without a declared protocol carries HTTP.
-var announceHTTP = httpFilter("alpn", &httpstatev3.Config{OnRequestHeaders: []*statev3.FilterStateValue{
-	filterState("envoy.network.application_protocols", alpnHTTP+","+alpnTCP),
-}})
+var announceHTTP = sync.OnceValue(func() *hcmv3.HttpFilter {
+	return httpFilter("alpn", &httpstatev3.Config{OnRequestHeaders: []*statev3.FilterStateValue{
+		filterState("envoy.network.application_protocols", alpnHTTP+","+alpnTCP),
+	}})
+})
 
 func outboundLogs(off bool) []*accesslogv3.AccessLog {
 	if off {
 		return nil
 	}
-	return outboundLog
+	return outboundLog()
 }
 
 // webPorts are customary for HTTP or HTTPS, and for no protocol in which the server speaks first. There, the proxy
@@ -157,8 +160,8 @@ func outboundListener(address netip.AddrPort, cluster string, p *mesh.Port, noLo
 		l.FilterChains = append(l.FilterChains, http())
 		return l
 	case detected(p):
-		detectOutbound(l, p.Number, httpInspector)
-		chain := http(announceHTTP)
+		detectOutbound(l, p.Number, httpInspector())
+		chain := http(announceHTTP())
 		chain.FilterChainMatch = &listenerv3.FilterChainMatch{ApplicationProtocols: plainHTTP}
 		l.FilterChains = append(l.FilterChains, chain)
 	}

@@ -188,7 +188,7 @@ func (o *own) alsoListen(l *listenerv3.Listener, a netip.AddrPort) {
 
 func (o *own) readiness() *listenerv3.Listener {
 	m := &hcmv3.HttpConnectionManager{
-		StatPrefix: readyListener, HttpFilters: []*hcmv3.HttpFilter{router},
+		StatPrefix: readyListener, HttpFilters: []*hcmv3.HttpFilter{router()},
 		RouteSpecifier: routes(&routev3.Route{
 			Match:  &routev3.RouteMatch{PathSpecifier: &routev3.RouteMatch_Path{Path: "/healthz/ready"}},
 			Action: &routev3.Route_DirectResponse{DirectResponse: &routev3.DirectResponseAction{Status: 200}},

@@ -12,11 +12,11 @@ import (
 	"encoding/json/v2"
 	"fmt"
 	"maps"
-	"regexp"
 	"slices"
 	"time"
 
 	"github.com/chancery-project/chancery/internal/mesh/registry"
+	"github.com/chancery-project/chancery/internal/text/pattern"
 	"github.com/chancery-project/chancery/internal/yamldoc"
 	"github.com/chancery-project/chancery/policy"
 )
@@ -143,8 +143,8 @@ func (p *parser) result(value any) (any, []policy.Problem) {
 
 var (
 	// validName is also valid in a host name, with room for a suffix.
-	validName       = regexp.MustCompile(`^[a-z0-9]([a-z0-9_.-]{0,228}[a-z0-9])?$`)
-	validObjectName = regexp.MustCompile(`^[a-z0-9_.-]{1,253}$`)
+	validName       = pattern.New(`^[a-z0-9]([a-z0-9_.-]{0,228}[a-z0-9])?$`)
+	validObjectName = pattern.New(`^[a-z0-9_.-]{1,253}$`)
 )
 
 // isUniversal reports whether a document has the universal format. That format has no namespace to limit its author,

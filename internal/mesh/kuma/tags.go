@@ -5,10 +5,10 @@ import (
 	"encoding/json/v2"
 	"fmt"
 	"maps"
-	"regexp"
 	"slices"
 	"strings"
 
+	"github.com/chancery-project/chancery/internal/text/pattern"
 	"github.com/chancery-project/chancery/internal/yamldoc"
 )
 
@@ -73,9 +73,9 @@ func (t *Tags) UnmarshalJSON(data []byte) error {
 }
 
 var (
-	validKey      = regexp.MustCompile(`^[a-zA-Z0-9_.:/-]{1,317}$`)
-	validValue    = regexp.MustCompile(`^[a-zA-Z0-9_.:-]{1,253}$`)
-	validSelector = regexp.MustCompile(`^([a-zA-Z0-9_.:/-]{1,253}|\*)$`)
+	validKey      = pattern.New(`^[a-zA-Z0-9_.:/-]{1,317}$`)
+	validValue    = pattern.New(`^[a-zA-Z0-9_.:-]{1,253}$`)
+	validSelector = pattern.New(`^([a-zA-Z0-9_.:/-]{1,253}|\*)$`)
 )
 
 // tags checks the tags of a service or a Dataplane.
@@ -87,7 +87,7 @@ func (p *parser) tags(field string, t Tags) {
 }
 
 // values checks the syntax of tags, or of a selector.
-func (p *parser) values(field string, t Tags, valid *regexp.Regexp) {
+func (p *parser) values(field string, t Tags, valid pattern.Lazy) {
 	for _, key := range slices.Sorted(maps.Keys(t)) {
 		if !validKey.MatchString(key) {
 			p.fail(field, "invalid tag name %.80q", key)

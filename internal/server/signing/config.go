@@ -4,7 +4,6 @@ package signing
 
 import (
 	"fmt"
-	"regexp"
 	"strings"
 	"time"
 
@@ -12,6 +11,7 @@ import (
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/server/clusters"
 	"github.com/chancery-project/chancery/internal/text/human"
+	"github.com/chancery-project/chancery/internal/text/pattern"
 )
 
 // Config selects which Kubernetes certificate requests are signed.
@@ -66,7 +66,7 @@ const maxBackdate = 3 * time.Minute
 
 const leastLife = time.Hour
 
-var signerForm = regexp.MustCompile(`^[a-z0-9]([-a-z0-9.]{0,251}[a-z0-9])?/[a-zA-Z0-9]([-a-zA-Z0-9._:]{0,200}[a-zA-Z0-9])?$`)
+var signerForm = pattern.New(`^[a-z0-9]([-a-z0-9.]{0,251}[a-z0-9])?/[a-zA-Z0-9]([-a-zA-Z0-9._:]{0,200}[a-zA-Z0-9])?$`)
 
 // CheckSigner checks a signer name.
 func CheckSigner(field, name string) error {

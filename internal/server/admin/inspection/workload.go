@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"maps"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -20,6 +19,7 @@ import (
 	"github.com/chancery-project/chancery/internal/api/inspectionv1"
 	"github.com/chancery-project/chancery/internal/machine/enroll"
 	"github.com/chancery-project/chancery/internal/machine/rows"
+	"github.com/chancery-project/chancery/internal/text/pattern"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -29,7 +29,7 @@ const (
 )
 
 var (
-	validPodName = regexp.MustCompile(`^[a-z0-9]([a-z0-9.-]{0,251}[a-z0-9])?$`)
+	validPodName = pattern.New(`^[a-z0-9]([a-z0-9.-]{0,251}[a-z0-9])?$`)
 )
 
 // subject is the pod or machine of a request. Apart from cluster, any field may be unknown.

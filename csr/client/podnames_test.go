@@ -1,0 +1,38 @@
+package client
+
+import (
+	"crypto/x509"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/trust"
+)
+
+// Each renewal returns an SVID that still has other names than the pod, as it would from replicas that disagree.
+func TestRenewalsForNamesAreLimited(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		leaf, renewals := new(x509.Certificate), 0
+		s := &SyncConfig{
+			Served: func() ([]*trust.Identity, <-chan struct{}) {
+				return []*trust.Identity{{Chain: []*x509.Certificate{leaf}}}, nil
+			},
+			Renew: func(*x509.Certificate) { leaf, renewals = new(x509.Certificate), renewals+1 },
+		}
+		var p podNames
+		p.receive(&chanceryv1.PodNames{Pods: []*chanceryv1.PodNames_Pod{{DnsNames: []string{"web.shop.svc"}}}}, s)
+		for _, step := range []struct {
+			after time.Duration
+			want  int
+		}{{0, 10}, {59 * time.Second, 10}, {2 * time.Second, 11}, {time.Hour, 21}} {
+			time.Sleep(step.after)
+			for range 100 {
+				p.check(s)
+			}
+			if renewals != step.want {
+				t.Fatalf("%d renewals after a further %v; want %d", renewals, step.after, step.want)
+			}
+		}
+	})
+}

@@ -156,9 +156,9 @@ func (n *node) partition() (heal func()) {
 	return heal
 }
 
-// stopAPIServer kills the API server, and keeps it down until start is called or the test ends. The controller
-// manager exits too, as it does in a real cluster when it loses its lease. Otherwise it would afterwards take the missed
-// heartbeats for failed nodes, and remove every endpoint.
+// stopAPIServer kills the API server, and keeps it down until start is called or the test ends. The controller manager
+// and the scheduler exit too, as they do in a real cluster when they lose their leases. Otherwise, with stale caches,
+// the one would take missed heartbeats for failed nodes, and the other would place pods on a cordoned node.
 func (n *node) stopAPIServer() (start func()) {
 	n.on(1).sh(`touch /run/outage; cat /run/kube-{apiserver,controller-manager,scheduler}.pid | xargs kill -9`)
 	start = func() {

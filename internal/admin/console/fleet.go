@@ -114,7 +114,8 @@ func answerOf(ctx context.Context, c *adminclient.Conn, byNode bool) (*adminstat
 		return nil, err
 	}
 	a := &adminstatus.Answer{State: state}
-	summary := &fleetv1.SurveyAgentsRequest{Summarize: true, ByNode: byNode} // lists only agents that may have a problem
+	// A summary lists only the agents that may have a problem.
+	summary := &fleetv1.SurveyAgentsRequest{Summarize: true, ByNode: byNode}
 	a.Agents, a.AgentsErr = adminstatus.AskAgents(ctx, c, summary, largeResponse)
 	return a, nil
 }

@@ -26,9 +26,7 @@ var (
 		}}
 	}()
 
-	sameHTTPVersion = sync.OnceValue(func() map[string]*anypb.Any {
-		return upstreamHTTP(nil)
-	})
+	sameHTTPVersion = sync.OnceValue(func() map[string]*anypb.Any { return upstreamHTTP(nil) })
 
 	// With automatic mTLS, plaintext is the marked exception.
 	plaintextMark     = &structpb.Struct{Fields: map[string]*structpb.Value{"plaintext": structpb.NewBoolValue(true)}}

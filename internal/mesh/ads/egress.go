@@ -54,7 +54,8 @@ func (o *own) addEgress(r *resources, port uint16) {
 	address := netip.AddrPortFrom(ips[0], port)
 	l := &listenerv3.Listener{
 		Name: "egress|" + address.String(), Address: addressOf(address), StatPrefix: "egress",
-		TrafficDirection: corev3.TrafficDirection_INBOUND, ListenerFilters: []*listenerv3.ListenerFilter{tlsInspector()},
+		TrafficDirection: corev3.TrafficDirection_INBOUND,
+		ListenerFilters:  []*listenerv3.ListenerFilter{tlsInspector()},
 	}
 	for _, ip := range ips[1:] {
 		l.AdditionalAddresses = append(l.AdditionalAddresses,

@@ -158,7 +158,8 @@ var (
 				removeHeader(upgradeHeader),
 				setHeader(upgradeHeader, "%REQ(upgrade)%", corev3.HeaderValueOption_ADD_IF_ABSENT),
 				// Envoy would drop a chunked body, so such an upgrade gets a name that it refuses.
-				setHeader("upgrade", anyUpgrade+"%REQ(transfer-encoding)%", corev3.HeaderValueOption_OVERWRITE_IF_EXISTS),
+				setHeader("upgrade", anyUpgrade+"%REQ(transfer-encoding)%",
+					corev3.HeaderValueOption_OVERWRITE_IF_EXISTS),
 			},
 		})}}
 	})

@@ -47,7 +47,8 @@ func parse(td trust.Domain, data []byte) (b *spiffebundle.Bundle, err error) {
 		b, err = spiffebundle.Parse(td, data)
 	}
 	if err != nil {
-		return nil, access.Reject(ReasonInvalid, "%v; expected the output of `spire-server bundle show -format spiffe`", err)
+		return nil, access.Reject(ReasonInvalid,
+			"%v; expected the output of `spire-server bundle show -format spiffe`", err)
 	}
 	return b, nil
 }
@@ -97,11 +98,11 @@ func accept(s *document.DomainState, b *spiffebundle.Bundle, force bool, now tim
 		return nil, access.Reject(ReasonEmpty, "the bundle has no root, or nothing but this CA's roots and keys; "+
 			"to stop trusting SPIRE, run `chancery spire drop`")
 	case len(f.Roots) > maxRoots || len(f.JWTKeys) > maxKeys || size > maxBytes:
-		return nil, access.Reject(ReasonTooLarge, "the bundle has %d roots and %d JWT keys in %d bytes; the limits are "+
-			"%d, %d and %d", len(f.Roots), len(f.JWTKeys), size, maxRoots, maxKeys, maxBytes)
+		return nil, access.Reject(ReasonTooLarge, "the bundle has %d roots and %d JWT keys in %d bytes; "+
+			"the limits are %d, %d and %d", len(f.Roots), len(f.JWTKeys), size, maxRoots, maxKeys, maxBytes)
 	case !force && ofOtherDomain(theirs, was, b.Domain):
-		return nil, access.Reject(ReasonOtherDomain, "the roots name %.300s, not %s; federate with another trust domain, or "+
-			"add --force if they are those of SPIRE's upstream CA", theirs[0].URIs[0], b.Domain.URI())
+		return nil, access.Reject(ReasonOtherDomain, "the roots name %.300s, not %s; federate with another trust "+
+			"domain, or add --force if they are those of SPIRE's upstream CA", theirs[0].URIs[0], b.Domain.URI())
 	}
 	return f, nil
 }

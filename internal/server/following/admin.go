@@ -115,7 +115,8 @@ func (c *Controller) endpointFrom(m *spirev1.FollowedEndpoint) (e document.Follo
 	}
 	switch {
 	case len(e.Roots) > maxBytes:
-		return e, access.Reject(ReasonEndpoint, "the endpoint's roots have %d bytes; the limit is %d", len(e.Roots), maxBytes)
+		return e, access.Reject(ReasonEndpoint,
+			"the endpoint's roots have %d bytes; the limit is %d", len(e.Roots), maxBytes)
 	case e.Profile != string(federation.SPIFFE):
 	case e.Roots != "":
 		return e, access.Reject(ReasonEndpoint, "roots apply only to the profile %s", federation.Web)

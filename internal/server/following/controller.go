@@ -230,7 +230,8 @@ func (c *Controller) apply(next *document.Document, u update) error {
 	return nil
 }
 
-var errNotFollowing = access.Reject(ReasonNotFollowing, "SPIRE's bundle is not followed; start with `chancery spire follow`")
+var errNotFollowing = access.Reject(ReasonNotFollowing,
+	"SPIRE's bundle is not followed; start with `chancery spire follow`")
 
 // store audits and then stores a bundle, and reports whether that changed anything.
 func (c *Controller) store(ctx context.Context, u update) (changed bool, err error) {

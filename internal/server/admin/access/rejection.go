@@ -29,7 +29,9 @@ func (r *Rejection) Error() string { return r.Reason + ": " + r.Message }
 
 // Record writes the rejection of a command to the audit log, which reports its own write errors.
 func (r *Rejection) Record(log *audit.Log, actor, command string) {
-	_ = log.Append(audit.Record{Event: audit.Denied, Reason: r.Reason, Actor: actor, Detail: command + ": " + r.Message})
+	_ = log.Append(audit.Record{
+		Event: audit.Denied, Reason: r.Reason, Actor: actor, Detail: command + ": " + r.Message,
+	})
 }
 
 // Status returns the rejection as a gRPC error, with the reason in its details.

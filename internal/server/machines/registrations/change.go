@@ -157,7 +157,8 @@ func (g *Registry) write(tx *rows.Tx, changes []change) error {
 		if d := tx.Document(); r.HasTerms() && !d.RegistrationTerms {
 			d.RegistrationTerms = true
 			if err := g.config.CheckFormat(d); err != nil {
-				return access.Reject(access.ReasonOldReplica, "names and lifetimes need every server to be upgraded: %v", err)
+				return access.Reject(access.ReasonOldReplica,
+					"names and lifetimes need every server to be upgraded: %v", err)
 			}
 		}
 	}
@@ -167,11 +168,12 @@ func (g *Registry) write(tx *rows.Tx, changes []change) error {
 // admit checks a new registration against the others of its target.
 func admit(others map[string]entry, r *document.Registration) error {
 	if other, found := others[keyOf(r)]; found {
-		return access.Reject(ReasonConflict, "registration %s differs only in its hint, names or lifetimes, if at all; "+
-			"change it with `chancery registration update`", other.Name)
+		return access.Reject(ReasonConflict, "registration %s differs only in its hint, names or lifetimes, "+
+			"if at all; change it with `chancery registration update`", other.Name)
 	}
 	if len(others) >= maxPerTarget {
-		return access.Reject(ReasonLimit, "%s already has %d registrations, which is the limit", targetOf(r), len(others))
+		return access.Reject(ReasonLimit,
+			"%s already has %d registrations, which is the limit", targetOf(r), len(others))
 	}
 	return nil
 }

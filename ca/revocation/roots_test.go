@@ -16,6 +16,7 @@ import (
 	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/keys"
+	"github.com/chancery-project/chancery/test/process"
 )
 
 // lockableKeys is a key store in which one key can be made unavailable.
@@ -95,7 +96,10 @@ func TestHangingRootKeyDoesNotBlockRevocations(t *testing.T) {
 	store := &hangingKeys{Store: keys.NewMemory(), release: make(chan struct{})}
 	w := start(t, t.TempDir(), true, func(c *authority.Config) { c.Keys = store })
 	root := must(w.keeper.Document().Active(td, document.KindRoot))
-	store.hanging, w.manager.rootWait = root.KeyRef, time.Millisecond
+	store.hanging = root.KeyRef
+	if !process.Full() {
+		w.manager.rootWait = time.Millisecond
+	}
 	release := sync.OnceFunc(func() { close(store.release) })
 	defer release()
 	if first := w.refresh(); len(first.CRLs) != 1 || len(first.RootCRLs) != 0 {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -26,6 +27,9 @@ type replica struct {
 	State  *checkup.State
 	answer *adminstatus.Answer
 	conn   *adminclient.Conn
+
+	// agents waits for its survey of its agents, which goes on while the page loads.
+	agents func() (*fleetv1.SurveyAgentsResponse, error)
 
 	keys      []uint64                 // the sorted fingerprints of its agents
 	recovered []*fleetv1.SurveyedAgent // stand for the agents at hosts that have rejected its certificate
@@ -51,9 +55,11 @@ type fleet struct {
 
 	parser   *exportParser
 	failures []error
+	judged   bool
 }
 
-// survey asks every replica for its status, and with byNode for its nodes.
+// survey asks every replica for its status, and starts to ask for its agents, with byNode by node. Call judge before
+// using the agents or the problems.
 func (s *servers) survey(ctx context.Context, byNode bool) *fleet {
 	f, fresh := s.ask(ctx, byNode)
 	switch {
@@ -64,7 +70,6 @@ func (s *servers) survey(ctx context.Context, byNode bool) *fleet {
 	case len(f.failures)+len(f.Unasked) > 0 && s.reset(redialInterval):
 		f, _ = s.ask(ctx, byNode)
 	}
-	f.judge()
 	return f
 }
 
@@ -76,15 +81,13 @@ func (s *servers) ask(ctx context.Context, byNode bool) (f *fleet, fresh bool) {
 	if err != nil {
 		f.failures = append(f.failures, err)
 	}
-	answers, errs := each(conns, func(c *adminclient.Conn) (*adminstatus.Answer, error) {
-		return answerOf(ctx, c, byNode)
-	})
-	for i, c := range conns {
+	replicas, errs := each(conns, func(c *adminclient.Conn) (*replica, error) { return askReplica(ctx, c, byNode) })
+	for i, r := range replicas {
 		if errs[i] != nil {
 			f.failures = append(f.failures, adminclient.Explain(s.address, errs[i]))
 			continue
 		}
-		f.add(c, answers[i])
+		f.add(r)
 	}
 	if state := f.State(); state != nil && state.Store != nil {
 		for _, r := range state.Store.Replicas {
@@ -96,7 +99,23 @@ func (s *servers) ask(ctx context.Context, byNode bool) (f *fleet, fresh bool) {
 	return f, fresh
 }
 
-func answerOf(ctx context.Context, c *adminclient.Conn, byNode bool) (*adminstatus.Answer, error) {
+func askReplica(ctx context.Context, c *adminclient.Conn, byNode bool) (*replica, error) {
+	agents := sync.OnceValues(func() (*fleetv1.SurveyAgentsResponse, error) {
+		ctx, cancel := context.WithTimeout(ctx, statusTimeout)
+		defer cancel()
+		// A summary lists only the agents that may have a problem.
+		summary := &fleetv1.SurveyAgentsRequest{Summarize: true, ByNode: byNode}
+		return adminstatus.AskAgents(ctx, c, summary, largeResponse)
+	})
+	go agents()
+	state, err := askState(ctx, c)
+	if err != nil {
+		return nil, err
+	}
+	return &replica{Name: c.Name, State: state, answer: &adminstatus.Answer{State: state}, conn: c, agents: agents}, nil
+}
+
+func askState(ctx context.Context, c *adminclient.Conn) (*checkup.State, error) {
 	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
 	defer cancel()
 	resp, err := chanceryv1.NewAdminClient(c).GetStatus(ctx, new(chanceryv1.GetStatusRequest))
@@ -110,20 +129,12 @@ func answerOf(ctx context.Context, c *adminclient.Conn, byNode bool) (*adminstat
 	if err == nil {
 		state.SPIRE, err = adminstatus.AskSPIRE(ctx, c)
 	}
-	if err != nil {
-		return nil, err
-	}
-	a := &adminstatus.Answer{State: state}
-	// A summary lists only the agents that may have a problem.
-	summary := &fleetv1.SurveyAgentsRequest{Summarize: true, ByNode: byNode}
-	a.Agents, a.AgentsErr = adminstatus.AskAgents(ctx, c, summary, largeResponse)
-	return a, nil
+	return state, err
 }
 
-func (f *fleet) add(c *adminclient.Conn, a *adminstatus.Answer) {
-	state := a.State
-	r, at := &replica{Name: c.Name, State: state, answer: a, conn: c}, len(f.Replicas)
-	if store := state.Store; store != nil {
+func (f *fleet) add(r *replica) {
+	at := len(f.Replicas)
+	if store := r.State.Store; store != nil {
 		if r.Name = store.Replica; store.Driver == store.Replica {
 			at = 0
 		}
@@ -133,8 +144,12 @@ func (f *fleet) add(c *adminclient.Conn, a *adminstatus.Answer) {
 	}
 }
 
-// judge merges the replicas' findings.
+// judge waits for the replicas' agents, and merges the findings. Further calls do nothing.
 func (f *fleet) judge() {
+	if f.judged {
+		return
+	}
+	f.judged = true
 	if len(f.Replicas) == 0 {
 		f.Problems = []problem{{Finding: checkup.Finding{ID: "server.down", Severity: checkup.Critical,
 			Subject: "the server", Problem: "cannot be queried: " + checkup.OneLine(fmt.Sprint(errors.Join(f.failures...))),
@@ -145,6 +160,7 @@ func (f *fleet) judge() {
 	var findings []checkup.Finding
 	reporters := map[checkup.Finding][]string{}
 	for _, r := range f.Replicas {
+		r.answer.Agents, r.answer.AgentsErr = r.agents()
 		for _, one := range checkup.Judge(r.State) {
 			if reporters[one] == nil {
 				findings = append(findings, one)

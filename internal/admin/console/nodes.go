@@ -61,6 +61,7 @@ func loadNodes(_ context.Context, f *fleet, query url.Values) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+	f.judge()
 	table, reported := nodeTable{}, 0
 	for _, r := range f.Replicas {
 		if r.answer.Agents.GetSummary() == nil {

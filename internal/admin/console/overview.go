@@ -22,7 +22,7 @@ type overview struct {
 }
 
 func loadOverview(ctx context.Context, f *fleet, _ url.Values) (any, error) {
-	o := &overview{Agents: f.connectedAgents()}
+	o := new(overview)
 	for _, c := range chainOf(f.State()) {
 		if c.Kind != checkup.KindServer {
 			o.Chain = append(o.Chain, c)
@@ -47,5 +47,7 @@ func loadOverview(ctx context.Context, f *fleet, _ url.Values) (any, error) {
 	} else {
 		o.InUse, o.Expiry = counts.InUse, newHistogram(counts, f.Now(), nil)
 	}
+	f.judge()
+	o.Agents = f.connectedAgents()
 	return o, nil
 }

@@ -61,13 +61,13 @@ func (c *Console) servePage(w http.ResponseWriter, r *http.Request) {
 	defer cancel()
 	query := validQuery(r.URL)
 	v := &view{Page: pages[i], Pages: pages, Self: link(path, query), fleet: c.servers.survey(ctx, pages[i].byNode)}
-	if v.State() == nil {
-		render(w, http.StatusBadGateway, "failure", v)
-		return
+	if v.State() != nil {
+		var err error
+		if v.Data, err = v.Page.load(ctx, v.fleet, query); err != nil {
+			v.Error = err.Error()
+		}
 	}
-	var err error
-	if v.Data, err = v.Page.load(ctx, v.fleet, query); err != nil {
-		v.Error = err.Error()
+	if v.judge(); v.State() == nil || v.Error != "" {
 		render(w, http.StatusBadGateway, "failure", v)
 		return
 	}

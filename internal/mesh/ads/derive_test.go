@@ -1,6 +1,7 @@
 package ads
 
 import (
+	"bytes"
 	"net/netip"
 	"slices"
 	"strings"
@@ -9,6 +10,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/internal/mesh"
+	"github.com/chancery-project/chancery/internal/wasm/httpguard"
 )
 
 func TestAcceptedNames(t *testing.T) {
@@ -44,6 +46,19 @@ func TestClientsShareResources(t *testing.T) {
 	old := map[string]string{"old": ""}
 	if of("a", nil) != of("b", nil) || of("a", old) != of("b", old) || of("a", nil) == of("a", old) {
 		t.Error("clients must share resources if and only if the same rule applies to them")
+	}
+}
+
+// An agent holds one such listener for each port of each Service, and sends them all to each of these proxies.
+func TestListenersForEachAddressAreSmall(t *testing.T) {
+	d := destination("spiffe://td/a", true)
+	for _, protocol := range []mesh.Protocol{mesh.HTTP, mesh.Unknown} {
+		d.Ports[0].Protocol = protocol
+		r := outbound(d, []dialed{{address: netip.MustParseAddrPort("10.96.0.1:80"), port: 80}}, style{captured: true})
+		data := r.listeners[0].Resource.GetValue()
+		if hasModule := bytes.Contains(data, httpguard.Module()); hasModule || len(data) > 4<<10 {
+			t.Errorf("protocol %v: %d bytes; with the guard's module: %v", protocol, len(data), hasModule)
+		}
 	}
 }
 

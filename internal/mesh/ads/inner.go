@@ -52,7 +52,7 @@ func innerListenerOf(p *mesh.Port) (name string) {
 func (o *own) innerListeners() (all []*listenerv3.Listener) {
 	for _, p := range []mesh.Port{{Protocol: mesh.HTTP}, {Number: webPorts[0]}, {}} {
 		for _, p.RewriteHost = range []bool{false, true} {
-			l := outboundListener(netip.AddrPort{}, blockedCluster, &p, o.proxy.NoAccessLog)
+			l := outboundListener(netip.AddrPort{}, blockedCluster, &p, style{noLog: o.proxy.NoAccessLog})
 			for _, chain := range l.FilterChains {
 				chain.Filters = o.byAddress(chain.Filters)
 			}

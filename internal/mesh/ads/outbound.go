@@ -71,7 +71,7 @@ func outbound(d *mesh.Destination, addresses []dialed, s style) *resources {
 			}
 			r.clusters = append(r.clusters, newResource(cluster, inlineCluster(cluster, d, p, only, s.trust)))
 		}
-		l := outboundListener(a.address, cluster, p, s.noLog)
+		l := outboundListener(a.address, cluster, p, s)
 		l.BindToPort = wrapperspb.Bool(false) // the listener on OutboundPort hands connections over
 		r.listeners = append(r.listeners, newResource(l.Name, l))
 	}
@@ -142,16 +142,19 @@ func detectOutbound(l *listenerv3.Listener, port uint16, inspectors ...*listener
 
 // outboundListener returns a listener that leads to a cluster. It does not depend on endpoints or identities, so their
 // changes drain no connection.
-func outboundListener(address netip.AddrPort, cluster string, p *mesh.Port, noLog bool) *listenerv3.Listener {
+func outboundListener(address netip.AddrPort, cluster string, p *mesh.Port, s style) *listenerv3.Listener {
 	l := &listenerv3.Listener{
 		Name: "outbound|" + address.String(), Address: addressOf(address), StatPrefix: "outbound",
 		TrafficDirection: corev3.TrafficDirection_OUTBOUND,
 	}
-	logs := outboundLogs(noLog)
+	logs := outboundLogs(s.noLog)
 	http := func(filters ...*hcmv3.HttpFilter) *listenerv3.FilterChain {
 		m := httpProxy("outbound", cluster, logs, filters...)
 		if p.RewriteHost {
 			rewriteHost(m)
+		}
+		if s.captured {
+			removeGuard(m)
 		}
 		return &listenerv3.FilterChain{Filters: []*listenerv3.Filter{networkFilter("http", m)}}
 	}
@@ -167,6 +170,14 @@ func outboundListener(address netip.AddrPort, cluster string, p *mesh.Port, noLo
 	}
 	l.FilterChains = append(l.FilterChains, tcpChain(cluster, logs))
 	return l
+}
+
+// removeGuard is for proxies with a listener for each address of the mesh. Each listener would carry the guard's
+// module, which triples the memory of their agent. Their applications get 503 in place of a reset. Policies do not
+// depend on an outbound guard: the server's proxy has its own.
+func removeGuard(m *hcmv3.HttpConnectionManager) {
+	m.HttpFilters = slices.DeleteFunc(m.HttpFilters, func(f *hcmv3.HttpFilter) bool { return f == outboundGuard() })
+	m.LocalReplyConfig = nil
 }
 
 func tcpChain(cluster string, logs []*accesslogv3.AccessLog) *listenerv3.FilterChain {

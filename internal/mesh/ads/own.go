@@ -135,7 +135,8 @@ func (o *own) resources() *resources {
 		if d := o.related[out.Destination]; d != nil {
 			p = portOf(d.For(o.client), out.Port)
 		}
-		listener(outboundListener(out.Listen, clusterName(out.Destination, out.Port), p, o.proxy.NoAccessLog))
+		cluster := clusterName(out.Destination, out.Port)
+		listener(outboundListener(out.Listen, cluster, p, style{noLog: o.proxy.NoAccessLog}))
 	}
 	o.addExternal(r)
 	set := o.policies.Set()

@@ -234,11 +234,7 @@ func (m *measured) awaitDistrust(ctx context.Context) error {
 	if !m.config.nodeAgents {
 		return m.fleet.await(ctx, m.config.limit, func(n counts) bool { return n.Safe == m.config.svids })
 	}
-	removed := func(phase string) bool { return phase != "reissue" }
-	if err := m.server.awaitPhase(ctx, m.config.limit, removed, func() {}); err != nil {
-		return err
-	}
-	return m.server.awaitSync(ctx, m.config.nodes, m.config.limit)
+	return m.server.awaitRetired(ctx, m.config.nodes, m.config.limit)
 }
 
 // cpu is the processor time that server, agents and new pods have used so far.

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"google.golang.org/grpc"
@@ -103,6 +104,26 @@ func (s *server) awaitPhase(ctx context.Context, limit time.Duration, want func(
 		if gates = r.GetGates(); r.GetPhase() != last {
 			last = r.GetPhase()
 			fmt.Fprintf(os.Stderr, "%s rotation in phase %q\n", time.Now().UTC().Format("15:04:05.000"), last)
+		}
+		time.Sleep(pollEvery)
+	}
+}
+
+// awaitRetired waits until this many agents have confirmed the bundle without the old root. The gate remembers them,
+// unlike the count of streams, which reconnect in the minute after the server's certificate changes. The new pods do
+// not call again, so they confirm nothing.
+func (s *server) awaitRetired(ctx context.Context, agents int, limit time.Duration) error {
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	confirmed := func(g *chanceryv1.Gate) bool { return g.GetName() == "consumers" && g.GetHave() >= uint64(agents) }
+	for {
+		got, err := s.admin.GetRotation(ctx, &chanceryv1.GetRotationRequest{})
+		if err != nil {
+			return err
+		}
+		r := got.GetRotation()
+		if r == nil || r.GetPhase() == "retire" && slices.ContainsFunc(r.GetGates(), confirmed) {
+			return nil
 		}
 		time.Sleep(pollEvery)
 	}

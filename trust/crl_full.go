@@ -86,9 +86,12 @@ func parseLargeCRL(der []byte) (*x509.RevocationList, []revocation, error) {
 	rest := signed
 	ok := rest.ReadASN1(&fields, asn1.SEQUENCE)
 	head := fields
+	var last asn1.Tag
 	for range 5 { // version, algorithm, issuer, thisUpdate and nextUpdate
-		ok = ok && fields.ReadAnyASN1Element(new(cryptobyte.String), new(asn1.Tag))
+		ok = ok && fields.ReadAnyASN1Element(new(cryptobyte.String), &last)
 	}
+	// nextUpdate is optional in X.509. Without it, what follows here would not be the entries.
+	ok = ok && (last == asn1.UTCTime || last == asn1.GeneralizedTime)
 	head = head[:len(head)-len(fields)]
 	if !ok || !fields.ReadOptionalASN1(&entries, nil, asn1.SEQUENCE) {
 		return nil, nil, errMalformedCRL

@@ -13,9 +13,9 @@ func TestProfileRefusesWhatItCannotMean(t *testing.T) {
 	for _, tc := range []struct{ yaml, want string }{
 		{"defaultTTL: 1h\nmaxTLL: 2h", `unknown field "maxTLL"`},
 		{"defaultTTL: 1day", "not a duration"},
-		{"maxTTL: 1y", "8760h"},
+		{"maxTTL: 1y", "maxTTL 365d"},
 		{"defaultTTL: 1s", "below 5s"},
-		{"maxTTL: 9000h", "above 2160h"},
+		{"maxTTL: 9000h", "above 90d"},
 		{"defaultTTL: 3h\nmaxTTL: 2h", "above maxTTL"},
 		{"backdate: -1m", "not between"},
 		{"backdate: 2h", "not between"},

@@ -61,7 +61,7 @@ func TestParse(t *testing.T) {
 		{nil, end(func(c *EndpointConfig) { c.RefreshHint = "59s" }), "bundleEndpoint.refreshHint: 59s must be between 1m and 1d,"},
 		{nil, end(func(c *EndpointConfig) { c.RefreshHint = "25h" }), "bundleEndpoint.refreshHint: 25h must"},
 		{nil, end(func(c *EndpointConfig) { c.RefreshHint = "61500ms" }), "in whole seconds"},
-		{nil, end(func(c *EndpointConfig) { c.RefreshHint = "0s" }), "bundleEndpoint.refreshHint: 0s"},
+		{nil, end(func(c *EndpointConfig) { c.RefreshHint = "0s" }), "bundleEndpoint.refreshHint: 0 must"},
 		{nil, end(func(c *EndpointConfig) { c.RefreshHint = "5" }), "bundleEndpoint.refreshHint: "},
 	} {
 		_, err := Parse(c.all, c.e, own, nil)

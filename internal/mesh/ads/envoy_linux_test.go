@@ -253,11 +253,13 @@ func TestNewIdentityLosesNoRequest(t *testing.T) {
 			d.Identities = []string{id(account)}
 			return d
 		}
-		put(w.table, at(webIP, "web"))
+		put(w.table, at(clientIP, "client"))
 		w.startExplicit(tool)
 		c := w.client
 		c.enforce(policy.PeerModes{Mode: policy.Strict}, allowOnly("nobody"))
-		c.expectGet(uncaptured, "http://"+clientIP+":7080/", "closed")
+		c.expectGet(captured, explicit, "403") // "closed" until the proxy has the policy
+		put(w.table, at(webIP, "web"))
+		c.expectGet(captured, explicit, "mtls client")
 		stop := load(t, func() string { return c.get(captured, explicit) }, "mtls client", "403")
 		for range 10 {
 			put(w.table, at(clientIP, "client"))

@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"bufio"
 	"bytes"
 	"context"
 	"crypto"
@@ -13,6 +14,7 @@ import (
 	"fmt"
 	"io"
 	"math/big"
+	"net"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -172,10 +174,20 @@ func (w *crlWorld) call(t testing.TB, addr, name string, sessions tls.ClientSess
 	if err != nil {
 		t.Fatal(err)
 	}
-	client := &http.Client{Timeout: 10 * time.Second, Transport: &http.Transport{DisableKeepAlives: true, TLSClientConfig: &tls.Config{
-		InsecureSkipVerify: true, Certificates: []tls.Certificate{cert}, ClientSessionCache: sessions, // the server's side is what is tried
-	}}}
-	resp, err := client.Get("https://" + addr + "/")
+	// An http.Transport closes the connection when a write fails, and may then report that instead of the cause.
+	deadline := time.Now().Add(10 * time.Second)
+	conn, err := tls.DialWithDialer(&net.Dialer{Deadline: deadline}, "tcp", addr, &tls.Config{
+		InsecureSkipVerify: true, Certificates: []tls.Certificate{cert}, ClientSessionCache: sessions, // only the server's checks are tested
+	})
+	if err != nil {
+		return false, err
+	}
+	defer conn.Close()
+	conn.SetDeadline(deadline)
+	if _, err := fmt.Fprintf(conn, "GET / HTTP/1.1\r\nHost: %s\r\nConnection: close\r\n\r\n", addr); err != nil {
+		return false, err
+	}
+	resp, err := http.ReadResponse(bufio.NewReader(conn), nil)
 	if err != nil {
 		return false, err
 	}
@@ -186,7 +198,7 @@ func (w *crlWorld) call(t testing.TB, addr, name string, sessions tls.ClientSess
 	if resp.StatusCode != http.StatusOK {
 		return false, fmt.Errorf("status %s", resp.Status)
 	}
-	return resp.TLS.DidResume, nil
+	return conn.ConnectionState().DidResume, nil
 }
 
 // TestD22NewCRLsEndSessions: with a new CRL Envoy resumes no session that began before it, so that revocation does not wait

@@ -44,7 +44,7 @@ func (g *Registry) CreateRegistration(
 		return g.write(tx, []change{creation})
 	})
 	if err != nil {
-		return nil, g.failed(actor, command, err)
+		return nil, g.failed(actor, command+" "+id, err) // the ID links the refusal to the record of the attempt
 	}
 	if existing != nil {
 		r = existing

@@ -101,7 +101,7 @@ func TestUpdateKeepsTheDefaultIdentity(t *testing.T) {
 	f.refused(csr.ReasonNameReserved, "ca", func() error { return update(&request{CommonName: "ca"}, "common_name") })
 	f.refused(ReasonInvalid, "minimum", func() error { return update(&request{TtlSeconds: 1}, "ttl_seconds") })
 	f.refused(ReasonInvalid, "future", func() error { return update(nil, "future") })
-	f.refused(ReasonConflict, "differs only", func() error {
+	f.refused(ReasonConflict, "has the same SPIFFE ID", func() error {
 		return update(on("", "/web-admin", "uid:1"), "spiffe_id", "selectors")
 	})
 	if err := update(on("", "", "uid:1"), "selectors", "dns_names", "ttl_seconds"); err != nil || id != first {

@@ -168,8 +168,8 @@ func (g *Registry) write(tx *rows.Tx, changes []change) error {
 // admit checks a new registration against the others of its target.
 func admit(others map[string]entry, r *document.Registration) error {
 	if other, found := others[keyOf(r)]; found {
-		return access.Reject(ReasonConflict, "registration %s differs only in its hint, names or lifetimes, "+
-			"if at all; change it with `chancery registration update`", other.Name)
+		return access.Reject(ReasonConflict, "registration %s has the same SPIFFE ID, target and selectors; "+
+			"change its hint, names or lifetimes with `chancery registration update`", other.Name)
 	}
 	if len(others) >= maxPerTarget {
 		return access.Reject(ReasonLimit,

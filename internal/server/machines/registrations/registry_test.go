@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -213,7 +214,12 @@ func TestCreatingTwiceChangesNothing(t *testing.T) {
 	}
 	again.Hint = "other"
 	_, err := f.CreateRegistration(t.Context(), again)
-	wantError(t, err, first.GetRegistration().GetId()+" differs only in its hint")
+	wantError(t, err, first.GetRegistration().GetId()+" has the same SPIFFE ID, target and selectors")
+	log := string(must(os.ReadFile(f.logPath)))
+	ids := regexp.MustCompile(`registration create (\w+): `).FindAllStringSubmatch(log, -1)
+	if len(ids) != 4 || ids[2][1] != ids[3][1] || ids[3][1] == ids[0][1] {
+		t.Errorf("want three attempts, and a refusal that names the last: %s", log)
+	}
 }
 
 func TestRefusalsStoreNothing(t *testing.T) {
@@ -230,6 +236,9 @@ func TestRefusalsStoreNothing(t *testing.T) {
 		"TYPE:VALUE":             func(_ *fixture, q *request) { q.Selectors = []string{"1000"} },
 		"1024 bytes":             func(_ *fixture, q *request) { q.Hint = strings.Repeat("a", 1025) },
 		"control characters":     func(_ *fixture, q *request) { q.Hint = "a\nuid:2" },
+		"X.509-SVID lifetime 1s": func(_ *fixture, q *request) { q.TtlSeconds = 1 },
+		"JWT-SVID lifetime -1h":  func(_ *fixture, q *request) { q.JwtTtlSeconds = -3600 },
+		"maximum 9125d":          func(_ *fixture, q *request) { q.TtlSeconds = 1 << 62 },
 		"closed":                 func(f *fixture, _ *request) { f.config.Log.Close() },
 		"profile.idPaths": func(f *fixture, _ *request) {
 			f.config.Profile = must(ca.NewProfile("workload", ca.ProfileConfig{IDPaths: []string{"/vm/*"}}))

@@ -1,6 +1,7 @@
 package registrations
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -13,6 +14,7 @@ import (
 	"github.com/chancery-project/chancery/internal/machine/rows"
 	"github.com/chancery-project/chancery/internal/pki/hostname"
 	"github.com/chancery-project/chancery/internal/server/admin/access"
+	"github.com/chancery-project/chancery/internal/text/human"
 )
 
 // Names decides which names registrations may have.
@@ -59,13 +61,20 @@ func parseTerms(q *registrationsv1.CreateRegistrationRequest, r *document.Regist
 		}
 	}
 	r.TTL, r.JWTTTL = q.GetTtlSeconds(), q.GetJwtTtlSeconds()
-	least, most := int64(ca.MinTTL/time.Second), int64(ca.RootTTLLimit/time.Second)
-	for _, ttl := range []int64{r.TTL, r.JWTTTL} {
-		if ttl != 0 && (ttl < least || ttl > most) {
-			return fmt.Errorf("a lifetime of %d seconds is out of range; the minimum is %s", ttl, ca.MinTTL)
-		}
+	return cmp.Or(checkLifetime("X.509-SVID", r.TTL), checkLifetime("JWT-SVID", r.JWTTTL))
+}
+
+// checkLifetime validates a lifetime in seconds, where zero selects the default.
+func checkLifetime(kind string, ttl int64) error {
+	if ttl == 0 || ttl >= int64(ca.MinTTL/time.Second) && ttl <= int64(ca.RootTTLLimit/time.Second) {
+		return nil
 	}
-	return nil
+	value := human.FlagValue(seconds(ttl))
+	if int64(seconds(ttl)/time.Second) != ttl { // too large for a Duration
+		value = fmt.Sprintf("%ds", ttl)
+	}
+	return fmt.Errorf("the %s lifetime %s is out of range; the minimum is %s, and the maximum %s",
+		kind, value, ca.MinTTL, human.FlagValue(ca.RootTTLLimit))
 }
 
 // validate parses a request, and checks its names as signing will.
@@ -98,12 +107,12 @@ func (g *Registry) validate(
 // warnings names the lifetimes of a registration that the server's config shortens.
 func (g *Registry) warnings(r *document.Registration) (all []string) {
 	if limit := g.config.Profile.MaxTTL(); seconds(r.TTL) > limit {
-		all = append(all, fmt.Sprintf("X.509-SVIDs of %s last %s, not %s, because of profile.maxTTL", r.Path, limit,
-			seconds(r.TTL)))
+		all = append(all, fmt.Sprintf("X.509-SVIDs of %s last %s, not %s, because of profile.maxTTL", r.Path,
+			human.FlagValue(limit), human.FlagValue(seconds(r.TTL))))
 	}
 	if limit := g.config.JWTTTL; limit > 0 && seconds(r.JWTTTL) > limit {
-		all = append(all, fmt.Sprintf("JWT-SVIDs of %s last %s, not %s, because of jwt.ttl", r.Path, limit,
-			seconds(r.JWTTTL)))
+		all = append(all, fmt.Sprintf("JWT-SVIDs of %s last %s, not %s, because of jwt.ttl", r.Path,
+			human.FlagValue(limit), human.FlagValue(seconds(r.JWTTTL))))
 	}
 	return all
 }

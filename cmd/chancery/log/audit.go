@@ -134,7 +134,11 @@ func (s *sources) audit(ctx context.Context, served *chanceryv1.ListServedRespon
 			v.NotLogged = append(v.NotLogged, c)
 		}
 	}
-	if err := v.print(out, format); err != nil {
+	absent := "not in any log"
+	if len(missing) > 0 {
+		absent += " that could be read"
+	}
+	if err := v.print(out, format, absent); err != nil {
 		return err
 	}
 	if v.Omitted > 0 {
@@ -142,8 +146,8 @@ func (s *sources) audit(ctx context.Context, served *chanceryv1.ListServedRespon
 			"%s reported by agents exceeded the server's limit and could not be checked",
 			human.Count(v.Omitted, "SVID")))
 	}
-	found := fmt.Errorf("log audit: %s not in any log",
-		human.Phrase(len(v.NotLogged), "certificate in use is", "certificates in use are"))
+	found := fmt.Errorf("log audit: %s %s",
+		human.Phrase(len(v.NotLogged), "certificate in use is", "certificates in use are"), absent)
 	switch err := incomplete(missing); {
 	case err != nil && len(v.NotLogged) > 0:
 		return &cli.ExitError{Code: 2, Err: errors.Join(found, err)}
@@ -222,12 +226,12 @@ func lookUp(ctx context.Context, r reader, certs []*inUse) error {
 	return nil
 }
 
-func (v *audited) print(out io.Writer, format string) error {
+func (v *audited) print(out io.Writer, format, absent string) error {
 	if format == "json" {
 		return process.WriteJSON(out, v)
 	}
-	fmt.Fprintf(out, "%s %s; %s not in any log\n", human.Phrase(v.Agents, "agent serves", "agents serve"),
-		human.Count(v.Certificates, "certificate"), human.Phrase(len(v.NotLogged), "of them is", "of them are"))
+	fmt.Fprintf(out, "%s %s; %s %s\n", human.Phrase(v.Agents, "agent serves", "agents serve"),
+		human.Count(v.Certificates, "certificate"), human.Phrase(len(v.NotLogged), "of them is", "of them are"), absent)
 	for _, c := range v.NotLogged {
 		fmt.Fprintln(out, process.Printable(fmt.Sprintf("%s  serial %s  until %s  served by %s: %s",
 			c.SPIFFEID, c.Serial, c.NotAfter.Format(time.RFC3339), c.Agents[0], c.Problem)))

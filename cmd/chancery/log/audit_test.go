@@ -77,7 +77,7 @@ func TestAuditFindsCertificatesThatNoLogHas(t *testing.T) {
 	}
 	// With a log that cannot be read, what was not found may be there.
 	_, err = run(filepath.Join(t.TempDir(), "gone"), svid(5000, issuelogtest.ID(5000)))
-	if e, ok := errors.AsType[*cli.ExitError](err); !ok || e.Code != 2 || !strings.Contains(err.Error(), "INCOMPLETE") || !strings.Contains(err.Error(), "not in any log") {
+	if e, ok := errors.AsType[*cli.ExitError](err); !ok || e.Code != 2 || !strings.Contains(err.Error(), "INCOMPLETE") || !strings.Contains(err.Error(), "not in any log that could be read") {
 		t.Errorf("%v", err)
 	}
 }

@@ -196,7 +196,7 @@ func TestD23WhoGetsNoCRLIsNamed(t *testing.T) {
 		t.Fatal(err)
 	}
 	got := strings.Join(hub.NotEnforcing(time.Now()), "\n")
-	if !strings.Contains(got, webURI+" have certificates from the Istio API") || !strings.Contains(got, dbURI+" have certificates, but no agent") {
+	if !strings.Contains(got, webURI+" has a certificate from the Istio API") || !strings.Contains(got, dbURI+" has a certificate that no agent") {
 		t.Errorf("got %q", got)
 	}
 	if got := hub.NotEnforcing(time.Now().Add(48 * time.Hour)); len(got) != 0 {

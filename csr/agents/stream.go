@@ -298,14 +298,15 @@ func (h *Hub) NotEnforcing(now time.Time) []string {
 	}
 	h.issuedMu.Unlock()
 	if len(istio) > 0 {
-		out = append(out, some(istio)+
-			" have certificates from the Istio API; their proxies get no CRLs from this server")
+		out = append(out, some(istio, "has a certificate", "have certificates")+
+			" from the Istio API, whose clients get no CRLs from this server")
 	}
 	if len(linkerd) > 0 {
-		out = append(out, some(linkerd)+" run Linkerd proxies, which do not check CRLs")
+		out = append(out, some(linkerd, "runs", "run")+" Linkerd proxies, which do not check CRLs")
 	}
 	if len(native) > 0 {
-		out = append(out, some(native)+" have certificates, but no agent connected to this server reports serving them")
+		out = append(out, some(native, "has a certificate", "have certificates")+
+			" that no agent connected to this server reports serving")
 	}
 	if n := len(out); n > maxNotEnforcingLines {
 		out = append(out[:maxNotEnforcingLines], fmt.Sprintf("and %d more", n-maxNotEnforcingLines))
@@ -340,12 +341,15 @@ func (h *Hub) behind() (out []string, reported map[string]bool) {
 	return out, reported
 }
 
-// some lists the first few identities.
-func some(ids []string) string {
+// some lists the first few identities, followed by the verb that agrees with their number.
+func some(ids []string, singular, plural string) string {
 	slices.Sort(ids)
 	const most = 5
-	if n := len(ids); n > most {
-		return fmt.Sprintf("%s and %d more", strings.Join(ids[:most], ", "), n-most)
+	switch n := len(ids); {
+	case n == 1:
+		return ids[0] + " " + singular
+	case n > most:
+		return fmt.Sprintf("%s and %d more %s", strings.Join(ids[:most], ", "), n-most, plural)
 	}
-	return strings.Join(ids, ", ")
+	return strings.Join(ids, ", ") + " " + plural
 }

@@ -47,7 +47,7 @@ type Config struct {
 	// Former returns the names and policies on this server that still refer to a migration's old trust domain. May be
 	// nil.
 	Former func(trust.Domain) []Use
-	// Blind names consumers that cannot enforce CRLs, for plans; may be nil.
+	// Blind describes consumers that cannot enforce CRLs, for plans; may be nil.
 	Blind   func() []string
 	Log     *audit.Log
 	Logger  *slog.Logger

@@ -225,9 +225,12 @@ func (m *Manager) planNotes(doc *document.Document, q Asked, now time.Time) (not
 	}
 	if m.config.Blind != nil {
 		if blind := m.config.Blind(); len(blind) > 0 {
-			named := blind[:min(len(blind), maxNamed)]
-			add("consumers that cannot enforce CRLs: %d, including %s; they accept a revoked certificate of the old "+
-				"issuer until it expires or its root is removed", len(blind), strings.Join(named, ", "))
+			named := strings.Join(blind[:min(len(blind), maxNamed)], "; ")
+			if len(blind) > maxNamed {
+				named += "; and others"
+			}
+			add("some consumers may not enforce CRLs, and so accept a revoked certificate of the old issuer until it "+
+				"expires or its root is removed: %s", named)
 		}
 	}
 	lastSeen := map[string]time.Time{}

@@ -80,6 +80,8 @@ func NewProfile(name string, c ProfileConfig) (*Profile, error) {
 		return nil, fmt.Errorf("profile %s: backdate: %w", name, err)
 	}
 	switch {
+	case p.maxTTL < MinTTL:
+		return nil, fmt.Errorf("profile %s: maxTTL %s is below %s", name, human.FlagValue(p.maxTTL), MinTTL)
 	case p.defaultTTL < MinTTL:
 		return nil, fmt.Errorf("profile %s: defaultTTL %s is below %s", name, human.FlagValue(p.defaultTTL), MinTTL)
 	case p.maxTTL > LeafTTLLimit:

@@ -16,6 +16,7 @@ func TestProfileRefusesWhatItCannotMean(t *testing.T) {
 		{"maxTTL: 1y", "maxTTL 365d"},
 		{"defaultTTL: 1s", "below 5s"},
 		{"maxTTL: 9000h", "above 90d"},
+		{"maxTTL: 1s", "maxTTL 1s is below 5s"},
 		{"defaultTTL: 3h\nmaxTTL: 2h", "above maxTTL"},
 		{"backdate: -1m", "not between"},
 		{"backdate: 2h", "not between"},

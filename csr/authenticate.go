@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc/peer"
 
 	"github.com/chancery-project/chancery/ca"
+	"github.com/chancery-project/chancery/internal/text/human"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -244,7 +245,8 @@ func (s *Service) byCertificate(ctx context.Context, cred credentialsOf) (caller
 	}
 	if age := time.Since(att.Time); age > limit {
 		return caller{}, unauthenticated(ReasonAttestationAge,
-			"%s last presented a token %s ago; a token is required after %s", id, age.Round(time.Second), limit)
+			"%s last presented a token %s ago; a token is required after %s",
+			id, human.Duration(age), human.Duration(limit))
 	}
 	if err := checkAlive(ctx, cluster.Cluster, namespace, account, att); err != nil {
 		return caller{}, asDenial(err)

@@ -32,7 +32,8 @@ var Catalogue = []Entry{
 	// Server, issuer and clusters.
 	{"server.down", criticals,
 		"The server is not running. Agents use other replicas if there are any; otherwise nothing is issued.",
-		"Start it; other findings may show why it exited. If it is meant to be down, use --offline."},
+		"Start it; other findings may show why it exited. If it is meant to be down, " +
+			"run `chancery doctor --offline`."},
 	{"server.silent", criticals,
 		"The admin socket accepts connections but does not respond. The server is hung or overloaded.",
 		"Check its log, the load and the disks; restart it if it does not recover."},

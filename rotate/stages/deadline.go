@@ -30,7 +30,8 @@ func CheckDeadline(reason document.Reason, d time.Duration) error {
 	case reason != document.ReasonCompromised:
 		return errors.New("only a rotation with --reason compromised can have a deadline")
 	case d < time.Second || d > maxDeadline:
-		return fmt.Errorf("the deadline is %s; it must be between 1 second and 7 days", human.FlagValue(d))
+		return fmt.Errorf("the deadline is %s; it must be between 1s and %s",
+			human.FlagValue(d), human.FlagValue(maxDeadline))
 	}
 	return nil
 }

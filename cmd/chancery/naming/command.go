@@ -177,7 +177,7 @@ func text(out io.Writer, s *serviceJSON, now time.Time) {
 		left := ""
 		if id.Until != nil {
 			left = fmt.Sprintf("  (removed in %s: no object grants it any more)",
-				max(0, id.Until.Sub(now)).Round(time.Second))
+				human.Duration(max(0, id.Until.Sub(now)).Round(time.Second)))
 		}
 		line("%s%s", id.ID, left)
 		for _, b := range id.Because {

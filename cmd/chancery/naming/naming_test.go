@@ -75,8 +75,8 @@ func TestShow(t *testing.T) {
 		resp         *chanceryv1.ShowNamingResponse
 		want, err    string
 	}{
-		{"short", "text", false, full, "spiffe://td/new\nspiffe://td/old  (removed in 1m10s: no object grants it any more)\nerror: cluster east: pods cannot be read\n", ""},
-		{"why", "text", true, full, "spiffe://td/new\n  pod a\n  pod b\n  and 3 more\nspiffe://td/old  (removed in 1m10s: no object grants it any more)\n  nothing\nproblem: service shop/web: \ufffd[2J\nerror: cluster east: pods cannot be read\n", ""},
+		{"short", "text", false, full, "spiffe://td/new\nspiffe://td/old  (removed in 1 min 10 s: no object grants it any more)\nerror: cluster east: pods cannot be read\n", ""},
+		{"why", "text", true, full, "spiffe://td/new\n  pod a\n  pod b\n  and 3 more\nspiffe://td/old  (removed in 1 min 10 s: no object grants it any more)\n  nothing\nproblem: service shop/web: \ufffd[2J\nerror: cluster east: pods cannot be read\n", ""},
 		{"nobody", "text", true, one(&chanceryv1.NamedService{Service: "shop/web"}), "no identity may serve shop/web\nerror: cluster east: pods cannot be read\n", ""},
 		{"unknown", "text", false, one(&chanceryv1.NamedService{Service: "shop/web", Unknown: true}), "error: cluster east: pods cannot be read\n", "unknown service shop/web"},
 		{"unknown, json", "json", false, one(&chanceryv1.NamedService{Service: "shop/web", Unknown: true}), `"known": false`, "unknown service"},

@@ -39,7 +39,18 @@ func newCodecs(scheme *runtime.Scheme) codecs {
 	return c
 }
 
-func (c codecs) SupportedMediaTypes() []runtime.SerializerInfo { return c.infos }
+// SupportedMediaTypes returns a new jsonStream each time. client-go calls it once for each watch.
+func (c codecs) SupportedMediaTypes() []runtime.SerializerInfo {
+	infos := slices.Clone(c.infos)
+	for i := range infos {
+		if info := &infos[i]; info.MediaType == runtime.ContentTypeJSON {
+			stream := *info.StreamSerializer
+			own := &jsonStream{Framer: stream.Framer, Serializer: stream.Serializer}
+			stream.Framer, stream.Serializer, info.StreamSerializer = own, own, &stream
+		}
+	}
+	return infos
+}
 
 // exactKind reads apiVersion and kind, and ignores stray fields such as "apiversion".
 type exactKind struct{}

@@ -47,7 +47,7 @@ func (r TargetRef) Reaches(w *Workload, namespace string, root bool) bool {
 	case r.Kind == "GatewayClass":
 		return root && r.Name == g.Class
 	case r.isService():
-		return w.Serves(r.service(namespace))
+		return g.Waypoint && w.Serves(r.service(namespace)) // builds the name only if it can match
 	}
 	// Only an invalid object has another kind or no name. Its target is unknown, so it applies to everything that it
 	// could mean.

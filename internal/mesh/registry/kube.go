@@ -109,11 +109,21 @@ func (f *kindFeed) newWatch() *kube.Watch {
 	}
 }
 
+// largeObject is the size above which objects are decoded one at a time. Decoding needs many times an object's size,
+// and at start all kinds are listed at once.
+const largeObject = 64 << 10
+
+var decodingLarge sync.Mutex
+
 func (f *kindFeed) decode(o runtime.Object) *decoded {
 	switch o := o.(type) {
 	case *decoded:
 		return o
 	case *item:
+		if len(o.data) > largeObject {
+			decodingLarge.Lock()
+			defer decodingLarge.Unlock()
+		}
 		return &decoded{Object: Decode(f.cluster, f.kind, o.data, "")}
 	}
 	return &decoded{Object: decodeTyped(f.cluster, f.kind, o.(metav1.Object))}

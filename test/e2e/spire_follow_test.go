@@ -162,7 +162,7 @@ func (m *move) checkReleasedAgent() {
 	if w.has(m.spire.authority("active")) {
 		m.t.Error("a released agent has SPIRE's root, with which it would verify servers")
 	}
-	m.fails("1 agents are too old", "spire", "status")
+	m.fails("1 agent is too old", "spire", "status")
 	stdout, _, _ := Run(m.t, "", "status", "-o", "json", "-c", m.server.Config)
 	if err := contains(stdout, "spire.trust"); err != nil {
 		m.t.Error(err)

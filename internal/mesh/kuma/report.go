@@ -10,6 +10,7 @@ import (
 
 	"github.com/chancery-project/chancery/internal/mesh"
 	"github.com/chancery-project/chancery/internal/mesh/registry"
+	"github.com/chancery-project/chancery/internal/text/human"
 )
 
 // backends yields each external service with the destination of its kuma.io/service.
@@ -73,8 +74,9 @@ func (s *Status) Summary() []string {
 	all := slices.Clone(s.Warnings)
 	for _, one := range s.Services {
 		if s.Mode == Report && one.Denied > 0 {
-			all = append(all, fmt.Sprintf("mesh.kuma.mode is report: %d workloads, such as %s, would lose access to "+
-				"ExternalService %s; see `chancery mesh external`", one.Denied, one.DeniedWorkloads[0], one.Name))
+			all = append(all, fmt.Sprintf("mesh.kuma.mode is report: %s, such as %s, would lose access to "+
+				"ExternalService %s; see `chancery mesh external`",
+				human.Count(one.Denied, "workload"), one.DeniedWorkloads[0], one.Name))
 		}
 	}
 	if more := len(all) - maxNamed; more > 0 {

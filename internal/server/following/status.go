@@ -15,6 +15,7 @@ import (
 	"github.com/chancery-project/chancery/internal/pki"
 	"github.com/chancery-project/chancery/internal/server/jwtkeys"
 	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/internal/text/human"
 )
 
 const (
@@ -60,8 +61,8 @@ func (c *Controller) Status(now time.Time) (*spirev1.FollowedStatus, error) {
 	st.Problems = append(st.Problems, problems(s, now)...)
 	if old := c.env.Agents.WithoutFollowedRoots(); len(old) > 0 {
 		st.Problems = append(st.Problems, fmt.Sprintf(
-			"%d agents are too old to serve SPIRE's roots, so their workloads reject SPIRE's; upgrade them: %s",
-			len(old), strings.Join(old[:min(len(old), maxNamedAgents)], ", ")))
+			"%s too old to serve SPIRE's roots, so workloads there reject SPIRE's; upgrade %s",
+			human.Phrase(len(old), "agent is", "agents are"), strings.Join(old[:min(len(old), maxNamedAgents)], ", ")))
 	}
 	agents, acknowledged := c.env.Agents.Counts()
 	st.AgentsBehind = uint32(agents - acknowledged)

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -38,9 +39,9 @@ func TestSlotsAreSharedByHostAndConnection(t *testing.T) {
 func TestBytesAreSharedByCaller(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const size = 8 * floor
-		p, evicted, start := newPool(size), "", time.Now()
+		p, evicted, start := newPool(size), new(atomic.Int32), time.Now()
 		wait := func(caller string, n int) (*lease, error) {
-			return p.wait(t.Context(), owner{caller: caller}, n, func() { evicted += caller })
+			return p.wait(t.Context(), owner{caller: caller}, n, func() { evicted.Add(1) })
 		}
 		for _, caller := range []string{"a", "b"} {
 			if _, err := wait(caller, size/2); err != nil {
@@ -57,8 +58,8 @@ func TestBytesAreSharedByCaller(t *testing.T) {
 		go func() { _, first = wait("b", size/2) }()
 		go func() { _, second = wait("b", size/2) }()
 		synctest.Wait()
-		if _, err := wait("d", size/2); err != nil || evicted == "" || time.Since(start) < stallTime {
-			t.Errorf("after %v: evicted %q, %v", time.Since(start), evicted, err)
+		if _, err := wait("d", size/2); err != nil || evicted.Load() == 0 || time.Since(start) < stallTime {
+			t.Errorf("after %v: evicted %d, %v", time.Since(start), evicted.Load(), err)
 		}
 		time.Sleep(maxWait)
 		synctest.Wait()

@@ -78,6 +78,13 @@ func wantStatus(t *testing.T, err error, code codes.Code, text string) {
 	}
 }
 
+// usedOf takes the lock, because a timer can change the pool after synctest.Wait.
+func usedOf(p *pool) int {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.used
+}
+
 func wantEmpty(t *testing.T, s *Server) {
 	t.Helper()
 	synctest.Wait()
@@ -156,8 +163,9 @@ func TestAConnectionThatHoldsTooMuchGivesWay(t *testing.T) {
 				var waits []func() error
 				for range 60 {
 					waits = append(waits, c.send(sized(50<<10)))
-					if synctest.Wait(); s.held.used > floor+s.held.size+(256<<10) {
-						t.Fatalf("the connection holds %d bytes", s.held.used)
+					synctest.Wait()
+					if held := usedOf(s.held); held > floor+s.held.size+(256<<10) {
+						t.Fatalf("the connection holds %d bytes", held)
 					}
 				}
 				time.Sleep(3 * pauseTime)

@@ -1,7 +1,6 @@
 package csr
 
 import (
-	"fmt"
 	"sync"
 	"time"
 
@@ -9,6 +8,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/internal/limits"
+	"github.com/chancery-project/chancery/internal/text/human"
 )
 
 // refusalShare is the inverse of the share of refusal records that one source can use.
@@ -56,7 +56,7 @@ func (r *refusalCounts) add(log *audit.Log, reason, remote string) {
 	time.AfterFunc(time.Minute, func() {
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		detail := fmt.Sprintf("%d more refusals in the last minute, the first from %s", r.byReason[reason], remote)
+		detail := human.Count(r.byReason[reason], "more refusal") + " in the last minute, the first from " + remote
 		delete(r.byReason, reason)
 		// if this fails, the metrics still have them
 		log.Note(audit.Record{Event: audit.Denied, Reason: reason, Detail: detail})

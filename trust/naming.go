@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strings"
 	"sync"
+
+	"github.com/chancery-project/chancery/internal/text/human"
 )
 
 // NamingStanding is the state of a service in the index.
@@ -62,7 +64,8 @@ func (n *Naming) Permits(service string, id ID) error {
 		return fmt.Errorf("%s may not serve %.300s: service not found", id, service)
 	}
 	if _, found := slices.BinarySearchFunc(ids, id, CompareIDs); !found {
-		return fmt.Errorf("%s may not serve %s: it is not one of the %d authorized identities", id, service, len(ids))
+		return fmt.Errorf("%s may not serve %s: it is not authorized (%s)", id, service,
+			human.Phrase(len(ids), "other identity is", "other identities are"))
 	}
 	return nil
 }

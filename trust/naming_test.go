@@ -40,14 +40,14 @@ func TestNaming(t *testing.T) {
 	n.Update()
 	check("shop/web", NamingUnknown, "service not found")
 	n.Update(NamingChange{Service: "shop/web", IDs: []ID{a, b}}, NamingChange{Service: "shop/none"})
-	check("shop/web", NamingKnown, "not one of the 2 authorized identities", a, b)
-	check("shop/none", NamingKnown, "not one of the 0 authorized identities")
+	check("shop/web", NamingKnown, "not authorized (2 other identities are)", a, b)
+	check("shop/none", NamingKnown, "not authorized (0 other identities are)")
 	if got := n.Services(); !slices.Equal(got, []string{"shop/none", "shop/web"}) {
 		t.Errorf("%q", got)
 	}
 	held := n.Allowed("shop/web")
 	n.Update(NamingChange{Service: "shop/web", IDs: []ID{b}}, NamingChange{Service: "shop/none", Gone: true})
-	check("shop/web", NamingKnown, "not one of the 1 authorized identities", b)
+	check("shop/web", NamingKnown, "not authorized (1 other identity is)", b)
 	check("shop/none", NamingUnknown, "service not found")
 	if _ = append(held, c); !slices.Equal(held, []ID{a, b}) {
 		t.Errorf("a list that was handed out has changed: %v", held)

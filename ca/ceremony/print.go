@@ -15,6 +15,7 @@ import (
 	"github.com/chancery-project/chancery/ca/tbs"
 	"github.com/chancery-project/chancery/internal/pki"
 	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/internal/text/human"
 )
 
 // Print describes every certificate and CRL exactly as Sign will sign it.
@@ -23,8 +24,8 @@ import (
 // IDs and subjects, and times that default to the moment of signing. Two dry runs of one file therefore print the same.
 func (p *Plan) Print(w io.Writer) error {
 	var b strings.Builder
-	fmt.Fprintf(&b, "Ceremony for trust domain %s: %d steps, output to the new directory %s\n",
-		p.domain, len(p.steps), p.config.Output)
+	fmt.Fprintf(&b, "Ceremony for trust domain %s: %s, output to the new directory %s\n",
+		p.domain, human.Count(len(p.steps), "step"), p.config.Output)
 	fmt.Fprintf(&b, "SHA-256 of the file: %s\n", p.options.Digest)
 	for _, e := range p.config.Existing {
 		cert := p.known[e.Name].cert

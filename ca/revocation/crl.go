@@ -17,6 +17,7 @@ import (
 	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/internal/pki"
 	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/internal/text/human"
 )
 
 const (
@@ -125,8 +126,8 @@ func (m *Manager) addCRL(ctx context.Context, r *round, s *authority.CRLSigner) 
 		switch {
 		case found && lacks > 0 && !s.Retry:
 			r.stale = append(r.stale, fmt.Sprintf(
-				"issuer %s: %v. Its last CRL stays in effect and lacks %d revoked certificates; these cannot be "+
-					"renewed", s.ID, s.Why, lacks))
+				"issuer %s: %v. Its last CRL stays in effect and lacks %s, which cannot be renewed",
+				s.ID, s.Why, human.Count(lacks, "revoked certificate")))
 			fallthrough
 		case found && lacks == 0:
 			use(have)

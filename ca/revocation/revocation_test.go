@@ -567,7 +567,7 @@ func TestD22PluggedInIssuerIsChanged(t *testing.T) {
 	}
 	w.expect("after the change", []*x509.Certificate{gone}, []*x509.Certificate{live})
 	w.revoke(authority.Predicate{Serial: serial(live)})
-	if stale := strings.Join(w.manager.State().Stale, "; "); !strings.Contains(stale, "lacks 1 revoked certificates") {
+	if stale := strings.Join(w.manager.State().Stale, "; "); !strings.Contains(stale, "lacks 1 revoked certificate,") {
 		t.Errorf("what the last CRL lacks is not said: %q", stale)
 	}
 	if revoked, _ := w.manager.Set().Serial(live.SerialNumber); !revoked {

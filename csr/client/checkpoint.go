@@ -9,6 +9,8 @@ import (
 	"strings"
 
 	"golang.org/x/mod/sumdb/note"
+
+	"github.com/chancery-project/chancery/internal/text/human"
 )
 
 const maxCheckpoint = 4 << 10 // bytes
@@ -68,7 +70,7 @@ func (c *Checkpoint) Contradicts(other *Checkpoint, later bool) (kind, why strin
 	case other.Size == c.Size && other.root != c.root:
 		return "changed", fmt.Sprintf("root hash at size %d is %s; it was %s", c.Size, other.root, c.root)
 	case later && other.Size < c.Size:
-		return "shrunk", fmt.Sprintf("the log has %d entries; it had %d before", other.Size, c.Size)
+		return "shrunk", fmt.Sprintf("the log has %s; it had %d before", human.Count(other.Size, "entry"), c.Size)
 	}
 	return "", ""
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/chancery-project/chancery/internal/notify"
 	"github.com/chancery-project/chancery/internal/strictjson"
 	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/internal/text/human"
 	"github.com/chancery-project/chancery/policy"
 )
 
@@ -139,10 +140,10 @@ func (t *PolicyTable) read(data []byte) (*policy.Set, error) {
 	}
 	if is := keyOf(set.Workload); is != t.key {
 		return nil, fmt.Errorf(
-			"the policies are for another workload (namespace %.100q, service account %.100q, %d labels); the "+
-				"config has namespace %q, service account %q, %d labels",
-			set.Workload.Namespace, set.Workload.ServiceAccount, len(set.Workload.Labels), t.workload.Namespace,
-			t.workload.ServiceAccount, len(t.workload.Labels))
+			"the policies are for another workload (namespace %.100q, service account %.100q, %s); the "+
+				"config has namespace %q, service account %q, %s",
+			set.Workload.Namespace, set.Workload.ServiceAccount, human.Count(len(set.Workload.Labels), "label"),
+			t.workload.Namespace, t.workload.ServiceAccount, human.Count(len(t.workload.Labels), "label"))
 	}
 	set.Workload.Name = t.workload.Name
 	return set, nil

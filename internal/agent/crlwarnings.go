@@ -1,9 +1,9 @@
 package agent
 
 import (
-	"fmt"
 	"strings"
 
+	"github.com/chancery-project/chancery/internal/text/human"
 	"github.com/chancery-project/chancery/sds"
 )
 
@@ -45,15 +45,15 @@ func NotEnforcing(streams []sds.StreamStatus) []string {
 	}
 	var out []string
 	for _, is := range []struct {
-		n    int
-		text string
+		n          int
+		noun, rest string
 	}{
-		{all, "subscriptions to ALL: Envoy's SPIFFE validator ignores CRLs"},
-		{elsewhere, "proxies with an SVID from this agent and roots from another source: they receive no CRLs"},
-		{workloads, "Workload API streams: the client may ignore the CRLs that it receives, as go-spiffe does"},
+		{all, "subscription", " to ALL: Envoy's SPIFFE validator ignores CRLs"},
+		{elsewhere, "proxy", " with an SVID from this agent and roots from another source: CRLs come only with roots"},
+		{workloads, "Workload API stream", ": the client may ignore the CRLs that it receives, as go-spiffe does"},
 	} {
 		if is.n > 0 {
-			out = append(out, fmt.Sprintf("%d %s", is.n, is.text))
+			out = append(out, human.Count(is.n, is.noun)+is.rest)
 		}
 	}
 	return out

@@ -18,7 +18,7 @@ func TestD23NotEnforcing(t *testing.T) {
 		return st
 	}
 	workload := func(api string) sds.StreamStatus { return sds.StreamStatus{API: api} }
-	const all, elsewhere, api = " subscriptions to ALL", " proxies with an SVID from this agent", " Workload API streams"
+	const all, elsewhere, api = " to ALL", " with an SVID from this agent", " Workload API streams"
 	for _, tc := range []struct {
 		name    string
 		streams []sds.StreamStatus
@@ -30,14 +30,14 @@ func TestD23NotEnforcing(t *testing.T) {
 		{"by domain", []sds.StreamStatus{stream(1, "a", id, "spiffe://cluster.local")}, nil},
 		{"roots alone", []sds.StreamStatus{stream(1, "a", "ROOTCA")}, nil},
 		{"nothing that there is", []sds.StreamStatus{stream(1, "a", "unknown")}, nil},
-		{"SVID alone", []sds.StreamStatus{stream(1, "a", svid)}, []string{"1" + elsewhere}},
-		{"roots from files", []sds.StreamStatus{stream(1, "a", id, "file-root:/etc/ca.pem")}, []string{"1" + elsewhere}},
-		{"two proxies of one process number", []sds.StreamStatus{stream(0, "a", svid), stream(0, "b", svid)}, []string{"2" + elsewhere}},
-		{"ALL", []sds.StreamStatus{stream(1, "a", svid, "ALL"), stream(2, "b", svid), stream(2, "b", "ALL")}, []string{"2" + all}},
-		{"ALL beside ROOTCA", []sds.StreamStatus{stream(1, "a", svid, "ALL", "ROOTCA")}, []string{"1" + all}},
+		{"SVID alone", []sds.StreamStatus{stream(1, "a", svid)}, []string{"1 proxy" + elsewhere}},
+		{"roots from files", []sds.StreamStatus{stream(1, "a", id, "file-root:/etc/ca.pem")}, []string{"1 proxy" + elsewhere}},
+		{"two proxies of one process number", []sds.StreamStatus{stream(0, "a", svid), stream(0, "b", svid)}, []string{"2 proxies" + elsewhere}},
+		{"ALL", []sds.StreamStatus{stream(1, "a", svid, "ALL"), stream(2, "b", svid), stream(2, "b", "ALL")}, []string{"2 subscriptions" + all}},
+		{"ALL beside ROOTCA", []sds.StreamStatus{stream(1, "a", svid, "ALL", "ROOTCA")}, []string{"1 subscription" + all}},
 		{"everything", []sds.StreamStatus{
 			stream(1, "a", "ALL"), stream(2, "b", svid), workload(sds.APIX509SVID), workload(sds.APIX509Bundles),
-		}, []string{"1" + all, "1" + elsewhere, "2" + api}},
+		}, []string{"1 subscription" + all, "1 proxy" + elsewhere, "2" + api}},
 	} {
 		got := NotEnforcing(tc.streams)
 		if len(got) != len(tc.want) {

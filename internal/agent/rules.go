@@ -12,6 +12,7 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/csr/client"
 	"github.com/chancery-project/chancery/internal/notify"
+	"github.com/chancery-project/chancery/internal/text/human"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/sds"
 	"github.com/chancery-project/chancery/sds/extauthz"
@@ -111,8 +112,8 @@ func (r *Rules) Ready() error {
 func (r *Rules) String() string {
 	var b strings.Builder
 	s := r.Table.Status()
-	fmt.Fprintf(&b, "workload %s, account %s, %d labels\n", s.Workload, s.Workload.ServiceAccount,
-		len(s.Workload.Labels))
+	fmt.Fprintf(&b, "workload %s, account %s, %s\n", s.Workload, s.Workload.ServiceAccount,
+		human.Count(len(s.Workload.Labels), "label"))
 	switch {
 	case s.Set == nil:
 		b.WriteString("no policies received: all traffic is denied\n")

@@ -74,7 +74,7 @@ func TestWhatIsShown(t *testing.T) {
 			}
 		}
 	}
-	has("at first", "workload foo/web-1, account web, 1 labels", "all traffic is denied", "consumers 0")
+	has("at first", "workload foo/web-1, account web, 1 label\n", "all traffic is denied", "consumers 0")
 	if err := r.Ready(); err == nil || shown(t, r, "unknown") != 1 {
 		t.Errorf("while nothing is known it is ready: %v", err)
 	}

@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/chancery-project/chancery/internal/text/human"
 	"github.com/chancery-project/chancery/policy"
 )
 
@@ -98,8 +99,8 @@ func (l *limits) warning(namespace string) string {
 			first = n
 		}
 	}
-	return fmt.Sprintf("traffic is denied on %d workloads, such as %s: %s",
-		count, first.named(first.names()[0]), l.over[namespace][first])
+	return fmt.Sprintf("traffic is denied on %s, such as %s: %s",
+		human.Count(count, "workload"), first.named(first.names()[0]), l.over[namespace][first])
 }
 
 func (l *limits) closure(namespace string) *policy.Authorization {

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/chancery-project/chancery/internal/text/human"
 	"github.com/chancery-project/chancery/policy"
 )
 
@@ -163,8 +164,8 @@ func (a *Attacher) shadowed(p *policy.PeerAuthentication, all *places, attached 
 		}
 	}
 	if n > 0 {
-		warn("spec.selector", "ignored for %d of its %d workloads: an older %s selects them, such as %s",
-			n, attached, peerKind, by)
+		warn("spec.selector", "ignored for %d of %s, which an older %s selects, such as %s",
+			n, human.Count(attached, "workload"), peerKind, by)
 	}
 }
 

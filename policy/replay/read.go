@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/chancery-project/chancery/internal/text/human"
 	"github.com/chancery-project/chancery/internal/yamldoc"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/trust"
@@ -267,8 +268,8 @@ func parseText(line string) (*Record, error) {
 	names, ok := formats[len(fields)]
 	if !ok {
 		return nil, fmt.Errorf(
-			"it has %d fields; Envoy's default format has 13 and Istio's has 22; use JSON for any other format",
-			len(fields))
+			"it has %s; Envoy's default format has 13 and Istio's has 22; use JSON for any other format",
+			human.Count(len(fields), "field"))
 	}
 	get := map[string]string{}
 	for i, name := range names {

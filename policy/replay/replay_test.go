@@ -46,7 +46,7 @@ func TestParse(t *testing.T) {
 // TestParseRefuses: what cannot be a line says why.
 func TestParseRefuses(t *testing.T) {
 	for line, want := range map[string]string{
-		"junk":                             "it has 1 fields; Envoy's default format has 13 and Istio's has 22; use JSON for any other format",
+		"junk":                             "it has 1 field; Envoy's default format has 13 and Istio's has 22; use JSON for any other format",
 		"{":                                "not a JSON object",
 		`{"method":3}`:                     "method should be a string",
 		`{"path":"/","response_code":200}`: "it has a path but no method",

@@ -107,7 +107,7 @@ func (m *revokeMesh) saysWhoDoesNotEnforce() {
 		m.t.Errorf("an Envoy with the context ALL refuses a revoked client, against the docs: %v", err)
 	}
 	Eventually(m.t, 30*time.Second, "`chancery revoke list` names the proxy that enforces nothing", func() error {
-		if list := MustRun(m.t, "revoke", "list", "-c", m.server.Config); !strings.Contains(list, "1 subscriptions to ALL") || !strings.Contains(list, m.api.id) {
+		if list := MustRun(m.t, "revoke", "list", "-c", m.server.Config); !strings.Contains(list, "1 subscription to ALL") || !strings.Contains(list, m.api.id) {
 			return errors.New(list)
 		}
 		return nil

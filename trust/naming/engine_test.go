@@ -179,7 +179,7 @@ func TestD25OnlyOwnAndRootNamespace(t *testing.T) {
 	want(t, e, "infra/datastore", legitimate)
 	problems := strings.Join(e.Why("infra/datastore").Problems, "\n")
 	for _, say := range []string{"serviceentry test/forged: hosts[0]: infra/datastore belongs to namespace infra; an object in namespace test cannot assign identities",
-		"endpointslice infra/datastore: 1 endpoints refer to pods in other namespaces"} {
+		"endpointslice infra/datastore: ignoring 1 endpoint of pods in other namespaces"} {
 		if !strings.Contains(problems, say) {
 			t.Errorf("not said: %s\n%s", say, problems)
 		}

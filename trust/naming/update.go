@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"github.com/chancery-project/chancery/internal/text/human"
 )
 
 // setService adds or updates a Service.
@@ -61,8 +63,8 @@ func (sp *space) setSlice(o *Slice) {
 	s := &source{kind: KindSlice, space: sp, name: o.Name, object: &Slice{Service: o.Service}, epoch: sp.cluster.epoch}
 	if strangers > 0 {
 		s.problems = []string{fmt.Sprintf(
-			"%d endpoints refer to pods in other namespaces and are ignored; only pods in the Service's namespace "+
-				"may serve it", strangers)}
+			"ignoring %s of pods in other namespaces; only pods in the Service's namespace may serve it",
+			human.Count(strangers, "endpoint"))}
 	}
 	s.targets = []*serviceState{sp.cluster.engine.service(service)}
 	sp.slices[o.Name] = s

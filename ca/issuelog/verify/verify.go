@@ -16,6 +16,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/issuelog"
 	"github.com/chancery-project/chancery/internal/infile"
+	"github.com/chancery-project/chancery/internal/text/human"
 )
 
 // Config configures Log.
@@ -340,8 +341,8 @@ func (v *verifier) checkEarlier(name string) {
 	case e == nil:
 	case e.Size > v.r.Checkpoint.Size:
 		v.find(Finding{File: issuelog.CheckpointFile, Index: -1, Problem: fmt.Sprintf(
-			"FORK: %s is signed by the same key for %d entries; the log has %d: entries were removed, or an old "+
-				"copy was restored", name, e.Size, v.r.Checkpoint.Size)})
+			"FORK: %s is signed by the same key for %s; the log has %d: entries were removed, or an old "+
+				"copy was restored", name, human.Count(e.Size, "entry"), v.r.Checkpoint.Size)})
 	case e.Root != v.earlierRoot:
 		v.find(Finding{File: issuelog.CheckpointFile, Index: -1, Problem: fmt.Sprintf(
 			"FORK: %s is signed by the same key for the first %d entries with root %v; those of the log give %v: "+

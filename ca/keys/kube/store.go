@@ -28,6 +28,7 @@ import (
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/internal/kube"
+	"github.com/chancery-project/chancery/internal/text/human"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -225,7 +226,8 @@ func (s *Store) decode(id string, secret *corev1.Secret) (crypto.Signer, error) 
 	case secret.Immutable == nil || !*secret.Immutable:
 		return nil, errors.New("the Secret is not immutable, which a key Secret must be")
 	case len(secret.Data) != 1 || len(sealed) == 0:
-		return nil, fmt.Errorf("the Secret's data has %d fields; expected only %s", len(secret.Data), dataKey)
+		return nil, fmt.Errorf("the Secret's data has %s; expected only %s",
+			human.Count(len(secret.Data), "field"), dataKey)
 	case len(sealed) > maxSealed:
 		return nil, fmt.Errorf("%s is too large: %d bytes (limit %d)", dataKey, len(sealed), maxSealed)
 	}

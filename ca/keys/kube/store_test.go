@@ -57,7 +57,7 @@ func TestSecretsThatAreRefused(t *testing.T) {
 		"mutable":                 {func(x *corev1.Secret) { x.Immutable = &no }, "not immutable"},
 		"mutable by default":      {func(x *corev1.Secret) { x.Immutable = nil }, "not immutable"},
 		"empty":                   {func(x *corev1.Secret) { x.Data = nil }, "0 fields"},
-		"of other data":           {func(x *corev1.Secret) { x.Data = map[string][]byte{"tls.key": {1}} }, "1 fields; expected only sealed"},
+		"of other data":           {func(x *corev1.Secret) { x.Data = map[string][]byte{"tls.key": {1}} }, "1 field; expected only sealed"},
 		"with more data":          {func(x *corev1.Secret) { x.Data["colour"] = []byte("red") }, "2 fields"},
 		"huge":                    {func(x *corev1.Secret) { x.Data[dataKey] = make([]byte, maxSealed+1) }, "16385 bytes"},
 		"changed":                 {func(x *corev1.Secret) { x.Data[dataKey][30] ^= 1 }, "unsealing key " + id},

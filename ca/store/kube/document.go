@@ -14,6 +14,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
 	"github.com/chancery-project/chancery/ca/store"
+	"github.com/chancery-project/chancery/internal/text/human"
 )
 
 // Fields of the document's Secret.
@@ -150,8 +151,8 @@ func unpack(secret *corev1.Secret) (d stored, err error) {
 	version, err := strconv.ParseUint(number, 10, 63)
 	switch {
 	case len(secret.Data) != 3 || packed == nil || change == nil:
-		return d, fmt.Errorf("the Secret's data has %d fields; expected three: %s, %s and %s",
-			len(secret.Data), versionField, documentField, changeField)
+		return d, fmt.Errorf("the Secret's data has %s; expected three: %s, %s and %s",
+			human.Count(len(secret.Data), "field"), versionField, documentField, changeField)
 	case err != nil || version == 0 || version > store.MaxVersion || strconv.FormatUint(version, 10) != number:
 		return d, fmt.Errorf("%s is %.40q; expected a number from 1 to %d",
 			versionField, number, uint64(store.MaxVersion))

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/chancery-project/chancery/internal/api/inspectionv1"
+	"github.com/chancery-project/chancery/internal/text/human"
 )
 
 const fixAPIServer = "check the server's access to the Kubernetes API server with `chancery status`"
@@ -130,7 +131,7 @@ func (d *diagnosis) checkServers() {
 	status := Note
 	switch {
 	case ready > 0 && len(d.Answers) > 1:
-		d.add("server", OK, "", "%d of %d replicas can issue certificates", ready, len(d.Answers))
+		d.add("server", OK, "", "%d of %s can issue certificates", ready, human.Count(len(d.Answers), "replica"))
 	case ready > 0:
 		d.add("server", OK, "", "it can issue certificates")
 	case d.partial():

@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/chancery-project/chancery/internal/kube/podwatch"
+	"github.com/chancery-project/chancery/internal/text/human"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/trust/naming"
 	namingkube "github.com/chancery-project/chancery/trust/naming/kube"
@@ -240,7 +241,8 @@ func (s *podSet) overQuota() (all []Status) {
 		}
 		if n := len(over) - space.excess; n > 0 {
 			all = append(all, Status{Key: s.key(Name{namespace, standInName}), Errors: []policy.Problem{{
-				Message: fmt.Sprintf("%d more pods of namespace %s are over its quota of %s", n, namespace, space.quota),
+				Message: fmt.Sprintf("namespace %s has %s over its quota of %s",
+					namespace, human.Count(n, "more pod"), space.quota),
 			}}})
 		}
 	}

@@ -170,7 +170,7 @@ func TestNamespaceQuota(t *testing.T) {
 		if all := m.versions(""); all["a c1//Pod/a/p"] != "" || len(all) != len(others)+15 {
 			m.Errorf("published: %v", all)
 		}
-		m.warns("3 of its 18 resources are not sent")
+		m.warns("3 of its 18 resources cannot be sent")
 	})
 }
 

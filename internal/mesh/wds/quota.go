@@ -8,6 +8,7 @@ import (
 
 	"github.com/chancery-project/chancery/internal/limits/capacity"
 	"github.com/chancery-project/chancery/internal/mesh/registry"
+	"github.com/chancery-project/chancery/internal/text/human"
 )
 
 // What one namespace may add to a view. A ztunnel that reconnects lists all names in a request of at most 8 MiB, and
@@ -139,7 +140,8 @@ func (b *builder) withhold(namespace string, s *share) {
 		}
 	}
 	if withheld > 0 {
-		b.warn(&registry.Object{Key: key}, "%d of its %d resources are not sent, so its pods may refuse connections: "+
-			"the limits are %d MiB of names and %d MiB in all", withheld, len(ranks), maxListed>>20, maxEncoded>>20)
+		b.warn(&registry.Object{Key: key}, "%d of its %s cannot be sent, so its pods may refuse connections: "+
+			"the limits are %d MiB of names and %d MiB in all",
+			withheld, human.Count(len(ranks), "resource"), maxListed>>20, maxEncoded>>20)
 	}
 }

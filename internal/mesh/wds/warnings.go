@@ -10,6 +10,7 @@ import (
 	"sync"
 
 	"github.com/chancery-project/chancery/internal/mesh/registry"
+	"github.com/chancery-project/chancery/internal/text/human"
 )
 
 // Limits of Warnings. The first keeps one namespace from hiding the others.
@@ -80,7 +81,7 @@ func (s *Server) Warnings(ctx context.Context) (texts []string, _ error) {
 		}
 	}
 	if omitted := len(all) - len(texts); omitted > 0 {
-		texts = append(texts, fmt.Sprintf("ztunnel: %d more warnings", omitted))
+		texts = append(texts, "ztunnel: "+human.Count(omitted, "more warning"))
 	}
 	return texts, nil
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/internal/mesh"
 	"github.com/chancery-project/chancery/internal/mesh/registry"
+	"github.com/chancery-project/chancery/internal/text/human"
 )
 
 // Limits on what a status lists about objects.
@@ -115,7 +116,7 @@ func (c *Controller) warnings() (lines []string) {
 		lines = append(lines, fmt.Sprintf("%s %s: %s", w.Kind.Kind, w.Name, w.text))
 	}
 	if more := len(all) - len(lines); more > 0 {
-		lines = append(lines, fmt.Sprintf("and %d more warnings about objects", more))
+		lines = append(lines, "and "+human.Count(more, "more warning")+" about objects")
 	}
 	return lines
 }
@@ -144,7 +145,7 @@ func (c *Controller) Trouble() string {
 	all := c.trouble(time.Minute)
 	if faulty := c.faulty(); len(faulty) > 0 {
 		o := faulty[0]
-		all = append(all, fmt.Sprintf("%d invalid objects, such as %s %s: %s", len(faulty), o.Kind,
+		all = append(all, fmt.Sprintf("%s, such as %s %s: %s", human.Count(len(faulty), "invalid object"), o.Kind,
 			registry.Name{Namespace: o.Namespace, Name: o.Name}, o.Errors[0]))
 	}
 	return strings.Join(all[:min(len(all), 5)], "; ")

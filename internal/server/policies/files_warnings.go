@@ -11,6 +11,7 @@ import (
 	"github.com/chancery-project/chancery/internal/mesh/registry"
 	"github.com/chancery-project/chancery/internal/policy/frontend"
 	"github.com/chancery-project/chancery/internal/policy/unenforced"
+	"github.com/chancery-project/chancery/internal/text/human"
 	"github.com/chancery-project/chancery/internal/yamldoc"
 )
 
@@ -107,8 +108,8 @@ func (w *Watcher) Warnings() (all []string) {
 		all, total = append(all, one.first[:min(len(one.first), maxFileWarnings-len(all))]...), total+one.total
 	}
 	if total > len(all) {
-		all = append(all, fmt.Sprintf("%d more objects in files are not enforced; `chancery policy check` lists them",
-			total-len(all)))
+		all = append(all, fmt.Sprintf("%s not enforced; `chancery policy check` lists all",
+			human.Phrase(total-len(all), "more object in files is", "more objects in files are")))
 	}
 	return all
 }

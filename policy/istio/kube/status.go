@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/internal/text/human"
 	"github.com/chancery-project/chancery/policy"
 )
 
@@ -151,8 +152,8 @@ func conditions(o Outcome) []condition {
 	case len(o.Warnings) > 0:
 		accepted.Reason = "ValidWithWarnings"
 	}
-	attached := condition{Type: Attached, Status: "True", Reason: "Attached", Message: fmt.Sprintf(
-		"applies to %d workloads", o.Attached)}
+	attached := condition{Type: Attached, Status: "True", Reason: "Attached",
+		Message: "applies to " + human.Count(o.Attached, "workload")}
 	if len(o.Examples) > 0 {
 		attached.Message += ", such as " + strings.Join(o.Examples, ", ")
 	}
@@ -160,18 +161,17 @@ func conditions(o Outcome) []condition {
 		attached.Status, attached.Reason, attached.Message = "False", "NoWorkload",
 			"its selector or targetRefs match no known workload"
 	}
-	programmed := condition{Type: Programmed, Status: "True", Reason: "Programmed", Message: fmt.Sprintf(
-		"applied by %d of %d agents", o.Took, o.Of)}
+	applied := fmt.Sprintf("applied by %d of %s", o.Took, human.Count(o.Of, "agent"))
+	programmed := condition{Type: Programmed, Status: "True", Reason: "Programmed", Message: applied}
 	switch {
 	case len(o.Rejections) > 0:
-		programmed.Status, programmed.Reason, programmed.Message = "False", "Rejected", clip(fmt.Sprintf(
-			"applied by %d of %d agents; rejected: %s", o.Took, o.Of, strings.Join(o.Rejections, "; ")))
+		programmed.Status, programmed.Reason, programmed.Message = "False", "Rejected",
+			clip(applied+"; rejected: "+strings.Join(o.Rejections, "; "))
 	case o.Of == 0:
 		programmed.Status, programmed.Reason, programmed.Message = "Unknown", "NoAgent",
 			"no agent has a workload that it applies to"
 	case o.Took < o.Of:
-		programmed.Status, programmed.Reason, programmed.Message = "False", "Pending", fmt.Sprintf(
-			"applied by %d of %d agents so far", o.Took, o.Of)
+		programmed.Status, programmed.Reason, programmed.Message = "False", "Pending", applied+" so far"
 	}
 	if o.Ref.Group == "" {
 		return []condition{accepted, attached, programmed}

@@ -18,6 +18,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 
 	"github.com/chancery-project/chancery/internal/kube"
+	"github.com/chancery-project/chancery/internal/text/human"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/publish"
 )
@@ -312,7 +313,7 @@ func (m *configMaps) staleForIstio(want publish.Contents) string {
 	if len(stale) == 0 {
 		return ""
 	}
-	return fmt.Sprintf("%d ConfigMaps are outdated, such as %s", len(stale), some(stale))
+	return human.Phrase(len(stale), "ConfigMap is outdated: ", "ConfigMaps are outdated, such as ") + some(stale)
 }
 
 // problems returns what an operator should know.

@@ -17,6 +17,7 @@ import (
 
 	"github.com/chancery-project/chancery/internal/backoff"
 	"github.com/chancery-project/chancery/internal/kube"
+	"github.com/chancery-project/chancery/internal/text/human"
 	"github.com/chancery-project/chancery/trust/publish"
 )
 
@@ -497,7 +498,8 @@ func (m *configMaps) unpublished(want publish.Contents) []string {
 	if len(late) == 0 {
 		return nil
 	}
-	return []string{fmt.Sprintf("%d ConfigMaps do not have the new roots yet, such as %s", len(late), some(late))}
+	return []string{human.Phrase(len(late), "ConfigMap does not have the new roots yet: ",
+		"ConfigMaps do not have the new roots yet, such as ") + some(late)}
 }
 
 func some(all []string) string {
@@ -530,9 +532,10 @@ func (m *configMaps) trouble() error {
 		errs = append(errs, fmt.Errorf("more than %d ConfigMaps; narrow publishing.configMaps.namespaceSelector",
 			maxObjects))
 	}
-	for state, words := range map[string]string{"failing": "are not published", "left": "are left to another manager"} {
+	for state, words := range map[string]string{"failing": "not published", "left": "left to another manager"} {
 		if all := names[state]; len(all) > 0 {
-			errs = append(errs, fmt.Errorf("%d ConfigMaps %s (%s): %w", len(all), words, some(all), first[state]))
+			errs = append(errs, fmt.Errorf("%s %s (%s): %w",
+				human.Phrase(len(all), "ConfigMap is", "ConfigMaps are"), words, some(all), first[state]))
 		}
 	}
 	return errors.Join(errs...)

@@ -19,6 +19,8 @@ import (
 
 	"golang.org/x/text/encoding/unicode"
 	"golang.org/x/text/transform"
+
+	"github.com/chancery-project/chancery/internal/text/human"
 )
 
 const (
@@ -161,7 +163,8 @@ func (s *Scanner) Report() (*Report, error) {
 	switch {
 	case len(r.Senders) > 0:
 	case s.damaged > 0:
-		return nil, fmt.Errorf("%d access log lines are damaged, and could hide a plaintext client", s.damaged)
+		return nil, fmt.Errorf("%s damaged, and could hide a plaintext client",
+			human.Phrase(s.damaged, "access log line is", "access log lines are"))
 	case s.mtls == 0:
 		return nil, errors.New("the input has no inbound requests or connections, so it shows nothing; " +
 			"pass the output of the receiving pods' Envoys")

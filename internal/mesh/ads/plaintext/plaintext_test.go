@@ -32,8 +32,8 @@ func TestReport(t *testing.T) {
 		"bad certificate":  {mtls + event(HandshakeFailed), "mtls 1:"},
 		"prefixed":         {"[pod/web/proxy] 2026-11-30T08:00:01Z " + plain, "mtls 0: shop/web 80 10.0.0.9 1"},
 		"UTF-16":           {utf16, "mtls 1: shop/web 80 10.0.0.9 1"},
-		"truncated":        {mtls + plain[:40], "1 access log lines are damaged"},
-		"no address":       {mtls + line("plain-tcp", "null", ""), "1 access log lines are damaged"},
+		"truncated":        {mtls + plain[:40], "1 access log line is damaged"},
+		"no address":       {mtls + line("plain-tcp", "null", ""), "1 access log line is damaged"},
 		"long line":        {mtls + strings.Repeat("x", maxLine+1), "a line is longer"},
 	} {
 		var s Scanner

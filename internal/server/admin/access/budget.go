@@ -2,11 +2,11 @@ package access
 
 import (
 	"context"
-	"fmt"
 	"sync"
 	"time"
 
 	"github.com/chancery-project/chancery/ca/audit"
+	"github.com/chancery-project/chancery/internal/text/human"
 )
 
 // Each viewer gets readsPerWindow audit records in a window, and one more that counts the rest. Admin records are kept
@@ -51,7 +51,7 @@ func (b *budget) closeWindow(key string) {
 func newReadBudget(log *audit.Log) *budget {
 	return &budget{most: readsPerWindow, window: readWindow, report: func(viewer string, omitted int) {
 		_ = log.Note(audit.Record{Event: audit.Admin, Actor: viewer,
-			Detail: fmt.Sprintf("%d more reads in the last %s", omitted, readWindow)})
+			Detail: human.Count(omitted, "more read") + " in the last " + human.Duration(readWindow)})
 	}}
 }
 

@@ -20,7 +20,7 @@ func (a *Keeper) Revoke(ctx context.Context, r Revocation) (Revocation, error) {
 	if err := r.Check(a.Document().Names(c.Domain), r.Time); err != nil {
 		return r, err
 	}
-	detail := fmt.Sprintf("revoke %s (reason %d)", r.Predicate.String(), r.Reason)
+	detail := fmt.Sprintf("revoke %s (reason %s)", r.Predicate.String(), trust.ReasonName(r.Reason))
 	if err := c.Log.Append(audit.Record{Event: audit.Admin, Actor: r.Actor, Detail: detail}); err != nil {
 		return r, err
 	}

@@ -61,6 +61,10 @@ func Command() *cobra.Command {
 			if err != nil {
 				return fmt.Errorf("revoke: %w", err)
 			}
+			if ask.wait > distribution.MaxWait && !ask.dryRun {
+				fmt.Fprintf(cmd.ErrOrStderr(), "warning: --wait is limited to %s; `chancery revoke list` shows later "+
+					"acknowledgments\n", distribution.MaxWait)
+			}
 			resp, err := send(cmd.Context(), &server, req)
 			if err != nil {
 				return fmt.Errorf("revoke: %w", err)

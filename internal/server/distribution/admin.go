@@ -18,8 +18,8 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// maxWait limits how long a response waits for agents.
-const maxWait = 30 * time.Second
+// MaxWait limits how long a response waits for agents.
+const MaxWait = 30 * time.Second
 
 // Revoke implements chancery.v1.Admin.
 func (d Distributor) Revoke(ctx context.Context, q *chanceryv1.RevokeRequest) (*chanceryv1.RevokeResponse, error) {
@@ -74,7 +74,7 @@ func (d Distributor) Revoke(ctx context.Context, q *chanceryv1.RevokeRequest) (*
 		resp.Delayed = result.Delayed.Error()
 	} else if missing := d.selection().Missing; len(missing) > 0 && !q.GetDryRun() {
 		resp.Delayed = strings.Join(missing, "; ")
-	} else if wait := min(q.GetWait().AsDuration(), maxWait); wait > 0 && !q.GetDryRun() {
+	} else if wait := min(q.GetWait().AsDuration(), MaxWait); wait > 0 && !q.GetDryRun() {
 		ctx, cancel := context.WithTimeout(ctx, wait)
 		defer cancel()
 		d.hub.Wait(ctx)
@@ -208,7 +208,7 @@ func (d Distributor) ListRevocations(
 	case <-d.manager.Looked():
 	case <-ctx.Done():
 		return nil, status.FromContextError(ctx.Err()).Err()
-	case <-time.After(maxWait): // a long log or an unresponsive key: report what is known
+	case <-time.After(MaxWait): // a long log or an unresponsive key: report what is known
 	}
 	s := d.manager.State()
 	all, have := d.hub.Counts()

@@ -12,7 +12,6 @@ import (
 	"github.com/spiffe/go-spiffe/v2/svid/x509svid"
 	"github.com/spiffe/go-spiffe/v2/workloadapi"
 	"google.golang.org/grpc/metadata"
-	"google.golang.org/grpc/status"
 
 	"github.com/chancery-project/chancery/trust"
 )
@@ -76,8 +75,7 @@ func (a *agent) load(ctx context.Context) (*credential, error) {
 	latest, err := a.latest, a.err
 	a.mu.Unlock()
 	if latest == nil {
-		return nil, fmt.Errorf("cannot get an SVID from %s; check it with `chancery svid fetch`: %s", a,
-			status.Convert(err).Message())
+		return nil, fmt.Errorf("cannot get an SVID from %s; check it with `chancery svid fetch`: %s", a, Cause(err))
 	}
 	want := os.Getenv(EnvID)
 	i := slices.IndexFunc(latest.SVIDs, func(s *x509svid.SVID) bool {

@@ -3,6 +3,8 @@ package client
 import (
 	"errors"
 	"fmt"
+	"regexp"
+	"strconv"
 	"strings"
 	"syscall"
 
@@ -29,6 +31,20 @@ func Describe(address string) string {
 	return "on admin socket " + address
 }
 
+// dialPrefix matches what gRPC and package net put before the cause of a failed connection.
+var dialPrefix = regexp.MustCompile(`^transport: (Error while dialing: (dial unix .*: connect: )?)?`)
+
+// Cause returns the message of a gRPC error. For a failed connection, it returns only why it failed.
+func Cause(err error) string {
+	message := status.Convert(err).Message()
+	if quoted, ok := strings.CutPrefix(message, "connection error: desc = "); ok {
+		if desc, err := strconv.Unquote(quoted); err == nil {
+			return dialPrefix.ReplaceAllString(desc, "")
+		}
+	}
+	return message
+}
+
 func explainRemote(address string, err error) error {
 	st, known := status.FromError(err)
 	if known {
@@ -39,7 +55,7 @@ func explainRemote(address string, err error) error {
 					"unknown; check it, then retry (%s)", address, st.Message())
 			}
 			if strings.Contains(st.Message(), "connection error:") {
-				return fmt.Errorf("cannot connect to the server at %s: %s", address, st.Message())
+				return fmt.Errorf("cannot connect to the server at %s: %s", address, Cause(err))
 			}
 			return errors.New(st.Message()) // sent by the server, not by the transport
 		case codes.InvalidArgument, codes.FailedPrecondition, codes.PermissionDenied, codes.Unauthenticated:
@@ -59,8 +75,7 @@ func explainSocket(path string, err error) error {
 		case codes.Unavailable:
 			if strings.Contains(st.Message(), syscall.EACCES.Error()) {
 				return fmt.Errorf(
-					"permission denied on admin socket %s; run this command as root or as the server's user (%s)",
-					path, st.Message())
+					"permission denied on admin socket %s; run this command as root or as the server's user", path)
 			}
 			if strings.Contains(st.Message(), "error reading from server") {
 				return fmt.Errorf(
@@ -69,7 +84,7 @@ func explainSocket(path string, err error) error {
 			}
 			if strings.Contains(st.Message(), "connection error:") {
 				return fmt.Errorf("no server is listening on admin socket %s; check that the server is running (%s)",
-					path, st.Message())
+					path, Cause(err))
 			}
 			return errors.New(st.Message()) // sent by the server, not by the transport
 		case codes.InvalidArgument, codes.FailedPrecondition, codes.PermissionDenied:

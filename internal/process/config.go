@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"path/filepath"
+	"reflect"
 	"time"
 
 	"github.com/chancery-project/chancery/internal/infile"
@@ -38,7 +39,13 @@ func DecodeConfig(data []byte, into any) error {
 	if err != nil {
 		return err
 	}
-	return yamldoc.DecodingError(json.Unmarshal(doc, into, json.RejectUnknownMembers(true)))
+	err = json.Unmarshal(doc, into, json.RejectUnknownMembers(true))
+	// Durations are strings in a config, and quoting a bare number would only lead to another error.
+	if e, ok := errors.AsType[*json.SemanticError](err); ok && e.JSONKind == '0' && e.GoType == reflect.TypeFor[string]() {
+		return fmt.Errorf("%s should be a string, not a number; if it is a duration, add a unit, as in 90s or 7d; "+
+			"otherwise quote it", yamldoc.FieldPath(e.JSONPointer))
+	}
+	return yamldoc.DecodingError(err)
 }
 
 // SetDefault sets *s to def if it is empty.

@@ -39,7 +39,8 @@ func newCodecs(scheme *runtime.Scheme) codecs {
 	return c
 }
 
-// SupportedMediaTypes returns a new jsonStream each time. client-go calls it once for each watch.
+// SupportedMediaTypes returns a new jsonStream each time, so that no two watches share one. Other requests leave it
+// unused.
 func (c codecs) SupportedMediaTypes() []runtime.SerializerInfo {
 	infos := slices.Clone(c.infos)
 	for i := range infos {

@@ -88,8 +88,8 @@ func usedOf(p *pool) int {
 func wantEmpty(t *testing.T, s *Server) {
 	t.Helper()
 	synctest.Wait()
-	if s.wire.used+s.decoded.used+s.held.used+len(s.calls) != 0 {
-		t.Errorf("left over: %d, %d and %d bytes; calls %v", s.wire.used, s.decoded.used, s.held.used, s.calls)
+	if wire, decoded, held := usedOf(s.wire), usedOf(s.decoded), usedOf(s.held); wire+decoded+held+len(s.calls) != 0 {
+		t.Errorf("left over: %d, %d and %d bytes; calls %v", wire, decoded, held, s.calls)
 	}
 }
 

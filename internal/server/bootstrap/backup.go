@@ -55,9 +55,8 @@ func Backup(ctx context.Context, c Config, sealer *keys.Sealer, keep int, now ti
 	if err != nil {
 		return err
 	}
-	// The latest backup does not open if it is damaged, or after a rotation of the sealing key.
-	if _, last, err := exportfile.Open(previous, sealer); err == nil &&
-		(!sameCA(doc, last) || doc.Version < last.Version) {
+	// A new CA has a new sealing key too, so the comparison must work without the old one. A damaged backup is replaced.
+	if last, err := exportfile.Unverified(previous); err == nil && (!sameCA(doc, last) || doc.Version < last.Version) {
 		return fmt.Errorf("the state (version %d) was rolled back or replaced since the latest backup (version %d); "+
 			"restore that backup (docs/recovery.md), or delete Secret %s/%s to accept this state",
 			doc.Version, last.Version, c.BackupNamespace, layout.LatestBackup)

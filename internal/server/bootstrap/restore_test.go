@@ -25,6 +25,7 @@ import (
 	statestore "github.com/chancery-project/chancery/ca/store/kube"
 	"github.com/chancery-project/chancery/internal/kube/layout"
 	"github.com/chancery-project/chancery/internal/server"
+	"github.com/chancery-project/chancery/internal/server/exportfile"
 	"github.com/chancery-project/chancery/test/apiserver"
 	"github.com/chancery-project/chancery/test/process"
 	"github.com/chancery-project/chancery/trust"
@@ -209,6 +210,21 @@ func (r *release) expect(root string, revocations int, replicas ...string) {
 	}
 }
 
+// sealLatestElsewhere replaces the latest backup with an export of doc under an unknown sealing key.
+func (r *release) sealLatestElsewhere(doc *document.Document) []byte {
+	other := must(keys.ParseSealer(keys.NewSealingKey(), ""))
+	export, _, err := document.MakeExport(must(doc.Encode(other)), doc.Version, other, "test",
+		document.ExportFromStore, time.Now())
+	r.check(err)
+	return r.setLatest(must(exportfile.Compress(export)))
+}
+
+func (r *release) setLatest(packed []byte) []byte {
+	must(r.api.Client.CoreV1().Secrets(r.c.BackupNamespace).Update(r.Context(),
+		backupSecret(layout.LatestBackup, "latest", packed), metav1.UpdateOptions{}))
+	return packed
+}
+
 func TestBackupAndRestore(t *testing.T) {
 	process.SkipShort(t)
 	t.Parallel()
@@ -242,6 +258,27 @@ func TestBackupAndRestore(t *testing.T) {
 		t.Error("the refused backup replaced the latest")
 	}
 	r.fails(r.restore(second), "is not the one in the backup")
+
+	t.Log("that also holds without the latest backup's sealing key")
+	_, former, err := exportfile.Open(second, r.sealer)
+	r.check(err)
+	newer := r.document()
+	former.Version = newer.Version
+	newer.Version++
+	for _, doc := range []*document.Document{former, newer} {
+		want := r.sealLatestElsewhere(doc)
+		latest, err := r.backUp()
+		if r.fails(err, "rolled back or replaced"); !bytes.Equal(latest, want) {
+			t.Error("the refused backup replaced the latest")
+		}
+	}
+
+	t.Log("backups continue after a rotation of the sealing key, and after a damaged one")
+	r.sealLatestElsewhere(r.document())
+	must(r.backUp())
+	r.setLatest(second[:len(second)/2])
+	must(r.backUp())
+	r.setLatest(second)
 
 	t.Log("volumes survive, and have seen a later restore than the backup knows")
 	r.loseState()

@@ -4,6 +4,7 @@ package exportfile
 import (
 	"bytes"
 	"compress/gzip"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -65,6 +66,24 @@ func Open(data []byte, s *keys.Sealer) (*document.Export, *document.Document, er
 		return nil, nil, errors.New("not a state export: it is in base64; decode it with `base64 -d`")
 	}
 	return document.OpenExport(data, s)
+}
+
+// Unverified returns the document of a compressed export without authenticating it, so it needs no sealing key. Anyone
+// may have written the result: it can be a reason to refuse, but must never be trusted.
+func Unverified(packed []byte) (*document.Document, error) {
+	data, err := decompress(packed)
+	if err != nil {
+		return nil, err
+	}
+	var file struct{ Export document.Export }
+	if err := json.Unmarshal(data, &file); err != nil {
+		return nil, err
+	}
+	var stored struct{ Document document.Document }
+	if err := json.Unmarshal(file.Export.Document, &stored); err != nil {
+		return nil, err
+	}
+	return &stored.Document, nil
 }
 
 // Compress compresses an export with gzip.

@@ -74,7 +74,7 @@ func FuzzCheckpoint(f *testing.F) {
 	})
 }
 
-// FuzzPublicKey: a key that is accepted verifies, and there is one way to write it.
+// FuzzPublicKey: a key that is accepted in a log's directory verifies, and there is one way to write it.
 func FuzzPublicKey(f *testing.F) {
 	_, public := testKey(f)
 	f.Add(public + "\n")
@@ -86,7 +86,7 @@ func FuzzPublicKey(f *testing.F) {
 		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		key, err := issuelog.ReadPublicKey(path)
+		key, err := issuelog.PublicKey(filepath.Dir(path))
 		if err != nil {
 			return
 		}

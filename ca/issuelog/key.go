@@ -20,6 +20,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/durable"
 	"github.com/chancery-project/chancery/internal/infile"
+	"github.com/chancery-project/chancery/internal/pki"
 )
 
 // Files beside the tiles.
@@ -70,16 +71,18 @@ func Create(dir, name string) (publicKey string, err error) {
 
 // PublicKey reads the public key from a log directory's log.pub.
 func PublicKey(dir string) (string, error) {
-	key, err := ReadPublicKey(filepath.Join(dir, publicFile))
+	key, err := readPublicKey(filepath.Join(dir, publicFile), ReadSmall) // any change to it is damage
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR) {
 		return "", fmt.Errorf("%s is not an issuance log directory (issuanceLog in the server's config): %w", dir, err)
 	}
 	return key, err
 }
 
-// ReadPublicKey reads a file with a log's public key.
-func ReadPublicKey(path string) (string, error) {
-	data, err := ReadSmall(path)
+// ReadPublicKey reads a copy of a log's public key; see ReadCopy.
+func ReadPublicKey(path string) (string, error) { return readPublicKey(path, ReadCopy) }
+
+func readPublicKey(path string, read func(string) ([]byte, error)) (string, error) {
+	data, err := read(path)
 	if err != nil {
 		return "", fmt.Errorf("reading log's public key: %w", err)
 	}
@@ -132,6 +135,20 @@ func (l *Log) SerialKey() [32]byte { return l.serialKey }
 
 // ReadSmall reads a file that holds a few lines.
 func ReadSmall(path string) ([]byte, error) { return infile.Read(path, 64<<10) }
+
+// ReadCopy reads a public key or a checkpoint that was kept elsewhere. It undoes what an editor or a shell may have
+// changed: the encoding, the line endings and the white space around lines.
+func ReadCopy(path string) ([]byte, error) {
+	data, err := ReadSmall(path)
+	if err != nil {
+		return nil, err
+	}
+	lines := strings.Split(strings.TrimSpace(pki.Text(data)), "\n")
+	for i, line := range lines {
+		lines[i] = strings.TrimSpace(line)
+	}
+	return []byte(strings.Join(lines, "\n") + "\n"), nil
+}
 
 // Checkpoint is a log's signed statement that its first Size entries hash to Root.
 type Checkpoint struct {

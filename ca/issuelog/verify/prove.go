@@ -15,6 +15,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/issuelog"
+	"github.com/chancery-project/chancery/internal/yamldoc"
 )
 
 // Found is an entry with its place in the log.
@@ -176,7 +177,7 @@ func DecodeProof(data []byte) (*Proof, error) {
 	}
 	p := new(Proof)
 	if err := json.Unmarshal(data, p, json.RejectUnknownMembers(true)); err != nil {
-		return nil, fmt.Errorf("not a proof from `chancery log prove -o json`: %w", err)
+		return nil, fmt.Errorf("not a proof from `chancery log prove -o json`: %w", yamldoc.DecodingError(err))
 	}
 	return p, nil
 }

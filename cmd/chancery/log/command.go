@@ -15,6 +15,7 @@ import (
 	"github.com/chancery-project/chancery/ca/issuelog/verify"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	"github.com/chancery-project/chancery/internal/infile"
+	"github.com/chancery-project/chancery/internal/pki"
 	"github.com/chancery-project/chancery/internal/process"
 )
 
@@ -98,7 +99,7 @@ func checkProofCommand() *cobra.Command {
 			if err != nil {
 				return fmt.Errorf("log check-proof: %w", err)
 			}
-			p, err := verify.DecodeProof(data)
+			p, err := verify.DecodeProof([]byte(pki.Text(data)))
 			if err != nil {
 				return fmt.Errorf("log check-proof: %s: %w", args[0], err)
 			}

@@ -60,7 +60,7 @@ func verifyCommand() *cobra.Command {
 				return err
 			}
 			if name := v.config.EarlierName; name != "" {
-				if v.config.Earlier, err = issuelog.ReadSmall(name); err != nil {
+				if v.config.Earlier, err = issuelog.ReadCopy(name); err != nil {
 					return fmt.Errorf("--checkpoint: %w", err)
 				}
 			}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	"github.com/chancery-project/chancery/internal/infile"
+	"github.com/chancery-project/chancery/internal/pki"
 	base "github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/spiffebundle"
 )
@@ -25,6 +26,7 @@ func readBundle(cmd *cobra.Command, name, domain, file string) (*spiffebundle.Bu
 	if err != nil {
 		return nil, fmt.Errorf("trust %s: %w", name, err)
 	}
+	data = []byte(pki.Text(data))
 	var b *spiffebundle.Bundle
 	if bytes.Contains(data, []byte("-----BEGIN ")) {
 		b, err = spiffebundle.ParsePEM(td, data)

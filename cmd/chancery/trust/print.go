@@ -17,6 +17,7 @@ import (
 	"github.com/chancery-project/chancery/ca/checkup"
 	"github.com/chancery-project/chancery/internal/pki"
 	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/text/human"
 	base "github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/spiffebundle"
 )
@@ -257,7 +258,7 @@ func printDiff(out io.Writer, format string, from, to *spiffebundle.Bundle, gone
 		}
 	}
 	if len(l) == 0 {
-		l.add("The roots of %s are the same, %d.", from.Domain, len(to.Roots))
+		l.add("The roots of %s are the same (%s).", from.Domain, human.Count(len(to.Roots), "root"))
 	}
 	for _, id := range jwtKeysOf(from, to) {
 		l.add("- JWT key %s", id)

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/pki"
 	"github.com/chancery-project/chancery/internal/server/jwtkeys"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/spiffebundle"
@@ -91,7 +92,7 @@ func (d *Controller) verifier(r *relation, of trust.Domain) (*trust.Bundle, erro
 		return nil, fmt.Errorf("bootstrap: %w; put the bundle of %s there, or run `chancery trust import %s FILE`",
 			err, r.Domain, r.Domain)
 	}
-	b, err := spiffebundle.Parse(r.Domain, data)
+	b, err := spiffebundle.Parse(r.Domain, []byte(pki.Text(data)))
 	if err != nil {
 		return nil, fmt.Errorf("bootstrap %s: %w", r.bootstrap, err)
 	}

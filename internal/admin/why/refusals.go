@@ -23,6 +23,7 @@ var remedies = []struct{ prefix, fix string }{
 	{"TOKEN_AUDIENCE", "give the pod's projected token one of the cluster's audiences"},
 	{"TOKEN_EXPIRED", "check that the token file is refreshed, and the clocks"},
 	{"TOKEN_NOT_POD_BOUND", "use a projected service account token"},
+	{"TOKEN_REPLAYED", "use a new token for each enrollment; if the first was not yours, evict the machine"},
 	{"TOKEN_", "compare the token with the cluster's issuer and keys in the server's config"},
 	{"NO_CREDENTIAL", "check the caller's token file"},
 	{"CLUSTER_UNKNOWN", "set the caller's cluster to a name in the server's config"},
@@ -34,6 +35,7 @@ var remedies = []struct{ prefix, fix string }{
 	{"NOT_READY", "run `chancery status`"},
 	{"POD_UNKNOWN", fixAPIServer},
 	{"uid_not_allowed", "add the process's user to the agent's allowUIDs"},
+	{"REGISTRATION_UNKNOWN", "see `chancery registration list`"},
 	{"not_registered", "see `chancery registration list`"},
 }
 
@@ -73,6 +75,8 @@ func (d *diagnosis) checkRefusals() {
 	for _, r := range all[:min(len(all), maxRefusals)] {
 		last, who := r.GetLast().AsTime(), r.GetCaller()
 		own := who != "" && (d.Request.GetMachine() != "" || "pod "+r.GetPod() == d.report.Subject)
+		// An agent asks for a deleted registration until it learns of that.
+		own = own && r.GetReason() != "REGISTRATION_UNKNOWN"
 		if who == "" {
 			who = "an unauthenticated caller at " + r.GetRemote()
 		}

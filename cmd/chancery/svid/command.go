@@ -19,8 +19,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	adminclient "github.com/chancery-project/chancery/internal/admin/client"
 	"github.com/chancery-project/chancery/internal/api/delivery"
+	"github.com/chancery-project/chancery/internal/api/rpcerror"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/svidfiles"
 	"github.com/chancery-project/chancery/sds"
@@ -153,7 +153,7 @@ func (f *flags) address() (addr, from string, err error) {
 
 // explain adds a remedy to a Workload API error.
 func explain(addr string, err error) error {
-	message := adminclient.Cause(err)
+	message := rpcerror.Cause(err)
 	switch {
 	case status.Code(err) == codes.PermissionDenied:
 		return fmt.Errorf("the agent on %s has no identity for this user (uid %d): %s", addr, os.Getuid(), message)

@@ -13,6 +13,7 @@ import (
 	"github.com/spiffe/go-spiffe/v2/workloadapi"
 	"google.golang.org/grpc/metadata"
 
+	"github.com/chancery-project/chancery/internal/api/rpcerror"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -75,7 +76,7 @@ func (a *agent) load(ctx context.Context) (*credential, error) {
 	latest, err := a.latest, a.err
 	a.mu.Unlock()
 	if latest == nil {
-		return nil, fmt.Errorf("cannot get an SVID from %s; check it with `chancery svid fetch`: %s", a, Cause(err))
+		return nil, fmt.Errorf("cannot get an SVID from %s; check it with `chancery svid fetch`: %s", a, rpcerror.Cause(err))
 	}
 	want := os.Getenv(EnvID)
 	i := slices.IndexFunc(latest.SVIDs, func(s *x509svid.SVID) bool {

@@ -3,13 +3,15 @@ package client
 import (
 	"errors"
 	"fmt"
-	"regexp"
-	"strconv"
+	"os"
+	"path/filepath"
 	"strings"
 	"syscall"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+
+	"github.com/chancery-project/chancery/internal/api/rpcerror"
 )
 
 // Explain converts the error of a call to a message for the user. A refusal keeps the server's message.
@@ -31,18 +33,16 @@ func Describe(address string) string {
 	return "on admin socket " + address
 }
 
-// dialPrefix matches what gRPC and package net put before the cause of a failed connection.
-var dialPrefix = regexp.MustCompile(`^transport: (Error while dialing: (dial unix .*: connect: )?)?`)
-
-// Cause returns the message of a gRPC error. For a failed connection, it returns only why it failed.
-func Cause(err error) string {
-	message := status.Convert(err).Message()
-	if quoted, ok := strings.CutPrefix(message, "connection error: desc = "); ok {
-		if desc, err := strconv.Unquote(quoted); err == nil {
-			return dialPrefix.ReplaceAllString(desc, "")
-		}
+// SocketHint returns a clause to append to a message, if path was probably not meant as that of a socket.
+func SocketHint(path string) string {
+	info, err := os.Stat(path)
+	switch {
+	case err == nil && info.Mode().Type() != os.ModeSocket:
+		return "; that is not a socket, and a config file goes in -c"
+	case err != nil && strings.Contains(path, ":") && filepath.Base(path) == path:
+		return "; for a network address, write tls://HOST:PORT with the port of adminListen"
 	}
-	return message
+	return ""
 }
 
 func explainRemote(address string, err error) error {
@@ -55,7 +55,7 @@ func explainRemote(address string, err error) error {
 					"unknown; check it, then retry (%s)", address, st.Message())
 			}
 			if strings.Contains(st.Message(), "connection error:") {
-				return fmt.Errorf("cannot connect to the server at %s: %s", address, Cause(err))
+				return fmt.Errorf("cannot connect to the server at %s: %s", address, rpcerror.Cause(err))
 			}
 			return errors.New(st.Message()) // sent by the server, not by the transport
 		case codes.InvalidArgument, codes.FailedPrecondition, codes.PermissionDenied, codes.Unauthenticated:
@@ -83,8 +83,8 @@ func explainSocket(path string, err error) error {
 						"retry once the server is running (%s)", path, st.Message())
 			}
 			if strings.Contains(st.Message(), "connection error:") {
-				return fmt.Errorf("no server is listening on admin socket %s; check that the server is running (%s)",
-					path, Cause(err))
+				return fmt.Errorf("no server is listening on admin socket %s; check that the server is running (%s)%s",
+					path, rpcerror.Cause(err), SocketHint(path))
 			}
 			return errors.New(st.Message()) // sent by the server, not by the transport
 		case codes.InvalidArgument, codes.FailedPrecondition, codes.PermissionDenied:

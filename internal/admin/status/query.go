@@ -60,10 +60,8 @@ func askState(ctx context.Context, address string, conn *adminclient.Conn) (*che
 	switch {
 	case status.Code(err) == codes.DeadlineExceeded:
 		err = fmt.Errorf("%w within %s", ErrSilent, askTimeout)
-	case err != nil && adminclient.IsRemote(address):
+	case err != nil && adminclient.IsRemote(address), status.Code(err) == codes.Unimplemented:
 		return nil, adminclient.Explain(address, err)
-	case status.Code(err) == codes.Unimplemented:
-		err = errors.New("the server is too old to report its status; restart it with this version")
 	}
 	if err != nil {
 		return nil, queryError(address, err)
@@ -82,7 +80,8 @@ func askState(ctx context.Context, address string, conn *adminclient.Conn) (*che
 func FindingOf(err error, socket string) (checkup.Finding, bool) {
 	switch {
 	case errors.Is(err, ErrDown):
-		return checkup.Found("server.down", checkup.Critical, "server", "is not listening on %s", socket), true
+		return checkup.Found("server.down", checkup.Critical, "server", "is not listening on %s%s",
+			socket, adminclient.SocketHint(socket)), true
 	case errors.Is(err, adminclient.ErrUnreachable):
 		return checkup.Found("server.down", checkup.Critical, "server", "is unreachable: %v", err), true
 	case errors.Is(err, ErrSilent):

@@ -19,6 +19,7 @@ import (
 	"github.com/chancery-project/chancery/ca/durable"
 	"github.com/chancery-project/chancery/csr/client"
 	"github.com/chancery-project/chancery/internal/api/machinesv1"
+	"github.com/chancery-project/chancery/internal/api/rpcerror"
 	"github.com/chancery-project/chancery/internal/backoff"
 	"github.com/chancery-project/chancery/internal/strictjson"
 	"github.com/chancery-project/chancery/trust"
@@ -217,7 +218,7 @@ func (j *joiner) retry(ctx context.Context) (*enrollment, error) {
 				return got, err
 			}
 			if again = again || transient(err); failed[i] == nil || ctx.Err() == nil {
-				failed[i] = fmt.Errorf("server %s: %w", server, err)
+				failed[i] = fmt.Errorf("server %s: %w", server, rpcerror.Plain(err))
 			}
 		}
 		if !again {

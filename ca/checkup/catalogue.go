@@ -129,7 +129,8 @@ var Catalogue = []Entry{
 			"applied.",
 		"Check the policy's `jwksUri`, that the servers can reach it, and `policy.jwks` in their config."},
 	{"policy.rejected", criticals,
-		"A proxy rejected its compiled policies, and enforces the previous ones, if it had any.",
+		"A proxy rejected its compiled policies. It is sent stricter authorization filters instead, which may deny " +
+			"everything, and keeps the previous version of other filters.",
 		"`chancery policy status` shows the proxy's error. Usually the proxy is too old for a filter; " +
 			"simplify the policy."},
 	{"policy.older", warns,
@@ -260,7 +261,7 @@ var Catalogue = []Entry{
 			"to the store."},
 	{"config.other-domain", warns,
 		"The config names a former or future trust domain of this CA. It works, but is misleading.",
-		"After the migration, set `trustDomain` to the current domain. If agents or policies still use the " +
+		"After the migration, set `trustDomain` to the current domain. If agents still use the " +
 			"old one, add it to `trustDomainAliases`."},
 	{"mark.unusable", criticals,
 		"The high-water mark is unusable, so a rollback of the store could go unnoticed. The server does not " +

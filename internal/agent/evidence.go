@@ -3,6 +3,7 @@ package agent
 import (
 	"bytes"
 	"crypto/x509"
+	"encoding/hex"
 	"errors"
 	"slices"
 	"time"
@@ -98,7 +99,7 @@ func (k *Keeper) reissue(issuers [][]byte, within time.Duration) {
 		return
 	}
 	k.logger.Info("server requested early renewal of the SVID",
-		"spiffe_id", id.ID.String(), "issuer", id.Leaf().AuthorityKeyId, "within", within.String())
+		"spiffe_id", id.ID.String(), "issuer", hex.EncodeToString(id.Leaf().AuthorityKeyId), "within", within.String())
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.renewEarly(id.Leaf(), within)

@@ -40,10 +40,10 @@ func DecodeConfig(data []byte, into any) error {
 		return err
 	}
 	err = json.Unmarshal(doc, into, json.RejectUnknownMembers(true))
-	// Durations are strings in a config, and quoting a bare number would only lead to another error.
+	// Durations and addresses are strings in a config, and quoting a bare number would only lead to another error.
 	if e, ok := errors.AsType[*json.SemanticError](err); ok && e.JSONKind == '0' && e.GoType == reflect.TypeFor[string]() {
-		return fmt.Errorf("%s should be a string, not a number; if it is a duration, add a unit, as in 90s or 7d; "+
-			"otherwise quote it", yamldoc.FieldPath(e.JSONPointer))
+		return fmt.Errorf("%s should be a string, not a number: write a duration like 90s or 7d, an address like "+
+			"127.0.0.1:8443, or else quote it", yamldoc.FieldPath(e.JSONPointer))
 	}
 	return yamldoc.DecodingError(err)
 }

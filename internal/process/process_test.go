@@ -46,7 +46,7 @@ func TestDecodeConfigErrorsNameTheField(t *testing.T) {
 		{"list: [{name: a}, {nam: b}]", `unknown field "list[1].nam"; known fields are name, rate, count, enabled`},
 		{"one: {x/y: 1}", `unknown field "one.x/y"`},
 		{"title: true", "title should be a string; quote it"},
-		{"title: 3", "title should be a string, not a number; if it is a duration, add a unit"},
+		{"title: 3", "title should be a string, not a number: write a duration like 90s"},
 		{"list: {name: a}", "list should be a list"},
 		{"list: [a]", "list[0] should be a mapping with fields such as name, rate"},
 		{"list: [{rate: fast}]", "list[0].rate should be a number"},

@@ -92,8 +92,9 @@ type Config struct {
 	// Siblings lists the other CAs under the same roots, whose CRLs proxies also need (docs/revocation.md). Each sets
 	// exactly one of `server`, `files` and `noCRL`.
 	Siblings []siblings.Config `json:"siblings,omitempty"`
-	// Keys selects where new root and issuer keys are created (docs/keys.md); existing keys stay where they are. Set at
-	// most one of `dir`, `secrets`, `pkcs11` and `kms`. By default keys are sealed in the state.
+	// Keys selects where new root and issuer keys are created (docs/keys.md). Set at most one of `dir`, `secrets`,
+	// `pkcs11` and `kms`, and keep it: the server opens no other store. By default keys are sealed in the state, and
+	// those stay usable after a change.
 	Keys KeysConfig `json:"keys,omitzero"`
 	// Lifetimes sets the lifetimes of the root and issuers that the server creates. It excludes `issuer` and `parent`.
 	Lifetimes LifetimesConfig `json:"lifetimes,omitzero"`

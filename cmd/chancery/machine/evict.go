@@ -32,9 +32,10 @@ func evictCommand() *cobra.Command {
 		Use: "evict NAME [--revoke] [--block-subject]", Short: "Remove a machine, so that it gets no more SVIDs",
 		Args: cli.OneArg,
 		Long: "Removes a machine's key and unused join tokens, and waits until every replica refuses it. A machine " +
-			"that enrolled\nby a method cannot enroll again until `chancery machine allow`. The subject of a CI job, " +
-			"such as its repository,\nis blocked only with --block-subject. SVIDs that the machine has stay valid " +
-			"until they expire; --revoke revokes\nits X.509-SVIDs, which needs the issuance log.\n\nExit code 2 " +
+			"that enrolled\nby a method cannot enroll again until `chancery machine allow`, unless that is an OIDC " +
+			"method without a name.\nThe subject of a CI job, such as its repository, is blocked only with " +
+			"--block-subject. SVIDs that the machine has\nstay valid until they expire; --revoke revokes its " +
+			"X.509-SVIDs, which needs the issuance log.\n\nExit code 2 " +
 			"(INCOMPLETE): the machine is evicted, but a replica has not confirmed it, or revocation is incomplete.",
 		Example: "  chancery machine evict github-5f0c2a91d3e47b68 --block-subject --revoke",
 	}, func(ctx context.Context, in invocation) error { return evict(ctx, in, revoke, blockSubject) })
@@ -56,8 +57,8 @@ func (e *eviction) blocks() (lines []string) {
 	case e.SubjectBlocked:
 		lines = append(lines, "Nor can any other machine with its subject "+subject+".")
 	case subject != "":
-		lines = append(lines, "Its subject "+subject+" is not blocked, so a new token still enrolls; evicting with "+
-			"--block-subject prevents that.")
+		lines = append(lines, "Its subject "+subject+" is not blocked, so a new token still enrolls. To block it, "+
+			"evict another machine that has it with --block-subject, or change the method's config.")
 	case e.Blocked:
 		lines = append(lines, "This older server also blocks its subject, which `chancery machine list` shows.")
 	}

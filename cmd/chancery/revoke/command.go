@@ -62,7 +62,7 @@ func Command() *cobra.Command {
 				return fmt.Errorf("revoke: %w", err)
 			}
 			if ask.wait > distribution.MaxWait && !ask.dryRun {
-				fmt.Fprintf(cmd.ErrOrStderr(), "warning: --wait is limited to %s; `chancery revoke list` shows later "+
+				fmt.Fprintf(cmd.ErrOrStderr(), "Warning: --wait is limited to %s; `chancery revoke list` shows later "+
 					"acknowledgments\n", distribution.MaxWait)
 			}
 			resp, err := send(cmd.Context(), &server, req)
@@ -78,7 +78,8 @@ func Command() *cobra.Command {
 	cmd.Flags().StringVar(&ask.before, "issued-before", "",
 		"revoke certificates issued before this time: RFC 3339, a date, or a duration ago such as 2h or 7d")
 	cmd.Flags().StringVar(&ask.node, "node", "",
-		"revoke certificates issued to the pods of a node: CLUSTER/NODE, or NODE if there is one cluster")
+		"revoke certificates issued to the pods of a node: CLUSTER/NODE, or NODE if there is one cluster; "+
+			"for a machine, @machines/NAME")
 	cmd.Flags().StringVar(&ask.reason, "reason", "", strings.Join(distribution.Reasons(), ", ")+
 		" (default: unspecified)")
 	cli.AddDuration(cmd, &ask.wait, "wait", 5*time.Second, "how long to wait for agents to acknowledge, at most 30s")

@@ -114,8 +114,8 @@ func printRevoked(out io.Writer, format string, q *chanceryv1.RevokeRequest, r *
 	switch {
 	case v.Count == 0 && v.Predicate.Serial != "":
 		fmt.Fprintln(out,
-			"No log on this server has an unexpired certificate with this serial. The serial is added to every "+
-				"CRL anyway.")
+			"No log on this server has an unexpired certificate with this serial. A revocation adds the serial to "+
+				"every CRL anyway.")
 	case v.DryRun && v.Count > 0 && v.Predicate.Serial == "" && v.Predicate.SPIFFEID == "":
 		fmt.Fprintf(out, "WARNING: workloads that use these certificates fail new connections for several "+
 			"seconds, until they have\nrenewed. To avoid that, replace the certificates first: run\n"+
@@ -143,6 +143,9 @@ func warnIfNoMatch(stderr io.Writer, q *chanceryv1.RevokeRequest, r *chanceryv1.
 	}
 	fmt.Fprintf(stderr, "Warning: found no unexpired certificate that matches %s; check for a typo.%s\n",
 		predicateOf(q.GetPredicate()), stored)
+	if node := q.GetPredicate().GetNode(); node != "" && !strings.Contains(node, "/") {
+		fmt.Fprintln(stderr, "A machine is named @machines/NAME.")
+	}
 }
 
 func certificates(n uint64) string {

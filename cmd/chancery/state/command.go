@@ -123,6 +123,8 @@ func export(ctx context.Context, t server.Target, path string, stdout, stderr io
 		say = stderr
 	} else if _, err := os.Lstat(path); err == nil {
 		return fmt.Errorf("%s already exists; choose another file name", path)
+	} else if errors.Is(err, fs.ErrNotExist) {
+		err = fmt.Errorf("directory %s does not exist", filepath.Dir(path))
 	}
 	checked, err := checkedExport(ctx, t)
 	if err != nil {
@@ -137,6 +139,8 @@ func export(ctx context.Context, t server.Target, path string, stdout, stderr io
 		_, err = stdout.Write(data)
 	} else if err = durable.Place(path, data, 0o600); errors.Is(err, fs.ErrExist) {
 		err = fmt.Errorf("%s already exists; choose another file name", path)
+	} else if errors.Is(err, fs.ErrNotExist) {
+		err = fmt.Errorf("directory %s does not exist", filepath.Dir(path))
 	}
 	if err != nil {
 		return err

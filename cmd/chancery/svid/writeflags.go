@@ -33,7 +33,8 @@ func (w *writeFlags) register(cmd *cobra.Command) {
 			"(svid_combined.pem), pkcs12 (keystore.p12, truststore.p12), or several")
 	flags.StringVar(&w.passwordFile, "password-file", "",
 		"file with the password of the PKCS#12 stores; default: the value of $"+svidfiles.PasswordEnv)
-	flags.StringVar(&w.mode, "mode", "", "mode of the files without a key, at most 0644; default: as for --key-mode")
+	flags.StringVar(&w.mode, "mode", "",
+		"mode of the files without a key, at most 0644; default: 0600, or 0640 with --group")
 	flags.StringVar(&w.keyMode, "key-mode", "",
 		"mode of the files with a key, at most 0640; default: 0600, or 0640 with --group")
 	flags.StringVar(&w.group, "group", "", "group of the files, by name or number")

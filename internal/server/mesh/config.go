@@ -21,8 +21,9 @@ type Config struct {
 	// Clusters lists the clusters whose services are watched. They also feed secure naming. Proxies get nothing until
 	// all have synced.
 	Clusters []ClusterConfig `json:"clusters,omitempty"`
-	// Files lists files or directories with further Services, EndpointSlices, pods and DestinationRules, which count in
-	// every cluster. They are read and reloaded like `policy.files`.
+	// Files lists files or directories with further Services, EndpointSlices, pods, ServiceEntries, WorkloadEntries,
+	// DestinationRules and Kuma's objects, which count in every cluster. They are read and reloaded like
+	// `policy.files`.
 	Files []string `json:"files,omitempty"`
 	// Passthrough lets a proxy's connections to unknown addresses leave unchanged. Default true.
 	Passthrough *bool `json:"passthrough,omitempty"`
@@ -130,7 +131,7 @@ func (s *Settings) Clusters() (names []string) {
 	return names
 }
 
-// Names returns the root namespace and the cluster domain, which secure naming defaults to.
+// Names returns the root namespace and the cluster domain, which secure naming uses without the group `naming`.
 func (s *Settings) Names() (root, domain string) {
 	if s == nil {
 		return "", ""

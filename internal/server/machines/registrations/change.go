@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -15,6 +16,7 @@ import (
 	"github.com/chancery-project/chancery/internal/api/registrationsv1"
 	"github.com/chancery-project/chancery/internal/machine/rows"
 	"github.com/chancery-project/chancery/internal/server/admin/access"
+	"github.com/chancery-project/chancery/internal/text/human"
 )
 
 // Reasons of refusals, besides those of names in package csr. They are stable.
@@ -62,9 +64,17 @@ func (c change) String() string {
 // summary describes a registration for the audit log.
 func summary(r *document.Registration) string {
 	text := fmt.Sprintf("%s on %s, selectors %q, hint %q", r.Path, targetOf(r), r.Selectors, r.Hint)
-	if r.HasTerms() {
-		text += fmt.Sprintf(", DNS names %q, common name %q, TTL %ds, JWT TTL %ds", r.DNSNames, r.CommonName, r.TTL,
-			r.JWTTTL)
+	if len(r.DNSNames) > 0 {
+		text += fmt.Sprintf(", DNS names %q", r.DNSNames)
+	}
+	if r.CommonName != "" {
+		text += fmt.Sprintf(", common name %q", r.CommonName)
+	}
+	if r.TTL != 0 {
+		text += ", TTL " + human.FlagValue(time.Duration(r.TTL)*time.Second)
+	}
+	if r.JWTTTL != 0 {
+		text += ", JWT TTL " + human.FlagValue(time.Duration(r.JWTTTL)*time.Second)
 	}
 	return text
 }

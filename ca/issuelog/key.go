@@ -143,7 +143,11 @@ func ReadCopy(path string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	lines := strings.Split(strings.TrimSpace(pki.Text(data)), "\n")
+	text := strings.TrimSpace(strings.NewReplacer("\r\n", "\n", "\r", "\n").Replace(pki.Text(data)))
+	if text == "" {
+		return nil, fmt.Errorf("%s is empty", path)
+	}
+	lines := strings.Split(text, "\n")
 	for i, line := range lines {
 		lines[i] = strings.TrimSpace(line)
 	}

@@ -22,7 +22,7 @@ type Config struct {
 	// all have synced.
 	Clusters []ClusterConfig `json:"clusters,omitempty"`
 	// Files lists files or directories with further Services, EndpointSlices, pods, ServiceEntries, WorkloadEntries,
-	// DestinationRules and Kuma's objects, which count in every cluster. They are read and reloaded like
+	// DestinationRules and kuma.io objects, which count in every cluster. They are read and reloaded like
 	// `policy.files`.
 	Files []string `json:"files,omitempty"`
 	// Passthrough lets a proxy's connections to unknown addresses leave unchanged. Default true.

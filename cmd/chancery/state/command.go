@@ -123,8 +123,6 @@ func export(ctx context.Context, t server.Target, path string, stdout, stderr io
 		say = stderr
 	} else if _, err := os.Lstat(path); err == nil {
 		return fmt.Errorf("%s already exists; choose another file name", path)
-	} else if errors.Is(err, fs.ErrNotExist) {
-		err = fmt.Errorf("directory %s does not exist", filepath.Dir(path))
 	}
 	checked, err := checkedExport(ctx, t)
 	if err != nil {

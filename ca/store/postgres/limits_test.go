@@ -58,13 +58,13 @@ func TestWhatSomebodyElseWrote(t *testing.T) {
 func TestDefaultsOfTheDatabase(t *testing.T) {
 	c := pgtest.Shared(t)
 	db := c.Database(t)
+	c.Exec(t, db, "CREATE SCHEMA evil; CREATE FUNCTION evil.octet_length(bytea) RETURNS integer LANGUAGE sql AS 'SELECT 1/0'; CREATE FUNCTION evil.clock_timestamp() RETURNS timestamptz LANGUAGE sql AS 'SELECT ''-infinity''::timestamptz'")
 	for name, value := range map[string]string{
 		"synchronous_commit": "off", "default_transaction_isolation": "serializable", "statement_timeout": "'1ms'", "lock_timeout": "'1ms'",
 		"search_path": "evil, pg_catalog", "bytea_output": "escape", "standard_conforming_strings": "off", "client_min_messages": "debug1",
 	} {
 		c.Exec(t, "postgres", fmt.Sprintf("ALTER DATABASE %s SET %s = %s", db, name, value))
 	}
-	c.Exec(t, db, "SET statement_timeout = 0; CREATE SCHEMA evil; CREATE FUNCTION evil.octet_length(bytea) RETURNS integer LANGUAGE sql AS 'SELECT 1/0'; CREATE FUNCTION evil.clock_timestamp() RETURNS timestamptz LANGUAGE sql AS 'SELECT ''-infinity''::timestamptz'")
 	url := c.URL(db, pgtest.Admin)
 	s := create(t, url)
 	for name, want := range map[string]string{

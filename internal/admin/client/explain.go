@@ -75,7 +75,8 @@ func explainSocket(path string, err error) error {
 		case codes.Unavailable:
 			if strings.Contains(st.Message(), syscall.EACCES.Error()) {
 				return fmt.Errorf(
-					"permission denied on admin socket %s; run this command as root or as the server's user", path)
+					"permission denied on admin socket %s; run this command as root or as the server's user (%s)",
+					path, rpcerror.Cause(err))
 			}
 			if strings.Contains(st.Message(), "error reading from server") {
 				return fmt.Errorf(

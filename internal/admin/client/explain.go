@@ -73,7 +73,8 @@ func explainSocket(path string, err error) error {
 	if known {
 		switch st.Code() {
 		case codes.Unavailable:
-			if strings.Contains(st.Message(), syscall.EACCES.Error()) {
+			unconnected := strings.Contains(st.Message(), "connection error:")
+			if unconnected && strings.Contains(st.Message(), syscall.EACCES.Error()) {
 				return fmt.Errorf(
 					"permission denied on admin socket %s; run this command as root or as the server's user (%s)",
 					path, rpcerror.Cause(err))
@@ -83,7 +84,7 @@ func explainSocket(path string, err error) error {
 					"the server on %s exited or restarted during the request, so its outcome is unknown; "+
 						"retry once the server is running (%s)", path, st.Message())
 			}
-			if strings.Contains(st.Message(), "connection error:") {
+			if unconnected {
 				return fmt.Errorf("no server is listening on admin socket %s; check that the server is running (%s)%s",
 					path, rpcerror.Cause(err), SocketHint(path))
 			}

@@ -1,7 +1,6 @@
 package trust
 
 import (
-	"bytes"
 	"crypto/x509"
 	"errors"
 	"fmt"
@@ -11,7 +10,7 @@ import (
 
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	"github.com/chancery-project/chancery/internal/infile"
-	"github.com/chancery-project/chancery/internal/pki"
+	"github.com/chancery-project/chancery/internal/pki/bundlefile"
 	base "github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/spiffebundle"
 )
@@ -26,13 +25,7 @@ func readBundle(cmd *cobra.Command, name, domain, file string) (*spiffebundle.Bu
 	if err != nil {
 		return nil, fmt.Errorf("trust %s: %w", name, err)
 	}
-	data = []byte(pki.Text(data))
-	var b *spiffebundle.Bundle
-	if bytes.Contains(data, []byte("-----BEGIN ")) {
-		b, err = spiffebundle.ParsePEM(td, data)
-	} else {
-		b, err = spiffebundle.Parse(td, data)
-	}
+	b, err := bundlefile.Parse(td, data)
 	if err != nil {
 		return nil, fmt.Errorf("trust %s: %s: %w", name, file, err)
 	}

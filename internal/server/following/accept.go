@@ -14,6 +14,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/pki"
+	"github.com/chancery-project/chancery/internal/pki/bundlefile"
 	"github.com/chancery-project/chancery/internal/server/admin/access"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/spiffebundle"
@@ -40,12 +41,8 @@ const (
 )
 
 // parse reads a SPIFFE bundle in JSON, or roots in PEM.
-func parse(td trust.Domain, data []byte) (b *spiffebundle.Bundle, err error) {
-	if data = []byte(pki.Text(data)); bytes.Contains(data, []byte("-----BEGIN ")) {
-		b, err = spiffebundle.ParsePEM(td, data)
-	} else {
-		b, err = spiffebundle.Parse(td, data)
-	}
+func parse(td trust.Domain, data []byte) (*spiffebundle.Bundle, error) {
+	b, err := bundlefile.Parse(td, data)
 	if err != nil {
 		return nil, access.Reject(ReasonInvalid,
 			"%v; expected the output of `spire-server bundle show -format spiffe`", err)

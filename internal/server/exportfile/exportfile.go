@@ -50,28 +50,37 @@ func decompress(packed []byte) ([]byte, error) {
 	return data, err
 }
 
-// Open authenticates an export in UTF-8 or UTF-16, which may be compressed with gzip.
-func Open(data []byte, s *keys.Sealer) (*document.Export, *document.Document, error) {
+// decode returns the JSON of an export in UTF-8 or UTF-16, which may be compressed with gzip.
+func decode(data []byte) ([]byte, error) {
 	if bytes.HasPrefix(data, []byte("\x1f\x8b")) {
 		var err error
 		if data, err = decompress(data); err != nil {
-			return nil, nil, fmt.Errorf("it is damaged: decompressing: %w", err)
+			return nil, fmt.Errorf("it is damaged: decompressing: %w", err)
 		}
 	}
 	data = bytes.TrimSpace([]byte(pki.Text(data)))
 	switch {
 	case len(data) == 0:
-		return nil, nil, errors.New("not a state export: it is empty")
+		return nil, errors.New("not a state export: it is empty")
 	case bytes.HasPrefix(data, []byte("H4sI")): // the start of gzip data
-		return nil, nil, errors.New("not a state export: it is in base64; decode it with `base64 -d`")
+		return nil, errors.New("not a state export: it is in base64; decode it with `base64 -d`")
+	}
+	return data, nil
+}
+
+// Open decodes and authenticates an export.
+func Open(data []byte, s *keys.Sealer) (*document.Export, *document.Document, error) {
+	data, err := decode(data)
+	if err != nil {
+		return nil, nil, err
 	}
 	return document.OpenExport(data, s)
 }
 
-// Unverified returns the document of a compressed export without authenticating it, so it needs no sealing key. Anyone
-// may have written the result: it can be a reason to refuse, but must never be trusted.
-func Unverified(packed []byte) (*document.Document, error) {
-	data, err := decompress(packed)
+// Unverified returns the document of an export without authenticating it, so it needs no sealing key. Anyone may
+// have written the result: it can be a reason to refuse, but must never be trusted.
+func Unverified(data []byte) (*document.Document, error) {
+	data, err := decode(data)
 	if err != nil {
 		return nil, err
 	}

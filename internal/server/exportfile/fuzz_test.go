@@ -25,6 +25,9 @@ func FuzzOpen(f *testing.F) {
 		if want == nil {
 			t.Fatal("accepted a forged export")
 		}
+		if doc, err := Unverified(data); (doc == nil) == (err == nil) {
+			t.Errorf("Unverified returned %v and %v", doc, err)
+		}
 		compressed, err := Compress(data)
 		if err != nil {
 			t.Fatal(err)

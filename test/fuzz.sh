@@ -11,7 +11,7 @@ one() {
 	dir=$1 target=$2 FUZZTIME=$3
 	begun=$SECONDS
 	# A long minimisation of inputs would eat the whole time.
-	if out=$(go test -run '^$' -fuzz "^$target\$" -fuzztime "$FUZZTIME" -fuzzminimizetime 10x -parallel 1 "$dir" </dev/null 2>&1); then
+	if out=$(go test -vet=off -run '^$' -fuzz "^$target\$" -fuzztime "$FUZZTIME" -fuzzminimizetime 10x -parallel 1 "$dir" </dev/null 2>&1); then
 		execs=$(grep -oE 'execs: [0-9]+' <<<"$out" | tail -1 || true)
 		echo "ok   $dir $target: ${execs:-no execs}, $((SECONDS - begun)) s"
 	else

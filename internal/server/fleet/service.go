@@ -9,6 +9,7 @@ import (
 	"iter"
 	"net"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/protobuf/types/known/durationpb"
@@ -49,6 +50,7 @@ type Service struct {
 	config     Config
 	clusters   map[string]Cluster
 	handshakes handshakeTable
+	lastSize   atomic.Int64 // the number of agents in the last summary, to allocate the next at once
 
 	mu        sync.Mutex           // guards the rest, which is indexed by an agent's key
 	nodes     map[string]*expected // nodes with pods

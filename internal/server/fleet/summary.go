@@ -11,7 +11,8 @@ import (
 
 // summarize returns the fingerprints of all agents, and the agents that may have a problem.
 func (s *Service) summarize(byNode bool) (sum *fleetv1.AgentSummary, doubtful []agents.Agent) {
-	sum = new(fleetv1.AgentSummary)
+	size := s.lastSize.Load()
+	sum = &fleetv1.AgentSummary{Keys: make([]uint64, 0, size), Hosts: make([]uint64, 0, size)}
 	nodes := map[[2]string]*fleetv1.SurveyedNode{}
 	var buffer []byte
 	for a := range s.config.Scan() {
@@ -32,9 +33,9 @@ func (s *Service) summarize(byNode bool) (sum *fleetv1.AgentSummary, doubtful []
 		}
 		addToNode(nodes[place], a, key)
 	}
+	s.lastSize.Store(int64(len(sum.Keys)))
 	slices.Sort(sum.Keys)
-	slices.Sort(sum.Hosts)
-	sum.Hosts = slices.Compact(sum.Hosts)
+	sum.Hosts = paging.Distinct(sum.Hosts)
 	return sum, doubtful
 }
 

@@ -281,10 +281,17 @@ func (in *Intake) Raw() (all [][]byte) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	for _, source := range slices.Sorted(maps.Keys(in.objects)) {
-		objects := in.objects[source]
-		for _, ref := range slices.SortedFunc(maps.Keys(objects),
-			func(a, b policy.Ref) int { return cmp.Compare(a.String(), b.String()) }) {
-			all = append(all, objects[ref].raw)
+		type named struct {
+			name string
+			raw  []byte
+		}
+		objects := make([]named, 0, len(in.objects[source]))
+		for ref, o := range in.objects[source] {
+			objects = append(objects, named{ref.String(), o.raw})
+		}
+		slices.SortFunc(objects, func(a, b named) int { return cmp.Compare(a.name, b.name) })
+		for _, o := range objects {
+			all = append(all, o.raw)
 		}
 	}
 	return all

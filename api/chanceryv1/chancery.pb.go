@@ -7352,7 +7352,9 @@ func (x *PolicyStatus) GetRejections() []*PolicyRejection {
 }
 
 type ExportPoliciesRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Unset for all workloads. The response always has all objects.
+	Query         *WorkloadQuery `protobuf:"bytes,1,opt,name=query,proto3" json:"query,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7387,6 +7389,177 @@ func (*ExportPoliciesRequest) Descriptor() ([]byte, []int) {
 	return file_chancery_proto_rawDescGZIP(), []int{99}
 }
 
+func (x *ExportPoliciesRequest) GetQuery() *WorkloadQuery {
+	if x != nil {
+		return x.Query
+	}
+	return nil
+}
+
+// WorkloadQuery selects the pods of a page of workloads. A workload, such as a Deployment, is identified and sorted by
+// NAMESPACE/NAME.
+type WorkloadQuery struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Words that must all occur in the name, the service account or a label's KEY=VALUE, in any case.
+	Search string `protobuf:"bytes,1,opt,name=search,proto3" json:"search,omitempty"`
+	// Only the pods whose workload, name, service account or label "app" is this NAMESPACE/NAME.
+	Name *string `protobuf:"bytes,2,opt,name=name,proto3,oneof" json:"name,omitempty"`
+	// The page starts after this workload or, with backward, ends before it.
+	Cursor   string `protobuf:"bytes,3,opt,name=cursor,proto3" json:"cursor,omitempty"`
+	Backward bool   `protobuf:"varint,4,opt,name=backward,proto3" json:"backward,omitempty"`
+	// The most workloads on the page; 0 for all.
+	Limit uint32 `protobuf:"varint,5,opt,name=limit,proto3" json:"limit,omitempty"`
+	// Fill in WorkloadSummary.accounts.
+	WantAccounts  bool `protobuf:"varint,6,opt,name=want_accounts,json=wantAccounts,proto3" json:"want_accounts,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *WorkloadQuery) Reset() {
+	*x = WorkloadQuery{}
+	mi := &file_chancery_proto_msgTypes[100]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *WorkloadQuery) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*WorkloadQuery) ProtoMessage() {}
+
+func (x *WorkloadQuery) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_proto_msgTypes[100]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use WorkloadQuery.ProtoReflect.Descriptor instead.
+func (*WorkloadQuery) Descriptor() ([]byte, []int) {
+	return file_chancery_proto_rawDescGZIP(), []int{100}
+}
+
+func (x *WorkloadQuery) GetSearch() string {
+	if x != nil {
+		return x.Search
+	}
+	return ""
+}
+
+func (x *WorkloadQuery) GetName() string {
+	if x != nil && x.Name != nil {
+		return *x.Name
+	}
+	return ""
+}
+
+func (x *WorkloadQuery) GetCursor() string {
+	if x != nil {
+		return x.Cursor
+	}
+	return ""
+}
+
+func (x *WorkloadQuery) GetBackward() bool {
+	if x != nil {
+		return x.Backward
+	}
+	return false
+}
+
+func (x *WorkloadQuery) GetLimit() uint32 {
+	if x != nil {
+		return x.Limit
+	}
+	return 0
+}
+
+func (x *WorkloadQuery) GetWantAccounts() bool {
+	if x != nil {
+		return x.WantAccounts
+	}
+	return false
+}
+
+// WorkloadSummary describes the workloads beyond a page, so that the pages of several replicas can be joined.
+type WorkloadSummary struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The number of pods before any filter.
+	Pods uint64 `protobuf:"varint,1,opt,name=pods,proto3" json:"pods,omitempty"`
+	// The matching workloads on each side of the cursor, as the first 8 bytes of their names' SHA-256 hashes, big-endian.
+	// The cursor's own workload is on the side opposite the page.
+	Before []uint64 `protobuf:"fixed64,2,rep,packed,name=before,proto3" json:"before,omitempty"`
+	After  []uint64 `protobuf:"fixed64,3,rep,packed,name=after,proto3" json:"after,omitempty"`
+	// NAMESPACE/NAME of the service accounts of all pods, sorted.
+	Accounts      []string `protobuf:"bytes,4,rep,name=accounts,proto3" json:"accounts,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *WorkloadSummary) Reset() {
+	*x = WorkloadSummary{}
+	mi := &file_chancery_proto_msgTypes[101]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *WorkloadSummary) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*WorkloadSummary) ProtoMessage() {}
+
+func (x *WorkloadSummary) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_proto_msgTypes[101]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use WorkloadSummary.ProtoReflect.Descriptor instead.
+func (*WorkloadSummary) Descriptor() ([]byte, []int) {
+	return file_chancery_proto_rawDescGZIP(), []int{101}
+}
+
+func (x *WorkloadSummary) GetPods() uint64 {
+	if x != nil {
+		return x.Pods
+	}
+	return 0
+}
+
+func (x *WorkloadSummary) GetBefore() []uint64 {
+	if x != nil {
+		return x.Before
+	}
+	return nil
+}
+
+func (x *WorkloadSummary) GetAfter() []uint64 {
+	if x != nil {
+		return x.After
+	}
+	return nil
+}
+
+func (x *WorkloadSummary) GetAccounts() []string {
+	if x != nil {
+		return x.Accounts
+	}
+	return nil
+}
+
 type ExportPoliciesResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// JSON of policy.Mesh.
@@ -7401,14 +7574,16 @@ type ExportPoliciesResponse struct {
 	// Errors of the server's sources: objects may be missing or out of date.
 	SourceErrors []string `protobuf:"bytes,6,rep,name=source_errors,json=sourceErrors,proto3" json:"source_errors,omitempty"`
 	// JSON of the settings of Linkerd's policies. Empty from older servers, which have none.
-	Linkerd       []byte `protobuf:"bytes,7,opt,name=linkerd,proto3" json:"linkerd,omitempty"`
+	Linkerd []byte `protobuf:"bytes,7,opt,name=linkerd,proto3" json:"linkerd,omitempty"`
+	// Set if the request has a query. An older server ignores the query, and returns all workloads.
+	Summary       *WorkloadSummary `protobuf:"bytes,8,opt,name=summary,proto3" json:"summary,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ExportPoliciesResponse) Reset() {
 	*x = ExportPoliciesResponse{}
-	mi := &file_chancery_proto_msgTypes[100]
+	mi := &file_chancery_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7420,7 +7595,7 @@ func (x *ExportPoliciesResponse) String() string {
 func (*ExportPoliciesResponse) ProtoMessage() {}
 
 func (x *ExportPoliciesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[100]
+	mi := &file_chancery_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7433,7 +7608,7 @@ func (x *ExportPoliciesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportPoliciesResponse.ProtoReflect.Descriptor instead.
 func (*ExportPoliciesResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{100}
+	return file_chancery_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *ExportPoliciesResponse) GetMesh() []byte {
@@ -7485,6 +7660,13 @@ func (x *ExportPoliciesResponse) GetLinkerd() []byte {
 	return nil
 }
 
+func (x *ExportPoliciesResponse) GetSummary() *WorkloadSummary {
+	if x != nil {
+		return x.Summary
+	}
+	return nil
+}
+
 type PodNames_Pod struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// As in ServedSvid.
@@ -7496,7 +7678,7 @@ type PodNames_Pod struct {
 
 func (x *PodNames_Pod) Reset() {
 	*x = PodNames_Pod{}
-	mi := &file_chancery_proto_msgTypes[103]
+	mi := &file_chancery_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7508,7 +7690,7 @@ func (x *PodNames_Pod) String() string {
 func (*PodNames_Pod) ProtoMessage() {}
 
 func (x *PodNames_Pod) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[103]
+	mi := &file_chancery_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7568,7 +7750,7 @@ type GetStatusResponse_Policies struct {
 
 func (x *GetStatusResponse_Policies) Reset() {
 	*x = GetStatusResponse_Policies{}
-	mi := &file_chancery_proto_msgTypes[104]
+	mi := &file_chancery_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7580,7 +7762,7 @@ func (x *GetStatusResponse_Policies) String() string {
 func (*GetStatusResponse_Policies) ProtoMessage() {}
 
 func (x *GetStatusResponse_Policies) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[104]
+	mi := &file_chancery_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7709,7 +7891,7 @@ type GetStatusResponse_Federated struct {
 
 func (x *GetStatusResponse_Federated) Reset() {
 	*x = GetStatusResponse_Federated{}
-	mi := &file_chancery_proto_msgTypes[105]
+	mi := &file_chancery_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7721,7 +7903,7 @@ func (x *GetStatusResponse_Federated) String() string {
 func (*GetStatusResponse_Federated) ProtoMessage() {}
 
 func (x *GetStatusResponse_Federated) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[105]
+	mi := &file_chancery_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7778,7 +7960,7 @@ type GetStatusResponse_BundleEndpoint struct {
 
 func (x *GetStatusResponse_BundleEndpoint) Reset() {
 	*x = GetStatusResponse_BundleEndpoint{}
-	mi := &file_chancery_proto_msgTypes[106]
+	mi := &file_chancery_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7790,7 +7972,7 @@ func (x *GetStatusResponse_BundleEndpoint) String() string {
 func (*GetStatusResponse_BundleEndpoint) ProtoMessage() {}
 
 func (x *GetStatusResponse_BundleEndpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[106]
+	mi := &file_chancery_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7845,7 +8027,7 @@ type GetStatusResponse_Document struct {
 
 func (x *GetStatusResponse_Document) Reset() {
 	*x = GetStatusResponse_Document{}
-	mi := &file_chancery_proto_msgTypes[107]
+	mi := &file_chancery_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7857,7 +8039,7 @@ func (x *GetStatusResponse_Document) String() string {
 func (*GetStatusResponse_Document) ProtoMessage() {}
 
 func (x *GetStatusResponse_Document) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[107]
+	mi := &file_chancery_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7926,7 +8108,7 @@ type GetStatusResponse_Log struct {
 
 func (x *GetStatusResponse_Log) Reset() {
 	*x = GetStatusResponse_Log{}
-	mi := &file_chancery_proto_msgTypes[108]
+	mi := &file_chancery_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7938,7 +8120,7 @@ func (x *GetStatusResponse_Log) String() string {
 func (*GetStatusResponse_Log) ProtoMessage() {}
 
 func (x *GetStatusResponse_Log) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[108]
+	mi := &file_chancery_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7994,7 +8176,7 @@ type GetStatusResponse_Store struct {
 
 func (x *GetStatusResponse_Store) Reset() {
 	*x = GetStatusResponse_Store{}
-	mi := &file_chancery_proto_msgTypes[109]
+	mi := &file_chancery_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8006,7 +8188,7 @@ func (x *GetStatusResponse_Store) String() string {
 func (*GetStatusResponse_Store) ProtoMessage() {}
 
 func (x *GetStatusResponse_Store) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[109]
+	mi := &file_chancery_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8110,7 +8292,7 @@ type GetStatusResponse_Certificate struct {
 
 func (x *GetStatusResponse_Certificate) Reset() {
 	*x = GetStatusResponse_Certificate{}
-	mi := &file_chancery_proto_msgTypes[110]
+	mi := &file_chancery_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8122,7 +8304,7 @@ func (x *GetStatusResponse_Certificate) String() string {
 func (*GetStatusResponse_Certificate) ProtoMessage() {}
 
 func (x *GetStatusResponse_Certificate) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[110]
+	mi := &file_chancery_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8192,7 +8374,7 @@ type GetStatusResponse_Key struct {
 
 func (x *GetStatusResponse_Key) Reset() {
 	*x = GetStatusResponse_Key{}
-	mi := &file_chancery_proto_msgTypes[111]
+	mi := &file_chancery_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8204,7 +8386,7 @@ func (x *GetStatusResponse_Key) String() string {
 func (*GetStatusResponse_Key) ProtoMessage() {}
 
 func (x *GetStatusResponse_Key) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[111]
+	mi := &file_chancery_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8277,7 +8459,7 @@ type GetStatusResponse_Outcome struct {
 
 func (x *GetStatusResponse_Outcome) Reset() {
 	*x = GetStatusResponse_Outcome{}
-	mi := &file_chancery_proto_msgTypes[112]
+	mi := &file_chancery_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8289,7 +8471,7 @@ func (x *GetStatusResponse_Outcome) String() string {
 func (*GetStatusResponse_Outcome) ProtoMessage() {}
 
 func (x *GetStatusResponse_Outcome) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[112]
+	mi := &file_chancery_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8352,7 +8534,7 @@ type GetStatusResponse_Disk struct {
 
 func (x *GetStatusResponse_Disk) Reset() {
 	*x = GetStatusResponse_Disk{}
-	mi := &file_chancery_proto_msgTypes[113]
+	mi := &file_chancery_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8364,7 +8546,7 @@ func (x *GetStatusResponse_Disk) String() string {
 func (*GetStatusResponse_Disk) ProtoMessage() {}
 
 func (x *GetStatusResponse_Disk) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[113]
+	mi := &file_chancery_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8443,7 +8625,7 @@ type GetStatusResponse_AuditLog struct {
 
 func (x *GetStatusResponse_AuditLog) Reset() {
 	*x = GetStatusResponse_AuditLog{}
-	mi := &file_chancery_proto_msgTypes[114]
+	mi := &file_chancery_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8455,7 +8637,7 @@ func (x *GetStatusResponse_AuditLog) String() string {
 func (*GetStatusResponse_AuditLog) ProtoMessage() {}
 
 func (x *GetStatusResponse_AuditLog) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[114]
+	mi := &file_chancery_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8518,7 +8700,7 @@ type GetStatusResponse_IssuanceLog struct {
 
 func (x *GetStatusResponse_IssuanceLog) Reset() {
 	*x = GetStatusResponse_IssuanceLog{}
-	mi := &file_chancery_proto_msgTypes[115]
+	mi := &file_chancery_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8530,7 +8712,7 @@ func (x *GetStatusResponse_IssuanceLog) String() string {
 func (*GetStatusResponse_IssuanceLog) ProtoMessage() {}
 
 func (x *GetStatusResponse_IssuanceLog) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[115]
+	mi := &file_chancery_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8619,7 +8801,7 @@ type GetStatusResponse_Crls struct {
 
 func (x *GetStatusResponse_Crls) Reset() {
 	*x = GetStatusResponse_Crls{}
-	mi := &file_chancery_proto_msgTypes[116]
+	mi := &file_chancery_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8631,7 +8813,7 @@ func (x *GetStatusResponse_Crls) String() string {
 func (*GetStatusResponse_Crls) ProtoMessage() {}
 
 func (x *GetStatusResponse_Crls) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[116]
+	mi := &file_chancery_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8732,7 +8914,7 @@ type GetStatusResponse_Cluster struct {
 
 func (x *GetStatusResponse_Cluster) Reset() {
 	*x = GetStatusResponse_Cluster{}
-	mi := &file_chancery_proto_msgTypes[117]
+	mi := &file_chancery_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8744,7 +8926,7 @@ func (x *GetStatusResponse_Cluster) String() string {
 func (*GetStatusResponse_Cluster) ProtoMessage() {}
 
 func (x *GetStatusResponse_Cluster) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[117]
+	mi := &file_chancery_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8803,7 +8985,7 @@ type GetStatusResponse_Problem struct {
 
 func (x *GetStatusResponse_Problem) Reset() {
 	*x = GetStatusResponse_Problem{}
-	mi := &file_chancery_proto_msgTypes[118]
+	mi := &file_chancery_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8815,7 +8997,7 @@ func (x *GetStatusResponse_Problem) String() string {
 func (*GetStatusResponse_Problem) ProtoMessage() {}
 
 func (x *GetStatusResponse_Problem) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[118]
+	mi := &file_chancery_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9584,8 +9766,22 @@ const file_chancery_proto_rawDesc = "" +
 	"\facknowledged\x18\x03 \x01(\rR\facknowledged\x12<\n" +
 	"\n" +
 	"rejections\x18\x04 \x03(\v2\x1c.chancery.v1.PolicyRejectionR\n" +
-	"rejections\"\x17\n" +
-	"\x15ExportPoliciesRequest\"\xf0\x01\n" +
+	"rejections\"I\n" +
+	"\x15ExportPoliciesRequest\x120\n" +
+	"\x05query\x18\x01 \x01(\v2\x1a.chancery.v1.WorkloadQueryR\x05query\"\xb8\x01\n" +
+	"\rWorkloadQuery\x12\x16\n" +
+	"\x06search\x18\x01 \x01(\tR\x06search\x12\x17\n" +
+	"\x04name\x18\x02 \x01(\tH\x00R\x04name\x88\x01\x01\x12\x16\n" +
+	"\x06cursor\x18\x03 \x01(\tR\x06cursor\x12\x1a\n" +
+	"\bbackward\x18\x04 \x01(\bR\bbackward\x12\x14\n" +
+	"\x05limit\x18\x05 \x01(\rR\x05limit\x12#\n" +
+	"\rwant_accounts\x18\x06 \x01(\bR\fwantAccountsB\a\n" +
+	"\x05_name\"o\n" +
+	"\x0fWorkloadSummary\x12\x12\n" +
+	"\x04pods\x18\x01 \x01(\x04R\x04pods\x12\x16\n" +
+	"\x06before\x18\x02 \x03(\x06R\x06before\x12\x14\n" +
+	"\x05after\x18\x03 \x03(\x06R\x05after\x12\x1a\n" +
+	"\baccounts\x18\x04 \x03(\tR\baccounts\"\xa8\x02\n" +
 	"\x16ExportPoliciesResponse\x12\x12\n" +
 	"\x04mesh\x18\x01 \x01(\fR\x04mesh\x12\x18\n" +
 	"\aobjects\x18\x02 \x03(\fR\aobjects\x12\x1c\n" +
@@ -9595,7 +9791,8 @@ const file_chancery_proto_rawDesc = "" +
 	"generation\x12+\n" +
 	"\x11default_namespace\x18\x05 \x01(\tR\x10defaultNamespace\x12#\n" +
 	"\rsource_errors\x18\x06 \x03(\tR\fsourceErrors\x12\x18\n" +
-	"\alinkerd\x18\a \x01(\fR\alinkerd2\xd0\x01\n" +
+	"\alinkerd\x18\a \x01(\fR\alinkerd\x126\n" +
+	"\asummary\x18\b \x01(\v2\x1c.chancery.v1.WorkloadSummaryR\asummary2\xd0\x01\n" +
 	"\bIssuance\x12>\n" +
 	"\x05Issue\x12\x19.chancery.v1.IssueRequest\x1a\x1a.chancery.v1.IssueResponse\x12=\n" +
 	"\x04Sync\x12\x18.chancery.v1.SyncRequest\x1a\x17.chancery.v1.SyncUpdate(\x010\x01\x12E\n" +
@@ -9643,7 +9840,7 @@ func file_chancery_proto_rawDescGZIP() []byte {
 	return file_chancery_proto_rawDescData
 }
 
-var file_chancery_proto_msgTypes = make([]protoimpl.MessageInfo, 119)
+var file_chancery_proto_msgTypes = make([]protoimpl.MessageInfo, 121)
 var file_chancery_proto_goTypes = []any{
 	(*GetBundleRequest)(nil),                 // 0: chancery.v1.GetBundleRequest
 	(*SignedBundle)(nil),                     // 1: chancery.v1.SignedBundle
@@ -9745,37 +9942,39 @@ var file_chancery_proto_goTypes = []any{
 	(*ListPoliciesResponse)(nil),             // 97: chancery.v1.ListPoliciesResponse
 	(*PolicyStatus)(nil),                     // 98: chancery.v1.PolicyStatus
 	(*ExportPoliciesRequest)(nil),            // 99: chancery.v1.ExportPoliciesRequest
-	(*ExportPoliciesResponse)(nil),           // 100: chancery.v1.ExportPoliciesResponse
-	nil,                                      // 101: chancery.v1.NodePod.LabelsEntry
-	nil,                                      // 102: chancery.v1.PolicyWorkload.LabelsEntry
-	(*PodNames_Pod)(nil),                     // 103: chancery.v1.PodNames.Pod
-	(*GetStatusResponse_Policies)(nil),       // 104: chancery.v1.GetStatusResponse.Policies
-	(*GetStatusResponse_Federated)(nil),      // 105: chancery.v1.GetStatusResponse.Federated
-	(*GetStatusResponse_BundleEndpoint)(nil), // 106: chancery.v1.GetStatusResponse.BundleEndpoint
-	(*GetStatusResponse_Document)(nil),       // 107: chancery.v1.GetStatusResponse.Document
-	(*GetStatusResponse_Log)(nil),            // 108: chancery.v1.GetStatusResponse.Log
-	(*GetStatusResponse_Store)(nil),          // 109: chancery.v1.GetStatusResponse.Store
-	(*GetStatusResponse_Certificate)(nil),    // 110: chancery.v1.GetStatusResponse.Certificate
-	(*GetStatusResponse_Key)(nil),            // 111: chancery.v1.GetStatusResponse.Key
-	(*GetStatusResponse_Outcome)(nil),        // 112: chancery.v1.GetStatusResponse.Outcome
-	(*GetStatusResponse_Disk)(nil),           // 113: chancery.v1.GetStatusResponse.Disk
-	(*GetStatusResponse_AuditLog)(nil),       // 114: chancery.v1.GetStatusResponse.AuditLog
-	(*GetStatusResponse_IssuanceLog)(nil),    // 115: chancery.v1.GetStatusResponse.IssuanceLog
-	(*GetStatusResponse_Crls)(nil),           // 116: chancery.v1.GetStatusResponse.Crls
-	(*GetStatusResponse_Cluster)(nil),        // 117: chancery.v1.GetStatusResponse.Cluster
-	(*GetStatusResponse_Problem)(nil),        // 118: chancery.v1.GetStatusResponse.Problem
-	(*timestamppb.Timestamp)(nil),            // 119: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),              // 120: google.protobuf.Duration
-	(*MachineRegistrations)(nil),             // 121: chancery.v1.MachineRegistrations
-	(*SignedJWTBundles)(nil),                 // 122: chancery.v1.SignedJWTBundles
+	(*WorkloadQuery)(nil),                    // 100: chancery.v1.WorkloadQuery
+	(*WorkloadSummary)(nil),                  // 101: chancery.v1.WorkloadSummary
+	(*ExportPoliciesResponse)(nil),           // 102: chancery.v1.ExportPoliciesResponse
+	nil,                                      // 103: chancery.v1.NodePod.LabelsEntry
+	nil,                                      // 104: chancery.v1.PolicyWorkload.LabelsEntry
+	(*PodNames_Pod)(nil),                     // 105: chancery.v1.PodNames.Pod
+	(*GetStatusResponse_Policies)(nil),       // 106: chancery.v1.GetStatusResponse.Policies
+	(*GetStatusResponse_Federated)(nil),      // 107: chancery.v1.GetStatusResponse.Federated
+	(*GetStatusResponse_BundleEndpoint)(nil), // 108: chancery.v1.GetStatusResponse.BundleEndpoint
+	(*GetStatusResponse_Document)(nil),       // 109: chancery.v1.GetStatusResponse.Document
+	(*GetStatusResponse_Log)(nil),            // 110: chancery.v1.GetStatusResponse.Log
+	(*GetStatusResponse_Store)(nil),          // 111: chancery.v1.GetStatusResponse.Store
+	(*GetStatusResponse_Certificate)(nil),    // 112: chancery.v1.GetStatusResponse.Certificate
+	(*GetStatusResponse_Key)(nil),            // 113: chancery.v1.GetStatusResponse.Key
+	(*GetStatusResponse_Outcome)(nil),        // 114: chancery.v1.GetStatusResponse.Outcome
+	(*GetStatusResponse_Disk)(nil),           // 115: chancery.v1.GetStatusResponse.Disk
+	(*GetStatusResponse_AuditLog)(nil),       // 116: chancery.v1.GetStatusResponse.AuditLog
+	(*GetStatusResponse_IssuanceLog)(nil),    // 117: chancery.v1.GetStatusResponse.IssuanceLog
+	(*GetStatusResponse_Crls)(nil),           // 118: chancery.v1.GetStatusResponse.Crls
+	(*GetStatusResponse_Cluster)(nil),        // 119: chancery.v1.GetStatusResponse.Cluster
+	(*GetStatusResponse_Problem)(nil),        // 120: chancery.v1.GetStatusResponse.Problem
+	(*timestamppb.Timestamp)(nil),            // 121: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),              // 122: google.protobuf.Duration
+	(*MachineRegistrations)(nil),             // 123: chancery.v1.MachineRegistrations
+	(*SignedJWTBundles)(nil),                 // 124: chancery.v1.SignedJWTBundles
 }
 var file_chancery_proto_depIdxs = []int32{
-	119, // 0: chancery.v1.ConsumersState.until:type_name -> google.protobuf.Timestamp
+	121, // 0: chancery.v1.ConsumersState.until:type_name -> google.protobuf.Timestamp
 	4,   // 1: chancery.v1.ConsumersState.held:type_name -> chancery.v1.HeldIssuer
 	5,   // 2: chancery.v1.ConsumersState.lagging:type_name -> chancery.v1.LaggingConsumer
 	3,   // 3: chancery.v1.ConsumersState.details:type_name -> chancery.v1.ReportedConsumer
-	119, // 4: chancery.v1.HeldIssuer.until:type_name -> google.protobuf.Timestamp
-	120, // 5: chancery.v1.Reissue.within:type_name -> google.protobuf.Duration
+	121, // 4: chancery.v1.HeldIssuer.until:type_name -> google.protobuf.Timestamp
+	122, // 5: chancery.v1.Reissue.within:type_name -> google.protobuf.Duration
 	17,  // 6: chancery.v1.SyncRequest.served:type_name -> chancery.v1.ServedSvid
 	16,  // 7: chancery.v1.SyncRequest.document_mark:type_name -> chancery.v1.DocumentMark
 	2,   // 8: chancery.v1.SyncRequest.consumers:type_name -> chancery.v1.ConsumersState
@@ -9784,12 +9983,12 @@ var file_chancery_proto_depIdxs = []int32{
 	20,  // 11: chancery.v1.SyncRequest.mesh_interest:type_name -> chancery.v1.MeshInterest
 	81,  // 12: chancery.v1.SyncRequest.near_limits:type_name -> chancery.v1.Capacity
 	11,  // 13: chancery.v1.NodePods.pods:type_name -> chancery.v1.NodePod
-	101, // 14: chancery.v1.NodePod.labels:type_name -> chancery.v1.NodePod.LabelsEntry
-	102, // 15: chancery.v1.PolicyWorkload.labels:type_name -> chancery.v1.PolicyWorkload.LabelsEntry
+	103, // 14: chancery.v1.NodePod.labels:type_name -> chancery.v1.NodePod.LabelsEntry
+	104, // 15: chancery.v1.PolicyWorkload.labels:type_name -> chancery.v1.PolicyWorkload.LabelsEntry
 	14,  // 16: chancery.v1.PolicyWorkload.rejections:type_name -> chancery.v1.PolicyRejection
 	13,  // 17: chancery.v1.PolicyWorkload.newer:type_name -> chancery.v1.PolicyReading
 	13,  // 18: chancery.v1.PolicySet.readings:type_name -> chancery.v1.PolicyReading
-	119, // 19: chancery.v1.ServedSvid.not_after:type_name -> google.protobuf.Timestamp
+	121, // 19: chancery.v1.ServedSvid.not_after:type_name -> google.protobuf.Timestamp
 	36,  // 20: chancery.v1.SyncUpdate.bundle:type_name -> chancery.v1.Bundle
 	16,  // 21: chancery.v1.SyncUpdate.document_mark:type_name -> chancery.v1.DocumentMark
 	1,   // 22: chancery.v1.SyncUpdate.signed_bundle:type_name -> chancery.v1.SignedBundle
@@ -9799,178 +9998,180 @@ var file_chancery_proto_depIdxs = []int32{
 	15,  // 26: chancery.v1.SyncUpdate.policies:type_name -> chancery.v1.PolicySet
 	10,  // 27: chancery.v1.SyncUpdate.node:type_name -> chancery.v1.NodePods
 	21,  // 28: chancery.v1.SyncUpdate.mesh:type_name -> chancery.v1.MeshChange
-	121, // 29: chancery.v1.SyncUpdate.registrations:type_name -> chancery.v1.MachineRegistrations
-	122, // 30: chancery.v1.SyncUpdate.jwt:type_name -> chancery.v1.SignedJWTBundles
+	123, // 29: chancery.v1.SyncUpdate.registrations:type_name -> chancery.v1.MachineRegistrations
+	124, // 30: chancery.v1.SyncUpdate.jwt:type_name -> chancery.v1.SignedJWTBundles
 	8,   // 31: chancery.v1.SyncUpdate.queries:type_name -> chancery.v1.AgentQuery
 	19,  // 32: chancery.v1.SyncUpdate.pod_names:type_name -> chancery.v1.PodNames
-	103, // 33: chancery.v1.PodNames.pods:type_name -> chancery.v1.PodNames.Pod
+	105, // 33: chancery.v1.PodNames.pods:type_name -> chancery.v1.PodNames.Pod
 	26,  // 34: chancery.v1.ExplainRouteResponse.hops:type_name -> chancery.v1.RouteHop
 	29,  // 35: chancery.v1.GetMeshStatusResponse.invalid:type_name -> chancery.v1.InvalidMeshObject
 	31,  // 36: chancery.v1.IssueRequest.requests:type_name -> chancery.v1.CertificateRequest
-	120, // 37: chancery.v1.CertificateRequest.lifetime:type_name -> google.protobuf.Duration
-	119, // 38: chancery.v1.CertificateRequest.replaces_until:type_name -> google.protobuf.Timestamp
+	122, // 37: chancery.v1.CertificateRequest.lifetime:type_name -> google.protobuf.Duration
+	121, // 38: chancery.v1.CertificateRequest.replaces_until:type_name -> google.protobuf.Timestamp
 	33,  // 39: chancery.v1.IssueResponse.results:type_name -> chancery.v1.Result
 	36,  // 40: chancery.v1.IssueResponse.bundle:type_name -> chancery.v1.Bundle
 	1,   // 41: chancery.v1.IssueResponse.signed_bundle:type_name -> chancery.v1.SignedBundle
 	35,  // 42: chancery.v1.Result.certificate:type_name -> chancery.v1.Certificate
 	34,  // 43: chancery.v1.Result.refusal:type_name -> chancery.v1.Refusal
-	120, // 44: chancery.v1.Refusal.retry_after:type_name -> google.protobuf.Duration
-	119, // 45: chancery.v1.Certificate.not_after:type_name -> google.protobuf.Timestamp
+	122, // 44: chancery.v1.Refusal.retry_after:type_name -> google.protobuf.Duration
+	121, // 45: chancery.v1.Certificate.not_after:type_name -> google.protobuf.Timestamp
 	37,  // 46: chancery.v1.Bundle.kin:type_name -> chancery.v1.DomainRoots
 	39,  // 47: chancery.v1.Federation.bundles:type_name -> chancery.v1.ForeignBundle
-	120, // 48: chancery.v1.StartRotationRequest.deadline:type_name -> google.protobuf.Duration
+	122, // 48: chancery.v1.StartRotationRequest.deadline:type_name -> google.protobuf.Duration
 	44,  // 49: chancery.v1.PlanRotationResponse.phases:type_name -> chancery.v1.PlannedPhase
-	120, // 50: chancery.v1.PlannedPhase.least:type_name -> google.protobuf.Duration
-	120, // 51: chancery.v1.PlannedPhase.most:type_name -> google.protobuf.Duration
-	120, // 52: chancery.v1.ChangeRotationRequest.deadline:type_name -> google.protobuf.Duration
+	122, // 50: chancery.v1.PlannedPhase.least:type_name -> google.protobuf.Duration
+	122, // 51: chancery.v1.PlannedPhase.most:type_name -> google.protobuf.Duration
+	122, // 52: chancery.v1.ChangeRotationRequest.deadline:type_name -> google.protobuf.Duration
 	49,  // 53: chancery.v1.RotationStatus.rotation:type_name -> chancery.v1.Rotation
 	49,  // 54: chancery.v1.RotationStatus.past:type_name -> chancery.v1.Rotation
-	119, // 55: chancery.v1.RotationStatus.time:type_name -> google.protobuf.Timestamp
+	121, // 55: chancery.v1.RotationStatus.time:type_name -> google.protobuf.Timestamp
 	48,  // 56: chancery.v1.RotationStatus.former:type_name -> chancery.v1.FormerUse
-	119, // 57: chancery.v1.Rotation.started:type_name -> google.protobuf.Timestamp
-	119, // 58: chancery.v1.Rotation.since:type_name -> google.protobuf.Timestamp
-	119, // 59: chancery.v1.Rotation.paused:type_name -> google.protobuf.Timestamp
-	119, // 60: chancery.v1.Rotation.ended:type_name -> google.protobuf.Timestamp
+	121, // 57: chancery.v1.Rotation.started:type_name -> google.protobuf.Timestamp
+	121, // 58: chancery.v1.Rotation.since:type_name -> google.protobuf.Timestamp
+	121, // 59: chancery.v1.Rotation.paused:type_name -> google.protobuf.Timestamp
+	121, // 60: chancery.v1.Rotation.ended:type_name -> google.protobuf.Timestamp
 	50,  // 61: chancery.v1.Rotation.gates:type_name -> chancery.v1.Gate
 	51,  // 62: chancery.v1.Rotation.overrides:type_name -> chancery.v1.RotationOverride
-	119, // 63: chancery.v1.Rotation.latest:type_name -> google.protobuf.Timestamp
-	120, // 64: chancery.v1.Rotation.phase_estimate:type_name -> google.protobuf.Duration
-	119, // 65: chancery.v1.Rotation.deadline:type_name -> google.protobuf.Timestamp
-	119, // 66: chancery.v1.Rotation.trusted_until:type_name -> google.protobuf.Timestamp
-	119, // 67: chancery.v1.Gate.until:type_name -> google.protobuf.Timestamp
-	119, // 68: chancery.v1.RotationOverride.time:type_name -> google.protobuf.Timestamp
+	121, // 63: chancery.v1.Rotation.latest:type_name -> google.protobuf.Timestamp
+	122, // 64: chancery.v1.Rotation.phase_estimate:type_name -> google.protobuf.Duration
+	121, // 65: chancery.v1.Rotation.deadline:type_name -> google.protobuf.Timestamp
+	121, // 66: chancery.v1.Rotation.trusted_until:type_name -> google.protobuf.Timestamp
+	121, // 67: chancery.v1.Gate.until:type_name -> google.protobuf.Timestamp
+	121, // 68: chancery.v1.RotationOverride.time:type_name -> google.protobuf.Timestamp
 	54,  // 69: chancery.v1.ListReplicasResponse.replicas:type_name -> chancery.v1.Replica
-	119, // 70: chancery.v1.Replica.seen:type_name -> google.protobuf.Timestamp
-	119, // 71: chancery.v1.Replica.declared_dead:type_name -> google.protobuf.Timestamp
-	119, // 72: chancery.v1.Predicate.issued_before:type_name -> google.protobuf.Timestamp
+	121, // 70: chancery.v1.Replica.seen:type_name -> google.protobuf.Timestamp
+	121, // 71: chancery.v1.Replica.declared_dead:type_name -> google.protobuf.Timestamp
+	121, // 72: chancery.v1.Predicate.issued_before:type_name -> google.protobuf.Timestamp
 	61,  // 73: chancery.v1.RevokeRequest.predicate:type_name -> chancery.v1.Predicate
-	120, // 74: chancery.v1.RevokeRequest.wait:type_name -> google.protobuf.Duration
+	122, // 74: chancery.v1.RevokeRequest.wait:type_name -> google.protobuf.Duration
 	64,  // 75: chancery.v1.RevokeResponse.certificates:type_name -> chancery.v1.RevokedCertificate
-	119, // 76: chancery.v1.RevokedCertificate.not_after:type_name -> google.protobuf.Timestamp
+	121, // 76: chancery.v1.RevokedCertificate.not_after:type_name -> google.protobuf.Timestamp
 	69,  // 77: chancery.v1.ListRevocationsResponse.revocations:type_name -> chancery.v1.Revocation
 	61,  // 78: chancery.v1.Revocation.predicate:type_name -> chancery.v1.Predicate
-	119, // 79: chancery.v1.Revocation.time:type_name -> google.protobuf.Timestamp
-	119, // 80: chancery.v1.Revocation.restored:type_name -> google.protobuf.Timestamp
+	121, // 79: chancery.v1.Revocation.time:type_name -> google.protobuf.Timestamp
+	121, // 80: chancery.v1.Revocation.restored:type_name -> google.protobuf.Timestamp
 	72,  // 81: chancery.v1.ListServedResponse.agents:type_name -> chancery.v1.ServedByAgent
 	17,  // 82: chancery.v1.ServedByAgent.served:type_name -> chancery.v1.ServedSvid
 	79,  // 83: chancery.v1.GetAuthoritiesResponse.domains:type_name -> chancery.v1.DomainAuthorities
 	80,  // 84: chancery.v1.DomainAuthorities.authorities:type_name -> chancery.v1.Authority
-	119, // 85: chancery.v1.Authority.tainted:type_name -> google.protobuf.Timestamp
-	119, // 86: chancery.v1.GetStatusResponse.time:type_name -> google.protobuf.Timestamp
-	119, // 87: chancery.v1.GetStatusResponse.started:type_name -> google.protobuf.Timestamp
-	107, // 88: chancery.v1.GetStatusResponse.document:type_name -> chancery.v1.GetStatusResponse.Document
-	110, // 89: chancery.v1.GetStatusResponse.certificates:type_name -> chancery.v1.GetStatusResponse.Certificate
-	120, // 90: chancery.v1.GetStatusResponse.max_ttl:type_name -> google.protobuf.Duration
-	111, // 91: chancery.v1.GetStatusResponse.keys:type_name -> chancery.v1.GetStatusResponse.Key
-	112, // 92: chancery.v1.GetStatusResponse.outcomes:type_name -> chancery.v1.GetStatusResponse.Outcome
-	114, // 93: chancery.v1.GetStatusResponse.audit_log:type_name -> chancery.v1.GetStatusResponse.AuditLog
-	115, // 94: chancery.v1.GetStatusResponse.issuance_log:type_name -> chancery.v1.GetStatusResponse.IssuanceLog
-	117, // 95: chancery.v1.GetStatusResponse.clusters:type_name -> chancery.v1.GetStatusResponse.Cluster
-	116, // 96: chancery.v1.GetStatusResponse.crls:type_name -> chancery.v1.GetStatusResponse.Crls
-	109, // 97: chancery.v1.GetStatusResponse.store:type_name -> chancery.v1.GetStatusResponse.Store
+	121, // 85: chancery.v1.Authority.tainted:type_name -> google.protobuf.Timestamp
+	121, // 86: chancery.v1.GetStatusResponse.time:type_name -> google.protobuf.Timestamp
+	121, // 87: chancery.v1.GetStatusResponse.started:type_name -> google.protobuf.Timestamp
+	109, // 88: chancery.v1.GetStatusResponse.document:type_name -> chancery.v1.GetStatusResponse.Document
+	112, // 89: chancery.v1.GetStatusResponse.certificates:type_name -> chancery.v1.GetStatusResponse.Certificate
+	122, // 90: chancery.v1.GetStatusResponse.max_ttl:type_name -> google.protobuf.Duration
+	113, // 91: chancery.v1.GetStatusResponse.keys:type_name -> chancery.v1.GetStatusResponse.Key
+	114, // 92: chancery.v1.GetStatusResponse.outcomes:type_name -> chancery.v1.GetStatusResponse.Outcome
+	116, // 93: chancery.v1.GetStatusResponse.audit_log:type_name -> chancery.v1.GetStatusResponse.AuditLog
+	117, // 94: chancery.v1.GetStatusResponse.issuance_log:type_name -> chancery.v1.GetStatusResponse.IssuanceLog
+	119, // 95: chancery.v1.GetStatusResponse.clusters:type_name -> chancery.v1.GetStatusResponse.Cluster
+	118, // 96: chancery.v1.GetStatusResponse.crls:type_name -> chancery.v1.GetStatusResponse.Crls
+	111, // 97: chancery.v1.GetStatusResponse.store:type_name -> chancery.v1.GetStatusResponse.Store
 	49,  // 98: chancery.v1.GetStatusResponse.rotation:type_name -> chancery.v1.Rotation
-	104, // 99: chancery.v1.GetStatusResponse.policies:type_name -> chancery.v1.GetStatusResponse.Policies
-	105, // 100: chancery.v1.GetStatusResponse.federation:type_name -> chancery.v1.GetStatusResponse.Federated
-	106, // 101: chancery.v1.GetStatusResponse.bundle_endpoint:type_name -> chancery.v1.GetStatusResponse.BundleEndpoint
-	113, // 102: chancery.v1.GetStatusResponse.disks:type_name -> chancery.v1.GetStatusResponse.Disk
+	106, // 99: chancery.v1.GetStatusResponse.policies:type_name -> chancery.v1.GetStatusResponse.Policies
+	107, // 100: chancery.v1.GetStatusResponse.federation:type_name -> chancery.v1.GetStatusResponse.Federated
+	108, // 101: chancery.v1.GetStatusResponse.bundle_endpoint:type_name -> chancery.v1.GetStatusResponse.BundleEndpoint
+	115, // 102: chancery.v1.GetStatusResponse.disks:type_name -> chancery.v1.GetStatusResponse.Disk
 	81,  // 103: chancery.v1.GetStatusResponse.capacity:type_name -> chancery.v1.Capacity
 	81,  // 104: chancery.v1.GetStatusResponse.agent_capacity:type_name -> chancery.v1.Capacity
-	118, // 105: chancery.v1.GetStatusResponse.problems:type_name -> chancery.v1.GetStatusResponse.Problem
+	120, // 105: chancery.v1.GetStatusResponse.problems:type_name -> chancery.v1.GetStatusResponse.Problem
 	86,  // 106: chancery.v1.ListTrustResponse.domains:type_name -> chancery.v1.TrustedDomain
-	119, // 107: chancery.v1.ListTrustResponse.time:type_name -> google.protobuf.Timestamp
-	119, // 108: chancery.v1.TrustedDomain.since:type_name -> google.protobuf.Timestamp
+	121, // 107: chancery.v1.ListTrustResponse.time:type_name -> google.protobuf.Timestamp
+	121, // 108: chancery.v1.TrustedDomain.since:type_name -> google.protobuf.Timestamp
 	87,  // 109: chancery.v1.TrustedDomain.relationship:type_name -> chancery.v1.Relationship
-	119, // 110: chancery.v1.Relationship.last_success:type_name -> google.protobuf.Timestamp
-	119, // 111: chancery.v1.Relationship.last_try:type_name -> google.protobuf.Timestamp
-	119, // 112: chancery.v1.Relationship.next_try:type_name -> google.protobuf.Timestamp
-	120, // 113: chancery.v1.Relationship.refresh_hint:type_name -> google.protobuf.Duration
+	121, // 110: chancery.v1.Relationship.last_success:type_name -> google.protobuf.Timestamp
+	121, // 111: chancery.v1.Relationship.last_try:type_name -> google.protobuf.Timestamp
+	121, // 112: chancery.v1.Relationship.next_try:type_name -> google.protobuf.Timestamp
+	122, // 113: chancery.v1.Relationship.refresh_hint:type_name -> google.protobuf.Duration
 	86,  // 114: chancery.v1.RefreshTrustResponse.domains:type_name -> chancery.v1.TrustedDomain
 	94,  // 115: chancery.v1.ShowNamingResponse.services:type_name -> chancery.v1.NamedService
 	95,  // 116: chancery.v1.NamedService.identities:type_name -> chancery.v1.NamedIdentity
-	119, // 117: chancery.v1.NamedIdentity.until:type_name -> google.protobuf.Timestamp
+	121, // 117: chancery.v1.NamedIdentity.until:type_name -> google.protobuf.Timestamp
 	98,  // 118: chancery.v1.ListPoliciesResponse.policies:type_name -> chancery.v1.PolicyStatus
 	14,  // 119: chancery.v1.PolicyStatus.rejections:type_name -> chancery.v1.PolicyRejection
-	119, // 120: chancery.v1.GetStatusResponse.Federated.since:type_name -> google.protobuf.Timestamp
-	87,  // 121: chancery.v1.GetStatusResponse.Federated.relationship:type_name -> chancery.v1.Relationship
-	119, // 122: chancery.v1.GetStatusResponse.BundleEndpoint.not_after:type_name -> google.protobuf.Timestamp
-	108, // 123: chancery.v1.GetStatusResponse.Document.logs:type_name -> chancery.v1.GetStatusResponse.Log
-	119, // 124: chancery.v1.GetStatusResponse.Document.requested:type_name -> google.protobuf.Timestamp
-	119, // 125: chancery.v1.GetStatusResponse.Store.confirmed:type_name -> google.protobuf.Timestamp
-	54,  // 126: chancery.v1.GetStatusResponse.Store.replicas:type_name -> chancery.v1.Replica
-	119, // 127: chancery.v1.GetStatusResponse.Store.imported:type_name -> google.protobuf.Timestamp
-	119, // 128: chancery.v1.GetStatusResponse.Store.changed:type_name -> google.protobuf.Timestamp
-	119, // 129: chancery.v1.GetStatusResponse.Certificate.tainted:type_name -> google.protobuf.Timestamp
-	119, // 130: chancery.v1.GetStatusResponse.Key.checked:type_name -> google.protobuf.Timestamp
-	120, // 131: chancery.v1.GetStatusResponse.Key.took:type_name -> google.protobuf.Duration
-	119, // 132: chancery.v1.GetStatusResponse.Key.waiting:type_name -> google.protobuf.Timestamp
-	120, // 133: chancery.v1.GetStatusResponse.Disk.observed:type_name -> google.protobuf.Duration
-	119, // 134: chancery.v1.GetStatusResponse.Disk.pruned:type_name -> google.protobuf.Timestamp
-	119, // 135: chancery.v1.GetStatusResponse.IssuanceLog.checkpoint:type_name -> google.protobuf.Timestamp
-	119, // 136: chancery.v1.GetStatusResponse.IssuanceLog.sequenced:type_name -> google.protobuf.Timestamp
-	119, // 137: chancery.v1.GetStatusResponse.Crls.failing:type_name -> google.protobuf.Timestamp
-	119, // 138: chancery.v1.GetStatusResponse.Crls.ends:type_name -> google.protobuf.Timestamp
-	119, // 139: chancery.v1.GetStatusResponse.Crls.published:type_name -> google.protobuf.Timestamp
-	30,  // 140: chancery.v1.Issuance.Issue:input_type -> chancery.v1.IssueRequest
-	7,   // 141: chancery.v1.Issuance.Sync:input_type -> chancery.v1.SyncRequest
-	0,   // 142: chancery.v1.Issuance.GetBundle:input_type -> chancery.v1.GetBundleRequest
-	27,  // 143: chancery.v1.Mesh.GetMeshStatus:input_type -> chancery.v1.GetMeshStatusRequest
-	24,  // 144: chancery.v1.Mesh.ExplainRoute:input_type -> chancery.v1.ExplainRouteRequest
-	22,  // 145: chancery.v1.Mesh.GetExternalServices:input_type -> chancery.v1.GetExternalServicesRequest
-	77,  // 146: chancery.v1.Admin.GetAuthorities:input_type -> chancery.v1.GetAuthoritiesRequest
-	73,  // 147: chancery.v1.Admin.RequestIssuer:input_type -> chancery.v1.RequestIssuerRequest
-	75,  // 148: chancery.v1.Admin.ImportIssuer:input_type -> chancery.v1.ImportIssuerRequest
-	62,  // 149: chancery.v1.Admin.Revoke:input_type -> chancery.v1.RevokeRequest
-	65,  // 150: chancery.v1.Admin.Restore:input_type -> chancery.v1.RestoreRequest
-	67,  // 151: chancery.v1.Admin.ListRevocations:input_type -> chancery.v1.ListRevocationsRequest
-	70,  // 152: chancery.v1.Admin.ListServed:input_type -> chancery.v1.ListServedRequest
-	82,  // 153: chancery.v1.Admin.GetStatus:input_type -> chancery.v1.GetStatusRequest
-	52,  // 154: chancery.v1.Admin.ListReplicas:input_type -> chancery.v1.ListReplicasRequest
-	55,  // 155: chancery.v1.Admin.ForgetReplica:input_type -> chancery.v1.ForgetReplicaRequest
-	59,  // 156: chancery.v1.Admin.ExportState:input_type -> chancery.v1.ExportStateRequest
-	42,  // 157: chancery.v1.Admin.PlanRotation:input_type -> chancery.v1.StartRotationRequest
-	42,  // 158: chancery.v1.Admin.StartRotation:input_type -> chancery.v1.StartRotationRequest
-	45,  // 159: chancery.v1.Admin.GetRotation:input_type -> chancery.v1.GetRotationRequest
-	84,  // 160: chancery.v1.Admin.ListTrust:input_type -> chancery.v1.ListTrustRequest
-	88,  // 161: chancery.v1.Admin.ImportTrust:input_type -> chancery.v1.ImportTrustRequest
-	90,  // 162: chancery.v1.Admin.RefreshTrust:input_type -> chancery.v1.RefreshTrustRequest
-	92,  // 163: chancery.v1.Admin.ShowNaming:input_type -> chancery.v1.ShowNamingRequest
-	96,  // 164: chancery.v1.Admin.ListPolicies:input_type -> chancery.v1.ListPoliciesRequest
-	99,  // 165: chancery.v1.Admin.ExportPolicies:input_type -> chancery.v1.ExportPoliciesRequest
-	46,  // 166: chancery.v1.Admin.ChangeRotation:input_type -> chancery.v1.ChangeRotationRequest
-	57,  // 167: chancery.v1.Sealing.ResealState:input_type -> chancery.v1.ResealStateRequest
-	32,  // 168: chancery.v1.Issuance.Issue:output_type -> chancery.v1.IssueResponse
-	18,  // 169: chancery.v1.Issuance.Sync:output_type -> chancery.v1.SyncUpdate
-	1,   // 170: chancery.v1.Issuance.GetBundle:output_type -> chancery.v1.SignedBundle
-	28,  // 171: chancery.v1.Mesh.GetMeshStatus:output_type -> chancery.v1.GetMeshStatusResponse
-	25,  // 172: chancery.v1.Mesh.ExplainRoute:output_type -> chancery.v1.ExplainRouteResponse
-	23,  // 173: chancery.v1.Mesh.GetExternalServices:output_type -> chancery.v1.GetExternalServicesResponse
-	78,  // 174: chancery.v1.Admin.GetAuthorities:output_type -> chancery.v1.GetAuthoritiesResponse
-	74,  // 175: chancery.v1.Admin.RequestIssuer:output_type -> chancery.v1.RequestIssuerResponse
-	76,  // 176: chancery.v1.Admin.ImportIssuer:output_type -> chancery.v1.ImportIssuerResponse
-	63,  // 177: chancery.v1.Admin.Revoke:output_type -> chancery.v1.RevokeResponse
-	66,  // 178: chancery.v1.Admin.Restore:output_type -> chancery.v1.RestoreResponse
-	68,  // 179: chancery.v1.Admin.ListRevocations:output_type -> chancery.v1.ListRevocationsResponse
-	71,  // 180: chancery.v1.Admin.ListServed:output_type -> chancery.v1.ListServedResponse
-	83,  // 181: chancery.v1.Admin.GetStatus:output_type -> chancery.v1.GetStatusResponse
-	53,  // 182: chancery.v1.Admin.ListReplicas:output_type -> chancery.v1.ListReplicasResponse
-	56,  // 183: chancery.v1.Admin.ForgetReplica:output_type -> chancery.v1.ForgetReplicaResponse
-	60,  // 184: chancery.v1.Admin.ExportState:output_type -> chancery.v1.ExportStateResponse
-	43,  // 185: chancery.v1.Admin.PlanRotation:output_type -> chancery.v1.PlanRotationResponse
-	47,  // 186: chancery.v1.Admin.StartRotation:output_type -> chancery.v1.RotationStatus
-	47,  // 187: chancery.v1.Admin.GetRotation:output_type -> chancery.v1.RotationStatus
-	85,  // 188: chancery.v1.Admin.ListTrust:output_type -> chancery.v1.ListTrustResponse
-	89,  // 189: chancery.v1.Admin.ImportTrust:output_type -> chancery.v1.ImportTrustResponse
-	91,  // 190: chancery.v1.Admin.RefreshTrust:output_type -> chancery.v1.RefreshTrustResponse
-	93,  // 191: chancery.v1.Admin.ShowNaming:output_type -> chancery.v1.ShowNamingResponse
-	97,  // 192: chancery.v1.Admin.ListPolicies:output_type -> chancery.v1.ListPoliciesResponse
-	100, // 193: chancery.v1.Admin.ExportPolicies:output_type -> chancery.v1.ExportPoliciesResponse
-	47,  // 194: chancery.v1.Admin.ChangeRotation:output_type -> chancery.v1.RotationStatus
-	58,  // 195: chancery.v1.Sealing.ResealState:output_type -> chancery.v1.ResealStateResponse
-	168, // [168:196] is the sub-list for method output_type
-	140, // [140:168] is the sub-list for method input_type
-	140, // [140:140] is the sub-list for extension type_name
-	140, // [140:140] is the sub-list for extension extendee
-	0,   // [0:140] is the sub-list for field type_name
+	100, // 120: chancery.v1.ExportPoliciesRequest.query:type_name -> chancery.v1.WorkloadQuery
+	101, // 121: chancery.v1.ExportPoliciesResponse.summary:type_name -> chancery.v1.WorkloadSummary
+	121, // 122: chancery.v1.GetStatusResponse.Federated.since:type_name -> google.protobuf.Timestamp
+	87,  // 123: chancery.v1.GetStatusResponse.Federated.relationship:type_name -> chancery.v1.Relationship
+	121, // 124: chancery.v1.GetStatusResponse.BundleEndpoint.not_after:type_name -> google.protobuf.Timestamp
+	110, // 125: chancery.v1.GetStatusResponse.Document.logs:type_name -> chancery.v1.GetStatusResponse.Log
+	121, // 126: chancery.v1.GetStatusResponse.Document.requested:type_name -> google.protobuf.Timestamp
+	121, // 127: chancery.v1.GetStatusResponse.Store.confirmed:type_name -> google.protobuf.Timestamp
+	54,  // 128: chancery.v1.GetStatusResponse.Store.replicas:type_name -> chancery.v1.Replica
+	121, // 129: chancery.v1.GetStatusResponse.Store.imported:type_name -> google.protobuf.Timestamp
+	121, // 130: chancery.v1.GetStatusResponse.Store.changed:type_name -> google.protobuf.Timestamp
+	121, // 131: chancery.v1.GetStatusResponse.Certificate.tainted:type_name -> google.protobuf.Timestamp
+	121, // 132: chancery.v1.GetStatusResponse.Key.checked:type_name -> google.protobuf.Timestamp
+	122, // 133: chancery.v1.GetStatusResponse.Key.took:type_name -> google.protobuf.Duration
+	121, // 134: chancery.v1.GetStatusResponse.Key.waiting:type_name -> google.protobuf.Timestamp
+	122, // 135: chancery.v1.GetStatusResponse.Disk.observed:type_name -> google.protobuf.Duration
+	121, // 136: chancery.v1.GetStatusResponse.Disk.pruned:type_name -> google.protobuf.Timestamp
+	121, // 137: chancery.v1.GetStatusResponse.IssuanceLog.checkpoint:type_name -> google.protobuf.Timestamp
+	121, // 138: chancery.v1.GetStatusResponse.IssuanceLog.sequenced:type_name -> google.protobuf.Timestamp
+	121, // 139: chancery.v1.GetStatusResponse.Crls.failing:type_name -> google.protobuf.Timestamp
+	121, // 140: chancery.v1.GetStatusResponse.Crls.ends:type_name -> google.protobuf.Timestamp
+	121, // 141: chancery.v1.GetStatusResponse.Crls.published:type_name -> google.protobuf.Timestamp
+	30,  // 142: chancery.v1.Issuance.Issue:input_type -> chancery.v1.IssueRequest
+	7,   // 143: chancery.v1.Issuance.Sync:input_type -> chancery.v1.SyncRequest
+	0,   // 144: chancery.v1.Issuance.GetBundle:input_type -> chancery.v1.GetBundleRequest
+	27,  // 145: chancery.v1.Mesh.GetMeshStatus:input_type -> chancery.v1.GetMeshStatusRequest
+	24,  // 146: chancery.v1.Mesh.ExplainRoute:input_type -> chancery.v1.ExplainRouteRequest
+	22,  // 147: chancery.v1.Mesh.GetExternalServices:input_type -> chancery.v1.GetExternalServicesRequest
+	77,  // 148: chancery.v1.Admin.GetAuthorities:input_type -> chancery.v1.GetAuthoritiesRequest
+	73,  // 149: chancery.v1.Admin.RequestIssuer:input_type -> chancery.v1.RequestIssuerRequest
+	75,  // 150: chancery.v1.Admin.ImportIssuer:input_type -> chancery.v1.ImportIssuerRequest
+	62,  // 151: chancery.v1.Admin.Revoke:input_type -> chancery.v1.RevokeRequest
+	65,  // 152: chancery.v1.Admin.Restore:input_type -> chancery.v1.RestoreRequest
+	67,  // 153: chancery.v1.Admin.ListRevocations:input_type -> chancery.v1.ListRevocationsRequest
+	70,  // 154: chancery.v1.Admin.ListServed:input_type -> chancery.v1.ListServedRequest
+	82,  // 155: chancery.v1.Admin.GetStatus:input_type -> chancery.v1.GetStatusRequest
+	52,  // 156: chancery.v1.Admin.ListReplicas:input_type -> chancery.v1.ListReplicasRequest
+	55,  // 157: chancery.v1.Admin.ForgetReplica:input_type -> chancery.v1.ForgetReplicaRequest
+	59,  // 158: chancery.v1.Admin.ExportState:input_type -> chancery.v1.ExportStateRequest
+	42,  // 159: chancery.v1.Admin.PlanRotation:input_type -> chancery.v1.StartRotationRequest
+	42,  // 160: chancery.v1.Admin.StartRotation:input_type -> chancery.v1.StartRotationRequest
+	45,  // 161: chancery.v1.Admin.GetRotation:input_type -> chancery.v1.GetRotationRequest
+	84,  // 162: chancery.v1.Admin.ListTrust:input_type -> chancery.v1.ListTrustRequest
+	88,  // 163: chancery.v1.Admin.ImportTrust:input_type -> chancery.v1.ImportTrustRequest
+	90,  // 164: chancery.v1.Admin.RefreshTrust:input_type -> chancery.v1.RefreshTrustRequest
+	92,  // 165: chancery.v1.Admin.ShowNaming:input_type -> chancery.v1.ShowNamingRequest
+	96,  // 166: chancery.v1.Admin.ListPolicies:input_type -> chancery.v1.ListPoliciesRequest
+	99,  // 167: chancery.v1.Admin.ExportPolicies:input_type -> chancery.v1.ExportPoliciesRequest
+	46,  // 168: chancery.v1.Admin.ChangeRotation:input_type -> chancery.v1.ChangeRotationRequest
+	57,  // 169: chancery.v1.Sealing.ResealState:input_type -> chancery.v1.ResealStateRequest
+	32,  // 170: chancery.v1.Issuance.Issue:output_type -> chancery.v1.IssueResponse
+	18,  // 171: chancery.v1.Issuance.Sync:output_type -> chancery.v1.SyncUpdate
+	1,   // 172: chancery.v1.Issuance.GetBundle:output_type -> chancery.v1.SignedBundle
+	28,  // 173: chancery.v1.Mesh.GetMeshStatus:output_type -> chancery.v1.GetMeshStatusResponse
+	25,  // 174: chancery.v1.Mesh.ExplainRoute:output_type -> chancery.v1.ExplainRouteResponse
+	23,  // 175: chancery.v1.Mesh.GetExternalServices:output_type -> chancery.v1.GetExternalServicesResponse
+	78,  // 176: chancery.v1.Admin.GetAuthorities:output_type -> chancery.v1.GetAuthoritiesResponse
+	74,  // 177: chancery.v1.Admin.RequestIssuer:output_type -> chancery.v1.RequestIssuerResponse
+	76,  // 178: chancery.v1.Admin.ImportIssuer:output_type -> chancery.v1.ImportIssuerResponse
+	63,  // 179: chancery.v1.Admin.Revoke:output_type -> chancery.v1.RevokeResponse
+	66,  // 180: chancery.v1.Admin.Restore:output_type -> chancery.v1.RestoreResponse
+	68,  // 181: chancery.v1.Admin.ListRevocations:output_type -> chancery.v1.ListRevocationsResponse
+	71,  // 182: chancery.v1.Admin.ListServed:output_type -> chancery.v1.ListServedResponse
+	83,  // 183: chancery.v1.Admin.GetStatus:output_type -> chancery.v1.GetStatusResponse
+	53,  // 184: chancery.v1.Admin.ListReplicas:output_type -> chancery.v1.ListReplicasResponse
+	56,  // 185: chancery.v1.Admin.ForgetReplica:output_type -> chancery.v1.ForgetReplicaResponse
+	60,  // 186: chancery.v1.Admin.ExportState:output_type -> chancery.v1.ExportStateResponse
+	43,  // 187: chancery.v1.Admin.PlanRotation:output_type -> chancery.v1.PlanRotationResponse
+	47,  // 188: chancery.v1.Admin.StartRotation:output_type -> chancery.v1.RotationStatus
+	47,  // 189: chancery.v1.Admin.GetRotation:output_type -> chancery.v1.RotationStatus
+	85,  // 190: chancery.v1.Admin.ListTrust:output_type -> chancery.v1.ListTrustResponse
+	89,  // 191: chancery.v1.Admin.ImportTrust:output_type -> chancery.v1.ImportTrustResponse
+	91,  // 192: chancery.v1.Admin.RefreshTrust:output_type -> chancery.v1.RefreshTrustResponse
+	93,  // 193: chancery.v1.Admin.ShowNaming:output_type -> chancery.v1.ShowNamingResponse
+	97,  // 194: chancery.v1.Admin.ListPolicies:output_type -> chancery.v1.ListPoliciesResponse
+	102, // 195: chancery.v1.Admin.ExportPolicies:output_type -> chancery.v1.ExportPoliciesResponse
+	47,  // 196: chancery.v1.Admin.ChangeRotation:output_type -> chancery.v1.RotationStatus
+	58,  // 197: chancery.v1.Sealing.ResealState:output_type -> chancery.v1.ResealStateResponse
+	170, // [170:198] is the sub-list for method output_type
+	142, // [142:170] is the sub-list for method input_type
+	142, // [142:142] is the sub-list for extension type_name
+	142, // [142:142] is the sub-list for extension extendee
+	0,   // [0:142] is the sub-list for field type_name
 }
 
 func init() { file_chancery_proto_init() }
@@ -9986,14 +10187,15 @@ func file_chancery_proto_init() {
 	}
 	file_chancery_proto_msgTypes[42].OneofWrappers = []any{}
 	file_chancery_proto_msgTypes[46].OneofWrappers = []any{}
-	file_chancery_proto_msgTypes[113].OneofWrappers = []any{}
+	file_chancery_proto_msgTypes[100].OneofWrappers = []any{}
+	file_chancery_proto_msgTypes[115].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_chancery_proto_rawDesc), len(file_chancery_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   119,
+			NumMessages:   121,
 			NumExtensions: 0,
 			NumServices:   4,
 		},

@@ -129,6 +129,7 @@ func (a *Attacher) Subscribed() (count int) {
 // Workloads returns the subscribed workloads, sorted by namespace, service account and name.
 func (a *Attacher) Workloads() []policy.Workload {
 	all := a.subscribed()
+	slices.SortFunc(all, namedNode.compare)
 	out := make([]policy.Workload, len(all))
 	for i, w := range all {
 		out[i] = *w.node.named(w.name)
@@ -136,11 +137,22 @@ func (a *Attacher) Workloads() []policy.Workload {
 	return out
 }
 
+// AllWorkloads iterates over the subscribed workloads in no particular order, which is cheaper than Workloads.
+func (a *Attacher) AllWorkloads() iter.Seq[policy.Workload] {
+	return func(yield func(policy.Workload) bool) {
+		for _, w := range a.subscribed() {
+			if !yield(*w.node.named(w.name)) {
+				return
+			}
+		}
+	}
+}
+
 // EncodedWorkloads iterates over the subscribed workloads and their JSON, in the order of Workloads.
 func (a *Attacher) EncodedWorkloads() iter.Seq2[policy.Workload, string] {
 	return func(yield func(policy.Workload, string) bool) {
-		for _, w := range a.subscribed() {
-			if !yield(*w.node.named(w.name), w.encode()) {
+		for _, w := range a.Workloads() {
+			if !yield(w, keyOf(w)) {
 				return
 			}
 		}
@@ -153,47 +165,28 @@ type namedNode struct {
 	name string
 }
 
+func (x namedNode) compare(y namedNode) int {
+	if c := strings.Compare(x.node.workload.Namespace, y.node.workload.Namespace); c != 0 {
+		return c
+	}
+	if c := strings.Compare(x.node.workload.ServiceAccount, y.node.workload.ServiceAccount); c != 0 {
+		return c
+	}
+	return cmp.Or(strings.Compare(x.name, y.name), strings.Compare(x.node.key, y.node.key))
+}
+
 func (a *Attacher) subscribed() []namedNode {
 	a.mu.Lock()
+	defer a.mu.Unlock()
 	all := make([]namedNode, 0, len(a.followed))
 	for _, n := range a.followed {
-		if len(n.users) == 0 {
-			all = append(all, namedNode{n, n.workload.Name})
+		if len(n.users) == 1 { // saves an allocation
+			all = append(all, namedNode{n, n.users[0].name})
+			continue
 		}
-		for _, s := range n.users {
-			all = append(all, namedNode{n, s.name})
+		for _, name := range n.names() {
+			all = append(all, namedNode{n, name})
 		}
 	}
-	a.mu.Unlock()
-	slices.SortFunc(all, func(x, y namedNode) int {
-		if c := strings.Compare(x.node.workload.Namespace, y.node.workload.Namespace); c != 0 {
-			return c
-		}
-		if c := strings.Compare(x.node.workload.ServiceAccount, y.node.workload.ServiceAccount); c != 0 {
-			return c
-		}
-		return cmp.Or(strings.Compare(x.name, y.name), strings.Compare(x.node.key, y.node.key))
-	})
-	return slices.Compact(all)
-}
-
-// encode returns the workload's JSON. Inserting the name into the node's key is much cheaper than encoding it all.
-func (w namedNode) encode() string {
-	n := w.node
-	if w.name == n.workload.Name {
-		return n.key
-	}
-	namespace, account := n.workload.Namespace, n.workload.ServiceAccount
-	if n.workload.Name != "" || !isPlain(namespace) || !isPlain(account) || !isPlain(w.name) {
-		return keyOf(*n.named(w.name))
-	}
-	at := len(`{"namespace":"","serviceAccount":""`) + len(namespace) + len(account)
-	return n.key[:at] + `,"name":"` + w.name + `"` + n.key[at:]
-}
-
-// isPlain reports whether s is a non-empty Kubernetes name, which JSON does not escape.
-func isPlain(s string) bool {
-	return s != "" && !strings.ContainsFunc(s, func(r rune) bool {
-		return (r < 'a' || r > 'z') && (r < '0' || r > '9') && r != '-' && r != '.'
-	})
+	return all
 }

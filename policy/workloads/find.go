@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/chancery-project/chancery/policy"
 )
 
 // maxNamed is how many workloads an error names.
@@ -90,4 +92,11 @@ func describe(all []*Workload) string {
 		names = append(names, s)
 	}
 	return strings.Join(names, ", ")
+}
+
+// MayMatch reports whether Find would consider a pod's workload for a name, so that other pods need not be loaded.
+func MayMatch(p *policy.Workload, name string) bool {
+	namespace, short, _ := strings.Cut(name, "/")
+	return p.Namespace == namespace &&
+		(short == p.Name || short == controllerOf(p) || short == p.ServiceAccount || short != "" && short == p.Labels["app"])
 }

@@ -265,20 +265,26 @@ func ownerName(m *meta) string {
 func OfPod(p policy.Workload, source string) *Workload {
 	w := &Workload{Workload: p, Source: source}
 	w.Labels, w.Gateway = maps.Clone(p.Labels), cmp.Or(p.Gateway, policy.GatewayOf(p.Labels))
+	w.Name = controllerOf(&p)
+	w.setAside(p.Name)
+	return w
+}
+
+// controllerOf infers the name of a pod's controller from its name and labels. Without one, it returns the pod's name.
+func controllerOf(p *policy.Workload) string {
 	last := strings.LastIndexByte(p.Name, '-')
 	switch hash := p.Labels["pod-template-hash"]; {
 	case last < 0:
 	case p.Labels["job-name"] != "":
-		w.Name = p.Labels["job-name"]
+		return p.Labels["job-name"]
 	case hash != "":
 		if before, ok := strings.CutSuffix(p.Name[:last], "-"+hash); ok {
-			w.Name = before
+			return before
 		}
-	case p.Labels["statefulset.kubernetes.io/pod-name"] == p.Name, p.Labels["controller-revision-hash"] != "":
-		w.Name = p.Name[:last]
+	case p.Labels[podNameLabel] == p.Name, p.Labels["controller-revision-hash"] != "":
+		return p.Name[:last]
 	}
-	w.setAside(p.Name)
-	return w
+	return p.Name
 }
 
 func (p *pod) workload(name, namespace string, labels map[string]string) *Workload {

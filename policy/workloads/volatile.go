@@ -2,9 +2,12 @@ package workloads
 
 import (
 	"bytes"
+	"cmp"
 	"maps"
 	"slices"
 	"strconv"
+
+	"github.com/chancery-project/chancery/policy"
 )
 
 const (
@@ -18,6 +21,12 @@ var volatile = []string{
 	"pod-template-hash", "controller-revision-hash", podNameLabel, podIndexLabel, "batch.kubernetes.io/controller-uid",
 	"controller-uid", "batch.kubernetes.io/job-name", "job-name", "pod-template-generation",
 }
+
+// IsVolatile reports whether controllers set a label to values that differ between the pods of one workload.
+func IsVolatile(key string) bool { return slices.Contains(volatile, key) }
+
+// identifiesPod reports whether a label has another value for each pod of a StatefulSet.
+func identifiesPod(key string) bool { return key == podNameLabel || key == podIndexLabel }
 
 // instance is a pod of a workload, with its volatile labels.
 type instance struct {
@@ -81,6 +90,17 @@ func VolatileIn(object []byte) (keys []string) {
 	return keys
 }
 
+// NameOf returns the NAMESPACE/NAME that OfPod and Distinguish would give a pod's workload, without building it.
+func NameOf(p *policy.Workload, keys []string) string {
+	name := controllerOf(p)
+	for _, key := range keys {
+		if _, ok := p.Labels[key]; ok && identifiesPod(key) {
+			name = p.Name
+		}
+	}
+	return p.Namespace + "/" + cmp.Or(name, p.ServiceAccount)
+}
+
 // Distinguish returns the workloads with these volatile labels restored, and joined. Pods that differ in them become
 // separate workloads; those of a StatefulSet get their own names.
 func Distinguish(all []*Workload, keys []string) []*Workload {
@@ -97,7 +117,7 @@ func Distinguish(all []*Workload, keys []string) []*Workload {
 					continue
 				}
 				one.Labels = with(one.Labels, key, value)
-				if p.name != "" && (key == podNameLabel || key == podIndexLabel) {
+				if p.name != "" && identifiesPod(key) {
 					one.Name, one.owner = p.name, w.Name
 				}
 			}

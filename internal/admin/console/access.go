@@ -6,6 +6,7 @@ import (
 	"net/url"
 	"slices"
 
+	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/internal/admin/paging"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/workloads"
@@ -24,27 +25,38 @@ type access struct {
 	Search  string
 }
 
+// loadAccess pages and counts by name, so the variants of a workload are always on one page.
 func loadAccess(ctx context.Context, f *fleet, query url.Values) (any, error) {
-	m, err := askMesh(ctx, f)
+	q := &chanceryv1.WorkloadQuery{Search: query.Get("q"), Cursor: query.Get("after"), Limit: pageSize}
+	if before := query.Get("before"); before != "" {
+		q.Cursor, q.Backward = before, true
+	}
+	m, err := askMesh(ctx, f, q)
+	if m != nil && len(m.workloads) == 0 && m.before+m.after > 0 { // the rows beyond the cursor are gone
+		q.Cursor, q.Backward = "", false
+		m, err = askMesh(ctx, f, q)
+	}
 	if m == nil {
 		return new(access), err
 	}
-	search, err := paging.NewSearch(query.Get("q"))
-	if err != nil {
-		return nil, err
+	v := &access{Enabled: true, Search: q.Search}
+	var names []string
+	for _, w := range m.workloads {
+		names = append(names, w.String())
 	}
-	found := m.workloads
-	if query.Get("q") != "" {
-		found = slices.DeleteFunc(slices.Clone(found), func(w *workloads.Workload) bool {
-			return !search.Matches(append(labelsOf(w), w.String(), w.ServiceAccount)...)
-		})
+	if names = paging.Nearest(q, slices.Compact(names)); len(names) == 0 {
+		return v, nil
 	}
-	l := paginate(found, "access", query)
-	v := &access{Enabled: true, Search: query.Get("q"),
-		listing: listing[target]{First: l.First, Last: l.Last, Total: l.Total, Previous: l.Previous, Next: l.Next}}
-	for i, set := range m.sets(l.Rows...) {
-		v.Rows = append(v.Rows, targetOf(l.Rows[i], set))
+	rows := slices.DeleteFunc(m.workloads, func(w *workloads.Workload) bool { return !slices.Contains(names, w.String()) })
+	for i, set := range m.sets(rows...) {
+		v.Rows = append(v.Rows, targetOf(rows[i], set))
 	}
+	skipped := m.before
+	if q.Backward {
+		skipped -= len(names)
+	}
+	v.First, v.Last, v.Total = skipped+1, skipped+len(names), m.before+m.after
+	v.linkByCursor("access", query, names[0], names[len(names)-1])
 	return v, nil
 }
 

@@ -59,7 +59,7 @@ type fakeReplica struct {
 	laggards       []*inspectionv1.Laggard       // likewise
 	refusals       []*inspectionv1.RecentRefusal // likewise
 	identities     []*inspectionv1.IdentityInUse // nil fails the call
-	pods           int                           // in the policy export
+	pods           []policy.Workload             // in the policy export
 	objects        [][]byte                      // likewise
 	called         sync.Map
 }
@@ -138,13 +138,27 @@ func (r *fakeReplica) SurveyAgents(
 }
 
 func (r *fakeReplica) ExportPolicies(
-	context.Context, *chanceryv1.ExportPoliciesRequest,
-) (*chanceryv1.ExportPoliciesResponse, error) {
-	mesh, err := json.Marshal(policy.Mesh{TrustDomains: []string{"example.org"}})
-	pod, podErr := json.Marshal(policy.Workload{Namespace: "shop", Name: "web", ServiceAccount: "web"})
-	return &chanceryv1.ExportPoliciesResponse{
-		Mesh: mesh, Objects: r.objects, Workloads: slices.Repeat([][]byte{pod}, r.pods),
-	}, errors.Join(err, podErr)
+	_ context.Context, req *chanceryv1.ExportPoliciesRequest,
+) (resp *chanceryv1.ExportPoliciesResponse, err error) {
+	resp, pods := &chanceryv1.ExportPoliciesResponse{Objects: r.objects}, r.pods
+	if !r.released {
+		if pods, resp.Summary, err = paging.SelectWorkloads(req.GetQuery(), slices.Values(pods), r.objects); err != nil {
+			return nil, err
+		}
+	}
+	for _, pod := range pods {
+		data, err := json.Marshal(pod)
+		if err != nil {
+			return nil, err
+		}
+		resp.Workloads = append(resp.Workloads, data)
+	}
+	resp.Mesh, err = json.Marshal(policy.Mesh{TrustDomains: []string{"example.org"}})
+	return resp, err
+}
+
+func webPods(n int) []policy.Workload {
+	return slices.Repeat([]policy.Workload{{Namespace: "shop", Name: "web", ServiceAccount: "web"}}, n)
 }
 
 func (r *fakeReplica) serve(t *testing.T) string {
@@ -207,7 +221,7 @@ func TestReplicasAreMerged(t *testing.T) {
 
 func TestTruncatedExportIsMarked(t *testing.T) {
 	for _, pods := range []int{frontend.MaxExportedPods - 1, frontend.MaxExportedPods} {
-		body := browse(t, (&fakeReplica{name: "a", pods: pods}).serve(t))("access", "shop/web")
+		body := browse(t, (&fakeReplica{name: "a", pods: webPods(pods)}).serve(t))("access", "shop/web")
 		if marked := strings.Contains(body, "Workloads may be missing"); marked != (pods == frontend.MaxExportedPods) {
 			t.Errorf("with %d pods, the page is marked as incomplete: %t", pods, marked)
 		}
@@ -216,7 +230,7 @@ func TestTruncatedExportIsMarked(t *testing.T) {
 
 // Pages share parsed objects, so the race detector also checks that none changes them.
 func TestConcurrentPagesAgree(t *testing.T) {
-	r := &fakeReplica{name: "a", pods: 1}
+	r := &fakeReplica{name: "a", pods: webPods(1)}
 	for _, o := range [][3]string{
 		{"security.istio.io/v1", "AuthorizationPolicy", `{"rules": [{"from": [{"source": {"namespaces": ["z", "a"]}}]}]}`},
 		{"policy.linkerd.io/v1beta3", "Server", `{"podSelector": {}, "port": 80}`},

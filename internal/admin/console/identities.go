@@ -30,7 +30,6 @@ type identities struct {
 }
 
 func loadIdentities(ctx context.Context, f *fleet, query url.Values) (any, error) {
-	first := link("identities", query, "after", "", "before", "")
 	v := &identities{Search: query.Get("q"), Sort: query.Get("sort"), Node: query.Get("node"),
 		Cluster: query.Get("cluster"), Range: rangeOf(query.Get("expires")),
 		Unfiltered: link("identities", nil, "q", query.Get("q"), "sort", query.Get("sort"))}
@@ -57,16 +56,8 @@ func loadIdentities(ctx context.Context, f *fleet, query url.Values) (any, error
 		skipped -= len(rows)
 	}
 	v.Rows, v.First, v.Last, v.Total = rows, skipped+1, skipped+len(rows), int(counts.Matching)
-	if len(rows) == 0 {
-		return v, nil
-	}
-	if skipped > pageSize {
-		v.Previous = link("identities", query, "after", "", "before", cursorOf(rows[0]))
-	} else if skipped > 0 {
-		v.Previous = first
-	}
-	if v.Last < v.Total {
-		v.Next = link("identities", query, "before", "", "after", cursorOf(rows[len(rows)-1]))
+	if len(rows) > 0 {
+		v.linkByCursor("identities", query, cursorOf(rows[0]), cursorOf(rows[len(rows)-1]))
 	}
 	return v, nil
 }

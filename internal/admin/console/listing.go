@@ -39,6 +39,18 @@ func paginateFirst[T any](rows []T, total int, path string, query url.Values) li
 	return l
 }
 
+// linkByCursor sets the links of a page from the cursors of its first and last rows.
+func (l *listing[T]) linkByCursor(path string, query url.Values, first, last string) {
+	if skipped := l.First - 1; skipped > pageSize {
+		l.Previous = link(path, query, "after", "", "before", first)
+	} else if skipped > 0 {
+		l.Previous = link(path, query, "after", "", "before", "")
+	}
+	if l.Last < l.Total {
+		l.Next = link(path, query, "before", "", "after", last)
+	}
+}
+
 func pageOf(query url.Values) int { return min(max(integer(query.Get("page")), 1), maxPages) }
 
 // link returns a relative URL with the query, in which the named parameters are replaced. An empty value removes one.

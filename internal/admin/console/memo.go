@@ -11,7 +11,7 @@ type memo[T any] struct {
 
 // parse returns the result for each distinct input, in order. Besides the input, the results may depend only on
 // settings. They are shared, and must not be changed.
-func (m *memo[T]) parse(settings string, inputs [][]byte, parse func([]byte) (T, error)) ([]T, error) {
+func (m *memo[T]) parse(settings string, inputs [][]byte, parse func([]byte) T) []T {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if settings != m.settings {
@@ -24,13 +24,10 @@ func (m *memo[T]) parse(settings string, inputs [][]byte, parse func([]byte) (T,
 		}
 		result, known := m.parsed[string(data)]
 		if !known {
-			var err error
-			if result, err = parse(data); err != nil {
-				return nil, err
-			}
+			result = parse(data)
 		}
 		all, next[string(data)] = append(all, result), result
 	}
 	m.parsed = next
-	return all, nil
+	return all
 }

@@ -15,12 +15,12 @@ func TestMemoParsesOnlyWhatChanged(t *testing.T) {
 		{"2", "a b", "a2 b2", "ab"},
 	} {
 		parsed := ""
-		all, err := m.parse(c.settings, bytes.Fields([]byte(c.inputs)), func(data []byte) (string, error) {
+		all := m.parse(c.settings, bytes.Fields([]byte(c.inputs)), func(data []byte) string {
 			parsed += string(data)
-			return string(data) + c.settings, nil
+			return string(data) + c.settings
 		})
-		if got := strings.Join(all, " "); got != c.want || parsed != c.parsed || err != nil {
-			t.Errorf("%+v: got %q after parsing %q: %v", c, got, parsed, err)
+		if got := strings.Join(all, " "); got != c.want || parsed != c.parsed {
+			t.Errorf("%+v: got %q after parsing %q", c, got, parsed)
 		}
 	}
 }

@@ -8,10 +8,10 @@ import (
 	"hash/crc32"
 	"net/url"
 	"slices"
-	"sync"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	adminclient "github.com/chancery-project/chancery/internal/admin/client"
+	"github.com/chancery-project/chancery/internal/admin/paging"
 	"github.com/chancery-project/chancery/internal/policy/frontend"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/attach"
@@ -27,25 +27,26 @@ type mesh struct {
 	own       trust.Domain
 	parser    frontend.Parser
 	objects   []policy.Object
-	workloads []*workloads.Workload // sorted by name
+	workloads []*workloads.Workload // those that the query selects, sorted by name
+
+	before, after int      // the numbers of matching names on each side of the query's cursor
+	accounts      []string // of all workloads, if the query asks for them
 }
 
-// askMesh reads the policies from the leader, and the workloads from all replicas. It returns nil if the server has no
-// policy configuration.
-func askMesh(ctx context.Context, f *fleet) (*mesh, error) {
+// askMesh reads the policies from the leader, and the selected workloads from all replicas. It returns nil if the
+// server has no policy configuration.
+func askMesh(ctx context.Context, f *fleet, q *chanceryv1.WorkloadQuery) (*mesh, error) {
 	if f.State().Policies == nil {
 		return nil, nil
 	}
-	exports, err := gather(f, func(c *adminclient.Conn) (*chanceryv1.ExportPoliciesResponse, error) {
-		return chanceryv1.NewAdminClient(c).ExportPolicies(ctx, new(chanceryv1.ExportPoliciesRequest), largeResponse)
-	})
+	exports, err := gather(f, func(c *adminclient.Conn) (*export, error) { return askExport(ctx, c, q) })
 	if err != nil {
 		return nil, err
 	}
 	for _, message := range exports[0].GetSourceErrors() {
 		f.Gaps = append(f.Gaps, "Policies may be missing or out of date: "+message)
 	}
-	if len(exports[0].GetWorkloads()) >= frontend.MaxExportedPods {
+	if exports[0].GetSummary().GetPods() >= frontend.MaxExportedPods {
 		f.Gaps = append(f.Gaps, fmt.Sprintf("Workloads may be missing: a server lists at most %d pods besides those "+
 			"of its agents.", frontend.MaxExportedPods))
 	}
@@ -53,13 +54,43 @@ func askMesh(ctx context.Context, f *fleet) (*mesh, error) {
 	if err != nil {
 		return nil, fmt.Errorf("invalid policy export from the server: %w", err)
 	}
+	var before, after []uint64
+	for _, e := range exports {
+		before, after = append(before, e.Summary.Before...), append(after, e.Summary.After...)
+		m.accounts = append(m.accounts, e.Summary.Accounts...)
+	}
+	m.before, m.after = len(paging.Distinct(before)), len(paging.Distinct(after))
+	m.accounts = paging.Distinct(m.accounts)
 	return m, nil
+}
+
+// export is one replica's answer to a query.
+type export struct {
+	*chanceryv1.ExportPoliciesResponse
+	pods []policy.Workload
+}
+
+// askExport applies the query itself if the server is too old to do so.
+func askExport(ctx context.Context, c *adminclient.Conn, q *chanceryv1.WorkloadQuery) (*export, error) {
+	resp, err := chanceryv1.NewAdminClient(c).ExportPolicies(ctx, &chanceryv1.ExportPoliciesRequest{Query: q}, largeResponse)
+	if err != nil {
+		return nil, err
+	}
+	e := &export{resp, make([]policy.Workload, len(resp.Workloads))}
+	for i, data := range resp.Workloads {
+		if err := json.Unmarshal(data, &e.pods[i]); err != nil {
+			return nil, fmt.Errorf("invalid workload in the policy export: %w", err)
+		}
+	}
+	if e.Summary == nil {
+		e.pods, e.Summary, err = paging.SelectWorkloads(q, slices.Values(e.pods), e.Objects)
+	}
+	return e, err
 }
 
 // exportParser parses policy exports. It is safe for concurrent use.
 type exportParser struct {
-	objects   memo[object]
-	workloads memo[*workloads.Workload]
+	objects memo[object]
 }
 
 // object is a policy object, and the labels that it selects although they differ between the pods of a workload.
@@ -68,7 +99,7 @@ type object struct {
 	volatile []string
 }
 
-func (p *exportParser) parse(exports []*chanceryv1.ExportPoliciesResponse) (m *mesh, err error) {
+func (p *exportParser) parse(exports []*export) (m *mesh, err error) {
 	m, first := new(mesh), exports[0]
 	if err := json.Unmarshal(first.GetMesh(), &m.settings); err != nil {
 		return nil, err
@@ -86,22 +117,20 @@ func (p *exportParser) parse(exports []*chanceryv1.ExportPoliciesResponse) (m *m
 		}
 	}
 	var volatile []string
-	var parsing sync.WaitGroup
-	parsing.Go(func() { m.objects, volatile = p.parseObjects(m.parser, first) })
-	m.workloads, err = p.parseWorkloads(exports)
-	if parsing.Wait(); err != nil {
-		return nil, err
+	m.objects, volatile = p.parseObjects(m.parser, first)
+	for _, e := range exports {
+		for _, pod := range e.pods {
+			m.workloads = append(m.workloads, workloads.OfPod(pod, policySource))
+		}
 	}
 	m.workloads = workloads.Distinguish(m.workloads, volatile)
 	return m, nil
 }
 
-func (p *exportParser) parseObjects(
-	parser frontend.Parser, e *chanceryv1.ExportPoliciesResponse,
-) (objects []policy.Object, volatile []string) {
+func (p *exportParser) parseObjects(parser frontend.Parser, e *export) (objects []policy.Object, volatile []string) {
 	settings := fmt.Sprintf("%q %q %q", parser.DefaultNamespace, parser.RootNamespace, e.GetLinkerd())
-	all, _ := p.objects.parse(settings, e.GetObjects(), func(data []byte) (object, error) {
-		return object{parser.ParseJSON(data, policySource), workloads.VolatileIn(data)}, nil
+	all := p.objects.parse(settings, e.GetObjects(), func(data []byte) object {
+		return object{parser.ParseJSON(data, policySource), workloads.VolatileIn(data)}
 	})
 	known := make(map[policy.Ref]bool, len(all))
 	for _, o := range all {
@@ -110,21 +139,7 @@ func (p *exportParser) parseObjects(
 			objects, volatile = append(objects, o.Object), append(volatile, o.volatile...)
 		}
 	}
-	slices.Sort(volatile)
-	return objects, slices.Compact(volatile)
-}
-
-// parseWorkloads lists a pod once, although all replicas watch it.
-func (p *exportParser) parseWorkloads(exports []*chanceryv1.ExportPoliciesResponse) ([]*workloads.Workload, error) {
-	var raw [][]byte
-	for _, e := range exports {
-		raw = append(raw, e.GetWorkloads()...)
-	}
-	return p.workloads.parse("", raw, func(data []byte) (*workloads.Workload, error) {
-		var w policy.Workload
-		err := json.Unmarshal(data, &w)
-		return workloads.OfPod(w, policySource), err
-	})
+	return objects, paging.Distinct(volatile)
 }
 
 // sets returns the policies that apply to each workload.
@@ -145,6 +160,9 @@ func (m *mesh) find(query url.Values) (*workloads.Workload, error) {
 		if query.Has("variant") && w.String() == name && variantOf(w) == query.Get("variant") {
 			return w, nil
 		}
+	}
+	if len(m.workloads) == 0 {
+		return nil, fmt.Errorf("unknown workload %q; a name has the form NAMESPACE/NAME", name)
 	}
 	return workloads.Find(m.workloads, name)
 }

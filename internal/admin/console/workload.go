@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/internal/policy/explain"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/assert"
@@ -44,7 +45,7 @@ type caller struct {
 }
 
 func loadWorkload(ctx context.Context, f *fleet, query url.Values) (any, error) {
-	m, err := askMesh(ctx, f)
+	m, err := askMesh(ctx, f, &chanceryv1.WorkloadQuery{Name: new(query.Get("name")), WantAccounts: true})
 	if m == nil {
 		return &workload{Missing: "policies are not enabled on this server"}, err
 	}
@@ -69,16 +70,7 @@ func loadWorkload(ctx context.Context, f *fleet, query url.Values) (any, error) 
 	} else {
 		v.Notes = witness.Unsaid(set, &q)
 	}
-	callers := m.callers(e, q)
-	for _, c := range callers {
-		if c.Decision.Outcome == policy.Allowed {
-			v.Allowed++
-		}
-	}
-	v.Callers = paginate(callers, "workload", query)
-	for i := range v.Callers.Rows {
-		v.Callers.Rows[i].Link = link("workload", query, "from", v.Callers.Rows[i].Name) + "#decision"
-	}
+	v.listCallers(m, e, q, query)
 	return v, nil
 }
 
@@ -143,30 +135,41 @@ func linesOf(text string) (out []string) {
 	return out
 }
 
-// callers decides the request for every known identity, and for examples of the others. Allowed ones come first.
-func (m *mesh) callers(e *policy.Effective, q policy.Query) []caller {
-	var known []trust.ID
-	running := make(map[trust.ID]bool, len(m.workloads))
-	for _, w := range m.workloads {
-		if id, err := trust.WorkloadID(m.own, w.Namespace, w.ServiceAccount); err == nil {
-			known, running[id] = append(known, id), true
+// listCallers decides the request for every known identity, and for examples of the others. Allowed ones come first.
+// It pages in the console, because no replica knows all identities.
+func (v *workload) listCallers(m *mesh, e *policy.Effective, q policy.Query, query url.Values) {
+	known := make([]trust.ID, 0, len(m.accounts))
+	for _, account := range m.accounts {
+		namespace, name, _ := strings.Cut(account, "/")
+		if id, err := trust.WorkloadID(m.own, namespace, name); err == nil {
+			known = append(known, id)
 		}
 	}
-	var allowed, others []caller
+	var admitted, denied []trust.ID
 	for _, id := range witness.Peers(m.own, known, e.Set()) {
 		q.Peer = policy.Peer{ID: id, Source: q.Peer.Source}
+		outcome := e.Decide(q).Outcome
+		if outcome == policy.Allowed {
+			v.Allowed++
+		}
+		if outcome == policy.Denied {
+			denied = append(denied, id)
+		} else {
+			admitted = append(admitted, id)
+		}
+	}
+	l := paginate(append(admitted, denied...), "workload", query)
+	v.Callers = listing[caller]{First: l.First, Last: l.Last, Total: l.Total, Previous: l.Previous, Next: l.Next}
+	for _, id := range l.Rows {
+		q.Peer.ID = id
 		c := caller{Name: assert.PeerName(q.Peer), Decision: e.Decide(q)}
+		c.Link = link("workload", query, "from", c.Name) + "#decision"
 		switch {
 		case id.IsZero():
 			c.Note = "any caller without mTLS"
-		case !running[id]:
+		case !slices.Contains(known, id):
 			c.Note = "example; no known workload has it"
 		}
-		if c.Decision.Outcome == policy.Denied {
-			others = append(others, c)
-		} else {
-			allowed = append(allowed, c)
-		}
+		v.Callers.Rows = append(v.Callers.Rows, c)
 	}
-	return slices.Concat(allowed, others)
 }

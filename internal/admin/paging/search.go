@@ -52,6 +52,10 @@ func (s *Search) matches(fields []string, raw ...[]byte) bool {
 	for _, field := range raw {
 		s.text = append(hex.AppendEncode(s.text, field), ' ')
 	}
+	return s.textMatches()
+}
+
+func (s *Search) textMatches() bool {
 	return !slices.ContainsFunc(s.words, func(word []byte) bool { return !bytes.Contains(s.text, word) })
 }
 

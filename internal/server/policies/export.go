@@ -3,12 +3,15 @@ package policies
 import (
 	"context"
 	"encoding/json"
+	"iter"
 	"slices"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/internal/admin/paging"
+	"github.com/chancery-project/chancery/policy"
 )
 
 // maxExported fits in an admin API response.
@@ -16,7 +19,7 @@ const maxExported = 48 << 20
 
 // ExportPolicies implements chancery.v1.Admin.
 func (d *Controller) ExportPolicies(
-	ctx context.Context, _ *chanceryv1.ExportPoliciesRequest,
+	ctx context.Context, req *chanceryv1.ExportPoliciesRequest,
 ) (*chanceryv1.ExportPoliciesResponse, error) {
 	if err := d.admit(ctx, "policies exported"); err != nil {
 		return nil, err
@@ -35,8 +38,20 @@ func (d *Controller) ExportPolicies(
 	if resp.Linkerd, err = json.Marshal(d.parse.LinkerdSettings()); err != nil {
 		return nil, status.Error(codes.Internal, err.Error())
 	}
-	if resp.Workloads, err = d.workloads(); err != nil {
-		return nil, status.Error(codes.Internal, err.Error())
+	var pods []policy.Workload
+	if q := req.GetQuery(); q == nil {
+		pods = slices.Collect(d.withWatched(slices.Values(d.attacher.Workloads())))
+	} else {
+		pods, resp.Summary, err = paging.SelectWorkloads(q, d.withWatched(d.attacher.AllWorkloads()), resp.Objects)
+		if err != nil {
+			return nil, status.Error(codes.InvalidArgument, err.Error())
+		}
+	}
+	resp.Workloads = make([][]byte, len(pods))
+	for i := range pods {
+		if resp.Workloads[i], err = json.Marshal(&pods[i]); err != nil {
+			return nil, status.Error(codes.Internal, err.Error())
+		}
 	}
 	size := len(text)
 	for _, o := range slices.Concat(resp.Objects, resp.Workloads) {
@@ -50,23 +65,23 @@ func (d *Controller) ExportPolicies(
 	return resp, nil
 }
 
-// workloads returns the JSON of the workloads that agents subscribe to, and of other known pods.
-func (d *Controller) workloads() (all [][]byte, _ error) {
-	pods := d.env.Pods()
-	seen := make(map[string]bool, len(pods))
-	for w, encoded := range d.attacher.EncodedWorkloads() {
-		if all = append(all, []byte(encoded)); len(pods) > 0 {
-			seen[w.String()] = true
-		}
+// withWatched iterates over the workloads that agents subscribe to, and then over the other watched pods.
+func (d *Controller) withWatched(subscribed iter.Seq[policy.Workload]) iter.Seq[policy.Workload] {
+	watched := d.env.Pods()
+	if len(watched) == 0 {
+		return subscribed
 	}
-	for _, w := range pods {
-		if !seen[w.String()] {
-			encoded, err := json.Marshal(w)
-			if err != nil {
-				return nil, err
+	return func(yield func(policy.Workload) bool) {
+		seen := make(map[string]bool, len(watched))
+		for w := range subscribed {
+			if seen[w.String()] = true; !yield(w) {
+				return
 			}
-			all = append(all, encoded)
+		}
+		for _, w := range watched {
+			if !seen[w.String()] && !yield(w) {
+				return
+			}
 		}
 	}
-	return all, nil
 }

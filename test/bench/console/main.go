@@ -2,7 +2,7 @@
 //
 // A real server holds the Sync streams of simulated sidecar agents, one for each identity.
 // A root rotation waits for all agents. The time is that of an HTTP request to the console, including its calls to the
-// server. Each page asks anew, but parses only the policies and workloads that changed. The first request counts too.
+// server. Each page asks anew, but parses only the policies that changed. The first request counts too.
 package main
 
 import (
@@ -42,6 +42,7 @@ var pages = []page{
 	{"identities, search", "identities?q=cluster.local+app&sort=expiry", "of {n}<"},
 	{"refusals", "refusals", "<tbody>"},
 	{"access", "access", "of {n}<"},
+	{"access, search", "access?q=version=v1&after=bench-8", "of {n}<"},
 	{"who may call, explain", "workload?name=bench-1/app-1&from=bench-2/app-2", "Rules tried"},
 	{"pod", "pod?name=bench-1/app-1-5d9c7b6f4-x2x7k", "bench-1/sa/app-1"},
 }

@@ -1,0 +1,95 @@
+package console
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/chancery-project/chancery/policy"
+)
+
+const workloadRow = `href="./workload\?.*?">(.*?)</a>`
+
+func deploymentPod(name, version string, n int) policy.Workload {
+	return policy.Workload{Namespace: "shop", ServiceAccount: "sa-" + name, Name: fmt.Sprintf("%s-7db9f-p%d", name, n),
+		Labels: map[string]string{"app": "app-" + name, "version": version, "pod-template-hash": "7db9f"}}
+}
+
+func policySelecting(label, value string) [][]byte {
+	return [][]byte{fmt.Appendf(nil, `{"apiVersion": "security.istio.io/v1", "kind": "AuthorizationPolicy",
+		"metadata": {"namespace": "shop", "name": "selected"}, "spec": {"selector": {"matchLabels": {%q: %q}}}}`, label, value)}
+}
+
+func TestWorkloadsArePagedAcrossReplicas(t *testing.T) {
+	replicas := []*fakeReplica{{name: "a"}, {name: "b"}, {name: "c", released: true}}
+	var all, second, accounts []string
+	for i := range 230 {
+		name := fmt.Sprintf("web-%03d", i)
+		for n := range 1 + i%5 {
+			r := replicas[(i*i/700+n/2)%3]
+			r.pods = append(r.pods, deploymentPod(name, fmt.Sprint("v", 1+i%2), n))
+		}
+		if all, accounts = append(all, "shop/"+name), append(accounts, "sa-"+name); i%2 == 1 {
+			second = append(second, "shop/"+name)
+		}
+	}
+	slices.Reverse(replicas[0].pods)
+	get := browse(t, replicas[0].serve(t), replicas[1].serve(t), replicas[2].serve(t))
+	walk(t, get, "access", workloadRow, all)
+	walk(t, get, "access?q=shop/+SA-WEB-1", workloadRow, all[100:200])
+	walk(t, get, "access?q=version=v2", workloadRow, second)
+	walk(t, get, "access?after=z", workloadRow, all)
+	walk(t, get, "access?before=a", workloadRow, all)
+	get("access?q=db", "No workload matches") // only in the hash, which the page does not show
+	get("access?q="+strings.Repeat("a", 1025), "the limit is 1024")
+
+	var callers []string
+	for page := 1; page <= 5; page++ {
+		body := get(fmt.Sprint("workload?name=shop/web-229&page=", page))
+		callers = append(callers, matches(`(sa-web-\d+)[^"<>]*#decision"`, body)...)
+	}
+	if !slices.Equal(slices.Compact(callers), accounts) {
+		t.Errorf("the callers are %q; want %q", callers, accounts)
+	}
+	for _, name := range []string{"web-104", "web-104-7db9f-p4", "sa-web-104", "app-web-104"} {
+		get("workload?name=shop/"+name, `value="shop/web-104"`)
+	}
+	for _, name := range []string{"", "shop/", "web-104", "other/web-104"} {
+		get("workload?name="+name, "unknown workload")
+	}
+}
+
+func TestVariantsOfAWorkloadShareAPage(t *testing.T) {
+	a, b := &fakeReplica{name: "a"}, &fakeReplica{name: "b", objects: policySelecting("version", "v2")}
+	for i := range pageSize + 1 {
+		a.pods = append(a.pods, deploymentPod(fmt.Sprintf("web-%02d", i), "v1", 0))
+	}
+	b.pods = append(b.pods, deploymentPod("web-49", "v2", 1))
+	get := browse(t, a.serve(t), b.serve(t))
+	links := matches(`href="./(workload\?name=shop%2Fweb-49.*?)"`, get("access", "1–50 of 51"))
+	if len(links) != 2 {
+		t.Fatalf("the links to web-49 are %q; want two", links)
+	}
+	get(links[0], "shop/selected") // the leader's pod comes first
+	get(links[1], "there is no ALLOW policy")
+	get("workload?name=shop/web-49", "ambiguous")
+}
+
+func TestPodsThatAPolicyDistinguishesArePaged(t *testing.T) {
+	const label = "statefulset.kubernetes.io/pod-name"
+	var pods []policy.Workload
+	var names []string
+	for i := range 120 {
+		name := fmt.Sprint("db-", i)
+		pods = append(pods, policy.Workload{Namespace: "shop", Name: name, Labels: map[string]string{label: name}})
+		names = append(names, "shop/"+name)
+	}
+	slices.Sort(names)
+	walk(t, browse(t, (&fakeReplica{name: "a", pods: pods}).serve(t)), "access", workloadRow, []string{"shop/db"})
+
+	get := browse(t, (&fakeReplica{name: "a", pods: pods, objects: policySelecting(label, "db-0")}).serve(t))
+	walk(t, get, "access", workloadRow, names)
+	get("access?q=pod-name=db-0", "1–1 of 1", "1 authorization")
+	get("workload?name=shop/db-0", "shop/selected")
+}

@@ -55,9 +55,10 @@ func TestWorkloadsArePagedAcrossReplicas(t *testing.T) {
 	for _, name := range []string{"web-104", "web-104-7db9f-p4", "sa-web-104", "app-web-104"} {
 		get("workload?name=shop/"+name, `value="shop/web-104"`)
 	}
-	for _, name := range []string{"", "shop/", "web-104", "other/web-104"} {
-		get("workload?name="+name, "unknown workload")
+	for _, name := range []string{"shop/", "shop/wbe-104", "other/web-104"} {
+		get("workload?name="+name, "unknown workload "+name+"<")
 	}
+	get("workload?name=web-104", "should be NAMESPACE/NAME")
 }
 
 func TestVariantsOfAWorkloadShareAPage(t *testing.T) {
@@ -73,7 +74,7 @@ func TestVariantsOfAWorkloadShareAPage(t *testing.T) {
 	}
 	get(links[0], "shop/selected") // the leader's pod comes first
 	get(links[1], "there is no ALLOW policy")
-	get("workload?name=shop/web-49", "ambiguous")
+	get("workload?name=shop/web-49", "several workloads or versions")
 }
 
 func TestPodsThatAPolicyDistinguishesArePaged(t *testing.T) {

@@ -220,10 +220,11 @@ func TestReplicasAreMerged(t *testing.T) {
 }
 
 func TestTruncatedExportIsMarked(t *testing.T) {
-	for _, pods := range []int{frontend.MaxExportedPods - 1, frontend.MaxExportedPods} {
-		body := browse(t, (&fakeReplica{name: "a", pods: webPods(pods)}).serve(t))("access", "shop/web")
-		if marked := strings.Contains(body, "Workloads may be missing"); marked != (pods == frontend.MaxExportedPods) {
-			t.Errorf("with %d pods, the page is marked as incomplete: %t", pods, marked)
+	for pods, want := range map[int]int{frontend.MaxExportedPods - 1: 0, frontend.MaxExportedPods: 1} {
+		// A cursor beyond the end makes the page ask twice.
+		body := browse(t, (&fakeReplica{name: "a", pods: webPods(pods)}).serve(t))("access?after=z", "shop/web")
+		if got := strings.Count(body, "Workloads may be missing"); got != want {
+			t.Errorf("with %d pods, the page has %d warnings; want %d", pods, got, want)
 		}
 	}
 }

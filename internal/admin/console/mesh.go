@@ -8,6 +8,7 @@ import (
 	"hash/crc32"
 	"net/url"
 	"slices"
+	"strings"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	adminclient "github.com/chancery-project/chancery/internal/admin/client"
@@ -44,10 +45,10 @@ func askMesh(ctx context.Context, f *fleet, q *chanceryv1.WorkloadQuery) (*mesh,
 		return nil, err
 	}
 	for _, message := range exports[0].GetSourceErrors() {
-		f.Gaps = append(f.Gaps, "Policies may be missing or out of date: "+message)
+		f.addGap("Policies may be missing or out of date: " + message)
 	}
 	if exports[0].GetSummary().GetPods() >= frontend.MaxExportedPods {
-		f.Gaps = append(f.Gaps, fmt.Sprintf("Workloads may be missing: a server lists at most %d pods besides those "+
+		f.addGap(fmt.Sprintf("Workloads may be missing: a server lists at most %d pods besides those "+
 			"of its agents.", frontend.MaxExportedPods))
 	}
 	m, err := f.parser.parse(exports)
@@ -161,10 +162,17 @@ func (m *mesh) find(query url.Values) (*workloads.Workload, error) {
 			return w, nil
 		}
 	}
-	if len(m.workloads) == 0 {
-		return nil, fmt.Errorf("unknown workload %q; a name has the form NAMESPACE/NAME", name)
+	// The errors of Find are for commands: they suggest flags, and assume that all workloads are loaded.
+	w, err := workloads.Find(m.workloads, name)
+	switch {
+	case err == nil:
+		return w, nil
+	case strings.Count(name, "/") != 1:
+		return nil, fmt.Errorf("workload %q should be NAMESPACE/NAME", name)
+	case len(m.workloads) > 1:
+		return nil, fmt.Errorf("workload %s is ambiguous: several workloads or versions have that name", name)
 	}
-	return workloads.Find(m.workloads, name)
+	return nil, fmt.Errorf("unknown workload %s", name)
 }
 
 func variantOf(w *workloads.Workload) string {

@@ -7397,14 +7397,14 @@ func (x *ExportPoliciesRequest) GetQuery() *WorkloadQuery {
 }
 
 // WorkloadQuery selects the pods of a page of workloads. A workload, such as a Deployment, is identified and sorted by
-// NAMESPACE/NAME.
+// a key: NAMESPACE/NAME, a space, and a hash of its service account and labels.
 type WorkloadQuery struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Words that must all occur in the name, the service account or a label's KEY=VALUE, in any case.
 	Search string `protobuf:"bytes,1,opt,name=search,proto3" json:"search,omitempty"`
 	// Only the pods whose workload, name, service account or label "app" is this NAMESPACE/NAME.
 	Name *string `protobuf:"bytes,2,opt,name=name,proto3,oneof" json:"name,omitempty"`
-	// The page starts after this workload or, with backward, ends before it.
+	// The page starts after this key or, with backward, ends before it.
 	Cursor   string `protobuf:"bytes,3,opt,name=cursor,proto3" json:"cursor,omitempty"`
 	Backward bool   `protobuf:"varint,4,opt,name=backward,proto3" json:"backward,omitempty"`
 	// The most workloads on the page; 0 for all.
@@ -7492,7 +7492,7 @@ type WorkloadSummary struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The number of pods before any filter.
 	Pods uint64 `protobuf:"varint,1,opt,name=pods,proto3" json:"pods,omitempty"`
-	// The matching workloads on each side of the cursor, as the first 8 bytes of their names' SHA-256 hashes, big-endian.
+	// The matching workloads on each side of the cursor, as the first 8 bytes of their keys' SHA-256 hashes, big-endian.
 	// The cursor's own workload is on the side opposite the page.
 	Before []uint64 `protobuf:"fixed64,2,rep,packed,name=before,proto3" json:"before,omitempty"`
 	After  []uint64 `protobuf:"fixed64,3,rep,packed,name=after,proto3" json:"after,omitempty"`

@@ -25,7 +25,6 @@ type access struct {
 	Search  string
 }
 
-// loadAccess pages and counts by name, so the variants of a workload are always on one page.
 func loadAccess(ctx context.Context, f *fleet, query url.Values) (any, error) {
 	q := &chanceryv1.WorkloadQuery{Search: query.Get("q"), Cursor: query.Get("after"), Limit: pageSize}
 	if before := query.Get("before"); before != "" {
@@ -40,23 +39,28 @@ func loadAccess(ctx context.Context, f *fleet, query url.Values) (any, error) {
 		return new(access), err
 	}
 	v := &access{Enabled: true, Search: q.Search}
-	var names []string
+	byKey := map[string][]*workloads.Workload{} // several only if their pods differ in more than labels
 	for _, w := range m.workloads {
-		names = append(names, w.String())
+		key := paging.WorkloadKey(w.String(), &w.Workload, m.volatile)
+		byKey[key] = append(byKey[key], w)
 	}
-	if names = paging.Nearest(q, slices.Compact(names)); len(names) == 0 {
+	keys := paging.Nearest(q, slices.Sorted(maps.Keys(byKey)))
+	if len(keys) == 0 {
 		return v, nil
 	}
-	rows := slices.DeleteFunc(m.workloads, func(w *workloads.Workload) bool { return !slices.Contains(names, w.String()) })
+	var rows []*workloads.Workload
+	for _, key := range keys {
+		rows = append(rows, byKey[key]...)
+	}
 	for i, set := range m.sets(rows...) {
 		v.Rows = append(v.Rows, targetOf(rows[i], set))
 	}
 	skipped := m.before
 	if q.Backward {
-		skipped -= len(names)
+		skipped -= len(keys)
 	}
-	v.First, v.Last, v.Total = skipped+1, skipped+len(names), m.before+m.after
-	v.linkByCursor("access", query, names[0], names[len(names)-1])
+	v.First, v.Last, v.Total = skipped+1, skipped+len(keys), m.before+m.after
+	v.linkByCursor("access", query, keys[0], keys[len(keys)-1])
 	return v, nil
 }
 

@@ -61,20 +61,24 @@ func TestWorkloadsArePagedAcrossReplicas(t *testing.T) {
 	get("workload?name=web-104", "should be NAMESPACE/NAME")
 }
 
-func TestVariantsOfAWorkloadShareAPage(t *testing.T) {
-	a, b := &fakeReplica{name: "a"}, &fakeReplica{name: "b", objects: policySelecting("version", "v2")}
-	for i := range pageSize + 1 {
-		a.pods = append(a.pods, deploymentPod(fmt.Sprintf("web-%02d", i), "v1", 0))
+func TestWorkloadsWithOneNameAreCountedSingly(t *testing.T) {
+	a, b := &fakeReplica{name: "a"}, &fakeReplica{name: "b", objects: policySelecting("version", "v07")}
+	for i := range 60 {
+		pod := deploymentPod("web", fmt.Sprintf("v%02d", i), i)
+		other := pod
+		other.ServiceAccount = "other"
+		a.pods, b.pods = append(a.pods, pod), append(b.pods, pod, other)
 	}
-	b.pods = append(b.pods, deploymentPod("web-49", "v2", 1))
 	get := browse(t, a.serve(t), b.serve(t))
-	links := matches(`href="./(workload\?name=shop%2Fweb-49.*?)"`, get("access", "1–50 of 51"))
-	if len(links) != 2 {
-		t.Fatalf("the links to web-49 are %q; want two", links)
+	walk(t, get, "access", workloadRow, slices.Repeat([]string{"shop/web"}, 120))
+	for version, want := range map[string]string{"v07": "shop/selected", "v08": "there is no ALLOW policy"} {
+		links := matches(`href="./(workload\?.*?)"`, get("access?q="+version, "1–2 of 2"))
+		if len(links) != 2 || links[0] == links[1] {
+			t.Fatalf("the links to %s are %q; want two", version, links)
+		}
+		get(links[0], want)
 	}
-	get(links[0], "shop/selected") // the leader's pod comes first
-	get(links[1], "there is no ALLOW policy")
-	get("workload?name=shop/web-49", "several workloads or versions")
+	get("workload?name=shop/web", "several workloads or versions")
 }
 
 func TestPodsThatAPolicyDistinguishesArePaged(t *testing.T) {

@@ -28,9 +28,10 @@ type mesh struct {
 	own       trust.Domain
 	parser    frontend.Parser
 	objects   []policy.Object
+	volatile  []string              // the volatile labels that the objects select
 	workloads []*workloads.Workload // those that the query selects, sorted by name
 
-	before, after int      // the numbers of matching names on each side of the query's cursor
+	before, after int      // the numbers of matching workloads on each side of the query's cursor
 	accounts      []string // of all workloads, if the query asks for them
 }
 
@@ -117,14 +118,13 @@ func (p *exportParser) parse(exports []*export) (m *mesh, err error) {
 			return nil, err
 		}
 	}
-	var volatile []string
-	m.objects, volatile = p.parseObjects(m.parser, first)
+	m.objects, m.volatile = p.parseObjects(m.parser, first)
 	for _, e := range exports {
 		for _, pod := range e.pods {
 			m.workloads = append(m.workloads, workloads.OfPod(pod, policySource))
 		}
 	}
-	m.workloads = workloads.Distinguish(m.workloads, volatile)
+	m.workloads = workloads.Distinguish(m.workloads, m.volatile)
 	return m, nil
 }
 

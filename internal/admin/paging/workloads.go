@@ -2,6 +2,8 @@ package paging
 
 import (
 	"cmp"
+	"encoding/binary"
+	"encoding/hex"
 	"iter"
 	"math"
 	"slices"
@@ -34,49 +36,70 @@ func SelectWorkloads(
 		if !search.matchesPod(name, &p, volatile) {
 			continue
 		}
-		before := name < q.Cursor || name == q.Cursor && !q.Backward
-		if key := Fingerprint([]byte(name)); before {
-			sum.Before = append(sum.Before, key)
+		key := WorkloadKey(name, &p, volatile)
+		before := key < q.Cursor || key == q.Cursor && !q.Backward
+		if fingerprint := Fingerprint([]byte(key)); before {
+			sum.Before = append(sum.Before, fingerprint)
 		} else {
-			sum.After = append(sum.After, key)
+			sum.After = append(sum.After, fingerprint)
 		}
 		if before == q.Backward {
-			page.add(name, p)
+			page.add(key, p)
 		}
 	}
 	sum.Before, sum.After, sum.Accounts = Distinct(sum.Before), Distinct(sum.After), Distinct(sum.Accounts)
 	return page.sorted(), sum, nil
 }
 
+// WorkloadKey identifies and orders a workload: its NAMESPACE/NAME, a space, and a hash of its service account and
+// labels. Only the listed volatile labels count. It is part of the admin API.
+func WorkloadKey(name string, p *policy.Workload, volatile []string) string {
+	buffer := make([]byte, 0, 256)
+	sum := Fingerprint(append(buffer, p.ServiceAccount...))
+	for key, value := range p.Labels {
+		if distinguishes(key, volatile) { // a sum does not depend on the order
+			sum += Fingerprint(append(append(append(buffer, key...), '='), value...))
+		}
+	}
+	var hash [8]byte
+	binary.BigEndian.PutUint64(hash[:], sum)
+	return name + " " + string(hex.AppendEncode(buffer, hash[:]))
+}
+
+// distinguishes reports whether pods that differ in a label are different workloads.
+func distinguishes(label string, volatile []string) bool {
+	return !workloads.IsVolatile(label) || slices.Contains(volatile, label)
+}
+
 // workloadPage holds the workloads that are nearest to the cursor so far.
 type workloadPage struct {
 	query *chanceryv1.WorkloadQuery
-	names []string // sorted
+	keys  []string // sorted
 	pods  map[string][]policy.Workload
 }
 
-func (w *workloadPage) add(name string, p policy.Workload) {
-	if at, found := slices.BinarySearch(w.names, name); !found {
-		w.names = slices.Insert(w.names, at, name)
+func (w *workloadPage) add(key string, p policy.Workload) {
+	if at, found := slices.BinarySearch(w.keys, key); !found {
+		w.keys = slices.Insert(w.keys, at, key)
 	}
-	if len(w.names) > limitOf(w.query) {
-		at := len(w.names) - 1
+	if len(w.keys) > limitOf(w.query) {
+		at := len(w.keys) - 1
 		if w.query.Backward {
 			at = 0
 		}
-		farthest := w.names[at]
-		if w.names = slices.Delete(w.names, at, at+1); farthest == name {
+		farthest := w.keys[at]
+		if w.keys = slices.Delete(w.keys, at, at+1); farthest == key {
 			return
 		}
 		delete(w.pods, farthest)
 	}
-	w.pods[name] = append(w.pods[name], p)
+	w.pods[key] = append(w.pods[key], p)
 }
 
 func (w *workloadPage) sorted() (all []policy.Workload) {
-	for _, name := range w.names {
-		slices.SortFunc(w.pods[name], func(a, b policy.Workload) int { return cmp.Compare(a.Name, b.Name) })
-		all = append(all, w.pods[name]...)
+	for _, key := range w.keys {
+		slices.SortFunc(w.pods[key], func(a, b policy.Workload) int { return cmp.Compare(a.Name, b.Name) })
+		all = append(all, w.pods[key]...)
 	}
 	return all
 }
@@ -85,13 +108,13 @@ func limitOf(q *chanceryv1.WorkloadQuery) int {
 	return int(min(cmp.Or(q.Limit, math.MaxInt32), math.MaxInt32))
 }
 
-// Nearest applies the limit of q to sorted names that are all on one side of its cursor.
-func Nearest(q *chanceryv1.WorkloadQuery, names []string) []string {
-	n := min(len(names), limitOf(q))
+// Nearest applies the limit of q to sorted keys that are all on one side of its cursor.
+func Nearest(q *chanceryv1.WorkloadQuery, keys []string) []string {
+	n := min(len(keys), limitOf(q))
 	if q.Backward {
-		return names[len(names)-n:]
+		return keys[len(keys)-n:]
 	}
-	return names[:n]
+	return keys[:n]
 }
 
 // matchesPod searches the name of a pod's workload, its service account, and the labels that the workload keeps.
@@ -100,7 +123,7 @@ func (s *Search) matchesPod(workload string, p *policy.Workload, volatile []stri
 		return true
 	}
 	for key, value := range p.Labels {
-		if !workloads.IsVolatile(key) || slices.Contains(volatile, key) {
+		if distinguishes(key, volatile) {
 			s.text = append(appendLower(s.text, key), '=')
 			s.text = append(appendLower(s.text, value), ' ')
 		}

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/internal/admin/paging"
 	"github.com/chancery-project/chancery/policy"
 )
 
@@ -25,7 +26,7 @@ func TestExportSendsOnlyTheRequestedPage(t *testing.T) {
 		w.attacher.Share(pod(i))
 	}
 	admin := context.WithValue(t.Context(), who{}, true)
-	q := &chanceryv1.WorkloadQuery{Search: "bank", Cursor: "bank/api2", Limit: 1}
+	q := &chanceryv1.WorkloadQuery{Search: "bank", Cursor: paging.WorkloadKey("bank/api2", new(pod(2)), nil), Limit: 1}
 	resp, err := w.ExportPolicies(admin, &chanceryv1.ExportPoliciesRequest{Query: q})
 	if err != nil {
 		t.Fatal(err)

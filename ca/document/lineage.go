@@ -324,6 +324,9 @@ func (d *Document) Bundle(td trust.Domain) (*trust.Bundle, error) {
 		of := a.DomainOf(present)
 		roots[of] = append(roots[of], cert)
 	}
+	if len(roots[present]) == 0 { // an empty bundle would tell every consumer to trust nothing
+		return nil, fmt.Errorf("the authority document has no root for trust domain %s", present)
+	}
 	own, err := trust.NewBundle(present, state.Generation, roots[present])
 	if err == nil {
 		own, err = state.withFollowed(own)

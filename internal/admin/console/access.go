@@ -44,7 +44,7 @@ func loadAccess(ctx context.Context, f *fleet, query url.Values) (any, error) {
 		key := paging.WorkloadKey(w.String(), &w.Workload, m.volatile)
 		byKey[key] = append(byKey[key], w)
 	}
-	keys := paging.Nearest(q, slices.Sorted(maps.Keys(byKey)))
+	keys := paging.Nearest(slices.Sorted(maps.Keys(byKey)), q.Limit, q.Backward)
 	if len(keys) == 0 {
 		return v, nil
 	}

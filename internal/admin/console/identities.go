@@ -143,11 +143,7 @@ func askIdentities(
 			plural(omitted, "certificate", "certificates")))
 	}
 	slices.SortFunc(rows, paging.Compare(q))
-	n := min(len(rows), int(q.Limit))
-	if q.Backward {
-		return rows[len(rows)-n:], sum, nil
-	}
-	return rows[:n], sum, nil
+	return paging.Nearest(rows, q.Limit, q.Backward), sum, nil
 }
 
 // removeSuperseded repeats the query at the replicas that list a holder whose latest certificate is at another.

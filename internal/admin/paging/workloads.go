@@ -5,7 +5,7 @@ import (
 	"encoding/binary"
 	"encoding/hex"
 	"iter"
-	"math"
+	"maps"
 	"slices"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
@@ -48,7 +48,7 @@ func SelectWorkloads(
 		}
 	}
 	sum.Before, sum.After, sum.Accounts = Distinct(sum.Before), Distinct(sum.After), Distinct(sum.Accounts)
-	return page.sorted(), sum, nil
+	return page.finish(), sum, nil
 }
 
 // WorkloadKey identifies and orders a workload: its NAMESPACE/NAME, a space, and a hash of its service account and
@@ -71,50 +71,52 @@ func distinguishes(label string, volatile []string) bool {
 	return !workloads.IsVolatile(label) || slices.Contains(volatile, label)
 }
 
-// workloadPage holds the workloads that are nearest to the cursor so far.
+// workloadPage holds the workloads that are nearest to the cursor so far. It sorts only when it holds twice the limit,
+// so that no limit makes it quadratic.
 type workloadPage struct {
 	query *chanceryv1.WorkloadQuery
-	keys  []string // sorted
 	pods  map[string][]policy.Workload
+	keys  []string // of the page at the last trim, sorted
 }
 
 func (w *workloadPage) add(key string, p policy.Workload) {
-	if at, found := slices.BinarySearch(w.keys, key); !found {
-		w.keys = slices.Insert(w.keys, at, key)
-	}
-	if len(w.keys) > limitOf(w.query) {
-		at := len(w.keys) - 1
-		if w.query.Backward {
-			at = 0
-		}
-		farthest := w.keys[at]
-		if w.keys = slices.Delete(w.keys, at, at+1); farthest == key {
-			return
-		}
-		delete(w.pods, farthest)
+	if w.excludes(key) {
+		return
 	}
 	w.pods[key] = append(w.pods[key], p)
+	if limit := int64(w.query.Limit); limit > 0 && int64(len(w.pods)) >= 2*limit {
+		w.trim()
+	}
 }
 
-func (w *workloadPage) sorted() (all []policy.Workload) {
+// excludes reports whether a key is farther from the cursor than all keys of the last trim.
+func (w *workloadPage) excludes(key string) bool {
+	if len(w.keys) == 0 {
+		return false
+	}
+	if w.query.Backward {
+		return key < w.keys[0]
+	}
+	return key > w.keys[len(w.keys)-1]
+}
+
+// trim drops the workloads beyond the limit.
+func (w *workloadPage) trim() {
+	w.keys = slices.Sorted(maps.Keys(w.pods))
+	if w.query.Limit > 0 {
+		w.keys = Nearest(w.keys, w.query.Limit, w.query.Backward)
+	}
+	maps.DeleteFunc(w.pods, func(key string, _ []policy.Workload) bool { return w.excludes(key) })
+}
+
+// finish returns the pods of the page, in order.
+func (w *workloadPage) finish() (all []policy.Workload) {
+	w.trim()
 	for _, key := range w.keys {
 		slices.SortFunc(w.pods[key], func(a, b policy.Workload) int { return cmp.Compare(a.Name, b.Name) })
 		all = append(all, w.pods[key]...)
 	}
 	return all
-}
-
-func limitOf(q *chanceryv1.WorkloadQuery) int {
-	return int(min(cmp.Or(q.Limit, math.MaxInt32), math.MaxInt32))
-}
-
-// Nearest applies the limit of q to sorted keys that are all on one side of its cursor.
-func Nearest(q *chanceryv1.WorkloadQuery, keys []string) []string {
-	n := min(len(keys), limitOf(q))
-	if q.Backward {
-		return keys[len(keys)-n:]
-	}
-	return keys[:n]
 }
 
 // matchesPod searches the name of a pod's workload, its service account, and the labels that the workload keeps.
@@ -136,10 +138,4 @@ func volatileIn(objects [][]byte) (keys []string) {
 		keys = append(keys, workloads.VolatileIn(o)...)
 	}
 	return Distinct(keys)
-}
-
-// Distinct sorts values in place, and removes the duplicates.
-func Distinct[T cmp.Ordered](values []T) []T {
-	slices.Sort(values)
-	return slices.Compact(values)
 }

@@ -6,6 +6,8 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+
+	"github.com/chancery-project/chancery/internal/admin/paging"
 )
 
 // page is one page of the console. All have sibling paths, so that links are relative.
@@ -61,14 +63,16 @@ func (c *Console) servePage(w http.ResponseWriter, r *http.Request) {
 	defer cancel()
 	query := validQuery(r.URL)
 	v := &view{Page: pages[i], Pages: pages, Self: link(path, query), fleet: c.servers.survey(ctx, pages[i].byNode)}
-	if v.State() != nil {
-		var err error
+	failure := http.StatusBadGateway
+	if _, err := paging.NewSearch(query.Get("q")); err != nil {
+		failure, v.Error = http.StatusBadRequest, err.Error()
+	} else if v.State() != nil {
 		if v.Data, err = v.Page.load(ctx, v.fleet, query); err != nil {
 			v.Error = err.Error()
 		}
 	}
 	if v.judge(); v.State() == nil || v.Error != "" {
-		render(w, http.StatusBadGateway, "failure", v)
+		render(w, failure, "failure", v)
 		return
 	}
 	render(w, http.StatusOK, v.Page.template, v)

@@ -3,6 +3,7 @@ package console
 import (
 	"fmt"
 	"html"
+	"net/http"
 	"regexp"
 	"slices"
 	"strings"
@@ -124,6 +125,21 @@ func TestEachBarListsWhatItCounts(t *testing.T) {
 		}
 		if total != 26 {
 			t.Errorf("up to %s: the bars count %d of 26", longest, total)
+		}
+	}
+}
+
+func TestAnOversizedSearchIsTheClientsError(t *testing.T) {
+	c, _ := newConsole(t)
+	replica := &fakeReplica{name: "a", identities: []*inspectionv1.IdentityInUse{inUse("x/one", 1, time.Hour)}}
+	c.servers.address = "replicas://" + replica.serve(t)
+	cookie := request(c, c.URL()).Result().Cookies()[0]
+	for _, page := range []string{"identities", "nodes", "access"} {
+		for size, want := range map[int]int{1024: http.StatusOK, 1025: http.StatusBadRequest} {
+			address := c.session.origin + cookie.Path + page + "?q=" + strings.Repeat("a", size)
+			if w := request(c, address, func(r *http.Request) { r.AddCookie(cookie) }); w.Code != want {
+				t.Errorf("%s, a search of %d bytes: status %d, want %d", page, size, w.Code, want)
+			}
 		}
 	}
 }

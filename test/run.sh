@@ -125,7 +125,7 @@ step_race() {
 
 # 30 s for parsers of unauthenticated input or of what decides who signs, 5 s for the rest.
 step_fuzz() {
-	bash test/fuzz.sh 30s 'FuzzCSR|FuzzToken|FuzzParseID|FuzzProfile|ca/files FuzzRead|FuzzPEM|FuzzParseCertificates' 5s
+	bash test/fuzz.sh 30s 'FuzzCSR|csr FuzzMessages|FuzzToken|FuzzParseID|FuzzProfile|ca/files FuzzRead|FuzzPEM|FuzzParseCertificates' 5s
 }
 
 run_step() {

@@ -3,7 +3,6 @@ package agents
 import (
 	"encoding/json"
 	"hash/maphash"
-	"net/netip"
 	"slices"
 	"sync"
 
@@ -28,8 +27,8 @@ var everyAgent = meshTopicOf("")
 type meshVersion struct {
 	value  []byte
 	digest mesh.Digest
-	topics []meshTopic    // sorted
-	ranges []netip.Prefix // of its addresses
+	topics []meshTopic // sorted
+	ranges []mesh.Range
 
 	mu      sync.Mutex // guards patches
 	patches []meshPatch
@@ -51,13 +50,9 @@ func newMeshVersion(key string, value []byte) *meshVersion {
 	v.topics = make([]meshTopic, len(topics))
 	for i, t := range topics {
 		v.topics[i] = meshTopicOf(t)
-		if ip, ok := t.Address(); ok {
-			v.ranges = append(v.ranges, mesh.RangeOf(ip))
-		}
 	}
 	slices.Sort(v.topics)
-	slices.SortFunc(v.ranges, netip.Prefix.Compare)
-	v.ranges = slices.Clone(slices.Compact(v.ranges))
+	v.ranges = mesh.RangesOf(r.Destination)
 	return v
 }
 
@@ -100,8 +95,8 @@ type meshIndex struct {
 	first   map[meshTopic]*meshRecord
 	further map[meshTopic][]*meshRecord
 	// ranges counts the destinations in each range. A range that has had a pod counts one more, and so stays.
-	ranges    map[netip.Prefix]int
-	podRanges map[netip.Prefix]bool
+	ranges    map[mesh.Range]int
+	podRanges map[mesh.Range]bool
 	clusters  []string // of pods
 
 	selections []*meshSelection       // by slot; nil if it is free
@@ -113,7 +108,7 @@ func newMeshIndex(table *feed.Table[[]byte], ending <-chan struct{}) *meshIndex 
 	return &meshIndex{
 		table: table, ending: ending, records: map[string]*meshRecord{},
 		first: map[meshTopic]*meshRecord{}, further: map[meshTopic][]*meshRecord{},
-		ranges: map[netip.Prefix]int{}, podRanges: map[netip.Prefix]bool{},
+		ranges: map[mesh.Range]int{}, podRanges: map[mesh.Range]bool{},
 		watchers: map[meshTopic][]uint32{}, topics: newQuota(maxMeshTopics, maxPlaceMeshTopics),
 	}
 }
@@ -176,7 +171,7 @@ func (x *meshIndex) podChanged(key string, at mesh.PodAddress) {
 	if !slices.Contains(x.clusters, at.Cluster) {
 		x.clusters = append(x.clusters, at.Cluster)
 	}
-	if p := mesh.RangeOf(at.IP); !x.podRanges[p] {
+	if p := mesh.RangeOf(at.IP, ""); !x.podRanges[p] {
 		x.podRanges[p] = true
 		x.countRange(p, 1)
 	}
@@ -187,8 +182,8 @@ func (x *meshIndex) podChanged(key string, at mesh.PodAddress) {
 	}
 }
 
-func (x *meshIndex) countRange(p netip.Prefix, n int) {
-	key, before := mesh.RangeKey(p), x.ranges[p]
+func (x *meshIndex) countRange(p mesh.Range, n int) {
+	key, before := p.Key(), x.ranges[p]
 	if x.ranges[p] += n; before == 0 {
 		x.set(key, newMeshVersion(key, []byte("{}")))
 	} else if x.ranges[p] == 0 {

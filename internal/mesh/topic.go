@@ -108,27 +108,6 @@ const (
 // Key returns the key that marks a partial table as having all resources of the topic.
 func (t Topic) Key() string { return topicPrefix + string(t) }
 
-// RangeOf returns the network by which agents learn where the mesh has addresses.
-func RangeOf(ip netip.Addr) netip.Prefix {
-	if ip = ip.Unmap().WithZone(""); ip.Is4() {
-		return netip.PrefixFrom(ip, 16).Masked()
-	}
-	return netip.PrefixFrom(ip, 32).Masked()
-}
-
-// RangeKey returns the key that tells an agent that the mesh may have addresses in a result of RangeOf.
-func RangeKey(p netip.Prefix) string { return rangePrefix + p.String() }
-
-// ParseRangeKey reports whether a key is a RangeKey, and returns its range.
-func ParseRangeKey(key string) (netip.Prefix, bool) {
-	text, ok := strings.CutPrefix(key, rangePrefix)
-	if !ok {
-		return netip.Prefix{}, false
-	}
-	p, err := netip.ParsePrefix(text)
-	return p, err == nil
-}
-
 // IsMark reports whether a key is PartialKey, that of a topic or that of a range.
 func IsMark(key string) bool {
 	return key == PartialKey || strings.HasPrefix(key, topicPrefix) || strings.HasPrefix(key, rangePrefix)

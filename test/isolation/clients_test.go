@@ -18,7 +18,6 @@ import (
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
-	ipv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/matching/input_matchers/ip/v3"
 	cdsv3 "github.com/envoyproxy/go-control-plane/envoy/service/cluster/v3"
 	discoveryv3 "github.com/envoyproxy/go-control-plane/envoy/service/discovery/v3"
 	extensionv3 "github.com/envoyproxy/go-control-plane/envoy/service/extension/v3"
@@ -72,7 +71,6 @@ func followDelta(
 		var endpoints []string
 		for _, r := range resp.Resources {
 			m := must(r.Resource.UnmarshalNew())
-			withoutPublicRanges(m)
 			o.put(prefix+" "+r.Name, m)
 			if c, ok := m.(*clusterv3.Cluster); ok && c.GetEdsClusterConfig() != nil {
 				endpoints = append(endpoints, c.GetEdsClusterConfig().GetServiceName())
@@ -115,21 +113,6 @@ func followOnDemand(socket, podIP string) func(context.Context, *observer) error
 				&request{Node: node, TypeUrl: ads.ClusterType}, &request{TypeUrl: ads.ListenerType})
 		})
 		return g.Wait()
-	}
-}
-
-// withoutPublicRanges removes the ranges of public addresses that the capture listener asks about. Any namespace can
-// add one, which only makes the proxy ask before it passes a connection through.
-func withoutPublicRanges(m proto.Message) {
-	l, _ := m.(*listenerv3.Listener)
-	for _, rule := range l.GetFilterChainMatcher().GetOnNoMatch().GetMatcher().GetMatcherList().GetMatchers() {
-		config, in := rule.GetPredicate().GetSinglePredicate().GetCustomMatch().GetTypedConfig(), new(ipv3.Ip)
-		if config.UnmarshalTo(in) == nil {
-			in.CidrRanges = slices.DeleteFunc(in.CidrRanges, func(r *corev3.CidrRange) bool {
-				return !netip.MustParseAddr(r.AddressPrefix).IsPrivate()
-			})
-			config.Value = must(proto.Marshal(in))
-		}
 	}
 }
 

@@ -114,7 +114,7 @@ func (c *catalog) apply(u feed.Update[*mesh.Resource]) {
 	if c.destinations == nil {
 		c.destinations, c.claims, c.delayed = map[string]*mesh.Destination{}, newClaims(), map[string]delay{}
 		c.pods, c.delayedPods = map[mesh.PodAddress]*mesh.Pod{}, map[mesh.PodAddress]podDelay{}
-		c.blocked, c.coverage = map[netip.Addr]int{}, coverage{}
+		c.blocked, c.coverage, c.ranges = map[netip.Addr]int{}, coverage{}, ranges{}
 	}
 	put, dirty, now := map[string]*entry{}, map[string]bool{}, time.Now()
 	if c.clusterName() == "" {
@@ -263,11 +263,11 @@ func (c *catalog) set(name string, d *mesh.Destination, dirty map[string]bool) {
 	c.block(d, 1)
 	for _, a := range addressesOf(c.destinations[name], c.clusterName()) {
 		c.claims.change(a, false, dirty)
-		c.ranges.add(a.address.Addr(), -1)
+		c.ranges.add(a.address.Addr(), a.namespace(), -1)
 	}
 	for _, a := range addressesOf(d, c.clusterName()) {
 		c.claims.change(a, true, dirty)
-		c.ranges.add(a.address.Addr(), 1)
+		c.ranges.add(a.address.Addr(), a.namespace(), 1)
 	}
 	if c.destinations[name] = d; d == nil {
 		delete(c.destinations, name)

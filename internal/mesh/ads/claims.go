@@ -46,6 +46,14 @@ func (c claimant) compare(o claimant) int {
 	return cmp.Or(cmp.Compare(c.precedence, o.precedence), cmp.Compare(c.name, o.name))
 }
 
+// namespace returns the namespace for whose clients the claim counts, or "" if it counts for all.
+func (c claimant) namespace() string {
+	if c.precedence < localServiceAddress {
+		return ""
+	}
+	return namespaceOf(c.name)
+}
+
 // claims holds the sorted claimants of each address.
 type claims struct {
 	shared map[netip.AddrPort][]claimant

@@ -150,7 +150,7 @@ func (s *stream) refresh(differ func(old, next *resources)) {
 	}
 	if stale {
 		d.catalog, due = s.server.catalog.changed(), slices.Collect(maps.Values(d.loads))
-		if public := s.server.catalog.publicRanges(); !slices.Equal(public, o.publicRanges) {
+		if public := s.server.catalog.publicRanges(o.client.Namespace); !slices.Equal(public, o.publicRanges) {
 			o.publicRanges, s.ownStale = public, true
 		}
 	}

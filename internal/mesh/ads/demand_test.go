@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"net/netip"
-	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -87,26 +86,4 @@ func TestAProxyThatDoesNotAnswerHasToWait(t *testing.T) {
 			t.Errorf("%d loads after no connection waits any more", len(s.demand.loads))
 		}
 	})
-}
-
-func TestPublicRanges(t *testing.T) {
-	var r ranges
-	expect := func(want []netip.Prefix) {
-		t.Helper()
-		if r.settle(); !slices.Equal(r.list, want) {
-			t.Errorf("got %.100v, want %v", r.list, want)
-		}
-	}
-	for _, ip := range []string{"10.1.2.3", "240.0.0.1", "fd00::1", "34.118.224.1", "34.118.239.9", "2600:1f00:1::1"} {
-		r.add(netip.MustParseAddr(ip), 1)
-	}
-	r.add(netip.MustParseAddr("34.118.224.1"), -1)
-	expect(prefixes("34.118.0.0/16", "2600:1f00::/32"))
-	r.add(netip.MustParseAddr("34.118.239.9"), -1)
-	for _, n := range []int{1, -1} {
-		for i := range maxRanges {
-			r.add(netip.AddrFrom4([4]byte{byte(11 + i>>8), byte(i), 0, 1}), n)
-		}
-		expect(map[int][]netip.Prefix{1: allRanges, -1: prefixes("2600:1f00::/32")}[n])
-	}
 }

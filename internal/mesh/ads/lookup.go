@@ -32,7 +32,7 @@ func (c *catalog) changed() <-chan struct{} { return c.applied.Next() }
 func (c *catalog) find(namespace string, a netip.AddrPort) match {
 	c.mu.RLock()
 	defer c.mu.RUnlock()
-	if !c.coverage.decides(a.Addr()) {
+	if !c.coverage.decides(namespace, a.Addr()) {
 		return match{pending: true}
 	}
 	m := match{dialed: dialed{address: a, port: a.Port(), direct: true}}
@@ -118,9 +118,9 @@ func (c *catalog) setPod(a mesh.PodAddress, next *mesh.Pod, now time.Time) {
 	}
 	delete(c.delayedPods, a)
 	if was == nil && next != nil {
-		c.ranges.add(a.IP, 1)
+		c.ranges.add(a.IP, "", 1)
 	} else if was != nil && next == nil {
-		c.ranges.add(a.IP, -1)
+		c.ranges.add(a.IP, "", -1)
 	}
 	if c.pods[a] = next; next == nil {
 		delete(c.pods, a)
@@ -133,7 +133,7 @@ func (c *catalog) block(d *mesh.Destination, n int) {
 		return
 	}
 	for _, ip := range slices.Concat(d.Blocked[""], d.Blocked[c.clusterName()]) {
-		c.ranges.add(ip, n)
+		c.ranges.add(ip, "", n)
 		if c.blocked[ip] += n; c.blocked[ip] <= 0 {
 			delete(c.blocked, ip)
 		}

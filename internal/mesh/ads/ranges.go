@@ -28,50 +28,77 @@ func prefixes(texts ...string) (all []netip.Prefix) {
 	return all
 }
 
-// ranges counts the mesh's addresses in each public range.
-type ranges struct {
+// ranges counts the mesh's addresses in each public range, by mesh.Range.Namespace.
+type ranges map[string]*rangeCounts
+
+type rangeCounts struct {
 	counts map[netip.Prefix]int
 	stale  bool
 	list   []netip.Prefix // as of the last call of settle
 }
 
-// add counts an address n more times.
-func (r *ranges) add(ip netip.Addr, n int) {
+// add counts an address n more times, for the clients of a namespace or, with "", for all.
+func (r ranges) add(ip netip.Addr, namespace string, n int) {
 	ip = ip.Unmap().WithZone("")
 	if !ip.IsValid() || slices.ContainsFunc(privateRanges, func(p netip.Prefix) bool { return p.Contains(ip) }) {
 		return
 	}
-	r.addRange(mesh.RangeOf(ip), n)
+	r.addRange(mesh.RangeOf(ip, namespace), n)
 }
 
-// addRange counts a result of mesh.RangeOf n more times, unless all of it is private.
-func (r *ranges) addRange(p netip.Prefix, n int) {
+// addRange counts a range n more times, unless all of it is private.
+func (r ranges) addRange(in mesh.Range, n int) {
+	p := in.Prefix
 	if slices.ContainsFunc(privateRanges, func(o netip.Prefix) bool { return o.Bits() <= p.Bits() && o.Overlaps(p) }) {
 		return
 	}
-	if r.counts == nil {
-		r.counts = map[netip.Prefix]int{}
+	c := r[in.Namespace]
+	if c == nil {
+		c = &rangeCounts{counts: map[netip.Prefix]int{}}
+		r[in.Namespace] = c
 	}
-	before := len(r.counts)
-	if r.counts[p] += n; r.counts[p] <= 0 {
-		delete(r.counts, p)
+	before := len(c.counts)
+	if c.counts[p] += n; c.counts[p] <= 0 {
+		delete(c.counts, p)
 	}
-	r.stale = r.stale || len(r.counts) != before
+	c.stale = c.stale || len(c.counts) != before
 }
 
-func (r *ranges) settle() {
-	switch {
-	case len(r.counts) > maxRanges:
-		r.list = allRanges
-	case r.stale:
-		r.list = slices.SortedFunc(maps.Keys(r.counts), netip.Prefix.Compare)
+func (r ranges) settle() {
+	for namespace, c := range r {
+		switch {
+		case len(c.counts) == 0:
+			delete(r, namespace)
+		case len(c.counts) > maxRanges:
+			c.list = allRanges
+		case c.stale:
+			c.list = slices.SortedFunc(maps.Keys(c.counts), netip.Prefix.Compare)
+		}
+		c.stale = false
 	}
-	r.stale = false
 }
 
-// publicRanges returns the public ranges that proxies must ask about. Callers must not change them.
-func (c *catalog) publicRanges() []netip.Prefix {
+// of returns the ranges that count for the clients of a namespace. Callers must not change them.
+func (r ranges) of(namespace string) []netip.Prefix {
+	var shared []netip.Prefix
+	if c := r[""]; c != nil {
+		shared = c.list
+	}
+	own := r[namespace]
+	if own == nil {
+		return shared
+	}
+	both := slices.Concat(shared, own.list)
+	slices.SortFunc(both, netip.Prefix.Compare)
+	if both = slices.Compact(both); len(both) > maxRanges {
+		return allRanges
+	}
+	return both
+}
+
+// publicRanges returns the public ranges that the proxies of a namespace must ask about.
+func (c *catalog) publicRanges(namespace string) []netip.Prefix {
 	c.mu.RLock()
 	defer c.mu.RUnlock()
-	return c.ranges.list
+	return c.ranges.of(namespace)
 }

@@ -27,9 +27,10 @@ type coverage map[string]bool // by the keys for which mesh.IsMark holds
 // has reports whether the catalog has all resources of a topic.
 func (c coverage) has(t mesh.Topic) bool { return !c[mesh.PartialKey] || c[t.Key()] }
 
-// decides reports whether the catalog knows what has an address. It needs no server for one outside the mesh's ranges.
-func (c coverage) decides(ip netip.Addr) bool {
-	return c.has(mesh.AddressTopic(ip)) || !c[mesh.RangeKey(mesh.RangeOf(ip))]
+// decides reports whether the catalog knows what the clients of a namespace reach at an address. It needs no server for
+// one outside their ranges.
+func (c coverage) decides(namespace string, ip netip.Addr) bool {
+	return c.has(mesh.AddressTopic(ip)) || !c[mesh.RangeOf(ip, "").Key()] && !c[mesh.RangeOf(ip, namespace).Key()]
 }
 
 // setMark adds or removes a key for which mesh.IsMark holds.
@@ -130,7 +131,8 @@ func (s *stream) covered() bool {
 		return false
 	}
 	if d := s.demand; d != nil {
-		if d.restored = slices.DeleteFunc(d.restored, c.decides); len(d.restored) > 0 {
+		decided := func(ip netip.Addr) bool { return c.decides(s.topics.namespace, ip) }
+		if d.restored = slices.DeleteFunc(d.restored, decided); len(d.restored) > 0 {
 			return false
 		}
 		d.restored = nil

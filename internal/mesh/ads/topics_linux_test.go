@@ -46,7 +46,7 @@ func TestAddressesWaitForAServersAnswer(t *testing.T) {
 			c.stop()
 			server = &manualTopics{table: new(mesh.Table)}
 			server.table.Apply(map[string]*mesh.Resource{
-				mesh.PartialKey: {}, mesh.RangeKey(netip.MustParsePrefix("10.96.0.0/16")): {},
+				mesh.PartialKey: {}, mesh.RangeOf(netip.MustParseAddr("10.96.0.0"), "").Key(): {},
 				mesh.SettingsKey: {Settings: &mesh.Settings{Passthrough: true}},
 			}, nil)
 			c.topics = server

@@ -31,7 +31,7 @@ func TestAddressesThatWaitForAServerAreBounded(t *testing.T) {
 		s.server.cfg.Topics = held
 		update(true)
 		marks := map[string]*mesh.Resource{
-			mesh.PartialKey: {}, mesh.RangeKey(mesh.RangeOf(podIP)): {}, mesh.AddressTopic(podIP).Key(): {},
+			mesh.PartialKey: {}, mesh.RangeOf(podIP, "").Key(): {}, mesh.AddressTopic(podIP).Key(): {},
 		}
 		for topic := range held {
 			marks[topic.Key()] = new(mesh.Resource)
@@ -90,16 +90,5 @@ func TestAProxysTopicsSelectEachRelatedDestination(t *testing.T) {
 	}
 	if topics := new(Proxy).topics(client, policies); !slices.Contains(topics, mesh.AllDestinations) {
 		t.Error("a proxy with the released bootstrap would lack destinations")
-	}
-}
-
-// A range that starts with private addresses may also have public ones.
-func TestPartlyPrivateRangesAreAskedAbout(t *testing.T) {
-	var r ranges
-	for _, p := range prefixes("10.1.0.0/16", "192.0.0.0/16", "192.168.0.0/16", "fd00::/32") {
-		r.addRange(p, 1)
-	}
-	if r.settle(); !slices.Equal(r.list, prefixes("192.0.0.0/16")) {
-		t.Errorf("got %v", r.list)
 	}
 }

@@ -109,8 +109,9 @@ func (o *own) logFields(chain string) map[string]string {
 	}
 }
 
-// inboundLogs returns the logs of an inbound chain. Plaintext TCP connections are also logged while they are open: a
-// connection pool may never close one, and must be found before STRICT is switched on.
+// inboundLogs returns the logs of an inbound chain. Plaintext TCP connections and HTTP requests are also logged while
+// they are open: a connection pool, a gRPC stream or a WebSocket may never end, and must be found before STRICT is
+// switched on.
 func (o *own) inboundLogs(chain string, more ...map[string]string) []*accesslogv3.AccessLog {
 	if o.proxy.NoAccessLog {
 		return nil
@@ -118,8 +119,8 @@ func (o *own) inboundLogs(chain string, more ...map[string]string) []*accesslogv
 	logs := []*accesslogv3.AccessLog{
 		accessLog(exceptTypes(whileOpen...), append(more, o.logFields(chain), inboundFields)...),
 	}
-	if chain == plainTCPChain {
-		filter := anyFilter(onlyTypes(connected), allFilters(onlyTypes(tcpPeriodic), sample(logOpenPercent)))
+	if chain == plainTCPChain || chain == plainHTTPChain {
+		filter := anyFilter(onlyTypes(connected), allFilters(onlyTypes(tcpPeriodic, httpPeriodic), sample(logOpenPercent)))
 		logs = append(logs, accessLog(filter, o.logFields(chain), openFields))
 	}
 	return logs

@@ -263,6 +263,35 @@ func TestForbiddenConnectionsClose(t *testing.T) {
 	})
 }
 
+// STRICT would close these, so they must be found although they never end.
+func TestOpenPlaintextStreamsAreLogged(t *testing.T) {
+	for name, upgrade := range map[string]bool{"stream": false, "upgrade": true} {
+		t.Run(name, func(t *testing.T) {
+			eachEnvoy(t, func(t *testing.T, w *world, tool string) {
+				put(w.table, streamService())
+				w.serveStreams()
+				w.startCaptured(tool)
+				e := w.openHTTP(nil, "/?token=secret", upgrade)
+				w.web.expect("the plaintext clients", fmt.Sprint(clientIP, " ", streamPort), func() string {
+					var logs plaintext.Scanner
+					logs.Read(strings.NewReader(w.web.envoy.Log()))
+					r, err := logs.Report()
+					if err != nil || len(r.Senders) != 1 {
+						return fmt.Sprint(r, err)
+					}
+					return fmt.Sprint(r.Senders[0].Client, " ", r.Senders[0].Port)
+				})
+				if fmt.Fprintln(e, "ping"); e.next() != "ping" {
+					t.Error("it was logged only because it ended")
+				}
+				if strings.Contains(w.web.envoy.Log(), "secret") {
+					t.Error("the log has a query")
+				}
+			})
+		})
+	}
+}
+
 // Policies name the application's port, on which the proxy does not listen.
 func TestForbiddenConnectionsCloseWithoutCapture(t *testing.T) {
 	eachEnvoy(t, func(t *testing.T, w *world, tool string) {

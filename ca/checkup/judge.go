@@ -247,8 +247,7 @@ func (s *State) judgeCRLs() (all []Finding) {
 }
 
 // crlOverdue reports whether the earliest CRL is overdue, and the time until its next update. A CRL that expires with
-// its
-// issuer cannot be extended, so it is not overdue.
+// its issuer cannot be extended, so it is not overdue.
 func (s *State) crlOverdue(c *CRLs) (short bool, left time.Duration) {
 	left = c.Ends.Sub(s.Time)
 	for i := range s.Certs {

@@ -44,6 +44,7 @@ type signed struct {
 	full   []byte    // the same with the entries beyond MaxEntries; nil if the issuer has none
 	number uint64    // of the document's CRLs
 	ends   time.Time // nextUpdate
+	final  bool      // it expires with its issuer, so no later CRL can last longer
 }
 
 // round is one pass over the CRLs of all issuers.
@@ -182,7 +183,8 @@ func stored(s *authority.CRLSigner, entries []entry, now time.Time) (_ signed, l
 			lacks++
 		}
 	}
-	return signed{der: s.CRL, number: crl.Number.Uint64(), ends: crl.NextUpdate}, lacks, true
+	final := slices.ContainsFunc(s.Chain, func(c *x509.Certificate) bool { return !crl.NextUpdate.Before(c.NotAfter) })
+	return signed{der: s.CRL, number: crl.Number.Uint64(), ends: crl.NextUpdate, final: final}, lacks, true
 }
 
 // sign signs an issuer's CRL for the current listing, through the same steps as a certificate. All inputs come from the
@@ -236,5 +238,6 @@ func signCRL(ctx context.Context, issuer *ca.Issuer, r ca.CRLRequest) (signed, e
 		return signed{}, err
 	}
 	der, err := issuer.IssueCRL(ctx, token)
-	return signed{der: der, number: r.Number.Uint64(), ends: r.NextUpdate}, err
+	final := !r.NextUpdate.Before(issuer.NotAfter())
+	return signed{der: der, number: r.Number.Uint64(), ends: r.NextUpdate, final: final}, err
 }

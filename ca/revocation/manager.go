@@ -21,7 +21,6 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/issuelog"
 	"github.com/chancery-project/chancery/internal/backoff"
-	"github.com/chancery-project/chancery/internal/limits/capacity"
 	"github.com/chancery-project/chancery/internal/notify"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -110,6 +109,7 @@ type State struct {
 	Off         []string  // why there are no CRLs; empty if there are
 	Stale       []string  // issuers whose CRL cannot be updated, and what it lacks
 	Ends        time.Time // earliest nextUpdate of the CRLs
+	Due         time.Time // the same, of those that their issuer outlives and that must therefore be renewed
 	Err         error     // error of the last refresh
 	Failing     time.Time // since when refreshes fail; zero after a success
 
@@ -423,6 +423,9 @@ func (m *Manager) describe(err error) {
 		if s.Ends.IsZero() || l.ends.Before(s.Ends) {
 			s.Ends = l.ends
 		}
+		if !l.final && (s.Due.IsZero() || l.ends.Before(s.Due)) {
+			s.Due = l.ends
+		}
 	}
 	if doc.Domains[m.config.Domain.String()] != nil {
 		s.MissingLogs = m.missingLogs(doc)
@@ -671,44 +674,4 @@ func (m *Manager) Restore(ctx context.Context, actor string, id trust.ID) error 
 		m.config.Logger.Error("revocations are not up to date; retrying", "reason", err.Error())
 	}
 	return nil
-}
-
-func (m *Manager) register(r prometheus.Registerer) {
-	gauge := func(name, help string, read func(*State) float64) {
-		r.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help},
-			func() float64 { return read(m.State()) }))
-	}
-	declare := func(name string, read func(*State) (used, limit int)) {
-		capacity.Declare(r, name, func() (int64, int64) {
-			used, limit := read(m.State())
-			return int64(used), int64(limit)
-		})
-	}
-	declare("revocations", func(s *State) (int, int) { return len(s.Revocations), document.MaxRevocations })
-	declare("revoked_certificates", func(s *State) (int, int) { return s.Entries, s.Limit })
-	declare("revocation_record_bytes", func(s *State) (int, int) { return s.Shared, s.SharedMax })
-	gauge("chancery_ca_revocations", "Revocations in the authority document.",
-		func(s *State) float64 { return float64(len(s.Revocations)) })
-	gauge("chancery_ca_crl_entries", "Certificates that are revoked and have not expired.", func(s *State) float64 {
-		var n uint64
-		for _, c := range s.Counts {
-			n += c
-		}
-		return float64(n)
-	})
-	gauge("chancery_ca_crl_seconds_left", "Seconds until the earliest next update of a CRL; 0 if there is no CRL.",
-		func(s *State) float64 {
-			if s.Ends.IsZero() {
-				return 0
-			}
-			return time.Until(s.Ends).Seconds()
-		})
-	gauge("chancery_ca_crl_failing",
-		"1 if revocations or CRLs are not up to date, or if CRLs cannot be published, else 0.",
-		func(s *State) float64 {
-			if s.Err != nil || len(s.Off) > 0 {
-				return 1
-			}
-			return 0
-		})
 }

@@ -131,7 +131,7 @@ tests:
 - name: a CRL is not renewed
   interval: 1m
   input_series:
-  - {series: 'chancery_ca_crl_seconds_left{job="chancery-server", instance="s0"}', values: 302400x19 172800x19 -60x19}
+  - {series: 'chancery_ca_crl_renewable_seconds_left{job="chancery-server", instance="s0"}', values: 302400x19 172800x19 -60x19}
   alert_rule_test:
   - {alertname: ChanceryCRLExpiring, eval_time: 19m}
   - alertname: ChanceryCRLExpiring
@@ -149,10 +149,11 @@ tests:
       exp_annotations:
         summary: A CRL of server s0 is overdue and expires in -1m 0s.
         runbook_url: http://docs.test/alerts#chancerycrlexpiryimminent
-- name: there is no CRL
+- name: the only CRLs expire with their issuers
   interval: 1m
   input_series:
-  - {series: 'chancery_ca_crl_seconds_left{job="chancery-server", instance="s0"}', values: 0x30}
+  - {series: 'chancery_ca_crl_seconds_left{job="chancery-server", instance="s0"}', values: 3600-60x30}
+  - {series: 'chancery_ca_crl_renewable_seconds_left{job="chancery-server", instance="s0"}', values: 0x30}
   alert_rule_test:
   - {alertname: ChanceryCRLExpiring, eval_time: 30m}
   - {alertname: ChanceryCRLExpiryImminent, eval_time: 30m}

@@ -110,15 +110,16 @@ groups:
     annotations:
       summary: Server {{ $labels.instance }} is not renewing its own certificate.
       runbook_url: https://github.com/chancery-project/chancery/blob/main/docs/alerts.md#chanceryservercertificateexpiring
+  # A CRL that expires with its issuer is not overdue. With default lifetimes, a retired issuer's runs out twice a week.
   - alert: ChanceryCRLExpiring
-    expr: chancery_ca_crl_seconds_left < 3 * 86400 != 0
+    expr: chancery_ca_crl_renewable_seconds_left < 3 * 86400 != 0
     for: 15m
     labels: {severity: warning}
     annotations:
       summary: A CRL of server {{ $labels.instance }} is overdue and expires in {{ $value | humanizeDuration }}.
       runbook_url: https://github.com/chancery-project/chancery/blob/main/docs/alerts.md#chancerycrlexpiring
   - alert: ChanceryCRLExpiryImminent
-    expr: chancery_ca_crl_seconds_left < 86400 != 0
+    expr: chancery_ca_crl_renewable_seconds_left < 86400 != 0
     for: 5m
     labels: {severity: critical}
     annotations:

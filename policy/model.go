@@ -200,6 +200,8 @@ type Workload struct {
 	// Gateway is the Gateway object that this proxy implements, or nil to go by Labels; see EffectiveGateway. Only
 	// gateways match Target.Refs.
 	Gateway *Gateway `json:"gateway,omitempty"`
+	// Cluster tells apart pods with the same name. It is empty if unknown, and only an input, like Pod.
+	Cluster string `json:"-"`
 	// Pod is nil if the workload's pod is unknown. It is only an input: a Set's Workload never has it.
 	Pod *Pod `json:"pod,omitempty"`
 }

@@ -93,6 +93,7 @@ type PolicyRegistry struct {
 type PolicyStream struct {
 	registry             *PolicyRegistry
 	agent, remote, place string
+	cluster              string // of the agent; empty if unknown
 	wake                 func()
 	revoked              func() bool      // may be nil
 	machine              *machinePolicies // nil for other agents
@@ -178,7 +179,7 @@ func (d *PolicyRegistry) check(m *chanceryv1.SyncRequest) error {
 
 func (d *PolicyRegistry) open(s *stream, wake func()) subscriber {
 	s.policies = d.Open(s.id, s.remote, s.place, wake)
-	s.policies.revoked = s.revoked
+	s.policies.revoked, s.policies.cluster = s.revoked, s.origin.Cluster
 	if s.machine != nil {
 		s.policies.machine = &machinePolicies{Machine: s.machine, name: s.origin.Machine}
 	}

@@ -13,7 +13,9 @@ func (d *PolicyRegistry) follow(it *policyItem) {
 	if it.stream.machine != nil {
 		it.subscription = d.followMachine(it)
 	} else {
-		it.subscription = d.config.Follow(it.workload())
+		w := it.workload()
+		w.Cluster = it.stream.cluster
+		it.subscription = d.config.Follow(w)
 	}
 	if n, ok := it.subscription.(changeNotifier); ok {
 		n.OnChange(it.announce)

@@ -57,3 +57,19 @@ func TestPoliciesGoToThoseWhoAsk(t *testing.T) {
 	}
 	until(t, "nothing is left of those who went", func() bool { return len(h.Policies()) == 0 && len(a.Workloads()) == 0 })
 }
+
+// Several clusters can have a pod of one name, and each has its own defaults.
+func TestPoliciesAreFollowedInTheAgentsCluster(t *testing.T) {
+	a, followed := attach.New(policy.Mesh{TrustDomains: []string{"td"}}), "nothing"
+	registry := NewPolicyRegistry(PolicyConfig{Follow: func(w policy.Workload) PolicySubscription {
+		followed = w.Cluster + " " + w.Name
+		return a.Follow(w)
+	}})
+	s := &stream{id: "spiffe://td/ns/foo/sa/db", origin: Origin{Cluster: "west"}}
+	registry.open(s, func() {})
+	defer s.policies.Close()
+	s.policies.Ask([]*chanceryv1.PolicyWorkload{{Key: "k", Namespace: "foo", ServiceAccount: "db", Name: "db-0"}})
+	if followed != "west db-0" {
+		t.Errorf("followed %s", followed)
+	}
+}

@@ -32,6 +32,7 @@ func (a *Attacher) Share(w policy.Workload) *Subscription {
 }
 
 func (a *Attacher) subscribe(w policy.Workload, name string) *Subscription {
+	w.Cluster = ""
 	key := keyOf(w)
 	a.mu.Lock()
 	defer a.mu.Unlock()

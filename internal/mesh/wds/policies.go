@@ -60,12 +60,13 @@ func (p *policies) join(o *registry.Object) (references []string, known bool) {
 		w.Gateway = &policy.Gateway{}
 	}
 	if p.perPod {
-		w.Name = o.Name.Name
+		w.Cluster, w.Name = o.Cluster, o.Name.Name
 	}
-	id, _ := json.Marshal(w) // strings always encode
-	g := p.groups[string(id)]
+	encoded, _ := json.Marshal(w) // strings always encode
+	id := w.Cluster + string(encoded)
+	g := p.groups[id]
 	if g == nil {
-		g = p.open(string(id), w)
+		g = p.open(id, w)
 	}
 	if g.set == nil { // a relabeled pod keeps its former policies meanwhile
 		g.pods[o.Key] = true

@@ -327,7 +327,9 @@ func (t Traffic) policiesOf(ctx context.Context, p party) *policy.Set {
 	if t.Follow == nil || p.Proxy == call.None {
 		return nil
 	}
-	s := t.Follow(policy.Workload{Namespace: p.Namespace, Name: p.Name, ServiceAccount: p.Account, Labels: p.labels})
+	s := t.Follow(policy.Workload{
+		Cluster: p.Cluster, Namespace: p.Namespace, Name: p.Name, ServiceAccount: p.Account, Labels: p.labels,
+	})
 	defer s.Close()
 	for {
 		set, _, changed := s.Set()

@@ -46,7 +46,8 @@ func (x *Index) Follow(a *attach.Attacher, workload policy.Workload) *Subscripti
 func (s *Subscription) update(waited bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	pod, listed := s.index.find(Query{Key: keyOf(&s.workload), ServiceAccount: s.workload.ServiceAccount})
+	w := &s.workload
+	pod, listed := s.index.find(Query{Key: keyOf(w), Cluster: w.Cluster, ServiceAccount: w.ServiceAccount})
 	switch {
 	case s.closed || !listed:
 		return

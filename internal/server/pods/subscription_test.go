@@ -55,3 +55,18 @@ func TestAgentsGetTheirPodsDefaults(t *testing.T) {
 		expect(web, "audit")
 	})
 }
+
+func TestPodsWithOneNameInTwoClustersKeepTheirOwnDefaults(t *testing.T) {
+	x, a := NewIndex("east", "west"), attach.NewWith(frontend.Parser{}.Resolver(), policy.Mesh{})
+	defaults := map[string]string{"east": "all-unauthenticated", "west": "deny"}
+	for cluster, name := range defaults {
+		x.Replace(cluster, []*policy.Workload{annotated("web", name)})
+	}
+	for cluster, want := range defaults {
+		s := x.Follow(a, policy.Workload{Cluster: cluster, Namespace: "a", Name: "web-0", ServiceAccount: "web"})
+		defer s.Close()
+		if set, _, _ := s.Set(); set.Port(80).Ref.Name != want || set.Workload.Cluster != "" {
+			t.Errorf("in %s, the default is %s, for %+v", cluster, set.Port(80).Ref.Name, set.Workload)
+		}
+	}
+}

@@ -153,7 +153,7 @@ func (s *Service) authenticateApart(ctx context.Context) (c caller, d *Denial) {
 // warnOfToken logs that a certificate was used in place of a rejected token. Otherwise a token problem, such as an
 // audience removed from the config, would surface only when tokens are required again, for a whole fleet at once.
 func (s *Service) warnOfToken(c caller, d *Denial) {
-	if s.denials.allow(c) {
+	if s.denials.Allow(c.source()) {
 		s.logger.Warn("token rejected; renewing by client certificate until a token is required again",
 			"reason", d.Reason, "detail", shorten(d.Detail),
 			"remote", c.remote, "spiffe_id", c.ID.String())

@@ -7,6 +7,7 @@ import (
 
 	"google.golang.org/grpc/codes"
 
+	"github.com/chancery-project/chancery/internal/limits"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -105,3 +106,14 @@ const (
 	ReasonNotReady    = "NOT_READY"           // no issuer, audit log not writable, or a dependency is down
 	ReasonInternal    = "INTERNAL"            // a bug; see the log
 )
+
+// source identifies the caller for the limit on audit records of refusals.
+func (c caller) source() string {
+	switch {
+	case c.ID.IsZero():
+		return limits.Host(c.remote)
+	case c.Namespace == "" || c.forPod != "": // a machine or a node agent
+		return c.Cluster + " " + c.Node
+	}
+	return c.Cluster + "/" + c.Namespace // a tenant can create any number of identities
+}

@@ -22,6 +22,7 @@ import (
 	"github.com/chancery-project/chancery/csr/agents"
 	"github.com/chancery-project/chancery/csr/answers"
 	"github.com/chancery-project/chancery/csr/evidence"
+	"github.com/chancery-project/chancery/csr/internal/refusals"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -84,10 +85,10 @@ type Service struct {
 	sampler     *ca.Sampler
 	logger      *slog.Logger
 	metrics     *Metrics
-	denials     refusalRate // limits audit records of denials of authenticated callers
-	anonymous   refusalRate // limits those of unauthenticated callers
-	unlogged    refusalCounts
-	faults      refusalRate // limits those of server errors
+	denials     refusals.Rate // limits audit records of denials of authenticated callers
+	anonymous   refusals.Rate // limits those of unauthenticated callers
+	unlogged    refusals.Counts
+	faults      refusals.Rate // limits those of server errors
 	chains      IssuerCache
 	bundles     *answers.Bundles
 	tainted     func(*x509.Certificate) bool
@@ -140,8 +141,8 @@ func NewService(c Config) (*Service, error) {
 		present: c.Present, issuers: c.Issuers, aliases: c.Aliases, profile: c.Profile, clusters: c.Clusters,
 		admission: admission.New(c.Admission),
 		log:       c.Log, sampler: c.Sampler, logger: c.Logger, metrics: c.Metrics,
-		denials: newRefusalRate(time.Second, 1000), faults: newRefusalRate(time.Second, 1000),
-		anonymous: newRefusalRate(time.Minute, 100),
+		denials: refusals.NewRate(time.Second, 1000), faults: refusals.NewRate(time.Second, 1000),
+		anonymous: refusals.NewRate(time.Minute, 100),
 	}
 	if s.registrations = c.Registrations; s.registrations != nil {
 		s.machineProfile = c.Profile.ForMachines()
@@ -346,9 +347,9 @@ func (s *Service) denied(c caller, asked string, d *Denial) {
 	} else if c.ID.IsZero() {
 		bound = s.anonymous
 	}
-	if !bound.allow(c) {
+	if !bound.Allow(c.source()) {
 		s.metrics.deniedUnlogged.Inc()
-		s.unlogged.add(s.log, d.Reason, c.remote)
+		s.unlogged.Add(s.log, d.Reason, c.remote)
 		return
 	}
 	who := c.requester()

@@ -84,8 +84,8 @@ func (s *Service) addNames(c caller, o *order) *Denial {
 // nameOmitted records that a pod's SVID lacks a name. The pod keeps its identity, because any Service of its namespace
 // can select it.
 func (s *Service) nameOmitted(c caller, o *order, d *Denial) {
-	if !s.denials.allow(c) {
-		s.unlogged.add(s.log, d.Reason, c.remote)
+	if !s.denials.Allow(c.source()) {
+		s.unlogged.Add(s.log, d.Reason, c.remote)
 		return
 	}
 	detail := shorten(d.Detail) + "; the SVID is issued without it"

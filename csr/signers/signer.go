@@ -10,14 +10,13 @@ import (
 	"math/rand/v2"
 	"time"
 
-	"golang.org/x/time/rate"
-
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/revocation"
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/csr/answers"
 	"github.com/chancery-project/chancery/csr/evidence"
+	"github.com/chancery-project/chancery/csr/internal/refusals"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/internal/text/human"
 	"github.com/chancery-project/chancery/trust"
@@ -58,13 +57,14 @@ type Config struct {
 
 // Signer signs Kubernetes certificate requests. Its methods are safe for concurrent use.
 type Signer struct {
-	config  Config
-	chains  answers.Cache
-	denials *rate.Limiter // limits the audit records of refusals
+	config   Config
+	chains   answers.Cache
+	denials  refusals.Rate
+	unlogged refusals.Counts
 }
 
 // New returns a signer.
-func New(c Config) *Signer { return &Signer{config: c, denials: rate.NewLimiter(10, 200)} }
+func New(c Config) *Signer { return &Signer{config: c, denials: refusals.NewRate(time.Second, 1000)} }
 
 // API labels the certificates that this package issues, as distinct from those of the APIs in csr.
 const API = "kubernetes"
@@ -262,7 +262,12 @@ func refusalOf(err error) *Refusal {
 
 // auditRefusal appends a refusal to the audit log. Nothing was signed, so it does not wait for the disk.
 func (s *Signer) auditRefusal(r *Refusal, requested string, who audit.Requester) {
-	if !s.denials.Allow() {
+	source := "user " + who.User
+	if who.Namespace != "" {
+		source = "namespace " + who.Namespace
+	}
+	if !s.denials.Allow(source) {
+		s.unlogged.Add(s.config.Log, r.Reason, source)
 		return
 	}
 	detail := text.Shorten(r.Detail, 500)

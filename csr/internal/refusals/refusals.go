@@ -1,0 +1,60 @@
+// Package refusals bounds the audit records of refused requests, which any caller can cause at will.
+package refusals
+
+import (
+	"sync"
+	"time"
+
+	"golang.org/x/time/rate"
+
+	"github.com/chancery-project/chancery/ca/audit"
+	"github.com/chancery-project/chancery/internal/limits"
+	"github.com/chancery-project/chancery/internal/text/human"
+)
+
+// share is the inverse of the share of records that one source can use.
+const share = 5
+
+// Rate limits records in total and for each source, so that no source can hide the others.
+type Rate struct {
+	all  *rate.Limiter
+	each *limits.Rate[string]
+}
+
+// NewRate allows a burst of records, and then one per interval.
+func NewRate(interval time.Duration, burst int) Rate {
+	return Rate{rate.NewLimiter(rate.Every(interval), burst), limits.NewRate[string](share*interval, burst/share)}
+}
+
+// Allow reports whether a refusal gets a record of its own.
+func (r Rate) Allow(source string) bool {
+	_, ok := r.each.Allow(source)
+	return ok && r.all.Allow()
+}
+
+// Counts summarizes the refusals that get no record of their own, in one record per reason and minute. The zero value
+// is ready.
+type Counts struct {
+	mu       sync.Mutex
+	byReason map[string]int
+}
+
+// Add counts a refusal. The summary names where the first one of its minute came from.
+func (c *Counts) Add(log *audit.Log, reason, from string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.byReason == nil {
+		c.byReason = map[string]int{}
+	}
+	if c.byReason[reason]++; c.byReason[reason] > 1 {
+		return
+	}
+	time.AfterFunc(time.Minute, func() {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		detail := human.Count(c.byReason[reason], "more refusal") + " in the last minute, the first from " + from
+		delete(c.byReason, reason)
+		// If this fails, the metrics still have them.
+		log.Note(audit.Record{Event: audit.Denied, Reason: reason, Detail: detail})
+	})
+}

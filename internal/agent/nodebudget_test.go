@@ -3,10 +3,12 @@ package agent
 import (
 	"fmt"
 	"log/slog"
+	"slices"
 	"strings"
 	"testing"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/csr/agents"
 	"github.com/chancery-project/chancery/policy"
 )
 
@@ -56,5 +58,27 @@ func TestOneNamespacesPoliciesCannotFillANodeAgent(t *testing.T) {
 	p.budget.keep(func(uid string) bool { return uid != "0" })
 	if asked("late").GetKey() == before.GetKey() || !send("tenant", "late") {
 		t.Error("the pod does not get its set again although there is room")
+	}
+}
+
+func TestPodsBeyondTheLimitDoNotCostTheOthersTheirStream(t *testing.T) {
+	p := &nodePolicies{node: &node{}, pods: map[string]*podRules{}, listed: true}
+	for i := range maxNodePods + 1 {
+		uid, w := fmt.Sprintf("%04d", maxNodePods-i), policy.Workload{Namespace: "shop", ServiceAccount: "web"}
+		p.budget.add(uid, w.Namespace)
+		p.pods[uid] = &podRules{Rules: NewRules("", w, slog.New(slog.DiscardHandler)), pod: &pod{uid: uid}, order: uint64(i)}
+	}
+	asksForNewest := func() bool {
+		all, _ := p.Asked()
+		if err := agents.CheckWorkloads(all); err != nil || len(all) != maxNodePods {
+			t.Fatalf("%d subscriptions: %v", len(all), err)
+		}
+		return slices.ContainsFunc(all, func(w *chanceryv1.PolicyWorkload) bool { return w.GetPodUid() == "0000" })
+	}
+	if asksForNewest() {
+		t.Error("the newest pod displaced an older one")
+	}
+	if delete(p.pods, "0500"); !asksForNewest() {
+		t.Error("the newest pod did not take a free place")
 	}
 }

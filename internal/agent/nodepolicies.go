@@ -32,14 +32,16 @@ type nodePolicies struct {
 	changed  notify.Signal
 	budget   policyBudget
 
-	mu     sync.Mutex           // guards the rest
-	pods   map[string]*podRules // by UID
-	listed bool                 // the current stream's server has listed the pods
+	mu         sync.Mutex           // guards the rest
+	pods       map[string]*podRules // by UID
+	subscribed uint64               // how many have subscribed so far
+	listed     bool                 // the current stream's server has listed the pods
 }
 
 type podRules struct {
 	*Rules
 	pod     *pod
+	order   uint64          // of its subscription
 	waiting context.Context // canceled once policies are known, or after firstPoliciesWait
 }
 
@@ -89,7 +91,8 @@ func (p *nodePolicies) subscribe(pod *pod) *podRules {
 	file := filepath.Join(p.node.settings.policyDir(), pod.uid)
 	waiting, known := context.WithTimeout(pod.ctx, firstPoliciesWait)
 	p.budget.add(pod.uid, pod.spec.Load().workload().Namespace)
-	r := &podRules{NewRules(file, pod.spec.Load().workload(), pod.logger), pod, waiting}
+	p.subscribed++
+	r := &podRules{NewRules(file, pod.spec.Load().workload(), pod.logger), pod, p.subscribed, waiting}
 	r.enforced.LimitCompiled(func(size int) error { return p.budget.compiled(pod.uid, size) })
 	p.pods[pod.uid] = r
 	if pod.ctx.Err() == nil {
@@ -140,7 +143,13 @@ func (p *nodePolicies) Asked() (all []*chanceryv1.PolicyWorkload, changed <-chan
 	if !listed { // the server ignores requests for pods that it has not listed
 		return nil, changed
 	}
-	for _, r := range p.all() {
+	// A server closes the stream of an agent that asks for more. Pods that came first keep their places.
+	pods := p.all()
+	if len(pods) > maxNodePods {
+		slices.SortFunc(pods, func(a, b *podRules) int { return cmp.Compare(a.order, b.order) })
+		pods = pods[:maxNodePods]
+	}
+	for _, r := range pods {
 		asked, _ := r.Table.Asked()
 		attempt, refused := p.budget.state(r.pod.uid)
 		for _, w := range asked {

@@ -28,6 +28,9 @@ const (
 // ErrFull means that a change was refused for lack of room.
 var ErrFull = errors.New("the limit for machines, join tokens and registrations is reached")
 
+// ErrTooLarge means that a change exceeds what the store takes at once.
+var ErrTooLarge = errors.New("the change is too large")
+
 // Tx is a change in progress. Reading it includes its own writes.
 type Tx struct {
 	// Share is the percentage of the limit up to which this change may grow the entries. It starts as 100, and may be
@@ -119,8 +122,8 @@ func (t *Table) commit(ctx context.Context, tx *Tx) error {
 	case len(changes) == 0:
 		return replica.ErrUnchanged
 	case written > changeRooms*t.room:
-		return fmt.Errorf("the change has %d KiB; the limit for one change in this store is %d KiB: split it",
-			written>>10, changeRooms*t.room>>10)
+		return fmt.Errorf("%w: it has %d KiB, and the limit for one change in this store is %d KiB; split it",
+			ErrTooLarge, written>>10, changeRooms*t.room>>10)
 	case grows && size > MaxBytes/100*tx.Share:
 		return fmt.Errorf("%w: they take %d of %d MiB; remove unused ones", ErrFull, t.state.size>>20, MaxBytes>>20)
 	case grows && backlog(next) > t.room:

@@ -187,6 +187,23 @@ func TestThousandsOfEntriesFitInOneRequest(t *testing.T) {
 	}
 }
 
+func TestAChangeThatTheStoreRefusesIsAuditedAsRefused(t *testing.T) {
+	f := newFixture(t)
+	var all []*request
+	for i := range 10_000 {
+		q := on(fmt.Sprint("host-", i/10), fmt.Sprint("/service-", i), "uid:1")
+		q.Hint = fmt.Sprint(i, strings.Repeat("x", 1000))
+		all = append(all, q)
+	}
+	f.refused(ReasonLimit, "split it", func() error {
+		_, err := f.ApplyRegistrations(t.Context(), file(all...))
+		return err
+	})
+	if log := string(must(os.ReadFile(f.logPath))); !strings.Contains(log, "not confirmed by the store") {
+		t.Errorf("the log ends with %s", log[max(0, len(log)-600):])
+	}
+}
+
 // A server of format 7 cannot decode a row with names.
 func TestTermsWaitForEveryReplica(t *testing.T) {
 	f := newFixture(t)

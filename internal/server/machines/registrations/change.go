@@ -34,7 +34,7 @@ func invalid(reason string, err error) *access.Rejection {
 
 // failed returns the status for the error of a command, and audits it if it is a refusal.
 func (g *Registry) failed(actor, command string, err error) error {
-	if errors.Is(err, rows.ErrFull) {
+	if errors.Is(err, rows.ErrFull) || errors.Is(err, rows.ErrTooLarge) {
 		err = access.Reject(ReasonLimit, "%v", err)
 	}
 	r, refused := errors.AsType[*access.Rejection](err)
@@ -119,6 +119,8 @@ func (g *Registry) transact(
 		return g.write(tx, again)
 	})
 	if err != nil {
+		// The log has the changes already, and must not suggest that they were made. If it fails, err matters more.
+		_ = access.Record(g.config.Log, actor, fmt.Sprintf("%s: not confirmed by the store: %v", command, err))
 		return nil, g.failed(actor, command, err)
 	}
 	return changes, nil

@@ -75,7 +75,7 @@ func (m *Manager) outline(doc *document.Document, q Asked, now time.Time) (Plan,
 			p.Phases = migrationPhases(p.Phases, doc.Present(c.Domain), q.Migrate)
 		}
 	} else {
-		p.Phases = m.issuerPhases(now)
+		p.Phases = m.issuerPhases(reason, now)
 	}
 	for i := range p.Phases {
 		if x := &p.Phases[i]; x.Phase == document.PhaseReissue && reason.Urgent() {
@@ -108,19 +108,27 @@ func (m *Manager) typicalLifetime() time.Duration {
 	return m.config.LeafTTL
 }
 
-func (m *Manager) rootPhases(reason document.Reason, now time.Time) []PlannedPhase {
-	longest, floor := m.longestLifetime(now), m.floor(reason)
-	consumers := "each agent and its consumers have acknowledged the new bundle; other clients have renewed, or their " +
-		"certificates have expired"
-	distribute := PlannedPhase{
-		Phase: document.PhaseDistribute, Does: "distributes a bundle with both roots; the old issuer keeps signing",
-		WaitsFor: []string{"each server has the new document", consumers}, Least: max(floor, 0),
-		Most: max(longest, floor+propagationEstimate),
+// distributePhase plans the phase distribute. Issuer rotations wait for readers too, because published copies include
+// CRLs.
+func (m *Manager) distributePhase(does, consumers string, reason document.Reason, longest time.Duration) PlannedPhase {
+	floor := m.floor(reason)
+	p := PlannedPhase{
+		Phase: document.PhaseDistribute, Does: does, WaitsFor: []string{"each server has the new document", consumers},
+		Least: max(floor, 0), Most: max(longest, floor+propagationEstimate),
 	}
 	if floor > 0 {
-		distribute.WaitsFor = append(distribute.WaitsFor, fmt.Sprintf(
+		p.WaitsFor = append(p.WaitsFor, fmt.Sprintf(
 			"readers that cannot acknowledge (federated peers, ConfigMaps) have had %s", human.Duration(floor)))
 	}
+	return p
+}
+
+func (m *Manager) rootPhases(reason document.Reason, now time.Time) []PlannedPhase {
+	longest := m.longestLifetime(now)
+	consumers := "each agent and its consumers have acknowledged the new bundle; other clients have renewed, or their " +
+		"certificates have expired"
+	distribute := m.distributePhase("distributes a bundle with both roots; the old issuer keeps signing",
+		consumers, reason, longest)
 	reissue := PlannedPhase{
 		Phase: document.PhaseReissue, Does: "certificates of the old root's issuers are replaced as they are renewed",
 		WaitsFor: []string{"each consumer has acknowledged a certificate under the new root, or its old one has expired",
@@ -139,18 +147,14 @@ func (m *Manager) rootPhases(reason document.Reason, now time.Time) []PlannedPha
 	}
 }
 
-func (m *Manager) issuerPhases(now time.Time) []PlannedPhase {
+func (m *Manager) issuerPhases(reason document.Reason, now time.Time) []PlannedPhase {
 	longest := m.longestLifetime(now)
 	return []PlannedPhase{
 		{Phase: document.PhasePrepare, Does: "creates a new issuer under the same root, with a new key",
 			WaitsFor: []string{"the key store"}},
-		{
-			Phase: document.PhaseDistribute, Does: "distributes the new issuer's CRL; the old issuer keeps signing",
-			WaitsFor: []string{"each server has the new document",
-				"each agent and its consumers have acknowledged it; other clients have renewed, or their certificates " +
-					"have expired"},
-			Most: longest,
-		},
+		m.distributePhase("distributes the new issuer's CRL; the old issuer keeps signing",
+			"each agent and its consumers have acknowledged it; other clients have renewed, or their certificates "+
+				"have expired", reason, longest),
 		{Phase: document.PhaseActivate, Does: "the new issuer takes over signing",
 			WaitsFor: []string{"each server signs with it"}, Most: propagationEstimate},
 		{

@@ -242,8 +242,10 @@ func TestPlan(t *testing.T) {
 		if want := "after distribute begins and before retire. The rotation waits"; !strings.Contains(notes, want) {
 			t.Errorf("the notes lack %q:\n%s", want, notes)
 		}
-		if got := strings.Join(root.Phases[1].WaitsFor, "\n"); !strings.HasSuffix(got, "have had 10 min") {
-			t.Errorf("distribute waits for %s", got)
+		for _, d := range []PlannedPhase{root.Phases[1], issuer.Phases[1]} {
+			if got := strings.Join(d.WaitsFor, "\n"); !strings.HasSuffix(got, "have had 10 min") || d.Least != 10*time.Minute {
+				t.Errorf("distribute waits at least %s, for %s", d.Least, got)
+			}
 		}
 		if a.k.Document().Version != version || a.m.Status().Rotation != nil {
 			t.Error("a plan changed something")

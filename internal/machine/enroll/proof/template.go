@@ -30,7 +30,7 @@ var (
 // and path allows slashes.
 var filters = map[string]func(string) string{
 	"user":   func(s string) string { return s[:max(0, strings.LastIndex(s, "@"))] },
-	"domain": func(s string) string { return s[strings.LastIndex(s, "@")+1:] },
+	"domain": func(s string) string { _, domain, _ := strings.CutLast(s, "@"); return domain },
 	"lower":  strings.ToLower,
 	"hash":   func(s string) string { return digest([]byte(s)) },
 	"first":  func(s string) string { return s },

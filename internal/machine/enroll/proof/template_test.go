@@ -40,6 +40,7 @@ func TestIDTemplates(t *testing.T) {
 		"/a/{repository}":            "does not fit",
 		"/a/{email}":                 "does not fit",
 		"/a/{sub|user}":              "does not fit",
+		"/a/{sub|domain}":            "does not fit",
 		"/a/{groups}":                "has 2 values",
 		"/a/{absent}":                "is missing",
 		"/a/{up}":                    "segment",

@@ -360,6 +360,17 @@ func TestFailureLeavesNothing(t *testing.T) {
 	}
 }
 
+func TestAnAbsoluteOutputMayEndInASlash(t *testing.T) {
+	dir := t.TempDir()
+	text := strings.Replace(soon(crashing), "output: made", "output: "+dir+"/made/", 1)
+	if _, err := hold(t, dir, text, true); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := os.Stat(filepath.Join(dir, "made", "root.pem")); err != nil {
+		t.Error(err)
+	}
+}
+
 func TestNothingIsOverwritten(t *testing.T) {
 	dir := t.TempDir()
 	log, err := audit.Open(filepath.Join(dir, "audit.jsonl"))

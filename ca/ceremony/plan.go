@@ -11,7 +11,6 @@ import (
 	"math/big"
 	"os"
 	"path/filepath"
-	"strings"
 	"time"
 
 	"github.com/chancery-project/chancery/ca"
@@ -93,9 +92,6 @@ func NewPlan(c Config, o Options) (*Plan, error) {
 			return nil, fmt.Errorf("%s (%s): %w", s.field, s.Name, err)
 		}
 		if err := s.made.draft.Zlint(); err != nil {
-			if !strings.Contains(p.domain.String(), ".") {
-				err = fmt.Errorf("%w: trust domain %s must contain a dot, such as example.org", err, p.domain)
-			}
 			return nil, fmt.Errorf("%s (%s): %w", s.field, s.Name, err)
 		}
 	}
@@ -109,7 +105,7 @@ func isDir(path string) bool {
 
 func (p *Plan) path(name string) string {
 	if filepath.IsAbs(name) {
-		return name
+		return filepath.Clean(name)
 	}
 	return filepath.Join(p.options.Dir, name)
 }

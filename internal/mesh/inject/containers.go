@@ -103,12 +103,15 @@ func (in *Injector) setup(annotations map[string]string, hasProbes bool) (corev1
 	c.VolumeMounts = append(c.VolumeMounts, corev1.VolumeMount{Name: bootstrapVolume, MountPath: bootstrapDir})
 	for _, key := range []string{excludeInboundPorts, excludeOutboundPorts, excludeOutboundNetworks} {
 		list := annotations[key]
-		if key == excludeInboundPorts && hasProbes {
-			list = strings.TrimPrefix(fmt.Sprintf("%s,%d", list, probe.Port), ",")
-		}
 		_, err := capture.ParsePorts(list)
 		if key == excludeOutboundNetworks {
 			_, err = capture.ParseNetworks(list)
+		}
+		if err == nil && key == excludeInboundPorts && hasProbes {
+			list = strings.TrimPrefix(fmt.Sprintf("%s,%d", list, probe.Port), ",")
+			if _, err = capture.ParsePorts(list); err != nil {
+				err = fmt.Errorf("%w, counting port %d for the pod's probes", err, probe.Port)
+			}
 		}
 		if err != nil {
 			return c, fmt.Errorf("annotation %s: %w", key, err)

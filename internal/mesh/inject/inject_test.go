@@ -163,6 +163,19 @@ func TestRejectedPods(t *testing.T) {
 	}
 }
 
+func TestTheProbePortCountsAsExcluded(t *testing.T) {
+	pod := func(ports int) string {
+		return "metadata: {annotations: {chancery.dev/exclude-inbound-ports: '" + strings.Repeat("9000,", ports) + "'}}\n" +
+			"spec: {containers: [{name: a, readinessProbe: {httpGet: {port: 80}}}]}"
+	}
+	if _, rejection := admit(pod(63)); rejection != "" {
+		t.Error(rejection)
+	}
+	if _, rejection := admit(pod(64)); !strings.Contains(rejection, "more than 64 entries, counting port 15020") {
+		t.Errorf("got %q", rejection)
+	}
+}
+
 func TestBadReviews(t *testing.T) {
 	for _, body := range [][]byte{nil, []byte("{}"), bytes.Repeat([]byte(" "), maxReview+1)} {
 		w := httptest.NewRecorder()

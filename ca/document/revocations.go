@@ -78,8 +78,8 @@ func (d *Document) Revoke(td trust.Domain, r Revocation) (Revocation, error) {
 	}
 	if len(state.Revocations) >= MaxRevocations {
 		return r, fmt.Errorf(
-			"the limit of %d revocations is reached: those by serial, node or time are removed once the "+
-				"certificates have expired, those of an identity some time after `chancery restore`",
+			"the limit of %d revocations is reached: those by serial are removed once the certificate has "+
+				"expired, those by node or time after 90 days, and those of an identity 90 days after `chancery restore`",
 			len(state.Revocations))
 	}
 	b := make([]byte, 8)

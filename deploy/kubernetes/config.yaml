@@ -6,7 +6,7 @@ metadata:
   namespace: chancery
 data:
   server.yaml: |
-    # CHANGE: the trust domain can never be changed later.
+    # CHANGE: choose the trust domain now; changing it later is a migration (docs/migration.md).
     trustDomain: cluster.local
     listen: 0.0.0.0:8443
     serverNames: [chancery.chancery.svc, chancery.chancery.svc.cluster.local, chancery-servers.chancery.svc, chancery-servers.chancery.svc.cluster.local]

@@ -61,7 +61,8 @@ policy:
 # JWT-SVIDs (docs/jwt.md). Off by default, because versions without them cannot read a state that has JWT keys.
 jwt:
   enabled: false
-  # Keys of the group `jwt` (docs/config.md). With an issuer, the Service chancery-oidc:8081 serves OIDC discovery.
+  # Keys of the group `jwt` (docs/config.md). With an issuer, the Service chancery-oidc:8081 serves OIDC discovery,
+  # so discovery.listen has no effect.
   config: {}
 
 # DNS names and common names for pods that opt in, and for registrations (docs/dns-names.md). The servers then read

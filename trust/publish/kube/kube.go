@@ -212,8 +212,9 @@ func (p *Publisher) look() bool {
 	return was == nil || *was != c
 }
 
-// Unpublished lists the objects that do not have the current roots yet; a rotation waits for them. Objects left to
-// another manager are excluded. It is empty unless this replica is the leader.
+// Unpublished lists the objects that do not have the current roots yet; a rotation waits for them. ConfigMaps left to
+// another manager are excluded, but not the live ClusterTrustBundle, which pods select by this CA's signer name. It is
+// empty unless this replica is the leader.
 func (p *Publisher) Unpublished() []string {
 	if !p.config.Drives() {
 		return nil

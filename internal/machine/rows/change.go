@@ -88,13 +88,30 @@ func (tx *Tx) each(prefix string, tags []Tag, visit func(*row)) {
 // Change calls f with the newest entries and stores all its writes or none. After a conflict f runs again, so it must
 // have no other effects. If it changes no entry, nothing is stored.
 func (t *Table) Change(ctx context.Context, f func(*Tx) error) error {
-	return t.config.Replica.Change(ctx, func(next *document.Document) error {
-		tx := &Tx{Share: 100, base: &t.state, next: next, writes: map[string]*row{}, tagged: map[Tag][]*row{}}
-		if err := cmp.Or(f(tx), tx.err); err != nil {
-			return err
-		}
-		return t.commit(ctx, tx)
+	return t.config.Replica.Change(ctx, func(next *document.Document) error { return t.apply(ctx, next, f) })
+}
+
+// errTried abandons a change that would have been stored.
+var errTried = errors.New("the change was only tried")
+
+// Try is like Change, with the same limits, but stores nothing.
+func (t *Table) Try(ctx context.Context, f func(*Tx) error) error {
+	err := t.config.Replica.Change(ctx, func(next *document.Document) error {
+		return cmp.Or(t.apply(ctx, next, f), errTried)
 	})
+	if errors.Is(err, errTried) {
+		return nil
+	}
+	return err
+}
+
+// apply puts the writes of f into the next document.
+func (t *Table) apply(ctx context.Context, next *document.Document, f func(*Tx) error) error {
+	tx := &Tx{Share: 100, base: &t.state, next: next, writes: map[string]*row{}, tagged: map[Tag][]*row{}}
+	if err := cmp.Or(f(tx), tx.err); err != nil {
+		return err
+	}
+	return t.commit(ctx, tx)
 }
 
 // commit puts the writes of tx into its document. The caller holds the change lock.

@@ -195,12 +195,26 @@ func TestAChangeThatTheStoreRefusesIsAuditedAsRefused(t *testing.T) {
 		q.Hint = fmt.Sprint(i, strings.Repeat("x", 1000))
 		all = append(all, q)
 	}
-	f.refused(ReasonLimit, "split it", func() error {
-		_, err := f.ApplyRegistrations(t.Context(), file(all...))
-		return err
+	for _, dryRun := range []bool{true, false} {
+		q := file(all...)
+		q.DryRun = dryRun
+		f.refused(ReasonLimit, "split it", func() error { _, err := f.ApplyRegistrations(t.Context(), q); return err })
+	}
+	if n := strings.Count(string(must(os.ReadFile(f.logPath))), "registration create"); n > 0 {
+		t.Errorf("the log has %d registrations that were not created", n)
+	}
+}
+
+func TestAChangeThatFailsAfterItsRecordsIsAuditedAsFailed(t *testing.T) {
+	f, plans := newFixture(t), 0
+	_, err := f.transact(t.Context(), "alice", "registration apply", false, func(*rows.Tx) ([]change, error) {
+		if plans++; plans > 1 {
+			return nil, errors.New("the store is down")
+		}
+		return nil, nil
 	})
-	if log := string(must(os.ReadFile(f.logPath))); !strings.Contains(log, "not confirmed by the store") {
-		t.Errorf("the log ends with %s", log[max(0, len(log)-600):])
+	if log := string(must(os.ReadFile(f.logPath))); err == nil || !strings.Contains(log, "apply: failed: the store is down") {
+		t.Errorf("got %v, and the log %s", err, log)
 	}
 }
 

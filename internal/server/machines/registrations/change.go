@@ -79,24 +79,18 @@ func summary(r *document.Registration) string {
 	return text
 }
 
-// errDryRun abandons a transaction.
-var errDryRun = errors.New("dry run")
-
 // transact plans changes and, unless dryRun is set, audits and stores them. It plans twice, because the audit log
 // comes first, and stores nothing if the plans differ.
 func (g *Registry) transact(
 	ctx context.Context, actor, command string, dryRun bool, plan func(*rows.Tx) ([]change, error),
 ) (changes []change, err error) {
-	err = g.config.Rows.Change(ctx, func(tx *rows.Tx) (err error) {
-		if changes, err = plan(tx); err == nil {
-			err = g.write(tx, changes)
+	err = g.config.Rows.Try(ctx, func(tx *rows.Tx) (err error) {
+		if changes, err = plan(tx); err != nil {
+			return err
 		}
-		if err == nil {
-			err = errDryRun
-		}
-		return err
+		return g.write(tx, changes)
 	})
-	if !errors.Is(err, errDryRun) {
+	if err != nil {
 		return nil, g.failed(actor, command, err)
 	}
 	if dryRun {
@@ -120,7 +114,7 @@ func (g *Registry) transact(
 	})
 	if err != nil {
 		// The log has the changes already, and must not suggest that they were made. If it fails, err matters more.
-		_ = access.Record(g.config.Log, actor, fmt.Sprintf("%s: not confirmed by the store: %v", command, err))
+		_ = access.Record(g.config.Log, actor, fmt.Sprintf("%s: failed: %v", command, err))
 		return nil, g.failed(actor, command, err)
 	}
 	return changes, nil
@@ -138,7 +132,7 @@ func (g *Registry) audit(actor, command string, changes []change) error {
 			return status.Error(codes.Unavailable, err.Error())
 		}
 	}
-	return access.Record(g.config.Log, actor, fmt.Sprintf("%s: %d changed", command, len(changes)))
+	return access.Record(g.config.Log, actor, command+": "+human.Count(len(changes), "change"))
 }
 
 // write makes changes in a transaction, and checks the machines and groups that gain a registration.
@@ -185,7 +179,7 @@ func admit(others map[string]entry, r *document.Registration) error {
 	}
 	if len(others) >= maxPerTarget {
 		return access.Reject(ReasonLimit,
-			"%s already has %d registrations, which is the limit", targetOf(r), len(others))
+			"%s would have more than %d registrations, which is the limit", targetOf(r), maxPerTarget)
 	}
 	return nil
 }

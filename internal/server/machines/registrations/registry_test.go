@@ -249,7 +249,7 @@ func TestRefusalsStoreNothing(t *testing.T) {
 		"old replica": func(f *fixture, _ *request) {
 			f.oldReplica = errors.New("old replica")
 		},
-		"already has 400": func(f *fixture, _ *request) { f.fill(maxPerTarget, "a") },
+		"more than 400": func(f *fixture, _ *request) { f.fill(maxPerTarget, "a") },
 	} {
 		f, q := newFixture(t), &request{SpiffeId: "/a", Machine: "a", Selectors: []string{"uid:1"}}
 		spoil(f, q)

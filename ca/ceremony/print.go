@@ -85,7 +85,7 @@ func (p *Plan) printCertificate(b *strings.Builder, s *step) {
 	}
 	if p.options.Log == nil && s.NotBefore == "" {
 		line(b, "valid", fmt.Sprintf("from the time of signing minus %s to %s",
-			ca.DefaultBackdate, text.Time(c.NotAfter)))
+			human.Duration(ca.DefaultBackdate), text.Time(c.NotAfter)))
 	} else {
 		line(b, "valid", span(c.NotBefore, c.NotAfter))
 	}

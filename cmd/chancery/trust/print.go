@@ -192,7 +192,7 @@ func printDomain(out io.Writer, format string, d *chanceryv1.TrustedDomain, now 
 	case x.Since == nil:
 		l.add("  bundle    there is none yet")
 	case x.From != "":
-		l.add("  bundle    number %s, imported at %s (%s ago), from %s",
+		l.add("  bundle    number %s, stored at %s (%s ago), from %s",
 			x.number(), stamp(*x.Since), x.age(now), x.From)
 	default:
 		l.add("  bundle    number %s, with a root of %s (%s ago)", x.number(), stamp(*x.Since), x.age(now))

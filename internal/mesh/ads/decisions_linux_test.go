@@ -20,6 +20,7 @@ import (
 	"github.com/chancery-project/chancery/internal/mesh/ads/plaintext"
 	"github.com/chancery-project/chancery/internal/pki/pkitest"
 	"github.com/chancery-project/chancery/policy"
+	"github.com/chancery-project/chancery/test/process"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -265,6 +266,9 @@ func TestForbiddenConnectionsClose(t *testing.T) {
 
 // STRICT would close these, so they must be found although they never end.
 func TestOpenPlaintextStreamsAreLogged(t *testing.T) {
+	if process.Full() {
+		t.Skip("at the real interval, a sampled entry can take minutes; `make test` runs this with a short one")
+	}
 	for name, upgrade := range map[string]bool{"stream": false, "upgrade": true} {
 		t.Run(name, func(t *testing.T) {
 			eachEnvoy(t, func(t *testing.T, w *world, tool string) {

@@ -9,6 +9,7 @@ func TestIDTemplates(t *testing.T) {
 	c := claims{
 		"repository": "acme/shop", "email": "Ada@Example.org", "groups": []any{"ops", "dev"}, "up": "..", "sub": "a:b",
 		"kubernetes.io": map[string]any{"namespace": "x"}, "https://example.org/team": "red", "climb": "a/../b",
+		"host": "corp.example",
 	}
 	for text, want := range map[string]string{
 		"":                                     "",
@@ -41,6 +42,8 @@ func TestIDTemplates(t *testing.T) {
 		"/a/{email}":                 "does not fit",
 		"/a/{sub|user}":              "does not fit",
 		"/a/{sub|domain}":            "does not fit",
+		"/a/{host|user}":             "does not fit",
+		"/a/{host|domain}":           "does not fit",
 		"/a/{groups}":                "has 2 values",
 		"/a/{absent}":                "is missing",
 		"/a/{up}":                    "segment",

@@ -21,6 +21,9 @@ var releases string
 // machinesRelease added machines, JWT-SVIDs, the node agent, log retention, the chart and the generated references.
 const machinesRelease = "01e23d2c"
 
+// rowsRelease added rows, document formats 6 to 8, backups, the consumer journal and the Broker API.
+const rowsRelease = "a5c620ea"
+
 // release is an installed release.
 type release struct {
 	commit, dir string
@@ -57,10 +60,15 @@ func sinceForSlowTests() string {
 
 // eachRelease runs a parallel subtest for each release since a commit.
 func eachRelease(t *testing.T, since string, test func(*testing.T, release)) {
+	eachReleaseIf(t, func(r release) bool { return r.since(since) }, test)
+}
+
+// eachReleaseIf runs a parallel subtest for each release that applies accepts by its commit.
+func eachReleaseIf(t *testing.T, applies func(release) bool, test func(*testing.T, release)) {
 	t.Parallel()
 	for line := range strings.Lines(releases) {
 		commit, tool, _ := strings.Cut(strings.TrimSpace(line), " ")
-		if (release{commit: commit}).since(since) {
+		if applies(release{commit: commit}) {
 			t.Run(commit, func(t *testing.T) {
 				t.Parallel()
 				test(t, release{commit, process.Tool(t, tool)})

@@ -9,6 +9,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -48,6 +49,7 @@ type site struct {
 	listen      string            // of the server
 	metrics     map[string]string // the HTTP address of each process, by the name of its config file
 	inputs      map[string]bool   // the files that the test wrote
+	wrapper     []string          // a command that runs the binary, if any
 }
 
 // newSite returns one directory as the release and as this tree use it. It has the token of workloadID.
@@ -55,7 +57,10 @@ func newSite(t *testing.T, r release) (old, now site) {
 	dir, err := os.MkdirTemp("", "compat") // t.TempDir can be too long for a socket's path
 	check(t, err)
 	t.Cleanup(func() { os.RemoveAll(dir) })
-	old = site{t, dir, r.binary(), process.FreeAddr(t), map[string]string{}, map[string]bool{"jwks.json": true}}
+	old = site{
+		T: t, dir: dir, binary: r.binary(), listen: process.FreeAddr(t),
+		metrics: map[string]string{}, inputs: map[string]bool{"jwks.json": true},
+	}
 	tokens, err := parts.NewTokens(old.path("jwks.json"))
 	check(t, err)
 	workload, err := tokens.Pod("default", "web", "web-1", "node-1")
@@ -118,7 +123,10 @@ func (s site) configureSidecar(name, more string) {
 // configureNode writes the config of a node agent, and returns the keys that its server needs. The node has one
 // other pod, of the service account db. The site's token is replaced by one from the same cluster.
 func (s site) configureNode(name string) (serverKeys string) {
-	api := apiserver.Start(s, "")
+	return s.configureNodeIn(apiserver.Start(s, ""), name)
+}
+
+func (s site) configureNodeIn(api *apiserver.Server, name string) (serverKeys string) {
 	agent, err := api.CreatePod(s.Context(), apiserver.NewPod("agent", "agent", "node-1"))
 	check(s.T, err)
 	_, err = api.CreatePod(s.Context(), apiserver.NewPod("db", "db", "node-1"))
@@ -146,8 +154,14 @@ func postgresStore(t *testing.T) string {
 	return fmt.Sprintf("postgres: {url: %q}", db.URL(db.Database(t), pgtest.Admin))
 }
 
-func kubernetesStore(t *testing.T) string {
-	return fmt.Sprintf("kubernetes: {namespace: kube-system, kubeconfig: %q}", apiserver.Start(t, "").AdminKubeconfig)
+func kubernetesStore(t *testing.T) string { return storeIn(apiserver.Start(t, ""), "kube-system") }
+
+func storeIn(api *apiserver.Server, namespace string) string {
+	return fmt.Sprintf("kubernetes: {namespace: %s, kubeconfig: %q}", namespace, api.AdminKubeconfig)
+}
+
+func (s site) commandLine(args string) []string {
+	return slices.Concat(s.wrapper, []string{s.binary}, strings.Fields(args))
 }
 
 // try runs a command and returns its standard output. It may end in <FILE, for standard input.
@@ -156,7 +170,8 @@ func (s site) try(args string) (string, error) {
 	args, input, redirected := strings.Cut(args, "<")
 	ctx, cancel := context.WithTimeout(s.Context(), timeout)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, s.binary, strings.Fields(args)...)
+	line := s.commandLine(args)
+	cmd := exec.CommandContext(ctx, line[0], line[1:]...)
 	cmd.Dir, cmd.Stderr = s.dir, &stderr
 	if redirected {
 		cmd.Stdin = strings.NewReader(s.read(input))
@@ -262,9 +277,8 @@ func (s site) field(text, key string) string {
 }
 
 func (s site) launch(name, args string) *process.Process {
-	return process.Start(s, process.Config{
-		Name: filepath.Base(name), Path: s.binary, Dir: s.dir, Args: strings.Fields(args),
-	})
+	line := s.commandLine(args)
+	return process.Start(s, process.Config{Name: filepath.Base(name), Path: line[0], Dir: s.dir, Args: line[1:]})
 }
 
 // start runs a server or an agent with NAME.yaml until the probe, /readyz or /healthz, succeeds.
@@ -292,4 +306,4 @@ func (s site) stop(all ...*process.Process) {
 }
 
 // loadFailure matches the log line of a process that goes on without one of its files.
-var loadFailure = regexp.MustCompile(`(?m)^.*((WARN|ERROR).* file=.* reason=|ignoring the cached).*$`)
+var loadFailure = regexp.MustCompile(`(?m)^.*((WARN|ERROR).* file=.* reason=|ignoring the (cached|SVID cache)).*$`)

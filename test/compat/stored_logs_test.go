@@ -85,6 +85,12 @@ func (s site) awaitFiles(patterns ...string) {
 // issue requests certificates for workloadID over Istio's API, and returns the serial of the last.
 func (s site) issue(count int, lifetime time.Duration) string {
 	s.Helper()
+	return s.issueTo([]string{s.read("token")}, count, lifetime)
+}
+
+// issueTo is issue for several tokens, which take turns.
+func (s site) issueTo(tokens []string, count int, lifetime time.Duration) string {
+	s.Helper()
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM([]byte(s.read("roots.pem")))
 	conn, err := grpc.NewClient(s.listen,
@@ -99,18 +105,21 @@ func (s site) issue(count int, lifetime time.Duration) string {
 		Csr:              string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: csr})),
 		ValidityDuration: int64(lifetime.Seconds()),
 	}
-	ctx := metadata.AppendToOutgoingContext(s.Context(), "authorization", "Bearer "+s.read("token"))
-	responses := make([]*securityv1alpha1.IstioCertificateResponse, count)
+	var last *securityv1alpha1.IstioCertificateResponse
 	var group errgroup.Group
 	group.SetLimit(16)
-	for i := range responses {
-		group.Go(func() (err error) {
-			responses[i], err = securityv1alpha1.NewIstioCertificateServiceClient(conn).CreateCertificate(ctx, request)
+	for i := range count {
+		group.Go(func() error {
+			ctx := metadata.AppendToOutgoingContext(s.Context(), "authorization", "Bearer "+tokens[i%len(tokens)])
+			response, err := securityv1alpha1.NewIstioCertificateServiceClient(conn).CreateCertificate(ctx, request)
+			if i == count-1 {
+				last = response
+			}
 			return err
 		})
 	}
 	check(s.T, group.Wait())
-	chain, err := trust.ParseCertificates([]byte(responses[count-1].GetCertChain()[0]))
+	chain, err := trust.ParseCertificates([]byte(last.GetCertChain()[0]))
 	check(s.T, err)
 	return fmt.Sprintf("%x", chain[0].SerialNumber.Bytes())
 }

@@ -27,6 +27,19 @@ func (s site) register() {
 	s.configure("machine", "machine: {stateDir: vm}, socket: machine.sock")
 }
 
+// machineFiles returns the files of the machine vm that upgrade.machines checks, and more.
+func machineFiles(more ...string) []string {
+	return append(more, "vm/machine.json", "vm/machine-roots.pem", "vm/machine-bundle.json",
+		"vm/machine-bundle.json.jwt", "vm/machine-bundle.json.federation", "vm/agent.cache", "vm/cache.key",
+		"vm/agent.consumers")
+}
+
+// nodeFiles returns the files of a node agent that upgrade.node checks, and more.
+func nodeFiles(more ...string) []string {
+	return append(more, "cache.key", "node/agent.bundle.cache", "node/agent.consumers", "node/agent.bundle",
+		"node/agent.bundle.federation", "node/agent.bundle.jwt")
+}
+
 // machines covers document format 5 and its export, join tokens, an unfinished enrollment, and a machine's state
 // directory with its cache.
 func (u upgrade) machines() {
@@ -48,9 +61,7 @@ func (u upgrade) machines() {
 		u.Fatal("a machine enrolled without a server")
 	}
 	wantAgent := old.field(old.read("vm/agent.consumers"), "agent")
-	u.handOver("export", "later/machine-key.pending", "vm/machine.json", "vm/machine-roots.pem",
-		"vm/machine-bundle.json", "vm/machine-bundle.json.jwt", "vm/machine-bundle.json.federation",
-		"vm/agent.cache", "vm/cache.key", "vm/agent.consumers")
+	u.handOver(machineFiles("export", "later/machine-key.pending")...)
 
 	// Without a server, the SVID comes from the cache and the token's key from the JWT bundle file.
 	agent = now.start("agent", "machine", "/healthz")
@@ -69,9 +80,7 @@ func (u upgrade) machines() {
 	now.await("machine list"+c, "/machine/vm", "/machine/later")
 	now.stop(agent, server)
 
-	restored := u.restore("jwt: {}")
-	now.run("replica forget server" + restored) // its issuance log stayed behind
-	server = now.start("server", "r/server", "/readyz")
+	restored, server := u.startRestored("jwt: {}")
 	now.await("machine list"+restored, "/machine/vm")
 	now.await("registration list"+restored, "/billing")
 	now.stop(server)
@@ -87,8 +96,7 @@ func (u upgrade) node() {
 	old.awaitFile("node/agent.bundle.jwt")
 	old.stop(agent, server)
 	wantAgent := old.field(old.read("node/agent.consumers"), "agent")
-	u.handOver("cache.key", "node/agent.bundle.cache", "node/agent.consumers", "node/agent.bundle",
-		"node/agent.bundle.federation", "node/agent.bundle.jwt")
+	u.handOver(nodeFiles()...)
 
 	now.replace("node.yaml", "roots.pem", "missing.pem")
 	agent = now.start("agent", "node", "/healthz")

@@ -48,6 +48,16 @@ func TestStored(t *testing.T) {
 		{"retention", machinesRelease, upgrade.retention},
 		{"mesh", machinesRelease, upgrade.mesh},
 		{"siblings", machinesRelease, upgrade.siblings},
+		{"pod policies", machinesRelease, upgrade.podPolicies},
+		{"session", machinesRelease, upgrade.session},
+		{"deadline", rowsRelease, upgrade.deadline},
+		{"format 8", rowsRelease, upgrade.format8},
+		{"rows in sqlite", rowsRelease, upgrade.rowsInSQLite},
+		{"rows in postgres", rowsRelease, upgrade.rowsInPostgres},
+		{"rows in kubernetes", rowsRelease, upgrade.rowsInKubernetes},
+		{"crash", rowsRelease, upgrade.crash},
+		{"machine workloads", rowsRelease, upgrade.machineWorkloads},
+		{"fleet", rowsRelease, upgrade.fleet},
 	}
 	eachRelease(t, "", func(t *testing.T, r release) {
 		for _, tc := range cases {
@@ -62,10 +72,10 @@ func TestStored(t *testing.T) {
 	})
 }
 
-// commonFiles are written in many cases, and checked by upgrade.authority, credentials, policies or retention. Those in
-// the last line have no content.
+// commonFiles are written in many cases, and checked by upgrade.authority, crash, credentials, policies or retention.
+// Those in the last line have no content.
 var commonFiles = strings.Fields(`
-	state.db* state.key state.mark roots.pem consumers.sealed policy-keys.json audit.jsonl
+	state.db* state.key state.mark roots.pem consumers.sealed consumers.journal server-names policy-keys.json audit.jsonl
 	log/checkpoint log/checkpoints/* log/log.key log/log.pub log/journal.? log/tile/*/*.p/*
 	agent.sock.consumers agent.sock.bundle agent.sock.bundle.federation
 	*.lock */*.lock disk.reserve audit.jsonl.bounded`)
@@ -82,18 +92,24 @@ func (u upgrade) handOver(patterns ...string) {
 		}
 		return err
 	}))
+	u.checkCovered(files, patterns, commonFiles)
+}
+
+// checkCovered fails for a name that matches no pattern, and for a required pattern that matches no name.
+func (u upgrade) checkCovered(names, required, optional []string) {
+	u.Helper()
 	matches := func(pattern, name string) bool {
 		ok, err := filepath.Match(pattern, name)
 		check(u.T, err)
 		return ok
 	}
-	for _, name := range files {
-		if !slices.ContainsFunc(slices.Concat(patterns, commonFiles), func(p string) bool { return matches(p, name) }) {
+	for _, name := range names {
+		if !slices.ContainsFunc(slices.Concat(required, optional), func(p string) bool { return matches(p, name) }) {
 			u.Errorf("the release stores %s, which no check covers", name)
 		}
 	}
-	for _, p := range patterns {
-		if !slices.ContainsFunc(files, func(name string) bool { return matches(p, name) }) {
+	for _, p := range required {
+		if !slices.ContainsFunc(names, func(name string) bool { return matches(p, name) }) {
 			u.Errorf("the release did not write %s", p)
 		}
 	}
@@ -101,6 +117,12 @@ func (u upgrade) handOver(patterns ...string) {
 
 // export has the release write the file "export", whose document must have this format.
 func (u upgrade) export(format int) {
+	u.Helper()
+	u.exportAs(1, format)
+}
+
+// exportAs is export for any format of the file itself.
+func (u upgrade) exportAs(exportFormat, format int) {
 	u.Helper()
 	u.old.run("state export -o export" + c)
 	var file struct {
@@ -113,7 +135,7 @@ func (u upgrade) export(format int) {
 	check(u.T, json.Unmarshal([]byte(u.old.read("export")), &file))
 	check(u.T, json.Unmarshal(file.Export.Document, &stored))
 	u.old.equal("the formats of the export and its document",
-		fmt.Sprint(file.Export.Format, stored.Document.Format), fmt.Sprint(1, format))
+		fmt.Sprint(file.Export.Format, stored.Document.Format), fmt.Sprint(exportFormat, format))
 }
 
 // restore imports the export into a new store, and returns the flag that selects its server.
@@ -122,6 +144,14 @@ func (u upgrade) restore(keys string) string {
 	u.now.configureServer("r/server", sqlite, keys)
 	u.now.run("state import export -c r/server.yaml --as test --confirm " + parts.TrustDomain)
 	return " -c r/server.yaml"
+}
+
+// startRestored is restore, and also starts the new store's server.
+func (u upgrade) startRestored(keys string) (config string, server *process.Process) {
+	u.Helper()
+	config = u.restore(keys)
+	u.now.run("replica forget server" + config) // its issuance log stayed behind
+	return config, u.now.start("server", "r/server", "/readyz")
 }
 
 // authority covers the document in the middle of a rotation, its export, the replica's record, both logs and the

@@ -1,0 +1,136 @@
+package compat
+
+import (
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/rand"
+	"encoding/json"
+	"fmt"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/go-jose/go-jose/v4"
+	"github.com/go-jose/go-jose/v4/jwt"
+	"github.com/google/uuid"
+
+	"github.com/chancery-project/chancery/ca/board"
+	"github.com/chancery-project/chancery/test/bench/parts"
+	"github.com/chancery-project/chancery/test/process"
+)
+
+// crash covers what a killed server leaves: the journal of its consumers, its former names, and the marker that turns
+// log retention on.
+func (u upgrade) crash() {
+	const register = "registration create --machine vm --id /db --selector uid:1 --dns-name "
+	old, now := u.old, u.now
+	admins := fmt.Sprintf("admins: ['spiffe://%s/admin/alice'], adminListen: %q", parts.TrustDomain, process.FreeAddr(u))
+	old.configureServer("server", sqlite, admins+", serverNames: [localhost, former.example.org]")
+	old.run("authority init" + c)
+	server := old.startServer()
+	old.run("admin-cert create /admin/alice --write alice" + c)
+	retention := old.field(old.run("status -o json"+c), "retention")
+	server.Kill()
+	<-server.Done()
+	if info, err := os.Stat(old.path("consumers.sealed")); err == nil && info.Size() > 0 {
+		u.Fatal("the killed server saved its consumers")
+	}
+	u.handOver("consumers.journal", "server-names", "audit.jsonl.bounded", "admin.sock", "alice/admin-cert.txt", "alice/*.pem")
+
+	now.configureServer("server", sqlite, admins)
+	server = now.startServer()
+	now.eventually("retention stays on", func() (string, error) { return now.report("status -o json" + c) },
+		`"retention": "`+retention)
+	_, err := now.try(register + "former.example.org" + c)
+	now.contains("the refusal of the server's former name", fmt.Sprint(err), "reserved")
+	now.run(register + "other.example.org" + c)
+	now.await("rotate start --root" + c)
+	now.await("rotate status"+c, "/admin/alice")
+	now.stop(server)
+}
+
+// fleet covers the forms that only large numbers bring about: consumers.sealed in parts, a status record with a packed
+// list of revoked certificates, and the full CRLs beside an agent's cache.
+func (u upgrade) fleet() {
+	if !process.Full() {
+		u.Skip("issues 50,000 certificates; set CHANCERY_FULL=1")
+	}
+	const (
+		pods, certificates = 20_001, board.MaxRevoked + 1 // each is the least that needs the new form
+		fetchBilling       = "svid fetch -o json --id /billing --socket machine.sock"
+	)
+	old, now := u.old, u.now
+	store := postgresStore(u.T)
+	tokens := old.podTokens(pods)
+	old.configureServer("server", "replica: a, "+store, "jwt: {}")
+	old.run("authority init" + c)
+	server := old.startServer()
+	old.joinToken("vm")
+	old.run("join --token-file vm.token --state-dir vm")
+	old.register()
+	last := old.issueTo(tokens, certificates, time.Hour)
+	old.await("log search "+last+c, workloadID)
+	_, err := old.report("revoke " + workloadID + c)
+	check(u.T, err)
+	agent := old.start("agent", "machine", "/readyz")
+	old.awaitFiles("vm/agent.cache.crls")
+	serial := old.field(old.await(fetchBilling, billingID), "serial")
+	old.stop(agent, server)
+	if !strings.HasPrefix(old.read("consumers.sealed"), "chancery consumers 2\n") {
+		u.Fatal("the release did not write consumers.sealed in version 2")
+	}
+	u.handOver(machineFiles("consumers.sealed", "vm/agent.cache.crls")...)
+
+	// An agent discards its whole cache unless it can verify the full CRLs.
+	agent = now.start("agent", "machine", "/healthz")
+	now.equal("the cached SVID", now.field(now.await(fetchBilling), "serial"), serial)
+	now.stop(agent)
+
+	// A new replica has another log, so it knows these certificates only from the release's status record. A plain list
+	// could not have that many.
+	b := now
+	b.listen = process.FreeAddr(u)
+	b.configureServer("b/server", "replica: b, "+store, "jwt: {}")
+	server = b.start("server", "b/server", "/readyz")
+	b.awaitHTTP("b/server", "/metrics", fmt.Sprintf("%s%d\n", used("revoked_certificates"), certificates))
+	b.stop(server)
+
+	check(u.T, os.Remove(now.path("consumers.journal"))) // it has the same consumers
+	server = now.startServer()
+	var consumers int
+	_, sample, _ := strings.Cut(now.awaitHTTP("server", "/metrics", used("consumers")), used("consumers"))
+	if fmt.Sscan(sample, &consumers); consumers < pods {
+		u.Errorf("the server has %d consumers, want at least %d", consumers, pods)
+	}
+	now.stop(server)
+}
+
+// used starts the sample of a limit's use.
+func used(limit string) string { return fmt.Sprintf("chancery_capacity_used{name=%q} ", limit) }
+
+// podTokens replaces the site's token issuer, and returns a token of workloadID for each of many pods. They are signed
+// with ECDSA, because the RSA of parts.Tokens would take a minute.
+func (s site) podTokens(pods int) (tokens []string) {
+	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	check(s.T, err)
+	private := jose.JSONWebKey{Key: key, KeyID: "pods", Algorithm: string(jose.ES256), Use: "sig"}
+	keys, err := json.Marshal(jose.JSONWebKeySet{Keys: []jose.JSONWebKey{private.Public()}})
+	check(s.T, err)
+	s.write("jwks.json", string(keys))
+	signer, err := jose.NewSigner(jose.SigningKey{Algorithm: jose.ES256, Key: private}, nil)
+	check(s.T, err)
+	object := func(name string) map[string]string { return map[string]string{"name": name, "uid": uuid.NewString()} }
+	node, account := object("node-1"), object("web")
+	for i := range pods {
+		token, err := jwt.Signed(signer).Claims(map[string]any{
+			"iss": parts.TokenIssuer, "aud": parts.TokenAudience, "sub": "system:serviceaccount:default:web",
+			"iat": time.Now().Unix(), "exp": time.Now().Add(time.Hour).Unix(),
+			"kubernetes.io": map[string]any{
+				"namespace": "default", "node": node, "serviceaccount": account, "pod": object(fmt.Sprint("web-", i)),
+			},
+		}).Serialize()
+		check(s.T, err)
+		tokens = append(tokens, token)
+	}
+	return tokens
+}

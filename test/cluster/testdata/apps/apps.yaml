@@ -48,15 +48,17 @@ items:
           image: images.test/apps:1
           securityContext: {allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
           volumeMounts: [{name: tmp, mountPath: /tmp}, {name: nginx, mountPath: /etc/nginx}]
-          args: ['truncate -s 40000000 /tmp/file; exec nginx']
+          # nginx drops its connections on SIGTERM, and finishes them on SIGQUIT. The signal interrupts the first wait.
+          args:
+          - |
+            truncate -s 40000000 /tmp/file
+            trap 'kill -QUIT $!' TERM
+            nginx &
+            wait $! || wait $!
           readinessProbe: {tcpSocket: {port: 8080}, periodSeconds: 2, timeoutSeconds: 10}
           lifecycle:
-            preStop:
-              exec:
-                command:
-                - sh
-                - -c
-                - sleep 10; while [ -e /tmp/stay ]; do sleep 1; done; nginx -s quit; sleep 600
+            # The hook must return before nginx exits; see "Shutdown" in docs/applications.md.
+            preStop: {exec: {command: [sh, -c, 'sleep 10; while [ -e /tmp/stay ]; do sleep 1; done']}}
 - apiVersion: apps/v1
   kind: Deployment
   metadata: {name: db}

@@ -144,11 +144,28 @@ func testOutage(n *node, l *load) {
 // testDrain drains the node that has a server and no Envoy.
 func testDrain(n *node, l *load) {
 	defer n.sh("kubectl uncordon n3")
-	n.sh("kubectl drain n3 --ignore-daemonsets --timeout 3m; kubectl -n chancery rollout status statefulset/chancery")
+	n.sh("kubectl cordon n3")
+	awaitCordonSeen(n)
+	n.sh("kubectl drain n3 --ignore-daemonsets --timeout 3m")
+	// The StatefulSet's status can predate the eviction, so look at the pods first.
+	n.await(`kubectl -n chancery get pods -l app.kubernetes.io/name=chancery -o json |
+		jq -r '[.items[].spec.nodeName | values] | "\(length) are scheduled"'`, "3 are scheduled")
+	n.sh("kubectl -n chancery rollout status statefulset/chancery")
 	if nodes := serverNodes(n); len(strings.Fields(nodes)) != 3 || strings.Contains(nodes, "n3") {
 		n.Fatalf("after the drain of n3, the servers run on %q", nodes)
 	}
 	l.awaitRenewal(n)
+}
+
+// awaitCordonSeen waits until the scheduler knows that a node is cordoned. It watches nodes and pods separately, so it
+// can otherwise see an evicted pod's replacement first. The probe fits no node, and the scheduler reports the reason
+// for each. It does not retry a pod when a node is cordoned, so each attempt needs a new one.
+func awaitCordonSeen(n *node) {
+	n.Helper()
+	n.await(`trap 'kubectl delete pod cordon-probe --ignore-not-found' EXIT
+		kubectl run cordon-probe --image images.test/pause:1 --overrides '{"spec": {"nodeSelector": {"no": "node"}}}'
+		kubectl wait --for=condition=PodScheduled=false pod/cordon-probe
+		kubectl get pod cordon-probe -o 'jsonpath={.status.conditions[*].message}'`, "1 node(s) were unschedulable")
 }
 
 const healthy = "No problems found"

@@ -126,8 +126,12 @@ func TestModesSwitchWithoutLoss(t *testing.T) {
 		c.expectGet(uncaptured, "http://"+webIP+":8081/", "closed")
 		c.expectGet(uncaptured, "https://"+webIP+":8443/", "closed")
 
-		w.web.enforce(policy.PeerModes{Mode: policy.Disable})
+		// A client waits only clientDelay for the server, and a busy machine can take longer to update a listener. So
+		// the server accepts each new transport before the client learns of it.
+		w.web.enforce(policy.PeerModes{Mode: policy.Permissive})
+		c.expectGet(uncaptured, direct, "plain")
 		put(w.table, webService(false))
+		w.web.enforce(policy.PeerModes{Mode: policy.Disable})
 		c.expectGet(uncaptured, direct, "plain")
 		c.expectGet(captured, declared, "plain")
 		forced := service("forced", 2, port(80, mesh.HTTP, web(httpPort, false)))
@@ -141,8 +145,9 @@ func TestModesSwitchWithoutLoss(t *testing.T) {
 			return c.get(captured, "http://10.96.0.2/")
 		})
 
-		put(w.table, webService(true))
 		w.web.enforce(policy.PeerModes{Mode: policy.Permissive})
+		c.expectGet(captured, "http://10.96.0.2/", "mtls client")
+		put(w.table, webService(true))
 		c.expectGet(captured, declared, "mtls client")
 		for _, stop := range stops {
 			stop()

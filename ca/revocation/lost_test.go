@@ -11,6 +11,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/chancery-project/chancery/ca"
@@ -193,6 +194,10 @@ func TestD13MoreThanFits(t *testing.T) {
 // TestD13PluggedInIssuerThatOneReplicaLacks: whose files are not there yet has its CRL from another, and does not acknowledge it (decisions D4
 // and D7).
 func TestD13PluggedInIssuerThatOneReplicaLacks(t *testing.T) {
+	synctest.Test(t, testD13PluggedInIssuerThatOneReplicaLacks)
+}
+
+func testD13PluggedInIssuerThatOneReplicaLacks(t *testing.T) {
 	dir := t.TempDir()
 	plug(t, dir, x509.KeyUsageCertSign|x509.KeyUsageCRLSign)
 	dirs := map[string]string{"a": filepath.Join(dir, "cacerts"), "b": filepath.Join(dir, "cacerts of b")}

@@ -17,6 +17,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/chancery-project/chancery/ca"
@@ -315,6 +316,10 @@ func (f *fleet) settled(what string, revoked ...*x509.Certificate) {
 // TestD13RevokedOnAllReplicas: what one replica issued and another is asked to revoke is on the CRLs of all, which say the same under the
 // same number; that takes few versions of the document.
 func TestD13RevokedOnAllReplicas(t *testing.T) {
+	synctest.Test(t, testD13RevokedOnAllReplicas)
+}
+
+func testD13RevokedOnAllReplicas(t *testing.T) {
 	f := newFleet(t, "a", "b", "c")
 	a, b, c := f.replicas["a"], f.replicas["b"], f.replicas["c"]
 	a1, b1, b2, c1 := a.issue(web, "n1"), b.issue(web, "n1"), b.issue(db, "n2"), c.issue(db, "n1")
@@ -351,6 +356,7 @@ func TestD13RevokedOnAllReplicas(t *testing.T) {
 	time.Sleep(1500 * time.Millisecond)
 	quiet := f.shop.writes.Load()
 	time.Sleep(1500 * time.Millisecond)
+	synctest.Wait()
 	if n := f.shop.writes.Load(); n != quiet {
 		t.Errorf("with nothing to do there are %d more versions", n-quiet)
 	}
@@ -434,6 +440,10 @@ func TestD13StoreThatIsDown(t *testing.T) {
 
 // TestD4AnIssuerWaitsForAllReplicas: all that live have its CRL out and can open its key before it signs.
 func TestD4AnIssuerWaitsForAllReplicas(t *testing.T) {
+	synctest.Test(t, testD4AnIssuerWaitsForAllReplicas)
+}
+
+func testD4AnIssuerWaitsForAllReplicas(t *testing.T) {
 	f := newFleet(t, "a", "b", "c")
 	a := f.replicas["a"]
 	f.run()

@@ -10,6 +10,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -18,6 +19,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
+	"google.golang.org/grpc/test/bufconn"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 )
@@ -50,11 +52,17 @@ func setCheckpoint(t *testing.T, s string) {
 // start returns a hub and what connects an agent to it.
 func start(t *testing.T) (*Hub, func(id string) chanceryv1.Issuance_SyncClient) {
 	t.Helper()
-	h := New(Config{Metrics: prometheus.NewRegistry(), Checkpoints: checkpoints})
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
+	return startOn(t, l)
+}
+
+// startOn is start with a listener, and the options that agents need to reach it.
+func startOn(t *testing.T, l net.Listener, via ...grpc.DialOption) (*Hub, func(string) chanceryv1.Issuance_SyncClient) {
+	h := New(Config{Metrics: prometheus.NewRegistry(), Checkpoints: checkpoints})
+	via = append(via, grpc.WithTransportCredentials(insecure.NewCredentials()))
 	g := grpc.NewServer(grpc.ForceServerCodecV2(NewCodec()))
 	chanceryv1.RegisterIssuanceServer(g, server{hub: h})
 	var wg sync.WaitGroup
@@ -66,7 +74,7 @@ func start(t *testing.T) (*Hub, func(id string) chanceryv1.Issuance_SyncClient) 
 	t.Cleanup(func() { g.Stop(); wg.Wait() })
 	return h, func(id string) chanceryv1.Issuance_SyncClient {
 		t.Helper()
-		conn, err := grpc.NewClient(l.Addr().String(), grpc.WithTransportCredentials(insecure.NewCredentials()))
+		conn, err := grpc.NewClient("passthrough:///"+l.Addr().String(), via...)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -155,7 +163,14 @@ func TestASlowAgentHoldsUpNobody(t *testing.T) {
 
 // TestSlowAgentsShareWhatTheyAreSent: a hundred agents that do not read hold one copy of what they are sent, not one each.
 func TestSlowAgentsShareWhatTheyAreSent(t *testing.T) {
-	h, dial := start(t)
+	synctest.Test(t, testSlowAgentsShareWhatTheyAreSent)
+}
+
+func testSlowAgentsShareWhatTheyAreSent(t *testing.T) {
+	l := bufconn.Listen(64 << 10)
+	h, dial := startOn(t, l, grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) {
+		return l.DialContext(ctx)
+	}))
 	const agents, size = 100, 3 << 20
 	var all []chanceryv1.Issuance_SyncClient
 	for i := range agents {
@@ -180,7 +195,7 @@ func TestSlowAgentsShareWhatTheyAreSent(t *testing.T) {
 		}
 		return true
 	})
-	time.Sleep(100 * time.Millisecond) // into gRPC's hands
+	synctest.Wait() // until gRPC has taken all that it will
 	if held := inUse() - before; held > agents*size/2 {
 		t.Errorf("%d agents hold %d MB", agents, held>>20)
 	}

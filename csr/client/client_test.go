@@ -72,6 +72,14 @@ type world struct {
 
 func newWorld(t testing.TB, changes ...func(*csr.Config)) *world {
 	t.Helper()
+	w := newOfflineWorld(t, changes...)
+	w.addr, _ = w.serve("127.0.0.1:0")
+	return w
+}
+
+// newOfflineWorld starts no server, so it works in a synctest bubble.
+func newOfflineWorld(t testing.TB, changes ...func(*csr.Config)) *world {
+	t.Helper()
 	dir := t.TempDir()
 	w := &world{t: t, logPath: filepath.Join(dir, "audit.jsonl"), tokenFile: filepath.Join(dir, "token"), serverRoot: filepath.Join(dir, "roots.pem")}
 	w.log = must(audit.Open(w.logPath))
@@ -94,7 +102,6 @@ func newWorld(t testing.TB, changes ...func(*csr.Config)) *world {
 		f(&c)
 	}
 	w.base = c
-	w.addr, _ = w.serve("127.0.0.1:0")
 	return w
 }
 

@@ -2,9 +2,13 @@ package client_test
 
 import (
 	"context"
+	"net"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
+
+	"google.golang.org/grpc/test/bufconn"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/csr/client"
@@ -14,11 +18,16 @@ import (
 // TestStopsWithAnUpdateInHand: an agent that is told to stop while an update was read that it has not looked at yet, and that it has something to say
 // itself, ends nevertheless.
 func TestStopsWithAnUpdateInHand(t *testing.T) {
-	w := newWorld(t)
-	s, addr := w.newSyncing()
+	synctest.Test(t, testStopsWithAnUpdateInHand)
+}
+
+func testStopsWithAnUpdateInHand(t *testing.T) {
+	w, l := newOfflineWorld(t), bufconn.Listen(64<<10)
+	s := w.newSyncingOn(l)
 	own := w.identity(web)
 	c := w.config()
-	c.Servers, c.Current = []string{addr}, func() *trust.Identity { return own }
+	c.Servers, c.Current = []string{"127.0.0.1:1"}, func() *trust.Identity { return own }
+	c.Dial = func(ctx context.Context, _ string) (net.Conn, error) { return l.DialContext(ctx) }
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	var said atomic.Int32
@@ -45,9 +54,9 @@ func TestStopsWithAnUpdateInHand(t *testing.T) {
 		}
 	}
 	<-busy
-	time.Sleep(200 * time.Millisecond) // for the second to be read
+	synctest.Wait() // for the second to be read
 	cancel()
-	time.Sleep(200 * time.Millisecond) // and for its reader to see the end
+	synctest.Wait() // and for its reader to see the end
 	close(free)
 	select {
 	case err := <-ended:

@@ -62,13 +62,17 @@ func (s *syncing) Sync(stream chanceryv1.Issuance_SyncServer) error {
 // newSyncing serves with the world's certificate and returns where.
 func (w *world) newSyncing() (*syncing, string) {
 	w.t.Helper()
+	l := must(net.Listen("tcp", "127.0.0.1:0"))
+	return w.newSyncingOn(l), l.Addr().String()
+}
+
+func (w *world) newSyncingOn(l net.Listener) *syncing {
 	s := &syncing{streams: make(chan *syncStream)}
 	g := grpc.NewServer(grpc.Creds(credentials.NewTLS(trust.ServerTLS(w.own.Load))))
 	chanceryv1.RegisterIssuanceServer(g, s)
-	l := must(net.Listen("tcp", "127.0.0.1:0"))
 	go g.Serve(l)
 	w.t.Cleanup(g.Stop)
-	return s, l.Addr().String()
+	return s
 }
 
 // next waits for the agent's next stream.

@@ -344,6 +344,10 @@ func TestPassageEnds(t *testing.T) {
 
 // TestPassagesInTurn: what comes while a proxy is on its way waits until it has arrived; of several the newest counts.
 func TestPassagesInTurn(t *testing.T) {
+	synctest.Test(t, testPassagesInTurn)
+}
+
+func testPassagesInTurn(t *testing.T) {
 	m := newModel(t, rand.New(rand.NewPCG(1, 1)), httpChain)
 	m.enforce(setOf(1, "DENY a"), func() {})
 	n := uint64(2)
@@ -361,6 +365,7 @@ func TestPassagesInTurn(t *testing.T) {
 	eq(t, "denials", len(rulesOf(t, m.has[envoy.HTTPDeny])), 1)
 	eq(t, "what is allowed", len(rulesOf(t, m.has[envoy.HTTPAllow])), 0)
 	time.Sleep(2 * stateDelay)
+	synctest.Wait()
 	m.w.mu.Lock()
 	defer m.w.mu.Unlock()
 	for name, sub := range m.subs {

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
@@ -85,6 +86,10 @@ func start(t *testing.T, dir string, st *store.SQLite, sealer *keys.Sealer, name
 // TestD4DeskAnnouncesToAllReplicas: a desk says that an issuer may sign once each replica that lives has acknowledged it, and else who has not;
 // answers name the replicas whose certificates they do not know; agents get the checkpoints of all logs.
 func TestD4DeskAnnouncesToAllReplicas(t *testing.T) {
+	synctest.Test(t, testD4DeskAnnouncesToAllReplicas)
+}
+
+func testD4DeskAnnouncesToAllReplicas(t *testing.T) {
 	dir := t.TempDir()
 	st := must(store.CreateSQLite(t.Context(), filepath.Join(dir, "state.db")))
 	t.Cleanup(func() { st.Close() })

@@ -2,13 +2,16 @@ package distribution
 
 import (
 	"bytes"
+	"context"
 	"net"
 	"path/filepath"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/test/bufconn"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
@@ -29,7 +32,7 @@ func (s *server) connect(t *testing.T) chanceryv1.Issuance_SyncClient {
 			return s.Agents().Serve(agents.Caller{ID: "spiffe://cluster.local/ns/foo/sa/web"}, stream)
 		},
 	}}}, nil)
-	l := must(net.Listen("tcp", "127.0.0.1:0"))
+	l := bufconn.Listen(64 << 10)
 	served := make(chan error, 1)
 	go func() { served <- g.Serve(l) }()
 	t.Cleanup(func() {
@@ -38,14 +41,21 @@ func (s *server) connect(t *testing.T) chanceryv1.Issuance_SyncClient {
 			t.Error(err)
 		}
 	})
-	conn := must(grpc.NewClient(l.Addr().String(), grpc.WithTransportCredentials(insecure.NewCredentials())))
+	conn := must(grpc.NewClient("passthrough:///server", grpc.WithTransportCredentials(insecure.NewCredentials()),
+		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return l.DialContext(ctx) })))
 	t.Cleanup(func() { conn.Close() })
-	return must(chanceryv1.NewIssuanceClient(conn).Sync(t.Context()))
+	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
+	t.Cleanup(cancel)
+	return must(chanceryv1.NewIssuanceClient(conn).Sync(ctx))
 }
 
 // TestD6AgentsAreSentSignedBundles: signed by the key of the document, anew for each generation, and as soon as there is another key, as
 // where an older version has made the authority.
 func TestD6AgentsAreSentSignedBundles(t *testing.T) {
+	synctest.Test(t, testD6AgentsAreSentSignedBundles)
+}
+
+func testD6AgentsAreSentSignedBundles(t *testing.T) {
 	dir := t.TempDir()
 	st := must(store.CreateSQLite(t.Context(), filepath.Join(dir, "state.db")))
 	t.Cleanup(func() { st.Close() })
@@ -98,16 +108,14 @@ func TestD6AgentsAreSentSignedBundles(t *testing.T) {
 	update("a key that was made since", func(u *chanceryv1.SyncUpdate, b *chanceryv1.Bundle) bool {
 		return b.GetGeneration() == 2 && !bytes.Equal(u.GetSignedBundle().GetKey(), pinned)
 	})
-	for tries := 0; ; tries++ { // what is signed already is not sent again; CRLs may be, for a moment
-		sent := a.Agents().Published()
-		for range 10 {
-			a.resend()
-		}
-		if a.Agents().Published().Equal(sent) {
-			break
-		} else if tries == 20 {
-			t.Fatal("the same is sent again and again")
-		}
-		time.Sleep(100 * time.Millisecond)
+	time.Sleep(2 * time.Second) // the CRLs follow the changes
+	synctest.Wait()
+	sent := a.Agents().Published()
+	time.Sleep(time.Second) // so that another update would have a later time
+	for range 10 {
+		a.resend()
+	}
+	if !a.Agents().Published().Equal(sent) {
+		t.Error("the same is sent again")
 	}
 }

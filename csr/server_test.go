@@ -4,14 +4,13 @@ import (
 	"context"
 	"crypto/tls"
 	"net"
-	"runtime"
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/connectivity"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	reflectionpb "google.golang.org/grpc/reflection/grpc_reflection_v1"
 	"google.golang.org/grpc/status"
@@ -263,23 +262,25 @@ func TestCallsUnderWayAreFinished(t *testing.T) {
 	w := newWorld(t, withPods, func(w *world, c *csr.Config) {
 		c.Clusters["Kubernetes"] = csr.ClusterConfig{Cluster: waitsOnNode{w.pods, begun, goOn}}
 	})
-	answered := make(chan error, 1)
+	conn, ctx, answered := w.dial(nil), w.context(bearer(ztunnel())), make(chan error, 1)
 	go func() {
-		_, err := w.istio(bearer(ztunnel()), ask(webURI))
+		_, err := istio.NewIstioCertificateServiceClient(conn).CreateCertificate(ctx, ask(webURI))
 		answered <- err
 	}()
 	<-begun
 	stopped := make(chan error, 1)
 	go func() { stopped <- w.stop() }()
-	for !w.server.Stopping() {
-		runtime.Gosched()
+	if !conn.WaitForStateChange(ctx, connectivity.Ready) {
+		t.Error("the connection got no GOAWAY")
 	}
 	select {
 	case err := <-answered:
 		t.Errorf("cut off: %v", err)
+		answered <- err
 	case err := <-stopped:
 		t.Errorf("it did not wait: %v", err)
-	case <-time.After(100 * time.Millisecond):
+		stopped <- err
+	default:
 	}
 	close(goOn)
 	if err := <-answered; err != nil {

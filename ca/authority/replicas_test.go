@@ -591,7 +591,6 @@ func TestD7PluggedInFilesOfSeveralReplicas(t *testing.T) {
 	if _, err := old.Issuer(); err == nil || !strings.Contains(err.Error(), "names issuer "+second) || !strings.Contains(err.Error(), "they contain issuer "+first) {
 		t.Errorf("with the former files: %v", err)
 	}
-	time.Sleep(time.Millisecond)
 	if err := c.Store.GiveUp(t.Context(), "a"); err != nil {
 		t.Fatal(err)
 	}

@@ -218,7 +218,6 @@ func TestSuccessorsFaultsAtEachStep(t *testing.T) {
 			}
 			whole(t, name, dir, c, confirmed, before)
 			if d.Dead() {
-				time.Sleep(time.Millisecond)
 				k = driving(t, c)
 			}
 			if err := k.MakeSuccessors(t.Context(), "0123456789abcdef"); err != nil {

@@ -110,7 +110,7 @@ func (m *istioMesh) waitStatus(text string) {
 	Eventually(m.t, meshWait, fmt.Sprintf("status reports %q", text), func() error {
 		out, _, _ := Run(m.t, "", "status", "-c", m.chancery.Config, "-o", "json") // warnings set the exit code
 		if out == "" || strings.Contains(out, "publishing.failing") != (text != "") || !strings.Contains(out, text) {
-			time.Sleep(500 * time.Millisecond)
+			time.Sleep(500 * time.Millisecond) // each check starts a process
 			return errors.New(out)
 		}
 		return nil
@@ -171,7 +171,6 @@ func (m *istioMesh) cutOver(secret string, set ...string) (server, client *meshP
 func (m *istioMesh) waitRotation(gate string) {
 	m.t.Helper()
 	Eventually(m.t, 2*meshWait, fmt.Sprintf("the rotation reaches %q", gate), func() error {
-		time.Sleep(time.Second)
 		out := MustRun(m.t, "rotate", "status", "-c", m.chancery.Config, "-o", "json")
 		var s rotationStatus
 		m.check(json.Unmarshal([]byte(out), &s))
@@ -184,6 +183,7 @@ func (m *istioMesh) waitRotation(gate string) {
 				return nil
 			}
 		}
+		time.Sleep(time.Second) // each check starts a process
 		return errors.New(out)
 	})
 }
@@ -237,15 +237,18 @@ func (m *istioMesh) revoke(server *meshPod) {
 	resp.Body.Close()
 	MustRun(t, "revoke", p.pod.SPIFFEID(trustDomain), "-c", m.chancery.Config)
 	Eventually(t, meshWait, "the server's Envoy rejects the revoked certificate "+passage.ClientSerial, func() error {
-		time.Sleep(200 * time.Millisecond)
 		if _, err := Request(p.Envoy.Listen, true); err == nil {
+			time.Sleep(200 * time.Millisecond) // each handshake adds debug lines to the log
 			return errors.New("it is accepted")
 		}
 		return nil
 	})
-	if !strings.Contains(server.Log(), "certificate revoked") {
-		t.Errorf("the request failed for another reason than revocation:\n%s", server.LogTail(10))
-	}
+	Eventually(t, meshWait, "the server's Envoy logs revocation as the reason", func() error {
+		if !strings.Contains(server.Log(), "certificate revoked") {
+			return errors.New(server.LogTail(10))
+		}
+		return nil
+	})
 	m.remove(p)
 }
 

@@ -167,8 +167,12 @@ func TestRotationWaitsForLockedOutClients(t *testing.T) {
 
 	MustRun(t, "rotate", "start", "--root", "-c", s.Config)
 	s.awaitPhase(t, "distribute", idle)
-	mustIssue(t, conn, "the call that fetches the new root", Ask{Token: idleToken})
-	time.Sleep(3 * time.Second) // a call within a quarter of the lifetime is no evidence
+	fetched, err := Ask{Token: idleToken}.Certificate(t.Context(), conn)
+	if err != nil {
+		t.Fatalf("the call that fetches the new root: %v", err)
+	}
+	// The duration is the rule: a call within a quarter of the lifetime is no evidence, and starts that time again.
+	time.Sleep(time.Until(fetched.NotAfter)/4 + time.Millisecond)
 	mustIssue(t, conn, "the call that confirms it", Ask{Token: idleToken})
 
 	s.awaitPhase(t, "reissue", idle, "its pod is running, but its certificate expired")

@@ -172,7 +172,8 @@ func rotationOf(t *testing.T, s *Server) *rotationJSON {
 func TestD3PodCertificates(t *testing.T) {
 	t.Parallel()
 	up, err := apiserver.Launch(apiserver.Config{
-		Dir: t.TempDir(), APIServer: Tool(t, "kube-apiserver"), Etcd: Tool(t, "etcd"), Args: []string{"--authorization-mode=Node", "--enable-admission-plugins=NodeRestriction"},
+		Dir: t.TempDir(), APIServer: Tool(t, "kube-apiserver-newest"), Etcd: Tool(t, "etcd-newest"),
+		Args: []string{"--authorization-mode=Node", "--enable-admission-plugins=NodeRestriction"},
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -221,9 +222,8 @@ func TestD3PodCertificates(t *testing.T) {
 	Eventually(t, 20*time.Second, "the namespace has the roots", istioHas)
 
 	// The CA is killed: what is asked for meanwhile stays untouched, and is met afterwards.
-	s.Kill()
+	s.Kill() // returns when the process has exited
 	asked := node.ask(t, pod, "web")
-	time.Sleep(2 * time.Second)
 	if now := k.request(t, asked); now.ResourceVersion != asked.ResourceVersion {
 		t.Errorf("it was touched: %+v", now.Status)
 	}

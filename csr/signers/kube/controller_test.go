@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -92,11 +93,20 @@ func TestMissingPermissionsAreNamed(t *testing.T) {
 // A replica that is not the leader neither watches nor signs. It signs the pending requests when it becomes the leader.
 func TestOnlyTheLeaderSigns(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	var polls atomic.Int64
+	w := newWorld(t, func(w *world, c *Config, _ *signers.Config) {
+		c.Drives = func() bool { polls.Add(1); return w.leader.Load() }
+	})
 	w.resign()
 	p := w.pod("web-1")
 	asked := w.request(p, stub(newKey()))
-	time.Sleep(2 * time.Second) // leadership is polled once a second
+	before := polls.Load()
+	process.Eventually(t, 30*time.Second, "it has acted on two more checks of its leadership", func() error {
+		if n := polls.Load() - before; n < 3 {
+			return fmt.Errorf("it has begun %d", n)
+		}
+		return nil
+	})
 	if got := w.get(asked); len(got.Status.Conditions) > 0 || w.auditLines("intent", "PodCertificateRequest") > 0 {
 		t.Errorf("it was signed: %+v", got.Status)
 	}

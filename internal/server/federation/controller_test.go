@@ -151,7 +151,13 @@ func TestReplicasThatReadNone(t *testing.T) {
 	must(0, a.k.Change(t.Context(), func(*document.Document) error { return nil }))
 	var mu sync.Mutex
 	notes := []board.Note{{Replica: "b", Format: 3}}
-	a.config.Notes = func() []board.Note { mu.Lock(); defer mu.Unlock(); return notes }
+	next := notes // what the reads after the next one return
+	a.config.Notes = func() (now []board.Note) {
+		mu.Lock()
+		defer mu.Unlock()
+		now, notes = notes, next
+		return now
+	}
 	const why = "replica b has not reported support for federated trust domains (document format 4)"
 	for what, err := range map[string]error{
 		"a fetch": a.poller.Refresh(t.Context(), partner),
@@ -166,16 +172,13 @@ func TestReplicasThatReadNone(t *testing.T) {
 			t.Errorf("%s: %v; the document has format %d", what, err, doc.Format)
 		}
 	}
-	go func() { // its word comes while an admin waits
-		time.Sleep(200 * time.Millisecond)
-		mu.Lock()
-		defer mu.Unlock()
-		notes = []board.Note{{Replica: "b", Format: 4}}
-	}()
+	mu.Lock()
+	next = []board.Note{{Replica: "b", Format: 4}} // its report arrives while an admin waits
+	mu.Unlock()
 	if err := a.poller.Refresh(t.Context(), partner); err != nil || a.k.Document().Format != 4 {
 		t.Fatalf("%v; the document has format %d", err, a.k.Document().Format)
 	}
-	notes = nil
+	notes, next = nil, nil
 	w.show(8, root("second"))
 	if err := a.poller.Refresh(t.Context(), partner); err != nil || a.stored().Sequence != 8 {
 		t.Errorf("the next one: %v", err)

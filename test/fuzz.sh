@@ -1,31 +1,46 @@
 #!/usr/bin/env bash
-# Runs every fuzz target for a time, as many at once as there are processors, each with one worker: fuzz.sh 30s [PATTERN [REST]]
-# PATTERN is of the targets' names and folders, such as 'FuzzCSR' or 'ca/'; with REST, a time, those that it does not match run for
-# that long. All run, also after one that fails.
-# An input that fails lies in testdata/fuzz beside the target: it becomes a seed, to be committed with the fix.
+# Runs the fuzz targets, as many at once as there are processors, each with one worker.
+#
+#   fuzz.sh TIME [PATTERN [REST]]   PATTERN selects targets by "DIRECTORY NAME", such as 'FuzzCSR' or 'ca/'. They run
+#                                   for TIME each, and the others for REST if that is given.
+#   fuzz.sh compile                 only fills the build cache
+#
+# All targets run, also after one fails. The input that failed is saved in testdata/fuzz beside the target; commit it
+# with the fix.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-fuzztime=${1:-30s} pattern=${2:-.} rest=${3:-}
+export fuzztime=${1:-30s} pattern=${2:-.} rest=${3:-}
+scratch=$(mktemp -d) corpus=$(go env GOCACHE)/fuzz/$(go list -m)
+export scratch corpus
+trap 'rm -rf "$scratch"' EXIT
 
-one() {
-	dir=$1 target=$2 FUZZTIME=$3
-	begun=$SECONDS
-	# A long minimisation of inputs would eat the whole time.
-	if out=$(go test -vet=off -run '^$' -fuzz "^$target\$" -fuzztime "$FUZZTIME" -fuzzminimizetime 10x -parallel 1 "$dir" </dev/null 2>&1); then
-		execs=$(grep -oE 'execs: [0-9]+' <<<"$out" | tail -1 || true)
-		echo "ok   $dir $target: ${execs:-no execs}, $((SECONDS - begun)) s"
-	else
-		printf 'FAIL %s %s\n%s\n' "$dir" "$target" "$out"
-		return 1
-	fi
+# fuzz_package DIRECTORY: links the package's tests once, and runs each of its targets.
+fuzz_package() {
+	local dir=${1#./} binary=$scratch/${1//\//_}.test target time out execs status=0
+	for target in $(grep -hoE '^func Fuzz\w+' "$dir"/*_test.go | cut -d' ' -f2); do
+		time=$rest
+		if grep -qE "$pattern" <<<"$dir $target"; then time=$fuzztime; fi
+		[[ $time ]] || continue
+		[[ -e $binary ]] || GOGC=400 go test -vet=off -c -fuzz . -o "$binary" "./$dir" || return 1
+		[[ $time != compile ]] || break
+		# A long minimization of inputs would take the whole time.
+		if out=$(cd "$dir" && "$binary" -test.run '^$' -test.fuzz "^$target\$" -test.fuzztime "$time" \
+			-test.fuzzminimizetime 10x -test.parallel 1 -test.fuzzcachedir "$corpus/$dir" </dev/null 2>&1); then
+			execs=$(grep -oE 'execs: [0-9]+' <<<"$out" | tail -1)
+			echo "ok   $dir $target: ${execs:-no execs} in $time"
+		else
+			printf 'FAIL %s %s\n%s\n' "$dir" "$target" "$out"
+			status=1
+		fi
+	done
+	rm -f "$binary"
+	return $status
 }
-export -f one
+export -f fuzz_package
 
-grep -roE '^func Fuzz[A-Za-z0-9_]+' --include='*_test.go' . |
-	sed -E 's|^(.*)/[^/]+:func (Fuzz.*)$|\1 \2|' | sort | while read -r where target; do
-	if grep -qE "$pattern" <<<"$where $target"; then
-		echo "$where $target $fuzztime"
-	elif [ -n "$rest" ]; then
-		echo "$where $target $rest"
-	fi
-done | xargs -r -P "$(nproc)" -n 3 bash -c 'one "$0" "$1" "$2"' # xargs ends with an error if one of them did
+# Two compilers at once would compile the shared dependencies twice.
+jobs=$(nproc)
+[[ $fuzztime != compile ]] || jobs=1
+# shellcheck disable=SC2016
+grep -rlE '^func Fuzz' --include='*_test.go' . | xargs dirname | sort -u |
+	xargs -r -P "$jobs" -n 1 bash -c 'fuzz_package "$0"'

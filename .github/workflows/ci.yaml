@@ -13,17 +13,7 @@ concurrency:
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 
 jobs:
-  test:
-    runs-on: ubuntu-24.04
-    timeout-minutes: 120
-    # The tests need Debian, and root for the namespaces of their clusters.
-    container:
-      image: golang:1.27-bookworm
-      options: --privileged --init
-    steps:
-      - uses: actions/checkout@v4
-        with:
-          fetch-depth: 0 # test/compat builds the released commits
-          persist-credentials: false
-      - uses: ./.github/actions/setup
-      - run: .ci/run
+  stages: # those of .ci/run
+    uses: ./.github/workflows/stages.yaml
+    with:
+      suite: ci

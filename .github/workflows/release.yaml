@@ -12,34 +12,30 @@ env:
   IMAGE_REPOSITORY: ${{ vars.IMAGE_REPOSITORY }}
 
 jobs:
-  build:
+  settings:
     runs-on: ubuntu-24.04
-    timeout-minutes: 300
-    container:
-      image: golang:1.27-bookworm
-      options: --privileged --init
+    container: golang:1.27-bookworm
     steps:
       - uses: actions/checkout@v4
         with:
-          fetch-depth: 0
           persist-credentials: false
-      - uses: ./.github/actions/setup
       - name: Check the tag and the settings
         run: |
           version=$(make -s version)
           [ "$GITHUB_REF_NAME" = "v$version" ] || { echo "the tag must be v$version, as in Chart.yaml"; exit 1; }
           grep -qxF "## $version" CHANGELOG.md || { echo "CHANGELOG.md has no heading for $version"; exit 1; }
           [ -n "$IMAGE_REPOSITORY" ] || { echo "set the repository variable IMAGE_REPOSITORY"; exit 1; }
-      - run: make test-full # leaves the release that it tested in dist/
-      - uses: actions/upload-artifact@v4
-        with:
-          name: dist
-          path: dist
-          if-no-files-found: error
+
+  # No earlier result counts. The stage release uploads the files that it tested, as the artifact dist.
+  stages:
+    needs: settings
+    uses: ./.github/workflows/stages.yaml
+    with:
+      suite: full
 
   # The only job with credentials. It runs no code from the repository.
   publish:
-    needs: build
+    needs: stages
     runs-on: ubuntu-24.04
     timeout-minutes: 30
     permissions:

@@ -100,7 +100,7 @@ func TestStatusAndReadinessOfNodes(t *testing.T) {
 	t.Log("a node has no agent")
 	s.pod("alone", "web", "b")
 	s.reports("status", 0, `\ANo findings so far`, `^unknown .*: node b$`, `^nodes +2 with pods, 1 with a`)
-	full := os.Getenv("CHANCERY_FULL") != "" // the steps that wait for a grace period or a backoff
+	full := process.Full() // the steps that wait for a grace period or a backoff
 	if full {
 		s.reports("status", 2, `^warning +node.no-agent +1 node with pods but no agent pod: node b$`)
 	}

@@ -1,4 +1,4 @@
-//go:build pkcs11 && cgo
+//go:build pkcs11
 
 package server
 
@@ -6,10 +6,9 @@ import (
 	"fmt"
 	"testing"
 
-	p11 "github.com/miekg/pkcs11"
-
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/keys/keystest"
+	"github.com/chancery-project/chancery/internal/pki/hsmtest"
 )
 
 // TestSoftHSMServer runs a server whose keys lie in SoftHSM: made there by init, and of use after its sessions were closed
@@ -19,15 +18,7 @@ func TestSoftHSMServer(t *testing.T) {
 	srv := openedOn(t, "{sqlite: state.db}", fmt.Sprintf("keys: {pkcs11: %q}\n", hsm.URI))
 	// Before the server runs, and signs in the background: SoftHSM is a library in this process, which crashes or hangs if a session is
 	// closed while another thread uses it. So the server's own certificate, its CRL and the checks of its keys all meet the loss.
-	lib := p11.New(hsm.Module)
-	lib.Initialize() // it is already
-	slots, err := lib.GetSlotList(true)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := lib.CloseAllSessions(slots[0]); err != nil {
-		t.Fatal(err)
-	}
+	hsmtest.CloseAllSessions(t, hsm.Module)
 	defer runUntilReady(t, srv)()
 	for _, w := range srv.authority.Keys() {
 		key, err := w.Open(t.Context())

@@ -23,13 +23,18 @@ func TestRing(t *testing.T) {
 		pilot bool
 		steps []func(*ring)
 	}{
-		"root":                   {true, []func(*ring){rotatesRoot}},
+		"root":                   {false, []func(*ring){rotatesRoot}},
+		"root with Istio":        {true, []func(*ring){rotatesRoot}},
 		"issuer, early rollback": {false, []func(*ring){rotatesIssuer, rollsBackIn(document.PhasePrepare), rollsBackIn(document.PhaseDistribute)}},
 		"late rollback":          {false, []func(*ring){rollsBackIn(document.PhaseActivate), rollsBackIn(document.PhaseReissue)}},
-		"compromise":             {true, []func(*ring){replacesCompromised}},
+		"compromise":             {false, []func(*ring){replacesCompromised}},
+		"compromise with Istio":  {true, []func(*ring){replacesCompromised}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
+			if h.pilot {
+				Tool(t, "pilot-agent") // skip before anything starts
+			}
 			r := startRing(t, ringConfig{Seed: seed, Pilot: h.pilot, Kill: ringKill(t, 10*time.Second)})
 			for _, step := range h.steps {
 				step(r)

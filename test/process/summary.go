@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// SummaryPrefix starts each line of a failed test's output that test/report repeats at the end of the run.
+// SummaryPrefix starts each line of a failed test's output that test/stages repeats at the end of the run.
 const SummaryPrefix = "summary| "
 
 // LogSummary logs text that explains a failure. CI shows only the end of a run, which ordinary logs do not reach.

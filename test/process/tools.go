@@ -5,6 +5,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -37,21 +38,38 @@ var versions struct {
 	logged     map[string]bool
 }
 
-// Tool returns the path of a pinned tool in .tools (or in $CHANCERY_TOOLS). Where it is missing the test is skipped, or fails
-// when CI=true. Under -short the test is skipped. The first use of a tool logs its version.
+// OtherStage starts the message of a test that is skipped because its stage lacks a tool. The tool's name follows, and
+// test/stages checks that a stage with that tool runs the test.
+const OtherStage = "runs in the stage that has the tool "
+
+// Tool returns the path of a pinned tool in .tools (or in $CHANCERY_TOOLS), or of a file in it. Where it is missing the
+// test is skipped, or fails when CI=true. Under -short the test is skipped. The first use of a tool logs its version.
+//
+// A stage lists its tools in $CHANCERY_STAGE_TOOLS, and a test that needs another is skipped even if that is installed.
+// A stage that has the tool NAME-newest uses it for NAME.
 func Tool(t testing.TB, name string) string {
 	t.Helper()
 	SkipShort(t)
+	if list, inStage := os.LookupEnv("CHANCERY_STAGE_TOOLS"); inStage {
+		tools := strings.Fields(list)
+		if slices.Contains(tools, name+"-newest") {
+			name += "-newest"
+		}
+		if tool, _, _ := strings.Cut(name, "/"); !slices.Contains(tools, tool) {
+			t.Skip(OtherStage + tool)
+		}
+	}
 	path := filepath.Join(toolsDir(t), name)
 	if _, err := os.Stat(path); err != nil {
-		why := fmt.Sprintf("tool %s is not in %s; install it with test/tools/install.sh %s", name, filepath.Dir(path), name)
+		why := fmt.Sprintf("tool %s is not in %s; install it with test/tools/install.sh %s",
+			name, toolsDir(t), strings.Split(name, "/")[0])
 		if os.Getenv("CI") == "true" {
 			t.Fatal(why)
 		}
 		t.Skip(why)
 	}
-	if args := versionArgs[name]; args != nil {
-		logVersion(t, name, path)
+	if args := versionArgs[strings.TrimSuffix(name, "-newest")]; args != nil {
+		logVersion(t, name, path, args)
 	}
 	return path
 }
@@ -88,7 +106,7 @@ func Root(t testing.TB) string {
 	return ""
 }
 
-func logVersion(t testing.TB, name, path string) {
+func logVersion(t testing.TB, name, path string, args []string) {
 	t.Helper()
 	versions.Lock()
 	defer versions.Unlock()
@@ -96,7 +114,7 @@ func logVersion(t testing.TB, name, path string) {
 		return
 	}
 	// Standard output only: pilot-agent writes notes to standard error first.
-	out, err := exec.CommandContext(t.Context(), path, versionArgs[name]...).Output()
+	out, err := exec.CommandContext(t.Context(), path, args...).Output()
 	if err != nil {
 		t.Fatalf("asking %s for its version: %v", path, err)
 	}
@@ -108,5 +126,6 @@ func logVersion(t testing.TB, name, path string) {
 	versions.logged[name] = true
 }
 
-// Full reports whether tests should take their long form, as under `make test-full`.
+// Full reports whether tests should take their long form, as under `make test-full`. Only test files call it,
+// because test/stages reads those to find the tests that have a long form.
 func Full() bool { return os.Getenv("CHANCERY_FULL") != "" }

@@ -1,5 +1,9 @@
 name: Set up
-description: Adds what `make lint` and `make test` need to a Debian container with Go, and restores their caches.
+description: Adds what the stages need to a Debian container with Go, and restores a stage's build cache.
+inputs:
+  stage:
+    description: The name of the stage.
+    required: true
 runs:
   using: composite
   steps:
@@ -21,5 +25,5 @@ runs:
         path: |
           /go/pkg/mod
           ~/.cache/go-build
-        key: go-${{ hashFiles('go.sum', 'test/tools/*/go.sum') }}
-        restore-keys: go-
+        key: go-${{ inputs.stage }}-${{ hashFiles('go.sum', 'test/tools/*/go.sum') }}
+        restore-keys: go-${{ inputs.stage }}-

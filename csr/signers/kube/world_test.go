@@ -83,7 +83,7 @@ func TestMain(m *testing.M) {
 func server(t testing.TB) *apiserver.Server {
 	t.Helper()
 	cfg := apiserver.Config{
-		APIServer: process.Tool(t, "kube-apiserver"), Etcd: process.Tool(t, "etcd"),
+		APIServer: process.Tool(t, "kube-apiserver-newest"), Etcd: process.Tool(t, "etcd-newest"),
 		Args: []string{"--authorization-mode=Node", "--enable-admission-plugins=NodeRestriction"},
 	}
 	shared.Lock()

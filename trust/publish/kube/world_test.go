@@ -80,7 +80,9 @@ func server(t testing.TB, args ...string) *apiserver.Server {
 	}
 	dir := must(os.MkdirTemp("", "publish-"))
 	servers.dirs = append(servers.dirs, dir)
-	s, err := apiserver.Launch(apiserver.Config{APIServer: process.Tool(t, "kube-apiserver"), Etcd: process.Tool(t, "etcd"), Dir: dir, Args: args})
+	s, err := apiserver.Launch(apiserver.Config{
+		APIServer: process.Tool(t, "kube-apiserver-newest"), Etcd: process.Tool(t, "etcd-newest"), Dir: dir, Args: args,
+	})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,20 +1,11 @@
-// Report prints the output of "go test -json" as text, and appends the first error of each failed test to a file,
-// with the lines that the test passed to process.LogSummary.
-// A failed test prints the logs of its processes after the error, so test/run.sh ends with that file.
-//
-// Usage:
-//
-//	go test -json ./... | report [-v] FILE
 package main
 
 import (
 	"bufio"
 	"encoding/json"
-	"flag"
 	"fmt"
 	"io"
-	"log"
-	"os"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -27,45 +18,34 @@ const summaryLines, summaryWidth = 8, 300
 // At most this many lines from process.LogSummary follow it.
 const contextLines = 60
 
-func main() {
-	verbose := flag.Bool("v", false, "print the output of all tests, not only of those that fail")
-	flag.Parse()
-	summary, err := os.OpenFile(flag.Arg(0), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
-	if err != nil {
-		log.Fatal(err)
-	}
-	defer summary.Close()
-	if err := report(os.Stdin, os.Stdout, summary, *verbose); err != nil {
-		log.Fatal(err)
-	}
-}
-
 // event is a line of "go test -json". See "go doc cmd/test2json".
 type event struct {
 	Action, Package, Test, Output, OutputType string
 }
 
-func report(in io.Reader, out, summary io.Writer, verbose bool) error {
+// report turns the output of "go test -json" into text. It writes everything to log, and to out one line for each
+// package that passes and the output of each test that fails. A failed test prints the logs of its processes after the
+// error, so summary gets only its first error and the lines that it passed to process.LogSummary.
+func report(in io.Reader, out, log, summary io.Writer, tests *tally) error {
 	running := map[string][]event{} // by package: the output of the tests that have not passed
 	lines := bufio.NewScanner(in)
 	lines.Buffer(nil, 1<<20) // test2json splits long output
 	for lines.Scan() {
 		var e event
 		if json.Unmarshal(lines.Bytes(), &e) != nil {
-			fmt.Fprintln(out, lines.Text())
+			fmt.Fprintln(io.MultiWriter(out, log), lines.Text())
 			continue
 		}
+		fmt.Fprint(log, e.Output)
+		tests.add(e, running[e.Package])
 		switch e.Action {
 		case "build-output":
 			fmt.Fprint(out, e.Output)
 		case "output":
 			running[e.Package] = append(running[e.Package], e)
-			if verbose {
-				fmt.Fprint(out, e.Output)
-			}
 		case "pass", "skip":
 			output := running[e.Package]
-			if !verbose && e.Test == "" && e.Action == "pass" && len(output) > 0 {
+			if e.Test == "" && e.Action == "pass" && len(output) > 0 {
 				fmt.Fprint(out, output[len(output)-1].Output) // "ok PACKAGE TIME"
 			}
 			running[e.Package] = slices.DeleteFunc(output, func(o event) bool { return o.Test == e.Test })
@@ -73,15 +53,40 @@ func report(in io.Reader, out, summary io.Writer, verbose bool) error {
 			if e.Test != "" {
 				continue // wait for the package: after a panic or a timeout, tests have no result of their own
 			}
-			if !verbose {
-				for _, o := range running[e.Package] {
-					fmt.Fprint(out, o.Output)
-				}
+			for _, o := range running[e.Package] {
+				fmt.Fprint(out, o.Output)
 			}
 			summarize(summary, e.Package, running[e.Package])
 		}
 	}
 	return lines.Err()
+}
+
+// logPrefix is what the testing package puts before a logged line.
+var logPrefix = regexp.MustCompile(`^\S+\.go:\d+: *`)
+
+// add counts the end of a test. output has what its package's unfinished tests have printed.
+func (t *tally) add(e event, output []event) {
+	if e.Test == "" {
+		return
+	}
+	id := strings.TrimPrefix(e.Package, module+"/") + " " + e.Test
+	switch e.Action {
+	case "pass":
+		t.Passed = append(t.Passed, id)
+	case "fail":
+		t.Failed = append(t.Failed, id)
+	case "skip":
+		if t.Skipped == nil {
+			t.Skipped = map[string]string{}
+		}
+		t.Skipped[id] = ""
+		for _, o := range output {
+			if o.Test == e.Test && o.OutputType != "frame" {
+				t.Skipped[id] = logPrefix.ReplaceAllString(strings.TrimSpace(o.Output), "")
+			}
+		}
+	}
 }
 
 // summarize prints the first error or panic of each test in the output of a failed package.

@@ -1,0 +1,81 @@
+#!/usr/bin/env bash
+# Runs every linter, also after one has failed. `make lint` installs the tools and sets the environment.
+set -uo pipefail
+cd "$(dirname "$0")/.." || exit
+no_plugins=kustomize_disable_go_plugin_support # in GOFLAGS too, but -tags replaces that
+
+lint_format() {
+	if gofmt -l . | grep .; then exit 1; fi
+	go mod tidy -diff
+}
+
+lint_go() {
+	local staticcheck module
+	staticcheck=$(go tool -n staticcheck)
+	for module in . deploy/image test/tools/apidiff; do
+		(cd $module && go vet ./... && "$staticcheck" ./...)
+	done
+}
+
+# The files behind build tags. With cgo, every package that imports net is compiled and analyzed again, so only those
+# that need cgo get it.
+lint_key_stores() {
+	local staticcheck needs_cgo=(./ca/keys/pkcs11 ./internal/pki/hsmtest)
+	staticcheck=$(go tool -n staticcheck)
+	go vet -tags $no_plugins,pkcs11,awskms,gcpkms,azurekms ./ca/keys/... ./internal/pki/hsmtest ./internal/server
+	"$staticcheck" -tags $no_plugins,pkcs11,awskms ./ca/keys/... ./internal/pki/hsmtest ./internal/server
+	"$staticcheck" -tags gcpkms,azurekms ./ca/keys/kms # with all three clouds, the stubs' helper would be unused
+	CGO_ENABLED=1 go vet -tags pkcs11 "${needs_cgo[@]}"
+	CGO_ENABLED=1 "$staticcheck" -tags pkcs11 "${needs_cgo[@]}"
+}
+
+lint_shell() {
+	"$CHANCERY_TOOLS/shellcheck" .ci/run test/*.sh test/{cluster,release}/testdata/*.sh deploy/release/*.sh
+	"$CHANCERY_TOOLS/actionlint/bin/actionlint" -shellcheck "$CHANCERY_TOOLS/shellcheck" .github/workflows/*.yaml
+}
+
+lint_javascript() {
+	set -- internal/admin/console/assets/*.js test/console/testdata/*.js
+	local modules=$CHANCERY_TOOLS/js-lint/node_modules
+	NODE_PATH=$modules "$modules/.bin/eslint" --config test/tools/eslint.config.cjs "$@"
+	"$modules/.bin/tsc" --noEmit --allowJs --checkJs --strict --target es2022 --lib es2022,dom,dom.iterable "$@"
+}
+
+lint_python() {
+	set -- test/e2e/testdata/*.py internal/mesh/kuma/testdata/*.py
+	"$CHANCERY_TOOLS/py-lint" -m ruff check --no-cache --line-length 120 "$@"
+	"$CHANCERY_TOOLS/py-lint" -m ruff format --no-cache --line-length 120 --diff "$@"
+	"$CHANCERY_TOOLS/py-lint" -m mypy --strict --cache-dir /dev/null --python-executable "$CHANCERY_TOOLS/py-spiffe" "$@"
+}
+
+# It generates in a copy, because tests may be reading the files meanwhile.
+lint_generated() {
+	copy=$(mktemp -d)
+	trap 'rm -rf "$copy"' EXIT
+	tar -c --exclude=./.git --exclude=./.tools --exclude=./bin --exclude=./dist . | tar -x -C "$copy"
+	(cd "$copy" && go generate ./...)
+	diff -rq -x .git -x .tools -x bin -x dist . "$copy" || { echo "run make generate"; exit 1; }
+}
+
+lint_vulnerabilities() {
+	# Its database is not reachable everywhere; what it finds counts only where it can look.
+	if out=$(go tool govulncheck ./... 2>&1); then
+		echo "$out" | tail -3
+	elif ! grep -q '^Vulnerability #' <<<"$out" && # whose numbers may look like an HTTP status
+		grep -qE 'dial tcp|lookup|no such host|connection refused|403|proxyconnect|i/o timeout|fetching vulnerabilities|HTTP GET' <<<"$out"; then
+		echo "the vulnerability database cannot be reached from here; skipped"
+	else
+		echo "$out"
+		exit 1
+	fi
+}
+
+failed=0
+for check in format go key_stores shell python javascript generated vulnerabilities; do
+	started=$SECONDS
+	(set -e; "lint_$check") # not in a condition, which would turn -e off
+	# shellcheck disable=SC2181
+	if (($? == 0)); then result=ok; else result=FAIL failed=1; fi
+	printf '%-4s %-16s %d s\n' $result $check $((SECONDS - started))
+done
+exit $failed

@@ -1,0 +1,235 @@
+package main
+
+import (
+	"fmt"
+	"go/ast"
+	"go/build/constraint"
+	"go/parser"
+	"go/token"
+	"io/fs"
+	"maps"
+	"path"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+const module = "github.com/chancery-project/chancery"
+
+// tree is what the stages need to know of the repository. It comes from the syntax alone, so nothing is compiled.
+type tree struct {
+	fs       fs.FS
+	files    []string        // sorted
+	packages map[string]*pkg // by directory
+}
+
+// pkg is a directory of Go files, with its internal and external tests.
+type pkg struct {
+	dir          string
+	module       string // the directory of its go.mod
+	imports      []string
+	testImports  []string
+	readsShort   bool // a file that is no test calls testing.Short
+	testsShort   bool // a test file does
+	readsFull    bool // a file that is no test calls process.Full
+	tests        []*test
+	declarations map[string][]*declaration // of the test files, by name
+}
+
+// test is a top-level test, fuzz target or example.
+type test struct {
+	dir, name string
+	build     constraint.Expr // nil if its file is always built
+	long      bool            // it has a long form, which process.Full selects
+	pages     []string        // the names of the Markdown files that it may read
+}
+
+func (t *test) String() string { return t.dir + " " + t.name }
+
+// declaration is a function, method, variable or constant in a test file.
+type declaration struct {
+	uses  []string
+	long  bool
+	pages []string
+}
+
+// ignored reports whether a path is a build product or belongs to a tool, such as an editor.
+func ignored(name string) bool {
+	base := path.Base(name)
+	hidden := strings.HasPrefix(base, ".") && !slices.Contains([]string{".", ".ci", ".github", ".helmignore"}, base)
+	return hidden || name == "bin" || name == "dist" || path.Ext(base) == ".test" || path.Ext(base) == ".out"
+}
+
+func listFiles(root fs.FS) (files []string, err error) {
+	err = fs.WalkDir(root, ".", func(name string, d fs.DirEntry, err error) error {
+		switch {
+		case err != nil:
+			return err
+		case ignored(name) && d.IsDir():
+			return fs.SkipDir
+		case !ignored(name) && !d.IsDir():
+			files = append(files, name)
+		}
+		return nil
+	})
+	slices.Sort(files)
+	return files, err
+}
+
+func readTree(root fs.FS) (*tree, error) {
+	files, err := listFiles(root)
+	if err != nil {
+		return nil, err
+	}
+	t := &tree{fs: root, files: files, packages: map[string]*pkg{}}
+	for _, name := range files {
+		if path.Ext(name) == ".go" && !inTestdata(name) {
+			if err := t.parse(name); err != nil {
+				return nil, err
+			}
+		}
+	}
+	for _, p := range t.packages {
+		for _, test := range p.tests {
+			p.trace(test)
+		}
+	}
+	return t, nil
+}
+
+func inTestdata(name string) bool { return strings.Contains("/"+name, "/testdata/") }
+
+func (t *tree) dirs() []string { return slices.Sorted(maps.Keys(t.packages)) }
+
+func (t *tree) packageIn(dir string) *pkg {
+	if t.packages[dir] == nil {
+		p := &pkg{dir: dir, module: dir, declarations: map[string][]*declaration{}}
+		for p.module != "." && !slices.Contains(t.files, p.module+"/go.mod") {
+			p.module = path.Dir(p.module)
+		}
+		t.packages[dir] = p
+	}
+	return t.packages[dir]
+}
+
+var (
+	testName  = regexp.MustCompile(`^(Test|Fuzz|Example)($|[^a-z])`)
+	pageName  = regexp.MustCompile(`^[\w./-]*\.md$`)
+	callsFull = regexp.MustCompile(`process\.Full\(\)`)
+)
+
+func (t *tree) parse(name string) error {
+	source, err := fs.ReadFile(t.fs, name)
+	if err != nil {
+		return err
+	}
+	isTest, mode := strings.HasSuffix(name, "_test.go"), parser.ImportsOnly
+	if isTest {
+		mode = parser.ParseComments | parser.SkipObjectResolution
+	}
+	file, err := parser.ParseFile(token.NewFileSet(), name, source, mode)
+	if err != nil {
+		return err
+	}
+	p, short := t.packageIn(path.Dir(name)), strings.Contains(string(source), "testing."+"Short()")
+	var imports []string
+	for _, spec := range file.Imports {
+		if dir, ours := strings.CutPrefix(strings.Trim(spec.Path.Value, `"`), module+"/"); ours {
+			imports = append(imports, dir)
+		}
+	}
+	if !isTest {
+		p.imports = append(p.imports, imports...)
+		p.readsShort = p.readsShort || short
+		p.readsFull = p.readsFull || callsFull.Match(source)
+		return nil
+	}
+	p.testImports = append(p.testImports, imports...)
+	p.testsShort = p.testsShort || short
+	return p.addTestFile(name, file)
+}
+
+func (p *pkg) addTestFile(name string, file *ast.File) (err error) {
+	var build constraint.Expr
+	for _, group := range file.Comments {
+		for _, c := range group.List {
+			if c.Pos() < file.Package && constraint.IsGoBuild(c.Text) {
+				if build, err = constraint.Parse(c.Text); err != nil {
+					return fmt.Errorf("%s: %w", name, err)
+				}
+			}
+		}
+	}
+	for _, d := range file.Decls {
+		switch d := d.(type) {
+		case *ast.FuncDecl:
+			p.declare(d.Name.Name, d)
+			if d.Recv == nil && d.Name.Name != "TestMain" && testName.MatchString(d.Name.Name) {
+				p.tests = append(p.tests, &test{dir: p.dir, name: d.Name.Name, build: build})
+			}
+		case *ast.GenDecl:
+			for _, spec := range d.Specs {
+				if value, ok := spec.(*ast.ValueSpec); ok {
+					for _, name := range value.Names {
+						p.declare(name.Name, value)
+					}
+				}
+			}
+		}
+	}
+	return nil
+}
+
+func (p *pkg) declare(name string, node ast.Node) {
+	d := &declaration{}
+	ast.Inspect(node, func(n ast.Node) bool {
+		switch n := n.(type) {
+		case *ast.Ident:
+			d.uses = append(d.uses, n.Name)
+		case *ast.SelectorExpr:
+			from, ok := n.X.(*ast.Ident)
+			d.long = d.long || ok && n.Sel.Name == "Full" && strings.HasSuffix(from.Name, "process")
+		case *ast.BasicLit:
+			if text, _ := strconv.Unquote(n.Value); pageName.MatchString(text) {
+				d.pages = append(d.pages, path.Base(text))
+			}
+		}
+		return true
+	})
+	p.declarations[name] = append(p.declarations[name], d)
+}
+
+// trace finds what a test does through its helpers. It follows names without their types, so it may find too much,
+// which only makes a stage run more.
+func (p *pkg) trace(t *test) {
+	seen := map[string]bool{}
+	for queue := []string{t.name, "TestMain", "init"}; len(queue) > 0; queue = queue[1:] {
+		if seen[queue[0]] {
+			continue
+		}
+		seen[queue[0]] = true
+		for _, d := range p.declarations[queue[0]] {
+			t.long = t.long || d.long
+			t.pages = append(t.pages, d.pages...)
+			queue = append(queue, d.uses...)
+		}
+	}
+}
+
+// dependencies returns the packages of this repository that a package or its tests import, directly or not.
+func (t *tree) dependencies(p *pkg) []*pkg {
+	seen := map[string]*pkg{}
+	for queue := slices.Concat(p.imports, p.testImports); len(queue) > 0; queue = queue[1:] {
+		if d := t.packages[queue[0]]; d != nil && seen[d.dir] == nil {
+			seen[d.dir] = d
+			queue = append(queue, d.imports...)
+		}
+	}
+	return slices.Collect(maps.Values(seen))
+}
+
+// variesWithShort reports whether -short may skip or shorten a test of the package.
+func (t *tree) variesWithShort(p *pkg) bool {
+	return p.testsShort || p.readsShort || slices.ContainsFunc(t.dependencies(p), func(d *pkg) bool { return d.readsShort })
+}

@@ -1,0 +1,193 @@
+package main
+
+import (
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+// stage is a group of checks that installs its own tools, and takes at most stageLimit on two cores.
+type stage struct {
+	Name   string
+	Suite  string   // the smallest suite that has it
+	Tools  []string // as test/tools/install.sh names them
+	Root   bool     // some of its tests skip without root
+	Binary bool     // it needs bin/chancery
+	Steps  []step
+
+	// Reads are patterns of the files that it depends on, besides the product and its test packages.
+	Reads []string
+	// Settings are the environment variables that change what it does.
+	Settings []string
+
+	covers string
+}
+
+// step runs a shell command or Go tests.
+type step struct {
+	Command string
+	// Early marks a command whose result does not depend on its speed. It runs at low priority, beside other stages.
+	Early bool
+
+	Packages []string // directories, where "a/..." includes all below a; "-" in front excludes
+	Only     []string // tests, each a pattern with one part for each level of subtests; nil selects all
+	Except   []string // likewise
+	Kind     kind
+	Short    bool
+	Long     bool // selects the long forms
+	Race     bool
+	Tags     []string
+	Flags    []string // more flags of go test
+	Env      []string // in which $ROOT is the repository's directory
+}
+
+// kind selects tests by what their source shows.
+type kind string
+
+const (
+	anyTest      kind = ""
+	longTests    kind = "with a long form"
+	docsTests    kind = "reading the docs"
+	notInQuick   kind = "not run whole by the stage quick"
+	taggedTests  kind = "behind a build tag"
+	noPluginsTag      = "kustomize_disable_go_plugin_support"
+)
+
+// matchesPath reports whether a path is selected by patterns such as those of step.Packages. The last match decides.
+func matchesPath(patterns []string, name string) (selected bool) {
+	for _, pattern := range patterns {
+		pattern, excluded := strings.CutPrefix(pattern, "-")
+		matches, _ := path.Match(pattern, name)
+		if dir, ok := strings.CutSuffix(pattern, "..."); ok {
+			matches = strings.HasPrefix(name+"/", dir)
+		}
+		if matches {
+			selected = !excluded
+		}
+	}
+	return selected
+}
+
+// matchTest compares a test's name with a pattern, level by level. With whole, the pattern has no more levels than the
+// name, so it applies to all of the test's subtests.
+func matchTest(pattern, name string) (matches, whole bool) {
+	parts, levels := strings.Split(pattern, "/"), strings.Split(name, "/")
+	for i := range min(len(parts), len(levels)) {
+		if ok, _ := regexp.MatchString(anchored(parts[i]), levels[i]); !ok {
+			return false, false
+		}
+	}
+	return true, len(parts) <= len(levels)
+}
+
+func anchored(part string) string { return "^(?:" + part + ")$" }
+
+// flagValue turns patterns into the value of -run or -skip.
+func flagValue(patterns []string) string {
+	var all []string
+	for _, pattern := range patterns {
+		parts := strings.Split(pattern, "/")
+		for i := range parts {
+			parts[i] = anchored(parts[i])
+		}
+		all = append(all, strings.Join(parts, "/"))
+	}
+	return strings.Join(all, "|")
+}
+
+// runs reports whether the step runs any of a test or subtest, and whether it runs all of it.
+func (s step) runs(t *tree, test *test, name string) (some, all bool) {
+	if !matchesPath(s.Packages, test.dir) || !s.builds(test) || !s.isOfKind(t, test) {
+		return false, false
+	}
+	some, all = s.Only == nil, s.Only == nil
+	for _, pattern := range s.Only {
+		matches, whole := matchTest(pattern, name)
+		some, all = some || matches, all || whole
+	}
+	for _, pattern := range s.Except {
+		matches, whole := matchTest(pattern, name)
+		some, all = some && !whole, all && !matches
+	}
+	return some, all
+}
+
+func (s step) builds(test *test) bool {
+	return test.build == nil || test.build.Eval(func(tag string) bool {
+		return tag == "linux" || tag == "unix" || slices.Contains(s.Tags, tag) || s.Race && (tag == "cgo" || tag == "race")
+	})
+}
+
+func (s step) isOfKind(t *tree, test *test) bool {
+	switch s.Kind {
+	case longTests:
+		return test.long
+	case docsTests:
+		return len(test.pages) > 0
+	case notInQuick:
+		return !matchesPath(core, test.dir) || t.variesWithShort(t.packages[test.dir])
+	case taggedTests:
+		return !(step{}).builds(test)
+	}
+	return true
+}
+
+// tests returns the tests of which the step runs at least a part.
+func (s step) tests(t *tree) (selected []*test) {
+	for _, dir := range t.dirs() {
+		if !matchesPath(s.Packages, dir) {
+			continue
+		}
+		for _, test := range t.packages[dir].tests {
+			if some, _ := s.runs(t, test, test.name); some {
+				selected = append(selected, test)
+			}
+		}
+	}
+	return selected
+}
+
+// buildFlags returns the flags that decide how the step's tests are compiled.
+func (s step) buildFlags() []string {
+	// With a larger heap, the compiler and the linker need a fifth less CPU time. The tests do not see the setting.
+	flags := []string{"-toolexec=env GOGC=400", "-tags=" + strings.Join(append([]string{noPluginsTag}, s.Tags...), ",")}
+	if s.Race {
+		flags = append(flags, "-race")
+	}
+	return flags
+}
+
+// testFlags returns the flags that select and run the step's tests.
+func (s step) testFlags(t *tree) []string {
+	flags := []string{"-json", "-vet=off", "-count=1", "-timeout=" + stageLimit.String()}
+	only := s.Only
+	if only == nil && s.Kind != anyTest && s.Kind != notInQuick {
+		for _, test := range s.tests(t) {
+			only = append(only, test.name)
+		}
+	}
+	if only != nil {
+		flags = append(flags, "-run="+flagValue(only))
+	}
+	if s.Except != nil {
+		flags = append(flags, "-skip="+flagValue(s.Except))
+	}
+	if s.Short {
+		flags = append(flags, "-short")
+	}
+	return append(flags, s.Flags...)
+}
+
+// packagesByModule returns the arguments of the go command for each module, by its directory.
+func (s step) packagesByModule(t *tree) map[string][]string {
+	all := map[string][]string{}
+	for _, test := range s.tests(t) {
+		module := t.packages[test.dir].module
+		arg := "./" + strings.TrimPrefix(strings.TrimPrefix(test.dir, module), "/")
+		if !slices.Contains(all[module], arg) {
+			all[module] = append(all[module], arg)
+		}
+	}
+	return all
+}

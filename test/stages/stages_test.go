@@ -1,0 +1,288 @@
+package main
+
+import (
+	"encoding/json"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"testing/fstest"
+
+	"github.com/chancery-project/chancery/test/process"
+)
+
+func must[T any](value T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return value
+}
+
+func TestEveryTestIsInAStage(t *testing.T) {
+	for _, problem := range unassigned(must(readTree(os.DirFS(process.Root(t)))), stages) {
+		t.Error(problem)
+	}
+}
+
+func TestCICompilesNoOtherProjectsServer(t *testing.T) {
+	script := string(must(os.ReadFile(filepath.Join(process.Root(t), installScript))))
+	_, compiled, _ := strings.Cut(script, "\n# Compiled ")
+	compiled, _, _ = strings.Cut(compiled, ";")
+	tools := strings.FieldsFunc(compiled, func(r rune) bool { return strings.ContainsRune(" ,#\n", r) })
+	if !slices.Contains(tools, "spire-server") {
+		t.Fatalf("%s no longer lists the compiled tools: %q", installScript, tools)
+	}
+	for _, s := range must(choose(stages, []string{"ci"})) {
+		for _, tool := range s.Tools {
+			if slices.Contains(tools, tool) {
+				t.Errorf("the stage %s needs %s", s.Name, tool)
+			}
+		}
+	}
+}
+
+func TestReleasesHaveStages(t *testing.T) {
+	var tools []string
+	for line := range strings.Lines(string(must(os.ReadFile("../compat/releases.txt")))) {
+		tools = append(tools, strings.Fields(line)[1])
+	}
+	if want := with(olderReleases, newestRelease); !slices.Equal(tools, want) {
+		t.Errorf("test/compat has the releases %q, and the stages %q", tools, want)
+	}
+}
+
+// sample is a repository with one product package, and tests of each kind.
+func sample() fstest.MapFS {
+	files := fstest.MapFS{}
+	for name, text := range map[string]string{
+		"go.mod":              "module " + module + "\ngo 1.27",
+		"README.md":           "# Title\n",
+		"docs/install.md":     "# Install\nProse.\n```sh\nhelm install\n```\n",
+		"docs/other.md":       "# Other\n```sh\nls\n```\n",
+		"ca/ca.go":            "package ca",
+		"ca/ca_test.go":       "package ca\nfunc TestPlain(t *T) {}\nfunc TestLong(t *T) { size() }\nfunc Testament() {}",
+		"ca/size_test.go":     "package ca\nfunc size() bool { return process.Full() }",
+		"ca/page_test.go":     `package ca; func TestPage(t *T) { read("../docs/other.md") }`,
+		"ca/cloud_test.go":    "//go:build cloud\n\npackage ca\nfunc TestCloud(t *T) {}",
+		"test/tool/tool.go":   "package tool\nvar short = testing.Short()",
+		"test/other/other.go": "package other",
+		"test/e2e/testdata/a": "data",
+		"test/e2e/e2e_test.go": `package e2e; import "` + module + `/test/tool"
+			const guide = "docs/install.md"
+			func TestGuide(t *T) { read(guide) }`,
+	} {
+		files[name] = &fstest.MapFile{Data: []byte(text)}
+	}
+	return files
+}
+
+func TestUnassignedTestsAreFound(t *testing.T) {
+	tree := must(readTree(sample()))
+	ca := []string{"ca/..."}
+	rest := []step{{Packages: ca, Short: true}, {Packages: ca, Tags: []string{"cloud"}, Kind: taggedTests},
+		{Packages: ca, Kind: longTests, Long: true}}
+	for name, c := range map[string]struct {
+		steps []step
+		want  string
+	}{
+		"complete":       {append(rest, step{Packages: e2e}), ""},
+		"a package":      {rest, "test/e2e TestGuide is in no stage"},
+		"only -short":    {append(rest, step{Packages: e2e, Short: true}), "test/e2e TestGuide is in no stage"},
+		"only a subtest": {append(rest, step{Packages: e2e, Only: []string{"TestGuide/a"}}), "test/e2e TestGuide is in no stage"},
+		"all but one":    {append(rest, step{Packages: e2e, Except: []string{"TestGuide/a"}}), "test/e2e TestGuide is in no stage"},
+		"a build tag":    {[]step{{Packages: []string{"..."}, Long: true}}, "ca TestCloud is in no stage"},
+		"a long form":    {[]step{{Packages: []string{"..."}, Tags: []string{"cloud"}}}, "ca TestLong is in no stage"},
+		"an old name": {append(rest, step{Packages: e2e, Except: []string{"TestGone"}}),
+			"the stage s names TestGone, which is no test"},
+	} {
+		if got := strings.Join(unassigned(tree, []stage{{Name: "s", Steps: c.steps}}), "\n"); got != c.want {
+			t.Errorf("%s: got %q, want %q", name, got, c.want)
+		}
+	}
+}
+
+func TestATestThatNeedsAToolMustBeInItsStage(t *testing.T) {
+	tree := must(readTree(sample()))
+	skipped := map[string]string{"test/e2e TestGuide/peer": process.OtherStage + "spire", "ca TestPlain": "needs a cloud"}
+	spire := []string{"spire"}
+	for name, c := range map[string]struct {
+		stage stage
+		want  int
+	}{
+		"the test":        {stage{Tools: spire, Steps: []step{{Packages: e2e}}}, 0},
+		"the subtest":     {stage{Tools: spire, Steps: []step{{Packages: e2e, Only: []string{"TestGuide/p.*"}}}}, 0},
+		"another subtest": {stage{Tools: spire, Steps: []step{{Packages: e2e, Only: []string{"TestGuide/p"}}}}, 1},
+		"another package": {stage{Tools: spire, Steps: []step{{Packages: []string{"ca"}}}}, 1},
+		"another tool":    {stage{Tools: []string{"istio"}, Steps: []step{{Packages: e2e}}}, 1},
+	} {
+		if got := abandoned(tree, []stage{c.stage}, skipped); len(got) != c.want {
+			t.Errorf("a stage with %s: got %q, want %d problems", name, got, c.want)
+		}
+	}
+}
+
+func TestSkippedEverywhere(t *testing.T) {
+	got := skippedEverywhere([]*result{
+		{tally: tally{Skipped: map[string]string{"a": process.OtherStage + "x", "b": process.OtherStage + "x"}}},
+		{tally: tally{Passed: []string{"a"}, Skipped: map[string]string{"b": "needs a cloud"}}},
+		{tally: tally{Skipped: map[string]string{"b": "not under -short"}}},
+	})
+	if want := map[string]string{"b": "needs a cloud"}; !maps.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
+func TestAnEditRepeatsOnlyTheStagesThatDependOnIt(t *testing.T) {
+	stages := []stage{
+		{Name: "ca", Steps: []step{{Packages: []string{"ca"}}}},
+		{Name: "e2e", Steps: []step{{Packages: e2e}}},
+		{Name: "lint", Reads: []string{"..."}},
+		{Name: "docs", Reads: []string{"...", everyPage}},
+	}
+	hashes := func(files fstest.MapFS) (all []string) {
+		for _, s := range stages {
+			all = append(all, must(s.hash(must(readTree(files)), nil)))
+		}
+		return all
+	}
+	before := hashes(sample())
+	for _, c := range []struct{ file, added, want string }{
+		{"ca/ca.go", "\n// A comment.", "ca e2e lint docs"},
+		{"ca/new.go", "package ca", "ca e2e lint docs"},
+		{"deploy/chart.yaml", "a: b", "ca e2e lint docs"},
+		{"ca/size_test.go", "\n// A comment.", "ca lint docs"},
+		{"test/tool/tool.go", "\n// A comment.", "e2e lint docs"},
+		{"test/e2e/testdata/a", "more", "e2e lint docs"},
+		{"test/other/other.go", "\n// A comment.", "lint docs"},
+		{".github/workflows/ci.yaml", "a: b", "lint docs"},
+		{"README.md", "Prose.", "docs"},
+		{"docs/new.md", "# New", "docs"},
+		{"docs/other.md", "```sh\npwd\n```\n", "docs"},
+		{"docs/install.md", "## More\nProse.\n", "docs"},
+		{"docs/install.md", "```sh\nhelm test\n```\n", "e2e docs"},
+		{"bin/chancery", "built", ""},
+		{"ca/.ca.go.swp", "an editor's", ""},
+	} {
+		files, changed := sample(), []string{}
+		if files[c.file] == nil {
+			files[c.file] = &fstest.MapFile{}
+		}
+		files[c.file].Data = append(files[c.file].Data, c.added...)
+		for i, hash := range hashes(files) {
+			if hash != before[i] {
+				changed = append(changed, stages[i].Name)
+			}
+		}
+		if got := strings.Join(changed, " "); got != c.want {
+			t.Errorf("%q in %s repeats %q, want %q", c.added, c.file, got, c.want)
+		}
+	}
+}
+
+// checkout is a runner in a directory of its own, with a script in place of the tools' installer.
+type checkout struct {
+	*testing.T
+	runner
+}
+
+func newCheckout(t *testing.T, stages ...stage) *checkout {
+	t.Setenv("CI", "")
+	w := &checkout{t, runner{root: t.TempDir(), stages: stages, results: store(t.TempDir())}}
+	w.write("go.mod", "module "+module+"\ngo 1.27\n")
+	w.write(installScript, `if [[ $1 == --recipe ]]; then [[ $# == 1 ]] || cat .version; else [[ $1 != missing ]]; fi`)
+	w.write(".version", "1")
+	return w
+}
+
+func (w *checkout) write(name, text string) {
+	name = filepath.Join(w.root, name)
+	must(0, os.MkdirAll(filepath.Dir(name), 0o700))
+	must(0, os.WriteFile(name, []byte(text), 0o600))
+}
+
+// expect runs a command, and checks whether it succeeds and which stages it runs. It returns the output.
+func (w *checkout) expect(command string, succeeds bool, ran ...string) string {
+	w.Helper()
+	var out strings.Builder
+	w.tree, w.out = must(readTree(os.DirFS(w.root))), &out
+	args := strings.Fields(command)
+	if err := w.do(w.Context(), args[0], args[1:]); (err == nil) != succeeds {
+		w.Errorf("%s: got the error %v:\n%s", command, err, &out)
+	}
+	for _, s := range w.stages {
+		if got := strings.Contains(out.String(), "== "+s.Name+":"); got != slices.Contains(ran, s.Name) {
+			w.Errorf("%s: ran the stage %s: %t:\n%s", command, s.Name, got, &out)
+		}
+	}
+	return out.String()
+}
+
+func shell(name, suite, command string, tools ...string) stage {
+	return stage{Name: name, Suite: suite, Tools: tools, Steps: []step{{Command: command}}}
+}
+
+func TestASecondRunDoesOnlyWhatIsMissing(t *testing.T) {
+	w := newCheckout(t, shell("a", "ci", "test -e .works"), shell("b", "full", "true", "tool"), shell("c", "bench", "true"))
+	w.expect("check full", false)
+	w.expect("finish full", false, "a", "b")
+	w.write(".works", "")
+	w.expect("finish full", true, "a")
+	w.expect("finish full", true)
+	w.expect("run ci", true, "a")
+	w.expect("run full -ci", true, "b")
+	w.write(".version", "2")
+	w.expect("finish full", true, "b")
+
+	// The results count in another directory, as on another machine.
+	elsewhere := filepath.Join(t.TempDir(), "clone")
+	must(0, os.Rename(w.root, elsewhere))
+	w.root = elsewhere
+	w.expect("check full", true)
+	var matrix []map[string]string
+	must(0, json.Unmarshal([]byte(w.expect("list full", true)), &matrix))
+	if len(matrix) != 2 || must(w.results.load(matrix[1]["stage"], matrix[1]["hash"])).Stage != "b" {
+		t.Errorf("the matrix is %v", matrix)
+	}
+
+	// A later failure under the same hash ends the pass.
+	must(0, os.Remove(filepath.Join(w.root, ".works")))
+	w.expect("run a", false, "a")
+	w.expect("check full", false)
+	w.expect("run nothing", false)
+}
+
+func TestAnIncompleteRunIsNoPass(t *testing.T) {
+	w := newCheckout(t, shell("a", "ci", "true", "missing"), shell("b", "ci", "echo x >>product.txt"))
+	out := w.expect("run ci", true, "a", "b")
+	for _, want := range []string{"a tool is missing", "its files changed while it ran"} {
+		if !strings.Contains(out, want) {
+			t.Errorf("the output does not say %q:\n%s", want, out)
+		}
+	}
+	w.expect("finish ci", false, "a", "b")
+	t.Setenv("CI", "true")
+	w.expect("run a", false, "a")
+}
+
+func TestAStageRunsTheTestsThatItSelects(t *testing.T) {
+	w := newCheckout(t, stage{Name: "a", Suite: "ci", Steps: []step{{
+		Packages: []string{"..."}, Only: []string{"TestA/one|two", "TestB"}, Except: []string{"TestA/two"}, Long: true,
+	}}})
+	w.write("p/p_test.go", `package p; import ("os"; "testing")
+		func TestA(t *testing.T) {
+			t.Run("one", func(t *testing.T) { if os.Getenv("CHANCERY_FULL") == "" { t.Fail() } })
+			t.Run("two", (*testing.T).Fail)
+			t.Run("three", (*testing.T).Fail)
+		}
+		func TestB(t *testing.T) { if os.Getenv("PEER") != "" { t.Skip("`+process.OtherStage+`peer") } }
+		func TestBB(t *testing.T) { t.Fail() }`)
+	if out := w.expect("run a", true, "a"); !strings.Contains(out, "tests: 3 passed, 0 failed, 0 skipped") {
+		t.Errorf("TestA, TestA/one and TestB should have run:\n%s", out)
+	}
+	t.Setenv("PEER", "1")
+	if out := w.expect("run a", false, "a"); !strings.Contains(out, "p TestB needs the tool peer, and is in no stage") {
+		t.Errorf("TestB should be named:\n%s", out)
+	}
+}

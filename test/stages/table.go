@@ -1,0 +1,241 @@
+package main
+
+import (
+	"slices"
+	"time"
+)
+
+// stageLimit is how long a stage may take on two cores. It is the timeout of each package.
+const stageLimit = 25 * time.Minute
+
+var (
+	core = []string{"trust/...", "ca/...", "csr/...", "rotate/...", "sds/...", "policy/..."}
+
+	// ordinary packages have no stage of their own.
+	ordinary = []string{"...", "-test/e2e", "-test/cluster", "-test/compat", "-test/docs", "-test/house"}
+
+	// concurrent packages share state between goroutines on the paths of issuance, replication and delivery.
+	concurrent = []string{
+		"ca/audit", "ca/authority", "ca/board", "ca/replica", "ca/revocation",
+		"csr", "csr/admission", "csr/agents", "csr/client", "csr/evidence",
+		"rotate", "rotate/staged", "sds", "sds/consumers", "sds/rbac",
+		"internal/agent", "internal/feed", "internal/kube/podwatch", "internal/limits", "internal/notify", "internal/xds",
+		"internal/server", "internal/server/distribution",
+	}
+
+	e2e     = []string{"test/e2e"}
+	cluster = []string{"test/cluster"}
+	compat  = []string{"test/compat"}
+)
+
+// Many tests wait for a process or the disk, so more of them run at once than there are processors.
+var (
+	manyPackages = []string{"-p=4", "-parallel=4"}
+	manyTests    = []string{"-parallel=6"}
+	fewTests     = []string{"-parallel=4"}
+)
+
+var (
+	// rings run three servers and four proxies through a rotation.
+	rings = []string{"TestRing", "TestRingLeaves", "TestD4PausedReplica", "TestAgentOffDuringRotation",
+		"TestNACKBlocksRotation", "TestD17Migration", "TestUrgentRotations"}
+	fleet = []string{"TestD19AFleetComesBack"} // needs the processors to itself
+)
+
+// None of these tools is compiled.
+var (
+	apiServerTools = []string{"kubernetes", "kube-apiserver", "etcd"}
+	nodeTools      = []string{"kubernetes", "etcd", "envoy", "node"}
+	commonTools    = with(apiServerTools, "envoy", "envoy-oldest", "postgresql", "nginx", "swtpm")
+	packageTools   = with(commonTools, "pgbouncer", "prometheus", "chromium", "softhsm2")
+	e2eTools       = with(commonTools, "bao", "py-spiffe", "certificaterequests.yaml")
+)
+
+const newestRelease = "released-a5c620ea"
+
+var olderReleases = []string{"released", "released-01e23d2c"}
+
+func with(list []string, more ...string) []string { return slices.Concat(list, more) }
+
+func except(patterns []string) (negated []string) {
+	for _, pattern := range patterns {
+		negated = append(negated, "-"+pattern)
+	}
+	return negated
+}
+
+// stages run in this order. Those that mostly wait come first, so that the others are compiled meanwhile.
+var stages = slices.Concat(ciStages, fullStages, benchStages)
+
+var ciStages = []stage{{
+	Name: "quick", Suite: "quick", Tools: []string{"envoy"}, Binary: true,
+	covers: "the core packages' quick tests; issuance, mutual TLS through Envoy and a root rotation with the binary",
+	Steps: []step{
+		{Packages: core, Short: true, Flags: []string{"-p=3"}},
+		{Packages: e2e, Only: []string{"TestMainJob"}},
+	},
+}, {
+	Name: "cluster", Suite: "ci", Tools: nodeTools, Root: true, Binary: true,
+	covers: "the image, the chart and injection on a real node",
+	Steps: []step{{Packages: cluster, Except: []string{
+		"TestCluster/traffic|lifecycle|upgrade.*", "TestThreeNodes", "TestApplications", "TestGitOps", "TestRelease",
+	}}},
+}, {
+	Name: "rotation", Suite: "ci", Tools: commonTools, Binary: true,
+	covers: "rotations under traffic while servers and agents are killed or paused",
+	Steps: []step{{Packages: e2e, Flags: fewTests, Only: []string{
+		"TestRing/root|compromise", "TestD4PausedReplica", "TestNACKBlocksRotation", "TestUrgentRotations",
+	}}},
+}, {
+	Name: "e2e", Suite: "ci", Tools: e2eTools, Root: true, Binary: true,
+	covers: "the binary with real Envoy, Kubernetes, PostgreSQL and OpenBao",
+	Steps:  []step{{Packages: e2e, Except: with(rings, "TestMainJob", "TestRingSoak"), Flags: manyTests}},
+}, {
+	Name: "compat", Suite: "ci", Tools: with(apiServerTools, "postgresql", "apidiff", newestRelease), Binary: true,
+	covers: "the API, the stored files and mixed installations, against the newest release",
+	Steps:  []step{{Packages: compat, Flags: fewTests}},
+}, {
+	Name: "docs", Suite: "ci", Tools: packageTools, Root: true, Binary: true, Reads: []string{"...", everyPage},
+	covers: "the manual's links, commands and tables; the layout of the code and of these stages",
+	Steps: []step{
+		{Packages: []string{"test/docs", "test/house", "test/stages"}, Flags: manyPackages},
+		{Packages: with(ordinary, "-test/stages", "-test/release"), Kind: docsTests, Flags: manyPackages},
+		{Packages: compat, Kind: docsTests},
+	},
+}, {
+	Name: "packages", Suite: "ci", Tools: packageTools, Root: true, Binary: true,
+	covers: "the tests of all packages, with real databases, API servers and proxies",
+	Steps:  []step{{Packages: with(ordinary, "-test/stages"), Kind: notInQuick, Except: fleet, Flags: manyPackages}},
+}, {
+	Name: "race", Suite: "ci", Tools: []string{"softhsm2"},
+	covers: "the race detector on the concurrent packages and PKCS #11",
+	Steps: []step{
+		{Packages: concurrent, Race: true, Short: true, Flags: []string{"-p=3"}},
+		{Packages: []string{"..."}, Race: true, Tags: []string{"pkcs11"}, Kind: taggedTests},
+	},
+}, {
+	Name: "lint", Suite: "ci", Reads: []string{"..."},
+	Tools:  []string{"shellcheck", "actionlint", "js-lint", "py-lint", "py-spiffe", "protoc"},
+	covers: "gofmt, vet, staticcheck, the other languages' linters, generated code and govulncheck",
+	Steps:  []step{{Command: "bash test/lint.sh", Early: true}},
+}}
+
+var fullStages = []stage{{
+	Name: "nodes", Suite: "full", Tools: nodeTools, Root: true, Binary: true,
+	covers: "three nodes through an API server outage, a drain, a partition, a reboot and a restore",
+	Steps:  []step{{Packages: cluster, Only: []string{"TestThreeNodes"}, Long: true}},
+}, {
+	Name: "scenarios", Suite: "full", Root: true, Binary: true,
+	Tools:  with(nodeTools, "helm3", "nginx", "postgresql", "released-01e23d2c", newestRelease),
+	covers: "traffic, upgrades, GitOps and real applications on one node",
+	Steps:  []step{{Packages: cluster, Only: []string{"TestCluster", "TestApplications", "TestGitOps"}, Long: true}},
+}, {
+	Name: "rings", Suite: "full", Tools: commonTools, Binary: true,
+	covers: "every kind of rotation, rollback and migration under faults",
+	Steps:  []step{{Packages: e2e, Only: rings, Long: true, Flags: fewTests}},
+}, {
+	Name: "releases", Suite: "full", Root: true, Binary: true,
+	Tools:  slices.Concat(commonTools, olderReleases, []string{"apidiff", newestRelease}),
+	covers: "compatibility with every release, and older agents and charts",
+	Steps: []step{
+		{Packages: compat, Long: true, Flags: fewTests},
+		{Packages: []string{"test/e2e", "test/platforms"}, Long: true, Flags: fewTests, Only: []string{
+			"TestD13RevokeAFleet", "TestExplainAgreesWithEnvoyFromManifests", "TestLinkerdPoliciesOnEnvoy", "TestPlatforms",
+		}},
+	},
+}, {
+	Name: "long-core", Suite: "full", Tools: packageTools, Root: true, Binary: true,
+	covers: "the long forms of the core packages' fault, scale and model tests",
+	Steps:  []step{{Packages: core, Kind: longTests, Long: true, Flags: manyPackages}},
+}, {
+	Name: "long-rest", Suite: "full", Tools: with(packageTools, "py-spiffe"), Root: true, Binary: true,
+	covers: "the long forms of all other tests, such as outages, isolation and a fleet's return",
+	Steps: []step{
+		{Packages: slices.Concat(ordinary, except(core), e2e), Kind: longTests, Long: true, Except: with(fleet, rings...),
+			Flags: manyPackages},
+		{Packages: []string{"internal/agent"}, Only: fleet, Long: true},
+	},
+}, {
+	Name: "istio", Suite: "full", Root: true, Binary: true,
+	Tools:  with(commonTools, "pilot-agent", "pilot-discovery", "istio-validate"),
+	covers: "real istiod and Istio agents, and one seed of the soak test",
+	Steps: []step{{
+		Packages: []string{"test/e2e", "policy/istio"}, Long: true, Flags: fewTests, Env: []string{"RING_SOAK=1s"},
+		Only: []string{"TestRing/.*Istio", "TestRingSoak", "Test.*Istio.*", "TestUpstreamAgrees"},
+	}},
+}, {
+	Name: "spire", Suite: "full", Root: true, Binary: true,
+	Tools:  with(commonTools, "spire-server", "spire-agent", "released-01e23d2c"),
+	covers: "federation with a real SPIRE, and the move from it",
+	Steps:  []step{{Packages: e2e, Only: []string{"Test.*SPIRE.*"}, Long: true, Flags: fewTests}},
+}, {
+	Name: "kubernetes", Suite: "full", Root: true, Binary: true,
+	Tools:  []string{"kubernetes", "kube-apiserver-newest", "etcd-newest", "envoy"},
+	covers: "the newest API server, with pod certificates and ClusterTrustBundles",
+	Steps: []step{
+		{Packages: []string{"ca/store/kube", "csr/kube", "csr/signers/kube", "trust/publish/kube", "test/admission"},
+			Flags: manyPackages},
+		{Packages: e2e, Only: []string{"TestD3PodCertificates", "TestStoryTokenToEnvoyMTLS"}},
+	},
+}, {
+	Name: "keystores", Suite: "full", Tools: with(apiServerTools, "local-kms", "cfssl", "multirootca", "envoy"), Binary: true,
+	covers: "the cloud key stores, and cfssl as a parent",
+	Steps: []step{
+		{Packages: []string{"..."}, Tags: []string{"awskms", "gcpkms", "azurekms"}, Kind: taggedTests},
+		{Packages: e2e, Only: []string{"Test.*CFSSL.*"}},
+	},
+}, {
+	Name: "race-rest", Suite: "full", Tools: with(apiServerTools, "postgresql", "pgbouncer"), Root: true,
+	covers: "the race detector on all other packages, and with real databases",
+	Steps: []step{
+		{Packages: with(ordinary, with(except(concurrent), "-deploy/...", "-test/tools/...")...), Race: true, Short: true},
+		{Packages: []string{"ca/store", "ca/store/postgres"}, Race: true},
+		{Packages: []string{"internal/agent"}, Only: []string{"TestNode.*"}, Race: true},
+	},
+}, {
+	Name: "fuzz", Suite: "full", Reads: []string{"...", "-test/...", "-.ci/...", "-.github/...", "test/fuzz.sh"},
+	covers: "every fuzz target: 30 s for parsers of unauthenticated input or of what decides who signs, else 5 s",
+	Steps: []step{
+		{Command: "bash test/fuzz.sh compile", Early: true},
+		{Command: "bash test/fuzz.sh 30s " +
+			"'FuzzCSR|csr FuzzMessages|FuzzToken|FuzzParseID|FuzzProfile|ca/files FuzzRead|FuzzPEM|FuzzParseCertificates' 5s"},
+	},
+}, {
+	Name: "release", Suite: "full", Tools: with(nodeTools, "debian", "packaging"), Root: true,
+	Settings: []string{"TARGETS"},
+	covers:   "a release for every platform in dist/, its packages under systemd and its chart on a node",
+	Steps: []step{
+		{Command: "make --silent release", Early: true},
+		{Packages: []string{"test/release", "test/cluster"}, Only: []string{"TestRelease.*"}, Flags: []string{"-p=1"},
+			Env: []string{"CHANCERY_RELEASE=$ROOT/dist"}},
+	},
+}}
+
+// bench returns a stage that runs benchmarks, each given by its directory in test/bench and its flags.
+func bench(name, covers string, tools []string, benchmarks ...string) stage {
+	s := stage{Name: name, Suite: "bench", Tools: tools, Binary: true, Reads: []string{"test/bench/..."}, covers: covers}
+	for _, b := range benchmarks {
+		s.Steps = append(s.Steps, step{Command: "go run ./test/bench/" + b})
+	}
+	return s
+}
+
+var benchStages = []stage{
+	bench("bench-issuance", "issuance beside a bare server, and the logs", nil,
+		"csr", "csr -issuance-log", "csr -two-servers", "csr -two-servers -unbounded", "log", "verify"),
+	bench("bench-istiod", "issuance beside istiod", with(apiServerTools, "pilot-discovery"), "csr -cluster -duration 48s"),
+	bench("bench-spire", "registration and JWT-SVIDs beside SPIRE", []string{"spire-server", "spire-agent"}, "spire"),
+	bench("bench-rotation", "pushes of roots, and re-issue after a compromise", apiServerTools,
+		"push", "sds", "reissue -svids 1500 -nodes 50", "reissue", "reissue -node-agents=false -svids 10000 -nodes 100"),
+	bench("bench-scale", "node agents, 150,000 pods and fleets of machines", with(apiServerTools, "postgresql"),
+		"node", "scale -pods 15000", "scale -pods 150000",
+		"machines -store sqlite", "machines -store postgres", "machines -store kubernetes"),
+	bench("bench-mesh", "proxies, policies, secure naming and the console", []string{"envoy"},
+		"scale -proxies 110 -dials 10 -services 1000 -endpoints 14 -pods 1500 -agents 0 -churn 0",
+		"scale -proxies 110 -dials 10 -services 10000 -endpoints 14 -pods 15000 -agents 0 -churn 0",
+		"naming", "policy", "policy/clients", "ads", "console"),
+	{
+		Name: "bench-fleet", Suite: "bench", Reads: []string{"internal/agent/..."}, covers: "10,000 agents after an outage",
+		Steps: []step{{Command: "FLEET_AGENTS=10000 go test -count=1 -v -run AFleet ./internal/agent"}},
+	},
+}

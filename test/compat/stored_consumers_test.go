@@ -79,7 +79,8 @@ func (u upgrade) fleet() {
 	if !strings.HasPrefix(old.read("consumers.sealed"), "chancery consumers 2\n") {
 		u.Fatal("the release did not write consumers.sealed in version 2")
 	}
-	u.handOver(machineFiles("consumers.sealed", "vm/agent.cache.crls")...)
+	old.write("checkpoint", old.read("log/checkpoint"))
+	u.handOver(machineFiles("consumers.sealed", "vm/agent.cache.crls", "log/tile/*/???*")...)
 
 	// An agent discards its whole cache unless it can verify the full CRLs.
 	agent = now.start("agent", "machine", "/healthz")
@@ -103,6 +104,7 @@ func (u upgrade) fleet() {
 		u.Errorf("the server has %d consumers, want at least %d", consumers, pods)
 	}
 	now.stop(server)
+	now.run("log verify log --checkpoint checkpoint --key log/log.pub")
 }
 
 // used starts the sample of a limit's use.

@@ -53,7 +53,8 @@ func (u upgrade) rowsInKubernetes() {
 	latest := secret(backups, "chancery-backup-latest")
 	released := strings.Fields(latest.Annotations["chancery.dev/parts"])
 	for i, name := range append([]string{latest.Name}, released...) {
-		part := &corev1.Secret{ObjectMeta: metav1.ObjectMeta{Name: "chancery-restore"}, Data: secret(backups, name).Data}
+		part := &corev1.Secret{Data: secret(backups, name).Data}
+		part.Name = "chancery-restore"
 		if i > 0 {
 			part.Name += name[len(name)-3:]
 		}

@@ -24,7 +24,8 @@ import (
 func (u upgrade) crash() {
 	const register = "registration create --machine vm --id /db --selector uid:1 --dns-name "
 	old, now := u.old, u.now
-	admins := fmt.Sprintf("admins: ['spiffe://%s/admin/alice'], adminListen: %q", parts.TrustDomain, process.FreeAddr(u))
+	const alice = "spiffe://" + parts.TrustDomain + "/admin/alice"
+	admins := fmt.Sprintf("admins: [%q], adminListen: %q", alice, process.FreeAddr(u))
 	old.configureServer("server", sqlite, admins+", serverNames: [localhost, former.example.org]")
 	old.run("authority init" + c)
 	server := old.startServer()
@@ -35,7 +36,8 @@ func (u upgrade) crash() {
 	if info, err := os.Stat(old.path("consumers.sealed")); err == nil && info.Size() > 0 {
 		u.Fatal("the killed server saved its consumers")
 	}
-	u.handOver("consumers.journal", "server-names", "audit.jsonl.bounded", "admin.sock", "alice/admin-cert.txt", "alice/*.pem")
+	u.handOver("consumers.journal", "server-names", "audit.jsonl.bounded", "admin.sock",
+		"alice/admin-cert.txt", "alice/*.pem")
 
 	now.configureServer("server", sqlite, admins)
 	server = now.startServer()

@@ -107,7 +107,7 @@ func (u upgrade) format8() {
 	leaf := svid.Certificates[0]
 	now.equal("the SVID's names", fmt.Sprint(leaf.Subject.CommonName, leaf.DNSNames), "released[db.example.org]")
 	if time.Until(leaf.NotAfter) > 17*time.Minute || time.Until(token.Expiry) > 2*time.Minute {
-		u.Errorf("the registration's lifetimes are not used: the SVIDs expire at %v and %v", leaf.NotAfter, token.Expiry)
+		u.Errorf("the registration's lifetimes are ignored: SVIDs expire at %v and %v", leaf.NotAfter, token.Expiry)
 	}
 	now.stop(agent, server)
 

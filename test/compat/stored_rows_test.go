@@ -54,7 +54,7 @@ func (s site) hasEntries(config string, want entries) {
 	got := s.entries(config)
 	s.equal("the machines", got.machines, want.machines)
 	if got.registrations != want.registrations { // too long to print
-		s.Errorf("the list of registrations changed from %d to %d bytes", len(want.registrations), len(got.registrations))
+		s.Errorf("the registrations changed from %d to %d bytes", len(want.registrations), len(got.registrations))
 	}
 }
 

@@ -53,7 +53,8 @@ func (u upgrade) session() {
 func (s site) createServerPod(api *apiserver.Server, admin string) {
 	ctx, core := s.Context(), api.Client.CoreV1()
 	_, err := core.ConfigMaps("default").Create(ctx, &corev1.ConfigMap{
-		ObjectMeta: metav1.ObjectMeta{Name: "chancery-roots"}, Data: map[string]string{"roots.pem": s.read("roots.pem")},
+		ObjectMeta: metav1.ObjectMeta{Name: "chancery-roots"},
+		Data:       map[string]string{"roots.pem": s.read("roots.pem")},
 	}, metav1.CreateOptions{})
 	check(s.T, err)
 	kubelet := httptest.NewTLSServer(forwardTo(admin))
@@ -78,7 +79,8 @@ func forwardTo(address string) http.HandlerFunc {
 		if _, err := httpstream.Handshake(r, w, []string{portforward.PortForwardProtocolV1Name}); err != nil {
 			return
 		}
-		conn := spdy.NewResponseUpgrader().UpgradeResponse(w, r, func(s httpstream.Stream, replied <-chan struct{}) error {
+		upgrader := spdy.NewResponseUpgrader()
+		conn := upgrader.UpgradeResponse(w, r, func(s httpstream.Stream, replied <-chan struct{}) error {
 			if s.Headers().Get(corev1.StreamType) != corev1.StreamTypeData {
 				return nil
 			}

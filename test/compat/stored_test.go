@@ -75,7 +75,8 @@ func TestStored(t *testing.T) {
 // commonFiles are written in many cases, and checked by upgrade.authority, crash, credentials, policies or retention.
 // Those in the last line have no content.
 var commonFiles = strings.Fields(`
-	state.db* state.key state.mark roots.pem consumers.sealed consumers.journal server-names policy-keys.json audit.jsonl
+	state.db* state.key state.mark roots.pem consumers.sealed consumers.journal server-names
+	policy-keys.json audit.jsonl
 	log/checkpoint log/checkpoints/* log/log.key log/log.pub log/journal.? log/tile/*/*.p/*
 	agent.sock.consumers agent.sock.bundle agent.sock.bundle.federation
 	*.lock */*.lock disk.reserve audit.jsonl.bounded`)

@@ -116,7 +116,8 @@ func (s site) brokerSelf() {
 	own, err := workloadapi.FetchX509Context(s.Context(), workloadapi.WithAddr("unix://"+s.path("machine.sock")))
 	check(s.T, err)
 	config := tlsconfig.MTLSClientConfig(own.DefaultSVID(), own.Bundles, tlsconfig.AuthorizeAny())
-	conn, err := grpc.NewClient("unix:"+s.path("broker.sock"), grpc.WithTransportCredentials(credentials.NewTLS(config)))
+	conn, err := grpc.NewClient("unix:"+s.path("broker.sock"),
+		grpc.WithTransportCredentials(credentials.NewTLS(config)))
 	check(s.T, err)
 	defer conn.Close()
 	reference, err := anypb.New(&brokerpb.WorkloadPIDReference{Pid: int32(os.Getpid())})

@@ -44,27 +44,38 @@ func TestPlatforms(t *testing.T) {
 	t.Run("Linkerd's roots", func(t *testing.T) { testLinkerdRoots(t, w) })
 }
 
-func testAKS(t *testing.T, w *world) objects {
-	enforce := func() {
-		hooks := w.Client.AdmissionregistrationV1().MutatingWebhookConfigurations()
-		c, err := hooks.Get(t.Context(), "chancery-inject", metav1.GetOptions{})
-		check(t, err)
-		if c.Annotations["admissions.enforcer/disabled"] == "true" {
-			return
-		}
-		for _, hook := range c.Webhooks {
-			hook.NamespaceSelector.MatchExpressions = append(hook.NamespaceSelector.MatchExpressions,
-				metav1.LabelSelectorRequirement{Key: "control-plane", Operator: metav1.LabelSelectorOpDoesNotExist})
-		}
-		_, err = hooks.Update(t.Context(), c, metav1.UpdateOptions{FieldManager: "admissionsenforcer"})
-		check(t, err)
+// TestUpgradeFromLastRelease upgrades a chart that already supports these platforms, so AKS needs no --force-conflicts.
+func TestUpgradeFromLastRelease(t *testing.T) {
+	releasedChart := filepath.Join(process.Tool(t, "released-a5c620ea"), "chart")
+	w := newWorld(t)
+	released := w.upgrade(t, releasedChart, webhooks)
+	enforceAKS(t, w)
+	testWebhookPorts(t, released, w.upgrade(t, chart, webhooks))
+}
+
+// enforceAKS edits the injection webhook as the admissions enforcer of AKS does.
+func enforceAKS(t *testing.T, w *world) {
+	hooks := w.Client.AdmissionregistrationV1().MutatingWebhookConfigurations()
+	c, err := hooks.Get(t.Context(), "chancery-inject", metav1.GetOptions{})
+	check(t, err)
+	if c.Annotations["admissions.enforcer/disabled"] == "true" {
+		return
 	}
-	enforce()
+	for _, hook := range c.Webhooks {
+		hook.NamespaceSelector.MatchExpressions = append(hook.NamespaceSelector.MatchExpressions,
+			metav1.LabelSelectorRequirement{Key: "control-plane", Operator: metav1.LabelSelectorOpDoesNotExist})
+	}
+	_, err = hooks.Update(t.Context(), c, metav1.UpdateOptions{FieldManager: "admissionsenforcer"})
+	check(t, err)
+}
+
+func testAKS(t *testing.T, w *world) objects {
+	enforceAKS(t, w)
 	if _, err := w.tryUpgrade(t, chart, webhooks); err == nil || !strings.Contains(err.Error(), "admissionsenforcer") {
 		t.Fatalf("upgrading an edited webhook: got %v, want a conflict", err)
 	}
 	w.upgrade(t, chart, webhooks, "--force-conflicts")
-	enforce()
+	enforceAKS(t, w)
 	return w.upgrade(t, chart, webhooks)
 }
 

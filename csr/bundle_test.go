@@ -2,7 +2,6 @@ package csr_test
 
 import (
 	"bytes"
-	"context"
 	"crypto"
 	"crypto/ed25519"
 	"crypto/x509"
@@ -11,7 +10,6 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -342,9 +340,10 @@ func TestD4NothingIsSignedForWhoWaits(t *testing.T) {
 	if err != nil || codes.Code(resp.GetResults()[0].GetRefusal().GetCode()) != codes.Unavailable || resp.GetResults()[0].GetRefusal().GetReason() != csr.ReasonNotReady {
 		t.Errorf("got %v, %v", resp.GetResults(), err)
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-	defer cancel()
-	if _, err := w.istio(bearer(token(claims{})), ask("")); status.Code(err) != codes.Unavailable || ctx.Err() != nil {
-		t.Errorf("got %v", err)
+	// The server refuses on its first look at the issuer, and does not wait for one.
+	before := calls.Load()
+	_, err = w.istio(bearer(token(claims{})), ask(""))
+	if looks := calls.Load() - before; status.Code(err) != codes.Unavailable || looks != 1 {
+		t.Errorf("got %v, after %d looks at the issuer", err, looks)
 	}
 }

@@ -6,5 +6,5 @@
 // is in _test.go files.
 //
 // The tools come from `test/tools/install.sh`. A test whose tool is missing is skipped, or fails when CI=true; `go test
-// -short` skips every test that starts a process.
+// -short` skips every test that starts a process. test/stages divides the tests by their tools and their length.
 package e2e

@@ -267,7 +267,7 @@ func TestForbiddenConnectionsClose(t *testing.T) {
 // STRICT would close these, so they must be found although they never end.
 func TestOpenPlaintextStreamsAreLogged(t *testing.T) {
 	if process.Full() {
-		t.Skip("at the real interval, a sampled entry can take minutes; `make test` runs this with a short one")
+		t.Skip("at the real interval, a sampled entry can take minutes; the stage packages runs this with a short one")
 	}
 	for name, upgrade := range map[string]bool{"stream": false, "upgrade": true} {
 		t.Run(name, func(t *testing.T) {

@@ -17,11 +17,10 @@ func unassigned(t *tree, stages []stage) (problems []string) {
 		if p.readsFull {
 			problems = append(problems, dir+" asks for the long form outside its test files, where no stage sees that")
 		}
-		shortens := t.variesWithShort(p)
 		for _, test := range p.tests {
 			if !anyStep(stages, func(_ stage, s step) bool {
-				_, all := s.runs(t, test, test.name)
-				return all && !(s.Short && shortens) && (s.Long || !test.long)
+				_, all := s.runs(test, test.name)
+				return all && !(s.Short && test.shortens) && (s.Long || !test.long)
 			}) {
 				problems = append(problems, fmt.Sprint(test, " is in no stage"))
 			}
@@ -62,7 +61,7 @@ func abandoned(t *tree, stages []stage, skipped map[string]string) (problems []s
 		if tool != "" && !anyStep(stages, func(stage stage, s step) bool {
 			dir, name, _ := strings.Cut(id, " ")
 			return slices.Contains(stage.Tools, tool) && !s.Short && slices.ContainsFunc(s.tests(t), func(test *test) bool {
-				_, all := s.runs(t, test, name)
+				_, all := s.runs(test, name)
 				return all && test.dir == dir && strings.HasPrefix(name+"/", test.name+"/")
 			})
 		}) {

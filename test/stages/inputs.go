@@ -79,7 +79,7 @@ func (s stage) inputs(t *tree) inputs {
 	}
 	for dir, p := range t.packages {
 		if in.tested[dir] || matchesPath(s.Reads, dir) {
-			for _, d := range t.dependencies(p) {
+			for _, d := range t.withImports(slices.Concat(p.imports, p.testImports)) {
 				in.imported[d.dir] = true
 			}
 		}

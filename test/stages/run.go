@@ -15,8 +15,8 @@ import (
 	"time"
 )
 
-// runner runs stages one after another. Meanwhile it sets up the later ones at low priority, so that the processors
-// install and compile while tests wait. Two stages' tests never run at once.
+// runner runs stages one after another, except for those that run beside another. Meanwhile it sets up the later ones
+// at the lowest priority, so that the processors install and compile while tests wait.
 type runner struct {
 	root    string
 	tree    *tree
@@ -31,6 +31,8 @@ type runner struct {
 type job struct {
 	stage
 	result
+	out      io.Writer
+	prefix   []string      // lowers the priority of its steps
 	ready    chan struct{} // closed after the set-up
 	setUp    bytes.Buffer  // its output
 	setUpErr error
@@ -56,16 +58,33 @@ func (r *runner) run(ctx context.Context, stages []stage) (jobs []*job, err erro
 		}
 	}()
 	for _, j := range jobs {
-		fmt.Fprintf(r.out, "\n== %s: %s\n", j.Name, j.covers)
-		if len(j.Tools) > 0 {
-			fmt.Fprintln(r.out, "installing the missing tools and compiling, which takes minutes on a new machine")
+		if slices.ContainsFunc(jobs, func(first *job) bool { return first.Name == j.beside }) {
+			continue
 		}
-		<-j.ready
-		if err := r.execute(ctx, j); err != nil {
+		others := slices.DeleteFunc(slices.Clone(jobs), func(other *job) bool { return other.beside != j.Name })
+		if err := r.executeBeside(ctx, j, others); err != nil {
 			return nil, err
 		}
 	}
 	return jobs, nil
+}
+
+// executeBeside runs a stage, and meanwhile the others in turn. It prints their output afterwards.
+func (r *runner) executeBeside(ctx context.Context, j *job, others []*job) error {
+	var held bytes.Buffer
+	done := make(chan error, 1)
+	go func() {
+		var err error
+		for _, other := range others {
+			other.out, other.prefix = &held, []string{"nice", "-n", "5"}
+			err = errors.Join(err, r.execute(ctx, other))
+		}
+		done <- err
+	}()
+	j.out = r.out
+	err := errors.Join(r.execute(ctx, j), <-done)
+	held.WriteTo(r.out)
+	return err
 }
 
 func (r *runner) hash(s stage) (string, error) {
@@ -158,14 +177,21 @@ func (s stage) environment(of step) []string {
 	return append(env, of.Env...)
 }
 
-// execute runs the steps of a stage that is set up, and records the result. Its errors are not the stage's.
+// execute waits for a stage's set-up, runs its steps, and records the result. Its errors are not the stage's.
 func (r *runner) execute(ctx context.Context, j *job) error {
+	fmt.Fprintf(j.out, "\n== %s: %s\n", j.Name, j.covers)
+	select {
+	case <-j.ready:
+	case <-time.After(5 * time.Second):
+		fmt.Fprintln(j.out, "installing tools and compiling, which takes minutes on a new machine")
+		<-j.ready
+	}
 	log, err := os.Create(r.results.path(j.Name, j.Hash, ".log"))
 	if err != nil {
 		return err
 	}
 	defer log.Close()
-	io.Copy(io.MultiWriter(r.out, log), &j.setUp)
+	io.Copy(io.MultiWriter(j.out, log), &j.setUp)
 	started, failure := time.Now(), j.setUpErr
 	for _, s := range j.Steps {
 		if j.setUpErr == nil && !s.Early {
@@ -197,15 +223,15 @@ func (r *runner) execute(ctx context.Context, j *job) error {
 	default:
 		j.Outcome = passed
 	}
-	fmt.Fprintf(r.out, "== %s %s in %s\n", j.Name, j.Outcome, clock(j.Duration))
+	fmt.Fprintf(j.out, "== %s %s in %s\n", j.Name, j.Outcome, clock(j.Duration))
 	return r.results.save(&j.result)
 }
 
 func (r *runner) step(ctx context.Context, j *job, s step, log io.Writer) (err error) {
-	both := io.MultiWriter(r.out, log)
+	both := io.MultiWriter(j.out, log)
 	if s.Command != "" {
 		fmt.Fprintln(both, "$", s.Command)
-		cmd := r.command(ctx, ".", j.environment(s), "bash", "-c", s.Command)
+		cmd := r.command(ctx, ".", j.environment(s), with(j.prefix, "bash", "-c", s.Command)...)
 		cmd.Stdout, cmd.Stderr = both, both
 		if err := cmd.Run(); err != nil {
 			return fmt.Errorf("%s: %w", s.Command, err)
@@ -214,7 +240,7 @@ func (r *runner) step(ctx context.Context, j *job, s step, log io.Writer) (err e
 	}
 	modules := s.packagesByModule(r.tree)
 	for _, dir := range slices.Sorted(maps.Keys(modules)) {
-		args := slices.Concat([]string{"go", "test"}, s.buildFlags(), s.testFlags(r.tree), modules[dir])
+		args := slices.Concat(j.prefix, []string{"go", "test"}, s.buildFlags(), s.testFlags(r.tree), modules[dir])
 		cmd := r.command(ctx, dir, j.environment(s), args...)
 		events, writer := io.Pipe()
 		cmd.Stdout, cmd.Stderr = writer, writer
@@ -223,7 +249,7 @@ func (r *runner) step(ctx context.Context, j *job, s step, log io.Writer) (err e
 			done <- cmd.Run()
 			writer.Close()
 		}()
-		err = errors.Join(err, report(events, r.out, log, &j.summary, &j.tally))
+		err = errors.Join(err, report(events, j.out, log, &j.summary, &j.tally))
 		events.Close()
 		if runErr := <-done; runErr != nil {
 			err = errors.Join(err, fmt.Errorf("go test: %w", runErr))

@@ -31,7 +31,6 @@ type pkg struct {
 	imports      []string
 	testImports  []string
 	readsShort   bool // a file that is no test calls testing.Short
-	testsShort   bool // a test file does
 	readsFull    bool // a file that is no test calls process.Full
 	tests        []*test
 	declarations map[string][]*declaration // of the test files, by name
@@ -42,6 +41,7 @@ type test struct {
 	dir, name string
 	build     constraint.Expr // nil if its file is always built
 	long      bool            // it has a long form, which process.Full selects
+	shortens  bool            // -short may skip or shorten it
 	pages     []string        // the names of the Markdown files that it may read
 }
 
@@ -49,9 +49,11 @@ func (t *test) String() string { return t.dir + " " + t.name }
 
 // declaration is a function, method, variable or constant in a test file.
 type declaration struct {
-	uses  []string
-	long  bool
-	pages []string
+	uses     []string
+	packages []string // the directories of the imported packages that it uses
+	long     bool
+	short    bool
+	pages    []string
 }
 
 // ignored reports whether a path is a build product or belongs to a tool, such as an editor.
@@ -92,7 +94,7 @@ func readTree(root fs.FS) (*tree, error) {
 	}
 	for _, p := range t.packages {
 		for _, test := range p.tests {
-			p.trace(test)
+			t.trace(p, test)
 		}
 	}
 	return t, nil
@@ -114,9 +116,10 @@ func (t *tree) packageIn(dir string) *pkg {
 }
 
 var (
-	testName  = regexp.MustCompile(`^(Test|Fuzz|Example)($|[^a-z])`)
-	pageName  = regexp.MustCompile(`^[\w./-]*\.md$`)
-	callsFull = regexp.MustCompile(`process\.Full\(\)`)
+	testName   = regexp.MustCompile(`^(Test|Fuzz|Example)($|[^a-z])`)
+	pageName   = regexp.MustCompile(`^[\w./-]*\.md$`)
+	callsShort = regexp.MustCompile(`testing\.Short\(\)`)
+	callsFull  = regexp.MustCompile(`process\.Full\(\)`)
 )
 
 func (t *tree) parse(name string) error {
@@ -132,25 +135,27 @@ func (t *tree) parse(name string) error {
 	if err != nil {
 		return err
 	}
-	p, short := t.packageIn(path.Dir(name)), strings.Contains(string(source), "testing."+"Short()")
-	var imports []string
+	p, imports := t.packageIn(path.Dir(name)), map[string]string{} // directories, by their names in the file
 	for _, spec := range file.Imports {
 		if dir, ours := strings.CutPrefix(strings.Trim(spec.Path.Value, `"`), module+"/"); ours {
-			imports = append(imports, dir)
+			name := path.Base(dir)
+			if spec.Name != nil {
+				name = spec.Name.Name
+			}
+			imports[name] = dir
 		}
 	}
 	if !isTest {
-		p.imports = append(p.imports, imports...)
-		p.readsShort = p.readsShort || short
+		p.imports = slices.AppendSeq(p.imports, maps.Values(imports))
+		p.readsShort = p.readsShort || callsShort.Match(source)
 		p.readsFull = p.readsFull || callsFull.Match(source)
 		return nil
 	}
-	p.testImports = append(p.testImports, imports...)
-	p.testsShort = p.testsShort || short
-	return p.addTestFile(name, file)
+	p.testImports = slices.AppendSeq(p.testImports, maps.Values(imports))
+	return p.addTestFile(name, file, imports)
 }
 
-func (p *pkg) addTestFile(name string, file *ast.File) (err error) {
+func (p *pkg) addTestFile(name string, file *ast.File, imports map[string]string) (err error) {
 	var build constraint.Expr
 	for _, group := range file.Comments {
 		for _, c := range group.List {
@@ -164,7 +169,7 @@ func (p *pkg) addTestFile(name string, file *ast.File) (err error) {
 	for _, d := range file.Decls {
 		switch d := d.(type) {
 		case *ast.FuncDecl:
-			p.declare(d.Name.Name, d)
+			p.declare(d.Name.Name, d, imports)
 			if d.Recv == nil && d.Name.Name != "TestMain" && testName.MatchString(d.Name.Name) {
 				p.tests = append(p.tests, &test{dir: p.dir, name: d.Name.Name, build: build})
 			}
@@ -172,7 +177,7 @@ func (p *pkg) addTestFile(name string, file *ast.File) (err error) {
 			for _, spec := range d.Specs {
 				if value, ok := spec.(*ast.ValueSpec); ok {
 					for _, name := range value.Names {
-						p.declare(name.Name, value)
+						p.declare(name.Name, value, imports)
 					}
 				}
 			}
@@ -181,15 +186,20 @@ func (p *pkg) addTestFile(name string, file *ast.File) (err error) {
 	return nil
 }
 
-func (p *pkg) declare(name string, node ast.Node) {
+func (p *pkg) declare(name string, node ast.Node, imports map[string]string) {
 	d := &declaration{}
 	ast.Inspect(node, func(n ast.Node) bool {
 		switch n := n.(type) {
 		case *ast.Ident:
 			d.uses = append(d.uses, n.Name)
 		case *ast.SelectorExpr:
-			from, ok := n.X.(*ast.Ident)
-			d.long = d.long || ok && n.Sel.Name == "Full" && strings.HasSuffix(from.Name, "process")
+			if from, ok := n.X.(*ast.Ident); ok {
+				d.long = d.long || n.Sel.Name == "Full" && strings.HasSuffix(from.Name, "process")
+				d.short = d.short || n.Sel.Name == "Short" && from.Name == "testing"
+				if dir := imports[from.Name]; dir != "" && n.Sel.Name != "Full" {
+					d.packages = append(d.packages, dir)
+				}
+			}
 		case *ast.BasicLit:
 			if text, _ := strconv.Unquote(n.Value); pageName.MatchString(text) {
 				d.pages = append(d.pages, path.Base(text))
@@ -202,34 +212,32 @@ func (p *pkg) declare(name string, node ast.Node) {
 
 // trace finds what a test does through its helpers. It follows names without their types, so it may find too much,
 // which only makes a stage run more.
-func (p *pkg) trace(t *test) {
-	seen := map[string]bool{}
-	for queue := []string{t.name, "TestMain", "init"}; len(queue) > 0; queue = queue[1:] {
+func (t *tree) trace(p *pkg, test *test) {
+	seen, packages := map[string]bool{}, []string{p.dir}
+	for queue := []string{test.name, "TestMain", "init"}; len(queue) > 0; queue = queue[1:] {
 		if seen[queue[0]] {
 			continue
 		}
 		seen[queue[0]] = true
 		for _, d := range p.declarations[queue[0]] {
-			t.long = t.long || d.long
-			t.pages = append(t.pages, d.pages...)
+			test.long = test.long || d.long
+			test.shortens = test.shortens || d.short
+			test.pages = append(test.pages, d.pages...)
+			packages = append(packages, d.packages...)
 			queue = append(queue, d.uses...)
 		}
 	}
+	test.shortens = test.shortens || slices.ContainsFunc(t.withImports(packages), func(p *pkg) bool { return p.readsShort })
 }
 
-// dependencies returns the packages of this repository that a package or its tests import, directly or not.
-func (t *tree) dependencies(p *pkg) []*pkg {
-	seen := map[string]*pkg{}
-	for queue := slices.Concat(p.imports, p.testImports); len(queue) > 0; queue = queue[1:] {
-		if d := t.packages[queue[0]]; d != nil && seen[d.dir] == nil {
-			seen[d.dir] = d
-			queue = append(queue, d.imports...)
+// withImports returns the packages in these directories, and those of this repository that they import, directly or not.
+func (t *tree) withImports(dirs []string) (all []*pkg) {
+	seen := map[string]bool{}
+	for queue := slices.Clone(dirs); len(queue) > 0; queue = queue[1:] {
+		if p := t.packages[queue[0]]; p != nil && !seen[p.dir] {
+			seen[p.dir] = true
+			all, queue = append(all, p), append(queue, p.imports...)
 		}
 	}
-	return slices.Collect(maps.Values(seen))
-}
-
-// variesWithShort reports whether -short may skip or shorten a test of the package.
-func (t *tree) variesWithShort(p *pkg) bool {
-	return p.testsShort || p.readsShort || slices.ContainsFunc(t.dependencies(p), func(d *pkg) bool { return d.readsShort })
+	return all
 }

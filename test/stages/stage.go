@@ -22,6 +22,8 @@ type stage struct {
 	Settings []string
 
 	covers string
+	// beside names a stage that mostly waits. If both are to run, this one runs at the same time, at lower priority.
+	beside string
 }
 
 // step runs a shell command or Go tests.
@@ -46,12 +48,12 @@ type step struct {
 type kind string
 
 const (
-	anyTest      kind = ""
-	longTests    kind = "with a long form"
-	docsTests    kind = "reading the docs"
-	notInQuick   kind = "not run whole by the stage quick"
-	taggedTests  kind = "behind a build tag"
-	noPluginsTag      = "kustomize_disable_go_plugin_support"
+	anyTest        kind = ""
+	longTests      kind = "with a long form"
+	docsTests      kind = "reading the docs"
+	shortenedTests kind = "changed by -short"
+	taggedTests    kind = "behind a build tag"
+	noPluginsTag        = "kustomize_disable_go_plugin_support"
 )
 
 // matchesPath reports whether a path is selected by patterns such as those of step.Packages. The last match decides.
@@ -97,8 +99,8 @@ func flagValue(patterns []string) string {
 }
 
 // runs reports whether the step runs any of a test or subtest, and whether it runs all of it.
-func (s step) runs(t *tree, test *test, name string) (some, all bool) {
-	if !matchesPath(s.Packages, test.dir) || !s.builds(test) || !s.isOfKind(t, test) {
+func (s step) runs(test *test, name string) (some, all bool) {
+	if !matchesPath(s.Packages, test.dir) || !s.builds(test) || !s.isOfKind(test) {
 		return false, false
 	}
 	some, all = s.Only == nil, s.Only == nil
@@ -119,14 +121,14 @@ func (s step) builds(test *test) bool {
 	})
 }
 
-func (s step) isOfKind(t *tree, test *test) bool {
+func (s step) isOfKind(test *test) bool {
 	switch s.Kind {
 	case longTests:
 		return test.long
 	case docsTests:
 		return len(test.pages) > 0
-	case notInQuick:
-		return !matchesPath(core, test.dir) || t.variesWithShort(t.packages[test.dir])
+	case shortenedTests:
+		return test.shortens
 	case taggedTests:
 		return !(step{}).builds(test)
 	}
@@ -140,7 +142,7 @@ func (s step) tests(t *tree) (selected []*test) {
 			continue
 		}
 		for _, test := range t.packages[dir].tests {
-			if some, _ := s.runs(t, test, test.name); some {
+			if some, _ := s.runs(test, test.name); some {
 				selected = append(selected, test)
 			}
 		}
@@ -162,7 +164,7 @@ func (s step) buildFlags() []string {
 func (s step) testFlags(t *tree) []string {
 	flags := []string{"-json", "-vet=off", "-count=1", "-timeout=" + stageLimit.String()}
 	only := s.Only
-	if only == nil && s.Kind != anyTest && s.Kind != notInQuick {
+	if only == nil && s.Kind != anyTest {
 		for _, test := range s.tests(t) {
 			only = append(only, test.name)
 		}

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 	"testing/fstest"
 
@@ -71,7 +72,7 @@ func sample() fstest.MapFS {
 		"test/e2e/testdata/a": "data",
 		"test/e2e/e2e_test.go": `package e2e; import "` + module + `/test/tool"
 			const guide = "docs/install.md"
-			func TestGuide(t *T) { read(guide) }`,
+			func TestGuide(t *T) { read(guide); tool.Start() }`,
 	} {
 		files[name] = &fstest.MapFile{Data: []byte(text)}
 	}
@@ -251,6 +252,19 @@ func TestASecondRunDoesOnlyWhatIsMissing(t *testing.T) {
 	w.expect("run a", false, "a")
 	w.expect("check full", false)
 	w.expect("run nothing", false)
+}
+
+func TestAStageRunsBesideTheOneThatItNames(t *testing.T) {
+	// Each end of a named pipe waits for the other.
+	second := shell("b", "ci", "echo from-b >.pipe")
+	second.beside = "a"
+	w := newCheckout(t, shell("a", "ci", "cat .pipe"), second)
+	must(0, syscall.Mkfifo(filepath.Join(w.root, ".pipe"), 0o600))
+	if out := w.expect("run ci", true, "a", "b"); !strings.Contains(out, "$ cat .pipe\nfrom-b\n== a passed") {
+		t.Errorf("the stages' output is mixed:\n%s", out)
+	}
+	must(0, os.Remove(filepath.Join(w.root, ".pipe")))
+	w.expect("run b", true, "b")
 }
 
 func TestAnIncompleteRunIsNoPass(t *testing.T) {

@@ -48,7 +48,7 @@ var (
 	nodeTools      = []string{"kubernetes", "etcd", "envoy", "node"}
 	commonTools    = with(apiServerTools, "envoy", "envoy-oldest", "postgresql", "nginx", "swtpm")
 	packageTools   = with(commonTools, "pgbouncer", "prometheus", "chromium", "softhsm2")
-	e2eTools       = with(commonTools, "bao", "py-spiffe", "certificaterequests.yaml")
+	e2eTools       = with(commonTools, "prometheus", "bao", "py-spiffe", "certificaterequests.yaml")
 )
 
 const newestRelease = "released-a5c620ea"
@@ -87,15 +87,25 @@ var ciStages = []stage{{
 		"TestRing/root|compromise", "TestD4PausedReplica", "TestNACKBlocksRotation", "TestUrgentRotations",
 	}}},
 }, {
+	Name: "race", Suite: "ci", Tools: []string{"softhsm2"},
+	beside: "rotation",
+	covers: "the race detector on the concurrent packages and PKCS #11",
+	Steps: []step{
+		{Packages: concurrent, Race: true, Short: true, Flags: []string{"-p=3"}},
+		{Packages: []string{"..."}, Race: true, Tags: []string{"pkcs11"}, Kind: taggedTests},
+	},
+}, {
 	Name: "e2e", Suite: "ci", Tools: e2eTools, Root: true, Binary: true,
 	covers: "the binary with real Envoy, Kubernetes, PostgreSQL and OpenBao",
 	Steps:  []step{{Packages: e2e, Except: with(rings, "TestMainJob", "TestRingSoak"), Flags: manyTests}},
 }, {
 	Name: "compat", Suite: "ci", Tools: with(apiServerTools, "postgresql", "apidiff", newestRelease), Binary: true,
+	beside: "e2e",
 	covers: "the API, the stored files and mixed installations, against the newest release",
 	Steps:  []step{{Packages: compat, Flags: fewTests}},
 }, {
 	Name: "docs", Suite: "ci", Tools: packageTools, Root: true, Binary: true, Reads: []string{"...", everyPage},
+	beside: "e2e",
 	covers: "the manual's links, commands and tables; the layout of the code and of these stages",
 	Steps: []step{
 		{Packages: []string{"test/docs", "test/house", "test/stages"}, Flags: manyPackages},
@@ -104,14 +114,10 @@ var ciStages = []stage{{
 	},
 }, {
 	Name: "packages", Suite: "ci", Tools: packageTools, Root: true, Binary: true,
-	covers: "the tests of all packages, with real databases, API servers and proxies",
-	Steps:  []step{{Packages: with(ordinary, "-test/stages"), Kind: notInQuick, Except: fleet, Flags: manyPackages}},
-}, {
-	Name: "race", Suite: "ci", Tools: []string{"softhsm2"},
-	covers: "the race detector on the concurrent packages and PKCS #11",
+	covers: "all tests that quick leaves, with real databases, API servers and proxies",
 	Steps: []step{
-		{Packages: concurrent, Race: true, Short: true, Flags: []string{"-p=3"}},
-		{Packages: []string{"..."}, Race: true, Tags: []string{"pkcs11"}, Kind: taggedTests},
+		{Packages: slices.Concat(ordinary, except(core), []string{"-test/stages"}), Except: fleet, Flags: manyPackages},
+		{Packages: core, Kind: shortenedTests, Flags: manyPackages},
 	},
 }, {
 	Name: "lint", Suite: "ci", Reads: []string{"..."},
@@ -125,6 +131,15 @@ var fullStages = []stage{{
 	covers: "three nodes through an API server outage, a drain, a partition, a reboot and a restore",
 	Steps:  []step{{Packages: cluster, Only: []string{"TestThreeNodes"}, Long: true}},
 }, {
+	Name: "fuzz", Suite: "full", Reads: []string{"...", "-test/...", "-.ci/...", "-.github/...", "test/fuzz.sh"},
+	beside: "nodes",
+	covers: "every fuzz target: 30 s for parsers of unauthenticated input or of what decides who signs, else 5 s",
+	Steps: []step{
+		{Command: "bash test/fuzz.sh compile", Early: true},
+		{Command: "bash test/fuzz.sh 30s " +
+			"'FuzzCSR|csr FuzzMessages|FuzzToken|FuzzParseID|FuzzProfile|ca/files FuzzRead|FuzzPEM|FuzzParseCertificates' 5s"},
+	},
+}, {
 	Name: "scenarios", Suite: "full", Root: true, Binary: true,
 	Tools:  with(nodeTools, "helm3", "nginx", "postgresql", "released-01e23d2c", newestRelease),
 	covers: "traffic, upgrades, GitOps and real applications on one node",
@@ -133,6 +148,15 @@ var fullStages = []stage{{
 	Name: "rings", Suite: "full", Tools: commonTools, Binary: true,
 	covers: "every kind of rotation, rollback and migration under faults",
 	Steps:  []step{{Packages: e2e, Only: rings, Long: true, Flags: fewTests}},
+}, {
+	Name: "race-rest", Suite: "full", Tools: with(apiServerTools, "postgresql", "pgbouncer"), Root: true,
+	beside: "rings",
+	covers: "the race detector on all other packages, and with real databases",
+	Steps: []step{
+		{Packages: with(ordinary, with(except(concurrent), "-deploy/...", "-test/tools/...")...), Race: true, Short: true},
+		{Packages: []string{"ca/store", "ca/store/postgres"}, Race: true},
+		{Packages: []string{"internal/agent"}, Only: []string{"TestNode.*"}, Race: true},
+	},
 }, {
 	Name: "releases", Suite: "full", Root: true, Binary: true,
 	Tools:  slices.Concat(commonTools, olderReleases, []string{"apidiff", newestRelease}),
@@ -143,10 +167,6 @@ var fullStages = []stage{{
 			"TestD13RevokeAFleet", "TestExplainAgreesWithEnvoyFromManifests", "TestLinkerdPoliciesOnEnvoy", "TestPlatforms",
 		}},
 	},
-}, {
-	Name: "long-core", Suite: "full", Tools: packageTools, Root: true, Binary: true,
-	covers: "the long forms of the core packages' fault, scale and model tests",
-	Steps:  []step{{Packages: core, Kind: longTests, Long: true, Flags: manyPackages}},
 }, {
 	Name: "long-rest", Suite: "full", Tools: with(packageTools, "py-spiffe"), Root: true, Binary: true,
 	covers: "the long forms of all other tests, such as outages, isolation and a fleet's return",
@@ -164,10 +184,23 @@ var fullStages = []stage{{
 		Only: []string{"TestRing/.*Istio", "TestRingSoak", "Test.*Istio.*", "TestUpstreamAgrees"},
 	}},
 }, {
+	Name: "long-core", Suite: "full", Tools: packageTools, Root: true, Binary: true,
+	beside: "istio",
+	covers: "the long forms of the core packages' fault, scale and model tests",
+	Steps:  []step{{Packages: core, Kind: longTests, Long: true, Flags: manyPackages}},
+}, {
 	Name: "spire", Suite: "full", Root: true, Binary: true,
 	Tools:  with(commonTools, "spire-server", "spire-agent", "released-01e23d2c"),
 	covers: "federation with a real SPIRE, and the move from it",
 	Steps:  []step{{Packages: e2e, Only: []string{"Test.*SPIRE.*"}, Long: true, Flags: fewTests}},
+}, {
+	Name: "keystores", Suite: "full", Tools: with(apiServerTools, "local-kms", "cfssl", "multirootca", "envoy"), Binary: true,
+	beside: "spire",
+	covers: "the cloud key stores, and cfssl as a parent",
+	Steps: []step{
+		{Packages: []string{"..."}, Tags: []string{"awskms", "gcpkms", "azurekms"}, Kind: taggedTests},
+		{Packages: e2e, Only: []string{"Test.*CFSSL.*"}},
+	},
 }, {
 	Name: "kubernetes", Suite: "full", Root: true, Binary: true,
 	Tools:  []string{"kubernetes", "kube-apiserver-newest", "etcd-newest", "envoy"},
@@ -176,29 +209,6 @@ var fullStages = []stage{{
 		{Packages: []string{"ca/store/kube", "csr/kube", "csr/signers/kube", "trust/publish/kube", "test/admission"},
 			Flags: manyPackages},
 		{Packages: e2e, Only: []string{"TestD3PodCertificates", "TestStoryTokenToEnvoyMTLS"}},
-	},
-}, {
-	Name: "keystores", Suite: "full", Tools: with(apiServerTools, "local-kms", "cfssl", "multirootca", "envoy"), Binary: true,
-	covers: "the cloud key stores, and cfssl as a parent",
-	Steps: []step{
-		{Packages: []string{"..."}, Tags: []string{"awskms", "gcpkms", "azurekms"}, Kind: taggedTests},
-		{Packages: e2e, Only: []string{"Test.*CFSSL.*"}},
-	},
-}, {
-	Name: "race-rest", Suite: "full", Tools: with(apiServerTools, "postgresql", "pgbouncer"), Root: true,
-	covers: "the race detector on all other packages, and with real databases",
-	Steps: []step{
-		{Packages: with(ordinary, with(except(concurrent), "-deploy/...", "-test/tools/...")...), Race: true, Short: true},
-		{Packages: []string{"ca/store", "ca/store/postgres"}, Race: true},
-		{Packages: []string{"internal/agent"}, Only: []string{"TestNode.*"}, Race: true},
-	},
-}, {
-	Name: "fuzz", Suite: "full", Reads: []string{"...", "-test/...", "-.ci/...", "-.github/...", "test/fuzz.sh"},
-	covers: "every fuzz target: 30 s for parsers of unauthenticated input or of what decides who signs, else 5 s",
-	Steps: []step{
-		{Command: "bash test/fuzz.sh compile", Early: true},
-		{Command: "bash test/fuzz.sh 30s " +
-			"'FuzzCSR|csr FuzzMessages|FuzzToken|FuzzParseID|FuzzProfile|ca/files FuzzRead|FuzzPEM|FuzzParseCertificates' 5s"},
 	},
 }, {
 	Name: "release", Suite: "full", Tools: with(nodeTools, "debian", "packaging"), Root: true,

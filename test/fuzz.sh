@@ -17,7 +17,9 @@ trap 'rm -rf "$scratch"' EXIT
 # fuzz_package DIRECTORY: links the package's tests once, and runs each of its targets.
 fuzz_package() {
 	local dir=${1#./} binary=$scratch/${1//\//_}.test target time out execs status=0
-	for target in $(grep -hoE '^func Fuzz\w+' "$dir"/*_test.go | cut -d' ' -f2); do
+	local -a targets
+	mapfile -t targets < <(grep -hoE '^func Fuzz\w+' "$dir"/*_test.go | cut -d' ' -f2)
+	for target in "${targets[@]}"; do
 		time=$rest
 		if grep -qE "$pattern" <<<"$dir $target"; then time=$fuzztime; fi
 		[[ $time ]] || continue

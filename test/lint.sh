@@ -78,4 +78,4 @@ for check in format go key_stores shell python javascript generated vulnerabilit
 	if (($? == 0)); then result=ok; else result=FAIL failed=1; fi
 	printf '%-4s %-16s %d s\n' $result $check $((SECONDS - started))
 done
-exit $failed
+((failed == 0))

@@ -20,7 +20,7 @@ func unassigned(t *tree, stages []stage) (problems []string) {
 		for _, test := range p.tests {
 			if !anyStep(stages, func(_ stage, s step) bool {
 				_, all := s.runs(test, test.name)
-				return all && !(s.Short && test.shortens) && (s.Long || !test.long)
+				return all && !(s.Short && (test.shortens || s.Race)) && (s.Long || !test.long)
 			}) {
 				problems = append(problems, fmt.Sprint(test, " is in no stage"))
 			}

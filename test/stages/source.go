@@ -32,6 +32,7 @@ type pkg struct {
 	testImports  []string
 	readsShort   bool // a file that is no test calls testing.Short
 	readsFull    bool // a file that is no test calls process.Full
+	concurrent   bool // a file starts a goroutine or a server, or synchronizes
 	tests        []*test
 	declarations map[string][]*declaration // of the test files, by name
 }
@@ -116,10 +117,11 @@ func (t *tree) packageIn(dir string) *pkg {
 }
 
 var (
-	testName   = regexp.MustCompile(`^(Test|Fuzz|Example)($|[^a-z])`)
-	pageName   = regexp.MustCompile(`^[\w./-]*\.md$`)
-	callsShort = regexp.MustCompile(`testing\.Short\(\)`)
-	callsFull  = regexp.MustCompile(`process\.Full\(\)`)
+	testName    = regexp.MustCompile(`^(Test|Fuzz|Example)($|[^a-z])`)
+	pageName    = regexp.MustCompile(`^[\w./-]*\.md$`)
+	callsShort  = regexp.MustCompile(`testing\.Short\(\)`)
+	concurrency = regexp.MustCompile(`(?m)^\s*go \w|\.Go\(|"sync|t\.Parallel|AfterFunc|synctest|httptest|net\.Listen`)
+	callsFull   = regexp.MustCompile(`process\.Full\(\)`)
 )
 
 func (t *tree) parse(name string) error {
@@ -136,6 +138,7 @@ func (t *tree) parse(name string) error {
 		return err
 	}
 	p, imports := t.packageIn(path.Dir(name)), map[string]string{} // directories, by their names in the file
+	p.concurrent = p.concurrent || concurrency.Match(source)
 	for _, spec := range file.Imports {
 		if dir, ours := strings.CutPrefix(strings.Trim(spec.Path.Value, `"`), module+"/"); ours {
 			name := path.Base(dir)

@@ -38,7 +38,7 @@ type step struct {
 	Kind     kind
 	Short    bool
 	Long     bool // selects the long forms
-	Race     bool
+	Race     bool // with Short, it leaves out the packages in which nothing is concurrent
 	Tags     []string
 	Flags    []string // more flags of go test
 	Env      []string // in which $ROOT is the repository's directory
@@ -138,7 +138,7 @@ func (s step) isOfKind(test *test) bool {
 // tests returns the tests of which the step runs at least a part.
 func (s step) tests(t *tree) (selected []*test) {
 	for _, dir := range t.dirs() {
-		if !matchesPath(s.Packages, dir) {
+		if !matchesPath(s.Packages, dir) || s.Race && s.Short && !t.packages[dir].concurrent {
 			continue
 		}
 		for _, test := range t.packages[dir].tests {

@@ -39,6 +39,10 @@ var (
 	// rings run three servers and four proxies through a rotation.
 	rings = []string{"TestRing", "TestRingLeaves", "TestD4PausedReplica", "TestAgentOffDuringRotation",
 		"TestNACKBlocksRotation", "TestD17Migration", "TestUrgentRotations"}
+	// These search in one goroutine, so the race detector would only make them take minutes.
+	passageModel   = []string{"TestPassage"}
+	agreementModel = []string{"TestInvariant9(Agreement|Services|Tokens)"}
+
 	fleet = []string{"TestD19AFleetComesBack"} // needs the processors to itself
 )
 
@@ -91,7 +95,7 @@ var ciStages = []stage{{
 	beside: "rotation",
 	covers: "the race detector on the concurrent packages and PKCS #11",
 	Steps: []step{
-		{Packages: concurrent, Race: true, Short: true, Flags: []string{"-p=3"}},
+		{Packages: concurrent, Except: passageModel, Race: true, Short: true, Flags: []string{"-p=3"}},
 		{Packages: []string{"..."}, Race: true, Tags: []string{"pkcs11"}, Kind: taggedTests},
 	},
 }, {
@@ -151,9 +155,9 @@ var fullStages = []stage{{
 }, {
 	Name: "race-rest", Suite: "full", Tools: with(apiServerTools, "postgresql", "pgbouncer"), Root: true,
 	beside: "rings",
-	covers: "the race detector on all other packages, and with real databases",
+	covers: "the race detector on all other packages that start goroutines, and with real databases",
 	Steps: []step{
-		{Packages: with(ordinary, with(except(concurrent), "-deploy/...", "-test/tools/...")...), Race: true, Short: true},
+		{Packages: with(ordinary, except(with(concurrent, "deploy/..."))...), Except: agreementModel, Race: true, Short: true},
 		{Packages: []string{"ca/store", "ca/store/postgres"}, Race: true},
 		{Packages: []string{"internal/agent"}, Only: []string{"TestNode.*"}, Race: true},
 	},

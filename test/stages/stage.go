@@ -26,7 +26,7 @@ type stage struct {
 	beside string
 }
 
-// step runs a shell command or Go tests.
+// step runs Go tests or a shell command. If it has both, the command runs those tests.
 type step struct {
 	Command string
 	// Early marks a command whose result does not depend on its speed. It runs at low priority, beside other stages.

@@ -117,7 +117,7 @@ var ciStages = []stage{{
 		{Packages: compat, Kind: docsTests},
 	},
 }, {
-	Name: "packages", Suite: "ci", Tools: packageTools, Root: true, Binary: true,
+	Name: "packages", Suite: "ci", Tools: with(packageTools, newestRelease), Root: true, Binary: true,
 	covers: "all tests that quick leaves, with real databases, API servers and proxies",
 	Steps: []step{
 		{Packages: slices.Concat(ordinary, except(core), []string{"-test/stages"}), Except: fleet, Flags: manyPackages},
@@ -135,12 +135,12 @@ var fullStages = []stage{{
 	covers: "three nodes through an API server outage, a drain, a partition, a reboot and a restore",
 	Steps:  []step{{Packages: cluster, Only: []string{"TestThreeNodes"}, Long: true}},
 }, {
-	Name: "fuzz", Suite: "full", Reads: []string{"...", "-test/...", "-.ci/...", "-.github/...", "test/fuzz.sh"},
+	Name: "fuzz", Suite: "full", Reads: []string{"test/fuzz.sh"},
 	beside: "nodes",
 	covers: "every fuzz target: 30 s for parsers of unauthenticated input or of what decides who signs, else 5 s",
 	Steps: []step{
 		{Command: "bash test/fuzz.sh compile", Early: true},
-		{Command: "bash test/fuzz.sh 30s " +
+		{Packages: []string{"..."}, Only: []string{"Fuzz.*"}, Command: "bash test/fuzz.sh 30s " +
 			"'FuzzCSR|csr FuzzMessages|FuzzToken|FuzzParseID|FuzzProfile|ca/files FuzzRead|FuzzPEM|FuzzParseCertificates' 5s"},
 	},
 }, {

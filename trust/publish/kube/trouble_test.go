@@ -74,7 +74,10 @@ func TestBeta(t *testing.T) {
 // meanwhile too.
 func TestAPIServerAway(t *testing.T) {
 	t.Parallel()
-	s := apiserver.Start(t, "")
+	s := must(apiserver.Launch(apiserver.Config{
+		APIServer: process.Tool(t, "kube-apiserver-newest"), Etcd: process.Tool(t, "etcd-newest"), Dir: t.TempDir(),
+	}))
+	t.Cleanup(s.Stop)
 	one, two := newRoot("one"), newRoot("two")
 	w := newWorld(t, s, []*x509.Certificate{one})
 	ns := w.namespace(true)

@@ -3,7 +3,6 @@
 #
 #   fuzz.sh TIME [PATTERN [REST]]   PATTERN selects targets by "DIRECTORY NAME", such as 'FuzzCSR' or 'ca/'. They run
 #                                   for TIME each, and the others for REST if that is given.
-#   fuzz.sh compile                 only fills the build cache
 #
 # All targets run, also after one fails. The input that failed is saved in testdata/fuzz beside the target; commit it
 # with the fix.
@@ -24,7 +23,6 @@ fuzz_package() {
 		if grep -qE "$pattern" <<<"$dir $target"; then time=$fuzztime; fi
 		[[ $time ]] || continue
 		[[ -e $binary ]] || GOGC=400 go test -vet=off -c -fuzz . -o "$binary" "./$dir" || return 1
-		[[ $time != compile ]] || break
 		# A long minimization of inputs would take the whole time.
 		if out=$(cd "$dir" && "$binary" -test.run '^$' -test.fuzz "^$target\$" -test.fuzztime "$time" \
 			-test.fuzzminimizetime 10x -test.parallel 1 -test.fuzzcachedir "$corpus/$dir" </dev/null 2>&1); then
@@ -40,9 +38,6 @@ fuzz_package() {
 }
 export -f fuzz_package
 
-# Two compilers at once would compile the shared dependencies twice.
-jobs=$(nproc)
-[[ $fuzztime != compile ]] || jobs=1
 # shellcheck disable=SC2016
 grep -rlE '^func Fuzz' --include='*_test.go' . | xargs dirname | sort -u |
-	xargs -r -P "$jobs" -n 1 bash -c 'fuzz_package "$0"'
+	xargs -r -P "$(nproc)" -n 1 bash -c 'fuzz_package "$0"'

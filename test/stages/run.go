@@ -12,6 +12,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"time"
 )
 
@@ -160,7 +161,9 @@ func (r *runner) command(ctx context.Context, dir string, env []string, args ...
 	for _, setting := range env {
 		cmd.Env = append(cmd.Env, strings.ReplaceAll(setting, "$ROOT", r.root))
 	}
-	cmd.Cancel = func() error { return cmd.Process.Signal(os.Interrupt) }
+	// An interruption must also reach what a script has started.
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGINT) }
 	cmd.WaitDelay = 10 * time.Second
 	return cmd
 }

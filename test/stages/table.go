@@ -139,7 +139,7 @@ var fullStages = []stage{{
 	beside: "nodes",
 	covers: "every fuzz target: 30 s for parsers of unauthenticated input or of what decides who signs, else 5 s",
 	Steps: []step{
-		{Command: "bash test/fuzz.sh compile", Early: true},
+		{Command: "go test -vet=off -c -fuzz . -o /dev/null ./cmd/chancery", Early: true}, // instruments most packages
 		{Packages: []string{"..."}, Only: []string{"Fuzz.*"}, Command: "bash test/fuzz.sh 30s " +
 			"'FuzzCSR|csr FuzzMessages|FuzzToken|FuzzParseID|FuzzProfile|ca/files FuzzRead|FuzzPEM|FuzzParseCertificates' 5s"},
 	},

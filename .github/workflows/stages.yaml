@@ -59,7 +59,8 @@ jobs:
       - uses: ./.github/actions/setup
         with:
           stage: ${{ matrix.stage }}
-      - if: inputs.reuse
+      # New vulnerabilities and new inputs can be found in unchanged code.
+      - if: inputs.reuse && matrix.stage != 'lint' && matrix.stage != 'fuzz'
         uses: actions/cache@v4 # saves only if the job succeeds
         with:
           path: /tmp/results

@@ -19,10 +19,16 @@ var product = []string{"...", "-test/...", "-docs/...", "-.ci/...", "-.github/..
 // examples, and on no other text. Every other test that reads the docs is repeated by the stage docs.
 var guided = []string{"test/e2e", "test/cluster", "test/release"}
 
+// optIns are the environment variables that turn on tests with parts that no stage can install.
+var optIns = []string{
+	"ZTUNNEL_BIN", "LINKERD_PROXY_BIN", "CONFORMANCE_DIR",
+	"CHANCERY_TEST_AWSKMS", "CHANCERY_TEST_AZUREKMS", "CHANCERY_TEST_GCPKMS", "CHANCERY_TEST_FAKEKMS",
+}
+
 // hash identifies all that a stage's result depends on: its definition, its tools' recipes and its files. It does not
 // depend on the machine, the directory or the commit.
 func (s stage) hash(t *tree, recipes []byte) (string, error) {
-	h := sha256.New()
+	h, in := sha256.New(), s.inputs(t)
 	if err := json.NewEncoder(h).Encode(s); err != nil {
 		return "", err
 	}
@@ -30,7 +36,11 @@ func (s stage) hash(t *tree, recipes []byte) (string, error) {
 	for _, name := range s.Settings {
 		fmt.Fprintf(h, "%s=%q\n", name, os.Getenv(name))
 	}
-	in := s.inputs(t)
+	for _, name := range optIns {
+		if value := os.Getenv(name); value != "" && len(in.tested) > 0 {
+			fmt.Fprintf(h, "%s=%q\n", name, value)
+		}
+	}
 	files, err := listFiles(t.fs)
 	if err != nil {
 		return "", err

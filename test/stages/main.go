@@ -41,7 +41,7 @@ func main() {
 func start(ctx context.Context, args []string) error {
 	results := os.Getenv("CHANCERY_RESULTS")
 	if len(args) < 2 || results == "" {
-		return errors.New("run this through make, for example: make stage STAGE=e2e")
+		return errors.New("name a stage through make, as in `make stage STAGE=e2e`; `make stages` lists them")
 	}
 	if err := os.MkdirAll(results, 0o755); err != nil {
 		return err
@@ -125,6 +125,9 @@ func choose(all []stage, names []string) (chosen []stage, err error) {
 		if in {
 			chosen = append(chosen, s)
 		}
+	}
+	if len(chosen) == 0 {
+		return nil, fmt.Errorf("%q selects no stage", strings.Join(names, " "))
 	}
 	return chosen, nil
 }

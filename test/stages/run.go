@@ -133,7 +133,7 @@ func (r *runner) setUp(ctx context.Context, j *job, inBackground bool) error {
 	}
 	largeHeap := []string{"GOGC=400"}
 	if j.Binary && !r.built {
-		if err := do(".", largeHeap, "make", "--silent", "build"); err != nil {
+		if err := do(".", largeHeap, "make", "--silent", "build", "TAGS=", "CGO_ENABLED=0"); err != nil {
 			return fmt.Errorf("make build: %w", err)
 		}
 		r.built = true
@@ -170,7 +170,10 @@ func (r *runner) command(ctx context.Context, dir string, env []string, args ...
 
 // environment sets everything that selects tests, so that the caller's environment cannot.
 func (s stage) environment(of step) []string {
-	env := []string{"CHANCERY_STAGE_TOOLS=" + strings.Join(s.Tools, " "), "CHANCERY_FULL=", "CGO_ENABLED=0"}
+	env := []string{
+		"CHANCERY_STAGE_TOOLS=" + strings.Join(s.Tools, " "), "CHANCERY_FULL=", "FLEET_AGENTS=", "RING_SOAK=",
+		"CGO_ENABLED=0", "GOFLAGS=-trimpath -buildvcs=false -tags=" + noPluginsTag,
+	}
 	if of.Long {
 		env = append(env, "CHANCERY_FULL=1")
 	}
@@ -186,7 +189,7 @@ func (r *runner) execute(ctx context.Context, j *job) error {
 	select {
 	case <-j.ready:
 	case <-time.After(5 * time.Second):
-		fmt.Fprintln(j.out, "installing tools and compiling, which takes minutes on a new machine")
+		fmt.Fprintln(j.out, "waiting for its tools, compilers or linters, which take minutes on a new machine")
 		<-j.ready
 	}
 	log, err := os.Create(r.results.path(j.Name, j.Hash, ".log"))
@@ -194,7 +197,12 @@ func (r *runner) execute(ctx context.Context, j *job) error {
 		return err
 	}
 	defer log.Close()
-	io.Copy(io.MultiWriter(j.out, log), &j.setUp)
+	for line := range strings.Lines(j.setUp.String()) {
+		fmt.Fprint(log, line)
+		if !strings.HasPrefix(line, "go: downloading ") {
+			fmt.Fprint(j.out, line)
+		}
+	}
 	started, failure := time.Now(), j.setUpErr
 	for _, s := range j.Steps {
 		if j.setUpErr == nil && !s.Early {

@@ -42,8 +42,9 @@ type test struct {
 	dir, name string
 	build     constraint.Expr // nil if its file is always built
 	long      bool            // it has a long form, which process.Full selects
-	shortens  bool            // -short may skip or shorten it
-	pages     []string        // the names of the Markdown files that it may read
+	shortens  bool            // -short, or a user other than root, may skip or shorten it
+	readsDocs bool
+	pages     []string // the names of the Markdown files that it may read
 }
 
 func (t *test) String() string { return t.dir + " " + t.name }
@@ -54,12 +55,19 @@ type declaration struct {
 	packages []string // the directories of the imported packages that it uses
 	long     bool
 	short    bool
+	docs     bool
 	pages    []string
 }
 
+// topLevel matches the project's files in its top directory, where people also leave logs and notes.
+var topLevel = regexp.MustCompile(`^(go\.mod|go\.sum|Makefile|LICENSE|.*\.md|.*\.go)$`)
+
 // ignored reports whether a path is a build product or belongs to a tool, such as an editor.
-func ignored(name string) bool {
+func ignored(name string, isDir bool) bool {
 	base := path.Base(name)
+	if name == base && !isDir && !topLevel.MatchString(name) {
+		return true
+	}
 	hidden := strings.HasPrefix(base, ".") && !slices.Contains([]string{".", ".ci", ".github", ".helmignore"}, base)
 	return hidden || name == "bin" || name == "dist" || path.Ext(base) == ".test" || path.Ext(base) == ".out"
 }
@@ -69,9 +77,9 @@ func listFiles(root fs.FS) (files []string, err error) {
 		switch {
 		case err != nil:
 			return err
-		case ignored(name) && d.IsDir():
+		case d.IsDir() && ignored(name, true):
 			return fs.SkipDir
-		case !ignored(name) && !d.IsDir():
+		case !d.IsDir() && !ignored(name, false):
 			files = append(files, name)
 		}
 		return nil
@@ -198,15 +206,18 @@ func (p *pkg) declare(name string, node ast.Node, imports map[string]string) {
 		case *ast.SelectorExpr:
 			if from, ok := n.X.(*ast.Ident); ok {
 				d.long = d.long || n.Sel.Name == "Full" && strings.HasSuffix(from.Name, "process")
-				d.short = d.short || n.Sel.Name == "Short" && from.Name == "testing"
+				d.short = d.short || n.Sel.Name == "Short" && from.Name == "testing" ||
+					from.Name == "os" && (n.Sel.Name == "Getuid" || n.Sel.Name == "Geteuid")
 				if dir := imports[from.Name]; dir != "" && n.Sel.Name != "Full" {
 					d.packages = append(d.packages, dir)
 				}
 			}
 		case *ast.BasicLit:
-			if text, _ := strconv.Unquote(n.Value); pageName.MatchString(text) {
+			text, _ := strconv.Unquote(n.Value)
+			if pageName.MatchString(text) {
 				d.pages = append(d.pages, path.Base(text))
 			}
+			d.docs = d.docs || len(d.pages) > 0 || strings.Contains(text, `\.md`) // or a pattern for pages
 		}
 		return true
 	})
@@ -225,6 +236,7 @@ func (t *tree) trace(p *pkg, test *test) {
 		for _, d := range p.declarations[queue[0]] {
 			test.long = test.long || d.long
 			test.shortens = test.shortens || d.short
+			test.readsDocs = test.readsDocs || d.docs
 			test.pages = append(test.pages, d.pages...)
 			packages = append(packages, d.packages...)
 			queue = append(queue, d.uses...)

@@ -51,7 +51,7 @@ const (
 	anyTest        kind = ""
 	longTests      kind = "with a long form"
 	docsTests      kind = "reading the docs"
-	shortenedTests kind = "changed by -short"
+	shortenedTests kind = "changed by -short or by the user"
 	taggedTests    kind = "behind a build tag"
 	noPluginsTag        = "kustomize_disable_go_plugin_support"
 )
@@ -126,7 +126,7 @@ func (s step) isOfKind(test *test) bool {
 	case longTests:
 		return test.long
 	case docsTests:
-		return len(test.pages) > 0
+		return test.readsDocs
 	case shortenedTests:
 		return test.shortens
 	case taggedTests:

@@ -164,6 +164,7 @@ func TestAnEditRepeatsOnlyTheStagesThatDependOnIt(t *testing.T) {
 		{"docs/install.md", "## More\nProse.\n", "docs"},
 		{"docs/install.md", "```sh\nhelm test\n```\n", "e2e docs"},
 		{"bin/chancery", "built", ""},
+		{"log.txt", "the output of make", ""},
 		{"ca/.ca.go.swp", "an editor's", ""},
 	} {
 		files, changed := sample(), []string{}
@@ -252,6 +253,7 @@ func TestASecondRunDoesOnlyWhatIsMissing(t *testing.T) {
 	w.expect("run a", false, "a")
 	w.expect("check full", false)
 	w.expect("run nothing", false)
+	w.expect("check -a", false)
 }
 
 func TestAStageRunsBesideTheOneThatItNames(t *testing.T) {
@@ -268,7 +270,7 @@ func TestAStageRunsBesideTheOneThatItNames(t *testing.T) {
 }
 
 func TestAnIncompleteRunIsNoPass(t *testing.T) {
-	w := newCheckout(t, shell("a", "ci", "true", "missing"), shell("b", "ci", "echo x >>product.txt"))
+	w := newCheckout(t, shell("a", "ci", "true", "missing"), shell("b", "ci", "echo x >>LICENSE"))
 	out := w.expect("run ci", true, "a", "b")
 	for _, want := range []string{"a tool is missing", "its files changed while it ran"} {
 		if !strings.Contains(out, want) {
@@ -295,8 +297,11 @@ func TestAStageRunsTheTestsThatItSelects(t *testing.T) {
 	if out := w.expect("run a", true, "a"); !strings.Contains(out, "tests: 3 passed, 0 failed, 0 skipped") {
 		t.Errorf("TestA, TestA/one and TestB should have run:\n%s", out)
 	}
+	t.Setenv("GOFLAGS", "-list=Nothing") // the caller's flags select nothing
 	t.Setenv("PEER", "1")
-	if out := w.expect("run a", false, "a"); !strings.Contains(out, "p TestB needs the tool peer, and is in no stage") {
+	w.expect("finish a", true)
+	t.Setenv("ZTUNNEL_BIN", "ztunnel") // turns on more tests
+	if out := w.expect("finish a", false, "a"); !strings.Contains(out, "p TestB needs the tool peer, and is in no stage") {
 		t.Errorf("TestB should be named:\n%s", out)
 	}
 }

@@ -114,10 +114,9 @@ var ciStages = []stage{{
 	Steps: []step{
 		{Packages: []string{"test/docs", "test/house", "test/stages"}, Flags: manyPackages},
 		{Packages: with(ordinary, "-test/stages", "-test/release"), Kind: docsTests, Flags: manyPackages},
-		{Packages: compat, Kind: docsTests},
 	},
 }, {
-	Name: "packages", Suite: "ci", Tools: with(packageTools, newestRelease), Root: true, Binary: true,
+	Name: "packages", Suite: "ci", Tools: with(packageTools, "node", newestRelease), Root: true, Binary: true,
 	covers: "all tests that quick leaves, with real databases, API servers and proxies",
 	Steps: []step{
 		{Packages: slices.Concat(ordinary, except(core), []string{"-test/stages"}), Except: fleet, Flags: manyPackages},
@@ -185,7 +184,7 @@ var fullStages = []stage{{
 	covers: "real istiod and Istio agents, and one seed of the soak test",
 	Steps: []step{{
 		Packages: []string{"test/e2e", "policy/istio"}, Long: true, Flags: fewTests, Env: []string{"RING_SOAK=1s"},
-		Only: []string{"TestRing/.*Istio", "TestRingSoak", "Test.*Istio.*", "TestUpstreamAgrees"},
+		Only: []string{"TestRing/.*Istio", "TestRingLeaves", "TestRingSoak", "Test.*Istio.*", "TestUpstreamAgrees"},
 	}},
 }, {
 	Name: "long-core", Suite: "full", Tools: packageTools, Root: true, Binary: true,
@@ -228,6 +227,7 @@ var fullStages = []stage{{
 // bench returns a stage that runs benchmarks, each given by its directory in test/bench and its flags.
 func bench(name, covers string, tools []string, benchmarks ...string) stage {
 	s := stage{Name: name, Suite: "bench", Tools: tools, Binary: true, Reads: []string{"test/bench/..."}, covers: covers}
+	s.Root = slices.Contains(benchmarks, "ads") // its sidecars need network namespaces
 	for _, b := range benchmarks {
 		s.Steps = append(s.Steps, step{Command: "go run ./test/bench/" + b})
 	}
@@ -235,16 +235,17 @@ func bench(name, covers string, tools []string, benchmarks ...string) stage {
 }
 
 var benchStages = []stage{
-	bench("bench-issuance", "issuance beside a bare server, and the logs", nil,
+	bench("bench-issuance", "issuance beside a bare server, and the logs", []string{"postgresql"},
 		"csr", "csr -issuance-log", "csr -two-servers", "csr -two-servers -unbounded", "log", "verify"),
 	bench("bench-istiod", "issuance beside istiod", with(apiServerTools, "pilot-discovery"), "csr -cluster -duration 48s"),
 	bench("bench-spire", "registration and JWT-SVIDs beside SPIRE", []string{"spire-server", "spire-agent"}, "spire"),
 	bench("bench-rotation", "pushes of roots, and re-issue after a compromise", apiServerTools,
 		"push", "sds", "reissue -svids 1500 -nodes 50", "reissue", "reissue -node-agents=false -svids 10000 -nodes 100"),
-	bench("bench-scale", "node agents, 150,000 pods and fleets of machines", with(apiServerTools, "postgresql"),
+	bench("bench-scale", "node agents, 150,000 pods and fleets of machines",
+		with(apiServerTools, "postgresql", "released"),
 		"node", "scale -pods 15000", "scale -pods 150000",
 		"machines -store sqlite", "machines -store postgres", "machines -store kubernetes"),
-	bench("bench-mesh", "proxies, policies, secure naming and the console", []string{"envoy"},
+	bench("bench-mesh", "proxies, policies, secure naming and the console", []string{"envoy", "envoy-oldest"},
 		"scale -proxies 110 -dials 10 -services 1000 -endpoints 14 -pods 1500 -agents 0 -churn 0",
 		"scale -proxies 110 -dials 10 -services 10000 -endpoints 14 -pods 15000 -agents 0 -churn 0",
 		"naming", "policy", "policy/clients", "ads", "console"),

@@ -23,6 +23,9 @@ var (
 		"internal/server", "internal/server/distribution",
 	}
 
+	// simulations are the concurrent packages whose tests simulate days, which takes minutes under the race detector.
+	simulations = []string{"ca/revocation", "csr/evidence", "rotate/staged"}
+
 	e2e     = []string{"test/e2e"}
 	cluster = []string{"test/cluster"}
 	compat  = []string{"test/compat"}
@@ -95,7 +98,8 @@ var ciStages = []stage{{
 	beside: "rotation",
 	covers: "the race detector on the concurrent packages and PKCS #11",
 	Steps: []step{
-		{Packages: concurrent, Except: passageModel, Race: true, Short: true, Flags: []string{"-p=3"}},
+		{Packages: with(concurrent, except(simulations)...), Except: passageModel, Race: true, Short: true,
+			Flags: []string{"-p=3"}},
 		{Packages: []string{"..."}, Race: true, Tags: []string{"pkcs11"}, Kind: taggedTests},
 	},
 }, {
@@ -213,6 +217,11 @@ var fullStages = []stage{{
 			Flags: manyPackages},
 		{Packages: e2e, Only: []string{"TestD3PodCertificates", "TestStoryTokenToEnvoyMTLS"}},
 	},
+}, {
+	Name: "race-slow", Suite: "full",
+	beside: "kubernetes",
+	covers: "the race detector on the simulations of revocation, evidence and rotation",
+	Steps:  []step{{Packages: simulations, Race: true, Short: true}},
 }, {
 	Name: "release", Suite: "full", Tools: with(nodeTools, "debian", "packaging"), Root: true,
 	Settings: []string{"TARGETS"},

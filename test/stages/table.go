@@ -191,7 +191,9 @@ var fullStages = []stage{{
 		Only: []string{"TestRing/.*Istio", "TestRingLeaves", "TestRingSoak", "Test.*Istio.*", "TestUpstreamAgrees"},
 	}},
 }, {
-	Name: "long-core", Suite: "full", Tools: packageTools, Root: true, Binary: true,
+	Name: "long-core", Suite: "full", Root: true, Binary: true,
+	// With Debian's etcd, the API server's bookmarks for an idle resource do not advance.
+	Tools:  with(packageTools, "kube-apiserver-newest", "etcd-newest"),
 	beside: "istio",
 	covers: "the long forms of the core packages' fault, scale and model tests",
 	Steps:  []step{{Packages: core, Kind: longTests, Long: true, Flags: manyPackages}},

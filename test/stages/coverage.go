@@ -62,7 +62,7 @@ func abandoned(t *tree, stages []stage, skipped map[string]string) (problems []s
 			dir, name, _ := strings.Cut(id, " ")
 			return slices.Contains(stage.Tools, tool) && !s.Short && slices.ContainsFunc(s.tests(t), func(test *test) bool {
 				_, all := s.runs(test, name)
-				return all && test.dir == dir && strings.HasPrefix(name+"/", test.name+"/")
+				return all && (s.Long || !test.long) && test.dir == dir && strings.HasPrefix(name+"/", test.name+"/")
 			})
 		}) {
 			problems = append(problems, fmt.Sprintf("%s needs the tool %s, and is in no stage that has it", id, tool))

@@ -124,6 +124,16 @@ func TestATestThatNeedsAToolMustBeInItsStage(t *testing.T) {
 	}
 }
 
+func TestALongTestThatNeedsAToolMustBeInALongStage(t *testing.T) {
+	skipped := map[string]string{"ca TestLong": process.OtherStage + "bao"}
+	for long, want := range map[bool]int{false: 1, true: 0} {
+		with := stage{Tools: []string{"bao"}, Steps: []step{{Packages: []string{"ca"}, Long: long}}}
+		if got := abandoned(must(readTree(sample())), []stage{with}, skipped); len(got) != want {
+			t.Errorf("long %t: got %q, want %d problems", long, got, want)
+		}
+	}
+}
+
 func TestSkippedEverywhere(t *testing.T) {
 	got := skippedEverywhere([]*result{
 		{tally: tally{Skipped: map[string]string{"a": process.OtherStage + "x", "b": process.OtherStage + "x"}}},

@@ -160,7 +160,7 @@ var fullStages = []stage{{
 	beside: "rings",
 	covers: "the race detector on all other packages that start goroutines, and with real databases",
 	Steps: []step{
-		{Packages: with(ordinary, except(with(concurrent, "deploy/..."))...), Except: agreementModel, Race: true, Short: true},
+		{Packages: with(ordinary, except(with(concurrent, "deploy/...", "test/stages"))...), Except: agreementModel, Race: true, Short: true},
 		{Packages: []string{"ca/store", "ca/store/postgres"}, Race: true},
 		{Packages: []string{"internal/agent"}, Only: []string{"TestNode.*"}, Race: true},
 	},
@@ -203,12 +203,13 @@ var fullStages = []stage{{
 	covers: "federation with a real SPIRE, and the move from it",
 	Steps:  []step{{Packages: e2e, Only: []string{"Test.*SPIRE.*"}, Long: true, Flags: fewTests}},
 }, {
-	Name: "keystores", Suite: "full", Tools: with(apiServerTools, "local-kms", "cfssl", "multirootca", "envoy"), Binary: true,
+	Name: "keystores", Suite: "full", Root: true, Binary: true,
+	Tools:  with(e2eTools, "local-kms", "cfssl", "multirootca"),
 	beside: "spire",
-	covers: "the cloud key stores, and cfssl as a parent",
+	covers: "the cloud key stores, cfssl as a parent, and OpenBao and other software through a root rotation",
 	Steps: []step{
 		{Packages: []string{"..."}, Tags: []string{"awskms", "gcpkms", "azurekms"}, Kind: taggedTests},
-		{Packages: e2e, Only: []string{"Test.*CFSSL.*"}},
+		{Packages: e2e, Only: []string{"Test.*CFSSL.*", "TestOrdinarySoftwareThroughARootRotation"}, Long: true},
 	},
 }, {
 	Name: "kubernetes", Suite: "full", Root: true, Binary: true,

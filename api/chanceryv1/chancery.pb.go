@@ -2951,8 +2951,11 @@ type Bundle struct {
 	Kin []*DomainRoots `protobuf:"bytes,4,rep,name=kin,proto3" json:"kin,omitempty"`
 	// DER. The roots of another CA in this trust domain. They verify workloads to each other, and never a server.
 	FollowedRoots [][]byte `protobuf:"bytes,5,rep,name=followed_roots,json=followedRoots,proto3" json:"followed_roots,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	// Every server of this CA shows an endorsement by the bundle key, so clients must refuse a server without one. It may
+	// be set without a new generation, but only a higher generation clears it. It counts only in a SignedBundle.
+	ServersEndorsed bool `protobuf:"varint,6,opt,name=servers_endorsed,json=serversEndorsed,proto3" json:"servers_endorsed,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *Bundle) Reset() {
@@ -3018,6 +3021,13 @@ func (x *Bundle) GetFollowedRoots() [][]byte {
 		return x.FollowedRoots
 	}
 	return nil
+}
+
+func (x *Bundle) GetServersEndorsed() bool {
+	if x != nil {
+		return x.ServersEndorsed
+	}
+	return false
 }
 
 type DomainRoots struct {
@@ -9294,7 +9304,7 @@ const file_chancery_proto_rawDesc = "" +
 	"\vCertificate\x12\x1b\n" +
 	"\tspiffe_id\x18\x01 \x01(\tR\bspiffeId\x12\x14\n" +
 	"\x05chain\x18\x02 \x03(\fR\x05chain\x127\n" +
-	"\tnot_after\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\bnotAfter\"\xb4\x01\n" +
+	"\tnot_after\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\bnotAfter\"\xdf\x01\n" +
 	"\x06Bundle\x12!\n" +
 	"\ftrust_domain\x18\x01 \x01(\tR\vtrustDomain\x12\x1e\n" +
 	"\n" +
@@ -9302,7 +9312,8 @@ const file_chancery_proto_rawDesc = "" +
 	"generation\x12\x14\n" +
 	"\x05roots\x18\x03 \x03(\fR\x05roots\x12*\n" +
 	"\x03kin\x18\x04 \x03(\v2\x18.chancery.v1.DomainRootsR\x03kin\x12%\n" +
-	"\x0efollowed_roots\x18\x05 \x03(\fR\rfollowedRoots\"F\n" +
+	"\x0efollowed_roots\x18\x05 \x03(\fR\rfollowedRoots\x12)\n" +
+	"\x10servers_endorsed\x18\x06 \x01(\bR\x0fserversEndorsed\"F\n" +
 	"\vDomainRoots\x12!\n" +
 	"\ftrust_domain\x18\x01 \x01(\tR\vtrustDomain\x12\x14\n" +
 	"\x05roots\x18\x02 \x03(\fR\x05roots\"\x7f\n" +

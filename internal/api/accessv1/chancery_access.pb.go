@@ -237,6 +237,7 @@ type AdminCertificate struct {
 	Chain         [][]byte               `protobuf:"bytes,1,rep,name=chain,proto3" json:"chain,omitempty"` // DER, leaf first; empty if a refresh finds nothing to replace
 	Roots         [][]byte               `protobuf:"bytes,2,rep,name=roots,proto3" json:"roots,omitempty"` // DER
 	Role          string                 `protobuf:"bytes,3,opt,name=role,proto3" json:"role,omitempty"`
+	Pin           string                 `protobuf:"bytes,4,opt,name=pin,proto3" json:"pin,omitempty"` // the CA pin; empty while servers need no endorsement
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -292,6 +293,13 @@ func (x *AdminCertificate) GetRole() string {
 	return ""
 }
 
+func (x *AdminCertificate) GetPin() string {
+	if x != nil {
+		return x.Pin
+	}
+	return ""
+}
+
 var File_chancery_access_proto protoreflect.FileDescriptor
 
 const file_chancery_access_proto_rawDesc = "" +
@@ -308,11 +316,12 @@ const file_chancery_access_proto_rawDesc = "" +
 	"\x03csr\x18\x02 \x01(\fR\x03csr\x12+\n" +
 	"\x03ttl\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x03ttl\"6\n" +
 	"\x1eRefreshAdminCertificateRequest\x12\x14\n" +
-	"\x05roots\x18\x01 \x03(\fR\x05roots\"R\n" +
+	"\x05roots\x18\x01 \x03(\fR\x05roots\"d\n" +
 	"\x10AdminCertificate\x12\x14\n" +
 	"\x05chain\x18\x01 \x03(\fR\x05chain\x12\x14\n" +
 	"\x05roots\x18\x02 \x03(\fR\x05roots\x12\x12\n" +
-	"\x04role\x18\x03 \x01(\tR\x04role2\x95\x02\n" +
+	"\x04role\x18\x03 \x01(\tR\x04role\x12\x10\n" +
+	"\x03pin\x18\x04 \x01(\tR\x03pin2\x95\x02\n" +
 	"\x06Access\x12A\n" +
 	"\x06WhoAmI\x12\x1a.chancery.v1.WhoAmIRequest\x1a\x1b.chancery.v1.WhoAmIResponse\x12a\n" +
 	"\x15IssueAdminCertificate\x12).chancery.v1.IssueAdminCertificateRequest\x1a\x1d.chancery.v1.AdminCertificate\x12e\n" +

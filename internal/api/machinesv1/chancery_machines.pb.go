@@ -389,10 +389,12 @@ type JoinTokenContent struct {
 	// The fingerprint of the bundle key.
 	Pin []byte `protobuf:"bytes,3,opt,name=pin,proto3" json:"pin,omitempty"`
 	// The bundle's generation when the token was created. Older bundles are rejected.
-	Generation    uint64 `protobuf:"varint,4,opt,name=generation,proto3" json:"generation,omitempty"`
-	Secret        []byte `protobuf:"bytes,5,opt,name=secret,proto3" json:"secret,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Generation uint64 `protobuf:"varint,4,opt,name=generation,proto3" json:"generation,omitempty"`
+	Secret     []byte `protobuf:"bytes,5,opt,name=secret,proto3" json:"secret,omitempty"`
+	// The server must show an endorsement by the bundle key, whatever bundle it sends.
+	ServersEndorsed bool `protobuf:"varint,6,opt,name=servers_endorsed,json=serversEndorsed,proto3" json:"servers_endorsed,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *JoinTokenContent) Reset() {
@@ -458,6 +460,13 @@ func (x *JoinTokenContent) GetSecret() []byte {
 		return x.Secret
 	}
 	return nil
+}
+
+func (x *JoinTokenContent) GetServersEndorsed() bool {
+	if x != nil {
+		return x.ServersEndorsed
+	}
+	return false
 }
 
 type EnrolledMachine struct {
@@ -1531,7 +1540,7 @@ const file_chancery_machines_proto_rawDesc = "" +
 	"\amachine\x18\x01 \x01(\v2\x1c.chancery.v1.EnrolledMachineR\amachine\x12\x18\n" +
 	"\acluster\x18\x02 \x01(\tR\acluster\x12\x18\n" +
 	"\aversion\x18\x03 \x01(\x04R\aversion\x127\n" +
-	"\tchallenge\x18\x04 \x01(\v2\x19.chancery.v1.TPMChallengeR\tchallenge\"\x99\x01\n" +
+	"\tchallenge\x18\x04 \x01(\v2\x19.chancery.v1.TPMChallengeR\tchallenge\"\xc4\x01\n" +
 	"\x10JoinTokenContent\x12\x18\n" +
 	"\aservers\x18\x01 \x03(\tR\aservers\x12!\n" +
 	"\ftrust_domain\x18\x02 \x01(\tR\vtrustDomain\x12\x10\n" +
@@ -1539,7 +1548,8 @@ const file_chancery_machines_proto_rawDesc = "" +
 	"\n" +
 	"generation\x18\x04 \x01(\x04R\n" +
 	"generation\x12\x16\n" +
-	"\x06secret\x18\x05 \x01(\fR\x06secret\"\xe1\x02\n" +
+	"\x06secret\x18\x05 \x01(\fR\x06secret\x12)\n" +
+	"\x10servers_endorsed\x18\x06 \x01(\bR\x0fserversEndorsed\"\xe1\x02\n" +
 	"\x0fEnrolledMachine\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x10\n" +
 	"\x03uid\x18\x02 \x01(\tR\x03uid\x12\x1b\n" +

@@ -58,22 +58,26 @@ func openSQLite(ctx context.Context, path, mode string) (*SQLite, error) {
 		return nil, fmt.Errorf("opening state %s: %w", path, err)
 	}
 	abs, err := filepath.Abs(path)
+	var file os.FileInfo
+	if err == nil {
+		file, err = identify(path)
+	}
 	if err != nil {
 		sys.Unlock(lock)
 		return nil, fmt.Errorf("opening state %s: %w", path, err)
 	}
 	dsn := (&url.URL{Scheme: "file", Path: abs}).String() + "?mode=" + mode +
-		"&_pragma=journal_mode(WAL)&_pragma=synchronous(FULL)&_pragma=busy_timeout(5000)"
+		"&_pragma=synchronous(FULL)&_pragma=busy_timeout(5000)"
 	db, err := sql.Open("sqlite", dsn)
 	if err != nil {
 		sys.Unlock(lock)
 		return nil, fmt.Errorf("opening state %s: %w", path, err)
 	}
 	db.SetMaxOpenConns(1)
-	s := &SQLite{db: db, path: path, lock: lock, closed: make(chan struct{})}
+	s := &SQLite{db: db, path: path, lock: lock, file: file, closed: make(chan struct{})}
 	const schema = `CREATE TABLE IF NOT EXISTS document (id INTEGER PRIMARY KEY CHECK (id = 1), version INTEGER NOT NULL, data BLOB NOT NULL);` + noteSchema + rowSchema
-	if _, err = db.ExecContext(ctx, schema); err == nil {
-		s.file, err = os.Stat(path)
+	if err = checkOpened(ctx, db, file); err == nil {
+		_, err = db.ExecContext(ctx, `PRAGMA journal_mode = WAL;`+schema) // the file keeps the mode
 	}
 	if err != nil {
 		s.Close()
@@ -183,7 +187,8 @@ func (s *SQLite) Close() (err error) {
 func (s *SQLite) checkFile() error {
 	now, err := os.Stat(s.path)
 	if errors.Is(err, os.ErrNotExist) || err == nil && !os.SameFile(s.file, now) {
-		return errors.New("the file was deleted or replaced; run `chancery state export` before you stop this server (docs/recovery.md)")
+		return errors.New("the file was deleted or replaced; run `chancery state export -o FILE` before you " +
+			"stop this server (docs/recovery.md)")
 	}
 	return err
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/chancery-project/chancery/internal/machine/enroll"
 	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/sys"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/sds"
 	"github.com/chancery-project/chancery/trust"
@@ -208,6 +209,9 @@ func (s *Settings) complete() (*Settings, error) {
 		if err := check(); err != nil {
 			return nil, s.configError(err)
 		}
+	}
+	if s.Machine != nil {
+		sys.KeepOwner(s.Machine.StateDir, s.Cache.File, s.Cache.KeyFile, s.Consumers)
 	}
 	return s, nil
 }

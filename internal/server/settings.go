@@ -30,6 +30,7 @@ import (
 	"github.com/chancery-project/chancery/internal/server/siblings"
 	"github.com/chancery-project/chancery/internal/server/signing"
 	"github.com/chancery-project/chancery/internal/server/stores"
+	"github.com/chancery-project/chancery/internal/sys"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -65,13 +66,19 @@ type Settings struct {
 	remote      *remote.Settings
 }
 
-// Load reads a config file.
+// Load reads a config file. If this process is root, the state that it creates from then on belongs to the owner of the
+// state directory.
 func Load(file string) (*Settings, error) {
 	data, err := process.ReadConfig(file)
 	if err != nil {
 		return nil, err
 	}
-	return parseConfig(data, file)
+	s, err := parseConfig(data, file)
+	if err != nil {
+		return nil, err
+	}
+	sys.KeepOwner(s.State.Dir, s.State.SQLite, s.State.SealingKey, s.AuditLog, s.IssuanceLog, s.Keys.Dir, s.AddrFile)
+	return s, nil
 }
 
 // parseConfig parses data as the contents of file.

@@ -57,9 +57,12 @@ func RemoveAll(path string) error {
 	return nil
 }
 
-// Mkdir is like os.Mkdir.
+// Mkdir is like os.Mkdir; see KeepOwner.
 func Mkdir(path string, mode fs.FileMode) error {
-	return At(path, func(name string) error { return os.Mkdir(name, mode) })
+	if err := At(path, func(name string) error { return os.Mkdir(name, mode) }); err != nil {
+		return err
+	}
+	return giveDirectory(path)
 }
 
 // CheckDirectory fails unless path leads to a directory.

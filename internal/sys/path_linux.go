@@ -132,11 +132,20 @@ func pin(path string) (name string, release func(), err error) {
 	return "", nil, &fs.PathError{Op: "open", Path: path, Err: err}
 }
 
-// OpenFile is like os.OpenFile; see ErrForeignLink.
+// OpenFile is like os.OpenFile; see ErrForeignLink and KeepOwner.
 func OpenFile(path string, flag int, mode fs.FileMode) (*os.File, error) {
 	if os.Geteuid() != 0 {
 		return os.OpenFile(path, flag, mode)
 	}
+	if flag&os.O_CREATE != 0 {
+		if owner, ok := ownerFor(path, 0); ok {
+			return openOwned(path, flag, mode, owner)
+		}
+	}
+	return openAsRoot(path, flag, mode)
+}
+
+func openAsRoot(path string, flag int, mode fs.FileMode) (*os.File, error) {
 	w := &walker{dir: unix.AT_FDCWD}
 	defer w.close()
 	fd := -1

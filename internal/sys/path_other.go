@@ -9,6 +9,8 @@ import (
 
 func pin(path string) (name string, release func(), err error) { return path, func() {}, nil }
 
+func giveDirectory(string) error { return nil }
+
 // OpenFile is os.OpenFile.
 func OpenFile(path string, flag int, mode fs.FileMode) (*os.File, error) {
 	return os.OpenFile(path, flag, mode)

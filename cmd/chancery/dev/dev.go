@@ -70,6 +70,7 @@ func (d *dev) run(ctx context.Context) error {
 	if err := d.findPolicies(); err != nil {
 		return err
 	}
+	sys.KeepOwner(abs)
 	if err := sys.MkdirAll(abs, 0o755); err != nil { // other users must reach the socket; files are 0600
 		return fmt.Errorf("--dir: %w", err)
 	}

@@ -63,6 +63,7 @@ func (d Directory) Prepare() (leaf *x509.Certificate, key crypto.Signer, err err
 	if err := sys.MkdirAll(string(d), 0o700); err != nil {
 		return nil, nil, err
 	}
+	sys.KeepOwner(string(d))
 	return leaf, key, process.ReplaceFile(d.path(markerFile), []byte(markerText), 0o600)
 }
 
@@ -78,6 +79,7 @@ func (d Directory) WriteKey(key crypto.Signer) error {
 // replace writes a file atomically. Its temporary name is unique, because several connections and commands may refresh
 // one directory at once.
 func replace(path string, data []byte) error {
+	sys.KeepOwner(filepath.Dir(path))
 	tmp := path + ".new-" + rand.Text()
 	err := durable.WriteNew(tmp, data, 0o600)
 	if err == nil {

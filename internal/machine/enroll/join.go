@@ -22,6 +22,7 @@ import (
 	"github.com/chancery-project/chancery/internal/api/rpcerror"
 	"github.com/chancery-project/chancery/internal/backoff"
 	"github.com/chancery-project/chancery/internal/strictjson"
+	"github.com/chancery-project/chancery/internal/sys"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -88,6 +89,7 @@ func Join(ctx context.Context, o Options) (*Machine, error) {
 	} else if !o.Force && !errors.Is(err, ErrNotEnrolled) {
 		return nil, err
 	}
+	sys.KeepOwner(dir)
 	key, err := pendingKey(dir)
 	if err != nil {
 		return nil, fmt.Errorf("cannot write the state directory; run as its owner, or choose another: %w", err)

@@ -33,7 +33,8 @@ func ReadConfig(path string) ([]byte, error) {
 }
 
 // DecodeConfig strictly decodes YAML into a struct with json tags. Field names are case-sensitive, and unknown or
-// duplicate fields are errors. Errors give the field's path, such as clusters[0].issuer, and the expected value.
+// duplicate fields are errors, as are optional groups without a value. Errors give the field's path, such as
+// clusters[0].issuer, and the expected value.
 func DecodeConfig(data []byte, into any) error {
 	doc, err := yamldoc.One(data)
 	if err != nil {
@@ -45,7 +46,10 @@ func DecodeConfig(data []byte, into any) error {
 		return fmt.Errorf("%s should be a string, not a number: write a duration like 90s or 7d, an address like "+
 			"127.0.0.1:8443, or else quote it", yamldoc.FieldPath(e.JSONPointer))
 	}
-	return yamldoc.DecodingError(err)
+	if err != nil {
+		return yamldoc.DecodingError(err)
+	}
+	return checkBlankGroups(data, reflect.ValueOf(into))
 }
 
 // SetDefault sets *s to def if it is empty.

@@ -1,0 +1,103 @@
+package main
+
+import (
+	"reflect"
+	"strings"
+	"testing"
+
+	"github.com/chancery-project/chancery/ca/ceremony"
+	"github.com/chancery-project/chancery/internal/agent"
+	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/server"
+)
+
+// configTypes are the types of all config files.
+var configTypes = []reflect.Type{
+	reflect.TypeFor[server.Config](), reflect.TypeFor[agent.Config](), reflect.TypeFor[ceremony.Config](),
+}
+
+// walkConfig calls visit with the path and type of every key below a struct. Lists add "[]" to their children's paths.
+func walkConfig(config reflect.Type, prefix string, visit func(path string, typ reflect.Type)) {
+	for _, f := range reflect.VisibleFields(config) {
+		if f.Anonymous || !f.IsExported() {
+			continue
+		}
+		path, typ := prefix+jsonName(f), f.Type
+		visit(path, typ)
+		if typ.Kind() == reflect.Slice {
+			path, typ = path+"[]", typ.Elem()
+		}
+		if typ.Kind() == reflect.Pointer {
+			typ = typ.Elem()
+		}
+		if typ.Kind() == reflect.Struct {
+			walkConfig(typ, path+".", visit)
+		}
+	}
+}
+
+// yamlWith returns a file that has only the key at path.
+func yamlWith(path, value string) string {
+	var text, indent string
+	for key := range strings.SplitSeq(path, ".") {
+		key, list := strings.CutSuffix(key, "[]")
+		text += "\n" + indent + key + ":"
+		if indent += "  "; list {
+			text += "\n" + indent + "-"
+			indent += "  "
+		}
+	}
+	return text + " " + value + "\n"
+}
+
+func TestEmptyConfigGroupIsEnabledOrRefused(t *testing.T) {
+	refused := 0
+	for _, config := range configTypes {
+		decode := func(text string) (any, error) {
+			into := reflect.New(config).Interface()
+			return into, process.DecodeConfig([]byte(text), into)
+		}
+		walkConfig(config, "", func(path string, typ reflect.Type) {
+			if typ.Kind() == reflect.Pointer {
+				typ = typ.Elem()
+			}
+			group := typ.Kind() == reflect.Struct || typ.Kind() == reflect.Map
+			for _, null := range []string{"null", "~"} {
+				if _, err := decode(yamlWith(path, null)); err != nil {
+					t.Errorf("%s: %s: %s: %v", config, path, null, err)
+				}
+			}
+			for _, blank := range []string{"", "# key: value"} {
+				got, err := decode(yamlWith(path, blank))
+				switch enabled, _ := decode(yamlWith(path, "{}")); {
+				case err != nil && group && strings.Contains(err.Error(), strings.ReplaceAll(path, "[]", "[0]")+" has no value"):
+					refused++
+				case err != nil:
+					t.Errorf("%s: %s: %v", config, path, err)
+				case group && !reflect.DeepEqual(got, enabled):
+					t.Errorf("%s: %s without a value is neither refused nor the same as {}", config, path)
+				}
+			}
+		})
+	}
+	if refused < 80 {
+		t.Errorf("only %d files were refused", refused)
+	}
+}
+
+func TestEmptyConfigGroupInOtherNotations(t *testing.T) {
+	for text, want := range map[string]string{
+		"---\nlisten: a\njwt:\n...\n": "line 3: jwt has no value",
+		"{listen: a, jwt: }":          "line 1: jwt has no value",
+		"listen: a\r\njwt:\r\n":       "line 2: jwt has no value",
+		"<<: {jwt: }":                 "line 1: jwt has no value",
+		"machines:\n methods:\n - &a {tpm: {}}\n - {tpm: }\n": "line 4: machines.methods[1].tpm has no value",
+		"admission:\nadmins:\nlisten:\n":                      "",
+		"# nothing\n":                                         "",
+	} {
+		err := process.DecodeConfig([]byte(text), new(server.Config))
+		if (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
+			t.Errorf("%q: got %v, want %q", text, err, want)
+		}
+	}
+}

@@ -1,0 +1,52 @@
+package process
+
+import (
+	"encoding/json/jsontext"
+	"fmt"
+	"reflect"
+	"strconv"
+	"strings"
+
+	"github.com/chancery-project/chancery/internal/yamldoc"
+)
+
+// checkBlankGroups rejects an optional group that has no value, such as `jwt:`. Its author may mean on or off, and
+// guessing "on" would admit admins or create keys where only the group's keys were commented out. An explicit null means
+// off, because that is how Helm's values remove a default.
+func checkBlankGroups(data []byte, config reflect.Value) error {
+	for _, blank := range yamldoc.Blanks(data) {
+		v := valueAt(config, blank.Path)
+		group := v.Kind() == reflect.Map || v.Kind() == reflect.Pointer && v.Type().Elem().Kind() == reflect.Struct
+		if group && v.IsNil() {
+			return fmt.Errorf("line %d: %s has no value; to use it, indent its keys below it or write `%s: {}`, and "+
+				"otherwise remove it", blank.Line, yamldoc.FieldPath(blank.Path), blank.Path.LastToken())
+		}
+	}
+	return nil
+}
+
+// valueAt returns the field at a path through structs and slices, or the zero Value.
+func valueAt(v reflect.Value, path jsontext.Pointer) reflect.Value {
+	for token := range path.Tokens() {
+		v = reflect.Indirect(v)
+		switch i, err := strconv.Atoi(token); {
+		case v.Kind() == reflect.Slice && err == nil && i >= 0 && i < v.Len():
+			v = v.Index(i)
+		case v.Kind() == reflect.Struct:
+			v = fieldByKey(v, token)
+		default:
+			return reflect.Value{}
+		}
+	}
+	return v
+}
+
+func fieldByKey(v reflect.Value, key string) reflect.Value {
+	for _, f := range reflect.VisibleFields(v.Type()) {
+		if name, _, _ := strings.Cut(f.Tag.Get("json"), ","); name == key {
+			field, _ := v.FieldByIndexErr(f.Index)
+			return field
+		}
+	}
+	return reflect.Value{}
+}

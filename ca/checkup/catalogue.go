@@ -55,12 +55,12 @@ var Catalogue = []Entry{
 		"The certificate has expired, so nothing under it verifies. Only a warning if the server renews it at " +
 			"start.",
 		"Issuer: start the server, import a new one, or replace the plugged-in files. Root: set up the trust " +
-			"domain again."},
+			"domain again (docs/recovery.md)."},
 	{"certificate.ending", both,
 		"Less than a third of the lifetime is left (a quarter for plugged-in files), so renewal is failing. " +
 			"Critical below a tenth.",
 		"Issuer: check the log, the parent, or the tool that writes the files, or import a new one. Root: " +
-			"`chancery rotate plan --root`."},
+			"`chancery rotate plan --root` if Chancery has its key; otherwise see docs/rotation.md."},
 	{"certificate.not-begun", criticals, "The certificate is not yet valid. This clock may be behind its issuer's.",
 		"Check the clock (`timedatectl`); if it is right, reissue the certificate."},
 	{"chain.broken", criticals, "The issuer does not chain to a trusted root, so the server does not start.",
@@ -199,7 +199,8 @@ var Catalogue = []Entry{
 			"retries."},
 	{"spire.trust", warns,
 		"SPIRE's bundle is followed, and the workloads of one CA reject those of the other, or soon will.",
-		"Keep `chancery spire share --watch` running. See `chancery spire status` and docs/spire.md."},
+		"Keep `chancery spire share --spire-socket PATH --watch` running. See `chancery spire status` and " +
+			"docs/spire.md."},
 	{"bundle-endpoint.failing", both,
 		"The bundle endpoint's certificate cannot be reloaded, expires within a day, or has expired " +
 			"(critical). Federated peers then cannot fetch the roots.",
@@ -227,7 +228,7 @@ var Catalogue = []Entry{
 		"The store is unavailable. Issuance continues until the issuer expires, or for up to an hour during a root " +
 			"rotation, but revocations, issuer renewals and imports fail. Critical after 5 minutes, " +
 			"or when the issuer is due for renewal.",
-		"See `state.unreachable`. If the store is lost, `chancery state export` still works on a running " +
+		"See `state.unreachable`. If the store is lost, `chancery state export -o FILE` still works on a running " +
 			"server (docs/recovery.md)."},
 	{"replica.gone", both,
 		"A registered replica is not reporting, and the next issuer waits for it. Critical after an hour if " +
@@ -263,10 +264,14 @@ var Catalogue = []Entry{
 		"The config names a former or future trust domain of this CA. It works, but is misleading.",
 		"After the migration, set `trustDomain` to the current domain. If agents still use the " +
 			"old one, add it to `trustDomainAliases`."},
+	{"config.wrong-domain", criticals,
+		"The config names a trust domain that this CA never had, so the server does not start with it.",
+		"Undo the edit of `trustDomain`, and leave the state and its files as they are. Only `chancery trust migrate` " +
+			"changes the trust domain of a CA (docs/migration.md)."},
 	{"mark.unusable", criticals,
 		"The high-water mark is unusable, so a rollback of the store could go unnoticed. The server does not " +
 			"start.",
-		"Restore the file. If it is lost, remove it and run `chancery replica forget` for this server " +
+		"Restore the file. If it is lost, remove it and run `chancery replica forget NAME` for this server " +
 			"(docs/recovery.md)."},
 	{"state.unreachable", criticals, "The shared store is unreachable from here, so a server does not start.",
 		"Check the address, password, certificates and permissions (docs/postgres.md, " +
@@ -287,7 +292,7 @@ var Catalogue = []Entry{
 	{"passphrase.beside-keys", warns, "Anyone with a copy of this directory, such as a backup, has the CA's keys.",
 		"Move the passphrase to other storage, and set keys.passphraseFile."},
 	{"roots-file.missing", warns, "New agents need this file.",
-		"`chancery authority init` writes it again; it changes nothing else."},
+		"Write the output of `chancery authority show -o pem` to it."},
 	{"roots-file.differs", warns, "Agents that use this file will reject this server, or trust others.",
 		"Find out who changed it; `chancery authority show -o pem` prints the roots."},
 
@@ -299,11 +304,11 @@ var Catalogue = []Entry{
 	{"file.unreadable", both, "A file is missing or unreadable. Critical if the server cannot start without it.",
 		"Create it, and give the server's user read permission."},
 	{"file.owner", warns,
-		"The file has another owner than the state, usually because a command ran as root. The server may be " +
-			"unable to open it.",
-		"`chown` it to the server's user."},
+		"The file has another owner than the state, usually because root copied it or ran an older version. The " +
+			"server or agent may be unable to open it.",
+		"As root, run `chown -h USER: FILE` with the state's owner."},
 	{"folder.writable", warns, "Other users can replace the files in the directory, including admin.sock.",
-		"Make the server's user or root its owner, and run `chmod go-w`."},
+		"Run `chmod go-w` on it. Its owner must be the server's user, or root if the server writes nothing there."},
 	{"place.volatile", warns, "The path is on a tmpfs, and is lost at a reboot.",
 		"Use a path on a disk."},
 	{"disk.low", both,
@@ -329,7 +334,7 @@ var Catalogue = []Entry{
 	{"agent.failing", both,
 		"A connected agent cannot get or renew an SVID. Critical if a workload has no valid one, or a new " +
 			"workload would get none.",
-		"Fix the stated cause. `chancery why` examines one pod or machine."},
+		"Fix the stated cause. `chancery why NAMESPACE/POD` examines one pod, and `chancery why MACHINE` one machine."},
 	{"agent.rejects-ca", warns,
 		"An agent or another client does not trust this CA, so it gets no new certificates, roots or CRLs. It may " +
 			"have pinned another CA, or have stale roots.",
@@ -347,7 +352,7 @@ var Catalogue = []Entry{
 			"expiry.",
 		"See the agent's log and the other findings. Check the server and the token."},
 	{"enrollment.unusable", criticals, "Without an enrollment a machine's agent does not start.",
-		"Run `chancery join`, with --force if the enrollment is damaged."},
+		"Run `chancery join TOKEN`, with --force if the enrollment is damaged."},
 	{"token.unusable", criticals,
 		"Without a token the agent gets no first identity, and can renew only within maxRenewalAge.",
 		"Mount a projected service-account token that the agent's user can read."},

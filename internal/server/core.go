@@ -167,6 +167,9 @@ func (s *core) firstLog(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	if err := doc.CheckDomain(c.domain); err != nil {
+		return c.configError(err)
+	}
 	c.InLine(doc)
 	if now := doc.Present(c.domain).String(); now != c.TrustDomain {
 		s.logger.Warn(

@@ -131,13 +131,13 @@ func repairExisting(ctx context.Context, s *Settings, st store.Store, data []byt
 			"separate CA, %[3]s", s.stateStore, s.file, s.stateStore.Another())})
 	_, err := os.Lstat(s.rootsFile())
 	rootsMissing := errors.Is(err, fs.ErrNotExist)
-	if !rootsMissing && s.IssuanceLog == "" {
-		return have
-	}
 	sealer, err := keys.LoadSealer(s.State.SealingKey)
 	var doc *authority.Document
 	if err == nil {
 		doc, err = authority.DecodeDocument(data, version, sealer)
+	}
+	if err == nil {
+		err = doc.CheckDomain(s.domain)
 	}
 	if err != nil {
 		return &existsError{fmt.Sprintf(

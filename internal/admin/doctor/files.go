@@ -105,15 +105,12 @@ func (e *exam) serverFiles() []file {
 }
 
 // checkFiles checks modes, owners and permissions.
-func (e *exam) checkFiles(context.Context) {
-	c := e.settings.Config
-	user := int64(-1)
-	if info, err := os.Stat(e.serverOwnedFile()); err == nil {
-		user = int64(ownerOf(info))
-	}
-	for _, f := range e.serverFiles() {
+func (e *exam) checkFiles(ctx context.Context) {
+	c, user, named := e.settings.Config, e.serverUser(), e.serverFiles()
+	for _, f := range named {
 		e.checkFile(f, user)
 	}
+	e.checkOtherOwners(ctx, named, user)
 	seen := map[string]bool{}
 	once := func(dir string, user int64) {
 		if !seen[dir] {
@@ -159,8 +156,7 @@ func (e *exam) checkFile(f file, user int64) {
 		}
 	}
 	if uid := ownerOf(info); f.own && user > 0 && int64(uid) != user { // a server that runs as root can open any file
-		e.found("file.owner", checkup.Warning, subject, "is owned by %s, but the state by %s",
-			userName(uid), userName(uint32(user)))
+		e.wrongOwner(subject, uid, user)
 	}
 }
 
@@ -178,8 +174,7 @@ func (e *exam) isOtherUser() bool {
 	if e.settings == nil { // an agent is being checked
 		return false
 	}
-	info, err := os.Stat(e.serverOwnedFile())
-	return os.Geteuid() != 0 && (err != nil || ownerOf(info) != uint32(os.Geteuid()))
+	return os.Geteuid() != 0 && e.serverUser() != int64(os.Geteuid())
 }
 
 // judgeMode reports a mode that is more permissive than the file allows.

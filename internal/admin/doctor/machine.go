@@ -7,10 +7,11 @@ import (
 	"path/filepath"
 
 	"github.com/chancery-project/chancery/ca/checkup"
+	"github.com/chancery-project/chancery/internal/sys"
 )
 
 // checkEnrollment takes the place of checkToken for a machine's agent. The server's address comes from the enrollment.
-func (e *agentExam) checkEnrollment(context.Context) {
+func (e *agentExam) checkEnrollment(ctx context.Context) {
 	dir := e.agent.Machine.StateDir
 	subject := "enrollment in " + dir
 	m, err := e.agent.LoadEnrollment()
@@ -23,5 +24,9 @@ func (e *agentExam) checkEnrollment(context.Context) {
 		e.facts.Identity, e.facts.Machine = m.ID.String(), m.Name
 		e.checkDirectory(dir, -1)
 		e.checkFile(file{what: "machine key", path: filepath.Join(dir, "machine.json"), maxMode: 0o600}, -1)
+	}
+	if id, ok := sys.DirectoryOwner(dir); ok {
+		search := ownerSearch{exam: &e.exam, user: int64(id.UID), seen: map[string]bool{}}
+		search.directory(ctx, dir, "", false)
 	}
 }

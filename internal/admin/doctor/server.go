@@ -246,16 +246,6 @@ func (e *exam) listedLog(public string) (key string, registered bool) {
 	return "", false
 }
 
-// checkDomain reports a config that names a former or future trust domain of the CA.
-func (e *exam) checkDomain(context.Context) {
-	named := e.settings.TrustDomain
-	if e.state == nil || e.state.TrustDomain == "" || e.state.TrustDomain == named {
-		return
-	}
-	e.found("config.other-domain", checkup.Warning, "config "+e.config,
-		"has trustDomain %s, but the CA is now %s; both names work", named, e.state.TrustDomain)
-}
-
 // checkMark compares the stored document with this server's high-water mark, to detect a rollback.
 func (e *exam) checkMark(context.Context) {
 	path := e.settings.Place().Mark()

@@ -398,9 +398,10 @@ func TestFilesOwnedByRoot(t *testing.T) {
 	for _, name := range []string{"state", "state/state.db", "state/state.db.lock", "state/state.mark", "secrets", "secrets/state.key", "logs/issued", "logs/issued/log.key"} {
 		p.must(os.Chown(p.path(name), otherUser, otherUser))
 	}
-	for _, name := range []string{"checkpoint", "journal.0", "journal.1"} {
-		p.must(os.Chown(p.path("logs/issued/"+name), otherUser, otherUser))
-	}
+	p.must(filepath.WalkDir(p.path("logs"), func(path string, _ os.DirEntry, _ error) error {
+		return os.Chown(path, otherUser, otherUser)
+	}))
+	p.must(os.Chown(p.path("logs/audit.jsonl"), 0, 0))
 	r, got := p.examine(true, time.Now())
 	if !slices.Equal(got, []string{"warning file.owner"}) || !strings.Contains(r.Findings[0].Subject, "audit.jsonl") ||
 		!strings.Contains(r.Findings[0].Problem, "is owned by root, but the state by uid-54321") {

@@ -36,7 +36,7 @@ func (e *exam) readState(ctx context.Context) {
 	}
 	c := e.settings.Config
 	doc, sealer := e.document(ctx)
-	if doc == nil {
+	if doc == nil || e.wrongDomain(doc) {
 		return
 	}
 	e.settings.InLine(doc)

@@ -1,0 +1,33 @@
+package doctor
+
+import (
+	"context"
+
+	"github.com/chancery-project/chancery/ca/checkup"
+	"github.com/chancery-project/chancery/ca/document"
+)
+
+// wrongDomain reports a config whose trust domain the CA has never had.
+func (e *exam) wrongDomain(doc *document.Document) bool {
+	err := doc.CheckDomain(e.settings.Domain())
+	if err != nil {
+		e.found("config.wrong-domain", checkup.Critical, "config "+e.config, "cannot be used: %v", err)
+	}
+	return err != nil
+}
+
+// checkDomain reports a config that names another trust domain than the CA's current one.
+func (e *exam) checkDomain(ctx context.Context) {
+	named := e.settings.TrustDomain
+	if e.state == nil || e.state.TrustDomain == "" || e.state.TrustDomain == named {
+		return
+	}
+	// The config may have been edited since the server started, and only the document has the CA's other names.
+	if e.running() {
+		if doc, _ := e.document(ctx); doc == nil || e.wrongDomain(doc) {
+			return
+		}
+	}
+	e.found("config.other-domain", checkup.Warning, "config "+e.config,
+		"has trustDomain %s, but the CA is now %s; both names work", named, e.state.TrustDomain)
+}

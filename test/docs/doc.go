@@ -1,7 +1,8 @@
 // Package docs tests the Markdown pages: their links, the commands that they name, and their shell blocks.
 //
 // The sh blocks of a page run in order, in one shell, in the state directory of a fresh `chancery dev`. A block whose
-// introduction mentions `chancery dev` gets a new server. An HTML comment on a line before a block changes this:
+// introduction mentions `chancery dev` gets a new server, and runs in an empty directory, as its reader would. An HTML
+// comment on a line before a block changes this:
 //
 //	<!-- not run here: REASON -->                      skips the next block
 //	<!-- no block below is run here: REASON -->        skips the rest of the page

@@ -87,7 +87,7 @@ func runSession(t *testing.T, bin string, blocks []block) {
 			"clusters: [{name: k8s, issuer: 'https://k8s.example', audiences: [chancery], jwksFile: jwks.json}]\n"+
 			blocks[0].config+"\n")
 	} else {
-		m.startDev(cmp.Or(blocks[0].ttl, "10s"))
+		m.startDev(cmp.Or(blocks[0].ttl, "10s"), blocks[0].newDev)
 	}
 	shell := m.start("shell", "/bin/bash", "-c", script)
 	select {
@@ -122,12 +122,17 @@ func (m *machine) write(name, text string) {
 	}
 }
 
-// startDev starts `chancery dev` and moves to its state directory. Short SVIDs let rotations finish quickly.
-func (m *machine) startDev(ttl string) {
+// startDev starts `chancery dev`. Short SVIDs let rotations finish quickly. Unless the reader was told to use it, its
+// state directory stands in for that of a server, with server.yaml.
+func (m *machine) startDev(ttl string, named bool) {
 	listen := process.FreeAddr(m.t)
 	dev := m.start("dev", m.bin, "dev", "--svid-ttl="+ttl, "--listen", listen, "--metrics", process.FreeAddr(m.t))
 	dev.WaitLog(m.t, timeout, "Ready after")
-	m.dir = filepath.Join(m.dir, ".local", "state", "chancery-dev")
+	if named {
+		m.dir = m.t.TempDir()
+	} else {
+		m.dir = filepath.Join(m.dir, ".local", "state", "chancery-dev")
+	}
 	if err := os.Symlink(filepath.Join(process.Root(m.t), "deploy"), filepath.Join(m.dir, "deploy")); err != nil {
 		m.t.Fatal(err)
 	}

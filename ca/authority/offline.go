@@ -67,8 +67,8 @@ func (a *Keeper) offlineOnly() error {
 		return fmt.Errorf("the authority document has no entry for trust domain %s", a.config.Domain)
 	case !a.offline():
 		return errors.New(
-			"this server has the root key and renews its issuer automatically; for an external root, start with " +
-				"`chancery authority init --root FILE`")
+			"this server has the root key and renews its issuer automatically; an external root needs a new CA, " +
+				"which `chancery authority init --root FILE` creates in an empty state")
 	}
 	return nil
 }

@@ -32,10 +32,10 @@ func CheckRotatable(
 		return nil
 	case kind == document.KindRoot:
 		return errors.New(
-			"the root key is held externally, so this server cannot create the next root. To change the root: (1) " +
-				"create a root and an issuer where the keys are held (`chancery authority ceremony`); (2) plug both in as " +
-				"files (`issuer` in the config), next to the old root, as docs/config.md describes. To renew only " +
-				"the issuer, use `chancery authority csr` and `chancery authority import`")
+			"the root key is held externally, so this server cannot create the next root. Only plugged-in files " +
+				"(`issuer` in the config) can replace it, and they must begin with an issuer and its key under the " +
+				"current root, such as those from `chancery authority ceremony`: the server does not start with an " +
+				"issuer under another root. docs/rotation.md has the steps")
 	case parented:
 		return errors.New(
 			"the issuer is renewed automatically by a parent CA (`parent` in the config); there is nothing to " +

@@ -213,7 +213,8 @@ func (j *swapCheck) refuse() error {
 	return fmt.Errorf(
 		"the root certificates in %s differ from those of this trust domain (new: %s; missing: %s; the issuer "+
 			"is under root %s) by more than one step, which would cut off every proxy that does not trust the new "+
-			"roots yet. To change safely: %s. Restore the previous files, and take one step at a time",
+			"roots yet. Restore the previous files, including the key, because no server starts with these. "+
+			"Then take one step at a time: %s",
 		j.dir, names(j.added), names(j.missing), FilesRootID(j.set), SwapSteps)
 }
 

@@ -224,7 +224,7 @@ func readUsages(i *importer, field string, value jsontext.Value) {
 		case usage == x509.KeyUsageKeyEncipherment:
 			i.Config.KeyEncipherment = true
 		case usage&(x509.KeyUsageCertSign|x509.KeyUsageCRLSign) != 0:
-			i.refuse(field, "%q is a CA usage; create CAs with `chancery authority ceremony`, not with a profile", u)
+			i.refuse(field, "%q is a CA usage; create CAs with `chancery authority ceremony -c FILE`", u)
 		case slices.Contains(extended, x509.ExtKeyUsageAny):
 			i.refuse(field, "%q allows every usage", u)
 		default:
@@ -282,7 +282,7 @@ func readCAConstraint(i *importer, field string, value jsontext.Value) {
 		return
 	}
 	if c != (config.CAConstraint{}) {
-		i.refuse(field+".is_ca", "CA profiles are not supported; create CAs with `chancery authority ceremony`")
+		i.refuse(field+".is_ca", "CA profiles are not supported; create CAs with `chancery authority ceremony -c FILE`")
 	}
 }
 

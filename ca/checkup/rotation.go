@@ -141,6 +141,14 @@ func (r *Rotation) phaseTimeout() time.Duration {
 	return max(minPhaseTimeout, time.Duration(lateFactor**r.PhaseEstimate*float64(time.Second)))
 }
 
+// Awaited says what a gate waits for, after the words "waiting for". Most gates are named after that.
+func (g Gate) Awaited() string {
+	if g.Name == "wait" {
+		return "old certificates to expire (gate wait)"
+	}
+	return g.Name
+}
+
 // waitsFor lists the gates that have not passed.
 func (r *Rotation) waitsFor() string {
 	var words []string
@@ -148,7 +156,7 @@ func (r *Rotation) waitsFor() string {
 		if g.Passed {
 			continue
 		}
-		one := g.Name
+		one := g.Awaited()
 		if len(g.Waiting) > 0 {
 			one += " (" + strings.Join(g.Waiting, "; ") + ")"
 		}

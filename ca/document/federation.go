@@ -64,7 +64,7 @@ func CheckFederated(all FederatedDomains, b *spiffebundle.Bundle) (FederationVer
 	if err != nil {
 		return FederationVerdict{}, fmt.Errorf(
 			"the stored bundle is unreadable, so its sequence number cannot be compared; `chancery trust import "+
-				"--older` replaces it: %w", err)
+				"%s FILE --older` replaces it: %w", b.Domain, err)
 	}
 	if before == nil {
 		return FederationVerdict{Change: true}, nil
@@ -77,7 +77,7 @@ func CheckFederated(all FederatedDomains, b *spiffebundle.Bundle) (FederationVer
 	if b.Sequence < before.Sequence {
 		return v, fmt.Errorf(
 			"bundle of %s: %w from %d to %s; it is an old copy, or that trust domain was recreated or restored: "+
-				"in that case, accept it with `chancery trust import --older`",
+				"in that case, accept it with `chancery trust import %[1]s FILE --older`",
 			b.Domain, ErrOlderBundle, before.Sequence, sequenceText(b))
 	}
 	v.Unordered = b.Sequence == before.Sequence && !b.Same(before)

@@ -195,7 +195,7 @@ func (m *machine) setRegistrations(ctx context.Context, list *chanceryv1.Machine
 // evict withdraws all identities, from callers and from the cache.
 func (m *machine) evict(why string) {
 	err := fmt.Errorf("machine %s was evicted, or its enrollment expired or was replaced (%s); "+
-		"enroll again with `chancery join --force` and restart the agent", m.settings.enrolled.Name, why)
+		"enroll again with `chancery join TOKEN --force` and restart the agent", m.settings.enrolled.Name, why)
 	m.mu.Lock()
 	old := m.list
 	if old.evicted == nil {

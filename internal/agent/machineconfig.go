@@ -66,7 +66,7 @@ func (s *Settings) Join(ctx context.Context, token func() (string, error), logge
 	}
 	m, err := enroll.Load(s.Machine.StateDir)
 	if err == nil {
-		logger.Info("already enrolled, so the join token is not used; `chancery join --force` enrolls again",
+		logger.Info("already enrolled, so the join token is not used; `chancery join TOKEN --force` enrolls again",
 			"machine", m.Name)
 	}
 	if !errors.Is(err, enroll.ErrNotEnrolled) {

@@ -73,7 +73,7 @@ func migrationPhases(all []PlannedPhase, from trust.Domain, t *stages.Target) []
 		Phase: document.PhaseIssue, Does: fmt.Sprintf(
 			"issues certificates of %s to the identities that you select, and of %s to the rest; both are trusted",
 			t.Domain, from),
-		WaitsFor: []string{"you to move all identities with `chancery trust migrate issue`", pinned},
+		WaitsFor: []string{"you to move all identities with `chancery trust migrate issue --share 100`", pinned},
 	}
 	if t.Share >= stages.All {
 		issue.Does = "all identities get the new domain at once; use `start --share N` or `--namespace NS` to move " +
@@ -115,7 +115,7 @@ func (m *Manager) migrationNotes(doc *document.Document, to trust.Domain) (notes
 		"each ztunnel holds the new names; it keeps asking for the old ones afterwards, and those refusals are harmless", to)
 	add("the Workload API lists the other trust domain's roots among the federated bundles, so clients that ignore " +
 		"those reject its peers, and no gate detects that. spiffe-helper does by default: set " +
-		"include_federated_domains = true first, or use `chancery svid watch --write`")
+		"include_federated_domains = true first, or use `chancery svid watch --write DIR`")
 	add("tokens, namespaces, service accounts and DNS names do not change")
 	for _, u := range m.federationUses(doc, from) {
 		add("%s federates: %s", u.Who, u.Detail)

@@ -22,7 +22,7 @@ func (v *view) spireHasRoot() Gate {
 	seen, has := v.s.Followed.Ours[v.r.ToRoot]
 	if !has {
 		return Gate{Name: GateSPIRE, Waiting: []string{
-			fmt.Sprintf("SPIRE's bundle lacks root %s; run `chancery spire share`", v.r.ToRoot)}}
+			fmt.Sprintf("SPIRE's bundle lacks root %s; run `chancery spire share --spire-socket PATH`", v.r.ToRoot)}}
 	}
 	g := Gate{Name: GateSPIRE, Until: seen.Add(max(SPIRELead, v.e.Floor) + clockSkew)}
 	if g.Passed = !v.now.Before(g.Until); !g.Passed {

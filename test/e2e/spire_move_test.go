@@ -344,7 +344,7 @@ func TestMoveFromSPIRE(t *testing.T) {
 	before := m.ours()
 	m.chancery("rotate", "start", "--root", "--now")
 	m.await("the rotation waits for SPIRE", func() error {
-		return contains(m.chancery("rotate", "status"), "run `chancery spire share`")
+		return contains(m.chancery("rotate", "status"), "run `chancery spire share --spire-socket PATH`")
 	})
 	watch := StartChancery(t, "share", m.server.Dir, "spire", "share", "--watch", "--spire-socket", m.spire.socket(),
 		"-c", m.server.Config)

@@ -129,7 +129,7 @@ func (c *Client) explain(err error) error {
 	if _, unknown := errors.AsType[x509.UnknownAuthorityError](err); unknown && c.config.Relationship.SelfServing() {
 		return fmt.Errorf(
 			"%w; if that trust domain has replaced its roots, obtain its bundle out of band and run `chancery "+
-				"trust import`", err)
+				"trust import DOMAIN FILE`", err)
 	}
 	return err
 }
@@ -194,7 +194,7 @@ func (c *Client) tls() (*tls.Config, error) {
 	case b == nil && r.SelfServing():
 		return nil, fmt.Errorf(
 			"no bundle of %s to verify the endpoint with; set bootstrap to a bundle file, or run `chancery trust "+
-				"import`", r.Domain)
+				"import %[1]s FILE`", r.Domain)
 	case b == nil:
 		return nil, fmt.Errorf(
 			"no bundle of %s, the trust domain of the endpoint's SVID; federate with that trust domain too",

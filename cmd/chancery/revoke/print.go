@@ -118,7 +118,8 @@ func printRevoked(out io.Writer, format string, q *chanceryv1.RevokeRequest, r *
 				"every CRL anyway.")
 	case v.DryRun && v.Count > 0 && v.Predicate.Serial == "" && v.Predicate.SPIFFEID == "":
 		fmt.Fprintf(out, "WARNING: workloads that use these certificates fail new connections for several "+
-			"seconds, until they have\nrenewed. To avoid that, replace the certificates first: run\n"+
+			"seconds, until they have\nrenewed. To avoid that, replace the certificates first. If Chancery has the "+
+			"root key, run\n"+
 			"`chancery rotate start --issuer --now` and `chancery rotate status -w`,\n"+
 			"then revoke with --issued-before %s.\n", cmp.Or(v.Predicate.IssuedBefore,
 			new(time.Now())).UTC().Format(time.RFC3339))

@@ -17,7 +17,7 @@ import (
 )
 
 var errDeadlineIgnored = errors.New("rotate start: the rotation has started WITHOUT a deadline, because this server's " +
-	"version has none; `chancery rotate retire` removes the root without waiting")
+	"version has none; `chancery rotate retire --because TEXT` removes the root without waiting")
 
 func deadlineCommand(c *Asker) *cobra.Command {
 	var t changeFlags

@@ -222,14 +222,14 @@ func kindOf(x *rotationJSON) string {
 // phases returns the phases of a rotation, in order.
 func phases(x *rotationJSON) []string { return adminstatus.Phases(x.Kind, x.ToDomain != "") }
 
-// phaseLabel returns a phase's label. In a migration, it starts with the migration's name for the phase.
+// phaseLabel returns a phase's label. In a migration, it says which trust domains the phase is about.
 func phaseLabel(x *rotationJSON, phase string) string {
 	switch {
 	case x.ToDomain == "":
 	case phase == "prepare" || phase == "distribute":
-		return "accept: " + phase
+		return phase + " (accept both domains)"
 	case phase == "activate" || phase == "reissue":
-		return "only: " + phase
+		return phase + " (new domain only)"
 	}
 	return phase
 }

@@ -60,7 +60,7 @@ func progressLine(s *statusJSON) string {
 		case g.Want > 0:
 			waiting = append(waiting, fmt.Sprintf("%s (%d of %d)", g.Name, g.Have, g.Want))
 		default:
-			waiting = append(waiting, g.Name)
+			waiting = append(waiting, checkup.Gate{Name: g.Name}.Awaited())
 		}
 	}
 	if len(waiting) > 0 {

@@ -150,13 +150,13 @@ func TestMigrationStatus(t *testing.T) {
 from root aa01 and issuer aa02
 to   root bb01 and issuer bb02
 new domain: issued to namespaces web, shop, and to 50 of 100 other identities
-  done  accept: prepare
-  done  accept: distribute
+  done  prepare (accept both domains)
+  done  distribute (accept both domains)
   now   issue, for 12 s
           share       [##########----------] 50 of 100  waiting
             - 50 of them
-  later only: activate
-  later only: reissue
+  later activate (new domain only)
+  later reissue (new domain only)
   later retire
 still presents old.example (7 in total):
     - web-1` + "\uFFFD" + `: has a certificate of it

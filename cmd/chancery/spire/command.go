@@ -23,7 +23,7 @@ const (
 	watchEvery  = 5 * time.Second
 )
 
-var errNotFollowing = errors.New("SPIRE's bundle is not followed; start with `chancery spire follow`")
+var errNotFollowing = errors.New("SPIRE's bundle is not followed; start with `chancery spire follow FILE`")
 
 // options are the flags of one subcommand.
 type options struct {

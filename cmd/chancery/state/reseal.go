@@ -58,7 +58,8 @@ func printResealed(out io.Writer, format string, remaining []string) error {
 	}
 	if len(remaining) > 0 {
 		return fmt.Errorf("state reseal: keep the old sealing key: the keys %q in Secrets still need it. "+
-			"Replace them with `chancery rotate start --root`, then reseal again", remaining)
+			"Replace them with `chancery rotate start --root` or, under an external root, with a new issuer, then "+
+			"reseal again", remaining)
 	}
 	return nil
 }

@@ -95,7 +95,7 @@ func (w summary) rotation(now time.Time, r *checkup.Rotation) {
 		if g.Passed {
 			continue
 		}
-		line += ", waiting for " + g.Name
+		line += ", waiting for " + g.Awaited()
 		if g.Want > 0 {
 			line += fmt.Sprintf(" (%d of %d)", g.Have, g.Want)
 		}

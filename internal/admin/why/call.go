@@ -182,7 +182,8 @@ func (d *callDiagnosis) checkEndpoints() bool {
 		return false
 	}
 	for _, why := range f.RouteErrors {
-		d.add("route", Problem, "run `chancery mesh route`", "the client's ztunnel fails: %s", why)
+		d.add("route", Problem, "run `chancery mesh route --from POD --to DESTINATION`",
+			"the client's ztunnel fails: %s", why)
 	}
 	usable := f.Omitted
 	for _, b := range f.Backends {
@@ -217,7 +218,7 @@ func (d *callDiagnosis) checkEndpoints() bool {
 			human.Phrase(f.Omitted, "endpoint with other labels was", "endpoints with other labels were"))
 	}
 	if f.Waypoint {
-		d.add("policy", Unknown, "run `chancery policy explain` for the waypoint",
+		d.add("policy", Unknown, "run `chancery policy explain --from ID --to NAMESPACE/WORKLOAD:PORT` for the waypoint",
 			"the call passes a waypoint, whose policies were not evaluated")
 	}
 	return !f.Waypoint

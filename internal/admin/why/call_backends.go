@@ -48,8 +48,8 @@ func (d *callDiagnosis) checkBackends(b *call.Backends) {
 	case b.Proxy == call.None:
 		d.add("policy", Note, "", "%s: the port has no proxy, so no policy is enforced", at)
 	case b.Proxy == call.Linkerd:
-		d.add("policy", Unknown, "run `chancery policy explain`", "the policies of Linkerd's proxy at %s were not "+
-			"evaluated", at)
+		d.add("policy", Unknown, "run `chancery policy explain --from ID --to NAMESPACE/WORKLOAD:PORT`",
+			"the policies of Linkerd's proxy at %s were not evaluated", at)
 	case err != nil:
 		d.add("policy", Unknown, "use the server's version of this command", "the policies of %s cannot be read: %v",
 			at, err)
@@ -198,8 +198,8 @@ func (d *callDiagnosis) checkPolicies(b *call.Backends, e *policy.Effective, mtl
 				"%s: the client's identity %s is revoked, so the server's proxy refuses it", at, q.Peer.ID)
 			return
 		}
-		d.add("policy", Problem, "see each rule with `chancery policy explain`", "%s: %s is %s, so %s%s", at, what,
-			strings.TrimSuffix(t.Why, "."), effect, misses(t))
+		d.add("policy", Problem, "see each rule with `chancery policy explain --from ID --to NAMESPACE/WORKLOAD:PORT`",
+			"%s: %s is %s, so %s%s", at, what, strings.TrimSuffix(t.Why, "."), effect, misses(t))
 	case policy.NeedsExternal:
 		d.add("policy", Unknown, "read the provider's log", "on %s to %s, %s", what, at, t.Why)
 	default:
@@ -238,7 +238,7 @@ func (d *callDiagnosis) checkAssumptions(
 		return
 	}
 	if len(e.Set().Requests) > 0 && q.Request.Claims == nil {
-		d.add("policy", Note, "give its claims with --claim, or verify one with `chancery policy explain --jwt`",
+		d.add("policy", Note, "give its claims with --claim, or verify one with the --jwt of `chancery policy explain`",
 			"the server verifies tokens, and the result is for a request without one")
 	}
 	if q.Capability = policy.TCP; d.f.Port.Protocol == mesh.Unknown && d.Protocol == "" {

@@ -27,8 +27,9 @@ func (d *diagnosis) checkSubject() bool {
 		return d.checkPod()
 	}
 	if !slices.ContainsFunc(d.Answers, func(a *answer) bool { return a.GetMachine().GetEnrolled() }) {
-		d.add("machine", Problem, "check the name with `chancery machine list`, or enroll it with `chancery join`; "+
-			"a pod is named NAMESPACE/POD", "it is not enrolled, or its enrollment expired or was evicted")
+		d.add("machine", Problem, "check the name with `chancery machine list`, or enroll it with "+
+			"`chancery join TOKEN`; a pod is named NAMESPACE/POD",
+			"it is not enrolled, or its enrollment expired or was evicted")
 		return false
 	}
 	d.add("machine", OK, "", "it is enrolled")

@@ -74,7 +74,7 @@ func Load(stateDir string) (*Machine, error) {
 	path := filepath.Join(stateDir, machineFile)
 	data, err := strictjson.Read(path, maxMachineFile)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("%w: %s does not exist; run `chancery join`", ErrNotEnrolled, path)
+		return nil, fmt.Errorf("%w: %s does not exist; run `chancery join TOKEN`", ErrNotEnrolled, path)
 	} else if err != nil {
 		return nil, fmt.Errorf("reading the machine's enrollment: %w", err)
 	}
@@ -85,9 +85,9 @@ func Load(stateDir string) (*Machine, error) {
 	}
 	switch {
 	case err != nil:
-		return nil, fmt.Errorf("%s is damaged; enroll again with `chancery join --force`: %w", path, err)
+		return nil, fmt.Errorf("%s is damaged; enroll again with `chancery join TOKEN --force`: %w", path, err)
 	case !m.Expires.IsZero() && time.Now().After(m.Expires):
-		return nil, fmt.Errorf("%w: its enrollment expired at %s; run `chancery join`", ErrNotEnrolled,
+		return nil, fmt.Errorf("%w: its enrollment expired at %s; run `chancery join TOKEN`", ErrNotEnrolled,
 			text.Time(m.Expires))
 	}
 	return m, nil

@@ -141,7 +141,7 @@ type mismatchError struct {
 func (e mismatchError) Error() string {
 	return fmt.Sprintf("shard %d of the machines and registrations does not match version %d of the authority "+
 		"document: rows in the store were changed, deleted or rolled back. A running leader repairs them; otherwise "+
-		"use `chancery state import`", e.shard, e.version)
+		"use `chancery state import EXPORT --as NAME --confirm TRUST-DOMAIN`", e.shard, e.version)
 }
 
 func (mismatchError) Is(target error) bool { return target == replica.ErrRolledBack }

@@ -21,8 +21,8 @@ func massWarnings(entries uint64) []string {
 	}
 	const bytesPerEntry, bytesPerContext = 370, 56 // measured with Envoy 1.40
 	return []string{fmt.Sprintf("CRLs of %d certificates cost each Envoy about %d MiB of memory, plus %d MiB for "+
-		"each TLS context, or five times that in Envoy 1.36, until the certificates expire. Replacing the root with "+
-		"`rotate start --root --reason compromised` costs none",
+		"each TLS context, or five times that in Envoy 1.36, until the certificates expire. If Chancery has the root "+
+		"key, replacing the root with `rotate start --root --reason compromised` costs none",
 		entries, entries*bytesPerEntry>>20, entries*bytesPerContext>>20)}
 }
 

@@ -68,7 +68,7 @@ func (d *Controller) RefreshTrust(
 	case !td.IsZero() && d.relation[td] == nil:
 		return nil, status.Errorf(codes.FailedPrecondition,
 			"trust domain %s is not in `federation` in the config, so it has no bundle endpoint; use `chancery "+
-				"trust import` to load its bundle from a file", td)
+				"trust import %[1]s FILE` to load its bundle from a file", td)
 	}
 	if err := access.Record(d.config.Log, actor, strings.TrimSpace("trust refresh "+td.String())); err != nil {
 		return nil, err

@@ -87,7 +87,8 @@ func missing(s *document.DomainState) (names []string) {
 // problems returns those that the document shows.
 func problems(s *document.DomainState, now time.Time) (all []string) {
 	if names := missing(s); len(names) > 0 {
-		all = append(all, "SPIRE's bundle lacks "+strings.Join(names, ", ")+"; run `chancery spire share`")
+		all = append(all, "SPIRE's bundle lacks "+strings.Join(names, ", ")+
+			"; run `chancery spire share --spire-socket PATH`")
 	}
 	for _, id := range slices.Sorted(maps.Keys(s.Followed.Ours)) {
 		if compromised(s, id) {
@@ -102,7 +103,7 @@ func problems(s *document.DomainState, now time.Time) (all []string) {
 	last := slices.MaxFunc(roots, func(a, b *x509.Certificate) int { return a.NotAfter.Compare(b.NotAfter) })
 	if last.NotAfter.Sub(now) < min(last.NotAfter.Sub(last.NotBefore)/overdueShare, overdueMost) {
 		all = append(all, fmt.Sprintf("SPIRE's newest root is valid until %s and has no successor, so the bundle is "+
-			"probably outdated; run `chancery spire follow`, or `chancery spire drop` if SPIRE is gone",
+			"probably outdated; run `chancery spire follow FILE`, or `chancery spire drop` if SPIRE is gone",
 			text.Time(last.NotAfter)))
 	}
 	return all

@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"log/slog"
 	"net/url"
 	"os"
@@ -184,10 +185,13 @@ func (p *Settings) Explain(err error, file string) error {
 	case dir:
 		return fmt.Errorf("config %s: %w", file, err)
 	case errors.Is(err, store.ErrMissing):
-		return fmt.Errorf("%w: run `chancery authority init -c %s` once", err, file)
+		return fmt.Errorf("%w: run `chancery authority init -c %s` once to create a new CA; to restore a lost one, "+
+			"see docs/recovery.md", err, file)
 	case errors.Is(err, store.ErrLocked):
 		return fmt.Errorf("%w (a server or another command); stop it, or set another file in state.sqlite in %s",
 			err, file)
+	case errors.Is(err, fs.ErrPermission):
+		return fmt.Errorf("%w; as root, `chancery doctor -c %s` names the files that have the wrong owner", err, file)
 	}
 	return err
 }

@@ -117,8 +117,8 @@ func lostPlace(v rows.View, deleted *document.Registration) []string {
 	for _, e := range rows.Registrations.Find(v, rows.TargetOf(deleted)) {
 		if e.Value.Path == deleted.Path && e.Value.Created.After(deleted.Created) {
 			return []string{fmt.Sprintf("registration %s also gives %s, but is newer, so a process with several "+
-				"identities may now have another default. `chancery registration update` keeps the order",
-				e.Name, deleted.Path)}
+				"identities may now have another default. `chancery registration update REGISTRATION` keeps the "+
+				"order", e.Name, deleted.Path)}
 		}
 	}
 	return nil

@@ -172,3 +172,27 @@ func TestD22RetiredIssuersKeepTheirKeyForTheirCRL(t *testing.T) {
 		t.Error(got)
 	}
 }
+
+func TestOtherRevocationsLeaveRoomForIdentities(t *testing.T) {
+	d, now := New(), time.Now().UTC()
+	state := d.State(td)
+	for i := range MaxRevocations {
+		state.Revocations = append(state.Revocations, Revocation{Predicate: Predicate{Serial: fmt.Sprintf("%08x", i+1<<24)}})
+	}
+	for i := range MaxRevocations - 1 {
+		state.Revocations = append(state.Revocations, Revocation{Predicate: Predicate{SPIFFEID: fmt.Sprint(web, i)}})
+	}
+	if _, err := d.Revoke(td, Revocation{Predicate: Predicate{SPIFFEID: web}, Time: now}); err != nil {
+		t.Fatal(err)
+	}
+	next := Revocation{Predicate: Predicate{SPIFFEID: web + "-next"}, Time: now}
+	if _, err := d.Revoke(td, next); err == nil || !strings.Contains(err.Error(), "chancery restore") {
+		t.Fatalf("one identity too many: %v", err)
+	}
+	if err := d.Restore(td, must(trust.ParseID(web)), now); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := d.Revoke(td, next); err != nil {
+		t.Errorf("the remedy does not help: %v", err)
+	}
+}

@@ -10,7 +10,8 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// MaxRevocations limits the revocations of a trust domain.
+// MaxRevocations limits the revocations of a trust domain. An identity can be revoked beyond it, unless that many
+// identities are revoked and not restored: every workload's policies list those.
 const MaxRevocations = 10_000
 
 // maxActor limits the length of an actor's name.
@@ -63,6 +64,15 @@ func (s *DomainState) dropExpired(now time.Time) {
 	s.Revocations = kept
 }
 
+func (s *DomainState) revokedIdentities() (n int) {
+	for _, r := range s.Revocations {
+		if r.SPIFFEID != "" && r.Restored == nil {
+			n++
+		}
+	}
+	return n
+}
+
 // Revoke adds a revocation and gives it an ID. If an equal one is in effect, it returns that.
 func (d *Document) Revoke(td trust.Domain, r Revocation) (Revocation, error) {
 	state := d.State(td)
@@ -76,7 +86,12 @@ func (d *Document) Revoke(td trust.Domain, r Revocation) (Revocation, error) {
 	if len(r.Actor) > maxActor {
 		return r, fmt.Errorf("the actor's name has %d bytes; the limit is %d", len(r.Actor), maxActor)
 	}
-	if len(state.Revocations) >= MaxRevocations {
+	if r.SPIFFEID != "" && state.revokedIdentities() >= MaxRevocations {
+		return r, fmt.Errorf(
+			"the limit of %d revoked identities is reached: run `chancery restore SPIFFE-ID` for one whose service "+
+				"account or registration is deleted", MaxRevocations)
+	}
+	if r.SPIFFEID == "" && len(state.Revocations) >= MaxRevocations {
 		return r, fmt.Errorf(
 			"the limit of %d revocations is reached: those by serial are removed once the certificate has "+
 				"expired, those by node or time after 90 days, and those of an identity 90 days after `chancery restore`",

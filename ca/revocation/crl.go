@@ -101,7 +101,7 @@ func (m *Manager) crls(
 		}
 		r.off = append(r.off, fmt.Sprintf(
 			"%v. Until that is fixed no CRL is published, because verifiers would reject all certificates of that "+
-				"issuer; revoked certificates cannot be renewed", why))
+				"issuer; a revocation only prevents renewal", why))
 		r.failed = append(r.failed, r.missing...)
 	}
 	if len(r.off) > 0 {
@@ -127,7 +127,7 @@ func (m *Manager) addCRL(ctx context.Context, r *round, s *authority.CRLSigner) 
 		switch {
 		case found && lacks > 0 && !s.Retry:
 			r.stale = append(r.stale, fmt.Sprintf(
-				"issuer %s: %v. Its last CRL stays in effect and lacks %s, which cannot be renewed",
+				"issuer %s: %v. Its last CRL stays in effect and lacks %s, whose revocation only prevents renewal",
 				s.ID, s.Why, human.Count(lacks, "revoked certificate")))
 			fallthrough
 		case found && lacks == 0:
@@ -136,7 +136,7 @@ func (m *Manager) addCRL(ctx context.Context, r *round, s *authority.CRLSigner) 
 		case !s.Retry:
 			r.off = append(r.off, fmt.Sprintf(
 				"issuer %s cannot sign CRLs: %v. Until its certificates have expired, by %s at the latest, no CRL is "+
-					"published, because verifiers would reject all of them; revoked certificates cannot be renewed",
+					"published, because verifiers would reject all of them; a revocation only prevents renewal",
 				s.ID, s.Why, text.Time(s.NotAfter)))
 			return nil
 		}

@@ -9,6 +9,6 @@
 // issuer has a CRL, even an empty one, or none is published. If one issuer cannot sign CRLs at all, revocation works
 // only by denying renewals, and every response reports that. After a temporary failure the last CRL stays in effect.
 //
-// Without an issuance log, only revocation by serial is accepted. Logs of other replicas that could not be searched are
-// reported.
+// Without an issuance log, revocation by node or time is refused. Logs that could not be searched are reported, and so
+// are certificates that do not fit on the CRLs.
 package revocation

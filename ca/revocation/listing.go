@@ -18,11 +18,17 @@ import (
 // listing is the content of the CRLs of one number.
 type listing struct {
 	document.CRL
-	entries  []entry // by serial
-	more     []entry // by serial: those beyond MaxEntries, which only the full CRLs list
-	sum      string
-	overflow int    // revoked certificates that do not fit
-	union    uint64 // the Manager.unions that it was computed from
+	entries []entry // by serial
+	more    []entry // by serial: those beyond MaxEntries, which only the full CRLs list
+	sum     string
+	union   uint64 // the Manager.unions that it was computed from
+
+	overflow   gaps        // revoked certificates that do not fit
+	predicates *Predicates // that overflow refers to
+	frees      time.Time   // when the first certificate can leave, if some do not fit
+	// oldestFirst is set if the earliest revocations have all the room: an older release took the number, or they
+	// filled the CRLs before there were others.
+	oldestFirst bool
 	// short is set if more was left out, because an older release took the number or may have to reproduce it.
 	short bool
 	// legacy is set if an older release took the number. Its CRLs have an issuing distribution point without a name,
@@ -64,36 +70,48 @@ func (m *Manager) outdated(doc *authority.Document) (names []string) {
 // limit returns how many certificates the CRLs can list. Caller holds mu.
 func (m *Manager) limit(doc *authority.Document) int {
 	if len(m.outdated(doc)) > 0 {
-		return MaxEntries
+		return m.maxEntries
 	}
-	return MaxFullEntries
+	return m.maxFull
 }
 
 // listingOf computes the entries of the CRLs that c describes. Of the forms that they can have, it selects the one that
 // matches c.Content, if any. Caller holds mu.
 func (m *Manager) listingOf(doc *authority.Document, c document.CRL) *listing {
-	type revoked struct {
-		serial, issuer string
-		revocation     int
-	}
 	all := m.union(doc)
-	list := make([]revoked, 0, len(all))
+	list := make([]Certificate, 0, len(all))
 	for _, x := range all {
 		if !x.gone(c.Time) {
-			list = append(list, revoked{x.Serial, x.Issuer, x.Revocation})
+			list = append(list, x)
 		}
 	}
-	if len(list) > MaxEntries { // the earliest revocations come first
-		slices.SortFunc(list, func(a, b revoked) int {
-			return cmp.Or(cmp.Compare(a.revocation, b.revocation), cmp.Compare(a.serial, b.serial))
-		})
+	if len(list) <= m.maxEntries {
+		return m.listingFrom(doc, c, list)
 	}
-	entries := func(list []revoked, reasons bool, h io.Writer) []entry {
-		slices.SortFunc(list, func(a, b revoked) int { return cmp.Compare(a.serial, b.serial) })
+	// Up to 0.3.0 the earliest revocations came first. That order stays where it is fair too, so that replicas of both
+	// releases agree, and beside a replica that knows no full CRLs.
+	shared := slices.ContainsFunc(list, func(x Certificate) bool { return x.Revocation != list[0].Revocation })
+	if shared && (c.Content != "" || m.limit(doc) > m.maxEntries) {
+		if l := m.listingFrom(doc, c, inTurns(list)); c.Content == "" || l.sum == c.Content {
+			return l
+		}
+	}
+	slices.SortFunc(list, func(a, b Certificate) int {
+		return cmp.Or(cmp.Compare(a.Revocation, b.Revocation), cmp.Compare(a.Serial, b.Serial))
+	})
+	l := m.listingFrom(doc, c, list)
+	l.oldestFirst = shared
+	return l
+}
+
+// listingFrom fills the CRLs from the front of a list, which it reorders. Caller holds mu.
+func (m *Manager) listingFrom(doc *authority.Document, c document.CRL, list []Certificate) *listing {
+	entries := func(list []Certificate, reasons bool, h io.Writer) []entry {
+		slices.SortFunc(list, func(a, b Certificate) int { return cmp.Compare(a.Serial, b.Serial) })
 		out := make([]entry, len(list))
 		for i, x := range list {
-			r := &m.predicates.All[x.revocation]
-			e := entry{serial: x.serial, issuer: x.issuer, time: r.Time.UTC().Truncate(time.Second)}
+			r := &m.predicates.All[x.Revocation]
+			e := entry{serial: x.Serial, issuer: x.Issuer, time: r.Time.UTC().Truncate(time.Second)}
 			if reasons {
 				e.reason = r.Reason
 			}
@@ -108,19 +126,35 @@ func (m *Manager) listingOf(doc *authority.Document, c document.CRL) *listing {
 	current, legacy := sha256.New(), sha256.New()
 	fmt.Fprintln(current, "chancery CRL content 2")
 	fmt.Fprintln(legacy, "chancery CRL content 1")
-	l := &listing{CRL: c, union: m.unions, overflow: max(0, len(list)-MaxEntries), short: len(list) > MaxEntries}
-	l.entries = entries(list[:min(len(list), MaxEntries)], true, io.MultiWriter(current, legacy))
+	l := &listing{CRL: c, union: m.unions, predicates: m.predicates, short: len(list) > m.maxEntries}
+	fit := min(len(list), m.maxEntries)
+	l.entries = entries(list[:fit], true, io.MultiWriter(current, legacy))
 	l.sum = hex.EncodeToString(current.Sum(nil))
 	if hex.EncodeToString(legacy.Sum(nil)) == c.Content {
 		l.sum, l.legacy = c.Content, true
 	}
-	if !l.short || l.sum == c.Content || c.Content == "" && m.limit(doc) == MaxEntries {
-		return l
+	if l.short && l.sum != c.Content && (c.Content != "" || m.limit(doc) > m.maxEntries) {
+		// A reason would add a third to an entry's size, and more to a proxy's memory.
+		fit = min(len(list), m.maxFull)
+		l.more = entries(list[m.maxEntries:fit], false, current)
+		l.sum, l.short = hex.EncodeToString(current.Sum(nil)), false
 	}
-	// A reason would add a third to an entry's size, and more to a proxy's memory.
-	l.more = entries(list[MaxEntries:min(len(list), MaxFullEntries)], false, current)
-	l.sum, l.short, l.overflow = hex.EncodeToString(current.Sum(nil)), false, l.overflow-len(l.more)
+	if fit < len(list) {
+		first := slices.MinFunc(list, func(a, b Certificate) int { return a.NotAfter.Compare(b.NotAfter) })
+		l.frees = first.NotAfter.Add(expiryGrace)
+		l.overflow = l.overflow.add(slices.DeleteFunc(list[fit:], func(x Certificate) bool {
+			return m.issuers.removed(x.Issuer)
+		}))
+	}
 	return l
+}
+
+// improvable reports whether a new number would give better CRLs of the same revocations. Caller holds mu.
+func (m *Manager) improvable(doc *authority.Document, now time.Time) bool {
+	l, upgraded := m.at, m.limit(doc) > m.maxEntries
+	return l.short && upgraded || l.legacy && now.Sub(m.took) >= upgradeEvery ||
+		l.oldestFirst && upgraded && now.Sub(m.reordered) >= upgradeEvery ||
+		len(l.overflow) > 0 && now.After(l.frees) && now.Sub(l.Time) >= refillEvery
 }
 
 // untilUpgraded completes a sentence about a limit that outdated replicas cause. Caller holds mu.

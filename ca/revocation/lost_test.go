@@ -3,8 +3,6 @@ package revocation
 import (
 	"context"
 	"crypto/x509"
-	"fmt"
-	"log/slog"
 	"os"
 	"path/filepath"
 	"slices"
@@ -16,7 +14,6 @@ import (
 
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/authority"
-	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/ca/files"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -140,54 +137,6 @@ func TestD13AllAtOnce(t *testing.T) {
 	f.settled("signed early", certs...)
 	if n := f.shop.writes.Load() - began; n > 3 {
 		t.Errorf("signing early made %d versions", n)
-	}
-}
-
-// TestD13MoreThanFits: what all replicas revoked together may be more than the CRLs take. Then all leave out the same, what was revoked last,
-// and say so.
-func TestD13MoreThanFits(t *testing.T) {
-	if testing.Short() {
-		t.Skip("signs CRLs of 50,000 entries")
-	}
-	f := newFleet(t, "a", "b")
-	a := f.replicas["a"]
-	a1 := a.issue(db, "n1")
-	const other = 90_000_000
-	if err := a.keeper.Change(t.Context(), func(d *authority.Document) error {
-		d.Logs = append(d.Logs, authority.LogState{ID: other, Key: "cluster.local/chancery/log/90000000+aabbccdd+key", Replica: "c"})
-		return nil
-	}); err != nil {
-		t.Fatal(err)
-	}
-	first := must(a.keeper.Revoke(t.Context(), authority.Revocation{Predicate: authority.Predicate{SPIFFEID: web}, Time: time.Now(), Actor: "x"}))
-	issuer := must(a.keeper.Issuer()).SKI()
-	third := board.Open(board.Config{Store: f.shop, Sealer: f.sealer, Domain: td, Replica: "c", Logger: slog.New(slog.DiscardHandler)})
-	third.Own(func(n *board.Note) {
-		n.LogID, n.Resolved, n.Omitted = other, 1<<40, 7
-		for i := range board.MaxRevoked {
-			n.Revoked = append(n.Revoked, board.Revoked{Serial: fmt.Sprintf("055d4a80%032x", i), NotAfter: time.Now().Add(time.Hour).Truncate(time.Second), Revocation: first.ID, Issuer: issuer})
-		}
-	})
-	if err := third.Write(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	f.run()
-	wait(t, "the full number", func() bool { have, _ := a.listed(); return len(have) == MaxEntries })
-	if _, err := a.revoke(authority.Predicate{SPIFFEID: db}); err == nil || !strings.Contains(err.Error(), "the limit is 50000") {
-		t.Errorf("one more, knowingly: %v", err)
-	}
-	must(f.replicas["b"].keeper.Revoke(t.Context(), authority.Revocation{Predicate: authority.Predicate{SPIFFEID: db}, Time: time.Now(), Actor: "x"}))
-	for _, r := range f.replicas {
-		wait(t, r.name+" says so", func() bool {
-			missing := strings.Join(r.manager.State().MissingLogs, "; ")
-			return strings.Contains(missing, "the 1 most recently revoked certificates are not on any CRL") && strings.Contains(missing, "replica c has 7 more revoked certificates than fit in its status record")
-		})
-		if in, _ := r.manager.Set().Serial(a1.SerialNumber); !in {
-			t.Errorf("%s would renew it", r.name)
-		}
-		if have, _ := r.listed(); slices.Contains(have, serial(a1)) || len(have) != MaxEntries {
-			t.Errorf("%s lists %d", r.name, len(have))
-		}
 	}
 }
 

@@ -1,9 +1,7 @@
 package revocation
 
 import (
-	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -15,10 +13,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/board"
-	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/issuelog"
 	"github.com/chancery-project/chancery/internal/backoff"
 	"github.com/chancery-project/chancery/internal/notify"
@@ -60,12 +56,16 @@ type Manager struct {
 	looked chan struct{} // closed after the first Refresh
 	once   sync.Once     // of looked
 
+	maxEntries, maxFull int // see MaxEntries and MaxFullEntries
+
 	mu         notify.Mutex // guards all below; held while CRLs are made
 	version    uint64       // of the last loaded document; 0 before the first
-	raw        []byte       // its revocations
 	predicates *Predicates
+	issuers    issuerSet
 	found      map[string]Certificate // in this replica's log, by serial
-	resolved   bool                   // the log was read for these predicates,
+	dropped    gaps                   // further matches in that log; see bound
+	resolved   bool                   // the log was searched for all predicates
+	searched   int                    // for how many of the first predicates it was searched,
 	upTo       int64                  // up to this index
 	pruned     time.Time              // certificates that had left the CRLs by then were dropped from found
 	dirty      bool                   // an input of the CRLs changed
@@ -86,7 +86,10 @@ type Manager struct {
 	notes         []board.Note           // status records of other replicas
 	shared        *board.Shared          // entries of this replica's status record; nil to rebuild from found
 	packs         bool                   // whether shared was allowed to be packed
-	omitted       int                    // how much of found does not fit into it
+	unshared      gaps                   // what of found is not in shared
+	recordFull    bool                   // the size of the status record limits shared
+	refilled      time.Time              // see refill
+	wanted        map[uint32]demand      // see demands; nil to rebuild
 	all           map[string]Certificate // see union; nil to rebuild
 	unions        uint64                 // counts how often all was built
 	logs          string                 // the document's logs, as far as all depends on them
@@ -95,6 +98,7 @@ type Manager struct {
 	waiting       bool                   // for other replicas to search their logs
 	corrected     time.Time              // when a future-dated CRL number was last replaced
 	took          time.Time              // when this replica last allocated a CRL number
+	reordered     time.Time              // when it last did so to replace a listing that is oldestFirst
 	acknowledged  uint64                 // version of the document
 	blocked       error                  // why the document cannot be acknowledged
 	blockedLogged bool                   // whether that was logged
@@ -104,7 +108,7 @@ type Manager struct {
 type State struct {
 	Revocations []authority.Revocation
 	Counts      []uint64  // certificates on CRLs, for each revocation
-	MissingLogs []string  // logs whose revoked certificates may be missing from the CRLs
+	MissingLogs []string  // which revoked certificates may be missing from the CRLs, and why
 	Blocked     error     // why the document is not acknowledged to other replicas, apart from Err
 	Off         []string  // why there are no CRLs; empty if there are
 	Stale       []string  // issuers whose CRL cannot be updated, and what it lacks
@@ -121,7 +125,7 @@ type State struct {
 func New(c Config) *Manager {
 	m := &Manager{
 		config: c, looked: make(chan struct{}), found: map[string]Certificate{}, last: map[string]signed{},
-		started: time.Now(), gather: gather, rootWait: rootWait,
+		started: time.Now(), gather: gather, rootWait: rootWait, maxEntries: MaxEntries, maxFull: MaxFullEntries,
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -133,11 +137,53 @@ func New(c Config) *Manager {
 	return m
 }
 
-// Set returns what is revoked now.
-func (m *Manager) Set() *Set { return m.set.Load() }
+// Set returns what is revoked now. It follows the document even while a search of the log delays Refresh.
+func (m *Manager) Set() *Set {
+	for {
+		s, doc := m.set.Load(), m.config.Authority.Document()
+		if s.version >= doc.Version {
+			return s
+		}
+		next := *s
+		next.version = doc.Version
+		all, names := doc.Revocations(m.config.Domain), doc.Names(m.config.Domain)
+		if !s.predicates.Of(names) || !sameRevocations(all, s.predicates.All) {
+			next.use(NewPredicates(names, all))
+		}
+		m.set.CompareAndSwap(s, &next)
+	}
+}
 
-// State returns the current status.
-func (m *Manager) State() *State { return m.state.Load() }
+// State returns the current status. Like Set, it has revocations that Refresh has not finished with.
+func (m *Manager) State() *State {
+	s, all := m.state.Load(), m.config.Authority.Document().Revocations(m.config.Domain)
+	if sameRevocations(all, s.Revocations) {
+		return s
+	}
+	counts := map[string]uint64{}
+	for i, r := range s.Revocations {
+		counts[r.ID] = s.Counts[i]
+	}
+	next, searched := *s, true
+	next.Revocations, next.Counts = all, make([]uint64, len(all))
+	for i, r := range all {
+		n, ok := counts[r.ID]
+		next.Counts[i], searched = n, searched && ok
+	}
+	if !searched {
+		next.MissingLogs = append(slices.Clone(s.MissingLogs),
+			"this replica is still searching its log for the newest revocations")
+	}
+	return &next
+}
+
+func sameRevocations(a, b []authority.Revocation) bool {
+	same := func(x, y *time.Time) bool { return x == y || x != nil && y != nil && x.Equal(*y) }
+	return slices.EqualFunc(a, b, func(x, y authority.Revocation) bool {
+		return x.ID == y.ID && x.Predicate.Equal(&y.Predicate) && x.Reason == y.Reason && x.Time.Equal(y.Time) &&
+			x.Version == y.Version && same(x.Restored, y.Restored) && same(x.Until, y.Until)
+	})
+}
 
 // Looked returns a channel that is closed after the first Refresh.
 func (m *Manager) Looked() <-chan struct{} { return m.looked }
@@ -148,7 +194,7 @@ func (m *Manager) loadDocument(doc *authority.Document) {
 		return
 	}
 	// issuers and replicas may have changed
-	m.version, m.dirty = doc.Version, true
+	m.version, m.dirty, m.wanted = doc.Version, true, nil
 	logs := ""
 	for _, l := range m.others(doc) {
 		logs += fmt.Sprintln(l.ID, l.Replica)
@@ -160,35 +206,38 @@ func (m *Manager) loadDocument(doc *authority.Document) {
 	if state := doc.Domains[m.config.Domain.String()]; state != nil && state.LastCRL().Time.Before(m.pruned) {
 		m.forget()
 	}
-	all, names := doc.Revocations(m.config.Domain), doc.Names(m.config.Domain)
-	raw, err := json.Marshal(all)
-	if err != nil { // it came from JSON
-		m.config.Logger.Error("failed to encode revocations", "reason", err.Error())
+	if issuers := issuersOf(doc.Of(m.config.Domain)); !issuers.equal(&m.issuers) {
+		m.issuers = issuers
+		m.forget()
 	}
-	if m.predicates != nil && bytes.Equal(raw, m.raw) && m.predicates.Of(names) {
+	all, names := doc.Revocations(m.config.Domain), doc.Names(m.config.Domain)
+	old := m.predicates
+	extends := old != nil && old.Of(names) && len(all) >= len(old.All) && sameRevocations(all[:len(old.All)], old.All)
+	if extends && len(all) == len(old.All) {
 		return
 	}
-	m.raw, m.predicates = raw, NewPredicates(names, all)
-	m.forget()
+	// What was found stays valid, so a large revocation is not searched again for each later one. But a new revocation
+	// can take over certificates from one by node or time, and those in dropped cannot be told apart.
+	for h := range m.dropped {
+		extends = extends && old.All[h.revocation].SPIFFEID != ""
+	}
+	if m.predicates, m.resolved = NewPredicates(names, all), false; !extends || !old.NeedLog() {
+		m.forget()
+	}
 	m.storeSet(false)
 }
 
 // forget forces a new search of the log. Caller holds mu.
 func (m *Manager) forget() {
-	m.found, m.shared, m.all, m.resolved, m.upTo, m.pruned = map[string]Certificate{}, nil, nil, false, 0, time.Time{}
+	m.found, m.dropped, m.unshared, m.shared, m.all = map[string]Certificate{}, nil, nil, nil, nil
+	m.resolved, m.searched, m.upTo, m.pruned = false, 0, 0, time.Time{}
 }
 
 // storeSet makes a new Set. Caller holds mu.
 func (m *Manager) storeSet(resolved bool) {
-	s := NewSet(nil, nil, resolved || !m.predicates.NeedLog())
-	for _, r := range m.predicates.All {
-		if r.SPIFFEID != "" && r.Restored == nil {
-			s.identities[document.IdentityPath(r.SPIFFEID)] = true
-		}
-		if r.Serial != "" {
-			s.serials[r.Serial] = true
-		}
-	}
+	s := &Set{version: m.version, serials: map[string]bool{}, behind: m.behind()}
+	s.use(m.predicates)
+	s.complete = s.complete || resolved
 	for serial := range m.found {
 		s.serials[serial] = true
 	}
@@ -197,7 +246,6 @@ func (m *Manager) storeSet(resolved bool) {
 			s.serials[r.Serial] = true
 		}
 	}
-	s.behind, s.predicates = m.behind(), m.predicates
 	if old := m.set.Load(); !s.complete && old != nil { // keep known serials until the search completes
 		maps.Copy(s.serials, old.serials)
 	}
@@ -290,6 +338,7 @@ func (m *Manager) refresh(ctx context.Context) error {
 	doc := m.config.Authority.Document()
 	m.loadDocument(doc)
 	m.loadStatus()
+	m.refill(time.Now())
 	if err := m.resolve(ctx); err != nil {
 		return err
 	}
@@ -368,35 +417,6 @@ func (l *Lists) same(o *Lists) bool {
 		equal(l.Issuers, o.Issuers) && slices.Equal(l.Leave, o.Leave)
 }
 
-// resolve searches new log entries for revoked certificates. Caller holds mu.
-func (m *Manager) resolve(ctx context.Context) error {
-	log := m.config.Issuance
-	if m.resolved && (!m.predicates.NeedLog() || log == nil || log.Size() == m.upTo) {
-		return nil
-	}
-	known := len(m.found)
-	since := time.Now()
-	if state := m.config.Authority.Document().Domains[m.config.Domain.String()]; state != nil &&
-		state.LastCRL().Content != "" {
-		if at := state.LastCRL().Time; at.Before(since) { // the latest CRLs still list what expired since
-			since = at
-		}
-	}
-	end, err := m.scan(ctx, m.predicates, m.upTo, since, func(c Certificate) error {
-		m.found[c.Serial] = c.brief()
-		return nil
-	})
-	if err != nil {
-		return err
-	}
-	if !m.resolved || len(m.found) != known {
-		m.dirty, m.shared, m.all = true, nil, nil
-		m.storeSet(true)
-	}
-	m.resolved, m.upTo = true, end
-	return nil
-}
-
 // describe updates State. Caller holds mu.
 func (m *Manager) describe(err error) {
 	s := &State{
@@ -415,7 +435,7 @@ func (m *Manager) describe(err error) {
 	}
 	if s.Limit = m.limit(doc); m.shared != nil {
 		s.Shared, s.SharedMax = m.shared.Bytes, m.config.Board.Room()
-		if m.omitted > 0 {
+		if m.recordFull {
 			s.Shared = s.SharedMax
 		}
 	}
@@ -428,250 +448,7 @@ func (m *Manager) describe(err error) {
 		}
 	}
 	if doc.Domains[m.config.Domain.String()] != nil {
-		s.MissingLogs = m.missingLogs(doc)
+		s.MissingLogs = append(m.missingLogs(doc), m.unlisted(doc)...)
 	}
 	m.state.Store(s)
-}
-
-// Result describes the effect of a revocation.
-type Result struct {
-	Certificates []Certificate // at most 1,000
-	Count        uint64
-	Revocation   string   // its ID; empty after a dry run
-	Delayed      error    // a failure after it was stored, which is retried
-	Unseen       []string // logs of other replicas, which a dry run does not see
-}
-
-// maxListed bounds what a Result lists.
-const maxListed = 1000
-
-// Revoke stores and applies a revocation. With dryRun it only reports the matching certificates.
-func (m *Manager) Revoke(ctx context.Context, r authority.Revocation, dryRun bool) (*Result, error) {
-	if err := r.Check(m.config.Authority.Document().Names(m.config.Domain), r.Time); err != nil {
-		return nil, err
-	}
-	if r.Serial == "" && m.config.Issuance == nil {
-		return nil, errNoLog
-	}
-	found, err := m.preview(ctx, r)
-	if err != nil {
-		return nil, err
-	}
-	result := &Result{Count: uint64(len(found.all)), Certificates: found.all[:min(len(found.all), maxListed)]}
-	if dryRun {
-		if r.Serial == "" || result.Count == 0 {
-			result.Unseen = m.unseen()
-		}
-		return result, nil
-	}
-	switch {
-	case r.Serial != "":
-		r.Until = &found.ends
-	case r.SPIFFEID == "":
-		until := r.Time.Add(ca.LeafTTLLimit)
-		r.Until = &until
-	}
-	if result.Revocation, err = m.store(ctx, r, found); err != nil {
-		return nil, err
-	}
-	result.Delayed = m.settle(ctx)
-	m.count(result)
-	return result, nil
-}
-
-// settle calls Refresh until the live replicas have reported their matches, or the wait times out.
-func (m *Manager) settle(ctx context.Context) error {
-	for end := time.Now().Add(m.gather); ; {
-		changed := m.news()
-		err := m.Refresh(ctx)
-		if more := m.isWaiting() || m.isGathering() && time.Now().Before(end); err != nil || !more {
-			return err
-		}
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-changed:
-		case <-time.After(gather / 10):
-		}
-	}
-}
-
-// count adds the matches that other replicas found.
-func (m *Manager) count(r *Result) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	i, ok := m.predicates.ByID[r.Revocation]
-	if !ok {
-		return
-	}
-	own := map[string]bool{}
-	for _, c := range r.Certificates {
-		own[c.Serial] = true
-	}
-	now := time.Now()
-	var count uint64
-	for _, c := range m.union(m.config.Authority.Document()) {
-		if c.Revocation != i || !now.Before(c.NotAfter) || c.Issuer == "" {
-			continue
-		}
-		count++
-		if !own[c.Serial] && len(r.Certificates) < maxListed {
-			c.SPIFFEID = m.predicates.All[i].SPIFFEID
-			r.Certificates = append(r.Certificates, c)
-		}
-	}
-	r.Count = max(r.Count, count)
-}
-
-// store stores a revocation and adopts its matches. It holds mu so that Run does not search the log again in between,
-// which would pause renewal by certificate.
-func (m *Manager) store(ctx context.Context, r authority.Revocation, found *preview) (id string, err error) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if left := m.left(time.Now()); len(found.all)+len(found.ended) > left { // a concurrent revocation used the space
-		return "", m.tooMany(left)
-	}
-	stored, err := m.config.Authority.Revoke(ctx, r)
-	if err != nil {
-		return "", err
-	}
-	m.adopt(stored, found)
-	return stored.ID, nil
-}
-
-// preview holds the current matches of a revocation.
-type preview struct {
-	all   []Certificate
-	ended []Certificate // expired, but still accepted by slow clocks
-	upTo  int64         // index in the log up to which it is complete
-	ends  time.Time     // the latest expiry
-}
-
-// preview finds the certificates that a revocation matches now.
-func (m *Manager) preview(ctx context.Context, r authority.Revocation) (*preview, error) {
-	if m.config.Issuance != nil { // include entries that are still in the journal
-		if err := m.config.Issuance.Sequence(); err != nil {
-			return nil, fmt.Errorf("finding revoked certificates: %w", err)
-		}
-	}
-	now := time.Now()
-	room, err := m.room(ctx, now)
-	if err != nil {
-		return nil, err
-	}
-	out := new(preview)
-	out.upTo, err = m.scan(ctx, NewPredicates(m.config.Authority.Document().Names(m.config.Domain),
-		[]authority.Revocation{r}), 0, now, func(c Certificate) error {
-		switch {
-		case c.SPIFFEID != "" && document.IdentityPath(c.SPIFFEID) == c.SPIFFEID: // a trust domain alone
-			return fmt.Errorf(
-				"serial %s belongs to a signing certificate, which cannot be revoked by serial: rotate the issuer "+
-					"instead", c.Serial)
-		case !now.Before(c.NotAfter):
-			out.ended = append(out.ended, c)
-			return nil
-		case len(out.all)+len(out.ended) >= room:
-			m.mu.Lock()
-			defer m.mu.Unlock()
-			return m.tooMany(room)
-		case len(out.all) >= maxListed:
-			c = c.brief()
-		}
-		out.all = append(out.all, c)
-		if c.NotAfter.After(out.ends) {
-			out.ends = c.NotAfter
-		}
-		return nil
-	})
-	if err != nil {
-		return nil, err
-	}
-	// it may have been signed without being logged: list it until all issuers expire
-	if r.Serial != "" && len(out.all) == 0 {
-		signers, err := m.config.Authority.CRLSigners(ctx)
-		if err != nil {
-			return nil, err
-		}
-		for _, s := range signers {
-			if s.NotAfter.After(out.ends) {
-				out.ends = s.NotAfter
-			}
-		}
-	}
-	return out, nil
-}
-
-// room brings the search up to date, and returns how many more certificates fit on the CRLs.
-func (m *Manager) room(ctx context.Context, now time.Time) (int, error) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.loadDocument(m.config.Authority.Document())
-	m.loadStatus()
-	if err := m.resolve(ctx); err != nil {
-		return 0, err
-	}
-	return m.left(now), nil
-}
-
-// left returns how many more certificates fit on the CRLs. Caller holds mu.
-func (m *Manager) left(now time.Time) int {
-	left := m.limit(m.config.Authority.Document())
-	for _, c := range m.union(m.config.Authority.Document()) {
-		if !c.gone(now) {
-			left--
-		}
-	}
-	return left
-}
-
-// tooMany explains that a revocation exceeds the room on the CRLs. Caller holds mu.
-func (m *Manager) tooMany(room int) error {
-	doc := m.config.Authority.Document()
-	return fmt.Errorf(
-		"more than %d certificates would be added to the CRLs, which have %d; the limit is %d%s. Narrow the "+
-			"revocation with --node or an earlier time",
-		max(room, 0), m.limit(doc)-room, m.limit(doc), m.untilUpgraded(doc))
-}
-
-// adopt reuses a preview's matches to avoid a second search of the log. If anything else has changed, it leaves the
-// search to Refresh. Caller holds mu.
-func (m *Manager) adopt(stored authority.Revocation, p *preview) {
-	doc := m.config.Authority.Document()
-	all := doc.Revocations(m.config.Domain)
-	last := len(all) - 1
-	if !m.resolved || last < 0 || all[last].ID != stored.ID {
-		return
-	}
-	before, err := json.Marshal(all[:last])
-	if err != nil || !bytes.Equal(before, m.raw) && last > 0 || last == 0 && len(m.predicates.All) > 0 {
-		return
-	}
-	if m.predicates.NeedLog() {
-		p.upTo = min(p.upTo, m.upTo)
-	}
-	found, pruned := m.found, m.pruned
-	if doc.State(m.config.Domain).LastCRL().Time.Before(pruned) { // see loadDocument
-		return
-	}
-	m.loadDocument(doc)
-	for _, c := range slices.Concat(p.all, p.ended) {
-		c.Revocation = last
-		if _, known := found[c.Serial]; !known {
-			found[c.Serial] = c.brief()
-		}
-	}
-	m.found, m.pruned, m.resolved, m.upTo = found, pruned, true, p.upTo
-	m.storeSet(true)
-}
-
-// Restore lets an identity get certificates again.
-func (m *Manager) Restore(ctx context.Context, actor string, id trust.ID) error {
-	if err := m.config.Authority.Restore(ctx, actor, id, time.Now()); err != nil {
-		return err
-	}
-	// No CRL depends on it, and a failure is retried.
-	if err := m.Refresh(ctx); err != nil && !errors.Is(err, context.Canceled) {
-		m.config.Logger.Error("revocations are not up to date; retrying", "reason", err.Error())
-	}
-	return nil
 }

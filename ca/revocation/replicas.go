@@ -38,7 +38,7 @@ const (
 	maxSkew = 10 * time.Minute
 	// correctEvery limits how often a number is allocated to replace one that is dated more than maxSkew ahead.
 	correctEvery = 10 * time.Minute
-	// upgradeEvery limits how often a number is taken only to replace CRLs of the legacy form. During a rolling upgrade
+	// upgradeEvery limits how often a number is taken only to replace CRLs of an older form. During a rolling upgrade
 	// an older replica answers each such number with one of its own.
 	upgradeEvery = 5 * time.Minute
 )
@@ -61,7 +61,7 @@ func (m *Manager) loadStatus() {
 			slices.Equal(a.Revoked, b.Revoked)
 	})
 	if !same {
-		m.all, m.dirty = nil, true
+		m.all, m.wanted, m.dirty = nil, nil, true
 		m.storeSet(m.resolved)
 	}
 }
@@ -88,37 +88,6 @@ func (m *Manager) others(doc *authority.Document) []*authority.LogState {
 		}
 	}
 	return out
-}
-
-// sharedRevoked returns found in the form of the status record. It requires a board. Caller holds mu.
-func (m *Manager) sharedRevoked(doc *authority.Document) *board.Shared {
-	packs := m.config.Issuance != nil && len(m.outdated(doc)) == 0
-	if m.shared != nil && m.packs == packs {
-		return m.shared
-	}
-	var key *[32]byte
-	if m.packs = packs; packs {
-		key = new(m.config.Issuance.SerialKey())
-	}
-	share := func(gone func(*Certificate) bool) *board.Shared {
-		all := make([]board.Revoked, 0, len(m.found))
-		for _, c := range m.found {
-			if !gone(&c) {
-				all = append(all, board.Revoked{
-					Serial: c.Serial, NotAfter: c.NotAfter, Revocation: m.predicates.All[c.Revocation].ID,
-					Issuer: c.Issuer,
-				})
-			}
-		}
-		return new(m.config.Board.Pack(all, key))
-	}
-	// expired certificates leave the CRLs with the next number
-	if m.shared = share(func(*Certificate) bool { return false }); m.shared.Omitted > 0 {
-		now := time.Now()
-		m.shared = share(func(c *Certificate) bool { return c.gone(now) })
-	}
-	m.omitted, m.all, m.dirty = m.shared.Omitted, nil, true
-	return m.shared
 }
 
 // publishStatus puts the search results into this replica's status record. Caller holds mu.
@@ -219,8 +188,7 @@ func (m *Manager) syncListing(ctx context.Context, now time.Time, life time.Dura
 				last.Time.Format(time.RFC3339))
 		}
 		current := func() bool {
-			return !ahead && m.adoptListing(doc, last) && !due(last, now, life) &&
-				(!m.at.legacy || now.Sub(m.took) < upgradeEvery) && (!m.at.short || m.limit(doc) == MaxEntries)
+			return !ahead && m.adoptListing(doc, last) && !due(last, now, life) && !m.improvable(doc, now)
 		}
 		if current() {
 			return nil
@@ -241,6 +209,9 @@ func (m *Manager) syncListing(ctx context.Context, now time.Time, life time.Dura
 			continue
 		} else if err != nil {
 			return fmt.Errorf("allocating a CRL number: %w", err)
+		}
+		if m.at != nil && m.at.oldestFirst && m.at.Number == last.Number {
+			m.reordered = now
 		}
 		if m.took = now; ahead {
 			m.corrected = now
@@ -337,9 +308,12 @@ func (m *Manager) gathering(doc *authority.Document, now time.Time) bool {
 	return false
 }
 
-// behind returns the IDs of other replicas' logs that were not searched for all revocations.
+// behind returns the IDs of the logs whose revoked serials this replica does not all know.
 func (m *Manager) behind() map[uint32]bool {
 	out := map[uint32]bool{}
+	if len(m.dropped) > 0 || m.config.Issuance == nil {
+		out[m.config.Authority.LogID()] = true
+	}
 	doc := m.config.Authority.Document()
 	state := doc.Domains[m.config.Domain.String()]
 	if state == nil {
@@ -384,18 +358,10 @@ func (m *Manager) missingLogs(doc *authority.Document) (out []string) {
 			add("log %s of replica %s, last seen at %s, was not searched for the newest revocations%s",
 				l.Key, nameOf(l), text.Time(n.Seen), why)
 		}
-		if n != nil && n.Omitted > 0 {
-			add("replica %s has %d more revoked certificates than fit in its status record; they are not on any CRL",
-				nameOf(l), n.Omitted)
-		}
 	}
-	if m.omitted > 0 {
-		add("this replica has %d more revoked certificates than fit in its status record; they are not on any CRL%s",
-			m.omitted, m.untilUpgraded(doc))
-	}
-	if m.at != nil && m.at.overflow > 0 {
-		add("the %d most recently revoked certificates are not on any CRL: the limit is %d%s", m.at.overflow,
-			len(m.at.entries)+len(m.at.more), m.untilUpgraded(doc))
+	if m.config.Issuance == nil && m.predicates.NeedLog() {
+		add("this replica has no issuance log, so the certificates that it issued to a revoked identity are on no " +
+			"CRL; revoke them by the serials in its audit log")
 	}
 	return out
 }

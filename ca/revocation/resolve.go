@@ -20,13 +20,16 @@ type Certificate struct {
 	Issuer        string // ID of its issuer; empty: not known
 	NotAfter      time.Time
 	Revocation    int // index of the first matching predicate
+
+	issued int64 // Unix nanoseconds; 0 unless it is from this replica's log
 }
 
-// brief leaves out what is only for display, since hundreds of thousands may be kept.
-func (c *Certificate) brief() Certificate {
-	return Certificate{
-		Serial: c.Serial, Issuer: unique.Make(c.Issuer).Value(), NotAfter: c.NotAfter, Revocation: c.Revocation,
+// interned shares the strings that repeat, since hundreds of thousands may be kept.
+func (c Certificate) interned() Certificate {
+	for _, s := range []*string{&c.SPIFFEID, &c.Cluster, &c.Node, &c.Issuer} {
+		*s = unique.Make(*s).Value()
 	}
+	return c
 }
 
 // gone reports whether a certificate has expired even by a slow clock.
@@ -36,12 +39,66 @@ func (c *Certificate) gone(now time.Time) bool { return now.After(c.NotAfter.Add
 var errNoLog = errors.New(
 	"cannot find the matching certificates without an issuance log: set `issuanceLog` in the server's " +
 		"config, run `chancery authority init` once, and start the server; certificates issued after that can " +
-		"be revoked this way. Revoking by serial needs no log")
+		"be revoked this way. Revoking a serial or an identity needs no log")
+
+// resolve searches the log for new revocations, and new log entries for all. Caller holds mu.
+func (m *Manager) resolve(ctx context.Context) error {
+	log, p := m.config.Issuance, m.predicates
+	if m.resolved && (!p.NeedLog() || log == nil || log.Size() == m.upTo) {
+		return nil
+	}
+	since := time.Now()
+	if state := m.config.Authority.Document().Domains[m.config.Domain.String()]; state != nil &&
+		state.LastCRL().Content != "" {
+		if at := state.LastCRL().Time; at.Before(since) { // the latest CRLs still list what expired since
+			since = at
+		}
+	}
+	changed := !m.resolved
+	keep := func(c Certificate) error {
+		m.found[c.Serial], changed = c.interned(), true
+		m.bound()
+		return nil
+	}
+	var err error
+	if m.upTo > 0 && m.searched < len(p.All) {
+		added := NewPredicates(p.line, p.All[m.searched:])
+		_, err = m.search(ctx, added, p, 0, since, func(index int64, c Certificate) error {
+			if index >= m.upTo || c.Revocation < m.searched {
+				return nil
+			}
+			return keep(c)
+		})
+	}
+	var end int64
+	if err == nil {
+		end, err = m.scan(ctx, p, m.upTo, since, keep)
+	}
+	if changed {
+		m.dirty, m.shared, m.all = true, nil, nil
+		m.storeSet(err == nil || m.resolved)
+	}
+	if err != nil {
+		if changed && len(m.dropped) > 0 { // another attempt would count them twice
+			m.forget()
+		}
+		return err
+	}
+	m.resolved, m.searched, m.upTo = true, len(p.All), end
+	return nil
+}
 
 // scan calls each for every matching certificate from a log index on, except those long expired at since. It returns
 // the log's size.
 func (m *Manager) scan(
 	ctx context.Context, p *Predicates, from int64, since time.Time, each func(Certificate) error,
+) (int64, error) {
+	return m.search(ctx, p, p, from, since, func(_ int64, c Certificate) error { return each(c) })
+}
+
+// search is scan with the log index of each certificate. It decodes only the entries that filter may match.
+func (m *Manager) search(
+	ctx context.Context, filter, p *Predicates, from int64, since time.Time, each func(int64, Certificate) error,
 ) (int64, error) {
 	if m.config.Issuance == nil || len(p.All) == 0 {
 		return 0, nil
@@ -58,17 +115,22 @@ func (m *Manager) scan(
 		}
 	}
 	alive := since.Add(-expiryGrace)
-	q := verify.Query{From: from, Keep: func(raw []byte) bool { return p.MayMatch(raw, alive) }}
+	q := verify.Query{From: from, Keep: func(raw []byte) bool { return filter.MayMatch(raw, alive) }}
+	issuers := issuersOf(m.config.Authority.Document().Of(m.config.Domain))
 	err = r.Search(ctx, q, func(f verify.Found) error {
 		e := f.Entry
 		i := p.Match(&e.Record)
 		if i < 0 || e.Event != audit.Intent || e.NotAfter == nil {
 			return nil
 		}
-		return each(Certificate{
+		// An issuer that is missing since later may have been lost in a restore, and its root is still trusted.
+		if p.All[i].Serial == "" && e.Time.Before(issuers.rotated) && issuers.removed(e.Issuer) {
+			return nil
+		}
+		return each(f.Index, Certificate{
 			Serial: e.Serial, SPIFFEID: e.SPIFFEID, Cluster: e.Requester.Cluster, Node: e.Requester.Node,
-			Issuer:   e.Issuer,
-			NotAfter: e.NotAfter.UTC().Truncate(time.Second), Revocation: i,
+			Issuer: e.Issuer, NotAfter: e.NotAfter.UTC().Truncate(time.Second), Revocation: i,
+			issued: e.Time.UnixNano(),
 		})
 	})
 	if err != nil {

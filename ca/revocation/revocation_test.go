@@ -473,12 +473,12 @@ func TestNumbersOfFormat1GoOn(t *testing.T) {
 	}
 }
 
-// TestWithoutAnIssuanceLog: a serial can be revoked; the others are refused with what to do.
+// TestWithoutAnIssuanceLog: a serial and an identity can be revoked; the others are refused with what to do.
 func TestWithoutAnIssuanceLog(t *testing.T) {
 	w := start(t, t.TempDir(), false)
 	cert, other := w.issue(web, "n1"), w.issue(db, "n1")
 	now := time.Now()
-	for _, p := range []authority.Predicate{{SPIFFEID: web}, {IssuedBefore: &now}, {Cluster: "east", Node: "n1"}} {
+	for _, p := range []authority.Predicate{{IssuedBefore: &now}, {Cluster: "east", Node: "n1"}} {
 		if _, err := w.manager.Revoke(t.Context(), authority.Revocation{Predicate: p, Time: now, Actor: "a"}, false); err == nil || !strings.Contains(err.Error(), "set `issuanceLog`") {
 			t.Errorf("%s: %v", p.String(), err)
 		}
@@ -491,6 +491,14 @@ func TestWithoutAnIssuanceLog(t *testing.T) {
 	}
 	w.refresh()
 	w.expect("serial, after a restart", []*x509.Certificate{cert}, []*x509.Certificate{other})
+	w.revoke(authority.Predicate{SPIFFEID: db})
+	if missing := strings.Join(w.manager.State().MissingLogs, "; "); !w.manager.Set().Identity(db) || !strings.Contains(missing, "has no issuance log") {
+		t.Errorf("an identity is not blocked, or the gap is not reported: %q", missing)
+	}
+	must(0, w.manager.Restore(t.Context(), "a", must(trust.ParseID(db))))
+	if revoked, _ := w.manager.Set().Certificate(other); !revoked {
+		t.Error("a certificate of a restored identity can renew")
+	}
 }
 
 // TestSerialThatNoLogHas goes onto every CRL: somebody may have signed it behind the log's back.

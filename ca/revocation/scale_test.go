@@ -17,21 +17,30 @@ import (
 )
 
 // seed logs the intents of many certificates.
-func (r *replica) seed(n int) {
-	issuer, expiry := must(r.keeper.Issuer()).SKI(), time.Now().Add(time.Hour)
+func (r *replica) seed(n int) { r.seedFor(web, n, time.Hour) }
+
+// seedFor is seed for an identity on the node n1, and returns the serials.
+func (r *replica) seedFor(id string, n int, lifetime time.Duration) []string {
+	return r.seedUnder(must(r.keeper.Issuer()).SKI(), id, n, lifetime)
+}
+
+func (r *replica) seedUnder(issuer, id string, n int, lifetime time.Duration) (all []string) {
+	expiry := time.Now().Add(lifetime)
 	serial := append(binary.BigEndian.AppendUint32(nil, r.keeper.LogID()), make([]byte, 16)...)
 	for ; n > 0; n -= 1000 {
 		var records []audit.Record
 		for range min(n, 1000) {
 			r.log.NextSerial(serial[4:])
 			records = append(records, audit.Record{
-				Time: time.Now(), Event: audit.Intent, Serial: hex.EncodeToString(serial), SPIFFEID: web,
-				Profile: "workload", Issuer: issuer, NotAfter: &expiry,
+				Time: time.Now(), Event: audit.Intent, Serial: hex.EncodeToString(serial), SPIFFEID: id,
+				Profile: "workload", Issuer: issuer, NotAfter: &expiry, Requester: audit.Requester{Cluster: "east", Node: "n1"},
 			})
+			all = append(all, records[len(records)-1].Serial)
 		}
 		must(0, r.issuance.Write(records))
 	}
 	must(0, r.issuance.Sequence())
+	return all
 }
 
 // agentCRLs returns the last CRLs as an agent holds them.
@@ -95,7 +104,7 @@ func TestD13FleetWideRevocationThroughAnUpgrade(t *testing.T) {
 	if !ours.Says(theirs) || theirs.Check(last) == nil {
 		t.Error("the replicas' CRLs differ, or lack the last revocation")
 	}
-	if short, _ := b.listed(); len(short) != MaxEntries || slices.Contains(short, serial(last)) {
+	if short, _ := b.listed(); len(short) != MaxEntries || !slices.Contains(short, serial(last)) {
 		t.Errorf("older agents get %d entries", len(short))
 	}
 	if full := must(x509.ParseRevocationList(b.last.Load().FullCRLs[0])); len(full.RevokedCertificateEntries) != n+1 {

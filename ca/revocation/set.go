@@ -13,10 +13,11 @@ import (
 
 // Set is a snapshot of what is revoked, for the request path. It is immutable. A nil Set is empty.
 type Set struct {
+	version    uint64                       // of the document
 	identities map[string]bool              // by path, which is the same in every trust domain of a lineage
 	serials    map[string]bool              // hex
 	complete   bool                         // false until the issuance log was read after a start
-	behind     map[uint32]bool              // IDs of logs that were not searched for all revocations
+	behind     map[uint32]bool              // IDs of logs whose revoked serials are not all known
 	predicates *Predicates                  // applied directly to certificates from those logs
 	others     func(*x509.Certificate) bool // see Including
 }
@@ -43,6 +44,16 @@ func NewSet(identities, serials []string, complete bool) *Set {
 	return s
 }
 
+// use sets the predicates of a new set. Their certificates are not known yet.
+func (s *Set) use(p *Predicates) {
+	s.predicates, s.identities, s.complete = p, map[string]bool{}, !p.NeedLog()
+	for _, r := range p.All {
+		if r.SPIFFEID != "" && r.Restored == nil {
+			s.identities[document.IdentityPath(r.SPIFFEID)] = true
+		}
+	}
+}
+
 // Identity reports whether an identity is revoked, in any of the CA's trust domains.
 func (s *Set) Identity(id string) bool {
 	return s != nil && len(s.identities) > 0 && s.identities[document.IdentityPath(id)]
@@ -53,24 +64,35 @@ func (s *Set) Serial(serial *big.Int) (is, sure bool) {
 	if s == nil {
 		return false, true
 	}
-	return s.serials[hex.EncodeToString(serial.Bytes())], s.complete
+	text := hex.EncodeToString(serial.Bytes())
+	if s.predicates != nil {
+		_, is = s.predicates.Serials[text]
+	}
+	return is || s.serials[text], s.complete
 }
 
 // Certificate is like Serial, but also handles certificates from a log that was not searched, such as that of a replica
 // that is down. It matches their identity, node and NotBefore against the predicates. Using NotBefore errs toward
-// revoked, by at most the backdate.
+// revoked, by at most the backdate. While the log is searched, it is sure of certificates that no predicate can match.
 func (s *Set) Certificate(c *x509.Certificate) (is, sure bool) {
 	if s != nil && s.others != nil && s.others(c) {
 		return true, true
 	}
 	is, sure = s.Serial(c.SerialNumber)
-	serial := c.SerialNumber.Bytes()
-	if is || s == nil || len(serial) < 4 || !s.behind[binary.BigEndian.Uint32(serial)] || len(c.URIs) != 1 {
+	if is || s == nil || s.predicates == nil || len(c.URIs) != 1 {
 		return is, sure
+	}
+	serial := c.SerialNumber.Bytes()
+	behind := len(serial) >= 4 && s.behind[binary.BigEndian.Uint32(serial)]
+	if sure && !behind {
+		return false, true
 	}
 	e := audit.Record{Serial: hex.EncodeToString(serial), SPIFFEID: c.URIs[0].String(), Time: c.NotBefore}
 	if at, err := ca.AttestationOf(c); err == nil && at != nil {
 		e.Requester.Cluster, e.Requester.Node = at.Cluster, at.Node
 	}
-	return s.predicates.Match(&e) >= 0, sure
+	if s.predicates.Match(&e) >= 0 {
+		return behind, sure
+	}
+	return false, sure || e.Requester.Node != "" || len(s.predicates.nodes) == 0
 }

@@ -1,0 +1,114 @@
+package revocation
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/chancery-project/chancery/ca/authority"
+	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/internal/text/human"
+)
+
+const (
+	// maxGapLines limits the revocations that are described one by one.
+	maxGapLines = 10
+	// replaceRoot is the remedy for certificates that are on no CRL.
+	replaceRoot = "To invalidate them sooner, replace the root: `chancery rotate start --root --reason compromised`"
+)
+
+// gaps counts the revoked certificates that are on no CRL for lack of room.
+type gaps map[holder]gap
+
+// holder is an identity under one revocation.
+type holder struct {
+	revocation int
+	identity   string // empty if only another replica knows it
+}
+
+type gap struct {
+	count int
+	until time.Time // the latest expiry
+}
+
+func (g gap) plus(o gap) gap {
+	if o.until.After(g.until) {
+		g.until = o.until
+	}
+	return gap{g.count + o.count, g.until}
+}
+
+func (g gap) open(now time.Time) bool { return !now.After(g.until.Add(expiryGrace)) }
+
+// add counts certificates, and returns the map, which it creates if necessary.
+func (g gaps) add(all []Certificate) gaps {
+	if g == nil && len(all) > 0 {
+		g = gaps{}
+	}
+	for i := range all {
+		c := &all[i]
+		h := holder{c.Revocation, c.SPIFFEID}
+		g[h] = g[h].plus(gap{1, c.NotAfter})
+	}
+	return g
+}
+
+// count returns an upper bound on the certificates that a verifier may still accept.
+func (g gaps) count(now time.Time) (n int) {
+	for _, x := range g {
+		if x.open(now) {
+			n += x.count
+		}
+	}
+	return n
+}
+
+// unlisted describes the revoked certificates that do not fit on the CRLs. Caller holds mu.
+func (m *Manager) unlisted(doc *authority.Document) (out []string) {
+	now, all := time.Now(), []gaps{m.dropped, m.unshared}
+	if m.at != nil && m.at.predicates == m.predicates { // otherwise its indexes mean other revocations
+		all = append(all, m.at.overflow)
+	}
+	byHolder, byRevocation, largest := gaps{}, map[int]gap{}, map[int]holder{}
+	for _, g := range all {
+		for h, x := range g {
+			if x.open(now) {
+				byHolder[h], byRevocation[h.revocation] = byHolder[h].plus(x), byRevocation[h.revocation].plus(x)
+			}
+		}
+	}
+	for h, x := range byHolder {
+		if h.identity != "" && 2*x.count > byRevocation[h.revocation].count {
+			largest[h.revocation] = h
+		}
+	}
+	order := slices.SortedFunc(maps.Keys(byRevocation), func(a, b int) int {
+		return cmp.Or(cmp.Compare(byRevocation[b].count, byRevocation[a].count), cmp.Compare(a, b))
+	})
+	for _, i := range order[:min(len(order), maxGapLines)] {
+		r, g, mostly := &m.predicates.All[i], byRevocation[i], ""
+		if h, ok := largest[i]; ok && r.SPIFFEID == "" {
+			mostly = fmt.Sprintf(" Most belong to one identity, which `chancery revoke %s` blocks.", h.identity)
+		}
+		out = append(out, fmt.Sprintf(
+			"the CRLs have no room for %s of revocation %s (%s)%s.%s Peers that check only CRLs accept them until "+
+				"they expire, by %s. %s", human.Count(g.count, "certificate"), r.ID, r.Predicate.String(),
+			m.untilUpgraded(doc), mostly, text.Time(g.until), replaceRoot))
+	}
+	if more := len(order) - maxGapLines; more > 0 {
+		out = append(out, "the CRLs also lack certificates of "+human.Count(more, "more revocation"))
+	}
+	for _, l := range m.others(doc) {
+		if d, ok := m.demands(doc)[l.ID]; ok && m.statusOf(l).Omitted > 0 {
+			r := &m.predicates.All[d.largest]
+			out = append(out, fmt.Sprintf(
+				"the CRLs have no room for %s that replica %s issued, whose largest revocation is %s (%s). Peers "+
+					"that check only CRLs accept them until they expire. %s",
+				human.Count(m.statusOf(l).Omitted, "revoked certificate"), nameOf(l), r.ID, r.Predicate.String(),
+				replaceRoot))
+		}
+	}
+	return out
+}

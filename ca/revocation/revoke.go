@@ -1,0 +1,227 @@
+package revocation
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/chancery-project/chancery/ca"
+	"github.com/chancery-project/chancery/ca/audit"
+	"github.com/chancery-project/chancery/ca/authority"
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/trust"
+)
+
+// Result describes the effect of a revocation.
+type Result struct {
+	Certificates []Certificate // at most 1,000
+	Count        uint64
+	Revocation   string   // its ID; empty after a dry run
+	Delayed      error    // a failure after it was stored, which is retried
+	Unseen       []string // logs that a dry run has not searched, such as those of other replicas
+}
+
+const (
+	// maxListed bounds what a Result lists.
+	maxListed = 1000
+	// searchWait is how long a caller waits for the search of the log, which grows with the number of certificates.
+	searchWait = 45 * time.Second
+)
+
+var errSearching = errors.New("the search of the issuance log has not finished; `chancery revoke list` shows when it has")
+
+// Revoke stores and applies a revocation, however many certificates it matches. With dryRun it only reports them.
+func (m *Manager) Revoke(ctx context.Context, r authority.Revocation, dryRun bool) (*Result, error) {
+	if err := r.Check(m.config.Authority.Document().Names(m.config.Domain), r.Time); err != nil {
+		return nil, err
+	}
+	if m.config.Issuance == nil && r.Serial == "" && (r.SPIFFEID == "" || dryRun) {
+		return nil, errNoLog
+	}
+	if dryRun {
+		return m.dryRun(ctx, r)
+	}
+	result := new(Result)
+	switch {
+	case r.Serial != "":
+		ends, err := m.preview(ctx, r, result)
+		if err != nil {
+			return nil, err
+		}
+		r.Until = &ends
+	case r.SPIFFEID == "":
+		r.Until = new(r.Time.Add(ca.LeafTTLLimit))
+	}
+	unsequenced := m.sequence()
+	stored, err := m.config.Authority.Revoke(ctx, r)
+	if err != nil {
+		return nil, err
+	}
+	result.Revocation = stored.ID
+	settled := *result
+	if !m.finishes(func() {
+		settled.Delayed = cmp.Or(m.settle(ctx), unsequenced)
+		m.count(&settled)
+	}) {
+		result.Delayed = errSearching
+		return result, nil
+	}
+	return &settled, nil
+}
+
+// finishes runs f, and reports whether it has returned within searchWait. Otherwise f continues in the background.
+func (m *Manager) finishes(f func()) bool {
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		f()
+	}()
+	select {
+	case <-done:
+		return true
+	case <-time.After(searchWait):
+		return false
+	}
+}
+
+// sequence makes the entries that are still in the log's journal searchable.
+func (m *Manager) sequence() error {
+	if m.config.Issuance == nil {
+		return nil
+	}
+	if err := m.config.Issuance.Sequence(); err != nil {
+		return fmt.Errorf("finding revoked certificates: %w", err)
+	}
+	return nil
+}
+
+// dryRun reports what a revocation matches in as much of this replica's log as it can search within searchWait.
+func (m *Manager) dryRun(ctx context.Context, r authority.Revocation) (*Result, error) {
+	within, cancel := context.WithTimeout(ctx, searchWait)
+	defer cancel()
+	result := new(Result)
+	switch _, err := m.preview(within, r, result); {
+	case err != nil && within.Err() != nil && ctx.Err() == nil:
+		result.Unseen = []string{fmt.Sprintf("the rest of this replica's log: a dry run stops after %s", searchWait)}
+	case err != nil:
+		return nil, err
+	}
+	if r.Serial == "" || result.Count == 0 {
+		result.Unseen = append(result.Unseen, m.unseen()...)
+	}
+	return result, nil
+}
+
+// preview adds the certificates that a revocation matches now to a result, and returns their latest expiry.
+func (m *Manager) preview(ctx context.Context, r authority.Revocation, out *Result) (ends time.Time, err error) {
+	if err := m.sequence(); err != nil {
+		return ends, err
+	}
+	now := time.Now()
+	p := NewPredicates(m.config.Authority.Document().Names(m.config.Domain), []authority.Revocation{r})
+	_, err = m.scan(ctx, p, 0, now, func(c Certificate) error {
+		switch {
+		case c.SPIFFEID != "" && document.IdentityPath(c.SPIFFEID) == c.SPIFFEID: // a trust domain alone
+			return fmt.Errorf(
+				"serial %s belongs to a signing certificate, which cannot be revoked by serial: rotate the issuer "+
+					"instead", c.Serial)
+		case !now.Before(c.NotAfter):
+			return nil
+		}
+		if out.Count++; out.Count <= maxListed {
+			out.Certificates = append(out.Certificates, c)
+		}
+		if c.NotAfter.After(ends) {
+			ends = c.NotAfter
+		}
+		return nil
+	})
+	if err != nil || r.Serial == "" || out.Count > 0 {
+		return ends, err
+	}
+	// it may have been signed without being logged: list it until all issuers expire
+	signers, err := m.config.Authority.CRLSigners(ctx)
+	for _, s := range signers {
+		if s.NotAfter.After(ends) {
+			ends = s.NotAfter
+		}
+	}
+	return ends, err
+}
+
+// settle calls Refresh until the live replicas have reported their matches, or the wait times out.
+func (m *Manager) settle(ctx context.Context) error {
+	for end := time.Now().Add(m.gather); ; {
+		changed := m.news()
+		err := m.Refresh(ctx)
+		if more := m.isWaiting() || m.isGathering() && time.Now().Before(end); err != nil || !more {
+			return err
+		}
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-changed:
+		case <-time.After(gather / 10):
+		}
+	}
+}
+
+// count sets a stored revocation's matches: those in this replica's log, even if another revocation has them too, and
+// those that other replicas have shared.
+func (m *Manager) count(r *Result) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	i, ok := m.predicates.ByID[r.Revocation]
+	if !ok {
+		return
+	}
+	now, p := time.Now(), NewPredicates(m.predicates.line, m.predicates.All[i:i+1])
+	var all []Certificate
+	var count uint64
+	add := func(c Certificate) {
+		if count++; count <= maxListed {
+			all = append(all, c)
+		}
+	}
+	for _, c := range m.found {
+		if now.Before(c.NotAfter) && (c.Revocation == i || p.Match(&audit.Record{
+			Serial: c.Serial, SPIFFEID: c.SPIFFEID, Time: time.Unix(0, c.issued),
+			Requester: audit.Requester{Cluster: c.Cluster, Node: c.Node},
+		}) >= 0) {
+			add(c)
+		}
+	}
+	for _, c := range m.union(m.config.Authority.Document()) {
+		if _, own := m.found[c.Serial]; !own && c.Revocation == i && now.Before(c.NotAfter) && c.Issuer != "" {
+			c.SPIFFEID = m.predicates.All[i].SPIFFEID
+			add(c)
+		}
+	}
+	for h, g := range m.dropped {
+		if h.revocation == i && now.Before(g.until) {
+			count += uint64(g.count)
+		}
+	}
+	if count > r.Count {
+		slices.SortFunc(all, func(a, b Certificate) int {
+			return cmp.Or(a.NotAfter.Compare(b.NotAfter), cmp.Compare(a.issued, b.issued), cmp.Compare(a.Serial, b.Serial))
+		})
+		r.Certificates, r.Count = all, count
+	}
+}
+
+// Restore lets an identity get certificates again.
+func (m *Manager) Restore(ctx context.Context, actor string, id trust.ID) error {
+	if err := m.config.Authority.Restore(ctx, actor, id, time.Now()); err != nil {
+		return err
+	}
+	m.finishes(func() { // no CRL depends on it, and a failure is retried
+		if err := m.Refresh(ctx); err != nil && !errors.Is(err, context.Canceled) {
+			m.config.Logger.Error("revocations are not up to date; retrying", "reason", err.Error())
+		}
+	})
+	return nil
+}

@@ -1,0 +1,205 @@
+package revocation
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/chancery-project/chancery/ca/authority"
+	"github.com/chancery-project/chancery/ca/board"
+	"github.com/chancery-project/chancery/ca/document"
+)
+
+// A revocation is stored however many certificates it matches, so the room for them has to be shared. Replicas divide
+// the CRLs' limit among themselves, and each fills its part with its identities in turns. Status records have no
+// identities, so the CRLs then take the revocations in turns. Either way only the largest lose entries.
+
+// refillEvery is how often room that has become free is given to certificates that did not fit. Each time may send
+// megabytes to every agent.
+const refillEvery = 10 * time.Minute
+
+// inTurns returns the certificates in an order of which every prefix is a fair selection: one of each revocation and
+// identity in each round, and of each those that expire last first. It reorders its argument.
+func inTurns(all []Certificate) []Certificate {
+	slices.SortFunc(all, func(a, b Certificate) int {
+		if c := cmp.Or(cmp.Compare(a.Revocation, b.Revocation), cmp.Compare(a.SPIFFEID, b.SPIFFEID),
+			b.NotAfter.Compare(a.NotAfter)); c != 0 {
+			return c
+		}
+		return cmp.Compare(a.Serial, b.Serial)
+	})
+	var queues [][]Certificate
+	for start, i := 0, 1; i <= len(all); i++ {
+		if i == len(all) || all[i].Revocation != all[start].Revocation || all[i].SPIFFEID != all[start].SPIFFEID {
+			queues, start = append(queues, all[start:i]), i
+		}
+	}
+	out := make([]Certificate, 0, len(all))
+	for len(queues) > 0 {
+		rest := queues[:0]
+		for _, q := range queues {
+			if out = append(out, q[0]); len(q) > 1 {
+				rest = append(rest, q[1:])
+			}
+		}
+		queues = rest
+	}
+	return out
+}
+
+// bound keeps found at no more than twice what the CRLs can list, and counts the rest in dropped. Caller holds mu.
+func (m *Manager) bound() {
+	if len(m.found) <= 2*m.maxFull {
+		return
+	}
+	rest := inTurns(slices.Collect(maps.Values(m.found)))[m.maxFull:]
+	for i := range rest {
+		delete(m.found, rest[i].Serial)
+	}
+	m.dropped = m.dropped.add(rest)
+}
+
+// demand summarizes another replica's status record.
+type demand struct {
+	count   int // of certificates that need a CRL entry, including those that the record omits
+	largest int // the revocation with the most of them in the record
+}
+
+// demands returns the demand of each other replica that has any, by log ID. Caller holds mu.
+func (m *Manager) demands(doc *authority.Document) map[uint32]demand {
+	if m.wanted != nil {
+		return m.wanted
+	}
+	m.wanted = map[uint32]demand{}
+	now := time.Now()
+	for _, l := range m.others(doc) {
+		n := m.statusOf(l)
+		if n == nil {
+			continue
+		}
+		counts, live := make([]int, len(m.predicates.All)), 0
+		for _, r := range n.Revoked {
+			i, ok := m.predicates.ByID[r.Revocation]
+			if ok && !now.After(r.NotAfter.Add(expiryGrace)) && !m.issuers.removed(r.Issuer) {
+				counts[i]++
+				live++
+			}
+		}
+		if live > 0 { // otherwise the omitted ones, which expire first, no longer matter either
+			m.wanted[l.ID] = demand{live + int(n.Omitted), slices.Index(counts, slices.Max(counts))}
+		}
+	}
+	return m.wanted
+}
+
+// quota returns how many certificates this replica may put on the CRLs: an equal part, plus what other replicas leave
+// of theirs. Caller holds mu.
+func (m *Manager) quota(doc *authority.Document) int {
+	var others []int
+	for _, d := range m.demands(doc) {
+		others = append(others, d.count)
+	}
+	slices.Sort(others)
+	left := max(0, m.limit(doc)-len(m.predicates.Serials)) // those are listed even if no log has them
+	for len(others) > 0 && others[0] <= left/(len(others)+1) {
+		left, others = left-others[0], others[1:]
+	}
+	return left / (len(others) + 1)
+}
+
+// sharedRevoked returns as much of found as fits into the quota and the status record. It requires a board. Caller
+// holds mu.
+func (m *Manager) sharedRevoked(doc *authority.Document) *board.Shared {
+	packs, quota := m.config.Issuance != nil && len(m.outdated(doc)) == 0, m.quota(doc)
+	if m.shared != nil && m.packs == packs && len(m.shared.Revoked) <= quota {
+		return m.shared
+	}
+	var key *[32]byte
+	if m.packs = packs; packs {
+		key = new(m.config.Issuance.SerialKey())
+	}
+	pack := func(list []Certificate) board.Shared {
+		all := make([]board.Revoked, len(list))
+		for i, c := range list {
+			all[i] = board.Revoked{
+				Serial: c.Serial, NotAfter: c.NotAfter, Revocation: m.predicates.All[c.Revocation].ID, Issuer: c.Issuer,
+			}
+		}
+		return m.config.Board.Pack(all, key)
+	}
+	now, list := time.Now(), slices.Collect(maps.Values(m.found))
+	var shared board.Shared
+	if len(list) <= quota { // expired certificates leave the CRLs with the next number
+		shared = pack(list)
+	}
+	m.unshared, m.recordFull = nil, false
+	if len(shared.Revoked) < len(list) {
+		list = inTurns(slices.DeleteFunc(list, func(c Certificate) bool { return c.gone(now) }))
+		n := min(len(list), quota)
+		for shared = pack(list[:n]); shared.Omitted > 0; shared = pack(list[:n]) { // Pack omits arbitrary ones
+			n, m.recordFull = len(shared.Revoked)*99/100, true
+		}
+		m.unshared = m.unshared.add(list[n:])
+	}
+	shared.Omitted = m.unshared.count(now) + m.dropped.count(now)
+	m.shared, m.refilled, m.all, m.dirty = &shared, now, nil, true
+	return m.shared
+}
+
+// refill lets certificates that did not fit use the room that has become free since. Caller holds mu.
+func (m *Manager) refill(now time.Time) {
+	if now.Sub(m.refilled).Abs() < refillEvery {
+		return
+	}
+	m.refilled, m.wanted = now, nil
+	if m.shared != nil && m.shared.Omitted > 0 {
+		m.shared = nil
+	}
+	if m.dropped.count(now) == 0 {
+		return
+	}
+	live := 0
+	for _, c := range m.found {
+		if !c.gone(now) {
+			live++
+		}
+	}
+	if live < m.maxFull*9/10 {
+		m.forget()
+	}
+}
+
+// issuerSet tells which issuers a finished root rotation has removed. Their certificates need no CRL entry, because
+// nothing trusts their root.
+type issuerSet struct {
+	rotated time.Time // when the last root rotation finished; zero if none is known
+	ids     []string  // of the document's issuers; empty if rotated is zero
+}
+
+func issuersOf(state *document.DomainState) (s issuerSet) {
+	if state == nil {
+		return s
+	}
+	i := slices.IndexFunc(state.Past, func(p document.PastRotation) bool {
+		return p.Kind == document.KindRoot && p.Phase == document.PhaseRetire
+	})
+	if i < 0 {
+		return s
+	}
+	s.rotated = state.Past[i].Ended
+	for _, a := range state.Authorities {
+		if a.Kind == document.KindIssuer {
+			s.ids = append(s.ids, a.ID)
+		}
+	}
+	return s
+}
+
+func (s *issuerSet) equal(o *issuerSet) bool {
+	return s.rotated.Equal(o.rotated) && slices.Equal(s.ids, o.ids)
+}
+
+func (s *issuerSet) removed(issuer string) bool {
+	return !s.rotated.IsZero() && issuer != "" && !slices.Contains(s.ids, issuer)
+}

@@ -67,6 +67,7 @@ type syncCall struct {
 // openSync is apart from sync because its frame is large; see agents.Hub.ServeCaller.
 func (s *Service) openSync(g grpc.ServerStream) (*syncCall, error) {
 	if err := s.redirect(g.Context()); err != nil {
+		s.takeFirstMark(g)
 		return nil, err
 	}
 	start := time.Now()

@@ -45,6 +45,7 @@ func (s *Service) redirect(ctx context.Context) error {
 	if cluster, ok := config.Cluster.(OutageCluster); !ok || !cluster.CutOff() {
 		return nil
 	}
+	s.takeRedirectedMark(ctx)
 	d := &Denial{Code: codes.Unavailable, Reason: ReasonCutOff}
 	return d.status("this replica is cut off from the API server")
 }

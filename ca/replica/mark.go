@@ -174,7 +174,8 @@ type told struct {
 	since   time.Time // since when this replica is behind without progress
 }
 
-// behindFor is how long a replica may lack a version that an agent has seen. A healthy store supplies it at once.
+// behindFor is how long a replica whose store answers may lack a version that an agent has seen. A healthy store
+// supplies it at once.
 const behindFor = 30 * time.Second
 
 // markText returns the input of a mark's MAC. A mark without a taint uses the first form, which older servers also
@@ -207,7 +208,7 @@ type stamp struct {
 }
 
 // CheckMark processes a mark from an agent, and returns an error if it is not authentic. A newer version triggers a
-// reload; see Err. A newer taint also makes MaySign fail.
+// reload; see MaySign.
 func (h *Hold) CheckMark(version, tainted uint64, mac []byte) error {
 	if !h.config.Sealer.CheckMAC(h.markText(version, tainted), mac) {
 		return fmt.Errorf("the high-water mark for document version %d was not created with this sealing key", version)
@@ -241,7 +242,8 @@ func (h *Hold) CheckMark(version, tainted uint64, mac []byte) error {
 var ErrTainted = errors.New("an authority was tainted, and this server does not know yet which one")
 
 // MaySign returns an error while this replica lacks a document version with a reported taint, because its own issuer
-// may be the tainted one. It also fails after a suspension, until the store has been checked.
+// may be the tainted one, and while it cannot load any other version that an agent has seen, which may have revoked
+// the caller. It also fails after a suspension, until the store has been checked.
 func (h *Hold) MaySign() error {
 	if err := h.awake(time.Now()); err != nil {
 		return err
@@ -256,7 +258,7 @@ func (h *Hold) MaySign() error {
 				"%d; signing is paused until it has loaded the newer one from the store",
 			ErrTainted, t.tainted, have)
 	}
-	return nil
+	return h.behind(time.Now())
 }
 
 // caughtUp gives a replica that makes progress more time to load the rest.
@@ -269,13 +271,16 @@ func (h *Hold) caughtUp() {
 // behind returns an error if an agent has seen a version that this replica cannot load.
 func (h *Hold) behind(now time.Time) error {
 	t, have := h.told.Load(), h.Document().Version
-	if t == nil || t.version <= have || now.Sub(t.since) < behindFor {
+	if t == nil || t.version <= have {
 		return nil
 	}
-	_, why := h.Fresh()
-	if why != nil {
-		return fmt.Errorf("an agent has seen version %d of the authority document, but this replica has version %d: %w",
-			t.version, have, why)
+	if _, why := h.Fresh(); why != nil {
+		return fmt.Errorf(
+			"an agent has seen version %d of the authority document, but this replica has version %d, and issues "+
+				"nothing until it has caught up: %w", t.version, have, why)
+	}
+	if now.Sub(t.since) < behindFor {
+		return nil
 	}
 	return rolledBack("an agent has seen version %d, but the store has version %d", t.version, have)
 }

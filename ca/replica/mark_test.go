@@ -383,6 +383,9 @@ func TestD9AgentsKnowBetter(t *testing.T) {
 		if err := b.Err(); !errors.Is(err, ErrRolledBack) || !strings.Contains(err.Error(), "an agent has seen version") || !strings.Contains(err.Error(), "state import") {
 			t.Errorf("got %v", err)
 		}
+		if b.MaySign() == nil {
+			t.Error("a replica that is behind signs")
+		}
 		if err := a.Change(t.Context(), count); err != nil {
 			t.Fatal(err)
 		}

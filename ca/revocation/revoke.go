@@ -31,7 +31,8 @@ const (
 	searchWait = 45 * time.Second
 )
 
-var errSearching = errors.New("the search of the issuance log has not finished; `chancery revoke list` shows when it has")
+var errSearching = errors.New(
+	"the search of the issuance log has not finished; `chancery revoke list` shows when it has")
 
 // Revoke stores and applies a revocation, however many certificates it matches. With dryRun it only reports them.
 func (m *Manager) Revoke(ctx context.Context, r authority.Revocation, dryRun bool) (*Result, error) {
@@ -207,7 +208,8 @@ func (m *Manager) count(r *Result) {
 	}
 	if count > r.Count {
 		slices.SortFunc(all, func(a, b Certificate) int {
-			return cmp.Or(a.NotAfter.Compare(b.NotAfter), cmp.Compare(a.issued, b.issued), cmp.Compare(a.Serial, b.Serial))
+			return cmp.Or(a.NotAfter.Compare(b.NotAfter), cmp.Compare(a.issued, b.issued),
+				cmp.Compare(a.Serial, b.Serial))
 		})
 		r.Certificates, r.Count = all, count
 	}

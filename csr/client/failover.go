@@ -63,7 +63,7 @@ func (c *Client) withCredentials(ctx context.Context) (context.Context, callCred
 	if who.token != "" {
 		ctx = metadata.AppendToOutgoingContext(ctx, "authorization", "Bearer "+who.token)
 	}
-	return c.withCluster(ctx), who, nil
+	return c.withMark(c.withCluster(ctx)), who, nil
 }
 
 func (c *Client) withCluster(ctx context.Context) context.Context {

@@ -1,0 +1,71 @@
+package csr_test
+
+import (
+	"context"
+	"sync/atomic"
+	"testing"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/csr"
+	"github.com/chancery-project/chancery/csr/agents"
+)
+
+// cutOffCluster has lost its API server.
+type cutOffCluster struct{ csr.Cluster }
+
+func (cutOffCluster) CutOff() bool                 { return true }
+func (cutOffCluster) UntilCutOff() context.Context { return context.Background() }
+
+// A cut-off replica reads the mark of every authenticated caller, whether it serves the call or turns it away.
+func TestMarksReachACutOffReplica(t *testing.T) {
+	var seen atomic.Uint64
+	w := newWorld(t, func(_ *world, c *csr.Config) {
+		for name, config := range c.Clusters {
+			config.Cluster = cutOffCluster{config.Cluster}
+			c.Clusters[name] = config
+		}
+		c.Agents = agents.New(agents.Config{
+			Mark: func() *chanceryv1.DocumentMark { return &chanceryv1.DocumentMark{Version: 5} },
+			Seen: func(_ context.Context, m *chanceryv1.DocumentMark) { seen.Store(m.GetVersion()) },
+		})
+	})
+	issue := func(c call, _ *chanceryv1.DocumentMark) error {
+		_, err := w.native(c, askNative(""))
+		return err
+	}
+	sync := func(c call, first *chanceryv1.DocumentMark) error {
+		s := must(chanceryv1.NewIssuanceClient(w.dial(nil)).Sync(w.context(c)))
+		s.Send(&chanceryv1.SyncRequest{DocumentMark: first}) // Recv reports an error
+		_, err := s.Recv()
+		return err
+	}
+	newer := &chanceryv1.DocumentMark{Version: 6}
+	header := func(m *chanceryv1.DocumentMark, more ...string) []string {
+		return append(more, "chancery-document-mark-bin", string(must(proto.Marshal(m))))
+	}
+	prefer := []string{"chancery-prefer-synced", "1"}
+	good, bad := token(claims{}), token(claims{audience: "other"})
+	for name, c := range map[string]struct {
+		do     func(call, *chanceryv1.DocumentMark) error
+		call   call
+		reason string
+		want   uint64
+	}{
+		"served":                       {issue, bearer(good, header(newer)...), "", 6},
+		"redirected":                   {issue, bearer(good, header(newer, prefer...)...), csr.ReasonCutOff, 6},
+		"redirected stream":            {sync, bearer(good, header(newer, prefer...)...), csr.ReasonCutOff, 6},
+		"older agent":                  {sync, bearer(good, prefer...), csr.ReasonCutOff, 6},
+		"not newer":                    {issue, bearer(good, header(&chanceryv1.DocumentMark{Version: 5})...), "", 0},
+		"malformed":                    {issue, bearer(good, "chancery-document-mark-bin", "\xff"), "", 0},
+		"unauthenticated":              {issue, bearer(bad, header(newer)...), csr.ReasonTokenAudience, 0},
+		"unauthenticated, redirected":  {issue, bearer(bad, header(newer, prefer...)...), csr.ReasonCutOff, 0},
+		"unauthenticated, older agent": {sync, bearer(bad, prefer...), csr.ReasonCutOff, 0},
+	} {
+		seen.Store(0)
+		if _, reason, _ := refusal(c.do(c.call, newer)); reason != c.reason || seen.Load() != c.want {
+			t.Errorf("%s: reason %q, version %d was seen", name, reason, seen.Load())
+		}
+	}
+}

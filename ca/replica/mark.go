@@ -42,26 +42,39 @@ func (m *markFile) text() []byte {
 }
 
 // ReadMark reads a mark. It returns fs.ErrNotExist if there is none.
+//
+// The mark of a document may name another trust domain, because its hash identifies the CA. Versions up to 0.3.0 wrote
+// such marks when they were started with a wrong trustDomain.
 func ReadMark(path string, td trust.Domain, s *keys.Sealer) (Mark, error) {
-	data, err := strictjson.Read(path, maxMarkFile)
+	m, err := readMark(path, td, s)
 	if err != nil {
-		return Mark{}, fmt.Errorf("reading high-water mark: %w", err)
-	}
-	var m markFile
-	switch err := strictjson.Unmarshal(data, &m); {
-	case err != nil:
-		return Mark{}, fmt.Errorf("reading high-water mark %s: it is corrupt: %w", path, err)
-	case m.Format != 1:
-		return Mark{}, fmt.Errorf(
-			"reading high-water mark %s: it has format %d; this binary supports 1: use a newer one", path, m.Format)
-	case m.TrustDomain != td.String():
-		return Mark{}, fmt.Errorf("reading high-water mark %s: it belongs to trust domain %.80q, not %s",
-			path, m.TrustDomain, td)
-	case !s.CheckMAC(m.text(), m.MAC):
-		return Mark{}, fmt.Errorf(
-			"reading high-water mark %s: it was not written with this sealing key, or was modified", path)
+		return Mark{}, err
 	}
 	return Mark{m.Version, m.Hash}, nil
+}
+
+func (m *markFile) otherDomain(path string, td trust.Domain) error {
+	return fmt.Errorf("reading high-water mark %s: it belongs to trust domain %.80q, not %s", path, m.TrustDomain, td)
+}
+
+func readMark(path string, td trust.Domain, s *keys.Sealer) (m markFile, err error) {
+	data, err := strictjson.Read(path, maxMarkFile)
+	if err != nil {
+		return m, fmt.Errorf("reading high-water mark: %w", err)
+	}
+	switch err := strictjson.Unmarshal(data, &m); {
+	case err != nil:
+		return m, fmt.Errorf("reading high-water mark %s: it is corrupt: %w", path, err)
+	case m.Format != 1:
+		return m, fmt.Errorf(
+			"reading high-water mark %s: it has format %d; this binary supports 1: use a newer one", path, m.Format)
+	case m.TrustDomain != td.String() && (m.Version == 0 || !s.CheckMAC(m.text(), m.MAC)):
+		return m, m.otherDomain(path, td)
+	case !s.CheckMAC(m.text(), m.MAC):
+		return m, fmt.Errorf(
+			"reading high-water mark %s: it was not written with this sealing key, or was modified", path)
+	}
+	return m, nil
 }
 
 // CheckUnseen returns an error if the mark shows that a document existed. An empty store has then lost it, and a new
@@ -85,8 +98,8 @@ func CheckUnseen(path string, td trust.Domain, sealingKey string) error {
 	}
 	return fmt.Errorf(
 		"%s, but the store has none: it was lost, or the config points to a different store. `chancery state "+
-			"import` restores an export; to create a new authority, with a root that no client trusts yet, move "+
-			"%s away", seen, path)
+			"import EXPORT --as NAME --confirm TRUST-DOMAIN` restores an export; to create a new authority, with a "+
+			"root that no client trusts yet, move %s away", seen, path)
 }
 
 // WriteMark writes a mark atomically. A server and `state import` may do so at the same time.
@@ -109,10 +122,16 @@ func (h *Hold) checkMark(d *document.Document, data []byte) error {
 	if c.Mark == "" {
 		return nil
 	}
-	m, err := ReadMark(c.Mark, c.Domain, c.Sealer)
+	m, err := readMark(c.Mark, c.Domain, c.Sealer)
+	misnamed := err == nil && m.TrustDomain != c.Domain.String()
+	if misnamed && !d.Follows(m.Version, m.Hash) && (d.Version != m.Version || document.Hash(data) != m.Hash) {
+		err = m.otherDomain(c.Mark, c.Domain)
+	}
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return h.mayLackMark(d)
+	case errors.Is(err, fs.ErrPermission): // the mark is intact, so it must not be removed
+		return fmt.Errorf("%w; give the file to the server's user", err)
 	case err != nil:
 		return fmt.Errorf(
 			"%w; it records the newest authority document that this replica has seen. Restore it; if it is lost, "+
@@ -128,7 +147,9 @@ func (h *Hold) checkMark(d *document.Document, data []byte) error {
 	case m.Version > 0 && d.Version > m.Version && !d.Follows(m.Version, m.Hash):
 		return rolledBack(has, fmt.Sprintf("a version %d from a different history", d.Version), m.Version, c.Mark)
 	}
-	h.marked, h.first = m.Version, m.Version == 0
+	if !misnamed { // otherwise putMark corrects the name
+		h.marked, h.first = m.Version, m.Version == 0
+	}
 	return nil
 }
 

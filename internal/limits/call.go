@@ -144,15 +144,23 @@ func (c *call) fail(err error) error {
 	return err
 }
 
-func (c *call) read(m any) error {
+// readPrefix returns the length of the next message.
+func (c *call) readPrefix() (int64, error) {
 	if err := c.transport.ReadMessageHeader(c.prefix[:]); err != nil {
+		return 0, err
+	}
+	if c.prefix[0] != 0 {
+		return 0, status.Error(codes.Unimplemented, "compressed requests are not accepted")
+	}
+	return int64(binary.BigEndian.Uint32(c.prefix[1:])), nil
+}
+
+func (c *call) read(m any) error {
+	length, err := c.readPrefix()
+	if err != nil {
 		return err
 	}
-	length := binary.BigEndian.Uint32(c.prefix[1:])
-	switch {
-	case c.prefix[0] != 0:
-		return status.Error(codes.Unimplemented, "compressed requests are not accepted")
-	case int64(length) > int64(c.method.Message):
+	if length > int64(c.method.Message) {
 		return status.Errorf(codes.ResourceExhausted, "received message larger than max (%d vs. %d)", length,
 			c.method.Message)
 	}

@@ -1,6 +1,7 @@
 package rbac
 
 import (
+	"context"
 	"time"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
@@ -12,31 +13,80 @@ import (
 	"github.com/chancery-project/chancery/policy/envoy"
 )
 
-// closeDelay is how long orders are collected into one update of the filter.
-const closeDelay = 250 * time.Millisecond
+const (
+	// closeDelay is how long orders are collected into one update of the filter.
+	closeDelay = 250 * time.Millisecond
+	// maxUnsent is how long an update waits for the previous one to be sent to a proxy that reads slowly.
+	maxUnsent = 2 * time.Second
+)
 
 // closing holds a workload's orders to close connections. It is guarded by the workload's lock. An order that gets lost
 // is given again at the connection's next report, so nothing waits for an ACK.
 type closing struct {
 	pending closer.Orders
-	filter  *resource // with the latest orders; nil until it is requested
+	handles map[closer.Handle]bool // of pending; every stream of a connection is reported with the same one
+	taken   chan struct{}          // closed when pending becomes the filter
+	filter  *resource              // with the latest orders; nil until it is requested
+	since   time.Time              // of filter
 }
 
-// close orders the workload's proxies to close a connection, and reports whether the order was taken.
-func (w *Workload) close(h closer.Handle, reason string) bool {
+// close orders the workload's proxies to close a connection, and reports whether the order is new. If the next update
+// is full it waits for the one after that, so that many orders cannot displace another.
+func (w *Workload) close(ctx context.Context, h closer.Handle, reason string) (bool, error) {
+	for {
+		fresh, full := w.order(h, reason)
+		if full == nil {
+			return fresh, nil
+		}
+		select {
+		case <-full:
+		case <-ctx.Done():
+			return false, ctx.Err()
+		}
+	}
+}
+
+// order adds an order to the next update. If that is full, it returns a channel that is closed when there is room.
+func (w *Workload) order(h closer.Handle, reason string) (fresh bool, full <-chan struct{}) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if len(w.closing.pending) == 0 {
+	c := &w.closing
+	if c.handles == nil {
+		c.handles, c.taken = map[closer.Handle]bool{}, make(chan struct{})
 		time.AfterFunc(closeDelay, w.sendOrders)
 	}
-	return w.closing.pending.Add(h, reason)
+	if c.handles[h] {
+		return false, nil
+	}
+	if !c.pending.Add(h, reason) {
+		return false, c.taken
+	}
+	c.handles[h] = true
+	return true, nil
 }
 
 func (w *Workload) sendOrders() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.closing = closing{filter: closerWith(w.closing.pending)}
+	if time.Since(w.closing.since) < maxUnsent && w.hasUnsentOrders() {
+		time.AfterFunc(closeDelay, w.sendOrders)
+		return
+	}
+	close(w.closing.taken)
+	w.closing = closing{filter: closerWith(w.closing.pending), since: time.Now()}
 	w.wake()
+}
+
+// hasUnsentOrders reports whether a stream has yet to get the current filter. mu is held.
+func (w *Workload) hasUnsentOrders() bool {
+	for _, p := range w.processes {
+		for sub := range p.streams {
+			if e := sub.Names[closer.Filter]; e != nil && e.Sent != w.closing.filter {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 // resource returns the current version of the filter.

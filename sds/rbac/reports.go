@@ -1,22 +1,36 @@
 package rbac
 
 import (
+	"context"
 	"errors"
 	"io"
+	"log/slog"
 	"net/netip"
 	"strings"
+	"time"
 
-	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
-	datav3 "github.com/envoyproxy/go-control-plane/envoy/data/accesslog/v3"
 	alsv3 "github.com/envoyproxy/go-control-plane/envoy/service/accesslog/v3"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
-	"google.golang.org/protobuf/types/known/wrapperspb"
 
+	"github.com/chancery-project/chancery/internal/limits"
 	"github.com/chancery-project/chancery/internal/wasm/closer"
 	"github.com/chancery-project/chancery/policy"
-	"github.com/chancery-project/chancery/policy/envoy"
 	"github.com/chancery-project/chancery/trust"
+)
+
+const (
+	// A message above backlogBytes means that reports arrive faster than they can be read. The connections whose
+	// reports exceed heavyBytes are then closed, or they would delay the decisions on all others. An ordinary report
+	// takes about 1 KiB.
+	backlogBytes, heavyBytes = 64 << 20, 16 << 10
+
+	// handshakeGrace is the age up to which a TLS connection without a client certificate may still be in its handshake.
+	// It ends between the first report after closer.HandshakeTimeout and the second.
+	handshakeGrace = closer.HandshakeTimeout + 5*time.Second
+
+	// undecided starts the reason for closing a connection that the policies may allow.
+	undecided = "it cannot be checked against the policies: "
 )
 
 // reports is Envoy's access log service. A proxy reports each open TCP connection and HTTP request to it periodically,
@@ -29,108 +43,130 @@ type reports struct {
 
 // StreamAccessLogs reads a proxy's reports. The log's name is closer.Filter, with a scope as in other filters' names.
 func (r reports) StreamAccessLogs(stream alsv3.AccessLogService_StreamAccessLogsServer) error {
-	peer, w, err := r.server.attest(stream.Context())
+	ctx := stream.Context()
+	peer, w, err := r.server.attest(ctx)
 	if err != nil {
 		return err
 	}
-	var in scope
-	review := func(common *datav3.AccessLogCommon, request *datav3.HTTPRequestProperties) {
-		o, ok := openOf(common, request, in)
-		if !ok {
-			return
-		}
-		p, _ := w.current()
-		if reason := p.forbids(o); reason != "" && w.close(o.handle, reason) {
-			r.server.logger(peer).Info("closing a connection that the policies deny",
-				"workload", p.effective.Set().Workload.String(), "port", o.Destination.Port(),
-				"client", o.Peer.Source.String(), "identity", o.Peer.ID.String(), "reason", reason)
-		}
-	}
+	v := &reviewer{workload: w, logger: r.server.logger(peer)}
 	for {
-		m, err := stream.Recv()
+		err := limits.ReceiveIncrementally(stream, func(message io.Reader, size int64) error {
+			limits.Keep(ctx, int(min(size, decoderBytes)))
+			defer limits.Keep(ctx, 0)
+			return decodeReports(message, size, v.setLog, func(e *report) error {
+				return v.review(ctx, e, size > backlogBytes)
+			})
+		})
 		if errors.Is(err, io.EOF) {
 			return stream.SendAndClose(new(alsv3.StreamAccessLogsResponse))
 		} else if err != nil {
 			return err
 		}
-		if id := m.GetIdentifier(); id != nil { // only in the first message
-			var filter string
-			if filter, in, _ = parse(id.GetLogName()); filter != closer.Filter {
-				return status.Errorf(codes.InvalidArgument, "log_name %.100q is not %s[@PORT]", id.GetLogName(),
-					closer.Filter)
-			}
-		}
-		for _, e := range m.GetTcpLogs().GetLogEntry() {
-			review(e.GetCommonProperties(), nil)
-		}
-		for _, e := range m.GetHttpLogs().GetLogEntry() {
-			if e.GetRequest() != nil {
-				review(e.GetCommonProperties(), e.GetRequest())
-			}
+	}
+}
+
+// reviewer decides the reports of one stream.
+type reviewer struct {
+	workload *Workload
+	logger   *slog.Logger
+	in       scope
+}
+
+// setLog takes the log's name, which only the first message has.
+func (v *reviewer) setLog(name string) error {
+	var filter string
+	if filter, v.in, _ = parse(name); filter != closer.Filter {
+		return status.Errorf(codes.InvalidArgument, "log_name %.100q is not %s[@PORT]", name, closer.Filter)
+	}
+	return nil
+}
+
+func (v *reviewer) review(ctx context.Context, e *report, backlog bool) error {
+	if !e.hasHandle {
+		v.logger.Warn("a proxy reports connections that cannot be closed; it needs the network filter " +
+			closer.Filter + ", and " + closer.HandleKey + " in filter_state_objects_to_log")
+		return nil
+	}
+	p, _ := v.workload.current()
+	o := e.open(v.in)
+	reason := p.reasonToClose(e, o, backlog)
+	if reason == "" {
+		return nil
+	}
+	if fresh, err := v.workload.close(ctx, e.handle, reason); !fresh {
+		return err
+	}
+	level, message := slog.LevelInfo, "closing a connection that the policies deny"
+	if strings.HasPrefix(reason, undecided) {
+		level, message = slog.LevelWarn, "closing a connection that cannot be checked against the policies"
+	}
+	v.logger.Log(ctx, level, message, "workload", p.effective.Set().Workload.String(), "port", o.Destination.Port(),
+		"client", o.Peer.Source.String(), "identity", o.Peer.ID.String(), "reason", strings.TrimPrefix(reason, undecided))
+	return nil
+}
+
+// reasonToClose returns why a reported connection must be closed, or "". p may be nil: an agent without policies closes
+// nothing.
+func (p *policies) reasonToClose(e *report, o *open, backlog bool) string {
+	switch {
+	case p == nil || p.effective == nil:
+		return ""
+	case e.badConnection != "":
+		return undecided + e.badConnection
+	case e.badRequest != "" && p.testsRequests():
+		return undecided + e.badRequest
+	case e.tls && !e.peer.present && e.request == nil && !e.received && e.age < handshakeGrace:
+		return ""
+	}
+	if reason := p.forbids(o); reason != "" {
+		return reason
+	}
+	for _, id := range e.peer.ids[min(1, len(e.peer.ids)):] { // a rule in Envoy matches any of them
+		other := *o
+		other.Peer.ID = id
+		if reason := p.forbids(&other); reason != "" {
+			return reason
 		}
 	}
+	if backlog && e.size > heavyBytes {
+		return undecided + "the proxy reports more than the agent can read, and this request's headers exceed 16 KiB"
+	}
+	return ""
 }
 
 // open is an open connection or request, as far as its report shows it.
 type open struct {
 	policy.Query
-	handle  closer.Handle
 	local   trust.ID // the identity that the proxy presented, if any
 	unknown unknowns
 }
 
-// openOf parses a report. The request is nil for a TCP connection.
-func openOf(c *datav3.AccessLogCommon, request *datav3.HTTPRequestProperties, in scope) (o *open, ok bool) {
-	o = &open{Query: policy.Query{
-		Capability: policy.TCP, Destination: addressOf(c.GetDownstreamLocalAddress()), Service: in.service,
+func (e *report) open(in scope) *open {
+	o := &open{local: e.local.first(), Query: policy.Query{
+		Capability: policy.TCP, Destination: e.destination, Service: in.service,
+		Peer: policy.Peer{
+			ID: e.peer.first(), TLS: e.tls, ServerName: e.serverName, Source: e.source.Addr(), Remote: e.remote.Addr(),
+		},
 	}}
-	tls, handle := c.GetTlsProperties(), new(wrapperspb.BytesValue)
-	o.Peer = policy.Peer{
-		ID: identityOf(tls.GetPeerCertificateProperties()), TLS: tls != nil, ServerName: tls.GetTlsSniHostname(),
-		Source: addressOf(c.GetDownstreamDirectRemoteAddress()).Addr(),
-		Remote: addressOf(c.GetDownstreamRemoteAddress()).Addr(),
-	}
-	if c.GetFilterStateObjects()[closer.HandleKey].UnmarshalTo(handle) != nil ||
-		len(handle.GetValue()) != len(o.handle) || !o.Destination.IsValid() || !o.Peer.Source.IsValid() {
-		return nil, false
-	}
-	if peer := tls.GetPeerCertificateProperties(); tls != nil && peer.GetSubject() == "" &&
-		len(peer.GetSubjectAltName()) == 0 {
-		return nil, false // the handshake is not complete
-	}
-	o.handle, o.local = closer.Handle(handle.GetValue()), identityOf(tls.GetLocalCertificateProperties())
 	if in.port != 0 {
 		o.Destination = netip.AddrPortFrom(o.Destination.Addr(), in.port)
 	}
-	o.unknown.serverName = tls == nil // Envoy does not report that of the application's own TLS
-	o.unknown.dnsName = tls != nil && o.Peer.ID.IsZero()
-	if request == nil {
-		return o, true
+	o.unknown.serverName = !e.tls // Envoy does not report that of the application's own TLS
+	o.unknown.dnsName = e.tls && o.Peer.ID.IsZero()
+	if e.request == nil {
+		return o
 	}
-	o.Capability, o.Request = policy.HTTP, &policy.Request{
-		Method: request.GetRequestHeaders()[":method"], Host: request.GetAuthority(), Path: request.GetPath(),
-	}
+	o.Capability, o.Request = policy.HTTP, new(*e.request)
 	if !strings.HasPrefix(o.Request.Path, "/") { // CONNECT, or OPTIONS *
 		o.Request.Path, o.unknown.path = "/", true
 	}
-	if claims := envoy.Claims(c.GetMetadata()); claims != nil {
-		o.Request.Claims = claims
-	} else {
-		o.unknown.token = true // the request may have begun before its token was verified by any rule
-	}
-	return o, true
+	o.unknown.token = o.Request.Claims == nil // the request may have begun before its token was verified by any rule
+	return o
 }
 
-func addressOf(a *corev3.Address) netip.AddrPort {
-	ip, _ := netip.ParseAddr(a.GetSocketAddress().GetAddress())
-	return netip.AddrPortFrom(ip.Unmap(), uint16(a.GetSocketAddress().GetPortValue()))
-}
-
-func identityOf(certificate *datav3.TLSProperties_CertificateProperties) trust.ID {
-	for _, name := range certificate.GetSubjectAltName() {
-		if id, err := trust.ParseID(name.GetUri()); err == nil {
-			return id
-		}
+func (c certificate) first() trust.ID {
+	if len(c.ids) == 0 {
+		return trust.ID{}
 	}
-	return trust.ID{}
+	return c.ids[0]
 }

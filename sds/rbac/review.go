@@ -37,11 +37,8 @@ type view struct {
 }
 
 // forbids returns why an open connection or request must end, or "". It must only if the policies deny it whatever its
-// unknown attributes are. p may be nil: an agent without policies closes nothing.
+// unknown attributes are.
 func (p *policies) forbids(o *open) string {
-	if p == nil || p.effective == nil {
-		return ""
-	}
 	if d := p.decide(view{unknowns: o.unknown, http: o.Request != nil}, o.Query); d.Outcome == policy.Denied {
 		return reasonOf(d, o, p.effective)
 	}
@@ -51,6 +48,27 @@ func (p *policies) forbids(o *open) string {
 		return "the server's identity is revoked"
 	}
 	return ""
+}
+
+// testsRequests reports whether a decision can depend on a request's method, host, path or token.
+func (p *policies) testsRequests() bool {
+	ofRequest := func(c policy.Clause) bool {
+		return slices.ContainsFunc(c, func(m policy.Match) bool {
+			return !policy.TCP.Sees(m.Field) && m.Field != policy.FieldHeader
+		})
+	}
+	set := p.effective.Set()
+	for _, a := range set.Authorizations {
+		if a.DryRun || a.Action != policy.Allow && a.Action != policy.Deny {
+			continue
+		}
+		for _, r := range a.Rules {
+			if slices.ContainsFunc(r.From, ofRequest) || slices.ContainsFunc(r.To, ofRequest) || ofRequest(r.When) {
+				return true
+			}
+		}
+	}
+	return slices.ContainsFunc(set.Ports, func(port policy.PortPolicy) bool { return len(port.Routes) > 0 })
 }
 
 func reasonOf(d policy.Decision, o *open, e *policy.Effective) string {
@@ -78,7 +96,7 @@ func (p *policies) decide(v view, q policy.Query) policy.Decision {
 	}
 	p.mu.Unlock()
 	if e == nil {
-		return policy.Decision{Outcome: policy.Allowed}
+		return policy.Decision{Outcome: policy.Denied, Rule: -1, Why: undecided + "they cannot be evaluated"}
 	}
 	return e.Decide(q)
 }

@@ -237,16 +237,11 @@ func TestForbiddenConnectionsClose(t *testing.T) {
 		step(policy.Permissive, "alice", authorize("no-alice", policy.Deny, fromAccount("alice")))
 		step(policy.Strict, "plain")
 
-		late := w.connect(issue(w.ca, "carol"), greeterPort) // it is reported before its handshake
 		w.web.stop()
 		w.web.start(w.table)
 		step(policy.Strict, "bob",
 			authorize("some", policy.Allow, fromAccount("carol"), fromAccount("client"), fromAccount("canary-*")))
 		step(policy.Strict, "client", authorize("chancery:revoked-identities", policy.Deny, fromAccount("client")))
-		open["late"] = newEcho(late, late)
-		if fmt.Fprintln(late, "ping"); open["late"].next() != "hello" || open["late"].next() != "ping" {
-			t.Error("a late handshake failed")
-		}
 
 		w.web.enforce(policy.PeerModes{Mode: policy.Strict},
 			authorize("chancery:revoked-identities", policy.Deny, fromAccount("web")))

@@ -194,6 +194,9 @@ func (o *own) inboundListener(address netip.AddrPort, cluster, scope string, pla
 			&listenerv3.FilterChain{Name: name + guarded, Filters: withGuard(filters), TransportSocket: socket})
 	}
 	addTCP(mtlsTCPChain, meshServer(roots))
+	for _, chain := range l.FilterChains {
+		chain.TransportSocketConnectTimeout = durationpb.New(closer.HandshakeTimeout)
+	}
 	if plaintext {
 		l.FilterChains = append(l.FilterChains,
 			&listenerv3.FilterChain{Name: plainHTTPChain, Filters: o.inboundHTTP(plainHTTPChain, cluster, scope)})

@@ -135,7 +135,7 @@ func (w *world) startCaptured(tool string) {
 
 func (p *pod) startEnvoy(tool string, proxy ads.Proxy) {
 	proxy.Ready = netip.AddrPortFrom(netip.IPv4Unspecified(), ads.ReadyPort)
-	file, uid := filepath.Join(p.dir, "envoy.json"), strconv.Itoa(capture.ProxyUID)
+	file := filepath.Join(p.dir, "envoy.json")
 	admin := netip.AddrPortFrom(netip.MustParseAddr("127.0.0.1"), ads.AdminPort)
 	bootstrap := pkitest.Must(proxy.Bootstrap(p.socket(), admin))
 	if p.released {
@@ -143,6 +143,11 @@ func (p *pod) startEnvoy(tool string, proxy ads.Proxy) {
 		bootstrap = bytes.Replace(bootstrap, []byte("/SOCKET"), []byte(p.socket()), 1)
 	}
 	must(p.t, os.WriteFile(file, bootstrap, 0o644))
+	p.runEnvoy(tool, file)
+}
+
+func (p *pod) runEnvoy(tool, file string) {
+	uid := strconv.Itoa(capture.ProxyUID)
 	// Envoy's user may have no access to the directory of the tools.
 	p.envoy = process.Start(p.t, process.Config{Name: p.account, Path: "sh", Dir: p.dir, Args: append([]string{
 		"-c", `exec 9<"$0" && exec "$@"`, process.Tool(p.t, tool),

@@ -8,6 +8,7 @@ import (
 	grpclogv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/access_loggers/grpc/v3"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/chancery-project/chancery/internal/wasm/closer"
 	"github.com/chancery-project/chancery/policy/envoy"
@@ -17,6 +18,10 @@ import (
 // those that the policies now deny; see sds/rbac. One report can be lost, and the next is still within 30 s of a change.
 // Tests shorten it.
 var reportEvery = 10 * time.Second
+
+// reportBuffer is the size of the unsent reports above which Envoy drops those of requests. Clients choose the time and
+// much of the size of their reports, so with Envoy's 16 KiB they could have a certain one dropped every time.
+const reportBuffer = 1 << 30
 
 func reportConnections(scope string) *accesslogv3.AccessLog {
 	return reportLog(&grpclogv3.TcpGrpcAccessLogConfig{CommonConfig: reportConfig(scope)})
@@ -43,5 +48,6 @@ func reportConfig(scope string) *grpclogv3.CommonGrpcAccessLogConfig {
 			EnvoyGrpc: &corev3.GrpcService_EnvoyGrpc{ClusterName: envoy.DefaultAgentCluster},
 		}},
 		BufferFlushInterval: durationpb.New(reportEvery / 10), FilterStateObjectsToLog: []string{closer.HandleKey},
+		BufferSizeBytes: wrapperspb.UInt32(reportBuffer),
 	}
 }

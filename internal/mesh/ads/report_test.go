@@ -12,3 +12,6 @@ func init() {
 		reportEvery = 250 * time.Millisecond
 	}
 }
+
+// ReportEvery returns the interval of reports in this run.
+func ReportEvery() time.Duration { return reportEvery }

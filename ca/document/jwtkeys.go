@@ -161,12 +161,17 @@ func (s *DomainState) taintsJWTKey(before *DomainState) bool {
 	})
 }
 
-// keepJWTTaints repeats in a restored state the taints of the one that it replaces, and describes them.
+// keepJWTTaints repeats in a restored state the taints of the one that it replaces, and describes them. It also lists
+// the tainted keys that s does not have, because a later restore may have them.
 func (s *DomainState) keepJWTTaints(replaced *DomainState, version uint64) (kept []string) {
 	for _, k := range replaced.JWTKeys {
-		if k.State == JWTTainted && s.TaintJWTKey(k.ID, k.Since) {
+		switch {
+		case k.State != JWTTainted:
+		case s.TaintJWTKey(k.ID, k.Since):
 			s.TaintedAt = version
 			kept = append(kept, fmt.Sprintf("the taint of JWT key %s, set at %s", k.ID, text.Time(k.Since)))
+		case s.JWTKey(k.ID) == nil && len(s.JWTKeys)-len(s.PublishedJWTKeys()) < maxTaintedJWTKeys:
+			s.JWTKeys = append(s.JWTKeys, k)
 		}
 	}
 	return kept

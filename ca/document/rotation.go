@@ -107,7 +107,7 @@ type PastRotation struct {
 	Outcome string    `json:"outcome"` // "done", "aborted", "rolled back", "preempted"
 }
 
-// MaxPast bounds the rotations that a document remembers of each trust domain.
+// MaxPast bounds the rotations that a document remembers of each trust domain, apart from those that tainted a key.
 const MaxPast = 10
 
 // Goal is what a phase's gate requires of each consumer: to trust a bundle generation, or to stop using some issuers.

@@ -29,6 +29,7 @@ import (
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/server"
 	"github.com/chancery-project/chancery/internal/server/exportfile"
+	"github.com/chancery-project/chancery/internal/server/recovery"
 )
 
 // options holds the flags of `state import`.
@@ -55,11 +56,11 @@ func importCommand() *cobra.Command {
 			"document.\n" +
 			"IN may be compressed with gzip; - reads standard input.\n" +
 			"\n" +
-			"Unless the store is empty, stop all servers that use it first. Changes made since the export, " +
-			"including\n" +
-			"revocations, are lost; the command lists those it can find. --dry-run prints what would happen and " +
-			"changes\n" +
-			"nothing. docs/recovery.md has the full procedure.",
+			"Unless the store is empty, stop all servers that use it first. Taints, revocations and evictions in " +
+			"the store are\n" +
+			"kept. Other changes since the export are lost; the command lists those in the store and in the audit " +
+			"log.\n" +
+			"--dry-run prints what would happen and changes nothing. docs/recovery.md has the full procedure.",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			s, err := server.Load(file)
 			if err != nil {
@@ -155,14 +156,11 @@ func restore(ctx context.Context, s *server.Settings, path string, ask options, 
 		return err
 	}
 	actor := fmt.Sprintf("%s (%s)", cmp.Or(ask.as, "nobody"), process.UserName(uint32(os.Getuid())))
-	next, err := r.from.ReissueBy(seen, document.Import{Time: time.Now().UTC().Truncate(time.Second), Actor: actor,
-		Exported: r.export.Time})
+	next, kept, err := recovery.Merge(r.from, seen,
+		document.Import{Time: time.Now().UTC().Truncate(time.Second), Actor: actor, Exported: r.export.Time},
+		r.replaced()...)
 	if err != nil {
 		return err
-	}
-	var kept []string
-	if r.present != nil {
-		kept = document.KeepExport(next, r.inline)
 	}
 	if err := r.refuse(rows.CheckStage(r.room, next, r.present)); err != nil {
 		return err
@@ -188,6 +186,14 @@ func restore(ctx context.Context, s *server.Settings, path string, ask options, 
 		return process.WriteJSON(out, report)
 	}
 	return nil
+}
+
+// replaced returns the stored state, if there is one.
+func (r *restoring) replaced() []recovery.State {
+	if r.present == nil {
+		return nil
+	}
+	return []recovery.State{{Document: r.inline, Name: "the stored state", Partial: r.damaged != nil}}
 }
 
 // read reads the export.

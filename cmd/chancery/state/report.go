@@ -16,6 +16,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/issuelog"
 	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/server/recovery"
 	"github.com/chancery-project/chancery/internal/text/human"
 )
 
@@ -58,15 +59,11 @@ func (r *restoring) report(ctx context.Context, next *document.Document, kept []
 			report.Warnings = append(report.Warnings, "Machines evicted and registrations deleted after the export "+
 				"are back. Find them in the audit logs, and remove them again.")
 		}
-	} else if report.ReplacedVersion = r.version; r.damaged == nil {
-		report.Lost = append(report.Lost, lost(r.inline, r.from)...)
-	} else {
-		from := *r.from
-		from.ClearInline()
-		report.Lost = append(report.Lost, lost(r.inline, &from)...)
+	} else if report.ReplacedVersion = r.version; r.damaged != nil {
 		report.Warnings = []string{"The stored machines and registrations are damaged, so changes to them after the " +
-			"export can be neither kept nor listed. Find evictions and deletions in the audit logs, and repeat them."}
+			"export cannot be kept. Find evictions and deletions in the audit logs, and repeat them."}
 	}
+	r.listLosses(ctx, report, next)
 	if n := len(r.from.JoinTokens) - len(next.JoinTokens); n > 0 {
 		report.Warnings = append(report.Warnings, fmt.Sprintf("Unused join tokens (%d) are dropped.", n))
 	}
@@ -75,6 +72,31 @@ func (r *restoring) report(ctx context.Context, next *document.Document, kept []
 			"server, restore it or run `chancery replica forget %s`.", r.settings.IssuanceLog, name))
 	}
 	return report
+}
+
+// listLosses adds the changes that next lacks, from the stored state and, if that may not have them all, from this
+// server's audit log.
+func (r *restoring) listLosses(ctx context.Context, report *importReport, next *document.Document) {
+	for _, stored := range r.replaced() {
+		for _, loss := range recovery.Losses(stored, r.from, next, time.Now()) {
+			report.Lost = append(report.Lost, loss.Text)
+		}
+		if !stored.Partial && recovery.Compare(stored.Document, r.from) == recovery.Later {
+			return
+		}
+	}
+	logged, err := recovery.Logged(ctx, r.settings.AuditLog, r.export.Time, next)
+	listed := slices.Sorted(slices.Values(report.Lost))
+	for _, what := range logged {
+		if _, found := slices.BinarySearch(listed, what); !found {
+			report.Lost = append(report.Lost, what)
+		}
+	}
+	if err != nil {
+		report.Warnings = append(report.Warnings, fmt.Sprintf("The audit log may have more lost changes: %v.", err))
+	}
+	report.Warnings = append(report.Warnings, "Only this server's audit log was searched for later changes. "+
+		"`chancery status` names the machines that call and must enroll again.")
 }
 
 // lacksLog reports whether this server's entry lists an issuance log that it no longer has.

@@ -291,7 +291,7 @@ func TestD9ImportOverAnotherDocument(t *testing.T) {
 	if err := restore(t.Context(), s, exported, look, &out); err != nil {
 		t.Fatal(err)
 	}
-	for _, want := range []string{"which is replaced by version 4294967296", "lost: the revocation of serial abcd by unix:bob at ", "kept: the taint of root " + root + ", set at ", "Nothing was changed"} {
+	for _, want := range []string{"which is replaced by version 4294967296", "kept: the revocation of serial abcd by unix:bob at ", "kept: the taint of root " + root + ", set at ", "Nothing was changed"} {
 		if !strings.Contains(out.String(), want) {
 			t.Errorf("it does not say %q:\n%s", want, out.String())
 		}
@@ -314,7 +314,7 @@ func TestD9ImportOverAnotherDocument(t *testing.T) {
 	if active, err := doc.Active(s.Domain(), authority.KindRoot); err != nil || active.Tainted == nil || !active.Tainted.Equal(at) || doc.TaintedAt(s.Domain()) != doc.Version {
 		t.Errorf("an import makes a tainted root one like any other (decision D6): %+v, %v", active, err)
 	}
-	if doc.Version != 8<<32 || len(doc.Revocations(s.Domain())) != 0 || doc.Imported == nil || !strings.HasPrefix(doc.Imported.Actor, "Alice (unix:") || doc.Imported.Version != 1 {
+	if doc.Version != 8<<32 || len(doc.Revocations(s.Domain())) != 1 || doc.Imported == nil || !strings.HasPrefix(doc.Imported.Actor, "Alice (unix:") || doc.Imported.Version != 1 {
 		t.Errorf("%d, %+v", doc.Version, doc.Imported)
 	}
 	log, err := os.ReadFile(s.AuditLog)

@@ -12,11 +12,13 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/keys"
 	statestore "github.com/chancery-project/chancery/ca/store/kube"
 	"github.com/chancery-project/chancery/internal/kube/layout"
 	"github.com/chancery-project/chancery/internal/machine/rows"
 	"github.com/chancery-project/chancery/internal/server/exportfile"
+	"github.com/chancery-project/chancery/internal/server/recovery"
 )
 
 // A backup is a Secret with one compressed export, or with its first part. The names of dated backups sort by time.
@@ -55,11 +57,8 @@ func Backup(ctx context.Context, c Config, sealer *keys.Sealer, keep int, now ti
 	if err != nil {
 		return err
 	}
-	// A new CA has a new sealing key too, so the comparison must work without the old one. A damaged backup is replaced.
-	if last, err := exportfile.Unverified(previous); err == nil && (!sameCA(doc, last) || doc.Version < last.Version) {
-		return fmt.Errorf("the state (version %d) was rolled back or replaced since the latest backup (version %d); "+
-			"restore that backup (docs/recovery.md), or delete Secret %s/%s to accept this state",
-			doc.Version, last.Version, c.BackupNamespace, layout.LatestBackup)
+	if err := checkLatest(c, doc, previous, sealer, now); err != nil {
+		return err
 	}
 
 	name := layout.BackupPrefix + now.UTC().Format("20060102-150405")
@@ -76,9 +75,13 @@ func Backup(ctx context.Context, c Config, sealer *keys.Sealer, keep int, now ti
 	if packed, err = k.readBackup(ctx, c.BackupNamespace, stored); err != nil {
 		return err
 	}
-	export, _, err := exportfile.Open(packed, sealer)
+	export, written, err := exportfile.Open(packed, sealer)
 	if err != nil {
 		return fmt.Errorf("verifying Secret %s/%s: %w", c.BackupNamespace, name, err)
+	}
+	if recovery.Compare(written, doc) != recovery.Same {
+		return fmt.Errorf("another backup is already in Secret %s/%s; check the clock, and run the backup again",
+			c.BackupNamespace, name)
 	}
 	next := backupSecret(layout.LatestBackup, "latest", stored.Data[backupField])
 	setParts(next, partsOf(stored))
@@ -103,6 +106,24 @@ func Backup(ctx context.Context, c Config, sealer *keys.Sealer, keep int, now ti
 		fmt.Fprintf(out, "A backup takes %d Secrets, so only the newest %d are kept.\n", len(secrets), keep)
 	}
 	return k.prune(ctx, c.BackupNamespace, name, keep)
+}
+
+// checkLatest returns an error unless an export of the state may replace the latest backup, which may be empty or
+// damaged.
+func checkLatest(c Config, state *document.Document, latest []byte, sealer *keys.Sealer, now time.Time) error {
+	_, last, err := exportfile.Open(latest, sealer)
+	if err != nil { // a new CA has a new sealing key too, so the comparison must work without the old one
+		last, err = exportfile.Unverified(latest)
+	}
+	if err != nil {
+		return nil
+	}
+	if why := recovery.Lacks(state, last, now); why != "" {
+		return fmt.Errorf("the state (version %d) was rolled back or replaced since the latest backup (version %d): "+
+			"%s; restore that backup (docs/recovery.md), or delete Secret %s/%s to accept this state",
+			state.Version, last.Version, why, c.BackupNamespace, layout.LatestBackup)
+	}
+	return nil
 }
 
 // exportState returns a compressed export of the stored document.

@@ -3,8 +3,8 @@
 // Prepare runs before each install and upgrade, or beside the servers if the chart is applied without Helm. It verifies
 // the existing CA, restores one from a backup or, in a cluster with no trace of one, creates the sealing key and an
 // empty state with a marker. Init runs before each server starts, and creates the root only in a state that has the
-// marker. Both can be interrupted and repeated, and neither replaces a state with an older one. Backup runs on a
-// schedule.
+// marker. Both can be interrupted and repeated, and neither undoes a change unless an admin asks for that. Backup runs
+// on a schedule.
 package bootstrap
 
 import (
@@ -93,19 +93,28 @@ func Prepare(ctx context.Context, c Config, out io.Writer) error {
 	return nil
 }
 
-func verify(ctx context.Context, c Config, sealer *keys.Sealer, out io.Writer) error {
+// openState reads the stored document.
+func openState(ctx context.Context, c Config, sealer *keys.Sealer) (*document.Document, error) {
 	st, err := statestore.Create(ctx, c.State, nil) // a restored backup may lack the Lease
 	if err != nil {
-		return err
+		return nil, err
 	}
 	defer st.Close()
 	data, version, err := st.Load(ctx)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	doc, err := document.Decode(data, version, sealer)
 	if err != nil {
-		return fmt.Errorf("cannot open the existing CA: %w", err)
+		return nil, fmt.Errorf("cannot open the existing CA: %w", err)
+	}
+	return doc, nil
+}
+
+func verify(ctx context.Context, c Config, sealer *keys.Sealer, out io.Writer) error {
+	doc, err := openState(ctx, c, sealer)
+	if err != nil {
+		return err
 	}
 	if err := checkDomain(doc, c.Domain, "the existing CA"); err != nil {
 		return err

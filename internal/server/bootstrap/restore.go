@@ -1,7 +1,6 @@
 package bootstrap
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -19,8 +18,9 @@ import (
 	"github.com/chancery-project/chancery/ca/store"
 	statestore "github.com/chancery-project/chancery/ca/store/kube"
 	"github.com/chancery-project/chancery/internal/kube/layout"
-	"github.com/chancery-project/chancery/internal/machine/rows"
 	"github.com/chancery-project/chancery/internal/server"
+	"github.com/chancery-project/chancery/internal/server/exportfile"
+	"github.com/chancery-project/chancery/internal/server/recovery"
 	"github.com/chancery-project/chancery/internal/text"
 )
 
@@ -28,6 +28,11 @@ const (
 	// usedAt is the annotation of a Secret that was restored. Each is restored once, so that a value left in the release
 	// cannot bring back an old state.
 	usedAt = "chancery.dev/restored-at"
+	// usedData is the hash of the data that was restored.
+	usedData = "chancery.dev/restored-sha256"
+	// restoreReport holds the output of the restore, because Helm deletes a hook that has succeeded.
+	restoreReport = "chancery.dev/restore-report"
+	maxReport     = 128 << 10
 	// restoreActor is recorded in the document and in the audit logs.
 	restoreActor = "Helm value restoreFrom"
 )
@@ -47,8 +52,13 @@ func (k *cluster) restore(ctx context.Context, c Config, sealer *keys.Sealer, ou
 	if _, err := k.get(ctx, "secrets", k.config.Namespace, k.config.Name, state); err != nil {
 		return err
 	}
-	switch hasCA, used := len(state.Data) > 0, source.Annotations[usedAt]; {
-	case hasCA && (used != "" || !found && state.Annotations[layout.RestoredFrom] == c.RestoreFrom):
+	switch hasCA, used := len(state.Data) > 0, restoredAt(source); {
+	case hasCA && !found && state.Annotations[layout.RestoredFrom] == c.RestoreFrom:
+		return verify(ctx, c, sealer, out)
+	case hasCA && used != "":
+		if err := k.checkRestored(ctx, c, source, sealer); err != nil {
+			return err
+		}
 		return verify(ctx, c, sealer, out)
 	case !found:
 		return fmt.Errorf("restoreFrom names %s, which does not exist; create it from a backup (docs/recovery.md)", name)
@@ -58,137 +68,105 @@ func (k *cluster) restore(ctx context.Context, c Config, sealer *keys.Sealer, ou
 	case len(source.Data) != 1:
 		return fmt.Errorf("%s has %d keys; it must have one, with the backup", name, len(source.Data))
 	}
-	export, backup, err := k.openRestore(ctx, c, slices.Collect(maps.Values(source.Data))[0], sealer)
-	if err != nil {
+	r := restoration{config: c, sealer: sealer, choice: source.Annotations[existingState]}
+	if r.choice != "" && r.choice != keepState && r.choice != replaceState {
+		return fmt.Errorf("annotation %s of %s is %.40q; it must be %s or %s",
+			existingState, name, r.choice, keepState, replaceState)
+	}
+	if r.export, r.backup, err = k.openRestore(ctx, c, dataOf(source), sealer); err != nil {
 		return fmt.Errorf("cannot restore the backup in %s with the sealing key in Secret %s/%s: %w",
 			name, c.Namespace, layout.KeySecret, err)
 	}
-	if err := checkDomain(backup, c.Domain, "the backup"); err != nil {
+	if err := checkDomain(r.backup, c.Domain, "the backup"); err != nil {
 		return err
 	}
-	if err := k.createNamespace(ctx); err != nil {
-		return err
-	}
-	st, err := statestore.Create(ctx, k.config, nil)
+	r.latest, r.latestErr = k.openLatest(ctx, c, sealer)
+	report, err := k.writeRestored(ctx, r)
 	if err != nil {
 		return err
 	}
-	defer st.Close()
-	for range 10 { // servers may be running
-		if err = writeRestored(ctx, c, st, sealer, export, backup, out); !errors.Is(err, store.ErrConflict) {
-			break
-		}
-	}
-	if err != nil {
-		return err
-	}
-	// If these fail, the next attempt finds the restored state and keeps its contents.
+	fmt.Fprint(out, report)
+	// If these fail, the next attempt finds a state that descends from the backup.
 	if err := k.annotate(ctx, k.config.Namespace, k.config.Name,
 		map[string]any{layout.Marker: nil, layout.RestoredFrom: c.RestoreFrom}); err != nil {
 		return err
 	}
-	return k.annotate(ctx, c.Namespace, c.RestoreFrom, map[string]any{usedAt: text.Time(time.Now())})
+	return k.annotate(ctx, c.Namespace, c.RestoreFrom, map[string]any{
+		usedAt: text.Time(time.Now()), usedData: document.Hash(dataOf(source)), existingState: nil,
+		restoreReport: text.Shorten(report, maxReport),
+	})
 }
 
-// writeRestored stores the newer of the backup and the surviving state as the start of a new epoch.
-func writeRestored(
-	ctx context.Context, c Config, st store.Store, sealer *keys.Sealer, export *document.Export,
-	backup *document.Document, out io.Writer,
-) error {
-	var present, inline *document.Document // inline is present with its entries
-	var version uint64
-	stored, err := rows.Load(ctx, st, sealer)
-	damaged := stored != nil && err != nil // only its rows are
-	if stored != nil {
-		present, version = stored.Document, stored.Document.Version
-		inline, err = stored.Inline()
+// writeRestored creates the state's objects if they are missing, and stores the result of a restore.
+func (k *cluster) writeRestored(ctx context.Context, r restoration) (report string, err error) {
+	if err := k.createNamespace(ctx); err != nil {
+		return "", err
 	}
-	remedy := fmt.Sprintf("to replace it with the backup, delete namespace %s", c.State.Namespace)
-	switch {
-	case errors.Is(err, store.ErrMissing):
-	case err != nil:
-		return fmt.Errorf("cannot open the existing CA: %w; %s", err, remedy)
-	case !sameCA(present, backup):
-		return fmt.Errorf("the existing CA is not the one in the backup; %s", remedy)
+	st, err := statestore.Create(ctx, k.config, nil)
+	if err != nil {
+		return "", err
 	}
-	now := time.Now().UTC().Truncate(time.Second)
-	from, exported := backup, export.Time
-	if present != nil && present.Version >= backup.Version {
-		from, exported = inline, now
-		if damaged {
-			from.Machines, from.JoinTokens, from.UsedTokens = backup.Machines, backup.JoinTokens, backup.UsedTokens
-			from.Evictions, from.Registrations = backup.Evictions, backup.Registrations
+	defer st.Close()
+	for range 10 { // servers may be running
+		if report, err = r.write(ctx, st); !errors.Is(err, store.ErrConflict) {
+			break
 		}
 	}
-	next, err := from.ReissueBy(max(version, versionAt(now)),
-		document.Import{Time: now, Actor: restoreActor, Exported: exported})
+	return report, err
+}
+
+// dataOf returns the backup in a Secret, or its first part.
+func dataOf(source *corev1.Secret) []byte {
+	if len(source.Data) != 1 {
+		return nil
+	}
+	return slices.Collect(maps.Values(source.Data))[0]
+}
+
+// restoredAt returns when the backup that a Secret now holds was restored, or "". `kubectl apply` can put another
+// backup into a Secret and leave its annotations.
+func restoredAt(source *corev1.Secret) string {
+	if hash := source.Annotations[usedData]; hash != "" && dataOf(source) != nil &&
+		hash != document.Hash(dataOf(source)) {
+		return ""
+	}
+	return source.Annotations[usedAt]
+}
+
+// checkRestored checks a Secret that an earlier release has marked as restored. That release did not record the data,
+// and could mark a backup that it had ignored.
+func (k *cluster) checkRestored(ctx context.Context, c Config, source *corev1.Secret, sealer *keys.Sealer) error {
+	if source.Annotations[usedData] != "" {
+		return nil
+	}
+	_, backup, err := k.openRestore(ctx, c, dataOf(source), sealer)
+	if err != nil {
+		return nil // the sealing key may have been rotated since
+	}
+	state, err := openState(ctx, c, sealer)
 	if err != nil {
 		return err
 	}
-	var kept []string
-	if present != nil && from == backup {
-		kept = document.KeepExport(next, inline)
+	if r := recovery.Compare(backup, state); r.Precedes() || r == recovery.Unknown && backup.Version < state.Version {
+		return nil
 	}
-	// Which volumes survive is unknown here. A server that has its log revives its entry, one without registers anew,
-	// and rotations do not wait for those that never start.
-	for i := range next.Logs {
-		if next.Logs[i].DeclaredDead == nil {
-			next.Logs[i].DeclaredDead = &now
-		}
-	}
-	if next, err = rows.Stage(ctx, st, next, present); err != nil {
-		return err
-	}
-	data, err := next.Encode(sealer)
-	if err != nil {
-		return err
-	}
-	if present == nil {
-		err = st.Create(ctx, next.Version, data)
-	} else {
-		err = st.Replace(ctx, version, next.Version, data)
-	}
-	if err != nil {
-		return err
-	}
-	if from == inline {
-		fmt.Fprintf(out, "Keeping the existing CA of %s, which is no older than the backup.\n", c.Domain)
-	} else {
-		fmt.Fprintf(out, "Restored the CA of %s from the backup of %s.\n", c.Domain, text.Time(export.Time))
-	}
-	if damaged {
-		fmt.Fprintln(out, "The stored machines and registrations were damaged; those of the backup replace them.")
-		fmt.Fprintln(out, "Repeat the evictions and deletions made after the backup.")
-	}
-	for _, what := range kept {
-		fmt.Fprintf(out, "  kept: %s\n", what)
-	}
-	return nil
+	return fmt.Errorf("the state does not descend from the backup in Secret %s/%s, although that is marked as "+
+		"restored; to restore it, delete the Secret and create it again (docs/recovery.md), and otherwise only "+
+		"delete it", c.Namespace, c.RestoreFrom)
 }
 
-// versionAt returns a version whose epoch counts minutes. Surviving volumes and agents may have seen an earlier restore
-// that the backup predates, and Prepare cannot ask them, so only the clock orders restores.
-func versionAt(now time.Time) uint64 {
-	return uint64(max(0, now.Sub(time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC))/time.Minute)) << 32
-}
-
-// sameCA reports whether two documents share a bundle key or an authority.
-func sameCA(a, b *document.Document) bool {
-	for name, x := range a.Domains {
-		y := b.Domains[name]
-		if y == nil {
-			continue
-		}
-		if key := x.PublicBundleKey(); key != nil && bytes.Equal(key, y.PublicBundleKey()) {
-			return true
-		}
-		for _, authority := range x.Authorities {
-			if y.Get(authority.Kind, authority.ID) != nil {
-				return true
-			}
-		}
+// openLatest returns the cluster's latest backup, or nil if there is none.
+func (k *cluster) openLatest(ctx context.Context, c Config, sealer *keys.Sealer) (*document.Document, error) {
+	latest := new(corev1.Secret)
+	if found, err := k.get(ctx, "secrets", c.BackupNamespace, layout.LatestBackup, latest); !found {
+		return nil, err
 	}
-	return false
+	packed, err := k.readBackup(ctx, c.BackupNamespace, latest)
+	if err != nil {
+		return nil, err
+	}
+	_, doc, err := exportfile.Open(packed, sealer)
+	return doc, err
 }
 
 // auditRestore records a restore in the audit log of a server that has not run since. Prepare has no audit log.

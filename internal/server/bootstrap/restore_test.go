@@ -343,7 +343,12 @@ func TestBackupAndRestore(t *testing.T) {
 	r.loseState()
 	r.fails(r.prepare(layout.RestoreSecret), "was already restored")
 
+	r.check(r.restore(first))
+	r.laterBackups(first)
+
 	t.Log("a state with many machines")
+	r.loseState()
+	r.remove(r.c.BackupNamespace, layout.LatestBackup)
 	r.check(r.restore(first))
 	r.largeState()
 }

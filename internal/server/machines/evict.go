@@ -42,7 +42,7 @@ func (s Service) EvictMachine(
 			return fmt.Errorf("no machine is enrolled as %s; `chancery machine list` prints them, and `chancery "+
 				"revoke --node %s` revokes the SVIDs of a former one", name, node)
 		}
-		rows.Machines.Delete(tx, name)
+		rows.Evict(tx, name, m, time.Now())
 		for _, t := range rows.JoinTokens.Find(tx, rows.UnusedFor(name)) { // it would let the machine back in
 			rows.JoinTokens.Delete(tx, t.Name)
 		}

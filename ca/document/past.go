@@ -1,0 +1,66 @@
+package document
+
+import (
+	"slices"
+	"time"
+)
+
+// maxPastTaints limits the rotations beyond MaxPast that are remembered because they tainted an authority. Once a
+// compromised root is removed, they are the only record that keeps a restore from bringing it back.
+const maxPastTaints = 54
+
+// trimPast forgets the oldest rotations.
+func (s *DomainState) trimPast() {
+	if len(s.Past) <= MaxPast {
+		return
+	}
+	older := slices.DeleteFunc(s.Past[MaxPast:], func(r PastRotation) bool { return len(r.tainted()) == 0 })
+	s.Past = s.Past[:MaxPast+min(len(older), maxPastTaints)]
+}
+
+// tainted returns the kinds and IDs of the authorities that the rotation gave up as compromised.
+func (r *PastRotation) tainted() []string {
+	root, issuer := string(KindRoot), string(KindIssuer)
+	var keys []string
+	switch {
+	case r.Outcome == OutcomePreempted:
+		keys = []string{root + r.FromRoot, issuer + r.FromIssuer, root + r.ToRoot, issuer + r.ToIssuer}
+	case r.Reason == ReasonCompromised && !r.Back:
+		keys = []string{root + r.FromRoot, issuer + r.FromIssuer}
+	}
+	return slices.DeleteFunc(keys, func(key string) bool { return key == root || key == issuer })
+}
+
+// rotations returns the past rotations, and the current one as if it were aborted.
+func (s *DomainState) rotations() []PastRotation {
+	if r := s.Rotation; r != nil {
+		return append([]PastRotation{{Rotation: *r, Ended: r.Since, Outcome: "aborted"}}, s.Past...)
+	}
+	return s.Past
+}
+
+// EverTainted is like Tainted, and includes the authorities that a rotation for a compromised key removes or removed.
+func (s *DomainState) EverTainted() map[string]*time.Time {
+	all := s.Tainted()
+	for _, r := range s.rotations() {
+		for _, key := range r.tainted() {
+			if all[key] == nil {
+				all[key] = &r.Started
+			}
+		}
+	}
+	return all
+}
+
+// keepPastTaints copies the rotations of a replaced state that tainted authorities which s does not know of. A later
+// restore may have those authorities.
+func (s *DomainState) keepPastTaints(replaced *DomainState) {
+	known := s.EverTainted()
+	for _, r := range replaced.rotations() {
+		if slices.ContainsFunc(r.tainted(), func(key string) bool { return known[key] == nil }) {
+			r.Deadline, r.Paused, r.Overrides, r.Migration = time.Time{}, nil, nil, nil
+			s.Past = append(slices.Clip(s.Past), r)
+		}
+	}
+	s.trimPast()
+}

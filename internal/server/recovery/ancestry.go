@@ -1,0 +1,100 @@
+// Package recovery compares the states of one CA, and computes the document that a restore stores. `state import` and
+// the chart's restore and backup share it.
+//
+// Versions do not order states, because a restore gives an old state a version above all others. Compare uses their
+// ancestry instead. The ancestry in a document is incomplete, so Merge keeps taints, revocations and recorded
+// evictions whatever Compare returns.
+package recovery
+
+import (
+	"bytes"
+
+	"github.com/chancery-project/chancery/ca/document"
+)
+
+// Relation says how one state is related to another.
+type Relation int
+
+// The relations of a state to another.
+const (
+	Unknown   Relation = iota // several restores lie between them, and a document records only the last
+	Same                      // the same version
+	Earlier                   // an ancestor of the other
+	Later                     // a descendant of the other
+	Forked                    // each has changes that the other lacks
+	Unrelated                 // of another CA
+)
+
+// Precedes reports whether the other state has all of this one's changes.
+func (r Relation) Precedes() bool { return r == Earlier || r == Same }
+
+// Compare returns the relation of a to b.
+//
+// Only a rollback of the store and of all high-water marks forks a history without a restore. Compare takes such a fork
+// for a straight line if it is older than the hashes in a document, or if it replaced only the lower state's last
+// change: an export does not always have the stored bytes, so its own hash proves nothing.
+func Compare(a, b *document.Document) Relation {
+	switch {
+	case !sameCA(a, b):
+		return Unrelated
+	case a.Version <= b.Version:
+		return compareOrdered(a, b)
+	}
+	r := compareOrdered(b, a)
+	if r == Earlier {
+		return Later
+	}
+	return r
+}
+
+// compareOrdered is Compare for an a whose version is not above b's.
+func compareOrdered(a, b *document.Document) Relation {
+	if document.SameEpoch(a.Version, b.Version) {
+		switch {
+		case !sameImport(a.Imported, b.Imported): // restores into empty stores can choose the same epoch
+			return Forked
+		case a.Previous != "" && !b.Follows(a.Version-1, a.Previous):
+			return Forked
+		case a.Version < b.Version:
+			return Earlier
+		case a.By != b.By:
+			return Forked
+		}
+		return Same
+	}
+	switch from := b.Imported; {
+	case from == nil:
+		return Unknown
+	case a.Version > from.Version:
+		return Forked
+	case document.SameEpoch(a.Version, from.Version):
+		return Earlier
+	}
+	return Unknown
+}
+
+func sameImport(a, b *document.Import) bool {
+	if a == nil || b == nil {
+		return a == b
+	}
+	return a.Version == b.Version && a.Actor == b.Actor && a.Time.Equal(b.Time) && a.Exported.Equal(b.Exported)
+}
+
+// sameCA reports whether two documents share a bundle key or an authority.
+func sameCA(a, b *document.Document) bool {
+	for name, x := range a.Domains {
+		y := b.Domains[name]
+		if x == nil || y == nil {
+			continue
+		}
+		if key := x.PublicBundleKey(); key != nil && bytes.Equal(key, y.PublicBundleKey()) {
+			return true
+		}
+		for _, authority := range x.Authorities {
+			if y.Get(authority.Kind, authority.ID) != nil {
+				return true
+			}
+		}
+	}
+	return false
+}

@@ -1,0 +1,179 @@
+package recovery
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/klauspost/compress/zstd"
+
+	"github.com/chancery-project/chancery/ca/audit"
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/auditline"
+	"github.com/chancery-project/chancery/internal/sys"
+	"github.com/chancery-project/chancery/internal/text"
+)
+
+// Logged lists the changes since a time that an audit log records and that d lacks. It serves a restore whose store no
+// longer has them. The log is not authenticated, and has failed commands too, so its records are only reported. With an
+// error, the list has what could be read.
+func Logged(ctx context.Context, path string, since time.Time, d *document.Document) ([]string, error) {
+	h := history{d, map[string]string{}}
+	files, err := logFiles(path, since)
+	for _, file := range files {
+		err = errors.Join(err, readLog(ctx, file, func(r *audit.Record) {
+			if !r.Time.Before(since) {
+				h.add(r)
+			}
+		}))
+	}
+	return slices.Sorted(maps.Values(h.lost)), err
+}
+
+// segmentTime is the layout of the time in the name of a rotated audit log.
+const segmentTime = "20060102T150405.000Z"
+
+// logFiles returns the files that may have records since a time, oldest first. The file with the admin records of
+// pruned segments comes first, so that the segments repeat its records in the right order.
+func logFiles(path string, since time.Time) ([]string, error) {
+	files := []string{path + ".admin"}
+	entries, err := os.ReadDir(filepath.Dir(path))
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	for _, e := range entries {
+		stamp, ours := strings.CutPrefix(e.Name(), filepath.Base(path)+".")
+		rotated, err := time.Parse(segmentTime, strings.TrimSuffix(stamp, ".zst"))
+		if ours && err == nil && !rotated.Before(since) {
+			files = append(files, filepath.Join(filepath.Dir(path), e.Name()))
+		}
+	}
+	return append(files, path), err
+}
+
+// readLog calls each for the records of a file that may concern the state. It skips what is not a regular file.
+func readLog(ctx context.Context, path string, each func(*audit.Record)) error {
+	if info, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) || err == nil && !info.Mode().IsRegular() {
+		return nil
+	}
+	f, err := sys.OpenFile(path, os.O_RDONLY, 0)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	var in io.Reader = f
+	if strings.HasSuffix(path, ".zst") {
+		z, err := zstd.NewReader(f, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxWindow(8<<20))
+		if err != nil {
+			return err
+		}
+		defer z.Close()
+		in = z
+	}
+	err = auditline.Each(in, func(line []byte, _ int64) error {
+		_, event, _ := bytes.Cut(line, []byte(`"event":"`))
+		event, _, _ = bytes.Cut(event, []byte(`"`))
+		var r audit.Record
+		if slices.Contains([]audit.Event{audit.Admin, "enrolled", "purged"}, audit.Event(event)) &&
+			json.Unmarshal(line, &r) == nil {
+			each(&r)
+		}
+		return ctx.Err()
+	})
+	if err != nil {
+		return fmt.Errorf("reading %s: %w", path, err)
+	}
+	return nil
+}
+
+// The details of the records that change the state. TestRestoreNamesWhatItDrops runs the commands behind them.
+var (
+	machineDetail    = regexp.MustCompile(`^machine (\S+) \(UID (\S+)\)`)
+	evictDetail      = regexp.MustCompile(`^machine evict(?: --block-subject)? (\S+)$`)
+	createDetail     = regexp.MustCompile(`^registration (?:create|update (\S+) to) (\S+): (/\S*) on `)
+	deleteDetail     = regexp.MustCompile(`^registration delete "(\S+)"$`)
+	revokeDetail     = regexp.MustCompile(`^revoke ([^-].*) \(reason [^()]*\)$`)
+	restoreDetail    = regexp.MustCompile(`^restore (\S+)$`)
+	compromiseDetail = regexp.MustCompile(`^rotate start: rotation (\S+) of the \S+, reason compromised`)
+	jwtTaintDetail   = regexp.MustCompile(`^jwt taint "(\S+)"$`)
+)
+
+// history follows an audit log, and holds the latest change of each object that a document lacks.
+type history struct {
+	d    *document.Document
+	lost map[string]string // by the object
+}
+
+// set records the change of an object, which undoes its earlier one.
+func (h history) set(object string, lacks bool, format string, args ...any) {
+	if delete(h.lost, object); lacks {
+		h.lost[object] = fmt.Sprintf(format, args...)
+	}
+}
+
+func (h history) add(r *audit.Record) {
+	if r.Event != audit.Admin {
+		if f := machineDetail.FindStringSubmatch(r.Detail); f != nil {
+			m := h.d.Machines[f[1]]
+			h.set("machine "+f[1], r.Event == "enrolled" && (m == nil || m.UID != f[2]), lostMachine+enrollAgain, f[1])
+		}
+		return
+	}
+	if f := evictDetail.FindStringSubmatch(r.Detail); f != nil {
+		h.set("machine "+f[1], h.d.Machines[f[1]] != nil, lostEviction, f[1])
+	}
+	if f := createDetail.FindStringSubmatch(r.Detail); f != nil {
+		h.deleted(f[1])
+		h.set("registration "+f[2], h.d.Registrations[f[2]] == nil, lostRegistration+createAgain, f[2], f[3])
+	}
+	if f := deleteDetail.FindStringSubmatch(r.Detail); f != nil {
+		h.deleted(f[1])
+	}
+	for _, s := range h.d.Domains {
+		h.addTrust(s, r)
+	}
+}
+
+func (h history) deleted(id string) {
+	if delete(h.lost, "registration "+id); h.d.Registrations[id] != nil {
+		h.set("registration "+id, true, lostDeletion, id, h.d.Registrations[id].Path)
+	}
+}
+
+// addTrust handles the records of revocations and taints.
+func (h history) addTrust(s *document.DomainState, r *audit.Record) {
+	revoked := func(what string) bool {
+		return slices.ContainsFunc(s.Revocations, func(v document.Revocation) bool {
+			return v.Restored == nil && v.Predicate.String() == what
+		})
+	}
+	if f := revokeDetail.FindStringSubmatch(r.Detail); f != nil {
+		h.set("revocation "+f[1], !revoked(f[1]), "the revocation of %s by %s at %s: revoke it again", f[1], r.Actor,
+			text.Time(r.Time))
+	}
+	if f := restoreDetail.FindStringSubmatch(r.Detail); f != nil {
+		h.set("revocation "+f[1], revoked(f[1]), lostRestoration, f[1])
+	}
+	if f := jwtTaintDetail.FindStringSubmatch(r.Detail); f != nil {
+		k := s.JWTKey(f[1])
+		h.set("JWT key "+f[1], k != nil && k.State != document.JWTTainted, "the taint of JWT key %s: taint it again",
+			f[1])
+	}
+	if f := compromiseDetail.FindStringSubmatch(r.Detail); f != nil {
+		known := s.Rotation != nil && s.Rotation.ID == f[1] ||
+			slices.ContainsFunc(s.Past, func(p document.PastRotation) bool { return p.ID == f[1] })
+		h.set("rotation "+f[1], !known, "the rotation of a COMPROMISED key at %s, so that key may be in use again: "+
+			"import a later export, or run `chancery rotate start --root --reason compromised`", text.Time(r.Time))
+	}
+}

@@ -38,6 +38,7 @@ func TestPlatforms(t *testing.T) {
 	})
 	t.Run("GKE", func(t *testing.T) { testGKE(t, w, current) })
 	t.Run("Fargate", func(t *testing.T) { testFargate(t, current) })
+	t.Run("the hook follows the servers", func(t *testing.T) { testPrepareFollowsServers(t, w) })
 	t.Run("OpenShift", func(t *testing.T) { testOpenShift(t, w, released) })
 	t.Run("Autopilot", func(t *testing.T) { testAutopilot(t, w, released) })
 	t.Run("EKS", func(t *testing.T) { testEKS(t, w) })

@@ -196,6 +196,9 @@ server:
   tolerations: []
   # Each key replaces that of the default, a podAntiAffinity that prefers separate nodes.
   affinity: {}
+  # Run the Jobs that can read the sealing key only on a node that has a server (docs/kubernetes-state.md). Turn this
+  # off where a node runs one pod, as on Fargate.
+  colocateJobs: true
   # Empty: prefer separate zones.
   topologySpreadConstraints: []
   # Each key replaces that of the defaults, which meet the restricted Pod Security Standard. They apply to Jobs too.

@@ -16,6 +16,15 @@ spec:
       serviceAccountName: chancery-init
       automountServiceAccountToken: true
       enableServiceLinks: false
+      # It has the sealing key, so it runs beside a server. While there is none, it matches itself and may use any node:
+      # give it the same nodeSelector as the StatefulSet.
+      affinity:
+        podAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+          - topologyKey: kubernetes.io/hostname
+            labelSelector:
+              matchExpressions:
+              - {key: app.kubernetes.io/name, operator: In, values: [chancery, chancery-init]}
       securityContext:
         runAsNonRoot: true
         runAsUser: 65532

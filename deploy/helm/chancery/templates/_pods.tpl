@@ -55,15 +55,89 @@ nodeSelector: {{ toJson .nodeSelector }}
 tolerations: {{ toJson .tolerations }}
 {{- end }}
 
-{{/* Jobs run where servers may, but not in a system class: a hook runs before the ResourceQuota that GKE requires. */}}
-{{- define "chancery.jobScheduling" -}}
+{{/*
+Jobs run where servers may, but not in a system class: a hook runs before the ResourceQuota that GKE requires. A pod
+that can read the sealing key must use chancery.besideServer instead. Returns JSON.
+*/}}
+{{- define "chancery.jobPlacement" -}}
 {{- $server := .Values.server }}
 {{- if hasPrefix "system-" ($server.priorityClassName | default "") }}
 {{- $server = omit $server "priorityClassName" }}
 {{- end }}
-{{- include "chancery.scheduling" $server }}
-{{- with ($server.affinity).nodeAffinity }}
-affinity: {nodeAffinity: {{ toJson . }}}
+{{- $spec := include "chancery.scheduling" $server | fromYaml }}
+{{- with ($server.affinity).nodeAffinity }}{{ $_ := set $spec "affinity" (dict "nodeAffinity" .) }}{{ end }}
+{{- toJson $spec }}
+{{- end }}
+
+{{- define "chancery.jobScheduling" -}}
+{{- include "chancery.jobPlacement" . | fromJson | toYaml }}
+{{- end }}
+
+{{/* Empty for false. */}}
+{{- define "chancery.colocateJobs" -}}
+{{- if ne (toString .Values.server.colocateJobs) "false" }}true{{ end }}
+{{- end }}
+
+{{/*
+Takes a list of the root context and of applications' names, and requires a node with a pod of one of them. Root on a
+node can read the Secrets and tokens of its pods. If the list has the pod's own application and no such pod has a node
+yet, Kubernetes waives the requirement.
+*/}}
+{{- define "chancery.besideServer" -}}
+{{- $spec := include "chancery.jobPlacement" (first .) | fromJson }}
+{{- if include "chancery.colocateJobs" (first .) }}
+{{- $names := dict "key" "app.kubernetes.io/name" "operator" "In" "values" (rest .) }}
+{{- $term := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" (dict "matchExpressions" (list $names)) }}
+{{- $required := dict "requiredDuringSchedulingIgnoredDuringExecution" (list $term) }}
+{{- $_ := set $spec "affinity" (set ($spec.affinity | default dict) "podAffinity" $required) }}
+{{- $cordon := dict "key" "node.kubernetes.io/unschedulable" "operator" "Exists" "effect" "NoSchedule" }}
+{{- if not (has "chancery-prepare" (rest .)) }}{{/* which may run without a server, and then on no cordoned node */}}
+{{- $_ := set $spec "tolerations" (append ($spec.tolerations | default list) $cordon) }}
+{{- end }}
+{{- end }}
+{{- toYaml $spec }}
+{{- end }}
+
+{{/*
+Places chancery-prepare. If Helm can see servers on ready nodes, it names those nodes, whatever the new values select:
+an upgrade may be moving the servers away from them. If all their nodes are lost, the Job runs where their successors
+will. Otherwise the scheduler decides whether there is a server.
+*/}}
+{{- define "chancery.prepareScheduling" -}}
+{{- $placed := false }}
+{{- $terms := list }}
+{{- $tolerations := list }}
+{{- if include "chancery.colocateJobs" . }}
+{{- range $pod := (lookup "v1" "Pod" .Release.Namespace "").items }}
+{{- /* A node can give any label to a mirror pod, but no service account. */}}
+{{- $server := eq ($pod.spec.serviceAccountName | default "") "chancery" }}
+{{- if and $server $pod.spec.nodeName (not (has ($pod.status).phase (list "Succeeded" "Failed"))) }}
+{{- $placed = true }}
+{{- $node := lookup "v1" "Node" "" $pod.spec.nodeName }}
+{{- range ($node.status).conditions }}
+{{- if and (eq .type "Ready") (eq .status "True") }}
+{{- $name := dict "key" "metadata.name" "operator" "In" "values" (list $pod.spec.nodeName) }}
+{{- $terms = append $terms (dict "matchFields" (list $name)) }}
+{{- $tolerations = concat $tolerations ($pod.spec.tolerations | default list) }}
+{{- range ($node.spec).taints }}
+{{- if eq .effect "NoSchedule" }}
+{{- $tolerations = append $tolerations (dict "key" .key "operator" "Exists" "effect" .effect) }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- if $terms }}
+{{- $spec := omit (include "chancery.jobPlacement" . | fromJson) "nodeSelector" }}
+{{- $required := dict "requiredDuringSchedulingIgnoredDuringExecution" (dict "nodeSelectorTerms" (uniq $terms)) }}
+{{- $_ := set $spec "affinity" (dict "nodeAffinity" $required) }}
+{{- toYaml (set $spec "tolerations" (uniq $tolerations)) }}
+{{- else if $placed }}
+{{- include "chancery.jobScheduling" . }}
+{{- else }}
+{{- include "chancery.besideServer" (list . "chancery" "chancery-prepare") }}
 {{- end }}
 {{- end }}
 

@@ -74,7 +74,7 @@ spec:
           serviceAccountName: chancery-backup
           automountServiceAccountToken: true
           imagePullSecrets: {{ toJson .Values.imagePullSecrets }}
-          {{- include "chancery.jobScheduling" . | nindent 10 }}
+          {{- include "chancery.besideServer" (list . "chancery") | nindent 10 }}
           securityContext: {{ include "chancery.podSecurityContext" . }}
           containers:
           - name: backup

@@ -17,7 +17,7 @@ template:
     restartPolicy: Never
     serviceAccountName: chancery-prepare
     imagePullSecrets: {{ toJson .Values.imagePullSecrets }}
-    {{- include "chancery.jobScheduling" . | nindent 4 }}
+    {{- include "chancery.prepareScheduling" . | nindent 4 }}
     securityContext: {{ include "chancery.podSecurityContext" . }}
     containers:
     - name: prepare

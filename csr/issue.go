@@ -52,6 +52,11 @@ type Config struct {
 	Bundles *answers.Bundles
 	// Tainted reports whether the key of a root or an issuer is tainted. Optional.
 	Tainted func(*x509.Certificate) bool
+	// OwnIssuer reports whether a certificate has the key of one of this CA's issuers, which alone issue SVIDs that
+	// authenticate callers. If it is nil, any issuer under the roots counts.
+	OwnIssuer func(*x509.Certificate) bool
+	// Endorse returns the bundle key's endorsement of the server's certificate, for clients that ask for it. Optional.
+	Endorse func(*x509.Certificate) []byte
 	// MaxConnectionAge is the age, within 10%, at which a caller is asked to reconnect. Sync streams close earlier. 0
 	// means agents.DefaultMaxAge.
 	MaxConnectionAge time.Duration
@@ -92,6 +97,8 @@ type Service struct {
 	chains      IssuerCache
 	bundles     *answers.Bundles
 	tainted     func(*x509.Certificate) bool
+	ownIssuer   func(*x509.Certificate) bool   // may be nil
+	endorse     func(*x509.Certificate) []byte // may be nil
 	revocations func() *revocation.Set
 	agents      *agents.Hub
 	ledger      *evidence.Ledger
@@ -138,6 +145,7 @@ func NewService(c Config) (*Service, error) {
 		maxAge: c.MaxConnectionAge, drainDelay: c.DrainDelay, outgoing: c.Outgoing, minTLS: c.MinTLSVersion,
 		revocations: c.Revocations, agents: c.Agents, ledger: c.Agents.Ledger(), checkpoints: c.Checkpoints,
 		bundles: c.Bundles, tainted: c.Tainted, machines: c.Machines, observer: c.Observer, names: c.Names,
+		ownIssuer: c.OwnIssuer, endorse: c.Endorse,
 		present: c.Present, issuers: c.Issuers, aliases: c.Aliases, profile: c.Profile, clusters: c.Clusters,
 		admission: admission.New(c.Admission),
 		log:       c.Log, sampler: c.Sampler, logger: c.Logger, metrics: c.Metrics,

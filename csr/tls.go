@@ -17,6 +17,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/internal/pki"
+	"github.com/chancery-project/chancery/internal/pki/endorsement"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -60,7 +61,7 @@ func (s *Service) tlsConfig(own func() *trust.Identity) *tls.Config {
 		if addr, ok := hello.Conn.LocalAddr().(connAddr); ok {
 			addr.conn.presented = id
 		}
-		return id.TLSCertificate(), nil
+		return endorsement.Attach(id.TLSCertificate(), hello, s.endorse), nil
 	}
 	return config
 }

@@ -4,9 +4,10 @@ import (
 	"bytes"
 	"crypto/ed25519"
 	"crypto/sha256"
-	"encoding/hex"
 	"errors"
 	"fmt"
+
+	"github.com/chancery-project/chancery/internal/pki/endorsement"
 )
 
 // MaxSignedBundle and MaxSignedFederation bound the bytes that are signed, and verified.
@@ -94,10 +95,7 @@ func verifySigned(what, prefix string, most int, content, signature, key []byte,
 }
 
 // KeyFingerprint returns a prefix of a bundle key's SHA-256 in hex, for display and comparison.
-func KeyFingerprint(key []byte) string {
-	sum := sha256.Sum256(key)
-	return hex.EncodeToString(sum[:16])
-}
+func KeyFingerprint(key []byte) string { return endorsement.PinOf(key) }
 
 // BundleSigner signs local and federated bundles with one key.
 type BundleSigner struct{ key ed25519.PrivateKey }

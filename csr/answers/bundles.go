@@ -37,6 +37,8 @@ type Config struct {
 	// Signer returns the bundle signer, or why there is none. It returns the same pointer as long as the key is the
 	// same.
 	Signer func() (*trust.BundleSigner, error)
+	// ServersEndorsed reports whether clients must require servers that the bundle key endorses. Optional.
+	ServersEndorsed func() bool
 }
 
 // Bundles signs bundles with the bundle key. Its methods are safe for concurrent use. A nil *Bundles signs nothing.
@@ -47,9 +49,10 @@ type Bundles struct {
 
 // signed is the bundle that was signed last.
 type signed struct {
-	bundle  *trust.Bundle
-	by      *trust.BundleSigner
-	message *chanceryv1.SignedBundle
+	bundle   *trust.Bundle
+	by       *trust.BundleSigner
+	endorsed bool
+	message  *chanceryv1.SignedBundle
 }
 
 // NewBundles returns bundles that have not been signed yet.
@@ -66,10 +69,14 @@ func (s *Bundles) Signed(b *trust.Bundle) (*chanceryv1.SignedBundle, error) {
 	if err != nil {
 		return nil, err
 	}
-	if was := s.last.Load(); was != nil && was.by == by && (was.bundle == b || was.bundle.Generation() == b.Generation() && was.bundle.SameRoots(b)) {
+	endorsed := s.config.ServersEndorsed != nil && s.config.ServersEndorsed()
+	if was := s.last.Load(); was != nil && was.by == by && was.endorsed == endorsed &&
+		(was.bundle == b || was.bundle.Generation() == b.Generation() && was.bundle.SameRoots(b)) {
 		return was.message, nil
 	}
-	encoded, err := proto.Marshal(Roots(b))
+	roots := Roots(b)
+	roots.ServersEndorsed = endorsed
+	encoded, err := proto.Marshal(roots)
 	if err != nil {
 		return nil, fmt.Errorf("encoding a bundle: %w", err)
 	}
@@ -79,7 +86,7 @@ func (s *Bundles) Signed(b *trust.Bundle) (*chanceryv1.SignedBundle, error) {
 	}
 	x := by.Sign(encoded)
 	m := &chanceryv1.SignedBundle{Bundle: x.Bundle, Signature: x.Signature, Key: x.Key}
-	s.last.Store(&signed{b, by, m})
+	s.last.Store(&signed{b, by, endorsed, m})
 	return m, nil
 }
 

@@ -34,6 +34,9 @@ type AnchorConfig struct {
 	File   string // empty: memory only
 	Domain trust.Domain
 	Logger *slog.Logger // nil: nothing is logged
+	// RootsFile is the file with the configured roots, if any. If that name with .pin appended exists, it holds the CA
+	// pin, and only servers that this key has endorsed are trusted, even at first contact.
+	RootsFile string
 }
 
 // Anchor is an agent's pinned trust state: the bundle key pinned at the first contact with a verified server, and the
@@ -41,7 +44,8 @@ type AnchorConfig struct {
 // bundles are rejected, so an impostor cannot change the roots. It is not a trust anchor in the sense of RFC 5280. It
 // is safe for concurrent use.
 type Anchor struct {
-	config AnchorConfig
+	config   AnchorConfig
+	unpinned sync.Once // warns of a server that only a shared root identifies
 
 	mu     sync.Mutex // guards all below
 	key    ed25519.PublicKey
@@ -49,6 +53,8 @@ type Anchor struct {
 	bundle *trust.Bundle       // parsed from signed; nil before the first
 	left   [][sha256.Size]byte // roots removed from the bundle, newest last
 	dirty  bool                // there are unsaved changes
+
+	endorsed bool // signed requires servers that the key endorses
 }
 
 // anchorFile is the stored format.
@@ -103,7 +109,7 @@ func (a *Anchor) parse(data []byte) error {
 	if err := signed.Verify(nil); err != nil {
 		return err
 	}
-	bundle, err := a.read(signed)
+	bundle, endorsed, err := a.read(signed)
 	if err != nil {
 		return err
 	}
@@ -114,17 +120,18 @@ func (a *Anchor) parse(data []byte) error {
 		}
 		left = append(left, [sha256.Size]byte(l))
 	}
-	a.key, a.signed, a.bundle, a.left = signed.Key, signed, bundle, left
+	a.key, a.signed, a.bundle, a.endorsed, a.left = signed.Key, signed, bundle, endorsed, left
 	return nil
 }
 
-// read parses a signed bundle that was already verified.
-func (a *Anchor) read(s trust.SignedBundle) (*trust.Bundle, error) {
+// read parses a signed bundle that was already verified, and reports whether it requires endorsed servers.
+func (a *Anchor) read(s trust.SignedBundle) (_ *trust.Bundle, endorsed bool, _ error) {
 	var b chanceryv1.Bundle
 	if err := proto.Unmarshal(s.Bundle, &b); err != nil {
-		return nil, fmt.Errorf("reading signed bundle: %w", err)
+		return nil, false, fmt.Errorf("reading signed bundle: %w", err)
 	}
-	return ParseBundle(a.config.Domain, &b)
+	bundle, err := ParseBundle(a.config.Domain, &b)
+	return bundle, b.GetServersEndorsed(), err
 }
 
 // maxMigrationBundles limits the CA's other trust domains.
@@ -280,7 +287,8 @@ func (a *Anchor) take(s trust.SignedBundle) (b *trust.Bundle, news bool, err err
 		}
 		return nil, false, err
 	}
-	if b, err = a.read(s); err != nil {
+	b, endorsed, err := a.read(s)
+	if err != nil {
 		return nil, false, err
 	}
 	if a.bundle != nil {
@@ -299,9 +307,10 @@ func (a *Anchor) take(s trust.SignedBundle) (b *trust.Bundle, news bool, err err
 		a.config.Logger.Info("pinned the bundle key",
 			"key", trust.KeyFingerprint(s.Key), "trust_domain", a.config.Domain.String(), "file", a.config.File)
 	}
-	if news {
+	// Within a generation the requirement is only ever added, because anyone can replay the bundle from before it.
+	if news || endorsed && !a.endorsed {
 		a.leave(b)
-		a.key, a.signed, a.bundle, a.dirty = bytes.Clone(s.Key), s, b, true
+		a.key, a.signed, a.bundle, a.endorsed, a.dirty = bytes.Clone(s.Key), s, b, endorsed, true
 	}
 	a.save()
 	return b, news, nil

@@ -3,6 +3,7 @@ package client
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	mrand "math/rand/v2"
 	"net"
@@ -167,7 +168,7 @@ func (f Failures) Unwrap() []error {
 }
 
 // Untrusted is the error for a server whose certificate is not under a known root: the agent or the server has missed a
-// change of roots.
+// change of roots. It is also the error for a server that the bundle key has not endorsed.
 type Untrusted struct {
 	Err   error  // of the call
 	Cause error  // of the verification
@@ -176,6 +177,9 @@ type Untrusted struct {
 
 // Error includes the remedy.
 func (u *Untrusted) Error() string {
+	if cause, is := errors.AsType[*unendorsed](u.Cause); is {
+		return cause.Error()
+	}
 	file := u.File
 	if file == "" {
 		file = "the agent's serverRoots"

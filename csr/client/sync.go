@@ -261,6 +261,7 @@ func (c *Client) follow(ctx context.Context, conn *grpc.ClientConn, s SyncConfig
 			}
 		case <-again.C:
 			w.retry()
+			w.recheckEndorsement()
 		case err := <-ended:
 			return began, refusedBy(err)
 		case <-s.Reconnect:
@@ -521,11 +522,32 @@ func (w *syncStream) reverifyServer() {
 	info, _ := p.AuthInfo.(credentials.TLSInfo)
 	_, _, err = trust.Verify(info.State.PeerCertificates, bundle.Of, time.Now())
 	if _, ended := errors.AsType[x509.CertificateInvalidError](err); err != nil && !ended {
-		w.Client.config.Logger.Info("the server's certificate on this stream is no longer trusted; reconnecting",
-			"reason", err.Error())
-		w.leave()
-		w.distrusted = time.After(mrand.N(cmp.Or(w.Client.config.behind, leaveSpread)))
+		w.distrust(err)
 	}
+}
+
+// recheckEndorsement leaves a server that was accepted before an endorsement was required, and that has none.
+func (w *syncStream) recheckEndorsement() {
+	if w.leave == nil || w.distrusted != nil {
+		return
+	}
+	p, ok := peer.FromContext(w.stream.Context())
+	if !ok {
+		return
+	}
+	info, _ := p.AuthInfo.(credentials.TLSInfo)
+	err := w.Client.config.Anchor.VerifyEndorsement(info.State)
+	if _, is := errors.AsType[*unendorsed](err); is {
+		w.distrust(err)
+	}
+}
+
+// distrust stops further calls over the stream's connection, and closes the stream soon.
+func (w *syncStream) distrust(why error) {
+	w.Client.config.Logger.Info("the server's certificate on this stream is no longer trusted; reconnecting",
+		"reason", why.Error())
+	w.leave()
+	w.distrusted = time.After(mrand.N(cmp.Or(w.Client.config.behind, leaveSpread)))
 }
 
 // late returns a timer for leaving a stale server, or nil if the server is current.

@@ -130,7 +130,9 @@ func (s *Settings) newMode(c KeeperConfig, reg prometheus.Registerer) (mode, err
 
 // open loads the state that persists across restarts.
 func (s *Settings) open(logger *slog.Logger) (*consumers.Table, *client.Anchor, error) {
-	kept, err := client.OpenAnchor(client.AnchorConfig{File: s.Bundle, Domain: s.domain, Logger: logger})
+	kept, err := client.OpenAnchor(client.AnchorConfig{
+		File: s.Bundle, Domain: s.domain, Logger: logger, RootsFile: s.ServerRoots,
+	})
 	if err != nil {
 		return nil, nil, s.configError(fmt.Errorf("bundle: %w", err))
 	}

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/pki/endorsement"
 	"github.com/chancery-project/chancery/internal/server/admin/access"
 	"github.com/chancery-project/chancery/internal/server/admin/remote"
 	"github.com/chancery-project/chancery/internal/server/distribution"
@@ -18,6 +19,7 @@ type adminAccess struct {
 	guard    *access.Guard
 	service  *remote.Service
 	listener *remote.Listener // set by Listen; nil if not configured
+	endorse  endorsement.Func
 	second   secondCertificate
 }
 
@@ -36,14 +38,14 @@ func (s *core) openAccess(d *distribution.Distributor) (*adminAccess, error) {
 	c := s.settings
 	svids := &remote.SVIDs{
 		Settings: c.remote, Domain: c.domain, Document: s.authority.Document, Revocations: d.Revoked,
-		Tainted: d.Tainted,
+		Tainted: d.Tainted, OwnIssuer: d.OwnIssuer,
 	}
 	svids.Warn(s.logger)
 	authenticators, err := c.authenticators(svids)
 	if err != nil {
 		return nil, err
 	}
-	a := &adminAccess{settings: c.remote}
+	a := &adminAccess{settings: c.remote, endorse: d.Endorse}
 	a.guard = access.NewGuard(access.GuardConfig{
 		Authenticators: authenticators, Log: s.log, Logger: s.logger, Metrics: s.registry,
 	})
@@ -56,7 +58,7 @@ func (s *core) openAccess(d *distribution.Distributor) (*adminAccess, error) {
 
 // Listen implements listener.
 func (a *adminAccess) Listen() (err error) {
-	a.listener, err = remote.Listen(a.settings)
+	a.listener, err = remote.Listen(a.settings, a.endorse)
 	return err
 }
 

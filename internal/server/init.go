@@ -20,6 +20,7 @@ import (
 	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/internal/pki"
+	"github.com/chancery-project/chancery/internal/pki/endorsement"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -97,6 +98,10 @@ func InitWithRoots(ctx context.Context, s *Settings, roots []*x509.Certificate, 
 	fmt.Fprintf(out, "Created the authorities of trust domain %s in %s.\n", s.domain, s.stateStore)
 	s.printWarnings(out, doc, roots)
 	fmt.Fprintf(out, "Agents need the roots in %s (serverRoots).\n", s.rootsFile())
+	if doc.ServerPin(s.domain) != "" && doc.Of(s.domain).MayShareRoot(time.Now()) {
+		fmt.Fprintf(out, "Copy %s with them, so that no other CA under these roots can pose as a server.\n",
+			endorsement.PinFile(s.rootsFile()))
+	}
 	if s.Issuer == nil {
 		fmt.Fprintln(out, s.keys.Describe(fmt.Sprintf("Private keys are stored in %s, sealed with %s.",
 			s.stateStore, s.State.SealingKey)))
@@ -162,13 +167,16 @@ func repairExisting(ctx context.Context, s *Settings, st store.Store, data []byt
 	return have
 }
 
-// WriteRoots writes a document's roots to roots.pem, for agents.
+// WriteRoots writes a document's roots to roots.pem, and its CA pin to roots.pem.pin, for agents.
 func (s *Settings) WriteRoots(doc *authority.Document) error {
 	bundle, err := doc.Bundle(s.domain)
 	if err != nil {
 		return err
 	}
 	path := s.rootsFile() // a server and a command may write it at the same time
+	if err := writePin(path, doc.ServerPin(s.domain)); err != nil {
+		return err
+	}
 	if err := durable.ReplaceShared(path, trust.EncodeCertificates(bundle.All()...), 0o644); err != nil {
 		return fmt.Errorf("writing %s: %w; `chancery authority show -c %s -o pem` prints them", path, err, s.file)
 	}

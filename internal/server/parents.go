@@ -95,10 +95,14 @@ func (p *ParentSettings) open(e ParentEnv) (renewal.Parent, error) {
 		}
 		return parentfiles.New(cfg), nil
 	case "chancery":
+		anchor, err := client.OpenAnchor(client.AnchorConfig{
+			Domain: e.Domain, Logger: e.Logger, RootsFile: c.Chancery.ServerRoots,
+		})
 		return client.NewParent(client.Config{
 			Servers: []string{c.Chancery.Server}, Domain: e.Domain, Roots: client.RootsFile(c.Chancery.ServerRoots),
 			Token: client.TokenFile(c.Chancery.TokenFile), Cluster: c.Chancery.Cluster, TTL: p.lifetime,
-		}), nil
+			Anchor: anchor,
+		}), err
 	case "certManager":
 		api, err := kube.Config(c.CertManager.Kubeconfig)
 		if err != nil {

@@ -11,7 +11,7 @@ import (
 func (s *core) openPublishing(d *distribution.Distributor) (*publishing.Publisher, error) {
 	p, err := s.settings.publishing.Open(publishing.Env{
 		Bundle: func() (*trust.Bundle, error) { return s.authority.Document().Bundle(s.settings.domain) },
-		Drives: s.authority.Drives, Logger: s.logger, Metrics: s.registry,
+		Drives: s.authority.Drives, Pin: d.ServerPin, Logger: s.logger, Metrics: s.registry,
 		LinkerdNamespace: s.settings.linkerd.Mesh.ControlNamespace,
 		Issuer:           s.authority.Issuer, MaxTTL: s.settings.profile.MaxTTL(), Ledger: d.Consumers(),
 		CRLs: func() (*trust.Bundle, siblings.Lists) {

@@ -21,6 +21,7 @@ type Contents struct {
 	Generation uint64
 	Roots      string // PEM, of the authority's domains
 	Bundle     string // of the present domain, as a SPIFFE bundle
+	Pin        string // the CA pin; empty while servers need no endorsement
 }
 
 // Of returns what is published of a bundle. Hint is how often readers should look again.

@@ -16,6 +16,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/durable"
 	"github.com/chancery-project/chancery/internal/api/accessv1"
+	"github.com/chancery-project/chancery/internal/pki/endorsement"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/sys"
 	"github.com/chancery-project/chancery/trust"
@@ -113,7 +114,29 @@ func (d Directory) Write(c *accessv1.AdminCertificate, key crypto.PublicKey) (*x
 	if err := replace(d.files().bundle, trust.EncodeCertificates(roots...)); err != nil {
 		return nil, err
 	}
+	if err := d.writePin(c.GetPin()); err != nil {
+		return nil, err
+	}
 	return chain[0], replace(d.files().cert, trust.EncodeCertificates(chain...))
+}
+
+// writePin stores the CA pin beside the roots, or removes the file if the server sent none.
+func (d Directory) writePin(pin string) error {
+	path := endorsement.PinFile(d.files().bundle)
+	if pin == "" {
+		if err := durable.RemoveFile(path); !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+		return nil
+	}
+	pin, err := endorsement.ParsePin(pin)
+	if err != nil {
+		return fmt.Errorf("the server's response: %w", err)
+	}
+	if have, _ := endorsement.ReadPin(d.files().bundle); have == pin {
+		return nil
+	}
+	return replace(path, []byte(pin+"\n"))
 }
 
 // refresh asks the server whether a rotation has outdated the files, and if so replaces them. Failed calls are ignored:
@@ -130,8 +153,11 @@ func (d Directory) refresh(ctx context.Context, conn *grpc.ClientConn, key crypt
 	ctx, cancel := context.WithTimeout(ctx, refreshTimeout)
 	defer cancel()
 	response, err := accessv1.NewAccessClient(conn).RefreshAdminCertificate(ctx, request)
-	if err != nil || len(response.GetChain()) == 0 {
+	switch {
+	case err != nil, len(response.GetChain()) == 0 && response.GetPin() == "":
 		return false, nil
+	case len(response.GetChain()) == 0: // a directory from before the upgrade gets its pin
+		return false, d.writePin(response.GetPin())
 	}
 	_, err = d.Write(response, key)
 	return err == nil, err

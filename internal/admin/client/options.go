@@ -14,6 +14,7 @@ const (
 	EnvKey         = "CHANCERY_ADMIN_KEY"
 	EnvBundle      = "CHANCERY_ADMIN_BUNDLE"
 	EnvID          = "CHANCERY_ADMIN_ID"
+	EnvCAPin       = "CHANCERY_ADMIN_CA_PIN"
 )
 
 // Options configure the connections to tls:// addresses. Empty fields are taken from the environment.

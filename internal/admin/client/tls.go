@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"os"
 	"slices"
 	"strconv"
 	"strings"
@@ -16,6 +17,7 @@ import (
 	"google.golang.org/grpc/connectivity"
 	"google.golang.org/grpc/credentials/insecure"
 
+	"github.com/chancery-project/chancery/internal/pki/endorsement"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -93,10 +95,46 @@ func verifyServer(chain []*x509.Certificate, want trust.ID, c *credential, from 
 	return nil
 }
 
+// pinOf returns the CA pin from the environment, or else from the file beside the roots. It is "" if neither has one.
+func pinOf(from source) (string, error) {
+	if value := os.Getenv(EnvCAPin); value != "" {
+		pin, err := endorsement.ParsePin(value)
+		if err != nil {
+			return "", fmt.Errorf("%s: %w", EnvCAPin, err)
+		}
+		return pin, nil
+	}
+	if f, ok := from.(files); ok {
+		return endorsement.ReadPin(f.bundle)
+	}
+	return "", nil
+}
+
+// sameIssuer reports whether a server's certificate was signed by the issuer of the client's own.
+func sameIssuer(server *x509.Certificate, c *credential) bool {
+	return slices.ContainsFunc(slices.Concat(c.chain[1:], c.rootsOf(c.id.Domain())), func(x *x509.Certificate) bool {
+		return c.chain[0].CheckSignatureFrom(x) == nil && server.CheckSignatureFrom(x) == nil
+	})
+}
+
+// verifyCA checks that a verified server belongs to the pinned CA. Without a pin, any CA under the roots could have
+// issued its certificate, so it warns unless the client's own issuer did.
+func verifyCA(s tls.ConnectionState, pin string, c *credential, o Options) error {
+	if pin == "" && !sameIssuer(s.PeerCertificates[0], c) {
+		o.Warn(fmt.Errorf("the server has another issuer than your certificate, and only its root was verified; set "+
+			"%s to the output of `chancery machine ca-pin` to rule out another CA under that root", EnvCAPin))
+	}
+	return endorsement.Verify(s, pin)
+}
+
 // connect returns a ready gRPC connection that never reconnects. It does the handshake itself, because gRPC would
 // flatten the error.
 func connect(ctx context.Context, server string, o Options, c *credential, from source) (*grpc.ClientConn, error) {
 	want, err := serverID(o, c)
+	if err != nil {
+		return nil, err
+	}
+	pin, err := pinOf(from)
 	if err != nil {
 		return nil, err
 	}
@@ -105,11 +143,14 @@ func connect(ctx context.Context, server string, o Options, c *credential, from 
 	defer cancel()
 	var rejected error
 	raw, err := (&tls.Dialer{Config: &tls.Config{
-		MinVersion: tls.VersionTLS13, NextProtos: []string{"h2", text.Clip(ALPNDomain+want.Domain().String(), 255)},
+		MinVersion:           tls.VersionTLS13,
+		NextProtos:           []string{"h2", text.Clip(ALPNDomain+want.Domain().String(), 255), endorsement.ALPN},
 		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return own, nil },
 		InsecureSkipVerify:   true, // of the host name; VerifyConnection checks the chain and the SPIFFE ID
 		VerifyConnection: func(s tls.ConnectionState) error {
-			rejected = verifyServer(s.PeerCertificates, want, c, from)
+			if rejected = verifyServer(s.PeerCertificates, want, c, from); rejected == nil {
+				rejected = verifyCA(s, pin, c, o)
+			}
 			return rejected
 		},
 	}}).DialContext(ctx, "tcp", server)

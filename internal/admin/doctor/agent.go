@@ -27,6 +27,7 @@ import (
 	"github.com/chancery-project/chancery/csr/client"
 	"github.com/chancery-project/chancery/internal/admin/status"
 	"github.com/chancery-project/chancery/internal/agent"
+	"github.com/chancery-project/chancery/internal/pki/endorsement"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -197,14 +198,13 @@ func (e *agentExam) checkServer(ctx context.Context) {
 		return
 	}
 	// Like the agent, also trust its cached bundle, which may have newer roots or a migration's other trust domain.
-	cache := client.AnchorConfig{File: e.agent.Bundle, Domain: e.agent.Domain()}
-	if pinned, err := client.OpenAnchor(cache); err == nil {
-		e.cached = pinned.Bundle()
-	}
+	cache := client.AnchorConfig{File: e.agent.Bundle, Domain: e.agent.Domain(), RootsFile: e.agent.ServerRoots}
+	pinned, _ := client.OpenAnchor(cache) // it ignores a file that it cannot load
+	e.cached = pinned.Bundle()
 	unreachable := map[string]string{} // by address, why
 	all := e.agent.Addresses()
 	for _, addr := range all {
-		if why := e.tryServer(ctx, addr, bundle); why != "" {
+		if why := e.tryServer(ctx, addr, bundle, pinned); why != "" {
 			unreachable[addr] = why
 		}
 	}
@@ -220,7 +220,9 @@ func (e *agentExam) checkServer(ctx context.Context) {
 }
 
 // tryServer connects to one server. It returns why the server is unreachable, and adds findings for other problems.
-func (e *agentExam) tryServer(ctx context.Context, addr string, bundle *trust.Bundle) (unreachable string) {
+func (e *agentExam) tryServer(
+	ctx context.Context, addr string, bundle *trust.Bundle, pinned *client.Anchor,
+) (unreachable string) {
 	ctx, cancel := context.WithTimeout(ctx, agentTimeout)
 	defer cancel()
 	conn, err := new(net.Dialer).DialContext(ctx, "tcp", addr)
@@ -240,8 +242,12 @@ func (e *agentExam) tryServer(ctx context.Context, addr string, bundle *trust.Bu
 		}
 		return client.VerifyServer(cs.PeerCertificates, bundle)
 	}
-	config.NextProtos = []string{"h2"}
-	switch err := tls.Client(conn, config).HandshakeContext(ctx); {
+	config.NextProtos = []string{"h2", endorsement.ALPN}
+	session := tls.Client(conn, config)
+	if err = session.HandshakeContext(ctx); err == nil {
+		err = pinned.VerifyEndorsement(session.ConnectionState())
+	}
+	switch {
 	case ctx.Err() != nil:
 		return fmt.Sprintf("did not respond within %s", agentTimeout)
 	case err != nil:

@@ -38,7 +38,7 @@ func (f *fixture) serve(pod string, certificate *tls.Certificate) {
 	if certificate == nil {
 		return
 	}
-	l := must(remote.Listen(&remote.Settings{Listen: "127.0.0.1:0"}))
+	l := must(remote.Listen(&remote.Settings{Listen: "127.0.0.1:0"}, nil))
 	own := &trust.Identity{Chain: []*x509.Certificate{certificate.Leaf}, Key: certificate.PrivateKey.(crypto.Signer)}
 	ctx, cancel := context.WithCancel(f.t.Context())
 	done := make(chan error)

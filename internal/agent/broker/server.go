@@ -9,6 +9,7 @@ import (
 	"io"
 	"log/slog"
 	"net"
+	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -82,11 +83,12 @@ type Config struct {
 type Server struct {
 	config   Config
 	refusals *prometheus.CounterVec
+	issuers  issuers
 }
 
 // New returns a server that does nothing until Run.
 func New(c Config) *Server {
-	return &Server{c, promauto.With(c.Metrics).NewCounterVec(prometheus.CounterOpts{
+	return &Server{config: c, refusals: promauto.With(c.Metrics).NewCounterVec(prometheus.CounterOpts{
 		Name: "chancery_agent_broker_refusals_total",
 		Help: "Refused calls of the SPIFFE Broker API, by the reason that the broker was given.",
 	}, []string{"reason"})}
@@ -125,7 +127,8 @@ func methodLimits(name string) limits.Method {
 
 var errNoSVID = errors.New("the agent has no SVID of its own yet")
 
-// tls requires an SVID of this CA. Neither federated nor followed roots verify a broker.
+// tls requires an SVID under this CA's roots; checkIssuer then requires one of its issuers. Neither federated nor
+// followed roots verify a broker.
 func (s *Server) tls() *tls.Config {
 	c := trust.ServerTLS(s.config.Host.Own)
 	c.MinVersion = tls.VersionTLS12 // Envoy's default for clients
@@ -153,7 +156,9 @@ type transport struct {
 // connection is the result of a handshake.
 type connection struct {
 	credentials.TLSInfo
-	peer sds.Peer
+	peer      sds.Peer
+	raw       net.Conn
+	ownIssuer *atomic.Bool // the client's certificate was found to be from an issuer of this CA
 }
 
 func (t transport) ServerHandshake(raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
@@ -174,7 +179,7 @@ func (t transport) ServerHandshake(raw net.Conn) (net.Conn, credentials.AuthInfo
 		identified.Close()
 		return nil, nil, err
 	}
-	return conn, connection{info.(credentials.TLSInfo), peer}, nil
+	return conn, connection{info.(credentials.TLSInfo), peer, identified, new(atomic.Bool)}, nil
 }
 
 func (t transport) Clone() credentials.TransportCredentials {

@@ -18,6 +18,7 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/csr/client"
 	"github.com/chancery-project/chancery/internal/api/machinesv1"
+	"github.com/chancery-project/chancery/internal/pki/endorsement"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -31,7 +32,17 @@ const (
 type enrollment struct {
 	signed   *chanceryv1.SignedBundle
 	bundle   *trust.Bundle
+	endorsed bool // the server must be endorsed by the key that signed the bundle
 	response *machinesv1.EnrollResponse
+}
+
+// verify checks that a connection leads to a server of the CA that signed the bundle. The bundle is public, so having
+// sent it proves nothing.
+func (e *enrollment) verify(cs tls.ConnectionState) error {
+	if err := client.VerifyServer(cs.PeerCertificates, e.bundle); err != nil || !e.endorsed {
+		return err
+	}
+	return endorsement.Verify(cs, trust.KeyFingerprint(e.signed.GetKey()))
 }
 
 // enroll fetches the bundle without credentials, and sends the request on a second connection that the bundle verifies.
@@ -47,11 +58,7 @@ func (j *joiner) enroll(ctx context.Context, server string) (*enrollment, error)
 	}
 	ctx, cancel := context.WithTimeout(ctx, enrollTimeout)
 	defer cancel()
-	conn, err := dial(server, &tls.Config{
-		VerifyConnection: func(cs tls.ConnectionState) error {
-			return client.VerifyServer(cs.PeerCertificates, e.bundle)
-		},
-	})
+	conn, err := dial(server, &tls.Config{VerifyConnection: e.verify})
 	if err != nil {
 		return nil, err
 	}
@@ -84,18 +91,18 @@ func (j *joiner) fetchBundle(ctx context.Context, server string) (*enrollment, e
 		return nil, explain(err)
 	}
 	info, _ := from.AuthInfo.(credentials.TLSInfo)
-	chain := info.State.PeerCertificates
 	if j.roots != nil {
-		err = client.VerifyAnyServer(chain, j.roots)
-	} else if got := trust.KeyFingerprint(signed.GetKey()); got != j.pin {
+		err = client.VerifyAnyServer(info.State.PeerCertificates, j.roots)
+	}
+	if got := trust.KeyFingerprint(signed.GetKey()); err == nil && j.pin != "" && got != j.pin {
 		err = fmt.Errorf("it belongs to another CA: its pin is %s; expected %s", got, j.pin)
 	}
 	e := &enrollment{signed: signed}
 	if err == nil {
-		e.bundle, err = j.parseBundle(signed)
+		err = j.parseBundle(e)
 	}
 	if err == nil {
-		err = client.VerifyServer(chain, e.bundle)
+		err = e.verify(info.State)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("not trusted, so no credential was sent: %w", err)
@@ -103,33 +110,37 @@ func (j *joiner) fetchBundle(ctx context.Context, server string) (*enrollment, e
 	return e, nil
 }
 
-func (j *joiner) parseBundle(s *chanceryv1.SignedBundle) (*trust.Bundle, error) {
+// parseBundle completes an enrollment from its signed bundle.
+func (j *joiner) parseBundle(e *enrollment) error {
+	s := e.signed
 	err := trust.SignedBundle{Bundle: s.GetBundle(), Signature: s.GetSignature(), Key: s.GetKey()}.Verify(nil)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	var plain chanceryv1.Bundle
 	if err := proto.Unmarshal(s.GetBundle(), &plain); err != nil {
-		return nil, fmt.Errorf("reading signed bundle: %w", err)
+		return fmt.Errorf("reading signed bundle: %w", err)
 	}
 	if plain.GetGeneration() < j.generation {
-		return nil, trust.NewOlder(fmt.Sprintf("its bundle has generation %d, but the join token was created at %d",
+		return trust.NewOlder(fmt.Sprintf("its bundle has generation %d, but the join token was created at %d",
 			plain.GetGeneration(), j.generation))
 	}
 	domain := j.domain
 	if domain.IsZero() {
 		if domain, err = trust.ParseDomain(plain.GetTrustDomain()); err != nil {
-			return nil, err
+			return err
 		}
 	}
-	return client.ParseBundle(domain, &plain)
+	e.endorsed = j.endorsed || plain.GetServersEndorsed()
+	e.bundle, err = client.ParseBundle(domain, &plain)
+	return err
 }
 
 // dial leaves verification to the config's VerifyConnection or the caller: a server is identified by its SPIFFE ID, so
 // any address that reaches it works.
 func dial(server string, config *tls.Config) (*grpc.ClientConn, error) {
 	config.MinVersion, config.InsecureSkipVerify = tls.VersionTLS13, true
-	config.NextProtos = []string{"h2", chanceryv1.ALPNFollowsBundle}
+	config.NextProtos = []string{"h2", chanceryv1.ALPNFollowsBundle, endorsement.ALPN}
 	return grpc.NewClient("passthrough:///"+server, grpc.WithTransportCredentials(credentials.NewTLS(config)))
 }
 

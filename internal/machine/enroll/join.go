@@ -21,6 +21,7 @@ import (
 	"github.com/chancery-project/chancery/internal/api/machinesv1"
 	"github.com/chancery-project/chancery/internal/api/rpcerror"
 	"github.com/chancery-project/chancery/internal/backoff"
+	"github.com/chancery-project/chancery/internal/pki/endorsement"
 	"github.com/chancery-project/chancery/internal/strictjson"
 	"github.com/chancery-project/chancery/internal/sys"
 	"github.com/chancery-project/chancery/trust"
@@ -67,10 +68,11 @@ type Prover func(bundleKey, machineKey []byte) (*machinesv1.CertificateProof, er
 // joiner is one run of Join.
 type joiner struct {
 	servers     []string
-	pin         string              // empty if roots are set
-	roots       []*x509.Certificate // nil if pin is set
+	pin         string              // may be empty if roots are set
+	roots       []*x509.Certificate // may be nil if pin is set
 	domain      trust.Domain        // zero if unknown
 	generation  uint64              // of the oldest acceptable bundle
+	endorsed    bool                // the server must be endorsed, even if it replays a bundle that does not say so
 	certificate Prover
 	tpm         TPM
 	request     *machinesv1.EnrollRequest
@@ -144,9 +146,12 @@ func (o *Options) joiner() (j *joiner, err error) {
 		err = errors.New("to verify the server, give exactly one of the CA pin (`chancery machine ca-pin`) and a " +
 			"file with its roots")
 	case o.CAPin != "":
-		j.pin, err = parsePin(o.CAPin)
+		j.pin, err = endorsement.ParsePin(o.CAPin)
 	default:
-		j.roots, err = client.RootsFile(o.ServerRoots)()
+		if j.roots, err = client.RootsFile(o.ServerRoots)(); err == nil {
+			j.pin, err = endorsement.ReadPin(o.ServerRoots)
+			j.endorsed = j.pin != ""
+		}
 	}
 	if err != nil {
 		return nil, err
@@ -166,6 +171,7 @@ func (j *joiner) useToken(printed string) error {
 		j.servers = t.GetServers()
 	}
 	j.pin, j.generation, j.request.Credential = hex.EncodeToString(t.GetPin()), t.GetGeneration(), t.GetSecret()
+	j.endorsed = t.GetServersEndorsed()
 	return nil
 }
 

@@ -3,7 +3,6 @@ package enroll
 import (
 	"encoding/base64"
 	"encoding/binary"
-	"encoding/hex"
 	"errors"
 	"fmt"
 	"hash/crc32"
@@ -55,14 +54,4 @@ func ParseJoinToken(s string) (*machinesv1.JoinTokenContent, error) {
 		return nil, damaged
 	}
 	return t, nil
-}
-
-// parsePin normalizes a CA pin that a user typed.
-func parsePin(s string) (string, error) {
-	b, err := hex.DecodeString(strings.TrimSpace(s))
-	if err != nil || len(b) != pinSize {
-		return "", fmt.Errorf("invalid CA pin: expected the %d hex digits that `chancery machine ca-pin` prints",
-			2*pinSize)
-	}
-	return hex.EncodeToString(b), nil
 }

@@ -7,14 +7,16 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/internal/infile"
+	"github.com/chancery-project/chancery/internal/pki/endorsement"
 	"github.com/chancery-project/chancery/trust"
 )
 
-// RootsFile keeps the roots file for new agents in step with the authority document.
+// RootsFile keeps the roots file for new agents, and the pin file beside it, in step with the authority document.
 type RootsFile struct {
 	Path   string
 	Bundle func() (*trust.Bundle, error) // of the document
-	Write  func() error                  // writes the file
+	Pin    func() string                 // of the document; "" if there must be no pin file. May be nil
+	Write  func() error                  // writes both files
 	Logger *slog.Logger
 }
 
@@ -26,13 +28,15 @@ func (r RootsFile) Run(ctx context.Context) error {
 	ticker := time.NewTicker(rootsPollInterval)
 	defer ticker.Stop()
 	var written []byte // nil: not known
-	logged := false
+	writtenPin, logged := "", false
 	for {
 		b, err := r.Bundle()
 		if pem := []byte(nil); err == nil {
-			if pem = trust.EncodeCertificates(b.All()...); written == nil || !bytes.Equal(pem, written) {
-				if err = r.update(pem); err == nil {
-					written = pem
+			pin := r.pin()
+			if pem = trust.EncodeCertificates(b.All()...); written == nil || !bytes.Equal(pem, written) ||
+				pin != writtenPin {
+				if err = r.update(pem, pin); err == nil {
+					written, writtenPin = pem, pin
 				}
 			}
 		}
@@ -48,9 +52,18 @@ func (r RootsFile) Run(ctx context.Context) error {
 	}
 }
 
-// update writes the file unless it is current.
-func (r RootsFile) update(pem []byte) error {
-	if have, err := infile.Read(r.Path, len(pem)); err == nil && bytes.Equal(have, pem) {
+func (r RootsFile) pin() string {
+	if r.Pin == nil {
+		return ""
+	}
+	return r.Pin()
+}
+
+// update writes the files unless they are current.
+func (r RootsFile) update(pem []byte, pin string) error {
+	havePin, unreadable := endorsement.ReadPin(r.Path)
+	have, err := infile.Read(r.Path, len(pem))
+	if err == nil && bytes.Equal(have, pem) && unreadable == nil && havePin == pin {
 		return nil
 	}
 	if err := r.Write(); err != nil {

@@ -46,6 +46,8 @@ type snapshot struct {
 	signer  *trust.BundleSigner
 	noKey   error // why there is no signer
 	tainted map[string]bool
+	issuers map[string]bool // by public key, like tainted
+	pin     string          // see Document.ServerPin
 }
 
 // NewBundleSource returns a source.
@@ -61,7 +63,8 @@ func (s *BundleSource) of() *snapshot {
 		return was
 	}
 	td := s.config.Domain
-	k := &snapshot{doc: doc, noKey: ErrNoBundleKey}
+	k := &snapshot{doc: doc, noKey: ErrNoBundleKey, issuers: map[string]bool{}, tainted: map[string]bool{}}
+	k.pin = doc.ServerPin(td)
 	k.bundle, k.noRoots = doc.Bundle(td)
 	if was != nil && k.bundle != nil && k.bundle.SameRoots(was.bundle) &&
 		k.bundle.Generation() == was.bundle.Generation() {
@@ -78,14 +81,16 @@ func (s *BundleSource) of() *snapshot {
 		}
 		for i := range state.Authorities {
 			a := &state.Authorities[i]
-			if a.Tainted == nil {
+			cert, err := a.X509()
+			if err != nil { // then there is no bundle, and nothing verifies
 				continue
 			}
-			if k.tainted == nil {
-				k.tainted = map[string]bool{}
+			key := string(cert.RawSubjectPublicKeyInfo)
+			if a.Tainted != nil {
+				k.tainted[key] = true
 			}
-			if cert, err := a.X509(); err == nil { // else there is no bundle, and nothing verifies
-				k.tainted[string(cert.RawSubjectPublicKeyInfo)] = true
+			if a.Kind == document.KindIssuer {
+				k.issuers[key] = true
 			}
 		}
 	}
@@ -120,8 +125,7 @@ func (s *BundleSource) Key() (public []byte, err error) {
 
 // Tainted reports whether a certificate's key is that of an authority that is tainted.
 func (s *BundleSource) Tainted(cert *x509.Certificate) bool {
-	t := s.of().tainted
-	return t != nil && t[string(cert.RawSubjectPublicKeyInfo)]
+	return s.of().tainted[string(cert.RawSubjectPublicKeyInfo)]
 }
 
 // keyRetryInterval spaces the attempts to create the key, each of which is audited.

@@ -108,7 +108,9 @@ func Open(c Config) *Distributor {
 	})
 	d.service = new(siblings.Service)
 	d.siblings = siblings.Open(c.Siblings, siblings.Env{Dir: c.SiblingsDir, Bundle: d.source.Bundle, Logger: c.Logger})
-	d.bundles = answers.NewBundles(answers.Config{Bundle: d.source.Bundle, Signer: d.source.Signer})
+	d.bundles = answers.NewBundles(answers.Config{
+		Bundle: d.source.Bundle, Signer: d.source.Signer, ServersEndorsed: func() bool { return d.source.of().pin != "" },
+	})
 	d.ledger = evidence.New(d.consumers())
 	d.hub = agents.New(agents.Config{
 		Checkpoints: d.Checkpoints, Mark: d.mark, Seen: d.seen, Naming: c.Naming, Policies: c.Policies,

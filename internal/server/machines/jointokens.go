@@ -124,6 +124,7 @@ func (s Service) CreateJoinToken(
 	d, td := s.document(), s.env.Replica.Domain()
 	content.TrustDomain, content.Generation = d.Present(td).String(), d.Of(td).Generation
 	content.Pin, _ = hex.DecodeString(trust.KeyFingerprint(key))
+	content.ServersEndorsed = d.ServerPin(td) != ""
 	printed, err := enroll.EncodeJoinToken(content)
 	if err != nil {
 		return nil, status.Error(codes.InvalidArgument, err.Error())

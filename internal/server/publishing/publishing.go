@@ -11,6 +11,7 @@ import (
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/csr/evidence"
 	reach "github.com/chancery-project/chancery/internal/kube"
+	"github.com/chancery-project/chancery/internal/pki/endorsement"
 	"github.com/chancery-project/chancery/internal/server/siblings"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/publish"
@@ -20,6 +21,7 @@ import (
 // Env holds the parts of a server that a Publisher needs.
 type Env struct {
 	Bundle  func() (*trust.Bundle, error) // of the newest document
+	Pin     func() string                 // the CA pin, or ""
 	Drives  func() bool
 	Logger  *slog.Logger
 	Metrics prometheus.Registerer
@@ -48,7 +50,7 @@ func (p *Plan) Open(e Env) (*Publisher, error) {
 	}
 	c := kube.Config{
 		REST: cfg, HTTP: client, Bundle: e.Bundle, Drives: e.Drives, Manager: p.manager, Force: p.force,
-		Signer: p.signer, Lead: p.lead,
+		Signer: p.signer, Lead: p.lead, Pin: e.Pin,
 		Namespaces: p.selector, Required: p.neededByIstio, Hint: p.hint, Logger: e.Logger, Metrics: e.Metrics,
 	}
 	c.ConfigMaps = map[string][]kube.Key{}
@@ -59,6 +61,7 @@ func (p *Plan) Open(e Env) (*Publisher, error) {
 	}
 	if p.maps != nil {
 		c.ConfigMaps[p.maps.Name] = []kube.Key{{Name: "roots.pem", Of: roots},
+			{Name: endorsement.PinFile("roots.pem"), Of: func(c publish.Contents) string { return c.Pin }},
 			{Name: "bundle.json", Of: func(c publish.Contents) string { return c.Bundle }}}
 		if p.maps.Istio {
 			c.ConfigMaps[IstioName] = []kube.Key{{Name: "root-cert.pem", Of: roots}}

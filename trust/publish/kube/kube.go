@@ -47,6 +47,8 @@ type Config struct {
 	HTTP *http.Client
 	// Bundle returns the current roots. It is called every second.
 	Bundle func() (*trust.Bundle, error)
+	// Pin returns the CA pin, or "". It is called every second. Optional.
+	Pin func() string
 	// Drives reports whether this replica is the leader. It is called every second.
 	Drives func() bool
 	// Manager is our field manager.
@@ -71,7 +73,7 @@ type Config struct {
 	Metrics prometheus.Registerer
 }
 
-// Key is a key of a ConfigMap.
+// Key is a key of a ConfigMap. It is left out while its value is empty.
 type Key struct {
 	Name string
 	Of   func(publish.Contents) string
@@ -206,6 +208,9 @@ func (p *Publisher) look() bool {
 			p.config.Logger.Error("publishing roots failed", "reason", err.Error())
 		}
 		return false
+	}
+	if p.config.Pin != nil {
+		c.Pin = p.config.Pin()
 	}
 	p.failing.Store(nil)
 	was := p.want.Swap(&c)

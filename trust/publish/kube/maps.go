@@ -459,7 +459,9 @@ func (m *configMaps) wanted(c publish.Contents, at place) map[string]string {
 	}
 	data := map[string]string{}
 	for _, k := range m.p.config.ConfigMaps[at.name] {
-		data[k.Name] = k.Of(c)
+		if value := k.Of(c); value != "" {
+			data[k.Name] = value
+		}
 	}
 	return data
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/csr/admission"
 	adminclient "github.com/chancery-project/chancery/internal/admin/client"
+	"github.com/chancery-project/chancery/internal/pki/endorsement"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/server/admin/access"
 	"github.com/chancery-project/chancery/trust"
@@ -24,10 +25,11 @@ import (
 // Listener is the TLS listener of the admin API. A nil Listener does nothing.
 type Listener struct {
 	listener net.Listener
+	endorse  endorsement.Func // may be nil
 }
 
 // Listen opens adminListen. It returns nil if remote administration is not configured.
-func Listen(s *Settings) (*Listener, error) {
+func Listen(s *Settings, endorse endorsement.Func) (*Listener, error) {
 	if s.Listen == "" {
 		return nil, nil
 	}
@@ -35,7 +37,7 @@ func Listen(s *Settings) (*Listener, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Listener{&limitedListener{Listener: l}}, nil
+	return &Listener{&limitedListener{Listener: l}, endorse}, nil
 }
 
 // Addr returns the address, or nil.
@@ -72,7 +74,7 @@ func (l *Listener) Serve(
 	config := trust.ServerTLS(nil) // requests a client certificate, which the guard verifies on every call
 	config.GetCertificate = func(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
 		if id := own(expectedDomain(hello)); id != nil {
-			return id.TLSCertificate(), nil
+			return endorsement.Attach(id.TLSCertificate(), hello, l.endorse), nil
 		}
 		return nil, errors.New("no server certificate yet")
 	}

@@ -248,7 +248,11 @@ func issuanceError(err error) error {
 }
 
 func (s *Service) response(issuer *ca.Issuer, id trust.ID) *accessv1.AdminCertificate {
-	return &accessv1.AdminCertificate{Roots: rawOf(issuer.Bundle().All()), Role: s.config.SVIDs.roleOf(id).String()}
+	svids := s.config.SVIDs
+	return &accessv1.AdminCertificate{
+		Roots: rawOf(issuer.Bundle().All()), Role: svids.roleOf(id).String(),
+		Pin: svids.Document().ServerPin(svids.Domain),
+	}
 }
 
 // record tells the rotation's gates that a certificate was issued, or that its holder has shown it. The key takes the

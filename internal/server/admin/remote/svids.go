@@ -26,13 +26,14 @@ const (
 
 const getAnother = "get a new one from an agent, or with `chancery admin-cert create`"
 
-// SVIDs authenticates callers by their X.509-SVIDs, against the current roots, revocations and taints.
+// SVIDs authenticates callers by their X.509-SVIDs, against the current roots, issuers, revocations and taints.
 type SVIDs struct {
 	Settings    *Settings
 	Domain      trust.Domain // any name of the CA
 	Document    func() *document.Document
 	Revocations func() *revocation.Set
 	Tainted     func(*x509.Certificate) bool
+	OwnIssuer   func(*x509.Certificate) bool // whether it has the key of one of this CA's issuers
 }
 
 // Authenticate implements access.Authenticator.
@@ -97,12 +98,13 @@ func (s *SVIDs) verify(chain []*x509.Certificate) (trust.ID, *access.Refusal) {
 		return refuse(ReasonExpired, "the certificate of %s expired at %s; %s", id, text.Time(at), getAnother)
 	case !trust.ForTLS(leaf, x509.ExtKeyUsageClientAuth):
 		return refuse(ReasonUntrusted, "the certificate of %s is not valid for TLS clients", id)
-	case !s.local(id.Domain()): // revocations and taints concern only this CA
+	case !s.local(id.Domain()): // issuers, revocations and taints concern only this CA
 		return id, nil
 	}
 	set := s.Revocations()
 	revoked, sure := set.Certificate(leaf)
 	untainted := func(path []*x509.Certificate) bool { return !slices.ContainsFunc(path[1:], s.Tainted) }
+	own := func(path []*x509.Certificate) bool { return len(path) > 1 && s.OwnIssuer(path[1]) }
 	switch {
 	case set.Identity(id.String()):
 		return refuse(ReasonRevoked, "%s is revoked; another admin can restore it", id)
@@ -111,6 +113,9 @@ func (s *SVIDs) verify(chain []*x509.Certificate) (trust.ID, *access.Refusal) {
 	case !slices.ContainsFunc(paths, untainted):
 		return refuse(ReasonTainted, "the certificate of %s is under a compromised authority; %s on the admin socket",
 			id, getAnother)
+	case !slices.ContainsFunc(paths, own):
+		return refuse(ReasonUntrusted, "the certificate of %s is under a root of this CA, but not from one of its "+
+			"issuers; %s", id, getAnother)
 	case !sure:
 		return refuse(ReasonNotReady, "revocations are still being loaded from the issuance log; retry, or use the "+
 			"admin socket")

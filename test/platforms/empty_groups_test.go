@@ -21,12 +21,12 @@ func TestChartLeavesNoConfigGroupEmptyUnnoticed(t *testing.T) {
 		t.Errorf("the config has %q:\n%s", null, config)
 	}
 	values := filepath.Join(t.TempDir(), "values.yaml")
-	check(t, os.WriteFile(values, []byte("server: {config: {jwt: , publishing: null}}\nagent: {config: {broker: }}"), 0o600))
+	check(t, os.WriteFile(values, []byte("server: {config: {jwt: , connections: null}}\nagent: {config: {broker: }}"), 0o600))
 	notes, err := run(process.Tool(t, "kubernetes/bin/helm"), "install", "chancery", chart, "-n", "chancery",
 		"--dry-run=client", "--kubeconfig", os.DevNull, "--set", "image=chancery", "-f", values)
 	check(t, err)
 	for key, warned := range map[string]bool{
-		"server.config.jwt": true, "agent.config.broker": true, "server.config.publishing": false, // removes a default
+		"server.config.jwt": true, "agent.config.broker": true, "server.config.connections": false, // removes a default
 	} {
 		if strings.Contains(notes, key+" has no value") != warned {
 			t.Errorf("warning about %s: want %v", key, warned)

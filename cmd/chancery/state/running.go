@@ -56,6 +56,8 @@ func (r *restoring) marked() (uint64, error) {
 	m, err := replica.ReadMark(r.settings.Place().Mark(), r.settings.Domain(), r.sealer)
 	if errors.Is(err, fs.ErrNotExist) {
 		return 0, nil
+	} else if errors.Is(err, fs.ErrPermission) {
+		return 0, fmt.Errorf("%w; run the command as root, or give the file to the server's user", err)
 	} else if err != nil {
 		return 0, fmt.Errorf("%w; move it away, and pass the highest known version as --above", err)
 	}

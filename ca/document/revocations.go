@@ -94,7 +94,8 @@ func (d *Document) Revoke(td trust.Domain, r Revocation) (Revocation, error) {
 	if r.SPIFFEID == "" && len(state.Revocations) >= MaxRevocations {
 		return r, fmt.Errorf(
 			"the limit of %d revocations is reached: those by serial are removed once the certificate has "+
-				"expired, those by node or time after 90 days, and those of an identity 90 days after `chancery restore`",
+				"expired, those by node or time after 90 days, and those of an identity 90 days after "+
+				"`chancery restore`. An identity can still be revoked",
 			len(state.Revocations))
 	}
 	b := make([]byte, 8)

@@ -43,6 +43,7 @@ func FuzzCarriedMark(f *testing.F) {
 		doc := document.New()
 		doc.Version = 5
 		h.snapshot.Store(doc)
+		h.fresh.Store(new(freshness))
 		return h
 	}
 	made := map[[2]uint64][]byte{}

@@ -95,6 +95,7 @@ type Hub struct {
 	issuedMu sync.Mutex           // guards issued; separate from mu, because every issuance takes it
 	issued   map[holder]time.Time // expiry of each holder's last certificate
 	forgot   time.Time            // when expired holders were last removed
+	volume   volume
 }
 
 // holder is an identity with certificates from one API.
@@ -309,6 +310,10 @@ func (h *Hub) Served() (all []*chanceryv1.ServedByAgent, omitted uint64) {
 func (h *Hub) Issued(api, id string, notAfter time.Time) {
 	h.issuedMu.Lock()
 	defer h.issuedMu.Unlock()
+	if h.volume == nil {
+		h.volume = volume{}
+	}
+	h.volume.add(id, notAfter)
 	key := holder{api, id}
 	if _, known := h.issued[key]; !known && len(h.issued) >= maxHolders && !h.forgetExpired(time.Now()) {
 		return

@@ -4846,7 +4846,7 @@ type RevokeRequest struct {
 	// A reason of RFC 5280 section 5.3.1 by name, such as "keyCompromise"; empty: unspecified.
 	Reason string `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`
 	DryRun bool   `protobuf:"varint,3,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
-	// How long the answer may wait for agents to acknowledge, at most 30 s.
+	// How long the answer may wait for other replicas and for agents, at most 30 s.
 	Wait          *durationpb.Duration `protobuf:"bytes,4,opt,name=wait,proto3" json:"wait,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4915,7 +4915,7 @@ type RevokeResponse struct {
 	// The certificates that match and have not ended, at most 1,000; more are counted only.
 	Certificates []*RevokedCertificate `protobuf:"bytes,1,rep,name=certificates,proto3" json:"certificates,omitempty"`
 	Count        uint64                `protobuf:"varint,2,opt,name=count,proto3" json:"count,omitempty"`
-	// Logs of other replicas that could not be asked: then the answer is incomplete (decision D13).
+	// Why the CRLs may lack certificates: a log was not searched, or they do not fit. The answer is then incomplete.
 	MissingLogs []string `protobuf:"bytes,3,rep,name=missing_logs,json=missingLogs,proto3" json:"missing_logs,omitempty"`
 	// Consumers that cannot enforce a CRL, and why (decision D23).
 	NotEnforcing []string `protobuf:"bytes,4,rep,name=not_enforcing,json=notEnforcing,proto3" json:"not_enforcing,omitempty"`
@@ -4927,7 +4927,11 @@ type RevokeResponse struct {
 	// What went wrong after the revocation was stored; it is tried again in the background. Empty if nothing did.
 	Delayed string `protobuf:"bytes,8,opt,name=delayed,proto3" json:"delayed,omitempty"`
 	// Side effects of the revocation, also after a dry run.
-	Warnings      []string `protobuf:"bytes,9,rep,name=warnings,proto3" json:"warnings,omitempty"`
+	Warnings []string `protobuf:"bytes,9,rep,name=warnings,proto3" json:"warnings,omitempty"`
+	// Live replicas that have not confirmed the revocation, and may still issue what it forbids.
+	Unconfirmed []string `protobuf:"bytes,10,rep,name=unconfirmed,proto3" json:"unconfirmed,omitempty"`
+	// Every live replica has confirmed it. Servers up to 0.3.0 set neither field.
+	Confirmed     bool `protobuf:"varint,11,opt,name=confirmed,proto3" json:"confirmed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5023,6 +5027,20 @@ func (x *RevokeResponse) GetWarnings() []string {
 		return x.Warnings
 	}
 	return nil
+}
+
+func (x *RevokeResponse) GetUnconfirmed() []string {
+	if x != nil {
+		return x.Unconfirmed
+	}
+	return nil
+}
+
+func (x *RevokeResponse) GetConfirmed() bool {
+	if x != nil {
+		return x.Confirmed
+	}
+	return false
 }
 
 type RevokedCertificate struct {
@@ -5219,7 +5237,9 @@ type ListRevocationsResponse struct {
 	// As in RevokeResponse.
 	NotEnforcing []string `protobuf:"bytes,5,rep,name=not_enforcing,json=notEnforcing,proto3" json:"not_enforcing,omitempty"`
 	// Why revocations are not in effect as far as they could be; it is tried again. Empty if they are.
-	Delayed       string `protobuf:"bytes,6,opt,name=delayed,proto3" json:"delayed,omitempty"`
+	Delayed string `protobuf:"bytes,6,opt,name=delayed,proto3" json:"delayed,omitempty"`
+	// Live replicas that have not confirmed every revocation.
+	Unconfirmed   []string `protobuf:"bytes,7,rep,name=unconfirmed,proto3" json:"unconfirmed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5294,6 +5314,13 @@ func (x *ListRevocationsResponse) GetDelayed() string {
 		return x.Delayed
 	}
 	return ""
+}
+
+func (x *ListRevocationsResponse) GetUnconfirmed() []string {
+	if x != nil {
+		return x.Unconfirmed
+	}
+	return nil
 }
 
 type Revocation struct {
@@ -9467,7 +9494,7 @@ const file_chancery_proto_rawDesc = "" +
 	"\tpredicate\x18\x01 \x01(\v2\x16.chancery.v1.PredicateR\tpredicate\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x17\n" +
 	"\adry_run\x18\x03 \x01(\bR\x06dryRun\x12-\n" +
-	"\x04wait\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\x04wait\"\xc5\x02\n" +
+	"\x04wait\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\x04wait\"\x85\x03\n" +
 	"\x0eRevokeResponse\x12C\n" +
 	"\fcertificates\x18\x01 \x03(\v2\x1f.chancery.v1.RevokedCertificateR\fcertificates\x12\x14\n" +
 	"\x05count\x18\x02 \x01(\x04R\x05count\x12!\n" +
@@ -9479,7 +9506,10 @@ const file_chancery_proto_rawDesc = "" +
 	"\x06agents\x18\x06 \x01(\rR\x06agents\x12\"\n" +
 	"\facknowledged\x18\a \x01(\rR\facknowledged\x12\x18\n" +
 	"\adelayed\x18\b \x01(\tR\adelayed\x12\x1a\n" +
-	"\bwarnings\x18\t \x03(\tR\bwarnings\"\x96\x01\n" +
+	"\bwarnings\x18\t \x03(\tR\bwarnings\x12 \n" +
+	"\vunconfirmed\x18\n" +
+	" \x03(\tR\vunconfirmed\x12\x1c\n" +
+	"\tconfirmed\x18\v \x01(\bR\tconfirmed\"\x96\x01\n" +
 	"\x12RevokedCertificate\x12\x16\n" +
 	"\x06serial\x18\x01 \x01(\tR\x06serial\x12\x1b\n" +
 	"\tspiffe_id\x18\x02 \x01(\tR\bspiffeId\x12\x12\n" +
@@ -9488,14 +9518,15 @@ const file_chancery_proto_rawDesc = "" +
 	"\x0eRestoreRequest\x12\x1b\n" +
 	"\tspiffe_id\x18\x01 \x01(\tR\bspiffeId\"\x11\n" +
 	"\x0fRestoreResponse\"\x18\n" +
-	"\x16ListRevocationsRequest\"\xf2\x01\n" +
+	"\x16ListRevocationsRequest\"\x94\x02\n" +
 	"\x17ListRevocationsResponse\x129\n" +
 	"\vrevocations\x18\x01 \x03(\v2\x17.chancery.v1.RevocationR\vrevocations\x12\x16\n" +
 	"\x06agents\x18\x02 \x01(\rR\x06agents\x12\"\n" +
 	"\facknowledged\x18\x03 \x01(\rR\facknowledged\x12!\n" +
 	"\fmissing_logs\x18\x04 \x03(\tR\vmissingLogs\x12#\n" +
 	"\rnot_enforcing\x18\x05 \x03(\tR\fnotEnforcing\x12\x18\n" +
-	"\adelayed\x18\x06 \x01(\tR\adelayed\"\xfe\x01\n" +
+	"\adelayed\x18\x06 \x01(\tR\adelayed\x12 \n" +
+	"\vunconfirmed\x18\a \x03(\tR\vunconfirmed\"\xfe\x01\n" +
 	"\n" +
 	"Revocation\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x124\n" +

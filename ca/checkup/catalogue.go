@@ -224,6 +224,10 @@ var Catalogue = []Entry{
 		"Restore the right directory, or correct issuanceLog."},
 
 	// Store and replicas.
+	{"upgrade.unfinished", warns,
+		"The state keeps the format of an earlier release so that you can roll back, and some work needs a newer one.",
+		"Once every server is upgraded and you no longer need to roll back, run `chancery state upgrade`, or set " +
+			"`state.format` (docs/state.md#upgrades)."},
 	{"store.down", both,
 		"The store is unavailable. Issuance continues until the issuer expires, or for up to an hour during a root " +
 			"rotation, but revocations, issuer renewals and imports fail. Critical after 5 minutes, " +

@@ -23,23 +23,10 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// Document formats. A document is written in the lowest format that can express it; see Needs.
-const (
-	Format = 4 // adds migrations and federation
-	// MaxFormat adds machines and JWT keys. Despite its name, NewestFormat is the newest that this binary reads.
-	MaxFormat = 5
-
-	deadlineFormat = 6 // adds the deadline of a rotation in progress
-	rowsFormat     = 7 // moves entries to the store's rows
-)
-
-// NewestFormat returns the newest document format that this binary reads.
-func NewestFormat() int { return followedFormat }
-
 // Document is the authority document: the state that all replicas must agree on. It is kept in a compare-and-swap
 // store, authenticated, with sealed keys.
 type Document struct {
-	Format   int                     `json:"format"`
+	Format   int                     `json:"format"`             // see Allows
 	Version  uint64                  `json:"version"`            // equals the store's version
 	Previous string                  `json:"previous,omitempty"` // hex SHA-256 of the previous version, MAC included
 	Domains  map[string]*DomainState `json:"domains"`            // by the first trust domain of each lineage
@@ -67,6 +54,8 @@ type Document struct {
 	Rows *Rows `json:"rows,omitempty"`
 	// Purge is zero unless stale machines are purged.
 	Purge PurgeWatch `json:"purge,omitzero"`
+
+	intent formatIntent
 }
 
 // DomainState holds the authorities of one trust domain lineage: the trust domains that one CA has had through
@@ -102,10 +91,10 @@ type BundleKey struct {
 	Created time.Time `json:"created"`
 }
 
-// New returns an initial document with one unnamed replica and no authorities.
+// New returns an initial document in the newest format, with one unnamed replica and no authorities.
 func New() *Document {
 	return &Document{
-		Format: legacyFormat, Version: 1, Domains: map[string]*DomainState{}, Logs: []LogState{{ID: NewLogID()}},
+		Format: NewestFormat(), Version: 1, Domains: map[string]*DomainState{}, Logs: []LogState{{ID: NewLogID()}},
 	}
 }
 
@@ -254,8 +243,7 @@ func Decode(data []byte, version uint64, s *keys.Sealer) (*Document, error) {
 		return nil, fmt.Errorf("authority document: %w", err)
 	}
 	if format.Format > NewestFormat() {
-		return nil, fmt.Errorf("authority document has format %d; this binary supports up to %d: use a newer one",
-			format.Format, NewestFormat())
+		return nil, errNewerFormat(format.Format)
 	}
 	d := new(Document)
 	if err := strictjson.Unmarshal(e.Document, d); err != nil {

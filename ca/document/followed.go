@@ -11,12 +11,8 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-const (
-	// followedFormat adds DomainState.Followed.
-	followedFormat = 8
-	// maxRetiredRoots limits Followed.Retired.
-	maxRetiredRoots = 256
-)
+// maxRetiredRoots limits Followed.Retired.
+const maxRetiredRoots = 256
 
 // Followed is the bundle of a SPIRE deployment in the same trust domain. Its roots and JWT keys verify workloads, and
 // never sign. It is immutable.

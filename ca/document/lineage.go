@@ -20,45 +20,6 @@ import (
 // MaxForeign limits the federated trust domains that a decoded document may have.
 const MaxForeign = 128
 
-// legacyFormat is the format of documents without migrations or federation, which older releases can read.
-const legacyFormat = 3
-
-// Needs returns the lowest format that can express the document, so that older servers keep working until a new feature
-// is used. Such a feature requires that all servers read its format; see board.Lagging.
-func (d *Document) Needs() int {
-	if d.hasFollowed() || d.hasLastSeen() {
-		return followedFormat
-	}
-	if d.RegistrationTerms {
-		return followedFormat
-	}
-	if d.Rows != nil {
-		return rowsFormat
-	}
-	for _, s := range d.Domains {
-		if s != nil && s.Rotation != nil && !s.Rotation.Deadline.IsZero() {
-			return deadlineFormat
-		}
-	}
-	if d.hasEnrollment() || len(d.Registrations) > 0 || d.hasJWTKeys() {
-		return MaxFormat
-	}
-	if len(d.Foreign) > 0 {
-		return Format
-	}
-	for _, s := range d.Domains {
-		if s == nil {
-			continue
-		}
-		if s.Domain != "" || len(s.Former) > 0 || s.Rotation != nil && s.Rotation.Migration != nil ||
-			slices.ContainsFunc(s.Past, func(p PastRotation) bool { return p.Migration != nil }) ||
-			slices.ContainsFunc(s.Authorities, func(a Authority) bool { return a.Domain != "" }) {
-			return Format
-		}
-	}
-	return legacyFormat
-}
-
 // Line returns the key of the lineage that contains a trust domain.
 func (d *Document) Line(td trust.Domain) (key trust.Domain, ok bool) {
 	if d.Domains[td.String()] != nil {

@@ -214,6 +214,7 @@ func TestFormatGrowsWithWhatIsSaid(t *testing.T) {
 		want int
 	}{"plain": {plain, 3}, "migrates": {migrates, 4}, "migrated": {moved, 4}, "migration that ended": {ended, 4}, "federates": {federates, 4}} {
 		var e envelope
+		tc.d.Format = legacyFormat
 		if err := json.Unmarshal(must(tc.d.Encode(sealer)), &e); err != nil {
 			t.Fatal(err)
 		}

@@ -95,7 +95,6 @@ func (d *Document) forgetContacts() {
 		}
 	}
 	d.Purge = PurgeWatch{}
-	d.Format = d.Needs()
 }
 
 // keepRefusals copies the used tokens and the evictions of the document that a restored one replaces, and describes the

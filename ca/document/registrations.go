@@ -26,6 +26,15 @@ func (r *Registration) HasTerms() bool {
 	return len(r.DNSNames) > 0 || r.CommonName != "" || r.TTL != 0 || r.JWTTTL != 0
 }
 
+func (d *Document) hasRegistrationTerms() bool {
+	for _, r := range d.Registrations {
+		if r != nil && r.HasTerms() {
+			return true
+		}
+	}
+	return d.RegistrationTerms
+}
+
 func (r *Registration) clone() *Registration {
 	n := *r
 	n.Selectors, n.DNSNames = slices.Clone(r.Selectors), slices.Clone(r.DNSNames)

@@ -50,7 +50,7 @@ func (d *Document) Reissue(seen uint64) (*Document, error) {
 	if epoch >= 1<<(62-epochBits) { // a store's version has 62 bits
 		return nil, fmt.Errorf("version %d is in the last possible epoch", max(d.Version, seen))
 	}
-	n.Format, n.Version, n.By, n.Driver = n.Needs(), epoch<<epochBits, "", nil
+	n.Format, n.Version, n.By, n.Driver = max(n.Format, n.Needs()), epoch<<epochBits, "", nil
 	n.Previous, n.Before = "", nil
 	for _, state := range n.Domains {
 		// Clearing the content forces a new CRL number at once, which replaces CRLs from before the restore.

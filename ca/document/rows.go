@@ -121,7 +121,7 @@ func (d *Document) WithInline(rows []store.Row) (*Document, error) {
 			return nil, err
 		}
 	}
-	n.Format = n.Needs()
+	n.Format = max(n.Format, n.Needs())
 	return n, nil
 }
 

@@ -12,6 +12,7 @@ import (
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -55,7 +56,7 @@ type Config struct {
 	Store    store.Store
 	Sealer   *keys.Sealer
 	Logger   *slog.Logger
-	Log      *audit.Log        // for Forget
+	Log      *audit.Log        // for Forget and changes of the format
 	Mark     string            // high-water mark file; empty for none
 	Issuance document.LogState // its issuance log; zero without one
 }
@@ -77,6 +78,7 @@ type Hold struct {
 	wake     chan struct{} // see Wake
 	driving  chan struct{} // see Driving
 	adopted  notify.Signal // see NextDocument
+	waiting  sync.Map      // the format that each piece of work needs; see Waiting
 
 	unfit func() error // see OnDrive
 	term  uint64       // this process's last term as leader, or 0; owned by TakeLease
@@ -241,6 +243,8 @@ func (h *Hold) register(ctx context.Context) error {
 
 // Change applies f to a copy of the newest document and stores it as the next version. After a conflict f runs again on
 // the newer document, so it must have no other effects. It takes the change lock.
+//
+// A change that needs a newer format than the state has fails with a *document.FormatError, unless f permits it.
 func (h *Hold) Change(ctx context.Context, f func(next *document.Document) error) error {
 	if err := h.acquire(ctx); err != nil {
 		return err
@@ -273,6 +277,7 @@ func (h *Hold) release() { <-h.lock }
 // change is Change for a caller that holds the lock or has exclusive access.
 func (h *Hold) change(ctx context.Context, quiet bool, f func(next *document.Document) error) error {
 	retry := backoff.Backoff{Initial: firstPause / 2, Max: maxPause / 2, Jitter: 1} // uniform between 0 and the pause
+	format := formatChange{hold: h}
 	for n := 1; ; n++ {
 		before := h.snapshot.Load()
 		next, err := before.Next(h.data)
@@ -280,7 +285,11 @@ func (h *Hold) change(ctx context.Context, quiet bool, f func(next *document.Doc
 			return err
 		}
 		next.By = h.by
-		if err := f(next); err != nil {
+		if err = f(next); err == nil {
+			next.NoteTaints(before)
+			err = format.check(ctx, before, next)
+		}
+		if err != nil {
 			if n < maxTries && h.reload(ctx) == nil && h.snapshot.Load().Version > before.Version {
 				continue // f may succeed on the newer document
 			}
@@ -289,10 +298,11 @@ func (h *Hold) change(ctx context.Context, quiet bool, f func(next *document.Doc
 			}
 			return err
 		}
-		next.NoteTaints(before)
-		next.Format = next.Needs()
-		if err = h.write(ctx, next, quiet); err == nil && h.wrote != nil {
-			h.wrote(context.WithoutCancel(ctx), before, next)
+		if err = h.write(ctx, next, quiet); err == nil {
+			format.announce(ctx, before, next)
+			if h.wrote != nil {
+				h.wrote(context.WithoutCancel(ctx), before, next)
+			}
 		}
 		if !errors.Is(err, store.ErrConflict) || n == maxTries {
 			return err
@@ -308,7 +318,8 @@ func (h *Hold) change(ctx context.Context, quiet bool, f func(next *document.Doc
 	}
 }
 
-// Change is like Hold.Change without a Hold. It checks no high-water mark and registers no replica.
+// Change is like Hold.Change without a Hold. It checks no high-water mark and registers no replica. It
+// never raises the format beyond what the state allows, because it cannot check the replicas or write an audit record.
 func Change(ctx context.Context, st store.Store, s *keys.Sealer, f func(next *document.Document) error) error {
 	for n := 1; ; n++ {
 		data, version, err := st.Load(ctx)
@@ -329,7 +340,12 @@ func Change(ctx context.Context, st store.Store, s *keys.Sealer, f func(next *do
 			return err
 		}
 		next.NoteTaints(doc)
-		next.Format, next.By = next.Needs(), ""
+		next.By = ""
+		if _, err := next.SettleFormat(doc); err != nil {
+			return err
+		} else if !doc.Allows(next.Format) {
+			return &document.FormatError{Stored: doc.Format, Needed: next.Format}
+		}
 		if data, err = next.Encode(s); err != nil {
 			return err
 		}
@@ -397,6 +413,9 @@ type hidden struct{ error }
 
 // adopt makes a document the current one. Caller holds the lock or has exclusive access.
 func (h *Hold) adopt(ctx context.Context, next *document.Document, data []byte, quiet bool) {
+	if before := h.snapshot.Load(); before.Format != next.Format && next.By != h.by {
+		h.logFormat(before, next)
+	}
 	h.data = data
 	h.size.Store(int64(len(data)))
 	h.snapshot.Store(next)

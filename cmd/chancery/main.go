@@ -46,6 +46,7 @@ import (
 	"github.com/chancery-project/chancery/cmd/chancery/ui"
 	"github.com/chancery-project/chancery/cmd/chancery/why"
 	agentconfig "github.com/chancery-project/chancery/internal/agent"
+	"github.com/chancery-project/chancery/internal/notice"
 	"github.com/chancery-project/chancery/internal/process"
 )
 
@@ -66,7 +67,8 @@ func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.
 	cmd.SetIn(stdin)
 	cmd.SetOut(stdout)
 	cmd.SetErr(stderr)
-	executed, err := cmd.ExecuteContextC(ctx)
+	tell := func(text string) { fmt.Fprintln(stderr, "Note:", process.Printable(text)) }
+	executed, err := cmd.ExecuteContextC(notice.With(ctx, "", tell))
 	switch {
 	case err == nil:
 		return 0

@@ -204,7 +204,7 @@ func TestLeaveGoalOfAgents(t *testing.T) {
 		r.acknowledge(5, leaveOldIssuer)
 		sleep(2 * time.Second)
 		e := r.expect("at first", 3, 0)
-		if !named(e, "being signed", i1) || !named(e, "own certificate", i1) {
+		if !named(e, "replica a, certificates that are being signed", i1) || !named(e, "replica a, its own certificate", i1) {
 			t.Errorf("it says %+v", e.Sample)
 		}
 		call.Leave()

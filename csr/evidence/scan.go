@@ -269,6 +269,9 @@ func (l *Ledger) addUntracked(out *scanResult, sample *[]board.Laggard, now time
 		c := hash(name, l.config.Board.Replica(), what)
 		out.Behind = append(out.Behind,
 			board.Behind{Consumer: c, Until: until.Truncate(time.Second).Add(time.Second).UTC()})
+		// Another replica may show the name.
+		name = fmt.Sprintf("replica %.100s, %s", l.config.Board.Replica(),
+			strings.Replace(name, "this server's", "its", 1))
 		*sample = append([]board.Laggard{{Consumer: c, Name: name, Why: why}}, *sample...)
 	}
 	const what = "certificates that are being signed"

@@ -16,6 +16,7 @@ import (
 	"github.com/chancery-project/chancery/internal/machine/rows"
 	"github.com/chancery-project/chancery/internal/server/admin"
 	"github.com/chancery-project/chancery/internal/server/admin/access"
+	"github.com/chancery-project/chancery/internal/server/formats"
 	"github.com/chancery-project/chancery/internal/server/logs"
 	"github.com/chancery-project/chancery/rotate"
 	"github.com/chancery-project/chancery/trust"
@@ -38,8 +39,9 @@ type core struct {
 	keys      KeyStore // nil if keys are sealed in the state
 	health    *keys.Health
 	authority *authority.Keeper
-	board     *board.Board   // replica status records
-	rows      *rows.Table    // machines, join tokens and registrations
+	board     *board.Board // replica status records
+	rows      *rows.Table  // machines, join tokens and registrations
+	formats   *formats.Controller
 	parent    *Renewer       // nil without one
 	keeper    *rotate.Keeper // renews the server's own certificate
 
@@ -68,6 +70,7 @@ func (s *core) open(ctx context.Context) error {
 		s.registry.MustRegister(IssuanceLogEntries(s.issuance))
 		s.add(s.issuance)
 	}
+	s.openFormats()
 	s.notes = access.NewNotes(s.log)
 	s.health = keys.NewHealth(keys.HealthConfig{Keys: s.authority.Keys, Logger: s.logger, Metrics: s.registry})
 	s.keeper = rotate.NewKeeper(rotate.KeeperConfig{

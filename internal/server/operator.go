@@ -39,6 +39,7 @@ func (s *Server) withOperator(service admin.Service) admin.Service {
 		ActorOf: access.ActorOf, Note: s.notes.Note, Admin: service, Describe: s.describe,
 		Diagnose:   func(ctx context.Context) (*operatorv1.Diagnosis, error) { return s.diagnose(ctx, service) },
 		SealingKey: c.State.SealingKey, AuditLog: c.AuditLog, LogDir: c.IssuanceLog, LogKey: s.logKey(),
+		ChangeFormat: s.formats.Change,
 	})
 	return service
 }

@@ -38,8 +38,9 @@ func (m *Manager) Start(ctx context.Context, actor string, q Asked) error {
 	}, m.checkDeadlineFormat)
 }
 
-// checkDeadlineFormat refuses a deadline that a live replica could not read.
+// checkDeadlineFormat lets a deadline raise the stored format, unless a live replica could not read it.
 func (m *Manager) checkDeadlineFormat(next *document.Document) error {
+	next.PermitFormat(document.DeadlineFormat, "the deadline of a rotation")
 	if m.config.CheckFormat == nil || next.Rotating(m.config.Domain).Deadline.IsZero() {
 		return nil
 	}

@@ -42,6 +42,11 @@ func testUpgrade(n *node, commit string) {
 	l.awaitRenewal(n)
 	fromMachine()
 
+	n.step("roll back to the release")
+	upgrade(n, "helm rollback chancery 1 -n chancery --wait")
+	l.awaitRenewal(n)
+	fromMachine()
+
 	n.step("upgrade as the guide says")
 	n.sh("ctr -n k8s.io images tag $IMAGE images.test/chancery:2")
 	upgrade(n, "IMAGE=images.test/chancery:2\n"+documented)

@@ -29,8 +29,8 @@ func TestMixed(t *testing.T) {
 		for name, run := range map[string]func(old, now site){
 			"released agents": func(old, now site) { testAgents(r, now, old) },
 			"released server": func(old, now site) { testAgents(r, old, now) },
-			"released leader": func(old, now site) { testReplicas(old, now) },
-			"current leader":  func(old, now site) { testReplicas(now, old) },
+			"released leader": func(old, now site) { testReplicas(old, old, now) },
+			"current leader":  func(old, now site) { testReplicas(old, now, old) },
 		} {
 			wg.Go(func() { t.Run(name, func(t *testing.T) { run(newSite(t, r)) }) })
 		}
@@ -80,14 +80,14 @@ func (s site) checkNode(formerRoots string, root *x509.Certificate) {
 
 // testReplicas is the middle of a rolling upgrade: two versions share a store, each with an agent of the other. The
 // leader's gates depend on the follower's status record.
-func testReplicas(leader, follower site) {
+func testReplicas(released, leader, follower site) {
 	store := postgresStore(leader.T)
 	follower.listen = process.FreeAddr(follower)
 	leader.configureServer("server", "replica: a, "+store, shortLived)
 	follower.configureServer("b/server", "replica: b, "+store, shortLived)
 	leader.configureSidecar("agent", "")
 	follower.configureSidecar("agent-b", "")
-	leader.run("authority init" + c)
+	released.run("authority init" + c)
 	leader.startServer()
 	leader.awaitHTTP("server", "/metrics", "chancery_ca_drives 1")
 	follower.start("server", "b/server", "/readyz")

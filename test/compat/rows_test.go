@@ -61,9 +61,12 @@ func TestRollingUpgradeMovesEntriesToRows(t *testing.T) {
 			s.equal("the machines", strings.Join(names, " "), strings.Join(machines, " "))
 		}
 		expect(old, c, "/machine/kept")
+		_, err := now.try("state upgrade" + b)
+		now.contains("an upgrade beside the release", fmt.Sprint(err), "replica a has not reported support")
 
 		old.stop(a)
 		a = now.start("server", "server", "/readyz")
+		now.await("state upgrade" + c) // once both replicas have reported
 		now.awaitHTTP("server", "/metrics", inRows)
 		now.run("join --token-file spare.token --state-dir spare")
 		now.stop(upgraded)
@@ -71,9 +74,8 @@ func TestRollingUpgradeMovesEntriesToRows(t *testing.T) {
 		expect(now, b, "/machine/kept", "/machine/spare")
 		now.refusesReplay("evicted")
 
+		now.run("state downgrade --to 5" + c)
 		now.stop(a, upgraded)
-		now.run("state export -o back.json" + c)
-		now.run("state import back.json --as test --confirm cluster.local --stopped a,b" + c)
 		old.startServer()
 		expect(old, c, "/machine/kept", "/machine/spare")
 		old.refusesReplay("evicted")

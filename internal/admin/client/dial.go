@@ -12,6 +12,9 @@ import (
 	"sync"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
+
+	"github.com/chancery-project/chancery/internal/notice"
 )
 
 // maxResponse bounds a response; the list of SVIDs that agents serve is at most 48 MiB.
@@ -28,12 +31,24 @@ type Conn struct {
 
 // NewConn returns a connection to a gRPC target, with the options that every admin connection needs.
 func NewConn(name, target string, options ...grpc.DialOption) (*Conn, error) {
-	options = append(slices.Clip(options), grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxResponse)))
+	options = append(slices.Clip(options), grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxResponse)),
+		grpc.WithChainUnaryInterceptor(passNotices))
 	conn, err := grpc.NewClient(target, options...)
 	if err != nil {
 		return nil, err
 	}
 	return &Conn{ClientConn: conn, Name: name}, nil
+}
+
+// passNotices gives the user the notices that a server returns with a call.
+func passNotices(ctx context.Context, method string, request, reply any, conn *grpc.ClientConn,
+	invoke grpc.UnaryInvoker, options ...grpc.CallOption) error {
+	var trailer metadata.MD
+	err := invoke(ctx, method, request, reply, conn, append(slices.Clip(options), grpc.Trailer(&trailer))...)
+	for _, text := range trailer.Get(notice.Trailer) {
+		notice.Tell(ctx, text)
+	}
+	return err
 }
 
 // Close closes the connection.

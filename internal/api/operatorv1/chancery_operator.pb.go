@@ -844,6 +844,138 @@ func (x *AuditRecords) GetIncomplete() string {
 	return ""
 }
 
+type ChangeFormatRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// 0 in an upgrade means the newest that the server reads.
+	Format uint32 `protobuf:"varint,1,opt,name=format,proto3" json:"format,omitempty"`
+	// An upgrade never lowers the format, and a downgrade never raises it.
+	Downgrade     bool `protobuf:"varint,2,opt,name=downgrade,proto3" json:"downgrade,omitempty"`
+	DryRun        bool `protobuf:"varint,3,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ChangeFormatRequest) Reset() {
+	*x = ChangeFormatRequest{}
+	mi := &file_chancery_operator_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ChangeFormatRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ChangeFormatRequest) ProtoMessage() {}
+
+func (x *ChangeFormatRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_operator_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ChangeFormatRequest.ProtoReflect.Descriptor instead.
+func (*ChangeFormatRequest) Descriptor() ([]byte, []int) {
+	return file_chancery_operator_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *ChangeFormatRequest) GetFormat() uint32 {
+	if x != nil {
+		return x.Format
+	}
+	return 0
+}
+
+func (x *ChangeFormatRequest) GetDowngrade() bool {
+	if x != nil {
+		return x.Downgrade
+	}
+	return false
+}
+
+func (x *ChangeFormatRequest) GetDryRun() bool {
+	if x != nil {
+		return x.DryRun
+	}
+	return false
+}
+
+type FormatChange struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	From  uint32                 `protobuf:"varint,1,opt,name=from,proto3" json:"from,omitempty"`
+	To    uint32                 `protobuf:"varint,2,opt,name=to,proto3" json:"to,omitempty"`
+	// The newest format that the server reads.
+	Newest uint32 `protobuf:"varint,3,opt,name=newest,proto3" json:"newest,omitempty"`
+	// Which releases the change locks out, and the way back. Empty if it locks out none.
+	Effect        string `protobuf:"bytes,4,opt,name=effect,proto3" json:"effect,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FormatChange) Reset() {
+	*x = FormatChange{}
+	mi := &file_chancery_operator_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FormatChange) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FormatChange) ProtoMessage() {}
+
+func (x *FormatChange) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_operator_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FormatChange.ProtoReflect.Descriptor instead.
+func (*FormatChange) Descriptor() ([]byte, []int) {
+	return file_chancery_operator_proto_rawDescGZIP(), []int{16}
+}
+
+func (x *FormatChange) GetFrom() uint32 {
+	if x != nil {
+		return x.From
+	}
+	return 0
+}
+
+func (x *FormatChange) GetTo() uint32 {
+	if x != nil {
+		return x.To
+	}
+	return 0
+}
+
+func (x *FormatChange) GetNewest() uint32 {
+	if x != nil {
+		return x.Newest
+	}
+	return 0
+}
+
+func (x *FormatChange) GetEffect() string {
+	if x != nil {
+		return x.Effect
+	}
+	return ""
+}
+
 var File_chancery_operator_proto protoreflect.FileDescriptor
 
 const file_chancery_operator_proto_rawDesc = "" +
@@ -900,7 +1032,16 @@ const file_chancery_operator_proto_rawDesc = "" +
 	"\x04more\x18\x02 \x01(\bR\x04more\x12\x1e\n" +
 	"\n" +
 	"incomplete\x18\x03 \x01(\tR\n" +
-	"incomplete2\xef\x04\n" +
+	"incomplete\"d\n" +
+	"\x13ChangeFormatRequest\x12\x16\n" +
+	"\x06format\x18\x01 \x01(\rR\x06format\x12\x1c\n" +
+	"\tdowngrade\x18\x02 \x01(\bR\tdowngrade\x12\x17\n" +
+	"\adry_run\x18\x03 \x01(\bR\x06dryRun\"b\n" +
+	"\fFormatChange\x12\x12\n" +
+	"\x04from\x18\x01 \x01(\rR\x04from\x12\x0e\n" +
+	"\x02to\x18\x02 \x01(\rR\x02to\x12\x16\n" +
+	"\x06newest\x18\x03 \x01(\rR\x06newest\x12\x16\n" +
+	"\x06effect\x18\x04 \x01(\tR\x06effect2\xbc\x05\n" +
 	"\bOperator\x12T\n" +
 	"\x0eDescribeServer\x12\".chancery.v1.DescribeServerRequest\x1a\x1e.chancery.v1.ServerDescription\x12@\n" +
 	"\bDiagnose\x12\x1c.chancery.v1.DiagnoseRequest\x1a\x16.chancery.v1.Diagnosis\x12X\n" +
@@ -909,7 +1050,8 @@ const file_chancery_operator_proto_rawDesc = "" +
 	"\tSearchLog\x12\x1d.chancery.v1.SearchLogRequest\x1a\x15.chancery.v1.LogEntry0\x01\x12H\n" +
 	"\vProveSerial\x12\x1f.chancery.v1.ProveSerialRequest\x1a\x18.chancery.v1.SerialProof\x12B\n" +
 	"\aCopyLog\x12\x1b.chancery.v1.CopyLogRequest\x1a\x18.chancery.v1.LogFilePart0\x01\x12S\n" +
-	"\x10ListAuditRecords\x12$.chancery.v1.ListAuditRecordsRequest\x1a\x19.chancery.v1.AuditRecordsB>Z<github.com/chancery-project/chancery/internal/api/operatorv1b\x06proto3"
+	"\x10ListAuditRecords\x12$.chancery.v1.ListAuditRecordsRequest\x1a\x19.chancery.v1.AuditRecords\x12K\n" +
+	"\fChangeFormat\x12 .chancery.v1.ChangeFormatRequest\x1a\x19.chancery.v1.FormatChangeB>Z<github.com/chancery-project/chancery/internal/api/operatorv1b\x06proto3"
 
 var (
 	file_chancery_operator_proto_rawDescOnce sync.Once
@@ -923,7 +1065,7 @@ func file_chancery_operator_proto_rawDescGZIP() []byte {
 	return file_chancery_operator_proto_rawDescData
 }
 
-var file_chancery_operator_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
+var file_chancery_operator_proto_msgTypes = make([]protoimpl.MessageInfo, 17)
 var file_chancery_operator_proto_goTypes = []any{
 	(*DescribeServerRequest)(nil),     // 0: chancery.v1.DescribeServerRequest
 	(*ServerDescription)(nil),         // 1: chancery.v1.ServerDescription
@@ -940,32 +1082,36 @@ var file_chancery_operator_proto_goTypes = []any{
 	(*LogFilePart)(nil),               // 12: chancery.v1.LogFilePart
 	(*ListAuditRecordsRequest)(nil),   // 13: chancery.v1.ListAuditRecordsRequest
 	(*AuditRecords)(nil),              // 14: chancery.v1.AuditRecords
-	(*timestamppb.Timestamp)(nil),     // 15: google.protobuf.Timestamp
-	(*chanceryv1.RevokeRequest)(nil),  // 16: chancery.v1.RevokeRequest
-	(*chanceryv1.RevokeResponse)(nil), // 17: chancery.v1.RevokeResponse
+	(*ChangeFormatRequest)(nil),       // 15: chancery.v1.ChangeFormatRequest
+	(*FormatChange)(nil),              // 16: chancery.v1.FormatChange
+	(*timestamppb.Timestamp)(nil),     // 17: google.protobuf.Timestamp
+	(*chanceryv1.RevokeRequest)(nil),  // 18: chancery.v1.RevokeRequest
+	(*chanceryv1.RevokeResponse)(nil), // 19: chancery.v1.RevokeResponse
 }
 var file_chancery_operator_proto_depIdxs = []int32{
 	2,  // 0: chancery.v1.ServerDescription.replicas:type_name -> chancery.v1.ListedReplica
-	15, // 1: chancery.v1.SearchLogRequest.since:type_name -> google.protobuf.Timestamp
-	15, // 2: chancery.v1.ListAuditRecordsRequest.since:type_name -> google.protobuf.Timestamp
+	17, // 1: chancery.v1.SearchLogRequest.since:type_name -> google.protobuf.Timestamp
+	17, // 2: chancery.v1.ListAuditRecordsRequest.since:type_name -> google.protobuf.Timestamp
 	0,  // 3: chancery.v1.Operator.DescribeServer:input_type -> chancery.v1.DescribeServerRequest
 	3,  // 4: chancery.v1.Operator.Diagnose:input_type -> chancery.v1.DiagnoseRequest
 	5,  // 5: chancery.v1.Operator.ExportCheckedState:input_type -> chancery.v1.ExportCheckedStateRequest
-	16, // 6: chancery.v1.Operator.PlanRevocation:input_type -> chancery.v1.RevokeRequest
+	18, // 6: chancery.v1.Operator.PlanRevocation:input_type -> chancery.v1.RevokeRequest
 	7,  // 7: chancery.v1.Operator.SearchLog:input_type -> chancery.v1.SearchLogRequest
 	9,  // 8: chancery.v1.Operator.ProveSerial:input_type -> chancery.v1.ProveSerialRequest
 	11, // 9: chancery.v1.Operator.CopyLog:input_type -> chancery.v1.CopyLogRequest
 	13, // 10: chancery.v1.Operator.ListAuditRecords:input_type -> chancery.v1.ListAuditRecordsRequest
-	1,  // 11: chancery.v1.Operator.DescribeServer:output_type -> chancery.v1.ServerDescription
-	4,  // 12: chancery.v1.Operator.Diagnose:output_type -> chancery.v1.Diagnosis
-	6,  // 13: chancery.v1.Operator.ExportCheckedState:output_type -> chancery.v1.CheckedExport
-	17, // 14: chancery.v1.Operator.PlanRevocation:output_type -> chancery.v1.RevokeResponse
-	8,  // 15: chancery.v1.Operator.SearchLog:output_type -> chancery.v1.LogEntry
-	10, // 16: chancery.v1.Operator.ProveSerial:output_type -> chancery.v1.SerialProof
-	12, // 17: chancery.v1.Operator.CopyLog:output_type -> chancery.v1.LogFilePart
-	14, // 18: chancery.v1.Operator.ListAuditRecords:output_type -> chancery.v1.AuditRecords
-	11, // [11:19] is the sub-list for method output_type
-	3,  // [3:11] is the sub-list for method input_type
+	15, // 11: chancery.v1.Operator.ChangeFormat:input_type -> chancery.v1.ChangeFormatRequest
+	1,  // 12: chancery.v1.Operator.DescribeServer:output_type -> chancery.v1.ServerDescription
+	4,  // 13: chancery.v1.Operator.Diagnose:output_type -> chancery.v1.Diagnosis
+	6,  // 14: chancery.v1.Operator.ExportCheckedState:output_type -> chancery.v1.CheckedExport
+	19, // 15: chancery.v1.Operator.PlanRevocation:output_type -> chancery.v1.RevokeResponse
+	8,  // 16: chancery.v1.Operator.SearchLog:output_type -> chancery.v1.LogEntry
+	10, // 17: chancery.v1.Operator.ProveSerial:output_type -> chancery.v1.SerialProof
+	12, // 18: chancery.v1.Operator.CopyLog:output_type -> chancery.v1.LogFilePart
+	14, // 19: chancery.v1.Operator.ListAuditRecords:output_type -> chancery.v1.AuditRecords
+	16, // 20: chancery.v1.Operator.ChangeFormat:output_type -> chancery.v1.FormatChange
+	12, // [12:21] is the sub-list for method output_type
+	3,  // [3:12] is the sub-list for method input_type
 	3,  // [3:3] is the sub-list for extension type_name
 	3,  // [3:3] is the sub-list for extension extendee
 	0,  // [0:3] is the sub-list for field type_name
@@ -982,7 +1128,7 @@ func file_chancery_operator_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_chancery_operator_proto_rawDesc), len(file_chancery_operator_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   15,
+			NumMessages:   17,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -28,6 +28,7 @@ const (
 	Operator_ProveSerial_FullMethodName        = "/chancery.v1.Operator/ProveSerial"
 	Operator_CopyLog_FullMethodName            = "/chancery.v1.Operator/CopyLog"
 	Operator_ListAuditRecords_FullMethodName   = "/chancery.v1.Operator/ListAuditRecords"
+	Operator_ChangeFormat_FullMethodName       = "/chancery.v1.Operator/ChangeFormat"
 )
 
 // OperatorClient is the client API for Operator service.
@@ -52,6 +53,8 @@ type OperatorClient interface {
 	CopyLog(ctx context.Context, in *CopyLogRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[LogFilePart], error)
 	// ListAuditRecords returns the newest matching records of this replica's audit log.
 	ListAuditRecords(ctx context.Context, in *ListAuditRecordsRequest, opts ...grpc.CallOption) (*AuditRecords, error)
+	// ChangeFormat raises the format of the stored state to finish an upgrade, or lowers it for a rollback.
+	ChangeFormat(ctx context.Context, in *ChangeFormatRequest, opts ...grpc.CallOption) (*FormatChange, error)
 }
 
 type operatorClient struct {
@@ -160,6 +163,16 @@ func (c *operatorClient) ListAuditRecords(ctx context.Context, in *ListAuditReco
 	return out, nil
 }
 
+func (c *operatorClient) ChangeFormat(ctx context.Context, in *ChangeFormatRequest, opts ...grpc.CallOption) (*FormatChange, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(FormatChange)
+	err := c.cc.Invoke(ctx, Operator_ChangeFormat_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // OperatorServer is the server API for Operator service.
 // All implementations must embed UnimplementedOperatorServer
 // for forward compatibility.
@@ -182,6 +195,8 @@ type OperatorServer interface {
 	CopyLog(*CopyLogRequest, grpc.ServerStreamingServer[LogFilePart]) error
 	// ListAuditRecords returns the newest matching records of this replica's audit log.
 	ListAuditRecords(context.Context, *ListAuditRecordsRequest) (*AuditRecords, error)
+	// ChangeFormat raises the format of the stored state to finish an upgrade, or lowers it for a rollback.
+	ChangeFormat(context.Context, *ChangeFormatRequest) (*FormatChange, error)
 	mustEmbedUnimplementedOperatorServer()
 }
 
@@ -215,6 +230,9 @@ func (UnimplementedOperatorServer) CopyLog(*CopyLogRequest, grpc.ServerStreaming
 }
 func (UnimplementedOperatorServer) ListAuditRecords(context.Context, *ListAuditRecordsRequest) (*AuditRecords, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListAuditRecords not implemented")
+}
+func (UnimplementedOperatorServer) ChangeFormat(context.Context, *ChangeFormatRequest) (*FormatChange, error) {
+	return nil, status.Error(codes.Unimplemented, "method ChangeFormat not implemented")
 }
 func (UnimplementedOperatorServer) mustEmbedUnimplementedOperatorServer() {}
 func (UnimplementedOperatorServer) testEmbeddedByValue()                  {}
@@ -367,6 +385,24 @@ func _Operator_ListAuditRecords_Handler(srv interface{}, ctx context.Context, de
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Operator_ChangeFormat_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ChangeFormatRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(OperatorServer).ChangeFormat(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Operator_ChangeFormat_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(OperatorServer).ChangeFormat(ctx, req.(*ChangeFormatRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Operator_ServiceDesc is the grpc.ServiceDesc for Operator service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -397,6 +433,10 @@ var Operator_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "ListAuditRecords",
 			Handler:    _Operator_ListAuditRecords_Handler,
+		},
+		{
+			MethodName: "ChangeFormat",
+			Handler:    _Operator_ChangeFormat_Handler,
 		},
 	},
 	Streams: []grpc.StreamDesc{

@@ -54,6 +54,7 @@ var roles = map[string]Role{
 	"Mesh/ExplainRoute":        Viewer,
 	"Mesh/GetExternalServices": Viewer,
 
+	"Operator/ChangeFormat":       Admin,
 	"Operator/DescribeServer":     Viewer,
 	"Operator/Diagnose":           Viewer,
 	"Operator/ExportCheckedState": Admin, // contains sealed keys

@@ -34,10 +34,9 @@ func check(t *testing.T, err error) {
 // cluster is a store that several replicas share.
 type cluster struct {
 	*testing.T
-	store   *store.SQLite
-	sealer  *keys.Sealer
-	dir     string
-	lagging error // from CheckFormat, for a document with rows
+	store  *store.SQLite
+	sealer *keys.Sealer
+	dir    string
 }
 
 // newCluster stores a document that has these machines inline.
@@ -109,12 +108,7 @@ func (c *cluster) try(name string) (member, error) {
 	if err != nil {
 		return member{}, err
 	}
-	table, err := Open(c.Context(), Config{Replica: hold, Store: st, CheckFormat: func(d *document.Document) error {
-		if d.Rows != nil {
-			return c.lagging
-		}
-		return nil
-	}})
+	table, err := Open(c.Context(), Config{Replica: hold, Store: st})
 	return member{table, c.T, hold, st}, err
 }
 

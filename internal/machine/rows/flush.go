@@ -31,7 +31,7 @@ func (t *Table) Run(ctx context.Context) error {
 		if t.due() && t.config.Replica.Drives() {
 			err = t.Flush(ctx)
 		}
-		if err == nil {
+		if _, waits := errors.AsType[*document.FormatError](err); err == nil || waits { // a finding reports the wait
 			failure = ""
 		} else if changed, retry = nil, time.After(retryAfter); ctx.Err() == nil && err.Error() != failure &&
 			!errors.Is(err, store.ErrConflict) {
@@ -66,17 +66,14 @@ func (t *Table) due() bool {
 // Flush moves all entries and pending changes from the document to the store's rows. Run calls it when it is due.
 func (t *Table) Flush(ctx context.Context) error {
 	if d := t.Document(); d.Rows == nil {
-		if err := t.canMove(ctx, d); err != nil {
+		if err := t.canMove(ctx, false); err != nil {
 			return err
 		}
 		if err := t.config.Replica.Change(ctx, func(next *document.Document) error {
 			if next.Rows != nil {
 				return replica.ErrUnchanged
 			}
-			if err := move(next); err != nil {
-				return err
-			}
-			return t.config.CheckFormat(next)
+			return move(next)
 		}); err != nil {
 			return err
 		}

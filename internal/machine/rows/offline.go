@@ -123,7 +123,7 @@ func Stage(ctx context.Context, st store.Document, next, present *document.Docum
 	staged := *next
 	staged.ClearInline()
 	staged.Rows = &document.Rows{Shards: map[int]document.Shard{}}
-	staged.Format = staged.Needs()
+	staged.Format = max(staged.Format, staged.Needs())
 	for i, number := range numbers {
 		stamp, err := rows.WriteShard(ctx, store.ShardWrite{Shard: number, Stamp: stamps[number], Rows: parts[i]})
 		if err != nil {

@@ -18,6 +18,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/ca/store"
+	"github.com/chancery-project/chancery/internal/notice"
 )
 
 func TestMigrationSurvivesACrashAtEachStep(t *testing.T) {
@@ -37,7 +38,7 @@ func TestMigrationSurvivesACrashAtEachStep(t *testing.T) {
 		a.flush()
 		a = c.open("a")
 		a.expect(want)
-		if d := a.Document(); d.Format != 7 || len(d.Machines)+len(d.Rows.Pending) > 0 || len(d.Rows.Shards) != 2 {
+		if d := a.Document(); len(d.Machines)+len(d.Rows.Pending) > 0 || len(d.Rows.Shards) != 2 {
 			t.Fatalf("after a crash at step %d: format %d, %+v", step, d.Format, d.Rows.Shards)
 		}
 		if !crashed && step != 8 {
@@ -55,40 +56,42 @@ func TestEachRunningReplicaLogsTheMoveOnce(t *testing.T) {
 	a.flush()
 	b.evict("vm1")
 	a.flush()
-	if strings.Count(log.String(), "older servers can no longer read the state\" format=7") != 2 {
+	if strings.Count(log.String(), "moved to rows") != 2 {
 		t.Error(log.String())
 	}
 }
 
-func TestEntriesStayInlineForOlderReplicas(t *testing.T) {
+func TestEntriesStayInlineUntilTheFormatAllowsRows(t *testing.T) {
 	c := newCluster(t, nil)
 	a := c.open("a")
-	if format := a.Document().Format; format != 3 {
-		t.Errorf("format %d without entries", format)
-	}
+	check(t, a.hold.Change(t.Context(), func(d *document.Document) error { d.SetFormat(3, "a test"); return nil }))
 	a.put(fleet(fewRows, 10))
-	if format := a.Document().Format; format != 5 {
-		t.Errorf("format %d with a few entries", format)
+	if format := a.Document().Format; format != 5 || len(a.hold.Waiting()) > 0 {
+		t.Errorf("format %d with a few entries, and %q waits", format, a.hold.Waiting())
 	}
-	c.lagging = errors.New("replica old lags")
 	want := fleet(40, 100<<10)
 	a.put(want)
-	if err := a.Flush(t.Context()); !errors.Is(err, c.lagging) || a.Document().Format != 5 {
-		t.Fatalf("format %d beside an older replica: %v", a.Document().Format, err)
+	if err := a.Flush(t.Context()); err == nil || a.Document().Format != 5 || len(a.hold.Waiting()) != 1 {
+		t.Fatalf("format %d before the upgrade is finished: %v; %q waits", a.Document().Format, err, a.hold.Waiting())
 	}
 	more := fleet(50, 100<<10)
-	err := a.change(func(tx *Tx) {
+	grow := func(tx *Tx) error {
 		for name, m := range more {
 			Machines.Put(tx, name, m)
 		}
-	})
-	if used, limit := a.Usage(); !errors.Is(err, ErrFull) || !strings.Contains(err.Error(), "replica old lags") ||
+		return nil
+	}
+	err := a.Change(t.Context(), grow)
+	if used, limit := a.Usage(); !errors.Is(err, ErrFull) || !strings.Contains(err.Error(), "state upgrade") ||
 		used*10 < limit*7 {
 		t.Errorf("with %d of %d bytes: %v", used, limit, err)
 	}
 	a.expect(want)
-	c.lagging = nil
-	a.put(more)
+	var told string
+	check(t, a.Change(notice.With(t.Context(), "admin", func(text string) { told = text }), grow))
+	if !strings.Contains(told, "raised from 5 to 7") {
+		t.Errorf("the admin whose change needs rows was told %q", told)
+	}
 	if _, limit := a.Usage(); limit != MaxBytes {
 		t.Errorf("the limit with rows is %d", limit)
 	}
@@ -388,12 +391,12 @@ func TestExportAndARestoreThatCrashes(t *testing.T) {
 	}
 }
 
-func TestSmallExportsKeepTheOlderFormats(t *testing.T) {
+func TestSmallExportsKeepTheOlderExportFormat(t *testing.T) {
 	c := newCluster(t, fleet(40, 10))
 	c.open("a").flush()
 	stored := must(Load(t.Context(), c.store, c.sealer))
 	e, d, err := document.OpenExport(must(stored.Export(c.sealer, "a", time.Now())), c.sealer)
-	if err != nil || e.Format != 1 || d.Format != 5 || len(d.Machines) != 40 {
+	if err != nil || e.Format != 1 || d.Format != stored.Document.Format || len(d.Machines) != 40 {
 		t.Fatalf("export format %d, document format %d, %d machines: %v", e.Format, d.Format, len(d.Machines), err)
 	}
 	if _, _, err := document.MakeExport(stored.Data, e.Version, c.sealer, "a", e.Source, e.Time); err == nil {

@@ -14,10 +14,9 @@ import (
 
 // Config configures a Table.
 type Config struct {
-	Replica     *replica.Hold
-	Store       store.Document                 // the replica's
-	CheckFormat func(*document.Document) error // see board.Board
-	Logger      *slog.Logger
+	Replica *replica.Hold
+	Store   store.Document // the replica's
+	Logger  *slog.Logger
 }
 
 // View is a set of entries that a Kind can read: a Table, a Tx, or the argument of Table.Read.
@@ -86,8 +85,7 @@ func (t *Table) prepare(ctx context.Context, d *document.Document) (adopt func()
 	}
 	return func() {
 		if old := t.state.doc; old != nil && old.Rows == nil && d.Rows != nil {
-			t.config.Logger.Info("machines and registrations moved to rows; older servers can no longer read the state",
-				"format", d.Format)
+			t.config.Logger.Info("machines and registrations moved to rows")
 		}
 		t.mu.Lock()
 		defer t.mu.Unlock()

@@ -23,7 +23,7 @@ func (r *release) largeState() {
 	table := must(rows.Open(ctx, rows.Config{
 		Replica: must(replica.Open(ctx,
 			replica.Config{Name: "writer", Domain: r.c.Domain, Store: st.Store, Sealer: st.Sealer})),
-		Store: st.Store, CheckFormat: func(*document.Document) error { return nil },
+		Store: st.Store,
 	}))
 	for batch := range slices.Chunk(make([]document.Machine, machines), 10) {
 		r.check(table.Change(ctx, func(tx *rows.Tx) error {
@@ -55,7 +55,7 @@ func (r *release) largeState() {
 		lose()
 		r.check(r.restore(data(layout.LatestBackup)))
 		restored := must(rows.Load(ctx, st.Store, st.Sealer))
-		if got := fmt.Sprint(len(restored.Rows), restored.Document.Format); got != fmt.Sprint(machines, 7) {
+		if got := fmt.Sprint(len(restored.Rows), restored.Document.Format); got != fmt.Sprint(machines, document.NewestFormat()) {
 			r.Fatalf("machines and format after the restore: %s", got)
 		}
 	}

@@ -168,15 +168,15 @@ func TestReplicasThatReadNone(t *testing.T) {
 			return err
 		}(),
 	} {
-		if doc := a.k.Document(); err == nil || !strings.Contains(err.Error(), why) || doc.Format != 3 || len(doc.Foreign) > 0 {
-			t.Errorf("%s: %v; the document has format %d", what, err, doc.Format)
+		if doc := a.k.Document(); err == nil || !strings.Contains(err.Error(), why) || doc.Needs() != 3 || len(doc.Foreign) > 0 {
+			t.Errorf("%s: %v; the document has format %d", what, err, doc.Needs())
 		}
 	}
 	mu.Lock()
 	next = []board.Note{{Replica: "b", Format: 4}} // its report arrives while an admin waits
 	mu.Unlock()
-	if err := a.poller.Refresh(t.Context(), partner); err != nil || a.k.Document().Format != 4 {
-		t.Fatalf("%v; the document has format %d", err, a.k.Document().Format)
+	if err := a.poller.Refresh(t.Context(), partner); err != nil || a.k.Document().Needs() != 4 {
+		t.Fatalf("%v; the document has format %d", err, a.k.Document().Needs())
 	}
 	notes, next = nil, nil
 	w.show(8, root("second"))

@@ -224,6 +224,7 @@ func (c *Controller) apply(next *document.Document, u update) error {
 	if _, err := next.Bundle(u.bundle.Domain); err != nil {
 		return access.Reject(ReasonTooLarge, "%v", err)
 	}
+	next.PermitFormat(document.FollowedFormat, "SPIRE's bundle")
 	if err := c.env.CheckFormat(next); err != nil {
 		return access.Reject(access.ReasonOldReplica, "%v", err)
 	}

@@ -72,6 +72,7 @@ func (s service) RotateJWTKey(ctx context.Context, _ *jwtv1.RotateJWTKeyRequest)
 		}
 		id = fresh.ID
 		state.AddJWTKey(fresh)
+		next.PermitFormat(document.MaxFormat, "the config group jwt")
 		return s.env.Replicas.CheckFormat(next)
 	}); err != nil {
 		return nil, access.ChangeError(err, listCommand)

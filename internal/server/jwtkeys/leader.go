@@ -126,6 +126,7 @@ func (c *Controller) lead(ctx context.Context) (err error) {
 			return replica.ErrUnchanged
 		}
 		t.apply(c.stateOf(next), fresh, now)
+		next.PermitFormat(document.MaxFormat, "the config group jwt")
 		return c.env.Replicas.CheckFormat(next)
 	})
 	if err == nil && changed {

@@ -23,6 +23,9 @@ func bubble(t *testing.T, test func(*testing.T, *fleet)) {
 func TestTheFormatRisesOnlyWhenEnabledAndReadable(t *testing.T) {
 	bubble(t, func(t *testing.T, f *fleet) {
 		a := f.add("a", nil)
+		if err := a.Change(t.Context(), func(d *document.Document) error { d.SetFormat(3, "a test"); return nil }); err != nil {
+			t.Fatal(err)
+		}
 		version := a.Document().Version
 		f.after(0)
 		f.after(time.Hour)
@@ -213,8 +216,8 @@ func TestDisablingRestoresTheFormat(t *testing.T) {
 		sequence := a.c.state().Sequence()
 		f.after(6 * time.Minute)
 		f.expect("after the TTL", "")
-		if d := a.Document(); d.Format != 3 || d.Of(td).Sequence() <= sequence || !a.sent.Empty {
-			t.Errorf("format %d, sequence %d after %d, update %+v", d.Format, d.Of(td).Sequence(), sequence, a.sent)
+		if d := a.Document(); d.Needs() != 3 || d.Of(td).Sequence() <= sequence || !a.sent.Empty {
+			t.Errorf("format %d, sequence %d after %d, update %+v", d.Needs(), d.Of(td).Sequence(), sequence, a.sent)
 		}
 	})
 }

@@ -61,7 +61,7 @@ func (r *Registry) resolution() time.Duration {
 }
 
 // storeContacts writes the contacts that the store lags behind, and forgets machines that are gone. It stores nothing
-// while a replica cannot read last-seen times.
+// while the state's format lacks last-seen times.
 func (r *Registry) storeContacts(ctx context.Context) error {
 	r.contacts.mu.Lock()
 	all := maps.Clone(r.contacts.last)
@@ -82,7 +82,7 @@ func (r *Registry) storeContacts(ctx context.Context) error {
 			r.contacts.mu.Unlock()
 		}
 	}
-	if len(due) == 0 || r.checkFormat() != nil {
+	if len(due) == 0 || !r.env.Replica.Allows(document.FollowedFormat, "storing when machines were last seen") {
 		return nil
 	}
 	slices.SortFunc(due, func(a, b enrollment) int { // those closest to a purge first
@@ -109,12 +109,4 @@ func (r *Registry) storeContacts(ctx context.Context) error {
 		}
 	}
 	return nil
-}
-
-// checkFormat returns an error unless every live replica reads last-seen times. Rows do not raise the document's
-// format, so it asks about a document that needs that format.
-func (r *Registry) checkFormat() error {
-	d := *r.document()
-	d.Purge.After = time.Hour
-	return r.env.Board.CheckFormat(&d)
 }

@@ -123,7 +123,8 @@ func (r *Registry) keepWatch(ctx context.Context, now time.Time) error {
 			return replica.ErrUnchanged
 		}
 		d.Purge = next
-		return r.env.Board.CheckFormat(d)
+		d.PermitFormat(document.FollowedFormat, "the config key machines.purgeAfter")
+		return nil
 	})
 	if err == nil && why != "" {
 		r.env.Logger.Info("counting the absence of machines from now", "reason", why)

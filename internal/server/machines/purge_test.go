@@ -45,7 +45,7 @@ func newFleet(t *testing.T, purgeAfter time.Duration, names ...string) fleet {
 }
 
 func (f fleet) change(change func(*document.Document)) {
-	f.elsewhere(f.t, func(d *document.Document) { change(d); d.Format = d.Needs() })
+	f.elsewhere(f.t, change)
 	f.env.Replica.Follow(f.t.Context())
 }
 
@@ -107,8 +107,8 @@ func TestInterruptionsPurgeNothing(t *testing.T) {
 		"unreachable servers": func(f fleet) { f.run(2 * period) },
 		"restore": func(f fleet) {
 			restored := pkitest.Must(f.document().ReissueBy(0, document.Import{Actor: "admin"}))
-			if restored.Format != document.MaxFormat {
-				f.t.Errorf("the restored document has format %d, which older servers cannot read", restored.Format)
+			if restored.Needs() != document.MaxFormat {
+				f.t.Errorf("the restored document keeps last-seen times, and needs format %d", restored.Needs())
 			}
 			f.change(func(d *document.Document) { d.Machines, d.Purge = restored.Machines, restored.Purge })
 		},
@@ -198,6 +198,7 @@ func TestLastSeenWaitsForOlderReplicas(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFleet(t, period, "up")
 		f.change(func(d *document.Document) {
+			d.SetFormat(document.MaxFormat, "a test")
 			if err := d.Register("old", document.LogState{}); err != nil {
 				t.Fatal(err)
 			}

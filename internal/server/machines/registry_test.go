@@ -73,7 +73,7 @@ func newFixture(t *testing.T) fixture {
 	hold := pkitest.Must(replica.Open(t.Context(), replica.Config{Name: "server", Domain: td, Store: st, Sealer: sealer}))
 	return fixture{pkitest.Must(Open(nil, Env{
 		Replica: hold, Rows: pkitest.Must(rows.Open(t.Context(), rows.Config{
-			Replica: hold, Store: smallStore{st}, CheckFormat: func(*document.Document) error { return nil },
+			Replica: hold, Store: smallStore{st},
 		})),
 		Board:   board.Open(board.Config{Store: st, Sealer: sealer, Domain: td, Replica: "server", Logger: logger}),
 		Profile: pkitest.Must(ca.NewProfile("test", ca.ProfileConfig{})),

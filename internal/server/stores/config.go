@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"strings"
 
+	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/ca/store/kube"
 	"github.com/chancery-project/chancery/ca/store/postgres"
@@ -32,6 +33,9 @@ type Config struct {
 	// allows impersonating the server to admins and hiding a rollback. Default: the directory of `sqlite`, or else of
 	// `auditLog`.
 	Dir string `json:"dir,omitempty"`
+	// Format finishes an upgrade without a command: the leader raises the state to this format once every replica reads
+	// it. A release that does not read it can then no longer start. It never lowers the format. Default: no change.
+	Format int `json:"format,omitempty"`
 }
 
 // Paths are the fields that name files.
@@ -91,6 +95,9 @@ func (c *Config) check() error {
 		return errors.New(
 			"state.sealingKey is missing; set the path of the sealing key, which all servers on this store share " +
 				"and which must be kept separate from the store")
+	case c.Format < 0 || c.Format > document.NewestFormat():
+		return fmt.Errorf("state.format: %d is out of range; this release supports formats up to %d",
+			c.Format, document.NewestFormat())
 	}
 	if err := store.CheckName(c.Replica); err != nil {
 		return fmt.Errorf("state.replica: %.80q is not a valid replica name: %w; use one such as server-1",

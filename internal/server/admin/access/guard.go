@@ -19,6 +19,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/internal/api/roles"
+	"github.com/chancery-project/chancery/internal/notice"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/sds/socket"
 )
@@ -77,7 +78,10 @@ func (g *Guard) unary(
 	if ctx, err = g.admit(ctx, info.FullMethod); err != nil {
 		return nil, err
 	}
-	return handle(ctx, request)
+	caller, _ := CallerOf(ctx)
+	return handle(notice.With(ctx, caller.Name, func(text string) {
+		_ = grpc.SetTrailer(ctx, metadata.Pairs(notice.Trailer, text)) // fails only if the call is over
+	}), request)
 }
 
 // recovered must be deferred directly. Without it, a bug in a handler would let a viewer stop the server.

@@ -25,6 +25,8 @@ type Config struct {
 	Admin    chanceryv1.AdminServer
 	Describe func() (*operatorv1.ServerDescription, error)
 	Diagnose func(context.Context) (*operatorv1.Diagnosis, error)
+	// ChangeFormat audits the change itself.
+	ChangeFormat func(context.Context, *operatorv1.ChangeFormatRequest) (*operatorv1.FormatChange, error)
 
 	SealingKey, AuditLog string
 	// LogDir and LogKey are empty without an issuance log.

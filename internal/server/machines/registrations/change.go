@@ -162,6 +162,7 @@ func (g *Registry) write(tx *rows.Tx, changes []change) error {
 		rows.Registrations.Put(tx, c.after.Name, r)
 		if d := tx.Document(); r.HasTerms() && !d.RegistrationTerms {
 			d.RegistrationTerms = true
+			d.PermitFormat(document.FollowedFormat, "the names or lifetimes of a registration")
 			if err := g.config.CheckFormat(d); err != nil {
 				return access.Reject(access.ReasonOldReplica,
 					"names and lifetimes need every server to be upgraded: %v", err)

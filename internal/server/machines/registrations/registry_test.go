@@ -76,7 +76,7 @@ func (f *fixture) open(name string) (*replica.Hold, *Registry) {
 	hold := must(replica.Open(f.t.Context(), c))
 	return hold, New(Config{
 		Rows: must(rows.Open(f.t.Context(), rows.Config{
-			Replica: hold, Store: c.Store, CheckFormat: func(*document.Document) error { return f.oldReplica },
+			Replica: hold, Store: c.Store,
 		})),
 		Domain: c.Domain, Note: func(string, string) {}, Profile: must(ca.NewProfile("workload", ca.ProfileConfig{})),
 		ActorOf: func(context.Context) (string, error) { return "alice", nil },
@@ -246,8 +246,8 @@ func TestRefusalsStoreNothing(t *testing.T) {
 		"not an admin": func(f *fixture, _ *request) {
 			f.config.ActorOf = func(context.Context) (string, error) { return "", errors.New("not an admin") }
 		},
-		"old replica": func(f *fixture, _ *request) {
-			f.oldReplica = errors.New("old replica")
+		"old replica": func(f *fixture, q *request) {
+			f.oldReplica, q.DnsNames = errors.New("old replica"), []string{"db.example.org"}
 		},
 		"more than 400": func(f *fixture, _ *request) { f.fill(maxPerTarget, "a") },
 	} {

@@ -1,0 +1,91 @@
+package state
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"time"
+
+	"github.com/spf13/cobra"
+	"google.golang.org/grpc"
+
+	"github.com/chancery-project/chancery/cmd/chancery/admin"
+	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	adminclient "github.com/chancery-project/chancery/internal/admin/client"
+	"github.com/chancery-project/chancery/internal/api/operatorv1"
+	"github.com/chancery-project/chancery/internal/process"
+)
+
+func upgradeCommand() *cobra.Command {
+	return formatCommand(&cobra.Command{
+		Use: "upgrade -c FILE|--admin ADDRESS", Short: "Finish an upgrade by raising the state's format",
+		Long: "After an upgrade, the servers keep the state in its old format, so that the previous release can " +
+			"still start.\nThis command raises the format, which makes all features available. Run it once every " +
+			"server is upgraded\nand you no longer need to roll back. See docs/state.md#upgrades.",
+	}, new(operatorv1.ChangeFormatRequest), "format to raise the state to (default: the newest that the server reads)")
+}
+
+func downgradeCommand() *cobra.Command {
+	return formatCommand(&cobra.Command{
+		Use: "downgrade --to FORMAT -c FILE|--admin ADDRESS", Short: "Lower the state's format before a rollback",
+		Long: "Makes the running servers store the state in an older format, so that an earlier release can start " +
+			"on it.\nBelow format 8, the last-seen times of machines are dropped. The command fails, and changes " +
+			"nothing,\nif the state holds other data that the format lacks. See docs/state.md#upgrades.",
+	}, &operatorv1.ChangeFormatRequest{Downgrade: true}, "format that the earlier release reads (required)")
+}
+
+// formatCommand completes a command that sends q.
+func formatCommand(cmd *cobra.Command, q *operatorv1.ChangeFormatRequest, toHelp string) *cobra.Command {
+	var server admin.Flags
+	var output string
+	cmd.Args = cli.NoArgs
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		if q.GetDowngrade() && q.GetFormat() == 0 {
+			return errors.New("state downgrade: no format specified; use --to FORMAT, such as --to 5 for release 0.2.0")
+		}
+		address, err := server.Path(cmd.Context())
+		if err != nil {
+			return err
+		}
+		var change *operatorv1.FormatChange
+		call := func(ctx context.Context, conn *grpc.ClientConn) (err error) {
+			change, err = operatorv1.NewOperatorClient(conn).ChangeFormat(ctx, q)
+			return err
+		}
+		if err := adminclient.WithConn(cmd.Context(), address, time.Minute, call); err != nil {
+			return fmt.Errorf("state %s: %w", cmd.Name(), err)
+		}
+		if output == "json" {
+			return process.WriteJSON(cmd.OutOrStdout(), map[string]any{
+				"from": change.GetFrom(), "to": change.GetTo(), "newest": change.GetNewest(), "dryRun": q.GetDryRun(),
+			})
+		}
+		printFormatChange(cmd.OutOrStdout(), change, q.GetDryRun())
+		return nil
+	}
+	server.Add(cmd)
+	cmd.Flags().Uint32Var(&q.Format, "to", 0, toHelp)
+	cmd.Flags().BoolVar(&q.DryRun, "dry-run", false, "show the stored format and check the change, without making it")
+	cli.AddFormat(cmd, &output)
+	return cmd
+}
+
+func printFormatChange(out io.Writer, c *operatorv1.FormatChange, dryRun bool) {
+	from, to := c.GetFrom(), c.GetTo()
+	switch {
+	case from == to:
+		fmt.Fprintf(out, "The state has format %d, and was not changed. The server reads formats up to %d.\n",
+			from, c.GetNewest())
+	case dryRun:
+		fmt.Fprintf(out, "The state has format %d, and would get format %d.\n", from, to)
+	case to > from:
+		fmt.Fprintf(out, "Raised the state's format from %d to %d.\n", from, to)
+	default:
+		fmt.Fprintf(out, "Lowered the state's format from %d to %d. A release that reads format %[2]d can start now.\n",
+			from, to)
+	}
+	if effect := c.GetEffect(); effect != "" {
+		fmt.Fprintln(out, process.Printable(effect))
+	}
+}

@@ -1,0 +1,20 @@
+package server
+
+import (
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/server/formats"
+)
+
+func (s *core) openFormats() {
+	c, features := s.settings, map[string]int{}
+	if c.JWT != nil {
+		features["jwt"] = document.MaxFormat
+	}
+	if c.Machines != nil && c.Machines.PurgeAfter != "" {
+		features["machines.purgeAfter"] = document.FollowedFormat
+	}
+	s.formats = &formats.Controller{
+		Replica: s.authority.Hold, Rows: s.rows, Logger: s.logger, Configured: c.State.Format, Features: features,
+	}
+	s.add(s.formats)
+}

@@ -24,7 +24,7 @@ const (
 	ReasonNotReady  = "admin_not_ready"
 )
 
-const getAnother = "get a new one from an agent, or with `chancery admin-cert create`"
+const getAnother = "get a new one from an agent, or with `chancery admin-cert create SPIFFE-ID --write DIR`"
 
 // SVIDs authenticates callers by their X.509-SVIDs, against the current roots, issuers, revocations and taints.
 type SVIDs struct {

@@ -123,6 +123,9 @@ func Open(ctx context.Context, c Config) (*Hold, error) {
 	if err != nil {
 		return nil, err
 	}
+	if err := doc.CheckDomain(c.Domain); err != nil {
+		return nil, err
+	}
 	h.config.Domain, _ = doc.Line(c.Domain) // MACs are bound to the lineage's first name
 	if err := h.checkMark(doc, data); err != nil {
 		return nil, err
@@ -478,7 +481,7 @@ func (h *Hold) CheckStored(ctx context.Context, data []byte, version uint64) err
 // rolledBack is ErrRolledBack, with what was found and what to do.
 func rolledBack(format string, args ...any) error {
 	return fmt.Errorf("%w: %s. An older copy replaced it, or the store lost confirmed writes; to keep that copy, use "+
-		"`chancery state import`, which gives it a version above all that were seen",
+		"`chancery state import EXPORT --as NAME --confirm TRUST-DOMAIN`, which gives it a version above all that were seen",
 		ErrRolledBack, fmt.Sprintf(format, args...))
 }
 

@@ -45,7 +45,8 @@ func (m *Manager) checkDeadlineFormat(next *document.Document) error {
 		return nil
 	}
 	if err := m.config.CheckFormat(next); err != nil {
-		return fmt.Errorf("cannot set a deadline: %w; without one, `chancery rotate retire` removes the root", err)
+		return fmt.Errorf(
+			"cannot set a deadline: %w; without one, `chancery rotate retire --because TEXT` removes the root", err)
 	}
 	return nil
 }

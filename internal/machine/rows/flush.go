@@ -168,7 +168,7 @@ func (t *Table) checkNext(ctx context.Context, last int) int {
 			"out what else writes to the store")
 	} else if ctx.Err() == nil {
 		log.Error("stored machines or registrations do not match the authority document; run `chancery state "+
-			"export` before you stop this server", "reason", err.Error())
+			"export -o FILE` before you stop this server", "reason", err.Error())
 	}
 	return number
 }

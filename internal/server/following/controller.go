@@ -232,7 +232,7 @@ func (c *Controller) apply(next *document.Document, u update) error {
 }
 
 var errNotFollowing = access.Reject(ReasonNotFollowing,
-	"SPIRE's bundle is not followed; start with `chancery spire follow`")
+	"SPIRE's bundle is not followed; start with `chancery spire follow FILE`")
 
 // store audits and then stores a bundle, and reports whether that changed anything.
 func (c *Controller) store(ctx context.Context, u update) (changed bool, err error) {

@@ -176,7 +176,7 @@ func (g *Registry) write(tx *rows.Tx, changes []change) error {
 func admit(others map[string]entry, r *document.Registration) error {
 	if other, found := others[keyOf(r)]; found {
 		return access.Reject(ReasonConflict, "registration %s has the same SPIFFE ID, target and selectors; "+
-			"change its hint, names or lifetimes with `chancery registration update`", other.Name)
+			"change its hint, names or lifetimes with `chancery registration update %[1]s`", other.Name)
 	}
 	if len(others) >= maxPerTarget {
 		return access.Reject(ReasonLimit,

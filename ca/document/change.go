@@ -62,8 +62,8 @@ func (s *DomainState) EndRotation(outcome string, now time.Time) {
 	if s.Rotation == nil {
 		return
 	}
-	s.Past = append([]PastRotation{{Rotation: *s.Rotation, Ended: now.UTC(), Outcome: outcome}},
-		s.Past[:min(len(s.Past), MaxPast-1)]...)
+	s.Past = append([]PastRotation{{Rotation: *s.Rotation, Ended: now.UTC(), Outcome: outcome}}, s.Past...)
+	s.trimPast()
 	s.Past[0].Deadline = time.Time{} // so that the document returns to the format that it had
 	s.Rotation = nil
 }

@@ -24,7 +24,7 @@ backup:
   namespace: chancery-backups
   createNamespace: true
 # A Secret in the release's namespace with a backup to restore (docs/recovery.md). With it, no CA is ever created. The
-# Secret is restored once, and never over a newer state, so the value can stay set.
+# backup is restored once, and undoes no change unless you choose that, so the value can stay set.
 restoreFrom: ""
 
 # The server's entry in `clusters` (docs/config.md).

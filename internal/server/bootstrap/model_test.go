@@ -357,7 +357,7 @@ func (m *model) run(steps int) error {
 	must(document.MakeBundleKey(d, m.config.Domain, m.sealer))
 	err := errors.Join(m.store.Create(m.ctx, d.Version, must(d.Encode(m.sealer))), m.backUp())
 	changes := []func(*document.Document, *document.DomainState) string{
-		m.rotate, m.rotate, m.rotate, m.rotate, m.revoke, m.add, m.add, m.remove,
+		m.rotate, m.rotate, m.rotate, m.rotate, m.renew, m.revoke, m.add, m.add, m.remove,
 	}
 	for err == nil && len(m.steps) < steps {
 		switch n := m.IntN(len(changes) + 6); {

@@ -31,20 +31,11 @@ func ParseCertificates(data []byte) ([]*x509.Certificate, error) {
 	if len(blocks) > MaxCertificates {
 		return nil, fmt.Errorf("more than %d certificates", MaxCertificates)
 	}
-	certs := make([]*x509.Certificate, len(blocks))
-	for i, block := range blocks {
-		if block.Type != "CERTIFICATE" {
-			return nil, fmt.Errorf("PEM block %d is a %q; expected a CERTIFICATE%s", i+1, block.Type, pki.ConversionHint(block.Type))
-		}
-		if certs[i], err = x509.ParseCertificate(block.Bytes); err != nil {
-			return nil, fmt.Errorf("PEM block %d: %w", i+1, err)
-		}
-	}
-	return certs, nil
+	return pki.ParseBlocks(blocks, x509.ParseCertificate)
 }
 
 // ParseKey reads the first private key in data: PKCS#8, SEC 1 or PKCS#1, in any encoding that ParseCertificates
-// accepts. Errors never contain key bytes.
+// accepts. An ML-DSA key must have its seed. Errors never contain key bytes.
 func ParseKey(data []byte) (crypto.Signer, error) {
 	if len(data) > MaxPEMBytes {
 		return nil, fmt.Errorf("PEM is too large: %d bytes (limit %d)", len(data), MaxPEMBytes)
@@ -57,7 +48,9 @@ func ParseKey(data []byte) (crypto.Signer, error) {
 	var key any
 	switch block.Type {
 	case "PRIVATE KEY":
-		key, err = x509.ParsePKCS8PrivateKey(block.Bytes)
+		if key, err = pki.ParsePKCS8(block.Bytes); err != nil {
+			return nil, fmt.Errorf("PEM block %q %w", block.Type, err)
+		}
 	case "EC PRIVATE KEY":
 		key, err = x509.ParseECPrivateKey(block.Bytes)
 	case "RSA PRIVATE KEY":
@@ -68,7 +61,7 @@ func ParseKey(data []byte) (crypto.Signer, error) {
 		return nil, fmt.Errorf("PEM block is a %q; expected PRIVATE KEY, EC PRIVATE KEY or RSA PRIVATE KEY%s", block.Type, pki.ConversionHint(block.Type))
 	}
 	if err != nil {
-		return nil, fmt.Errorf("PEM block %q does not parse as a private key", block.Type)
+		return nil, fmt.Errorf("PEM block %q %w", block.Type, pki.ErrMalformedKey)
 	}
 	signer, ok := key.(crypto.Signer)
 	if !ok {

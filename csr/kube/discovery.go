@@ -14,6 +14,7 @@ import (
 
 	"github.com/chancery-project/chancery/internal/infile"
 	"github.com/chancery-project/chancery/internal/oidc"
+	"github.com/chancery-project/chancery/internal/pki"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -68,7 +69,7 @@ func (d discovery) roots() (*x509.CertPool, error) {
 	if err != nil {
 		return nil, err
 	}
-	certs, err := trust.ParseCertificates(data)
+	certs, err := pki.ParseCAFile(data)
 	pool := x509.NewCertPool()
 	for _, c := range certs {
 		pool.AddCert(c)

@@ -38,8 +38,8 @@ func ReadFile(path string) ([]byte, error) { return infile.Read(path, MaxFileSiz
 func IsBlank(data []byte) bool { return strings.TrimSpace(Text(data)) == "" }
 
 // Decode returns the objects in a file. It reads PEM with any line ends, indentation and surrounding text, in UTF-8 or
-// UTF-16; DER; and base64 of either. A damaged block is an error, so that no part of a file is skipped silently.
-// Errors never quote the data.
+// UTF-16; DER, also padded with 00 or FF as in a TPM; and base64 of either. A damaged block is an error, so that no part
+// of a file is skipped silently. Errors never quote the data.
 func Decode(data []byte) ([]*pem.Block, error) {
 	for range 2 {
 		if blocks := decodeDER(data); blocks != nil {
@@ -88,8 +88,14 @@ func decodePEM(s string) (blocks []*pem.Block, _ error) {
 			label, der = "ENCRYPTED PRIVATE KEY", nil
 		case !paired || err != nil:
 			return nil, fmt.Errorf("PEM block %d does not decode; is it damaged?", n)
-		case label == "X509 CERTIFICATE":
+		case isPKCS7(der) && label != "CMS": // Microsoft's CAs label it CERTIFICATE
+			label = "PKCS7"
+		case label == "CERTIFICATE" || label == "X509 CERTIFICATE":
 			label = "CERTIFICATE"
+			var first asn1.RawValue
+			if rest, err := asn1.Unmarshal(der, &first); err == nil && len(trimPadding(rest)) == 0 {
+				der = first.FullBytes
+			}
 		case label == "TRUSTED CERTIFICATE": // OpenSSL's trust settings follow the certificate
 			var first asn1.RawValue
 			if _, err := asn1.Unmarshal(der, &first); err == nil {
@@ -113,13 +119,34 @@ func decodeDER(data []byte) (blocks []*pem.Block) {
 		if label == "" {
 			return nil
 		}
-		blocks, data = append(blocks, &pem.Block{Type: label, Bytes: v.FullBytes}), rest
+		blocks, data = append(blocks, &pem.Block{Type: label, Bytes: v.FullBytes}), trimPadding(rest)
 	}
 	return blocks
 }
 
+// trimPadding removes the bytes that fill the rest of a TPM's NV index.
+func trimPadding(data []byte) []byte {
+	for len(data) > 0 && (data[0] == 0 || data[0] == 0xff) {
+		data = data[1:]
+	}
+	return data
+}
+
+// afterHeader returns what follows the tag and length of a SEQUENCE, or nil. The length may be indefinite, as in BER.
+func afterHeader(der []byte) []byte {
+	if len(der) < 2 || der[0] != 0x30 {
+		return nil
+	}
+	return der[min(len(der), 2+max(0, int(der[1])-0x80)):]
+}
+
+func isPKCS7(der []byte) bool {
+	return bytes.HasPrefix(afterHeader(der), []byte("\x06\x09\x2a\x86\x48\x86\xf7\x0d\x01\x07"))
+}
+
 func labelOf(v asn1.RawValue) string {
 	ok := func(_ any, err error) bool { return err == nil }
+	_, _, isMLDSA := mldsaContent(v.FullBytes)
 	switch der := v.FullBytes; {
 	case ok(x509.ParseCertificate(der)):
 		return "CERTIFICATE"
@@ -127,13 +154,15 @@ func labelOf(v asn1.RawValue) string {
 		return "X509 CRL"
 	case ok(x509.ParseCertificateRequest(der)):
 		return "CERTIFICATE REQUEST"
-	case ok(x509.ParsePKCS8PrivateKey(der)):
+	case bytes.HasPrefix(afterHeader(v.Bytes), []byte("\xa0\x03\x02\x01")): // its reader says what is wrong with it
+		return "CERTIFICATE"
+	case ok(x509.ParsePKCS8PrivateKey(der)) || isMLDSA:
 		return "PRIVATE KEY"
 	case ok(x509.ParseECPrivateKey(der)):
 		return "EC PRIVATE KEY"
 	case ok(x509.ParsePKCS1PrivateKey(der)):
 		return "RSA PRIVATE KEY"
-	case bytes.HasPrefix(v.Bytes, []byte("\x06\x09\x2a\x86\x48\x86\xf7\x0d\x01\x07")):
+	case isPKCS7(der):
 		return "PKCS7"
 	case bytes.HasPrefix(v.Bytes, []byte("\x02\x01\x03\x30")):
 		return "PKCS12"
@@ -144,6 +173,7 @@ func labelOf(v asn1.RawValue) string {
 // ConversionHint returns how to unpack a container with this PEM label, to append to an error, or "".
 func ConversionHint(label string) string {
 	return map[string]string{
-		"PKCS7": "; unpack it with `openssl pkcs7 -print_certs`", "PKCS12": "; unpack it with `openssl pkcs12 -noenc`",
+		"PKCS7":  "; unpack it with `openssl pkcs7 -print_certs`, and add `-inform DER` for a binary file",
+		"PKCS12": "; unpack it with `openssl pkcs12 -noenc`",
 	}[label]
 }

@@ -99,6 +99,9 @@ func inspectBlock(b *pem.Block) block {
 	case strings.HasSuffix(b.Type, "PRIVATE KEY"):
 		return block{Type: "private key (not shown)"}
 	}
+	if hint := pki.ConversionHint(b.Type); hint != "" {
+		return block{Type: b.Type, Warnings: []string{"its contents were not inspected" + hint}}
+	}
 	return block{Type: b.Type}
 }
 

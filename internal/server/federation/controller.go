@@ -25,6 +25,7 @@ import (
 	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/replica"
+	"github.com/chancery-project/chancery/internal/pki"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/server/admin/access"
 	"github.com/chancery-project/chancery/trust"
@@ -118,7 +119,7 @@ func (r *relation) pool() (*x509.CertPool, error) {
 	if err != nil {
 		return nil, fmt.Errorf("roots: %w", err)
 	}
-	certs, err := trust.ParseCertificates(data)
+	certs, err := pki.ParseCAFile(data)
 	if err != nil {
 		return nil, fmt.Errorf("roots %s: %w", r.roots, err)
 	}

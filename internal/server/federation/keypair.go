@@ -4,12 +4,17 @@ import (
 	"bytes"
 	"context"
 	"crypto/tls"
+	"crypto/x509"
+	"encoding/pem"
 	"fmt"
 	"log/slog"
+	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 
 	"github.com/chancery-project/chancery/internal/infile"
+	"github.com/chancery-project/chancery/internal/pki"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -38,7 +43,7 @@ func (k *keyPair) read() error {
 	if k.current.Load() != nil && bytes.Equal(data[0], k.seen[0]) && bytes.Equal(data[1], k.seen[1]) {
 		return nil
 	}
-	pair, err := tls.X509KeyPair(data[0], data[1]) // its errors hold no key
+	pair, err := parsePair(data[0], data[1])
 	if err != nil {
 		return fmt.Errorf("certificate %s and key %s: %w", k.certificate, k.key, err)
 	}
@@ -50,6 +55,32 @@ func (k *keyPair) read() error {
 	k.seen = data
 	k.current.Store(&pair)
 	return nil
+}
+
+// parsePair also reads the encodings that crypto/tls does not, such as OpenSSL's ML-DSA keys. Its errors hold no key.
+func parsePair(certificate, key []byte) (tls.Certificate, error) {
+	pair, err := tls.X509KeyPair(certificate, key)
+	if err == nil {
+		return pair, nil
+	}
+	signer, err := trust.ParseKey(key)
+	if err == nil {
+		key, err = trust.EncodeKey(signer)
+	}
+	if err != nil {
+		return pair, err
+	}
+	blocks, err := pki.Decode(certificate)
+	if err != nil {
+		return pair, err
+	}
+	chain, err := pki.ParseBlocks(slices.DeleteFunc(blocks, func(b *pem.Block) bool {
+		return strings.HasSuffix(b.Type, "PRIVATE KEY") || b.Type == "EC PARAMETERS" // one file may hold both
+	}), x509.ParseCertificate)
+	if err != nil {
+		return pair, err
+	}
+	return tls.X509KeyPair(trust.EncodeCertificates(chain...), key)
 }
 
 // run reloads the files until ctx is canceled.

@@ -3,6 +3,7 @@
 package attest
 
 import (
+	"crypto"
 	"crypto/rand"
 	"crypto/x509"
 	"crypto/x509/pkix"
@@ -57,10 +58,21 @@ func Provision(t testing.TB, socket string, manufacturer *pkitest.CA) {
 	pkitest.Must(tpm2.FlushContext{FlushHandle: key.ObjectHandle}.Execute(tpm))
 
 	public := pkitest.Must(tpm2.Pub(*pkitest.Must(key.OutPublic.Contents())))
-	data := append(EndorsementCertificate(manufacturer, public), 0xff, 0xff, 0xff)
+	store(tpm, 0x01c00002, tpm2.TPMANV{OwnerWrite: true, AuthRead: true, NoDA: true},
+		append(EndorsementCertificate(manufacturer, public), 0xff, 0xff, 0xff))
+}
+
+// Store defines an NV index, which must allow OwnerWrite, and fills it.
+func Store(t testing.TB, socket string, handle tpm2.TPMHandle, attributes tpm2.TPMANV, data []byte) {
+	t.Helper()
+	tpm := transport.FromReadWriteCloser(pkitest.Must(net.Dial("unix", socket)))
+	defer tpm.Close()
+	store(tpm, handle, attributes, data)
+}
+
+func store(tpm transport.TPM, handle tpm2.TPMHandle, attributes tpm2.TPMANV, data []byte) {
 	index := tpm2.TPMSNVPublic{
-		NVIndex: 0x01c00002, NameAlg: tpm2.TPMAlgSHA256, DataSize: uint16(len(data)),
-		Attributes: tpm2.TPMANV{OwnerWrite: true, AuthRead: true, NoDA: true},
+		NVIndex: handle, NameAlg: tpm2.TPMAlgSHA256, DataSize: uint16(len(data)), Attributes: attributes,
 	}
 	pkitest.Must(tpm2.NVDefineSpace{AuthHandle: tpm2.TPMRHOwner, PublicInfo: tpm2.New2B(index)}.Execute(tpm))
 	name, offset := pkitest.Must(tpm2.NVName(&index)), 0
@@ -85,4 +97,22 @@ func EndorsementCertificate(manufacturer *pkitest.CA, key any) []byte {
 		KeyUsage: x509.KeyUsageKeyEncipherment, UnknownExtKeyUsage: []asn1.ObjectIdentifier{{2, 23, 133, 8, 1}},
 		ExtraExtensions: []pkix.Extension{{Id: asn1.ObjectIdentifier{2, 5, 29, 17}, Critical: true, Value: names}},
 	}, manufacturer.Cert, key, manufacturer.Key))
+}
+
+// PadSerial returns a certificate with two excess zeros before its serial number. The issuer, whose key must be P-256,
+// signs it again; without one it keeps its signature.
+func PadSerial(der []byte, issuer *pkitest.CA) []byte {
+	var c struct {
+		TBS       []asn1.RawValue
+		Algorithm asn1.RawValue
+		Signature asn1.BitString
+	}
+	pkitest.Must(asn1.Unmarshal(der, &c))
+	c.TBS[1] = asn1.RawValue{Tag: asn1.TagInteger, Bytes: append([]byte{0, 0}, c.TBS[1].Bytes...)}
+	if issuer != nil {
+		tbs := pkitest.Must(asn1.Marshal(c.TBS))
+		signature := pkitest.Must(crypto.SignMessage(issuer.Key, rand.Reader, tbs, crypto.SHA256))
+		c.Signature = asn1.BitString{Bytes: signature, BitLength: 8 * len(signature)}
+	}
+	return pkitest.Must(asn1.Marshal(c))
 }

@@ -62,7 +62,8 @@ func Command() *cobra.Command {
 	flags.Add(cmd)
 	cmd.Flags().StringVar(&dir, "state-dir", enroll.DefaultStateDir, "directory for the machine's key and roots")
 	cmd.Flags().BoolVar(&force, "force", false, "replace the enrollment in the state directory")
-	cli.AddDuration(cmd, &timeout, "timeout", enroll.DefaultTimeout, "how long to retry unreachable or busy servers")
+	cli.AddDuration(cmd, &timeout, "timeout", enroll.DefaultTimeout,
+		"how long to retry unreachable or busy servers and metadata services")
 	cli.AddFormat(cmd, &format)
 	return cmd
 }

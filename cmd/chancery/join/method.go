@@ -44,7 +44,7 @@ func (m *methodFlags) add(cmd *cobra.Command) {
 	f.StringVar(&m.device, "tpm-device", "",
 		"device for --tpm, or an emulator's Unix socket (default "+tpm.DefaultDevice+")")
 	f.StringVar(&m.endorsement, "tpm-certificate", "",
-		"file with the endorsement certificate for --tpm (default: the one in the TPM)")
+		"file with the endorsement certificate for --tpm, and any intermediates (default: those in the TPM)")
 }
 
 func (m *methodFlags) given() bool { return *m != methodFlags{} }

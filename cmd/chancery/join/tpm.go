@@ -1,14 +1,15 @@
 package join
 
 import (
+	"crypto/x509"
 	"fmt"
+	"slices"
 
 	"github.com/chancery-project/chancery/internal/api/machinesv1"
 	"github.com/chancery-project/chancery/internal/machine/enroll"
 	"github.com/chancery-project/chancery/internal/machine/enroll/proof"
 	"github.com/chancery-project/chancery/internal/machine/enroll/tpm"
 	"github.com/chancery-project/chancery/internal/pki"
-	"github.com/chancery-project/chancery/trust"
 )
 
 // endorsedTPM implements enroll.TPM.
@@ -17,9 +18,9 @@ type endorsedTPM struct {
 	chain [][]byte
 }
 
-// openTPM opens a TPM. Its certificates come from the file if one is named, and otherwise from the TPM.
+// openTPM opens a TPM. Its certificate comes from the file if one is named, and otherwise from the TPM.
 func openTPM(device, certificateFile string) (enroll.TPM, error) {
-	chain, err := readChain(certificateFile)
+	given, err := readCertificates(certificateFile)
 	if err != nil {
 		return nil, fmt.Errorf("--tpm-certificate: %w", err)
 	}
@@ -27,20 +28,41 @@ func openTPM(device, certificateFile string) (enroll.TPM, error) {
 	if err != nil {
 		return nil, err
 	}
-	if chain == nil {
-		stored, err := d.Certificate()
-		if err != nil {
-			d.Close()
-			return nil, fmt.Errorf("%w; give it with --tpm-certificate", err)
-		}
-		if stored != nil {
-			chain = [][]byte{stored}
-		}
+	chain, err := chainOf(d, given)
+	if err != nil {
+		d.Close()
+		return nil, err
 	}
 	return endorsedTPM{d, chain}, nil
 }
 
-func readChain(path string) (chain [][]byte, _ error) {
+// chainOf returns the endorsement certificate, and its intermediates from both the given certificates and the TPM.
+func chainOf(d *tpm.Device, given []*x509.Certificate) (chain [][]byte, _ error) {
+	if given == nil {
+		stored, err := d.Certificate()
+		if err != nil {
+			return nil, fmt.Errorf("%w; give it with --tpm-certificate", err)
+		} else if stored == nil {
+			return nil, nil
+		}
+		leaf, err := tpm.ParseCertificate(stored)
+		if err != nil {
+			return [][]byte{stored}, nil // a method with keysFile ignores it, and one with roots logs the error
+		}
+		given = append(given, leaf)
+	}
+	intermediates, err := d.Intermediates()
+	if err != nil {
+		return nil, err
+	}
+	leaf := given[max(0, slices.IndexFunc(given, d.Key.CertifiedBy))] // a file may also have that of the ECC key
+	for _, c := range tpm.Chain(leaf, slices.Concat(given, intermediates)) {
+		chain = append(chain, c.Raw)
+	}
+	return chain, nil
+}
+
+func readCertificates(path string) ([]*x509.Certificate, error) {
 	if path == "" {
 		return nil, nil
 	}
@@ -48,16 +70,14 @@ func readChain(path string) (chain [][]byte, _ error) {
 	if err != nil {
 		return nil, err
 	}
-	certs, err := trust.ParseCertificates(data)
-	if err != nil {
-		return nil, fmt.Errorf("%s: %w", path, err)
+	certs, err := tpm.ParseFile(data)
+	if err == nil {
+		return certs, nil
 	}
-	for _, c := range certs {
-		if chain = append(chain, c.Raw); !c.IsCA {
-			chain[0], chain[len(chain)-1] = c.Raw, chain[0]
-		}
+	if certs = tpm.CertificatesIn(data); certs != nil { // a copy of an NV index, whatever fills the rest of it
+		return certs, nil
 	}
-	return chain, nil
+	return nil, fmt.Errorf("%s: %w; a TPM without a usable certificate can enroll by a method with keysFile", path, err)
 }
 
 func (t endorsedTPM) Endorsement() *machinesv1.TPMProof {

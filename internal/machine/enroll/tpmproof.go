@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/chancery-project/chancery/csr/client"
 	"github.com/chancery-project/chancery/internal/api/machinesv1"
 )
 
@@ -22,7 +23,12 @@ func (j *joiner) answerChallenge(ctx context.Context, server machinesv1.Enrollme
 	j.request.Tpm = j.tpm.Endorsement()
 	response, err := server.Enroll(ctx, j.request)
 	if err != nil {
-		return explain(err)
+		err = explain(err)
+		if r, ok := errors.AsType[*client.Refused](err); ok && r.Reason == "CERTIFICATE_INVALID" {
+			r.Message = "the endorsement certificate is malformed, or the method's roots lack its CA; the server's " +
+				"log says which. A method with keysFile needs no certificate"
+		}
+		return err
 	}
 	challenge := response.GetChallenge()
 	if challenge == nil {

@@ -5,7 +5,6 @@ import (
 	"fmt"
 
 	"github.com/chancery-project/chancery/internal/pki"
-	"github.com/chancery-project/chancery/trust"
 )
 
 // readFile parses a small file, and names it in errors.
@@ -21,7 +20,7 @@ func readFile[T any](path string, parse func([]byte) (T, error)) (v T, _ error) 
 }
 
 func readRoots(path string) (*x509.CertPool, error) {
-	certs, err := readFile(path, trust.ParseCertificates)
+	certs, err := readFile(path, pki.ParseCAFile)
 	if err != nil {
 		return nil, fmt.Errorf("roots: %w", err)
 	}

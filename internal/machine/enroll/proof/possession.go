@@ -4,6 +4,7 @@ import (
 	"crypto"
 	"crypto/ecdsa"
 	"crypto/ed25519"
+	"crypto/mldsa"
 	"crypto/rand"
 	"crypto/rsa"
 	"crypto/x509"
@@ -86,7 +87,11 @@ func certificatesAmong(data []byte) ([]*x509.Certificate, error) {
 }
 
 func algorithmOf(key crypto.PublicKey) (x509.SignatureAlgorithm, crypto.SignerOpts) {
-	switch key.(type) {
+	switch key := key.(type) {
+	case *mldsa.PublicKey:
+		return map[mldsa.Parameters]x509.SignatureAlgorithm{
+			mldsa.MLDSA44(): x509.MLDSA44, mldsa.MLDSA65(): x509.MLDSA65, mldsa.MLDSA87(): x509.MLDSA87,
+		}[key.Parameters()], crypto.Hash(0)
 	case *rsa.PublicKey:
 		return x509.SHA256WithRSAPSS, &rsa.PSSOptions{Hash: crypto.SHA256, SaltLength: rsa.PSSSaltLengthEqualsHash}
 	case *ecdsa.PublicKey:

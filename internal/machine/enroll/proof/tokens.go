@@ -21,12 +21,12 @@ func FileToken(path string) (string, error) {
 }
 
 // GCEToken requests an ID token of the VM's service account, with the claims about the instance, from the metadata
-// server. The variable GCE_METADATA_HOST overrides that server's address.
+// server. It retries until ctx is done. The variable GCE_METADATA_HOST overrides that server's address.
 func GCEToken(ctx context.Context, audience string) (string, error) {
-	ctx, cancel := context.WithTimeout(ctx, httpTimeout)
-	defer cancel()
 	query := url.Values{"audience": {audience}, "format": {"full"}}.Encode()
-	token, err := metadata.NewClient(nil).GetWithContext(ctx, "instance/service-accounts/default/identity?"+query)
+	path := "instance/service-accounts/default/identity?" + query
+	client := metadata.NewClient(&http.Client{Transport: singleAttempt{}})
+	token, err := retry(ctx, func(ctx context.Context) (string, error) { return client.GetWithContext(ctx, path) })
 	if _, ok := errors.AsType[metadata.NotDefinedError](err); ok {
 		return "", errors.New("the GCE metadata server has no ID token; attach a service account to the VM")
 	}
@@ -36,7 +36,23 @@ func GCEToken(ctx context.Context, audience string) (string, error) {
 	return cleanToken(token)
 }
 
-// GitHubToken requests an ID token of the running GitHub Actions job.
+// singleAttempt is a transport whose transient failures Google's client does not retry, because that client would report
+// only the deadline when time runs out. It uses no proxy.
+type singleAttempt struct{}
+
+func (singleAttempt) RoundTrip(request *http.Request) (*http.Response, error) {
+	response, err := (&http.Transport{DisableKeepAlives: true}).RoundTrip(request)
+	if err == nil && busy(response.StatusCode) {
+		response.Body.Close()
+		err = fmt.Errorf("status %d (the server is throttling or failing)", response.StatusCode)
+	}
+	if err != nil {
+		return nil, connectionError{errors.New(err.Error())} // the client inspects wrapped errors
+	}
+	return response, nil
+}
+
+// GitHubToken requests an ID token of the running GitHub Actions job. It retries until ctx is done.
 func GitHubToken(ctx context.Context, audience string) (string, error) {
 	u, err := url.Parse(os.Getenv("ACTIONS_ID_TOKEN_REQUEST_URL"))
 	secret := os.Getenv("ACTIONS_ID_TOKEN_REQUEST_TOKEN")
@@ -49,7 +65,8 @@ func GitHubToken(ctx context.Context, audience string) (string, error) {
 	u.RawQuery = query.Encode()
 	client := httpClient(nil)
 	defer client.CloseIdleConnections()
-	data, err := checked(client, http.Header{"Authorization": {"Bearer " + secret}}).Get(ctx, u.String())
+	github := checked(client, http.Header{"Authorization": {"Bearer " + secret}})
+	data, err := retry(ctx, func(ctx context.Context) ([]byte, error) { return github.Get(ctx, u.String()) })
 	if err != nil {
 		return "", fmt.Errorf("requesting an ID token from GitHub Actions: %w", err)
 	}

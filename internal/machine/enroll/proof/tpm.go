@@ -3,23 +3,24 @@ package proof
 import (
 	"bytes"
 	"crypto/x509"
-	"encoding/asn1"
 	"errors"
 	"fmt"
 	"regexp"
-	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
+	"github.com/chancery-project/chancery/csr"
+	"github.com/chancery-project/chancery/internal/infile"
 	"github.com/chancery-project/chancery/internal/machine/enroll/tpm"
 	"github.com/chancery-project/chancery/internal/pki"
 	"github.com/chancery-project/chancery/internal/text"
 )
 
-var (
-	keyHash           = regexp.MustCompile(`^[0-9a-f]{64}$`)
-	oidSubjectAltName = asn1.ObjectIdentifier{2, 5, 29, 17}
-)
+// maxManufacturers limits the file of manufacturers' CAs, in bytes. That is room for several thousand.
+const maxManufacturers = 8 << 20
+
+var keyHash = regexp.MustCompile(`^[0-9a-f]{64}$`)
 
 // TPMConfig admits machines by the endorsement keys of their TPMs.
 type TPMConfig struct {
@@ -64,6 +65,13 @@ type Endorsement struct {
 type TPM struct {
 	config TPMConfig
 	rules  rules
+	parsed atomic.Pointer[manufacturers]
+}
+
+// manufacturers is the last contents of the roots file, so that a request does not cost parsing hundreds of CAs.
+type manufacturers struct {
+	file []byte
+	pool *x509.CertPool
 }
 
 // NewTPM validates the configuration. It reads no file; see CheckFiles.
@@ -79,16 +87,17 @@ func NewTPM(c TPMConfig) (*TPM, error) {
 	if err != nil {
 		return nil, err
 	}
+	t := &TPM{config: c, rules: rules}
 	if c.Roots != "" {
-		return &TPM{c, rules}, rules.checkClaims("a certified key", []string{"ek", "issuer.cn", "serial"})
+		return t, rules.checkClaims("a certified key", []string{"ek", "issuer.cn", "serial"})
 	}
-	return &TPM{c, rules}, rules.checkClaims("a listed key", []string{"ek", "label"})
+	return t, rules.checkClaims("a listed key", []string{"ek", "label"})
 }
 
 // CheckFiles reports whether the keys or the roots can be read.
 func (t *TPM) CheckFiles() (err error) {
 	if t.config.Roots != "" {
-		_, err = readRoots(t.config.Roots)
+		_, err = t.roots()
 	} else {
 		_, err = readFile(t.config.KeysFile, parseKeyList)
 	}
@@ -192,26 +201,49 @@ func parseKeyList(data []byte) (map[string]string, error) {
 	return labels, nil
 }
 
+func (t *TPM) roots() (*x509.CertPool, error) {
+	data, err := infile.Read(t.config.Roots, maxManufacturers)
+	if err != nil {
+		return nil, fmt.Errorf("roots: %w", err)
+	}
+	if last := t.parsed.Load(); last != nil && bytes.Equal(last.file, data) {
+		return last.pool, nil
+	}
+	certs, err := tpm.ParseFile(data)
+	if err != nil {
+		return nil, fmt.Errorf("roots: %s: %w", t.config.Roots, err)
+	}
+	pool := poolOf(certs)
+	t.parsed.Store(&manufacturers{data, pool})
+	return pool, nil
+}
+
 func (t *TPM) certified(key *tpm.EndorsementKey, chain [][]byte, now time.Time) (claims, error) {
-	roots, err := readRoots(t.config.Roots)
+	roots, err := t.roots()
 	if err != nil {
 		return nil, notReady(err)
 	}
 	if len(chain) == 0 {
 		return nil, refuse(ReasonEndorsement, "endorsement key %s has no certificate", key.Hash())
 	}
-	certs, err := parseChain(chain)
+	certs, err := parseChain(chain, tpm.ParseCertificate)
 	if err != nil {
-		return nil, err
+		return nil, withDetail(err, "list endorsement key %s in a method with keysFile instead", key.Hash())
 	}
-	leaf := certs[0]
-	if certified, _ := x509.MarshalPKIXPublicKey(leaf.PublicKey); leaf.IsCA || !bytes.Equal(certified, key.DER) {
+	if !key.CertifiedBy(certs[0]) {
 		return nil, refuse(ReasonCertificate, "the certificate is not that of endorsement key %s", key.Hash())
 	}
-	// The critical subjectAltName has only a directory name, with the TPM's model, which Go does not parse.
-	leaf.UnhandledCriticalExtensions = slices.DeleteFunc(leaf.UnhandledCriticalExtensions, oidSubjectAltName.Equal)
 	if _, err := findPaths(certs, roots, x509.ExtKeyUsageAny, now); err != nil {
-		return nil, err
+		linked := tpm.Chain(certs[0], certs[1:])
+		return nil, withDetail(err, "the TPM's certificates lead to the issuer %.200q", linked[len(linked)-1].Issuer)
 	}
-	return claimsOf(leaf), nil
+	return claimsOf(certs[0]), nil
+}
+
+// withDetail adds to the detail of a denial, which the server logs.
+func withDetail(err error, format string, args ...any) error {
+	if d, ok := errors.AsType[*csr.Denial](err); ok {
+		d.Detail += "; " + fmt.Sprintf(format, args...)
+	}
+	return err
 }

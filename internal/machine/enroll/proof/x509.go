@@ -11,12 +11,13 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/chancery-project/chancery/csr"
+	"github.com/chancery-project/chancery/internal/machine/enroll/tpm"
 	"github.com/chancery-project/chancery/internal/pki"
 	"github.com/chancery-project/chancery/internal/text"
 )
 
 const (
-	maxChain       = 10
+	maxChain       = tpm.MaxChain
 	maxCertificate = 16 << 10
 )
 
@@ -117,7 +118,7 @@ func (x *X509) Verify(p Possession, b Binding, now time.Time) (Result, error) {
 	return r, nil
 }
 
-func parseChain(ders [][]byte) ([]*x509.Certificate, error) {
+func parseChain(ders [][]byte, parse func([]byte) (*x509.Certificate, error)) ([]*x509.Certificate, error) {
 	if len(ders) == 0 || len(ders) > maxChain {
 		return nil, refuse(ReasonCertificate, "the chain has %d certificates; send 1 to %d", len(ders), maxChain)
 	}
@@ -126,7 +127,7 @@ func parseChain(ders [][]byte) ([]*x509.Certificate, error) {
 		if len(der) > maxCertificate {
 			return nil, refuse(ReasonCertificate, "certificate %d is larger than %d bytes", i+1, maxCertificate)
 		}
-		c, err := x509.ParseCertificate(der)
+		c, err := parse(der)
 		if err != nil {
 			return nil, refuse(ReasonCertificate, "certificate %d: %v", i+1, err)
 		}
@@ -136,7 +137,7 @@ func parseChain(ders [][]byte) ([]*x509.Certificate, error) {
 }
 
 func verifyChain(ders [][]byte, roots *x509.CertPool, now time.Time) ([][]*x509.Certificate, error) {
-	certs, err := parseChain(ders)
+	certs, err := parseChain(ders, x509.ParseCertificate)
 	if err != nil {
 		return nil, err
 	}

@@ -3,6 +3,7 @@ package tpm
 import (
 	"bytes"
 	"crypto/rsa"
+	"crypto/x509"
 	"encoding/asn1"
 	"errors"
 	"fmt"
@@ -10,6 +11,7 @@ import (
 	"io/fs"
 	"net"
 	"os"
+	"slices"
 	"time"
 
 	"github.com/google/go-tpm/tpm2"
@@ -23,6 +25,8 @@ const (
 	// The TCG's locations of the RSA 2048 endorsement key and its certificate.
 	keyHandle        tpm2.TPMHandle = 0x81010001
 	certificateIndex tpm2.TPMHandle = 0x01c00002
+	// The TCG's range for the certificates of intermediate CAs, which Intel's TPMs use.
+	firstChainIndex, lastChainIndex tpm2.TPMHandle = 0x01c00100, 0x01c001ff
 
 	nvChunk = 512 // bytes that every TPM reads at once
 	// socketTimeout bounds a command to an emulator. The kernel does so for a device.
@@ -111,7 +115,8 @@ func standardKey(area tpm2.TPM2BPublic) (*EndorsementKey, error) {
 // Certificate returns the DER of the endorsement key's certificate, or nil if the TPM stores none.
 func (d *Device) Certificate() ([]byte, error) {
 	data, err := d.readIndex(certificateIndex)
-	if errors.Is(err, tpm2.TPMRCHandle) || errors.Is(err, tpm2.TPMRCNVUninitialized) {
+	blank := err == nil && !slices.ContainsFunc(data, func(b byte) bool { return b != 0 && b != 0xff })
+	if blank || errors.Is(err, tpm2.TPMRCHandle) || errors.Is(err, tpm2.TPMRCNVUninitialized) {
 		return nil, nil
 	}
 	var value asn1.RawValue
@@ -124,6 +129,50 @@ func (d *Device) Certificate() ([]byte, error) {
 	return value.FullBytes, nil
 }
 
+// Intermediates returns the CA certificates that the TPM stores, for any of its keys. A certificate may continue in the
+// next index. An index that the TPM refuses to read is skipped, because the server may not need it.
+func (d *Device) Intermediates() ([]*x509.Certificate, error) {
+	indices, err := d.chainIndices()
+	if err != nil {
+		return nil, fmt.Errorf("listing the TPM's NV indices: %w", err)
+	}
+	var all []byte
+	for _, index := range indices {
+		data, err := d.readIndex(index)
+		if _, refused := errors.AsType[tpm2.TPMRC](err); err != nil && !refused {
+			return nil, fmt.Errorf("reading the TPM's NV index %#08x: %w", uint32(index), err)
+		}
+		all = append(all, data...)
+	}
+	return CertificatesIn(all), nil
+}
+
+// chainIndices returns the defined indices in the range for intermediates, in ascending order.
+func (d *Device) chainIndices() (indices []tpm2.TPMHandle, _ error) {
+	for next := firstChainIndex; next <= lastChainIndex; {
+		page, err := tpm2.GetCapability{
+			Capability: tpm2.TPMCapHandles, Property: uint32(next), PropertyCount: uint32(lastChainIndex - next + 1),
+		}.Execute(d.tpm)
+		if err != nil {
+			return nil, err
+		}
+		list, err := page.CapabilityData.Data.Handles()
+		if err != nil {
+			return nil, err
+		}
+		before := next
+		for _, h := range list.Handle {
+			if h >= next && h <= lastChainIndex {
+				indices, next = append(indices, h), h+1
+			}
+		}
+		if !page.MoreData || next == before {
+			break
+		}
+	}
+	return indices, nil
+}
+
 func (d *Device) readIndex(handle tpm2.TPMHandle) (data []byte, _ error) {
 	about, err := tpm2.NVReadPublic{NVIndex: handle}.Execute(d.tpm)
 	if err != nil {
@@ -134,9 +183,13 @@ func (d *Device) readIndex(handle tpm2.TPMHandle) (data []byte, _ error) {
 		return nil, err
 	}
 	index := tpm2.NamedHandle{Handle: handle, Name: about.NVName}
+	reader := index
+	if !public.Attributes.AuthRead && public.Attributes.OwnerRead {
+		reader = tpm2.NamedHandle{Handle: tpm2.TPMRHOwner, Name: tpm2.HandleName(tpm2.TPMRHOwner)}
+	}
 	for at, size := 0, int(public.DataSize); at < size; at += nvChunk {
 		part, err := tpm2.NVRead{
-			AuthHandle: index, NVIndex: index, Offset: uint16(at), Size: uint16(min(nvChunk, size-at)),
+			AuthHandle: reader, NVIndex: index, Offset: uint16(at), Size: uint16(min(nvChunk, size-at)),
 		}.Execute(d.tpm)
 		if err != nil {
 			return nil, err

@@ -31,7 +31,8 @@ func applyCommand() *cobra.Command {
 		Use:   "apply -f FILE -c FILE|--admin ADDRESS",
 		Short: "Create and update registrations from a file", Args: cli.NoArgs,
 		Long: "Makes all changes that a YAML or JSON file needs, or none. The file lists registrations, or is the " +
-			"output of\n`spire-server entry show -output json`. Changed registrations keep their place in the order.",
+			"output of\n`spire-server entry show -output json`, or a file for `spire-server entry create -data`. " +
+			"Changed\nregistrations keep their place in the order.",
 		Example: "  chancery registration apply -f registrations.yaml --prune --dry-run -c server.yaml",
 		RunE:    func(cmd *cobra.Command, _ []string) error { return a.run(cmd) },
 	}

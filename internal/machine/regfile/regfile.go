@@ -1,5 +1,5 @@
 // Package regfile reads the files of `chancery registration apply`: registrations in YAML or JSON, and the JSON of
-// `spire-server entry show`. The server validates what it returns.
+// `spire-server entry show` and `entry create -data`. The server validates what it returns.
 package regfile
 
 import (
@@ -9,6 +9,7 @@ import (
 	"encoding/json/v2"
 	"errors"
 	"fmt"
+	"regexp"
 	"strconv"
 	"strings"
 	"time"
@@ -27,6 +28,8 @@ const (
 	// maxNodes limits the keys and items of a JSON file. An entry of SPIRE's has about 50.
 	maxNodes = 3_000_000
 )
+
+var slashComment = regexp.MustCompile(`(?m)(^|\s)//`)
 
 // File is the contents of a file.
 type File struct {
@@ -87,7 +90,11 @@ func split(data []byte) ([][]byte, error) {
 			return nil, errors.New("this is the text output of `spire-server entry show`; add `-output json`")
 		}
 	}
-	return yamldoc.Values(data)
+	documents, err := yamldoc.Values(data)
+	if err != nil && slashComment.Match(data) {
+		return nil, fmt.Errorf("%w; remove the comments that start with //, which neither JSON nor YAML allows", err)
+	}
+	return documents, err
 }
 
 // itemsOf returns the registrations and SPIRE's entries in a document. A list that is present is not nil.

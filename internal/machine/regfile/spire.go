@@ -1,6 +1,7 @@
 package regfile
 
 import (
+	"cmp"
 	"encoding/json/jsontext"
 	"encoding/json/v2"
 	"errors"
@@ -61,9 +62,28 @@ type spireID struct {
 
 func (id spireID) String() string { return "spiffe://" + id.TrustDomain + id.Path }
 
-// spireEntry is spire.api.types.Entry in JSON.
+// UnmarshalJSON implements json.Unmarshaler. `entry show` writes an object, and `entry create -data` reads a string.
+func (id *spireID) UnmarshalJSON(data []byte) error {
+	type object spireID
+	var written string
+	if json.Unmarshal(data, (*object)(id)) == nil {
+		return nil
+	}
+	if json.Unmarshal(data, &written) == nil {
+		rest, ok := strings.CutPrefix(written, "spiffe://")
+		if at := strings.Index(rest, "/"); ok && at > 0 {
+			*id = spireID{rest[:at], rest[at:]}
+			return nil
+		}
+	}
+	return yamldoc.FieldError("expected a SPIFFE ID with a path, such as spiffe://example.org/db")
+}
+
+// spireEntry is an entry in JSON: spire.api.types.Entry from `entry show`, or spire.common.RegistrationEntry for
+// `entry create -data`.
 type spireEntry struct {
 	ID        string  `json:"id"`
+	EntryID   string  `json:"entry_id"` // the name of ID in the second format, where it is optional
 	SPIFFEID  spireID `json:"spiffe_id"`
 	Parent    spireID `json:"parent_id"`
 	Selectors []struct {
@@ -75,13 +95,16 @@ type spireEntry struct {
 	TTL      lifetime `json:"x509_svid_ttl"`
 	JWTTTL   lifetime `json:"jwt_svid_ttl"`
 
-	raw jsontext.Value
+	Attributes map[string]jsontext.Value `json:"additional_attributes"`
+
+	raw   jsontext.Value
+	index int // in the file
 }
 
 // decodedFields are the fields of spireEntry, and those that only describe the record.
 var decodedFields = []string{
 	"id", "spiffe_id", "parent_id", "selectors", "hint", "dns_names", "x509_svid_ttl", "jwt_svid_ttl", "created_at",
-	"revision_number",
+	"revision_number", "entry_id", "additional_attributes",
 }
 
 // otherFields explains the fields that a registration lacks. Without an essential one, it would grant more.
@@ -93,7 +116,16 @@ var otherFields = map[string]struct {
 	"downstream":     {false, "downstream servers are listed in the server's `issuers`"},
 	"federates_with": {false, "every workload gets the bundles of all trust domains in the server's `federation`"},
 	"expires_at":     {true, "registrations do not expire"},
+	"entryExpiry":    {true, "registrations do not expire"},
 	"store_svid":     {true, "there are no SVID stores"},
+	"ttl":            {false, "current versions of SPIRE ignore it too; write x509_svid_ttl"},
+
+	"additional_attributes.disable_x509_svid_prefetch": {
+		false, "it tunes the cache of SPIRE's agent, and does not limit who gets the identity",
+	},
+	"additional_attributes.jwt_svid_include_jti": {
+		false, "every JWT-SVID has a jti, but the agent caches tokens, so several requests may get the same one",
+	},
 }
 
 // selectorTypes maps the start of SPIRE's selectors to that of ours.
@@ -106,6 +138,9 @@ var selectorTypes = map[string]string{
 }
 
 func (e *spireEntry) String() string {
+	if e.ID == "" {
+		return fmt.Sprintf("entries[%d] (%.100s)", e.index, e.SPIFFEID.Path)
+	}
 	return fmt.Sprintf("entry %.60s (%.100s)", e.ID, e.SPIFFEID.Path)
 }
 
@@ -122,15 +157,16 @@ func (e *spireEntry) namesOneNode() bool {
 func (f *File) addSPIRE(items []jsontext.Value, given map[string]Target) error {
 	entries := make([]*spireEntry, len(items))
 	for i, item := range items {
-		e := &spireEntry{raw: item}
+		e := &spireEntry{raw: item, index: i}
 		err := yamldoc.DecodingError(json.Unmarshal(item, e))
 		if err == nil && (e.SPIFFEID.Path == "" || e.Parent.Path == "") {
 			err = errors.New("spiffe_id or parent_id is missing")
 		}
 		if err != nil {
-			return fmt.Errorf("entries[%d]: %w; expected the output of `spire-server entry show -output json`", i, err)
+			return fmt.Errorf("entries[%d]: %w; expected the output of `spire-server entry show -output json`, or "+
+				"a file for `spire-server entry create -data`", i, err)
 		}
-		entries[i] = e
+		entries[i], e.ID = e, cmp.Or(e.ID, e.EntryID)
 	}
 	// SPIRE's agents give a workload its SVIDs in this order, so it keeps its default.
 	slices.SortStableFunc(entries, func(a, b *spireEntry) int { return strings.Compare(a.ID, b.ID) })
@@ -198,13 +234,16 @@ func convert(e *spireEntry) (q *pb.CreateRegistrationRequest, notes []string, er
 	if err := json.Unmarshal(e.raw, &fields); err != nil {
 		return nil, nil, err
 	}
+	for name, value := range e.Attributes {
+		fields["additional_attributes."+name] = value
+	}
 	for _, name := range slices.Sorted(maps.Keys(fields)) {
 		if slices.Contains(decodedFields, name) || isZero(fields[name]) {
 			continue
 		}
 		switch field, known := otherFields[name]; {
 		case !known:
-			return nil, nil, fmt.Errorf("field %.40q is unknown, and may restrict the entry", name)
+			return nil, nil, fmt.Errorf("field %.80q is unknown, and may restrict the entry", name)
 		case field.essential:
 			return nil, nil, fmt.Errorf("%s cannot be carried over: %s", name, field.why)
 		default:

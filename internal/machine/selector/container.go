@@ -137,7 +137,7 @@ func (p *Process) matchesContainer(s Selector, set Set) (bool, error) {
 	case ContainerName:
 		return c.name == s.Value, nil
 	case ContainerImage:
-		return fullReference(c.image) == s.Value, nil
+		return matchesImage(s.Value, c.image), nil
 	case ContainerLabel:
 		key, want, _ := strings.Cut(s.Value, "=")
 		got, ok := c.labels[key]
@@ -177,6 +177,27 @@ func canonicalContainer(kind, value string) (string, error) {
 		return "sha256:" + hash, nil
 	}
 	return value, nil
+}
+
+// matchesImage reports whether a container that was started by a reference matches a selector's. Swarm and update tools
+// add a digest to the tag, which counts only if the selector has one. The tag then does not, because engines ignore it.
+func matchesImage(selector, reference string) bool {
+	want, got := splitReference(selector), splitReference(fullReference(reference))
+	if want.digest != "" {
+		return got.repository == want.repository && got.digest == want.digest
+	}
+	return got.repository == want.repository && got.tag == want.tag
+}
+
+// imageParts are the parts of REPOSITORY[:TAG][@DIGEST].
+type imageParts struct{ repository, tag, digest string }
+
+func splitReference(full string) (p imageParts) {
+	p.repository, p.digest, _ = strings.Cut(full, "@")
+	if at := strings.LastIndex(p.repository, ":"); at > strings.LastIndex(p.repository, "/") { // not a registry's port
+		p.repository, p.tag = p.repository[:at], p.repository[at+1:]
+	}
+	return p
 }
 
 // fullReference adds Docker's default registry and tag to an image, which Podman reports with them and Docker without.

@@ -164,9 +164,9 @@ func (d *diffFlags) run(ctx context.Context, before, after string) (*diffJSON, e
 		return nil, err
 	}
 	if len(all) == 0 && (external == nil || external.Workloads == 0) {
-		return nil, fmt.Errorf(
-			"no workloads were loaded; give files with Pods, Deployments or Workloads with -f, or use " +
-				"--kubeconfig or a running server")
+		return nil, is.missingWorkload("", fmt.Errorf(
+			"no workloads were loaded; give files with Pods, Deployments or Workloads with -f, or use "+
+				"--kubeconfig or a running server"))
 	}
 	own, err := is.Own()
 	if err != nil {

@@ -1,11 +1,22 @@
 package policy
 
 import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
 	"github.com/chancery-project/chancery/internal/mesh/registry"
 	"github.com/chancery-project/chancery/internal/yamldoc"
 	model "github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/workloads"
 )
+
+// skippedEntry is a WorkloadEntry that did not become a workload.
+type skippedEntry struct {
+	name string // NAMESPACE/NAME
+	why  string
+}
 
 // addEntry adds the workload of a document, and reports whether that is a readable WorkloadEntry with an identity.
 func (w *World) addEntry(d yamldoc.Document, source, namespace string) bool {
@@ -14,11 +25,42 @@ func (w *World) addEntry(d yamldoc.Document, source, namespace string) bool {
 	}
 	o := registry.DecodeDocument(registry.Files, registry.WorkloadEntries, d, namespace)
 	e, ok := o.Value.(*registry.Entry)
-	if !ok || e.Unreadable || e.Workload.Account == "" {
+	if !ok || e.Unreadable || len(o.Errors) > 0 {
+		var problems []string
+		for _, p := range slices.Concat(o.Errors, o.Warnings) {
+			problems = append(problems, p.String())
+		}
+		why := w.skipEntry(o, source, "is invalid: "+strings.Join(problems, "; "))
+		if !w.registry.wanted { // check reports each problem itself
+			w.Notes = append(w.Notes, why)
+		}
+		return false
+	}
+	if e.Workload.Account == "" {
+		w.skipEntry(o, source, "has no spec.serviceAccount")
 		return false
 	}
 	w.Workloads = append(w.Workloads, workloads.OfPod(model.Workload{
 		Namespace: o.Namespace, Name: o.Name.Name, ServiceAccount: e.Workload.Account, Labels: e.Labels,
 	}, source))
 	return true
+}
+
+func (w *World) skipEntry(o *registry.Object, source, problem string) string {
+	name := o.Namespace + "/" + o.Name.Name
+	why := fmt.Sprintf("%s: WorkloadEntry %s is skipped, because it %s", source, name, problem)
+	w.skippedEntries = append(w.skippedEntries, skippedEntry{name, why})
+	return why
+}
+
+// missingWorkload adds the likely cause to an error about a workload that was not found: the skipped WorkloadEntry of
+// that name, or else the first one.
+func (w *World) missingWorkload(name string, err error) error {
+	if err == nil || len(w.skippedEntries) == 0 {
+		return err
+	}
+	if i := slices.IndexFunc(w.skippedEntries, func(e skippedEntry) bool { return e.name == name }); i >= 0 {
+		return errors.New(w.skippedEntries[i].why)
+	}
+	return fmt.Errorf("%w (%s)", err, w.skippedEntries[0].why)
 }

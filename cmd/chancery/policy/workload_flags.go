@@ -29,7 +29,8 @@ func (c *Chosen) Find(w *World, name string) (*workloads.Workload, error) {
 		if c.account != "" {
 			return nil, fmt.Errorf("--service-account requires --labels")
 		}
-		return workloads.Find(w.Workloads, name)
+		one, err := workloads.Find(w.Workloads, name)
+		return one, w.missingWorkload(name, err)
 	}
 	namespace, short, ok := strings.Cut(name, "/")
 	if !ok || namespace == "" || short == "" {

@@ -46,6 +46,8 @@ type World struct {
 	services   workloads.Services
 	unresolved []*workloads.Workload // as they were read
 	volatile   []string              // the volatile labels that policies mention
+
+	skippedEntries []skippedEntry
 }
 
 // Wrong is an error in a document.

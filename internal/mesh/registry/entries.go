@@ -1,8 +1,12 @@
 package registry
 
 import (
+	stdjson "encoding/json"
+	"errors"
 	"fmt"
 	"net/netip"
+	"reflect"
+	"strings"
 
 	"k8s.io/apimachinery/pkg/util/json"
 
@@ -58,8 +62,15 @@ func (r *entryReader) warn(field, format string, args ...any) {
 }
 
 func (r *entryReader) decode(data []byte, into any) {
-	if err := json.Unmarshal(data, into); err != nil {
-		r.Unreadable = true
+	err := json.Unmarshal(data, into)
+	r.Unreadable = r.Unreadable || err != nil
+	if e, ok := errors.AsType[*stdjson.UnmarshalTypeError](err); ok {
+		remedy := ""
+		if e.Type.Kind() == reflect.String && (e.Value == "number" || e.Value == "bool") {
+			remedy = "; put it in quotes"
+		}
+		r.warn(strings.Replace(e.Field, ".entryEndpoint", "", 1), "invalid value: %.80s%s", e.Value, remedy)
+	} else if err != nil {
 		r.warn("spec", "%.200s", err)
 	}
 }

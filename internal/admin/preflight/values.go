@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strings"
 
 	"k8s.io/apimachinery/pkg/util/validation"
 
@@ -123,6 +124,9 @@ func (s Sources) Load() (v Values, err error) {
 		return v, err
 	}
 	merge(merged, given)
+	if err := checkEmpty(merged); err != nil {
+		return v, err
+	}
 	dropNulls(merged)
 	data, err := json.Marshal(merged)
 	if err != nil {
@@ -131,6 +135,8 @@ func (s Sources) Load() (v Values, err error) {
 	if err := checkSchema(data); err != nil {
 		return v, err
 	}
+	// The chart's templates fall back on these when the keys are deleted.
+	v.Backup, v.Mesh.Injection.Enabled = ownNamespace{true, true, "chancery-backups"}, true
 	err = json.Unmarshal(data, &v)
 	return v, err
 }
@@ -170,6 +176,34 @@ func merge(into, from fields) {
 			into[key] = value
 		}
 	}
+}
+
+// indispensable lists the values without which the chart does not render, or renders objects that cannot work. A test
+// compares it with what Helm does for each value.
+var indispensable = []string{
+	"trustDomain", "cluster", "naming", "policy", "policy.writeStatus", "networkPolicy", "server", "server.replicas",
+	"server.storage", "server.storage.size", "agent",
+}
+
+// checkEmpty rejects an indispensable value that is null, as a key is when all its entries are commented out.
+func checkEmpty(values fields) error {
+	paths := indispensable
+	if agent, _ := values["agent"].(fields); agent["enabled"] == true {
+		paths = append(slices.Clip(paths), "agent.kubeletDir")
+	}
+	for _, path := range paths {
+		var value any = values
+		present := true
+		for key := range strings.SplitSeq(path, ".") {
+			group, _ := value.(fields)
+			value, present = group[key]
+		}
+		if present && value == nil {
+			return fmt.Errorf("the value %s is empty, so Helm deletes its default, which the chart needs; remove the "+
+				"key, or give it a value", path)
+		}
+	}
+	return nil
 }
 
 // dropNulls removes the keys that were set to null, which is how Helm deletes a default.

@@ -1,0 +1,53 @@
+// Package clock detects a wrong wall clock, and has helpers for code that must survive a jump of it.
+//
+// Go compares two times by the monotonic clock if both have a reading of it, and otherwise by the wall clock. Times from
+// certificates and from the store have none. The monotonic clock never jumps, but stops while a machine is suspended,
+// so a suspension looks like a forward jump.
+package clock
+
+import (
+	"context"
+	"time"
+)
+
+// Tolerance is how far two clocks may differ and still agree. Certificates are backdated by as much by default.
+const Tolerance = time.Minute
+
+// Jump returns how far the wall clock was set forward between two results of time.Now. It is negative if the clock was
+// set back.
+func Jump(then, now time.Time) time.Duration { return now.Round(0).Sub(then.Round(0)) - now.Sub(then) }
+
+// Jumped reports whether the wall clock was set by more than Tolerance between two results of time.Now.
+func Jumped(then, now time.Time) bool { return Jump(then, now).Abs() > Tolerance }
+
+// Rebase converts an earlier result of time.Now to the present wall clock, so that its age survives serialization.
+func Rebase(then time.Time) time.Time {
+	if jump := Jump(then, time.Now()); jump.Abs() > time.Second {
+		return then.Round(0).Add(jump)
+	}
+	return then
+}
+
+// Future reports whether a stored time is later than an agreeing clock could have written it.
+func Future(t, now time.Time) bool { return t.Sub(now) > Tolerance }
+
+// checkEvery is how often At reads the wall clock.
+const checkEvery = 10 * time.Second
+
+// At calls f on its own goroutine once the wall clock reaches t, also by a jump, unless stop is called first.
+func At(t time.Time, f func()) (stop func()) {
+	ctx, cancel := context.WithCancel(context.Background())
+	go func() {
+		for t = t.Round(0); time.Now().Before(t); {
+			select {
+			case <-ctx.Done():
+				return
+			case <-time.After(min(time.Until(t), checkEvery)):
+			}
+		}
+		if ctx.Err() == nil {
+			f()
+		}
+	}()
+	return cancel
+}

@@ -1,0 +1,68 @@
+package clocktest
+
+import (
+	"context"
+	"runtime/pprof"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+	"unsafe"
+)
+
+// Goroutines inherit their profiler labels, so the address of a label set identifies a group of them.
+
+//go:linkname labels runtime/pprof.runtime_getProfLabel
+func labels() unsafe.Pointer
+
+//go:linkname setLabels runtime/pprof.runtime_setProfLabel
+func setLabels(unsafe.Pointer)
+
+var clocks sync.Map // of *Clock, by labels
+
+// Clock is a wall clock that starts out right.
+type Clock struct {
+	labels unsafe.Pointer
+	offset atomic.Int64 // in seconds
+}
+
+// New returns a Clock.
+func New(t testing.TB) *Clock {
+	if err := installed; err != nil {
+		if supported {
+			t.Fatal(err)
+		}
+		t.Skip(err)
+	}
+	defer setLabels(labels())
+	pprof.SetGoroutineLabels(pprof.WithLabels(context.Background(), pprof.Labels("clock", t.Name())))
+	c := &Clock{labels: labels()}
+	clocks.Store(c.labels, c)
+	return c
+}
+
+// Set puts the clock ahead of the right time, or behind it if the offset is negative. Zero corrects it.
+func (c *Clock) Set(offset time.Duration) { c.offset.Store(int64(offset / time.Second)) }
+
+// Do calls f with this clock. The goroutines that f starts keep it, but functions of time.AfterFunc do not.
+func (c *Clock) Do(f func()) {
+	defer setLabels(labels())
+	setLabels(c.labels)
+	f()
+}
+
+// runtimeNow is the function that time.Now would call.
+var runtimeNow func() (sec int64, nsec int32, mono int64)
+
+func now() (sec int64, nsec int32, mono int64) {
+	sec, nsec, mono = runtimeNow()
+	if l := labels(); l != nil {
+		if c, ok := clocks.Load(l); ok {
+			if mono == 0 { // a bubble has no monotonic clock
+				mono = sec*int64(time.Second) + int64(nsec)
+			}
+			sec += c.(*Clock).offset.Load()
+		}
+	}
+	return sec, nsec, mono
+}

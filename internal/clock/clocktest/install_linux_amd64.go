@@ -1,0 +1,39 @@
+package clocktest
+
+import (
+	"encoding/binary"
+	"errors"
+	"os"
+	"reflect"
+	"runtime"
+	"syscall"
+	"time"
+	"unsafe"
+)
+
+const supported = true
+
+var installed = install()
+
+// install makes the CALL of time.runtimeNow in time.Now call now instead.
+func install() error {
+	const opCall, callSize = 0xe8, 5
+	entry := reflect.ValueOf(time.Now).UnsafePointer()
+	for at := entry; runtime.FuncForPC(uintptr(at)).Entry() == uintptr(entry); at = unsafe.Add(at, 1) {
+		code, next := unsafe.Slice((*byte)(at), callSize), uintptr(at)+callSize
+		target := next + uintptr(int32(binary.LittleEndian.Uint32(code[1:])))
+		if f := runtime.FuncForPC(target); code[0] != opCall || f == nil || f.Name() != "time.runtimeNow" {
+			continue
+		}
+		closure := &target // a func value points to the address of its code
+		runtimeNow = *(*func() (int64, int32, int64))(unsafe.Pointer(&closure))
+		size := os.Getpagesize()
+		pages := unsafe.Slice((*byte)(unsafe.Add(at, -int(uintptr(at)%uintptr(size)))), 2*size)
+		if err := syscall.Mprotect(pages, syscall.PROT_READ|syscall.PROT_WRITE|syscall.PROT_EXEC); err != nil {
+			return os.NewSyscallError("mprotect", err)
+		}
+		binary.LittleEndian.PutUint32(code[1:], uint32(reflect.ValueOf(now).Pointer()-next))
+		return syscall.Mprotect(pages, syscall.PROT_READ|syscall.PROT_EXEC)
+	}
+	return errors.New("time.Now does not call time.runtimeNow in this version of Go; update package clocktest")
+}

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/pki"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -57,9 +58,9 @@ func (k *Keeper) adopt(b *trust.Bundle, enforce bool) error {
 	return nil
 }
 
-// hasValidSVID reports whether there is an unexpired SVID. The caller holds mu.
+// hasValidSVID reports whether there is an SVID within its validity period. The caller holds mu.
 func (k *Keeper) hasValidSVID() bool {
-	return k.current != nil && time.Now().Before(k.current.NotAfter())
+	return k.current != nil && pki.Current(k.current.Leaf(), time.Now())
 }
 
 func (k *Keeper) olderError(b *trust.Bundle) error {

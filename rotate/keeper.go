@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/internal/notify"
+	"github.com/chancery-project/chancery/internal/pki"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -31,6 +32,9 @@ const (
 	// earliestSyncedRenewal widens the range for an SVID that many agents may have received at the same moment: the
 	// first one, or one that was requested early. That keeps the peak renewal rate below twice the average.
 	earliestSyncedRenewal = 0.25
+	// restDivisor and maxRest give the shortest time between two scheduled renewals: a part of the certificate's
+	// validity period, up to a limit. By a clock that is ahead, every new SVID seems about to expire.
+	restDivisor, maxRest = 100, 30 * time.Second
 	// revokedSpread bounds the random delay before a revoked SVID is replaced, because a revocation can affect a whole
 	// fleet at once.
 	revokedSpread = 5 * time.Second
@@ -156,7 +160,7 @@ func (k *Keeper) Restore(got Issued, key crypto.Signer, received time.Time) erro
 }
 
 // Current returns the identity, or nil before the first, and a channel that is closed when it changes. It never blocks.
-// The identity may have expired if renewal has failed, so callers that authenticate with it must check NotAfter.
+// The identity may be outside its validity period if renewal has failed, which callers must check.
 func (k *Keeper) Current() (*trust.Identity, <-chan struct{}) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -168,7 +172,8 @@ func (k *Keeper) Run(ctx context.Context) error {
 	var tries Tries
 	synced := true // other agents may have received their SVIDs at the same moment
 	if restored, _ := k.Current(); restored != nil {
-		synced = k.sleepUntil(ctx, renewAt(restored.ReceivedAt, restored.NotAfter(), synced, mrand.Float64()))
+		at := renewAt(restored.ReceivedAt, restored.NotAfter(), synced, mrand.Float64())
+		synced = k.sleep(ctx, 0, restored.Leaf().NotBefore, at)
 	}
 	for ctx.Err() == nil {
 		next, err := k.renew(ctx)
@@ -183,7 +188,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 			wait := k.limitPause(err, tries.Pause(err, k.remaining()))
 			k.failing = !tries.retryAfter
 			k.logFailure(err, wait)
-			if k.sleepUntil(ctx, time.Now().Add(wait)) {
+			if k.sleep(ctx, wait, time.Time{}, time.Time{}) {
 				tries, synced = Tries{}, true // conditions have changed, so reset the backoff
 			}
 			continue
@@ -192,7 +197,9 @@ func (k *Keeper) Run(ctx context.Context) error {
 		at := renewAt(next.ReceivedAt, next.NotAfter(), synced, mrand.Float64())
 		k.config.Logger.Info("identity renewed", "spiffe_id", k.config.ID.String(), "serial", next.Serial(),
 			"not_after", next.NotAfter().UTC(), "renew_at", at.UTC().Truncate(time.Second))
-		synced = k.sleepUntil(ctx, at)
+		leaf := next.Leaf()
+		rest := min(leaf.NotAfter.Sub(leaf.NotBefore)/restDivisor, maxRest)
+		synced = k.sleep(ctx, rest, leaf.NotBefore, at)
 	}
 	return nil
 }
@@ -215,7 +222,7 @@ func (k *Keeper) renew(ctx context.Context) (*trust.Identity, error) {
 	}
 	next, err := trust.NewIdentity(k.config.ID, got.Chain, key, got.Bundle, time.Now())
 	if err != nil {
-		return nil, fmt.Errorf("invalid response: %w", err)
+		return nil, fmt.Errorf("invalid response: %w", pki.BlameClocks(err))
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -240,6 +247,8 @@ func (k *Keeper) logFailure(err error, wait time.Duration) {
 		k.config.Logger.Warn("no identity yet", args...)
 	case time.Now().After(current.NotAfter()):
 		k.config.Logger.Error("identity expired and cannot be renewed", args...)
+	case time.Now().Before(current.Leaf().NotBefore):
+		k.config.Logger.Error("identity is not yet valid and cannot be renewed; check the clock", args...)
 	default:
 		k.config.Logger.Warn("identity not renewed; the old one stays in use",
 			append(args, "not_after", current.NotAfter().UTC())...)
@@ -312,14 +321,23 @@ func pause(busy retryAfterError, backoff, left time.Duration) time.Duration {
 	return wait
 }
 
-// sleepUntil waits until a wall-clock time. Renew, Retry or a revocation moves that to a random earlier time, and
-// sleepUntil then returns true. Meanwhile it withdraws expired CRLs.
-func (k *Keeper) sleepUntil(ctx context.Context, at time.Time) (hurried bool) {
-	at = at.Round(0) // compare by wall clock
+// sleep waits for the duration least, and then for as long as the wall clock is between from and until. Renew, Retry or
+// a revocation ends it at a random earlier time. It reports whether it ended early, or because the clock was set back,
+// either of which can affect many agents at once. Meanwhile it withdraws CRLs that are not current.
+func (k *Keeper) sleep(ctx context.Context, least time.Duration, from, until time.Time) (hurried bool) {
+	rested := time.Now().Add(least) // this and sooner are on the monotonic clock, which does not jump
+	var sooner time.Time
 	for {
-		left := at.Sub(time.Now().Round(0))
+		now := time.Now()
+		left, setBack := rested.Sub(now), now.Before(from)
+		if now.Before(until) && !setBack {
+			left = max(left, until.Sub(now))
+		}
+		if hurried {
+			left = min(left, sooner.Sub(now))
+		}
 		if left <= 0 {
-			return hurried
+			return hurried || setBack
 		}
 		within := time.Duration(-1)
 		timer := time.NewTimer(min(left, checkEvery))
@@ -338,9 +356,8 @@ func (k *Keeper) sleepUntil(ctx context.Context, at time.Time) (hurried bool) {
 		}
 		timer.Stop()
 		if within >= 0 {
-			hurried = true
-			if sooner := time.Now().Add(mrand.N(within + 1)).Round(0); sooner.Before(at) {
-				at = sooner
+			if at := time.Now().Add(mrand.N(within + 1)); !hurried || at.Before(sooner) {
+				sooner, hurried = at, true
 			}
 		}
 		k.recheckCRLs()

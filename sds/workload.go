@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
+	"github.com/chancery-project/chancery/internal/pki"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -43,8 +44,9 @@ func (s *workloadService) FetchX509Bundles(
 	return deliver(s.Server, stream, APIX509Bundles, BundlesVersion, BundlesResponse)
 }
 
-func allExpired(v *View) bool {
-	valid := func(id *trust.Identity) bool { return time.Now().Before(id.NotAfter()) }
+// noneValid reports whether every SVID of a view has expired or is not yet valid.
+func noneValid(v *View) bool {
+	valid := func(id *trust.Identity) bool { return pki.Current(id.Leaf(), time.Now()) }
 	return len(v.Identities) > 0 && !slices.ContainsFunc(v.Identities, valid)
 }
 
@@ -75,8 +77,12 @@ func deliver[T any](
 		case now == "" && sent != "":
 			return errWithdrawn
 		case now == sent:
-		case api == APIX509SVID && sent == "" && allExpired(seen):
+		case api == APIX509SVID && sent == "" && noneValid(seen):
 			// An open stream is kept instead, because its caller still needs new roots and CRLs to verify peers.
+			if from := seen.Identities[0].Leaf().NotBefore; time.Now().Before(from) {
+				return status.Errorf(codes.Unavailable,
+					"the SVID is not valid before %s, and the agent has not been able to replace it", text.Time(from))
+			}
 			return status.Errorf(codes.Unavailable,
 				"the SVID expired at %s, and the agent has not been able to renew it",
 				text.Time(seen.Identities[0].NotAfter()))

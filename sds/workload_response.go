@@ -106,6 +106,6 @@ func StillWorks(chain []*x509.Certificate, b *trust.Bundle, now time.Time) bool 
 		return false
 	}
 	margin := leaf.NotAfter.Sub(leaf.NotBefore) / expiryDivisor
-	return now.Before(leaf.NotAfter.Add(-margin)) &&
+	return !now.Before(leaf.NotBefore) && now.Before(leaf.NotAfter.Add(-margin)) &&
 		pki.HasID(b.Of(id.Domain()).Roots(), pki.ParentID(chain[len(chain)-1], b.All())) && b.CRLs().Check(leaf) == nil
 }

@@ -31,6 +31,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/csr/pkcs10"
+	"github.com/chancery-project/chancery/internal/pki"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -168,12 +169,12 @@ func (c *Client) Issue(ctx context.Context, key crypto.Signer) ([]*x509.Certific
 	return chain, bundle, nil
 }
 
-// valid returns the current SVID, unless it has expired.
+// valid returns the current SVID, unless it has expired or is not yet valid.
 func (c *Client) valid() *trust.Identity {
 	if c.config.Current == nil {
 		return nil
 	}
-	if own := c.config.Current(); own != nil && time.Now().Before(own.NotAfter()) {
+	if own := c.config.Current(); own != nil && pki.Current(own.Leaf(), time.Now()) {
 		return own
 	}
 	return nil

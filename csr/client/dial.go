@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/internal/pki"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -44,7 +45,7 @@ func (c *Client) dial(a Address, own *trust.Identity, untrusted *atomic.Pointer[
 		if MayBeTrusted(err, cs.PeerCertificates, bundle) {
 			untrusted.Store(&Untrusted{Cause: err, File: c.config.RootsAt})
 		}
-		return err
+		return pki.BlameClocks(err)
 	}
 	return c.open(a, config)
 }

@@ -5,7 +5,6 @@ import (
 	"crypto"
 	"crypto/x509"
 	"errors"
-	"fmt"
 	"log/slog"
 	"strings"
 	"sync"
@@ -16,7 +15,7 @@ import (
 
 	"github.com/chancery-project/chancery/csr/client"
 	"github.com/chancery-project/chancery/internal/agent/jwtsvid"
-	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/internal/pki"
 	"github.com/chancery-project/chancery/rotate"
 	"github.com/chancery-project/chancery/sds"
 	"github.com/chancery-project/chancery/sds/consumers"
@@ -143,14 +142,11 @@ func (k *Keeper) served() ([]*trust.Identity, <-chan struct{}) {
 	return []*trust.Identity{id}, changed
 }
 
-// ready returns nil if the keeper has an unexpired identity.
+// ready returns nil if the keeper has an identity within its validity period.
 func ready(k *Keeper) error {
 	id, _ := k.Current()
 	if id == nil {
 		return errors.New("no identity yet")
 	}
-	if time.Now().After(id.NotAfter()) {
-		return fmt.Errorf("the identity expired at %s", text.Time(id.NotAfter()))
-	}
-	return nil
+	return pki.CheckPeriod("the identity", id.Leaf().NotBefore, id.NotAfter(), time.Now())
 }

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/pki"
 	"github.com/chancery-project/chancery/internal/pki/endorsement"
 	"github.com/chancery-project/chancery/internal/server/admin/access"
 	"github.com/chancery-project/chancery/internal/server/admin/remote"
@@ -101,7 +102,7 @@ func (s *Server) certificateIn(d trust.Domain) *trust.Identity {
 	c, now := &s.access.second, time.Now()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.issuer == issuer.SKI() && now.Before(c.renew) {
+	if c.issuer == issuer.SKI() && now.Before(c.renew) && (c.id == nil || pki.Current(c.id.Leaf(), now)) {
 		return c.id
 	}
 	c.issuer, c.renew = issuer.SKI(), now.Add(outgoingRetry)

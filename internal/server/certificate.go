@@ -9,6 +9,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
+	"github.com/chancery-project/chancery/internal/pki"
 	"github.com/chancery-project/chancery/rotate"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -90,7 +91,7 @@ func (s *Server) outgoing() *trust.Identity {
 	}
 	if c.id != nil {
 		if revoked, _ := s.distributor.Revoked().Serial(c.id.Leaf().SerialNumber); revoked ||
-			now.After(c.id.NotAfter()) {
+			!pki.Current(c.id.Leaf(), now) {
 			c.id, c.renew = nil, now
 		}
 	}

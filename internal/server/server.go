@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/chancery-project/chancery/csr"
+	"github.com/chancery-project/chancery/internal/pki"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/server/admin"
 	"github.com/chancery-project/chancery/internal/server/admin/access"
@@ -33,7 +34,6 @@ import (
 	servermesh "github.com/chancery-project/chancery/internal/server/mesh"
 	"github.com/chancery-project/chancery/internal/server/publishing"
 	"github.com/chancery-project/chancery/internal/server/signing"
-	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/rotate/staged"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -215,8 +215,9 @@ func (s *Server) ready() error {
 	if own == nil {
 		return errors.New("the server has no certificate yet")
 	}
-	if end := own.NotAfter(); time.Now().After(end) {
-		return fmt.Errorf("the server's own certificate expired at %s", text.Time(end))
+	err := pki.CheckPeriod("the server's own certificate", own.Leaf().NotBefore, own.NotAfter(), time.Now())
+	if err != nil {
+		return err
 	}
 	for _, err := range []error{s.health.Err(s.authority.KeyName()), s.authority.Whole(),
 		s.health.Err(s.authority.SecondKey()), s.authority.Err(), s.board.Err()} {

@@ -16,12 +16,12 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// expiring returns an identity that expires after a time, which may be negative.
+// expiring returns an identity of two hours that expires after a time, which may be negative.
 func expiring(t *testing.T, path string, left time.Duration) *trust.Identity {
 	id := viewOf(t, path).Identities[0]
 	leaf := pkitest.New(t, "leaf", pkitest.New(t, "root", nil), func(s *pkitest.Spec) {
 		s.IsCA, s.KeyUsage, s.URIs = false, x509.KeyUsageDigitalSignature, []*url.URL{id.Leaf().URIs[0]}
-		s.NotBefore, s.NotAfter = time.Now().Add(-time.Hour), time.Now().Add(left)
+		s.NotBefore, s.NotAfter = time.Now().Add(left-2*time.Hour), time.Now().Add(left)
 	})
 	return &trust.Identity{ID: id.ID, Key: leaf.Key, Chain: []*x509.Certificate{leaf.Cert}, Bundle: id.Bundle}
 }
@@ -37,6 +37,7 @@ func serveIdentities(t *testing.T, ids ...*trust.Identity) (socket string) {
 func TestFetchNeverDeliversAnExpiredSVID(t *testing.T) {
 	t.Chdir(t.TempDir())
 	old, valid := expiring(t, "/old", -time.Minute), expiring(t, "/valid", time.Hour)
+	future := expiring(t, "/old", 3*time.Hour)
 	fetch := func(socket string, args ...string) (stdout, stderr string, err error) {
 		var out, warnings bytes.Buffer
 		cmd := Command()
@@ -48,8 +49,10 @@ func TestFetchNeverDeliversAnExpiredSVID(t *testing.T) {
 		return out.String(), warnings.String(), err
 	}
 	for socket, want := range map[string]string{
-		serveIdentities(t, old):        "has no valid SVID: the SVID expired at", // the agent refuses
-		serveIdentities(t, old, valid): "the SVID of spiffe://example.org/old expired at",
+		serveIdentities(t, old):           "has no valid SVID: the SVID expired at", // the agent refuses
+		serveIdentities(t, old, valid):    "the SVID of spiffe://example.org/old expired at",
+		serveIdentities(t, future):        "the SVID is not valid before",
+		serveIdentities(t, future, valid): "the SVID of spiffe://example.org/old is not valid before",
 	} {
 		for _, args := range []string{"-o text", "-o json", "-o pem", "--id /old", "--write tls -- touch reloaded"} {
 			out, _, err := fetch(socket, strings.Fields(args)...)

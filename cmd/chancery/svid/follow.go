@@ -135,7 +135,7 @@ type sink struct {
 
 	writer        *svidfiles.Writer // nil without --write
 	ready, warned bool
-	expiry        *time.Timer // see warnAtExpiry
+	stopExpiry    func()      // see warnAtExpiry
 	crlWarning    *time.Timer // see warnAboutCRLs
 	crlProblem    string
 }
@@ -150,10 +150,11 @@ func (s *sink) open() (err error) {
 }
 
 func (s *sink) close() {
-	for _, t := range []*time.Timer{s.expiry, s.crlWarning} {
-		if t != nil {
-			t.Stop()
-		}
+	if s.stopExpiry != nil {
+		s.stopExpiry()
+	}
+	if s.crlWarning != nil {
+		s.crlWarning.Stop()
 	}
 	if s.writer != nil {
 		s.writer.Close()

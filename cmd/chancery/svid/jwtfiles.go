@@ -27,6 +27,7 @@ import (
 const (
 	refreshDivisor = 3
 	minRefresh     = 500 * time.Millisecond
+	maxRefresh     = time.Minute // timers do not follow a jump of the wall clock
 )
 
 // jwtSink writes a JWT-SVID and its bundle.
@@ -140,7 +141,7 @@ func (f *flags) watchJWT(ctx context.Context, out, stderr io.Writer, audiences [
 	job = func() error {
 		expires, err := s.refresh(following)
 		if !expires.IsZero() { // also if only the reload failed, whose retries may be too far apart
-			timer.Reset(max(time.Until(expires)/refreshDivisor, minRefresh))
+			timer.Reset(min(max(time.Until(expires)/refreshDivisor, minRefresh), maxRefresh))
 		}
 		return err
 	}

@@ -182,6 +182,8 @@ func (c *caller) authorized() error {
 		return refuse(ReasonUnauthenticated, "the certificate of this connection is revoked; reconnect")
 	case !time.Now().Before(current.NotAfter()):
 		return refuse(ReasonNotReady, "the SVID of %s has expired, and the agent has not been able to renew it", c.id)
+	case time.Now().Before(current.Leaf().NotBefore):
+		return refuse(ReasonNotReady, "the SVID of %s is not yet valid, and the agent has not replaced it", c.id)
 	}
 	return nil
 }

@@ -51,6 +51,7 @@ type entry struct {
 	subject          trust.ID
 	leaf             *x509.Certificate // the identity's X.509-SVID when the token was requested
 	renewAt, expires time.Time
+	received         time.Time // from time.Now; see clock.Jump
 }
 
 func (e *entry) size() int { return len(e.key) + len(e.token) + entryOverhead }

@@ -3,11 +3,14 @@ package jwtsvid
 import (
 	"context"
 	"crypto/x509"
+	"encoding/base64"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"golang.org/x/time/rate"
@@ -16,6 +19,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/csr/client"
+	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -202,6 +206,7 @@ func (s *Source) lookup(key string, current *trust.Identity) *entry {
 		return current.Bundle.CRLs().Check(leaf) != nil || s.signer.Revoked(leaf)
 	}
 	if s.ctx.Err() != nil || time.Until(e.expires) < minRemaining ||
+		clock.Jump(e.received, time.Now()) < -clock.Tolerance || // the server's clock may have been ahead too
 		!s.config.Bundles.current.Load().has(e.subject.Domain(), e.keyID) ||
 		revoked(e.leaf) || e.leaf != current.Leaf() && revoked(current.Leaf()) {
 		s.config.Cache.remove(&s.tokens, s.tokens.byKey[key])
@@ -299,11 +304,26 @@ func (s *Source) entryOf(resp *chanceryv1.SignJWTResponse) (*entry, error) {
 		return nil, fmt.Errorf("the server returned a token of %d bytes", len(resp.GetToken()))
 	case !now.Before(expires):
 		return nil, fmt.Errorf("the server returned a token that expired at %s; check both clocks", text.Time(expires))
+	case clock.Future(issuedAt(resp.GetToken()), now):
+		return nil, fmt.Errorf("the server returned a token that is dated %s, in the future; check both clocks",
+			text.Time(issuedAt(resp.GetToken())))
 	}
 	return &entry{
 		token: resp.GetToken(), keyID: resp.GetKeyId(), subject: subject,
-		expires: expires, renewAt: now.Add(expires.Sub(now) / 2),
+		expires: expires, renewAt: now.Add(expires.Sub(now) / 2), received: time.Now(),
 	}, nil
+}
+
+// issuedAt returns the claim iat of a token from a server, or the start of Unix time if there is none.
+func issuedAt(token string) time.Time {
+	var claims struct {
+		IssuedAt int64 `json:"iat"`
+	}
+	if parts := strings.Split(token, "."); len(parts) == 3 {
+		payload, _ := base64.RawURLEncoding.DecodeString(parts[1])
+		_ = json.Unmarshal(payload, &claims)
+	}
+	return time.Unix(claims.IssuedAt, 0)
 }
 
 // statusOf converts the error of a request into one of the codes of the Workload Endpoint standard.

@@ -1,0 +1,42 @@
+package agent
+
+import (
+	"crypto/x509"
+	"log/slog"
+	"net/url"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/chancery-project/chancery/internal/clock/clocktest"
+	"github.com/chancery-project/chancery/internal/pki/pkitest"
+	"github.com/chancery-project/chancery/rotate"
+	"github.com/chancery-project/chancery/trust"
+)
+
+// All three modes judge their SVIDs with ready, and restore them from the cache with Restore.
+func TestSVIDFromTheFutureIsNeitherReadyNorRestored(t *testing.T) {
+	id, root := pkitest.Must(trust.ParseID("spiffe://td/web")), pkitest.New(t, "root", nil)
+	leaf := pkitest.New(t, "leaf", root, func(s *pkitest.Spec) {
+		s.IsCA, s.KeyUsage = false, x509.KeyUsageDigitalSignature
+		s.URIs, s.NotBefore = []*url.URL{pkitest.Must(url.Parse(id.String()))}, time.Now().Add(-time.Minute)
+	})
+	cached := rotate.Issued{
+		Chain:  []*x509.Certificate{leaf.Cert},
+		Bundle: pkitest.Must(trust.NewBundle(id.Domain(), 1, []*x509.Certificate{root.Cert})),
+	}
+	k := &Keeper{Keeper: rotate.NewKeeper(rotate.KeeperConfig{ID: id, Logger: slog.New(slog.DiscardHandler)})}
+	if err := k.Restore(cached, leaf.Key, time.Now()); err != nil || ready(k) != nil {
+		t.Fatalf("restoring: %v; readiness: %v", err, ready(k))
+	}
+	wall := clocktest.New(t)
+	wall.Set(-5 * time.Minute)
+	wall.Do(func() {
+		if err := ready(k); err == nil || !strings.Contains(err.Error(), "clock") {
+			t.Errorf("the readiness is %v", err)
+		}
+		if k.Restore(cached, leaf.Key, time.Now()) == nil {
+			t.Error("the SVID was restored")
+		}
+	})
+}

@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc/peer"
 
 	"github.com/chancery-project/chancery/ca"
+	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/internal/text/human"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -103,6 +104,10 @@ func (s *Service) authenticate(ctx context.Context) (caller, *Denial) {
 	if cred.token == "" && len(cred.certs) == 0 {
 		return caller{remote: cred.remote},
 			unauthenticated(ReasonNoCredential, "send a token as authorization: Bearer TOKEN, or a client certificate")
+	}
+	// By a wrong clock, valid credentials would get a final denial, and the client would not try another replica.
+	if _, err := s.issuers(); errors.Is(err, clock.ErrWrong) {
+		return caller{remote: cred.remote}, notReady(err)
 	}
 	if cred.cluster == MachineCluster && s.machines != nil {
 		return s.byMachine(ctx, cred)

@@ -42,7 +42,7 @@ func (l *Log) MaintainAt(size int64, retention time.Duration, now time.Time) err
 	if retention > 0 {
 		period = min(period, retention/4)
 	}
-	if info.Size() >= min(size, maxSegment) || info.Size() > 0 && now.Sub(l.firstTime()) >= period {
+	if info.Size() >= min(size, maxSegment) || info.Size() > 0 && now.Sub(l.firstTime()).Abs() >= period {
 		err = l.rotate(l.path + "." + now.UTC().Format(segmentTime))
 	}
 	dir := filepath.Dir(l.path)

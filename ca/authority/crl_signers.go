@@ -55,7 +55,11 @@ func (h *Issuers) CRLSigners(ctx context.Context, doc *document.Document) ([]CRL
 			if !x.HasKey() {        // as short as possible: one issuer that cannot sign disables all CRLs
 				live = maxTTL + time.Minute
 			}
-			if now.After(chain[0].NotAfter) || now.After(state.LastSigned(x).Add(live)) || signsAlready(out, chain[0]) {
+			// An issuer that is not yet valid cannot be opened. If it is open, this clock may be the wrong one.
+			if _, open := h.Get(x.ID); now.After(chain[0].NotAfter) || x.Postdated(now) && !open {
+				continue
+			}
+			if now.After(state.LastSigned(x).Add(live)) || signsAlready(out, chain[0]) {
 				continue
 			}
 			s := CRLSigner{

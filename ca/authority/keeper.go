@@ -27,7 +27,6 @@ import (
 	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/internal/pki"
-	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -84,6 +83,7 @@ type Keeper struct {
 	warned  time.Time // time of the last warning; owned by reconcileLoop
 	running time.Time // when reconcileLoop started; owned by it
 
+	invalid  bool   // the active issuer was outside its validity at the last take; guarded by the change lock
 	taken    uint64 // last version that take saw; guarded by the change lock
 	held     *Issuers
 	announce func(context.Context) error // see Announce
@@ -151,7 +151,7 @@ func Init(ctx context.Context, c Config, actor string) (*Document, error) {
 }
 
 // Open loads the document, registers this server in it, and opens the active issuer. If the document is missing, the
-// error names the command to run. An expired issuer is left for Run to renew.
+// error names the command to run. An issuer that is expired or not yet valid is left for Run to replace.
 func Open(ctx context.Context, c Config) (*Keeper, error) {
 	a, err := load(ctx, c)
 	if err != nil {
@@ -177,8 +177,8 @@ func Open(ctx context.Context, c Config) (*Keeper, error) {
 	switch {
 	case err != nil && issuer.Ended(time.Now()) && a.offline():
 		return nil, fmt.Errorf("%w: %w", err, ErrOffline)
-	case err != nil && issuer.Ended(time.Now()):
-		a.noIssuer.Store(&err) // the issuer expired while the server was down; its root may still be valid
+	case err != nil && outsideValidity(issuer, time.Now()):
+		a.noIssuer.Store(&err) // its root may be valid, or the clock may be corrected
 		return a, nil
 	case err != nil:
 		return nil, err
@@ -240,8 +240,8 @@ func (a *Keeper) usable(i *ca.Issuer, err error) (*ca.Issuer, error) {
 	case i == nil:
 		return nil, errors.New("no issuer yet")
 	}
-	if end := i.NotAfter(); time.Now().After(end) {
-		return nil, fmt.Errorf("the issuer's chain expired at %s", text.Time(end))
+	if err := checkValidity(i, time.Now()); err != nil {
+		return nil, err
 	}
 	return a.bounded(i, time.Now())
 }
@@ -272,6 +272,10 @@ func (a *Keeper) take(ctx context.Context, doc *Document) {
 		a.evictIssuers(doc)
 	}
 	a.taken = doc.Version
+	if invalid := issuerInvalid(doc, a.config.Domain, time.Now()); invalid != a.invalid { // also after a clock jump
+		a.invalid = invalid
+		defer a.wakeReconcile()
+	}
 	use, err := a.activeOf(ctx, doc)
 	was := a.inUse.Load()
 	switch {
@@ -329,9 +333,9 @@ func (a *Keeper) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	wg.Go(func() { a.reconcileLoop(ctx) })
-	if set := a.newest.Load(); set != nil {
+	if p := a.config.Plugged; p != nil {
 		w := files.Watcher{
-			Dir: a.config.Plugged.Dir, Layout: a.config.Plugged.Layout, Last: set, Logger: a.config.Logger,
+			Dir: p.Dir, Layout: p.Layout, Last: cmp.Or(a.newest.Load(), new(files.Set)), Logger: a.config.Logger,
 			Apply:  func(s *files.Set) error { return a.TakeFiles(ctx, s) },
 			Report: func(err error) { a.filesErr.Store(&err) },
 		}
@@ -368,7 +372,7 @@ func (a *Keeper) reconcileLoop(ctx context.Context) {
 // Mind runs one pass of the leader's work. It does nothing on other replicas. Run calls it periodically.
 func (a *Keeper) Mind(ctx context.Context) {
 	if a.Drives() {
-		a.DropDead(ctx, time.Now())
+		a.DropDead(ctx, a.Clock().Earliest(time.Now()))
 		a.reconcileIssuer(ctx, time.Now())
 		a.reconcileSecond(ctx, time.Now())
 	}
@@ -388,10 +392,12 @@ const warnEvery = time.Hour
 // leader calls it.
 func (a *Keeper) reconcileIssuer(ctx context.Context, now time.Time) {
 	i, doc := a.issuer.Load(), a.Document()
-	next, over := doc.Prepared(a.config.Domain), IssuerExpired(doc, a.config.Domain, now)
+	next, over := doc.Prepared(a.config.Domain), issuerInvalid(doc, a.config.Domain, now)
 	a.failed.Store(nil) // an attempt may outlast the next checkCanLead
 	var err error
 	switch {
+	case a.config.Plugged != nil && a.newest.Load() == nil: // see openPlugged
+		return
 	case a.config.Plugged != nil:
 		err = a.reconcilePlugged(ctx, doc, now)
 	case next != nil && a.isStray(doc, next):
@@ -441,7 +447,9 @@ func (a *Keeper) logResult(err error, i *ca.Issuer, now time.Time) {
 // or the last attempt failed, for example because the root key does not open. Plugged-in files may lack the active
 // issuer's key and still supply the next one.
 func (a *Keeper) checkCanLead() error {
-	if a.config.Plugged == nil && a.issuer.Load() == nil && !IssuerExpired(a.Document(), a.config.Domain, time.Now()) {
+	plugged := a.config.Plugged != nil
+	if plugged && a.newest.Load() == nil ||
+		!plugged && a.issuer.Load() == nil && !issuerInvalid(a.Document(), a.config.Domain, time.Now()) {
 		_, err := a.Issuer()
 		return err
 	}

@@ -32,7 +32,7 @@ func (a *Keeper) OutgoingIssuer(ctx context.Context) (*ca.Issuer, error) {
 		return nil, errors.New("no root is being replaced")
 	}
 	x := state.Get(KindIssuer, state.Rotation.FromIssuer)
-	if x == nil || x.Tainted != nil || x.Ended(time.Now()) {
+	if x == nil || x.Tainted != nil || outsideValidity(x, time.Now()) {
 		return nil, errors.New("the issuer under the old root has expired or is tainted")
 	}
 	issuer, err := a.held.Open(ctx, doc, x)

@@ -11,8 +11,8 @@ import (
 	"github.com/chancery-project/chancery/ca/audit"
 )
 
-// openParented opens the active issuer. If it is missing, plugged in or expired, the parent CA is asked for a new one
-// once the server runs.
+// openParented opens the active issuer. If it is missing, plugged in, expired or not yet valid, the parent CA is
+// asked for a new one once the server runs.
 func (a *Keeper) openParented(ctx context.Context) error {
 	c := a.config
 	if !a.offline() {
@@ -24,7 +24,7 @@ func (a *Keeper) openParented(ctx context.Context) error {
 	if err != nil || !issuer.HasKey() {
 		return nil
 	}
-	if issuer.Ended(time.Now()) {
+	if outsideValidity(issuer, time.Now()) {
 		return nil
 	}
 	use, err := a.activeOf(ctx, a.Document())

@@ -25,14 +25,20 @@ import (
 var errPlugged = errors.New(
 	"the active issuer was plugged in from files; set `issuer` in the config to their directory")
 
-// openPlugged reads the files. If their issuer differs from the document's, Run handles it.
+// openPlugged reads the files. If their issuer differs from the document's, Run handles it. If it is not yet valid,
+// the server starts without an issuer, and Run retries the files: the clock may not be synchronized yet.
 func (a *Keeper) openPlugged(ctx context.Context) error {
 	c := a.config.Plugged
 	set, err := files.Read(c.Dir, c.Layout)
 	if err != nil {
 		return err
 	}
-	if err := a.acceptFiles(set); err != nil {
+	postdated := func(c *x509.Certificate) bool { return time.Now().Before(c.NotBefore) }
+	if err := a.acceptFiles(set); err != nil && slices.ContainsFunc(set.Chain, postdated) {
+		a.noIssuer.Store(&err)
+		a.filesErr.Store(&err)
+		return nil
+	} else if err != nil {
 		return err
 	}
 	use, err := a.activeOf(ctx, a.Document())
@@ -115,6 +121,9 @@ func (a *Keeper) lacksKey(x *Authority) error {
 	if a.config.Plugged == nil {
 		return errPlugged
 	}
+	if rejected := a.filesErr.Load(); a.newest.Load() == nil && rejected != nil && *rejected != nil {
+		return fmt.Errorf("the files in %s were rejected: %w", a.config.Plugged.Dir, *rejected)
+	}
 	err := fmt.Errorf("the authority document names issuer %s, but the files in %s lack its key",
 		x.ID, a.config.Plugged.Dir)
 	if set := a.newest.Load(); set != nil {
@@ -163,7 +172,7 @@ func (a *Keeper) reconcilePlugged(ctx context.Context, doc *Document, now time.T
 	}
 	if !alone || a.issuer.Load() != nil {
 		why := a.announce(ctx)
-		if why != nil && !alone && current.NotAfter.Sub(now) >= a.lead(current) {
+		if why != nil && !alone && !using.Postdated(now) && current.NotAfter.Sub(now) >= a.lead(current) {
 			return fmt.Errorf("issuer %s in %s is waiting until every replica has its key and its CRL is published: %w",
 				id, c.Plugged.Dir, why)
 		}
@@ -205,7 +214,7 @@ func (a *Keeper) syncFiles(doc *Document, set *files.Set, now time.Time) error {
 		}
 		listed := slices.ContainsFunc(set.Roots, func(r *x509.Certificate) bool { return pki.SameCA(r, cert) })
 		switch {
-		case !listed && !state.RootUsedSince(x.ID, now.Add(-MaxTTL(a.config.Profiles))):
+		case !listed && !state.RootUsedSince(x.ID, a.Clock().Earliest(now).Add(-MaxTTL(a.config.Profiles))):
 			state.DropRoot(x.ID)
 			changed = true
 		case x.State == StateRetiring && x.ID == FilesRootID(set): // an adopted spare root comes into use

@@ -26,7 +26,7 @@ func (a *Keeper) Revoke(ctx context.Context, r Revocation) (Revocation, error) {
 	}
 	have := r
 	err := a.Change(ctx, func(next *Document) (err error) {
-		if have, err = next.Revoke(c.Domain, r); err == nil && have.Time != r.Time {
+		if have, err = next.RevokeAt(c.Domain, r, a.Clock().Earliest(r.Time)); err == nil && have.Time != r.Time {
 			err = replica.ErrUnchanged
 		}
 		return err

@@ -34,8 +34,12 @@ func (a *Keeper) leftToRotation(doc *Document) bool {
 	return a.staged && (r == nil || r.Kind != KindRoot)
 }
 
-// isStray reports whether a prepared issuer is under a root that a rotation has since deactivated.
+// isStray reports whether a prepared issuer cannot sign: it is outside its validity period, or under a root that a
+// rotation has since deactivated.
 func (a *Keeper) isStray(doc *Document, x *Authority) bool {
+	if a.config.Plugged == nil && outsideValidity(x, time.Now()) {
+		return true
+	}
 	root, err := doc.Active(a.config.Domain, KindRoot)
 	return err == nil && a.config.Plugged == nil && x.RootID() != "" && x.RootID() != root.ID
 }

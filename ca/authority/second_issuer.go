@@ -40,15 +40,27 @@ func ReconcileSecond(ctx context.Context, c SecondConfig, doc *document.Document
 	if err != nil {
 		return err
 	}
+	if next != nil && outsideValidity(next, now) {
+		return c.Drive(ctx, func(d *document.Document) error {
+			s := d.State(c.Domain)
+			if s.NextSecond() == nil || s.NextSecond().ID != next.ID {
+				return replica.ErrUnchanged
+			}
+			s.DropIssuer(next.ID)
+			return nil
+		})
+	}
 	if next == nil {
 		begin, life, err := x.Life()
-		if err != nil || now.Sub(begin) <= life/2 {
+		if err != nil || now.Sub(begin) <= life/2 && !x.Postdated(now) {
 			return err
 		}
 		return c.prepare(ctx, doc, x.ID)
 	}
-	if ready, err := c.Ready(next, using); err != nil || !ready && !x.Ended(now) {
-		return err
+	if !outsideValidity(x, now) {
+		if ready, err := c.Ready(next, using); err != nil || !ready {
+			return err
+		}
 	}
 	return c.Drive(ctx, func(d *document.Document) error {
 		s := d.State(c.Domain)

@@ -20,6 +20,7 @@ import (
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/internal/backoff"
+	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/internal/notify"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust"
@@ -53,6 +54,7 @@ type Config struct {
 	Replica string
 	Format  int // highest format of the document that this process reads
 	Logger  *slog.Logger
+	Clock   *clock.Monitor // is told the times in other replicas' notes; may be nil
 }
 
 // Board writes this replica's note and reads those of the others. All methods are safe for concurrent use.
@@ -263,10 +265,11 @@ func (b *Board) Keep(listed func(note string) bool) {
 func (b *Board) mend(ctx context.Context) error {
 	lost := map[string][]byte{}
 	var over []string
+	earliest := b.config.Clock.Earliest(time.Now())
 	b.mu.Lock()
 	for name, o := range b.others {
 		if n := o.note; n != nil && b.listed != nil && !b.listed(name) && name != b.config.Replica &&
-			time.Since(n.Seen) > ca.LeafTTLLimit+time.Hour {
+			earliest.Sub(n.Seen) > ca.LeafTTLLimit+time.Hour {
 			over = append(over, name) // the name is unused, and all of its certificates have expired
 		}
 		if o.note != nil && o.sum == [sha256.Size]byte{} && b.listed != nil && b.listed(name) {
@@ -374,7 +377,10 @@ func (b *Board) Read(ctx context.Context) error {
 func (b *Board) take(all map[string][]byte) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.read = time.Now()
+	now := time.Now()
+	// A note that has changed since a read a moment ago shows what its writer's clock says now.
+	prompt := now.Sub(b.read) <= 2*readEvery && !clock.Jumped(b.read, now)
+	b.read = now
 	b.remember(all[b.config.Replica])
 	anew := false
 	for name, raw := range all {
@@ -389,7 +395,9 @@ func (b *Board) take(all map[string][]byte) {
 		}
 		if sum := sha256.Sum256(raw); sum != o.sum {
 			o.sum = sum
+			before := o.note
 			b.adopt(name, o, raw)
+			b.witness(before, o.note, prompt)
 			anew = true
 		}
 	}
@@ -410,6 +418,17 @@ func (b *Board) take(all map[string][]byte) {
 	}
 	if anew {
 		b.tell()
+	}
+}
+
+// witness passes the time in a replica's new note to the clock monitor.
+func (b *Board) witness(before, n *Note, prompt bool) {
+	switch {
+	case n == nil || before != nil && n.Instance == before.Instance && n.Sequence == before.Sequence: // only restored
+	case prompt && before != nil:
+		b.config.Clock.Heard(n.Replica, n.Seen)
+	default:
+		b.config.Clock.Found(n.Replica, n.Seen)
 	}
 }
 
@@ -601,7 +620,7 @@ func (b *Board) due(now time.Time) (write, read time.Time) {
 		write = now.Add(time.Hour) // Own wakes us
 	case b.stored == nil || !b.own.means(b.stored):
 		write = b.wrote.Add(writeEvery) // long ago, before the first
-	case b.hurry:
+	case b.hurry || clock.Jumped(b.wrote, now): // the others compare their clocks with the note's time
 		write = b.wrote.Add(writeEvery)
 	case !b.own.Evidence.sameLaggards(&b.stored.Evidence):
 		write = b.wrote.Add(evidenceEvery)

@@ -95,7 +95,8 @@ func (inv *Inventory) read(d *document.DomainState, states map[string]string, ta
 		if a.Kind == authority.KindRoot && a.State == authority.StateActive && store == StoreElsewhere {
 			inv.RenewedBy = RenewedByImport
 		}
-		if inv.Document.Created == nil || a.Created.After(*inv.Document.Created) {
+		// A retired issuer may date from a clock that has been corrected since.
+		if a.State != authority.StateRetiring && (inv.Document.Created == nil || a.Created.After(*inv.Document.Created)) {
 			inv.Document.Created = &a.Created
 		}
 	}

@@ -28,6 +28,7 @@ const (
 
 	shortCRL    = 3 * 24 * time.Hour // a 7-day CRL is renewed with 3.5 days left
 	criticalCRL = 24 * time.Hour
+	retryCRL    = 5 * time.Second // the first retry has failed by then
 	failCRL     = 5 * time.Minute // a failed update is retried every 30 s
 	lateAgent   = 5 * time.Minute // connected agents get an update within a second
 )
@@ -132,8 +133,10 @@ func (s *State) judgeLifetime(c *Certificate, left time.Duration) []Finding {
 		return []Finding{Found("certificate.ending", Critical, c.Name(), "%s", problem)}
 	}
 	late := s.Time.Sub(c.NotBefore.Add(lifetime / 2))
-	if c.Kind == KindIssuer && self && s.Running &&
-		late > max(minOverdue, time.Duration(overdueShare*float64(lifetime))) && !s.justStarted() {
+	allowed := max(minOverdue, time.Duration(overdueShare*float64(lifetime)))
+	// After downtime or a jump of the clock, the rotation starts late.
+	renewing := s.Rotation != nil && s.Rotation.Kind == KindIssuer && s.Time.Sub(s.Rotation.Started).Abs() <= allowed
+	if c.Kind == KindIssuer && self && s.Running && late > allowed && !renewing && !s.justStarted() {
 		return []Finding{Found("issuer.overdue", Critical, c.Name(), "should have been renewed %s ago, and %s",
 			Span(late), problem)}
 	}
@@ -223,8 +226,12 @@ func (s *State) judgeCRLs() (all []Finding) {
 	for _, what := range c.Stale {
 		all = append(all, Found("crl.incomplete", Warning, subject, "has an incomplete CRL: %s", what))
 	}
-	if c.Error != "" && c.Failing != nil && s.Time.Sub(*c.Failing) >= failCRL {
-		all = append(all, Found("crl.stale", Critical, subject, "has not been updated for %s: %s",
+	if c.Error != "" && c.Failing != nil && s.Time.Sub(*c.Failing) >= retryCRL {
+		severity := Warning
+		if s.Time.Sub(*c.Failing) >= failCRL {
+			severity = Critical
+		}
+		all = append(all, Found("crl.stale", severity, subject, "has not been updated for %s: %s",
 			Span(s.Time.Sub(*c.Failing)), c.Error))
 	}
 	if c.Ends != nil && len(c.Off) == 0 && !s.justStarted() {

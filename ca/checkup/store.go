@@ -2,6 +2,7 @@ package checkup
 
 import (
 	"fmt"
+	"slices"
 	"time"
 )
 
@@ -85,6 +86,7 @@ func (s *State) judgeReplica(st *Store, r *Replica) (all []Finding) {
 		return all
 	}
 	switch {
+	case r.Seen != nil && s.distrustsClocks(st, r): // the record's age is unknown
 	case r.Seen == nil:
 		all = append(all, Found("replica.gone", Warning, subject, "is registered but has never reported"))
 	case s.Time.Sub(*r.Seen) > lateReplica:
@@ -94,12 +96,21 @@ func (s *State) judgeReplica(st *Store, r *Replica) (all []Finding) {
 		}
 		all = append(all, Found("replica.gone", severity, subject, "last reported %s ago", Span(s.Time.Sub(*r.Seen))))
 	case r.Seen.Sub(s.Time) > maxReplicaSkew:
-		all = append(all, Found("clock.behind", Warning, "clock", "is at %s, and %s wrote at %s", stamp(s.Time),
-			subject, stamp(*r.Seen)))
+		all = append(all, Found("clock.behind", Warning, subject,
+			"last reported at %s, but it is %s here; its clock was ahead, or this one is behind", stamp(*r.Seen),
+			stamp(s.Time)))
 	case s.Document != nil && r.Acknowledged < s.Document.Version && s.unchangedFor(st, behindAfter):
 		all = append(all, Found("replica.behind", Warning, subject, "%s", behind(r.Acknowledged, s.Document.Version)))
 	}
 	return all
+}
+
+// distrustsClocks reports whether the server has found that its own clock or a replica's is not to be trusted.
+func (s *State) distrustsClocks(st *Store, r *Replica) bool {
+	return slices.ContainsFunc(s.Reported, func(f Finding) bool {
+		return (f.ID == "clock.wrong" || f.ID == "clock.disputed") &&
+			(f.Subject == "clock of replica "+r.Name || f.Subject == "clock of replica "+st.Replica)
+	})
 }
 
 func behind(has, want uint64) string {

@@ -156,6 +156,12 @@ func (a *Authority) Ended(now time.Time) bool {
 	return err == nil && slices.ContainsFunc(chain, func(c *x509.Certificate) bool { return now.After(c.NotAfter) })
 }
 
+// Postdated reports whether the authority's certificate or an intermediate is not yet valid.
+func (a *Authority) Postdated(now time.Time) bool {
+	chain, err := a.Certificates()
+	return err == nil && slices.ContainsFunc(chain, func(c *x509.Certificate) bool { return now.Before(c.NotBefore) })
+}
+
 // RootID returns the ID of an issuer's root, a root's own ID, or "" if it is unknown.
 func (a *Authority) RootID() string {
 	switch {

@@ -29,8 +29,17 @@ func (d *Document) retire(td trust.Domain) error {
 		return err
 	}
 	now := time.Now().UTC().Truncate(time.Second)
-	old.State, old.Retired = StateRetiring, &now
-	d.DropEndedIssuers(td, now)
+	retired, expiredBy := now, now
+	// If the old issuer is not valid now, the clock may be wrong. Earlier issuers may then still have valid leaves, which
+	// need CRLs once the clock is corrected.
+	switch {
+	case old.Postdated(now) && old.Created.After(now):
+		retired = old.Created
+	case old.Ended(now) && old.Created.Before(now):
+		expiredBy = old.Created
+	}
+	old.State, old.Retired = StateRetiring, &retired
+	d.DropEndedIssuers(td, expiredBy)
 	d.DropPrepared(td)
 	return nil
 }
@@ -52,6 +61,14 @@ func (d *Document) DropEndedIssuers(td trust.Domain, now time.Time) {
 		kept = append(kept, a)
 	}
 	state.Authorities = kept
+}
+
+// Lapsed reports whether an issuer was replaced only after its expiry, at or after a given time. Either no server ran
+// for days, or the leader's clock is ahead.
+func (s *DomainState) Lapsed(since time.Time) bool {
+	return slices.ContainsFunc(s.Authorities, func(a Authority) bool {
+		return a.Kind == KindIssuer && a.Retired != nil && !a.Retired.Before(since) && a.Ended(*a.Retired)
+	})
 }
 
 // Prepared returns the prepared issuer, or nil. It excludes a rotation's successor, which waits for the rotation's

@@ -75,8 +75,13 @@ func (s *DomainState) revokedIdentities() (n int) {
 
 // Revoke adds a revocation and gives it an ID. If an equal one is in effect, it returns that.
 func (d *Document) Revoke(td trust.Domain, r Revocation) (Revocation, error) {
+	return d.RevokeAt(td, r, r.Time)
+}
+
+// RevokeAt is Revoke for a clock that may be ahead: it removes only the revocations that had expired at earliest.
+func (d *Document) RevokeAt(td trust.Domain, r Revocation, earliest time.Time) (Revocation, error) {
 	state := d.State(td)
-	state.dropExpired(r.Time)
+	state.dropExpired(earliest)
 	for _, have := range state.Revocations {
 		// A node without a time covers everything issued so far, so repeating it revokes more.
 		if have.Predicate.Equal(&r.Predicate) && have.Restored == nil && (r.Node == "" || r.IssuedBefore != nil) {

@@ -61,8 +61,8 @@ func (s *DomainState) assignDomain(r *Rotation) string {
 	return a.ID
 }
 
-// LacksSuccessor reports whether this server must create a rotation's new issuer: there is none, or it has waited for
-// three quarters of its lifetime.
+// LacksSuccessor reports whether this server must create a rotation's new issuer: there is none, it is not yet valid,
+// or it has waited for three quarters of its lifetime.
 func (s *DomainState) LacksSuccessor(rotation string, now time.Time) bool {
 	r := s.Rotation
 	if r == nil || r.ID != rotation || r.Reason == ReasonFiles ||
@@ -74,7 +74,7 @@ func (s *DomainState) LacksSuccessor(rotation string, now time.Time) bool {
 		return true
 	}
 	begin, life, err := x.Life()
-	return err == nil && x.State == StatePrepared && now.Sub(begin) > life*3/4
+	return err == nil && x.State == StatePrepared && (now.Sub(begin) > life*3/4 || x.Postdated(now))
 }
 
 // Renewed updates the current rotation after its old or new issuer was renewed under the same root.

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/internal/text"
 )
 
@@ -46,19 +47,29 @@ func (h *Hold) pulse(now time.Time) {
 	h.beat.Store(at)
 }
 
-// asked clears a suspension once the store has been queried after it, whatever the result.
+// asked clears a suspension once the store has been queried after it, whatever the result, or once the clock
+// was set back to before it.
 func (h *Hold) asked(begun time.Time) {
-	if woke := h.woke.Load(); woke != 0 && begun.UnixNano() >= woke {
+	if woke := h.woke.Load(); woke != 0 && (begun.UnixNano() >= woke || time.Now().UnixNano() < woke) {
 		h.woke.CompareAndSwap(woke, 0)
 	}
 }
 
-// awake returns an error if this process may have been suspended since it last checked the store. It uses the wall
-// clock, because the monotonic clock may have stopped too.
+// awake returns an error if this process's clock is wrong, or it may have been suspended since it last checked the
+// store. It uses the wall clock, because the monotonic clock may have stopped too.
 func (h *Hold) awake(now time.Time) error {
+	if err := h.Clock().MaySign(); err != nil {
+		return err
+	}
 	last := h.beat.Load()
 	if last == 0 || h.woke.Load() == 0 && now.UnixNano()-last <= int64(doze) {
 		return nil
 	}
 	return fmt.Errorf("%w; it last ran at about %s", ErrWoken, text.Time(time.Unix(0, last)))
 }
+
+// UseClock makes the replica neither lead nor sign while the monitor objects. Call it before Run.
+func (h *Hold) UseClock(m *clock.Monitor) { h.clock = m }
+
+// Clock returns the monitor of UseClock, or nil, which trusts the clock.
+func (h *Hold) Clock() *clock.Monitor { return h.clock }

@@ -21,6 +21,7 @@ import (
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/internal/backoff"
+	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/internal/notify"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -80,9 +81,10 @@ type Hold struct {
 	adopted  notify.Signal // see NextDocument
 	waiting  sync.Map      // the format that each piece of work needs; see Waiting
 
-	unfit func() error // see OnDrive
-	term  uint64       // this process's last term as leader, or 0; owned by TakeLease
-	rest  time.Time    // no attempt to lead before this time; owned by TakeLease
+	clock *clock.Monitor // see UseClock
+	unfit func() error   // see OnDrive
+	term  uint64         // this process's last term as leader, or 0; owned by TakeLease
+	rest  time.Time      // no attempt to lead before this time; owned by TakeLease
 
 	// lock is the change lock, held by sending to it so that waiting can be canceled. It guards the fields below and
 	// writes to snapshot, and is held during store calls.

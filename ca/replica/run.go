@@ -92,6 +92,9 @@ func (h *Hold) mayDrive(d *document.Document) error {
 	case !time.Now().Before(l.until):
 		return ErrNotDriver
 	}
+	if err := h.clock.MayLead(); err != nil {
+		return fmt.Errorf("%w: %w", ErrNotDriver, err)
+	}
 	return nil
 }
 
@@ -127,7 +130,7 @@ func (h *Hold) OnDrive(unfit func() error) { h.unfit = unfit }
 // TakeLease tries once to acquire or renew the lease, and reports whether this replica is the leader. Run calls it
 // periodically.
 func (h *Hold) TakeLease(ctx context.Context) bool {
-	if h.Err() != nil { // it could change nothing, and others may
+	if h.Err() != nil || h.clock.MayLead() != nil { // it could change nothing, and others may
 		h.giveUp(ctx)
 		return false
 	}

@@ -37,7 +37,7 @@ const (
 	// maxSkew is the tolerated clock skew between replicas. Within it, the times of CRL numbers never decrease.
 	maxSkew = 10 * time.Minute
 	// correctEvery limits how often a number is allocated to replace one that is dated more than maxSkew ahead.
-	correctEvery = 10 * time.Minute
+	correctEvery = time.Minute
 	// upgradeEvery limits how often a number is taken only to replace CRLs of an older form. During a rolling upgrade
 	// an older replica answers each such number with one of its own.
 	upgradeEvery = 5 * time.Minute

@@ -47,11 +47,14 @@ func (m *Manager) rootCRLs(
 			continue
 		}
 		cert, err := a.X509()
-		if err != nil || now.After(cert.NotAfter) || !pki.Allows(cert, x509.KeyUsageCRLSign) ||
+		if err != nil || !pki.Current(cert, now) || !pki.Allows(cert, x509.KeyUsageCRLSign) ||
 			slices.ContainsFunc(issuers, func(s authority.CRLSigner) bool { return pki.SameCA(s.Chain[0], cert) }) {
 			continue
 		}
 		r := m.roots[a.ID]
+		if r.ends.After(m.at.Until) && r.number != m.at.Number { // it may be dated in the future
+			r.signed = signed{}
+		}
 		due := r.number != m.at.Number && r.ends.Before(cert.NotAfter) && r.ends.Sub(now) < m.at.Until.Sub(m.at.Time)/2
 		if due && r.attempt == nil && now.Sub(r.failed) >= reviewEvery {
 			r.attempt = m.signRoot(ctx, doc, a.ID)

@@ -170,7 +170,8 @@ func (x *report) covers(g leaf) bool {
 	if x.noTable {
 		return false
 	}
-	return x.at-g.at > deliveryTime.Milliseconds() || slices.ContainsFunc(x.held, func(h leaf) bool {
+	// The report is the later of the two, so a negative difference means that the clock was set back.
+	return max(x.at-g.at, g.at-x.at) > deliveryTime.Milliseconds() || slices.ContainsFunc(x.held, func(h leaf) bool {
 		return h.issuer == g.issuer && h.until >= g.until
 	})
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/keys"
+	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -94,6 +95,7 @@ type Ledger struct {
 	excluded       func(identity string, o Origin) bool // see WatchExclusions
 	removed        []uint64                             // see SetRemoved
 	rootsVisible   func(Client) bool                    // see WatchRoots
+	latestClock    time.Time                            // the highest reading of the wall clock
 	announceFailed time.Time                            // when an announcement last timed out
 	peerLagging    map[uint64]time.Time                 // consumers that other replicas list, and since when
 }
@@ -400,7 +402,8 @@ func (l *Ledger) ToClient(c Client, x Leaf) {
 // recordResponse records a client's call and its response. The call confirms the previous response if it presents that
 // certificate, or comes too late to be a retry (decision D3).
 func (e *entry) recordResponse(shown string, x Leaf, now int64) {
-	if e.respondedAt > 0 && (now >= e.confirmAfter || shown != "" && serialKey(shown) == e.serial) {
+	setBack := now < e.respondedAt-clock.Tolerance.Milliseconds()
+	if e.respondedAt > 0 && (now >= e.confirmAfter || setBack || shown != "" && serialKey(shown) == e.serial) {
 		e.minGeneration, e.confirmedAt = e.lastGeneration, e.respondedAt
 		e.issued = e.issued[max(0, len(e.issued)-1):]
 	}

@@ -23,7 +23,7 @@ func (l *Ledger) evaluate(e *entry, a target) verdict {
 	l.prolong(e, &a, &v)
 	if v.behind && !v.here {
 		v.excluded = l.isExcluded(e)
-		if v.excluded || e.reached != 0 && e.reached == l.since {
+		if v.excluded || e.reached != 0 && e.reached == l.since || l.postdated(e, v, a.now) {
 			v.behind = false
 		}
 	}

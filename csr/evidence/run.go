@@ -10,6 +10,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/clock"
 )
 
 const (
@@ -226,6 +227,7 @@ func (l *Ledger) inherit(n *board.Note) {
 		}
 		return
 	}
+	n = redated(n, l.start)
 	e := &n.Evidence
 	l.previous = previousProcess{
 		goal: e.Goal, acknowledged: n.Acknowledged, behind: e.Behind, lost: e.Lost, ahead: e.Ahead, unlisted: e.Ahead,
@@ -272,7 +274,13 @@ func (l *Ledger) buildEvidence(now time.Time) scanResult {
 // status record. The caller holds mu.
 func (l *Ledger) nextMaxNotAfter(now time.Time) time.Time {
 	next := now.Add(time.Duration(l.maxLifetime.Load()) + l.leeway())
-	if last := time.Unix(l.lastExpiry.Load(), 0); last.After(next) {
+	if clock.Future(l.latestClock, now) && l.maxNotAfter.Sub(now) > l.config.MaxLife+2*l.leeway() {
+		l.maxNotAfter = time.Time{} // announced by a clock that was ahead
+	}
+	if now.After(l.latestClock) {
+		l.latestClock = now.Round(0)
+	}
+	if last := l.latestExpiry(now); last.After(next) {
 		next = last
 	}
 	if l.previous.ahead.After(next) { // no other record covers the previous process
@@ -369,7 +377,7 @@ func (l *Ledger) close() {
 		e = l.config.Board.Mine().Evidence
 	}
 	if !signing {
-		if e.Ahead = time.Unix(max(l.lastExpiry.Load(), now.Unix()), 0).UTC(); l.previous.ahead.After(e.Ahead) {
+		if e.Ahead = time.Unix(max(l.latestExpiry(now).Unix(), now.Unix()), 0).UTC(); l.previous.ahead.After(e.Ahead) {
 			e.Ahead = l.previous.ahead
 		}
 		if err := l.save(now); err != nil {

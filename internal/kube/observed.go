@@ -54,6 +54,14 @@ func ClockOffsets() map[string]time.Duration {
 	return out
 }
 
+// ServerTime returns the time by an API server's clock, if it has responded within maxAge.
+func ServerTime(server string, maxAge time.Duration) (_ time.Time, known bool) {
+	value, _ := offsets.Load(server)
+	o, known := value.(offset)
+	age := time.Since(o.measured) // by the monotonic clock, so that a jump of this host's clock has no effect
+	return o.measured.Round(0).Add(age - o.ahead), known && age <= maxAge
+}
+
 // clockReader compares the Date header of responses with the local clock. It sends no requests of its own.
 type clockReader struct{ next http.RoundTripper }
 

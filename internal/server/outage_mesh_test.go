@@ -36,7 +36,7 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// outageMesh is one or two whole servers and an agent, on the fake clock of synctest. They talk gRPC and TLS over a
+// outageMesh is up to three whole servers and an agent, on the fake clock of synctest. They talk gRPC and TLS over a
 // network in memory, and the agent finds the servers through DNS.
 type outageMesh struct {
 	t       *testing.T
@@ -45,7 +45,7 @@ type outageMesh struct {
 	began   time.Time
 	log     tailBuffer
 	store   faultyStore
-	kms     [2]faultyKMS
+	kms     [3]faultyKMS
 	parent  *faultyParent // nil for none
 	network faultyNetwork
 	dns     faultyDNS
@@ -84,7 +84,7 @@ func newOutageMesh(t *testing.T, replicas int, config string, parent *faultyPare
 	m.store.Store = must(store.CreateSQLite(t.Context(), filepath.Join(m.dir, "state.db")))
 	t.Cleanup(func() { m.store.Store.Close() })
 	m.kms[0].keys = keys.NewMemory()
-	m.kms[1].keys = m.kms[0].keys
+	m.kms[1].keys, m.kms[2].keys = m.kms[0].keys, m.kms[0].keys
 	var roots []*x509.Certificate
 	if parent != nil {
 		roots = append(roots, parent.root.Cert)

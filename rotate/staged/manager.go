@@ -63,6 +63,7 @@ type Manager struct {
 	logged         logState
 	successorRetry retry
 	startRetry     retry
+	redated        time.Time       // when redateRotation last succeeded
 	audited        map[string]bool // audited events of a step that is not stored yet
 
 	finished *prometheus.CounterVec
@@ -156,6 +157,9 @@ func (m *Manager) setLastError(err error) {
 
 // lead starts a rotation that is due, and advances the current one until a gate waits.
 func (m *Manager) lead(ctx context.Context, now time.Time) error {
+	if err := m.redateRotation(ctx, now); err != nil {
+		return err
+	}
 	for range maxSteps {
 		doc := m.config.Authority.Document()
 		if doc.Rotating(m.config.Domain) == nil {
@@ -163,6 +167,9 @@ func (m *Manager) lead(ctx context.Context, now time.Time) error {
 				return err
 			}
 			continue
+		}
+		if err := m.checkClock(doc.Rotating(m.config.Domain)); err != nil {
+			return err
 		}
 		e, err := m.followFiles(ctx, now)
 		if err != nil {

@@ -261,7 +261,7 @@ func (m *Manager) dueByPolicy(doc *document.Document, now time.Time) (document.A
 		return "", ""
 	}
 	if cert, err := root.X509(); err == nil && c.RootMaxAge > 0 && now.Sub(cert.NotBefore) >= c.RootMaxAge &&
-		!m.inCooldown(doc, document.KindRoot, now, 24*time.Hour) {
+		!m.inCooldown(doc, document.KindRoot, now, 24*time.Hour) && m.rootAgeIsCertain(doc, now) {
 		return document.KindRoot, fmt.Sprintf("root %s is older than %s", root.ID, human.Duration(c.RootMaxAge))
 	}
 	issuer, err := doc.Active(c.Domain, document.KindIssuer)
@@ -281,7 +281,7 @@ func (m *Manager) inCooldown(
 	doc *document.Document, kind document.AuthorityKind, now time.Time, cooldown time.Duration,
 ) bool {
 	for _, p := range doc.Of(m.config.Domain).Past {
-		if p.Kind == kind && p.Outcome != stages.OutcomeDone && now.Sub(p.Ended) < cooldown {
+		if p.Kind == kind && p.Outcome != stages.OutcomeDone && now.Sub(p.Ended).Abs() < cooldown {
 			return true
 		}
 	}

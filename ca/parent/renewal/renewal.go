@@ -154,7 +154,7 @@ func (r *Renewer) Run(ctx context.Context) error {
 // due returns when to ask the parent: immediately if there is no usable issuer.
 func (r *Renewer) due(now time.Time) time.Time {
 	newest := r.newest()
-	if newest == nil {
+	if newest == nil || newest.Postdated(now) {
 		return now
 	}
 	r.mu.Lock()
@@ -183,7 +183,8 @@ func (r *Renewer) newest() (newest *authority.Authority) {
 	for i := range state.Authorities {
 		a := &state.Authorities[i]
 		signs := a.State == authority.StateActive || a.State == authority.StatePrepared
-		if a.Kind == authority.KindIssuer && signs && len(a.Key)+len(a.KeyRef) > 0 && (newest == nil || !a.Created.Before(newest.Created)) {
+		// A prepared issuer is newer than the active one, whatever the clock showed when either was stored.
+		if a.Kind == authority.KindIssuer && signs && a.HasKey() && (newest == nil || a.State == authority.StatePrepared) {
 			newest = a
 		}
 	}

@@ -46,8 +46,8 @@ func TestWhatSomebodyElseWrote(t *testing.T) {
 			t.Errorf("%s: %d notes, %v; want %q", tc.rows, len(all), err, tc.want)
 		}
 	}
-	// A lease that never expires, held under an invalid name.
-	c.Exec(t, db, "INSERT INTO chancery.lease VALUES (1, 'X Y', 'infinity')")
+	// A lease that is held under an invalid name.
+	c.Exec(t, db, "INSERT INTO chancery.lease VALUES (1, 'X Y', clock_timestamp() + interval '1 minute')")
 	if held, by, err := s.Hold(t.Context(), "a", time.Second); held || by != "X Y" || err != nil {
 		t.Errorf("held %t by %q, %v", held, by, err)
 	}

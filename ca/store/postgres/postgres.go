@@ -206,12 +206,14 @@ func newStatements(t target) statements {
 		create:  told(`INSERT INTO @schema.document (id, version, data) VALUES (1, $1, $2) ON CONFLICT DO NOTHING`),
 		replace: told(`UPDATE @schema.document SET version = $1, data = $2 WHERE id = 1 AND version = $3`),
 		// Asking for a held lease writes nothing; "now" is the prior state. The row lock decides between concurrent
-		// takers.
-		hold: in(`WITH now AS (SELECT holder, holder <> $1 AND until > clock_timestamp() AS taken FROM @schema.lease WHERE id = 1),
+		// takers. A lease that lasts longer than any can be asked for dates from before the clock was set back.
+		hold: in(`WITH now AS (SELECT holder, holder <> $1 AND until > clock_timestamp()
+				AND until <= clock_timestamp() + interval '61 seconds' AS taken FROM @schema.lease WHERE id = 1),
 			new AS (INSERT INTO @schema.lease AS l (id, holder, until)
 				SELECT 1, $1, clock_timestamp() + $2 * interval '1 millisecond' WHERE NOT EXISTS (SELECT FROM now WHERE taken)
 				ON CONFLICT (id) DO UPDATE SET holder = excluded.holder, until = clock_timestamp() + $2 * interval '1 millisecond'
-				WHERE l.holder = excluded.holder OR l.until <= clock_timestamp() RETURNING holder)
+				WHERE l.holder = excluded.holder OR l.until <= clock_timestamp()
+					OR l.until > clock_timestamp() + interval '61 seconds' RETURNING holder)
 			SELECT holder, true, false FROM new UNION ALL SELECT holder, false, taken FROM now WHERE NOT EXISTS (SELECT FROM new)`),
 		giveUp:     in(`DELETE FROM @schema.lease WHERE id = 1 AND holder = $1`),
 		updateNote: told(`UPDATE @schema.note SET data = $2 WHERE replica = $1`),

@@ -33,6 +33,15 @@ func (s *Store) Hold(ctx context.Context, holder string, life time.Duration) (he
 	return held, by, nil
 }
 
+// Time returns the time by the database's clock.
+func (s *Store) Time(ctx context.Context) (now time.Time, err error) {
+	err = s.call(ctx, "reading the time of", func(ctx context.Context) error {
+		_, err := s.exec(ctx, []any{&now}, `SELECT clock_timestamp()`)
+		return err
+	})
+	return now, err
+}
+
 // GiveUp implements store.Lease.
 func (s *Store) GiveUp(ctx context.Context, holder string) error {
 	return s.call(ctx, "releasing the lease in", func(ctx context.Context) error {

@@ -115,10 +115,7 @@ func (d *Replicas) Status() *chanceryv1.GetStatusResponse_Store {
 	confirmed, why := c.Authority.Fresh()
 	out := &chanceryv1.GetStatusResponse_Store{
 		Kind: c.Place.Kind(), Place: c.Place.String(), Replica: c.Place.Replica(),
-		Changed: timestamppb.New(d.note(doc.Version)), Replicas: d.list(),
-	}
-	if !confirmed.IsZero() {
-		out.Confirmed = timestamppb.New(confirmed)
+		Changed: optionalTime(d.note(doc.Version)), Confirmed: optionalTime(confirmed), Replicas: d.list(),
 	}
 	if why != nil {
 		out.Error = why.Error()

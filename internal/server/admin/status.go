@@ -22,6 +22,7 @@ import (
 	"github.com/chancery-project/chancery/ca/issuelog"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/csr"
+	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/internal/server/admin/access"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust"
@@ -96,7 +97,7 @@ func (r *Reporter) Status(actor string) (*chanceryv1.GetStatusResponse, error) {
 	r.config.Notes.Note(actor, "status")
 	c, now := r.config, time.Now()
 	resp := &chanceryv1.GetStatusResponse{
-		Time: timestamppb.New(now), Started: timestamppb.New(r.started), TrustDomain: c.Authority.Present().String(),
+		Time: timestamppb.New(now), Started: optionalTime(r.started), TrustDomain: c.Authority.Present().String(),
 		NotReady: errorText(c.Ready()), WasReady: c.WasReady(),
 		MaxTtl: durationpb.New(c.MaxTTL),
 	}
@@ -243,12 +244,12 @@ func errorText(err error) string {
 	return err.Error()
 }
 
-// optionalTime converts t, or returns nil if it is zero.
+// optionalTime converts t, or returns nil if it is zero. Its age stays right after a jump of the clock.
 func optionalTime(t time.Time) *timestamppb.Timestamp {
 	if t.IsZero() {
 		return nil
 	}
-	return timestamppb.New(t)
+	return timestamppb.New(clock.Rebase(t))
 }
 
 // GetStatus returns the server's health.

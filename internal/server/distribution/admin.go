@@ -14,6 +14,7 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/csr"
+	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/internal/server/admin/access"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -124,7 +125,7 @@ func (d Distributor) Status() *chanceryv1.GetStatusResponse_Crls {
 		to **timestamppb.Timestamp
 	}{{s.Failing, &out.Failing}, {s.Ends, &out.Ends}, {d.hub.Published(), &out.Published}} {
 		if !t.at.IsZero() {
-			*t.to = timestamppb.New(t.at)
+			*t.to = timestamppb.New(clock.Rebase(t.at))
 		}
 	}
 	return out

@@ -18,6 +18,9 @@ const (
 
 // confirm records in the document what this replica has done about its keys, which are already published.
 func (c *Controller) confirm(ctx context.Context, doc *document.Document) error {
+	if c.env.Clock.MayLead() != nil { // a confirmation stores a time that the leader waits for
+		return nil
+	}
 	state, self := c.stateOf(doc), c.env.Authority.Replica()
 	delivered := ""
 	var err error

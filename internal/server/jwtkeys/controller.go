@@ -19,6 +19,7 @@ import (
 	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/csr/agents"
 	"github.com/chancery-project/chancery/internal/backoff"
+	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/internal/server/admin/access"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -53,6 +54,7 @@ type Env struct {
 	Agents       Agents
 	Replicas     Replicas
 	Sealer       *keys.Sealer
+	Clock        *clock.Monitor // may be nil
 	BundleSigner func() (*trust.BundleSigner, error)
 	Readers      time.Duration // how long readers of the bundle endpoint need to get a new key
 	Log          *audit.Log

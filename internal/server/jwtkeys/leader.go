@@ -3,11 +3,13 @@ package jwtkeys
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/replica"
+	"github.com/chancery-project/chancery/internal/clock"
 )
 
 const (
@@ -29,6 +31,7 @@ const (
 	retire   action = "retire"
 	remove   action = "remove"
 	clearAll action = "clear"
+	redate   action = "redate" // a key that a clock dated in the future enters its state again
 )
 
 // step is an action on a key. The zero value means that nothing is due.
@@ -44,6 +47,9 @@ func (c *Controller) nextStep(doc *document.Document, now time.Time) step {
 	published := s.PublishedJWTKeys()
 	due := func(k *document.JWTKey) bool { return len(unconfirmed(doc, k)) == 0 && !now.Before(k.Until) }
 	disabled := c.settings == nil && now.Sub(c.leading) >= disableAfter
+	if i := slices.IndexFunc(published, func(k document.JWTKey) bool { return clock.Future(k.Since, now) }); i >= 0 {
+		return step{redate, published[i].ID}
+	}
 	switch {
 	case disabled && prepared != nil:
 		return step{remove, prepared.ID}
@@ -57,7 +63,7 @@ func (c *Controller) nextStep(doc *document.Document, now time.Time) step {
 		return step{activate, prepared.ID}
 	}
 	for _, k := range published {
-		if k.State == document.JWTRetiring && due(&k) {
+		if k.State == document.JWTRetiring && due(&k) && !c.env.Clock.Earliest(now).Before(k.Until) {
 			return step{remove, k.ID}
 		}
 	}
@@ -80,6 +86,9 @@ func (t step) apply(s *document.DomainState, fresh document.JWTKey, now time.Tim
 		s.JWTKey(t.key).Enter(document.JWTActive, now)
 	case retire:
 		s.JWTKey(t.key).Enter(document.JWTRetiring, now)
+	case redate:
+		k := s.JWTKey(t.key)
+		k.Enter(k.State, now)
 	case remove:
 		s.DropJWTKey(t.key)
 	case clearAll:

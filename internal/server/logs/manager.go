@@ -17,6 +17,7 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/issuelog"
+	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/internal/limits/capacity"
 )
 
@@ -29,6 +30,7 @@ type Env struct {
 	StateDir  string
 	Profile   string // the name of the workload profile
 	MaxTTL    time.Duration
+	Clock     *clock.Monitor // may be nil
 	Logger    *slog.Logger
 	Metrics   prometheus.Registerer
 }
@@ -110,10 +112,14 @@ func every(ctx context.Context, interval time.Duration, f func(time.Time)) {
 
 func (m *Manager) maintain(ctx context.Context, now time.Time) {
 	var err error
-	if m.env.Issuance != nil {
-		err = m.env.Issuance.Maintain(ctx, m.retention, now)
+	retention := m.retention
+	if m.env.Clock.Doubt().Ahead > 0 { // entries may only seem to be old
+		retention = issuelog.Retention{}
 	}
-	keep := m.retention.Entries
+	if m.env.Issuance != nil {
+		err = m.env.Issuance.Maintain(ctx, retention, now)
+	}
+	keep := retention.Entries
 	if keep > 0 {
 		keep = max(keep, m.env.MaxTTL)
 	}

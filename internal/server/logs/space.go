@@ -73,7 +73,8 @@ func (m *Manager) bound(ctx context.Context, d *disk, now time.Time) error {
 	}
 	if s.logs > s.budget(m.percent-margin) {
 		var freed int64
-		freed, err = m.free(ctx, d, s.logs-s.budget(m.percent-2*margin), s.logs-s.budget(m.percent-margin), now)
+		freed, err = m.free(ctx, d, s.logs-s.budget(m.percent-2*margin), s.logs-s.budget(m.percent-margin),
+			m.env.Clock.Earliest(now))
 		if freed > 0 {
 			if s.pruned.IsZero() {
 				m.env.Logger.Warn("the disk is too small for the log retention; deleting the oldest entries early",

@@ -63,7 +63,16 @@ func (r *Registry) resolution() time.Duration {
 // storeContacts writes the contacts that the store lags behind, and forgets machines that are gone. It stores nothing
 // while the state's format lacks last-seen times.
 func (r *Registry) storeContacts(ctx context.Context) error {
+	if r.env.Replica.Clock().MayLead() != nil { // it would replace true times with wrong ones
+		return nil
+	}
 	r.contacts.mu.Lock()
+	now := time.Now().UTC().Truncate(time.Second)
+	for e, at := range r.contacts.last {
+		if at.After(now) { // the clock was set back
+			r.contacts.last[e] = now
+		}
+	}
 	all := maps.Clone(r.contacts.last)
 	r.contacts.mu.Unlock()
 	resolution := r.resolution()

@@ -18,7 +18,8 @@ func (a *Keeper) openParented(ctx context.Context) error {
 	if !a.offline() {
 		return errors.New(
 			"a parent CA is configured, but this server has the root key and needs none; remove `parent` from the " +
-				"config, or start with the parent's root: `chancery authority init --root FILE`")
+				"config. The parent's root needs a new CA, which `chancery authority init --root FILE` creates in " +
+				"an empty state")
 	}
 	issuer, err := a.Document().Active(c.Domain, KindIssuer)
 	if err != nil || !issuer.HasKey() {

@@ -483,7 +483,8 @@ func (h *Hold) CheckStored(ctx context.Context, data []byte, version uint64) err
 // rolledBack is ErrRolledBack, with what was found and what to do.
 func rolledBack(format string, args ...any) error {
 	return fmt.Errorf("%w: %s. An older copy replaced it, or the store lost confirmed writes; to keep that copy, use "+
-		"`chancery state import EXPORT --as NAME --confirm TRUST-DOMAIN`, which gives it a version above all that were seen",
+		"`chancery state import EXPORT --as NAME --confirm TRUST-DOMAIN`, which gives it a version above all "+
+		"that were seen",
 		ErrRolledBack, fmt.Sprintf(format, args...))
 }
 

@@ -92,7 +92,8 @@ func Open(c Config) (*Controller, error) {
 		if c.Authority.Document().Foreign[a.String()] != nil {
 			return nil, fmt.Errorf(
 				"trustDomainAliases[%d]: %s has a fetched or imported bundle, and a federated trust domain cannot "+
-					"also be an alias; remove the alias, or run `chancery trust forget %s` before adding it", i, a, a)
+					"also be an alias; remove the alias and start the server. To use the alias, then run `chancery "+
+					"trust forget %[2]s` and add it again", i, a)
 		}
 	}
 	d.poller = federation.NewPoller(federation.PollerConfig{

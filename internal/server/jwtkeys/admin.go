@@ -153,8 +153,8 @@ func (c *Controller) list() *jwtv1.JWTKeyList {
 		if awaitsSPIRE(c.stateOf(doc), &k, time.Now()) {
 			if info.Until = nil; time.Since(k.Since) >= stalledAfter {
 				list.Stalled = cmp.Or(list.Stalled,
-					fmt.Sprintf("prepared key %s waits for SPIRE to have it; run `chancery spire share --spire-socket PATH`",
-						k.ID))
+					fmt.Sprintf("prepared key %s waits for SPIRE to have it; run `chancery spire share "+
+						"--spire-socket PATH`", k.ID))
 			}
 		}
 		list.Keys = append(list.Keys, info)

@@ -29,6 +29,8 @@ const (
 	MaxEntries = 50_000
 	// MaxFullEntries bounds the entries of the full CRLs, which exist only beyond MaxEntries.
 	MaxFullEntries = 300_000
+	// smallEntries bounds the entries of the small CRLs, so that they fit into a ConfigMap with those of siblings.
+	smallEntries = 10_000
 	// expiryGrace is the minimum time that an expired certificate stays on CRLs, because a verifier with a slow clock
 	// would accept it. It is removed only when a CRL is signed anyway; otherwise a mass revocation would push megabytes
 	// to every agent each minute.
@@ -42,6 +44,7 @@ const (
 type signed struct {
 	der    []byte
 	full   []byte    // the same with the entries beyond MaxEntries; nil if the issuer has none
+	small  []byte    // the same with only its part of smallEntries; nil if that is all
 	number uint64    // of the document's CRLs
 	ends   time.Time // nextUpdate
 	final  bool      // it expires with its issuer, so no later CRL can last longer
@@ -197,6 +200,11 @@ func (m *Manager) sign(ctx context.Context, s *authority.CRLSigner) (signed, err
 		var full signed
 		full, err = m.signEntries(ctx, s, all)
 		x.full = full.der
+	}
+	if few := entriesOf(s.ID, fewer(m.at.entries, m.maxSmall)); err == nil && len(few) < len(entries) {
+		var small signed
+		small, err = m.signEntries(ctx, s, few)
+		x.small = small.der
 	}
 	return x, err
 }

@@ -16,7 +16,8 @@ const (
 	// maxGapLines limits the revocations that are described one by one.
 	maxGapLines = 10
 	// replaceRoot is the remedy for certificates that are on no CRL.
-	replaceRoot = "To invalidate them sooner, replace the root: `chancery rotate start --root --reason compromised`"
+	replaceRoot = "To invalidate them sooner, replace the root; if the server has its key, run " +
+		"`chancery rotate start --root --reason compromised --deadline 10m`"
 )
 
 // gaps counts the revoked certificates that are on no CRL for lack of room.

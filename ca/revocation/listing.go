@@ -41,6 +41,7 @@ type entry struct {
 	serial, issuer string // hex and ID; an empty issuer means any
 	reason         int
 	time           time.Time
+	revocation     int // its index
 }
 
 // entriesOf returns the entries of an issuer's CRL. A serial that is in no log is listed for every issuer.
@@ -53,6 +54,21 @@ func entriesOf(issuer string, lists ...[]entry) (out []entry) {
 		}
 	}
 	return out
+}
+
+// fewer returns at most n entries, for which the revocations take turns. It keeps them sorted by serial.
+func fewer(entries []entry, n int) []entry {
+	if len(entries) <= n {
+		return entries
+	}
+	list, keep := make([]Certificate, len(entries)), map[string]bool{}
+	for i, e := range entries {
+		list[i] = Certificate{Serial: e.serial, Revocation: e.revocation}
+	}
+	for _, c := range inTurns(list)[:n] {
+		keep[c.Serial] = true
+	}
+	return slices.DeleteFunc(slices.Clone(entries), func(e entry) bool { return !keep[e.serial] })
 }
 
 // outdated returns the live replicas that can read neither packed lists nor a listing beyond MaxEntries. One without a
@@ -111,7 +127,9 @@ func (m *Manager) listingFrom(doc *authority.Document, c document.CRL, list []Ce
 		out := make([]entry, len(list))
 		for i, x := range list {
 			r := &m.predicates.All[x.Revocation]
-			e := entry{serial: x.Serial, issuer: x.Issuer, time: r.Time.UTC().Truncate(time.Second)}
+			e := entry{
+				serial: x.Serial, issuer: x.Issuer, time: r.Time.UTC().Truncate(time.Second), revocation: x.Revocation,
+			}
 			if reasons {
 				e.reason = r.Reason
 			}

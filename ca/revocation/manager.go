@@ -1,6 +1,7 @@
 package revocation
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -44,6 +45,8 @@ type Lists struct {
 	Leave   []string // IDs of issuers whose leaves must be replaced early
 	// FullCRLs replace those of CRLs that lack entries because of MaxEntries. See trust.CRLs.WithFull.
 	FullCRLs [][]byte
+	// SmallCRLs is empty, or has a replacement for each of CRLs, for destinations that hold only 10,000 entries.
+	SmallCRLs [][]byte
 	// RootCRLs are those of the roots whose keys this CA has. They are not for proxies.
 	RootCRLs [][]byte
 }
@@ -56,7 +59,7 @@ type Manager struct {
 	looked chan struct{} // closed after the first Refresh
 	once   sync.Once     // of looked
 
-	maxEntries, maxFull int // see MaxEntries and MaxFullEntries
+	maxSmall, maxEntries, maxFull int // see smallEntries, MaxEntries and MaxFullEntries
 
 	mu         notify.Mutex // guards all below; held while CRLs are made
 	version    uint64       // of the last loaded document; 0 before the first
@@ -125,7 +128,8 @@ type State struct {
 func New(c Config) *Manager {
 	m := &Manager{
 		config: c, looked: make(chan struct{}), found: map[string]Certificate{}, last: map[string]signed{},
-		started: time.Now(), gather: gather, rootWait: rootWait, maxEntries: MaxEntries, maxFull: MaxFullEntries,
+		started: time.Now(), gather: gather, rootWait: rootWait,
+		maxSmall: smallEntries, maxEntries: MaxEntries, maxFull: MaxFullEntries,
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -390,6 +394,13 @@ func (m *Manager) publish(next *Lists, signers []authority.CRLSigner, off []stri
 		for _, key := range slices.Sorted(maps.Keys(m.last)) {
 			if full := m.last[key].full; full != nil {
 				next.FullCRLs = append(next.FullCRLs, full)
+			}
+			if x := m.last[key]; x.small != nil {
+				if next.SmallCRLs == nil {
+					next.SmallCRLs = slices.Clone(next.CRLs)
+				}
+				i := slices.IndexFunc(next.CRLs, func(der []byte) bool { return bytes.Equal(der, x.der) })
+				next.SmallCRLs[i] = x.small
 			}
 		}
 		seen := map[string]bool{}

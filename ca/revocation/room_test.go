@@ -34,7 +34,7 @@ func smallFleet(t *testing.T, short, full int, names ...string) *fleet {
 	for _, name := range names {
 		f.formats[name] = board.PackedFormat
 		r := f.open(name)
-		r.manager.maxEntries, r.manager.maxFull = short, full
+		r.manager.maxSmall, r.manager.maxEntries, r.manager.maxFull = min(short*3/4, smallEntries), short, full
 	}
 	f.converge()
 	return f
@@ -68,17 +68,18 @@ func (f *fleet) converge() {
 
 // onCRLs returns the serials on a replica's short and full CRLs.
 func (r *replica) onCRLs() (short, full map[string]bool) {
-	read := func(ders ...[][]byte) map[string]bool {
-		out := map[string]bool{}
-		for _, der := range slices.Concat(ders...) {
-			for _, e := range must(x509.ParseRevocationList(der)).RevokedCertificateEntries {
-				out[hex.EncodeToString(e.SerialNumber.Bytes())] = true
-			}
-		}
-		return out
-	}
 	l := r.last.Load()
-	return read(l.CRLs), read(l.CRLs, l.FullCRLs)
+	return serialsOn(l.CRLs), serialsOn(l.CRLs, l.FullCRLs)
+}
+
+func serialsOn(ders ...[][]byte) map[string]bool {
+	out := map[string]bool{}
+	for _, der := range slices.Concat(ders...) {
+		for _, e := range must(x509.ParseRevocationList(der)).RevokedCertificateEntries {
+			out[hex.EncodeToString(e.SerialNumber.Bytes())] = true
+		}
+	}
+	return out
 }
 
 func lacking(crl map[string]bool, serials ...[]string) (n int) {
@@ -100,7 +101,7 @@ func (r *replica) mustRevoke(p authority.Predicate) *Result {
 }
 
 // An identity with more certificates than the CRLs hold is revoked, and the revocations before and after it stay
-// complete on both sizes of CRL.
+// complete on every size of CRL.
 func TestCRLEntriesAreBounded(t *testing.T) {
 	t.Run("small limit", func(t *testing.T) { testFlood(t, 20, 100, 500) })
 	t.Run("real limit", func(t *testing.T) {
@@ -134,6 +135,11 @@ func testFlood(t *testing.T, maxShort, maxFull, n int) {
 		if k := lacking(short, earlier, later, serials(single)); k > 0 || len(short) != maxShort ||
 			len(full) > maxFull || len(full) < maxFull-1 {
 			t.Errorf("%s: the CRLs have %d and %d entries, and lack %d of other identities", r.name, len(short), len(full), k)
+		}
+		ders := r.last.Load().SmallCRLs
+		if small := serialsOn(ders); lacking(small, earlier, later, serials(single)) > 0 ||
+			len(small) != r.manager.maxSmall || len(slices.Concat(ders...)) > 600<<10 {
+			t.Errorf("%s: the small CRLs have %d entries in %d bytes, or lack others", r.name, len(small), len(slices.Concat(ders...)))
 		}
 		if revoked, sure := r.manager.Set().Certificate(last); !revoked || !sure || full[serial(last)] ||
 			!r.manager.Set().Identity(flooder) {

@@ -38,6 +38,9 @@ func (r *replica) seedUnder(issuer, id string, n int, lifetime time.Duration) (a
 			all = append(all, records[len(records)-1].Serial)
 		}
 		must(0, r.issuance.Write(records))
+		if len(all)%50_000 == 0 { // the journal is bounded
+			must(0, r.issuance.Sequence())
+		}
 	}
 	must(0, r.issuance.Sequence())
 	return all

@@ -23,11 +23,13 @@ type selected struct {
 // SiblingService returns the gRPC service from which sibling CAs fetch this CA's CRLs.
 func (d Distributor) SiblingService() *grpc.ServiceDesc { return d.service.Desc() }
 
-// ProxyCRLs returns the CRLs that are safe to give to proxies. They are empty if proxies must have none. Before the
-// first CRLs are signed, known is false, and a publisher should leave in place what it published before.
+// ProxyCRLs returns the CRLs that are safe to publish for Istio's proxies. They are empty if proxies must have none.
+// Before the first CRLs are signed, known is false, and a publisher should leave in place what it published before.
 func (d Distributor) ProxyCRLs() (_ siblings.Lists, known bool) {
+	d.sent.mu.Lock()
+	defer d.sent.mu.Unlock()
 	if s := d.sent.selection.Load(); s != nil {
-		return s.Lists, true
+		return forConfigMap(s.Lists, d.sent.lists), true
 	}
 	return siblings.Lists{}, false
 }

@@ -34,7 +34,8 @@ func TestD13RevokeAFleet(t *testing.T) {
 			leaf := first.leaf()
 			first.agent.Kill()
 			issuing.Kill()
-			seedLog(t, filepath.Join(issuing.Dir, "log"), certificates, leaf.SerialNumber.Bytes(), leaf.AuthorityKeyId)
+			seedLog(t, filepath.Join(issuing.Dir, "log"), certificates, leaf.SerialNumber.Bytes(), leaf.AuthorityKeyId,
+				func(i int) string { return fmt.Sprintf("spiffe://%s/ns/a/sa/b%d", trustDomain, i%10_000) })
 			time.Sleep(time.Until(time.Now().Truncate(time.Second).Add(time.Second)))
 			before := time.Now().UTC().Format(time.RFC3339)
 			issuing.Start(t)
@@ -76,7 +77,7 @@ func TestD13RevokeAFleet(t *testing.T) {
 				return err
 			})
 			bad.waitRefused()
-			if list := m.revoke("list"); strings.Contains(list, "not on any CRL") || strings.Contains(list, "refused") {
+			if list := m.revoke("list"); strings.Contains(list, "no room") || strings.Contains(list, "refused") {
 				t.Error(list)
 			}
 			for i, s := range f.servers {
@@ -88,7 +89,7 @@ func TestD13RevokeAFleet(t *testing.T) {
 }
 
 // seedLog adds intents to a stopped server's issuance log, with the log ID of a serial.
-func seedLog(t *testing.T, dir string, n int, serial, issuer []byte) {
+func seedLog(t *testing.T, dir string, n int, serial, issuer []byte, identity func(int) string) {
 	t.Helper()
 	log, err := issuelog.Open(issuelog.Config{Dir: dir, Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
@@ -102,7 +103,7 @@ func seedLog(t *testing.T, dir string, n int, serial, issuer []byte) {
 			sequence.Next(next[4:])
 			records[j] = audit.Record{
 				Time: time.Now(), Event: audit.Intent, Serial: hex.EncodeToString(next), Profile: "workload",
-				SPIFFEID: fmt.Sprintf("spiffe://%s/ns/a/sa/b%d", trustDomain, i%10_000),
+				SPIFFEID: identity(i),
 				Issuer:   hex.EncodeToString(issuer),
 				NotAfter: new(time.Now().Add(time.Hour + time.Duration(i)*200*time.Millisecond)),
 			}

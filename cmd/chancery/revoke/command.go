@@ -29,6 +29,9 @@ import (
 // timeout bounds a call to the server, which may have to read a whole log and then wait for agents.
 const timeout = 2 * time.Minute
 
+const incompleteHelp = "Exit code 2 (INCOMPLETE): the revocation is stored, but a replica has not confirmed it, a log " +
+	"was not searched,\nor the CRLs are not published yet or have no room for all certificates."
+
 // Command returns `chancery revoke`.
 func Command() *cobra.Command {
 	var server admin.Flags
@@ -49,9 +52,7 @@ func Command() *cobra.Command {
 			"token gets a new one. Established connections continue until their next handshake, except that sidecar\n" +
 			"proxies close those of a revoked SPIFFE ID. docs/revocation.md describes enforcement.\n" +
 			"\n" +
-			"Exit code 2 (INCOMPLETE): other replicas' logs could not be read, or the CRLs are not published yet. " +
-			"The server\n" +
-			"retries.",
+			incompleteHelp,
 		Args: cli.MaybeOneArg,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := process.CheckFormat(format, "text", "json"); err != nil {
@@ -82,7 +83,7 @@ func Command() *cobra.Command {
 			"for a machine, @machines/NAME")
 	cmd.Flags().StringVar(&ask.reason, "reason", "", strings.Join(distribution.Reasons(), ", ")+
 		" (default: unspecified)")
-	cli.AddDuration(cmd, &ask.wait, "wait", 5*time.Second, "how long to wait for agents to acknowledge, at most 30s")
+	cli.AddDuration(cmd, &ask.wait, "wait", 5*time.Second, "how long to wait for replicas and agents, at most 30s")
 	cmd.Flags().StringVarP(&format, "output", "o", "text", "text or json")
 	cmd.AddCommand(listCommand())
 	return cmd
@@ -158,9 +159,7 @@ func listCommand() *cobra.Command {
 		Long: "Prints the current revocations, how many agents have the latest CRLs, and which consumers do not " +
 			"enforce them.\n" +
 			"\n" +
-			"Exit code 2 (INCOMPLETE): other replicas' logs could not be read, or the CRLs are not published yet. " +
-			"The server\n" +
-			"retries.",
+			incompleteHelp,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if err := process.CheckFormat(format, "text", "json"); err != nil {
 				return err

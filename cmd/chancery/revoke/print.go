@@ -74,6 +74,7 @@ type audienceJSON struct {
 	Acknowledged uint32   `json:"acknowledged"`
 	NotEnforcing []string `json:"notEnforcing"`
 	MissingLogs  []string `json:"missingLogs"`
+	Unconfirmed  []string `json:"unconfirmed,omitempty"` // replicas that may still issue what is revoked
 }
 
 func printRevoked(out io.Writer, format string, q *chanceryv1.RevokeRequest, r *chanceryv1.RevokeResponse) error {
@@ -81,7 +82,7 @@ func printRevoked(out io.Writer, format string, q *chanceryv1.RevokeRequest, r *
 		Revocation: r.GetRevocation(), DryRun: q.GetDryRun(), Predicate: predicateOf(q.GetPredicate()),
 		Count: r.GetCount(), Certificates: []certificateJSON{},
 		audienceJSON: audienceJSON{r.GetAgents(), r.GetAcknowledged(), orEmpty(r.GetNotEnforcing()),
-			orEmpty(r.GetMissingLogs())}, Delayed: r.GetDelayed(),
+			orEmpty(r.GetMissingLogs()), r.GetUnconfirmed()}, Delayed: r.GetDelayed(),
 		Warnings: r.GetWarnings(),
 	}
 	for _, c := range r.GetCertificates() {
@@ -124,18 +125,39 @@ func printRevoked(out io.Writer, format string, q *chanceryv1.RevokeRequest, r *
 			"then revoke with --issued-before %s.\n", cmp.Or(v.Predicate.IssuedBefore,
 			new(time.Now())).UTC().Format(time.RFC3339))
 	case v.Predicate.SPIFFEID != "" && !v.DryRun:
-		fmt.Fprintf(out, "%s gets no new certificate until `chancery restore %s`.\n", v.Predicate, v.Predicate)
+		fmt.Fprintln(out, blocked(v.Predicate, r))
 	}
 	for _, w := range v.Warnings {
 		fmt.Fprintf(out, "WARNING: %s.\n", process.Printable(w))
 	}
 	v.print(out)
+	fmt.Fprintln(out, limits(v.Predicate))
 	return v.incomplete(v.Delayed)
+}
+
+// blocked says where a revoked identity is refused. An older server shows a replica that is behind only by its log.
+func blocked(id predicateJSON, r *chanceryv1.RevokeResponse) string {
+	if r.GetConfirmed() || len(r.GetUnconfirmed())+len(r.GetMissingLogs()) == 0 {
+		return fmt.Sprintf("%s gets no new certificate until `chancery restore %[1]s`.", id)
+	}
+	return fmt.Sprintf(
+		"This server refuses %s until `chancery restore %[1]s`, but another replica may still issue to it.", id)
+}
+
+// limits says what a revocation does not affect.
+func limits(p predicateJSON) string {
+	if p.SPIFFEID != "" {
+		return "Established connections continue until their next handshake, except that Chancery's sidecar proxies\n" +
+			"close them within 30 s. Consumers that check neither CRLs nor policies accept the certificates until " +
+			"they expire."
+	}
+	return "Established connections continue until their next handshake. Consumers that do not check CRLs, such as\n" +
+		"Envoy's SPIFFE validator (SDS name ALL), accept the certificates until they expire."
 }
 
 // warnIfNoMatch warns about a revocation that matches no certificate, which is usually a typo.
 func warnIfNoMatch(stderr io.Writer, q *chanceryv1.RevokeRequest, r *chanceryv1.RevokeResponse) {
-	if r.GetCount() > 0 {
+	if r.GetCount() > 0 || r.GetDelayed() != "" { // the search may not have finished
 		return
 	}
 	stored := " The revocation was recorded anyway."
@@ -169,19 +191,17 @@ func (a audienceJSON) print(out io.Writer) {
 			fmt.Fprintf(out, "  - %s\n", process.Printable(w))
 		}
 	}
-	fmt.Fprintln(out,
-		"Established connections continue until their next handshake. Only if a whole identity is revoked do\n"+
-			"Chancery's sidecar proxies close them, within 30 s. Consumers that do not check CRLs, such as Envoy's\n"+
-			"SPIFFE validator (SDS name ALL), accept a revoked certificate until it expires, unless the whole "+
-			"identity is\n"+
-			"revoked and they use the policy filters.")
 }
 
-// incomplete returns an error with exit code 2 if logs were missing or the CRLs are delayed.
+// incomplete returns an error with exit code 2 if a replica is behind, or the CRLs lack certificates or are delayed.
 func (a audienceJSON) incomplete(delayed string) error {
 	var words []string
+	for _, replica := range a.Unconfirmed {
+		words = append(words, "INCOMPLETE: replica "+replica+" has not confirmed the newest revocation, and may issue "+
+			"what it forbids until it reads the store; stop it if it is cut off")
+	}
 	if len(a.MissingLogs) > 0 {
-		words = append(words, "INCOMPLETE: certificates issued by these replicas were not checked: "+
+		words = append(words, "INCOMPLETE: revoked certificates may be missing from the CRLs: "+
 			strings.Join(a.MissingLogs, "; "))
 	}
 	if delayed != "" {
@@ -218,7 +238,7 @@ func printList(out io.Writer, format string, r *chanceryv1.ListRevocationsRespon
 		audienceJSON
 		Delayed string `json:"delayed,omitempty"`
 	}{[]revocationJSON{}, audienceJSON{r.GetAgents(), r.GetAcknowledged(), orEmpty(r.GetNotEnforcing()),
-		orEmpty(r.GetMissingLogs())}, r.GetDelayed()}
+		orEmpty(r.GetMissingLogs()), r.GetUnconfirmed()}, r.GetDelayed()}
 	for _, x := range r.GetRevocations() {
 		one := revocationJSON{x.GetId(), predicateOf(x.GetPredicate()), x.GetReason(), x.GetTime().AsTime(),
 			x.GetActor(), nil, x.GetCount()}

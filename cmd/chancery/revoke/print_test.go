@@ -74,3 +74,33 @@ func TestD23AnswersNameWhoDoesNotEnforce(t *testing.T) {
 		t.Errorf("%v: %s", err, out.String())
 	}
 }
+
+func TestBlockIsClaimedOnlyIfEveryReplicaHasConfirmedIt(t *testing.T) {
+	q := &chanceryv1.RevokeRequest{Predicate: &chanceryv1.Predicate{SpiffeId: web}}
+	for name, c := range map[string]struct {
+		r       *chanceryv1.RevokeResponse
+		claimed bool
+		failure string
+	}{
+		"confirmed":              {&chanceryv1.RevokeResponse{Confirmed: true}, true, ""},
+		"confirmed, CRLs full":   {&chanceryv1.RevokeResponse{Confirmed: true, MissingLogs: []string{"no room"}}, true, "no room"},
+		"unconfirmed":            {&chanceryv1.RevokeResponse{Unconfirmed: []string{"a", "b"}}, false, "replica b has not confirmed"},
+		"older server":           {&chanceryv1.RevokeResponse{}, true, ""},
+		"older server, one lags": {&chanceryv1.RevokeResponse{MissingLogs: []string{"log of b"}}, false, "log of b"},
+	} {
+		var out bytes.Buffer
+		err := printRevoked(&out, "text", q, c.r)
+		if strings.Contains(out.String(), "gets no new certificate") != c.claimed || (err == nil) != (c.failure == "") ||
+			err != nil && !strings.Contains(err.Error(), c.failure) {
+			t.Errorf("%s: %v after\n%s", name, err, out.String())
+		}
+	}
+}
+
+func TestListNamesUnconfirmedReplicasAndNothingElse(t *testing.T) {
+	var out bytes.Buffer
+	err := printList(&out, "text", &chanceryv1.ListRevocationsResponse{Unconfirmed: []string{"b"}})
+	if err == nil || !strings.Contains(err.Error(), "replica b has not confirmed") || strings.Count(out.String(), "\n") != 2 {
+		t.Errorf("%v after\n%s", err, out.String())
+	}
+}

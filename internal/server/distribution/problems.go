@@ -1,0 +1,40 @@
+package distribution
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/ca/revocation"
+	"github.com/chancery-project/chancery/internal/text"
+)
+
+// confirmGrace is how long a replica may take to confirm a revocation before that is a finding.
+const confirmGrace = 30 * time.Second
+
+// Problems returns a finding for each replica that has not confirmed a revocation in time, and for each identity that
+// is not revoked and has more certificates than the CRLs of some clients hold.
+func (d Distributor) Problems() (out []*chanceryv1.GetStatusResponse_Problem) {
+	now := time.Now()
+	for _, l := range d.lagging() {
+		if now.Sub(l.since.Time).Abs() >= confirmGrace {
+			out = append(out, &chanceryv1.GetStatusResponse_Problem{
+				Id: "revocation.unconfirmed", Subject: "replica " + l.replica,
+				Text: fmt.Sprintf("has not confirmed the revocation of %s at %s, or any later one",
+					l.since.Predicate.String(), text.Time(l.since.Time)),
+			})
+		}
+	}
+	large := d.hub.LargeHolders(now, revocation.MaxEntries)
+	for _, id := range slices.Sorted(maps.Keys(large)) {
+		if !d.manager.Set().Identity(id) {
+			out = append(out, &chanceryv1.GetStatusResponse_Problem{
+				Id: "identity.many-certificates", Subject: id,
+				Text: fmt.Sprintf("has at least %d unexpired certificates from this server", large[id]),
+			})
+		}
+	}
+	return out
+}

@@ -1,0 +1,59 @@
+package distribution
+
+import (
+	"context"
+	"slices"
+
+	"github.com/chancery-project/chancery/ca/document"
+)
+
+// lag is a replica and the first revocation that it has not confirmed.
+type lag struct {
+	replica string
+	since   *document.Revocation
+}
+
+// lagging returns the other live replicas whose status records do not show that they have applied every revocation.
+func (d Distributor) lagging() (out []lag) {
+	if d.config.Board == nil {
+		return nil
+	}
+	doc, notes := d.config.Authority.Document(), d.config.Board.Others()
+	all := doc.Revocations(d.config.Domain)
+	for _, l := range doc.Live() {
+		var applied uint64
+		for i := range notes {
+			if n := &notes[i]; n.LogID == l.ID {
+				applied = max(applied, n.Resolved, n.Acknowledged)
+			}
+		}
+		i := slices.IndexFunc(all, func(r document.Revocation) bool { return r.Version > applied })
+		if i >= 0 && l.ID != d.config.Authority.LogID() {
+			out = append(out, lag{l.Replica, &all[i]})
+		}
+	}
+	return out
+}
+
+// unconfirmed names the replicas that may still issue what is revoked.
+func (d Distributor) unconfirmed() (names []string) {
+	for _, l := range d.lagging() {
+		names = append(names, l.replica)
+	}
+	return names
+}
+
+// awaitReplicas waits until every live replica has confirmed the revocations, or ctx is canceled.
+func (d Distributor) awaitReplicas(ctx context.Context) {
+	for d.config.Board != nil {
+		changed := d.config.Board.Changed()
+		if len(d.lagging()) == 0 {
+			return
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return
+		}
+	}
+}

@@ -1,0 +1,73 @@
+package e2e
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/chancery-project/chancery/test/process"
+	"github.com/chancery-project/chancery/trust"
+)
+
+// One identity has more certificates than the CRLs hold. It is revoked, another still can be, every command reports
+// the gap, and the remedy that they print closes it.
+func TestRevokeAFloodingIdentity(t *testing.T) {
+	if !process.Full() {
+		t.Skip("needs CHANCERY_FULL=1")
+	}
+	dir := SocketDir(t)
+	dev := startDev(t, dir)
+	socket, config, out := filepath.Join(dir, "agent.sock"), filepath.Join(dir, "server.yaml"), t.TempDir()
+	MustRun(t, "svid", "fetch", "--socket", socket, "--write", out)
+	chain, err := os.ReadFile(filepath.Join(out, "svid.pem"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	certs, err := trust.ParseCertificates(chain)
+	if err != nil {
+		t.Fatal(err)
+	}
+	leaf := certs[0]
+	flooder, other := leaf.URIs[0].String(), "spiffe://"+trustDomain+"/ns/a/sa/other"
+	dev.Kill()
+	for id, n := range map[string]int{flooder: 300_100, other: 3} {
+		seedLog(t, filepath.Join(dir, "log"), n, leaf.SerialNumber.Bytes(), leaf.AuthorityKeyId,
+			func(int) string { return id })
+	}
+	dev = startDev(t, dir)
+	run := func(args ...string) (string, int) {
+		stdout, stderr, err := Run(t, "", append(args, "-c", config)...)
+		return stdout + stderr, exitCode(err)
+	}
+	says := func(code int, want []string, args ...string) {
+		t.Helper()
+		Eventually(t, 5*time.Minute, strings.Join(args, " "), func() error {
+			got, exit := run(args...)
+			for _, w := range want {
+				if !strings.Contains(got, w) || code >= 0 && exit != code {
+					return fmt.Errorf("exit code %d, or %q is not in\n%s", exit, w, got[max(0, len(got)-3000):])
+				}
+			}
+			return nil
+		})
+	}
+
+	if got, code := run("revoke", flooder); code != 2 || !strings.Contains(got, flooder+" gets no new certificate") {
+		t.Fatalf("exit code %d: %s", code, got[max(0, len(got)-3000):])
+	}
+	dev.WaitLog(t, 5*time.Minute, "IDENTITY_REVOKED")
+	const remedy = "rotate start --root --reason compromised --deadline 10m"
+	gap := []string{"the CRLs have no room for", "(" + flooder + ")", "`chancery " + remedy + "`"}
+	says(2, gap, "revoke", flooder)
+	says(2, append(gap, "This affects 3 certificates"), "revoke", other)
+	says(2, append(gap, other+"  3 certificates"), "revoke", "list")
+	says(-1, append(gap, "crl.incomplete"), "status")
+
+	if got, code := run(strings.Fields(remedy)...); code != 0 {
+		t.Fatal(got)
+	}
+	says(0, []string{flooder + "  no unexpired certificates"}, "revoke", "list")
+}

@@ -266,7 +266,8 @@ func (s *Service) byCertificate(ctx context.Context, cred credentialsOf) (caller
 	}, nil
 }
 
-// verifyWorkload verifies a client's chain against the roots of its trust domain, and requires a workload identity.
+// verifyWorkload verifies a client's chain against the roots of its trust domain, and requires a workload identity from
+// one of this CA's issuers. Another CA under the same root could state any identity and attestation.
 func (s *Service) verifyWorkload(certs []*x509.Certificate) (trust.ID, [][]*x509.Certificate, *Denial) {
 	pair, err := s.issuers()
 	if err != nil {
@@ -278,6 +279,12 @@ func (s *Service) verifyWorkload(certs []*x509.Certificate) (trust.ID, [][]*x509
 	}
 	if _, _, ok := id.Workload(); !ok || id.Reserved() {
 		return trust.ID{}, nil, unauthenticated(ReasonSVID, "%s is not a workload identity", id)
+	}
+	own := func(path []*x509.Certificate) bool { return len(path) > 1 && s.ownIssuer(path[1]) }
+	if s.ownIssuer != nil && !slices.ContainsFunc(paths, own) {
+		return trust.ID{}, nil, cmp.Or(s.notTainted(paths), unauthenticated(ReasonSVID,
+			"the certificate of %s is under a root of this CA, but not from one of its issuers; authenticate with a "+
+				"token", id))
 	}
 	return id, paths, nil
 }

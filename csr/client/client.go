@@ -7,8 +7,9 @@
 // instead of using gRPC's balancer: a server that accepts connections but hangs must be left within the call, errors
 // must name each server, and denials must not be retried elsewhere.
 //
-// A server must have the ID spiffe://TD/chancery/server in one of the CA's trust domains, whatever its host name. CRLs
-// that cannot be verified are rejected. Tokens are never logged or returned.
+// A server must have the ID spiffe://TD/chancery/server in one of the CA's trust domains, whatever its host name. Once
+// a pin file or a signed bundle requires it, the bundle key must also have endorsed its certificate. CRLs that cannot
+// be verified are rejected. Tokens are never logged or returned.
 package client
 
 import (

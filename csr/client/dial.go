@@ -18,6 +18,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/internal/pki"
+	"github.com/chancery-project/chancery/internal/pki/endorsement"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -37,12 +38,16 @@ func (c *Client) dial(a Address, own *trust.Identity, untrusted *atomic.Pointer[
 	config := trust.ClientTLS(trust.SystemID(c.config.Domain, "server"), bundle.Of, func() *trust.Identity {
 		return own
 	})
+	config.NextProtos = []string{"h2", endorsement.ALPN}
 	if c.config.Anchor.Pinned() {
-		config.NextProtos = []string{"h2", chanceryv1.ALPNFollowsBundle}
+		config.NextProtos = append(config.NextProtos, chanceryv1.ALPNFollowsBundle)
 	}
 	config.VerifyConnection = func(cs tls.ConnectionState) error {
 		err := VerifyServer(cs.PeerCertificates, bundle)
-		if MayBeTrusted(err, cs.PeerCertificates, bundle) {
+		if err == nil {
+			err = c.config.Anchor.VerifyEndorsement(cs)
+		}
+		if _, is := errors.AsType[*unendorsed](err); is || MayBeTrusted(err, cs.PeerCertificates, bundle) {
 			untrusted.Store(&Untrusted{Cause: err, File: c.config.RootsAt})
 		}
 		return pki.BlameClocks(err)
@@ -108,9 +113,13 @@ func (c *Client) serverBundle() (*trust.Bundle, error) {
 
 // recover fetches the bundle from a server that could not be verified, and reports whether it has new roots signed by
 // the pinned key. If no key is pinned, the server may be in another of the CA's trust domains; see introduce. Neither a
-// token nor a certificate is sent.
+// token nor a certificate is sent. A newer bundle may also stop requiring endorsed servers.
 func (c *Client) recover(ctx context.Context, a Address, cause error) bool {
 	pinned := c.config.Anchor.Pinned()
+	u, notEndorsed := errors.AsType[*unendorsed](cause)
+	if notEndorsed && !u.byBundle {
+		return false
+	}
 	if _, unknown := errors.AsType[x509.UnknownAuthorityError](cause); unknown && !pinned {
 		// it claims the configured trust domain
 		return false
@@ -138,6 +147,9 @@ func (c *Client) recover(ctx context.Context, a Address, cause error) bool {
 	if err == nil {
 		news, err = c.config.Anchor.Offer(signed)
 	}
+	if err != nil && notEndorsed { // the caller reports the cause
+		return false
+	}
 	if err != nil {
 		c.config.Logger.Warn(
 			"the server's certificate is under an unknown root, and the server sent no verifiable roots",
@@ -158,7 +170,7 @@ func (c *Client) fetchBundle(
 	ctx, cancel := context.WithTimeout(metadata.NewOutgoingContext(ctx, metadata.MD{}), fetchTime)
 	defer cancel()
 	conn, err := c.open(a, &tls.Config{MinVersion: tls.VersionTLS13, InsecureSkipVerify: true,
-		VerifyConnection: verify})
+		NextProtos: []string{"h2", endorsement.ALPN}, VerifyConnection: verify})
 	if err != nil {
 		return nil, err
 	}
@@ -178,6 +190,9 @@ func (c *Client) introduce(ctx context.Context, a Address) error {
 	var shown atomic.Pointer[tls.ConnectionState]
 	signed, err := c.fetchBundle(ctx, a, func(cs tls.ConnectionState) error {
 		err := VerifyAnyServer(cs.PeerCertificates, roots)
+		if err == nil {
+			err = c.config.Anchor.VerifyEndorsement(cs)
+		}
 		if err == nil {
 			shown.Store(&cs)
 		}

@@ -99,6 +99,7 @@ func (s *core) rootsFile() admin.RootsFile {
 	return admin.RootsFile{
 		Path: s.settings.rootsFile(), Logger: s.logger,
 		Bundle: func() (*trust.Bundle, error) { return s.authority.Document().Bundle(s.settings.domain) },
+		Pin:    func() string { return s.authority.Document().ServerPin(s.settings.domain) },
 		Write:  func() error { return s.settings.WriteRoots(s.authority.Document()) },
 	}
 }

@@ -157,7 +157,7 @@ func (s *Server) assembleIssuance(byName map[string]csr.ClusterConfig) error {
 		Profile: c.profile, Clusters: byName, Admission: c.admission,
 		Log: s.log, Sampler: sampler, Logger: s.logger, Metrics: s.requests,
 		Revocations: d.Revoked, Agents: d.Agents(), Checkpoints: d.Checkpoints,
-		Bundles: d.Bundles(), Tainted: d.Tainted,
+		Bundles: d.Bundles(), Tainted: d.Tainted, OwnIssuer: d.OwnIssuer, Endorse: d.Endorse,
 		MaxConnectionAge: c.connections.MaxAge, DrainDelay: c.connections.DrainDelay,
 		Outgoing: s.outgoing, MinTLSVersion: c.minTLS, Registrations: s.registrations, Machines: s.machines,
 		Observer: observers{s.inspection, s.fleet}, Names: s.names,

@@ -82,7 +82,7 @@ var shared = []string{
 	"internal/limits", "internal/sys", "internal/text", "internal/xds", "internal/yamldoc", "internal/api/delivery",
 	"internal/auditline", "internal/limits/capacity", "internal/wasm/httpguard", "internal/infile", "internal/mesh",
 	"internal/keyed", "internal/kube/podwatch", "internal/pki/serials", "internal/pki/hostname",
-	"internal/text/human", "internal/text/pattern", "internal/oidc", "internal/clock",
+	"internal/text/human", "internal/text/pattern", "internal/oidc", "internal/pki/endorsement", "internal/clock",
 }
 
 func layerOf(dir string) string {

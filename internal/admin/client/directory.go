@@ -153,10 +153,10 @@ func (d Directory) refresh(ctx context.Context, conn *grpc.ClientConn, key crypt
 	ctx, cancel := context.WithTimeout(ctx, refreshTimeout)
 	defer cancel()
 	response, err := accessv1.NewAccessClient(conn).RefreshAdminCertificate(ctx, request)
-	switch {
-	case err != nil, len(response.GetChain()) == 0 && response.GetPin() == "":
+	if err != nil {
 		return false, nil
-	case len(response.GetChain()) == 0: // a directory from before the upgrade gets its pin
+	}
+	if len(response.GetChain()) == 0 { // the pin comes and goes with the state's format, without a rotation
 		return false, d.writePin(response.GetPin())
 	}
 	_, err = d.Write(response, key)

@@ -157,7 +157,10 @@ func (s *Server) identify(ctx context.Context, c *caller) (err error) {
 		}
 		return err
 	}
-	return c.authorized()
+	if err := c.authorized(); err != nil {
+		return err
+	}
+	return s.checkIssuer(conn, c, own)
 }
 
 // authorized checks that the broker's process has the identity of its certificate now. That keeps a stolen SVID from

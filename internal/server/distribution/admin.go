@@ -19,7 +19,7 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// MaxWait limits how long a response waits for agents.
+// MaxWait limits how long a response waits for other replicas and agents.
 const MaxWait = 30 * time.Second
 
 // Revoke implements chancery.v1.Admin.
@@ -57,11 +57,7 @@ func (d Distributor) Revoke(ctx context.Context, q *chanceryv1.RevokeRequest) (*
 		}
 	}
 	resp := &chanceryv1.RevokeResponse{Count: result.Count, Revocation: result.Revocation, Warnings: d.warnings()}
-	entries := uint64(d.manager.State().Entries)
-	if q.GetDryRun() { // assuming that the other replicas have issued as many
-		entries += result.Count * uint64(max(1, len(d.config.Authority.Document().Live())))
-	}
-	resp.Warnings = append(resp.Warnings, massWarnings(entries)...)
+	resp.Warnings = append(resp.Warnings, d.sizeWarnings(result.Count, q.GetDryRun())...)
 	for _, c := range result.Certificates {
 		node := c.Node
 		if node != "" {
@@ -71,19 +67,33 @@ func (d Distributor) Revoke(ctx context.Context, q *chanceryv1.RevokeRequest) (*
 			Serial: c.Serial, SpiffeId: c.SPIFFEID, Node: node, NotAfter: timestamppb.New(c.NotAfter),
 		})
 	}
-	if result.Delayed != nil {
-		resp.Delayed = result.Delayed.Error()
-	} else if missing := d.selection().Missing; len(missing) > 0 && !q.GetDryRun() {
-		resp.Delayed = strings.Join(missing, "; ")
-	} else if wait := min(q.GetWait().AsDuration(), MaxWait); wait > 0 && !q.GetDryRun() {
-		ctx, cancel := context.WithTimeout(ctx, wait)
-		defer cancel()
-		d.hub.Wait(ctx)
+	if !q.GetDryRun() {
+		d.await(ctx, min(q.GetWait().AsDuration(), MaxWait), result.Delayed, resp)
 	}
 	all, have := d.hub.Counts()
 	resp.Agents, resp.Acknowledged = uint32(all), uint32(have)
 	resp.MissingLogs, resp.NotEnforcing = slices.Concat(d.manager.State().MissingLogs, result.Unseen), d.notEnforcing()
 	return resp, nil
+}
+
+// await waits for other replicas and for agents to apply a stored revocation, and reports what is outstanding.
+func (d Distributor) await(ctx context.Context, wait time.Duration, delayed error, resp *chanceryv1.RevokeResponse) {
+	ctx, cancel := context.WithTimeout(ctx, wait)
+	defer cancel()
+	if len(d.lagging()) > 0 { // first, because what they find changes the CRLs that agents acknowledge
+		if d.awaitReplicas(ctx); ctx.Err() == nil && delayed == nil {
+			delayed = d.manager.Refresh(context.WithoutCancel(ctx))
+		}
+	}
+	if delayed != nil {
+		resp.Delayed = delayed.Error()
+	} else if missing := d.selection().Missing; len(missing) > 0 {
+		resp.Delayed = strings.Join(missing, "; ")
+	} else if wait > 0 {
+		d.hub.Wait(ctx)
+	}
+	resp.Unconfirmed = d.unconfirmed()
+	resp.Confirmed = len(resp.Unconfirmed) == 0
 }
 
 // notEnforcing lists the proxies that do not enforce CRLs, and why.
@@ -215,6 +225,7 @@ func (d Distributor) ListRevocations(
 	all, have := d.hub.Counts()
 	resp := &chanceryv1.ListRevocationsResponse{
 		Agents: uint32(all), Acknowledged: uint32(have), MissingLogs: s.MissingLogs, NotEnforcing: d.notEnforcing(),
+		Unconfirmed: d.unconfirmed(),
 	}
 	if s.Err != nil {
 		resp.Delayed = s.Err.Error()

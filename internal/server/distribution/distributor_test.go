@@ -115,8 +115,14 @@ func testD4DeskAnnouncesToAllReplicas(t *testing.T) {
 	if len(r.GetMissingLogs()) > 0 || r.GetDelayed() != "" || len(a.Status().GetStale()) > 0 {
 		t.Errorf("both are up: missing %v, delayed %q, stale %v", r.GetMissingLogs(), r.GetDelayed(), a.Status().GetStale())
 	}
+	if !r.GetConfirmed() || len(r.GetUnconfirmed()) > 0 || dry.GetConfirmed() {
+		t.Errorf("both are up: %v", r)
+	}
 	b.stop()
 	r = must(a.Revoke(t.Context(), &chanceryv1.RevokeRequest{Predicate: &chanceryv1.Predicate{Node: "n1"}}))
+	if r.GetConfirmed() || strings.Join(r.GetUnconfirmed(), ",") != "b" {
+		t.Errorf("b is down: %v", r)
+	}
 	if missing := strings.Join(r.GetMissingLogs(), "; "); !strings.Contains(missing, "of replica b, last seen at ") || !strings.Contains(missing, "was not searched") || r.GetDelayed() != "" {
 		t.Errorf("b is down: missing %q, delayed %q", missing, r.GetDelayed())
 	}

@@ -43,6 +43,8 @@ func (m *Manager) Plan(q Asked) (Plan, error) {
 	if err != nil {
 		return Plan{}, err
 	}
+	extendPhase(p.Phases, document.PhaseDistribute, now, m.lostUntil())
+	extendPhase(p.Phases, document.PhaseDistribute, now, stages.StragglersUntil(doc, m.evidence(), now))
 	p.Notes = m.planNotes(doc, q, now)
 	return p, nil
 }

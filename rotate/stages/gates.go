@@ -3,6 +3,7 @@ package stages
 import (
 	"cmp"
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 	"time"
@@ -403,6 +404,14 @@ func (v *view) stragglers() Gate {
 		return Gate{}
 	}
 	return g
+}
+
+// StragglersUntil returns until when the replicas that were declared dead would hold up a rotation that starts now, or
+// zero if they would not.
+func StragglersUntil(d *document.Document, e Evidence, now time.Time) time.Time {
+	v := &view{d: d, e: e, now: now} // no status record covers a future phase or its goal
+	v.r, v.goal = &document.Rotation{Version: math.MaxUint64}, document.Goal{Generation: math.MaxUint64}
+	return v.stragglers().Until
 }
 
 // stragglersUntil returns when the last unlisted certificate of a dead replica expires, and a reason for display.

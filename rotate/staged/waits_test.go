@@ -1,0 +1,38 @@
+package staged
+
+import (
+	"testing"
+	"time"
+
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/rotate/stages"
+)
+
+func TestEstimatesCoverFixedWaits(t *testing.T) {
+	const day = 24 * time.Hour
+	since := time.Now()
+	dead := &document.Document{Logs: []document.LogState{{ID: 1, Replica: "a"}, {ID: 2, Replica: "b", DeclaredDead: &since}}}
+	stragglers := stages.StragglersUntil(dead, stages.Evidence{LeafTTL: day}, since)
+	if d := stragglers.Sub(since); d < day || d > day+time.Minute {
+		t.Fatalf("a replica without a status record holds up a rotation for %v", d)
+	}
+	later := since.Add(day)
+	for name, c := range map[string]struct {
+		gate stages.Gate
+		lost time.Time
+		want time.Duration
+	}{
+		"a dead replica":     {gate: stages.Gate{Name: stages.GateStragglers, Until: later}, want: day},
+		"lost consumers":     {stages.Gate{Name: stages.GateConsumers, Until: later}, later, day},
+		"a lagging consumer": {gate: stages.Gate{Name: stages.GateConsumers, Until: later}, want: time.Hour},
+		"a passed gate":      {gate: stages.Gate{Name: stages.GateWait, Until: later, Passed: true}, want: time.Hour},
+	} {
+		phases := []PlannedPhase{
+			{Phase: document.PhaseDistribute, Most: time.Hour}, {Phase: document.PhaseReissue, Most: time.Hour},
+		}
+		extendPhase(phases, document.PhaseDistribute, since, fixedWait([]stages.Gate{c.gate}, c.lost))
+		if phases[0].Most != c.want || phases[1].Most != time.Hour {
+			t.Errorf("%s: %+v", name, phases)
+		}
+	}
+}

@@ -195,7 +195,7 @@ func load(ctx context.Context, c Config) (*Keeper, error) {
 	var err error
 	a.Hold, err = replica.Open(ctx, replica.Config{
 		Name: c.name(), Domain: c.Domain, Store: c.Store, Sealer: c.Sealer, Logger: c.Logger, Log: c.Log, Mark: c.Mark,
-		Issuance: c.IssuanceLog,
+		Issuance: c.IssuanceLog, MaxTTL: MaxTTL(c.Profiles),
 	})
 	if err != nil {
 		return nil, err

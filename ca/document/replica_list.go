@@ -19,6 +19,10 @@ type LogState struct {
 	Key          string     `json:"key,omitempty"`
 	Replica      string     `json:"replica,omitempty"`      // its name; empty in a document of format 1, see Own
 	DeclaredDead *time.Time `json:"declaredDead,omitempty"` // when an admin declared that it will not return
+	// MaxTTL is the longest lifetime in seconds that it signs, if that is above ca.DefaultMaxTTL. Until is when the
+	// certificates of an earlier, longer MaxTTL have expired. See LastExpiry.
+	MaxTTL int64     `json:"maxTTL,omitempty"`
+	Until  time.Time `json:"until,omitzero"`
 }
 
 // MaxReplicas limits the listed replicas, including those declared dead. At most store.MaxNotes may be live.

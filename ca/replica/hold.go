@@ -60,6 +60,7 @@ type Config struct {
 	Log      *audit.Log        // for Forget and changes of the format
 	Mark     string            // high-water mark file; empty for none
 	Issuance document.LogState // its issuance log; zero without one
+	MaxTTL   time.Duration     // the longest lifetime that it signs; see document.Document.SetMaxTTL
 }
 
 // Hold is a replica's copy of the document, with write access to it.
@@ -219,7 +220,7 @@ func (h *Hold) Ours(d *document.Document) error {
 	return nil
 }
 
-// register ensures that the document lists this replica as live, under its name.
+// register ensures that the document lists this replica as live, under its name and with its longest lifetime.
 func (h *Hold) register(ctx context.Context) error {
 	doc, c := h.snapshot.Load(), h.config
 	own := doc.Own(c.Name, c.Issuance.Key)
@@ -228,7 +229,7 @@ func (h *Hold) register(ctx context.Context) error {
 			return err
 		}
 		h.logID.Store(own.ID)
-		if own.DeclaredDead == nil && own.Replica == c.Name {
+		if own.DeclaredDead == nil && own.Replica == c.Name && !doc.NeedsMaxTTL(own, c.MaxTTL) {
 			return nil
 		}
 	}
@@ -236,7 +237,13 @@ func (h *Hold) register(ctx context.Context) error {
 	if have.Key == "" {
 		have.ID = h.LogID()
 	}
-	err := h.change(ctx, false, func(next *document.Document) error { return next.Register(c.Name, have) })
+	err := h.change(ctx, false, func(next *document.Document) error {
+		err := next.Register(c.Name, have)
+		if err == nil {
+			next.SetMaxTTL(next.Own(c.Name, have.Key), c.MaxTTL, time.Now())
+		}
+		return err
+	})
 	if err != nil {
 		return err
 	}

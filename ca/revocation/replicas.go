@@ -348,9 +348,11 @@ func (m *Manager) missingLogs(doc *authority.Document) (out []string) {
 		if t := trouble[l.Replica]; t != "" {
 			why = ": its status record was rejected because " + t
 		}
-		switch {
+		until, valid := m.mayBeValid(doc, l)
+		switch why += until; {
+		case !valid:
 		case l.Key == "":
-			add("the replica %s has no issuance log", nameOf(l))
+			add("the replica %s has no issuance log%s", nameOf(l), until)
 		case n == nil:
 			add("log %s of replica %s is not reachable from this server, and the replica has no status record%s",
 				l.Key, nameOf(l), why)
@@ -368,8 +370,9 @@ func (m *Manager) missingLogs(doc *authority.Document) (out []string) {
 
 // unseen names the logs that only other replicas can read.
 func (m *Manager) unseen() (out []string) {
-	for _, l := range m.others(m.config.Authority.Document()) {
-		if l.Key != "" {
+	doc := m.config.Authority.Document()
+	for _, l := range m.others(doc) {
+		if _, valid := m.mayBeValid(doc, l); valid && l.Key != "" {
 			out = append(out, fmt.Sprintf(
 				"log %s of replica %s: a dry run searches only the log of the server that handles it",
 				l.Key, nameOf(l)))

@@ -697,13 +697,22 @@ func shortRoot(t *testing.T, life time.Duration) (root string, sign func(csr str
 }
 
 func machineLostTest(t *testing.T, blocks []string) {
-	s, empty := initialized(t, ""), newSite(t, "")
+	s := initialized(t, "")
 	server := s.serve()
-	s.sh(allBlocks(t)["keep"][0] + "cp backup.json secret/state.key trusted.pem " + empty.dir)
+	s.sh(allBlocks(t)["keep"][0])
 	server.kill()
-	empty.sh("rmdir store secret\n" + blocks[0])
-	empty.serve()
-	empty.trusts()
+	for _, logs := range []string{"audit.jsonl", "audit.jsonl log"} {
+		empty := newSite(t, "")
+		s.sh("cp -RLp backup.json secret/state.key trusted.pem " + logs + " " + empty.dir)
+		empty.sh("rmdir store secret\n" + blocks[0])
+		server = empty.serve()
+		empty.trusts()
+		out, err := empty.try("chancery revoke " + revoked + "late -c server.yaml --wait 0s")
+		if lost := logs == "audit.jsonl"; (err != nil) != lost || strings.Contains(out, "may be valid until") != lost {
+			t.Errorf("with %s: %v: %s", logs, err, out)
+		}
+		server.stop()
+	}
 }
 
 func sqliteLostTest(t *testing.T, blocks []string) {

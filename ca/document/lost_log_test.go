@@ -1,0 +1,62 @@
+package document
+
+import (
+	"testing"
+	"time"
+
+	"github.com/chancery-project/chancery/internal/pki/pkitest"
+	"github.com/chancery-project/chancery/trust"
+)
+
+func TestLastExpiryOfADeadReplica(t *testing.T) {
+	const day = 24 * time.Hour
+	domain, d := must(trust.ParseDomain("td")), New()
+	add := func(name string, created time.Time) (root, issuer *pkitest.CA) {
+		root = pkitest.New(t, name, nil)
+		issuer = pkitest.New(t, name+" issuer", root)
+		for _, err := range []error{
+			d.Add(domain, KindRoot, Key{}, nil, root.Cert), d.Add(domain, KindIssuer, Key{}, nil, issuer.Cert),
+		} {
+			if err != nil {
+				t.Fatal(err)
+			}
+		}
+		all := d.Of(domain).Authorities
+		all[len(all)-2].Created, all[len(all)-1].Created = created, created
+		return root, issuer
+	}
+	// It is declared dead in the second in which the CA was created, and in which its root is replaced.
+	declared := time.Now().Add(-30 * day).Truncate(time.Second)
+	dead := &d.Logs[0]
+	dead.DeclaredDead = &declared
+	_, issuer := add("old", declared)
+	add("new", declared)
+	expect := func(when string, maxTTL time.Duration, want time.Time) {
+		t.Helper()
+		if got := d.LastExpiry(domain, dead, maxTTL); !got.Equal(want) {
+			t.Errorf("%s: %v, want %v", when, got, want)
+		}
+	}
+	expect("with short SVIDs, its own certificate lasts longest", time.Hour, declared.Add(day+lastSignature))
+	expect("with a profile that is newer than the document", 3*day, declared.Add(3*day+lastSignature))
+
+	d.Format = FollowedFormat
+	if d.SetMaxTTL(dead, 3*day, declared); d.Needs() > FollowedFormat {
+		t.Error("the previous release cannot read the entry")
+	}
+	want := declared.Add(90*day + lastSignature)
+	if issuer.Cert.NotAfter.Before(want) {
+		want = issuer.Cert.NotAfter
+	}
+	expect("while entries cannot record their profile", day, want)
+
+	d.Format = NewestFormat()
+	if d.SetMaxTTL(dead, 3*day, declared); d.Needs() != maxTTLFormat {
+		t.Errorf("an entry with a lifetime needs format %d", d.Needs())
+	}
+	d.Of(domain).DropRoot(d.Of(domain).Authorities[0].ID)
+	expect("after its root has left", day, time.Time{})
+	if d.DropOptional(FollowedFormat); d.Needs() > FollowedFormat {
+		t.Error("a downgrade keeps the lifetime")
+	}
+}

@@ -95,7 +95,8 @@ func (k *Keeper) bundleFor(next *trust.Identity) (*trust.Bundle, error) {
 	if k.adopted == nil {
 		k.adopted = next.Bundle.WithGeneration(0)
 	} else {
-		k.adopted = next.Bundle.WithGeneration(k.adopted.Generation()).WithCRLs(k.adopted.CRLs())
+		k.adopted = next.Bundle.WithGeneration(k.adopted.Generation()).WithCRLs(k.adopted.CRLs()).
+			WithFileCRLs(k.adopted.FileCRLs())
 	}
 	k.rootsGeneration = from
 	return k.adopted, nil
@@ -131,7 +132,8 @@ func (k *Keeper) swap(id *trust.Identity, b *trust.Bundle) *trust.Identity {
 	}
 	k.signalIfRevoked(id, crls)
 	if k.current != nil && id.Leaf() == k.current.Leaf() && b.SameRoots(k.current.Bundle) &&
-		b.Generation() == k.current.Bundle.Generation() && b.CRLs().Equal(k.current.Bundle.CRLs()) {
+		b.Generation() == k.current.Bundle.Generation() && b.CRLs().Equal(k.current.Bundle.CRLs()) &&
+		b.FileCRLs().Equal(k.current.Bundle.FileCRLs()) {
 		return k.current
 	}
 	served := *id

@@ -41,7 +41,8 @@ func expectAcknowledgments(ctx context.Context, sub *subscription) *acknowledgme
 	return &acknowledgments{sub: sub, inUse: consumers.Observed{Contexts: map[string]uint64{sub.api: 0}}}
 }
 
-// attach adds a new receipt, the CA's trust domains and its roots' CRLs to a response. a may be nil.
+// attach adds a new receipt, the CA's trust domains and its roots' CRLs to a response, and the issuers' CRLs that
+// other clients must not get. a may be nil.
 func (a *acknowledgments) attach(response any, v *View) error {
 	r, ok := response.(*workload.X509SVIDResponse)
 	if a == nil || !ok {
@@ -49,7 +50,10 @@ func (a *acknowledgments) attach(response any, v *View) error {
 	}
 	d := &delivery.DeliveryDetails{Receipt: rand.Text()}
 	if own := v.Own(); own != nil {
-		d.LocalDomains, d.RootCrls = []string{own.Domain().String()}, own.CRLs().RootCRLs()
+		d.LocalDomains, d.RootCrls = []string{own.Domain().String()}, own.FileCRLs().RootCRLs()
+		if own.CRLs() == nil {
+			r.Crl = append(r.Crl, own.FileCRLs().DER()...)
+		}
 		for _, b := range own.Kin() {
 			d.LocalDomains = append(d.LocalDomains, b.Domain().String())
 		}

@@ -24,7 +24,8 @@ func SVIDVersion(v *View) string {
 		parts = append(parts, []byte("svid:"+v.Hint(i)))
 		parts = append(parts, RawOf(id.Chain)...)
 		parts = AppendCRLs(append(parts, v.BundleOf(id).DER()), v.BundleOf(id))
-		parts = append(parts, v.BundleOf(id).CRLs().RootCRLs()...) // see acknowledgments.attach
+		forFiles := v.BundleOf(id).FileCRLs() // see acknowledgments.attach
+		parts = append(appendCRLs(parts, forFiles), forFiles.RootCRLs()...)
 	}
 	return SecretVersion("svids", append(parts, []byte(BundlesVersion(v)))...)
 }

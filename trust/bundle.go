@@ -20,6 +20,7 @@ type Bundle struct {
 	pool       *x509.CertPool
 	byKey      map[string]*x509.CertPool // the roots of each subject key identifier
 	crls       *CRLs
+	fileCRLs   *CRLs     // see WithFileCRLs
 	kin        []*Bundle // migration bundles of the same authority; not nested
 
 	followed []*x509.Certificate // see WithFollowed

@@ -110,16 +110,22 @@ func NewCRLs(b *Bundle, ders [][]byte, issuers []*x509.Certificate, now time.Tim
 	slices.SortFunc(c.lists, func(x, y crl) int {
 		return cmpFirst(bytes.Compare(x.name, y.name), bytes.Compare(x.keyID, y.keyID))
 	})
-	h := sha256.New()
 	for i, l := range c.lists {
 		if i > 0 && l.sameIssuer(&c.lists[i-1]) { // proxies would take the first that they find
 			return nil, fmt.Errorf("duplicate CRLs for the issuer with key %x; expected one full CRL", l.keyID)
 		}
+	}
+	c.sum = sumOf(c.lists)
+	return c, nil
+}
+
+func sumOf(lists []crl) [sha256.Size]byte {
+	h := sha256.New()
+	for _, l := range lists {
 		fmt.Fprintf(h, "%d:", len(l.der))
 		h.Write(l.der)
 	}
-	h.Sum(c.sum[:0])
-	return c, nil
+	return [sha256.Size]byte(h.Sum(nil))
 }
 
 func cmpFirst(order ...int) int {

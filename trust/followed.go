@@ -36,6 +36,6 @@ func (b *Bundle) ForPeers() *Bundle {
 		return b
 	}
 	next := *b.peers
-	next.generation, next.crls, next.kin = b.generation, b.crls, b.kin
+	next.generation, next.crls, next.fileCRLs, next.kin = b.generation, b.crls, b.fileCRLs, b.kin
 	return &next
 }

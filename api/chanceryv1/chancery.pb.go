@@ -1529,8 +1529,11 @@ type SyncUpdate struct {
 	// version 0 may bring this alone.
 	PodNames *PodNames `protobuf:"bytes,31,opt,name=pod_names,json=podNames,proto3" json:"pod_names,omitempty"`
 	// The CRLs of the roots whose keys the CA has, for programs that check the whole chain. They list no certificates,
-	// and are not for proxies. Empty if crls is. For a root without one, an agent keeps the CRL that it has.
-	RootCrls      [][]byte `protobuf:"bytes,40,rep,name=root_crls,json=rootCrls,proto3" json:"root_crls,omitempty"`
+	// and are not for proxies. Empty if crls and file_crls are. For a root without one, an agent keeps the CRL that it has.
+	RootCrls [][]byte `protobuf:"bytes,40,rep,name=root_crls,json=rootCrls,proto3" json:"root_crls,omitempty"`
+	// If crls is empty: the CRLs that exist but are not for proxies, because they may not cover every issuer under the
+	// roots. They are for programs that read files. issuers then has their certificates.
+	FileCrls      [][]byte `protobuf:"bytes,41,rep,name=file_crls,json=fileCrls,proto3" json:"file_crls,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1694,6 +1697,13 @@ func (x *SyncUpdate) GetPodNames() *PodNames {
 func (x *SyncUpdate) GetRootCrls() [][]byte {
 	if x != nil {
 		return x.RootCrls
+	}
+	return nil
+}
+
+func (x *SyncUpdate) GetFileCrls() [][]byte {
+	if x != nil {
+		return x.FileCrls
 	}
 	return nil
 }
@@ -9214,7 +9224,7 @@ const file_chancery_proto_rawDesc = "" +
 	"\x10certificate_hash\x18\x03 \x01(\fR\x0fcertificateHash\x127\n" +
 	"\tnot_after\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\bnotAfter\x12\x16\n" +
 	"\x06issuer\x18\x05 \x01(\fR\x06issuer\x12\x19\n" +
-	"\bpod_hash\x18\x06 \x01(\fR\apodHash\"\xf1\x06\n" +
+	"\bpod_hash\x18\x06 \x01(\fR\apodHash\"\x8e\a\n" +
 	"\n" +
 	"SyncUpdate\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\x04R\aversion\x12+\n" +
@@ -9238,7 +9248,8 @@ const file_chancery_proto_rawDesc = "" +
 	"\aqueries\x18\x10 \x03(\v2\x17.chancery.v1.AgentQueryR\aqueries\x12\x1b\n" +
 	"\tfull_crls\x18\x1e \x03(\fR\bfullCrls\x122\n" +
 	"\tpod_names\x18\x1f \x01(\v2\x15.chancery.v1.PodNamesR\bpodNames\x12\x1b\n" +
-	"\troot_crls\x18( \x03(\fR\brootCrls\"x\n" +
+	"\troot_crls\x18( \x03(\fR\brootCrls\x12\x1b\n" +
+	"\tfile_crls\x18) \x03(\fR\bfileCrls\"x\n" +
 	"\bPodNames\x12-\n" +
 	"\x04pods\x18\x01 \x03(\v2\x19.chancery.v1.PodNames.PodR\x04pods\x1a=\n" +
 	"\x03Pod\x12\x19\n" +

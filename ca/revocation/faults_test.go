@@ -51,6 +51,9 @@ func TestD22KeyThatDoesNotOpenTakesNoCRLBack(t *testing.T) {
 	if err := w.manager.Refresh(t.Context()); err == nil || len(w.last().CRLs) > 0 {
 		t.Errorf("after %s: %v, %d CRLs", missingCRLTimeout, err, len(w.last().CRLs))
 	}
+	if l := w.last(); len(l.PartialCRLs) != 1 || len(l.Issuers) == 0 {
+		t.Errorf("files get %d CRLs, and need that of the other issuer", len(l.PartialCRLs))
+	}
 	if off := strings.Join(w.manager.State().Off, "; "); !strings.Contains(off, first) || !strings.Contains(off, "no CRL is published") {
 		t.Errorf("it is not said: %q", off)
 	}

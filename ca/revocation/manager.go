@@ -49,6 +49,8 @@ type Lists struct {
 	SmallCRLs [][]byte
 	// RootCRLs are those of the roots whose keys this CA has. They are not for proxies.
 	RootCRLs [][]byte
+	// PartialCRLs are those of the other issuers, if CRLs is empty because one has none. They are not for proxies.
+	PartialCRLs [][]byte
 }
 
 // Manager applies revocations and maintains the CRLs.
@@ -390,9 +392,11 @@ func (m *Manager) publish(next *Lists, signers []authority.CRLSigner, off []stri
 		m.config.Logger.Warn("there are no CRLs", "reason", off)
 	}
 	m.off = off
-	if len(next.CRLs) > 0 {
+	if len(m.last) > 0 {
 		for _, key := range slices.Sorted(maps.Keys(m.last)) {
-			if full := m.last[key].full; full != nil {
+			if len(next.CRLs) == 0 {
+				next.PartialCRLs = append(next.PartialCRLs, m.last[key].der)
+			} else if full := m.last[key].full; full != nil {
 				next.FullCRLs = append(next.FullCRLs, full)
 			}
 			if x := m.last[key]; x.small != nil {
@@ -425,7 +429,7 @@ func (l *Lists) same(o *Lists) bool {
 	}
 	return o != nil && l.Bundle.SameRoots(o.Bundle) && l.Bundle.Generation() == o.Bundle.Generation() &&
 		equal(l.CRLs, o.CRLs) && equal(l.FullCRLs, o.FullCRLs) && equal(l.RootCRLs, o.RootCRLs) &&
-		equal(l.Issuers, o.Issuers) && slices.Equal(l.Leave, o.Leave)
+		equal(l.PartialCRLs, o.PartialCRLs) && equal(l.Issuers, o.Issuers) && slices.Equal(l.Leave, o.Leave)
 }
 
 // describe updates State. Caller holds mu.

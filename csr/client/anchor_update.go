@@ -23,14 +23,54 @@ func (a *Anchor) Update(u *chanceryv1.SyncUpdate, last *trust.Bundle, now time.T
 	if err != nil {
 		return nil, err
 	}
+	forProxies := crls != nil
+	if !forProxies {
+		if crls, err = fileCRLs(u, bundle, last, now); err != nil {
+			return nil, fmt.Errorf("CRLs for files: %w", err)
+		}
+	}
 	var before *trust.CRLs
 	if last != nil {
-		before = last.CRLs()
+		before = last.FileCRLs()
 	}
 	if crls, err = crls.WithRootCRLs(bundle, u.GetRootCrls(), before, now); err != nil {
 		return nil, err
 	}
+	if bundle = bundle.WithFileCRLs(crls); !forProxies {
+		crls = nil
+	}
 	return bundle.WithCRLs(crls), nil
+}
+
+// fileCRLs verifies the CRLs that an update has only for files. An older CRL than the last is ignored, and does not
+// hold up the update's roots.
+func fileCRLs(u *chanceryv1.SyncUpdate, bundle, last *trust.Bundle, now time.Time) (*trust.CRLs, error) {
+	if last != nil && bundle.SameRoots(last) && last.FileCRLs().Are(u.GetFileCrls()) {
+		return last.FileCRLs(), nil
+	}
+	issuers, err := issuersOf(u)
+	if err != nil {
+		return nil, err
+	}
+	crls, err := trust.NewCRLs(bundle, u.GetFileCrls(), issuers, now)
+	if err != nil || last == nil {
+		return crls, err
+	}
+	return crls.NoOlderThan(last.FileCRLs(), now), nil
+}
+
+func issuersOf(u *chanceryv1.SyncUpdate) (issuers []*x509.Certificate, _ error) {
+	if n := len(u.GetIssuers()); n > trust.MaxCRLs {
+		return nil, fmt.Errorf("%d issuer certificates; the limit is %d", n, trust.MaxCRLs)
+	}
+	for i, der := range u.GetIssuers() {
+		cert, err := x509.ParseCertificate(der)
+		if err != nil {
+			return nil, fmt.Errorf("reading issuer %d: %w", i, err)
+		}
+		issuers = append(issuers, cert)
+	}
+	return issuers, nil
 }
 
 // issuerCRLs verifies the CRLs of an update's issuers.
@@ -38,16 +78,9 @@ func issuerCRLs(u *chanceryv1.SyncUpdate, bundle, last *trust.Bundle, now time.T
 	if last != nil && bundle.SameRoots(last) && last.CRLs().Are(u.GetCrls()) && last.CRLs().FullAre(u.GetFullCrls()) {
 		return last.CRLs(), nil // the common case: nothing to parse
 	}
-	if n := len(u.GetIssuers()); n > trust.MaxCRLs {
-		return nil, fmt.Errorf("%d issuer certificates; the limit is %d", n, trust.MaxCRLs)
-	}
-	var issuers []*x509.Certificate
-	for i, der := range u.GetIssuers() {
-		cert, err := x509.ParseCertificate(der)
-		if err != nil {
-			return nil, fmt.Errorf("reading issuer %d: %w", i, err)
-		}
-		issuers = append(issuers, cert)
+	issuers, err := issuersOf(u)
+	if err != nil {
+		return nil, err
 	}
 	crls, err := trust.NewCRLs(bundle, u.GetCrls(), issuers, now)
 	if err == nil {

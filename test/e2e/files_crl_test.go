@@ -2,6 +2,8 @@ package e2e
 
 import (
 	"crypto/tls"
+	"crypto/x509"
+	"encoding/pem"
 	"errors"
 	"fmt"
 	"io"
@@ -15,6 +17,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgproto3"
 
+	"github.com/chancery-project/chancery/internal/pki/pkitest"
 	"github.com/chancery-project/chancery/test/process"
 )
 
@@ -86,7 +89,7 @@ func TestCRLFileWithNginxAndLibpq(t *testing.T) {
 		t.Fatal("the SVID is still from the old issuer")
 	}
 	expect("under the new root", replace(third), third)
-	if log := watcher.Log(); strings.Contains(log, "has no CRL of") {
+	if log := watcher.Log(); strings.Contains(log, "has no current CRL of") {
 		t.Errorf("the watcher warned:\n%s", log)
 	}
 }
@@ -130,4 +133,38 @@ func libpqVerdict(t *testing.T, postgres, dir string, server tls.Certificate) st
 	out, _ := psql.CombinedOutput()
 	l.Close()
 	return fmt.Sprint(string(out), <-served)
+}
+
+// Under an external root proxies get CRLs only while a certificate is revoked, and none beside a CA that has none.
+func TestFilesGetCRLsThatProxiesDoNot(t *testing.T) {
+	t.Parallel()
+	root := authority(t, "root", p256(t), nil)
+	server := startSiblingCA(t, root, "east")
+	agent, dir := server.agent(t, "web"), filepath.Join(t.TempDir(), "tls")
+	watcher := StartChancery(t, "watch", t.TempDir(), "svid", "watch", "--socket", agent.Socket, "--write", dir)
+	expect := func(when string, revoked, forProxies int) {
+		t.Helper()
+		Eventually(t, machineWait, when, func() error {
+			var p fileProgram
+			data, err := os.ReadFile(filepath.Join(dir, "crl.pem"))
+			block, _ := pem.Decode(data)
+			if err = errors.Join(err, p.load(filepath.Join(dir, "..data"))); err != nil || block == nil {
+				return fmt.Errorf("crl.pem has %d bytes: %v", len(data), err)
+			}
+			crl := pkitest.Must(x509.ParseRevocationList(block.Bytes))
+			check(t, crl.CheckSignatureFrom(pkitest.Must(x509.ParseCertificate(p.loaded.Load().pair.Certificate[1]))))
+			crls, err := agent.CRLs(t)
+			if n := len(crl.RevokedCertificateEntries); err != nil || n != revoked || len(crls) != forProxies {
+				return fmt.Errorf("%d certificates are revoked in the file, and proxies get %d CRLs: %v", n, len(crls), err)
+			}
+			return nil
+		})
+	}
+	expect("nothing is revoked", 0, 0)
+	server.says(t, "Revoked", "revoke", "0123456789abcdef0123456789abcdef")
+	expect("a serial is revoked", 1, 1)
+	server.declare(t, "{name: istiod, noCRL: true}")
+	server.says(t, "Revoked", "revoke", "1123456789abcdef0123456789abcdef")
+	expect("another CA has no CRLs", 2, 0)
+	watcher.WaitLog(t, machineWait, `has no current CRL of "CN=root`)
 }

@@ -24,7 +24,8 @@ const (
 func (r response) checkCRLs(federated bool, now time.Time) error {
 	if len(r.crls) == 0 {
 		return errors.New("crl.pem is empty, because the agent has no CRLs; do not use it for nginx's ssl_crl or " +
-			"libpq's sslcrl. `chancery status` shows whether CRLs are off")
+			"libpq's sslcrl. Either the issuer cannot sign CRLs, which `chancery status` reports, or the agent has " +
+			"not reached a server yet, or one of the two is older than 0.4.0")
 	}
 	lists, err := extras{crls: r.fileCRLs()}.parseCRLs()
 	if err != nil {
@@ -42,8 +43,9 @@ func (r response) checkCRLs(federated bool, now time.Time) error {
 		return names
 	}
 	names := lacking(slices.Concat(r.DefaultSVID().Certificates[1:], r.roots(false)))
-	remedy := "Give them a copy with that CA's own CRL appended, or no CRL file. If the server has that CA's key, " +
-		"upgrade the server and the agent, and check the key with `chancery status`"
+	remedy := "The server has no CRL of an offline, plugged-in or parent's CA: give these programs a copy with that " +
+		"CA's own CRL appended, or no CRL file. If the server has that CA's key, check the key with `chancery status`, " +
+		"and that the server and the agent are connected and upgraded"
 	if len(names) == 0 {
 		names = lacking(r.roots(federated))
 		remedy = "Federated trust domains publish no CRLs: append theirs to a copy, or omit --federated or the CRL file"
@@ -54,7 +56,7 @@ func (r response) checkCRLs(federated bool, now time.Time) error {
 	if len(names) > maxNamedCAs {
 		names = append(names[:maxNamedCAs], "others")
 	}
-	return fmt.Errorf("crl.pem has no CRL of %s, so nginx's ssl_crl and libpq's sslcrl reject every peer below. %s",
+	return fmt.Errorf("crl.pem has no current CRL of %s, so nginx's ssl_crl and libpq's sslcrl reject every peer below. %s",
 		strings.Join(names, ", "), remedy)
 }
 

@@ -59,7 +59,7 @@ func TestCRLFileMustCoverEveryCA(t *testing.T) {
 		"complete":            {issuers: crls(issuer), roots: crls(root)},
 		"a sibling's CRL":     {issuers: crls(issuer, root)},
 		"no CRLs":             {want: "crl.pem is empty"},
-		"no CRL of the root":  {issuers: crls(issuer), want: `no CRL of "CN=root`},
+		"no CRL of the root":  {issuers: crls(issuer), want: `no current CRL of "CN=root`},
 		"expired":             {issuers: crls(issuer), roots: crls(root), later: 2 * time.Hour, want: "CN=root"},
 		"another root":        {issuers: crls(issuer), roots: crls(root), second: offline, want: "CN=offline"},
 		"with federated ones": {issuers: crls(issuer), roots: crls(root), federated: true, want: "omit --federated"},

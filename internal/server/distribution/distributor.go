@@ -250,7 +250,14 @@ func (d Distributor) send(signed *chanceryv1.SignedBundle) {
 	m := &chanceryv1.SyncUpdate{Bundle: answers.Roots(l.Bundle), SignedBundle: signed}
 	m.Crls, m.Issuers = inOrder(crls.CRLs), inOrder(crls.Issuers)
 	m.FullCrls = d.fullCRLs()
-	if len(m.Crls) > 0 {
+	if len(m.Crls) == 0 {
+		files := crls.Files
+		if len(files.CRLs) == 0 {
+			files = siblings.Lists{CRLs: l.PartialCRLs, Issuers: l.Issuers}
+		}
+		m.FileCrls, m.Issuers = inOrder(files.CRLs), inOrder(files.Issuers)
+	}
+	if len(m.Crls)+len(m.FileCrls) > 0 {
 		m.RootCrls = l.RootCRLs
 	}
 	m.Federation = d.sent.foreign

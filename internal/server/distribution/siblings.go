@@ -50,7 +50,7 @@ func (d Distributor) topology(now time.Time) (t siblings.Topology) {
 	return t
 }
 
-// reselect updates the selection if it may be outdated, and reports whether the CRLs for proxies changed. The caller
+// reselect updates the selection if it may be outdated, and reports whether the CRLs for agents changed. The caller
 // holds sent.mu.
 func (d Distributor) reselect() bool {
 	now, last := time.Now(), d.sent.selected
@@ -65,7 +65,7 @@ func (d Distributor) reselect() bool {
 	if s.Undeclared && len(s.CRLs) > 0 && (before == nil || len(before.CRLs) == 0) {
 		d.config.Logger.Warn(undeclared)
 	}
-	return before == nil || !s.Equal(&before.Lists)
+	return before == nil || !s.Equal(&before.Lists) || !s.Files.Equal(&before.Files)
 }
 
 const undeclared = "the root's key is external and no siblings are declared. While a certificate is revoked, " +

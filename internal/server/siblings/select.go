@@ -20,7 +20,8 @@ type Topology struct {
 
 // Selection is what proxies get, and why. It is immutable.
 type Selection struct {
-	Lists // empty if proxies get no CRLs
+	Lists       // empty if proxies get no CRLs
+	Files Lists // if Lists is empty: own with the usable CRLs of siblings, for programs that read files
 
 	Revoking   bool     // some CRL of a shared root has an entry
 	Undeclared bool     // the root is external and no sibling is declared
@@ -83,17 +84,22 @@ func (s *Set) Select(own Lists, b *trust.Bundle, t Topology, now time.Time) *Sel
 		all.CRLs = append(all.CRLs, crl.Raw)
 		out.Revoking = out.Revoking || len(crl.RevokedCertificateEntries) > 0
 	}
-	if len(own.CRLs) == 0 || len(out.Disabled) > 0 || len(out.Missing) > 0 {
+	if len(own.CRLs) == 0 {
 		return out
 	}
+	complete := len(out.Disabled) == 0 && len(out.Missing) == 0
 	if len(s.sources) > 0 {
 		if _, err := all.verify(b, false, now); err != nil { // agents would refuse the whole update, roots included
-			out.Missing = append(out.Missing, fmt.Sprintf("the CRLs of all CAs together are unusable: %v", err))
-			return out
+			if complete {
+				out.Missing = append(out.Missing, fmt.Sprintf("the CRLs of all CAs together are unusable: %v", err))
+			}
+			all, complete = own, false
 		}
 	}
-	if out.Revoking {
+	if complete && out.Revoking {
 		out.Lists = all
+	} else {
+		out.Files = all
 	}
 	return out
 }

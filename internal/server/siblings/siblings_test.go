@@ -107,10 +107,15 @@ func TestSelectByTopology(t *testing.T) {
 		"external root, nothing revoked": {nil, empty, external, 0, ""},
 		"external root":                  {nil, revoking, external, 1, ""},
 		"undeclared downstream server":   {nil, revoking, downstream, 0, "spiffe://td/edge is not declared"},
+		"SPIRE":                          {nil, revoking, Topology{SPIRE: true}, 0, "SPIRE"},
 		"CA without CRLs":                {[]Config{{Name: "istiod", NoCRL: true}}, revoking, external, 0, "noCRL"},
 		"not loaded":                     {[]Config{w.file}, revoking, external, 0, "not been loaded"},
 	} {
-		expect(t, name, Open(tc.siblings, w.env).Select(tc.own, w.bundle, tc.topology, time.Now()), tc.crls, tc.says)
+		s := Open(tc.siblings, w.env).Select(tc.own, w.bundle, tc.topology, time.Now())
+		expect(t, name, s, tc.crls, tc.says)
+		if s.Equal(&tc.own) == s.Files.Equal(&tc.own) {
+			t.Errorf("%s: %d CRLs for proxies, and %d only for files", name, len(s.CRLs), len(s.Files.CRLs))
+		}
 	}
 }
 
@@ -122,6 +127,9 @@ func TestLastGoodCRLs(t *testing.T) {
 	}
 	w.write(t, s, w.east.lists(4))
 	expect(t, "nothing revoked", at(0), 0, "")
+	if n := len(at(0).Files.CRLs); n != 2 {
+		t.Errorf("files get %d CRLs, and need the sibling's too", n)
+	}
 	w.write(t, s, w.east.lists(5, 7))
 	expect(t, "revoked in east", at(0), 2, "")
 	leaf := &x509.Certificate{SerialNumber: big.NewInt(7), RawIssuer: w.east.cert.RawSubject}

@@ -61,8 +61,11 @@ var Catalogue = []Entry{
 			"Critical below a tenth.",
 		"Issuer: check the log, the parent, or the tool that writes the files, or import a new one. Root: " +
 			"`chancery rotate plan --root` if Chancery has its key; otherwise see docs/rotation.md."},
-	{"certificate.not-begun", criticals, "The certificate is not yet valid. This clock may be behind its issuer's.",
-		"Check the clock (`timedatectl`); if it is right, reissue the certificate."},
+	{"certificate.not-begun", criticals,
+		"The certificate is not yet valid. This clock is behind, or the one that issued it was ahead.",
+		"Check the clock (`timedatectl`). If it is right, a running server replaces its own certificate, and an " +
+			"issuer that it or a parent signs. Otherwise import an issuer or replace the plugged-in files. A root " +
+			"is never replaced."},
 	{"chain.broken", criticals, "The issuer does not chain to a trusted root, so the server does not start.",
 		"Restore matching files and state."},
 	{"issuer-files.unusable", both,
@@ -171,7 +174,7 @@ var Catalogue = []Entry{
 			"server's log is listed for 90 days."},
 	{"crl.stale", both,
 		"Recent revocations may not have reached verifiers. After a CRL's next update, agents stop serving " +
-			"it. Critical if signing fails or that is within a day.",
+			"it. Critical after 5 minutes of failures, or if that is within a day.",
 		"See the server's log. Usually the state or the issuance log is unavailable, or a key cannot sign."},
 	{"crl.unacknowledged", warns,
 		"These agents rejected or did not acknowledge the last update, so their workloads accept revoked " +
@@ -325,9 +328,21 @@ var Catalogue = []Entry{
 	{"capacity.low", both, "At least 70 % of a fixed limit is in use; critical from 95 %.",
 		"Look up the limit's name in docs/sizing.md, which gives its effect and the remedy."},
 	{"clock.behind", warns,
-		"A file has a timestamp in the future, so the clock is wrong or was set back. Certificates may get " +
-			"wrong validity periods.",
-		"Check the clock (`timedatectl`, NTP)."},
+		"A file or a replica's status record is dated in the future. This clock is behind, or the one that " +
+			"wrote it was ahead.",
+		"Check the clocks (`timedatectl`, NTP). If they are right now, nothing else is needed."},
+	{"clock.wrong", both,
+		"The named clock is over a minute from the majority of the replicas and the store. Such a replica neither " +
+			"issues nor leads, and reports this as critical. If the store's clock is behind, nothing is pruned.",
+		"Correct that clock (`timedatectl`, NTP). Everything then recovers by itself."},
+	{"clock.disputed", criticals,
+		"Clocks differ by over a minute, and none has a majority. The replica issues but does not lead, so the " +
+			"issuer may not be renewed.",
+		"Compare each named host with a reliable time source, and correct the wrong one."},
+	{"clock.jumped", warns,
+		"The clock jumped forward or the machine was suspended, and no other clock confirms the time. Root " +
+			"rotations and pruning wait for as long as the jump, up to a day.",
+		"Check the clock (`timedatectl`). If it is right, wait, or restart the server."},
 
 	// Agent.
 	{"node.no-agent", both,
@@ -340,9 +355,11 @@ var Catalogue = []Entry{
 			"workload would get none.",
 		"Fix the stated cause. `chancery why NAMESPACE/POD` examines one pod, and `chancery why MACHINE` one machine."},
 	{"agent.rejects-ca", warns,
-		"An agent or another client does not trust this CA, so it gets no new certificates, roots or CRLs. It may " +
-			"have pinned another CA, or have stale roots.",
-		"Read its log. If the CA was replaced by mistake, restore it (docs/recovery.md). Otherwise update the " +
+		"An agent or another client does not trust this CA, so it gets no new certificates, roots or CRLs. Its " +
+			"clock or the server's may be wrong, or it may have pinned another CA, or have stale roots.",
+		"Read its log, and compare its clock with the server's (`timedatectl`); a wrong clock needs only " +
+			"correcting. " +
+			"If the CA was replaced by mistake, restore it (docs/recovery.md). Otherwise update the " +
 			"agent's serverRoots, delete its `bundle` file and restart it. A machine must join again."},
 	{"agent.disconnected", warns,
 		"The sidecar agent of a running pod is connected to no replica, so it may be unable to renew.",

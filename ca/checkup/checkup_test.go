@@ -302,7 +302,8 @@ func TestSpan(t *testing.T) {
 
 // TestCatalogue checks that the code and the catalogue have the same findings and severities.
 func TestCatalogue(t *testing.T) {
-	made := idsInCode(t, ".", "../../internal/admin/doctor", "../../internal/admin/status")
+	made := idsInCode(t, ".", "../../internal/admin/doctor", "../../internal/admin/status", "../../internal/server",
+		"../../internal/server/formats")
 	seen := map[string]bool{}
 	for _, e := range Catalogue {
 		for s := range made[e.ID] {
@@ -326,7 +327,7 @@ func TestCatalogue(t *testing.T) {
 }
 
 // idsInCode returns the ID in each call of Found or found, with its severities in lower case. A computed severity is
-// empty.
+// empty. It also returns the IDs of the problems that a server reports itself.
 func idsInCode(t *testing.T, dirs ...string) map[string]map[string]bool {
 	t.Helper()
 	ids := map[string]map[string]bool{}
@@ -344,6 +345,11 @@ func idsInCode(t *testing.T, dirs ...string) map[string]map[string]bool {
 				t.Fatal(err)
 			}
 			ast.Inspect(f, func(n ast.Node) bool {
+				if field, ok := n.(*ast.KeyValueExpr); ok && nameOf(field.Key) == "Id" {
+					if lit, ok := field.Value.(*ast.BasicLit); ok && ids[strings.Trim(lit.Value, `"`)] == nil {
+						ids[strings.Trim(lit.Value, `"`)] = map[string]bool{}
+					}
+				}
 				call, ok := n.(*ast.CallExpr)
 				if !ok || len(call.Args) < 4 {
 					return true

@@ -174,7 +174,7 @@ func stored(s *authority.CRLSigner, entries []entry, now time.Time) (_ signed, l
 	crl, err := x509.ParseRevocationList(s.CRL)
 	if err != nil || !bytes.Equal(crl.RawIssuer, s.Chain[0].RawSubject) ||
 		!bytes.Equal(crl.AuthorityKeyId, pki.KeyID(s.Chain[0])) || crl.CheckSignatureFrom(s.Chain[0]) != nil ||
-		now.After(crl.NextUpdate) || crl.Number == nil || !crl.Number.IsUint64() {
+		now.After(crl.NextUpdate) || now.Before(crl.ThisUpdate) || crl.Number == nil || !crl.Number.IsUint64() {
 		return signed{}, 0, false
 	}
 	has := map[string]bool{}

@@ -13,6 +13,7 @@ import (
 	"github.com/chancery-project/chancery/ca/issuelog"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/store"
+	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/internal/machine/rows"
 	"github.com/chancery-project/chancery/internal/server/admin"
 	"github.com/chancery-project/chancery/internal/server/admin/access"
@@ -35,6 +36,7 @@ type core struct {
 	issuance  *issuelog.Log // nil without one
 	logs      *logs.Manager
 	store     store.Store
+	clock     *clock.Monitor
 	sealer    *keys.Sealer
 	keys      KeyStore // nil if keys are sealed in the state
 	health    *keys.Health
@@ -107,6 +109,7 @@ func (s *core) rootsFile() admin.RootsFile {
 // openState opens store, sealing key, audit log and authority; the caller closes s on error.
 func (s *core) openState(ctx context.Context) (err error) {
 	c := s.settings
+	s.clock = clock.NewMonitor()
 	if s.store, err = c.stateStore.Open(ctx, s.logger); err != nil {
 		return c.explainStore(err)
 	}
@@ -124,7 +127,7 @@ func (s *core) openState(ctx context.Context) (err error) {
 		return err
 	}
 	s.logs = logs.New(logs.Env{
-		Config: c.Logs, Audit: s.log, AuditPath: c.AuditLog, Issuance: s.issuance, StateDir: c.State.Dir,
+		Config: c.Logs, Audit: s.log, AuditPath: c.AuditLog, Issuance: s.issuance, StateDir: c.State.Dir, Clock: s.clock,
 		Profile: c.profile.Name(), MaxTTL: c.profile.MaxTTL(), Logger: s.logger, Metrics: s.registry,
 	})
 	if err := s.log.Append(audit.Record{
@@ -147,8 +150,9 @@ func (s *core) openState(ctx context.Context) (err error) {
 	}
 	s.board = board.Open(board.Config{
 		Store: s.store, Sealer: s.sealer, Domain: c.domain, Replica: c.stateStore.Replica(),
-		Format: document.NewestFormat(), Logger: s.logger,
+		Format: document.NewestFormat(), Clock: s.clock, Logger: s.logger,
 	})
+	s.openClock(ctx)
 	if err := s.openRows(ctx); err != nil {
 		return err
 	}

@@ -3,6 +3,7 @@ package machines
 import (
 	"context"
 	"crypto/sha256"
+	"errors"
 	"sync"
 	"time"
 
@@ -17,11 +18,14 @@ import (
 // Authenticate implements csr.Machines.
 func (r *Registry) Authenticate(ctx context.Context, token string) (csr.Caller, error) {
 	c, err := r.verify(ctx, token)
-	if err != nil {
-		return csr.Caller{}, err
+	var m *document.Machine
+	if err == nil {
+		m, err = r.enrolled(c.Name, c.UID)
 	}
-	m, err := r.enrolled(c.Name, c.UID)
 	if err != nil {
+		if d, ok := errors.AsType[*csr.Denial](err); ok && d.Reason == csr.ReasonMachineUnknown {
+			r.noteUnknown(c)
+		}
 		return csr.Caller{}, err
 	}
 	if err := c.CheckTime(time.Now()); err != nil {
@@ -74,7 +78,8 @@ func (r *Registry) enrolled(name, uid string) (*document.Machine, error) {
 	switch m := live(r.env.Rows, name, time.Now()); {
 	case m == nil:
 		return nil, deny(codes.Unauthenticated, csr.ReasonMachineUnknown,
-			"machine %.130q is not enrolled: it was evicted or purged, or its enrollment expired", name)
+			"machine %.130q is not enrolled: it was evicted or purged, its enrollment expired, or an earlier state "+
+				"was restored", name)
 	case m.UID != uid:
 		return nil, deny(codes.Unauthenticated, csr.ReasonMachineUnknown,
 			"machine %s has enrolled again with another key", name)

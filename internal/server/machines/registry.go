@@ -66,6 +66,7 @@ type Registry struct {
 	reload   reloader
 	verified tokenCache
 	contacts contacts
+	unknown  unknown
 
 	purgeAfter time.Duration // 0: never
 	settled    int           // healthy rounds in a row; only Run uses it
@@ -98,6 +99,7 @@ func Open(c *Config, env Env) (*Registry, error) {
 	r := &Registry{
 		env: env, methods: methods, servers: c.Servers, purgeAfter: purgeAfter,
 		contacts: contacts{overdue: make(chan struct{}, 1), last: map[enrollment]time.Time{}},
+		unknown:  unknown{last: map[string]time.Time{}},
 		writes:   rate.NewLimiter(writeRate, writeBurst), reload: reloader{load: env.Replica.Follow},
 	}
 	env.Metrics.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{

@@ -163,15 +163,16 @@ var Catalogue = []Entry{
 
 	// Revocation.
 	{"crl.off", warns,
-		"One issuer has no CRL, so none is published. Revoked certificates cannot renew, but are accepted " +
-			"until they expire.",
+		"One issuer has no CRL, so none is published. Replicas that have applied a revocation refuse renewal, " +
+			"but peers accept revoked certificates until they expire.",
 		"A plugged-in issuer needs the cRLSign key usage, a key store must respond, and sibling CAs need " +
 			"CRLs. An issuer retired by an older version expires by itself."},
 	{"crl.incomplete", warns,
-		"A CRL may lack revoked certificates, because an issuer's key or a server's issuance log is " +
-			"unavailable. They cannot renew, but are accepted until they expire.",
-		"Start that server or restore the key. If it is lost, wait until its certificates expire; a forgotten " +
-			"server's log is listed for 90 days."},
+		"A CRL may lack revoked certificates, because it has no room, or an issuer's key or a server's issuance " +
+			"log is unavailable. Replicas that have applied the revocation refuse renewal, but peers may accept " +
+			"the certificates until they expire.",
+		"Start that server or restore the key. If it is lost, or the CRLs have no room, wait until the " +
+			"certificates expire, or replace the root (docs/revocation.md)."},
 	{"crl.stale", both,
 		"Recent revocations may not have reached verifiers. After a CRL's next update, agents stop serving " +
 			"it. Critical after 5 minutes of failures, or if that is within a day.",
@@ -180,6 +181,13 @@ var Catalogue = []Entry{
 		"These agents rejected or did not acknowledge the last update, so their workloads accept revoked " +
 			"certificates.",
 		"`chancery revoke list` names them. Check their logs, or restart them."},
+	{"revocation.unconfirmed", warns,
+		"A replica has not confirmed a revocation. If it runs without its store, it may still issue what was revoked.",
+		"Restore its access to the store, or stop it. If it is lost, run `chancery replica forget NAME`."},
+	{"identity.many-certificates", warns,
+		"One identity has so many certificates that they would not all fit on some CRLs. They also fill the logs.",
+		"Find the callers in the audit log. Fix a client that requests in a loop, or run " +
+			"`chancery revoke SPIFFE-ID`."},
 
 	// Rotation.
 	{"rotation.waiting", warns,

@@ -302,7 +302,7 @@ func TestSpan(t *testing.T) {
 
 // TestCatalogue checks that the code and the catalogue have the same findings and severities.
 func TestCatalogue(t *testing.T) {
-	made := idsInCode(t, ".", "../../internal/admin/doctor", "../../internal/admin/status", "../../internal/server",
+	made := idsInCode(t, ".", "../../internal/admin/doctor", "../../internal/admin/status", "../../internal/server", "../../internal/server/distribution",
 		"../../internal/server/formats")
 	seen := map[string]bool{}
 	for _, e := range Catalogue {

@@ -158,7 +158,7 @@ func TestPreviousAreOtherRoots(t *testing.T) {
 func TestStoredBundleThatCannotBeRead(t *testing.T) {
 	all := FederatedDomains{"b.example": {Bundle: []byte("{"), Actor: "https://b.example/"}}
 	come := numbered(t, 1, root(t, 1))
-	if _, changed, err := StoreFederated(all, come, "https://b.example/", false, now); err == nil || changed || !strings.Contains(err.Error(), "trust import --older") {
+	if _, changed, err := StoreFederated(all, come, "https://b.example/", false, now); err == nil || changed || !strings.Contains(err.Error(), "trust import b.example FILE --older") {
 		t.Errorf("%v, %v", changed, err)
 	}
 	next, changed, err := StoreFederated(all, come, "unix:root", true, now)

@@ -255,12 +255,12 @@ func (c *Client) read(resp *chanceryv1.IssueResponse, i int) ([]*x509.Certificat
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	var crls *trust.CRLs // only Sync brings them
+	var crls, forFiles *trust.CRLs // only Sync brings them
 	if c.last != nil {
-		crls = c.last.CRLs()
+		crls, forFiles = c.last.CRLs(), c.last.FileCRLs()
 	}
 	if c.last == nil || bundle.Generation() >= c.last.Generation() || !c.config.Anchor.Pinned() {
-		c.last = bundle.WithCRLs(crls)
+		c.last = bundle.WithCRLs(crls).WithFileCRLs(forFiles)
 	}
 	return chain, bundle, nil
 }

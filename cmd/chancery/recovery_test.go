@@ -60,7 +60,7 @@ func allBlocks(t *testing.T) map[string][]string {
 var recoveries = map[string]func(t *testing.T, blocks []string){
 	"keep": keepTest, "store-lost": storeLostTest, "store-lost-running": storeLostRunningTest, "rolled-back": rolledBackTest, "server-lost": serverLostTest,
 	"servers-lost": serversLostTest, "log-lost": logLostTest, "key-lost-offline-root": keyLostTest, "new-root": newRootTest, "move": moveTest, "look": lookTest,
-	"machine-lost": machineLostTest, "sqlite-lost": sqliteLostTest, "reseal": resealTest,
+	"machine-lost": machineLostTest, "sqlite-lost": sqliteLostTest, "reseal": resealTest, "upgrade": upgradeTest,
 }
 
 // TestRecovery runs the commands of docs/recovery.md and docs/state.md, each where it is meant for, and looks what they lead to.

@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/chancery-project/chancery/csr"
+	"github.com/chancery-project/chancery/internal/notice"
 	"github.com/chancery-project/chancery/internal/pki"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/server/admin"
@@ -268,7 +269,8 @@ func (s *Server) Listen() (listen, metrics net.Addr, err error) {
 // Run serves on the listeners until stopCtx is canceled. It calls started, if not nil, when the server first becomes
 // ready. During shutdown /readyz fails, and everything that requests need keeps running until the last one is answered.
 func (s *Server) Run(stopCtx context.Context, started func()) error {
-	rest, answered := context.WithCancel(context.WithoutCancel(stopCtx))
+	// Background work reports through the log, not to the terminal of the command that started the server.
+	rest, answered := context.WithCancel(notice.With(context.WithoutCancel(stopCtx), "", nil))
 	defer answered()
 	g, ctx := errgroup.WithContext(rest)
 	serving, stop := context.WithCancel(ctx) // until told to stop, or until something else fails

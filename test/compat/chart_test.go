@@ -7,6 +7,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"reflect"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -46,6 +47,20 @@ func TestChart(t *testing.T) {
 		}
 	})
 }
+
+// TestTheChartFinishesAnUpgradeOnlyWhenAsked also guards rollbacks: earlier releases reject the config key.
+func TestTheChartFinishesAnUpgradeOnlyWhenAsked(t *testing.T) {
+	for set, want := range map[string]bool{"": false, "stateFormat=8": true} {
+		out, err := exec.CommandContext(t.Context(), filepath.Join(process.Tool(t, "kubernetes"), "bin/helm"),
+			"template", "chancery", filepath.Join(process.Root(t), chart),
+			"--set", "image=images.test/chancery:1,"+set).CombinedOutput()
+		if err != nil || stateFormat.Match(out) != want {
+			t.Errorf("with %q: %v, state.format is set: %v", set, err, !want)
+		}
+	}
+}
+
+var stateFormat = regexp.MustCompile(`(?m)^ +state:\n +format: 8$`)
 
 // valuePaths returns the path of every key in a values file.
 func valuePaths(t *testing.T, text string) (paths []string) {

@@ -166,6 +166,9 @@ func restore(ctx context.Context, s *server.Settings, path string, ask options, 
 		return err
 	}
 	report := r.report(ctx, next, kept)
+	if warning := recovery.SettleFormat(r.room, next, r.present, r.from); warning != "" {
+		report.Warnings = append(report.Warnings, warning)
+	}
 	text := out
 	if ask.format == "json" {
 		text = io.Discard
@@ -349,8 +352,8 @@ func (r *restoring) write(ctx context.Context, next *document.Document, actor st
 	}
 	defer log.Close()
 	if err := log.Append(audit.Record{Event: audit.Admin, Actor: actor,
-		Detail: fmt.Sprintf("state import of version %d, exported by replica %s at %s, as version %d",
-			r.export.Version, r.export.Replica, r.export.Time.Format(time.RFC3339), next.Version)}); err != nil {
+		Detail: fmt.Sprintf("state import of version %d, exported by replica %s at %s, as version %d in state format %d",
+			r.export.Version, r.export.Replica, r.export.Time.Format(time.RFC3339), next.Version, next.Format)}); err != nil {
 		return err
 	}
 	if next, err = rows.Stage(ctx, r.store, next, r.present); err != nil {

@@ -10,6 +10,9 @@ trustDomain: cluster.local
 clusterDomain: cluster.local
 # Holds only the CA's state, apart from the sealing key. It is created once and never deleted.
 stateNamespace: chancery-state
+# Finishes an upgrade: the servers raise the state to this format, and releases that cannot read it no longer start
+# (docs/state.md#upgrades). 0 keeps the stored format. A new installation starts with the newest.
+stateFormat: 0
 # Render for OpenShift (docs/platforms.md): true, false, or auto for true if the cluster has its API.
 openshift: auto
 

@@ -190,5 +190,6 @@ func auditRestore(ctx context.Context, s *server.Settings) error {
 	}
 	defer log.Close()
 	return log.Append(audit.Record{Event: audit.Admin, Actor: by.Actor, Detail: fmt.Sprintf(
-		"state import of version %d, exported at %s, on %s", by.Version, text.Time(by.Exported), text.Time(by.Time))})
+		"state import of version %d, exported at %s, on %s, in state format %d",
+		by.Version, text.Time(by.Exported), text.Time(by.Time), st.Document.Format)})
 }

@@ -107,6 +107,9 @@ serverNames:
 state:
   kubernetes: {namespace: {{ .Values.stateNamespace | quote }}, inCluster: true}
   sealingKey: /etc/chancery/sealing/state.key
+  {{- with .Values.stateFormat }}
+  format: {{ int . }}
+  {{- end }}
 auditLog: /var/lib/chancery/data/audit.jsonl
 issuanceLog: /var/lib/chancery/data/log
 connections: {drainDelay: 10s}
@@ -174,7 +177,7 @@ linkerd: {{ toJson $group }}
 {{- define "chancery.serverConfig" -}}
 {{- $given := .Values.server.config | default dict }}
 {{- if or (hasKey $given "state") (hasKey $given "trustDomain") }}
-{{- fail "server.config cannot set state or trustDomain; use the values stateNamespace and trustDomain" }}
+{{- fail "server.config cannot set state or trustDomain; use the values stateNamespace and trustDomain, or stateFormat" }}
 {{- end }}
 {{- if has .Values.stateNamespace (list .Release.Namespace .Values.agent.namespace) }}
 {{- fail "stateNamespace must differ from the release's namespace and from agent.namespace" }}

@@ -369,6 +369,10 @@ var Catalogue = []Entry{
 			"correcting. " +
 			"If the CA was replaced by mistake, restore it (docs/recovery.md). Otherwise update the " +
 			"agent's serverRoots, delete its `bundle` file and restart it. A machine must join again."},
+	{"machine.unknown", warns,
+		"Callers claim to be machines that enrolled after the restored backup. They get no SVIDs. The server lacks " +
+			"their keys, so it cannot verify the names.",
+		"Restore a later backup, or enroll each of these machines again if it is yours (docs/recovery.md)."},
 	{"agent.disconnected", warns,
 		"The sidecar agent of a running pod is connected to no replica, so it may be unable to renew.",
 		"Read the agent's log, and check the pod's network."},

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strconv"
 
+	"github.com/chancery-project/chancery/internal/server/admin"
 	"github.com/chancery-project/chancery/internal/server/admin/access"
 	"github.com/chancery-project/chancery/internal/server/distribution"
 	"github.com/chancery-project/chancery/internal/server/machines"
@@ -23,6 +24,14 @@ func (s *core) openMachines(d *distribution.Distributor, listen func() net.Addr)
 	})
 	s.add(r)
 	return r, err
+}
+
+func (s *Server) machineProblems() []*admin.Problem {
+	why := s.machines.Unknown()
+	if why == "" {
+		return nil
+	}
+	return []*admin.Problem{{Id: "machine.unknown", Subject: "machines", Text: why}}
 }
 
 // outsideAddress guesses where machines reach the server: at the address that it listens on or, if that is every

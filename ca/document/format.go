@@ -145,6 +145,7 @@ func (d *Document) SettleFormat(before *Document) (reason string, err error) {
 			intent.set, need, formatAdds[need])
 	case intent.set != 0:
 		d.Format = intent.set
+		d.endEndorsements(before)
 		return intent.reason, nil
 	case need <= before.Format:
 		return "", nil

@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 	"google.golang.org/grpc"
 
+	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/cmd/chancery/admin"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	adminclient "github.com/chancery-project/chancery/internal/admin/client"
@@ -84,6 +85,10 @@ func printFormatChange(out io.Writer, c *operatorv1.FormatChange, dryRun bool) {
 	default:
 		fmt.Fprintf(out, "Lowered the state's format from %d to %d. A release that reads format %[2]d can start now.\n",
 			from, to)
+	}
+	if from >= document.EndorsedFormat && to < document.EndorsedFormat {
+		fmt.Fprintln(out, "Before the rollback, delete your copies of roots.pem.pin and bundle.pem.pin; clients that have "+
+			"one refuse earlier releases.")
 	}
 	if effect := c.GetEffect(); effect != "" {
 		fmt.Fprintln(out, process.Printable(effect))

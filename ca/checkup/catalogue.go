@@ -297,6 +297,11 @@ var Catalogue = []Entry{
 	{"bundle-key.unusable", criticals,
 		"Bundles are not signed. Agents that pinned the bundle key keep their last roots and CRLs.",
 		"Restore an export from before the damage (docs/recovery.md). Issuance continues meanwhile."},
+	{"servers.unbound", warns,
+		"Another CA under the same root could pose as a server and collect tokens. Agents require the bundle key's " +
+			"endorsement of a server only once no earlier release can start on the state.",
+		"Upgrade every server, and run `chancery state upgrade`. Then give new agents roots.pem.pin with the roots " +
+			"(docs/shared-root.md)."},
 	{"bundle-key.missing", warns,
 		"An older version created this CA without a bundle key, so agents trust roots from any holder of a " +
 			"server certificate.",
@@ -405,5 +410,6 @@ var Catalogue = []Entry{
 		"Check the address, the network and that the server is running."},
 	{"server.unverified", criticals, "The peer is not a server of this trust domain, so the agent does not use it.",
 		"If the roots were rotated while the agent was down, write the output of `chancery authority show -o " +
-			"pem` to serverRoots. Otherwise check the address in `server`: the connection may be intercepted."},
+			"pem` to serverRoots. Otherwise check the address in `server`, and the pin file beside serverRoots: the " +
+			"connection may be intercepted."},
 }

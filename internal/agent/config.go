@@ -39,8 +39,9 @@ type Config struct {
 	// Each call and each stream goes to a random one, and to the next if that fails. Default: none.
 	Servers []string `json:"servers,omitempty"`
 	// ServerRoots is a PEM file with the roots that verify the server, such as the roots.pem written by `chancery
-	// authority init`. It is reread for each connection. Anyone who can write it can impersonate the server. Required,
-	// unless Machine is set.
+	// authority init`. A file of the same name with .pin appended, if there is one, holds the CA pin, which rules out
+	// other CAs under these roots. Both are reread for each connection. Anyone who can write them can impersonate the
+	// server. Required, unless Machine is set.
 	ServerRoots string `json:"serverRoots"`
 	// TrustDomain is the trust domain of the server and the identity. After a migration it may be any trust domain that
 	// the CA has had, once the agent has pinned the bundle key. Required with Node. Default: the trust domain of

@@ -50,7 +50,8 @@ type FilesConfig struct {
 type ChanceryConfig struct {
 	// Server is its gRPC address. Required.
 	Server string `json:"server"`
-	// ServerRoots is a PEM file of the roots that verify it. Required.
+	// ServerRoots is a PEM file of the roots that verify it. Put its CA pin into a file of the same name with .pin
+	// appended. Required.
 	ServerRoots string `json:"serverRoots"`
 	// Cluster is sent as clusterid, if set.
 	Cluster string `json:"cluster,omitempty"`

@@ -421,6 +421,7 @@ func storeLostRunningTest(t *testing.T, blocks []string) {
 	s := initialized(t, state("ca-1"))
 	s.serve()
 	agent := s.agent()
+	s.sh("chancery state export -c server.yaml -o earlier.json")
 	s.sh("chancery revoke " + revoked + "late -c server.yaml --wait 0s")
 	c.Exec(t, name, "DROP SCHEMA chancery CASCADE")
 	s.until("status says that the store is down", func() bool {
@@ -431,7 +432,10 @@ func storeLostRunningTest(t *testing.T, blocks []string) {
 	if out := s.sh(blocks[0]); !strings.Contains(out, "this is the version that the server is using") {
 		t.Error(out)
 	}
-	if out := s.sh(blocks[1]); !strings.Contains(out, "Restored as version 4294967296") {
+	// An export that lacks a revocation does not take it from the server.
+	s.sh("mv earlier.json now.json")
+	if out := s.sh(blocks[1]); !strings.Contains(out, "Restored as version 4294967296") ||
+		!strings.Contains(out, "kept: the revocation of "+revoked+"late") {
 		t.Error(out)
 	}
 	s.until("the server works by what was restored", func() bool {

@@ -116,6 +116,7 @@ type restoring struct {
 	version  uint64             // of data
 	present  *document.Document // of data
 	inline   *document.Document // present with all its entries; none if damaged is set
+	running  *document.Document // in the memory of the local server, if the store is empty
 	damaged  error              // why the stored rows cannot be used
 	room     store.Document     // tells the limits of the store; may be closed, or nil
 	dirs     []string           // that the import creates
@@ -191,8 +192,11 @@ func restore(ctx context.Context, s *server.Settings, path string, ask options, 
 	return nil
 }
 
-// replaced returns the stored state, if there is one.
+// replaced returns the state of the store or of the running server, if there is one.
 func (r *restoring) replaced() []recovery.State {
+	if r.running != nil {
+		return []recovery.State{{Document: r.running, Name: "the running server"}}
+	}
 	if r.present == nil {
 		return nil
 	}
@@ -225,7 +229,7 @@ func (r *restoring) read(ctx context.Context, path string) (err error) {
 func (r *restoring) openStore(ctx context.Context) error {
 	err := r.withStore(ctx, func(st store.Document) error { return r.load(ctx, st) })
 	if errors.Is(err, store.ErrMissing) {
-		return nil
+		return r.refuse(r.readServer(ctx))
 	} else if err != nil {
 		return err
 	}

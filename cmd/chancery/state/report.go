@@ -49,7 +49,7 @@ func (r *restoring) report(ctx context.Context, next *document.Document, kept []
 		Kept: append([]string{}, kept...), Lost: []string{}, Warnings: []string{},
 		Creates: append([]string{}, r.dirs...), Blockers: append([]string{}, r.blockers...),
 	}
-	if r.present == nil {
+	if len(r.replaced()) == 0 {
 		report.Warnings = []string{
 			"Keys tainted after the export are not tainted in it: rotate any compromised key again.",
 			"Revocations made after the export are lost. Find them in the audit logs " +
@@ -95,8 +95,8 @@ func (r *restoring) listLosses(ctx context.Context, report *importReport, next *
 	if err != nil {
 		report.Warnings = append(report.Warnings, fmt.Sprintf("The audit log may have more lost changes: %v.", err))
 	}
-	report.Warnings = append(report.Warnings, "Only this server's audit log was searched for later changes. "+
-		"`chancery status` names the machines that call and must enroll again.")
+	report.Warnings = append(report.Warnings, "Later changes that are not in this server's audit log cannot be "+
+		"listed. `chancery status` names the machines that call and must enroll again.")
 }
 
 // lacksLog reports whether this server's entry lists an issuance log that it no longer has.

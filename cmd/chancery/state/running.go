@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/replica"
@@ -23,6 +24,27 @@ func (r *restoring) askServer(ctx context.Context) error {
 		return fmt.Errorf("a server is running on %s: stop it and all others that use this store", socket)
 	} else if !errors.Is(err, adminclient.ErrDown) {
 		return fmt.Errorf("cannot determine whether a local server is running: %w", err)
+	}
+	return nil
+}
+
+// readServer gets the state of a local server whose store is empty. That server adopts the restored state, and has the
+// only copy of the changes since the export.
+func (r *restoring) readServer(ctx context.Context) error {
+	socket := r.settings.AdminSocket()
+	if adminclient.Probe(ctx, socket) != nil {
+		return nil
+	}
+	err := adminclient.With(ctx, socket, time.Minute, func(ctx context.Context, c chanceryv1.AdminClient) error {
+		resp, err := c.ExportState(ctx, new(chanceryv1.ExportStateRequest))
+		if err == nil {
+			_, r.running, err = document.OpenExport(resp.GetExport(), r.sealer)
+		}
+		return err
+	})
+	if err != nil {
+		return fmt.Errorf("reading the state of the server on %s, to keep its revocations: %w; retry, or stop that "+
+			"server to give them up", socket, err)
 	}
 	return nil
 }

@@ -97,7 +97,7 @@ func readLog(ctx context.Context, path string, each func(*audit.Record)) error {
 	return nil
 }
 
-// The details of the records that change the state. TestRestoreNamesWhatItDrops runs the commands behind them.
+// The details of the records that change the state. TestRestoreNamesWhatItDrops checks them against a real log.
 var (
 	machineDetail    = regexp.MustCompile(`^machine (\S+) \(UID (\S+)\)`)
 	evictDetail      = regexp.MustCompile(`^machine evict(?: --block-subject)? (\S+)$`)

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// upgradeTest takes a new installation back to format 5, and then finishes the upgrade.
+// upgradeTest takes a new installation back to the format of 0.3.0, and then finishes the upgrade.
 func upgradeTest(t *testing.T, blocks []string) {
 	page, err := os.ReadFile("../../docs/state.md")
 	if err != nil {
@@ -15,8 +15,10 @@ func upgradeTest(t *testing.T, blocks []string) {
 	s := initialized(t, "")
 	s.serve()
 	for _, block := range []string{blocks[1], blocks[0]} {
-		if out := s.sh(block); !strings.Contains(string(page), "```text\n"+strings.TrimSpace(out)+"\n```") {
-			t.Errorf("the page does not show the output of %s:\n%s", block, out)
+		_, rest, _ := strings.Cut(string(page), block+"```\n\n```text\n")
+		shown, _, _ := strings.Cut(rest, "```")
+		if out := s.sh(block); shown == "" || !strings.HasPrefix(out, shown) {
+			t.Errorf("the page shows\n%sbut the output is\n%s", shown, out)
 		}
 	}
 }

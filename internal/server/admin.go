@@ -60,7 +60,10 @@ func (s *Server) newReport() *admin.Reporter {
 		Signing: s.signer.Trouble, Publishing: s.publisher.Trouble, Naming: s.naming.Trouble,
 		Policies: s.policies.Status, Mesh: s.mesh.Trouble,
 		Failures: []func() []string{s.policies.Failures, s.naming.Failures, s.mesh.Failures},
-		Problems: []func() []*admin.Problem{s.meshProblems, s.endorsementProblems, s.clockProblems, s.distributor.Problems, s.machineProblems},
+		Problems: []func() []*admin.Problem{
+			s.meshProblems, s.endorsementProblems, s.clockProblems, s.distributor.Problems, s.machineProblems,
+			s.formats.Problems,
+		},
 	}
 	for _, k := range s.clusters {
 		r.Failures = append(r.Failures, k.Failures)

@@ -26,7 +26,6 @@ func (s *Server) declareLimits() {
 // reportResources adds the disks and the usage of limits to a status.
 func (s *Server) reportResources(r *chanceryv1.GetStatusResponse) {
 	s.logs.Report(r)
-	r.Problems = append(r.Problems, s.formats.Problems()...)
 	for _, u := range capacity.Read(s.registry) {
 		r.Capacity = append(r.Capacity, &chanceryv1.Capacity{Name: u.Name, Used: u.Used, Limit: u.Limit})
 	}

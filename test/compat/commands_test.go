@@ -43,7 +43,7 @@ func testCommands(r release, old, now, server site) {
 	server.write("policy.yaml", closedPolicy)
 	server.configureServer("server", sqlite, keys)
 	server.configureSidecar("agent", "labels: {}")
-	server.run("authority init" + c)
+	old.run("authority init" + c) // the release's `state export` refuses a newer format
 	server.startServer()
 	server.start("agent", "agent", "/readyz")
 	for i, s := range []site{old, now} {

@@ -41,14 +41,17 @@ func TestRollback(t *testing.T) {
 		old.run("state import upgraded.json --as test --confirm cluster.local --dry-run" + c)
 
 		running = u.startAll(now)
-		now.contains("the output", now.run("state upgrade --to 8"+c), fmt.Sprintf("from %d to 8", format),
-			fmt.Sprintf("state downgrade --to %d", format))
-		now.awaitFile("audit.jsonl", fmt.Sprintf("state format %d to 8", format))
+		raised := fmt.Sprintf("%d to %d", format, document.NewestFormat())
+		now.contains("the output", now.run("state upgrade"+c), raised, fmt.Sprintf("state downgrade --to %d", format))
+		now.awaitFile("audit.jsonl", "state format "+raised)
 		if r.since(machinesRelease) {
 			now.awaitHTTP("server", "/metrics", inRows, noBacklog)
 		}
 		if status, _ := now.report("status -o json" + c); strings.Contains(status, "upgrade.unfinished") {
 			t.Errorf("the upgrade is finished, but the status is %s", status)
+		}
+		if r.since(rowsRelease) {
+			format = document.FollowedFormat // which keeps the rows
 		}
 		now.run(fmt.Sprintf("state downgrade --to %d", format) + c)
 		now.stop(running...)

@@ -31,8 +31,8 @@ func downgradeCommand() *cobra.Command {
 	return formatCommand(&cobra.Command{
 		Use: "downgrade --to FORMAT -c FILE|--admin ADDRESS", Short: "Lower the state's format before a rollback",
 		Long: "Makes the running servers store the state in an older format, so that an earlier release can start " +
-			"on it.\nBelow format 8, the last-seen times of machines are dropped. The command fails, and changes " +
-			"nothing,\nif the state holds other data that the format lacks. See docs/state.md#upgrades.",
+			"on it.\nIt drops optional data that the format lacks, such as last-seen times below format 8. It " +
+			"fails, and\nchanges nothing, if the state holds other such data. See docs/state.md#upgrades.",
 	}, &operatorv1.ChangeFormatRequest{Downgrade: true}, "format that the earlier release reads (required)")
 }
 
@@ -43,7 +43,7 @@ func formatCommand(cmd *cobra.Command, q *operatorv1.ChangeFormatRequest, toHelp
 	cmd.Args = cli.NoArgs
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		if q.GetDowngrade() && q.GetFormat() == 0 {
-			return errors.New("state downgrade: no format specified; use --to FORMAT, such as --to 5 for release 0.2.0")
+			return errors.New("state downgrade: no format specified; use --to FORMAT, such as --to 8 for release 0.3.0")
 		}
 		address, err := server.Path(cmd.Context())
 		if err != nil {

@@ -16,6 +16,7 @@ func SettleFormat(st store.Document, next, present, backup *document.Document) (
 	if present != nil {
 		from = present.Format
 	}
+	next.DropOptional(from)
 	next.Format = max(from, next.Needs())
 	if !rows.FitInline(st, next) {
 		next.Format = max(next.Format, document.RowsFormat)

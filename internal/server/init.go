@@ -97,11 +97,7 @@ func InitWithRoots(ctx context.Context, s *Settings, roots []*x509.Certificate, 
 	}
 	fmt.Fprintf(out, "Created the authorities of trust domain %s in %s.\n", s.domain, s.stateStore)
 	s.printWarnings(out, doc, roots)
-	fmt.Fprintf(out, "Agents need the roots in %s (serverRoots).\n", s.rootsFile())
-	if doc.ServerPin(s.domain) != "" && doc.Of(s.domain).MayShareRoot(time.Now()) {
-		fmt.Fprintf(out, "Copy %s with them, so that no other CA under these roots can pose as a server.\n",
-			endorsement.PinFile(s.rootsFile()))
-	}
+	s.printAgentFiles(out, doc)
 	if s.Issuer == nil {
 		fmt.Fprintln(out, s.keys.Describe(fmt.Sprintf("Private keys are stored in %s, sealed with %s.",
 			s.stateStore, s.State.SealingKey)))
@@ -165,6 +161,15 @@ func repairExisting(ctx context.Context, s *Settings, st store.Store, data []byt
 		have = fmt.Errorf("%w; the issuance log %s was missing and has been created", have, s.IssuanceLog)
 	}
 	return have
+}
+
+// printAgentFiles names the files by which agents verify the server.
+func (s *Settings) printAgentFiles(out io.Writer, doc *authority.Document) {
+	fmt.Fprintf(out, "Agents need the roots in %s (serverRoots).\n", s.rootsFile())
+	if doc.ServerPin(s.domain) != "" && doc.Of(s.domain).MayShareRoot(time.Now()) {
+		fmt.Fprintf(out, "Copy %s with them, so that no other CA under these roots can pose as a server.\n",
+			endorsement.PinFile(s.rootsFile()))
+	}
 }
 
 // WriteRoots writes a document's roots to roots.pem, and its CA pin to roots.pem.pin, for agents.

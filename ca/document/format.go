@@ -23,7 +23,7 @@ const (
 	RowsFormat     = 7 // moves entries to the store's rows
 	// FollowedFormat adds SPIRE's bundle, the names and lifetimes of registrations, and last-seen times.
 	FollowedFormat = 8
-	maxTTLFormat   = 9 // adds the lifetimes of replicas' certificates; see LastExpiry
+	MaxTTLFormat   = 9 // adds the lifetimes of replicas' certificates; see LastExpiry
 )
 
 // formatAdds tells users what needs each format.
@@ -34,7 +34,7 @@ var formatAdds = [...]string{
 	DeadlineFormat: "the deadline of a rotation in progress",
 	RowsFormat:     "machines and registrations in rows",
 	FollowedFormat: "SPIRE's bundle, names or lifetimes of registrations, or last-seen times of machines",
-	maxTTLFormat:   "the longest certificate lifetime of each server",
+	MaxTTLFormat:   "the longest certificate lifetime of each server",
 }
 
 // releases lists the newest format that each earlier release reads, in order.
@@ -49,7 +49,7 @@ func NewestFormat() int { return len(formatAdds) - 1 }
 // Needs returns the lowest format that can express the document.
 func (d *Document) Needs() int {
 	if d.hasMaxTTLs() {
-		return maxTTLFormat
+		return MaxTTLFormat
 	}
 	if d.hasFollowed() || d.hasLastSeen() || d.hasRegistrationTerms() {
 		return FollowedFormat
@@ -159,7 +159,7 @@ func (d *Document) SettleFormat(before *Document) (reason string, err error) {
 
 // DropOptional removes the data that a format lacks and that the servers can work without.
 func (d *Document) DropOptional(format int) {
-	if format < maxTTLFormat {
+	if format < MaxTTLFormat {
 		d.forgetMaxTTLs()
 	}
 	if format < FollowedFormat {

@@ -26,7 +26,7 @@ func storedMaxTTL(maxTTL time.Duration) int64 {
 
 // NeedsMaxTTL reports whether SetMaxTTL would change a replica's entry.
 func (d *Document) NeedsMaxTTL(l *LogState, maxTTL time.Duration) bool {
-	return d.Allows(maxTTLFormat) && l.MaxTTL != storedMaxTTL(maxTTL)
+	return d.Allows(MaxTTLFormat) && l.MaxTTL != storedMaxTTL(maxTTL)
 }
 
 // SetMaxTTL records the longest lifetime that a replica signs from now on, if the format allows that.
@@ -67,7 +67,7 @@ func (d *Document) LastExpiry(td trust.Domain, dead *LogState, maxTTL time.Durat
 			continue
 		}
 		trusted = true
-		if a.Kind != KindIssuer || d.Allows(maxTTLFormat) {
+		if a.Kind != KindIssuer || d.Allows(MaxTTLFormat) {
 			continue
 		}
 		// Its earlier profiles are unknown, but no certificate outlives its issuer.

@@ -51,7 +51,7 @@ func TestLastExpiryOfADeadReplica(t *testing.T) {
 	expect("while entries cannot record their profile", day, want)
 
 	d.Format = NewestFormat()
-	if d.SetMaxTTL(dead, 3*day, declared); d.Needs() != maxTTLFormat {
+	if d.SetMaxTTL(dead, 3*day, declared); d.Needs() != MaxTTLFormat {
 		t.Errorf("an entry with a lifetime needs format %d", d.Needs())
 	}
 	d.Of(domain).DropRoot(d.Of(domain).Authorities[0].ID)

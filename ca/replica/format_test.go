@@ -117,3 +117,13 @@ func TestInvariant10TheFormatIsNotRaisedWithoutAnAuditRecord(t *testing.T) {
 		t.Errorf("format %d: %v", d.Format, err)
 	}
 }
+
+func TestALongLifetimeWaitsForTheUpgrade(t *testing.T) {
+	w := upgraded(t, 8)
+	c := w.config("a")
+	c.MaxTTL = 48 * time.Hour
+	h := w.open(c)
+	if d := h.Document(); d.Format != 8 || len(h.Waiting()) != 1 {
+		t.Errorf("format %d, and %q waits", d.Format, h.Waiting())
+	}
+}

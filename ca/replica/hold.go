@@ -16,6 +16,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/keys"
@@ -223,6 +224,9 @@ func (h *Hold) Ours(d *document.Document) error {
 // register ensures that the document lists this replica as live, under its name and with its longest lifetime.
 func (h *Hold) register(ctx context.Context) error {
 	doc, c := h.snapshot.Load(), h.config
+	if c.MaxTTL > ca.DefaultMaxTTL {
+		h.Allows(document.MaxTTLFormat, "storing this server's longest certificate lifetime") // for the finding
+	}
 	own := doc.Own(c.Name, c.Issuance.Key)
 	if own != nil {
 		if err := own.Check(c.Issuance); err != nil {

@@ -44,9 +44,9 @@ func NewIdentity(want ID, chain []*x509.Certificate, key crypto.Signer, b *Bundl
 	return &Identity{ID: id, Chain: chain, Key: key, Bundle: b, ReceivedAt: now.Round(0), fits: b}, nil
 }
 
-// WithBundle returns the same SVID with another bundle, against which it must also verify. An SVID that is expired or not
-// yet valid accepts any bundle. Revocation is not checked: trust updates must not wait for a new SVID. If the roots are
-// unchanged, as in most updates, the SVID is not verified again.
+// WithBundle returns the same SVID with another bundle, against which it must also verify. An SVID that is expired or
+// not yet valid accepts any bundle. Revocation is not checked: trust updates must not wait for a new SVID. If the roots
+// are unchanged, as in most updates, the SVID is not verified again.
 func (i *Identity) WithBundle(b *Bundle, now time.Time) (*Identity, error) {
 	next := *i
 	if pki.Current(i.Leaf(), now) && !b.SameRoots(i.fits) {

@@ -83,7 +83,8 @@ func TestImportedIssuerFromTheFutureCanBeReplaced(t *testing.T) {
 			return []*x509.Certificate{pkitest.Must(x509.ParseCertificate(der))}
 		}
 		wall.Set(48 * time.Hour)
-		if err := Import(t.Context(), c, "test", sign(pkitest.Must(Request(t.Context(), c, "test", false)))); err != nil {
+		future := sign(pkitest.Must(Request(t.Context(), c, "test", false)))
+		if err := Import(t.Context(), c, "test", future); err != nil {
 			t.Fatal(err)
 		}
 		wall.Set(0)

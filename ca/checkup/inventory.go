@@ -96,7 +96,8 @@ func (inv *Inventory) read(d *document.DomainState, states map[string]string, ta
 			inv.RenewedBy = RenewedByImport
 		}
 		// A retired issuer may date from a clock that has been corrected since.
-		if a.State != authority.StateRetiring && (inv.Document.Created == nil || a.Created.After(*inv.Document.Created)) {
+		if a.State != authority.StateRetiring &&
+			(inv.Document.Created == nil || a.Created.After(*inv.Document.Created)) {
 			inv.Document.Created = &a.Created
 		}
 	}

@@ -30,8 +30,8 @@ func (d *Document) retire(td trust.Domain) error {
 	}
 	now := time.Now().UTC().Truncate(time.Second)
 	retired, expiredBy := now, now
-	// If the old issuer is not valid now, the clock may be wrong. Earlier issuers may then still have valid leaves, which
-	// need CRLs once the clock is corrected.
+	// If the old issuer is not valid now, the clock may be wrong. Earlier issuers may then still have valid leaves,
+	// which need CRLs once the clock is corrected.
 	switch {
 	case old.Postdated(now) && old.Created.After(now):
 		retired = old.Created

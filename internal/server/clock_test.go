@@ -252,7 +252,8 @@ func TestOneWrongClockAmongReplicas(t *testing.T) {
 					m.blames(other, blamed)
 					m.restart(wrong) // it forgets that its clock has jumped
 				}
-				if now := m.ids(document.KindIssuer); !slices.Equal(now, issuers) || !slices.Equal(m.leaders(), []int{other}) {
+				now := m.ids(document.KindIssuer)
+				if !slices.Equal(now, issuers) || !slices.Equal(m.leaders(), []int{other}) {
 					t.Errorf("the issuers were %v and are %v; the leaders are %v", issuers, now, m.leaders())
 				}
 				m.clocks[wrong].Set(0)

@@ -184,7 +184,8 @@ func (r *Renewer) newest() (newest *authority.Authority) {
 		a := &state.Authorities[i]
 		signs := a.State == authority.StateActive || a.State == authority.StatePrepared
 		// A prepared issuer is newer than the active one, whatever the clock showed when either was stored.
-		if a.Kind == authority.KindIssuer && signs && a.HasKey() && (newest == nil || a.State == authority.StatePrepared) {
+		if a.Kind == authority.KindIssuer && signs && a.HasKey() &&
+			(newest == nil || a.State == authority.StatePrepared) {
 			newest = a
 		}
 	}

@@ -22,7 +22,7 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// The proxy's ports in these tests, and the port of an application that never stops sending.
+// The proxy's ports in these tests, and the port of an application with an endless download.
 const proxiedHTTP, proxiedTCP, proxiedDownload, downloadPort = 7090, 7306, 7100, 9100
 
 // startOwn starts an Envoy that is configured to close connections as docs/envoy.md describes. It has the same ports as
@@ -240,31 +240,29 @@ func TestAFloodOfReportsHidesNoConnection(t *testing.T) {
 	})
 }
 
-// Envoy closes a connection only once its buffer is empty, and the application fills that faster than the client reads.
+// Envoy closes a connection only once its buffer is empty. This client reads no faster than its server writes, so Envoy
+// must add nothing to the buffer after the order.
 func TestASlowReaderLosesItsDownload(t *testing.T) {
 	eachConfiguration(t, func(t *testing.T, w *world, _ bool) {
-		must(t, w.web.inside(func() error { // or the kernel takes Envoy's whole buffer at once
-			return os.WriteFile("/proc/sys/net/ipv4/tcp_wmem", []byte("4096 16384 65536"), 0)
-		}))
+		for p, limit := range map[*pod]string{w.web: "tcp_wmem", w.client: "tcp_rmem"} {
+			must(t, p.inside(func() error { // or the kernel takes Envoy's whole buffer at once
+				return os.WriteFile("/proc/sys/net/ipv4/"+limit, []byte("4096 16384 65536"), 0)
+			}))
+		}
+		// The lead is more than the kernel buffers, and less than the amount at which Envoy stops reading.
+		const lead, piece = 600 << 10, 16 << 10
 		l := w.web.listen(downloadPort)
-		go func() {
-			for c, err := l.Accept(); err == nil; c, err = l.Accept() {
-				go func() {
-					defer c.Close()
-					for data, err := make([]byte, 64<<10), error(nil); err == nil; {
-						_, err = c.Write(data)
-					}
-				}()
-			}
-		}()
 		conn := w.connect(issue(w.ca, "alice"), proxiedDownload)
-		conn.SetDeadline(time.Now().Add(patience))
-		pkitest.Must(io.CopyN(io.Discard, conn, 1))
+		fmt.Fprintln(conn, "start")
+		app := pkitest.Must(l.Accept())
+		defer app.Close()
+		pkitest.Must(app.Write(make([]byte, lead)))
 		w.web.enforce(policy.PeerModes{Mode: policy.Permissive}, authorize("no-alice", policy.Deny, fromAccount("alice")))
 		conn.SetDeadline(time.Now().Add(30 * time.Second))
 		var err error
-		for ; err == nil; time.Sleep(4 * time.Millisecond) {
-			_, err = io.CopyN(io.Discard, conn, 16<<10)
+		for ; err == nil; time.Sleep(10 * time.Millisecond) {
+			app.Write(make([]byte, piece)) // it fails once the proxy has closed both connections
+			_, err = io.CopyN(io.Discard, conn, piece)
 		}
 		if os.IsTimeout(err) {
 			t.Error("the download continues")

@@ -4,10 +4,7 @@
 // clients it cannot tell apart before the handshake. So this WebAssembly filter gives each connection a handle, which
 // Envoy reports to the agent in an access log. The agent sends a new version of the filter whose configuration lists
 // handles. All versions share one VM on each worker thread, so the new one can close the connections of the earlier ones.
-//
-// The only close that Envoy offers stops reading, and waits until the client has taken what is buffered. A client that
-// reads a long response slowly would never let that buffer become empty, so the filter discards whatever is written to a
-// connection after its order. It reads no data.
+// The filter sees no data.
 package closer
 
 import (
@@ -21,8 +18,8 @@ import (
 // Filter is the ECDS name of the filter.
 const Filter = "chancery.tcp.close"
 
-// HandshakeTimeout is the transport_socket_connect_timeout that the filter's TLS chains need. A connection keeps the CRLs
-// and network filters that it was accepted with, and has no identity to decide on before its handshake.
+// HandshakeTimeout is the transport_socket_connect_timeout that the filter's TLS chains need. A connection keeps the
+// CRLs and network filters that it was accepted with, and has no identity to decide on before its handshake.
 const HandshakeTimeout = 10 * time.Second
 
 // Keys of Envoy's filter state.
@@ -45,7 +42,7 @@ type Orders []byte
 // Add appends an order, and reports whether there was room. It cuts a long reason.
 func (o *Orders) Add(h Handle, reason string) bool {
 	reason = reason[:min(len(reason), maxReason)]
-	if len(*o)+reasonOffset+len(reason) > orderedAt-ordersAt {
+	if len(*o)+reasonOffset+len(reason) > pages*w.PageSize-ordersAt {
 		return false
 	}
 	*o = append(append(append(*o, h[:]...), byte(len(reason))), reason...)
@@ -68,16 +65,12 @@ const (
 	handlePropertyAt = 32
 	reasonPropertyAt = 64
 	ordersAt         = 128
-	// The last page has a byte for each context ID modulo its size, which is set once such a connection had an order.
-	// It spares the other connections a call to the host for each write.
-	orderedAt = (pages - 1) * w.PageSize
-	pages     = 33
+	pages            = 32
 )
 
 // Constants of the Proxy-Wasm ABI.
 const (
 	actionContinue      = 0
-	upstreamData        = 3 // a buffer type
 	pluginConfiguration = 7 // a buffer type
 	downstream          = 2 // a stream type
 )
@@ -89,8 +82,6 @@ const (
 	getBufferBytes
 	setEffectiveContext
 	closeStream
-	getProperty
-	setBufferBytes
 )
 
 // Module returns the filter, for version 0.2.1 of the Proxy-Wasm ABI. Callers must not change it.
@@ -102,15 +93,12 @@ var Module = sync.OnceValue(func() []byte {
 			getBufferBytes:      {Name: "proxy_get_buffer_bytes", Parameters: 5, Results: 1},
 			setEffectiveContext: {Name: "proxy_set_effective_context", Parameters: 1, Results: 1},
 			closeStream:         {Name: "proxy_close_stream", Parameters: 1, Results: 1},
-			getProperty:         {Name: "proxy_get_property", Parameters: 4, Results: 1},
-			setBufferBytes:      {Name: "proxy_set_buffer_bytes", Parameters: 5, Results: 1},
 		},
 		[]w.Function{
 			{Name: "proxy_abi_version_0_2_1"},
 			{Name: "proxy_on_context_create", Parameters: 2},
 			{Name: "proxy_on_memory_allocate", Parameters: 1, Results: 1, Body: w.Constant(ordersAt)},
 			{Name: "proxy_on_new_connection", Parameters: 1, Results: 1, Body: onNewConnection()},
-			{Name: "proxy_on_upstream_data", Parameters: 3, Results: 1, Body: onUpstreamData()},
 			{Name: "proxy_on_configure", Parameters: 2, Results: 1, Locals: 1, Body: onConfigure()},
 		},
 		pages, []w.Segment{
@@ -136,23 +124,6 @@ func onNewConnection() w.Code {
 	)
 }
 
-// orderedFlag returns the address of a context's byte in the page at orderedAt.
-func orderedFlag(context w.Code) w.Code {
-	return w.Add(w.Constant(orderedAt), w.And(context, w.Constant(w.PageSize-1)))
-}
-
-// onUpstreamData discards what is written to a connection that has a reason to close.
-func onUpstreamData() w.Code {
-	const context, size = 0, 1 // parameters
-	return slices.Concat(
-		w.When(w.Load(0, orderedFlag(w.Get(context))),
-			w.When(w.IsZero(w.Call(getProperty, span(reasonPropertyAt, len(reasonProperty)),
-				w.Constant(resultAt), w.Constant(sizeAt))),
-				w.Drop(w.Call(setBufferBytes, w.Constant(upstreamData), w.Constant(0), w.Get(size), span(resultAt, 0))))),
-		w.Constant(actionContinue),
-	)
-}
-
 // onConfigure carries out the orders for this VM's connections that are still open.
 func onConfigure() w.Code {
 	const size, offset = 1, 2 // a parameter, and a local that starts at 0
@@ -167,7 +138,6 @@ func onConfigure() w.Code {
 				w.When(w.IsZero(w.Call(setEffectiveContext, field(contextOffset))),
 					w.Drop(w.Call(setProperty, span(reasonPropertyAt, len(reasonProperty)),
 						w.Add(w.Get(offset), w.Constant(ordersAt+reasonOffset)), length)),
-					w.Store(orderedFlag(field(contextOffset)), w.Constant(1)),
 					w.Drop(w.Call(closeStream, w.Constant(downstream))))),
 			w.Set(offset, w.Add(w.Add(w.Get(offset), w.Constant(reasonOffset)), length))),
 		success,

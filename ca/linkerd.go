@@ -1,7 +1,6 @@
 package ca
 
 import (
-	"crypto/mldsa"
 	"crypto/x509"
 	"fmt"
 	"slices"
@@ -20,20 +19,6 @@ func (p *Profile) ForLinkerd(sample string) (*Profile, error) {
 	next := *p
 	next.keyTypes, next.dnsIdentity = []KeyType{P256}, sample
 	return &next, nil
-}
-
-// checkForLinkerd returns an error if Linkerd proxies would reject every leaf of this issuer.
-func (i *Issuer) checkForLinkerd() error {
-	for _, c := range i.path {
-		if _, ok := c.PublicKey.(*mldsa.PublicKey); ok {
-			return fmt.Errorf("CA certificate %q has an ML-DSA key, which Linkerd proxies cannot verify", c.Subject)
-		}
-		if len(c.PermittedURIDomains)+len(c.ExcludedURIDomains) > 0 {
-			return fmt.Errorf("CA certificate %q has URI name constraints, under which Linkerd proxies reject every "+
-				"SPIFFE ID; use a CA without them", c.Subject)
-		}
-	}
-	return nil
 }
 
 // permits returns an ErrName error if the chain's name constraints forbid a DNS name. SelfCheck cannot settle that,

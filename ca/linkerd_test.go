@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/pki/pkitest"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -40,6 +41,17 @@ func constrainedIssuer(t *testing.T, kt KeyType, root x509.Certificate) *Issuer 
 	return i
 }
 
+// pssIssuer returns an issuer whose certificate is signed with RSA-PSS.
+func pssIssuer(t *testing.T) *Issuer {
+	base, _, _ := newIssuer(t, CreateConfig{})
+	root := pkitest.New(t, "root", nil, func(s *pkitest.Spec) { s.Key = pkitest.Must(GenerateKey(RSA)) })
+	issuer := pkitest.New(t, "issuer", root, func(s *pkitest.Spec) { s.SignatureAlgorithm = x509.SHA256WithRSAPSS })
+	return pkitest.Must(NewIssuer(IssuerConfig{
+		Domain: base.domain, Key: issuer.Key, Chain: []*x509.Certificate{issuer.Cert}, LogID: MinLogID, Log: base.log,
+		Bundle: pkitest.Must(trust.NewBundle(base.domain, 1, []*x509.Certificate{root.Cert})),
+	}))
+}
+
 func TestLinkerdProfile(t *testing.T) {
 	const suffix = ".serviceaccount.identity.linkerd.cluster.local"
 	workload := profile(t, ProfileConfig{})
@@ -56,6 +68,14 @@ func TestLinkerdProfile(t *testing.T) {
 		if err := i.SelfCheck(p); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want %q", err, want)
 		}
+	}
+	// Verifiers ignore a root's own signature.
+	pssRoot := constrainedIssuer(t, RSA, x509.Certificate{SignatureAlgorithm: x509.SHA256WithRSAPSS})
+	if err := pssRoot.SelfCheck(p); err != nil {
+		t.Error(err)
+	}
+	if err := pssIssuer(t).SelfCheck(p); err == nil || !strings.Contains(err.Error(), "rejects RSA-PSS signatures") {
+		t.Errorf("an issuer signed with RSA-PSS: %v", err)
 	}
 	i := constrainedIssuer(t, P256, x509.Certificate{ExcludedDNSDomains: []string{"bar" + suffix}})
 	if err := i.SelfCheck(p); err != nil {

@@ -17,6 +17,7 @@ import (
 	"github.com/chancery-project/chancery/ca/tbs"
 	"github.com/chancery-project/chancery/ca/zlint"
 	"github.com/chancery-project/chancery/internal/pki"
+	"github.com/chancery-project/chancery/internal/pki/verifiers"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -24,9 +25,11 @@ import (
 // its key types, and lints it with our lints and zlint's. An issuer that fails is not put to use.
 func (i *Issuer) SelfCheck(profiles ...*Profile) error {
 	for _, p := range profiles {
-		if p.dnsIdentity != "" {
-			if err := i.checkForLinkerd(); err != nil {
-				return err
+		if p.dnsIdentity != "" { // see ForLinkerd
+			proxy := verifiers.Parse(verifiers.Linkerd)
+			if d := proxy.Check(verifiers.OfChain(i.path...)); d.Rejects != 0 {
+				return fmt.Errorf("the chain of issuer %s cannot serve Linkerd: %s %s; use a CA without them",
+					i.SKI(), proxy, d)
 			}
 		}
 		if len(p.required.DNS)+len(p.required.IPs) > 0 {

@@ -49,6 +49,9 @@ func (p *Plan) Print(w io.Writer) error {
 			p.printCertificate(&b, s)
 		}
 	}
+	for _, warning := range p.warnings() {
+		fmt.Fprintf(&b, "\nWarning: %s.\n", warning)
+	}
 	out := b.String()
 	if p.options.Log == nil {
 		out = p.withoutMadeKeys(out) + "\n" +

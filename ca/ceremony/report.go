@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/internal/pki"
+	"github.com/chancery-project/chancery/internal/pki/verifiers"
 	"github.com/chancery-project/chancery/internal/text"
 )
 
@@ -18,6 +19,7 @@ type Report struct {
 	Signed      bool             `json:"signed"` // the results are in Output
 	Existing    []ExistingReport `json:"existing,omitempty"`
 	Steps       []StepReport     `json:"steps"`
+	Warnings    []string         `json:"warnings,omitempty"` // verifiers that would reject a result
 }
 
 // ExistingReport describes an authority that existed before the ceremony.
@@ -94,7 +96,25 @@ func (p *Plan) Report() Report {
 		step.Issuer, step.IssuerKeyID = p.masked(step.Issuer), p.masked(step.IssuerKeyID)
 		r.Steps = append(r.Steps, step)
 	}
+	r.Warnings = p.warnings()
 	return r
+}
+
+// warnings names the verifiers that would reject each new certificate, or the existing CAs above it.
+func (p *Plan) warnings() (out []string) {
+	for _, s := range p.steps {
+		if s.Kind == kindCRL {
+			continue
+		}
+		needs := pki.Needs(s.made.draft.Certificate())
+		if by := p.known[s.By]; by != nil {
+			needs |= verifiers.OfChain(by.chain...) // empty if a step makes it, which has its own warning
+		}
+		for _, objection := range verifiers.Objections(needs) {
+			out = append(out, "step "+s.Name+": "+objection)
+		}
+	}
+	return out
 }
 
 func (p *Plan) reportCertificate(s *step, c *x509.Certificate) *CertificateReport {

@@ -2,14 +2,12 @@ package pki
 
 import (
 	"bytes"
-	"crypto/rsa"
 	"crypto/sha256"
 	"crypto/x509"
 	"encoding/hex"
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 )
 
@@ -101,48 +99,4 @@ func CheckCA(c *x509.Certificate, now time.Time) error {
 		return fmt.Errorf("its validity starts at %s, in the future", c.NotBefore.UTC().Format(time.RFC3339))
 	}
 	return nil
-}
-
-// Warnings describes what is weak about CA certificates that work nevertheless, one line for each such certificate.
-func Warnings(trustDomain string, certs ...*x509.Certificate) (out []string) {
-	for i, c := range certs {
-		weak := Weaknesses(c)
-		for _, u := range c.URIs {
-			if u.Scheme == "spiffe" && u.String() != "spiffe://"+trustDomain { // X509-SVID section 3.2
-				weak = append(weak, fmt.Sprintf("its URI is %s, not spiffe://%s", u, trustDomain))
-			}
-		}
-		if len(weak) > 0 && !slices.ContainsFunc(certs[:i], c.Equal) {
-			out = append(out, fmt.Sprintf("certificate %q: %s", c.Subject, strings.Join(weak, "; ")))
-		}
-	}
-	return out
-}
-
-// NotSelfSigned is the weakness of an intermediate CA that is used as a trust anchor.
-const NotSelfSigned = "it is trusted as a root but is not self-signed, which OpenSSL accepts only with -partial_chain"
-
-// Weaknesses lists what strict verifiers may object to in a CA certificate.
-func Weaknesses(c *x509.Certificate) (out []string) {
-	add := func(weak bool, what string) {
-		if weak {
-			out = append(out, what)
-		}
-	}
-	key, isRSA := c.PublicKey.(*rsa.PublicKey)
-	obsolete := []x509.SignatureAlgorithm{x509.MD5WithRSA, x509.SHA1WithRSA, x509.ECDSAWithSHA1}
-	add(c.Version < 3, "it is older than X.509 version 3")
-	add(len(c.SubjectKeyId) == 0, "it has no subject key identifier")
-	add(len(c.AuthorityKeyId) == 0 && !bytes.Equal(c.RawSubject, c.RawIssuer), "it has no authority key identifier")
-	add(c.KeyUsage == 0, "it has no keyUsage extension")
-	add(!Allows(c, x509.KeyUsageCRLSign), "its key usage lacks cRLSign, so it cannot sign CRLs")
-	add(c.SerialNumber.Sign() < 0,
-		"its serial number is negative, which Go programs reject without GODEBUG=x509negativeserial=1")
-	add(c.SerialNumber.BitLen() > 160, "its serial number is longer than 20 bytes")
-	add(len(c.URIs) > 1 || len(c.URIs) == 1 && c.URIs[0].Path != "",
-		"SPIFFE allows a CA only one URI, that of its trust domain")
-	add(slices.Contains(obsolete, c.SignatureAlgorithm), "it is signed with "+c.SignatureAlgorithm.String())
-	add(isRSA && key.N.BitLen() < 2048, "its RSA key is shorter than 2048 bits, which ztunnel rejects")
-	add(len(c.PermittedURIDomains)+len(c.ExcludedURIDomains) > 0, "it has URI name constraints, which ztunnel rejects")
-	return out
 }

@@ -10,6 +10,7 @@ import (
 	"log/slog"
 	"os"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/chancery-project/chancery/ca"
@@ -21,6 +22,7 @@ import (
 	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/internal/pki"
 	"github.com/chancery-project/chancery/internal/pki/endorsement"
+	"github.com/chancery-project/chancery/internal/pki/verifiers"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -198,9 +200,14 @@ func (s *Settings) givenRoots(flag []*x509.Certificate) []*x509.Certificate {
 	return flag
 }
 
-// printWarnings reports what is weak about the adopted certificates, and which roots were ignored.
+// printWarnings reports what is weak about the CA certificates, and which roots were ignored.
 func (s *Settings) printWarnings(out io.Writer, doc *authority.Document, roots []*x509.Certificate) {
-	for _, warning := range pki.Warnings(s.domain.String(), doc.Of(s.domain).ExternalCertificates()...) {
+	var certs []*x509.Certificate
+	for _, a := range doc.Of(s.domain).Authorities {
+		chain, _ := a.Certificates() // they were parsed when the document was made
+		certs = append(certs, chain...)
+	}
+	for _, warning := range pki.Warnings(s.domain.String(), certs...) {
 		fmt.Fprintf(out, "Warning: %s.\n", warning)
 	}
 	for _, r := range s.givenRoots(roots) {
@@ -211,7 +218,8 @@ func (s *Settings) printWarnings(out io.Writer, doc *authority.Document, roots [
 		if err := pki.CheckCA(r, at); err != nil {
 			fmt.Fprintf(out, "Warning: root %q is ignored: %v.\n", r.Subject, err)
 		} else if !pki.SelfSigned(r) {
-			fmt.Fprintf(out, "Warning: certificate %q: %s.\n", r.Subject, pki.NotSelfSigned)
+			fmt.Fprintf(out, "Warning: certificate %q: %s.\n", r.Subject,
+				strings.Join(verifiers.Objections(verifiers.IntermediateRoot), "; "))
 		}
 	}
 }

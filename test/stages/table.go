@@ -54,7 +54,7 @@ var (
 	apiServerTools = []string{"kubernetes", "kube-apiserver", "etcd"}
 	nodeTools      = []string{"kubernetes", "etcd", "envoy", "node"}
 	commonTools    = with(apiServerTools, "envoy", "envoy-oldest", "postgresql", "nginx", "swtpm")
-	packageTools   = with(commonTools, "pgbouncer", "prometheus", "chromium", "softhsm2")
+	packageTools   = with(commonTools, "pgbouncer", "prometheus", "chromium", "softhsm2", "openssl35")
 	e2eTools       = with(commonTools, "prometheus", "bao", "py-spiffe", "certificaterequests.yaml")
 )
 
@@ -201,7 +201,9 @@ var fullStages = []stage{{
 	Name: "spire", Suite: "full", Root: true, Binary: true,
 	Tools:  with(commonTools, "spire-server", "spire-agent", "released-01e23d2c"),
 	covers: "federation with a real SPIRE, and the move from it",
-	Steps:  []step{{Packages: e2e, Only: []string{"Test.*SPIRE.*"}, Long: true, Flags: fewTests}},
+	Steps: []step{{
+		Packages: with(e2e, "internal/pki/verifiers"), Only: []string{"Test.*SPIRE.*"}, Long: true, Flags: fewTests,
+	}},
 }, {
 	Name: "keystores", Suite: "full", Root: true, Binary: true,
 	Tools:  with(e2eTools, "local-kms", "cfssl", "multirootca"),

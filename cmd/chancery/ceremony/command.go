@@ -38,7 +38,7 @@ func Command() *cobra.Command {
 			if err := process.CheckFormat(format, "text", "json"); err != nil {
 				return err
 			}
-			return run(cmd.Context(), file, format, sign, cmd.OutOrStdout())
+			return run(cmd.Context(), file, format, sign, cmd.OutOrStdout(), cmd.ErrOrStderr())
 		},
 	}
 	cmd.Flags().StringVarP(&file, "config", "c", "", "ceremony file (YAML)")
@@ -47,7 +47,7 @@ func Command() *cobra.Command {
 	return cmd
 }
 
-func run(ctx context.Context, file, format string, sign bool, out io.Writer) (err error) {
+func run(ctx context.Context, file, format string, sign bool, out, stderr io.Writer) (err error) {
 	data, err := process.ReadConfig(file)
 	if err != nil {
 		return err
@@ -86,6 +86,10 @@ func run(ctx context.Context, file, format string, sign bool, out io.Writer) (er
 	if format == "text" {
 		if err := plan.Print(out); err != nil {
 			return err
+		}
+	} else { // the report follows the signatures
+		for _, warning := range plan.Report().Warnings {
+			fmt.Fprintf(stderr, "Warning: %s.\n", warning)
 		}
 	}
 	if err := plan.Sign(ctx); err != nil {

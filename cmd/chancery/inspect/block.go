@@ -12,6 +12,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/internal/pki"
+	"github.com/chancery-project/chancery/internal/pki/verifiers"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -113,7 +114,7 @@ func inspectCertificate(c *x509.Certificate, now time.Time) block {
 	}
 	b.setNames(c.URIs, c.DNSNames, c.IPAddresses, c.EmailAddresses)
 	if b.CA {
-		b.Warnings = pki.Weaknesses(c)
+		b.Warnings = append(pki.Flaws(c), verifiers.Objections(pki.Needs(c))...)
 	} else if _, err := trust.LeafID(c); err != nil {
 		b.find("%v", err)
 	}

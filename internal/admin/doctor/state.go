@@ -20,6 +20,7 @@ import (
 	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/internal/machine/rows"
 	"github.com/chancery-project/chancery/internal/pki"
+	"github.com/chancery-project/chancery/internal/pki/verifiers"
 	"github.com/chancery-project/chancery/internal/server"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -224,10 +225,12 @@ func (e *exam) checkWeak() {
 		if err != nil || !c.InUse || c.Kind == checkup.KindServer {
 			continue
 		}
-		weak := pki.Weaknesses(cert)
-		if c.Kind == checkup.KindRoot && !pki.SelfSigned(cert) {
-			weak = append(weak, pki.NotSelfSigned)
+		needs := pki.Needs(cert)
+		if c.Kind == checkup.KindRoot {
+			needs = verifiers.OfChain(cert)
 		}
+		// ML-DSA is a deliberate choice, so the server reports it only if a consumer rejects it.
+		weak := append(pki.Flaws(cert), verifiers.Objections(needs&^verifiers.PostQuantum)...)
 		if len(weak) > 0 {
 			e.found("chain.weak", checkup.Warning, c.Kind+" "+c.ID, "is weak: %s", strings.Join(weak, "; "))
 		}

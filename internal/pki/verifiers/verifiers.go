@@ -1,0 +1,157 @@
+// Package verifiers has the table of what each program that verifies certificates accepts: key algorithms, signature
+// schemes and constraints. Adoption, imports, ceremonies and the gates of rotations all consult it, and the table in
+// docs/verifiers.md is generated from it.
+package verifiers
+
+import (
+	"cmp"
+	"fmt"
+	"runtime"
+	"slices"
+	"strings"
+)
+
+// Verifier is a program in one version. The zero value is an unknown program.
+type Verifier struct {
+	Program      string
+	Major, Minor int // both 0 if the version is unknown
+	// Configured is set for an Envoy that is known to use TLS 1.3 with ML-DSA among its signature algorithms.
+	Configured bool
+}
+
+const configuredSuffix = "+configured"
+
+// Parse reads PROGRAM or PROGRAM/MAJOR.MINOR, and ignores what follows the minor version. Consumers choose this text,
+// so a program that the table lacks gives the zero Verifier, and a malformed version an unknown one.
+func Parse(s string) (v Verifier) {
+	s, configured := strings.CutSuffix(s, configuredSuffix)
+	program, version, _ := strings.Cut(s, "/")
+	for known := range programNames {
+		if known == program {
+			v = Verifier{Program: known, Configured: configured} // does not pin the memory of s
+		}
+	}
+	var major, minor uint16
+	if _, err := fmt.Sscanf(version, "%d.%d", &major, &minor); err == nil && v.Program != "" {
+		v.Major, v.Minor = int(major), int(minor)
+	}
+	return v
+}
+
+// Self is the running program.
+func Self() Verifier { return Parse(Go + "/" + strings.TrimPrefix(runtime.Version(), "go")) }
+
+// ID returns the text that Parse reads. It is empty for an unknown program.
+func (v Verifier) ID() string {
+	id := v.Program
+	if v.hasVersion() {
+		id += fmt.Sprintf("/%d.%d", v.Major, v.Minor)
+	}
+	if v.Configured {
+		id += configuredSuffix
+	}
+	return id
+}
+
+// String names the verifier in messages, such as "Envoy 1.36".
+func (v Verifier) String() string {
+	name := cmp.Or(programNames[v.Program], "an unknown program")
+	if v.hasVersion() {
+		name += fmt.Sprintf(" %d.%d", v.Major, v.Minor)
+	}
+	return name
+}
+
+func (v Verifier) hasVersion() bool { return v.Major > 0 || v.Minor > 0 }
+
+func (v Verifier) compare(o Verifier) int {
+	return cmp.Or(cmp.Compare(v.Major, o.Major), cmp.Compare(v.Minor, o.Minor))
+}
+
+// Verdict lists the features that a verifier is not known to accept. The zero value means that it accepts all.
+type Verdict struct {
+	Rejects Features
+	Unknown Features // includes those that it accepts only with settings that it is not known to have
+}
+
+// OK reports whether the verifier is known to accept every feature.
+func (d Verdict) OK() bool { return d == Verdict{} }
+
+// String completes a sentence whose subject is the verifier. It is empty if the verdict is OK.
+func (d Verdict) String() string {
+	switch {
+	case d.Rejects != 0:
+		return "rejects " + d.Rejects.String()
+	case d.Unknown != 0:
+		return "is not known to accept " + d.Unknown.String()
+	}
+	return ""
+}
+
+// Check returns what the verifier makes of a chain with the given features.
+//
+// A version without a row accepts what the row before it accepts, and rejects what the row after it rejects. An
+// unknown version accepts what all rows of its program accept, and rejects what all of them reject.
+func (v Verifier) Check(needs Features) Verdict {
+	accepts, rejects := Universal, Features(0)
+	allAccept, allReject, rows := listed, listed, 0
+	for _, r := range table {
+		if r.Program != v.Program {
+			continue
+		}
+		if v.Configured {
+			r.accepts |= r.configurable
+		}
+		allAccept, allReject, rows = allAccept&r.accepts, allReject&r.rejects, rows+1
+		if v.hasVersion() && r.compare(v) <= 0 {
+			accepts = r.accepts
+		}
+		if v.hasVersion() && (r.compare(v) >= 0 || !r.hasVersion()) {
+			rejects |= r.rejects
+		}
+	}
+	if rows > 0 && !v.hasVersion() {
+		accepts, rejects = allAccept, allReject
+	}
+	return Verdict{Rejects: needs & rejects &^ accepts, Unknown: needs &^ (accepts | rejects)}
+}
+
+// Objections returns one sentence for each group of features that verifiers in the table reject, such as "ztunnel and
+// Linkerd's proxy reject URI name constraints".
+func Objections(needs Features) (out []string) {
+	var groups []string
+	features := map[string]Features{}
+	for one := range needs.All() {
+		names := rejectedBy(one)
+		if len(names) == 0 {
+			continue
+		}
+		group := list(names) + " reject "
+		if len(names) == 1 {
+			group = names[0] + " rejects "
+		}
+		if features[group] |= one; !slices.Contains(groups, group) {
+			groups = append(groups, group)
+		}
+	}
+	for _, group := range groups {
+		out = append(out, group+features[group].String())
+	}
+	return out
+}
+
+// rejectedBy names the verifiers that reject a feature, with a range for several versions of a program.
+func rejectedBy(one Features) (names []string) {
+	var first Verifier
+	for _, r := range table {
+		switch {
+		case r.rejects&one == 0:
+			first = Verifier{}
+		case r.Program == first.Program:
+			names[len(names)-1] = fmt.Sprintf("%s to %d.%d", first, r.Major, r.Minor)
+		default:
+			first, names = r.Verifier, append(names, r.Verifier.String())
+		}
+	}
+	return names
+}

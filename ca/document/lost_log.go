@@ -12,8 +12,8 @@ import (
 // be left to say when that is, and the profile may have changed since. So a replica whose certificates can last longer
 // than ca.DefaultMaxTTL says so in its entry, before it signs.
 
-// lastSignature is how long after it was declared dead or changed its profile a replica may seem to have signed, because
-// clocks differ.
+// lastSignature is how long after it was declared dead or changed its profile a replica may seem to have signed,
+// because clocks differ.
 const lastSignature = 10 * time.Minute
 
 // storedMaxTTL returns the value of LogState.MaxTTL for the longest lifetime of a replica's profiles.
@@ -52,8 +52,8 @@ func (d *Document) forgetMaxTTLs() {
 }
 
 // LastExpiry returns the time by which all certificates of a replica that was declared dead have expired. It is zero if
-// their roots have left the bundle. maxTTL is the longest lifetime that is configured now, which a restored document may
-// not know.
+// their roots have left the bundle. maxTTL is the longest lifetime that is configured now, which a restored document
+// may not know.
 func (d *Document) LastExpiry(td trust.Domain, dead *LogState, maxTTL time.Duration) time.Time {
 	declared := dead.DeclaredDead.Truncate(time.Second)
 	stopped := declared.Add(lastSignature)

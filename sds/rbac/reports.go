@@ -25,8 +25,8 @@ const (
 	// takes about 1 KiB.
 	backlogBytes, heavyBytes = 64 << 20, 16 << 10
 
-	// handshakeGrace is the age up to which a TLS connection without a client certificate may still be in its handshake.
-	// It ends between the first report after closer.HandshakeTimeout and the second.
+	// handshakeGrace is the age up to which a TLS connection without a client certificate may still be in its
+	// handshake. It ends between the first report after closer.HandshakeTimeout and the second.
 	handshakeGrace = closer.HandshakeTimeout + 5*time.Second
 
 	// undecided starts the reason for closing a connection that the policies may allow.
@@ -101,7 +101,8 @@ func (v *reviewer) review(ctx context.Context, e *report, backlog bool) error {
 		level, message = slog.LevelWarn, "closing a connection that cannot be checked against the policies"
 	}
 	v.logger.Log(ctx, level, message, "workload", p.effective.Set().Workload.String(), "port", o.Destination.Port(),
-		"client", o.Peer.Source.String(), "identity", o.Peer.ID.String(), "reason", strings.TrimPrefix(reason, undecided))
+		"client", o.Peer.Source.String(), "identity", o.Peer.ID.String(),
+		"reason", strings.TrimPrefix(reason, undecided))
 	return nil
 }
 

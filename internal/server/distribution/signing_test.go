@@ -72,7 +72,9 @@ func testD6AgentsAreSentSignedBundles(t *testing.T) {
 			if err := (trust.SignedBundle{Bundle: m.GetBundle(), Signature: m.GetSignature(), Key: m.GetKey()}).Verify(nil); err != nil {
 				t.Fatal(err)
 			}
-			if err := proto.Unmarshal(m.GetBundle(), b); err != nil || !proto.Equal(b, u.GetBundle()) {
+			same := proto.CloneOf(u.GetBundle())
+			same.ServersEndorsed = true // only the signed one says so
+			if err := proto.Unmarshal(m.GetBundle(), b); err != nil || !proto.Equal(b, same) {
 				t.Fatalf("signed is %v beside %v, %v", b, u.GetBundle(), err)
 			}
 			if ok(u, b) {

@@ -61,7 +61,7 @@ func TestEmptyConfigGroupIsEnabledOrRefused(t *testing.T) {
 			if typ.Kind() == reflect.Pointer {
 				typ = typ.Elem()
 			}
-			group := typ.Kind() == reflect.Struct || typ.Kind() == reflect.Map
+			group := typ.Kind() == reflect.Struct // a map without a value is an empty map
 			for _, null := range []string{"null", "~"} {
 				if _, err := decode(yamlWith(path, null)); err != nil {
 					t.Errorf("%s: %s: %s: %v", config, path, null, err)
@@ -80,7 +80,7 @@ func TestEmptyConfigGroupIsEnabledOrRefused(t *testing.T) {
 			}
 		})
 	}
-	if refused < 80 {
+	if refused < 60 {
 		t.Errorf("only %d files were refused", refused)
 	}
 }

@@ -16,8 +16,7 @@ import (
 func checkBlankGroups(data []byte, config reflect.Value) error {
 	for _, blank := range yamldoc.Blanks(data) {
 		v := valueAt(config, blank.Path)
-		group := v.Kind() == reflect.Map || v.Kind() == reflect.Pointer && v.Type().Elem().Kind() == reflect.Struct
-		if group && v.IsNil() {
+		if v.Kind() == reflect.Pointer && v.Type().Elem().Kind() == reflect.Struct && v.IsNil() {
 			return fmt.Errorf("line %d: %s has no value; to use it, indent its keys below it or write `%s: {}`, and "+
 				"otherwise remove it", blank.Line, yamldoc.FieldPath(blank.Path), blank.Path.LastToken())
 		}

@@ -37,14 +37,14 @@ func TestRevokeAFloodingIdentity(t *testing.T) {
 		seedLog(t, filepath.Join(dir, "log"), n, leaf.SerialNumber.Bytes(), leaf.AuthorityKeyId,
 			func(int) string { return id })
 	}
-	dev = startDev(t, dir)
+	startDev(t, dir, "--svid-ttl", "20s")
 	run := func(args ...string) (string, int) {
 		stdout, stderr, err := Run(t, "", append(args, "-c", config)...)
 		return stdout + stderr, exitCode(err)
 	}
 	says := func(code int, want []string, args ...string) {
 		t.Helper()
-		Eventually(t, 5*time.Minute, strings.Join(args, " "), func() error {
+		Eventually(t, 3*time.Minute, strings.Join(args, " "), func() error {
 			got, exit := run(args...)
 			for _, w := range want {
 				if !strings.Contains(got, w) || code >= 0 && exit != code {
@@ -58,7 +58,13 @@ func TestRevokeAFloodingIdentity(t *testing.T) {
 	if got, code := run("revoke", flooder); code != 2 || !strings.Contains(got, flooder+" gets no new certificate") {
 		t.Fatalf("exit code %d: %s", code, got[max(0, len(got)-3000):])
 	}
-	dev.WaitLog(t, 5*time.Minute, "IDENTITY_REVOKED")
+	Eventually(t, time.Minute, "its renewal is refused", func() error {
+		log, err := os.ReadFile(filepath.Join(dir, "audit.jsonl"))
+		if !strings.Contains(string(log), "IDENTITY_REVOKED") {
+			return fmt.Errorf("the audit log has no refusal (%v)", err)
+		}
+		return nil
+	})
 	const remedy = "rotate start --root --reason compromised --deadline 10m"
 	gap := []string{"the CRLs have no room for", "(" + flooder + ")", "`chancery " + remedy + "`"}
 	says(2, gap, "revoke", flooder)
@@ -69,5 +75,7 @@ func TestRevokeAFloodingIdentity(t *testing.T) {
 	if got, code := run(strings.Fields(remedy)...); code != 0 {
 		t.Fatal(got)
 	}
+	MustRun(t, "rotate", "deadline", "1s", "-c", config) // instead of waiting ten minutes for lagging consumers
+	defer func() { t.Log(run("rotate", "status")) }()
 	says(0, []string{flooder + "  no unexpired certificates"}, "revoke", "list")
 }

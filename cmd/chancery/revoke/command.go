@@ -29,8 +29,9 @@ import (
 // timeout bounds a call to the server, which may have to read a whole log and then wait for agents.
 const timeout = 2 * time.Minute
 
-const incompleteHelp = "Exit code 2 (INCOMPLETE): the revocation is stored, but a replica has not confirmed it, a log " +
-	"was not searched,\nor the CRLs are not published yet or have no room for all certificates."
+const incompleteHelp = "Exit code 2 (INCOMPLETE): the revocation is stored, but a replica has not confirmed it, " +
+	"a log was not searched,\n" +
+	"or the CRLs are not published yet or have no room for all certificates."
 
 // Command returns `chancery revoke`.
 func Command() *cobra.Command {

@@ -174,6 +174,7 @@ type FormatError struct{ Stored, Needed int }
 // Feature says what needs the format.
 func (e *FormatError) Feature() string { return formatAdds[e.Needed] }
 
+// Error names the command that ends the wait.
 func (e *FormatError) Error() string {
 	return fmt.Sprintf("storing %s needs state format %d, but the state has format %d; run `chancery state upgrade` "+
 		"once you no longer need to roll back", e.Feature(), e.Needed, e.Stored)

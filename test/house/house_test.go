@@ -78,7 +78,8 @@ var layers = map[string][]string{
 // shared are the internal packages that import no other layer.
 var shared = []string{
 	"internal/wasm/closer", "internal/wasm",
-	"internal/backoff", "internal/feed", "internal/kube", "internal/notify", "internal/pki", "internal/re2", "internal/strictjson",
+	"internal/backoff", "internal/feed", "internal/kube", "internal/notice",
+	"internal/notify", "internal/pki", "internal/re2", "internal/strictjson",
 	"internal/limits", "internal/sys", "internal/text", "internal/xds", "internal/yamldoc", "internal/api/delivery",
 	"internal/auditline", "internal/limits/capacity", "internal/wasm/httpguard", "internal/infile", "internal/mesh",
 	"internal/keyed", "internal/kube/podwatch", "internal/pki/serials", "internal/pki/hostname",

@@ -28,6 +28,7 @@ type policies struct {
 	number    uint64
 	effective *policy.Effective    // nil if no policies are known
 	budget    func(size int) error // may be nil
+	history   history
 
 	mu     sync.Mutex // guards all below
 	scopes map[scope]map[string]*resource

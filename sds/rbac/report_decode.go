@@ -40,14 +40,15 @@ const (
 	requestHeaders                             = 13
 
 	commonRemote, commonLocal, commonDirect = 2, 3, 20
-	commonTLS, commonMetadata               = 4, 17
+	commonTLS, commonStart, commonMetadata  = 4, 5, 17
 	commonFilterState, commonDuration       = 21, 23
 
-	addressSocket, socketIP, socketPort     = 1, 2, 3
-	tlsServerName, tlsLocal, tlsPeer        = 3, 4, 5
-	certificateName, certificateSubject     = 1, 2
-	nameURI, metadataFilters                = 1, 1
-	anyValue, wrappedValue, durationSeconds = 2, 1, 1
+	addressSocket, socketIP, socketPort = 1, 2, 3
+	tlsServerName, tlsLocal, tlsPeer    = 3, 4, 5
+	certificateName, certificateSubject = 1, 2
+	nameURI, metadataFilters            = 1, 1
+	anyValue, wrappedValue              = 2, 1
+	timeSeconds, timeNanos              = 1, 2
 )
 
 // report is what policies need of the report on one open connection or request.
@@ -55,6 +56,7 @@ type report struct {
 	size      int64 // of its encoding
 	handle    closer.Handle
 	hasHandle bool
+	start     time.Time // by the wall clock; zero if absent
 	age       time.Duration
 	received  bool // a TCP connection has passed data from the client
 
@@ -135,7 +137,9 @@ func (e *report) readCommon(r *wireReader, common field) {
 		case commonTLS:
 			e.readTLS(r, f)
 		case commonDuration:
-			r.find(f, func(f field) { e.age = time.Duration(f.value) * time.Second }, durationSeconds)
+			e.age = readDuration(r, f)
+		case commonStart:
+			e.start = time.Unix(0, 0).Add(readDuration(r, f))
 		case commonMetadata:
 			r.find(f, func(entry field) {
 				r.lookUp(entry, envoy.TokenMetadata, func(f field) { e.readToken(r, f) })
@@ -149,6 +153,19 @@ func (e *report) readCommon(r *wireReader, common field) {
 			})
 		}
 	}
+}
+
+// readDuration reads a Duration, or a Timestamp as the time since 1970.
+func readDuration(r *wireReader, message field) (d time.Duration) {
+	for f := range r.fields(message) {
+		switch f.number {
+		case timeSeconds:
+			d += time.Duration(f.value) * time.Second
+		case timeNanos:
+			d += time.Duration(f.value)
+		}
+	}
+	return d
 }
 
 func readAddress(r *wireReader, address field) netip.AddrPort {

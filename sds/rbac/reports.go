@@ -29,6 +29,9 @@ const (
 	// handshake. It ends between the first report after closer.HandshakeTimeout and the second.
 	handshakeGrace = closer.HandshakeTimeout + 5*time.Second
 
+	// maxReportDelay is the longest that a report is taken to have waited in the proxy.
+	maxReportDelay = 20 * time.Second
+
 	// undecided starts the reason for closing a connection that the policies may allow.
 	undecided = "it cannot be checked against the policies: "
 )
@@ -140,10 +143,11 @@ type open struct {
 	policy.Query
 	local   trust.ID // the identity that the proxy presented, if any
 	unknown unknowns
+	began   time.Time
 }
 
 func (e *report) open(in scope) *open {
-	o := &open{local: e.local.first(), Query: policy.Query{
+	o := &open{local: e.local.first(), began: e.began(time.Now()), Query: policy.Query{
 		Capability: policy.TCP, Destination: e.destination, Service: in.service,
 		Peer: policy.Peer{
 			ID: e.peer.first(), TLS: e.tls, ServerName: e.serverName, Source: e.source.Addr(), Remote: e.remote.Addr(),
@@ -163,6 +167,16 @@ func (e *report) open(in scope) *open {
 	}
 	o.unknown.token = o.Request.Claims == nil // the request may have begun before its token was verified by any rule
 	return o
+}
+
+// began returns when the connection or request began, on the monotonic clock. The wall clock only tells how long the
+// report has waited, so a jump of it moves the result by at most maxReportDelay.
+func (e *report) began(now time.Time) time.Time {
+	var delay time.Duration
+	if !e.start.IsZero() {
+		delay = min(max(now.Sub(e.start.Add(e.age)), 0), maxReportDelay)
+	}
+	return now.Add(-e.age - delay)
 }
 
 func (c certificate) first() trust.ID {

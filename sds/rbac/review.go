@@ -32,43 +32,63 @@ func (u unknowns) hides(m policy.Match) bool {
 // view selects a form of a policy set for forbids.
 type view struct {
 	unknowns
-	http        bool
-	revocations bool // only the revoked identities
+	http bool
+	part part
 }
 
-// forbids returns why an open connection or request must end, or "". It must only if the policies deny it whatever its
-// unknown attributes are.
+// part is what a view has of the policies.
+type part int
+
+const (
+	allPolicies   part = iota
+	revocations        // only the revoked identities
+	certainAllows      // see ofCertainAllows
+	addedDenies        // see history
+	removedAllows
+)
+
+func (v view) with(p part) view {
+	v.part = p
+	return v
+}
+
+const whyUnevaluated = undecided + "they cannot be evaluated"
+
+// forbids returns why an open connection or request must end, or "". It must if the policies deny it whatever its unknown
+// attributes are, or if they have changed in a way that may deny it.
 func (p *policies) forbids(o *open) string {
 	if d := p.decide(view{unknowns: o.unknown, http: o.Request != nil}, o.Query); d.Outcome == policy.Denied {
 		return reasonOf(d, o, p.effective)
 	}
 	// Clients would no longer accept this server's certificate.
 	asClient := policy.Query{Destination: o.Destination, Peer: policy.Peer{ID: o.local}}
-	if !o.local.IsZero() && p.decide(view{revocations: true}, asClient).Outcome == policy.Denied {
+	if !o.local.IsZero() && p.decide(view{part: revocations}, asClient).Outcome == policy.Denied {
 		return "the server's identity is revoked"
 	}
-	return ""
+	return p.mayForbid(o)
 }
 
 // testsRequests reports whether a decision can depend on a request's method, host, path or token.
 func (p *policies) testsRequests() bool {
-	ofRequest := func(c policy.Clause) bool {
-		return slices.ContainsFunc(c, func(m policy.Match) bool {
-			return !policy.TCP.Sees(m.Field) && m.Field != policy.FieldHeader
-		})
-	}
+	ofRequest := func(m policy.Match) bool { return !policy.TCP.Sees(m.Field) && m.Field != policy.FieldHeader }
 	set := p.effective.Set()
 	for _, a := range set.Authorizations {
 		if a.DryRun || a.Action != policy.Allow && a.Action != policy.Deny {
 			continue
 		}
 		for _, r := range a.Rules {
-			if slices.ContainsFunc(r.From, ofRequest) || slices.ContainsFunc(r.To, ofRequest) || ofRequest(r.When) {
+			if tests(r, ofRequest) {
 				return true
 			}
 		}
 	}
 	return slices.ContainsFunc(set.Ports, func(port policy.PortPolicy) bool { return len(port.Routes) > 0 })
+}
+
+// tests reports whether a rule has a match of some kind.
+func tests(r policy.Rule, kind func(policy.Match) bool) bool {
+	has := func(c policy.Clause) bool { return slices.ContainsFunc(c, kind) }
+	return slices.ContainsFunc(r.From, has) || slices.ContainsFunc(r.To, has) || has(r.When)
 }
 
 func reasonOf(d policy.Decision, o *open, e *policy.Effective) string {
@@ -91,33 +111,46 @@ func (p *policies) decide(v view, q policy.Query) policy.Decision {
 		if p.views == nil {
 			p.views = map[view]*policy.Effective{}
 		}
-		e, _ = policy.NewEffective(v.of(p.effective.Set())) // a part of a valid set is valid
+		e, _ = policy.NewEffective(p.setOf(v)) // fails only at the limits of a set
 		p.views[v] = e
 	}
 	p.mu.Unlock()
 	if e == nil {
-		return policy.Decision{Outcome: policy.Denied, Rule: -1, Why: undecided + "they cannot be evaluated"}
+		return policy.Decision{Outcome: policy.Denied, Rule: -1, Why: whyUnevaluated}
 	}
 	return e.Decide(q)
+}
+
+func (p *policies) setOf(v view) *policy.Set {
+	whole := p.effective.Set()
+	switch v.part {
+	case certainAllows:
+		return v.ofCertainAllows(whole)
+	case addedDenies:
+		return v.ofChanges(whole, p.history.added, policy.Deny)
+	case removedAllows:
+		return v.ofChanges(whole, p.history.removed, policy.Allow)
+	}
+	return v.of(whole)
+}
+
+// emptyLike returns a set for the same workload that allows everything.
+func emptyLike(s *policy.Set) *policy.Set {
+	return &policy.Set{Workload: s.Workload, Mesh: s.Mesh, Peer: policy.PeerModes{Mode: policy.Permissive}}
 }
 
 // of returns the set in which each test of an unknown attribute takes the result that allows. It lacks CUSTOM policies,
 // whose providers cannot be asked again, and DISABLE, which moves clients to plaintext but forbids none.
 func (v view) of(whole *policy.Set) *policy.Set {
-	set := &policy.Set{Workload: whole.Workload, Mesh: whole.Mesh, Peer: policy.PeerModes{Mode: policy.Permissive}}
+	set := emptyLike(whole)
 	for _, a := range whole.Authorizations {
 		decides := a.Action == policy.Allow || a.Action == policy.Deny || a.Broken != ""
-		if !decides || v.revocations && a.Ref.Name != revokedPolicy {
+		if !decides || v.part == revocations && a.Ref.Name != revokedPolicy {
 			continue
 		}
-		lenient := *a
-		lenient.Rules = slices.Clone(a.Rules)
-		for i, r := range a.Rules {
-			lenient.Rules[i] = v.rule(r, a.Action == policy.Allow)
-		}
-		set.Authorizations = append(set.Authorizations, &lenient)
+		set.Authorizations = append(set.Authorizations, v.authorization(a, a.Action == policy.Allow))
 	}
-	if v.revocations {
+	if v.part == revocations {
 		return set
 	}
 	set.Peer = whole.Peer
@@ -142,20 +175,32 @@ var never = policy.Match{
 	Values: []policy.Value{{Type: policy.Port, Number: 1}}, Not: []policy.Value{{Type: policy.Port, Number: 1}},
 }
 
-// rule drops the matches on unknown attributes from an ALLOW rule, and makes them fail in a DENY rule. On TCP, matches
-// on requests stay: Decide treats them as Envoy does.
-func (v view) rule(r policy.Rule, allow bool) policy.Rule {
-	clause := func(c policy.Clause) (out policy.Clause) {
+func (v view) authorization(a *policy.Authorization, hold bool) *policy.Authorization {
+	out := *a
+	out.Rules = make([]policy.Rule, len(a.Rules))
+	for i, r := range a.Rules {
+		out.Rules[i] = v.rule(r, hold)
+	}
+	return &out
+}
+
+// rule makes the matches on unknown attributes hold or fail. On TCP, matches on requests stay: Decide treats them as
+// Envoy does.
+func (v view) rule(r policy.Rule, hold bool) policy.Rule {
+	return mapClauses(r, func(c policy.Clause) (out policy.Clause) {
 		for _, m := range c {
 			switch {
 			case !v.hides(m) || !v.http && !policy.TCP.Sees(m.Field):
 				out = append(out, m)
-			case !allow:
+			case !hold:
 				return policy.Clause{never}
 			}
 		}
 		return out
-	}
+	})
+}
+
+func mapClauses(r policy.Rule, clause func(policy.Clause) policy.Clause) policy.Rule {
 	clauses := func(all []policy.Clause) (out []policy.Clause) {
 		for _, c := range all {
 			out = append(out, clause(c))

@@ -87,7 +87,7 @@ func (w *Workload) Enforce(set *policy.Set) (number uint64, err error) {
 	if err != nil {
 		return 0, err
 	}
-	next := &policies{effective: effective, budget: w.budget}
+	next := &policies{effective: effective, budget: w.budget, history: historyOf(set)}
 	if _, err := next.chain(scope{}); err != nil {
 		return 0, err
 	}
@@ -118,6 +118,9 @@ func (w *Workload) set(next *policies) {
 	if w.policies != nil {
 		next.number = w.policies.number + 1
 		next.keep(w.policies, w.asked())
+		if w.policies.effective != nil {
+			next.history = next.history.after(w.policies.history, &update{number: next.number, arrived: time.Now()})
+		}
 	}
 	w.policies = next
 	for _, p := range w.processes {
@@ -213,6 +216,9 @@ func (w *Workload) updateState() {
 		if enforces {
 			s.Consumers++
 		}
+	}
+	if s.Taken > w.state.Taken {
+		w.policies.history.taken(s.Taken, time.Now())
 	}
 	slices.SortFunc(s.Rejections, func(a, b Rejection) int {
 		return cmp.Or(cmp.Compare(a.Resource, b.Resource), cmp.Compare(a.Consumer, b.Consumer))

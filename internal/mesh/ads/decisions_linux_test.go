@@ -184,7 +184,15 @@ func TestForbiddenConnectionsClose(t *testing.T) {
 	eachEnvoy(t, func(t *testing.T, w *world, tool string) {
 		put(w.table, streamService())
 		w.serveStreams()
+		blue := policy.Rule{When: policy.Clause{{
+			Field: policy.FieldHeader, Key: []string{"x-team"}, Values: []policy.Value{policy.StringValue("blue")},
+		}}}
+		greeter := policy.Rule{To: []policy.Clause{{{
+			Field: policy.FieldPort, Values: []policy.Value{{Type: policy.Port, Number: greeterPort}},
+		}}}}
+		w.web.enforce(policy.PeerModes{Mode: policy.Permissive}, authorize("blue", policy.Allow, blue, greeter))
 		w.startCaptured(tool)
+		w.web.awaitTaken()
 		proxied := pkitest.Must(w.client.dial(captured, "10.96.0.1:3306"))
 		defer proxied.Close()
 		open := map[string]*echo{
@@ -225,12 +233,6 @@ func TestForbiddenConnectionsClose(t *testing.T) {
 				}
 			}
 		}
-		blue := policy.Rule{When: policy.Clause{{
-			Field: policy.FieldHeader, Key: []string{"x-team"}, Values: []policy.Value{policy.StringValue("blue")},
-		}}}
-		greeter := policy.Rule{To: []policy.Clause{{{
-			Field: policy.FieldPort, Values: []policy.Value{{Type: policy.Port, Number: greeterPort}},
-		}}}}
 		step(policy.Permissive, "nobody", authorize("blue", policy.Allow, blue, greeter),
 			authorize("would-deny", policy.Deny, policy.Rule{}))
 		step(policy.Permissive, "admin", authorize("no-admin", policy.Deny, toPath("/admin")))

@@ -149,7 +149,7 @@ func (m *Manager) addCRL(ctx context.Context, r *round, s *authority.CRLSigner) 
 		var x signed
 		if x, err = m.sign(ctx, s); err == nil {
 			if s.KeepCRL {
-				r.keep[s.ID] = x.der
+				r.keep[s.ID] = m.storable(x)
 			}
 			use(x)
 			return nil
@@ -164,6 +164,15 @@ func (m *Manager) addCRL(ctx context.Context, r *round, s *authority.CRLSigner) 
 	r.failed = append(r.failed, fmt.Errorf("%w; its last CRL stays in effect until %s",
 		err, text.Time(have.ends)))
 	return nil
+}
+
+// storable returns the form of a CRL that the document has room for. Workloads choose how many certificates they have,
+// and a document that is full of those would take no further revocation.
+func (m *Manager) storable(x signed) []byte {
+	if _, limit := m.config.Authority.Size(); x.small != nil && int64(len(x.der)) > limit/4 {
+		return x.small
+	}
+	return x.der
 }
 
 // stored returns the stored CRL of an issuer whose key is gone, and how many of the entries it lacks.

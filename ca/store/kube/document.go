@@ -131,8 +131,8 @@ func pack(version uint64, data []byte) (map[string][]byte, error) {
 	}
 	if n > corev1.MaxSecretSize {
 		return nil, fmt.Errorf(
-			"document is too large: %d bytes (%d after gzip) exceeds the Kubernetes Secret limit of %d; revoke by "+
-				"identity instead of by certificate, or store the state in PostgreSQL",
+			"document is too large: %d bytes (%d after gzip) exceeds the Kubernetes Secret limit of %d; remove "+
+				"an unused federated bundle with `chancery trust forget DOMAIN`, or move the state to PostgreSQL",
 			len(data), n, corev1.MaxSecretSize)
 	}
 	return fields, nil

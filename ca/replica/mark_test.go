@@ -431,9 +431,9 @@ func TestD9NoCodePassesForAnother(t *testing.T) {
 			t.Errorf("a mark in a file with %s code is taken", name)
 		}
 	}
-	other := w.config("b")
-	other.Domain = must(trust.ParseDomain("other.example"))
-	if w.open(other).CheckMark(version, 0, carried) == nil {
+	other := &Hold{config: w.config("b")} // Open would refuse it
+	other.config.Domain = must(trust.ParseDomain("other.example"))
+	if other.CheckMark(version, 0, carried) == nil {
 		t.Error("an agent's mark of another trust domain is taken")
 	}
 }

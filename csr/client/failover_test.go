@@ -143,10 +143,10 @@ func TestTheErrorNamesEachServer(t *testing.T) {
 
 // What a server refuses for a reason of policy, or because it is busy, the others are not asked.
 func TestRefusalsAreNotTakenElsewhere(t *testing.T) {
-	var calls atomic.Int32
+	var asked sync.Map // by server
 	counted := func(c *csr.Config) {
 		issuer := c.Issuer
-		c.Issuer = func() (*ca.Issuer, error) { calls.Add(1); return issuer() }
+		c.Issuer = func() (*ca.Issuer, error) { asked.Store(c, true); return issuer() }
 	}
 	w := newWorld(t)
 	for _, tc := range []struct {
@@ -169,12 +169,16 @@ func TestRefusalsAreNotTakenElsewhere(t *testing.T) {
 			if tc.reason == csr.ReasonBusy { // each has one to give
 				w.wantAll(append(w.issueWithin(20*time.Second, 1, a), w.issueWithin(20*time.Second, 1, b)...))
 			}
-			calls.Store(0)
+			asked.Clear()
 			_, err := issue(t, c)
 			if r, ok := errors.AsType[*client.Refused](err); !ok || r.Reason != tc.reason {
 				t.Errorf("got %v, want %s", err, tc.reason)
 			}
-			if n := calls.Load(); n != 1 {
+			n := 0
+			for range asked.Range {
+				n++
+			}
+			if n != 1 {
 				t.Errorf("%d servers were asked", n)
 			}
 		})

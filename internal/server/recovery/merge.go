@@ -96,8 +96,11 @@ func revived(s, other *document.DomainState) (all []document.Authority) {
 		if tainted[taintKey(a)] == nil {
 			continue
 		}
+		// A rotation names only the latest issuer under a compromised root; the root's taint covers the earlier ones.
+		known := own[taintKey(a)] != nil ||
+			a.State == document.StateRetiring && own[string(document.KindRoot)+a.RootID()] != nil
 		there := other.Get(a.Kind, a.ID)
-		if own[taintKey(a)] == nil || there == nil || a.State == document.StateActive && there.State != a.State {
+		if !known || there == nil || a.State == document.StateActive && there.State != a.State {
 			all = append(all, a)
 		}
 	}

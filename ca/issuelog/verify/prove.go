@@ -97,29 +97,54 @@ func (r *Reader) searchBundle(n int64, needle []byte, q *Query) (found []Found, 
 
 // IndexOf returns an index before which all entries are older than t, close to the first one that is not. Entries are
 // roughly in time order.
+//
+// Entries from a clock that was far behind only seem to be old. IndexOf therefore looks behind its result, at doubling
+// distances, and searches again if it finds a later entry. It can miss a run of later entries that is shorter than the
+// run of misdated ones after it, unless it is at the start of the log.
 func (r *Reader) IndexOf(t time.Time) (int64, error) {
-	var failed error
-	n := sort.Search(int(r.bundles()), func(n int) bool {
+	n, err := r.firstSince(t, r.bundles())
+	for probe, step := n-1, int64(1); err == nil && probe > 0; {
+		probe, step = max(0, probe-step), 2*step
+		// An unreadable bundle is no evidence against the order.
+		if at, failed := r.firstTime(probe); failed == nil && !at.Before(t) {
+			n, err = r.firstSince(t, probe)
+			probe, step = n-1, 1
+		}
+	}
+	return max(0, n-1) * issuelog.TileWidth, err
+}
+
+// firstSince bisects the bundles below end for the first whose first entry is not older than t. It returns end if there
+// is none.
+func (r *Reader) firstSince(t time.Time, end int64) (_ int64, failed error) {
+	n := sort.Search(int(end), func(n int) bool {
 		if failed != nil {
 			return true
 		}
-		name := issuelog.BundlePath(int64(n), r.width(int64(n)))
-		data, err := r.entries(int64(n))
-		if err == errPruned {
-			return true // its age is unknown, and bundles before it may have been kept
-		} else if err != nil {
-			failed = fmt.Errorf("%s/%s: %w", r.Dir, name, err)
-			return true
+		at, err := r.firstTime(int64(n))
+		if err != errPruned { // the age of a pruned bundle is unknown, and bundles before it may have been kept
+			failed = err
 		}
-		raw, _, ok := issuelog.CutEntry(data)
-		e, err := issuelog.DecodeEntry(raw)
-		if !ok || err != nil {
-			failed = fmt.Errorf("%s/%s: its first entry does not decode: %w", r.Dir, name, err)
-			return true
-		}
-		return !e.Time.Before(t)
+		return err != nil || !at.Before(t)
 	})
-	return max(0, int64(n)-1) * issuelog.TileWidth, failed
+	return int64(n), failed
+}
+
+// firstTime returns the time of a bundle's first entry, or errPruned.
+func (r *Reader) firstTime(n int64) (time.Time, error) {
+	name := issuelog.BundlePath(n, r.width(n))
+	data, err := r.entries(n)
+	if err == errPruned {
+		return time.Time{}, err
+	} else if err != nil {
+		return time.Time{}, fmt.Errorf("%s/%s: %w", r.Dir, name, err)
+	}
+	raw, _, ok := issuelog.CutEntry(data)
+	e, err := issuelog.DecodeEntry(raw)
+	if !ok || err != nil {
+		return time.Time{}, fmt.Errorf("%s/%s: its first entry does not decode: %w", r.Dir, name, err)
+	}
+	return e.Time, nil
 }
 
 // Proof shows any holder of the log's public key that the entries of one serial are in the log.

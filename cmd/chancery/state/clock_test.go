@@ -1,0 +1,33 @@
+package state
+
+import (
+	"log/slog"
+	"testing"
+	"time"
+
+	"github.com/chancery-project/chancery/ca/board"
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/clock/clocktest"
+)
+
+func TestRecordFromTheFutureBlocksNoImport(t *testing.T) {
+	s, _ := made(t)
+	st, wall := stored(t, s), clocktest.New(t)
+	r := &restoring{settings: s, store: st.Store, sealer: st.Sealer}
+	for ahead, blocks := range map[time.Duration]bool{0: true, time.Minute: true, time.Hour: false} {
+		wall.Set(ahead)
+		wall.Do(func() {
+			b := board.Open(board.Config{
+				Store: st.Store, Sealer: st.Sealer, Domain: s.Domain(), Replica: "ca-1", Format: document.Format,
+				Logger: slog.New(slog.DiscardHandler),
+			})
+			b.Own(func(n *board.Note) { n.LogID = st.Document.Logs[0].ID })
+			if err := b.Write(t.Context()); err != nil {
+				t.Fatal(err)
+			}
+		})
+		if err := r.readBoard(t.Context()); (err != nil) != blocks {
+			t.Errorf("with a record from %s ahead: %v", ahead, err)
+		}
+	}
+}

@@ -35,6 +35,8 @@ type CreateConfig struct {
 	Requester audit.Requester
 	// RootKey and IssuerKey are used if they are set; else new keys are made in memory.
 	RootKey, IssuerKey crypto.Signer
+	// RootBackdate makes the root valid from that much earlier, for a clock that may be ahead.
+	RootBackdate time.Duration
 }
 
 // Created is a new root and an issuer under it, with their private keys.
@@ -67,15 +69,16 @@ func Create(ctx context.Context, c CreateConfig) (*Created, error) {
 	if err != nil {
 		return nil, fmt.Errorf("generating issuer key: %w", err)
 	}
-	now := time.Now()
+	now, profile := time.Now(), rootProfile(c.RootTTL)
+	profile.backdate += max(c.RootBackdate, 0)
 	self, err := NewSelfIssuer(SelfConfig{
-		Domain: c.Domain, Key: rootKey, CommonName: "root", NotBefore: now.Add(-DefaultBackdate),
+		Domain: c.Domain, Key: rootKey, CommonName: "root", NotBefore: now.Add(-profile.backdate),
 		NotAfter: now.Add(c.RootTTL).Truncate(time.Second), LogID: c.LogID, Log: c.Log,
 	})
 	if err != nil {
 		return nil, err
 	}
-	root, err := self.issueCA(ctx, rootProfile(c.RootTTL), rootKey.Public(), "root", -1, c.Requester)
+	root, err := self.issueCA(ctx, profile, rootKey.Public(), "root", -1, c.Requester)
 	if err != nil {
 		return nil, fmt.Errorf("creating root: %w", err)
 	}

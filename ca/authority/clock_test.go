@@ -4,14 +4,19 @@ import (
 	"context"
 	"crypto/rand"
 	"crypto/x509"
+	"errors"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/files"
+	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/internal/clock/clocktest"
 	"github.com/chancery-project/chancery/internal/pki/pkitest"
+	"github.com/chancery-project/chancery/trust"
 )
 
 // withClock runs f in simulated time, with a wall clock that it can set.
@@ -95,5 +100,77 @@ func TestImportedIssuerFromTheFutureCanBeReplaced(t *testing.T) {
 			t.Fatal(err)
 		}
 		pkitest.Must(k.Issuer())
+	})
+}
+
+func TestSecondIssuerFromTheFutureIsReplaced(t *testing.T) {
+	// By then the wrong clock has only prepared the successor, or has also activated it.
+	for _, ahead := range []time.Duration{4 * 24 * time.Hour, 8 * 24 * time.Hour} {
+		for _, restart := range []bool{false, true} {
+			withClock(t, func(t *testing.T, c Config, wall *clocktest.Clock) {
+				pkitest.Must(Init(t.Context(), c, "test"))
+				k := driving(t, c)
+				migrate(t, k)
+				postdated := func() bool {
+					return slices.ContainsFunc(k.stateOf(k.Document()).Authorities, func(a Authority) bool {
+						return a.Domain == "new.example" && a.State != StateRetiring && a.Postdated(time.Now())
+					})
+				}
+				wall.Set(ahead)
+				k.Mind(t.Context())
+				k.Mind(t.Context())
+				if wall.Set(0); !postdated() {
+					t.Fatalf("%s ahead, no second issuer was created", ahead)
+				}
+				if restart {
+					k = driving(t, c)
+				}
+				k.Mind(t.Context())
+				if k.Mind(t.Context()); postdated() || k.Whole() != nil {
+					t.Errorf("%s ahead, restart %t: an issuer is still postdated; %v", ahead, restart, k.Whole())
+				}
+				for _, namespace := range []string{"moved", "stays"} {
+					_, chain := give(t, k, parseID(t, "spiffe://cluster.local/ns/"+namespace+"/sa/web"))
+					if _, _, err := trust.Verify(chain, trust.Only(k.issuer.Load().Bundle()), time.Now()); err != nil {
+						t.Errorf("%s ahead, restart %t, namespace %s: %v", ahead, restart, namespace, err)
+					}
+				}
+			})
+		}
+	}
+}
+
+func TestWrongClockDatesNoCutoff(t *testing.T) {
+	withClock(t, func(t *testing.T, c Config, wall *clocktest.Clock) {
+		pkitest.Must(Init(t.Context(), c, "test"))
+		k, m, before := open(t, c), clock.NewMonitor(), time.Now().UTC()
+		k.UseClock(m)
+		id := parseID(t, "spiffe://cluster.local/ns/shop/sa/cart")
+		expect := func(accepted bool, p document.Predicate) {
+			t.Helper()
+			_, err := k.Revoke(t.Context(), Revocation{Predicate: p, Time: time.Now(), Actor: "test"})
+			if accepted != (err == nil) || err != nil && !strings.Contains(err.Error(), "clock") {
+				t.Errorf("revoking %s: %v", p.String(), err)
+			}
+		}
+		node := document.Predicate{Cluster: "k8s", Node: "a"}
+
+		wall.Set(time.Hour) // a single server, which may have been suspended
+		expect(false, document.Predicate{IssuedBefore: new(time.Now().UTC())})
+		expect(true, document.Predicate{IssuedBefore: &before})
+		expect(true, node)
+
+		m.Heard(clock.Store, before) // now the clock is known to be wrong
+		expect(false, node)
+		expect(true, document.Predicate{SPIFFEID: id.String()})
+		if err := k.Restore(t.Context(), "test", id, time.Now()); !errors.Is(err, clock.ErrWrong) {
+			t.Errorf("restoring: %v", err)
+		}
+
+		wall.Set(0)
+		expect(true, document.Predicate{IssuedBefore: new(time.Now().UTC())})
+		if err := k.Restore(t.Context(), "test", id, time.Now()); err != nil {
+			t.Error(err)
+		}
 	})
 }

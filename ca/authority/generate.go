@@ -103,6 +103,8 @@ func (h *Issuers) NewIssuer(
 type Lifetimes struct {
 	KeyType      ca.KeyType
 	Root, Issuer time.Duration
+
+	rootBackdate time.Duration // see Keeper.rootBackdate
 }
 
 // Successors creates the target of a rotation: a root and an issuer under it, or only an issuer under an existing root.
@@ -143,6 +145,7 @@ func (h *Issuers) Successors(
 		Domain: of, KeyType: as.KeyType, LogID: c.LogID(), Log: c.Log,
 		Requester: audit.Requester{Method: what + r.ID, User: r.Actor},
 		RootKey:   made[0].Signer, IssuerKey: made[1].Signer, RootTTL: as.Root, IssuerTTL: as.Issuer,
+		RootBackdate: as.rootBackdate,
 	})
 	if err != nil {
 		return nil, nil, made, err

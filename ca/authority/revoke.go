@@ -20,6 +20,9 @@ func (a *Keeper) Revoke(ctx context.Context, r Revocation) (Revocation, error) {
 	if err := r.Check(a.Document().Names(c.Domain), r.Time); err != nil {
 		return r, err
 	}
+	if err := a.checkCutoff(&r); err != nil {
+		return r, err
+	}
 	detail := fmt.Sprintf("revoke %s (reason %s)", r.Predicate.String(), trust.ReasonName(r.Reason))
 	if err := c.Log.Append(audit.Record{Event: audit.Admin, Actor: r.Actor, Detail: detail}); err != nil {
 		return r, err
@@ -34,10 +37,30 @@ func (a *Keeper) Revoke(ctx context.Context, r Revocation) (Revocation, error) {
 	return have, err
 }
 
+// checkCutoff refuses a revocation by node or time whose cutoff may be wrongly dated. It cannot be undone, and a cutoff
+// in the future revokes every new certificate until then. A jump may be only a suspension, so it does not block the
+// revocation of one node.
+func (a *Keeper) checkCutoff(r *Revocation) error {
+	if r.Serial != "" || r.SPIFFEID != "" {
+		return nil
+	}
+	if err := a.Clock().MaySign(); err != nil {
+		return fmt.Errorf("cannot revoke by node or time: %w; use another replica, or revoke by identity", err)
+	}
+	if d := a.Clock().Doubt(); d.Jumped && r.Node == "" && r.IssuedBefore.After(a.Clock().Earliest(r.Time)) {
+		return fmt.Errorf("cannot revoke by a time that may be in the future: %s; correct the clock or, if it is "+
+			"right, restart the server", d.Why)
+	}
+	return nil
+}
+
 // Restore lets an identity get certificates again. Revoked certificates stay revoked.
 func (a *Keeper) Restore(ctx context.Context, actor string, id trust.ID, now time.Time) error {
 	c := a.config
 	now = now.UTC()
+	if err := a.Clock().MaySign(); err != nil { // certificates issued until now stay revoked
+		return fmt.Errorf("cannot restore an identity: %w; use another replica", err)
+	}
 	if err := c.Log.Append(audit.Record{Event: audit.Admin, Actor: actor, SPIFFEID: id.String(),
 		Detail: "restore " + id.String()}); err != nil {
 		return err

@@ -66,7 +66,7 @@ func (a *Keeper) MakeSuccessors(ctx context.Context, rotation string) error {
 	}
 	r := a.stateOf(doc).Rotation
 	root, issuer, made, err := a.held.Successors(ctx, doc, r, Lifetimes{
-		KeyType: a.config.KeyType, Root: a.config.RootTTL, Issuer: a.config.IssuerTTL,
+		KeyType: a.config.KeyType, Root: a.config.RootTTL, Issuer: a.config.IssuerTTL, rootBackdate: a.rootBackdate(doc),
 	})
 	if err == nil {
 		err = a.addSuccessors(ctx, r, root, issuer)
@@ -79,6 +79,18 @@ func (a *Keeper) MakeSuccessors(ctx context.Context, rotation string) error {
 	}
 	a.making.Store(nil)
 	return err
+}
+
+// rootBackdate returns how far the clock may be ahead. A compromised root is replaced even then, and its successor must
+// be valid after a correction. The right time is not before the active root's creation.
+func (a *Keeper) rootBackdate(doc *Document) time.Duration {
+	ahead := a.Clock().Doubt().Ahead
+	if root, err := doc.Active(a.config.Domain, KindRoot); err == nil {
+		if cert, err := root.X509(); err == nil {
+			return min(ahead, time.Since(cert.NotBefore))
+		}
+	}
+	return ahead
 }
 
 // LacksSuccessor reports whether MakeSuccessors has something to do.

@@ -78,6 +78,7 @@ type Board struct {
 	listed  func(string) bool // see Keep; nil: not known yet
 	changed notify.Guarded    // notified at the next change of list or Err
 	read    time.Time         // when all notes were read last; zero: never
+	asked   time.Time         // when that read began
 	failing [2]error          // why the last write and the last read failed
 	since   time.Time         // when the first of these failed
 	loud    bool              // the failure was logged as an error
@@ -365,22 +366,24 @@ func (b *Board) Read(ctx context.Context) error {
 	b.mu.Lock()
 	b.news = false // what comes from here on may not be in the answer
 	b.mu.Unlock()
+	asked := time.Now()
 	all, err := b.config.Store.Notes(ctx)
 	if err == nil {
-		b.take(all)
+		b.take(all, asked)
 	}
 	b.result(ctx, 1, err)
 	return err
 }
 
-// take processes the notes read from the store.
-func (b *Board) take(all map[string][]byte) {
+// take processes the notes that the store was asked for at the given time.
+func (b *Board) take(all map[string][]byte, asked time.Time) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	now := time.Now()
-	// A note that has changed since a read a moment ago shows what its writer's clock says now.
-	prompt := now.Sub(b.read) <= 2*readEvery && !clock.Jumped(b.read, now)
-	b.read = now
+	// A note that has changed since a read a moment ago shows what its writer's clock says now. The start of that
+	// read counts, because this process may have been paused before it saw the answer.
+	prompt := now.Sub(b.asked) <= 2*readEvery && !clock.Jumped(b.asked, now)
+	b.read, b.asked = now, asked
 	b.remember(all[b.config.Replica])
 	anew := false
 	for name, raw := range all {

@@ -38,7 +38,10 @@ func (s *core) readStoreClock(ctx context.Context) {
 	if st, ok := s.store.(timedStore); ok {
 		ctx, cancel := context.WithTimeout(ctx, clockTimeout)
 		defer cancel()
-		if now, err := st.Time(ctx); err == nil {
+		asked := time.Now()
+		now, err := st.Time(ctx)
+		// An answer is stale if this process was paused or suspended while it waited.
+		if err == nil && time.Since(asked) <= clockTimeout && !clock.Jumped(asked, time.Now()) {
 			s.clock.Heard(clock.Store, now)
 		}
 	}

@@ -24,6 +24,7 @@ import (
 	"github.com/chancery-project/chancery/csr/client"
 	"github.com/chancery-project/chancery/internal/admin/status"
 	"github.com/chancery-project/chancery/internal/agent"
+	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/internal/clock/clocktest"
 	"github.com/chancery-project/chancery/internal/machine/rows"
 	"github.com/chancery-project/chancery/internal/server/stores"
@@ -231,36 +232,53 @@ func (m *clockMesh) recoversUnaided() {
 }
 
 func TestOneWrongClockAmongReplicas(t *testing.T) {
-	quick := [][]time.Duration{{8 * day}, {-2 * time.Hour}}
-	for wrong, role := range []string{"leader", "follower"} {
-		t.Run(role, func(t *testing.T) {
-			eachJump(t, quick[wrong], func(t *testing.T, jump time.Duration) {
-				m, other := startClockMesh(t, 2, true, rotatesRoots, nil), 1-wrong
-				issuers, blamed := m.ids(document.KindIssuer), fmt.Sprint("clock.wrong: clock of replica ca-", wrong)
-				m.clocks[wrong].Set(jump)
-				outvoted := func() error {
-					if err := m.readyAt(wrong)(); err == nil || !strings.Contains(err.Error(), "clock is wrong") ||
-						slices.Contains(m.leaders(), wrong) {
-						return fmt.Errorf("the leaders are %v, and the readiness is %v", m.leaders(), err)
-					}
-					return nil
-				}
-				for range 2 {
-					m.throughout(time.Now().Add(2*time.Minute), outvoted, m.readyAt(other), m.agentWorks,
-						m.agentHasCRLs, m.issues, m.signsJWTs)
-					m.blames(wrong, blamed)
-					m.blames(other, blamed)
-					m.restart(wrong) // it forgets that its clock has jumped
-				}
-				now := m.ids(document.KindIssuer)
-				if !slices.Equal(now, issuers) || !slices.Equal(m.leaders(), []int{other}) {
-					t.Errorf("the issuers were %v and are %v; the leaders are %v", issuers, now, m.leaders())
-				}
-				m.clocks[wrong].Set(0)
-				m.recoversUnaided()
+	for _, c := range []struct {
+		name            string
+		replicas, wrong int
+		quick           []time.Duration
+	}{
+		{"leader", 2, 0, []time.Duration{8 * day}},
+		{"follower", 2, 1, []time.Duration{-2 * time.Hour}},
+		{"leader of three", 3, 0, []time.Duration{-2 * time.Hour}},
+		{"follower of three", 3, 2, []time.Duration{8 * day}},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			eachJump(t, c.quick, func(t *testing.T, jump time.Duration) {
+				outvote(startClockMesh(t, c.replicas, true, rotatesRoots, nil), c.wrong, jump)
 			})
 		})
 	}
+}
+
+// outvote sets one replica's clock, and checks that the others go on without it until it is corrected.
+func outvote(m *clockMesh, wrong int, jump time.Duration) {
+	issuers, blamed := m.ids(document.KindIssuer), fmt.Sprint("clock.wrong: clock of replica ca-", wrong)
+	m.clocks[wrong].Set(jump)
+	holds := []func() error{func() error {
+		if err := m.readyAt(wrong)(); err == nil || !strings.Contains(err.Error(), "clock is wrong") ||
+			slices.Contains(m.leaders(), wrong) {
+			return fmt.Errorf("the leaders are %v, and the readiness is %v", m.leaders(), err)
+		}
+		return nil
+	}, m.agentWorks, m.agentHasCRLs, m.issues, m.signsJWTs}
+	for i := range m.servers {
+		if i != wrong {
+			holds = append(holds, m.readyAt(i))
+		}
+	}
+	for range 2 {
+		m.throughout(time.Now().Add(2*time.Minute), holds...)
+		for i := range m.servers {
+			m.blames(i, blamed)
+		}
+		m.restart(wrong) // it forgets that its clock has jumped
+	}
+	now, leaders := m.ids(document.KindIssuer), m.leaders()
+	if !slices.Equal(now, issuers) || len(leaders) != 1 || leaders[0] == wrong {
+		m.t.Errorf("the issuers were %v and are %v; the leaders are %v", issuers, now, leaders)
+	}
+	m.clocks[wrong].Set(0)
+	m.recoversUnaided()
 }
 
 func TestWrongClockOfASingleServer(t *testing.T) {
@@ -472,5 +490,52 @@ func TestJumpPrunesNothingEarly(t *testing.T) {
 		expect("02", true)
 		time.Sleep(7 * time.Minute)
 		expect("03", false)
+	})
+}
+
+// A compromised root is replaced whatever the clock shows, so its successor must be valid after the correction.
+func TestCompromiseDuringAJump(t *testing.T) {
+	t.Parallel()
+	for _, jump := range []time.Duration{2 * time.Hour, 2 * year} {
+		inBubble(t, func(t *testing.T) {
+			m := startClockMesh(t, 1, false, "", nil)
+			stolen := m.roots[0]
+			m.clocks[0].Set(jump)
+			m.within(recovery, m.readyAt(0))
+			m.clocks[0].Do(func() {
+				asked := rotationOf(document.KindRoot)
+				asked.Reason = document.ReasonCompromised
+				m.check(m.servers[0].rotation.Start(t.Context(), "admin", asked))
+			})
+			time.Sleep(2 * time.Minute)
+			if slices.Equal(m.ids(document.KindRoot), m.roots) {
+				t.Fatal("no root was created")
+			}
+			m.clocks[0].Set(0)
+			m.within(recovery, m.readyAt(0), m.agentWorks, m.issues)
+			m.within(3*time.Hour, func() error {
+				if time.Sleep(time.Minute); slices.Contains(m.ids(document.KindRoot), stolen) {
+					return errors.New("the compromised root is trusted in phase " + m.phase())
+				}
+				return nil
+			}, m.readyAt(0), m.agentWorks, m.agentHasCRLs, m.issues)
+		})
+	}
+}
+
+// lateStore tells a time that is old when the server sees it, as after a pause of the process.
+type lateStore struct{ *faultyStore }
+
+func (lateStore) Time(context.Context) (time.Time, error) {
+	defer time.Sleep(5 * time.Minute)
+	return time.Now().Round(0), nil
+}
+
+func TestPauseWhileReadingTheStoresClock(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		s := &core{store: lateStore{}, clock: clock.NewMonitor()}
+		if s.readStoreClock(t.Context()); s.clock.MayLead() != nil {
+			t.Error(s.clock.MayLead())
+		}
 	})
 }

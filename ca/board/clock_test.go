@@ -1,0 +1,46 @@
+package board
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/chancery-project/chancery/internal/clock"
+)
+
+// pausing is a store whose reader is paused once, after it has got the notes.
+type pausing struct {
+	*shop
+	pause func()
+}
+
+func (s *pausing) Notes(ctx context.Context) (map[string][]byte, error) {
+	all, err := s.shop.Notes(ctx)
+	if pause := s.pause; pause != nil {
+		s.pause = nil
+		pause()
+	}
+	return all, err
+}
+
+func TestPauseDuringAReadBlamesNoClock(t *testing.T) {
+	inYard(t, func(y *yard) {
+		a, b, st, m := y.open("a"), y.open("b"), &pausing{shop: y.shop}, clock.NewMonitor()
+		a.config.Store, a.config.Clock = st, m
+		check := func(err error) {
+			if err != nil {
+				t.Fatal(err)
+			}
+		}
+		check(b.Write(y.ctx))
+		check(a.Read(y.ctx))
+		st.pause = func() {
+			check(b.write(y.ctx, true)) // its last heartbeat
+			time.Sleep(5 * time.Minute)
+		}
+		for range 2 {
+			check(a.Read(y.ctx))
+			check(m.MayLead())
+		}
+	})
+}

@@ -1,0 +1,17 @@
+package house
+
+import (
+	"slices"
+	"testing"
+)
+
+// Importing clocktest patches time.Now, so only test files may do it.
+func TestFalseClocksAreForTests(t *testing.T) {
+	for _, p := range packages(t) {
+		if slices.Contains(p.Imports, module+"/internal/clock/clocktest") {
+			t.Errorf("%s imports clocktest outside its tests", p.dir())
+		}
+	}
+}
+
+func TestClocksPageNamesRealTests(t *testing.T) { namesRealTests(t, "clocks.md", 8) }

@@ -2586,7 +2586,10 @@ type CertificateRequest struct {
 	// Set by a node agent: the pod of its node that the certificate is for. spiffe_id must be that pod's identity.
 	PodUid string `protobuf:"bytes,5,opt,name=pod_uid,json=podUid,proto3" json:"pod_uid,omitempty"`
 	// Set by a machine's agent: the ID of the registration that the certificate is for.
-	Registration  string `protobuf:"bytes,6,opt,name=registration,proto3" json:"registration,omitempty"`
+	Registration string `protobuf:"bytes,6,opt,name=registration,proto3" json:"registration,omitempty"`
+	// The key types that the client can generate on request, such as "p256" and "mldsa65". If the issuer's SVIDs have one
+	// of them and csr has another, the server refuses with the reason "KEY_TYPE". Empty: the client keeps its key.
+	KeyTypes      []string `protobuf:"bytes,7,rep,name=key_types,json=keyTypes,proto3" json:"key_types,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2661,6 +2664,13 @@ func (x *CertificateRequest) GetRegistration() string {
 		return x.Registration
 	}
 	return ""
+}
+
+func (x *CertificateRequest) GetKeyTypes() []string {
+	if x != nil {
+		return x.KeyTypes
+	}
+	return nil
 }
 
 type IssueResponse struct {
@@ -2825,7 +2835,9 @@ type Refusal struct {
 	Reason  string `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`
 	Message string `protobuf:"bytes,3,opt,name=message,proto3" json:"message,omitempty"`
 	// Set where trying again later makes sense, with the time to wait.
-	RetryAfter    *durationpb.Duration `protobuf:"bytes,4,opt,name=retry_after,json=retryAfter,proto3" json:"retry_after,omitempty"`
+	RetryAfter *durationpb.Duration `protobuf:"bytes,4,opt,name=retry_after,json=retryAfter,proto3" json:"retry_after,omitempty"`
+	// With the reason "KEY_TYPE": the client should repeat the request at once, with a new key of this type.
+	KeyType       string `protobuf:"bytes,5,opt,name=key_type,json=keyType,proto3" json:"key_type,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2886,6 +2898,13 @@ func (x *Refusal) GetRetryAfter() *durationpb.Duration {
 		return x.RetryAfter
 	}
 	return nil
+}
+
+func (x *Refusal) GetKeyType() string {
+	if x != nil {
+		return x.KeyType
+	}
+	return ""
 }
 
 type Certificate struct {
@@ -9316,14 +9335,15 @@ const file_chancery_proto_rawDesc = "" +
 	"\x06effect\x18\b \x01(\tR\x06effect\"a\n" +
 	"\fIssueRequest\x12;\n" +
 	"\brequests\x18\x01 \x03(\v2\x1f.chancery.v1.CertificateRequestR\brequests\x12\x14\n" +
-	"\x05agent\x18\x02 \x01(\fR\x05agent\"\xfa\x01\n" +
+	"\x05agent\x18\x02 \x01(\fR\x05agent\"\x97\x02\n" +
 	"\x12CertificateRequest\x12\x10\n" +
 	"\x03csr\x18\x01 \x01(\fR\x03csr\x12\x1b\n" +
 	"\tspiffe_id\x18\x02 \x01(\tR\bspiffeId\x125\n" +
 	"\blifetime\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\blifetime\x12A\n" +
 	"\x0ereplaces_until\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\rreplacesUntil\x12\x17\n" +
 	"\apod_uid\x18\x05 \x01(\tR\x06podUid\x12\"\n" +
-	"\fregistration\x18\x06 \x01(\tR\fregistration\"\xcd\x01\n" +
+	"\fregistration\x18\x06 \x01(\tR\fregistration\x12\x1b\n" +
+	"\tkey_types\x18\a \x03(\tR\bkeyTypes\"\xcd\x01\n" +
 	"\rIssueResponse\x12-\n" +
 	"\aresults\x18\x01 \x03(\v2\x13.chancery.v1.ResultR\aresults\x12+\n" +
 	"\x06bundle\x18\x02 \x01(\v2\x13.chancery.v1.BundleR\x06bundle\x12 \n" +
@@ -9332,13 +9352,14 @@ const file_chancery_proto_rawDesc = "" +
 	"\x06Result\x12<\n" +
 	"\vcertificate\x18\x01 \x01(\v2\x18.chancery.v1.CertificateH\x00R\vcertificate\x120\n" +
 	"\arefusal\x18\x02 \x01(\v2\x14.chancery.v1.RefusalH\x00R\arefusalB\t\n" +
-	"\aoutcome\"\x8b\x01\n" +
+	"\aoutcome\"\xa6\x01\n" +
 	"\aRefusal\x12\x12\n" +
 	"\x04code\x18\x01 \x01(\rR\x04code\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x18\n" +
 	"\amessage\x18\x03 \x01(\tR\amessage\x12:\n" +
 	"\vretry_after\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\n" +
-	"retryAfter\"y\n" +
+	"retryAfter\x12\x19\n" +
+	"\bkey_type\x18\x05 \x01(\tR\akeyType\"y\n" +
 	"\vCertificate\x12\x1b\n" +
 	"\tspiffe_id\x18\x01 \x01(\tR\bspiffeId\x12\x14\n" +
 	"\x05chain\x18\x02 \x03(\fR\x05chain\x127\n" +

@@ -135,7 +135,7 @@ func intents(t *testing.T, path string) (n int) {
 
 // Every key type of issuer and of subject gives a certificate that verifies and passes zlint's RFC subset.
 func TestEveryKeyTypeVerifiesAndPassesZlint(t *testing.T) {
-	for _, issuing := range []KeyType{P256, P384, Ed25519, RSA, MLDSA65} {
+	for _, issuing := range []KeyType{P256, P384, Ed25519, RSA, MLDSA65, MLDSA87} {
 		t.Run("issuer "+string(issuing), func(t *testing.T) {
 			t.Parallel()
 			i, made, _ := newIssuer(t, CreateConfig{KeyType: issuing})

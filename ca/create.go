@@ -27,7 +27,7 @@ const (
 // CreateConfig configures Create.
 type CreateConfig struct {
 	Domain    trust.Domain
-	KeyType   KeyType       // of both keys; default p256. Below an mldsa65 root the issuer is p256
+	KeyType   KeyType       // of both keys; default p256. See IssuerType for ML-DSA
 	RootTTL   time.Duration // default 10 years
 	IssuerTTL time.Duration // default 7 days
 	LogID     uint32
@@ -131,10 +131,10 @@ func NewSelfIssuer(c SelfConfig) (*Issuer, error) {
 	}, nil
 }
 
-// IssuerType returns the key type for an issuer under a root. It is the root's type, except P-256 under ML-DSA: every
-// handshake carries the issuer's signature, and an ML-DSA signature has 3,309 bytes.
+// IssuerType returns the key type for an issuer under a root. It is the root's type, except P-256 under ML-DSA: with
+// classical SVIDs, an ML-DSA issuer would add over 5 kB to each chain. Issuers of ML-DSA SVIDs have their SVIDs' type.
 func IssuerType(root KeyType) KeyType {
-	if root == MLDSA65 {
+	if root.PostQuantum() {
 		return P256
 	}
 	return root

@@ -122,7 +122,7 @@ func TestPathLengthCountsFromTheWholeChain(t *testing.T) {
 // A CRL of ours has the very bytes that crypto/x509 gives for the same contents.
 func TestCRLIsWhatCryptoX509Writes(t *testing.T) {
 	now := time.Now().Add(-time.Second).UTC().Truncate(time.Second)
-	for _, kt := range []KeyType{P256, P384, Ed25519, RSA, MLDSA65} {
+	for _, kt := range []KeyType{P256, P384, Ed25519, RSA, MLDSA65, MLDSA87} {
 		_, made, _ := newIssuer(t, CreateConfig{KeyType: kt})
 		log, err := audit.Open(t.TempDir() + "/log")
 		if err != nil {
@@ -288,8 +288,8 @@ func handshake(t *testing.T, serverConfig *tls.Config, want trust.ID, client *tr
 	return errors.Join(err, <-done)
 }
 
-func TestMLDSAIsNotForLeaves(t *testing.T) {
-	if _, err := NewProfile("workload", ProfileConfig{KeyTypes: []string{"p256", "mldsa65"}}); err == nil || !strings.Contains(err.Error(), "for roots and issuers only") {
+func TestMLDSALeavesAreOptIn(t *testing.T) {
+	if _, err := NewProfile("workload", ProfileConfig{KeyTypes: []string{"p256", "mldsa65"}}); err == nil || !strings.Contains(err.Error(), "set `keys.svidType` and rotate the root") {
 		t.Errorf("a leaf profile took mldsa65: %v", err)
 	}
 	i, _, _ := newIssuer(t, CreateConfig{})

@@ -1,6 +1,7 @@
 package ca
 
 import (
+	"cmp"
 	"context"
 	"crypto"
 	"crypto/ecdsa"
@@ -62,6 +63,7 @@ type Issuer struct {
 	pathLen   int       // how many CAs may follow it; negative for no limit
 	logID     uint32
 	log       *audit.Log
+	svids     KeyType // see SVIDKeyType; empty for P256
 }
 
 // IssuerConfig configures NewIssuer.
@@ -72,6 +74,8 @@ type IssuerConfig struct {
 	Bundle *trust.Bundle       // the roots that verifiers have
 	LogID  uint32              // MinLogID to MaxLogID; the prefix of every serial
 	Log    *audit.Log
+	// SVIDKeyType is the ML-DSA type that the issuer certifies besides those of a profile. Empty for none.
+	SVIDKeyType KeyType
 }
 
 // NewIssuer checks the parts against each other: the key is the certificate's, the certificate may sign, the chain
@@ -82,6 +86,9 @@ func NewIssuer(c IssuerConfig) (*Issuer, error) {
 	}
 	if c.LogID < MinLogID || c.LogID > MaxLogID {
 		return nil, fmt.Errorf("log ID %d is not between %d and %d", c.LogID, MinLogID, MaxLogID)
+	}
+	if c.SVIDKeyType != "" && c.SVIDKeyType != P256 && !c.SVIDKeyType.PostQuantum() {
+		return nil, fmt.Errorf("SVID key type %q is not p256, mldsa65 or mldsa87", c.SVIDKeyType)
 	}
 	cert := c.Chain[0]
 	if !trust.SameKey(cert.PublicKey, c.Key.Public()) {
@@ -104,7 +111,7 @@ func NewIssuer(c IssuerConfig) (*Issuer, error) {
 		domain: c.Domain, name: cert.RawSubject, ski: pki.KeyID(cert), key: c.Key, algorithm: alg, cert: cert,
 		bundle: c.Bundle, path: path,
 		chain: path[:len(path)-1], notBefore: cert.NotBefore, notAfter: path[0].NotAfter, pathLen: -1, logID: c.LogID,
-		log: c.Log,
+		log: c.Log, svids: c.SVIDKeyType,
 	}
 	for above, x := range path {
 		if x.NotAfter.Before(i.notAfter) {
@@ -129,6 +136,10 @@ func (i *Issuer) Certificate() *x509.Certificate { return i.cert }
 
 // Bundle returns the roots that verify what the issuer signs.
 func (i *Issuer) Bundle() *trust.Bundle { return i.bundle }
+
+// SVIDKeyType returns the type of key that agents and servers generate for this issuer's certificates: P256, or an
+// ML-DSA type.
+func (i *Issuer) SVIDKeyType() KeyType { return cmp.Or(i.svids, P256) }
 
 // NotAfter returns the earliest expiry in the issuer's chain, root included.
 func (i *Issuer) NotAfter() time.Time { return i.notAfter }
@@ -302,7 +313,7 @@ func (i *Issuer) subject(c *lint.Contents, p *Profile, r *Request, spki []byte, 
 }
 
 func (i *Issuer) template(p *Profile, r *Request, kt KeyType, now time.Time) (*tbs.Template, error) {
-	if err := p.allows(r, kt); err != nil {
+	if err := p.allows(r, kt, i.svids); err != nil {
 		return nil, err
 	}
 	if r.CA == nil && r.ID.Domain() != i.domain {

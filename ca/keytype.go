@@ -16,15 +16,19 @@ import (
 // KeyType names a kind of key as profiles and configs do.
 type KeyType string
 
-// The key types. RSA covers every size from 2,048 to 8,192 bits. MLDSA65 is post-quantum (FIPS 204, RFC 9881) and only
-// for roots and issuers: Envoy 1.40 verifies those, but cannot use such a leaf in a handshake.
+// The key types. RSA covers every size from 2,048 to 8,192 bits. The ML-DSA types are post-quantum (FIPS 204,
+// RFC 9881). A leaf gets one only from an issuer whose SVIDKeyType it is.
 const (
 	P256    KeyType = "p256"
 	P384    KeyType = "p384"
 	Ed25519 KeyType = "ed25519"
 	RSA     KeyType = "rsa"
 	MLDSA65 KeyType = "mldsa65"
+	MLDSA87 KeyType = "mldsa87"
 )
+
+// PostQuantum reports whether t is an ML-DSA type.
+func (t KeyType) PostQuantum() bool { return t == MLDSA65 || t == MLDSA87 }
 
 const (
 	minRSABits = 2048
@@ -34,10 +38,10 @@ const (
 // ParseKeyType reads the name of a key type.
 func ParseKeyType(s string) (KeyType, error) {
 	switch t := KeyType(s); t {
-	case P256, P384, Ed25519, RSA, MLDSA65:
+	case P256, P384, Ed25519, RSA, MLDSA65, MLDSA87:
 		return t, nil
 	}
-	return "", fmt.Errorf("unknown key type %q; use p256, p384, ed25519, rsa or, for a root or issuer, mldsa65", s)
+	return "", fmt.Errorf("unknown key type %q; use p256, p384, ed25519, rsa, mldsa65 or mldsa87", s)
 }
 
 // TypeOf returns the type of a public key, or an error that says why such a key is never certified. That an ECDSA key
@@ -63,10 +67,13 @@ func TypeOf(pub crypto.PublicKey) (KeyType, error) {
 		}
 		return RSA, nil
 	case *mldsa.PublicKey:
-		if k.Parameters() != mldsa.MLDSA65() {
-			return "", fmt.Errorf("%s keys are not accepted; use ML-DSA-65", k.Parameters())
+		switch k.Parameters() {
+		case mldsa.MLDSA65():
+			return MLDSA65, nil
+		case mldsa.MLDSA87():
+			return MLDSA87, nil
 		}
-		return MLDSA65, nil
+		return "", fmt.Errorf("%s keys are not accepted; use ML-DSA-65 or ML-DSA-87", k.Parameters())
 	}
 	return "", fmt.Errorf("keys of type %T are not accepted; use ECDSA P-256 or P-384, Ed25519, or RSA", pub)
 }
@@ -85,6 +92,8 @@ func GenerateKey(t KeyType) (crypto.Signer, error) {
 		return rsa.GenerateKey(rand.Reader, minRSABits)
 	case MLDSA65:
 		return mldsa.GenerateKey(mldsa.MLDSA65())
+	case MLDSA87:
+		return mldsa.GenerateKey(mldsa.MLDSA87())
 	}
 	return nil, fmt.Errorf("unknown key type %q", t)
 }

@@ -41,7 +41,7 @@ type ProfileConfig struct {
 	// of its lifetime. Default: `1m`.
 	Backdate string `json:"backdate,omitempty"`
 	// KeyTypes lists the accepted types of the subject's key: `p256`, `p384`, `ed25519` and `rsa` (2048 to 8192 bits).
-	// Default: all four.
+	// Default: all four. ML-DSA keys are accepted besides these under a root with `keys.svidType`.
 	KeyTypes []string `json:"keyTypes,omitempty"`
 	// IDPaths lists patterns of the SPIFFE ID paths that may be issued. They are matched segment by segment, and a
 	// segment `*` matches any one segment. Default: `[/ns/*/sa/*]`, and any path for machines and registrations.
@@ -132,7 +132,7 @@ func issuerProfile(ttl time.Duration) *Profile { return signingProfile("issuer",
 func signingProfile(name string, ttl time.Duration) *Profile {
 	return &Profile{
 		name: name, defaultTTL: ttl, maxTTL: ttl, backdate: DefaultBackdate,
-		keyTypes: []KeyType{P256, P384, Ed25519, RSA, MLDSA65}, ca: true,
+		keyTypes: []KeyType{P256, P384, Ed25519, RSA, MLDSA65, MLDSA87}, ca: true,
 	}
 }
 
@@ -175,13 +175,14 @@ func Seconds(n int64) (time.Duration, error) {
 	return time.Duration(max(n, 0)) * time.Second, nil
 }
 
-// allows returns an ErrKey or ErrName error if the profile does not permit the request.
-func (p *Profile) allows(r *Request, kt KeyType) error {
+// allows returns an ErrKey or ErrName error if the profile does not permit the request. svids is the issuer's
+// SVIDKeyType.
+func (p *Profile) allows(r *Request, kt, svids KeyType) error {
 	if p.ca != (r.CA != nil) {
 		return fmt.Errorf("%w: profile %s cannot be used for this kind of certificate", ErrName, p.name)
 	}
-	if !slices.Contains(p.keyTypes, kt) {
-		return fmt.Errorf("%w: profile %s does not accept %s keys; it accepts %v", ErrKey, p.name, kt, p.keyTypes)
+	if accepted := p.keyTypesWith(svids); !slices.Contains(accepted, kt) {
+		return fmt.Errorf("%w: profile %s does not accept %s keys; it accepts %v", ErrKey, p.name, kt, accepted)
 	}
 	if p.ca {
 		return nil
@@ -204,6 +205,15 @@ func (p *Profile) allows(r *Request, kt KeyType) error {
 		return fmt.Errorf("%w: profile %s does not issue %d DNS names and IPs", ErrName, p.name, n)
 	}
 	return nil
+}
+
+// keyTypesWith returns the key types that the profile accepts under an issuer with this SVIDKeyType. ML-DSA depends on
+// the issuer and not on the config, because only a rotation has checked that peers accept it.
+func (p *Profile) keyTypesWith(svids KeyType) []KeyType {
+	if !svids.PostQuantum() || p.ca || p.dnsIdentity != "" {
+		return p.keyTypes
+	}
+	return append(slices.Clip(p.keyTypes), svids)
 }
 
 // AllowsPath reports whether the profile issues an ID of this path, whatever its trust domain.
@@ -276,10 +286,9 @@ func parseKeyTypes(in []string) ([]KeyType, error) {
 			return nil, err
 		}
 		switch {
-		case t == MLDSA65:
-			return nil, fmt.Errorf(
-				"%q is for roots and issuers only, because proxies cannot use such leaf certificates in a handshake; "+
-					"use p256, p384, ed25519 or rsa", s)
+		case t.PostQuantum():
+			return nil, fmt.Errorf("%q cannot be listed, because every peer must be ready for it first; "+
+				"set `keys.svidType` and rotate the root", s)
 		case slices.Contains(out, t):
 			return nil, fmt.Errorf("%q is listed twice", s)
 		}

@@ -177,9 +177,13 @@ func (b *batch) sign(ctx context.Context, n int, x *batchItem) {
 func (b *batch) progress() (answered int, overloaded bool) {
 	for _, x := range b.items {
 		own := x.limit == admission.NodeScope || x.limit == admission.IdentityScope && !b.isNodeAgent(b.caller)
-		if x.denial == nil || x.denial.Code != codes.ResourceExhausted || own {
+		switch {
+		case x.awaitsKey(): // the agent keeps its turn
+		case x.denial == nil || x.denial.Code != codes.ResourceExhausted || own:
 			answered++
+		default:
+			overloaded = true
 		}
 	}
-	return answered, answered < len(b.items)
+	return answered, overloaded
 }

@@ -67,6 +67,8 @@ type Denial struct {
 	Detail string
 
 	RetryAfter time.Duration // retry hint; 0 for none
+
+	keyType string // with ReasonKeyType, the type to use
 }
 
 // Error returns the reason and the detail.
@@ -101,6 +103,7 @@ const (
 	ReasonSVIDTainted = "SVID_ISSUER_TAINTED" // the client certificate chains through a tainted key; use a token
 	ReasonCSR         = "CSR_INVALID"         // does not parse, bad signature, key refused, too large
 	ReasonCSRNames    = "CSR_NAMES"           // names in the CSR differ from the identity
+	ReasonKeyType     = "KEY_TYPE"            // the client is to repeat the request with another type of key
 	ReasonLifetime    = "LIFETIME_INVALID"    // requested lifetime overflows
 	ReasonBusy        = "BUSY"                // admission control
 	ReasonNotReady    = "NOT_READY"           // no issuer, audit log not writable, or a dependency is down

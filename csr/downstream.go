@@ -18,7 +18,7 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// maxIssuerCSR limits a CSR in DER. One with an ML-DSA-65 key is under 6 kB.
+// maxIssuerCSR limits a CSR in DER. One with an ML-DSA-87 key is under 8 kB.
 const maxIssuerCSR = 16 << 10
 
 // DownstreamGrant limits the issuer certificates of one downstream CA.

@@ -214,6 +214,7 @@ type certRequest struct {
 	agent    []byte          // ID of the consumer table that will track the certificate; empty for a client without one
 	pod      string          // UID of the pod that a node agent requests it for
 	linkerd  *linkerdRequest // replaces csr
+	keyTypes []string        // that the client can generate on request
 
 	registration string // ID of the registration that a machine requests it for
 }
@@ -269,6 +270,9 @@ func (s *Service) authorize(ctx context.Context, call *IssuerCall, c caller, a c
 		d = checkPossession(l.csr)
 	} else {
 		o.request.PublicKey, d = parseCSR(a.csr, id, func(name string) bool { return call.Says(name, id, s.aliases) })
+		if d == nil {
+			d = checkKeyType(o.by.Issuer(), o.request.PublicKey, a.keyTypes)
+		}
 		if d == nil {
 			d = s.addNames(c, &o)
 		}

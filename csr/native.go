@@ -128,13 +128,16 @@ func (s *Service) issueBatch(ctx context.Context, read func(proto.Message) error
 	begun := time.Now()
 	b := s.runBatch(ctx, call, c, r)
 	for i, one := range r.GetRequests() {
+		resp.Results = append(resp.Results, b.result(b.items[i]))
+		if b.items[i].awaitsKey() {
+			continue
+		}
 		d := b.items[i].denial
 		s.metrics.observe(apiNative, c.Method, outcome(d), time.Since(begun))
 		if d != nil {
 			c.forPod = one.GetPodUid()
 			s.denied(c, one.GetSpiffeId(), d)
 		}
-		resp.Results = append(resp.Results, b.result(b.items[i]))
 	}
 	return resp, nil
 }
@@ -146,7 +149,7 @@ func (s *Service) runBatch(ctx context.Context, call *IssuerCall, c caller, r *c
 	for _, one := range r.GetRequests() {
 		x := &batchItem{ends: c.svidEnds, request: certRequest{
 			csr: one.GetCsr(), identity: one.GetSpiffeId(), api: apiNative, agent: r.GetAgent(), pod: one.GetPodUid(),
-			registration: one.GetRegistration(),
+			registration: one.GetRegistration(), keyTypes: one.GetKeyTypes(),
 		}}
 		if t := one.GetReplacesUntil(); t != nil { // the connection may present an older SVID, or none
 			x.ends = t.AsTime()
@@ -171,7 +174,9 @@ func (s *Service) refuse(c caller, d *Denial, start time.Time) error {
 
 func (b *batch) result(x *batchItem) *chanceryv1.Result {
 	if d := x.denial; d != nil {
-		refusal := &chanceryv1.Refusal{Code: uint32(d.Code), Reason: d.Reason, Message: d.message(b.caller)}
+		refusal := &chanceryv1.Refusal{
+			Code: uint32(d.Code), Reason: d.Reason, Message: d.message(b.caller), KeyType: d.keyType,
+		}
 		// With a hint, released agents would keep a compromised SVID for another minute.
 		if d.RetryAfter > 0 && !b.reissue {
 			refusal.RetryAfter = durationpb.New(d.RetryAfter)

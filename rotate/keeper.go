@@ -1,11 +1,9 @@
 package rotate
 
 import (
+	"cmp"
 	"context"
 	"crypto"
-	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
 	"crypto/x509"
 	"errors"
 	"fmt"
@@ -14,6 +12,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/internal/notify"
 	"github.com/chancery-project/chancery/internal/pki"
 	"github.com/chancery-project/chancery/trust"
@@ -58,14 +57,17 @@ type KeeperConfig struct {
 	ID trust.ID
 	// Issue requests a certificate for the key. Its context has a deadline. An error with a method RetryAfter()
 	// time.Duration postpones the next attempt by that long, but for less if that exceeds a minute or the SVID is close
-	// to expiry.
+	// to expiry. An error with a method KeyType() string that names another of KeyTypes is retried at once with such a
+	// key, which later renewals use too.
 	Issue  func(ctx context.Context, key crypto.Signer) (Issued, error)
 	Logger *slog.Logger
 	// Observe receives the outcome of each attempt, for metrics. May be nil.
 	Observe func(error)
+	// KeyType is the type of the first key, unless an SVID is restored. It is one of KeyTypes; the default is P-256.
+	KeyType ca.KeyType
 }
 
-// Keeper holds an SVID and renews it, each time with a new P-256 key. It renews at a random point around half of the
+// Keeper holds an SVID and renews it, each time with a new key. It renews at a random point around half of the
 // lifetime, so that a fleet does not renew in step.
 type Keeper struct {
 	config KeeperConfig
@@ -75,6 +77,7 @@ type Keeper struct {
 
 	retry   chan time.Duration // a pending request from Retry
 	failing bool               // the last attempt failed without a RetryAfter; used only by Run
+	keyType ca.KeyType         // of the next key; used only by Restore and Run
 
 	mu              sync.Mutex // guards the fields below, which change together
 	current         *trust.Identity
@@ -89,7 +92,7 @@ type Keeper struct {
 // NewKeeper returns a keeper without an SVID. Run fetches the first.
 func NewKeeper(c KeeperConfig) *Keeper {
 	return &Keeper{
-		config: c, revoked: make(chan struct{}, 1),
+		config: c, revoked: make(chan struct{}, 1), keyType: cmp.Or(c.KeyType, ca.P256),
 		renewSoon: make(chan time.Duration, 1), retry: make(chan time.Duration, 1),
 	}
 }
@@ -152,6 +155,9 @@ func (k *Keeper) Restore(got Issued, key crypto.Signer, received time.Time) erro
 	if received.Before(id.ReceivedAt) {
 		id.ReceivedAt = received
 	}
+	if t, _ := ca.TypeOf(key.Public()); t.PostQuantum() {
+		k.keyType = t
+	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.adopted, k.rootsGeneration = got.Bundle, got.Bundle.Generation()
@@ -196,7 +202,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 		tries = Tries{}
 		at := renewAt(next.ReceivedAt, next.NotAfter(), synced, mrand.Float64())
 		k.config.Logger.Info("identity renewed", "spiffe_id", k.config.ID.String(), "serial", next.Serial(),
-			"not_after", next.NotAfter().UTC(), "renew_at", at.UTC().Truncate(time.Second))
+			"not_after", next.NotAfter().UTC(), "renew_at", at.UTC().Truncate(time.Second), "key_type", k.keyType)
 		leaf := next.Leaf()
 		rest := min(leaf.NotAfter.Sub(leaf.NotBefore)/restDivisor, maxRest)
 		synced = k.sleep(ctx, rest, leaf.NotBefore, at)
@@ -209,11 +215,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 func (k *Keeper) renew(ctx context.Context) (*trust.Identity, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		return nil, fmt.Errorf("generating key: %w", err)
-	}
-	got, err := k.config.Issue(ctx, key)
+	got, key, err := k.issue(ctx)
 	if err != nil {
 		return nil, err
 	}

@@ -50,6 +50,7 @@ type Log struct {
 type batch struct {
 	lines   []byte
 	copies  []Record      // of the lines, for the mirror; empty without one
+	certs   int           // bytes of the certificates in copies
 	urgent  chan struct{} // closed once a caller waits for the commit
 	waiters int           // urgent is closed by the first
 	done    chan struct{} // closed after the commit
@@ -72,7 +73,8 @@ const (
 // maxSpare bounds the memory that an idle log holds on to.
 const maxSpare = 64 << 10
 
-// maxPending bounds the memory of lines that wait for a slow disk.
+// maxPending bounds the memory of the lines and certificates that wait for a slow disk. It keeps a batch within one
+// write of the issuance log, also with ML-DSA certificates, which are 20 times as large as their lines.
 const maxPending = 16 << 20
 
 // Open opens or creates the log at path with mode 0600. It terminates a line that a crash truncated, so that only that
@@ -141,8 +143,8 @@ func (l *Log) add(records []Record, urgent bool) (*batch, error) {
 			return nil, err
 		}
 	}
-	if len(l.pending.lines) > maxPending {
-		return nil, fmt.Errorf("audit log %s: write queue is full (%d bytes)", l.path, len(l.pending.lines))
+	if size := len(l.pending.lines) + l.pending.certs; size > maxPending {
+		return nil, fmt.Errorf("audit log %s: write queue is full (%d bytes)", l.path, size)
 	}
 	b := l.pending
 	for i := range records {
@@ -150,6 +152,9 @@ func (l *Log) add(records []Record, urgent bool) (*batch, error) {
 	}
 	if l.mirror != nil {
 		b.copies = append(b.copies, records...)
+		for i := range records {
+			b.certs += len(records[i].Certificate)
+		}
 	}
 	if urgent {
 		if b.waiters++; b.waiters == 1 {

@@ -1,6 +1,7 @@
 package authority
 
 import (
+	"cmp"
 	"context"
 	"crypto"
 	"crypto/x509"
@@ -90,9 +91,17 @@ func (h *Issuers) Is(i *ca.Issuer, doc *document.Document, x *document.Authority
 	if len(chain) > 1 && slices.ContainsFunc(i.Chain(), unlisted) {
 		return false
 	}
+	if i.SVIDKeyType() != h.svidKeyType(doc, x) {
+		return false
+	}
 	bundle, err := doc.Bundle(h.config.Domain)
 	return err == nil && x.DomainOf(bundle.Domain()) == i.Domain() && bundle.SameRoots(i.Bundle()) &&
 		bundle.Generation() == i.Bundle().Generation()
+}
+
+// svidKeyType returns the key type of the SVIDs under an authority.
+func (h *Issuers) svidKeyType(d *document.Document, x *document.Authority) ca.KeyType {
+	return cmp.Or(ca.KeyType(d.Of(h.config.Domain).SVIDKeyType(x)), ca.P256)
 }
 
 // Check lints sample certificates of an issuer under each profile. It runs before the issuer is stored, so that the
@@ -139,6 +148,7 @@ func (h *Issuers) Open(ctx context.Context, d *document.Document, x *document.Au
 	}
 	issuer, err := ca.NewIssuer(ca.IssuerConfig{
 		Domain: x.DomainOf(bundle.Domain()), Key: key, Chain: chain, Bundle: bundle, LogID: c.LogID(), Log: c.Log,
+		SVIDKeyType: h.svidKeyType(d, x),
 	})
 	return KeyedIssuer{issuer, key}, err
 }

@@ -72,8 +72,8 @@ type StepConfig struct {
 
 // KeyConfig is the source of a key. Exactly one field must be set.
 type KeyConfig struct {
-	// Generate is the type of a new key: p256, p384, ed25519, rsa or mldsa65. The key is written with mode 0600 and
-	// never printed. Default none.
+	// Generate is the type of a new key: p256, p384, ed25519, rsa, mldsa65 or mldsa87. The key is written with mode
+	// 0600 and never printed. Default none.
 	Generate string `json:"generate,omitempty"`
 	// File is an existing private key in PEM, with mode 0600. Default none.
 	File string `json:"file,omitempty"`

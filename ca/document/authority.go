@@ -33,6 +33,9 @@ type Authority struct {
 	Root    string     `json:"root,omitempty"`    // ID of the root above an issuer; see RootID
 	Tainted *time.Time `json:"tainted,omitempty"` // when its key was declared compromised
 	Domain  string     `json:"domain,omitempty"`  // its trust domain, if not the current one; see DomainState
+	// SVIDKeyType is the ML-DSA type of the issuers and SVIDs under a root, or empty. It never changes once the root has
+	// been distributed.
+	SVIDKeyType string `json:"svidKeyType,omitempty"`
 }
 
 // AuthorityKind distinguishes roots from issuers.

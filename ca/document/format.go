@@ -24,17 +24,20 @@ const (
 	// FollowedFormat adds SPIRE's bundle, the names and lifetimes of registrations, and last-seen times.
 	FollowedFormat = 8
 	MaxTTLFormat   = 9 // adds the lifetimes of replicas' certificates; see LastExpiry
+	// SuccessorFormat adds ML-DSA SVIDs, and CAs that sign with ML-DSA-87.
+	SuccessorFormat = 10
 )
 
 // formatAdds tells users what needs each format.
 var formatAdds = [...]string{
-	legacyFormat:   "rotations",
-	Format:         "a trust domain migration or a federated bundle",
-	MaxFormat:      "machines, join tokens, registrations or JWT keys",
-	DeadlineFormat: "the deadline of a rotation in progress",
-	RowsFormat:     "machines and registrations in rows",
-	FollowedFormat: "SPIRE's bundle, names or lifetimes of registrations, or last-seen times of machines",
-	MaxTTLFormat:   "the longest certificate lifetime of each server",
+	legacyFormat:    "rotations",
+	Format:          "a trust domain migration or a federated bundle",
+	MaxFormat:       "machines, join tokens, registrations or JWT keys",
+	DeadlineFormat:  "the deadline of a rotation in progress",
+	RowsFormat:      "machines and registrations in rows",
+	FollowedFormat:  "SPIRE's bundle, names or lifetimes of registrations, or last-seen times of machines",
+	MaxTTLFormat:    "the longest certificate lifetime of each server",
+	SuccessorFormat: "a root with ML-DSA SVIDs, or an ML-DSA-87 key",
 }
 
 // releases lists the newest format that each earlier release reads, in order.
@@ -48,6 +51,9 @@ func NewestFormat() int { return len(formatAdds) - 1 }
 
 // Needs returns the lowest format that can express the document.
 func (d *Document) Needs() int {
+	if d.hasPostQuantum() {
+		return SuccessorFormat
+	}
 	if d.hasMaxTTLs() {
 		return MaxTTLFormat
 	}

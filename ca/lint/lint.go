@@ -121,6 +121,7 @@ var Lints = []Lint{
 		}
 		return nil
 	}},
+	{"mldsa_key", "RFC 9881 4, 5", checkMLDSAKey},
 	{"version_3", "RFC 5280 4.1.2.1", func(s *Subject) error {
 		if s.Version != 3 {
 			return fmt.Errorf("version is %d", s.Version)

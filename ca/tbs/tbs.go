@@ -82,8 +82,11 @@ func AlgorithmOf(pub crypto.PublicKey) (Algorithm, error) {
 		id.Algorithm, hash = asn1.ObjectIdentifier{1, 2, 840, 113549, 1, 1, 11}, crypto.SHA256
 		id.Parameters = asn1.NullRawValue
 	case *mldsa.PublicKey: // RFC 9881: no parameters, and the message itself is signed, not a hash of it
-		if k.Parameters() == mldsa.MLDSA65() {
+		switch k.Parameters() {
+		case mldsa.MLDSA65():
 			id.Algorithm = asn1.ObjectIdentifier{2, 16, 840, 1, 101, 3, 4, 3, 18}
+		case mldsa.MLDSA87():
+			id.Algorithm = asn1.ObjectIdentifier{2, 16, 840, 1, 101, 3, 4, 3, 19}
 		}
 	}
 	if id.Algorithm == nil {

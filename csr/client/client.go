@@ -43,6 +43,10 @@ const bufferSize = 4 << 10
 // the work of a server with thousands of agents.
 const window = 256 << 10
 
+// maxIssueResponse has room for the bundle, plain and signed, and a full batch of chains of eight ML-DSA-87
+// certificates.
+const maxIssueResponse = 2*trust.MaxSignedBundle + maxGathered*(64<<10)
+
 // Config names the servers and the client's credentials.
 type Config struct {
 	Servers  []string                                  // host:port each; resolved for each call
@@ -64,6 +68,10 @@ type Config struct {
 	Agent    []byte                                    // 16-byte ID of the consumer table; nil = none
 	RootsAt  string                                    // names the source of Roots in messages
 	Resolver *net.Resolver                             // resolves Servers; nil = net.DefaultResolver
+
+	// KeyTypes are the types of key that the caller generates when a refusal names one; see Refused.KeyType. If it is
+	// empty, the server certifies the caller's key or refuses it.
+	KeyTypes []string
 
 	// Dial connects to a server's IP address and port, unless a proxy is used. nil = TCP.
 	Dial func(ctx context.Context, address string) (net.Conn, error)
@@ -119,7 +127,19 @@ type Refused struct {
 	Reason  string
 	Message string
 	After   time.Duration // retry hint; 0 = none
+
+	keyType string
 }
+
+// KeyType returns the type of key with which the request may succeed at once, or "".
+func (r *Refused) KeyType() string {
+	if r.Reason == reasonCSR { // servers before 0.4.0 reject ML-DSA keys, and do not name a type
+		return "p256"
+	}
+	return r.keyType
+}
+
+const reasonCSR = "CSR_INVALID"
 
 // Error implements error.
 func (r *Refused) Error() string {
@@ -207,7 +227,7 @@ func (c *Client) request(id trust.ID, key crypto.Signer) (*chanceryv1.Certificat
 	if err != nil {
 		return nil, fmt.Errorf("creating CSR: %w", err)
 	}
-	req := &chanceryv1.CertificateRequest{Csr: der, SpiffeId: id.String()}
+	req := &chanceryv1.CertificateRequest{Csr: der, SpiffeId: id.String(), KeyTypes: c.config.KeyTypes}
 	if c.config.TTL > 0 {
 		req.Lifetime = durationpb.New(c.config.TTL)
 	}
@@ -227,7 +247,7 @@ func (c *Client) send(
 	ctx, cancel := t.answer(ctx)
 	defer cancel()
 	known := c.seen()
-	resp, err := chanceryv1.NewIssuanceClient(conn).Issue(ctx, r)
+	resp, err := chanceryv1.NewIssuanceClient(conn).Issue(ctx, r, grpc.MaxCallRecvMsgSize(maxIssueResponse))
 	if err != nil {
 		return nil, refusedBy(err)
 	}
@@ -243,7 +263,7 @@ func (c *Client) read(resp *chanceryv1.IssueResponse, i int) ([]*x509.Certificat
 	result := resp.GetResults()[i]
 	if r := result.GetRefusal(); r != nil {
 		return nil, nil, &Refused{codes.Code(r.GetCode()), r.GetReason(), r.GetMessage(),
-			r.GetRetryAfter().AsDuration()}
+			r.GetRetryAfter().AsDuration(), r.GetKeyType()}
 	}
 	chain, err := ParseCertificates(result.GetCertificate().GetChain())
 	if err != nil {

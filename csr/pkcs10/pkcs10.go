@@ -193,8 +193,8 @@ func (r *Request) CheckSignature() error {
 	return x.CheckSignature()
 }
 
-// algorithms are the usual ones by their AlgorithmIdentifier in DER: RFC 5758 section 3.2, RFC 8410 section 3, and RFC 4055
-// section 5 with its NULL.
+// algorithms are the usual ones by their AlgorithmIdentifier in DER: RFC 5758 section 3.2, RFC 8410 section 3,
+// RFC 4055 section 5 with its NULL, and RFC 9881 section 2.
 var algorithms = map[string]x509.SignatureAlgorithm{
 	ecdsaWith(2):                   x509.ECDSAWithSHA256,
 	ecdsaWith(3):                   x509.ECDSAWithSHA384,
@@ -203,6 +203,13 @@ var algorithms = map[string]x509.SignatureAlgorithm{
 	rsaWith(11):                    x509.SHA256WithRSA,
 	rsaWith(12):                    x509.SHA384WithRSA,
 	rsaWith(13):                    x509.SHA512WithRSA,
+	mldsaWith(17):                  x509.MLDSA44, // so that the caller can say which keys it accepts
+	mldsaWith(18):                  x509.MLDSA65,
+	mldsaWith(19):                  x509.MLDSA87,
+}
+
+func mldsaWith(last byte) string {
+	return "\x30\x0b\x06\x09\x60\x86\x48\x01\x65\x03\x04\x03" + string(rune(last))
 }
 
 func ecdsaWith(last byte) string {

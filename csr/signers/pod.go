@@ -16,7 +16,7 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// maxCSR bounds a CSR in DER: an RSA-8192 request with a 2,048-byte ID has under 5 kB.
+// maxCSR bounds a CSR in DER: an ML-DSA-87 request with a 2,048-byte ID has under 10 kB.
 const maxCSR = 16 << 10
 
 // Pod is a PodCertificateRequest. The API server has verified that the requesting node runs the pod.

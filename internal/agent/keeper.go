@@ -71,7 +71,7 @@ func NewKeeper(c KeeperConfig) *Keeper {
 		id, _ := k.Current()
 		return id
 	}
-	c.Client.Logger = c.Logger
+	c.Client.Logger, c.Client.KeyTypes = c.Logger, rotate.KeyTypes()
 	k.client = client.New(c.Client)
 	k.jwt = c.jwtSource(context.Background(), jwtsvid.Identity{ID: c.Client.ID}, k.client, c.Logger)
 	k.Keeper = rotate.NewKeeper(rotate.KeeperConfig{

@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/csr/client"
 	"github.com/chancery-project/chancery/internal/agent/jwtsvid"
 	"github.com/chancery-project/chancery/internal/notify"
@@ -33,6 +34,7 @@ type pool struct {
 
 	workers sync.WaitGroup // the goroutines of all members
 	changed notify.Signal  // a member or an SVID changed
+	keyType atomic.Value   // the ca.KeyType of the last SVID, which saves a new member a request
 
 	mu       sync.Mutex    // guards the rest, and the embedding mode's members
 	bundle   *trust.Bundle // the latest from Sync or the cache
@@ -74,7 +76,7 @@ type memberConfig struct {
 // connect creates the client. The caller has finished p.config.Client.
 func (p *pool) connect() {
 	c := p.config.Client
-	c.Agent, c.Logger = p.config.Table.ID(), p.config.Logger
+	c.Agent, c.Logger, c.KeyTypes = p.config.Table.ID(), p.config.Logger, rotate.KeyTypes()
 	p.client = client.New(c)
 }
 
@@ -82,14 +84,18 @@ func (p *pool) connect() {
 func (p *pool) start(ctx context.Context, c memberConfig) *poolMember {
 	m := &poolMember{Keeper: unconnectedKeeper(p.config), kind: c.kind, name: c.name}
 	m.logger = m.logger.With(c.kind, c.name)
+	keyType, _ := p.keyType.Load().(ca.KeyType)
 	m.Keeper.Keeper = rotate.NewKeeper(rotate.KeeperConfig{
-		ID: c.id, Logger: m.logger,
+		ID: c.id, Logger: m.logger, KeyType: keyType,
 		Issue: func(ctx context.Context, key crypto.Signer) (rotate.Issued, error) {
 			var replaces time.Time
 			if old := m.identity(); old != nil {
 				replaces = old.NotAfter()
 			}
 			chain, bundle, err := c.issue(ctx, key, replaces)
+			if t, _ := ca.TypeOf(key.Public()); err == nil {
+				p.keyType.Store(t)
+			}
 			return rotate.Issued{Chain: chain, Bundle: bundle}, err
 		},
 		Observe: func(err error) {

@@ -20,8 +20,17 @@ func (s *core) issueOwn(ctx context.Context, key crypto.Signer) (rotate.Issued, 
 	if err != nil {
 		return rotate.Issued{}, err
 	}
+	if have, _ := ca.TypeOf(key.Public()); have != issuer.SVIDKeyType() {
+		return rotate.Issued{}, wrongKeyType(issuer.SVIDKeyType())
+	}
 	return s.issueOwnBy(ctx, issuer, key)
 }
+
+// wrongKeyType makes the keeper of the server's certificate generate a key of this type.
+type wrongKeyType ca.KeyType
+
+func (t wrongKeyType) Error() string   { return "the issuer needs a key of type " + string(t) }
+func (t wrongKeyType) KeyType() string { return string(t) }
 
 func (s *core) issueOwnBy(ctx context.Context, issuer *ca.Issuer, key crypto.Signer) (rotate.Issued, error) {
 	token, err := issuer.Prepare(ca.ServerProfile(), ca.Request{
@@ -121,7 +130,7 @@ func (s *Server) issueOutgoing() (*trust.Identity, error) {
 
 // issueIdentity issues a further certificate for the server, with a key of its own.
 func (s *Server) issueIdentity(ctx context.Context, issuer *ca.Issuer) (*trust.Identity, error) {
-	key, err := ca.GenerateKey(ca.P256)
+	key, err := ca.GenerateKey(issuer.SVIDKeyType())
 	if err != nil {
 		return nil, err
 	}

@@ -38,7 +38,15 @@ func expectAcknowledgments(ctx context.Context, sub *subscription) *acknowledgme
 	if sub.api != APIX509SVID || !optedIn || sub.peer.For != "" { // the Broker API has no receipts
 		return nil
 	}
+	recordDirectory(ctx, sub)
 	return &acknowledgments{sub: sub, inUse: consumers.Observed{Contexts: map[string]uint64{sub.api: 0}}}
+}
+
+// recordDirectory tells the consumer table where a client writes its files, if the call names a directory.
+func recordDirectory(ctx context.Context, sub *subscription) {
+	if d, ok := delivery.DirectoryOf(ctx); ok && sub.consumer != nil {
+		sub.consumer.WritesTo(d)
+	}
 }
 
 // attach adds a new receipt, the CA's trust domains and its roots' CRLs to a response, and the issuers' CRLs that
@@ -86,7 +94,7 @@ func (a *acknowledgments) delivered(o consumers.Observed) {
 }
 
 // answer records an ACK, or a NACK if failure is set. It returns false if a newer response has been sent.
-func (a *acknowledgments) answer(receipt, failure string) bool {
+func (a *acknowledgments) answer(ctx context.Context, receipt, failure string) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if receipt != a.receipt {
@@ -97,7 +105,11 @@ func (a *acknowledgments) answer(receipt, failure string) bool {
 			"uid", a.sub.peer.UID, "pid", a.sub.peer.PID, "reason", failure)
 	}
 	a.accepted, a.rejected = failure == "", failure
+	recordDirectory(ctx, a.sub)
 	a.report()
+	if a.accepted && a.sub.consumer != nil {
+		a.sub.consumer.Wrote()
+	}
 	return true
 }
 
@@ -131,7 +143,7 @@ func (s *deliveryService) Acknowledge(
 	a, known := found.(*acknowledgments)
 	p, ok := socket.PeerOf(ctx)
 	if !known || !ok || consumers.ProcessOf(p) != consumers.ProcessOf(a.sub.peer) ||
-		!a.answer(r.GetReceipt(), text.Clip(r.GetError(), maxNACKBytes)) {
+		!a.answer(ctx, r.GetReceipt(), text.Clip(r.GetError(), maxNACKBytes)) {
 		return nil, status.Error(codes.NotFound, "the receipt is not that of the caller's latest response")
 	}
 	return &delivery.AcknowledgeResponse{}, nil

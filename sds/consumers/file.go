@@ -48,6 +48,7 @@ func Open(c Config) (*Table, error) {
 		err = t.load(data)
 	}
 	if err == nil {
+		t.loadWriters()
 		t.prune(t.now())
 		return t, nil
 	}
@@ -146,11 +147,14 @@ func (t *Table) write() {
 		b := t.next
 		t.next = nil
 		data, written, err := t.encode()
-		wasDirty := t.dirty
+		writers, wasDirty := t.encodeWriters(), t.dirty
 		t.dirty = false
 		t.mu.Unlock()
 		if err == nil {
 			err = durable.Replace(t.file, data, 0o600)
+		}
+		if err == nil {
+			t.saveWriters(writers)
 		}
 		t.mu.Lock()
 		if err != nil { // unsaved SVIDs were not served, but stay in the table to be safe

@@ -8,7 +8,12 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/chancery-project/chancery/internal/text"
 )
+
+// maxDescription is the longest name of a consumer that servers accept.
+const maxDescription = 200
 
 // row is the stored record of one consumer.
 type row struct {
@@ -27,6 +32,8 @@ type row struct {
 	SVIDs    []handed    `json:"svids"` // in the order served
 	Contexts []trusts    `json:"contexts,omitempty"`
 	Rejected []rejection `json:"rejected,omitempty"`
+
+	dir directory // zero unless the process writes files
 }
 
 // rejection is a NACK, with the consumer's error message, that no later ACK has superseded.
@@ -139,11 +146,18 @@ func (r *row) name() string {
 	if r.For != "" {
 		return fmt.Sprintf("%s, broker pid %d", r.For, r.PID)
 	}
+	if r.Pod != "" && r.dir.Path != "" {
+		return text.Clip(fmt.Sprintf("pod %s, pid %d, files in %s", r.Pod, r.PID, r.dir.Path), maxDescription)
+	}
 	if r.Pod != "" {
 		return fmt.Sprintf("pod %s, pid %d", r.Pod, r.PID)
 	}
 	var b strings.Builder
-	b.WriteString(r.API)
+	if r.dir.Path != "" {
+		b.WriteString("files in " + r.dir.Path)
+	} else {
+		b.WriteString(r.API)
+	}
 	if r.Node != "" {
 		fmt.Fprintf(&b, " %s", r.Node)
 	}

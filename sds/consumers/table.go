@@ -103,6 +103,8 @@ type Table struct {
 	saved   time.Time             // when the file was last written
 	next    *batch                // the pending write; nil if none
 	writing bool                  // a write is in progress
+
+	savedWriters []byte // see saveWriters
 }
 
 // consumer is a row and its open streams.
@@ -110,6 +112,8 @@ type consumer struct {
 	row
 	streams map[*Stream]struct{}
 	joined  time.Time // when its first stream opened
+
+	replaced time.Time // when another writer last wrote its directory; see Wrote
 }
 
 // Stream is one stream of a consumer.
@@ -415,6 +419,10 @@ func (s *Stream) Leave() {
 		if x := &c.Rejected[i]; x.stray.IsZero() && !c.knows(x.Name) {
 			x.stray = now
 		}
+	}
+	if len(c.streams) == 0 && c.wasReplaced() {
+		c.SVIDs, t.dirty = nil, true
+		t.tell()
 	}
 	if len(c.streams) == 0 && len(c.SVIDs) == 0 {
 		delete(t.live, c.process())

@@ -105,7 +105,7 @@ func (f *flags) connect(ctx context.Context) (*workloadapi.Client, string, error
 		return nil, "", err
 	}
 	client, err := workloadapi.New(ctx, workloadapi.WithAddr(addr),
-		workloadapi.WithDialOptions(grpc.WithConnectParams(reconnect),
+		workloadapi.WithDialOptions(grpc.WithConnectParams(reconnect), grpc.WithChainUnaryInterceptor(f.declareDirectory),
 			grpc.WithChainStreamInterceptor(f.declareKeyUse, f.latest.intercept)))
 	if err != nil {
 		return nil, "", fmt.Errorf("%s: invalid agent address %q (example: unix:///run/chancery/agent.sock): %w",
@@ -122,7 +122,7 @@ func (f *flags) declareKeyUse(ctx context.Context, desc *grpc.StreamDesc, conn *
 	if f.exportsKey() {
 		header = delivery.Header
 	}
-	return next(metadata.AppendToOutgoingContext(ctx, header, "true"), desc, conn, method, opts...)
+	return next(metadata.AppendToOutgoingContext(f.withDirectory(ctx), header, "true"), desc, conn, method, opts...)
 }
 
 // address returns the agent's address and its source: the flag, the environment, or a default socket that is listening.

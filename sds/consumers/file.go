@@ -37,7 +37,7 @@ func Open(c Config) (*Table, error) {
 	}
 	t := &Table{
 		file: c.File, logger: c.Logger, boot: bootID(), opened: time.Now(), live: map[Process]*consumer{},
-		roots: map[string][]byte{},
+		roots: map[string][][]byte{},
 	}
 	var err error
 	if t.lock, err = hold(c.File + ".lock"); err != nil {

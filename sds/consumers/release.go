@@ -1,14 +1,13 @@
 package consumers
 
 import (
-	"bytes"
-	"crypto/x509"
 	"maps"
 	"math/big"
 	"os"
 	"slices"
 	"sync"
 
+	"github.com/chancery-project/chancery/internal/pki"
 	"github.com/chancery-project/chancery/sds/socket"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -46,8 +45,12 @@ func (t *Table) SetBundle(b *trust.Bundle, served *trust.Identity) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if served != nil {
-		if root := served.Chain[len(served.Chain)-1].AuthorityKeyId; hasRoot(served.Bundle, root) {
-			t.roots[string(served.Leaf().AuthorityKeyId)] = root
+		var above [][]byte // with a cross-certificate, the chain leads to several roots
+		for _, c := range served.Chain {
+			above = append(above, c.AuthorityKeyId)
+		}
+		if hasRoot(served.Bundle, above) {
+			t.roots[string(served.Leaf().AuthorityKeyId)] = above
 		}
 	}
 	if t.bundle != b {
@@ -56,9 +59,9 @@ func (t *Table) SetBundle(b *trust.Bundle, served *trust.Identity) {
 	}
 }
 
-func hasRoot(b *trust.Bundle, keyID []byte) bool {
-	return len(keyID) > 0 &&
-		slices.ContainsFunc(b.All(), func(root *x509.Certificate) bool { return bytes.Equal(root.SubjectKeyId, keyID) })
+// hasRoot reports whether a bundle has a root with one of the key IDs.
+func hasRoot(b *trust.Bundle, keyIDs [][]byte) bool {
+	return slices.ContainsFunc(keyIDs, func(id []byte) bool { return pki.HasID(b.All(), id) })
 }
 
 // rejected reports whether a consumer's SVID is on its issuer's CRL, or its root has left the bundle. A revoked SVID

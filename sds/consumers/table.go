@@ -97,7 +97,7 @@ type Table struct {
 	live    map[Process]*consumer // of this boot
 	gone    []*consumer           // of earlier boots, and merged rows
 	bundle  *trust.Bundle         // see SetBundle
-	roots   map[string][]byte     // the key ID of the root above each issuer, as far as it is known
+	roots   map[string][][]byte   // the key IDs of the CAs above each issuer, as far as they are known
 	changed notify.Guarded        // notified when the result of State changes
 	dirty   bool                  // there are unwritten changes that are safe to lose
 	saved   time.Time             // when the file was last written

@@ -142,10 +142,12 @@ type ConsumersState struct {
 	Consumers uint32        `protobuf:"varint,5,opt,name=consumers,proto3" json:"consumers,omitempty"`
 	// Some of the consumers that are behind, at most 5.
 	Lagging []*LaggingConsumer `protobuf:"bytes,6,rep,name=lagging,proto3" json:"lagging,omitempty"`
-	// Each consumer, the lowest generation first, at most 500. Only for display: gates use the fields above.
+	// Each consumer, the lowest generation first, at most 500. Of these fields, gates use only verifier.
 	Details []*ReportedConsumer `protobuf:"bytes,7,rep,name=details,proto3" json:"details,omitempty"`
 	// How many consumers are missing from details.
-	Omitted       uint32 `protobuf:"varint,8,opt,name=omitted,proto3" json:"omitted,omitempty"`
+	Omitted uint32 `protobuf:"varint,8,opt,name=omitted,proto3" json:"omitted,omitempty"`
+	// The agent's own program, as in ReportedConsumer.verifier. Empty if the agent does not report programs.
+	Verifier      string `protobuf:"bytes,9,opt,name=verifier,proto3" json:"verifier,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -236,6 +238,13 @@ func (x *ConsumersState) GetOmitted() uint32 {
 	return 0
 }
 
+func (x *ConsumersState) GetVerifier() string {
+	if x != nil {
+		return x.Verifier
+	}
+	return ""
+}
+
 // ReportedConsumer is a process that may present an SVID that it got from an agent.
 type ReportedConsumer struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -249,7 +258,9 @@ type ReportedConsumer struct {
 	Issuers   [][]byte `protobuf:"bytes,4,rep,name=issuers,proto3" json:"issuers,omitempty"`
 	Connected bool     `protobuf:"varint,5,opt,name=connected,proto3" json:"connected,omitempty"`
 	// Why it is behind its agent, or that it is not connected; at most 300 bytes.
-	Why           string `protobuf:"bytes,6,opt,name=why,proto3" json:"why,omitempty"`
+	Why string `protobuf:"bytes,6,opt,name=why,proto3" json:"why,omitempty"`
+	// The program that it says it is, such as "envoy/1.40"; empty if that is unknown.
+	Verifier      string `protobuf:"bytes,7,opt,name=verifier,proto3" json:"verifier,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -322,6 +333,13 @@ func (x *ReportedConsumer) GetConnected() bool {
 func (x *ReportedConsumer) GetWhy() string {
 	if x != nil {
 		return x.Why
+	}
+	return ""
+}
+
+func (x *ReportedConsumer) GetVerifier() string {
+	if x != nil {
+		return x.Verifier
 	}
 	return ""
 }
@@ -3376,15 +3394,21 @@ type StartRotationRequest struct {
 	Reason string `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`
 	// To migrate to another trust domain, kind "root": its name.
 	ToDomain string `protobuf:"bytes,3,opt,name=to_domain,json=toDomain,proto3" json:"to_domain,omitempty"`
-	// Of a migration: how many of a hundred identities get a certificate of the new domain once everybody trusts it; absent: all, then the old one is
-	// retired. The rest follow by ChangeRotation "issue".
+	// Of a migration or a root rotation: the percentage of identities that get a certificate under the new root once all consumers trust it.
+	// The rest follow by ChangeRotation "issue". Absent: none if there are namespaces, and otherwise all.
 	Share *uint32 `protobuf:"varint,4,opt,name=share,proto3,oneof" json:"share,omitempty"`
-	// Of a migration: namespaces whose identities get one, whatever the share.
+	// Namespaces whose identities get one, whatever the share.
 	Namespaces []string `protobuf:"bytes,5,rep,name=namespaces,proto3" json:"namespaces,omitempty"`
 	// With the reason "compromised": how long to wait for lagging consumers before proceeding without them.
-	Deadline      *durationpb.Duration `protobuf:"bytes,6,opt,name=deadline,proto3" json:"deadline,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Deadline *durationpb.Duration `protobuf:"bytes,6,opt,name=deadline,proto3" json:"deadline,omitempty"`
+	// The new root: "generate", or "sha256:" and the fingerprint of a root that the issuer files or the parent CA offer.
+	// If both fields are empty, a server that holds its root's key generates one. Older servers ignore both, so check
+	// PlanRotationResponse.new_root first.
+	NewRoot string `protobuf:"bytes,10,opt,name=new_root,json=newRoot,proto3" json:"new_root,omitempty"`
+	// An external new root in DER, in place of new_root.
+	NewRootCertificate []byte `protobuf:"bytes,11,opt,name=new_root_certificate,json=newRootCertificate,proto3" json:"new_root_certificate,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *StartRotationRequest) Reset() {
@@ -3459,9 +3483,25 @@ func (x *StartRotationRequest) GetDeadline() *durationpb.Duration {
 	return nil
 }
 
+func (x *StartRotationRequest) GetNewRoot() string {
+	if x != nil {
+		return x.NewRoot
+	}
+	return ""
+}
+
+func (x *StartRotationRequest) GetNewRootCertificate() []byte {
+	if x != nil {
+		return x.NewRootCertificate
+	}
+	return nil
+}
+
 type PlanRotationResponse struct {
-	state  protoimpl.MessageState `protogen:"open.v1"`
-	Phases []*PlannedPhase        `protobuf:"bytes,1,rep,name=phases,proto3" json:"phases,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// "generate" or the new root's fingerprint; empty if the root stays.
+	NewRoot string          `protobuf:"bytes,10,opt,name=new_root,json=newRoot,proto3" json:"new_root,omitempty"`
+	Phases  []*PlannedPhase `protobuf:"bytes,1,rep,name=phases,proto3" json:"phases,omitempty"`
 	// What to know before.
 	Notes []string `protobuf:"bytes,2,rep,name=notes,proto3" json:"notes,omitempty"`
 	// What will be replaced.
@@ -3499,6 +3539,13 @@ func (x *PlanRotationResponse) ProtoReflect() protoreflect.Message {
 // Deprecated: Use PlanRotationResponse.ProtoReflect.Descriptor instead.
 func (*PlanRotationResponse) Descriptor() ([]byte, []int) {
 	return file_chancery_proto_rawDescGZIP(), []int{43}
+}
+
+func (x *PlanRotationResponse) GetNewRoot() string {
+	if x != nil {
+		return x.NewRoot
+	}
+	return ""
 }
 
 func (x *PlanRotationResponse) GetPhases() []*PlannedPhase {
@@ -3936,7 +3983,9 @@ type Rotation struct {
 	// When a rotation for a compromised key proceeds without lagging consumers; absent if it waits for them.
 	Deadline *timestamppb.Timestamp `protobuf:"bytes,26,opt,name=deadline,proto3" json:"deadline,omitempty"`
 	// The latest time at which a compromised root leaves the bundle; absent if it has left, or if that is not known.
-	TrustedUntil  *timestamppb.Timestamp `protobuf:"bytes,27,opt,name=trusted_until,json=trustedUntil,proto3" json:"trusted_until,omitempty"`
+	TrustedUntil *timestamppb.Timestamp `protobuf:"bytes,27,opt,name=trusted_until,json=trustedUntil,proto3" json:"trusted_until,omitempty"`
+	// Set for a root rotation that began with a share or namespaces. Like a migration, it has those fields and the phase issue.
+	Partial       bool `protobuf:"varint,40,opt,name=partial,proto3" json:"partial,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4158,6 +4207,13 @@ func (x *Rotation) GetTrustedUntil() *timestamppb.Timestamp {
 		return x.TrustedUntil
 	}
 	return nil
+}
+
+func (x *Rotation) GetPartial() bool {
+	if x != nil {
+		return x.Partial
+	}
+	return false
 }
 
 // Gate is what a phase waits for.
@@ -5732,7 +5788,9 @@ func (x *ImportIssuerRequest) GetCertificates() [][]byte {
 }
 
 type ImportIssuerResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The ID of the rotation that will activate the issuer; empty if it is active.
+	Rotation      string `protobuf:"bytes,1,opt,name=rotation,proto3" json:"rotation,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5765,6 +5823,13 @@ func (x *ImportIssuerResponse) ProtoReflect() protoreflect.Message {
 // Deprecated: Use ImportIssuerResponse.ProtoReflect.Descriptor instead.
 func (*ImportIssuerResponse) Descriptor() ([]byte, []int) {
 	return file_chancery_proto_rawDescGZIP(), []int{76}
+}
+
+func (x *ImportIssuerResponse) GetRotation() string {
+	if x != nil {
+		return x.Rotation
+	}
+	return ""
 }
 
 type GetAuthoritiesRequest struct {
@@ -9116,7 +9181,7 @@ const file_chancery_proto_rawDesc = "" +
 	"\fSignedBundle\x12\x16\n" +
 	"\x06bundle\x18\x01 \x01(\fR\x06bundle\x12\x1c\n" +
 	"\tsignature\x18\x02 \x01(\fR\tsignature\x12\x10\n" +
-	"\x03key\x18\x03 \x01(\fR\x03key\"\xce\x02\n" +
+	"\x03key\x18\x03 \x01(\fR\x03key\"\xea\x02\n" +
 	"\x0eConsumersState\x12\x14\n" +
 	"\x05agent\x18\x01 \x01(\fR\x05agent\x12\x1e\n" +
 	"\n" +
@@ -9127,7 +9192,8 @@ const file_chancery_proto_rawDesc = "" +
 	"\tconsumers\x18\x05 \x01(\rR\tconsumers\x126\n" +
 	"\alagging\x18\x06 \x03(\v2\x1c.chancery.v1.LaggingConsumerR\alagging\x127\n" +
 	"\adetails\x18\a \x03(\v2\x1d.chancery.v1.ReportedConsumerR\adetails\x12\x18\n" +
-	"\aomitted\x18\b \x01(\rR\aomitted\"\xa2\x01\n" +
+	"\aomitted\x18\b \x01(\rR\aomitted\x12\x1a\n" +
+	"\bverifier\x18\t \x01(\tR\bverifier\"\xbe\x01\n" +
 	"\x10ReportedConsumer\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x10\n" +
 	"\x03pod\x18\x02 \x01(\tR\x03pod\x12\x1e\n" +
@@ -9136,7 +9202,8 @@ const file_chancery_proto_rawDesc = "" +
 	"generation\x12\x18\n" +
 	"\aissuers\x18\x04 \x03(\fR\aissuers\x12\x1c\n" +
 	"\tconnected\x18\x05 \x01(\bR\tconnected\x12\x10\n" +
-	"\x03why\x18\x06 \x01(\tR\x03why\"\x86\x01\n" +
+	"\x03why\x18\x06 \x01(\tR\x03why\x12\x1a\n" +
+	"\bverifier\x18\a \x01(\tR\bverifier\"\x86\x01\n" +
 	"\n" +
 	"HeldIssuer\x12\x16\n" +
 	"\x06issuer\x18\x01 \x01(\fR\x06issuer\x120\n" +
@@ -9395,7 +9462,7 @@ const file_chancery_proto_rawDesc = "" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1d\n" +
 	"\n" +
 	"spiffe_ids\x18\x02 \x03(\tR\tspiffeIds\x12\x18\n" +
-	"\aunknown\x18\x03 \x01(\bR\aunknown\"\xdb\x01\n" +
+	"\aunknown\x18\x03 \x01(\bR\aunknown\"\xa8\x02\n" +
 	"\x14StartRotationRequest\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x1b\n" +
@@ -9404,9 +9471,14 @@ const file_chancery_proto_rawDesc = "" +
 	"\n" +
 	"namespaces\x18\x05 \x03(\tR\n" +
 	"namespaces\x125\n" +
-	"\bdeadline\x18\x06 \x01(\v2\x19.google.protobuf.DurationR\bdeadlineB\b\n" +
-	"\x06_share\"\x9d\x01\n" +
-	"\x14PlanRotationResponse\x121\n" +
+	"\bdeadline\x18\x06 \x01(\v2\x19.google.protobuf.DurationR\bdeadline\x12\x19\n" +
+	"\bnew_root\x18\n" +
+	" \x01(\tR\anewRoot\x120\n" +
+	"\x14new_root_certificate\x18\v \x01(\fR\x12newRootCertificateB\b\n" +
+	"\x06_share\"\xb8\x01\n" +
+	"\x14PlanRotationResponse\x12\x19\n" +
+	"\bnew_root\x18\n" +
+	" \x01(\tR\anewRoot\x121\n" +
 	"\x06phases\x18\x01 \x03(\v2\x19.chancery.v1.PlannedPhaseR\x06phases\x12\x14\n" +
 	"\x05notes\x18\x02 \x03(\tR\x05notes\x12\x1b\n" +
 	"\tfrom_root\x18\x03 \x01(\tR\bfromRoot\x12\x1f\n" +
@@ -9441,7 +9513,7 @@ const file_chancery_proto_rawDesc = "" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x10\n" +
 	"\x03who\x18\x02 \x01(\tR\x03who\x12\x16\n" +
 	"\x06detail\x18\x03 \x01(\tR\x06detail\x12\x14\n" +
-	"\x05count\x18\x04 \x01(\x04R\x05count\"\xe2\a\n" +
+	"\x05count\x18\x04 \x01(\x04R\x05count\"\xfc\a\n" +
 	"\bRotation\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x16\n" +
@@ -9474,7 +9546,8 @@ const file_chancery_proto_rawDesc = "" +
 	"namespaces\x18\x19 \x03(\tR\n" +
 	"namespaces\x126\n" +
 	"\bdeadline\x18\x1a \x01(\v2\x1a.google.protobuf.TimestampR\bdeadline\x12?\n" +
-	"\rtrusted_until\x18\x1b \x01(\v2\x1a.google.protobuf.TimestampR\ftrustedUntil\"\xc6\x01\n" +
+	"\rtrusted_until\x18\x1b \x01(\v2\x1a.google.protobuf.TimestampR\ftrustedUntil\x12\x18\n" +
+	"\apartial\x18( \x01(\bR\apartial\"\xc6\x01\n" +
 	"\x04Gate\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
 	"\x06passed\x18\x02 \x01(\bR\x06passed\x12\x1e\n" +
@@ -9581,8 +9654,9 @@ const file_chancery_proto_rawDesc = "" +
 	"\x15RequestIssuerResponse\x12\x18\n" +
 	"\arequest\x18\x01 \x01(\fR\arequest\"9\n" +
 	"\x13ImportIssuerRequest\x12\"\n" +
-	"\fcertificates\x18\x01 \x03(\fR\fcertificates\"\x16\n" +
-	"\x14ImportIssuerResponse\"\x17\n" +
+	"\fcertificates\x18\x01 \x03(\fR\fcertificates\"2\n" +
+	"\x14ImportIssuerResponse\x12\x1a\n" +
+	"\brotation\x18\x01 \x01(\tR\brotation\"\x17\n" +
 	"\x15GetAuthoritiesRequest\"R\n" +
 	"\x16GetAuthoritiesResponse\x128\n" +
 	"\adomains\x18\x01 \x03(\v2\x1e.chancery.v1.DomainAuthoritiesR\adomains\"\xaf\x01\n" +

@@ -745,7 +745,9 @@ func (x *RecentRefusal) GetLast() *timestamppb.Timestamp {
 type ListLaggingRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The most laggards to return, up to 100,000; 0 for 1,000.
-	Limit         uint32 `protobuf:"varint,1,opt,name=limit,proto3" json:"limit,omitempty"`
+	Limit uint32 `protobuf:"varint,1,opt,name=limit,proto3" json:"limit,omitempty"`
+	// Lists the consumers of the gate verifiers instead of those of the gate consumers.
+	Verifiers     bool `protobuf:"varint,2,opt,name=verifiers,proto3" json:"verifiers,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -787,6 +789,13 @@ func (x *ListLaggingRequest) GetLimit() uint32 {
 	return 0
 }
 
+func (x *ListLaggingRequest) GetVerifiers() bool {
+	if x != nil {
+		return x.Verifiers
+	}
+	return false
+}
+
 type ListLaggingResponse struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Replica string                 `protobuf:"bytes,1,opt,name=replica,proto3" json:"replica,omitempty"`
@@ -794,7 +803,9 @@ type ListLaggingResponse struct {
 	Laggards []*Laggard `protobuf:"bytes,2,rep,name=laggards,proto3" json:"laggards,omitempty"`
 	Omitted  uint64     `protobuf:"varint,3,opt,name=omitted,proto3" json:"omitted,omitempty"`
 	// All replicas that are not declared dead. Any of them may know more about an agent that is not connected here.
-	LiveReplicas  []string `protobuf:"bytes,4,rep,name=live_replicas,json=liveReplicas,proto3" json:"live_replicas,omitempty"`
+	LiveReplicas []string `protobuf:"bytes,4,rep,name=live_replicas,json=liveReplicas,proto3" json:"live_replicas,omitempty"`
+	// As in the request. Earlier releases ignore that field.
+	Verifiers     bool `protobuf:"varint,5,opt,name=verifiers,proto3" json:"verifiers,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -855,6 +866,13 @@ func (x *ListLaggingResponse) GetLiveReplicas() []string {
 		return x.LiveReplicas
 	}
 	return nil
+}
+
+func (x *ListLaggingResponse) GetVerifiers() bool {
+	if x != nil {
+		return x.Verifiers
+	}
+	return false
 }
 
 // Laggard is a consumer that is behind. A node agent has one for each pod that it names, which is at most five at a
@@ -2153,14 +2171,16 @@ const file_chancery_inspection_proto_rawDesc = "" +
 	"\x06remote\x18\x06 \x01(\tR\x06remote\x12\x14\n" +
 	"\x05count\x18\a \x01(\x04R\x05count\x120\n" +
 	"\x05first\x18\b \x01(\v2\x1a.google.protobuf.TimestampR\x05first\x12.\n" +
-	"\x04last\x18\t \x01(\v2\x1a.google.protobuf.TimestampR\x04last\"*\n" +
+	"\x04last\x18\t \x01(\v2\x1a.google.protobuf.TimestampR\x04last\"H\n" +
 	"\x12ListLaggingRequest\x12\x14\n" +
-	"\x05limit\x18\x01 \x01(\rR\x05limit\"\xa0\x01\n" +
+	"\x05limit\x18\x01 \x01(\rR\x05limit\x12\x1c\n" +
+	"\tverifiers\x18\x02 \x01(\bR\tverifiers\"\xbe\x01\n" +
 	"\x13ListLaggingResponse\x12\x18\n" +
 	"\areplica\x18\x01 \x01(\tR\areplica\x120\n" +
 	"\blaggards\x18\x02 \x03(\v2\x14.chancery.v1.LaggardR\blaggards\x12\x18\n" +
 	"\aomitted\x18\x03 \x01(\x04R\aomitted\x12#\n" +
-	"\rlive_replicas\x18\x04 \x03(\tR\fliveReplicas\"\xf5\x01\n" +
+	"\rlive_replicas\x18\x04 \x03(\tR\fliveReplicas\x12\x1c\n" +
+	"\tverifiers\x18\x05 \x01(\bR\tverifiers\"\xf5\x01\n" +
 	"\aLaggard\x12\x1a\n" +
 	"\bconsumer\x18\x01 \x01(\x04R\bconsumer\x12\x10\n" +
 	"\x03pod\x18\x02 \x01(\tR\x03pod\x12\x12\n" +

@@ -296,7 +296,7 @@ func TestD7PluggedInIssuer(t *testing.T) {
 		t.Errorf("while its CRL was to go out the authorities were %v", waiting)
 	}
 
-	// A change of the roots by more than one step is refused, with the steps.
+	// An issuer under another root signs only after a rotation. Two new roots at once are refused, with the steps.
 	stranger := newCA(t, c)
 	read := func(roots ...*x509.Certificate) *files.Set {
 		t.Helper()
@@ -318,13 +318,15 @@ func TestD7PluggedInIssuer(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := k.TakeFiles(t.Context(), set); err == nil || !strings.Contains(err.Error(), "(1) add the new root") {
+		err = k.TakeFiles(t.Context(), set)
+		if refused := err != nil && strings.Contains(err.Error(), "(1) add the new root"); refused != (name == "two roots added") {
 			t.Errorf("%s: %v", name, err)
 		}
+		k.reconcileIssuer(t.Context(), time.Now())
 	}
 	k.reconcileIssuer(t.Context(), time.Now())
 	if k.issuer.Load().SKI() == first.SKI() || k.Document().Version != 4 {
-		t.Error("a refused change changed something")
+		t.Error("files with another root changed something")
 	}
 
 	// The first of the steps is recognised, and left to who rotates.

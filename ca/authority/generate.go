@@ -16,12 +16,19 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
+// sealsNewKeys reports whether new keys go into the document. A store that only serves existing keys says so through
+// its method SealsNewKeys.
+func sealsNewKeys(store keys.Store) bool {
+	s, ok := store.(interface{ SealsNewKeys() bool })
+	return store == nil || ok && s.SealsNewKeys()
+}
+
 // GenerateAuthorities generates a key in the key store or, if store is nil, in memory, to be sealed into the document.
 func GenerateAuthorities(ctx context.Context, store keys.Store, kt ca.KeyType) (document.Key, error) {
 	if kt == "" {
 		kt = ca.P256
 	}
-	if store == nil {
+	if sealsNewKeys(store) {
 		signer, err := ca.GenerateKey(kt)
 		if err != nil {
 			return document.Key{}, fmt.Errorf("generating key: %w", err)

@@ -4,8 +4,8 @@
 // A server signs only with the issuer that its document marks active. If that key cannot be opened, it signs nothing.
 // The issuer and the document are atomics, so issuing never calls the store.
 //
-// A root is never created implicitly: Init runs on an explicit command, and MakeSuccessors only for a rotation. The
-// roots in plugged-in files may change by only one step at a time.
+// A root is never created implicitly: Init runs on an explicit command, and MakeSuccessors only for a rotation. An
+// external root enters the bundle only through a rotation, which an admin or the plugged-in files start.
 package authority
 
 import (
@@ -40,7 +40,7 @@ type Config struct {
 	Replica  string        // name of this server among those that share the store; "server" if empty
 	Mark     string        // high-water mark file, which detects rollbacks; empty for none
 	Profiles []*ca.Profile // each issuer is checked against them before use
-	Plugged  *Plugged      // issuer from files; nil if the document holds the issuer and root
+	Plugged  *Plugged      // issuer files, if any; see sources.go for when they are used
 	// IssuanceLog is the issuance log that Log is mirrored to; zero for none. The document must list the same for this
 	// server.
 	IssuanceLog LogState
@@ -51,8 +51,8 @@ type Config struct {
 	// Roots are the roots of an external CA. Init adopts them and generates no key; the issuer comes from Request and
 	// Import.
 	Roots []*x509.Certificate
-	// Parented is set if a parent CA renews the issuer (package parent/renewal). Open then needs no issuer, and Run
-	// renews none.
+	// Parented is set if a parent CA signs the issuers under external roots (package parent/renewal). Open then needs
+	// no issuer.
 	Parented bool
 }
 
@@ -157,34 +157,40 @@ func Open(ctx context.Context, c Config) (*Keeper, error) {
 	if err != nil {
 		return nil, err
 	}
-	c = a.config
-	switch {
-	case c.Plugged != nil:
-		return a, a.openPlugged(ctx)
-	case c.Parented:
-		return a, a.openParented(ctx)
-	}
-	issuer, err := a.Document().Active(c.Domain, KindIssuer)
-	if err != nil && a.offline() {
-		return nil, fmt.Errorf("%w: %w", err, ErrOffline)
-	} else if err != nil {
+	if err := a.openActive(ctx, a.openPlugged()); err != nil {
 		return nil, err
 	}
-	if !issuer.HasKey() {
-		return nil, errPlugged
-	}
-	use, err := a.activeOf(ctx, a.Document())
-	switch {
-	case err != nil && issuer.Ended(time.Now()) && a.offline():
-		return nil, fmt.Errorf("%w: %w", err, ErrOffline)
-	case err != nil && outsideValidity(issuer, time.Now()):
-		a.noIssuer.Store(&err) // its root may be valid, or the clock may be corrected
-		return a, nil
-	case err != nil:
-		return nil, err
-	}
-	a.swap(ctx, use)
 	return a, nil
+}
+
+// openActive opens the active issuer. The server starts without one if a source or a rotation can still supply one.
+// rejected is why the plugged-in files cannot be used, which matters only if they must have the key.
+func (a *Keeper) openActive(ctx context.Context, rejected error) error {
+	c, doc, now := a.config, a.Document(), time.Now()
+	issuer, err := doc.Active(c.Domain, KindIssuer)
+	switch {
+	case err != nil && a.offline() && c.Parented:
+		return nil
+	case err != nil && a.offline():
+		return fmt.Errorf("%w: %w", err, ErrOffline)
+	case err != nil:
+		return err
+	}
+	use, err := a.activeOf(ctx, doc)
+	switch {
+	case err == nil:
+		a.swap(ctx, use)
+		return nil
+	case !issuer.HasKey() && rejected != nil:
+		return rejected
+	case !issuer.HasKey(): // another replica may store the key, or a rotation replaces it
+	case issuer.Ended(now) && a.offline() && !c.Parented && c.Plugged == nil && a.stateOf(doc).Rotation == nil:
+		return fmt.Errorf("%w: %w", err, ErrOffline)
+	case !outsideValidity(issuer, now): // otherwise its root may be valid, or the clock may be corrected
+		return err
+	}
+	a.noIssuer.Store(&err)
+	return nil
 }
 
 // load opens the document without opening an issuer.
@@ -369,12 +375,17 @@ func (a *Keeper) reconcileLoop(ctx context.Context) {
 	}
 }
 
-// Mind runs one pass of the leader's work. It does nothing on other replicas. Run calls it periodically.
+// Mind runs one pass of the leader's work. Other replicas only keep the keys that a rotation needs. Run calls it
+// periodically.
 func (a *Keeper) Mind(ctx context.Context) {
+	if err := a.KeepSigningKeys(ctx); err != nil && ctx.Err() == nil {
+		a.config.Logger.Error("cannot store a key that the rotation needs; retrying", "reason", err.Error())
+	}
 	if a.Drives() {
 		a.DropDead(ctx, a.Clock().Earliest(time.Now()))
 		a.reconcileIssuer(ctx, time.Now())
 		a.reconcileSecond(ctx, time.Now())
+		a.dropNeedlessRequest(ctx)
 	}
 }
 
@@ -396,10 +407,10 @@ func (a *Keeper) reconcileIssuer(ctx context.Context, now time.Time) {
 	a.failed.Store(nil) // an attempt may outlast the next checkCanLead
 	var err error
 	switch {
-	case a.config.Plugged != nil && a.newest.Load() == nil: // see openPlugged
-		return
-	case a.config.Plugged != nil:
+	case a.filesApply(doc):
 		err = a.reconcilePlugged(ctx, doc, now)
+	case a.UsesFiles(): // the files were rejected, or wait for a rotation
+		err = a.checkFilesCurrent(doc)
 	case next != nil && a.isStray(doc, next):
 		err = a.dropStray(ctx)
 	case next != nil && over: // no leaf is valid any more, so there is no CRL to wait for
@@ -410,7 +421,7 @@ func (a *Keeper) reconcileIssuer(ctx context.Context, now time.Time) {
 		if err = a.announced(ctx, next, i.Certificate(), now); err == nil {
 			err = a.activate(ctx, a.Drive, next.ID)
 		}
-	case next != nil || a.config.Parented: // a parented issuer is renewed by package renewal
+	case next != nil || a.config.Parented && a.offline(): // package renewal asks the parent
 		return
 	case over:
 		err = a.renew(ctx)
@@ -447,9 +458,11 @@ func (a *Keeper) logResult(err error, i *ca.Issuer, now time.Time) {
 // or the last attempt failed, for example because the root key does not open. Plugged-in files may lack the active
 // issuer's key and still supply the next one.
 func (a *Keeper) checkCanLead() error {
-	plugged := a.config.Plugged != nil
-	if plugged && a.newest.Load() == nil ||
-		!plugged && a.issuer.Load() == nil && !issuerInvalid(a.Document(), a.config.Domain, time.Now()) {
+	plugged := a.UsesFiles()
+	active, err := a.Document().Active(a.config.Domain, KindIssuer)
+	replacing := err == nil && !active.HasKey() && pendingRoot(a.stateOf(a.Document())) != nil // no replica may have it
+	if a.issuer.Load() == nil && !replacing && (plugged && a.newest.Load() == nil ||
+		!plugged && !issuerInvalid(a.Document(), a.config.Domain, time.Now())) {
 		_, err := a.Issuer()
 		return err
 	}

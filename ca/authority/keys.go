@@ -60,7 +60,7 @@ func (a *Keeper) KeyName() string {
 
 // KeyPlace describes where new keys are stored.
 func (a *Keeper) KeyPlace() string {
-	if a.config.Keys == nil {
+	if sealsNewKeys(a.config.Keys) {
 		return "sealed individually in the authority document"
 	}
 	return "in the key store, each under its own reference"

@@ -1,12 +1,18 @@
 package authority
 
 import (
+	"cmp"
 	"context"
 	"crypto/x509"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/chancery-project/chancery/ca"
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/files"
+	"github.com/chancery-project/chancery/ca/replica"
+	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -74,15 +80,59 @@ func (a *Keeper) Whole() error {
 
 // Migratable returns an error, with the alternative, if this server cannot migrate to the trust domain.
 func (a *Keeper) Migratable(to trust.Domain) error {
-	dir := ""
-	if a.config.Plugged != nil {
-		dir = a.config.Plugged.Dir
+	return checkMigration(a.Document(), a.config.Domain, to, time.Now())
+}
+
+// checkMigration refuses a migration while downstream CAs pin the root, because they sign for one trust domain.
+func checkMigration(d *Document, td, to trust.Domain, now time.Time) error {
+	root, err := d.Active(td, KindRoot)
+	if err := cmp.Or(err, ca.CheckDomain(to)); err != nil {
+		return err
 	}
-	return CheckMigratable(a.Document(), a.config.Domain, to, dir, a.config.Parented, time.Now())
+	var names []string
+	for _, x := range document.DownstreamUnder(d.State(td).Below, root.ID, now) {
+		names = append(names, fmt.Sprintf("%s until %s", x.To, text.Time(x.Until)))
+	}
+	if len(names) > 0 {
+		return fmt.Errorf(
+			"downstream CAs have issuers under this root, pin it, and sign for one trust domain: %s. Remove them "+
+				"from `issuers` in the config and wait until those issuers have expired",
+			strings.Join(names, ", "))
+	}
+	return nil
+}
+
+// preparePluggedSecond makes a new issuer in the files the successor of the second issuer.
+func (a *Keeper) preparePluggedSecond(ctx context.Context) error {
+	isNew := func(doc *Document) *files.Set {
+		state := a.stateOf(doc)
+		if state.Second() == nil {
+			return nil
+		}
+		set := a.filesUnder(state.Rotation.ToRoot)
+		if set == nil || state.Get(KindIssuer, CertificateID(set.Chain[0])) != nil {
+			return nil
+		}
+		return set
+	}
+	if isNew(a.Document()) == nil {
+		return nil
+	}
+	return a.Drive(ctx, func(next *Document) error {
+		set := isNew(next)
+		if set == nil {
+			return replica.ErrUnchanged
+		}
+		_, err := next.SupplySuccessor(a.config.Domain, nil, &document.Made{
+			Certificate: set.Chain[0], Chain: set.Chain[1:],
+		})
+		return err
+	})
 }
 
 // reconcileSecond renews a migration's second issuer in time. Only the leader calls it.
 func (a *Keeper) reconcileSecond(ctx context.Context, now time.Time) {
+	failed := a.preparePluggedSecond(ctx)
 	c, doc := a.config, a.Document()
 	if a.stateOf(doc).Second() == nil {
 		return
@@ -97,7 +147,7 @@ func (a *Keeper) reconcileSecond(ctx context.Context, now time.Time) {
 			return err == nil, err
 		},
 	}, doc, now)
-	if err != nil {
+	if err = cmp.Or(failed, err); err != nil {
 		err = fmt.Errorf("issuer of the migration's other trust domain: %w", err)
 	}
 	a.logResult(err, a.issuer.Load(), now)

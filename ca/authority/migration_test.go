@@ -358,9 +358,9 @@ func TestWhatCannotMigrate(t *testing.T) {
 		parented bool
 		want     []string
 	}{
-		"plugged in":   {doc, "mesh.example", "/certs", false, []string{"plugged in from /certs", "another authority"}},
-		"a parent":     {doc, "mesh.example", "", true, []string{"`parent`", "another authority"}},
-		"offline":      {offline, "mesh.example", "", false, []string{"held externally", "another authority"}},
+		"plugged in":   {doc, "mesh.example", "/certs", false, nil},
+		"a parent":     {doc, "mesh.example", "", true, nil},
+		"offline":      {offline, "mesh.example", "", false, nil},
 		"servers":      {over, "mesh.example", "", false, []string{"spiffe://cluster.local/ns/chancery/sa/east until", "`issuers`"}},
 		"one label":    {doc, "new-td", "", false, nil},
 		"a dot":        {doc, "mesh.", "", false, []string{"cannot issue certificates in trust domain mesh.:", "like prod or mesh.example"}},

@@ -1,10 +1,13 @@
 package authority
 
 import (
+	"cmp"
 	"context"
 	"crypto/x509"
+	"encoding/hex"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/chancery-project/chancery/ca"
@@ -12,12 +15,15 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/parent"
+	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/internal/pki"
 	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/trust"
 )
 
-// With an external root, Init fixes the roots, and issuers arrive through Request and Import. Parent CAs and `authority
-// import` share this path. Import accepts only the requested key under the known roots, so it never changes trust.
+// Init or a rotation fixes an external root, and its issuers arrive through Request and Import. Parent CAs and
+// `authority import` share this path. Import accepts only the requested key under the known roots, so it never changes
+// trust.
 
 // Request returns a DER certificate signing request for the next issuer, whose key it generates. A pending request is
 // returned again unless fresh is set, which discards its key. No server may have the store open; a running server uses
@@ -30,21 +36,51 @@ func Request(ctx context.Context, c Config, actor string, fresh bool) ([]byte, e
 	return a.Request(ctx, actor, fresh)
 }
 
-// Request is the function Request in a running server.
+// Request is the function Request in a running server. During a migration, the request names the trust domain of the
+// root whose issuer is needed sooner.
 func (a *Keeper) Request(ctx context.Context, actor string, fresh bool) ([]byte, error) {
-	return a.request(ctx, a.Change, actor, fresh)
-}
-
-// RequestByDriver is like Request, but only the leader may call it. It is for parent CAs.
-func (a *Keeper) RequestByDriver(ctx context.Context, actor string) ([]byte, error) {
-	return a.request(ctx, a.Drive, actor, false)
-}
-
-func (a *Keeper) request(ctx context.Context, change changer, actor string, fresh bool) ([]byte, error) {
-	c := a.config
-	if err := a.offlineOnly(); err != nil {
+	roots, err := a.importingRoots()
+	if err != nil {
 		return nil, err
 	}
+	return a.request(ctx, a.Change, actor, slices.MinFunc(roots, byRenewal).Domain, fresh)
+}
+
+// byRenewal orders roots by the middle of their issuer's lifetime. A root without an issuer is first.
+func byRenewal(x, y ExternalRoot) int {
+	middle := func(a *Authority) time.Time {
+		if a == nil {
+			return time.Time{}
+		}
+		begin, life, _ := a.Life()
+		return begin.Add(life / 2)
+	}
+	return middle(x.Issuer).Compare(middle(y.Issuer))
+}
+
+// RequestByDriver is RequestFor the current trust domain.
+func (a *Keeper) RequestByDriver(ctx context.Context, actor string) ([]byte, error) {
+	return a.RequestFor(ctx, actor, a.Present())
+}
+
+// RequestFor is like Request for one trust domain, but only the leader may call it. It is for parent CAs, so it
+// replaces a pending request whose key cannot be opened, as after a change of the key store.
+func (a *Keeper) RequestFor(ctx context.Context, actor string, td trust.Domain) ([]byte, error) {
+	if _, err := a.importingRoots(); err != nil {
+		return nil, err
+	}
+	c, fresh := a.config, false
+	if open := a.stateOf(a.Document()).Requested; open != nil {
+		_, err := open.Open(ctx, c.Domain, c.Sealer, c.Keys)
+		fresh = err != nil
+	}
+	return a.request(ctx, a.Drive, actor, td, fresh)
+}
+
+func (a *Keeper) request(
+	ctx context.Context, change changer, actor string, td trust.Domain, fresh bool,
+) ([]byte, error) {
+	c := a.config
 	var key Key
 	var err error
 	if open := a.stateOf(a.Document()).Requested; open != nil && !fresh {
@@ -55,22 +91,23 @@ func (a *Keeper) request(ctx context.Context, change changer, actor string, fres
 	if err != nil {
 		return nil, fmt.Errorf("requesting issuer: %w", err)
 	}
-	return parent.Request(c.Domain, key.Signer)
+	return parent.Request(td, key.Signer)
 }
 
-func (a *Keeper) offlineOnly() error {
-	switch {
-	case a.config.Plugged != nil:
-		return errors.New(
-			"the issuer is plugged in from files (`issuer` in the config); renew it by changing the files")
+// importingRoots returns ExternalRoots, or why there is none.
+func (a *Keeper) importingRoots() ([]ExternalRoot, error) {
+	switch roots := a.ExternalRoots(); {
+	case len(roots) > 0:
+		return roots, nil
 	case a.Document().Of(a.config.Domain) == nil:
-		return fmt.Errorf("the authority document has no entry for trust domain %s", a.config.Domain)
-	case !a.offline():
-		return errors.New(
-			"this server has the root key and renews its issuer automatically; an external root needs a new CA, " +
-				"which `chancery authority init --root FILE` creates in an empty state")
+		return nil, fmt.Errorf("the authority document has no entry for trust domain %s", a.config.Domain)
+	case a.UsesFiles() || a.offline():
+		return nil, errors.New(
+			"the issuer is plugged in from files (`issuer` in the config); renew it by changing the files")
 	}
-	return nil
+	return nil, errors.New(
+		"this server has the root key and renews its issuer automatically; to move to an external root, first run " +
+			"`chancery rotate start --root --new-root FILE`")
 }
 
 // newRequest generates the key and stores the request, replacing any pending one.
@@ -96,6 +133,24 @@ func (a *Keeper) newRequest(
 		}
 		return next.Request(c.Domain, id, key, c.Sealer)
 	})
+}
+
+// dropNeedlessRequest removes a request that a rotation has left behind under a generated root, with its key.
+func (a *Keeper) dropNeedlessRequest(ctx context.Context) {
+	needless := func(doc *Document) bool {
+		root, err := doc.Active(a.config.Domain, KindRoot)
+		return err == nil && root.HasKey() && a.stateOf(doc).Requested != nil && a.stateOf(doc).Rotation == nil
+	}
+	if !needless(a.Document()) {
+		return
+	}
+	a.logResult(a.Drive(ctx, func(next *Document) error {
+		if !needless(next) {
+			return replica.ErrUnchanged
+		}
+		next.State(a.config.Domain).Requested = nil
+		return nil
+	}), a.issuer.Load(), time.Now())
 }
 
 func sameRequest(a, b *document.RequestedIssuer) bool {
@@ -180,11 +235,20 @@ func (a *Keeper) prepareImport(
 			return errors.New(
 				"the request was completed or replaced concurrently; `chancery authority csr` prints the pending one")
 		}
-		if next.State(c.Domain).Rotation != nil {
-			return errors.New("a rotation was started concurrently; import the issuer after it finishes")
-		}
-		next.State(c.Domain).Requested = nil
+		next.State(c.Domain).Requested, id = nil, ""
 		next.State(c.Domain).RenewRoots(chain, time.Now())
+		if root := pendingRoot(next.State(c.Domain)); root != nil && root.ID == requested.root {
+			x, err := next.SupplySuccessor(c.Domain, c.Sealer, &document.Made{
+				Key: requested.key, Certificate: cert, Chain: between,
+			})
+			if err != nil {
+				return err
+			}
+			return a.held.Try(ctx, next, x) // the rotation activates it
+		}
+		if err := checkSigningRoot(next, c.Domain, requested.root); err != nil {
+			return err
+		}
 		if _, err := next.Active(c.Domain, KindIssuer); err == nil {
 			id = pki.ID(cert)
 			if err := next.Prepare(c.Domain, requested.key, c.Sealer, cert, between...); err != nil {
@@ -193,7 +257,6 @@ func (a *Keeper) prepareImport(
 			next.Prepared(c.Domain).Wanted = true
 			return nil
 		}
-		id = ""
 		if err := next.Add(c.Domain, KindIssuer, requested.key, c.Sealer, cert, between...); err != nil {
 			return err
 		}
@@ -209,24 +272,38 @@ func (a *Keeper) prepareImport(
 type requested struct {
 	open *document.RequestedIssuer
 	key  Key
+	root string // the ID of the root that its certificate is under
+}
+
+// checkSigningRoot returns an error unless an issuer under a root may replace the active one: that is the active root,
+// or without a rotation any root that was pinned with it.
+func checkSigningRoot(doc *Document, td trust.Domain, id string) error {
+	active, err := doc.Active(td, KindRoot)
+	state := doc.Of(td)
+	switch root := state.Get(KindRoot, id); {
+	case err != nil || active.ID == id:
+		return err
+	case state.Rotation != nil:
+		return fmt.Errorf("the issuer is under root %s, but rotation %s (phase %s) needs one under root %s",
+			id, state.Rotation.ID, state.Rotation.Phase, cmp.Or(state.Rotation.ToRoot, active.ID))
+	case root == nil || root.State != StateActive || active.HasKey():
+		return fmt.Errorf("the issuer is under root %s, which is not in use; `chancery rotate start --root "+
+			"--new-root FILE` moves to it", id)
+	}
+	return nil
 }
 
 // checkImport checks a chain against the pending request, and returns the request and the intermediates.
 func (a *Keeper) checkImport(ctx context.Context, chain []*x509.Certificate) (requested, []*x509.Certificate, error) {
 	c, doc := a.config, a.Document().Clone()
-	if err := a.offlineOnly(); err != nil {
+	roots, err := a.importingRoots()
+	if err != nil {
 		return requested{}, nil, err
-	}
-	if now := a.stateOf(doc).Rotation; now != nil {
-		return requested{}, nil, fmt.Errorf(
-			"rotation %s is in progress (phase %s), so an issuer cannot be imported. Wait for it to finish "+
-				"(`chancery rotate status`), or abort it", now.ID, now.Phase)
 	}
 	r := requested{open: a.stateOf(doc).Requested}
 	if r.open == nil {
 		return r, nil, errors.New("no issuer request is pending; `chancery authority csr` creates one")
 	}
-	var err error
 	if r.key, err = r.open.Open(ctx, c.Domain, c.Sealer, c.Keys); err != nil {
 		return r, nil, fmt.Errorf("importing issuer: %w", err)
 	}
@@ -235,12 +312,37 @@ func (a *Keeper) checkImport(ctx context.Context, chain []*x509.Certificate) (re
 	if err != nil {
 		return r, nil, err
 	}
-	between, err := parent.Check(c.Domain, r.key.Signer.Public(), chain, bundle, time.Now())
+	of, err := bundleOfChain(doc, bundle, roots[0], chain)
 	if err != nil {
 		return r, nil, err
 	}
-	if err := a.held.TryOut(r.key.Signer, bundle, append([]*x509.Certificate{chain[0]}, between...)); err != nil {
+	between, err := parent.Check(of.Domain(), r.key.Signer.Public(), chain, of, time.Now())
+	if err != nil {
+		return r, nil, err
+	}
+	path := append([]*x509.Certificate{chain[0]}, between...)
+	r.root = hex.EncodeToString(pki.ParentID(path[len(path)-1], of.All()))
+	if err := a.stateOf(doc).CheckUntainted(path...); err != nil {
+		return r, nil, err
+	}
+	if err := a.held.TryOut(r.key.Signer, of, path); err != nil {
 		return r, nil, fmt.Errorf("issuing certificate %q: %w", chain[0].Subject, err)
 	}
 	return r, between, nil
+}
+
+// bundleOfChain returns the roots that an imported chain is checked against: the new root of a rotation if the chain
+// leads there, and otherwise those of the active issuer's trust domain.
+func bundleOfChain(
+	doc *Document, all *trust.Bundle, first ExternalRoot, chain []*x509.Certificate,
+) (*trust.Bundle, error) {
+	only := []*x509.Certificate{first.Certificate}
+	if first.Successor && len(chain) > 0 && len(pki.Paths(chain, only)) > 0 {
+		return trust.NewBundle(first.Domain, all.Generation(), only)
+	}
+	active, err := doc.Active(all.Domain(), KindRoot)
+	if err != nil {
+		return nil, err
+	}
+	return all.Of(active.DomainOf(all.Domain())), nil
 }

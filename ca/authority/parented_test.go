@@ -49,14 +49,16 @@ func TestParentedOpensWithoutAnIssuer(t *testing.T) {
 	})
 }
 
-// Where the root's key lies here a parent is a mistake, and one is named for it.
+// A parent beside a generated root is not asked for issuers until a rotation leads to its root.
 func TestParentBesideOwnRoot(t *testing.T) {
 	c := setup(t, t.TempDir())
 	if _, err := Init(t.Context(), c, "test"); err != nil {
 		t.Fatal(err)
 	}
 	c.Parented = true
-	if _, err := Open(t.Context(), c); err == nil || !strings.Contains(err.Error(), "authority init --root") {
+	k := open(t, c)
+	issue(t, k)
+	if _, err := k.Request(t.Context(), "test", false); err == nil || !strings.Contains(err.Error(), "--new-root FILE") {
 		t.Errorf("got %v", err)
 	}
 }
@@ -178,4 +180,25 @@ func TestParentedTakesUpAPreparedIssuer(t *testing.T) {
 		k.reconcileIssuer(t.Context(), time.Now())
 		issue(t, k)
 	})
+}
+
+// A parent may change to another root that was pinned with the first.
+func TestIssuerUnderASecondPinnedRoot(t *testing.T) {
+	first, firstCert := parentCA(t)
+	second, secondCert := parentCA(t)
+	c := setup(t, t.TempDir())
+	c.Roots, c.Parented = []*x509.Certificate{firstCert, secondCert}, true
+	must(Init(t.Context(), c, "test"))
+	k := driving(t, c)
+	ask := func(root *ca.Issuer) []*x509.Certificate {
+		return []*x509.Certificate{answer(t, root, must(k.Request(t.Context(), "test", false)), time.Hour)}
+	}
+	if err := k.Import(t.Context(), "test", ask(first)); err != nil {
+		t.Fatal(err)
+	}
+	id := must(k.prepareImport(t.Context(), k.Change, "test", ask(second)))
+	k.reconcileIssuer(t.Context(), time.Now())
+	if root := must(k.Document().Active(c.Domain, KindRoot)); k.InUse().SKI() != id || root.ID != CertificateID(secondCert) {
+		t.Errorf("issuer %s signs under root %s; want issuer %s", k.InUse().SKI(), root.ID, id)
+	}
 }

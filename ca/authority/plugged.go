@@ -23,31 +23,26 @@ import (
 // every replica has its key. A replica that lacks the active issuer's key is not ready.
 
 var errPlugged = errors.New(
-	"the active issuer was plugged in from files; set `issuer` in the config to their directory")
+	"the active issuer was plugged in from files; set `issuer` in the config to their directory, and keep it until " +
+		"a rotation has replaced the root")
 
-// openPlugged reads the files. If their issuer differs from the document's, Run handles it. If it is not yet valid,
-// the server starts without an issuer, and Run retries the files: the clock may not be synchronized yet.
-func (a *Keeper) openPlugged(ctx context.Context) error {
+// openPlugged reads the files, if any, and returns why they are rejected. If their issuer differs from the document's,
+// Run handles it. One that is not yet valid is no error, and Run retries it: the clock may not be synchronized yet.
+func (a *Keeper) openPlugged() error {
 	c := a.config.Plugged
+	if c == nil {
+		return nil
+	}
 	set, err := files.Read(c.Dir, c.Layout)
-	if err != nil {
-		return err
+	if err == nil {
+		err = a.acceptFiles(set)
 	}
+	a.filesErr.Store(&err)
 	postdated := func(c *x509.Certificate) bool { return time.Now().Before(c.NotBefore) }
-	if err := a.acceptFiles(set); err != nil && slices.ContainsFunc(set.Chain, postdated) {
-		a.noIssuer.Store(&err)
-		a.filesErr.Store(&err)
-		return nil
-	} else if err != nil {
-		return err
-	}
-	use, err := a.activeOf(ctx, a.Document())
-	if err != nil {
-		a.noIssuer.Store(&err)
+	if set != nil && slices.ContainsFunc(set.Chain, postdated) {
 		return nil
 	}
-	a.swap(ctx, use)
-	return nil
+	return err
 }
 
 // TakeFiles accepts changed plugged-in files, or returns why they are rejected. Run calls it when the directory
@@ -61,22 +56,27 @@ func (a *Keeper) TakeFiles(ctx context.Context, set *files.Set) error {
 	return nil
 }
 
-// acceptFiles validates a set of files and caches its issuer. It rejects root changes that skip a step or come too
-// early. The rotation controller performs the valid steps; see Swap.
+// acceptFiles validates a set of files and caches its issuer. The rotation controller handles a change of
+// the roots; see Swap.
 func (a *Keeper) acceptFiles(set *files.Set) error {
 	c := a.config
 	have, err := a.Document().Bundle(c.Domain)
 	if err != nil {
 		return err
 	}
-	issuer, err := InitConfig{Domain: c.Domain, Log: c.Log}.IssuerOf(set, have.Generation(), a.LogID())
+	td := have.Domain()
+	if root := a.stateOf(a.Document()).Get(KindRoot, FilesRootID(set)); root != nil {
+		td = root.DomainOf(td)
+	}
+	issuer, err := InitConfig{Domain: td, Log: c.Log}.IssuerOf(set, have.Generation(), a.LogID())
 	if err != nil {
 		return err
 	}
 	seen, now := SwapHistory{}, time.Now()
 	if was := a.seen.Load(); was != nil {
-		seen = was.After(a.newest.Load(), set, now)
+		seen = *was
 	}
+	seen = seen.After(a.newest.Load(), set, now)
 	if _, err := CheckSwap(a.Document(), c.Domain, set, seen, c.Plugged.Dir, now); err != nil {
 		if a.newest.Load() != nil || !a.signsWith(set) {
 			return err
@@ -132,6 +132,34 @@ func (a *Keeper) lacksKey(x *Authority) error {
 	return err
 }
 
+// filesApply reports whether the files' issuer may replace the active one without a rotation: it is under the active
+// root, or under a spare one if the files are in use.
+func (a *Keeper) filesApply(doc *Document) bool {
+	set, state := a.newest.Load(), a.stateOf(doc)
+	using, err := doc.Active(a.config.Domain, KindIssuer)
+	if set == nil || err != nil {
+		return false
+	}
+	root := state.Get(KindRoot, FilesRootID(set))
+	if root == nil { // older versions stored other IDs, which syncFiles corrects
+		bundle, err := doc.Bundle(a.config.Domain)
+		return err == nil && state.Rotation == nil && !using.HasKey() && len(pki.Paths(set.Chain, bundle.Roots())) > 0
+	}
+	return root.ID == using.RootID() || state.Rotation == nil && root.Tainted == nil && !using.HasKey()
+}
+
+// checkFilesCurrent returns an error if the files went back to a root that a rotation has stopped using, so that a
+// replica with current files leads.
+func (a *Keeper) checkFilesCurrent(doc *Document) error {
+	r := a.stateOf(doc).Rotation
+	if r == nil || r.Back || undistributed(r) || r.Phase == document.PhaseIssue || a.filesUnder(r.FromRoot) == nil {
+		return nil
+	}
+	return fmt.Errorf(
+		"the files in %s contain an issuer under root %s, which rotation %s replaces; put the files of issuer %s there",
+		a.config.Plugged.Dir, r.FromRoot, r.ID, r.ToIssuer)
+}
+
 // reconcilePlugged is reconcileIssuer for plugged-in files. A new issuer is prepared, and activated once every replica
 // has its key and its CRL is distributed. A single server activates it regardless, because that is what its admin asked
 // for.
@@ -153,14 +181,8 @@ func (a *Keeper) reconcilePlugged(ctx context.Context, doc *Document, now time.T
 		return err
 	}
 	alone := len(doc.Live()) <= 1
-	if current.Equal(cert) && using.ID == id || pki.Renews(current, cert, now) || a.rotates(doc, set) {
-		return nil
-	}
-	if r := a.stateOf(doc).Rotation; r != nil && FilesRootID(set) == r.FromRoot && r.Phase != document.PhasePrepare &&
-		r.Phase != document.PhaseDistribute {
-		return fmt.Errorf(
-			"the files in %s contain issuer %s, under root %s, which rotation %s replaces; put the files of "+
-				"issuer %s there", c.Plugged.Dir, id, r.FromRoot, r.ID, using.ID)
+	if current.Equal(cert) && using.ID == id || pki.Renews(current, cert, now) {
+		return a.dropKeptKeys(ctx, now)
 	}
 	if !alone && doc.State(c.Domain).Retired(cert) {
 		return fmt.Errorf(
@@ -179,13 +201,6 @@ func (a *Keeper) reconcilePlugged(ctx context.Context, doc *Document, now time.T
 		a.warnUnannounced(why)
 	}
 	return a.activate(ctx, a.Drive, id)
-}
-
-// rotates reports whether the files' issuer is the target of a rotation, which decides when it signs.
-func (a *Keeper) rotates(doc *Document, set *files.Set) bool {
-	r := a.stateOf(doc).Rotation
-	return r != nil && r.ToRoot != "" && (r.Phase == document.PhasePrepare || r.Phase == document.PhaseDistribute) &&
-		FilesRootID(set) == r.ToRoot
 }
 
 // preparePlugged adds the files' issuer to the document as prepared, unless it already is.

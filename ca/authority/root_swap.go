@@ -1,12 +1,12 @@
 package authority
 
 import (
+	"cmp"
 	"crypto/x509"
 	"encoding/hex"
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/chancery-project/chancery/ca/document"
@@ -16,9 +16,8 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// A plugged-in root is replaced in steps; see SwapSteps. This file classifies a change of the files as one of those
-// steps. It rejects changes that would cut off verifiers: replacing the roots and the issuing key at once, or removing
-// a root that is still needed. The document itself is changed by a rotation.
+// This file classifies what plugged-in files ask for when their roots differ from the bundle. It changes nothing: a
+// rotation adds and removes the roots, so the files may take one step at a time (SwapSteps) or all at once.
 
 // SwapSteps describes how to replace a plugged-in root.
 const SwapSteps = "(1) add the new root to the root file next to the old one, and keep the issuing key; (2) when " +
@@ -33,6 +32,7 @@ type SwapKind string
 const (
 	SwapNone   SwapKind = ""       // nothing, or another issuer under the same root
 	SwapAdd    SwapKind = "add"    // a root was added, which starts a rotation to it
+	SwapOffer  SwapKind = "offer"  // the files are not in use, and have a root that only an admin can accept
 	SwapNext   SwapKind = "next"   // the issuer is under the rotation's new root
 	SwapRemove SwapKind = "remove" // the rotation's old root was removed
 	SwapBack   SwapKind = "back"   // the rotation's new root was removed before anything was signed under it
@@ -49,11 +49,14 @@ type SwapStep struct {
 // SwapHistory records when each root was last added to or removed from the files while this process ran.
 type SwapHistory struct {
 	came, went map[string]time.Time // by ID
+	issuers    map[string]bool      // the IDs of the issuers that the files have held
 }
 
 // After returns the history after a change of files. before is nil for the first set.
 func (h SwapHistory) After(before, after *files.Set, now time.Time) SwapHistory {
-	next := SwapHistory{map[string]time.Time{}, map[string]time.Time{}}
+	next := SwapHistory{map[string]time.Time{}, map[string]time.Time{}, map[string]bool{}}
+	maps.Copy(next.issuers, h.issuers)
+	next.issuers[CertificateID(after.Chain[0])] = true
 	maps.Copy(next.came, h.came)
 	maps.Copy(next.went, h.went)
 	if before == nil {
@@ -87,12 +90,15 @@ func FilesRootID(set *files.Set) string {
 
 // swapCheck compares one set of files with one document.
 type swapCheck struct {
-	state          *document.DomainState
-	r              *document.Rotation // the rotation started by the files, if any
-	set            *files.Set
-	seen           SwapHistory
-	dir            string
-	added, missing []*x509.Certificate
+	state  *document.DomainState
+	root   *document.Authority // the active one
+	issuer *document.Authority // the active one; nil if there is none
+	set    *files.Set
+	under  string // the ID of the root above the files' issuer
+	seen   SwapHistory
+	dir    string
+	added  []*x509.Certificate // roots that the bundle lacks
+	hint   string
 }
 
 // CheckSwap returns the root change that a set of files requests; seen is the history up to that set. An error explains
@@ -104,62 +110,41 @@ func CheckSwap(
 	if err != nil {
 		return SwapStep{}, err
 	}
-	j := &swapCheck{state: doc.Of(td), set: set, seen: seen, dir: dir}
-	if j.r = j.state.Rotation; j.r != nil && j.r.Reason != document.ReasonFiles {
-		j.r = nil
+	j := &swapCheck{state: doc.Of(td), set: set, under: FilesRootID(set), seen: seen, dir: dir}
+	if j.root, err = doc.Active(td, KindRoot); err != nil {
+		return SwapStep{}, err
 	}
+	j.issuer, _ = doc.Active(td, KindIssuer)
 	for _, r := range set.Roots {
 		if err := j.state.CheckRenewal(r, now); err != nil {
 			return SwapStep{}, fmt.Errorf(
 				"the renewed root %q in %s would break certificates in use: %w; renew it with the "+
 					"same extensions, or rotate to a root with a new key", r.Subject, dir, err)
 		}
-		if !hasCA(have.Roots(), r) && now.Before(r.NotAfter) {
+		if hasCA(have.All(), r) || !now.Before(r.NotAfter) {
+			continue
+		}
+		if why := j.removedReason(CertificateID(r)); why != "" { // the files must not bring it back
+			j.hint = fmt.Sprintf("root %s in %s %s: remove it from the root file", CertificateID(r), dir, why)
+		} else {
 			j.added = append(j.added, r)
 		}
 	}
-	for _, r := range have.Roots() {
-		// Older versions adopted intermediates in the root file as roots.
-		if !hasCA(set.Roots, r) && j.needs(r) && !pki.Intermediate(r, slices.Concat(set.Roots, set.Chain)) {
-			j.missing = append(j.missing, r)
-		}
-	}
-	hints := j.ignoreRemoved()
-	if set.RootsImplied && len(have.Roots()) > len(set.Roots) { // it may be partly written
+	if set.RootsImplied && len(have.Roots()) > len(set.Roots) && j.state.Rotation == nil && j.under == j.root.ID {
 		return SwapStep{}, fmt.Errorf("the root file in %s is missing or empty; it must list the roots to keep", dir)
 	}
-	step := SwapStep{}
-	switch {
-	case len(j.added) > 0:
-		step, err = j.add(have, now)
-	case len(j.missing) > 0:
-		step, err = j.remove()
-	default:
-		step, err = j.same()
+	if err := j.checkNewCertificates(now); err != nil {
+		return SwapStep{}, err
 	}
-	if step.Hint == "" {
-		step.Hint = hints
-	}
+	step, err := j.step()
+	step.Hint = cmp.Or(step.Hint, j.hint)
 	return step, err
-}
-
-// ignoreRemoved ignores roots that a rotation has removed from the bundle. Files may keep them for a while, but must
-// not bring them back.
-func (j *swapCheck) ignoreRemoved() (hint string) {
-	j.added = slices.DeleteFunc(j.added, func(r *x509.Certificate) bool {
-		over := j.removedReason(CertificateID(r))
-		if over != "" {
-			hint = fmt.Sprintf("root %s in %s %s: remove it from the root file", CertificateID(r), j.dir, over)
-		}
-		return over != ""
-	})
-	return hint
 }
 
 // removedReason explains why a root in the files is no longer trusted, or returns "". The root of an aborted rotation
 // may be added again after it was absent from the files.
 func (j *swapCheck) removedReason(id string) string {
-	if j.r != nil && j.r.Phase == document.PhaseRetire && id == j.r.FromRoot {
+	if r := j.state.Rotation; r != nil && r.Phase == document.PhaseRetire && id == r.FromRoot {
 		return "was removed from the bundle"
 	}
 	for _, p := range j.state.Past {
@@ -176,107 +161,112 @@ func (j *swapCheck) removedReason(id string) string {
 	return ""
 }
 
-// add handles files with a root that is not in the bundle.
-func (j *swapCheck) add(have *trust.Bundle, now time.Time) (SwapStep, error) {
-	root := j.added[0]
+// checkNewCertificates rejects an added root that cannot be a successor, and a tainted key in a new certificate.
+func (j *swapCheck) checkNewCertificates(now time.Time) error {
+	for _, root := range j.added {
+		if j.state.Get(KindRoot, CertificateID(root)) != nil {
+			return fmt.Errorf(
+				"the new root %q in %s has the same key as an existing root: a replacement root needs its own key",
+				root.Subject, j.dir)
+		}
+		if err := cmp.Or(parent.CheckRoot(root, now), j.state.CheckUntainted(root)); err != nil {
+			return fmt.Errorf("the new root %q in %s: %w", root.Subject, j.dir, err)
+		}
+	}
+	// A tainted predecessor signs until its successor does, and its files may stay after that.
+	if r := j.state.Rotation; r != nil && j.under == r.FromRoot ||
+		j.state.Get(KindRoot, j.under) == nil && j.addedAbove() == nil {
+		return nil
+	}
+	if err := j.state.CheckUntainted(j.set.Chain...); err != nil {
+		return fmt.Errorf("the issuer in %s: %w", j.dir, err)
+	}
+	return nil
+}
+
+// addedAbove returns the added root that the files' issuer is under, or nil.
+func (j *swapCheck) addedAbove() *x509.Certificate {
+	if i := slices.IndexFunc(j.added, func(r *x509.Certificate) bool { return CertificateID(r) == j.under }); i >= 0 {
+		return j.added[i]
+	}
+	return nil
+}
+
+// lists reports whether the root file has a root.
+func (j *swapCheck) lists(id string) bool {
+	return slices.ContainsFunc(j.set.Roots, func(r *x509.Certificate) bool { return CertificateID(r) == id })
+}
+
+// step classifies the files.
+func (j *swapCheck) step() (SwapStep, error) {
+	if r := j.state.Rotation; r != nil {
+		return j.during(r), nil
+	}
+	root := j.addedAbove()
 	switch {
-	case j.state.Rotation != nil:
-		return SwapStep{}, fmt.Errorf(
-			"the root file in %s adds root %s while rotation %s is in progress (phase %s): add it after that "+
-				"rotation finishes", j.dir, CertificateID(root), j.state.Rotation.ID, j.state.Rotation.Phase)
-	case len(j.missing) > 0 || len(j.added) > 1 || len(pki.Paths(j.set.Chain, have.Roots())) == 0:
-		return SwapStep{}, j.refuse()
-	case slices.ContainsFunc(have.Roots(),
-		func(r *x509.Certificate) bool { return CertificateID(r) == CertificateID(root) }):
-		return SwapStep{}, fmt.Errorf(
-			"the new root %q in %s has the same key as an existing root: a replacement root needs its own key",
-			root.Subject, j.dir)
-	}
-	if err := parent.CheckRoot(root, now); err != nil {
-		return SwapStep{}, fmt.Errorf("the new root %q in %s: %w", root.Subject, j.dir, err)
-	}
-	return SwapStep{Kind: SwapAdd, Root: root}, nil
-}
-
-// refuse returns the error for an unsafe change.
-func (j *swapCheck) refuse() error {
-	names := func(certs []*x509.Certificate) string {
-		var all []string
-		for _, c := range certs {
-			all = append(all, CertificateID(c))
-		}
-		if all == nil {
-			return "none"
-		}
-		return strings.Join(all, ", ")
-	}
-	return fmt.Errorf(
-		"the root certificates in %s differ from those of this trust domain (new: %s; missing: %s; the issuer "+
-			"is under root %s) by more than one step, which would cut off every proxy that does not trust the new "+
-			"roots yet. Restore the previous files, including the key, because no server starts with these. "+
-			"Then take one step at a time: %s",
-		j.dir, names(j.added), names(j.missing), FilesRootID(j.set), SwapSteps)
-}
-
-// remove handles files that lack a root of the bundle.
-func (j *swapCheck) remove() (SwapStep, error) {
-	if j.r == nil || len(j.missing) > 1 {
-		return SwapStep{}, j.refuse()
-	}
-	root, id := j.missing[0], CertificateID(j.missing[0])
-	early := j.r.Phase == document.PhasePrepare || j.r.Phase == document.PhaseDistribute
-	switch {
-	case id == j.r.ToRoot && early && FilesRootID(j.set) == j.r.FromRoot:
-		if j.seen.went[id].After(j.r.Started) {
-			return SwapStep{Kind: SwapBack, Root: root}, nil
-		}
-		return SwapStep{Hint: fmt.Sprintf(
-			"root %s is being distributed by rotation %s, but the root file in %s lacks it: add it there too",
-			id, j.r.ID, j.dir)}, nil
-	case id == j.r.FromRoot && j.r.Phase == document.PhaseReissue && FilesRootID(j.set) == j.r.ToRoot:
-		return SwapStep{Kind: SwapRemove, Root: root}, nil
-	case id == j.r.FromRoot:
-		return SwapStep{}, fmt.Errorf(
-			"root %s was removed from the root file in %s too early: rotation %s is in phase %s, and certificates "+
-				"under the root are in use. Restore it, and remove it when `chancery rotate status` shows that none "+
-				"is left; the steps are: %s", id, j.dir, j.r.ID, j.r.Phase, SwapSteps)
-	}
-	return SwapStep{}, j.refuse()
-}
-
-// same handles files with the same roots as the bundle.
-func (j *swapCheck) same() (SwapStep, error) {
-	if j.r == nil {
+	case len(j.added) == 0:
 		return SwapStep{}, nil
+	case root == nil && len(j.added) > 1:
+		return SwapStep{}, fmt.Errorf(
+			"the root file in %s adds %d roots, and the issuer is under none of them; add one root at a time: %s",
+			j.dir, len(j.added), SwapSteps)
+	case root == nil:
+		root = j.added[0]
 	}
-	id, under := CertificateID(j.set.Chain[0]), FilesRootID(j.set)
-	switch j.r.Phase {
-	case document.PhasePrepare, document.PhaseDistribute:
-		if under == j.r.ToRoot {
-			return SwapStep{Kind: SwapNext}, nil
-		}
-	case document.PhaseActivate, document.PhaseReissue:
-		if under == j.r.FromRoot && id != j.r.FromIssuer {
-			return SwapStep{}, fmt.Errorf(
-				"the files in %s contain issuer %s under root %s, which rotation %s replaces: put an issuer under "+
-					"root %s there", j.dir, id, under, j.r.ID, j.r.ToRoot)
-		}
+	if j.inUse() || j.lists(j.root.ID) {
+		return SwapStep{Kind: SwapAdd, Root: root}, nil
 	}
-	return SwapStep{}, nil
+	return SwapStep{Kind: SwapOffer, Root: root}, nil
+}
+
+// inUse reports whether the active issuer came from the files. Files that are left over after a move to another source
+// must not take the CA back when their tool renews them.
+func (j *swapCheck) inUse() bool {
+	if j.issuer == nil || !j.issuer.HasKey() || j.seen.issuers[j.issuer.ID] {
+		return true
+	}
+	past := j.state.Past // its key was kept for the last rotation
+	return len(past) > 0 && past[0].Reason == document.ReasonFiles &&
+		(past[0].FromIssuer == j.issuer.ID || past[0].ToIssuer == j.issuer.ID)
+}
+
+// during classifies the files while a rotation is in progress.
+func (j *swapCheck) during(r *document.Rotation) (step SwapStep) {
+	if len(j.added) > 0 {
+		step.Hint = fmt.Sprintf("root %s in %s waits until rotation %s has finished",
+			CertificateID(j.added[0]), j.dir, r.ID)
+	}
+	follows := r.Reason == document.ReasonFiles && !r.Back
+	switch {
+	case r.Kind != document.KindRoot:
+	case undistributed(r) && j.under == r.ToRoot:
+		step.Kind = SwapNext
+	case follows && undistributed(r) && !j.lists(r.ToRoot):
+		if j.seen.went[r.ToRoot].After(r.Started) || j.replacesSuccessor(r) {
+			return SwapStep{Kind: SwapBack, Root: j.certificateOf(r.ToRoot)}
+		}
+		step.Hint = fmt.Sprintf("root %s is being distributed by rotation %s, but the root file in %s lacks it: "+
+			"add it there too, or run `chancery rotate abort`", r.ToRoot, r.ID, j.dir)
+	case follows && r.Phase == document.PhaseReissue && !j.lists(r.FromRoot):
+		step.Kind, step.Root = SwapRemove, j.certificateOf(r.FromRoot)
+	}
+	return step
+}
+
+// replacesSuccessor reports whether the files hold a CA that is newer than the rotation's successor.
+func (j *swapCheck) replacesSuccessor(r *document.Rotation) bool {
+	root, successor := j.addedAbove(), j.certificateOf(r.ToRoot)
+	return root != nil && successor != nil && root.NotBefore.After(successor.NotBefore)
+}
+
+// certificateOf returns a root of the document, or nil.
+func (j *swapCheck) certificateOf(id string) (cert *x509.Certificate) {
+	if root := j.state.Get(KindRoot, id); root != nil {
+		cert, _ = root.X509()
+	}
+	return cert
 }
 
 func hasCA(certs []*x509.Certificate, c *x509.Certificate) bool {
 	return slices.ContainsFunc(certs, func(o *x509.Certificate) bool { return pki.SameCA(o, c) })
-}
-
-// needs reports whether a root is part of the rotation or is above the active issuer. Others may be removed freely.
-func (j *swapCheck) needs(root *x509.Certificate) bool {
-	id := CertificateID(root)
-	if r := j.state.Rotation; r != nil && (id == r.FromRoot || id == r.ToRoot) {
-		return true
-	}
-	return slices.ContainsFunc(j.state.Authorities, func(a document.Authority) bool {
-		under := a.RootID() == id || j.state.Get(document.KindRoot, a.RootID()) == nil
-		return a.Kind == document.KindIssuer && a.State == document.StateActive && under
-	})
 }

@@ -73,6 +73,10 @@ func TestD7Judge(t *testing.T) {
 	if err := signing.Add(td, document.KindIssuer, document.Key{}, sealer, one.Issuer); err != nil {
 		t.Fatal(err)
 	}
+	generated := doc(list(one), "")
+	if err := generated.Add(td, document.KindIssuer, document.Key{Signer: one.IssuerKey}, sealer, one.Issuer); err != nil {
+		t.Fatal(err)
+	}
 	asked := doc(list(one, two), document.PhaseDistribute)
 	asked.State(td).Rotation.Reason = document.ReasonAsked
 	for name, c := range map[string]struct {
@@ -83,38 +87,38 @@ func TestD7Judge(t *testing.T) {
 		hint string // in the hint
 		bad  string // in the error
 	}{
-		"as it was":                      {doc: doc(list(one), ""), set: set(one, one)},
-		"a root added":                   {doc: doc(list(one), ""), set: set(one, one, two), want: SwapAdd},
-		"two added":                      {doc: doc(list(one), ""), set: set(one, one, two, three), bad: "by more than one step"},
-		"another CA":                     {doc: doc(list(one), ""), set: set(two, two), bad: "(1) add the new root"},
-		"root and key at once":           {doc: doc(list(one), ""), set: set(two, one, two), bad: "by more than one step"},
-		"a spare swapped for another":    {doc: doc(list(one, three), ""), set: set(one, one, two), want: SwapAdd},
-		"a root that has ended":          {doc: doc(list(one), ""), set: set(one, one, short)},
-		"a spare one left out":           {doc: doc(list(one, three), ""), set: set(one, one)},
-		"the one in use left out":        {doc: signing, set: set(three, three), bad: "by more than one step"},
-		"the one in use swapped":         {doc: signing, set: set(three, three, two), bad: "by more than one step"},
-		"added during another":           {doc: doc(list(one, two), document.PhaseDistribute), set: set(one, one, two, three), bad: "rotation r is in progress"},
-		"left out during one by command": {doc: asked, set: set(one, one), bad: "by more than one step"},
+		"as it was":                         {doc: doc(list(one), ""), set: set(one, one)},
+		"a root added":                      {doc: doc(list(one), ""), set: set(one, one, two), want: SwapAdd},
+		"two added":                         {doc: doc(list(one), ""), set: set(one, one, two, three), bad: "add one root at a time"},
+		"another CA":                        {doc: doc(list(one), ""), set: set(two, two), want: SwapAdd},
+		"root and key at once":              {doc: doc(list(one), ""), set: set(two, one, two), want: SwapAdd},
+		"a spare swapped for another":       {doc: doc(list(one, three), ""), set: set(one, one, two), want: SwapAdd},
+		"a root that has ended":             {doc: doc(list(one), ""), set: set(one, one, short)},
+		"a spare one left out":              {doc: doc(list(one, three), ""), set: set(one, one)},
+		"the one in use left out":           {doc: signing, set: set(three, three)},
+		"the one in use swapped":            {doc: signing, set: set(three, three, two), want: SwapAdd},
+		"added during another":              {doc: doc(list(one, two), document.PhaseDistribute), set: set(one, one, two, three), hint: "waits until rotation r has finished"},
+		"left out during one by command":    {doc: asked, set: set(one, one)},
+		"not in use":                        {doc: generated, set: set(two, two), want: SwapOffer},
+		"not in use, with the current root": {doc: generated, set: set(two, one, two), want: SwapAdd},
 
-		"behind":                          {doc: doc(list(one, two), document.PhaseDistribute), set: set(one, one), hint: "add it there too"},
-		"taken back":                      {doc: doc(list(one, two), document.PhaseDistribute), set: set(one, one), seen: saw(set(one, one, two), set(one, one), now), want: SwapBack},
-		"taken back before it began":      {doc: doc(list(one, two), document.PhaseDistribute), set: set(one, one), seen: saw(set(one, one, two), set(one, one), now.Add(-2*time.Hour)), hint: "add it there too"},
-		"waiting":                         {doc: doc(list(one, two), document.PhaseDistribute), set: set(one, one, two)},
-		"the new issuer":                  {doc: doc(list(one, two), document.PhaseDistribute), set: set(two, one, two), want: SwapNext},
-		"the old root left, too early":    {doc: doc(list(one, two), document.PhaseDistribute), set: set(two, two), bad: "too early"},
-		"and right after it signs":        {doc: doc(list(one, two), document.PhaseActivate), set: set(two, two), bad: "too early"},
-		"behind with the key":             {doc: doc(list(one, two), document.PhaseReissue), set: set(one, one, two)},
-		"another issuer of the old root":  {doc: doc(list(one, two), document.PhaseReissue), set: &files.Set{Chain: []*x509.Certificate{under(t, one, log)}, Roots: set(one, one, two).Roots}, bad: "put an issuer under root"},
-		"waiting for the third step":      {doc: doc(list(one, two), document.PhaseReissue), set: set(two, one, two)},
-		"the third step":                  {doc: doc(list(one, two), document.PhaseReissue), set: set(two, two), want: SwapRemove},
-		"the third step with the old key": {doc: doc(list(one, two), document.PhaseReissue), set: set(one, two), bad: "too early"},
-		"the new root left":               {doc: doc(list(one, two), document.PhaseReissue), set: set(two, one), bad: "by more than one step"},
-		"retiring, still in the file":     {doc: doc(list(two), document.PhaseRetire), set: set(two, one, two), hint: "was removed from the bundle"},
-		"retired, still in the file":      {doc: doc(list(two), "", ended("done", one, two)), set: set(two, one, two), hint: "by rotation p"},
-		"aborted, still in the file":      {doc: doc(list(one), "", ended("aborted", one, two)), set: set(one, one, two), hint: "was aborted"},
-		"aborted, and added again":        {doc: doc(list(one), "", ended("aborted", one, two)), set: set(one, one, two), seen: saw(set(one, one), set(one, one, two), now), want: SwapAdd},
-		"aborted, and added before":       {doc: doc(list(one), "", ended("aborted", one, two)), set: set(one, one, two), seen: saw(set(one, one), set(one, one, two), now.Add(-time.Hour)), hint: "was aborted"},
-		"retired, and another added":      {doc: doc(list(two), "", ended("done", one, two)), set: set(two, one, two, three), want: SwapAdd, hint: "by rotation p"},
+		"behind":                         {doc: doc(list(one, two), document.PhaseDistribute), set: set(one, one), hint: "add it there too"},
+		"taken back":                     {doc: doc(list(one, two), document.PhaseDistribute), set: set(one, one), seen: saw(set(one, one, two), set(one, one), now), want: SwapBack},
+		"taken back before it began":     {doc: doc(list(one, two), document.PhaseDistribute), set: set(one, one), seen: saw(set(one, one, two), set(one, one), now.Add(-2*time.Hour)), hint: "add it there too"},
+		"waiting":                        {doc: doc(list(one, two), document.PhaseDistribute), set: set(one, one, two)},
+		"the new issuer":                 {doc: doc(list(one, two), document.PhaseDistribute), set: set(two, one, two), want: SwapNext},
+		"the old root left, too early":   {doc: doc(list(one, two), document.PhaseDistribute), set: set(two, two), want: SwapNext},
+		"and right after it signs":       {doc: doc(list(one, two), document.PhaseActivate), set: set(two, two)},
+		"behind with the key":            {doc: doc(list(one, two), document.PhaseReissue), set: set(one, one, two)},
+		"another issuer of the old root": {doc: doc(list(one, two), document.PhaseReissue), set: &files.Set{Chain: []*x509.Certificate{under(t, one, log)}, Roots: set(one, one, two).Roots}},
+		"waiting for the third step":     {doc: doc(list(one, two), document.PhaseReissue), set: set(two, one, two)},
+		"the third step":                 {doc: doc(list(one, two), document.PhaseReissue), set: set(two, two), want: SwapRemove},
+		"retiring, still in the file":    {doc: doc(list(two), document.PhaseRetire), set: set(two, one, two), hint: "was removed from the bundle"},
+		"retired, still in the file":     {doc: doc(list(two), "", ended("done", one, two)), set: set(two, one, two), hint: "by rotation p"},
+		"aborted, still in the file":     {doc: doc(list(one), "", ended("aborted", one, two)), set: set(one, one, two), hint: "was aborted"},
+		"aborted, and added again":       {doc: doc(list(one), "", ended("aborted", one, two)), set: set(one, one, two), seen: saw(set(one, one), set(one, one, two), now), want: SwapAdd},
+		"aborted, and added before":      {doc: doc(list(one), "", ended("aborted", one, two)), set: set(one, one, two), seen: saw(set(one, one), set(one, one, two), now.Add(-time.Hour)), hint: "was aborted"},
+		"retired, and another added":     {doc: doc(list(two), "", ended("done", one, two)), set: set(two, one, two, three), want: SwapAdd, hint: "by rotation p"},
 	} {
 		at := now
 		if strings.Contains(name, "ended") {

@@ -37,11 +37,11 @@ func (a *Keeper) leftToRotation(doc *Document) bool {
 // isStray reports whether a prepared issuer cannot sign: it is outside its validity period, or under a root that a
 // rotation has since deactivated.
 func (a *Keeper) isStray(doc *Document, x *Authority) bool {
-	if a.config.Plugged == nil && outsideValidity(x, time.Now()) {
+	if outsideValidity(x, time.Now()) {
 		return true
 	}
-	root, err := doc.Active(a.config.Domain, KindRoot)
-	return err == nil && a.config.Plugged == nil && x.RootID() != "" && x.RootID() != root.ID
+	root := a.stateOf(doc).Get(KindRoot, x.RootID()) // several pinned roots may be active
+	return x.RootID() != "" && (root == nil || root.State != StateActive)
 }
 
 // dropStray forgets a prepared issuer that will not sign.
@@ -139,13 +139,17 @@ func (a *Keeper) deleteUnusedKeys(ctx context.Context, made ...Key) {
 	DropKeys(ctx, a.config.Keys, a.config.Logger, made...)
 }
 
-// Rotatable returns an error, with the alternative, if this server cannot create a new root or issuer.
+// Rotatable returns an error, with the alternative, if this server cannot rotate the issuer under the same root. Every
+// root can be rotated.
 func (a *Keeper) Rotatable(kind document.AuthorityKind) error {
+	if kind == KindRoot {
+		return nil
+	}
 	dir := ""
-	if a.config.Plugged != nil {
+	if a.UsesFiles() {
 		dir = a.config.Plugged.Dir
 	}
-	return CheckRotatable(a.Document(), a.config.Domain, kind, dir, a.config.Parented)
+	return checkIssuerRotation(a.Document(), a.config.Domain, dir, a.config.Parented)
 }
 
 // bounded caps an issuer if the store has not confirmed the document; see Issuers.Bounded.

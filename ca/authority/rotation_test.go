@@ -312,8 +312,8 @@ func TestIssuerIsRenewedWhileItsRootRotates(t *testing.T) {
 	}
 }
 
-// TestImportWaitsForARotation: what an admin brings does not cut into it, and the answer says so.
-func TestImportWaitsForARotation(t *testing.T) {
+// An import renews the predecessor of a rotation, which may wait for longer than an issuer lives.
+func TestImportRenewsThePredecessor(t *testing.T) {
 	root, rootCert := parentCA(t)
 	c := quick(t, t.TempDir())
 	c.Roots = []*x509.Certificate{rootCert}
@@ -334,14 +334,15 @@ func TestImportWaitsForARotation(t *testing.T) {
 	if err := bring(); err != nil {
 		t.Fatal(err)
 	}
-	rotating(t, k, KindIssuer)
-	version := k.Document().Version + 1 // of the request
-	if err := bring(); err == nil || !strings.Contains(err.Error(), "rotation 0123456789abcdef is in progress (phase prepare)") || k.Document().Version != version {
-		t.Errorf("%v; version %d, want %d", err, k.Document().Version, version)
+	rotating(t, k, KindRoot)
+	first := k.InUse().SKI()
+	if err := bring(); err != nil {
+		t.Fatal(err)
 	}
-	for kind, want := range map[document.AuthorityKind]string{KindRoot: "chancery authority ceremony", KindIssuer: "chancery authority csr"} {
-		if err := k.Rotatable(kind); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%s: %v", kind, err)
-		}
+	if r := k.Document().Rotating(c.Domain); r.FromIssuer == first || r.FromIssuer != k.InUse().SKI() {
+		t.Errorf("issuer %s signs in rotation %+v", k.InUse().SKI(), r)
+	}
+	if err := k.Rotatable(KindIssuer); err == nil || !strings.Contains(err.Error(), "chancery authority csr") {
+		t.Errorf("rotating the issuer: %v", err)
 	}
 }

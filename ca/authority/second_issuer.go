@@ -50,6 +50,9 @@ func ReconcileSecond(ctx context.Context, c SecondConfig, doc *document.Document
 			return nil
 		})
 	}
+	if next == nil && state.ExternalSuccessor() { // the files, a parent CA or an admin supplies it
+		return nil
+	}
 	if next == nil {
 		begin, life, err := x.Life()
 		if err != nil || now.Sub(begin) <= life/2 && !x.Postdated(now) {

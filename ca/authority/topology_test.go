@@ -99,10 +99,6 @@ func TestRemovedRootStaysWhileItsLeavesAreValid(t *testing.T) {
 	root, spare := pkitest.New(t, "root", nil), pkitest.New(t, "spare", nil)
 	first, second := cas{pkitest.New(t, "first", root)}, cas{pkitest.New(t, "second", spare)}
 	e := adoptExisting(t, first, spare, root)
-	if err := e.change(second, spare); err == nil {
-		t.Error("the root of the active issuer was removed")
-	}
-	e.follows(second, spare, root)
 	e.follows(second, spare)
 	e.expect(second, spare, root)
 	if err := e.reconcilePlugged(t.Context(), e.Document(), time.Now().Add(ca.DefaultMaxTTL+time.Minute)); err != nil {
@@ -151,7 +147,7 @@ func TestStartWithAWrongRootFileIsReported(t *testing.T) {
 	chain := cas{pkitest.New(t, "issuer", root)}
 	e := adoptExisting(t, chain, root)
 	e.write(chain, root, pkitest.New(t, "a", nil), pkitest.New(t, "b", nil))
-	if err := open(t, e.c).FilesError(); err == nil || !strings.Contains(err.Error(), "more than one step") {
+	if err := open(t, e.c).FilesError(); err == nil || !strings.Contains(err.Error(), "add one root at a time") {
 		t.Errorf("got %v", err)
 	}
 }

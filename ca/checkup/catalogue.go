@@ -69,10 +69,22 @@ var Catalogue = []Entry{
 	{"chain.broken", criticals, "The issuer does not chain to a trusted root, so the server does not start.",
 		"Restore matching files and state."},
 	{"issuer-files.unusable", both,
-		"The plugged-in issuer files are invalid. A server does not start; a running one keeps the previous " +
-			"issuer (warning).",
-		"Fix the stated cause or restore the previous files. Replacing a root takes three steps " +
-			"(docs/rotation.md)."},
+		"The plugged-in issuer files are invalid. A server that needs their key does not start; a running one " +
+			"keeps the previous issuer (warning).",
+		"Fix the stated cause or restore the previous files (docs/existing-ca.md)."},
+	{"root.offered", warns,
+		"The parent CA, or files that are not in use, have a root that is not trusted. Nothing changes until you " +
+			"accept it, and a parent that has moved no longer renews the issuer.",
+		"Confirm the fingerprint with the root's owner, and run the command in the finding " +
+			"(docs/rotation.md#change-the-source)."},
+	{"source.missing", warns,
+		"The config lacks a working source of keys or issuers that the CA needs now, or will need for its next issuer.",
+		"Correct the named key of the config, or rotate to another source (docs/rotation.md#change-the-source)."},
+	{"source.unused", warns,
+		"The config names a source of keys or issuers that the CA does not use, usually after a rotation.",
+		"Remove it from the config of every server (docs/rotation.md#change-the-source)."},
+	{"rotation.config", warns, "The rotation that `rotation.replace` asks for has not started, or cannot be changed.",
+		"Fix the stated cause, or remove `rotation.replace` (docs/rotation.md#from-the-config)."},
 	{"chain.weak", warns, "A CA certificate works with OpenSSL and Envoy, but stricter verifiers may reject it.",
 		"Correct it when you next replace that certificate (docs/existing-ca.md)."},
 	{"root.ended", warns, "An expired root is still listed. Verifiers ignore it.",

@@ -9,12 +9,21 @@ import (
 // compromised root is removed, they are the only record that keeps a restore from bringing it back.
 const maxPastTaints = 54
 
-// trimPast forgets the oldest rotations.
+// ActorConfig is the actor of a rotation that the servers' config asks for.
+const ActorConfig = "config"
+
+// trimPast forgets the oldest rotations. It keeps the last one that the config asked for, which would start again.
 func (s *DomainState) trimPast() {
 	if len(s.Past) <= MaxPast {
 		return
 	}
-	older := slices.DeleteFunc(s.Past[MaxPast:], func(r PastRotation) bool { return len(r.tainted()) == 0 })
+	configured := ""
+	if i := slices.IndexFunc(s.Past, func(r PastRotation) bool { return r.Actor == ActorConfig }); i >= 0 {
+		configured = s.Past[i].ID
+	}
+	older := slices.DeleteFunc(s.Past[MaxPast:], func(r PastRotation) bool {
+		return len(r.tainted()) == 0 && (r.Actor != ActorConfig || r.ID != configured)
+	})
 	s.Past = s.Past[:MaxPast+min(len(older), maxPastTaints)]
 }
 

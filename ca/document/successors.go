@@ -29,6 +29,14 @@ func (d *Document) AddSuccessors(td trust.Domain, s *keys.Sealer, root, issuer *
 	case root != nil && r.ToRoot != "" || issuer != nil && r.ToIssuer != "":
 		return fmt.Errorf("rotation %s already has a successor", r.ID)
 	}
+	for _, m := range []*Made{root, issuer} {
+		if m == nil {
+			continue
+		}
+		if err := state.CheckUntainted(append([]*x509.Certificate{m.Certificate}, m.Chain...)...); err != nil {
+			return err
+		}
+	}
 	defer func() {
 		if r.Phase == PhaseDistribute { // earlier acknowledgments did not include the successor
 			r.Generation, r.Version = state.Generation, d.Version
@@ -61,11 +69,55 @@ func (s *DomainState) assignDomain(r *Rotation) string {
 	return a.ID
 }
 
+// ExternalSuccessor reports whether a rotation is in progress whose new root has its key elsewhere. The issuer under
+// that root then comes from plugged-in files, a parent CA or an import.
+func (s *DomainState) ExternalSuccessor() bool {
+	r := s.Rotation
+	if r == nil {
+		return false
+	}
+	root := s.Get(KindRoot, r.ToRoot)
+	return r.Reason == ReasonFiles || root != nil && !root.HasKey()
+}
+
+// SupplySuccessor adds an issuer under the external root of the rotation in progress. Until the successor signs, the
+// issuer replaces it. While it signs for a share, the issuer becomes NextSecond.
+func (d *Document) SupplySuccessor(td trust.Domain, s *keys.Sealer, issuer *Made) (*Authority, error) {
+	state := d.State(td)
+	r, chain := state.Rotation, append([]*x509.Certificate{issuer.Certificate}, issuer.Chain...)
+	if !state.ExternalSuccessor() || r.Phase != PhasePrepare && r.Phase != PhaseDistribute && r.Phase != PhaseIssue {
+		return nil, errors.New("no rotation is waiting for an issuer")
+	}
+	if err := state.CheckUntainted(chain...); err != nil {
+		return nil, err
+	}
+	var err error
+	if r.Phase == PhaseIssue {
+		if next := state.NextSecond(); next != nil {
+			state.DropIssuer(next.ID)
+		}
+		err = d.add(td, KindIssuer, StatePrepared, issuer.Key, s, issuer.Certificate, issuer.Chain...)
+	} else {
+		state.DropIssuer(r.ToIssuer)
+		r.ToIssuer = ""
+		err = d.AddSuccessors(td, s, nil, issuer)
+	}
+	if err != nil {
+		return nil, err
+	}
+	added := &state.Authorities[len(state.Authorities)-1]
+	if added.RootID() != r.ToRoot {
+		return nil, fmt.Errorf("issuer %s is not under root %s, to which rotation %s leads", added.ID, r.ToRoot, r.ID)
+	}
+	added.Wanted = r.Phase == PhaseIssue
+	return added, nil
+}
+
 // LacksSuccessor reports whether this server must create a rotation's new issuer: there is none, it is not yet valid,
 // or it has waited for three quarters of its lifetime.
 func (s *DomainState) LacksSuccessor(rotation string, now time.Time) bool {
 	r := s.Rotation
-	if r == nil || r.ID != rotation || r.Reason == ReasonFiles ||
+	if r == nil || r.ID != rotation || s.ExternalSuccessor() ||
 		r.Phase != PhasePrepare && r.Phase != PhaseDistribute {
 		return false
 	}

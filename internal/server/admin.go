@@ -52,7 +52,7 @@ func (s *Server) meshProblems() []*admin.Problem {
 func (s *Server) newReport() *admin.Reporter {
 	c := s.settings
 	r := admin.ReportConfig{
-		Domain: c.domain, MaxTTL: c.profile.MaxTTL(), Plugged: c.Issuer != nil, Parented: c.parent != nil,
+		Domain: c.domain, MaxTTL: c.profile.MaxTTL(), Parented: c.parent != nil,
 		Ready: s.ready, WasReady: s.wasReady.Load, Authority: s.authority, Health: s.health,
 		Own: s.own, Recent: s.requests.Recent(), Log: s.log, AuditLog: c.AuditLog, Issuance: s.issuance,
 		IssuanceLog: c.IssuanceLog, Crls: s.distributor.Status, Store: s.replicas.Status, Rotation: s.rotations.Current,
@@ -62,7 +62,7 @@ func (s *Server) newReport() *admin.Reporter {
 		Failures: []func() []string{s.policies.Failures, s.naming.Failures, s.mesh.Failures},
 		Problems: []func() []*admin.Problem{
 			s.meshProblems, s.endorsementProblems, s.clockProblems, s.distributor.Problems, s.machineProblems,
-			s.formats.Problems,
+			s.formats.Problems, s.sourceProblems,
 		},
 	}
 	for _, k := range s.clusters {

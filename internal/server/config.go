@@ -68,23 +68,18 @@ type Config struct {
 	// Logs sets the rotation and retention of both logs (docs/log.md). New servers apply the defaults; a server
 	// installed without retention deletes nothing until this group is set.
 	Logs *logs.Config `json:"logs,omitempty"`
-	// Issuer plugs in an existing issuer from files (docs/existing-ca.md), instead of a root and issuer in the state.
-	// Set exactly one key. It excludes `parent`, `keys` and `lifetimes`. Write access to the directory gives control of
-	// the CA. Changed files are reloaded; invalid ones are ignored. A new issuer under the same root is used once every
-	// server has it and every agent has its CRL.
-	//
-	// Replace the root in three steps, on all servers while they run, and follow `chancery rotate status`. Files that
-	// skip a step are rejected.
-	//
-	//  1. Add the new root to the root file. Removing it from the leader's file aborts the rotation.
-	//  2. When only the gate `successor` waits, replace the certificate and key. A server restarted during this step is
-	//     not ready until its issuer is the active one. There is no rollback from here: finish, then rotate back.
-	//  3. When only the gate `files` waits, remove the old root, on the leader first.
+	// Issuer plugs in an existing issuer from files (docs/existing-ca.md). Set exactly one key. Write access to the
+	// directory gives control of the CA. Changed files are reloaded; invalid ones are ignored. A new issuer under the
+	// same root is used once every server has it and every agent has its CRL. Files with a new root start a rotation
+	// (docs/rotation.md#plugged-in-files). Under the root of the files, they take precedence over `parent`.
 	Issuer *IssuerConfig `json:"issuer,omitempty"`
 	// Parent is an external CA that signs and renews this server's issuer (docs/parents.md). Set exactly one kind. Each
-	// issuer is verified against the roots given to `authority init --root`, and a failing parent never affects the
-	// issuer in use. Credential and root files are reread for each request.
+	// issuer is verified against the roots given to `authority init --root` or to a rotation, and a failing parent
+	// never affects the issuer in use. Credential and root files are reread for each request.
 	Parent *ParentConfig `json:"parent,omitempty"`
+	// Previous keeps the former `parent` or `keys` available until a rotation has replaced what depends on it
+	// (docs/rotation.md#change-the-source).
+	Previous PreviousConfig `json:"previous,omitzero"`
 	// Issuers lists the downstream servers that may obtain an issuer under this server's root, whose key must be held
 	// here. Each can then issue any identity of the trust domain. They authenticate with a token from one of
 	// `clusters`, not with a certificate.
@@ -93,10 +88,9 @@ type Config struct {
 	// exactly one of `server`, `files` and `noCRL`.
 	Siblings []siblings.Config `json:"siblings,omitempty"`
 	// Keys selects where new root and issuer keys are created (docs/keys.md). Set at most one of `dir`, `secrets`,
-	// `pkcs11` and `kms`, and keep it: the server opens no other store. By default keys are sealed in the state, and
-	// those stay usable after a change.
+	// `pkcs11` and `kms`. By default keys are sealed in the state. To leave another store, move it to `previous.keys`.
 	Keys KeysConfig `json:"keys,omitzero"`
-	// Lifetimes sets the lifetimes of the root and issuers that the server creates. It excludes `issuer` and `parent`.
+	// Lifetimes sets the lifetimes of the root and issuers that the server creates.
 	Lifetimes LifetimesConfig `json:"lifetimes,omitzero"`
 	// Rotation tunes root and issuer rotation (docs/rotation.md).
 	Rotation admin.RotationConfig `json:"rotation,omitzero"`
@@ -160,7 +154,8 @@ func (c *Config) setDefaults(file string) error {
 	if c.Issuer != nil {
 		paths = append(paths, &c.Issuer.CACerts, &c.Issuer.TLS)
 	}
-	paths = append(paths, c.Parent.Paths()...)
+	paths = append(append(paths, c.Parent.Paths()...), c.Previous.Parent.Paths()...)
+	paths = append(append(paths, c.Previous.Keys.Paths()...), c.Rotation.Replace.Paths()...)
 	for i := range c.Clusters {
 		paths = append(paths, c.Clusters[i].Paths()...)
 	}

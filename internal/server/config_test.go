@@ -173,7 +173,6 @@ func TestConfigErrors(t *testing.T) {
 		{"state:", "lifetimes: {issuer: 87601h, root: 219000h}\nstate:", "lifetimes.issuer", "above 3650d"},
 		{"state:", "lifetimes: {issuer: -1h}\nstate:", "lifetimes.issuer", "negative"},
 		{"state:", "lifetimes: {leaf: 1h}\nstate:", `unknown field "lifetimes.leaf"`, "known fields are root, issuer"},
-		{"state:", "lifetimes: {issuer: 24h}\nissuer: {tls: t}\nstate:", "issuer and lifetimes", "remove lifetimes"},
 		{"state:", "profile: {defaultTTL: 48h}\nstate:", "profile", "above maxTTL"},
 		{"state:", "profile: {maxTTL: 1day}\nstate:", "profile", "like 90s"},
 		{"state:", "profile: {keyTypes: [dsa]}\nstate:", "profile", "keyTypes"},

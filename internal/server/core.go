@@ -38,13 +38,14 @@ type core struct {
 	store     store.Store
 	clock     *clock.Monitor
 	sealer    *keys.Sealer
-	keys      KeyStore // nil if keys are sealed in the state
+	keys      *keyStores
 	health    *keys.Health
 	authority *authority.Keeper
 	board     *board.Board // replica status records
 	rows      *rows.Table  // machines, join tokens and registrations
 	formats   *formats.Controller
 	parent    *Renewer       // nil without one
+	parentErr error          // why the parent's client could not be created at the start
 	keeper    *rotate.Keeper // renews the server's own certificate
 
 	components []component
@@ -135,16 +136,19 @@ func (s *core) openState(ctx context.Context) (err error) {
 	}); err != nil {
 		return err
 	}
-	if s.keys, err = c.keys.Open(ctx, s.sealer, s.logger); err != nil {
-		return c.configError(err)
-	}
+	s.keys = c.openKeys(ctx, s.sealer, s.logger)
 	s.authority, err = authority.Open(ctx, authority.Config{
 		Domain: c.domain, Store: s.store, Sealer: s.sealer, Log: s.log, Logger: s.logger,
-		Replica: c.stateStore.Replica(), Mark: c.stateStore.Mark(), Plugged: c.Issuer.plugged(), Keys: s.keys,
+		Replica: c.stateStore.Replica(), Mark: c.stateStore.Mark(), Plugged: c.Issuer.plugged(), Keys: s.keys.store(),
 		KeyType: c.keys.Type(),
 		RootTTL: c.lifetimes.Root, IssuerTTL: c.lifetimes.Issuer, IssuanceLog: listed, Profiles: c.Profiles(),
 		Parented: c.parent != nil,
 	})
+	if failed := s.keys.err(); failed != nil && (err != nil || s.authority.InUse() == nil) {
+		return c.configError(failed)
+	} else if failed != nil {
+		s.logger.Error("a key store did not open; the active issuer does not need it", "reason", failed.Error())
+	}
 	if err != nil {
 		return err
 	}
@@ -156,11 +160,14 @@ func (s *core) openState(ctx context.Context) (err error) {
 	if err := s.openRows(ctx); err != nil {
 		return err
 	}
-	s.parent, err = c.parent.Open(ParentEnv{
+	s.parent, s.parentErr = openParents(c.parent, c.previousParent, ParentEnv{
 		Domain: c.domain, Authority: s.authority, Log: s.log, Logger: s.logger, Metrics: s.registry,
 		MinLife: c.profile.DefaultTTL(),
 	})
-	return err
+	if s.authority.InUse() == nil { // a server that can sign tries again with each request
+		return s.parentErr
+	}
+	return nil
 }
 
 // firstLog creates the issuance log of a replica that the document does not list as live. A listed replica already had

@@ -35,6 +35,7 @@ func (s signer) sign(
 		return nil, err
 	}
 	given := document.DownstreamIssuers{To: who.SPIFFEID, Root: document.RootOf(chain), Until: chain[0].NotAfter}
+	var above *x509.Certificate
 	err = s.authority.ChangeQuietly(ctx, func(next *document.Document) error {
 		state := next.State(s.domain)
 		root, err := next.Active(s.domain, document.KindRoot)
@@ -43,6 +44,9 @@ func (s signer) sign(
 		}
 		if r := state.Rotation; root.ID != given.Root || root.Tainted != nil || r != nil && r.Migration != nil {
 			return fmt.Errorf("root %s no longer signs", given.Root)
+		}
+		if above, err = root.X509(); err != nil {
+			return err
 		}
 		all, changed := document.RecordDownstream(state.Below, given, time.Now())
 		if !changed {
@@ -54,5 +58,5 @@ func (s signer) sign(
 	if err != nil {
 		return nil, fmt.Errorf("%w: cannot record the issuer in the authority document: %w", ca.ErrNotReady, err)
 	}
-	return chain, nil
+	return append(chain, above), nil // so that the downstream server can show a new root to its admin
 }

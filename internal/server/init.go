@@ -37,7 +37,11 @@ func Init(ctx context.Context, s *Settings, out io.Writer) error {
 // and `authority import`.
 func InitWithRoots(ctx context.Context, s *Settings, roots []*x509.Certificate, out io.Writer) error {
 	// before anything is created
-	if err := errors.Join(s.parent.CheckRoots(roots), ca.CheckDomain(s.domain)); err != nil {
+	parent := s.parent
+	if s.Issuer != nil { // the files supply the first root
+		parent = nil
+	}
+	if err := errors.Join(parent.CheckRoots(roots), ca.CheckDomain(s.domain)); err != nil {
 		return s.configError(err)
 	}
 	st, err := s.stateStore.Create(ctx, slog.New(slog.DiscardHandler))
@@ -106,7 +110,7 @@ func InitWithRoots(ctx context.Context, s *Settings, roots []*x509.Certificate, 
 	}
 	fmt.Fprintf(out, "Store %s separately from backups of the state: together they give full control of the CA.\n",
 		s.State.SealingKey)
-	if s.parent != nil {
+	if parent != nil {
 		fmt.Fprintf(out, "There is no issuer yet: the server requests one from its parent (%s) when it starts.\n",
 			s.parent.Kind())
 	} else if len(roots) > 0 {

@@ -132,7 +132,6 @@ func TestKeysConfig(t *testing.T) {
 		"keys: {kms: 'awskms:profile=a'}":                                                      "keys.kms: region is missing",
 		"keys: {kms: 'vault:a=b'}":                                                             "keys.kms: expected a URI such as awskms:",
 		"keys: {kms: 'awskms:region=eu-central-1', secrets: {namespace: ns, inCluster: true}}": "keys: more than one of",
-		"issuer: {tls: /x}\nkeys: {type: p384}":                                                "issuer and keys are both set",
 	} {
 		s, err := parseConfig([]byte(minimal+in+"\n"), "/etc/chancery/server.yaml")
 		if want == "" && err != nil || want != "" && (err == nil || !strings.Contains(err.Error(), want)) {

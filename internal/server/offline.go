@@ -11,6 +11,7 @@ import (
 	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/server/admin"
 )
 
 // RequestIssuer creates a CSR for the next issuer, through the running server or directly in the state.
@@ -28,21 +29,34 @@ func RequestIssuer(ctx context.Context, t Target, fresh bool) (der []byte, err e
 	return der, err
 }
 
-// ImportIssuer imports a signed issuer, through the running server or directly into the state.
-func ImportIssuer(ctx context.Context, t Target, chain []*x509.Certificate) error {
+// ImportIssuer imports a signed issuer, through the running server or directly into the state. If the issuer is a
+// rotation's successor, it returns that rotation's ID.
+func ImportIssuer(ctx context.Context, t Target, chain []*x509.Certificate) (rotation string, err error) {
 	req := new(chanceryv1.ImportIssuerRequest)
 	for _, c := range chain {
 		req.Certificates = append(req.Certificates, c.Raw)
 	}
-	return t.EitherWay(ctx, func() error {
-		return t.Settings.withAuthority(ctx, func(c authority.Config,
-			actor string) error {
-			return authority.Import(ctx, c, actor, chain)
+	err = t.EitherWay(ctx, func() error {
+		return t.Settings.withAuthority(ctx, func(c authority.Config, actor string) error {
+			if err := authority.Import(ctx, c, actor, chain); err != nil {
+				return err
+			}
+			data, version, err := c.Store.Load(ctx)
+			if err != nil {
+				return err
+			}
+			doc, err := authority.DecodeDocument(data, version, c.Sealer)
+			if err == nil {
+				rotation = admin.AwaitedBy(doc, chain[0])
+			}
+			return err
 		})
 	}, func(ctx context.Context, c chanceryv1.AdminClient) error {
-		_, err := c.ImportIssuer(ctx, req)
+		resp, err := c.ImportIssuer(ctx, req)
+		rotation = resp.GetRotation()
 		return err
 	})
+	return rotation, err
 }
 
 // withAuthority calls f with everything needed to change the authority document while no server is running.
@@ -70,7 +84,7 @@ func (s *Settings) withAuthority(ctx context.Context, f func(c authority.Config,
 		defer issued.Close()
 		defer log.Close() // before the issuance log
 	}
-	kept, err := s.keys.Open(ctx, sealer, logger)
+	kept, err := s.OpenKeys(ctx, sealer, logger)
 	if err != nil {
 		return s.configError(err)
 	}

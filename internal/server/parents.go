@@ -1,11 +1,13 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"crypto/x509"
 	"errors"
 	"fmt"
 	"log/slog"
+	"sync"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -23,6 +25,7 @@ import (
 	"github.com/chancery-project/chancery/csr/client"
 	"github.com/chancery-project/chancery/internal/kube"
 	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/rotate/staged"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -39,33 +42,99 @@ type ParentEnv struct {
 // Renewer renews a server's issuer. A nil Renewer, for a server without a parent, does nothing.
 type Renewer struct{ renewer *renewal.Renewer }
 
-// Open creates the renewer without contacting the parent. Nil settings return nil.
-func (p *ParentSettings) Open(e ParentEnv) (*Renewer, error) {
-	if p == nil {
+// openParents creates the renewer without contacting a parent. It returns nil without a parent. After an error the
+// renewer still works, because each request tries to create the parent's client again.
+func openParents(current, previous *ParentSettings, e ParentEnv) (*Renewer, error) {
+	if current == nil {
 		return nil, nil
 	}
-	parent, err := p.open(e)
-	if err != nil {
-		return nil, fmt.Errorf("parent.%s: %w", p.kind, err)
+	parent := &parentClients{settings: current, env: e}
+	c := renewal.Config{
+		Name: current.kind, Parent: parent, Authority: e.Authority, Domain: e.Domain, Asked: current.lifetime,
+		MinLife: e.MinLife, Logger: e.Logger, Metrics: e.Metrics,
 	}
-	return &Renewer{renewal.New(renewal.Config{
-		Name: p.kind, Parent: parent, Authority: e.Authority, Domain: e.Domain, Asked: p.lifetime, MinLife: e.MinLife,
-		Logger: e.Logger, Metrics: e.Metrics,
-	})}, nil
+	if previous != nil {
+		c.Previous, c.PreviousName = &parentClients{settings: previous, env: e}, previous.kind
+	}
+	_, err := parent.client(e.Authority.Present())
+	return &Renewer{renewal.New(c)}, err
+}
+
+// Open creates the renewer of one parent without contacting it. Nil settings return nil.
+func (p *ParentSettings) Open(e ParentEnv) (*Renewer, error) { return openParents(p, nil, e) }
+
+// parentClients is a parent with one client for each trust domain, because a migration needs issuers for two.
+type parentClients struct {
+	settings *ParentSettings
+	env      ParentEnv
+	clients  sync.Map // by trust.Domain
+}
+
+func (p *parentClients) client(td trust.Domain) (renewal.Parent, error) {
+	if have, ok := p.clients.Load(td); ok {
+		return have.(renewal.Parent), nil
+	}
+	e := p.env
+	e.Domain = td
+	created, err := p.settings.open(e)
+	if err != nil {
+		return nil, fmt.Errorf("parent.%s: %w", p.settings.kind, err)
+	}
+	have, _ := p.clients.LoadOrStore(td, created)
+	return have.(renewal.Parent), nil
+}
+
+// Sign implements renewal.Parent, for the trust domain that the request names.
+func (p *parentClients) Sign(ctx context.Context, der []byte) ([]*x509.Certificate, error) {
+	request, err := x509.ParseCertificateRequest(der)
+	if err != nil || len(request.URIs) != 1 {
+		return nil, cmp.Or(err, errors.New("the issuer's request names no trust domain"))
+	}
+	td, err := trust.ParseDomain(request.URIs[0].Host)
+	if err != nil {
+		return nil, err
+	}
+	parent, err := p.client(td)
+	if err != nil {
+		return nil, err
+	}
+	return parent.Sign(ctx, der)
 }
 
 // Wait blocks until the server has its first issuer, so that callers do not fail and back off meanwhile.
-func (r *Renewer) Wait(ctx context.Context, a *authority.Keeper) {
-	for r != nil {
-		if _, err := a.Issuer(); err == nil {
-			return
-		}
+func (*Renewer) Wait(ctx context.Context, a *authority.Keeper) {
+	for a.InUse() == nil {
 		select {
 		case <-ctx.Done():
 			return
 		case <-time.After(100 * time.Millisecond):
 		}
 	}
+}
+
+// forRotations returns the renewer as rotations use it, or nil.
+func (r *Renewer) forRotations() staged.Parent {
+	if r == nil {
+		return nil
+	}
+	return r
+}
+
+// Roots implements staged.Parent.
+func (r *Renewer) Roots() []*x509.Certificate { return r.renewer.Offer().Roots }
+
+// Probe implements staged.Parent.
+func (r *Renewer) Probe(ctx context.Context, td trust.Domain) ([]*x509.Certificate, error) {
+	offer := r.renewer.Probe(ctx, td)
+	return offer.Roots, offer.Err
+}
+
+// Err implements staged.Parent.
+func (r *Renewer) Err() error {
+	if err := r.renewer.Err(); err != nil {
+		return errors.New(renewal.Shorten(err))
+	}
+	return nil
 }
 
 // Run renews until ctx is canceled.
@@ -85,6 +154,9 @@ func (r *Renewer) Explain(err error) error {
 }
 
 func (p *ParentSettings) open(e ParentEnv) (renewal.Parent, error) {
+	if p.opened != nil {
+		return p.opened, nil
+	}
 	switch c := p.config; p.kind {
 	case "files":
 		cfg := parentfiles.Config{Dir: c.Files.CACerts, Layout: files.CACerts, Domain: e.Domain, TTL: p.lifetime,
@@ -154,14 +226,15 @@ func (p *ParentSettings) CheckRoots(roots []*x509.Certificate) error {
 }
 
 // DownstreamServices returns the gRPC service that signs issuers for downstream servers, if the config lists any. It
-// fails if this server cannot sign them.
+// fails if this server cannot sign them, unless a rotation has moved it to an external root: each request then fails.
 func DownstreamServices(
 	service *csr.Service, td trust.Domain, a *authority.Keeper, grants map[trust.ID]csr.DownstreamGrant,
 ) ([]*grpc.ServiceDesc, error) {
 	if len(grants) == 0 {
 		return nil, nil
 	}
-	if err := a.SignsIssuers(); err != nil {
+	state := a.Document().Of(td)
+	if err := a.SignsIssuers(); err != nil && state.Rotation == nil && len(state.Past) == 0 {
 		return nil, fmt.Errorf("issuers: %w", err)
 	}
 	of := map[trust.ID]csr.DownstreamGrant{}

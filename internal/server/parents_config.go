@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca"
+	"github.com/chancery-project/chancery/ca/parent/renewal"
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/text/human"
@@ -173,7 +174,8 @@ func (c *ParentConfig) Secrets() map[string]string {
 type ParentSettings struct {
 	config   ParentConfig
 	kind     string
-	lifetime time.Duration // 0 if the parent decides
+	lifetime time.Duration  // 0 if the parent decides
+	opened   renewal.Parent // set by tests, in place of the configured client
 }
 
 // Kind returns which kind of parent it is, as the config spells it.

@@ -21,8 +21,7 @@ func TestParentConfigErrors(t *testing.T) {
 		{"parent: {}", "parent", "exactly one of"},
 		{"parent: {lifetime: 1h}", "parent", "exactly one of"},
 		{"parent: {files: {tls: a}, vault: {address: 'https://a', tokenFile: t}}", "parent", "2 kinds are set (files, vault)"},
-		{"parent: {files: {tls: a}}\nissuer: {tls: a}", "issuer and parent are both set", "use issuer for"},
-		{"parent: {files: {tls: a}}\nlifetimes: {issuer: 24h}", "parent and lifetimes are both set", "parent.lifetime"},
+		{"previous: {parent: {files: {}}}", "previous.parent.files", "set exactly one of cacerts and tls"},
 		{"parent: {files: {}}", "parent.files", "set exactly one of cacerts and tls"},
 		{"parent: {files: {tls: a, cacerts: b}}", "parent.files", "set exactly one of cacerts and tls"},
 		{"parent: {files: {tls: a}, lifetime: soon}", "parent.lifetime", "like 90s"},
@@ -153,9 +152,8 @@ func newRoot(t *testing.T) *x509.Certificate {
 	return b.Roots()[0]
 }
 
-// A server whose root is kept elsewhere cannot sign issuers, and does not start with a list of who may have some; nor does one
-// start with a parent that has a root of its own.
-func TestServersThatCannotSignOrNeedNoParent(t *testing.T) {
+// A server whose root is kept elsewhere cannot sign issuers, and does not start with a list of who may have some.
+func TestServersThatCannotSignIssuers(t *testing.T) {
 	root := newRoot(t)
 	for name, c := range map[string]struct {
 		more  string
@@ -165,7 +163,6 @@ func TestServersThatCannotSignOrNeedNoParent(t *testing.T) {
 	}{
 		"issuers": {"parent: {files: {tls: parent}}\n", []*x509.Certificate{root},
 			"issuers: [{identity: 'spiffe://cluster.local/ns/a/sa/b', maxLifetime: 1h}]\n", "cannot sign issuers for other servers"},
-		"parent": {"", nil, "parent: {files: {tls: parent}}\n", "this server has the root key"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			dir := t.TempDir()

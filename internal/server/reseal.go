@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/chancery-project/chancery/ca/document"
@@ -63,16 +64,24 @@ func (s *Server) awaitReplicas(ctx context.Context, names []string) error {
 
 // staleKeys returns the keys in Kubernetes Secrets that do not open with the first sealing key alone.
 func (s *Server) staleKeys(ctx context.Context) (refs []string, err error) {
-	if s.settings.Keys.Secrets == nil {
-		return nil, nil
+	var stores []KeyStore
+	for _, place := range []*KeySettings{s.settings.keys, s.settings.previousKeys} {
+		if place == nil || place.config.Secrets == nil {
+			continue
+		}
+		store, err := place.Open(ctx, s.sealer.Primary(), s.logger)
+		if err != nil {
+			return nil, err
+		}
+		defer store.Close()
+		stores = append(stores, store)
 	}
-	store, err := s.settings.keys.Open(ctx, s.sealer.Primary(), s.logger)
-	if err != nil {
-		return nil, err
-	}
-	defer store.Close()
 	for _, ref := range slices.Sorted(maps.Keys(s.authority.Document().KeyRefs())) {
-		if _, err := store.Open(ctx, ref); err != nil {
+		opens := func(store KeyStore) bool {
+			_, err := store.Open(ctx, ref)
+			return err == nil
+		}
+		if len(stores) > 0 && strings.HasPrefix(ref, "secret:") && !slices.ContainsFunc(stores, opens) {
 			refs = append(refs, ref)
 		}
 	}

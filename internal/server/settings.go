@@ -31,39 +31,44 @@ import (
 	"github.com/chancery-project/chancery/internal/server/signing"
 	"github.com/chancery-project/chancery/internal/server/stores"
 	"github.com/chancery-project/chancery/internal/sys"
+	"github.com/chancery-project/chancery/rotate/staged"
 	"github.com/chancery-project/chancery/trust"
 )
 
 // Settings is a validated config file, with defaults set, paths absolute and values parsed.
 type Settings struct {
 	Config
-	file        string
-	domain      trust.Domain   // the lineage's name once known; see InLine
-	aliases     []trust.Domain // trustDomainAliases
-	profile     *ca.Profile
-	keys        *KeySettings
-	lifetimes   *Lifetimes
-	rotation    admin.RotationTimes
-	parent      *ParentSettings // nil without one
-	grants      map[trust.ID]csr.DownstreamGrant
-	admission   queue.Config
-	connections ConnectionTimes
-	minTLS      uint16
-	dns         []string // with ips, the names in the server's certificate
-	ips         []netip.Addr
-	dnsNames    dnsnames.Settings // of workloads
-	clusters    *clusters.Clusters
-	naming      *naming.Settings   // nil if not configured
-	policies    *policies.Settings // nil if not configured
-	linkerd     serverlinkerd.Settings
-	mesh        *servermesh.Settings // nil if not configured
-	stateStore  *stores.Settings     // where the state is stored
-	federation  *serverfederation.Settings
-	jwt         *jwtkeys.Settings // nil if not configured
-	signing     *signing.Plan
-	publishing  *publishing.Plan
-	doctor      Doctor // nil unless SetDoctor was called
-	remote      *remote.Settings
+	file      string
+	domain    trust.Domain   // the lineage's name once known; see InLine
+	aliases   []trust.Domain // trustDomainAliases
+	profile   *ca.Profile
+	keys      *KeySettings
+	lifetimes *Lifetimes
+	rotation  admin.RotationTimes
+	parent    *ParentSettings // nil without one
+	// previousKeys and previousParent are nil without one.
+	previousKeys   *KeySettings
+	previousParent *ParentSettings
+	replacement    *staged.Replacement // nil without one
+	grants         map[trust.ID]csr.DownstreamGrant
+	admission      queue.Config
+	connections    ConnectionTimes
+	minTLS         uint16
+	dns            []string // with ips, the names in the server's certificate
+	ips            []netip.Addr
+	dnsNames       dnsnames.Settings // of workloads
+	clusters       *clusters.Clusters
+	naming         *naming.Settings   // nil if not configured
+	policies       *policies.Settings // nil if not configured
+	linkerd        serverlinkerd.Settings
+	mesh           *servermesh.Settings // nil if not configured
+	stateStore     *stores.Settings     // where the state is stored
+	federation     *serverfederation.Settings
+	jwt            *jwtkeys.Settings // nil if not configured
+	signing        *signing.Plan
+	publishing     *publishing.Plan
+	doctor         Doctor // nil unless SetDoctor was called
+	remote         *remote.Settings
 }
 
 // Load reads a config file. If this process is root, the state that it creates from then on belongs to the owner of the
@@ -77,7 +82,8 @@ func Load(file string) (*Settings, error) {
 	if err != nil {
 		return nil, err
 	}
-	sys.KeepOwner(s.State.Dir, s.State.SQLite, s.State.SealingKey, s.AuditLog, s.IssuanceLog, s.Keys.Dir, s.AddrFile)
+	sys.KeepOwner(s.State.Dir, s.State.SQLite, s.State.SealingKey, s.AuditLog, s.IssuanceLog, s.Keys.Dir, s.AddrFile,
+		s.Previous.Keys.Dir)
 	return s, nil
 }
 
@@ -91,7 +97,7 @@ func parseConfig(data []byte, file string) (*Settings, error) {
 		return nil, s.configError(err)
 	}
 	for _, check := range []func() error{
-		s.parse, s.parseState, s.checkPresent, s.checkFiles, s.parseNames, s.parseRemote,
+		s.parse, s.parsePrevious, s.parseState, s.checkPresent, s.checkFiles, s.parseNames, s.parseRemote,
 	} {
 		if err := check(); err != nil {
 			return nil, s.configError(err)
@@ -161,7 +167,10 @@ func (s *Settings) parse() (err error) {
 		return err
 	}
 	if s.rotation, err = admin.ParseRotation(s.Rotation.AtLeast(s.federation.Readers()), s.profile.MaxTTL(),
-		s.lifetimes.Root, s.Issuer != nil || s.Parent != nil); err != nil {
+		s.lifetimes.Root); err != nil {
+		return err
+	}
+	if s.replacement, err = s.Rotation.Replace.Parse(); err != nil {
 		return err
 	}
 	if s.jwt, err = jwtkeys.Parse(s.JWT); err != nil {
@@ -239,19 +248,6 @@ func (s *Settings) checkPresent() error {
 		return errors.New("issuer: cacerts and tls are both set; set the one that matches the directory's layout")
 	case s.Issuer != nil && s.Issuer.CACerts == "" && s.Issuer.TLS == "":
 		return errors.New("issuer: set cacerts or tls to a directory, or remove issuer")
-	case s.Parent != nil && s.Lifetimes != (LifetimesConfig{}):
-		return errors.New(
-			"parent and lifetimes are both set; the root belongs to the parent and parent.lifetime sets the " +
-				"issuer's lifetime, so remove lifetimes")
-	case s.Issuer != nil && s.Parent != nil:
-		return errors.New(
-			"issuer and parent are both set; use issuer for files that are renewed externally, or parent for a " +
-				"key that this server generates")
-	case s.Issuer != nil && s.Lifetimes != (LifetimesConfig{}):
-		return errors.New(
-			"issuer and lifetimes are both set; a plugged-in issuer has its own lifetimes, so remove lifetimes")
-	case s.Issuer != nil && s.Keys != (KeysConfig{}):
-		return errors.New("issuer and keys are both set; a plugged-in issuer has its own key, so remove keys")
 	}
 	return nil
 }
@@ -293,7 +289,7 @@ func (s *Settings) checkFiles() error {
 	}
 	read = append(append(read, s.federation.Files()...), s.Policy.Read()...)
 	read = append(read, s.Mesh.Read()...)
-	for _, path := range s.Parent.Paths() {
+	for _, path := range slices.Concat(s.Parent.Paths(), s.Previous.Parent.Paths()) {
 		read = append(read, process.File{Field: "a file named in parent", Path: *path})
 	}
 	return process.CheckDistinct(written, read)

@@ -118,27 +118,16 @@ func (p *pluggedWorld) waits() string {
 	return strings.Join(all, "\n")
 }
 
-// Two servers whose files change at different times go through the three steps. A step that comes too early waits or is
-// refused, and issuance never stops.
+// Two servers whose files change at different times go through the three steps. A step that comes too early waits,
+// and issuance never stops.
 func TestD7PluggedInRootRotatesInThreeSteps(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		p := newPluggedWorld(t, "a b")
 		a, b := p.makeLeader("a"), p.all["b"]
 		p.advance("a", 2)
 		p.expect("at first", "", p.old, 1)
-		if err := a.m.Start(t.Context(), "test", Asked{Kind: document.KindRoot, Reason: document.ReasonAsked}); err == nil || !strings.Contains(err.Error(), "(1) add the new root") {
+		if err := a.m.Start(t.Context(), "test", Asked{Kind: document.KindRoot, Reason: document.ReasonAsked}); err == nil || !strings.Contains(err.Error(), "name the new root") {
 			t.Errorf("by command: %v", err)
-		}
-
-		// Several steps at once.
-		for name, change := range map[string]func(){
-			"another CA": func() { p.change("a", p.new, p.new.Root) }, "both roots and the new key": func() { p.change("a", p.new, p.old.Root, p.new.Root) },
-		} {
-			if change(); p.refused["a"] == nil || !strings.Contains(p.refused["a"].Error(), "(2) when") {
-				t.Errorf("%s: %v", name, p.refused["a"])
-			}
-			p.advance("a", 2)
-			p.expect(name, "", p.old, 1)
 		}
 
 		// Step 1, first on the follower and then on the leader.
@@ -164,10 +153,6 @@ func TestD7PluggedInRootRotatesInThreeSteps(t *testing.T) {
 		p.change("a", p.old, p.new.Root)
 		if p.refused["a"] == nil { // the issuer does not even verify
 			t.Error("the old root was left out while its issuer signs")
-		}
-		p.change("a", p.new, p.new.Root)
-		if p.refused["a"] == nil || !strings.Contains(p.refused["a"].Error(), "too early") || !strings.Contains(p.refused["a"].Error(), "phase distribute") {
-			t.Errorf("the old root was left out with the key: %v", p.refused["a"])
 		}
 		p.change("a", p.old, p.old.Root, p.new.Root)
 
@@ -208,9 +193,6 @@ func TestD7PluggedInRootRotatesInThreeSteps(t *testing.T) {
 		p.advance("b", 3)
 		p.expect("former files", document.PhaseReissue, p.new, 2)
 		p.change("a", p.new, p.old.Root, p.new.Root)
-		if err := a.m.Change(t.Context(), "test", Change{What: "rollback"}); err == nil || !strings.Contains(err.Error(), "files") {
-			t.Errorf("rollback: %v", err)
-		}
 		p.advance("a", 90)
 		p.expect("long after", document.PhaseReissue, p.new, 2)
 

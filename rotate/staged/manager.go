@@ -47,6 +47,10 @@ type Config struct {
 	// Former returns the names and policies on this server that still refer to a migration's old trust domain. May be
 	// nil.
 	Former func(trust.Domain) []Use
+	// Parent is the parent CA; nil without one.
+	Parent Parent
+	// Replacement is the root rotation that the config asks for; may be nil.
+	Replacement *Replacement
 	// Blind describes consumers that cannot enforce CRLs, for plans; may be nil.
 	Blind   func() []string
 	Log     *audit.Log
@@ -63,13 +67,15 @@ type Manager struct {
 	logged         logState
 	successorRetry retry
 	startRetry     retry
+	configRetry    retry
 	redated        time.Time       // when redateRotation last succeeded
 	audited        map[string]bool // audited events of a step that is not stored yet
 
 	finished *prometheus.CounterVec
 
-	mu        sync.Mutex // guards lastError
-	lastError string     // why the leader's last pass failed; empty if it did not
+	mu          sync.Mutex // guards the fields below
+	lastError   string     // why the last pass failed; empty if it did not
+	configError error      // why Config.Replacement could not be applied
 }
 
 // New returns a manager. From then on, the authority leaves the renewal of locally signed issuers to it.
@@ -129,8 +135,10 @@ func (m *Manager) wakeUp() {
 func (m *Manager) reconcile(ctx context.Context, now time.Time) {
 	a := m.config.Authority
 	m.logChanges(a.Document(), now)
+	m.followConfig(ctx, now)
 	if !a.Drives() {
-		m.setLastError(nil)
+		_, err := m.startFromFiles(ctx, now)
+		m.setLastError(err)
 		return
 	}
 	err := m.lead(ctx, now)
@@ -171,11 +179,10 @@ func (m *Manager) lead(ctx context.Context, now time.Time) error {
 		if err := m.checkClock(doc.Rotating(m.config.Domain)); err != nil {
 			return err
 		}
-		e, err := m.followFiles(ctx, now)
-		if err != nil {
+		if err := m.followFiles(ctx, now); err != nil {
 			return err
 		}
-		moved, err := m.advance(ctx, e, now)
+		moved, err := m.advance(ctx, m.currentEvidence(doc.Rotating(m.config.Domain), now), now)
 		if err != nil || !moved {
 			return err
 		}
@@ -188,7 +195,10 @@ func (m *Manager) lead(ctx context.Context, now time.Time) error {
 func (m *Manager) evidence() stages.Evidence {
 	e := stages.Evidence{
 		Notes: m.config.Notes(), Floor: m.floor(document.ReasonAsked), LeafTTL: m.config.LeafTTL,
-		Holders: m.config.Holders,
+		Holders: m.config.Holders, CannotSign: m.config.Authority.InUse() == nil,
+	}
+	if p := m.config.Parent; p != nil && p.Err() != nil {
+		e.ParentError = fmt.Sprint(p.Err())
 	}
 	if r := m.config.Authority.Document().Rotating(m.config.Domain); r != nil {
 		e.Floor = m.floor(r.Reason)
@@ -287,94 +297,6 @@ func (r *retry) record(err error, now time.Time) error {
 	r.wait = min(max(2*r.wait, firstRetry), maxRetry)
 	r.next, r.last = now.Add(r.wait), err
 	return err
-}
-
-// followFiles applies changes of the plugged-in files to a rotation that follows them, and returns the evidence
-// including their roots. It fails on a server without such files, where the old root would look as if it had been
-// removed.
-func (m *Manager) followFiles(ctx context.Context, now time.Time) (stages.Evidence, error) {
-	a, td := m.config.Authority, m.config.Domain
-	e, r := m.evidence(), a.Document().Rotating(td)
-	if r == nil || r.Reason != document.ReasonFiles {
-		return e, nil
-	}
-	set, step, err := a.Swap(now)
-	if err != nil {
-		return e, err
-	}
-	if set == nil {
-		return e, fmt.Errorf(
-			"rotation %s follows plugged-in issuer files, but this server has none; set `issuer` in its config, "+
-				"as on the other servers", r.ID)
-	}
-	m.logFilesHint(step.Hint)
-	e.Files = m.rootsInFiles(r, now)
-	if step.Kind == authority.SwapBack {
-		return e, m.abortFromFiles(ctx, r, now)
-	}
-	if step.Kind != authority.SwapNext || r.Phase != document.PhaseDistribute || r.Paused != nil {
-		return e, nil
-	}
-	cert := set.Chain[0]
-	if r.ToIssuer == authority.CertificateID(cert) ||
-		r.ToIssuer == "" && !allPassedExcept(stages.Gates(a.Document(), td, e, now), stages.GateSuccessor) {
-		return e, nil
-	}
-	if err := m.audit("files", fmt.Sprintf("rotation %s of the root: the issuer files contain issuer %s",
-		r.ID, authority.CertificateID(cert))); err != nil {
-		return e, err
-	}
-	return e, a.Drive(ctx, func(next *document.Document) error {
-		s := next.State(td)
-		if now := s.Rotation; now == nil || now.ID != r.ID || now.Phase != document.PhaseDistribute ||
-			now.ToIssuer != r.ToIssuer {
-			return replica.ErrUnchanged
-		}
-		if r.ToIssuer != "" { // the issuer in the files has changed again
-			s.DropIssuer(r.ToIssuer)
-			s.Rotation.ToIssuer = ""
-		}
-		return next.AddSuccessors(td, nil, nil, &document.Made{Certificate: cert, Chain: set.Chain[1:]})
-	})
-}
-
-// rootsInFiles returns the IDs of the roots in the plugged-in files. It includes the old root unless that was removed
-// as a valid last step, so that unreadable or unexpected files do not pass the gate.
-func (m *Manager) rootsInFiles(r *document.Rotation, now time.Time) (ids []string) {
-	set, step, err := m.config.Authority.Swap(now)
-	if set != nil {
-		for _, root := range set.Roots {
-			ids = append(ids, authority.CertificateID(root))
-		}
-	}
-	if err != nil || step.Kind != authority.SwapRemove {
-		ids = append(ids, r.FromRoot)
-	}
-	return ids
-}
-
-// allPassedExcept reports whether all gates other than the named one have passed.
-func allPassedExcept(gates []stages.Gate, name string) bool {
-	for _, g := range gates {
-		if !g.Passed && g.Name != name {
-			return false
-		}
-	}
-	return true
-}
-
-func (m *Manager) abortFromFiles(ctx context.Context, r *document.Rotation, now time.Time) error {
-	if err := m.audit("files", fmt.Sprintf(
-		"rotation %s of the root: aborted, because root %s was removed from the issuer files",
-		r.ID, r.ToRoot)); err != nil {
-		return err
-	}
-	return m.config.Authority.Drive(ctx, func(next *document.Document) error {
-		if now := next.Rotating(m.config.Domain); now == nil || now.ID != r.ID {
-			return replica.ErrUnchanged
-		}
-		return stages.Abort(next, m.config.Domain, "files", now)
-	})
 }
 
 func (m *Manager) audit(actor, detail string) error {

@@ -1,6 +1,7 @@
 package staged
 
 import (
+	"errors"
 	"fmt"
 	"strings"
 	"time"
@@ -16,6 +17,7 @@ type Plan struct {
 	FromRoot, FromIssuer string   // IDs of the authorities that would be replaced
 	Notes                []string // what an admin should know beforehand
 	Phases               []PlannedPhase
+	NewRoot              string // Generate or a fingerprint; empty if the root stays
 }
 
 // PlannedPhase is a phase of a Plan. Least and Most estimate its duration, and are zero if that is negligible.
@@ -40,13 +42,45 @@ func (m *Manager) Plan(q Asked) (Plan, error) {
 	if err == nil && q.Migrate != nil {
 		err = m.checkMigration(doc, q.Migrate)
 	}
+	if err == nil {
+		err = m.planNewRoot(&p, doc, q, now)
+	}
 	if err != nil {
 		return Plan{}, err
 	}
 	extendPhase(p.Phases, document.PhaseDistribute, now, m.lostUntil())
 	extendPhase(p.Phases, document.PhaseDistribute, now, stages.StragglersUntil(doc, m.evidence(), now))
-	p.Notes = m.planNotes(doc, q, now)
+	p.Notes = append(m.planNotes(doc, q, now), p.Notes...)
 	return p, nil
+}
+
+// planNewRoot checks the root that a request names, and describes it. It does not ask the parent, which would sign.
+func (m *Manager) planNewRoot(p *Plan, doc *document.Document, q Asked, now time.Time) error {
+	root, err := m.knownRoot(q)
+	if err != nil && (!errors.Is(err, errNotOffered) || m.config.Parent == nil) || !q.replacesRoot() {
+		return err
+	}
+	p.NewRoot = q.NewRoot.String()
+	switch {
+	case p.NewRoot == Generate:
+		p.Notes = append(p.Notes, fmt.Sprintf("the new root gets a new key (%s)", m.config.Authority.KeyPlace()))
+		return nil
+	case root == nil:
+		p.Notes = append(p.Notes, fmt.Sprintf(
+			"the parent CA has not offered root %s to this server yet; the start asks it, and fails if it has "+
+				"another root", p.NewRoot))
+	default:
+		p.Notes = append(p.Notes, fmt.Sprintf("the new root is %q (%s)", root.Subject, p.NewRoot))
+	}
+	p.Phases[0].Does, p.Phases[0].WaitsFor = "adds the new root, whose key stays elsewhere", nil
+	p.Phases[1].WaitsFor = append(p.Phases[1].WaitsFor,
+		"an issuer under the new root has come from the plugged-in files, the parent CA or an import")
+	if root == nil || doc.Rotating(m.config.Domain) != nil {
+		return nil
+	}
+	return stages.Start(doc.Clone(), m.config.Domain, stages.Request{
+		Kind: document.KindRoot, Reason: document.ReasonAsked, Actor: "plan", ID: "plan", Root: root,
+	}, now)
 }
 
 // outline returns a plan without notes. Notes inspect every agent, which is too expensive for a status that is polled
@@ -203,8 +237,11 @@ func (m *Manager) planNotes(doc *document.Document, q Asked, now time.Time) (not
 			"stolen key; --deadline limits how long the rotation waits for consumers that do not respond")
 	}
 	if kind == document.KindRoot || reason == document.ReasonCompromised {
-		add("the new root gets a new key (%s); the old root's key is deleted when it retires",
-			m.config.Authority.KeyPlace())
+		if m.config.Authority.UsesFiles() {
+			add("the key of the plugged-in issuer is sealed into the state until its root retires")
+		} else {
+			add("the old root's key is deleted when it retires, if this server holds it")
+		}
 		deadline := "retire"
 		if reason == document.ReasonCompromised {
 			deadline = "activate, when the server stops using the old root"

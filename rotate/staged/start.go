@@ -1,18 +1,15 @@
 package staged
 
 import (
-	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/hex"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
-	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/ca/replica"
+	"github.com/chancery-project/chancery/internal/pki"
 	"github.com/chancery-project/chancery/internal/text/human"
 	"github.com/chancery-project/chancery/rotate/stages"
 )
@@ -25,6 +22,7 @@ type Asked struct {
 	Reason   document.Reason
 	Migrate  *stages.Target // if set, the target of a migration; Kind must be KindRoot
 	Deadline time.Duration  // see stages.Request
+	NewRoot  NewRoot
 }
 
 // Start starts a rotation at an admin's request. It can be called on any replica.
@@ -33,8 +31,12 @@ func (m *Manager) Start(ctx context.Context, actor string, q Asked) error {
 		return fmt.Errorf("the reason must be %q or empty, not %.40q", document.ReasonCompromised, q.Reason)
 	}
 	m.config.Authority.Follow(ctx) // validate against the newest document
+	root, err := m.findRoot(ctx, q)
+	if err != nil {
+		return err
+	}
 	return m.start(ctx, m.config.Authority.Change, stages.Request{
-		Kind: q.Kind, Reason: q.Reason, Actor: actor, Migrate: q.Migrate, Deadline: q.Deadline,
+		Kind: q.Kind, Reason: q.Reason, Actor: actor, Migrate: q.Migrate, Deadline: q.Deadline, Root: root,
 	}, m.checkDeadlineFormat)
 }
 
@@ -60,9 +62,11 @@ func (m *Manager) start(
 	ctx context.Context, change changer, q stages.Request, also func(next *document.Document) error,
 ) error {
 	c, now := m.config, time.Now()
-	var id [8]byte
-	rand.Read(id[:])
-	q.ID = hex.EncodeToString(id[:])
+	if q.ID == "" {
+		var id [8]byte
+		rand.Read(id[:])
+		q.ID = hex.EncodeToString(id[:])
+	}
 	do := func(d *document.Document) error {
 		if err := stages.Start(d, c.Domain, q, now); err != nil || also == nil {
 			return err
@@ -89,28 +93,31 @@ func (m *Manager) start(
 		}
 		detail = "trust migrate start: " + stages.Told(trial.Rotating(c.Domain))
 	}
+	if q.Root != nil {
+		detail += fmt.Sprintf(", to root %s (%s)", pki.ID(q.Root), pki.Fingerprint(q.Root))
+	}
 	if err := m.audit(q.Actor, detail); err != nil {
 		return err
 	}
 	if err := change(ctx, do); err != nil {
 		return err
 	}
+	if err := c.Authority.KeepSigningKeys(ctx); err != nil { // the authority retries
+		c.Logger.Error("cannot store a key that the rotation needs", "reason", err.Error())
+	}
 	m.wakeUp()
 	return nil
 }
 
-// checkSupported returns an error, with the remedy, if this CA's source of keys does not allow the rotation.
+// checkSupported returns an error, with the remedy, if this CA cannot make the rotation.
 func (m *Manager) checkSupported(q Asked) error {
-	if q.Reason == document.ReasonCompromised {
-		q.Kind = document.KindRoot
-	}
 	switch {
-	case q.Reason == document.ReasonFiles || q.Kind != document.KindRoot && q.Kind != document.KindIssuer:
-		return nil
 	case q.Migrate != nil:
 		return m.config.Authority.Migratable(q.Migrate.Domain)
+	case q.Kind == document.KindIssuer && !q.replacesRoot():
+		return m.config.Authority.Rotatable(q.Kind)
 	}
-	return m.config.Authority.Rotatable(q.Kind)
+	return nil
 }
 
 // Change is an admin command for the rotation in progress.
@@ -201,12 +208,8 @@ func (c Change) auditDetail(before, after *document.Rotation) string {
 
 // startIfDue starts a rotation if the plugged-in files or the policy call for one. None may be in progress.
 func (m *Manager) startIfDue(ctx context.Context, doc *document.Document, now time.Time) error {
-	set, step, err := m.config.Authority.Swap(now)
-	if err != nil {
+	if asked, err := m.startFromFiles(ctx, now); asked {
 		return err
-	}
-	if set != nil {
-		return m.startFromFiles(ctx, doc, step, authority.CertificateID(set.Chain[0]), now)
 	}
 	kind, why := m.dueByPolicy(doc, now)
 	if why == "" {
@@ -215,37 +218,10 @@ func (m *Manager) startIfDue(ctx context.Context, doc *document.Document, now ti
 	if !m.startRetry.isDue(now) {
 		return m.startRetry.last
 	}
-	err = m.startRetry.record(m.start(ctx, m.config.Authority.Drive,
+	err := m.startRetry.record(m.start(ctx, m.config.Authority.Drive,
 		stages.Request{Kind: kind, Reason: document.ReasonPolicy, Actor: "policy"}, nil), now)
 	if err == nil {
 		m.config.Logger.Info("rotation started by policy", "kind", string(kind), "reason", why)
-	}
-	return err
-}
-
-// startFromFiles starts a rotation to a root that was added to the plugged-in files, once their issuer is the active
-// one.
-func (m *Manager) startFromFiles(
-	ctx context.Context, doc *document.Document, step authority.SwapStep, issuer string, now time.Time,
-) error {
-	m.logFilesHint(step.Hint)
-	active, err := doc.Active(m.config.Domain, document.KindIssuer)
-	if step.Kind != authority.SwapAdd || err != nil || active.ID != issuer {
-		return err
-	}
-	if !m.startRetry.isDue(now) {
-		return m.startRetry.last
-	}
-	q := stages.Request{Kind: document.KindRoot, Reason: document.ReasonFiles, Actor: "files"}
-	err = m.startRetry.record(m.start(ctx, m.config.Authority.Drive, q, func(next *document.Document) error {
-		if b, err := next.Bundle(m.config.Domain); err != nil || slices.ContainsFunc(b.Roots(), step.Root.Equal) {
-			return cmp.Or(err, replica.ErrUnchanged) // another replica has added it meanwhile
-		}
-		return next.AddSuccessors(m.config.Domain, nil, &document.Made{Certificate: step.Root}, nil)
-	}), now)
-	if err == nil {
-		m.config.Logger.Info("the issuer files contain a new root; starting a rotation",
-			"root", authority.CertificateID(step.Root))
 	}
 	return err
 }

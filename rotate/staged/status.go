@@ -54,7 +54,7 @@ func (m *Manager) Status() Status {
 	return out
 }
 
-// currentEvidence returns the complete evidence. Unlike followFiles, it has no side effects.
+// currentEvidence returns the complete evidence.
 func (m *Manager) currentEvidence(r *document.Rotation, now time.Time) stages.Evidence {
 	e := m.evidence()
 	if r.Reason == document.ReasonFiles {

@@ -1,6 +1,7 @@
 package stages
 
 import (
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"time"
@@ -23,6 +24,8 @@ type Request struct {
 	Migrate *Target
 	// Deadline is how long a rotation for a compromised key waits for lagging consumers; 0 for no limit.
 	Deadline time.Duration
+	// Root is the new root if its key is elsewhere. If it is nil, the server generates one.
+	Root *x509.Certificate
 }
 
 // Limits on admin input.
@@ -45,52 +48,74 @@ func Start(d *document.Document, td trust.Domain, q Request, now time.Time) erro
 	if err != nil {
 		return err
 	}
-	issuer, err := d.Active(td, document.KindIssuer)
-	if err != nil {
+	if _, err := d.Active(td, document.KindIssuer); err != nil {
 		return err
 	}
 	s := d.Of(td)
-	compromised := q.Reason == document.ReasonCompromised
-	if r := s.Rotation; r != nil && !compromised {
-		return inProgressError(r)
-	}
-	if !root.HasKey() && q.Reason != document.ReasonFiles {
-		return fmt.Errorf("the key of root %s is kept elsewhere, so this server cannot create a successor; change the "+
-			"plugged-in files in steps, or create a root in a ceremony", root.ID)
-	}
-	if p := d.Prepared(td); p != nil && p.Wanted && !compromised {
+	compromised, takesOver := q.Reason == document.ReasonCompromised, q.takesOver(s.Rotation)
+	switch p := d.Prepared(td); {
+	case takesOver && hasSigned(s.Rotation):
+		return escalate(s, q, now)
+	case compromised:
+	case s.Rotation != nil && !takesOver:
+		return inProgressError(s.Rotation)
+	case q.Kind == document.KindIssuer && !root.HasKey():
+		return fmt.Errorf("the key of root %s is kept elsewhere, so this server cannot create an issuer", root.ID)
+	case p != nil && p.Wanted:
 		return fmt.Errorf(
 			"issuer %s, from an import or a parent, is waiting to be activated; try again once it is active", p.ID)
 	}
-	var m *document.Migration
-	if q.Migrate != nil {
-		if m, err = newMigration(d, td, *q.Migrate); err != nil {
+	if q.Root != nil {
+		if err := checkNewRoot(s, q.Root, root.ID, now); err != nil {
 			return err
 		}
 	}
-	if compromised {
-		root, issuer = new(*root), new(*issuer) // preempt moves the entries that they point to
-		preempt(d, td, now)
-		if q.Kind == document.KindRoot {
-			s.Taint(document.KindRoot, root.ID, now)
-		}
-		s.Taint(document.KindIssuer, issuer.ID, now)
-		q.Kind = document.KindRoot
+	next := d.Clone() // d stays unchanged after an error
+	if takesOver {
+		dropSuccessor(next.Of(td))
+		next.Of(td).EndRotation(OutcomeAborted, now)
 	}
+	if err := begin(next, td, q, now); err != nil {
+		return err
+	}
+	*s = *next.Of(td)
+	return nil
+}
+
+// begin puts a validated rotation into the document.
+func begin(d *document.Document, td trust.Domain, q Request, now time.Time) (err error) {
+	s := d.Of(td)
+	root, _ := d.Active(td, document.KindRoot)
+	issuer, _ := d.Active(td, document.KindIssuer)
 	r := &document.Rotation{
 		ID: q.ID, Kind: q.Kind, Reason: q.Reason, Actor: q.Actor, FromIssuer: issuer.ID, Started: now.UTC(),
 		Phase: document.PhasePrepare, Since: now.UTC(), Version: d.Version,
-		Migration: m,
 	}
-	if q.Kind == document.KindRoot {
-		r.FromRoot = root.ID
+	if q.Migrate != nil {
+		if r.Migration, err = newMigration(d, td, *q.Migrate); err != nil {
+			return err
+		}
+	}
+	if q.Kind == document.KindRoot || q.Reason == document.ReasonCompromised {
+		r.Kind, r.FromRoot = document.KindRoot, root.ID
+	}
+	if q.Reason == document.ReasonCompromised {
+		preempt(d, td, now)
+		if q.Kind == document.KindRoot {
+			s.Taint(document.KindRoot, r.FromRoot, now)
+		}
+		s.Taint(document.KindIssuer, r.FromIssuer, now)
+		s.Requested = nil // its key was stored beside the stolen one
 	}
 	if q.Deadline > 0 {
 		r.Deadline = now.Add(q.Deadline).UTC()
 	}
 	s.Rotation = r
 	d.DropPrepared(td) // a prepared issuer has never signed
-	return nil
+	if q.Root == nil {
+		return nil
+	}
+	return addExternalRoot(d, td, q.Root)
 }
 
 func (q Request) check() error {
@@ -102,6 +127,8 @@ func (q Request) check() error {
 		return errors.New("the rotation has no ID")
 	case q.Reason == document.ReasonFiles && q.Kind != document.KindRoot:
 		return errors.New("a new plugged-in issuer under the same root needs no rotation")
+	case q.Root != nil && q.Kind != document.KindRoot && q.Reason != document.ReasonCompromised:
+		return errors.New("a rotation of the issuer keeps the root, so it takes no new root")
 	case q.Reason != document.ReasonAsked && q.Reason != document.ReasonPolicy && !q.Reason.Urgent() &&
 		q.Reason != document.ReasonFiles:
 		return fmt.Errorf("unknown reason %.40q", q.Reason)
@@ -225,15 +252,13 @@ func Rollback(d *document.Document, td trust.Domain, actor string, now time.Time
 	}
 	root, issuer := s.Get(document.KindRoot, r.FromRoot), s.Get(document.KindIssuer, r.FromIssuer)
 	switch {
-	case r.Reason == document.ReasonFiles:
-		return fmt.Errorf(
-			"rotation %s follows plugged-in files; wait for it to finish, then change the files in steps again", r.ID)
 	case issuer == nil || issuer.Ended(now) || r.Kind == document.KindRoot && (root == nil || root.Ended(now)):
 		return fmt.Errorf(
 			"issuer %s or its root has expired or was removed, and cannot sign again; start another rotation "+
 				"after this one", r.FromIssuer)
 	case !issuer.HasKey():
-		return fmt.Errorf("the key of issuer %s is no longer available, so it cannot sign again", r.FromIssuer)
+		return fmt.Errorf("the key of issuer %s is no longer available, so it cannot sign again; if it was plugged "+
+			"in, restore its files on one server first", r.FromIssuer)
 	}
 	if err := checkReversible(r); err != nil {
 		return err

@@ -22,7 +22,11 @@ func preempt(d *document.Document, td trust.Domain, now time.Time) {
 	}
 	defer s.EndRotation(document.OutcomePreempted, now)
 	if r.Phase == document.PhasePrepare || r.Phase == document.PhaseDistribute {
+		external := s.ExternalSuccessor()
 		dropSuccessor(s)
+		if external { // its key was never here, so the record of this rotation must not taint it
+			r.ToRoot = ""
+		}
 		return
 	}
 	key, _ := d.Line(td)
@@ -68,6 +72,9 @@ func Retire(d *document.Document, td trust.Domain, actor, because string, now ti
 	}
 	if problems := v.successor().Waiting; len(problems) > 0 {
 		return fmt.Errorf("root %s has no replacement: %s", r.FromRoot, problems[0])
+	}
+	if s.Get(document.KindIssuer, r.ToIssuer) == nil { // prepare does not wait for an external root's issuer
+		return fmt.Errorf("root %s has no replacement: %s", r.FromRoot, v.awaitedIssuer())
 	}
 	r.Overrides = append(r.Overrides, document.Override{
 		Gate: document.OverrideAll, Phase: r.Phase, Because: because, Actor: actor, Time: v.overrideTime(),

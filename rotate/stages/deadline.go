@@ -82,7 +82,7 @@ func (v *view) limitByDeadline(g *Gate) {
 	if v.r.Deadline.IsZero() || v.r.Paused != nil || g.Passed || g.Name == GateSuccessor {
 		return
 	}
-	if end := later(v.r.Deadline, v.r.Since.Add(gracePeriod(v.r.Phase, v.e))); g.Until.IsZero() || end.Before(g.Until) {
+	if end := later(v.r.Deadline, v.graceEnd()); g.Until.IsZero() || end.Before(g.Until) {
 		g.Until = end
 	}
 }
@@ -95,7 +95,18 @@ func (v *view) overdue(gates []Gate) bool {
 		return false
 	}
 	responding := !v.replicas().Passed || slices.ContainsFunc(v.lagging(), func(b board.Behind) bool { return b.Here })
-	return !responding || !v.now.Before(v.r.Since.Add(gracePeriod(v.r.Phase, v.e)))
+	return !responding || !v.now.Before(v.graceEnd())
+}
+
+// graceEnd returns when the phase's grace period is over. In distribute, it starts again when the issuer under an
+// external root arrives.
+func (v *view) graceEnd() time.Time {
+	from := v.r.Since
+	if to := v.s.Get(document.KindIssuer, v.r.ToIssuer); to != nil && v.r.Phase == document.PhaseDistribute &&
+		v.s.ExternalSuccessor() && !to.Created.After(v.now) {
+		from = later(from, to.Created)
+	}
+	return from.Add(gracePeriod(v.r.Phase, v.e))
 }
 
 // skipGates passes the remaining gates, and records what each was waiting for.

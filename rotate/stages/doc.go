@@ -8,14 +8,14 @@
 //     (invariant 4 in DESIGN.md).
 //   - Expire before removing: a root leaves the bundle only when every leaf under it has been replaced or has expired
 //     (invariant 5).
-//   - A tainted authority is never reactivated, and its rotation cannot be aborted.
+//   - A tainted authority is never reactivated, its key is in no successor, and its rotation cannot be aborted.
 //   - At most one rotation runs at a time. Only a compromise preempts it.
 //
 // The first two ensure that every peer accepts every leaf in use.
 //
 // # Phases
 //
-//	prepare     the successor is created
+//	prepare     the successor is created, or only its root is added if that is external
 //	distribute  both are trusted, and the predecessor signs
 //	issue       only in a migration: each trust domain signs for its share of the identities
 //	activate    the replicas switch to the successor
@@ -79,7 +79,7 @@
 //
 // Four things pass a gate without evidence, and so give up the first two invariants for lagging consumers. Each is
 // recorded as an override in the document: [Override], whose cost [Risk] describes; the deadline of a rotation for a
-// compromised key; [Retire]; and an issuer rotation whose predecessor is about to expire.
+// compromised key; [Retire]; and a rotation whose predecessor is about to expire or has lost its key.
 //
 // TestD2D4Exploration checks the invariants, and that rotations finish, in every reachable state of a small model
 // with crashes, pauses and admin commands. TestMutants checks that the model detects weakened gates. The model has no

@@ -104,11 +104,11 @@ func (v *view) overridden(gate string) bool {
 	})
 }
 
-// lacksSuccessor reports whether the successor must still be created or imported before it can be distributed. With
-// plugged-in files, the root is distributed before its issuer arrives.
+// lacksSuccessor reports whether the successor must still be created or imported before it can be distributed. An
+// external root is distributed before its issuer arrives.
 func (v *view) lacksSuccessor() bool {
 	root := v.r.Kind == document.KindRoot && v.s.Get(document.KindRoot, v.r.ToRoot) == nil
-	return root || v.r.Reason != document.ReasonFiles && v.s.Get(document.KindIssuer, v.r.ToIssuer) == nil
+	return root || !v.s.ExternalSuccessor() && v.s.Get(document.KindIssuer, v.r.ToIssuer) == nil
 }
 
 // successor checks that the successor exists, is untainted and, from activate on, is active. The gate appears only when
@@ -116,17 +116,16 @@ func (v *view) lacksSuccessor() bool {
 func (v *view) successor() Gate {
 	g := Gate{Name: GateSuccessor}
 	root, issuer := v.s.Get(document.KindRoot, v.r.ToRoot), v.s.Get(document.KindIssuer, v.r.ToIssuer)
-	files := v.r.Reason == document.ReasonFiles
+	external := v.s.ExternalSuccessor()
 	active := v.r.Phase == document.PhaseActivate || v.r.Phase == document.PhaseReissue
 	switch {
 	case v.r.Kind != document.KindRoot && v.r.Kind != document.KindIssuer:
 		g.Waiting = []string{fmt.Sprintf("rotation kind %.40q is unknown to this version", v.r.Kind)}
 	case v.r.Kind == document.KindRoot && root == nil:
 		g.Waiting = []string{"the new root has not been created yet" + v.leaderLag()}
-	case issuer == nil && files && v.r.Phase == document.PhaseDistribute:
-		g.Waiting = []string{"once all consumers trust the new root, replace the certificate and key in the plugged-in files with " +
-			"an issuer under it"}
-	case issuer == nil && !(files && v.r.Phase == document.PhasePrepare):
+	case issuer == nil && external && v.r.Phase == document.PhaseDistribute:
+		g.Waiting = []string{v.awaitedIssuer()}
+	case issuer == nil && !(external && v.r.Phase == document.PhasePrepare):
 		g.Waiting = []string{"the new issuer has not been created yet" + v.leaderLag()}
 	case issuer != nil && v.r.Kind == document.KindRoot && issuer.RootID() != root.ID:
 		g.Waiting = []string{fmt.Sprintf("issuer %s is not under root %s", issuer.ID, root.ID)}
@@ -481,7 +480,7 @@ func (v *view) mayBeCutOff() bool {
 
 // files waits for the last step of a change of plugged-in files: the removal of the old root (decision D7).
 func (v *view) files() Gate {
-	if v.r.Reason != document.ReasonFiles {
+	if v.r.Reason != document.ReasonFiles || v.r.Back {
 		return Gate{}
 	}
 	g := Gate{Name: GateFiles, Passed: !slices.Contains(v.e.Files, v.r.FromRoot)}

@@ -33,11 +33,6 @@ func TestD24InvalidMigrationsAreRefused(t *testing.T) {
 				q.Migrate.Namespaces = append(q.Migrate.Namespaces, fmt.Sprintf("ns-%d", i))
 			}
 		}, "300 namespaces"},
-		{"with a root that is kept elsewhere", func(d *document.Document, _ *Request) {
-			for i := range domain(d).Authorities {
-				domain(d).Authorities[i].KeyRef = ""
-			}
-		}, "is kept elsewhere"},
 	} {
 		d, q := s.doc.Clone(), Request{Kind: document.KindRoot, Reason: document.ReasonAsked, Actor: "admin", ID: "1", Migrate: &Target{Domain: newTD, Share: All}}
 		c.change(d, &q)

@@ -6,7 +6,6 @@ import (
 
 	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/publish"
 )
@@ -28,6 +27,10 @@ type Evidence struct {
 	Holders func() ([]publish.Holder, error)
 	// ReissueTime is how long agents are given to replace all their SVIDs in an urgent rotation.
 	ReissueTime time.Duration
+	// CannotSign is set if the leader cannot open the active issuer.
+	CannotSign bool
+	// ParentError is why the last request to a parent CA failed, for display.
+	ParentError string
 }
 
 // Action is a side effect that the caller of Next must perform.
@@ -77,7 +80,7 @@ func Next(d *document.Document, td trust.Domain, e Evidence, now time.Time) (*do
 	if v.r.Paused != nil {
 		return pick(changed, next, d), nil
 	}
-	if v.r.Phase == document.PhasePrepare && v.r.Reason != document.ReasonFiles && v.lacksSuccessor() {
+	if v.r.Phase == document.PhasePrepare && !v.s.ExternalSuccessor() && v.lacksSuccessor() {
 		m := Make{Root: v.r.Kind == document.KindRoot}
 		if root := v.active(document.KindRoot); !m.Root && root != nil {
 			m.Under = root.ID
@@ -92,8 +95,7 @@ func Next(d *document.Document, td trust.Domain, e Evidence, now time.Time) (*do
 	if overrides := v.expiryOverrides(gates); overrides != nil {
 		s.Rotation.Overrides = append(s.Rotation.Overrides, overrides...)
 		events = append(events, v.event(
-			"the active issuer expires soon; activating its successor without evidence that all consumers have "+
-				"its CRL"))
+			"%s; activating its successor without evidence that all consumers can verify it", overrides[0].Because))
 		changed = true
 		for i := range gates {
 			gates[i].Passed = gates[i].Passed || Risk(v.r.Phase, gates[i].Name) != ""
@@ -191,23 +193,15 @@ func (v *view) restartPhase(s *document.DomainState) bool {
 	return true
 }
 
-// expiryOverrides returns overrides for the waiting gates of an issuer rotation whose predecessor is about to expire.
-// Issuing nothing would be worse than issuing leaves that some consumers reject until they have the new CRL.
+// expiryOverrides returns overrides for the waiting gates of a rotation whose predecessor is about to expire and cannot
+// be renewed, or has lost its key. Issuing nothing would be worse than issuing leaves that some consumers reject until
+// they have the new root and CRL.
 func (v *view) expiryOverrides(gates []Gate) (overrides []document.Override) {
-	from := v.s.Get(document.KindIssuer, v.r.FromIssuer)
-	if v.r.Kind != document.KindIssuer || v.r.Phase != document.PhaseDistribute || from == nil || v.lacksSuccessor() {
-		return nil
-	}
-	begin, lifetime, err := from.Life()
-	expiry := begin.Add(lifetime)
-	if err != nil || expiry.Sub(v.now) >= min(v.e.LeafTTL, lifetime/6) {
-		return nil
-	}
+	why := v.predecessorEnds()
 	for _, g := range gates {
-		if !g.Passed && Risk(v.r.Phase, g.Name) != "" {
+		if why != "" && !g.Passed && Risk(v.r.Phase, g.Name) != "" {
 			overrides = append(overrides, document.Override{
-				Gate: g.Name, Phase: v.r.Phase, Because: "the active issuer expires at " + text.Time(expiry),
-				Actor: "policy", Time: v.overrideTime(),
+				Gate: g.Name, Phase: v.r.Phase, Because: why, Actor: "policy", Time: v.overrideTime(),
 			})
 		}
 	}

@@ -143,7 +143,7 @@ func filesDoc() *document.Document {
 // root is removed only after it has left the files.
 func TestD7PluggedFilesGoInSteps(t *testing.T) {
 	d := filesDoc()
-	if err := Start(d, td, Request{Kind: document.KindRoot, Reason: document.ReasonAsked, Actor: "admin", ID: "1"}, epoch); err == nil || !strings.Contains(err.Error(), "is kept elsewhere") {
+	if err := Start(d, td, Request{Kind: document.KindIssuer, Reason: document.ReasonAsked, Actor: "admin", ID: "1"}, epoch); err == nil || !strings.Contains(err.Error(), "is kept elsewhere") {
 		t.Fatal(err)
 	}
 	if err := Start(d, td, Request{Kind: document.KindRoot, Reason: document.ReasonFiles, Actor: "files", ID: "1"}, epoch); err != nil {

@@ -173,7 +173,6 @@ func pluggedIn(t *testing.T, l layout, newKey func(*testing.T) crypto.Signer, de
 			t.Errorf("after refused files (%s): %v", why, err)
 		}
 	}
-	refused(l.files(authority(t, "issuer of a foreign root", newKey(t), foreign), nil, foreign), "(1) add the new root to the root file")
 	mismatched := l.files(first, between, root)
 	for _, name := range []string{"ca-key.pem", "tls.key"} {
 		if mismatched[name] != "" {

@@ -36,6 +36,7 @@ func Run(t *testing.T, c Config) {
 	t.Run("signs and is asked again", func(t *testing.T) { good(t, c) })
 	t.Run("trouble never touches the issuer in use", func(t *testing.T) { troubles(t, c) })
 	t.Run("hanging", func(t *testing.T) { hanging(t, c) })
+	t.Run("moves to a new root", func(t *testing.T) { newRoot(t, c) })
 }
 
 func start(t *testing.T, c Config) (*World, *Peer, *renewal.Renewer) {

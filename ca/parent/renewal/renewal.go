@@ -2,7 +2,7 @@
 // acceptable, and when to retry.
 //
 // The authority creates the request and imports the result, as for `authority import`, and verifies it against the
-// roots given at init, so no response can change trust. A parent's failures are logged and counted, and never affect
+// roots of the document, so no response can change trust. A parent's failures are logged and counted, and never affect
 // the active issuer.
 package renewal
 
@@ -13,14 +13,17 @@ import (
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/internal/backoff"
+	"github.com/chancery-project/chancery/internal/pki"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/internal/text/human"
 	"github.com/chancery-project/chancery/trust"
@@ -45,6 +48,9 @@ const (
 	// spread is the width of the window in which renewals fall, as a part of the lifetime. The window closes at half of
 	// the lifetime, so that the parent may always be down for the other half.
 	spread = 0.1
+	// unusedPart is the part of its lifetime after which a rotation's successor is replaced before it has signed.
+	unusedPart   = 0.75
+	maxSchedules = 16
 	// maxAhead is the tolerated clock skew of a parent: an issuer whose NotBefore is further ahead is rejected.
 	maxAhead = time.Minute
 )
@@ -69,6 +75,9 @@ type Config struct {
 	MinLife time.Duration
 	Logger  *slog.Logger
 	Metrics prometheus.Registerer
+	// Previous is asked for the roots that Parent does not sign under, such as the old root of a rotation; may be nil.
+	Previous     Parent
+	PreviousName string
 }
 
 // Renewer renews an issuer after 40% to 50% of the lifetime that remained when it was received.
@@ -77,11 +86,17 @@ type Renewer struct {
 	up       *prometheus.GaugeVec
 	requests *prometheus.CounterVec
 
-	mu    sync.Mutex // guards all below
-	err   error      // of the last try
-	known string     // ID of the issuer that the rest is of
-	end   time.Time  // of its chain
-	draw  float64    // from [0, 1), for when it is renewed
+	mu        sync.Mutex          // guards all below
+	err       error               // of the last try
+	schedules map[string]schedule // by issuer ID
+	offer     Offer
+	asked     time.Time // when offer was last updated
+}
+
+// schedule determines when an issuer is renewed.
+type schedule struct {
+	end  time.Time // of its chain
+	draw float64   // from [0, 1)
 }
 
 // New returns a renewer and registers its metrics.
@@ -125,13 +140,15 @@ func (r *Renewer) Err() error {
 func (r *Renewer) Run(ctx context.Context) error {
 	retry := backoff.Backoff{Initial: firstBackoff, Max: maxBackoff}
 	for ctx.Err() == nil {
+		r.probeIfDue(ctx)
 		if !r.config.Authority.Drives() { // the leader renews, and this replica's last result is stale
 			r.note(nil)
 			sleep(ctx, lookEvery)
 			continue
 		}
+		roots := r.rootIDs()
 		if left := time.Until(r.due(time.Now())); left > 0 {
-			sleep(ctx, min(left, checkEvery))
+			r.rest(ctx, min(left, checkEvery), roots)
 			continue
 		}
 		err := r.Renew(ctx)
@@ -146,50 +163,78 @@ func (r *Renewer) Run(ctx context.Context) error {
 		}
 		wait := r.pause(err, retry.Next())
 		r.logFailure(err, wait)
-		sleep(ctx, wait)
+		if r.rest(ctx, wait, roots) {
+			retry.Reset()
+		}
 	}
 	return nil
 }
 
-// due returns when to ask the parent: immediately if there is no usable issuer.
+func (r *Renewer) rootIDs() (ids []string) {
+	for _, root := range r.config.Authority.ExternalRoots() {
+		ids = append(ids, pki.ID(root.Certificate))
+	}
+	return ids
+}
+
+// rest sleeps for d, or until a rotation changes the roots that need issuers, which it reports.
+func (r *Renewer) rest(ctx context.Context, d time.Duration, roots []string) (changed bool) {
+	timer := time.NewTimer(d)
+	defer timer.Stop()
+	for {
+		next := r.config.Authority.NextDocument()
+		if !slices.Equal(roots, r.rootIDs()) {
+			return true
+		}
+		select {
+		case <-ctx.Done():
+			return false
+		case <-timer.C:
+			return false
+		case <-next:
+		}
+	}
+}
+
+// due returns when to ask a parent. If no root needs one, that is a lifetime ahead.
 func (r *Renewer) due(now time.Time) time.Time {
-	newest := r.newest()
+	first := now.Add(ca.DefaultIssuerTTL)
+	for i, root := range r.config.Authority.ExternalRoots() {
+		if at := r.dueUnder(root, now); i == 0 || at.Before(first) {
+			first = at
+		}
+	}
+	return first
+}
+
+// dueUnder returns when to ask for the next issuer under a root: immediately if there is no usable one.
+func (r *Renewer) dueUnder(root authority.ExternalRoot, now time.Time) time.Time {
+	newest := root.Issuer
 	if newest == nil || newest.Postdated(now) {
 		return now
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.known != newest.ID {
+	s, known := r.schedules[newest.ID]
+	if !known {
 		end, err := r.endOf(newest)
 		if err != nil {
 			return now
 		}
-		r.known, r.end, r.draw = newest.ID, end, rand.Float64()
+		if s = (schedule{end, rand.Float64()}); r.schedules == nil || len(r.schedules) >= maxSchedules {
+			r.schedules = map[string]schedule{}
+		}
+		r.schedules[newest.ID] = s
 	}
-	if now.After(r.end) {
+	if now.After(s.end) {
 		return now
 	}
-	life := r.end.Sub(newest.Created) // from receipt, not from the backdated NotBefore
-	return newest.Created.Add(time.Duration(float64(life) * (0.5 - spread*r.draw)))
-}
-
-// newest returns the issuer that came last; nil if there is none. One that was plugged in from files before there was a parent
-// does not count.
-func (r *Renewer) newest() (newest *authority.Authority) {
-	state := r.config.Authority.Document().Domains[r.config.Domain.String()]
-	if state == nil {
-		return nil
+	part := 0.5 - spread*s.draw
+	if root.Unused { // replacing it restarts the gates of distribute
+		part = unusedPart
 	}
-	for i := range state.Authorities {
-		a := &state.Authorities[i]
-		signs := a.State == authority.StateActive || a.State == authority.StatePrepared
-		// A prepared issuer is newer than the active one, whatever the clock showed when either was stored.
-		if a.Kind == authority.KindIssuer && signs && a.HasKey() &&
-			(newest == nil || a.State == authority.StatePrepared) {
-			newest = a
-		}
-	}
-	return newest
+	life := s.end.Sub(newest.Created) // from receipt, not from the backdated NotBefore
+	return newest.Created.Add(time.Duration(float64(life) * part))
 }
 
 // endOf returns the earliest expiry in an issuer's chain, root included, or an error if any part has expired.
@@ -241,15 +286,31 @@ func Shorten(err error) string {
 	return text.Shorten(err.Error(), maxReason)
 }
 
-// Renew asks the parent once. An error changes nothing.
+// Renew asks once for each issuer that is due, or else for the active root's. An error changes nothing.
 func (r *Renewer) Renew(ctx context.Context) error {
-	err := r.renew(ctx)
-	if ctx.Err() != nil {
-		return err // shutdown is not a failure of the parent
+	all, now := r.config.Authority.ExternalRoots(), time.Now()
+	if len(all) == 0 {
+		return errOurs{errors.New("no root takes its issuers from a parent CA")}
 	}
-	r.count(err)
-	r.note(err)
-	return err
+	due := slices.DeleteFunc(slices.Clone(all), func(x authority.ExternalRoot) bool {
+		return r.dueUnder(x, now).After(now)
+	})
+	if len(due) == 0 {
+		due = all[len(all)-1:]
+	}
+	var first error
+	for _, root := range due {
+		name, err := r.renewUnder(ctx, root)
+		if ctx.Err() != nil {
+			return err // shutdown is not a failure of the parent
+		}
+		r.count(name, err)
+		if first == nil {
+			first = err
+		}
+	}
+	r.note(first)
+	return first
 }
 
 func (r *Renewer) note(err error) {
@@ -258,7 +319,7 @@ func (r *Renewer) note(err error) {
 	r.err = err
 }
 
-func (r *Renewer) count(err error) {
+func (r *Renewer) count(name string, err error) {
 	outcome, up := "ok", 1.0
 	if _, ours := errors.AsType[errOurs](err); ours {
 		return
@@ -267,46 +328,84 @@ func (r *Renewer) count(err error) {
 	} else if err != nil {
 		outcome, up = "failed", 0
 	}
-	r.requests.WithLabelValues(r.config.Name, outcome).Inc()
-	r.up.WithLabelValues(r.config.Name).Set(up)
+	r.requests.WithLabelValues(name, outcome).Inc()
+	r.up.WithLabelValues(name).Set(up)
 }
 
-func (r *Renewer) renew(ctx context.Context) error {
-	a, actor := r.config.Authority, "server, by its parent "+r.config.Name
-	der, err := a.RequestByDriver(ctx, actor)
-	if err != nil {
-		return errOurs{err}
+// renewUnder gets an issuer under a root from the first parent that signs under it. It returns that parent's name, or
+// the name and the error of the likeliest one.
+func (r *Renewer) renewUnder(ctx context.Context, root authority.ExternalRoot) (name string, err error) {
+	order := []bool{false} // whether to ask Previous
+	if offer := r.Offer(); r.config.Previous != nil {
+		order = []bool{false, true}
+		if !root.Successor && offer.Chain != nil && !offer.Under(root.Certificate) {
+			slices.Reverse(order)
+		}
 	}
-	chain, err := r.sign(ctx, der)
-	if err != nil {
-		return fmt.Errorf("parent %s: %w", r.config.Name, err)
+	for i, previous := range order {
+		asked, failed := r.ask(ctx, root, previous)
+		if i == 0 || failed == nil {
+			name, err = asked, failed
+		}
+		if _, ours := errors.AsType[errOurs](failed); failed == nil || ours {
+			break
+		}
 	}
-	if len(chain) == 0 {
-		return errUnfit{fmt.Errorf("parent %s: response contains no certificate", r.config.Name)}
+	return name, err
+}
+
+// ask requests an issuer under a root from one parent, and imports it.
+func (r *Renewer) ask(ctx context.Context, root authority.ExternalRoot, previous bool) (name string, _ error) {
+	a, p, name := r.config.Authority, r.config.Parent, r.config.Name
+	if previous {
+		p, name = r.config.Previous, r.config.PreviousName
+	}
+	actor := "server, by its parent " + name
+	der, err := a.RequestFor(ctx, actor, root.Domain)
+	if err != nil {
+		return name, errOurs{err}
+	}
+	chain, err := sign(ctx, p, der)
+	if err != nil {
+		return name, fmt.Errorf("parent %s: %w", name, err)
+	}
+	if !previous {
+		r.noteResponse(chain)
 	}
 	// Clocks differ by seconds, and not every parent backdates.
 	if ahead := time.Until(chain[0].NotBefore); ahead > 0 && ahead <= maxAhead {
 		sleep(ctx, ahead+time.Second)
 	}
-	if err := r.worthTaking(chain, time.Now()); err != nil {
-		return errUnfit{fmt.Errorf("parent %s: issuing certificate %q: %w", r.config.Name, chain[0].Subject, err)}
+	if err = r.checkRoot(root, chain); err == nil {
+		err = r.worthTaking(root, chain, time.Now())
+	}
+	if err != nil {
+		return name, errUnfit{fmt.Errorf("parent %s: issuing certificate %q: %w", name, chain[0].Subject, err)}
 	}
 	if err := a.ImportByDriver(ctx, actor, chain); errors.Is(err, replica.ErrNotDriver) {
-		return errOurs{err}
+		return name, errOurs{err}
 	} else if err != nil {
-		return errUnfit{fmt.Errorf("parent %s: %w", r.config.Name, err)}
+		return name, errUnfit{fmt.Errorf("parent %s: %w", name, err)}
+	}
+	return name, nil
+}
+
+// checkRoot rejects a chain for the wrong side of a rotation. Import checks the other cases.
+func (r *Renewer) checkRoot(root authority.ExternalRoot, chain []*x509.Certificate) error {
+	if root.Successor && !under(chain, root.Certificate) {
+		return fmt.Errorf("it is not under the new root %q", root.Certificate.Subject)
+	}
+	for _, other := range r.config.Authority.ExternalRoots() {
+		if !root.Successor && other.Successor && under(chain, other.Certificate) {
+			return fmt.Errorf("it is under the new root, so the issuer under the old root %q cannot be renewed",
+				root.Certificate.Subject)
+		}
 	}
 	return nil
 }
 
-func (r *Renewer) sign(ctx context.Context, der []byte) ([]*x509.Certificate, error) {
-	ctx, cancel := context.WithTimeout(ctx, SignTimeout)
-	defer cancel()
-	return r.config.Parent.Sign(ctx, der)
-}
-
 // worthTaking rejects an issuer that would not extend the lifetime. Import reports chains that do not verify.
-func (r *Renewer) worthTaking(chain []*x509.Certificate, now time.Time) error {
+func (r *Renewer) worthTaking(root authority.ExternalRoot, chain []*x509.Certificate, now time.Time) error {
 	bundle, err := r.config.Authority.Document().Bundle(r.config.Domain)
 	if err != nil {
 		return err
@@ -321,12 +420,12 @@ func (r *Renewer) worthTaking(chain []*x509.Certificate, now time.Time) error {
 		return nil
 	}
 	end, left := first.NotAfter.UTC(), first.NotAfter.Sub(now).Truncate(time.Second)
-	in, err := r.config.Authority.Issuer()
+	current, err := r.currentEnd(root)
 	switch {
-	case err == nil && !end.After(in.NotAfter()):
+	case err == nil && !end.After(current):
 		return fmt.Errorf(
 			"chain expires at %s (%q) and the active issuer's chain at %s: renewal would not extend the lifetime",
-			text.Time(end), first.Subject, text.Time(in.NotAfter()))
+			text.Time(end), first.Subject, text.Time(current))
 	case err != nil && left < r.config.MinLife:
 		return fmt.Errorf(
 			"chain expires in %s (%q); it must be valid for at least %s, the lifetime of the certificates it will "+
@@ -337,6 +436,20 @@ func (r *Renewer) worthTaking(chain []*x509.Certificate, now time.Time) error {
 			"left", left.String(), "asked", r.config.Asked.String(), "subject", first.Subject.String())
 	}
 	return nil
+}
+
+// currentEnd returns the expiry of the issuer that a renewal under a root replaces, or an error if none is usable.
+func (r *Renewer) currentEnd(root authority.ExternalRoot) (time.Time, error) {
+	if root.Successor && root.Issuer != nil {
+		return r.endOf(root.Issuer)
+	} else if root.Successor {
+		return time.Time{}, errors.New("the new root has no issuer yet")
+	}
+	in, err := r.config.Authority.Issuer()
+	if err != nil {
+		return time.Time{}, err
+	}
+	return in.NotAfter(), nil
 }
 
 // pause returns the delay after an error: the backoff, or longer if the parent asks, but at most an eighth of the

@@ -51,7 +51,7 @@ func (c *Asker) Ask(ctx context.Context, name string, do func(context.Context, c
 func (c *Asker) Plan(cmd *cobra.Command, q *chanceryv1.StartRotationRequest) error {
 	var resp *chanceryv1.PlanRotationResponse
 	err := c.Ask(cmd.Context(), "plan", func(ctx context.Context, a chanceryv1.AdminClient) (err error) {
-		resp, err = a.PlanRotation(ctx, q)
+		resp, err = plan(ctx, a, q)
 		return err
 	})
 	if err != nil {
@@ -64,6 +64,11 @@ func (c *Asker) Plan(cmd *cobra.Command, q *chanceryv1.StartRotationRequest) err
 func (c *Asker) Start(cmd *cobra.Command, q *chanceryv1.StartRotationRequest) error {
 	var resp *chanceryv1.RotationStatus
 	err := c.Ask(cmd.Context(), "start", func(ctx context.Context, a chanceryv1.AdminClient) (err error) {
+		if namesExternalRoot(q) { // an older server would ignore it and generate a root
+			if _, err := plan(ctx, a, q); err != nil {
+				return err
+			}
+		}
 		resp, err = a.StartRotation(ctx, q)
 		return err
 	})
@@ -102,6 +107,7 @@ func Command(dev string) *cobra.Command {
 type rotationFlags struct {
 	root, issuer, now bool
 	reason, deadline  string
+	newRoot           NewRootFlag
 }
 
 func (w *rotationFlags) add(cmd *cobra.Command) {
@@ -113,6 +119,7 @@ func (w *rotationFlags) add(cmd *cobra.Command) {
 		"compromised: the key may be stolen, so replace everything under it as fast as possible")
 	cmd.Flags().StringVar(&w.deadline, "deadline", "",
 		"with --reason compromised: proceed without lagging consumers after this long, such as 2m")
+	w.newRoot.Add(cmd)
 }
 
 // request validates the flags and returns their request.
@@ -129,6 +136,9 @@ func (w *rotationFlags) request() (*chanceryv1.StartRotationRequest, error) {
 	if w.now && q.Reason == "" {
 		q.Reason = string(document.ReasonNow)
 	}
+	if err := w.newRoot.Fill(q); err != nil {
+		return nil, err
+	}
 	if w.deadline == "" {
 		return q, nil
 	}
@@ -140,7 +150,8 @@ func (w *rotationFlags) request() (*chanceryv1.StartRotationRequest, error) {
 func planCommand(c *Asker) *cobra.Command {
 	var w rotationFlags
 	cmd := &cobra.Command{
-		Use:   "plan --root|--issuer [--now] [--reason compromised [--deadline D]] -c FILE|--admin ADDRESS",
+		Use: "plan --root|--issuer [--new-root ROOT] [--now] [--reason compromised [--deadline D]] " +
+			"-c FILE|--admin ADDRESS",
 		Short: "Show what a rotation would do, and how long it may take",
 		Args:  cli.NoArgs,
 		Long: "Prints the phases of a rotation, what each waits for, and how long it may take with the current " +
@@ -162,7 +173,8 @@ func planCommand(c *Asker) *cobra.Command {
 func startCommand(c *Asker) *cobra.Command {
 	var w rotationFlags
 	cmd := &cobra.Command{
-		Use:   "start --root|--issuer [--now] [--reason compromised [--deadline D]] -c FILE|--admin ADDRESS",
+		Use: "start --root|--issuer [--new-root ROOT] [--now] [--reason compromised [--deadline D]] " +
+			"-c FILE|--admin ADDRESS",
 		Short: "Start a rotation", Args: cli.NoArgs,
 		Long: "Starts a rotation and returns. Run `chancery rotate plan` first, and `chancery rotate status -w` to " +
 			"watch.\n" +

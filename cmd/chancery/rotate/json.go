@@ -88,6 +88,7 @@ type planJSON struct {
 	ToDomain   string      `json:"toDomain,omitempty"`
 	FromRoot   string      `json:"fromRoot,omitempty"`
 	FromIssuer string      `json:"fromIssuer,omitempty"`
+	NewRoot    string      `json:"newRoot,omitempty"`
 	Phases     []phaseJSON `json:"phases"`
 	Least      float64     `json:"leastSeconds"`
 	Most       float64     `json:"mostSeconds"`
@@ -149,7 +150,7 @@ func rotationOf(x *chanceryv1.Rotation) rotationJSON {
 
 func planOf(q *chanceryv1.StartRotationRequest, r *chanceryv1.PlanRotationResponse) planJSON {
 	p := planJSON{Kind: q.GetKind(), Reason: q.GetReason(), ToDomain: q.GetToDomain(), FromRoot: r.GetFromRoot(),
-		FromIssuer: r.GetFromIssuer(), Phases: []phaseJSON{}, Notes: orEmpty(r.GetNotes())}
+		FromIssuer: r.GetFromIssuer(), NewRoot: r.GetNewRoot(), Phases: []phaseJSON{}, Notes: orEmpty(r.GetNotes())}
 	if p.Reason == "" {
 		p.Reason = "asked"
 	}

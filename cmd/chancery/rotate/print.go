@@ -65,7 +65,7 @@ func printPlan(out io.Writer, format, flags string, q *chanceryv1.StartRotationR
 	for _, n := range p.Notes {
 		l.add("Note: %s", n)
 	}
-	l.add("Start it with `%s%s`.", startLine(q), flags)
+	l.add("Start it with `%s%s`.", startLine(q)+newRootArgument(q), flags)
 	return l.print(out)
 }
 

@@ -123,10 +123,11 @@ func importCommand() *cobra.Command {
 			if err != nil {
 				return fmt.Errorf("importing %s: %w", args[0], err)
 			}
-			if err := server.ImportIssuer(cmd.Context(), s, chain); err != nil {
+			rotation, err := server.ImportIssuer(cmd.Context(), s, chain)
+			if err != nil {
 				return fmt.Errorf("importing %s: %w", args[0], err)
 			}
-			return printImported(cmd.OutOrStdout(), format, selected.Again(), domain, hasParent, chain)
+			return printImported(cmd.OutOrStdout(), format, selected.Again(), domain, rotation, hasParent, chain)
 		},
 	}
 	selected.Add(cmd)
@@ -140,14 +141,17 @@ type importedJSON struct {
 	NotAfter   time.Time  `json:"notAfter"`
 	RenewAfter *time.Time `json:"renewAfter,omitempty"` // absent if a parent CA renews the issuer
 	Warnings   []string   `json:"warnings"`
+	Rotation   string     `json:"rotation,omitempty"` // the rotation that will activate it
 }
 
 // printImported describes the new issuer. again holds the flags that select the same server.
-func printImported(out io.Writer, format, again, domain string, hasParent bool, chain []*x509.Certificate) error {
+func printImported(
+	out io.Writer, format, again, domain, rotation string, hasParent bool, chain []*x509.Certificate,
+) error {
 	cert := chain[0]
 	v := importedJSON{
 		Issuer: fmt.Sprintf("%x", pki.KeyID(cert)), NotAfter: cert.NotAfter.UTC(),
-		Warnings: append([]string{}, pki.Warnings(domain, chain...)...),
+		Warnings: append([]string{}, pki.Warnings(domain, chain...)...), Rotation: rotation,
 	}
 	if !hasParent {
 		v.RenewAfter = new(cert.NotBefore.Add(cert.NotAfter.Sub(cert.NotBefore) / 2).UTC())
@@ -155,7 +159,11 @@ func printImported(out io.Writer, format, again, domain string, hasParent bool, 
 	if format == "json" {
 		return process.WriteJSON(out, v)
 	}
-	fmt.Fprintf(out, "Issuer %s is active and expires at %s.\n", v.Issuer, text.Time(v.NotAfter))
+	state := "is active"
+	if rotation != "" {
+		state = "will be activated by rotation " + rotation + ","
+	}
+	fmt.Fprintf(out, "Issuer %s %s and expires at %s.\n", v.Issuer, state, text.Time(v.NotAfter))
 	for _, warning := range v.Warnings {
 		fmt.Fprintf(out, "Warning: %s.\n", warning)
 	}

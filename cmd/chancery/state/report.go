@@ -168,7 +168,7 @@ func (r *restoring) checkKeys(ctx context.Context) []keyCheck {
 	}
 	ctx, cancel := context.WithTimeout(ctx, keyTime)
 	defer cancel()
-	kept, err := r.settings.KeyPlace().Open(ctx, r.sealer, slog.New(slog.DiscardHandler))
+	kept, err := r.settings.OpenKeys(ctx, r.sealer, slog.New(slog.DiscardHandler))
 	if err == nil && kept == nil {
 		err = errors.New("no key store is configured; set `keys`")
 	}

@@ -84,12 +84,14 @@ func (m *movers) fields(cmd *cobra.Command) (share *uint32, namespaces []string,
 
 // where holds the flags that name a migration's target.
 type where struct {
-	to string
+	to      string
+	newRoot rotate.NewRootFlag
 	movers
 }
 
 func (w *where) add(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&w.to, "to", "", "the new trust domain")
+	w.newRoot.Add(cmd)
 	w.movers.add(cmd,
 		"percentage of identities to move at first, by a hash of their paths (default: 100; with --namespace: "+
 			"0)")
@@ -107,6 +109,9 @@ func (w *where) request(cmd *cobra.Command, sub string) (*chanceryv1.StartRotati
 	if err == nil {
 		q.Share, q.Namespaces, err = w.fields(cmd)
 	}
+	if err == nil {
+		err = w.newRoot.Fill(q)
+	}
 	if err != nil {
 		return nil, fmt.Errorf("%s %s: %w", name, sub, err)
 	}
@@ -116,7 +121,7 @@ func (w *where) request(cmd *cobra.Command, sub string) (*chanceryv1.StartRotati
 func planCommand(c *rotate.Asker) *cobra.Command {
 	var w where
 	cmd := &cobra.Command{
-		Use:   "plan --to DOMAIN [--share N] [--namespace NS]... -c FILE|--admin ADDRESS",
+		Use:   "plan --to DOMAIN [--new-root ROOT] [--share N] [--namespace NS]... -c FILE|--admin ADDRESS",
 		Short: "Show what a migration would do, and what to change first",
 		Args:  cli.NoArgs,
 		Long: "Prints the phases of a migration, what each waits for, how long it may take, and what else to " +
@@ -138,7 +143,7 @@ func planCommand(c *rotate.Asker) *cobra.Command {
 func startCommand(c *rotate.Asker) *cobra.Command {
 	var w where
 	cmd := &cobra.Command{
-		Use:   "start --to DOMAIN [--share N] [--namespace NS]... -c FILE|--admin ADDRESS",
+		Use:   "start --to DOMAIN [--new-root ROOT] [--share N] [--namespace NS]... -c FILE|--admin ADDRESS",
 		Short: "Start a migration", Args: cli.NoArgs,
 		Long: "Starts a migration and returns. Run `chancery trust migrate plan` first, and `chancery trust migrate " +
 			"status -w` to\n" +

@@ -43,12 +43,12 @@ func (e *exam) readState(ctx context.Context) {
 	e.settings.InLine(doc)
 	td := e.settings.Domain()
 	chain, roots := e.chain(doc, td)
-	inv, err := checkup.Take(doc, td, chain, roots, c.Issuer != nil, e.now)
+	inv, err := checkup.Take(doc, td, chain, roots, e.needsFiles(doc, td), e.now)
 	if err != nil {
 		e.found("state.refused", checkup.Critical, e.stateName(), "cannot be used: %v", err)
 		return
 	}
-	if c.Parent != nil {
+	if c.Parent != nil && inv.RenewedBy == checkup.RenewedByImport {
 		inv.RenewedBy = checkup.RenewedByParent
 	}
 	if key := doc.State(td).BundleKey; key != nil {
@@ -129,7 +129,7 @@ func (e *exam) chain(doc *authority.Document, td trust.Domain) (chain, roots []*
 		return nil, nil
 	}
 	roots = bundle.All()
-	if p := e.settings.Issuer; p != nil {
+	if e.needsFiles(doc, td) {
 		chain = e.plugged(doc, td)
 	} else if a, err := doc.Active(td, authority.KindIssuer); err == nil {
 		if chain, err = a.Certificates(); err != nil {
@@ -152,6 +152,12 @@ func (e *exam) chain(doc *authority.Document, td trust.Domain) (chain, roots []*
 	return chain, roots
 }
 
+// needsFiles reports whether the key of the active issuer is only in the plugged-in files.
+func (e *exam) needsFiles(doc *authority.Document, td trust.Domain) bool {
+	issuer, err := doc.Active(td, authority.KindIssuer)
+	return e.settings.Issuer != nil && (err != nil || !issuer.HasKey())
+}
+
 // plugged returns the chain in the plugged-in files, and checks that a server would accept them.
 func (e *exam) plugged(doc *authority.Document, td trust.Domain) []*x509.Certificate {
 	dir, set := e.readPlugged(checkup.Critical)
@@ -162,6 +168,11 @@ func (e *exam) plugged(doc *authority.Document, td trust.Domain) []*x509.Certifi
 		e.found("issuer-files.unusable", checkup.Critical, "issuer files "+dir, "cannot be used: %v", err)
 	} else if step.Hint != "" {
 		e.found("issuer-files.unusable", checkup.Warning, "issuer files "+dir, "should be changed: %s", step.Hint)
+	} else if step.Kind == authority.SwapAdd && authority.FilesRootID(set) == pki.ID(step.Root) {
+		e.found("issuer-files.unusable", checkup.Warning, "issuer files "+dir,
+			"have a new root and lack the key of the active issuer, so the server issues nothing for two minutes "+
+				"after it starts; restore the previous files and replace them while it runs")
+		return nil
 	}
 	return set.Chain
 }
@@ -192,6 +203,9 @@ func (e *exam) readPlugged(s checkup.Severity) (dir string, set *files.Set) {
 func (e *exam) checkPlugged(context.Context) {
 	e.checkWeak()
 	if e.settings.Issuer == nil || !e.running() || e.state.IssuerFiles != "" {
+		return
+	}
+	if e.state.RenewedBy != checkup.RenewedByFiles || e.state.Rotation != nil { // the server reports on those
 		return
 	}
 	dir, set := e.readPlugged(checkup.Warning)
@@ -278,14 +292,10 @@ var errToken = errors.New(
 
 // openStore opens the configured key store, or returns nil if there is none.
 func (e *exam) openStore(ctx context.Context, sealer *keys.Sealer) (server.KeyStore, error) {
-	if e.settings.Keys.PKCS11 != "" {
+	if e.settings.Keys.PKCS11 != "" || e.settings.Previous.Keys.PKCS11 != "" {
 		return nil, errToken
 	}
-	place, err := server.ParseKeys(e.settings.Keys)
-	if err != nil {
-		return nil, err
-	}
-	return place.Open(ctx, sealer, slog.New(slog.DiscardHandler))
+	return e.settings.OpenKeys(ctx, sealer, slog.New(slog.DiscardHandler))
 }
 
 // tryKey makes a signature with an authority's key, and returns how long that took.

@@ -12,6 +12,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/authority"
+	"github.com/chancery-project/chancery/internal/pki"
 	"github.com/chancery-project/chancery/internal/server/admin/access"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -91,7 +92,18 @@ func (s Service) ImportIssuer(
 	if err := s.Authority.Import(ctx, actor, chain); err != nil {
 		return nil, status.Error(codes.FailedPrecondition, err.Error())
 	}
-	return &chanceryv1.ImportIssuerResponse{}, nil
+	return &chanceryv1.ImportIssuerResponse{Rotation: AwaitedBy(s.Authority.Document(), chain[0])}, nil
+}
+
+// AwaitedBy returns the ID of the rotation that will activate an imported issuer, or "" if it is not a successor.
+func AwaitedBy(d *authority.Document, issuer *x509.Certificate) string {
+	for _, state := range d.Domains {
+		x, r := state.Get(authority.KindIssuer, pki.ID(issuer)), state.Rotation
+		if x != nil && r != nil && x.State == authority.StatePrepared && x.RootID() == r.ToRoot {
+			return r.ID
+		}
+	}
+	return ""
 }
 
 // DescribeDocument returns the public form of an authority.

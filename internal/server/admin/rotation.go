@@ -2,6 +2,7 @@ package admin
 
 import (
 	"context"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"slices"
@@ -14,6 +15,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/pki"
 	"github.com/chancery-project/chancery/internal/server/admin/access"
 	"github.com/chancery-project/chancery/rotate/staged"
 	"github.com/chancery-project/chancery/rotate/stages"
@@ -62,6 +64,7 @@ func (d *Rotations) PlanRotation(
 		return nil, access.ChangeError(err, "chancery rotate status")
 	}
 	resp := &chanceryv1.PlanRotationResponse{FromRoot: plan.FromRoot, FromIssuer: plan.FromIssuer, Notes: plan.Notes}
+	resp.NewRoot = plan.NewRoot
 	for _, p := range plan.Phases {
 		resp.Phases = append(resp.Phases, &chanceryv1.PlannedPhase{
 			Phase: string(p.Phase), Does: p.Does, WaitsFor: p.WaitsFor, Least: durationpb.New(p.Least),
@@ -145,8 +148,24 @@ func parseRequest(q *chanceryv1.StartRotationRequest) (what staged.Asked, err er
 			return what, status.Error(codes.InvalidArgument, err.Error())
 		}
 	}
+	if what.NewRoot, err = newRoot(q); err != nil {
+		return what, status.Errorf(codes.InvalidArgument, "the new root: %v", err)
+	}
 	what.Migrate, err = target(q)
 	return what, err
+}
+
+// newRoot returns the root that a request names. It never reads a file.
+func newRoot(q *chanceryv1.StartRotationRequest) (n staged.NewRoot, err error) {
+	switch n.Name = q.GetNewRoot(); {
+	case len(q.GetNewRootCertificate()) > 0 && n.Name != "":
+		err = errors.New("both a name and a certificate are given")
+	case len(q.GetNewRootCertificate()) > 0:
+		n.Certificate, err = x509.ParseCertificate(q.GetNewRootCertificate())
+	case n.Name != "" && n.Name != staged.Generate:
+		n.Name, err = pki.ParseFingerprint(n.Name)
+	}
+	return n, err
 }
 
 // RotationChanges are the changes that ChangeRotation accepts.

@@ -11,7 +11,7 @@ import (
 // RotationConfig tunes root and issuer rotation.
 type RotationConfig struct {
 	// RootMaxAge is the age at which the root is rotated automatically: at least four times the sum of `profile.maxTTL`
-	// and `readers`, at most half of `lifetimes.root`. Not allowed with `issuer` or `parent`. Default: never.
+	// and `readers`, at most half of `lifetimes.root`. It applies only to a generated root. Default: never.
 	RootMaxAge string `json:"rootMaxAge,omitempty"`
 	// Readers is how long a rotation waits for readers that cannot acknowledge a new root: federated peers, ConfigMaps
 	// and ClusterTrustBundles. At most 168h. Default 0s; never less than five times `bundleEndpoint.refreshHint`.
@@ -19,6 +19,9 @@ type RotationConfig struct {
 	// ReissueRate is the most SVIDs per second that this server replaces after a compromise or with `--now`. Below it,
 	// the server goes as fast as it can sign. Default: no limit, or 600 if the key is in a KMS or HSM.
 	ReissueRate int `json:"reissueRate,omitempty"`
+	// Replace starts one root rotation or migration, for servers that are managed only through their config
+	// (docs/rotation.md#from-the-config). It starts once, and may stay in the config afterwards.
+	Replace *ReplaceConfig `json:"replace,omitempty"`
 }
 
 // AtLeast returns the config with Readers raised to at least readers. An invalid value is left for ParseRotation to
@@ -37,8 +40,8 @@ type RotationTimes struct{ RootMaxAge, Readers time.Duration }
 const maxReaders = 7 * 24 * time.Hour
 
 // ParseRotation validates the group `rotation`. leaf and root are the longest workload lifetime and the root's
-// lifetime; elsewhere means that the root is external.
-func ParseRotation(c RotationConfig, leaf, root time.Duration, elsewhere bool) (t RotationTimes, err error) {
+// lifetime.
+func ParseRotation(c RotationConfig, leaf, root time.Duration) (t RotationTimes, err error) {
 	if t.RootMaxAge, err = process.Duration("rotation.rootMaxAge", c.RootMaxAge); err != nil {
 		return t, err
 	}
@@ -54,10 +57,6 @@ func ParseRotation(c RotationConfig, leaf, root time.Duration, elsewhere bool) (
 	}
 	switch least := 4 * (leaf + t.Readers); {
 	case t.RootMaxAge == 0:
-	case elsewhere:
-		return t, fmt.Errorf(
-			"rotation.rootMaxAge: with a plugged-in issuer or a parent the root is external, and this server " +
-				"cannot rotate it; remove the setting")
 	case t.RootMaxAge < least:
 		return t, fmt.Errorf(
 			"rotation.rootMaxAge: %s is below %s; it must be at least four times the sum of profile.maxTTL and "+

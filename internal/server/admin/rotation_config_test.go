@@ -8,25 +8,22 @@ import (
 
 func TestParse(t *testing.T) {
 	for _, tc := range []struct {
-		in        RotationConfig
-		elsewhere bool
-		want      RotationTimes
-		error     string
+		in    RotationConfig
+		want  RotationTimes
+		error string
 	}{
 		{in: RotationConfig{}},
-		{in: RotationConfig{}, elsewhere: true},
 		{in: RotationConfig{RootMaxAge: "4h", Readers: "0s"}, want: RotationTimes{RootMaxAge: 4 * time.Hour}},
 		{in: RotationConfig{RootMaxAge: "500h", Readers: "168h"}, error: "rotation.rootMaxAge: 500h is below 676h;"},
-		{in: RotationConfig{RootMaxAge: "", Readers: "168h"}, elsewhere: true, want: RotationTimes{Readers: 168 * time.Hour}},
+		{in: RotationConfig{RootMaxAge: "", Readers: "168h"}, want: RotationTimes{Readers: 168 * time.Hour}},
 		{in: RotationConfig{RootMaxAge: "3h", Readers: ""}, error: "rotation.rootMaxAge: 3h is below 4h;"},
 		{in: RotationConfig{RootMaxAge: "43800h", Readers: ""}, want: RotationTimes{RootMaxAge: 43800 * time.Hour}},
 		{in: RotationConfig{RootMaxAge: "43801h", Readers: ""}, error: "rotation.rootMaxAge: 43801h is above 1825d;"},
-		{in: RotationConfig{RootMaxAge: "4h", Readers: ""}, elsewhere: true, error: "the root is external"},
 		{in: RotationConfig{RootMaxAge: "", Readers: "169h"}, error: "rotation.readers: 169h is above 7d;"},
 		{in: RotationConfig{RootMaxAge: "5years", Readers: ""}, error: `rotation.rootMaxAge: "5years" is not a duration`},
 		{in: RotationConfig{RootMaxAge: "", Readers: "-1s"}, error: "rotation.readers: -1s is negative"},
 	} {
-		got, err := ParseRotation(tc.in, time.Hour, 87600*time.Hour, tc.elsewhere)
+		got, err := ParseRotation(tc.in, time.Hour, 87600*time.Hour)
 		if (err == nil) != (tc.error == "") || err != nil && !strings.Contains(err.Error(), tc.error) || err == nil && got != tc.want {
 			t.Errorf("%+v: got %+v and %v, want %+v and %q", tc.in, got, err, tc.want, tc.error)
 		}

@@ -38,8 +38,8 @@ const (
 type ReportConfig struct {
 	Domain      trust.Domain
 	MaxTTL      time.Duration // of workload certificates
-	Plugged     bool          // the issuer is plugged in from files
-	Parented    bool          // the issuer is signed by a parent
+	Plugged     bool          // Deprecated: the authority knows whether it uses plugged-in files
+	Parented    bool          // a parent CA is configured
 	Ready       func() error
 	WasReady    func() bool
 	Authority   *authority.Keeper
@@ -169,11 +169,12 @@ func (r *Reporter) authorities(resp *chanceryv1.GetStatusResponse, now time.Time
 	if i := c.Authority.InUse(); i != nil {
 		chain, roots = chainOf(i), i.Bundle().All()
 	}
-	inv, err := checkup.Take(c.Authority.Document(), c.Domain, chain, roots, c.Plugged, now)
+	plugged := c.Authority.UsesFiles()
+	inv, err := checkup.Take(c.Authority.Document(), c.Domain, chain, roots, plugged, now)
 	if err != nil {
 		return nil, fmt.Errorf("reading the authority document: %w", err)
 	}
-	if c.Parented {
+	if c.Parented && inv.RenewedBy == checkup.RenewedByImport {
 		inv.RenewedBy = checkup.RenewedByParent
 	}
 	d := &chanceryv1.GetStatusResponse_Document{Version: inv.Document.Version, Generation: inv.Document.Generation}
@@ -201,7 +202,7 @@ func (r *Reporter) authorities(resp *chanceryv1.GetStatusResponse, now time.Time
 		}
 		resp.Certificates = append(resp.Certificates, one)
 	}
-	if c.Plugged {
+	if plugged && inv.Stores[c.Authority.KeyName()] == checkup.StoreElsewhere {
 		inv.Stores[c.Authority.KeyName()] = "issuer files"
 	}
 	return inv.Stores, nil

@@ -19,8 +19,8 @@ type Config = admin.RotationConfig
 type Times = admin.RotationTimes
 
 // Deprecated: Parse is not supported API.
-func Parse(c Config, leaf, root time.Duration, elsewhere bool) (t Times, err error) {
-	return admin.ParseRotation(c, leaf, root, elsewhere)
+func Parse(c Config, leaf, root time.Duration, _ bool) (t Times, err error) {
+	return admin.ParseRotation(c, leaf, root)
 }
 
 // Deprecated: Manager is not supported API.

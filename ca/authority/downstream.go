@@ -5,36 +5,10 @@ import (
 	"crypto"
 	"crypto/x509"
 	"errors"
-	"time"
 
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
 )
-
-// openParented opens the active issuer. If it is missing, plugged in, expired or not yet valid, the parent CA is
-// asked for a new one once the server runs.
-func (a *Keeper) openParented(ctx context.Context) error {
-	c := a.config
-	if !a.offline() {
-		return errors.New(
-			"a parent CA is configured, but this server has the root key and needs none; remove `parent` from the " +
-				"config. The parent's root needs a new CA, which `chancery authority init --root FILE` creates in " +
-				"an empty state")
-	}
-	issuer, err := a.Document().Active(c.Domain, KindIssuer)
-	if err != nil || !issuer.HasKey() {
-		return nil
-	}
-	if outsideValidity(issuer, time.Now()) {
-		return nil
-	}
-	use, err := a.activeOf(ctx, a.Document())
-	if err != nil {
-		return err
-	}
-	a.swap(ctx, use)
-	return nil
-}
 
 // SignsIssuers returns an error if this server cannot sign issuers for downstream CAs.
 func (a *Keeper) SignsIssuers() error {

@@ -1,0 +1,105 @@
+package authority
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/chancery-project/chancery/ca/audit"
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/replica"
+	"github.com/chancery-project/chancery/trust"
+)
+
+// The key of a plugged-in issuer is normally only in its files. A root rotation needs the predecessor's key after the
+// files have lost it: to sign until the successor is trusted, for its CRL, and for a rollback. Any replica that still
+// has the key therefore seals it into the document. It is stored like a generated key, so it needs no new format. It
+// leaves with its root, or after an abort or a rollback once the files have it again.
+
+// keptKeyGrace is how long a key stays after its rotation, so that the files of every replica get it back first.
+const keptKeyGrace = 10 * time.Minute
+
+// KeepSigningKeys seals the plugged-in keys that the rotation in progress needs. Every replica calls it when the
+// document or its files change.
+func (a *Keeper) KeepSigningKeys(ctx context.Context) error {
+	for _, x := range a.keysToKeep(a.Document()) {
+		have, ok := a.held.Get(x.ID)
+		if cert, err := x.X509(); !ok || err != nil || !trust.SameKey(cert.PublicKey, have.Key.Public()) {
+			continue
+		}
+		detail := fmt.Sprintf("sealing the key of plugged-in issuer %s into the state for the rotation", x.ID)
+		if err := a.config.Log.Append(audit.Record{Event: audit.Admin, Actor: "files", Detail: detail}); err != nil {
+			return err
+		}
+		err := a.Change(ctx, func(next *Document) error {
+			all := a.keysToKeep(next)
+			i := slices.IndexFunc(all, func(y *Authority) bool { return y.Certificate == x.Certificate })
+			if i < 0 {
+				return replica.ErrUnchanged
+			}
+			return all[i].Seal(Key{Signer: have.Key}, a.config.Domain, a.config.Sealer)
+		})
+		if err != nil {
+			return fmt.Errorf("keeping the key of plugged-in issuer %s, which a restart would lose: %w", x.ID, err)
+		}
+	}
+	return nil
+}
+
+// keysToKeep returns the plugged-in issuers whose keys belong in the document and are not there yet.
+func (a *Keeper) keysToKeep(doc *Document) (all []*Authority) {
+	state, set := a.stateOf(doc), a.newest.Load()
+	r := state.Rotation
+	if r == nil || r.Kind != KindRoot || set == nil {
+		return nil
+	}
+	// The first manual step may last for weeks, and the files still have the key.
+	firstStep := r.Reason == document.ReasonFiles && r.ToIssuer == "" && FilesRootID(set) == r.FromRoot
+	if x := state.Get(KindIssuer, r.FromIssuer); x != nil && !x.HasKey() && !firstStep {
+		all = append(all, x)
+	}
+	// The files were replaced again, so the successor is the predecessor of the next rotation.
+	again := state.Get(KindRoot, FilesRootID(set)) == nil && FilesRootID(set) != r.FromRoot
+	if x := state.Get(KindIssuer, r.ToIssuer); x != nil && !x.HasKey() && again && !undistributed(r) {
+		all = append(all, x)
+	}
+	return all
+}
+
+// dropKeptKeys removes the kept keys that are no longer needed. Only the leader calls it.
+func (a *Keeper) dropKeptKeys(ctx context.Context, now time.Time) error {
+	if len(a.needlessKeys(a.Document(), now)) == 0 {
+		return nil
+	}
+	return a.Drive(ctx, func(next *Document) error {
+		all := a.needlessKeys(next, now)
+		if len(all) == 0 {
+			return replica.ErrUnchanged
+		}
+		for _, x := range all {
+			x.Key = nil
+		}
+		return nil
+	})
+}
+
+// needlessKeys returns the plugged-in issuers whose kept key is in the files again, or has no valid certificates left.
+func (a *Keeper) needlessKeys(doc *Document, now time.Time) (all []*Authority) {
+	state, set, seen := a.stateOf(doc), a.newest.Load(), a.seen.Load()
+	if set == nil || seen == nil || state.Rotation != nil || len(state.Past) == 0 ||
+		now.Sub(state.Past[0].Ended) < keptKeyGrace {
+		return nil
+	}
+	for i := range state.Authorities {
+		x := &state.Authorities[i]
+		if x.Kind != KindIssuer || len(x.Key) == 0 || !seen.issuers[x.ID] {
+			continue
+		}
+		if x.ID == CertificateID(set.Chain[0]) ||
+			x.State == StateRetiring && now.Sub(state.LastSigned(x)) > MaxTTL(a.config.Profiles)+keptKeyGrace {
+			all = append(all, x)
+		}
+	}
+	return all
+}

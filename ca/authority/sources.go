@@ -1,0 +1,152 @@
+package authority
+
+import (
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/files"
+	"github.com/chancery-project/chancery/internal/pki"
+	"github.com/chancery-project/chancery/trust"
+)
+
+// The source of issuers belongs to a root, not to the server. The config only lists the sources that are available. The
+// issuers under a root come from the first of these that applies:
+//
+//  1. the plugged-in files, if their issuer is under that root;
+//  2. the root's key, if the server has it;
+//  3. a request and an import, by a parent CA or an admin.
+//
+// So the two roots of a rotation may have different sources, and the document stores neither.
+
+// ExternalRoot is a root whose issuers have to be requested and imported.
+type ExternalRoot struct {
+	Certificate *x509.Certificate
+	Domain      trust.Domain
+	Issuer      *Authority // its newest issuer with a stored key; nil if there is none
+	Successor   bool       // it is the new root of a rotation, and not the active root yet
+	Unused      bool       // it is the successor, and has not started to sign
+}
+
+// ExternalRoots returns the roots that need imported issuers: the new root of a rotation first, then the active one.
+func (a *Keeper) ExternalRoots() (all []ExternalRoot) {
+	doc := a.Document()
+	state, present := a.stateOf(doc), doc.Present(a.config.Domain)
+	add := func(root, issuer *Authority, successor, unused bool) {
+		cert, err := root.X509()
+		if err != nil || root.HasKey() || a.filesUnder(root.ID) != nil {
+			return
+		}
+		if issuer != nil && !issuer.HasKey() {
+			if a.config.Plugged != nil { // this replica's files may lag
+				return
+			}
+			issuer = nil
+		}
+		all = append(all, ExternalRoot{cert, root.DomainOf(present), issuer, successor, unused})
+	}
+	if root := pendingRoot(state); root != nil {
+		issuer := state.NextSecond()
+		if issuer == nil {
+			issuer = state.Get(KindIssuer, state.Rotation.ToIssuer)
+		}
+		add(root, issuer, true, state.Second() == nil)
+	}
+	if root, err := doc.Active(a.config.Domain, KindRoot); err == nil {
+		issuer := doc.Prepared(a.config.Domain) // newer than the active one, whatever the clock showed
+		if issuer == nil || !issuer.HasKey() {
+			issuer, _ = doc.Active(a.config.Domain, KindIssuer)
+		}
+		add(root, issuer, false, false)
+	}
+	return all
+}
+
+// pendingRoot returns the new root of a rotation until it becomes the active one, and otherwise nil.
+func pendingRoot(state *document.DomainState) *Authority {
+	r := state.Rotation
+	if r == nil || !undistributed(r) && r.Phase != document.PhaseIssue {
+		return nil
+	}
+	return state.Get(KindRoot, r.ToRoot)
+}
+
+// undistributed reports whether a rotation's successor has not started to sign.
+func undistributed(r *document.Rotation) bool {
+	return r.Phase == document.PhasePrepare || r.Phase == document.PhaseDistribute
+}
+
+// filesUnder returns the plugged-in files if their issuer is under a root, and otherwise nil.
+func (a *Keeper) filesUnder(root string) *files.Set {
+	if set := a.newest.Load(); set != nil && FilesRootID(set) == root {
+		return set
+	}
+	return nil
+}
+
+// UsesFiles reports whether the plugged-in files supply the issuers under the active root.
+func (a *Keeper) UsesFiles() bool {
+	if a.config.Plugged == nil {
+		return false
+	}
+	doc := a.Document()
+	issuer, err := doc.Active(a.config.Domain, KindIssuer)
+	return err == nil && (!issuer.HasKey() || a.filesUnder(issuer.RootID()) != nil)
+}
+
+// FilesRoots returns the roots that are in the plugged-in files now, even if the files were rejected.
+func (a *Keeper) FilesRoots() []*x509.Certificate {
+	if p := a.config.Plugged; p != nil {
+		if set, err := files.Read(p.Dir, p.Layout); err == nil {
+			return set.Roots
+		}
+	}
+	return nil
+}
+
+// HoldsRootKey reports whether the active root's key is on this server: it was generated, or the root itself is
+// plugged in. Generating the next root then does not move a root key to a less protected place.
+func (a *Keeper) HoldsRootKey() bool {
+	doc := a.Document()
+	root, err := doc.Active(a.config.Domain, KindRoot)
+	if err != nil || root.HasKey() {
+		return err == nil
+	}
+	issuer, err := doc.Active(a.config.Domain, KindIssuer)
+	return err == nil && issuer.Certificate == root.Certificate
+}
+
+// IsNewRoot reports whether a rotation could accept a root that a source offers. It is false for the roots in use, and
+// for those that were tainted or that a finished rotation removed.
+func (a *Keeper) IsNewRoot(root *x509.Certificate) bool {
+	state, id := a.stateOf(a.Document()), pki.ID(root)
+	if have := state.Get(KindRoot, id); have != nil {
+		return have.State == StateRetiring && state.Rotation == nil
+	}
+	removed := func(p document.PastRotation) bool { return p.FromRoot == id && p.Outcome == "done" }
+	return !slices.ContainsFunc(state.Past, removed) && state.CheckUntainted(root) == nil &&
+		(state.Rotation == nil || state.Rotation.FromRoot != id)
+}
+
+// checkIssuerRotation returns an error, with the alternative, unless this server creates the active root's issuers.
+// plugged is the directory of the plugged-in files if they are in use.
+func checkIssuerRotation(d *document.Document, td trust.Domain, plugged string, parented bool) error {
+	root, err := d.Active(td, KindRoot)
+	switch {
+	case err != nil:
+		return err
+	case plugged != "":
+		return fmt.Errorf(
+			"the issuer is plugged in from %s: put the next issuer, under the same root, there; it is used once "+
+				"every server and its agents have its CRL", plugged)
+	case root.HasKey():
+		return nil
+	case parented:
+		return errors.New(
+			"the issuer is renewed automatically by a parent CA (`parent` in the config); there is nothing to " +
+				"rotate here")
+	}
+	return ErrOffline
+}

@@ -1,0 +1,68 @@
+package document
+
+import (
+	"crypto/sha1"
+	"crypto/sha256"
+	"crypto/x509"
+	"crypto/x509/pkix"
+	"encoding/asn1"
+	"encoding/hex"
+	"fmt"
+	"time"
+
+	"github.com/chancery-project/chancery/internal/pki"
+	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/trust"
+)
+
+// CheckUntainted returns an error if a certificate has the key of an authority that is or was tainted. It compares
+// keys, because a CA can certify a stolen key again under another name or key identifier.
+func (s *DomainState) CheckUntainted(certs ...*x509.Certificate) error {
+	ever := s.EverTainted()
+	if len(ever) == 0 {
+		return nil
+	}
+	for _, c := range certs {
+		if since := s.taintOf(c, ever); since != nil {
+			return fmt.Errorf("certificate %q has a key that was given up as compromised at %s; use a new key",
+				c.Subject, text.Time(*since))
+		}
+	}
+	return nil
+}
+
+func (s *DomainState) taintOf(c *x509.Certificate, ever map[string]*time.Time) *time.Time {
+	for i := range s.Authorities {
+		a := &s.Authorities[i]
+		if since := ever[string(a.Kind)+a.ID]; since != nil {
+			if have, err := a.X509(); err == nil && trust.SameKey(have.PublicKey, c.PublicKey) {
+				return since
+			}
+		}
+	}
+	for _, id := range possibleIDs(c) { // only the ID remains of an authority that was removed
+		for _, kind := range []AuthorityKind{KindRoot, KindIssuer} {
+			if since := ever[string(kind)+id]; since != nil {
+				return since
+			}
+		}
+	}
+	return nil
+}
+
+// possibleIDs returns a certificate's ID, and those that its key gets by the methods of RFC 5280 and RFC 7093.
+func possibleIDs(c *x509.Certificate) []string {
+	var spki struct {
+		Algorithm pkix.AlgorithmIdentifier
+		Key       asn1.BitString
+	}
+	ids := []string{pki.ID(c)}
+	if _, err := asn1.Unmarshal(c.RawSubjectPublicKeyInfo, &spki); err != nil {
+		return ids
+	}
+	for _, data := range [][]byte{spki.Key.Bytes, c.RawSubjectPublicKeyInfo} {
+		old, sum := sha1.Sum(data), sha256.Sum256(data)
+		ids = append(ids, hex.EncodeToString(old[:]), hex.EncodeToString(sum[:20]), hex.EncodeToString(sum[:]))
+	}
+	return ids
+}

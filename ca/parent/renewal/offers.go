@@ -1,0 +1,119 @@
+package renewal
+
+import (
+	"context"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/chancery-project/chancery/ca"
+	"github.com/chancery-project/chancery/ca/parent"
+	"github.com/chancery-project/chancery/internal/pki"
+	"github.com/chancery-project/chancery/trust"
+)
+
+// A parent offers a root by signing under it. The offer changes nothing until an admin names that root in a rotation.
+// It is not stored: the leader learns of it from a renewal, and any replica from a probe, which is a request for a key
+// that is then discarded.
+
+// Intervals between probes.
+const (
+	probeIdle  = 24 * time.Hour   // of a parent that no renewal asks
+	probeStuck = 10 * time.Minute // by a follower, while the leader's request stays unanswered
+	probeRetry = time.Minute
+	// stuckAfter is the age of an unanswered request from which followers probe.
+	stuckAfter = time.Minute
+)
+
+// Offer is what a replica knows about the roots that the parent signs under.
+type Offer struct {
+	// Roots are the self-signed certificates in the last response that verify it.
+	Roots []*x509.Certificate
+	Chain []*x509.Certificate // the last response; nil if there was none
+	Err   error               // of the last probe
+}
+
+// Under reports whether the parent's last response verifies against a root.
+func (o Offer) Under(root *x509.Certificate) bool { return under(o.Chain, root) }
+
+func under(chain []*x509.Certificate, root *x509.Certificate) bool {
+	return len(chain) > 0 && len(pki.Paths(chain, []*x509.Certificate{root})) > 0
+}
+
+// Offer returns the parent's last offer, without asking it.
+func (r *Renewer) Offer() Offer {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.offer
+}
+
+func (r *Renewer) noteResponse(chain []*x509.Certificate) {
+	roots := slices.DeleteFunc(slices.Clone(chain[1:]), func(c *x509.Certificate) bool {
+		return parent.CheckRoot(c, time.Now()) != nil || !under(chain, c)
+	})
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.offer, r.asked = Offer{Roots: roots, Chain: chain}, time.Now()
+}
+
+// Probe asks the parent which root it signs under for a trust domain.
+func (r *Renewer) Probe(ctx context.Context, td trust.Domain) Offer {
+	if err := r.probe(ctx, td); err != nil {
+		r.mu.Lock()
+		r.offer.Err, r.asked = fmt.Errorf("parent %s: %s", r.config.Name, Shorten(err)), time.Now()
+		r.mu.Unlock()
+	}
+	return r.Offer()
+}
+
+func (r *Renewer) probe(ctx context.Context, td trust.Domain) error {
+	key, err := ca.GenerateKey(ca.P256)
+	if err != nil {
+		return err
+	}
+	der, err := parent.Request(td, key)
+	if err != nil {
+		return err
+	}
+	chain, err := sign(ctx, r.config.Parent, der)
+	if err == nil {
+		r.noteResponse(chain)
+	}
+	return err
+}
+
+// probeIfDue keeps the offer current where no renewal by this replica does.
+func (r *Renewer) probeIfDue(ctx context.Context) {
+	a, every := r.config.Authority, probeIdle
+	r.mu.Lock()
+	asked, failed := r.asked, r.offer.Err != nil
+	r.mu.Unlock()
+	renews := len(a.ExternalRoots()) > 0
+	switch open := a.Document().Of(r.config.Domain).Requested; {
+	case renews && open != nil && a.Drives():
+		return
+	case renews && open != nil && time.Since(open.Created) >= stuckAfter:
+		every = probeStuck
+	case renews && r.config.Previous == nil:
+		return
+	case failed:
+		every = probeRetry
+	}
+	if asked.IsZero() || time.Since(asked) >= every {
+		r.Probe(ctx, a.Present())
+	}
+}
+
+var errNoCertificate = errors.New("response contains no certificate")
+
+func sign(ctx context.Context, p Parent, der []byte) ([]*x509.Certificate, error) {
+	ctx, cancel := context.WithTimeout(ctx, SignTimeout)
+	defer cancel()
+	chain, err := p.Sign(ctx, der)
+	if err == nil && len(chain) == 0 {
+		err = errUnfit{errNoCertificate}
+	}
+	return chain, err
+}

@@ -1,0 +1,60 @@
+package rotate
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/spf13/cobra"
+
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/rotate/staged"
+)
+
+// NewRootFlag is the flag --new-root.
+type NewRootFlag struct{ text string }
+
+// Add adds the flag.
+func (f *NewRootFlag) Add(cmd *cobra.Command) {
+	cmd.Flags().StringVar(&f.text, "new-root", "",
+		"generate, a root certificate file, or sha256:HEX of a root that the issuer files or the parent offer "+
+			"(default: generate, if the server has the root's key)")
+}
+
+// Fill puts the new root into a request.
+func (f *NewRootFlag) Fill(q *chanceryv1.StartRotationRequest) error {
+	root, err := staged.ParseNewRoot(f.text)
+	if err != nil {
+		return fmt.Errorf("--new-root: %w", err)
+	}
+	if q.NewRoot = root.Name; root.Certificate != nil {
+		q.NewRootCertificate = root.Certificate.Raw
+	}
+	return nil
+}
+
+func namesExternalRoot(q *chanceryv1.StartRotationRequest) bool {
+	return len(q.GetNewRootCertificate()) > 0 || q.GetNewRoot() != "" && q.GetNewRoot() != staged.Generate
+}
+
+// plan asks for a plan, and fails if the server has ignored the new root.
+func plan(
+	ctx context.Context, a chanceryv1.AdminClient, q *chanceryv1.StartRotationRequest,
+) (*chanceryv1.PlanRotationResponse, error) {
+	resp, err := a.PlanRotation(ctx, q)
+	if err == nil && namesExternalRoot(q) && resp.GetNewRoot() == "" {
+		return nil, errors.New("this server is too old for --new-root; upgrade every server first")
+	}
+	return resp, err
+}
+
+// newRootArgument returns the flag that repeats a request's new root.
+func newRootArgument(q *chanceryv1.StartRotationRequest) string {
+	switch {
+	case len(q.GetNewRootCertificate()) > 0:
+		return " --new-root FILE"
+	case q.GetNewRoot() != "":
+		return " --new-root " + q.GetNewRoot()
+	}
+	return ""
+}

@@ -1,0 +1,122 @@
+package admin
+
+import (
+	"cmp"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/pki"
+	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/rotate/staged"
+	"github.com/chancery-project/chancery/rotate/stages"
+	"github.com/chancery-project/chancery/trust"
+)
+
+// ReplaceConfig asks for one root rotation or migration.
+type ReplaceConfig struct {
+	// Root is the root to replace: its ID, as `chancery authority show` prints it, or `sha256:` and its fingerprint.
+	// Required. Nothing starts while another root is active.
+	Root string `json:"root"`
+	// With is the new root, as for `--new-root`: `generate`, `sha256:` and the fingerprint of a root that `issuer` or
+	// `parent` offers, or a certificate file. Required.
+	With string `json:"with"`
+	// Reason is `now` to replace certificates at once, or `compromised`, which also taints the root for good.
+	Reason string `json:"reason,omitempty"`
+	// Deadline is how long a rotation for a compromised key waits for lagging consumers: 1s to 168h. Default: no limit.
+	Deadline string `json:"deadline,omitempty"`
+	// TrustDomain makes the rotation a migration to this trust domain (docs/migration.md). It excludes `reason`.
+	TrustDomain string `json:"trustDomain,omitempty"`
+	// Share is the percentage of identities that the migration moves. It can only grow. Default 100, or 0 with
+	// `namespaces`.
+	Share *int `json:"share,omitempty"`
+	// Namespaces lists the namespaces that the migration moves, whatever the share.
+	Namespaces []string `json:"namespaces,omitempty"`
+	// Paused holds the rotation in its phase until this key is removed.
+	Paused bool `json:"paused,omitempty"`
+	// Rollback aborts the rotation, or rolls it back if the new root already signs.
+	Rollback bool `json:"rollback,omitempty"`
+}
+
+// Paths returns the field that names a file, if any.
+func (c *ReplaceConfig) Paths() []*string {
+	if c == nil || !staged.IsRootFile(c.With) {
+		return nil
+	}
+	return []*string{&c.With}
+}
+
+// Parse validates the group without reading a file. A nil group gives nil.
+func (c *ReplaceConfig) Parse() (*staged.Replacement, error) {
+	if c == nil {
+		return nil, nil
+	}
+	p := &staged.Replacement{
+		With: c.With, Reason: document.Reason(cmp.Or(c.Reason, string(document.ReasonAsked))), Paused: c.Paused,
+		Rollback: c.Rollback,
+	}
+	if err := c.parse(p); err != nil {
+		return nil, fmt.Errorf("rotation.replace.%w", err)
+	}
+	return p, nil
+}
+
+// parse returns errors that begin with a field's name.
+func (c *ReplaceConfig) parse(p *staged.Replacement) (err error) {
+	p.Root = strings.ToLower(c.Root)
+	if _, notID := hex.DecodeString(p.Root); notID != nil || p.Root == "" {
+		if p.Root, err = pki.ParseFingerprint(c.Root); err != nil {
+			return fmt.Errorf("root: %.80q is neither a root's ID, which `chancery authority show` prints, nor "+
+				"sha256:HEX", c.Root)
+		}
+	}
+	if c.With == "" {
+		return errors.New("with is missing; set generate, sha256:HEX or a certificate file")
+	}
+	if !staged.IsRootFile(c.With) {
+		with, err := staged.ParseNewRoot(c.With)
+		if err != nil {
+			return fmt.Errorf("with: %w", err)
+		}
+		p.With = with.Name
+	}
+	if c.Reason != "" && !p.Reason.Urgent() {
+		return fmt.Errorf("reason: %.40q is unknown; use now or %s, or omit it", c.Reason, Compromised)
+	}
+	if p.Deadline, err = process.Duration("deadline", c.Deadline); err != nil {
+		return err
+	}
+	if c.Deadline != "" {
+		if err := stages.CheckDeadline(p.Reason, p.Deadline); err != nil {
+			return fmt.Errorf("deadline: %w", err)
+		}
+	}
+	p.Migrate, err = c.target()
+	return err
+}
+
+func (c *ReplaceConfig) target() (*stages.Target, error) {
+	switch {
+	case c.TrustDomain == "" && (c.Share != nil || len(c.Namespaces) > 0):
+		return nil, errors.New("trustDomain is missing; share and namespaces apply to a migration")
+	case c.TrustDomain == "":
+		return nil, nil
+	case c.Reason != "":
+		return nil, errors.New("reason: a migration has none; replace a compromised key in a separate rotation")
+	case c.Share != nil && (*c.Share < 0 || *c.Share > stages.All):
+		return nil, fmt.Errorf("share: %d is not between 0 and %d", *c.Share, stages.All)
+	}
+	to, err := trust.ParseDomain(c.TrustDomain)
+	if err != nil {
+		return nil, fmt.Errorf("trustDomain: %w", err)
+	}
+	t := &stages.Target{Domain: to, Namespaces: c.Namespaces}
+	if c.Share != nil {
+		t.Share = *c.Share
+	} else if len(c.Namespaces) == 0 {
+		t.Share = stages.All
+	}
+	return t, nil
+}

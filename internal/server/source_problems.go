@@ -1,0 +1,131 @@
+package server
+
+import (
+	"cmp"
+	"crypto/x509"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/chancery-project/chancery/ca/authority"
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/pki"
+	"github.com/chancery-project/chancery/internal/server/admin"
+	"github.com/chancery-project/chancery/rotate/stages"
+)
+
+// This file reports where the config and the authority document disagree about the sources of roots and issuers.
+
+// sourceProblems returns the findings about offered roots, and about sources that are missing or no longer used.
+func (s *Server) sourceProblems() []*admin.Problem {
+	all := slices.Concat(s.filesProblems(), s.parentProblems(), s.keyStoreProblems())
+	if err := s.rotation.ReplacementError(); err != nil {
+		all = append(all, &admin.Problem{
+			Id: "rotation.config", Subject: "rotation.replace", Text: "is not applied: " + err.Error(),
+		})
+	}
+	return all
+}
+
+func offered(subject string, root *x509.Certificate) *admin.Problem {
+	return &admin.Problem{Id: "root.offered", Subject: subject, Text: fmt.Sprintf(
+		"offers a new root; compare the fingerprint with its owner, then run `chancery rotate start --root "+
+			"--new-root %s`. The root is %.200q, with ID %s",
+		pki.Fingerprint(root), root.Subject.String(), pki.ID(root))}
+}
+
+func unused(key, why string) []*admin.Problem {
+	return []*admin.Problem{{Id: "source.unused", Subject: key, Text: "in the config is not in use: " + why}}
+}
+
+func missing(key, why string) []*admin.Problem {
+	return []*admin.Problem{{Id: "source.missing", Subject: key, Text: "in the config " + why}}
+}
+
+// rotatesRoot reports whether a root rotation is in progress, which may need the sources of both sides.
+func (s *Server) rotatesRoot() bool {
+	r := s.authority.Document().Rotating(s.settings.domain)
+	return r != nil && r.Kind == authority.KindRoot
+}
+
+func (s *Server) filesProblems() []*admin.Problem {
+	a := s.authority
+	issuer, err := a.Document().Active(s.settings.domain, authority.KindIssuer)
+	if err != nil {
+		return nil
+	}
+	if s.settings.Issuer == nil && !issuer.HasKey() && s.parent == nil {
+		return missing("issuer", fmt.Sprintf("is not set, but the active issuer %s was plugged in from files; set it "+
+			"again, or if the files are lost run `chancery rotate start --root --new-root generate`", issuer.ID))
+	}
+	set, step, err := a.Swap(time.Now())
+	switch {
+	case set == nil || err != nil || s.rotatesRoot() || step.Kind == authority.SwapAdd:
+		return nil
+	case step.Kind == authority.SwapOffer:
+		return []*admin.Problem{offered("issuer", step.Root)}
+	case !a.UsesFiles():
+		return unused("issuer", fmt.Sprintf("its issuer is under root %s, and the active root is %s. Remove `issuer`, "+
+			"or after a rollback restore the previous files", authority.FilesRootID(set), issuer.RootID()))
+	case authority.FilesRootID(set) != issuer.RootID() && step.Hint != "":
+		return missing("issuer", fmt.Sprintf("lacks the active issuer %s; restore its files: %s", issuer.ID, step.Hint))
+	}
+	return nil
+}
+
+func (s *Server) parentProblems() []*admin.Problem {
+	if s.parent == nil {
+		return nil
+	}
+	a, key := s.authority, "parent"
+	if s.settings.Parent == nil {
+		key = "previous.parent"
+	}
+	offer, roots := s.parent.renewer.Offer(), a.ExternalRoots()
+	if i := slices.IndexFunc(offer.Roots, a.IsNewRoot); i >= 0 {
+		return []*admin.Problem{offered(key, offer.Roots[i])}
+	}
+	trusted := false
+	if bundle, err := a.Document().Bundle(s.settings.domain); err == nil {
+		trusted = slices.ContainsFunc(bundle.All(), offer.Under)
+	}
+	switch {
+	case s.parentErr != nil && offer.Chain == nil:
+		return missing(key, "cannot be used: "+s.parentErr.Error())
+	case s.rotatesRoot():
+	case offer.Chain != nil && !trusted && len(offer.Roots) == 0 && len(roots) > 0 && !s.leftRoot(offer.Chain):
+		return []*admin.Problem{{Id: "root.offered", Subject: key, Text: fmt.Sprintf(
+			"signs under an unknown root, %.200q, and does not send it; get that certificate from its owner, then "+
+				"run `chancery rotate start --root --new-root FILE`", offer.Chain[len(offer.Chain)-1].Issuer.String())}}
+	case offer.Err != nil && offer.Chain == nil && (len(roots) == 0 || s.settings.previousParent != nil):
+		return missing(key, "does not sign: "+offer.Err.Error())
+	case offer.Chain != nil && (len(roots) == 0 || !trusted):
+		return unused(key, "the issuers under the active root have another source. Remove it, or move to its root "+
+			"with `chancery rotate start --root --new-root FILE`")
+	case s.settings.previousParent != nil && len(roots) > 0 && offer.Under(roots[0].Certificate):
+		return unused("previous.parent", "`parent` signs under the active root. Remove it")
+	}
+	return nil
+}
+
+// leftRoot reports whether a chain names a root that a rotation has removed.
+func (s *Server) leftRoot(chain []*x509.Certificate) bool {
+	return slices.ContainsFunc(s.authority.Document().Of(s.settings.domain).Past, func(p document.PastRotation) bool {
+		return p.FromRoot == document.RootOf(chain) && p.Outcome != stages.OutcomeAborted
+	})
+}
+
+func (s *Server) keyStoreProblems() []*admin.Problem {
+	k := s.keys
+	switch {
+	case k.err() != nil:
+		key := "keys"
+		if k.currentErr == nil {
+			key = "previous.keys"
+		}
+		return missing(key, fmt.Sprintf("did not open; correct it and restart: %v", cmp.Or(k.currentErr, k.previousErr)))
+	case k.previous != nil && !k.needsPrevious(s.authority.Document().KeyRefs()):
+		return unused("previous.keys", "it holds no key that the CA needs. Remove it")
+	}
+	return nil
+}

@@ -1,0 +1,173 @@
+package staged
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/replica"
+	"github.com/chancery-project/chancery/internal/pki"
+	"github.com/chancery-project/chancery/rotate/stages"
+)
+
+// Replacement is a root rotation that the config asks for. It names the root to replace, and its rotation's ID follows
+// from its fields. So it starts once, however often and in whatever order the replicas restart.
+type Replacement struct {
+	Root     string // ID or fingerprint of the root to replace
+	With     string // see ParseNewRoot
+	Reason   document.Reason
+	Migrate  *stages.Target // nil unless it is a migration
+	Deadline time.Duration
+	Paused   bool
+	Rollback bool
+}
+
+// id returns the ID of the replacement's rotation.
+func (p *Replacement) id() string {
+	to := ""
+	if p.Migrate != nil {
+		to = p.Migrate.Domain.String()
+	}
+	sum := sha256.Sum256(fmt.Appendf(nil, "%q %q %q %q", p.Root, p.With, p.Reason, to))
+	return hex.EncodeToString(sum[:8])
+}
+
+// pending reports whether the replacement has yet to start.
+func (p *Replacement) pending(state *document.DomainState) bool {
+	id := p.id()
+	return !p.Rollback && (state.Rotation == nil || state.Rotation.ID != id) &&
+		!slices.ContainsFunc(state.Past, func(r document.PastRotation) bool { return r.ID == id })
+}
+
+// checkRoot returns an error unless the root to replace is the active one.
+func (m *Manager) checkRoot(doc *document.Document, p *Replacement) error {
+	root, err := doc.Active(m.config.Domain, document.KindRoot)
+	if err != nil {
+		return err
+	}
+	// A compromise may also name the predecessor of the rotation in progress; see stages.Start.
+	named := []*document.Authority{root}
+	if s := doc.Of(m.config.Domain); s.Rotation != nil && p.Reason == document.ReasonCompromised {
+		named = append(named, s.Get(document.KindRoot, s.Rotation.FromRoot))
+	}
+	for _, x := range slices.DeleteFunc(named, func(x *document.Authority) bool { return x == nil }) {
+		if cert, err := x.X509(); err == nil && (p.Root == x.ID || p.Root == pki.Fingerprint(cert)) {
+			return nil
+		}
+	}
+	return fmt.Errorf("it names root %s, but the active root is %s", p.Root, root.ID)
+}
+
+// followConfig starts the configured replacement, and applies its settings to its rotation. The leader does that. So
+// does a replica that cannot sign, because in a rolling restart its config may be the only new one until it is ready.
+func (m *Manager) followConfig(ctx context.Context, now time.Time) {
+	a, p := m.config.Authority, m.config.Replacement
+	if p == nil {
+		return
+	}
+	var err error
+	switch doc := a.Document(); {
+	case !a.Drives() && (a.InUse() != nil || !p.pending(doc.Of(m.config.Domain))):
+		m.configRetry = retry{}
+	case !m.configRetry.isDue(now):
+		return
+	case p.pending(doc.Of(m.config.Domain)):
+		err = m.startReplacement(ctx, p)
+	}
+	if err == nil && a.Drives() {
+		err = m.steerReplacement(ctx, p)
+	}
+	if errors.Is(err, replica.ErrNotDriver) || ctx.Err() != nil {
+		return
+	}
+	m.configRetry.record(err, now)
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if err != nil && (m.configError == nil || m.configError.Error() != err.Error()) {
+		m.config.Logger.Warn("cannot apply rotation.replace; retrying", "reason", err.Error())
+	}
+	m.configError = err
+}
+
+func (m *Manager) startReplacement(ctx context.Context, p *Replacement) error {
+	a := m.config.Authority
+	if err := m.checkRoot(a.Document(), p); err != nil {
+		return err
+	}
+	with, err := ParseNewRoot(p.With)
+	if err != nil {
+		return err
+	}
+	root, err := m.findRoot(ctx, Asked{Kind: document.KindRoot, Migrate: p.Migrate, NewRoot: with})
+	if err != nil {
+		return err
+	}
+	change := func(ctx context.Context, start func(*document.Document) error) error {
+		return a.Change(ctx, func(next *document.Document) error {
+			if !p.pending(next.Of(m.config.Domain)) {
+				return replica.ErrUnchanged
+			}
+			if err := m.checkRoot(next, p); err != nil {
+				return err
+			}
+			return start(next)
+		})
+	}
+	return m.start(ctx, change, stages.Request{
+		ID: p.id(), Kind: document.KindRoot, Reason: p.Reason, Actor: document.ActorConfig, Migrate: p.Migrate,
+		Deadline: p.Deadline, Root: root,
+	}, m.checkDeadlineFormat)
+}
+
+// steerReplacement makes the one change, if any, that brings the replacement's rotation closer to the config.
+func (m *Manager) steerReplacement(ctx context.Context, p *Replacement) error {
+	r := m.config.Authority.Document().Rotating(m.config.Domain)
+	if r == nil || r.ID != p.id() {
+		return nil
+	}
+	c, paused := Change{Rotation: r.ID}, p.Paused && !p.Rollback
+	switch {
+	case p.Rollback && !r.Back:
+		c.What = "rollback"
+	case paused && r.Paused == nil:
+		c.What = "pause"
+	case !paused && r.PausedBy == document.ActorConfig:
+		c.What = "resume"
+	case p.Deadline > 0 && r.Deadline.IsZero():
+		c.What, c.Deadline = "deadline", p.Deadline
+	case p.widens(r):
+		c.What, c.Share, c.Namespaces = "issue", new(max(p.Migrate.Share, r.Migration.Share)), p.Migrate.Namespaces
+	default:
+		return nil
+	}
+	return m.Change(ctx, document.ActorConfig, c)
+}
+
+// widens reports whether the config moves identities that the migration does not move yet.
+func (p *Replacement) widens(r *document.Rotation) bool {
+	if p.Migrate == nil || r.Migration == nil || r.Back || r.Migration.Share >= stages.All {
+		return false
+	}
+	unmoved := func(namespace string) bool { return !slices.Contains(r.Migration.Namespaces, namespace) }
+	return p.Migrate.Share > r.Migration.Share || slices.ContainsFunc(p.Migrate.Namespaces, unmoved)
+}
+
+// ReplacementError returns why the configured replacement is not applied, or nil.
+func (m *Manager) ReplacementError() error {
+	p, doc := m.config.Replacement, m.config.Authority.Document()
+	m.mu.Lock()
+	failed := m.configError
+	m.mu.Unlock()
+	if p == nil || failed != nil || !p.pending(doc.Of(m.config.Domain)) {
+		return failed
+	}
+	if err := m.checkRoot(doc, p); err != nil || m.config.Authority.Drives() {
+		return err
+	}
+	return errors.New("the leader has not started it; its config may be older, or its status has the reason")
+}

@@ -3,9 +3,11 @@ package agent
 import (
 	"cmp"
 	"context"
+	"crypto/x509"
 	"errors"
 	"log/slog"
 	"net/netip"
+	"slices"
 
 	"github.com/prometheus/client_golang/prometheus"
 
@@ -91,6 +93,9 @@ func trustOf(bundles []*trust.Bundle) *ads.Trust {
 		return nil
 	}
 	t := &ads.Trust{Local: []string{bundles[0].Domain().String()}}
+	t.MLDSARoot = slices.ContainsFunc(bundles[0].All(), func(root *x509.Certificate) bool {
+		return root.PublicKeyAlgorithm == x509.MLDSA
+	})
 	for _, b := range bundles[0].Kin() {
 		if len(b.Roots()) > 0 {
 			t.Local = append(t.Local, b.Domain().String())

@@ -36,6 +36,13 @@ var Ciphers = []string{
 	"AES256-GCM-SHA384", "AES128-GCM-SHA256",
 }
 
+// MLDSASignatureAlgorithms are Envoy's default signature algorithms without SHA-1, followed by ML-DSA, which works only
+// in TLS 1.3. Envoy 1.40 neither accepts nor presents an ML-DSA leaf without this list, and Envoy 1.36 rejects it.
+var MLDSASignatureAlgorithms = []string{
+	"ecdsa_secp256r1_sha256", "rsa_pss_rsae_sha256", "rsa_pkcs1_sha256", "ecdsa_secp384r1_sha384",
+	"rsa_pss_rsae_sha384", "rsa_pkcs1_sha384", "rsa_pss_rsae_sha512", "rsa_pkcs1_sha512", "mldsa65", "mldsa87",
+}
+
 // InboundTLS says how the chains with mTLS get their certificates.
 type InboundTLS struct {
 	// Source serves the secrets. Nil: ADS.
@@ -45,6 +52,9 @@ type InboundTLS struct {
 	// Ciphers of TLS 1.2. None: the list Ciphers. Min13 leaves TLS 1.2 out.
 	Ciphers []string
 	Min13   bool
+	// MLDSA allows ML-DSA leaves, which needs Envoy 1.40 or later. It turns off session tickets: they contain the
+	// client's chain, and the TLS inspector closes a connection whose ClientHello exceeds 16 KiB.
+	MLDSA bool
 }
 
 // ChainOptions configures the filter chains of one port.
@@ -158,11 +168,14 @@ func (t InboundTLS) socket(http bool) (*corev3.TransportSocket, error) {
 	if t.Min13 {
 		params.TlsMinimumProtocolVersion, params.CipherSuites = tlsv3.TlsParameters_TLSv1_3, nil
 	}
+	if t.MLDSA {
+		params.SignatureAlgorithms = MLDSASignatureAlgorithms
+	}
 	alpn := []string{"h2", "http/1.1"}
 	if !http {
 		alpn = append([]string{"istio-peer-exchange"}, alpn...)
 	}
-	a, err := Pack(&tlsv3.DownstreamTlsContext{
+	context := &tlsv3.DownstreamTlsContext{
 		RequireClientCertificate: wrapperspb.Bool(true),
 		CommonTlsContext: &tlsv3.CommonTlsContext{
 			TlsParams:                      params,
@@ -172,7 +185,13 @@ func (t InboundTLS) socket(http bool) (*corev3.TransportSocket, error) {
 				ValidationContextSdsSecretConfig: secret(t.Trust, "ROOTCA"),
 			},
 		},
-	})
+	}
+	if t.MLDSA {
+		context.SessionTicketKeysType = &tlsv3.DownstreamTlsContext_DisableStatelessSessionResumption{
+			DisableStatelessSessionResumption: true,
+		}
+	}
+	a, err := Pack(context)
 	if err != nil {
 		return nil, err
 	}

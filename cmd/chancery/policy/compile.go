@@ -30,6 +30,7 @@ type compileFlags struct {
 	ecds        bool
 	peerInRBAC  bool
 	serverFirst bool
+	mldsa       bool
 }
 
 func compileCommand() *cobra.Command {
@@ -61,6 +62,8 @@ func compileCommand() *cobra.Command {
 	fs.BoolVar(&c.serverFirst, "server-first", false,
 		"with a TCP port: connect to the workload before the client is authorized, as server-first protocols and "+
 			"Envoy 1.36 require; a denied client can then see the workload's greeting")
+	fs.BoolVar(&c.mldsa, "mldsa", false,
+		"with a port: let the listener present and accept ML-DSA SVIDs, which needs Envoy 1.40 or later")
 	fs.StringVarP(&c.out, "output", "o", "yaml", "output format: yaml or json")
 	return cmd
 }
@@ -156,6 +159,9 @@ func (c *compileFlags) check() error {
 		return fmt.Errorf("unknown --format %q; use envoy or ztunnel", c.kind)
 	case c.kind == "ztunnel" && (c.ecds || c.peerInRBAC):
 		return fmt.Errorf("--ecds and --peer-in-rbac are for Envoy and cannot be used with --format ztunnel")
+	case c.mldsa && (c.kind != "envoy" || c.ecds || !strings.Contains(c.to, ":")):
+		return fmt.Errorf("--mldsa is for a whole Envoy listener; use it with --for NAMESPACE/WORKLOAD:PORT, " +
+			"without --ecds")
 	}
 	return nil
 }
@@ -202,7 +208,7 @@ func (c *compileFlags) envoy(
 		}
 		l, config, err := envoy.Listener(e, envoy.ListenerOptions{
 			Address: netip.AddrPortFrom(netip.IPv4Unspecified(), port), Protocol: protocol, Upstream: "workload",
-			ServerFirst: c.serverFirst, Service: c.service,
+			ServerFirst: c.serverFirst, Service: c.service, TLS: envoy.InboundTLS{MLDSA: c.mldsa},
 		})
 		if err != nil {
 			return nil, nil, err

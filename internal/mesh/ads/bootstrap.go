@@ -17,6 +17,7 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
+	"github.com/chancery-project/chancery/internal/xds"
 	"github.com/chancery-project/chancery/policy/envoy"
 )
 
@@ -40,6 +41,8 @@ func (p *Proxy) Bootstrap(socket string, admin netip.AddrPort) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+	// Envoy also sends this over SDS, which is how the gate of a rotation learns of it.
+	node.Metadata.Fields[xds.MLDSAKey] = structpb.NewBoolValue(true)
 	agent := newCluster(envoy.DefaultAgentCluster, clusterv3.Cluster_STATIC)
 	agent.TypedExtensionProtocolOptions = httpOptions(explicitHTTP2())
 	agent.LoadAssignment = assignment(agent.Name, []*endpointv3.LbEndpoint{endpointAt(&corev3.Address{

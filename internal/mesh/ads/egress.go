@@ -79,7 +79,7 @@ func (o *own) addEgress(r *resources, port uint16) {
 func (o *own) egressChain(b *mesh.Backend, cluster string, report bool) *listenerv3.FilterChain {
 	chain := &listenerv3.FilterChain{
 		Name: b.Name, FilterChainMatch: &listenerv3.FilterChainMatch{ServerNames: []string{b.SNI()}},
-		TransportSocket: meshServer(o.proxy.clientRoots()),
+		TransportSocket: meshServer(o.trust, o.proxy.clientRoots()),
 	}
 	rules, shadow := egressRules(b, false), (*rbacv3.RBAC)(nil)
 	if report || slices.ContainsFunc(b.Access, func(r mesh.AccessRule) bool { return r.Shadow }) {

@@ -87,6 +87,7 @@ func (a *agent) start(table *mesh.Table) {
 	filters := pkitest.Must(rbac.New(rbac.Config{
 		Attest: func(context.Context, sds.Peer) (*rbac.Workload, error) { return a.policies, nil },
 	}))
+	trusted := &ads.Trust{Local: []string{"td"}, MLDSARoot: a.identity.Leaf().PublicKeyAlgorithm == x509.MLDSA}
 	a.Server = ads.New(ads.Config{
 		Cluster: "east", KeepUnused: a.keepUnused, Topics: a.topics, Beside: []ads.Service{filters},
 		Table: func() *mesh.Table { return table }, Logger: logger, Metrics: a.metrics,
@@ -96,7 +97,7 @@ func (a *agent) start(table *mesh.Table) {
 				Client: func() (mesh.Client, <-chan struct{}) {
 					return mesh.Client{Namespace: "shop", ServiceAccount: a.account}, nil
 				},
-				Trust: func() (*ads.Trust, <-chan struct{}) { return &ads.Trust{Local: []string{"td"}}, nil },
+				Trust: func() (*ads.Trust, <-chan struct{}) { return trusted, nil },
 			}, nil
 		},
 	})

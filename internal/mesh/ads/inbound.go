@@ -184,7 +184,7 @@ func (o *own) inboundListener(address netip.AddrPort, cluster, scope string, pla
 	l.FilterChains = []*listenerv3.FilterChain{
 		{
 			Name: mtlsHTTPChain, Filters: o.inboundHTTP(mtlsHTTPChain, cluster, scope),
-			TransportSocket: meshServer(roots, "h2", "http/1.1"),
+			TransportSocket: meshServer(o.trust, roots, "h2", "http/1.1"),
 		},
 	}
 	addTCP := func(name string, socket *corev3.TransportSocket) {
@@ -193,7 +193,7 @@ func (o *own) inboundListener(address netip.AddrPort, cluster, scope string, pla
 			&listenerv3.FilterChain{Name: name, Filters: filters, TransportSocket: socket},
 			&listenerv3.FilterChain{Name: name + guarded, Filters: withGuard(filters), TransportSocket: socket})
 	}
-	addTCP(mtlsTCPChain, meshServer(roots))
+	addTCP(mtlsTCPChain, meshServer(o.trust, roots))
 	for _, chain := range l.FilterChains {
 		chain.TransportSocketConnectTimeout = durationpb.New(closer.HandshakeTimeout)
 	}

@@ -33,6 +33,7 @@ const (
 // own holds the inputs of the resources that belong to one proxy.
 type own struct {
 	proxy    *Proxy
+	mldsa    bool   // see xds.AcceptsMLDSA
 	name     string // of the pod
 	client   mesh.Client
 	trust    Trust

@@ -24,6 +24,7 @@ import (
 	"github.com/chancery-project/chancery/internal/limits"
 	"github.com/chancery-project/chancery/internal/mesh"
 	"github.com/chancery-project/chancery/internal/notify"
+	"github.com/chancery-project/chancery/internal/xds"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/sds/socket"
 )
@@ -192,7 +193,8 @@ func (s *Server) DeltaAggregatedResources(conn deltaConn) error {
 		st.logger.Warn("proxy refused", "workload", w.Name, "error", err.Error())
 		return status.Error(codes.InvalidArgument, err.Error())
 	}
-	if st.own.proxy = proxy; proxy.onDemand() {
+	st.own.proxy, st.own.mldsa = proxy, xds.AcceptsMLDSA(first.GetNode())
+	if proxy.onDemand() {
 		defer s.attach(st, first.GetNode())()
 	}
 	defer st.releaseTopics()

@@ -349,9 +349,10 @@ func (s *stream) read() (u feed.Update[*entry], changed inputs) {
 	o, client, policies, trust := &s.own, is.client, is.policies, is.trust
 	client.Cluster = o.client.Cluster
 	next := &style{trust: *trust, captured: o.proxy.captured() && !o.proxy.onDemand(), noLog: o.proxy.NoAccessLog}
+	next.trust.mldsa = o.mldsa
 	if s.style == nil || !s.style.equal(next) || !reflect.DeepEqual(client, o.client) ||
 		o.policies != policies && !reflect.DeepEqual(o.policies.Set().Mesh.Providers, policies.Set().Mesh.Providers) {
-		s.style, s.version, o.client, o.trust = next, 0, client, *trust
+		s.style, s.version, o.client, o.trust = next, 0, client, next.trust
 	}
 	if o.policies != policies {
 		o.policies, s.ownStale = policies, true

@@ -32,6 +32,29 @@ const alpnTCP, alpnHTTP, alpnHTTP2 = "istio", "istio-http/1.1", "istio-h2"
 type Trust struct {
 	// Local are the CA's domains, of which there are two during a migration. Former are those that it has left.
 	Local, Former, Federated []string
+	// MLDSARoot is set if the CA has an ML-DSA root, under which the workload has or may soon get a large chain.
+	MLDSARoot bool
+
+	mldsa bool // the proxy gets the signature algorithms for ML-DSA leaves; see xds.AcceptsMLDSA
+}
+
+// signatureAlgorithms returns those of mesh mTLS, or nil for Envoy's default. They do not depend on the roots in use:
+// Envoy then has them before any rotation, which would otherwise drain its connections by changing them.
+func (t Trust) signatureAlgorithms() []string {
+	if t.mldsa {
+		return envoy.MLDSASignatureAlgorithms
+	}
+	return nil
+}
+
+// maxSessionKeys turns off session resumption under an ML-DSA root, and is otherwise nil. A ticket contains the client's
+// chain, and the server's TLS inspector closes a connection whose ClientHello exceeds 16 KiB. It is the client that
+// changes, because changing a listener would drain its connections.
+func (t Trust) maxSessionKeys() *wrapperspb.UInt32Value {
+	if t.MLDSARoot {
+		return wrapperspb.UInt32(0)
+	}
+	return nil
 }
 
 // accepted returns the names to accept for a destination, and the secret with their roots. The rules are those of the
@@ -96,7 +119,11 @@ func tlsSocket(context proto.Message) *corev3.TransportSocket {
 }
 
 // clientParameters enable TLS 1.3, which Envoy as a client does not by default.
-var clientParameters = &tlsv3.TlsParameters{TlsMaximumProtocolVersion: tlsv3.TlsParameters_TLSv1_3}
+func clientParameters(signatureAlgorithms []string) *tlsv3.TlsParameters {
+	return &tlsv3.TlsParameters{
+		TlsMaximumProtocolVersion: tlsv3.TlsParameters_TLSv1_3, SignatureAlgorithms: signatureAlgorithms,
+	}
+}
 
 // meshClient returns a transport socket for mesh mTLS to servers with one of the names.
 func meshClient(t Trust, names []string, sni string, protocol mesh.Protocol) *corev3.TransportSocket {
@@ -108,8 +135,8 @@ func meshClient(t Trust, names []string, sni string, protocol mesh.Protocol) *co
 		alpn = []string{alpnHTTP2, alpnTCP}
 	}
 	sans, roots := t.accepted(names)
-	return tlsSocket(&tlsv3.UpstreamTlsContext{Sni: sni, CommonTlsContext: &tlsv3.CommonTlsContext{
-		TlsParams: clientParameters, AlpnProtocols: alpn,
+	common := &tlsv3.CommonTlsContext{
+		TlsParams: clientParameters(t.signatureAlgorithms()), AlpnProtocols: alpn,
 		TlsCertificateSdsSecretConfigs: []*tlsv3.SdsSecretConfig{secret(ownCertificate)},
 		ValidationContextType: &tlsv3.CommonTlsContext_CombinedValidationContext{
 			CombinedValidationContext: &tlsv3.CommonTlsContext_CombinedCertificateValidationContext{
@@ -119,7 +146,8 @@ func meshClient(t Trust, names []string, sni string, protocol mesh.Protocol) *co
 				ValidationContextSdsSecretConfig: secret(roots),
 			},
 		},
-	}})
+	}
+	return tlsSocket(&tlsv3.UpstreamTlsContext{Sni: sni, MaxSessionKeys: t.maxSessionKeys(), CommonTlsContext: common})
 }
 
 // fileClient returns a transport socket for the modes SIMPLE and MUTUAL. Unless the rule names others, the server must
@@ -132,7 +160,7 @@ func fileClient(t mesh.TLS, host string) *corev3.TransportSocket {
 	if len(sans) == 0 && name != "" {
 		sans = []string{name}
 	}
-	c := &tlsv3.CommonTlsContext{TlsParams: clientParameters}
+	c := &tlsv3.CommonTlsContext{TlsParams: clientParameters(nil)}
 	if !t.SkipVerify {
 		c.ValidationContextType = &tlsv3.CommonTlsContext_ValidationContext{
 			ValidationContext: &tlsv3.CertificateValidationContext{
@@ -151,12 +179,13 @@ func fileClient(t mesh.TLS, host string) *corev3.TransportSocket {
 
 // meshServer returns a transport socket that requires a client certificate. It never selects istio-peer-exchange, to
 // which an Istio client would respond with a header that a stock Envoy passes on to the application.
-func meshServer(roots string, alpn ...string) *corev3.TransportSocket {
+func meshServer(t Trust, roots string, alpn ...string) *corev3.TransportSocket {
 	return tlsSocket(&tlsv3.DownstreamTlsContext{
 		RequireClientCertificate: wrapperspb.Bool(true),
 		CommonTlsContext: &tlsv3.CommonTlsContext{
 			TlsParams: &tlsv3.TlsParameters{
 				TlsMinimumProtocolVersion: tlsv3.TlsParameters_TLSv1_2, CipherSuites: envoy.Ciphers,
+				SignatureAlgorithms: t.signatureAlgorithms(),
 			},
 			AlpnProtocols:                  alpn,
 			TlsCertificateSdsSecretConfigs: []*tlsv3.SdsSecretConfig{secret(ownCertificate)},

@@ -1,0 +1,151 @@
+package main
+
+import (
+	"context"
+	"crypto"
+	"crypto/tls"
+	"crypto/x509"
+	"log/slog"
+	"net"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/chancery-project/chancery/ca"
+	"github.com/chancery-project/chancery/ca/audit"
+	"github.com/chancery-project/chancery/ca/issuelog"
+	"github.com/chancery-project/chancery/csr/pkcs10"
+	"github.com/chancery-project/chancery/test/bench/parts"
+	"github.com/chancery-project/chancery/trust"
+)
+
+var id = parts.Must(trust.ParseID("spiffe://cluster.local/ns/shop/sa/web"))
+
+// batchSize is how many certificates share a sync of the logs, as they do on a busy server.
+const batchSize = 16
+
+// world is a CA and a workload of one key type.
+type world struct {
+	ctx      context.Context
+	dir      string
+	keyType  ca.KeyType
+	log      *audit.Log
+	issuance *issuelog.Log
+	issuer   *ca.Issuer
+	profile  *ca.Profile
+	own      *trust.Identity
+	envoy    *parts.Process
+	url      string // of envoy
+}
+
+func newWorld(ctx context.Context, dir string, kt ca.KeyType) *world {
+	parts.Check(os.Mkdir(dir, 0o700))
+	w := &world{
+		ctx: ctx, dir: dir, keyType: kt, log: parts.Must(audit.Open(filepath.Join(dir, "audit.jsonl"))),
+		profile: parts.Must(ca.NewProfile("workload", ca.ProfileConfig{})),
+	}
+	logDir := filepath.Join(dir, "log")
+	parts.Must(issuelog.Create(logDir, "bench"))
+	w.issuance = parts.Must(issuelog.Open(issuelog.Config{Dir: logDir, Logger: slog.Default()}))
+	w.log.Mirror(w.issuance.Write)
+	made := parts.Must(ca.Create(ctx, ca.CreateConfig{
+		Domain: id.Domain(), KeyType: kt, IssuerKey: w.newKey(), LogID: ca.MinLogID, Log: w.log,
+	}))
+	w.issuer = parts.Must(ca.NewIssuer(ca.IssuerConfig{
+		Domain: id.Domain(), Key: made.IssuerKey, Chain: []*x509.Certificate{made.Issuer}, LogID: ca.MinLogID,
+		Bundle: parts.Must(trust.NewBundle(id.Domain(), 1, []*x509.Certificate{made.Root})), Log: w.log, SVIDKeyType: kt,
+	}))
+	key := w.newKey()
+	w.own = w.verify(w.issue(parts.Must(pkcs10.Create(key, id.String()))), key)
+	return w
+}
+
+func (w *world) close() {
+	parts.Check(w.log.Close())
+	parts.Check(w.issuance.Close())
+}
+
+func (w *world) newKey() crypto.Signer { return parts.Must(ca.GenerateKey(w.keyType)) }
+
+// issue signs a batch of certificates for a CSR, and returns the last.
+func (w *world) issue(csr []byte) (der []byte) {
+	var batch ca.Batch
+	for range batchSize {
+		r := parts.Must(pkcs10.Parse(csr))
+		parts.Check(r.CheckSignature())
+		parts.Check(batch.Add(w.issuer, w.profile, ca.Request{ID: id, PublicKey: r.PublicKey}))
+	}
+	for _, token := range parts.Must(batch.Prepare()) {
+		der = parts.Must(w.issuer.Issue(w.ctx, token)).DER
+	}
+	return der
+}
+
+func (w *world) verify(leaf []byte, key crypto.Signer) *trust.Identity {
+	chain := []*x509.Certificate{
+		parts.Must(x509.ParseCertificate(leaf)), parts.Must(x509.ParseCertificate(w.issuer.Certificate().Raw)),
+	}
+	return parts.Must(trust.NewIdentity(id, chain, key, w.issuer.Bundle(), time.Now()))
+}
+
+func (w *world) serverTime(n int) float64 {
+	var csrs [][]byte
+	for range (n + batchSize - 1) / batchSize {
+		csrs = append(csrs, parts.Must(pkcs10.Create(w.newKey(), id.String())))
+	}
+	return each(cpuTime, 1, func() {
+		for _, csr := range csrs {
+			w.issue(csr)
+		}
+		parts.Check(w.issuance.Sequence())
+	}) / float64(len(csrs)*batchSize)
+}
+
+func (w *world) agentTime(n int) float64 {
+	return each(cpuTime, n, func() {
+		parts.Must(pkcs10.Create(w.newKey(), id.String()))
+		w.verify(w.own.Leaf().Raw, w.own.Key)
+	})
+}
+
+// counted counts the bytes in both directions.
+type counted struct {
+	net.Conn
+	bytes int
+}
+
+func (c *counted) Read(p []byte) (int, error) {
+	n, err := c.Conn.Read(p)
+	c.bytes += n
+	return n, err
+}
+
+func (c *counted) Write(p []byte) (int, error) {
+	n, err := c.Conn.Write(p)
+	c.bytes += n
+	return n, err
+}
+
+// handshake returns the bytes of a handshake in which both sides verify the other.
+func (w *world) handshake() int {
+	own, bundle := func() *trust.Identity { return w.own }, trust.Only(w.own.Bundle)
+	a, b := net.Pipe()
+	defer a.Close()
+	defer b.Close()
+	done, wire := make(chan error, 1), &counted{Conn: b}
+	go func() {
+		server := tls.Server(a, trust.ServerTLS(own))
+		err := server.Handshake()
+		if err == nil {
+			_, _, err = trust.Verify(server.ConnectionState().PeerCertificates, bundle, time.Now())
+		}
+		done <- err
+	}()
+	parts.Check(tls.Client(wire, trust.ClientTLS(id, bundle, own)).Handshake())
+	parts.Check(<-done)
+	return wire.bytes
+}
+
+func (w *world) goTime(n int) float64 { return each(cpuTime, n, func() { w.handshake() }) }
+
+func (w *world) goBytes(int) float64 { return float64(w.handshake()) }

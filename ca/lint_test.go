@@ -20,6 +20,7 @@ import (
 type broken struct {
 	lint     string
 	ca       bool // a signing certificate
+	key      KeyType
 	template func(*tbs.Template)
 	bytes    func([]byte) []byte
 	held     func(*lint.Subject)
@@ -47,6 +48,11 @@ var violations = []broken{
 	{lint: "what_was_asked", template: func(t *tbs.Template) { t.Subject = tbs.Name("added") }},
 	{lint: "what_was_asked", held: func(l *lint.Subject) { l.AskedCommonName = "lost" }},
 	{lint: "what_was_asked", held: func(l *lint.Subject) { l.AskedDNSNames = []string{"lost"} }},
+	{lint: "mldsa_key", ca: true, key: MLDSA65, template: func(t *tbs.Template) { t.KeyUsage |= x509.KeyUsageKeyAgreement }},
+	{lint: "mldsa_key", ca: true, key: MLDSA87, template: func(t *tbs.Template) { t.SPKI[16]-- }}, // labeled ML-DSA-65
+	{lint: "mldsa_key", template: func(t *tbs.Template) { // NULL parameters
+		t.SPKI = []byte("\x30\x12\x30\x0d\x06\x09\x60\x86\x48\x01\x65\x03\x04\x03\x12\x05\x00\x03\x01\x00")
+	}},
 	{lint: "version_3", held: func(l *lint.Subject) { l.Version = 1 }},
 	{lint: "serial", template: func(t *tbs.Template) { t.Serial = []byte{0} }},
 	{lint: "serial", template: func(t *tbs.Template) { t.Serial = append([]byte{1}, make([]byte, 20)...) }},
@@ -90,6 +96,9 @@ func TestEachLintRefusesItsViolation(t *testing.T) {
 	caught := map[string]bool{}
 	for _, v := range violations {
 		p, r := profile(t, ProfileConfig{}), &Request{ID: id(t, "spiffe://cluster.local/ns/a/sa/b"), PublicKey: publicKey(t, P256)}
+		if v.key != "" {
+			r.PublicKey = publicKey(t, v.key)
+		}
 		if v.ca {
 			p, r.CA = issuerProfile(time.Hour), &CARequest{Domain: i.domain, CommonName: "x"}
 		}

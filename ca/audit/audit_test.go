@@ -263,6 +263,22 @@ func TestBoundOfWhatWaits(t *testing.T) {
 	}
 }
 
+// The issuance log rejects a write of more than twice maxPending.
+func TestCertificatesCountTowardsWhatWaits(t *testing.T) {
+	l := open(t, filepath.Join(t.TempDir(), "audit.jsonl"))
+	l.Mirror(func(records []Record) error {
+		if size := len(records) * len(records[0].Certificate); size > maxPending+8<<10 {
+			t.Errorf("the mirror got %d bytes of certificates at once", size)
+		}
+		return nil
+	})
+	l.io.Lock() // as a hung write does
+	for cert := make([]byte, 8<<10); l.Note(Record{Event: Issued, Certificate: cert}) == nil; {
+	}
+	l.io.Unlock()
+	l.Close()
+}
+
 func TestMovedIsNoticed(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "audit.jsonl")
 	l := open(t, path)

@@ -53,6 +53,9 @@ type EnvoyConfig struct {
 	// Extensions are filters of a server that it asks SDSSocket for.
 	Extensions []Extension
 
+	// MLDSA allows ML-DSA leaves and declares that, as docs/post-quantum.md says.
+	MLDSA bool
+
 	// Anonymous is a client that shows no certificate.
 	Anonymous bool
 
@@ -286,13 +289,15 @@ const bootstrapParts = `
 {{define "admin"}}admin:
   address: {socket_address: {address: 127.0.0.1, port_value: 0}}
 {{end}}
+{{define "node"}}{{if .MLDSA}}node: {metadata: {CHANCERY_MLDSA: true}}{{end}}{{end}}
 {{define "retry"}}retry_policy: {retry_back_off: {base_interval: 0.2s, max_interval: 2s}}{{end}}
 {{define "sds"}}{api_config_source: {api_type: GRPC, transport_api_version: V3, grpc_services: [{envoy_grpc: {cluster_name: agent, {{template "retry"}}}}]}, resource_api_version: V3, initial_fetch_timeout: 0s}{{end}}
 {{define "peer"}}{{if .PeerURI}}match_typed_subject_alt_names: [{san_type: URI, matcher: {exact: {{printf "%q" .PeerURI}}}}
 {{- range .OtherURIs}}, {san_type: URI, matcher: {exact: {{printf "%q" .}}}}{{end}}]{{end}}{{end}}
 {{define "tls"}}
           common_tls_context:
-            tls_params: {tls_minimum_protocol_version: TLSv1_3, tls_maximum_protocol_version: TLSv1_3}
+            tls_params: {tls_minimum_protocol_version: TLSv1_3, tls_maximum_protocol_version: TLSv1_3
+{{- if .MLDSA}}, signature_algorithms: [ecdsa_secp256r1_sha256, ecdsa_secp384r1_sha384, rsa_pss_rsae_sha256, mldsa65, mldsa87]{{end}}}
 {{- if .SDSSocket}}
             {{- if not .Anonymous}}
             tls_certificate_sds_secret_configs: [{name: {{printf "%q" .CertName}}, sds_config: {{template "sds"}}}]
@@ -356,7 +361,7 @@ var bootstrapFuncs = template.FuncMap{
 	"port":     func(addr string) (string, error) { _, port, err := net.SplitHostPort(addr); return port, err },
 }
 
-var serverBootstrap = bootstrap("server", `{{template "admin"}}
+var serverBootstrap = bootstrap("server", `{{template "admin"}}{{template "node" .}}
 static_resources:
   listeners:
   - name: inbound
@@ -401,7 +406,7 @@ var clientBootstrap = bootstrap("client", `{{define "cluster"}}
           "@type": type.googleapis.com/envoy.extensions.transport_sockets.tls.v3.UpstreamTlsContext
           max_session_keys: {{if .Resume}}1{{else}}0{{end}}
           {{- template "tls" .}}
-{{end}}{{template "admin"}}
+{{end}}{{template "admin"}}{{template "node" .}}
 static_resources:
   listeners:
   - name: outbound

@@ -64,6 +64,7 @@ func TestMLDSAEnvoy(t *testing.T) {
 		{"issuer", [][]byte{made("pq-issuer")}, [][]byte{made("root")}, nil, pqIssuer, true},
 		{"wrong-root", [][]byte{made("issuer")}, [][]byte{made("other")}, nil, nil, false},
 		{"tampered", [][]byte{tampered}, [][]byte{made("root")}, nil, nil, false},
+		// Without signature_algorithms; see TestPostQuantumRotation.
 		{"leaf", [][]byte{made("issuer")}, [][]byte{made("root")}, postQuantum, nil, false},
 		{"bridge", [][]byte{made("issuer-bridge")}, [][]byte{made("bridge")}, nil, nil, true},
 		{"bridge-two-roots", [][]byte{made("issuer-bridge")}, [][]byte{made("root"), made("bridge")}, nil, nil, true},

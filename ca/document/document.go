@@ -81,6 +81,8 @@ type DomainState struct {
 	JWTChanges uint64 `json:"jwtChanges,omitempty"`
 	// Followed is the bundle of a SPIRE deployment in this trust domain, or nil.
 	Followed *Followed `json:"followed,omitempty"`
+	// AdminCertificates holds the recorded certificates of admins and viewers, oldest first.
+	AdminCertificates []AdminCertificate `json:"adminCertificates,omitempty"`
 }
 
 // BundleKey is the Ed25519 key that signs bundles. Agents pin its public key at enrollment, so a stolen root key is not

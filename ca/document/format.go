@@ -24,7 +24,7 @@ const (
 	// FollowedFormat adds SPIRE's bundle, the names and lifetimes of registrations, and last-seen times.
 	FollowedFormat = 8
 	MaxTTLFormat   = 9 // adds the lifetimes of replicas' certificates; see LastExpiry
-	// SuccessorFormat adds ML-DSA SVIDs, and CAs that sign with ML-DSA-87.
+	// SuccessorFormat adds ML-DSA SVIDs, CAs that sign with ML-DSA-87, and the recorded certificates of admins.
 	SuccessorFormat = 10
 )
 
@@ -37,7 +37,7 @@ var formatAdds = [...]string{
 	RowsFormat:      "machines and registrations in rows",
 	FollowedFormat:  "SPIRE's bundle, names or lifetimes of registrations, or last-seen times of machines",
 	MaxTTLFormat:    "the longest certificate lifetime of each server",
-	SuccessorFormat: "a root with ML-DSA SVIDs, or an ML-DSA-87 key",
+	SuccessorFormat: "a root with ML-DSA SVIDs, an ML-DSA-87 key, or recorded admin certificates",
 }
 
 // releases lists the newest format that each earlier release reads, in order.
@@ -51,7 +51,7 @@ func NewestFormat() int { return len(formatAdds) - 1 }
 
 // Needs returns the lowest format that can express the document.
 func (d *Document) Needs() int {
-	if d.hasPostQuantum() {
+	if d.hasPostQuantum() || d.hasAdminCertificates() {
 		return SuccessorFormat
 	}
 	if d.hasMaxTTLs() {
@@ -165,6 +165,9 @@ func (d *Document) SettleFormat(before *Document) (reason string, err error) {
 
 // DropOptional removes the data that a format lacks and that the servers can work without.
 func (d *Document) DropOptional(format int) {
+	if format < SuccessorFormat {
+		d.forgetAdminCertificates()
+	}
 	if format < MaxTTLFormat {
 		d.forgetMaxTTLs()
 	}

@@ -52,7 +52,7 @@ func (s *core) openAccess(d *distribution.Distributor) (*adminAccess, error) {
 	})
 	a.service, err = remote.NewService(remote.ServiceConfig{
 		SVIDs: svids, Profile: c.Profile, IssuerFor: s.authority.IssuerFor, Ledger: d.Consumers(),
-		Replica: c.stateStore.Replica(), Log: s.log, ActorOf: access.ActorOf,
+		Replica: c.stateStore.Replica(), Log: s.log, ActorOf: access.ActorOf, State: s.authority.Hold,
 	})
 	return a, err
 }

@@ -92,18 +92,7 @@ func TestRemoteAdminRotatesTheRoot(t *testing.T) {
 
 	oldRoots, _ := os.ReadFile(s.Roots)
 	alice.run("Using the server at tls://", "rotate", "start", "--root")
-	Eventually(t, time.Minute, "the rotation waits for the viewer", func() error {
-		if out, _ := alice.try("rotate", "status"); !strings.Contains(out, victorID) {
-			return errors.New(out)
-		}
-		return nil
-	})
-	watched := make(chan error, 1)
-	go func() { _, err := victor.try("rotate", "status", "-w"); watched <- err }()
-	alice.run("", "rotate", "status", "-w")
-	if err := <-watched; err != nil {
-		t.Errorf("the viewer's watch: %v", err)
-	}
+	alice.run("", "rotate", "status", "-w") // the viewer is idle
 	alice.run(`"outcome": "done"`, "rotate", "status", "-o", "json")
 	alice.run(`"actor": "`+aliceID, "rotate", "status", "-o", "json")
 	victor.run(victorID, "whoami")

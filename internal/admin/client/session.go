@@ -2,8 +2,10 @@ package client
 
 import (
 	"context"
+	"crypto/x509"
 	"fmt"
 	"net"
+	"slices"
 	"sync"
 	"time"
 
@@ -105,7 +107,8 @@ func (s *session) reconnect(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if s.conn != nil && s.conn.GetState() == connectivity.Ready && c.chain[0].Equal(s.shown.chain[0]) {
+	if s.conn != nil && s.conn.GetState() == connectivity.Ready &&
+		slices.EqualFunc(c.chain, s.shown.chain, (*x509.Certificate).Equal) {
 		return nil
 	}
 	conn, err := connect(ctx, s.server, s.options, c, s.source)

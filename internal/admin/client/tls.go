@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc/connectivity"
 	"google.golang.org/grpc/credentials/insecure"
 
+	"github.com/chancery-project/chancery/internal/pki"
 	"github.com/chancery-project/chancery/internal/pki/endorsement"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust"
@@ -127,6 +128,19 @@ func verifyCA(s tls.ConnectionState, pin string, c *credential, o Options) error
 	return endorsement.Verify(s, pin)
 }
 
+// endorsedServer reports whether the pinned key has endorsed a server of any trust domain. That is enough for a
+// directory from `admin-cert create` that has missed a rotation or a migration, as it is for an agent. Its first call
+// gets the new roots.
+func endorsedServer(s tls.ConnectionState, pin string, o Options, from source) bool {
+	if f, _ := from.(files); f.managed == "" || pin == "" || endorsement.Verify(s, pin) != nil {
+		return false
+	}
+	leaf := s.PeerCertificates[0]
+	id, err := trust.LeafID(leaf)
+	return err == nil && pki.Current(leaf, time.Now()) && id == trust.SystemID(id.Domain(), "server") &&
+		(o.ServerID == "" || strings.TrimSpace(o.ServerID) == id.String())
+}
+
 // connect returns a ready gRPC connection that never reconnects. It does the handshake itself, because gRPC would
 // flatten the error.
 func connect(ctx context.Context, server string, o Options, c *credential, from source) (*grpc.ClientConn, error) {
@@ -150,6 +164,8 @@ func connect(ctx context.Context, server string, o Options, c *credential, from 
 		VerifyConnection: func(s tls.ConnectionState) error {
 			if rejected = verifyServer(s.PeerCertificates, want, c, from); rejected == nil {
 				rejected = verifyCA(s, pin, c, o)
+			} else if endorsedServer(s, pin, o, from) {
+				rejected = nil
 			}
 			return rejected
 		},

@@ -22,6 +22,8 @@ import (
 
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/csr/evidence"
 	"github.com/chancery-project/chancery/internal/api/accessv1"
 	"github.com/chancery-project/chancery/internal/server/admin/access"
@@ -38,6 +40,7 @@ type ServiceConfig struct {
 	Profile   ca.ProfileConfig // of workloads, whose lifetimes and key types also apply to admins
 	IssuerFor func(trust.ID) (*ca.Issuer, trust.ID, error)
 	Ledger    *evidence.Ledger
+	State     *replica.Hold // records the certificates
 	Replica   string
 	Log       *audit.Log
 	ActorOf   access.ActorFunc
@@ -45,8 +48,9 @@ type ServiceConfig struct {
 
 // Service implements chancery.v1.Access.
 //
-// The holder of an admin certificate is a consumer like any other: a rotation waits until it has stored the new roots
-// and a certificate of the new issuer, or until its certificate expires. So no rotation locks an admin out.
+// An admin's directory is a consumer like any other: a rotation waits until it has the new roots and a certificate of
+// the new issuer, or until its certificate expires. So no rotation locks an admin out, even one whose certificate is
+// not recorded. A viewer's is not, because a viewer must not be able to hold a rotation.
 type Service struct {
 	accessv1.UnimplementedAccessServer
 	config    ServiceConfig
@@ -110,12 +114,21 @@ func (s *Service) IssueAdminCertificate(
 	if err != nil {
 		return nil, status.Error(codes.Unavailable, err.Error())
 	}
+	if s.config.SVIDs.Tainted(issuer.Certificate()) {
+		return nil, status.Error(codes.Unavailable, "the issuer is tainted, so its certificate would be refused; "+
+			"retry once `chancery rotate status` shows that the successor signs")
+	}
 	if err := access.Record(s.config.Log, actor, "admin-cert create "+id.String()); err != nil {
 		return nil, err
 	}
-	return s.issue(ctx, issuer, ca.Request{
+	leaf, err := s.issue(ctx, issuer, ca.Request{
 		ID: id, PublicKey: key, TTL: ttl, Requester: audit.Requester{Method: "admin-cert create", User: actor},
 	})
+	if err != nil {
+		return nil, err
+	}
+	s.keepOrTell(ctx, leaf)
+	return s.deliver(issuer, id, leaf), nil
 }
 
 // keyOf returns the key of a CSR that proves possession of it.
@@ -164,19 +177,32 @@ func (s *Service) RefreshAdminCertificate(
 		return nil, status.Error(codes.Unavailable, err.Error())
 	}
 	leaf, out := chain[0], s.response(issuer, id)
+	outdated := as != id || hex.EncodeToString(leaf.AuthorityKeyId) != issuer.SKI() ||
+		!bytes.Equal(leaf.RawIssuer, issuer.Certificate().RawSubject)
 	switch {
-	case !bytes.Equal(leaf.AuthorityKeyId, issuer.Chain()[0].SubjectKeyId):
+	case outdated && s.config.SVIDs.Tainted(issuer.Certificate()): // only the roots are worth having
+		out.Chain = rawOf(chain)
+	case outdated:
 		if !s.mayRefresh(id) {
 			return nil, status.Error(codes.ResourceExhausted,
 				"too many certificates of this identity are being replaced; retry in a minute")
 		}
-		return s.issue(ctx, issuer.Until(leaf.NotAfter), ca.Request{
+		next, err := s.issue(ctx, issuer.Until(leaf.NotAfter), ca.Request{
 			ID: as, PublicKey: leaf.PublicKey, TTL: time.Until(leaf.NotAfter) + time.Second,
 			Requester: audit.Requester{Method: "admin-cert refresh", SPIFFEID: id.String(),
 				CredentialID: fmt.Sprintf("serial=%x", leaf.SerialNumber.Bytes())},
 		})
-	case !slices.EqualFunc(q.GetRoots(), out.Roots, bytes.Equal):
-		out.Chain = rawOf(chain)
+		if err != nil {
+			return nil, err
+		}
+		// The holder of a recorded certificate must not give it up for one that is not.
+		if err := s.keep(ctx, next); err != nil && s.mayRecord(ctx) && !errors.Is(err, document.ErrAdminCertificates) {
+			return nil, status.Errorf(codes.Unavailable, "recording the new certificate: %v", err)
+		}
+		return s.deliver(issuer, as, next), nil
+	case !slices.EqualFunc(q.GetRoots(), out.Roots, bytes.Equal) ||
+		!slices.EqualFunc(chain[1:], issuer.Chain(), (*x509.Certificate).Equal): // one key may have two certificates
+		out.Chain = append([][]byte{leaf.Raw}, rawOf(issuer.Chain())...)
 	default:
 		// The ledger counts a response once the next call shows its certificate; this call is both.
 		for range 2 {
@@ -196,11 +222,7 @@ func (s *Service) mayRefresh(id trust.ID) bool {
 // presented returns the caller's admin certificate. It verifies it again, because another Authenticator may have
 // admitted the call.
 func (s *Service) presented(ctx context.Context) ([]*x509.Certificate, trust.ID, error) {
-	var chain []*x509.Certificate
-	if p, ok := peer.FromContext(ctx); ok {
-		info, _ := p.AuthInfo.(credentials.TLSInfo)
-		chain = info.State.PeerCertificates
-	}
+	chain := peerChain(ctx)
 	if len(chain) == 0 {
 		return nil, trust.ID{}, status.Error(codes.FailedPrecondition, "the call has no certificate to refresh")
 	}
@@ -214,7 +236,17 @@ func (s *Service) presented(ctx context.Context) ([]*x509.Certificate, trust.ID,
 	return chain, id, s.issuable(id)
 }
 
-func (s *Service) issue(ctx context.Context, issuer *ca.Issuer, r ca.Request) (*accessv1.AdminCertificate, error) {
+// peerChain returns the certificates that the caller presented in the TLS handshake, if any.
+func peerChain(ctx context.Context) []*x509.Certificate {
+	p, ok := peer.FromContext(ctx)
+	if !ok {
+		return nil
+	}
+	info, _ := p.AuthInfo.(credentials.TLSInfo)
+	return info.State.PeerCertificates
+}
+
+func (s *Service) issue(ctx context.Context, issuer *ca.Issuer, r ca.Request) (*x509.Certificate, error) {
 	until, err := s.config.Ledger.Reserve(ctx, time.Now().Add(s.profile.Lifetime(r.TTL)+time.Second))
 	if err != nil {
 		return nil, status.Error(codes.Unavailable, err.Error())
@@ -235,9 +267,14 @@ func (s *Service) issue(ctx context.Context, issuer *ca.Issuer, r ca.Request) (*
 		return nil, issuanceError(err)
 	}
 	s.record(issuer, r.ID, leaf, false)
-	out := s.response(issuer, r.ID)
-	out.Chain = append([][]byte{cert.DER}, rawOf(issuer.Chain())...)
-	return out, nil
+	return leaf, nil
+}
+
+// deliver returns the response with a new certificate.
+func (s *Service) deliver(issuer *ca.Issuer, id trust.ID, leaf *x509.Certificate) *accessv1.AdminCertificate {
+	out := s.response(issuer, id)
+	out.Chain = append([][]byte{leaf.Raw}, rawOf(issuer.Chain())...)
+	return out
 }
 
 func issuanceError(err error) error {
@@ -258,6 +295,9 @@ func (s *Service) response(issuer *ca.Issuer, id trust.ID) *accessv1.AdminCertif
 // record tells the rotation's gates that a certificate was issued, or that its holder has shown it. The key takes the
 // place of a pod: it identifies the holder across refreshes and replicas.
 func (s *Service) record(issuer *ca.Issuer, id trust.ID, leaf *x509.Certificate, shown bool) {
+	if s.config.SVIDs.roleOf(id) < access.Admin {
+		return
+	}
 	key, serial := sha256.Sum256(leaf.RawSubjectPublicKeyInfo), hex.EncodeToString(leaf.SerialNumber.Bytes())
 	holder := evidence.Client{
 		Pod: key[:], Identity: id.String(), Caller: id.String(),

@@ -26,7 +26,8 @@ const (
 
 const getAnother = "get a new one from an agent, or with `chancery admin-cert create SPIFFE-ID --write DIR`"
 
-// SVIDs authenticates callers by their X.509-SVIDs, against the current roots, issuers, revocations and taints.
+// SVIDs authenticates callers by their X.509-SVIDs, against the current roots, issuers, revocations and taints. A
+// recorded certificate needs no chain.
 type SVIDs struct {
 	Settings    *Settings
 	Domain      trust.Domain // any name of the CA
@@ -86,6 +87,10 @@ func (s *SVIDs) verify(chain []*x509.Certificate) (trust.ID, *access.Refusal) {
 		at = leaf.NotAfter // to learn whose it was
 	}
 	id, paths, err := trust.Verify(chain, s.bundleOf, at)
+	recorded, covered := s.recorded(leaf)
+	if recorded && !at.Before(leaf.NotBefore) {
+		id, err = trust.LeafID(leaf)
+	}
 	refuse := func(reason, format string, args ...any) (trust.ID, *access.Refusal) {
 		return trust.ID{}, &access.Refusal{Reason: reason, Actor: id.String(), Temporary: reason == ReasonNotReady,
 			Message: fmt.Sprintf(format, args...)}
@@ -108,11 +113,13 @@ func (s *SVIDs) verify(chain []*x509.Certificate) (trust.ID, *access.Refusal) {
 	switch {
 	case set.Identity(id.String()):
 		return refuse(ReasonRevoked, "%s is revoked; another admin can restore it", id)
-	case revoked:
+	case revoked || covered:
 		return refuse(ReasonRevoked, "certificate %x of %s is revoked; %s", leaf.SerialNumber.Bytes(), id, getAnother)
+	case recorded:
+		return id, nil
 	case !slices.ContainsFunc(paths, untainted):
-		return refuse(ReasonTainted, "the certificate of %s is under a compromised authority; %s on the admin socket",
-			id, getAnother)
+		return refuse(ReasonTainted, "the certificate of %s is under a compromised authority, and was not recorded "+
+			"before that; %s on the admin socket", id, getAnother)
 	case !slices.ContainsFunc(paths, own):
 		return refuse(ReasonUntrusted, "the certificate of %s is under a root of this CA, but not from one of its "+
 			"issuers; %s", id, getAnother)

@@ -1,0 +1,105 @@
+package document
+
+import (
+	"crypto/sha256"
+	"crypto/x509"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+)
+
+// AdminCertificate records a certificate that this CA gave to an admin or viewer. A stolen CA key can forge a chain but
+// not this record, so the holder keeps access when the chain is tainted or its root is removed.
+type AdminCertificate struct {
+	Hash     string    `json:"hash"` // hex SHA-256 of the certificate
+	Path     string    `json:"path"` // of its SPIFFE ID
+	Issued   time.Time `json:"issued"`
+	NotAfter time.Time `json:"notAfter"`
+}
+
+// Limits of the recorded certificates.
+const (
+	maxAdminCertificates = 256
+	maxPerAdmin          = 8 // a further one replaces the identity's oldest
+)
+
+// ErrAdminCertificates means that no further certificate can be recorded until one expires.
+var ErrAdminCertificates = fmt.Errorf("the limit of %d unexpired certificates is reached", maxAdminCertificates)
+
+func certificateHash(c *x509.Certificate) string {
+	sum := sha256.Sum256(c.Raw)
+	return hex.EncodeToString(sum[:])
+}
+
+// RecordAdminCertificate records an SVID, and forgets those that had expired at earliest.
+func (s *DomainState) RecordAdminCertificate(leaf *x509.Certificate, issued, earliest time.Time) error {
+	issuer := s.Get(KindIssuer, hex.EncodeToString(leaf.AuthorityKeyId))
+	if issuer == nil || issuer.Tainted != nil {
+		return errors.New("its issuer is tainted or was removed")
+	}
+	if len(leaf.URIs) != 1 {
+		return errors.New("it is not an SVID")
+	}
+	path := IdentityPath(leaf.URIs[0].String())
+	var kept []AdminCertificate
+	own := 0
+	for _, c := range slices.Backward(s.AdminCertificates) {
+		if c.NotAfter.Before(earliest) {
+			continue
+		}
+		if c.Path == path {
+			own++
+		}
+		if c.Path != path || own < maxPerAdmin {
+			kept = append(kept, c)
+		}
+	}
+	if len(kept) >= maxAdminCertificates {
+		return ErrAdminCertificates
+	}
+	slices.Reverse(kept)
+	s.AdminCertificates = append(kept, AdminCertificate{certificateHash(leaf), path, issued.UTC(), leaf.NotAfter.UTC()})
+	return nil
+}
+
+// RecordedAdmin reports whether a certificate is recorded, and whether a revocation covers it. It applies the
+// revocations themselves, because CRLs omit the certificates under a removed root.
+func (s *DomainState) RecordedAdmin(leaf *x509.Certificate) (recorded, revoked bool) {
+	if s == nil {
+		return false, false
+	}
+	hash := certificateHash(leaf)
+	at := slices.IndexFunc(s.AdminCertificates, func(c AdminCertificate) bool { return c.Hash == hash })
+	if at < 0 {
+		return false, false
+	}
+	c, serial := s.AdminCertificates[at], hex.EncodeToString(leaf.SerialNumber.Bytes())
+	return true, slices.ContainsFunc(s.Revocations, func(r Revocation) bool {
+		switch {
+		case r.Serial != "":
+			return r.Serial == serial
+		case r.SPIFFEID != "":
+			return IdentityPath(r.SPIFFEID) == c.Path && (r.Restored == nil || !c.Issued.After(*r.Restored))
+		}
+		return r.Node == "" && r.IssuedBefore != nil && c.Issued.Before(*r.IssuedBefore)
+	})
+}
+
+func (d *Document) hasAdminCertificates() bool {
+	for _, s := range d.Domains {
+		if s != nil && len(s.AdminCertificates) > 0 {
+			return true
+		}
+	}
+	return false
+}
+
+func (d *Document) forgetAdminCertificates() {
+	for _, s := range d.Domains {
+		if s != nil {
+			s.AdminCertificates = nil
+		}
+	}
+}

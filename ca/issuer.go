@@ -55,7 +55,8 @@ type Issuer struct {
 	key       crypto.Signer
 	algorithm tbs.Algorithm
 	cert      *x509.Certificate
-	chain     []*x509.Certificate
+	chain     []*x509.Certificate // path without the root
+	served    []*x509.Certificate // chain, then the cross-certificates
 	path      []*x509.Certificate // from cert to the root, with both
 	bundle    *trust.Bundle
 	notBefore time.Time
@@ -74,6 +75,10 @@ type IssuerConfig struct {
 	Bundle *trust.Bundle       // the roots that verifiers have
 	LogID  uint32              // MinLogID to MaxLogID; the prefix of every serial
 	Log    *audit.Log
+	// Root is the key ID, in hex, of the root to use if Chain leads to several. Optional.
+	Root string
+	// Cross holds cross-certificates of that root, which are sent after the chain. The caller has validated them.
+	Cross []*x509.Certificate
 	// SVIDKeyType is the ML-DSA type that the issuer certifies besides those of a profile. Empty for none.
 	SVIDKeyType KeyType
 }
@@ -98,7 +103,11 @@ func NewIssuer(c IssuerConfig) (*Issuer, error) {
 	if err != nil {
 		return nil, err
 	}
-	path, err := pki.Verify(c.Chain, c.Bundle.All(), pki.Names{TrustDomain: c.Domain.String()}, time.Now())
+	roots := c.Bundle.All()
+	if slices.ContainsFunc(roots, func(r *x509.Certificate) bool { return pki.ID(r) == c.Root }) {
+		roots = slices.DeleteFunc(slices.Clone(roots), func(r *x509.Certificate) bool { return pki.ID(r) != c.Root })
+	}
+	path, err := pki.Verify(c.Chain, roots, pki.Names{TrustDomain: c.Domain.String()}, time.Now())
 	if err != nil {
 		return nil, err
 	}
@@ -113,6 +122,7 @@ func NewIssuer(c IssuerConfig) (*Issuer, error) {
 		chain: path[:len(path)-1], notBefore: cert.NotBefore, notAfter: path[0].NotAfter, pathLen: -1, logID: c.LogID,
 		log: c.Log, svids: c.SVIDKeyType,
 	}
+	i.served = append(slices.Clip(i.chain), c.Cross...)
 	for above, x := range path {
 		if x.NotAfter.Before(i.notAfter) {
 			i.notAfter = x.NotAfter
@@ -127,9 +137,12 @@ func NewIssuer(c IssuerConfig) (*Issuer, error) {
 // Domain returns the trust domain whose identities the issuer signs.
 func (i *Issuer) Domain() trust.Domain { return i.domain }
 
-// Chain returns the issuing certificate and its intermediates, without the root. It is empty if the root issues
-// directly. Chain and Bundle are always from the same snapshot.
-func (i *Issuer) Chain() []*x509.Certificate { return i.chain }
+// Chain returns the issuing certificate and its intermediates, without the root, followed by any cross-certificates of
+// the root. The first part is empty if the root issues directly. Chain and Bundle are always from the same snapshot.
+func (i *Issuer) Chain() []*x509.Certificate { return i.served }
+
+// Path returns the certificates from the issuing one to its root, including both. Callers must not change it.
+func (i *Issuer) Path() []*x509.Certificate { return i.path }
 
 // Certificate returns the issuing certificate, also where it is a root.
 func (i *Issuer) Certificate() *x509.Certificate { return i.cert }

@@ -116,7 +116,7 @@ func closeIfRetired(ctx context.Context, b *trust.Bundle) bool {
 		return false
 	}
 	id := addr.conn.presented
-	if pki.HasID(b.All(), pki.ParentID(id.Chain[len(id.Chain)-1], id.Bundle.All())) {
+	if pki.HasID(b.All(), pki.NearestRoot(id.Chain, id.Bundle.All())) {
 		return false
 	}
 	addr.conn.closeAfter(closeDelay)

@@ -68,7 +68,7 @@ func (c InitConfig) Adopt(doc *document.Document, dir string, layout files.Layou
 			return err
 		}
 	}
-	return doc.Add(c.Domain, document.KindIssuer, document.Key{}, c.Sealer, set.Chain[0], set.Chain[1:]...)
+	return doc.Add(c.Domain, document.KindIssuer, document.Key{}, c.Sealer, set.Chain[0], set.Served()[1:]...)
 }
 
 // AdoptRoots adds the roots of an external CA to the document. It skips expired roots if a usable one is given, and

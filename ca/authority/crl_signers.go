@@ -11,6 +11,7 @@ import (
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/pki"
+	"github.com/chancery-project/chancery/trust"
 )
 
 // CRLSigner is an issuer that has or will have unexpired leaves.
@@ -47,7 +48,7 @@ func (h *Issuers) CRLSigners(ctx context.Context, doc *document.Document) ([]CRL
 			if x.Kind != document.KindIssuer || x.State != want {
 				continue
 			}
-			chain, err := x.Certificates()
+			chain, err := x.Path()
 			if err != nil {
 				return nil, err
 			}
@@ -94,8 +95,14 @@ func (h *Issuers) crlIssuer(
 	if !pki.Allows(cert, x509.KeyUsageCRLSign) {
 		return nil, false, errors.New("its certificate's key usage lacks cRLSign, so verifiers would reject its CRLs")
 	}
-	// one key may have been certified under two names
-	if have, ok := h.Get(x.ID); ok && bytes.Equal(have.Certificate().RawSubject, cert.RawSubject) {
+	have, cached := h.Get(x.ID)
+	// One key may have several certificates, which differ in their name or expiry.
+	if cached && !have.Certificate().Equal(cert) && trust.SameKey(cert.PublicKey, have.Key.Public()) {
+		if use, err := h.Open(ctx, doc, x); err == nil {
+			return use.Issuer, false, nil
+		}
+	}
+	if cached && bytes.Equal(have.Certificate().RawSubject, cert.RawSubject) {
 		return have.Issuer, false, nil
 	}
 	if !x.HasKey() {

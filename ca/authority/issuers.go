@@ -16,6 +16,7 @@ import (
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/keys"
+	"github.com/chancery-project/chancery/internal/pki"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -83,12 +84,15 @@ func (h *Issuers) Len() int {
 
 // Is reports whether i matches the document's entry x and has the document's roots.
 func (h *Issuers) Is(i *ca.Issuer, doc *document.Document, x *document.Authority) bool {
-	chain, err := x.Certificates()
+	chain, err := x.Path()
 	if err != nil || !i.Certificate().Equal(chain[0]) {
 		return false
 	}
 	unlisted := func(c *x509.Certificate) bool { return !slices.ContainsFunc(chain, c.Equal) }
-	if len(chain) > 1 && slices.ContainsFunc(i.Chain(), unlisted) {
+	state, below := doc.Of(h.config.Domain), len(i.Path())-1
+	if len(chain) > 1 && slices.ContainsFunc(i.Path()[:below], unlisted) ||
+		pki.ID(i.Path()[below]) != x.Root && state.Get(document.KindRoot, x.Root) != nil ||
+		!slices.EqualFunc(i.Chain()[below:], state.CrossCertificates(x, time.Now()), (*x509.Certificate).Equal) {
 		return false
 	}
 	if i.SVIDKeyType() != h.svidKeyType(doc, x) {
@@ -117,7 +121,7 @@ func (h *Issuers) Check(i *ca.Issuer) error {
 // from plugged-in files.
 func (h *Issuers) Open(ctx context.Context, d *document.Document, x *document.Authority) (KeyedIssuer, error) {
 	c := h.config
-	chain, err := x.Certificates()
+	chain, err := x.Path()
 	if err != nil {
 		return KeyedIssuer{}, err
 	}
@@ -148,6 +152,7 @@ func (h *Issuers) Open(ctx context.Context, d *document.Document, x *document.Au
 	}
 	issuer, err := ca.NewIssuer(ca.IssuerConfig{
 		Domain: x.DomainOf(bundle.Domain()), Key: key, Chain: chain, Bundle: bundle, LogID: c.LogID(), Log: c.Log,
+		Root: x.Root, Cross: d.Of(c.Domain).CrossCertificates(x, time.Now()),
 		SVIDKeyType: h.svidKeyType(d, x),
 	})
 	return KeyedIssuer{issuer, key}, err

@@ -49,19 +49,19 @@ func (a *Keeper) KeepSigningKeys(ctx context.Context) error {
 
 // keysToKeep returns the plugged-in issuers whose keys belong in the document and are not there yet.
 func (a *Keeper) keysToKeep(doc *Document) (all []*Authority) {
-	state, set := a.stateOf(doc), a.newest.Load()
+	state, set := a.stateOf(doc), a.pluggedFiles()
 	r := state.Rotation
 	if r == nil || r.Kind != KindRoot || set == nil {
 		return nil
 	}
 	// The first manual step may last for weeks, and the files still have the key.
 	firstStep := r.Reason == document.ReasonFiles && r.ToIssuer == "" && FilesRootID(set) == r.FromRoot
-	if x := state.Get(KindIssuer, r.FromIssuer); x != nil && !x.HasKey() && !firstStep {
+	if x := state.Predecessor(); x != nil && !x.HasKey() && !firstStep {
 		all = append(all, x)
 	}
 	// The files were replaced again, so the successor is the predecessor of the next rotation.
 	again := state.Get(KindRoot, FilesRootID(set)) == nil && FilesRootID(set) != r.FromRoot
-	if x := state.Get(KindIssuer, r.ToIssuer); x != nil && !x.HasKey() && again && !undistributed(r) {
+	if x := state.Successor(); x != nil && !x.HasKey() && again && !undistributed(r) {
 		all = append(all, x)
 	}
 	return all
@@ -86,7 +86,7 @@ func (a *Keeper) dropKeptKeys(ctx context.Context, now time.Time) error {
 
 // needlessKeys returns the plugged-in issuers whose kept key is in the files again, or has no valid certificates left.
 func (a *Keeper) needlessKeys(doc *Document, now time.Time) (all []*Authority) {
-	state, set, seen := a.stateOf(doc), a.newest.Load(), a.seen.Load()
+	state, set, seen := a.stateOf(doc), a.pluggedFiles(), a.seen.Load()
 	if set == nil || seen == nil || state.Rotation != nil || len(state.Past) == 0 ||
 		now.Sub(state.Past[0].Ended) < keptKeyGrace {
 		return nil

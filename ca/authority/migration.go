@@ -124,7 +124,7 @@ func (a *Keeper) preparePluggedSecond(ctx context.Context) error {
 			return replica.ErrUnchanged
 		}
 		_, err := next.SupplySuccessor(a.config.Domain, nil, &document.Made{
-			Certificate: set.Chain[0], Chain: set.Chain[1:],
+			Certificate: set.Chain[0], Chain: set.Served()[1:],
 		})
 		return err
 	})

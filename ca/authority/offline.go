@@ -293,7 +293,8 @@ func checkSigningRoot(doc *Document, td trust.Domain, id string) error {
 	return nil
 }
 
-// checkImport checks a chain against the pending request, and returns the request and the intermediates.
+// checkImport checks a chain against the pending request, and returns the request and the certificates that are sent
+// after the issuer's.
 func (a *Keeper) checkImport(ctx context.Context, chain []*x509.Certificate) (requested, []*x509.Certificate, error) {
 	c, doc := a.config, a.Document().Clone()
 	roots, err := a.importingRoots()
@@ -301,10 +302,16 @@ func (a *Keeper) checkImport(ctx context.Context, chain []*x509.Certificate) (re
 		return requested{}, nil, err
 	}
 	r := requested{open: a.stateOf(doc).Requested}
-	if r.open == nil {
+	switch active := recertified(doc, c.Domain, roots[0], chain); {
+	case active != nil:
+		r.key.Ref = active.KeyRef
+		r.key.Signer, err = active.OpenKey(ctx, c.Domain, c.Sealer, c.Keys)
+	case r.open == nil:
 		return r, nil, errors.New("no issuer request is pending; `chancery authority csr` creates one")
+	default:
+		r.key, err = r.open.Open(ctx, c.Domain, c.Sealer, c.Keys)
 	}
-	if r.key, err = r.open.Open(ctx, c.Domain, c.Sealer, c.Keys); err != nil {
+	if err != nil {
 		return r, nil, fmt.Errorf("importing issuer: %w", err)
 	}
 	doc.State(c.Domain).RenewRoots(chain, time.Now())
@@ -327,6 +334,10 @@ func (a *Keeper) checkImport(ctx context.Context, chain []*x509.Certificate) (re
 	}
 	if err := a.held.TryOut(r.key.Signer, of, path); err != nil {
 		return r, nil, fmt.Errorf("issuing certificate %q: %w", chain[0].Subject, err)
+	}
+	if root := rootWithID(of.All(), r.root); root != nil && !pki.SameCA(root[0], path[0]) {
+		pool := slices.Concat(chain, bundle.All())
+		between = append(slices.Clip(between), pki.CrossCertificates(append(path, root[0]), pool, time.Now())...)
 	}
 	return r, between, nil
 }

@@ -31,7 +31,7 @@ func (a *Keeper) OutgoingIssuer(ctx context.Context) (*ca.Issuer, error) {
 	if state.Rotation == nil || a.OutgoingRoot() == "" {
 		return nil, errors.New("no root is being replaced")
 	}
-	x := state.Get(KindIssuer, state.Rotation.FromIssuer)
+	x := state.Predecessor()
 	if x == nil || x.Tainted != nil || outsideValidity(x, time.Now()) {
 		return nil, errors.New("the issuer under the old root has expired or is tainted")
 	}

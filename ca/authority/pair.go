@@ -127,10 +127,11 @@ func (p *Pair) Expiries() map[string]time.Time {
 			out[fmt.Sprintf("%s %x", kind, pki.KeyID(x))] = x.NotAfter
 		}
 	}
-	add("issuer", p.First.Chain())
+	belowRoot := func(path []*x509.Certificate) []*x509.Certificate { return path[:len(path)-1] }
+	add("issuer", belowRoot(p.First.Path()))
 	add("root", p.First.Bundle().All())
 	if p.Second.Issuer != nil {
-		add("issuer", p.Second.Chain())
+		add("issuer", belowRoot(p.Second.Path()))
 	}
 	return out
 }

@@ -64,7 +64,7 @@ func (a *Keeper) acceptFiles(set *files.Set) error {
 	if err != nil {
 		return err
 	}
-	td := have.Domain()
+	td, set := have.Domain(), withPathInUse(set, a.Document(), c.Domain)
 	if root := a.stateOf(a.Document()).Get(KindRoot, FilesRootID(set)); root != nil {
 		td = root.DomainOf(td)
 	}
@@ -108,7 +108,7 @@ func (a *Keeper) signsWith(set *files.Set) bool {
 // Swap returns the last accepted plugged-in files and the root change that they request. The set is nil if there are
 // none.
 func (a *Keeper) Swap(now time.Time) (*files.Set, SwapStep, error) {
-	set, seen := a.newest.Load(), a.seen.Load()
+	set, seen := a.pluggedFiles(), a.seen.Load()
 	if set == nil || seen == nil {
 		return nil, SwapStep{}, nil
 	}
@@ -135,7 +135,7 @@ func (a *Keeper) lacksKey(x *Authority) error {
 // filesApply reports whether the files' issuer may replace the active one without a rotation: it is under the active
 // root, or under a spare one if the files are in use.
 func (a *Keeper) filesApply(doc *Document) bool {
-	set, state := a.newest.Load(), a.stateOf(doc)
+	set, state := a.pluggedFiles(), a.stateOf(doc)
 	using, err := doc.Active(a.config.Domain, KindIssuer)
 	if set == nil || err != nil {
 		return false
@@ -164,7 +164,7 @@ func (a *Keeper) checkFilesCurrent(doc *Document) error {
 // has its key and its CRL is distributed. A single server activates it regardless, because that is what its admin asked
 // for.
 func (a *Keeper) reconcilePlugged(ctx context.Context, doc *Document, now time.Time) error {
-	c, set := a.config, a.newest.Load()
+	c, set := a.config, a.pluggedFiles()
 	if a.syncFiles(doc.Clone(), set, now) == nil {
 		if err := a.storeFiles(ctx, set, now); err != nil {
 			return err
@@ -212,7 +212,7 @@ func (a *Keeper) preparePlugged(ctx context.Context, set *files.Set) error {
 				return replica.ErrUnchanged
 			}
 		}
-		return next.Prepare(c.Domain, Key{}, c.Sealer, cert, set.Chain[1:]...)
+		return next.Prepare(c.Domain, Key{}, c.Sealer, cert, set.Served()[1:]...)
 	})
 }
 
@@ -221,7 +221,7 @@ func (a *Keeper) preparePlugged(ctx context.Context, set *files.Set) error {
 func (a *Keeper) syncFiles(doc *Document, set *files.Set, now time.Time) error {
 	state := doc.State(a.config.Domain)
 	changed := state.RenewRoots(set.Roots, now)
-	changed = state.UpdateChains(set.Chain, now) || changed
+	changed = state.UpdateChains(set.Served(), now) || changed
 	for _, x := range slices.Clone(state.Authorities) {
 		cert, err := x.X509()
 		if err != nil || x.Kind != KindRoot || x.HasKey() || state.Rotation != nil || set.RootsImplied {

@@ -110,6 +110,7 @@ func CheckSwap(
 	if err != nil {
 		return SwapStep{}, err
 	}
+	set = withPathInUse(set, doc, td)
 	j := &swapCheck{state: doc.Of(td), set: set, under: FilesRootID(set), seen: seen, dir: dir}
 	if j.root, err = doc.Active(td, KindRoot); err != nil {
 		return SwapStep{}, err

@@ -50,7 +50,7 @@ func (a *Keeper) ExternalRoots() (all []ExternalRoot) {
 	if root := pendingRoot(state); root != nil {
 		issuer := state.NextSecond()
 		if issuer == nil {
-			issuer = state.Get(KindIssuer, state.Rotation.ToIssuer)
+			issuer = state.Successor()
 		}
 		add(root, issuer, true, state.Second() == nil)
 	}
@@ -80,7 +80,7 @@ func undistributed(r *document.Rotation) bool {
 
 // filesUnder returns the plugged-in files if their issuer is under a root, and otherwise nil.
 func (a *Keeper) filesUnder(root string) *files.Set {
-	if set := a.newest.Load(); set != nil && FilesRootID(set) == root {
+	if set := a.pluggedFiles(); set != nil && FilesRootID(set) == root {
 		return set
 	}
 	return nil

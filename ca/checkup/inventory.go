@@ -88,7 +88,9 @@ func (inv *Inventory) read(d *document.DomainState, states map[string]string, ta
 	}
 	for i := range d.Authorities {
 		a := &d.Authorities[i]
-		states[a.ID] = string(a.State)
+		if states[a.ID] != string(authority.StateActive) { // one key may have several certificates
+			states[a.ID] = string(a.State)
+		}
 		tainted[string(a.Kind)+" "+a.ID] = a.Tainted
 		store := StoreOf(a)
 		inv.Stores[string(a.Kind)+" "+a.ID] = store

@@ -22,7 +22,7 @@ type Authority struct {
 	State       AuthorityState `json:"state"`
 	Generation  uint64         `json:"generation"` // bundle generation when it was added
 	Certificate string         `json:"certificate"`
-	Chain       string         `json:"chain,omitempty"`  // certificates between this one and its root, in PEM
+	Chain       string         `json:"chain,omitempty"`  // PEM: the path to its root, then cross-certificates
 	Key         []byte         `json:"key,omitempty"`    // sealed PKCS#8; empty if the key is stored elsewhere
 	KeyRef      string         `json:"keyRef,omitempty"` // of a key in a key store; see keys.Store
 	Created     time.Time      `json:"created"`
@@ -155,13 +155,13 @@ func (a *Authority) Life() (begin time.Time, life time.Duration, _ error) {
 
 // Ended reports whether the authority's certificate or an intermediate has expired. It does not check an issuer's root.
 func (a *Authority) Ended(now time.Time) bool {
-	chain, err := a.Certificates()
+	chain, err := a.Path()
 	return err == nil && slices.ContainsFunc(chain, func(c *x509.Certificate) bool { return now.After(c.NotAfter) })
 }
 
 // Postdated reports whether the authority's certificate or an intermediate is not yet valid.
 func (a *Authority) Postdated(now time.Time) bool {
-	chain, err := a.Certificates()
+	chain, err := a.Path()
 	return err == nil && slices.ContainsFunc(chain, func(c *x509.Certificate) bool { return now.Before(c.NotBefore) })
 }
 

@@ -1,6 +1,7 @@
 package document
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 	"time"
@@ -14,6 +15,11 @@ import (
 // authority is missing, or tainted and not already active.
 func (s *DomainState) Activate(kind AuthorityKind, id string, now time.Time) bool {
 	next := s.Get(kind, id)
+	for _, root := range s.Authorities { // a rotation activates the root first
+		if kind == KindIssuer && root.Kind == KindRoot && root.State == StateActive {
+			next = cmp.Or(s.find(kind, id, root.ID), next)
+		}
+	}
 	if next == nil || next.Tainted != nil && next.State != StateActive {
 		return false
 	}
@@ -36,11 +42,18 @@ func (s *DomainState) Retire(kind AuthorityKind, id string, now time.Time) {
 	}
 }
 
-// Taint records that an authority's key may be compromised.
+// Taint records that an authority's key may be compromised. That applies to every certificate of the key.
 func (s *DomainState) Taint(kind AuthorityKind, id string, now time.Time) {
-	if a := s.Get(kind, id); a != nil && a.Tainted == nil {
-		at := now.UTC().Truncate(time.Second)
-		a.Tainted = &at
+	stolen := s.Get(kind, id)
+	if stolen == nil {
+		return
+	}
+	cert, err := stolen.X509()
+	for i := range s.Authorities {
+		a := &s.Authorities[i]
+		if a.Kind == kind && a.Tainted == nil && (a.ID == id || err == nil && a.hasKeyOf(cert)) {
+			a.Tainted = new(now.UTC().Truncate(time.Second))
+		}
 	}
 }
 
@@ -51,10 +64,12 @@ func (s *DomainState) DropRoot(id string) {
 	s.Generation++
 }
 
-// DropIssuer forgets an issuer.
+// DropIssuer forgets an issuer. If its key is under both roots of a rotation, only the entry under the new root goes.
 func (s *DomainState) DropIssuer(id string) {
-	s.Authorities = slices.DeleteFunc(s.Authorities,
-		func(a Authority) bool { return a.Kind == KindIssuer && a.ID == id })
+	both := s.continues(id)
+	s.Authorities = slices.DeleteFunc(s.Authorities, func(a Authority) bool {
+		return a.Kind == KindIssuer && a.ID == id && (!both || a.RootID() == s.Rotation.ToRoot)
+	})
 }
 
 // EndRotation moves the current rotation to Past.
@@ -121,6 +136,7 @@ func (s *DomainState) clone() *DomainState {
 		r := &n.Revocations[i]
 		r.IssuedBefore, r.Restored, r.Until = clone(r.IssuedBefore), clone(r.Restored), clone(r.Until)
 	}
+	n.AdminCertificates = slices.Clone(s.AdminCertificates)
 	n.Former, n.JWTKeys = slices.Clone(s.Former), cloneJWTKeys(s.JWTKeys)
 	if n.Followed = clone(s.Followed); n.Followed != nil {
 		f := n.Followed

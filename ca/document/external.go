@@ -25,20 +25,22 @@ func (s *DomainState) roots() (roots []*x509.Certificate) {
 	return roots
 }
 
-// rootAbove returns the ID of the root that signed the last certificate of an ordered chain.
+// rootAbove returns the ID of the root above an ordered chain. Of several, that is the active issuer's, so that only a
+// rotation changes the root, or else the nearest.
 func (s *DomainState) rootAbove(chain []*x509.Certificate) string {
-	for _, r := range s.roots() {
-		if pki.SameCA(r, chain[0]) {
-			return pki.ID(r)
+	for i := range s.Authorities {
+		if a := &s.Authorities[i]; len(chain) > 1 && a.Kind == KindIssuer && a.State == StateActive &&
+			s.leadsTo(chain, a.RootID()) {
+			return a.RootID()
 		}
 	}
-	return hex.EncodeToString(pki.ParentID(chain[len(chain)-1], s.roots()))
+	return hex.EncodeToString(pki.NearestRoot(chain, s.roots()))
 }
 
 // ExternalCertificates returns the certificates and chains of the authorities whose keys are kept elsewhere.
 func (s *DomainState) ExternalCertificates() (all []*x509.Certificate) {
 	for i := range s.Authorities {
-		if chain, err := s.Authorities[i].Certificates(); err == nil && !s.Authorities[i].HasKey() {
+		if chain, err := s.Authorities[i].Path(); err == nil && !s.Authorities[i].HasKey() {
 			all = append(all, chain...)
 		}
 	}
@@ -82,7 +84,7 @@ func (s *DomainState) CheckRenewal(next *x509.Certificate, now time.Time) error 
 		}
 		for i := range s.Authorities {
 			a := &s.Authorities[i]
-			chain, err := a.Certificates()
+			chain, err := a.Path()
 			if err != nil || a.Kind != KindIssuer || now.After(s.LastSigned(a).Add(ca.LeafTTLLimit)) {
 				continue
 			}
@@ -130,23 +132,28 @@ func (s *DomainState) renameRoot(root *Authority, id string) {
 }
 
 // UpdateChains stores the path of each plugged-in issuer if certs give a better one, and reports whether anything
-// changed. That follows a renewed middle CA, and completes documents of older versions, which stored no path.
+// changed. That follows a renewed middle CA, and completes documents of older versions, which stored no path. The
+// issuer that is first in certs also gets its cross-certificates from there.
 func (s *DomainState) UpdateChains(certs []*x509.Certificate, now time.Time) (changed bool) {
-	roots := s.roots()
 	for i := range s.Authorities {
 		a := &s.Authorities[i]
-		stored, err := a.Certificates()
+		stored, cross, err := a.split()
 		if err != nil || a.Kind != KindIssuer || a.HasKey() {
 			continue
+		}
+		roots := s.roots()
+		if s.Get(KindRoot, a.Root) != nil { // only a rotation moves to another root
+			roots = slices.DeleteFunc(roots, func(r *x509.Certificate) bool { return pki.ID(r) != a.Root })
 		}
 		path, err := pki.Verify(slices.Concat(stored, certs), roots, pki.Names{}, now)
 		if err != nil {
 			continue
 		}
-		chain, root := string(trust.EncodeCertificates(path[1:max(1, len(path)-1)]...)), pki.ID(path[len(path)-1])
-		if root != a.Root && s.Get(KindRoot, a.Root) != nil {
-			continue // only a rotation moves to another root
+		if len(certs) > 0 && certs[0].Equal(stored[0]) {
+			cross = pki.CrossCertificates(path, slices.Concat(certs, s.roots()), now)
 		}
+		chain := string(trust.EncodeCertificates(slices.Concat(path[1:max(1, len(path)-1)], cross)...))
+		root := pki.ID(path[len(path)-1])
 		changed = changed || a.Chain != chain || a.Root != root
 		a.Chain, a.Root = chain, root
 	}

@@ -87,13 +87,16 @@ func (d *Document) Prepared(td trust.Domain) *Authority {
 // isSuccessor reports whether an issuer is the rotation's target, or is the renewal of a migration's second issuer.
 func (s *DomainState) isSuccessor(a *Authority) bool {
 	r := s.Rotation
-	return r != nil && (a.ID == r.ToIssuer || s.Second() != nil && a.RootID() == r.ToRoot)
+	if r == nil || s.continues(a.ID) && a.RootID() != r.ToRoot {
+		return false
+	}
+	return a.ID == r.ToIssuer || s.Second() != nil && a.RootID() == r.ToRoot
 }
 
 // DropPrepared removes prepared issuers, except a rotation's successor.
 func (d *Document) DropPrepared(td trust.Domain) {
 	state := d.State(td)
-	kept := state.Authorities[:0]
+	var kept []Authority // isSuccessor reads the list
 	for _, a := range state.Authorities {
 		if a.Kind != KindIssuer || a.State != StatePrepared || state.isSuccessor(&a) {
 			kept = append(kept, a)
@@ -105,8 +108,10 @@ func (d *Document) DropPrepared(td trust.Domain) {
 // Promote makes a prepared issuer the active one.
 func (d *Document) Promote(td trust.Domain, id string) error {
 	state := d.State(td)
-	at := slices.IndexFunc(state.Authorities,
-		func(a Authority) bool { return a.Kind == KindIssuer && a.ID == id && a.State == StatePrepared })
+	at := slices.IndexFunc(state.Authorities, func(a Authority) bool {
+		return a.Kind == KindIssuer && a.ID == id && a.State == StatePrepared &&
+			!(state.continues(id) && state.isSuccessor(&a))
+	})
 	if at < 0 { // the ID alone could match the active issuer, if its key was certified again
 		return fmt.Errorf("issuer %s is no longer prepared", id)
 	}

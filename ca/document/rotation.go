@@ -74,6 +74,7 @@ type Rotation struct {
 	Generation uint64 `json:"generation,omitempty"`
 	// NotBefore is the earliest time at which the old root may be removed from the bundle. A replica whose document is
 	// unconfirmed signs no leaf under that root that expires later. It is pushed forward while the predecessor signs.
+	// If the issuer's key is kept, it is also when the leaves with the old chain have expired.
 	NotBefore time.Time `json:"notBefore,omitzero"`
 	// Spread is when all replicas had acknowledged the phase's document version. Until then, consumers that only read
 	// published roots may have read the old ones. It is zero before that, or if there are no such consumers.
@@ -166,7 +167,8 @@ func (s *DomainState) Goal() (g Goal) {
 	return g
 }
 
-// Leaving returns the sorted IDs of the issuers that the current rotation replaces, or nil without a rotation.
+// Leaving returns the sorted IDs of the issuers that the current rotation replaces, or nil without a rotation. It
+// omits a key that keeps signing under the new root; see KeepsIssuerKey.
 func (s *DomainState) Leaving() []string {
 	r := s.Rotation
 	if r == nil {
@@ -176,7 +178,7 @@ func (s *DomainState) Leaving() []string {
 	roots := s.LeavingRoots()
 	for i := range s.Authorities {
 		a := &s.Authorities[i]
-		if a.Kind == KindIssuer && (a.ID == r.FromIssuer || slices.Contains(roots, a.RootID())) {
+		if a.Kind == KindIssuer && (a.ID == r.FromIssuer || slices.Contains(roots, a.RootID())) && !s.continues(a.ID) {
 			all = append(all, a.ID)
 		}
 	}
@@ -207,18 +209,14 @@ func (s *DomainState) Hurried() []string {
 		return nil
 	case r.Phase == PhaseReissue:
 		return s.Leaving()
-	case r.Phase == PhaseRetire && len(r.Overrides) > 0: // some may still be in use
+	case r.Phase == PhaseRetire && len(r.Overrides) > 0 && !s.continues(r.FromIssuer): // some may still be in use
 		return []string{r.FromIssuer}
 	}
 	return nil
 }
 
-// Get returns an authority by ID; nil if there is none.
+// Get returns an authority by ID; nil if there is none. If its key has several certificates, that is the active one or
+// else the newest. Use Predecessor and Successor for the issuers of a rotation.
 func (s *DomainState) Get(kind AuthorityKind, id string) *Authority {
-	for i := range s.Authorities {
-		if a := &s.Authorities[i]; a.Kind == kind && a.ID == id && id != "" {
-			return a
-		}
-	}
-	return nil
+	return s.find(kind, id, "")
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/keys"
+	"github.com/chancery-project/chancery/internal/pki"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -56,6 +57,7 @@ func (d *Document) AddSuccessors(td trust.Domain, s *keys.Sealer, root, issuer *
 	if err := d.add(td, KindIssuer, StatePrepared, issuer.Key, s, issuer.Certificate, issuer.Chain...); err != nil {
 		return err
 	}
+	state.placeUnder(r.ToRoot)
 	r.ToIssuer = state.assignDomain(r)
 	return nil
 }
@@ -91,6 +93,10 @@ func (d *Document) SupplySuccessor(td trust.Domain, s *keys.Sealer, issuer *Made
 	if err := state.CheckUntainted(chain...); err != nil {
 		return nil, err
 	}
+	if r.Migration != nil && state.find(KindIssuer, pki.ID(issuer.Certificate), r.FromRoot) != nil {
+		return nil, fmt.Errorf("issuer %s already signs under the old root; both roots sign at once in this rotation, "+
+			"so the new one needs an issuer with its own key", pki.ID(issuer.Certificate))
+	}
 	var err error
 	if r.Phase == PhaseIssue {
 		if next := state.NextSecond(); next != nil {
@@ -105,6 +111,7 @@ func (d *Document) SupplySuccessor(td trust.Domain, s *keys.Sealer, issuer *Made
 	if err != nil {
 		return nil, err
 	}
+	state.placeUnder(r.ToRoot)
 	added := &state.Authorities[len(state.Authorities)-1]
 	if added.RootID() != r.ToRoot {
 		return nil, fmt.Errorf("issuer %s is not under root %s, to which rotation %s leads", added.ID, r.ToRoot, r.ID)
@@ -121,7 +128,7 @@ func (s *DomainState) LacksSuccessor(rotation string, now time.Time) bool {
 		r.Phase != PhasePrepare && r.Phase != PhaseDistribute {
 		return false
 	}
-	x := s.Get(KindIssuer, r.ToIssuer)
+	x := s.Successor()
 	if x == nil {
 		return true
 	}
@@ -131,14 +138,15 @@ func (s *DomainState) LacksSuccessor(rotation string, now time.Time) bool {
 
 // Renewed updates the current rotation after its old or new issuer was renewed under the same root.
 func (s *DomainState) Renewed(old, now string) {
-	a, b, r := s.Get(KindIssuer, old), s.Get(KindIssuer, now), s.Rotation
-	if r == nil || b == nil || a != nil && a.RootID() != b.RootID() {
+	b, r := s.Get(KindIssuer, now), s.Rotation
+	if r == nil || b == nil {
 		return
 	}
-	switch old {
-	case r.FromIssuer:
+	switch a := s.issuerPreferring(old, b.RootID()); {
+	case a != nil && a.RootID() != b.RootID():
+	case old == r.FromIssuer && (old != r.ToIssuer || b.RootID() != r.ToRoot):
 		r.FromIssuer = now
-	case r.ToIssuer:
+	case old == r.ToIssuer:
 		r.ToIssuer = now
 	}
 }

@@ -45,13 +45,34 @@ const pollEvery = 5 * time.Second
 type Set struct {
 	Key   crypto.Signer
 	Chain []*x509.Certificate // the issuing certificate first; no root
+	// Cross holds a cross-certificate of the root above Chain, followed by the intermediates above that.
+	Cross []*x509.Certificate
 	Roots []*x509.Certificate
 	// Ignored holds the certificates in the root file that are not CAs.
 	Ignored []*x509.Certificate
 	// RootsImplied is set if the root file is missing or empty, so that Roots came from the other files.
 	RootsImplied bool
 	digest       [sha256.Size]byte
+	paths        map[string]rootPath // by the ID of each root that the issuer leads to
 }
+
+// rootPath is the Chain and Cross of a Set for one root.
+type rootPath struct{ chain, cross []*x509.Certificate }
+
+// Under returns the same files with the path to the root that has this ID, or nil if there is none. With cross-signing,
+// one issuer leads to several roots.
+func (s *Set) Under(root string) *Set {
+	p, ok := s.paths[root]
+	if !ok {
+		return nil
+	}
+	under := *s
+	under.Chain, under.Cross = p.chain, p.cross
+	return &under
+}
+
+// Served returns Chain followed by Cross.
+func (s *Set) Served() []*x509.Certificate { return slices.Concat(s.Chain, s.Cross) }
 
 // Read reads a directory. The chain file may be missing or empty, and so may the root file if another file has the
 // root. Certificates may be in any order. Errors name the file.
@@ -124,8 +145,9 @@ func certificatesIn(data []byte) ([]*x509.Certificate, error) {
 	return trust.ParseCertificates(kept)
 }
 
-// arrange keeps one certificate for each root, and reduces the chain to the path to one of them. Intermediates in the
-// root file count as part of the chain, so that leaves also verify for peers that have only the root.
+// arrange keeps one certificate for each root, finds the path to each, and selects that to the nearest. Intermediates
+// and cross-certificates in the root file count as part of the chain, so that leaves also verify for peers that have
+// only the root.
 func (s *Set) arrange(chain, roots []*x509.Certificate, now time.Time) {
 	if s.RootsImplied {
 		roots = slices.DeleteFunc(slices.Clone(chain), func(c *x509.Certificate) bool { return !pki.SelfSigned(c) })
@@ -142,8 +164,18 @@ func (s *Set) arrange(chain, roots []*x509.Certificate, now time.Time) {
 			s.Roots[i] = r
 		}
 	}
+	complete := func(path []*x509.Certificate) rootPath {
+		return rootPath{path[:max(1, len(path)-1)], pki.CrossCertificates(path, slices.Concat(chain, s.Roots), now)}
+	}
+	s.paths = map[string]rootPath{}
+	for i, r := range s.Roots {
+		if path, err := pki.Verify(chain, s.Roots[i:i+1], pki.Names{}, now); err == nil {
+			s.paths[pki.ID(r)] = complete(path)
+		}
+	}
 	if path, err := pki.Verify(chain, s.Roots, pki.Names{}, now); err == nil {
-		s.Chain = path[:max(1, len(path)-1)]
+		p := complete(path)
+		s.Chain, s.Cross = p.chain, p.cross
 		return
 	}
 	s.Chain = chain[:1:1] // ca.NewIssuer reports why there is no path
@@ -196,7 +228,7 @@ func (w *Watcher) check() error {
 		return err
 	}
 	// The same files give another set once a renewed certificate in them becomes valid.
-	now, before := slices.Concat(s.Chain, s.Roots), slices.Concat(w.Last.Chain, w.Last.Roots)
+	now, before := slices.Concat(s.Served(), s.Roots), slices.Concat(w.Last.Served(), w.Last.Roots)
 	if s.digest == w.Last.digest && slices.EqualFunc(now, before, (*x509.Certificate).Equal) {
 		return nil
 	}

@@ -103,6 +103,7 @@ type Manager struct {
 	waiting       bool                   // for other replicas to search their logs
 	corrected     time.Time              // when a future-dated CRL number was last replaced
 	took          time.Time              // when this replica last allocated a CRL number
+	cutShort      uint64                 // a CRL number that must be replaced; see noteRecertified
 	reordered     time.Time              // when it last did so to replace a listing that is oldestFirst
 	acknowledged  uint64                 // version of the document
 	blocked       error                  // why the document cannot be acknowledged
@@ -361,6 +362,7 @@ func (m *Manager) refresh(ctx context.Context) error {
 	for _, s := range signers {
 		life = max(life, 2*s.MaxTTL) // so that half of a CRL's lifetime outlasts every leaf
 	}
+	m.noteRecertified(signers)
 	late := m.syncListing(ctx, now, life)
 	if m.at == nil {
 		return late

@@ -188,7 +188,8 @@ func (m *Manager) syncListing(ctx context.Context, now time.Time, life time.Dura
 				last.Time.Format(time.RFC3339))
 		}
 		current := func() bool {
-			return !ahead && m.adoptListing(doc, last) && !due(last, now, life) && !m.improvable(doc, now)
+			return !ahead && m.adoptListing(doc, last) && !due(last, now, life) && !m.improvable(doc, now) &&
+				last.Number != m.cutShort
 		}
 		if current() {
 			return nil

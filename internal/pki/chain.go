@@ -26,7 +26,7 @@ type Names struct {
 
 // Verify checks that a leaf with the given names, issued by chain[0], would work as a TLS client and server. The rest
 // of chain may be in any order and may hold unrelated certificates. It returns the path from chain[0] to a root,
-// including both. Of several paths it returns the one that expires last.
+// including both. Of several paths it prefers those that stop at the first root, and then the one that expires last.
 func Verify(chain, roots []*x509.Certificate, names Names, now time.Time) ([]*x509.Certificate, error) {
 	if len(chain) == 0 {
 		return nil, errors.New("no issuing certificate")
@@ -35,7 +35,15 @@ func Verify(chain, roots []*x509.Certificate, names Names, now time.Time) ([]*x5
 		return nil, fmt.Errorf("issuing certificate %q: %w", chain[0].Subject, err)
 	}
 	var first error
+	var direct, crossed [][]*x509.Certificate
 	for _, path := range Paths(chain, roots) {
+		if Crosses(path[:len(path)-1], roots) {
+			crossed = append(crossed, path)
+		} else {
+			direct = append(direct, path)
+		}
+	}
+	for _, path := range append(direct, crossed...) {
 		err := checkPath(path, names, now)
 		if err == nil {
 			return path, nil

@@ -70,9 +70,8 @@ func (c healthCollector) collectCertificates(send sendGauge) {
 	}
 	var chain, roots []*x509.Certificate
 	if i := c.authority.InUse(); i != nil {
-		if chain, roots = i.Chain(), i.Bundle().All(); len(chain) == 0 { // the root signs directly
-			chain = []*x509.Certificate{i.Certificate()}
-		}
+		path := i.Path()
+		chain, roots = path[:max(1, len(path)-1)], i.Bundle().All() // the root may sign directly
 	}
 	inventory, err := checkup.Take(c.authority.Document(), c.settings.domain, chain, roots, false, time.Now())
 	if err != nil {

@@ -41,7 +41,8 @@ var sourceKinds = []string{
 // source is one root, with what a server needs to get issuers under it.
 type source struct {
 	kind, name   string
-	root, signer *pkitest.CA // nil if the server generates the root
+	root, signer *pkitest.CA   // nil if the server generates the root
+	between      []*pkitest.CA // the certificates above a plugged-in signer
 	store        *faultyKMS
 	lifetime     time.Duration // of the issuers that it signs
 }
@@ -258,7 +259,7 @@ func (m *sourceMesh) supplyWith(s, also *source, replicas ...int) {
 	}
 	for _, dir := range dirs {
 		m.check(os.MkdirAll(dir, 0o700))
-		for name, text := range pkitest.CACerts([]*pkitest.CA{s.signer}, roots...) {
+		for name, text := range pkitest.CACerts(append([]*pkitest.CA{s.signer}, s.between...), roots...) {
 			m.check(os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600))
 		}
 	}

@@ -108,7 +108,8 @@ func (m *Manager) takeSuccessor(ctx context.Context, r *document.Rotation, set *
 }
 
 func (m *Manager) supplyFromFiles(next *document.Document, set *files.Set) error {
-	_, err := next.SupplySuccessor(m.config.Domain, nil, &document.Made{Certificate: set.Chain[0], Chain: set.Chain[1:]})
+	_, err := next.SupplySuccessor(m.config.Domain, nil,
+		&document.Made{Certificate: set.Chain[0], Chain: set.Served()[1:]})
 	return err
 }
 

@@ -48,11 +48,15 @@ func Start(d *document.Document, td trust.Domain, q Request, now time.Time) erro
 	if err != nil {
 		return err
 	}
-	if _, err := d.Active(td, document.KindIssuer); err != nil {
+	issuer, err := d.Active(td, document.KindIssuer)
+	if err != nil {
 		return err
 	}
 	s := d.Of(td)
 	compromised, takesOver := q.Reason == document.ReasonCompromised, q.takesOver(s.Rotation)
+	if err := q.checkUncertified(s, root, issuer); err != nil {
+		return err
+	}
 	switch p := d.Prepared(td); {
 	case takesOver && hasSigned(s.Rotation):
 		return escalate(s, q, now)
@@ -250,7 +254,7 @@ func Rollback(d *document.Document, td trust.Domain, actor string, now time.Time
 		return fmt.Errorf("rotation %s is in phase %s, and the predecessor is no longer trusted; start another rotation",
 			r.ID, r.Phase)
 	}
-	root, issuer := s.Get(document.KindRoot, r.FromRoot), s.Get(document.KindIssuer, r.FromIssuer)
+	root, issuer := s.Get(document.KindRoot, r.FromRoot), s.Predecessor()
 	switch {
 	case issuer == nil || issuer.Ended(now) || r.Kind == document.KindRoot && (root == nil || root.Ended(now)):
 		return fmt.Errorf(

@@ -111,7 +111,7 @@ func (v *view) awaitedIssuer() string {
 
 // predecessorEnds returns why the predecessor cannot sign until the gates of distribute pass, or "".
 func (v *view) predecessorEnds() string {
-	from, to := v.s.Get(document.KindIssuer, v.r.FromIssuer), v.s.Get(document.KindIssuer, v.r.ToIssuer)
+	from, to := v.s.Predecessor(), v.s.Successor()
 	if v.r.Phase != document.PhaseDistribute || from == nil || to == nil || v.lacksSuccessor() {
 		return ""
 	}

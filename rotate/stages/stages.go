@@ -235,6 +235,7 @@ func (v *view) nextPhase(next *document.Document, s *document.DomainState) Actio
 	case document.PhaseIssue:
 		return v.activate(s)
 	case document.PhaseActivate:
+		v.boundEarlierLeaves(r)
 		v.beginPhase(r, document.PhaseReissue)
 		return v.event("every server signs with issuer %s; replacing the previous issuer's certificates", r.ToIssuer)
 	case document.PhaseReissue:

@@ -58,5 +58,5 @@ func (p *Parent) Sign(ctx context.Context, der []byte) ([]*x509.Certificate, err
 	if err != nil {
 		return nil, fmt.Errorf("directory %s: %w", c.Dir, err)
 	}
-	return slices.Concat([]*x509.Certificate{cert}, signer.Chain(), set.Roots), nil // a root may have been renewed
+	return slices.Concat([]*x509.Certificate{cert}, signer.Chain(), set.Cross, set.Roots), nil // a root may be renewed
 }

@@ -243,7 +243,7 @@ func (r *Renewer) endOf(a *authority.Authority) (time.Time, error) {
 	if err != nil {
 		return time.Time{}, err
 	}
-	chain, err := a.Certificates()
+	chain, err := a.Path()
 	if err != nil {
 		return time.Time{}, err
 	}

@@ -132,7 +132,7 @@ func (e *exam) chain(doc *authority.Document, td trust.Domain) (chain, roots []*
 	if e.needsFiles(doc, td) {
 		chain = e.plugged(doc, td)
 	} else if a, err := doc.Active(td, authority.KindIssuer); err == nil {
-		if chain, err = a.Certificates(); err != nil {
+		if chain, err = a.Path(); err != nil {
 			e.found("state.refused", checkup.Critical, e.stateName(), "cannot be used: %v", err)
 			return nil, roots
 		}

@@ -210,10 +210,8 @@ func (r *Reporter) authorities(resp *chanceryv1.GetStatusResponse, now time.Time
 
 // chainOf returns the signing chain, issuing certificate first. That is the root if the root issues directly.
 func chainOf(i *ca.Issuer) []*x509.Certificate {
-	if chain := i.Chain(); len(chain) > 0 {
-		return chain
-	}
-	return []*x509.Certificate{i.Certificate()}
+	path := i.Path()
+	return path[:max(1, len(path)-1)]
 }
 
 func (r *Reporter) logs(resp *chanceryv1.GetStatusResponse) {

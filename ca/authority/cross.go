@@ -1,0 +1,59 @@
+package authority
+
+import (
+	"crypto/x509"
+
+	"github.com/chancery-project/chancery/ca/files"
+	"github.com/chancery-project/chancery/internal/pki"
+	"github.com/chancery-project/chancery/trust"
+)
+
+// withPathInUse selects the path of plugged-in files whose issuer leads to several roots. That is the path to the
+// active root, until a rotation leads to another. A path through the key of a rotation's old root does not leave that
+// root, so it counts only once the files no longer list it.
+func withPathInUse(set *files.Set, doc *Document, td trust.Domain) *files.Set {
+	if set == nil {
+		return nil
+	}
+	if r := doc.Rotating(td); r != nil {
+		next, old := set.Under(r.ToRoot), set.Under(r.FromRoot)
+		if next != nil && (old == nil || !pki.Crosses(next.Chain, rootWithID(set.Roots, r.FromRoot))) {
+			return next
+		}
+	}
+	if root, err := doc.Active(td, KindRoot); err == nil {
+		if active := set.Under(root.ID); active != nil {
+			return active
+		}
+	}
+	return set
+}
+
+// recertified returns the active issuer if a chain certifies its key under the new root of a rotation, and otherwise
+// nil.
+func recertified(doc *Document, td trust.Domain, root ExternalRoot, chain []*x509.Certificate) *Authority {
+	active, err := doc.Active(td, KindIssuer)
+	if err != nil || !root.Successor || len(chain) == 0 {
+		return nil
+	}
+	cert, err := active.X509()
+	if err != nil || !trust.SameKey(cert.PublicKey, chain[0].PublicKey) ||
+		len(pki.Paths(chain, []*x509.Certificate{root.Certificate})) == 0 {
+		return nil
+	}
+	return active
+}
+
+func rootWithID(roots []*x509.Certificate, id string) []*x509.Certificate {
+	for i, r := range roots {
+		if pki.ID(r) == id {
+			return roots[i : i+1]
+		}
+	}
+	return nil
+}
+
+// pluggedFiles returns the last accepted files with the path that applies now, or nil.
+func (a *Keeper) pluggedFiles() *files.Set {
+	return withPathInUse(a.newest.Load(), a.Document(), a.config.Domain)
+}

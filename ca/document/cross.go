@@ -1,0 +1,163 @@
+package document
+
+import (
+	"crypto/x509"
+	"encoding/hex"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/chancery-project/chancery/internal/pki"
+	"github.com/chancery-project/chancery/trust"
+)
+
+// Cross-signing has two effects on the document.
+//
+// An issuer's chain may continue beyond its root with cross-certificates. Authority.Root says where the path ends, and
+// only a rotation changes that.
+//
+// One key may have an entry under each root of a rotation. The entries have the same ID, and differ in their root. They
+// share their leaves, serial numbers, CRL and taint.
+
+// split returns the authority's path up to its root, and the cross-certificates after that.
+func (a *Authority) split() (path, cross []*x509.Certificate, _ error) {
+	chain, err := a.Certificates()
+	for i := 1; i < len(chain) && err == nil; i++ {
+		if pki.ID(chain[i]) == a.Root {
+			return chain[:i:i], chain[i:], nil
+		}
+	}
+	return chain, nil, err
+}
+
+// Path is like Certificates, without the cross-certificates of the root.
+func (a *Authority) Path() ([]*x509.Certificate, error) {
+	path, _, err := a.split()
+	return path, err
+}
+
+// CrossCertificates returns the cross-certificates that are sent after an issuer's path. There are none if any of them
+// involves a tainted key, or leads to a root of another trust domain.
+func (s *DomainState) CrossCertificates(issuer *Authority, now time.Time) []*x509.Certificate {
+	_, cross, _ := issuer.split()
+	if len(cross) == 0 || s.CheckUntainted(cross...) != nil {
+		return nil
+	}
+	ever := s.EverTainted()
+	for _, c := range cross {
+		signer := hex.EncodeToString(c.AuthorityKeyId)
+		for _, root := range s.roots() {
+			if pki.Issued(root, c) {
+				signer = pki.ID(root)
+			}
+		}
+		if root := s.Get(KindRoot, signer); root != nil && root.Domain != issuer.Domain ||
+			ever[string(KindRoot)+signer] != nil || ever[string(KindIssuer)+signer] != nil ||
+			signer == "" && len(ever) > 0 {
+			return nil
+		}
+	}
+	if i := slices.IndexFunc(cross, func(c *x509.Certificate) bool { return !pki.Servable(c, now) }); i >= 0 {
+		return cross[:i]
+	}
+	return cross
+}
+
+// find returns the entry of an authority under a root, or under any if root is empty. Of several, it returns the active
+// one, or else the newest.
+func (s *DomainState) find(kind AuthorityKind, id, root string) (found *Authority) {
+	for i := range s.Authorities {
+		a := &s.Authorities[i]
+		if a.Kind != kind || a.ID != id || id == "" || root != "" && a.RootID() != root {
+			continue
+		}
+		if a.State == StateActive {
+			return a
+		}
+		found = a
+	}
+	return found
+}
+
+// issuerPreferring returns an issuer by ID: its entry under a root if it has one there.
+func (s *DomainState) issuerPreferring(id, root string) *Authority {
+	if a := s.find(KindIssuer, id, root); a != nil {
+		return a
+	}
+	return s.Get(KindIssuer, id)
+}
+
+// Predecessor returns the issuer that the rotation in progress replaces, or nil.
+func (s *DomainState) Predecessor() *Authority {
+	if r := s.Rotation; r != nil {
+		return s.issuerPreferring(r.FromIssuer, r.FromRoot)
+	}
+	return nil
+}
+
+// Successor returns the issuer that the rotation in progress leads to, or nil.
+func (s *DomainState) Successor() *Authority {
+	if r := s.Rotation; r != nil {
+		return s.issuerPreferring(r.ToIssuer, r.ToRoot)
+	}
+	return nil
+}
+
+// continues reports whether an issuer's key also has an entry under the new root of the rotation in progress.
+func (s *DomainState) continues(id string) bool {
+	r := s.Rotation
+	return r != nil && r.ToRoot != "" && s.find(KindIssuer, id, r.ToRoot) != nil
+}
+
+// KeepsIssuerKey reports whether a key that the rotation in progress leaves keeps signing under the new root, and its
+// earlier leaves may have been sent with a chain that does not lead there. Consumers report a leaf by its issuer's key,
+// so no evidence shows when they have the new chain.
+func (s *DomainState) KeepsIssuerKey() bool {
+	leaving := s.LeavingRoots()
+	return slices.ContainsFunc(s.Authorities, func(a Authority) bool {
+		if a.Kind != KindIssuer || !slices.Contains(leaving, a.RootID()) || !s.continues(a.ID) {
+			return false
+		}
+		cert, err := a.X509()
+		return err != nil || !s.leadsTo([]*x509.Certificate{cert}, s.Rotation.ToRoot)
+	})
+}
+
+// leadsTo reports whether the signatures of a chain lead to a root of the document.
+func (s *DomainState) leadsTo(chain []*x509.Certificate, root string) bool {
+	roots := slices.DeleteFunc(s.roots(), func(r *x509.Certificate) bool { return pki.ID(r) != root })
+	return len(pki.Paths(chain, roots)) > 0
+}
+
+// placeUnder puts the last added issuer under a root, if its chain leads there among others.
+func (s *DomainState) placeUnder(root string) {
+	a := &s.Authorities[len(s.Authorities)-1]
+	if chain, err := a.Certificates(); err == nil && a.Root != root && s.leadsTo(chain, root) {
+		a.Root, a.Domain = root, s.Get(KindRoot, root).Domain
+	}
+}
+
+// CheckUncertified returns an error if the document shows that a root has certified the key of one of the given
+// authorities, or of a tainted one. The thief of that key could sign under the root.
+func (s *DomainState) CheckUncertified(root *x509.Certificate, stolen ...*Authority) error {
+	var known []*x509.Certificate
+	for i := range s.Authorities {
+		chain, _ := s.Authorities[i].Certificates()
+		known = append(known, slices.DeleteFunc(chain, func(c *x509.Certificate) bool { return c == nil })...)
+	}
+	for _, c := range known {
+		has := func(a *Authority) bool { return a != nil && a.hasKeyOf(c) }
+		if (slices.ContainsFunc(stolen, has) || s.CheckUntainted(c) != nil) &&
+			len(pki.Paths(append([]*x509.Certificate{c}, known...), []*x509.Certificate{root})) > 0 {
+			return fmt.Errorf("the new root %q has certified the compromised key of %q, so the thief could sign under "+
+				"it; use a root that has not", root.Subject, c.Subject)
+		}
+	}
+	return nil
+}
+
+// hasKeyOf reports whether a certificate is for the authority's key.
+func (a *Authority) hasKeyOf(c *x509.Certificate) bool {
+	own, err := a.X509()
+	return err == nil && trust.SameKey(own.PublicKey, c.PublicKey)
+}

@@ -171,8 +171,9 @@ func TestOneKeyWithTwoCertificates(t *testing.T) {
 		defer m.watchPeers()()
 		revoke := func(leaf *x509.Certificate) func() error {
 			serial := fmt.Sprintf("%x", leaf.SerialNumber.Bytes())
-			must(m.servers[0].authority.Revoke(t.Context(),
-				document.Revocation{Predicate: document.Predicate{Serial: serial}, Time: time.Now()}))
+			must(m.servers[0].authority.Revoke(t.Context(), document.Revocation{
+				Predicate: document.Predicate{Serial: serial}, Time: time.Now(), Until: new(time.Now().Add(time.Hour)),
+			}))
 			return func() error {
 				if id, _ := m.agents[0].Current(); id.Bundle.CRLs().Check(leaf) == nil {
 					return fmt.Errorf("%s is on no CRL", serial)

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"sync/atomic"
 
+	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/csr/answers"
 	"github.com/chancery-project/chancery/csr/evidence"
@@ -59,7 +60,7 @@ func (c *IssuerCall) For(id trust.ID) (*answers.Chains, trust.ID, error) {
 	if err != nil {
 		return nil, as, err
 	}
-	return c.of(i.Domain()), as, nil
+	return c.of(i), as, nil
 }
 
 // As returns the issuer for exactly this identity, never a substitute. If the identity may not be issued, denied says
@@ -72,11 +73,11 @@ func (c *IssuerCall) As(id trust.ID) (_ *answers.Chains, denied, err error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	return c.of(i.Domain()), nil, nil
+	return c.of(i), nil, nil
 }
 
-func (c *IssuerCall) of(td trust.Domain) *answers.Chains {
-	if c.second != nil && c.second.Issuer().Domain() == td {
+func (c *IssuerCall) of(i *ca.Issuer) *answers.Chains {
+	if i == c.pair.Second.Issuer {
 		return c.second
 	}
 	return c.first

@@ -75,6 +75,7 @@ func handler[R interface{ GetNode() *corev3.Node }](
 	return func(r R) error {
 		if r.GetNode().GetUserAgentName() == "envoy" && sub.consumer != nil {
 			sub.consumer.KeysInMemory()
+			sub.consumer.SetVerifier(verifierOf(r.GetNode()))
 		}
 		sub.mu.Lock()
 		defer sub.mu.Unlock()
@@ -99,6 +100,9 @@ func (s *secretService) FetchSecrets(
 	sub.consumer = s.join(sub)
 	defer s.leave(sub)
 	defer sub.forget()
+	if sub.consumer != nil {
+		sub.consumer.SetVerifier(verifierOf(r.GetNode()))
+	}
 	if err := sub.Replace(r.GetResourceNames()); err != nil {
 		return nil, err
 	}

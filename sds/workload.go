@@ -65,6 +65,9 @@ func deliver[T any](
 	if sub.consumer != nil && slices.Contains(inMemory, "true") {
 		sub.consumer.KeysInMemory()
 	}
+	if sub.consumer != nil {
+		sub.consumer.SetVerifier(declaredVerifier(stream.Context()))
+	}
 	sub.acks = expectAcknowledgments(stream.Context(), sub)
 	defer sub.acks.close()
 	sent := ""

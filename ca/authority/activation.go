@@ -57,6 +57,9 @@ type changer func(ctx context.Context, f func(next *Document) error) error
 // activate makes a prepared issuer the active one. After a crash it is either still prepared or active at the next
 // start.
 func (a *Keeper) activate(ctx context.Context, change changer, id string) error {
+	if err := a.vetPrepared(id); err != nil {
+		return err
+	}
 	return change(ctx, func(next *Document) error {
 		was := ""
 		if now, err := next.Active(a.config.Domain, KindIssuer); err == nil && now.ID == id &&
@@ -75,6 +78,27 @@ func (a *Keeper) activate(ctx context.Context, change changer, id string) error 
 		next.State(a.config.Domain).Renewed(was, x.ID)
 		return a.held.Try(ctx, next, x)
 	})
+}
+
+// Vet sets the function that reports why consumers would reject an issuer that is activated outside a rotation. Call it
+// before Run.
+func (a *Keeper) Vet(f func(doc *Document, next *Authority) error) { a.vet = f }
+
+// rejectedError is the reason of a pendingError whose issuer some consumers would reject.
+type rejectedError struct{ error }
+
+// vetPrepared holds back a prepared issuer that consumers would reject, for as long as the active one can sign.
+func (a *Keeper) vetPrepared(id string) error {
+	doc, using, now := a.Document(), a.issuer.Load(), time.Now()
+	next := doc.Prepared(a.config.Domain)
+	if a.vet == nil || next == nil || next.ID != id || using == nil || issuerInvalid(doc, a.config.Domain, now) ||
+		using.NotAfter().Sub(now) < a.lead(using.Certificate()) {
+		return nil
+	}
+	if err := a.vet(doc, next); err != nil {
+		return &pendingError{id, rejectedError{err}}
+	}
+	return nil
 }
 
 // Announce sets the function that is called before an issuer is activated. It should return nil once the CRLs of all

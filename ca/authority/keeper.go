@@ -86,12 +86,13 @@ type Keeper struct {
 	invalid  bool   // the active issuer was outside its validity at the last take; guarded by the change lock
 	taken    uint64 // last version that take saw; guarded by the change lock
 	held     *Issuers
-	announce func(context.Context) error // see Announce
-	wake     chan struct{}               // wakes reconcileLoop
-	used     func()                      // see OnUse
-	seen     atomic.Pointer[SwapHistory] // history of the plugged-in roots
-	staged   bool                        // see Staged
-	making   atomic.Pointer[error]       // error of the last MakeSuccessors, if any
+	announce func(context.Context) error       // see Announce
+	vet      func(*Document, *Authority) error // see Vet
+	wake     chan struct{}                     // wakes reconcileLoop
+	used     func()                            // see OnUse
+	seen     atomic.Pointer[SwapHistory]       // history of the plugged-in roots
+	staged   bool                              // see Staged
+	making   atomic.Pointer[error]             // error of the last MakeSuccessors, if any
 }
 
 // Init creates the first document, with a new root and issuer or from existing ones. It returns store.ErrConflict if a

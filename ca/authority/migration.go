@@ -24,7 +24,7 @@ func (a *Keeper) updatePair(ctx context.Context) {
 	next := a.held.Pair(ctx, a.Document(), *a.inUse.Load(), was)
 	a.pair.Store(next)
 	if next.Lacks != nil && (was == nil || was.Lacks == nil || was.Lacks.Error() != next.Lacks.Error()) {
-		a.config.Logger.Error("cannot issue certificates for one trust domain of the migration",
+		a.config.Logger.Error("cannot issue certificates for the identities that have moved",
 			"reason", next.Lacks.Error())
 	}
 	if i := next.Second.Issuer; i != nil && (was == nil || was.Second.Issuer != i) {
@@ -148,7 +148,7 @@ func (a *Keeper) reconcileSecond(ctx context.Context, now time.Time) {
 		},
 	}, doc, now)
 	if err = cmp.Or(failed, err); err != nil {
-		err = fmt.Errorf("issuer of the migration's other trust domain: %w", err)
+		err = fmt.Errorf("issuer of the identities that have moved: %w", err)
 	}
 	a.logResult(err, a.issuer.Load(), now)
 }

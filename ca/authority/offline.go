@@ -192,6 +192,10 @@ type pendingError struct {
 
 // Error implements error.
 func (e *pendingError) Error() string {
+	if _, rejected := e.why.(rejectedError); rejected {
+		return fmt.Sprintf("issuer %s is prepared, but does not sign until the active issuer is about to expire, "+
+			"because %v. Upgrade or stop those consumers, or supply another issuer", e.id, e.why)
+	}
 	return fmt.Sprintf(
 		"issuer %s is prepared; it starts signing once every server and its agents have its CRL, or when the "+
 			"active issuer is about to expire: %v", e.id, e.why)

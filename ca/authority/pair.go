@@ -12,8 +12,8 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// Pair holds the signing issuers of one document version: the active issuer and, while both trust domains of a
-// migration sign, the second one. It is immutable.
+// Pair holds the signing issuers of one document version: the active issuer and, in the phase issue of a
+// migration or a partial rotation, the second one. It is immutable.
 type Pair struct {
 	First  KeyedIssuer
 	Second KeyedIssuer // its Issuer is nil if there is none
@@ -44,9 +44,11 @@ func (h *Issuers) Pair(ctx context.Context, d *document.Document, first KeyedIss
 		}
 	}
 	if err != nil {
-		p.Second, p.Lacks = KeyedIssuer{}, fmt.Errorf(
-			"the issuer of the migration's target trust domain %s cannot be used on this server: %w",
-			x.DomainOf(line), err)
+		of := fmt.Sprintf("the migration's target trust domain %s", x.DomainOf(line))
+		if p.state.Rotation.Migration == nil {
+			of = "the new root"
+		}
+		p.Second, p.Lacks = KeyedIssuer{}, fmt.Errorf("the issuer of %s cannot be used on this server: %w", of, err)
 	}
 	return p
 }
@@ -92,7 +94,7 @@ func (p *Pair) Allows(id trust.ID) error {
 	case id.Domain() == now:
 		return nil
 	// As reports an unusable issuer
-	case p.state.Second() != nil &&
+	case p.state.Second() != nil && r.Migration != nil &&
 		(id.Domain().String() == r.Migration.From || id.Domain().String() == r.Migration.To):
 		return nil
 	case r != nil && r.Migration != nil:
@@ -102,10 +104,14 @@ func (p *Pair) Allows(id trust.ID) error {
 	return fmt.Errorf("%s is no longer issued, or not yet; request %s", id, id.WithDomain(now))
 }
 
-// As returns the issuer for an identity's own trust domain, regardless of the migration's share.
+// As returns the issuer for an identity's own trust domain, regardless of a migration's share. In a partial
+// rotation, both issuers have that domain, and the share decides. The CA's own identities then stay with the
+// predecessor, because every client depends on them.
 func (p *Pair) As(id trust.ID) (*ca.Issuer, error) {
+	r := p.state.Rotation
+	moved := r != nil && r.Partial != nil && r.Phase == document.PhaseIssue && !id.Reserved() && r.Gives(id)
 	switch of := id.Domain(); {
-	case of == p.First.Domain():
+	case of == p.First.Domain() && !moved:
 		return p.First.Issuer, nil
 	case p.Second.Issuer != nil && of == p.Second.Domain():
 		return p.Second.Issuer, nil

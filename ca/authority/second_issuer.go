@@ -87,7 +87,7 @@ func (c *SecondConfig) prepare(ctx context.Context, doc *document.Document, usin
 	}
 	cert, key, err := c.Held.NewIssuer(ctx, doc, r.ToRoot, ttl)
 	if err != nil {
-		return fmt.Errorf("creating the next issuer of trust domain %s: %w", r.Migration.To, err)
+		return fmt.Errorf("creating the next issuer under root %s: %w", r.ToRoot, err)
 	}
 	tried := false
 	err = c.Drive(ctx, func(d *document.Document) error {

@@ -36,6 +36,9 @@ type Evidence struct {
 	Total uint64 // number of known consumers, for display
 	// Sample describes at most MaxSample of the consumers in Behind, for display, sorted by Consumer.
 	Sample []Laggard
+	// Verifiers counts all consumers by their programs, sorted by Verifier. Unlike the sets, it does not depend on the
+	// goal, and does not cover later consumers. It is empty if the replica does not report it.
+	Verifiers []VerifierCount
 }
 
 // Behind is a consumer that has not reached the goal.
@@ -84,7 +87,7 @@ func (e *Evidence) says(o *Evidence) bool {
 // sameLaggards compares whom gates wait for, and why. Changes of Ahead are written separately.
 func (e *Evidence) sameLaggards(o *Evidence) bool {
 	return e.Goal.Equal(o.Goal) && e.Lost.Equal(o.Lost) && slices.Equal(e.Settled, o.Settled) &&
-		slices.Equal(e.Sample, o.Sample) &&
+		slices.Equal(e.Sample, o.Sample) && e.SameVerifiers(o) &&
 		slices.EqualFunc(e.Behind, o.Behind,
 			func(a, b Behind) bool { return a.Consumer == b.Consumer && a.Here == b.Here && a.Until.Equal(b.Until) })
 }
@@ -98,11 +101,14 @@ func (b *Board) EvidenceRoom() (behind, settled int) {
 // trim shrinks the evidence to fit into room bytes. That is safe, because Lost covers the omitted consumers.
 func (e Evidence) trim(room int) Evidence {
 	over := func() int {
-		return len(e.Sample)*(12+MaxName+MaxWhy) + len(e.Settled)*8 + len(e.Behind)*14 + 40 +
-			len(e.Goal.Leave)*(1+maxIssuer) - room
+		return min(MaxSample, len(e.Sample)+len(e.Verifiers))*(12+MaxName+MaxWhy) + len(e.Settled)*8 +
+			len(e.Behind)*14 + 40 + len(e.Goal.Leave)*(1+maxIssuer) - room
 	}
 	if over() > 0 {
 		e.Sample = nil
+	}
+	if over() > 0 {
+		e.Verifiers = nil // the gate then waits for this replica
 	}
 	if n := over(); n > 0 {
 		e.Settled = e.Settled[:max(0, len(e.Settled)-(n+7)/8)]
@@ -127,6 +133,11 @@ func (e Evidence) cut(n int) Evidence {
 // append encodes the evidence: the goal, times in seconds, Total, Behind, Settled and Sample. Behind is a count, the
 // earliest expiry, and for each consumer 8 bytes and a number that holds its expiry offset and Here.
 func (e *Evidence) append(b []byte) ([]byte, error) {
+	if len(e.Verifiers) > MaxVerifiers {
+		return nil, fmt.Errorf("status record lists %d programs; the limit is %d", len(e.Verifiers), MaxVerifiers)
+	}
+	stored := *e
+	stored.Sample, e = e.storedSample(), &stored
 	if err := e.check(); err != nil {
 		return nil, err
 	}
@@ -274,6 +285,7 @@ func (r *reader) evidence() (e Evidence) {
 		}
 		e.Sample = append(e.Sample, x)
 	}
+	e.splitSample()
 	return e
 }
 

@@ -85,8 +85,12 @@ var Catalogue = []Entry{
 		"Remove it from the config of every server (docs/rotation.md#change-the-source)."},
 	{"rotation.config", warns, "The rotation that `rotation.replace` asks for has not started, or cannot be changed.",
 		"Fix the stated cause, or remove `rotation.replace` (docs/rotation.md#from-the-config)."},
-	{"chain.weak", warns, "A CA certificate works with OpenSSL and Envoy, but stricter verifiers may reject it.",
+	{"chain.weak", warns, "A CA certificate works with Chancery, but some verifiers may reject it.",
 		"Correct it when you next replace that certificate (docs/existing-ca.md)."},
+	{"chain.unsupported", warns,
+		"A consumer runs a program that rejects an algorithm or constraint in the issuer's chain, so it rejects " +
+			"every peer under that issuer. A prepared issuer waits meanwhile.",
+		"Upgrade the consumer, or roll back or rotate to a chain that it accepts (docs/verifiers.md)."},
 	{"root.ended", warns, "An expired root is still listed. Verifiers ignore it.",
 		"None needed. Remove it from plugged-in files; Chancery's own is removed by the next root rotation."},
 	{"root.too-short", criticals, "The root's expiry now shortens new issuers and certificates.",

@@ -79,7 +79,7 @@ func (s *DomainState) EndRotation(outcome string, now time.Time) {
 	}
 	s.Past = append([]PastRotation{{Rotation: *s.Rotation, Ended: now.UTC(), Outcome: outcome}}, s.Past...)
 	s.trimPast()
-	s.Past[0].Deadline = time.Time{} // so that the document returns to the format that it had
+	s.Past[0].Deadline, s.Past[0].Partial = time.Time{}, nil // so that the document returns to the format that it had
 	s.Rotation = nil
 }
 
@@ -156,6 +156,9 @@ func (s *DomainState) clone() *DomainState {
 
 func (r *Rotation) unshare() {
 	r.Paused, r.Overrides, r.Migration = clone(r.Paused), slices.Clone(r.Overrides), r.Migration.Clone()
+	if p := r.Partial; p != nil {
+		r.Partial = &Portion{slices.Clone(p.Namespaces), p.Share}
+	}
 }
 
 func clone[T any](p *T) *T {

@@ -30,14 +30,15 @@ const (
 
 // formatAdds tells users what needs each format.
 var formatAdds = [...]string{
-	legacyFormat:    "rotations",
-	Format:          "a trust domain migration or a federated bundle",
-	MaxFormat:       "machines, join tokens, registrations or JWT keys",
-	DeadlineFormat:  "the deadline of a rotation in progress",
-	RowsFormat:      "machines and registrations in rows",
-	FollowedFormat:  "SPIRE's bundle, names or lifetimes of registrations, or last-seen times of machines",
-	MaxTTLFormat:    "the longest certificate lifetime of each server",
-	SuccessorFormat: "a root with ML-DSA SVIDs, an ML-DSA-87 key, or recorded admin certificates",
+	legacyFormat:   "rotations",
+	Format:         "a trust domain migration or a federated bundle",
+	MaxFormat:      "machines, join tokens, registrations or JWT keys",
+	DeadlineFormat: "the deadline of a rotation in progress",
+	RowsFormat:     "machines and registrations in rows",
+	FollowedFormat: "SPIRE's bundle, names or lifetimes of registrations, or last-seen times of machines",
+	MaxTTLFormat:   "the longest certificate lifetime of each server",
+	SuccessorFormat: "a root rotation with a share, a root with ML-DSA SVIDs, an ML-DSA-87 key, or " +
+		"recorded admin certificates",
 }
 
 // releases lists the newest format that each earlier release reads, in order.
@@ -51,7 +52,7 @@ func NewestFormat() int { return len(formatAdds) - 1 }
 
 // Needs returns the lowest format that can express the document.
 func (d *Document) Needs() int {
-	if d.hasPostQuantum() || d.hasAdminCertificates() {
+	if d.hasPostQuantum() || d.hasAdminCertificates() || d.hasPartial() {
 		return SuccessorFormat
 	}
 	if d.hasMaxTTLs() {

@@ -106,22 +106,22 @@ func (s *DomainState) DomainFor(key trust.Domain, id trust.ID) trust.Domain {
 	return present
 }
 
-// Gives reports whether an identity gets its certificates from a migration's target domain: none until the new root is
-// distributed, then the configured share, then all. After a rollback the target is the original domain.
+// Gives reports whether an identity gets its certificates from the successor of a migration or a partial rotation: none
+// until the new root is distributed, then the portion, then all. After a rollback the successor is the original root.
 func (r *Rotation) Gives(id trust.ID) bool {
-	switch {
-	case r.Migration == nil || r.Phase == PhasePrepare || r.Phase == PhaseDistribute:
+	switch portion, has := r.Portion(); {
+	case !has || r.Phase == PhasePrepare || r.Phase == PhaseDistribute:
 		return false
 	case r.Phase == PhaseIssue:
-		return r.Migration.Takes(id)
+		return portion.Takes(id)
 	}
 	return true
 }
 
-// Second returns the issuer that signs for a migration's target domain alongside the active one, or nil.
+// Second returns the issuer that signs alongside the active one in the phase issue, or nil.
 func (s *DomainState) Second() *Authority {
-	if r := s.Rotation; r != nil && r.Migration != nil && r.Phase == PhaseIssue {
-		return s.Get(KindIssuer, r.ToIssuer)
+	if r := s.Rotation; r != nil && (r.Migration != nil || r.Partial != nil) && r.Phase == PhaseIssue {
+		return s.Successor()
 	}
 	return nil
 }
@@ -244,9 +244,13 @@ func (s *DomainState) checkLineage() error {
 		is.Past = append(is.Past, s.Past[i].Migration)
 	}
 	if r := s.Rotation; r != nil {
+		if err := r.checkPartial(); err != nil {
+			return err
+		}
 		switch is.Migration = r.Migration; {
-		case r.Phase == PhaseIssue && r.Migration == nil:
-			return fmt.Errorf("rotation %.80q is in phase %s, which only a migration has", r.ID, r.Phase)
+		case r.Phase == PhaseIssue && r.Migration == nil && r.Partial == nil:
+			return fmt.Errorf("rotation %.80q is in phase %s, which only a migration has, or a partial rotation",
+				r.ID, r.Phase)
 		case r.Migration != nil && r.Kind != KindRoot:
 			return fmt.Errorf("rotation %.80q is a migration of kind %.40q; each trust domain needs its own root",
 				r.ID, r.Kind)

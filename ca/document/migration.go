@@ -1,8 +1,6 @@
 package document
 
 import (
-	"crypto/sha256"
-	"encoding/binary"
 	"fmt"
 	"slices"
 	"strings"
@@ -28,21 +26,8 @@ type Migration struct {
 	Share      int      `json:"share"`
 }
 
-// Takes reports whether an identity gets certificates in To while both domains sign. It depends only on the path, so
-// all servers agree, and an identity that has moved stays moved as the share grows.
-func (m *Migration) Takes(id trust.ID) bool {
-	if namespace, _, ok := id.Workload(); ok && slices.Contains(m.Namespaces, namespace) {
-		return true
-	}
-	switch {
-	case m.Share <= 0:
-		return false
-	case m.Share >= 100:
-		return true
-	}
-	sum := sha256.Sum256([]byte(id.Path()))
-	return binary.BigEndian.Uint64(sum[:])%100 < uint64(m.Share)
-}
+// Takes reports whether an identity gets certificates in To while both domains sign.
+func (m *Migration) Takes(id trust.ID) bool { return Portion{m.Namespaces, m.Share}.Takes(id) }
 
 // Check validates the migration.
 func (m *Migration) Check() error {
@@ -54,24 +39,10 @@ func (m *Migration) Check() error {
 	if err != nil {
 		return fmt.Errorf("the migration's target trust domain: %w", err)
 	}
-	switch {
-	case from == to:
+	if from == to {
 		return fmt.Errorf("cannot migrate trust domain %s to itself", from)
-	case m.Share < 0 || m.Share > 100:
-		return fmt.Errorf("the migration's share is %d; it must be 0 to 100", m.Share)
-	case len(m.Namespaces) > MaxMigrationNamespaces:
-		return fmt.Errorf("the migration lists %d namespaces; the limit is %d",
-			len(m.Namespaces), MaxMigrationNamespaces)
 	}
-	for i, ns := range m.Namespaces {
-		if _, err := trust.WorkloadID(to, ns, "default"); err != nil {
-			return fmt.Errorf("the migration's namespace %.80q: %w", ns, err)
-		}
-		if slices.Contains(m.Namespaces[:i], ns) {
-			return fmt.Errorf("the migration lists namespace %s twice", ns)
-		}
-	}
-	return nil
+	return Portion{m.Namespaces, m.Share}.check("migration")
 }
 
 // Clone returns a deep copy.

@@ -67,7 +67,7 @@ func (s *DomainState) keepPastTaints(replaced *DomainState) {
 	known := s.EverTainted()
 	for _, r := range replaced.rotations() {
 		if slices.ContainsFunc(r.tainted(), func(key string) bool { return known[key] == nil }) {
-			r.Deadline, r.Paused, r.Overrides, r.Migration = time.Time{}, nil, nil, nil
+			r.Deadline, r.Paused, r.Overrides, r.Migration, r.Partial = time.Time{}, nil, nil, nil, nil
 			s.Past = append(slices.Clip(s.Past), r)
 		}
 	}

@@ -14,8 +14,8 @@ const (
 	PhasePrepare Phase = "prepare"
 	// PhaseDistribute waits until every replica and consumer trusts the successor.
 	PhaseDistribute Phase = "distribute"
-	// PhaseIssue occurs only in migrations. Both domains are trusted, and each signs for its share of the identities,
-	// until the target's share is 100%.
+	// PhaseIssue occurs only in migrations and partial root rotations. Both roots are trusted, and each signs for its
+	// share of the identities, until the successor's share is 100%.
 	PhaseIssue Phase = "issue"
 	// PhaseActivate marks the successor active, and waits until every replica signs with it.
 	PhaseActivate Phase = "activate"
@@ -90,6 +90,8 @@ type Rotation struct {
 
 	// Migration is set if the successor is in another trust domain. Kind is then KindRoot. See PhaseIssue.
 	Migration *Migration `json:"migration,omitempty"`
+	// Partial is set if a root rotation in one trust domain begins with some identities. See PhaseIssue.
+	Partial *Portion `json:"partial,omitempty"`
 }
 
 // Override is an admin's decision to pass a gate without evidence, for one phase.
@@ -159,8 +161,10 @@ func (s *DomainState) Goal() (g Goal) {
 		g.Leave = s.Leaving()
 	}
 	if m := r.Migration; m != nil && r.Phase != PhasePrepare && r.Phase != PhaseDistribute {
-		g.From, g.PinnedOnly = m.From, r.Phase == PhaseIssue && m.Share >= 100
+		g.From = m.From
 	}
+	portion, _ := r.Portion()
+	g.PinnedOnly = r.Phase == PhaseIssue && portion.Share >= 100
 	g.Shown = r.Phase == PhaseIssue && !g.PinnedOnly
 	g.Live = r.Kind == KindRoot && !g.Shown
 	g.Urgent = r.Reason == ReasonCompromised && r.Phase != PhaseRetire

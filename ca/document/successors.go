@@ -93,7 +93,7 @@ func (d *Document) SupplySuccessor(td trust.Domain, s *keys.Sealer, issuer *Made
 	if err := state.CheckUntainted(chain...); err != nil {
 		return nil, err
 	}
-	if r.Migration != nil && state.find(KindIssuer, pki.ID(issuer.Certificate), r.FromRoot) != nil {
+	if _, shared := r.Portion(); shared && state.find(KindIssuer, pki.ID(issuer.Certificate), r.FromRoot) != nil {
 		return nil, fmt.Errorf("issuer %s already signs under the old root; both roots sign at once in this rotation, "+
 			"so the new one needs an issuer with its own key", pki.ID(issuer.Certificate))
 	}

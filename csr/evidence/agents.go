@@ -80,6 +80,7 @@ type report struct {
 
 	details []detail // its consumers, for display
 	omitted int      // consumers that are not in details
+	groups  []group  // the agent and all its consumers, by program; nil if it does not report that
 }
 
 // lastExpiry returns when the last certificate that the report covers expires. An agent without a table may hold one of
@@ -202,6 +203,7 @@ func (s *Stream) newReport(m *chanceryv1.ConsumersState, now time.Time) report {
 		}
 	}
 	x.details, x.omitted = detailsOf(m, s.origin.detailLimit())
+	x.groups = groupsOf(m)
 	return x
 }
 

@@ -8,6 +8,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/board"
+	"github.com/chancery-project/chancery/internal/pki/verifiers"
 	"github.com/chancery-project/chancery/internal/text/human"
 )
 
@@ -18,6 +19,7 @@ type detail struct {
 	Generation     uint64   `json:",omitempty"`
 	Issuers        []uint64 `json:",omitempty"` // see issuerKey
 	Disconnected   bool     `json:",omitempty"`
+	Verifier       string   `json:",omitempty"` // see verifiers.Parse
 }
 
 // detailsOf returns up to limit consumers of a report, and the number of the others.
@@ -38,6 +40,7 @@ func detailsOf(m *chanceryv1.ConsumersState, limit int) (all []detail, omitted i
 		all[i] = detail{
 			Name: shortenCopy(c.GetName(), maxName), Pod: shortenCopy(c.GetPod(), maxName),
 			Why: shortenCopy(c.GetWhy(), maxWhy), Generation: c.GetGeneration(), Disconnected: !c.GetConnected(),
+			Verifier: verifiers.Parse(c.GetVerifier()).ID(),
 		}
 		for _, id := range c.GetIssuers()[:min(len(c.GetIssuers()), maxHeld)] {
 			all[i].Issuers = append(all[i].Issuers, issuerKey(id))

@@ -99,8 +99,8 @@ func (l *Ledger) settledElsewhere(consumer uint64) bool {
 	return false
 }
 
-// laggards returns one copy of whole for each lagging consumer that an agent has described, or else whole itself.
-func (e *entry) laggards(a *target, whole Laggard) (out []Laggard) {
+// locate adds the consumer's node, machine and pod.
+func (e *entry) locate(whole Laggard) Laggard {
 	if whole.Node, whole.Machine = e.origin.node(), e.origin.Machine; e.holder != nil {
 		whole.Pod, whole.Machine = e.holder.CallerPod, e.holder.Machine
 		if whole.Machine == "" {
@@ -112,6 +112,12 @@ func (e *entry) laggards(a *target, whole Laggard) (out []Laggard) {
 			whole.PodKey = e.pod
 		}
 	}
+	return whole
+}
+
+// laggards returns one copy of whole for each lagging consumer that an agent has described, or else whole itself.
+func (e *entry) laggards(a *target, whole Laggard) (out []Laggard) {
+	whole = e.locate(whole)
 	for i := range e.reports {
 		x := &e.reports[i]
 		for _, d := range x.lagging(a) {

@@ -325,7 +325,8 @@ func (l *Ledger) updateRecord(now time.Time) {
 		e, unblocked := l.buildEvidence(now), false
 		b.Vouch(func(record *board.Evidence) {
 			unblocked = len(e.Behind) == 0 && len(record.Behind) > 0 ||
-				e.unsettled == 0 && len(e.Settled) > len(record.Settled)
+				e.unsettled == 0 && len(e.Settled) > len(record.Settled) ||
+				!l.goal.IsZero() && !e.SameVerifiers(record)
 			*record = e.Evidence
 		})
 		if unblocked && l.urgentWrites.AllowN(now, 1) { // a gate may be waiting for this change

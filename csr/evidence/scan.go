@@ -170,6 +170,7 @@ func (l *Ledger) scan(now time.Time) (out scanResult) {
 		}
 	}
 	pins := newPinned(&a, l.failures.expire(now))
+	var programs census
 	for i := range l.shards {
 		s := &l.shards[i]
 		s.mu.Lock()
@@ -201,7 +202,9 @@ func (l *Ledger) scan(now time.Time) (out scanResult) {
 					}
 				}
 			}
-			pins.add(e, v.lastExpiry)
+			if pins.add(e, v.lastExpiry); l.verifiesHere(consumer, e, v) {
+				programs.add(consumer, e)
+			}
 			// In the other cases, the previous process's verdict still applies.
 			if _, is := judged[consumer]; is && (v.behind || v.excluded || e.confirmedSince(l.start)) {
 				judged[consumer] = true
@@ -225,7 +228,7 @@ func (l *Ledger) scan(now time.Time) (out scanResult) {
 	}
 	maps.DeleteFunc(l.terminated, func(_ uint64, t termination) bool { return now.Sub(t.at) > terminationMemory })
 	l.fitToRecord(&out.Evidence, sample, &a, now)
-	out.unsettled = len(l.peerLagging) - len(out.Settled)
+	out.unsettled, out.Verifiers = len(l.peerLagging)-len(out.Settled), programs.counts()
 	return out
 }
 
@@ -241,7 +244,7 @@ func (e *entry) reportWouldHelp(a *target) bool {
 // dropExpired removes a consumer whose certificates have all expired, and logs it if it is an agent that was lagging.
 // The caller holds the shard.
 func (l *Ledger) dropExpired(s *shard, consumer uint64, e *entry, a *target) {
-	if slices.ContainsFunc(e.reports, func(x report) bool { return x.stream != nil }) { // still connected
+	if e.connected() {
 		return
 	}
 	delete(s.all, consumer)

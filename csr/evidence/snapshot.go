@@ -54,6 +54,7 @@ type savedReport struct {
 	Low        uint64
 	Details    []detail `json:",omitempty"`
 	Omitted    int      `json:",omitempty"`
+	Groups     []group  `json:",omitempty"` // earlier releases ignore it
 	Held       []savedLeaf
 }
 
@@ -96,7 +97,7 @@ func (e *entry) saved(now time.Time) savedEntry {
 		}
 		s.Said = append(s.Said, savedReport{
 			Began: x.opened, At: x.at, Blind: x.noTable, Kin: x.readsKin, Life: x.maxLifetime, Ends: x.expiry,
-			Low: x.generation, Held: saveLeaves(x.held), Details: x.details, Omitted: x.omitted,
+			Low: x.generation, Held: saveLeaves(x.held), Details: x.details, Omitted: x.omitted, Groups: x.groups,
 		})
 	}
 	return s
@@ -113,7 +114,7 @@ func (s *savedEntry) load() *entry {
 	for _, x := range s.Said {
 		e.reports = append(e.reports, report{
 			opened: x.Began, at: x.At, noTable: x.Blind, readsKin: x.Kin, maxLifetime: x.Life, expiry: x.Ends,
-			generation: x.Low, held: loadLeaves(x.Held), details: x.Details, omitted: x.Omitted,
+			generation: x.Low, held: loadLeaves(x.Held), details: x.Details, omitted: x.Omitted, groups: x.Groups,
 		})
 	}
 	return e

@@ -12,6 +12,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/internal/backoff"
+	"github.com/chancery-project/chancery/internal/pki/verifiers"
 	"github.com/chancery-project/chancery/rotate"
 	"github.com/chancery-project/chancery/sds/consumers"
 	"github.com/chancery-project/chancery/trust"
@@ -122,6 +123,7 @@ func (k *Keeper) evidence() (*chanceryv1.ConsumersState, <-chan struct{}) {
 func consumersState(table *consumers.Table, own uint64) *chanceryv1.ConsumersState {
 	known := table.State(own)
 	s := &chanceryv1.ConsumersState{Agent: known.Agent[:], Generation: own, Consumers: uint32(known.Consumers)}
+	s.Verifier = verifiers.Self().ID()
 	if known.Consumers > 0 {
 		s.Generation, s.Until = min(own, known.Generation), timestamppb.New(known.Until)
 	}
@@ -136,6 +138,7 @@ func consumersState(table *consumers.Table, own uint64) *chanceryv1.ConsumersSta
 	for _, d := range known.Details {
 		s.Details = append(s.Details, &chanceryv1.ReportedConsumer{
 			Name: d.Name, Pod: d.Pod, Generation: d.Generation, Issuers: d.Issuers, Connected: d.Connected, Why: d.Why,
+			Verifier: d.Verifier,
 		})
 	}
 	s.Omitted = uint32(known.Omitted)

@@ -121,6 +121,7 @@ func (s *core) openRotation(
 		Blind:   func() []string { return d.Agents().NotEnforcing(time.Now()) },
 		Refuses: admin.RefusesMigration(c.aliases, c.federation.Domains()), Log: s.log, Logger: s.logger,
 		Metrics: s.registry, ReissueTime: d.ReissueTime, CheckFormat: s.board.CheckFormat,
+		KeyType: c.keys.Type(), Verifiers: d.Consumers().Verifiers,
 		Parent: s.parent.forRotations(), Replacement: c.replacement,
 	})
 	s.add(m)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/board"
@@ -51,6 +52,10 @@ type Config struct {
 	Parent Parent
 	// Replacement is the root rotation that the config asks for; may be nil.
 	Replacement *Replacement
+	// KeyType is that of generated roots, for plans.
+	KeyType ca.KeyType
+	// Verifiers counts this replica's consumers by program, more recently than its status record. May be nil.
+	Verifiers func(time.Time) []board.VerifierCount
 	// Blind describes consumers that cannot enforce CRLs, for plans; may be nil.
 	Blind   func() []string
 	Log     *audit.Log
@@ -93,6 +98,7 @@ func New(c Config) *Manager {
 	}
 	m.logged.init(c.Authority.Document(), c.Domain)
 	c.Authority.Staged()
+	c.Authority.Vet(m.vetIssuer)
 	return m
 }
 

@@ -23,7 +23,7 @@ type Use struct {
 
 // requestOf reconstructs the request that started a rotation.
 func requestOf(r *document.Rotation) Asked {
-	q := Asked{Kind: r.Kind, Reason: r.Reason}
+	q := Asked{Kind: r.Kind, Reason: r.Reason, Partial: r.Partial}
 	if m := r.Migration; m != nil {
 		to, err := trust.ParseDomain(m.To)
 		if err == nil {
@@ -102,6 +102,16 @@ func migrationPhases(all []PlannedPhase, from trust.Domain, t *stages.Target) []
 	}
 	at := slices.IndexFunc(all, func(p PlannedPhase) bool { return p.Phase == document.PhaseActivate })
 	return slices.Insert(all, at, issue)
+}
+
+// partialPhases adds the phase issue to the planned phases of a root rotation.
+func partialPhases(all []PlannedPhase) []PlannedPhase {
+	at := slices.IndexFunc(all, func(p PlannedPhase) bool { return p.Phase == document.PhaseActivate })
+	return slices.Insert(slices.Clone(all), at, PlannedPhase{
+		Phase:    document.PhaseIssue,
+		Does:     "the new issuer signs for the identities that you select, and the old one for the rest",
+		WaitsFor: []string{"you to move all identities with `chancery rotate issue --share 100`"},
+	})
 }
 
 // migrationNotes returns what an admin must know or change before a migration.

@@ -42,6 +42,9 @@ func (m *Manager) Plan(q Asked) (Plan, error) {
 	if err == nil && q.Migrate != nil {
 		err = m.checkMigration(doc, q.Migrate)
 	}
+	if err == nil && q.Partial != nil {
+		err = new(document.Rotation).SetPortion(*q.Partial)
+	}
 	if err == nil {
 		err = m.planNewRoot(&p, doc, q, now)
 	}
@@ -50,6 +53,7 @@ func (m *Manager) Plan(q Asked) (Plan, error) {
 	}
 	extendPhase(p.Phases, document.PhaseDistribute, now, m.lostUntil())
 	extendPhase(p.Phases, document.PhaseDistribute, now, stages.StragglersUntil(doc, m.evidence(), now))
+	m.planAlgorithms(&p, doc, q, now)
 	p.Notes = append(m.planNotes(doc, q, now), p.Notes...)
 	return p, nil
 }
@@ -109,6 +113,8 @@ func (m *Manager) outline(doc *document.Document, q Asked, now time.Time) (Plan,
 		p.Phases = m.rootPhases(reason, now)
 		if q.Migrate != nil {
 			p.Phases = migrationPhases(p.Phases, doc.Present(c.Domain), q.Migrate)
+		} else if q.Partial != nil {
+			p.Phases = partialPhases(p.Phases)
 		}
 	} else {
 		p.Phases = m.issuerPhases(reason, now)

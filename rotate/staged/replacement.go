@@ -21,7 +21,8 @@ type Replacement struct {
 	Root     string // ID or fingerprint of the root to replace
 	With     string // see ParseNewRoot
 	Reason   document.Reason
-	Migrate  *stages.Target // nil unless it is a migration
+	Migrate  *stages.Target    // nil unless it is a migration
+	Partial  *document.Portion // nil unless it is a root rotation with a share
 	Deadline time.Duration
 	Paused   bool
 	Rollback bool
@@ -120,7 +121,7 @@ func (m *Manager) startReplacement(ctx context.Context, p *Replacement) error {
 	}
 	return m.start(ctx, change, stages.Request{
 		ID: p.id(), Kind: document.KindRoot, Reason: p.Reason, Actor: document.ActorConfig, Migrate: p.Migrate,
-		Deadline: p.Deadline, Root: root,
+		Deadline: p.Deadline, Root: root, Partial: p.Partial,
 	}, m.checkDeadlineFormat)
 }
 
@@ -141,20 +142,33 @@ func (m *Manager) steerReplacement(ctx context.Context, p *Replacement) error {
 	case p.Deadline > 0 && r.Deadline.IsZero():
 		c.What, c.Deadline = "deadline", p.Deadline
 	case p.widens(r):
-		c.What, c.Share, c.Namespaces = "issue", new(max(p.Migrate.Share, r.Migration.Share)), p.Migrate.Namespaces
+		has, _ := r.Portion()
+		c.What, c.Share, c.Namespaces = "issue", new(max(p.portion().Share, has.Share)), p.portion().Namespaces
 	default:
 		return nil
 	}
 	return m.Change(ctx, document.ActorConfig, c)
 }
 
-// widens reports whether the config moves identities that the migration does not move yet.
+// portion returns the identities that the config moves.
+func (p *Replacement) portion() document.Portion {
+	switch {
+	case p.Migrate != nil:
+		return document.Portion{Share: p.Migrate.Share, Namespaces: p.Migrate.Namespaces}
+	case p.Partial != nil:
+		return *p.Partial
+	}
+	return document.Portion{Share: stages.All}
+}
+
+// widens reports whether the config moves identities that the rotation does not move yet.
 func (p *Replacement) widens(r *document.Rotation) bool {
-	if p.Migrate == nil || r.Migration == nil || r.Back || r.Migration.Share >= stages.All {
+	has, shared := r.Portion()
+	if !shared || r.Back || has.Share >= stages.All {
 		return false
 	}
-	unmoved := func(namespace string) bool { return !slices.Contains(r.Migration.Namespaces, namespace) }
-	return p.Migrate.Share > r.Migration.Share || slices.ContainsFunc(p.Migrate.Namespaces, unmoved)
+	unmoved := func(namespace string) bool { return !slices.Contains(has.Namespaces, namespace) }
+	return p.portion().Share > has.Share || slices.ContainsFunc(p.portion().Namespaces, unmoved)
 }
 
 // ReplacementError returns why the configured replacement is not applied, or nil.

@@ -23,6 +23,7 @@ type Asked struct {
 	Migrate  *stages.Target // if set, the target of a migration; Kind must be KindRoot
 	Deadline time.Duration  // see stages.Request
 	NewRoot  NewRoot
+	Partial  *document.Portion // see stages.Request
 }
 
 // Start starts a rotation at an admin's request. It can be called on any replica.
@@ -37,6 +38,7 @@ func (m *Manager) Start(ctx context.Context, actor string, q Asked) error {
 	}
 	return m.start(ctx, m.config.Authority.Change, stages.Request{
 		Kind: q.Kind, Reason: q.Reason, Actor: actor, Migrate: q.Migrate, Deadline: q.Deadline, Root: root,
+		Partial: q.Partial,
 	}, m.checkDeadlineFormat)
 }
 
@@ -68,6 +70,9 @@ func (m *Manager) start(
 		q.ID = hex.EncodeToString(id[:])
 	}
 	do := func(d *document.Document) error {
+		if q.Partial != nil {
+			d.PermitFormat(document.SuccessorFormat, "a root rotation with a share")
+		}
 		if err := stages.Start(d, c.Domain, q, now); err != nil || also == nil {
 			return err
 		}
@@ -92,6 +97,9 @@ func (m *Manager) start(
 			return err
 		}
 		detail = "trust migrate start: " + stages.Told(trial.Rotating(c.Domain))
+	}
+	if q.Partial != nil {
+		detail = "rotate start: " + stages.Told(trial.Rotating(c.Domain)) + ", reason " + string(q.Reason)
 	}
 	if q.Root != nil {
 		detail += fmt.Sprintf(", to root %s (%s)", pki.ID(q.Root), pki.Fingerprint(q.Root))
@@ -122,7 +130,7 @@ func (m *Manager) checkSupported(q Asked) error {
 
 // Change is an admin command for the rotation in progress.
 type Change struct {
-	What     string        // pause, resume, abort, rollback, override, retire, deadline, or a migration's issue
+	What     string        // pause, resume, abort, rollback, override, retire, deadline, or issue
 	Gate     string        // for override
 	Because  string        // for override and retire
 	Rotation string        // the rotation's ID; empty for whichever is in progress

@@ -40,6 +40,9 @@ func (m *Manager) Status() Status {
 	if out.Rotation != nil {
 		e := m.currentEvidence(out.Rotation, now)
 		out.Gates, out.RemovedBy = stages.Gates(doc, m.config.Domain, e, now), stages.RemovedBy(out.Rotation, e, now)
+		if stages.HoldsDeadline(out.Gates) {
+			out.RemovedBy = time.Time{}
+		}
 		if out.Rotation.Migration != nil {
 			out.Former = m.formerDomainUses(doc, now)
 		}

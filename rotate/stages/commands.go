@@ -22,6 +22,8 @@ type Request struct {
 	ID     string // 8 random bytes in hex, chosen by the caller
 	// Migrate, if set, puts the successor in another trust domain. Kind must then be KindRoot, and Reason ReasonAsked.
 	Migrate *Target
+	// Partial, if set, makes a root rotation begin with these identities.
+	Partial *document.Portion
 	// Deadline is how long a rotation for a compromised key waits for lagging consumers; 0 for no limit.
 	Deadline time.Duration
 	// Root is the new root if its key is elsewhere. If it is nil, the server generates one.
@@ -59,7 +61,11 @@ func Start(d *document.Document, td trust.Domain, q Request, now time.Time) erro
 	}
 	switch p := d.Prepared(td); {
 	case takesOver && hasSigned(s.Rotation):
-		return escalate(s, q, now)
+		err := escalate(s, q, now)
+		if err == nil && s.Rotation.Phase == document.PhaseIssue { // a tainted issuer keeps no share
+			newView(d, td, Evidence{}, now).activate(s)
+		}
+		return err
 	case compromised:
 	case s.Rotation != nil && !takesOver:
 		return inProgressError(s.Rotation)
@@ -97,6 +103,11 @@ func begin(d *document.Document, td trust.Domain, q Request, now time.Time) (err
 	}
 	if q.Migrate != nil {
 		if r.Migration, err = newMigration(d, td, *q.Migrate); err != nil {
+			return err
+		}
+	}
+	if p := q.Partial; p != nil {
+		if err := widen(r, p.Share, p.Namespaces); err != nil {
 			return err
 		}
 	}
@@ -140,6 +151,9 @@ func (q Request) check() error {
 		return errors.New(
 			"a migration must be a root rotation requested by an admin; replace a compromised key in a separate " +
 				"rotation")
+	case q.Partial != nil && (q.Kind != document.KindRoot || q.Migrate != nil ||
+		q.Reason == document.ReasonCompromised):
+		return errors.New("a share or namespaces apply only to a rotation of the root, and not to a compromised key")
 	case q.Deadline != 0:
 		if err := CheckDeadline(q.Reason, q.Deadline); err != nil {
 			return err

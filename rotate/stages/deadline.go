@@ -79,7 +79,7 @@ func gracePeriod(p document.Phase, e Evidence) time.Duration {
 
 // limitByDeadline lowers a gate's Until to the time at which the deadline skips the gate.
 func (v *view) limitByDeadline(g *Gate) {
-	if v.r.Deadline.IsZero() || v.r.Paused != nil || g.Passed || g.Name == GateSuccessor {
+	if v.r.Deadline.IsZero() || v.r.Paused != nil || g.Passed || g.Name == GateSuccessor || g.rejected {
 		return
 	}
 	if end := later(v.r.Deadline, v.graceEnd()); g.Until.IsZero() || end.Before(g.Until) {
@@ -90,7 +90,7 @@ func (v *view) limitByDeadline(g *Gate) {
 // overdue reports whether the deadline finishes the phase now. It never does without a usable successor. Lagging
 // replicas and connected consumers first get the phase's grace period.
 func (v *view) overdue(gates []Gate) bool {
-	if v.r.Deadline.IsZero() || v.now.Before(v.r.Deadline) ||
+	if v.r.Deadline.IsZero() || v.now.Before(v.r.Deadline) || HoldsDeadline(gates) ||
 		slices.ContainsFunc(gates, func(g Gate) bool { return g.Name == GateSuccessor }) {
 		return false
 	}

@@ -17,7 +17,7 @@
 //
 //	prepare     the successor is created, or only its root is added if that is external
 //	distribute  both are trusted, and the predecessor signs
-//	issue       only in a migration: each trust domain signs for its share of the identities
+//	issue       only in a migration or a partial rotation: each side signs for its share of the identities
 //	activate    the replicas switch to the successor
 //	reissue     the predecessor's leaves are replaced
 //	retire      the old root is removed; an issuer rotation skips this
@@ -51,6 +51,10 @@
 //	restarts    Linkerd proxies: their pods started with the new root (Evidence.Holders)
 //	issuers     workloads of downstream servers: their issuers under the old root, listed in the document, have expired
 //	spire       SPIRE's workloads: its bundle, as recorded in the document, has had the new root for long enough
+//
+// Having a root is not enough if it brings new algorithms or constraints. The gate verifiers then compares the programs
+// that the records count with the table in internal/pki/verifiers. This evidence does not cover consumers that arrive
+// later, so the gate also keeps the old root in reissue, when a rollback is still possible.
 //
 // # Expire before removing
 //

@@ -73,7 +73,7 @@ func (w *world) key(s *state, buf []byte) []byte {
 					continue
 				}
 				k.bool(e.noKin, e.seen != 0 && e.seen == version(v.doc), e.confirmed != 0 && e.confirmed == version(v.doc), e.version >= k.base, w.rules.settles && e.confirmed != 0)
-				k.byte(byte(e.gen), byte(e.lastGen))
+				k.byte(byte(e.gen), byte(e.lastGen), byte(len(e.program)))
 				k.minute(e.held[0], 0)
 				k.minute(e.held[1], 0)
 				k.minute(e.until, 0)
@@ -87,7 +87,7 @@ func (w *world) key(s *state, buf []byte) []byte {
 	}
 	for x := range s.con {
 		if c := &s.con[x]; w.consumer[x] {
-			k.bool(c.noKin, c.deleted, c.terminated)
+			k.bool(c.unfit, c.noKin, c.deleted, c.terminated)
 			k.byte(c.trust, byte(c.gen), byte(c.leaf), c.incarnation, byte(c.known))
 			k.minute(c.until, 0)
 			k.minute(c.unknown, 0)
@@ -110,7 +110,7 @@ func (k *key) document(d *document.Document, stored, times bool) {
 		return
 	}
 	k.byte(r.Phase[0], r.Phase[2], byte(r.Generation))
-	if m := r.Migration; m != nil {
+	if m, has := r.Portion(); has {
 		k.byte(byte(m.Share))
 		for _, ns := range m.Namespaces {
 			k.byte(ns[0])
@@ -138,6 +138,7 @@ func (k *key) note(n *board.Note, ahead bool) {
 	}
 	k.bool(n.Acknowledged >= k.base)
 	k.goal(n.Evidence.Goal)
+	k.byte(byte(len(n.Evidence.Verifiers)))
 	if ahead {
 		k.time(n.Evidence.Ahead, 1)
 	}
@@ -370,11 +371,12 @@ func (w *world) healthyMinute(s state) state {
 	if r := s.dom().Rotation; r != nil && r.Paused != nil {
 		_ = w.runCommand(&s, "resume")
 	}
-	if r := s.dom().Rotation; r != nil && r.Migration != nil {
+	if r := s.dom().Rotation; r != nil && (r.Migration != nil || r.Partial != nil) {
 		_ = w.runCommand(&s, "issue 100")
 	}
 	for _, n := range consumerNames {
 		act(n + " is updated")
+		act(n + " is upgraded")
 	}
 	act("b wakes")
 	act("b registers")

@@ -45,6 +45,7 @@ type Gate struct {
 	Waiting    []string  // what is missing and why; a last line counts what is not listed
 	Until      time.Time // when it passes at the latest if nothing changes; zero if unknown
 	omitted    int       // lines that were left out of Waiting
+	rejected   bool      // see HoldsDeadline
 }
 
 // Gates returns the gates of the current phase of a trust domain's rotation, or nil if none is in progress.
@@ -64,9 +65,9 @@ func (v *view) gates() []Gate {
 		all = []Gate{v.successor()}
 	case document.PhaseDistribute:
 		all = []Gate{v.successor(), v.replicas(), v.restarts(), v.consumers(), v.readers(), v.stragglers(), v.issuers(),
-			v.spireHasRoot()}
+			v.spireHasRoot(), v.verifiers()}
 	case document.PhaseIssue:
-		all = []Gate{v.successor(), v.share()}
+		all = []Gate{v.successor(), v.share(), v.verifiers()}
 		if v.goal.PinnedOnly {
 			all = append(all, v.restarts(), v.consumers())
 		}
@@ -74,7 +75,7 @@ func (v *view) gates() []Gate {
 		all = []Gate{v.successor(), v.replicas()}
 	case document.PhaseReissue:
 		all = []Gate{v.successor(), v.restarts(), v.consumers(), v.stragglers(), v.wait(), v.files(), v.issuers(),
-			v.spireLeftRoot()}
+			v.spireLeftRoot(), v.verifiers()}
 	case document.PhaseRetire:
 		all = []Gate{v.replicas(), v.restarts(), v.consumers(), v.stragglers()}
 	default: // written by a newer version: never advance
@@ -514,6 +515,7 @@ func (v *view) issuers() Gate {
 func Risk(p document.Phase, gate string) string {
 	retire := "some consumers keep trusting the old root; clients that cannot renew stay locked out, and are no " +
 		"longer reported"
+	unfit := "consumers that cannot verify the new chain reject every peer that presents it"
 	restart := "Linkerd proxies without the new root cannot renew, and reject peers under it"
 	return map[document.Phase]map[string]string{
 		document.PhaseDistribute: {
@@ -525,10 +527,12 @@ func Risk(p document.Phase, gate string) string {
 			GateIssuers:    "workloads of downstream servers reject certificates under the new root until they trust it",
 			GateSPIRE:      "SPIRE's workloads reject certificates under the new root",
 			GateRestarts:   restart,
+			GateVerifiers:  unfit,
 		},
 		document.PhaseIssue: {
 			GateConsumers: "clients that ask for the old trust domain by name, such as ztunnel, cannot renew and lose all traffic",
 			GateRestarts:  restart,
+			GateVerifiers: unfit,
 		},
 		document.PhaseActivate: {GateReplicas: "lagging servers keep signing with the old issuer; those certificates are rejected once it is retired"},
 		document.PhaseReissue: {
@@ -537,6 +541,7 @@ func Risk(p document.Phase, gate string) string {
 			GateIssuers:    "all peers reject the certificates of downstream servers until those have a new issuer",
 			GateSPIRE:      "peers reject the certificates that SPIRE signs under the old root",
 			GateRestarts:   restart,
+			GateVerifiers:  unfit,
 		},
 		document.PhaseRetire: {
 			GateReplicas: retire, GateConsumers: retire, GateStragglers: retire,

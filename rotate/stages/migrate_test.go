@@ -101,10 +101,10 @@ func TestPresents(t *testing.T) {
 // The error says that all identities have moved, instead of giving an empty range of shares.
 func TestFullShareCannotShrink(t *testing.T) {
 	m := &document.Migration{From: "old.example", To: "new.example", Share: All}
-	if _, err := widen(m, 10, nil); err == nil || !strings.Contains(err.Error(), "all identities already get new.example") {
+	if err := widen(&document.Rotation{Migration: m}, 10, nil); err == nil || !strings.Contains(err.Error(), "all identities already get new.example") {
 		t.Error(err)
 	}
-	if _, err := widen(m, All, nil); err != nil {
+	if err := widen(&document.Rotation{Migration: m}, All, nil); err != nil {
 		t.Error(err)
 	}
 }

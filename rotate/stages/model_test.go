@@ -33,8 +33,12 @@ func worlds() (small, large []*world) {
 		{name: "a migration, an agent", start: []string{"migrate 0"}, consumer: onlyE, home: only2, commands: []string{"issue e", "issue 100"}, maxCommands: 1},
 		{name: "a migration, an agent without migration support", start: []string{"migrate 100"}, consumer: onlyE, home: only2, noKin: onlyE},
 		{name: "a migration that is rolled back", start: []string{"migrate 0"}, consumer: onlyC, home: only2, commands: []string{"issue c", "issue 100", "rollback", "abort"}, maxCommands: 2},
+		{name: "a proxy that rejects the new root", start: root(), consumer: onlyE, home: only2, unfit: onlyE},
+		{name: "a partial rotation", start: []string{"root from x"}, consumer: onlyC, home: only2, commands: []string{"issue c", "issue 100", "rollback", "abort"}, maxCommands: 2},
 	}
 	return small, []*world{
+		{name: "a proxy that rejects the new root, two servers", start: root(), consumer: onlyE, unfit: onlyE},
+		{name: "a proxy that rejects the new root, a crash", start: root(), consumer: onlyE, unfit: onlyE, faults: 1, kinds: "die"},
 		{name: "a client, a reader", start: root(), consumer: onlyC, reader: true},
 		{name: "a compromised root, commands", start: []string{"root compromised"}, consumer: onlyC, commands: adminCommands, maxCommands: 2},
 		{name: "commands", start: root(), consumer: onlyC, commands: adminCommands, maxCommands: 2},

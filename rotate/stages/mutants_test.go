@@ -310,7 +310,7 @@ func migrationMutants() []mutant {
 // The exploration must catch every mutant, by a violated invariant or a lack of progress. It prints the shortest
 // history.
 func TestMutants(t *testing.T) {
-	all, caught := mutants(), 0
+	all, caught := append(mutants(), verifierMutants()...), 0
 	if testing.Short() { // worlds without faults are small
 		all = slices.DeleteFunc(all, func(m mutant) bool { return m.world.faults > 0 })
 	}

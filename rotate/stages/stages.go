@@ -229,7 +229,10 @@ func (v *view) nextPhase(next *document.Document, s *document.DomainState) Actio
 		if m := r.Migration; m != nil {
 			v.beginPhase(r, document.PhaseIssue)
 			return v.event("all consumers trust both domains; issuer %s now signs for %s of %s",
-				r.ToIssuer, describeShare(m), m.To)
+				r.ToIssuer, describeShare(r), m.To)
+		} else if r.Partial != nil {
+			v.beginPhase(r, document.PhaseIssue)
+			return v.event("all consumers trust both roots; issuer %s now signs for %s", r.ToIssuer, describeShare(r))
 		}
 		return v.activate(s)
 	case document.PhaseIssue:

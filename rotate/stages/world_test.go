@@ -69,6 +69,7 @@ type world struct {
 	lag         bool               // server a may lag too; otherwise it reads and writes immediately
 	life        int16              // leaf lifetime in minutes; 0 means 1
 	noKin       [numConsumers]bool // agents without migration support until they are updated
+	unfit       [numConsumers]bool // agents whose proxies cannot verify the new root until they are upgraded
 	rules       rules
 }
 
@@ -82,6 +83,7 @@ type entry struct {
 	seen         uint64 // phase of the last response, if another server had listed it in that phase; else 0
 	confirmed    uint64 // the value of seen for the last response that a call confirmed
 	noKin        bool   // it has no migration support
+	program      string // as it last reported; empty before its first report
 }
 
 type server struct {
@@ -101,6 +103,7 @@ type consumer struct {
 	unknown             int16 // after losing its table, until when its earlier consumers are unknown
 	known               int16 // the generation that its agent remembers, or 0
 	noKin               bool  // its agent has no migration support
+	unfit               bool  // see world
 	deleted, terminated bool  // of its pod; a pod that is only deleted keeps using its leaf
 }
 
@@ -161,6 +164,8 @@ func (w *world) first() state {
 		e := &s.srv[w.servedBy(x)].entries[x][0]
 		*e = entry{known: true, gen: 1, lastGen: 1, until: leafLife, version: 10, noKin: w.noKin[x]}
 		e.held[0] = leafLife
+		s.con[x].unfit = w.unfit[x]
+		e.program = w.programOf(&s, x)
 	}
 	for i := range s.srv {
 		w.writeNote(&s, i)
@@ -265,6 +270,7 @@ func (w *world) writeNote(s *state, i int) {
 			}
 		}
 	}
+	w.countPrograms(s, i, n)
 	if v.lost > 0 && v.lost >= s.now && !goal.IsZero() {
 		n.Evidence.Lost = at(v.lost)
 	}
@@ -400,6 +406,7 @@ func (w *world) leaderStep(s *state) error {
 			if a.Make != nil {
 				next = next.Clone()
 				addSuccessor(next, *a.Make)
+				w.constrainRoot(next)
 				next, _ = Next(next, td, e, now)
 			}
 		}
@@ -537,6 +544,9 @@ func (s *state) begin(what string) error {
 		}
 		return s.change(func(d *document.Document) error { return Start(d, td, q, at(s.now)) })
 	}
+	if who, is := strings.CutPrefix(what, "root from "); is {
+		q.Partial, what = &document.Portion{Namespaces: []string{who}}, "root"
+	}
 	kind, compromised := strings.CutSuffix(what, " compromised")
 	if compromised {
 		q.Reason = document.ReasonCompromised
@@ -667,7 +677,8 @@ func (w *world) publishRecords(s *state) {
 
 func equalNotes(a, b *board.Note) bool {
 	return a != nil && a.Acknowledged == b.Acknowledged && a.Evidence.Goal.Equal(b.Evidence.Goal) && a.Evidence.Ahead.Equal(b.Evidence.Ahead) && a.Evidence.Lost.Equal(b.Evidence.Lost) &&
-		slices.Equal(a.Evidence.Behind, b.Evidence.Behind) && slices.Equal(a.Evidence.Settled, b.Evidence.Settled)
+		slices.Equal(a.Evidence.Behind, b.Evidence.Behind) && slices.Equal(a.Evidence.Settled, b.Evidence.Settled) &&
+		a.Evidence.SameVerifiers(&b.Evidence)
 }
 
 func (s *state) forget(i int) bool {
@@ -730,7 +741,10 @@ func (w *world) consumerSteps(s *state, x int, do func(string, func(*state) bool
 				return true
 			})
 		}
-		do(name+" reports "+serverNames[i], func(n *state) bool { return n.report(x, i) })
+		do(name+" reports "+serverNames[i], func(n *state) bool { return n.report(x, i, w.programOf(n, x)) })
+	}
+	if s.con[x].unfit {
+		do(name+" is upgraded", func(n *state) bool { n.con[x].unfit = false; return true })
 	}
 	if s.con[x].noKin {
 		do(name+" is updated", func(n *state) bool { // its agent requests the roots again
@@ -766,13 +780,13 @@ func (w *world) podSteps(s *state, x int, do func(string, func(*state) bool)) {
 }
 
 // report delivers an agent's state to a server, and returns whether that changed anything.
-func (s *state) report(x, i int) bool {
+func (s *state) report(x, i int, program string) bool {
 	c, before := &s.con[x], s.srv[i].entries[x][s.con[x].incarnation]
 	e := &s.srv[i].entries[x][c.incarnation]
 	if !s.live(x) {
 		return false
 	}
-	*e = entry{known: true, gen: c.known, until: c.until, version: s.srv[i].doc.Version, noKin: c.noKin}
+	*e = entry{known: true, gen: c.known, until: c.until, version: s.srv[i].doc.Version, noKin: c.noKin, program: program}
 	if c.unknown >= s.now {
 		e.gen = 0
 	}
@@ -816,7 +830,7 @@ func (w *world) check(s *state) {
 			s.violation = w.rejection(s, x, "who has the newest roots")
 		}
 		for y := range s.con {
-			if s.live(y) && s.con[y].trust&(1<<s.con[x].leaf) == 0 {
+			if s.live(y) && (s.con[y].trust&(1<<s.con[x].leaf) == 0 || s.con[y].unfit && s.con[x].leaf == 1) {
 				s.violation = w.rejection(s, x, consumerNames[y])
 			}
 		}
@@ -830,6 +844,9 @@ func (w *world) check(s *state) {
 // removed, and all identities move only when an admin says so.
 func wrongDomain(d *document.DomainState, signs *document.Authority) string {
 	r := d.Rotation
+	if r != nil && r.Partial != nil && !r.Back && signs.ID == r.ToIssuer && r.Partial.Share < All {
+		return "everybody gets certificates under the new root, and no admin said so"
+	}
 	if r != nil && r.Migration != nil && !r.Back && signs.ID == r.ToIssuer && r.Migration.Share < All {
 		return "everybody gets certificates of the new domain, and no admin said so"
 	}

@@ -37,6 +37,7 @@ type Detail struct {
 	Issuers    [][]byte // of the SVIDs that it may present
 	Connected  bool
 	Why        string // set if it is lagging or disconnected
+	Verifier   string // its program; empty if that is unknown
 }
 
 // Held is an issuer whose SVIDs consumers may still present.
@@ -75,7 +76,9 @@ func (t *Table) State(newest uint64) State {
 		if until.After(s.Until) {
 			s.Until = until
 		}
-		d := Detail{Name: c.name(), Pod: c.Pod, Generation: generation, Connected: len(c.streams) > 0}
+		d := Detail{
+			Name: c.name(), Pod: c.Pod, Generation: generation, Connected: len(c.streams) > 0, Verifier: c.verifier,
+		}
 		for _, key := range slices.Sorted(maps.Keys(issuers)) {
 			addHolders(held, key, issuers[key], n, c.Pod)
 			d.Issuers = append(d.Issuers, []byte(key))

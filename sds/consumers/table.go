@@ -113,6 +113,8 @@ type consumer struct {
 	streams map[*Stream]struct{}
 	joined  time.Time // when its first stream opened
 
+	verifier string // see SetVerifier
+
 	replaced time.Time // when another writer last wrote its directory; see Wrote
 }
 

@@ -96,7 +96,7 @@ func Command(dev string) *cobra.Command {
 	}
 	ask := func() *Asker { return NewAsker("rotate", dev) }
 	cmd.AddCommand(planCommand(ask()), startCommand(ask()), statusCommand(ask()), OverrideCommand(ask()),
-		deadlineCommand(ask()), retireCommand(ask()))
+		deadlineCommand(ask()), retireCommand(ask()), IssueCommand(ask(), "rotation", "the new root"))
 	for _, c := range changes {
 		cmd.AddCommand(ChangeCommand(ask(), c.name, c.short, c.long))
 	}
@@ -108,6 +108,7 @@ type rotationFlags struct {
 	root, issuer, now bool
 	reason, deadline  string
 	newRoot           NewRootFlag
+	first             ShareFlags
 }
 
 func (w *rotationFlags) add(cmd *cobra.Command) {
@@ -120,6 +121,8 @@ func (w *rotationFlags) add(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&w.deadline, "deadline", "",
 		"with --reason compromised: proceed without lagging consumers after this long, such as 2m")
 	w.newRoot.Add(cmd)
+	w.first.Add(cmd, "with --root: percentage of identities to move at first, by a hash of their paths (default: 100; "+
+		"with --namespace: 0)")
 }
 
 // request validates the flags and returns their request.
@@ -139,10 +142,10 @@ func (w *rotationFlags) request() (*chanceryv1.StartRotationRequest, error) {
 	if err := w.newRoot.Fill(q); err != nil {
 		return nil, err
 	}
-	if w.deadline == "" {
-		return q, nil
-	}
 	var err error
+	if q.Share, q.Namespaces, err = w.first.Fields(); err != nil || w.deadline == "" {
+		return q, err
+	}
 	q.Deadline, err = parseDeadline(document.Reason(q.Reason), w.deadline)
 	return q, err
 }

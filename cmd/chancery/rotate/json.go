@@ -20,6 +20,7 @@ type statusJSON struct {
 	Past        []rotationJSON `json:"past"`
 	Former      []useJSON      `json:"former,omitempty"`
 	Lagging     *laggingJSON   `json:"lagging,omitempty"`
+	Unverified  *laggingJSON   `json:"unverified,omitempty"`
 }
 
 // useJSON is a remaining use of a migration's old trust domain.
@@ -130,7 +131,7 @@ func rotationOf(x *chanceryv1.Rotation) rotationJSON {
 		Outcome:  x.GetOutcome(),
 		Deadline: timeOf(x.GetDeadline()), TrustedUntil: timeOf(x.GetTrustedUntil()),
 	}
-	if x.GetToDomain() != "" {
+	if x.GetToDomain() != "" || x.GetPartial() {
 		r.FromDomain, r.ToDomain, r.Share, r.Namespaces = x.GetFromDomain(), x.GetToDomain(), new(x.GetShare()),
 			x.GetNamespaces()
 	}

@@ -10,7 +10,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/chancery-project/chancery/api/chanceryv1"
 	adminclient "github.com/chancery-project/chancery/internal/admin/client"
 	"github.com/chancery-project/chancery/internal/api/inspectionv1"
 	"github.com/chancery-project/chancery/rotate/stages"
@@ -22,7 +21,7 @@ const (
 	laggingTimeout = 10 * time.Second
 )
 
-// laggingJSON lists the consumers that the gate consumers waits for.
+// laggingJSON lists the consumers that the gate consumers or verifiers waits for.
 type laggingJSON struct {
 	Consumers []laggardJSON `json:"consumers"`
 	// Unlisted counts the lagging agents, clients and consumers that the responses may not describe.
@@ -68,24 +67,29 @@ func (c *Asker) fullStatus(ctx context.Context) (statusJSON, error) {
 		return statusJSON{}, err
 	}
 	s, gates := statusOf(resp), resp.GetRotation().GetGates()
-	i := slices.IndexFunc(gates, func(g *chanceryv1.Gate) bool { return g.GetName() == stages.GateConsumers })
-	if i < 0 || gates[i].GetPassed() {
-		return s, nil
-	}
-	address, err := c.server.Path(ctx)
-	if err != nil {
-		return s, err
-	}
-	answers, err := askLagging(ctx, address)
-	s.Lagging = mergeLagging(answers, gates[i].GetWant()-min(gates[i].GetHave(), gates[i].GetWant()))
-	if err != nil {
-		s.Lagging.Errors = strings.Split(err.Error(), "\n")
+	for _, g := range gates {
+		verifiers := g.GetName() == stages.GateVerifiers
+		if g.GetPassed() || !verifiers && g.GetName() != stages.GateConsumers {
+			continue
+		}
+		address, err := c.server.Path(ctx)
+		if err != nil {
+			return s, err
+		}
+		answers, err := askLagging(ctx, address, verifiers)
+		list, counted := &s.Lagging, g.GetWant()-min(g.GetHave(), g.GetWant())
+		if verifiers { // this gate counts processes, not agents
+			list, counted = &s.Unverified, 0
+		}
+		if *list = mergeLagging(answers, counted); err != nil {
+			(*list).Errors = strings.Split(err.Error(), "\n")
+		}
 	}
 	return s, nil
 }
 
 // askLagging returns the answers of the replicas that gave one, and an error for the others.
-func askLagging(ctx context.Context, address string) ([]*inspectionv1.ListLaggingResponse, error) {
+func askLagging(ctx context.Context, address string, verifiers bool) ([]*inspectionv1.ListLaggingResponse, error) {
 	dialing, cancel := context.WithTimeout(ctx, laggingTimeout)
 	defer cancel()
 	conns, dialErr := adminclient.DialAll(dialing, address)
@@ -97,9 +101,11 @@ func askLagging(ctx context.Context, address string) ([]*inspectionv1.ListLaggin
 		wg.Go(func() {
 			defer conn.Close()
 			answers[i], errs[i] = inspectionv1.NewInspectionClient(conn).ListLagging(ctx,
-				&inspectionv1.ListLaggingRequest{Limit: maxLagging})
+				&inspectionv1.ListLaggingRequest{Limit: maxLagging, Verifiers: verifiers})
 			if errs[i] != nil {
 				errs[i] = fmt.Errorf("%s: %w", conn.Name, adminclient.Explain(address, errs[i]))
+			} else if answers[i].GetVerifiers() != verifiers {
+				answers[i], errs[i] = nil, fmt.Errorf("%s: its version does not report programs", conn.Name)
 			}
 		})
 	}
@@ -168,6 +174,15 @@ func moreInformative(a, b *inspectionv1.Laggard) bool {
 
 // waitsFor returns one line for each thing that a gate waits for.
 func waitsFor(s *statusJSON, g *gateJSON) (all []string) {
+	// The gate's own lines name a few consumers of each program, and count the others.
+	if g.Name == stages.GateVerifiers && s.Unverified != nil &&
+		strings.Contains(strings.Join(g.Waiting, ""), ", such as ") {
+		all = slices.Clone(g.Waiting)
+		for _, l := range s.Unverified.Consumers {
+			all = append(all, l.String())
+		}
+		return all
+	}
 	lagging := s.Lagging
 	if lagging == nil || g.Name != stages.GateConsumers {
 		return g.Waiting

@@ -30,10 +30,10 @@ func OverrideCommand(c *Asker) *cobra.Command {
 			}
 			return cli.OneArg(cmd, args)
 		},
-		Long: "Passes a gate of the current phase: replicas, restarts, consumers, readers, stragglers, issuers or\n" +
-			"spire, as `chancery " + c.name + " status` shows them. Lagging consumers may reject peers, or be\n" +
-			"rejected. It applies to this phase only, and is recorded with its reason in the audit log and the\n" +
-			"authority document.\n" +
+		Long: "Passes a gate of the current phase: replicas, restarts, consumers, readers, stragglers, issuers,\n" +
+			"spire or verifiers, as `chancery " + c.name + " status` shows them. Lagging consumers may reject\n" +
+			"peers, or be rejected. It applies to this phase only, and is recorded with its reason in the\n" +
+			"audit log and the authority document.\n" +
 			"With --dry-run it names who would break, for GATE or for every waiting gate, and changes nothing.",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if dryRun {

@@ -71,8 +71,9 @@ func printPlan(out io.Writer, format, flags string, q *chanceryv1.StartRotationR
 
 // startLine returns the command line that starts the requested rotation.
 func startLine(q *chanceryv1.StartRotationRequest) string {
+	line := migrate + " start --to " + q.GetToDomain()
 	if q.GetToDomain() == "" {
-		line := "chancery rotate start --" + q.GetKind()
+		line = "chancery rotate start --" + q.GetKind()
 		if q.GetReason() == "now" {
 			line += " --now"
 		} else if q.GetReason() != "" {
@@ -81,9 +82,7 @@ func startLine(q *chanceryv1.StartRotationRequest) string {
 		if q.GetDeadline() != nil {
 			line += " --deadline " + human.FlagValue(q.GetDeadline().AsDuration())
 		}
-		return line
 	}
-	line := migrate + " start --to " + q.GetToDomain()
 	if q.Share != nil {
 		line += fmt.Sprintf(" --share %d", q.GetShare())
 	}
@@ -188,7 +187,7 @@ func startedBy(x *rotationJSON) string {
 	return "started by " + x.Actor
 }
 
-// migrate is the command for migrations, and phaseIssue the phase that only they have.
+// migrate is the command for migrations, and phaseIssue the phase in which both sides sign.
 const migrate, phaseIssue = "chancery trust migrate", "issue"
 
 // command returns the command that controls a rotation or migration.
@@ -220,7 +219,9 @@ func kindOf(x *rotationJSON) string {
 }
 
 // phases returns the phases of a rotation, in order.
-func phases(x *rotationJSON) []string { return adminstatus.Phases(x.Kind, x.ToDomain != "") }
+func phases(x *rotationJSON) []string {
+	return adminstatus.Phases(x.Kind, x.ToDomain != "" || x.Share != nil)
+}
 
 // phaseLabel returns a phase's label. In a migration, it says which trust domains the phase is about.
 func phaseLabel(x *rotationJSON, phase string) string {
@@ -254,7 +255,7 @@ func table(s *statusJSON) (l lines) {
 			checkup.Span(max(0, s.Time.Sub(*x.Paused))), command(x))
 	}
 	if x.Share != nil && !x.Back {
-		l.add("new domain: %s", migrated(x))
+		l.add("new %s: %s", map[bool]string{true: "root", false: "domain"}[x.ToDomain == ""], migrated(x))
 	}
 	state := "done"
 	for _, p := range phases(x) {
@@ -286,7 +287,7 @@ func table(s *statusJSON) (l lines) {
 	return append(l, exposure(s)...)
 }
 
-// migrated describes which identities get the new trust domain of a migration.
+// migrated describes which identities get the new trust domain of a migration, or the new root.
 func migrated(x *rotationJSON) string {
 	switch n := len(x.Namespaces); {
 	case x.Phase == "prepare" || x.Phase == "distribute":

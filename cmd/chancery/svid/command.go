@@ -57,6 +57,7 @@ func Command(usual ...string) *cobra.Command {
 		},
 	}
 	for _, sub := range []*cobra.Command{fetch, watch} {
+		sub.Flags().Var(&f.verifier, "verifier", verifierUsage)
 		sub.Flags().StringVar(&f.socket, "socket", "",
 			"agent socket; default: $SPIFFE_ENDPOINT_SOCKET, else the first that is listening of "+strings.Join(usual,
 				", "))
@@ -77,6 +78,7 @@ func Command(usual ...string) *cobra.Command {
 }
 
 type flags struct {
+	verifier              verifierFlag
 	usual                 []string
 	socket, format, write string
 	id, hint              string
@@ -121,6 +123,9 @@ func (f *flags) declareKeyUse(ctx context.Context, desc *grpc.StreamDesc, conn *
 	header := sds.HeaderKeysInMemory
 	if f.exportsKey() {
 		header = delivery.Header
+	}
+	if program := f.verifier.of(f.exportsKey()); program != "" {
+		ctx = metadata.AppendToOutgoingContext(ctx, sds.HeaderVerifier, program)
 	}
 	return next(metadata.AppendToOutgoingContext(f.withDirectory(ctx), header, "true"), desc, conn, method, opts...)
 }

@@ -9,7 +9,6 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	"github.com/chancery-project/chancery/cmd/chancery/rotate"
-	"github.com/chancery-project/chancery/rotate/stages"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -27,7 +26,9 @@ func MigrateCommand(dev string) *cobra.Command {
 			"connection is lost, and `rollback` works until retire. See docs/migration.md.",
 	}
 	ask := func() *rotate.Asker { return rotate.NewAsker(name, dev) }
-	cmd.AddCommand(planCommand(ask()), startCommand(ask()), issueCommand(ask()), rotate.OverrideCommand(ask()), rotate.StatusCommand(ask(),
+	cmd.AddCommand(planCommand(ask()), startCommand(ask()), rotate.IssueCommand(ask(), "migration", "the new domain"),
+		rotate.OverrideCommand(ask()))
+	cmd.AddCommand(rotate.StatusCommand(ask(),
 		"Show the current migration and what it waits for",
 		"Prints the phase of the current migration, what its gates wait for, and what still presents, names "+
 			"or allows the old\n"+
@@ -59,45 +60,22 @@ var changes = []struct{ name, short, long string }{
 			"the same phases. It is not possible in retire: migrate back after this migration instead."},
 }
 
-// movers holds the flags that select the identities to move.
-type movers struct {
-	share      int
-	namespaces []string
-}
-
-func (m *movers) add(cmd *cobra.Command, share string) {
-	cmd.Flags().IntVar(&m.share, "share", 0, share)
-	cmd.Flags().StringArrayVar(&m.namespaces, "namespace", nil,
-		"move this namespace's identities, whatever the share; may be repeated")
-}
-
-// fields returns them for a request; the share is nil if none was given.
-func (m *movers) fields(cmd *cobra.Command) (share *uint32, namespaces []string, err error) {
-	if !cmd.Flags().Changed("share") {
-		return nil, m.namespaces, nil
-	}
-	if m.share < 0 || m.share > stages.All {
-		return nil, nil, fmt.Errorf("--share %d is not between 0 and %d", m.share, stages.All)
-	}
-	return new(uint32(m.share)), m.namespaces, nil
-}
-
 // where holds the flags that name a migration's target.
 type where struct {
 	to      string
 	newRoot rotate.NewRootFlag
-	movers
+	rotate.ShareFlags
 }
 
 func (w *where) add(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&w.to, "to", "", "the new trust domain")
 	w.newRoot.Add(cmd)
-	w.movers.add(cmd,
+	w.ShareFlags.Add(cmd,
 		"percentage of identities to move at first, by a hash of their paths (default: 100; with --namespace: "+
 			"0)")
 }
 
-func (w *where) request(cmd *cobra.Command, sub string) (*chanceryv1.StartRotationRequest, error) {
+func (w *where) request(sub string) (*chanceryv1.StartRotationRequest, error) {
 	to, err := trust.ParseDomain(w.to)
 	switch {
 	case w.to == "":
@@ -107,7 +85,7 @@ func (w *where) request(cmd *cobra.Command, sub string) (*chanceryv1.StartRotati
 	}
 	q := &chanceryv1.StartRotationRequest{Kind: "root", ToDomain: to.String()}
 	if err == nil {
-		q.Share, q.Namespaces, err = w.fields(cmd)
+		q.Share, q.Namespaces, err = w.Fields()
 	}
 	if err == nil {
 		err = w.newRoot.Fill(q)
@@ -128,7 +106,7 @@ func planCommand(c *rotate.Asker) *cobra.Command {
 			"change.\n" +
 			"It changes nothing.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			q, err := w.request(cmd, "plan")
+			q, err := w.request("plan")
 			if err != nil {
 				return err
 			}
@@ -151,7 +129,7 @@ func startCommand(c *rotate.Asker) *cobra.Command {
 			"--namespace only some move,\n" +
 			"and the rest after `chancery trust migrate issue`.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			q, err := w.request(cmd, "start")
+			q, err := w.request("start")
 			if err != nil {
 				return err
 			}
@@ -159,33 +137,6 @@ func startCommand(c *rotate.Asker) *cobra.Command {
 		},
 	}
 	w.add(cmd)
-	c.Add(cmd, "text or json")
-	return cmd
-}
-
-func issueCommand(c *rotate.Asker) *cobra.Command {
-	var m movers
-	var id string
-	cmd := &cobra.Command{
-		Use:   "issue --share N|--namespace NS... -c FILE|--admin ADDRESS",
-		Short: "Move more identities to the new domain",
-		Args:  cli.NoArgs,
-		Long: "Moves more identities to the new domain, each at its next renewal. The share and the namespaces can " +
-			"only grow; use\n" +
-			"`chancery trust migrate rollback` to go back. With --share 100 all move, and phase issue can finish.",
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			share, namespaces, err := m.fields(cmd)
-			if err == nil && share == nil && len(namespaces) == 0 {
-				err = errors.New("specify --share N or --namespace NS")
-			}
-			if err != nil {
-				return fmt.Errorf("%s issue: %w", name, err)
-			}
-			return c.Change(cmd, &chanceryv1.ChangeRotationRequest{Change: "issue", Share: share, Namespaces: namespaces, Rotation: id})
-		},
-	}
-	m.add(cmd, "percentage of identities that get the new domain, by a hash of their paths")
-	cmd.Flags().StringVar(&id, "rotation", "", "act only on the migration with this ID (default: the current one)")
 	c.Add(cmd, "text or json")
 	return cmd
 }

@@ -14,11 +14,15 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"github.com/chancery-project/chancery/internal/api/rpcerror"
+	"github.com/chancery-project/chancery/internal/pki/verifiers"
 	"github.com/chancery-project/chancery/trust"
 )
 
 // keysInMemory is sds.HeaderKeysInMemory, with which rotations stop waiting for this process once it has exited.
 const keysInMemory = "chancery-keys-in-memory"
+
+// verifierHeader is sds.HeaderVerifier.
+const verifierHeader = "chancery-verifier"
 
 // agent is a credential from the Workload API. It stays subscribed, because a rotation would wait for a process that
 // fetched an SVID only once, such as the one that watches that rotation.
@@ -34,7 +38,8 @@ type agent struct {
 }
 
 func openAgent(address string) (source, error) {
-	ctx, cancel := context.WithCancel(metadata.AppendToOutgoingContext(context.Background(), keysInMemory, "true"))
+	ctx, cancel := context.WithCancel(metadata.AppendToOutgoingContext(context.Background(), keysInMemory, "true",
+		verifierHeader, verifiers.Self().ID()))
 	client, err := workloadapi.New(ctx, workloadapi.WithAddr(address))
 	if err != nil {
 		cancel()

@@ -157,7 +157,7 @@ func (r *rotation) Name() string {
 
 // Phases returns the steps, with the position of the rotation.
 func (r *rotation) Phases() (all []phase) {
-	names := adminstatus.Phases(r.Kind, r.ToDomain != "")
+	names := adminstatus.Phases(r.Kind, r.ToDomain != "" || r.Partial)
 	if !slices.Contains(names, r.Phase) { // of a newer server
 		names = []string{r.Phase}
 	}

@@ -1,9 +1,9 @@
 package status
 
 // Phases returns the phases of a rotation of a kind, or of a migration, in order.
-func Phases(kind string, migration bool) []string {
+func Phases(kind string, shared bool) []string {
 	switch {
-	case migration:
+	case shared: // a migration or a partial rotation
 		return []string{"prepare", "distribute", "issue", "activate", "reissue", "retire"}
 	case kind == "issuer": // the root stays, so nothing leaves the bundle
 		return []string{"prepare", "distribute", "activate", "reissue"}

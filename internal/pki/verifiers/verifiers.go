@@ -68,6 +68,38 @@ func (v Verifier) compare(o Verifier) int {
 	return cmp.Or(cmp.Compare(v.Major, o.Major), cmp.Compare(v.Minor, o.Minor))
 }
 
+// Class returns the lowest version of v's program for which the table gives the same verdicts. That bounds the number
+// of distinct verifiers, whatever consumers report.
+func (v Verifier) Class() Verifier {
+	class := Verifier{Program: v.Program, Configured: v.Configured && v.Program == Envoy}
+	for _, r := range table {
+		if r.Program != v.Program || !v.hasVersion() || !r.hasVersion() {
+			continue
+		}
+		switch order := r.compare(v); {
+		case order <= 0:
+			class.Major, class.Minor = r.Major, r.Minor-order // the next version stands for all up to the next row
+		case !class.hasVersion():
+			class.Minor = 1 // stands for all before the first row
+		}
+	}
+	return class
+}
+
+// ClassName names all versions in v's class, such as "Envoy 1.37 to 1.39".
+func (v Verifier) ClassName() string {
+	next := slices.IndexFunc(table, func(r row) bool { return r.Program == v.Program && r.compare(v) >= 0 })
+	switch {
+	case !v.hasVersion() || next >= 0 && table[next].compare(v) == 0:
+		return v.String()
+	case next < 0:
+		return v.String() + " or later"
+	case next == 0 || table[next-1].Program != v.Program:
+		return fmt.Sprintf("%s before %d.%d", programNames[v.Program], table[next].Major, table[next].Minor)
+	}
+	return fmt.Sprintf("%s to %d.%d", v, table[next].Major, table[next].Minor-1)
+}
+
 // Verdict lists the features that a verifier is not known to accept. The zero value means that it accepts all.
 type Verdict struct {
 	Rejects Features

@@ -40,6 +40,19 @@ func TestVersionsWithoutARow(t *testing.T) {
 	}
 }
 
+func TestClasses(t *testing.T) {
+	for id, want := range map[string]string{
+		"envoy/1.22": "Envoy before 1.36", "envoy/1.36.4": "Envoy 1.36", "envoy/1.39": "Envoy 1.37 to 1.39",
+		"envoy/2.0+configured": "Envoy 1.41 or later", "envoy": "Envoy", "linkerd/2.19": "Linkerd's proxy",
+		"go/1.12": "Go before 1.23", "go/1.27.3": "Go 1.27", "openssl/1.1": "OpenSSL before 3.0", "x": "an unknown program",
+	} {
+		v := Parse(id)
+		if class := Parse(v.Class().ID()); class.ClassName() != want || class.Check(listed) != v.Check(listed) {
+			t.Errorf("%s: class %q with %+v; want %q with %+v", id, class.ClassName(), class.Check(listed), want, v.Check(listed))
+		}
+	}
+}
+
 func TestTableIsConsistent(t *testing.T) {
 	for i, r := range table {
 		if r.accepts&r.rejects != 0 || (r.accepts|r.rejects)&r.configurable != 0 || r.Program == "" {
@@ -76,6 +89,8 @@ func FuzzParse(f *testing.F) {
 	f.Fuzz(func(t *testing.T, s string) {
 		if v := Parse(s); Parse(v.ID()) != v || len(v.ID()) > 40 {
 			t.Errorf("%q gives %+v, whose ID is %q", s, v, v.ID())
+		} else if class := Parse(v.Class().ID()); class.Check(listed) != v.Check(listed) || class.Class() != class {
+			t.Errorf("%q is not like its class, %s", s, class.ID())
 		}
 	})
 }

@@ -19,10 +19,6 @@ import (
 // target returns the target of a migration, or nil if the request is not for one.
 func target(q *chanceryv1.StartRotationRequest) (*stages.Target, error) {
 	if q.GetToDomain() == "" {
-		if q.Share != nil || len(q.GetNamespaces()) > 0 {
-			return nil, status.Error(codes.InvalidArgument,
-				"a share or namespaces apply only to a migration, but no target trust domain (to_domain) is given")
-		}
 		return nil, nil
 	}
 	to, err := trust.ParseDomain(q.GetToDomain())
@@ -33,14 +29,36 @@ func target(q *chanceryv1.StartRotationRequest) (*stages.Target, error) {
 		return nil, status.Errorf(codes.InvalidArgument,
 			"a migration to trust domain %s must be a root rotation without a reason", to)
 	}
-	t := &stages.Target{Domain: to, Share: stages.All, Namespaces: q.GetNamespaces()}
+	p := portion(q)
+	return &stages.Target{Domain: to, Share: p.Share, Namespaces: p.Namespaces}, nil
+}
+
+// portion returns the identities that a request moves at first.
+func portion(q *chanceryv1.StartRotationRequest) document.Portion {
+	namespaces := slices.Compact(slices.Sorted(slices.Values(q.GetNamespaces())))
+	p := document.Portion{Share: stages.All, Namespaces: namespaces}
 	switch {
 	case q.Share != nil:
-		t.Share = int(min(q.GetShare(), stages.All+1)) // rejected later if too large
-	case len(t.Namespaces) > 0: // only these namespaces
-		t.Share = 0
+		p.Share = int(min(q.GetShare(), stages.All+1)) // rejected later if too large
+	case len(p.Namespaces) > 0: // only these namespaces
+		p.Share = 0
 	}
-	return t, nil
+	return p
+}
+
+// partial returns the portion of a root rotation that is no migration, or nil if it moves all identities at once.
+func partial(q *chanceryv1.StartRotationRequest) (*document.Portion, error) {
+	switch p := portion(q); {
+	case q.GetToDomain() != "" || q.Share == nil && len(p.Namespaces) == 0:
+		return nil, nil
+	case q.GetKind() != string(document.KindRoot) || q.GetReason() == Compromised:
+		return nil, status.Error(codes.InvalidArgument,
+			"a share or namespaces apply only to a migration or a rotation of the root, and not to a compromised key")
+	case p.Share == stages.All:
+		return nil, nil
+	default:
+		return &p, nil
+	}
 }
 
 // RefusesMigration returns a check that rejects a migration to an alias or to a federated trust domain.

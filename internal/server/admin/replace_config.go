@@ -29,10 +29,10 @@ type ReplaceConfig struct {
 	Deadline string `json:"deadline,omitempty"`
 	// TrustDomain makes the rotation a migration to this trust domain (docs/migration.md). It excludes `reason`.
 	TrustDomain string `json:"trustDomain,omitempty"`
-	// Share is the percentage of identities that the migration moves. It can only grow. Default 100, or 0 with
+	// Share is the percentage of identities that move to the new root. It can only grow. Default 100, or 0 with
 	// `namespaces`.
 	Share *int `json:"share,omitempty"`
-	// Namespaces lists the namespaces that the migration moves, whatever the share.
+	// Namespaces lists the namespaces that move, whatever the share.
 	Namespaces []string `json:"namespaces,omitempty"`
 	// Paused holds the rotation in its phase until this key is removed.
 	Paused bool `json:"paused,omitempty"`
@@ -93,30 +93,34 @@ func (c *ReplaceConfig) parse(p *staged.Replacement) (err error) {
 			return fmt.Errorf("deadline: %w", err)
 		}
 	}
-	p.Migrate, err = c.target()
-	return err
+	return c.parseTarget(p)
 }
 
-func (c *ReplaceConfig) target() (*stages.Target, error) {
+// parseTarget sets where the identities move, and which of them do.
+func (c *ReplaceConfig) parseTarget(p *staged.Replacement) error {
+	first := document.Portion{Namespaces: c.Namespaces}
+	if c.Share != nil {
+		first.Share = *c.Share
+	} else if len(c.Namespaces) == 0 {
+		first.Share = stages.All
+	}
 	switch {
-	case c.TrustDomain == "" && (c.Share != nil || len(c.Namespaces) > 0):
-		return nil, errors.New("trustDomain is missing; share and namespaces apply to a migration")
+	case first.Share < 0 || first.Share > stages.All:
+		return fmt.Errorf("share: %d is not between 0 and %d", first.Share, stages.All)
+	case c.TrustDomain != "" && c.Reason != "":
+		return errors.New("reason: a migration has none; replace a compromised key in a separate rotation")
+	case c.TrustDomain == "" && first.Share == stages.All:
+		return nil
+	case c.Reason == Compromised:
+		return errors.New("share: a rotation for a compromised key moves all identities at once")
 	case c.TrustDomain == "":
-		return nil, nil
-	case c.Reason != "":
-		return nil, errors.New("reason: a migration has none; replace a compromised key in a separate rotation")
-	case c.Share != nil && (*c.Share < 0 || *c.Share > stages.All):
-		return nil, fmt.Errorf("share: %d is not between 0 and %d", *c.Share, stages.All)
+		p.Partial = &first
+		return nil
 	}
 	to, err := trust.ParseDomain(c.TrustDomain)
 	if err != nil {
-		return nil, fmt.Errorf("trustDomain: %w", err)
+		return fmt.Errorf("trustDomain: %w", err)
 	}
-	t := &stages.Target{Domain: to, Namespaces: c.Namespaces}
-	if c.Share != nil {
-		t.Share = *c.Share
-	} else if len(c.Namespaces) == 0 {
-		t.Share = stages.All
-	}
-	return t, nil
+	p.Migrate = &stages.Target{Domain: to, Share: first.Share, Namespaces: first.Namespaces}
+	return nil
 }

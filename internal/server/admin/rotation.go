@@ -151,6 +151,9 @@ func parseRequest(q *chanceryv1.StartRotationRequest) (what staged.Asked, err er
 	if what.NewRoot, err = newRoot(q); err != nil {
 		return what, status.Errorf(codes.InvalidArgument, "the new root: %v", err)
 	}
+	if what.Partial, err = partial(q); err != nil {
+		return what, err
+	}
 	what.Migrate, err = target(q)
 	return what, err
 }

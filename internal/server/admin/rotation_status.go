@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"maps"
 	"slices"
 	"time"
 
@@ -31,6 +32,22 @@ func (d *Rotations) Describe() *chanceryv1.RotationStatus {
 		resp.Past = append(resp.Past, one)
 	}
 	return resp
+}
+
+// Problems reports the issuers whose chains some consumers reject.
+func (d *Rotations) Problems() (all []*Problem) {
+	m, ok := d.config.Manager.(*staged.Manager)
+	if !ok {
+		return nil
+	}
+	rejected := m.Rejected()
+	for _, id := range slices.Sorted(maps.Keys(rejected)) {
+		all = append(all, &Problem{
+			Id: "chain.unsupported", Subject: "issuer " + id,
+			Text: "has a chain that consumers cannot verify: " + rejected[id].Error(),
+		})
+	}
+	return all
 }
 
 // Current returns the rotation in progress, or nil.
@@ -86,8 +103,10 @@ func describe(r *document.Rotation) *chanceryv1.Rotation {
 		PausedBy: r.PausedBy, Back: r.Back,
 	}
 	if m := r.Migration; m != nil {
-		out.FromDomain, out.ToDomain, out.Share, out.Namespaces = m.From, m.To, uint32(max(0, m.Share)), m.Namespaces
+		out.FromDomain, out.ToDomain = m.From, m.To
 	}
+	portion, _ := r.Portion()
+	out.Partial, out.Share, out.Namespaces = r.Partial != nil, uint32(max(0, portion.Share)), portion.Namespaces
 	if !r.Deadline.IsZero() {
 		out.Deadline = timestamppb.New(r.Deadline)
 	}
@@ -132,7 +151,7 @@ func (e *estimate) latest(phase document.Phase) (time.Time, bool) {
 		return time.Time{}, false
 	}
 	// an admin decides
-	if at := e.index(document.PhaseIssue); at >= i && r.Migration != nil && r.Migration.Share < stages.All {
+	if portion, has := r.Portion(); has && e.index(document.PhaseIssue) >= i && portion.Share < stages.All {
 		return time.Time{}, false
 	}
 	end := e.now
@@ -140,7 +159,7 @@ func (e *estimate) latest(phase document.Phase) (time.Time, bool) {
 		switch {
 		case g.Name == stages.GateRestarts && (!g.Passed || g.Want > 0 && r.Phase != document.PhaseRetire):
 			return time.Time{}, false // an admin restarts them, and again in retire
-		case g.Name == stages.GateSPIRE && !g.Passed && g.Until.IsZero():
+		case (g.Name == stages.GateSPIRE || g.Name == stages.GateVerifiers) && !g.Passed && g.Until.IsZero():
 			return time.Time{}, false // an admin must act
 		case g.Passed:
 		case !g.Until.IsZero():

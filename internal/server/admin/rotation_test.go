@@ -114,8 +114,8 @@ func TestMigrationRequests(t *testing.T) {
 		{&chanceryv1.StartRotationRequest{Kind: "root", ToDomain: "new", Share: new(uint32(1 << 31))}, "&{new 101 []}"}, // package stages refuses it
 		{&chanceryv1.StartRotationRequest{Kind: "root", ToDomain: "new", Namespaces: []string{"a"}}, "&{new 0 [a]}"},
 		{&chanceryv1.StartRotationRequest{Kind: "root", ToDomain: "new", Share: new(uint32(7)), Namespaces: []string{"a"}}, "&{new 7 [a]}"},
-		{&chanceryv1.StartRotationRequest{Kind: "root", Share: new(uint32(7))}, "apply only to a migration"},
-		{&chanceryv1.StartRotationRequest{Kind: "root", Namespaces: []string{"a"}}, "apply only to a migration"},
+		{&chanceryv1.StartRotationRequest{Kind: "issuer", Share: new(uint32(7))}, "apply only to a migration"},
+		{&chanceryv1.StartRotationRequest{Kind: "root", Reason: Compromised, Namespaces: []string{"a"}}, "apply only to a migration"},
 		{&chanceryv1.StartRotationRequest{Kind: "root", ToDomain: "New"}, "to_domain: "},
 		{&chanceryv1.StartRotationRequest{Kind: "issuer", ToDomain: "new"}, "must be a root rotation without a reason"},
 		{&chanceryv1.StartRotationRequest{Kind: "root", Reason: Compromised, ToDomain: "new"}, "must be a root rotation without a reason"},

@@ -9,6 +9,8 @@ import (
 
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/csr/evidence"
+	"github.com/chancery-project/chancery/internal/pki/verifiers"
 	"github.com/chancery-project/chancery/rotate/stages"
 )
 
@@ -24,6 +26,7 @@ type acknowledgedPhase struct {
 	rotation string // its ID; empty for none
 	phase    document.Phase
 	since    time.Time
+	added    verifiers.Features // see stages.Added
 }
 
 // auditSkipped names the consumers that a rotation has just proceeded without, by an override or its deadline. Only
@@ -32,11 +35,21 @@ func (d *Distributor) auditSkipped(state *document.DomainState) {
 	was, now := d.phase, state.Rotation
 	was.mu.Lock()
 	defer was.mu.Unlock()
+	added := was.added
+	was.added = stages.Added(state)
 	if now != nil && now.ID == was.rotation && now.Since.Equal(was.since) {
 		return
 	}
-	if was.skipped(state) {
-		all, omitted := d.ledger.Laggards(time.Now(), maxSkipped)
+	var all []evidence.Laggard
+	var omitted int
+	if was.skipped(state, stages.GateConsumers) {
+		all, omitted = d.ledger.Laggards(time.Now(), maxSkipped)
+	}
+	if added != 0 && was.skipped(state, stages.GateVerifiers) {
+		unfit, more := d.ledger.Unfit(added, time.Now(), maxSkipped)
+		all, omitted = append(all, unfit...), omitted+more
+	}
+	if len(all) > 0 {
 		lines := make([]string, len(all))
 		for i, l := range all {
 			lines[i] = l.String()
@@ -59,14 +72,14 @@ func (d *Distributor) auditSkipped(state *document.DomainState) {
 	}
 }
 
-// skipped reports whether the phase ended without the evidence of its consumers.
-func (p *acknowledgedPhase) skipped(state *document.DomainState) bool {
+// skipped reports whether the phase ended without the evidence of a gate.
+func (p *acknowledgedPhase) skipped(state *document.DomainState, gate string) bool {
 	r := state.Rotation
 	if (r == nil || r.ID != p.rotation) && len(state.Past) > 0 {
 		r = &state.Past[0].Rotation
 	}
 	return r != nil && r.ID == p.rotation && slices.ContainsFunc(r.Overrides, func(o document.Override) bool {
-		return (o.Gate == stages.GateConsumers || o.Gate == document.OverrideAll) && o.Phase == p.phase &&
+		return (o.Gate == gate || o.Gate == document.OverrideAll) && o.Phase == p.phase &&
 			!o.Time.Before(p.since)
 	})
 }

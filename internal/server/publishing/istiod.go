@@ -16,6 +16,7 @@ import (
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/csr/evidence"
 	"github.com/chancery-project/chancery/internal/limits/capacity"
+	"github.com/chancery-project/chancery/internal/pki/verifiers"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/publish/kube"
 )
@@ -94,7 +95,8 @@ func (d *istiod) report(p *kube.IstioProgress) {
 	}
 	m := &chanceryv1.ConsumersState{
 		Agent: d.id, Generation: p.Generation, Until: timestamppb.New(time.Now().Add(d.profile.MaxTTL())),
-		Lagging: []*chanceryv1.LaggingConsumer{{Name: "Istio", Why: fmt.Sprintf("%.300s", p.Reason)}},
+		Lagging:  []*chanceryv1.LaggingConsumer{{Name: "Istio", Why: fmt.Sprintf("%.300s", p.Reason)}},
+		Verifier: verifiers.Istio,
 	}
 	for issuer, until := range p.Issuers {
 		if id, err := hex.DecodeString(issuer); err == nil {

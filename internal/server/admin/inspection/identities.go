@@ -21,6 +21,7 @@ import (
 	"github.com/chancery-project/chancery/internal/admin/paging"
 	"github.com/chancery-project/chancery/internal/api/inspectionv1"
 	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/rotate/stages"
 )
 
 const (
@@ -143,8 +144,16 @@ func (s *Service) ListLagging(
 	_ context.Context, q *inspectionv1.ListLaggingRequest,
 ) (*inspectionv1.ListLaggingResponse, error) {
 	limit := min(cmp.Or(q.GetLimit(), defaultLaggards), maxLaggards)
-	all, omitted := s.config.Agents.Ledger().Laggards(time.Now(), int(limit))
-	resp := &inspectionv1.ListLaggingResponse{Replica: s.config.Replica, Omitted: uint64(omitted)}
+	var all []evidence.Laggard
+	var omitted int
+	if ledger := s.config.Agents.Ledger(); q.GetVerifiers() {
+		all, omitted = ledger.Unfit(stages.Added(s.config.Document().Of(s.config.Domain)), time.Now(), int(limit))
+	} else {
+		all, omitted = ledger.Laggards(time.Now(), int(limit))
+	}
+	resp := &inspectionv1.ListLaggingResponse{
+		Replica: s.config.Replica, Omitted: uint64(omitted), Verifiers: q.GetVerifiers(),
+	}
 	if len(all) == 0 {
 		return resp, nil
 	}

@@ -1,0 +1,81 @@
+package board
+
+import (
+	"fmt"
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// VerifierCount is the consumers of a replica that run one program in one version.
+type VerifierCount struct {
+	Verifier string // see verifiers.Parse; empty for an unknown program
+	Count    uint64
+	Names    []string // of some of them, each on one line
+}
+
+// MaxVerifiers limits Evidence.Verifiers.
+const MaxVerifiers = 10
+
+// A note stores Evidence.Verifiers as the last entries of Sample, under reserved consumer IDs. Earlier releases ignore
+// an entry that is not in Behind, so this needs no new version of the encoding.
+const (
+	firstVerifierSlot = math.MaxUint64 - MaxVerifiers + 1
+	verifierPrefix    = "verifier "
+)
+
+func (c VerifierCount) slot(i int) Laggard {
+	names := c.Names
+	for len(strings.Join(names, "\n")) > MaxWhy {
+		names = names[:len(names)-1]
+	}
+	return Laggard{
+		Consumer: firstVerifierSlot + uint64(i), Name: fmt.Sprintf("%s%d %s", verifierPrefix, c.Count, c.Verifier),
+		Why: strings.Join(names, "\n"),
+	}
+}
+
+// storedSample returns Sample with the slots of Verifiers. To make room, it drops the consumers that need no action
+// first.
+func (e *Evidence) storedSample() []Laggard {
+	if len(e.Verifiers) == 0 {
+		return e.Sample
+	}
+	all := slices.DeleteFunc(slices.Clone(e.Sample), func(l Laggard) bool { return l.Consumer >= firstVerifierSlot })
+	for len(all) > 0 && len(all)+len(e.Verifiers) > MaxSample {
+		i := max(0, slices.IndexFunc(all, func(l Laggard) bool { return !strings.HasPrefix(l.Why, NeedsAction) }))
+		all = slices.Delete(all, i, i+1)
+	}
+	for i, c := range e.Verifiers {
+		all = append(all, c.slot(i))
+	}
+	return all
+}
+
+// splitSample reverses storedSample. Slots that it would not have written stay in Sample.
+func (e *Evidence) splitSample() {
+	first := slices.IndexFunc(e.Sample, func(l Laggard) bool { return l.Consumer >= firstVerifierSlot })
+	if first < 0 {
+		return
+	}
+	var all []VerifierCount
+	for i, l := range e.Sample[first:] {
+		count, id, _ := strings.Cut(strings.TrimPrefix(l.Name, verifierPrefix), " ")
+		c := VerifierCount{Verifier: id}
+		c.Count, _ = strconv.ParseUint(count, 10, 64) // the comparison below detects an error
+		if l.Why != "" {
+			c.Names = strings.Split(l.Why, "\n")
+		}
+		if c.slot(i) != l {
+			return
+		}
+		all = append(all, c)
+	}
+	e.Sample, e.Verifiers = append([]Laggard(nil), e.Sample[:first]...), all
+}
+
+// SameVerifiers reports whether both list the same programs and versions, whatever their counts and names.
+func (e *Evidence) SameVerifiers(o *Evidence) bool {
+	return slices.EqualFunc(e.Verifiers, o.Verifiers, func(a, b VerifierCount) bool { return a.Verifier == b.Verifier })
+}

@@ -1,0 +1,220 @@
+package stages
+
+import (
+	"cmp"
+	"crypto/x509"
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/chancery-project/chancery/ca/board"
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/pki/verifiers"
+	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/internal/text/human"
+	"github.com/chancery-project/chancery/trust"
+)
+
+// GateVerifiers holds a rotation until every consumer is known to accept the successor's algorithms and constraints.
+// An acknowledgment does not show that: Envoy acknowledges a root that it cannot use.
+const GateVerifiers = "verifiers"
+
+// ChainNeeds returns what verifiers must support to accept the leaves of an issuer under a root. Either may be nil.
+func ChainNeeds(root, issuer *document.Authority) (needs verifiers.Features) {
+	var path []*x509.Certificate
+	if issuer != nil {
+		if all, err := issuer.Path(); err == nil { // otherwise no server signs with it
+			path = all
+		}
+	}
+	if root != nil {
+		if c, err := root.X509(); err == nil {
+			if i := slices.IndexFunc(path, c.Equal); i >= 0 {
+				path = path[:i]
+			}
+			path = append(path, c)
+		}
+		if root.SVIDKeyType != "" {
+			needs = verifiers.Keys(verifiers.Leaf, root.SVIDKeyType)
+		}
+	}
+	return needs | verifiers.OfChain(path...)
+}
+
+// IssuerNeeds is ChainNeeds for an issuer under its own root.
+func IssuerNeeds(s *document.DomainState, issuer *document.Authority) verifiers.Features {
+	if issuer == nil {
+		return 0
+	}
+	return ChainNeeds(s.Get(document.KindRoot, issuer.RootID()), issuer)
+}
+
+// Added returns the features that the current rotation introduces, apart from those that every verifier accepts.
+func Added(s *document.DomainState) verifiers.Features {
+	r := s.Rotation
+	if r == nil || r.Back { // the consumers have worked with the predecessor
+		return 0
+	}
+	to := IssuerNeeds(s, s.Successor())
+	if to == 0 {
+		to = ChainNeeds(s.Get(document.KindRoot, r.ToRoot), nil)
+	}
+	if to &^= verifiers.Universal; to == 0 {
+		return 0
+	}
+	return to &^ IssuerNeeds(s, s.Predecessor())
+}
+
+// Doubt describes consumers that are not known to accept some features.
+type Doubt struct {
+	Text    string
+	Rejects bool   // they are known to reject one
+	Count   uint64 // 0 if they cannot be counted
+}
+
+// Doubts returns who is not known to accept some features, those that reject one first.
+func Doubts(d *document.Document, td trust.Domain, e Evidence, needs verifiers.Features, now time.Time) []Doubt {
+	v := &view{d: d, s: d.Of(td), e: e, now: now} // as in StragglersUntil
+	v.r, v.goal = &document.Rotation{Version: math.MaxUint64}, document.Goal{Generation: math.MaxUint64}
+	all, _ := v.doubts(needs, func(n *board.Note) bool { return n != nil })
+	return all
+}
+
+// doubts also returns the number of all consumers. Current reports whether a live replica's record is recent enough.
+func (v *view) doubts(needs verifiers.Features, current func(*board.Note) bool) (all []Doubt, total uint64) {
+	if needs&^verifiers.Universal == 0 {
+		return nil, 0
+	}
+	counts, all := v.census(current)
+	for _, c := range counts {
+		total += c.Count
+		program := verifiers.Parse(c.Verifier)
+		if d := program.Check(needs); !d.OK() {
+			all = append(all, Doubt{
+				fmt.Sprintf("%s %s: %s", program.ClassName(), d, examples(c)), d.Rejects != 0, c.Count,
+			})
+		}
+	}
+	if d := verifiers.Parse(verifiers.SPIRE).Check(needs); v.s.Followed != nil && !d.OK() {
+		all = append(all, Doubt{Text: "the followed SPIRE deployment " + d.String(), Rejects: d.Rejects != 0})
+	}
+	unknown := verifiers.Verifier{}.Check(needs)
+	for _, name := range slices.Sorted(maps.Keys(v.d.Foreign)) {
+		all = append(all, Doubt{Text: fmt.Sprintf("federated trust domain %s %s", name, unknown)})
+	}
+	for _, x := range v.s.Below {
+		line := Doubt{Text: fmt.Sprintf("the mesh of downstream server %s %s", x.To, unknown)}
+		if v.now.Before(x.Until) && !slices.Contains(all, line) {
+			all = append(all, line)
+		}
+	}
+	rank := map[bool]int{false: 1}
+	slices.SortStableFunc(all, func(a, b Doubt) int { return cmp.Compare(rank[a.Rejects], rank[b.Rejects]) })
+	return all, total
+}
+
+// census adds up the replicas' counts, and describes the replicas whose consumers are not all counted. The record of a
+// dead replica counts until its certificates have expired.
+func (v *view) census(current func(*board.Note) bool) (counts []board.VerifierCount, gaps []Doubt) {
+	gap := func(format string, args ...any) { gaps = append(gaps, Doubt{Text: fmt.Sprintf(format, args...)}) }
+	seen := map[string]bool{}
+	for i := range v.d.Logs {
+		l := &v.d.Logs[i]
+		n, live := v.record(l.Replica), v.isLive(l.Replica)
+		if l.DeclaredDead != nil {
+			until, _ := v.stragglersUntil(l, live)
+			if n != nil && len(n.Evidence.Verifiers) == 0 && !live {
+				until = later(until, n.Evidence.Ahead.Add(clockSkew))
+			}
+			if v.now.Before(until) {
+				gap("replica %s was declared dead; the programs of its consumers are unknown until %s",
+					l.Replica, text.Time(until))
+			}
+		}
+		switch {
+		case seen[l.Replica]:
+			continue
+		case !live && (n == nil || !v.now.Before(n.Evidence.Ahead.Add(clockSkew)) && !v.settlesAny(n)):
+			continue
+		case live && !current(n):
+			gap("replica %s has not reported its consumers yet", l.Replica)
+		case live && len(n.Evidence.Verifiers) == 0:
+			gap("replica %s does not report the programs of its consumers; upgrade it", l.Replica)
+		case v.now.Before(n.Evidence.Lost.Add(clockSkew)):
+			gap("replica %s has lost track of some consumers; their programs are unknown until %s",
+				l.Replica, text.Time(n.Evidence.Lost))
+		}
+		if seen[l.Replica] = true; n != nil {
+			counts = addCounts(counts, n.Evidence.Verifiers)
+		}
+	}
+	return counts, gaps
+}
+
+// settlesAny reports whether a record vouches for a consumer that another replica has served since, without a report.
+func (v *view) settlesAny(n *board.Note) bool {
+	return slices.ContainsFunc(v.phaseRecords(), func(o *board.Note) bool {
+		return slices.ContainsFunc(o.Evidence.Behind, func(b board.Behind) bool {
+			_, settled := slices.BinarySearch(n.Evidence.Settled, b.Consumer)
+			return settled && v.now.Before(b.Until.Add(clockSkew))
+		})
+	})
+}
+
+func addCounts(sum, more []board.VerifierCount) []board.VerifierCount {
+	for _, c := range more {
+		i, has := slices.BinarySearchFunc(sum, c.Verifier, func(x board.VerifierCount, id string) int {
+			return cmp.Compare(x.Verifier, id)
+		})
+		if !has {
+			sum = slices.Insert(sum, i, board.VerifierCount{Verifier: c.Verifier})
+		}
+		sum[i].Count += c.Count
+		sum[i].Names = append(sum[i].Names, c.Names...)
+	}
+	return sum
+}
+
+// examples names some of the consumers. One that has moved between replicas may be counted twice.
+func examples(c board.VerifierCount) string {
+	const most = 5
+	names := slices.Compact(slices.Sorted(slices.Values(c.Names)))
+	names = names[:min(len(names), most)]
+	if uint64(len(names)) >= c.Count {
+		return strings.Join(names, "; ")
+	}
+	return human.Count(int(c.Count), "consumer") + ", such as " + strings.Join(names, "; ")
+}
+
+// verifiers waits for the consumers that are not known to accept what the rotation introduces. In distribute, that
+// keeps the successor from signing. Later it keeps the old root, and so the rollback, for consumers that arrive late.
+// An admin who has overridden the gate once has accepted the unknown programs, so only those that are known to reject
+// the successor hold a later phase.
+func (v *view) verifiers() Gate {
+	needs := Added(v.s)
+	// A tainted predecessor cannot come back, so waiting would only keep it trusted.
+	if needs == 0 || v.r.Phase == document.PhaseReissue && v.r.Reason == document.ReasonCompromised {
+		return Gate{}
+	}
+	accepted := slices.ContainsFunc(v.r.Overrides, func(o document.Override) bool {
+		return o.Gate == GateVerifiers && o.Phase != v.r.Phase
+	})
+	doubts, total := v.doubts(needs, v.coversPhase)
+	g := Gate{Name: GateVerifiers, Have: total, Want: total}
+	for _, d := range doubts {
+		if d.Rejects || !accepted {
+			g.Waiting, g.Have, g.rejected = append(g.Waiting, d.Text), g.Have-d.Count, g.rejected || d.Rejects
+		}
+	}
+	g.Passed = len(g.Waiting) == 0
+	return g
+}
+
+// HoldsDeadline reports whether a gate waits for consumers that are known to reject the successor. A deadline does not
+// skip those: unlike consumers that are merely late, they would never recover.
+func HoldsDeadline(gates []Gate) bool {
+	return slices.ContainsFunc(gates, func(g Gate) bool { return g.rejected && !g.Passed })
+}

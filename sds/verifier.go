@@ -1,0 +1,37 @@
+package sds
+
+import (
+	"context"
+
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+	"google.golang.org/grpc/metadata"
+
+	"github.com/chancery-project/chancery/internal/pki/verifiers"
+	"github.com/chancery-project/chancery/internal/xds"
+)
+
+// HeaderVerifier is a gRPC header with which a Workload API client names the program that verifies peers with its
+// roots, such as "go/1.27" or "openssl/3.5". Rotations to other algorithms wait for clients without it.
+const HeaderVerifier = "chancery-verifier"
+
+// verifierOf returns what an SDS client says it is. The table's rows are for Envoy's default TLS library, so a build
+// with another one counts as an unknown program.
+func verifierOf(node *corev3.Node) verifiers.Verifier {
+	build := node.GetUserAgentBuildVersion()
+	library := build.GetMetadata().GetFields()["ssl.version"].GetStringValue()
+	if node.GetUserAgentName() != verifiers.Envoy || library != "" && library != "BoringSSL" {
+		return verifiers.Verifier{}
+	}
+	return verifiers.Verifier{
+		Program: verifiers.Envoy, Configured: xds.AcceptsMLDSA(node),
+		Major: int(build.GetVersion().GetMajorNumber()), Minor: int(build.GetVersion().GetMinorNumber()),
+	}
+}
+
+// declaredVerifier returns what a Workload API client says it is.
+func declaredVerifier(ctx context.Context) verifiers.Verifier {
+	if values := metadata.ValueFromIncomingContext(ctx, HeaderVerifier); len(values) == 1 {
+		return verifiers.Parse(values[0])
+	}
+	return verifiers.Verifier{}
+}

@@ -102,7 +102,7 @@ func (v *view) overdue(gates []Gate) bool {
 // external root arrives.
 func (v *view) graceEnd() time.Time {
 	from := v.r.Since
-	if to := v.s.Get(document.KindIssuer, v.r.ToIssuer); to != nil && v.r.Phase == document.PhaseDistribute &&
+	if to := v.s.Successor(); to != nil && v.r.Phase == document.PhaseDistribute &&
 		v.s.ExternalSuccessor() && !to.Created.After(v.now) {
 		from = later(from, to.Created)
 	}

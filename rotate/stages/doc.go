@@ -72,6 +72,9 @@
 // Such a replica caps its leaves at that document's Rotation.NotBefore (see Bounded in ca/authority). [Next] only moves
 // that time forward, so the capped leaves expire before the root is removed.
 //
+// If the new root certifies the issuer's key, no record can list its old leaves. The wait gate then holds until the
+// maximum NotAfter that the replicas had announced when activate finished.
+//
 // The remaining gates protect neither invariant. In issue, share waits for the admin, and consumers for the clients
 // that request the old trust domain by name. After distribute, restarts keeps checking the roots of Linkerd proxies.
 // The gates of retire confirm that no consumer still trusts the old root.

@@ -109,14 +109,14 @@ func (v *view) overridden(gate string) bool {
 // external root is distributed before its issuer arrives.
 func (v *view) lacksSuccessor() bool {
 	root := v.r.Kind == document.KindRoot && v.s.Get(document.KindRoot, v.r.ToRoot) == nil
-	return root || !v.s.ExternalSuccessor() && v.s.Get(document.KindIssuer, v.r.ToIssuer) == nil
+	return root || !v.s.ExternalSuccessor() && v.s.Successor() == nil
 }
 
 // successor checks that the successor exists, is untainted and, from activate on, is active. The gate appears only when
 // it fails.
 func (v *view) successor() Gate {
 	g := Gate{Name: GateSuccessor}
-	root, issuer := v.s.Get(document.KindRoot, v.r.ToRoot), v.s.Get(document.KindIssuer, v.r.ToIssuer)
+	root, issuer := v.s.Get(document.KindRoot, v.r.ToRoot), v.s.Successor()
 	external := v.s.ExternalSuccessor()
 	active := v.r.Phase == document.PhaseActivate || v.r.Phase == document.PhaseReissue
 	switch {
@@ -458,6 +458,9 @@ func (v *view) announcedLifetime(n *board.Note) time.Duration {
 func (v *view) wait() Gate {
 	if v.r.Kind != document.KindRoot {
 		return Gate{}
+	}
+	if v.s.KeepsIssuerKey() {
+		return v.earlierLeaves()
 	}
 	if !v.mayBeCutOff() {
 		return Gate{Name: GateWait, Passed: true}

@@ -2,9 +2,9 @@ package e2e
 
 import (
 	"crypto/x509"
-	"encoding/hex"
 	"encoding/json"
 	"fmt"
+	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -186,12 +186,21 @@ func TestRootRotationStartsWithANamespace(t *testing.T) {
 	t.Log(m.rotate("status"))
 	mustMention(t, m.rotate("status"), "new root: issued to namespaces canary", "chancery rotate issue --share")
 
-	load, canary, other := m.traffic("canary", "shop")
-	for agent, want := range map[*Agent]bool{canary: true, other: false} {
-		leaf, err := agent.Leaf(t)
-		if err != nil || (hex.EncodeToString(leaf.AuthorityKeyId) == successor) != want {
-			t.Fatalf("agent %s: %v; want an SVID of the new issuer: %t", agent.Socket, err, want)
+	load, _, _ := m.traffic("canary", "shop")
+	// Asking an agent would make this process a consumer that the rotation waits for.
+	audit, err := os.ReadFile(filepath.Join(m.Dir, m.yaml.AuditLog))
+	moved := map[string]bool{}
+	for line := range strings.Lines(string(audit)) {
+		var a struct {
+			ID     string `json:"spiffe_id"`
+			Issuer string
 		}
+		if json.Unmarshal([]byte(line), &a) == nil && a.Issuer == successor && strings.Contains(a.ID, "/ns/") {
+			moved[a.ID] = true
+		}
+	}
+	if len(moved) != 1 || !moved["spiffe://"+trustDomain+"/ns/canary/sa/web"] {
+		t.Fatalf("the new issuer has signed for %v (%v); want only the canary", moved, err)
 	}
 	m.rotate("issue", "--share", "100")
 	m.rotate("status", "-w")

@@ -561,6 +561,9 @@ func (w *world) minute(n *state) bool {
 			return false // the reader always reads within the floor
 		}
 	}
+	for x := range n.con { // after its certificate has expired, a consumer is a newcomer, which no gate can foresee
+		n.con[x].unfit = n.con[x].unfit && n.con[x].until >= n.now
+	}
 	for i := range n.srv {
 		for x := range n.srv[i].entries {
 			for l := range n.srv[i].entries[x] {

@@ -118,6 +118,7 @@ var remoteChanges = []remoteCase{
 	{"trust refresh", 1, "no `federation` entries"},
 	{"trust migrate abort", 1, `in progress`},
 	{"trust migrate issue --share 50", 1, `in progress`},
+	{"rotate issue --share 50", 1, `in progress`},
 	{"trust migrate override readers --because test", 1, `in progress`},
 	{"trust migrate pause", 1, `in progress`},
 	{"trust migrate resume", 1, `in progress`},

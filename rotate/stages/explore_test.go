@@ -139,6 +139,7 @@ func (k *key) note(n *board.Note, ahead bool) {
 	k.bool(n.Acknowledged >= k.base)
 	k.goal(n.Evidence.Goal)
 	k.byte(byte(len(n.Evidence.Verifiers)))
+	k.bool(at(k.now).Sub(n.Seen) <= maxCensusAge)
 	if ahead {
 		k.time(n.Evidence.Ahead, 1)
 	}

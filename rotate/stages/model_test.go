@@ -38,7 +38,7 @@ func worlds() (small, large []*world) {
 	}
 	return small, []*world{
 		{name: "a proxy that rejects the new root, two servers", start: root(), consumer: onlyE, unfit: onlyE},
-		{name: "a proxy that rejects the new root, a crash", start: root(), consumer: onlyE, unfit: onlyE, faults: 1, kinds: "die"},
+		{name: "a proxy that rejects the new root, a crash", start: root(), consumer: onlyE, home: only2, unfit: onlyE, faults: 1, kinds: "die"},
 		{name: "a client, a reader", start: root(), consumer: onlyC, reader: true},
 		{name: "a compromised root, commands", start: []string{"root compromised"}, consumer: onlyC, commands: adminCommands, maxCommands: 2},
 		{name: "commands", start: root(), consumer: onlyC, commands: adminCommands, maxCommands: 2},

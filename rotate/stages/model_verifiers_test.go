@@ -50,6 +50,7 @@ func (w *world) countPrograms(s *state, i int, n *board.Note) {
 	if !w.hasUnfit() {
 		return
 	}
+	n.Seen = at(s.now).Add(-maxCensusAge) // as in production, the count is too old before a new leaf has expired
 	n.Evidence.Verifiers = []board.VerifierCount{{Verifier: fitProgram, Count: 1}}
 	for x := range s.srv[i].entries {
 		id, other := hash(x, 0), s.notes[1-i]
@@ -65,16 +66,21 @@ func (w *world) countPrograms(s *state, i int, n *board.Note) {
 func verifierMutants() []mutant {
 	only2 := [numConsumers]uint8{2, 2, 2}
 	unfit := world{start: root(), consumer: onlyE, home: only2, unfit: onlyE}
-	dies := world{start: root(), consumer: onlyE, unfit: onlyE, faults: 1, kinds: "die"}
+	dies := world{start: root(), consumer: onlyE, home: [numConsumers]uint8{3}, unfit: onlyE, faults: 1, kinds: "die"}
 	partial := world{start: []string{"root from e"}, consumer: onlyE, home: only2, unfit: onlyE, commands: []string{"issue 100"}}
 	client := world{start: []string{"root from x"}, consumer: onlyC, home: only2, commands: []string{"issue 100"}}
 	return []mutant{
 		{"distribute does not wait for verifiers", without(document.PhaseDistribute, GateVerifiers), unfit},
-		{"a dead replica's programs are ignored", mutateRecords(func(_ *document.Document, n *board.Note, dead, _ bool, _ time.Time) {
-			if dead {
-				n.Evidence.Verifiers = n.Evidence.Verifiers[:1]
+		{"a dead replica's programs are ignored", mutateDeadReplicas(func(d *document.Document, e *Evidence) {
+			v := newView(d, td, *e, epoch)
+			if d.Logs[1].DeclaredDead != nil && v.r.Phase == document.PhaseDistribute && v.coversPhase(v.record("b")) {
+				backdateDeaths(d) // the other gates do not wait for such a replica anyway
+				v.record("b").Evidence.Ahead = time.Time{}
 			}
 		}), dies},
+		{"an old count of programs stays evidence", mutateRecords(func(_ *document.Document, n *board.Note, _, _ bool, now time.Time) {
+			n.Seen = now
+		}), world{start: root(), consumer: onlyE, unfit: onlyE}},
 		{"partial: the first identities move before all can verify them", without(document.PhaseDistribute, GateVerifiers), partial},
 		{"partial: phase issue is skipped", rules{output: func(_, d *document.Document, now time.Time) {
 			if r := domain(d).Rotation; r != nil && r.Phase == document.PhaseIssue {

@@ -22,6 +22,10 @@ import (
 // An acknowledgment does not show that: Envoy acknowledges a root that it cannot use.
 const GateVerifiers = "verifiers"
 
+// maxCensusAge is how long a live replica's count of programs stays evidence. Consumers may move to a replica that no
+// longer writes its record, and their earlier replica counts them only until their certificates from it expire.
+const maxCensusAge = 5 * board.Beat / 2
+
 // ChainNeeds returns what verifiers must support to accept the leaves of an issuer under a root. Either may be nil.
 func ChainNeeds(root, issuer *document.Authority) (needs verifiers.Features) {
 	var path []*x509.Certificate
@@ -77,10 +81,16 @@ type Doubt struct {
 
 // Doubts returns who is not known to accept some features, those that reject one first.
 func Doubts(d *document.Document, td trust.Domain, e Evidence, needs verifiers.Features, now time.Time) []Doubt {
-	v := &view{d: d, s: d.Of(td), e: e, now: now} // as in StragglersUntil
-	v.r, v.goal = &document.Rotation{Version: math.MaxUint64}, document.Goal{Generation: math.MaxUint64}
+	v := (&view{d: d, s: d.Of(td), e: e, now: now}).uncovered()
 	all, _ := v.doubts(needs, func(n *board.Note) bool { return n != nil })
 	return all
+}
+
+// uncovered returns a view of a phase that no status record covers.
+func (v *view) uncovered() *view {
+	future := *v
+	future.r, future.goal = &document.Rotation{Version: math.MaxUint64}, document.Goal{Generation: math.MaxUint64}
+	return &future
 }
 
 // doubts also returns the number of all consumers. Current reports whether a live replica's record is recent enough.
@@ -125,11 +135,8 @@ func (v *view) census(current func(*board.Note) bool) (counts []board.VerifierCo
 		l := &v.d.Logs[i]
 		n, live := v.record(l.Replica), v.isLive(l.Replica)
 		if l.DeclaredDead != nil {
-			until, _ := v.stragglersUntil(l, live)
-			if n != nil && len(n.Evidence.Verifiers) == 0 && !live {
-				until = later(until, n.Evidence.Ahead.Add(clockSkew))
-			}
-			if v.now.Before(until) {
+			// It may have served more consumers after its last record, even if that covers the phase.
+			if until, _ := v.uncovered().stragglersUntil(l, live); v.now.Before(until) {
 				gap("replica %s was declared dead; the programs of its consumers are unknown until %s",
 					l.Replica, text.Time(until))
 			}
@@ -141,6 +148,8 @@ func (v *view) census(current func(*board.Note) bool) (counts []board.VerifierCo
 			continue
 		case live && !current(n):
 			gap("replica %s has not reported its consumers yet", l.Replica)
+		case live && v.now.Sub(n.Seen) > maxCensusAge:
+			gap("replica %s has not reported its consumers since %s", l.Replica, text.Time(n.Seen))
 		case live && len(n.Evidence.Verifiers) == 0:
 			gap("replica %s does not report the programs of its consumers; upgrade it", l.Replica)
 		case v.now.Before(n.Evidence.Lost.Add(clockSkew)):

@@ -39,7 +39,7 @@ func startChange(t *testing.T, what string, from, to ca.KeyType) *algorithmChang
 func (c *algorithmChange) evidence() Evidence {
 	e := Evidence{LeafTTL: time.Hour}
 	for _, name := range serverNames {
-		e.Notes = append(e.Notes, board.Note{Replica: name, Acknowledged: c.d.Version, Evidence: board.Evidence{
+		e.Notes = append(e.Notes, board.Note{Replica: name, Seen: c.now, Acknowledged: c.d.Version, Evidence: board.Evidence{
 			Goal: domain(c.d).Goal(), Ahead: at(60), Verifiers: []board.VerifierCount{{Verifier: "go/1.27", Count: 1}},
 		}})
 	}
@@ -102,14 +102,14 @@ func TestVerifiersGateNamesWhoMayNotFollow(t *testing.T) {
 		"distribute: replica b has not reported": func(c *algorithmChange) {
 			c.edit = func(n *board.Note) { n.Acknowledged = 0 }
 		},
+		"distribute: replica b has not reported its consumers since": func(c *algorithmChange) {
+			c.edit = func(n *board.Note) { n.Seen = at(-3) }
+		},
 		"distribute: replica b has lost track": func(c *algorithmChange) {
 			c.edit = func(n *board.Note) { n.Evidence.Lost = at(5) }
 		},
-		"distribute: replica b was declared dead": func(c *algorithmChange) {
-			forget(c)
-			c.edit = func(n *board.Note) { n.Acknowledged = 0 }
-		},
-		"distribute: ztunnel rejects": func(c *algorithmChange) { forget(c); c.programs = []string{"ztunnel"} },
+		"distribute: replica b was declared dead": forget,
+		"distribute: ztunnel rejects":             func(c *algorithmChange) { forget(c); c.programs = []string{"ztunnel"} },
 		"distribute: federated trust domain other.test": func(c *algorithmChange) {
 			c.d.Foreign = map[string]*document.FederatedDomain{"other.test": {}}
 		},

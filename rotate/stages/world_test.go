@@ -681,7 +681,7 @@ func (w *world) publishRecords(s *state) {
 func equalNotes(a, b *board.Note) bool {
 	return a != nil && a.Acknowledged == b.Acknowledged && a.Evidence.Goal.Equal(b.Evidence.Goal) && a.Evidence.Ahead.Equal(b.Evidence.Ahead) && a.Evidence.Lost.Equal(b.Evidence.Lost) &&
 		slices.Equal(a.Evidence.Behind, b.Evidence.Behind) && slices.Equal(a.Evidence.Settled, b.Evidence.Settled) &&
-		a.Evidence.SameVerifiers(&b.Evidence)
+		a.Evidence.SameVerifiers(&b.Evidence) && a.Seen.Equal(b.Seen)
 }
 
 func (s *state) forget(i int) bool {

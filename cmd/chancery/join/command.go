@@ -43,6 +43,7 @@ func Command() *cobra.Command {
 				return fmt.Errorf("join: %w", err)
 			}
 			o.StateDir, o.Force, o.Timeout = dir, force, timeout
+			o.Warn = func(err error) { fmt.Fprintf(cmd.ErrOrStderr(), "Warning: %v.\n", err) }
 			m, err := enroll.Join(cmd.Context(), o)
 			if err != nil {
 				return fmt.Errorf("join: %w", err)

@@ -30,10 +30,11 @@ const (
 
 // enrollment is what a server returned.
 type enrollment struct {
-	signed   *chanceryv1.SignedBundle
-	bundle   *trust.Bundle
-	endorsed bool // the server must be endorsed by the key that signed the bundle
-	response *machinesv1.EnrollResponse
+	signed     *chanceryv1.SignedBundle
+	bundle     *trust.Bundle
+	endorsed   bool // the server must be endorsed by the key that signed the bundle
+	sharedRoot bool // the server says that other CAs may be under its root
+	response   *machinesv1.EnrollResponse
 }
 
 // verify checks that a connection leads to a server of the CA that signed the bundle. The bundle is public, so having
@@ -97,7 +98,7 @@ func (j *joiner) fetchBundle(ctx context.Context, server string) (*enrollment, e
 	if got := trust.KeyFingerprint(signed.GetKey()); err == nil && j.pin != "" && got != j.pin {
 		err = fmt.Errorf("it belongs to another CA: its pin is %s; expected %s", got, j.pin)
 	}
-	e := &enrollment{signed: signed}
+	e := &enrollment{signed: signed, sharedRoot: endorsement.SharedRoot(info.State)}
 	if err == nil {
 		err = j.parseBundle(e)
 	}

@@ -39,6 +39,7 @@ type Options struct {
 	StateDir string        // empty: DefaultStateDir
 	Force    bool          // replace an existing enrollment
 	Timeout  time.Duration // 0: DefaultTimeout
+	Warn     func(error)   // may be nil
 
 	Token   string   // a printed join token
 	Servers []string // HOST:PORT each; they override the token's
@@ -121,6 +122,11 @@ func Join(ctx context.Context, o Options) (*Machine, error) {
 	got, err := j.retry(ctx)
 	if err != nil {
 		return nil, err
+	}
+	if j.pin == "" && got.sharedRoot && o.Warn != nil {
+		o.Warn(fmt.Errorf("verified the server only by a root that other CAs may share; to rule them out, write the "+
+			"output of `chancery machine ca-pin` to %s before you enroll. This machine now trusts the CA with pin %s",
+			endorsement.PinFile(o.ServerRoots), trust.KeyFingerprint(got.signed.GetKey())))
 	}
 	m, err := got.save(dir, key, j.servers)
 	if err != nil {

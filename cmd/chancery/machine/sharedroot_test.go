@@ -1,0 +1,47 @@
+package machine
+
+import (
+	"io"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/chancery-project/chancery/cmd/chancery/join"
+	"github.com/chancery-project/chancery/internal/pki/pkitest"
+)
+
+func TestJoinWarnsWithoutAPinUnderASharedRoot(t *testing.T) {
+	t.Parallel()
+	i, files, root := newIssuer(t), t.TempDir(), pkitest.New(t, "root", nil)
+	for name, text := range pkitest.CACerts([]*pkitest.CA{pkitest.New(t, "chancery", root)}, root) {
+		check(t, os.WriteFile(filepath.Join(files, name), []byte(text), 0o600))
+	}
+	shared, own := start(t, i.config()+"issuer: {cacerts: "+files+"}\n"), start(t, i.config())
+	roots := filepath.Join(t.TempDir(), "roots.pem")
+	warnings := func(s *testServer) string {
+		pem, err := os.ReadFile(s.settings.RootsFile())
+		check(t, err)
+		check(t, os.WriteFile(roots, pem, 0o600))
+		var stderr strings.Builder
+		cmd := join.Command()
+		cmd.SetArgs(strings.Fields("--method ci --state-dir " + t.TempDir() + " --server " + s.addr +
+			" --server-roots " + roots + " " + i.file()))
+		cmd.SetOut(io.Discard)
+		cmd.SetErr(&stderr)
+		check(t, cmd.ExecuteContext(t.Context()))
+		return stderr.String()
+	}
+
+	if got := warnings(own); got != "" {
+		t.Errorf("under a root of its own: %s", got)
+	}
+	pin := shared.run("machine ca-pin")
+	if got := warnings(shared); !strings.Contains(got, roots+".pin") || !strings.Contains(got, pin) {
+		t.Errorf("without a pin: %q", got)
+	}
+	check(t, os.WriteFile(roots+".pin", []byte(pin+"\n"), 0o600))
+	if got := warnings(shared); got != "" {
+		t.Errorf("with the pin: %s", got)
+	}
+}

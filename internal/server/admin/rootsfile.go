@@ -23,13 +23,15 @@ type RootsFile struct {
 // rootsPollInterval is the file's maximum lag. Running agents get new roots over Sync.
 const rootsPollInterval = time.Second
 
-// Run maintains the file until ctx is canceled. A failed write is logged once and retried.
+// Run maintains the file until ctx is canceled. A failed write is logged once and retried. It updates the files once
+// more before it returns, because an earlier release that starts next would leave a stale pin file in place.
 func (r RootsFile) Run(ctx context.Context) error {
 	ticker := time.NewTicker(rootsPollInterval)
 	defer ticker.Stop()
 	var written []byte // nil: not known
 	writtenPin, logged := "", false
 	for {
+		last := ctx.Err() != nil
 		b, err := r.Bundle()
 		if pem := []byte(nil); err == nil {
 			pin := r.pin()
@@ -44,9 +46,11 @@ func (r RootsFile) Run(ctx context.Context) error {
 			r.Logger.Warn("cannot update the roots file for agents", "file", r.Path, "reason", err.Error())
 		}
 		logged = err != nil
+		if last {
+			return nil
+		}
 		select {
 		case <-ctx.Done():
-			return nil
 		case <-ticker.C:
 		}
 	}

@@ -42,6 +42,13 @@ func (e *exam) checkOtherOwners(ctx context.Context, named []file, user int64) {
 	for _, f := range named {
 		s.seen[f.path] = true
 	}
+	if c.State.SQLite != "" { // SQLite creates files beside the database, so reading its directory is not enough
+		dir := filepath.Dir(c.State.SQLite)
+		if info, err := os.Stat(dir); err == nil && ownerOf(info) == 0 && info.Mode()&0o022 == 0 {
+			s.seen[dir] = true
+			e.wrongOwner("directory "+dir, 0, user)
+		}
+	}
 	s.directory(ctx, c.IssuanceLog, "", true)
 	s.directory(ctx, c.Keys.Dir, "", true)
 	s.directory(ctx, filepath.Dir(c.AuditLog), filepath.Base(c.AuditLog)+".", false)

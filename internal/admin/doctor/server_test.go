@@ -411,6 +411,13 @@ func TestFilesOwnedByRoot(t *testing.T) {
 	if _, got := p.examine(true, time.Now()); !slices.Equal(got, []string{"warning file.owner", "warning folder.writable"}) {
 		t.Errorf("with a directory of a third one: %v", got)
 	}
+	p.must(os.Chown(p.path("logs/audit.jsonl"), otherUser, otherUser))
+	p.must(os.Chown(p.path("state"), 0, 0))
+	p.must(os.Chmod(p.path("state"), 0o755))
+	r, got = p.examine(true, time.Now())
+	if !slices.Equal(got, []string{"warning file.owner"}) || r.Findings[0].Subject != "directory "+p.path("state") {
+		t.Errorf("with a database in a directory that root made: %+v", r.Findings)
+	}
 }
 
 // Doctor changes neither the names, the modes nor the modification times of a server's files.

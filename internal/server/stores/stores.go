@@ -178,6 +178,13 @@ func (p *Settings) Reading(ctx context.Context, f func(store.Document) error) er
 	return f(st)
 }
 
+// readOnlyDirectory reports whether SQLite could not create its journal beside the database.
+func readOnlyDirectory(err error) bool {
+	const code = 1544 // SQLITE_READONLY_DIRECTORY
+	var coded interface{ Code() int }
+	return errors.As(err, &coded) && coded.Code() == code
+}
+
 // Explain adds a remedy to an error from opening the state. file is the config file.
 func (p *Settings) Explain(err error, file string) error {
 	_, dir := errors.AsType[errDir](err)
@@ -190,7 +197,7 @@ func (p *Settings) Explain(err error, file string) error {
 	case errors.Is(err, store.ErrLocked):
 		return fmt.Errorf("%w (a server or another command); stop it, or set another file in state.sqlite in %s",
 			err, file)
-	case errors.Is(err, fs.ErrPermission):
+	case errors.Is(err, fs.ErrPermission), readOnlyDirectory(err):
 		return fmt.Errorf("%w; as root, `chancery doctor -c %s` names the files that have the wrong owner", err, file)
 	}
 	return err

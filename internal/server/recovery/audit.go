@@ -125,8 +125,11 @@ func (h history) set(object string, lacks bool, format string, args ...any) {
 func (h history) add(r *audit.Record) {
 	if r.Event != audit.Admin {
 		if f := machineDetail.FindStringSubmatch(r.Detail); f != nil {
-			m := h.d.Machines[f[1]]
-			h.set("machine "+f[1], r.Event == "enrolled" && (m == nil || m.UID != f[2]), lostMachine+enrollAgain, f[1])
+			m, loss := h.d.Machines[f[1]], lostMachine+enrollAgain
+			if m != nil {
+				loss = lostMachineKey + replaceKey
+			}
+			h.set("machine "+f[1], r.Event == "enrolled" && (m == nil || m.UID != f[2]), loss, f[1])
 		}
 		return
 	}

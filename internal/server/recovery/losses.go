@@ -85,7 +85,7 @@ func dropped(has, next *document.Document, superseded bool, now time.Time) (all 
 		case m == nil:
 			add(OfAdmin, enrollAgain, lostMachine, name)
 		default:
-			add(OfAdmin, ": evict it, and enroll it again", "the key of machine %s", name)
+			add(OfAdmin, replaceKey, lostMachineKey, name)
 		}
 	}
 	for _, id := range onlyIn(has.Registrations, next.Registrations) {
@@ -98,6 +98,8 @@ func dropped(has, next *document.Document, superseded bool, now time.Time) (all 
 const (
 	lostMachine      = "the enrollment of machine %s"
 	enrollAgain      = ": enroll it again"
+	lostMachineKey   = "the key of machine %s"
+	replaceKey       = ": evict it, and enroll it again"
 	lostRegistration = "registration %s (%s)"
 	createAgain      = ": create it again"
 	lostEviction     = "the eviction of machine %s: evict it again"

@@ -1,7 +1,9 @@
 package machine
 
 import (
+	"errors"
 	"io"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"strings"
@@ -43,5 +45,26 @@ func TestJoinWarnsWithoutAPinUnderASharedRoot(t *testing.T) {
 	check(t, os.WriteFile(roots+".pin", []byte(pin+"\n"), 0o600))
 	if got := warnings(shared); got != "" {
 		t.Errorf("with the pin: %s", got)
+	}
+}
+
+func TestJoinRemovesThePinOfAnotherCA(t *testing.T) {
+	t.Parallel()
+	i, dir := newIssuer(t), t.TempDir()
+	first, second := start(t, i.config()), start(t, i.config())
+	m, err := joinIn(t, dir, first.method("ci")+i.file())
+	check(t, err)
+	pinFile := m.RootsFile() + ".pin"
+	check(t, os.WriteFile(pinFile, []byte(first.run("machine ca-pin")), 0o600))
+
+	_, err = joinIn(t, dir, "--force "+first.method("ci")+i.file())
+	check(t, err)
+	if _, err := os.Stat(pinFile); err != nil {
+		t.Errorf("after enrolling with the same CA: %v", err)
+	}
+	_, err = joinIn(t, dir, "--force "+second.method("ci")+i.file())
+	check(t, err)
+	if _, err := os.Stat(pinFile); !errors.Is(err, fs.ErrNotExist) {
+		t.Errorf("after enrolling with another CA: %v", err)
 	}
 }

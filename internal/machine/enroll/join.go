@@ -263,6 +263,12 @@ func (e *enrollment) save(dir string, key ed25519.PrivateKey, servers []string) 
 	if err := durable.Replace(m.RootsFile(), e.bundle.PEM(), 0o644); err != nil {
 		return nil, err
 	}
+	// The agent prefers a pin file to its bundle, so that of an earlier enrollment would make it refuse this CA.
+	if old, _ := endorsement.ReadPin(m.RootsFile()); old != trust.KeyFingerprint(e.signed.GetKey()) {
+		if err := remove(endorsement.PinFile(m.RootsFile())); err != nil {
+			return nil, err
+		}
+	}
 	if err := e.pin(m.BundleFile()); err != nil {
 		return nil, err
 	}

@@ -127,8 +127,8 @@ func checkDomain(doc *document.Document, td trust.Domain, what string) error {
 	if _, ok := doc.Line(td); ok {
 		return nil
 	}
-	return fmt.Errorf("%s is for trust domain %s, not %s; correct trustDomain. To move the CA to the new name, then "+
-		"run `chancery trust migrate plan --to %[3]s`",
+	return fmt.Errorf("%s is for trust domain %s, not %s; correct trustDomain. To move the CA to the new name "+
+		"after that, run `chancery trust migrate plan --to %[3]s`",
 		what, strings.Join(slices.Sorted(maps.Keys(doc.Domains)), ", "), td)
 }
 

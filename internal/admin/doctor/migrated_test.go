@@ -27,6 +27,8 @@ import (
 // that bundle, only the roots file applies.
 func TestAgentOfAFormerDomain(t *testing.T) {
 	p := newServerDir(t, config) // for roots of cluster.local
+	// The server below has no endorsement.
+	p.must(os.Remove(p.path("state/roots.pem.pin")))
 	uri := func(s string) []*url.URL {
 		u, err := url.Parse(s)
 		p.must(err)

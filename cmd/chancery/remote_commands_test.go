@@ -113,6 +113,8 @@ var remoteChanges = []remoteCase{
 	{"spire share --spire-socket none.sock", 1, `is not followed`},
 	{"state export -o backup", 0, `^Exported version \d+ of the authority document of cluster.local\.$`},
 	{"state reseal", 0, `^The state is sealed with the first key`},
+	{"state downgrade --to 8", 0, `^Lowered the state.s format from \d+ to 8`},
+	{"state upgrade", 0, `Raised the state.s format from 8 to`},
 	{"trust import other.example other.json", 0, `other.example`},
 	{"trust forget other.example", 0, `other.example`},
 	{"trust refresh", 1, "no `federation` entries"},

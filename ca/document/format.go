@@ -2,6 +2,7 @@ package document
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 
 	"github.com/chancery-project/chancery/ca/store"
@@ -141,8 +142,8 @@ func (d *Document) SettleFormat(before *Document) (reason string, err error) {
 	case intent.set > NewestFormat():
 		return "", fmt.Errorf("format %d is unknown; this binary supports up to %d", intent.set, NewestFormat())
 	case intent.set != 0 && need > intent.set:
-		return "", fmt.Errorf("the state cannot have format %d, because it holds data of format %d: %s",
-			intent.set, need, formatAdds[need])
+		return "", fmt.Errorf("the state cannot have format %d, because it holds data of format %d: %s. Remove "+
+			"that first%s", intent.set, need, formatAdds[need], d.exampleOf(need))
 	case intent.set != 0:
 		d.Format = intent.set
 		d.endEndorsements(before)
@@ -155,6 +156,16 @@ func (d *Document) SettleFormat(before *Document) (reason string, err error) {
 		return formatAdds[need], nil
 	}
 	return "", &FormatError{Stored: before.Format, Needed: need}
+}
+
+// exampleOf names a registration that needs a format, if the document itself holds one.
+func (d *Document) exampleOf(format int) string {
+	for _, id := range slices.Sorted(maps.Keys(d.Registrations)) {
+		if r := d.Registrations[id]; format == FollowedFormat && r != nil && r.HasTerms() {
+			return fmt.Sprintf(", such as the names or lifetimes of registration %s (%s)", id, r.Path)
+		}
+	}
+	return ""
 }
 
 // DropOptional removes the data that a format lacks and that the servers can work without.

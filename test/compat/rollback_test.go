@@ -169,6 +169,7 @@ func TestAFeatureRaisesTheFormatAndSaysSo(t *testing.T) {
 			if feature.format == "8" {
 				_, err := now.try("state downgrade --to 5" + c)
 				now.contains("a downgrade that would lose data", fmt.Sprint(err), "holds data of format 8")
+				now.contains("a downgrade that would lose data", fmt.Sprint(err), "lifetimes of registration ")
 			}
 			if feature.off == "" {
 				feature.off = "registration delete " + now.field(now.run("registration list -o json"+c), "id")

@@ -91,4 +91,10 @@ func TestRestoreNamesWhatItDrops(t *testing.T) {
 	if strings.Contains(out, "machine early") || strings.Contains(out, created) {
 		t.Errorf("a machine of the export or a replaced registration is listed:\n%s", out)
 	}
+
+	t.Log("status reports the stolen root, and the printed command starts to replace it")
+	server = s.serve()
+	status, _ = s.try("chancery status -c server.yaml")
+	expect(status, "authority.tainted", "the active issuer is under it")
+	admin("rotate start --root --reason compromised")
 }

@@ -75,7 +75,7 @@ func (r *restoring) report(ctx context.Context, next *document.Document, kept []
 }
 
 // listLosses adds the changes that next lacks, from the stored state and, if that may not have them all, from this
-// server's audit log.
+// server's audit log. It taints the authorities of next that the log shows to be compromised.
 func (r *restoring) listLosses(ctx context.Context, report *importReport, next *document.Document) {
 	for _, stored := range r.replaced() {
 		for _, loss := range recovery.Losses(stored, r.from, next, time.Now()) {

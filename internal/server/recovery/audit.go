@@ -26,8 +26,10 @@ import (
 )
 
 // Logged lists the changes since a time that an audit log records and that d lacks. It serves a restore whose store no
-// longer has them. The log is not authenticated, and has failed commands too, so its records are only reported. With an
-// error, the list has what could be read.
+// longer has them. With an error, the list has what could be read.
+//
+// The log is not authenticated, and has failed commands too, so its records are only reported. The exception is a
+// compromise: Logged taints the authorities of d that it concerns, because a false taint costs only a rotation.
 func Logged(ctx context.Context, path string, since time.Time, d *document.Document) ([]string, error) {
 	h := history{d, map[string]string{}}
 	files, err := logFiles(path, since)
@@ -105,7 +107,7 @@ var (
 	deleteDetail     = regexp.MustCompile(`^registration delete "(\S+)"$`)
 	revokeDetail     = regexp.MustCompile(`^revoke ([^-].*) \(reason [^()]*\)$`)
 	restoreDetail    = regexp.MustCompile(`^restore (\S+)$`)
-	compromiseDetail = regexp.MustCompile(`^rotate start: rotation (\S+) of the \S+, reason compromised`)
+	compromiseDetail = regexp.MustCompile(`^rotate start: rotation (\S+) of the (\S+), reason compromised`)
 	jwtTaintDetail   = regexp.MustCompile(`^jwt taint "(\S+)"$`)
 )
 
@@ -176,7 +178,20 @@ func (h history) addTrust(s *document.DomainState, r *audit.Record) {
 	if f := compromiseDetail.FindStringSubmatch(r.Detail); f != nil {
 		known := s.Rotation != nil && s.Rotation.ID == f[1] ||
 			slices.ContainsFunc(s.Past, func(p document.PastRotation) bool { return p.ID == f[1] })
-		h.set("rotation "+f[1], !known, "the rotation of a COMPROMISED key at %s, so that key may be in use again: "+
-			"import a later export, or run `chancery rotate start --root --reason compromised`", text.Time(r.Time))
+		h.set("rotation "+f[1], !known && taintOlder(s, document.AuthorityKind(f[2]), r.Time),
+			"the rotation of a COMPROMISED key at %s. The restored keys are marked as tainted, but sign again: import "+
+				"a later export, or run `chancery rotate start --root --reason compromised`", text.Time(r.Time))
 	}
+}
+
+// taintOlder taints the authorities that existed when a key of a kind was declared compromised, and reports whether
+// there are any. A root's compromise includes its issuers.
+func taintOlder(s *document.DomainState, kind document.AuthorityKind, at time.Time) (found bool) {
+	for _, a := range s.Authorities {
+		if !a.Created.After(at) && (kind == document.KindRoot || a.Kind == document.KindIssuer) {
+			s.Taint(a.Kind, a.ID, at)
+			found = true
+		}
+	}
+	return found
 }

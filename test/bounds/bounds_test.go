@@ -35,6 +35,8 @@ const (
 	deltaADS     = "/envoy.service.discovery.v3.AggregatedDiscoveryService/DeltaAggregatedResources"
 	deltaSecrets = "/envoy.service.secret.v3.SecretDiscoveryService/DeltaSecrets"
 	enroll       = "/chancery.v1.Enrollment/Enroll"
+	// accessLogs reads a message of any size entry by entry, so only the limit on memory applies to it.
+	accessLogs = "/envoy.service.accesslog.v3.AccessLogService/StreamAccessLogs"
 )
 
 // rpc is a method that a caller can reach.
@@ -183,7 +185,7 @@ func (w *world) sendWorst(ctx context.Context, r rpc) {
 			switch st, err := client.send(ctx, r.method, m); {
 			case err != nil:
 				w.t.Errorf("%s: %s: %s: %v", r.name, r.method, m.name, err)
-			case st.Code() == codes.OK && m.refused && !r.open:
+			case st.Code() == codes.OK && m.refused && !r.open && r.method != accessLogs:
 				w.t.Errorf("%s: %s: %s was accepted", r.name, r.method, m.name)
 			case st.Code() != codes.OK && (st.Message() == "" || len(st.Message()) > 8<<10):
 				w.t.Errorf("%s: %s: %s: %v with %d bytes of text: %.200s", r.name, r.method, m.name, st.Code(),

@@ -124,7 +124,7 @@ func TestD4UnconfirmedReplicaSignsNothingThatOutlivesItsRoot(t *testing.T) {
 func TestSuccessorsAreMadeOnceAndWait(t *testing.T) {
 	for name, st := range stores(t) {
 		for _, kind := range []document.AuthorityKind{KindRoot, KindIssuer} {
-			t.Run(fmt.Sprint(name, " ", kind), func(t *testing.T) {
+			test := func(t *testing.T) {
 				c := quick(t, t.TempDir())
 				c.Keys, c.KeyType, c.RootTTL, c.IssuerTTL = st, ca.P256, 100*time.Hour, 10*time.Hour
 				if _, err := Init(t.Context(), c, "test"); err != nil {
@@ -190,7 +190,9 @@ func TestSuccessorsAreMadeOnceAndWait(t *testing.T) {
 				if err := again.HoldsPrepared(t.Context()); err != nil {
 					t.Errorf("after a restart: %v", err)
 				}
-			})
+			}
+			// In real time, deriving keys from a passphrase could outlast the lease.
+			t.Run(fmt.Sprint(name, " ", kind), func(t *testing.T) { synctest.Test(t, test) })
 		}
 	}
 }

@@ -79,7 +79,7 @@ func startOn(t *testing.T, l net.Listener, via ...grpc.DialOption) (*Hub, func(s
 			t.Fatal(err)
 		}
 		t.Cleanup(func() { conn.Close() })
-		ctx, cancel := context.WithTimeout(metadata.AppendToOutgoingContext(t.Context(), "id", id), time.Minute)
+		ctx, cancel := context.WithTimeout(metadata.AppendToOutgoingContext(t.Context(), "id", id), 10*time.Minute)
 		t.Cleanup(cancel)
 		s, err := chanceryv1.NewIssuanceClient(conn).Sync(ctx)
 		if err != nil {

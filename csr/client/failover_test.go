@@ -214,7 +214,9 @@ func TestCallsSpread(t *testing.T) {
 		})
 		addrs = append(addrs, addr)
 	}
-	w.wantAll(w.issueWithin(20*time.Second, 200, addrs...))
+	for range 40 { // 200 handshakes at once could exceed the time to connect
+		w.wantAll(w.issueWithin(20*time.Second, 5, addrs...))
+	}
 	for i := range calls {
 		if n := calls[i].Load(); n < 20 || n > 90 {
 			t.Errorf("server %d was asked %d times of 200", i, n)

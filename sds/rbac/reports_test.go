@@ -260,6 +260,8 @@ func TestUndecidedConnectionsAreClosedAndLogged(t *testing.T) {
 				e.handle = h
 				return v.review(t.Context(), e, backlog)
 			})
+			w.mu.Lock()
+			defer w.mu.Unlock()
 			return err == nil && w.closing.handles[h]
 		}
 		heavy := func(e *httpEntry) { e.Request.UserAgent = long }

@@ -169,7 +169,9 @@ func TestAFeatureRaisesTheFormatAndSaysSo(t *testing.T) {
 			if feature.format == "8" {
 				_, err := now.try("state downgrade --to 5" + c)
 				now.contains("a downgrade that would lose data", fmt.Sprint(err), "holds data of format 8")
-				now.contains("a downgrade that would lose data", fmt.Sprint(err), "lifetimes of registration ")
+				if named := strings.Contains(fmt.Sprint(err), "(/db)"); named != strings.Contains(feature.on, "/db") {
+					t.Errorf("the refusal must name the registration only if that prevents the downgrade: %v", err)
+				}
 			}
 			if feature.off == "" {
 				feature.off = "registration delete " + now.field(now.run("registration list -o json"+c), "id")

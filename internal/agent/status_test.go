@@ -121,10 +121,11 @@ func TestStatusAndReadinessOfNodes(t *testing.T) {
 		return
 	}
 
-	t.Log("with that CA's roots it connects, but it has pinned the first CA")
+	t.Log("with that CA's roots it still does not connect, because it has pinned the first CA")
 	s.write("roots.pem", roots)
 	s.pod("later", "web", "a")
-	s.reports("status", 3, `^critical +agent.failing `, `^warning +agent.rejects-ca +1 agent rejected the roots`)
+	s.probed(readyz, http.StatusServiceUnavailable, "the server belongs to another CA")
+	s.reports("status", 3, `^critical +node.no-agent `, `^warning +agent.rejects-ca +1 host rejected`, `^agents +0 conn`)
 	s.probed(readyz, http.StatusServiceUnavailable, "the agent rejects the CA")
 	s.probed(healthz, http.StatusOK, "")
 }

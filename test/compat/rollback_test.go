@@ -41,8 +41,14 @@ func TestRollback(t *testing.T) {
 		old.run("state import upgraded.json --as test --confirm cluster.local --dry-run" + c)
 
 		running = u.startAll(now)
-		raised := fmt.Sprintf("%d to %d", format, document.NewestFormat())
-		now.contains("the output", now.run("state upgrade"+c), raised, fmt.Sprintf("state downgrade --to %d", format))
+		out, from := now.run("state upgrade"+c), format
+		for f := format; r.since(rowsRelease) && f <= document.FollowedFormat; f++ {
+			if strings.Contains(out, fmt.Sprintf("from %d to", f)) {
+				from = f // that release raises the format by itself, if it has run long enough
+			}
+		}
+		raised := fmt.Sprintf("%d to %d", from, document.NewestFormat())
+		now.contains("the output", out, raised, fmt.Sprintf("state downgrade --to %d", from))
 		now.awaitFile("audit.jsonl", "state format "+raised)
 		if r.since(machinesRelease) {
 			now.awaitHTTP("server", "/metrics", inRows, noBacklog)

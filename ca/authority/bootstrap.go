@@ -25,6 +25,8 @@ type InitConfig struct {
 	Keys               keys.Store
 	KeyType            ca.KeyType
 	RootTTL, IssuerTTL time.Duration
+
+	svids ca.KeyType // see Config.SVIDKeyType
 }
 
 // Create generates a root and an issuer under it.
@@ -33,7 +35,7 @@ func (c InitConfig) Create(ctx context.Context, doc *document.Document, actor st
 	if err != nil {
 		return err
 	}
-	issuer, err := GenerateAuthorities(ctx, c.Keys, ca.IssuerType(c.KeyType))
+	issuer, err := GenerateAuthorities(ctx, c.Keys, issuerType(c.KeyType, c.svids))
 	if err != nil {
 		return err
 	}

@@ -96,7 +96,8 @@ func (h *Issuers) NewIssuer(
 	if err != nil {
 		return nil, document.Key{}, err
 	}
-	key, err := GenerateAuthorities(ctx, h.config.Keys, ca.IssuerType(kt))
+	svids := h.svidKeyType(d, d.Of(h.config.Domain).Get(KindRoot, signer.SKI()))
+	key, err := GenerateAuthorities(ctx, h.config.Keys, issuerType(kt, svids))
 	if err != nil {
 		return nil, document.Key{}, err
 	}
@@ -112,6 +113,7 @@ type Lifetimes struct {
 	Root, Issuer time.Duration
 
 	rootBackdate time.Duration // see Keeper.rootBackdate
+	svids        ca.KeyType    // see Config.SVIDKeyType
 }
 
 // Successors creates the target of a rotation: a root and an issuer under it, or only an issuer under an existing root.
@@ -129,7 +131,7 @@ func (h *Issuers) Successors(
 		cert, key, err := h.NewIssuer(ctx, d, r.ToRoot, as.Issuer)
 		return nil, &document.Made{Key: key, Certificate: cert}, []document.Key{key}, err
 	}
-	for _, kt := range []ca.KeyType{as.KeyType, ca.IssuerType(as.KeyType)} {
+	for _, kt := range []ca.KeyType{as.KeyType, issuerType(as.KeyType, as.svids)} {
 		key, err := GenerateAuthorities(ctx, c.Keys, kt)
 		made = append(made, key)
 		if err != nil {

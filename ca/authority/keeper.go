@@ -46,6 +46,8 @@ type Config struct {
 	IssuanceLog LogState
 	Keys        keys.Store // where new keys are made; nil = in memory, to be sealed into the document
 	KeyType     ca.KeyType // of new keys; default p256. See ca.IssuerType for issuers
+	// SVIDKeyType is the type of the issuers and SVIDs under a new ML-DSA root. The default is P-256.
+	SVIDKeyType ca.KeyType
 	// RootTTL and IssuerTTL are the lifetimes of new authorities. Zero selects the defaults of package ca.
 	RootTTL, IssuerTTL time.Duration
 	// Roots are the roots of an external CA. Init adopts them and generates no key; the issuer comes from Request and
@@ -124,7 +126,7 @@ func Init(ctx context.Context, c Config, actor string) (*Document, error) {
 	var err error
 	first := InitConfig{
 		Domain: c.Domain, Sealer: c.Sealer, Log: c.Log, Keys: c.Keys, KeyType: c.KeyType, RootTTL: c.RootTTL,
-		IssuerTTL: c.IssuerTTL,
+		IssuerTTL: c.IssuerTTL, svids: c.SVIDKeyType,
 	}
 	switch {
 	case c.Plugged != nil && len(c.Roots) > 0:
@@ -140,6 +142,9 @@ func Init(ctx context.Context, c Config, actor string) (*Document, error) {
 	}
 	if err != nil {
 		return nil, err
+	}
+	for i, all := 0, doc.State(c.Domain).Authorities; i < len(all); i++ {
+		setSVIDKeyType(&all[i], c.SVIDKeyType)
 	}
 	if _, err := document.MakeBundleKey(doc, c.Domain, c.Sealer); err != nil {
 		return nil, err

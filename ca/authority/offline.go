@@ -10,7 +10,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/keys"
@@ -115,7 +114,7 @@ func (a *Keeper) newRequest(
 	ctx context.Context, change changer, actor string, open *document.RequestedIssuer,
 ) (Key, error) {
 	c := a.config
-	key, err := GenerateAuthorities(ctx, c.Keys, ca.IssuerType(c.KeyType))
+	key, err := GenerateAuthorities(ctx, c.Keys, a.requestType())
 	if err != nil {
 		return Key{}, err
 	}

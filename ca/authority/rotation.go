@@ -67,6 +67,7 @@ func (a *Keeper) MakeSuccessors(ctx context.Context, rotation string) error {
 	r := a.stateOf(doc).Rotation
 	root, issuer, made, err := a.held.Successors(ctx, doc, r, Lifetimes{
 		KeyType: a.config.KeyType, Root: a.config.RootTTL, Issuer: a.config.IssuerTTL, rootBackdate: a.rootBackdate(doc),
+		svids: a.config.SVIDKeyType,
 	})
 	if err == nil {
 		err = a.addSuccessors(ctx, r, root, issuer)
@@ -115,6 +116,9 @@ func (a *Keeper) addSuccessors(ctx context.Context, was *document.Rotation, root
 		r.ToIssuer = ""
 		if err := next.AddSuccessors(td, a.config.Sealer, root, issuer); err != nil {
 			return err
+		}
+		if root != nil {
+			a.SetSVIDKeyType(next)
 		}
 		tried = true
 		return a.held.Try(ctx, next, state.Get(KindIssuer, r.ToIssuer))

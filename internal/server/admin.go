@@ -62,7 +62,7 @@ func (s *Server) newReport() *admin.Reporter {
 		Failures: []func() []string{s.policies.Failures, s.naming.Failures, s.mesh.Failures},
 		Problems: []func() []*admin.Problem{
 			s.meshProblems, s.endorsementProblems, s.clockProblems, s.distributor.Problems, s.machineProblems,
-			s.formats.Problems, s.rotations.Problems, s.sourceProblems,
+			s.formats.Problems, s.rotations.Problems, s.sourceProblems, s.svidTypeProblems,
 		},
 	}
 	for _, k := range s.clusters {

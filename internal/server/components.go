@@ -122,7 +122,8 @@ func (s *core) openRotation(
 		Refuses: admin.RefusesMigration(c.aliases, c.federation.Domains()), Log: s.log, Logger: s.logger,
 		Metrics: s.registry, ReissueTime: d.ReissueTime, CheckFormat: s.board.CheckFormat,
 		KeyType: c.keys.Type(), Verifiers: d.Consumers().Verifiers,
-		Parent: s.parent.forRotations(), Replacement: c.replacement,
+		Webhooks: c.Mesh != nil && c.Mesh.Injection != nil || c.Policy != nil && c.Policy.Webhook != nil,
+		Parent:   s.parent.forRotations(), Replacement: c.replacement,
 	})
 	s.add(m)
 	return m

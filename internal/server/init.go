@@ -92,7 +92,7 @@ func InitWithRoots(ctx context.Context, s *Settings, roots []*x509.Certificate, 
 		Domain: s.domain, Store: st, Sealer: sealer, Log: log, Logger: slog.New(slog.DiscardHandler),
 		Replica: s.stateStore.Replica(), Mark: s.stateStore.Mark(),
 		Plugged: s.Issuer.plugged(), IssuanceLog: listed, Keys: kept, KeyType: s.keys.Type(), RootTTL: s.lifetimes.Root,
-		IssuerTTL: s.lifetimes.Issuer, Roots: roots,
+		IssuerTTL: s.lifetimes.Issuer, Roots: roots, SVIDKeyType: s.keys.svids,
 		Profiles: s.Profiles(),
 	}, process.UserName(uint32(os.Getuid())))
 	if err != nil {
@@ -103,6 +103,7 @@ func InitWithRoots(ctx context.Context, s *Settings, roots []*x509.Certificate, 
 	}
 	fmt.Fprintf(out, "Created the authorities of trust domain %s in %s.\n", s.domain, s.stateStore)
 	s.printWarnings(out, doc, roots)
+	s.printSVIDType(out, doc)
 	s.printAgentFiles(out, doc)
 	if s.Issuer == nil {
 		fmt.Fprintln(out, s.keys.Describe(fmt.Sprintf("Private keys are stored in %s, sealed with %s.",

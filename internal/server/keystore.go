@@ -29,9 +29,12 @@ type KeysConfig struct {
 	// KMS is `awskms:region=REGION`, `gcpkms:ring=projects/P/locations/L/keyRings/R` or `azurekms:vault=NAME`. Needs
 	// the build tag of the same name.
 	KMS string `json:"kms,omitempty"`
-	// Type is p256 (default), p384 or rsa; except with `pkcs11` and `kms`, also ed25519 or mldsa65. Issuers get their
-	// root's type, or p256 under mldsa65.
+	// Type is p256 (default), p384 or rsa; except with `pkcs11` and `kms`, also ed25519, mldsa65 or mldsa87. Issuers
+	// get their root's type, but under ML-DSA they get `svidType`.
 	Type string `json:"type,omitempty"`
+	// SVIDType is the key type of the SVIDs under the next root: p256 (default), mldsa65 or mldsa87
+	// (docs/post-quantum.md). An ML-DSA type is also the default of `type`.
+	SVIDType string `json:"svidType,omitempty"`
 }
 
 // SecretsConfig locates the Secrets that hold keys.
@@ -68,6 +71,7 @@ func (c *KeysConfig) backends() (n int) {
 type KeySettings struct {
 	config KeysConfig
 	kind   ca.KeyType
+	svids  ca.KeyType
 	token  *pkcs11.URI
 	cloud  *kms.URI
 	opened KeyStore // set by tests, in place of the configured store
@@ -88,6 +92,9 @@ func ParseKeys(c KeysConfig) (*KeySettings, error) {
 			return nil, fmt.Errorf("keys.type: %w", err)
 		}
 	}
+	if err := p.parseSVIDType(); err != nil {
+		return nil, err
+	}
 	switch {
 	case c.backends() > 1:
 		return nil, errors.New("keys: more than one of dir, secrets, pkcs11 and kms is set; set only one")
@@ -95,7 +102,7 @@ func ParseKeys(c KeysConfig) (*KeySettings, error) {
 		return nil, errors.New(
 			"keys: dir and passphraseFile must be set together: the key directory, and the file with the " +
 				"passphrase that encrypts the keys")
-	case (c.PKCS11 != "" || c.KMS != "") && (p.kind == ca.Ed25519 || p.kind == ca.MLDSA65):
+	case (c.PKCS11 != "" || c.KMS != "") && (p.kind == ca.Ed25519 || p.kind.PostQuantum()):
 		return nil, errors.New("keys.type: pkcs11 and kms support only p256, p384 and rsa")
 	case c.PKCS11 != "":
 		if p.token, err = pkcs11.ParseURI(c.PKCS11); err != nil {

@@ -56,6 +56,8 @@ type Config struct {
 	KeyType ca.KeyType
 	// Verifiers counts this replica's consumers by program, more recently than its status record. May be nil.
 	Verifiers func(time.Time) []board.VerifierCount
+	// Webhooks: see stages.Evidence.
+	Webhooks bool
 	// Blind describes consumers that cannot enforce CRLs, for plans; may be nil.
 	Blind   func() []string
 	Log     *audit.Log
@@ -201,7 +203,7 @@ func (m *Manager) lead(ctx context.Context, now time.Time) error {
 func (m *Manager) evidence() stages.Evidence {
 	e := stages.Evidence{
 		Notes: m.config.Notes(), Floor: m.floor(document.ReasonAsked), LeafTTL: m.config.LeafTTL,
-		Holders: m.config.Holders, CannotSign: m.config.Authority.InUse() == nil,
+		Webhooks: m.config.Webhooks, Holders: m.config.Holders, CannotSign: m.config.Authority.InUse() == nil,
 	}
 	if p := m.config.Parent; p != nil && p.Err() != nil {
 		e.ParentError = fmt.Sprint(p.Err())

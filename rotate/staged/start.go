@@ -73,8 +73,15 @@ func (m *Manager) start(
 		if q.Partial != nil {
 			d.PermitFormat(document.SuccessorFormat, "a root rotation with a share")
 		}
-		if err := stages.Start(d, c.Domain, q, now); err != nil || also == nil {
+		adds := q.Root != nil && d.State(c.Domain).Get(document.KindRoot, pki.ID(q.Root)) == nil
+		if err := stages.Start(d, c.Domain, q, now); err != nil {
 			return err
+		}
+		if adds {
+			c.Authority.SetSVIDKeyType(d)
+		}
+		if also == nil {
+			return nil
 		}
 		return also(d)
 	}

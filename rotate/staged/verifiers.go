@@ -48,16 +48,20 @@ func (m *Manager) plannedNeeds(doc *document.Document, q Asked) (from, to verifi
 	if !q.replacesRoot() { // the key of a generated issuer follows from its root's
 		return from, from
 	}
-	switch root, err := m.knownRoot(q); {
+	root, err := m.knownRoot(q)
+	kt := cmp.Or(m.config.KeyType, ca.P256)
+	issuers := verifiers.Keys(verifiers.Issuer, string(ca.IssuerType(kt)))
+	if svids := m.config.Authority.NextSVIDKeyType(root); svids.PostQuantum() {
+		to, issuers = verifiers.Keys(verifiers.Leaf, string(svids)), verifiers.Keys(verifiers.Issuer, string(svids))
+	}
+	switch {
 	case err != nil:
 		return from, from
 	case root != nil: // its issuer arrives later
 		active, _ := doc.Active(m.config.Domain, document.KindRoot)
-		return stages.ChainNeeds(active, nil), verifiers.OfChain(root)
+		return stages.ChainNeeds(active, nil), to | verifiers.OfChain(root)
 	}
-	kt := cmp.Or(m.config.KeyType, ca.P256)
-	return from, verifiers.Keys(verifiers.Root, string(kt)) |
-		verifiers.Keys(verifiers.Issuer, string(ca.IssuerType(kt)))
+	return from, to | verifiers.Keys(verifiers.Root, string(kt)) | issuers
 }
 
 // planAlgorithms says how a rotation changes the algorithms, and who is not known to follow.

@@ -25,6 +25,8 @@ type Evidence struct {
 	Files []string
 	// Holders returns the roots of Linkerd proxies, or an error if they are not known. Nil if no proxies are served.
 	Holders func() ([]publish.Holder, error)
+	// Webhooks is set if a Kubernetes API server calls the servers, and so verifies their chain.
+	Webhooks bool
 	// ReissueTime is how long agents are given to replace all their SVIDs in an urgent rotation.
 	ReissueTime time.Duration
 	// CannotSign is set if the leader cannot open the active issuer.

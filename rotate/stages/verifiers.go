@@ -112,6 +112,10 @@ func (v *view) doubts(needs verifiers.Features, current func(*board.Note) bool) 
 		all = append(all, Doubt{Text: "the followed SPIRE deployment " + d.String(), Rejects: d.Rejects != 0})
 	}
 	unknown := verifiers.Verifier{}.Check(needs)
+	if anyGo := verifiers.Parse(verifiers.Go).Check(needs); v.e.Webhooks && !anyGo.OK() {
+		all = append(all, Doubt{Rejects: anyGo.Rejects != 0, Text: fmt.Sprintf("the Kubernetes API server, which calls "+
+			"the webhooks, %s; look up its goVersion (`kubectl version -o yaml`) in docs/verifiers.md", anyGo)})
+	}
 	for _, name := range slices.Sorted(maps.Keys(v.d.Foreign)) {
 		all = append(all, Doubt{Text: fmt.Sprintf("federated trust domain %s %s", name, unknown)})
 	}

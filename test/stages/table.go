@@ -55,7 +55,7 @@ var (
 	nodeTools      = []string{"kubernetes", "etcd", "envoy", "node"}
 	commonTools    = with(apiServerTools, "envoy", "envoy-oldest", "postgresql", "nginx", "swtpm")
 	packageTools   = with(commonTools, "pgbouncer", "prometheus", "chromium", "softhsm2", "openssl35")
-	e2eTools       = with(commonTools, "prometheus", "bao", "py-spiffe", "certificaterequests.yaml")
+	e2eTools       = with(commonTools, "prometheus", "bao", "py-spiffe", "certificaterequests.yaml", newestRelease)
 )
 
 const newestRelease = "released-a5c620ea"
@@ -251,6 +251,7 @@ func bench(name, covers string, tools []string, benchmarks ...string) stage {
 var benchStages = []stage{
 	bench("bench-issuance", "issuance beside a bare server, and the logs", []string{"postgresql"},
 		"csr", "csr -issuance-log", "csr -two-servers", "csr -two-servers -unbounded", "log", "verify"),
+	bench("bench-keytypes", "certificates and handshakes with ML-DSA beside P-256", []string{"envoy"}, "keytypes"),
 	bench("bench-istiod", "issuance beside istiod", with(apiServerTools, "pilot-discovery"), "csr -cluster -duration 48s"),
 	bench("bench-spire", "registration and JWT-SVIDs beside SPIRE", []string{"spire-server", "spire-agent"}, "spire"),
 	bench("bench-rotation", "pushes of roots, and re-issue after a compromise", apiServerTools,

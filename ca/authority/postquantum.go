@@ -1,0 +1,71 @@
+package authority
+
+import (
+	"crypto/x509"
+	"slices"
+
+	"github.com/chancery-project/chancery/ca"
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/pki"
+)
+
+// The key type of SVIDs belongs to a root, and is fixed when that root is added. A change of the config therefore takes
+// effect only through a root rotation and its gates, and a rollback restores the old type.
+
+// StaysClassical tells an admin what ML-DSA SVIDs do not protect.
+const StaysClassical = "JWT keys, the bundle key, tokens, and the keys of admins, older agents and other projects' " +
+	"clients stay classical, and the key exchange remains each program's default (docs/post-quantum.md)"
+
+// svidKeyTypeUnder returns the SVIDKeyType for a new root. A classical root keeps classical SVIDs, because ML-DSA keys
+// under it would have the cost and none of the protection.
+func svidKeyTypeUnder(root *x509.Certificate, configured ca.KeyType) ca.KeyType {
+	if kt, _ := ca.TypeOf(root.PublicKey); kt.PostQuantum() && configured.PostQuantum() {
+		return configured
+	}
+	return ""
+}
+
+// setSVIDKeyType records the configured type in a root that the change in progress adds.
+func setSVIDKeyType(root *Authority, configured ca.KeyType) {
+	if cert, err := root.X509(); err == nil && root.Kind == KindRoot {
+		root.SVIDKeyType = string(svidKeyTypeUnder(cert, configured))
+	}
+}
+
+// issuerType returns the key type for an issuer under a root of a type, with an SVIDKeyType.
+func issuerType(root, svids ca.KeyType) ca.KeyType {
+	if svids.PostQuantum() {
+		return svids
+	}
+	return ca.IssuerType(root)
+}
+
+// SetSVIDKeyType records Config.SVIDKeyType in the new root of the rotation in progress. Only the change that adds that
+// root may call it.
+func (a *Keeper) SetSVIDKeyType(next *Document) {
+	state := next.State(a.config.Domain)
+	if root := pendingRoot(state); root != nil {
+		setSVIDKeyType(root, a.config.SVIDKeyType)
+		if root.SVIDKeyType != "" || root.HasKey() && a.config.KeyType == ca.MLDSA87 {
+			next.PermitFormat(document.SuccessorFormat, "the ML-DSA keys that `keys` in the config asks for")
+		}
+	}
+}
+
+// requestType returns the key type for an issuer request. The request serves the root whose issuer is needed sooner.
+func (a *Keeper) requestType() ca.KeyType {
+	svids := ""
+	if roots := a.ExternalRoots(); len(roots) > 0 {
+		state := a.stateOf(a.Document())
+		svids = state.SVIDKeyType(state.Get(KindRoot, pki.ID(slices.MinFunc(roots, byRenewal).Certificate)))
+	}
+	return issuerType(a.config.KeyType, ca.KeyType(svids))
+}
+
+// NextSVIDKeyType returns the key type of SVIDs under a new root, or under a generated one if root is nil.
+func (a *Keeper) NextSVIDKeyType(root *x509.Certificate) ca.KeyType {
+	if kt := a.config.SVIDKeyType; kt.PostQuantum() && (root == nil || svidKeyTypeUnder(root, kt) != "") {
+		return kt
+	}
+	return ca.P256
+}

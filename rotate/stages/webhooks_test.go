@@ -1,0 +1,26 @@
+package stages
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/pki/pkitest"
+	"github.com/chancery-project/chancery/internal/pki/verifiers"
+	"github.com/chancery-project/chancery/trust"
+)
+
+func TestTheAPIServerCountsAsAVerifierOfWebhooks(t *testing.T) {
+	d, td := &document.Document{Domains: map[string]*document.DomainState{"td": {}}}, pkitest.Must(trust.ParseDomain("td"))
+	for _, tc := range []struct {
+		webhooks bool
+		root     string
+		named    bool
+	}{{true, "mldsa65", true}, {false, "mldsa65", false}, {true, "ed25519", false}} {
+		got := Doubts(d, td, Evidence{Webhooks: tc.webhooks}, verifiers.Keys(verifiers.Root, tc.root), time.Now())
+		if named := len(got) == 1 && strings.Contains(got[0].Text, "API server"); named != tc.named {
+			t.Errorf("%+v: %v", tc, got)
+		}
+	}
+}

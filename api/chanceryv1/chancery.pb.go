@@ -3798,7 +3798,9 @@ type RotationStatus struct {
 	Version     uint64 `protobuf:"varint,4,opt,name=version,proto3" json:"version,omitempty"`
 	TrustDomain string `protobuf:"bytes,5,opt,name=trust_domain,json=trustDomain,proto3" json:"trust_domain,omitempty"`
 	// While a migration is under way: what still has to do with the domain that is left.
-	Former        []*FormerUse `protobuf:"bytes,6,rep,name=former,proto3" json:"former,omitempty"`
+	Former []*FormerUse `protobuf:"bytes,6,rep,name=former,proto3" json:"former,omitempty"`
+	// In the answer to a command: what an admin must do at other CAs.
+	Notes         []string `protobuf:"bytes,20,rep,name=notes,proto3" json:"notes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3871,6 +3873,13 @@ func (x *RotationStatus) GetTrustDomain() string {
 func (x *RotationStatus) GetFormer() []*FormerUse {
 	if x != nil {
 		return x.Former
+	}
+	return nil
+}
+
+func (x *RotationStatus) GetNotes() []string {
+	if x != nil {
+		return x.Notes
 	}
 	return nil
 }
@@ -9501,14 +9510,15 @@ const file_chancery_proto_rawDesc = "" +
 	"namespaces\x18\x06 \x03(\tR\n" +
 	"namespaces\x125\n" +
 	"\bdeadline\x18\a \x01(\v2\x19.google.protobuf.DurationR\bdeadlineB\b\n" +
-	"\x06_share\"\x8b\x02\n" +
+	"\x06_share\"\xa1\x02\n" +
 	"\x0eRotationStatus\x121\n" +
 	"\brotation\x18\x01 \x01(\v2\x15.chancery.v1.RotationR\brotation\x12)\n" +
 	"\x04past\x18\x02 \x03(\v2\x15.chancery.v1.RotationR\x04past\x12.\n" +
 	"\x04time\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12\x18\n" +
 	"\aversion\x18\x04 \x01(\x04R\aversion\x12!\n" +
 	"\ftrust_domain\x18\x05 \x01(\tR\vtrustDomain\x12.\n" +
-	"\x06former\x18\x06 \x03(\v2\x16.chancery.v1.FormerUseR\x06former\"_\n" +
+	"\x06former\x18\x06 \x03(\v2\x16.chancery.v1.FormerUseR\x06former\x12\x14\n" +
+	"\x05notes\x18\x14 \x03(\tR\x05notes\"_\n" +
 	"\tFormerUse\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x10\n" +
 	"\x03who\x18\x02 \x01(\tR\x03who\x12\x16\n" +

@@ -70,12 +70,15 @@ func (x *GetCRLsRequest) GetKnownDigest() []byte {
 
 type GetCRLsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Identifies the content. If it equals known_digest, the other fields are left out.
+	// Identifies the content. If it equals known_digest, crls and issuers are left out.
 	Digest []byte `protobuf:"bytes,1,opt,name=digest,proto3" json:"digest,omitempty"`
 	// One full CRL (DER) for each issuer that may have unexpired leaves. Empty if one of them cannot sign a CRL.
 	Crls [][]byte `protobuf:"bytes,2,rep,name=crls,proto3" json:"crls,omitempty"`
 	// The certificates (DER) of these issuers, and those between them and the roots.
-	Issuers       [][]byte `protobuf:"bytes,3,rep,name=issuers,proto3" json:"issuers,omitempty"`
+	Issuers [][]byte `protobuf:"bytes,3,rep,name=issuers,proto3" json:"issuers,omitempty"`
+	// The CA's evidence for the rotations of its siblings, as JSON. It is sent whatever the digest. A caller gets the
+	// evidence only if it presents a server's certificate under the CA's roots. Empty before release 0.4.0.
+	Report        []byte `protobuf:"bytes,4,opt,name=report,proto3" json:"report,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -131,17 +134,25 @@ func (x *GetCRLsResponse) GetIssuers() [][]byte {
 	return nil
 }
 
+func (x *GetCRLsResponse) GetReport() []byte {
+	if x != nil {
+		return x.Report
+	}
+	return nil
+}
+
 var File_siblings_proto protoreflect.FileDescriptor
 
 const file_siblings_proto_rawDesc = "" +
 	"\n" +
 	"\x0esiblings.proto\x12\vchancery.v1\"3\n" +
 	"\x0eGetCRLsRequest\x12!\n" +
-	"\fknown_digest\x18\x01 \x01(\fR\vknownDigest\"W\n" +
+	"\fknown_digest\x18\x01 \x01(\fR\vknownDigest\"o\n" +
 	"\x0fGetCRLsResponse\x12\x16\n" +
 	"\x06digest\x18\x01 \x01(\fR\x06digest\x12\x12\n" +
 	"\x04crls\x18\x02 \x03(\fR\x04crls\x12\x18\n" +
-	"\aissuers\x18\x03 \x03(\fR\aissuers2P\n" +
+	"\aissuers\x18\x03 \x03(\fR\aissuers\x12\x16\n" +
+	"\x06report\x18\x04 \x01(\fR\x06report2P\n" +
 	"\bSiblings\x12D\n" +
 	"\aGetCRLs\x12\x1b.chancery.v1.GetCRLsRequest\x1a\x1c.chancery.v1.GetCRLsResponseB5Z3github.com/chancery-project/chancery/api/chanceryv1b\x06proto3"
 

@@ -30,7 +30,10 @@ type SignIssuerRequest struct {
 	// alternative names, the trust domain's URI must be the only one.
 	Csr []byte `protobuf:"bytes,1,opt,name=csr,proto3" json:"csr,omitempty"`
 	// Absent or <= 0: the most that the caller may have. Too long: clamped to that.
-	Lifetime      *durationpb.Duration `protobuf:"bytes,2,opt,name=lifetime,proto3" json:"lifetime,omitempty"`
+	Lifetime *durationpb.Duration `protobuf:"bytes,2,opt,name=lifetime,proto3" json:"lifetime,omitempty"`
+	// Set by a server that follows this one: the ID of the root to sign under, which is the active one or the new root of a
+	// rotation. Empty means the active one.
+	Root          string `protobuf:"bytes,3,opt,name=root,proto3" json:"root,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -77,6 +80,13 @@ func (x *SignIssuerRequest) GetLifetime() *durationpb.Duration {
 		return x.Lifetime
 	}
 	return nil
+}
+
+func (x *SignIssuerRequest) GetRoot() string {
+	if x != nil {
+		return x.Root
+	}
+	return ""
 }
 
 type SignIssuerResponse struct {
@@ -128,10 +138,11 @@ var File_issuers_proto protoreflect.FileDescriptor
 
 const file_issuers_proto_rawDesc = "" +
 	"\n" +
-	"\rissuers.proto\x12\vchancery.v1\x1a\x1egoogle/protobuf/duration.proto\"\\\n" +
+	"\rissuers.proto\x12\vchancery.v1\x1a\x1egoogle/protobuf/duration.proto\"p\n" +
 	"\x11SignIssuerRequest\x12\x10\n" +
 	"\x03csr\x18\x01 \x01(\fR\x03csr\x125\n" +
-	"\blifetime\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\blifetime\"*\n" +
+	"\blifetime\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\blifetime\x12\x12\n" +
+	"\x04root\x18\x03 \x01(\tR\x04root\"*\n" +
 	"\x12SignIssuerResponse\x12\x14\n" +
 	"\x05chain\x18\x01 \x03(\fR\x05chain2X\n" +
 	"\aIssuers\x12M\n" +

@@ -136,7 +136,7 @@ func (s *DomainState) clone() *DomainState {
 		r := &n.Revocations[i]
 		r.IssuedBefore, r.Restored, r.Until = clone(r.IssuedBefore), clone(r.Restored), clone(r.Until)
 	}
-	n.AdminCertificates = slices.Clone(s.AdminCertificates)
+	n.AdminCertificates, n.Downstream = slices.Clone(s.AdminCertificates), slices.Clone(s.Downstream)
 	n.Former, n.JWTKeys = slices.Clone(s.Former), cloneJWTKeys(s.JWTKeys)
 	if n.Followed = clone(s.Followed); n.Followed != nil {
 		f := n.Followed

@@ -83,6 +83,10 @@ type DomainState struct {
 	Followed *Followed `json:"followed,omitempty"`
 	// AdminCertificates holds the recorded certificates of admins and viewers, oldest first.
 	AdminCertificates []AdminCertificate `json:"adminCertificates,omitempty"`
+	// Parent is the state of the parent CA that this one follows, or nil.
+	Parent *Parent `json:"parent,omitempty"`
+	// Downstream holds the downstream servers that follow this CA. Below has those that do not.
+	Downstream []DownstreamServer `json:"downstream,omitempty"`
 }
 
 // BundleKey is the Ed25519 key that signs bundles. Agents pin its public key at enrollment, so a stolen root key is not

@@ -27,6 +27,8 @@ const (
 	MaxTTLFormat   = 9 // adds the lifetimes of replicas' certificates; see LastExpiry
 	// SuccessorFormat adds ML-DSA SVIDs, CAs that sign with ML-DSA-87, and the recorded certificates of admins.
 	SuccessorFormat = 10
+	// FleetFormat adds the state of a followed parent CA, and the reports of the downstream servers that follow this one.
+	FleetFormat = 11
 )
 
 // formatAdds tells users what needs each format.
@@ -40,6 +42,7 @@ var formatAdds = [...]string{
 	MaxTTLFormat:   "the longest certificate lifetime of each server",
 	SuccessorFormat: "a root rotation with a share, a root with ML-DSA SVIDs, an ML-DSA-87 key, or " +
 		"recorded admin certificates",
+	FleetFormat: "a followed parent CA, or the downstream servers that follow this one",
 }
 
 // releases lists the newest format that each earlier release reads, in order.
@@ -53,6 +56,9 @@ func NewestFormat() int { return len(formatAdds) - 1 }
 
 // Needs returns the lowest format that can express the document.
 func (d *Document) Needs() int {
+	if d.hasHierarchy() {
+		return FleetFormat
+	}
 	if d.hasPostQuantum() || d.hasAdminCertificates() || d.hasPartial() {
 		return SuccessorFormat
 	}

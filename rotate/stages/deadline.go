@@ -79,7 +79,7 @@ func gracePeriod(p document.Phase, e Evidence) time.Duration {
 
 // limitByDeadline lowers a gate's Until to the time at which the deadline skips the gate.
 func (v *view) limitByDeadline(g *Gate) {
-	if v.r.Deadline.IsZero() || v.r.Paused != nil || g.Passed || g.Name == GateSuccessor || g.rejected {
+	if v.r.Deadline.IsZero() || v.r.Paused != nil || g.Passed || outlastsDeadline(*g) || g.rejected {
 		return
 	}
 	if end := later(v.r.Deadline, v.graceEnd()); g.Until.IsZero() || end.Before(g.Until) {
@@ -91,11 +91,21 @@ func (v *view) limitByDeadline(g *Gate) {
 // replicas and connected consumers first get the phase's grace period.
 func (v *view) overdue(gates []Gate) bool {
 	if v.r.Deadline.IsZero() || v.now.Before(v.r.Deadline) || HoldsDeadline(gates) ||
-		slices.ContainsFunc(gates, func(g Gate) bool { return g.Name == GateSuccessor }) {
+		slices.ContainsFunc(gates, outlastsDeadline) {
 		return false
 	}
-	responding := !v.replicas().Passed || slices.ContainsFunc(v.lagging(), func(b board.Behind) bool { return b.Here })
-	return !responding || !v.now.Before(v.graceEnd())
+	return !v.responding(gates) || !v.now.Before(v.graceEnd())
+}
+
+// outlastsDeadline reports whether a gate waits for something that a deadline cannot skip.
+func outlastsDeadline(g Gate) bool {
+	return g.Name == GateSuccessor || g.Name == GateParent && !g.Passed
+}
+
+// responding reports whether the gates wait for a replica, a connected consumer or a connected downstream server.
+func (v *view) responding(gates []Gate) bool {
+	return !v.replicas().Passed || slices.ContainsFunc(v.lagging(), func(b board.Behind) bool { return b.Here }) ||
+		slices.ContainsFunc(gates, func(g Gate) bool { return g.responding && !g.Passed })
 }
 
 // graceEnd returns when the phase's grace period is over. In distribute, it starts again when the issuer under an

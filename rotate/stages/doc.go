@@ -49,7 +49,7 @@
 //	stragglers  consumers known only to a dead replica: its certificates have expired
 //	readers     readers of published roots: Evidence.Floor has passed since all replicas and copies had the roots
 //	restarts    Linkerd proxies: their pods started with the new root (Evidence.Holders)
-//	issuers     workloads of downstream servers: their issuers under the old root, listed in the document, have expired
+//	issuers     workloads of downstream servers: each has reported that its own gates pass, or its issuers have expired
 //	spire       SPIRE's workloads: its bundle, as recorded in the document, has had the new root for long enough
 //
 // Having a root is not enough if it brings new algorithms or constraints. The gate verifiers then compares the programs
@@ -64,7 +64,7 @@
 //	consumers   no record that covers the phase lists a consumer with an unexpired leaf of the predecessor
 //	stragglers  the leaves that only a dead replica knew of have expired
 //	wait        Rotation.NotBefore has passed, unless every replica is accounted for
-//	issuers     the issuers of downstream servers under the old root have expired
+//	issuers     each downstream server has reported that its own gates pass, or its issuers have expired
 //	spire       SPIRE has its own root, so it does not sign under the old one
 //	files       the plugged-in files no longer have the old root (Evidence.Files)
 //
@@ -78,6 +78,13 @@
 // The remaining gates protect neither invariant. In issue, share waits for the admin, and consumers for the clients
 // that request the old trust domain by name. After distribute, restarts keeps checking the roots of Linkerd proxies.
 // The gates of retire confirm that no consumer still trusts the old root.
+//
+// # Downstream servers
+//
+// A downstream server that follows its parent runs the same phases on its own evidence; see [Follow]. Its gate parent
+// holds distribute, issue and reissue until the parent has left that phase, and the parent's gate issuers holds them
+// until every downstream server reports that its other gates pass. So no cluster signs under the new root before all
+// trust it, and none removes the old root before all have replaced their leaves.
 //
 // # Assumptions and exceptions
 //

@@ -26,7 +26,7 @@ const (
 	GateWait       = "wait"       // certificates from replicas that were cut off from the store have expired
 	GateFiles      = "files"      // the old root has been removed from the plugged-in files
 	GateShare      = "share"      // an admin has moved all identities to the new trust domain
-	GateIssuers    = "issuers"    // the issuers of downstream servers under the old root have expired
+	GateIssuers    = "issuers"    // downstream servers have completed the phase, or their issuers have expired
 	GateRestarts   = "restarts"   // pods with Linkerd proxies have restarted with the roots of the phase
 )
 
@@ -46,6 +46,7 @@ type Gate struct {
 	Until      time.Time // when it passes at the latest if nothing changes; zero if unknown
 	omitted    int       // lines that were left out of Waiting
 	rejected   bool      // see HoldsDeadline
+	responding bool      // it waits for a connected downstream server
 }
 
 // Gates returns the gates of the current phase of a trust domain's rotation, or nil if none is in progress.
@@ -65,19 +66,19 @@ func (v *view) gates() []Gate {
 		all = []Gate{v.successor()}
 	case document.PhaseDistribute:
 		all = []Gate{v.successor(), v.replicas(), v.restarts(), v.consumers(), v.readers(), v.stragglers(), v.issuers(),
-			v.spireHasRoot(), v.verifiers()}
+			v.spireHasRoot(), v.verifiers(), v.parent()}
 	case document.PhaseIssue:
 		all = []Gate{v.successor(), v.share(), v.verifiers()}
 		if v.goal.PinnedOnly {
-			all = append(all, v.restarts(), v.consumers())
+			all = append(all, v.restarts(), v.consumers(), v.issuers(), v.parent())
 		}
 	case document.PhaseActivate:
 		all = []Gate{v.successor(), v.replicas()}
 	case document.PhaseReissue:
 		all = []Gate{v.successor(), v.restarts(), v.consumers(), v.stragglers(), v.wait(), v.files(), v.issuers(),
-			v.spireLeftRoot(), v.verifiers()}
+			v.spireLeftRoot(), v.verifiers(), v.parent()}
 	case document.PhaseRetire:
-		all = []Gate{v.replicas(), v.restarts(), v.consumers(), v.stragglers()}
+		all = []Gate{v.replicas(), v.restarts(), v.consumers(), v.stragglers(), v.issuers()}
 	default: // written by a newer version: never advance
 		all = []Gate{{Name: GateSuccessor, Waiting: []string{fmt.Sprintf("phase %.40q is unknown to this version",
 			v.r.Phase)}}}
@@ -494,31 +495,13 @@ func (v *view) files() Gate {
 	return g
 }
 
-// issuers waits until the issuers of downstream servers under the old root have expired. Their workloads trust only the
-// pinned old root, so they would reject the successor's certificates, and their own certificates stop verifying when
-// that root is removed. They send no evidence, so only expiry or an override passes the gate.
-func (v *view) issuers() Gate {
-	g := Gate{Name: GateIssuers}
-	for _, root := range v.s.LeavingRoots() {
-		for _, x := range document.DownstreamUnder(v.s.Below, root, v.now.Add(-clockSkew)) {
-			g.Until = later(g.Until, x.Until.Add(clockSkew))
-			g.Waiting = append(g.Waiting, fmt.Sprintf(
-				"downstream server %s has an issuer under root %s, which it pins, until %s", x.To, x.Root,
-				text.Time(x.Until)))
-		}
-	}
-	if len(g.Waiting) == 0 {
-		return Gate{}
-	}
-	return g
-}
-
 // Risk describes what can break if an admin overrides a gate in a phase. It returns "" if the gate cannot be
 // overridden.
 func Risk(p document.Phase, gate string) string {
 	retire := "some consumers keep trusting the old root; clients that cannot renew stay locked out, and are no " +
 		"longer reported"
 	unfit := "consumers that cannot verify the new chain reject every peer that presents it"
+	early := "other clusters may reject this cluster's certificates under the new root"
 	restart := "Linkerd proxies without the new root cannot renew, and reject peers under it"
 	return map[document.Phase]map[string]string{
 		document.PhaseDistribute: {
@@ -528,12 +511,15 @@ func Risk(p document.Phase, gate string) string {
 			GateReaders:    "lagging readers reject certificates under the new root",
 			GateStragglers: "consumers known only to a dead server may reject certificates of the new root or issuer",
 			GateIssuers:    "workloads of downstream servers reject certificates under the new root until they trust it",
+			GateParent:     early,
 			GateSPIRE:      "SPIRE's workloads reject certificates under the new root",
 			GateRestarts:   restart,
 			GateVerifiers:  unfit,
 		},
 		document.PhaseIssue: {
 			GateConsumers: "clients that ask for the old trust domain by name, such as ztunnel, cannot renew and lose all traffic",
+			GateIssuers:   "downstream servers keep issuing under the old root until their own gates pass",
+			GateParent:    early,
 			GateRestarts:  restart,
 			GateVerifiers: unfit,
 		},
@@ -542,12 +528,14 @@ func Risk(p document.Phase, gate string) string {
 			GateConsumers:  "lagging consumers present certificates that all peers reject",
 			GateStragglers: "consumers known only to a dead server may present certificates that all peers reject",
 			GateIssuers:    "all peers reject the certificates of downstream servers until those have a new issuer",
+			GateParent:     "this cluster rejects the certificates that other clusters still have under the old root",
 			GateSPIRE:      "peers reject the certificates that SPIRE signs under the old root",
 			GateRestarts:   restart,
 			GateVerifiers:  unfit,
 		},
 		document.PhaseRetire: {
 			GateReplicas: retire, GateConsumers: retire, GateStragglers: retire,
+			GateIssuers:  "lagging downstream servers keep trusting the old root until they catch up",
 			GateRestarts: "Linkerd proxies keep trusting the old root until their pods restart",
 		},
 	}[p][gate]

@@ -1,0 +1,143 @@
+package document
+
+import (
+	"slices"
+	"time"
+)
+
+// This file has what a parent CA stores about the downstream servers that follow it, and what they store about it. The
+// values behind pointers and slices are replaced, never changed, so clones of a document share them.
+
+// DownstreamServer is the parent's record of a downstream server that follows it.
+type DownstreamServer struct {
+	Cluster string `json:"cluster"` // the name of its cluster in the parent's config
+	Account string `json:"account"` // NAMESPACE/NAME of its service account
+	// Until is when its last issuer expires, or somewhat later. Gates wait for it until then.
+	Until   time.Time `json:"until,omitzero"`
+	Contact time.Time `json:"contact,omitzero"` // its last stored report; an unchanged one is stored less often
+	// Forgotten is when an admin declared it gone. It is then refused, and no gate waits for it.
+	Forgotten time.Time `json:"forgotten,omitzero"`
+	Applied   uint64    `json:"applied,omitempty"` // its last known Report.Applied
+	Report    *Report   `json:"report,omitempty"`
+
+	CRLs    []IssuerCRL `json:"crls,omitempty"`
+	Changed uint64      `json:"changed,omitempty"` // the document version that last changed one of them
+	Refused string      `json:"refused,omitempty"` // why one of its newest CRLs was not accepted
+}
+
+// Counts reports whether the server may have valid leaves, and has not been forgotten.
+func (x *DownstreamServer) Counts(at time.Time) bool {
+	return x.Forgotten.IsZero() && at.Before(x.Until)
+}
+
+// IssuerCRL is the newest known CRL of another CA's issuer.
+type IssuerCRL struct {
+	Issuer  string    `json:"issuer"` // ID
+	Root    string    `json:"root"`   // ID
+	Chain   [][]byte  `json:"chain"`  // DER, the issuer first
+	CRL     []byte    `json:"crl"`
+	Entries int       `json:"entries,omitempty"`
+	Next    time.Time `json:"next"`            // the CRL's nextUpdate
+	Until   time.Time `json:"until"`           // the issuer's expiry
+	Added   uint64    `json:"added,omitempty"` // the parent's document version that first had the issuer
+}
+
+// Parent is the state of the parent CA that a downstream server follows. Its JSON form is also its wire form.
+type Parent struct {
+	Version uint64 `json:"version"` // of the parent's document; it only grows under one pin
+	// Revision is the last version of the parent's document whose change needs an acknowledgment; see Report.Applied.
+	Revision uint64 `json:"revision,omitempty"`
+
+	Roots    []ParentRoot    `json:"roots"`
+	Active   string          `json:"active"`            // ID of the root that signs
+	Tainted  []string        `json:"tainted,omitempty"` // IDs of the compromised roots, also of removed ones
+	Former   []string        `json:"former,omitempty"`  // trust domains
+	Rotation *ParentRotation `json:"rotation,omitempty"`
+
+	// CRLs are those of all other CAs under the roots. Pending lists the issuers whose CRL some cluster still lacks,
+	// and Withheld why the set is incomplete, so that proxies must get none.
+	CRLs     []IssuerCRL `json:"crls,omitempty"`
+	Pending  []string    `json:"pending,omitempty"`
+	Withheld []string    `json:"withheld,omitempty"`
+
+	// The downstream server sets the fields below.
+
+	Pin      string   `json:"pin,omitempty"`      // of the bundle key that signed this state
+	Replaced []string `json:"replaced,omitempty"` // earlier pins, which are never accepted again
+	Stored   uint64   `json:"stored,omitempty"`   // the version of this document that first had Revision
+	Revoked  []string `json:"revoked,omitempty"`  // IDs of the parent's revocations that deny an identity now
+}
+
+// ParentRoot is a root in the parent's bundle.
+type ParentRoot struct {
+	ID          string `json:"id"`
+	Certificate []byte `json:"certificate"`
+	Domain      string `json:"domain"`
+	SVIDKeyType string `json:"svidKeyType,omitempty"`
+}
+
+// ParentRotation is the parent's root rotation or migration in progress.
+type ParentRotation struct {
+	ID       string    `json:"id"`
+	Reason   Reason    `json:"reason"`
+	Phase    Phase     `json:"phase"`
+	FromRoot string    `json:"fromRoot"`
+	ToRoot   string    `json:"toRoot"`
+	Deadline time.Time `json:"deadline,omitzero"`
+	Portion  *Portion  `json:"portion,omitempty"`
+	Forced   bool      `json:"forced,omitempty"` // an admin has removed the old root without waiting for any gate
+}
+
+// ActorParent is the actor of the rotations that a downstream server makes to follow its parent.
+const ActorParent = "parent"
+
+// Root returns a root of the parent's bundle, or nil.
+func (p *Parent) Root(id string) *ParentRoot {
+	if i := slices.IndexFunc(p.Roots, func(r ParentRoot) bool { return r.ID == id }); i >= 0 {
+		return &p.Roots[i]
+	}
+	return nil
+}
+
+// DownstreamOf returns the record of a downstream server, or nil.
+func (s *DomainState) DownstreamOf(cluster, account string) *DownstreamServer {
+	for i := range s.Downstream {
+		if x := &s.Downstream[i]; x.Cluster == cluster && x.Account == account {
+			return x
+		}
+	}
+	return nil
+}
+
+// DownstreamName returns the name of a downstream server: its cluster's, with its account if that cluster has several.
+func (s *DomainState) DownstreamName(x *DownstreamServer) string {
+	for i := range s.Downstream {
+		if o := &s.Downstream[i]; o.Cluster == x.Cluster && o.Account != x.Account {
+			return x.Cluster + "/" + x.Account
+		}
+	}
+	return x.Cluster
+}
+
+// Revision returns the last document version that downstream servers must acknowledge: one that began a phase, added a
+// revocation, or changed the CRL of a downstream server.
+func (s *DomainState) Revision() uint64 {
+	last := s.NeedsResolved()
+	if s.Rotation != nil {
+		last = max(last, s.Rotation.Version)
+	}
+	for i := range s.Downstream {
+		last = max(last, s.Downstream[i].Changed)
+	}
+	return last
+}
+
+// hasHierarchy reports whether a CA follows a parent, or is followed.
+func (d *Document) hasHierarchy() bool {
+	for _, s := range d.Domains {
+		if s != nil && (s.Parent != nil || len(s.Downstream) > 0) {
+			return true
+		}
+	}
+	return false
+}

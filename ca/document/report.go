@@ -1,0 +1,108 @@
+package document
+
+import (
+	"slices"
+	"strings"
+	"time"
+	"unicode"
+
+	"github.com/chancery-project/chancery/internal/text"
+)
+
+// Report is what a CA tells the other CAs under its roots about itself. It names roots by ID, because each CA has its
+// own document versions and bundle generations. Its JSON form is also its wire form.
+type Report struct {
+	Version      string    `json:"version,omitempty"` // of its leader's binary
+	Domain       string    `json:"domain,omitempty"`  // its current trust domain
+	Roots        []string  `json:"roots,omitempty"`   // in its bundle
+	Signing      string    `json:"signing,omitempty"` // the root of its active issuer
+	IssuerExpiry time.Time `json:"issuerExpiry,omitzero"`
+	Progress     *Progress `json:"progress,omitempty"` // nil unless it is rotating its root
+
+	// Applied is the Parent.Revision that all of its live replicas use. It is 0 while Lagging names some that do not.
+	Applied uint64   `json:"applied,omitempty"`
+	Lagging []string `json:"lagging,omitempty"`
+	// Trouble is why it cannot follow its parent's roots, and Unenforced why its revocations may be incomplete.
+	Trouble    string `json:"trouble,omitempty"`
+	Unenforced string `json:"unenforced,omitempty"`
+	// Findings are its leader's most severe ones, out of AllFindings.
+	Findings    []ReportedFinding `json:"findings,omitempty"`
+	AllFindings int               `json:"allFindings,omitempty"`
+}
+
+// Progress is the state of a CA's root rotation.
+type Progress struct {
+	ToRoot string `json:"toRoot"`
+	Phase  Phase  `json:"phase"`
+	// Waiting has the lines of its gates, without those that wait for other CAs. If it is empty, the phase is complete.
+	Waiting []string `json:"waiting,omitempty"`
+	// Responding is set if it waits for something that is connected, and so may finish within seconds.
+	Responding bool `json:"responding,omitempty"`
+}
+
+// ReportedFinding is a finding of package checkup.
+type ReportedFinding struct {
+	ID       string `json:"id"`
+	Critical bool   `json:"critical,omitempty"`
+	Subject  string `json:"subject,omitempty"`
+	Problem  string `json:"problem,omitempty"`
+}
+
+// Limits on a Report. The parent's document holds one for each cluster.
+const (
+	maxReportedLines = 5
+	maxReportedRoots = 16
+	maxReportedName  = 128
+	maxReportedText  = 400
+)
+
+// Bounded returns a copy whose lists and texts are short, and free of control characters.
+func (r Report) Bounded() Report {
+	r.Version, r.Domain = printable(r.Version, maxReportedName), printable(r.Domain, maxReportedText)
+	r.Signing, r.IssuerExpiry = printable(r.Signing, maxReportedName), r.IssuerExpiry.UTC()
+	if year := r.IssuerExpiry.Year(); year < 1 || year > 9999 { // it could not be encoded again
+		r.IssuerExpiry = time.Time{}
+	}
+	r.Roots = firstLines(r.Roots, maxReportedRoots, maxReportedName)
+	r.Lagging = firstLines(r.Lagging, maxReportedLines, maxReportedName)
+	r.Trouble, r.Unenforced = printable(r.Trouble, maxReportedText), printable(r.Unenforced, maxReportedText)
+	if p := r.Progress; p != nil {
+		r.Progress = &Progress{
+			ToRoot: printable(p.ToRoot, maxReportedName), Phase: Phase(printable(string(p.Phase), maxReportedName)),
+			Waiting: firstLines(p.Waiting, maxReportedLines+1, maxReportedText), Responding: p.Responding,
+		}
+		if len(p.Waiting) > maxReportedLines+1 {
+			r.Progress.Waiting[maxReportedLines] = "and more, which `chancery rotate status` lists in that cluster"
+		}
+	}
+	r.AllFindings = max(r.AllFindings, len(r.Findings))
+	r.Findings = slices.Clone(r.Findings[:min(len(r.Findings), maxReportedLines)])
+	for i, f := range r.Findings {
+		r.Findings[i] = ReportedFinding{
+			printable(f.ID, maxReportedName), f.Critical, printable(f.Subject, maxReportedName),
+			printable(f.Problem, maxReportedText),
+		}
+	}
+	return r
+}
+
+func firstLines(all []string, lines, length int) (out []string) {
+	for _, line := range all[:min(len(all), lines)] {
+		out = append(out, printable(line, length))
+	}
+	return out
+}
+
+// printable returns one line of at most length bytes.
+func printable(s string, length int) string {
+	s = strings.Map(func(r rune) rune {
+		if !unicode.IsPrint(r) {
+			return ' '
+		}
+		return r
+	}, s)
+	if len(s) > length {
+		return text.Shorten(s, length-len("..."))
+	}
+	return s
+}

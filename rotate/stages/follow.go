@@ -1,0 +1,403 @@
+package stages
+
+import (
+	"cmp"
+	"crypto/x509"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/pki"
+	"github.com/chancery-project/chancery/trust"
+)
+
+// A downstream server follows its parent with a rotation of its own, whose gates protect its own consumers. The gate
+// parent keeps that rotation from overtaking the parent's. Follow compares states and replays no events, so a server
+// that has missed any number of steps takes the same path as one that has seen them all.
+
+// GateParent holds a downstream server's rotation until the parent has left the same phase.
+const GateParent = "parent"
+
+// parent is the gate. A deadline does not skip it, because the parent applies the same deadline.
+func (v *view) parent() Gate {
+	p := v.s.Parent
+	if p == nil || v.r.Kind != document.KindRoot {
+		return Gate{}
+	}
+	listed := func(root string) bool { return p.Root(root) != nil }
+	signs := p.Active == v.r.ToRoot || listed(v.r.ToRoot) && !listed(v.r.FromRoot)
+	shares := p.Rotation != nil && p.Rotation.ToRoot == v.r.ToRoot && p.Rotation.Phase == document.PhaseIssue
+	const see = "; `chancery rotate status` at the parent shows what it waits for"
+	g := Gate{Name: GateParent}
+	switch to := v.s.Successor(); {
+	case v.r.Phase == document.PhaseReissue:
+		if slices.ContainsFunc(v.s.LeavingRoots(), listed) {
+			g.Waiting = []string{"the parent still trusts the old root" + see}
+		}
+	case !signs && !(shares && v.r.Phase == document.PhaseDistribute):
+		g.Waiting = []string{"the parent has not activated the new root" + see}
+	// The parent has not waited for this issuer's CRL. The wait is short, because another cluster may be silent.
+	case v.r.Phase == document.PhaseDistribute && to != nil && !Distributed(p, to.ID) &&
+		v.now.Sub(to.Created).Abs() < reportTime:
+		g.Waiting = []string{"other clusters do not have the new issuer's CRL yet"}
+	}
+	g.Passed = len(g.Waiting) == 0
+	return g
+}
+
+// Distributed reports whether every cluster has the CRL of an issuer.
+func Distributed(p *document.Parent, issuer string) bool {
+	return !slices.Contains(p.Pending, issuer) &&
+		slices.ContainsFunc(p.CRLs, func(c document.IssuerCRL) bool { return c.Issuer == issuer })
+}
+
+// Follow stores the parent's state in d, and changes the roots, the taints and the rotation to match it. It returns one
+// event for each such change. An error means that a part cannot be followed; d is then still valid, and has the other
+// parts. leafTTL is the longest leaf lifetime.
+//
+// If the pin has changed, the earlier key counts as stolen, and so does every root that the new one does not list.
+func Follow(
+	d *document.Document, td trust.Domain, p *document.Parent, leafTTL time.Duration, now time.Time,
+) (events []string, _ error) {
+	if err := checkParent(p); err != nil {
+		return nil, err
+	}
+	key, _ := d.Line(td)
+	f := &follower{d: d, s: d.State(td), key: key, p: p, now: now}
+	repinned := f.s.Parent != nil && f.s.Parent.Pin != p.Pin
+	f.s.Parent = p
+	var err error
+	if _, none := d.Active(td, document.KindIssuer); none != nil {
+		err = f.adoptFirstRoot()
+	} else {
+		f.taint(repinned)
+		err = f.steer()
+	}
+	f.addFormerDomains()
+	f.addSpareRoots()
+	f.dropSpareRoots(leafTTL)
+	return f.events, err
+}
+
+// checkParent validates what the other functions rely on.
+func checkParent(p *document.Parent) error {
+	for _, root := range p.Roots {
+		cert, err := x509.ParseCertificate(root.Certificate)
+		if err == nil {
+			_, err = trust.ParseDomain(root.Domain)
+		}
+		if err != nil {
+			return fmt.Errorf("the parent's root %.80q: %w", root.ID, err)
+		}
+		if pki.ID(cert) != root.ID || !pki.IsCA(cert) || !pki.Allows(cert, x509.KeyUsageCertSign) {
+			return fmt.Errorf("the parent's root %.80q has another ID, or is not a CA certificate", root.ID)
+		}
+	}
+	if r := p.Rotation; p.Root(p.Active) == nil || r != nil && p.Root(r.ToRoot) == nil {
+		return fmt.Errorf("the parent's bundle lacks its active root %.80q, or the new root of its rotation", p.Active)
+	}
+	return nil
+}
+
+// follower makes one change of a downstream server's document.
+type follower struct {
+	d      *document.Document
+	s      *document.DomainState
+	key    trust.Domain
+	p      *document.Parent
+	now    time.Time
+	events []string
+}
+
+func (f *follower) event(format string, args ...any) {
+	f.events = append(f.events, "following the parent: "+fmt.Sprintf(format, args...))
+}
+
+// activeRoot returns a copy of the root that signs here.
+func (f *follower) activeRoot() document.Authority {
+	if root, err := f.d.Active(f.key, document.KindRoot); err == nil {
+		return *root
+	}
+	return document.Authority{}
+}
+
+func certificateOf(root *document.ParentRoot) (*x509.Certificate, trust.Domain) {
+	cert, _ := x509.ParseCertificate(root.Certificate) // see checkParent
+	td, _ := trust.ParseDomain(root.Domain)
+	return cert, td
+}
+
+// wanted returns the root that this CA should sign under next, or nil while the parent has no untainted one. A CA that
+// has missed an earlier rotation first goes to the parent's active root, which all clusters trust.
+func (f *follower) wanted(from string) *document.ParentRoot {
+	id, r := f.p.Active, f.p.Rotation
+	if r != nil && (from == r.FromRoot || from == r.ToRoot || slices.Contains(f.p.Tainted, id)) {
+		id = r.ToRoot
+	}
+	if slices.Contains(f.p.Tainted, id) {
+		return nil
+	}
+	return f.p.Root(id)
+}
+
+// adoptFirstRoot replaces the roots of a CA that has signed nothing.
+func (f *follower) adoptFirstRoot() error {
+	want := f.wanted("")
+	if want == nil {
+		return nil
+	}
+	cert, td := certificateOf(want)
+	if have := f.activeRoot(); have.ID == want.ID && f.s.Present(f.key) == td && have.SVIDKeyType == want.SVIDKeyType {
+		return nil
+	}
+	if f.s.Present(f.key) != td {
+		if err := f.d.CheckMigration(f.key, td); err != nil {
+			return err
+		}
+	}
+	f.s.Authorities, f.s.Requested = nil, nil
+	f.s.Become(f.key, td)
+	if err := f.d.Add(f.key, document.KindRoot, document.Key{}, nil, cert); err != nil {
+		return err
+	}
+	f.s.Authorities[0].SVIDKeyType = want.SVIDKeyType
+	f.event("root %s of %s replaces the initial roots", want.ID, td)
+	return nil
+}
+
+// taint copies the parent's taints. Every issuer under a compromised root is tainted too, because the parent does not
+// say whose key was stolen.
+func (f *follower) taint(repinned bool) {
+	for _, a := range f.s.Authorities {
+		root := a.RootID()
+		if a.Tainted == nil && (slices.Contains(f.p.Tainted, root) || repinned && f.p.Root(root) == nil) {
+			f.s.Taint(a.Kind, a.ID, f.now)
+			f.s.Requested = nil // its key was stored beside the stolen one
+			f.event("%s %s is tainted", a.Kind, a.ID)
+		}
+	}
+}
+
+// steer makes the rotation lead to the wanted root.
+func (f *follower) steer() error {
+	want, r := f.wanted(f.activeRoot().ID), f.s.Rotation
+	if want == nil {
+		return nil
+	}
+	cert, _ := certificateOf(want)
+	if err := f.s.CheckUntainted(cert); err != nil {
+		return fmt.Errorf("the parent's root %s is tainted here, so the parent must replace it: %w", want.ID, err)
+	}
+	switch {
+	case r == nil || r.Kind != document.KindRoot && f.activeRoot().ID == want.ID:
+	case r.ToRoot == want.ID || f.catchesUp(r):
+		return f.keepInStep(r)
+	case hasSigned(r) && r.FromRoot == want.ID && Rollback(f.d, f.key, document.ActorParent, f.now) == nil:
+		f.event("rotation %s is rolled back to root %s", r.ID, want.ID)
+		return nil
+	default:
+		f.abandon(r)
+	}
+	if f.activeRoot().ID == want.ID {
+		return nil
+	}
+	return f.start(want)
+}
+
+// catchesUp reports whether a rotation has yet to remove a root that the parent has removed. It finishes first.
+func (f *follower) catchesUp(r *document.Rotation) bool {
+	return hasSigned(r) && r.Phase != document.PhaseRetire && f.p.Root(r.FromRoot) == nil &&
+		f.p.Root(r.ToRoot) != nil && !slices.Contains(f.p.Tainted, r.ToRoot)
+}
+
+// abandon finishes a rotation that leads elsewhere. A root under which leaves were signed stays trusted.
+func (f *follower) abandon(r *document.Rotation) {
+	outcome := OutcomeAborted
+	switch {
+	case !hasSigned(r):
+		dropSuccessor(f.s)
+	case r.Phase == document.PhaseIssue:
+		if next := f.s.NextSecond(); next != nil {
+			f.s.DropIssuer(next.ID)
+		}
+		f.s.Retire(document.KindRoot, r.ToRoot, f.now)
+		f.s.Retire(document.KindIssuer, r.ToIssuer, f.now)
+	case r.Phase == document.PhaseRetire || r.Kind != document.KindRoot:
+		outcome = OutcomeDone
+	}
+	if m := r.Migration; m != nil && hasSigned(r) && r.Phase != document.PhaseRetire {
+		root := f.activeRoot()
+		f.s.Become(f.key, root.DomainOf(f.s.Present(f.key)))
+		f.addFormer(m.From)
+		f.addFormer(m.To)
+	}
+	f.s.EndRotation(outcome, f.now)
+	f.event("rotation %s is %s in phase %s, because the parent has moved on", r.ID, outcome, r.Phase)
+}
+
+// sameRotation returns the parent's rotation if it leads to a root, and otherwise nil.
+func (f *follower) sameRotation(to string) *document.ParentRotation {
+	if r := f.p.Rotation; r != nil && r.ToRoot == to {
+		return r
+	}
+	return nil
+}
+
+// portion returns the identities that the parent has moved to a root, and whether it is still selecting them.
+func (f *follower) portion(to string) (_ document.Portion, partial bool) {
+	if r := f.sameRotation(to); r != nil && r.Portion != nil && f.p.Active != to {
+		return *r.Portion, true
+	}
+	return document.Portion{Share: All}, false
+}
+
+// start begins a rotation to one of the parent's roots. It is urgent unless the parent's own is a planned one, because
+// the other clusters no longer accept, or soon will not accept, this CA's certificates.
+func (f *follower) start(to *document.ParentRoot) error {
+	cert, td := certificateOf(to)
+	if err := pki.CheckCA(cert, f.now); err != nil {
+		return fmt.Errorf("the parent's root %s: %w", to.ID, err)
+	}
+	q := Request{
+		Kind: document.KindRoot, Reason: document.ReasonNow, Actor: document.ActorParent, Root: cert,
+		ID: fmt.Sprintf("%016x", f.d.Version),
+	}
+	if r := f.sameRotation(to.ID); r != nil && f.p.Root(f.activeRoot().ID) != nil {
+		if !r.Reason.Urgent() {
+			q.Reason = document.ReasonAsked
+		}
+		if !slices.ContainsFunc(f.s.Past, func(p document.PastRotation) bool { return p.ID == r.ID }) {
+			q.ID = r.ID
+		}
+	}
+	if f.activeRoot().Tainted != nil {
+		q.Reason = document.ReasonCompromised
+	}
+	if portion, _ := f.portion(to.ID); td != f.s.Present(f.key) {
+		q.Migrate = &Target{Domain: td, Share: portion.Share, Namespaces: portion.Namespaces}
+	}
+	next := f.d.Clone()
+	if err := begin(next, f.key, q, f.now); err != nil {
+		return fmt.Errorf("cannot rotate to the parent's root %s: %w", to.ID, err)
+	}
+	*f.s = *next.Of(f.key)
+	f.s.Get(document.KindRoot, to.ID).SVIDKeyType = to.SVIDKeyType
+	f.event("%s starts, to root %s, reason %s", describe(f.s.Rotation), to.ID, q.Reason)
+	return f.keepInStep(f.s.Rotation)
+}
+
+// keepInStep copies the reason, the deadline and the share of the parent's rotation.
+func (f *follower) keepInStep(r *document.Rotation) error {
+	if r.Phase == document.PhaseRetire {
+		return nil
+	}
+	theirs := cmp.Or(f.sameRotation(r.ToRoot), new(document.ParentRotation))
+	if from := f.s.Get(document.KindRoot, r.FromRoot); from != nil && from.Tainted != nil {
+		deadline := theirs.Deadline
+		if f.p.Root(r.FromRoot) == nil { // the parent has stopped waiting
+			deadline = cmp.Or(r.Deadline, f.now.UTC())
+			if deadline.After(f.now) {
+				deadline = f.now.UTC()
+			}
+		}
+		if r.Reason != document.ReasonCompromised || !r.Deadline.Equal(deadline) {
+			r.Reason, r.Deadline, r.Paused, r.PausedBy = document.ReasonCompromised, deadline, nil, ""
+			f.event("rotation %s replaces a compromised root, with the parent's deadline", r.ID)
+		}
+		if theirs.Forced && Retire(f.d, f.key, document.ActorParent, "an admin removed it there", f.now) == nil {
+			f.event("root %s is removed without waiting for any gate", r.FromRoot)
+		}
+	}
+	want, partial := f.portion(r.ToRoot)
+	have, has := r.Portion()
+	lacks := func(ns string) bool { return !slices.Contains(have.Namespaces, ns) }
+	var err error
+	switch {
+	case r.Back || hasSigned(r) && r.Phase != document.PhaseIssue:
+		return nil
+	case !has && partial:
+		err = widen(r, want.Share, want.Namespaces)
+	case has && (want.Share > have.Share || slices.ContainsFunc(want.Namespaces, lacks)):
+		err = Issue(f.d, f.key, document.ActorParent, new(max(want.Share, have.Share)), want.Namespaces, f.now)
+	default:
+		return nil
+	}
+	if err == nil {
+		f.event("%s", Told(r))
+	}
+	return err
+}
+
+// addFormer makes the identities of a trust domain equivalent to those of the current one, and reports whether it did.
+func (f *follower) addFormer(name string) bool {
+	td, err := trust.ParseDomain(name)
+	if err != nil || td == f.s.Present(f.key) || slices.Contains(f.s.Former, name) ||
+		len(f.s.Former) >= document.MaxFormerDomains || f.d.Foreign[name] != nil {
+		return false
+	}
+	f.s.Former = append(f.s.Former, name)
+	f.s.Generation++
+	return true
+}
+
+// spare reports whether other clusters may have leaves under a root of the parent that this CA lacks. A root that has
+// not signed yet arrives through a rotation.
+func (f *follower) spare(root *document.ParentRoot) bool {
+	cert, _ := certificateOf(root)
+	return f.s.Get(document.KindRoot, root.ID) == nil && root.ID != f.p.Active && f.sameRotation(root.ID) == nil &&
+		!slices.Contains(f.p.Tainted, root.ID) && f.s.CheckUntainted(cert) == nil
+}
+
+// addFormerDomains copies the trust domains of the migrations that this CA has missed.
+func (f *follower) addFormerDomains() {
+	if f.s.Rotation != nil || f.activeRoot().ID != f.p.Active {
+		return
+	}
+	names := slices.Clone(f.p.Former)
+	for i := range f.p.Roots {
+		if root := &f.p.Roots[i]; f.spare(root) {
+			names = append(names, root.Domain)
+		}
+	}
+	for _, name := range names {
+		if f.addFormer(name) {
+			f.event("%s is a former trust domain", name)
+		}
+	}
+}
+
+// addSpareRoots trusts the parent's other roots, such as the old one of a rotation in which this CA has joined.
+func (f *follower) addSpareRoots() {
+	for i := range f.p.Roots {
+		root := &f.p.Roots[i]
+		cert, td := certificateOf(root)
+		current := td == f.s.Present(f.key)
+		if !f.spare(root) || !current && !slices.Contains(f.s.Former, root.Domain) ||
+			f.d.Add(f.key, document.KindRoot, document.Key{}, nil, cert) != nil {
+			continue
+		}
+		added := f.s.Get(document.KindRoot, root.ID)
+		if added.SVIDKeyType = root.SVIDKeyType; !current {
+			added.Domain = root.Domain
+		}
+		f.s.Retire(document.KindRoot, root.ID, f.now)
+		f.event("root %s is trusted for the certificates of other clusters", root.ID)
+	}
+}
+
+// dropSpareRoots removes the roots that the parent does not list and that no rotation will remove, once this CA's
+// leaves under them have expired.
+func (f *follower) dropSpareRoots(leafTTL time.Duration) {
+	keep := append(f.s.LeavingRoots(), f.activeRoot().ID)
+	if r := f.s.Rotation; r != nil {
+		keep = append(keep, r.ToRoot)
+	}
+	for _, a := range slices.Clone(f.s.Authorities) {
+		if a.Kind == document.KindRoot && f.p.Root(a.ID) == nil && !slices.Contains(keep, a.ID) &&
+			(a.Tainted != nil || !f.s.RootUsedSince(a.ID, f.now.Add(-leafTTL-clockSkew))) {
+			f.s.DropRoot(a.ID)
+			f.event("root %s is removed, because the parent no longer trusts it", a.ID)
+		}
+	}
+}

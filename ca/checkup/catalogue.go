@@ -108,8 +108,8 @@ var Catalogue = []Entry{
 	{"key.unwatched", warns, "The key's health check, which runs every minute, is overdue.",
 		"The server is overloaded or the check is hung; see its log."},
 	{"cluster.not-ready", both,
-		"The server has never been able to verify this cluster's tokens, and is not ready. Only a warning in " +
-			"its first 30 s.",
+		"The server has never been able to verify this cluster's tokens. It serves only its other clusters, and " +
+			"without any it is not ready. Only a warning in its first 30 s.",
 		"Check the address, the kubeconfig's permissions and the key file."},
 	{"cluster.lost", both,
 		"This server issues only to the pods that it knew, until maxOutage, and agents prefer other replicas. " +
@@ -141,6 +141,17 @@ var Catalogue = []Entry{
 			"Critical before the first sync, when agents without a cached list serve no `service:` context.",
 		"Check the permissions (deploy/kubernetes/naming/rbac.yaml) and the API server. See `chancery naming " +
 			"list`."},
+	{"naming.conflict", warns,
+		"Clusters give a service different identities. A cluster's clients accept only its own, so their calls to " +
+			"the other cluster's pods fail.",
+		"Use one service account in all clusters, or list the other identity in `naming.rules` (docs/one-ca.md)."},
+	{"policy.conflict", warns,
+		"Clusters disagree about a policy. Each cluster's own version applies to its workloads, and another's " +
+			"never grants access there.",
+		"Make the objects equal, or set `policy.isolateClusters` if they are meant to differ (docs/one-ca.md)."},
+	{"policy.inherited", warns,
+		"One cluster's object restricts the workloads of another, which does not have it.",
+		"Copy the object to each cluster that needs it, and then set `policy.isolateClusters` (docs/one-ca.md)."},
 	{"policy.failing", both,
 		"Policy changes are not being applied. Critical before the first sync, when agents keep their cached " +
 			"policies, or deny if they have none.",

@@ -53,10 +53,16 @@ type Config struct {
 	// must not block. See NamingChanged. If it is nil, agents are sent nothing and keep what another server sent,
 	// because replicas get a config change one at a time.
 	Naming func(service string) (ids []string, known bool)
+	// NamingIn replaces Naming for a source that answers by the agent's cluster. Agents are sent nothing for a service
+	// while it is trust.NamingUnread.
+	NamingIn func(cluster, service string) ([]string, trust.NamingStanding)
 	// Policies supplies the policies of the workloads that agents subscribe to. If it is unset, agents are sent none.
 	Policies PolicySource
 	// Mesh holds the encoded destinations. If it is nil, agents are sent none.
 	Mesh *feed.Table[[]byte]
+	// MeshIn returns the table for a cluster's agents, or for the machines that its WorkloadEntries describe. It may be
+	// Mesh. For a machine it may be nil, and is then requested again. Optional; without it all agents get Mesh.
+	MeshIn func(cluster string, machine bool) *feed.Table[[]byte]
 	// Ledger receives the agents' reports about their consumers. Optional.
 	Ledger  *evidence.Ledger
 	Logger  *slog.Logger // nil for none
@@ -72,7 +78,7 @@ type Hub struct {
 	end       sync.Once     // closes ending
 	naming    naming
 	jwt       jwtType
-	mesh      meshType
+	mesh      meshTables
 	policies  *PolicyRegistry
 	onUnknown atomic.Pointer[func(trust.Domain)] // see OnUnknown
 
@@ -170,11 +176,12 @@ func New(c Config) *Hub {
 		policies: NewPolicyRegistry(PolicyConfig{Follow: c.Policies.Follow, At: c.Policies.At, Logger: c.Logger}),
 	}
 	h.naming = naming{
-		newServiceRegistry((*chanceryv1.SyncRequest).GetServices, h.naming.encodeService, c.Logger), c.Naming,
+		newServiceRegistry((*chanceryv1.SyncRequest).GetServices, h.naming.encodeService, c.Logger),
+		c.Naming, c.NamingIn,
 	}
 	if c.Mesh != nil {
-		h.mesh = meshType{c.Mesh, newMeshIndex(c.Mesh, h.ending)}
-		capacity.Declare(c.Metrics, "mesh_topics", h.mesh.index.usage)
+		h.mesh = meshTables{tableOf: c.MeshIn, all: c.Mesh, ending: h.ending}
+		capacity.Declare(c.Metrics, "mesh_topics", h.mesh.usage)
 	}
 	if c.Metrics != nil {
 		h.register(c.Metrics)

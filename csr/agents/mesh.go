@@ -35,15 +35,13 @@ const (
 	interestBurst = 50
 )
 
-// meshType is the resource type for the mesh's destinations. A subscriber gets those of its topics, or all if it
+// meshType serves one table of the mesh's destinations. A subscriber gets those of its topics, or all if it
 // names none. A machine gets them only while one of its workloads is in the mesh. An agent that asks for pods also gets
 // those of its cluster, and its node's name.
 type meshType struct {
 	table *feed.Table[[]byte]
 	index *meshIndex
 }
-
-func (meshType) check(m *chanceryv1.SyncRequest) error { return checkInterest(m.GetMeshInterest()) }
 
 // takeInterest handles a request that has only an interest. The answer does not wait for resourceInterval.
 func (h *Hub) takeInterest(s *stream, m *chanceryv1.SyncRequest) error {
@@ -81,7 +79,11 @@ type meshStream struct {
 	cancel   func()
 	admitted func() bool // nil if the agent always is; the stream is woken when that changes
 
-	mu         sync.Mutex // guards the rest
+	mu sync.Mutex // guards the rest
+	// choose is set until a machine's table is known. It returns a meshType without one meanwhile.
+	choose     func() meshType
+	wantsAll   bool        // the agent subscribed without topics meanwhile
+	retry      *time.Timer // calls choose again
 	subscribed bool
 	pods       bool
 	selection  *meshSelection // nil if the agent gets everything
@@ -114,6 +116,10 @@ func (s *meshStream) subscribe(m *chanceryv1.SyncRequest) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	in := m.GetMeshInterest()
+	if s.choose != nil && !s.subscribed && m.GetMesh() && s.ctx.Err() == nil {
+		s.subscribed, s.pods, s.wantsAll = true, m.GetMeshPods(), in == nil || in.GetAll()
+		s.wake()
+	}
 	if s.table == nil || s.ctx.Err() != nil {
 		return
 	}
@@ -147,6 +153,9 @@ func (s *meshStream) followAll() {
 func (s *meshStream) Close() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if s.retry != nil {
+		s.retry.Stop()
+	}
 	if s.cancel(); s.selection != nil {
 		s.selection.close()
 	}
@@ -156,7 +165,7 @@ func (s *meshStream) Close() {
 func (s *meshStream) Parts() mem.BufferSlice {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if !s.subscribed || s.admitted != nil && !s.admitted() {
+	if !s.subscribed || s.admitted != nil && !s.admitted() || s.choose != nil && !s.bind() {
 		return nil
 	}
 	continued := len(s.queue) > 0

@@ -8,6 +8,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/trust"
 )
 
 const (
@@ -18,7 +19,8 @@ const (
 // naming is the resource type for secure naming: the identities that may serve each service.
 type naming struct {
 	*serviceRegistry
-	source func(service string) (ids []string, known bool) // Config.Naming
+	source   func(service string) (ids []string, known bool)                // Config.Naming
+	sourceIn func(cluster, service string) ([]string, trust.NamingStanding) // Config.NamingIn
 }
 
 // NamingChanged reports that Config.Naming may return new results for the given services, or for all if none is given.
@@ -28,9 +30,15 @@ func (h *Hub) NamingChanged(services ...string) { h.naming.changed(services) }
 
 // encodeService returns nil if the list cannot be sent in full. Agents then keep the list that they have, because a
 // partial one would reject legitimate servers.
-func (n *naming) encodeService(name string) []byte {
+func (n *naming) encodeService(cluster, name string) []byte {
 	m := &chanceryv1.ServiceIdentities{Service: name, Unknown: true}
-	if n.source != nil {
+	if n.sourceIn != nil {
+		ids, standing := n.sourceIn(cluster, name)
+		if standing == trust.NamingUnread {
+			return nil
+		}
+		m.Unknown, m.SpiffeIds = standing != trust.NamingKnown, slices.Compact(slices.Sorted(slices.Values(ids)))
+	} else if n.source != nil {
 		ids, known := n.source(name)
 		m.Unknown = !known
 		m.SpiffeIds = slices.Compact(slices.Sorted(slices.Values(ids)))

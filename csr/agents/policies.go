@@ -129,7 +129,7 @@ type policyProblem struct {
 
 func (it *policyItem) workload() policy.Workload {
 	w := it.entry.workload
-	w.Name = it.name
+	w.Name, w.Cluster = it.name, it.stream.cluster
 	return w
 }
 
@@ -338,6 +338,7 @@ func (s *PolicyStream) Parts() mem.BufferSlice {
 	}
 	var b batch
 	sets, read := d.current(due)
+	read = ofCluster(read, s.cluster)
 	readings := encodeReadings(read)
 	for i, it := range due {
 		if sets[i] == nil || sets[i] == it.sent && !it.resend {

@@ -13,9 +13,7 @@ func (d *PolicyRegistry) follow(it *policyItem) {
 	if it.stream.machine != nil {
 		it.subscription = d.followMachine(it)
 	} else {
-		w := it.workload()
-		w.Cluster = it.stream.cluster
-		it.subscription = d.config.Follow(w)
+		it.subscription = d.config.Follow(it.workload())
 	}
 	if n, ok := it.subscription.(changeNotifier); ok {
 		n.OnChange(it.announce)

@@ -15,6 +15,8 @@ import (
 // MachineEntry is what the WorkloadEntries say about one workload of a machine.
 type MachineEntry struct {
 	Labels map[string]string
+	// Cluster has the entry, and so the workload's policies. It is empty for an entry in a file.
+	Cluster string
 	// Problem says why the workload has no usable entry.
 	Problem string
 }
@@ -34,7 +36,8 @@ func (h *Hub) SetMachineEntries(source MachineEntries) {
 type machinePolicies struct {
 	Machine
 	name    string
-	members atomic.Int32 // subscriptions that have a registration and a WorkloadEntry
+	members atomic.Int32           // subscriptions that have a registration and a WorkloadEntry
+	cluster atomic.Pointer[string] // of the first such entry
 }
 
 // inMesh reports whether the stream is that of a machine which may read the mesh's destinations. s may be nil.
@@ -158,13 +161,15 @@ func (m *machineSubscription) use(e *MachineEntry) {
 	old, next := m.state.Load(), &machineState{entry: e}
 	switch w := m.workload; {
 	case e == nil:
-	case old.entry != nil && old.entry.Problem == e.Problem && maps.Equal(old.entry.Labels, e.Labels):
+	case old.entry != nil && old.entry.Problem == e.Problem && old.entry.Cluster == e.Cluster &&
+		maps.Equal(old.entry.Labels, e.Labels):
 		return
 	case e.Problem != "":
 		next.denial = policy.NotInMesh(w.Namespace, w.ServiceAccount, e.Problem)
 	default:
-		w.Labels, w.Gateway = e.Labels, policy.GatewayOf(e.Labels)
+		w.Cluster, w.Labels, w.Gateway = e.Cluster, e.Labels, policy.GatewayOf(e.Labels)
 		next.policies = m.follow(w)
+		m.machine.cluster.CompareAndSwap(nil, &e.Cluster)
 		m.machine.members.Add(1)
 	}
 	if m.state.Store(next); old.policies != nil {

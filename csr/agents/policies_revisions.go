@@ -37,6 +37,20 @@ func SubscribedWorkload(all []Reading, n *chanceryv1.PolicyReading) (Reading, bo
 	return all[i], true
 }
 
+// ofCluster returns the readings of an agent's cluster, or all if there are none. The agent would otherwise refuse its
+// own cluster's changes from a server that has seen less of another cluster, for as long as that one is lost.
+func ofCluster(all []Reading, cluster string) []Reading {
+	first := slices.IndexFunc(all, func(r Reading) bool { return r.Cluster == cluster })
+	if first < 0 {
+		return all
+	}
+	foreign := func(r Reading) bool { return r.Cluster != cluster }
+	if !slices.ContainsFunc(all, foreign) {
+		return all // streams share it
+	}
+	return slices.DeleteFunc(slices.Clone(all[first:]), foreign)
+}
+
 func encodeReadings(all []Reading) []byte {
 	if len(all) == 0 {
 		return nil
@@ -119,6 +133,7 @@ func (d *PolicyRegistry) resendIfAdvanced() bool {
 			continue
 		}
 		d.waiting = true
+		read := ofCluster(read, it.stream.cluster)
 		if !it.resend && it.sent != nil && !slices.Equal(it.read, read) &&
 			slices.ContainsFunc(newer, func(n *chanceryv1.PolicyReading) bool {
 				return compareRevision(it.read, n) != compareRevision(read, n)

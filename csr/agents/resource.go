@@ -46,7 +46,7 @@ type subscriber interface {
 
 // resourceTypes lists the types in the order in which they appear in an update.
 func (h *Hub) resourceTypes() []resourceType {
-	return []resourceType{&h.naming, h.policies, h.mesh, registrationsType{h}, &h.jwt, podNamesType{}, queriesType{}}
+	return []resourceType{&h.naming, h.policies, &h.mesh, registrationsType{h}, &h.jwt, podNamesType{}, queriesType{}}
 }
 
 // wake schedules an update with the stream's pending resources.

@@ -30,19 +30,23 @@ type serviceRegistry struct {
 	// requested returns the names that a request subscribes to.
 	requested func(*chanceryv1.SyncRequest) []string
 	// encode returns a resource as a field of a SyncUpdate, or nil if it cannot be sent. It is called with mu held.
-	encode   func(name string) []byte
+	encode   func(cluster, name string) []byte
 	logger   *slog.Logger
 	warnings rate.Sometimes
 
 	mu            sync.Mutex // guards the fields below, and those of each service and serviceSubscriber
 	synced        bool       // changed was called
-	all           map[string]*service
+	all           map[serviceKey]*service
+	clusters      map[string]bool // of the subscribers so far
 	subscriptions quota
 }
 
+// serviceKey names a resource as the agents of one cluster get it.
+type serviceKey struct{ cluster, name string }
+
 // service is a resource with at least one subscriber.
 type service struct {
-	name        string
+	serviceKey
 	encoded     []byte     // nil if there is nothing to send
 	part        mem.Buffer // wraps encoded
 	subscribers map[*serviceSubscriber]struct{}
@@ -52,6 +56,7 @@ type service struct {
 type serviceSubscriber struct {
 	registry     *serviceRegistry
 	agent, place string
+	cluster      string
 	wake         func()
 
 	services []*service // sorted by name
@@ -60,11 +65,12 @@ type serviceSubscriber struct {
 }
 
 func newServiceRegistry(
-	requested func(*chanceryv1.SyncRequest) []string, encode func(name string) []byte, logger *slog.Logger,
+	requested func(*chanceryv1.SyncRequest) []string, encode func(cluster, name string) []byte, logger *slog.Logger,
 ) *serviceRegistry {
 	return &serviceRegistry{
 		requested: requested, encode: encode, logger: logger, warnings: rate.Sometimes{Interval: time.Minute},
-		all: map[string]*service{}, subscriptions: newQuota(maxSubscriptions, maxPlaceSubscriptions),
+		all: map[serviceKey]*service{}, clusters: map[string]bool{},
+		subscriptions: newQuota(maxSubscriptions, maxPlaceSubscriptions),
 	}
 }
 
@@ -93,7 +99,7 @@ func isService(name string) bool {
 }
 
 func (r *serviceRegistry) open(s *stream, wake func()) subscriber {
-	return &serviceSubscriber{registry: r, agent: s.id, place: s.place, wake: wake}
+	return &serviceSubscriber{registry: r, agent: s.id, place: s.place, cluster: s.origin.Cluster, wake: wake}
 }
 
 // changed encodes the named resources again, or all if there are no names, and notifies the subscribers of those that
@@ -118,7 +124,9 @@ func (r *serviceRegistry) changed(names []string) {
 		}
 	}
 	for _, name := range names {
-		update(r.all[name])
+		for cluster := range r.clusters {
+			update(r.all[serviceKey{cluster, name}])
+		}
 	}
 	for s := range notify {
 		s.wake()
@@ -130,7 +138,7 @@ func (r *serviceRegistry) refresh(x *service) bool {
 	if !r.synced {
 		return false
 	}
-	next := r.encode(x.name)
+	next := r.encode(x.cluster, x.name)
 	if bytes.Equal(next, x.encoded) {
 		return false
 	}
@@ -156,12 +164,13 @@ func (s *serviceSubscriber) subscribe(m *chanceryv1.SyncRequest) {
 	next := make([]*service, 0, len(names))
 	keep := make(map[*service]bool, len(names))
 	for _, name := range names {
-		x := r.all[name]
+		x := r.all[serviceKey{s.cluster, name}]
 		if x == nil {
 			// The clone lets the request be garbage collected.
-			x = &service{name: strings.Clone(name), subscribers: map[*serviceSubscriber]struct{}{}}
+			key := serviceKey{s.cluster, strings.Clone(name)}
+			x = &service{serviceKey: key, subscribers: map[*serviceSubscriber]struct{}{}}
 			r.refresh(x)
-			r.all[x.name] = x
+			r.all[key], r.clusters[s.cluster] = x, true
 		}
 		if _, subscribed := x.subscribers[s]; !subscribed {
 			x.subscribers[s] = struct{}{}
@@ -194,7 +203,7 @@ func (s *serviceSubscriber) release(keep map[*service]bool) {
 		}
 		delete(s.pending, x)
 		if delete(x.subscribers, s); len(x.subscribers) == 0 {
-			delete(s.registry.all, x.name)
+			delete(s.registry.all, x.serviceKey)
 		}
 	}
 	s.registry.subscriptions.add(s.place, -len(s.services))

@@ -61,6 +61,7 @@ func (s *Server) newReport() *admin.Reporter {
 		Policies: s.policies.Status, Mesh: s.mesh.Trouble,
 		Failures: []func() []string{s.policies.Failures, s.naming.Failures, s.mesh.Failures},
 		Problems: []func() []*admin.Problem{
+			s.clusterProblems,
 			s.meshProblems, s.endorsementProblems, s.clockProblems, s.distributor.Problems, s.machineProblems,
 			s.formats.Problems, s.rotations.Problems, s.sourceProblems, s.svidTypeProblems,
 		},

@@ -59,8 +59,9 @@ func (s *core) openSources(all []*clusters.Cluster) (src sources, err error) {
 		return src, err
 	}
 	src.mesh, err = c.mesh.Open(servermesh.Env{
+		Isolated: c.Policy != nil && c.Policy.IsolateClusters,
 		GoodFile: c.meshObjects(), PolicyFiles: c.policies.Files(), PodWatch: pods,
-		Naming: src.naming, Policies: src.policies.Attacher(), ActorOf: access.ActorOf, Logger: s.logger,
+		Naming: src.naming, Policies: policies.ViewsOf(src.policies), ActorOf: access.ActorOf, Logger: s.logger,
 		Metrics:      s.registry,
 		TrustDomains: func() []string { return policies.LocalDomains(s.authority.Document(), c.domain, c.aliases) },
 		Webhook: webhook.Env{
@@ -81,7 +82,8 @@ func (s *core) openDistribution(src sources, all []*clusters.Cluster, clusterNam
 	d := distribution.Open(distribution.Config{
 		Domain: c.domain, Authority: s.authority, Sealer: s.sealer, Issuance: s.issuance, Board: s.board,
 		Log: s.log, Clusters: clusterNames,
-		ActorOf: access.ActorOf, Naming: src.naming.Source(), Policies: src.policies.Follow(), Own: s.ownSerial,
+		ActorOf: access.ActorOf, Naming: naming.SourceIn(src.naming), Policies: src.policies.Follow(),
+		Own: s.ownSerial, MeshIn: src.mesh.ResourcesIn(),
 		Leaf: s.ownLeaf, Profile: c.profile, Logger: s.logger, Metrics: s.registry,
 		ConsumersFile: filepath.Join(c.State.Dir, "consumers.sealed"),
 		Mesh:          src.mesh.Resources(),

@@ -33,6 +33,7 @@ import (
 	"github.com/chancery-project/chancery/internal/server/machines"
 	"github.com/chancery-project/chancery/internal/server/machines/registrations"
 	servermesh "github.com/chancery-project/chancery/internal/server/mesh"
+	"github.com/chancery-project/chancery/internal/server/policies"
 	"github.com/chancery-project/chancery/internal/server/publishing"
 	"github.com/chancery-project/chancery/internal/server/signing"
 	"github.com/chancery-project/chancery/rotate/staged"
@@ -226,10 +227,9 @@ func (s *Server) ready() error {
 			return err
 		}
 	}
-	for _, c := range s.clusters {
-		if err := c.Blocks(); err != nil {
-			return err
-		}
+	needed := func(cluster string) error { return policies.Needed(s.policies, cluster) }
+	if err := clusters.Blocking(s.clusters, needed); err != nil {
+		return err
 	}
 	if s.issuance != nil && s.issuance.Err() != nil {
 		return s.issuance.Err()

@@ -131,9 +131,9 @@ var filters = []string{
 	"chancery.tcp.allow@5432",
 }
 
-func (m *mesh) followWDS(token string) func(context.Context, *observer) error {
+func (m *mesh) followWDS(cluster, token string) func(context.Context, *observer) error {
 	return func(ctx context.Context, o *observer) error {
-		ctx = metadata.AppendToOutgoingContext(ctx, "authorization", "Bearer "+token, "clusterid", "east")
+		ctx = metadata.AppendToOutgoingContext(ctx, "authorization", "Bearer "+token, "clusterid", cluster)
 		return followDelta(ctx, o, m.listen, credentials.NewTLS(&tls.Config{RootCAs: m.roots}), deltaADS,
 			&request{Node: &corev3.Node{Id: "ztunnel~test"}, TypeUrl: wds.AddressType},
 			&request{TypeUrl: wds.AuthorizationType})

@@ -10,6 +10,8 @@ import (
 	"strconv"
 	"testing"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/chancery-project/chancery/test/process"
 )
 
@@ -49,7 +51,7 @@ type watchers struct {
 	round                                                   int
 }
 
-func watch(m *mesh) *watchers {
+func watch(m *mesh, intrudesWDS func(proto.Message) error) *watchers {
 	t := m.t
 	return &watchers{
 		mesh:   m,
@@ -60,7 +62,7 @@ func watch(m *mesh) *watchers {
 			followADS(m.path("ledger.sock"), "10.1.0.2")),
 		filters: observe(t, &observer{name: "ledger's ECDS"}, followECDS(m.path("ledger.sock"))),
 		ztunnel: observe(t, &observer{name: "WDS", intrudes: intrudesWDS},
-			m.followWDS(m.token("istio-system", "ztunnel", "chancery"))),
+			m.followWDS("east", m.token("istio-system", "ztunnel", "chancery"))),
 		port:  observe(t, &observer{name: "ledger's Linkerd policy"}, m.followLinkerd("bank", "ledger")),
 		pulse: observe(t, &observer{name: "the heartbeat's Linkerd policy"}, m.followLinkerd("heartbeat", "pulse")),
 	}
@@ -101,19 +103,24 @@ func (w *watchers) settle(after string) {
 	}
 }
 
-func TestTenantsDoNotAffectOtherNamespaces(t *testing.T) {
-	seed := must(strconv.ParseUint(cmp.Or(os.Getenv("ISOLATION_SEED"), "1"), 10, 64))
-	rounds, large, many := 5, 1, 20
-	if process.Full() {
-		rounds, large, many = 25, 8, 400
-	}
+// begin skips a test that cannot run here, and returns the seed.
+func begin(t *testing.T) uint64 {
 	process.SkipShort(t)
 	if out, err := exec.Command("unshare", "--map-root-user", "--net", "ip", "link").CombinedOutput(); err != nil {
 		map[bool]func(string, ...any){false: t.Skipf, true: t.Fatalf}[os.Getenv("CI") == "true"](
 			"cannot create a network namespace: %v: %s", err, out)
 	}
+	return must(strconv.ParseUint(cmp.Or(os.Getenv("ISOLATION_SEED"), "1"), 10, 64))
+}
+
+func TestTenantsDoNotAffectOtherNamespaces(t *testing.T) {
+	rounds, large, many := 5, 1, 20
+	if process.Full() {
+		rounds, large, many = 25, 8, 400
+	}
+	seed := begin(t)
 	c := startCluster(t)
-	w, tenant := watch(startMesh(c)), newTenant(c, seed)
+	w, tenant := watch(startMesh(c, nil, false), intrudesWDS), newTenant(c, seed)
 	w.settle("the start")
 	w.settle("the start") // the endpoints of the first clusters have arrived too
 	for _, o := range w.victims() {

@@ -34,8 +34,15 @@ type mesh struct {
 	agents                   []*process.Process
 }
 
-func startMesh(c *cluster) *mesh {
+// startMesh serves c as the cluster east. other, if not nil, is one whose name sorts before that.
+func startMesh(c, other *cluster, isolated bool) *mesh {
 	t := c.t
+	const entry = "{name: %s, issuer: %q, audiences: [chancery], kubeconfig: %s, nodeAgents: [istio-system/ztunnel]}"
+	clusters, names := fmt.Sprintf(entry, "east", c.Issuer, c.AdminKubeconfig), "{name: east}"
+	if other != nil {
+		clusters = fmt.Sprintf(entry, otherCluster, other.Issuer, other.AdminKubeconfig) + ", " + clusters
+		names = "{name: " + otherCluster + "}, " + names
+	}
 	m := &mesh{
 		cluster: c, bin: os.Getenv("CHANCERY_BIN"), dir: must(os.MkdirTemp("", "isolation")), // short enough for sockets
 		listen: process.FreeAddr(t), linkerd: process.FreeAddr(t), metrics: process.FreeAddr(t),
@@ -52,11 +59,11 @@ listen: %s
 metrics: %s
 state: {sqlite: state.db, sealingKey: state.key}
 auditLog: audit.jsonl
-clusters: [{name: east, issuer: %q, audiences: [chancery], kubeconfig: %s, nodeAgents: [istio-system/ztunnel]}]
-linkerd: {listen: %q}
-policy: {clusters: [{name: east}]}
-mesh: {clusters: [{name: east}], ztunnel: {}, kuma: {mode: enforce}}
-`, m.listen, m.metrics, c.Issuer, c.AdminKubeconfig, m.linkerd)))
+clusters: [%s]
+linkerd: {listen: %q, cluster: east}
+policy: {clusters: [%s], isolateClusters: %t}
+mesh: {clusters: [%[5]s], ztunnel: {}, kuma: {mode: enforce}}
+`, m.listen, m.metrics, clusters, m.linkerd, names, isolated)))
 	m.start()
 	m.roots.AppendCertsFromPEM(must(os.ReadFile(m.path("roots.pem"))))
 	m.startEnvoy()

@@ -23,6 +23,7 @@ const largest = 900_000
 type tenant struct {
 	*cluster
 	*rand.Rand
+	in        []string // the namespaces that it writes to
 	words     object
 	templates []object
 	pods      int
@@ -33,6 +34,7 @@ func newTenant(c *cluster, seed uint64) *tenant {
 	all := load("tenant.yaml")
 	return &tenant{
 		cluster: c, Rand: rand.New(rand.NewPCG(seed, 0)), words: all[0], templates: all[1:], written: map[kind]int{},
+		in: tenants,
 	}
 }
 
@@ -160,7 +162,7 @@ func (r *tenant) scatter() {
 		var all []object
 		names := r.words["name"].([]any)
 		for _, i := range r.Perm(len(names))[:3] {
-			o := r.object(template, pick(r, tenants), names[i].(string))
+			o := r.object(template, pick(r, r.in), names[i].(string))
 			if kindOf(o).custom() && r.IntN(4) == 0 {
 				r.damage(o)
 			}
@@ -169,14 +171,14 @@ func (r *tenant) scatter() {
 		r.write(all)
 	}
 	// Some clusters let tenants label their namespaces.
-	r.check(r.patch(r.t.Context(), "/api/v1/namespaces/"+pick(r, tenants),
+	r.check(r.patch(r.t.Context(), "/api/v1/namespaces/"+pick(r, r.in),
 		object{"metadata": r.fill(object{"labels": "$labels", "annotations": "$annotations"})}))
 }
 
 // flood writes n objects from a template into one namespace.
 func (r *tenant) flood(template object, n int, large bool) {
 	var all []object
-	namespace := pick(r, tenants)
+	namespace := pick(r, r.in)
 	for i := range n {
 		o := r.object(template, namespace, fmt.Sprintf("flood-%t-%d", large, i))
 		if large {

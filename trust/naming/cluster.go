@@ -13,6 +13,7 @@ type Cluster struct {
 	engine *Engine
 	name   string
 	domain trust.Domain
+	shared bool
 
 	// Guarded by the engine's mutex.
 	spaces map[string]*space

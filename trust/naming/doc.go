@@ -2,13 +2,14 @@
 // Istio objects and from explicit rules, and keeps a trust.Naming up to date. Package trust/naming/kube watches the
 // objects.
 //
-// A service is named "NAMESPACE/NAME". Services of that name in several clusters are one service with the identities of
-// all. An identity is added as soon as a Service selects one of its pods, before any endpoint is ready. It stays for a
-// two-minute grace period after its last source is gone, unless it was revoked or its authority was tainted.
+// A service is named "NAMESPACE/NAME". Services of that name in several clusters are one service. The index has the
+// identities of all, and Engine.LookupIn those for one cluster's clients. An identity is added as soon as a Service
+// selects one of its pods, before any endpoint is ready. It stays for a two-minute grace period after its last source
+// is gone, unless it was revoked or its authority was tainted.
 //
 // Updates are incremental: the engine counts the sources of each identity, and rebuilds a list only when a count leaves
 // or reaches zero.
 //
 // Only objects in the service's own namespace or in the root namespace can add identities. An empty list authorizes
-// nobody. Nothing is published until every kind in every cluster has synced.
+// nobody. Nothing is published until every kind in every cluster has synced, unless Engine.Proceed is called.
 package naming

@@ -29,6 +29,7 @@ type ClusterConfig struct {
 type Config struct {
 	Naming        *trust.Naming // the index that the engine maintains
 	Clusters      []ClusterConfig
+	Shared        string // the entry of Clusters whose objects count as those of every other, if any
 	Rules         []RuleConfig
 	RootNamespace string // objects here may add identities to services of any namespace; empty for none
 	ClusterDomain string // the DNS suffix of Services after ".svc.", such as cluster.local
@@ -38,7 +39,7 @@ type Config struct {
 	// called when the grace period starts, and by Refresh. Optional.
 	Revoked func(trust.ID) bool
 	// Changed is called with the services whose lists have changed, after the change. A call without names means that
-	// the engine has synced. Optional.
+	// the engine has synced or, after Proceed, that another cluster has. Optional.
 	Changed func(services []string)
 }
 
@@ -51,9 +52,12 @@ type Engine struct {
 	mu       sync.Mutex // guards the remaining fields and everything they refer to
 	services map[string]*serviceState
 	dirty    []*serviceState
-	unread   int            // kinds not yet synced, in all clusters; negative once the sync has been announced
-	leaving  []graceExpiry  // ordered by expiry, since all grace periods have the same length
-	graces   map[string]int // entries of leaving, by namespace
+	unread   int              // kinds not yet synced, in all clusters
+	synced   int              // clusters that had synced when Changed was last called without names; -1 before
+	partial  bool             // Proceed was called
+	several  bool             // services have parts; constant
+	leaving  []graceExpiry    // ordered by expiry, since all grace periods have the same length
+	graces   map[graceKey]int // entries of leaving
 }
 
 // graceExpiry is the scheduled expiry of an identity's grace period.
@@ -79,8 +83,9 @@ func New(c Config) (*Engine, error) {
 	}
 	e := &Engine{
 		config: c, clusters: map[string]*Cluster{}, services: map[string]*serviceState{}, wake: make(chan struct{}, 1),
-		graces: map[string]int{},
+		graces: map[graceKey]int{}, synced: -1,
 	}
+	separate := 0
 	for _, cc := range c.Clusters {
 		if cc.Domain.IsZero() {
 			return nil, fmt.Errorf("cluster %s has no trust domain", cc.Name)
@@ -89,7 +94,13 @@ func New(c Config) (*Engine, error) {
 			return nil, fmt.Errorf("cluster %s occurs twice", cc.Name)
 		}
 		e.clusters[cc.Name] = &Cluster{engine: e, name: cc.Name, domain: cc.Domain, spaces: map[string]*space{}, read: map[Kind]bool{}}
+		if c.Shared != "" && cc.Name == c.Shared {
+			e.clusters[cc.Name].shared = true
+		} else {
+			separate++
+		}
 	}
+	e.several = separate > 1
 	e.unread = len(e.clusters) * len(Kinds)
 	for i, r := range c.Rules {
 		if err := CheckName(r.Service); err != nil {
@@ -100,7 +111,7 @@ func New(c Config) (*Engine, error) {
 		s.register()
 	}
 	if e.settle(); e.unread == 0 {
-		e.unread = -1 // there are no earlier readers to notify
+		e.synced = 0 // there are no earlier readers to notify
 	}
 	return e, nil
 }
@@ -129,8 +140,10 @@ func (e *Engine) Size() (services, leaving int) {
 func (e *Engine) Refresh() {
 	e.change(func() {
 		for _, s := range e.services {
-			s.leaving = slices.DeleteFunc(s.leaving, func(l graceEntry) bool { return e.config.Revoked(l.id) })
-			e.touch(s)
+			for _, s := range append(slices.Clip(s.parts), s) {
+				s.leaving = slices.DeleteFunc(s.leaving, func(l graceEntry) bool { return e.config.Revoked(l.id) })
+				e.touch(s)
+			}
 		}
 	})
 }
@@ -188,8 +201,9 @@ func (e *Engine) locked(f func()) (changed []string, first bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	f()
-	if changed, first = e.settle(), e.unread == 0; first {
-		changed, e.unread = nil, -1
+	changed = e.settle()
+	if synced, publishes := e.progress(); publishes && synced != e.synced {
+		changed, first, e.synced = nil, true, synced
 	}
 	return changed, first
 }
@@ -206,6 +220,9 @@ func (e *Engine) service(name string) *serviceState {
 
 // touch marks a service's list for rebuilding.
 func (e *Engine) touch(s *serviceState) {
+	if s.whole != nil {
+		s.dirty, s = true, s.whole
+	}
 	if !s.dirty {
 		s.dirty = true
 		e.dirty = append(e.dirty, s)
@@ -213,9 +230,9 @@ func (e *Engine) touch(s *serviceState) {
 }
 
 // settle publishes the lists that have changed and returns their services. It publishes nothing until all clusters have
-// synced.
+// synced, or as Proceed allows.
 func (e *Engine) settle() (changed []string) {
-	if e.unread > 0 {
+	if _, publishes := e.progress(); !publishes {
 		return nil
 	}
 	var changes []trust.NamingChange
@@ -223,8 +240,12 @@ func (e *Engine) settle() (changed []string) {
 	for _, s := range e.dirty {
 		s.dirty = false
 		e.updateGrace(s, now)
-		if c, differs := s.publish(); differs {
-			changes, changed = append(changes, c), append(changed, s.name)
+		c, differs := s.publish()
+		if differs {
+			changes = append(changes, c)
+		}
+		if s.settleParts(now) || differs {
+			changed = append(changed, s.name)
 		}
 		if s.empty() {
 			delete(e.services, s.name)

@@ -88,17 +88,23 @@ func (e *Engine) Saying(d trust.Domain, most int) (objects []string, ids []trust
 
 // Pods returns up to most pods that have not terminated, unordered and without UIDs.
 func (e *Engine) Pods(most int) (all []Pod) {
-	e.mu.Lock()
-	defer e.mu.Unlock()
 	for _, c := range e.clusters {
-		for _, sp := range c.spaces {
-			for p := range sp.pods.All() {
-				if len(all) == most {
-					return all
-				}
-				if p.class != nil {
-					all = append(all, Pod{Namespace: sp.name, Name: p.name, Account: p.class.key.account, Labels: p.class.key.labels})
-				}
+		all = append(all, c.Pods(most-len(all))...)
+	}
+	return all
+}
+
+// Pods is like Engine.Pods for one cluster.
+func (c *Cluster) Pods(most int) (all []Pod) {
+	c.engine.mu.Lock()
+	defer c.engine.mu.Unlock()
+	for _, sp := range c.spaces {
+		for p := range sp.pods.All() {
+			if len(all) == most {
+				return all
+			}
+			if p.class != nil {
+				all = append(all, Pod{Namespace: sp.name, Name: p.name, Account: p.class.key.account, Labels: p.class.key.labels})
 			}
 		}
 	}

@@ -41,7 +41,7 @@ func (e *Engine) PairsUsage() (used, limit int64) {
 func (s *source) admit(links int) bool {
 	sp := s.space
 	// A tenant must not starve an entry of the root namespace that also names the services of others.
-	full := func(t *serviceState) bool { return t.counted >= maxCounted && t.namespace() == sp.name }
+	full := func(t *serviceState) bool { return t.countedIn(sp.cluster) >= maxCounted && t.namespace() == sp.name }
 	if sp.links+links <= maxLinks && !slices.ContainsFunc(s.targets, full) {
 		sp.links, s.links = sp.links+links, s.links+links
 		return true
@@ -73,7 +73,7 @@ func (sp *space) readmit() {
 	if len(sp.starved) == 0 || sp.links > maxLinks/2 {
 		return
 	}
-	crowded := func(t *serviceState) bool { return t.counted > maxCounted/2 && t.namespace() == sp.name }
+	crowded := func(t *serviceState) bool { return t.countedIn(sp.cluster) > maxCounted/2 && t.namespace() == sp.name }
 	byName := func(a, b *source) int { return cmp.Or(cmp.Compare(a.name, b.name), cmp.Compare(a.kind, b.kind)) }
 	for _, s := range slices.SortedFunc(maps.Keys(sp.starved), byName) {
 		if sp.links > maxLinks/2 || s.broken || slices.ContainsFunc(s.targets, crowded) {
@@ -96,17 +96,25 @@ func (s *serviceState) namespace() string {
 	return namespace
 }
 
+// graceKey names what shares maxGraces: the services of a namespace, or their parts in one cluster.
+type graceKey struct {
+	namespace string
+	cluster   *Cluster
+}
+
+func (s *serviceState) graceKey() graceKey { return graceKey{s.namespace(), s.cluster} }
+
 // admitGrace reserves a grace period for an identity of a service, if there is room.
 func (e *Engine) admitGrace(s *serviceState) bool {
-	if len(s.leaving) >= maxListed || e.graces[s.namespace()] >= maxGraces {
+	if len(s.leaving) >= maxListed || e.graces[s.graceKey()] >= maxGraces {
 		return false
 	}
-	e.graces[s.namespace()]++
+	e.graces[s.graceKey()]++
 	return true
 }
 
 func (e *Engine) releaseGrace(s *serviceState) {
-	if e.graces[s.namespace()]--; e.graces[s.namespace()] == 0 {
-		delete(e.graces, s.namespace())
+	if e.graces[s.graceKey()]--; e.graces[s.graceKey()] == 0 {
+		delete(e.graces, s.graceKey())
 	}
 }

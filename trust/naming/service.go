@@ -20,6 +20,11 @@ type serviceState struct {
 
 	listed bool // whether the service is in the index
 	list   []trust.ID
+
+	// With several clusters, a service has a part for each that gives it identities. A part has only what concerns them.
+	parts   []*serviceState
+	whole   *serviceState // of a part
+	cluster *Cluster      // of a part; nil for that of the rules
 }
 
 // graceEntry is an identity in its grace period.
@@ -31,7 +36,7 @@ type graceEntry struct {
 func (s *serviceState) known() bool { return s.defs > 0 || len(s.leaving) > 0 }
 
 func (s *serviceState) empty() bool {
-	return s.defs == 0 && len(s.tallies) == 0 && len(s.leaving) == 0 && len(s.sources) == 0
+	return s.defs == 0 && len(s.tallies) == 0 && len(s.leaving) == 0 && len(s.sources) == 0 && len(s.parts) == 0
 }
 
 // count adjusts the number of sources of an identity.

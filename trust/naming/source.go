@@ -89,7 +89,7 @@ func (s *source) count(id trust.ID, by int32) {
 		return
 	}
 	for _, t := range s.targets {
-		t.count(id, by/abs(by))
+		s.countIn(t, id, by/abs(by))
 	}
 }
 
@@ -112,7 +112,7 @@ func (s *source) setLive(live bool) {
 	}
 	for _, t := range s.tallies {
 		for _, target := range s.targets {
-			target.count(t.id, by)
+			s.countIn(target, t.id, by)
 		}
 	}
 }

@@ -24,6 +24,10 @@ type Input struct {
 	Zones []string
 	// Egress is needed only if Config names one.
 	Egress *mesh.Egress
+	// Cluster, if set, is the one whose proxies the Mesh is for. Other clusters' objects then only restrict its clients
+	// and add the external services that it lacks. With Isolated they do neither.
+	Cluster  string
+	Isolated bool
 }
 
 // Workload is a known client.
@@ -52,10 +56,14 @@ type Mesh struct {
 	UsesWorkloads bool
 	// Unknown lists the values of kuma.io/service in effective sources that no known client has.
 	Unknown []string
+	// Conflicts describes other clusters' objects that disagree with those of Input.Cluster, and Inherited the others
+	// that apply to its clients.
+	Conflicts, Inherited []string
 
 	in              Input
 	objects         map[any]*registry.Object // by Value
 	services        []*externalService
+	decided         []mesh.Backend // of services
 	permissions     []*permission
 	meshPermissions []*meshPermission
 	dataplanes      []*dataplane
@@ -72,6 +80,14 @@ type Mesh struct {
 
 // Compile decides the permissions of every external service.
 func Compile(in Input) *Mesh {
+	if in.Cluster != "" {
+		return compileFor(in)
+	}
+	return compileAlike(in)
+}
+
+// compileAlike treats the objects of all clusters alike.
+func compileAlike(in Input) *Mesh {
 	m := &Mesh{
 		in: in, objects: map[any]*registry.Object{}, byService: map[string][]*dataplane{},
 		selecting: serviceIndex{byName: map[string][]*registry.Object{}}, workloads: map[string][]Workload{},
@@ -87,11 +103,10 @@ func Compile(in Input) *Mesh {
 	}
 	slices.SortFunc(m.services, func(x, y *externalService) int { return cmp.Compare(x.Backend.Name, y.Backend.Name) })
 	slices.SortStableFunc(m.meshPermissions, (*meshPermission).compare)
-	backends := make([]mesh.Backend, len(m.services))
-	for i, s := range m.services {
-		backends[i] = m.backend(s)
+	for _, s := range m.services {
+		m.decided = append(m.decided, m.backend(s))
 	}
-	m.Destinations = m.destinations(backends)
+	m.Destinations = m.destinations(m.decided)
 	for _, p := range m.permissions {
 		m.warnUnused(p)
 	}
@@ -198,6 +213,8 @@ func (m *Mesh) addDataplane(d *dataplane) {
 	}
 }
 
+const forGateways = "the default for gateways"
+
 // backend returns an external service with its access rules.
 func (m *Mesh) backend(s *externalService) mesh.Backend {
 	b := s.Backend
@@ -217,7 +234,7 @@ func (m *Mesh) backend(s *externalService) mesh.Backend {
 		b.Access = []mesh.AccessRule{m.rule(best, b.By, allow, best.Sources...)}
 	case len(m.permissions) == 0:
 		// As in Kuma, gateways are filtered only in a mesh that uses TrafficPermissions.
-		r := mesh.AccessRule{By: "the default for gateways"}
+		r := mesh.AccessRule{By: forGateways}
 		for _, d := range m.dataplanes {
 			if d.Gateway {
 				r.Clients = append(r.Clients, d.Of)

@@ -87,12 +87,22 @@ func addressesOf(o *Object) []netip.Addr {
 func (r *Registry) Holders(a netip.Addr) []*Object {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
-	all := slices.Collect(r.holders.of(a))
-	for _, s := range r.pods {
+	all := slices.DeleteFunc(slices.Collect(r.holders.of(a)), func(o *Object) bool { return !r.has(o) })
+	for _, s := range r.podSets() {
 		for p := range s.at.of(hashOf(a)) {
 			if slices.Contains(p.Addresses, a) {
 				all = append(all, s.object(p))
 			}
+		}
+	}
+	return all
+}
+
+// podSets returns the pods of the clusters that have been listed. The caller holds mu.
+func (r *Registry) podSets() (all []*podSet) {
+	for _, cluster := range r.clusters {
+		if s := r.pods[cluster]; s != nil {
+			all = append(all, s)
 		}
 	}
 	return all
@@ -103,19 +113,20 @@ func (r *Registry) ServicesAt(a netip.Addr) (all []*Object) {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
 	for o := range r.holders.of(a) {
-		if o.Kind == Services {
+		if o.Kind == Services && r.has(o) {
 			all = append(all, o)
 		}
 	}
 	return all
 }
 
-// Addresses returns the addresses that have Holders, in no order. Some may repeat.
+// Addresses returns the addresses that have Holders, in no order. Some may repeat, and a view may add
+// some that have none.
 func (r *Registry) Addresses() []netip.Addr {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
 	all := slices.Collect(maps.Keys(r.holders.first))
-	for _, s := range r.pods {
+	for _, s := range r.podSets() {
 		for _, p := range s.all() {
 			all = append(all, p.Addresses...)
 		}

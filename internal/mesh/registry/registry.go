@@ -24,9 +24,14 @@ const Files = "(files)"
 // Registry is safe for concurrent use.
 type Registry struct {
 	clusters []string
-	kinds    []*Kind
-	naming   func(cluster string) *naming.Cluster // may be nil
-	exempt   []string                             // namespaces without a quota
+	*store
+}
+
+// store is what a Registry shares with its views.
+type store struct {
+	kinds  []*Kind
+	naming func(cluster string) *naming.Cluster // may be nil
+	exempt []string                             // namespaces without a quota
 
 	mu       sync.RWMutex // guards the rest
 	objects  map[part]map[Name]*Object
@@ -50,12 +55,21 @@ type part struct {
 
 // New returns an empty registry of the built-in kinds and the given ones.
 func New(clusters []string, kinds ...*Kind) *Registry {
-	return &Registry{
-		clusters: clusters, kinds: slices.Concat(builtIn, []*Kind{ServiceEntries, WorkloadEntries}, kinds),
+	return &Registry{clusters, &store{
+		kinds:   slices.Concat(builtIn, []*Kind{ServiceEntries, WorkloadEntries}, kinds),
 		objects: map[part]map[Name]*Object{}, invalid: map[Key]*Object{}, pods: map[string]*podSet{},
 		watches: map[*Watch]bool{},
-	}
+	}}
 }
+
+// View returns the part of the registry that a cluster's clients use: its own objects and those of the files. It is for
+// reading and watching only.
+func (r *Registry) View(cluster string) *Registry {
+	other := func(name string) bool { return name != cluster && name != Files }
+	return &Registry{slices.DeleteFunc(slices.Clone(r.clusters), other), r.store}
+}
+
+func (r *Registry) has(o *Object) bool { return slices.Contains(r.clusters, o.Cluster) }
 
 // Exempt frees namespaces from the quota: those whose objects configure the whole mesh. Call it before the sources
 // start.
@@ -199,10 +213,18 @@ func (o *Object) same(p *Object) bool {
 }
 
 // Synced reports whether every kind of every cluster has been listed. Nothing may be published before.
-func (r *Registry) Synced() bool {
+func (r *Registry) Synced() bool { return len(r.Unsynced()) == 0 }
+
+// Unsynced returns the clusters of which some kind has not been listed.
+func (r *Registry) Unsynced() (all []string) {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
-	return len(r.objects) == len(r.clusters)*len(r.kinds)
+	for _, cluster := range r.clusters {
+		if slices.ContainsFunc(r.kinds, func(k *Kind) bool { return r.objects[part{cluster, k}] == nil }) {
+			all = append(all, cluster)
+		}
+	}
+	return all
 }
 
 // Get returns an object, or nil. For a cluster's pod, each call returns a new Object.

@@ -1,6 +1,7 @@
 package registry
 
 import (
+	"cmp"
 	"encoding/json"
 	"slices"
 )
@@ -45,4 +46,19 @@ func (r *Registry) Restore(all []Saved) {
 			}
 		}
 	}
+}
+
+// Restored returns the saved objects of a kind in the clusters that have not listed it yet, sorted like List.
+func (r *Registry) Restored(kind *Kind) (all []*Object) {
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	for key, o := range r.restored {
+		if key.Kind == kind && r.has(o) {
+			all = append(all, o)
+		}
+	}
+	slices.SortFunc(all, func(x, y *Object) int {
+		return cmp.Or(x.Name.Compare(y.Name), slices.Index(r.clusters, x.Cluster)-slices.Index(r.clusters, y.Cluster))
+	})
+	return all
 }

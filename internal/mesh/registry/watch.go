@@ -12,10 +12,11 @@ type Watch struct {
 	// Wake receives a value when there may be changes, or the registry may have synced.
 	Wake <-chan struct{}
 
-	kinds   []*Kind // nil for all
-	signal  chan struct{}
-	mu      sync.Mutex // guards changes
-	changes Changes
+	clusters []string
+	kinds    []*Kind // nil for all
+	signal   chan struct{}
+	mu       sync.Mutex // guards changes
+	changes  Changes
 }
 
 // Changes names what has changed, been added or been removed.
@@ -53,7 +54,7 @@ func (r *Registry) Watch() *Watch { return r.WatchKinds(nil) }
 // WatchKinds is like Watch, but ignores the changes of other kinds, unless kinds is nil.
 func (r *Registry) WatchKinds(kinds []*Kind) *Watch {
 	signal := make(chan struct{}, 1)
-	w := &Watch{Wake: signal, signal: signal, kinds: kinds}
+	w := &Watch{Wake: signal, signal: signal, clusters: r.clusters, kinds: kinds}
 	w.reset()
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -83,7 +84,7 @@ func (w *Watch) Touch(services ...Name) {
 }
 
 func (w *Watch) add(key Key, services []Name, addresses []netip.Addr) {
-	if w.kinds != nil && !slices.Contains(w.kinds, key.Kind) {
+	if w.kinds != nil && !slices.Contains(w.kinds, key.Kind) || !slices.Contains(w.clusters, key.Cluster) {
 		return
 	}
 	w.mu.Lock()

@@ -12,11 +12,12 @@ import (
 	"github.com/chancery-project/chancery/policy"
 )
 
-// builder keeps the view of one cluster's ztunnels up to date. Only table and warnings are used by other goroutines.
+// builder keeps the view of one cluster's ztunnels up to date. Other goroutines use only table, missing and warnings.
 type builder struct {
 	*Config
 	cluster string
 	table   feed.Table[*Resource]
+	missing missing
 
 	gateways
 	domain      string
@@ -100,7 +101,7 @@ func (b *builder) run(ctx context.Context) {
 	watch := b.Registry.Watch()
 	b.policies = policies{
 		ctx: ctx, follow: b.Follow, perPod: b.PerPod, logger: b.Logger, wake: func() { watch.Touch() }, batch: &b.batch,
-		groups: map[string]*group{}, ofPod: map[registry.Key]*group{}, users: map[string]int{},
+		cluster: b.cluster, groups: map[string]*group{}, ofPod: map[registry.Key]*group{}, users: map[string]int{},
 	}
 	if !b.awaitPolicies(ctx) {
 		return
@@ -114,13 +115,15 @@ func (b *builder) run(ctx context.Context) {
 		case <-watch.Wake:
 		case <-tick.C:
 		}
-		if !b.Registry.Synced() {
+		unsynced := b.Registry.Unsynced()
+		if slices.ContainsFunc(unsynced, b.local) || b.awaits(unsynced) {
 			continue
 		}
 		b.update(watch.Take())
 		// A client that reconnects would drop the pods that the first version lacks.
 		if published = published || b.policies.unknown == 0; published {
 			b.publish()
+			b.missing.set(unsynced)
 		}
 	}
 }
@@ -129,7 +132,7 @@ func (b *builder) awaitPolicies(ctx context.Context) bool {
 	if b.Follow == nil {
 		return true
 	}
-	probe := b.Follow(policy.Workload{Namespace: "default"})
+	probe := b.Follow(policy.Workload{Cluster: b.cluster, Namespace: "default"})
 	defer probe.Close()
 	for {
 		set, _, changed := probe.Set()
@@ -179,7 +182,7 @@ func (b *builder) update(c registry.Changes) {
 	}
 	pods := b.affected(c)
 	if addresses := b.updateClaims(c.Services, pods); all || b.entries.affected(c, addresses) {
-		b.updateEntries()
+		b.updateEntries(c.Services, pods)
 	}
 	for name := range c.Services {
 		b.updateService(name, pods)

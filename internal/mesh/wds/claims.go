@@ -93,19 +93,27 @@ func (b *builder) updateClaims(services map[registry.Name]bool, pods map[registr
 		b.claims.set(key, now, changed)
 	}
 	for a := range changed {
-		for _, c := range b.claims.on[a] {
-			if c.Kind == registry.Services {
-				services[c.Name] = true
-			} else {
-				pods[c.Key] = true
-			}
-		}
+		b.claims.mark(a, services, pods)
 	}
 	return changed
 }
 
+// mark adds the objects that claim an address.
+func (c claims) mark(a netip.Addr, services map[registry.Name]bool, pods map[registry.Key]bool) {
+	for _, one := range c.on[a] {
+		if one.Kind == registry.Services {
+			services[one.Name] = true
+		} else {
+			pods[one.Key] = true
+		}
+	}
+}
+
 // keeps reports whether an object may have an address, and warns if another one in its cluster has it.
 func (b *builder) keeps(o *registry.Object, a netip.Addr) bool {
+	if !b.local(o.Cluster) && b.entries.addresses[a] {
+		return false
+	}
 	if b.claims.owns(o.Key, a) {
 		return true
 	}

@@ -24,8 +24,8 @@ var noAddress = netip.MustParsePrefix("192.0.0.8/32")
 // entries is what a view has derived from ServiceEntries and WorkloadEntries. An entry is published only if it has a
 // restriction, and only as a service without endpoints: its connections go to its waypoint, or fail.
 type entries struct {
-	keys      []string // of their resources
-	addresses map[netip.Addr]bool
+	keys      []string               // of their resources
+	addresses map[netip.Addr]bool    // true for those that other clusters' objects must not have
 	depends   map[registry.Name]bool // see setWaypoints
 }
 
@@ -36,15 +36,16 @@ func (e *entries) affected(c registry.Changes, addresses map[netip.Addr]bool) bo
 
 func intersect[K comparable](x, y map[K]bool) bool {
 	for key := range x {
-		if y[key] {
+		if _, has := y[key]; has {
 			return true
 		}
 	}
 	return false
 }
 
-// updateEntries rebuilds all entries.
-func (b *builder) updateEntries() {
+// updateEntries rebuilds all entries, and adds the Services and pods that win or lose an address to them.
+func (b *builder) updateEntries(services map[registry.Name]bool, pods map[registry.Key]bool) {
+	before := b.entries.addresses
 	defer b.warnings.collect(registry.Key{Kind: registry.ServiceEntries})()
 	b.entries.addresses, b.entries.depends = map[netip.Addr]bool{}, map[registry.Name]bool{}
 	all := slices.Concat(b.Registry.List(registry.ServiceEntries), b.Registry.List(registry.WorkloadEntries))
@@ -64,6 +65,13 @@ func (b *builder) updateEntries() {
 		}
 	}
 	b.entries.keys = b.batch.replace(b.entries.keys, resources)
+	for _, addresses := range []map[netip.Addr]bool{before, b.entries.addresses} {
+		for a := range addresses {
+			if before[a] != b.entries.addresses[a] {
+				b.claims.mark(a, services, pods)
+			}
+		}
+	}
 }
 
 // restrict returns the fields that all services of an entry have, or nil if it has no restriction.
@@ -156,12 +164,23 @@ func (b *builder) freeAddresses(o *registry.Object, prefixes []netip.Prefix) (al
 		a := &pb.NetworkAddress{Network: b.network(b.cluster), Address: p.Addr().AsSlice()}
 		if !p.IsSingleIP() {
 			a.Length = new(uint32(p.Bits()))
-		} else if b.entries.addresses[p.Addr()] = true; !b.keeps(o, p.Addr()) {
+		} else if !b.entryKeeps(o, p.Addr()) {
 			continue
 		}
 		all = append(all, a)
 	}
 	return all
+}
+
+// entryKeeps reports whether an entry may have an address. One that applies to all clients takes it from another
+// cluster's Service or pod, which would otherwise lead connections past the entry's waypoint.
+func (b *builder) entryKeeps(o *registry.Object, a netip.Addr) bool {
+	public := o.Namespace == b.rootNamespace() && !o.Value.(*registry.Entry).Private
+	b.entries.addresses[a] = b.entries.addresses[a] || public
+	if on := b.claims.on[a]; public && len(on) > 0 && !on[0].local {
+		return true
+	}
+	return b.keeps(o, a)
 }
 
 func (c *Config) rootNamespace() string { return cmp.Or(c.RootNamespace, "istio-system") }

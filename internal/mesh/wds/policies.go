@@ -36,12 +36,13 @@ type group struct {
 
 // policies compiles the policies of a view's pods. Only changed is used by other goroutines.
 type policies struct {
-	ctx    context.Context
-	follow func(policy.Workload) Subscription // nil without policies
-	perPod bool
-	logger *slog.Logger
-	wake   func()
-	batch  *batch
+	ctx     context.Context
+	follow  func(policy.Workload) Subscription // nil without policies
+	cluster string
+	perPod  bool
+	logger  *slog.Logger
+	wake    func()
+	batch   *batch
 
 	groups  map[string]*group
 	ofPod   map[registry.Key]*group
@@ -55,15 +56,17 @@ func (p *policies) join(o *registry.Object) (references []string, known bool) {
 	if p.follow == nil {
 		return nil, true
 	}
-	w := policy.Workload{Namespace: o.Namespace, ServiceAccount: o.Value.(*registry.Pod).Account, Labels: o.Labels}
+	w := policy.Workload{
+		Cluster: p.cluster, Namespace: o.Namespace, ServiceAccount: o.Value.(*registry.Pod).Account, Labels: o.Labels,
+	}
 	if w.IsWaypoint() { // it enforces the policies of its services itself
 		w.Gateway = &policy.Gateway{}
 	}
 	if p.perPod {
-		w.Cluster, w.Name = o.Cluster, o.Name.Name
+		w.Name = o.Name.Name
 	}
 	encoded, _ := json.Marshal(w) // strings always encode
-	id := w.Cluster + string(encoded)
+	id := string(encoded)
 	g := p.groups[id]
 	if g == nil {
 		g = p.open(id, w)

@@ -27,6 +27,8 @@ const (
 	rankService
 	rankPod
 	rankEndpoint
+	// rankRemote is added for another cluster's resources, so that they cannot displace local ones.
+	rankRemote
 )
 
 // classify returns the namespace and rank of the resource with a key.
@@ -119,13 +121,29 @@ func (s *Server) declareLimits() {
 		func() (used, limit int64) { return int64(fullest().encoded), maxEncoded })
 }
 
+// remote reports whether the resource with a key and rank is only another cluster's.
+func (b *builder) remote(key string, rank int) bool {
+	name := strings.TrimPrefix(key, prefixes[AddressType])
+	if rank == rankPod || rank == rankEndpoint {
+		cluster, _, _ := strings.Cut(name, "//")
+		return !b.local(cluster)
+	}
+	namespace, host, _ := strings.Cut(name, "/")
+	short, _, _ := strings.Cut(host, ".")
+	service := registry.Name{Namespace: namespace, Name: short}
+	return rank == rankService && b.built[service] != nil && strings.HasPrefix(host, b.twinHost(service, anywhere)) &&
+		!b.hasLocal(service)
+}
+
 // withhold adds a namespace's resources to the batch: those that fit, and the rest as removals.
 func (b *builder) withhold(namespace string, s *share) {
 	key := registry.Key{Kind: registry.Namespaces, Name: registry.Name{Name: namespace}}
 	defer b.warnings.collect(key)()
 	ranks := make(map[string]int, len(s.resources))
 	for key := range s.resources {
-		_, ranks[key] = classify(key)
+		if _, ranks[key] = classify(key); b.remote(key, ranks[key]) {
+			ranks[key] += rankRemote
+		}
 	}
 	var used size
 	withheld := 0

@@ -10,6 +10,7 @@ import (
 	"log/slog"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/grpc/codes"
@@ -40,9 +41,11 @@ type Config struct {
 	// Follow subscribes to a workload's policies. It is nil if there are none.
 	Follow func(policy.Workload) Subscription
 	// PerPod makes each pod subscribe by name, for policies that depend on more than its account and labels.
-	PerPod  bool
-	Logger  *slog.Logger
-	Metrics prometheus.Registerer // optional
+	PerPod bool
+	// WaitUntil is when a view stops waiting for other clusters to sync. Zero is never.
+	WaitUntil time.Time
+	Logger    *slog.Logger
+	Metrics   prometheus.Registerer // optional
 }
 
 // Server maintains the views and serves them.
@@ -89,6 +92,14 @@ func (s *Server) Close() {
 }
 
 func (s *Server) view(cluster string) (*feed.Table[*Resource], error) {
+	b, err := s.builderOf(cluster)
+	if err != nil {
+		return nil, err
+	}
+	return &b.table, nil
+}
+
+func (s *Server) builderOf(cluster string) (*builder, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	clusters := s.config.Registry.Clusters()
@@ -102,7 +113,7 @@ func (s *Server) view(cluster string) (*feed.Table[*Resource], error) {
 		s.views[cluster] = b
 		s.running.Go(func() { b.run(s.ctx) })
 	}
-	return &s.views[cluster].table, nil
+	return s.views[cluster], nil
 }
 
 // Published decodes what a cluster's ztunnels are sent. It waits until the registry and the policies are synced.

@@ -119,7 +119,7 @@ func (b *builder) buildService(name registry.Name) (out *service, resources []*R
 			limit = sameCluster
 		}
 	}
-	if !b.gateways.services[name] {
+	if !b.isWaypoint(name) {
 		out.depends = b.setWaypoints(s, base.Object, limit)
 	} else if resources = append(resources, serviceResource(b.twin(s, sameNetwork))); !b.SingleCluster {
 		resources = append(resources, serviceResource(b.twin(s, sameCluster)))
@@ -128,7 +128,7 @@ func (b *builder) buildService(name registry.Name) (out *service, resources []*R
 }
 
 func (b *builder) membership(base, in registry.Instance, e registry.Endpoint) membership {
-	m := membership{waypoint: b.gateways.services[base.Name], allowAll: base.PublishNotReady}
+	m := membership{waypoint: b.isWaypoint(base.Name), allowAll: base.PublishNotReady}
 	for _, p := range in.Ports {
 		if target := e.Port(p); target != 0 {
 			m.ports = append(m.ports, [2]uint16{p.Number, target})
@@ -201,7 +201,7 @@ func (b *builder) behindGateway(s *pb.Service, base, in registry.Instance) *pb.W
 	} else {
 		w.NetworkGateway = byHostname(via.Namespace, g.hostname, g.port)
 	}
-	m := membership{waypoint: b.gateways.services[in.Name]}
+	m := membership{waypoint: b.isWaypoint(in.Name)}
 	for _, p := range in.Ports { // the other side resolves the target port
 		m.ports = append(m.ports, [2]uint16{p.Number, p.Number})
 	}

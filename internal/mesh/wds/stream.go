@@ -42,6 +42,8 @@ type session struct {
 	*Server
 	stream  Stream
 	table   *feed.Table[*Resource]
+	missing *missing
+	keeps   int // how many clusters were missing when the client was left with some of their workloads
 	logger  *slog.Logger
 	warn    rate.Sometimes
 	version uint64 // of the table, as last sent
@@ -63,7 +65,7 @@ func typeName(typeURL string) string { return typeURL[strings.LastIndex(typeURL,
 
 // Serve serves the stream of an authenticated client in a cluster, until it or ctx ends.
 func (s *Server) Serve(ctx context.Context, cluster, client string, stream Stream) error {
-	table, err := s.view(cluster)
+	b, err := s.builderOf(cluster)
 	if err != nil {
 		return err
 	}
@@ -86,12 +88,13 @@ func (s *Server) Serve(ctx context.Context, cluster, client string, stream Strea
 		}
 	}()
 	c := &session{
-		Server: s, stream: stream, table: table, logger: s.config.Logger.With("cluster", cluster, "client", client),
-		warn: rate.Sometimes{First: 10, Interval: 10 * time.Second}, subscribed: map[string]bool{},
+		Server: s, stream: stream, table: &b.table, missing: &b.missing,
+		logger: s.config.Logger.With("cluster", cluster, "client", client),
+		warn:   rate.Sometimes{First: 10, Interval: 10 * time.Second}, subscribed: map[string]bool{},
 		initial: map[string]map[string]string{}, demanded: map[string][]string{},
 	}
 	for err == nil {
-		changed := table.Changed()
+		changed, synced := b.table.Changed(), b.missing.changed.Next()
 		if err = c.push(); err != nil {
 			break
 		}
@@ -99,6 +102,7 @@ func (s *Server) Serve(ctx context.Context, cluster, client string, stream Strea
 		case r := <-requests:
 			err = c.take(r)
 		case <-changed:
+		case <-synced:
 		case <-ctx.Done():
 			err = context.Cause(ctx)
 		}
@@ -150,15 +154,20 @@ func (c *session) push() error {
 	if len(c.subscribed) == 0 || c.ztunnel && !c.subscribed[AuthorizationType] {
 		return nil
 	}
+	missing, known := c.missing.get()
+	if len(missing) < c.keeps {
+		return status.Error(codes.Unavailable, "another cluster has synced; reconnect with initial_resource_versions")
+	}
 	if len(c.initial) > 0 {
 		whole, _ := c.table.Since(0)
-		if whole.Version == 0 {
+		if whole.Version == 0 || !known {
 			return nil
 		}
 		c.version = cmp.Or(c.version, whole.Version)
 		responses := map[string]*response{}
 		for typeURL, has := range c.initial {
 			responses[typeURL] = difference(typeURL, whole.Put, has)
+			c.keep(responses[typeURL], missing)
 		}
 		clear(c.initial)
 		if err := c.sendInOrder(responses); err != nil {

@@ -49,6 +49,10 @@ func (s *Server) Warnings(ctx context.Context) (texts []string, _ error) {
 		if cluster == registry.Files && len(s.config.Registry.Clusters()) > 1 {
 			continue
 		}
+		if slices.Contains(s.config.Registry.Unsynced(), cluster) {
+			texts = append(texts, "ztunnel: the view of cluster "+cluster+" is not built yet")
+			continue
+		}
 		table, err := s.view(cluster)
 		if err != nil {
 			return nil, err

@@ -35,7 +35,7 @@ type waypoint struct {
 // gateways is what a view derives from all Gateways.
 type gateways struct {
 	waypoints map[registry.Key]waypoint
-	services  map[registry.Name]bool      // of the waypoints
+	services  map[registry.Name]bool      // of the waypoints; true if one is local
 	networks  map[string]*registry.Object // the gateway of each other network
 	// byAddress has the namespaces in which Services and pods decide what a waypoint's IP address means.
 	byAddress map[string]bool
@@ -86,11 +86,24 @@ func (b *builder) resolveGateways() bool {
 		if w.service.Namespace != o.Namespace { // a waypoint's Service has no waypoint, so it must not be another's
 			w.service = registry.Name{}
 		}
-		g.waypoints[o.Key], g.services[w.service] = w, true
+		g.waypoints[o.Key], g.services[w.service] = w, g.services[w.service] || b.local(o.Cluster)
 	}
 	before := b.gateways
 	b.gateways = g
 	return !maps.Equal(g.waypoints, before.waypoints) || !maps.Equal(g.networks, before.networks)
+}
+
+// isWaypoint reports whether a Service is a waypoint's. It then has no waypoint itself, so another cluster's Gateway
+// does not count for a local Service.
+func (b *builder) isWaypoint(name registry.Name) bool {
+	local, named := b.gateways.services[name]
+	return local || named && !b.hasLocal(name)
+}
+
+// hasLocal reports whether the view's cluster or the files have a Service.
+func (b *builder) hasLocal(name registry.Name) bool {
+	return b.Registry.Get(registry.Key{Cluster: b.cluster, Kind: registry.Services, Name: name}) != nil ||
+		b.Registry.Get(registry.Key{Cluster: registry.Files, Kind: registry.Services, Name: name}) != nil
 }
 
 type namespacedAddress struct {

@@ -3,10 +3,12 @@
 package clusters
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
 	"sync/atomic"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
@@ -16,8 +18,11 @@ import (
 	"github.com/chancery-project/chancery/internal/kube/podwatch"
 )
 
-// Cluster tracks a cluster's readiness. One that has never been ready keeps the server unready, so that a bad rollout
-// stops. One that fails later does not: all replicas may be cut off, and must then keep serving the pods they knew.
+// StartupWait is how long a starting server waits for a cluster before it serves the others without it.
+const StartupWait = 10 * time.Second
+
+// Cluster tracks a cluster's readiness. A server is unready until one cluster has been ready, so that a bad rollout
+// stops. A later failure does not count: all replicas may be cut off, and must then keep serving the pods they knew.
 type Cluster struct {
 	Name  string
 	Ready func() error // nil if keys are loaded and pods are synced
@@ -29,9 +34,10 @@ type Cluster struct {
 	// OnTerminated registers, before Run, a function to call for each terminated pod.
 	OnTerminated func(func(pod []byte, hostPath bool))
 	// Pods is the watch that all users of its pods share; nil if they are not watched.
-	Pods *podwatch.Watch
-	seen atomic.Bool // was ready once
-	lost bool        // logged as unavailable; owned by the caller of Note
+	Pods   *podwatch.Watch
+	seen   atomic.Bool // was ready once
+	opened time.Time
+	lost   bool // logged as unavailable; owned by the caller of Note
 }
 
 // Open makes the clusters. It changes nothing outside the process.
@@ -47,7 +53,7 @@ func (cs *Clusters) Open(
 		}
 		one := &Cluster{
 			Name: c.Name, Ready: k.Ready, Run: k.Run, OnTerminated: k.OnTerminated, Failures: k.Failures,
-			LacksSigningKey: k.LacksSigningKey, Pods: k.PodWatch(),
+			LacksSigningKey: k.LacksSigningKey, Pods: k.PodWatch(), opened: time.Now(),
 		}
 		reg.MustRegister(one.gauge())
 		all = append(all, one)
@@ -109,7 +115,28 @@ func (c *Cluster) gauge() prometheus.Collector {
 	})
 }
 
-// Blocks returns what keeps the server from being ready.
+// Blocking returns what keeps a server with these clusters from being ready. Once one has been ready, the others count
+// only during StartupWait, or while needed returns a reason.
+func Blocking(all []*Cluster, needed func(cluster string) error) (first error) {
+	some := false
+	for _, c := range all {
+		some = c.Blocks() == nil || some
+	}
+	for _, c := range all {
+		err := c.Blocks()
+		if err != nil && some && time.Since(c.opened) >= StartupWait {
+			why := needed(c.Name)
+			if why == nil {
+				continue
+			}
+			err = fmt.Errorf("%w; %w", err, why)
+		}
+		first = cmp.Or(first, err)
+	}
+	return first
+}
+
+// Blocks returns why the cluster has never been ready, or nil.
 func (c *Cluster) Blocks() error {
 	err := c.Ready()
 	if err == nil {

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/chancery-project/chancery/csr/kube"
@@ -71,4 +72,29 @@ func TestLostClusterDoesNotStopTheServer(t *testing.T) {
 	if n := strings.Count(log.String(), "cluster recovered"); n != 1 {
 		t.Errorf("its return is logged %d times", n)
 	}
+}
+
+func TestServerStartsWithoutALostCluster(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		lost := errors.New("connection refused")
+		var needed error
+		eastState := lost
+		all := []*Cluster{
+			{Name: "east", Ready: func() error { return eastState }, opened: time.Now()},
+			{Name: "west", Ready: func() error { return lost }, opened: time.Now()},
+		}
+		blocked := func() bool { return Blocking(all, func(string) error { return needed }) != nil }
+		if time.Sleep(StartupWait); !blocked() {
+			t.Error("the server is ready without any cluster")
+		}
+		if eastState = nil; blocked() {
+			t.Error("west keeps the server from serving east")
+		}
+		if needed = errors.New("east inherits from it"); !blocked() {
+			t.Error("the server is ready although it cannot give east its policies")
+		}
+		if needed, all[1].opened = nil, time.Now(); !blocked() {
+			t.Error("a starting server does not wait for west")
+		}
+	})
 }

@@ -52,9 +52,10 @@ type Config struct {
 	Profile       *ca.Profile              // workload profile; nil for the default lifetimes
 	ActorOf       access.ActorFunc
 	// Naming returns the identities that may serve a service; nil disables it. See agents.Config.
-	Naming func(service string) (ids []string, known bool)
+	Naming func(cluster, service string) ([]string, trust.NamingStanding)
 	// Mesh holds the encoded destinations; nil disables them.
-	Mesh *feed.Table[[]byte]
+	Mesh   *feed.Table[[]byte]
+	MeshIn func(cluster string, machine bool) *feed.Table[[]byte] // optional
 	// Policies subscribes agents to a workload's policies; the zero value disables it.
 	Policies agents.PolicySource
 	// Siblings are the other CAs under the same roots. Their last good CRLs are kept in SiblingsDir.
@@ -113,8 +114,8 @@ func Open(c Config) *Distributor {
 	})
 	d.ledger = evidence.New(d.consumers())
 	d.hub = agents.New(agents.Config{
-		Checkpoints: d.Checkpoints, Mark: d.mark, Seen: d.seen, Naming: c.Naming, Policies: c.Policies,
-		Mesh:   c.Mesh,
+		Checkpoints: d.Checkpoints, Mark: d.mark, Seen: d.seen, NamingIn: c.Naming, Policies: c.Policies,
+		Mesh: c.Mesh, MeshIn: c.MeshIn,
 		Logger: c.Logger, Ledger: d.ledger, Metrics: c.Metrics,
 	})
 	d.manager = revocation.New(revocation.Config{

@@ -53,10 +53,11 @@ func (t Traffic) DescribeCall(
 	if err := c.admit(ctx); err != nil {
 		return nil, err
 	}
-	if !c.table.Has(mesh.SettingsKey) {
+	client, err := c.findClient(q.GetCluster(), registry.Name{Namespace: q.GetPodNamespace(), Name: q.GetPod()})
+	t.Controller = c.viewOf(cmp.Or(client.Cluster, q.GetCluster()))
+	if !t.Controller.published() && (err == nil || !slices.ContainsFunc(c.views, (*Controller).published)) {
 		return nil, status.Errorf(codes.FailedPrecondition, "the mesh's sources are not synced yet: %q", c.trouble(0))
 	}
-	client, err := c.findClient(q.GetCluster(), registry.Name{Namespace: q.GetPodNamespace(), Name: q.GetPod()})
 	if err != nil {
 		return nil, err
 	}
@@ -65,7 +66,7 @@ func (t Traffic) DescribeCall(
 		Cilium: c.hasCilium(client),
 	}
 	service := registry.Name{Namespace: q.GetServiceNamespace(), Name: q.GetService()}
-	if r, ok := c.table.Get(service.String()); ok && r.Destination != nil {
+	if r, ok := t.Controller.table.Get(service.String()); ok && r.Destination != nil {
 		if err := t.describeService(ctx, f, client, service, r.Destination, q.GetPort()); err != nil {
 			return nil, err
 		}
@@ -91,7 +92,9 @@ func (c *Controller) findClient(cluster string, pod registry.Name) (party, error
 		}
 	}
 	if len(found) == 0 {
-		found = c.subscribed(func(w policy.Workload) bool { return w.Namespace == pod.Namespace && w.Name == pod.Name })
+		found = c.subscribed(func(w policy.Workload) bool {
+			return w.Namespace == pod.Namespace && w.Name == pod.Name && (cluster == "" || cmp.Or(w.Cluster, cluster) == cluster)
+		})
 	}
 	switch {
 	case len(found) == 0:
@@ -111,7 +114,7 @@ func (c *Controller) subscribed(keep func(policy.Workload) bool) (all []party) {
 	for _, w := range c.env.Policies.Workloads() {
 		if keep(w) {
 			all = append(all, party{labels: w.Labels, Workload: call.Workload{
-				Namespace: w.Namespace, Name: w.Name, Account: w.ServiceAccount, Proxy: call.Envoy,
+				Cluster: w.Cluster, Namespace: w.Namespace, Name: w.Name, Account: w.ServiceAccount, Proxy: call.Envoy,
 			}})
 		}
 	}
@@ -208,9 +211,9 @@ func (t Traffic) describeService(
 		f.Ready = len(usable)
 		return nil
 	}
-	if client.Proxy == call.Ztunnel && c.wds != nil {
+	if client.Proxy == call.Ztunnel && c.whole.wds != nil {
 		from := strings.TrimPrefix(client.Cluster+"/"+client.Namespace+"/"+client.Name, "/")
-		route, err := c.wds.Explain(ctx, from, fmt.Sprint(name, ":", f.Port.Number))
+		route, err := c.whole.wds.Explain(ctx, from, fmt.Sprint(name, ":", f.Port.Number))
 		if err != nil {
 			return err
 		}
@@ -328,7 +331,8 @@ func (t Traffic) policiesOf(ctx context.Context, p party) *policy.Set {
 		return nil
 	}
 	s := t.Follow(policy.Workload{
-		Cluster: p.Cluster, Namespace: p.Namespace, Name: p.Name, ServiceAccount: p.Account, Labels: p.labels,
+		Cluster: cmp.Or(p.Cluster, t.Controller.cluster), Namespace: p.Namespace, Name: p.Name,
+		ServiceAccount: p.Account, Labels: p.labels,
 	})
 	defer s.Close()
 	for {

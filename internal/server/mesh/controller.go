@@ -19,11 +19,11 @@ import (
 	"github.com/chancery-project/chancery/internal/mesh/destinationrule"
 	"github.com/chancery-project/chancery/internal/mesh/registry"
 	"github.com/chancery-project/chancery/internal/mesh/wds"
+	"github.com/chancery-project/chancery/internal/policy/scoped"
 	"github.com/chancery-project/chancery/internal/server/admin/access"
 	"github.com/chancery-project/chancery/internal/server/naming"
 	"github.com/chancery-project/chancery/internal/server/policies"
 	"github.com/chancery-project/chancery/internal/server/webhook"
-	"github.com/chancery-project/chancery/policy/attach"
 )
 
 // Env holds the parts of a server that a Controller needs.
@@ -32,7 +32,9 @@ type Env struct {
 	TrustDomains func() []string
 	Naming       *naming.Controller
 	// Policies is nil if policies are not configured.
-	Policies *attach.Attacher
+	Policies *scoped.Views
+	// Isolated is policy.isolateClusters.
+	Isolated bool
 	// PolicyFiles are the paths of policy.files.
 	PolicyFiles []string
 	// GoodFile keeps the last valid objects across restarts. Optional.
@@ -59,6 +61,15 @@ type Controller struct {
 	fileKinds  map[string][]*registry.Object // by path; owned by followFiles
 	duplicates atomic.Pointer[[]string]
 
+	// With several clusters, each has a view: a Controller with only its objects and those of the files, of which the
+	// remaining fields are used. The whole serves the agents of no watched cluster.
+	views     []*Controller
+	whole     *Controller     // of a view; else the Controller itself
+	cluster   string          // whose proxies get the destinations; empty if those of several do, or none is watched
+	kumaWatch *registry.Watch // of a view's whole, if Kuma's objects are read
+	restored  atomic.Bool     // GoodFile was loaded
+	waitUntil time.Time       // for clusters that have not synced
+
 	fault   atomic.Pointer[string] // of the last pass of publish
 	derived derivation
 	entries entryIndex
@@ -80,6 +91,7 @@ func (s *Settings) Open(env Env) (*Controller, error) {
 	c.registry.Exempt(s.config.RootNamespace, s.config.Kuma.SystemNamespace())
 	c.registry.FeedNaming(env.Naming.Cluster)
 	c.watch, c.derived.addresses = c.registry.Watch(), newAddressBook(c.registry)
+	c.openViews()
 	for i, one := range s.config.Clusters {
 		cluster, err := registry.NewCluster(c.registry, one.Name, s.kubeconfigs[i], env.PodWatch, env.Logger)
 		if err != nil {
@@ -98,7 +110,9 @@ func (s *Settings) Open(env Env) (*Controller, error) {
 	if c.injection, err = s.injection.open(env.Webhook); err != nil {
 		return nil, err
 	}
-	c.derived.usage.declare(env.Metrics)
+	for _, v := range c.deriving() {
+		v.derived.usage.declare(env.Metrics)
+	}
 	env.Metrics.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "chancery_mesh_invalid_objects",
 		Help: "Objects of the service registry that are invalid, over a limit or in conflict.",
@@ -127,7 +141,9 @@ func (c *Controller) NamingChanged(services ...string) {
 	for i, s := range services {
 		names[i].Namespace, names[i].Name, _ = strings.Cut(s, "/")
 	}
-	c.watch.Touch(names...)
+	for _, v := range c.deriving() {
+		v.watch.Touch(names...)
+	}
 }
 
 // Run keeps everything up to date until ctx is canceled.
@@ -151,7 +167,10 @@ func (c *Controller) Run(ctx context.Context) error {
 		g.Go(func() error { return c.files.Follow(ctx, c.filesChanged) })
 	}
 	g.Go(func() error { return c.injection.Run(ctx) })
-	g.Go(func() error { return c.publish(ctx) })
+	defer time.AfterFunc(time.Until(c.waitUntil), c.stopWaiting).Stop()
+	for _, v := range c.deriving() {
+		g.Go(func() error { return v.publish(ctx) })
+	}
 	return g.Wait()
 }
 
@@ -190,8 +209,10 @@ func (c *Controller) trouble(long time.Duration) (all []string) {
 	if err := c.injection.Failure(long); err != nil {
 		all = append(all, err.Error())
 	}
-	if fault := c.fault.Load(); fault != nil {
-		all = append(all, *fault)
+	for _, v := range c.deriving() {
+		if fault := v.fault.Load(); fault != nil {
+			all = append(all, *fault)
+		}
 	}
 	if duplicates := c.duplicates.Load(); duplicates != nil {
 		all = append(all, *duplicates...)

@@ -15,18 +15,24 @@ import (
 	"github.com/chancery-project/chancery/internal/mesh"
 	"github.com/chancery-project/chancery/internal/mesh/destinationrule"
 	"github.com/chancery-project/chancery/internal/mesh/registry"
+	"github.com/chancery-project/chancery/internal/server/naming"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/trust"
 )
 
 // ready reports whether every input has been read. Partial data would remove endpoints, or downgrade connections.
 func (c *Controller) ready() bool {
-	return c.registry.Synced() && c.env.Naming.Synced() && (c.env.Policies == nil || c.env.Policies.Known())
+	return c.registry.Synced() && c.env.Naming.Synced() && c.kumaReady() &&
+		(c.env.Policies == nil || c.env.Policies.Known(c.cluster))
 }
 
 // publish recomputes the destinations that each change affects.
 func (c *Controller) publish(ctx context.Context) error {
 	all := true
+	var kuma <-chan struct{}
+	if c.kumaWatch != nil {
+		kuma = c.kumaWatch.Wake
+	}
 	for {
 		var peers <-chan struct{}
 		if c.env.Policies != nil {
@@ -40,6 +46,7 @@ func (c *Controller) publish(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		case <-c.watch.Wake:
+		case <-kuma:
 		case <-peers:
 		}
 		select {
@@ -185,7 +192,7 @@ func (c *Controller) inputOf(name registry.Name) *input {
 	in.instances, in.found = c.instancesOf(name)
 	in.instances = slices.DeleteFunc(in.instances, func(i registry.Instance) bool { return i.External })
 	in.headless = slices.ContainsFunc(in.instances, func(i registry.Instance) bool { return i.Headless })
-	in.identities, _ = c.env.Naming.Source()(name.String())
+	in.identities, _ = naming.SourceIn(c.env.Naming)(c.cluster, name.String())
 	slices.Sort(in.identities)
 	return in
 }
@@ -272,6 +279,7 @@ func (c *Controller) endpoints(
 			continue
 		}
 		w, entry := policy.Workload{Namespace: in.Namespace, Labels: cmp.Or(e.Owner, e.Slice).Labels}, e.Entry()
+		w.Cluster = cmp.Or(c.cluster, in.Cluster)
 		mtls := w.Labels[mesh.ProxyLabel] == mesh.ProxyLabelValue
 		if entry != nil {
 			w.Labels, mtls = entry.Labels, entry.Workload.Proxied

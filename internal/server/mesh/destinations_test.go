@@ -16,6 +16,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/mesh"
 	"github.com/chancery-project/chancery/internal/policy/frontend"
+	"github.com/chancery-project/chancery/internal/policy/scoped"
 	"github.com/chancery-project/chancery/internal/server/clusters"
 	"github.com/chancery-project/chancery/internal/server/naming"
 	"github.com/chancery-project/chancery/policy"
@@ -74,7 +75,7 @@ func startMesh(t *testing.T, config Config, known ...clusters.Config) (*Controll
 	}
 	c, err := settings.Open(Env{
 		GoodFile: goodFile,
-		Naming:   names, Policies: policies, Logger: logger, Metrics: metrics,
+		Naming:   names, Policies: scoped.Of(policies), Logger: logger, Metrics: metrics,
 		ActorOf: func(context.Context) (string, error) { return "test", nil },
 	})
 	must(err)

@@ -26,7 +26,7 @@ const maxSelections = 200_000
 type entryIndex struct {
 	objects map[string]map[registry.Key]*registry.Object // its inputs by namespace; owned by publish
 
-	changed notify.Signal
+	changed *notify.Signal         // shared with the views
 	mu      sync.RWMutex           // guards spaces
 	spaces  map[string]*entrySpace // by namespace; nil until the sources are synced
 }
@@ -258,7 +258,10 @@ func (c *Controller) MachineEntries() agents.MachineEntries {
 	if c == nil {
 		return nil
 	}
-	return c.entries.ofMachine
+	if len(c.views) == 0 {
+		return c.entries.ofMachine
+	}
+	return c.entryInAnyView
 }
 
 func (x *entryIndex) ofMachine(machine, namespace, account string) (*agents.MachineEntry, <-chan struct{}) {
@@ -288,5 +291,10 @@ func (x *entryIndex) ofMachine(machine, namespace, account string) (*agents.Mach
 		}
 		return &agents.MachineEntry{Problem: problem}, changed
 	}
-	return &agents.MachineEntry{Labels: labels}, changed
+	entry := &agents.MachineEntry{Labels: labels}
+	// The oldest decides, so that no cluster takes a machine from another by repeating its entry.
+	if all[0].Cluster != registry.Files {
+		entry.Cluster = all[0].Cluster
+	}
+	return entry, changed
 }

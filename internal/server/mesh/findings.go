@@ -34,6 +34,22 @@ var destinationKind = &registry.Kind{Kind: "destination"}
 
 // findings returns the current findings, sorted by object and without repetitions.
 func (c *Controller) findings() (all []finding) {
+	seen := map[finding]bool{}
+	for _, v := range c.serving() {
+		for _, f := range v.ownFindings() {
+			if !seen[f] {
+				seen[f], all = true, append(all, f)
+			}
+		}
+	}
+	slices.SortFunc(all, func(x, y finding) int {
+		return cmp.Or(x.Name.Compare(y.Name), cmp.Compare(x.Kind.Kind, y.Kind.Kind), cmp.Compare(x.Cluster, y.Cluster),
+			cmp.Compare(x.cause, y.cause))
+	})
+	return all
+}
+
+func (c *Controller) ownFindings() (all []finding) {
 	rules := c.derived.rules.Load()
 	if rules == nil {
 		return nil
@@ -45,13 +61,8 @@ func (c *Controller) findings() (all []finding) {
 		all[i].warning = true
 	}
 	all = append(all, ruleFindings(rules.Problems)...)
-	seen := map[finding]bool{}
 	for _, list := range c.derived.found.Range {
-		for _, f := range list.([]finding) {
-			if !seen[f] {
-				seen[f], all = true, append(all, f)
-			}
-		}
+		all = append(all, list.([]finding)...)
 	}
 	for name, cause := range c.derived.unsent.Range {
 		all = append(all, finding{
@@ -59,9 +70,5 @@ func (c *Controller) findings() (all []finding) {
 			source: "derived", cause: cause.(string), effect: serviceClosed, closed: true,
 		})
 	}
-	slices.SortFunc(all, func(x, y finding) int {
-		return cmp.Or(x.Name.Compare(y.Name), cmp.Compare(x.Kind.Kind, y.Kind.Kind), cmp.Compare(x.Cluster, y.Cluster),
-			cmp.Compare(x.cause, y.cause))
-	})
 	return all
 }

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"slices"
 	"sync/atomic"
+	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -21,6 +22,7 @@ import (
 type kumaState struct {
 	compiled atomic.Pointer[kuma.Mesh]
 	domains  []string // owned by publish
+	unsynced int      // clusters; likewise
 }
 
 // kumaKinds returns the kinds that Kuma's permissions need besides the built-in ones.
@@ -44,6 +46,12 @@ func (s *Settings) kumaSelectors(docs []yamldoc.Document) (all []*registry.Objec
 	return all
 }
 
+// kumaReady reports whether a view has the objects that it inherits from other clusters: listed, or else saved.
+func (c *Controller) kumaReady() bool {
+	return c.kumaWatch == nil || c.whole.registry.Synced() ||
+		!time.Now().Before(c.whole.waitUntil) && (c.env.Isolated || c.whole.restored.Load())
+}
+
 // publishKuma adds the external destinations to an update, if the changes may affect them.
 func (c *Controller) publishKuma(changes registry.Changes, next map[string]*mesh.Resource) {
 	config, before := c.settings.config.Kuma, c.kuma.compiled.Load()
@@ -51,15 +59,20 @@ func (c *Controller) publishKuma(changes registry.Changes, next map[string]*mesh
 		return
 	}
 	in := kuma.Input{Config: config, TrustDomains: c.env.TrustDomains()}
-	if before != nil && slices.Equal(in.TrustDomains, c.kuma.domains) && !changes.Has(c.settings.kumaKinds()...) &&
+	if c.kumaWatch != nil {
+		in.Cluster, in.Isolated, changes = c.cluster, c.env.Isolated, c.kumaWatch.Take()
+	}
+	unsynced, all := len(c.whole.registry.Unsynced()), c.whole.registry
+	if before != nil && slices.Equal(in.TrustDomains, c.kuma.domains) && unsynced == c.kuma.unsynced &&
+		!changes.Has(c.settings.kumaKinds()...) &&
 		!(before.UsesWorkloads && changes.Has(registry.Pods)) &&
 		(config.Egress == "" || !changes.Services[config.EgressName()]) {
 		return
 	}
 	for _, kind := range kuma.Kinds {
-		in.Objects = append(in.Objects, c.registry.List(kind)...)
+		in.Objects = slices.Concat(in.Objects, all.Restored(kind), all.List(kind)) // in this order, none is missed
 	}
-	for _, o := range c.registry.List(kuma.Selectors) {
+	for _, o := range all.List(kuma.Selectors) {
 		scoped := *o
 		scoped.Cluster = c.scopeOf(o.Cluster)
 		in.Objects = append(in.Objects, &scoped)
@@ -67,8 +80,8 @@ func (c *Controller) publishKuma(changes registry.Changes, next map[string]*mesh
 	for _, cluster := range c.settings.config.Clusters {
 		in.Zones = append(in.Zones, cluster.Name)
 	}
-	if in.Workloads = c.kumaWorkloads(); config.Egress != "" {
-		in.Egress = c.egress(config.EgressName())
+	if in.Workloads = c.whole.kumaWorkloads(); config.Egress != "" {
+		in.Egress = c.whole.egress(config.EgressName())
 	}
 	compiled := kuma.Compile(in)
 	if before != nil {
@@ -79,7 +92,7 @@ func (c *Controller) publishKuma(changes registry.Changes, next map[string]*mesh
 	for _, d := range compiled.Destinations {
 		next[d.Name] = &mesh.Resource{Destination: d}
 	}
-	c.kuma.domains = in.TrustDomains
+	c.kuma.domains, c.kuma.unsynced = in.TrustDomains, unsynced
 	c.kuma.compiled.Store(compiled)
 }
 

@@ -34,6 +34,7 @@ func (c *Controller) restore() {
 	})
 	if err == nil {
 		c.registry.Restore(all)
+		c.restored.Store(true)
 	} else if !errors.Is(err, fs.ErrNotExist) {
 		c.env.Logger.Warn("cannot load the mesh's last valid objects; invalid ones will close their targets",
 			"file", c.env.GoodFile, "reason", err.Error())

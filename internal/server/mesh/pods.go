@@ -116,7 +116,9 @@ func (p podPass) pod(o *registry.Object, at mesh.PodAddress) *mesh.Pod {
 	out := &mesh.Pod{Identities: p.ids[account], TCP: p.tcpPorts(o, at)}
 	var modes policy.PeerModes
 	if p.env.Policies != nil {
-		modes = p.env.Policies.Peer(policy.Workload{Namespace: o.Namespace, Labels: o.Labels})
+		modes = p.env.Policies.Peer(policy.Workload{
+			Cluster: cmp.Or(p.cluster, o.Cluster), Namespace: o.Namespace, Labels: o.Labels,
+		})
 	}
 	var secure, plain []uint16
 	for _, port := range slices.Concat(slices.Collect(maps.Keys(modes.Ports)), pod.Capture.Excluded, pod.Capture.Only) {

@@ -44,8 +44,9 @@ func (c *Controller) GetMeshStatus(
 	}
 	resp := &chanceryv1.GetMeshStatusResponse{Passthrough: c.settings.passthrough, SourceErrors: c.trouble(0)}
 	ambient := c.ambientAddresses()
-	resp.Synced = c.table.eachDestination(func(d *mesh.Destination) {
-		resp.Services++
+	services := map[string]bool{}
+	count := func(d *mesh.Destination) {
+		services[d.Name] = true
 		for _, p := range d.Ports {
 			for _, e := range p.Endpoints {
 				if resp.Endpoints++; e.MTLS || ambient[podAddress{e.Cluster, e.Address}] {
@@ -53,7 +54,17 @@ func (c *Controller) GetMeshStatus(
 				}
 			}
 		}
-	})
+	}
+	if resp.Synced = c.table.eachDestination(count); !resp.Synced {
+		for _, v := range c.views {
+			if v.table.eachDestination(count) {
+				resp.Synced = true
+			} else {
+				resp.Warnings = append(resp.Warnings, "the proxies of cluster "+v.cluster+" get nothing from this replica")
+			}
+		}
+	}
+	resp.Services = uint32(len(services))
 	if c.env.Policies == nil {
 		resp.Warnings = append(resp.Warnings,
 			"the config has no `policy`, so Envoy proxies wait for policies and stay unready")

@@ -76,7 +76,7 @@ func (c *Controller) ServeZtunnel(env ZtunnelEnv) []*grpc.ServiceDesc {
 		TrustDomain: func() string { return cmp.Or(z.TrustDomain, env.Domain().String()) },
 		Scopes:      scopes, SingleCluster: z.SingleCluster, PerPod: env.Linkerd,
 		RootNamespace: c.settings.config.RootNamespace, GatewayNamespaces: z.GatewayNamespaces,
-		Logger: c.env.Logger, Metrics: c.env.Metrics,
+		WaitUntil: c.waitUntil, Logger: c.env.Logger, Metrics: c.env.Metrics,
 	}
 	for _, cluster := range c.settings.config.Clusters {
 		config.Networks[cluster.Name] = cluster.Network

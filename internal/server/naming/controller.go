@@ -17,8 +17,10 @@ import (
 	api "github.com/chancery-project/chancery/internal/kube"
 	"github.com/chancery-project/chancery/internal/kube/podwatch"
 	"github.com/chancery-project/chancery/internal/limits/capacity"
+	"github.com/chancery-project/chancery/internal/mesh/registry"
 	"github.com/chancery-project/chancery/internal/policy/frontend"
 	"github.com/chancery-project/chancery/internal/server/admin/access"
+	"github.com/chancery-project/chancery/internal/server/clusters"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/rotate/staged"
 	"github.com/chancery-project/chancery/trust"
@@ -66,7 +68,7 @@ func (p *Settings) Open(env Env) (*Controller, error) {
 	d.update()
 	c := naming.Config{
 		Naming: trust.NewNaming(), Rules: p.rules, RootNamespace: p.root, ClusterDomain: p.clusterDomain,
-		Aliases: d.aliases, Revoked: d.revoked,
+		Aliases: d.aliases, Revoked: d.revoked, Shared: registry.Files,
 		Changed: func(services []string) {
 			d.counted.Add(float64(len(services)))
 			d.changed(services...)
@@ -120,13 +122,32 @@ func (d *Controller) Source() func(service string) (ids []string, known bool) {
 		return nil
 	}
 	return func(service string) ([]string, bool) {
-		list, standing := d.engine.Naming().Lookup(service)
+		ids, standing := SourceIn(d)("", service)
+		return ids, standing == trust.NamingKnown
+	}
+}
+
+// SourceIn is like Controller.Source for the clients of one cluster.
+func SourceIn(d *Controller) func(cluster, service string) ([]string, trust.NamingStanding) {
+	if d == nil {
+		return nil
+	}
+	return func(cluster, service string) ([]string, trust.NamingStanding) {
+		list, standing := d.engine.LookupIn(cluster, service)
 		ids := make([]string, 0, len(list))
 		for _, id := range list {
 			ids = append(ids, id.String())
 		}
-		return ids, standing == trust.NamingKnown
+		return ids, standing
 	}
+}
+
+// Conflicts describes the services whose identities differ between clusters, sorted. d may be nil.
+func Conflicts(d *Controller) []string {
+	if d == nil {
+		return nil
+	}
+	return d.engine.Conflicts()
 }
 
 // Cluster returns where the objects of a cluster go.
@@ -148,7 +169,7 @@ func (d *Controller) IdentitiesOf(cluster, namespace, account string) (ids []str
 // Domains returns the local trust domain and its aliases. The results of IdentitiesOf change only with them.
 func (d *Controller) Domains() []trust.Domain { return d.snapshot.Load().aliases.All() }
 
-// Synced reports whether every cluster has been read once.
+// Synced reports whether every cluster has been read once, or the others are served without the remaining ones.
 func (d *Controller) Synced() bool {
 	_, standing := d.engine.Naming().Lookup("")
 	return standing != trust.NamingUnread
@@ -163,6 +184,7 @@ func (d *Controller) Run(ctx context.Context) error {
 		d.changed() // rules alone are known from the start
 	}
 	g, ctx := errgroup.WithContext(ctx)
+	defer time.AfterFunc(clusters.StartupWait, d.engine.Proceed).Stop()
 	g.Go(func() error { return d.engine.Run(ctx) })
 	g.Go(func() error { return d.follow(ctx) })
 	for _, r := range d.readers {
@@ -290,9 +312,17 @@ func (d *Controller) Pods() (all []policy.Workload) {
 	if d == nil {
 		return nil
 	}
-	for _, p := range d.engine.Pods(frontend.MaxExportedPods) {
+	for cluster := range d.domains {
+		all = appendPods(all, cluster, d.engine.Cluster(cluster).Pods(frontend.MaxExportedPods-len(all)))
+	}
+	return all
+}
+
+func appendPods(all []policy.Workload, cluster string, pods []naming.Pod) []policy.Workload {
+	for _, p := range pods {
 		w := policy.Workload{
-			Namespace: p.Namespace, ServiceAccount: p.Account, Name: p.Name, Labels: map[string]string{},
+			Cluster: cluster, Namespace: p.Namespace, ServiceAccount: p.Account, Name: p.Name,
+			Labels: map[string]string{},
 		}
 		if p.Labels != "" {
 			for l := range strings.SplitSeq(string(p.Labels), ",") {

@@ -8,8 +8,8 @@ import (
 	"sync"
 
 	"github.com/chancery-project/chancery/internal/notify"
+	"github.com/chancery-project/chancery/internal/policy/scoped"
 	"github.com/chancery-project/chancery/policy"
-	"github.com/chancery-project/chancery/policy/attach"
 )
 
 // Key names a pod in any cluster.
@@ -18,7 +18,7 @@ type Key struct{ Namespace, Name string }
 // Index holds the pods of some clusters. It is safe for concurrent use.
 type Index struct {
 	clusters []string
-	ready    chan struct{} // closed once all have been listed
+	listing  notify.Signal // a cluster has been listed
 
 	mu       sync.Mutex                          // guards the rest
 	pods     map[string]map[Key]*policy.Workload // by cluster; absent until it is listed
@@ -34,15 +34,11 @@ type watchers struct {
 
 // NewIndex returns an empty index of the named clusters.
 func NewIndex(clusters ...string) *Index {
-	x := &Index{
-		clusters: clusters, ready: make(chan struct{}),
-		pods: map[string]map[Key]*policy.Workload{}, watchers: map[Key]*watchers{},
+	return &Index{
+		clusters: clusters,
+		pods:     map[string]map[Key]*policy.Workload{}, watchers: map[Key]*watchers{},
 		subscriptions: map[Key][]*Subscription{},
 	}
-	if len(clusters) == 0 {
-		close(x.ready)
-	}
-	return x
 }
 
 func keyOf(w *policy.Workload) Key { return Key{w.Namespace, w.Name} }
@@ -67,8 +63,8 @@ func (x *Index) Replace(cluster string, all []*policy.Workload) {
 			w.Notify()
 		}
 	}
-	if !listed && len(x.pods) == len(x.clusters) {
-		close(x.ready)
+	if !listed {
+		x.listing.Notify()
 	}
 }
 
@@ -103,20 +99,20 @@ func updateAll(all []*Subscription) {
 	}
 }
 
-// Listed reports whether all clusters have been listed.
-func (x *Index) Listed() bool {
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	return len(x.pods) == len(x.clusters)
+// Listed reports whether a cluster has been listed or, for "" and one that is not watched, whether all have.
+func (x *Index) Listed(cluster string) bool {
+	_, listed := x.find(Query{Cluster: cluster})
+	return listed
 }
 
 // Workloads returns all pods.
 func (x *Index) Workloads() (all []policy.Workload) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	for _, pods := range x.pods {
+	for cluster, pods := range x.pods {
 		for _, w := range pods {
 			all = append(all, *w)
+			all[len(all)-1].Cluster = cluster
 		}
 	}
 	return all
@@ -135,12 +131,14 @@ type Watch struct {
 	changes *watchers
 }
 
-// Watch waits until all clusters are listed, and starts a Watch, which the caller must close.
+// Watch waits until the query's cluster is listed, and starts a Watch, which the caller must close.
 func (x *Index) Watch(ctx context.Context, q Query) (*Watch, error) {
-	select {
-	case <-x.ready:
-	case <-ctx.Done():
-		return nil, ctx.Err()
+	for next := x.listing.Next(); !x.Listed(q.Cluster); next = x.listing.Next() {
+		select {
+		case <-next:
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		}
 	}
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -167,11 +165,11 @@ func (w *Watch) Pod() (*policy.Workload, <-chan struct{}) {
 	return pod, changed
 }
 
-// find returns the pod that a query selects, or nil, and whether all clusters have been listed.
+// find returns the pod that a query selects, or nil, and whether its cluster has been listed.
 func (x *Index) find(q Query) (_ *policy.Workload, listed bool) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	listed = len(x.pods) == len(x.clusters)
+	listed = x.pods[q.Cluster] != nil || len(x.pods) == len(x.clusters)
 	for _, cluster := range x.clusters {
 		p := x.pods[cluster][q.Key]
 		if p != nil && p.ServiceAccount == q.ServiceAccount && (q.Cluster == "" || q.Cluster == cluster) {
@@ -184,14 +182,15 @@ func (x *Index) find(q Query) (_ *policy.Workload, listed bool) {
 // Sets calls each with the workload's policy set whenever it may have changed, until ctx is canceled or a callback
 // fails. describe turns the pod, which may be nil, into the workload.
 func (w *Watch) Sets(
-	ctx context.Context, a *attach.Attacher,
+	ctx context.Context, v *scoped.Views,
 	describe func(pod *policy.Workload) (policy.Workload, error), each func(*policy.Set) error,
 ) error {
 	for {
 		pod, podChanged := w.Pod()
 		workload, err := describe(pod)
 		if err == nil {
-			err = follow(ctx, a.Follow(workload), podChanged, each)
+			workload.Cluster = w.query.Cluster
+			err = follow(ctx, v.Share(workload), podChanged, each)
 		}
 		if err != nil {
 			return err
@@ -200,7 +199,7 @@ func (w *Watch) Sets(
 }
 
 // follow returns nil when until is closed.
-func follow(ctx context.Context, s *attach.Subscription, until <-chan struct{}, each func(*policy.Set) error) error {
+func follow(ctx context.Context, s scoped.Subscription, until <-chan struct{}, each func(*policy.Set) error) error {
 	defer s.Close()
 	for {
 		set, _, changed := s.Set()

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/internal/notify"
+	"github.com/chancery-project/chancery/internal/policy/scoped"
 	"github.com/chancery-project/chancery/policy"
-	"github.com/chancery-project/chancery/policy/attach"
 )
 
 // newPodWait is how long a pod may take to appear in the watch. Without it, a new pod could briefly get a set that
@@ -21,20 +21,20 @@ const newPodWait = 2 * time.Second
 // no goroutine, and the replicas of a workload share their set.
 type Subscription struct {
 	index    *Index
-	attacher *attach.Attacher
+	views    *scoped.Views
 	changed  notify.Signal
 	onChange atomic.Pointer[func()]
 
 	mu       sync.Mutex // guards the rest
 	workload policy.Workload
-	inner    *attach.Subscription // nil until the pod is known or has been waited for
+	inner    scoped.Subscription // nil until the pod is known or has been waited for
 	waiting  *time.Timer
 	closed   bool
 }
 
 // Follow keeps a workload's set up to date until Close.
-func (x *Index) Follow(a *attach.Attacher, workload policy.Workload) *Subscription {
-	s, key := &Subscription{index: x, attacher: a, workload: workload}, keyOf(&workload)
+func (x *Index) Follow(v *scoped.Views, workload policy.Workload) *Subscription {
+	s, key := &Subscription{index: x, views: v, workload: workload}, keyOf(&workload)
 	x.mu.Lock()
 	x.subscriptions[key] = append(slices.Clip(x.subscriptions[key]), s) // a copy, which updates read without the lock
 	x.mu.Unlock()
@@ -61,7 +61,7 @@ func (s *Subscription) update(waited bool) {
 		}
 		return
 	}
-	next := s.attacher.Share(s.workload)
+	next := s.views.Share(s.workload)
 	next.OnChange(s.announce)
 	s.release()
 	s.inner = next

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/internal/policy/frontend"
+	"github.com/chancery-project/chancery/internal/policy/scoped"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/attach"
 )
@@ -20,7 +21,7 @@ func TestAgentsGetTheirPodsDefaults(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		x, a := NewIndex("c"), attach.NewWith(frontend.Parser{}.Resolver(), policy.Mesh{})
 		follow := func(account string) *Subscription {
-			s := x.Follow(a, policy.Workload{Namespace: "a", Name: "web-0", ServiceAccount: account})
+			s := x.Follow(scoped.Of(a), policy.Workload{Namespace: "a", Name: "web-0", ServiceAccount: account})
 			t.Cleanup(s.Close)
 			return s
 		}
@@ -63,7 +64,7 @@ func TestPodsWithOneNameInTwoClustersKeepTheirOwnDefaults(t *testing.T) {
 		x.Replace(cluster, []*policy.Workload{annotated("web", name)})
 	}
 	for cluster, want := range defaults {
-		s := x.Follow(a, policy.Workload{Cluster: cluster, Namespace: "a", Name: "web-0", ServiceAccount: "web"})
+		s := x.Follow(scoped.Of(a), policy.Workload{Cluster: cluster, Namespace: "a", Name: "web-0", ServiceAccount: "web"})
 		defer s.Close()
 		if set, _, _ := s.Set(); set.Port(80).Ref.Name != want || set.Workload.Cluster != "" {
 			t.Errorf("in %s, the default is %s, for %+v", cluster, set.Port(80).Ref.Name, set.Workload)

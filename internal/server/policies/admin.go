@@ -39,10 +39,10 @@ func (d *Controller) ListPolicies(
 	said := d.reports()
 	_, older := Older(said)
 	resp := &chanceryv1.ListPoliciesResponse{
-		Trouble: append(d.trouble(0), older...), Generation: d.attacher.Generation(), Warnings: d.files.Warnings(),
+		Trouble: append(d.trouble(0), older...), Generation: d.views.Generation(), Warnings: d.files.Warnings(),
 	}
 	_, resp.Degraded = Degraded(said)
-	reached := rolloutWith(said, d.intake.required())
+	reached := d.rollouts(said)
 	for _, s := range d.statuses() {
 		if q.GetNamespace() != "" && s.Ref.Namespace != q.GetNamespace() || q.GetName() != "" &&
 			s.Ref.Name != q.GetName() {
@@ -57,7 +57,7 @@ func (d *Controller) ListPolicies(
 			return nil, status.Error(codes.Internal, err.Error())
 		}
 		one := &chanceryv1.PolicyStatus{Status: text}
-		if r := reached[s.Ref]; r != nil {
+		if r := reached(s.Source)[s.Ref]; r != nil {
 			one.Agents, one.Acknowledged, one.Rejections = r.Agents, r.Acknowledged, r.Rejections
 		}
 		resp.Policies = append(resp.Policies, one)
@@ -113,7 +113,7 @@ func (d *Controller) unresolved() (n uint32, some []string) {
 	if d.unread() || !d.intake.hasReferences() {
 		return 0, nil
 	}
-	for _, s := range d.attacher.Statuses(nil) {
+	for _, s := range d.views.Statuses(nil) {
 		if len(s.Unresolved) == 0 {
 			continue
 		}
@@ -150,7 +150,7 @@ func (d *Controller) register() {
 		"Policy files and resource kinds that cannot be read. Cached data is used for them.",
 		nil, func() float64 { return float64(len(d.trouble(0))) })
 	gauge("chancery_policy_workloads", "Workloads for which agents subscribe to policies.",
-		nil, func() float64 { return float64(d.attacher.Subscribed()) })
+		nil, func() float64 { return float64(d.views.Subscribed()) })
 	gauge("chancery_policy_rejected", "Workloads whose proxies reject their compiled policies.", nil, func() float64 {
 		n, _ := Rejected(d.problems())
 		return float64(n)
@@ -162,5 +162,5 @@ func (d *Controller) register() {
 		})
 	d.env.Metrics.MustRegister(prometheus.NewCounterFunc(prometheus.CounterOpts{
 		Name: "chancery_policy_sets_total", Help: "Recomputations of a workload's policy set.",
-	}, func() float64 { return float64(d.attacher.Touched()) }))
+	}, func() float64 { return float64(d.views.Touched()) }))
 }

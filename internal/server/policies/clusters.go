@@ -119,7 +119,7 @@ func (r *reader) replace(kind string, all []kube.Read) {
 	synced := len(r.read) == len(r.Kinds())
 	r.mu.Unlock()
 	if synced {
-		r.controller.attacher.Ready(r.source)
+		r.controller.intake.ready(r.source)
 	}
 }
 

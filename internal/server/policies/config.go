@@ -25,8 +25,11 @@ type Config struct {
 	Files []string `json:"files,omitempty"`
 	// DefaultNamespace is the namespace of file objects that name none. Default "default".
 	DefaultNamespace string `json:"defaultNamespace,omitempty"`
-	// Clusters lists the clusters whose policies are watched. Agents get no policies until all have synced.
+	// Clusters lists the clusters whose policies are watched. A cluster's agents get none until it has synced.
 	Clusters []ClusterConfig `json:"clusters,omitempty"`
+	// IsolateClusters applies the policies and Kuma objects of each of several clusters only to its own workloads. By
+	// default, workloads also inherit the restrictions of other clusters (docs/one-ca.md).
+	IsolateClusters bool `json:"isolateClusters,omitempty"`
 	// RootNamespace is the namespace of mesh-wide policies. A change needs a restart. Default: from `meshConfig`, else
 	// istio-system.
 	RootNamespace string `json:"rootNamespace,omitempty"`

@@ -17,6 +17,7 @@ import (
 	"github.com/chancery-project/chancery/internal/limits/capacity"
 	"github.com/chancery-project/chancery/internal/policy/frontend"
 	"github.com/chancery-project/chancery/internal/policy/linkerd"
+	"github.com/chancery-project/chancery/internal/policy/scoped"
 	"github.com/chancery-project/chancery/internal/server/admin/access"
 	"github.com/chancery-project/chancery/internal/server/clusters"
 	"github.com/chancery-project/chancery/internal/server/pods"
@@ -58,7 +59,7 @@ type Controller struct {
 	denied     []policy.Value // see denyRevoked
 	env        Env
 	settings   *Settings
-	attacher   *attach.Attacher
+	views      *scoped.Views
 	fetcher    *fetch.Fetcher
 	intake     *Intake
 	files      *Watcher // may be nil
@@ -77,6 +78,7 @@ type Controller struct {
 	duplicates atomic.Pointer[[]string] // objects that files define twice
 	stored     string                   // contents of the JWKS cache file
 	good       LastGood
+	namesakes  namesakes
 }
 
 // sourceFiles names the file source. Cluster sources have a prefix, so they cannot collide with it.
@@ -99,26 +101,33 @@ func (p *Settings) Open(env Env) (*Controller, error) {
 	if err := d.openKeys(); err != nil {
 		return nil, err
 	}
-	var sources []string
+	var sources []scoped.Source
 	if len(p.config.Files) > 0 {
-		sources = append(sources, sourceFiles)
+		sources = append(sources, scoped.Source{Name: sourceFiles})
 		d.files = NewWatcher(FilesConfig{Paths: p.config.Files, Take: d.takeFile, Gone: d.fileGone, Logger: env.Logger})
 	}
 	for _, c := range p.clusters {
-		sources = append(sources, sourceOf(c.name))
+		sources = append(sources, scoped.Source{Name: sourceOf(c.name), Cluster: c.name})
 	}
 	for _, c := range d.linkerdClusters() {
-		sources = append(sources, namespacesOf(c.name))
+		sources = append(sources, scoped.Source{Name: namespacesOf(c.name), Cluster: c.name, Namespaces: true})
 	}
 	d.parse = frontend.Parser{
 		DefaultNamespace: p.config.DefaultNamespace, RootNamespace: d.mesh.root, Linkerd: env.Linkerd,
 	}
-	d.attacher = attach.NewWith(d.parse.Resolver(), d.meshNow(), sources...)
-	d.intake = NewIntake(d.attacher, d.fetcher)
+	d.views = scoped.New(scoped.Config{
+		Mesh: d.meshNow(), Sources: sources, Isolated: p.config.IsolateClusters,
+		Resolver: func() attach.Resolver { return d.parse.Resolver() },
+	})
+	d.intake = newIntake(d.views, d.fetcher)
 	d.intake.limit(d.mesh.root, env.Logger)
 	d.denyRevoked()
 	d.good = LastGood{File: env.GoodFile, Logger: env.Logger}
-	d.good.Restore(d.intake, d.parse.ParseJSON, sources)
+	var names []string
+	for _, s := range sources {
+		names = append(names, s.Name)
+	}
+	d.good.Restore(d.intake, d.parse.ParseJSON, names)
 	if err := d.openClusters(); err != nil {
 		return nil, err
 	}
@@ -132,7 +141,7 @@ func (p *Settings) Open(env Env) (*Controller, error) {
 		return nil, err
 	}
 	d.register()
-	capacity.Declare(env.Metrics, "policy_namespace_set_bytes", d.attacher.HeldUsage)
+	capacity.Declare(env.Metrics, "policy_namespace_set_bytes", d.views.HeldUsage)
 	return d, nil
 }
 
@@ -148,12 +157,20 @@ func (d *Controller) Follow() agents.PolicySource {
 	return agents.PolicySource{Follow: d.checkingWaypoints(d.follow), At: d.revisions.At}
 }
 
-// Attacher returns the source of all policy sets, or nil if policies are not configured.
+// Attacher returns the Attacher that has the objects of all sources, or nil if policies are not configured.
 func (d *Controller) Attacher() *attach.Attacher {
 	if d == nil {
 		return nil
 	}
-	return d.attacher
+	return d.views.All()
+}
+
+// ViewsOf returns the policies of each cluster, or nil if policies are not configured.
+func ViewsOf(d *Controller) *scoped.Views {
+	if d == nil {
+		return nil
+	}
+	return d.views
 }
 
 // Reported sets the source of the agents' policy reports. Call it before Run. It is public through the alias Desk.
@@ -195,6 +212,7 @@ func (d *Controller) Run(ctx context.Context) error {
 			return nil
 		})
 	}
+	defer time.AfterFunc(clusters.StartupWait, d.intake.useStored).Stop()
 	g.Go(func() error { return d.fetcher.Run(ctx) })
 	g.Go(func() error { return d.followKeys(ctx) })
 	g.Go(func() error { return d.good.Keep(ctx, d.intake) })
@@ -231,7 +249,8 @@ func (d *Controller) trouble(long time.Duration) (all []string) {
 	for _, w := range d.namespaces {
 		all = append(all, w.trouble(long)...)
 	}
-	closed := d.attacher.Closed()
+	all = append(all, d.unserved()...)
+	closed := d.views.Closed()
 	all = append(all, closed[:min(len(closed), maxNamed)]...)
 	var untold []string
 	for _, r := range d.problems() {
@@ -245,7 +264,12 @@ func (d *Controller) trouble(long time.Duration) (all []string) {
 	return append(all, d.missingKeys()...) // last, because ca/checkup cuts them off to make a finding of their own
 }
 
-// unread reports whether agents get no policies yet.
+// serves reports whether the agents of a cluster get policies.
+func (d *Controller) serves(cluster string) bool {
+	return d.views.Known(cluster) && (d.pods == nil || d.pods.Listed(cluster))
+}
+
+// unread reports whether no agent gets policies yet.
 func (d *Controller) unread() bool {
-	return !d.attacher.Known() || d.pods != nil && !d.pods.Listed()
+	return !d.serves("") && !slices.ContainsFunc(d.views.Clusters(), d.serves)
 }

@@ -33,7 +33,7 @@ func (d *Controller) Notices(cluster string) func() []events.Notice {
 
 func (r *reader) notices() (all []events.Notice) {
 	d := r.controller
-	for _, s := range d.attacher.Statuses(d.env.Pods()) {
+	for _, s := range d.views.StatusesOf(r.name, d.env.Pods()) {
 		if s.Source != r.source || s.Accepted && len(s.Warnings) == 0 {
 			continue
 		}

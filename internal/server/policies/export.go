@@ -32,7 +32,7 @@ func (d *Controller) ExportPolicies(
 		return nil, status.Error(codes.Internal, err.Error())
 	}
 	resp := &chanceryv1.ExportPoliciesResponse{
-		Mesh: text, Generation: d.attacher.Generation(), Objects: d.intake.Raw(),
+		Mesh: text, Generation: d.views.Generation(), Objects: d.intake.Raw(),
 		DefaultNamespace: d.settings.config.DefaultNamespace, SourceErrors: d.trouble(0),
 	}
 	if resp.Linkerd, err = json.Marshal(d.parse.LinkerdSettings()); err != nil {
@@ -40,9 +40,9 @@ func (d *Controller) ExportPolicies(
 	}
 	var pods []policy.Workload
 	if q := req.GetQuery(); q == nil {
-		pods = slices.Collect(d.withWatched(slices.Values(d.attacher.Workloads())))
+		pods = slices.Collect(d.withWatched(slices.Values(d.views.Workloads())))
 	} else {
-		pods, resp.Summary, err = paging.SelectWorkloads(q, d.withWatched(d.attacher.AllWorkloads()), resp.Objects)
+		pods, resp.Summary, err = paging.SelectWorkloads(q, d.withWatched(d.views.AllWorkloads()), resp.Objects)
 		if err != nil {
 			return nil, status.Error(codes.InvalidArgument, err.Error())
 		}

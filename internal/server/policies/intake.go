@@ -9,6 +9,7 @@ import (
 
 	"github.com/chancery-project/chancery/internal/notify"
 	"github.com/chancery-project/chancery/internal/policy/linkerd"
+	"github.com/chancery-project/chancery/internal/policy/scoped"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/attach"
 	"github.com/chancery-project/chancery/policy/istio"
@@ -24,7 +25,7 @@ type ReadObjects struct {
 // Intake passes objects, including invalid ones, from their sources to the attacher. It adds JWT keys as they are
 // fetched, and keeps each object's JSON for export. Its methods are safe for concurrent use.
 type Intake struct {
-	attacher *attach.Attacher
+	attacher *scoped.Views
 	fetcher  *fetch.Fetcher
 
 	mu      sync.Mutex // guards the rest; held while calling the attacher, to keep updates in order
@@ -32,6 +33,9 @@ type Intake struct {
 	version uint64         // counts changes
 	changed notify.Guarded // notified at the next change
 	quotas  *quotas        // nil unless limit was called
+	// complete has the sources that have synced, now or before their objects were stored. completed signals a new one.
+	complete  map[string]bool
+	completed chan struct{}
 }
 
 // kept is one object of a source.
@@ -47,8 +51,13 @@ type kept struct {
 }
 
 // NewIntake returns an empty Intake.
-func NewIntake(a *attach.Attacher, f *fetch.Fetcher) *Intake {
-	return &Intake{attacher: a, fetcher: f, objects: map[string]map[policy.Ref]*kept{}}
+func NewIntake(a *attach.Attacher, f *fetch.Fetcher) *Intake { return newIntake(scoped.Of(a), f) }
+
+func newIntake(v *scoped.Views, f *fetch.Fetcher) *Intake {
+	return &Intake{
+		attacher: v, fetcher: f, objects: map[string]map[policy.Ref]*kept{},
+		complete: map[string]bool{}, completed: make(chan struct{}, 1),
+	}
 }
 
 // Put adds or updates an object.

@@ -44,6 +44,9 @@ type goodObject struct {
 const (
 	goodVersion = 1
 	maxGood     = 256 << 20 // bytes of the file
+	// completeMark ends From in an entry that has no object, and says that the file has all of that source's. Earlier
+	// releases skip it. These entries come last, so a damaged file never counts as complete.
+	completeMark = " (complete)"
 	// Delays between writes, and before a failed write is retried.
 	goodPause = 2 * time.Second
 	goodAgain = time.Minute
@@ -53,6 +56,9 @@ const (
 // failure is only logged, because it affects only objects that are invalid now.
 func (g *LastGood) Restore(in *Intake, parse func(data []byte, source string) policy.Object, sources []string) {
 	err := strictjson.EachObject(g.File, maxGood, "version", goodVersion, func(o goodObject) {
+		if source, is := strings.CutSuffix(o.From, completeMark); is && slices.Contains(sources, source) {
+			in.markComplete(source)
+		}
 		if !slices.Contains(sources, o.From) {
 			return
 		}
@@ -79,13 +85,13 @@ func (g *LastGood) Keep(ctx context.Context, in *Intake) error {
 		} else {
 			select {
 			case <-ctx.Done():
-				return nil
 			case <-changed:
 			}
 		}
 		select { // batch changes
 		case <-ctx.Done():
 			return g.store(in)
+		case <-in.completed:
 		case <-time.After(pause):
 		}
 	}
@@ -93,7 +99,13 @@ func (g *LastGood) Keep(ctx context.Context, in *Intake) error {
 
 // store replaces the file atomically.
 func (g *LastGood) store(in *Intake) error {
-	objects, omitted := withinFile(in.good(), maxGood)
+	complete := in.completeSources() // first, so that none is named whose objects are still to come
+	objects, omitted := withinFile(in.good(), maxGood-len(complete)<<10)
+	for _, source := range complete {
+		if len(omitted) == 0 {
+			objects = append(objects, goodObject{From: source + completeMark, Object: json.RawMessage("{}")})
+		}
+	}
 	data, err := json.Marshal(goodFile{goodVersion, objects})
 	if err != nil {
 		return err
@@ -134,7 +146,7 @@ func withinFile(all []goodObject, limit int) (_ []goodObject, omitted []string) 
 	return slices.DeleteFunc(all, func(o goodObject) bool { return slices.Contains(omitted, o.namespace) }), omitted
 }
 
-// good returns the last valid version of each object that can fall back to one.
+// good returns the last valid version of each object that can fall back to one, or that other clusters may inherit.
 func (in *Intake) good() []goodObject {
 	in.mu.Lock()
 	defer in.mu.Unlock()
@@ -143,7 +155,7 @@ func (in *Intake) good() []goodObject {
 		objects := in.objects[from]
 		for _, ref := range slices.SortedFunc(maps.Keys(objects),
 			func(a, b policy.Ref) int { return strings.Compare(a.String(), b.String()) }) {
-			if k := objects[ref]; k.synced && !k.now.NoFallback {
+			if k := objects[ref]; k.synced && (!k.now.NoFallback || in.attacher.Inherits()) {
 				all = append(all, goodObject{from, k.now.Source, k.raw, ref.Namespace})
 			}
 		}

@@ -141,7 +141,7 @@ func (d *Controller) followMesh(ctx context.Context) error {
 		}
 		d.denyRevoked()
 		if next := d.meshNow(); !reflect.DeepEqual(next, told) {
-			d.attacher.SetMesh(next)
+			d.views.SetMesh(next)
 			told = next
 		}
 		select {

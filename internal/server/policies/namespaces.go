@@ -91,7 +91,7 @@ func (w *namespaceWatch) replace(list []runtime.Object) {
 		}
 	}
 	w.controller.intake.Replace(w.source, "", all)
-	w.controller.attacher.Ready(w.source)
+	w.controller.intake.ready(w.source)
 }
 
 // hint lets the server go on without the permission, which the RBAC rules of earlier releases lack: waiting would stop
@@ -100,7 +100,7 @@ func (w *namespaceWatch) hint(err error) error {
 	if !apierrors.IsForbidden(err) {
 		return err
 	}
-	w.controller.attacher.Ready(w.source)
+	w.controller.intake.ready(w.source)
 	return fmt.Errorf("their default inbound policies are not enforced until the server's service account may list and "+
 		"watch namespaces (see deploy/kubernetes/linkerd): %w", err)
 }

@@ -60,9 +60,9 @@ func (d *Controller) checkPod(w *policy.Workload) {
 // follow subscribes to the policies of an agent's workload.
 func (d *Controller) follow(w policy.Workload) subscription {
 	if d.pods == nil {
-		return d.attacher.Share(w)
+		return d.views.Share(w)
 	}
-	return d.pods.Follow(d.attacher, w)
+	return d.pods.Follow(d.views, w)
 }
 
 // ServeLinkerd is ServeLinkerdRechecked without a cheaper check. It is public through the alias Desk.
@@ -82,7 +82,7 @@ func (d *Controller) ServeLinkerdRechecked(
 		return
 	}
 	s := &inbound.Service{
-		Attacher: d.attacher, Pods: d.pods, Cluster: d.env.Proxies.Name, Settings: *d.env.Linkerd, Caller: caller,
+		Policies: d.views, Pods: d.pods, Cluster: d.env.Proxies.Name, Settings: *d.env.Linkerd, Caller: caller,
 		Recheck: recheck,
 	}
 	pb.RegisterInboundServerPoliciesServer(r, s)

@@ -12,11 +12,12 @@ import (
 
 	"github.com/chancery-project/chancery/internal/limits/capacity"
 	"github.com/chancery-project/chancery/internal/policy/linkerd"
+	"github.com/chancery-project/chancery/internal/policy/scoped"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/attach"
 )
 
-// The quota of each namespace, over all clusters. There is no total, which one namespace could take from another.
+// The quota of each namespace of each cluster. There is no total, which one namespace could take from another.
 const (
 	maxNamespaceObjects = 10_000
 	maxNamespaceBytes   = 32 << 20 // see cost
@@ -32,11 +33,14 @@ var whyOverQuota = fmt.Sprintf("the namespace's policy objects exceed its quota 
 type quotas struct {
 	root     string
 	logger   *slog.Logger
-	attacher *attach.Attacher
+	attacher *scoped.Views
 	seed     maphash.Seed
-	used     map[string]amount
-	refused  map[string]*refusals // by namespace; those that are closed
+	used     map[space]amount
+	refused  map[space]*refusals // those that are closed
 }
+
+// space is a namespace of one source.
+type space struct{ source, namespace string }
 
 type amount struct{ objects, bytes int }
 
@@ -64,7 +68,7 @@ func (in *Intake) limit(root string, logger *slog.Logger) {
 	in.attacher.Limit()
 	in.quotas = &quotas{
 		root: root, logger: logger, attacher: in.attacher, seed: maphash.MakeSeed(),
-		used: map[string]amount{}, refused: map[string]*refusals{},
+		used: map[space]amount{}, refused: map[space]*refusals{},
 	}
 }
 
@@ -105,21 +109,22 @@ func (q *quotas) counts(source string, ref policy.Ref) bool {
 
 // admit charges an object, after release, and reports whether it may be kept. If not, its namespace is now closed.
 func (q *quotas) admit(source string, k *kept) bool {
-	ref := k.now.Ref
+	ref, at := k.now.Ref, space{source, k.now.Ref.Namespace}
 	if !q.counts(source, ref) {
 		return true
 	}
 	need := amount{1, k.cost}
-	if after := q.used[ref.Namespace].plus(need); after.fits() {
-		q.used[ref.Namespace] = after
+	if after := q.used[at].plus(need); after.fits() {
+		q.used[at] = after
 		return true
 	}
-	r := q.refused[ref.Namespace]
+	r := q.refused[at]
 	if r == nil {
 		r = &refusals{costs: map[listKey]map[uint64]int{}, named: map[sourced]bool{}}
-		q.refused[ref.Namespace] = r
-		q.attacher.CloseNamespace(ref.Namespace, whyOverQuota)
-		q.logger.Error("denying all traffic to a namespace", "namespace", ref.Namespace, "reason", whyOverQuota)
+		q.refused[at] = r
+		q.attacher.CloseNamespace(source, ref.Namespace, whyOverQuota)
+		q.logger.Error("denying all traffic to a namespace", "namespace", ref.Namespace, "source", source,
+			"reason", whyOverQuota)
 	}
 	list := listKey{source, ref.GroupKind()}
 	if r.costs[list] == nil {
@@ -137,12 +142,12 @@ func (q *quotas) release(source string, ref policy.Ref, k *kept) {
 	if !q.counts(source, ref) {
 		return
 	}
-	if k != nil {
-		if q.used[ref.Namespace] = q.used[ref.Namespace].plus(amount{-1, -k.cost}); q.used[ref.Namespace].objects == 0 {
-			delete(q.used, ref.Namespace)
+	if at := (space{source, ref.Namespace}); k != nil {
+		if q.used[at] = q.used[at].plus(amount{-1, -k.cost}); q.used[at].objects == 0 {
+			delete(q.used, at)
 		}
 	} else if q.isRefused(source, ref) {
-		r, name := q.refused[ref.Namespace], maphash.String(q.seed, ref.Name)
+		r, name := q.refused[at], maphash.String(q.seed, ref.Name)
 		costs := r.costs[listKey{source, ref.GroupKind()}]
 		r.total = r.total.plus(amount{-1, -costs[name]})
 		delete(costs, name)
@@ -151,10 +156,11 @@ func (q *quotas) release(source string, ref policy.Ref, k *kept) {
 }
 
 func (q *quotas) isRefused(source string, ref policy.Ref) bool {
-	if q == nil || q.refused[ref.Namespace] == nil {
+	at := space{source, ref.Namespace}
+	if q == nil || q.refused[at] == nil {
 		return false
 	}
-	_, is := q.refused[ref.Namespace].costs[listKey{source, ref.GroupKind()}][maphash.String(q.seed, ref.Name)]
+	_, is := q.refused[at].costs[listKey{source, ref.GroupKind()}][maphash.String(q.seed, ref.Name)]
 	return is
 }
 
@@ -185,11 +191,12 @@ func (q *quotas) reopen() {
 	if q == nil {
 		return
 	}
-	for namespace, r := range q.refused {
+	for at, r := range q.refused {
 		if r.total.objects == 0 {
-			delete(q.refused, namespace)
-			q.attacher.CloseNamespace(namespace, "")
-			q.logger.Info("a namespace's policy objects are within its quota again", "namespace", namespace)
+			delete(q.refused, at)
+			q.attacher.CloseNamespace(at.source, at.namespace, "")
+			q.logger.Info("a namespace's policy objects are within its quota again", "namespace", at.namespace,
+				"source", at.source)
 		}
 	}
 }
@@ -224,5 +231,5 @@ func (in *Intake) refusedStatuses() (all []policy.Status) {
 
 // statuses returns the statuses of the kept objects, followed by those of refused ones.
 func (d *Controller) statuses() []policy.Status {
-	return append(d.attacher.Statuses(d.env.Pods()), d.intake.refusedStatuses()...)
+	return append(d.views.Statuses(d.env.Pods()), d.intake.refusedStatuses()...)
 }

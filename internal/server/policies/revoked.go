@@ -29,11 +29,11 @@ func (d *Controller) denyRevoked() {
 	// No Kubernetes object can have this name.
 	revokedRef := policy.Ref{Kind: "AuthorizationPolicy", Namespace: d.mesh.root, Name: "chancery:revoked-identities"}
 	if d.denied = principals; len(principals) == 0 {
-		d.attacher.Drop(sourceRevocations, revokedRef)
+		d.views.Drop(sourceRevocations, revokedRef)
 		return
 	}
 	rule := policy.Rule{From: []policy.Clause{{{Field: policy.FieldPrincipal, Values: principals}}}}
-	d.attacher.Put(sourceRevocations, policy.Object{
+	d.views.Put(sourceRevocations, policy.Object{
 		Ref: revokedRef, Source: sourceRevocations, Authorization: &policy.Authorization{
 			Ref: revokedRef, Action: policy.Deny, Rules: []policy.Rule{rule},
 		},

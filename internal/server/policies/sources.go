@@ -44,7 +44,7 @@ func (d *Controller) followFiles(ctx context.Context) error {
 		}
 		if synced && !ready {
 			ready = true
-			d.attacher.Ready(sourceFiles)
+			d.intake.ready(sourceFiles)
 		}
 		select {
 		case <-ctx.Done():

@@ -39,9 +39,7 @@ func (r *reader) changed(kind string) {
 // knowsServers reports whether a Server that is not in the intake really is missing. A route's status applies to every
 // replica, so one with a partial view must not detach routes.
 func (r *reader) knowsServers() bool {
-	return r.controller.attacher.Known() && !slices.ContainsFunc(r.controller.readers, func(r *reader) bool {
-		return slices.Contains(r.Failing(), serverKind.GroupKind())
-	})
+	return r.controller.views.Known(r.name) && !slices.Contains(r.Failing(), serverKind.GroupKind())
 }
 
 // keepStatuses keeps statuses current while this server is the leader, and ready.
@@ -108,14 +106,14 @@ func (r *reader) state() string {
 		}
 		rejected += len(r.Rejections)
 	}
-	return fmt.Sprint(r.changes.Load(), d.intake.Version(), d.attacher.Generation(), len(all), took, rejected)
+	return fmt.Sprint(r.changes.Load(), d.intake.Version(), d.views.Generation(), len(all), took, rejected)
 }
 
 // outcomes returns the statuses to write to the cluster's objects.
 func (r *reader) outcomes() (all []kube.Outcome) {
 	d := r.controller
-	reached := rolloutWith(d.reports(), d.intake.required())
-	for _, s := range d.statuses() {
+	reached := d.rollouts(d.reports())(r.source)
+	for _, s := range append(d.views.StatusesOf(r.name, d.env.Pods()), d.intake.refusedStatuses()...) {
 		if istio := s.Ref.Group == ""; s.Source != r.source || istio && !r.status || !istio && !r.linkerdStatus {
 			continue
 		}
@@ -149,7 +147,7 @@ func (in *Intake) describe(source string, ref policy.Ref) (noFallback bool, pare
 	}
 	for _, p := range route.Parents {
 		parent, server := kube.Parent{Index: p.Index}, serverKind
-		if server.Namespace, server.Name = ref.Namespace, p.Server; !in.has(server) {
+		if server.Namespace, server.Name = ref.Namespace, p.Server; !in.has(source, server) {
 			parent.Unmatched = server.String() + " does not exist"
 		}
 		parents = append(parents, parent)
@@ -164,10 +162,11 @@ func (in *Intake) describe(source string, ref policy.Ref) (noFallback bool, pare
 	return false, parents
 }
 
-// has reports whether any source has an object. The caller holds mu.
-func (in *Intake) has(ref policy.Ref) bool {
+// has reports whether an object exists, as one of a source sees it. The caller holds mu.
+func (in *Intake) has(from string, ref policy.Ref) bool {
 	for source, objects := range in.objects {
-		if objects[ref] != nil || in.quotas.isRefused(source, ref) {
+		visible := source == from || source == sourceFiles || !in.attacher.Isolated()
+		if visible && (objects[ref] != nil || in.quotas.isRefused(source, ref)) {
 			return true
 		}
 	}

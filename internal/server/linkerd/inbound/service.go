@@ -21,9 +21,9 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/chancery-project/chancery/internal/policy/linkerd"
+	"github.com/chancery-project/chancery/internal/policy/scoped"
 	"github.com/chancery-project/chancery/internal/server/pods"
 	"github.com/chancery-project/chancery/policy"
-	"github.com/chancery-project/chancery/policy/attach"
 )
 
 // recheckInterval is how often the caller of a watch is authenticated again.
@@ -33,7 +33,7 @@ const recheckInterval = 2 * time.Second
 type Service struct {
 	pb.UnimplementedInboundServerPoliciesServer
 
-	Attacher *attach.Attacher
+	Policies *scoped.Views
 	Pods     *pods.Index
 	Cluster  string // of the proxies
 	Settings linkerd.Settings
@@ -120,7 +120,7 @@ func (s *Service) watch(ctx context.Context, spec *pb.PortSpec, send func(*pb.Se
 	w.Await(ctx)
 	var sent *policy.Set
 	port := uint16(spec.GetPort())
-	err = w.Sets(ctx, s.Attacher, func(pod *policy.Workload) (policy.Workload, error) {
+	err = w.Sets(ctx, s.Policies, func(pod *policy.Workload) (policy.Workload, error) {
 		if pod == nil {
 			return policy.Workload{}, status.Errorf(codes.NotFound,
 				"unknown server: there is no pod %s/%.253s with service account %s", namespace, key.Name, account)

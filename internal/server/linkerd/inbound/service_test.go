@@ -14,6 +14,7 @@ import (
 
 	"github.com/chancery-project/chancery/internal/policy/frontend"
 	"github.com/chancery-project/chancery/internal/policy/linkerd"
+	"github.com/chancery-project/chancery/internal/policy/scoped"
 	"github.com/chancery-project/chancery/internal/server/pods"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/attach"
@@ -87,7 +88,7 @@ func pod(name, account, app string) *policy.Workload {
 func newService(t *testing.T) (s *Service, load func()) {
 	var parser frontend.Parser
 	s = &Service{
-		Attacher: attach.NewWith(parser.Resolver(), policy.Mesh{TrustDomains: []string{"cluster.local"}}, "files"),
+		Policies: scoped.Of(attach.NewWith(parser.Resolver(), policy.Mesh{TrustDomains: []string{"cluster.local"}}, "files")),
 		Pods:     pods.NewIndex("east", "west"), Cluster: "west", Settings: linkerd.Defaults(),
 		Caller: func(context.Context) (string, string, error) { return "default", "web", nil },
 	}
@@ -98,7 +99,7 @@ func newService(t *testing.T) (s *Service, load func()) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		s.Attacher.Replace("files", all)
+		s.Policies.All().Replace("files", all)
 	}
 }
 
@@ -161,8 +162,8 @@ func TestWatchFollowsPoliciesAndPod(t *testing.T) {
 		s.Pods.Put("west", pod("web-0", "web", "other"))
 		expect("srv all-unauthenticated")
 		s.Pods.Drop("west", pods.Key{Namespace: "default", Name: "web-0"})
-		if err := <-ended; status.Code(err) != codes.NotFound || s.Watches() != 0 || len(s.Attacher.Workloads()) != 0 {
-			t.Errorf("the watch ended with %v, leaving %d workloads", err, len(s.Attacher.Workloads()))
+		if err := <-ended; status.Code(err) != codes.NotFound || s.Watches() != 0 || len(s.Policies.All().Workloads()) != 0 {
+			t.Errorf("the watch ended with %v, leaving %d workloads", err, len(s.Policies.All().Workloads()))
 		}
 	})
 }

@@ -1,0 +1,32 @@
+package server
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/chancery-project/chancery/internal/server/admin"
+	"github.com/chancery-project/chancery/internal/server/naming"
+	"github.com/chancery-project/chancery/internal/server/policies"
+	"github.com/chancery-project/chancery/internal/text"
+)
+
+// clusterProblems returns the findings about where the objects of several clusters meet.
+func (s *Server) clusterProblems() (all []*admin.Problem) {
+	add := func(id, subject, verb string, cases []string) {
+		const most = 10
+		if len(cases) > most {
+			cases = append(cases[:most], fmt.Sprintf("and %d more", len(cases)-most))
+		}
+		if len(cases) > 0 {
+			all = append(all, &admin.Problem{
+				Id: id, Subject: subject, Text: verb + ": " + text.Shorten(strings.Join(cases, "; "), 3000),
+			})
+		}
+	}
+	conflicts, inherited := policies.Conflicts(s.policies)
+	kumaConflicts, kumaInherited := s.mesh.Conflicts()
+	add("policy.conflict", "policies of several clusters", "disagree", append(conflicts, kumaConflicts...))
+	add("policy.inherited", "policies of several clusters", "cross clusters", append(inherited, kumaInherited...))
+	add("naming.conflict", "secure naming", "differs between clusters", naming.Conflicts(s.naming))
+	return all
+}

@@ -1,0 +1,144 @@
+package naming
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/chancery-project/chancery/trust"
+)
+
+// This file keeps the identities of each cluster apart, so that none can add one to another cluster's service.
+
+// LookupIn is like trust.Naming.Lookup for the clients of a cluster. If that cluster gives the service identities, they
+// get only those and the rules'. Otherwise they get those of all clusters. The result is trust.NamingUnread while their
+// cluster has not synced, or while one that has not might have the only identities.
+func (e *Engine) LookupIn(cluster, service string) ([]trust.ID, trust.NamingStanding) {
+	if !e.several {
+		return e.config.Naming.Lookup(service)
+	}
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	ids, standing := e.config.Naming.Lookup(service)
+	c := e.clusters[cluster]
+	if standing == trust.NamingUnread || c != nil && !c.synced() || e.unread > 0 && len(ids) == 0 {
+		return nil, trust.NamingUnread
+	}
+	if own, declared := e.services[service].listIn(c); declared && standing == trust.NamingKnown {
+		return own, standing
+	}
+	return ids, standing
+}
+
+// listIn returns the identities that a cluster, the shared ones and the rules give a service, and whether any but the
+// rules do. s and c may be nil.
+func (s *serviceState) listIn(c *Cluster) (ids []trust.ID, declared bool) {
+	if s == nil || c == nil {
+		return nil, false
+	}
+	for _, p := range s.parts {
+		if p.cluster == nil || p.cluster == c || p.cluster.shared {
+			ids, declared = append(ids, p.list...), declared || p.cluster != nil && len(p.list) > 0
+		}
+	}
+	slices.SortFunc(ids, trust.CompareIDs)
+	ids = slices.Compact(ids)
+	return ids[:min(len(ids), maxListed)], declared
+}
+
+// Conflicts describes the services of which a cluster's clients reject an identity that another cluster gives them,
+// sorted.
+func (e *Engine) Conflicts() (all []string) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	for _, s := range e.services {
+		for _, p := range s.parts {
+			if p.cluster == nil || p.cluster.shared || len(s.parts) == 1 {
+				continue
+			}
+			own, _ := s.listIn(p.cluster)
+			rejected := func(t tally) bool {
+				_, found := slices.BinarySearchFunc(own, t.id, trust.CompareIDs)
+				return t.n > 0 && !found
+			}
+			if i := slices.IndexFunc(s.tallies, rejected); i >= 0 && len(p.list) > 0 {
+				all = append(all, fmt.Sprintf("the clients of %s in cluster %s reject %s", s.name, p.cluster.name,
+					s.tallies[i].id))
+			}
+		}
+	}
+	slices.Sort(all)
+	return all
+}
+
+// Proceed stops waiting for all of several clusters. Lists are then published once one cluster and the shared ones have
+// synced.
+func (e *Engine) Proceed() { e.change(func() { e.partial = e.several }) }
+
+func (c *Cluster) synced() bool { return len(c.read) >= len(Kinds) }
+
+// progress returns how many clusters have synced, and whether lists are published.
+func (e *Engine) progress() (synced int, publishes bool) {
+	if e.unread == 0 || !e.partial {
+		return len(e.clusters), e.unread == 0
+	}
+	for _, c := range e.clusters {
+		if c.synced() {
+			synced, publishes = synced+1, publishes || !c.shared
+		} else if c.shared {
+			return 0, false
+		}
+	}
+	return synced, publishes
+}
+
+// countIn adjusts the number of sources of one of a target's identities.
+func (s *source) countIn(t *serviceState, id trust.ID, by int32) {
+	if t.count(id, by); !t.engine.several {
+		return
+	}
+	var c *Cluster
+	if s.space != nil {
+		c = s.space.cluster
+	}
+	p := t.part(c)
+	if p == nil {
+		p = &serviceState{engine: t.engine, name: t.name, whole: t, cluster: c}
+		t.parts = append(t.parts, p)
+	}
+	p.count(id, by)
+}
+
+// part returns a cluster's part of a service, or nil.
+func (s *serviceState) part(c *Cluster) *serviceState {
+	for _, p := range s.parts {
+		if p.cluster == c {
+			return p
+		}
+	}
+	return nil
+}
+
+// countedIn returns the number of identities that count towards a cluster's limit for the service.
+func (s *serviceState) countedIn(c *Cluster) int {
+	if !s.engine.several {
+		return s.counted
+	} else if p := s.part(c); p != nil {
+		return p.counted
+	}
+	return 0
+}
+
+// settleParts rebuilds the lists of the parts that were touched, and reports whether any has changed.
+func (s *serviceState) settleParts(now time.Time) (changed bool) {
+	s.parts = slices.DeleteFunc(s.parts, func(p *serviceState) bool {
+		if p.dirty {
+			p.dirty = false
+			s.engine.updateGrace(p, now)
+			ids, _ := p.identities()
+			changed, p.list = changed || !slices.Equal(ids, p.list), ids
+		}
+		return p.empty()
+	})
+	return changed
+}

@@ -56,6 +56,8 @@ type Config struct {
 	// Parented is set if a parent CA signs the issuers under external roots (package parent/renewal). Open then needs
 	// no issuer.
 	Parented bool
+	// Idle promises that the caller signs no SVID before it calls Keeper.Serve; see replica.Config.
+	Idle bool
 }
 
 // Plugged names the directory of a plugged-in issuer.
@@ -207,7 +209,7 @@ func load(ctx context.Context, c Config) (*Keeper, error) {
 	var err error
 	a.Hold, err = replica.Open(ctx, replica.Config{
 		Name: c.name(), Domain: c.Domain, Store: c.Store, Sealer: c.Sealer, Logger: c.Logger, Log: c.Log, Mark: c.Mark,
-		Issuance: c.IssuanceLog, MaxTTL: MaxTTL(c.Profiles),
+		Issuance: c.IssuanceLog, MaxTTL: MaxTTL(c.Profiles), Idle: c.Idle,
 	})
 	if err != nil {
 		return nil, err

@@ -28,6 +28,7 @@ import (
 // returned again unless fresh is set, which discards its key. No server may have the store open; a running server uses
 // Keeper.Request.
 func Request(ctx context.Context, c Config, actor string, fresh bool) ([]byte, error) {
+	c.Idle = true
 	a, err := load(ctx, c)
 	if err != nil {
 		return nil, err
@@ -159,6 +160,7 @@ func sameRequest(a, b *document.RequestedIssuer) bool {
 // Import activates the chain that a parent signed for the pending request, issuing certificate first. A chain that
 // fails a check changes nothing. No server may have the store open; a running server uses Keeper.Import.
 func Import(ctx context.Context, c Config, actor string, chain []*x509.Certificate) error {
+	c.Idle = true
 	a, err := load(ctx, c)
 	if err != nil {
 		return err

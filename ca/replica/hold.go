@@ -62,6 +62,9 @@ type Config struct {
 	Mark     string            // high-water mark file; empty for none
 	Issuance document.LogState // its issuance log; zero without one
 	MaxTTL   time.Duration     // the longest lifetime that it signs; see document.Document.SetMaxTTL
+	// Idle promises that the process signs no SVID before it calls Hold.Serve. A command or a failed start then does
+	// not count as the replica's first process; see Hold.First.
+	Idle bool
 }
 
 // Hold is a replica's copy of the document, with write access to it.
@@ -94,6 +97,7 @@ type Hold struct {
 	data   []byte // stored form of the document
 	marked uint64 // version that the mark has
 	first  bool   // see First; not changed after Open
+	unused bool   // no process of this replica has served yet, so the mark stays at version 0
 	take   func(context.Context, *document.Document)
 	wrote  func(ctx context.Context, before, after *document.Document)
 
@@ -134,7 +138,7 @@ func Open(ctx context.Context, c Config) (*Hold, error) {
 	if err := h.checkMark(doc, data); err != nil {
 		return nil, err
 	}
-	h.data = data
+	h.data, h.unused = data, c.Idle && h.first
 	h.size.Store(int64(len(data)))
 	h.snapshot.Store(doc)
 	h.fresh.Store(&freshness{confirmed: time.Now()})
@@ -154,8 +158,8 @@ func (h *Hold) OnTake(f func(context.Context, *document.Document)) { h.take = f 
 // OnWrite sets a function that is called after each change by this replica. Call it before Run.
 func (h *Hold) OnWrite(f func(ctx context.Context, before, after *document.Document)) { h.wrote = f }
 
-// First reports whether the high-water mark shows that this is the replica's first process, so that it has signed
-// nothing before. It is false without a mark.
+// First reports whether the high-water mark shows that no earlier process of this replica has served, so that it has
+// signed nothing before. It is false without a mark.
 func (h *Hold) First() bool { return h.first }
 
 // Replica returns this replica's name.

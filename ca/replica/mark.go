@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -18,7 +19,7 @@ import (
 
 // High-water marks detect a rollback of the store. Each replica keeps one in a file, and agents carry an opaque one
 // from server to server. The file is written before the document lists the replica, so a missing file is always an
-// error.
+// error. It has version 0 until the replica first serves.
 
 // Mark is the highest document version seen.
 type Mark struct {
@@ -180,12 +181,26 @@ func (h *Hold) putMark() error {
 	if h.config.Mark == "" || h.marked == d.Version {
 		return nil
 	}
+	if h.unused {
+		return WriteMark(h.config.Mark, h.config.Domain, h.config.Sealer, Mark{})
+	}
 	if err := WriteMark(h.config.Mark, h.config.Domain, h.config.Sealer,
 		Mark{d.Version, document.Hash(h.data)}); err != nil {
 		return err
 	}
 	h.marked = d.Version
 	return nil
+}
+
+// Serve records in the mark that this replica may sign SVIDs from now on. A process with Config.Idle must not sign any
+// before Serve has succeeded.
+func (h *Hold) Serve(ctx context.Context) error {
+	if err := h.acquire(ctx); err != nil {
+		return err
+	}
+	defer h.release()
+	h.unused = false
+	return h.putMark()
 }
 
 // told holds the newest document versions that agents have reported.

@@ -142,7 +142,7 @@ func (s *core) openState(ctx context.Context) (err error) {
 		Replica: c.stateStore.Replica(), Mark: c.stateStore.Mark(), Plugged: c.Issuer.plugged(), Keys: s.keys.store(),
 		KeyType: c.keys.Type(), SVIDKeyType: c.keys.svids,
 		RootTTL: c.lifetimes.Root, IssuerTTL: c.lifetimes.Issuer, IssuanceLog: listed, Profiles: c.Profiles(),
-		Parented: c.parent != nil,
+		Parented: c.parent != nil, Idle: true,
 	})
 	if failed := s.keys.err(); failed != nil && (err != nil || s.authority.InUse() == nil) {
 		return c.configError(failed)

@@ -272,6 +272,9 @@ func (s *Server) Run(stopCtx context.Context, started func()) error {
 	// Background work reports through the log, not to the terminal of the command that started the server.
 	rest, answered := context.WithCancel(notice.With(context.WithoutCancel(stopCtx), "", nil))
 	defer answered()
+	if err := s.authority.Serve(rest); err != nil {
+		return err
+	}
 	g, ctx := errgroup.WithContext(rest)
 	serving, stop := context.WithCancel(ctx) // until told to stop, or until something else fails
 	defer stop()

@@ -186,7 +186,7 @@ func TestD7PluggedFilesGoInSteps(t *testing.T) {
 	step(document.PhaseDistribute, "replicas consumers") // every replica needs the issuer and its CRL
 	acknowledge()
 	step(document.PhaseActivate, GateReplicas)
-	if err := Rollback(d.Clone(), td, "admin", now); err == nil || !strings.Contains(err.Error(), "plugged-in files") {
+	if err := Rollback(d.Clone(), td, "admin", now); err == nil || !strings.Contains(err.Error(), "restore its files") {
 		t.Error(err)
 	}
 	acknowledge()

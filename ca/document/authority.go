@@ -119,8 +119,9 @@ func (a *Authority) OpenKey(
 ) (crypto.Signer, error) {
 	switch {
 	case a.KeyRef != "" && store == nil:
-		return nil, fmt.Errorf("the key of %s %s is in a key store, as %s; set `keys` in the config to that store, "+
-			"or `previous.keys` to leave it", a.Kind, a.ID, a.KeyRef)
+		return nil, fmt.Errorf("the key of %s %s is in a key store, as %s; set `keys` in the config to that store. "+
+			"To leave the store, put the former value of `keys` under `previous.keys`, restart, and run `chancery "+
+			"rotate start --root`", a.Kind, a.ID, a.KeyRef)
 	case a.KeyRef != "":
 		return store.Open(ctx, a.KeyRef)
 	case len(a.Key) == 0:

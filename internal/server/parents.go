@@ -170,11 +170,15 @@ func (p *ParentSettings) open(e ParentEnv) (renewal.Parent, error) {
 		anchor, err := client.OpenAnchor(client.AnchorConfig{
 			Domain: e.Domain, Logger: e.Logger, RootsFile: c.Chancery.ServerRoots,
 		})
-		return client.NewParent(client.Config{
+		cfg := client.Config{
 			Servers: []string{c.Chancery.Server}, Domain: e.Domain, Roots: client.RootsFile(c.Chancery.ServerRoots),
 			Token: client.TokenFile(c.Chancery.TokenFile), Cluster: c.Chancery.Cluster, TTL: p.lifetime,
 			Anchor: anchor,
-		}), err
+		}
+		if p.connect != nil {
+			p.connect(&cfg)
+		}
+		return client.NewParent(cfg), err
 	case "certManager":
 		api, err := kube.Config(c.CertManager.Kubeconfig)
 		if err != nil {

@@ -10,6 +10,7 @@ import (
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/parent/renewal"
 	"github.com/chancery-project/chancery/csr"
+	"github.com/chancery-project/chancery/csr/client"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/text/human"
 	"github.com/chancery-project/chancery/trust"
@@ -174,8 +175,9 @@ func (c *ParentConfig) Secrets() map[string]string {
 type ParentSettings struct {
 	config   ParentConfig
 	kind     string
-	lifetime time.Duration  // 0 if the parent decides
-	opened   renewal.Parent // set by tests, in place of the configured client
+	lifetime time.Duration        // 0 if the parent decides
+	opened   renewal.Parent       // set by tests, in place of the configured client
+	connect  func(*client.Config) // set by tests, to reach a Chancery parent in memory
 }
 
 // Kind returns which kind of parent it is, as the config spells it.

@@ -111,7 +111,8 @@ func (k *keyStores) Open(ctx context.Context, ref string) (crypto.Signer, error)
 		return nil, errors.Join(err, fmt.Errorf("previous.keys: %w", failed))
 	}
 	if _, opened := k.inCurrent.Load(ref); !opened && k.err() == nil {
-		err = fmt.Errorf("%w; if `keys` was changed, set `previous.keys` to the store that has this key", err)
+		err = fmt.Errorf("%w. If `keys` was changed, the key is still in the former store: put the former value of "+
+			"`keys` under `previous.keys`, restart, and run `chancery rotate start --root` to leave that store", err)
 	}
 	return nil, err
 }

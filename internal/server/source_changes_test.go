@@ -335,3 +335,46 @@ func TestReplaceConfigErrors(t *testing.T) {
 		}
 	}
 }
+
+// A replica whose `keys` was changed or removed cannot sign. Its error has the steps, and they work afterwards.
+func TestChangedKeyStoreNamesTheStepsAndLosesNothing(t *testing.T) {
+	t.Parallel()
+	for _, kind := range []string{"key-store", "sealed"} {
+		t.Run(kind, func(t *testing.T) {
+			sourceTest(t, kind == "key-store", func(t *testing.T) {
+				old := newSource(t, "key-store", "old")
+				m := startSourceMesh(t, old, "")
+				defer m.watchPeers()()
+				m.stops[1]()
+				m.current = newSource(t, kind, "new")
+				before := m.servers[0].authority.Document().KeyRefs()
+				_, err := Open(t.Context(), m.settings(1), discard)
+				for _, part := range []string{"former value of `keys` under `previous.keys`", "`chancery rotate start --root`"} {
+					if err == nil || !strings.Contains(err.Error(), part) {
+						t.Fatalf("got %v; want %q", err, part)
+					}
+				}
+				keysLeft := func() (n int) {
+					for ref := range before {
+						if _, err := old.store.Open(t.Context(), ref); err == nil {
+							n++
+						}
+					}
+					return n
+				}
+				if n := keysLeft(); n != 2 {
+					t.Fatalf("the former store has %d keys; want those of the root and the issuer", n)
+				}
+				m.previous = old
+				m.roll()
+				m.check(m.rotateTo(""))
+				m.within(3*sourceTTL, m.inPhase(""), m.reports("source.unused previous.keys"))
+				if n := keysLeft(); n != 0 {
+					t.Errorf("the former store still has %d keys", n)
+				}
+				m.previous = nil
+				m.restart()
+			})
+		})
+	}
+}

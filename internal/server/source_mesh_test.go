@@ -32,10 +32,11 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// sourceKinds are the sources of a root. The two remote parents stand for the protocols, whose own tests move each of
-// them to a new root: Vault, cert-manager and Chancery send their root, and cfssl does not.
+// sourceKinds are the sources of a root. The kinds parent and parent-without-root stand for protocols, whose own tests
+// move each of them to a new root: Vault and cert-manager send their root, and cfssl does not.
 var sourceKinds = []string{
-	"sealed", "key-store", "files", "root-in-files", "parent-files", "parent", "parent-without-root", "offline",
+	"sealed", "key-store", "files", "root-in-files", "parent-files", "parent", "parent-without-root", "parent-chancery",
+	"offline",
 }
 
 // source is one root, with what a server needs to get issuers under it.
@@ -44,6 +45,7 @@ type source struct {
 	root, signer *pkitest.CA   // nil if the server generates the root
 	between      []*pkitest.CA // the certificates above a plugged-in signer
 	store        *faultyKMS
+	above        *sourceMesh   // the servers of a Chancery parent
 	lifetime     time.Duration // of the issuers that it signs
 }
 
@@ -51,6 +53,8 @@ func newSource(t *testing.T, kind, name string) *source {
 	s := &source{kind: kind, name: name, lifetime: 7 * day}
 	switch kind {
 	case "sealed":
+	case "parent-chancery":
+		return newChanceryParent(t, name, "cluster.local", 1)
 	case "key-store":
 		s.store = &faultyKMS{keys: keys.NewMemory()}
 	case "root-in-files", "offline", "parent-without-root":
@@ -86,6 +90,9 @@ func (s *source) config() string {
 		return "{cacerts: ca}"
 	case s.kind == "parent-files":
 		return fmt.Sprintf("{lifetime: %s, files: {cacerts: ../%s}}", s.lifetime, s.name)
+	case s.above != nil:
+		return fmt.Sprintf("{lifetime: %s, chancery: {server: 'chancery.test.:8443', serverRoots: %q, "+
+			"cluster: Kubernetes, tokenFile: %s}}", s.lifetime, s.serverRoots(), s.name)
 	case s.parented():
 		return fmt.Sprintf("{lifetime: %s, vault: {address: 'https://%s.test', tokenFile: t}}", s.lifetime, s.name)
 	}
@@ -114,6 +121,7 @@ func (s *source) Sign(_ context.Context, der []byte) ([]*x509.Certificate, error
 type phaseStore struct {
 	*faultyStore
 	sealer *keys.Sealer
+	on     atomic.Bool // see holdPhases
 	held   atomic.Bool
 }
 
@@ -127,7 +135,7 @@ func (s *phaseStore) phase(data []byte, version uint64) document.Phase {
 }
 
 func (s *phaseStore) Replace(ctx context.Context, old, next uint64, data []byte) error {
-	if s.sealer == nil {
+	if !s.on.Load() {
 		return s.faultyStore.Replace(ctx, old, next, data)
 	}
 	stored, version, err := s.Load(ctx)
@@ -151,6 +159,7 @@ type sourceMesh struct {
 	phases   phaseStore
 	current  *source
 	previous *source // nil unless the config has both
+	domain   string  // the trust domain in the config
 	extra    string  // more config
 	stops    []func()
 	agents   []*agent.Keeper
@@ -158,9 +167,22 @@ type sourceMesh struct {
 
 const sourceTTL = 4 * time.Minute
 
-// startSourceMesh starts a CA from a source, and checks from then on that the agents accept each other.
+// startSourceMesh starts a CA from a source, and waits until its agents accept each other.
 func startSourceMesh(t *testing.T, from *source, extra string) *sourceMesh {
-	m := &sourceMesh{outageMesh: &outageMesh{t: t, dir: t.TempDir(), began: time.Now()}, current: from, extra: extra}
+	m := newSourceMesh(t, from, "cluster.local", extra)
+	if from.kind == "offline" {
+		m.importOffline()
+	}
+	m.startReplicas()
+	m.startAgents()
+	return m
+}
+
+// newSourceMesh runs `authority init`. Nothing runs yet.
+func newSourceMesh(t *testing.T, from *source, domain, extra string) *sourceMesh {
+	m := &sourceMesh{
+		outageMesh: &outageMesh{t: t, dir: t.TempDir(), began: time.Now()}, current: from, domain: domain, extra: extra,
+	}
 	if shm, err := os.MkdirTemp("/dev/shm", "chancery-sources-"); err == nil {
 		t.Cleanup(func() { os.RemoveAll(shm) })
 		m.dir = shm
@@ -181,47 +203,69 @@ func startSourceMesh(t *testing.T, from *source, extra string) *sourceMesh {
 		roots = append(roots, from.root.Cert)
 	}
 	m.check(InitWithRoots(t.Context(), m.settings(0), roots, io.Discard))
-	if from.kind == "offline" { // a parent stands in for the admin who imports the first issuer
-		from.kind = "parent-without-root"
-		defer func() {
-			from.kind = "offline"
-			m.roll()
-		}()
-	}
-	m.dns.addresses.Store(&[]netip.Addr{clockAddress(0), clockAddress(1)})
+	m.phases.sealer = must(keys.LoadSealer(filepath.Join(m.dir, "state.key")))
+	return m
+}
+
+func (m *sourceMesh) startReplicas() {
+	m.dns.addresses.Store(new([]netip.Addr{clockAddress(0), clockAddress(1)}[:len(m.servers)]))
 	for i := range m.servers {
 		m.startReplica(i)
 		m.within(time.Minute, m.servers[i].ready) // so the first one leads
 	}
+}
+
+func (m *sourceMesh) startAgents() {
 	for i := range 2 {
 		logger := m.logger(fmt.Sprint("agent-", i))
 		table := must(consumers.Open(consumers.Config{File: filepath.Join(m.dir, fmt.Sprint("table", i)), Logger: logger}))
-		t.Cleanup(func() { table.Close() })
+		m.t.Cleanup(func() { table.Close() })
 		m.agents = append(m.agents, agent.NewKeeper(agent.KeeperConfig{
 			Client: m.clientConfig(), Logger: logger, Table: table,
 		}))
 		m.background(m.agents[i].Run)
 	}
 	m.within(time.Minute, m.peersAccept)
-	return m
 }
 
-// watchPeers fails the test if the agents reject each other at any time until the returned function is called.
-func (m *sourceMesh) watchPeers() (stop func()) {
+// importOffline runs `authority csr` and `authority import` while no server runs.
+func (m *sourceMesh) importOffline() {
+	ctx, target := m.t.Context(), Target{Settings: m.settings(0)}
+	_, err := ImportIssuer(ctx, target, must(m.current.Sign(ctx, must(RequestIssuer(ctx, target, false)))))
+	m.check(err)
+}
+
+// watchPeers fails the test if its agents and the others reject each other at any time until the returned function is
+// called.
+func (m *sourceMesh) watchPeers(others ...*agent.Keeper) (stop func()) {
+	agents := slices.Concat(m.agents, others)
 	return m.background(func(ctx context.Context) error {
-		for ; ctx.Err() == nil; time.Sleep(time.Second) {
-			if err := m.peersAccept(); err != nil {
-				return fmt.Errorf("after %s: %w", time.Since(m.began), err)
+		var checked []*trust.Identity
+		for n := 0; ctx.Err() == nil; n++ {
+			var now []*trust.Identity
+			for _, a := range agents {
+				id, _ := a.Current()
+				now = append(now, id)
 			}
+			expired := func(id *trust.Identity) bool { return time.Now().After(id.NotAfter()) }
+			if n%15 == 0 || !slices.Equal(now, checked) || slices.ContainsFunc(now, expired) { // signatures are slow
+				if err := acceptEachOther(agents); err != nil {
+					return fmt.Errorf("after %s: %w", time.Since(m.began), err)
+				}
+			}
+			checked = now
+			time.Sleep(time.Second)
 		}
 		return nil
 	})
 }
 
-// peersAccept returns an error unless each agent's roots and CRLs accept each agent's SVID.
-func (m *sourceMesh) peersAccept() error {
-	for _, a := range m.agents {
-		for _, b := range m.agents {
+func (m *sourceMesh) peersAccept() error { return acceptEachOther(m.agents) }
+
+// acceptEachOther returns an error unless each agent's roots and CRLs accept each agent's SVID.
+func acceptEachOther(agents []*agent.Keeper) error {
+	for _, a := range agents {
+		for _, b := range agents {
 			client, _ := a.Current()
 			server, _ := b.Current()
 			if client == nil || server == nil {
@@ -272,7 +316,8 @@ func (m *sourceMesh) settings(i int) *Settings {
 	m.check(os.WriteFile(filepath.Join(dir, "jwks.json"), jwttest.KeySet(m.t, "p256"), 0o600))
 	state := fmt.Sprintf("{postgres: {url: %q}, sealingKey: ../state.key, replica: ca-%d}",
 		"postgres:///unused?host="+m.dir, i)
-	text := strings.Replace(minimal, "{sqlite: state/state.db}", state, 1) + m.extra +
+	text := strings.NewReplacer("{sqlite: state/state.db}", state, "cluster.local", m.domain).Replace(minimal) +
+		m.extra +
 		fmt.Sprintf("profile: {defaultTTL: %s}\n", sourceTTL)
 	if key := m.current.key(); key != "" {
 		text += key + ": " + m.current.config() + "\n"
@@ -296,6 +341,10 @@ func (m *sourceMesh) settings(i int) *Settings {
 		for _, p := range []*ParentSettings{s.parent, s.previousParent} {
 			if x != nil && p != nil && p.config.Vault != nil && p.config.Vault.Address == "https://"+x.name+".test" {
 				p.opened = x
+			}
+			if x != nil && x.above != nil && p != nil && p.config.Chancery != nil &&
+				p.config.Chancery.ServerRoots == x.serverRoots() {
+				p.connect = x.connect
 			}
 		}
 	}
@@ -335,12 +384,7 @@ func (m *sourceMesh) restart() {
 }
 
 // holdPhases makes each phase wait for release.
-func (m *sourceMesh) holdPhases() {
-	m.stops[0]()
-	m.stops[1]()
-	m.phases.sealer = m.servers[0].sealer
-	m.restart()
-}
+func (m *sourceMesh) holdPhases() { m.phases.on.Store(true) }
 
 func (m *sourceMesh) release() { m.phases.held.Store(false) }
 

@@ -17,10 +17,10 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// quickPairs use every source and reason at least once.
+// quickPairs use every reason, and most sources.
 var quickPairs = []string{
 	"root-in-files/sealed/migration", "key-store/parent/planned", "parent-without-root/files/compromise",
-	"offline/parent-files/planned",
+	"offline/parent-chancery/rollback",
 }
 
 // TestEverySourceToEverySource replaces each kind of root with each kind: as planned, after a compromise, in a
@@ -36,9 +36,14 @@ func TestEverySourceToEverySource(t *testing.T) {
 					if !slices.Contains(quickPairs, name) {
 						onlyInFullSuite(t)
 					}
+					t.Parallel()
 					inBubble(t, func(t *testing.T) {
-						p := &sourcePair{from: newSource(t, from, "old"), to: newSource(t, to, "new"), reason: reason}
-						p.byConfig = (i+j+k)%2 == 1
+						p := &sourcePair{from: newSource(t, from, "old"), reason: reason, byConfig: (i+j+k)%2 == 1}
+						if to == "parent-chancery" && reason == "migration" { // it signs only for its own trust domain
+							p.to = newChanceryParent(t, "new", "mesh.example", 1)
+						} else {
+							p.to = newSource(t, to, "new")
+						}
 						p.run(t)
 					})
 				})
@@ -115,7 +120,8 @@ func (p *sourcePair) start() {
 	}
 	with := staged.Generate
 	switch {
-	case p.to.kind == "offline" || p.to.kind == "parent-without-root" || sameDirectory && p.reason == "migration":
+	case p.to.kind == "offline" || p.to.kind == "parent-without-root" ||
+		(sameDirectory || p.to.above != nil) && p.reason == "migration":
 		with = filepath.Join(p.dir, "new-root.pem")
 		p.check(os.WriteFile(with, []byte(pkitest.PEM(p.to.root)), 0o600))
 	case p.to.root != nil:

@@ -15,6 +15,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/authority"
+	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/durable"
 	"github.com/chancery-project/chancery/ca/files"
 	"github.com/chancery-project/chancery/ca/keys"
@@ -101,6 +102,12 @@ func InitWithRoots(ctx context.Context, s *Settings, roots []*x509.Certificate, 
 	if err := s.WriteRoots(doc); err != nil {
 		return err
 	}
+	s.printCreated(out, doc, roots)
+	return nil
+}
+
+// printCreated says what InitWithRoots created, and where the first issuer comes from.
+func (s *Settings) printCreated(out io.Writer, doc *document.Document, roots []*x509.Certificate) {
 	fmt.Fprintf(out, "Created the authorities of trust domain %s in %s.\n", s.domain, s.stateStore)
 	s.printWarnings(out, doc, roots)
 	s.printSVIDType(out, doc)
@@ -111,7 +118,7 @@ func InitWithRoots(ctx context.Context, s *Settings, roots []*x509.Certificate, 
 	}
 	fmt.Fprintf(out, "Store %s separately from backups of the state: together they give full control of the CA.\n",
 		s.State.SealingKey)
-	if parent != nil {
+	if s.Issuer == nil && s.parent != nil {
 		fmt.Fprintf(out, "There is no issuer yet: the server requests one from its parent (%s) when it starts.\n",
 			s.parent.Kind())
 	} else if len(roots) > 0 {
@@ -119,7 +126,6 @@ func InitWithRoots(ctx context.Context, s *Settings, roots []*x509.Certificate, 
 			"There is no issuer yet: `chancery authority csr -c %s` creates a request for the root CA to sign.\n",
 			s.file)
 	}
-	return nil
 }
 
 // existsError reports that the authorities exist. It matches store.ErrConflict, whose own text would blame a concurrent

@@ -283,6 +283,12 @@ func (m *Manager) planNotes(doc *document.Document, q Asked, now time.Time) (not
 				"expires or its root is removed: %s", named)
 		}
 	}
+	return append(notes, m.silentReplicaNotes(doc, now)...)
+}
+
+// silentReplicaNotes names the replicas that would hold every gate.
+func (m *Manager) silentReplicaNotes(doc *document.Document, now time.Time) (notes []string) {
+	add := func(format string, args ...any) { notes = append(notes, fmt.Sprintf(format, args...)) }
 	lastSeen := map[string]time.Time{}
 	for _, n := range m.config.Notes() {
 		lastSeen[n.Replica] = n.Seen

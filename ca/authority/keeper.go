@@ -64,6 +64,8 @@ type Config struct {
 type Plugged struct {
 	Dir    string
 	Layout files.Layout
+	// Previous, if set, names the files that these replace. They only supply their issuer's key after a restart.
+	Previous *Plugged
 }
 
 // name returns this replica's name.

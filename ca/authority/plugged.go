@@ -33,6 +33,9 @@ func (a *Keeper) openPlugged() error {
 	if c == nil {
 		return nil
 	}
+	if err := a.openPrevious(); err != nil {
+		a.config.Logger.Warn("cannot use the previous issuer files", "reason", err.Error())
+	}
 	set, err := files.Read(c.Dir, c.Layout)
 	if err == nil {
 		err = a.acceptFiles(set)
@@ -43,6 +46,31 @@ func (a *Keeper) openPlugged() error {
 		return nil
 	}
 	return err
+}
+
+// openPrevious caches the issuer in the previous files if the document lists it. The server is then in the same state
+// as one whose files changed while it ran. The previous files ask for nothing, so their roots are ignored.
+func (a *Keeper) openPrevious() error {
+	c, doc := a.config, a.Document()
+	if c.Plugged.Previous == nil {
+		return nil
+	}
+	set, err := files.Read(c.Plugged.Previous.Dir, c.Plugged.Previous.Layout)
+	if err != nil {
+		return err
+	}
+	x := a.stateOf(doc).Get(KindIssuer, CertificateID(set.Chain[0]))
+	if x == nil {
+		return nil
+	}
+	issuer, err := InitConfig{Domain: x.DomainOf(doc.Present(c.Domain)), Log: c.Log}.
+		IssuerOf(withPathInUse(set, doc, c.Domain), 1, a.LogID())
+	if err != nil {
+		return err
+	}
+	a.seen.Store(new(SwapHistory{}.After(nil, set, time.Now())))
+	a.held.Keep(KeyedIssuer{Issuer: issuer, Key: set.Key}) // Issuers.Open gives it the document's roots
+	return nil
 }
 
 // TakeFiles accepts changed plugged-in files, or returns why they are rejected. Run calls it when the directory

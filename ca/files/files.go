@@ -38,6 +38,21 @@ var (
 	TLS = Layout{"tls.crt", "tls.key", "", "ca.crt"}
 )
 
+// in returns the layout to read a directory with. Like istiod, it takes a TLS Secret in place of cacerts.
+func (l Layout) in(dir string) Layout {
+	exists := func(name string) bool {
+		_, err := os.Lstat(filepath.Join(dir, name))
+		return !errors.Is(err, fs.ErrNotExist)
+	}
+	if l == CACerts && exists(TLS.cert) && !slices.ContainsFunc([]string{l.cert, l.key, l.chain, l.roots}, exists) {
+		return TLS
+	}
+	return l
+}
+
+// KeyFile returns the path of the private key that Read would read.
+func (l Layout) KeyFile(dir string) string { return filepath.Join(dir, l.in(dir).key) }
+
 // pollEvery is how often the directory is read.
 const pollEvery = 5 * time.Second
 
@@ -75,11 +90,12 @@ func (s *Set) Under(root string) *Set {
 func (s *Set) Served() []*x509.Certificate { return slices.Concat(s.Chain, s.Cross) }
 
 // Read reads a directory. The chain file may be missing or empty, and so may the root file if another file has the
-// root. Certificates may be in any order. Errors name the file.
+// root. Certificates may be in any order. A directory without any file of CACerts is read as TLS. Errors name the file.
 func Read(dir string, l Layout) (*Set, error) {
 	if _, err := os.Stat(dir); err != nil {
 		return nil, fmt.Errorf("opening issuer directory: %w", err)
 	}
+	l = l.in(dir)
 	s, sum := new(Set), sha256.New()
 	certs := map[string][]*x509.Certificate{}
 	var missing error // of the root file

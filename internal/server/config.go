@@ -139,7 +139,8 @@ type Config struct {
 
 // IssuerConfig names the directory of a plugged-in issuer. Exactly one field is set.
 type IssuerConfig struct {
-	// CACerts is a directory in Istio's layout: ca-cert.pem, ca-key.pem, cert-chain.pem and root-cert.pem.
+	// CACerts is a directory in Istio's layout: ca-cert.pem, ca-key.pem, cert-chain.pem and root-cert.pem. If it has
+	// none of these, it is read like `tls`.
 	CACerts string `json:"cacerts,omitempty"`
 	// TLS is a directory in the layout of a kubernetes.io/tls Secret: tls.crt, tls.key and ca.crt.
 	TLS string `json:"tls,omitempty"`
@@ -151,8 +152,10 @@ func (c *Config) setDefaults(file string) error {
 	process.SetDefault(&c.Metrics, "127.0.0.1:9443")
 	paths := append([]*string{&c.AddrFile, &c.AuditLog, &c.IssuanceLog}, c.State.Paths()...)
 	paths = append(paths, c.Keys.Paths()...)
-	if c.Issuer != nil {
-		paths = append(paths, &c.Issuer.CACerts, &c.Issuer.TLS)
+	for _, i := range []*IssuerConfig{c.Issuer, c.Previous.Issuer} {
+		if i != nil {
+			paths = append(paths, &i.CACerts, &i.TLS)
+		}
 	}
 	paths = append(append(paths, c.Parent.Paths()...), c.Previous.Parent.Paths()...)
 	paths = append(append(paths, c.Previous.Keys.Paths()...), c.Rotation.Replace.Paths()...)

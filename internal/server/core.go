@@ -139,7 +139,7 @@ func (s *core) openState(ctx context.Context) (err error) {
 	s.keys = c.openKeys(ctx, s.sealer, s.logger)
 	s.authority, err = authority.Open(ctx, authority.Config{
 		Domain: c.domain, Store: s.store, Sealer: s.sealer, Log: s.log, Logger: s.logger,
-		Replica: c.stateStore.Replica(), Mark: c.stateStore.Mark(), Plugged: c.Issuer.plugged(), Keys: s.keys.store(),
+		Replica: c.stateStore.Replica(), Mark: c.stateStore.Mark(), Plugged: c.plugged(), Keys: s.keys.store(),
 		KeyType: c.keys.Type(), SVIDKeyType: c.keys.svids,
 		RootTTL: c.lifetimes.Root, IssuerTTL: c.lifetimes.Issuer, IssuanceLog: listed, Profiles: c.Profiles(),
 		Parented: c.parent != nil, Idle: true,

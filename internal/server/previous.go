@@ -14,6 +14,9 @@ import (
 
 // PreviousConfig holds the sources that the server is moving away from.
 type PreviousConfig struct {
+	// Issuer holds the former plugged-in files, if `issuer` now names another directory. Their key signs until the new
+	// issuer is active.
+	Issuer *IssuerConfig `json:"issuer,omitempty"`
 	// Parent is the former parent CA. It renews the issuer under any root that `parent` does not sign under.
 	Parent *ParentConfig `json:"parent,omitempty"`
 	// Keys is the former key store. Its keys are used and deleted as usual, and no key is created there.
@@ -22,6 +25,12 @@ type PreviousConfig struct {
 
 // parsePrevious validates the group `previous`.
 func (s *Settings) parsePrevious() (err error) {
+	if err := s.Previous.Issuer.check(); err != nil {
+		return fmt.Errorf("previous.%w", err)
+	}
+	if s.Issuer == nil { // nothing has replaced it
+		s.Issuer, s.Previous.Issuer = s.Previous.Issuer, nil
+	}
 	if s.previousParent, err = ParseParent(s.Previous.Parent); err != nil {
 		return fmt.Errorf("previous.%w", err)
 	}

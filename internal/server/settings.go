@@ -241,12 +241,17 @@ func (s *Settings) parseState() (err error) {
 }
 
 func (s *Settings) checkPresent() error {
-	switch {
-	case s.AuditLog == "":
+	if s.AuditLog == "" {
 		return errors.New("auditLog is missing; set a file, such as audit.jsonl")
-	case s.Issuer != nil && s.Issuer.CACerts != "" && s.Issuer.TLS != "":
+	}
+	return s.Issuer.check()
+}
+
+func (c *IssuerConfig) check() error {
+	switch {
+	case c != nil && c.CACerts != "" && c.TLS != "":
 		return errors.New("issuer: cacerts and tls are both set; set the one that matches the directory's layout")
-	case s.Issuer != nil && s.Issuer.CACerts == "" && s.Issuer.TLS == "":
+	case c != nil && c.CACerts == "" && c.TLS == "":
 		return errors.New("issuer: set cacerts or tls to a directory, or remove issuer")
 	}
 	return nil
@@ -317,6 +322,15 @@ func (c *IssuerConfig) plugged() *authority.Plugged {
 		return &authority.Plugged{Dir: c.CACerts, Layout: files.CACerts}
 	}
 	return &authority.Plugged{Dir: c.TLS, Layout: files.TLS}
+}
+
+// plugged returns the plugged-in files together with the previous ones, or nil.
+func (s *Settings) plugged() *authority.Plugged {
+	p := s.Issuer.plugged()
+	if p != nil {
+		p.Previous = s.Previous.Issuer.plugged()
+	}
+	return p
 }
 
 // Profiles returns the kinds of certificate that an issuer must be able to sign for this server.

@@ -69,6 +69,8 @@ func (s *Server) filesProblems() []*admin.Problem {
 			"or after a rollback restore the previous files", authority.FilesRootID(set), issuer.RootID()))
 	case authority.FilesRootID(set) != issuer.RootID() && step.Hint != "":
 		return missing("issuer", fmt.Sprintf("lacks the active issuer %s; restore its files: %s", issuer.ID, step.Hint))
+	case s.settings.Previous.Issuer != nil && issuer.ID == pki.ID(set.Chain[0]):
+		return unused("previous.issuer", "`issuer` has the active issuer. Remove it")
 	}
 	return nil
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/checkup"
+	"github.com/chancery-project/chancery/ca/files"
 	"github.com/chancery-project/chancery/ca/issuelog"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/keys/pkcs11"
@@ -74,9 +75,9 @@ func (e *exam) serverFiles() []file {
 			file{what: "PIN", path: pin, maxMode: 0o600, secret: true, required: true, own: true})
 	}
 	if c.Issuer != nil { // not marked secret: the server accepts a mounted Secret's default mode
-		key := filepath.Join(c.Issuer.CACerts, "ca-key.pem")
+		key := files.CACerts.KeyFile(c.Issuer.CACerts)
 		if c.Issuer.TLS != "" {
-			key = filepath.Join(c.Issuer.TLS, "tls.key")
+			key = files.TLS.KeyFile(c.Issuer.TLS)
 		}
 		all = append(all, file{what: "issuer's key", path: key, maxMode: 0o640, required: true})
 	}

@@ -14,6 +14,7 @@ func TestCluster(t *testing.T) {
 	images := buildImages(t)
 	scenarios := map[string]func(*node){"traffic": testTraffic, "lifecycle": testLifecycle, "injection": testInjection}
 	if process.Full() {
+		scenarios["sources"] = testSources
 		for _, commit := range []string{"01e23d2c", "a5c620ea"} {
 			scenarios["upgrade-"+commit] = func(n *node) { testUpgrade(n, commit) }
 		}

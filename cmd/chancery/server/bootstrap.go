@@ -1,13 +1,16 @@
 package server
 
 import (
+	"crypto/x509"
 	"fmt"
+	"os"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/internal/server"
 	"github.com/chancery-project/chancery/internal/server/bootstrap"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -31,7 +34,12 @@ func BootstrapCommand() *cobra.Command {
 	prepare := &cobra.Command{
 		Use: "prepare", Short: "Verify or restore the CA, or create the sealing key and an empty state",
 		Args: cli.NoArgs, PreRunE: parse,
-		RunE: func(cmd *cobra.Command, _ []string) error {
+		RunE: func(cmd *cobra.Command, _ []string) (err error) {
+			if sources := os.Getenv("CHANCERY_SOURCES"); sources != "" { // set by the chart
+				if c.Sources, err = server.ParseSources([]byte(sources)); err != nil {
+					return fmt.Errorf("server.config: %w", err)
+				}
+			}
 			return bootstrap.Prepare(cmd.Context(), c, cmd.OutOrStdout())
 		},
 	}
@@ -59,11 +67,14 @@ func BootstrapCommand() *cobra.Command {
 	init := &cobra.Command{
 		Use: "init -c FILE", Short: "Create the CA in a prepared state, or wait until it exists", Args: cli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			s, roots, err := loadWithRoots(file, root)
+			s, err := server.Load(file)
 			if err != nil {
 				return err
 			}
-			return bootstrap.Init(cmd.Context(), s, roots, cmd.OutOrStdout())
+			return bootstrap.Init(cmd.Context(), s, func() ([]*x509.Certificate, error) {
+				_, roots, err := loadWithRoots(file, root)
+				return roots, err
+			}, cmd.OutOrStdout())
 		},
 	}
 	init.Flags().StringVarP(&file, "config", "c", "", "config file of the server (YAML)")

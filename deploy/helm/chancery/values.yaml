@@ -4,7 +4,7 @@ imagePullPolicy: IfNotPresent
 # Each must exist in the release's namespace, in agent.namespace and in namespaces with injected pods.
 imagePullSecrets: []
 
-# To change it after the first install, see docs/migration.md.
+# To change it after the first install, first migrate with server.config.rotation.replace (docs/rotation.md#with-helm).
 trustDomain: cluster.local
 # The DNS domain of Services.
 clusterDomain: cluster.local
@@ -165,8 +165,13 @@ networkPolicy:
 
 server:
   replicas: 3
-  # Merged over the generated server.yaml (docs/config.md).
+  # Merged over the generated server.yaml (docs/config.md). `parent`, `keys` and `previous` are sources of the root, and
+  # get their permissions, tokens and egress ports from the chart. `rotation.replace` replaces the root, such as with
+  # {root: ID, with: generate}. Keep the old source until that rotation is done (docs/rotation.md#with-helm).
   config: {}
+  # Files beside server.yaml, by name, such as new-root.pem for config.rotation.replace.with. They are stored in a
+  # ConfigMap, so mount secrets with extraVolumes instead.
+  configFiles: {}
   # The pods' ports. Managed control planes can often reach only 443 and 10250, so the two webhooks use those.
   ports: {grpc: 8443, metrics: 9443, injection: 10250, policy: 443}
   # The Service chancery-external, for machines outside the cluster (docs/machine-agent.md). TLS must pass through.
@@ -177,12 +182,16 @@ server:
     nodePort: 0
     loadBalancerSourceRanges: []
     annotations: {}
-  # A Secret in the release's namespace with an existing CA, in the format of Istio's `cacerts`.
-  # It is mounted at /etc/chancery/cacerts. Set it at the first install and keep it.
+  # A Secret in the release's namespace with an existing CA, in the layout of Istio's `cacerts` or of cert-manager. It
+  # is mounted at /etc/chancery/cacerts. The first install adopts its root, and a new root in it starts a rotation.
+  # Remove the value only after a rotation to another source.
   cacertsSecret: ""
+  # To change cacertsSecret to another Secret, name the old one here until its issuer is replaced.
+  previousCacertsSecret: ""
   # The string "1.2" (--set-string) admits Istio's FIPS builds. Empty: 1.3.
   minTLSVersion: ""
-  # Path of a root whose key is kept elsewhere, for config.parent. Mount it with extraVolumes.
+  # Path of a root whose key is kept elsewhere, for config.parent. Only the first install reads it. Mount it with
+  # extraVolumes, or put it into configFiles, which are in /etc/chancery/config.
   rootFile: ""
   # For each server's audit log and issuance log. Kubernetes does not allow changing these in an upgrade.
   storage:

@@ -13,7 +13,7 @@ import (
 // ca predicts the decision of bootstrap.Prepare, as far as that is possible without the sealing key.
 func (c *check) ca(ctx context.Context) error {
 	v := &c.Values
-	for _, s := range [][2]string{{"restoreFrom", v.RestoreFrom}, {"server.cacertsSecret", v.Server.CacertsSecret}} {
+	for _, s := range v.secrets() {
 		if s[1] == "" {
 			continue
 		}

@@ -29,6 +29,7 @@ type Values struct {
 	Server struct {
 		Replicas                         int
 		CacertsSecret, PriorityClassName string
+		PreviousCacertsSecret            string
 		NodeSelector                     map[string]string
 		Storage                          struct {
 			Size, ClassName string
@@ -61,6 +62,14 @@ type Values struct {
 type ownNamespace struct {
 	Enabled, CreateNamespace bool
 	Namespace                string
+}
+
+// secrets lists the values that may name a Secret, each with that name.
+func (v *Values) secrets() [][2]string {
+	return [][2]string{
+		{"restoreFrom", v.RestoreFrom}, {"server.cacertsSecret", v.Server.CacertsSecret},
+		{"server.previousCacertsSecret", v.Server.PreviousCacertsSecret},
+	}
 }
 
 func (v *Values) injects() bool { return v.Mesh.Enabled && v.Mesh.Injection.Enabled }
@@ -235,10 +244,9 @@ func (i *Install) Check() error {
 			return fmt.Errorf("%s: %.80q is not a valid namespace name", n[0], n[1])
 		}
 	}
-	secrets := map[string]string{"restoreFrom": v.RestoreFrom, "server.cacertsSecret": v.Server.CacertsSecret}
-	for key, name := range secrets {
-		if name != "" && len(validation.IsDNS1123Subdomain(name)) > 0 {
-			return fmt.Errorf("%s: %.80q is not a valid Secret name", key, name)
+	for _, s := range v.secrets() {
+		if s[1] != "" && len(validation.IsDNS1123Subdomain(s[1])) > 0 {
+			return fmt.Errorf("%s: %.80q is not a valid Secret name", s[0], s[1])
 		}
 	}
 	others := []string{i.Namespace, v.Agent.Namespace, v.StateNamespace}

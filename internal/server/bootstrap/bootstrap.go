@@ -40,6 +40,8 @@ type Config struct {
 
 	BackupNamespace string
 	RestoreFrom     string // Secret in Namespace with a backup; if set, no CA is ever created
+
+	Sources *server.Sources // of the config that the servers are about to get; nil if unknown
 }
 
 // Prepare verifies the existing CA, restores one, or prepares for a new one.
@@ -119,6 +121,9 @@ func verify(ctx context.Context, c Config, sealer *keys.Sealer, out io.Writer) e
 	if err := checkDomain(doc, c.Domain, "the existing CA"); err != nil {
 		return err
 	}
+	if err := checkSources(ctx, c, doc); err != nil {
+		return err
+	}
 	fmt.Fprintf(out, "Keeping the existing CA of %s.\n", c.Domain)
 	return nil
 }
@@ -128,13 +133,14 @@ func checkDomain(doc *document.Document, td trust.Domain, what string) error {
 		return nil
 	}
 	return fmt.Errorf("%s is for trust domain %s, not %s; correct trustDomain. To move the CA to the new name "+
-		"after that, run `chancery trust migrate plan --to %[3]s`",
+		"after that, run `chancery trust migrate plan --to %[3]s`, or set server.config.rotation.replace.trustDomain",
 		what, strings.Join(slices.Sorted(maps.Keys(doc.Domains)), ", "), td)
 }
 
 // Init returns once the CA exists. The first server creates it, so that its audit log and issuance log record the root.
-// roots are as for server.InitWithRoots.
-func Init(ctx context.Context, s *server.Settings, roots []*x509.Certificate, out io.Writer) error {
+// readRoots, if not nil, returns the roots for server.InitWithRoots. It is called only to create the CA, because the
+// roots' file may be gone after a rotation.
+func Init(ctx context.Context, s *server.Settings, readRoots func() ([]*x509.Certificate, error), out io.Writer) error {
 	if s.State.Kubernetes == nil {
 		return errors.New("bootstrap requires state.kubernetes; for other stores use `chancery authority init`")
 	}
@@ -154,6 +160,12 @@ func Init(ctx context.Context, s *server.Settings, roots []*x509.Certificate, ou
 			return fmt.Errorf("namespace %s holds no CA; restore the state (docs/recovery.md) or, during the first "+
 				"install, see the log of the Job chancery-prepare", k.config.Namespace)
 		case s.State.Replica == layout.FirstServer:
+			var roots []*x509.Certificate
+			if readRoots != nil {
+				if roots, err = readRoots(); err != nil {
+					return err
+				}
+			}
 			if err := server.InitWithRoots(ctx, s, roots, out); err != nil {
 				return err
 			}

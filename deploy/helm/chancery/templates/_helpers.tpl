@@ -182,7 +182,9 @@ linkerd: {{ toJson $group }}
 {{- if has .Values.stateNamespace (list .Release.Namespace .Values.agent.namespace) }}
 {{- fail "stateNamespace must differ from the release's namespace and from agent.namespace" }}
 {{- end }}
-{{- mergeOverwrite (include "chancery.serverDefaults" . | fromYaml) $given | toYaml }}
+{{- $config := mergeOverwrite (include "chancery.serverDefaults" . | fromYaml) (deepCopy $given) }}
+{{- include "chancery.completeSources" (list . $config) }}
+{{- toYaml $config }}
 {{- end }}
 
 {{- define "chancery.agentDefaults" -}}

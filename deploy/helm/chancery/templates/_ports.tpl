@@ -50,8 +50,10 @@ rolling update. */}}
 {{- $ports = append $ports .port }}
 {{- end }}
 
-{{- $parent := $config.parent | default dict }}
-{{- $addresses := list ($parent.vault).address ($parent.cfssl).address ($parent.chancery).server }}
+{{- $addresses := list }}
+{{- range $parent := compact (list $config.parent ($config.previous).parent) }}
+{{- $addresses = concat $addresses (list ($parent.vault).address ($parent.cfssl).address ($parent.chancery).server) }}
+{{- end }}
 {{- range $config.siblings }}{{ $addresses = append $addresses .server }}{{ end }}
 {{- range $config.federation }}{{ $addresses = append $addresses .url }}{{ end }}
 {{- range ($config.machines).methods }}{{ $addresses = append $addresses (.oidc).issuer }}{{ end }}
@@ -70,7 +72,7 @@ rolling update. */}}
 {{- end }}
 
 {{- /* Cloud SDKs get credentials from the node over HTTP. GKE redirects that to its metadata server's port 988. */}}
-{{- with ($config.keys).kms }}
+{{- range compact (list ($config.keys).kms (($config.previous).keys).kms) }}
 {{- $ports = concat $ports (list 443 80) (ternary (list 988) list (hasPrefix "gcpkms:" .)) }}
 {{- end }}
 {{- if (($config.policy).jwks).allowHTTP }}{{ $ports = append $ports 80 }}{{ end }}

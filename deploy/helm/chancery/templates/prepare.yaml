@@ -1,7 +1,7 @@
 {{- /*
-The Job restores a backup, and stops an install or upgrade that would replace the CA or could not open it. Under Helm it
-is a hook, whose permissions are removed afterwards. In a rendered chart they stay, so they are confined to the chart's
-namespaces there.
+The Job restores a backup, and stops an install or upgrade that would replace the CA, could not open it or would lose
+the key that signs. Under Helm it is a hook, whose permissions are removed afterwards. In a rendered chart they stay, so
+they are confined to the chart's namespaces there.
 */}}
 {{- define "chancery.prepareJob" -}}
 {{- if include "chancery.rendered" . -}}
@@ -34,8 +34,15 @@ template:
       {{- with .Values.restoreFrom }}
       - --restore-from={{ . }}
       {{- end }}
+      {{- $config := include "chancery.serverConfig" . | fromYaml }}
+      {{- $sources := pick $config "issuer" "parent" "keys" "previous" "rotation" }}
+      env: [{name: CHANCERY_SOURCES, value: {{ toJson $sources | toJson }}}] # older images would reject a flag
       resources: {{ toJson .Values.server.resources }}
       securityContext: {{ include "chancery.securityContext" . }}
+      {{- with include "chancery.issuerMounts" . }}
+      volumeMounts: {{- trim . | nindent 6 }}
+    volumes: {{- include "chancery.issuerVolumes" $ | trim | nindent 4 }}
+      {{- end }}
 {{- end }}
 
 {{- define "chancery.prepareInRelease" -}}

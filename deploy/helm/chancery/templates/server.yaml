@@ -7,8 +7,9 @@ volumeMounts:
 - {name: config, mountPath: /etc/chancery/config, readOnly: true}
 - {name: sealing-key, mountPath: /etc/chancery/sealing, readOnly: true}
 - {name: data, mountPath: /var/lib/chancery/data}
-{{- if .Values.server.cacertsSecret }}
-- {name: cacerts, mountPath: /etc/chancery/cacerts, readOnly: true}
+{{- include "chancery.issuerMounts" . }}
+{{- if include "chancery.parentToken" . }}
+- {name: parent-token, mountPath: {{ include "chancery.parentTokenFile" . | dir }}, readOnly: true}
 {{- end }}
 {{- range .Values.server.extraVolumeMounts }}
 - {{ toJson . }}
@@ -33,6 +34,10 @@ metadata:
 data:
   server.yaml: |
     {{- $config | nindent 4 }}
+  {{- range $name, $text := .Values.server.configFiles }}
+  {{- if eq $name "server.yaml" }}{{ fail "server.configFiles cannot have server.yaml; use server.config" }}{{ end }}
+  {{ quote $name }}: {{ toJson $text }}
+  {{- end }}
 ---
 apiVersion: apps/v1
 kind: StatefulSet
@@ -100,9 +105,12 @@ spec:
         configMap: {name: chancery}
       - name: sealing-key
         secret: {secretName: chancery-sealing-key, defaultMode: 0400}
-      {{- with .Values.server.cacertsSecret }}
-      - name: cacerts
-        secret: {secretName: {{ quote . }}, defaultMode: 0400}
+      {{- with include "chancery.issuerVolumes" . }}{{ trim . | nindent 6 }}{{ end }}
+      {{- if include "chancery.parentToken" . }}
+      - name: parent-token
+        projected:
+          defaultMode: 0400
+          sources: [{serviceAccountToken: {audience: chancery, path: token}}]
       {{- end }}
       {{- range .Values.server.extraVolumes }}
       - {{ toJson . }}

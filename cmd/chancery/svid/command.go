@@ -22,6 +22,7 @@ import (
 	"github.com/chancery-project/chancery/internal/api/delivery"
 	"github.com/chancery-project/chancery/internal/api/rpcerror"
 	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/svidclient"
 	"github.com/chancery-project/chancery/internal/svidfiles"
 	"github.com/chancery-project/chancery/sds"
 )
@@ -100,15 +101,26 @@ func (f *flags) check(cmd *cobra.Command, args []string) error {
 // exportsKey reports whether the private key leaves this process.
 func (f *flags) exportsKey() bool { return f.format == "pem" || f.write != "" }
 
-// connect finds the socket and creates a client, which connects on first use.
+// connect returns a client for JWT-SVIDs.
 func (f *flags) connect(ctx context.Context) (*workloadapi.Client, string, error) {
+	return newClient(f, func(addr string, options ...grpc.DialOption) (*workloadapi.Client, error) {
+		return workloadapi.New(ctx, workloadapi.WithAddr(addr), workloadapi.WithDialOptions(options...))
+	})
+}
+
+// connectX509 returns a client for X.509-SVIDs.
+func (f *flags) connectX509() (*svidclient.Client, string, error) {
+	return newClient(f, svidclient.New)
+}
+
+// newClient finds the socket and creates a client, which connects on first use.
+func newClient[C any](f *flags, create func(string, ...grpc.DialOption) (*C, error)) (*C, string, error) {
 	addr, from, err := f.address()
 	if err != nil {
 		return nil, "", err
 	}
-	client, err := workloadapi.New(ctx, workloadapi.WithAddr(addr),
-		workloadapi.WithDialOptions(grpc.WithConnectParams(reconnect), grpc.WithChainUnaryInterceptor(f.declareDirectory),
-			grpc.WithChainStreamInterceptor(f.declareKeyUse, f.latest.intercept)))
+	client, err := create(addr, grpc.WithConnectParams(reconnect), grpc.WithChainUnaryInterceptor(f.declareDirectory),
+		grpc.WithChainStreamInterceptor(f.declareKeyUse, f.latest.intercept))
 	if err != nil {
 		return nil, "", fmt.Errorf("%s: invalid agent address %q (example: unix:///run/chancery/agent.sock): %w",
 			from, addr, err)

@@ -37,7 +37,7 @@ func warn(stderr io.Writer, err error) { fmt.Fprintf(stderr, "chancery: %v\n", e
 
 // fetch handles one response. It watches until that is done, because an acknowledgment needs the open stream.
 func (f *flags) fetch(ctx context.Context, out, stderr io.Writer) error {
-	client, addr, err := f.connect(ctx)
+	client, addr, err := f.connectX509()
 	if err != nil {
 		return err
 	}
@@ -56,7 +56,7 @@ func (f *flags) fetch(ctx context.Context, out, stderr io.Writer) error {
 	timeout := time.AfterFunc(fetchTimeout, func() { stop(context.DeadlineExceeded) })
 	defer timeout.Stop()
 	handled := false
-	_ = client.WatchX509Context(stream, watcher{fail: stop, update: func(c *workloadapi.X509Context) {
+	_ = client.Watch(stream, watcher{fail: stop, update: func(c *workloadapi.X509Context) {
 		if handled {
 			return
 		}
@@ -73,7 +73,7 @@ func (f *flags) fetch(ctx context.Context, out, stderr io.Writer) error {
 
 // watch handles each response until ctx is canceled.
 func (f *flags) watch(ctx context.Context, out, stderr io.Writer) error {
-	client, addr, err := f.connect(ctx)
+	client, addr, err := f.connectX509()
 	if err != nil {
 		return err
 	}
@@ -107,7 +107,7 @@ func (f *flags) watch(ctx context.Context, out, stderr io.Writer) error {
 		}
 	}
 	received := false
-	err = client.WatchX509Context(ctx, watcher{
+	err = client.Watch(ctx, watcher{
 		update: func(c *workloadapi.X509Context) {
 			received = true
 			run(s.job(following, response{c, f.latest}))

@@ -28,8 +28,8 @@ type response struct {
 	extras
 }
 
-// extras is the part of a response that go-spiffe drops, so an interceptor takes it from the message. go-spiffe
-// delivers each response before it reads the next, so the latest extras match the delivered one.
+// extras is the part of a response that go-spiffe's types lack, so an interceptor takes it from the message. The
+// client delivers each response before it reads the next, so the latest extras match the delivered one.
 type extras struct {
 	crls    [][]byte
 	details *delivery.DeliveryDetails // nil unless requested, and from agents without the extension

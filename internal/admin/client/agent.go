@@ -11,18 +11,11 @@ import (
 	"github.com/spiffe/go-spiffe/v2/spiffeid"
 	"github.com/spiffe/go-spiffe/v2/svid/x509svid"
 	"github.com/spiffe/go-spiffe/v2/workloadapi"
-	"google.golang.org/grpc/metadata"
 
 	"github.com/chancery-project/chancery/internal/api/rpcerror"
-	"github.com/chancery-project/chancery/internal/pki/verifiers"
+	"github.com/chancery-project/chancery/internal/svidclient"
 	"github.com/chancery-project/chancery/trust"
 )
-
-// keysInMemory is sds.HeaderKeysInMemory, with which rotations stop waiting for this process once it has exited.
-const keysInMemory = "chancery-keys-in-memory"
-
-// verifierHeader is sds.HeaderVerifier.
-const verifierHeader = "chancery-verifier"
 
 // agent is a credential from the Workload API. It stays subscribed, because a rotation would wait for a process that
 // fetched an SVID only once, such as the one that watches that rotation.
@@ -38,17 +31,15 @@ type agent struct {
 }
 
 func openAgent(address string) (source, error) {
-	ctx, cancel := context.WithCancel(metadata.AppendToOutgoingContext(context.Background(), keysInMemory, "true",
-		verifierHeader, verifiers.Self().ID()))
-	client, err := workloadapi.New(ctx, workloadapi.WithAddr(address))
+	client, err := svidclient.New(address)
 	if err != nil {
-		cancel()
 		return nil, fmt.Errorf("invalid agent address %q (example: unix:///run/chancery/agent.sock): %w", address, err)
 	}
+	ctx, cancel := context.WithCancel(svidclient.ForSelf(context.Background()))
 	a := &agent{address: address, stop: cancel, first: make(chan struct{})}
 	go func() {
 		defer client.Close()
-		a.OnX509ContextWatchError(client.WatchX509Context(ctx, a))
+		a.OnX509ContextWatchError(client.Watch(ctx, a))
 	}()
 	return a, nil
 }

@@ -18,7 +18,6 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/spiffe/go-spiffe/v2/workloadapi"
 	"google.golang.org/grpc/codes"
 	grpcstatus "google.golang.org/grpc/status"
 
@@ -28,6 +27,7 @@ import (
 	"github.com/chancery-project/chancery/internal/admin/status"
 	"github.com/chancery-project/chancery/internal/agent"
 	"github.com/chancery-project/chancery/internal/pki/endorsement"
+	"github.com/chancery-project/chancery/internal/svidclient"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -279,7 +279,13 @@ func (e *agentExam) checkSocket(ctx context.Context) {
 		e.checkReady(ctx, subject)
 		return
 	}
-	got, err := workloadapi.FetchX509Context(ctx, workloadapi.WithAddr("unix://"+e.agent.Socket))
+	agent, err := svidclient.New("unix://" + e.agent.Socket)
+	if err != nil {
+		e.unchecked(subject, err)
+		return
+	}
+	defer agent.Close()
+	got, err := agent.Fetch(svidclient.ForSelf(ctx))
 	switch {
 	case grpcstatus.Code(err) == codes.PermissionDenied:
 		e.unchecked(subject, fmt.Errorf("user %s is not in allowUIDs", userName(uint32(os.Getuid()))))

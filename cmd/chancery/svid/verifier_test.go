@@ -1,0 +1,88 @@
+package svid
+
+import (
+	"bytes"
+	"context"
+	"crypto/x509"
+	"fmt"
+	"net"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/chancery-project/chancery/ca"
+	"github.com/chancery-project/chancery/internal/pki/pkitest"
+	"github.com/chancery-project/chancery/internal/pki/verifiers"
+	"github.com/chancery-project/chancery/sds"
+	"github.com/chancery-project/chancery/sds/consumers"
+	"github.com/chancery-project/chancery/trust"
+)
+
+// The SVID has an ML-DSA key, which go-spiffe's client cannot load.
+func TestTheAgentLearnsTheVerifier(t *testing.T) {
+	t.Chdir(t.TempDir())
+	view, root := viewOf(t, "/web"), pkitest.New(t, "root", nil)
+	id := view.Identities[0]
+	leaf := pkitest.New(t, "leaf", root, func(s *pkitest.Spec) {
+		s.Key, s.IsCA, s.KeyUsage = pkitest.Must(ca.GenerateKey(ca.MLDSA65)), false, x509.KeyUsageDigitalSignature
+		s.URIs = id.Leaf().URIs
+	})
+	id.Key, id.Chain = leaf.Key, []*x509.Certificate{leaf.Cert}
+	key := string(pkitest.Must(trust.EncodeKey(leaf.Key)))
+
+	for args, want := range map[string]string{
+		"":                                     verifiers.Self().ID(), // the key stays in the process
+		"-o pem":                               "",
+		"--write tls":                          "",
+		"--write tls --verifier openssl/3.5.1": "openssl/3.5",
+		"-o pem --verifier go-spiffe/2.9":      "go-spiffe/2.9",
+	} {
+		socket, table := serveRecorded(t, view)
+		ctx, stop := context.WithCancel(t.Context())
+		lines, done := make(lineWriter, 10), make(chan error)
+		go func() {
+			done <- runSVID(ctx, lines, append([]string{"watch", "--socket", socket}, strings.Fields(args)...)...)
+		}()
+		printed := ""
+		for !strings.Contains(printed, "serial") && !strings.Contains(printed, key) {
+			select {
+			case line := <-lines:
+				printed += line
+			case <-time.After(time.Minute):
+				t.Fatalf("%q: no SVID is printed: %s", args, printed)
+			}
+		}
+		if got := table.State(1).Details; len(got) != 1 || got[0].Verifier != want {
+			t.Errorf("%q: the agent has %+v; want the verifier %q", args, got, want)
+		}
+		stop()
+		<-done
+	}
+	if got := pkitest.Must(os.ReadFile("tls/svid_key.pem")); string(got) != key {
+		t.Error("the file does not have the SVID's key")
+	}
+	err := runSVID(t.Context(), new(bytes.Buffer), "fetch", "--verifier", "nginx/1.0")
+	if !strings.Contains(fmt.Sprint(err), "PROGRAM/MAJOR.MINOR") {
+		t.Errorf("a program that the table lacks: %v", err)
+	}
+}
+
+// serveRecorded serves a view, and records the callers.
+func serveRecorded(t *testing.T, view *sds.View) (socket string, _ *consumers.Table) {
+	dir := pkitest.Must(os.MkdirTemp("", "svid")) // short enough for a socket
+	t.Cleanup(func() { os.RemoveAll(dir) })
+	table := pkitest.Must(consumers.Open(consumers.Config{File: filepath.Join(dir, "consumers")}))
+	server := pkitest.Must(sds.NewServer(sds.Config{
+		Consumers: func(sds.Peer) *consumers.Table { return table },
+		Attest: func(context.Context, sds.Peer) (sds.Source, error) {
+			return func() (*sds.View, <-chan struct{}) { return view, nil }, nil
+		},
+	}))
+	socket = filepath.Join(dir, "agent.sock")
+	listener, done := pkitest.Must(net.Listen("unix", socket)), make(chan error)
+	go func() { done <- server.Run(t.Context(), listener) }()
+	t.Cleanup(func() { <-done; table.Close() })
+	return socket, table
+}

@@ -17,6 +17,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/spiffe/go-spiffe/v2/svid/x509svid"
+
 	"github.com/chancery-project/chancery/internal/pki/pkitest"
 	"github.com/chancery-project/chancery/test/process"
 )
@@ -76,6 +78,15 @@ func TestGoConfirmsItsCells(t *testing.T) {
 			conn.Close()
 		}
 		confirm(t, Self(), s, errors.Join(err, result()))
+	}
+}
+
+func TestGoSPIFFEConfirmsItsCells(t *testing.T) {
+	required := regexp.MustCompile(`go-spiffe/v2 v(\S+)`).FindSubmatch(pkitest.Must(os.ReadFile("../../../go.mod")))
+	v := Parse(GoSPIFFE + "/" + string(required[1]))
+	for _, s := range testedSamples(t, v) {
+		_, err := x509svid.Load(s.file("chain.pem"), s.file("key.pem"))
+		confirm(t, v, s, err)
 	}
 }
 

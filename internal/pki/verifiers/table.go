@@ -2,18 +2,19 @@ package verifiers
 
 // Programs, as consumers name them.
 const (
-	Envoy   = "envoy"
-	Istio   = "istio" // the sidecar: Istio's agent and its Envoy
-	Ztunnel = "ztunnel"
-	Linkerd = "linkerd"
-	Go      = "go" // crypto/tls, which includes Chancery's agent and commands
-	OpenSSL = "openssl"
-	SPIRE   = "spire"
+	Envoy    = "envoy"
+	Istio    = "istio" // the sidecar: Istio's agent and its Envoy
+	Ztunnel  = "ztunnel"
+	Linkerd  = "linkerd"
+	Go       = "go" // crypto/tls, which includes Chancery's agent and commands
+	GoSPIFFE = "go-spiffe"
+	OpenSSL  = "openssl"
+	SPIRE    = "spire"
 )
 
 var programNames = map[string]string{
 	Envoy: "Envoy", Istio: "Istio's sidecar", Ztunnel: "ztunnel", Linkerd: "Linkerd's proxy", Go: "Go",
-	OpenSSL: "OpenSSL", SPIRE: "SPIRE",
+	GoSPIFFE: "go-spiffe", OpenSSL: "OpenSSL", SPIRE: "SPIRE",
 }
 
 // A row is what one version of a program accepts. A feature in none of its sets is unknown.
@@ -62,6 +63,9 @@ var table = []row{
 	{Verifier: Parse("go/1.23"), accepts: anyGo, rejects: mldsaCAs | mldsaLeaf | NegativeSerial},
 	{Verifier: Parse("go/1.26"), accepts: anyGo, rejects: mldsaCAs | mldsaLeaf | NegativeSerial},
 	{Verifier: Parse("go/1.27"), accepts: anyGo | mldsaCAs | mldsaLeaf, rejects: NegativeSerial, tested: listed},
+	// The library loads its own key, and leaves the rest to the version of Go that the program was built with.
+	{Verifier: Parse("go-spiffe/2.9"), accepts: anyGo, rejects: mldsaLeaf,
+		tested: Keys(Leaf, "p256", "p384", "ed25519", "rsa") | mldsaLeaf},
 	// At security level 2, which is the default of Debian and of OpenSSL 3.5.
 	{Verifier: Parse("openssl/3.0"), accepts: anyOpenSSL, rejects: shortRSA | mldsaCAs | mldsaLeaf | IntermediateRoot,
 		tested: listed},

@@ -104,7 +104,8 @@ func (v *view) doubts(needs verifiers.Features, current func(*board.Note) bool) 
 		program := verifiers.Parse(c.Verifier)
 		if d := program.Check(needs); !d.OK() {
 			all = append(all, Doubt{
-				fmt.Sprintf("%s %s: %s", program.ClassName(), d, examples(c)), d.Rejects != 0, c.Count,
+				fmt.Sprintf("%s %s%s: %s", program.ClassName(), d, settingsHint(program, needs), examples(c)),
+				d.Rejects != 0, c.Count,
 			})
 		}
 	}
@@ -128,6 +129,14 @@ func (v *view) doubts(needs verifiers.Features, current func(*board.Note) bool) 
 	rank := map[bool]int{false: 1}
 	slices.SortStableFunc(all, func(a, b Doubt) int { return cmp.Compare(rank[a.Rejects], rank[b.Rejects]) })
 	return all, total
+}
+
+// settingsHint names the remedy for a program that lacks only settings.
+func settingsHint(program verifiers.Verifier, needs verifiers.Features) string {
+	if program.Configured = true; program.Check(needs).OK() {
+		return " without the settings in docs/post-quantum.md"
+	}
+	return ""
 }
 
 // census adds up the replicas' counts, and describes the replicas whose consumers are not all counted. The record of a

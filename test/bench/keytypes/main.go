@@ -5,6 +5,7 @@
 // key, a CSR and the verification of the chain. It costs the server the verification of the CSR, the lints, both logs
 // and a signature; tokens and gRPC are left out, because the key type does not change them. A handshake is mutual TLS
 // 1.3 without resumption, and its time is that of both sides. Envoy's includes one HTTP request.
+// Each ratio compares with P-256 in the same round, so that a change of the machine's load affects both alike.
 package main
 
 import (
@@ -36,13 +37,14 @@ var measures = []measure{
 	{"certificate, server", "us", (*world).serverTime},
 	{"certificate, agent", "us", (*world).agentTime},
 	{"leaf", "bytes", func(w *world, _ int) float64 { return float64(len(w.own.Leaf().Raw)) }},
+	{"root", "bytes", func(w *world, _ int) float64 { return float64(len(w.own.Bundle.Roots()[0].Raw)) }},
 	{"handshake, Go", "us", (*world).goTime},
 	{"handshake, Go", "bytes", (*world).goBytes},
 	{"handshake, Envoy", "us", (*world).envoyTime},
 }
 
 func main() {
-	rounds := flag.Int("rounds", 7, "how often each key type is measured")
+	rounds := flag.Int("rounds", 9, "how often each key type is measured")
 	n := flag.Int("n", 400, "operations in one measurement")
 	flag.Parse()
 	if *rounds < 1 || *n < 1 {
@@ -72,9 +74,14 @@ func main() {
 				samples[i] = append(samples[i], m.run(w, *n))
 			}
 		}
-		fmt.Fprint(out, m.name)
-		for _, s := range samples {
-			fmt.Fprintf(out, "\t%.0f %s (%.1f x)", median(s), m.unit, median(s)/median(samples[0]))
+		fmt.Fprintf(out, "%s\t%.0f %s", m.name, median(samples[0]), m.unit)
+		for _, s := range samples[1:] {
+			ratios := make([]float64, len(s))
+			for round := range s {
+				ratios[round] = s[round] / samples[0][round]
+			}
+			fmt.Fprintf(out, "\t%.0f %s, %.1f x (%.1f to %.1f)",
+				median(s), m.unit, median(ratios), slices.Min(ratios), slices.Max(ratios))
 		}
 		fmt.Fprintln(out)
 	}

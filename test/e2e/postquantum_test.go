@@ -71,7 +71,7 @@ func (m *smallMesh) generatedProxies() (stop func()) {
 	m.yaml.Mesh, m.yaml.Policy = map[string]any{"files": []string{services}}, map[string]any{"files": []string{policies}}
 	m.restartWith(m.yaml.Keys)
 	for name, listener := range map[string][]string{
-		"web": {"--inbound", inbound + "=" + appPort}, "front": {"--outbound", outbound + "=gen/web:80"},
+		"web": {"--inbound", inbound + "=" + appPort + "/tcp"}, "front": {"--outbound", outbound + "=gen/web:80"},
 	} {
 		pod := Pod{Namespace: "gen", Name: name + "-1", ServiceAccount: name, Node: "node-a"}
 		w, err := m.tokens.Pod(pod.Namespace, pod.ServiceAccount, pod.Name, pod.Node)
@@ -113,9 +113,7 @@ func (m *smallMesh) generatedProxies() (stop func()) {
 // resume sessions under classical roots.
 func TestPostQuantumRotation(t *testing.T) {
 	t.Parallel()
-	if !process.Full() {
-		t.Skip("runs only with CHANCERY_FULL=1")
-	}
+	skipUnlessFull(t)
 	Tool(t, "envoy")
 	m := startSmallMesh(t, nil)
 	stopGenerated := m.generatedProxies()
@@ -142,7 +140,6 @@ func TestPostQuantumRotation(t *testing.T) {
 		status, _, _ := Run(t, "", "status", "-o", "json", "-c", m.Config)
 		mustMention(t, status, "keys.svid-type")
 		plan := m.rotate("plan", "--root")
-		t.Log(plan)
 		mustMention(t, plan, fmt.Sprintf("SVID keys change from %s to %s", was, kt))
 		m.rotate("start", "--root", "--now")
 		m.rotate("status", "-w")
@@ -160,7 +157,7 @@ func TestPostQuantumRotation(t *testing.T) {
 	report := load.Stop()
 	noneLost(t, load, "over the rotations")
 	stats := inbound.Stats(t, `listener.*ssl\.`)
-	t.Logf("%d requests; %v", report.OK, stats)
+	t.Logf("%d requests", report.OK)
 	for _, name := range []string{"sigalgs.mldsa65", "sigalgs.mldsa87", "sigalgs.ecdsa_secp256r1_sha256", "curves.X25519MLKEM768"} {
 		if stats["listener.127.0.0.1_0.ssl."+name] == 0 {
 			t.Errorf("no handshake used %s", name)
@@ -185,12 +182,20 @@ func (m *smallMesh) presented() *x509.Certificate {
 // Envoy 1.40 accepts the chain, but fails every handshake with an ML-DSA leaf unless it has the settings for that.
 func TestPostQuantumRotationWaitsForAnUnconfiguredEnvoy(t *testing.T) {
 	t.Parallel()
+	skipUnlessFull(t)
 	Tool(t, "envoy")
 	m := startSmallMesh(t, map[string]string{"svidType": "mldsa65"})
 	load, from, _ := m.traffic("shop", "shop")
+	named := []string{"Envoy 1.40 is not known to accept ML-DSA-65 leaves", "docs/post-quantum.md", "shop/web-1"}
+	Eventually(t, time.Minute, "the plan names the Envoys", func() error {
+		if plan := m.rotate("plan", "--root"); !strings.Contains(plan, "gate verifiers would wait: "+named[0]) {
+			return errors.New(plan)
+		}
+		return nil
+	})
 	m.rotate("start", "--root", "--now")
 	m.awaitGate("distribute", "verifiers")
-	mustMention(t, m.rotate("status"), "is not known to accept ML-DSA-65 leaves", "shop/web-1")
+	mustMention(t, m.rotate("status"), named...)
 	from.Kill() // a restarted agent requests a new SVID
 	from.Start(t)
 	if leaf := from.WaitRenewal(t, time.Minute, nil); keyTypeOf(leaf) != ca.P256 {
@@ -230,6 +235,10 @@ func TestPostQuantumFromInit(t *testing.T) {
 			t.Fatalf("the SVID has a %s key and is signed with %s; want %s", keyTypeOf(leaf), leaf.SignatureAlgorithm, want)
 		}
 		MustRun(t, "svid", "fetch", "--socket", agent.Socket, "--write", out)
+		if report, _, _ := Run(t, "", "doctor", "-o", "json", "-c", filepath.Join(agent.dir, "agent.yaml")); !strings.Contains(
+			report, "sa/"+string(want)) || strings.Contains(report, "agent.no-identity") {
+			t.Errorf("doctor does not see the %s SVID: %s", want, report)
+		}
 		client := StartClientEnvoy(t, EnvoyConfig{Name: "out", Upstream: inbound.Listen, MLDSA: true, Files: &certFiles{
 			Cert: filepath.Join(out, "svid.pem"), Key: filepath.Join(out, "svid_key.pem"),
 			Root: filepath.Join(out, "bundle.pem"),

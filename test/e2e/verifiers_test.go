@@ -123,6 +123,7 @@ func mustMention(t *testing.T, text string, parts ...string) {
 // Envoy 1.36 acknowledges an ML-DSA root, but cannot verify anything under it.
 func TestRotationWaitsForOldEnvoy(t *testing.T) {
 	t.Parallel()
+	skipUnlessFull(t)
 	Tool(t, "envoy")
 	Tool(t, process.OldestEnvoy)
 	m := startSmallMesh(t, map[string]string{"type": "mldsa65"})
@@ -178,6 +179,7 @@ func TestRotationWaitsForOldEnvoy(t *testing.T) {
 
 func TestRootRotationStartsWithANamespace(t *testing.T) {
 	t.Parallel()
+	skipUnlessFull(t)
 	Tool(t, "envoy")
 	m := startSmallMesh(t, nil)
 	mustMention(t, m.rotate("plan", "--root", "--namespace", "canary"), "3. issue", "start --root --namespace canary")

@@ -86,6 +86,7 @@ var ciStages = []stage{{
 	covers: "the image, the chart and injection on a real node",
 	Steps: []step{{Packages: cluster, Except: []string{
 		"TestCluster/traffic|lifecycle|upgrade.*", "TestThreeNodes", "TestApplications", "TestGitOps", "TestRelease",
+		"TestPostQuantumInjection",
 	}}},
 }, {
 	Name: "rotation", Suite: "ci", Tools: commonTools, Binary: true,
@@ -150,7 +151,9 @@ var fullStages = []stage{{
 	Name: "scenarios", Suite: "full", Root: true, Binary: true,
 	Tools:  with(nodeTools, "helm3", "nginx", "postgresql", "released-01e23d2c", newestRelease),
 	covers: "traffic, upgrades, GitOps and real applications on one node",
-	Steps:  []step{{Packages: cluster, Only: []string{"TestCluster", "TestApplications", "TestGitOps"}, Long: true}},
+	Steps: []step{{Packages: cluster, Long: true, Only: []string{
+		"TestCluster", "TestApplications", "TestGitOps", "TestPostQuantumInjection",
+	}}},
 }, {
 	Name: "rings", Suite: "full", Tools: commonTools, Binary: true,
 	covers: "every kind of rotation, rollback and migration under faults",

@@ -1,0 +1,56 @@
+package e2e
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/chancery-project/chancery/test/process"
+)
+
+// Only --verifier tells the gate which program reads the files. After an override, the audit log names those that the
+// rotation left behind.
+func TestAnOverrideAuditsTheSkippedVerifiers(t *testing.T) {
+	t.Parallel()
+	skipUnlessFull(t)
+	m := startSmallMesh(t, map[string]string{"svidType": "mldsa65"})
+	for name, flags := range map[string][]string{
+		"current": {"--verifier", "openssl/3.5"}, "old": {"--verifier", "openssl/3.0"}, "silent": nil,
+	} {
+		_, agent := m.agent("shop", name)
+		StartChancery(t, name, t.TempDir(),
+			append([]string{"svid", "watch", "--socket", agent.Socket, "--write", "tls"}, flags...)...)
+	}
+	namesTheUnfit := func(text string) error {
+		for _, want := range []string{
+			"OpenSSL 3.0 rejects ML-DSA-65 roots", "shop/old-1", "an unknown program is not known to accept", "shop/silent-1",
+		} {
+			if !strings.Contains(text, want) || strings.Contains(text, "shop/current-1") {
+				return fmt.Errorf("want %q, and not shop/current-1: %s", want, text)
+			}
+		}
+		return nil
+	}
+	Eventually(t, time.Minute, "the plan names them", func() error { return namesTheUnfit(m.rotate("plan", "--root")) })
+	m.rotate("start", "--root", "--now")
+	m.awaitGate("distribute", "verifiers")
+	m.rotate("override", "verifiers", "--because", "they are being replaced")
+	Eventually(t, time.Minute, "the audit log names them", func() error {
+		lines, _ := m.Audit(t, func(a auditLine) bool { return strings.Contains(a.Detail, "left phase distribute without") })
+		return namesTheUnfit(fmt.Sprint(lines))
+	})
+
+	// The override accepted the unknown program. The one that is known to reject the chain keeps the old root.
+	m.awaitGate("reissue", "verifiers")
+	if status := m.rotate("status"); !strings.Contains(status, "shop/old-1") {
+		t.Errorf("the status does not name the program that holds the rotation:\n%s", status)
+	}
+}
+
+func skipUnlessFull(t *testing.T) {
+	t.Helper()
+	if !process.Full() {
+		t.Skip("runs only with CHANCERY_FULL=1")
+	}
+}

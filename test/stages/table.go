@@ -85,7 +85,8 @@ var ciStages = []stage{{
 	Name: "cluster", Suite: "ci", Tools: nodeTools, Root: true, Binary: true,
 	covers: "the image, the chart and injection on a real node",
 	Steps: []step{{Packages: cluster, Except: []string{
-		"TestCluster/traffic|lifecycle|upgrade.*", "TestThreeNodes", "TestApplications", "TestGitOps", "TestRelease",
+		"TestCluster/traffic|lifecycle|sources|upgrade.*", "TestThreeNodes", "TestApplications", "TestGitOps",
+		"TestRelease",
 		"TestPostQuantumInjection",
 	}}},
 }, {
@@ -150,7 +151,7 @@ var fullStages = []stage{{
 }, {
 	Name: "scenarios", Suite: "full", Root: true, Binary: true,
 	Tools:  with(nodeTools, "helm3", "nginx", "postgresql", "released-01e23d2c", newestRelease),
-	covers: "traffic, upgrades, GitOps and real applications on one node",
+	covers: "traffic, upgrades, changes of the root's source, GitOps and real applications on one node",
 	Steps: []step{{Packages: cluster, Long: true, Only: []string{
 		"TestCluster", "TestApplications", "TestGitOps", "TestPostQuantumInjection",
 	}}},

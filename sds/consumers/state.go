@@ -164,8 +164,8 @@ func (c *consumer) why(until time.Time) string {
 		r := c.Rejected[0]
 		return text.Clip(fmt.Sprintf("rejected %s: %s", text.Clip(r.Name, maxNode), r.Words), maxWords)
 	case len(c.streams) == 0 && c.dir.Path != "":
-		return "no writer is running; run `chancery svid watch --write` on the directory as the same user, or wait " +
-			"until its SVID expires at " + end
+		return "no writer is running; run `chancery svid watch --write DIR` for this directory as the same user, " +
+			"or wait until its SVID expires at " + end
 	case len(c.streams) == 0 && c.InMemory == "":
 		return "not connected; its SVID expires at " + end + ", and it may have saved the key"
 	case len(c.streams) == 0:

@@ -58,6 +58,7 @@ type istioMesh struct {
 	chancery   *Server
 	addresses  map[string]string // of Chancery, by the Service names that its chart configures
 	echo       string
+	migrates   bool // clients also accept otherDomain, and make a handshake for each request
 	pods       int
 }
 
@@ -232,6 +233,9 @@ func (m *istioMesh) sidecar(account string, server *meshPod) *meshPod {
 		cfg.Server = &EnvoyConfig{Upstream: m.echo}
 	} else {
 		cfg.Client = &EnvoyConfig{Upstream: server.Envoy.Listen, PeerURI: server.pod.SPIFFEID(trustDomain)}
+		if m.migrates {
+			cfg.Client.OtherURIs, cfg.Client.MaxRequests = []string{server.pod.SPIFFEID(otherDomain)}, 1
+		}
 	}
 	p := &meshPod{PilotAgent: StartPilotAgent(t, cfg), pod: pod}
 	p.Envoy.WaitReady(t, meshWait)

@@ -329,7 +329,7 @@ func TestParentCFSSL(t *testing.T) {
 	}
 }
 
-// openbao is a real OpenBao with a PKI engine that holds a CA of the test's.
+// openbao is a real OpenBao.
 type openbao struct {
 	*Process
 	address string
@@ -337,10 +337,28 @@ type openbao struct {
 	client  *http.Client
 	token   string // root's
 	unseal  string
+	policy  string
 	config  ProcessConfig
 }
 
+// startOpenBao starts one whose PKI engine holds a CA of the test's.
 func startOpenBao(t *testing.T, above, root *testCA) *openbao {
+	t.Helper()
+	b := startEmptyOpenBao(t)
+	b.mount(t, "pki")
+	b.must(t, "pki/config/ca", map[string]any{"pem_bundle": keyPEM(above.key) + certsPEM(above, root)}, nil)
+	return b
+}
+
+// mount enables a PKI engine, and adds the documented rules for it to the policy "chancery".
+func (b *openbao) mount(t *testing.T, name string) {
+	t.Helper()
+	b.must(t, "sys/mounts/"+name, map[string]any{"type": "pki", "config": map[string]any{"max_lease_ttl": "87600h"}}, nil)
+	b.policy += strings.ReplaceAll(parentsDoc(t, "hcl", "sign-intermediate"), `"pki/`, `"`+name+"/")
+	b.must(t, "sys/policies/acl/chancery", map[string]any{"policy": b.policy}, nil)
+}
+
+func startEmptyOpenBao(t *testing.T) *openbao {
 	t.Helper()
 	path, dir := Tool(t, "bao"), t.TempDir()
 	tlsCA := authority(t, "e2e TLS", p256(t), nil)
@@ -388,9 +406,6 @@ cluster_addr = "https://127.0.0.1:%[3]d"
 	})
 	b.token, b.unseal = made.Token, made.Keys[0]
 	b.open(t)
-	b.must(t, "sys/mounts/pki", map[string]any{"type": "pki", "config": map[string]any{"max_lease_ttl": "87600h"}}, nil)
-	b.must(t, "pki/config/ca", map[string]any{"pem_bundle": keyPEM(above.key) + certsPEM(above, root)}, nil)
-	b.must(t, "sys/policies/acl/chancery", map[string]any{"policy": parentsDoc(t, "hcl", "sign-intermediate")}, nil)
 	return b
 }
 

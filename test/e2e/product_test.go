@@ -51,6 +51,7 @@ type serverYAML struct {
 	Keys        any               `json:"keys,omitempty"` // a map
 	Profile     map[string]string `json:"profile,omitempty"`
 	Parent      map[string]any    `json:"parent,omitempty"`
+	Previous    map[string]any    `json:"previous,omitempty"`
 	Issuers     []map[string]any  `json:"issuers,omitempty"`
 	Clusters    []clusterYAML     `json:"clusters"`
 	Signing     map[string]any    `json:"signing,omitempty"`

@@ -354,15 +354,18 @@ func (r *ring) reaches(id string, phase document.Phase, limit time.Duration) {
 }
 
 // hold has the store refuse documents whose rotation is in a phase, so that the one before does not end; let takes that back.
+// The empty phase holds the end of the rotation.
 func (r *ring) hold(phase document.Phase) (let func()) {
 	r.t.Helper()
 	r.store.postgres.Exec(r.t, r.store.database,
 		`CREATE OR REPLACE FUNCTION hold() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER AS $$ BEGIN
-			IF (convert_from(NEW.data, 'UTF8')::jsonb #>> '{document,domains,`+trustDomain+`,rotation,phase}') = TG_ARGV[0] THEN
+			IF coalesce(convert_from(NEW.data, 'UTF8')::jsonb #>> '{document,domains,`+trustDomain+`,rotation,phase}', '') = TG_ARGV[0] THEN
 				RAISE EXCEPTION 'the test holds the rotation before phase %', TG_ARGV[0]; END IF;
 			RETURN NEW; END $$`,
-		`CREATE TRIGGER hold BEFORE UPDATE ON chancery.document FOR EACH ROW EXECUTE FUNCTION hold('`+string(phase)+`')`)
-	return func() { r.store.postgres.Exec(r.t, r.store.database, `DROP TRIGGER hold ON chancery.document`) }
+		`CREATE TRIGGER hold_`+string(phase)+` BEFORE UPDATE ON chancery.document FOR EACH ROW EXECUTE FUNCTION hold('`+string(phase)+`')`)
+	return func() {
+		r.store.postgres.Exec(r.t, r.store.database, `DROP TRIGGER hold_`+string(phase)+` ON chancery.document`)
+	}
 }
 
 // stolen is the key of an issuer in the wrong hands.

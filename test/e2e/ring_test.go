@@ -48,6 +48,11 @@ type ringConfig struct {
 	Also    string
 	Servers int           // 0: ringServers
 	Kill    time.Duration // mean time between kills during a rotation; 0 for none
+	Fresh   bool          // every request has a full handshake
+	// Source puts the source of the first root into the config of a server, and Init has the flags that
+	// `authority init` needs for it. Without them the root is generated.
+	Source func(server int, config *serverYAML)
+	Init   []string
 }
 
 const (
@@ -278,8 +283,11 @@ func (r *ring) startServers() {
 			State: state, IssuanceLog: "log", Clusters: []clusterYAML{cluster},
 			Profile: map[string]string{"defaultTTL": r.cfg.TTL.String(), "maxTTL": r.cfg.TTL.String()},
 		}
+		if r.cfg.Source != nil {
+			r.cfg.Source(i, &config)
+		}
 		if i == 0 {
-			r.servers = append(r.servers, NewServer(r.t, config))
+			r.servers = append(r.servers, NewServer(r.t, config, r.cfg.Init...))
 			r.store.record()
 		} else {
 			r.servers = append(r.servers, writeServer(r.t, config))
@@ -331,6 +339,10 @@ func (r *ring) startNodes(ns string) {
 		left, right := r.nodes[(i+len(r.nodes)-1)%len(r.nodes)], r.nodes[(i+1)%len(r.nodes)]
 		in := EnvoyConfig{SDSSocket: n.agent.Socket, PeerURI: left.id, OtherURIs: r.others(append([]string{left.id}, r.guests(ns, i)...)), Upstream: startEcho(r.t, n.seen.add)}
 		out := EnvoyConfig{SDSSocket: n.agent.Socket, PeerURI: right.id, OtherURIs: r.others([]string{right.id}), Upstream: right.inbound}
+		out.MaxRequests = 5
+		if r.cfg.Fresh {
+			out.MaxRequests = 1
+		}
 		n.Envoy = startRingEnvoy(r.t, fmt.Sprintf("ring-%d", i), n.inbound, in, out)
 	}
 	for _, n := range r.nodes {
@@ -480,7 +492,7 @@ func (r *ring) noneLost() {
 }
 
 // startRingEnvoy starts an Envoy that serves mTLS on a Unix socket as in says, and takes plain HTTP/1.1 on a port for out. Connections to
-// the next one are made anew all the time: after five requests, or for each that asks for it.
+// the next one are made anew all the time: after out.MaxRequests, or for each that asks for it.
 func startRingEnvoy(t testing.TB, name, inbound string, in, out EnvoyConfig) *Envoy {
 	t.Helper()
 	for _, cfg := range []*EnvoyConfig{&in, &out} {
@@ -554,7 +566,7 @@ static_resources:
               - {match: {prefix: /}, route: {cluster: kept, timeout: 0s}}
   clusters:
   - name: kept
-    {{- template "cluster" (requests 5 .Out)}}
+    {{- template "cluster" (requests .Out.MaxRequests .Out)}}
   - name: fresh
     {{- template "cluster" (requests 1 .Out)}}
   - name: echo

@@ -101,6 +101,9 @@ func (s *Server) parentProblems() []*admin.Problem {
 				"run `chancery rotate start --root --new-root FILE`", offer.Chain[len(offer.Chain)-1].Issuer.String())}}
 	case offer.Err != nil && offer.Chain == nil && (len(roots) == 0 || s.settings.previousParent != nil):
 		return missing(key, "does not sign: "+offer.Err.Error())
+	case offer.Chain != nil && !trusted && s.isTainted(offer.Chain):
+		return unused(key, "it signs under a root that was given up as compromised. Remove it, or give that CA a "+
+			"root with a new key")
 	case offer.Chain != nil && (len(roots) == 0 || !trusted):
 		return unused(key, "the issuers under the active root have another source. Remove it, or move to its root "+
 			"with `chancery rotate start --root --new-root FILE`")
@@ -108,6 +111,13 @@ func (s *Server) parentProblems() []*admin.Problem {
 		return unused("previous.parent", "`parent` signs under the active root. Remove it")
 	}
 	return nil
+}
+
+// isTainted reports whether a chain has a tainted key, or names a tainted root that it does not include.
+func (s *Server) isTainted(chain []*x509.Certificate) bool {
+	state := s.authority.Document().Of(s.settings.domain)
+	return state.CheckUntainted(chain...) != nil ||
+		state.EverTainted()[string(document.KindRoot)+document.RootOf(chain)] != nil
 }
 
 // leftRoot reports whether a chain names a root that a rotation has removed.

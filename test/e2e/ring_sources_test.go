@@ -205,8 +205,8 @@ func replacesCompromisedOpenBao(t *testing.T) *ring {
 	r.moved(r.begin("--root", "--now", "--new-root", fingerprintOf(root)), old, root)
 
 	r.escapes(r.steal())
-	if problem := r.finds("source.unused", "parent"); strings.Contains(problem, "--new-root") {
-		t.Errorf("status suggests a return to the compromised root: %s", problem)
+	if problem := r.finds("source.unused", "parent"); !strings.Contains(problem, "compromised") {
+		t.Errorf("status does not say that the parent's root is compromised: %s", problem)
 	}
 	if _, _, err := r.rotate(r.admin, "start", "--root", "--new-root", fingerprintOf(root)); err == nil {
 		t.Error("a rotation to the compromised root has started")

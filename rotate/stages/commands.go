@@ -60,6 +60,9 @@ func Start(d *document.Document, td trust.Domain, q Request, now time.Time) erro
 		return err
 	}
 	switch p := d.Prepared(td); {
+	case takesOver && !s.ExternalSuccessor():
+		return fmt.Errorf("root %s was generated here, so its key is stored beside the compromised one; use "+
+			"`--new-root generate`, or name an external root", s.Rotation.ToRoot)
 	case takesOver && hasSigned(s.Rotation):
 		err := escalate(s, q, now)
 		if err == nil && s.Rotation.Phase == document.PhaseIssue { // a tainted issuer keeps no share

@@ -114,9 +114,15 @@ func (a *Keeper) warnUnannounced(why error) {
 	}
 }
 
-// HoldsPrepared returns an error if this server cannot open a prepared issuer.
+// HoldsPrepared returns an error if this server cannot open a prepared issuer, or has yet to store a plugged-in key that
+// a rotation needs. A replica acknowledges a document only after that, so the leader does not take the key for lost.
 func (a *Keeper) HoldsPrepared(ctx context.Context) error {
 	doc := a.Document()
+	for _, x := range a.keysToKeep(doc) {
+		if a.heldKey(x) != nil {
+			return fmt.Errorf("this server has not yet stored the key of plugged-in issuer %s for the rotation", x.ID)
+		}
+	}
 	state := a.stateOf(doc)
 	for i := range state.Authorities {
 		next := &state.Authorities[i]

@@ -2,6 +2,7 @@ package authority
 
 import (
 	"context"
+	"crypto"
 	"fmt"
 	"slices"
 	"time"
@@ -24,8 +25,8 @@ const keptKeyGrace = 10 * time.Minute
 // document or its files change.
 func (a *Keeper) KeepSigningKeys(ctx context.Context) error {
 	for _, x := range a.keysToKeep(a.Document()) {
-		have, ok := a.held.Get(x.ID)
-		if cert, err := x.X509(); !ok || err != nil || !trust.SameKey(cert.PublicKey, have.Key.Public()) {
+		key := a.heldKey(x)
+		if key == nil {
 			continue
 		}
 		detail := fmt.Sprintf("sealing the key of plugged-in issuer %s into the state for the rotation", x.ID)
@@ -38,13 +39,22 @@ func (a *Keeper) KeepSigningKeys(ctx context.Context) error {
 			if i < 0 {
 				return replica.ErrUnchanged
 			}
-			return all[i].Seal(Key{Signer: have.Key}, a.config.Domain, a.config.Sealer)
+			return all[i].Seal(Key{Signer: key}, a.config.Domain, a.config.Sealer)
 		})
 		if err != nil {
 			return fmt.Errorf("keeping the key of plugged-in issuer %s, which a restart would lose: %w", x.ID, err)
 		}
 	}
 	return nil
+}
+
+// heldKey returns an issuer's key if this process has it, and otherwise nil.
+func (a *Keeper) heldKey(x *Authority) crypto.Signer {
+	have, ok := a.held.Get(x.ID)
+	if cert, err := x.X509(); !ok || err != nil || !trust.SameKey(cert.PublicKey, have.Key.Public()) {
+		return nil
+	}
+	return have.Key
 }
 
 // keysToKeep returns the plugged-in issuers whose keys belong in the document and are not there yet.

@@ -122,7 +122,7 @@ func (v *view) predecessorEnds() string {
 	if expiry := begin.Add(lifetime); err == nil && expiry.Sub(v.now) < min(v.e.LeafTTL, lifetime/6) {
 		return "the active issuer expires at " + text.Time(expiry)
 	}
-	// A replica with the key stores it when it sees the successor. A lagging replica may still have it.
+	// A replica with the key stores it before it acknowledges the successor. A lagging replica may still have it.
 	if v.e.CannotSign && !from.HasKey() && v.now.Sub(to.Created) >= lostKeyWait && v.replicas().Passed {
 		return "no server has the key of the active issuer"
 	}

@@ -203,7 +203,11 @@ func TestALongLeafKeepsTheOldRootOfASharedKey(t *testing.T) {
 		m, _, next, again := startRecertified(t, 7*day)
 		leaf := must(m.issue(20 * time.Minute))
 		m.plug(testChain{again}, next)
-		m.within(leaf.NotAfter.Sub(time.Now()), m.inPhase(document.PhaseReissue))
+		m.within(2*sourceTTL, func() error { // the client acknowledges the new root by calling again
+			time.Sleep(10 * time.Second)
+			must(m.issue(time.Minute))
+			return m.inPhase(document.PhaseReissue)()
+		})
 		m.throughout(leaf.NotAfter, m.inPhase(document.PhaseReissue))
 		m.within(time.Hour, m.inPhase(""))
 	})

@@ -88,7 +88,9 @@
 // recorded as an override in the document: [Override], whose cost [Risk] describes; the deadline of a rotation for a
 // compromised key; [Retire]; and a rotation whose predecessor is about to expire or has lost its key.
 //
-// TestD2D4Exploration checks the invariants, and that rotations finish, in every reachable state of a small model
-// with crashes, pauses and admin commands. TestMutants checks that the model detects weakened gates. The model has no
-// deadlines, Linkerd proxies, downstream servers, SPIRE or plugged-in files, which have separate tests.
+// TestD2D4Exploration checks the invariants, and that rotations finish, in every reachable state of a small model with
+// crashes, pauses and admin commands. It has external roots, shared issuer keys, cross-certificates, compromises that
+// are declared late, and replaced files whose key is kept or lost. TestMutants checks that the model detects a defect
+// in each of those. The model has no deadlines, Linkerd proxies, downstream servers, SPIRE, third root or expiring
+// issuers, which have separate tests.
 package stages

@@ -59,6 +59,7 @@ func (w *world) key(s *state, buf []byte) []byte {
 	for i := range s.srv {
 		v := &s.srv[i]
 		k.bool(v.up, v.paused, v.doc == s.doc, s.board[i] == s.notes[i], s.dead(i), v.doc.Version >= k.base, v.saved)
+		k.bool(s.keys[i].replaced, s.keys[i].forgot, w.prompt && s.notes[i].Acknowledged == v.doc.Version)
 		k.minute(v.lost, 0)
 		if s.dead(i) {
 			k.time(*s.doc.Logs[i].DeclaredDead, 3)
@@ -79,7 +80,7 @@ func (w *world) key(s *state, buf []byte) []byte {
 				k.minute(e.until, 0)
 			}
 		}
-		ahead := i == 1 && w.mayBeDeclaredDead(s)
+		ahead := i == 1 && w.mayBeDeclaredDead(s) || w.sharesKey()
 		k.note(s.notes[i], ahead)
 		if s.board[i] != s.notes[i] {
 			k.note(s.board[i], ahead)
@@ -88,12 +89,17 @@ func (w *world) key(s *state, buf []byte) []byte {
 	for x := range s.con {
 		if c := &s.con[x]; w.consumer[x] {
 			k.bool(c.unfit, c.noKin, c.deleted, c.terminated)
-			k.byte(c.trust, byte(c.gen), byte(c.leaf), c.incarnation, byte(c.known))
+			k.byte(c.trust, byte(c.gen), byte(c.leaf), byte(c.key), c.incarnation, byte(c.known))
 			k.minute(c.until, 0)
 			k.minute(c.unknown, 0)
 		}
 	}
-	k.byte(s.reads, byte(s.age), byte(s.faults), byte(s.commandsLeft))
+	k.byte(s.reads, byte(s.age), byte(s.faults), byte(s.commandsLeft), byte(s.outage))
+	k.bool(s.unlucky, s.issuerStolen, s.rootStolen)
+	if from, to := s.dom().Predecessor(), s.dom().Successor(); w.source == "files" && from != nil && !from.HasKey() &&
+		!hasSigned(s.dom().Rotation) {
+		k.time(to.Created, int16(lostKeyWait/time.Minute)-1)
+	}
 	return k.b
 }
 
@@ -103,7 +109,7 @@ func (k *key) document(d *document.Document, stored, times bool) {
 	for i := range s.Authorities {
 		a := &s.Authorities[i]
 		k.byte(a.ID[0], a.ID[1], a.State[0])
-		k.bool(a.Tainted != nil)
+		k.bool(a.Tainted != nil, a.HasKey(), a.Chain != "")
 	}
 	r := s.Rotation
 	if r == nil {
@@ -224,7 +230,7 @@ type edge struct{ from, to int32 }
 // fault reports whether a step is a fault or an optional admin command. A rotation must be able to finish without
 // those; it may need only "resume" and "issue 100".
 func (w *world) fault(label string) bool {
-	for _, f := range []string{"dies", "sleeps", "loses its table", "stops", "is deleted", "terminates"} {
+	for _, f := range []string{"dies", "sleeps", "loses its table", "stops", "is deleted", "terminates", "loses the key"} {
 		if strings.HasSuffix(label, f) {
 			return true
 		}
@@ -379,12 +385,17 @@ func (w *world) healthyMinute(s state) state {
 		act(n + " is updated")
 		act(n + " is upgraded")
 	}
+	for _, offer := range w.offers {
+		act(offer + " arrives")
+	}
 	act("b wakes")
 	act("b registers")
 	act("b declared dead")
 	for range 3 {
 		for _, n := range serverNames {
+			act(n + " gets new files")
 			act(n + " reads")
+			act(n + " keeps the key")
 			act(n + " writes")
 		}
 		for x, n := range consumerNames {

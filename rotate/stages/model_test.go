@@ -3,6 +3,7 @@ package stages
 import (
 	"fmt"
 	"runtime/debug"
+	"slices"
 	"testing"
 
 	"github.com/chancery-project/chancery/test/process"
@@ -66,19 +67,22 @@ func worlds() (small, large []*world) {
 func TestD2D4Exploration(t *testing.T) {
 	defer debug.SetGCPercent(debug.SetGCPercent(400))
 	all, large := worlds()
-	if process.Full() {
-		all = append(all, large...)
+	more, moreLarge := sourceWorlds()
+	if all = append(all, more...); process.Full() {
+		all = slices.Concat(all, large, moreLarge)
 	}
 	sum := 0
 	for _, w := range all {
-		o := w.explore(maxStates, true)
-		sum += o.states
-		fmt.Printf("%-40s %7d states\n", w.name, o.states)
-		if o.violation != "" {
-			t.Errorf("%s: %s\n%s", w.name, o.violation, o.path)
-		} else if !o.exhaustive {
-			t.Errorf("%s: more than %d states", w.name, maxStates)
-		}
+		t.Run(w.name, func(t *testing.T) {
+			o := w.explore(maxStates, true)
+			sum += o.states
+			fmt.Printf("%-48s %7d states\n", w.name, o.states)
+			if o.violation != "" {
+				t.Errorf("%s\n%s", o.violation, o.path)
+			} else if !o.exhaustive {
+				t.Errorf("more than %d states", maxStates)
+			}
+		})
 	}
 	fmt.Printf("explored %d states\n", sum)
 }

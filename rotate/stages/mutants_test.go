@@ -310,23 +310,24 @@ func migrationMutants() []mutant {
 // The exploration must catch every mutant, by a violated invariant or a lack of progress. It prints the shortest
 // history.
 func TestMutants(t *testing.T) {
-	all, caught := append(mutants(), verifierMutants()...), 0
+	all, caught := slices.Concat(mutants(), verifierMutants(), sourceMutants()), 0
 	if testing.Short() { // worlds without faults are small
 		all = slices.DeleteFunc(all, func(m mutant) bool { return m.world.faults > 0 })
 	}
 	for _, m := range all {
-		w := m.world
-		w.name, w.rules = m.name, m.rules
-		o := w.explore(150_000, false)
-		if o.violation == "" { // it is safe, so check its progress
-			o = w.explore(150_000, true)
-		}
-		if o.violation == "" {
-			t.Errorf("%s: not caught in %d states (all: %v)", m.name, o.states, o.exhaustive)
-			continue
-		}
-		caught++
-		fmt.Printf("mutant: %s\n    %s\n    %s\n", m.name, o.path, o.violation)
+		t.Run(m.name, func(t *testing.T) {
+			w := m.world
+			w.name, w.rules = m.name, m.rules
+			o := w.explore(150_000, false)
+			if o.violation == "" { // it is safe, so check its progress
+				o = w.explore(150_000, true)
+			}
+			if o.violation == "" {
+				t.Fatalf("not caught in %d states (all: %v)", o.states, o.exhaustive)
+			}
+			caught++
+			fmt.Printf("mutant: %s\n    %s\n    %s\n", m.name, o.path, o.violation)
+		})
 	}
 	fmt.Printf("mutants caught: %d of %d\n", caught, len(all))
 }

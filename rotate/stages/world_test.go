@@ -1,6 +1,7 @@
 package stages
 
 import (
+	"crypto/x509"
 	"fmt"
 	"slices"
 	"strconv"
@@ -46,6 +47,11 @@ type rules struct {
 	output func(before, d *document.Document, now time.Time)      // changes its output
 	abort  func(d *document.Document, now time.Time) error
 	back   func(d *document.Document, now time.Time) error
+	start  func(d *document.Document, td trust.Domain, q Request, now time.Time) error
+	supply func(d *document.Document, issuer *document.Made) error
+	cross  func(s *document.DomainState, issuer *document.Authority, now time.Time) []*x509.Certificate
+	// neverKeeps leaves the key of replaced files in memory; acknowledgesFirst reports a document before keeping it.
+	neverKeeps, acknowledgesFirst bool
 	// settles makes servers settle a consumer by a call from any phase. This defect is in the servers' evidence.
 	settles bool
 	// ignoresKin makes servers count an agent without migration support as trusting both domains.
@@ -71,13 +77,20 @@ type world struct {
 	noKin       [numConsumers]bool // agents without migration support until they are updated
 	unfit       [numConsumers]bool // agents whose proxies cannot verify the new root until they are upgraded
 	rules       rules
+
+	// source is "parent" or "files" if the old root is external. See model_sources_test.go and model_files_test.go.
+	source         string
+	offers         []string // the issuers that may arrive under an external root
+	replaces       bool     // one of them may replace another
+	certifiedByNew bool     // the old issuer's chain has a cross-certificate from the new root
+	prompt         bool     // no time passes while a server has something to do; for worlds without crashes
 }
 
 // entry is what a server knows of a consumer.
 type entry struct {
 	known        bool
 	gen, lastGen int16    // the acknowledged generation, and that of the last response
-	held         [2]int16 // by issuer, until when it may hold a leaf
+	held         [2]int16 // by issuer's key, until when it may hold a leaf
 	until        int16
 	version      uint64 // the server's document version at the last contact
 	seen         uint64 // phase of the last response, if another server had listed it in that phase; else 0
@@ -97,7 +110,8 @@ type server struct {
 type consumer struct {
 	trust               uint8 // bit set of the issuers that its roots and CRLs accept
 	gen                 int16 // generation of those roots
-	leaf                int8  // index of its leaf's issuer
+	leaf                int8  // side of the chain that came with its leaf
+	key                 int8  // index of the key that signed its leaf, which is all that it reports
 	until               int16 // expiry of the leaf
 	incarnation         uint8 // of the agent's table
 	unknown             int16 // after losing its table, until when its earlier consumers are unknown
@@ -119,6 +133,11 @@ type state struct {
 	age          int8  // minutes since the reader last read
 	faults       int8
 	commandsLeft int8
+	keys         [servers]keyring
+	unlucky      bool // a server lost a plugged-in key before it could keep it
+	outage       int8 // minutes in which no server could sign
+	issuerStolen bool
+	rootStolen   bool
 	violation    string // the invariant that the last step violated, if any
 }
 
@@ -136,6 +155,12 @@ func authority(kind document.AuthorityKind, id, root string, as document.Authori
 
 // certified returns the trust domain that an authority really signs for, independently of the document's Domain fields.
 func certified(a *document.Authority) string {
+	switch a.RootID() {
+	case oldRoot, newRoot:
+		return td.String()
+	case targetRoot:
+		return newTD.String()
+	}
 	domain, _, _ := strings.Cut(a.KeyRef, ":")
 	return domain
 }
@@ -152,6 +177,7 @@ func (w *world) first() state {
 	for i, n := range serverNames {
 		doc.Logs = append(doc.Logs, document.LogState{ID: uint32(i + 1), Replica: n})
 	}
+	w.adopt(doc)
 	s := state{doc: doc, faults: w.faults, commandsLeft: w.maxCommands, reads: 1}
 	for i := range s.srv {
 		s.srv[i].up, s.srv[i].doc = true, doc
@@ -190,7 +216,7 @@ func domain(d *document.Document) *document.DomainState { return d.Domains[td.St
 func accepts(d *document.Document) (bits uint8) {
 	for i := range issuerIDs {
 		s := domain(d)
-		if a := s.Get(document.KindIssuer, issuerIDs[i]); a != nil {
+		if a := onSide(s, document.KindIssuer, int8(i)); a != nil {
 			if r := s.Get(document.KindRoot, a.Root); r != nil && r.DomainOf(s.Present(td)).String() == certified(a) {
 				// A root is valid only for its own domain.
 				bits |= 1 << i
@@ -202,12 +228,21 @@ func accepts(d *document.Document) (bits uint8) {
 
 // acceptsOwn is accepts for an agent without migration support, which reads only the current domain's roots.
 func acceptsOwn(d *document.Document) (bits uint8) {
-	for i, id := range issuerIDs {
-		if s := domain(d); accepts(d)&(1<<i) != 0 && certified(s.Get(document.KindIssuer, id)) == s.Present(td).String() {
+	for i := range issuerIDs {
+		if s := domain(d); accepts(d)&(1<<i) != 0 && certified(onSide(s, document.KindIssuer, int8(i))) == s.Present(td).String() {
 			bits |= 1 << i
 		}
 	}
 	return bits
+}
+
+// published returns the issuers that a reader of a document's roots accepts. It needs no CRL, so an external root is
+// enough.
+func published(d *document.Document) uint8 {
+	if domain(d).Get(document.KindRoot, newRoot) != nil {
+		return accepts(d) | 2
+	}
+	return accepts(d)
 }
 
 // reads returns the issuers that a consumer accepts after syncing a document.
@@ -226,15 +261,23 @@ func hasKin(d *document.Document) bool {
 	})
 }
 
-// signer returns the index of the issuer that a document selects for a consumer, or -1.
-func signer(d *document.Document, x int) int8 {
+// signing returns the issuer that a document selects for a consumer, or nil.
+func signing(d *document.Document, x int) *document.Authority {
 	if second := domain(d).Second(); second != nil && domain(d).Rotation.Gives(identities[x]) {
-		return int8(slices.Index(issuerIDs[:], second.ID))
+		return second
 	}
-	for i := range issuerIDs {
-		if a := domain(d).Get(document.KindIssuer, issuerIDs[i]); a != nil && a.State == document.StateActive {
-			return int8(i)
+	for i := range int8(len(issuerIDs)) {
+		if a := onSide(domain(d), document.KindIssuer, i); a != nil && a.State == document.StateActive {
+			return a
 		}
+	}
+	return nil
+}
+
+// signer returns that issuer's side, or -1.
+func signer(d *document.Document, x int) int8 {
+	if a := signing(d, x); a != nil {
+		return side(a)
 	}
 	return -1
 }
@@ -288,8 +331,8 @@ func (e *entry) behind(g document.Goal, kin bool) int16 {
 		return e.until
 	}
 	until := int16(-1)
-	for i, id := range issuerIDs {
-		if slices.Contains(g.Leave, id) && e.held[i] > 0 {
+	for _, id := range g.Leave {
+		if i := keyIndex(id); e.held[i] > 0 {
 			until = max(until, e.held[i])
 		}
 	}
@@ -300,14 +343,15 @@ func (e *entry) behind(g document.Goal, kin bool) int16 {
 func (s *state) receiveLeaf(x, i int, until int16) bool {
 	v, c := &s.srv[i], &s.con[x]
 	by, gen := signer(v.doc, x), int16(domain(v.doc).Generation)
-	if by < 0 {
+	if by < 0 || !s.has(i, signing(v.doc, x)) {
 		return false
 	}
+	key := keyIndex(signing(v.doc, x).ID)
 	e := &v.entries[x][c.incarnation]
 	if x == 2 { // without an agent, the call confirms the previous response, and the roots are always replaced
 		if e.known {
 			e.gen, e.confirmed, e.held = e.lastGen, e.seen, [2]int16{}
-			e.held[c.leaf] = c.until
+			e.held[c.key] = c.until
 		}
 		other := s.notes[1-i]
 		e.seen = 0
@@ -322,8 +366,8 @@ func (s *state) receiveLeaf(x, i int, until int16) bool {
 	if c.trust&(1<<by) == 0 {
 		return false // invariant 7: it would not verify
 	}
-	e.known, e.held[by], e.until, e.version, e.noKin = true, max(e.held[by], until), max(e.until, until), v.doc.Version, c.noKin
-	c.leaf, c.until = by, until
+	e.known, e.held[key], e.until, e.version, e.noKin = true, max(e.held[key], until), max(e.until, until), v.doc.Version, c.noKin
+	c.leaf, c.key, c.until = by, key, until
 	return true
 }
 
@@ -367,6 +411,7 @@ func (s *state) change(f func(d *document.Document) error) error {
 	if err := f(next); err != nil {
 		return err
 	}
+	dateAdditions(next, at(s.now))
 	before := s.doc
 	s.doc = next
 	for i := range domain(next).Authorities {
@@ -388,6 +433,7 @@ func (w *world) evidence(s *state) Evidence {
 			e.Notes = append(e.Notes, *n)
 		}
 	}
+	w.fileEvidence(s, &e)
 	return e
 }
 
@@ -405,8 +451,7 @@ func (w *world) leaderStep(s *state) error {
 		for _, a := range actions {
 			if a.Make != nil {
 				next = next.Clone()
-				addSuccessor(next, *a.Make)
-				w.constrainRoot(next)
+				w.generate(next, *a.Make)
 				next, _ = Next(next, td, e, now)
 			}
 		}
@@ -466,16 +511,17 @@ func (w *world) steps(s *state, only string) []step {
 		n := *s
 		n.violation = ""
 		if f(&n) {
-			if w.syncServerA(s, &n); n.violation == "" {
-				w.check(&n)
+			if w.syncServerA(s, &n); n.violation == "" && w.source != "" && n.doc != s.doc {
+				n.violation = w.checkChange(s, &n)
 			}
+			w.check(&n)
 			all = append(all, step{label, n})
 		}
 	}
 	r := s.dom().Rotation
 	if r == nil && len(s.dom().Past) == 0 {
 		for _, kind := range w.start {
-			do("start "+kind, func(n *state) bool { return n.begin(kind) == nil })
+			do("start "+kind, func(n *state) bool { return w.begin(n, kind) == nil })
 		}
 		return all // anything that can happen earlier can also happen before the leader's first step
 	}
@@ -490,7 +536,9 @@ func (w *world) steps(s *state, only string) []step {
 	}
 	for i := range s.srv {
 		w.serverSteps(s, i, do)
+		w.fileSteps(s, i, do)
 	}
+	w.offerSteps(s, do)
 	for x := range s.con {
 		if w.consumer[x] {
 			w.consumerSteps(s, x, do)
@@ -531,10 +579,19 @@ func (w *world) mayBeDeclaredDead(s *state) bool {
 	return s.faults > 0 && (strings.Contains(w.kinds, "die") || strings.Contains(w.kinds, "sleep") || strings.Contains(w.kinds, "stop")) || !b.up || b.paused || s.dead(1)
 }
 
+func (s *state) begin(what string) error { return new(world).begin(s, what) }
+
 // begin starts a rotation: "root" or "issuer", optionally followed by "compromised", or "migrate" with a share or a
-// namespace.
-func (s *state) begin(what string) error {
+// namespace. A last word "external" names the new root.
+func (w *world) begin(s *state, what string) error {
+	if where, is := strings.CutPrefix(what, "files at "); is {
+		return w.startFromFiles(s, where)
+	}
 	q := Request{Kind: document.KindRoot, Reason: document.ReasonAsked, Actor: "admin", ID: "1"}
+	what, external := strings.CutSuffix(what, " external")
+	if external {
+		q.Root = modelRoots[newRoot].Certificate
+	}
 	if who, is := strings.CutPrefix(what, "migrate "); is {
 		q.Migrate = &Target{Domain: newTD}
 		if share, err := strconv.Atoi(who); err == nil {
@@ -542,7 +599,10 @@ func (s *state) begin(what string) error {
 		} else {
 			q.Migrate.Namespaces = []string{who}
 		}
-		return s.change(func(d *document.Document) error { return Start(d, td, q, at(s.now)) })
+		if external {
+			q.Root = modelRoots[targetRoot].Certificate
+		}
+		return w.startRotation(s, q)
 	}
 	if who, is := strings.CutPrefix(what, "root from "); is {
 		q.Partial, what = &document.Portion{Namespaces: []string{who}}, "root"
@@ -552,10 +612,14 @@ func (s *state) begin(what string) error {
 		q.Reason = document.ReasonCompromised
 	}
 	q.Kind = document.AuthorityKind(kind)
-	return s.change(func(d *document.Document) error { return Start(d, td, q, at(s.now)) })
+	return w.startRotation(s, q)
 }
 
 func (w *world) minute(n *state) bool {
+	if w.prompt && w.busy(n) {
+		return false
+	}
+	w.countOutage(n)
 	if n.now++; w.reader {
 		if n.age++; n.age > floor {
 			return false // the reader always reads within the floor
@@ -573,11 +637,21 @@ func (w *world) minute(n *state) bool {
 			}
 		}
 	}
+	if w.prompt { // b's heartbeat
+		w.writeNote(n, 1)
+		w.publishRecords(n)
+	}
 	return true
 }
 
 // runCommand applies an admin command.
 func (w *world) runCommand(s *state, c string) error {
+	if what, is := strings.CutPrefix(c, "start "); is {
+		if r := s.dom().Rotation; r.ToRoot != newRoot {
+			return fmt.Errorf("the model has no third root") // TestCompromisePreemptsAnything has one
+		}
+		return w.begin(s, what)
+	}
 	now := at(s.now)
 	return s.change(func(d *document.Document) error {
 		gate, override := strings.CutPrefix(c, "override ")
@@ -624,6 +698,9 @@ func (w *world) serverSteps(s *state, i int, do func(string, func(*state) bool))
 				do(name+" reads", func(n *state) bool { n.srv[i].doc = n.doc; return true })
 			}
 			do(name+" writes", func(n *state) bool {
+				if w.mustKeep(s, i) && !w.rules.acknowledgesFirst {
+					return false
+				}
 				w.writeNote(n, i)
 				w.publishRecords(n)
 				return !equalNotes(s.notes[i], n.notes[i])
@@ -631,7 +708,7 @@ func (w *world) serverSteps(s *state, i int, do func(string, func(*state) bool))
 		}
 		if w.reader {
 			do("r reads "+name, func(n *state) bool {
-				n.reads, n.age = accepts(v.doc), 0
+				n.reads, n.age = published(v.doc), 0
 				return n.reads != s.reads || s.age != 0
 			})
 		}
@@ -793,7 +870,7 @@ func (s *state) report(x, i int, program string) bool {
 	if c.unknown >= s.now {
 		e.gen = 0
 	}
-	e.held[c.leaf] = c.until
+	e.held[c.key] = c.until
 	return *e != before
 }
 
@@ -822,6 +899,9 @@ func (w *world) check(s *state) {
 	if d.Rotation == nil && (active[document.KindRoot].Tainted != nil || active[document.KindIssuer].Tainted != nil) {
 		s.violation = "D6: a tainted authority signs, and nothing is in progress against it"
 	}
+	if s.violation == "" {
+		s.violation = w.checkKeys(s)
+	}
 	if overridden(d) {
 		return
 	}
@@ -847,17 +927,18 @@ func (w *world) check(s *state) {
 // removed, and all identities move only when an admin says so.
 func wrongDomain(d *document.DomainState, signs *document.Authority) string {
 	r := d.Rotation
-	if r != nil && r.Partial != nil && !r.Back && signs.ID == r.ToIssuer && r.Partial.Share < All {
+	if r != nil && r.Partial != nil && !r.Back && signs.ID == r.ToIssuer && r.Partial.Share < All &&
+		r.Reason != document.ReasonCompromised {
 		return "everybody gets certificates under the new root, and no admin said so"
 	}
 	if r != nil && r.Migration != nil && !r.Back && signs.ID == r.ToIssuer && r.Migration.Share < All {
 		return "everybody gets certificates of the new domain, and no admin said so"
 	}
-	first := d.Get(document.KindRoot, "R1")
+	first := onSide(d, document.KindRoot, 0)
 	switch present := d.Present(td).String(); {
 	case first != nil && present != td.String():
 		return fmt.Sprintf("the CA is called %s, and its old root is still there", present)
-	case first == nil && present != certified(d.Get(document.KindRoot, "R2")):
+	case first == nil && present != certified(onSide(d, document.KindRoot, 1)):
 		return fmt.Sprintf("the CA is called %s, and its old root is gone", present)
 	}
 	return ""
@@ -866,7 +947,7 @@ func wrongDomain(d *document.DomainState, signs *document.Authority) string {
 func (w *world) rejection(s *state, x int, who string) string {
 	leaf := issuerIDs[s.con[x].leaf]
 	inv := "invariant 4"
-	if s.dom().Get(document.KindIssuer, leaf) == nil {
+	if onSide(s.dom(), document.KindIssuer, s.con[x].leaf) == nil {
 		inv = "invariant 5"
 	}
 	return fmt.Sprintf("%s: %s presents a leaf of %s, and %s does not accept it", inv, consumerNames[x], leaf, who)

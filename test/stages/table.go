@@ -169,6 +169,10 @@ var fullStages = []stage{{
 		{Packages: []string{"internal/agent"}, Only: []string{"TestNode.*"}, Race: true},
 	},
 }, {
+	Name: "sources", Suite: "full", Tools: with(commonTools, "bao"), Binary: true,
+	covers: "rotations between plugged-in files, generated roots and OpenBao, under traffic",
+	Steps:  []step{{Packages: e2e, Only: []string{"TestRingSources"}, Long: true, Flags: fewTests}},
+}, {
 	Name: "releases", Suite: "full", Root: true, Binary: true,
 	Tools:  slices.Concat(commonTools, olderReleases, []string{"apidiff", newestRelease}),
 	covers: "compatibility with every release, and older agents and charts",

@@ -1,0 +1,45 @@
+package bootstrap
+
+import (
+	"crypto/x509"
+	"errors"
+	"io"
+	"testing"
+	"time"
+
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/keys"
+	statestore "github.com/chancery-project/chancery/ca/store/kube"
+	"github.com/chancery-project/chancery/internal/kube/layout"
+	"github.com/chancery-project/chancery/internal/server"
+	"github.com/chancery-project/chancery/test/apiserver"
+	"github.com/chancery-project/chancery/test/process"
+)
+
+func TestChangedSources(t *testing.T) {
+	process.SkipShort(t)
+	t.Parallel()
+	r := newRelease(t, apiserver.Start(t, ""), "sources", keys.NewSealingKey())
+	r.check(r.prepare(""))
+
+	t.Log("the roots' file is needed only to create the CA")
+	gone := func() ([]*x509.Certificate, error) { return nil, errors.New("the file is gone") }
+	r.fails(Init(t.Context(), r.settings(layout.FirstServer), gone, io.Discard), "the file is gone")
+	r.start(layout.FirstServer)
+	r.check(Init(t.Context(), r.settings(layout.FirstServer), gone, io.Discard))
+
+	t.Log("values without the issuer's key store are refused only while a server runs")
+	c, doc := r.as("chancery-prepare"), r.document()
+	c.Sources = must(server.ParseSources([]byte("{}")))
+	must(doc.Active(c.Domain, document.KindIssuer)).KeyRef = "secret:1"
+	st := must(statestore.Open(t.Context(), r.c.State, nil))
+	defer st.Close()
+	r.check(checkSources(t.Context(), c, doc))
+	if held, _, err := st.Hold(t.Context(), layout.FirstServer, time.Minute); !held {
+		t.Fatalf("the lease is not free: %v", err)
+	}
+	r.fails(checkSources(t.Context(), c, doc), "would stop the servers")
+	r.check(checkSources(t.Context(), c, r.document()))
+	r.check(st.GiveUp(t.Context(), layout.FirstServer))
+	r.check(checkSources(t.Context(), c, doc))
+}

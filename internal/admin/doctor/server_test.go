@@ -378,7 +378,7 @@ func TestPluggedInIssuer(t *testing.T) {
 		{"another CA's files", func(p serverDir) {
 			p.must(os.RemoveAll(p.path("testca")))
 			p.must(os.Rename(pluggedFiles(p.T), p.path("testca")))
-		}, []string{"critical issuer-files.unusable", "critical chain.broken"}},
+		}, []string{"critical issuer.missing", "warning issuer-files.unusable"}}, // the server would rotate to them
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			if got := plug(t, c.change); !slices.Equal(got, c.want) {

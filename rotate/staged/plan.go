@@ -1,6 +1,7 @@
 package staged
 
 import (
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"strings"
@@ -38,6 +39,10 @@ const maxSilence = 5 * board.Beat / 2
 // error if the rotation is impossible.
 func (m *Manager) Plan(q Asked) (Plan, error) {
 	doc, now := m.config.Authority.Document(), time.Now()
+	root, err := m.knownRoot(q) // first, as in Start. It does not ask the parent, which would sign.
+	if err != nil && (!errors.Is(err, errNotOffered) || m.config.Parent == nil) {
+		return Plan{}, err
+	}
 	p, err := m.outline(doc, q, now)
 	if err == nil && q.Migrate != nil {
 		err = m.checkMigration(doc, q.Migrate)
@@ -45,8 +50,8 @@ func (m *Manager) Plan(q Asked) (Plan, error) {
 	if err == nil && q.Partial != nil {
 		err = new(document.Rotation).SetPortion(*q.Partial)
 	}
-	if err == nil {
-		err = m.planNewRoot(&p, doc, q, now)
+	if err == nil && q.replacesRoot() {
+		err = m.planNewRoot(&p, doc, q, root, now)
 	}
 	if err != nil {
 		return Plan{}, err
@@ -59,12 +64,8 @@ func (m *Manager) Plan(q Asked) (Plan, error) {
 	return p, nil
 }
 
-// planNewRoot checks the root that a request names, and describes it. It does not ask the parent, which would sign.
-func (m *Manager) planNewRoot(p *Plan, doc *document.Document, q Asked, now time.Time) error {
-	root, err := m.knownRoot(q)
-	if err != nil && (!errors.Is(err, errNotOffered) || m.config.Parent == nil) || !q.replacesRoot() {
-		return err
-	}
+// planNewRoot checks the root that a request names, and describes it. root is nil if it is generated or not known yet.
+func (m *Manager) planNewRoot(p *Plan, doc *document.Document, q Asked, root *x509.Certificate, now time.Time) error {
 	p.NewRoot = q.NewRoot.String()
 	switch {
 	case p.NewRoot == Generate:

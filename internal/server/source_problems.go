@@ -99,7 +99,10 @@ func (s *Server) parentProblems() []*admin.Problem {
 		return []*admin.Problem{{Id: "root.offered", Subject: key, Text: fmt.Sprintf(
 			"signs under an unknown root, %.200q, and does not send it; get that certificate from its owner, then "+
 				"run `chancery rotate start --root --new-root FILE`", offer.Chain[len(offer.Chain)-1].Issuer.String())}}
-	case offer.Err != nil && offer.Chain == nil && (len(roots) == 0 || s.settings.previousParent != nil):
+	case offer.Err != nil && offer.Chain == nil && len(roots) == 0: // such as a former parent after a migration
+		return unused(key, "the issuers under the active root have another source. Remove it, or correct it before "+
+			"you move to its root: "+offer.Err.Error())
+	case offer.Err != nil && offer.Chain == nil && s.settings.previousParent != nil:
 		return missing(key, "does not sign: "+offer.Err.Error())
 	case offer.Chain != nil && !trusted && s.isTainted(offer.Chain):
 		return unused(key, "it signs under a root that was given up as compromised. Remove it, or give that CA a "+

@@ -103,7 +103,12 @@ func (a *Keeper) needlessKeys(doc *Document, now time.Time) (all []*Authority) {
 	}
 	for i := range state.Authorities {
 		x := &state.Authorities[i]
-		if x.Kind != KindIssuer || len(x.Key) == 0 || !seen.issuers[x.ID] {
+		named := func(p document.PastRotation) bool {
+			return p.Kind == KindRoot && (p.FromIssuer == x.ID || p.ToIssuer == x.ID)
+		}
+		// A restart forgets which issuers the files have held.
+		plugged := seen.issuers[x.ID] || x.RootID() == FilesRootID(set) && slices.ContainsFunc(state.Past, named)
+		if x.Kind != KindIssuer || len(x.Key) == 0 || !plugged {
 			continue
 		}
 		if x.ID == CertificateID(set.Chain[0]) ||

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/pki"
 	"github.com/chancery-project/chancery/internal/pki/pkitest"
@@ -144,6 +145,36 @@ func TestKeyIsKeptOnlyAsLongAsNeeded(t *testing.T) {
 	})
 }
 
+// After an abort, the files get another issuer under the old root. The kept key goes when its SVIDs have expired, even
+// if no running server has seen it in the files.
+func TestKeptKeyOfAReplacedIssuerIsRemoved(t *testing.T) {
+	sourceTest(t, false, func(t *testing.T) {
+		old := newSource(t, "files", "old")
+		m := newSourceMesh(t, old, "cluster.local", "")
+		m.startReplicas()
+		m.holdPhases()
+		m.supply(newSource(t, "files", "new"), 0, 1)
+		m.within(time.Minute, m.keeps(old, true))
+		m.release()
+		m.change("abort")
+		renewed := *old
+		renewed.signer = pkitest.New(t, "another middle", old.root)
+		m.supply(&renewed, 0, 1)
+		m.within(2*sourceTTL, func() error {
+			if m.servers[1].authority.InUse().SKI() != pki.ID(renewed.signer.Cert) {
+				return errors.New("the new issuer does not sign")
+			}
+			return nil
+		})
+		m.stops[0]()
+		m.stops[1]()
+		time.Sleep(ca.DefaultMaxTTL - 5*time.Minute)
+		m.startReplicas()
+		m.throughout(time.Now().Add(5*time.Minute), m.keeps(old, true))
+		m.within(15*time.Minute, m.keeps(old, false))
+	})
+}
+
 // Files that stay in the config after a move to another source never take the CA back.
 func TestLeftoverFilesOnlyOfferTheirRoot(t *testing.T) {
 	sourceTest(t, false, func(t *testing.T) {
@@ -264,7 +295,7 @@ func TestEditedSourcesDoNotStopTheServer(t *testing.T) {
 		root := m.activeRoot()
 		for _, c := range []struct{ edit, id, part string }{
 			{"issuer: {tls: nowhere}", "issuer-files.unusable", "nowhere"},
-			{"parent: {files: {tls: nowhere}}", "source.missing parent", "nowhere"},
+			{"parent: {files: {tls: nowhere}}", "source.unused parent", "nowhere"},
 			{"parent: {certManager: {kubeconfig: nowhere, namespace: a, issuer: b}}", "source.missing parent", "nowhere"},
 			{"keys: {secrets: {kubeconfig: nowhere, namespace: a}}", "source.missing keys", "nowhere"},
 			{"previous: {keys: {secrets: {kubeconfig: nowhere, namespace: a}}}", "source.missing previous.keys", "nowhere"},

@@ -17,7 +17,7 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// quickPairs use every reason, and most sources.
+// quickPairs use every reason, and most sources. Only the first one runs with -short, as under the race detector.
 var quickPairs = []string{
 	"root-in-files/sealed/migration", "key-store/parent/planned", "parent-without-root/files/compromise",
 	"offline/parent-chancery/rollback",
@@ -33,7 +33,7 @@ func TestEverySourceToEverySource(t *testing.T) {
 			for k, reason := range []string{"planned", "compromise", "migration", "rollback"} {
 				name := from + "/" + to + "/" + reason
 				t.Run(name, func(t *testing.T) {
-					if !slices.Contains(quickPairs, name) {
+					if n := slices.Index(quickPairs, name); n < 0 || n > 0 && testing.Short() {
 						onlyInFullSuite(t)
 					}
 					t.Parallel()

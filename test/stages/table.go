@@ -46,6 +46,8 @@ var (
 	passageModel   = []string{"TestPassage"}
 	agreementModel = []string{"TestInvariant9(Agreement|Services|Tokens)"}
 
+	sourcePairs = []string{"TestEverySourceToEverySource"} // over 300 rotations, which take six minutes of one processor
+
 	fleet = []string{"TestD19AFleetComesBack"} // needs the processors to itself
 )
 
@@ -183,11 +185,15 @@ var fullStages = []stage{{
 		}},
 	},
 }, {
+	Name: "source-pairs", Suite: "full",
+	covers: "a rotation from every source of the root to every other, with a restart in each phase",
+	Steps:  []step{{Packages: []string{"internal/server"}, Only: sourcePairs, Long: true}},
+}, {
 	Name: "long-rest", Suite: "full", Tools: with(packageTools, "py-spiffe"), Root: true, Binary: true,
 	covers: "the long forms of all other tests, such as outages, isolation and a fleet's return",
 	Steps: []step{
-		{Packages: slices.Concat(ordinary, except(core), e2e), Kind: longTests, Long: true, Except: with(fleet, rings...),
-			Flags: manyPackages},
+		{Packages: slices.Concat(ordinary, except(core), e2e), Kind: longTests, Long: true,
+			Except: slices.Concat(fleet, rings, sourcePairs), Flags: manyPackages},
 		{Packages: []string{"internal/agent"}, Only: fleet, Long: true},
 	},
 }, {

@@ -38,10 +38,7 @@ func TestSVIDKeysFollowTheRoot(t *testing.T) {
 	t.Parallel()
 	for _, kind := range []string{"sealed", "parent", "files"} {
 		t.Run(kind, func(t *testing.T) {
-			if kind != "sealed" {
-				onlyInFullSuite(t)
-			}
-			inBubble(t, func(t *testing.T) { svidKeysFollowTheRoot(t, newSource(t, kind, "new")) })
+			sourceTest(t, kind == "sealed", func(t *testing.T) { svidKeysFollowTheRoot(t, newSource(t, kind, "new")) })
 		})
 	}
 }
@@ -55,6 +52,7 @@ func svidKeysFollowTheRoot(t *testing.T, to *source) {
 	p := &sourcePair{from: newSource(t, "sealed", "old"), to: to, reason: "planned"}
 	p.sourceMesh = startSourceMesh(t, p.from, "")
 	p.oldRoot, p.extra = p.activeRoot(), "keys: {svidType: mldsa65}\n"
+	p.restart()
 	p.holdPhases()
 	if got := p.servers[0].svidTypeProblems(); len(got) != 1 {
 		t.Errorf("findings before the rotation: %v", got)

@@ -26,7 +26,7 @@ func testPostQuantum(n *node) {
 	awaitRequests(n)
 	const (
 		rotate = "kubectl chancery rotate "
-		inject = "kubectl -n demo run test --image $IMAGE --dry-run=server -o json"
+		inject = "kubectl run test -l chancery.dev/inject=enabled --image $IMAGE --dry-run=server -o json"
 	)
 	finish := func(keyType string) {
 		n.sh(rotate + "status -w")

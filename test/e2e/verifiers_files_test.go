@@ -1,7 +1,9 @@
 package e2e
 
 import (
+	"errors"
 	"fmt"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -21,6 +23,14 @@ func TestAnOverrideAuditsTheSkippedVerifiers(t *testing.T) {
 		_, agent := m.agent("shop", name)
 		StartChancery(t, name, t.TempDir(),
 			append([]string{"svid", "watch", "--socket", agent.Socket, "--write", "tls"}, flags...)...)
+		Eventually(t, time.Minute, "doctor gets an SVID, which must not make it an unknown consumer", func() error {
+			out, _, _ := Run(t, "", "doctor", "-o", "json", "-c", filepath.Join(agent.dir, "agent.yaml"))
+			if !strings.Contains(out, "sa/"+name) || strings.Contains(out, "agent.no-identity") ||
+				strings.Contains(out, "agent.down") {
+				return errors.New(out)
+			}
+			return nil
+		})
 	}
 	namesTheUnfit := func(text string) error {
 		for _, want := range []string{

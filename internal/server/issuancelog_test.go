@@ -29,7 +29,10 @@ func openAndClose(t *testing.T, s *Settings) error {
 	t.Helper()
 	server := &Server{core: core{settings: s, logger: discard, registry: prometheus.NewRegistry()}}
 	defer server.Close()
-	return server.openState(t.Context())
+	if err := server.openState(t.Context()); err != nil {
+		return err
+	}
+	return server.authority.Serve(t.Context())
 }
 
 func verifyClean(t *testing.T, dir string) *verify.Report {

@@ -355,7 +355,7 @@ func TestReplaceConfigErrors(t *testing.T) {
 		"{root: ab, with: 'sha256:12'}":                                   "with: \"sha256:12\" is not a fingerprint",
 		"{root: ab, with: generate, reason: files}":                       "reason: \"files\" is unknown",
 		"{root: ab, with: generate, deadline: 2m}":                        "deadline: only a rotation",
-		"{root: ab, with: generate, share: 5, reason: compromised}":       "moves all identities at once",
+		"{root: ab, with: generate, share: 5, reason: compromised}":       "share: a rotation for a compromised key",
 		"{root: ab, with: generate, trustDomain: 'A B'}":                  "trustDomain: ",
 		"{root: ab, with: generate, trustDomain: a, share: 101}":          "share: 101",
 		"{root: ab, with: generate, trustDomain: a, reason: compromised}": "reason: a migration has none",

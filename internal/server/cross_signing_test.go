@@ -166,7 +166,7 @@ func startRecertified(t *testing.T, expiry time.Duration) (m *sourceMesh, old, n
 // No consumer can show which of a key's certificates it has, so the old root stays until its leaves have expired. The
 // key's one CRL lists the serials from both certificates, and outlasts the first.
 func TestOneKeyWithTwoCertificates(t *testing.T) {
-	sourceTest(t, true, func(t *testing.T) {
+	sourceTest(t, false, func(t *testing.T) {
 		m, old, next, again := startRecertified(t, 30*time.Minute)
 		defer m.watchPeers()()
 		revoke := func(leaf *x509.Certificate) func() error {

@@ -41,13 +41,13 @@ func sourceWorlds() (small, large []*world) {
 		{name: "an external root, a reader", source: "parent", start: external, offers: fresh, consumer: onlyC, home: only2, reader: true},
 		{name: "an external root, a crash", source: "parent", start: external, offers: fresh, consumer: onlyC, home: only2, faults: 1, kinds: "die sleep"},
 		{name: "an external issuer that is replaced", source: "parent", start: external, offers: all, replaces: true, consumer: onlyC, home: only2, maxCommands: 1},
-		{name: "a shared key, an agent", source: "parent", start: external, offers: shared, consumer: onlyE, commands: back, maxCommands: 1},
+		{name: "a shared key, an agent", source: "parent", start: external, offers: shared, consumer: onlyE, home: only2, commands: back, maxCommands: 1},
 		{name: "a shared key, two rollbacks", source: "parent", start: external, offers: shared, consumer: onlyC, commands: back, maxCommands: 2},
 		{name: "a shared key, a crash", source: "parent", start: external, offers: shared, consumer: onlyC, home: only2, commands: back, maxCommands: 1, faults: 1, kinds: "die sleep"},
 		{name: "a compromise, an external root", source: "parent", start: stolen, offers: all, consumer: onlyC, home: only2, commands: back, maxCommands: 1},
 		{name: "a late compromise, commands", source: "parent", start: []string{"root external", "root from x external"}, offers: all, prompt: true, commands: slices.Concat(escalate, back, []string{"issue 100"}), maxCommands: 2},
-		{name: "a late compromise, a client", source: "parent", start: external, offers: all, consumer: onlyC, home: only2, commands: slices.Concat(escalate[:1], back), maxCommands: 2},
-		{name: "a late compromise, a share, a client", source: "parent", start: []string{"root from c external"}, offers: fresh, consumer: onlyC, home: only2, commands: slices.Concat(escalate[:1], back, []string{"issue 100"}), maxCommands: 2},
+		{name: "a late compromise, a client", source: "parent", start: external, offers: all[1:], consumer: onlyC, home: only2, prompt: true, commands: slices.Concat(escalate[:1], back), maxCommands: 2},
+		{name: "a late compromise, a share, a client", source: "parent", start: []string{"root from c external"}, offers: fresh, consumer: onlyC, home: only2, commands: []string{escalate[0], "issue 100"}, maxCommands: 1},
 		{name: "replaced files, a client", source: "files", start: replaced, consumer: onlyC, commands: back, maxCommands: 1},
 		{name: "a lost key, a client", source: "files", start: stopped, consumer: onlyC, home: only2, commands: back, maxCommands: 1, faults: 1, kinds: "lose"},
 		{name: "a lost key, long leaves", source: "files", start: stopped[:1], consumer: onlyC, home: only2, life: 3, prompt: true, faults: 1, kinds: "lose"},
@@ -96,7 +96,7 @@ func sourceMutants() []mutant { return slices.Concat(externalMutants(), taintMut
 // A mutant shows nothing if its world also fails without the defect.
 func TestTheWorldsOfMutantsAreSound(t *testing.T) {
 	if !process.Full() {
-		t.Skip("takes half a minute; set CHANCERY_FULL=1")
+		t.Skip("takes 5 seconds; set CHANCERY_FULL=1")
 	}
 	seen := map[string]bool{}
 	for _, m := range sourceMutants() {
@@ -199,6 +199,8 @@ func taintMutants() []mutant {
 	}
 	back, generated, share := late("root external", "an issuer", "rollback"), late("root", ""), late("root from x external", "an issuer")
 	generated.offers, share.commands = nil, append(share.commands, "issue 100")
+	recertified := late("root external", "the old key")
+	recertified.offers = append(recertified.offers, "an issuer")
 	certified := stolen("an issuer")
 	certified.start, certified.certifiedByNew = []string{"root external", "issuer compromised external"}, true
 	forgets := func(hide func(a *document.Authority)) rules {
@@ -236,7 +238,7 @@ func taintMutants() []mutant {
 			if a.ID == oldIssuer {
 				a.Certificate = firstIssuer.pem
 			}
-		}), late("root external", "the old key")},
+		}), recertified},
 		{"compromise: the new root has certified the old root", forgets(func(a *document.Authority) { a.Chain = "" }), certified},
 		{"compromise: the stolen key is accepted under the new root", rules{supply: func(d *document.Document, issuer *document.Made) error {
 			return withoutTaints(d, func() error { return supply(d, issuer) })

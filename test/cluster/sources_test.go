@@ -12,7 +12,7 @@ import (
 const rotationGuide = "docs/rotation.md"
 
 // testSources moves a mesh under traffic from istiod's root to cert-manager's, to that one's renewal, and to a root
-// that is generated in a key store. It changes nothing but Helm's values and the Secrets that they name.
+// that is generated in a key store after a compromise. It changes only Helm's values and the Secrets that they name.
 func testSources(n *node) {
 	const (
 		upgrade = "helm upgrade chancery deploy/helm/chancery -n chancery --reset-then-reuse-values --wait"
@@ -35,9 +35,11 @@ func testSources(n *node) {
 		n.Fatalf("the refused upgrades replaced the pods %s with %s", before, now)
 	}
 
-	n.step("change to another Secret")
-	n.sh(n.documented(rotationGuide, "Change to another Secret") + fmt.Sprintf(
-		"%[1]s.root=%[2]s%[1]s.with=%[3]s%[1]s.reason=now", replace, pki.ID(istiod.Cert), pki.Fingerprint(first.Cert)))
+	n.step("change to another Secret, with a pause")
+	n.sh(n.documented(rotationGuide, "Change to another Secret") + replace + ".root=" + pki.ID(istiod.Cert) +
+		replace + ".with=" + pki.Fingerprint(first.Cert) + replace + ".reason=now" + replace + ".paused=true")
+	backUpPaused(n)
+	n.sh(upgrade + replace + ".paused=false")
 	awaitRoot(n, first)
 	n.await("admin status || true", "previous.issuer")
 
@@ -50,19 +52,19 @@ func testSources(n *node) {
 		n.Fatalf("the renewal replaced the pods %s with %s", before, now)
 	}
 
-	n.step("start a paused rotation to a generated root, and back up")
+	n.step("start a rotation to a generated root, and roll it back")
 	n.sh("ROOT=" + pki.ID(renewed.Cert) + "\n" + n.documented(rotationGuide, "Start the rotation") +
 		replace + ".paused=true,server.previousCacertsSecret=" +
 		" --set server.config.keys.secrets.namespace=chancery-keys,server.config.keys.secrets.inCluster=true")
-	n.await("admin rotate status", "PAUSED")
-	if out := n.sh(n.documented(recoveryGuide, "Back up now")); !strings.Contains(out, "and verified it") {
-		n.Fatalf("the backup printed:\n%s", out)
-	}
+	backUpPaused(n)
+	n.sh(upgrade + replace + ".rollback=true")
+	const last = `admin rotate status -o json | jq -c '[.rotation, (.past[0] | .fromRoot, .reason, .outcome)]'`
+	n.await(last, fmt.Sprintf(`[null,%q,"now","aborted"]`, pki.ID(renewed.Cert)))
 
-	n.step("resume")
-	n.sh(upgrade + replace + ".paused=false")
-	n.await(`admin rotate status -o json | jq -c '[.rotation, .past[0].fromRoot, .past[0].outcome]'`,
-		fmt.Sprintf(`[null,%q,"done"]`, pki.ID(renewed.Cert)))
+	n.step("replace the root after a compromise")
+	n.sh(upgrade + replace + ".paused=false" + replace + ".rollback=false" + replace + ".reason=compromised" +
+		replace + ".deadline=2m")
+	n.await(last, fmt.Sprintf(`[null,%q,"compromised","done"]`, pki.ID(renewed.Cert)))
 	n.await("kubectl -n chancery-keys get secrets -o name | grep -c chancery-key-", "2")
 	n.await("admin status || true", "is not in use")
 	n.fails(upgrade+" --set server.config.keys=null", "server.config.previous.keys")
@@ -76,6 +78,15 @@ func testSources(n *node) {
 	n.await(`{ admin status -o json || true; } | jq -c '[.complete, .findings // []]'`, "[true,[]]")
 	n.sh("admin status")
 	stop()
+}
+
+// backUpPaused waits for a paused rotation, and runs the backup Job during it.
+func backUpPaused(n *node) {
+	n.Helper()
+	n.await("admin rotate status", "PAUSED")
+	if out := n.sh(n.documented(recoveryGuide, "Back up now")); !strings.Contains(out, "and verified it") {
+		n.Fatalf("the backup printed:\n%s", out)
+	}
 }
 
 // awaitRoot waits until a rotation to a root is done.

@@ -24,7 +24,28 @@ const keptKeyGrace = 10 * time.Minute
 // KeepSigningKeys seals the plugged-in keys that the rotation in progress needs. Every replica calls it when the
 // document or its files change.
 func (a *Keeper) KeepSigningKeys(ctx context.Context) error {
-	for _, x := range a.keysToKeep(a.Document()) {
+	canKeep := func(doc *Document) bool {
+		return slices.ContainsFunc(a.keysToKeep(doc), func(x *Authority) bool { return a.heldKey(x) != nil })
+	}
+	if !canKeep(a.Document()) {
+		return nil
+	}
+	err := a.Change(ctx, func(next *Document) error {
+		if !canKeep(next) {
+			return replica.ErrUnchanged
+		}
+		return a.SealSigningKeys(next)
+	})
+	if err != nil {
+		return fmt.Errorf("keeping the key of a plugged-in issuer, which a restart would lose: %w", err)
+	}
+	return nil
+}
+
+// SealSigningKeys is KeepSigningKeys as part of another change. A change that makes a rotation need a key calls it, so
+// that no stop between two writes can lose the key. A change that is retried may repeat the audit record.
+func (a *Keeper) SealSigningKeys(next *Document) error {
+	for _, x := range a.keysToKeep(next) {
 		key := a.heldKey(x)
 		if key == nil {
 			continue
@@ -33,16 +54,8 @@ func (a *Keeper) KeepSigningKeys(ctx context.Context) error {
 		if err := a.config.Log.Append(audit.Record{Event: audit.Admin, Actor: "files", Detail: detail}); err != nil {
 			return err
 		}
-		err := a.Change(ctx, func(next *Document) error {
-			all := a.keysToKeep(next)
-			i := slices.IndexFunc(all, func(y *Authority) bool { return y.Certificate == x.Certificate })
-			if i < 0 {
-				return replica.ErrUnchanged
-			}
-			return all[i].Seal(Key{Signer: key}, a.config.Domain, a.config.Sealer)
-		})
-		if err != nil {
-			return fmt.Errorf("keeping the key of plugged-in issuer %s, which a restart would lose: %w", x.ID, err)
+		if err := x.Seal(Key{Signer: key}, a.config.Domain, a.config.Sealer); err != nil {
+			return err
 		}
 	}
 	return nil

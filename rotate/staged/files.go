@@ -2,7 +2,6 @@ package staged
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"time"
 
@@ -97,14 +96,13 @@ func (m *Manager) takeSuccessor(ctx context.Context, r *document.Rotation, set *
 		fmt.Sprintf("rotation %s of the root: the issuer files contain issuer %s", r.ID, id)); err != nil {
 		return err
 	}
-	err := a.Drive(ctx, func(next *document.Document) error {
+	return a.Drive(ctx, m.keepingKeys(func(next *document.Document) error {
 		if now := next.Rotating(td); now == nil || now.ID != r.ID || now.Phase != document.PhaseDistribute ||
 			now.ToIssuer != r.ToIssuer {
 			return replica.ErrUnchanged
 		}
 		return m.supplyFromFiles(next, set)
-	})
-	return errors.Join(err, a.KeepSigningKeys(ctx))
+	}))
 }
 
 func (m *Manager) supplyFromFiles(next *document.Document, set *files.Set) error {

@@ -114,11 +114,8 @@ func (m *Manager) start(
 	if err := m.audit(q.Actor, detail); err != nil {
 		return err
 	}
-	if err := change(ctx, do); err != nil {
+	if err := change(ctx, m.keepingKeys(do)); err != nil {
 		return err
-	}
-	if err := c.Authority.KeepSigningKeys(ctx); err != nil { // the authority retries
-		c.Logger.Error("cannot store a key that the rotation needs", "reason", err.Error())
 	}
 	m.wakeUp()
 	return nil
@@ -277,4 +274,14 @@ func (m *Manager) inCooldown(
 		}
 	}
 	return false
+}
+
+// keepingKeys extends a change, so that it also stores the plugged-in keys that the rotation needs afterwards.
+func (m *Manager) keepingKeys(f func(*document.Document) error) func(*document.Document) error {
+	return func(next *document.Document) error {
+		if err := f(next); err != nil {
+			return err
+		}
+		return m.config.Authority.SealSigningKeys(next)
+	}
 }

@@ -1,6 +1,7 @@
 package document
 
 import (
+	"bytes"
 	"crypto/x509"
 	"encoding/hex"
 	"fmt"
@@ -23,11 +24,18 @@ import (
 func (a *Authority) split() (path, cross []*x509.Certificate, _ error) {
 	chain, err := a.Certificates()
 	for i := 1; i < len(chain) && err == nil; i++ {
-		if pki.ID(chain[i]) == a.Root {
+		if pki.ID(chain[i]) == a.Root && !isRenamed(chain[i]) {
 			return chain[:i:i], chain[i:], nil
 		}
 	}
 	return chain, nil, err
+}
+
+// isRenamed reports whether a CA certified its own key under another name. Such a certificate has the ID of that CA, but
+// is an intermediate below it.
+func isRenamed(c *x509.Certificate) bool {
+	return !bytes.Equal(c.RawSubject, c.RawIssuer) &&
+		c.CheckSignature(c.SignatureAlgorithm, c.RawTBSCertificate, c.Signature) == nil
 }
 
 // Path is like Certificates, without the cross-certificates of the root.

@@ -175,8 +175,8 @@ func (p *ParentSettings) open(e ParentEnv) (renewal.Parent, error) {
 			Token: client.TokenFile(c.Chancery.TokenFile), Cluster: c.Chancery.Cluster, TTL: p.lifetime,
 			Anchor: anchor,
 		}
-		if p.connect != nil {
-			p.connect(&cfg)
+		if p.network != nil {
+			p.network.connect(&cfg)
 		}
 		return client.NewParent(cfg), err
 	case "certManager":

@@ -175,10 +175,13 @@ func (c *ParentConfig) Secrets() map[string]string {
 type ParentSettings struct {
 	config   ParentConfig
 	kind     string
-	lifetime time.Duration        // 0 if the parent decides
-	opened   renewal.Parent       // set by tests, in place of the configured client
-	connect  func(*client.Config) // set by tests, to reach a Chancery parent in memory
+	lifetime time.Duration  // 0 if the parent decides
+	opened   renewal.Parent // set by tests, in place of the configured client
+	network  parentNetwork  // set by tests, to reach a Chancery parent in memory
 }
+
+// parentNetwork changes how a client reaches a Chancery parent.
+type parentNetwork interface{ connect(*client.Config) }
 
 // Kind returns which kind of parent it is, as the config spells it.
 func (p *ParentSettings) Kind() string { return p.kind }

@@ -344,7 +344,7 @@ func (m *sourceMesh) settings(i int) *Settings {
 			}
 			if x != nil && x.above != nil && p != nil && p.config.Chancery != nil &&
 				p.config.Chancery.ServerRoots == x.serverRoots() {
-				p.connect = x.connect
+				p.network = x
 			}
 		}
 	}

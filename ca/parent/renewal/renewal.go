@@ -86,8 +86,13 @@ type Renewer struct {
 	up       *prometheus.GaugeVec
 	requests *prometheus.CounterVec
 
-	mu        sync.Mutex          // guards all below
-	err       error               // of the last try
+	mu  sync.Mutex // guards all below
+	err error      // of the last try
+	*learned
+}
+
+// learned is what a Renewer has found out so far. It is behind a pointer so that Renewer stays comparable.
+type learned struct {
 	schedules map[string]schedule // by issuer ID
 	offer     Offer
 	asked     time.Time // when offer was last updated
@@ -105,7 +110,7 @@ func New(c Config) *Renewer {
 		c.MinLife = min(c.MinLife, c.Asked/2)
 	}
 	r := &Renewer{
-		config: c,
+		config: c, learned: &learned{},
 		up: prometheus.NewGaugeVec(prometheus.GaugeOpts{
 			Name: "chancery_ca_parent_up",
 			Help: "1 if the last request to the parent CA returned an issuer, else 0. " +

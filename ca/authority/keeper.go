@@ -56,12 +56,16 @@ type Config struct {
 	// Parented is set if a parent CA signs the issuers under external roots (package parent/renewal). Open then needs
 	// no issuer.
 	Parented bool
+	// Idle promises that the caller signs no SVID before it calls Keeper.Serve; see replica.Config.
+	Idle bool
 }
 
 // Plugged names the directory of a plugged-in issuer.
 type Plugged struct {
 	Dir    string
 	Layout files.Layout
+	// Previous, if set, names the files that these replace. They only supply their issuer's key after a restart.
+	Previous *Plugged
 }
 
 // name returns this replica's name.
@@ -207,7 +211,7 @@ func load(ctx context.Context, c Config) (*Keeper, error) {
 	var err error
 	a.Hold, err = replica.Open(ctx, replica.Config{
 		Name: c.name(), Domain: c.Domain, Store: c.Store, Sealer: c.Sealer, Logger: c.Logger, Log: c.Log, Mark: c.Mark,
-		Issuance: c.IssuanceLog, MaxTTL: MaxTTL(c.Profiles),
+		Issuance: c.IssuanceLog, MaxTTL: MaxTTL(c.Profiles), Idle: c.Idle,
 	})
 	if err != nil {
 		return nil, err

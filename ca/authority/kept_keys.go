@@ -2,6 +2,7 @@ package authority
 
 import (
 	"context"
+	"crypto"
 	"fmt"
 	"slices"
 	"time"
@@ -23,28 +24,50 @@ const keptKeyGrace = 10 * time.Minute
 // KeepSigningKeys seals the plugged-in keys that the rotation in progress needs. Every replica calls it when the
 // document or its files change.
 func (a *Keeper) KeepSigningKeys(ctx context.Context) error {
-	for _, x := range a.keysToKeep(a.Document()) {
-		have, ok := a.held.Get(x.ID)
-		if cert, err := x.X509(); !ok || err != nil || !trust.SameKey(cert.PublicKey, have.Key.Public()) {
+	canKeep := func(doc *Document) bool {
+		return slices.ContainsFunc(a.keysToKeep(doc), func(x *Authority) bool { return a.heldKey(x) != nil })
+	}
+	if !canKeep(a.Document()) {
+		return nil
+	}
+	err := a.Change(ctx, func(next *Document) error {
+		if !canKeep(next) {
+			return replica.ErrUnchanged
+		}
+		return a.SealSigningKeys(next)
+	})
+	if err != nil {
+		return fmt.Errorf("keeping the key of a plugged-in issuer, which a restart would lose: %w", err)
+	}
+	return nil
+}
+
+// SealSigningKeys is KeepSigningKeys as part of another change. A change that makes a rotation need a key calls it, so
+// that no stop between two writes can lose the key. A change that is retried may repeat the audit record.
+func (a *Keeper) SealSigningKeys(next *Document) error {
+	for _, x := range a.keysToKeep(next) {
+		key := a.heldKey(x)
+		if key == nil {
 			continue
 		}
 		detail := fmt.Sprintf("sealing the key of plugged-in issuer %s into the state for the rotation", x.ID)
 		if err := a.config.Log.Append(audit.Record{Event: audit.Admin, Actor: "files", Detail: detail}); err != nil {
 			return err
 		}
-		err := a.Change(ctx, func(next *Document) error {
-			all := a.keysToKeep(next)
-			i := slices.IndexFunc(all, func(y *Authority) bool { return y.Certificate == x.Certificate })
-			if i < 0 {
-				return replica.ErrUnchanged
-			}
-			return all[i].Seal(Key{Signer: have.Key}, a.config.Domain, a.config.Sealer)
-		})
-		if err != nil {
-			return fmt.Errorf("keeping the key of plugged-in issuer %s, which a restart would lose: %w", x.ID, err)
+		if err := x.Seal(Key{Signer: key}, a.config.Domain, a.config.Sealer); err != nil {
+			return err
 		}
 	}
 	return nil
+}
+
+// heldKey returns an issuer's key if this process has it, and otherwise nil.
+func (a *Keeper) heldKey(x *Authority) crypto.Signer {
+	have, ok := a.held.Get(x.ID)
+	if cert, err := x.X509(); !ok || err != nil || !trust.SameKey(cert.PublicKey, have.Key.Public()) {
+		return nil
+	}
+	return have.Key
 }
 
 // keysToKeep returns the plugged-in issuers whose keys belong in the document and are not there yet.
@@ -93,7 +116,12 @@ func (a *Keeper) needlessKeys(doc *Document, now time.Time) (all []*Authority) {
 	}
 	for i := range state.Authorities {
 		x := &state.Authorities[i]
-		if x.Kind != KindIssuer || len(x.Key) == 0 || !seen.issuers[x.ID] {
+		named := func(p document.PastRotation) bool {
+			return p.Kind == KindRoot && (p.FromIssuer == x.ID || p.ToIssuer == x.ID)
+		}
+		// A restart forgets which issuers the files have held.
+		plugged := seen.issuers[x.ID] || x.RootID() == FilesRootID(set) && slices.ContainsFunc(state.Past, named)
+		if x.Kind != KindIssuer || len(x.Key) == 0 || !plugged {
 			continue
 		}
 		if x.ID == CertificateID(set.Chain[0]) ||

@@ -10,6 +10,7 @@ import (
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/parent/renewal"
 	"github.com/chancery-project/chancery/csr"
+	"github.com/chancery-project/chancery/csr/client"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/text/human"
 	"github.com/chancery-project/chancery/trust"
@@ -176,7 +177,11 @@ type ParentSettings struct {
 	kind     string
 	lifetime time.Duration  // 0 if the parent decides
 	opened   renewal.Parent // set by tests, in place of the configured client
+	network  parentNetwork  // set by tests, to reach a Chancery parent in memory
 }
+
+// parentNetwork changes how a client reaches a Chancery parent.
+type parentNetwork interface{ connect(*client.Config) }
 
 // Kind returns which kind of parent it is, as the config spells it.
 func (p *ParentSettings) Kind() string { return p.kind }

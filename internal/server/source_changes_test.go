@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/pki"
 	"github.com/chancery-project/chancery/internal/pki/pkitest"
@@ -144,6 +145,36 @@ func TestKeyIsKeptOnlyAsLongAsNeeded(t *testing.T) {
 	})
 }
 
+// After an abort, the files get another issuer under the old root. The kept key goes when its SVIDs have expired, even
+// if no running server has seen it in the files.
+func TestKeptKeyOfAReplacedIssuerIsRemoved(t *testing.T) {
+	sourceTest(t, false, func(t *testing.T) {
+		old := newSource(t, "files", "old")
+		m := newSourceMesh(t, old, "cluster.local", "")
+		m.startReplicas()
+		m.holdPhases()
+		m.supply(newSource(t, "files", "new"), 0, 1)
+		m.within(time.Minute, m.keeps(old, true))
+		m.release()
+		m.change("abort")
+		renewed := *old
+		renewed.signer = pkitest.New(t, "another middle", old.root)
+		m.supply(&renewed, 0, 1)
+		m.within(2*sourceTTL, func() error {
+			if m.servers[1].authority.InUse().SKI() != pki.ID(renewed.signer.Cert) {
+				return errors.New("the new issuer does not sign")
+			}
+			return nil
+		})
+		m.stops[0]()
+		m.stops[1]()
+		time.Sleep(ca.DefaultMaxTTL - 5*time.Minute)
+		m.startReplicas()
+		m.throughout(time.Now().Add(5*time.Minute), m.keeps(old, true))
+		m.within(15*time.Minute, m.keeps(old, false))
+	})
+}
+
 // Files that stay in the config after a move to another source never take the CA back.
 func TestLeftoverFilesOnlyOfferTheirRoot(t *testing.T) {
 	sourceTest(t, false, func(t *testing.T) {
@@ -264,7 +295,7 @@ func TestEditedSourcesDoNotStopTheServer(t *testing.T) {
 		root := m.activeRoot()
 		for _, c := range []struct{ edit, id, part string }{
 			{"issuer: {tls: nowhere}", "issuer-files.unusable", "nowhere"},
-			{"parent: {files: {tls: nowhere}}", "source.missing parent", "nowhere"},
+			{"parent: {files: {tls: nowhere}}", "source.unused parent", "nowhere"},
 			{"parent: {certManager: {kubeconfig: nowhere, namespace: a, issuer: b}}", "source.missing parent", "nowhere"},
 			{"keys: {secrets: {kubeconfig: nowhere, namespace: a}}", "source.missing keys", "nowhere"},
 			{"previous: {keys: {secrets: {kubeconfig: nowhere, namespace: a}}}", "source.missing previous.keys", "nowhere"},
@@ -324,7 +355,7 @@ func TestReplaceConfigErrors(t *testing.T) {
 		"{root: ab, with: 'sha256:12'}":                                   "with: \"sha256:12\" is not a fingerprint",
 		"{root: ab, with: generate, reason: files}":                       "reason: \"files\" is unknown",
 		"{root: ab, with: generate, deadline: 2m}":                        "deadline: only a rotation",
-		"{root: ab, with: generate, share: 5, reason: compromised}":       "moves all identities at once",
+		"{root: ab, with: generate, share: 5, reason: compromised}":       "share: a rotation for a compromised key",
 		"{root: ab, with: generate, trustDomain: 'A B'}":                  "trustDomain: ",
 		"{root: ab, with: generate, trustDomain: a, share: 101}":          "share: 101",
 		"{root: ab, with: generate, trustDomain: a, reason: compromised}": "reason: a migration has none",
@@ -333,5 +364,48 @@ func TestReplaceConfigErrors(t *testing.T) {
 		if err == nil || !strings.Contains(err.Error(), "rotation.replace."+want) {
 			t.Errorf("%s: got %v; want %q", text, err, want)
 		}
+	}
+}
+
+// A replica whose `keys` was changed or removed cannot sign. Its error has the steps, and they work afterwards.
+func TestChangedKeyStoreNamesTheStepsAndLosesNothing(t *testing.T) {
+	t.Parallel()
+	for _, kind := range []string{"key-store", "sealed"} {
+		t.Run(kind, func(t *testing.T) {
+			sourceTest(t, kind == "key-store", func(t *testing.T) {
+				old := newSource(t, "key-store", "old")
+				m := startSourceMesh(t, old, "")
+				defer m.watchPeers()()
+				m.stops[1]()
+				m.current = newSource(t, kind, "new")
+				before := m.servers[0].authority.Document().KeyRefs()
+				_, err := Open(t.Context(), m.settings(1), discard)
+				for _, part := range []string{"former value of `keys` under `previous.keys`", "`chancery rotate start --root`"} {
+					if err == nil || !strings.Contains(err.Error(), part) {
+						t.Fatalf("got %v; want %q", err, part)
+					}
+				}
+				keysLeft := func() (n int) {
+					for ref := range before {
+						if _, err := old.store.Open(t.Context(), ref); err == nil {
+							n++
+						}
+					}
+					return n
+				}
+				if n := keysLeft(); n != 2 {
+					t.Fatalf("the former store has %d keys; want those of the root and the issuer", n)
+				}
+				m.previous = old
+				m.roll()
+				m.check(m.rotateTo(""))
+				m.within(3*sourceTTL, m.inPhase(""), m.reports("source.unused previous.keys"))
+				if n := keysLeft(); n != 0 {
+					t.Errorf("the former store still has %d keys", n)
+				}
+				m.previous = nil
+				m.restart()
+			})
+		})
 	}
 }

@@ -69,6 +69,8 @@ func (s *Server) filesProblems() []*admin.Problem {
 			"or after a rollback restore the previous files", authority.FilesRootID(set), issuer.RootID()))
 	case authority.FilesRootID(set) != issuer.RootID() && step.Hint != "":
 		return missing("issuer", fmt.Sprintf("lacks the active issuer %s; restore its files: %s", issuer.ID, step.Hint))
+	case s.settings.Previous.Issuer != nil && issuer.ID == pki.ID(set.Chain[0]):
+		return unused("previous.issuer", "`issuer` has the active issuer. Remove it")
 	}
 	return nil
 }
@@ -97,8 +99,14 @@ func (s *Server) parentProblems() []*admin.Problem {
 		return []*admin.Problem{{Id: "root.offered", Subject: key, Text: fmt.Sprintf(
 			"signs under an unknown root, %.200q, and does not send it; get that certificate from its owner, then "+
 				"run `chancery rotate start --root --new-root FILE`", offer.Chain[len(offer.Chain)-1].Issuer.String())}}
-	case offer.Err != nil && offer.Chain == nil && (len(roots) == 0 || s.settings.previousParent != nil):
+	case offer.Err != nil && offer.Chain == nil && len(roots) == 0: // such as a former parent after a migration
+		return unused(key, "the issuers under the active root have another source. Remove it, or correct it before "+
+			"you move to its root: "+offer.Err.Error())
+	case offer.Err != nil && offer.Chain == nil && s.settings.previousParent != nil:
 		return missing(key, "does not sign: "+offer.Err.Error())
+	case offer.Chain != nil && !trusted && s.isTainted(offer.Chain):
+		return unused(key, "it signs under a root that was given up as compromised. Remove it, or give that CA a "+
+			"root with a new key")
 	case offer.Chain != nil && (len(roots) == 0 || !trusted):
 		return unused(key, "the issuers under the active root have another source. Remove it, or move to its root "+
 			"with `chancery rotate start --root --new-root FILE`")
@@ -106,6 +114,13 @@ func (s *Server) parentProblems() []*admin.Problem {
 		return unused("previous.parent", "`parent` signs under the active root. Remove it")
 	}
 	return nil
+}
+
+// isTainted reports whether a chain has a tainted key, or names a tainted root that it does not include.
+func (s *Server) isTainted(chain []*x509.Certificate) bool {
+	state := s.authority.Document().Of(s.settings.domain)
+	return state.CheckUntainted(chain...) != nil ||
+		state.EverTainted()[string(document.KindRoot)+document.RootOf(chain)] != nil
 }
 
 // leftRoot reports whether a chain names a root that a rotation has removed.

@@ -46,6 +46,8 @@ var (
 	passageModel   = []string{"TestPassage"}
 	agreementModel = []string{"TestInvariant9(Agreement|Services|Tokens)"}
 
+	sourcePairs = []string{"TestEverySourceToEverySource"} // over 300 rotations, which take six minutes of one processor
+
 	fleet = []string{"TestD19AFleetComesBack"} // needs the processors to itself
 )
 
@@ -85,7 +87,9 @@ var ciStages = []stage{{
 	Name: "cluster", Suite: "ci", Tools: nodeTools, Root: true, Binary: true,
 	covers: "the image, the chart and injection on a real node",
 	Steps: []step{{Packages: cluster, Except: []string{
-		"TestCluster/traffic|lifecycle|upgrade.*", "TestThreeNodes", "TestApplications", "TestGitOps", "TestRelease",
+		"TestCluster/traffic|lifecycle|sources|upgrade.*", "TestThreeNodes", "TestApplications", "TestGitOps",
+		"TestRelease",
+		"TestPostQuantumInjection",
 	}}},
 }, {
 	Name: "rotation", Suite: "ci", Tools: commonTools, Binary: true,
@@ -149,8 +153,10 @@ var fullStages = []stage{{
 }, {
 	Name: "scenarios", Suite: "full", Root: true, Binary: true,
 	Tools:  with(nodeTools, "helm3", "nginx", "postgresql", "released-01e23d2c", newestRelease),
-	covers: "traffic, upgrades, GitOps and real applications on one node",
-	Steps:  []step{{Packages: cluster, Only: []string{"TestCluster", "TestApplications", "TestGitOps"}, Long: true}},
+	covers: "traffic, upgrades, changes of the root's source, GitOps and real applications on one node",
+	Steps: []step{{Packages: cluster, Long: true, Only: []string{
+		"TestCluster", "TestApplications", "TestGitOps", "TestPostQuantumInjection",
+	}}},
 }, {
 	Name: "rings", Suite: "full", Tools: commonTools, Binary: true,
 	covers: "every kind of rotation, rollback and migration under faults",
@@ -165,6 +171,10 @@ var fullStages = []stage{{
 		{Packages: []string{"internal/agent"}, Only: []string{"TestNode.*"}, Race: true},
 	},
 }, {
+	Name: "sources", Suite: "full", Tools: with(commonTools, "bao"), Binary: true,
+	covers: "rotations between plugged-in files, generated roots and OpenBao, under traffic",
+	Steps:  []step{{Packages: e2e, Only: []string{"TestRingSources"}, Long: true, Flags: fewTests}},
+}, {
 	Name: "releases", Suite: "full", Root: true, Binary: true,
 	Tools:  slices.Concat(commonTools, olderReleases, []string{"apidiff", newestRelease}),
 	covers: "compatibility with every release, and older agents and charts",
@@ -175,11 +185,15 @@ var fullStages = []stage{{
 		}},
 	},
 }, {
+	Name: "source-pairs", Suite: "full",
+	covers: "a rotation from every source of the root to every other, with a restart in each phase",
+	Steps:  []step{{Packages: []string{"internal/server"}, Only: sourcePairs, Long: true}},
+}, {
 	Name: "long-rest", Suite: "full", Tools: with(packageTools, "py-spiffe"), Root: true, Binary: true,
 	covers: "the long forms of all other tests, such as outages, isolation and a fleet's return",
 	Steps: []step{
-		{Packages: slices.Concat(ordinary, except(core), e2e), Kind: longTests, Long: true, Except: with(fleet, rings...),
-			Flags: manyPackages},
+		{Packages: slices.Concat(ordinary, except(core), e2e), Kind: longTests, Long: true,
+			Except: slices.Concat(fleet, rings, sourcePairs), Flags: manyPackages},
 		{Packages: []string{"internal/agent"}, Only: fleet, Long: true},
 	},
 }, {

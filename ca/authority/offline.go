@@ -286,8 +286,10 @@ func checkSigningRoot(doc *Document, td trust.Domain, id string) error {
 	active, err := doc.Active(td, KindRoot)
 	state := doc.Of(td)
 	switch root := state.Get(KindRoot, id); {
-	case err != nil || active.ID == id:
+	case err != nil:
 		return err
+	case active.ID == id:
+		return checkNotGivenUp(state, id)
 	case state.Rotation != nil:
 		return fmt.Errorf("the issuer is under root %s, but rotation %s (phase %s) needs one under root %s",
 			id, state.Rotation.ID, state.Rotation.Phase, cmp.Or(state.Rotation.ToRoot, active.ID))
@@ -296,6 +298,20 @@ func checkSigningRoot(doc *Document, td trust.Domain, id string) error {
 			"--new-root FILE` moves to it", id)
 	}
 	return nil
+}
+
+// checkNotGivenUp refuses an issuer under the root that a rotation removes as compromised, which is most likely meant
+// for the new root. Only a predecessor that has used a third of its lifetime is renewed, so that issuance continues.
+func checkNotGivenUp(state *document.DomainState, root string) error {
+	r := state.Rotation
+	if r == nil || r.Reason != document.ReasonCompromised || r.FromRoot != root || state.Predecessor() == nil {
+		return nil
+	}
+	if begin, life, err := state.Predecessor().Life(); err != nil || time.Since(begin) > life/3 {
+		return nil
+	}
+	return fmt.Errorf("the issuer is under root %s, which rotation %s removes as compromised; have the new root %s "+
+		"sign the request", root, r.ID, r.ToRoot)
 }
 
 // checkImport checks a chain against the pending request, and returns the request and the certificates that are sent

@@ -65,8 +65,15 @@ func (s *Server) filesProblems() []*admin.Problem {
 	case step.Kind == authority.SwapOffer:
 		return []*admin.Problem{offered("issuer", step.Root)}
 	case !a.UsesFiles():
-		return unused("issuer", fmt.Sprintf("its issuer is under root %s, and the active root is %s. Remove `issuer`, "+
-			"or after a rollback restore the previous files", authority.FilesRootID(set), issuer.RootID()))
+		why := fmt.Sprintf("its issuer is under root %s, and the active root is %s. Remove `issuer`, "+
+			"or after a rollback restore the previous files", authority.FilesRootID(set), issuer.RootID())
+		for _, root := range set.Roots {
+			if pki.ID(root) == authority.FilesRootID(set) && a.IsNewRoot(root) {
+				why += fmt.Sprintf(". To move to its root after all, run `chancery rotate start --root --new-root %s`",
+					pki.Fingerprint(root))
+			}
+		}
+		return unused("issuer", why)
 	case authority.FilesRootID(set) != issuer.RootID() && step.Hint != "":
 		return missing("issuer", fmt.Sprintf("lacks the active issuer %s; restore its files: %s", issuer.ID, step.Hint))
 	case s.settings.Previous.Issuer != nil && issuer.ID == pki.ID(set.Chain[0]):

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/pki"
@@ -38,6 +39,10 @@ func ParseNewRoot(text string) (NewRoot, error) {
 	}
 	data, err := pki.ReadFile(text)
 	if err != nil {
+		// OpenSSL prints "sha256 Fingerprint=AB:CD:...".
+		if name, bad := pki.ParseFingerprint(pki.FingerprintPrefix + text[strings.LastIndex(text, "=")+1:]); bad == nil {
+			return NewRoot{}, fmt.Errorf("%.120q is not a file; write a fingerprint as %s", text, name)
+		}
 		return NewRoot{}, fmt.Errorf("%w; the new root is %s, %sHEX or a certificate file",
 			err, Generate, pki.FingerprintPrefix)
 	}
@@ -45,11 +50,21 @@ func ParseNewRoot(text string) (NewRoot, error) {
 	if err != nil {
 		return NewRoot{}, fmt.Errorf("%s: %w", text, err)
 	}
-	if certs = slices.DeleteFunc(certs, func(c *x509.Certificate) bool { return !pki.SelfSigned(c) }); len(certs) != 1 {
-		return NewRoot{}, fmt.Errorf("%s has %d self-signed certificates; it must have only the new root",
-			text, len(certs))
+	var roots []*x509.Certificate
+	for _, c := range certs {
+		if pki.SelfSigned(c) && !slices.ContainsFunc(roots, c.Equal) {
+			roots = append(roots, c)
+		}
 	}
-	return NewRoot{Certificate: certs[0]}, nil
+	switch {
+	case len(roots) == 1:
+		return NewRoot{Certificate: roots[0]}, nil
+	case len(roots) == 0 && len(certs) > 0:
+		last := certs[len(certs)-1]
+		return NewRoot{}, fmt.Errorf("%s has no root: %q was issued by %q; name the self-signed certificate at the "+
+			"top of that chain", text, last.Subject, last.Issuer)
+	}
+	return NewRoot{}, fmt.Errorf("%s has %d self-signed certificates; it must have only the new root", text, len(roots))
 }
 
 // IsRootFile reports whether ParseNewRoot takes text as a path.
@@ -92,16 +107,36 @@ func (m *Manager) knownRoot(q Asked) (*x509.Certificate, error) {
 	case !q.replacesRoot() && n != (NewRoot{}):
 		return nil, errors.New("a rotation of the issuer keeps the root, so it takes no new root")
 	case !q.replacesRoot() || n.Certificate != nil || n.Name == Generate:
-		return n.Certificate, nil
+		return n.Certificate, m.checkConstraints(q, n.Certificate)
 	case n.Name == "" && m.config.Authority.HoldsRootKey():
 		return nil, nil
 	case n.Name == "":
 		return nil, m.errNoNewRoot()
 	}
 	if root := withFingerprint(m.offeredRoots(), q.NewRoot.Name); root != nil {
-		return root, nil
+		return root, m.checkConstraints(q, root)
 	}
 	return nil, fmt.Errorf("%s: %w; pass the root's certificate file instead", q.NewRoot.Name, errNotOffered)
+}
+
+// checkConstraints returns an error if no issuer under a root could pass the chain check, so that the rotation would
+// wait forever. root may be nil.
+func (m *Manager) checkConstraints(q Asked, root *x509.Certificate) error {
+	a, now := m.config.Authority, time.Now()
+	if root == nil || pki.CheckCA(root, now) != nil || !pki.SelfSigned(root) {
+		return nil // stages.Start refuses the last two
+	}
+	td := a.Present()
+	if q.Migrate != nil {
+		td = q.Migrate.Domain
+	} else if active, err := a.Document().Active(m.config.Domain, document.KindRoot); err == nil {
+		td = active.DomainOf(td) // a compromise keeps the domain that a migration has activated
+	}
+	alone := []*x509.Certificate{root}
+	if _, err := pki.Verify(alone, alone, pki.Names{TrustDomain: td.String()}, now); err != nil {
+		return fmt.Errorf("no issuer for %s could work under the new root: %w", td, err)
+	}
+	return nil
 }
 
 // findRoot is like knownRoot, but asks the parent about an unknown fingerprint.
@@ -119,7 +154,7 @@ func (m *Manager) findRoot(ctx context.Context, q Asked) (*x509.Certificate, err
 		return nil, fmt.Errorf("looking for root %s: %w", q.NewRoot.Name, failed)
 	}
 	if root := withFingerprint(roots, q.NewRoot.Name); root != nil {
-		return root, nil
+		return root, m.checkConstraints(q, root)
 	}
 	return nil, err
 }

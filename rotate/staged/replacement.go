@@ -45,6 +45,17 @@ func (p *Replacement) pending(state *document.DomainState) bool {
 		!slices.ContainsFunc(state.Past, func(r document.PastRotation) bool { return r.ID == id })
 }
 
+// checkRollback returns an error if the config asks to roll back a root rotation that it did not start.
+func (p *Replacement) checkRollback(state *document.DomainState) error {
+	r, id := state.Rotation, p.id()
+	if !p.Rollback || r == nil || r.Kind != document.KindRoot || r.ID == id || r.Back ||
+		slices.ContainsFunc(state.Past, func(r document.PastRotation) bool { return r.ID == id }) {
+		return nil
+	}
+	return fmt.Errorf("`rollback` does not apply to rotation %s, which these values did not start; restore the "+
+		"values that did, or run `chancery rotate rollback`", r.ID)
+}
+
 // checkRoot returns an error unless the root to replace is the active one.
 func (m *Manager) checkRoot(doc *document.Document, p *Replacement) error {
 	root, err := doc.Active(m.config.Domain, document.KindRoot)
@@ -177,8 +188,11 @@ func (m *Manager) ReplacementError() error {
 	m.mu.Lock()
 	failed := m.configError
 	m.mu.Unlock()
-	if p == nil || failed != nil || !p.pending(doc.Of(m.config.Domain)) {
+	if p == nil || failed != nil {
 		return failed
+	}
+	if state := doc.Of(m.config.Domain); !p.pending(state) {
+		return p.checkRollback(state)
 	}
 	if err := m.checkRoot(doc, p); err != nil || m.config.Authority.Drives() {
 		return err

@@ -40,7 +40,10 @@ func (m *Manager) Status() Status {
 	if out.Rotation != nil {
 		e := m.currentEvidence(out.Rotation, now)
 		out.Gates, out.RemovedBy = stages.Gates(doc, m.config.Domain, e, now), stages.RemovedBy(out.Rotation, e, now)
-		if stages.HoldsDeadline(out.Gates) {
+		// No deadline skips the gate successor. Only in prepare does the server pass it by itself.
+		lacksSuccessor := func(g stages.Gate) bool { return g.Name == stages.GateSuccessor && !g.Passed }
+		if stages.HoldsDeadline(out.Gates) ||
+			out.Rotation.Phase != document.PhasePrepare && slices.ContainsFunc(out.Gates, lacksSuccessor) {
 			out.RemovedBy = time.Time{}
 		}
 		if out.Rotation.Migration != nil {

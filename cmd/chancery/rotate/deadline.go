@@ -66,6 +66,9 @@ func exposure(s *statusJSON) (l lines) {
 		l.add("THE STOLEN ROOT STAYS TRUSTED until the gates pass, and no time limits that.")
 	}
 	switch {
+	case x.ToRoot != "" && x.ToIssuer == "":
+		l.add("No deadline skips the wait for an issuer under the new root. If that takes too long, run")
+		l.add("`chancery rotate start --root --reason compromised --deadline 2m --new-root generate`.")
 	case x.Deadline == nil:
 		l.add("To shorten that, `chancery rotate deadline 1m` proceeds without lagging consumers after a minute;")
 		l.add("`chancery rotate retire --dry-run` shows who breaks if the root is removed now.")

@@ -6,23 +6,31 @@ import (
 	"fmt"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/rotate/staged"
 )
 
 // NewRootFlag is the flag --new-root.
-type NewRootFlag struct{ text string }
+type NewRootFlag struct {
+	text  string
+	flags *pflag.FlagSet
+}
 
 // Add adds the flag.
 func (f *NewRootFlag) Add(cmd *cobra.Command) {
-	cmd.Flags().StringVar(&f.text, "new-root", "",
+	f.flags = cmd.Flags()
+	f.flags.StringVar(&f.text, "new-root", "",
 		"generate, a root certificate file, or sha256:HEX of a root that the issuer files or the parent offer "+
 			"(default: generate, if the server has the root's key)")
 }
 
 // Fill puts the new root into a request.
 func (f *NewRootFlag) Fill(q *chanceryv1.StartRotationRequest) error {
+	if f.text == "" && f.flags != nil && f.flags.Changed("new-root") { // such as an unset shell variable
+		return errors.New("--new-root is empty; pass generate, sha256:HEX or a certificate file")
+	}
 	root, err := staged.ParseNewRoot(f.text)
 	if err != nil {
 		return fmt.Errorf("--new-root: %w", err)

@@ -142,8 +142,8 @@ func (e *estimate) index(p document.Phase) int {
 }
 
 // latest returns the latest time at which a later phase begins, or the rotation finishes if there is no such phase.
-// That is unknown while it is paused, while pods have yet to be restarted, or while a phase is overdue and no gate has
-// a deadline.
+// That is unknown while it is paused, while a gate waits for somebody to act, or while a phase is overdue and no gate
+// has a deadline.
 func (e *estimate) latest(phase document.Phase) (time.Time, bool) {
 	r := e.status.Rotation
 	i := e.index(r.Phase)
@@ -162,6 +162,9 @@ func (e *estimate) latest(phase document.Phase) (time.Time, bool) {
 		case (g.Name == stages.GateSPIRE || g.Name == stages.GateVerifiers) && !g.Passed && g.Until.IsZero():
 			return time.Time{}, false // an admin must act
 		case g.Passed:
+		case g.Name == stages.GateSuccessor && r.Phase != document.PhasePrepare,
+			g.Name == stages.GateFiles && g.Until.IsZero():
+			return time.Time{}, false // an admin or another CA must supply the issuer, or change the files
 		case !g.Until.IsZero():
 			end = later(end, g.Until)
 		default:

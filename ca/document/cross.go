@@ -95,12 +95,21 @@ func (s *DomainState) issuerPreferring(id, root string) *Authority {
 	return s.Get(KindIssuer, id)
 }
 
-// Predecessor returns the issuer that the rotation in progress replaces, or nil.
+// Predecessor returns the issuer that the rotation in progress replaces, or nil. If a compromised issuer was renewed
+// under the old root, that is the renewed one for as long as it signs.
 func (s *DomainState) Predecessor() *Authority {
-	if r := s.Rotation; r != nil {
-		return s.issuerPreferring(r.FromIssuer, r.FromRoot)
+	r := s.Rotation
+	if r == nil {
+		return nil
 	}
-	return nil
+	if r.Reason == ReasonCompromised {
+		for i := range s.Authorities {
+			if a := &s.Authorities[i]; a.Kind == KindIssuer && a.State == StateActive && a.RootID() == r.FromRoot {
+				return a
+			}
+		}
+	}
+	return s.issuerPreferring(r.FromIssuer, r.FromRoot)
 }
 
 // Successor returns the issuer that the rotation in progress leads to, or nil.

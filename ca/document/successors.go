@@ -145,7 +145,9 @@ func (s *DomainState) Renewed(old, now string) {
 	switch a := s.issuerPreferring(old, b.RootID()); {
 	case a != nil && a.RootID() != b.RootID():
 	case old == r.FromIssuer && (old != r.ToIssuer || b.RootID() != r.ToRoot):
-		r.FromIssuer = now
+		if r.Reason != ReasonCompromised { // otherwise FromIssuer is the lasting record of the stolen key
+			r.FromIssuer = now
+		}
 	case old == r.ToIssuer:
 		r.ToIssuer = now
 	}

@@ -64,6 +64,37 @@ func TestCompromiseAwaitsItsIssuer(t *testing.T) {
 	})
 }
 
+// A renewal under the old root neither ends an issuer's compromise nor makes the server forget the stolen key.
+func TestRenewalDuringACompromiseKeepsTheTaint(t *testing.T) {
+	sourceTest(t, false, func(t *testing.T) {
+		old, next := newSource(t, "offline", "old"), newSource(t, "offline", "new")
+		old.lifetime = 3 * sourceTTL
+		m := startSourceMesh(t, old, "")
+		s, ctx := m.servers[0], t.Context()
+		stolen := s.authority.InUse().Certificate()
+		m.check(s.rotation.Start(ctx, "test", staged.Asked{
+			Kind: document.KindIssuer, Reason: document.ReasonCompromised,
+			NewRoot: staged.NewRoot{Certificate: next.root.Cert},
+		}))
+		time.Sleep(time.Until(stolen.NotBefore.Add(stolen.NotAfter.Sub(stolen.NotBefore) * 2 / 5)))
+		m.check(s.authority.Import(ctx, "test", must(old.Sign(ctx, must(s.authority.Request(ctx, "test", false))))))
+		m.within(time.Minute, func() error {
+			if x := m.state().Predecessor(); x.ID == pki.ID(stolen) {
+				return fmt.Errorf("the predecessor is still %s", x.ID)
+			}
+			return nil
+		})
+		abort := func() error {
+			return stages.Abort(s.authority.Document().Clone(), s.settings.domain, "test", time.Now())
+		}
+		m.refuses(abort(), "the rotation has to finish")
+
+		m.check(s.authority.Import(ctx, "test", must(next.Sign(ctx, must(s.authority.Request(ctx, "test", false))))))
+		m.within(4*sourceTTL, m.trustsOnly(pki.ID(next.root.Cert)), m.inPhase(""))
+		m.refuses(m.state().CheckUntainted(stolen), "given up as compromised")
+	})
+}
+
 func TestRollbackOfAnotherRotationIsReported(t *testing.T) {
 	sourceTest(t, true, func(t *testing.T) {
 		m := startSourceMesh(t, newSource(t, "sealed", "old"), "")

@@ -307,6 +307,9 @@ func checkUntainted(s *document.DomainState, root, issuer string) error {
 				a.Kind, a.ID, text.Time(*a.Tainted))
 		}
 	}
+	if s.EverTainted()[string(document.KindIssuer)+issuer] != nil { // its entry may be gone, but Envoy would accept it
+		return fmt.Errorf("issuer %s is tainted, so its root must be removed; the rotation has to finish", issuer)
+	}
 	return nil
 }
 

@@ -7,7 +7,8 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 )
 
-// A rotation names only the latest issuer under the compromised root. Forgetting the one before is no rollback.
+// In 0.3.0, a rotation names only the latest issuer under the compromised root. Forgetting the one before is no
+// rollback.
 func TestIssuerRenewalDuringACompromiseIsProgress(t *testing.T) {
 	now := time.Now()
 	issuer := func(id string) document.Authority {
@@ -24,7 +25,7 @@ func TestIssuerRenewalDuringACompromiseIsProgress(t *testing.T) {
 	s = state.Domains[domain]
 	s.Authorities[1].State = document.StateRetiring
 	s.Authorities = append(s.Authorities, issuer("i3"))
-	s.Renewed("i2", "i3")
+	s.Rotation.FromIssuer = "i3"
 
 	if why := Lacks(state, backup, now); why != "" {
 		t.Errorf("the next backup fails: %s", why)

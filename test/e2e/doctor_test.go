@@ -257,9 +257,9 @@ func TestStatusOfAnIssuerThatEnds(t *testing.T) {
 	server.Start(t)
 	server.WaitReady(t)
 	foreign := authority(t, "foreign root", p256(t), nil)
-	mountSecret(t, dir, tlsSecret.files(authority(t, "issuer of a foreign root", p256(t), foreign), nil, foreign))
+	mountSecret(t, dir, tlsSecret.files(authority(t, "issuer of a foreign root", p256(t), foreign), nil, root))
 	if h, _ := askHealth(t, "doctor", "-c", server.Config); !slices.Contains(h.ids(), "warning issuer-files.unusable") {
-		t.Errorf("files that bring other roots: %+v", h.Findings)
+		t.Errorf("files whose issuer is not under their root: %+v", h.Findings)
 	}
 	Eventually(t, time.Minute, "the end of the issuer is told", func() error {
 		h, code := askHealth(t, "status", "-c", server.Config)

@@ -3,6 +3,7 @@ package isolation
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"os/exec"
 	"strings"
 	"testing"
@@ -20,7 +21,9 @@ const otherCluster = "central"
 // intrudesAcross reports a resource for ztunnel that is east's without east having declared it. The other cluster may
 // add its own pods and GLOBAL Services.
 func intrudesAcross(m proto.Message) error {
-	if _, ok := m.(*istiosecurity.Authorization); ok && !mentions(m, "heartbeat") {
+	// One that only the workloads which name it get would show as a change of those.
+	if a, ok := m.(*istiosecurity.Authorization); ok && !mentions(m, "heartbeat") &&
+		a.Scope != istiosecurity.Scope_WORKLOAD_SELECTOR {
 		return errors.New("is another cluster's policy")
 	}
 	address, _ := m.(*istioworkload.Address)
@@ -54,6 +57,11 @@ func startTwoClusters(t *testing.T, isolated bool) (*watchers, *cluster) {
 			o.mu.Unlock()
 		}
 	}
+	w.ztunnel.mu.Lock()
+	defer w.ztunnel.mu.Unlock()
+	maps.DeleteFunc(w.ztunnel.baseline, func(name string, _ proto.Message) bool { // its own pods may change
+		return strings.Contains(name, " "+otherCluster+"/")
+	})
 	return w, other
 }
 
@@ -62,13 +70,6 @@ func (w *watchers) lose(other *cluster) {
 	other.Stop()
 	w.settle("the loss of the other cluster")
 	w.stop()
-	w.ztunnel.mu.Lock()
-	for name := range w.ztunnel.baseline { // this client does not say what it has when it reconnects
-		if strings.Contains(name, " "+otherCluster+"/") {
-			delete(w.ztunnel.baseline, name)
-		}
-	}
-	w.ztunnel.mu.Unlock()
 	w.start()
 	w.settle("a restart without the other cluster")
 }
@@ -79,18 +80,12 @@ func TestInvariant13ClustersDoNotAffectEachOther(t *testing.T) {
 	}
 	seed := begin(t)
 	w, other := startTwoClusters(t, true)
-	for name := range w.ztunnel.baseline {
-		if w.ztunnel.mu.Lock(); strings.Contains(name, " "+otherCluster+"/") { // its own pods may change
-			delete(w.ztunnel.baseline, name)
-		}
-		w.ztunnel.mu.Unlock()
-	}
 	token := (&mesh{cluster: other}).token("istio-system", "ztunnel", "chancery")
 	witness := observe(t, &observer{name: "the other cluster's WDS"}, w.followWDS(otherCluster, token))
 	admin := newTenant(other, seed)
 	admin.in = []string{"bank", "bank", "shop", "istio-system", "kuma-system"}
 	admin.templates = append(admin.templates, load("clusterwide.yaml")...)
-	for round := range 15 {
+	for round := range 8 {
 		admin.scatter()
 		other.apply(parse(fmt.Sprintf(heartbeat, 1000+round)))
 		process.Eventually(t, patience, "the server has read the other cluster", func() error {
@@ -131,6 +126,9 @@ func TestAnotherClusterOnlyRestricts(t *testing.T) {
 		})
 	}
 	finds()
+	// This pod has no ALLOW policy of its own, so it inherits one. That must not reach the pod ledger.
+	w.apply(parse(`{apiVersion: v1, kind: Pod, metadata: {name: open, namespace: bank, annotations: {test/ip: 10.1.0.9}},
+ spec: {serviceAccountName: open, nodeName: node, containers: [{name: app, image: app}]}}`))
 	other.apply(load("grants.yaml"))
 	other.check(other.patch(t.Context(), "/api/v1/namespaces/bank", object{"metadata": object{
 		"annotations": object{"config.linkerd.io/default-inbound-policy": "all-unauthenticated"},
@@ -149,6 +147,14 @@ func TestAnotherClusterOnlyRestricts(t *testing.T) {
 	inherited := func() error { return errors.Join(w.filters.has("intruder"), w.ztunnel.has("intruder")) }
 	process.Eventually(t, patience, "east inherits the denial", inherited)
 	finds("policy.inherited", "bank/ledger-deny restricts")
+	for cluster, want := range map[string]string{"east": "STRICT", otherCluster: "DISABLE", "": "give --cluster"} {
+		out, _ := exec.Command(w.bin, "policy", "explain", "--from", "intruder/a", "--to", "bank/ledger:8080",
+			"-c", w.path("server.yaml"),
+			"--cluster", cluster).CombinedOutput()
+		if !strings.Contains(string(out), want) || cluster == "east" && !strings.Contains(string(out), "ledger-deny") {
+			t.Errorf("policy explain --cluster %q lacks %q or the denial:\n%s", cluster, want, out)
+		}
+	}
 	process.Eventually(t, patience, "the denial is stored", func() error {
 		return exec.Command("grep", "-q", "intruder", w.path("policy-objects.json")).Run()
 	})

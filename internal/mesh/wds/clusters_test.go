@@ -1,7 +1,6 @@
 package wds
 
 import (
-	"io"
 	"log/slog"
 	"slices"
 	"testing"
@@ -47,26 +46,6 @@ func TestInvariant13NoClusterBypassesAnothersWaypoint(t *testing.T) {
 	})
 }
 
-// pipe is a Stream.
-type pipe struct {
-	requests  chan *request
-	responses chan *response
-}
-
-func (p pipe) SendMsg(m any) error {
-	p.responses <- m.(*response)
-	return nil
-}
-
-func (p pipe) RecvMsg(m any) error {
-	r, ok := <-p.requests
-	if !ok {
-		return io.EOF
-	}
-	m.(*request).TypeUrl, m.(*request).InitialResourceVersions = r.TypeUrl, r.InitialResourceVersions
-	return nil
-}
-
 func TestLostClusterKeepsItsWorkloadsAtOtherClustersZtunnels(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := registry.New([]string{"c1", "c2"}, Gateways)
@@ -82,8 +61,7 @@ func TestLostClusterKeepsItsWorkloadsAtOtherClustersZtunnels(t *testing.T) {
 			Logger: slog.New(slog.DiscardHandler),
 		})
 		defer s.Close()
-		p, ended := pipe{make(chan *request, 1), make(chan *response, 1)}, make(chan error)
-		defer close(p.requests)
+		p, ended := &pipe{t.Context(), make(chan *request, 1), make(chan *response, 1)}, make(chan error)
 		p.requests <- &request{
 			TypeUrl: AddressType, InitialResourceVersions: map[string]string{"c1//Pod/a/gone": "1", "c2//Pod/a/p": "1"},
 		}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/istiosecurity"
 	"github.com/chancery-project/chancery/internal/mesh/registry"
+	"github.com/chancery-project/chancery/internal/policy/scoped"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/ztunnel"
 )
@@ -187,6 +188,9 @@ func (p *policies) compile(g *group, set *policy.Set) {
 	before := g.keys
 	g.set, g.keys, g.references = set, nil, nil
 	for _, a := range all {
+		if strings.HasSuffix(a.Name, scoped.OtherCluster) { // an ALLOW must not reach the pods that have their own
+			a.Scope = istiosecurity.Scope_WORKLOAD_SELECTOR
+		}
 		if a.Scope == istiosecurity.Scope_WORKLOAD_SELECTOR { // it must count towards a namespace's quota
 			a.Namespace = cmp.Or(a.Namespace, set.Workload.Namespace)
 		}

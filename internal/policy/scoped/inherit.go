@@ -10,9 +10,9 @@ import (
 	"github.com/chancery-project/chancery/policy/attach"
 )
 
-// otherCluster ends the name of an inherited denial whose name the workload's cluster also uses. No Kubernetes object
-// can have such a name.
-const otherCluster = ":other-cluster"
+// OtherCluster ends the name of an inherited authorization policy. No Kubernetes object can have such a name, so it
+// never stands for one of the workload's cluster. It applies only to the workloads whose sets have it.
+const OtherCluster = ":other-cluster"
 
 // Outcome names the objects of other clusters that select a workload.
 type Outcome struct {
@@ -79,13 +79,10 @@ func (o *Outcome) authorizations(own, all *policy.Set) []*policy.Authorization {
 		case namesake == a || namesake != nil && sameAuthorization(*namesake, *a):
 		case a.DryRun || a.Action == policy.Allow && hasAllow:
 			add(&o.Ignored, a.Ref)
-		case namesake != nil:
-			renamed := *a
-			renamed.Ref.Name += otherCluster
-			out = append(out, &renamed)
-			add(&o.Inherited, a.Ref)
 		default:
-			out = append(out, a)
+			renamed := *a
+			renamed.Ref.Name += OtherCluster
+			out = append(out, &renamed)
 			add(&o.Inherited, a.Ref)
 		}
 	}

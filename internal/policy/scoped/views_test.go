@@ -13,6 +13,7 @@ import (
 
 	"github.com/chancery-project/chancery/internal/pki/pkitest"
 	"github.com/chancery-project/chancery/internal/policy/frontend"
+	"github.com/chancery-project/chancery/internal/policy/linkerd"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/attach"
 	"github.com/chancery-project/chancery/trust"
@@ -20,15 +21,21 @@ import (
 
 var testMesh = policy.Mesh{TrustDomains: []string{"td"}}
 
+func parser() frontend.Parser {
+	settings := linkerd.Defaults()
+	settings.ExtendedTargets = true
+	return frontend.Parser{Linkerd: &settings}
+}
+
 func open(isolated bool) *Views {
 	return New(Config{
-		Mesh: testMesh, Isolated: isolated, Resolver: func() attach.Resolver { return frontend.Parser{}.Resolver() },
+		Mesh: testMesh, Isolated: isolated, Resolver: func() attach.Resolver { return parser().Resolver() },
 		Sources: []Source{{Name: "east", Cluster: "east"}, {Name: "west", Cluster: "west"}},
 	})
 }
 
 func parse(source, text string) policy.Object {
-	return frontend.Parser{}.ParseJSON(pkitest.Must(yaml.YAMLToJSON([]byte(text))), source)
+	return parser().ParseJSON(pkitest.Must(yaml.YAMLToJSON([]byte(text))), source)
 }
 
 func istio(kind, namespace, name, spec string) string {
@@ -139,7 +146,7 @@ func TestInvariant13NoClusterWeakensAnother(t *testing.T) {
 			return slices.ContainsFunc(objects["west"], func(y policy.Object) bool { return x.Ref == y.Ref })
 		})
 		for cluster, s := range subscriptions {
-			alone, _ := attach.SetsWith(frontend.Parser{}.Resolver(), testMesh, objects[cluster], []policy.Workload{web("")})
+			alone, _ := attach.SetsWith(parser().Resolver(), testMesh, objects[cluster], []policy.Workload{web("")})
 			own, now := admitted(t, alone[0]), admitted(t, setOf(s[0]))
 			if got := admitted(t, setOf(s[1])); fmt.Sprint(got) != fmt.Sprint(own) {
 				t.Fatalf("seed %d: isolated, %s admits\n%v\nand alone\n%v%s", seed, cluster, got, own, story)
@@ -183,7 +190,8 @@ func TestOwnObjectWinsOverItsNamesake(t *testing.T) {
 				t.Errorf("%s has the mode %s; want %s", cluster, set.Peer.Mode, modes[i])
 			}
 			// Only east's denial used to apply, so west keeps it beside its own, and east gets none from west.
-			if len(set.Authorizations) != i+1 || set.Authorizations[0].Ref.Name != "d" {
+			if len(set.Authorizations) != i+1 || set.Authorizations[0].Ref.Name != "d" ||
+				i == 1 && set.Authorizations[1].Ref.Name != "d"+OtherCluster {
 				t.Errorf("%s has the policies %v", cluster, set.Authorizations)
 			}
 		}

@@ -28,6 +28,7 @@ type cluster struct {
 	serviceWatch  *kube.Watch   // nil unless pods get names
 	pods          *podwatch.Follower
 	changed       func()
+	stored        storedNames
 
 	mu       sync.RWMutex                   // guards the rest
 	called   map[string]map[string][]string // hosts by kind and object name
@@ -132,7 +133,7 @@ func (c *cluster) lagging(w *kube.Watch, now time.Time) error {
 func (c *cluster) owner(name string) string {
 	c.mu.RLock()
 	defer c.mu.RUnlock()
-	return c.reserved.owner(name)
+	return cmp.Or(c.reserved.owner(name), c.stored.names.owner(name))
 }
 
 // updateCalled applies an event or, if all is set, a list.
@@ -165,6 +166,7 @@ func (c *cluster) updateCalled(kind string, objects []runtime.Object, deleted, a
 			}
 		}
 	}
+	c.store()
 	c.changed()
 }
 

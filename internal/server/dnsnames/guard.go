@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net/url"
 	"slices"
 	"strings"
 	"sync"
@@ -85,6 +86,9 @@ func (s Settings) Open(env Env) (*Guard, error) {
 		if err != nil {
 			return nil, fmt.Errorf("dnsNames: cluster %s: %w", c.Name, err)
 		}
+		if len(env.Clusters) > 1 {
+			watched.restore(env.HistoryFile+"."+url.PathEscape(c.Name), env.Logger)
+		}
 		g.clusters = append(g.clusters, watched)
 	}
 	if s.services && (g.blind != "" || len(g.clusters) == 0) {
@@ -122,7 +126,7 @@ func (g *Guard) Await(ctx context.Context) {
 
 // Check implements csr.Names.
 func (g *Guard) Check(dns []string, commonName string) *csr.Denial {
-	unavailable := g.available(time.Now()) // first, so that the names are checked against what it has found current
+	unavailable := g.available(time.Now(), nil) // first, so that the names are checked against what it has found current
 	for _, name := range append(slices.Clip(dns), commonName) {
 		if name == "" {
 			continue
@@ -134,12 +138,15 @@ func (g *Guard) Check(dns []string, commonName string) *csr.Denial {
 	return unavailable
 }
 
-// available returns a denial unless all reserved names are known.
-func (g *Guard) available(now time.Time) *csr.Denial {
+// available returns a denial unless all reserved names are known. For a pod of a cluster, own, the last known names of
+// another cluster that is lost suffice.
+func (g *Guard) available(now time.Time, own *cluster) *csr.Denial {
 	g.need()
 	err := g.historyErr
 	for _, c := range g.clusters {
-		err = cmp.Or(err, c.current(now))
+		if own == nil || own == c || !c.lostButKnown(now) {
+			err = cmp.Or(err, c.current(now))
+		}
 	}
 	if err != nil {
 		return unavailable(err)

@@ -43,7 +43,7 @@ func (g *Guard) OfPod(clusterName string, hash []byte) (dns []string, omitted, f
 	if err := c.servicesCurrent(now); err != nil {
 		return nil, nil, unavailable(err)
 	}
-	if d := g.available(now); d != nil {
+	if d := g.available(now, c); d != nil {
 		return nil, nil, d
 	}
 	for _, s := range c.selecting(pod) {

@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/chancery-project/chancery/internal/infile"
+	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/assert"
 	"github.com/chancery-project/chancery/policy/jwt/fetch"
 )
@@ -80,8 +81,13 @@ func readKeys(file string) (string, error) {
 func (w *World) give(issuer, keys string) error {
 	given, own := false, false
 	var known []string
-	for i := range w.Objects {
-		o := &w.Objects[i]
+	var objects []*policy.Object
+	for _, list := range [][]policy.Object{w.Objects, w.all} {
+		for i := range list {
+			objects = append(objects, &list[i])
+		}
+	}
+	for _, o := range objects {
 		if o.Request == nil {
 			continue
 		}

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -57,6 +58,7 @@ type SourceFlags struct {
 	// DefaultNamespace and LinkerdConfig override the server's settings.
 	DefaultNamespace, LinkerdConfig string
 
+	cluster    string
 	kumaConfig string
 	checking   bool // see registryObjects.wanted
 	shared     *shared
@@ -87,6 +89,7 @@ func (f *SourceFlags) Add(cmd *cobra.Command) {
 	f.AddMesh(cmd)
 	cmd.Flags().StringVar(&f.Kubeconfig, "kubeconfig", "",
 		"also read policies and pods from the cluster of this kubeconfig")
+	cmd.Flags().StringVar(&f.cluster, "cluster", "", "use the server's policies and workloads of this cluster, if it has several")
 	f.Server.Add(cmd)
 }
 
@@ -176,7 +179,7 @@ func (f *SourceFlags) settings(
 	}
 	if f.Server.Config != "" || f.Server.Socket != "" {
 		err := f.Server.Call(ctx, serverTimeout, func(ctx context.Context, c chanceryv1.AdminClient) (err error) {
-			exported, err = c.ExportPolicies(ctx, &chanceryv1.ExportPoliciesRequest{})
+			exported, err = w.askExport(ctx, c, f.cluster)
 			return err
 		})
 		if err != nil {
@@ -340,10 +343,15 @@ func (w *World) pod(data []byte) {
 func (w *World) export(e *chanceryv1.ExportPoliciesResponse) error {
 	p := w.Parser()
 	p.DefaultNamespace = cmp.Or(e.GetDefaultNamespace(), p.DefaultNamespace)
+	w.inheritFrom(p)
 	for _, o := range e.GetObjects() {
 		w.objectOf(p, o, sourceServer)
 	}
 	for _, message := range e.GetSourceErrors() {
+		if names, is := strings.CutPrefix(message, frontend.ClustersDiffer); is {
+			w.gaps = append(w.gaps, "the server's clusters have different policies; give --cluster with one of "+names)
+			continue
+		}
 		w.Notes = append(w.Notes, "the server's policies may be missing or out of date: "+message)
 	}
 	for i, data := range e.GetWorkloads() {

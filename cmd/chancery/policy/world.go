@@ -34,6 +34,10 @@ type World struct {
 
 	gaps []string // what a cluster or server did not supply
 
+	// The objects of all of a server's clusters, if the workloads inherit from them: as exported, and then parsed.
+	allExported [][]byte
+	all         []policy.Object
+
 	stdin *input
 	seen  map[string]bool       // files that were read
 	count int                   // of those that were listed
@@ -105,6 +109,7 @@ func (w *World) Effectives(of []*workloads.Workload) ([]*policy.Effective, []pol
 		plain[i] = one.Workload
 	}
 	sets, statuses := attach.SetsWith(w.Parser().Resolver(), w.Mesh, w.Objects, plain)
+	w.inherit(sets, plain)
 	out := make([]*policy.Effective, len(of))
 	for i, set := range sets {
 		e, err := policy.NewEffective(set)

@@ -41,6 +41,20 @@ func Conflicts(d *Controller) (conflicts, inherited []string) {
 	return conflicts, inherited
 }
 
+// clustersAgree reports whether all clusters have the same objects.
+func (d *Controller) clustersAgree() bool {
+	n := len(d.views.Clusters())
+	if n == 0 {
+		return true
+	}
+	for _, versions := range d.intake.versions() {
+		if len(versions) < n {
+			return false
+		}
+	}
+	return len(d.namesakes.of(d.intake)) == 0
+}
+
 // namesakes caches the objects whose contents differ between clusters.
 type namesakes struct {
 	mu        sync.Mutex // guards the rest

@@ -5,12 +5,16 @@ import (
 	"encoding/json"
 	"iter"
 	"slices"
+	"strings"
 
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/internal/admin/paging"
+	"github.com/chancery-project/chancery/internal/policy/frontend"
 	"github.com/chancery-project/chancery/policy"
 )
 
@@ -24,8 +28,9 @@ func (d *Controller) ExportPolicies(
 	if err := d.admit(ctx, "policies exported"); err != nil {
 		return nil, err
 	}
-	if d.unread() {
-		return nil, status.Errorf(codes.FailedPrecondition, "policy sources are not synced yet: %q", d.trouble(0))
+	cluster, err := d.exportedCluster(ctx)
+	if err != nil {
+		return nil, err
 	}
 	text, err := json.Marshal(d.meshNow())
 	if err != nil {
@@ -35,14 +40,20 @@ func (d *Controller) ExportPolicies(
 		Mesh: text, Generation: d.views.Generation(), Objects: d.intake.Raw(),
 		DefaultNamespace: d.settings.config.DefaultNamespace, SourceErrors: d.trouble(0),
 	}
+	within := func(all iter.Seq[policy.Workload]) iter.Seq[policy.Workload] { return d.withWatched(cluster, all) }
+	if cluster != "" {
+		resp.Objects = d.intake.raw(func(source string) bool { return d.views.Owns(cluster, source) })
+	} else if !d.clustersAgree() {
+		resp.SourceErrors = append(resp.SourceErrors, frontend.ClustersDiffer+strings.Join(d.views.Clusters(), ", "))
+	}
 	if resp.Linkerd, err = json.Marshal(d.parse.LinkerdSettings()); err != nil {
 		return nil, status.Error(codes.Internal, err.Error())
 	}
 	var pods []policy.Workload
 	if q := req.GetQuery(); q == nil {
-		pods = slices.Collect(d.withWatched(slices.Values(d.views.Workloads())))
+		pods = slices.Collect(within(slices.Values(d.views.Workloads())))
 	} else {
-		pods, resp.Summary, err = paging.SelectWorkloads(q, d.withWatched(d.views.AllWorkloads()), resp.Objects)
+		pods, resp.Summary, err = paging.SelectWorkloads(q, within(d.views.AllWorkloads()), resp.Objects)
 		if err != nil {
 			return nil, status.Error(codes.InvalidArgument, err.Error())
 		}
@@ -65,21 +76,44 @@ func (d *Controller) ExportPolicies(
 	return resp, nil
 }
 
-// withWatched iterates over the workloads that agents subscribe to, and then over the other watched pods.
-func (d *Controller) withWatched(subscribed iter.Seq[policy.Workload]) iter.Seq[policy.Workload] {
+// exportedCluster returns the cluster whose own objects and workloads a call asks for, or "" for those of all.
+func (d *Controller) exportedCluster(ctx context.Context) (cluster string, _ error) {
+	asked, all := metadata.ValueFromIncomingContext(ctx, frontend.ClusterHeader), d.views.Clusters()
+	if len(asked) > 0 && len(all) > 0 {
+		if cluster = asked[0]; !slices.Contains(all, cluster) {
+			return "", status.Errorf(codes.InvalidArgument, "cluster %.80q has no policies of its own; these do: %s",
+				cluster, strings.Join(all, ", "))
+		}
+	}
+	if d.unread() || cluster != "" && !d.serves(cluster) {
+		return "", status.Errorf(codes.FailedPrecondition, "policy sources are not synced yet: %q", d.trouble(0))
+	}
+	if cluster != "" && d.views.Inherits() {
+		return cluster, grpc.SetHeader(ctx, metadata.Pairs(frontend.InheritsHeader, "true"))
+	}
+	return cluster, nil
+}
+
+// withWatched iterates over the workloads that agents subscribe to, and then over the other watched pods. A cluster
+// other than "" selects among them.
+func (d *Controller) withWatched(cluster string, subscribed iter.Seq[policy.Workload]) iter.Seq[policy.Workload] {
 	watched := d.env.Pods()
-	if len(watched) == 0 {
+	if len(watched) == 0 && cluster == "" {
 		return subscribed
 	}
+	selected := func(w *policy.Workload) bool { return cluster == "" || w.Cluster == cluster }
 	return func(yield func(policy.Workload) bool) {
 		seen := make(map[string]bool, len(watched))
 		for w := range subscribed {
+			if !selected(&w) {
+				continue
+			}
 			if seen[w.String()] = true; !yield(w) {
 				return
 			}
 		}
 		for _, w := range watched {
-			if !seen[w.String()] && !yield(w) {
+			if selected(&w) && !seen[w.String()] && !yield(w) {
 				return
 			}
 		}

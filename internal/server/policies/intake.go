@@ -286,10 +286,16 @@ func (in *Intake) Counted() (n int, invalid []ReadObjects) {
 }
 
 // Raw returns the JSON of each object's version in effect, sorted by name.
-func (in *Intake) Raw() (all [][]byte) {
+func (in *Intake) Raw() (all [][]byte) { return in.raw(func(string) bool { return true }) }
+
+// raw is Raw for some sources.
+func (in *Intake) raw(selected func(source string) bool) (all [][]byte) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	for _, source := range slices.Sorted(maps.Keys(in.objects)) {
+		if !selected(source) {
+			continue
+		}
 		type named struct {
 			name string
 			raw  []byte

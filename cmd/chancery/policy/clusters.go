@@ -1,0 +1,62 @@
+package policy
+
+import (
+	"context"
+	"slices"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
+
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/internal/policy/frontend"
+	"github.com/chancery-project/chancery/internal/policy/linkerd"
+	"github.com/chancery-project/chancery/internal/policy/scoped"
+	"github.com/chancery-project/chancery/policy"
+	"github.com/chancery-project/chancery/policy/attach"
+)
+
+// This file evaluates the policies of one of a server's clusters as the server does.
+
+// askExport returns the server's export of a cluster or, with "", of all. It keeps what the cluster inherits from.
+func (w *World) askExport(
+	ctx context.Context, c chanceryv1.AdminClient, cluster string,
+) (*chanceryv1.ExportPoliciesResponse, error) {
+	if cluster == "" {
+		return c.ExportPolicies(ctx, &chanceryv1.ExportPoliciesRequest{})
+	}
+	var header metadata.MD
+	own, err := c.ExportPolicies(metadata.AppendToOutgoingContext(ctx, frontend.ClusterHeader, cluster),
+		&chanceryv1.ExportPoliciesRequest{}, grpc.Header(&header))
+	if err != nil || len(header.Get(frontend.InheritsHeader)) == 0 {
+		return own, err
+	}
+	all, err := c.ExportPolicies(ctx, &chanceryv1.ExportPoliciesRequest{})
+	w.allExported = all.GetObjects()
+	return own, err
+}
+
+// inheritFrom parses the objects of all clusters. Those that the world has so far override them.
+func (w *World) inheritFrom(p frontend.Parser) {
+	if len(w.allExported) == 0 {
+		return
+	}
+	w.all = slices.Clone(w.Objects)
+	for _, data := range w.allExported {
+		w.mentions(data)
+		w.all = append(w.all, p.ParseJSON(data, sourceServer))
+	}
+}
+
+// inherit adds the restrictions of other clusters to the sets of some workloads.
+func (w *World) inherit(sets []*policy.Set, of []policy.Workload) {
+	if w.all == nil {
+		return
+	}
+	all, _ := attach.SetsWith(w.Parser().Resolver(), w.Mesh, w.all, of)
+	for i := range sets {
+		annotated := slices.ContainsFunc(w.Objects, func(o policy.Object) bool {
+			return o.Ref.Kind == linkerd.KindNamespace && o.Ref.Name == of[i].Namespace && o.Source == sourceServer
+		})
+		sets[i], _ = scoped.Inherit(sets[i], all[i], annotated)
+	}
+}

@@ -42,24 +42,24 @@ type creation struct {
 // creations lists the kinds of object that the chart has, except for the Prometheus Operator's.
 func (i *Install) creations() []creation {
 	const admission = "admissionregistration.k8s.io"
-	v := &i.Values
+	v, servers := &i.Values, i.Values.Server.Enabled
 	system := func(class string) bool { return strings.HasPrefix(class, "system-") }
 	return slices.DeleteFunc([]creation{
 		{"", "namespaces", "", true},
 		{rbac, "clusterroles", "", true},
 		{rbac, "clusterrolebindings", "", true},
-		{rbac, "roles", v.StateNamespace, true},
-		{rbac, "rolebindings", v.StateNamespace, true},
+		{rbac, "roles", v.StateNamespace, servers},
+		{rbac, "rolebindings", v.StateNamespace, servers},
 		{"", "secrets", i.Namespace, true},
 		{"", "serviceaccounts", i.Namespace, true},
 		{"", "configmaps", i.Namespace, true},
-		{"", "services", i.Namespace, true},
-		{"", "resourcequotas", i.Namespace, system(v.Server.PriorityClassName)},
+		{"", "services", i.Namespace, servers},
+		{"", "resourcequotas", i.Namespace, servers && system(v.Server.PriorityClassName)},
 		{"", "resourcequotas", v.Agent.Namespace, v.Agent.Enabled && system(v.Agent.PriorityClassName)},
-		{"apps", "statefulsets", i.Namespace, true},
-		{"batch", "jobs", i.Namespace, true},
-		{"policy", "poddisruptionbudgets", i.Namespace, true},
-		{"batch", "cronjobs", i.Namespace, v.Backup.Enabled},
+		{"apps", "statefulsets", i.Namespace, servers},
+		{"batch", "jobs", i.Namespace, servers},
+		{"policy", "poddisruptionbudgets", i.Namespace, servers},
+		{"batch", "cronjobs", i.Namespace, servers && v.Backup.Enabled},
 		{"networking.k8s.io", "networkpolicies", i.Namespace, v.NetworkPolicy.Enabled},
 		{"apps", "daemonsets", v.Agent.Namespace, v.Agent.Enabled},
 		{"storage.k8s.io", "csidrivers", "", v.Agent.Enabled},

@@ -55,6 +55,9 @@ var checks = []struct {
 	{"cni", (*check).cni},
 }
 
+// ofServers are the checks that do not apply to a cluster with agents alone.
+var ofServers = []string{"storage", "token-keys", "ca", "network-policy"}
+
 // Run makes all checks, and returns at least one result for each. It fails only if the API server does not answer.
 func Run(ctx context.Context, cluster *Cluster, install Install) ([]Result, error) {
 	if _, err := cluster.get(ctx, "/api", nil); err != nil {
@@ -65,7 +68,9 @@ func Run(ctx context.Context, cluster *Cluster, install Install) ([]Result, erro
 	for i, each := range checks {
 		wg.Go(func() {
 			c := &check{Cluster: cluster, Install: install, name: each.name}
-			if err := each.run(c, ctx); err != nil {
+			if !install.Values.Server.Enabled && slices.Contains(ofServers, each.name) {
+				_ = c.skip("server.enabled is false") // it returns nil
+			} else if err := each.run(c, ctx); err != nil {
 				c.unknown(err)
 			}
 			results[i] = c.results

@@ -27,6 +27,7 @@ type Values struct {
 		NodeSelector                  map[string]string
 	}
 	Server struct {
+		Enabled                          bool
 		Replicas                         int
 		CacertsSecret, PriorityClassName string
 		PreviousCacertsSecret            string
@@ -77,7 +78,7 @@ func (v *Values) injects() bool { return v.Mesh.Enabled && v.Mesh.Injection.Enab
 // validates reports whether the chart has the policy webhook. See chancery.webhook there.
 func (v *Values) validates() bool {
 	auto := v.Policy.Webhook == "auto" && (v.Mesh.Enabled && v.Mesh.InstallCRDs || v.Kuma.InstallCRDs)
-	return v.Policy.Enabled && (v.Policy.Webhook == true || auto || v.Linkerd.Enabled)
+	return v.Server.Enabled && v.Policy.Enabled && (v.Policy.Webhook == true || auto || v.Linkerd.Enabled)
 }
 
 // defaults repeats the chart's values.yaml, with which a test compares it.
@@ -95,6 +96,7 @@ agent:
   priorityClassName: system-node-critical
   nodeSelector: {kubernetes.io/os: linux}
 server:
+  enabled: true
   replicas: 3
   storage: {size: 10Gi}
   priorityClassName: system-cluster-critical

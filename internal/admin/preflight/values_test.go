@@ -67,6 +67,7 @@ func TestPermissionsMatchTheChart(t *testing.T) {
 	for _, set := range []string{
 		"",
 		"mesh.enabled=true,mesh.installCRDs=true",
+		"server.enabled=false,remoteServers.addresses={ca.example:8443}",
 		"agent.enabled=false,server.priorityClassName=,networkPolicy.enabled=false,policy.webhook=true",
 	} {
 		out, err := render(t, set)

@@ -2,6 +2,7 @@ package clusters
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/chancery-project/chancery/csr"
@@ -132,4 +133,20 @@ func (cs *Clusters) WithServer(field, name string) (Config, error) {
 			"%s: cluster %q has neither kubeconfig nor inCluster, but API server access is required", field, name)
 	}
 	return found[0], nil
+}
+
+// Others returns the named clusters, which must have API server access and differ from each other and from first.
+func Others(cs *Clusters, field string, names []string, first Config) (all []Config, _ error) {
+	for i, name := range names {
+		at := fmt.Sprintf("%s[%d]", field, i)
+		if name == "" || name == first.Name || slices.Contains(names[:i], name) {
+			return nil, fmt.Errorf("%s: %q is empty or named twice", at, name)
+		}
+		c, err := cs.WithServer(at, name)
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, c)
+	}
+	return all, nil
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"net/url"
 
 	"k8s.io/apimachinery/pkg/util/validation"
 
@@ -23,6 +24,9 @@ type InjectionConfig struct {
 	Configuration string `json:"configuration,omitempty"`
 	// Cluster is the entry of `clusters` that has the configuration. Default: the only one with API server access.
 	Cluster string `json:"cluster,omitempty"`
+	// OtherClusters are further entries of `clusters` with such a configuration. Their API servers call the path
+	// /inject/NAME, at an address that is in `serverNames`.
+	OtherClusters []string `json:"otherClusters,omitempty"`
 	// Pod describes the injected containers.
 	Pod inject.Config `json:"pod"`
 }
@@ -31,6 +35,7 @@ type InjectionConfig struct {
 type injection struct {
 	listen, configuration, kubeconfig string
 	injector                          *inject.Injector
+	others                            []clusters.Config
 }
 
 func parseInjection(c *InjectionConfig, known *clusters.Clusters) (*injection, error) {
@@ -49,6 +54,9 @@ func parseInjection(c *InjectionConfig, known *clusters.Clusters) (*injection, e
 		return nil, err
 	}
 	in.kubeconfig = cluster.Kubeconfig
+	if in.others, err = clusters.Others(known, "mesh.injection.otherClusters", c.OtherClusters, cluster); err != nil {
+		return nil, err
+	}
 	if in.injector, err = inject.New(c.Pod); err != nil {
 		return nil, fmt.Errorf("mesh.injection.pod.%w", err)
 	}
@@ -67,22 +75,40 @@ func (in *injection) open(env webhook.Env) (*webhook.Server, error) {
 	if in == nil {
 		return nil, nil
 	}
-	cfg, client, err := kube.Client(in.kubeconfig)
+	s, err := in.openFor(env, in.kubeconfig, inject.Path)
 	if err != nil {
 		return nil, fmt.Errorf("mesh.injection: %w", err)
 	}
-	if err := in.injector.ReadConstraints(cfg, client); err != nil {
-		return nil, fmt.Errorf("mesh.injection: %w", err)
+	s.Others = map[string]*webhook.Server{}
+	for _, c := range in.others {
+		own := env
+		own.Logger = env.Logger.With("cluster", c.Name)
+		if s.Others[c.Name], err = in.openFor(own, c.Kubeconfig, inject.Path+"/"+url.PathEscape(c.Name)); err != nil {
+			return nil, fmt.Errorf("mesh.injection.otherClusters: %s: %w", c.Name, err)
+		}
+	}
+	return s, nil
+}
+
+// openFor returns the webhook of one cluster, which fits pods to that cluster's LimitRanges and quotas.
+func (in *injection) openFor(env webhook.Env, kubeconfig, path string) (*webhook.Server, error) {
+	cfg, client, err := kube.Client(kubeconfig)
+	if err != nil {
+		return nil, err
+	}
+	injector := *in.injector
+	if err := injector.ReadConstraints(cfg, client); err != nil {
+		return nil, err
 	}
 	bundle, err := webhook.NewBundle(cfg, client, webhook.Configuration{
 		Kind: "MutatingWebhookConfiguration", Name: in.configuration,
 		Manifest: "the chart's injection.yaml", RBAC: "the chart's rbac.yaml",
 	})
 	if err != nil {
-		return nil, fmt.Errorf("mesh.injection: %w", err)
+		return nil, err
 	}
 	return &webhook.Server{
 		Env: env, Name: "injection", Key: "mesh.injection.listen", Address: in.listen,
-		Path: inject.Path, Handler: in.injector, Bundle: bundle,
+		Path: path, Handler: &injector, Bundle: bundle,
 	}, nil
 }

@@ -24,6 +24,9 @@ import (
 type Config struct {
 	// Cluster is an entry of `clusters` with API server access. Default: the only one.
 	Cluster string `json:"cluster,omitempty"`
+	// OtherClusters are further entries of `clusters` that get the ConfigMaps of `configMaps`. A root rotation waits for
+	// each.
+	OtherClusters []string `json:"otherClusters,omitempty"`
 	// ClusterTrustBundle publishes two ClusterTrustBundles, live and canary.
 	ClusterTrustBundle *BundleConfig `json:"clusterTrustBundle,omitempty"`
 	// ConfigMaps publishes a ConfigMap in each namespace.
@@ -70,6 +73,7 @@ const longest = 7 * 24 * time.Hour // of each time; a rotation waits for all of 
 // Plan is a validated Config. It is nil if nothing is published.
 type Plan struct {
 	cluster  clusters.Config
+	others   []clusters.Config
 	signer   string // empty for none
 	lead     time.Duration
 	maps     *MapsConfig  // nil for none; with defaults
@@ -105,6 +109,12 @@ func Parse(c *Config, td trust.Domain, all *clusters.Clusters) (*Plan, error) {
 	var err error
 	if p.cluster, err = all.WithServer("publishing.cluster", c.Cluster); err != nil {
 		return nil, err
+	}
+	if p.others, err = clusters.Others(all, "publishing.otherClusters", c.OtherClusters, p.cluster); err != nil {
+		return nil, err
+	}
+	if len(p.others) > 0 && c.ConfigMaps == nil && c.Istio == nil {
+		return nil, fmt.Errorf("publishing.otherClusters: they get only ConfigMaps; set publishing.configMaps")
 	}
 	if len(p.manager) > 128 || strings.ContainsFunc(p.manager, func(r rune) bool { return r <= ' ' || r > '~' }) {
 		return nil, fmt.Errorf("publishing.fieldManager: %.140q must be at most 128 printable characters", p.manager)

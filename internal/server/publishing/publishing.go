@@ -4,14 +4,18 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"maps"
+	"strings"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+	"golang.org/x/sync/errgroup"
 
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/csr/evidence"
 	reach "github.com/chancery-project/chancery/internal/kube"
 	"github.com/chancery-project/chancery/internal/pki/endorsement"
+	"github.com/chancery-project/chancery/internal/server/clusters"
 	"github.com/chancery-project/chancery/internal/server/siblings"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/publish"
@@ -37,7 +41,16 @@ type Env struct {
 }
 
 // Publisher publishes roots. A nil Publisher does nothing.
-type Publisher struct{ publisher *kube.Publisher }
+type Publisher struct {
+	publisher *kube.Publisher
+	others    []other
+}
+
+// other publishes the ConfigMaps in a further cluster.
+type other struct {
+	name string
+	*kube.Publisher
+}
 
 // Open creates the publisher without contacting the API server. A nil Plan returns nil.
 func (p *Plan) Open(e Env) (*Publisher, error) {
@@ -74,7 +87,27 @@ func (p *Plan) Open(e Env) (*Publisher, error) {
 	if err != nil {
 		return nil, fmt.Errorf("publishing: %w", err)
 	}
-	return &Publisher{k}, nil
+	out := &Publisher{publisher: k}
+	for _, cluster := range p.others {
+		k, err := p.openOther(c, cluster)
+		if err != nil {
+			return nil, fmt.Errorf("publishing.otherClusters: %s: %w", cluster.Name, err)
+		}
+		out.others = append(out.others, other{cluster.Name, k})
+	}
+	return out, nil
+}
+
+// openOther derives a further cluster's publisher from the config of the first.
+func (p *Plan) openOther(c kube.Config, cluster clusters.Config) (_ *kube.Publisher, err error) {
+	if c.REST, c.HTTP, err = reach.Client(cluster.Kubeconfig); err != nil {
+		return nil, err
+	}
+	c.ConfigMaps = maps.Clone(c.ConfigMaps)
+	delete(c.ConfigMaps, publish.LinkerdConfigMap)
+	c.Signer, c.Only, c.Istio, c.Logger = "", nil, nil, c.Logger.With("cluster", cluster.Name)
+	c.Metrics = prometheus.NewRegistry() // the metrics have no label for the cluster; findings report its failures
+	return kube.New(c)
 }
 
 // Run publishes until ctx is canceled.
@@ -82,7 +115,12 @@ func (p *Publisher) Run(ctx context.Context) error {
 	if p == nil {
 		return nil
 	}
-	return p.publisher.Run(ctx)
+	g, ctx := errgroup.WithContext(ctx)
+	g.Go(func() error { return p.publisher.Run(ctx) })
+	for _, o := range p.others {
+		g.Go(func() error { return o.Run(ctx) })
+	}
+	return g.Wait()
 }
 
 // Unpublished lists the objects that lack the newest roots. A rotation waits for them.
@@ -90,7 +128,13 @@ func (p *Publisher) Unpublished() []string {
 	if p == nil {
 		return nil
 	}
-	return p.publisher.Unpublished()
+	all := p.publisher.Unpublished()
+	for _, o := range p.others {
+		for _, line := range o.Unpublished() {
+			all = append(all, "cluster "+o.name+": "+line)
+		}
+	}
+	return all
 }
 
 // Trouble describes why publishing fails, or returns "".
@@ -98,8 +142,14 @@ func (p *Publisher) Trouble() string {
 	if p == nil {
 		return ""
 	}
+	var all []string
 	if err := p.publisher.Trouble(); err != nil {
-		return err.Error()
+		all = append(all, err.Error())
 	}
-	return ""
+	for _, o := range p.others {
+		if err := o.Trouble(); err != nil {
+			all = append(all, "cluster "+o.name+": "+err.Error())
+		}
+	}
+	return strings.Join(all, "; ")
 }

@@ -31,8 +31,16 @@ var reviews = limits.NewBodies(4<<20, 32<<20)
 func Serve(
 	ctx context.Context, l net.Listener, own func() *trust.Identity, path string, h http.Handler, logger *slog.Logger,
 ) error {
+	return serve(ctx, l, own, map[string]http.Handler{path: h}, logger)
+}
+
+func serve(
+	ctx context.Context, l net.Listener, own func() *trust.Identity, byPath map[string]http.Handler, logger *slog.Logger,
+) error {
 	mux := http.NewServeMux()
-	mux.Handle(path, reviews.Handler(h))
+	for path, h := range byPath {
+		mux.Handle(path, reviews.Handler(h))
+	}
 	s := &http.Server{
 		Handler: mux, ReadTimeout: readTimeout, WriteTimeout: writeTimeout, IdleTimeout: idleTimeout,
 		MaxHeaderBytes: maxHeader,

@@ -5,9 +5,13 @@ package webhook
 import (
 	"bytes"
 	"context"
+	"errors"
+	"fmt"
 	"log/slog"
+	"maps"
 	"net"
 	"net/http"
+	"slices"
 	"sync"
 	"time"
 
@@ -34,6 +38,8 @@ type Server struct {
 	Path    string
 	Handler http.Handler
 	Bundle  *Bundle
+	// Others are the webhook for further clusters, by their name. They share this one's address.
+	Others map[string]*Server
 
 	listener net.Listener
 
@@ -72,8 +78,13 @@ func (s *Server) Run(ctx context.Context) error {
 	}
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { s.maintain(ctx); return nil })
+	byPath := map[string]http.Handler{s.Path: s.Handler}
+	for _, o := range s.Others {
+		byPath[o.Path] = o.Handler
+		g.Go(func() error { o.maintain(ctx); return nil })
+	}
 	if s.listener != nil {
-		g.Go(func() error { return Serve(ctx, s.listener, s.Own, s.Path, s.Handler, s.Logger) })
+		g.Go(func() error { return serve(ctx, s.listener, s.Own, byPath, s.Logger) })
 	}
 	return g.Wait()
 }
@@ -135,10 +146,16 @@ func (s *Server) Failure(long time.Duration) error {
 	if s == nil {
 		return nil
 	}
+	var all []error
+	for _, cluster := range slices.Sorted(maps.Keys(s.Others)) {
+		if err := s.Others[cluster].Failure(long); err != nil {
+			all = append(all, fmt.Errorf("cluster %s: %w", cluster, err))
+		}
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if time.Since(s.since) < long {
-		return nil
+	if time.Since(s.since) >= long {
+		all = append(all, s.failed)
 	}
-	return s.failed
+	return errors.Join(all...)
 }

@@ -42,6 +42,21 @@ cluster:
   # Other node agents as NAMESPACE/SERVICEACCOUNT, besides ours and the ztunnel of istio.enabled.
   nodeAgents: []
 
+# Further clusters that these servers serve, and that run agents alone (docs/one-ca.md). Each has:
+#   name: its cluster.name
+#   issuer: that of its service-account tokens
+#   kubeconfigSecret: a Secret in the release's namespace, with the key `kubeconfig`
+#   nodeAgents: optional, as NAMESPACE/SERVICEACCOUNT; the default is ours in agent.namespace
+#   network: optional, for ztunnel
+remoteClusters: []
+# The servers of another cluster, with server.enabled=false.
+remoteServers:
+  # Their gRPC addresses, as HOST:PORT.
+  addresses: []
+  # Their injection webhook, such as https://ca.example.org:10250. Its host must be in their
+  # server.externalService.names.
+  injectionURL: ""
+
 # `kubectl chancery`, with the ClusterRoles chancery-viewer and chancery-admin (docs/admin.md).
 admin:
   enabled: true
@@ -164,6 +179,8 @@ networkPolicy:
   extraEgress: []
 
 server:
+  # false installs agents alone, for the servers in remoteServers.
+  enabled: true
   replicas: 3
   # Merged over the generated server.yaml (docs/config.md). `parent`, `keys` and `previous` are sources of the root, and
   # get their permissions, tokens and egress ports from the chart. `rotation.replace` replaces the root, such as with
@@ -174,10 +191,12 @@ server:
   configFiles: {}
   # The pods' ports. Managed control planes can often reach only 443 and 10250, so the two webhooks use those.
   ports: {grpc: 8443, metrics: 9443, injection: 10250, policy: 443}
-  # The Service chancery-external, for machines outside the cluster (docs/machine-agent.md). TLS must pass through.
+  # The Service chancery-external, for machines (docs/machine-agent.md) and remoteClusters. TLS must pass through.
   externalService:
     # LoadBalancer or NodePort. Empty: no Service.
     type: ""
+    # Its DNS names or IP addresses, for the servers' certificate.
+    names: []
     # 0: any free port.
     nodePort: 0
     loadBalancerSourceRanges: []

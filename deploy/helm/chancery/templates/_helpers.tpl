@@ -9,7 +9,7 @@ terminationMessagePolicy: FallbackToLogsOnError
 {{/* These three are empty for false. With --reuse-values from an older chart, .Values.linkerd lacks its defaults. */}}
 {{- define "chancery.linkerdProxies" -}}
 {{- $linkerd := .Values.linkerd | default dict }}
-{{- if and $linkerd.enabled (dig "proxies" true $linkerd) }}true{{ end }}
+{{- if and $linkerd.enabled (dig "proxies" true $linkerd) (include "chancery.servers" .) }}true{{ end }}
 {{- end }}
 
 {{- define "chancery.linkerdStatus" -}}
@@ -20,7 +20,7 @@ terminationMessagePolicy: FallbackToLogsOnError
 {{- define "chancery.webhook" -}}
 {{- $on := .Values.policy.webhook }}
 {{- if eq (toString $on) "auto" }}{{ $on = or (include "chancery.meshCRDs" .) (.Values.kuma).installCRDs }}{{ end }}
-{{- if and .Values.policy.enabled (or $on (.Values.linkerd).enabled) }}true{{ end }}
+{{- if and .Values.policy.enabled (or $on (.Values.linkerd).enabled) (include "chancery.servers" .) }}true{{ end }}
 {{- end }}
 
 {{- define "chancery.meshCRDs" -}}
@@ -33,11 +33,11 @@ terminationMessagePolicy: FallbackToLogsOnError
 {{- end }}
 
 {{- define "chancery.admin" -}}
-{{- if dig "enabled" true (.Values.admin | default dict) }}true{{ end }}
+{{- if and (dig "enabled" true (.Values.admin | default dict)) (include "chancery.servers" .) }}true{{ end }}
 {{- end }}
 
 {{- define "chancery.backup" -}}
-{{- if dig "enabled" true (.Values.backup | default dict) }}true{{ end }}
+{{- if and (dig "enabled" true (.Values.backup | default dict)) (include "chancery.servers" .) }}true{{ end }}
 {{- end }}
 
 {{- define "chancery.backupNamespace" -}}
@@ -97,6 +97,9 @@ serverNames:
 {{- range list "chancery" "chancery-servers" }}
 - {{ . }}.{{ $.Release.Namespace }}.svc
 - {{ . }}.{{ $.Release.Namespace }}.svc.{{ $.Values.clusterDomain }}
+{{- end }}
+{{- range (.Values.server.externalService).names }}
+- {{ quote . }}
 {{- end }}
 {{- if include "chancery.webhook" . }}
 - chancery-policy.{{ .Release.Namespace }}.svc
@@ -182,16 +185,22 @@ linkerd: {{ toJson $group }}
 {{- if has .Values.stateNamespace (list .Release.Namespace .Values.agent.namespace) }}
 {{- fail "stateNamespace must differ from the release's namespace and from agent.namespace" }}
 {{- end }}
-{{- $config := mergeOverwrite (include "chancery.serverDefaults" . | fromYaml) (deepCopy $given) }}
+{{- $config := include "chancery.serverDefaults" . | fromYaml }}
+{{- include "chancery.addRemoteClusters" (list . $config) }}
+{{- $config = mergeOverwrite $config (deepCopy $given) }}
 {{- include "chancery.completeSources" (list . $config) }}
 {{- toYaml $config }}
 {{- end }}
 
 {{- define "chancery.agentDefaults" -}}
+{{- if include "chancery.servers" . }}
 # The second name still resolves while no server is ready, when DNS may cache the first one's absence.
 servers:
 - chancery-servers.{{ .Release.Namespace }}.svc:{{ (include "chancery.serverPorts" . | fromJson).grpc }}
 - chancery.{{ .Release.Namespace }}.svc:8443
+{{- else }}
+servers: {{ toJson .Values.remoteServers.addresses }}
+{{- end }}
 serverRoots: /etc/chancery/roots/roots.pem
 trustDomain: {{ .Values.trustDomain | quote }}
 cluster: {{ .Values.cluster.name | quote }}

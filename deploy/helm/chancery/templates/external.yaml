@@ -1,5 +1,5 @@
 {{- $service := .Values.server.externalService | default dict }}
-{{- if $service.type }}
+{{- if and $service.type (include "chancery.servers" .) }}
 apiVersion: v1
 kind: Service
 metadata:
@@ -21,4 +21,7 @@ spec:
     {{- with $service.nodePort }}
     nodePort: {{ int . }}
     {{- end }}
+  {{- if and .Values.remoteClusters (include "chancery.injection" .) }}
+  - {name: inject, port: 10250, targetPort: inject}
+  {{- end }}
 {{- end }}

@@ -1,4 +1,5 @@
 {{- if include "chancery.injection" . }}
+{{- if include "chancery.servers" . }}
 apiVersion: v1
 kind: Service
 metadata:
@@ -9,6 +10,7 @@ spec:
   ports:
   - {name: inject, port: 443, targetPort: inject}
 ---
+{{- end }}
 apiVersion: admissionregistration.k8s.io/v1
 kind: MutatingWebhookConfiguration
 metadata:
@@ -25,7 +27,12 @@ webhooks:
   failurePolicy: Fail # a pod without its proxy would accept plaintext from anyone
   reinvocationPolicy: IfNeeded # for the containers and probes that later webhooks add
   clientConfig: # the leader maintains caBundle
+    {{- if include "chancery.servers" $ }}
     service: {namespace: {{ $.Release.Namespace | quote }}, name: chancery-inject, path: /inject}
+    {{- else }}
+    {{- $url := ($.Values.remoteServers).injectionURL | default "" | trimSuffix "/" }}
+    url: {{ printf "%s/inject/%s" $url (urlquery $.Values.cluster.name) | quote }}
+    {{- end }}
   rules:
   - {apiGroups: [""], apiVersions: [v1], operations: [CREATE], resources: [pods], scope: Namespaced}
   namespaceSelector:

@@ -1,4 +1,4 @@
-{{- if and (.Values.jwt).enabled ((.Values.jwt).config).issuer }}
+{{- if and (.Values.jwt).enabled ((.Values.jwt).config).issuer (include "chancery.servers" .) }}
 {{- $port := (include "chancery.serverPorts" . | fromJson).oidc }}
 apiVersion: v1
 kind: Service

@@ -3,6 +3,7 @@
 {{- $labels := $monitoring.labels | default dict }}
 {{- $port := (include "chancery.serverPorts" . | fromJson).metrics }}
 {{- $targets := list (dict "job" "chancery-server" "app" "chancery" "namespace" .Release.Namespace "port" $port) }}
+{{- if not (include "chancery.servers" .) }}{{ $targets = list }}{{ end }}
 {{- if .Values.agent.enabled }}
 {{- $port = include "chancery.agentMetricsPort" . }}
 {{- $agents := dict "job" "chancery-agent" "app" "chancery-agent" "namespace" .Values.agent.namespace "port" $port }}
@@ -49,6 +50,9 @@ spec:
 {{- $disabled := $alerts.disabled | default list }}
 {{- if not .Values.agent.enabled }}
 {{- $disabled = append $disabled "ChanceryAgentsAbsent" }}
+{{- end }}
+{{- if not (include "chancery.servers" .) }}
+{{- $disabled = append $disabled "ChanceryServersAbsent" }}
 {{- end }}
 {{- $unknown := $disabled }}
 {{- $groups := list }}

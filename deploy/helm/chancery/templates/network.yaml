@@ -1,5 +1,6 @@
 {{- if .Values.networkPolicy.enabled }}
 {{- $ports := include "chancery.serverPorts" . | fromJson }}
+{{- if include "chancery.servers" . }}
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -34,6 +35,7 @@ spec:
   {{- range .Values.networkPolicy.extraEgress }}
   - {{ toJson . }}
   {{- end }}
+{{- end }}
 {{- if .Values.agent.enabled }}
 ---
 apiVersion: networking.k8s.io/v1

@@ -61,6 +61,7 @@ template:
 - {apiGroups: [coordination.k8s.io], resources: [leases], resourceNames: [chancery-state], verbs: [get]}
 {{- end }}
 
+{{- if include "chancery.servers" . }}
 {{- $rendered := include "chancery.rendered" . }}
 {{- $spec := include "chancery.prepareJob" . }}
 {{- $name := "chancery-prepare" }}
@@ -153,3 +154,4 @@ metadata:
   annotations: {{ toJson $job }}
 spec:
   {{- $spec | nindent 2 }}
+{{- end }}

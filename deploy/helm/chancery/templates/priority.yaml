@@ -1,4 +1,7 @@
-{{- $pods := dict "chancery" (list .Release.Namespace .Values.server.priorityClassName) }}
+{{- $pods := dict }}
+{{- if include "chancery.servers" . }}
+{{- $_ := set $pods "chancery" (list .Release.Namespace .Values.server.priorityClassName) }}
+{{- end }}
 {{- if .Values.agent.enabled }}
 {{- $_ := set $pods "chancery-agent" (list .Values.agent.namespace .Values.agent.priorityClassName) }}
 {{- end }}

@@ -5,6 +5,7 @@ metadata:
   namespace: {{ .Release.Namespace | quote }}
   annotations: {{ toJson .Values.server.serviceAccountAnnotations }}
 automountServiceAccountToken: false
+{{- if include "chancery.servers" . }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
@@ -29,6 +30,7 @@ subjects:
 - kind: ServiceAccount
   name: chancery
   namespace: {{ .Release.Namespace | quote }}
+{{- end }}
 ---
 {{- $config := include "chancery.serverConfig" . | fromYaml }}
 {{- $publishing := $config.publishing }}

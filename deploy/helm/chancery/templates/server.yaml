@@ -11,10 +11,14 @@ volumeMounts:
 {{- if include "chancery.parentToken" . }}
 - {name: parent-token, mountPath: {{ include "chancery.parentTokenFile" . | dir }}, readOnly: true}
 {{- end }}
+{{- range $i, $_ := .Values.remoteClusters }}
+- {name: cluster-{{ $i }}, mountPath: /etc/chancery/clusters/{{ $i }}, readOnly: true}
+{{- end }}
 {{- range .Values.server.extraVolumeMounts }}
 - {{ toJson . }}
 {{- end }}
 {{- end }}
+{{- if include "chancery.servers" . }}
 {{- $config := include "chancery.serverConfig" . }}
 {{- $ports := include "chancery.serverPorts" . | fromJson }}
 {{- $security := include "chancery.podSecurityContext" . | fromJson }}
@@ -25,7 +29,7 @@ volumeMounts:
 {{- if and (lt $lowest 1024) (not (contains $sysctl (toJson $security.sysctls))) }}
 {{- $sysctls := append ($security.sysctls | default list) (dict "name" $sysctl "value" (toString $lowest)) }}
 {{- $_ := set $security "sysctls" $sysctls }}
-{{- end -}}
+{{- end }}
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -112,6 +116,10 @@ spec:
           defaultMode: 0400
           sources: [{serviceAccountToken: {audience: chancery, path: token}}]
       {{- end }}
+      {{- range $i, $cluster := .Values.remoteClusters }}
+      - name: cluster-{{ $i }}
+        secret: {secretName: {{ quote $cluster.kubeconfigSecret }}, defaultMode: 0400}
+      {{- end }}
       {{- range .Values.server.extraVolumes }}
       - {{ toJson . }}
       {{- end }}
@@ -155,3 +163,4 @@ spec:
   maxUnavailable: 1
   selector:
     matchLabels: {app.kubernetes.io/name: chancery}
+{{- end }}

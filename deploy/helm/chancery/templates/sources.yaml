@@ -21,6 +21,7 @@ subjects:
   namespace: {{ quote .servers }}
 {{- end }}
 
+{{- if include "chancery.servers" . }}
 {{- $config := include "chancery.serverConfig" . | fromYaml }}
 {{- $previous := $config.previous | default dict }}
 {{- $role := dict "servers" .Release.Namespace }}
@@ -52,5 +53,6 @@ metadata:
 {{- end }}
 {{- $rule := dict "name" "chancery-server-keys" "group" "" "resource" "secrets" }}
 {{- include "chancery.sourceRole" (merge $rule $role (dict "namespace" .)) }}
+{{- end }}
 {{- end }}
 {{- end }}

@@ -1,3 +1,4 @@
+{{- if include "chancery.servers" . }}
 {{- /* Under Helm, the hook in prepare.yaml creates this namespace, and no release owns it. */}}
 {{- if include "chancery.rendered" . }}
 apiVersion: v1
@@ -41,4 +42,5 @@ metadata:
 spec:
   policyName: chancery-keep
   validationActions: [Deny]
+{{- end }}
 {{- end }}

@@ -117,7 +117,8 @@ type Config struct {
 	Machines *machines.Config `json:"machines,omitempty"`
 	// Clusters lists the Kubernetes clusters whose tokens are accepted, if any. Each needs one of `jwksFile`,
 	// `discovery`, `kubeconfig` and `inCluster`. Only the last two watch pods; otherwise a token is accepted until it
-	// expires. The server is ready once every cluster has been; a later outage fails only that cluster's requests.
+	// expires. A starting server waits 10 s for all clusters, and then needs only one. An outage fails only that
+	// cluster's requests (docs/one-ca.md).
 	Clusters []clusters.Config `json:"clusters,omitempty"`
 	// Signing makes the leader sign Kubernetes certificate requests (docs/kubernetes.md).
 	Signing *signing.Config `json:"signing,omitempty"`

@@ -150,3 +150,10 @@ func Others(cs *Clusters, field string, names []string, first Config) (all []Con
 	}
 	return all, nil
 }
+
+// Besides returns the clusters with API server access, except one.
+func Besides(cs *Clusters, one Config) []Config {
+	return slices.DeleteFunc(slices.Clone(cs.configs), func(c Config) bool {
+		return c.Name == one.Name || c.Kubeconfig == "" && !c.InCluster
+	})
+}

@@ -24,9 +24,9 @@ import (
 type Config struct {
 	// Cluster is an entry of `clusters` with API server access. Default: the only one.
 	Cluster string `json:"cluster,omitempty"`
-	// OtherClusters are further entries of `clusters` that get the ConfigMaps of `configMaps`. A root rotation waits for
+	// AllClusters also publishes `configMaps` in every other cluster with API server access. A root rotation waits for
 	// each.
-	OtherClusters []string `json:"otherClusters,omitempty"`
+	AllClusters bool `json:"allClusters,omitempty"`
 	// ClusterTrustBundle publishes two ClusterTrustBundles, live and canary.
 	ClusterTrustBundle *BundleConfig `json:"clusterTrustBundle,omitempty"`
 	// ConfigMaps publishes a ConfigMap in each namespace.
@@ -110,11 +110,10 @@ func Parse(c *Config, td trust.Domain, all *clusters.Clusters) (*Plan, error) {
 	if p.cluster, err = all.WithServer("publishing.cluster", c.Cluster); err != nil {
 		return nil, err
 	}
-	if p.others, err = clusters.Others(all, "publishing.otherClusters", c.OtherClusters, p.cluster); err != nil {
-		return nil, err
-	}
-	if len(p.others) > 0 && c.ConfigMaps == nil && c.Istio == nil {
-		return nil, fmt.Errorf("publishing.otherClusters: they get only ConfigMaps; set publishing.configMaps")
+	if c.AllClusters && c.ConfigMaps == nil && c.Istio == nil {
+		return nil, fmt.Errorf("publishing.allClusters: other clusters get only ConfigMaps; set publishing.configMaps")
+	} else if c.AllClusters {
+		p.others = clusters.Besides(all, p.cluster)
 	}
 	if len(p.manager) > 128 || strings.ContainsFunc(p.manager, func(r rune) bool { return r <= ' ' || r > '~' }) {
 		return nil, fmt.Errorf("publishing.fieldManager: %.140q must be at most 128 printable characters", p.manager)

@@ -43,7 +43,7 @@ type Env struct {
 // Publisher publishes roots. A nil Publisher does nothing.
 type Publisher struct {
 	publisher *kube.Publisher
-	others    []other
+	others    *[]other // a pointer keeps the type comparable
 }
 
 // other publishes the ConfigMaps in a further cluster.
@@ -87,13 +87,13 @@ func (p *Plan) Open(e Env) (*Publisher, error) {
 	if err != nil {
 		return nil, fmt.Errorf("publishing: %w", err)
 	}
-	out := &Publisher{publisher: k}
+	out := &Publisher{k, new([]other)}
 	for _, cluster := range p.others {
 		k, err := p.openOther(c, cluster)
 		if err != nil {
-			return nil, fmt.Errorf("publishing.otherClusters: %s: %w", cluster.Name, err)
+			return nil, fmt.Errorf("publishing.allClusters: %s: %w", cluster.Name, err)
 		}
-		out.others = append(out.others, other{cluster.Name, k})
+		*out.others = append(*out.others, other{cluster.Name, k})
 	}
 	return out, nil
 }
@@ -117,7 +117,7 @@ func (p *Publisher) Run(ctx context.Context) error {
 	}
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return p.publisher.Run(ctx) })
-	for _, o := range p.others {
+	for _, o := range *p.others {
 		g.Go(func() error { return o.Run(ctx) })
 	}
 	return g.Wait()
@@ -129,7 +129,7 @@ func (p *Publisher) Unpublished() []string {
 		return nil
 	}
 	all := p.publisher.Unpublished()
-	for _, o := range p.others {
+	for _, o := range *p.others {
 		for _, line := range o.Unpublished() {
 			all = append(all, "cluster "+o.name+": "+line)
 		}
@@ -146,7 +146,7 @@ func (p *Publisher) Trouble() string {
 	if err := p.publisher.Trouble(); err != nil {
 		all = append(all, err.Error())
 	}
-	for _, o := range p.others {
+	for _, o := range *p.others {
 		if err := o.Trouble(); err != nil {
 			all = append(all, "cluster "+o.name+": "+err.Error())
 		}

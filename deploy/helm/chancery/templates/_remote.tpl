@@ -29,7 +29,7 @@
 {{- end }}
 {{- end }}
 {{- if $names }}
-{{- $_ := merge $config.publishing (dict "cluster" $own.name "otherClusters" $names) }}
+{{- $_ := merge $config.publishing (dict "cluster" $own.name "allClusters" true) }}
 {{- with $config.policy }}{{ $_ = set . "isolateClusters" true }}{{ end }}
 {{- with ($config.policy).webhook }}{{ $_ = set . "cluster" $own.name }}{{ end }}
 {{- with ($config.mesh).injection }}{{ $_ = set . "otherClusters" $names }}{{ end }}

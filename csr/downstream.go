@@ -15,6 +15,7 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
+	"github.com/chancery-project/chancery/internal/api/downstreamv1"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -33,7 +34,13 @@ type DownstreamConfig struct {
 	Present func() trust.Domain          // the current trust domain after migrations; nil means Domain
 	Grants  map[trust.ID]DownstreamGrant // identities in Domain
 	Sign    func(context.Context, crypto.PublicKey, ca.IssuerTerms, audit.Requester) ([]*x509.Certificate, error)
+	// Under returns the trust domain of the root that a request names, and Sign for that root. Without it, the name is
+	// ignored. Both may return a *Denial.
+	Under func(rootID string) (trust.Domain, IssuerSigner, error)
 }
+
+// IssuerSigner signs the issuer of a downstream CA, and returns its chain.
+type IssuerSigner = func(context.Context, crypto.PublicKey, ca.IssuerTerms, audit.Requester) ([]*x509.Certificate, error)
 
 // DownstreamService returns the chancery.v1.Issuers service for NewServer. It signs issuer certificates for other
 // servers of the trust domain, and authenticates callers through s.
@@ -47,19 +54,41 @@ func DownstreamService(s *Service, c DownstreamConfig) *grpc.ServiceDesc {
 	}
 }
 
-func (c DownstreamConfig) sign(ctx context.Context, call Call) (proto.Message, *Denial) {
-	grant, ok := c.Grants[call.ID.WithDomain(c.Domain)] // a migration does not change the caller's grant
+// FollowService returns the stream by which downstream servers follow this one, for NewServer. Its callers are those of
+// DownstreamService, and the handler's context ends as that of NodeStream does.
+func FollowService(
+	s *Service, c DownstreamConfig, handle func(context.Context, Caller, grpc.ServerStream) error,
+) *grpc.ServiceDesc {
+	check := func(who caller) *Denial {
+		if _, d := c.grant(who.Caller); d != nil {
+			return d
+		}
+		return s.notRevoked(who.ID, nil)
+	}
+	return s.checkedStream("issuers", downstreamv1.Parent_ServiceDesc.ServiceName, "Follow", check, handle)
+}
+
+// grant authorizes a downstream CA.
+func (c DownstreamConfig) grant(who Caller) (DownstreamGrant, *Denial) {
+	grant, ok := c.Grants[who.ID.WithDomain(c.Domain)] // a migration does not change the caller's grant
 	switch {
 	case !ok:
-		return nil, denied(codes.PermissionDenied, ReasonIdentity,
-			"%s may not request an issuer certificate: it is not listed under issuers in the server's config", call.ID)
-	case call.Method != MethodToken:
-		return nil, denied(codes.PermissionDenied, ReasonNoCredential,
-			"%s must authenticate with a token to request an issuer certificate", call.ID)
+		return grant, denied(codes.PermissionDenied, ReasonIdentity,
+			"%s may not request an issuer certificate: it is not listed under issuers in the server's config", who.ID)
+	case who.Method != MethodToken:
+		return grant, denied(codes.PermissionDenied, ReasonNoCredential,
+			"%s must authenticate with a token to request an issuer certificate", who.ID)
+	case who.TokenExpired: // an outage does not justify a CA certificate
+		return grant, denied(codes.Unauthenticated, ReasonTokenExpired,
+			"%s needs an unexpired token to request an issuer certificate", who.ID)
 	}
-	if call.TokenExpired { // an outage does not justify a CA certificate
-		return nil, denied(codes.Unauthenticated, ReasonTokenExpired,
-			"%s needs an unexpired token to request an issuer certificate", call.ID)
+	return grant, nil
+}
+
+func (c DownstreamConfig) sign(ctx context.Context, call Call) (proto.Message, *Denial) {
+	grant, d := c.grant(call.Caller)
+	if d != nil {
+		return nil, d
 	}
 	r := new(chanceryv1.SignIssuerRequest)
 	if err := call.Read(r); err != nil {
@@ -69,16 +98,24 @@ func (c DownstreamConfig) sign(ctx context.Context, call Call) (proto.Message, *
 	if d != nil {
 		return nil, d
 	}
-	td := c.Domain
+	td, sign := c.Domain, c.Sign
 	if c.Present != nil {
 		td = c.Present()
+	}
+	if root := r.GetRoot(); root != "" && c.Under != nil {
+		var err error
+		if td, sign, err = c.Under(root); err != nil {
+			return nil, asDenial(err)
+		}
 	}
 	pub, err := parseIssuerCSR(r.GetCsr(), td)
 	if err != nil {
 		return nil, denied(codes.InvalidArgument, ReasonCSR, "%v", err)
 	}
-	chain, err := c.Sign(ctx, pub, ca.IssuerTerms{TTL: ttl, PathLen: grant.PathLen}, call.Requester)
-	switch {
+	chain, err := sign(ctx, pub, ca.IssuerTerms{TTL: ttl, PathLen: grant.PathLen}, call.Requester)
+	switch refusal, refused := errors.AsType[*Denial](err); {
+	case refused:
+		return nil, refusal
 	case errors.Is(err, ca.ErrKey):
 		return nil, denied(codes.InvalidArgument, ReasonCSR, "%v", err)
 	case errors.Is(err, ca.ErrNotReady):

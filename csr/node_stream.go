@@ -30,6 +30,13 @@ type nodeStreams struct {
 func (s *Service) NodeStream(
 	api, service, name string, handle func(context.Context, Caller, grpc.ServerStream) error,
 ) *grpc.ServiceDesc {
+	return s.checkedStream(api, service, name, s.checkNodeAgent, handle)
+}
+
+// checkedStream is NodeStream for the callers that check accepts.
+func (s *Service) checkedStream(
+	api, service, name string, check func(caller) *Denial, handle func(context.Context, Caller, grpc.ServerStream) error,
+) *grpc.ServiceDesc {
 	if s.nodes.services = append(s.nodes.services, service); s.nodes.stopping == nil {
 		s.nodes.stopping = make(chan struct{})
 	}
@@ -37,7 +44,7 @@ func (s *Service) NodeStream(
 		start := time.Now()
 		c, d := s.authenticateApart(stream.Context())
 		if d == nil {
-			d = s.checkNodeAgent(c)
+			d = check(c)
 		}
 		if d != nil {
 			s.metrics.observe(api, c.Method, outcome(d), time.Since(start))

@@ -18,8 +18,10 @@ import (
 
 // Bounds of a set of CRLs.
 const (
-	MaxCRLs     = 100     // and as many certificates of their issuers
-	MaxCRLBytes = 4 << 20 // of all CRLs together
+	// MaxIssuerCRLs limits the CRLs, and the certificates of their issuers. Releases before 0.4.0 accept MaxCRLs.
+	MaxIssuerCRLs = 1000
+	MaxCRLs       = 100     // of one CA, or of roots
+	MaxCRLBytes   = 4 << 20 // of all CRLs together
 )
 
 // crlMargin is how long before nextUpdate a CRL is treated as expired, which leaves time to withdraw it.
@@ -79,8 +81,9 @@ func NewCRLs(b *Bundle, ders [][]byte, issuers []*x509.Certificate, now time.Tim
 	if len(ders) == 0 {
 		return nil, nil
 	}
-	if len(ders) > MaxCRLs || len(issuers) > MaxCRLs {
-		return nil, fmt.Errorf("%d CRLs of %d issuers; at most %d of each are allowed", len(ders), len(issuers), MaxCRLs)
+	if len(ders) > MaxIssuerCRLs || len(issuers) > MaxIssuerCRLs {
+		return nil, fmt.Errorf("%d CRLs of %d issuers; at most %d of each are allowed",
+			len(ders), len(issuers), MaxIssuerCRLs)
 	}
 	size := 0
 	for _, der := range ders {
@@ -188,6 +191,9 @@ func checkSigner(l *x509.RevocationList, b *Bundle, known []*x509.Certificate, n
 			at = c.NotAfter
 		} else if at.Before(c.NotBefore) {
 			at = c.NotBefore
+		}
+		if _, err = b.PathTo([]*x509.Certificate{c}, at); err == nil { // a fleet has hundreds, each signed by a root
+			return nil
 		}
 		others := slices.Delete(slices.Clone(known), i, i+1)
 		if _, err = b.PathTo(append([]*x509.Certificate{c}, others...), at); err == nil {

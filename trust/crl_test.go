@@ -171,7 +171,7 @@ func TestD22NewCRLsRefuses(t *testing.T) {
 			l.RevokedCertificateEntries = []x509.RevocationListEntry{{SerialNumber: big.NewInt(255), RevocationTime: time.Now(),
 				ExtraExtensions: []pkix.Extension{{Id: asn1.ObjectIdentifier{2, 5, 29, 29}, Critical: true, Value: []byte{0x30, 0}}}}}
 		})}, "entry for serial ff has the unsupported critical extension 2.5.29.29"},
-		{"too many", make([][]byte, MaxCRLs+1), "at most 100"},
+		{"too many", make([][]byte, MaxIssuerCRLs+1), "at most 1000"},
 		{"too large", [][]byte{make([]byte, MaxCRLBytes+1)}, "at most 4194304"},
 	} {
 		crls, err := NewCRLs(ca.root.bundle(t, "td"), tc.ders, issuers, time.Now())

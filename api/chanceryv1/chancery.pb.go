@@ -5025,7 +5025,9 @@ type RevokeResponse struct {
 	// Live replicas that have not confirmed the revocation, and may still issue what it forbids.
 	Unconfirmed []string `protobuf:"bytes,10,rep,name=unconfirmed,proto3" json:"unconfirmed,omitempty"`
 	// Every live replica has confirmed it. Servers up to 0.3.0 set neither field.
-	Confirmed     bool `protobuf:"varint,11,opt,name=confirmed,proto3" json:"confirmed,omitempty"`
+	Confirmed bool `protobuf:"varint,11,opt,name=confirmed,proto3" json:"confirmed,omitempty"`
+	// The downstream servers that also apply the revocation. count does not include their certificates.
+	Downstream    uint32 `protobuf:"varint,12,opt,name=downstream,proto3" json:"downstream,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5135,6 +5137,13 @@ func (x *RevokeResponse) GetConfirmed() bool {
 		return x.Confirmed
 	}
 	return false
+}
+
+func (x *RevokeResponse) GetDownstream() uint32 {
+	if x != nil {
+		return x.Downstream
+	}
+	return 0
 }
 
 type RevokedCertificate struct {
@@ -9609,7 +9618,7 @@ const file_chancery_proto_rawDesc = "" +
 	"\tpredicate\x18\x01 \x01(\v2\x16.chancery.v1.PredicateR\tpredicate\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x17\n" +
 	"\adry_run\x18\x03 \x01(\bR\x06dryRun\x12-\n" +
-	"\x04wait\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\x04wait\"\x85\x03\n" +
+	"\x04wait\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\x04wait\"\xa5\x03\n" +
 	"\x0eRevokeResponse\x12C\n" +
 	"\fcertificates\x18\x01 \x03(\v2\x1f.chancery.v1.RevokedCertificateR\fcertificates\x12\x14\n" +
 	"\x05count\x18\x02 \x01(\x04R\x05count\x12!\n" +
@@ -9624,7 +9633,10 @@ const file_chancery_proto_rawDesc = "" +
 	"\bwarnings\x18\t \x03(\tR\bwarnings\x12 \n" +
 	"\vunconfirmed\x18\n" +
 	" \x03(\tR\vunconfirmed\x12\x1c\n" +
-	"\tconfirmed\x18\v \x01(\bR\tconfirmed\"\x96\x01\n" +
+	"\tconfirmed\x18\v \x01(\bR\tconfirmed\x12\x1e\n" +
+	"\n" +
+	"downstream\x18\f \x01(\rR\n" +
+	"downstream\"\x96\x01\n" +
 	"\x12RevokedCertificate\x12\x16\n" +
 	"\x06serial\x18\x01 \x01(\tR\x06serial\x12\x1b\n" +
 	"\tspiffe_id\x18\x02 \x01(\tR\bspiffeId\x12\x12\n" +

@@ -60,6 +60,11 @@ func (a *Keeper) activate(ctx context.Context, change changer, id string) error 
 	if err := a.vetPrepared(id); err != nil {
 		return err
 	}
+	if using := a.issuer.Load(); using != nil {
+		if err := a.awaitClusters(id, using.Certificate(), time.Now()); err != nil {
+			return err
+		}
+	}
 	return change(ctx, func(next *Document) error {
 		was := ""
 		if now, err := next.Active(a.config.Domain, KindIssuer); err == nil && now.ID == id &&

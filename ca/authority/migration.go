@@ -143,7 +143,7 @@ func (a *Keeper) reconcileSecond(ctx context.Context, now time.Time) {
 			if !next.Wanted && !a.due(next, using, now) {
 				return false, nil
 			}
-			err := a.announced(ctx, next, using, now)
+			err := cmp.Or(a.announced(ctx, next, using, now), a.awaitClusters(next.ID, using, now))
 			return err == nil, err
 		},
 	}, doc, now)

@@ -72,6 +72,18 @@ var Catalogue = []Entry{
 		"The plugged-in issuer files are invalid. A server that needs their key does not start; a running one " +
 			"keeps the previous issuer (warning).",
 		"Fix the stated cause or restore the previous files (docs/existing-ca.md)."},
+	{"parent.unfollowed", both,
+		"This server misses its parent's rotations and revocations. It issues until its issuer expires. Critical if " +
+			"it receives the parent's state and cannot apply it.",
+		"Fix the stated cause: the route, the token, `parent.chancery.bundleKey`, or `issuers` at the parent. The " +
+			"server then catches up by itself."},
+	{"downstream.silent", warns,
+		"The cluster misses revocations, and holds root rotations until its issuer expires.",
+		"Run `chancery status` in that cluster. If it is gone for good, run `chancery downstream forget NAME`."},
+	{"downstream.crl", warns,
+		"The other clusters keep the issuer's previous CRL, and accept the certificates that only the new one lists. " +
+			"Without any CRL, they reject all of its certificates while something is revoked.",
+		"Fix the stated cause. To withdraw more certificates than fit, replace the root."},
 	{"root.offered", warns,
 		"The parent CA, or files that are not in use, have a root that is not trusted. Nothing changes until you " +
 			"accept it, and a parent that has moved no longer renews the issuer.",

@@ -1,6 +1,8 @@
 package document
 
 import (
+	"bytes"
+	"crypto/x509"
 	"slices"
 	"time"
 )
@@ -17,7 +19,6 @@ type DownstreamServer struct {
 	Contact time.Time `json:"contact,omitzero"` // its last stored report; an unchanged one is stored less often
 	// Forgotten is when an admin declared it gone. It is then refused, and no gate waits for it.
 	Forgotten time.Time `json:"forgotten,omitzero"`
-	Applied   uint64    `json:"applied,omitempty"` // its last known Report.Applied
 	Report    *Report   `json:"report,omitempty"`
 
 	CRLs    []IssuerCRL `json:"crls,omitempty"`
@@ -30,6 +31,23 @@ func (x *DownstreamServer) Counts(at time.Time) bool {
 	return x.Forgotten.IsZero() && at.Before(x.Until)
 }
 
+// Applied returns the last Revision that the server has confirmed.
+func (x *DownstreamServer) Applied() uint64 {
+	if x.Report == nil {
+		return 0
+	}
+	return x.Report.Applied
+}
+
+// SilentAfter is the age of DownstreamServer.Contact from which a server counts as silent.
+const SilentAfter = 10 * time.Minute
+
+// NeedsCRLs reports whether a new issuer waits until the server has its CRL. Proxies get CRLs only while something is
+// revoked, so a silent server delays no renewal at other times.
+func (x *DownstreamServer) NeedsCRLs(revoking bool, now time.Time) bool {
+	return x.Counts(now) && (revoking || now.Sub(x.Contact) <= SilentAfter)
+}
+
 // IssuerCRL is the newest known CRL of another CA's issuer.
 type IssuerCRL struct {
 	Issuer  string    `json:"issuer"` // ID
@@ -40,6 +58,16 @@ type IssuerCRL struct {
 	Next    time.Time `json:"next"`            // the CRL's nextUpdate
 	Until   time.Time `json:"until"`           // the issuer's expiry
 	Added   uint64    `json:"added,omitempty"` // the parent's document version that first had the issuer
+}
+
+// Supersedes reports whether the CRL has a higher number than another of the same issuer.
+func (c IssuerCRL) Supersedes(last IssuerCRL) bool {
+	if bytes.Equal(c.CRL, last.CRL) {
+		return false
+	}
+	a, errA := x509.ParseRevocationList(c.CRL)
+	b, errB := x509.ParseRevocationList(last.CRL)
+	return errA == nil && a.Number != nil && (errB != nil || b.Number == nil || a.Number.Cmp(b.Number) > 0)
 }
 
 // Parent is the state of the parent CA that a downstream server follows. Its JSON form is also its wire form.
@@ -99,6 +127,12 @@ func (p *Parent) Root(id string) *ParentRoot {
 	return nil
 }
 
+// Distributed reports whether every cluster has the CRL of an issuer.
+func (p *Parent) Distributed(issuer string) bool {
+	return !slices.Contains(p.Pending, issuer) &&
+		slices.ContainsFunc(p.CRLs, func(c IssuerCRL) bool { return c.Issuer == issuer })
+}
+
 // DownstreamOf returns the record of a downstream server, or nil.
 func (s *DomainState) DownstreamOf(cluster, account string) *DownstreamServer {
 	for i := range s.Downstream {
@@ -130,6 +164,23 @@ func (s *DomainState) Revision() uint64 {
 		last = max(last, s.Downstream[i].Changed)
 	}
 	return last
+}
+
+// HierarchyCRLs returns the CRLs from the parent and from the downstream servers. An issuer may occur more than once.
+func (s *DomainState) HierarchyCRLs() (all []IssuerCRL) {
+	if s.Parent != nil {
+		all = append(all, s.Parent.CRLs...)
+	}
+	for i := range s.Downstream {
+		all = append(all, s.Downstream[i].CRLs...)
+	}
+	return all
+}
+
+// Revoking reports whether this CA or a downstream server may have a revoked certificate.
+func (s *DomainState) Revoking(now time.Time) bool {
+	return slices.ContainsFunc(s.Revocations, func(r Revocation) bool { return r.Until == nil || now.Before(*r.Until) }) ||
+		slices.ContainsFunc(s.HierarchyCRLs(), func(c IssuerCRL) bool { return c.Entries > 0 && now.Before(c.Next) })
 }
 
 // hasHierarchy reports whether a CA follows a parent, or is followed.

@@ -21,6 +21,7 @@ import (
 	"github.com/chancery-project/chancery/cmd/chancery/ceremony"
 	"github.com/chancery-project/chancery/cmd/chancery/dev"
 	"github.com/chancery-project/chancery/cmd/chancery/doctor"
+	"github.com/chancery-project/chancery/cmd/chancery/downstream"
 	"github.com/chancery-project/chancery/cmd/chancery/inspect"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/access"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
@@ -90,6 +91,7 @@ func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.
 func newRoot() *cobra.Command {
 	info, _ := debug.ReadBuildInfo()
 	b := buildOf(info, version, commit)
+	process.SetVersion(b.Version)
 	root := &cobra.Command{
 		Use:   "chancery",
 		Short: "Certificate authority and identity service for service meshes",
@@ -113,7 +115,7 @@ func newRoot() *cobra.Command {
 		status.Command(), doctor.Command(), state.Command(), replica.Command(), policy.Command(), versionCommand(b))
 	root.AddCommand(proxy.Command(agentconfig.DefaultSocket))
 	root.AddCommand(registration.Command())
-	root.AddCommand(why.Command(), preflight.Command())
+	root.AddCommand(downstream.Command(), why.Command(), preflight.Command())
 	root.AddCommand(ui.Command(dev.DefaultAdmin()))
 	root.AddCommand(join.Command(), machine.Command(), machine.TokenCommand())
 	root.AddCommand(jwt.Command(dev.DefaultAdmin()))

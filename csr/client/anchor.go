@@ -37,6 +37,8 @@ type AnchorConfig struct {
 	// RootsFile is the file with the configured roots, if any. If that name with .pin appended exists, it holds the CA
 	// pin, and only servers that this key has endorsed are trusted, even at first contact.
 	RootsFile string
+	// Pin is the CA pin, in place of that file. Bundles that its key has signed are accepted from the first contact.
+	Pin string
 }
 
 // Anchor is an agent's pinned trust state: the bundle key pinned at the first contact with a verified server, and the
@@ -267,7 +269,7 @@ func (a *Anchor) TakeAnswer(
 func (a *Anchor) Offer(signed *chanceryv1.SignedBundle) (news bool, err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.key == nil {
+	if a.key == nil && a.config.Pin == "" {
 		return false, errors.New("no bundle key is pinned")
 	}
 	_, news, err = a.take(signedOf(signed))
@@ -280,6 +282,9 @@ func (a *Anchor) take(s trust.SignedBundle) (b *trust.Bundle, news bool, err err
 		bytes.Equal(s.Signature, a.signed.Signature) {
 		a.save()
 		return a.bundle, false, nil
+	}
+	if pin, got := a.config.Pin, trust.KeyFingerprint(s.Key); pin != "" && got != pin {
+		return nil, false, fmt.Errorf("the bundle is signed by key %s, but the pinned key is %s", got, pin)
 	}
 	if err := s.Verify(a.key); err != nil {
 		if a.key != nil {
@@ -373,7 +378,7 @@ func (a *Anchor) remedy() string {
 func (a *Anchor) Pinned() bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return a.key != nil
+	return a.key != nil || a.config.Pin != ""
 }
 
 // Key returns the bundle key that is pinned; nil if none is. Callers must not change it.

@@ -60,8 +60,8 @@ func fileCRLs(u *chanceryv1.SyncUpdate, bundle, last *trust.Bundle, now time.Tim
 }
 
 func issuersOf(u *chanceryv1.SyncUpdate) (issuers []*x509.Certificate, _ error) {
-	if n := len(u.GetIssuers()); n > trust.MaxCRLs {
-		return nil, fmt.Errorf("%d issuer certificates; the limit is %d", n, trust.MaxCRLs)
+	if n := len(u.GetIssuers()); n > trust.MaxIssuerCRLs {
+		return nil, fmt.Errorf("%d issuer certificates; the limit is %d", n, trust.MaxIssuerCRLs)
 	}
 	for i, der := range u.GetIssuers() {
 		cert, err := x509.ParseCertificate(der)

@@ -25,6 +25,12 @@ func (u *unendorsed) Unwrap() error { return u.cause }
 //
 // The pin file comes first, so that it also protects an agent that once pinned an impostor's key.
 func (a *Anchor) VerifyEndorsement(cs tls.ConnectionState) (err error) {
+	if a.config.Pin != "" {
+		if err := endorsement.Verify(cs, a.config.Pin); err != nil {
+			return &unendorsed{cause: err, remedy: "; check the server's address and the configured pin"}
+		}
+		return nil
+	}
 	pin, roots := "", a.config.RootsFile
 	if roots != "" {
 		pin, err = endorsement.ReadPin(roots)

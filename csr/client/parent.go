@@ -8,6 +8,8 @@ import (
 	"fmt"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
@@ -31,11 +33,32 @@ func NewParent(c Config) *Parent {
 
 // Sign submits a PKCS #10 request in DER. It returns the unverified chain, the new issuer's certificate first.
 func (p *Parent) Sign(ctx context.Context, csr []byte) ([]*x509.Certificate, error) {
+	return p.SignUnder(ctx, csr, "")
+}
+
+// Call runs a stream on one of the parent's servers. It fails over only until a server has answered.
+func (p *Parent) Call(ctx context.Context, do func(context.Context, *grpc.ClientConn) (answered bool, _ error)) error {
+	return p.client.ask(ctx, func(ctx context.Context, conn *grpc.ClientConn, _ attempt) error {
+		answered, err := do(ctx, conn)
+		if code := status.Code(err); code == codes.Canceled && !answered && ctx.Err() == nil {
+			return errSilent
+		} else if r, is := errors.AsType[*Refused](refusedBy(err)); is {
+			err = r
+		}
+		if answered && err != nil {
+			return &streamClosed{err}
+		}
+		return err
+	})
+}
+
+// SignUnder is Sign for a server that follows the parent, and names the ID of the root.
+func (p *Parent) SignUnder(ctx context.Context, csr []byte, root string) ([]*x509.Certificate, error) {
 	c := p.client
 	if c.config.Token == nil {
 		return nil, errors.New("no token to authenticate with")
 	}
-	req := &chanceryv1.SignIssuerRequest{Csr: csr}
+	req := &chanceryv1.SignIssuerRequest{Csr: csr, Root: root}
 	if c.config.TTL > 0 {
 		req.Lifetime = durationpb.New(c.config.TTL)
 	}

@@ -4,6 +4,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/chancery-project/chancery/internal/api/accessv1"
+	"github.com/chancery-project/chancery/internal/api/downstreamv1"
 	"github.com/chancery-project/chancery/internal/api/fleetv1"
 	"github.com/chancery-project/chancery/internal/api/inspectionv1"
 	"github.com/chancery-project/chancery/internal/api/jwtv1"
@@ -28,6 +29,7 @@ func (s *Server) service() admin.Service {
 			&registrationsv1.Registrations_ServiceDesc: s.registrations,
 			&inspectionv1.Inspection_ServiceDesc:       s.inspection,
 			&spirev1.SPIRE_ServiceDesc:                 s.following.Admin(),
+			&downstreamv1.Downstream_ServiceDesc:       s.downstream.Admin(),
 			&fleetv1.Fleet_ServiceDesc:                 s.fleet,
 		},
 	})
@@ -61,7 +63,7 @@ func (s *Server) newReport() *admin.Reporter {
 		Policies: s.policies.Status, Mesh: s.mesh.Trouble,
 		Failures: []func() []string{s.policies.Failures, s.naming.Failures, s.mesh.Failures},
 		Problems: []func() []*admin.Problem{
-			s.clusterProblems,
+			s.clusterProblems, s.downstream.Problems, s.follower.Problems,
 			s.meshProblems, s.endorsementProblems, s.clockProblems, s.distributor.Problems, s.machineProblems,
 			s.formats.Problems, s.rotations.Problems, s.sourceProblems, s.svidTypeProblems,
 		},

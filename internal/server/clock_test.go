@@ -132,7 +132,7 @@ func (m *clockMesh) startReplica(i int) {
 		s, err := Open(m.t.Context(), settings, logger)
 		m.check(err)
 		if m.parent != nil {
-			*s.parent = Renewer{renewal.New(renewal.Config{
+			*s.parent = Renewer{renewer: renewal.New(renewal.Config{
 				Name: "test", Parent: m.parent, Authority: s.authority, Domain: s.settings.domain,
 				Asked: m.parent.lifetime, Logger: logger, Metrics: prometheus.NewRegistry(),
 			})}

@@ -125,7 +125,7 @@ func (s *core) openRotation(
 		Metrics: s.registry, ReissueTime: d.ReissueTime, CheckFormat: s.board.CheckFormat,
 		KeyType: c.keys.Type(), Verifiers: d.Consumers().Verifiers,
 		Webhooks: c.Mesh != nil && c.Mesh.Injection != nil || c.Policy != nil && c.Policy.Webhook != nil,
-		Parent:   s.parent.forRotations(), Replacement: c.replacement,
+		Parent:   s.parent.forRotations(), Replacement: c.replacement, Follows: c.parent.pinned() != "",
 	})
 	s.add(m)
 	return m

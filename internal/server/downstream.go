@@ -1,17 +1,22 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"crypto"
 	"crypto/x509"
 	"fmt"
 	"time"
 
+	"google.golang.org/grpc/codes"
+
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/replica"
+	"github.com/chancery-project/chancery/csr"
+	"github.com/chancery-project/chancery/internal/server/hierarchy"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -22,41 +27,91 @@ type signer struct {
 	authority *authority.Keeper
 }
 
+// sign signs under the active root, for a server that does not follow this one.
 func (s signer) sign(
 	ctx context.Context, pub crypto.PublicKey, terms ca.IssuerTerms, who audit.Requester,
 ) ([]*x509.Certificate, error) {
-	// the downstream server would pin the root of one trust domain
-	if r := s.authority.Document().Rotating(s.domain); r != nil && r.Migration != nil {
-		return nil, fmt.Errorf("%w: cannot sign an issuer for a downstream CA while trust domain %s migrates to %s",
-			ca.ErrNotReady, r.Migration.From, r.Migration.To)
+	return s.signUnder(ctx, "", pub, terms, who)
+}
+
+// under implements csr.DownstreamConfig.Under.
+func (s signer) under(id string) (trust.Domain, csr.IssuerSigner, error) {
+	doc := s.authority.Document()
+	root, err := s.signingRoot(doc, id)
+	if err != nil {
+		return trust.Domain{}, nil, &csr.Denial{
+			Code: codes.FailedPrecondition, Reason: csr.ReasonNotReady, Detail: err.Error(),
+		}
 	}
-	chain, err := s.authority.SignIssuer(ctx, pub, terms, who)
+	sign := func(
+		ctx context.Context, pub crypto.PublicKey, terms ca.IssuerTerms, who audit.Requester,
+	) ([]*x509.Certificate, error) {
+		return s.signUnder(ctx, id, pub, terms, who)
+	}
+	return root.DomainOf(doc.Present(s.domain)), sign, nil
+}
+
+// signingRoot returns the root with an ID, or the active one for "", if it may sign for a downstream server. A server
+// that follows this one also gets an issuer under the new root of a rotation, which its own gates hold back.
+func (s signer) signingRoot(doc *document.Document, id string) (*document.Authority, error) {
+	root, err := doc.Active(s.domain, document.KindRoot)
 	if err != nil {
 		return nil, err
 	}
-	given := document.DownstreamIssuers{To: who.SPIFFEID, Root: document.RootOf(chain), Until: chain[0].NotAfter}
-	var above *x509.Certificate
+	switch r := doc.Rotating(s.domain); {
+	case id == "" && r != nil && r.Migration != nil: // the downstream server would pin the root of one trust domain
+		return nil, fmt.Errorf("cannot sign an issuer for a downstream CA while trust domain %s migrates to %s",
+			r.Migration.From, r.Migration.To)
+	case id != "" && r != nil && r.ToRoot == id && doc.Allows(document.FleetFormat):
+		root = doc.Of(s.domain).Get(document.KindRoot, id)
+	}
+	if root == nil || root.Tainted != nil || id != "" && root.ID != id {
+		return nil, fmt.Errorf("root %.80s no longer signs", cmp.Or(id, "of the active issuer"))
+	}
+	return root, nil
+}
+
+func (s signer) signUnder(
+	ctx context.Context, id string, pub crypto.PublicKey, terms ca.IssuerTerms, who audit.Requester,
+) ([]*x509.Certificate, error) {
+	doc := s.authority.Document()
+	if err := hierarchy.CheckAllowed(doc.Of(s.domain), who); err != nil {
+		return nil, err
+	}
+	root, err := s.signingRoot(doc, id)
+	if err != nil {
+		return nil, fmt.Errorf("%w: %w", ca.ErrNotReady, err)
+	}
+	above, err := s.authority.RootSigner(ctx, doc, root.ID)
+	if err != nil {
+		return nil, err
+	}
+	cert, err := above.SignSubordinate(ctx, pub, terms, who)
+	if err != nil {
+		return nil, err
+	}
 	err = s.authority.ChangeQuietly(ctx, func(next *document.Document) error {
+		if now, err := s.signingRoot(next, id); err != nil || now.ID != root.ID {
+			return cmp.Or(err, fmt.Errorf("root %s no longer signs", root.ID))
+		}
 		state := next.State(s.domain)
-		root, err := next.Active(s.domain, document.KindRoot)
-		if err != nil {
+		if err := hierarchy.CheckAllowed(state, who); err != nil {
 			return err
 		}
-		if r := state.Rotation; root.ID != given.Root || root.Tainted != nil || r != nil && r.Migration != nil {
-			return fmt.Errorf("root %s no longer signs", given.Root)
+		follows := id != "" && next.Allows(document.FleetFormat)
+		changed, recorded := hierarchy.RecordIssuer(state, who, cert, follows, time.Now())
+		if !recorded {
+			given := document.DownstreamIssuers{To: who.SPIFFEID, Root: root.ID, Until: cert.NotAfter}
+			state.Below, changed = document.RecordDownstream(state.Below, given, time.Now())
 		}
-		if above, err = root.X509(); err != nil {
-			return err
-		}
-		all, changed := document.RecordDownstream(state.Below, given, time.Now())
 		if !changed {
 			return replica.ErrUnchanged
 		}
-		state.Below = all
 		return nil
 	})
 	if err != nil {
 		return nil, fmt.Errorf("%w: cannot record the issuer in the authority document: %w", ca.ErrNotReady, err)
 	}
-	return append(chain, above), nil // so that the downstream server can show a new root to its admin
+	// The root lets the downstream server show a new one to its admin.
+	return []*x509.Certificate{cert, above.Certificate()}, nil
 }

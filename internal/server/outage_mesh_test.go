@@ -142,7 +142,7 @@ func (m *outageMesh) startServers(n int) {
 		s, err := Open(m.t.Context(), m.settings(i), logger)
 		m.check(err)
 		if m.parent != nil { // the server's list of components has the same pointer
-			*s.parent = Renewer{renewal.New(renewal.Config{
+			*s.parent = Renewer{renewer: renewal.New(renewal.Config{
 				Name: "test", Parent: m.parent, Authority: s.authority, Domain: s.settings.domain,
 				Asked: m.parent.lifetime, MinLife: s.settings.profile.DefaultTTL(), Logger: logger,
 				Metrics: prometheus.NewRegistry(),

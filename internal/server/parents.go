@@ -25,6 +25,7 @@ import (
 	"github.com/chancery-project/chancery/csr/client"
 	"github.com/chancery-project/chancery/internal/kube"
 	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/server/hierarchy"
 	"github.com/chancery-project/chancery/rotate/staged"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -40,7 +41,10 @@ type ParentEnv struct {
 }
 
 // Renewer renews a server's issuer. A nil Renewer, for a server without a parent, does nothing.
-type Renewer struct{ renewer *renewal.Renewer }
+type Renewer struct {
+	renewer  *renewal.Renewer
+	followed *client.Parent // nil unless the server follows its parent
+}
 
 // openParents creates the renewer without contacting a parent. It returns nil without a parent. After an error the
 // renewer still works, because each request tries to create the parent's client again.
@@ -56,8 +60,58 @@ func openParents(current, previous *ParentSettings, e ParentEnv) (*Renewer, erro
 	if previous != nil {
 		c.Previous, c.PreviousName = &parentClients{settings: previous, env: e}, previous.kind
 	}
+	if current.pinned() != "" {
+		followed := current.openFollowed(e)
+		c.Parent = followedParent{followed, ""}
+		return &Renewer{renewal.New(c), followed}, nil
+	}
 	_, err := parent.client(e.Authority.Present())
-	return &Renewer{renewal.New(c)}, err
+	return &Renewer{renewer: renewal.New(c)}, err
+}
+
+// followedParent is a Chancery that this server follows. It signs under the root that a request names.
+type followedParent struct {
+	client *client.Parent
+	root   string
+}
+
+// Under returns the parent for one root.
+func (p followedParent) Under(root string) renewal.Parent { return followedParent{p.client, root} }
+
+// Sign implements renewal.Parent. A request without a root is a probe, which the parent's state makes unnecessary.
+func (p followedParent) Sign(ctx context.Context, der []byte) ([]*x509.Certificate, error) {
+	if p.root == "" {
+		return nil, errors.New("a followed parent is not probed")
+	}
+	return p.client.SignUnder(ctx, der, p.root)
+}
+
+// openFollowed returns the client of a parent whose bundle key is pinned. The document's roots verify the parent. If
+// they do not, as after a missed rotation, the client fetches those that the pinned key has signed.
+func (p *ParentSettings) openFollowed(e ParentEnv) *client.Parent {
+	td := e.Authority.Present()
+	anchor, _ := client.OpenAnchor(client.AnchorConfig{Domain: td, Pin: p.pin}) // cannot fail without a file
+	c := p.chanceryClient(td, anchor)
+	c.Roots, c.RootsAt = func() ([]*x509.Certificate, error) {
+		bundle, err := e.Authority.Document().Bundle(e.Domain)
+		if err != nil {
+			return nil, err
+		}
+		return bundle.All(), nil
+	}, "the authority document"
+	return client.NewParent(c)
+}
+
+func (p *ParentSettings) chanceryClient(td trust.Domain, anchor *client.Anchor) client.Config {
+	f := p.config.Chancery
+	c := client.Config{
+		Servers: []string{f.Server}, Domain: td, Roots: client.RootsFile(f.ServerRoots),
+		Token: client.TokenFile(f.TokenFile), Cluster: f.Cluster, TTL: p.lifetime, Anchor: anchor,
+	}
+	if p.network != nil {
+		p.network.connect(&c)
+	}
+	return c
 }
 
 // Open creates the renewer of one parent without contacting it. Nil settings return nil.
@@ -170,15 +224,7 @@ func (p *ParentSettings) open(e ParentEnv) (renewal.Parent, error) {
 		anchor, err := client.OpenAnchor(client.AnchorConfig{
 			Domain: e.Domain, Logger: e.Logger, RootsFile: c.Chancery.ServerRoots,
 		})
-		cfg := client.Config{
-			Servers: []string{c.Chancery.Server}, Domain: e.Domain, Roots: client.RootsFile(c.Chancery.ServerRoots),
-			Token: client.TokenFile(c.Chancery.TokenFile), Cluster: c.Chancery.Cluster, TTL: p.lifetime,
-			Anchor: anchor,
-		}
-		if p.network != nil {
-			p.network.connect(&cfg)
-		}
-		return client.NewParent(cfg), err
+		return client.NewParent(p.chanceryClient(e.Domain, anchor)), err
 	case "certManager":
 		api, err := kube.Config(c.CertManager.Kubeconfig)
 		if err != nil {
@@ -234,6 +280,14 @@ func (p *ParentSettings) CheckRoots(roots []*x509.Certificate) error {
 func DownstreamServices(
 	service *csr.Service, td trust.Domain, a *authority.Keeper, grants map[trust.ID]csr.DownstreamGrant,
 ) ([]*grpc.ServiceDesc, error) {
+	return downstreamServices(service, td, a, grants, nil)
+}
+
+// downstreamServices also returns the stream by which those servers follow this one, unless followed is nil.
+func downstreamServices(
+	service *csr.Service, td trust.Domain, a *authority.Keeper, grants map[trust.ID]csr.DownstreamGrant,
+	followed *hierarchy.Service,
+) ([]*grpc.ServiceDesc, error) {
 	if len(grants) == 0 {
 		return nil, nil
 	}
@@ -245,6 +299,11 @@ func DownstreamServices(
 	for id, g := range grants { // as the config names the trust domain
 		of[id.WithDomain(td)] = g
 	}
-	return []*grpc.ServiceDesc{csr.DownstreamService(service,
-		csr.DownstreamConfig{Domain: td, Present: a.Present, Grants: of, Sign: signer{td, a}.sign})}, nil
+	s := signer{td, a}
+	c := csr.DownstreamConfig{Domain: td, Present: a.Present, Grants: of, Sign: s.sign}
+	if followed == nil {
+		return []*grpc.ServiceDesc{csr.DownstreamService(service, c)}, nil
+	}
+	c.Under = s.under
+	return []*grpc.ServiceDesc{csr.DownstreamService(service, c), csr.FollowService(service, c, followed.Follow)}, nil
 }

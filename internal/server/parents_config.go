@@ -11,6 +11,7 @@ import (
 	"github.com/chancery-project/chancery/ca/parent/renewal"
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/csr/client"
+	"github.com/chancery-project/chancery/internal/pki/endorsement"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/text/human"
 	"github.com/chancery-project/chancery/trust"
@@ -53,8 +54,11 @@ type ChanceryConfig struct {
 	// Server is its gRPC address. Required.
 	Server string `json:"server"`
 	// ServerRoots is a PEM file of the roots that verify it. Put its CA pin into a file of the same name with .pin
-	// appended. Required.
+	// appended. Required without `bundleKey`, and not used with it.
 	ServerRoots string `json:"serverRoots"`
+	// BundleKey is its CA pin, which `chancery machine ca-pin` prints there. This server then follows its roots, taints,
+	// revocations and CRLs. Changing the pin declares the earlier key stolen.
+	BundleKey string `json:"bundleKey,omitempty"`
 	// Cluster is sent as clusterid, if set.
 	Cluster string `json:"cluster,omitempty"`
 	// TokenFile holds this pod's service account token. Required. Read access allows obtaining an issuer.
@@ -176,8 +180,17 @@ type ParentSettings struct {
 	config   ParentConfig
 	kind     string
 	lifetime time.Duration  // 0 if the parent decides
+	pin      string         // of a Chancery that this server follows; otherwise empty
 	opened   renewal.Parent // set by tests, in place of the configured client
 	network  parentNetwork  // set by tests, to reach a Chancery parent in memory
+}
+
+// pinned returns the CA pin of the parent that this server follows, or "".
+func (p *ParentSettings) pinned() string {
+	if p == nil {
+		return ""
+	}
+	return p.pin
 }
 
 // parentNetwork changes how a client reaches a Chancery parent.
@@ -252,6 +265,13 @@ func (p *ParentSettings) parseKind() error {
 	case "chancery":
 		if err := process.CheckAddress("server", c.Chancery.Server); err != nil {
 			return fmt.Errorf(".%w", err)
+		}
+		if key := c.Chancery.BundleKey; key != "" {
+			var err error
+			if p.pin, err = endorsement.ParsePin(key); err != nil {
+				return fmt.Errorf(".bundleKey: %w", err)
+			}
+			return required(map[string]string{"tokenFile": c.Chancery.TokenFile})
 		}
 		return required(map[string]string{"serverRoots": c.Chancery.ServerRoots, "tokenFile": c.Chancery.TokenFile})
 	case "certManager":

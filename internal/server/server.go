@@ -28,6 +28,7 @@ import (
 	serverfederation "github.com/chancery-project/chancery/internal/server/federation"
 	"github.com/chancery-project/chancery/internal/server/fleet"
 	"github.com/chancery-project/chancery/internal/server/following"
+	"github.com/chancery-project/chancery/internal/server/hierarchy"
 	"github.com/chancery-project/chancery/internal/server/jwtkeys"
 	serverlinkerd "github.com/chancery-project/chancery/internal/server/linkerd"
 	"github.com/chancery-project/chancery/internal/server/machines"
@@ -64,6 +65,8 @@ type Server struct {
 	access        *adminAccess
 	requests      *csr.Metrics
 	report        *admin.Reporter
+	downstream    *hierarchy.Service  // for the servers that follow this one
+	follower      *hierarchy.Follower // of this server's parent
 	grpc          *csr.Server
 	proxies       *serverlinkerd.Endpoint // serves Linkerd proxies; may be nil
 
@@ -145,6 +148,7 @@ func (s *Server) assemble(byName map[string]csr.ClusterConfig) error {
 	if s.names, err = s.openDNSNames(byName); err != nil {
 		return err
 	}
+	s.openHierarchy(d, rotation)
 	s.replicas, s.registrations = s.openReplicas(), s.openRegistrations(s.names)
 	s.fleet, s.inspection = s.openFleet(d, byName), s.openInspection(d, byName, s.ready)
 	return nil
@@ -172,7 +176,7 @@ func (s *Server) assembleIssuance(byName map[string]csr.ClusterConfig) error {
 	}
 	// Picks up new roots, and replaces at once a certificate that expired while there was no issuer.
 	s.authority.OnUse(func() { s.keeper.Renew(0) })
-	more, err := DownstreamServices(service, c.domain, s.authority, c.grants)
+	more, err := downstreamServices(service, c.domain, s.authority, c.grants, s.downstream)
 	if err != nil {
 		return c.configError(err)
 	}

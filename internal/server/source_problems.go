@@ -83,7 +83,7 @@ func (s *Server) filesProblems() []*admin.Problem {
 }
 
 func (s *Server) parentProblems() []*admin.Problem {
-	if s.parent == nil {
+	if s.parent == nil || s.parent.followed != nil { // a followed parent's roots need no admin
 		return nil
 	}
 	a, key := s.authority, "parent"

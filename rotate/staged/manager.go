@@ -50,6 +50,8 @@ type Config struct {
 	Former func(trust.Domain) []Use
 	// Parent is the parent CA; nil without one.
 	Parent Parent
+	// Follows is set if that parent decides the rotations of the root; see stages.Follow.
+	Follows bool
 	// Replacement is the root rotation that the config asks for; may be nil.
 	Replacement *Replacement
 	// KeyType is that of generated roots, for plans.

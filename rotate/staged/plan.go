@@ -268,6 +268,7 @@ func (m *Manager) planNotes(doc *document.Document, q Asked, now time.Time) (not
 	}
 	if root, err := doc.Active(m.config.Domain, document.KindRoot); err == nil &&
 		(kind == document.KindRoot || reason == document.ReasonCompromised) {
+		notes = append(notes, downstreamNotes(doc.Of(m.config.Domain), now)...)
 		for _, x := range document.DownstreamUnder(doc.Of(m.config.Domain).Below, root.ID, now) {
 			add("downstream server %s has an issuer under this root and pins the root; gate %s waits until that "+
 				"issuer expires, at %s or later if it is renewed",

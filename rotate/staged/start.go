@@ -32,6 +32,9 @@ func (m *Manager) Start(ctx context.Context, actor string, q Asked) error {
 		return fmt.Errorf("the reason must be %q or empty, not %.40q", document.ReasonCompromised, q.Reason)
 	}
 	m.config.Authority.Follow(ctx) // validate against the newest document
+	if m.config.Follows && q.replacesRoot() {
+		return errFollows
+	}
 	root, err := m.findRoot(ctx, q)
 	if err != nil {
 		return err
@@ -72,6 +75,9 @@ func (m *Manager) start(
 	do := func(d *document.Document) error {
 		if q.Partial != nil {
 			d.PermitFormat(document.SuccessorFormat, "a root rotation with a share")
+		}
+		if err := m.checkFollowed(d, q.Root, now); err != nil {
+			return err
 		}
 		adds := q.Root != nil && d.State(c.Domain).Get(document.KindRoot, pki.ID(q.Root)) == nil
 		if err := stages.Start(d, c.Domain, q, now); err != nil {
@@ -124,6 +130,8 @@ func (m *Manager) start(
 // checkSupported returns an error, with the remedy, if this CA cannot make the rotation.
 func (m *Manager) checkSupported(q Asked) error {
 	switch {
+	case m.config.Follows && q.replacesRoot():
+		return errFollows
 	case q.Migrate != nil:
 		return m.config.Authority.Migratable(q.Migrate.Domain)
 	case q.Kind == document.KindIssuer && !q.replacesRoot():
@@ -155,6 +163,9 @@ func (m *Manager) Change(ctx context.Context, actor string, c Change) error {
 		}
 		if c.Rotation != "" && c.Rotation != r.ID {
 			return fmt.Errorf("rotation %.40q is not in progress; the current one is %s", c.Rotation, r.ID)
+		}
+		if err := m.checkLocalChange(r, c.What); err != nil {
+			return err
 		}
 		switch c.What {
 		case "pause":

@@ -73,10 +73,11 @@ func (v *view) issuers() Gate {
 			}
 		}
 	}
-	needed := v.neededRevision()
+	needed, revoking := v.neededRevision(), len(v.s.Downstream) > 0 && v.s.Revoking(v.now)
 	for i := range v.s.Downstream {
 		x := &v.s.Downstream[i]
-		if !x.Counts(v.now.Add(-clockSkew)) || v.r.Kind != document.KindRoot && v.r.Phase != document.PhaseDistribute {
+		if !x.Counts(v.now.Add(-clockSkew)) || // a new issuer under the same root needs only its CRL distributed
+			v.r.Kind != document.KindRoot && (v.r.Phase != document.PhaseDistribute || !x.NeedsCRLs(revoking, v.now)) {
 			continue
 		}
 		g.Want++
@@ -115,7 +116,7 @@ func (v *view) neededRevision() uint64 {
 // downstreamLacks returns why a downstream server has not completed the phase, and whether it is working on it. A
 // report is evidence only once the server has applied the phase's revision, because a rollback repeats phases.
 func (v *view) downstreamLacks(x *document.DownstreamServer, needed uint64) (lines []string, responding bool) {
-	if x.Report == nil || x.Applied < v.r.Version && x.Contact.Before(v.r.Since) {
+	if x.Report == nil || x.Applied() < v.r.Version && x.Contact.Before(v.r.Since) {
 		last := "has never reported"
 		if !x.Contact.IsZero() {
 			last = "last reported at " + text.Time(x.Contact)
@@ -130,11 +131,11 @@ func (v *view) downstreamLacks(x *document.DownstreamServer, needed uint64) (lin
 	p := x.Report.Progress
 	switch {
 	case len(lines) > 0:
-		return lines, x.Applied < v.r.Version || p == nil || p.Phase != v.r.Phase || p.Responding
-	case x.Applied < needed && len(x.Report.Lagging) > 0:
+		return lines, x.Applied() < v.r.Version || p == nil || p.Phase != v.r.Phase || p.Responding
+	case x.Applied() < needed && len(x.Report.Lagging) > 0:
 		return []string{fmt.Sprintf("replica %s: has not applied the newest roots and CRLs",
 			strings.Join(x.Report.Lagging, ", "))}, true
-	case x.Applied < needed:
+	case x.Applied() < needed:
 		return []string{"its server: has not confirmed the newest roots and CRLs; it last reported at " +
 			text.Time(x.Contact)}, true
 	case x.Refused != "" && v.r.Phase == document.PhaseDistribute && v.r.Kind == document.KindRoot &&

@@ -2,7 +2,10 @@ package stages
 
 import (
 	"cmp"
+	"crypto/sha256"
 	"crypto/x509"
+	"encoding/hex"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -38,18 +41,12 @@ func (v *view) parent() Gate {
 	case !signs && !(shares && v.r.Phase == document.PhaseDistribute):
 		g.Waiting = []string{"the parent has not activated the new root" + see}
 	// The parent has not waited for this issuer's CRL. The wait is short, because another cluster may be silent.
-	case v.r.Phase == document.PhaseDistribute && to != nil && !Distributed(p, to.ID) &&
+	case v.r.Phase == document.PhaseDistribute && to != nil && !p.Distributed(to.ID) &&
 		v.now.Sub(to.Created).Abs() < reportTime:
 		g.Waiting = []string{"other clusters do not have the new issuer's CRL yet"}
 	}
 	g.Passed = len(g.Waiting) == 0
 	return g
-}
-
-// Distributed reports whether every cluster has the CRL of an issuer.
-func Distributed(p *document.Parent, issuer string) bool {
-	return !slices.Contains(p.Pending, issuer) &&
-		slices.ContainsFunc(p.CRLs, func(c document.IssuerCRL) bool { return c.Issuer == issuer })
 }
 
 // Follow stores the parent's state in d, and changes the roots, the taints and the rotation to match it. It returns one
@@ -93,6 +90,9 @@ func checkParent(p *document.Parent) error {
 		if pki.ID(cert) != root.ID || !pki.IsCA(cert) || !pki.Allows(cert, x509.KeyUsageCertSign) {
 			return fmt.Errorf("the parent's root %.80q has another ID, or is not a CA certificate", root.ID)
 		}
+	}
+	if slices.ContainsFunc(p.CRLs, func(c document.IssuerCRL) bool { return len(c.Chain) == 0 }) {
+		return errors.New("the parent sent a CRL without its issuer")
 	}
 	if r := p.Rotation; p.Root(p.Active) == nil || r != nil && p.Root(r.ToRoot) == nil {
 		return fmt.Errorf("the parent's bundle lacks its active root %.80q, or the new root of its rotation", p.Active)
@@ -261,7 +261,7 @@ func (f *follower) start(to *document.ParentRoot) error {
 	}
 	q := Request{
 		Kind: document.KindRoot, Reason: document.ReasonNow, Actor: document.ActorParent, Root: cert,
-		ID: fmt.Sprintf("%016x", f.d.Version),
+		ID: f.newRotationID(to.ID),
 	}
 	if r := f.sameRotation(to.ID); r != nil && f.p.Root(f.activeRoot().ID) != nil {
 		if !r.Reason.Urgent() {
@@ -285,6 +285,15 @@ func (f *follower) start(to *document.ParentRoot) error {
 	f.s.Get(document.KindRoot, to.ID).SVIDKeyType = to.SVIDKeyType
 	f.event("%s starts, to root %s, reason %s", describe(f.s.Rotation), to.ID, q.Reason)
 	return f.keepInStep(f.s.Rotation)
+}
+
+// newRotationID returns an ID for a rotation that the parent does not have. It is the same on every attempt.
+func (f *follower) newRotationID(to string) string {
+	if len(f.s.Past) > 0 {
+		to += f.s.Past[0].ID
+	}
+	sum := sha256.Sum256([]byte(to))
+	return hex.EncodeToString(sum[:8])
 }
 
 // keepInStep copies the reason, the deadline and the share of the parent's rotation.

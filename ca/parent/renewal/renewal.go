@@ -63,6 +63,11 @@ type Parent interface {
 	Sign(ctx context.Context, csr []byte) ([]*x509.Certificate, error)
 }
 
+// rootChooser is a Parent that signs under either root of a rotation.
+type rootChooser interface {
+	Under(rootID string) Parent
+}
+
 // Config says what is renewed, and by whom.
 type Config struct {
 	Name      string // of the kind of parent, for logs and metrics
@@ -369,6 +374,9 @@ func (r *Renewer) ask(ctx context.Context, root authority.ExternalRoot, previous
 	der, err := a.RequestFor(ctx, actor, root.Domain)
 	if err != nil {
 		return name, errOurs{err}
+	}
+	if choosing, ok := p.(rootChooser); ok {
+		p = choosing.Under(pki.ID(root.Certificate))
 	}
 	chain, err := sign(ctx, p, der)
 	if err != nil {

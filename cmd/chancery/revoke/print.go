@@ -66,6 +66,8 @@ type revokedJSON struct {
 	audienceJSON
 	Delayed  string   `json:"delayed,omitempty"`
 	Warnings []string `json:"warnings,omitempty"`
+	// Downstream counts the downstream servers that also apply it.
+	Downstream uint32 `json:"downstream,omitempty"`
 }
 
 // audienceJSON describes delivery to agents and enforcement.
@@ -83,7 +85,7 @@ func printRevoked(out io.Writer, format string, q *chanceryv1.RevokeRequest, r *
 		Count: r.GetCount(), Certificates: []certificateJSON{},
 		audienceJSON: audienceJSON{r.GetAgents(), r.GetAcknowledged(), orEmpty(r.GetNotEnforcing()),
 			orEmpty(r.GetMissingLogs()), r.GetUnconfirmed()}, Delayed: r.GetDelayed(),
-		Warnings: r.GetWarnings(),
+		Warnings: r.GetWarnings(), Downstream: r.GetDownstream(),
 	}
 	for _, c := range r.GetCertificates() {
 		v.Certificates = append(v.Certificates,
@@ -111,6 +113,10 @@ func printRevoked(out io.Writer, format string, q *chanceryv1.RevokeRequest, r *
 	}
 	if n := v.Count - uint64(len(v.Certificates)); n > 0 {
 		fmt.Fprintf(out, "  and %d more\n", n)
+	}
+	if v.Downstream > 0 {
+		fmt.Fprintf(out, "It also applies to %s, whose certificates are not counted here.\n",
+			human.Count(int(v.Downstream), "downstream cluster"))
 	}
 	switch {
 	case v.Count == 0 && v.Predicate.Serial != "":
@@ -157,7 +163,7 @@ func limits(p predicateJSON) string {
 
 // warnIfNoMatch warns about a revocation that matches no certificate, which is usually a typo.
 func warnIfNoMatch(stderr io.Writer, q *chanceryv1.RevokeRequest, r *chanceryv1.RevokeResponse) {
-	if r.GetCount() > 0 || r.GetDelayed() != "" { // the search may not have finished
+	if r.GetCount() > 0 || r.GetDelayed() != "" || r.GetDownstream() > 0 { // it may match what was not searched
 		return
 	}
 	stored := " The revocation was recorded anyway."

@@ -31,6 +31,10 @@ var roles = map[string]Role{
 	"Admin/ListPolicies":    Viewer,
 	"Admin/ExportPolicies":  Viewer,
 
+	"Downstream/ListDownstream":   Viewer,
+	"Downstream/ForgetDownstream": Admin,
+	"Downstream/AllowDownstream":  Admin,
+
 	"Fleet/SurveyAgents": Viewer,
 
 	"Inspection/ListIdentities":  Viewer,

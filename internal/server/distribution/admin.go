@@ -73,6 +73,12 @@ func (d Distributor) Revoke(ctx context.Context, q *chanceryv1.RevokeRequest) (*
 	all, have := d.hub.Counts()
 	resp.Agents, resp.Acknowledged = uint32(all), uint32(have)
 	resp.MissingLogs, resp.NotEnforcing = slices.Concat(d.manager.State().MissingLogs, result.Unseen), d.notEnforcing()
+	if _, clusters := d.downstream(time.Now()); r.Node == "" {
+		resp.Downstream = uint32(len(clusters))
+		if !q.GetDryRun() {
+			resp.MissingLogs = append(resp.MissingLogs, d.downstreamGaps()...)
+		}
+	}
 	return resp, nil
 }
 
@@ -90,6 +96,7 @@ func (d Distributor) await(ctx context.Context, wait time.Duration, delayed erro
 	} else if missing := d.selection().Missing; len(missing) > 0 {
 		resp.Delayed = strings.Join(missing, "; ")
 	} else if wait > 0 {
+		d.awaitDownstream(ctx)
 		d.hub.Wait(ctx)
 	}
 	resp.Unconfirmed = d.unconfirmed()
@@ -202,6 +209,9 @@ func (d Distributor) Restore(ctx context.Context, q *chanceryv1.RestoreRequest) 
 	if err != nil {
 		return nil, status.Error(codes.InvalidArgument, err.Error())
 	}
+	if err := d.checkRestorable(id); err != nil {
+		return nil, status.Error(codes.FailedPrecondition, err.Error())
+	}
 	if err := d.manager.Restore(context.WithoutCancel(ctx), actor, id); err != nil {
 		return nil, status.Error(codes.FailedPrecondition, err.Error())
 	}
@@ -224,8 +234,8 @@ func (d Distributor) ListRevocations(
 	s := d.manager.State()
 	all, have := d.hub.Counts()
 	resp := &chanceryv1.ListRevocationsResponse{
-		Agents: uint32(all), Acknowledged: uint32(have), MissingLogs: s.MissingLogs, NotEnforcing: d.notEnforcing(),
-		Unconfirmed: d.unconfirmed(),
+		Agents: uint32(all), Acknowledged: uint32(have), NotEnforcing: d.notEnforcing(),
+		MissingLogs: slices.Concat(s.MissingLogs, d.downstreamGaps()), Unconfirmed: d.unconfirmed(),
 	}
 	if s.Err != nil {
 		resp.Delayed = s.Err.Error()

@@ -54,6 +54,7 @@ func (d *Distributor) consumers() evidence.Config {
 
 // acknowledge records in this replica's status that it uses doc, with the evidence that doc's rotation needs.
 func (d *Distributor) acknowledge(ctx context.Context, doc *authority.Document) error {
+	d.resend() // the document may have CRLs of other clusters
 	d.awaitSiblings(ctx)
 	state, since := doc.Domains[d.config.Domain.String()], uint64(0)
 	if state.Rotation != nil {

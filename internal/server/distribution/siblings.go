@@ -58,8 +58,7 @@ func (d Distributor) reselect() bool {
 	if next.revision == last.revision && next.version == last.version && now.Sub(last.at) < reselectEvery {
 		return false
 	}
-	l := d.sent.lists
-	s := d.siblings.Select(siblings.Lists{CRLs: l.CRLs, Issuers: l.Issuers}, l.Bundle, d.topology(now), now)
+	s := d.selectCRLs(d.sent.lists, now)
 	d.sent.selected = next
 	before := d.sent.selection.Swap(s)
 	if s.Undeclared && len(s.CRLs) > 0 && (before == nil || len(before.CRLs) == 0) {

@@ -1,0 +1,100 @@
+// Package downstream implements `chancery downstream`, which lists the servers under a parent CA, and forgets one.
+package downstream
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"time"
+
+	"github.com/spf13/cobra"
+	"google.golang.org/grpc"
+
+	"github.com/chancery-project/chancery/cmd/chancery/admin"
+	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/internal/api/downstreamv1"
+	"github.com/chancery-project/chancery/internal/process"
+)
+
+const callTimeout = time.Minute
+
+// action is the work of a subcommand.
+type action func(ctx context.Context, c downstreamv1.DownstreamClient, args []string, out io.Writer, format string) error
+
+// Command returns `chancery downstream`.
+func Command() *cobra.Command {
+	cmd := &cobra.Command{
+		Use: "downstream", Short: "List the servers under this CA, or forget one", Args: cli.Group, RunE: cli.Help,
+		Long: "Manages the downstream servers of a parent CA. See docs/downstream.md.",
+	}
+	cmd.AddCommand(subcommand(list, &cobra.Command{
+		Use: "list -c FILE|--admin ADDRESS", Short: "List the downstream servers", Args: cli.NoArgs,
+		Long: "Prints what each downstream server last reported: its version, issuer, roots, rotation and findings.",
+	}), subcommand(forget, &cobra.Command{
+		Use: "forget -c FILE|--admin ADDRESS NAME", Short: "Stop waiting for a downstream server", Args: cli.OneArg,
+		Long: "Rotations and revocations no longer wait for the server. If it follows this CA, it is also refused\n" +
+			"until `chancery downstream allow`. Its issuer stays valid until it expires or the root is replaced.",
+	}), subcommand(allow, &cobra.Command{
+		Use: "allow -c FILE|--admin ADDRESS NAME", Short: "Let a forgotten server join again", Args: cli.OneArg,
+		Long: "Deletes the record of a forgotten server. If it is running, it catches up by itself.",
+	}))
+	return cmd
+}
+
+func subcommand(do action, cmd *cobra.Command) *cobra.Command {
+	var server admin.Flags
+	var format string
+	server.Add(cmd)
+	cli.AddFormat(cmd, &format)
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if err := process.CheckFormat(format, "text", "json"); err != nil {
+			return err
+		}
+		err := server.CallConn(cmd.Context(), callTimeout, func(ctx context.Context, conn *grpc.ClientConn) error {
+			return do(ctx, downstreamv1.NewDownstreamClient(conn), args, cmd.OutOrStdout(), format)
+		})
+		if err != nil {
+			return fmt.Errorf("downstream %s: %w", cmd.Name(), err)
+		}
+		return nil
+	}
+	return cmd
+}
+
+func list(ctx context.Context, c downstreamv1.DownstreamClient, _ []string, out io.Writer, format string) error {
+	resp, err := c.ListDownstream(ctx, new(downstreamv1.ListDownstreamRequest))
+	if err != nil {
+		return err
+	}
+	return printList(out, format, resp.GetClusters(), time.Now())
+}
+
+func forget(ctx context.Context, c downstreamv1.DownstreamClient, args []string, out io.Writer, format string) error {
+	was, err := c.ForgetDownstream(ctx, &downstreamv1.ChangeDownstreamRequest{Name: args[0]})
+	if err != nil {
+		return err
+	}
+	if format == "json" {
+		return process.WriteJSON(out, map[string]any{"name": was.GetName(), "forgotten": true})
+	}
+	then := "If it is still listed in `issuers`, it counts again once it renews its issuer."
+	if was.GetFollows() {
+		then = fmt.Sprintf("It is refused until `chancery downstream allow %s`.", was.GetName())
+	}
+	fmt.Fprintf(out, "Downstream server %s is forgotten. %s\n", process.Printable(was.GetName()), process.Printable(then))
+	fmt.Fprintln(out, "Its issuer stays valid until it expires. If its key may be stolen, run\n"+
+		"`chancery rotate start --root --reason compromised --deadline 30s`.")
+	return nil
+}
+
+func allow(ctx context.Context, c downstreamv1.DownstreamClient, args []string, out io.Writer, format string) error {
+	was, err := c.AllowDownstream(ctx, &downstreamv1.ChangeDownstreamRequest{Name: args[0]})
+	if err != nil {
+		return err
+	}
+	if format == "json" {
+		return process.WriteJSON(out, map[string]any{"name": was.GetName(), "forgotten": false})
+	}
+	fmt.Fprintf(out, "Downstream server %s may join again.\n", process.Printable(was.GetName()))
+	return nil
+}

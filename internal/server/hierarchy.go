@@ -1,0 +1,53 @@
+package server
+
+import (
+	"fmt"
+
+	"github.com/chancery-project/chancery/ca/checkup"
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/admin/status"
+	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/server/distribution"
+	"github.com/chancery-project/chancery/internal/server/hierarchy"
+	"github.com/chancery-project/chancery/rotate/staged"
+)
+
+// openHierarchy opens both sides: the service for the servers that follow this one, and the follower of its parent.
+func (s *Server) openHierarchy(d *distribution.Distributor, rotation *staged.Manager) {
+	c := s.settings
+	env := hierarchy.Env{
+		Domain: c.domain, Authority: s.authority, Board: s.board, Distribution: distribution.HierarchyOf(d), Log: s.log,
+		Note: s.notes.Note, Logger: s.logger,
+	}
+	follower := hierarchy.FollowerConfig{
+		Env: env, Pin: c.parent.pinned(), LeafTTL: c.profile.MaxTTL(), Version: process.Version(),
+		Report: rotation.ReportForParent, Findings: s.reportedFindings,
+	}
+	if follower.Pin != "" {
+		follower.Parent = s.parent.followed
+	}
+	s.downstream, s.follower = hierarchy.NewService(env), hierarchy.NewFollower(follower)
+	s.add(s.downstream, s.follower)
+}
+
+// reportedFindings returns what `chancery status` would show for this replica, the most severe first.
+func (s *Server) reportedFindings() (out []document.ReportedFinding) {
+	resp, err := s.report.Status(document.ActorParent)
+	var state *checkup.State
+	if err == nil {
+		state, err = status.StateOf(resp)
+	}
+	if err != nil {
+		return []document.ReportedFinding{
+			{ID: "unchecked", Subject: "the server", Problem: fmt.Sprintf("could not be checked: %v", err)},
+		}
+	}
+	all := checkup.Judge(state)
+	checkup.Sort(all)
+	for _, f := range all {
+		out = append(out, document.ReportedFinding{
+			ID: f.ID, Critical: f.Severity == checkup.Critical, Subject: f.Subject, Problem: f.Problem,
+		})
+	}
+	return out
+}

@@ -1,0 +1,249 @@
+package hierarchy
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/chancery-project/chancery/ca/audit"
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/replica"
+	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/rotate/stages"
+	"github.com/chancery-project/chancery/trust"
+)
+
+// This file stores the parent's state in a downstream server's document.
+
+const (
+	// retryWrite is the pause after a failed write.
+	retryWrite = 2 * time.Second
+	// maxAhead is how far in the future a followed revocation's cutoff may be. It cannot be undone, and revokes every
+	// new certificate until then.
+	maxAhead = time.Minute
+)
+
+// writer is the state of apply between passes.
+type writer struct {
+	doc     *document.Document // that the last pass saw
+	at      time.Time
+	failed  bool
+	audited map[string]bool // the events of a change that is not stored yet
+	refused error           // the revocation of the last state that could not be followed
+}
+
+var errUnaudited = errors.New("the authority document changed concurrently")
+
+// apply stores the state that has arrived. Otherwise it compares the document with the stored state again, because some
+// steps have to wait for an issuer or for the time.
+func (f *Follower) apply(ctx context.Context, w *writer, now time.Time) {
+	f.mu.Lock()
+	st, before := f.incoming, f.trouble
+	f.mu.Unlock()
+	doc := f.config.Authority.Document()
+	if w.failed && now.Sub(w.at) < retryWrite || !w.failed && st == nil && doc == w.doc && now.Sub(w.at) < heartbeat {
+		return
+	}
+	trouble, err := f.write(ctx, w, st, now)
+	if err != nil && st != nil && len(st.CRLs) > 0 { // they may not fit, which must not hold up the roots
+		without := *st
+		without.CRLs, without.Revision = nil, 0
+		_, _ = f.write(ctx, w, &without, now) // the first error is reported
+	}
+	w.doc, w.at, w.failed = doc, now, err != nil
+	if errors.Is(err, replica.ErrNotDriver) || errors.Is(err, errUnaudited) || ctx.Err() != nil {
+		return
+	}
+	if err != nil {
+		trouble = fmt.Errorf("storing its state: %w", err)
+	}
+	if trouble != nil && fmt.Sprint(trouble) != fmt.Sprint(before) {
+		f.config.Logger.Error("cannot follow the parent", "reason", trouble.Error())
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.trouble = trouble; err == nil && f.incoming == st {
+		f.incoming = nil
+	}
+}
+
+// write audits and stores the change that a state needs, if any. st is nil for the stored one. trouble is the part that
+// cannot be followed.
+func (f *Follower) write(ctx context.Context, w *writer, st *state, now time.Time) (trouble, err error) {
+	a := f.config.Authority
+	trial := a.Document().Clone()
+	trial.Version++
+	events, changed, trouble := f.follow(trial, w, st, now)
+	if !changed {
+		return trouble, nil
+	}
+	for _, event := range events {
+		if w.audited[event] {
+			continue
+		}
+		record := audit.Record{Event: audit.Admin, Actor: document.ActorParent, Detail: event}
+		if err := f.config.Log.Append(record); err != nil {
+			return nil, err
+		}
+		if w.audited == nil {
+			w.audited = map[string]bool{}
+		}
+		w.audited[event] = true
+	}
+	err = a.Drive(ctx, func(next *document.Document) error {
+		switch events, changed, trouble = f.follow(next, w, st, now); {
+		case !changed:
+			return replica.ErrUnchanged
+		case slices.ContainsFunc(events, func(event string) bool { return !w.audited[event] }):
+			return errUnaudited
+		}
+		next.PermitFormat(document.FleetFormat, "parent.chancery.bundleKey in the config")
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	clear(w.audited)
+	for _, event := range events {
+		f.config.Logger.Info(event)
+	}
+	return trouble, nil
+}
+
+// follow makes a document follow a state, or the stored one if st is nil.
+func (f *Follower) follow(
+	d *document.Document, w *writer, st *state, now time.Time,
+) (events []string, changed bool, trouble error) {
+	c := f.config
+	s := d.State(c.Domain)
+	have := s.Parent
+	p := have
+	if st != nil && f.checkNewer(st, have) == nil {
+		p = withLocalFields(st, have, c.Pin, d.Version, now)
+		if have == nil || have.Pin != p.Pin {
+			events = []string{"following the parent: its bundle key " + p.Pin + " is pinned"}
+		}
+		var revoked []string
+		revoked, w.refused = followRevocations(d, c.Domain, st.Revocations, now)
+		events = append(events, revoked...)
+		unversioned := *p
+		if have != nil {
+			unversioned.Version = have.Version
+		}
+		changed = !sameJSON(have, &unversioned)
+	} else if have == nil || have.Pin != c.Pin {
+		return nil, false, nil
+	}
+	steps, err := stages.Follow(d, c.Domain, p, c.LeafTTL, now)
+	if s.Parent != p { // it is invalid
+		return nil, false, err
+	}
+	events = append(events, steps...)
+	return events, changed || len(events) > 0, errors.Join(err, w.refused)
+}
+
+// withLocalFields returns the state to store. Under the same pin it keeps what the parent cannot take back.
+func withLocalFields(st *state, have *document.Parent, pin string, version uint64, now time.Time) *document.Parent {
+	p := st.Parent
+	p.Pin, p.Replaced, p.Stored, p.Revoked = pin, nil, version, nil
+	var crls []document.IssuerCRL
+	switch {
+	case have == nil:
+	case have.Pin != pin:
+		p.Replaced = append(slices.Clone(have.Replaced), have.Pin)
+	default:
+		if p.Replaced, crls = have.Replaced, have.CRLs; p.Revision <= have.Revision {
+			p.Revision, p.Stored = have.Revision, have.Stored
+		}
+	}
+	p.CRLs, _ = merge(crls, st.CRLs, func(root string) bool { return p.Root(root) != nil }, now, nil)
+	for _, r := range st.Revocations {
+		if r.SPIFFEID != "" && r.Restored == nil {
+			p.Revoked = append(p.Revoked, r.ID)
+		}
+	}
+	return &p
+}
+
+// followRevocations copies the parent's revocations, and whether they were restored. It never removes one, so a parent
+// that was restored from a backup lifts nothing.
+func followRevocations(
+	d *document.Document, td trust.Domain, theirs []document.Revocation, now time.Time,
+) (events []string, refused error) {
+	s, index := d.State(td), map[string]int{}
+	for i, r := range s.Revocations {
+		index[r.ID] = i
+	}
+	for _, r := range theirs {
+		if i, known := index[r.ID]; known {
+			if own := &s.Revocations[i]; own.Restored == nil && r.Restored != nil {
+				own.Restored, own.Until = r.Restored, r.Until
+				events = append(events, "following the parent: restore "+own.SPIFFEID)
+			}
+			continue
+		}
+		if err := checkRevocation(&r, now); err != nil {
+			refused = fmt.Errorf("its revocation %.40q: %w", r.ID, err)
+			continue
+		}
+		r.Version, r.Actor = d.Version, text.Clip("parent, "+r.Actor, 256)
+		index[r.ID], s.Revocations = len(s.Revocations), append(s.Revocations, r)
+		events = append(events, fmt.Sprintf("following the parent: revoke %s (reason %s)",
+			r.Predicate.String(), trust.ReasonName(r.Reason)))
+	}
+	if len(events) > 0 {
+		s.Revocations = slices.DeleteFunc(s.Revocations, func(r document.Revocation) bool {
+			return r.Until != nil && now.Sub(*r.Until) > keepExpired
+		})
+	}
+	return events, refused
+}
+
+// checkRevocation validates a revocation. An identity counts by its path, so its trust domain may be one that this CA
+// has yet to migrate to.
+func checkRevocation(r *document.Revocation, now time.Time) error {
+	var domains []trust.Domain
+	if id, err := trust.ParseID(r.SPIFFEID); err == nil {
+		domains = append(domains, id.Domain())
+	}
+	if len(r.ID) != 16 || strings.Trim(r.ID, "0123456789abcdef") != "" || r.Node != "" {
+		return errors.New("its ID is not 8 bytes in hex, or it names a node")
+	}
+	return r.Check(domains, now.Add(maxAhead))
+}
+
+// unfollow removes the parent's state once the pin has been removed from the config. A root rotation keeps it until it
+// finishes, because its gate parent would otherwise pass while a new config is rolled out.
+func (f *Follower) unfollow(ctx context.Context) {
+	a, td := f.config.Authority, f.config.Domain
+	removable := func(d *document.Document) bool {
+		s := d.Of(td)
+		return s != nil && s.Parent != nil && (s.Rotation == nil || s.Rotation.Kind != document.KindRoot)
+	}
+	if !removable(a.Document()) {
+		return
+	}
+	const event = "no longer following the parent, because parent.chancery.bundleKey is not set"
+	err := f.config.Log.Append(audit.Record{Event: audit.Admin, Actor: document.ActorConfig, Detail: event})
+	if err == nil {
+		err = a.Drive(ctx, func(next *document.Document) error {
+			if !removable(next) {
+				return replica.ErrUnchanged
+			}
+			next.State(td).Parent = nil
+			return nil
+		})
+	}
+	if err == nil {
+		f.config.Logger.Warn(event)
+		return
+	}
+	f.config.Logger.Error("cannot remove the parent's state; retrying", "reason", err.Error())
+	select {
+	case <-ctx.Done():
+	case <-time.After(heartbeat):
+	}
+}

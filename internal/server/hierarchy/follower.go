@@ -1,0 +1,305 @@
+package hierarchy
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"google.golang.org/grpc"
+
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/csr/client"
+	"github.com/chancery-project/chancery/internal/api/downstreamv1"
+	"github.com/chancery-project/chancery/internal/backoff"
+	"github.com/chancery-project/chancery/internal/server/siblings"
+	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/trust"
+)
+
+const (
+	// heartbeat is how often an unchanged report is sent, and detailsEvery one in which only texts have changed.
+	heartbeat, detailsEvery = 30 * time.Second, 10 * time.Second
+	// answerTime is how long a replica of the parent has for its first response.
+	answerTime = 15 * time.Second
+	// maxReconnect is the longest pause between attempts to connect.
+	maxReconnect = 5 * time.Second
+	// troubleAfter is how long the parent may be unreachable without a finding.
+	troubleAfter = time.Minute
+)
+
+// FollowerConfig configures a Follower.
+type FollowerConfig struct {
+	Env
+	Pin     string         // of the parent's bundle key; empty if this server does not follow
+	Parent  *client.Parent // nil without a pin
+	LeafTTL time.Duration
+	Version string
+	// Report returns the part of the report that follows from the document and the gates.
+	Report func() document.Report
+	// Findings returns this replica's findings, the most severe first.
+	Findings func() []document.ReportedFinding
+}
+
+// Follower is the downstream server's side. It works only while its replica is the leader.
+type Follower struct {
+	config FollowerConfig
+	wake   chan struct{} // a state has arrived
+	send   chan struct{} // outgoing has changed
+
+	mu       sync.Mutex // guards the fields below
+	incoming *state     // not stored yet; nil if there is none
+	outgoing *outgoing  // nil before the first
+	lost     error      // why there is no stream
+	lostAt   time.Time  // since when
+	trouble  error      // why the parent's state cannot be followed
+}
+
+// outgoing is a report with the CRLs that belong to it.
+type outgoing struct {
+	report   document.Report
+	crls     siblings.Lists
+	made     time.Time
+	findings time.Time // when those of the report were collected
+}
+
+// NewFollower returns a follower.
+func NewFollower(c FollowerConfig) *Follower {
+	return &Follower{config: c, wake: make(chan struct{}, 1), send: make(chan struct{}, 1)}
+}
+
+func (f *Follower) stored() *document.Parent {
+	return f.config.Authority.Document().Of(f.config.Domain).Parent
+}
+
+// Run follows the parent until ctx is canceled. Without a pin, it removes the state of a parent that was followed.
+func (f *Follower) Run(ctx context.Context) error {
+	a := f.config.Authority
+	for ctx.Err() == nil {
+		next := a.NextDocument()
+		var poll <-chan time.Time // a lease can come back without a new document
+		if f.config.Pin != "" || f.stored() != nil {
+			poll = time.After(tick)
+		}
+		switch {
+		case !a.Drives():
+		case f.config.Pin == "":
+			f.unfollow(ctx)
+		default:
+			f.lead(ctx)
+		}
+		select {
+		case <-ctx.Done():
+		case <-next:
+		case <-poll:
+		}
+	}
+	return nil
+}
+
+// lead keeps a stream, stores what arrives and reports, until this replica stops leading.
+func (f *Follower) lead(ctx context.Context) {
+	a := f.config.Authority
+	ctx, cancel := context.WithCancel(ctx)
+	var wg sync.WaitGroup
+	defer func() {
+		cancel()
+		wg.Wait()
+		f.mu.Lock()
+		defer f.mu.Unlock()
+		f.incoming, f.outgoing, f.lost, f.trouble = nil, nil, nil, nil
+	}()
+	wg.Go(func() { f.connect(ctx) })
+	ticker := time.NewTicker(tick)
+	defer ticker.Stop()
+	var w writer
+	for ctx.Err() == nil && a.Drives() {
+		next, statuses := a.NextDocument(), f.config.Board.Changed()
+		f.apply(ctx, &w, time.Now())
+		f.report(ctx, time.Now())
+		select {
+		case <-ctx.Done():
+		case <-f.wake:
+		case <-next:
+		case <-statuses:
+		case <-ticker.C:
+		}
+	}
+}
+
+// connect keeps a stream open until ctx is canceled.
+func (f *Follower) connect(ctx context.Context) {
+	retry := backoff.Backoff{Initial: tick / 4, Max: maxReconnect, Jitter: 0.2}
+	for {
+		began := time.Now()
+		err := f.config.Parent.Call(ctx, f.stream)
+		if ctx.Err() != nil {
+			return
+		}
+		f.setLost(err)
+		if time.Since(began) > answerTime+maxReconnect {
+			retry.Reset()
+		}
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(retry.Next()):
+		}
+	}
+}
+
+func (f *Follower) setLost(err error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	switch {
+	case err != nil && f.lost == nil:
+		f.lostAt = time.Now()
+		f.config.Logger.Warn("the stream to the parent has closed; reconnecting", "reason", err.Error())
+	case err == nil && f.lost != nil:
+		f.config.Logger.Info("connected to the parent")
+	}
+	f.lost = err
+}
+
+// stream serves one stream until it fails, and reports whether the parent has answered.
+func (f *Follower) stream(ctx context.Context, conn *grpc.ClientConn) (answered bool, _ error) {
+	ctx, cancel := context.WithCancel(ctx)
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	defer cancel()
+	silence := time.AfterFunc(answerTime, cancel)
+	defer silence.Stop()
+	stream, err := downstreamv1.NewParentClient(conn).Follow(ctx, grpc.MaxCallRecvMsgSize(trust.MaxParentState+4<<10))
+	if err != nil {
+		return false, err
+	}
+	for {
+		resp, err := stream.Recv()
+		if err != nil {
+			return answered, err
+		}
+		silence.Stop()
+		st, err := open(resp, f.config.Pin)
+		if err == nil {
+			err = f.checkNewer(st, f.stored())
+		}
+		if err != nil {
+			return answered, err
+		}
+		f.setLost(nil)
+		f.mu.Lock()
+		f.incoming = st
+		f.mu.Unlock()
+		signal(f.wake)
+		if !answered {
+			answered = true
+			wg.Go(func() { f.sendReports(ctx, stream) })
+		}
+	}
+}
+
+// checkNewer refuses a state that would take the stored one back.
+func (f *Follower) checkNewer(st *state, have *document.Parent) error {
+	switch pin := f.config.Pin; {
+	case have == nil:
+	case slices.Contains(have.Replaced, pin):
+		return fmt.Errorf("bundle key %s was replaced by %s; correct parent.chancery.bundleKey", pin, have.Pin)
+	case have.Pin == pin && st.Version < have.Version:
+		return trust.NewOlder(fmt.Sprintf("the parent sent version %d of its document, but version %d was already "+
+			"seen; if its store was rolled back, restore it with `chancery state import`", st.Version, have.Version))
+	}
+	return nil
+}
+
+// sendReports sends the newest report whenever there is one. Recv returns the error of a stream that fails.
+func (f *Follower) sendReports(ctx context.Context, stream downstreamv1.Parent_FollowClient) {
+	var sent *outgoing
+	for {
+		f.mu.Lock()
+		next := f.outgoing
+		f.mu.Unlock()
+		if next != nil && next != sent {
+			q := new(downstreamv1.FollowRequest)
+			q.Report, _ = json.Marshal(next.report) // Bounded has removed what could fail
+			if sent == nil || !sent.crls.Equal(&next.crls) {
+				q.Crls, q.Issuers = next.crls.CRLs, next.crls.Issuers
+			}
+			if sent = next; stream.Send(q) != nil {
+				return
+			}
+		}
+		select {
+		case <-ctx.Done():
+			return
+		case <-f.send:
+		}
+	}
+}
+
+// report prepares a report if the parent needs one.
+func (f *Follower) report(ctx context.Context, now time.Time) {
+	c := f.config
+	f.mu.Lock()
+	last, trouble := f.outgoing, f.trouble
+	f.mu.Unlock()
+	if last == nil {
+		last = new(outgoing)
+	}
+	next := &outgoing{report: c.Report(), made: now, findings: last.findings}
+	r := &next.report
+	if p := f.stored(); p == nil || p.Pin != c.Pin {
+		r.Applied = 0
+	} else if r.Applied == 0 { // some replica has yet to apply a newer one
+		r.Applied = last.report.Applied
+	} else if r.Applied != last.report.Applied {
+		c.Distribution.Settle(ctx)
+	}
+	next.crls = c.Distribution.Shared().Own() // at least as new as the evidence
+	r.Version, r.Unenforced = c.Version, c.Distribution.Unenforced()
+	if trouble != nil {
+		r.Trouble = trouble.Error()
+	}
+	if r.Findings, r.AllFindings = last.report.Findings, last.report.AllFindings; now.Sub(last.findings) >= heartbeat {
+		r.Findings, r.AllFindings, next.findings = c.Findings(), 0, now
+	}
+	*r = r.Bounded()
+	age := now.Sub(last.made)
+	if next.findings == last.findings && next.crls.Equal(&last.crls) && sameJSON(essence(*r), essence(last.report)) &&
+		(age < detailsEvery || sameJSON(r, &last.report)) {
+		return
+	}
+	f.mu.Lock()
+	f.outgoing = next
+	f.mu.Unlock()
+	signal(f.send)
+}
+
+// essence returns the part of a report that can pass or hold a gate.
+func essence(r document.Report) document.Report {
+	out := document.Report{Roots: r.Roots, Signing: r.Signing, Applied: r.Applied}
+	if p := r.Progress; p != nil {
+		out.Progress = &document.Progress{
+			ToRoot: p.ToRoot, Phase: p.Phase, Responding: p.Responding, Waiting: make([]string, min(len(p.Waiting), 1)),
+		}
+	}
+	return out
+}
+
+// Problems returns a finding if this replica leads, and does not follow the parent.
+func (f *Follower) Problems() []*chanceryv1.GetStatusResponse_Problem {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	p := &chanceryv1.GetStatusResponse_Problem{Id: "parent.unfollowed", Subject: "the parent"}
+	switch {
+	case f.trouble != nil:
+		p.Critical, p.Text = true, "cannot be followed: "+text.Shorten(f.trouble.Error(), 1000)
+	case f.lost != nil && time.Since(f.lostAt) >= troubleAfter:
+		p.Text = fmt.Sprintf("has been unreachable since %s: %s", text.Time(f.lostAt), text.Shorten(f.lost.Error(), 1000))
+	default:
+		return nil
+	}
+	return []*chanceryv1.GetStatusResponse_Problem{p}
+}

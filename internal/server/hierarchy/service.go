@@ -1,0 +1,208 @@
+package hierarchy
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"io"
+	"log/slog"
+	"sync"
+	"time"
+
+	"golang.org/x/time/rate"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/chancery-project/chancery/ca/audit"
+	"github.com/chancery-project/chancery/ca/authority"
+	"github.com/chancery-project/chancery/ca/board"
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/csr"
+	"github.com/chancery-project/chancery/internal/api/downstreamv1"
+	"github.com/chancery-project/chancery/internal/server/admin/access"
+	"github.com/chancery-project/chancery/internal/server/distribution"
+	"github.com/chancery-project/chancery/internal/server/siblings"
+	"github.com/chancery-project/chancery/trust"
+)
+
+// Env holds the parts of a server that both sides need.
+type Env struct {
+	Domain       trust.Domain
+	Authority    *authority.Keeper
+	Board        *board.Board
+	Distribution distribution.Hierarchy
+	Log          *audit.Log
+	Note         access.NoteFunc
+	Logger       *slog.Logger
+}
+
+const (
+	// tick is how often both sides look for changes that send no signal, such as a new CRL.
+	tick = time.Second
+	// maxUnconfirmed is how long a replica keeps its streams while the store does not confirm its document.
+	maxUnconfirmed = 30 * time.Second
+	// maxStreams limits the streams of one downstream server to one replica. Only its leader needs one.
+	maxStreams = 4
+	// maxReport limits a report in JSON.
+	maxReport = 64 << 10
+)
+
+// Service is the parent's side: it serves the streams, stores the reports, and answers admins.
+type Service struct {
+	env  Env
+	wake chan struct{} // wakes Run
+
+	building sync.Mutex
+	signed   *signedState // guarded by building
+
+	mu    sync.Mutex
+	peers map[key]*peer // guarded by mu, with their fields
+}
+
+// key identifies a downstream server.
+type key struct{ cluster, account string }
+
+// peer is what this replica has received from a downstream server.
+type peer struct {
+	streams int
+	// A new CRL causes a write in every cluster, and a report one in the parent.
+	reports, crls *rate.Limiter
+
+	contact  time.Time
+	received *received // not yet compared with the document; nil if there is nothing
+}
+
+// received is a verified request.
+type received struct {
+	identity string
+	report   document.Report
+	crls     []document.IssuerCRL
+	refused  string
+}
+
+// NewService returns a service. It does nothing until a downstream server connects.
+func NewService(e Env) *Service {
+	return &Service{env: e, wake: make(chan struct{}, 1), peers: map[key]*peer{}}
+}
+
+func signal(c chan struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
+}
+
+// Follow serves the stream of an authorized caller.
+func (s *Service) Follow(ctx context.Context, c csr.Caller, stream grpc.ServerStream) error {
+	k := key{c.Cluster, c.Namespace + "/" + c.ServiceAccount}
+	if !s.env.Authority.Allows(document.FleetFormat, "the reports of downstream servers") {
+		return status.Error(codes.FailedPrecondition,
+			"the parent's upgrade is not finished; run `chancery state upgrade` there")
+	}
+	p, err := s.join(k)
+	if err != nil {
+		return err
+	}
+	defer s.leave(p)
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	go func() { cancel(s.receive(ctx, p, c.ID.String(), stream)) }()
+	ticker := time.NewTicker(tick)
+	defer ticker.Stop()
+	var sent *signedState
+	for {
+		document, statuses := s.env.Authority.NextDocument(), s.env.Board.Changed()
+		if err := s.checkServes(k); err != nil {
+			return err
+		}
+		next, err := s.current(time.Now())
+		if err != nil {
+			return status.Errorf(codes.Unavailable, "the parent cannot sign its state: %v", err)
+		}
+		if sent == nil || sent.content != next.content {
+			if err := stream.SendMsg(next.response); err != nil {
+				return err
+			}
+		}
+		sent = next
+		select {
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		case <-document:
+		case <-statuses:
+		case <-ticker.C:
+		}
+	}
+}
+
+// checkServes returns an error if a downstream server is refused, or should move to another replica.
+func (s *Service) checkServes(k key) error {
+	a := s.env.Authority
+	if err := checkAllowed(a.Document().Of(s.env.Domain), k); err != nil {
+		return status.Error(codes.PermissionDenied, err.Detail)
+	}
+	if confirmed, why := a.Fresh(); a.Err() != nil || why != nil && time.Since(confirmed) > maxUnconfirmed {
+		return status.Error(codes.Unavailable, "this replica of the parent may have an outdated authority document")
+	}
+	return nil
+}
+
+func (s *Service) join(k key) (*peer, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	p := s.peers[k]
+	if p == nil { // the config's clusters and issuers bound their number
+		p = &peer{reports: rate.NewLimiter(2, 20), crls: rate.NewLimiter(rate.Every(5*time.Second), 20)}
+		s.peers[k] = p
+	}
+	if p.streams >= maxStreams {
+		return nil, status.Errorf(codes.ResourceExhausted, "cluster %s already has %d streams", k.cluster, p.streams)
+	}
+	p.streams++
+	return p, nil
+}
+
+func (s *Service) leave(p *peer) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	p.streams--
+}
+
+// receive verifies the requests of a stream, and hands them to Run.
+func (s *Service) receive(ctx context.Context, p *peer, identity string, stream grpc.ServerStream) error {
+	var lists siblings.Lists
+	var generation uint64 // of the bundle that last has verified lists against
+	last := received{identity: identity}
+	for {
+		var q downstreamv1.FollowRequest
+		if err := stream.RecvMsg(&q); errors.Is(err, io.EOF) {
+			return status.Error(codes.Canceled, "the downstream server has closed the stream")
+		} else if err != nil {
+			return err
+		}
+		var report document.Report
+		if len(q.GetReport()) > maxReport || json.Unmarshal(q.GetReport(), &report) != nil {
+			return status.Errorf(codes.InvalidArgument, "the report must be a JSON object of at most %d bytes", maxReport)
+		}
+		limiter := p.reports
+		if len(q.GetCrls()) > 0 {
+			limiter, lists, generation = p.crls, siblings.Lists{CRLs: q.GetCrls(), Issuers: q.GetIssuers()}, 0
+		}
+		if err := limiter.Wait(ctx); err != nil {
+			return err
+		}
+		bundle, err := s.env.Authority.Document().Bundle(s.env.Domain)
+		if err != nil {
+			return status.Error(codes.Unavailable, err.Error())
+		}
+		if last.report = report.Bounded(); generation != bundle.Generation() || last.refused != "" {
+			generation = bundle.Generation()
+			last.crls, last.refused = verify(lists, bundle, time.Now())
+		}
+		s.mu.Lock()
+		p.contact, p.received = time.Now().UTC(), new(last)
+		s.mu.Unlock()
+		signal(s.wake)
+	}
+}

@@ -1,0 +1,529 @@
+package server
+
+import (
+	"crypto/x509"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/rotate/staged"
+	"github.com/chancery-project/chancery/rotate/stages"
+	"github.com/chancery-project/chancery/trust"
+)
+
+// These tests run a parent CA and downstream servers that follow it, each with an agent, on simulated time.
+
+// inHierarchy runs a test with a parent and the clusters east and west. A long one runs only in the full suite.
+func inHierarchy(t *testing.T, long bool, test func(t *testing.T, parent, east, west *site)) {
+	if long {
+		onlyInFullSuite(t)
+	}
+	t.Parallel()
+	inBubble(t, func(t *testing.T) {
+		parent := startParent(t, 1, "east", "west", "north")
+		test(t, parent, parent.join("east", 1), parent.join("west", 1))
+	})
+}
+
+func migrationTo(domain string, share int) staged.Asked {
+	return staged.Asked{
+		Reason: document.ReasonAsked, Migrate: &stages.Target{Domain: must(trust.ParseDomain(domain)), Share: share},
+	}
+}
+
+var urgently = staged.Asked{Reason: document.ReasonNow}
+
+// inDomain returns a condition: the agents' SVIDs are in a trust domain.
+func inDomain(domain string, sites ...*site) func() error {
+	return func() error {
+		for _, s := range sites {
+			if id, _ := s.agent.Current(); id.ID.Domain().String() != domain {
+				return fmt.Errorf("the agent of %s is %s; gates %q", s.name, id.ID, s.waiting())
+			}
+		}
+		return nil
+	}
+}
+
+// checkNoOverrides fails if the last rotation of a site passed a gate without evidence.
+func checkNoOverrides(t *testing.T, sites ...*site) {
+	t.Helper()
+	for _, s := range sites {
+		if past := s.state().Past[0]; past.Outcome != stages.OutcomeDone || len(past.Overrides) > 0 {
+			t.Errorf("the rotation of %s finished as %+v", s.name, past)
+		}
+	}
+}
+
+func TestOneCommandRotatesTheRootOfEveryCluster(t *testing.T) {
+	inHierarchy(t, false, func(t *testing.T, parent, east, west *site) {
+		all, old := []*site{parent, east, west}, parent.activeRoot()
+		enforceCRLs(all...)
+		defer parent.always(allAccept(all...))()
+		if err := east.servers[0].rotation.Start(t.Context(), "test", staged.Asked{
+			Kind: document.KindRoot, Reason: document.ReasonNow, NewRoot: staged.NewRoot{Name: staged.Generate},
+		}); err == nil || !strings.Contains(err.Error(), "run the command there") {
+			t.Errorf("a root rotation in a cluster: %v", err)
+		}
+		parent.rotate(urgently)
+		parent.within(time.Minute, distrust(old, all...), settled(all...))
+		checkNoOverrides(t, all...)
+	})
+}
+
+func TestTheParentsGateNamesTheClusterAndThePod(t *testing.T) {
+	inHierarchy(t, true, func(t *testing.T, parent, east, west *site) {
+		all, old := []*site{parent, east, west}, parent.activeRoot()
+		defer parent.always(allAccept(all...))()
+		must(west.issueTo("batch"))
+		parent.rotate(staged.Asked{Reason: document.ReasonAsked})
+		parent.within(30*time.Second, parent.waitsFor("issuers: cluster west", "batch"))
+		east.within(30*time.Second, east.waitsFor("parent: the parent has not activated"))
+		parent.throughout(time.Now().Add(3*time.Minute), parent.inPhase(document.PhaseDistribute),
+			east.inPhase(document.PhaseDistribute))
+		parent.within(3*hierarchyTTL, distrust(old, all...), settled(all...))
+		checkNoOverrides(t, all...)
+	})
+}
+
+func TestOneCommandMigratesEveryCluster(t *testing.T) {
+	inHierarchy(t, true, func(t *testing.T, parent, east, west *site) {
+		all := []*site{parent, east, west}
+		enforceCRLs(all...)
+		defer parent.always(allAccept(all...))()
+		parent.rotate(migrationTo("mesh.example", 0))
+		parent.within(time.Minute, parent.inPhase(document.PhaseIssue), east.inPhase(document.PhaseIssue))
+		parent.throughout(time.Now().Add(hierarchyTTL), inDomain("cluster.local", all...))
+		parent.command(staged.Change{What: "issue", Namespaces: []string{"foo"}})
+		parent.within(hierarchyTTL, inDomain("mesh.example", all...), west.inPhase(document.PhaseIssue))
+		parent.command(staged.Change{What: "issue", Share: new(stages.All)})
+		parent.within(2*hierarchyTTL, settled(all...))
+		checkNoOverrides(t, all...)
+
+		t.Log("configs that name the old trust domain keep working")
+		west.roll()
+		old := parent.activeRoot()
+		parent.rotate(urgently)
+		parent.within(2*hierarchyTTL, distrust(old, all...), settled(all...), inDomain("mesh.example", all...))
+	})
+}
+
+func TestEveryClusterFollowsAnAbortAndARollback(t *testing.T) {
+	inHierarchy(t, true, func(t *testing.T, parent, east, west *site) {
+		all, old := []*site{parent, east, west}, parent.activeRoot()
+		enforceCRLs(all...)
+		defer parent.always(allAccept(all...))()
+		for _, c := range []struct {
+			q     staged.Asked
+			phase document.Phase
+		}{
+			{staged.Asked{Reason: document.ReasonAsked}, document.PhaseDistribute},
+			{staged.Asked{Reason: document.ReasonAsked}, document.PhaseReissue},
+			{migrationTo("mesh.example", 99), document.PhaseIssue},
+		} {
+			parent.rotate(c.q)
+			parent.within(time.Minute, parent.inPhase(c.phase), east.inPhase(c.phase))
+			parent.command(staged.Change{What: "pause"})
+			time.Sleep(hierarchyTTL) // so the agents renew
+			parent.command(staged.Change{What: "rollback"})
+			if parent.within(2*hierarchyTTL, settled(all...)); east.activeRoot() != old {
+				t.Fatalf("after a rollback in phase %s, the root is not the old one", c.phase)
+			}
+		}
+	})
+}
+
+func TestLeadersAreKilledInEachPhaseOnBothSides(t *testing.T) {
+	onlyInFullSuite(t)
+	t.Parallel()
+	for name, q := range map[string]staged.Asked{
+		"rotation": {Reason: document.ReasonAsked}, "migration": migrationTo("mesh.example", stages.All),
+		"compromise": {Reason: document.ReasonCompromised},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inBubble(t, func(t *testing.T) {
+				parent := startParent(t, 2, "east", "west")
+				all, old := []*site{parent, parent.join("east", 2), parent.join("west", 2)}, parent.activeRoot()
+				enforceCRLs(all...)
+				defer parent.always(allAccept(all...))()
+				for _, s := range all {
+					s.phases.on.Store(true)
+				}
+				parent.rotate(q)
+				killed := map[string][]document.Phase{}
+				parent.within(time.Hour, func() error {
+					for _, s := range all {
+						if !s.phases.held.Load() {
+							continue
+						}
+						if r := s.state().Rotation; r != nil {
+							killed[s.name] = append(killed[s.name], r.Phase)
+							s.killLeader()
+						}
+						s.phases.held.Store(false)
+					}
+					return errors.Join(distrust(old, all...)(), settled(all...)())
+				})
+				checkNoOverrides(t, all...)
+				want := []document.Phase{"prepare", "distribute", "activate", "reissue", "retire"}
+				if q.Migrate != nil {
+					want = slices.Insert(want, 2, document.PhaseIssue)
+				}
+				for _, s := range all {
+					if !slices.Equal(killed[s.name], want) {
+						t.Errorf("the leader of %s was killed in %v", s.name, killed[s.name])
+					}
+				}
+			})
+		})
+	}
+}
+
+func TestAStolenKeyLeavesConnectedClustersWithinAMinute(t *testing.T) {
+	inHierarchy(t, false, func(t *testing.T, parent, east, west *site) {
+		all, old := []*site{parent, east, west}, parent.activeRoot()
+		stolen := must(east.issueTo("thief")) // signed by east's issuer, and never renewed
+		north := parent.join("north", 1)
+		north.link.set(hanging)
+		parent.check(west.accepts(stolen))
+		defer parent.always(allAccept(all...))()
+
+		parent.rotate(staged.Asked{Reason: document.ReasonCompromised, Deadline: 20 * time.Second})
+		parent.within(10*time.Second, parent.waitsFor("issuers: cluster north", "downstream forget north"),
+			east.reports("authority.tainted"))
+		parent.within(50*time.Second, distrust(old, all...))
+		if west.accepts(stolen) == nil {
+			t.Error("west accepts a certificate of east's stolen issuer")
+		}
+		parent.within(time.Minute, settled(all...))
+		north.check(north.agentWorks())
+
+		t.Log("the cluster that the deadline has passed recovers by itself")
+		north.link.set(working)
+		parent.within(90*time.Second, distrust(old, north), settled(parent, east, west, north))
+		if north.state().Past[0].Reason != document.ReasonCompromised {
+			t.Errorf("north caught up by %+v", north.state().Past[0])
+		}
+	})
+}
+
+func TestRetireAtTheParentRemovesAStolenRootEverywhere(t *testing.T) {
+	inHierarchy(t, true, func(t *testing.T, parent, east, west *site) {
+		all, old := []*site{parent, east, west}, parent.activeRoot()
+		must(east.issueTo("batch"))
+		parent.rotate(staged.Asked{Reason: document.ReasonCompromised})
+		parent.within(30*time.Second, parent.waitsFor("cluster east", "batch"))
+		parent.command(staged.Change{What: "retire", Because: "test"})
+		parent.within(10*time.Second, distrust(old, all...))
+		parent.within(2*hierarchyTTL, settled(all...))
+	})
+}
+
+func TestACompromisePreemptsARotationInEveryCluster(t *testing.T) {
+	inHierarchy(t, true, func(t *testing.T, parent, east, west *site) {
+		all := []*site{parent, east, west}
+		defer parent.always(allAccept(all...))()
+		for i, q := range []staged.Asked{
+			{Reason: document.ReasonAsked}, migrationTo("a.example", 50), migrationTo("b.example", stages.All),
+		} {
+			phase := []document.Phase{document.PhaseReissue, document.PhaseIssue, document.PhaseReissue}[i]
+			parent.rotate(q)
+			parent.within(time.Minute, east.inPhase(phase), west.inPhase(phase))
+			r := parent.state().Rotation
+			parent.rotate(staged.Asked{Reason: document.ReasonCompromised})
+			parent.within(time.Minute, distrust(r.FromRoot, all...), distrust(r.ToRoot, all...), settled(all...))
+		}
+		parent.check(inDomain("b.example", all...)())
+	})
+}
+
+func TestARevocationReachesEveryClusterWithinTenSeconds(t *testing.T) {
+	t.Parallel()
+	inBubble(t, func(t *testing.T) {
+		parent := startParent(t, 2, "east", "west")
+		east, west := parent.join("east", 2), parent.join("west", 1)
+		all := []*site{parent, east, west}
+		defer parent.always(allAccept(all...))()
+		rejected := func(chain []*x509.Certificate) func() error {
+			return func() error {
+				for _, s := range all {
+					if err := s.accepts(chain); err == nil || !strings.Contains(err.Error(), "was revoked") {
+						return fmt.Errorf("%s does not find the certificate revoked: %v", s.name, err)
+					}
+				}
+				return nil
+			}
+		}
+		const id = "spiffe://cluster.local/ns/foo/sa/bad"
+		inEast, inWest, inParent := must(east.issueTo("bad")), must(west.issueTo("bad")), must(parent.issueTo("bad"))
+		began := time.Now()
+		if resp := parent.revoke(&chanceryv1.Predicate{SpiffeId: id}); len(resp.GetMissingLogs()) > 0 ||
+			resp.GetDownstream() != 2 {
+			t.Errorf("the response is %v", resp)
+		}
+		parent.check(errors.Join(rejected(inEast)(), rejected(inWest)(), rejected(inParent)()))
+		if took := time.Since(began); took >= 10*time.Second {
+			t.Errorf("the revocation took %s", took)
+		}
+		if _, err := west.issueTo("bad"); err == nil {
+			t.Error("west issues to the revoked identity")
+		}
+
+		t.Log("only the parent restores the identity")
+		restore := &chanceryv1.RestoreRequest{SpiffeId: id}
+		if _, err := west.servers[0].distributor.Restore(west.asAdmin(), restore); err == nil {
+			t.Error("west has restored it")
+		}
+		must(parent.servers[0].distributor.Restore(parent.asAdmin(), restore))
+		time.Sleep(3 * time.Second)
+		again := must(west.issueTo("bad"))
+		parent.check(errors.Join(east.accepts(again), rejected(inWest)()))
+
+		t.Log("a cluster's own revocation reaches the others")
+		west.revoke(&chanceryv1.Predicate{Serial: hex.EncodeToString(again[0].SerialNumber.Bytes())})
+		parent.within(8*time.Second, rejected(again))
+
+		t.Log("a silent cluster is named, and lifts nothing")
+		west.link.set(hanging)
+		resp := parent.revoke(&chanceryv1.Predicate{SpiffeId: id + "2"})
+		parent.check(errors.Join(someLine(resp.GetMissingLogs(), "cluster west has not confirmed"), rejected(again)()))
+	})
+}
+
+func TestAClusterIssuesWithoutItsParentAndCatchesUp(t *testing.T) {
+	onlyInFullSuite(t)
+	t.Parallel()
+	for name, expire := range map[string]bool{"before its issuer expires": false, "afterwards": true} {
+		t.Run(name, func(t *testing.T) {
+			inBubble(t, func(t *testing.T) {
+				parent := startParent(t, 1, "east", "west")
+				parent.lifetime = time.Hour
+				east, west := parent.join("east", 1), parent.join("west", 1)
+				west.link.set(hanging)
+				end := west.issuerExpiry()
+				defer parent.always(allAccept(parent, east))()
+				for _, q := range []staged.Asked{urgently, migrationTo("mesh.example", stages.All), urgently} {
+					parent.rotate(q)
+					parent.within(2*hierarchyTTL, func() error { // pass west, and only west, in each phase
+						if lines := parent.waiting(); len(lines) == 1 && strings.Contains(lines[0], "cluster west") {
+							parent.command(staged.Change{What: "override", Gate: stages.GateIssuers, Because: "test"})
+						}
+						return settled(parent, east)()
+					})
+				}
+				west.roll()
+				west.within(11*time.Minute, west.reports("parent.unfollowed"), parent.reports("downstream.silent", "west"))
+				west.throughout(end.Add(-6*time.Minute), west.ready, west.agentWorks)
+				if expire {
+					west.throughout(end.Add(-time.Minute), west.ready, west.issues)
+					time.Sleep(time.Until(end) + 5*time.Minute)
+					west.check(west.unready())
+				} else {
+					defer west.always(allAccept(west))()
+				}
+				west.link.set(working)
+				parent.within(2*hierarchyTTL, settled(parent, east, west), inDomain("mesh.example", west), west.isCurrent)
+			})
+		})
+	}
+}
+
+func TestARenewedIssuerWaitsUntilEveryClusterHasItsCRL(t *testing.T) {
+	onlyInFullSuite(t)
+	t.Parallel()
+	inBubble(t, func(t *testing.T) {
+		parent := startParent(t, 1, "east", "west")
+		west := parent.join("west", 1)
+		parent.lifetime = time.Hour
+		east := parent.join("east", 1)
+		enforceCRLs(parent, east, west)
+		defer parent.always(allAccept(parent, east, west))()
+		west.link.set(hanging)
+		first, parents := east.activeIssuer(), parent.activeIssuer()
+		parent.check(parent.servers[0].rotation.Start(t.Context(), "test", rotationOf(document.KindIssuer)))
+		time.Sleep(40 * time.Minute)
+		if east.activeIssuer() != first || east.document().Prepared(east.domain()) == nil ||
+			parent.activeIssuer() != parents {
+			t.Fatal("a new issuer signs, or east has none")
+		}
+		west.link.set(working)
+		parent.within(2*time.Minute, func() error {
+			if east.activeIssuer() == first || parent.activeIssuer() == parents {
+				return fmt.Errorf("a new issuer does not sign yet; gates %q", parent.waiting())
+			}
+			return nil
+		})
+		time.Sleep(hierarchyTTL)
+	})
+}
+
+func TestAForgottenClusterHoldsNothing(t *testing.T) {
+	inHierarchy(t, true, func(t *testing.T, parent, east, west *site) {
+		old, service := parent.activeRoot(), parent.servers[0].downstream
+		must(west.issueTo("batch"))
+		parent.rotate(urgently)
+		parent.within(30*time.Second, parent.waitsFor("cluster west"))
+		if _, err := service.Forget(t.Context(), "test", "south"); err == nil {
+			t.Error("an unknown cluster was forgotten")
+		}
+		must(service.Forget(t.Context(), "test", "west"))
+		parent.within(time.Minute, distrust(old, parent, east), settled(parent, east))
+		west.within(2*time.Minute, west.reports("parent.unfollowed", "downstream allow west"), west.agentWorks)
+		must(service.Allow(t.Context(), "test", "west"))
+		parent.within(2*hierarchyTTL, settled(parent, east, west), west.isCurrent)
+	})
+}
+
+func TestAClusterJoinsDuringARotation(t *testing.T) {
+	onlyInFullSuite(t)
+	t.Parallel()
+	for _, phase := range []document.Phase{document.PhaseDistribute, document.PhaseReissue, ""} {
+		for name, q := range map[string]staged.Asked{
+			"rotation": {Reason: document.ReasonAsked}, "migration": migrationTo("mesh.example", stages.All),
+		} {
+			t.Run(name+"/"+string(phase), func(t *testing.T) {
+				inBubble(t, func(t *testing.T) {
+					parent := startParent(t, 1, "east", "west")
+					east, west := parent.join("east", 1), parent.newDownstream("west", 1) // with the old root
+					parent.rotate(q)
+					if parent.within(2*hierarchyTTL, parent.inPhase(phase)); phase != "" {
+						parent.command(staged.Change{What: "pause"})
+					}
+					west.run()
+					parent.within(10*time.Second, allAccept(parent, east, west))
+					defer parent.always(allAccept(parent, east, west))()
+					if phase != "" {
+						parent.command(staged.Change{What: "resume"})
+					}
+					parent.within(3*hierarchyTTL, settled(parent, east, west))
+				})
+			})
+		}
+	}
+}
+
+func TestACAWithItsOwnRootJoinsAParent(t *testing.T) {
+	onlyInFullSuite(t)
+	t.Parallel()
+	inBubble(t, func(t *testing.T) {
+		parent, east := startParent(t, 1, "east"), newSite(t, "east", 2)
+		east.create(nil)
+		east.run()
+		defer east.always(allAccept(east))()
+		east.parent, east.pin = parent, parent.servers[0].distributor.ServerPin()
+		east.roll()
+		parent.within(2*hierarchyTTL, settled(parent, east))
+	})
+}
+
+// setFormat changes the format of a site's state, as `state upgrade` and `state downgrade` do.
+func (s *site) setFormat(format int) error {
+	return s.servers[0].authority.Change(s.t.Context(), func(next *document.Document) error {
+		next.DropOptional(format)
+		next.SetFormat(format, "the test")
+		return nil
+	})
+}
+
+func TestADownstreamServerUpgradesInPlace(t *testing.T) {
+	onlyInFullSuite(t)
+	t.Parallel()
+	inBubble(t, func(t *testing.T) {
+		parent := startParent(t, 1, "east")
+		east := parent.newDownstream("east", 2)
+		pin, old := east.pin, parent.activeRoot()
+		east.pin = ""
+		east.run()
+		parent.check(errors.Join(east.setFormat(document.FollowedFormat), parent.setFormat(document.SuccessorFormat)))
+		defer parent.always(allAccept(parent, east))()
+
+		t.Log("without the pin in its config, it follows nothing, although it has the pin file")
+		parent.rotate(urgently)
+		time.Sleep(time.Minute)
+		parent.check(parent.waitsFor("issuers", "which it pins")())
+		if s := east.state(); s.Parent != nil || s.Rotation != nil {
+			t.Fatalf("east follows: %+v", s)
+		}
+
+		t.Log("the parent's upgrade must be finished")
+		east.pin = pin
+		east.roll()
+		east.within(2*time.Minute, east.reports("parent.unfollowed", "state upgrade"), parent.reports("upgrade.unfinished"))
+		parent.check(parent.setFormat(document.FleetFormat))
+		parent.within(2*hierarchyTTL, distrust(old, parent, east), settled(parent, east))
+		checkNoOverrides(t, parent, east)
+
+		t.Log("without the pin again, it can go back")
+		east.pin = ""
+		east.roll()
+		east.within(time.Minute, func() error { return east.setFormat(document.FollowedFormat) })
+	})
+}
+
+func TestAClusterPinsANewBundleKeyAfterItsTheft(t *testing.T) {
+	onlyInFullSuite(t)
+	t.Parallel()
+	inBubble(t, func(t *testing.T) {
+		robbed := startParent(t, 1, "east")
+		east := robbed.join("east", 2)
+		stolenPin := east.pin
+		robbed.rotate(urgently) // the thief moves the cluster to a root of its own, at a high version
+		robbed.within(time.Minute, settled(robbed, east))
+		forged := east.activeRoot()
+
+		parent := startParent(t, 1, "east")
+		east.parent = parent
+		east.roll()
+		east.within(2*time.Minute, east.reports("parent.unfollowed", "pinned key"))
+		east.pin = parent.servers[0].distributor.ServerPin()
+		defer east.always(allAccept(east))()
+		east.roll()
+		parent.within(2*time.Minute, distrust(forged, east), settled(parent, east), east.isCurrent)
+
+		t.Log("the stolen key is refused from then on")
+		east.parent, east.pin = robbed, stolenPin
+		east.roll()
+		east.within(2*time.Minute, east.reports("parent.unfollowed", "was replaced"))
+		east.check(settled(parent, east)())
+	})
+}
+
+func TestAParentOfAHundredClusters(t *testing.T) {
+	onlyInFullSuite(t)
+	inBubble(t, func(t *testing.T) {
+		var names []string
+		for i := range 100 {
+			names = append(names, fmt.Sprint("c", i))
+		}
+		parent := startParent(t, 1, names...)
+		all, old := []*site{parent}, parent.activeRoot()
+		for _, name := range names {
+			all = append(all, parent.newDownstream(name, 1))
+			all[len(all)-1].startReplica(0)
+		}
+		first, last := all[1], all[100]
+		for _, s := range []*site{first, last} {
+			s.startAgent()
+		}
+		for _, s := range all[1:] {
+			s.within(time.Minute, s.isCurrent)
+		}
+		enforceCRLs(parent, first, last)
+		defer parent.always(allAccept(parent, first, last))()
+		parent.rotate(staged.Asked{Reason: document.ReasonCompromised})
+		parent.within(time.Minute, parent.inPhase(""), distrust(old, parent, first, last))
+		for _, s := range all {
+			if s.state().Get(document.KindRoot, old) != nil {
+				t.Errorf("%s still has the stolen root", s.name)
+			}
+		}
+		used, _ := parent.servers[0].authority.Size()
+		t.Logf("the parent's document has %d bytes, in version %d", used, parent.document().Version)
+	})
+}

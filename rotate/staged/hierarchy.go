@@ -1,0 +1,73 @@
+package staged
+
+import (
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/internal/text/human"
+	"github.com/chancery-project/chancery/rotate/stages"
+)
+
+// This file has what changes for rotations in a parent CA, and in a downstream server that follows it.
+
+// errFollows refuses a command that only the parent may decide.
+var errFollows = errors.New("this server follows its parent (parent.chancery.bundleKey), which replaces the root in " +
+	"every cluster; run the command there. That includes the theft of this cluster's issuer key")
+
+// ReportForParent returns this CA's evidence for the rotations of its parent.
+func (m *Manager) ReportForParent() document.Report {
+	doc, e, now := m.config.Authority.Document(), m.evidence(), time.Now()
+	if r := doc.Rotating(m.config.Domain); r != nil {
+		e = m.currentEvidence(r, now)
+	}
+	return stages.ReportOf(doc, m.config.Domain, e, now)
+}
+
+// checkFollowed refuses an external root while downstream servers follow this CA, which could then sign no issuer for
+// them.
+func (m *Manager) checkFollowed(doc *document.Document, external *x509.Certificate, now time.Time) error {
+	s := doc.Of(m.config.Domain)
+	for i := range s.Downstream {
+		if x := &s.Downstream[i]; external != nil && x.Counts(now) {
+			return fmt.Errorf("cluster %s follows this CA and gets its issuers from the root's key, so the new root "+
+				"must be generated here; or first run `chancery downstream forget` for each cluster", s.DownstreamName(x))
+		}
+	}
+	return nil
+}
+
+// downstreamNotes tells an admin which clusters a root rotation includes.
+func downstreamNotes(s *document.DomainState, now time.Time) (notes []string) {
+	following := 0
+	for i := range s.Downstream {
+		x := &s.Downstream[i]
+		if !x.Counts(now) {
+			continue
+		}
+		if following++; now.Sub(x.Contact) > document.SilentAfter && len(notes) < maxNamed {
+			notes = append(notes, fmt.Sprintf("cluster %s is silent; gate %s waits for it until %s, unless you run "+
+				"`chancery downstream forget %[1]s`", s.DownstreamName(x), stages.GateIssuers, text.Time(x.Until)))
+		}
+	}
+	if following == 0 {
+		return nil
+	}
+	return append([]string{fmt.Sprintf("this includes %s; gate %s waits for the gates of each, which the estimates do "+
+		"not include", human.Count(following, "downstream cluster"), stages.GateIssuers)}, notes...)
+}
+
+// checkLocalChange refuses the commands that would take a followed rotation out of step. Pause and override affect only
+// this cluster's gates, and retire is for a parent that cannot be reached.
+func (m *Manager) checkLocalChange(r *document.Rotation, what string) error {
+	switch what {
+	case "abort", "rollback", "deadline", "issue":
+		if m.config.Follows && r.Kind == document.KindRoot {
+			return errFollows
+		}
+	}
+	return nil
+}

@@ -27,7 +27,11 @@ func (a *Keeper) due(next *Authority, using *x509.Certificate, now time.Time) bo
 
 // announced returns an error if the next issuer's CRL is not distributed yet and there is still time to wait.
 func (a *Keeper) announced(ctx context.Context, next *Authority, using *x509.Certificate, now time.Time) error {
-	if why := a.announce(ctx); why != nil && using.NotAfter.Sub(now) >= a.lead(using) {
+	why := a.announce(ctx)
+	if why == nil && a.siblings != nil {
+		why = a.siblings.CheckIssuer(next)
+	}
+	if why != nil && using.NotAfter.Sub(now) >= a.lead(using) {
 		return &pendingError{next.ID, why}
 	}
 	return nil
@@ -89,6 +93,29 @@ func (a *Keeper) activate(ctx context.Context, change changer, id string) error 
 // before Run.
 func (a *Keeper) Vet(f func(doc *Document, next *Authority) error) { a.vet = f }
 
+// Siblings knows about the other CAs under the same roots. Its errors name them.
+type Siblings interface {
+	// CheckIssuer returns an error while their consumers may lack an issuer's root or CRL.
+	CheckIssuer(*Authority) error
+	// CheckRemoval returns an error while they may have certificates under a root.
+	CheckRemoval(root string) error
+}
+
+// WaitFor makes the changes that need no rotation wait for siblings. Call it before Run.
+func (a *Keeper) WaitFor(s Siblings) { a.siblings = s }
+
+// siblingsUse reports whether a root that was removed from the plugged-in files has to stay for a sibling.
+func (a *Keeper) siblingsUse(root string) bool {
+	if a.siblings == nil {
+		return false
+	}
+	err := a.siblings.CheckRemoval(root)
+	if err != nil {
+		a.config.Logger.Warn("a root that the issuer files no longer list stays trusted", "reason", err.Error())
+	}
+	return err != nil
+}
+
 // rejectedError is the reason of a pendingError whose issuer some consumers would reject.
 type rejectedError struct{ error }
 
@@ -96,12 +123,19 @@ type rejectedError struct{ error }
 func (a *Keeper) vetPrepared(id string) error {
 	doc, using, now := a.Document(), a.issuer.Load(), time.Now()
 	next := doc.Prepared(a.config.Domain)
-	if a.vet == nil || next == nil || next.ID != id || using == nil || issuerInvalid(doc, a.config.Domain, now) ||
+	if next == nil || next.ID != id || using == nil || issuerInvalid(doc, a.config.Domain, now) ||
 		using.NotAfter().Sub(now) < a.lead(using.Certificate()) {
 		return nil
 	}
-	if err := a.vet(doc, next); err != nil {
-		return &pendingError{id, rejectedError{err}}
+	if a.vet != nil {
+		if err := a.vet(doc, next); err != nil {
+			return &pendingError{id, rejectedError{err}}
+		}
+	}
+	if a.siblings != nil {
+		if err := a.siblings.CheckIssuer(next); err != nil {
+			return &pendingError{id, err}
+		}
 	}
 	return nil
 }

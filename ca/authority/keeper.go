@@ -94,6 +94,7 @@ type Keeper struct {
 	held     *Issuers
 	announce func(context.Context) error       // see Announce
 	vet      func(*Document, *Authority) error // see Vet
+	siblings Siblings                          // see WaitFor; may be nil
 	wake     chan struct{}                     // wakes reconcileLoop
 	used     func()                            // see OnUse
 	seen     atomic.Pointer[SwapHistory]       // history of the plugged-in roots

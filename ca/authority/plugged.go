@@ -257,7 +257,8 @@ func (a *Keeper) syncFiles(doc *Document, set *files.Set, now time.Time) error {
 		}
 		listed := slices.ContainsFunc(set.Roots, func(r *x509.Certificate) bool { return pki.SameCA(r, cert) })
 		switch {
-		case !listed && !state.RootUsedSince(x.ID, a.Clock().Earliest(now).Add(-MaxTTL(a.config.Profiles))):
+		case !listed && !state.RootUsedSince(x.ID, a.Clock().Earliest(now).Add(-MaxTTL(a.config.Profiles))) &&
+			!a.siblingsUse(x.ID):
 			state.DropRoot(x.ID)
 			changed = true
 		case x.State == StateRetiring && x.ID == FilesRootID(set): // an adopted spare root comes into use

@@ -39,6 +39,9 @@ type Evidence struct {
 	// Verifiers counts all consumers by their programs, sorted by Verifier. Unlike the sets, it does not depend on the
 	// goal, and does not cover later consumers. It is empty if the replica does not report it.
 	Verifiers []VerifierCount
+	// SiblingCRLs stands for the issuers of other CAs whose CRLs the replica has sent to its agents, in at most MaxWhy
+	// bytes of text. It does not depend on the goal.
+	SiblingCRLs string
 }
 
 // Behind is a consumer that has not reached the goal.
@@ -87,7 +90,7 @@ func (e *Evidence) says(o *Evidence) bool {
 // sameLaggards compares whom gates wait for, and why. Changes of Ahead are written separately.
 func (e *Evidence) sameLaggards(o *Evidence) bool {
 	return e.Goal.Equal(o.Goal) && e.Lost.Equal(o.Lost) && slices.Equal(e.Settled, o.Settled) &&
-		slices.Equal(e.Sample, o.Sample) && e.SameVerifiers(o) &&
+		slices.Equal(e.Sample, o.Sample) && e.SameVerifiers(o) && e.SiblingCRLs == o.SiblingCRLs &&
 		slices.EqualFunc(e.Behind, o.Behind,
 			func(a, b Behind) bool { return a.Consumer == b.Consumer && a.Here == b.Here && a.Until.Equal(b.Until) })
 }
@@ -101,14 +104,14 @@ func (b *Board) EvidenceRoom() (behind, settled int) {
 // trim shrinks the evidence to fit into room bytes. That is safe, because Lost covers the omitted consumers.
 func (e Evidence) trim(room int) Evidence {
 	over := func() int {
-		return min(MaxSample, len(e.Sample)+len(e.Verifiers))*(12+MaxName+MaxWhy) + len(e.Settled)*8 +
+		return min(MaxSample, len(e.Sample)+e.reservedSlots())*(12+MaxName+MaxWhy) + len(e.Settled)*8 +
 			len(e.Behind)*14 + 40 + len(e.Goal.Leave)*(1+maxIssuer) - room
 	}
 	if over() > 0 {
 		e.Sample = nil
 	}
 	if over() > 0 {
-		e.Verifiers = nil // the gate then waits for this replica
+		e.Verifiers, e.SiblingCRLs = nil, "" // the gates then wait for this replica
 	}
 	if n := over(); n > 0 {
 		e.Settled = e.Settled[:max(0, len(e.Settled)-(n+7)/8)]

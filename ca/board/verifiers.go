@@ -18,12 +18,16 @@ type VerifierCount struct {
 // MaxVerifiers limits Evidence.Verifiers.
 const MaxVerifiers = 10
 
-// A note stores Evidence.Verifiers as the last entries of Sample, under reserved consumer IDs. Earlier releases ignore
-// an entry that is not in Behind, so this needs no new version of the encoding.
+// A note stores Evidence.SiblingCRLs and Evidence.Verifiers as the last entries of Sample, under reserved consumer IDs.
+// Earlier releases ignore an entry that is not in Behind, so this needs no new version of the encoding.
 const (
 	firstVerifierSlot = math.MaxUint64 - MaxVerifiers + 1
 	verifierPrefix    = "verifier "
+	siblingSlot       = firstVerifierSlot - 1
+	siblingName       = "sibling CRLs"
 )
+
+func (e *Evidence) reservedSlots() int { return len(e.Verifiers) + min(len(e.SiblingCRLs), 1) }
 
 func (c VerifierCount) slot(i int) Laggard {
 	names := c.Names
@@ -36,16 +40,22 @@ func (c VerifierCount) slot(i int) Laggard {
 	}
 }
 
-// storedSample returns Sample with the slots of Verifiers. To make room, it drops the consumers that need no action
-// first.
+// storedSample returns Sample with the reserved slots. To make room, it drops the consumers that need no action first.
 func (e *Evidence) storedSample() []Laggard {
-	if len(e.Verifiers) == 0 {
+	if e.reservedSlots() == 0 {
 		return e.Sample
 	}
-	all := slices.DeleteFunc(slices.Clone(e.Sample), func(l Laggard) bool { return l.Consumer >= firstVerifierSlot })
-	for len(all) > 0 && len(all)+len(e.Verifiers) > MaxSample {
+	first := uint64(firstVerifierSlot)
+	if e.SiblingCRLs != "" {
+		first = siblingSlot
+	}
+	all := slices.DeleteFunc(slices.Clone(e.Sample), func(l Laggard) bool { return l.Consumer >= first })
+	for len(all) > 0 && len(all)+e.reservedSlots() > MaxSample {
 		i := max(0, slices.IndexFunc(all, func(l Laggard) bool { return !strings.HasPrefix(l.Why, NeedsAction) }))
 		all = slices.Delete(all, i, i+1)
+	}
+	if e.SiblingCRLs != "" {
+		all = append(all, Laggard{Consumer: siblingSlot, Name: siblingName, Why: e.SiblingCRLs})
 	}
 	for i, c := range e.Verifiers {
 		all = append(all, c.slot(i))
@@ -55,6 +65,15 @@ func (e *Evidence) storedSample() []Laggard {
 
 // splitSample reverses storedSample. Slots that it would not have written stay in Sample.
 func (e *Evidence) splitSample() {
+	e.splitVerifiers()
+	if n := len(e.Sample) - 1; n >= 0 {
+		if l := e.Sample[n]; l.Consumer == siblingSlot && l.Name == siblingName && l.Why != "" {
+			e.Sample, e.SiblingCRLs = append([]Laggard(nil), e.Sample[:n]...), l.Why
+		}
+	}
+}
+
+func (e *Evidence) splitVerifiers() {
 	first := slices.IndexFunc(e.Sample, func(l Laggard) bool { return l.Consumer >= firstVerifierSlot })
 	if first < 0 {
 		return

@@ -223,6 +223,24 @@ var Catalogue = []Entry{
 		"These agents rejected or did not acknowledge the last update, so their workloads accept revoked " +
 			"certificates.",
 		"`chancery revoke list` names them. Check their logs, or restart them."},
+	{"sibling.lost", warns,
+		"A sibling's CRLs have expired or were never fetched. Revocations stay enforced without them.",
+		"Restore the connection to it, or its files. If it is gone for good, remove it from `siblings`."},
+	{"sibling.rejected", criticals,
+		"A sibling has no usable CRLs while a certificate is revoked, so Envoy rejects all of its workloads.",
+		"Restore the connection to it, or its files. Declaring it with `noCRL` lets them in, and lifts every " +
+			"revocation (docs/shared-root.md)."},
+	{"sibling.awaited", warns,
+		"A new issuer does not sign, because a sibling's workloads may lack its CRL or root. It starts anyway " +
+			"shortly before the active issuer expires.",
+		"Restore the connections between the servers. If the sibling is gone for good, remove it from `siblings`."},
+	{"sibling.no-report", warns,
+		"A sibling sends no evidence. A root rotation waits for an override, and a new issuer may sign before the " +
+			"sibling has its CRL.",
+		"Upgrade the sibling's servers to 0.4.0 or later."},
+	{"sibling.other-root", criticals,
+		"This CA or a sibling signs under a root that the other lacks, so calls between their workloads fail.",
+		"Finish the rotation to the same root at both, or roll it back (docs/shared-root.md)."},
 	{"revocation.unconfirmed", warns,
 		"A replica has not confirmed a revocation. If it runs without its store, it may still issue what was revoked.",
 		"Restore its access to the store, or stop it. If it is lost, run `chancery replica forget NAME`."},

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"slices"
 	"strings"
 	"time"
 
@@ -72,7 +73,7 @@ func CheckFederated(all FederatedDomains, b *spiffebundle.Bundle) (FederationVer
 	v := FederationVerdict{
 		Before: before,
 		Change: !b.Same(before) || b.Sequence != before.Sequence || b.HasSequence != before.HasSequence ||
-			b.RefreshHint != before.RefreshHint,
+			b.RefreshHint != before.RefreshHint || b.Pin != before.Pin || !slices.Equal(b.Follows, before.Follows),
 	}
 	if b.Sequence < before.Sequence {
 		return v, fmt.Errorf(

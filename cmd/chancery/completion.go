@@ -52,7 +52,7 @@ func addCompletions(cmd *cobra.Command) {
 	if cmd.Name() == "override" {
 		cmd.ValidArgs = []string{
 			stages.GateReplicas, stages.GateConsumers, stages.GateReaders, stages.GateStragglers, stages.GateIssuers,
-			stages.GateRestarts, stages.GateSPIRE,
+			stages.GateRestarts, stages.GateSPIRE, stages.GateSiblings,
 		}
 	}
 }

@@ -94,6 +94,7 @@ type Ledger struct {
 	running        func(Client) (running, known bool)   // see WatchPods
 	excluded       func(identity string, o Origin) bool // see WatchExclusions
 	removed        []uint64                             // see SetRemoved
+	siblingCRLs    string                               // see SetSiblingCRLs
 	rootsVisible   func(Client) bool                    // see WatchRoots
 	latestClock    time.Time                            // the highest reading of the wall clock
 	announceFailed time.Time                            // when an announcement last timed out

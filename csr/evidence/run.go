@@ -166,6 +166,17 @@ func (l *Ledger) Ask(f func()) {
 	l.requestReports = f
 }
 
+// SetSiblingCRLs sets the field of that name in the replica's evidence.
+func (l *Ledger) SetSiblingCRLs(issuers string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.siblingCRLs = issuers
+	if l.acknowledged { // otherwise Acknowledge writes it
+		l.config.Board.Vouch(func(e *board.Evidence) { e.SiblingCRLs = issuers })
+		l.config.Board.Hurry()
+	}
+}
+
 // Acknowledge writes to the replica's status record that it has applied a document version, together with its evidence
 // for the goal. Since is the version that set the goal.
 func (l *Ledger) Acknowledge(ctx context.Context, version, since uint64, goal document.Goal) error {
@@ -262,7 +273,7 @@ func (l *Ledger) buildEvidence(now time.Time) scanResult {
 	l.dirty.Store(false)
 	l.lastScan = now
 	e := l.scan(now)
-	e.Ahead = l.nextMaxNotAfter(now)
+	e.Ahead, e.SiblingCRLs = l.nextMaxNotAfter(now), l.siblingCRLs
 	if l.requestReports != nil && e.needReports && now.Sub(l.lastRequest) >= scanInterval {
 		l.lastRequest = now
 		l.requestReports()

@@ -20,6 +20,7 @@ import (
 	"github.com/chancery-project/chancery/internal/server/naming"
 	"github.com/chancery-project/chancery/internal/server/policies"
 	"github.com/chancery-project/chancery/internal/server/publishing"
+	"github.com/chancery-project/chancery/internal/server/siblings"
 	"github.com/chancery-project/chancery/internal/server/signing"
 	"github.com/chancery-project/chancery/internal/server/webhook"
 	"github.com/chancery-project/chancery/rotate/staged"
@@ -125,8 +126,10 @@ func (s *core) openRotation(
 		Metrics: s.registry, ReissueTime: d.ReissueTime, CheckFormat: s.board.CheckFormat,
 		KeyType: c.keys.Type(), Verifiers: d.Consumers().Verifiers,
 		Webhooks: c.Mesh != nil && c.Mesh.Injection != nil || c.Policy != nil && c.Policy.Webhook != nil,
+		Siblings: distribution.SiblingsOf(d).Set(),
 		Parent:   s.parent.forRotations(), Replacement: c.replacement, Follows: c.parent.pinned() != "",
 	})
+	distribution.SiblingsOf(d).Exchange(siblings.Caller{Own: s.own}, m.ReportForSiblings)
 	s.add(m)
 	return m
 }
@@ -136,7 +139,7 @@ func (s *core) openFederation(
 ) (*serverfederation.Controller, error) {
 	c := s.settings
 	f, err := serverfederation.Open(serverfederation.Config{
-		Wrap: jwt.WithDiscovery, Followed: followed.Fetches,
+		Wrap: jwt.WithDiscovery, Followed: followed.Fetches, Endorse: d.Endorse,
 		Place: c.federation, Domain: c.domain, Aliases: c.aliases, Authority: s.authority, Log: s.log, Own: s.own,
 		ActorOf: access.ActorOf, Note: s.notes.Note, Notes: s.board.All, Logger: s.logger, Metrics: s.registry,
 	})

@@ -133,7 +133,7 @@ func (s *Server) assemble(byName map[string]csr.ClusterConfig) error {
 	}
 	rotation := s.openRotation(d, src, publisher, byName)
 	s.rotations = admin.OpenRotations(admin.RotationsConfig{
-		Manager: rotation, ActorOf: access.ActorOf, Note: s.notes.Note,
+		Manager: rotation, ActorOf: access.ActorOf, Note: s.notes.Note, Elsewhere: s.otherCANotes,
 	})
 	jwt, followed := s.openJWT(d), s.openFollowing(d)
 	s.sources, s.distributor, s.publisher, s.rotation, s.jwt, s.following = src, d, publisher, rotation, jwt, followed

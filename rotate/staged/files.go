@@ -137,6 +137,10 @@ func allPassedExcept(gates []stages.Gate, name string) bool {
 }
 
 func (m *Manager) abortFromFiles(ctx context.Context, r *document.Rotation, now time.Time) error {
+	if err := m.checkGoingBack(m.config.Authority.Document(), now); err != nil {
+		return fmt.Errorf("root %s was removed from the issuer files, but the rotation is not aborted: %w",
+			r.ToRoot, err)
+	}
 	if err := m.audit("files", fmt.Sprintf(
 		"rotation %s of the root: aborted, because root %s was removed from the issuer files",
 		r.ID, r.ToRoot)); err != nil {

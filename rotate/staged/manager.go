@@ -48,6 +48,8 @@ type Config struct {
 	// Former returns the names and policies on this server that still refer to a migration's old trust domain. May be
 	// nil.
 	Former func(trust.Domain) []Use
+	// Siblings are the other CAs under the same roots; may be nil.
+	Siblings Siblings
 	// Parent is the parent CA; nil without one.
 	Parent Parent
 	// Follows is set if that parent decides the rotations of the root; see stages.Follow.
@@ -215,6 +217,9 @@ func (m *Manager) evidence() stages.Evidence {
 		if !r.Deadline.IsZero() && m.config.ReissueTime != nil {
 			e.ReissueTime = m.config.ReissueTime()
 		}
+	}
+	if m.config.Siblings != nil {
+		e.Siblings = m.config.Siblings.Gate
 	}
 	if m.config.Unpublished != nil {
 		e.Unpublished = m.config.Unpublished()

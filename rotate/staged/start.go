@@ -197,6 +197,11 @@ func (m *Manager) Change(ctx context.Context, actor string, c Change) error {
 	if err := do(trial); err != nil {
 		return err
 	}
+	if c.What == "abort" || c.What == "rollback" {
+		if err := m.checkGoingBack(doc, now); err != nil {
+			return err
+		}
+	}
 	c.Rotation = doc.Rotating(td).ID // apply it only to the rotation that is audited
 	if err := m.audit(actor, c.auditDetail(doc.Rotating(td), trial.Rotating(td))); err != nil {
 		return err

@@ -51,6 +51,7 @@
 //	restarts    Linkerd proxies: their pods started with the new root (Evidence.Holders)
 //	issuers     workloads of downstream servers: each has reported that its own gates pass, or its issuers have expired
 //	spire       SPIRE's workloads: its bundle, as recorded in the document, has had the new root for long enough
+//	siblings    workloads of sibling CAs: each has reported that they have the root, and its replicas the issuer's CRL
 //
 // Having a root is not enough if it brings new algorithms or constraints. The gate verifiers then compares the programs
 // that the records count with the table in internal/pki/verifiers. This evidence does not cover consumers that arrive
@@ -66,6 +67,7 @@
 //	wait        Rotation.NotBefore has passed, unless every replica is accounted for
 //	issuers     each downstream server has reported that its own gates pass, or its issuers have expired
 //	spire       SPIRE has its own root, so it does not sign under the old one
+//	siblings    each sibling CA has reported that it signs under another root, and that its old leaves are replaced
 //	files       the plugged-in files no longer have the old root (Evidence.Files)
 //
 // The wait gate is for a replica that is paused or cut off from the store, and keeps signing with a stale document.

@@ -46,7 +46,7 @@ type Gate struct {
 	Until      time.Time // when it passes at the latest if nothing changes; zero if unknown
 	omitted    int       // lines that were left out of Waiting
 	rejected   bool      // see HoldsDeadline
-	responding bool      // it waits for a connected downstream server
+	responding bool      // it waits for a connected downstream server or sibling
 }
 
 // Gates returns the gates of the current phase of a trust domain's rotation, or nil if none is in progress.
@@ -66,7 +66,7 @@ func (v *view) gates() []Gate {
 		all = []Gate{v.successor()}
 	case document.PhaseDistribute:
 		all = []Gate{v.successor(), v.replicas(), v.restarts(), v.consumers(), v.readers(), v.stragglers(), v.issuers(),
-			v.spireHasRoot(), v.verifiers(), v.parent()}
+			v.spireHasRoot(), v.verifiers(), v.parent(), v.siblings()}
 	case document.PhaseIssue:
 		all = []Gate{v.successor(), v.share(), v.verifiers()}
 		if v.goal.PinnedOnly {
@@ -76,7 +76,7 @@ func (v *view) gates() []Gate {
 		all = []Gate{v.successor(), v.replicas()}
 	case document.PhaseReissue:
 		all = []Gate{v.successor(), v.restarts(), v.consumers(), v.stragglers(), v.wait(), v.files(), v.issuers(),
-			v.spireLeftRoot(), v.verifiers(), v.parent()}
+			v.spireLeftRoot(), v.verifiers(), v.parent(), v.siblings()}
 	case document.PhaseRetire:
 		all = []Gate{v.replicas(), v.restarts(), v.consumers(), v.stragglers(), v.issuers()}
 	default: // written by a newer version: never advance
@@ -512,6 +512,7 @@ func Risk(p document.Phase, gate string) string {
 			GateStragglers: "consumers known only to a dead server may reject certificates of the new root or issuer",
 			GateIssuers:    "workloads of downstream servers reject certificates under the new root until they trust it",
 			GateParent:     early,
+			GateSiblings:   "workloads of siblings reject certificates of the new root or issuer",
 			GateSPIRE:      "SPIRE's workloads reject certificates under the new root",
 			GateRestarts:   restart,
 			GateVerifiers:  unfit,
@@ -529,6 +530,7 @@ func Risk(p document.Phase, gate string) string {
 			GateStragglers: "consumers known only to a dead server may present certificates that all peers reject",
 			GateIssuers:    "all peers reject the certificates of downstream servers until those have a new issuer",
 			GateParent:     "this cluster rejects the certificates that other clusters still have under the old root",
+			GateSiblings:   "this CA's workloads reject the certificates that siblings have under the old root",
 			GateSPIRE:      "peers reject the certificates that SPIRE signs under the old root",
 			GateRestarts:   restart,
 			GateVerifiers:  unfit,

@@ -13,7 +13,7 @@ import (
 // CAs under one root each run their own rotation, and tell each other how far their own gates have come.
 
 // peerGates wait for the CAs that a report is sent to. The report leaves them out, or each side would wait for the other.
-var peerGates = []string{GateParent}
+var peerGates = []string{GateParent, GateSiblings}
 
 // phaseOrder lists the phases in their order.
 var phaseOrder = []document.Phase{

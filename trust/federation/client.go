@@ -13,6 +13,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/pki/endorsement"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/spiffebundle"
 )
@@ -37,6 +38,9 @@ type ClientConfig struct {
 	// Bundle returns the bundle that verifies a SPIFFE endpoint of a trust domain, or nil. For a self-serving endpoint,
 	// that is the last bundle fetched or the bootstrap bundle. It is called for each fetch.
 	Bundle func(trust.Domain) (*trust.Bundle, error)
+	// Pin returns the fingerprint of the bundle key that must endorse a SPIFFE endpoint, or "". The endorsement then
+	// takes the place of Bundle. It is called for each fetch, and may be nil.
+	Pin func() string
 }
 
 // Client fetches the bundle of one relationship. It is safe for concurrent use.
@@ -126,6 +130,10 @@ func (c *Client) explain(err error) error {
 		}
 		err = fmt.Errorf("%s: %w", at, e.Err)
 	}
+	if _, refused := errors.AsType[*endorsement.Error](err); refused {
+		return fmt.Errorf("%w; if that trust domain has changed its CA, get the new pin out of band and set it as "+
+			"bundleKey, or import the new bundle with `chancery trust import DOMAIN FILE --older`", err)
+	}
 	if _, unknown := errors.AsType[x509.UnknownAuthorityError](err); unknown && c.config.Relationship.SelfServing() {
 		return fmt.Errorf(
 			"%w; if that trust domain has replaced its roots, obtain its bundle out of band and run `chancery "+
@@ -187,6 +195,11 @@ func (c *Client) tls() (*tls.Config, error) {
 		config.RootCAs, err = c.config.Roots()
 		return config, err
 	}
+	if c.config.Pin != nil {
+		if pin := c.config.Pin(); pin != "" {
+			return endorsedBy(pin), nil
+		}
+	}
 	b, err := c.config.Bundle(r.EndpointID.Domain())
 	switch {
 	case err != nil:
@@ -204,4 +217,23 @@ func (c *Client) tls() (*tls.Config, error) {
 	config := trust.ClientTLS(r.EndpointID, trust.Only(b), func() *trust.Identity { return nil })
 	config.MinVersion = tls.VersionTLS12 // some implementations support nothing newer
 	return config, nil
+}
+
+// endorsedBy accepts a server whose current certificate is endorsed by the pinned key, which only a CA's own servers
+// are. It ignores the roots, which may be stolen or replaced, and the trust domain, which changes in a migration.
+func endorsedBy(pin string) *tls.Config {
+	return &tls.Config{
+		MinVersion: tls.VersionTLS13, NextProtos: []string{"http/1.1", endorsement.ALPN},
+		InsecureSkipVerify: true, // replaced by VerifyConnection
+		VerifyConnection: func(cs tls.ConnectionState) error {
+			if err := endorsement.Verify(cs, pin); err != nil {
+				return err
+			}
+			if leaf, now := cs.PeerCertificates[0], time.Now(); now.Before(leaf.NotBefore) || now.After(leaf.NotAfter) {
+				return fmt.Errorf("the server's certificate is valid only from %s to %s",
+					leaf.NotBefore.UTC().Format(time.RFC3339), leaf.NotAfter.UTC().Format(time.RFC3339))
+			}
+			return nil
+		},
+	}
 }

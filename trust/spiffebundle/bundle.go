@@ -16,6 +16,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/pki/endorsement"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -39,6 +40,11 @@ type Bundle struct {
 	Sequence    uint64
 	HasSequence bool
 	RefreshHint time.Duration // whole seconds; 0: none said
+
+	// Pin is the fingerprint of the bundle key of the Chancery that published the bundle, or "". Follows lists the
+	// pins by which that CA fetches the bundles of its peers. Other implementations ignore both members.
+	Pin     string
+	Follows []string
 
 	// Ignored lists the skipped entries and the reasons.
 	Ignored []string
@@ -80,11 +86,16 @@ func parse(td trust.Domain, data []byte) (*Bundle, error) {
 		Keys     jsontext.Value `json:"keys"`
 		Sequence jsontext.Value `json:"spiffe_sequence"`
 		Hint     jsontext.Value `json:"spiffe_refresh_hint"`
+		Pin      string         `json:"chancery_pin"`
+		Follows  []string       `json:"chancery_follows"`
 	}
 	if err := object(data, &doc); err != nil { // refuses names that occur twice, on all levels, and what is not UTF-8
 		return nil, err
 	}
-	b := &Bundle{Domain: td}
+	b := &Bundle{Domain: td, Pin: doc.Pin, Follows: doc.Follows}
+	if err := b.checkPins(); err != nil {
+		return nil, err
+	}
 	if doc.Sequence != nil {
 		if err := integer(doc.Sequence, &b.Sequence); err != nil {
 			return nil, fmt.Errorf("spiffe_sequence is %.40s; expected an integer from 0 to 18446744073709551615",
@@ -103,6 +114,18 @@ func parse(td trust.Domain, data []byte) (*Bundle, error) {
 		return nil, err
 	}
 	return b, b.arrange()
+}
+
+func (b *Bundle) checkPins() error {
+	invalid := func(s string) bool {
+		pin, err := endorsement.ParsePin(s)
+		return err != nil || pin != s
+	}
+	if b.Pin != "" && invalid(b.Pin) || len(b.Follows) > MaxEntries || slices.ContainsFunc(b.Follows, invalid) {
+		return fmt.Errorf("chancery_pin and at most %d chancery_follows must each be 32 lowercase hex digits",
+			MaxEntries)
+	}
+	return nil
 }
 
 // object decodes a JSON object, and rejects null.
@@ -222,8 +245,10 @@ func (b *Bundle) Marshal() ([]byte, error) {
 	doc := struct {
 		Sequence *uint64          `json:"spiffe_sequence,omitzero"`
 		Hint     int64            `json:"spiffe_refresh_hint,omitzero"`
+		Pin      string           `json:"chancery_pin,omitempty"`
+		Follows  []string         `json:"chancery_follows,omitempty"`
 		Keys     []jsontext.Value `json:"keys"`
-	}{Hint: int64(b.RefreshHint / time.Second), Keys: keys}
+	}{Hint: int64(b.RefreshHint / time.Second), Pin: b.Pin, Follows: b.Follows, Keys: keys}
 	if b.HasSequence {
 		doc.Sequence = &b.Sequence
 	}
@@ -258,7 +283,7 @@ func (b *Bundle) Trust() (*trust.Bundle, error) {
 	return trust.NewBundle(b.Domain, b.Sequence, b.Roots)
 }
 
-// Same reports whether two bundles are equal, ignoring the sequence number and refresh hint.
+// Same reports whether two bundles are equal, ignoring the sequence number, the refresh hint and the pins.
 func (b *Bundle) Same(o *Bundle) bool {
 	return b.Domain == o.Domain && slices.EqualFunc(b.Roots, o.Roots, (*x509.Certificate).Equal) &&
 		slices.EqualFunc(b.Keys, o.Keys, func(x, y Key) bool { return x.compare(y) == 0 })

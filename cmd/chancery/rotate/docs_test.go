@@ -30,7 +30,7 @@ func TestD3GatesAreDocumented(t *testing.T) {
 	gates := []string{
 		stages.GateSuccessor, stages.GateReplicas, stages.GateConsumers, stages.GateReaders, stages.GateStragglers,
 		stages.GateWait, stages.GateFiles, stages.GateIssuers, stages.GateRestarts, stages.GateSPIRE,
-		stages.GateVerifiers,
+		stages.GateVerifiers, stages.GateSiblings,
 	}
 	overridable := 0
 	for _, g := range gates {

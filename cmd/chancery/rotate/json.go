@@ -21,6 +21,7 @@ type statusJSON struct {
 	Former      []useJSON      `json:"former,omitempty"`
 	Lagging     *laggingJSON   `json:"lagging,omitempty"`
 	Unverified  *laggingJSON   `json:"unverified,omitempty"`
+	Notes       []string       `json:"notes,omitempty"`
 }
 
 // useJSON is a remaining use of a migration's old trust domain.
@@ -107,7 +108,7 @@ type phaseJSON struct {
 
 func statusOf(r *chanceryv1.RotationStatus) statusJSON {
 	s := statusJSON{TrustDomain: r.GetTrustDomain(), Time: r.GetTime().AsTime(), Version: r.GetVersion(),
-		Past: []rotationJSON{}}
+		Past: []rotationJSON{}, Notes: r.GetNotes()}
 	if x := r.GetRotation(); x != nil {
 		one := rotationOf(x)
 		s.Rotation = &one

@@ -140,6 +140,9 @@ func printChanged(out io.Writer, format, flags, action string, r *chanceryv1.Rot
 	default:
 		l = append(l, table(&s)...)
 	}
+	for _, n := range s.Notes {
+		l.add("Note: %s", n)
+	}
 	return l.print(out)
 }
 

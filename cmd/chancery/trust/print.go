@@ -28,9 +28,10 @@ type domainJSON struct {
 	Standing     string            `json:"standing"` // own, kin, former or federated
 	Sequence     *uint64           `json:"sequence,omitempty"`
 	Roots        []rootJSON        `json:"roots"`
-	JWTKeys      []string          `json:"jwtKeys,omitempty"` // their IDs
-	Since        *time.Time        `json:"since,omitempty"`   // when this bundle came; absent if there is none yet
-	From         string            `json:"from,omitempty"`    // the URL, or the admin, that it came from
+	JWTKeys      []string          `json:"jwtKeys,omitempty"`   // their IDs
+	BundleKey    string            `json:"bundleKey,omitempty"` // the pin of a Chancery
+	Since        *time.Time        `json:"since,omitempty"`     // when this bundle came; absent if there is none yet
+	From         string            `json:"from,omitempty"`      // the URL, or the admin, that it came from
 	Relationship *relationshipJSON `json:"relationship,omitempty"`
 	Trouble      string            `json:"trouble,omitempty"` // why the server's bundle cannot be read
 }
@@ -72,7 +73,7 @@ func domainOf(d *chanceryv1.TrustedDomain) domainJSON {
 		if b.HasSequence {
 			x.Sequence = &b.Sequence
 		}
-		x.Roots, x.JWTKeys = rootsOf(b.Roots), jwtKeysOf(b)
+		x.Roots, x.JWTKeys, x.BundleKey = rootsOf(b.Roots), jwtKeysOf(b), b.Pin
 	}
 	if r := d.GetRelationship(); r != nil {
 		x.Relationship = &relationshipJSON{
@@ -210,6 +211,9 @@ func printDomain(out io.Writer, format string, d *chanceryv1.TrustedDomain, now 
 		}
 		l.add("  next      %s", x.next(now))
 	}
+	if x.BundleKey != "" {
+		l.add("  pin       bundle key %s", x.BundleKey)
+	}
 	if t := x.trouble(); t != "-" {
 		l.add("  error     %s", t)
 	}
@@ -266,6 +270,9 @@ func printDiff(out io.Writer, format string, from, to *spiffebundle.Bundle, gone
 	for _, id := range jwtKeysOf(to, from) {
 		l.add("+ JWT key %s", id)
 	}
+	if from.Pin != "" && to.Pin != "" && from.Pin != to.Pin {
+		l.add("The bundle key changes from %s to %s: this is another CA.", from.Pin, to.Pin)
+	}
 	if from.HasSequence && to.HasSequence && from.Sequence != to.Sequence {
 		l.add("The bundle's number changes from %d to %d.", from.Sequence, to.Sequence)
 	}
@@ -287,6 +294,9 @@ func printImported(out io.Writer, format string, b *spiffebundle.Bundle, changed
 	}
 	for _, id := range jwtKeysOf(b) {
 		l.add("+ JWT key %s", id)
+	}
+	if b.Pin != "" {
+		l.add("+ bundle key %s", b.Pin)
 	}
 	for _, why := range b.Ignored {
 		l.add("Ignored: %s.", why)

@@ -34,6 +34,8 @@ type RotationsConfig struct {
 	Manager RotationManager
 	ActorOf access.ActorFunc
 	Note    access.NoteFunc
+	// Elsewhere says what a rotation of the root needs from other CAs. May be nil.
+	Elsewhere func(compromised bool) []string
 }
 
 // Rotations handles the RPCs that plan, start, show and change a rotation.
@@ -64,7 +66,7 @@ func (d *Rotations) PlanRotation(
 		return nil, access.ChangeError(err, "chancery rotate status")
 	}
 	resp := &chanceryv1.PlanRotationResponse{FromRoot: plan.FromRoot, FromIssuer: plan.FromIssuer, Notes: plan.Notes}
-	resp.NewRoot = plan.NewRoot
+	resp.NewRoot, resp.Notes = plan.NewRoot, append(resp.Notes, d.elsewhere(what.Kind, what.Reason)...)
 	for _, p := range plan.Phases {
 		resp.Phases = append(resp.Phases, &chanceryv1.PlannedPhase{
 			Phase: string(p.Phase), Does: p.Does, WaitsFor: p.WaitsFor, Least: durationpb.New(p.Least),
@@ -89,7 +91,17 @@ func (d *Rotations) StartRotation(
 	if err := d.config.Manager.Start(ctx, actor, what); err != nil {
 		return nil, access.ChangeError(err, "chancery rotate status")
 	}
-	return d.Describe(), nil
+	resp := d.Describe()
+	resp.Notes = d.elsewhere(what.Kind, what.Reason)
+	return resp, nil
+}
+
+func (d *Rotations) elsewhere(kind document.AuthorityKind, reason document.Reason) []string {
+	compromised := reason == document.ReasonCompromised
+	if d.config.Elsewhere == nil || kind != document.KindRoot && !compromised {
+		return nil
+	}
+	return d.config.Elsewhere(compromised)
 }
 
 // GetRotation implements chancery.v1.Admin.
@@ -123,7 +135,11 @@ func (d *Rotations) ChangeRotation(
 	if err := d.config.Manager.Change(ctx, actor, c); err != nil {
 		return nil, access.ChangeError(err, "chancery rotate status")
 	}
-	return d.Describe(), nil
+	resp := d.Describe()
+	if c.What == "deadline" || c.What == "retire" { // both can end the wait for other CAs
+		resp.Notes = d.elsewhere(document.KindRoot, document.ReasonCompromised)
+	}
+	return resp, nil
 }
 
 // parseRequest validates a request to plan or start a rotation.

@@ -161,6 +161,8 @@ func (e *estimate) latest(phase document.Phase) (time.Time, bool) {
 			return time.Time{}, false // an admin restarts them, and again in retire
 		case (g.Name == stages.GateSPIRE || g.Name == stages.GateVerifiers) && !g.Passed && g.Until.IsZero():
 			return time.Time{}, false // an admin must act
+		case g.Name == stages.GateSiblings && !g.Passed && g.Until.IsZero():
+			return time.Time{}, false // their admins must act
 		case g.Passed:
 		case g.Name == stages.GateSuccessor && r.Phase != document.PhasePrepare,
 			g.Name == stages.GateFiles && g.Until.IsZero():

@@ -186,6 +186,9 @@ func (d *Distributor) seen(_ context.Context, m *chanceryv1.DocumentMark) {
 func (d Distributor) Run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return d.siblings.Run(ctx) })
+	if len(d.config.Siblings) > 0 {
+		g.Go(func() error { return d.recordSiblingCRLs(ctx) })
+	}
 	g.Go(func() error {
 		d.siblings.AwaitFirst(ctx)
 		return d.manager.Run(ctx)
@@ -280,6 +283,7 @@ func (d *Distributor) announce(ctx context.Context) error {
 	if err := d.manager.Refresh(ctx); err != nil {
 		return err
 	}
+	d.awaitSiblingReports(ctx)
 	version := d.config.Authority.Document().Version
 	ctx, cancel := context.WithTimeout(ctx, announceTime)
 	defer cancel()

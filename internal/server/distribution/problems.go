@@ -15,7 +15,7 @@ import (
 const confirmGrace = 30 * time.Second
 
 // Problems returns a finding for each replica that has not confirmed a revocation in time, and for each identity that
-// is not revoked and has more certificates than the CRLs of some clients hold.
+// is not revoked and has more certificates than the CRLs of some clients hold. It adds those about siblings.
 func (d Distributor) Problems() (out []*chanceryv1.GetStatusResponse_Problem) {
 	now := time.Now()
 	for _, l := range d.lagging() {
@@ -36,5 +36,5 @@ func (d Distributor) Problems() (out []*chanceryv1.GetStatusResponse_Problem) {
 			})
 		}
 	}
-	return out
+	return append(out, d.siblingProblems()...)
 }

@@ -2,6 +2,7 @@ package distribution
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"time"
 
@@ -88,19 +89,29 @@ func withheld(reasons ...[]string) (out []string) {
 }
 
 // warnings says what a revocation may do to other CAs' workloads.
-func (d Distributor) warnings() []string {
-	if s := d.selection(); s.Undeclared && len(s.Disabled) == 0 && len(d.manager.State().Off) == 0 {
-		return []string{undeclared}
+func (d Distributor) warnings() (out []string) {
+	s := d.selection()
+	if len(s.Disabled) > 0 || len(d.manager.State().Off) > 0 {
+		return nil
 	}
-	return nil
+	if s.Undeclared {
+		out = append(out, undeclared)
+	}
+	for _, l := range s.Lost {
+		if !l.Expired && len(s.Missing) == 0 {
+			out = append(out, fmt.Sprintf("while a certificate is revoked, Envoy rejects all workloads of sibling %s, "+
+				"which has no usable CRLs: %s", l.Name, l.Why))
+		}
+	}
+	return out
 }
 
-// awaitSiblings returns once siblings have had time to fetch the CRL of this CA's newest issuer.
+// awaitSiblings returns once siblings that send no report have had time to fetch the CRL of this CA's newest issuer.
 func (d Distributor) awaitSiblings(ctx context.Context) {
 	d.sent.mu.Lock()
 	wait := time.Until(d.sent.newIssuer.Add(siblings.Lead))
 	d.sent.mu.Unlock()
-	if wait > 0 && d.siblings.HasServers() {
+	if wait > 0 && len(d.siblings.Unreported(d.state(), time.Now())) > 0 {
 		select {
 		case <-ctx.Done():
 		case <-time.After(wait):

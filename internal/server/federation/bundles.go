@@ -62,6 +62,7 @@ func (d *Controller) known() *known {
 		}
 		k.foreign[td] = one
 	}
+	d.advertise(k)
 	d.last.Store(k)
 	return k
 }
@@ -87,6 +88,14 @@ func (d *Controller) verifier(r *relation, of trust.Domain) (*trust.Bundle, erro
 	case r.bootstrap == "" || of != r.Domain:
 		return nil, nil
 	}
+	b, err := r.readBootstrap()
+	if err != nil {
+		return nil, err
+	}
+	return b.Trust()
+}
+
+func (r *relation) readBootstrap() (*spiffebundle.Bundle, error) {
 	data, err := readFile(r.bootstrap)
 	if err != nil {
 		return nil, fmt.Errorf("bootstrap: %w; put the bundle of %s there, or run `chancery trust import %s FILE`",
@@ -96,7 +105,7 @@ func (d *Controller) verifier(r *relation, of trust.Domain) (*trust.Bundle, erro
 	if err != nil {
 		return nil, fmt.Errorf("bootstrap %s: %w", r.bootstrap, err)
 	}
-	return b.Trust()
+	return b, nil
 }
 
 // refuseOurs rejects a trust domain that cannot be federated: a current, former or future local one, or an alias.

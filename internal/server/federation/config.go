@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/pki/endorsement"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/text/human"
 	"github.com/chancery-project/chancery/trust"
@@ -26,6 +27,9 @@ type RelationshipConfig struct {
 	// Bootstrap is a SPIFFE bundle file that verifies an `endpointID` in the federated trust domain until a bundle is
 	// stored. Alternatively, use `chancery trust import`.
 	Bootstrap string `json:"bootstrap,omitempty"`
+	// BundleKey is the pin of a Chancery with an https_spiffe endpoint, from `chancery machine ca-pin` there. It
+	// verifies the endpoint instead of any roots. Default: the pin in that domain's latest bundle.
+	BundleKey string `json:"bundleKey,omitempty"`
 }
 
 // EndpointConfig configures the bundle endpoint, which serves this trust domain's roots.
@@ -72,6 +76,7 @@ type Settings struct {
 type relation struct {
 	federation.Relationship
 	roots, bootstrap string // files; empty for none
+	bundleKey        string
 }
 
 // Parse validates both groups. The local trust domain and its aliases cannot be federated.
@@ -136,6 +141,13 @@ func parseRelation(c *RelationshipConfig) (r relation, err error) {
 		return r, fmt.Errorf(
 			"bootstrap: applies only to an endpoint with %s and an endpointID in %s, which is verified against "+
 				"that trust domain's own bundle; remove bootstrap", federation.SPIFFE, r.Domain)
+	case c.BundleKey != "" && !r.servedByChancery():
+		return r, fmt.Errorf("bundleKey: applies only to a Chancery's own endpoint, with %s and the endpointID %s",
+			federation.SPIFFE, trust.SystemID(r.Domain, "server"))
+	case c.BundleKey != "":
+		if r.bundleKey, err = endorsement.ParsePin(c.BundleKey); err != nil {
+			return r, fmt.Errorf("bundleKey: %w", err)
+		}
 	}
 	return r, nil
 }

@@ -14,6 +14,7 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -26,6 +27,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/internal/pki"
+	"github.com/chancery-project/chancery/internal/pki/endorsement"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/server/admin/access"
 	"github.com/chancery-project/chancery/trust"
@@ -42,6 +44,7 @@ type Config struct {
 	Authority *authority.Keeper
 	Log       *audit.Log
 	Own       func() *trust.Identity // the server's own certificate; nil if it has none
+	Endorse   endorsement.Func       // of that certificate; optional
 	ActorOf   access.ActorFunc
 	Note      access.NoteFunc
 	Notes     func() []board.Note             // replica status records, to check format support; optional
@@ -59,6 +62,7 @@ type Controller struct {
 	pair     *keyPair // nil without an https_web endpoint
 	listener net.Listener
 	last     atomic.Pointer[known]
+	verified sync.Map // by trust domain, the pin that its current fetch requires; the poller runs one at a time
 }
 
 const (
@@ -77,7 +81,7 @@ func Open(c Config) (*Controller, error) {
 	for i := range c.Place.relations {
 		r := &c.Place.relations[i]
 		client, err := federation.NewClient(federation.ClientConfig{
-			Relationship: r.Relationship, Roots: r.pool,
+			Relationship: r.Relationship, Roots: r.pool, Pin: func() string { return d.pinForFetch(r) },
 			Bundle: func(of trust.Domain) (*trust.Bundle, error) { return d.verifier(r, of) },
 		})
 		if err != nil {
@@ -178,12 +182,12 @@ func (d *Controller) Run(ctx context.Context) error {
 // tls presents the current certificate and requests none, because the roots are public.
 func (d *Controller) tls() *tls.Config {
 	return &tls.Config{
-		GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) {
+		GetCertificate: func(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
 			if d.pair != nil {
 				return d.pair.current.Load(), nil
 			}
 			if own := d.config.Own(); own != nil {
-				return own.TLSCertificate(), nil
+				return endorsement.Attach(own.TLSCertificate(), hello, d.config.Endorse), nil
 			}
 			return nil, errors.New("the server has no certificate yet")
 		},
@@ -210,7 +214,14 @@ func (d *Controller) take(
 	ctx, cancel := context.WithTimeout(ctx, storeTime)
 	defer cancel()
 	a := d.config.Authority
+	b, err := d.underPin(b)
+	if err != nil {
+		return false, err
+	}
 	v, err := document.CheckFederated(a.Document().Foreign, b)
+	if repinned, _ := d.checkPin(a.Document(), b); repinned && errors.Is(err, document.ErrOlderBundle) {
+		err = nil
+	}
 	if err == nil {
 		err = d.refuseOurs(a.Document(), r.Domain)
 	}
@@ -238,7 +249,11 @@ func (d *Controller) take(
 		if err := d.refuses(next, r.Domain); err != nil {
 			return err
 		}
-		if next.Foreign, changed, err = document.StoreFederated(next.Foreign, b, r.URL, false,
+		repinned, err := d.checkPin(next, b)
+		if err != nil {
+			return err
+		}
+		if next.Foreign, changed, err = document.StoreFederated(next.Foreign, b, r.URL, repinned,
 			time.Now()); err == nil && !changed {
 			err = replica.ErrUnchanged
 		}
@@ -280,7 +295,11 @@ func describe(b *spiffebundle.Bundle) string {
 	if b.HasSequence {
 		number = fmt.Sprintf("sequence %d", b.Sequence)
 	}
-	return fmt.Sprintf("bundle of %s, %s, roots %d", b.Domain, number, len(b.Roots))
+	line := fmt.Sprintf("bundle of %s, %s, roots %d", b.Domain, number, len(b.Roots))
+	if b.Pin != "" {
+		line += ", bundle key " + b.Pin
+	}
+	return line
 }
 
 // dropLeft removes fetched bundles that are no longer configured. Imported ones stay until an admin forgets them.

@@ -1,7 +1,11 @@
-// Package siblings handles revocation where several CAs share a root.
+// Package siblings coordinates CAs that share a root but have no common parent Chancery.
 //
 // Once Envoy has any CRL, it refuses every leaf whose issuer has none. This package collects the CRLs of the other CAs
-// and selects what proxies get: a complete set, or no CRLs at all.
+// and selects what proxies get. A CA that cannot have CRLs turns them off. One that is lost does not: only its own
+// leaves are refused.
+//
+// Each sibling runs its own rotations, and serves a Report with its CRLs. From the reports, this package tells when a
+// new root or issuer may sign, and when an old root may be removed.
 package siblings
 
 import (
@@ -13,7 +17,7 @@ import (
 type Config struct {
 	// Name identifies the CA in messages. Required. For a downstream server it is the SPIFFE ID listed in issuers.
 	Name string `json:"name"`
-	// Server is the address of its Chancery server, from which CRLs are fetched.
+	// Server is the address of its Chancery server, from which its CRLs and its evidence for rotations are fetched.
 	Server string `json:"server,omitempty"`
 	// Files hold its CRLs and the certificates from their issuers up to the root. Reloaded on change.
 	Files []string `json:"files,omitempty"`

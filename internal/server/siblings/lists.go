@@ -116,6 +116,26 @@ func (l *Lists) verify(b *trust.Bundle, skipUntrusted bool, now time.Time) (*tru
 	return trust.NewCRLs(b, ders, issuers, now)
 }
 
+// signers returns the certificates of the CRLs' issuers.
+func (l *Lists) signers() (out []*x509.Certificate) {
+	crls, _ := parseAll(l.CRLs, x509.ParseRevocationList) // lists that do not parse are never used
+	issuers, _ := parseAll(l.Issuers, x509.ParseCertificate)
+	for _, c := range issuers {
+		if slices.ContainsFunc(crls, func(crl *x509.RevocationList) bool {
+			return bytes.Equal(crl.AuthorityKeyId, pki.KeyID(c))
+		}) {
+			out = append(out, c)
+		}
+	}
+	return out
+}
+
+// revokes reports whether a CRL has an entry.
+func (l *Lists) revokes() bool {
+	crls, _ := parseAll(l.CRLs, x509.ParseRevocationList)
+	return slices.ContainsFunc(crls, func(c *x509.RevocationList) bool { return len(c.RevokedCertificateEntries) > 0 })
+}
+
 // current returns the verified CRLs, or why a proxy that has them would refuse valid leaves.
 func (l *Lists) current(b *trust.Bundle, skipUntrusted bool, now time.Time) ([]*x509.RevocationList, error) {
 	verified, err := l.verify(b, skipUntrusted, now)

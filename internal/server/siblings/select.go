@@ -3,6 +3,7 @@ package siblings
 import (
 	"bytes"
 	"crypto/x509"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -26,10 +27,19 @@ type Selection struct {
 	Revoking   bool     // some CRL of a shared root has an entry
 	Undeclared bool     // the root is external and no sibling is declared
 	Disabled   []string // CAs that by configuration have no CRLs here, so proxies get none
-	Missing    []string // CAs whose CRLs cannot be obtained, so proxies get none
+	Missing    []string // CAs that should have CRLs and are known to have none, so proxies get none
+	Lost       []Lost   // siblings whose CRLs are left out
 	Stale      []string // CAs whose CRLs may lack revocations
 
 	siblings []*trust.CRLs
+	issuers  []*x509.Certificate // of the siblings' CRLs that are in use
+}
+
+// Lost is a sibling whose CRLs have expired or were never fetched. Proxies keep the other CRLs, so Envoy refuses its
+// leaves while anything is revoked. Withdrawing those would lift every revocation.
+type Lost struct {
+	Name, Why string
+	Expired   bool // so have all of its known issuers, and with them its leaves
 }
 
 // Revoked reports whether a sibling has revoked a certificate.
@@ -38,8 +48,8 @@ func (s *Selection) Revoked(c *x509.Certificate) bool {
 }
 
 // Select returns what proxies get. Where no other CA can exist, that is own. Otherwise it is own with the CRLs of all
-// siblings, but only if that set is complete and revokes something: empty CRLs give no protection, and would make Envoy
-// refuse the workloads of a CA that was not declared.
+// siblings, but only if every CA can have CRLs and something is revoked: empty CRLs give no protection, and would make
+// Envoy refuse the workloads of a CA that was not declared.
 func (s *Set) Select(own Lists, b *trust.Bundle, t Topology, now time.Time) *Selection {
 	if len(s.sources) == 0 && !t.ExternalRoot && len(t.Downstream) == 0 && !t.SPIRE {
 		return &Selection{Lists: own}
@@ -61,7 +71,11 @@ func (s *Set) Select(own Lists, b *trust.Bundle, t Topology, now time.Time) *Sel
 	all := Lists{Issuers: slices.Clone(own.Issuers)}
 	for _, src := range s.sources {
 		st := src.state.Load()
-		for _, crl := range out.add(src, st, b, now) {
+		usable := out.add(src, st, b, now)
+		for _, crl := range usable {
+			if c := st.signerOf(crl); c != nil {
+				out.issuers = append(out.issuers, c)
+			}
 			i := slices.IndexFunc(crls, func(have *x509.RevocationList) bool {
 				return bytes.Equal(have.RawIssuer, crl.RawIssuer) &&
 					bytes.Equal(have.AuthorityKeyId, crl.AuthorityKeyId)
@@ -74,7 +88,7 @@ func (s *Set) Select(own Lists, b *trust.Bundle, t Topology, now time.Time) *Sel
 					"one CRL per issuer: its revocations are not enforced here", src.Name, crl.Issuer))
 			}
 		}
-		if st.good != nil {
+		if len(usable) > 0 {
 			for _, der := range st.good.Issuers {
 				all.Issuers = appendNew(all.Issuers, der)
 			}
@@ -131,7 +145,13 @@ func (s *Selection) add(src *source, st *state, b *trust.Bundle, now time.Time) 
 			why = err.Error() + "; " + why
 		}
 	}
-	s.Missing = append(s.Missing, fmt.Sprintf("sibling %s has no usable CRLs: %s", src.Name, why))
+	if st.good == nil && (src.Server == "" || errors.Is(st.err, errNoCRLs)) {
+		s.Missing = append(s.Missing, fmt.Sprintf("sibling %s has no usable CRLs: %s", src.Name, why))
+		return nil
+	}
+	s.Lost = append(s.Lost, Lost{src.Name, why, st.expired(now)})
+	// A Chancery's CRL outlasts the certificates on it. Another CA's may not.
+	s.Revoking = s.Revoking || src.Server == "" && !st.expired(now) && st.good.revokes()
 	return nil
 }
 

@@ -2,18 +2,60 @@ package siblings
 
 import (
 	"bytes"
+	"context"
+	"sync"
 	"sync/atomic"
+	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/csr/client"
+	"github.com/chancery-project/chancery/trust"
 )
 
-// Service serves this CA's own CRLs to its siblings.
+// Service serves this CA's own CRLs and its report to its siblings.
 type Service struct {
+	Report func() Report // set before the first call; nil to send none
+	Bundle func() (*trust.Bundle, error)
+
 	response atomic.Pointer[chanceryv1.GetCRLsResponse]
+
+	mu             sync.Mutex // guards the fields below
+	made           time.Time
+	full, redacted []byte
+}
+
+// report returns the encoded report. Anyone can call, so it is computed at a limited rate.
+func (s *Service) report(withNames bool) []byte {
+	if s.Report == nil {
+		return nil
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if time.Since(s.made) >= pollInterval/2 {
+		r := s.Report()
+		s.full, s.redacted, s.made = r.encode(), r.redacted().encode(), time.Now()
+	}
+	if withNames {
+		return s.full
+	}
+	return s.redacted
+}
+
+// fromServer reports whether the caller has presented a server's certificate under this CA's roots.
+func (s *Service) fromServer(ctx context.Context) bool {
+	p, ok := peer.FromContext(ctx)
+	b, err := s.Bundle()
+	if !ok || err != nil {
+		return false
+	}
+	info, ok := p.AuthInfo.(credentials.TLSInfo)
+	return ok && client.VerifyAnyServer(info.State.PeerCertificates, b.All()) == nil
 }
 
 // Publish replaces what is served.
@@ -35,12 +77,13 @@ func (s *Service) getCRLs(_ any, stream grpc.ServerStream) error {
 	if err := stream.RecvMsg(&req); err != nil {
 		return err
 	}
-	resp := s.response.Load()
-	switch {
-	case resp == nil:
+	all := s.response.Load()
+	if all == nil {
 		return status.Error(codes.Unavailable, "the CRLs are not signed yet")
-	case bytes.Equal(req.GetKnownDigest(), resp.GetDigest()):
-		resp = &chanceryv1.GetCRLsResponse{Digest: resp.GetDigest()}
+	}
+	resp := &chanceryv1.GetCRLsResponse{Digest: all.GetDigest(), Report: s.report(s.fromServer(stream.Context()))}
+	if !bytes.Equal(req.GetKnownDigest(), all.GetDigest()) {
+		resp.Crls, resp.Issuers = all.GetCrls(), all.GetIssuers()
 	}
 	return stream.SendMsg(resp)
 }

@@ -87,6 +87,9 @@ func (w *world) write(t *testing.T, s *Set, l Lists) {
 func expect(t *testing.T, what string, s *Selection, crls int, says string) {
 	t.Helper()
 	said := strings.Join(slices.Concat(s.Disabled, s.Missing, s.Stale), "\n")
+	for _, l := range s.Lost {
+		said += "lost: " + l.Why
+	}
 	if len(s.CRLs) != crls || !strings.Contains(said, says) || says == "" && said != "" {
 		t.Errorf("%s: %d CRLs and %q; want %d and %q", what, len(s.CRLs), said, crls, says)
 	}
@@ -144,7 +147,8 @@ func TestLastGoodCRLs(t *testing.T) {
 	}
 	s = Open([]Config{w.file}, w.env)
 	expect(t, "after a restart", at(0), 2, "")
-	expect(t, "close to its next update", at(59*time.Minute), 0, "due for its next update")
+	expect(t, "close to its next update", at(59*time.Minute), 1, "due for its next update")
+	expect(t, "its issuer has expired", at(49*time.Hour), 0, "lost")
 	if !at(0).Revoked(leaf) || !at(2*time.Hour).Revoked(leaf) {
 		t.Error("the sibling's revoked certificate may renew itself here")
 	}
@@ -154,6 +158,22 @@ func TestLastGoodCRLs(t *testing.T) {
 	expect(t, "one issuer in both clusters", at(0), 1, "shares issuer")
 	w.bundle = must(trust.NewBundle(w.bundle.Domain(), 2, []*x509.Certificate{newCA("next root", nil).cert}))
 	expect(t, "its root is gone", at(0), 0, "unknown authority")
+}
+
+func TestOwnCRLsOutlastASibling(t *testing.T) {
+	w := newWorld(t)
+	s, own, lists := withServer(w), w.own.lists(1, 7), w.east.lists(1)
+	at := func(d time.Duration) *Selection { return s.Select(own, w.bundle, Topology{}, time.Now().Add(d)) }
+	expect(t, "never reached", at(0), 1, "lost: they have not been loaded")
+	s.sources[0].state.Store(newState(&lists))
+	expect(t, "reached", at(0), 2, "")
+	expect(t, "its CRL has expired", at(2*time.Hour), 1, "due for its next update")
+	expect(t, "its issuer has expired", at(49*time.Hour), 1, "lost")
+	if at(2 * time.Hour).Lost[0].Expired || !at(49 * time.Hour).Lost[0].Expired {
+		t.Error("the sibling has valid leaves until its issuer expires")
+	}
+	s.sources[0].state.Store(&state{err: errNoCRLs})
+	expect(t, "it answers, and has no CRLs", at(0), 0, "its server has no CRLs")
 }
 
 func TestSiblingWithAnotherRootToo(t *testing.T) {

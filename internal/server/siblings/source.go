@@ -5,10 +5,12 @@ import (
 	"context"
 	"crypto/sha256"
 	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"io/fs"
 	"log/slog"
+	"net"
 	"path/filepath"
 	"sync"
 	"sync/atomic"
@@ -20,6 +22,7 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/durable"
 	"github.com/chancery-project/chancery/csr/client"
+	"github.com/chancery-project/chancery/internal/pki"
 	"github.com/chancery-project/chancery/internal/sys"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -27,7 +30,7 @@ import (
 const (
 	pollInterval = time.Second
 	fetchTimeout = 10 * time.Second
-	// Lead is how long a new issuer waits before it signs, so that siblings have fetched and distributed its CRL.
+	// Lead is how long a new issuer waits for a sibling that sends no report to fetch and distribute its CRL.
 	Lead = 3 * pollInterval
 )
 
@@ -36,6 +39,13 @@ type Env struct {
 	Dir    string // keeps the last good CRLs across restarts
 	Bundle func() (*trust.Bundle, error)
 	Logger *slog.Logger
+}
+
+// Caller is the server as its siblings see it. Each field may be nil.
+type Caller struct {
+	Own  func() *trust.Identity // its certificate, or nil
+	Pin  func() string          // of the CA's bundle key
+	Dial func(context.Context, string) (net.Conn, error)
 }
 
 // Set holds the last good CRLs of the configured siblings. It is safe for concurrent use.
@@ -48,19 +58,52 @@ type Set struct {
 type source struct {
 	Config
 	env   Env
+	as    Caller
 	state atomic.Pointer[state]
-	tried chan struct{} // closed after the first attempt
+	heard atomic.Pointer[heard] // nil until its server has answered
+	tried chan struct{}         // closed after the first attempt
 
 	// Used by the polling goroutine only.
 	conn   *grpc.ClientConn
-	digest []byte // of the last good response
+	own    *trust.Identity // what conn presents
+	newest bool            // conn asks for the certificate under the sibling's newest root
+	digest []byte          // of the last good response
 }
 
 // state is immutable.
 type state struct {
-	good  *Lists // nil if there are none
-	err   error  // of the last attempt
-	since time.Time
+	good    *Lists              // nil if there are none
+	signers []*x509.Certificate // of good
+	err     error               // of the last attempt
+	since   time.Time
+}
+
+func newState(good *Lists) *state {
+	if good == nil {
+		return new(state)
+	}
+	return &state{good: good, signers: good.signers()}
+}
+
+// expiry returns when the last known issuer expires, or zero if none is known.
+func (s *state) expiry() (last time.Time) {
+	for _, c := range s.signers {
+		if c.NotAfter.After(last) {
+			last = c.NotAfter
+		}
+	}
+	return last
+}
+
+func (s *state) expired(now time.Time) bool { return len(s.signers) > 0 && now.After(s.expiry()) }
+
+func (s *state) signerOf(crl *x509.RevocationList) *x509.Certificate {
+	for _, c := range s.signers {
+		if bytes.Equal(pki.KeyID(c), crl.AuthorityKeyId) {
+			return c
+		}
+	}
+	return nil
 }
 
 var errNoCRLs = errors.New("its server has no CRLs; see `chancery status` there")
@@ -74,24 +117,21 @@ func Open(configs []Config, env Env) *Set {
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			env.Logger.Warn("ignoring the cached CRLs of a sibling CA", "sibling", c.Name, "reason", err.Error())
 		}
-		src.state.Store(&state{good: good})
+		src.state.Store(newState(good))
 		s.sources = append(s.sources, src)
 	}
 	return s
 }
 
+// CallAs sets the caller. Call it before Run.
+func (s *Set) CallAs(c Caller) {
+	for _, src := range s.sources {
+		src.as = c
+	}
+}
+
 // Revision changes whenever the state of a sibling does.
 func (s *Set) Revision() uint64 { return s.revision.Load() }
-
-// HasServers reports whether a sibling is a Chancery server, which presumably polls this one.
-func (s *Set) HasServers() bool {
-	for _, src := range s.sources {
-		if src.Server != "" {
-			return true
-		}
-	}
-	return false
-}
 
 // Run polls the siblings until ctx is canceled.
 func (s *Set) Run(ctx context.Context) error {
@@ -153,7 +193,8 @@ func (s *source) poll(ctx context.Context) bool {
 	if good == last.good && fmt.Sprint(err) == fmt.Sprint(last.err) {
 		return false
 	}
-	next := &state{good: good, err: err, since: last.since}
+	next := newState(good)
+	next.err, next.since = err, last.since
 	if err != nil && last.err == nil {
 		next.since = time.Now()
 		s.env.Logger.Warn("cannot update the CRLs of a sibling CA", "sibling", s.Name, "reason", err.Error())
@@ -215,31 +256,58 @@ func (s *source) check(next, last *Lists) error {
 	return after.Follows(before) // agents refuse an update that takes a CRL number back
 }
 
+// connect makes sure that there is a connection, and that it presents the server's current certificate.
+func (s *source) connect() (err error) {
+	var own *trust.Identity
+	if s.as.Own != nil {
+		own = s.as.Own()
+	}
+	if s.conn != nil && own == s.own {
+		return nil
+	}
+	s.disconnect()
+	config := &tls.Config{
+		MinVersion:         tls.VersionTLS13,
+		InsecureSkipVerify: true, // VerifyConnection checks the SPIFFE ID instead of a host name
+		VerifyConnection: func(cs tls.ConnectionState) error {
+			b, err := s.env.Bundle()
+			if err != nil {
+				return err
+			}
+			return client.VerifyAnyServer(cs.PeerCertificates, b.All())
+		},
+	}
+	s.own = own
+	if own != nil {
+		config.Certificates = []tls.Certificate{*own.TLSCertificate()}
+	}
+	if s.newest {
+		config.NextProtos = []string{"h2", chanceryv1.ALPNFollowsBundle}
+	}
+	options := []grpc.DialOption{grpc.WithTransportCredentials(credentials.NewTLS(config))}
+	if s.as.Dial != nil {
+		options = append(options, grpc.WithContextDialer(s.as.Dial))
+	}
+	s.conn, err = grpc.NewClient(s.Server, options...)
+	return err
+}
+
 func (s *source) fetch(ctx context.Context, last *Lists) (_ *Lists, digest []byte, err error) {
-	if s.conn == nil {
-		s.conn, err = grpc.NewClient(s.Server, grpc.WithTransportCredentials(credentials.NewTLS(&tls.Config{
-			MinVersion:         tls.VersionTLS13,
-			InsecureSkipVerify: true, // VerifyConnection checks the SPIFFE ID instead of a host name
-			VerifyConnection: func(cs tls.ConnectionState) error {
-				b, err := s.env.Bundle()
-				if err != nil {
-					return err
-				}
-				return client.VerifyAnyServer(cs.PeerCertificates, b.All())
-			},
-		})))
-		if err != nil {
-			return nil, nil, err
-		}
+	if err := s.connect(); err != nil {
+		return nil, nil, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
 	defer cancel()
 	resp, err := chanceryv1.NewSiblingsClient(s.conn).GetCRLs(ctx, &chanceryv1.GetCRLsRequest{KnownDigest: s.digest},
 		grpc.MaxCallRecvMsgSize(2*trust.MaxCRLBytes))
-	switch {
-	case err != nil:
+	s.hear(resp.GetReport(), err)
+	if err != nil {
 		s.disconnect() // the next attempt resolves and dials again, without gRPC's long backoff
+		// A sibling in a rotation has a certificate under each root, and this CA may trust only one of them.
+		s.newest = !s.newest
 		return nil, nil, fmt.Errorf("fetching from %s: %w", s.Server, err)
+	}
+	switch {
 	case last != nil && len(s.digest) > 0 && bytes.Equal(resp.GetDigest(), s.digest):
 		return last, s.digest, nil
 	case len(resp.GetCrls()) == 0:

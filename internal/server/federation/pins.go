@@ -1,0 +1,144 @@
+package federation
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/text/human"
+	"github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/trust/federation"
+	"github.com/chancery-project/chancery/trust/spiffebundle"
+)
+
+// An https_spiffe endpoint is verified by the roots that it served last. A peer that misses a rotation is therefore
+// locked out, and trusts only the old root, even if that was stolen. So a Chancery's bundle names its bundle key, and
+// peers verify the endpoint by that key's endorsement. The pin is stored inside the bundle, where earlier releases
+// ignore it.
+
+// servedByChancery reports whether the endpoint is a server of the trust domain's own CA. Any other endpoint may serve
+// a copy of a Chancery's bundle, but has no endorsement.
+func (r *relation) servedByChancery() bool {
+	return r.Profile == federation.SPIFFE && r.EndpointID == trust.SystemID(r.Domain, "server")
+}
+
+// pin returns the pin that verifies the endpoint, or "". stored is the domain's bundle, or nil.
+func (r *relation) pin(stored *spiffebundle.Bundle) string {
+	switch {
+	case !r.servedByChancery():
+		return ""
+	case r.bundleKey != "":
+		return r.bundleKey
+	case stored != nil:
+		return stored.Pin
+	case r.bootstrap != "":
+		if b, err := r.readBootstrap(); err == nil { // otherwise the fetch fails with that error
+			return b.Pin
+		}
+	}
+	return ""
+}
+
+// bundleOf returns the bundle of a federated trust domain, or nil.
+func (k *known) bundleOf(td trust.Domain) *spiffebundle.Bundle {
+	if f := k.foreign[td]; f != nil {
+		return f.bundle
+	}
+	return nil
+}
+
+// pinForFetch returns the pin for a fetch that begins, and records it.
+func (d *Controller) pinForFetch(r *relation) string {
+	pin := r.pin(d.known().bundleOf(r.Domain))
+	d.verified.Store(r.Domain, pin)
+	return pin
+}
+
+func (d *Controller) verifiedBy(td trust.Domain) string {
+	recorded, _ := d.verified.Load(td)
+	pin, _ := recorded.(string)
+	return pin
+}
+
+// underPin returns a fetched bundle as it is stored. An endpoint cannot hand over to another key. It can withdraw its
+// pin, as after `state downgrade`, unless the config has it.
+func (d *Controller) underPin(b *spiffebundle.Bundle) (*spiffebundle.Bundle, error) {
+	pin := d.verifiedBy(b.Domain)
+	switch {
+	case pin != "" && b.Pin != "" && b.Pin != pin:
+		return nil, fmt.Errorf("the bundle of %s names bundle key %s, but the pinned key is %s", b.Domain, b.Pin, pin)
+	case d.relation[b.Domain].bundleKey != "":
+		pinned := *b
+		pinned.Pin = pin
+		return &pinned, nil
+	}
+	return b, nil
+}
+
+// checkPin fails if the pin has changed since a fetch began. It reports whether the config has replaced the stored
+// bundle's key. That bundle's sequence then does not count: it is another CA's, or a thief may have raised it.
+func (d *Controller) checkPin(doc *document.Document, b *spiffebundle.Bundle) (repinned bool, _ error) {
+	r := d.relation[b.Domain]
+	stored, err := document.ReadFederatedBundle(doc.Foreign, b.Domain)
+	if err != nil || stored == nil {
+		return false, err
+	}
+	if r.pin(stored) != d.verifiedBy(b.Domain) {
+		return false, errors.New("the pinned bundle key changed during the fetch; its result is discarded")
+	}
+	return r.bundleKey != "" && stored.Pin != r.bundleKey, nil
+}
+
+// advertise adds this CA's pin to its bundles, and the pins of the peers that it follows through any rotation.
+func (d *Controller) advertise(k *known) {
+	var follows []string
+	for td, r := range d.relation {
+		if b := k.bundleOf(td); b != nil && b.Pin != "" && r.servedByChancery() {
+			follows = append(follows, r.pin(b))
+		}
+	}
+	slices.Sort(follows)
+	for _, b := range slices.Concat(k.served, k.endpoint) {
+		b.Pin, b.Follows = k.document.ServerPin(d.config.Domain), follows
+	}
+}
+
+// RotationNotes names the federated peers that must import this CA's bundle if its root is replaced. With urgent, the
+// rotation may finish before their next fetch. A CA knows only the peers whose bundles it has or wants itself.
+func (d *Controller) RotationNotes(urgent bool) []string {
+	const remedy = "give each the output of `chancery trust export` for `chancery trust import`"
+	k, e := d.known(), d.config.Place.endpoint
+	switch {
+	case e == nil && len(k.foreign)+len(d.relation) > 0:
+		return []string{fmt.Sprintf("this CA has no bundleEndpoint, so federated peers that trust it need an import: "+
+			"%s. In distribute and again in retire, "+remedy, strings.Join(d.unpinned(k, ""), ", "))}
+	case e == nil || !urgent || federation.Profile(e.Profile) != federation.SPIFFE:
+		return nil
+	}
+	var pin string
+	if key := k.document.Of(d.config.Domain).BundleKey; key != nil {
+		pin = trust.KeyFingerprint(key.Public)
+	}
+	notes := []string{fmt.Sprintf("readers of the bundle endpoint that pin this CA's bundle key drop the old root at "+
+		"their first fetch after retire, within %s. Any other reader, such as SPIRE or Chancery before 0.4.0, keeps "+
+		"trusting it if it misses distribute, until it imports the new bundle", human.Duration(d.config.Place.hint))}
+	if peers := d.unpinned(k, pin); len(peers) > 0 {
+		notes = append(notes, fmt.Sprintf("federated peers that are not known to pin the bundle key need an import "+
+			"if a deadline ends distribute before their next fetch: %s. After retire, "+remedy, strings.Join(peers, ", ")))
+	}
+	return notes
+}
+
+// unpinned returns the sorted names of the peers whose bundles do not say that they follow a pin.
+func (d *Controller) unpinned(k *known, pin string) (names []string) {
+	for _, td := range slices.AppendSeq(slices.Collect(maps.Keys(k.foreign)), maps.Keys(d.relation)) {
+		if b := k.bundleOf(td); b == nil || !slices.Contains(b.Follows, pin) {
+			names = append(names, td.String())
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}

@@ -220,7 +220,7 @@ func TestChartInstallsAgentsAloneAgainstRemoteServers(t *testing.T) {
 	process.Eventually(t, patience, "the chart's permissions suffice", func() error {
 		out, _ := run(w.bin, "mesh", "status", "-c", config)
 		more, _ := run(w.bin, "policy", "status", "-c", config)
-		all, _ := run(w.bin, "status", "-c", config)
+		all, _ := run(w.bin, "status", "--verbose", "-c", config)
 		out += more + all
 		for _, fault := range []string{"forbidden", "not synced", "failing", "NOT READY"} {
 			if strings.Contains(out, fault) || !strings.Contains(all, "west ready") {

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -44,8 +45,8 @@ func (c *Client) dial(a Address, own *trust.Identity, untrusted *atomic.Pointer[
 	}
 	config.VerifyConnection = func(cs tls.ConnectionState) error {
 		err := VerifyServer(cs.PeerCertificates, bundle)
-		if err == nil {
-			err = c.config.Anchor.VerifyEndorsement(cs)
+		if err == nil || c.config.Anchor.config.Pin != "" { // a wrong pin also explains an unknown root
+			err = cmp.Or(c.config.Anchor.VerifyEndorsement(cs), err)
 		}
 		if _, is := errors.AsType[*unendorsed](err); is || MayBeTrusted(err, cs.PeerCertificates, bundle) {
 			untrusted.Store(&Untrusted{Cause: err, File: c.config.RootsAt})

@@ -473,8 +473,8 @@ func TestAClusterPinsANewBundleKeyAfterItsTheft(t *testing.T) {
 		robbed := startParent(t, 1, "east")
 		east := robbed.join("east", 2)
 		stolenPin := east.pin
-		robbed.rotate(urgently) // the thief moves the cluster to a root of its own, at a high version
-		robbed.within(time.Minute, settled(robbed, east))
+		robbed.rotate(migrationTo("thief.example", stages.All)) // to a root of the thief's, at a high version
+		robbed.within(2*hierarchyTTL, settled(robbed, east))
 		forged := east.activeRoot()
 
 		parent := startParent(t, 1, "east")

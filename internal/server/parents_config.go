@@ -181,6 +181,7 @@ type ParentSettings struct {
 	kind     string
 	lifetime time.Duration  // 0 if the parent decides
 	pin      string         // of a Chancery that this server follows; otherwise empty
+	domain   trust.Domain   // as the config names it; the bundle of a followed parent must have it
 	opened   renewal.Parent // set by tests, in place of the configured client
 	network  parentNetwork  // set by tests, to reach a Chancery parent in memory
 }

@@ -59,8 +59,8 @@ func ParentOf(d *document.Document, td trust.Domain) (*document.Parent, error) {
 }
 
 // issuers waits for the downstream servers. One that follows this CA reports its own gates, and counts until its last
-// issuer expires or an admin forgets it. One that does not follow sends no evidence: its workloads trust only the pinned
-// old root, so the gate waits until its issuers under that root have expired.
+// issuer expires or an admin forgets it. One that does not follow sends no evidence: its workloads trust only the
+// pinned old root, so the gate waits until its issuers under that root have expired.
 func (v *view) issuers() Gate {
 	g, open := Gate{Name: GateIssuers}, false
 	for _, root := range v.s.LeavingRoots() {

@@ -304,9 +304,10 @@ func (f *follower) keepInStep(r *document.Rotation) error {
 	theirs := cmp.Or(f.sameRotation(r.ToRoot), new(document.ParentRotation))
 	if from := f.s.Get(document.KindRoot, r.FromRoot); from != nil && from.Tainted != nil {
 		deadline := theirs.Deadline
-		if f.p.Root(r.FromRoot) == nil { // the parent has stopped waiting
-			deadline = cmp.Or(r.Deadline, f.now.UTC())
-			if deadline.After(f.now) {
+		if f.p.Root(r.FromRoot) == nil {
+			deadline = cmp.Or(r.Deadline, deadline)
+			passed := theirs.ID == "" || r.Phase != document.PhaseReissue // the parent has not waited for this CA
+			if passed && (deadline.IsZero() || deadline.After(f.now)) {
 				deadline = f.now.UTC()
 			}
 		}

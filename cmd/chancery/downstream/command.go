@@ -83,7 +83,7 @@ func forget(ctx context.Context, c downstreamv1.DownstreamClient, args []string,
 	}
 	fmt.Fprintf(out, "Downstream server %s is forgotten. %s\n", process.Printable(was.GetName()), process.Printable(then))
 	fmt.Fprintln(out, "Its issuer stays valid until it expires. If its key may be stolen, run\n"+
-		"`chancery rotate start --root --reason compromised --deadline 30s`.")
+		"`chancery rotate start --root --reason compromised --deadline 20s`.")
 	return nil
 }
 

@@ -89,8 +89,8 @@ func verify(l siblings.Lists, b *trust.Bundle, now time.Time) (good []document.I
 		return nil, fmt.Sprintf("it sent %d CRLs and %d certificates; the limit is %d issuers",
 			len(l.CRLs), len(l.Issuers), maxIssuers)
 	}
-	// Only the parent chooses the names and key identifiers of the issuers that a root has signed. A CA below one of them
-	// could copy those of another cluster's issuer.
+	// Only the parent chooses the names and key identifiers of the issuers that a root has signed. A CA below one of
+	// them could copy those of another cluster's issuer.
 	issuers := slices.DeleteFunc(parseIssuers(l.Issuers), func(c *x509.Certificate) bool {
 		return pki.SelfSigned(c) || !slices.ContainsFunc(b.All(), func(r *x509.Certificate) bool {
 			return bytes.Equal(r.RawSubject, c.RawIssuer) && c.CheckSignatureFrom(r) == nil
@@ -139,8 +139,8 @@ func checkPlain(list *x509.RevocationList, now time.Time) error {
 }
 
 // merge returns the CRLs in have and more, with the highest number for each issuer, and whether it took one from more.
-// A CRL stays until its issuer expires or its root is removed, because agents refuse an update that takes a number back.
-// fits, if not nil, may refuse a CRL, given the set that would include it.
+// A CRL stays until its issuer expires or its root is removed, because agents refuse an update that takes a number
+// back. fits, if not nil, may refuse a CRL, given the set that would include it.
 func merge(
 	have, more []document.IssuerCRL, trusted func(root string) bool, now time.Time, fits func([]document.IssuerCRL) bool,
 ) (out []document.IssuerCRL, took bool) {

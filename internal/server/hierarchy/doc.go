@@ -5,6 +5,6 @@
 // its report and its own CRLs. Each side stores what it receives in its authority document, from which its other
 // replicas, its gates and its agents get it. Package rotate/stages decides what follows from that.
 //
-// A downstream server is not trusted. Its report affects only the gates that wait for it. Its CRLs are verified, limited
-// and never replaced by older ones, and their absence affects only its own certificates.
+// A downstream server is not trusted. Its report affects only the gates that wait for it. Its CRLs are verified,
+// limited and never replaced by older ones, and their absence affects only its own certificates.
 package hierarchy

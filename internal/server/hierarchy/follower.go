@@ -23,6 +23,8 @@ import (
 const (
 	// heartbeat is how often an unchanged report is sent, and detailsEvery one in which only texts have changed.
 	heartbeat, detailsEvery = 30 * time.Second, 10 * time.Second
+	// settleTime is how soon after a change of the roots or the first issuer the findings are collected again.
+	settleTime = 3 * time.Second
 	// answerTime is how long a replica of the parent has for its first response.
 	answerTime = 15 * time.Second
 	// maxReconnect is the longest pause between attempts to connect.
@@ -264,6 +266,9 @@ func (f *Follower) report(ctx context.Context, now time.Time) {
 	}
 	if r.Findings, r.AllFindings = last.report.Findings, last.report.AllFindings; now.Sub(last.findings) >= heartbeat {
 		r.Findings, r.AllFindings, next.findings = c.Findings(), 0, now
+	}
+	if r.Signing != last.report.Signing || !slices.Equal(r.Roots, last.report.Roots) {
+		next.findings = now.Add(settleTime - heartbeat) // those of a start or a taint are about to go
 	}
 	*r = r.Bounded()
 	age := now.Sub(last.made)

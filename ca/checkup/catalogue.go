@@ -77,9 +77,17 @@ var Catalogue = []Entry{
 			"it receives the parent's state and cannot apply it.",
 		"Fix the stated cause: the route, the token, `parent.chancery.bundleKey`, or `issuers` at the parent. The " +
 			"server then catches up by itself."},
-	{"downstream.silent", warns,
-		"The cluster misses revocations, and holds root rotations until its issuer expires.",
+	{"downstream.silent", both,
+		"The cluster misses revocations, and holds root rotations until its issuer expires. Critical once it has.",
 		"Run `chancery status` in that cluster. If it is gone for good, run `chancery downstream forget NAME`."},
+	{"downstream.lagging", both,
+		"The cluster may accept revoked certificates or a removed root, and calls between it and the others may " +
+			"fail. Critical if that root is compromised.",
+		"Run `chancery status` and `chancery rotate status` in that cluster. It catches up by itself once it reaches " +
+			"this CA."},
+	{"downstream.unhealthy", both,
+		"The cluster has findings of its own, with this severity. The quoted text comes from that cluster.",
+		"`chancery downstream list` shows the findings, and `chancery status` in that cluster their remedies."},
 	{"downstream.crl", warns,
 		"The other clusters keep the issuer's previous CRL, and accept the certificates that only the new one lists. " +
 			"Without any CRL, they reject all of its certificates while something is revoked.",

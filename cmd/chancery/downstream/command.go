@@ -12,6 +12,7 @@ import (
 
 	"github.com/chancery-project/chancery/cmd/chancery/admin"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	adminstatus "github.com/chancery-project/chancery/internal/admin/status"
 	"github.com/chancery-project/chancery/internal/api/downstreamv1"
 	"github.com/chancery-project/chancery/internal/process"
 )
@@ -27,10 +28,7 @@ func Command() *cobra.Command {
 		Use: "downstream", Short: "List the servers under this CA, or forget one", Args: cli.Group, RunE: cli.Help,
 		Long: "Manages the downstream servers of a parent CA. See docs/downstream.md.",
 	}
-	cmd.AddCommand(subcommand(list, &cobra.Command{
-		Use: "list -c FILE|--admin ADDRESS", Short: "List the downstream servers", Args: cli.NoArgs,
-		Long: "Prints what each downstream server last reported: its version, issuer, roots, rotation and findings.",
-	}), subcommand(forget, &cobra.Command{
+	cmd.AddCommand(listCommand(), subcommand(forget, &cobra.Command{
 		Use: "forget -c FILE|--admin ADDRESS NAME", Short: "Stop waiting for a downstream server", Args: cli.OneArg,
 		Long: "Rotations and revocations no longer wait for the server. If it follows this CA, it is also refused\n" +
 			"until `chancery downstream allow`. Its issuer stays valid until it expires or the root is replaced.",
@@ -61,12 +59,31 @@ func subcommand(do action, cmd *cobra.Command) *cobra.Command {
 	return cmd
 }
 
-func list(ctx context.Context, c downstreamv1.DownstreamClient, _ []string, out io.Writer, format string) error {
-	resp, err := c.ListDownstream(ctx, new(downstreamv1.ListDownstreamRequest))
-	if err != nil {
-		return err
+func listCommand() *cobra.Command {
+	var server admin.Flags
+	var format string
+	cmd := &cobra.Command{
+		Use: "list -c FILE|--admin ADDRESS", Short: "List the downstream servers", Args: cli.NoArgs,
+		Long: "Prints what each downstream server last reported: its version, issuer, roots, rotation and findings.",
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if err := process.CheckFormat(format, "text", "json"); err != nil {
+				return err
+			}
+			address, err := server.Path(cmd.Context())
+			if err != nil {
+				return err
+			}
+			now := time.Now()
+			all, err := adminstatus.SurveyClusters(cmd.Context(), address, now)
+			if err != nil {
+				return fmt.Errorf("downstream list: %w", err)
+			}
+			return printList(cmd.OutOrStdout(), format, all, now)
+		},
 	}
-	return printList(out, format, resp.GetClusters(), time.Now())
+	server.Add(cmd)
+	cli.AddFormat(cmd, &format)
+	return cmd
 }
 
 func forget(ctx context.Context, c downstreamv1.DownstreamClient, args []string, out io.Writer, format string) error {

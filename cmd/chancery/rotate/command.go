@@ -297,6 +297,7 @@ func StatusCommand(c *Asker, short, long string) *cobra.Command {
 			if err != nil {
 				return err
 			}
+			c.addClusters(cmd.Context(), &s)
 			return printStatus(cmd.OutOrStdout(), c.format, s)
 		},
 	}

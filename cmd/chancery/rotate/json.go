@@ -7,6 +7,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	adminstatus "github.com/chancery-project/chancery/internal/admin/status"
 )
 
 // The output of -o json, which docs/rotation.md documents. Fields are added, never changed.
@@ -22,6 +23,9 @@ type statusJSON struct {
 	Lagging     *laggingJSON   `json:"lagging,omitempty"`
 	Unverified  *laggingJSON   `json:"unverified,omitempty"`
 	Notes       []string       `json:"notes,omitempty"`
+
+	Clusters      []adminstatus.Cluster `json:"clusters,omitempty"`
+	ClustersError string                `json:"clustersError,omitempty"`
 }
 
 // useJSON is a remaining use of a migration's old trust domain.

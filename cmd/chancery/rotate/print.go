@@ -3,6 +3,7 @@ package rotate
 import (
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"time"
 
@@ -150,7 +151,7 @@ func printStatus(out io.Writer, format string, s statusJSON) error {
 	if format == "json" {
 		return process.WriteJSON(out, s)
 	}
-	return append(table(&s), pastLines(&s)...).print(out)
+	return slices.Concat(table(&s), pastLines(&s), clusterLines(&s)).print(out)
 }
 
 // pastLines lists the outcomes of finished rotations.

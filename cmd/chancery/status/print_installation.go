@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"github.com/chancery-project/chancery/ca/checkup"
+	adminstatus "github.com/chancery-project/chancery/internal/admin/status"
 	"github.com/chancery-project/chancery/internal/text/human"
 )
 
@@ -48,6 +49,18 @@ func (w summary) answerOf(r *checkup.Replica) (more string) {
 		}
 	}
 	return ""
+}
+
+// downstream prints a parent's clusters, at most limit of them.
+func (w summary) downstream(s *checkup.State, limit int) {
+	if w.all == nil || len(w.all.Clusters) == 0 {
+		return
+	}
+	w.row("downstream", "%s: %s", human.Count(len(w.all.Clusters), "cluster"), adminstatus.CountClusters(w.all.Clusters))
+	fmt.Fprintln(w.out)
+	for _, line := range adminstatus.ClusterTable(w.all.Clusters, limit, s.Time) {
+		fmt.Fprintln(w.out, line)
+	}
 }
 
 func (w summary) agents(s *checkup.State) {

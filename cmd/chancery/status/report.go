@@ -3,6 +3,7 @@ package status
 import (
 	"fmt"
 	"io"
+	"math"
 
 	"github.com/chancery-project/chancery/ca/checkup"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
@@ -33,6 +34,7 @@ func (r *Report) PrintSummary(out io.Writer) {
 	if r.CA != nil {
 		fmt.Fprintln(out)
 		summary{out, r.Installation}.print(r.CA)
+		summary{out, r.Installation}.downstream(r.CA, math.MaxInt)
 	}
 }
 
@@ -42,6 +44,7 @@ func (r *Report) printBrief(out io.Writer) {
 	if r.CA != nil {
 		fmt.Fprintln(out)
 		summary{out, r.Installation}.brief(r.CA)
+		summary{out, r.Installation}.downstream(r.CA, adminstatus.BriefClusters)
 	}
 }
 

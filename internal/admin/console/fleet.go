@@ -52,6 +52,8 @@ type fleet struct {
 	Unknown []string
 	// Gaps say which of this page's calls failed.
 	Gaps []string
+	// Clusters are the downstream clusters, those with problems first.
+	Clusters []adminstatus.Cluster
 
 	parser   *exportParser
 	failures []error
@@ -112,7 +114,11 @@ func askReplica(ctx context.Context, c *adminclient.Conn, byNode bool) (*replica
 	if err != nil {
 		return nil, err
 	}
-	return &replica{Name: c.Name, State: state, answer: &adminstatus.Answer{State: state}, conn: c, agents: agents}, nil
+	answer := &adminstatus.Answer{State: state}
+	limited, cancel := context.WithTimeout(ctx, statusTimeout/2)
+	defer cancel()
+	answer.Clusters, answer.ClustersErr = adminstatus.AskClusters(limited, c)
+	return &replica{Name: c.Name, State: state, answer: answer, conn: c, agents: agents}, nil
 }
 
 func askState(ctx context.Context, c *adminclient.Conn) (*checkup.State, error) {
@@ -158,9 +164,11 @@ func (f *fleet) judge() {
 		return
 	}
 	var findings []checkup.Finding
+	var answers []*adminstatus.Answer
 	reporters := map[checkup.Finding][]string{}
 	for _, r := range f.Replicas {
 		r.answer.Agents, r.answer.AgentsErr = r.agents()
+		answers = append(answers, r.answer)
 		for _, one := range checkup.Judge(r.State) {
 			if reporters[one] == nil {
 				findings = append(findings, one)
@@ -172,7 +180,8 @@ func (f *fleet) judge() {
 	in := f.assess(func(r *replica) ([]*fleetv1.SurveyedAgent, []*fleetv1.ExpectedAgent) {
 		return r.answer.Agents.Agents, r.answer.Agents.Expected
 	})
-	findings, f.Unknown = append(findings, in.Findings...), in.Unknown
+	in.AssessClusters(answers)
+	findings, f.Unknown, f.Clusters = append(findings, in.Findings...), in.Unknown, in.Clusters
 	checkup.Sort(findings)
 	for _, one := range findings {
 		p := problem{Finding: one}

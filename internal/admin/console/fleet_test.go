@@ -25,6 +25,7 @@ import (
 	"github.com/chancery-project/chancery/ca/board"
 	adminclient "github.com/chancery-project/chancery/internal/admin/client"
 	"github.com/chancery-project/chancery/internal/admin/paging"
+	"github.com/chancery-project/chancery/internal/api/downstreamv1"
 	"github.com/chancery-project/chancery/internal/api/fleetv1"
 	"github.com/chancery-project/chancery/internal/api/inspectionv1"
 	"github.com/chancery-project/chancery/internal/api/roles"
@@ -52,6 +53,7 @@ type fakeReplica struct {
 	chanceryv1.UnimplementedAdminServer
 	inspectionv1.UnimplementedInspectionServer
 	fleetv1.UnimplementedFleetServer
+	downstreamv1.UnimplementedDownstreamServer
 	name, notReady string
 	released       bool                          // it ignores queries
 	replicas       string                        // the live ones; empty for "a b c"
@@ -61,6 +63,7 @@ type fakeReplica struct {
 	identities     []*inspectionv1.IdentityInUse // nil fails the call
 	pods           []policy.Workload             // in the policy export
 	objects        [][]byte                      // likewise
+	clusters       []*downstreamv1.DownstreamCluster
 	called         sync.Map
 }
 
@@ -173,6 +176,7 @@ func (r *fakeReplica) serve(t *testing.T) string {
 	chanceryv1.RegisterAdminServer(g, r)
 	inspectionv1.RegisterInspectionServer(g, r)
 	fleetv1.RegisterFleetServer(g, r)
+	downstreamv1.RegisterDownstreamServer(g, r)
 	go g.Serve(l)
 	t.Cleanup(g.Stop)
 	return l.Addr().String()

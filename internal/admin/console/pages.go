@@ -27,6 +27,7 @@ var pages = []page{
 	{Path: "", Title: "Overview", Refresh: 10, template: "overview", load: loadOverview},
 	{Path: "authority", Title: "Authority", template: "authority", load: loadAuthority},
 	{Path: "rotation", Title: "Rotation", Refresh: 2, template: "rotation", load: loadRotation},
+	{Path: "clusters", Title: "Clusters", template: "clusters", load: loadClusters},
 	{Path: "nodes", Title: "Nodes", template: "nodes", byNode: true, load: loadNodes},
 	{Path: "identities", Title: "Identities", template: "identities", load: loadIdentities},
 	{Path: "refusals", Title: "Refusals", template: "refusals", load: loadRefusals},
@@ -47,6 +48,11 @@ type view struct {
 
 // ListsProblems reports whether the page shows the findings, so that the layout need not summarize them.
 func (v *view) ListsProblems() bool { return v.State() == nil || v.Page.Path == "" }
+
+// Lists reports whether the navigation has an entry for a page. Only a parent CA has clusters.
+func (v *view) Lists(p page) bool {
+	return p.Section == "" && (p.Path != "clusters" || len(v.Clusters) > 0 || v.Page.Path == p.Path)
+}
 
 func (c *Console) servePage(w http.ResponseWriter, r *http.Request) {
 	path, ok := c.session.page(r)

@@ -8,6 +8,7 @@ import (
 	"unicode"
 
 	"github.com/chancery-project/chancery/ca/checkup"
+	"github.com/chancery-project/chancery/internal/api/downstreamv1"
 	"github.com/chancery-project/chancery/internal/api/fleetv1"
 )
 
@@ -16,6 +17,9 @@ type Answer struct {
 	State     *checkup.State
 	Agents    *fleetv1.SurveyAgentsResponse // nil if AgentsErr is set
 	AgentsErr error
+
+	Clusters    []*downstreamv1.DownstreamCluster
+	ClustersErr error
 }
 
 // Name returns the replica's name.
@@ -30,6 +34,7 @@ func (a *Answer) Name() string {
 type Installation struct {
 	Replicas []ReplicaSummary `json:"replicas"`
 	Agents   AgentSummary     `json:"agents"`
+	Clusters []Cluster        `json:"clusters,omitempty"` // downstream ones; see AssessClusters
 
 	// Findings are those that no single replica's state shows.
 	Findings []checkup.Finding `json:"-"`

@@ -37,6 +37,7 @@ func Survey(ctx context.Context, address string, examine Examiner) (*Report, err
 				return
 			}
 			a.Agents, a.AgentsErr = AskAgents(limited, conn, new(fleetv1.SurveyAgentsRequest))
+			a.Clusters, a.ClustersErr = AskClusters(limited, conn)
 			if examine == nil {
 				r.findings = checkup.Judge(a.State)
 			} else {
@@ -60,6 +61,7 @@ func Survey(ctx context.Context, address string, examine Examiner) (*Report, err
 		return nil, cmp.Or(refusal, errors.Join(failures...))
 	}
 	in := Assess(answers, failures)
+	in.AssessClusters(answers)
 	r := NewReport(append(in.Findings, MergeFindings(names, findings)...))
 	r.CA, r.Installation = answers[0].State, in
 	r.AddUnknown(in.Unknown...)

@@ -163,6 +163,8 @@ func (e *estimate) latest(phase document.Phase) (time.Time, bool) {
 			return time.Time{}, false // an admin must act
 		case g.Name == stages.GateSiblings && !g.Passed && g.Until.IsZero():
 			return time.Time{}, false // their admins must act
+		case g.Name == stages.GateIssuers && !g.Passed && g.Until.IsZero():
+			return time.Time{}, false // a cluster that follows this CA has no latest time
 		case g.Passed:
 		case g.Name == stages.GateSuccessor && r.Phase != document.PhasePrepare,
 			g.Name == stages.GateFiles && g.Until.IsZero():

@@ -12,11 +12,9 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/api/downstreamv1"
 	"github.com/chancery-project/chancery/internal/server/admin/access"
-	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -67,7 +65,7 @@ func (s *Service) describe(doc *document.Document, x *document.DownstreamServer)
 	out := &downstreamv1.DownstreamCluster{
 		Name: state.DownstreamName(x), Follows: true, Connected: connected, LastContact: timestamp(last),
 		CountsUntil: timestamp(x.Until), Forgotten: timestamp(x.Forgotten), RefusedCrl: x.Refused,
-		Current: x.Report != nil && x.Applied() >= state.Revision(),
+		Current: x.Report != nil && x.Applied() >= state.Revision() && !hasOtherRoots(state, x.Report),
 	}
 	namespace, account, _ := strings.Cut(x.Account, "/")
 	if id, err := trust.WorkloadID(doc.Present(s.env.Domain), namespace, account); err == nil {
@@ -85,29 +83,6 @@ func (s *Service) describe(doc *document.Document, x *document.DownstreamServer)
 	for _, f := range r.Findings {
 		out.Findings = append(out.Findings,
 			&downstreamv1.DownstreamFinding{Id: f.ID, Critical: f.Critical, Subject: f.Subject, Problem: f.Problem})
-	}
-	return out
-}
-
-// Problems returns a finding for each downstream server that is silent, or whose CRL was refused.
-func (s *Service) Problems() (out []*chanceryv1.GetStatusResponse_Problem) {
-	state, now := s.env.Authority.Document().Of(s.env.Domain), time.Now()
-	for i := range state.Downstream {
-		x := &state.Downstream[i]
-		add := func(id, problem string) {
-			out = append(out, &chanceryv1.GetStatusResponse_Problem{
-				Id: id, Subject: "cluster " + state.DownstreamName(x), Text: problem,
-			})
-		}
-		switch last, _ := s.contact(x); {
-		case !x.Forgotten.IsZero():
-		case last.IsZero():
-			add("downstream.silent", "has an issuer, but has not reported yet")
-		case now.Sub(last) > document.SilentAfter:
-			add("downstream.silent", "has not reported since "+text.Time(last))
-		case x.Refused != "":
-			add("downstream.crl", "has a CRL that the other clusters do not get: "+x.Refused)
-		}
 	}
 	return out
 }

@@ -1,0 +1,40 @@
+package rotate
+
+import (
+	"context"
+
+	"google.golang.org/grpc"
+
+	adminstatus "github.com/chancery-project/chancery/internal/admin/status"
+	"github.com/chancery-project/chancery/internal/text/human"
+)
+
+// addClusters adds the downstream clusters of a parent CA. The rotation is worth showing even if that fails.
+func (c *Asker) addClusters(ctx context.Context, s *statusJSON) {
+	err := c.server.CallConn(ctx, laggingTimeout, func(call context.Context, conn *grpc.ClientConn) error {
+		if some, err := adminstatus.AskClusters(call, conn); err != nil || len(some) == 0 {
+			return err // only a parent is worth a connection to each replica
+		}
+		address, err := c.server.Path(ctx)
+		if err == nil {
+			s.Clusters, err = adminstatus.SurveyClusters(ctx, address, s.Time)
+		}
+		return err
+	})
+	if err != nil {
+		s.ClustersError = err.Error()
+	}
+}
+
+// clusterLines lists the downstream clusters, if there are any.
+func clusterLines(s *statusJSON) (l lines) {
+	if s.ClustersError != "" {
+		l.add("INCOMPLETE: the downstream clusters could not be listed: %s", s.ClustersError)
+	}
+	if len(s.Clusters) == 0 {
+		return l
+	}
+	l.add("")
+	l.add("%s: %s", human.Count(len(s.Clusters), "downstream cluster"), adminstatus.CountClusters(s.Clusters))
+	return append(l, adminstatus.ClusterTable(s.Clusters, adminstatus.BriefClusters, s.Time)...)
+}

@@ -1,0 +1,58 @@
+package console
+
+import (
+	"context"
+	"net/url"
+	"strings"
+
+	"github.com/chancery-project/chancery/ca/checkup"
+	"github.com/chancery-project/chancery/internal/admin/paging"
+	adminstatus "github.com/chancery-project/chancery/internal/admin/status"
+)
+
+type clusters struct {
+	listing[adminstatus.Cluster]
+	Search string
+	// own has the IDs of the parent's roots.
+	own map[string]bool
+}
+
+// Foreign reports whether the parent lacks a root that a cluster has.
+func (c *clusters) Foreign(root string) bool { return !c.own[root] }
+
+// Style returns the class of a state's badge.
+func (c *clusters) Style(state string) string {
+	return map[string]string{
+		adminstatus.ClusterCritical: "critical", adminstatus.ClusterSilent: "warning",
+		adminstatus.ClusterWarning: "warning", adminstatus.ClusterBehind: "waiting", adminstatus.ClusterHealthy: "ok",
+	}[state]
+}
+
+func loadClusters(_ context.Context, f *fleet, query url.Values) (any, error) {
+	search, err := paging.NewSearch(query.Get("q"))
+	if err != nil {
+		return nil, err
+	}
+	f.judge()
+	for _, r := range f.Replicas {
+		if err := r.answer.ClustersErr; err != nil {
+			f.addGap("Replica " + r.Name + " did not report its clusters: " + f.explain(err).Error())
+		}
+	}
+	v := &clusters{Search: query.Get("q"), own: map[string]bool{}}
+	for _, c := range f.State().Certs {
+		v.own[c.ID] = v.own[c.ID] || c.Kind == checkup.KindRoot
+	}
+	var rows []adminstatus.Cluster
+	for _, c := range f.Clusters {
+		roots, details := strings.Join(c.Roots, " "), strings.Join(c.Details(), " ")
+		if search.Matches(c.Name, c.State, c.Version, c.Phase, roots, details) {
+			rows = append(rows, c)
+		}
+	}
+	v.listing = paginate(rows, "clusters", query)
+	return v, nil
+}
+
+// ClusterCounts returns how many downstream clusters are in each state.
+func (f *fleet) ClusterCounts() string { return adminstatus.CountClusters(f.Clusters) }

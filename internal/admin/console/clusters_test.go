@@ -1,0 +1,60 @@
+package console
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/chancery-project/chancery/internal/api/downstreamv1"
+)
+
+func (r *fakeReplica) ListDownstream(
+	context.Context, *downstreamv1.ListDownstreamRequest,
+) (*downstreamv1.ListDownstreamResponse, error) {
+	return &downstreamv1.ListDownstreamResponse{Clusters: r.clusters}, nil
+}
+
+// hundredClusters has one cluster in each state but healthy.
+func hundredClusters() (all []*downstreamv1.DownstreamCluster) {
+	in := func(d time.Duration) *timestamppb.Timestamp { return timestamppb.New(time.Now().Add(d)) }
+	const root, evil = "3f2a9c1d77be3f2a9c1d77be", "<b>x\u202e"
+	for i := range 100 {
+		all = append(all, &downstreamv1.DownstreamCluster{
+			Name: fmt.Sprintf("eu-central-%02d", i), Follows: true, Connected: true, Current: true, Version: "0.4.0",
+			LastContact: in(-3 * time.Second), IssuerExpiry: in(100 * time.Hour), Roots: []string{root}, SigningRoot: root,
+		})
+	}
+	x := all[99]
+	x.Version, x.Phase, x.Waiting, x.Roots, x.AllFindings = evil, evil, []string{evil}, []string{evil, root}, 7
+	x.Findings = []*downstreamv1.DownstreamFinding{{Id: evil, Critical: true, Subject: evil, Problem: evil}}
+	all[98].LastContact, all[98].IssuerExpiry = in(-7*day), in(-time.Hour)
+	all[97].RefusedCrl, all[96].Connected, all[95].Current = "it is too long", false, false
+	all[94].Forgotten = in(-time.Hour)
+	all[93] = &downstreamv1.DownstreamCluster{Name: "spiffe://example.org/ns/a/sa/b", CountsUntil: in(time.Hour)}
+	return all
+}
+
+func TestClustersArePagedWithProblemsFirst(t *testing.T) {
+	get := browse(t, (&fakeReplica{name: "a", replicas: "a", clusters: hundredClusters()}).serve(t))
+	const counts = "1 critical, 1 silent, 1 warning, 1 unknown, 1 behind, 93 healthy, 1 not following, 1 forgotten"
+	get("", "100 downstream clusters", counts, "the health of cluster eu-central-96", "by cluster eu-central-95")
+	body := get("clusters", counts, "1–50 of 100", "&lt;b&gt;x", "and 6 more", "it is too long", ">expired<")
+	if strings.Contains(body, "<b>") || strings.Contains(body, "\u202e") {
+		t.Errorf("a cluster's text is not escaped:\n%s", body)
+	}
+	if at := strings.Index(body, "eu-central-99"); at < 0 || at > strings.Index(body, "eu-central-00") {
+		t.Error("the critical cluster is not first")
+	}
+	get("clusters?page=2", "has not pinned the bundle key", "Refused since")
+	get("clusters?q=silent", "1–1 of 1", "eu-central-98")
+
+	alone := browse(t, (&fakeReplica{name: "a", replicas: "a"}).serve(t))
+	if strings.Contains(alone(""), "./clusters") {
+		t.Error("a CA without downstream clusters links to their page")
+	}
+	alone("clusters", "No downstream cluster was reported")
+}

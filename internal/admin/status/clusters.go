@@ -1,0 +1,245 @@
+package status
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/chancery-project/chancery/ca/checkup"
+	"github.com/chancery-project/chancery/ca/document"
+	adminclient "github.com/chancery-project/chancery/internal/admin/client"
+	"github.com/chancery-project/chancery/internal/api/downstreamv1"
+)
+
+// The states of a downstream cluster.
+const (
+	ClusterCritical     = "critical" // it reports a critical finding, or its issuer has expired
+	ClusterSilent       = "silent"
+	ClusterWarning      = "warning"
+	ClusterUnknown      = "unknown" // no replica that was asked is in contact with it
+	ClusterBehind       = "behind"  // it has not confirmed the parent's roots, phase, revocations or CRLs
+	ClusterHealthy      = "healthy"
+	ClusterNotFollowing = "not following"
+	ClusterForgotten    = "forgotten"
+)
+
+// clusterStates is the order of a list.
+var clusterStates = []string{
+	ClusterCritical, ClusterSilent, ClusterWarning, ClusterUnknown, ClusterBehind, ClusterHealthy, ClusterNotFollowing,
+	ClusterForgotten,
+}
+
+// maxContactAge is three of a cluster's heartbeats.
+const maxContactAge = 90 * time.Second
+
+// Cluster is a downstream server, as its parent knows it. Its JSON is part of the output of status, rotate status and
+// downstream list. The fields from Version on are the cluster's own claims, and may be any text.
+type Cluster struct {
+	Name        string    `json:"name"`
+	State       string    `json:"state"`
+	Identity    string    `json:"identity"`
+	Follows     bool      `json:"follows"`
+	Current     bool      `json:"current"`
+	LastContact time.Time `json:"lastContact,omitzero"`
+	CountsUntil time.Time `json:"countsUntil,omitzero"`
+	Forgotten   time.Time `json:"forgotten,omitzero"`
+	RefusedCRL  string    `json:"refusedCRL,omitempty"`
+
+	Version      string           `json:"version,omitempty"`
+	TrustDomain  string           `json:"trustDomain,omitempty"`
+	IssuerExpiry time.Time        `json:"issuerExpiry,omitzero"`
+	Roots        []string         `json:"roots,omitempty"` // SigningRoot first
+	SigningRoot  string           `json:"signingRoot,omitempty"`
+	Phase        string           `json:"phase,omitempty"`
+	Waiting      []string         `json:"waiting,omitempty"`
+	Findings     []ClusterFinding `json:"findings,omitempty"` // the worst first
+	AllFindings  uint32           `json:"allFindings"`
+}
+
+// ClusterFinding is a finding that a cluster has about itself.
+type ClusterFinding struct {
+	ID       string           `json:"id"`
+	Severity checkup.Severity `json:"severity"`
+	Subject  string           `json:"subject"`
+	Problem  string           `json:"problem"`
+}
+
+// MoreFindings counts the findings that the cluster has not sent.
+func (c Cluster) MoreFindings() int { return max(0, int(c.AllFindings)-len(c.Findings)) }
+
+// Reports reports whether the parent expects reports from the cluster.
+func (c Cluster) Reports() bool { return c.Follows && c.Forgotten.IsZero() }
+
+func (c Cluster) isCritical() bool {
+	return len(c.Findings) > 0 && c.Findings[0].Severity == checkup.Critical
+}
+
+func (c Cluster) expired(now time.Time) bool {
+	return !c.IssuerExpiry.IsZero() && now.After(c.IssuerExpiry)
+}
+
+func timeOrZero(t *timestamppb.Timestamp) time.Time {
+	if t == nil {
+		return time.Time{}
+	}
+	return t.AsTime()
+}
+
+// clusterOf converts a cluster. gone is set if it is known to have no stream to any replica.
+func clusterOf(x *downstreamv1.DownstreamCluster, gone bool, now time.Time) Cluster {
+	c := Cluster{
+		Name: x.GetName(), Identity: x.GetIdentity(), Follows: x.GetFollows(), Current: x.GetCurrent(),
+		LastContact: timeOrZero(x.GetLastContact()), CountsUntil: timeOrZero(x.GetCountsUntil()),
+		Forgotten: timeOrZero(x.GetForgotten()), RefusedCRL: x.GetRefusedCrl(), Version: x.GetVersion(),
+		TrustDomain: x.GetTrustDomain(), IssuerExpiry: timeOrZero(x.GetIssuerExpiry()), Roots: slices.Clone(x.GetRoots()),
+		SigningRoot: x.GetSigningRoot(), Phase: x.GetPhase(), Waiting: x.GetWaiting(), AllFindings: x.GetAllFindings(),
+	}
+	if i := slices.Index(c.Roots, c.SigningRoot); i > 0 {
+		c.Roots[0], c.Roots[i] = c.Roots[i], c.Roots[0]
+	}
+	for _, severity := range []checkup.Severity{checkup.Critical, checkup.Warning} {
+		for _, f := range x.GetFindings() {
+			if f.GetCritical() == (severity == checkup.Critical) {
+				c.Findings = append(c.Findings, ClusterFinding{f.GetId(), severity, f.GetSubject(), f.GetProblem()})
+			}
+		}
+	}
+	switch age := now.Sub(c.LastContact); {
+	case !c.Follows:
+		c.State = ClusterNotFollowing
+	case !c.Forgotten.IsZero():
+		c.State = ClusterForgotten
+	case age > document.SilentAfter:
+		c.State = ClusterSilent
+	case c.isCritical() || c.expired(now):
+		c.State = ClusterCritical
+	case len(c.Findings)+c.MoreFindings() > 0 || c.RefusedCRL != "":
+		c.State = ClusterWarning
+	case gone || age > maxContactAge:
+		c.State = ClusterUnknown
+	case !c.Current:
+		c.State = ClusterBehind
+	default:
+		c.State = ClusterHealthy
+	}
+	return c
+}
+
+// MergeClusters joins the lists of a parent's replicas, and sorts the clusters by state and name. Only the replica that
+// has a cluster's stream knows its last contact. complete is set if every replica gave a list.
+func MergeClusters(lists [][]*downstreamv1.DownstreamCluster, complete bool, now time.Time) []Cluster {
+	newest, connected := map[string]*downstreamv1.DownstreamCluster{}, map[string]bool{}
+	for _, x := range slices.Concat(lists...) {
+		name := x.GetName()
+		if have := newest[name]; have == nil || x.GetLastContact().AsTime().After(have.GetLastContact().AsTime()) {
+			newest[name] = x
+		}
+		connected[name] = connected[name] || x.GetConnected()
+	}
+	var all []Cluster
+	for name, x := range newest {
+		all = append(all, clusterOf(x, complete && !connected[name], now))
+	}
+	slices.SortFunc(all, func(a, b Cluster) int {
+		return cmp.Or(slices.Index(clusterStates, a.State)-slices.Index(clusterStates, b.State),
+			strings.Compare(a.Name, b.Name))
+	})
+	return all
+}
+
+// AskClusters returns the downstream clusters that one replica knows.
+func AskClusters(ctx context.Context, conn grpc.ClientConnInterface) ([]*downstreamv1.DownstreamCluster, error) {
+	resp, err := downstreamv1.NewDownstreamClient(conn).ListDownstream(ctx, new(downstreamv1.ListDownstreamRequest),
+		grpc.MaxCallRecvMsgSize(64<<20))
+	if status.Code(err) == codes.Unimplemented { // an older server
+		return nil, nil
+	}
+	return resp.GetClusters(), err
+}
+
+// SurveyClusters asks every replica that an address reaches for its downstream clusters. It fails only if none answers.
+func SurveyClusters(ctx context.Context, address string, now time.Time) ([]Cluster, error) {
+	conns, failures := dialAll(ctx, address)
+	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	defer cancel()
+	lists, errs := make([][]*downstreamv1.DownstreamCluster, len(conns)), make([]error, len(conns))
+	var wg sync.WaitGroup
+	for i, conn := range conns {
+		wg.Go(func() {
+			defer conn.Close()
+			if lists[i], errs[i] = AskClusters(ctx, conn); errs[i] != nil {
+				errs[i] = adminclient.Explain(address, errs[i])
+			}
+		})
+	}
+	if wg.Wait(); !slices.Contains(errs, nil) {
+		return nil, errors.Join(append(failures, errs...)...)
+	}
+	return MergeClusters(lists, false, now), nil
+}
+
+// AssessClusters adds the downstream clusters of the answers that were given to Assess, and what is unknown about them.
+// Their findings are part of each replica's state.
+func (in *Installation) AssessClusters(answers []*Answer) {
+	var lists [][]*downstreamv1.DownstreamCluster
+	lagging := false
+	for _, a := range answers {
+		if a.ClustersErr != nil {
+			in.unknown("the downstream clusters of replica %s: %v", a.Name(), a.ClustersErr)
+			continue
+		}
+		lists = append(lists, a.Clusters)
+		lagging = lagging || slices.ContainsFunc(a.State.Reported, func(f checkup.Finding) bool {
+			return f.ID == "downstream.lagging"
+		})
+	}
+	in.Clusters = MergeClusters(lists, len(lists) == len(in.Replicas), answers[0].State.Time)
+	if some := inState(in.Clusters, ClusterUnknown); len(some) > 0 {
+		in.unknown("the health of %s: no replica that answered is in contact", clusterNames(some))
+	}
+	if some := inState(in.Clusters, ClusterBehind); len(some) > 0 && !lagging {
+		in.unknown("the newest roots, revocations and CRLs are not confirmed yet by %s", clusterNames(some))
+	}
+}
+
+func inState(all []Cluster, state string) []Cluster {
+	return slices.DeleteFunc(slices.Clone(all), func(c Cluster) bool { return c.State != state })
+}
+
+// CountClusters returns how many clusters are in each state, such as "2 silent, 98 healthy".
+func CountClusters(all []Cluster) string {
+	var parts []string
+	for _, state := range clusterStates {
+		if n := len(inState(all, state)); n > 0 {
+			parts = append(parts, fmt.Sprint(n, " ", state))
+		}
+	}
+	return strings.Join(parts, ", ")
+}
+
+// clusterNames names the first of some clusters, and counts the others.
+func clusterNames(all []Cluster) string {
+	const maxNamed = 5
+	var names []string
+	for _, c := range all[:min(len(all), maxNamed)] {
+		names = append(names, c.Name)
+	}
+	switch last := len(names) - 1; {
+	case last == 0:
+		return "cluster " + names[0]
+	case len(all) > maxNamed:
+		return fmt.Sprintf("clusters %s and %d more", strings.Join(names, ", "), len(all)-maxNamed)
+	default:
+		return "clusters " + strings.Join(names[:last], ", ") + " and " + names[last]
+	}
+}

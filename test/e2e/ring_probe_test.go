@@ -48,7 +48,7 @@ const probePace = 100 * time.Millisecond
 
 func (r *ring) startProbe(ns string) {
 	r.t.Helper()
-	pod, agent := r.member(ns, "probe")
+	pod, agent := r.home(1, ns).member(ns, "probe")
 	p := &spiffeProbe{id: pod.SPIFFEID(trustDomain), agent: agent, domains: []string{trustDomain}}
 	if r.cfg.Also != "" {
 		p.domains = append(p.domains, r.cfg.Also)

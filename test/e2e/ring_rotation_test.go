@@ -377,12 +377,18 @@ type stolen struct {
 // steal takes the key of the active issuer, as who has sealing key and store can.
 func (r *ring) steal() stolen {
 	r.t.Helper()
+	return r.stealKey(document.KindIssuer)
+}
+
+// stealKey takes the key of the active root or issuer.
+func (r *ring) stealKey(kind document.AuthorityKind) stolen {
+	r.t.Helper()
 	d, err := r.document()
 	if err != nil {
 		r.t.Fatal(err)
 	}
 	td := domain(r.t)
-	a, err := d.Active(td, document.KindIssuer)
+	a, err := d.Active(td, kind)
 	if err != nil {
 		r.t.Fatal(err)
 	}

@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"cmp"
 	"context"
 	"crypto/x509"
 	"encoding/hex"
@@ -16,6 +17,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"golang.org/x/time/rate"
 )
 
 // ring is the world in which rotations are proved: three servers on one PostgreSQL, and four Envoys, each of which is a server for
@@ -36,6 +39,8 @@ type ring struct {
 	killer  *killer
 	admin   int // the server that is asked for rotations
 	started time.Time
+	// homes has the CA of each Envoy, if there are several. The program with go-spiffe is in the second.
+	homes []*ring
 }
 
 type ringConfig struct {
@@ -53,6 +58,9 @@ type ringConfig struct {
 	// `authority init` needs for it. Without them the root is generated.
 	Source func(server int, config *serverYAML)
 	Init   []string
+	// Cluster is the name that agents give for their cluster, if the servers know several.
+	Cluster string
+	Rate    rate.Limit // requests per second through each Envoy; 0: 25
 }
 
 const (
@@ -225,6 +233,14 @@ func ringDuration(t *testing.T, name string, usual time.Duration) time.Duration 
 func startRing(t *testing.T, cfg ringConfig) *ring {
 	t.Helper()
 	Tool(t, "envoy")
+	r := newRing(t, SharedKube(t), cfg)
+	r.startTraffic()
+	return r
+}
+
+// newRing starts the store and the servers.
+func newRing(t *testing.T, k *Kube, cfg ringConfig) *ring {
+	t.Helper()
 	if cfg.TTL == 0 {
 		cfg.TTL = ringDuration(t, "RING_TTL", ringTTL)
 	}
@@ -234,10 +250,17 @@ func startRing(t *testing.T, cfg ringConfig) *ring {
 	if cfg.Servers == 0 {
 		cfg.Servers = ringServers
 	}
-	r := &ring{t: t, cfg: cfg, k: SharedKube(t), store: postgresStore(t), started: time.Now()}
+	r := &ring{t: t, cfg: cfg, k: k, store: postgresStore(t), started: time.Now()}
 	r.killer = newKiller(r)
-	r.watchMachine()
 	r.startServers()
+	return r
+}
+
+// startTraffic starts the agents and the proxies, and waits until requests pass everywhere.
+func (r *ring) startTraffic() {
+	t, cfg := r.t, r.cfg
+	t.Helper()
+	r.watchMachine()
 	t.Cleanup(func() {
 		if t.Failed() {
 			t.Logf("RING_SEED=%d; killed: %v", cfg.Seed, r.killer.did)
@@ -252,7 +275,6 @@ func startRing(t *testing.T, cfg ringConfig) *ring {
 	r.startLoads()
 	r.passes(10, "at first")
 	t.Logf("the ring runs %v after its start", time.Since(r.started).Round(time.Millisecond))
-	return r
 }
 
 // watchMachine tells when the machine stood still, for who reads why something took long.
@@ -315,7 +337,17 @@ func (r *ring) member(ns, name string) (Pod, *Agent) {
 	writeFile(r.t, roots, readFile(r.t, r.servers[0].Roots), 0o600)
 	return pod, StartAgent(r.t, r.servers[0], AgentConfig{
 		Pod: pod, Token: r.k.BoundToken(r.t, pod, time.Hour, audience), TTL: r.cfg.TTL, Servers: r.addresses(), Roots: roots,
+		Cluster: r.cfg.Cluster,
 	})
+}
+
+// home returns the CA of an Envoy, and creates a namespace in its cluster.
+func (r *ring) home(node int, ns string) *ring {
+	if r.homes == nil {
+		return r
+	}
+	r.homes[node].k.EnsureNamespace(r.t, ns)
+	return r.homes[node]
 }
 
 // startNodes starts the Envoys, once all know whom they will have for neighbours.
@@ -330,7 +362,7 @@ func (r *ring) startNodes(ns string) {
 		if i%2 == 1 {
 			of = others
 		}
-		pod, agent := r.member(of, fmt.Sprintf("ring-%d", i))
+		pod, agent := r.home(i, of).member(of, fmt.Sprintf("ring-%d", i))
 		r.nodes = append(r.nodes, &ringNode{
 			pod: pod, id: pod.SPIFFEID(trustDomain), agent: agent, inbound: filepath.Join(sockets, fmt.Sprintf("in-%d", i)), seen: newUpstreamCount(),
 		})
@@ -366,15 +398,16 @@ func (r *ring) others(ids []string) (all []string) {
 	return all[1:]
 }
 
-// guests are those besides its neighbour that an Envoy of the ring admits.
+// guests are those besides its neighbour that an Envoy of the ring admits. All admit the account visitor.
 func (r *ring) guests(ns string, node int) []string {
+	id := func(account string) string { return Pod{Namespace: ns, ServiceAccount: account}.SPIFFEID(trustDomain) }
 	switch node {
 	case probeTarget:
-		return []string{Pod{Namespace: ns, ServiceAccount: "probe"}.SPIFFEID(trustDomain)}
+		return []string{id("visitor"), id("probe")}
 	case sidecarTarget:
-		return []string{Pod{Namespace: ns, ServiceAccount: "sidecar"}.SPIFFEID(trustDomain)}
+		return []string{id("visitor"), id("sidecar")}
 	}
-	return nil
+	return []string{id("visitor")}
 }
 
 // probeTarget and sidecarTarget are the Envoys that the program with go-spiffe and the sidecar of Istio's agent call.
@@ -400,7 +433,7 @@ func (r *ring) startSidecar(ns string) {
 func (r *ring) startLoads() {
 	add := func(name, id string, e *Envoy, to *ringNode) {
 		l := &ringLoad{name: name, id: id, to: to, server: map[string]int{}}
-		l.Load = StartLoad(r.t, LoadConfig{Addr: e.Listen, Kept: 2, Fresh: 1, Rate: 25, Limit: ringLimit, Timeout: ringPatience, Seen: l.see})
+		l.Load = StartLoad(r.t, LoadConfig{Addr: e.Listen, Kept: 2, Fresh: 1, Rate: cmp.Or(r.cfg.Rate, 25), Limit: ringLimit, Timeout: ringPatience, Seen: l.see})
 		r.loads = append(r.loads, l)
 	}
 	for i, n := range r.nodes {

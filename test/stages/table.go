@@ -48,6 +48,8 @@ var (
 
 	sourcePairs = []string{"TestEverySourceToEverySource"} // over 300 rotations, which take six minutes of one processor
 
+	ringClusters = []string{"TestRingClusters"} // three API servers, and six servers for each history
+
 	fleet = []string{"TestD19AFleetComesBack"} // needs the processors to itself
 )
 
@@ -175,6 +177,10 @@ var fullStages = []stage{{
 	covers: "rotations between plugged-in files, generated roots and OpenBao, under traffic",
 	Steps:  []step{{Packages: e2e, Only: []string{"TestRingSources"}, Long: true, Flags: fewTests}},
 }, {
+	Name: "downstream", Suite: "full", Tools: commonTools, Binary: true,
+	covers: "a parent CA and two clusters through rotations, stolen keys, a revocation and a partition, under traffic",
+	Steps:  []step{{Packages: e2e, Only: ringClusters, Long: true, Flags: []string{"-parallel=2"}}},
+}, {
 	Name: "releases", Suite: "full", Root: true, Binary: true,
 	Tools:  slices.Concat(commonTools, olderReleases, []string{"apidiff", newestRelease}),
 	covers: "compatibility with every release, and older agents and charts",
@@ -193,7 +199,7 @@ var fullStages = []stage{{
 	covers: "the long forms of all other tests, such as outages, isolation and a fleet's return",
 	Steps: []step{
 		{Packages: slices.Concat(ordinary, except(core), e2e), Kind: longTests, Long: true,
-			Except: slices.Concat(fleet, rings, sourcePairs), Flags: manyPackages},
+			Except: slices.Concat(fleet, rings, ringClusters, sourcePairs), Flags: manyPackages},
 		{Packages: []string{"internal/agent"}, Only: fleet, Long: true},
 	},
 }, {
@@ -270,6 +276,8 @@ var benchStages = []stage{
 	bench("bench-spire", "registration and JWT-SVIDs beside SPIRE", []string{"spire-server", "spire-agent"}, "spire"),
 	bench("bench-rotation", "pushes of roots, and re-issue after a compromise", apiServerTools,
 		"push", "sds", "reissue -svids 1500 -nodes 50", "reissue", "reissue -node-agents=false -svids 10000 -nodes 100"),
+	bench("bench-downstream", "rotations and a revocation with 100 downstream servers", nil,
+		"downstream -servers 2", "downstream"),
 	bench("bench-scale", "node agents, 150,000 pods and fleets of machines",
 		with(apiServerTools, "postgresql", "released"),
 		"node", "scale -pods 15000", "scale -pods 150000",

@@ -1,0 +1,192 @@
+package main
+
+import (
+	"context"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"time"
+
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/ca"
+	"github.com/chancery-project/chancery/csr/client"
+	"github.com/chancery-project/chancery/internal/api/downstreamv1"
+	"github.com/chancery-project/chancery/test/bench/parts"
+	"github.com/chancery-project/chancery/trust"
+)
+
+// join starts the clusters one after another.
+func (f *fleet) join(ctx context.Context, dir string) (err error) {
+	if f.pin, err = f.command(ctx, f.parent, "machine", "ca-pin"); err != nil {
+		return err
+	}
+	return f.measure(ctx, "join", 0, func() error {
+		for range f.servers {
+			if err := f.addCluster(ctx, dir); err != nil {
+				return err
+			}
+		}
+		return nil
+	}, func(*trust.Identity) bool { return true })
+}
+
+// rotate replaces the root.
+func (f *fleet) rotate(
+	ctx context.Context, name string, target time.Duration, q *chanceryv1.StartRotationRequest,
+) error {
+	old := parts.Must(client.RootsFile(f.parent.roots())())[0]
+	return f.measure(ctx, name, target, func() error {
+		_, err := f.admin.StartRotation(ctx, q)
+		return err
+	}, func(id *trust.Identity) bool { return !slices.ContainsFunc(id.Bundle.All(), old.Equal) })
+}
+
+// revoke revokes an identity to which every cluster has issued a certificate, so every cluster's CRL changes.
+func (f *fleet) revoke(ctx context.Context) error {
+	w := f.workload("bench", "revoked")
+	var leaves []*x509.Certificate
+	for _, c := range f.clusters {
+		chain, _, err := client.New(c.clientConfig(w)).Issue(ctx, parts.Must(ca.GenerateKey(ca.P256)))
+		if err != nil {
+			return fmt.Errorf("issuing a certificate in %s: %w", c.name, err)
+		}
+		leaves = append(leaves, chain[0])
+	}
+	return f.measure(ctx, "revocation", targetRevoked, func() error {
+		_, err := f.admin.Revoke(ctx, &chanceryv1.RevokeRequest{Predicate: &chanceryv1.Predicate{SpiffeId: w.ID}})
+		return err
+	}, func(id *trust.Identity) bool {
+		crls := id.Bundle.CRLs()
+		return !slices.ContainsFunc(leaves, func(leaf *x509.Certificate) bool { return crls.Check(leaf) == nil })
+	})
+}
+
+// measure runs a command, waits until a condition holds for every agent and the parent has finished, and prints a line.
+func (f *fleet) measure(
+	ctx context.Context, name string, target time.Duration, command func() error, holds func(*trust.Identity) bool,
+) error {
+	ctx, cancel := context.WithTimeout(ctx, f.limit)
+	defer cancel()
+	began, before, peak := time.Now(), f.cpu(), f.watchPeak(ctx)
+	err := command()
+	if err == nil {
+		err = f.await(ctx, pollEvery, func() error {
+			for _, c := range f.clusters {
+				if id, _ := c.agent.Current(); id == nil || !holds(id) {
+					return fmt.Errorf("waiting for the agent of %s", c.name)
+				}
+			}
+			return nil
+		})
+	}
+	took := time.Since(began)
+	if err == nil {
+		err = f.await(ctx, 5*pollEvery, func() error { return f.finished(ctx) })
+	}
+	if err != nil {
+		status, _ := f.command(context.WithoutCancel(ctx), f.parent, "rotate", "status")
+		return fmt.Errorf("%s: %w\n%s", name, err, status)
+	}
+	finished, after := time.Since(began), f.cpu()
+	cancel()
+	fmt.Fprintf(f.out, "%s servers=%d seconds=%.1f", name, f.servers, took.Seconds())
+	if target > 0 {
+		fmt.Fprintf(f.out, " target=%.0f", target.Seconds())
+	}
+	fmt.Fprintf(f.out, " finished=%.1fs parent-cpu=%.1fs parent-peak=%.0fMB downstream-cpu=%.1fs agents-cpu=%.1fs\n",
+		finished.Seconds(), (after.parent - before.parent).Seconds(), <-peak,
+		(after.downstream - before.downstream).Seconds(), (after.agents - before.agents).Seconds())
+	return nil
+}
+
+// await polls a condition, and meanwhile checks that the servers run and the agents accept each other.
+func (f *fleet) await(ctx context.Context, every time.Duration, condition func() error) error {
+	for {
+		if err := errors.Join(f.parent.Ended(), f.checkClusters()); err != nil {
+			return err
+		}
+		err := condition()
+		if err == nil {
+			return nil
+		}
+		select {
+		case <-ctx.Done():
+			return errors.Join(err, ctx.Err())
+		case <-time.After(every):
+		}
+	}
+}
+
+// checkClusters verifies each agent's SVID as a proxy in the cluster before it would.
+func (f *fleet) checkClusters() error {
+	for i, c := range f.clusters {
+		if err := c.Ended(); err != nil {
+			return err
+		}
+		next := f.clusters[(i+1)%len(f.clusters)]
+		peer, _ := next.agent.Current()
+		own, _ := c.agent.Current()
+		if own == nil || peer == nil || c.checked == [2]*trust.Identity{own, peer} {
+			continue
+		}
+		now := time.Now()
+		_, _, err := trust.Verify(peer.Chain, own.Bundle.Of, now)
+		if crls := own.Bundle.CRLs(); err == nil && crls != nil {
+			err = crls.Covers(peer.Chain[0], now)
+		}
+		if err != nil {
+			return fmt.Errorf("the agent of %s rejects the SVID of %s: %w", c.name, next.name, err)
+		}
+		c.checked = [2]*trust.Identity{own, peer}
+	}
+	return nil
+}
+
+// finished returns an error unless no rotation runs, and every cluster has confirmed the parent's state.
+func (f *fleet) finished(ctx context.Context) error {
+	status, err := f.admin.GetRotation(ctx, new(chanceryv1.GetRotationRequest))
+	if err != nil {
+		return err
+	} else if r := status.GetRotation(); r != nil {
+		return fmt.Errorf("the parent is in phase %s", r.GetPhase())
+	}
+	list, err := f.downstream.ListDownstream(ctx, new(downstreamv1.ListDownstreamRequest))
+	if err != nil {
+		return err
+	} else if n := len(list.GetClusters()); n != f.servers {
+		return fmt.Errorf("the parent lists %d clusters", n)
+	}
+	for _, c := range list.GetClusters() {
+		if !c.GetCurrent() || c.GetPhase() != "" {
+			return fmt.Errorf("the parent is waiting for %v", c)
+		}
+	}
+	return nil
+}
+
+// usage is processor time.
+type usage struct{ parent, downstream, agents time.Duration }
+
+func (f *fleet) cpu() usage {
+	u := usage{parent: parts.Must(parts.CPUTime(f.parent.PID())), agents: parts.Must(parts.CPUTime(os.Getpid()))}
+	for _, c := range f.clusters {
+		u.downstream += parts.Must(parts.CPUTime(c.PID()))
+	}
+	return u
+}
+
+// watchPeak samples the parent's anonymous memory until ctx is canceled, and then sends the largest value.
+func (f *fleet) watchPeak(ctx context.Context) <-chan float64 {
+	out := make(chan float64, 1)
+	go func() {
+		var peak float64
+		for ; ctx.Err() == nil; time.Sleep(pollEvery) {
+			m, _ := parts.ReadMemory(f.parent.PID()) // await reports a parent that has exited
+			peak = max(peak, m.Private)
+		}
+		out <- peak
+	}()
+	return out
+}

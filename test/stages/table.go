@@ -46,6 +46,7 @@ var (
 	passageModel   = []string{"TestPassage"}
 	agreementModel = []string{"TestInvariant9(Agreement|Services|Tokens)"}
 
+	sourceRings = []string{"TestRingSources"}
 	sourcePairs = []string{"TestEverySourceToEverySource"} // over 300 rotations, which take six minutes of one processor
 
 	fleet = []string{"TestD19AFleetComesBack"} // needs the processors to itself
@@ -173,7 +174,7 @@ var fullStages = []stage{{
 }, {
 	Name: "sources", Suite: "full", Tools: with(commonTools, "bao"), Binary: true,
 	covers: "rotations between plugged-in files, generated roots and OpenBao, under traffic",
-	Steps:  []step{{Packages: e2e, Only: []string{"TestRingSources"}, Long: true, Flags: fewTests}},
+	Steps:  []step{{Packages: e2e, Only: sourceRings, Long: true, Flags: fewTests}},
 }, {
 	Name: "releases", Suite: "full", Root: true, Binary: true,
 	Tools:  slices.Concat(commonTools, olderReleases, []string{"apidiff", newestRelease}),
@@ -193,7 +194,7 @@ var fullStages = []stage{{
 	covers: "the long forms of all other tests, such as outages, isolation and a fleet's return",
 	Steps: []step{
 		{Packages: slices.Concat(ordinary, except(core), e2e), Kind: longTests, Long: true,
-			Except: slices.Concat(fleet, rings, sourcePairs), Flags: manyPackages},
+			Except: slices.Concat(fleet, rings, sourceRings, sourcePairs), Flags: manyPackages},
 		{Packages: []string{"internal/agent"}, Only: fleet, Long: true},
 	},
 }, {

@@ -255,7 +255,11 @@ func table(s *statusJSON) (l lines) {
 			checkup.Span(max(0, s.Time.Sub(*x.Paused))), command(x))
 	}
 	if x.Share != nil && !x.Back {
-		l.add("new %s: %s", map[bool]string{true: "root", false: "domain"}[x.ToDomain == ""], migrated(x))
+		target := "root"
+		if x.ToDomain != "" {
+			target = "domain"
+		}
+		l.add("new %s: %s", target, migrated(x))
 	}
 	state := "done"
 	for _, p := range phases(x) {

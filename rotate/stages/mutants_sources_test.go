@@ -216,6 +216,7 @@ func taintMutants() []mutant {
 			for i := range s.Authorities {
 				s.Authorities[i].Tainted = nil
 			}
+			s.Rotation.Reason = document.ReasonAsked // the reason also records the taint
 		}), back},
 		{"late compromise: a rollback ignores the taint", rules{back: func(d *document.Document, now time.Time) error {
 			if !hasSigned(domain(d).Rotation) {

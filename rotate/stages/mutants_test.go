@@ -161,16 +161,7 @@ func mutants() []mutant {
 			if p := s.Rotation.Phase; p != document.PhaseActivate && p != document.PhaseReissue {
 				return Rollback(d, td, "admin", now)
 			}
-			tainted := map[string]*time.Time{}
-			for i := range s.Authorities {
-				a := &s.Authorities[i]
-				tainted[a.ID], a.Tainted = a.Tainted, nil
-			}
-			err := Rollback(d, td, "admin", now)
-			for i := range s.Authorities {
-				s.Authorities[i].Tainted = tainted[s.Authorities[i].ID]
-			}
-			return err
+			return withoutTaints(d, func() error { return Rollback(d, td, "admin", now) })
 		}}, taint},
 		{"rollback does not replace what the successor signed", rules{back: func(d *document.Document, now time.Time) error {
 			if err := Rollback(d, td, "admin", now); err != nil || domain(d).Rotation == nil {

@@ -46,6 +46,7 @@ var (
 	passageModel   = []string{"TestPassage"}
 	agreementModel = []string{"TestInvariant9(Agreement|Services|Tokens)"}
 
+	sourceRings = []string{"TestRingSources"}
 	sourcePairs = []string{"TestEverySourceToEverySource"} // over 300 rotations, which take six minutes of one processor
 
 	ringClusters = []string{"TestRingClusters"} // three API servers, and six servers for each history
@@ -175,7 +176,7 @@ var fullStages = []stage{{
 }, {
 	Name: "sources", Suite: "full", Tools: with(commonTools, "bao"), Binary: true,
 	covers: "rotations between plugged-in files, generated roots and OpenBao, under traffic",
-	Steps:  []step{{Packages: e2e, Only: []string{"TestRingSources"}, Long: true, Flags: fewTests}},
+	Steps:  []step{{Packages: e2e, Only: sourceRings, Long: true, Flags: fewTests}},
 }, {
 	Name: "downstream", Suite: "full", Tools: commonTools, Binary: true,
 	covers: "a parent CA and two clusters through rotations, stolen keys, a revocation and a partition, under traffic",
@@ -199,7 +200,7 @@ var fullStages = []stage{{
 	covers: "the long forms of all other tests, such as outages, isolation and a fleet's return",
 	Steps: []step{
 		{Packages: slices.Concat(ordinary, except(core), e2e), Kind: longTests, Long: true,
-			Except: slices.Concat(fleet, rings, ringClusters, sourcePairs), Flags: manyPackages},
+			Except: slices.Concat(fleet, rings, ringClusters, sourceRings, sourcePairs), Flags: manyPackages},
 		{Packages: []string{"internal/agent"}, Only: fleet, Long: true},
 	},
 }, {

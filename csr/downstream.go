@@ -15,12 +15,14 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
-	"github.com/chancery-project/chancery/internal/api/downstreamv1"
 	"github.com/chancery-project/chancery/trust"
 )
 
 // maxIssuerCSR limits a CSR in DER. One with an ML-DSA-87 key is under 8 kB.
 const maxIssuerCSR = 16 << 10
+
+// parentService is the gRPC service of FollowService. Its messages are the handler's.
+const parentService = "chancery.v1.Parent"
 
 // DownstreamGrant limits the issuer certificates of one downstream CA.
 type DownstreamGrant struct {
@@ -65,7 +67,7 @@ func FollowService(
 		}
 		return s.notRevoked(who.ID, nil)
 	}
-	return s.checkedStream("issuers", downstreamv1.Parent_ServiceDesc.ServiceName, "Follow", check, handle)
+	return s.checkedStream("issuers", parentService, "Follow", check, handle)
 }
 
 // grant authorizes a downstream CA.

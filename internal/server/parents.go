@@ -90,7 +90,7 @@ func (p followedParent) Sign(ctx context.Context, der []byte) ([]*x509.Certifica
 // they do not, as after a missed rotation, the client fetches those that the pinned key has signed.
 func (p *ParentSettings) openFollowed(e ParentEnv) *client.Parent {
 	// Not the document's trust domain, which the thief of an earlier bundle key may have migrated.
-	td := p.domain
+	td := cmp.Or(p.domain, e.Authority.Present())
 	anchor, _ := client.OpenAnchor(client.AnchorConfig{Domain: td, Pin: p.pin}) // cannot fail without a file
 	c := p.chanceryClient(td, anchor)
 	c.Roots, c.RootsAt = func() ([]*x509.Certificate, error) {

@@ -34,6 +34,9 @@ func (s *Settings) parsePrevious() (err error) {
 	if s.previousParent, err = ParseParent(s.Previous.Parent); err != nil {
 		return fmt.Errorf("previous.%w", err)
 	}
+	if s.parent != nil {
+		s.parent.domain = s.domain
+	}
 	if s.previousParent.pinned() != "" {
 		return errors.New("previous.parent.chancery.bundleKey: only `parent` can be followed; set serverRoots instead")
 	}

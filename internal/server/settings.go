@@ -210,8 +210,6 @@ func (s *Settings) parse() (err error) {
 	}
 	if s.parent, err = ParseParent(s.Parent); err != nil {
 		return err
-	} else if s.parent != nil {
-		s.parent.domain = s.domain
 	}
 	if s.grants, err = ParseDownstream(s.Issuers, s.domain); err != nil {
 		return err

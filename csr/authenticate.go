@@ -112,6 +112,9 @@ func (s *Service) authenticate(ctx context.Context) (caller, *Denial) {
 	if cred.cluster == MachineCluster && s.machines != nil {
 		return s.byMachine(ctx, cred)
 	}
+	if joined, ok := ctx.Value(joinedKey{}).(JoinedServers); ok && cred.cluster == JoinedCluster {
+		return byJoinedKey(ctx, joined, cred)
+	}
 	var c caller
 	if cred.token != "" {
 		if c, denial = s.byToken(ctx, cred); denial == nil {

@@ -39,6 +39,8 @@ type DownstreamConfig struct {
 	// Under returns the trust domain of the root that a request names, and Sign for that root. Without it, the name is
 	// ignored. Both may return a *Denial.
 	Under func(rootID string) (trust.Domain, IssuerSigner, error)
+	// Joined verifies the servers that need no entry in Grants. It may be nil.
+	Joined JoinedServers
 }
 
 // IssuerSigner signs the issuer of a downstream CA, and returns its chain.
@@ -47,13 +49,13 @@ type IssuerSigner = func(context.Context, crypto.PublicKey, ca.IssuerTerms, audi
 // DownstreamService returns the chancery.v1.Issuers service for NewServer. It signs issuer certificates for other
 // servers of the trust domain, and authenticates callers through s.
 //
-// A caller must be listed in the config and present a token: an issuer outlives its caller and can sign any identity.
-// Path length and maximum lifetime come from the config. Only the key of the CSR is used.
+// A caller must be listed in the config or have joined, and present a token: an issuer outlives its caller and can sign
+// any identity. Path length and maximum lifetime come from its grant. Only the key of the CSR is used.
 func DownstreamService(s *Service, c DownstreamConfig) *grpc.ServiceDesc {
-	return &grpc.ServiceDesc{
+	return c.acceptJoined(&grpc.ServiceDesc{
 		ServiceName: chanceryv1.Issuers_ServiceDesc.ServiceName, Metadata: chanceryv1.Issuers_ServiceDesc.Metadata,
 		HandlerType: (*any)(nil), Streams: []grpc.StreamDesc{s.Method("issuers", "SignIssuer", c.sign)},
-	}
+	})
 }
 
 // FollowService returns the stream by which downstream servers follow this one, for NewServer. Its callers are those of
@@ -67,13 +69,17 @@ func FollowService(
 		}
 		return s.notRevoked(who.ID, nil)
 	}
-	return s.checkedStream("issuers", parentService, "Follow", check, handle)
+	return c.acceptJoined(s.checkedStream("issuers", parentService, "Follow", check, handle))
 }
 
 // grant authorizes a downstream CA.
 func (c DownstreamConfig) grant(who Caller) (DownstreamGrant, *Denial) {
 	grant, ok := c.Grants[who.ID.WithDomain(c.Domain)] // a migration does not change the caller's grant
 	switch {
+	case who.Method == MethodJoined:
+		if grant = (DownstreamGrant{MaxLifetime: c.Joined.MaxLifetime(who.Cluster)}); grant.MaxLifetime <= 0 {
+			return grant, denied(codes.PermissionDenied, ReasonIdentity, "cluster %s has been removed", who.Cluster)
+		}
 	case !ok:
 		return grant, denied(codes.PermissionDenied, ReasonIdentity,
 			"%s may not request an issuer certificate: it is not listed under issuers in the server's config", who.ID)

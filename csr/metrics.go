@@ -8,7 +8,7 @@ import (
 )
 
 // Metrics holds the endpoint's metrics. Labels have few values: api (istio, linkerd, native, jwt, enroll),
-// authenticator (token, mtls, machine, enroll, none) and outcome (ok or a reason constant).
+// authenticator (token, mtls, machine, enroll, downstream, none) and outcome (ok or a reason constant).
 type Metrics struct {
 	requests       *prometheus.HistogramVec
 	results        *resultCounters

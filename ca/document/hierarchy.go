@@ -20,6 +20,8 @@ type DownstreamServer struct {
 	// Forgotten is when an admin declared it gone. It is then refused, and no gate waits for it.
 	Forgotten time.Time `json:"forgotten,omitzero"`
 	Report    *Report   `json:"report,omitempty"`
+	// Join is set if an admin has added the cluster. Cluster is then not in the config, and Account is JoinedAccount.
+	Join *DownstreamJoin `json:"join,omitempty"`
 
 	CRLs    []IssuerCRL `json:"crls,omitempty"`
 	Changed uint64      `json:"changed,omitempty"` // the document version that last changed one of them

@@ -52,6 +52,7 @@ type remoteCase struct {
 var remoteReads = []remoteCase{
 	{"authority show", 0, `^  issuer +active`},
 	{"authority show -o json", 0, `"bundleKey"`},
+	{"downstream list", 0, `^No downstream server`},
 	{"join-token list", 0, ""},
 	{"jwt keys -o json", 0, `"active"`},
 	{"log audit --against agents", 0, `^1 agent serves 1 certificate; 0 of them`},
@@ -96,6 +97,9 @@ var remoteReads = []remoteCase{
 // remoteChanges run in order, and a viewer may run none of them. Exit code 1 is the server's refusal.
 var remoteChanges = []remoteCase{
 	{"admin-cert create /admin/vera --write vera2", 0, `viewer`},
+	{"downstream add East --server ca.example:8443", 1, `not a valid cluster name`},
+	{"downstream allow unknown", 1, `unknown`},
+	{"downstream forget unknown", 1, `unknown`},
 	{"join-token create --name vm", 0, `vm`},
 	{"join-token delete $(chancery join-token list | awk 'NR == 2 {print $1}')", 0, ""},
 	{"jwt rotate", 0, ""},

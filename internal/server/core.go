@@ -162,7 +162,7 @@ func (s *core) openState(ctx context.Context) (err error) {
 	}
 	s.parent, s.parentErr = openParents(c.parent, c.previousParent, ParentEnv{
 		Domain: c.domain, Authority: s.authority, Log: s.log, Logger: s.logger, Metrics: s.registry,
-		MinLife: c.profile.DefaultTTL(),
+		MinLife: c.profile.DefaultTTL(), sealer: s.sealer,
 	})
 	if s.authority.InUse() == nil { // a server that can sign tries again with each request
 		return s.parentErr

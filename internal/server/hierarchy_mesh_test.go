@@ -43,6 +43,7 @@ type site struct {
 	name     string
 	parent   *site  // nil for the parent
 	pin      string // of the parent, in the config; empty for a server that does not follow
+	joins    bool   // it was added at the parent, and authenticates with its bundle key
 	lifetime time.Duration
 	clusters []string      // at the parent: the downstream clusters in its config
 	link     faultyNetwork // to the parent
@@ -166,6 +167,9 @@ func (s *site) settings(i int) *Settings {
 			"tokenFile: t, serverRoots: %q, bundleKey: %q}}\n",
 			s.lifetime, s.name, filepath.Join(s.parent.dir, "ca-0", "roots.pem"), s.pin)
 	}
+	if s.joins {
+		text = strings.Replace(text, "tokenFile: t,", "joinTokenFile: ../join-token,", 1)
+	}
 	settings, err := parseConfig([]byte(text), filepath.Join(dir, "server.yaml"))
 	s.check(err)
 	s.stores[i] = &faultyStore{Store: &s.phases}
@@ -179,7 +183,9 @@ func (s *site) settings(i int) *Settings {
 // connect implements parentNetwork.
 func (s *site) connect(c *client.Config) {
 	parent := s.parent
-	c.Resolver, c.Token = parent.dns.resolver(), s.token("chancery", "server")
+	if c.Resolver = parent.dns.resolver(); !s.joins {
+		c.Token = s.token("chancery", "server")
+	}
 	c.Dial = func(ctx context.Context, address string) (net.Conn, error) {
 		if err := s.link.pass(ctx, time.Hour); err != nil {
 			return nil, err

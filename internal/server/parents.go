@@ -15,7 +15,9 @@ import (
 
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/authority"
+	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/files"
+	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/parent/cfssl"
 	parentfiles "github.com/chancery-project/chancery/ca/parent/files"
 	parentkube "github.com/chancery-project/chancery/ca/parent/kube"
@@ -38,6 +40,8 @@ type ParentEnv struct {
 	Logger    *slog.Logger
 	Metrics   prometheus.Registerer
 	MinLife   time.Duration // see renewal.Config
+
+	sealer *keys.Sealer
 }
 
 // Renewer renews a server's issuer. A nil Renewer, for a server without a parent, does nothing.
@@ -100,7 +104,19 @@ func (p *ParentSettings) openFollowed(e ParentEnv) *client.Parent {
 		}
 		return bundle.All(), nil
 	}, "the authority document"
+	if f := p.config.Chancery; f.JoinTokenFile != "" {
+		c.Cluster, c.Token = csr.JoinedCluster, hierarchy.SignedTokens(f.Cluster, p.pin, f.JoinTokenFile, e.bundleSigner)
+	}
 	return client.NewParent(c)
+}
+
+// bundleSigner opens this CA's bundle key.
+func (e ParentEnv) bundleSigner() (*trust.BundleSigner, error) {
+	key := e.Authority.Document().Of(e.Domain).BundleKey
+	if key == nil || e.sealer == nil {
+		return nil, errors.New("this CA has no bundle key yet")
+	}
+	return document.OpenBundleKey(key, e.Domain, e.sealer)
 }
 
 func (p *ParentSettings) chanceryClient(td trust.Domain, anchor *client.Anchor) client.Config {
@@ -289,11 +305,11 @@ func downstreamServices(
 	service *csr.Service, td trust.Domain, a *authority.Keeper, grants map[trust.ID]csr.DownstreamGrant,
 	followed *hierarchy.Service,
 ) ([]*grpc.ServiceDesc, error) {
-	if len(grants) == 0 {
+	if len(grants) == 0 && followed == nil { // otherwise an admin can add a cluster at any time
 		return nil, nil
 	}
 	state := a.Document().Of(td)
-	if err := a.SignsIssuers(); err != nil && state.Rotation == nil && len(state.Past) == 0 {
+	if err := a.SignsIssuers(); err != nil && len(grants) > 0 && state.Rotation == nil && len(state.Past) == 0 {
 		return nil, fmt.Errorf("issuers: %w", err)
 	}
 	of := map[trust.ID]csr.DownstreamGrant{}
@@ -305,6 +321,6 @@ func downstreamServices(
 	if followed == nil {
 		return []*grpc.ServiceDesc{csr.DownstreamService(service, c)}, nil
 	}
-	c.Under = s.under
+	c.Under, c.Joined = s.under, followed
 	return []*grpc.ServiceDesc{csr.DownstreamService(service, c), csr.FollowService(service, c, followed.Follow)}, nil
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/chancery-project/chancery/csr/client"
 	"github.com/chancery-project/chancery/internal/pki/endorsement"
 	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/server/hierarchy"
 	"github.com/chancery-project/chancery/internal/text/human"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -31,7 +32,7 @@ type ParentConfig struct {
 	Lifetime string `json:"lifetime,omitempty"`
 	// Files is a CA whose certificate and key are in a directory. Set exactly one key.
 	Files *FilesConfig `json:"files,omitempty"`
-	// Chancery is a Chancery server of the same trust domain that lists this one in `issuers`.
+	// Chancery is a Chancery server of the same trust domain that has added this one, or lists it in `issuers`.
 	Chancery *ChanceryConfig `json:"chancery,omitempty"`
 	// CertManager is a cert-manager issuer. Set `kubeconfig` or `inCluster`.
 	CertManager *CertManagerConfig `json:"certManager,omitempty"`
@@ -59,10 +60,14 @@ type ChanceryConfig struct {
 	// BundleKey is its CA pin, which `chancery machine ca-pin` prints there. This server then follows its roots, taints,
 	// revocations and CRLs. Changing the pin declares the earlier key stolen.
 	BundleKey string `json:"bundleKey,omitempty"`
-	// Cluster is sent as clusterid, if set.
+	// Cluster is this cluster's name at the parent. Required with `joinTokenFile`, or if the parent has several clusters.
 	Cluster string `json:"cluster,omitempty"`
-	// TokenFile holds this pod's service account token. Required. Read access allows obtaining an issuer.
+	// TokenFile holds this pod's service account token. Required without `joinTokenFile`. Read access allows obtaining
+	// an issuer.
 	TokenFile string `json:"tokenFile"`
+	// JoinTokenFile holds the join token from `chancery downstream add`, and needs `bundleKey`. The server uses the
+	// token once, and then authenticates with its own bundle key. The file may then be deleted, but this key must stay.
+	JoinTokenFile string `json:"joinTokenFile,omitempty"`
 }
 
 // CertManagerConfig names a cert-manager issuer.
@@ -146,7 +151,7 @@ func (c *ParentConfig) Paths() []*string {
 		out = append(out, &f.CACerts, &f.TLS)
 	}
 	if f := c.Chancery; f != nil {
-		out = append(out, &f.ServerRoots, &f.TokenFile)
+		out = append(out, &f.ServerRoots, &f.TokenFile, &f.JoinTokenFile)
 	}
 	if f := c.CertManager; f != nil {
 		out = append(out, &f.Kubeconfig)
@@ -272,6 +277,10 @@ func (p *ParentSettings) parseKind() error {
 			if p.pin, err = endorsement.ParsePin(key); err != nil {
 				return fmt.Errorf(".bundleKey: %w", err)
 			}
+		}
+		if c.Chancery.JoinTokenFile != "" {
+			return checkJoin(c.Chancery)
+		} else if p.pin != "" {
 			return required(map[string]string{"tokenFile": c.Chancery.TokenFile})
 		}
 		return required(map[string]string{"serverRoots": c.Chancery.ServerRoots, "tokenFile": c.Chancery.TokenFile})
@@ -285,6 +294,19 @@ func (p *ParentSettings) parseKind() error {
 		if err != nil {
 			return fmt.Errorf(": %w", err)
 		}
+	}
+	return nil
+}
+
+func checkJoin(c *ChanceryConfig) error {
+	if c.TokenFile != "" {
+		return errors.New(": tokenFile and joinTokenFile are both set; set one")
+	}
+	if err := required(map[string]string{"bundleKey": c.BundleKey, "cluster": c.Cluster}); err != nil {
+		return fmt.Errorf("%w; joinTokenFile needs it", err)
+	}
+	if err := hierarchy.CheckName(c.Cluster); err != nil {
+		return fmt.Errorf(".cluster: %w", err)
 	}
 	return nil
 }

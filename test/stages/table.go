@@ -90,7 +90,7 @@ var ciStages = []stage{{
 	covers: "the image, the chart and injection on a real node",
 	Steps: []step{{Packages: cluster, Except: []string{
 		"TestCluster/traffic|lifecycle|sources|upgrade.*", "TestThreeNodes", "TestApplications", "TestGitOps",
-		"TestRelease",
+		"TestRelease", "TestTwoClusters",
 		"TestPostQuantumInjection",
 	}}},
 }, {
@@ -159,6 +159,10 @@ var fullStages = []stage{{
 	Steps: []step{{Packages: cluster, Long: true, Only: []string{
 		"TestCluster", "TestApplications", "TestGitOps", "TestPostQuantumInjection",
 	}}},
+}, {
+	Name: "two-clusters", Suite: "full", Tools: nodeTools, Root: true, Binary: true,
+	covers: "the Helm steps that join a cluster to a parent, and a root rotation under traffic between them",
+	Steps:  []step{{Packages: cluster, Only: []string{"TestTwoClusters"}, Long: true}},
 }, {
 	Name: "rings", Suite: "full", Tools: commonTools, Binary: true,
 	covers: "every kind of rotation, rollback and migration under faults",

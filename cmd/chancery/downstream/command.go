@@ -1,4 +1,4 @@
-// Package downstream implements `chancery downstream`, which lists the servers under a parent CA, and forgets one.
+// Package downstream implements `chancery downstream`, which adds, lists and forgets the servers under a parent CA.
 package downstream
 
 import (
@@ -25,10 +25,10 @@ type action func(ctx context.Context, c downstreamv1.DownstreamClient, args []st
 // Command returns `chancery downstream`.
 func Command() *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "downstream", Short: "List the servers under this CA, or forget one", Args: cli.Group, RunE: cli.Help,
+		Use: "downstream", Short: "Add, list or forget the clusters under this CA", Args: cli.Group, RunE: cli.Help,
 		Long: "Manages the downstream servers of a parent CA. See docs/downstream.md.",
 	}
-	cmd.AddCommand(listCommand(), subcommand(forget, &cobra.Command{
+	cmd.AddCommand(addCommand(), listCommand(), subcommand(forget, &cobra.Command{
 		Use: "forget -c FILE|--admin ADDRESS NAME", Short: "Stop waiting for a downstream server", Args: cli.OneArg,
 		Long: "Rotations and revocations no longer wait for the server. If it follows this CA, it is also refused\n" +
 			"until `chancery downstream allow`. Its issuer stays valid until it expires or the root is replaced.",

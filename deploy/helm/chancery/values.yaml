@@ -191,7 +191,8 @@ server:
   configFiles: {}
   # The pods' ports. Managed control planes can often reach only 443 and 10250, so the two webhooks use those.
   ports: {grpc: 8443, metrics: 9443, injection: 10250, policy: 443}
-  # The Service chancery-external, for machines (docs/machine-agent.md) and remoteClusters. TLS must pass through.
+  # The Service chancery-external, for machines (docs/machine-agent.md) and other clusters (docs/clusters.md). TLS must
+  # pass through.
   externalService:
     # LoadBalancer or NodePort. Empty: no Service.
     type: ""
@@ -212,6 +213,9 @@ server:
   # Path of a root whose key is kept elsewhere, for config.parent. Only the first install reads it. Mount it with
   # extraVolumes, or put it into configFiles, which are in /etc/chancery/config.
   rootFile: ""
+  # From `chancery downstream add` at a parent CA, which prints all values that it needs (docs/clusters.md). To keep it
+  # out of the values, create the Secret chancery-join-token with the key `token` instead.
+  joinToken: ""
   # For each server's audit log and issuance log. Kubernetes does not allow changing these in an upgrade.
   storage:
     size: 10Gi

@@ -11,6 +11,7 @@ package downstreamv1
 import (
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
+	durationpb "google.golang.org/protobuf/types/known/durationpb"
 	timestamppb "google.golang.org/protobuf/types/known/timestamppb"
 	reflect "reflect"
 	sync "sync"
@@ -149,6 +150,153 @@ func (x *FollowResponse) GetKey() []byte {
 	return nil
 }
 
+type AddDownstreamRequest struct {
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	Name           string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	TokenLifetime  *durationpb.Duration   `protobuf:"bytes,2,opt,name=token_lifetime,json=tokenLifetime,proto3" json:"token_lifetime,omitempty"`
+	IssuerLifetime *durationpb.Duration   `protobuf:"bytes,3,opt,name=issuer_lifetime,json=issuerLifetime,proto3" json:"issuer_lifetime,omitempty"`
+	// Refuse the server that has joined under this name. Otherwise such a server makes the call fail.
+	Replace       bool `protobuf:"varint,4,opt,name=replace,proto3" json:"replace,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AddDownstreamRequest) Reset() {
+	*x = AddDownstreamRequest{}
+	mi := &file_chancery_downstream_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AddDownstreamRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AddDownstreamRequest) ProtoMessage() {}
+
+func (x *AddDownstreamRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_downstream_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AddDownstreamRequest.ProtoReflect.Descriptor instead.
+func (*AddDownstreamRequest) Descriptor() ([]byte, []int) {
+	return file_chancery_downstream_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *AddDownstreamRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *AddDownstreamRequest) GetTokenLifetime() *durationpb.Duration {
+	if x != nil {
+		return x.TokenLifetime
+	}
+	return nil
+}
+
+func (x *AddDownstreamRequest) GetIssuerLifetime() *durationpb.Duration {
+	if x != nil {
+		return x.IssuerLifetime
+	}
+	return nil
+}
+
+func (x *AddDownstreamRequest) GetReplace() bool {
+	if x != nil {
+		return x.Replace
+	}
+	return false
+}
+
+type AddDownstreamResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// A secret. The parent stores only its hash.
+	JoinToken string                 `protobuf:"bytes,1,opt,name=join_token,json=joinToken,proto3" json:"join_token,omitempty"`
+	Expires   *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=expires,proto3" json:"expires,omitempty"`
+	// The active root in DER, its trust domain, and the CA pin.
+	Root          []byte `protobuf:"bytes,3,opt,name=root,proto3" json:"root,omitempty"`
+	TrustDomain   string `protobuf:"bytes,4,opt,name=trust_domain,json=trustDomain,proto3" json:"trust_domain,omitempty"`
+	Pin           string `protobuf:"bytes,5,opt,name=pin,proto3" json:"pin,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AddDownstreamResponse) Reset() {
+	*x = AddDownstreamResponse{}
+	mi := &file_chancery_downstream_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AddDownstreamResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AddDownstreamResponse) ProtoMessage() {}
+
+func (x *AddDownstreamResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_downstream_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AddDownstreamResponse.ProtoReflect.Descriptor instead.
+func (*AddDownstreamResponse) Descriptor() ([]byte, []int) {
+	return file_chancery_downstream_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *AddDownstreamResponse) GetJoinToken() string {
+	if x != nil {
+		return x.JoinToken
+	}
+	return ""
+}
+
+func (x *AddDownstreamResponse) GetExpires() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Expires
+	}
+	return nil
+}
+
+func (x *AddDownstreamResponse) GetRoot() []byte {
+	if x != nil {
+		return x.Root
+	}
+	return nil
+}
+
+func (x *AddDownstreamResponse) GetTrustDomain() string {
+	if x != nil {
+		return x.TrustDomain
+	}
+	return ""
+}
+
+func (x *AddDownstreamResponse) GetPin() string {
+	if x != nil {
+		return x.Pin
+	}
+	return ""
+}
+
 type ListDownstreamRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -157,7 +305,7 @@ type ListDownstreamRequest struct {
 
 func (x *ListDownstreamRequest) Reset() {
 	*x = ListDownstreamRequest{}
-	mi := &file_chancery_downstream_proto_msgTypes[2]
+	mi := &file_chancery_downstream_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -169,7 +317,7 @@ func (x *ListDownstreamRequest) String() string {
 func (*ListDownstreamRequest) ProtoMessage() {}
 
 func (x *ListDownstreamRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_downstream_proto_msgTypes[2]
+	mi := &file_chancery_downstream_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -182,7 +330,7 @@ func (x *ListDownstreamRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDownstreamRequest.ProtoReflect.Descriptor instead.
 func (*ListDownstreamRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_downstream_proto_rawDescGZIP(), []int{2}
+	return file_chancery_downstream_proto_rawDescGZIP(), []int{4}
 }
 
 type ListDownstreamResponse struct {
@@ -194,7 +342,7 @@ type ListDownstreamResponse struct {
 
 func (x *ListDownstreamResponse) Reset() {
 	*x = ListDownstreamResponse{}
-	mi := &file_chancery_downstream_proto_msgTypes[3]
+	mi := &file_chancery_downstream_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -206,7 +354,7 @@ func (x *ListDownstreamResponse) String() string {
 func (*ListDownstreamResponse) ProtoMessage() {}
 
 func (x *ListDownstreamResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_downstream_proto_msgTypes[3]
+	mi := &file_chancery_downstream_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -219,7 +367,7 @@ func (x *ListDownstreamResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDownstreamResponse.ProtoReflect.Descriptor instead.
 func (*ListDownstreamResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_downstream_proto_rawDescGZIP(), []int{3}
+	return file_chancery_downstream_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *ListDownstreamResponse) GetClusters() []*DownstreamCluster {
@@ -239,7 +387,7 @@ type ChangeDownstreamRequest struct {
 
 func (x *ChangeDownstreamRequest) Reset() {
 	*x = ChangeDownstreamRequest{}
-	mi := &file_chancery_downstream_proto_msgTypes[4]
+	mi := &file_chancery_downstream_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -251,7 +399,7 @@ func (x *ChangeDownstreamRequest) String() string {
 func (*ChangeDownstreamRequest) ProtoMessage() {}
 
 func (x *ChangeDownstreamRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_downstream_proto_msgTypes[4]
+	mi := &file_chancery_downstream_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -264,7 +412,7 @@ func (x *ChangeDownstreamRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeDownstreamRequest.ProtoReflect.Descriptor instead.
 func (*ChangeDownstreamRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_downstream_proto_rawDescGZIP(), []int{4}
+	return file_chancery_downstream_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *ChangeDownstreamRequest) GetName() string {
@@ -311,7 +459,7 @@ type DownstreamCluster struct {
 
 func (x *DownstreamCluster) Reset() {
 	*x = DownstreamCluster{}
-	mi := &file_chancery_downstream_proto_msgTypes[5]
+	mi := &file_chancery_downstream_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -323,7 +471,7 @@ func (x *DownstreamCluster) String() string {
 func (*DownstreamCluster) ProtoMessage() {}
 
 func (x *DownstreamCluster) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_downstream_proto_msgTypes[5]
+	mi := &file_chancery_downstream_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -336,7 +484,7 @@ func (x *DownstreamCluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DownstreamCluster.ProtoReflect.Descriptor instead.
 func (*DownstreamCluster) Descriptor() ([]byte, []int) {
-	return file_chancery_downstream_proto_rawDescGZIP(), []int{5}
+	return file_chancery_downstream_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *DownstreamCluster) GetName() string {
@@ -477,7 +625,7 @@ type DownstreamFinding struct {
 
 func (x *DownstreamFinding) Reset() {
 	*x = DownstreamFinding{}
-	mi := &file_chancery_downstream_proto_msgTypes[6]
+	mi := &file_chancery_downstream_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -489,7 +637,7 @@ func (x *DownstreamFinding) String() string {
 func (*DownstreamFinding) ProtoMessage() {}
 
 func (x *DownstreamFinding) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_downstream_proto_msgTypes[6]
+	mi := &file_chancery_downstream_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -502,7 +650,7 @@ func (x *DownstreamFinding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DownstreamFinding.ProtoReflect.Descriptor instead.
 func (*DownstreamFinding) Descriptor() ([]byte, []int) {
-	return file_chancery_downstream_proto_rawDescGZIP(), []int{6}
+	return file_chancery_downstream_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *DownstreamFinding) GetId() string {
@@ -537,7 +685,7 @@ var File_chancery_downstream_proto protoreflect.FileDescriptor
 
 const file_chancery_downstream_proto_rawDesc = "" +
 	"\n" +
-	"\x19chancery_downstream.proto\x12\vchancery.v1\x1a\x1fgoogle/protobuf/timestamp.proto\"U\n" +
+	"\x19chancery_downstream.proto\x12\vchancery.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"U\n" +
 	"\rFollowRequest\x12\x16\n" +
 	"\x06report\x18\x01 \x01(\fR\x06report\x12\x12\n" +
 	"\x04crls\x18\x02 \x03(\fR\x04crls\x12\x18\n" +
@@ -545,7 +693,19 @@ const file_chancery_downstream_proto_rawDesc = "" +
 	"\x0eFollowResponse\x12\x14\n" +
 	"\x05state\x18\x01 \x01(\fR\x05state\x12\x1c\n" +
 	"\tsignature\x18\x02 \x01(\fR\tsignature\x12\x10\n" +
-	"\x03key\x18\x03 \x01(\fR\x03key\"\x17\n" +
+	"\x03key\x18\x03 \x01(\fR\x03key\"\xca\x01\n" +
+	"\x14AddDownstreamRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12@\n" +
+	"\x0etoken_lifetime\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\rtokenLifetime\x12B\n" +
+	"\x0fissuer_lifetime\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x0eissuerLifetime\x12\x18\n" +
+	"\areplace\x18\x04 \x01(\bR\areplace\"\xb5\x01\n" +
+	"\x15AddDownstreamResponse\x12\x1d\n" +
+	"\n" +
+	"join_token\x18\x01 \x01(\tR\tjoinToken\x124\n" +
+	"\aexpires\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\aexpires\x12\x12\n" +
+	"\x04root\x18\x03 \x01(\fR\x04root\x12!\n" +
+	"\ftrust_domain\x18\x04 \x01(\tR\vtrustDomain\x12\x10\n" +
+	"\x03pin\x18\x05 \x01(\tR\x03pin\"\x17\n" +
 	"\x15ListDownstreamRequest\"T\n" +
 	"\x16ListDownstreamResponse\x12:\n" +
 	"\bclusters\x18\x01 \x03(\v2\x1e.chancery.v1.DownstreamClusterR\bclusters\"-\n" +
@@ -578,12 +738,13 @@ const file_chancery_downstream_proto_rawDesc = "" +
 	"\asubject\x18\x03 \x01(\tR\asubject\x12\x18\n" +
 	"\aproblem\x18\x04 \x01(\tR\aproblem2O\n" +
 	"\x06Parent\x12E\n" +
-	"\x06Follow\x12\x1a.chancery.v1.FollowRequest\x1a\x1b.chancery.v1.FollowResponse(\x010\x012\x9a\x02\n" +
+	"\x06Follow\x12\x1a.chancery.v1.FollowRequest\x1a\x1b.chancery.v1.FollowResponse(\x010\x012\xf2\x02\n" +
 	"\n" +
 	"Downstream\x12Y\n" +
 	"\x0eListDownstream\x12\".chancery.v1.ListDownstreamRequest\x1a#.chancery.v1.ListDownstreamResponse\x12X\n" +
 	"\x10ForgetDownstream\x12$.chancery.v1.ChangeDownstreamRequest\x1a\x1e.chancery.v1.DownstreamCluster\x12W\n" +
-	"\x0fAllowDownstream\x12$.chancery.v1.ChangeDownstreamRequest\x1a\x1e.chancery.v1.DownstreamClusterB@Z>github.com/chancery-project/chancery/internal/api/downstreamv1b\x06proto3"
+	"\x0fAllowDownstream\x12$.chancery.v1.ChangeDownstreamRequest\x1a\x1e.chancery.v1.DownstreamCluster\x12V\n" +
+	"\rAddDownstream\x12!.chancery.v1.AddDownstreamRequest\x1a\".chancery.v1.AddDownstreamResponseB@Z>github.com/chancery-project/chancery/internal/api/downstreamv1b\x06proto3"
 
 var (
 	file_chancery_downstream_proto_rawDescOnce sync.Once
@@ -597,37 +758,45 @@ func file_chancery_downstream_proto_rawDescGZIP() []byte {
 	return file_chancery_downstream_proto_rawDescData
 }
 
-var file_chancery_downstream_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
+var file_chancery_downstream_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
 var file_chancery_downstream_proto_goTypes = []any{
 	(*FollowRequest)(nil),           // 0: chancery.v1.FollowRequest
 	(*FollowResponse)(nil),          // 1: chancery.v1.FollowResponse
-	(*ListDownstreamRequest)(nil),   // 2: chancery.v1.ListDownstreamRequest
-	(*ListDownstreamResponse)(nil),  // 3: chancery.v1.ListDownstreamResponse
-	(*ChangeDownstreamRequest)(nil), // 4: chancery.v1.ChangeDownstreamRequest
-	(*DownstreamCluster)(nil),       // 5: chancery.v1.DownstreamCluster
-	(*DownstreamFinding)(nil),       // 6: chancery.v1.DownstreamFinding
-	(*timestamppb.Timestamp)(nil),   // 7: google.protobuf.Timestamp
+	(*AddDownstreamRequest)(nil),    // 2: chancery.v1.AddDownstreamRequest
+	(*AddDownstreamResponse)(nil),   // 3: chancery.v1.AddDownstreamResponse
+	(*ListDownstreamRequest)(nil),   // 4: chancery.v1.ListDownstreamRequest
+	(*ListDownstreamResponse)(nil),  // 5: chancery.v1.ListDownstreamResponse
+	(*ChangeDownstreamRequest)(nil), // 6: chancery.v1.ChangeDownstreamRequest
+	(*DownstreamCluster)(nil),       // 7: chancery.v1.DownstreamCluster
+	(*DownstreamFinding)(nil),       // 8: chancery.v1.DownstreamFinding
+	(*durationpb.Duration)(nil),     // 9: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil),   // 10: google.protobuf.Timestamp
 }
 var file_chancery_downstream_proto_depIdxs = []int32{
-	5,  // 0: chancery.v1.ListDownstreamResponse.clusters:type_name -> chancery.v1.DownstreamCluster
-	7,  // 1: chancery.v1.DownstreamCluster.last_contact:type_name -> google.protobuf.Timestamp
-	7,  // 2: chancery.v1.DownstreamCluster.counts_until:type_name -> google.protobuf.Timestamp
-	7,  // 3: chancery.v1.DownstreamCluster.forgotten:type_name -> google.protobuf.Timestamp
-	7,  // 4: chancery.v1.DownstreamCluster.issuer_expiry:type_name -> google.protobuf.Timestamp
-	6,  // 5: chancery.v1.DownstreamCluster.findings:type_name -> chancery.v1.DownstreamFinding
-	0,  // 6: chancery.v1.Parent.Follow:input_type -> chancery.v1.FollowRequest
-	2,  // 7: chancery.v1.Downstream.ListDownstream:input_type -> chancery.v1.ListDownstreamRequest
-	4,  // 8: chancery.v1.Downstream.ForgetDownstream:input_type -> chancery.v1.ChangeDownstreamRequest
-	4,  // 9: chancery.v1.Downstream.AllowDownstream:input_type -> chancery.v1.ChangeDownstreamRequest
-	1,  // 10: chancery.v1.Parent.Follow:output_type -> chancery.v1.FollowResponse
-	3,  // 11: chancery.v1.Downstream.ListDownstream:output_type -> chancery.v1.ListDownstreamResponse
-	5,  // 12: chancery.v1.Downstream.ForgetDownstream:output_type -> chancery.v1.DownstreamCluster
-	5,  // 13: chancery.v1.Downstream.AllowDownstream:output_type -> chancery.v1.DownstreamCluster
-	10, // [10:14] is the sub-list for method output_type
-	6,  // [6:10] is the sub-list for method input_type
-	6,  // [6:6] is the sub-list for extension type_name
-	6,  // [6:6] is the sub-list for extension extendee
-	0,  // [0:6] is the sub-list for field type_name
+	9,  // 0: chancery.v1.AddDownstreamRequest.token_lifetime:type_name -> google.protobuf.Duration
+	9,  // 1: chancery.v1.AddDownstreamRequest.issuer_lifetime:type_name -> google.protobuf.Duration
+	10, // 2: chancery.v1.AddDownstreamResponse.expires:type_name -> google.protobuf.Timestamp
+	7,  // 3: chancery.v1.ListDownstreamResponse.clusters:type_name -> chancery.v1.DownstreamCluster
+	10, // 4: chancery.v1.DownstreamCluster.last_contact:type_name -> google.protobuf.Timestamp
+	10, // 5: chancery.v1.DownstreamCluster.counts_until:type_name -> google.protobuf.Timestamp
+	10, // 6: chancery.v1.DownstreamCluster.forgotten:type_name -> google.protobuf.Timestamp
+	10, // 7: chancery.v1.DownstreamCluster.issuer_expiry:type_name -> google.protobuf.Timestamp
+	8,  // 8: chancery.v1.DownstreamCluster.findings:type_name -> chancery.v1.DownstreamFinding
+	0,  // 9: chancery.v1.Parent.Follow:input_type -> chancery.v1.FollowRequest
+	4,  // 10: chancery.v1.Downstream.ListDownstream:input_type -> chancery.v1.ListDownstreamRequest
+	6,  // 11: chancery.v1.Downstream.ForgetDownstream:input_type -> chancery.v1.ChangeDownstreamRequest
+	6,  // 12: chancery.v1.Downstream.AllowDownstream:input_type -> chancery.v1.ChangeDownstreamRequest
+	2,  // 13: chancery.v1.Downstream.AddDownstream:input_type -> chancery.v1.AddDownstreamRequest
+	1,  // 14: chancery.v1.Parent.Follow:output_type -> chancery.v1.FollowResponse
+	5,  // 15: chancery.v1.Downstream.ListDownstream:output_type -> chancery.v1.ListDownstreamResponse
+	7,  // 16: chancery.v1.Downstream.ForgetDownstream:output_type -> chancery.v1.DownstreamCluster
+	7,  // 17: chancery.v1.Downstream.AllowDownstream:output_type -> chancery.v1.DownstreamCluster
+	3,  // 18: chancery.v1.Downstream.AddDownstream:output_type -> chancery.v1.AddDownstreamResponse
+	14, // [14:19] is the sub-list for method output_type
+	9,  // [9:14] is the sub-list for method input_type
+	9,  // [9:9] is the sub-list for extension type_name
+	9,  // [9:9] is the sub-list for extension extendee
+	0,  // [0:9] is the sub-list for field type_name
 }
 
 func init() { file_chancery_downstream_proto_init() }
@@ -641,7 +810,7 @@ func file_chancery_downstream_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_chancery_downstream_proto_rawDesc), len(file_chancery_downstream_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   7,
+			NumMessages:   9,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

@@ -128,6 +128,7 @@ const (
 	Downstream_ListDownstream_FullMethodName   = "/chancery.v1.Downstream/ListDownstream"
 	Downstream_ForgetDownstream_FullMethodName = "/chancery.v1.Downstream/ForgetDownstream"
 	Downstream_AllowDownstream_FullMethodName  = "/chancery.v1.Downstream/AllowDownstream"
+	Downstream_AddDownstream_FullMethodName    = "/chancery.v1.Downstream/AddDownstream"
 )
 
 // DownstreamClient is the client API for Downstream service.
@@ -141,6 +142,8 @@ type DownstreamClient interface {
 	ForgetDownstream(ctx context.Context, in *ChangeDownstreamRequest, opts ...grpc.CallOption) (*DownstreamCluster, error)
 	// AllowDownstream lets a forgotten server join again.
 	AllowDownstream(ctx context.Context, in *ChangeDownstreamRequest, opts ...grpc.CallOption) (*DownstreamCluster, error)
+	// AddDownstream creates the join token of a cluster.
+	AddDownstream(ctx context.Context, in *AddDownstreamRequest, opts ...grpc.CallOption) (*AddDownstreamResponse, error)
 }
 
 type downstreamClient struct {
@@ -181,6 +184,16 @@ func (c *downstreamClient) AllowDownstream(ctx context.Context, in *ChangeDownst
 	return out, nil
 }
 
+func (c *downstreamClient) AddDownstream(ctx context.Context, in *AddDownstreamRequest, opts ...grpc.CallOption) (*AddDownstreamResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(AddDownstreamResponse)
+	err := c.cc.Invoke(ctx, Downstream_AddDownstream_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // DownstreamServer is the server API for Downstream service.
 // All implementations must embed UnimplementedDownstreamServer
 // for forward compatibility.
@@ -192,6 +205,8 @@ type DownstreamServer interface {
 	ForgetDownstream(context.Context, *ChangeDownstreamRequest) (*DownstreamCluster, error)
 	// AllowDownstream lets a forgotten server join again.
 	AllowDownstream(context.Context, *ChangeDownstreamRequest) (*DownstreamCluster, error)
+	// AddDownstream creates the join token of a cluster.
+	AddDownstream(context.Context, *AddDownstreamRequest) (*AddDownstreamResponse, error)
 	mustEmbedUnimplementedDownstreamServer()
 }
 
@@ -210,6 +225,9 @@ func (UnimplementedDownstreamServer) ForgetDownstream(context.Context, *ChangeDo
 }
 func (UnimplementedDownstreamServer) AllowDownstream(context.Context, *ChangeDownstreamRequest) (*DownstreamCluster, error) {
 	return nil, status.Error(codes.Unimplemented, "method AllowDownstream not implemented")
+}
+func (UnimplementedDownstreamServer) AddDownstream(context.Context, *AddDownstreamRequest) (*AddDownstreamResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method AddDownstream not implemented")
 }
 func (UnimplementedDownstreamServer) mustEmbedUnimplementedDownstreamServer() {}
 func (UnimplementedDownstreamServer) testEmbeddedByValue()                    {}
@@ -286,6 +304,24 @@ func _Downstream_AllowDownstream_Handler(srv interface{}, ctx context.Context, d
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Downstream_AddDownstream_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(AddDownstreamRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(DownstreamServer).AddDownstream(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Downstream_AddDownstream_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(DownstreamServer).AddDownstream(ctx, req.(*AddDownstreamRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Downstream_ServiceDesc is the grpc.ServiceDesc for Downstream service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -304,6 +340,10 @@ var Downstream_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "AllowDownstream",
 			Handler:    _Downstream_AllowDownstream_Handler,
+		},
+		{
+			MethodName: "AddDownstream",
+			Handler:    _Downstream_AddDownstream_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

@@ -34,6 +34,7 @@ var roles = map[string]Role{
 	"Downstream/ListDownstream":   Viewer,
 	"Downstream/ForgetDownstream": Admin,
 	"Downstream/AllowDownstream":  Admin,
+	"Downstream/AddDownstream":    Admin,
 
 	"Fleet/SurveyAgents": Viewer,
 

@@ -70,6 +70,8 @@ func (s *Service) describe(doc *document.Document, x *document.DownstreamServer)
 	namespace, account, _ := strings.Cut(x.Account, "/")
 	if id, err := trust.WorkloadID(doc.Present(s.env.Domain), namespace, account); err == nil {
 		out.Identity = id.String()
+	} else if x.Join != nil {
+		out.Identity = joinedID(doc, s.env.Domain, x.Cluster).String()
 	}
 	r := x.Report
 	if r == nil {
@@ -145,6 +147,10 @@ func (s *Service) Allow(ctx context.Context, actor, name string) (*downstreamv1.
 			return fmt.Errorf("downstream server %s is not forgotten", name)
 		}
 		cluster, account := x.Cluster, x.Account
+		if x.Join.Joined() { // it has no other way to authenticate
+			*x = document.DownstreamServer{Cluster: cluster, Account: account, Join: x.Join}
+			return nil
+		}
 		state.Downstream = slices.DeleteFunc(state.Downstream, func(o document.DownstreamServer) bool {
 			return o.Cluster == cluster && o.Account == account
 		})

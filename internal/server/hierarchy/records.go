@@ -74,7 +74,8 @@ func (s *Service) store(ctx context.Context) error {
 		}
 		earliest := a.Clock().Earliest(now)
 		state.Downstream = slices.DeleteFunc(state.Downstream, func(x document.DownstreamServer) bool {
-			return x.Forgotten.IsZero() && earliest.Sub(latest(x.Until, x.Contact)) > keepExpired
+			return x.Forgotten.IsZero() && !x.Join.Admits(earliest.Add(-keepExpired)) &&
+				earliest.Sub(latest(x.Until, x.Contact)) > keepExpired
 		})
 		return nil
 	}
@@ -159,11 +160,11 @@ func addRecord(s *document.DomainState, k key, identity string) *document.Downst
 	return &s.Downstream[len(s.Downstream)-1]
 }
 
-// checkAllowed refuses a server that an admin has forgotten.
-func checkAllowed(s *document.DomainState, k key) *csr.Denial {
+// checkAllowed refuses a server that an admin has forgotten or replaced.
+func checkAllowed(s *document.DomainState, k key, credential string) *csr.Denial {
 	x := s.DownstreamOf(k.cluster, k.account)
 	if x == nil || x.Forgotten.IsZero() {
-		return nil
+		return checkKey(s, k, credential)
 	}
 	return &csr.Denial{Code: codes.PermissionDenied, Reason: csr.ReasonIdentity, Detail: fmt.Sprintf(
 		"the parent has forgotten cluster %s; run `chancery downstream allow %[1]s` there", s.DownstreamName(x))}
@@ -178,9 +179,9 @@ func keyOf(who audit.Requester) key {
 	return k
 }
 
-// CheckAllowed returns a *csr.Denial if an admin has forgotten the caller.
+// CheckAllowed returns a *csr.Denial if an admin has forgotten or replaced the caller.
 func CheckAllowed(s *document.DomainState, who audit.Requester) error {
-	if denial := checkAllowed(s, keyOf(who)); denial != nil {
+	if denial := checkAllowed(s, keyOf(who), who.CredentialID); denial != nil {
 		return denial
 	}
 	return nil

@@ -113,7 +113,7 @@ func (s *Service) Follow(ctx context.Context, c csr.Caller, stream grpc.ServerSt
 	var sent *signedState
 	for {
 		document, statuses := s.env.Authority.NextDocument(), s.env.Board.Changed()
-		if err := s.checkServes(k); err != nil {
+		if err := s.checkServes(k, c.CredentialID); err != nil {
 			return err
 		}
 		next, err := s.current(time.Now())
@@ -137,9 +137,9 @@ func (s *Service) Follow(ctx context.Context, c csr.Caller, stream grpc.ServerSt
 }
 
 // checkServes returns an error if a downstream server is refused, or should move to another replica.
-func (s *Service) checkServes(k key) error {
+func (s *Service) checkServes(k key, credential string) error {
 	a := s.env.Authority
-	if err := checkAllowed(a.Document().Of(s.env.Domain), k); err != nil {
+	if err := checkAllowed(a.Document().Of(s.env.Domain), k, credential); err != nil {
 		return status.Error(codes.PermissionDenied, err.Detail)
 	}
 	if confirmed, why := a.Fresh(); a.Err() != nil || why != nil && time.Since(confirmed) > maxUnconfirmed {
@@ -152,7 +152,7 @@ func (s *Service) join(k key) (*peer, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	p := s.peers[k]
-	if p == nil { // the config's clusters and issuers bound their number
+	if p == nil { // the config and the admins bound their number
 		p = &peer{reports: rate.NewLimiter(2, 20), crls: rate.NewLimiter(rate.Every(5*time.Second), 20)}
 		s.peers[k] = p
 	}

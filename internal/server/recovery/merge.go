@@ -37,8 +37,10 @@ func Merge(
 			refusals.Evictions = nil
 		}
 		kept = slices.Concat(kept, authorities, document.KeepExport(merged, &refusals),
-			keepRevocations(merged, other.Document, by.Time), keepEvictions(merged, other, relation, by.Time))
+			keepRevocations(merged, other.Document, by.Time), keepEvictions(merged, other, relation, by.Time),
+			keepClusters(merged, other.Document, relation.Precedes()))
 	}
+	expireClusterTokens(merged, by.Time)
 	if next, err = merged.ReissueBy(seen, by); err != nil {
 		return nil, nil, err
 	}

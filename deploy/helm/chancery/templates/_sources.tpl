@@ -27,6 +27,16 @@
 /etc/chancery/parent-token/token
 {{- end }}
 
+{{- define "chancery.joinTokenFile" -}}
+/etc/chancery/join/token
+{{- end }}
+
+{{/* "true" if the servers read a join token from the Secret chancery-join-token. */}}
+{{- define "chancery.joins" -}}
+{{- $config := include "chancery.serverConfig" . | fromYaml }}
+{{- if eq ((($config.parent).chancery).joinTokenFile | default "") (include "chancery.joinTokenFile" .) }}true{{ end }}
+{{- end }}
+
 {{/* Takes a list of the root context and the merged config, and completes the config's sources in place. */}}
 {{- define "chancery.completeSources" -}}
 {{- $server := (first .).Values.server }}
@@ -46,7 +56,7 @@
 {{- $_ := set $config "previous" $previous }}
 {{- end }}
 {{- range compact (list ($config.parent).chancery (($config.previous).parent).chancery) }}
-{{- if not .tokenFile }}{{ $_ := set . "tokenFile" (include "chancery.parentTokenFile" $) }}{{ end }}
+{{- if not (or .tokenFile .joinTokenFile) }}{{ $_ := set . "tokenFile" (include "chancery.parentTokenFile" $) }}{{ end }}
 {{- end }}
 {{- end }}
 

@@ -8,6 +8,9 @@ volumeMounts:
 - {name: sealing-key, mountPath: /etc/chancery/sealing, readOnly: true}
 - {name: data, mountPath: /var/lib/chancery/data}
 {{- include "chancery.issuerMounts" . }}
+{{- if include "chancery.joins" . }}
+- {name: join-token, mountPath: {{ include "chancery.joinTokenFile" . | dir }}, readOnly: true}
+{{- end }}
 {{- if include "chancery.parentToken" . }}
 - {name: parent-token, mountPath: {{ include "chancery.parentTokenFile" . | dir }}, readOnly: true}
 {{- end }}
@@ -110,6 +113,10 @@ spec:
       - name: sealing-key
         secret: {secretName: chancery-sealing-key, defaultMode: 0400}
       {{- with include "chancery.issuerVolumes" . }}{{ trim . | nindent 6 }}{{ end }}
+      {{- if include "chancery.joins" . }}
+      - name: join-token # needed only until the cluster has joined
+        secret: {secretName: chancery-join-token, defaultMode: 0400, optional: true}
+      {{- end }}
       {{- if include "chancery.parentToken" . }}
       - name: parent-token
         projected:

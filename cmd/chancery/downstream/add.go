@@ -1,0 +1,116 @@
+package downstream
+
+import (
+	"context"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	"github.com/chancery-project/chancery/ca"
+	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/internal/api/downstreamv1"
+	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/internal/text/human"
+)
+
+// invitation is what a cluster needs to join, and the output of -o json.
+type invitation struct {
+	Name           string    `json:"name"`
+	Server         string    `json:"server"`
+	TrustDomain    string    `json:"trustDomain"`
+	BundleKey      string    `json:"bundleKey"`
+	Root           string    `json:"root"` // PEM
+	IssuerLifetime string    `json:"issuerLifetime"`
+	JoinToken      string    `json:"joinToken"`
+	Expires        time.Time `json:"expires"`
+}
+
+func addCommand() *cobra.Command {
+	var server string
+	var ttl, lifetime time.Duration
+	var replace bool
+	cmd := &cobra.Command{
+		Use:   "add -c FILE|--admin ADDRESS NAME --server HOST:PORT",
+		Short: "Let a cluster join, and print its Helm values",
+		Long: "Prints the values with which the chart installs a CA that follows this one. They hold a join token that\n" +
+			"works once. Whoever uses it first can issue any identity, so keep the values secret until the cluster\n" +
+			"has joined. See docs/clusters.md.",
+		Example: "  chancery downstream add east --server ca.example.org:8443 > east.yaml",
+		Args:    cli.OneArg,
+		PreRunE: func(*cobra.Command, []string) error { return checkServer(server) },
+	}
+	flags := cmd.Flags()
+	flags.StringVar(&server, "server", "", "address at which the cluster reaches this CA's gRPC port (required)")
+	cli.AddDuration(cmd, &ttl, "ttl", 24*time.Hour, "lifetime of the join token, at most 720h")
+	cli.AddDuration(cmd, &lifetime, "issuer-lifetime", ca.DefaultIssuerTTL,
+		"lifetime of the cluster's issuers; it works without this CA for half of that or more")
+	flags.BoolVar(&replace, "replace", false, "refuse the CA that has joined under this name, from now on")
+	add := func(ctx context.Context, c downstreamv1.DownstreamClient, args []string, out io.Writer, format string) error {
+		resp, err := c.AddDownstream(ctx, &downstreamv1.AddDownstreamRequest{
+			Name: args[0], TokenLifetime: durationpb.New(ttl), IssuerLifetime: durationpb.New(lifetime), Replace: replace,
+		})
+		if err != nil {
+			return err
+		}
+		i := invitation{
+			Name: args[0], Server: server, TrustDomain: resp.GetTrustDomain(), BundleKey: resp.GetPin(),
+			Root:           string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: resp.GetRoot()})),
+			IssuerLifetime: human.FlagValue(lifetime), JoinToken: resp.GetJoinToken(), Expires: resp.GetExpires().AsTime(),
+		}
+		if format == "json" {
+			return process.WriteJSON(out, i)
+		}
+		if _, err := io.WriteString(out, i.values()); err != nil {
+			return fmt.Errorf("writing the values: %w; run the command again", err)
+		}
+		fmt.Fprintf(cmd.ErrOrStderr(), "Cluster %s may join until %s. Install the chart there with these values.\n",
+			i.Name, text.Time(i.Expires))
+		return nil
+	}
+	return subcommand(add, cmd)
+}
+
+// checkServer applies the rule of the config's key, and refuses a listen address.
+func checkServer(address string) error {
+	if address == "" {
+		return errors.New("--server is required: the address at which the cluster reaches this CA, such as " +
+			"ca.example.org:8443")
+	}
+	if err := process.CheckAddress("--server", address); err != nil {
+		return err
+	}
+	if host, port, _ := net.SplitHostPort(address); host == "" || port == "0" || net.ParseIP(host).IsUnspecified() {
+		return fmt.Errorf("--server: another cluster cannot connect to %q; name a host and a port", address)
+	}
+	return nil
+}
+
+// values returns the chart's values. They leave cluster.name alone, which an existing installation must keep.
+func (i invitation) values() string {
+	return fmt.Sprintf(`# Helm values for the cluster %[1]s. The join token works once, until %[2]s.
+trustDomain: %[3]q
+server:
+  joinToken: %[4]q
+  config:
+    parent:
+      lifetime: %[5]q
+      chancery:
+        server: %[6]q
+        cluster: %[1]q
+        bundleKey: %[7]q
+        joinTokenFile: /etc/chancery/join/token
+  rootFile: /etc/chancery/config/parent-root.pem
+  configFiles:
+    parent-root.pem: |
+      %[8]s
+`, i.Name, text.Time(i.Expires), i.TrustDomain, i.JoinToken, i.IssuerLifetime, i.Server, i.BundleKey,
+		strings.ReplaceAll(strings.TrimSpace(i.Root), "\n", "\n      "))
+}

@@ -1,0 +1,12 @@
+{{- with .Values.server.joinToken }}
+{{- if not (and (include "chancery.servers" $) (include "chancery.joins" $)) }}
+{{- fail "server.joinToken needs servers, and the other values that `chancery downstream add` prints" }}
+{{- end }}
+apiVersion: v1
+kind: Secret
+metadata:
+  name: chancery-join-token
+  namespace: {{ $.Release.Namespace | quote }}
+data:
+  token: {{ b64enc . }}
+{{- end }}

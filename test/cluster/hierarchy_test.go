@@ -1,0 +1,120 @@
+package cluster
+
+import (
+	"encoding/base64"
+	"fmt"
+	"os/exec"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/chancery-project/chancery/test/process"
+)
+
+const clustersGuide = "docs/clusters.md"
+
+// TestTwoClusters follows docs/clusters.md on two clusters of one node each, and then rotates the root at the parent
+// while each cluster's Envoy calls the other's.
+func TestTwoClusters(t *testing.T) {
+	if !process.Full() {
+		t.Skip("two clusters take several minutes; set CHANCERY_FULL=1")
+	}
+	images := buildImages(t)
+	hub, east := startCluster(t, images, 1), startCluster(t, images, 1)
+	connect(hub, east)
+	const inWork = "cd /root/work; PARENT=10.201.0.1:30443\n"
+	follow := func(n *node, heading, more string) string {
+		n.Helper()
+		return n.sh(inWork + n.documented(clustersGuide, heading) + more)
+	}
+	for name, n := range map[string]*node{"hub": hub, "east": east} {
+		n.sh(`mkdir /root/work; ln -s /src/deploy /root/work
+			kubectl config set-context ` + name + ` --cluster kubernetes --user kubernetes-super-admin`)
+	}
+
+	hub.step("install the parent")
+	follow(hub, "Install the parent", fast+exposed)
+
+	hub.step("join east")
+	follow(hub, "Add a cluster", "")
+	values := base64.StdEncoding.EncodeToString([]byte(hub.sh("cat /root/work/east.yaml") + "\n"))
+	east.sh("base64 -d >/root/work/east.yaml <<<" + values)
+	follow(east, "Install the cluster", fast)
+	hub.await(`admin downstream list -o json | jq -c '.clusters[] | [.name, .current]'`, `["east",true]`)
+	hub.Log(follow(hub, "Check it", ""))
+	east.sh("helm test chancery -n chancery")
+	sameRoots(hub, east)
+	hub.fails(inWork+"admin downstream add east --server $PARENT", "--replace")
+
+	hub.step("upgrade east without the join token, and back it up")
+	follow(east, "Drop the join token", " --set server.podLabels.restarted=once")
+	east.fails("kubectl -n chancery get secret chancery-join-token", "NotFound")
+	if out := east.sh(east.documented(recoveryGuide, "Back up now")); !strings.Contains(out, "and verified it") {
+		t.Fatalf("the backup printed:\n%s", out)
+	}
+
+	hub.step("calls between the clusters")
+	fromHub, fromEast := deployExample(hub), deployExample(east)
+	crossed := []func(){routeWeb(hub, east, "10.201.0.2"), routeWeb(east, hub, "10.201.0.1")}
+	fromHub.awaitSuccess(hub)
+	fromEast.awaitSuccess(east)
+	stops := []func(){fromHub.start(hub), fromEast.start(east)}
+
+	hub.step("rotate the root at the parent")
+	old := hub.sh(showRoots)
+	east.fails("admin rotate start --root", "parent")
+	follow(hub, "Rotate the root", "")
+	for _, n := range []*node{hub, east} {
+		n.await(`admin rotate status -o json | jq -c '[.rotation, .past[0].outcome]'`, `[null,"done"]`)
+	}
+	sameRoots(hub, east)
+	if strings.Contains(east.sh(showRoots), old) {
+		t.Fatal("the old root is still trusted")
+	}
+	for i, n := range []*node{hub, east} {
+		stops[i]()
+		crossed[i]()
+		n.await(`{ admin status -o json || true; } | jq -c '[.complete, .findings // []]'`, "[true,[]]")
+	}
+}
+
+// connect links the first nodes of two clusters, as 10.201.0.1 and 10.201.0.2. Both use the same addresses otherwise.
+func connect(a, b *node) {
+	link := exec.Command("nsenter", "-t", strconv.Itoa(a.pid), "-n", "-m",
+		"ip", "link", "add", "name", "wan", "type", "veth", "peer", "name", "wan", "netns", strconv.Itoa(b.pid))
+	link.Env = nodeEnv
+	if out, err := link.CombinedOutput(); err != nil {
+		a.Fatalf("linking the clusters: %v: %s", err, out)
+	}
+	for i, n := range []*node{a, b} {
+		n.sh(fmt.Sprintf(`ip addr add 10.201.0.%d/24 dev wan; ip link set wan up
+			iptables -t nat -A POSTROUTING -o wan -j MASQUERADE`, i+1))
+	}
+}
+
+// routeWeb sends one cluster's calls of the Service web to the other cluster's pod. The returned function checks that
+// calls took that route, and that none reached the local pod.
+func routeWeb(from, to *node, address string) (check func()) {
+	to.sh(`kubectl -n demo expose pod web --name web-external --type NodePort --port 8443 \
+		--overrides '{"spec": {"ports": [{"port": 8443, "nodePort": 30844}]}}'`)
+	from.await("busybox nc -w 2 "+address+" 30844 </dev/null && echo 'is open'", "is open")
+	from.sh(`iptables -t nat -I PREROUTING -p tcp --dport 8443 -j DNAT --to ` + address + `:30844 \
+		-d $(kubectl -n demo get service web -o jsonpath={.spec.clusterIP})`)
+	return func() {
+		rule := from.sh("iptables -t nat -L PREROUTING 1 -nvx") // the first rule, so it takes every connection
+		if packets, _ := strconv.Atoi(strings.Fields(rule)[0]); packets < 100 || !strings.Contains(rule, address) {
+			from.Errorf("too few calls went to the other cluster: %s", rule)
+		}
+	}
+}
+
+// sameRoots waits until a cluster publishes the parent's one root.
+func sameRoots(parent, cluster *node) {
+	parent.Helper()
+	process.Eventually(parent, timeout, "both clusters publish the same root", func() error {
+		if a, b := parent.sh(showRoots), cluster.sh(showRoots); a != b || strings.Count(a, "BEGIN") != 1 {
+			return fmt.Errorf("the parent has\n%s\nand the cluster\n%s", a, b)
+		}
+		return nil
+	})
+}

@@ -30,6 +30,7 @@ var streams = map[string]string{
 	"chancery.v1.Operator.SearchLog": "access.Guard",
 	"chancery.v1.Operator.CopyLog":   "access.Guard",
 	"chancery.v1.Issuance.Sync":      "agents.Access",
+	"chancery.v1.Parent.Follow":      "as csr.Service.NodeStream, and when its cluster is forgotten",
 
 	"io.linkerd.proxy.inbound.InboundServerPolicies.WatchPort": "the handler checks its caller again",
 	"envoy.service.discovery.v3.AggregatedDiscoveryService.DeltaAggregatedResources": "on a server, " +

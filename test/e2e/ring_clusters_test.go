@@ -91,7 +91,7 @@ func (r *ringClusters) migratesWithoutLeaders() {
 // replacesStolenKeys replaces the root while proxies have no CRLs, and a cluster's issuer while they have some.
 func (r *ringClusters) replacesStolenKeys() {
 	r.west.visitor("silent") // never calls again, so only the deadline lets the rotation go on
-	past := r.replaces("the stolen root", r.stealKey(document.KindRoot), "cluster west", "pod silent")
+	past := r.replaces("the stolen root", r.stealKey(document.KindRoot), "cluster west", "/silent on")
 	if len(past.Overrides) == 0 {
 		r.t.Error("the deadline skipped no gate")
 	}
@@ -185,7 +185,7 @@ func (r *ringClusters) passesAPartition() {
 		r.t.Error("east calls west, which has missed the rotation")
 	}
 	_, late := r.west.member(r.nodes[0].pod.Namespace, "meanwhile")
-	late.WaitRenewal(r.t, time.Minute, nil) // west still issues
+	late.WaitFor(r.t, time.Minute, "has an SVID from west", func() error { return readyAgent(r.t, late) })
 	r.west.link.heal()
 	began := time.Now()
 	Eventually(r.t, clustersLimit, "west has recovered", func() error {

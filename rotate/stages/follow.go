@@ -215,6 +215,13 @@ func (f *follower) catchesUp(r *document.Rotation) bool {
 func (f *follower) abandon(r *document.Rotation) {
 	outcome := OutcomeAborted
 	switch {
+	// Other clusters may have leaves under it. An untainted root comes back as a spare one, but this one could not.
+	case !hasSigned(r) && f.p.Root(r.ToRoot) != nil && slices.Contains(f.p.Tainted, r.ToRoot):
+		f.s.DropIssuer(r.ToIssuer)
+		f.s.Retire(document.KindRoot, r.ToRoot, f.now)
+		if m := r.Migration; m != nil {
+			f.addFormer(m.To)
+		}
 	case !hasSigned(r):
 		dropSuccessor(f.s)
 	case r.Phase == document.PhaseIssue:

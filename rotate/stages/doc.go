@@ -100,6 +100,8 @@
 // TestD2D4Exploration checks the invariants, and that rotations finish, in every reachable state of a small model with
 // crashes, pauses and admin commands. It has external roots, shared issuer keys, cross-certificates, compromises that
 // are declared late, and replaced files whose key is kept or lost. TestMutants checks that the model detects a defect
-// in each of those. The model has no deadlines, Linkerd proxies, downstream servers, SPIRE, third root or expiring
-// issuers, which have separate tests.
+// in each of those. TestInvariants4And5AcrossAHierarchy and TestMutantsOfAHierarchy do the same for a parent with one
+// or two downstream CAs, with late messages, partitions, deadlines and successive rotations. They also check that a
+// downstream CA can catch up from every state. The models have no Linkerd proxies, SPIRE or expiring issuers, which
+// have separate tests.
 package stages

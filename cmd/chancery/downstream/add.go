@@ -45,7 +45,6 @@ func addCommand() *cobra.Command {
 			"has joined. See docs/clusters.md.",
 		Example: "  chancery downstream add east --server ca.example.org:8443 > east.yaml",
 		Args:    cli.OneArg,
-		PreRunE: func(*cobra.Command, []string) error { return checkServer(server) },
 	}
 	flags := cmd.Flags()
 	flags.StringVar(&server, "server", "", "address at which the cluster reaches this CA's gRPC port (required)")
@@ -75,7 +74,14 @@ func addCommand() *cobra.Command {
 			i.Name, text.Time(i.Expires))
 		return nil
 	}
-	return subcommand(add, cmd)
+	call := subcommand(add, cmd).RunE
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if err := checkServer(server); err != nil {
+			return err
+		}
+		return call(cmd, args)
+	}
+	return cmd
 }
 
 // checkServer applies the rule of the config's key, and refuses a listen address.

@@ -181,7 +181,7 @@ func checkClaims(s *document.DomainState, c claims, now time.Time) (joined bool,
 			c.Cluster, human.FlagValue(maxSkew))
 	case x == nil || x.Join == nil:
 		return false, unauthenticated(csr.ReasonJoinToken,
-			"cluster %s was not added; add it with `chancery downstream add`", c.Cluster)
+			"cluster %s was not added; run `chancery downstream add %[1]s --server HOST:PORT`", c.Cluster)
 	case x.Join.Pin == trust.KeyFingerprint(c.Key):
 		return true, nil
 	case subtle.ConstantTimeCompare(sum[:], x.Join.Token) != 1:

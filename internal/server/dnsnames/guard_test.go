@@ -198,7 +198,8 @@ func TestNamesAreIssuedThroughAnAPIServerOutage(t *testing.T) {
 	c := g.clusters[0]
 	await(t, "names are refused after maxOutage", func() bool {
 		later := time.Now().Add(c.MaxOutage + time.Second)
-		return g.available(later) != nil && c.servicesCurrent(later) != nil
+		outage, _ := c.Pods.Lag(later) // each watch notices the outage by itself
+		return outage > c.MaxOutage && g.available(later) != nil && c.servicesCurrent(later) != nil
 	})
 	later := time.Now().Add(c.MaxOutage - time.Hour)
 	if denial, err := g.available(later), c.servicesCurrent(later); denial != nil || err != nil {

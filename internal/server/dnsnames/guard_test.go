@@ -176,7 +176,7 @@ func TestNamesFromAClusterFailClosed(t *testing.T) {
 	c := g.clusters[0]
 	await(t, "names are refused once the watches have been broken for too long", func() bool {
 		later := time.Now().Add(maxLag + time.Second)
-		return g.available(later) != nil && c.servicesCurrent(later) != nil
+		return g.available(later, nil) != nil && c.servicesCurrent(later) != nil
 	})
 	if dns, omitted, failure := g.OfPod("east", []byte("plain")); dns != nil || omitted != nil || failure != nil {
 		t.Errorf("a pod that has not opted in: got %q, %v, %v", dns, omitted, failure)
@@ -199,10 +199,10 @@ func TestNamesAreIssuedThroughAnAPIServerOutage(t *testing.T) {
 	await(t, "names are refused after maxOutage", func() bool {
 		later := time.Now().Add(c.MaxOutage + time.Second)
 		outage, _ := c.Pods.Lag(later) // each watch notices the outage by itself
-		return outage > c.MaxOutage && g.available(later) != nil && c.servicesCurrent(later) != nil
+		return outage > c.MaxOutage && g.available(later, nil) != nil && c.servicesCurrent(later) != nil
 	})
 	later := time.Now().Add(c.MaxOutage - time.Hour)
-	if denial, err := g.available(later), c.servicesCurrent(later); denial != nil || err != nil {
+	if denial, err := g.available(later, nil), c.servicesCurrent(later); denial != nil || err != nil {
 		t.Errorf("an hour before maxOutage: got %v, %v", denial, err)
 	}
 	expect(t, g, csr.ReasonNameReserved, "hook.example.org check.shop.svc")

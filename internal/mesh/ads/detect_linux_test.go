@@ -88,6 +88,8 @@ func TestHTTPNeverPassesAsTCP(t *testing.T) {
 		"HTTP/2":       {"", "PRI * HTTP/2.0\r\n" + headers},
 		"HTTP/0.9":     {"", "GET /\r\n" + headers},
 		"HTTP/1.0":     {"", "GET / HTTP/1.0\r\n" + headers},
+		"RTSP":         {"OPTIONS * RTSP/1.0\r\n" + headers},
+		"control":      {"\x00" + request},
 	}
 	eachEnvoy(t, func(t *testing.T, w *world, tool string) {
 		w.web.serveLenient(lenientPort)
@@ -150,7 +152,7 @@ func TestHTTPNeverPassesAsTCP(t *testing.T) {
 			check("late on a web port", proxied(80), requests["late"], contains(id("client")))
 			check("declared as TCP", proxied(82), requests["late"], contains("forged"))
 			check("another protocol", proxied(81), []string{"", "EHLO client\r\n" + request}, contains("forged"))
-			check("chosen ALPN", clients["ALPN istio"](), []string{"\x00" + request}, contains("forged"))
+			check("chosen ALPN", clients["ALPN istio"](), []string{"AMQP\x00" + request}, contains("forged"))
 
 			// Only the first line is checked, so a server-first protocol may carry any text later.
 			greeted := proxied(3307)

@@ -8,7 +8,7 @@ import (
 )
 
 // Message is what Envoy logs when it closes a connection.
-const Message = "closed a connection that was detected as TCP and carries HTTP; " +
+const Message = "closed a connection that was detected as TCP and carries HTTP, RTSP or a PROXY header; " +
 	"declare the port's protocol by its name or appProtocol in the Service"
 
 // property is the name under which Envoy stores each connection's state, so the module allocates nothing.

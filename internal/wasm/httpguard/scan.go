@@ -15,17 +15,24 @@ import (
 // buffer nor a timeout. HTTP servers are lenient in different ways, so it takes a line for a request if:
 //
 //   - its first word is one of methods;
-//   - its first word is in upper case and its second starts with "/", as in HTTP/0.9; or
+//   - its first word is in upper case and its second is a path, "*" or a URL. Node.js serves such a line without a
+//     version, or with that of RTSP or ICE, and then reads further requests; or
 //   - its third or last word starts with "HTTP/", in any case.
 //
-// Blank lines before it are skipped. A control character in the first word means a binary protocol.
+// A header of the PROXY protocol counts as a request too, because servers such as nginx read HTTP after it.
+//
+// Blank lines before the line are skipped. So are control characters, as Netty does. Only the last rule applies after
+// them, because the others would now and then match the random bytes of a binary protocol such as TLS. A control
+// character within the first word means such a protocol.
 type scan struct {
-	verdict verdict
-	words   int    // that have begun, counted up to 4
-	inWord  bool   // the last byte was not white space
-	prefix  string // the current word, while it may become a method or version
-	upper   bool   // the first word has only the characters of an upper-case method
-	version bool   // the latest word starts with the version
+	verdict   verdict
+	signature string // what remains of proxySignature, while all bytes have matched it
+	binary    bool   // a control character came before the first word
+	words     int    // that have begun, counted up to 4
+	inWord    bool   // the last byte was not white space
+	prefix    string // the current word, while it may become a method or version
+	shape     shape
+	version   bool // the latest word starts with the version
 }
 
 type verdict byte
@@ -41,16 +48,37 @@ const (
 	version = "HTTP/"
 	// spaces separate words. The last six do so for servers that split the line as Latin-1 text.
 	spaces = " \t\r\n\v\f\x1c\x1d\x1e\x1f\x85\xa0"
+	// proxySignature starts version 2 of the PROXY protocol.
+	proxySignature = "\r\n\r\n\x00\r\nQUIT\n"
 )
 
-// methods lacks OPTIONS, with which RTSP and SIP also start.
-var methods = []string{"GET", "HEAD", "POST", "PUT", "DELETE", "PATCH", "CONNECT", "TRACE"}
+// methods lacks OPTIONS, with which SIP also starts. PROXY starts version 1 of the PROXY protocol.
+var methods = []string{"GET", "HEAD", "POST", "PUT", "DELETE", "PATCH", "CONNECT", "TRACE", "PROXY"}
+
+// start is the state before the first byte.
+var start = scan{signature: proxySignature}
 
 func (s scan) next(c byte) scan {
-	switch {
-	case s.verdict != undecided:
+	if s.verdict != undecided {
 		return s
-	case strings.IndexByte(spaces, c) < 0:
+	}
+	rest, matches := strings.CutPrefix(s.signature, string([]byte{c}))
+	if matches && rest == "" {
+		return scan{verdict: isHTTP}
+	}
+	s.signature = ""
+	if s = s.nextInLine(c); matches {
+		s.signature = rest
+	}
+	return s
+}
+
+func (s scan) nextInLine(c byte) scan {
+	space := strings.IndexByte(spaces, c) >= 0
+	switch {
+	case !space && s.words == 0 && (c < ' ' || c == 0x7f):
+		s.binary = true
+	case !space:
 		return s.nextInWord(c)
 	case s.words == 1 && slices.Contains(methods, s.prefix), c == '\n' && s.version:
 		return scan{verdict: isHTTP}
@@ -62,28 +90,31 @@ func (s scan) next(c byte) scan {
 }
 
 func (s scan) nextInWord(c byte) scan {
-	starts := !s.inWord
-	if starts {
-		if s.words == 1 && s.upper && c == '/' {
-			return scan{verdict: isHTTP}
+	matching := s.prefix != ""
+	if !s.inWord {
+		matching = !s.binary
+		if s.words == 0 && !s.binary {
+			s.shape = inMethod
 		}
-		s = scan{words: min(s.words+1, 4), inWord: true, upper: s.words == 0}
+		s = scan{words: min(s.words+1, 4), inWord: true, shape: s.shape}
+	}
+	if s.shape = s.shape.next(s.words, c); s.shape == hasTarget {
+		return scan{verdict: isHTTP}
 	}
 	candidates := []string{version}
 	if s.words == 1 {
 		if c < ' ' {
 			return scan{verdict: isOther}
 		}
-		candidates, s.upper = methods, s.upper && ('A' <= c && c <= 'Z' || c == '-' || c == '_')
+		candidates = methods
 	} else if 'a' <= c && c <= 'z' {
 		c -= 'a' - 'A'
 	}
-	longer := s.prefix + string([]byte{c})
-	if !starts && s.prefix == "" ||
-		!slices.ContainsFunc(candidates, func(word string) bool { return strings.HasPrefix(word, longer) }) {
-		longer = ""
+	s.prefix += string([]byte{c})
+	if !matching || !slices.ContainsFunc(candidates, func(word string) bool { return strings.HasPrefix(word, s.prefix) }) {
+		s.prefix = ""
 	}
-	if s.prefix = longer; s.prefix == version {
+	if s.prefix == version {
 		if s.words == 3 {
 			return scan{verdict: isHTTP}
 		}
@@ -92,9 +123,40 @@ func (s scan) nextInWord(c byte) scan {
 	return s
 }
 
+// shape is how far a line has matched an upper-case method and a request target.
+type shape byte
+
+const (
+	noMatch shape = iota
+	inMethod
+	inScheme
+	afterColon
+	hasTarget
+)
+
+// next returns the shape after a byte of the word with this number.
+func (s shape) next(word int, c byte) shape {
+	upper := 'A' <= c && c <= 'Z'
+	switch {
+	case s == noMatch || word > 2:
+	case word == 1:
+		if upper || c == '-' || c == '_' {
+			return inMethod
+		}
+	case s == inMethod && c == '*', s != inScheme && c == '/':
+		return hasTarget
+	case s == afterColon:
+	case c == ':':
+		return afterColon
+	case upper || 'a' <= c && c <= 'z' || '0' <= c && c <= '9' || c == '+' || c == '-' || c == '.':
+		return inScheme
+	}
+	return noMatch
+}
+
 // transitions returns the automaton as a table: the state after byte c in state s is at s*256+c.
 func transitions() (table []byte) {
-	states := []scan{undecided: {}, isHTTP: {verdict: isHTTP}, isOther: {verdict: isOther}}
+	states := []scan{undecided: start, isHTTP: {verdict: isHTTP}, isOther: {verdict: isOther}}
 	for i := 0; i < len(states); i++ {
 		for c := range 256 {
 			next := states[i].next(byte(c))

@@ -19,7 +19,8 @@ func captureCommand(defaultSocket string) *cobra.Command {
 		Use: "capture", Short: "Redirect this pod's TCP traffic to its proxy", Args: cli.NoArgs,
 		Long: "Redirect this pod's TCP traffic to its proxy. This runs in an injected init container, and never\n" +
 			"changes a node's network namespace. With --via-agent it needs no privilege, waits for the node's agent,\n" +
-			"and cannot change existing rules. Otherwise it needs NET_ADMIN, and replaces them.",
+			"and cannot change existing rules. Otherwise it needs NET_ADMIN, and replaces them. It succeeds only if\n" +
+			"the rules then redirect a test connection, which stays within the pod.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			var bad error
 			node := parseFlag(&bad, "node-ip", nodeIPs, capture.ParseAddresses)
@@ -42,6 +43,9 @@ func captureCommand(defaultSocket string) *cobra.Command {
 				err = errors.New("--node-ip is required: the pod's status.hostIP")
 			default:
 				err = capture.Apply(node, e)
+			}
+			if err == nil {
+				err = capture.Verify()
 			}
 			if err != nil || b.out == "" {
 				return err

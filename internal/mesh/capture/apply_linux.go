@@ -53,8 +53,8 @@ func explain(operation string, err error) error {
 	case errors.Is(err, os.ErrPermission):
 		return fmt.Errorf("%s: permission denied; run as root with the capability NET_ADMIN", operation)
 	case errors.Is(err, unix.ENOENT), errors.Is(err, errors.ErrUnsupported), errors.Is(err, unix.EPROTONOSUPPORT):
-		return fmt.Errorf("%s: the kernel must be Linux 5.2 or later with nf_tables, nft_chain_nat and nft_redir: %w",
-			operation, err)
+		return fmt.Errorf("%s: the kernel must be Linux 5.2 or later with nf_tables, nft_chain_nat and nft_redir: "+
+			"%w. %s", operation, err, sandboxAdvice)
 	}
 	return fmt.Errorf("%s: %w", operation, err)
 }

@@ -13,6 +13,11 @@ var errNeedsLinux = errors.New("traffic capture needs Linux")
 // Apply needs Linux.
 func Apply([]netip.Addr, Exclusions) error { return errNeedsLinux }
 
+// Verify needs Linux.
+func Verify() error { return errNeedsLinux }
+
+func sharedIntoSandbox(string) bool { return false }
+
 func sendConn(_, _ *net.UnixConn) error { return errNeedsLinux }
 
 func (Installer) install(*net.UnixConn) error { return errNeedsLinux }

@@ -2,6 +2,7 @@
 //
 // A privileged init container installs them with Apply. An unprivileged one calls Request instead: the node agent
 // identifies the pod and calls Relay, and the Installer in the agent's privileged container installs the rules.
+// Either container then calls Verify.
 package capture
 
 import (
@@ -26,6 +27,9 @@ const (
 	ByNode = "node"
 	ByPod  = "pod"
 )
+
+const sandboxAdvice = "A pod in a sandbox such as gVisor or Kata cannot have a proxy: remove its runtimeClassName, " +
+	"or label it chancery.dev/inject=disabled"
 
 // maxExclusions limits each list, so that all rules fit into one netlink batch.
 const maxExclusions = 64

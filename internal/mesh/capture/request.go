@@ -8,6 +8,7 @@ import (
 	"io"
 	"net"
 	"net/netip"
+	"path/filepath"
 	"slices"
 	"time"
 )
@@ -36,13 +37,18 @@ type Refusal struct{ error }
 // Refuse returns a Refusal.
 func Refuse(reason string) error { return Refusal{errors.New(reason)} }
 
-// Request asks the node agent to capture the caller's network namespace. It returns nil only once the rules are in
-// place. It retries until the agent refuses or ctx is canceled, and reports each new reason for waiting.
+// Request asks the node agent to capture the caller's network namespace. It returns nil only once the agent has
+// installed the rules. It retries until the agent refuses or ctx is canceled, and reports each new reason for waiting.
+// It does not wait in a sandbox, where no agent can help.
 func Request(ctx context.Context, socket string, e Exclusions, waiting func(error)) error {
 	for last := ""; ; {
 		err := exchange(ctx, socket, e, nil)
 		if err == nil || errors.As(err, new(Refusal)) {
 			return err
+		}
+		if sharedIntoSandbox(filepath.Dir(socket)) {
+			return fmt.Errorf("cannot ask the node's agent from this pod, which gets its volumes through a sandbox's "+
+				"file server: %w. %s", err, sandboxAdvice)
 		}
 		if ctx.Err() == nil && err.Error() != last {
 			last = err.Error()

@@ -19,6 +19,13 @@ var (
 	proxySource6 = netip.MustParseAddr("::6")
 )
 
+// Verify connects to these addresses, which the rules redirect to the same port of 127.0.0.1 or ::1. Only two IPv6
+// addresses are on every pod's loopback interface.
+var (
+	testAddress4 = netip.MustParseAddr("127.150.0.6")
+	testAddress6 = proxySource6
+)
+
 // rule is an nftables rule, or a part of one.
 type rule = []expr.Any
 
@@ -29,8 +36,9 @@ var (
 		&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: 1},
 		&expr.Cmp{Op: expr.CmpOpNeq, Register: 1, Data: []byte{unix.IPPROTO_TCP}},
 	}
-	withinPod = meta(expr.MetaKeyOIF, binary.NativeEndian.AppendUint32(nil, loopbackIndex))
-	fromProxy = meta(expr.MetaKeySKUID, binary.NativeEndian.AppendUint32(nil, ProxyUID))
+	toLoopback = rule{&expr.Redir{}} // keeps the port
+	withinPod  = meta(expr.MetaKeyOIF, binary.NativeEndian.AppendUint32(nil, loopbackIndex))
+	fromProxy  = meta(expr.MetaKeySKUID, binary.NativeEndian.AppendUint32(nil, ProxyUID))
 )
 
 func inboundRules(e Exclusions) []rule {
@@ -54,6 +62,8 @@ func outboundRules(e Exclusions) []rule {
 		slices.Concat(withinPod, toPort(InboundPort), drop),
 		slices.Concat(withinPod, fromAddress(proxySource4), bypass),
 		slices.Concat(withinPod, fromAddress(proxySource6), bypass),
+		slices.Concat(toNetwork(netip.PrefixFrom(testAddress4, 32)), toLoopback),
+		slices.Concat(toNetwork(netip.PrefixFrom(testAddress6, 128)), toLoopback),
 		slices.Concat(toNetwork(netip.MustParsePrefix("127.0.0.0/8")), bypass),
 		slices.Concat(toNetwork(netip.MustParsePrefix("::1/128")), bypass),
 		slices.Concat(withinPod, toPort(ReadyPort), bypass),

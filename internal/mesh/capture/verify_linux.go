@@ -1,0 +1,85 @@
+package capture
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"os"
+	"slices"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+const (
+	// verifyTimeout limits a connection on the loopback interface, which the kernel answers at once.
+	verifyTimeout = 10 * time.Second
+	// dropTimeout is how long such a connection must get no answer to count as dropped.
+	dropTimeout = time.Second
+)
+
+var loopback4 = netip.AddrFrom4([4]byte{127, 0, 0, 1})
+
+// Verify proves that the rules act on the caller's own connections. A sandbox has a network stack of its own, so rules
+// that were installed without an error may never see the pod's traffic.
+//
+// The test connections stay on the loopback interface. They depend on no route, no exclusion and no fixed port.
+func Verify() error {
+	local, err := localAddresses()
+	if err == nil {
+		err = connectThrough(testAddress4, loopback4)
+	}
+	if err == nil && slices.Contains(local, netip.IPv6Loopback()) {
+		err = connectThrough(testAddress6, netip.IPv6Loopback())
+	}
+	if err == nil || errors.Is(err, unix.ECONNREFUSED) && dropsProxyPort() {
+		return nil
+	}
+	return fmt.Errorf("this pod's traffic is not captured: the rules did not redirect a test connection: %w. %s",
+		err, sandboxAdvice)
+}
+
+// connectThrough listens only on loopback, and connects to that port at another address.
+func connectThrough(address, loopback netip.Addr) error {
+	l, err := net.ListenTCP("tcp", net.TCPAddrFromAddrPort(netip.AddrPortFrom(loopback, 0)))
+	if err != nil {
+		return err
+	}
+	defer l.Close()
+	l.SetDeadline(time.Now().Add(verifyTimeout))
+	err = connect(loopback, netip.AddrPortFrom(address, l.Addr().(*net.TCPAddr).AddrPort().Port()), verifyTimeout)
+	if err != nil {
+		return err
+	}
+	accepted, err := l.Accept()
+	if err == nil {
+		accepted.Close()
+	}
+	return err
+}
+
+func connect(from netip.Addr, to netip.AddrPort, timeout time.Duration) error {
+	d := net.Dialer{Timeout: timeout, LocalAddr: &net.TCPAddr{IP: from.AsSlice()}}
+	conn, err := d.Dial("tcp", to.String())
+	if err == nil {
+		conn.Close()
+	}
+	return err
+}
+
+// dropsProxyPort recognizes the rules of an agent of 0.3.0 or earlier, which do not redirect the test addresses. They
+// drop connections to the proxy's ports. A stalled process also sees a timeout, so this takes one for each port, and
+// another connection must succeed in between.
+func dropsProxyPort() bool {
+	dropped := func(port uint16) bool {
+		return os.IsTimeout(connect(loopback4, netip.AddrPortFrom(loopback4, port), dropTimeout))
+	}
+	return dropped(OutboundPort) && connectThrough(loopback4, loopback4) == nil && dropped(InboundPort)
+}
+
+// sharedIntoSandbox reports whether a directory is on 9P or virtio-fs, through which gVisor and Kata provide volumes.
+func sharedIntoSandbox(dir string) bool {
+	var fs unix.Statfs_t
+	return unix.Statfs(dir, &fs) == nil && (fs.Type == unix.V9FS_MAGIC || fs.Type == unix.FUSE_SUPER_MAGIC)
+}

@@ -59,7 +59,7 @@ var (
 	apiServerTools = []string{"kubernetes", "kube-apiserver", "etcd"}
 	nodeTools      = []string{"kubernetes", "etcd", "envoy", "node"}
 	commonTools    = with(apiServerTools, "envoy", "envoy-oldest", "postgresql", "nginx", "swtpm")
-	packageTools   = with(commonTools, "pgbouncer", "prometheus", "chromium", "softhsm2", "openssl35")
+	packageTools   = with(commonTools, "pgbouncer", "prometheus", "chromium", "softhsm2", "openssl35", "nodejs")
 	e2eTools       = with(commonTools, "prometheus", "bao", "py-spiffe", "certificaterequests.yaml", newestRelease)
 )
 
@@ -110,7 +110,7 @@ var ciStages = []stage{{
 		{Packages: []string{"..."}, Race: true, Tags: []string{"pkcs11"}, Kind: taggedTests},
 	},
 }, {
-	Name: "e2e", Suite: "ci", Tools: e2eTools, Root: true, Binary: true,
+	Name: "e2e", Suite: "ci", Tools: with(e2eTools, "runsc"), Root: true, Binary: true,
 	covers: "the binary with real Envoy, Kubernetes, PostgreSQL and OpenBao",
 	Steps:  []step{{Packages: e2e, Except: with(rings, "TestMainJob", "TestRingSoak"), Flags: manyTests}},
 }, {
@@ -151,7 +151,8 @@ var fullStages = []stage{{
 	Steps: []step{
 		{Command: "go test -vet=off -c -fuzz . -o /dev/null ./cmd/chancery", Early: true}, // instruments most packages
 		{Packages: []string{"..."}, Only: []string{"Fuzz.*"}, Command: "bash test/fuzz.sh 30s " +
-			"'FuzzCSR|csr FuzzMessages|FuzzToken|FuzzParseID|FuzzProfile|ca/files FuzzRead|FuzzPEM|FuzzParseCertificates' 5s"},
+			"'FuzzCSR|csr FuzzMessages|FuzzToken|FuzzParseID|FuzzProfile|ca/files FuzzRead|FuzzPEM|FuzzParseCertificates" +
+			"|FuzzGuard' 5s"},
 	},
 }, {
 	Name: "scenarios", Suite: "full", Root: true, Binary: true,

@@ -9,9 +9,10 @@
 # PyPI            envoy, envoy-oldest, bao (OpenBao), py-spiffe, py-lint (ruff and mypy), protoc
 # conda-forge     kubernetes (with Helm), kube-apiserver (that package's), helm3, packaging (GoReleaser, Syft), actionlint,
 #                 openssl35
-# Debian          etcd, postgresql, pgbouncer, softhsm2, prometheus, nginx, swtpm, chromium, shellcheck
+# Debian          etcd, postgresql, pgbouncer, softhsm2, prometheus, nginx, swtpm, chromium, shellcheck, runsc (gVisor)
 # Debian, as root node (the root file system of the test cluster's nodes), debian (one with systemd and rpm)
 # npm             js-lint (eslint and tsc)
+# The machine     nodejs (the node on PATH)
 # Go modules      certificaterequests.yaml (cert-manager's CRD)
 # This repository apidiff, and the releases in test/compat/releases.txt
 # Compiled        kube-apiserver-newest, etcd-newest, pilot-agent, pilot-discovery, istio-validate, spire-server,
@@ -42,7 +43,7 @@ readonly NODE_PACKAGES=containerd,runc,containernetworking-plugins,iptables,ipro
 
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 readonly DEFAULT_TOOLS=(envoy envoy-oldest kubernetes kube-apiserver etcd helm3 softhsm2 postgresql pgbouncer prometheus nginx
-	swtpm bao py-spiffe certificaterequests.yaml chromium node openssl35)
+	swtpm bao py-spiffe certificaterequests.yaml chromium node nodejs runsc openssl35)
 tools=${CHANCERY_TOOLS:-$(cd "$here/../.." && pwd)/.tools}
 export GOTOOLCHAIN=${GOTOOLCHAIN:-go1.27.3} GOWORK=off GOFLAGS=
 export GOGC=400 # the compiler needs a fifth less CPU time, and writes the same code
@@ -70,7 +71,7 @@ recipe() {
 	bao) echo "openbao-cli==$OPENBAO_VERSION" && echo "$OPENBAO_SHA256" ;;
 	certificaterequests.yaml) cat "$here"/cert-manager/{go.mod,go.sum} ;;
 	softhsm2) echo "softhsm2 of the distribution, recipe 1" ;;
-	pgbouncer | prometheus | nginx | swtpm | etcd) echo "$1 of the distribution, recipe 1" ;;
+	pgbouncer | prometheus | nginx | swtpm | etcd | runsc) echo "$1 of the distribution, recipe 1" ;;
 	postgresql) echo "postgresql of the distribution, recipe 1" ;;
 	apidiff) cat "$here"/apidiff/{go.mod,go.sum,main.go} ;;
 	released*) commit_of "$1" && recipe apidiff ;;
@@ -296,6 +297,10 @@ install_prometheus() { unpack "$tools/prometheus" prometheus promtool; }
 # Its libraries (OpenSSL, PCRE2, zlib) are part of any Debian system.
 install_nginx() { unpack "$tools/nginx-packages" nginx && ln -sfn nginx-packages/usr/sbin/nginx "$tools/nginx"; }
 
+install_runsc() { unpack "$tools/runsc-packages" runsc && ln -sfn runsc-packages/usr/bin/runsc "$tools/runsc"; }
+
+install_nodejs() { command -v node >/dev/null && ln -sfn "$(node -p process.execPath)" "$tools/nodejs"; }
+
 # The TPM emulator.
 install_swtpm() {
 	local dir=$tools/swtpm-packages libs
@@ -397,6 +402,7 @@ version_of() {
 	released*) [[ -s $tools/$1/api ]] && commit_of "$1" ;;
 	kubernetes) "$tools/kubernetes/bin/kubelet" --version ;;
 	prometheus) [[ -x $tools/$1/usr/bin/promtool ]] && "$tools/$1/usr/bin/prometheus" --version ;;
+	nodejs | runsc) "$tools/$1" --version ;;
 	nginx) "$tools/nginx" -v 2>&1 ;;
 	node) chroot "$tools/node" containerd --version ;;
 	helm3) "$tools/helm3/bin/helm" version --short ;;
@@ -428,9 +434,9 @@ how_to() {
 	softhsm2) echo "needs the Debian packages softhsm2 and libsofthsm2; see $tools/.apt.log, or install them by hand and run this again" ;;
 	released*) echo "needs commit $(commit_of "$1"); in a shallow clone, run git fetch --unshallow" ;;
 	kubernetes | kube-apiserver | helm3 | packaging | actionlint | openssl35) echo "needs micromamba, mamba or conda on PATH" ;;
-	js-lint) echo "needs Node.js 20.19 or newer, with npm" ;;
+	js-lint | nodejs) echo "needs Node.js 20.19 or newer, with npm" ;;
 	shellcheck | chromium) echo "needs the Debian package $1" ;;
-	etcd | prometheus | nginx | swtpm | pgbouncer) echo "needs apt-get and Debian's package repository; see $tools/.apt.log" ;;
+	etcd | prometheus | nginx | swtpm | pgbouncer | runsc) echo "needs apt-get and Debian's package repository; see $tools/.apt.log" ;;
 	node | debian) echo "needs root and the Debian package mmdebstrap" ;;
 	*) echo "needs Go 1.26 or newer, a Go module proxy for $GOTOOLCHAIN and the modules, and 4 GB of disk for the build cache; try: cd test/tools && GOTOOLCHAIN=$GOTOOLCHAIN go version" ;;
 	esac

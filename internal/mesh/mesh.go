@@ -4,14 +4,17 @@
 package mesh
 
 import (
+	"cmp"
 	"maps"
 	"net/netip"
+	"strings"
 
 	"github.com/chancery-project/chancery/internal/feed"
 )
 
 // Table holds the Settings under SettingsKey, each Destination under its name, and each Pod under the key of its
-// PodAddress. An agent's table also has the name of its node under NodeKey, if the server knows it.
+// PodAddress. An agent's table also has the name of its node under NodeKey, if the server knows it. A server's table
+// has the zone of each node under its ZoneKey, and an agent's only that of its own.
 type Table = feed.Table[*Resource]
 
 // Keys of the resources of which there is only one.
@@ -20,13 +23,33 @@ const (
 	NodeKey     = "node"
 )
 
-// Resource is a value of a Table. One field is set, unless it comes from a newer server.
+// Resource is a value of a Table. One field besides OnDemand is set, unless it comes from a newer server.
 type Resource struct {
 	Settings    *Settings    `json:"settings,omitempty"`
 	Destination *Destination `json:"destination,omitempty"`
 	Pod         *Pod         `json:"pod,omitempty"`
 	Node        string       `json:"node,omitempty"`
+	Zone        string       `json:"zone,omitempty"`
+	// OnDemand is set if the destination is too large only for proxies that get the whole mesh. Destination is then its
+	// closed form, for those proxies and for agents that do not know this field.
+	OnDemand *Destination `json:"onDemand,omitempty"`
 }
+
+// Current returns the destination for proxies of the current release, or nil. r may be nil.
+func (r *Resource) Current() *Destination {
+	if r == nil {
+		return nil
+	}
+	return cmp.Or(r.OnDemand, r.Destination)
+}
+
+const zonePrefix = "zone:"
+
+// ZoneKey returns the key of a node's zone.
+func ZoneKey(node string) string { return zonePrefix + node }
+
+// IsZoneKey reports whether a key is a result of ZoneKey.
+func IsZoneKey(key string) bool { return strings.HasPrefix(key, zonePrefix) }
 
 // Settings apply to all proxies.
 type Settings struct {
@@ -69,6 +92,10 @@ type Destination struct {
 	Rules []Rule `json:"rules,omitempty"`
 	// External is set for a destination outside the mesh.
 	External *External `json:"external,omitempty"`
+	// Hinted marks a service whose endpoints have topology hints (trafficDistribution).
+	Hinted bool `json:"hinted,omitempty"`
+	// ForWholeMesh is set by the agent. It replaces the destination for proxies that get the whole mesh.
+	ForWholeMesh *Destination `json:"-"`
 }
 
 // Protocol is what a port is declared to speak.
@@ -105,6 +132,9 @@ type Endpoint struct {
 	Draining bool `json:"draining,omitempty"`
 	// Node restricts the endpoint to the clients on that node. Only a NodeLocal destination sets it.
 	Node string `json:"node,omitempty"`
+	// ForNodes and ForZones are its topology hints: the nodes and zones whose clients prefer it, separated by commas.
+	ForNodes string `json:"forNodes,omitempty"`
+	ForZones string `json:"forZones,omitempty"`
 	// MTLS marks an endpoint that has a proxy, on a port whose mode is not DISABLE.
 	MTLS bool `json:"mtls,omitempty"`
 	// Local marks an endpoint of a headless service whose address is not known to belong to the service's namespace.
@@ -112,6 +142,8 @@ type Endpoint struct {
 	Local bool `json:"local,omitempty"`
 	// Backend names the entry of External.Backends that the endpoint leads to.
 	Backend string `json:"backend,omitempty"`
+	// Fallback is set by the agent. A proxy uses the endpoint only while it cannot reach any with a lower value.
+	Fallback uint8 `json:"-"`
 }
 
 // TLSMode is how a client secures connections, as in Istio's DestinationRule.
@@ -146,6 +178,8 @@ type TLS struct {
 type Client struct {
 	Cluster, Namespace, ServiceAccount string
 	Labels                             map[string]string
+	// WholeMesh marks a proxy that gets every destination, as those do that 0.2.0 injected.
+	WholeMesh bool
 }
 
 // For returns the destination as a client sees it: with its rule applied, and only the endpoints that it may use. It

@@ -11,6 +11,8 @@ type Rule struct {
 	Labels     map[string]string `json:"labels,omitempty"`
 	TLS        TLS               `json:"tls,omitzero"`
 	Ports      map[uint16]TLS    `json:"ports,omitempty"`
+	// WholeMesh limits a rule that closes to the clients with that mark. Agents that do not know it apply it to all.
+	WholeMesh bool `json:"wholeMesh,omitempty"`
 }
 
 func (r *Rule) applies(c Client) bool {
@@ -19,7 +21,7 @@ func (r *Rule) applies(c Client) bool {
 			return false
 		}
 	}
-	return (r.Cluster == "" || r.Cluster == c.Cluster) &&
+	return (r.Cluster == "" || r.Cluster == c.Cluster) && (!r.WholeMesh || c.WholeMesh) &&
 		(len(r.Namespaces) == 0 || slices.Contains(r.Namespaces, c.Namespace))
 }
 

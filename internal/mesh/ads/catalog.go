@@ -23,6 +23,7 @@ type entry struct {
 	destination *mesh.Destination
 	addresses   []dialed // those that no other destination takes
 	local       []dialed // likewise, but only for clients of its own namespace
+	wholeMesh   *entry   // if set, it stands in for this one in proxies that get the whole mesh
 
 	mu       sync.Mutex // guards variants
 	variants []variant
@@ -71,7 +72,7 @@ type catalog struct {
 	applied notify.Signal
 
 	mu           sync.RWMutex // guards the rest, which only run writes
-	node         string       // the agent's, or ""
+	node, zone   string       // the agent's, or ""
 	destinations map[string]*mesh.Destination
 	claims       claims
 	blocked      map[netip.Addr]int
@@ -124,15 +125,7 @@ func (c *catalog) apply(u feed.Update[*mesh.Resource]) {
 	if u.Full {
 		u.Removed = append(u.Removed, c.missingFrom(u.Put)...)
 	}
-	// A server that does not know the node sends none, and the agent has not moved.
-	if r := u.Put[mesh.NodeKey]; r != nil && r.Node != c.node {
-		c.node = r.Node
-		for name, d := range c.destinations {
-			if d.NodeLocal {
-				dirty[name] = true
-			}
-		}
-	}
+	c.locate(u, dirty)
 	for _, name := range u.Removed {
 		if a, ok := mesh.ParsePodKey(name); ok {
 			c.setPod(a, nil, now)
@@ -153,7 +146,7 @@ func (c *catalog) apply(u feed.Update[*mesh.Resource]) {
 		if r.Settings != nil {
 			put[name] = &entry{settings: r.Settings}
 		} else if r.Destination != nil {
-			c.set(name, c.delay(name, r.Destination, now), dirty)
+			c.set(name, c.delay(name, withBothForms(r), now), dirty)
 		} else if a, ok := mesh.ParsePodKey(name); ok {
 			c.setPod(a, r.Pod, now)
 		} else if mesh.IsMark(name) {
@@ -176,15 +169,62 @@ func (c *catalog) apply(u feed.Update[*mesh.Resource]) {
 			removed = append(removed, name)
 			continue
 		}
-		e := &entry{destination: onNode(d, c.node)}
-		e.addresses, e.local = c.claims.won(addressesOf(d, c.clusterName()))
-		put[name] = e
+		put[name] = c.entryOf(d)
 	}
 	if u.Full && put[mesh.SettingsKey] == nil {
 		put[mesh.SettingsKey] = &entry{settings: new(mesh.Settings)}
 	}
 	c.ranges.settle()
 	c.entries.Apply(put, removed)
+}
+
+// locate takes in the agent's node and zone, and marks the destinations that depend on them if they have changed.
+func (c *catalog) locate(u feed.Update[*mesh.Resource], dirty map[string]bool) {
+	node, zone := c.node, c.zone
+	// A server that does not know the node sends none, and the agent has not moved.
+	if r := u.Put[mesh.NodeKey]; r != nil {
+		node = r.Node
+	}
+	if r := u.Put[mesh.ZoneKey(node)]; r != nil {
+		zone = r.Zone
+	} else if u.Full || slices.Contains(u.Removed, mesh.ZoneKey(node)) {
+		zone = ""
+	}
+	if node == c.node && zone == c.zone {
+		return
+	}
+	c.node, c.zone = node, zone
+	for name, d := range c.destinations {
+		if d.NodeLocal || d.Hinted {
+			dirty[name] = true
+		}
+	}
+}
+
+// withBothForms returns a resource's destination, with ForWholeMesh set if it has one.
+func withBothForms(r *mesh.Resource) *mesh.Destination {
+	if r.OnDemand == nil {
+		return r.Destination
+	}
+	d := *r.OnDemand
+	d.ForWholeMesh = r.Destination
+	return &d
+}
+
+func (c *catalog) entryOf(d *mesh.Destination) *entry {
+	e := &entry{destination: onNode(d, c.node, c.zone)}
+	e.addresses, e.local = c.claims.won(addressesOf(d, c.clusterName()))
+	if closed := d.ForWholeMesh; closed != nil {
+		has := map[netip.AddrPort]bool{}
+		for _, a := range addressesOf(closed, c.clusterName()) {
+			has[a.address] = true
+		}
+		narrow := func(all []dialed) []dialed {
+			return slices.Clone(slices.DeleteFunc(slices.Clone(all), func(a dialed) bool { return !has[a.address] }))
+		}
+		e.wholeMesh = &entry{destination: closed, addresses: narrow(e.addresses), local: narrow(e.local)}
+	}
+	return e
 }
 
 // missingFrom returns the keys of what the catalog has and a whole table lacks. The caller holds mu.

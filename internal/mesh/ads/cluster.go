@@ -49,6 +49,26 @@ func httpOptions(o *upstreamv3.HttpProtocolOptions) map[string]*anypb.Any {
 	return map[string]*anypb.Any{"envoy.extensions.upstreams.http.v3.HttpProtocolOptions": pack(o)}
 }
 
+// remoteCluster returns a cluster whose connections leave the pod.
+func remoteCluster(name string, kind clusterv3.Cluster_DiscoveryType) *clusterv3.Cluster {
+	c := newCluster(name, kind)
+	c.UpstreamBindConfig = dialOptions()
+	return c
+}
+
+// clusterOf returns a remote cluster for endpoints that it will contain.
+func clusterOf(name string, endpoints []mesh.Endpoint) *clusterv3.Cluster {
+	kind := clusterv3.Cluster_STATIC
+	if needsDNS(endpoints) {
+		kind = clusterv3.Cluster_STRICT_DNS
+	}
+	c := remoteCluster(name, kind)
+	if kind == clusterv3.Cluster_STRICT_DNS || len(endpoints) > 1 {
+		c.OutlierDetection = ejectUnreachable
+	}
+	return c
+}
+
 func newCluster(name string, kind clusterv3.Cluster_DiscoveryType) *clusterv3.Cluster {
 	c := &clusterv3.Cluster{
 		Name: name, ClusterDiscoveryType: &clusterv3.Cluster_Type{Type: kind}, CircuitBreakers: noLimits,
@@ -94,12 +114,8 @@ func secure(c *clusterv3.Cluster, d *mesh.Destination, p *mesh.Port, t Trust) {
 
 // inlineCluster returns a cluster that contains its endpoints, so that Envoy gets them together with their names.
 func inlineCluster(name string, d *mesh.Destination, p *mesh.Port, of []mesh.Endpoint, t Trust) *clusterv3.Cluster {
-	kind := clusterv3.Cluster_STATIC
-	if needsDNS(of) {
-		kind = clusterv3.Cluster_STRICT_DNS
-	}
-	c := newCluster(name, kind)
-	c.LoadAssignment = assignment(name, lbEndpoints(of))
+	c := clusterOf(name, of)
+	c.LoadAssignment = rankedAssignment(name, of)
 	secure(c, d, p, t)
 	return c
 }
@@ -108,15 +124,22 @@ func needsDNS(endpoints []mesh.Endpoint) bool {
 	return slices.ContainsFunc(endpoints, func(e mesh.Endpoint) bool { return !isIP(e.Address) })
 }
 
-func lbEndpoints(endpoints []mesh.Endpoint) (out []*endpointv3.LbEndpoint) {
+// rankedAssignment returns the assignment of endpoints, with a priority for each value of Fallback.
+func rankedAssignment(name string, endpoints []mesh.Endpoint) *endpointv3.ClusterLoadAssignment {
+	ranks := make([][]*endpointv3.LbEndpoint, 1)
 	for _, e := range endpoints {
 		lb := endpointAt(hostPort(e.Address, e.Port))
 		if !e.MTLS {
 			lb.Metadata = plaintextMetadata
 		}
-		out = append(out, lb)
+		for int(e.Fallback) >= len(ranks) {
+			ranks = append(ranks, nil)
+		}
+		ranks[e.Fallback] = append(ranks[e.Fallback], lb)
 	}
-	return out
+	a := assignment(name, ranks...)
+	a.Policy = anyEndpointSuffices
+	return a
 }
 
 func endpointAt(a *corev3.Address) *endpointv3.LbEndpoint {
@@ -125,21 +148,27 @@ func endpointAt(a *corev3.Address) *endpointv3.LbEndpoint {
 	}
 }
 
-// assignment puts plaintext endpoints into a locality of their own, which has no effect on balancing. Envoy keeps an
-// endpoint's pooled connections if only its metadata changes, but drains them if its locality does.
-func assignment(name string, endpoints []*endpointv3.LbEndpoint) *endpointv3.ClusterLoadAssignment {
-	others := new(endpointv3.LocalityLbEndpoints)
-	plaintext := &endpointv3.LocalityLbEndpoints{Locality: &corev3.Locality{SubZone: "plaintext"}}
-	for _, e := range endpoints {
-		if e.Metadata == plaintextMetadata {
-			plaintext.LbEndpoints = append(plaintext.LbEndpoints, e)
-		} else {
-			others.LbEndpoints = append(others.LbEndpoints, e)
+// assignment takes the endpoints of each priority. It puts plaintext endpoints into a locality of their own, which has
+// no effect on balancing. Envoy keeps an endpoint's pooled connections if only its metadata changes, but drains them if
+// its locality does.
+func assignment(name string, ranks ...[]*endpointv3.LbEndpoint) *endpointv3.ClusterLoadAssignment {
+	a := &endpointv3.ClusterLoadAssignment{ClusterName: name}
+	for i, endpoints := range ranks {
+		others := &endpointv3.LocalityLbEndpoints{Priority: uint32(i)}
+		plaintext := &endpointv3.LocalityLbEndpoints{
+			Priority: uint32(i), Locality: &corev3.Locality{SubZone: "plaintext"},
 		}
-	}
-	a := &endpointv3.ClusterLoadAssignment{ClusterName: name, Endpoints: []*endpointv3.LocalityLbEndpoints{others}}
-	if len(plaintext.LbEndpoints) > 0 {
-		a.Endpoints = append(a.Endpoints, plaintext)
+		for _, e := range endpoints {
+			if e.Metadata == plaintextMetadata {
+				plaintext.LbEndpoints = append(plaintext.LbEndpoints, e)
+			} else {
+				others.LbEndpoints = append(others.LbEndpoints, e)
+			}
+		}
+		a.Endpoints = append(a.Endpoints, others)
+		if len(plaintext.LbEndpoints) > 0 {
+			a.Endpoints = append(a.Endpoints, plaintext)
+		}
 	}
 	return a
 }

@@ -31,6 +31,8 @@ type demand struct {
 	fresh []*load       // those that must be built
 	// restored are the addresses that the proxy had when it connected, until the catalog knows them.
 	restored []netip.Addr
+	// preloaded are the addresses that are never dropped; see preload.
+	preloaded []netip.AddrPort
 	// pending counts the loads that wait for a server.
 	pending int
 	// The totals of the loads that are built.
@@ -219,6 +221,9 @@ func (s *stream) drop(differ func(old, next *resources)) {
 		}
 	}
 	for _, l := range slices.SortedFunc(maps.Values(d.loads), func(a, b *load) int { return a.used.Compare(b.used) }) {
+		if slices.Contains(d.preloaded, l.address) {
+			continue
+		}
 		idle := time.Since(l.used)
 		awaited := idle < lookupTimeout &&
 			slices.ContainsFunc(l.current().clusters, func(r *resource) bool { return unanswered[r.Name] })

@@ -73,7 +73,7 @@ func (o *own) addEgress(r *resources, port uint16) {
 			l.FilterChains = append(l.FilterChains, o.egressChain(b, cluster, d.External.Report))
 		}
 	}
-	r.listeners = append(r.listeners, newResource(l.Name, l))
+	r.addReachable(l)
 }
 
 func (o *own) egressChain(b *mesh.Backend, cluster string, report bool) *listenerv3.FilterChain {

@@ -2,10 +2,12 @@ package ads
 
 import (
 	"bytes"
+	"cmp"
 	"crypto/sha256"
 	"fmt"
 	"net/netip"
 	"slices"
+	"strings"
 
 	"github.com/chancery-project/chancery/internal/mesh"
 )
@@ -53,21 +55,60 @@ func readyEndpoints(p *mesh.Port) []mesh.Endpoint {
 	if len(ready) == 0 {
 		return draining
 	}
+	return followHints(ready)
+}
+
+// What onNode leaves of an endpoint's topology hints.
+const forClient, forOthers = "client", "others"
+
+// followHints makes fallbacks of the ready endpoints that kube-proxy would not use. Hints for nodes come before those
+// for zones. Either kind counts only if every endpoint has one, and one of them is for the client.
+func followHints(ready []mesh.Endpoint) []mesh.Endpoint {
+	for _, hint := range []func(mesh.Endpoint) string{
+		func(e mesh.Endpoint) string { return e.ForNodes }, func(e mesh.Endpoint) string { return e.ForZones },
+	} {
+		has := func(value string) bool {
+			return slices.ContainsFunc(ready, func(e mesh.Endpoint) bool { return hint(e) == value })
+		}
+		if has("") || !has(forClient) {
+			continue
+		}
+		for i, e := range ready {
+			if hint(e) != forClient {
+				ready[i].Fallback = 1
+			}
+		}
+		break
+	}
 	return ready
 }
 
 // onNode returns a destination as the clients on a node see it: if it is node-local, no endpoint on another node is
-// usable. Clients that are on no known node, such as VMs, use all endpoints.
-func onNode(d *mesh.Destination, node string) *mesh.Destination {
-	if !d.NodeLocal || node == "" {
+// usable, and each topology hint is reduced to whether it is for them. Clients that are on no known node, such as VMs,
+// use all endpoints.
+func onNode(d *mesh.Destination, node, zone string) *mesh.Destination {
+	if !d.Hinted && (!d.NodeLocal || node == "") {
 		return d
+	}
+	reduce := func(hint, own string) string {
+		if hint == "" {
+			return ""
+		}
+		for name := range strings.SplitSeq(hint, ",") {
+			if name == own && own != "" {
+				return forClient
+			}
+		}
+		return forOthers
 	}
 	out := *d
 	out.Ports = slices.Clone(d.Ports)
 	for i := range out.Ports {
 		endpoints := slices.Clone(out.Ports[i].Endpoints)
 		for j := range endpoints {
-			if e := &endpoints[j]; e.Node != "" && e.Node != node {
+			e := &endpoints[j]
+			e.ForNodes, e.ForZones = reduce(e.ForNodes, node), reduce(e.ForZones, zone)
+			if node != "" && e.Node != "" && e.Node != node {
 				e.NotReady, e.Draining = true, false
 			}
 		}
@@ -83,21 +124,31 @@ type affinity struct {
 	chosen string // the endpoint's address and port
 }
 
-// choose returns the client's endpoint, if there is any. A new choice is made by rendezvous hashing, which spreads
-// clients evenly, and gives the same result in a restarted agent unless endpoints were added.
-func (a *affinity) choose(all []mesh.Endpoint) (one []mesh.Endpoint) {
-	var best [sha256.Size]byte
-	was := a.chosen
-	a.chosen = ""
+// choose returns the client's endpoint, if there is any, followed by the fallbacks that it would choose next. A new
+// choice is made by rendezvous hashing, which spreads clients evenly, and gives the same result in a restarted agent
+// unless endpoints were added.
+func (a *affinity) choose(all []mesh.Endpoint) (ranked []mesh.Endpoint) {
+	nameOf := func(e mesh.Endpoint) string { return fmt.Sprint(e.Address, " ", e.Port) }
+	sums := make(map[string][sha256.Size]byte, len(all))
 	for _, e := range all {
-		name := fmt.Sprint(e.Address, " ", e.Port)
-		if name == was {
-			a.chosen = name
-			return []mesh.Endpoint{e}
-		}
-		if sum := sha256.Sum256([]byte(a.client + " " + e.Address)); bytes.Compare(sum[:], best[:]) >= 0 {
-			best, a.chosen, one = sum, name, []mesh.Endpoint{e}
-		}
+		sums[e.Address] = sha256.Sum256([]byte(a.client + " " + e.Address))
 	}
-	return one
+	ranked = slices.SortedStableFunc(slices.Values(all), func(x, y mesh.Endpoint) int {
+		sumX, sumY := sums[x.Address], sums[y.Address]
+		return cmp.Or(cmp.Compare(x.Fallback, y.Fallback), bytes.Compare(sumY[:], sumX[:]))
+	})
+	isChosen := func(e mesh.Endpoint) bool { return e.Fallback == 0 && nameOf(e) == a.chosen }
+	if i := slices.IndexFunc(ranked, isChosen); i > 0 {
+		kept := ranked[i]
+		ranked = slices.Insert(slices.Delete(ranked, i, i+1), 0, kept)
+	}
+	a.chosen = ""
+	if len(ranked) > 0 {
+		a.chosen = nameOf(ranked[0])
+	}
+	ranked = ranked[:min(len(ranked), maxAttempts)]
+	for i := range ranked {
+		ranked[i].Fallback = uint8(i)
+	}
+	return ranked
 }

@@ -3,6 +3,7 @@ package ads
 import (
 	"fmt"
 	"net/netip"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -17,7 +18,7 @@ func TestAffinitySpreadsClientsAndSurvivesARestart(t *testing.T) {
 		name := fmt.Sprint("client-", i)
 		first := (&affinity{client: name}).choose(all)
 		again := (&affinity{client: name}).choose([]mesh.Endpoint{all[2], all[0], all[1]})
-		if len(first) != 1 || len(again) != 1 || first[0] != again[0] {
+		if len(first) != 3 || !slices.Equal(first, again) || first[0].Fallback != 0 || first[2].Fallback != 2 {
 			t.Fatalf("%s got %v, and after a restart %v", name, first, again)
 		}
 		clients[first[0].Address]++

@@ -22,11 +22,7 @@ import (
 // externalCluster returns a cluster for endpoints of an external destination. Each backend has its own transport: its
 // TLS settings, or for endpoints of the egress, mesh mTLS with its server name.
 func externalCluster(name string, d *mesh.Destination, p *mesh.Port, t Trust) *clusterv3.Cluster {
-	kind := clusterv3.Cluster_STATIC
-	if needsDNS(p.Endpoints) {
-		kind = clusterv3.Cluster_STRICT_DNS
-	}
-	c := newCluster(name, kind)
+	c := clusterOf(name, p.Endpoints)
 	var endpoints []*endpointv3.LbEndpoint
 	for i := range d.External.Backends {
 		b, before := &d.External.Backends[i], len(endpoints)
@@ -53,6 +49,7 @@ func externalCluster(name string, d *mesh.Destination, p *mesh.Port, t Trust) *c
 			&clusterv3.Cluster_TransportSocketMatch{Name: b.Name, Match: mark, TransportSocket: socket})
 	}
 	c.LoadAssignment = assignment(name, endpoints)
+	c.LoadAssignment.Policy = anyEndpointSuffices
 	return c
 }
 
@@ -85,8 +82,12 @@ func backendSocket(b *mesh.Backend) *corev3.TransportSocket {
 
 // rewriteHost makes a connection manager send the host name of the endpoint that it picks.
 func rewriteHost(m *hcmv3.HttpConnectionManager) {
-	m.GetRouteConfig().VirtualHosts[0].Routes[0].GetRoute().HostRewriteSpecifier =
-		&routev3.RouteAction_AutoHostRewrite{AutoHostRewrite: wrapperspb.Bool(true)}
+	auto := &routev3.RouteAction_AutoHostRewrite{AutoHostRewrite: wrapperspb.Bool(true)}
+	for _, r := range m.GetRouteConfig().VirtualHosts[0].Routes {
+		if r.Match.GetConnectMatcher() == nil {
+			r.GetRoute().HostRewriteSpecifier = auto
+		}
+	}
 }
 
 // namedListeners returns a listener for each port of the destinations that are dialed by name. It gets the captured

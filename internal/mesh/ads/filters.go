@@ -84,8 +84,12 @@ func routes(r ...*routev3.Route) *hcmv3.HttpConnectionManager_RouteConfig {
 }
 
 func tcpProxy(stats, cluster string, logs []*accesslogv3.AccessLog) *tcpproxyv3.TcpProxy {
-	return &tcpproxyv3.TcpProxy{
+	p := &tcpproxyv3.TcpProxy{
 		StatPrefix: stats, ClusterSpecifier: &tcpproxyv3.TcpProxy_Cluster{Cluster: cluster}, AccessLog: logs,
 		IdleTimeout: noTimeout,
 	}
+	if stats != "inbound" {
+		p.MaxConnectAttempts, p.BackoffOptions = wrapperspb.UInt32(maxAttempts), connectBackoff
+	}
+	return p
 }

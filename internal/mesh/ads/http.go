@@ -47,19 +47,8 @@ const (
 func httpProxy(
 	stats, cluster string, logs []*accesslogv3.AccessLog, filters ...*hcmv3.HttpFilter,
 ) *hcmv3.HttpConnectionManager {
-	route := func(match *routev3.RouteMatch) *routev3.Route {
-		return &routev3.Route{Match: match, Action: &routev3.Route_Route{Route: &routev3.RouteAction{
-			ClusterSpecifier: &routev3.RouteAction_Cluster{Cluster: cluster}, Timeout: noTimeout,
-			RetryPolicy: retrySafe,
-		}}}
-	}
 	m := &hcmv3.HttpConnectionManager{
-		StatPrefix: stats, AccessLog: logs,
-		RouteSpecifier: routes(
-			route(&routev3.RouteMatch{PathSpecifier: &routev3.RouteMatch_Prefix{Prefix: "/"}}),
-			route(&routev3.RouteMatch{PathSpecifier: &routev3.RouteMatch_ConnectMatcher_{
-				ConnectMatcher: &routev3.RouteMatch_ConnectMatcher{},
-			}})),
+		StatPrefix: stats, AccessLog: logs, RouteSpecifier: routesTo(cluster, stats == "inbound"),
 		StreamIdleTimeout: noTimeout, GenerateRequestId: wrapperspb.Bool(false), Proxy_100Continue: true,
 		// The delay would also cut off the last response of a connection if its client stops reading for that long.
 		DelayedCloseTimeout:        noTimeout,
@@ -84,6 +73,24 @@ func httpProxy(
 	}
 	m.HttpFilters = slices.Concat([]*hcmv3.HttpFilter{restoreUpgrade()}, filters, []*hcmv3.HttpFilter{guard, router()})
 	return m
+}
+
+// routesTo returns the routes to a cluster, which is the pod's own application or has endpoints to choose from.
+func routesTo(cluster string, application bool) *hcmv3.HttpConnectionManager_RouteConfig {
+	route := func(match *routev3.RouteMatch, retry *routev3.RetryPolicy) *routev3.Route {
+		return &routev3.Route{Match: match, Action: &routev3.Route_Route{Route: &routev3.RouteAction{
+			ClusterSpecifier: &routev3.RouteAction_Cluster{Cluster: cluster}, Timeout: noTimeout, RetryPolicy: retry,
+		}}}
+	}
+	paths := &routev3.RouteMatch{PathSpecifier: &routev3.RouteMatch_Prefix{Prefix: "/"}}
+	connect := &routev3.RouteMatch{PathSpecifier: &routev3.RouteMatch_ConnectMatcher_{
+		ConnectMatcher: &routev3.RouteMatch_ConnectMatcher{},
+	}}
+	if application {
+		return routes(route(paths, retrySafe), route(connect, retrySafe))
+	}
+	unsafe := &routev3.RouteMatch{PathSpecifier: paths.PathSpecifier, Headers: safeMethods(true)}
+	return routes(route(unsafe, retryUnsent()), route(paths, retryUnanswered()), route(connect, retryUnsent()))
 }
 
 // upstreamHTTP returns the options of a cluster that forwards each request in the version that the client used.
@@ -123,7 +130,7 @@ var keepCase = sync.OnceValue(func() *corev3.Http1ProtocolOptions_HeaderKeyForma
 var retrySafe = &routev3.RetryPolicy{
 	RetryOn: "reset", NumRetries: wrapperspb.UInt32(1),
 	RetryBackOff:            &routev3.RetryPolicy_RetryBackOff{BaseInterval: durationpb.New(time.Millisecond)},
-	RetriableRequestHeaders: []*routev3.HeaderMatcher{methodIs("GET"), methodIs("HEAD"), methodIs("OPTIONS")},
+	RetriableRequestHeaders: safeMethods(false),
 }
 
 // noRetries returns the limits of a cluster that leads to the egress, which denies a request by closing its connection,
@@ -134,10 +141,16 @@ func noRetries() *clusterv3.CircuitBreakers {
 	return limits
 }
 
-func methodIs(method string) *routev3.HeaderMatcher {
-	return &routev3.HeaderMatcher{Name: ":method", HeaderMatchSpecifier: &routev3.HeaderMatcher_StringMatch{
-		StringMatch: &matcherv3.StringMatcher{MatchPattern: &matcherv3.StringMatcher_Exact{Exact: method}},
-	}}
+// safeMethods returns a matcher for each method without side effects.
+func safeMethods(invert bool) (all []*routev3.HeaderMatcher) {
+	for _, method := range []string{"GET", "HEAD", "OPTIONS"} {
+		all = append(all, &routev3.HeaderMatcher{
+			Name: ":method", InvertMatch: invert, HeaderMatchSpecifier: &routev3.HeaderMatcher_StringMatch{
+				StringMatch: &matcherv3.StringMatcher{MatchPattern: &matcherv3.StringMatcher_Exact{Exact: method}},
+			},
+		})
+	}
+	return all
 }
 
 // upgradesToHTTP are removed from a request, which the application then answers as usual. Policies could not check the
@@ -203,20 +216,24 @@ func streamGuard(root string) *hcmv3.HttpFilter {
 // a closed connection, so the server's proxy sends it the marked response.
 var (
 	inboundResets = sync.OnceValue(func() *hcmv3.LocalReplyConfig {
+		unsent := markReset("connection.mtls", httpguard.Relay, "UF")
+		unsent.HeadersToAdd = append(unsent.HeadersToAdd,
+			&corev3.HeaderValueOption{Header: &corev3.HeaderValue{Key: unsentHeader, Value: "1"}})
 		return &hcmv3.LocalReplyConfig{Mappers: []*hcmv3.ResponseMapper{
-			markReset("connection.mtls", httpguard.Relay), markReset("true", "now"),
+			unsent, markReset("connection.mtls", httpguard.Relay, "UC", "UR"),
+			markReset("true", "now", "UF", "UC", "UR"),
 		}}
 	})
 	outboundResets = sync.OnceValue(func() *hcmv3.LocalReplyConfig {
 		return &hcmv3.LocalReplyConfig{Mappers: []*hcmv3.ResponseMapper{
-			markReset("!has(upstream.uri_san_peer_certificate)", "now"),
+			markReset("!has(upstream.uri_san_peer_certificate)", "now", "UF", "UC", "UR"),
 		}}
 	})
 )
 
-func markReset(condition, value string) *hcmv3.ResponseMapper {
+func markReset(condition, value string, flags ...string) *hcmv3.ResponseMapper {
 	lost := &accesslogv3.AccessLogFilter{FilterSpecifier: &accesslogv3.AccessLogFilter_ResponseFlagFilter{
-		ResponseFlagFilter: &accesslogv3.ResponseFlagFilter{Flags: []string{"UF", "UC", "UR"}},
+		ResponseFlagFilter: &accesslogv3.ResponseFlagFilter{Flags: flags},
 	}}
 	applies := &accesslogv3.AccessLogFilter{FilterSpecifier: &accesslogv3.AccessLogFilter_ExtensionFilter{
 		ExtensionFilter: &accesslogv3.ExtensionFilter{

@@ -74,7 +74,7 @@ func (l *load) build(client mesh.Client) {
 			c = newCluster(name, clusterv3.Cluster_STATIC)
 			c.AltStatName = blockedCluster
 		case d == nil:
-			c = newCluster(name, clusterv3.Cluster_ORIGINAL_DST)
+			c = remoteCluster(name, clusterv3.Cluster_ORIGINAL_DST)
 			c.AltStatName = passthroughCluster
 		default:
 			c = l.destinationCluster(r, name, d, p)

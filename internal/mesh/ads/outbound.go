@@ -101,12 +101,13 @@ func (r *resources) addPort(d *mesh.Destination, p *mesh.Port, t Trust) {
 func (r *resources) addEDS(
 	name, prefix string, d *mesh.Destination, p *mesh.Port, endpoints []mesh.Endpoint, t Trust,
 ) *clusterv3.Cluster {
-	c := newCluster(name, clusterv3.Cluster_EDS)
+	c := remoteCluster(name, clusterv3.Cluster_EDS)
+	c.OutlierDetection = ejectUnreachable
 	secure(c, d, p, t)
 	eds := prefix + digest(pack(c))
 	c.EdsClusterConfig = &clusterv3.Cluster_EdsClusterConfig{ServiceName: eds, EdsConfig: fromADS()}
 	c.EdsClusterConfig.EdsConfig.InitialFetchTimeout = noTimeout // or it would replace the previous cluster, empty
-	r.endpoints = append(r.endpoints, newResource(eds, assignment(eds, lbEndpoints(endpoints))))
+	r.endpoints = append(r.endpoints, newResource(eds, rankedAssignment(eds, endpoints)))
 	return c
 }
 

@@ -112,16 +112,15 @@ func (o *own) resources() *resources {
 			r.clusters = append(r.clusters, newResource(c.Name, c))
 		}
 	}
-	listener := func(l *listenerv3.Listener) { r.listeners = append(r.listeners, newResource(l.Name, l)) }
 	if o.proxy.captured() {
 		cluster(o.applicationCluster())
-		cluster(newCluster(passthroughCluster, clusterv3.Cluster_ORIGINAL_DST))
+		cluster(remoteCluster(passthroughCluster, clusterv3.Cluster_ORIGINAL_DST))
 		cluster(newCluster(blockedCluster, clusterv3.Cluster_STATIC))
-		listener(o.capturedInbound())
+		r.addReachable(o.capturedInbound())
 		if o.proxy.onDemand() {
 			o.addDispatch(r)
 		} else {
-			listener(o.capturedOutbound())
+			r.listeners = append(r.listeners, newResource(captureListener, o.capturedOutbound()))
 		}
 	}
 	for _, in := range o.proxy.Inbound {
@@ -129,7 +128,7 @@ func (o *own) resources() *resources {
 		application := endpointAt(hostPort(loopback.String(), in.Port))
 		c.LoadAssignment = assignment(c.Name, []*endpointv3.LbEndpoint{application})
 		cluster(c)
-		listener(o.explicitInbound(in, c.Name))
+		r.addReachable(o.explicitInbound(in, c.Name))
 	}
 	for _, out := range o.proxy.Outbound {
 		p := &mesh.Port{Protocol: mesh.TCP} // without a cluster, connections are closed
@@ -137,7 +136,7 @@ func (o *own) resources() *resources {
 			p = portOf(d.For(o.client), out.Port)
 		}
 		cluster := clusterName(out.Destination, out.Port)
-		listener(outboundListener(out.Listen, cluster, p, style{noLog: o.proxy.NoAccessLog}))
+		r.addReachable(outboundListener(out.Listen, cluster, p, style{noLog: o.proxy.NoAccessLog}))
 	}
 	o.addExternal(r)
 	set := o.policies.Set()
@@ -149,9 +148,15 @@ func (o *own) resources() *resources {
 		}
 	}
 	if o.ready && o.proxy.Ready.IsValid() {
-		listener(o.readiness())
+		r.addReachable(o.readiness())
 	}
 	return r
+}
+
+// addReachable adds a listener whose clients may be outside the pod.
+func (r *resources) addReachable(l *listenerv3.Listener) {
+	l.SocketOptions = peerOptions()
+	r.listeners = append(r.listeners, newResource(l.Name, l))
 }
 
 // applicationCluster connects to the address that the client dialed, from a source that capture lets pass. It is not
@@ -232,5 +237,6 @@ func (o *own) providerCluster(p policy.Provider) *clusterv3.Cluster {
 			return c
 		}
 	}
+	byDNS.UpstreamBindConfig = dialOptions()
 	return byDNS
 }

@@ -247,6 +247,7 @@ func (s *stream) update() (out []*response, changed inputs) {
 	}
 	if s.follow(u, differ); s.demand != nil {
 		s.refresh(differ)
+		s.preload()
 		changed.loads = s.demand.catalog
 	}
 	if !s.own.ready && s.accepted() {
@@ -349,7 +350,7 @@ func (s *stream) read() (u feed.Update[*entry], changed inputs) {
 	o, client, policies, trust := &s.own, is.client, is.policies, is.trust
 	client.Cluster = o.client.Cluster
 	next := &style{trust: *trust, captured: o.proxy.captured() && !o.proxy.onDemand(), noLog: o.proxy.NoAccessLog}
-	next.trust.mldsa = o.mldsa
+	next.trust.mldsa, client.WholeMesh = o.mldsa, next.captured
 	if s.style == nil || !s.style.equal(next) || !reflect.DeepEqual(client, o.client) ||
 		o.policies != policies && !reflect.DeepEqual(o.policies.Set().Mesh.Providers, policies.Set().Mesh.Providers) {
 		s.style, s.version, o.client, o.trust = next, 0, client, next.trust
@@ -395,6 +396,9 @@ func (s *stream) follow(u feed.Update[*entry], differ func(old, next *resources)
 		}
 	}
 	for name, e := range u.Put {
+		if s.style.captured && e.wholeMesh != nil {
+			e = e.wholeMesh
+		}
 		switch {
 		case e.settings != nil:
 			o.settings, s.ownStale = *e.settings, true

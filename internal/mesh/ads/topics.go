@@ -65,6 +65,9 @@ func (p *Proxy) topics(client mesh.Client, policies *policy.Effective) []mesh.To
 	if p.captured() {
 		all = append(all, mesh.DialedByName)
 	}
+	if p.onDemand() {
+		all = append(all, mesh.NameTopic(apiServer))
+	}
 	for _, ip := range p.IPs {
 		all = append(all, mesh.EndpointTopic(client.Namespace, ip))
 	}

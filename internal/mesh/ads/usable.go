@@ -2,12 +2,15 @@ package ads
 
 import (
 	"net/netip"
+	"slices"
 
 	"github.com/chancery-project/chancery/internal/mesh"
 )
 
-// Usable returns the endpoints of a port that a proxy on a node chooses from. The destination is the result of For.
+// Usable returns the endpoints of a port that a proxy on a node chooses from, while it can reach one of them. The
+// destination is the result of For.
 func Usable(d *mesh.Destination, port uint16, node string) []mesh.Endpoint {
-	d = onNode(d, node)
-	return usablePort(d, portOf(d, port), netip.Addr{}, nil).Endpoints
+	d = onNode(d, node, "")
+	all := usablePort(d, portOf(d, port), netip.Addr{}, nil).Endpoints
+	return slices.DeleteFunc(slices.Clone(all), func(e mesh.Endpoint) bool { return e.Fallback > 0 })
 }

@@ -73,7 +73,13 @@ func (in Installer) install(agent *net.UnixConn) error {
 				"a pod with hostNetwork cannot have a proxy")
 		}
 	}
-	return within(ns, func() error { return apply(in.Node, e, installOnce) })
+	return within(ns, func() error {
+		err := apply(in.Node, e, installOnce)
+		if err == nil && !HasMaxRTO() {
+			_ = limitRetransmissions() // without it, the pod keeps the timeout that it would have without a proxy
+		}
+		return err
+	})
 }
 
 func enter(ns *os.File) error { return unix.Setns(int(ns.Fd()), unix.CLONE_NEWNET) }

@@ -1,0 +1,69 @@
+package ads
+
+import (
+	"sync"
+	"time"
+
+	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+	endpointv3 "github.com/envoyproxy/go-control-plane/envoy/config/endpoint/v3"
+	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
+	previousv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/retry/host/previous_hosts/v3"
+	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/wrapperspb"
+)
+
+// This file makes a proxy avoid dead endpoints by itself, because its list is frozen while its agent or the servers are
+// down. A failed attempt is repeated elsewhere, and an endpoint that keeps failing is left out for a while.
+
+const (
+	// maxAttempts limits how often a proxy tries to connect for one connection or request.
+	maxAttempts = 5
+
+	// unsentHeader marks the response of a server's proxy that could not connect to its application.
+	unsentHeader = "x-chancery-unsent"
+)
+
+var (
+	// The pause between attempts lets an ejection reach the thread that makes the next one.
+	attemptPause   = durationpb.New(5 * time.Millisecond)
+	connectBackoff = &corev3.BackoffStrategy{BaseInterval: attemptPause}
+
+	// ejectUnreachable leaves an endpoint out after two failed connections in a row: for 30 s at first, and for up to 5
+	// minutes. Responses never count, because an application's errors are not the proxy's business. If all endpoints
+	// are left out, Envoy uses all.
+	ejectUnreachable = &clusterv3.OutlierDetection{
+		SplitExternalLocalOriginErrors: true, ConsecutiveLocalOriginFailure: wrapperspb.UInt32(2),
+		MaxEjectionPercent:       wrapperspb.UInt32(100),
+		EnforcingConsecutive_5Xx: wrapperspb.UInt32(0), EnforcingSuccessRate: wrapperspb.UInt32(0),
+		EnforcingLocalOriginSuccessRate: wrapperspb.UInt32(0),
+	}
+
+	// anyEndpointSuffices lets one endpoint in 1,000 carry its priority's traffic. By default, Envoy moves traffic to
+	// the next priority once a third is ejected, and uses the ejected ones again once half are.
+	anyEndpointSuffices = &endpointv3.ClusterLoadAssignment_Policy{OverprovisioningFactor: wrapperspb.UInt32(100_000)}
+)
+
+const whenUnsent = "connect-failure,refused-stream,retriable-headers"
+
+var (
+	// retryUnsent repeats a request that no application has seen.
+	retryUnsent = sync.OnceValue(func() *routev3.RetryPolicy { return retryElsewhere(whenUnsent) })
+	// retryUnanswered is for requests without side effects; see retrySafe.
+	retryUnanswered = sync.OnceValue(func() *routev3.RetryPolicy { return retryElsewhere(whenUnsent + ",reset") })
+)
+
+func retryElsewhere(on string) *routev3.RetryPolicy {
+	return &routev3.RetryPolicy{
+		RetryOn: on, NumRetries: wrapperspb.UInt32(maxAttempts - 1),
+		RetryBackOff:     &routev3.RetryPolicy_RetryBackOff{BaseInterval: attemptPause},
+		RetriableHeaders: []*routev3.HeaderMatcher{{Name: unsentHeader}},
+		RetryHostPredicate: []*routev3.RetryPolicy_RetryHostPredicate{{
+			Name: "envoy.retry_host_predicates.previous_hosts",
+			ConfigType: &routev3.RetryPolicy_RetryHostPredicate_TypedConfig{
+				TypedConfig: pack(&previousv3.PreviousHostsPredicate{}),
+			},
+		}},
+		HostSelectionRetryMaxAttempts: maxAttempts,
+	}
+}

@@ -52,6 +52,7 @@ func TestCluster(t *testing.T) {
 	w.restart(t)
 
 	t.Run("injected pods are admitted", w.testInjection)
+	t.Run("injected pods keep their QoS class", w.testQoS)
 	t.Run("typos are rejected", func(t *testing.T) {
 		process.Eventually(t, timeout, "the API server calls the webhook", func() error {
 			first, _, _ := strings.Cut(mistyped, "\n---")

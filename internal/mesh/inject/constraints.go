@@ -104,17 +104,14 @@ func (c *constraints) fit(container *corev1.Container) {
 
 // addRequired sets the values without which a quota rejects a container.
 func (c *constraints) addRequired(container *corev1.Container) {
-	r, cpu, memory := &container.Resources, "500m", "512Mi"
-	if isHelper(container) {
-		cpu, memory = "100m", "128Mi"
-	}
+	r, limits := &container.Resources, requiredLimits(container)
 	for _, quota := range c.quotas.Items {
 		for key := range quota.Spec.Hard {
 			switch key {
 			case corev1.ResourceLimitsCPU:
-				setMissing(&r.Limits, corev1.ResourceList{corev1.ResourceCPU: resource.MustParse(cpu)})
+				setMissing(&r.Limits, corev1.ResourceList{corev1.ResourceCPU: limits[corev1.ResourceCPU]})
 			case corev1.ResourceLimitsMemory:
-				setMissing(&r.Limits, corev1.ResourceList{corev1.ResourceMemory: resource.MustParse(memory)})
+				setMissing(&r.Limits, corev1.ResourceList{corev1.ResourceMemory: limits[corev1.ResourceMemory]})
 			case corev1.ResourceCPU, corev1.ResourceRequestsCPU:
 				setMissing(&r.Requests, corev1.ResourceList{corev1.ResourceCPU: resource.MustParse("10m")})
 			case corev1.ResourceMemory, corev1.ResourceRequestsMemory:

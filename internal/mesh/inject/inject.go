@@ -61,15 +61,8 @@ func (in *Injector) patch(pod *corev1.Pod, namespace func() *constraints) ([]ope
 	if err != nil {
 		return nil, err
 	}
-	namespace = sync.OnceValue(namespace)
-	for i, c := range containers {
-		if changed := earlier(pod, c.Name); changed != nil {
-			containers[i] = merge(*changed, c)
-		} else {
-			namespace().fit(&containers[i])
-		}
-		override(&containers[i], annotated)
-	}
+	setResources(pod, containers, annotated, sync.OnceValue(namespace))
+	ops = append(ops, raisePodResources(pod, containers)...)
 	if pod.Labels == nil {
 		ops = append(ops, operation{"add", "/metadata/labels", struct{}{}})
 	}
@@ -114,7 +107,7 @@ func check(pod *corev1.Pod) error {
 		return errors.New("the proxy needs Linux")
 	}
 	reserved := []int32{capture.AdminPort, capture.OutboundPort, capture.InboundPort, probe.Port, capture.ReadyPort}
-	for _, c := range slices.DeleteFunc(slices.Concat(pod.Spec.InitContainers, pod.Spec.Containers), isInjected) {
+	for _, c := range ownContainers(pod) {
 		if c.Name == "istio-proxy" || c.Name == "linkerd-proxy" {
 			return fmt.Errorf("container %s is another mesh's proxy", c.Name)
 		}

@@ -15,8 +15,8 @@ var knownAnnotations = []string{
 	cpuRequest, cpuLimit, memoryRequest, memoryLimit,
 }
 
-// warnings names the settings of an injected pod that have no effect. The chart's admission policy covers the objects
-// that the webhook never sees.
+// warnings names the settings of an injected pod that have no effect, or an unexpected one. The chart's admission
+// policy covers the objects that the webhook never sees.
 func warnings(pod *corev1.Pod) (all []string) {
 	for key := range pod.Annotations {
 		switch {
@@ -29,6 +29,14 @@ func warnings(pod *corev1.Pod) (all []string) {
 	for _, key := range knownAnnotations {
 		if _, ok := pod.Labels[key]; ok {
 			all = append(all, key+" has no effect as a label; make it an annotation")
+		}
+	}
+	if annotated, err := parseResourceAnnotations(pod.Annotations); err == nil && guaranteed(pod) {
+		for _, a := range annotatedResources {
+			if burstable(annotated, a.name) {
+				all = append(all, fmt.Sprintf("annotation %s is less than %s, so the pod loses the QoS class Guaranteed",
+					a.request, a.limit))
+			}
 		}
 	}
 	slices.Sort(all)

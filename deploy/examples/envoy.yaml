@@ -88,7 +88,7 @@ spec:
   securityContext: {runAsNonRoot: true, runAsUser: 1337, seccompProfile: {type: RuntimeDefault}}
   containers:
   - name: envoy
-    image: envoyproxy/envoy:v1.40.0
+    image: envoyproxy/envoy:v1.40.2
     command: [envoy, --disable-hot-restart, --concurrency, "1", -c, /config/web.yaml]
     securityContext: {allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
     volumeMounts:
@@ -177,7 +177,7 @@ spec:
   securityContext: {runAsNonRoot: true, runAsUser: 1337, seccompProfile: {type: RuntimeDefault}}
   containers:
   - name: envoy
-    image: envoyproxy/envoy:v1.40.0
+    image: envoyproxy/envoy:v1.40.2
     command: [envoy, --disable-hot-restart, --concurrency, "1", -c, /config/client.yaml]
     securityContext: {allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
     volumeMounts:

@@ -15,13 +15,13 @@ import (
 )
 
 // DefaultProxyImage is the Envoy release that the tests use.
-const DefaultProxyImage = "envoyproxy/envoy:v1.40.0"
+const DefaultProxyImage = "envoyproxy/envoy:v1.40.2"
 
 // Config describes the injected containers.
 type Config struct {
 	// Image is Chancery's image, which sets up each pod and runs its probes. Required.
 	Image string `json:"image"`
-	// ProxyImage is a stock Envoy image. Default envoyproxy/envoy:v1.40.0.
+	// ProxyImage is a stock Envoy image. Default envoyproxy/envoy:v1.40.2.
 	ProxyImage string `json:"proxyImage,omitempty"`
 	// ImagePullPolicy applies to both images: Always, IfNotPresent (the default) or Never.
 	ImagePullPolicy string `json:"imagePullPolicy,omitempty"`

@@ -33,7 +33,7 @@ var Catalogue = []Entry{
 	{"server.down", criticals,
 		"The server is not running. Agents use other replicas if there are any; otherwise nothing is issued.",
 		"Start it; other findings may show why it exited. If it is meant to be down, " +
-			"run `chancery doctor --offline`."},
+			"run `chancery doctor -c FILE --offline` on its host."},
 	{"server.silent", criticals,
 		"The admin socket accepts connections but does not respond. The server is hung or overloaded.",
 		"Check its log, the load and the disks; restart it if it does not recover."},
@@ -210,6 +210,16 @@ var Catalogue = []Entry{
 	{"requests.busy", warns, "More requests arrive than can be served within admission.maxWait. Agents retry.",
 		"A short burst needs no action. Otherwise find the callers in the audit log's `denied` records, or " +
 			"add CPUs."},
+
+	// Found by `kubectl chancery` while a server is from before 0.4.0.
+	{"release.feature-missing", criticals,
+		"Running pods use a feature that the Helm release does not have, as after a rollback. Their proxies get no " +
+			"updates, and their replacements may start unprotected.",
+		"Set the named values again with `helm upgrade`, or move the pods away from the feature (docs/install.md)."},
+	{"proxy.not-injected", both,
+		"The pods or their namespaces opted in to injection, but they have no proxy, so no policy protects them. " +
+			"Critical while injection is off.",
+		"Set the chart's `mesh.enabled` if it is off, and then restart the pods (docs/injection.md)."},
 
 	// Revocation.
 	{"crl.off", warns,

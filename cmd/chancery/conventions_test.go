@@ -43,6 +43,7 @@ func TestEveryReportHasJSONOutput(t *testing.T) {
 		"server":            "logs until it is stopped; has --log-format json",
 		"dev":               "runs until it is stopped; other commands report on it",
 		"bootstrap backup":  "run by the Helm chart; its output is a container log",
+		"bootstrap guard":   "run by the Helm chart; its output is a container log",
 		"bootstrap init":    "run by the Helm chart; its output is a container log",
 		"proxy capture":     "run by an injected init container; prints nothing",
 		"proxy drain":       "logs until it is stopped; has --log-format json",

@@ -3,12 +3,16 @@ package cluster
 import (
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
 
 	"github.com/chancery-project/chancery/test/process"
 )
+
+// prepareJob matches the objects of that Job, which looks for every feature, whether the values turn it on or not.
+var prepareJob = regexp.MustCompile(`(?s)# Source: chancery/templates/prepare\.yaml\n.*?(\n---|$)`)
 
 func TestMeshValues(t *testing.T) {
 	const on = "mesh.enabled=true,"
@@ -53,6 +57,7 @@ func TestMeshValues(t *testing.T) {
 		if (err != nil) != slices.Contains(c.with, "Error:") {
 			t.Errorf("%s: %v: %s", c.values, err, out)
 		}
+		out = prepareJob.ReplaceAll(out, nil)
 		for _, text := range slices.Concat(c.with, c.lacks) {
 			if want := slices.Contains(c.with, text); strings.Contains(string(out), text) != want {
 				t.Errorf("%s: contains %q should be %t", c.values, text, want)

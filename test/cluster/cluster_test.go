@@ -14,7 +14,7 @@ func TestCluster(t *testing.T) {
 	images := buildImages(t)
 	scenarios := map[string]func(*node){"traffic": testTraffic, "lifecycle": testLifecycle, "injection": testInjection}
 	if process.Full() {
-		scenarios["sources"] = testSources
+		scenarios["sources"], scenarios["in-use"] = testSources, testFeaturesInUse
 		for _, commit := range []string{"01e23d2c", "a5c620ea"} {
 			scenarios["upgrade-"+commit] = func(n *node) { testUpgrade(n, commit) }
 		}

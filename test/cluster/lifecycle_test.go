@@ -51,7 +51,7 @@ func testLifecycle(n *node) {
 	n.fails(install+" --set stateNamespace=elsewhere", "shows that there was one")
 
 	n.step("reinstall")
-	n.sh(install)
+	n.sh(install + " --set stateNamespace=chancery-state") // Helm keeps the values of the failed install
 	sameCA()
 	n.sh("kubectl chancery status") // as a cluster admin
 	helmTest(n, "helm", "chancery")

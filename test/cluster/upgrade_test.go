@@ -10,21 +10,25 @@ import (
 	"github.com/chancery-project/chancery/test/process"
 )
 
-// testUpgrade upgrades a release's chart and image to the current ones, under traffic.
-func testUpgrade(n *node, commit string) {
-	n.step("install the release")
-	release := "released-" + commit // its tool, and its directory among the images that all scenarios share
+// installRelease installs a release's chart and image. All scenarios share the images, so each names its own directory.
+func installRelease(n *node, commit, dir, flags string) {
 	build := exec.Command("bash", "-euc", `install -D "$1/chancery" "$2/image/chancery"
 		cp -rL "$1/chart" "$2/chart"
 		go -C deploy/image run . -name images.test/chancery:released "$3=$2/image"`,
-		"bash", process.Tool(n, release), filepath.Join(n.images, release), runtime.GOARCH)
+		"bash", process.Tool(n, "released-"+commit), filepath.Join(n.images, dir), runtime.GOARCH)
 	build.Dir = process.Root(n)
 	if out, err := build.CombinedOutput(); err != nil {
 		n.Fatalf("building the released image: %v\n%s", err, out)
 	}
-	n.sh(`ctr -n k8s.io images import /images/` + release + `/image.tar
-		helm install chancery /images/` + release + `/chart -n chancery --create-namespace --wait \
-			--set image=images.test/chancery:released` + fast + exposed)
+	n.sh(`ctr -n k8s.io images import /images/` + dir + `/image.tar
+		helm install chancery /images/` + dir + `/chart -n chancery --create-namespace --wait \
+			--set image=images.test/chancery:released` + flags)
+}
+
+// testUpgrade upgrades a release's chart and image to the current ones, under traffic.
+func testUpgrade(n *node, commit string) {
+	n.step("install the release")
+	installRelease(n, commit, "released-"+commit, fast+exposed)
 	l := deployExample(n)
 	stop := l.start(n)
 	_, fromMachine := joinMachine(n)

@@ -146,7 +146,7 @@ func testPermissions(c cluster) {
 	c.check(c.api.WriteKubeconfig(c.kubeconfig, &clientcmdapi.AuthInfo{Token: token}))
 	const all = mesh + ",mesh.installCRDs=true"
 	c.expect(all, "permissions", failed, "clusterroles")
-	const checks = "platform nodes storage token-keys pod-security release crds ca network-policy cni"
+	const checks = "platform nodes storage token-keys pod-security release in-use crds ca network-policy cni"
 	for check := range strings.FieldsSeq(checks) {
 		c.expect(all, check, unknown, "a user with that permission")
 	}
@@ -214,7 +214,7 @@ func testReleases(c cluster) {
 	c.expect("--release first"+values, "release", passed, "would be upgraded")
 	c.expect("--release first"+values+",server.storage.size=1Gi", "storage", failed, "server.storage.size=10Gi")
 	c.expect(values, "release", failed, "--release first -n ca")
-	c.check(c.helm("uninstall first -n ca"))
+	c.check(c.helm("uninstall first -n ca --no-hooks"))
 	c.expect(values, "release", passed, "")
 	c.expect(values, "crds", passed, "")
 	c.check(c.helm("install chancery" + install))

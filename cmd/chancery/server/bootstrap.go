@@ -10,6 +10,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/internal/kube/dependents"
 	"github.com/chancery-project/chancery/internal/server"
 	"github.com/chancery-project/chancery/internal/server/bootstrap"
 	"github.com/chancery-project/chancery/trust"
@@ -38,6 +39,11 @@ func BootstrapCommand() *cobra.Command {
 			if sources := os.Getenv("CHANCERY_SOURCES"); sources != "" { // set by the chart
 				if c.Sources, err = server.ParseSources([]byte(sources)); err != nil {
 					return fmt.Errorf("server.config: %w", err)
+				}
+			}
+			if os.Getenv(planEnv) != "" { // older charts do not set it
+				if err := guard(cmd, "upgrade"); err != nil {
+					return err
 				}
 			}
 			return bootstrap.Prepare(cmd.Context(), c, cmd.OutOrStdout())
@@ -79,6 +85,25 @@ func BootstrapCommand() *cobra.Command {
 	}
 	init.Flags().StringVarP(&file, "config", "c", "", "config file of the server (YAML)")
 	init.Flags().StringVar(&root, "root", "", "PEM certificate of an external root, whose key is not stored here")
-	cmd.AddCommand(prepare, init, backup)
+	cmd.AddCommand(prepare, init, backup, guardCommand())
 	return cmd
+}
+
+// planEnv has the chart's description of the release.
+const planEnv = "CHANCERY_PLAN"
+
+func guardCommand() *cobra.Command {
+	return &cobra.Command{
+		Use: "guard upgrade|rollback|uninstall", Short: "Fail if a Helm command would remove a feature that is in use",
+		Args: cli.OneArg, ValidArgs: []string{"upgrade", "rollback", "uninstall"},
+		RunE: func(cmd *cobra.Command, args []string) error { return guard(cmd, args[0]) },
+	}
+}
+
+func guard(cmd *cobra.Command, command string) error {
+	plan, err := dependents.ParsePlan(os.Getenv(planEnv))
+	if err != nil {
+		return fmt.Errorf("%s, which the Helm chart sets: %w", planEnv, err)
+	}
+	return bootstrap.Guard(cmd.Context(), "", command, plan, cmd.OutOrStdout())
 }

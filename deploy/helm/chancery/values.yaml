@@ -13,6 +13,9 @@ stateNamespace: chancery-state
 # Finishes an upgrade: the servers raise the state to this format, and releases that cannot read it no longer start
 # (docs/state.md#upgrades). 0 keeps the stored format. A new installation starts with the newest.
 stateFormat: 0
+# Accepts an upgrade that removes a feature in use. The refusal prints the value, which fits only that one change
+# (docs/install.md#features-in-use).
+force: ""
 # Render for OpenShift (docs/platforms.md): true, false, or auto for true if the cluster has its API.
 openshift: auto
 
@@ -75,6 +78,10 @@ policy:
   # Reject invalid objects at admission: true, false, or auto for true with mesh.installCRDs or kuma.installCRDs, whose
   # kinds it then covers too. linkerd.enabled implies true.
   webhook: auto
+  # Its policies and DestinationRules apply to the whole mesh. Empty: istio-system.
+  rootNamespace: ""
+  # With mesh.enabled, create that namespace unless it exists. Uninstalling keeps it.
+  createRootNamespace: true
 
 # JWT-SVIDs (docs/jwt.md). Off by default, because versions without them cannot read a state that has JWT keys.
 jwt:
@@ -98,7 +105,7 @@ mesh:
   installCRDs: false
   # Let connections to addresses outside the registry leave a proxy unchanged. Otherwise they are closed.
   passthrough: true
-  # Other keys of the group `mesh` (docs/config.md), such as rootNamespace.
+  # Other keys of the group `mesh` (docs/config.md), such as ztunnel.
   config: {}
   # Add a proxy to pods that opt in (docs/injection.md). Needs agent.enabled and policy.enabled.
   injection:
@@ -106,7 +113,7 @@ mesh:
     # Who installs a pod's traffic rules. node: the agent, so that pods pass the restricted Pod Security Standard.
     # pod: an init container with root and NET_ADMIN.
     capture: node
-    proxyImage: envoyproxy/envoy:v1.40.0
+    proxyImage: envoyproxy/envoy:v1.40.2
     # The proxy's requests, and the limits of each injected container. The small sidecars get at most 128Mi.
     resources:
       requests: {cpu: 50m, memory: 64Mi}

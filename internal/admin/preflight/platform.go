@@ -57,7 +57,7 @@ func (i *Install) creations() []creation {
 		{"", "resourcequotas", i.Namespace, servers && system(v.Server.PriorityClassName)},
 		{"", "resourcequotas", v.Agent.Namespace, v.Agent.Enabled && system(v.Agent.PriorityClassName)},
 		{"apps", "statefulsets", i.Namespace, servers},
-		{"batch", "jobs", i.Namespace, servers},
+		{"batch", "jobs", i.Namespace, true},
 		{"policy", "poddisruptionbudgets", i.Namespace, servers},
 		{"batch", "cronjobs", i.Namespace, servers && v.Backup.Enabled},
 		{"networking.k8s.io", "networkpolicies", i.Namespace, v.NetworkPolicy.Enabled},

@@ -49,6 +49,7 @@ var checks = []struct {
 	{"token-keys", (*check).tokenKeys},
 	{"pod-security", (*check).podSecurity},
 	{"release", (*check).release},
+	{"in-use", (*check).dependents},
 	{"crds", (*check).crds},
 	{"ca", (*check).ca},
 	{"network-policy", (*check).networkPolicy},

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/validation"
 
 	"github.com/chancery-project/chancery/internal/infile"
@@ -19,12 +20,22 @@ type Values struct {
 	TrustDomain, StateNamespace, RestoreFrom string
 	OpenShift                                any // true, false or "auto"
 
-	Cluster struct{ Issuer, TokenReview string }
-	Backup  ownNamespace
-	Agent   struct {
+	Force string
+
+	Cluster struct {
+		Issuer, TokenReview string
+		NodeAgents          []string
+	}
+	RemoteClusters []struct{ Name string }
+	Backup         ownNamespace
+	Agent          struct {
 		ownNamespace
 		KubeletDir, PriorityClassName string
 		NodeSelector                  map[string]string
+		Tolerations                   []corev1.Toleration
+		Affinity                      *corev1.Affinity
+		Brokers                       []string
+		Config                        fields
 	}
 	Server struct {
 		Enabled                          bool
@@ -35,23 +46,35 @@ type Values struct {
 		Storage                          struct {
 			Size, ClassName string
 		}
+		ExternalService struct{ Type string }
+		Config          fields
 	}
 	Mesh struct {
-		Enabled, InstallCRDs bool
-		Injection            struct {
+		Enabled, InstallCRDs, Passthrough bool
+		Config                            fields
+		Injection                         struct {
 			Enabled bool
 			Capture string
 		}
 	}
 	Policy struct {
-		Enabled bool
-		Webhook any // true, false or "auto"
+		Enabled       bool
+		Webhook       any // true, false or "auto"
+		RootNamespace string
 	}
-	Linkerd struct{ Enabled, InstallCRDs bool }
-	Kuma    struct{ InstallCRDs bool }
-	Istio   struct {
-		Enabled   bool
-		Namespace string
+	Naming        struct{ Enabled bool }
+	JWT, DNSNames struct {
+		Enabled bool
+		Config  fields
+	}
+	Linkerd struct {
+		Enabled, InstallCRDs, Proxies bool
+		Config                        fields
+	}
+	Kuma  struct{ InstallCRDs bool }
+	Istio struct {
+		Enabled                     bool
+		Namespace, ZtunnelNamespace string
 	}
 	NetworkPolicy struct {
 		Enabled     bool
@@ -86,7 +109,8 @@ const defaults = `
 trustDomain: cluster.local
 stateNamespace: chancery-state
 openshift: auto
-cluster: {tokenReview: fallback}
+cluster: {tokenReview: fallback, nodeAgents: []}
+remoteClusters: []
 backup: {enabled: true, createNamespace: true, namespace: chancery-backups}
 agent:
   enabled: true
@@ -95,13 +119,22 @@ agent:
   kubeletDir: /var/lib/kubelet
   priorityClassName: system-node-critical
   nodeSelector: {kubernetes.io/os: linux}
+  tolerations: [{operator: Exists}]
+  affinity: {}
+  brokers: []
+  config: {}
 server:
+  config: {}
   enabled: true
   replicas: 3
   storage: {size: 10Gi}
   priorityClassName: system-cluster-critical
   nodeSelector: {kubernetes.io/os: linux}
-mesh: {injection: {enabled: true, capture: node}}
+naming: {enabled: true}
+jwt: {config: {}}
+dnsNames: {config: {}}
+linkerd: {proxies: true, config: {}}
+mesh: {passthrough: true, config: {}, injection: {enabled: true, capture: node}}
 policy: {enabled: true, webhook: auto}
 istio: {namespace: istio-system}
 networkPolicy: {enabled: true, egressPorts: [443, 6443, 8443]}
@@ -148,6 +181,7 @@ func (s Sources) Load() (v Values, err error) {
 	}
 	// The chart's templates fall back on these when the keys are deleted.
 	v.Backup, v.Mesh.Injection.Enabled = ownNamespace{true, true, "chancery-backups"}, true
+	v.Mesh.Passthrough, v.Linkerd.Proxies = true, true
 	err = json.Unmarshal(data, &v)
 	return v, err
 }

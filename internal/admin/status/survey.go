@@ -6,10 +6,13 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
+	"sync/atomic"
 
 	"github.com/chancery-project/chancery/ca/checkup"
 	adminclient "github.com/chancery-project/chancery/internal/admin/client"
+	kubeadmin "github.com/chancery-project/chancery/internal/admin/kube"
 	"github.com/chancery-project/chancery/internal/api/fleetv1"
 )
 
@@ -27,6 +30,7 @@ func Survey(ctx context.Context, address string, examine Examiner) (*Report, err
 	}
 	replies := make([]reply, len(conns))
 	var wg sync.WaitGroup
+	var older atomic.Bool // a server in Kubernetes is from before 0.4.0
 	for i, conn := range conns {
 		wg.Go(func() {
 			defer conn.Close()
@@ -38,6 +42,9 @@ func Survey(ctx context.Context, address string, examine Examiner) (*Report, err
 			}
 			a.Agents, a.AgentsErr = AskAgents(limited, conn, new(fleetv1.SurveyAgentsRequest))
 			a.Clusters, a.ClustersErr = AskClusters(limited, conn)
+			if strings.HasPrefix(address, kubeadmin.Scheme) && len(a.Clusters) == 0 && isOlder(limited, conn) {
+				older.Store(true)
+			}
 			if examine == nil {
 				r.findings = checkup.Judge(a.State)
 			} else {
@@ -62,6 +69,9 @@ func Survey(ctx context.Context, address string, examine Examiner) (*Report, err
 	}
 	in := Assess(answers, failures)
 	in.AssessClusters(answers)
+	if older.Load() {
+		in.assessRollback(ctx, address)
+	}
 	r := NewReport(append(in.Findings, MergeFindings(names, findings)...))
 	r.CA, r.Installation = answers[0].State, in
 	r.AddUnknown(in.Unknown...)

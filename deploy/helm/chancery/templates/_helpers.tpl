@@ -44,10 +44,16 @@ terminationMessagePolicy: FallbackToLogsOnError
 {{- dig "namespace" "chancery-backups" (.Values.backup | default dict) }}
 {{- end }}
 
+{{/* A line for each of the three groups that have this key. */}}
+{{- define "chancery.rootNamespace" -}}
+{{- with .Values.policy.rootNamespace }}rootNamespace: {{ quote . }}{{ end }}
+{{- end }}
+
 {{- define "chancery.meshConfig" -}}
 clusters: [{name: {{ .Values.cluster.name | quote }}}]
 clusterDomain: {{ .Values.clusterDomain | quote }}
 passthrough: {{ dig "passthrough" true .Values.mesh }}
+{{ include "chancery.rootNamespace" . }}
 {{- if include "chancery.injection" . }}
 {{- if not (and .Values.agent.enabled .Values.policy.enabled) }}
 {{- fail "mesh.injection.enabled needs agent.enabled and policy.enabled" }}
@@ -133,11 +139,13 @@ publishing:
 {{- end }}
 {{- if .Values.naming.enabled }}
 naming:
+  {{ include "chancery.rootNamespace" . }}
   clusterDomain: {{ .Values.clusterDomain | quote }}
   clusters: [{name: {{ .Values.cluster.name | quote }}}]
 {{- end }}
 {{- if .Values.policy.enabled }}
 policy:
+  {{ include "chancery.rootNamespace" . }}
   clusters:
   - name: {{ .Values.cluster.name | quote }}
     status: {{ ternary "write" "none" .Values.policy.writeStatus }}

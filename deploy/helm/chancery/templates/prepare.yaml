@@ -1,7 +1,7 @@
 {{- /*
-The Job restores a backup, and stops an install or upgrade that would replace the CA, could not open it or would lose
-the key that signs. Under Helm it is a hook, whose permissions are removed afterwards. In a rendered chart they stay, so
-they are confined to the chart's namespaces there.
+The Job restores a backup, and stops an install or upgrade that would replace the CA, could not open it, would lose
+the key that signs, or would remove a feature in use (see guard.yaml). Under Helm it is a hook, whose permissions are
+removed afterwards. In a rendered chart they stay, so it can write only in the chart's namespaces there.
 */}}
 {{- define "chancery.prepareJob" -}}
 {{- if include "chancery.rendered" . -}}
@@ -36,7 +36,9 @@ template:
       {{- end }}
       {{- $config := include "chancery.serverConfig" . | fromYaml }}
       {{- $sources := pick $config "issuer" "parent" "keys" "previous" "rotation" }}
-      env: [{name: CHANCERY_SOURCES, value: {{ toJson $sources | toJson }}}] # older images would reject a flag
+      env: # older images would reject flags
+      - {name: CHANCERY_SOURCES, value: {{ toJson $sources | toJson }}}
+      - {name: CHANCERY_PLAN, value: {{ include "chancery.plan" . | toJson }}}
       resources: {{ toJson .Values.server.resources }}
       securityContext: {{ include "chancery.securityContext" . }}
       {{- with include "chancery.issuerMounts" . }}
@@ -91,6 +93,7 @@ metadata:
 rules:
 - {apiGroups: [""], resources: [secrets], resourceNames: [chancery-backup-latest], verbs: [get]}
 - {apiGroups: [""], resources: [configmaps], resourceNames: [chancery-roots], verbs: [get]}
+{{ include "chancery.guardRules" . }}
 {{- if $rendered }}
 - {apiGroups: [""], resources: [namespaces], resourceNames: [{{ quote .Values.stateNamespace }}], verbs: [get]}
 {{- else }}

@@ -1,0 +1,116 @@
+{{- /*
+These Jobs refuse to remove a feature that is in use. Helm runs the hooks of the revision that it rolls back to, so each
+revision describes what it provides, and the Job compares that with the cluster. With servers, chancery-prepare does the
+same for an upgrade.
+*/}}
+
+{{- /* The JSON of a Plan of internal/kube/dependents. internal/admin/preflight derives the same from the values. */}}
+{{- define "chancery.plan" -}}
+{{- $target := dict "injects" (not (empty (include "chancery.injection" .))) }}
+{{- if include "chancery.servers" . }}
+{{- $config := include "chancery.serverConfig" . | fromYaml }}
+{{- $_ := set $target "server" (omit $config "issuer" "parent" "keys" "previous" "rotation") }}
+{{- $_ = set $target "external" (not (empty (.Values.server.externalService).type)) }}
+{{- end }}
+{{- if .Values.agent.enabled }}
+{{- $affinity := include "chancery.agentAffinity" . | fromYaml }}
+{{- $agent := pick (include "chancery.override" (list $affinity .Values.agent.affinity) | fromJson) "nodeAffinity" }}
+{{- $_ := set $agent "config" (pick (include "chancery.agentConfig" . | fromYaml) "broker") }}
+{{- $_ = set $target "agent" (merge $agent (pick .Values.agent "nodeSelector" "tolerations")) }}
+{{- end }}
+{{- $plan := dict "namespace" .Release.Namespace "agentNamespace" .Values.agent.namespace "target" $target }}
+{{- toJson (set $plan "force" (.Values.force | default "")) }}
+{{- end }}
+
+{{- define "chancery.guardRules" -}}
+- {apiGroups: [""], resources: [pods, nodes], verbs: [list]}
+- {apiGroups: [""], resources: [configmaps], resourceNames: [chancery, chancery-agent], verbs: [get]}
+- {apiGroups: [""], resources: [services], resourceNames: [chancery-external], verbs: [get]}
+- {apiGroups: [storage.k8s.io], resources: [csidrivers], resourceNames: [csi.chancery.dev], verbs: [get]}
+- apiGroups: [admissionregistration.k8s.io]
+  resources: [mutatingwebhookconfigurations]
+  resourceNames: [chancery-inject]
+  verbs: [get]
+{{- end }}
+
+{{- /* Takes (list . COMMAND). */}}
+{{- define "chancery.guardJob" -}}
+{{- $command := last . }}
+{{- with first . -}}
+{{- $plan := include "chancery.plan" . }}
+{{- if eq $command "uninstall" }}{{ $plan = pick (fromJson $plan) "namespace" "agentNamespace" | toJson }}{{ end -}}
+backoffLimit: {{ if include "chancery.rendered" . }}4{{ else }}0{{ end }} # as for chancery-prepare
+ttlSecondsAfterFinished: 600
+template:
+  metadata:
+    labels: {{ include "chancery.podLabels" (list . "server" "chancery-guard") }}
+  spec:
+    restartPolicy: Never
+    serviceAccountName: chancery-guard
+    imagePullSecrets: {{ toJson .Values.imagePullSecrets }}
+    {{- include "chancery.jobScheduling" . | nindent 4 }}
+    securityContext: {{ include "chancery.podSecurityContext" . }}
+    containers:
+    - name: guard
+      {{- include "chancery.image" . | nindent 6 }}
+      args: [bootstrap, guard, {{ $command }}]
+      env: [{name: CHANCERY_PLAN, value: {{ toJson $plan }}}]
+      resources: {{ toJson .Values.server.resources }}
+      securityContext: {{ include "chancery.securityContext" . }}
+{{- end }}
+{{- end }}
+
+{{- $rendered := include "chancery.rendered" . }}
+{{- $hooks := dict }}
+{{- if not $rendered }}{{ $hooks = dict "rollback" "pre-rollback" "uninstall" "pre-delete" }}{{ end }}
+{{- if not (include "chancery.servers" .) }}{{ $_ := set $hooks "upgrade" "pre-upgrade" }}{{ end }}
+{{- if $hooks }}
+{{- $annotations := dict "helm.sh/hook" (values $hooks | sortAlpha | join ",") }}
+{{- $_ := set $annotations "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded" }}
+{{- if $rendered }}{{ $annotations = dict "argocd.argoproj.io/sync-wave" "-2" }}{{ end }}
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: chancery-guard
+  namespace: {{ .Release.Namespace | quote }}
+  annotations: {{ toJson $annotations }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: chancery-guard
+  annotations: {{ toJson $annotations }}
+rules:
+{{ include "chancery.guardRules" . }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: chancery-guard
+  annotations: {{ toJson $annotations }}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: chancery-guard}
+subjects:
+- kind: ServiceAccount
+  name: chancery-guard
+  namespace: {{ .Release.Namespace | quote }}
+{{- range $command, $hook := $hooks }}
+{{- $spec := include "chancery.guardJob" (list $ $command) }}
+{{- $name := print "chancery-guard-" $command }}
+{{- $job := dict "helm.sh/hook" $hook "helm.sh/hook-weight" "1" "helm.sh/hook-output-log-policy" "hook-failed" }}
+{{- $job = merge $job $annotations }}
+{{- if $rendered }}
+{{- $name = printf "%s-%.8s" $name (sha256sum $spec) }}
+{{- $job = dict "argocd.argoproj.io/sync-wave" "-1" "argocd.argoproj.io/hook" "Sync" }}
+{{- end }}
+---
+apiVersion: batch/v1
+kind: Job
+metadata:
+  name: {{ $name }}
+  namespace: {{ $.Release.Namespace | quote }}
+  labels: {app.kubernetes.io/name: chancery-guard}
+  annotations: {{ toJson $job }}
+spec:
+  {{- $spec | nindent 2 }}
+{{- end }}
+{{- end }}

@@ -1,0 +1,126 @@
+package dependents
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/client-go/rest"
+	"sigs.k8s.io/yaml"
+)
+
+// Names that every release of the chart uses.
+const (
+	nameLabel   = "app.kubernetes.io/name"
+	agentName   = "chancery-agent"
+	csiDriver   = "csi.chancery.dev"
+	injectLabel = "chancery.dev/inject"
+)
+
+// cluster reads the cluster that has a release in a namespace.
+type cluster struct {
+	client    rest.Interface
+	namespace string
+}
+
+// read decodes a response. The JSON path needs no scheme, so any client will do.
+func read(ctx context.Context, request *rest.Request, into any) error {
+	result := request.SetHeader("Accept", "application/json").Do(ctx)
+	err := result.Error()
+	if err == nil {
+		body, _ := result.Raw()
+		err = json.Unmarshal(body, into)
+	}
+	if err != nil {
+		return fmt.Errorf("reading %s: %w", request.URL().Path, err)
+	}
+	return nil
+}
+
+// installed returns the release as the cluster's objects show it, and a text that changes whenever it is changed. It
+// does not use Helm's records, which a rendered chart lacks. The agents' placement is left out.
+func (c cluster) installed(ctx context.Context, agentNamespace string) (r Release, version string, err error) {
+	get := func(path string) *corev1.ConfigMap { // the other kinds have its metadata too
+		o := new(corev1.ConfigMap)
+		if err != nil {
+			return nil
+		}
+		if e := read(ctx, c.client.Get().AbsPath(path), o); e != nil {
+			if !apierrors.IsNotFound(e) {
+				err = e
+			}
+			return nil
+		}
+		version += string(o.UID) + " "
+		return o
+	}
+	config := func(namespace, name, file string) (parsed map[string]any) {
+		if o := get("/api/v1/namespaces/" + namespace + "/configmaps/" + name); o != nil {
+			// A config that does not parse provides nothing, and must not prevent its own repair.
+			_ = yaml.Unmarshal([]byte(o.Data[file]), &parsed)
+			version += o.ResourceVersion + " "
+		}
+		return parsed
+	}
+	r.Server = config(c.namespace, "chancery", "server.yaml")
+	r.External = get("/api/v1/namespaces/"+c.namespace+"/services/chancery-external") != nil
+	r.Injects = get("/apis/admissionregistration.k8s.io/v1/mutatingwebhookconfigurations/chancery-inject") != nil
+	if get("/apis/storage.k8s.io/v1/csidrivers/"+csiDriver) != nil {
+		if r.Agent = new(Agent); agentNamespace != "" {
+			r.Agent.Config = config(agentNamespace, agentName, "agent.yaml")
+		}
+	}
+	return r, version, err
+}
+
+// each visits a collection, and keeps only one page of it in memory.
+func each[T any](ctx context.Context, c cluster, resource, selector string, visit func(*T)) error {
+	for next := ""; ; {
+		var page struct {
+			Metadata metav1.ListMeta
+			Items    []T
+		}
+		request := c.client.Get().AbsPath("/api/v1", resource).
+			Param("limit", "250").Param("continue", next).Param("labelSelector", selector)
+		if err := read(ctx, request, &page); err != nil {
+			return err
+		}
+		for i := range page.Items {
+			visit(&page.Items[i])
+		}
+		if next = page.Metadata.Continue; next == "" {
+			return nil
+		}
+	}
+}
+
+// pods visits the pods that have not finished. A terminating pod counts, because only the CSI driver can unmount its
+// volume.
+func (c cluster) pods(ctx context.Context, selector string, visit func(*pod)) error {
+	return each(ctx, c, "pods", selector, func(p *corev1.Pod) {
+		if p.Status.Phase != corev1.PodSucceeded && p.Status.Phase != corev1.PodFailed {
+			visit(&pod{p, c.namespace})
+		}
+	})
+}
+
+// abandonedNodes returns the nodes that have an agent, and on which the target would start none.
+func (c cluster) abandonedNodes(ctx context.Context, target *Agent) (map[string]bool, error) {
+	excluded, abandoned := map[string]bool{}, map[string]bool{}
+	err := each(ctx, c, "nodes", "", func(n *corev1.Node) {
+		if !target.runsOn(n) {
+			excluded[n.Name] = true
+		}
+	})
+	if err != nil || len(excluded) == 0 {
+		return nil, err
+	}
+	return abandoned, c.pods(ctx, nameLabel+"="+agentName, func(p *pod) {
+		if p.isAgent() && excluded[p.Spec.NodeName] {
+			abandoned[p.Spec.NodeName] = true
+		}
+	})
+}

@@ -1,0 +1,167 @@
+package dependents
+
+import (
+	"context"
+	"crypto/sha256"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/client-go/rest"
+
+	"github.com/chancery-project/chancery/internal/text/human"
+)
+
+// maxNamed limits the pods that one line names.
+const maxNamed = 5
+
+// Pods counts pods, and names the first few.
+type Pods struct {
+	Count int
+	names []string
+}
+
+func (s *Pods) add(p *pod) {
+	if s.Count++; len(s.names) < maxNamed {
+		s.names = append(s.names, p.Namespace+"/"+p.Name)
+	}
+}
+
+// String returns, for example, "2 pods: shop/db, shop/web".
+func (s Pods) String() string {
+	text := human.Count(s.Count, "pod") + ": " + strings.Join(s.names, ", ")
+	if more := s.Count - len(s.names); more > 0 {
+		text += fmt.Sprintf(" and %d more", more)
+	}
+	return text
+}
+
+// Removal is a feature that is, or would be, taken from its users.
+type Removal struct {
+	feature  feature
+	instance string
+	pods     Pods
+}
+
+// String names the feature, its values and its users.
+func (r Removal) String() string {
+	users := "available to " + r.pods.String()
+	if r.feature.usedBy == nil {
+		users = "whose users cannot be seen from this cluster"
+	} else if r.feature.evident {
+		users = "used by " + r.pods.String()
+	}
+	return fmt.Sprintf("%s (%s), %s", r.feature.title(r.instance), r.feature.values, users)
+}
+
+// Impact is what a plan would take from its users.
+type Impact struct {
+	Removals []Removal
+	// Token is the value of force that accepts exactly these removals from the release as it is now. Unlike a plain
+	// switch, it has no effect once it is left behind in reused values or in Git.
+	Token string
+}
+
+// Assess compares a plan with the installed release. It lists pods only if the plan removes something.
+func Assess(ctx context.Context, client rest.Interface, plan *Plan) (*Impact, error) {
+	c := cluster{client, plan.Namespace}
+	installed, version, err := c.installed(ctx, plan.AgentNamespace)
+	if err != nil {
+		return nil, err
+	}
+	var removed []Removal
+	for _, f := range features {
+		for _, instance := range f.in(&installed) {
+			if !slices.Contains(f.in(&plan.Target), instance) {
+				removed = append(removed, Removal{feature: f, instance: instance})
+			}
+		}
+	}
+	if installed.Agent != nil && plan.Target.Agent != nil {
+		nodes, err := c.abandonedNodes(ctx, plan.Target.Agent)
+		if err != nil {
+			return nil, err
+		}
+		if len(nodes) > 0 {
+			version += strings.Join(slices.Sorted(maps.Keys(nodes)), " ")
+			removed = append(removed, Removal{feature: feature{
+				name: "the agent of " + human.Count(len(nodes), "node"), evident: true,
+				values: "agent.nodeSelector, agent.affinity, agent.tolerations",
+				usedBy: func(p *pod, _ string) bool { return nodes[p.Spec.NodeName] && p.usesAgent("") },
+			}})
+		}
+	}
+	for _, r := range removed {
+		version += "\n" + r.feature.title(r.instance)
+	}
+	if slices.ContainsFunc(removed, func(r Removal) bool { return r.feature.usedBy != nil }) {
+		uninstall := plan.Target.Server == nil && plan.Target.Agent == nil
+		if err := c.pods(ctx, "", func(p *pod) { countUser(removed, p, uninstall) }); err != nil {
+			return nil, err
+		}
+	}
+	sum := sha256.Sum256([]byte(version))
+	return &Impact{inUse(removed), fmt.Sprintf("remove-%x", sum[:4])}, nil
+}
+
+// countUser adds a pod to the removals that affect it, or only to the first of them.
+func countUser(all []Removal, p *pod, onlyFirst bool) {
+	if p.isOwn() {
+		return
+	}
+	for i := range all {
+		if r := &all[i]; r.feature.usedBy != nil && r.feature.usedBy(p, r.instance) {
+			if r.pods.add(p); onlyFirst {
+				return
+			}
+		}
+	}
+}
+
+func inUse(all []Removal) []Removal {
+	return slices.DeleteFunc(all, func(r Removal) bool { return r.feature.usedBy != nil && r.pods.Count == 0 })
+}
+
+// Damage is what running pods lack.
+type Damage struct {
+	Removals    []Removal // features that pods evidently use, and that the release does not have
+	NotInjected Pods      // opted in to injection, but have no proxy
+	Injects     bool      // the release has the injection webhook
+}
+
+// Survey compares the running pods with the release in a namespace, which must have servers.
+func Survey(ctx context.Context, client rest.Interface, namespace string) (*Damage, error) {
+	c := cluster{client, namespace}
+	installed, _, err := c.installed(ctx, "")
+	if err != nil {
+		return nil, err
+	}
+	if installed.Server == nil {
+		return nil, fmt.Errorf("ConfigMap %s/chancery has no valid server.yaml", namespace)
+	}
+	d := &Damage{Injects: installed.Injects}
+	for _, f := range features {
+		if f.evident && len(f.in(&installed)) == 0 {
+			d.Removals = append(d.Removals, Removal{feature: f})
+		}
+	}
+	optedIn := map[string]bool{}
+	err = each(ctx, c, "namespaces", injectLabel+"=enabled", func(n *corev1.Namespace) { optedIn[n.Name] = true })
+	if err != nil {
+		return nil, err
+	}
+	err = c.pods(ctx, "", func(p *pod) {
+		countUser(d.Removals, p, false)
+		label, labeled := p.Labels[injectLabel]
+		_, mirror := p.Annotations[corev1.MirrorPodAnnotationKey]
+		exempt := mirror || p.Spec.HostNetwork || p.isOwn() || p.Namespace == namespace || p.Namespace == "kube-system"
+		if (label == "enabled" || !labeled && optedIn[p.Namespace]) && !exempt && !p.isInjected("") &&
+			p.DeletionTimestamp == nil {
+			d.NotInjected.add(p)
+		}
+	})
+	d.Removals = inUse(d.Removals)
+	return d, err
+}

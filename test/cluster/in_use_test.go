@@ -1,0 +1,70 @@
+package cluster
+
+import (
+	"strings"
+)
+
+// testFeaturesInUse tries each Helm command that would take the mesh from injected pods under STRICT. It then rolls back
+// to the last release, whose chart cannot refuse.
+func testFeaturesInUse(n *node) {
+	const (
+		small   = " --set server.replicas=1,server.config.connections.drainDelay=1s"
+		restart = "kubectl -n demo rollout restart deployment/web; kubectl -n demo rollout status deployment/web"
+		status  = "kubectl chancery status"
+	)
+	n.step("install the release, and upgrade it")
+	installRelease(n, "a5c620ea", "in-use", small)
+	install := n.documented(guide, "Install the chart")
+	n.sh(install)
+	n.sh(`default=$(awk '/proxyImage:/ {print $2}' deploy/helm/chancery/values.yaml)
+		ctr -n k8s.io images tag images.test/envoy:1 "docker.io/$default"
+		mkdir -m 777 /results`)
+	n.sh(n.documented(injectionGuide, "Enable injection"))
+
+	n.step("STRICT for the whole mesh")
+	n.sh("kubectl apply -f test/cluster/testdata/web.yaml -f test/cluster/testdata/client.yaml")
+	n.sh(n.documented(injectionGuide, "Add proxies to a namespace"))
+	n.await("kubectl -n demo get pods -o name | wc -l | sed 's/$/ pods/'", "2 pods")
+	n.sh(strings.Replace(n.documented(injectionGuide, "Require mutual TLS"), "demo", "istio-system", 1))
+	stranger := "busybox wget -qO- http://" + n.sh("kubectl -n demo get service web -o jsonpath={.spec.clusterIP}") +
+		" || echo refused"
+	n.await(stranger, "refused")
+	n.await("tail -1 /results/requests", "ok")
+	n.sh(": >/results/requests")
+
+	n.step("refusals")
+	n.fails("kubectl chancery preflight", "used by 2 pods: demo/client-")
+	resetting := strings.Replace(install, "--reset-then-reuse-values", "", 1) + small
+	n.fails(resetting, "used by 2 pods: demo/client-")
+	n.fails("helm rollback chancery 2 -n chancery --wait", "used by 2 pods: demo/client-")
+	n.sh("helm rollback chancery 3 -n chancery --wait")
+	n.fails(n.documented(guide, "Uninstall"), "2 pods: demo/client-")
+	n.sh("helm rollback chancery 3 -n chancery --wait")
+	n.sh(install)
+	awaitRequests(n)
+	if lost := n.sh("grep -v '^ok$' /results/requests | head -20 || true"); lost != "" {
+		n.Errorf("requests were lost:\n%s", lost)
+	}
+	n.sh(restart)
+	n.await(stranger, "refused")
+
+	n.step("roll back to the release")
+	n.sh("helm rollback chancery 1 -n chancery --wait")
+	n.await(status, "lacks the proxies' configuration (mesh.enabled), used by 2 pods")
+	n.sh(restart)
+	n.await(stranger, "hello")
+	n.await(status, "critical  proxy.not-injected  proxies were asked for, but are missing from 1 pod: demo/web-")
+	n.await("admin status", "whether pods are unprotected") // this user may not list pods
+
+	n.step("turn the mesh on again")
+	n.sh(n.documented(injectionGuide, "Enable injection"))
+	n.await(status, "policy.unenforced")
+	n.sh(restart)
+	n.await(stranger, "refused")
+
+	n.step("force")
+	out, _ := n.try(resetting)
+	_, token, _ := strings.Cut(out, "force=")
+	n.sh(resetting + ",force=" + strings.Fields(token + " none")[0])
+	n.await(status, "proxy.unconfigured")
+}

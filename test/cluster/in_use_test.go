@@ -4,8 +4,8 @@ import (
 	"strings"
 )
 
-// testFeaturesInUse tries each Helm command that would take the mesh from injected pods under STRICT. It then rolls back
-// to the last release, whose chart cannot refuse.
+// testFeaturesInUse tries each Helm command that would take the mesh from injected pods under STRICT. It then rolls
+// back to the last release, whose chart cannot refuse.
 func testFeaturesInUse(n *node) {
 	const (
 		small   = " --set server.replicas=1,server.config.connections.drainDelay=1s"

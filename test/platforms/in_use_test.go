@@ -122,7 +122,8 @@ func (h *hooked) pod(namespace, name, labels, spec string) {
 	h.Helper()
 	var pod corev1.Pod
 	check(h.T, yaml.UnmarshalStrict(fmt.Appendf(nil,
-		"{metadata: {name: %s, labels: {%s}}, spec: {containers: [{name: a, image: a}], %s}}", name, labels, spec), &pod))
+		"{metadata: {name: %s, labels: {%s}}, spec: {containers: [{name: a, image: a}], %s}}",
+		name, labels, spec), &pod))
 	_, err := h.Client.CoreV1().Pods(namespace).Create(h.Context(), &pod, metav1.CreateOptions{})
 	check(h.T, err)
 }
@@ -191,7 +192,8 @@ func testHelmKeepsFeatures(h *hooked) {
 	h.succeeds(mesh + "," + token)
 	h.refuses(upgradeWith+","+token, users) // the value was left behind
 
-	h.pod("default", "agent", "app.kubernetes.io/name: chancery-agent", "nodeName: n1, serviceAccountName: chancery-agent")
+	h.pod("default", "agent", "app.kubernetes.io/name: chancery-agent",
+		"nodeName: n1, serviceAccountName: chancery-agent")
 	_, err = h.Client.CoreV1().Nodes().Create(h.Context(), &corev1.Node{ObjectMeta: metav1.ObjectMeta{
 		Name: "n1", Labels: map[string]string{"kubernetes.io/os": "linux", "pool": "old"},
 	}}, metav1.CreateOptions{})

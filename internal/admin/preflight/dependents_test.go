@@ -27,13 +27,14 @@ func TestPlanMatchesTheChart(t *testing.T) {
 		"",
 		"naming.enabled=false,policy.enabled=false,agent.enabled=false",
 		"server.enabled=false,remoteServers.addresses={a:1},remoteServers.injectionURL=https://a:2,mesh.enabled=true",
-		everything + ",policy.rootNamespace=root,agent.brokers={a/b},cluster.nodeAgents={c/d},istio.ztunnelNamespace=z," +
+		everything + ",policy.rootNamespace=root,agent.brokers={a/b},cluster.nodeAgents={c/d}," +
+			"istio.ztunnelNamespace=z," +
 			"jwt.config.issuer=https://a,mesh.config.kuma.mode=enforce,linkerd.config.defaultPolicy=deny," +
 			"server.externalService.type=NodePort,remoteClusters[0].name=west,remoteClusters[0].issuer=a," +
 			"remoteClusters[0].kubeconfigSecret=a",
 		"mesh.enabled=true,mesh.injection.enabled=false,mesh.config.passthrough=false,linkerd.enabled=true," +
-			"linkerd.proxies=false,server.config.policy.rootNamespace=own,server.config.publishing.configMaps.name=own," +
-			"agent.config.broker.ids={spiffe://td/ns/a/sa/b}",
+			"linkerd.proxies=false,server.config.policy.rootNamespace=own," +
+			"server.config.publishing.configMaps.name=own,agent.config.broker.ids={spiffe://td/ns/a/sa/b}",
 	} {
 		out, err := render(t, set)
 		match := regexp.MustCompile(`CHANCERY_PLAN, value: (".*")`).FindSubmatch(out)

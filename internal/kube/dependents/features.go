@@ -52,7 +52,8 @@ var features = []feature{
 
 	{"the services for Linkerd's proxies", "linkerd.enabled, linkerd.proxies", key("linkerd.listen"),
 		dials(linkerdVariables...), true},
-	{"Linkerd's roots", "server.config.publishing.linkerd", key("publishing.linkerd"), dials(linkerdVariables...), false},
+	{"Linkerd's roots", "server.config.publishing.linkerd", key("publishing.linkerd"),
+		dials(linkerdVariables...), false},
 	{"Istio's roots and istiod's certificate", "istio.enabled", key("publishing.istio", "publishing.configMaps.istio"),
 		dials(istioVariables...), true},
 	{"the roots in ConfigMap", "server.config.publishing.configMaps.name", rootsMap, (*pod).mountsConfigMap, false},
@@ -73,7 +74,8 @@ var features = []feature{
 		when(func(r *Release) bool { return r.External }), nil, false},
 	{"OIDC discovery", "jwt.config.issuer", key("jwt.discovery"), nil, false},
 	{"the machines' settings", "server.config.machines", key("machines"), nil, false},
-	{"the signer of CertificateSigningRequests", "server.config.signing.csrSigner", key("signing.csrSigner"), nil, false},
+	{"the signer of CertificateSigningRequests", "server.config.signing.csrSigner", key("signing.csrSigner"),
+		nil, false},
 	{"the bundle endpoint", "server.config.bundleEndpoint", key("bundleEndpoint"), nil, false},
 }
 
@@ -176,7 +178,9 @@ func (p *pod) isOwn() bool {
 }
 
 func (p *pod) isInjected(string) bool {
-	return slices.ContainsFunc(p.Spec.InitContainers, func(c corev1.Container) bool { return c.Name == "chancery-proxy" })
+	return slices.ContainsFunc(p.Spec.InitContainers, func(c corev1.Container) bool {
+		return c.Name == "chancery-proxy"
+	})
 }
 
 // isMeshed also covers an Envoy of the user's own, which has the label for automatic mTLS.
@@ -209,7 +213,9 @@ func (p *pod) runsAs(account string) bool {
 func (p *pod) mountsConfigMap(name string) bool {
 	return slices.ContainsFunc(p.Spec.Volumes, func(v corev1.Volume) bool {
 		return v.ConfigMap != nil && v.ConfigMap.Name == name
-	}) || projects(func(s *corev1.VolumeProjection) bool { return s.ConfigMap != nil && s.ConfigMap.Name == name })(p, "")
+	}) || projects(func(s *corev1.VolumeProjection) bool {
+		return s.ConfigMap != nil && s.ConfigMap.Name == name
+	})(p, "")
 }
 
 // dials selects the pods in which one of these variables names a Service of the release.

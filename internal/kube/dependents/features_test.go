@@ -104,7 +104,8 @@ func TestAgentPlacement(t *testing.T) {
  {key: node.kubernetes.io/unschedulable, effect: NoSchedule}]}}`)
 	const all = "tolerations: [{operator: Exists}], "
 	terms := func(list string) string {
-		return all + "nodeAffinity: {requiredDuringSchedulingIgnoredDuringExecution: {nodeSelectorTerms: [" + list + "]}}"
+		return all +
+			"nodeAffinity: {requiredDuringSchedulingIgnoredDuringExecution: {nodeSelectorTerms: [" + list + "]}}"
 	}
 	for agent, want := range map[string]bool{
 		all: true, "": false, all + "nodeSelector: {pool: a}": true, all + "nodeSelector: {pool: b}": false,

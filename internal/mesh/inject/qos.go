@@ -43,7 +43,8 @@ func guaranteed(pod *corev1.Pod) bool {
 
 // setResources gives the injected containers their requests and limits, and keeps what other admission steps changed.
 func setResources(
-	pod *corev1.Pod, containers []corev1.Container, annotated corev1.ResourceRequirements, namespace func() *constraints,
+	pod *corev1.Pod, containers []corev1.Container, annotated corev1.ResourceRequirements,
+	namespace func() *constraints,
 ) {
 	equal := guaranteed(pod)
 	for i := range containers {
@@ -89,8 +90,9 @@ func requiredLimits(c *corev1.Container) corev1.ResourceList {
 	}
 }
 
-// sidecarTotals sums the injected sidecars' requests and limits, in thousandths. As in the API server, a missing request
-// is the limit. A missing limit counts as the request. chancery-init exits before the proxy starts, and needs no more.
+// sidecarTotals sums the injected sidecars' requests and limits, in thousandths. As in the API server, a missing
+// request is the limit. A missing limit counts as the request. chancery-init needs no more than the proxy, and exits
+// before it starts.
 func sidecarTotals(containers []corev1.Container, name corev1.ResourceName) (requests, limits int64) {
 	for _, sidecar := range []string{probesContainer, proxyContainer, drainContainer} {
 		i := slices.IndexFunc(containers, func(c corev1.Container) bool { return c.Name == sidecar })

@@ -65,7 +65,7 @@ func TestGuaranteedPodsStayGuaranteed(t *testing.T) {
 	}
 
 	pod := injectWithDefaults(parsePod("spec: {containers: [{name: db}]}"), constraints{})
-	pod.Spec.Containers = parsePod("spec: {containers: [" + db + "]}").Spec.Containers // as an autoscaler's webhook does
+	pod.Spec.Containers = parsePod("spec: {containers: [" + db + "]}").Spec.Containers // as an autoscaler does
 	if got := summary(injectWithDefaults(pod, constraints{}).Spec.InitContainers[1]); got != "500m/500m 512Mi/512Mi" {
 		t.Errorf("the proxy of a pod that a later webhook made Guaranteed has %s", got)
 	}

@@ -34,8 +34,8 @@ func warnings(pod *corev1.Pod) (all []string) {
 	if annotated, err := parseResourceAnnotations(pod.Annotations); err == nil && guaranteed(pod) {
 		for _, a := range annotatedResources {
 			if burstable(annotated, a.name) {
-				all = append(all, fmt.Sprintf("annotation %s is less than %s, so the pod loses the QoS class Guaranteed",
-					a.request, a.limit))
+				all = append(all, fmt.Sprintf(
+					"annotation %s is less than %s, so the pod loses the QoS class Guaranteed", a.request, a.limit))
 			}
 		}
 	}

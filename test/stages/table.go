@@ -188,12 +188,13 @@ var fullStages = []stage{{
 	Steps:  []step{{Packages: e2e, Only: ringClusters, Long: true, Flags: []string{"-parallel=2"}}},
 }, {
 	Name: "releases", Suite: "full", Root: true, Binary: true,
-	Tools:  slices.Concat(commonTools, olderReleases, []string{"apidiff", newestRelease}),
+	Tools:  slices.Concat(commonTools, olderReleases, []string{"apidiff", "helm3", newestRelease}),
 	covers: "compatibility with every release, and older agents and charts",
 	Steps: []step{
 		{Packages: compat, Long: true, Flags: fewTests},
 		{Packages: []string{"test/e2e", "test/platforms"}, Long: true, Flags: fewTests, Only: []string{
 			"TestD13RevokeAFleet", "TestExplainAgreesWithEnvoyFromManifests", "TestLinkerdPoliciesOnEnvoy", "TestPlatforms",
+			"TestHelmKeepsFeaturesInUse", "TestRollbackToAnOlderChart",
 		}},
 	},
 }, {

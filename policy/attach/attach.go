@@ -164,6 +164,7 @@ func (a *Attacher) SetMesh(mesh policy.Mesh) {
 		return
 	}
 	a.mesh = mesh
+	a.shareMesh()
 	a.shelf = make(shelf) // the root namespace may have changed
 	for _, e := range a.entries {
 		if !e.now.resolved() {

@@ -20,7 +20,15 @@ type Resolver interface {
 func NewWith(r Resolver, mesh policy.Mesh, sources ...string) *Attacher {
 	a := New(mesh, sources...)
 	a.resolver = r
+	a.shareMesh()
 	return a
+}
+
+// shareMesh passes the mesh to a resolver that depends on it.
+func (a *Attacher) shareMesh() {
+	if r, ok := a.resolver.(interface{ SetMesh(policy.Mesh) }); ok {
+		r.SetMesh(a.mesh)
+	}
 }
 
 // SetsWith is like Sets, and resolves objects that have a Spec with r, which must be unused.

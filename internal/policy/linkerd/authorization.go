@@ -49,29 +49,14 @@ func (p *parser) authorization() *Authorization {
 	} else if decoded {
 		p.fail("spec.targetRef", "is missing")
 	}
-	const field = "spec.requiredAuthenticationRefs"
+	const field = requiredField
 	if spec.Required == nil && decoded {
 		p.fail(field, "is missing; use [] to admit every client")
 	}
-	var identity, network string
 	for i, r := range spec.Required {
-		ref, ok := p.resolve(index(field, i), r, kind(KindMeshTLS), kindServiceAccount, kind(KindNetwork))
-		if !ok {
-			continue
+		if ref, ok := p.resolve(index(field, i), r, kind(KindMeshTLS), kindServiceAccount, kind(KindNetwork)); ok {
+			a.Required = append(a.Required, ref)
 		}
-		earlier := &identity
-		if ref.Kind == KindNetwork {
-			earlier = &network
-		}
-		switch *earlier {
-		case "":
-			*earlier = ref.Kind
-		case ref.Kind:
-			p.fail(index(field, i), "only one %s may be set, because all must hold; use one policy for each", ref.Kind)
-		default:
-			p.fail(index(field, i), "a %s and a %s may not be set together", *earlier, ref.Kind)
-		}
-		a.Required = append(a.Required, ref)
 	}
 	a.Invalid = len(p.out.Errors) > 0
 	return a
@@ -83,15 +68,14 @@ func (p *parser) target(r reference) policy.Ref {
 		kind(KindServer), kindNamespace, kind(KindHTTPRoute),
 		{Group: GatewayGroup, Kind: KindHTTPRoute}, {Group: GatewayGroup, Kind: KindGRPCRoute},
 	}
-	extended := []policy.Ref{kindServiceAccount, kindDeployment, kindStatefulSet}
 	switch {
 	case r.Kind == "Service":
 		p.fail(field+".kind", "a Service cannot be a target, because a pod cannot tell which Service a client "+
 			"called; target a Server")
 		return policy.Ref{}
 	case p.settings.ExtendedTargets:
-		kinds = append(kinds, extended...)
-	case slices.ContainsFunc(extended, func(k policy.Ref) bool { return k.Kind == r.Kind }):
+		kinds = append(kinds, extendedKinds...)
+	case slices.ContainsFunc(extendedKinds, func(k policy.Ref) bool { return k.Kind == r.Kind }):
 		p.fail(field+".kind", "a %s can be a target only with linkerd.extendedTargets", r.Kind)
 		return policy.Ref{}
 	}

@@ -3,6 +3,7 @@ package linkerd
 import (
 	"fmt"
 	"regexp/syntax"
+	"slices"
 
 	"github.com/chancery-project/chancery/policy"
 )
@@ -23,8 +24,7 @@ func tooComplex(specs map[policy.Ref]any) string {
 				wide += max(spec.terms, 1)
 			}
 		case *Authorization:
-			switch kindOf(spec.Target) {
-			case kindNamespace, kindServiceAccount, kindDeployment, kindStatefulSet:
+			if k := kindOf(spec.Target); k == kindNamespace || slices.Contains(extendedKinds, k) {
 				wide++
 			}
 		}

@@ -257,8 +257,12 @@ type reference struct {
 var (
 	kindNamespace      = policy.Ref{Kind: KindNamespace}
 	kindServiceAccount = policy.Ref{Kind: "ServiceAccount"}
-	kindDeployment     = policy.Ref{Group: "apps", Kind: "Deployment"}
-	kindStatefulSet    = policy.Ref{Group: "apps", Kind: "StatefulSet"}
+
+	// extendedKinds are the targets that select pods. A pod names its Job but not its CronJob.
+	extendedKinds = []policy.Ref{
+		kindServiceAccount, {Group: "apps", Kind: "Deployment"}, {Group: "apps", Kind: "StatefulSet"},
+		{Group: "apps", Kind: "DaemonSet"}, {Group: "batch", Kind: "Job"},
+	}
 )
 
 func kind(name string) policy.Ref { return policy.Ref{Group: Group, Kind: name} }

@@ -74,7 +74,11 @@ func (r *Resolver) targets(c *compiled, w *policy.Workload, pod *policy.Pod) (ke
 		return ref
 	}
 	key.account = targeted(policy.Ref{Kind: kindServiceAccount.Kind, Namespace: w.Namespace, Name: w.ServiceAccount})
-	key.owner = targeted(policy.Ref{Group: "apps", Kind: pod.OwnerKind, Namespace: w.Namespace, Name: pod.OwnerName})
+	for _, k := range extendedKinds {
+		if k.Kind == pod.OwnerKind && k != kindServiceAccount {
+			key.owner = targeted(policy.Ref{Group: k.Group, Kind: k.Kind, Namespace: w.Namespace, Name: pod.OwnerName})
+		}
+	}
 	if r.settings.NamespaceWide {
 		targeted(namespaceRef(w.Namespace))
 	}

@@ -2,7 +2,6 @@ package linkerd
 
 import (
 	"cmp"
-	"fmt"
 	"maps"
 	"reflect"
 	"slices"
@@ -18,6 +17,7 @@ import (
 // workloads share the result. It is not safe for concurrent use.
 type Resolver struct {
 	settings   Settings
+	mesh       policy.Mesh
 	defaults   map[string][]*policy.Grant // by default policy
 	probe      []*policy.Grant
 	namespaces map[string]*namespace
@@ -43,6 +43,8 @@ type compiled struct {
 	byName  map[string]*boundServer
 	// grants are those of valid and resolved objects, by the object.
 	grants map[policy.Ref]*policy.Grant
+	// unresolved has the reasons why policies lack their authentications.
+	unresolved map[policy.Ref][]policy.Problem
 	// byTarget has an entry for every target that a policy names, even if the policy grants nothing.
 	byTarget map[policy.Ref][]*policy.Grant
 	// shared holds the grants of ports, so that pods with the same ones share one list.
@@ -65,6 +67,14 @@ func NewResolver(s Settings) *Resolver {
 		probe: []*policy.Grant{
 			{Ref: policy.Default(policy.DefaultProbe), Clients: policy.ClientsAll, Networks: subnets(s.ProbeNetworks)},
 		},
+	}
+}
+
+// SetMesh tells the resolver which trust domains are local. The Attacher calls it.
+func (r *Resolver) SetMesh(mesh policy.Mesh) {
+	r.mesh = mesh
+	for _, ns := range r.namespaces {
+		ns.stale = true
 	}
 }
 
@@ -137,9 +147,11 @@ func (r *Resolver) compile(ns *namespace) *compiled {
 	c := &compiled{
 		servers: map[string][]*boundServer{}, byName: map[string]*boundServer{}, grants: map[policy.Ref]*policy.Grant{},
 		byTarget: map[policy.Ref][]*policy.Grant{}, shared: map[grantsKey][]*policy.Grant{},
+		unresolved: map[policy.Ref][]policy.Problem{},
 	}
 	var routes []*Route
 	var legacy []*ServerAuthorization
+	var policies []*Authorization
 	for ref, spec := range ns.specs {
 		switch spec := spec.(type) {
 		case *Server:
@@ -156,15 +168,24 @@ func (r *Resolver) compile(ns *namespace) *compiled {
 				c.grants[ref], legacy = spec.Grant, append(legacy, spec)
 			}
 		case *Authorization:
-			grants := c.byTarget[spec.Target]
-			if g, _ := r.grant(spec); g != nil {
-				if was := ns.grants[ref]; reflect.DeepEqual(was, g) {
-					g = was // so that unchanged sets compare by pointer
-				}
-				c.grants[ref], grants = g, append(grants, g)
-			}
-			c.byTarget[spec.Target] = grants
+			policies = append(policies, spec)
 		}
+	}
+	slices.SortFunc(policies, func(x, y *Authorization) int { return compareRefs(x.Ref, y.Ref) })
+	all := &combiner{Resolver: r, budget: maxComparisons}
+	for _, a := range policies {
+		g, unresolved := all.grant(a)
+		if unresolved != nil {
+			c.unresolved[a.Ref] = unresolved
+		}
+		grants := c.byTarget[a.Target]
+		if g != nil {
+			if was := ns.grants[a.Ref]; reflect.DeepEqual(was, g) {
+				g = was // so that unchanged sets compare by pointer
+			}
+			c.grants[a.Ref], grants = g, append(grants, g)
+		}
+		c.byTarget[a.Target] = grants
 	}
 	c.bindGrants(legacy)
 	c.bindRoutes(routes)
@@ -180,40 +201,6 @@ func requiredLabel(s labels.Selector) string {
 		}
 	}
 	return ""
-}
-
-// grant returns what a policy grants. It is nil if the policy is invalid or an authentication is unavailable: the
-// others alone would admit too much.
-func (r *Resolver) grant(a *Authorization) (_ *policy.Grant, unresolved []policy.Problem) {
-	if a.Invalid {
-		return nil, nil
-	}
-	g := &policy.Grant{Ref: a.Ref, Clients: policy.ClientsAll}
-	for i, ref := range a.Required {
-		found, _ := r.spec(ref).(*Authentication)
-		switch {
-		case kindOf(ref) == kindServiceAccount:
-			r.settings.admit(g, []string{r.settings.Name(ref.Namespace, ref.Name)})
-		case found == nil || found.Invalid:
-			state := "does not exist"
-			if found != nil {
-				state = "is invalid"
-			}
-			unresolved = append(unresolved, policy.Problem{
-				Field:   index("spec.requiredAuthenticationRefs", i),
-				Message: fmt.Sprintf("%s %s, so the policy grants nothing", ref, state),
-			})
-		case ref.Kind == KindNetwork:
-			g.Networks = found.Networks
-		default:
-			c := &found.clients
-			g.Clients, g.Names, g.IDs, g.Accounts = c.Clients, c.Names, c.IDs, c.Accounts
-		}
-	}
-	if unresolved != nil {
-		return nil, unresolved
-	}
-	return g, nil
 }
 
 func (c *compiled) bindGrants(legacy []*ServerAuthorization) {

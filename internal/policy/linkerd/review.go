@@ -132,10 +132,14 @@ func (v *review) check(c *compiled, spec any, s *policy.Status) {
 			warn("spec.port", "ignored where %s selects the same port, because that is older or first by name", older)
 		}
 	case *Authorization:
-		_, s.Unresolved = v.grant(spec)
-		switch kindOf(spec.Target) {
-		case policy.Ref{}, kindServiceAccount, kindDeployment, kindStatefulSet:
-		case kindNamespace:
+		s.Unresolved = slices.Clone(c.unresolved[s.Ref])
+		if !spec.Invalid && s.Unresolved == nil && c.grants[s.Ref] == nil {
+			warn(requiredField, "no client satisfies all of them, so the policy grants nothing; to admit the clients "+
+				"of any of them, use one policy for each")
+		}
+		switch k := kindOf(spec.Target); {
+		case k == policy.Ref{}, slices.Contains(extendedKinds, k):
+		case k == kindNamespace:
 			if len(c.byName) == 0 && !v.settings.NamespaceWide {
 				warn("spec.targetRef", "no matching Server: the policy applies to the namespace's Servers, and there "+
 					"are none; add one, or set linkerd.namespaceWide")

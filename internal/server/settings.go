@@ -185,6 +185,29 @@ func (s *Settings) parse() (err error) {
 	if s.minTLS, err = s.MinTLSVersion.parse(); err != nil {
 		return err
 	}
+	if err := s.parseClusters(); err != nil {
+		return err
+	}
+	if s.parent, err = ParseParent(s.Parent); err != nil {
+		return err
+	}
+	if s.grants, err = ParseDownstream(s.Issuers, s.domain); err != nil {
+		return err
+	}
+	if err := s.Machines.Check(); err != nil {
+		return err
+	}
+	if err := siblings.Check(s.Siblings); err != nil {
+		return err
+	}
+	if err := process.CheckAddress("listen", s.Listen); err != nil {
+		return err
+	}
+	return process.CheckAddress("metrics", s.Metrics)
+}
+
+// parseClusters parses the clusters, and the settings that refer to them.
+func (s *Settings) parseClusters() (err error) {
 	if s.clusters, err = clusters.Parse(s.Clusters); err != nil {
 		return err
 	}
@@ -205,25 +228,8 @@ func (s *Settings) parse() (err error) {
 	if s.signing, err = signing.Parse(s.Signing, s.profile, s.clusters); err != nil {
 		return err
 	}
-	if s.publishing, err = publishing.Parse(s.Publishing, s.domain, s.clusters); err != nil {
-		return err
-	}
-	if s.parent, err = ParseParent(s.Parent); err != nil {
-		return err
-	}
-	if s.grants, err = ParseDownstream(s.Issuers, s.domain); err != nil {
-		return err
-	}
-	if err := s.Machines.Check(); err != nil {
-		return err
-	}
-	if err := siblings.Check(s.Siblings); err != nil {
-		return err
-	}
-	if err := process.CheckAddress("listen", s.Listen); err != nil {
-		return err
-	}
-	return process.CheckAddress("metrics", s.Metrics)
+	s.publishing, err = publishing.Parse(s.Publishing, s.domain, s.clusters)
+	return err
 }
 
 // parseState follows the keys, because not every key store works with every state store.

@@ -141,7 +141,7 @@ func TestAForgottenClusterChangesNothing(t *testing.T) {
 	issuer := pkitest.New(t, "issuer", p.root)
 	p.send("west", listsOf(issuer, 1, 1)).Forgotten = time.Now()
 	if x := p.send("west", listsOf(issuer, 2, 0)); x.CRLs[0].Entries != 1 || x.Counts(time.Now()) ||
-		checkAllowed(p.state, key{x.Cluster, x.Account}) == nil {
+		checkAllowed(p.state, key{x.Cluster, x.Account}, "") == nil {
 		t.Errorf("its record is %+v", x)
 	}
 }

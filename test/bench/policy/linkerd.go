@@ -18,6 +18,7 @@ import (
 	"github.com/chancery-project/chancery/internal/notify"
 	"github.com/chancery-project/chancery/internal/policy/frontend"
 	"github.com/chancery-project/chancery/internal/policy/linkerd"
+	"github.com/chancery-project/chancery/internal/policy/scoped"
 	"github.com/chancery-project/chancery/internal/server/linkerd/inbound"
 	"github.com/chancery-project/chancery/internal/server/pods"
 	"github.com/chancery-project/chancery/policy"
@@ -53,11 +54,11 @@ func linkerdWatch(ctx context.Context, out io.Writer) error {
 		before := liveHeap()
 		s, specs := linkerdMesh(namespaces)
 		for _, w := range s.Pods.Workloads() {
-			defer s.Attacher.Follow(w).Close()
+			defer s.Policies.All().Follow(w).Close()
 		}
 		index := liveHeap() - before
 		took := linkerdFanOut(ctx, s, specs,
-			func(edit int) { s.Attacher.Put("", linkerdParse(linkerdShared, edit)[0]) })
+			func(edit int) { s.Policies.All().Put("", linkerdParse(linkerdShared, edit)[0]) })
 		floor := &broadcast{message: bench.Must(s.GetPort(
 			metadata.NewIncomingContext(ctx, metadata.Pairs("ns", specs[0].namespace)), specs[0].PortSpec))}
 		bare := linkerdFanOut(ctx, floor, specs, func(int) { floor.changed.Notify() })
@@ -92,8 +93,9 @@ type watched struct {
 }
 
 func linkerdMesh(namespaces int) (*inbound.Service, []watched) {
+	attacher := attach.NewWith(frontend.Parser{}.Resolver(), policy.Mesh{TrustDomains: []string{"cluster.local"}})
 	s := &inbound.Service{
-		Attacher: attach.NewWith(frontend.Parser{}.Resolver(), policy.Mesh{TrustDomains: []string{"cluster.local"}}),
+		Policies: scoped.Of(attacher),
 		Pods:     pods.NewIndex("c"), Cluster: "c", Settings: linkerd.Defaults(),
 		Caller: func(ctx context.Context) (string, string, error) {
 			return metadata.ValueFromIncomingContext(ctx, "ns")[0], "app", nil
@@ -118,7 +120,7 @@ func linkerdMesh(namespaces int) (*inbound.Service, []watched) {
 		})
 		specs = append(specs, watched{&pb.PortSpec{Workload: namespace + ":" + name, Port: 8080}, namespace})
 	}
-	s.Attacher.Replace("", objects)
+	s.Policies.All().Replace("", objects)
 	s.Pods.Replace("c", all)
 	return s, specs
 }

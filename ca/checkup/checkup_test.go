@@ -303,8 +303,7 @@ func TestSpan(t *testing.T) {
 // TestCatalogue checks that the code and the catalogue have the same findings and severities.
 func TestCatalogue(t *testing.T) {
 	made := idsInCode(t, ".", "../../internal/admin/doctor", "../../internal/admin/status", "../../internal/server", "../../internal/server/distribution",
-		"../../internal/server/formats", "../../internal/server/admin", "../../internal/server/hierarchy",
-		"../../internal/server/siblings", "../../internal/server/policies", "../../internal/server/naming")
+		"../../internal/server/formats", "../../internal/server/admin", "../../internal/server/hierarchy")
 	seen := map[string]bool{}
 	for _, e := range Catalogue {
 		for s := range made[e.ID] {
@@ -352,11 +351,12 @@ func idsInCode(t *testing.T, dirs ...string) map[string]map[string]bool {
 					}
 				}
 				call, ok := n.(*ast.CallExpr)
-				if !ok || len(call.Args) < 4 {
+				if !ok || len(call.Args) < 3 {
 					return true
 				}
 				name := nameOf(call.Fun)
-				if lit, ok := call.Args[0].(*ast.BasicLit); ok && (name == "Found" || name == "found") {
+				makes := len(call.Args) > 3 && (name == "Found" || name == "found") || strings.HasPrefix(name, "addProblem")
+				if lit, ok := call.Args[0].(*ast.BasicLit); ok && makes {
 					id, err := strconv.Unquote(lit.Value)
 					if err != nil {
 						t.Fatal(err)

@@ -12,7 +12,7 @@ import (
 
 // clusterProblems returns the findings about where the objects of several clusters meet.
 func (s *Server) clusterProblems() (all []*admin.Problem) {
-	add := func(id, subject, verb string, cases []string) {
+	addProblem := func(id, subject, verb string, cases []string) {
 		const most = 10
 		if len(cases) > most {
 			cases = append(cases[:most], fmt.Sprintf("and %d more", len(cases)-most))
@@ -25,8 +25,9 @@ func (s *Server) clusterProblems() (all []*admin.Problem) {
 	}
 	conflicts, inherited := policies.Conflicts(s.policies)
 	kumaConflicts, kumaInherited := s.mesh.Conflicts()
-	add("policy.conflict", "policies of several clusters", "disagree", append(conflicts, kumaConflicts...))
-	add("policy.inherited", "policies of several clusters", "cross clusters", append(inherited, kumaInherited...))
-	add("naming.conflict", "secure naming", "differs between clusters", naming.Conflicts(s.naming))
+	addProblem("policy.conflict", "policies of several clusters", "disagree", append(conflicts, kumaConflicts...))
+	addProblem("policy.inherited", "policies of several clusters", "cross clusters",
+		append(inherited, kumaInherited...))
+	addProblem("naming.conflict", "secure naming", "differs between clusters", naming.Conflicts(s.naming))
 	return all
 }

@@ -34,7 +34,8 @@ func (m *Manager) checkFollowed(doc *document.Document, external *x509.Certifica
 	for i := range s.Downstream {
 		if x := &s.Downstream[i]; external != nil && x.Counts(now) {
 			return fmt.Errorf("cluster %s follows this CA and gets its issuers from the root's key, so the new root "+
-				"must be generated here; or first run `chancery downstream forget` for each cluster", s.DownstreamName(x))
+				"must be generated here; or first run `chancery downstream forget NAME` for each cluster",
+				s.DownstreamName(x))
 		}
 	}
 	return nil

@@ -107,30 +107,31 @@ func (d *Distributor) awaitSiblingReports(ctx context.Context) {
 
 // siblingProblems returns the findings about siblings.
 func (d Distributor) siblingProblems() (out []*chanceryv1.GetStatusResponse_Problem) {
-	add := func(id, subject, text string) {
+	addProblem := func(id, subject, text string) {
 		out = append(out, &chanceryv1.GetStatusResponse_Problem{Id: id, Subject: subject, Text: text})
 	}
-	addAll := func(id, prefix string, byName map[string]string) {
+	addProblems := func(id, prefix string, byName map[string]string) {
 		for _, name := range slices.Sorted(maps.Keys(byName)) {
-			add(id, "sibling "+name, prefix+byName[name])
+			addProblem(id, "sibling "+name, prefix+byName[name])
 		}
 	}
 	doc, now, s := d.config.Authority.Document(), time.Now(), d.selection()
 	for _, l := range s.Lost {
-		id := "sibling.lost"
+		subject, text := "sibling "+l.Name, "has no usable CRLs: "+l.Why
 		if len(s.CRLs) > 0 && !l.Expired {
-			id = "sibling.rejected"
+			addProblem("sibling.rejected", subject, text)
+		} else {
+			addProblem("sibling.lost", subject, text)
 		}
-		add(id, "sibling "+l.Name, "has no usable CRLs: "+l.Why)
 	}
 	own := doc.Of(d.config.Domain)
-	addAll("sibling.no-report", "is not waited for on evidence: ", d.siblings.Unreported(own, now))
+	addProblems("sibling.no-report", "is not waited for on evidence: ", d.siblings.Unreported(own, now))
 	if issuer, err := doc.Active(d.config.Domain, document.KindIssuer); err == nil {
-		addAll("sibling.other-root", "", d.siblings.Mismatches(own, issuer.RootID(), now))
+		addProblems("sibling.other-root", "", d.siblings.Mismatches(own, issuer.RootID(), now))
 	}
 	if next := doc.Prepared(d.config.Domain); next != nil && now.Sub(next.Created) >= siblingGrace {
 		if err := d.siblings.CheckIssuer(own, next, now); err != nil {
-			add("sibling.awaited", "issuer "+next.ID, fmt.Sprintf("is prepared, and waits for %v", err))
+			addProblem("sibling.awaited", "issuer "+next.ID, fmt.Sprintf("is prepared, and waits for %v", err))
 		}
 	}
 	return out

@@ -527,3 +527,29 @@ func TestAParentOfAHundredClusters(t *testing.T) {
 		t.Logf("the parent's document has %d bytes, in version %d", used, parent.document().Version)
 	})
 }
+
+func TestTheStreamOfADownstreamServerEndsWithItsAccess(t *testing.T) {
+	inHierarchy(t, false, func(t *testing.T, parent, _, _ *site) {
+		service := parent.servers[0].downstream
+		connected := func(want ...string) func() error {
+			return func() error {
+				var got []string
+				for _, c := range service.List() {
+					if c.GetConnected() {
+						got = append(got, c.GetName())
+					}
+				}
+				if !slices.Equal(got, want) {
+					return fmt.Errorf("%q are connected; want %q", got, want)
+				}
+				return nil
+			}
+		}
+		parent.check(connected("east", "west")())
+		must(parent.servers[0].distributor.Revoke(parent.asAdmin(), &chanceryv1.RevokeRequest{
+			Predicate: &chanceryv1.Predicate{SpiffeId: "spiffe://cluster.local/ns/chancery/sa/server"},
+		}))
+		parent.within(5*time.Second, connected())
+		parent.throughout(time.Now().Add(10*time.Second), connected())
+	})
+}

@@ -78,6 +78,12 @@ var (
 // with a chain to a root of the bundle. One bad CRL rejects the set, because a proxy rejects every certificate of an
 // issuer whose CRL it cannot verify. No CRLs yield a nil set.
 func NewCRLs(b *Bundle, ders [][]byte, issuers []*x509.Certificate, now time.Time) (*CRLs, error) {
+	return NextCRLs(b, nil, ders, issuers, now)
+}
+
+// NextCRLs is NewCRLs for the update that follows the bundle last, which may be nil. If the roots are the same, it
+// verifies only the CRLs that last lacks. Under a parent CA, a set has hundreds, and few of them change at a time.
+func NextCRLs(b, last *Bundle, ders [][]byte, issuers []*x509.Certificate, now time.Time) (*CRLs, error) {
 	if len(ders) == 0 {
 		return nil, nil
 	}
@@ -93,8 +99,12 @@ func NewCRLs(b *Bundle, ders [][]byte, issuers []*x509.Certificate, now time.Tim
 		return nil, fmt.Errorf("CRLs of %d bytes; at most %d are allowed", size, MaxCRLBytes)
 	}
 	known := append(slices.Clone(issuers), b.All()...)
-	c := &CRLs{}
+	c, verified := &CRLs{}, verifiedCRLs(b, last)
 	for i, der := range ders {
+		if l := verified[string(der)]; l != nil {
+			c.lists = append(c.lists, *l)
+			continue
+		}
 		list, err := x509.ParseRevocationList(der)
 		if err == nil && len(list.Raw) != len(der) { // the parser ignores trailing data
 			err = fmt.Errorf("%d bytes of trailing data", len(der)-len(list.Raw))
@@ -120,6 +130,20 @@ func NewCRLs(b *Bundle, ders [][]byte, issuers []*x509.Certificate, now time.Tim
 	}
 	c.sum = sumOf(c.lists)
 	return c, nil
+}
+
+// verifiedCRLs returns the CRLs of last that hold for b, by their DER.
+func verifiedCRLs(b, last *Bundle) map[string]*crl {
+	if !b.SameRoots(last) || last.FileCRLs() == nil {
+		return nil
+	}
+	lists, out := last.FileCRLs().lists, map[string]*crl{}
+	for i := range lists {
+		if l := &lists[i]; l.full == nil { // otherwise its entries are those of another CRL
+			out[string(l.der)] = l
+		}
+	}
+	return out
 }
 
 func sumOf(lists []crl) [sha256.Size]byte {

@@ -52,7 +52,7 @@ func fileCRLs(u *chanceryv1.SyncUpdate, bundle, last *trust.Bundle, now time.Tim
 	if err != nil {
 		return nil, err
 	}
-	crls, err := trust.NewCRLs(bundle, u.GetFileCrls(), issuers, now)
+	crls, err := trust.NextCRLs(bundle, last, u.GetFileCrls(), issuers, now)
 	if err != nil || last == nil {
 		return crls, err
 	}
@@ -82,7 +82,7 @@ func issuerCRLs(u *chanceryv1.SyncUpdate, bundle, last *trust.Bundle, now time.T
 	if err != nil {
 		return nil, err
 	}
-	crls, err := trust.NewCRLs(bundle, u.GetCrls(), issuers, now)
+	crls, err := trust.NextCRLs(bundle, last, u.GetCrls(), issuers, now)
 	if err == nil {
 		crls, err = crls.WithFull(bundle, u.GetFullCrls(), issuers, now)
 	}

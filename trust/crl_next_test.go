@@ -1,0 +1,40 @@
+package trust
+
+import (
+	"crypto/x509"
+	"testing"
+	"time"
+)
+
+// The test withholds an issuer's certificate, so its CRL passes only if it is not verified again.
+func TestNextCRLsVerifiesOnlyWhatIsNew(t *testing.T) {
+	ca := newCRLCA(t, "issuer", signsBoth)
+	other := ca.root.issuer(t, "other", signsBoth)
+	same, added := ca.issuer.crl(t, revoking(2)), other.crl(t, nil)
+	b, have := ca.root.bundle(t, "td"), ca.crls(t, same)
+	want, err := NewCRLs(b, [][]byte{same, added}, []*x509.Certificate{ca.issuer.cert, other.cert}, time.Now())
+	if err != nil {
+		t.Fatal(err)
+	}
+	leaf, _ := ca.issuer.leaf(t, "spiffe://td/ns/a/sa/b", nil) // serial 2
+	for name, c := range map[string]struct {
+		last *Bundle
+		ders [][]byte
+		ok   bool
+	}{
+		"known from proxies": {b.WithCRLs(have), [][]byte{same, added}, true},
+		"known from files":   {b.WithFileCRLs(have), [][]byte{added, same}, true},
+		"no last bundle":     {nil, [][]byte{same, added}, false},
+		"no last CRLs":       {b, [][]byte{same, added}, false},
+		"other roots":        {newTestCA(t, "old").bundle(t, "td").WithCRLs(have), [][]byte{same, added}, false},
+		"changed":            {b.WithCRLs(have), [][]byte{ca.issuer.crl(t, numbered(6)), added}, false},
+		"repeated":           {b.WithCRLs(have), [][]byte{same, same}, false},
+	} {
+		got, err := NextCRLs(b, c.last, c.ders, []*x509.Certificate{other.cert}, time.Now())
+		if (err == nil) != c.ok {
+			t.Errorf("%s: %v; want success: %t", name, err, c.ok)
+		} else if c.ok && (!got.Equal(want) || got.Check(leaf) == nil) {
+			t.Errorf("%s: the set differs from one that was verified in full", name)
+		}
+	}
+}

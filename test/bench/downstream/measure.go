@@ -9,6 +9,8 @@ import (
 	"slices"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/csr/client"
@@ -17,18 +19,27 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// join starts the clusters one after another.
+// joinAtOnce is how many clusters start at the same time.
+const joinAtOnce = 10
+
+// join starts the clusters.
 func (f *fleet) join(ctx context.Context, dir string) (err error) {
 	if f.pin, err = f.command(ctx, f.parent, "machine", "ca-pin"); err != nil {
 		return err
 	}
 	return f.measure(ctx, "join", 0, func() error {
-		for range f.servers {
-			if err := f.addCluster(ctx, dir); err != nil {
+		var starts errgroup.Group
+		starts.SetLimit(joinAtOnce)
+		f.clusters = make([]*cluster, f.servers)
+		for i := range f.clusters {
+			starts.Go(func() (err error) {
+				f.clusters[i], err = f.startCluster(ctx, dir, clusterName(i))
 				return err
-			}
+			})
 		}
-		return nil
+		err := starts.Wait()
+		f.clusters = slices.DeleteFunc(f.clusters, func(c *cluster) bool { return c == nil })
+		return err
 	}, func(*trust.Identity) bool { return true })
 }
 

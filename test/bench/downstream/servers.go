@@ -111,9 +111,9 @@ func (f *fleet) command(ctx context.Context, s *server, args ...string) (string,
 	return strings.TrimSpace(string(out)), nil
 }
 
-// addCluster starts a downstream server and its agent in a new directory below dir.
-func (f *fleet) addCluster(ctx context.Context, dir string) error {
-	c := &cluster{name: clusterName(len(f.clusters))}
+// startCluster starts a downstream server and its agent in a new directory below dir.
+func (f *fleet) startCluster(ctx context.Context, dir, name string) (*cluster, error) {
+	c := &cluster{name: name}
 	dir = filepath.Join(dir, c.name)
 	parts.Check(os.Mkdir(dir, 0o700))
 	parts.Check(os.WriteFile(filepath.Join(dir, "token"), []byte(f.workload("chancery", "chancery").Token), 0o600))
@@ -121,7 +121,7 @@ func (f *fleet) addCluster(ctx context.Context, dir string) error {
 		f.parent.addr, c.name, f.pin)
 	var err error
 	if c.server, err = f.startServer(ctx, dir, more, f.nice, "--root", f.parent.roots()); err != nil {
-		return err
+		return nil, err
 	}
 	logger := slog.New(slog.DiscardHandler)
 	table := parts.Must(consumers.Open(consumers.Config{File: filepath.Join(dir, "agent.consumers"), Logger: logger}))
@@ -132,8 +132,7 @@ func (f *fleet) addCluster(ctx context.Context, dir string) error {
 	var running sync.WaitGroup
 	running.Go(func() { _ = c.agent.Run(ctx) }) // a measurement times out if it stops
 	c.stopAgent = func() { cancel(); running.Wait(); table.Close() }
-	f.clusters = append(f.clusters, c)
-	return nil
+	return c, nil
 }
 
 // clientConfig returns the config of a workload's client, with the server's current roots.

@@ -96,7 +96,8 @@ func (r *ringClusters) replacesStolenKeys() {
 		r.t.Error("the deadline skipped no gate")
 	}
 	r.revokesEverywhere()
-	r.replaces("east's stolen issuer", r.east.steal())
+	issuer := r.east.steal()
+	r.isUnder(r.replaces("east's stolen issuer", issuer).ToRoot, issuer)
 }
 
 // replaces runs the command of docs/downstream.md for a stolen key. If there are words, the gate must show them.
@@ -117,7 +118,11 @@ func (r *ringClusters) replaces(what string, key stolen, words ...string) *docum
 	})
 	r.t.Logf("%s is gone from every cluster %v after the command", what, time.Since(began).Round(time.Millisecond))
 	past := r.ends(id, "done", clustersLimit)
-	r.allAreUnder(past.ToRoot, key)
+	// Not isUnder: its SDS client would lag in the next rotation, and get its agent the grace period of each phase.
+	r.allHaveOnly(past.ToRoot)
+	r.holds(past.ToRoot)
+	r.presents(key, false, "after its root was retired")
+	r.passes(10, "under the new root")
 	return past
 }
 
@@ -279,6 +284,13 @@ func (r *ringClusters) allMoved(id string, old stolen) {
 // allAreUnder is isUnder for every cluster.
 func (r *ringClusters) allAreUnder(root string, old stolen) {
 	r.t.Helper()
+	r.allHaveOnly(root)
+	r.isUnder(root, old)
+}
+
+// allHaveOnly waits until every CA has finished its rotation, and requires that it has only this root.
+func (r *ringClusters) allHaveOnly(root string) {
+	r.t.Helper()
 	for _, s := range r.sites {
 		Eventually(r.t, clustersLimit, s.name+" has finished its rotation", func() error {
 			now, _, err := s.rotation()
@@ -292,7 +304,6 @@ func (r *ringClusters) allAreUnder(root string, old stolen) {
 			r.t.Errorf("%s has the roots %v; want %s", s.name, have, root)
 		}
 	}
-	r.isUnder(root, old)
 }
 
 func (r *ringClusters) allHealthy() {

@@ -137,6 +137,12 @@ func (s *DomainState) clone() *DomainState {
 		r.IssuedBefore, r.Restored, r.Until = clone(r.IssuedBefore), clone(r.Restored), clone(r.Until)
 	}
 	n.AdminCertificates, n.Downstream = slices.Clone(s.AdminCertificates), slices.Clone(s.Downstream)
+	for i := range n.Downstream {
+		n.Downstream[i].unshare()
+	}
+	if n.Parent = clone(s.Parent); n.Parent != nil {
+		n.Parent.unshare()
+	}
 	n.Former, n.JWTKeys = slices.Clone(s.Former), cloneJWTKeys(s.JWTKeys)
 	if n.Followed = clone(s.Followed); n.Followed != nil {
 		f := n.Followed

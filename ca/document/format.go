@@ -171,8 +171,11 @@ func (d *Document) SettleFormat(before *Document) (reason string, err error) {
 	return "", &FormatError{Stored: before.Format, Needed: need}
 }
 
-// exampleOf names a registration that needs a format, if the document itself holds one.
+// exampleOf names a cluster or a registration that needs a format, if the document itself holds one.
 func (d *Document) exampleOf(format int) string {
+	if format == FleetFormat {
+		return d.exampleOfDownstream()
+	}
 	for _, id := range slices.Sorted(maps.Keys(d.Registrations)) {
 		if r := d.Registrations[id]; format == FollowedFormat && r != nil && r.HasTerms() {
 			return fmt.Sprintf(", such as the names or lifetimes of registration %s (%s)", id, r.Path)
@@ -183,6 +186,9 @@ func (d *Document) exampleOf(format int) string {
 
 // DropOptional removes the data that a format lacks and that the servers can work without.
 func (d *Document) DropOptional(format int) {
+	if format < FleetFormat {
+		d.dropForgottenJoins()
+	}
 	if format < SuccessorFormat {
 		d.forgetAdminCertificates()
 	}

@@ -7,8 +7,7 @@ import (
 	"time"
 )
 
-// This file has what a parent CA stores about the downstream servers that follow it, and what they store about it. The
-// values behind pointers and slices are replaced, never changed, so clones of a document share them.
+// This file has what a parent CA stores about the downstream servers that follow it, and what they store about it.
 
 // DownstreamServer is the parent's record of a downstream server that follows it.
 type DownstreamServer struct {
@@ -193,4 +192,29 @@ func (d *Document) hasHierarchy() bool {
 		}
 	}
 	return false
+}
+
+func (x *DownstreamServer) unshare() {
+	x.Report, x.Join, x.CRLs = clone(x.Report), clone(x.Join), cloneCRLs(x.CRLs)
+	if x.Report != nil {
+		x.Report.unshare()
+	}
+}
+
+func (p *Parent) unshare() {
+	p.Roots, p.Rotation, p.CRLs = slices.Clone(p.Roots), clone(p.Rotation), cloneCRLs(p.CRLs)
+	for _, list := range []*[]string{&p.Tainted, &p.Former, &p.Pending, &p.Withheld, &p.Replaced, &p.Revoked} {
+		*list = slices.Clone(*list)
+	}
+	if r := p.Rotation; r != nil && r.Portion != nil {
+		r.Portion = &Portion{Namespaces: slices.Clone(r.Portion.Namespaces), Share: r.Portion.Share}
+	}
+}
+
+func cloneCRLs(all []IssuerCRL) []IssuerCRL {
+	all = slices.Clone(all)
+	for i := range all {
+		all[i].Chain = slices.Clone(all[i].Chain)
+	}
+	return all
 }

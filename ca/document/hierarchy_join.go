@@ -1,6 +1,10 @@
 package document
 
-import "time"
+import (
+	"fmt"
+	"slices"
+	"time"
+)
 
 // JoinedAccount is the Account of a downstream server that an admin has added. It has no namespace and no name, because
 // that server authenticates with its bundle key.
@@ -27,4 +31,32 @@ func (j *DownstreamJoin) Admits(now time.Time) bool {
 // Supersedes reports whether j is a later permission than another of the same cluster, or that one after its use.
 func (j *DownstreamJoin) Supersedes(other *DownstreamJoin) bool {
 	return j.Created.After(other.Created) || j.Created.Equal(other.Created) && j.Joined() && !other.Joined()
+}
+
+// dropForgottenJoins removes the records of added clusters that an admin has forgotten. Such a cluster is refused
+// without its record too, unlike one that authenticates with a service account token.
+func (d *Document) dropForgottenJoins() {
+	for _, s := range d.Domains {
+		if s != nil {
+			s.Downstream = slices.DeleteFunc(s.Downstream, func(x DownstreamServer) bool {
+				return x.Join != nil && !x.Forgotten.IsZero()
+			})
+		}
+	}
+}
+
+// exampleOfDownstream names a downstream server, and the commands that remove its record.
+func (d *Document) exampleOfDownstream() string {
+	for _, s := range d.Domains {
+		if s == nil || len(s.Downstream) == 0 {
+			continue
+		}
+		x := &s.Downstream[0]
+		if x.Join != nil {
+			return fmt.Sprintf(", beginning with `chancery downstream forget %s`", s.DownstreamName(x))
+		}
+		return fmt.Sprintf(", beginning with cluster %s: remove its parent.chancery.bundleKey, and then run `chancery "+
+			"downstream forget %[1]s` and `chancery downstream allow %[1]s`", s.DownstreamName(x))
+	}
+	return ""
 }

@@ -106,3 +106,11 @@ func printable(s string, length int) string {
 	}
 	return s
 }
+
+func (r *Report) unshare() {
+	r.Roots, r.Lagging, r.Findings = slices.Clone(r.Roots), slices.Clone(r.Lagging), slices.Clone(r.Findings)
+	r.Progress = clone(r.Progress)
+	if r.Progress != nil {
+		r.Progress.Waiting = slices.Clone(r.Progress.Waiting)
+	}
+}

@@ -39,7 +39,8 @@ func (m *Manager) Status() Status {
 	}
 	if out.Rotation != nil {
 		e := m.currentEvidence(out.Rotation, now)
-		out.Gates, out.RemovedBy = stages.Gates(doc, m.config.Domain, e, now), stages.RemovedBy(out.Rotation, e, now)
+		out.Gates = stages.Gates(doc, m.config.Domain, e, now)
+		out.RemovedBy = stages.RootRemovedBy(doc.Of(m.config.Domain), e, now)
 		// No deadline skips the gate successor. Only in prepare does the server pass it by itself.
 		lacksSuccessor := func(g stages.Gate) bool { return g.Name == stages.GateSuccessor && !g.Passed }
 		if stages.HoldsDeadline(out.Gates) ||

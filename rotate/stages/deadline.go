@@ -18,6 +18,14 @@ import (
 // absent consumer would make the rotation skip the re-issue for all healthy ones.
 const DeadlineGrace = 30 * time.Second
 
+// leastGrace divides one DeadlineGrace among the phases of a hierarchy, where a CA that waits holds all the others.
+// Each phase keeps its part, so a cluster that delays one phase cannot use up the time that healthy ones need in the next.
+var leastGrace = map[document.Phase]time.Duration{
+	document.PhaseDistribute: 10 * time.Second,
+	document.PhaseActivate:   5 * time.Second,
+	document.PhaseReissue:    15 * time.Second,
+}
+
 // stepTime allows for the leader, which reconciles once a second, to store a step.
 const stepTime = 2 * time.Second
 
@@ -50,8 +58,15 @@ func SetDeadline(d *document.Document, td trust.Domain, actor string, in time.Du
 }
 
 // RemovedBy returns the latest time at which a rotation's deadline removes the old root. In retire, it returns the
-// start of the last grace period. It is zero if the rotation has no deadline or is paused.
+// start of the last grace period. It is zero if the rotation has no deadline or is paused. For a CA in a hierarchy,
+// RootRemovedBy returns an earlier time.
 func RemovedBy(r *document.Rotation, e Evidence, now time.Time) time.Time {
+	return RootRemovedBy(&document.DomainState{Rotation: r}, e, now)
+}
+
+// RootRemovedBy is RemovedBy for the rotation in progress of a trust domain.
+func RootRemovedBy(s *document.DomainState, e Evidence, now time.Time) time.Time {
+	r := s.Rotation
 	if r.Deadline.IsZero() || r.Paused != nil {
 		return time.Time{}
 	}
@@ -65,16 +80,23 @@ func RemovedBy(r *document.Rotation, e Evidence, now time.Time) time.Time {
 		return later(r.Deadline, end).Add(stepTime)
 	}
 	for _, p := range phases {
-		end = later(later(r.Deadline, now), end.Add(gracePeriod(p, e))).Add(stepTime)
+		end = later(later(r.Deadline, now), endOfGrace(s, p, end, e)).Add(stepTime)
 	}
 	return end
 }
 
-func gracePeriod(p document.Phase, e Evidence) time.Duration {
-	if p == document.PhaseReissue {
-		return DeadlineGrace + e.ReissueTime
+// endOfGrace returns when the grace period of a phase that begins at from is over.
+func endOfGrace(s *document.DomainState, p document.Phase, from time.Time, e Evidence) time.Time {
+	grace := DeadlineGrace
+	if least, divided := leastGrace[p]; divided && (s.Parent != nil || len(s.Downstream) > 0) {
+		if grace = least; p == document.PhaseReissue { // it also gets what the earlier phases have left
+			grace = min(max(least, s.Rotation.Deadline.Add(DeadlineGrace).Sub(from)), DeadlineGrace)
+		}
 	}
-	return DeadlineGrace
+	if p == document.PhaseReissue {
+		grace += e.ReissueTime
+	}
+	return from.Add(grace)
 }
 
 // limitByDeadline lowers a gate's Until to the time at which the deadline skips the gate.
@@ -116,7 +138,7 @@ func (v *view) graceEnd() time.Time {
 		v.s.ExternalSuccessor() && !to.Created.After(v.now) {
 		from = later(from, to.Created)
 	}
-	return from.Add(gracePeriod(v.r.Phase, v.e))
+	return endOfGrace(v.s, v.r.Phase, from, v.e)
 }
 
 // skipGates passes the remaining gates, and records what each was waiting for.

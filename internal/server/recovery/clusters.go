@@ -9,35 +9,66 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 )
 
-// keepClusters gives d what other knows of the clusters that an admin has added: their keys, and which were replaced or
-// forgotten. If other precedes d, an admin has allowed those that only other has forgotten.
-func keepClusters(d, other *document.Document, precedes bool) (kept []string) {
+// keepClusters gives d what other knows of its downstream servers: the keys of those that an admin has added, and which
+// were replaced or forgotten. relation is that of other to d.
+func keepClusters(d, other *document.Document, relation Relation) (kept []string) {
 	for _, name := range slices.Sorted(maps.Keys(d.Domains)) {
 		state, theirs := d.Domains[name], other.Domains[name]
-		if theirs == nil || !d.Allows(document.FleetFormat) ||
-			!bytes.Equal(state.PublicBundleKey(), theirs.PublicBundleKey()) {
+		if theirs == nil {
 			continue
 		}
-		for _, o := range theirs.Downstream {
-			x := state.DownstreamOf(o.Cluster, o.Account)
-			if x == nil && o.Join.Joined() {
-				state.Downstream = append(state.Downstream, document.DownstreamServer{Cluster: o.Cluster, Account: o.Account})
-				x = &state.Downstream[len(state.Downstream)-1]
-			}
-			if x == nil || o.Join == nil || x.Join != nil && x.Join.Supersedes(o.Join) {
-				continue
-			}
-			if x.Join == nil || o.Join.Supersedes(x.Join) {
-				x.Join, x.Forgotten = o.Join, time.Time{}
-				if x.Until.Before(o.Until) { // gates must wait for it
-					x.Until = o.Until
-				}
-				kept = append(kept, "the latest `downstream add` of cluster "+o.Cluster)
-			}
-			if x.Forgotten.IsZero() && !o.Forgotten.IsZero() && !precedes {
-				x.Forgotten, kept = o.Forgotten, append(kept, "the refusal of the forgotten cluster "+o.Cluster)
-			}
+		if bytes.Equal(state.PublicBundleKey(), theirs.PublicBundleKey()) { // a cluster joins one bundle key
+			kept = append(kept, keepJoins(state, theirs, relation)...)
 		}
+		if !relation.Precedes() { // otherwise an admin has allowed those that only other has forgotten
+			kept = append(kept, keepForgotten(state, theirs)...)
+		}
+	}
+	return kept
+}
+
+// keepJoins gives s the later permission of each cluster that an admin has added.
+func keepJoins(s, theirs *document.DomainState, relation Relation) (kept []string) {
+	for _, o := range theirs.Downstream {
+		x := s.DownstreamOf(o.Cluster, o.Account)
+		if x == nil && o.Join.Joined() {
+			s.Downstream = append(s.Downstream, document.DownstreamServer{Cluster: o.Cluster, Account: o.Account})
+			x = &s.Downstream[len(s.Downstream)-1]
+		}
+		if x == nil || o.Join == nil || x.Join != nil && !o.Join.Supersedes(x.Join) {
+			continue
+		}
+		x.Join, x.Forgotten = o.Join, time.Time{}
+		if x.Until.Before(o.Until) { // gates must wait for it
+			x.Until = o.Until
+		}
+		kept = append(kept, "the latest `downstream add` of cluster "+o.Cluster)
+	}
+	for i := range s.Downstream {
+		// The record of a joined cluster is deleted only after its key was replaced by a token that nobody used.
+		if x := &s.Downstream[i]; relation == Later && x.Join.Joined() && theirs.DownstreamOf(x.Cluster, x.Account) == nil {
+			replaced := *x.Join
+			replaced.Pin, replaced.Expires = "", replaced.Created
+			x.Join, kept = &replaced, append(kept, "the removal of cluster "+x.Cluster)
+		}
+	}
+	return kept
+}
+
+// keepForgotten makes s refuse the servers that theirs has forgotten, unless an admin has added them again since.
+func keepForgotten(s, theirs *document.DomainState) (kept []string) {
+	for _, o := range theirs.Downstream {
+		switch x := s.DownstreamOf(o.Cluster, o.Account); {
+		case o.Forgotten.IsZero():
+			continue
+		case x == nil && o.Join == nil: // the config admits it without a record
+			s.Downstream = append(s.Downstream, o)
+		case x == nil || !x.Forgotten.IsZero() || x.Join != nil && o.Join != nil && x.Join.Supersedes(o.Join):
+			continue
+		default:
+			x.Forgotten = o.Forgotten
+		}
+		kept = append(kept, "the refusal of the forgotten cluster "+theirs.DownstreamName(&o))
 	}
 	return kept
 }

@@ -38,7 +38,7 @@ func Merge(
 		}
 		kept = slices.Concat(kept, authorities, document.KeepExport(merged, &refusals),
 			keepRevocations(merged, other.Document, by.Time), keepEvictions(merged, other, relation, by.Time),
-			keepClusters(merged, other.Document, relation.Precedes()))
+			keepClusters(merged, other.Document, relation))
 	}
 	expireClusterTokens(merged, by.Time)
 	if next, err = merged.ReissueBy(seen, by); err != nil {
@@ -72,6 +72,8 @@ func keepAuthorities(d *document.Document, other State) (kept []string, err erro
 		state := other.Clone().Domains[name]
 		state.Revocations, state.BundleKey = own.Revocations, own.BundleKey
 		d.Domains[name] = state
+		keepJoins(state, own, Forked) // own may have these from another state
+		keepForgotten(state, own)
 		if key, err := trust.ParseDomain(name); err == nil && d.Of(own.Present(key)) == nil {
 			return nil, fmt.Errorf("the backup uses %s %s, which %s has tainted, and that state has no root for "+
 				"trust domain %s; restore a later backup", back[0].Kind, back[0].ID, other.Name, own.Present(key))

@@ -86,12 +86,12 @@ func (s Shared) OwnAndSiblings(known []document.IssuerCRL) siblings.Lists {
 	for _, c := range known {
 		skip[string(c.CRL)], skip[string(c.Chain[0])] = true, true
 	}
-	others := func(all ...[][]byte) [][]byte {
-		return slices.DeleteFunc(slices.Concat(all...), func(der []byte) bool { return skip[string(der)] })
+	others := func(all [][]byte) [][]byte {
+		return slices.DeleteFunc(slices.Clone(all), func(der []byte) bool { return skip[string(der)] })
 	}
 	return siblings.Lists{
-		CRLs:    slices.Concat(own.CRLs, others(s.selection.CRLs, s.selection.Files.CRLs)),
-		Issuers: slices.Concat(own.Issuers, others(s.selection.Issuers, s.selection.Files.Issuers)),
+		CRLs:    slices.Concat(own.CRLs, others(s.selection.All.CRLs)),
+		Issuers: slices.Concat(own.Issuers, others(s.selection.All.Issuers)),
 	}
 }
 
@@ -113,6 +113,7 @@ func (d Distributor) selectCRLs(l *revocation.Lists, now time.Time) *siblings.Se
 	}
 	all := withHierarchy(own, s, l.Bundle, now)
 	t.ExternalRoot = true // proxies get CRLs only while something is revoked, so a cluster can join without them
+	t.Hierarchy = true
 	out := d.siblings.Select(all, l.Bundle, t, now)
 	out.Undeclared = false
 	if s.Parent != nil && len(s.Parent.Withheld) > 0 {

@@ -92,11 +92,16 @@ func parseAll[T any](ders [][]byte, parse func([]byte) (T, error)) ([]T, error) 
 	return out, nil
 }
 
-// verify checks the lists as an agent does. With skipUntrusted it leaves out the CRLs of issuers under other roots:
+// verify checks the lists of one CA as an agent does. With skipUntrusted it leaves out the CRLs of issuers under other roots:
 // proxies refuse their leaves anyway, and a sibling may be ahead or behind in a root rotation.
 func (l *Lists) verify(b *trust.Bundle, skipUntrusted bool, now time.Time) (*trust.CRLs, error) {
-	if len(l.CRLs) > trust.MaxCRLs || len(l.Issuers) > trust.MaxCRLs {
-		return nil, fmt.Errorf("more than %d CRLs or certificates", trust.MaxCRLs)
+	return l.verifyUpTo(trust.MaxCRLs, b, skipUntrusted, now)
+}
+
+// verifyUpTo is verify with another limit on the number of CRLs and of certificates.
+func (l *Lists) verifyUpTo(most int, b *trust.Bundle, skipUntrusted bool, now time.Time) (*trust.CRLs, error) {
+	if len(l.CRLs) > most || len(l.Issuers) > most {
+		return nil, fmt.Errorf("more than %d CRLs or certificates", most)
 	}
 	issuers, err := parseAll(l.Issuers, x509.ParseCertificate)
 	if err != nil {

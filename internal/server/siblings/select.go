@@ -17,12 +17,22 @@ type Topology struct {
 	ExternalRoot bool     // a root's key is external, so it may have signed undeclared CAs
 	Downstream   []string // SPIFFE IDs of the servers with an unexpired issuer signed by this CA
 	SPIRE        bool     // the bundle of a SPIRE deployment is followed
+	Hierarchy    bool     // this CA follows a parent or is followed, so its own CRLs include those of the other clusters
+}
+
+// maxCRLs returns how many CRLs proxies may get. Only a hierarchy needs more than agents before 0.4.0 accept.
+func (t Topology) maxCRLs() int {
+	if t.Hierarchy {
+		return trust.MaxIssuerCRLs
+	}
+	return trust.MaxCRLs
 }
 
 // Selection is what proxies get, and why. It is immutable.
 type Selection struct {
 	Lists       // empty if proxies get no CRLs
 	Files Lists // if Lists is empty: own with the usable CRLs of siblings, for programs that read files
+	All   Lists // own with the usable CRLs of siblings, whoever gets them
 
 	Revoking   bool     // some CRL of a shared root has an entry
 	Undeclared bool     // the root is external and no sibling is declared
@@ -52,7 +62,7 @@ func (s *Selection) Revoked(c *x509.Certificate) bool {
 // Envoy refuse the workloads of a CA that was not declared.
 func (s *Set) Select(own Lists, b *trust.Bundle, t Topology, now time.Time) *Selection {
 	if len(s.sources) == 0 && !t.ExternalRoot && len(t.Downstream) == 0 && !t.SPIRE {
-		return &Selection{Lists: own}
+		return &Selection{Lists: own, All: own}
 	}
 	out := &Selection{Undeclared: t.ExternalRoot && len(s.sources) == 0}
 	if t.SPIRE {
@@ -103,13 +113,15 @@ func (s *Set) Select(own Lists, b *trust.Bundle, t Topology, now time.Time) *Sel
 	}
 	complete := len(out.Disabled) == 0 && len(out.Missing) == 0
 	if len(s.sources) > 0 {
-		if _, err := all.verify(b, false, now); err != nil { // agents would refuse the whole update, roots included
+		// Agents would refuse the whole update, roots included.
+		if _, err := all.verifyUpTo(t.maxCRLs(), b, false, now); err != nil {
 			if complete {
 				out.Missing = append(out.Missing, fmt.Sprintf("the CRLs of all CAs together are unusable: %v", err))
 			}
 			all, complete = own, false
 		}
 	}
+	out.All = all
 	if complete && out.Revoking {
 		out.Lists = all
 	} else {

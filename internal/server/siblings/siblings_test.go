@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"crypto/x509"
 	"crypto/x509/pkix"
+	"fmt"
 	"log/slog"
 	"math/big"
 	"os"
@@ -120,6 +121,21 @@ func TestSelectByTopology(t *testing.T) {
 			t.Errorf("%s: %d CRLs for proxies, and %d only for files", name, len(s.CRLs), len(s.Files.CRLs))
 		}
 	}
+}
+
+func TestALargeHierarchyKeepsItsCRLsBesideASibling(t *testing.T) {
+	w := newWorld(t)
+	own := w.own.lists(1, 7)
+	for i := range trust.MaxCRLs {
+		own = join(own, newCA(fmt.Sprint("cluster ", i), w.root).lists(1))
+	}
+	s := Open([]Config{w.file}, w.env)
+	w.write(t, s, w.east.lists(1))
+	selected := s.Select(own, w.bundle, Topology{ExternalRoot: true, Hierarchy: true}, time.Now())
+	if expect(t, "a hierarchy", selected, trust.MaxCRLs+2, ""); !selected.All.Equal(&selected.Lists) {
+		t.Errorf("the other clusters get %d CRLs", len(selected.All.CRLs))
+	}
+	expect(t, "older agents", s.Select(own, w.bundle, Topology{ExternalRoot: true}, time.Now()), 0, "more than 100")
 }
 
 func TestLastGoodCRLs(t *testing.T) {

@@ -260,6 +260,7 @@ func TestALostSiblingNeverLiftsRevocations(t *testing.T) {
 			issuerUnder(t, root, "west", func(s *pkitest.Spec) { s.NotAfter = time.Now().Add(life) }))
 		east.declare("siblings: [{name: west, server: '" + westAddress + "'}]\n")
 		west.lose()
+		west.stopAgents()
 		return east, east.enforces(issuer)
 	}
 	t.Run("its issuer expires", func(t *testing.T) {
@@ -284,9 +285,11 @@ func TestALostSiblingNeverLiftsRevocations(t *testing.T) {
 	t.Run("its CRL expires", func(t *testing.T) {
 		inBubble(t, func(t *testing.T) {
 			east, enforced := start(t, 30*day)
-			east.lose() // days pass quickly while no server runs
+			east.lose() // days pass quickly while nothing runs
+			east.stopAgents()
 			time.Sleep(7*day - 20*time.Minute)
 			east.declare(east.extra)
+			east.startAgents()
 			east.within(3*time.Minute, east.peersAccept, enforced, east.finds())
 			east.throughout(time.Now().Add(20*time.Minute), enforced)
 			east.check(east.finds("sibling.rejected sibling west", "due for its next update")())

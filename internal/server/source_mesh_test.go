@@ -12,6 +12,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -163,6 +164,7 @@ type sourceMesh struct {
 	extra    string  // more config
 	stops    []func()
 	agents   []*agent.Keeper
+	exits    []func() // stop the agents
 }
 
 const sourceTTL = 4 * time.Minute
@@ -219,13 +221,22 @@ func (m *sourceMesh) startAgents() {
 	for i := range 2 {
 		logger := m.logger(fmt.Sprint("agent-", i))
 		table := must(consumers.Open(consumers.Config{File: filepath.Join(m.dir, fmt.Sprint("table", i)), Logger: logger}))
-		m.t.Cleanup(func() { table.Close() })
+		closeTable := sync.OnceFunc(func() { table.Close() })
+		m.t.Cleanup(closeTable)
 		m.agents = append(m.agents, agent.NewKeeper(agent.KeeperConfig{
 			Client: m.clientConfig(), Logger: logger, Table: table,
 		}))
-		m.background(m.agents[i].Run)
+		m.exits = append(m.exits, m.background(m.agents[i].Run), closeTable)
 	}
 	m.within(time.Minute, m.peersAccept)
+}
+
+// stopAgents stops the agents, so that startAgents can start new ones.
+func (m *sourceMesh) stopAgents() {
+	for _, exit := range m.exits {
+		exit()
+	}
+	m.agents, m.exits = nil, nil
 }
 
 // importOffline runs `authority csr` and `authority import` while no server runs.

@@ -26,6 +26,7 @@ import (
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/csr/client"
 	"github.com/chancery-project/chancery/internal/kube"
+	"github.com/chancery-project/chancery/internal/pki/endorsement"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/server/hierarchy"
 	"github.com/chancery-project/chancery/rotate/staged"
@@ -66,7 +67,7 @@ func openParents(current, previous *ParentSettings, e ParentEnv) (*Renewer, erro
 	}
 	if current.pinned() != "" {
 		followed := current.openFollowed(e)
-		c.Parent = followedParent{followed, ""}
+		c.Parent = followedParent{client: followed, unpinned: parent}
 		return &Renewer{renewal.New(c), followed}, nil
 	}
 	_, err := parent.client(e.Authority.Present())
@@ -75,19 +76,37 @@ func openParents(current, previous *ParentSettings, e ParentEnv) (*Renewer, erro
 
 // followedParent is a Chancery that this server follows. It signs under the root that a request names.
 type followedParent struct {
-	client *client.Parent
-	root   string
+	client   *client.Parent
+	root     string
+	unpinned *parentClients // the same parent, as a server without the pin reaches it
 }
 
 // Under returns the parent for one root.
-func (p followedParent) Under(root string) renewal.Parent { return followedParent{p.client, root} }
+func (p followedParent) Under(root string) renewal.Parent {
+	p.root = root
+	return p
+}
 
 // Sign implements renewal.Parent. A request without a root is a probe, which the parent's state makes unnecessary.
 func (p followedParent) Sign(ctx context.Context, der []byte) ([]*x509.Certificate, error) {
 	if p.root == "" {
 		return nil, errors.New("a followed parent is not probed")
 	}
-	return p.client.SignUnder(ctx, der, p.root)
+	chain, err := p.client.SignUnder(ctx, der, p.root)
+	if e, is := errors.AsType[*endorsement.Error](err); is && e.Got == "" && p.upgrading() {
+		return p.unpinned.Sign(ctx, der)
+	}
+	return chain, err
+}
+
+// upgrading reports whether a server that has an issuer was given the pin, and has not heard from that key yet. A parent
+// before 0.4.0 shows no endorsement, so such a server renews as it did without the pin. The first signed state ends that.
+func (p followedParent) upgrading() bool {
+	e, c := p.unpinned.env, p.unpinned.settings.config.Chancery
+	doc := e.Authority.Document()
+	issuer, err := doc.Active(e.Domain, document.KindIssuer)
+	return err == nil && issuer.RootID() == p.root && doc.Of(e.Domain).Parent == nil &&
+		c.ServerRoots != "" && c.TokenFile != ""
 }
 
 // openFollowed returns the client of a parent whose bundle key is pinned. The document's roots verify the parent. If

@@ -31,6 +31,9 @@ const defaultRetry = time.Second
 type ClusterConfig struct {
 	Cluster       Cluster
 	MaxRenewalAge time.Duration // 0 = DefaultMaxRenewalAge
+	// DownstreamAccount (NAMESPACE/NAME) marks a cluster that has its own CA. Only that account is then accepted, and
+	// only by DownstreamService and FollowService.
+	DownstreamAccount string
 }
 
 // credentialsOf holds the credentials that a call presents.
@@ -39,6 +42,8 @@ type credentialsOf struct {
 	cluster string // metadata clusterid; empty if absent
 	certs   []*x509.Certificate
 	remote  string
+
+	downstream bool // the call is one of DownstreamService or FollowService
 }
 
 func remoteOf(ctx context.Context) string {
@@ -112,13 +117,15 @@ func (s *Service) authenticate(ctx context.Context) (caller, *Denial) {
 	if cred.cluster == MachineCluster && s.machines != nil {
 		return s.byMachine(ctx, cred)
 	}
-	if joined, ok := ctx.Value(joinedKey{}).(JoinedServers); ok && cred.cluster == JoinedCluster {
-		return byJoinedKey(ctx, joined, cred)
+	call, downstream := ctx.Value(downstreamKey{}).(downstreamCall)
+	if call.joined != nil && cred.cluster == JoinedCluster {
+		return byJoinedKey(ctx, call.joined, cred)
 	}
+	cred.downstream = downstream
 	var c caller
 	if cred.token != "" {
-		if c, denial = s.byToken(ctx, cred); denial == nil {
-			return c, nil
+		if c, denial = s.byToken(ctx, cred); denial == nil || !c.ID.IsZero() { // a verified caller is told why
+			return c, denial
 		}
 		if denial.Code != codes.Unauthenticated && denial.Reason != ReasonNotReady || len(cred.certs) == 0 {
 			return caller{remote: cred.remote}, denial
@@ -190,6 +197,10 @@ func (s *Service) tokenCaller(who Caller, name string, cred credentialsOf) (call
 	}
 	who.AttestedAt = time.Now()
 	c := caller{Caller: who, remote: cred.remote}
+	only := s.clusters[name].DownstreamAccount
+	if only != "" && (!cred.downstream || only != who.Namespace+"/"+who.ServiceAccount) {
+		return c, hasOwnCA(name, only)
+	}
 	if len(cred.certs) > 0 {
 		c.svidEnds = cred.certs[0].NotAfter
 	}
@@ -200,6 +211,11 @@ func (s *Service) tokenCaller(who Caller, name string, cred credentialsOf) (call
 		c.attestation.AccountUID = who.ServiceAccountUID
 	}
 	return c, nil
+}
+
+func hasOwnCA(cluster, account string) *Denial {
+	return denied(codes.PermissionDenied, ReasonCluster, "cluster %s has its own CA: this server accepts only the "+
+		"tokens of its downstreamAccount, %s, and issues no SVIDs to it", cluster, account)
 }
 
 // cluster selects a cluster by name. The name may be omitted only if there is one cluster. The token's issuer is not
@@ -246,6 +262,9 @@ func (s *Service) byCertificate(ctx context.Context, cred credentialsOf) (caller
 	if !ok || cred.cluster != "" && cred.cluster != att.Cluster {
 		return caller{}, unauthenticated(ReasonCluster, "the certificate of %s was issued for cluster %.80q", id,
 			att.Cluster)
+	}
+	if cluster.DownstreamAccount != "" {
+		return caller{}, hasOwnCA(att.Cluster, cluster.DownstreamAccount)
 	}
 	limit := cluster.MaxRenewalAge
 	if limit == 0 {

@@ -22,16 +22,16 @@ type JoinedServers interface {
 	MaxLifetime(cluster string) time.Duration
 }
 
-type joinedKey struct{}
+// downstreamCall is in the context of the calls that downstream servers make.
+type downstreamCall struct{ joined JoinedServers }
 
-// acceptJoined lets the methods of a service authenticate joined servers.
+type downstreamKey struct{}
+
+// acceptJoined lets the methods of a service authenticate joined servers, and those of a DownstreamAccount.
 func (c DownstreamConfig) acceptJoined(service *grpc.ServiceDesc) *grpc.ServiceDesc {
-	if c.Joined == nil {
-		return service
-	}
 	for i, m := range service.Streams {
 		service.Streams[i].Handler = func(server any, stream grpc.ServerStream) error {
-			ctx := context.WithValue(stream.Context(), joinedKey{}, c.Joined)
+			ctx := context.WithValue(stream.Context(), downstreamKey{}, downstreamCall{c.Joined})
 			return m.Handler(server, streamWithContext{stream, ctx})
 		}
 	}

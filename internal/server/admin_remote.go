@@ -35,11 +35,25 @@ func (s *Settings) parseRemote() (err error) {
 	return err
 }
 
+// ownClusters names the cluster that the server runs in, and the one whose users are admins.
+func (s *Settings) ownClusters() (names []string) {
+	for _, c := range s.Clusters {
+		if c.InCluster {
+			names = append(names, c.Name)
+		}
+	}
+	if s.KubernetesAdmins != nil {
+		c, _ := s.clusters.WithServer("", s.KubernetesAdmins.Cluster) // parseRemote has checked it
+		names = append(names, c.Name)
+	}
+	return names
+}
+
 func (s *core) openAccess(d *distribution.Distributor) (*adminAccess, error) {
 	c := s.settings
 	svids := &remote.SVIDs{
 		Settings: c.remote, Domain: c.domain, Document: s.authority.Document, Revocations: d.Revoked,
-		Tainted: d.Tainted, OwnIssuer: d.OwnIssuer,
+		Tainted: d.Tainted, OwnIssuer: d.OwnIssuer, OwnClusters: c.ownClusters(),
 	}
 	svids.Warn(s.logger)
 	authenticators, err := c.authenticators(svids)

@@ -46,6 +46,7 @@ type site struct {
 	joins    bool   // it was added at the parent, and authenticates with its bundle key
 	lifetime time.Duration
 	clusters []string      // at the parent: the downstream clusters in its config
+	account  string        // at the parent: their downstreamAccount
 	link     faultyNetwork // to the parent
 	phases   phaseStore
 	stores   []*faultyStore // each replica's connection to the store
@@ -155,12 +156,13 @@ func (s *site) settings(i int) *Settings {
 		"postgres:///unused?host="+s.dir, i)
 	text := strings.Replace(minimal, "{sqlite: state/state.db}", state, 1)
 	for _, name := range s.clusters {
-		text += fmt.Sprintf("- {name: %s, issuer: %q, audiences: [%s], jwksFile: jwks.json}\n",
-			name, jwttest.Issuer, jwttest.Audience)
+		text += fmt.Sprintf("- {name: %s, issuer: %q, audiences: [%s], jwksFile: jwks.json, downstreamAccount: %q}\n",
+			name, jwttest.Issuer, jwttest.Audience, s.account)
 	}
 	text += fmt.Sprintf("issuanceLog: log\nprofile: {defaultTTL: %s, maxTTL: %[1]s}\n", hierarchyTTL) + s.config
 	if len(s.clusters) > 0 {
-		text += "issuers: [{identity: 'spiffe://cluster.local/ns/chancery/sa/server', maxLifetime: 168h}]\n"
+		text += "issuers: [{identity: 'spiffe://cluster.local/ns/chancery/sa/server', maxLifetime: 168h}, " +
+			"{identity: 'spiffe://cluster.local/ns/chancery/sa/other', maxLifetime: 168h}]\n"
 	}
 	if s.parent != nil {
 		text += fmt.Sprintf("parent: {lifetime: %s, chancery: {server: 'chancery.test.:8443', cluster: %s, "+

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -101,6 +102,10 @@ func forget(ctx context.Context, c downstreamv1.DownstreamClient, args []string,
 	fmt.Fprintf(out, "Downstream server %s is forgotten. %s\n", process.Printable(was.GetName()), process.Printable(then))
 	fmt.Fprintln(out, "Its issuer stays valid until it expires. If its key may be stolen, run\n"+
 		"`chancery rotate start --root --reason compromised --deadline 20s`.")
+	if strings.Contains(was.GetIdentity(), "/sa/") {
+		fmt.Fprintln(out, "Its cluster's tokens still get SVIDs from this CA, unless its entry in `clusters` has "+
+			"downstreamAccount.")
+	}
 	return nil
 }
 

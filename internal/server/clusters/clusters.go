@@ -57,7 +57,9 @@ func (cs *Clusters) Open(
 		}
 		reg.MustRegister(one.gauge())
 		all = append(all, one)
-		byName[c.Name] = csr.ClusterConfig{Cluster: k, MaxRenewalAge: cs.renewalAges[i]}
+		byName[c.Name] = csr.ClusterConfig{
+			Cluster: k, MaxRenewalAge: cs.renewalAges[i], DownstreamAccount: c.DownstreamAccount,
+		}
 	}
 	return all, byName, nil
 }

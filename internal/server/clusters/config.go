@@ -1,8 +1,10 @@
 package clusters
 
 import (
+	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/chancery-project/chancery/csr"
@@ -43,6 +45,9 @@ type Config struct {
 	// NodeAgents lists the service accounts (NAMESPACE/NAME) that may request the identities of pods on their node.
 	// Needs API server access.
 	NodeAgents []string `json:"nodeAgents,omitempty"`
+	// DownstreamAccount is the service account (NAMESPACE/NAME) of this cluster's own CA, which `issuers` must list. Only
+	// its tokens are then accepted, and the cluster gets no SVIDs from this server.
+	DownstreamAccount string `json:"downstreamAccount,omitempty"`
 	// AllowUnboundTokens accepts tokens not bound to a pod (VMs) although pods are watched. Such workloads renew while
 	// their ServiceAccount exists.
 	AllowUnboundTokens bool `json:"allowUnboundTokens,omitempty"`
@@ -55,6 +60,25 @@ type Config struct {
 
 // Paths are the fields that name files.
 func (c *Config) Paths() []*string { return []*string{&c.JWKSFile, &c.Kubeconfig, &c.DiscoveryCAFile} }
+
+// checkDownstream validates DownstreamAccount.
+func (c *Config) checkDownstream() error {
+	if c.DownstreamAccount == "" {
+		return nil
+	}
+	namespace, account, _ := strings.Cut(c.DownstreamAccount, "/")
+	if namespace == "" || account == "" || strings.Contains(account, "/") {
+		return fmt.Errorf("%.200q is not of the form NAMESPACE/NAME", c.DownstreamAccount)
+	} else if len(c.NodeAgents) > 0 {
+		return errors.New("a cluster with its own CA gets no SVIDs from this server; remove nodeAgents")
+	}
+	return nil
+}
+
+// readable reports whether this server may act on the cluster's objects.
+func (c *Config) readable() bool {
+	return (c.Kubeconfig != "" || c.InCluster) && c.DownstreamAccount == ""
+}
 
 // Clusters holds the validated cluster configs.
 type Clusters struct {
@@ -80,6 +104,9 @@ func Parse(configs []Config) (*Clusters, error) {
 		seen[c.Name] = i
 		if c.Kubeconfig != "" && c.InCluster {
 			return nil, fmt.Errorf("%s: kubeconfig and inCluster are both set; set one", field)
+		}
+		if err := c.checkDownstream(); err != nil {
+			return nil, fmt.Errorf("%s.downstreamAccount: %w", field, err)
 		}
 		mode, err := kube.ParseMode(c.TokenReview)
 		if err != nil {
@@ -115,7 +142,7 @@ func (cs *Clusters) issuers() (all []string) {
 func (cs *Clusters) WithServer(field, name string) (Config, error) {
 	var found []Config
 	for _, c := range cs.configs {
-		if name != "" && c.Name == name || name == "" && (c.Kubeconfig != "" || c.InCluster) {
+		if name != "" && c.Name == name || name == "" && c.readable() {
 			found = append(found, c)
 		}
 	}
@@ -128,6 +155,8 @@ func (cs *Clusters) WithServer(field, name string) (Config, error) {
 	case len(found) > 1:
 		return Config{}, fmt.Errorf("%s is missing: %d entries of clusters have kubeconfig or inCluster; name one",
 			field, len(found))
+	case found[0].DownstreamAccount != "":
+		return Config{}, fmt.Errorf("%s: cluster %q has downstreamAccount, so this server does not serve it", field, name)
 	case found[0].Kubeconfig == "" && !found[0].InCluster:
 		return Config{}, fmt.Errorf(
 			"%s: cluster %q has neither kubeconfig nor inCluster, but API server access is required", field, name)
@@ -154,6 +183,6 @@ func Others(cs *Clusters, field string, names []string, first Config) (all []Con
 // Besides returns the clusters with API server access, except one.
 func Besides(cs *Clusters, one Config) []Config {
 	return slices.DeleteFunc(slices.Clone(cs.configs), func(c Config) bool {
-		return c.Name == one.Name || c.Kubeconfig == "" && !c.InCluster
+		return c.Name == one.Name || !c.readable()
 	})
 }

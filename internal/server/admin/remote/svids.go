@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/revocation"
 	"github.com/chancery-project/chancery/internal/server/admin/access"
@@ -35,6 +36,7 @@ type SVIDs struct {
 	Revocations func() *revocation.Set
 	Tainted     func(*x509.Certificate) bool
 	OwnIssuer   func(*x509.Certificate) bool // whether it has the key of one of this CA's issuers
+	OwnClusters []string                     // those whose API server controls this CA anyway
 }
 
 // Authenticate implements access.Authenticator.
@@ -123,11 +125,26 @@ func (s *SVIDs) verify(chain []*x509.Certificate) (trust.ID, *access.Refusal) {
 	case !slices.ContainsFunc(paths, own):
 		return refuse(ReasonUntrusted, "the certificate of %s is under a root of this CA, but not from one of its "+
 			"issuers; %s", id, getAnother)
+	case s.fromDownstreamCluster(leaf):
+		return refuse(ReasonUntrusted, "the certificate of %s was issued for a token of a downstream cluster, which "+
+			"may not administer its parent; use `chancery admin-cert create SPIFFE-ID --write DIR`", id)
 	case !sure:
 		return refuse(ReasonNotReady, "revocations are still being loaded from the issuance log; retry, or use the "+
 			"admin socket")
 	}
 	return id, nil
+}
+
+// fromDownstreamCluster reports whether an SVID rests on a token of a cluster whose CA follows this one. That cluster's
+// API server can sign a token for any service account.
+func (s *SVIDs) fromDownstreamCluster(leaf *x509.Certificate) bool {
+	att, err := ca.AttestationOf(leaf)
+	if err != nil || att == nil || slices.Contains(s.OwnClusters, att.Cluster) {
+		return false
+	}
+	return slices.ContainsFunc(s.Document().Of(s.Domain).Downstream, func(x document.DownstreamServer) bool {
+		return x.Cluster == att.Cluster && x.Account != document.JoinedAccount
+	})
 }
 
 // Warn logs the entries that are probably mistakes.

@@ -289,6 +289,7 @@ func (f *follower) start(to *document.ParentRoot) error {
 		return fmt.Errorf("cannot rotate to the parent's root %s: %w", to.ID, err)
 	}
 	*f.s = *next.Of(f.key)
+	f.s.Parent = f.p // not its copy: the caller tells by this that the state was accepted
 	f.s.Get(document.KindRoot, to.ID).SVIDKeyType = to.SVIDKeyType
 	f.event("%s starts, to root %s, reason %s", describe(f.s.Rotation), to.ID, q.Reason)
 	return f.keepInStep(f.s.Rotation)

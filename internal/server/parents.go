@@ -93,10 +93,19 @@ func (p followedParent) Sign(ctx context.Context, der []byte) ([]*x509.Certifica
 		return nil, errors.New("a followed parent is not probed")
 	}
 	chain, err := p.client.SignUnder(ctx, der, p.root)
-	if e, is := errors.AsType[*endorsement.Error](err); is && e.Got == "" && p.upgrading() {
+	if lacksEndorsement(err) && p.upgrading() {
 		return p.unpinned.Sign(ctx, der)
 	}
 	return chain, err
+}
+
+// lacksEndorsement reports whether a call failed because the server showed no endorsement at all.
+func lacksEndorsement(err error) bool {
+	if u, is := errors.AsType[*client.Untrusted](err); is {
+		err = u.Cause
+	}
+	e, is := errors.AsType[*endorsement.Error](err)
+	return is && e.Got == ""
 }
 
 // upgrading reports whether a server that has an issuer was given the pin, and has not heard from that key yet. A parent

@@ -31,7 +31,8 @@ var repeatSpread = backoff.Backoff{Initial: 10 * time.Second, Max: 10 * time.Min
 
 // apply adopts new roots and CRLs. If the current SVID does not verify against them, it requests a new SVID, and they
 // take effect with it. If none arrives within unfitTime, roots signed by the pinned bundle key are enforced anyway:
-// peers that have them already reject this SVID, and a possibly compromised root must not stay trusted.
+// peers that have them already reject this SVID, and a possibly compromised root must not stay trusted. They
+// are enforced at once if the SVID no longer works anyway.
 func (k *Keeper) apply(b *trust.Bundle) error {
 	if k.table != nil {
 		served, _ := k.Current()
@@ -50,7 +51,7 @@ func (k *Keeper) apply(b *trust.Bundle) error {
 		k.unfit, k.since = b.Generation(), time.Now()
 	}
 	k.renewEarly(id.Leaf(), unfitSpread)
-	if time.Since(k.since) < unfitTime || !k.pinned() {
+	if !k.pinned() || time.Since(k.since) < unfitTime && k.works(id) {
 		return err
 	}
 	k.logger.Error(
@@ -58,6 +59,12 @@ func (k *Keeper) apply(b *trust.Bundle) error {
 			"and no replacement SVID is available",
 		"spiffe_id", id.ID.String(), "generation", b.Generation(), "reason", err.Error())
 	return k.Enforce(b)
+}
+
+// works reports whether an SVID is not revoked, and verifies against the roots that are served with it.
+func (k *Keeper) works(id *trust.Identity) bool {
+	_, err := id.WithBundle(id.Bundle, time.Now())
+	return err == nil && !k.revoked()
 }
 
 // renewEarly schedules one early renewal of an SVID. If the previous early renewal returned an SVID from the same

@@ -20,6 +20,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/chancery-project/chancery/csr/client"
 	"github.com/chancery-project/chancery/rotate"
 	"github.com/chancery-project/chancery/sds/consumers"
 	"github.com/chancery-project/chancery/trust"
@@ -173,9 +174,34 @@ func TestD6RootsDoNotWaitForEver(t *testing.T) {
 				return
 			}
 			w.shows(t, 3, old, next)
-			w.set(next, bundleOf(3, next), nil)
+			if err := w.apply(bundleOf(4, next)); err != nil {
+				t.Errorf("the next roots wait for the same SVID again: %v", err)
+			}
+			w.set(next, bundleOf(4, next), nil)
 			time.Sleep(2 * time.Minute)
-			w.shows(t, 3, next, next)
+			w.shows(t, 4, next, next)
+		})
+	}
+}
+
+// A revoked workload gets no new SVID, so waiting for one would only keep a stolen root trusted.
+func TestRootsDoNotWaitForARevokedIdentity(t *testing.T) {
+	for _, pinned := range []bool{true, false} {
+		synctest.Test(t, func(t *testing.T) {
+			old, next := newAuthority("old"), newAuthority("next")
+			w := startWorld(t, old)
+			w.pinned = pinned
+			refusal := &client.Refused{Reason: refusalRevoked}
+			w.set(next, nil, refusal)
+			w.observeRevocation(refusal)
+			if err := w.apply(bundleOf(3, next)); pinned != (err == nil) {
+				t.Errorf("signed %v: %v", pinned, err)
+			}
+			if pinned {
+				w.shows(t, 3, old, next)
+			} else {
+				w.shows(t, 1, old, old)
+			}
 		})
 	}
 }

@@ -129,6 +129,9 @@ func TestAnotherClusterOnlyRestricts(t *testing.T) {
 	// This pod has no ALLOW policy of its own, so it inherits one. That must not reach the pod ledger.
 	w.apply(parse(`{apiVersion: v1, kind: Pod, metadata: {name: open, namespace: bank, annotations: {test/ip: 10.1.0.9}},
  spec: {serviceAccountName: open, nodeName: node, containers: [{name: app, image: app}]}}`))
+	w.ztunnel.mu.Lock()
+	delete(w.ztunnel.baseline, "Address east//Pod/bank/waypoint") // it has none either
+	w.ztunnel.mu.Unlock()
 	other.apply(load("grants.yaml"))
 	other.check(other.patch(t.Context(), "/api/v1/namespaces/bank", object{"metadata": object{
 		"annotations": object{"config.linkerd.io/default-inbound-policy": "all-unauthenticated"},

@@ -268,7 +268,8 @@ func TestAClusterThatWasNeverRead(t *testing.T) {
 	pods := d.Pods()
 	slices.SortFunc(pods, func(a, b policy.Workload) int { return strings.Compare(a.Name, b.Name) })
 	if want := []policy.Workload{
-		{Namespace: "shop", Name: "bare", ServiceAccount: "default", Labels: map[string]string{}}, {Namespace: "shop", Name: "web-1", ServiceAccount: "web", Labels: map[string]string{"app": "web", "v": ""}},
+		{Cluster: "east", Namespace: "shop", Name: "bare", ServiceAccount: "default", Labels: map[string]string{}},
+		{Cluster: "east", Namespace: "shop", Name: "web-1", ServiceAccount: "web", Labels: map[string]string{"app": "web", "v": ""}},
 	}; !reflect.DeepEqual(pods, want) {
 		t.Errorf("pods %#v, want %#v", pods, want)
 	}

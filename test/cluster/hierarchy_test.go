@@ -11,10 +11,13 @@ import (
 	"github.com/chancery-project/chancery/test/process"
 )
 
-const clustersGuide = "docs/clusters.md"
+const (
+	clustersGuide = "docs/clusters.md"
+	inWork        = "cd /root/work; PARENT=10.201.0.1:30443\n"
+)
 
-// TestTwoClusters follows docs/clusters.md on two clusters of one node each, and then rotates the root at the parent
-// while each cluster's Envoy calls the other's.
+// TestTwoClusters follows the guides for several clusters, on two clusters of one node each. The first cluster keeps
+// its installation, and the second joins it in each layout in turn.
 func TestTwoClusters(t *testing.T) {
 	if !process.Full() {
 		t.Skip("two clusters take several minutes; set CHANCERY_FULL=1")
@@ -22,19 +25,36 @@ func TestTwoClusters(t *testing.T) {
 	images := buildImages(t)
 	hub, east := startCluster(t, images, 1), startCluster(t, images, 1)
 	connect(hub, east)
-	const inWork = "cd /root/work; PARENT=10.201.0.1:30443\n"
-	follow := func(n *node, heading, more string) string {
-		n.Helper()
-		return n.sh(inWork + n.documented(clustersGuide, heading) + more)
-	}
 	for name, n := range map[string]*node{"hub": hub, "east": east} {
 		n.sh(`mkdir /root/work; ln -s /src/deploy /root/work
 			kubectl config set-context ` + name + ` --cluster kubernetes --user kubernetes-super-admin`)
 	}
-
 	hub.step("install the parent")
-	follow(hub, "Install the parent", fast+exposed)
+	hub.sh(inWork + hub.documented(clustersGuide, "Install the parent") + fast + exposed)
 
+	runOnBoth(hub, east, "parent", testParent)
+	if !t.Failed() {
+		runOnBoth(hub, east, "one CA", testOneCA)
+	}
+}
+
+// runOnBoth runs a subtest on two clusters.
+func runOnBoth(a, b *node, name string, test func(a, b *node)) {
+	a.run(name, func(a *node) {
+		b := &node{a.T, b.cluster, b.host}
+		b.stepStarted = a.stepStarted
+		a.Cleanup(b.reportFailure)
+		test(a, b)
+	})
+}
+
+// testParent follows docs/clusters.md, and then rotates the root at the parent while each cluster's Envoy calls the
+// other's. It ends by removing the cluster.
+func testParent(hub, east *node) {
+	follow := func(n *node, heading, more string) string {
+		n.Helper()
+		return n.sh(inWork + n.documented(clustersGuide, heading) + more)
+	}
 	hub.step("join east")
 	follow(hub, "Add a cluster", "")
 	values := base64.StdEncoding.EncodeToString([]byte(hub.sh("cat /root/work/east.yaml") + "\n"))
@@ -50,7 +70,7 @@ func TestTwoClusters(t *testing.T) {
 	follow(east, "Drop the join token", " --set server.podLabels.restarted=once")
 	east.fails("kubectl -n chancery get secret chancery-join-token", "NotFound")
 	if out := east.sh(east.documented(recoveryGuide, "Back up now")); !strings.Contains(out, "and verified it") {
-		t.Fatalf("the backup printed:\n%s", out)
+		east.Fatalf("the backup printed:\n%s", out)
 	}
 
 	hub.step("calls between the clusters")
@@ -69,13 +89,21 @@ func TestTwoClusters(t *testing.T) {
 	}
 	sameRoots(hub, east)
 	if strings.Contains(east.sh(showRoots), old) {
-		t.Fatal("the old root is still trusted")
+		east.Fatal("the old root is still trusted")
 	}
 	for i, n := range []*node{hub, east} {
 		stops[i]()
 		crossed[i]()
 		n.await(`{ admin status -o json || true; } | jq -c '[.complete, .findings // []]'`, "[true,[]]")
 	}
+
+	hub.step("remove east")
+	for _, n := range []*node{hub, east} {
+		n.sh("kubectl -n demo delete pods --all --grace-period 1; kubectl delete namespace demo --wait=false")
+	}
+	hub.sh("admin downstream forget east")
+	east.sh(east.documented("docs/install.md", "Uninstall"))
+	east.sh(east.documented("docs/install.md", "Delete the CA") + "\nrm -r /var/lib/chancery-agent")
 }
 
 // connect links the first nodes of two clusters, as 10.201.0.1 and 10.201.0.2. Both use the same addresses otherwise.

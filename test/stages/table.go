@@ -162,7 +162,7 @@ var fullStages = []stage{{
 	}}},
 }, {
 	Name: "two-clusters", Suite: "full", Tools: nodeTools, Root: true, Binary: true,
-	covers: "the Helm steps that join a cluster to a parent, and a root rotation under traffic between them",
+	covers: "the Helm steps that join a cluster to a parent or to one CA, and a root rotation across clusters",
 	Steps:  []step{{Packages: cluster, Only: []string{"TestTwoClusters"}, Long: true}},
 }, {
 	Name: "rings", Suite: "full", Tools: commonTools, Binary: true,

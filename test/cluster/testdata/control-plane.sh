@@ -14,10 +14,12 @@ supervise() {
 	done
 }
 
-for phase in certs kubeconfig; do
-	kubeadm init phase $phase all --apiserver-advertise-address "$address" \
-		--kubernetes-version "$(kubeadm version -o short)"
-done &>kubeadm.log
+init=(--apiserver-advertise-address "$address" --kubernetes-version "$(kubeadm version -o short)")
+{
+	# The first of two linked clusters reaches the second's API server under this address.
+	kubeadm init phase certs all "${init[@]}" --apiserver-cert-extra-sans 10.201.0.2
+	kubeadm init phase kubeconfig all "${init[@]}"
+} &>kubeadm.log
 etcd --data-dir /run/etcd &>etcd.log &
 supervise kube-apiserver --etcd-servers http://127.0.0.1:2379 --advertise-address "$address" --allow-privileged \
 	--service-cluster-ip-range 10.96.0.0/16 --authorization-mode Node,RBAC \
@@ -38,6 +40,10 @@ cluster.local:53 {
   kubernetes {
     kubeconfig $K/super-admin.conf
   }
+}
+example.org:53 {
+  bind $address
+  hosts
 }
 X
 coredns -conf $K/Corefile &>dns.log &

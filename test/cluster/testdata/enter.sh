@@ -34,6 +34,7 @@ for device in null zero random urandom tty full; do
 	mount --bind /dev/$device dev/$device
 done
 ln -s /proc/self/fd dev/fd
+ln -s /proc/self/fd/0 dev/stdin
 mkdir dev/shm
 
 pivot_root . old

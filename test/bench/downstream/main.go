@@ -69,7 +69,7 @@ func parseFlags(args []string) (config, error) {
 	var c config
 	flags := flag.NewFlagSet("downstream", flag.ContinueOnError)
 	flags.IntVar(&c.servers, "servers", 100, "downstream servers, each in a cluster of its own")
-	flags.IntVar(&c.nice, "nice", 10, "how far their priority is lowered; use 0 on a machine that has other work")
+	flags.IntVar(&c.nice, "nice", 19, "how far their priority is lowered; with 0, they starve the parent and the agents")
 	flags.DurationVar(&c.limit, "limit", 10*time.Minute, "for each measurement")
 	flags.StringVar(&c.dir, "dir", "", "parent of the downstream servers' files (default: /dev/shm if there is one)")
 	if err := flags.Parse(args); err != nil {

@@ -19,17 +19,13 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// joinAtOnce is how many clusters start at the same time.
-const joinAtOnce = 10
-
-// join starts the clusters.
+// join starts all clusters at once. In turn, each would cause an update in all earlier ones.
 func (f *fleet) join(ctx context.Context, dir string) (err error) {
 	if f.pin, err = f.command(ctx, f.parent, "machine", "ca-pin"); err != nil {
 		return err
 	}
 	return f.measure(ctx, "join", 0, func() error {
 		var starts errgroup.Group
-		starts.SetLimit(joinAtOnce)
 		f.clusters = make([]*cluster, f.servers)
 		for i := range f.clusters {
 			starts.Go(func() (err error) {

@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"crypto/x509"
+	"errors"
 	"fmt"
 	"io"
 	"log/slog"
@@ -11,6 +12,7 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
@@ -89,17 +91,30 @@ func (f *fleet) startServer(ctx context.Context, dir, more string, nice int, ini
 	}
 	s.Process = parts.Must(parts.Start(ctx, dir, "nice", "-n", fmt.Sprint(nice), f.binary, "server", "-c", s.config()))
 	s.Name = "the server in " + dir
-	addrs, err := s.Addresses(ctx, filepath.Join(dir, "server.addr"))
-	if err == nil {
-		url := "http://" + addrs["metrics"] + "/readyz"
-		err = s.WaitFor(ctx, "readiness", func() bool { return parts.Get(ctx, url) == nil })
+	for end := time.Now().Add(f.limit); ; time.Sleep(time.Second) { // rarely, because all servers start at once
+		err := s.ready(ctx)
+		if err == nil {
+			return s, nil
+		}
+		if failed := errors.Join(s.Ended(), ctx.Err()); failed != nil || time.Now().After(end) {
+			s.Stop()
+			return nil, fmt.Errorf("%s is not ready: %w", s.Name, errors.Join(err, failed))
+		}
 	}
+}
+
+// ready sets the server's address, and returns an error unless the server is ready.
+func (s *server) ready(ctx context.Context) error {
+	file := filepath.Join(s.dir, "server.addr")
+	if _, err := os.Stat(file); err != nil {
+		return err
+	}
+	addrs, err := s.Addresses(ctx, file)
 	if err != nil {
-		s.Stop()
-		return nil, err
+		return err
 	}
 	s.addr = addrs["listen"]
-	return s, nil
+	return parts.Get(ctx, "http://"+addrs["metrics"]+"/readyz")
 }
 
 // command runs the binary for a server.

@@ -68,8 +68,8 @@ func (v *view) issuers() Gate {
 			if v.r.Phase == document.PhaseDistribute || v.r.Phase == document.PhaseReissue {
 				g.Until = later(g.Until, x.Until.Add(clockSkew))
 				g.Waiting = append(g.Waiting, fmt.Sprintf(
-					"downstream server %s has an issuer under root %s, which it pins, until %s", x.To, x.Root,
-					text.Time(x.Until)))
+					"downstream server %s has an issuer under root %s, which it pins, and counts until %s", x.To,
+					x.Root, text.Time(x.Until)))
 			}
 		}
 	}
@@ -121,7 +121,7 @@ func (v *view) downstreamLacks(x *document.DownstreamServer, needed uint64) (lin
 		if !x.Contact.IsZero() {
 			last = "last reported at " + text.Time(x.Contact)
 		}
-		return []string{fmt.Sprintf("its server: %s, and counts until its issuer expires at %s; if it is gone for good, "+
+		return []string{fmt.Sprintf("its server: %s, and counts until %s; if it is gone for good, "+
 			"run `chancery downstream forget %s`", last, text.Time(x.Until), v.s.DownstreamName(x)),
 		}, v.now.Before(v.r.Since.Add(reportTime))
 	}

@@ -167,11 +167,13 @@ func (f *follower) adoptFirstRoot() error {
 }
 
 // taint copies the parent's taints. Every issuer under a compromised root is tainted too, because the parent does not
-// say whose key was stolen.
+// say whose key was stolen. A parent that was restored cannot name the roots that it made after its backup, so its
+// rotation for a compromise also taints every root that it does not list.
 func (f *follower) taint(repinned bool) {
+	unlistedToo := repinned || f.p.Rotation != nil && f.p.Rotation.Reason == document.ReasonCompromised
 	for _, a := range f.s.Authorities {
 		root := a.RootID()
-		if a.Tainted == nil && (slices.Contains(f.p.Tainted, root) || repinned && f.p.Root(root) == nil) {
+		if a.Tainted == nil && (slices.Contains(f.p.Tainted, root) || unlistedToo && f.p.Root(root) == nil) {
 			f.s.Taint(a.Kind, a.ID, f.now)
 			f.s.Requested = nil // its key was stored beside the stolen one
 			f.event("%s %s is tainted", a.Kind, a.ID)
@@ -310,9 +312,13 @@ func (f *follower) keepInStep(r *document.Rotation) error {
 		return nil
 	}
 	theirs := cmp.Or(f.sameRotation(r.ToRoot), new(document.ParentRotation))
-	if from := f.s.Get(document.KindRoot, r.FromRoot); from != nil && from.Tainted != nil {
-		deadline := theirs.Deadline
-		if f.p.Root(r.FromRoot) == nil {
+	compromised := theirs.Reason == document.ReasonCompromised
+	if from := f.s.Get(document.KindRoot, r.FromRoot); compromised || from != nil && from.Tainted != nil {
+		deadline, removed := theirs.Deadline, r.FromRoot
+		if compromised && !slices.Contains(f.p.Tainted, r.FromRoot) { // it leaves together with the parent's old root
+			removed = theirs.FromRoot
+		}
+		if f.p.Root(removed) == nil {
 			deadline = cmp.Or(r.Deadline, deadline)
 			passed := theirs.ID == "" || r.Phase != document.PhaseReissue // the parent has not waited for this CA
 			if passed && (deadline.IsZero() || deadline.After(f.now)) {

@@ -47,6 +47,9 @@ func (m *Manager) resolve(ctx context.Context) error {
 	if m.resolved && (!p.NeedLog() || log == nil || log.Size() == m.upTo) {
 		return nil
 	}
+	if !m.resolved && p.NeedLog() { // confirming a revocation covers what this replica issued a moment ago
+		_ = m.sequence() // the log reports its own failure, and the entries are found once it recovers
+	}
 	since := time.Now()
 	if state := m.config.Authority.Document().Domains[m.config.Domain.String()]; state != nil &&
 		state.LastCRL().Content != "" {

@@ -1,6 +1,7 @@
 package distribution
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -86,8 +87,9 @@ func (d Distributor) Revoke(ctx context.Context, q *chanceryv1.RevokeRequest) (*
 func (d Distributor) await(ctx context.Context, wait time.Duration, delayed error, resp *chanceryv1.RevokeResponse) {
 	ctx, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
-	if len(d.lagging()) > 0 { // first, because what they find changes the CRLs that agents acknowledge
-		if d.awaitReplicas(ctx); ctx.Err() == nil && delayed == nil {
+	// First, because what they find changes the CRLs that others acknowledge. They may have confirmed a moment ago.
+	if len(d.config.Authority.Document().Live()) > 1 {
+		if d.awaitReplicas(ctx); len(d.lagging()) == 0 && delayed == nil {
 			delayed = d.manager.Refresh(context.WithoutCancel(ctx))
 		}
 	}
@@ -97,8 +99,10 @@ func (d Distributor) await(ctx context.Context, wait time.Duration, delayed erro
 		resp.Delayed = strings.Join(missing, "; ")
 	} else if wait > 0 {
 		d.awaitDownstream(ctx)
+		d.awaitParent(ctx)
 		d.hub.Wait(ctx)
 	}
+	resp.Delayed = cmp.Or(resp.Delayed, d.parentGap())
 	resp.Unconfirmed = d.unconfirmed()
 	resp.Confirmed = len(resp.Unconfirmed) == 0
 }
@@ -242,6 +246,7 @@ func (d Distributor) ListRevocations(
 	} else if crls := d.selection(); crls.Revoking {
 		resp.Delayed = strings.Join(crls.Missing, "; ")
 	}
+	resp.Delayed = cmp.Or(resp.Delayed, d.parentGap())
 	for i, r := range s.Revocations {
 		one := &chanceryv1.Revocation{
 			Id: r.ID, Reason: reasonName(r.Reason), Time: timestamppb.New(r.Time), Actor: r.Actor, Count: s.Counts[i],

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/internal/infile"
+	"github.com/chancery-project/chancery/internal/pki"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -22,7 +23,7 @@ func TokenFile(path string) func(context.Context) (string, error) {
 		if err != nil {
 			return "", fmt.Errorf("reading token: %w", err)
 		}
-		token := strings.TrimSpace(string(data))
+		token := strings.TrimSpace(pki.Text(data))
 		if token == "" {
 			return "", fmt.Errorf("reading token: %s is empty", path)
 		}

@@ -18,6 +18,7 @@ import (
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/parent/https"
 	"github.com/chancery-project/chancery/internal/infile"
+	"github.com/chancery-project/chancery/internal/pki"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -227,7 +228,7 @@ func (p *Parent) revoke(ctx context.Context, token string) {
 func readJWT(path string) (string, error) {
 	data, err := infile.Read(path, maxJWT)
 	_, tooLarge := errors.AsType[*infile.TooLargeError](err)
-	switch token := strings.TrimSpace(string(data)); {
+	switch token := strings.TrimSpace(pki.Text(data)); {
 	case err != nil && !tooLarge:
 		return "", fmt.Errorf("reading service-account token: %w", err)
 	case token == "" || strings.ContainsAny(token, " \r\n"):

@@ -12,6 +12,7 @@ import (
 
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	"github.com/chancery-project/chancery/internal/infile"
+	"github.com/chancery-project/chancery/internal/pki"
 	"github.com/chancery-project/chancery/internal/policy/explain"
 	"github.com/chancery-project/chancery/internal/process"
 	model "github.com/chancery-project/chancery/policy"
@@ -247,7 +248,7 @@ func (q *explainFlags) token(stdin io.Reader) (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("--jwt: %w", err)
 	}
-	return strings.TrimSpace(string(data)), nil
+	return strings.TrimSpace(pki.Text(data)), nil
 }
 
 // withoutName removes the file name from an error, because the user may have passed a token instead.

@@ -77,14 +77,20 @@ var Catalogue = []Entry{
 			"it receives the parent's state and cannot apply it.",
 		"Fix the stated cause: the route, the token, `parent.chancery.bundleKey`, or `issuers` at the parent. The " +
 			"server then catches up by itself."},
+	{"parent.other-root", warns,
+		"The parent's workloads, and the clusters that have caught up with it, reject this cluster's certificates.",
+		"This server rotates to the parent's root by itself; `chancery rotate status` shows what it waits for. If it " +
+			"also reports `parent.unfollowed`, fix that first."},
 	{"downstream.silent", both,
-		"The cluster misses revocations, and holds root rotations until its issuer expires. Critical once it has.",
-		"Run `chancery status` in that cluster. If it is gone for good, run `chancery downstream forget NAME`."},
+		"A cluster that has an issuer misses revocations, and holds root rotations until that issuer expires. " +
+			"Critical once it has. A cluster that never had an issuer holds nothing.",
+		"Run `chancery status` in that cluster, or finish its installation. If it is gone for good, run " +
+			"`chancery downstream forget NAME`."},
 	{"downstream.lagging", both,
 		"The cluster may accept revoked certificates or a removed root, and calls between it and the others may " +
 			"fail. Critical if that root is compromised.",
-		"Run `chancery status` and `chancery rotate status` in that cluster. It catches up by itself once it reaches " +
-			"this CA."},
+		"Run `chancery status` and `chancery rotate status` in that cluster. It catches up by itself if it can " +
+			"reach this CA. If this CA was restored from before a compromise, the clusters refuse its root: replace it."},
 	{"downstream.unhealthy", both,
 		"The cluster has findings of its own, with this severity. The quoted text comes from that cluster.",
 		"`chancery downstream list` shows the findings, and `chancery status` in that cluster their remedies."},

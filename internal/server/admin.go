@@ -29,7 +29,7 @@ func (s *Server) service() admin.Service {
 			&registrationsv1.Registrations_ServiceDesc: s.registrations,
 			&inspectionv1.Inspection_ServiceDesc:       s.inspection,
 			&spirev1.SPIRE_ServiceDesc:                 s.following.Admin(),
-			&downstreamv1.Downstream_ServiceDesc:       s.downstream.Admin(),
+			&downstreamv1.Downstream_ServiceDesc:       s.downstream.Admin(s.follower),
 			&fleetv1.Fleet_ServiceDesc:                 s.fleet,
 		},
 	})
@@ -61,7 +61,7 @@ func (s *Server) newReport() *admin.Reporter {
 		Notes: s.notes, Federation: s.federation.Report, BundleKey: s.distributor.BundleKey,
 		Signing: s.signer.Trouble, Publishing: s.publisher.Trouble, Naming: s.naming.Trouble,
 		Policies: s.policies.Status, Mesh: s.mesh.Trouble,
-		Failures: []func() []string{s.policies.Failures, s.naming.Failures, s.mesh.Failures},
+		Failures: []func() []string{s.policies.Failures, s.naming.Failures, s.mesh.Failures, s.follower.Failures},
 		Problems: []func() []*admin.Problem{
 			s.clusterProblems, s.downstream.Problems, s.follower.Problems,
 			s.meshProblems, s.endorsementProblems, s.clockProblems, s.distributor.Problems, s.machineProblems,

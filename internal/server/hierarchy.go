@@ -24,7 +24,8 @@ func (s *Server) openHierarchy(d *distribution.Distributor, rotation *staged.Man
 		Report: rotation.ReportForParent, Findings: s.reportedFindings,
 	}
 	if follower.Pin != "" {
-		follower.Parent = s.parent.followed
+		f := c.parent.config.Chancery
+		follower.Parent, follower.Server, follower.Cluster = s.parent.followed, f.Server, f.Cluster
 	}
 	s.downstream, s.follower = hierarchy.NewService(env), hierarchy.NewFollower(follower)
 	s.add(s.downstream, s.follower)

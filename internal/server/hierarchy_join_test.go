@@ -69,7 +69,8 @@ func (s *site) refused(reason string) func() error {
 
 // signedTokens returns the source of a cluster's tokens for a parent.
 func (s *site) signedTokens(name, pin string) func(context.Context) (string, error) {
-	return hierarchy.SignedTokens(name, pin, s.joinTokenFile(), func() (*trust.BundleSigner, error) {
+	joined := func() bool { return s.state().Parent != nil }
+	return hierarchy.SignedTokens(name, pin, s.joinTokenFile(), joined, func() (*trust.BundleSigner, error) {
 		sealer := must(keys.LoadSealer(filepath.Join(s.dir, "state.key")))
 		return document.OpenBundleKey(s.state().BundleKey, s.domain(), sealer)
 	})

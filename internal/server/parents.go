@@ -133,7 +133,12 @@ func (p *ParentSettings) openFollowed(e ParentEnv) *client.Parent {
 		return bundle.All(), nil
 	}, "the authority document"
 	if f := p.config.Chancery; f.JoinTokenFile != "" {
-		c.Cluster, c.Token = csr.JoinedCluster, hierarchy.SignedTokens(f.Cluster, p.pin, f.JoinTokenFile, e.bundleSigner)
+		joined := func() bool {
+			parent := e.Authority.Document().Of(e.Domain).Parent
+			return parent != nil && parent.Pin == p.pin
+		}
+		c.Cluster = csr.JoinedCluster
+		c.Token = hierarchy.SignedTokens(f.Cluster, p.pin, f.JoinTokenFile, joined, e.bundleSigner)
 	}
 	return client.NewParent(c)
 }

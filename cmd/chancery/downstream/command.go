@@ -95,18 +95,29 @@ func forget(ctx context.Context, c downstreamv1.DownstreamClient, args []string,
 	if format == "json" {
 		return process.WriteJSON(out, map[string]any{"name": was.GetName(), "forgotten": true})
 	}
+	printForgotten(out, was)
+	return nil
+}
+
+// printForgotten says what forgetting means for a server in the state that it had.
+func printForgotten(out io.Writer, was *downstreamv1.DownstreamCluster) {
 	then := "If it is still listed in `issuers`, it counts again once it renews its issuer."
-	if was.GetFollows() {
+	if was.GetUnjoined() {
+		then = "Its join token no longer works."
+	} else if was.GetFollows() {
 		then = fmt.Sprintf("It is refused until `chancery downstream allow %s`.", was.GetName())
 	}
 	fmt.Fprintf(out, "Downstream server %s is forgotten. %s\n", process.Printable(was.GetName()), process.Printable(then))
-	fmt.Fprintln(out, "Its issuer stays valid until it expires. If its key may be stolen, run\n"+
-		"`chancery rotate start --root --reason compromised --deadline 20s`.")
+	if was.GetFollows() && was.GetCountsUntil() == nil {
+		fmt.Fprintln(out, "This CA has no record of an issuer for it.")
+	} else {
+		fmt.Fprintln(out, "Its issuer stays valid until it expires. If its key may be stolen, run\n"+
+			"`chancery rotate start --root --reason compromised --deadline 20s`.")
+	}
 	if strings.Contains(was.GetIdentity(), "/sa/") {
 		fmt.Fprintln(out, "Its cluster's tokens still get SVIDs from this CA, unless its entry in `clusters` has "+
 			"downstreamAccount.")
 	}
-	return nil
 }
 
 func allow(ctx context.Context, c downstreamv1.DownstreamClient, args []string, out io.Writer, format string) error {
@@ -117,6 +128,16 @@ func allow(ctx context.Context, c downstreamv1.DownstreamClient, args []string, 
 	if format == "json" {
 		return process.WriteJSON(out, map[string]any{"name": was.GetName(), "forgotten": false})
 	}
-	fmt.Fprintf(out, "Downstream server %s may join again.\n", process.Printable(was.GetName()))
+	printAllowed(out, was)
 	return nil
+}
+
+func printAllowed(out io.Writer, was *downstreamv1.DownstreamCluster) {
+	name := process.Printable(was.GetName())
+	if was.GetUnjoined() {
+		fmt.Fprintf(out, "The record of cluster %s is deleted, because it had not joined. To let it join, run\n"+
+			"`chancery downstream add %[1]s --server HOST:PORT`.\n", name)
+		return
+	}
+	fmt.Fprintf(out, "Downstream server %s may join again.\n", name)
 }

@@ -51,7 +51,8 @@ func (r *restoring) report(ctx context.Context, next *document.Document, kept []
 	}
 	if len(r.replaced()) == 0 {
 		report.Warnings = []string{
-			"Keys tainted after the export are not tainted in it: rotate any compromised key again.",
+			"The export lacks later taints, and only those in this server's audit log are applied again: rotate any " +
+				"compromised key again.",
 			"Revocations made after the export are lost. Find them in the audit logs " +
 				`(event "admin", detail "revoke") and revoke them again.`,
 		}

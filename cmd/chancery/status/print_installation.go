@@ -51,8 +51,11 @@ func (w summary) answerOf(r *checkup.Replica) (more string) {
 	return ""
 }
 
-// downstream prints a parent's clusters, at most limit of them.
-func (w summary) downstream(s *checkup.State, limit int) {
+// hierarchy prints a cluster's parent, and a parent's clusters, at most limit of them.
+func (w summary) hierarchy(s *checkup.State, limit int) {
+	if w.all != nil && w.all.Parent != nil {
+		w.row("parent", "%s", w.all.Parent.Summary(s.Time))
+	}
 	if w.all == nil || len(w.all.Clusters) == 0 {
 		return
 	}

@@ -34,7 +34,7 @@ func (r *Report) PrintSummary(out io.Writer) {
 	if r.CA != nil {
 		fmt.Fprintln(out)
 		summary{out, r.Installation}.print(r.CA)
-		summary{out, r.Installation}.downstream(r.CA, math.MaxInt)
+		summary{out, r.Installation}.hierarchy(r.CA, math.MaxInt)
 	}
 }
 
@@ -44,7 +44,7 @@ func (r *Report) printBrief(out io.Writer) {
 	if r.CA != nil {
 		fmt.Fprintln(out)
 		summary{out, r.Installation}.brief(r.CA)
-		summary{out, r.Installation}.downstream(r.CA, adminstatus.BriefClusters)
+		summary{out, r.Installation}.hierarchy(r.CA, adminstatus.BriefClusters)
 	}
 }
 

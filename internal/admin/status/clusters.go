@@ -23,7 +23,7 @@ import (
 
 // The states of a downstream cluster.
 const (
-	ClusterCritical     = "critical" // it reports a critical finding, or its issuer has expired
+	ClusterCritical     = "critical" // it reports a critical finding, has an expired issuer, or keeps a stolen root
 	ClusterSilent       = "silent"
 	ClusterWarning      = "warning"
 	ClusterUnknown      = "unknown" // no replica that was asked is in contact with it
@@ -54,6 +54,7 @@ type Cluster struct {
 	CountsUntil time.Time `json:"countsUntil,omitzero"`
 	Forgotten   time.Time `json:"forgotten,omitzero"`
 	RefusedCRL  string    `json:"refusedCRL,omitempty"`
+	Lag         Lag       `json:"lag,omitzero"`
 
 	Version      string           `json:"version,omitempty"`
 	TrustDomain  string           `json:"trustDomain,omitempty"`
@@ -103,6 +104,7 @@ func clusterOf(x *downstreamv1.DownstreamCluster, gone bool, now time.Time) Clus
 		Forgotten: timeOrZero(x.GetForgotten()), RefusedCRL: x.GetRefusedCrl(), Version: x.GetVersion(),
 		TrustDomain: x.GetTrustDomain(), IssuerExpiry: timeOrZero(x.GetIssuerExpiry()), Roots: slices.Clone(x.GetRoots()),
 		SigningRoot: x.GetSigningRoot(), Phase: x.GetPhase(), Waiting: x.GetWaiting(), AllFindings: x.GetAllFindings(),
+		Lag: Lag{x.GetLag(), x.GetLagCritical()},
 	}
 	if i := slices.Index(c.Roots, c.SigningRoot); i > 0 {
 		c.Roots[0], c.Roots[i] = c.Roots[i], c.Roots[0]
@@ -121,13 +123,13 @@ func clusterOf(x *downstreamv1.DownstreamCluster, gone bool, now time.Time) Clus
 		c.State = ClusterForgotten
 	case age > document.SilentAfter:
 		c.State = ClusterSilent
-	case c.isCritical() || c.expired(now):
+	case c.isCritical() || c.expired(now) || c.Lag.Critical:
 		c.State = ClusterCritical
 	case len(c.Findings)+c.MoreFindings() > 0 || c.RefusedCRL != "":
 		c.State = ClusterWarning
 	case gone || age > maxContactAge:
 		c.State = ClusterUnknown
-	case !c.Current:
+	case !c.Current || c.Lag.Problem != "":
 		c.State = ClusterBehind
 	default:
 		c.State = ClusterHealthy
@@ -159,12 +161,18 @@ func MergeClusters(lists [][]*downstreamv1.DownstreamCluster, complete bool, now
 
 // AskClusters returns the downstream clusters that one replica knows.
 func AskClusters(ctx context.Context, conn grpc.ClientConnInterface) ([]*downstreamv1.DownstreamCluster, error) {
+	resp, err := askHierarchy(ctx, conn)
+	return resp.GetClusters(), err
+}
+
+// askHierarchy returns what one replica knows of the CAs below and above it. The response may be nil.
+func askHierarchy(ctx context.Context, conn grpc.ClientConnInterface) (*downstreamv1.ListDownstreamResponse, error) {
 	resp, err := downstreamv1.NewDownstreamClient(conn).ListDownstream(ctx, new(downstreamv1.ListDownstreamRequest),
 		grpc.MaxCallRecvMsgSize(64<<20))
 	if status.Code(err) == codes.Unimplemented { // an older server
 		return nil, nil
 	}
-	return resp.GetClusters(), err
+	return resp, err
 }
 
 // SurveyClusters asks every replica that an address reaches for its downstream clusters. It fails only if none answers.
@@ -172,12 +180,12 @@ func SurveyClusters(ctx context.Context, address string, now time.Time) ([]Clust
 	conns, failures := dialAll(ctx, address)
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
-	lists, errs := make([][]*downstreamv1.DownstreamCluster, len(conns)), make([]error, len(conns))
+	answers, errs := make([]*downstreamv1.ListDownstreamResponse, len(conns)), make([]error, len(conns))
 	var wg sync.WaitGroup
 	for i, conn := range conns {
 		wg.Go(func() {
 			defer conn.Close()
-			if lists[i], errs[i] = AskClusters(ctx, conn); errs[i] != nil {
+			if answers[i], errs[i] = askHierarchy(ctx, conn); errs[i] != nil {
 				errs[i] = adminclient.Explain(address, errs[i])
 			}
 		})
@@ -185,11 +193,24 @@ func SurveyClusters(ctx context.Context, address string, now time.Time) ([]Clust
 	if wg.Wait(); !slices.Contains(errs, nil) {
 		return nil, errors.Join(append(failures, errs...)...)
 	}
-	return MergeClusters(lists, false, now), nil
+	return mergeAnswers(answers, now), nil
 }
 
-// AssessClusters adds the downstream clusters of the answers that were given to Assess, and what is unknown about them.
-// Their findings are part of each replica's state.
+// mergeAnswers is MergeClusters for responses, which tell whether every replica has answered. Some may be nil.
+func mergeAnswers(answers []*downstreamv1.ListDownstreamResponse, now time.Time) []Cluster {
+	var lists [][]*downstreamv1.DownstreamCluster
+	answered, replicas := map[uint32]bool{}, 0 // two addresses may reach one replica
+	for _, a := range answers {
+		if a != nil {
+			lists, answered[a.GetReplica()] = append(lists, a.GetClusters()), true
+			replicas = max(replicas, int(a.GetReplicas()))
+		}
+	}
+	return MergeClusters(lists, len(answered) >= replicas, now)
+}
+
+// AssessClusters adds the parent and the downstream clusters of the answers that were given to Assess, and what is
+// unknown about them. Their findings are part of each replica's state.
 func (in *Installation) AssessClusters(answers []*Answer) {
 	var lists [][]*downstreamv1.DownstreamCluster
 	lagging := false
@@ -199,6 +220,7 @@ func (in *Installation) AssessClusters(answers []*Answer) {
 			continue
 		}
 		lists = append(lists, a.Clusters)
+		in.addParent(a.Parent)
 		lagging = lagging || slices.ContainsFunc(a.State.Reported, func(f checkup.Finding) bool {
 			return f.ID == "downstream.lagging"
 		})

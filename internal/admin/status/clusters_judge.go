@@ -10,13 +10,21 @@ import (
 
 // Lag is what a cluster has not followed, although it has had time to.
 type Lag struct {
-	Problem  string // continues a sentence about the cluster
-	Critical bool
+	Problem  string `json:"problem"` // continues a sentence about the cluster
+	Critical bool   `json:"critical"`
 }
 
-// JudgeClusters returns a parent's findings about its downstream clusters. lags has the lagging ones by name. Clusters
-// with the same kind of problem share a finding, so that the number of findings does not grow with the fleet.
-func JudgeClusters(all []Cluster, lags map[string]Lag, now time.Time) (findings []checkup.Finding) {
+// Severity returns the severity of the finding downstream.lagging.
+func (l Lag) Severity() checkup.Severity {
+	if l.Critical {
+		return checkup.Critical
+	}
+	return checkup.Warning
+}
+
+// JudgeClusters returns a parent's findings about its downstream clusters. Clusters with the same kind of problem
+// share a finding, so that the number of findings does not grow with the fleet.
+func JudgeClusters(all []Cluster, now time.Time) (findings []checkup.Finding) {
 	// judge returns the problem of a cluster, or "", and whether it is critical.
 	add := func(found func(checkup.Severity, string, string) checkup.Finding, many string,
 		judge func(Cluster) (string, bool)) {
@@ -44,8 +52,8 @@ func JudgeClusters(all []Cluster, lags map[string]Lag, now time.Time) (findings 
 	add(func(s checkup.Severity, subject, problem string) checkup.Finding {
 		return checkup.Found("downstream.lagging", s, subject, "%s", problem)
 	}, "lag behind", func(c Cluster) (string, bool) {
-		if lag := lags[c.Name]; lag.Critical || c.State != ClusterSilent {
-			return lag.Problem, lag.Critical
+		if c.Lag.Critical || c.State != ClusterSilent {
+			return c.Lag.Problem, c.Lag.Critical
 		}
 		return "", false
 	})

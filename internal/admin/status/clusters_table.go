@@ -66,7 +66,9 @@ func (c Cluster) cells(now time.Time) []string {
 		expiry = c.CountsUntil
 	}
 	if now.Before(expiry) {
-		issuer = checkup.Span(expiry.Sub(now))
+		if issuer = checkup.Span(expiry.Sub(now)); !c.Follows { // CountsUntil has a margin
+			issuer = "at most " + issuer
+		}
 	} else if !expiry.IsZero() {
 		issuer = "EXPIRED"
 	}
@@ -78,7 +80,12 @@ func (c Cluster) cells(now time.Time) []string {
 		roots = append(roots, text.Clip(id, shortRoot))
 	}
 	finding, others := "", len(c.Findings)+c.MoreFindings()
-	if len(c.Findings) > 0 {
+	switch lags := c.Lag.Problem != ""; {
+	case lags && (c.Lag.Critical || len(c.Findings) == 0):
+		finding = "downstream.lagging"
+	case lags:
+		finding = text.Shorten(c.Findings[0].ID, maxFindingCell)
+	case len(c.Findings) > 0:
 		finding, others = text.Shorten(c.Findings[0].ID, maxFindingCell), others-1
 	}
 	return []string{
@@ -101,6 +108,16 @@ func (c Cluster) Details() (lines []string) {
 	}
 	if !c.Reports() {
 		return nil
+	}
+	if problem, _ := c.silence(time.Time{}); problem != "" { // the table shows an expired issuer
+		add("%s", problem)
+	} else if c.State == ClusterUnknown {
+		add("no replica that answered is in contact with it")
+	} else if c.State == ClusterBehind && c.Lag.Problem == "" {
+		add("has not confirmed the newest roots, revocations and CRLs yet")
+	}
+	if c.Lag.Problem != "" {
+		add("%s downstream.lagging: %s", c.Lag.Severity(), c.Lag.Problem)
 	}
 	for _, f := range c.Findings {
 		add("%s %s: %s %s", f.Severity, f.ID, f.Subject, f.Problem)

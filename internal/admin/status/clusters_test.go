@@ -52,7 +52,7 @@ func assessClusters(lists ...[]*wireCluster) (*Installation, []checkup.Finding) 
 		answers = append(answers, &Answer{State: &checkup.State{Time: clustersNow}, Clusters: list})
 	}
 	in.AssessClusters(answers)
-	return in, JudgeClusters(in.Clusters, nil, clustersNow)
+	return in, JudgeClusters(in.Clusters, clustersNow)
 }
 
 func TestOnlyAHealthyClusterLeavesTheParentWithoutProblems(t *testing.T) {
@@ -147,5 +147,59 @@ func TestAClustersTextCannotForgeOrWidenTheOutput(t *testing.T) {
 	if len(table) != 2 || len(table[0]) > 180 || len(findings[0].Problem) > 400 ||
 		slices.ContainsFunc(details, func(line string) bool { return !strings.HasPrefix(line, "x: ") }) {
 		t.Errorf("got %q, %q and %q", table, details, findings[0].Problem)
+	}
+}
+
+func TestAListShowsWhatStatusShows(t *testing.T) {
+	stopped := silentFor(7 * time.Second)
+	lagging := func(critical bool) func(*wireCluster) {
+		return func(c *wireCluster) { c.Lag, c.LagCritical = "keeps root a", critical }
+	}
+	for name, c := range map[string]struct {
+		cluster             *wireCluster
+		state, cell, detail string
+	}{
+		"stopped": {healthyCluster("x", stopped), ClusterUnknown, "-", "x: no replica"},
+		"silent":  {healthyCluster("x", silentFor(time.Hour)), ClusterSilent, "-", "x: has not reported since"},
+		"lagging": {healthyCluster("x", lagging(false)), ClusterBehind, "downstream.lagging", "x: warning downstream.lagging"},
+		"a stolen root": {healthyCluster("x", stopped, lagging(true), withFinding("a", false)), ClusterCritical,
+			"downstream.lagging +1", "x: critical downstream.lagging: keeps root a"},
+	} {
+		list := []*wireCluster{c.cluster}
+		in, _ := assessClusters(list)
+		got := mergeAnswers([]*downstreamv1.ListDownstreamResponse{{Clusters: list, Replicas: 1}}, clustersNow)
+		row, details := ClusterTable(got, 1, clustersNow)[1], strings.Join(got[0].Details(), "\n")
+		if got[0].State != c.state || in.Clusters[0].State != c.state || !strings.HasSuffix(row, "  "+c.cell) ||
+			!strings.HasPrefix(details, c.detail) {
+			t.Errorf("%s: status has %s, and the list\n%s\n%s", name, in.Clusters[0].State, row, details)
+		}
+	}
+
+	// The replica that did not answer may have the stream.
+	one := &downstreamv1.ListDownstreamResponse{Clusters: []*wireCluster{healthyCluster("x", stopped)}, Replicas: 2}
+	if got := mergeAnswers([]*downstreamv1.ListDownstreamResponse{one, one, nil}, clustersNow); got[0].State != ClusterHealthy {
+		t.Errorf("got %+v", got)
+	}
+}
+
+func TestTheLeaderDescribesTheParent(t *testing.T) {
+	of := func(leader, connected bool) *downstreamv1.ParentConnection {
+		return &downstreamv1.ParentConnection{
+			Server: "ca:8443", Cluster: "east", Leader: leader, Connected: connected, LastContact: fromNow(-3 * time.Second),
+		}
+	}
+	for want, replicas := range map[string][]*downstreamv1.ParentConnection{
+		"connected, last update 3 s ago":                        {of(false, false), of(true, true), of(false, false)},
+		"NOT CONNECTED, last update 3 s ago":                    {of(true, false), nil},
+		"connection unknown, because the leader did not answer": {of(false, false)},
+	} {
+		var answers []*Answer
+		for _, p := range replicas {
+			answers = append(answers, &Answer{State: &checkup.State{Time: clustersNow}, Parent: p})
+		}
+		in := new(Installation)
+		if in.AssessClusters(answers); in.Parent.Summary(clustersNow) != "ca:8443, as cluster east; "+want {
+			t.Errorf("got %q, want %q", in.Parent.Summary(clustersNow), want)
+		}
 	}
 }

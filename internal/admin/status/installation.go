@@ -19,6 +19,7 @@ type Answer struct {
 	AgentsErr error
 
 	Clusters    []*downstreamv1.DownstreamCluster
+	Parent      *downstreamv1.ParentConnection // nil unless the CA follows one
 	ClustersErr error
 }
 
@@ -35,6 +36,7 @@ type Installation struct {
 	Replicas []ReplicaSummary `json:"replicas"`
 	Agents   AgentSummary     `json:"agents"`
 	Clusters []Cluster        `json:"clusters,omitempty"` // downstream ones; see AssessClusters
+	Parent   *Parent          `json:"parent,omitempty"`   // nil unless the CA follows one
 
 	// Findings are those that no single replica's state shows.
 	Findings []checkup.Finding `json:"-"`

@@ -37,7 +37,8 @@ func Survey(ctx context.Context, address string, examine Examiner) (*Report, err
 				return
 			}
 			a.Agents, a.AgentsErr = AskAgents(limited, conn, new(fleetv1.SurveyAgentsRequest))
-			a.Clusters, a.ClustersErr = AskClusters(limited, conn)
+			hierarchy, err := askHierarchy(limited, conn)
+			a.Clusters, a.Parent, a.ClustersErr = hierarchy.GetClusters(), hierarchy.GetParent(), err
 			if examine == nil {
 				r.findings = checkup.Judge(a.State)
 			} else {

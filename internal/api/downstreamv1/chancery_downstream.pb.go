@@ -334,8 +334,13 @@ func (*ListDownstreamRequest) Descriptor() ([]byte, []int) {
 }
 
 type ListDownstreamResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Clusters      []*DownstreamCluster   `protobuf:"bytes,1,rep,name=clusters,proto3" json:"clusters,omitempty"`
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Clusters []*DownstreamCluster   `protobuf:"bytes,1,rep,name=clusters,proto3" json:"clusters,omitempty"`
+	// The log ID of the replica that answers, and the number of replicas that have not been declared dead.
+	Replica  uint32 `protobuf:"varint,2,opt,name=replica,proto3" json:"replica,omitempty"`
+	Replicas uint32 `protobuf:"varint,3,opt,name=replicas,proto3" json:"replicas,omitempty"`
+	// Absent unless this CA follows a parent.
+	Parent        *ParentConnection `protobuf:"bytes,4,opt,name=parent,proto3" json:"parent,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -377,6 +382,107 @@ func (x *ListDownstreamResponse) GetClusters() []*DownstreamCluster {
 	return nil
 }
 
+func (x *ListDownstreamResponse) GetReplica() uint32 {
+	if x != nil {
+		return x.Replica
+	}
+	return 0
+}
+
+func (x *ListDownstreamResponse) GetReplicas() uint32 {
+	if x != nil {
+		return x.Replicas
+	}
+	return 0
+}
+
+func (x *ListDownstreamResponse) GetParent() *ParentConnection {
+	if x != nil {
+		return x.Parent
+	}
+	return nil
+}
+
+// ParentConnection is what one replica of a downstream server knows of its parent.
+type ParentConnection struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The parent's address, and this cluster's name there.
+	Server  string `protobuf:"bytes,1,opt,name=server,proto3" json:"server,omitempty"`
+	Cluster string `protobuf:"bytes,2,opt,name=cluster,proto3" json:"cluster,omitempty"`
+	// Only the leader connects to the parent, and sets the fields below.
+	Leader    bool `protobuf:"varint,3,opt,name=leader,proto3" json:"leader,omitempty"`
+	Connected bool `protobuf:"varint,4,opt,name=connected,proto3" json:"connected,omitempty"`
+	// When the parent last sent its state, which it does on connection and after each change.
+	LastContact   *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=last_contact,json=lastContact,proto3" json:"last_contact,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ParentConnection) Reset() {
+	*x = ParentConnection{}
+	mi := &file_chancery_downstream_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ParentConnection) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ParentConnection) ProtoMessage() {}
+
+func (x *ParentConnection) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_downstream_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ParentConnection.ProtoReflect.Descriptor instead.
+func (*ParentConnection) Descriptor() ([]byte, []int) {
+	return file_chancery_downstream_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *ParentConnection) GetServer() string {
+	if x != nil {
+		return x.Server
+	}
+	return ""
+}
+
+func (x *ParentConnection) GetCluster() string {
+	if x != nil {
+		return x.Cluster
+	}
+	return ""
+}
+
+func (x *ParentConnection) GetLeader() bool {
+	if x != nil {
+		return x.Leader
+	}
+	return false
+}
+
+func (x *ParentConnection) GetConnected() bool {
+	if x != nil {
+		return x.Connected
+	}
+	return false
+}
+
+func (x *ParentConnection) GetLastContact() *timestamppb.Timestamp {
+	if x != nil {
+		return x.LastContact
+	}
+	return nil
+}
+
 type ChangeDownstreamRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// DownstreamCluster.name, or CLUSTER/NAMESPACE/ACCOUNT.
@@ -387,7 +493,7 @@ type ChangeDownstreamRequest struct {
 
 func (x *ChangeDownstreamRequest) Reset() {
 	*x = ChangeDownstreamRequest{}
-	mi := &file_chancery_downstream_proto_msgTypes[6]
+	mi := &file_chancery_downstream_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -399,7 +505,7 @@ func (x *ChangeDownstreamRequest) String() string {
 func (*ChangeDownstreamRequest) ProtoMessage() {}
 
 func (x *ChangeDownstreamRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_downstream_proto_msgTypes[6]
+	mi := &file_chancery_downstream_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -412,7 +518,7 @@ func (x *ChangeDownstreamRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeDownstreamRequest.ProtoReflect.Descriptor instead.
 func (*ChangeDownstreamRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_downstream_proto_rawDescGZIP(), []int{6}
+	return file_chancery_downstream_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *ChangeDownstreamRequest) GetName() string {
@@ -440,7 +546,12 @@ type DownstreamCluster struct {
 	// It has confirmed the parent's newest phase, revocations and CRLs.
 	Current bool `protobuf:"varint,8,opt,name=current,proto3" json:"current,omitempty"`
 	// Why one of its CRLs was not accepted.
-	RefusedCrl   string                 `protobuf:"bytes,9,opt,name=refused_crl,json=refusedCrl,proto3" json:"refused_crl,omitempty"`
+	RefusedCrl string `protobuf:"bytes,9,opt,name=refused_crl,json=refusedCrl,proto3" json:"refused_crl,omitempty"`
+	// What it has not followed, although it has had time to.
+	Lag         string `protobuf:"bytes,19,opt,name=lag,proto3" json:"lag,omitempty"`
+	LagCritical bool   `protobuf:"varint,20,opt,name=lag_critical,json=lagCritical,proto3" json:"lag_critical,omitempty"`
+	// It was added, and has not used its join token.
+	Unjoined     bool                   `protobuf:"varint,21,opt,name=unjoined,proto3" json:"unjoined,omitempty"`
 	Version      string                 `protobuf:"bytes,10,opt,name=version,proto3" json:"version,omitempty"`
 	TrustDomain  string                 `protobuf:"bytes,11,opt,name=trust_domain,json=trustDomain,proto3" json:"trust_domain,omitempty"`
 	IssuerExpiry *timestamppb.Timestamp `protobuf:"bytes,12,opt,name=issuer_expiry,json=issuerExpiry,proto3" json:"issuer_expiry,omitempty"`
@@ -459,7 +570,7 @@ type DownstreamCluster struct {
 
 func (x *DownstreamCluster) Reset() {
 	*x = DownstreamCluster{}
-	mi := &file_chancery_downstream_proto_msgTypes[7]
+	mi := &file_chancery_downstream_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -471,7 +582,7 @@ func (x *DownstreamCluster) String() string {
 func (*DownstreamCluster) ProtoMessage() {}
 
 func (x *DownstreamCluster) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_downstream_proto_msgTypes[7]
+	mi := &file_chancery_downstream_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -484,7 +595,7 @@ func (x *DownstreamCluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DownstreamCluster.ProtoReflect.Descriptor instead.
 func (*DownstreamCluster) Descriptor() ([]byte, []int) {
-	return file_chancery_downstream_proto_rawDescGZIP(), []int{7}
+	return file_chancery_downstream_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *DownstreamCluster) GetName() string {
@@ -548,6 +659,27 @@ func (x *DownstreamCluster) GetRefusedCrl() string {
 		return x.RefusedCrl
 	}
 	return ""
+}
+
+func (x *DownstreamCluster) GetLag() string {
+	if x != nil {
+		return x.Lag
+	}
+	return ""
+}
+
+func (x *DownstreamCluster) GetLagCritical() bool {
+	if x != nil {
+		return x.LagCritical
+	}
+	return false
+}
+
+func (x *DownstreamCluster) GetUnjoined() bool {
+	if x != nil {
+		return x.Unjoined
+	}
+	return false
 }
 
 func (x *DownstreamCluster) GetVersion() string {
@@ -625,7 +757,7 @@ type DownstreamFinding struct {
 
 func (x *DownstreamFinding) Reset() {
 	*x = DownstreamFinding{}
-	mi := &file_chancery_downstream_proto_msgTypes[8]
+	mi := &file_chancery_downstream_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -637,7 +769,7 @@ func (x *DownstreamFinding) String() string {
 func (*DownstreamFinding) ProtoMessage() {}
 
 func (x *DownstreamFinding) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_downstream_proto_msgTypes[8]
+	mi := &file_chancery_downstream_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -650,7 +782,7 @@ func (x *DownstreamFinding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DownstreamFinding.ProtoReflect.Descriptor instead.
 func (*DownstreamFinding) Descriptor() ([]byte, []int) {
-	return file_chancery_downstream_proto_rawDescGZIP(), []int{8}
+	return file_chancery_downstream_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *DownstreamFinding) GetId() string {
@@ -706,11 +838,20 @@ const file_chancery_downstream_proto_rawDesc = "" +
 	"\x04root\x18\x03 \x01(\fR\x04root\x12!\n" +
 	"\ftrust_domain\x18\x04 \x01(\tR\vtrustDomain\x12\x10\n" +
 	"\x03pin\x18\x05 \x01(\tR\x03pin\"\x17\n" +
-	"\x15ListDownstreamRequest\"T\n" +
+	"\x15ListDownstreamRequest\"\xc1\x01\n" +
 	"\x16ListDownstreamResponse\x12:\n" +
-	"\bclusters\x18\x01 \x03(\v2\x1e.chancery.v1.DownstreamClusterR\bclusters\"-\n" +
+	"\bclusters\x18\x01 \x03(\v2\x1e.chancery.v1.DownstreamClusterR\bclusters\x12\x18\n" +
+	"\areplica\x18\x02 \x01(\rR\areplica\x12\x1a\n" +
+	"\breplicas\x18\x03 \x01(\rR\breplicas\x125\n" +
+	"\x06parent\x18\x04 \x01(\v2\x1d.chancery.v1.ParentConnectionR\x06parent\"\xb9\x01\n" +
+	"\x10ParentConnection\x12\x16\n" +
+	"\x06server\x18\x01 \x01(\tR\x06server\x12\x18\n" +
+	"\acluster\x18\x02 \x01(\tR\acluster\x12\x16\n" +
+	"\x06leader\x18\x03 \x01(\bR\x06leader\x12\x1c\n" +
+	"\tconnected\x18\x04 \x01(\bR\tconnected\x12=\n" +
+	"\flast_contact\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\vlastContact\"-\n" +
 	"\x17ChangeDownstreamRequest\x12\x12\n" +
-	"\x04name\x18\x01 \x01(\tR\x04name\"\xb4\x05\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\"\x85\x06\n" +
 	"\x11DownstreamCluster\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
 	"\bidentity\x18\x02 \x01(\tR\bidentity\x12\x18\n" +
@@ -721,7 +862,10 @@ const file_chancery_downstream_proto_rawDesc = "" +
 	"\tforgotten\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\tforgotten\x12\x18\n" +
 	"\acurrent\x18\b \x01(\bR\acurrent\x12\x1f\n" +
 	"\vrefused_crl\x18\t \x01(\tR\n" +
-	"refusedCrl\x12\x18\n" +
+	"refusedCrl\x12\x10\n" +
+	"\x03lag\x18\x13 \x01(\tR\x03lag\x12!\n" +
+	"\flag_critical\x18\x14 \x01(\bR\vlagCritical\x12\x1a\n" +
+	"\bunjoined\x18\x15 \x01(\bR\bunjoined\x12\x18\n" +
 	"\aversion\x18\n" +
 	" \x01(\tR\aversion\x12!\n" +
 	"\ftrust_domain\x18\v \x01(\tR\vtrustDomain\x12?\n" +
@@ -758,7 +902,7 @@ func file_chancery_downstream_proto_rawDescGZIP() []byte {
 	return file_chancery_downstream_proto_rawDescData
 }
 
-var file_chancery_downstream_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
+var file_chancery_downstream_proto_msgTypes = make([]protoimpl.MessageInfo, 10)
 var file_chancery_downstream_proto_goTypes = []any{
 	(*FollowRequest)(nil),           // 0: chancery.v1.FollowRequest
 	(*FollowResponse)(nil),          // 1: chancery.v1.FollowResponse
@@ -766,37 +910,40 @@ var file_chancery_downstream_proto_goTypes = []any{
 	(*AddDownstreamResponse)(nil),   // 3: chancery.v1.AddDownstreamResponse
 	(*ListDownstreamRequest)(nil),   // 4: chancery.v1.ListDownstreamRequest
 	(*ListDownstreamResponse)(nil),  // 5: chancery.v1.ListDownstreamResponse
-	(*ChangeDownstreamRequest)(nil), // 6: chancery.v1.ChangeDownstreamRequest
-	(*DownstreamCluster)(nil),       // 7: chancery.v1.DownstreamCluster
-	(*DownstreamFinding)(nil),       // 8: chancery.v1.DownstreamFinding
-	(*durationpb.Duration)(nil),     // 9: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil),   // 10: google.protobuf.Timestamp
+	(*ParentConnection)(nil),        // 6: chancery.v1.ParentConnection
+	(*ChangeDownstreamRequest)(nil), // 7: chancery.v1.ChangeDownstreamRequest
+	(*DownstreamCluster)(nil),       // 8: chancery.v1.DownstreamCluster
+	(*DownstreamFinding)(nil),       // 9: chancery.v1.DownstreamFinding
+	(*durationpb.Duration)(nil),     // 10: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil),   // 11: google.protobuf.Timestamp
 }
 var file_chancery_downstream_proto_depIdxs = []int32{
-	9,  // 0: chancery.v1.AddDownstreamRequest.token_lifetime:type_name -> google.protobuf.Duration
-	9,  // 1: chancery.v1.AddDownstreamRequest.issuer_lifetime:type_name -> google.protobuf.Duration
-	10, // 2: chancery.v1.AddDownstreamResponse.expires:type_name -> google.protobuf.Timestamp
-	7,  // 3: chancery.v1.ListDownstreamResponse.clusters:type_name -> chancery.v1.DownstreamCluster
-	10, // 4: chancery.v1.DownstreamCluster.last_contact:type_name -> google.protobuf.Timestamp
-	10, // 5: chancery.v1.DownstreamCluster.counts_until:type_name -> google.protobuf.Timestamp
-	10, // 6: chancery.v1.DownstreamCluster.forgotten:type_name -> google.protobuf.Timestamp
-	10, // 7: chancery.v1.DownstreamCluster.issuer_expiry:type_name -> google.protobuf.Timestamp
-	8,  // 8: chancery.v1.DownstreamCluster.findings:type_name -> chancery.v1.DownstreamFinding
-	0,  // 9: chancery.v1.Parent.Follow:input_type -> chancery.v1.FollowRequest
-	4,  // 10: chancery.v1.Downstream.ListDownstream:input_type -> chancery.v1.ListDownstreamRequest
-	6,  // 11: chancery.v1.Downstream.ForgetDownstream:input_type -> chancery.v1.ChangeDownstreamRequest
-	6,  // 12: chancery.v1.Downstream.AllowDownstream:input_type -> chancery.v1.ChangeDownstreamRequest
-	2,  // 13: chancery.v1.Downstream.AddDownstream:input_type -> chancery.v1.AddDownstreamRequest
-	1,  // 14: chancery.v1.Parent.Follow:output_type -> chancery.v1.FollowResponse
-	5,  // 15: chancery.v1.Downstream.ListDownstream:output_type -> chancery.v1.ListDownstreamResponse
-	7,  // 16: chancery.v1.Downstream.ForgetDownstream:output_type -> chancery.v1.DownstreamCluster
-	7,  // 17: chancery.v1.Downstream.AllowDownstream:output_type -> chancery.v1.DownstreamCluster
-	3,  // 18: chancery.v1.Downstream.AddDownstream:output_type -> chancery.v1.AddDownstreamResponse
-	14, // [14:19] is the sub-list for method output_type
-	9,  // [9:14] is the sub-list for method input_type
-	9,  // [9:9] is the sub-list for extension type_name
-	9,  // [9:9] is the sub-list for extension extendee
-	0,  // [0:9] is the sub-list for field type_name
+	10, // 0: chancery.v1.AddDownstreamRequest.token_lifetime:type_name -> google.protobuf.Duration
+	10, // 1: chancery.v1.AddDownstreamRequest.issuer_lifetime:type_name -> google.protobuf.Duration
+	11, // 2: chancery.v1.AddDownstreamResponse.expires:type_name -> google.protobuf.Timestamp
+	8,  // 3: chancery.v1.ListDownstreamResponse.clusters:type_name -> chancery.v1.DownstreamCluster
+	6,  // 4: chancery.v1.ListDownstreamResponse.parent:type_name -> chancery.v1.ParentConnection
+	11, // 5: chancery.v1.ParentConnection.last_contact:type_name -> google.protobuf.Timestamp
+	11, // 6: chancery.v1.DownstreamCluster.last_contact:type_name -> google.protobuf.Timestamp
+	11, // 7: chancery.v1.DownstreamCluster.counts_until:type_name -> google.protobuf.Timestamp
+	11, // 8: chancery.v1.DownstreamCluster.forgotten:type_name -> google.protobuf.Timestamp
+	11, // 9: chancery.v1.DownstreamCluster.issuer_expiry:type_name -> google.protobuf.Timestamp
+	9,  // 10: chancery.v1.DownstreamCluster.findings:type_name -> chancery.v1.DownstreamFinding
+	0,  // 11: chancery.v1.Parent.Follow:input_type -> chancery.v1.FollowRequest
+	4,  // 12: chancery.v1.Downstream.ListDownstream:input_type -> chancery.v1.ListDownstreamRequest
+	7,  // 13: chancery.v1.Downstream.ForgetDownstream:input_type -> chancery.v1.ChangeDownstreamRequest
+	7,  // 14: chancery.v1.Downstream.AllowDownstream:input_type -> chancery.v1.ChangeDownstreamRequest
+	2,  // 15: chancery.v1.Downstream.AddDownstream:input_type -> chancery.v1.AddDownstreamRequest
+	1,  // 16: chancery.v1.Parent.Follow:output_type -> chancery.v1.FollowResponse
+	5,  // 17: chancery.v1.Downstream.ListDownstream:output_type -> chancery.v1.ListDownstreamResponse
+	8,  // 18: chancery.v1.Downstream.ForgetDownstream:output_type -> chancery.v1.DownstreamCluster
+	8,  // 19: chancery.v1.Downstream.AllowDownstream:output_type -> chancery.v1.DownstreamCluster
+	3,  // 20: chancery.v1.Downstream.AddDownstream:output_type -> chancery.v1.AddDownstreamResponse
+	16, // [16:21] is the sub-list for method output_type
+	11, // [11:16] is the sub-list for method input_type
+	11, // [11:11] is the sub-list for extension type_name
+	11, // [11:11] is the sub-list for extension extendee
+	0,  // [0:11] is the sub-list for field type_name
 }
 
 func init() { file_chancery_downstream_proto_init() }
@@ -810,7 +957,7 @@ func file_chancery_downstream_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_chancery_downstream_proto_rawDesc), len(file_chancery_downstream_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   9,
+			NumMessages:   10,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

@@ -62,10 +62,12 @@ func (s *Service) contact(x *document.DownstreamServer) (last time.Time, connect
 func (s *Service) describe(doc *document.Document, x *document.DownstreamServer) *downstreamv1.DownstreamCluster {
 	state := doc.Of(s.env.Domain)
 	last, connected := s.contact(x)
+	lag := lagOf(state, x, time.Now())
 	out := &downstreamv1.DownstreamCluster{
 		Name: state.DownstreamName(x), Follows: true, Connected: connected, LastContact: timestamp(last),
 		CountsUntil: timestamp(x.Until), Forgotten: timestamp(x.Forgotten), RefusedCrl: x.Refused,
 		Current: x.Report != nil && x.Applied() >= state.Revision() && !hasOtherRoots(state, x.Report),
+		Lag:     lag.Problem, LagCritical: lag.Critical, Unjoined: x.Join != nil && !x.Join.Joined(),
 	}
 	namespace, account, _ := strings.Cut(x.Account, "/")
 	if id, err := trust.WorkloadID(doc.Present(s.env.Domain), namespace, account); err == nil {
@@ -92,10 +94,13 @@ func (s *Service) describe(doc *document.Document, x *document.DownstreamServer)
 type adminService struct {
 	downstreamv1.UnimplementedDownstreamServer
 	*Service
+	follower *Follower
 }
 
-// Admin returns the admin service.
-func (s *Service) Admin() downstreamv1.DownstreamServer { return adminService{Service: s} }
+// Admin returns the admin service, which also describes the connection of this CA's follower.
+func (s *Service) Admin(f *Follower) downstreamv1.DownstreamServer {
+	return adminService{Service: s, follower: f}
+}
 
 func (s adminService) ListDownstream(
 	ctx context.Context, _ *downstreamv1.ListDownstreamRequest,
@@ -103,7 +108,11 @@ func (s adminService) ListDownstream(
 	if err := access.Noted(ctx, access.ActorOf, s.env.Note, "downstream list"); err != nil {
 		return nil, err
 	}
-	return &downstreamv1.ListDownstreamResponse{Clusters: s.List()}, nil
+	a := s.env.Authority
+	return &downstreamv1.ListDownstreamResponse{
+		Clusters: s.List(), Replica: a.LogID(), Replicas: uint32(len(a.Document().Live())),
+		Parent: s.follower.connection(),
+	}, nil
 }
 
 func (s adminService) ForgetDownstream(

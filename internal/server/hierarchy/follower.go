@@ -10,20 +10,18 @@ import (
 
 	"google.golang.org/grpc"
 
-	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/csr/client"
 	"github.com/chancery-project/chancery/internal/api/downstreamv1"
 	"github.com/chancery-project/chancery/internal/backoff"
 	"github.com/chancery-project/chancery/internal/server/siblings"
-	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust"
 )
 
 const (
 	// heartbeat is how often an unchanged report is sent, and detailsEvery one in which only texts have changed.
 	heartbeat, detailsEvery = 30 * time.Second, 10 * time.Second
-	// settleTime is how soon after a change of the roots or the first issuer the findings are collected again.
+	// settleTime is for how long after a change of the roots or the issuer the findings are collected on each tick.
 	settleTime = 3 * time.Second
 	// answerTime is how long a replica of the parent has for its first response.
 	answerTime = 15 * time.Second
@@ -38,6 +36,8 @@ type FollowerConfig struct {
 	Env
 	Pin     string         // of the parent's bundle key; empty if this server does not follow
 	Parent  *client.Parent // nil without a pin
+	Server  string         // the parent's address
+	Cluster string         // this cluster's name at the parent
 	LeafTTL time.Duration
 	Version string
 	// Report returns the part of the report that follows from the document and the gates.
@@ -57,6 +57,7 @@ type Follower struct {
 	outgoing *outgoing  // nil before the first
 	lost     error      // why there is no stream
 	lostAt   time.Time  // since when
+	contact  time.Time  // when a state last arrived; zero before the first of this leadership
 	trouble  error      // why the parent's state cannot be followed
 }
 
@@ -66,6 +67,7 @@ type outgoing struct {
 	crls     siblings.Lists
 	made     time.Time
 	findings time.Time // when those of the report were collected
+	settled  time.Time // until when they are likely to change
 }
 
 // NewFollower returns a follower.
@@ -112,7 +114,7 @@ func (f *Follower) lead(ctx context.Context) {
 		wg.Wait()
 		f.mu.Lock()
 		defer f.mu.Unlock()
-		f.incoming, f.outgoing, f.lost, f.trouble = nil, nil, nil, nil
+		f.incoming, f.outgoing, f.lost, f.trouble, f.contact = nil, nil, nil, nil, time.Time{}
 	}()
 	wg.Go(func() { f.connect(ctx) })
 	ticker := time.NewTicker(tick)
@@ -193,7 +195,7 @@ func (f *Follower) stream(ctx context.Context, conn *grpc.ClientConn) (answered 
 		}
 		f.setLost(nil)
 		f.mu.Lock()
-		f.incoming = st
+		f.incoming, f.contact = st, time.Now()
 		f.mu.Unlock()
 		signal(f.wake)
 		if !answered {
@@ -250,7 +252,7 @@ func (f *Follower) report(ctx context.Context, now time.Time) {
 	if last == nil {
 		last = new(outgoing)
 	}
-	next := &outgoing{report: c.Report(), made: now, findings: last.findings}
+	next := &outgoing{report: c.Report(), made: now, findings: last.findings, settled: last.settled}
 	r := &next.report
 	if p := f.stored(); p == nil || p.Pin != c.Pin {
 		r.Applied = 0
@@ -264,11 +266,15 @@ func (f *Follower) report(ctx context.Context, now time.Time) {
 	if trouble != nil {
 		r.Trouble = trouble.Error()
 	}
-	if r.Findings, r.AllFindings = last.report.Findings, last.report.AllFindings; now.Sub(last.findings) >= heartbeat {
-		r.Findings, r.AllFindings, next.findings = c.Findings(), 0, now
+	every := heartbeat
+	if was := &last.report; r.Signing != was.Signing || !r.IssuerExpiry.Equal(was.IssuerExpiry) ||
+		!slices.Equal(r.Roots, was.Roots) { // the earlier findings may contradict this report
+		every, next.settled = 0, now.Add(settleTime)
+	} else if last.findings.Before(last.settled) {
+		every = tick
 	}
-	if r.Signing != last.report.Signing || !slices.Equal(r.Roots, last.report.Roots) {
-		next.findings = now.Add(settleTime - heartbeat) // those of a start or a taint are about to go
+	if r.Findings, r.AllFindings = last.report.Findings, last.report.AllFindings; now.Sub(last.findings) >= every {
+		r.Findings, r.AllFindings, next.findings = c.Findings(), 0, now
 	}
 	*r = r.Bounded()
 	age := now.Sub(last.made)
@@ -291,20 +297,4 @@ func essence(r document.Report) document.Report {
 		}
 	}
 	return out
-}
-
-// Problems returns a finding if this replica leads, and does not follow the parent.
-func (f *Follower) Problems() []*chanceryv1.GetStatusResponse_Problem {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	p := &chanceryv1.GetStatusResponse_Problem{Id: "parent.unfollowed", Subject: "the parent"}
-	switch {
-	case f.trouble != nil:
-		p.Critical, p.Text = true, "cannot be followed: "+text.Shorten(f.trouble.Error(), 1000)
-	case f.lost != nil && time.Since(f.lostAt) >= troubleAfter:
-		p.Text = fmt.Sprintf("has been unreachable since %s: %s", text.Time(f.lostAt), text.Shorten(f.lost.Error(), 1000))
-	default:
-		return nil
-	}
-	return []*chanceryv1.GetStatusResponse_Problem{p}
 }

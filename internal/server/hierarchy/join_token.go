@@ -74,17 +74,19 @@ func parseSigned(token string) (c claims, _ error) {
 }
 
 // SignedTokens returns the source of a cluster's tokens for the parent with a pin. It reads the file of the join token
-// each time. That file is needed only until the cluster has joined, so it may be missing.
+// each time. That file is needed only until the cluster has joined, so it may be missing. Once joined reports true, it
+// may also be unreadable or hold anything. A valid token is still sent, because an admin may have added the cluster again.
 func SignedTokens(
-	cluster, pin, joinTokenFile string, signer func() (*trust.BundleSigner, error),
+	cluster, pin, joinTokenFile string, joined func() bool, signer func() (*trust.BundleSigner, error),
 ) func(context.Context) (string, error) {
 	return func(ctx context.Context) (string, error) {
 		join, err := client.TokenFile(joinTokenFile)(ctx)
-		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		if err == nil && !joinTokenForm.MatchString(join) {
+			join, err = "", fmt.Errorf("%s does not hold a join token from `chancery downstream add`: expected only %s "+
+				"followed by 26 or more capital letters and digits", joinTokenFile, joinTokenPrefix)
+		}
+		if err != nil && !errors.Is(err, fs.ErrNotExist) && !joined() {
 			return "", fmt.Errorf("joinTokenFile: %w", err)
-		} else if err == nil && !joinTokenForm.MatchString(join) {
-			return "", fmt.Errorf("joinTokenFile: %s does not hold a join token from `chancery downstream add`, which "+
-				"starts with %s", joinTokenFile, joinTokenPrefix)
 		}
 		by, err := signer()
 		if err != nil {

@@ -17,13 +17,9 @@ const lagAfter = time.Minute
 
 // Problems returns the findings about the downstream servers.
 func (s *Service) Problems() (out []*chanceryv1.GetStatusResponse_Problem) {
-	state, now, lags := s.env.Authority.Document().Of(s.env.Domain), time.Now(), map[string]status.Lag{}
-	for i := range state.Downstream {
-		x := &state.Downstream[i]
-		lags[state.DownstreamName(x)] = lagOf(state, x, now)
-	}
+	now := time.Now()
 	clusters := status.MergeClusters([][]*downstreamv1.DownstreamCluster{s.List()}, false, now)
-	for _, f := range status.JudgeClusters(clusters, lags, now) {
+	for _, f := range status.JudgeClusters(clusters, now) {
 		out = append(out, &chanceryv1.GetStatusResponse_Problem{
 			Id: f.ID, Critical: f.Severity == checkup.Critical, Subject: f.Subject, Text: f.Problem,
 		})
@@ -32,12 +28,12 @@ func (s *Service) Problems() (out []*chanceryv1.GetStatusResponse_Problem) {
 }
 
 // hasOtherRoots reports whether a server signs under another root than the parent, or trusts one that the parent does
-// not. During a root rotation the gates judge that.
+// not. During a root rotation the gates judge that, unless it signs under a root that the parent does not list.
 func hasOtherRoots(s *document.DomainState, r *document.Report) bool {
-	if s.Rotation != nil && s.Rotation.Kind == document.KindRoot {
-		return false
-	}
 	signing := s.Get(document.KindRoot, r.Signing)
+	if s.Rotation != nil && s.Rotation.Kind == document.KindRoot {
+		return signing == nil
+	}
 	return signing == nil || signing.State != document.StateActive ||
 		slices.ContainsFunc(r.Roots, func(id string) bool { return s.Get(document.KindRoot, id) == nil })
 }
@@ -55,6 +51,9 @@ func lagOf(s *document.DomainState, x *document.DownstreamServer, now time.Time)
 				Problem: "still trusted the compromised root " + id + " when it last reported", Critical: true,
 			}
 		}
+	}
+	if id := x.Report.Signing; id != "" && s.Get(document.KindRoot, id) == nil { // its calls to this CA's workloads fail
+		return status.Lag{Problem: "signed under root " + id + ", which this CA does not list, when it last reported"}
 	}
 	for i := range s.Revocations {
 		if v := &s.Revocations[i]; v.Version > x.Applied() && overdue(v.Time) {

@@ -25,13 +25,20 @@ func TestAClusterLagsAMinuteAfterAChange(t *testing.T) {
 			"", "has not confirmed phase reissue"},
 		"its turn in a rotation": {document.DomainState{
 			Rotation: &document.Rotation{Kind: document.KindRoot, Version: 5, Since: then},
-		}, "old", "", ""},
-		"a missed rotation": {document.DomainState{Past: past(document.ReasonAsked)}, "old", "", "has other roots"},
+		}, "new", "", ""},
+		"an unlisted root in a rotation": {document.DomainState{
+			Rotation: &document.Rotation{Kind: document.KindRoot, Version: 5, Since: then},
+		}, "old", "signed under root old", "signed under root old"},
+		"a missed rotation": {document.DomainState{Past: past(document.ReasonAsked)}, "old",
+			"signed under root old", "signed under root old"},
 		"a stolen root": {document.DomainState{Past: past(document.ReasonCompromised)}, "old",
 			"still trusted the compromised root old", "still trusted the compromised root old"},
 	} {
 		c.state.Authorities = []document.Authority{{ID: "new", Kind: document.KindRoot, State: document.StateActive}}
 		x := &document.DownstreamServer{Report: &document.Report{Applied: 5, Roots: []string{c.root}, Signing: c.root}}
+		if got := hasOtherRoots(&c.state, x.Report); got != (c.root == "old") {
+			t.Errorf("%s: hasOtherRoots is %t", name, got)
+		}
 		for after, want := range map[time.Duration]string{time.Second: c.early, 2 * lagAfter: c.late} {
 			got := lagOf(&c.state, x, then.Add(after))
 			if !strings.HasPrefix(got.Problem, want) || (got.Problem == "") != (want == "") ||

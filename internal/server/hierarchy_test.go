@@ -191,6 +191,7 @@ func TestAStolenKeyLeavesConnectedClustersWithinAMinute(t *testing.T) {
 		stolen := must(east.issueTo("thief")) // signed by east's issuer, and never renewed
 		north := parent.join("north", 1)
 		north.link.set(hanging)
+		time.Sleep(time.Second) // its last report precedes the rotation
 		parent.check(west.accepts(stolen))
 		defer parent.always(allAccept(all...))()
 

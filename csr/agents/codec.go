@@ -7,7 +7,8 @@ import (
 )
 
 // codec is gRPC's protobuf codec, except that it sends pre-encoded Sync updates as they are. With many revocations an
-// update is megabytes long, and a slow agent keeps one or two in memory, so all streams share the bytes.
+// update is megabytes long, and a slow agent keeps one or two in memory, so all streams share the bytes. Other
+// services of the same server do likewise by sending a message as a mem.SliceBuffer.
 type codec struct{ encoding.CodecV2 }
 
 // NewCodec returns the codec that a gRPC server needs to serve a Hub.
@@ -19,8 +20,11 @@ type encoded struct{ parts mem.BufferSlice }
 
 // Marshal implements encoding.CodecV2.
 func (c codec) Marshal(v any) (mem.BufferSlice, error) {
-	if e, ok := v.(*encoded); ok {
+	switch e := v.(type) {
+	case *encoded:
 		return e.parts, nil
+	case mem.SliceBuffer:
+		return mem.BufferSlice{e}, nil
 	}
 	return c.CodecV2.Marshal(v)
 }

@@ -9,6 +9,9 @@ import (
 	"slices"
 	"time"
 
+	"google.golang.org/grpc/mem"
+	"google.golang.org/protobuf/proto"
+
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/api/downstreamv1"
 	"github.com/chancery-project/chancery/internal/server/distribution"
@@ -29,10 +32,12 @@ const rebuildEvery = 30 * time.Second
 
 // signedState is a state with what it was made from.
 type signedState struct {
-	inputs   inputs
-	made     time.Time
-	content  [sha256.Size]byte // without the version, so that a stored report alone sends nothing
-	response *downstreamv1.FollowResponse
+	inputs  inputs
+	made    time.Time
+	content [sha256.Size]byte // without the version, so that a stored report alone sends nothing
+	// response is the encoded FollowResponse. All streams share it, because gRPC would take a buffer of 1 MB for each
+	// message that a stream has yet to deliver.
+	response mem.SliceBuffer
 }
 
 type inputs struct {
@@ -74,9 +79,13 @@ func (s *Service) current(now time.Time) (*signedState, error) {
 	}
 	st.Version = 0
 	content, _ := json.Marshal(st) // as above
-	s.signed = &signedState{in, now, sha256.Sum256(content), &downstreamv1.FollowResponse{
+	response, err := proto.Marshal(&downstreamv1.FollowResponse{
 		State: payload, Signature: signer.SignParentState(payload), Key: signer.Public(),
-	}}
+	})
+	if err != nil {
+		return nil, err
+	}
+	s.signed = &signedState{in, now, sha256.Sum256(content), response}
 	return s.signed, nil
 }
 

@@ -298,7 +298,7 @@ func TestSyncRefusesAsAWhole(t *testing.T) {
 		{"another domain", func(u *chanceryv1.SyncUpdate) { u.Bundle.TrustDomain = "other.test" }, nil, `bundle of "other.test"`},
 		{"a root that is none", func(u *chanceryv1.SyncUpdate) { u.Bundle.Roots = [][]byte{[]byte("x")} }, nil, "reading bundle: x509: "},
 		{"an issuer that is none", func(u *chanceryv1.SyncUpdate) { u.Issuers = [][]byte{[]byte("x")} }, nil, "reading issuer 0: x509: "},
-		{"too many issuers", func(u *chanceryv1.SyncUpdate) { u.Issuers = make([][]byte, 101) }, nil, "the limit is 100"},
+		{"too many issuers", func(u *chanceryv1.SyncUpdate) { u.Issuers = make([][]byte, 1001) }, nil, "the limit is 1000"},
 		{"a CRL that is none", func(u *chanceryv1.SyncUpdate) { u.Crls = append(u.Crls, []byte("x")) }, nil, "CRL 1: x509: "},
 		{"no issuers", func(u *chanceryv1.SyncUpdate) { u.Issuers = nil }, nil, "is not among the accompanying certificates"},
 		{"another authority's CRL", func(u *chanceryv1.SyncUpdate) {

@@ -83,7 +83,7 @@ func (s *core) openDistribution(src sources, all []*clusters.Cluster, clusterNam
 	d := distribution.Open(distribution.Config{
 		Domain: c.domain, Authority: s.authority, Sealer: s.sealer, Issuance: s.issuance, Board: s.board,
 		Log: s.log, Clusters: clusterNames,
-		ActorOf: access.ActorOf, Naming: naming.SourceIn(src.naming), Policies: src.policies.Follow(),
+		ActorOf: access.ActorOf, NamingIn: naming.SourceIn(src.naming), Policies: src.policies.Follow(),
 		Own: s.ownSerial, MeshIn: src.mesh.ResourcesIn(),
 		Leaf: s.ownLeaf, Profile: c.profile, Logger: s.logger, Metrics: s.registry,
 		ConsumersFile: filepath.Join(c.State.Dir, "consumers.sealed"),

@@ -52,7 +52,9 @@ type Config struct {
 	Profile       *ca.Profile              // workload profile; nil for the default lifetimes
 	ActorOf       access.ActorFunc
 	// Naming returns the identities that may serve a service; nil disables it. See agents.Config.
-	Naming func(cluster, service string) ([]string, trust.NamingStanding)
+	Naming func(service string) (ids []string, known bool)
+	// NamingIn replaces Naming for a source that answers by the agent's cluster.
+	NamingIn func(cluster, service string) ([]string, trust.NamingStanding)
 	// Mesh holds the encoded destinations; nil disables them.
 	Mesh   *feed.Table[[]byte]
 	MeshIn func(cluster string, machine bool) *feed.Table[[]byte] // optional
@@ -114,8 +116,8 @@ func Open(c Config) *Distributor {
 	})
 	d.ledger = evidence.New(d.consumers())
 	d.hub = agents.New(agents.Config{
-		Checkpoints: d.Checkpoints, Mark: d.mark, Seen: d.seen, NamingIn: c.Naming, Policies: c.Policies,
-		Mesh: c.Mesh, MeshIn: c.MeshIn,
+		Checkpoints: d.Checkpoints, Mark: d.mark, Seen: d.seen, Policies: c.Policies,
+		Naming: c.Naming, NamingIn: c.NamingIn, Mesh: c.Mesh, MeshIn: c.MeshIn,
 		Logger: c.Logger, Ledger: d.ledger, Metrics: c.Metrics,
 	})
 	d.manager = revocation.New(revocation.Config{

@@ -296,8 +296,8 @@ func (tr *traffic) allHave(want bool, ids ...string) {
 
 // ours returns the IDs of Chancery's roots and JWT keys.
 func (m *move) ours() []string {
-	return regexp.MustCompile(`\b(?:[0-9a-f]{40}|[0-9a-f]{32})\b`).
-		FindAllString(m.chancery("trust", "show", spireDomain), -1)
+	shown := regexp.MustCompile(`bundle key \w+`).ReplaceAllString(m.chancery("trust", "show", spireDomain), "")
+	return regexp.MustCompile(`\b(?:[0-9a-f]{40}|[0-9a-f]{32})\b`).FindAllString(shown, -1)
 }
 
 // TestMoveFromSPIRE follows docs/spire.md with a real spire-server and spire-agent. Three workloads move one at a time,

@@ -82,6 +82,18 @@ func (c *siblingCA) says(t *testing.T, want string, args ...string) {
 	})
 }
 
+// awaitSiblings waits until the server has the CRLs of all its siblings.
+func (c *siblingCA) awaitSiblings(t *testing.T) {
+	t.Helper()
+	Eventually(t, time.Minute, "no sibling is lost", func() error {
+		out, stderr, _ := Run(t, "", "status", "-o", "json", "-c", c.Config)
+		if !strings.Contains(out, `"findings"`) || strings.Contains(out, "sibling.lost") {
+			return errors.New(out + stderr)
+		}
+		return nil
+	})
+}
+
 // Two clusters under one root: east's workloads call a real Envoy in west through revocation, rotation and an outage.
 func TestSiblingCAs(t *testing.T) {
 	t.Parallel()
@@ -114,6 +126,8 @@ func TestSiblingCAs(t *testing.T) {
 	east.declare(t, fmt.Sprintf("{name: west, server: %q}", west.Listen))
 	fromEast := fmt.Sprintf("{name: east, server: %q}", east.Listen)
 	west.declare(t, fromEast)
+	east.awaitSiblings(t) // once something is revoked, proxies reject a sibling whose CRLs were never fetched
+	west.awaitSiblings(t)
 	east.says(t, "Revoked", "revoke", id+"bad")
 	await(bad, false)
 

@@ -41,7 +41,8 @@ func Survey(ctx context.Context, address string, examine Examiner) (*Report, err
 				return
 			}
 			a.Agents, a.AgentsErr = AskAgents(limited, conn, new(fleetv1.SurveyAgentsRequest))
-			a.Clusters, a.ClustersErr = AskClusters(limited, conn)
+			hierarchy, err := askHierarchy(limited, conn)
+			a.Clusters, a.Parent, a.ClustersErr = hierarchy.GetClusters(), hierarchy.GetParent(), err
 			if strings.HasPrefix(address, kubeadmin.Scheme) && len(a.Clusters) == 0 && isOlder(limited, conn) {
 				older.Store(true)
 			}

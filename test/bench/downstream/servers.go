@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"crypto/x509"
+	"errors"
 	"fmt"
 	"io"
 	"log/slog"
@@ -11,6 +12,7 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
@@ -89,17 +91,30 @@ func (f *fleet) startServer(ctx context.Context, dir, more string, nice int, ini
 	}
 	s.Process = parts.Must(parts.Start(ctx, dir, "nice", "-n", fmt.Sprint(nice), f.binary, "server", "-c", s.config()))
 	s.Name = "the server in " + dir
-	addrs, err := s.Addresses(ctx, filepath.Join(dir, "server.addr"))
-	if err == nil {
-		url := "http://" + addrs["metrics"] + "/readyz"
-		err = s.WaitFor(ctx, "readiness", func() bool { return parts.Get(ctx, url) == nil })
+	for end := time.Now().Add(f.limit); ; time.Sleep(time.Second) { // rarely, because all servers start at once
+		err := s.ready(ctx)
+		if err == nil {
+			return s, nil
+		}
+		if failed := errors.Join(s.Ended(), ctx.Err()); failed != nil || time.Now().After(end) {
+			s.Stop()
+			return nil, fmt.Errorf("%s is not ready: %w", s.Name, errors.Join(err, failed))
+		}
 	}
+}
+
+// ready sets the server's address, and returns an error unless the server is ready.
+func (s *server) ready(ctx context.Context) error {
+	file := filepath.Join(s.dir, "server.addr")
+	if _, err := os.Stat(file); err != nil {
+		return err
+	}
+	addrs, err := s.Addresses(ctx, file)
 	if err != nil {
-		s.Stop()
-		return nil, err
+		return err
 	}
 	s.addr = addrs["listen"]
-	return s, nil
+	return parts.Get(ctx, "http://"+addrs["metrics"]+"/readyz")
 }
 
 // command runs the binary for a server.
@@ -111,9 +126,9 @@ func (f *fleet) command(ctx context.Context, s *server, args ...string) (string,
 	return strings.TrimSpace(string(out)), nil
 }
 
-// addCluster starts a downstream server and its agent in a new directory below dir.
-func (f *fleet) addCluster(ctx context.Context, dir string) error {
-	c := &cluster{name: clusterName(len(f.clusters))}
+// startCluster starts a downstream server and its agent in a new directory below dir.
+func (f *fleet) startCluster(ctx context.Context, dir, name string) (*cluster, error) {
+	c := &cluster{name: name}
 	dir = filepath.Join(dir, c.name)
 	parts.Check(os.Mkdir(dir, 0o700))
 	parts.Check(os.WriteFile(filepath.Join(dir, "token"), []byte(f.workload("chancery", "chancery").Token), 0o600))
@@ -121,7 +136,7 @@ func (f *fleet) addCluster(ctx context.Context, dir string) error {
 		f.parent.addr, c.name, f.pin)
 	var err error
 	if c.server, err = f.startServer(ctx, dir, more, f.nice, "--root", f.parent.roots()); err != nil {
-		return err
+		return nil, err
 	}
 	logger := slog.New(slog.DiscardHandler)
 	table := parts.Must(consumers.Open(consumers.Config{File: filepath.Join(dir, "agent.consumers"), Logger: logger}))
@@ -132,8 +147,7 @@ func (f *fleet) addCluster(ctx context.Context, dir string) error {
 	var running sync.WaitGroup
 	running.Go(func() { _ = c.agent.Run(ctx) }) // a measurement times out if it stops
 	c.stopAgent = func() { cancel(); running.Wait(); table.Close() }
-	f.clusters = append(f.clusters, c)
-	return nil
+	return c, nil
 }
 
 // clientConfig returns the config of a workload's client, with the server's current roots.

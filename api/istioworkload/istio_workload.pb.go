@@ -25,6 +25,60 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+// IPFamilies are the IP families that a service has.
+type IPFamilies int32
+
+const (
+	// Not restricted.
+	IPFamilies_AUTOMATIC IPFamilies = 0
+	IPFamilies_IPV4_ONLY IPFamilies = 1
+	IPFamilies_IPV6_ONLY IPFamilies = 2
+	IPFamilies_DUAL      IPFamilies = 3
+)
+
+// Enum value maps for IPFamilies.
+var (
+	IPFamilies_name = map[int32]string{
+		0: "AUTOMATIC",
+		1: "IPV4_ONLY",
+		2: "IPV6_ONLY",
+		3: "DUAL",
+	}
+	IPFamilies_value = map[string]int32{
+		"AUTOMATIC": 0,
+		"IPV4_ONLY": 1,
+		"IPV6_ONLY": 2,
+		"DUAL":      3,
+	}
+)
+
+func (x IPFamilies) Enum() *IPFamilies {
+	p := new(IPFamilies)
+	*p = x
+	return p
+}
+
+func (x IPFamilies) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (IPFamilies) Descriptor() protoreflect.EnumDescriptor {
+	return file_istio_workload_proto_enumTypes[0].Descriptor()
+}
+
+func (IPFamilies) Type() protoreflect.EnumType {
+	return &file_istio_workload_proto_enumTypes[0]
+}
+
+func (x IPFamilies) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use IPFamilies.Descriptor instead.
+func (IPFamilies) EnumDescriptor() ([]byte, []int) {
+	return file_istio_workload_proto_rawDescGZIP(), []int{0}
+}
+
 type NetworkMode int32
 
 const (
@@ -56,11 +110,11 @@ func (x NetworkMode) String() string {
 }
 
 func (NetworkMode) Descriptor() protoreflect.EnumDescriptor {
-	return file_istio_workload_proto_enumTypes[0].Descriptor()
+	return file_istio_workload_proto_enumTypes[1].Descriptor()
 }
 
 func (NetworkMode) Type() protoreflect.EnumType {
-	return &file_istio_workload_proto_enumTypes[0]
+	return &file_istio_workload_proto_enumTypes[1]
 }
 
 func (x NetworkMode) Number() protoreflect.EnumNumber {
@@ -69,7 +123,7 @@ func (x NetworkMode) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use NetworkMode.Descriptor instead.
 func (NetworkMode) EnumDescriptor() ([]byte, []int) {
-	return file_istio_workload_proto_rawDescGZIP(), []int{0}
+	return file_istio_workload_proto_rawDescGZIP(), []int{1}
 }
 
 type WorkloadStatus int32
@@ -102,11 +156,11 @@ func (x WorkloadStatus) String() string {
 }
 
 func (WorkloadStatus) Descriptor() protoreflect.EnumDescriptor {
-	return file_istio_workload_proto_enumTypes[1].Descriptor()
+	return file_istio_workload_proto_enumTypes[2].Descriptor()
 }
 
 func (WorkloadStatus) Type() protoreflect.EnumType {
-	return &file_istio_workload_proto_enumTypes[1]
+	return &file_istio_workload_proto_enumTypes[2]
 }
 
 func (x WorkloadStatus) Number() protoreflect.EnumNumber {
@@ -115,7 +169,7 @@ func (x WorkloadStatus) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use WorkloadStatus.Descriptor instead.
 func (WorkloadStatus) EnumDescriptor() ([]byte, []int) {
-	return file_istio_workload_proto_rawDescGZIP(), []int{1}
+	return file_istio_workload_proto_rawDescGZIP(), []int{2}
 }
 
 type WorkloadType int32
@@ -154,11 +208,11 @@ func (x WorkloadType) String() string {
 }
 
 func (WorkloadType) Descriptor() protoreflect.EnumDescriptor {
-	return file_istio_workload_proto_enumTypes[2].Descriptor()
+	return file_istio_workload_proto_enumTypes[3].Descriptor()
 }
 
 func (WorkloadType) Type() protoreflect.EnumType {
-	return &file_istio_workload_proto_enumTypes[2]
+	return &file_istio_workload_proto_enumTypes[3]
 }
 
 func (x WorkloadType) Number() protoreflect.EnumNumber {
@@ -167,7 +221,7 @@ func (x WorkloadType) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use WorkloadType.Descriptor instead.
 func (WorkloadType) EnumDescriptor() ([]byte, []int) {
-	return file_istio_workload_proto_rawDescGZIP(), []int{2}
+	return file_istio_workload_proto_rawDescGZIP(), []int{3}
 }
 
 type TunnelProtocol int32
@@ -200,11 +254,11 @@ func (x TunnelProtocol) String() string {
 }
 
 func (TunnelProtocol) Descriptor() protoreflect.EnumDescriptor {
-	return file_istio_workload_proto_enumTypes[3].Descriptor()
+	return file_istio_workload_proto_enumTypes[4].Descriptor()
 }
 
 func (TunnelProtocol) Type() protoreflect.EnumType {
-	return &file_istio_workload_proto_enumTypes[3]
+	return &file_istio_workload_proto_enumTypes[4]
 }
 
 func (x TunnelProtocol) Number() protoreflect.EnumNumber {
@@ -213,7 +267,7 @@ func (x TunnelProtocol) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use TunnelProtocol.Descriptor instead.
 func (TunnelProtocol) EnumDescriptor() ([]byte, []int) {
-	return file_istio_workload_proto_rawDescGZIP(), []int{3}
+	return file_istio_workload_proto_rawDescGZIP(), []int{4}
 }
 
 type Service_Visibility int32
@@ -247,11 +301,11 @@ func (x Service_Visibility) String() string {
 }
 
 func (Service_Visibility) Descriptor() protoreflect.EnumDescriptor {
-	return file_istio_workload_proto_enumTypes[4].Descriptor()
+	return file_istio_workload_proto_enumTypes[5].Descriptor()
 }
 
 func (Service_Visibility) Type() protoreflect.EnumType {
-	return &file_istio_workload_proto_enumTypes[4]
+	return &file_istio_workload_proto_enumTypes[5]
 }
 
 func (x Service_Visibility) Number() protoreflect.EnumNumber {
@@ -308,11 +362,11 @@ func (x LoadBalancing_Scope) String() string {
 }
 
 func (LoadBalancing_Scope) Descriptor() protoreflect.EnumDescriptor {
-	return file_istio_workload_proto_enumTypes[5].Descriptor()
+	return file_istio_workload_proto_enumTypes[6].Descriptor()
 }
 
 func (LoadBalancing_Scope) Type() protoreflect.EnumType {
-	return &file_istio_workload_proto_enumTypes[5]
+	return &file_istio_workload_proto_enumTypes[6]
 }
 
 func (x LoadBalancing_Scope) Number() protoreflect.EnumNumber {
@@ -363,11 +417,11 @@ func (x LoadBalancing_Mode) String() string {
 }
 
 func (LoadBalancing_Mode) Descriptor() protoreflect.EnumDescriptor {
-	return file_istio_workload_proto_enumTypes[6].Descriptor()
+	return file_istio_workload_proto_enumTypes[7].Descriptor()
 }
 
 func (LoadBalancing_Mode) Type() protoreflect.EnumType {
-	return &file_istio_workload_proto_enumTypes[6]
+	return &file_istio_workload_proto_enumTypes[7]
 }
 
 func (x LoadBalancing_Mode) Number() protoreflect.EnumNumber {
@@ -409,11 +463,11 @@ func (x LoadBalancing_HealthPolicy) String() string {
 }
 
 func (LoadBalancing_HealthPolicy) Descriptor() protoreflect.EnumDescriptor {
-	return file_istio_workload_proto_enumTypes[7].Descriptor()
+	return file_istio_workload_proto_enumTypes[8].Descriptor()
 }
 
 func (LoadBalancing_HealthPolicy) Type() protoreflect.EnumType {
-	return &file_istio_workload_proto_enumTypes[7]
+	return &file_istio_workload_proto_enumTypes[8]
 }
 
 func (x LoadBalancing_HealthPolicy) Number() protoreflect.EnumNumber {
@@ -455,11 +509,11 @@ func (x ApplicationTunnel_Protocol) String() string {
 }
 
 func (ApplicationTunnel_Protocol) Descriptor() protoreflect.EnumDescriptor {
-	return file_istio_workload_proto_enumTypes[8].Descriptor()
+	return file_istio_workload_proto_enumTypes[9].Descriptor()
 }
 
 func (ApplicationTunnel_Protocol) Type() protoreflect.EnumType {
-	return &file_istio_workload_proto_enumTypes[8]
+	return &file_istio_workload_proto_enumTypes[9]
 }
 
 func (x ApplicationTunnel_Protocol) Number() protoreflect.EnumNumber {
@@ -566,7 +620,9 @@ type Service struct {
 	SubjectAltNames []string        `protobuf:"bytes,6,rep,name=subject_alt_names,json=subjectAltNames,proto3" json:"subject_alt_names,omitempty"`
 	Waypoint        *GatewayAddress `protobuf:"bytes,7,opt,name=waypoint,proto3" json:"waypoint,omitempty"`
 	LoadBalancing   *LoadBalancing  `protobuf:"bytes,8,opt,name=load_balancing,json=loadBalancing,proto3" json:"load_balancing,omitempty"`
-	Extensions      []*Extension    `protobuf:"bytes,10,rep,name=extensions,proto3" json:"extensions,omitempty"`
+	// Limits the DNS answers for the service, and the addresses at which its endpoints are dialed.
+	IpFamilies IPFamilies   `protobuf:"varint,9,opt,name=ip_families,json=ipFamilies,proto3,enum=istio.workload.IPFamilies" json:"ip_families,omitempty"`
+	Extensions []*Extension `protobuf:"bytes,10,rep,name=extensions,proto3" json:"extensions,omitempty"`
 	// Preferred among services with the same hostname.
 	Canonical bool `protobuf:"varint,11,opt,name=canonical,proto3" json:"canonical,omitempty"`
 	// Overrides waypoint if any weight is positive.
@@ -660,6 +716,13 @@ func (x *Service) GetLoadBalancing() *LoadBalancing {
 		return x.LoadBalancing
 	}
 	return nil
+}
+
+func (x *Service) GetIpFamilies() IPFamilies {
+	if x != nil {
+		return x.IpFamilies
+	}
+	return IPFamilies_AUTOMATIC
 }
 
 func (x *Service) GetExtensions() []*Extension {
@@ -1521,7 +1584,7 @@ const file_istio_workload_proto_rawDesc = "" +
 	"\aAddress\x126\n" +
 	"\bworkload\x18\x01 \x01(\v2\x18.istio.workload.WorkloadH\x00R\bworkload\x123\n" +
 	"\aservice\x18\x02 \x01(\v2\x17.istio.workload.ServiceH\x00R\aserviceB\x06\n" +
-	"\x04type\"\x86\x05\n" +
+	"\x04type\"\xc3\x05\n" +
 	"\aService\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x1a\n" +
@@ -1530,7 +1593,9 @@ const file_istio_workload_proto_rawDesc = "" +
 	"\x05ports\x18\x05 \x03(\v2\x14.istio.workload.PortR\x05ports\x12*\n" +
 	"\x11subject_alt_names\x18\x06 \x03(\tR\x0fsubjectAltNames\x12:\n" +
 	"\bwaypoint\x18\a \x01(\v2\x1e.istio.workload.GatewayAddressR\bwaypoint\x12D\n" +
-	"\x0eload_balancing\x18\b \x01(\v2\x1d.istio.workload.LoadBalancingR\rloadBalancing\x129\n" +
+	"\x0eload_balancing\x18\b \x01(\v2\x1d.istio.workload.LoadBalancingR\rloadBalancing\x12;\n" +
+	"\vip_families\x18\t \x01(\x0e2\x1a.istio.workload.IPFamiliesR\n" +
+	"ipFamilies\x129\n" +
 	"\n" +
 	"extensions\x18\n" +
 	" \x03(\v2\x19.istio.workload.ExtensionR\n" +
@@ -1632,7 +1697,13 @@ const file_istio_workload_proto_rawDesc = "" +
 	"\bhostname\x18\x02 \x01(\tR\bhostname\"M\n" +
 	"\tExtension\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12,\n" +
-	"\x06config\x18\x02 \x01(\v2\x14.google.protobuf.AnyR\x06config*-\n" +
+	"\x06config\x18\x02 \x01(\v2\x14.google.protobuf.AnyR\x06config*C\n" +
+	"\n" +
+	"IPFamilies\x12\r\n" +
+	"\tAUTOMATIC\x10\x00\x12\r\n" +
+	"\tIPV4_ONLY\x10\x01\x12\r\n" +
+	"\tIPV6_ONLY\x10\x02\x12\b\n" +
+	"\x04DUAL\x10\x03*-\n" +
 	"\vNetworkMode\x12\f\n" +
 	"\bSTANDARD\x10\x00\x12\x10\n" +
 	"\fHOST_NETWORK\x10\x01*,\n" +
@@ -1661,70 +1732,72 @@ func file_istio_workload_proto_rawDescGZIP() []byte {
 	return file_istio_workload_proto_rawDescData
 }
 
-var file_istio_workload_proto_enumTypes = make([]protoimpl.EnumInfo, 9)
+var file_istio_workload_proto_enumTypes = make([]protoimpl.EnumInfo, 10)
 var file_istio_workload_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
 var file_istio_workload_proto_goTypes = []any{
-	(NetworkMode)(0),                // 0: istio.workload.NetworkMode
-	(WorkloadStatus)(0),             // 1: istio.workload.WorkloadStatus
-	(WorkloadType)(0),               // 2: istio.workload.WorkloadType
-	(TunnelProtocol)(0),             // 3: istio.workload.TunnelProtocol
-	(Service_Visibility)(0),         // 4: istio.workload.Service.Visibility
-	(LoadBalancing_Scope)(0),        // 5: istio.workload.LoadBalancing.Scope
-	(LoadBalancing_Mode)(0),         // 6: istio.workload.LoadBalancing.Mode
-	(LoadBalancing_HealthPolicy)(0), // 7: istio.workload.LoadBalancing.HealthPolicy
-	(ApplicationTunnel_Protocol)(0), // 8: istio.workload.ApplicationTunnel.Protocol
-	(*Address)(nil),                 // 9: istio.workload.Address
-	(*Service)(nil),                 // 10: istio.workload.Service
-	(*LoadBalancing)(nil),           // 11: istio.workload.LoadBalancing
-	(*Workload)(nil),                // 12: istio.workload.Workload
-	(*Locality)(nil),                // 13: istio.workload.Locality
-	(*PortList)(nil),                // 14: istio.workload.PortList
-	(*Port)(nil),                    // 15: istio.workload.Port
-	(*ApplicationTunnel)(nil),       // 16: istio.workload.ApplicationTunnel
-	(*GatewayAddress)(nil),          // 17: istio.workload.GatewayAddress
-	(*WeightedWaypoint)(nil),        // 18: istio.workload.WeightedWaypoint
-	(*NetworkAddress)(nil),          // 19: istio.workload.NetworkAddress
-	(*NamespacedHostname)(nil),      // 20: istio.workload.NamespacedHostname
-	(*Extension)(nil),               // 21: istio.workload.Extension
-	nil,                             // 22: istio.workload.Workload.ServicesEntry
-	(*wrapperspb.UInt32Value)(nil),  // 23: google.protobuf.UInt32Value
-	(*anypb.Any)(nil),               // 24: google.protobuf.Any
+	(IPFamilies)(0),                 // 0: istio.workload.IPFamilies
+	(NetworkMode)(0),                // 1: istio.workload.NetworkMode
+	(WorkloadStatus)(0),             // 2: istio.workload.WorkloadStatus
+	(WorkloadType)(0),               // 3: istio.workload.WorkloadType
+	(TunnelProtocol)(0),             // 4: istio.workload.TunnelProtocol
+	(Service_Visibility)(0),         // 5: istio.workload.Service.Visibility
+	(LoadBalancing_Scope)(0),        // 6: istio.workload.LoadBalancing.Scope
+	(LoadBalancing_Mode)(0),         // 7: istio.workload.LoadBalancing.Mode
+	(LoadBalancing_HealthPolicy)(0), // 8: istio.workload.LoadBalancing.HealthPolicy
+	(ApplicationTunnel_Protocol)(0), // 9: istio.workload.ApplicationTunnel.Protocol
+	(*Address)(nil),                 // 10: istio.workload.Address
+	(*Service)(nil),                 // 11: istio.workload.Service
+	(*LoadBalancing)(nil),           // 12: istio.workload.LoadBalancing
+	(*Workload)(nil),                // 13: istio.workload.Workload
+	(*Locality)(nil),                // 14: istio.workload.Locality
+	(*PortList)(nil),                // 15: istio.workload.PortList
+	(*Port)(nil),                    // 16: istio.workload.Port
+	(*ApplicationTunnel)(nil),       // 17: istio.workload.ApplicationTunnel
+	(*GatewayAddress)(nil),          // 18: istio.workload.GatewayAddress
+	(*WeightedWaypoint)(nil),        // 19: istio.workload.WeightedWaypoint
+	(*NetworkAddress)(nil),          // 20: istio.workload.NetworkAddress
+	(*NamespacedHostname)(nil),      // 21: istio.workload.NamespacedHostname
+	(*Extension)(nil),               // 22: istio.workload.Extension
+	nil,                             // 23: istio.workload.Workload.ServicesEntry
+	(*wrapperspb.UInt32Value)(nil),  // 24: google.protobuf.UInt32Value
+	(*anypb.Any)(nil),               // 25: google.protobuf.Any
 }
 var file_istio_workload_proto_depIdxs = []int32{
-	12, // 0: istio.workload.Address.workload:type_name -> istio.workload.Workload
-	10, // 1: istio.workload.Address.service:type_name -> istio.workload.Service
-	19, // 2: istio.workload.Service.addresses:type_name -> istio.workload.NetworkAddress
-	15, // 3: istio.workload.Service.ports:type_name -> istio.workload.Port
-	17, // 4: istio.workload.Service.waypoint:type_name -> istio.workload.GatewayAddress
-	11, // 5: istio.workload.Service.load_balancing:type_name -> istio.workload.LoadBalancing
-	21, // 6: istio.workload.Service.extensions:type_name -> istio.workload.Extension
-	18, // 7: istio.workload.Service.weighted_waypoints:type_name -> istio.workload.WeightedWaypoint
-	4,  // 8: istio.workload.Service.visibility:type_name -> istio.workload.Service.Visibility
-	5,  // 9: istio.workload.LoadBalancing.routing_preference:type_name -> istio.workload.LoadBalancing.Scope
-	6,  // 10: istio.workload.LoadBalancing.mode:type_name -> istio.workload.LoadBalancing.Mode
-	7,  // 11: istio.workload.LoadBalancing.health_policy:type_name -> istio.workload.LoadBalancing.HealthPolicy
-	3,  // 12: istio.workload.Workload.tunnel_protocol:type_name -> istio.workload.TunnelProtocol
-	17, // 13: istio.workload.Workload.waypoint:type_name -> istio.workload.GatewayAddress
-	2,  // 14: istio.workload.Workload.workload_type:type_name -> istio.workload.WorkloadType
-	1,  // 15: istio.workload.Workload.status:type_name -> istio.workload.WorkloadStatus
-	17, // 16: istio.workload.Workload.network_gateway:type_name -> istio.workload.GatewayAddress
-	22, // 17: istio.workload.Workload.services:type_name -> istio.workload.Workload.ServicesEntry
-	16, // 18: istio.workload.Workload.application_tunnel:type_name -> istio.workload.ApplicationTunnel
-	13, // 19: istio.workload.Workload.locality:type_name -> istio.workload.Locality
-	0,  // 20: istio.workload.Workload.network_mode:type_name -> istio.workload.NetworkMode
-	23, // 21: istio.workload.Workload.capacity:type_name -> google.protobuf.UInt32Value
-	15, // 22: istio.workload.PortList.ports:type_name -> istio.workload.Port
-	8,  // 23: istio.workload.ApplicationTunnel.protocol:type_name -> istio.workload.ApplicationTunnel.Protocol
-	20, // 24: istio.workload.GatewayAddress.hostname:type_name -> istio.workload.NamespacedHostname
-	19, // 25: istio.workload.GatewayAddress.address:type_name -> istio.workload.NetworkAddress
-	17, // 26: istio.workload.WeightedWaypoint.destination:type_name -> istio.workload.GatewayAddress
-	24, // 27: istio.workload.Extension.config:type_name -> google.protobuf.Any
-	14, // 28: istio.workload.Workload.ServicesEntry.value:type_name -> istio.workload.PortList
-	29, // [29:29] is the sub-list for method output_type
-	29, // [29:29] is the sub-list for method input_type
-	29, // [29:29] is the sub-list for extension type_name
-	29, // [29:29] is the sub-list for extension extendee
-	0,  // [0:29] is the sub-list for field type_name
+	13, // 0: istio.workload.Address.workload:type_name -> istio.workload.Workload
+	11, // 1: istio.workload.Address.service:type_name -> istio.workload.Service
+	20, // 2: istio.workload.Service.addresses:type_name -> istio.workload.NetworkAddress
+	16, // 3: istio.workload.Service.ports:type_name -> istio.workload.Port
+	18, // 4: istio.workload.Service.waypoint:type_name -> istio.workload.GatewayAddress
+	12, // 5: istio.workload.Service.load_balancing:type_name -> istio.workload.LoadBalancing
+	0,  // 6: istio.workload.Service.ip_families:type_name -> istio.workload.IPFamilies
+	22, // 7: istio.workload.Service.extensions:type_name -> istio.workload.Extension
+	19, // 8: istio.workload.Service.weighted_waypoints:type_name -> istio.workload.WeightedWaypoint
+	5,  // 9: istio.workload.Service.visibility:type_name -> istio.workload.Service.Visibility
+	6,  // 10: istio.workload.LoadBalancing.routing_preference:type_name -> istio.workload.LoadBalancing.Scope
+	7,  // 11: istio.workload.LoadBalancing.mode:type_name -> istio.workload.LoadBalancing.Mode
+	8,  // 12: istio.workload.LoadBalancing.health_policy:type_name -> istio.workload.LoadBalancing.HealthPolicy
+	4,  // 13: istio.workload.Workload.tunnel_protocol:type_name -> istio.workload.TunnelProtocol
+	18, // 14: istio.workload.Workload.waypoint:type_name -> istio.workload.GatewayAddress
+	3,  // 15: istio.workload.Workload.workload_type:type_name -> istio.workload.WorkloadType
+	2,  // 16: istio.workload.Workload.status:type_name -> istio.workload.WorkloadStatus
+	18, // 17: istio.workload.Workload.network_gateway:type_name -> istio.workload.GatewayAddress
+	23, // 18: istio.workload.Workload.services:type_name -> istio.workload.Workload.ServicesEntry
+	17, // 19: istio.workload.Workload.application_tunnel:type_name -> istio.workload.ApplicationTunnel
+	14, // 20: istio.workload.Workload.locality:type_name -> istio.workload.Locality
+	1,  // 21: istio.workload.Workload.network_mode:type_name -> istio.workload.NetworkMode
+	24, // 22: istio.workload.Workload.capacity:type_name -> google.protobuf.UInt32Value
+	16, // 23: istio.workload.PortList.ports:type_name -> istio.workload.Port
+	9,  // 24: istio.workload.ApplicationTunnel.protocol:type_name -> istio.workload.ApplicationTunnel.Protocol
+	21, // 25: istio.workload.GatewayAddress.hostname:type_name -> istio.workload.NamespacedHostname
+	20, // 26: istio.workload.GatewayAddress.address:type_name -> istio.workload.NetworkAddress
+	18, // 27: istio.workload.WeightedWaypoint.destination:type_name -> istio.workload.GatewayAddress
+	25, // 28: istio.workload.Extension.config:type_name -> google.protobuf.Any
+	15, // 29: istio.workload.Workload.ServicesEntry.value:type_name -> istio.workload.PortList
+	30, // [30:30] is the sub-list for method output_type
+	30, // [30:30] is the sub-list for method input_type
+	30, // [30:30] is the sub-list for extension type_name
+	30, // [30:30] is the sub-list for extension extendee
+	0,  // [0:30] is the sub-list for field type_name
 }
 
 func init() { file_istio_workload_proto_init() }
@@ -1746,7 +1819,7 @@ func file_istio_workload_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_istio_workload_proto_rawDesc), len(file_istio_workload_proto_rawDesc)),
-			NumEnums:      9,
+			NumEnums:      10,
 			NumMessages:   14,
 			NumExtensions: 0,
 			NumServices:   0,

@@ -13,6 +13,9 @@ import (
 type Config struct {
 	// Authorizations in the order of their keys, NAMESPACE/NAME.
 	Authorizations []*istiosecurity.Authorization
+	// DryRuns are the dry-run policies, in the order of their keys, which are not in References. ztunnel logs their
+	// decisions. Never send them to a version before 1.29, which would enforce them.
+	DryRuns []*istiosecurity.Authorization
 	// References are the keys of the WORKLOAD_SELECTOR authorizations, which the Workload resource must name. Send
 	// policies first: ztunnel does not enforce a referenced policy that it has not received.
 	References []string
@@ -27,16 +30,23 @@ func Compile(e *policy.Effective) *Config {
 	c := &Config{Problems: slices.Clone(problems)}
 	r := renderer{domains: slices.Concat(set.Mesh.TrustDomains, set.Mesh.Foreign)}
 	for _, p := range policies {
-		if p.DryRun || p.Action == policy.Audit {
-			continue
+		switch {
+		case p.Action == policy.Audit:
+		case p.DryRun:
+			a := (&renderer{domains: r.domains}).authorization(p) // its problems affect no connection
+			a.DryRun = true
+			c.DryRuns = append(c.DryRuns, a)
+		default:
+			c.Authorizations = append(c.Authorizations, r.authorization(p))
 		}
-		c.Authorizations = append(c.Authorizations, r.authorization(p))
 	}
 	if a := peer(set.Peer, set.Mesh.RootNamespace); a != nil {
 		c.Authorizations = append(c.Authorizations, a)
 	}
 	c.Problems = append(c.Problems, r.problems...)
-	slices.SortFunc(c.Authorizations, func(x, y *istiosecurity.Authorization) int { return cmp.Compare(key(x), key(y)) })
+	byKey := func(x, y *istiosecurity.Authorization) int { return cmp.Compare(key(x), key(y)) }
+	slices.SortFunc(c.Authorizations, byKey)
+	slices.SortFunc(c.DryRuns, byKey)
 	for _, a := range c.Authorizations {
 		if a.Scope == istiosecurity.Scope_WORKLOAD_SELECTOR {
 			c.References = append(c.References, key(a))

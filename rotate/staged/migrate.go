@@ -120,9 +120,11 @@ func (m *Manager) migrationNotes(doc *document.Document, to trust.Domain) (notes
 	add := func(format string, args ...any) { notes = append(notes, fmt.Sprintf(format, args...)) }
 	add("before %s is issued: wherever spiffe://%s/... is matched exactly (Envoy SAN matchers, policy "+
 		"principals, go-spiffe programs), add spiffe://%s/...", to, from, to)
-	add("ztunnel accepts peers of its own trust domain only, and asks for identities by name. With ztunnel, start with `--share 0`, "+
-		"switch all workloads to %s at once (Istio's meshConfig.trustDomain), then run `issue --share 100`. The migration waits until "+
-		"each ztunnel holds the new names; it keeps asking for the old ones afterwards, and those refusals are harmless", to)
+	add("ztunnel accepts peers of its own trust domain only, and asks for identities by name. With ztunnel, start "+
+		"with `--share 0`. If istiod configures it, switch all workloads to %s at once (Istio's "+
+		"meshConfig.trustDomain). Then run `issue --share 100`, which switches the ztunnels that Chancery configures. "+
+		"The migration waits until each ztunnel holds the new names; it keeps asking for the old ones afterwards, and "+
+		"those refusals are harmless", to)
 	add("the Workload API lists the other trust domain's roots among the federated bundles, so clients that ignore " +
 		"those reject its peers, and no gate detects that. spiffe-helper does by default: set " +
 		"include_federated_domains = true first, or use `chancery svid watch --write DIR`")

@@ -160,6 +160,8 @@ func addresses(field string, texts []string) (all []netip.Addr, _ []policy.Probl
 type Service struct {
 	Addresses []netip.Addr
 	Headless  bool
+	// IPv4 and IPv6 reflect spec.ipFamilies. A Service in a file may have neither.
+	IPv4, IPv6 bool
 	// External marks type ExternalName.
 	External bool
 	// Ports are the TCP ports.
@@ -187,7 +189,7 @@ func parseService(_ *Object, data []byte) (any, []policy.Problem) {
 		Spec struct {
 			Type, ClusterIP, TrafficDistribution, InternalTrafficPolicy string
 			SessionAffinity                                             string
-			ClusterIPs                                                  []string
+			ClusterIPs, IPFamilies                                      []string
 			PublishNotReadyAddresses                                    bool
 			Ports                                                       []struct {
 				Name, Protocol, AppProtocol string
@@ -202,6 +204,7 @@ func parseService(_ *Object, data []byte) (any, []policy.Problem) {
 	spec := &in.Spec
 	s := &Service{
 		Headless: spec.ClusterIP == "None", External: spec.Type == "ExternalName",
+		IPv4: slices.Contains(spec.IPFamilies, "IPv4"), IPv6: slices.Contains(spec.IPFamilies, "IPv6"),
 		TrafficDistribution: spec.TrafficDistribution, Sticky: spec.SessionAffinity == "ClientIP",
 		NodeLocal: spec.InternalTrafficPolicy == "Local", PublishNotReady: spec.PublishNotReadyAddresses,
 	}

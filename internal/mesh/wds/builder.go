@@ -94,8 +94,8 @@ func (b *builder) namespace(o *registry.Object) *registry.Object {
 	return b.clusterObject(o.Cluster, registry.Namespaces, o.Namespace)
 }
 
-// domainPoll is how often a change of the trust domain is looked for.
-const domainPoll = time.Second
+// pollInterval is how often a view looks for changes that nothing signals, such as the end of WaitUntil.
+const pollInterval = time.Second
 
 func (b *builder) run(ctx context.Context) {
 	watch := b.Registry.Watch()
@@ -106,14 +106,19 @@ func (b *builder) run(ctx context.Context) {
 	if !b.awaitPolicies(ctx) {
 		return
 	}
-	tick := time.NewTicker(domainPoll)
+	tick := time.NewTicker(pollInterval)
 	defer tick.Stop()
+	var domainChanged <-chan struct{}
 	for published := false; ; {
 		select {
 		case <-ctx.Done():
 			return
 		case <-watch.Wake:
 		case <-tick.C:
+		case <-domainChanged: // ztunnels reject each other until all replicas have switched, so this must not wait
+		}
+		if b.DomainChanged != nil {
+			domainChanged = b.DomainChanged()
 		}
 		unsynced := b.Registry.Unsynced()
 		if slices.ContainsFunc(unsynced, b.local) || b.awaits(unsynced) {

@@ -6,6 +6,10 @@ import (
 	"slices"
 	"strings"
 	"sync/atomic"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/chancery-project/chancery/api/istiosecurity"
 )
 
 // ServeClient is Serve for a real connection. It returns as soon as ctx ends, even if the client has stopped reading;
@@ -21,10 +25,12 @@ func (s *Server) ServeClient(ctx context.Context, cluster, client string, stream
 	}
 }
 
-// versioned withholds a namespace's private services from a ztunnel before 1.31, which would apply them to all clients.
+// versioned withholds what a ztunnel's version would misread: a namespace's private services before 1.31, which would
+// apply to all clients, and dry runs before 1.29, which would be enforced.
 type versioned struct {
 	Stream
-	old atomic.Bool
+	old     atomic.Bool // it reports a version before 1.31
+	dryRuns atomic.Bool // it reports 1.29 or later
 }
 
 func (v *versioned) RecvMsg(m any) error {
@@ -34,15 +40,22 @@ func (v *versioned) RecvMsg(m any) error {
 	if r, ok := m.(*request); ok {
 		var major, minor int
 		text := r.GetNode().GetMetadata().GetFields()["ISTIO_VERSION"].GetStringValue()
-		if _, err := fmt.Sscanf(text, "%d.%d", &major, &minor); err == nil && major == 1 && minor < 31 {
-			v.old.Store(true)
+		if _, err := fmt.Sscanf(text, "%d.%d", &major, &minor); err == nil {
+			v.old.Store(major == 1 && minor < 31)
+			v.dryRuns.Store(major == 1 && minor >= 29 || major > 1)
 		}
 	}
 	return nil
 }
 
 func (v *versioned) SendMsg(m any) error {
-	if r, ok := m.(*response); ok && v.old.Load() {
+	r, ok := m.(*response)
+	if ok && r.TypeUrl == AuthorizationType && !v.dryRuns.Load() {
+		for i, one := range r.Resources {
+			r.Resources[i] = withoutDryRun(one)
+		}
+	}
+	if ok && v.old.Load() {
 		r.Resources = slices.DeleteFunc(r.Resources, func(one *Resource) bool {
 			private := strings.HasPrefix(one.Version, privateMark)
 			if private { // it may have been public
@@ -52,4 +65,16 @@ func (v *versioned) SendMsg(m any) error {
 		})
 	}
 	return v.Stream.SendMsg(m)
+}
+
+// withoutDryRun replaces a dry-run policy by one that never matches. Workloads refer to its name, and ztunnel would log
+// a warning for each connection if it were missing.
+func withoutDryRun(r *Resource) *Resource {
+	a := new(istiosecurity.Authorization)
+	if err := proto.Unmarshal(r.Resource.Value, a); err != nil || !a.DryRun {
+		return r
+	}
+	return newResource(AuthorizationType, r.Name, &istiosecurity.Authorization{
+		Name: a.Name, Namespace: a.Namespace, Scope: a.Scope, Action: istiosecurity.Action_DENY,
+	}, "")
 }

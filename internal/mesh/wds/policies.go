@@ -170,7 +170,8 @@ func (p *policies) compile(g *group, set *policy.Set) {
 	}
 	var all []*istiosecurity.Authorization
 	if effective, err := policy.NewEffective(set); err == nil {
-		all = ztunnel.Compile(effective).Authorizations
+		config := ztunnel.Compile(effective)
+		all = append(config.Authorizations, config.DryRuns...) // see withoutDryRun
 	} else {
 		p.logger.Error("cannot compile a workload's policies for ztunnel; it keeps the previous ones, or denies all",
 			"workload", set.Workload.String(), "reason", err)

@@ -31,6 +31,8 @@ type Config struct {
 	Networks      map[string]string
 	ClusterDomain string
 	TrustDomain   func() string
+	// DomainChanged returns a channel that is closed when TrustDomain may have changed. Optional.
+	DomainChanged func() <-chan struct{}
 	Scopes        Scopes
 	// RootNamespace holds the entries that apply to all clients, and the network gateways. Default: istio-system.
 	RootNamespace string

@@ -92,7 +92,7 @@ func (b *builder) buildService(name registry.Name) (out *service, resources []*R
 	out = &service{members: map[registry.Key]membership{}}
 	s := &pb.Service{
 		Name: name.Name, Namespace: name.Namespace, Hostname: b.twinHost(name, anywhere), Canonical: true,
-		LoadBalancing: b.loadBalancing(base),
+		LoadBalancing: b.loadBalancing(base), IpFamilies: families(instances),
 	}
 	for _, p := range base.Ports {
 		s.Ports = append(s.Ports, &pb.Port{ServicePort: uint32(p.Number), TargetPort: uint32(p.Target)})
@@ -125,6 +125,22 @@ func (b *builder) buildService(name registry.Name) (out *service, resources []*R
 		resources = append(resources, serviceResource(b.twin(s, sameCluster)))
 	}
 	return out, append(resources, serviceResource(s))
+}
+
+// families returns the IP families of all instances together, so that no cluster's endpoints are excluded.
+func families(instances []registry.Instance) (all pb.IPFamilies) {
+	for _, in := range instances {
+		if !in.IPv4 && !in.IPv6 {
+			return pb.IPFamilies_AUTOMATIC
+		}
+		if in.IPv4 {
+			all |= pb.IPFamilies_IPV4_ONLY
+		}
+		if in.IPv6 {
+			all |= pb.IPFamilies_IPV6_ONLY // both bits are DUAL
+		}
+	}
+	return all
 }
 
 func (b *builder) membership(base, in registry.Instance, e registry.Endpoint) membership {

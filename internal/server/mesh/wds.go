@@ -1,9 +1,10 @@
 package mesh
 
 import (
-	"cmp"
 	"context"
 	"fmt"
+	"log/slog"
+	"slices"
 	"time"
 
 	"google.golang.org/grpc"
@@ -12,11 +13,13 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/csr/agents"
 	"github.com/chancery-project/chancery/internal/mesh/registry"
 	"github.com/chancery-project/chancery/internal/mesh/wds"
 	"github.com/chancery-project/chancery/policy"
+	"github.com/chancery-project/chancery/rotate/stages"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -27,7 +30,8 @@ type ZtunnelConfig struct {
 	ServiceScopeConfigs []wds.ScopeConfig `json:"serviceScopeConfigs,omitempty"`
 	// SingleCluster sends each ztunnel only its own cluster, and no scope.
 	SingleCluster bool `json:"singleCluster,omitempty"`
-	// TrustDomain is the one that ztunnels request identities in. Set it during a migration. Default: the server's.
+	// TrustDomain is deprecated and has no effect: ztunnels follow a migration when its share reaches 100. A domain
+	// that the CA has never had stops the start.
 	TrustDomain string `json:"trustDomain,omitempty"`
 	// GatewayNamespaces may hold east-west Gateways, besides the root namespace. Their writers control the way into a
 	// network.
@@ -58,23 +62,55 @@ type ZtunnelEnv struct {
 	Policies agents.PolicySource
 	// Linkerd is set if policies depend on the details of each pod.
 	Linkerd bool
-	Domain  func() trust.Domain
+	// Domain is the configured trust domain.
+	Domain    trust.Domain
+	Authority interface {
+		Document() *document.Document
+		NextDocument() <-chan struct{}
+	}
+}
+
+// ztunnelDomain returns the trust domain of all ambient workloads. ztunnel accepts peers of its own domain only, so a
+// migration moves them together, once it moves all identities. Only the shared state decides, so replicas agree.
+func ztunnelDomain(doc *document.Document, td trust.Domain) string {
+	r := doc.Rotating(td)
+	if r == nil || r.Migration == nil || r.Phase == document.PhasePrepare || r.Phase == document.PhaseDistribute ||
+		r.Phase == document.PhaseIssue && r.Migration.Share < stages.All {
+		return doc.Present(td).String()
+	}
+	return r.Migration.To // after a rollback, the original domain
+}
+
+// checkDomain refuses a deprecated trustDomain that is not one of the CA's.
+func (z *ZtunnelConfig) checkDomain(doc *document.Document, td trust.Domain, logger *slog.Logger) error {
+	if z.TrustDomain == "" {
+		return nil
+	}
+	const remedy = "remove the key: ztunnels switch when a migration's share reaches 100 (docs/migration.md#ztunnel)"
+	if !slices.ContainsFunc(doc.Names(td), func(d trust.Domain) bool { return d.String() == z.TrustDomain }) {
+		return fmt.Errorf("mesh.ztunnel.trustDomain: the CA does not issue identities in %s; %s", z.TrustDomain, remedy)
+	}
+	logger.Warn("mesh.ztunnel.trustDomain is deprecated and has no effect; "+remedy, "sent", ztunnelDomain(doc, td))
+	return nil
 }
 
 // ServeZtunnel returns the gRPC service for ztunnels, if `mesh.ztunnel` is set. Call it before Run.
-func (c *Controller) ServeZtunnel(env ZtunnelEnv) []*grpc.ServiceDesc {
+func (c *Controller) ServeZtunnel(env ZtunnelEnv) ([]*grpc.ServiceDesc, error) {
 	if c == nil || c.settings.config.Ztunnel == nil {
-		return nil
+		return nil, nil
 	}
 	z := c.settings.config.Ztunnel
+	if err := z.checkDomain(env.Authority.Document(), env.Domain, c.env.Logger); err != nil {
+		return nil, err
+	}
 	scopes, warnings, _ := wds.NewScopes(z.ServiceScopeConfigs) // see validate
 	for _, why := range warnings {
 		c.env.Logger.Warn("an entry of mesh.ztunnel.serviceScopeConfigs is skipped", "reason", why.Error())
 	}
 	config := wds.Config{
 		Registry: c.registry, Networks: map[string]string{}, ClusterDomain: c.settings.config.ClusterDomain,
-		TrustDomain: func() string { return cmp.Or(z.TrustDomain, env.Domain().String()) },
-		Scopes:      scopes, SingleCluster: z.SingleCluster, PerPod: env.Linkerd,
+		TrustDomain:   func() string { return ztunnelDomain(env.Authority.Document(), env.Domain) },
+		DomainChanged: env.Authority.NextDocument, Scopes: scopes, SingleCluster: z.SingleCluster, PerPod: env.Linkerd,
 		RootNamespace: c.settings.config.RootNamespace, GatewayNamespaces: z.GatewayNamespaces,
 		WaitUntil: c.waitUntil, Logger: c.env.Logger, Metrics: c.env.Metrics,
 	}
@@ -88,7 +124,7 @@ func (c *Controller) ServeZtunnel(env ZtunnelEnv) []*grpc.ServiceDesc {
 	serve := func(ctx context.Context, caller csr.Caller, stream grpc.ServerStream) error {
 		return c.wds.ServeClient(ctx, caller.Cluster, caller.Namespace+"/"+caller.PodName, stream)
 	}
-	return []*grpc.ServiceDesc{env.Service.NodeStream("wds", wds.Service, wds.Method, serve)}
+	return []*grpc.ServiceDesc{env.Service.NodeStream("wds", wds.Service, wds.Method, serve)}, nil
 }
 
 // viewTimeout is how long a status waits for the first view of a cluster to be built.

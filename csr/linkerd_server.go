@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"net"
@@ -24,6 +25,9 @@ import (
 const (
 	// maxLinkerdMessage has room for the largest token and CSR. Messages are read before authentication.
 	maxLinkerdMessage = 48 << 10
+	// maxLinkerdStreams is per connection. A proxy has a watch for each of its ports, and for each port of a Service
+	// that it is using.
+	maxLinkerdStreams = 1000
 	// certifyTimeout bounds a Certify call, so that an unauthenticated caller cannot keep one open.
 	certifyTimeout = 30 * time.Second
 	// reconnectDelay lets a refusal arrive before its connection is closed. It is short, because a proxy enforces its
@@ -51,7 +55,8 @@ func NewLinkerdServer(s *Service, own func() *trust.Identity, c LinkerdConfig) (
 	creds := observed{
 		optionalALPN{credentials.NewTLS(config), config}, s.ledger.Failed, "restart its pod with the current roots",
 	}
-	g := s.newGRPC(creds, linkerdLimits, grpc.UnaryInterceptor(s.recoverUnary))
+	g := s.newGRPC(creds, linkerdLimits, grpc.UnaryInterceptor(s.recoverUnary),
+		grpc.MaxConcurrentStreams(maxLinkerdStreams))
 	g.RegisterService((&certifier{s, c, tokens}).desc(), nil)
 	return &LinkerdServer{s, g}, nil
 }
@@ -90,7 +95,23 @@ type LinkerdPeer struct {
 // A proxy connects before it has a certificate, and keeps a connection after its certificate has expired. So after
 // Unauthenticated the connection is closed, and the proxy's next attempt presents its current certificate.
 func (s *LinkerdServer) Peer(ctx context.Context) (LinkerdPeer, error) {
-	p, d := s.service.verifyPeer(ctx)
+	return s.peer(ctx, func(id trust.ID, paths [][]*x509.Certificate) *Denial {
+		return cmp.Or(s.service.notRevoked(id, paths[0][0]), s.service.notTainted(paths))
+	})
+}
+
+// PolicyPeer is like Peer, but accepts a revoked or tainted certificate until it expires, unless its identity is
+// revoked. It is for reading policies. A proxy cannot be told to renew, and one that is refused its policies falls back
+// to a default that usually admits everyone.
+func (s *LinkerdServer) PolicyPeer(ctx context.Context) (LinkerdPeer, error) {
+	return s.peer(ctx, func(id trust.ID, _ [][]*x509.Certificate) *Denial { return s.service.notRevoked(id, nil) })
+}
+
+// peerCheck is a further condition on a verified certificate.
+type peerCheck func(id trust.ID, paths [][]*x509.Certificate) *Denial
+
+func (s *LinkerdServer) peer(ctx context.Context, check peerCheck) (LinkerdPeer, error) {
+	p, d := s.service.verifyPeer(ctx, check)
 	if d == nil {
 		return p, nil
 	}
@@ -102,14 +123,14 @@ func (s *LinkerdServer) Peer(ctx context.Context) (LinkerdPeer, error) {
 	return LinkerdPeer{}, d.status(d.message(caller{}))
 }
 
-func (s *Service) verifyPeer(ctx context.Context) (LinkerdPeer, *Denial) {
+func (s *Service) verifyPeer(ctx context.Context, check peerCheck) (LinkerdPeer, *Denial) {
 	certs := peerCertificates(ctx)
 	if len(certs) == 0 {
 		return LinkerdPeer{}, unauthenticated(ReasonNoCredential, "no client certificate")
 	}
 	id, paths, d := s.verifyWorkload(certs)
 	if d == nil {
-		d = cmp.Or(s.notRevoked(id, certs[0]), s.notTainted(paths))
+		d = check(id, paths)
 	}
 	if d != nil {
 		return LinkerdPeer{}, d

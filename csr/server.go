@@ -60,7 +60,8 @@ type Server struct {
 // NewServer returns a server that presents the certificate from own and also serves the additional APIs (see
 // Service.Method). Health is NOT_SERVING until SetReady.
 func NewServer(s *Service, own func() *trust.Identity, more ...*grpc.ServiceDesc) *Server {
-	g := s.newGRPC(s.credentials(own), s.methodLimits(), grpc.ForceServerCodecV2(agents.NewCodec()))
+	g := s.newGRPC(s.credentials(own), s.methodLimits(), grpc.ForceServerCodecV2(agents.NewCodec()),
+		grpc.MaxConcurrentStreams(maxStreams))
 	h := health.NewServer()
 	h.SetServingStatus("", healthpb.HealthCheckResponse_NOT_SERVING)
 	healthpb.RegisterHealthServer(g, h)
@@ -107,7 +108,6 @@ func (s *Service) newGRPC(
 		Method:      methods, Budget: budget, Logger: s.logger,
 	}, append(options,
 		grpc.MaxHeaderListSize(maxHeaders),
-		grpc.MaxConcurrentStreams(maxStreams),
 		grpc.ConnectionTimeout(10*time.Second),
 		grpc.KeepaliveParams(keepalive.ServerParameters{
 			MaxConnectionIdle: 30 * time.Minute, Time: time.Minute, Timeout: 20 * time.Second,

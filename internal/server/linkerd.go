@@ -18,10 +18,10 @@ func (s *core) openLinkerd(service *csr.Service, controller *policies.Controller
 		return nil, err
 	}
 	controller.ServeLinkerdRechecked(e.Server, func(ctx context.Context) (string, string, error) {
-		p, err := e.Server.Peer(ctx)
+		p, err := e.Server.PolicyPeer(ctx)
 		return p.Namespace, p.ServiceAccount, err
 	}, e.Server.Recheck)
-	return e, nil
+	return e, policies.ServeOutbound(controller, e.Server, s.settings.linkerd.ClusterDomain, e.Server.Recheck)
 }
 
 // linkerdPolicies returns the settings of the group `linkerd`, or nil, and the cluster whose proxies get policies.

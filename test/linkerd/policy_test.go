@@ -73,11 +73,14 @@ metadata: {name: readers}
 spec: {identityRefs: [{kind: ServiceAccount, name: ` + account + `}]}`
 }
 
-// enforcePolicies follows docs/linkerd-identity.md with default settings, and sends requests through a real proxy.
-func (m *mesh) enforcePolicies() {
+func (m *mesh) installCRDs() {
 	crds := filepath.Join(process.Root(m), "deploy/helm/chancery/files/linkerd-crds.yaml")
 	m.kubectl("apply", "-f", crds)
 	m.kubectl("wait", "--for=condition=Established", "-f", crds)
+}
+
+// enforcePolicies follows docs/linkerd-identity.md with default settings, and sends requests through a real proxy.
+func (m *mesh) enforcePolicies() {
 	m.addReplica("never", fmt.Sprintf("issuer: {tls: %s}\npublishing: {linkerd: true}\n"+
 		"policy: {clusters: [{name: Kubernetes}]}", m.linkerdIssuer()))
 	m.apply(policies + "---" + readers("alice"))
@@ -164,7 +167,7 @@ func (m *mesh) apply(objects string) {
 
 // serveBehind starts the pod's application, and redirects the client's connections to its proxy as linkerd-init would.
 func (m *mesh) serveBehind(p *realProxy) {
-	run(m.T, "chroot", process.Tool(m, "node"), "iptables", "-t", "nat", "-A", "OUTPUT", "-p", "tcp",
+	run(m.T, "chroot", process.Tool(m, "node"), "iptables", "-w", "-t", "nat", "-A", "OUTPUT", "-p", "tcp",
 		"-s", clientIP, "-d", podIP, "-j", "REDIRECT", "--to-ports", p.inboundPort())
 	web, echo := must(net.Listen("tcp", httpAddr)), must(net.Listen("tcp", echoAddr))
 	m.Cleanup(func() { web.Close(); echo.Close() })

@@ -37,9 +37,14 @@ func TestRealProxy(t *testing.T) {
 		return
 	}
 	api := apiserver.Start(t, "")
+	newMesh(t, api, bin, "crds", serverIP).installCRDs()
 	t.Run("policy", func(t *testing.T) {
 		t.Parallel()
 		newMesh(t, api, bin, "linkerd", serverIP).enforcePolicies()
+	})
+	t.Run("services", func(t *testing.T) {
+		t.Parallel()
+		newMesh(t, api, bin, "calling", serverIP).callServices()
 	})
 	t.Run("rotation", func(t *testing.T) {
 		t.Parallel()
@@ -80,7 +85,7 @@ type realProxy struct {
 }
 
 // startProxy starts linkerd2-proxy with the environment that the injector would give it, and waits until it has its
-// certificate. There is no destination service.
+// certificate. There is no destination service, unless more names one.
 func (m *mesh) startProxy(w *workload, more ...string) *realProxy {
 	dir, server := m.TempDir(), m.replicas[0].linkerd
 	for name, data := range map[string][]byte{

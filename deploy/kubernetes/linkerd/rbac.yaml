@@ -16,6 +16,8 @@ rules:
   - httproutes
   verbs: [list, watch]
 - {apiGroups: [gateway.networking.k8s.io], resources: [httproutes, grpcroutes], verbs: [list, watch]}
+# With `linkerd.listen`: proxies use mutual TLS for a Service only if the server can tell them its name.
+- {apiGroups: [""], resources: [services], verbs: [list, watch]}
 # With `linkerd.listen`: a root rotation reads which roots the proxies have.
 - {apiGroups: [""], resources: [configmaps], resourceNames: [linkerd-identity-trust-roots], verbs: [list, watch]}
 # Not needed with `linkerdStatus: none`.

@@ -3,9 +3,12 @@
 package linkerd
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
+
+	"k8s.io/apimachinery/pkg/util/validation"
 
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/csr"
@@ -23,6 +26,9 @@ type Config struct {
 	// Cluster is the entry of `clusters` that the proxies run in. Default: the only one. Their tokens have the audience
 	// identity.l5d.io, which no cluster may list in `audiences`.
 	Cluster string `json:"cluster,omitempty"`
+	// ClusterDomain is the DNS domain of Services (Linkerd's clusterDomain), by which proxies ask Linkerd's destination
+	// service for their endpoints. Default cluster.local.
+	ClusterDomain string `json:"clusterDomain,omitempty"`
 }
 
 // Settings is a validated Config.
@@ -30,8 +36,8 @@ type Settings struct {
 	// Mesh has the defaults if the group is not set.
 	Mesh linkerd.Settings
 	// Listen is empty if no proxies are served. The fields below are then empty too.
-	Listen  string
-	Cluster string
+	Listen                 string
+	Cluster, ClusterDomain string
 	// ServerNames are the identities that proxies expect of their control plane.
 	ServerNames []string
 	Profile     *ca.Profile
@@ -57,7 +63,10 @@ func Parse(c *Config, workload *ca.Profile, all []clusters.Config) (s Settings, 
 	if s.Cluster, err = pickCluster(c.Cluster, all); err != nil {
 		return s, err
 	}
-	s.Listen = c.Listen
+	s.Listen, s.ClusterDomain = c.Listen, cmp.Or(c.ClusterDomain, "cluster.local")
+	if len(validation.IsDNS1123Subdomain(s.ClusterDomain)) > 0 {
+		return s, fmt.Errorf("linkerd.clusterDomain: invalid DNS name %.80q", s.ClusterDomain)
+	}
 	for _, account := range []string{"linkerd-identity", "linkerd-destination"} {
 		s.ServerNames = append(s.ServerNames, s.Mesh.Name(s.Mesh.ControlNamespace, account))
 	}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/csr/agents"
+	"github.com/chancery-project/chancery/internal/kube"
 	"github.com/chancery-project/chancery/internal/kube/podwatch"
 	"github.com/chancery-project/chancery/internal/limits/capacity"
 	"github.com/chancery-project/chancery/internal/policy/frontend"
@@ -68,6 +69,7 @@ type Controller struct {
 	pods       *pods.Index // nil without the group `linkerd`, or without clusters
 	podSources []*pods.Source
 	namespaces []*namespaceWatch
+	services   *kube.Watch              // nil unless Linkerd proxies are served
 	texts      map[string][]ReadObjects // by path; owned by followFiles
 	readers    []*reader
 	revisions  Readings
@@ -212,6 +214,12 @@ func (d *Controller) Run(ctx context.Context) error {
 			return nil
 		})
 	}
+	if d.services != nil {
+		g.Go(func() error {
+			d.services.Run(ctx)
+			return nil
+		})
+	}
 	defer time.AfterFunc(clusters.StartupWait, d.intake.useStored).Stop()
 	g.Go(func() error { return d.fetcher.Run(ctx) })
 	g.Go(func() error { return d.followKeys(ctx) })
@@ -249,6 +257,7 @@ func (d *Controller) trouble(long time.Duration) (all []string) {
 	for _, w := range d.namespaces {
 		all = append(all, w.trouble(long)...)
 	}
+	all = append(all, d.servicesTrouble(long)...)
 	all = append(all, d.unserved()...)
 	closed := d.views.Closed()
 	all = append(all, closed[:min(len(closed), maxNamed)]...)

@@ -105,14 +105,18 @@ func (w *namespaceWatch) hint(err error) error {
 		"watch namespaces (see deploy/kubernetes/linkerd): %w", err)
 }
 
-// trouble describes a watch that has not listed the Namespaces yet, or has failed for at least long.
 func (w *namespaceWatch) trouble(long time.Duration) []string {
+	return watchTrouble(w.Watch, w.source, long)
+}
+
+// watchTrouble describes a watch that has not listed its objects yet, or has failed for at least long.
+func watchTrouble(w *kube.Watch, source string, long time.Duration) []string {
 	since, err := w.Failing()
 	switch _, listed := w.Lag(time.Now()); {
 	case err != nil && (!listed || time.Since(since) >= long):
-		return []string{fmt.Sprintf("cannot read %s since %s: %.300s", w.source, text.Time(since), err)}
+		return []string{fmt.Sprintf("cannot read %s since %s: %.300s", source, text.Time(since), err)}
 	case !listed:
-		return []string{w.source + ": not synced yet"}
+		return []string{source + ": not synced yet"}
 	}
 	return nil
 }

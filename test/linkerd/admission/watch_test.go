@@ -1,11 +1,16 @@
 package admission
 
 import (
+	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+
+	"github.com/chancery-project/chancery/test/process"
 )
 
 const serverSpec = "podSelector: {matchLabels: {app: web}}, port: 8080"
@@ -39,6 +44,7 @@ func TestCluster(t *testing.T) {
 	c.configure(t, true)
 	restart()
 	t.Run("L37 with another status writer", c.testForeignStatus)
+	c.testServicesPermission(t)
 
 	// Without the group, the server needs no further permissions, and forgets the objects that it had stored.
 	c.configure(t, false)
@@ -46,6 +52,30 @@ func TestCluster(t *testing.T) {
 	c.create(t, chart(t, "policy.webhook=true")["ClusterRole chancery-server"])
 	restart()
 	c.awaitAttached(t, server, -1)
+}
+
+// testServicesPermission takes away the chart's permission for Services, which the rules of earlier releases lack.
+func (c *cluster) testServicesPermission(t *testing.T) {
+	const finding = "Linkerd proxies reach Services without mutual TLS"
+	if log := c.server.Log(); strings.Contains(log, finding) {
+		t.Errorf("with the chart's permissions:\n%s", log)
+	}
+	role := c.chart["ClusterRole chancery-server"].DeepCopy()
+	c.delete(t, role)
+	role.Object["rules"] = slices.DeleteFunc(role.Object["rules"].([]any), func(rule any) bool {
+		return strings.Contains(fmt.Sprint(rule), "[services]")
+	})
+	c.create(t, role)
+	must(t, c.server.Stop(t, 30*time.Second))
+	c.server = process.Start(t, process.Config{
+		Name: "server", Path: c.bin, Args: []string{"server", "-c", "server.yaml"}, Dir: c.dir,
+	})
+	eventually(t, "status reports the missing permission", func() error {
+		if out, _ := c.run("status"); !strings.Contains(strings.Join(strings.Fields(out), " "), finding) {
+			return errors.New(out)
+		}
+		return nil
+	})
 }
 
 func (c *cluster) testMissingReference(t *testing.T, policy, prom object) {

@@ -112,6 +112,9 @@ rules:
   verbs: [list, watch]
 - {apiGroups: [gateway.networking.k8s.io], resources: [httproutes, grpcroutes], verbs: [list, watch]}
 {{- end }}
+{{- if ($config.linkerd).listen }}
+- {apiGroups: [""], resources: [services], verbs: [list, watch]}
+{{- end }}
 {{- if $publishing.linkerd }}
 - apiGroups: [""]
   resources: [configmaps]

@@ -1,7 +1,8 @@
 // Package inbound serves port policies to Linkerd proxies, as io.linkerd.proxy.inbound.InboundServerPolicies.
 //
 // A proxy gets only the policies of pods with its own service account, and nothing until all sources have been read.
-// A watch ends within seconds once its caller's certificate no longer authenticates it.
+// A watch ends within seconds once its caller's certificate no longer authenticates it. If the caller's identity is
+// revoked, its port is closed first.
 package inbound
 
 import (
@@ -63,7 +64,8 @@ func (s *Service) GetPort(ctx context.Context, spec *pb.PortSpec) (server *pb.Se
 
 // WatchPort sends a port's policy, and again whenever it changes.
 func (s *Service) WatchPort(spec *pb.PortSpec, stream pb.InboundServerPolicies_WatchPortServer) error {
-	ctx := stream.Context()
+	ctx, refuse := context.WithCancelCause(stream.Context())
+	defer refuse(nil)
 	recheck := func() error {
 		_, _, err := s.Caller(ctx)
 		return err
@@ -71,7 +73,7 @@ func (s *Service) WatchPort(spec *pb.PortSpec, stream pb.InboundServerPolicies_W
 	if s.Recheck != nil {
 		recheck = s.Recheck(ctx)
 	}
-	// Send blocks while a proxy does not read, until this handler returns and so cancels ctx.
+	// Send blocks while a proxy does not read, until this handler returns.
 	done := make(chan error, 1)
 	go func() {
 		defer func() {
@@ -80,21 +82,36 @@ func (s *Service) WatchPort(spec *pb.PortSpec, stream pb.InboundServerPolicies_W
 				done <- status.Error(codes.Internal, "internal error")
 			}
 		}()
-		done <- s.watch(ctx, spec, stream.Send)
+		err := s.watch(ctx, spec, stream.Send)
+		if denied(err) || denied(context.Cause(ctx)) {
+			stream.Send(encoder{}.server(closedPort)) // the call fails in any case
+		}
+		done <- err
 	}()
 	tick := time.NewTicker(recheckInterval)
 	defer tick.Stop()
-	for {
+	var err error
+	for err == nil {
 		select {
-		case err := <-done:
-			return err
+		case err = <-done:
 		case <-tick.C:
-			if err := recheck(); err != nil {
-				return err
-			}
+			err = recheck()
 		}
 	}
+	if refuse(err); denied(err) { // leaves time for closedPort, after which a proxy calls again without a backoff
+		select {
+		case <-stream.Context().Done():
+		case <-time.After(recheckInterval):
+		}
+	}
+	return err
 }
+
+// closedPort is the policy for a caller that is denied, because its identity is revoked or is not the pod's. After a
+// mere refusal, its proxy would keep an outdated policy, or fall back to a default that usually admits everyone.
+var closedPort = &policy.PortPolicy{Ref: policy.Default("refused"), Protocol: policy.ProtocolOpaque}
+
+func denied(err error) bool { return status.Code(err) == codes.PermissionDenied }
 
 func (s *Service) watch(ctx context.Context, spec *pb.PortSpec, send func(*pb.Server) error) error {
 	namespace, account, err := s.Caller(ctx)

@@ -1,0 +1,240 @@
+//go:build linux
+
+package linkerd
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/netip"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/linkerd/linkerd2-proxy-api/go/destination"
+	pbnet "github.com/linkerd/linkerd2-proxy-api/go/net"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/chancery-project/chancery/test/process"
+)
+
+const (
+	callerIP    = "192.0.2.10"  // of the application whose connections leave through a proxy
+	serviceCIDR = "10.0.0.0/24" // of the test's API server
+	cartIP      = "10.0.0.200"
+	inboundPort = 4143
+	greeterPort = 9000 // its server speaks first
+)
+
+var cartPods = []string{"192.0.2.11", "192.0.2.12"}
+
+const cartServers = `
+apiVersion: policy.linkerd.io/v1beta3
+kind: Server
+metadata: {name: http}
+spec: {podSelector: {}, port: 8080, proxyProtocol: HTTP/1}
+---
+apiVersion: policy.linkerd.io/v1beta3
+kind: Server
+metadata: {name: greeter}
+spec: {podSelector: {}, port: 9000, proxyProtocol: opaque}
+---
+apiVersion: v1
+kind: Service
+metadata: {name: cart}
+spec:
+  clusterIP: ` + cartIP + `
+  ports:
+  - {name: detected, port: 80, targetPort: 8080}
+  - {name: declared, port: 81, targetPort: 8080, appProtocol: http}
+  - {name: annotated, port: 9000}
+  - {name: opaque, port: 9001, targetPort: 9000, appProtocol: linkerd.io/opaque}
+`
+
+func (m *mesh) permit(account string) {
+	m.apply(fmt.Sprintf(`
+apiVersion: policy.linkerd.io/v1alpha1
+kind: AuthorizationPolicy
+metadata: {name: callers}
+spec:
+  targetRef: {kind: Namespace, name: %s}
+  requiredAuthenticationRefs: [{kind: ServiceAccount, name: %s}]`, m.app, account))
+}
+
+// destinations stands in for Linkerd's destination service, for the Service cart. Like the real one, it names the
+// endpoints and their identities only for a Service's full name, and sends no routes without a ServiceProfile.
+type destinations struct {
+	destination.UnimplementedDestinationServer
+	host, identity string
+}
+
+func (d destinations) GetProfile(q *destination.GetDestination, s destination.Destination_GetProfileServer) error {
+	s.Send(&destination.DestinationProfile{
+		FullyQualifiedName: d.host, OpaqueProtocol: q.Path == fmt.Sprint(cartIP, ":", greeterPort),
+	})
+	<-s.Context().Done()
+	return nil
+}
+
+func (d destinations) Get(q *destination.GetDestination, s destination.Destination_GetServer) error {
+	text, ok := strings.CutPrefix(q.Path, d.host+":")
+	if !ok {
+		return status.Errorf(codes.InvalidArgument, "invalid authority %s", q.Path)
+	}
+	port, hint := uint32(8080), &destination.ProtocolHint{
+		OpaqueTransport: &destination.ProtocolHint_OpaqueTransport{InboundPort: inboundPort},
+	}
+	if must(strconv.Atoi(text)) >= greeterPort {
+		port, hint.Protocol = greeterPort, &destination.ProtocolHint_Opaque_{Opaque: &destination.ProtocolHint_Opaque{}}
+	}
+	set := &destination.WeightedAddrSet{}
+	for _, pod := range cartPods {
+		ip := &pbnet.IPAddress_Ipv4{Ipv4: binary.BigEndian.Uint32(netip.MustParseAddr(pod).AsSlice())}
+		set.Addrs = append(set.Addrs, &destination.WeightedAddr{
+			Addr: &pbnet.TcpAddress{Ip: &pbnet.IPAddress{Ip: ip}, Port: port}, Weight: 1, ProtocolHint: hint,
+			TlsIdentity: &destination.TlsIdentity{Strategy: &destination.TlsIdentity_DnsLikeIdentity_{
+				DnsLikeIdentity: &destination.TlsIdentity_DnsLikeIdentity{Name: d.identity},
+			}},
+		})
+	}
+	s.Send(&destination.Update{Update: &destination.Update_Add{Add: set}})
+	<-s.Context().Done()
+	return nil
+}
+
+// startCart starts the Service's pods. Each answers with its address and, over HTTP, its client's identity.
+func (m *mesh) startCart(roots string) {
+	for i, ip := range cartPods {
+		run(m.T, "ip", "address", "add", ip+"/32", "dev", "lo")
+		m.startProxy(m.inject(fmt.Sprint("cart-", i), "cart", roots), "LINKERD2_PROXY_INBOUND_PORTS=8080,9000",
+			fmt.Sprint("LINKERD2_PROXY_INBOUND_LISTEN_ADDR=", ip, ":", inboundPort),
+			"LINKERD2_PROXY_INBOUND_DEFAULT_POLICY=deny")
+		web, greeter := must(net.Listen("tcp", ip+":8080")), must(net.Listen("tcp", fmt.Sprint(ip, ":", greeterPort)))
+		m.Cleanup(func() { web.Close(); greeter.Close() })
+		go http.Serve(web, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			io.WriteString(w, ip+" "+r.Header.Get("l5d-client-id"))
+		}))
+		go func() {
+			for c, err := greeter.Accept(); err == nil; c, err = greeter.Accept() {
+				io.WriteString(c, ip)
+				c.Close()
+			}
+		}()
+	}
+}
+
+// startCaller starts the proxy of the pod web, and redirects that pod's connections to it as linkerd-init would.
+func (m *mesh) startCaller(roots string) {
+	l, server := must(net.Listen("tcp", "127.0.0.1:0")), grpc.NewServer()
+	destination.RegisterDestinationServer(server,
+		destinations{host: "cart." + m.app + ".svc.cluster.local", identity: m.name(m.app, "cart")})
+	go server.Serve(l)
+	m.Cleanup(server.Stop)
+	port := fmt.Sprint(must(process.FreePort()))
+	m.startProxy(m.inject("web", "web", roots), "LINKERD2_PROXY_OUTBOUND_LISTEN_ADDR=127.0.0.1:"+port,
+		"LINKERD2_PROXY_DESTINATION_SVC_ADDR="+l.Addr().String(),
+		"LINKERD2_PROXY_DESTINATION_PROFILE_NETWORKS="+serviceCIDR,
+		"LINKERD2_PROXY_DESTINATION_PROFILE_INITIAL_TIMEOUT=1m", "LINKERD2_PROXY_OUTBOUND_CONNECT_TIMEOUT=1m",
+		"LINKERD2_PROXY_OUTBOUND_DISCOVERY_IDLE_TIMEOUT=1h")
+	run(m.T, "ip", "address", "add", callerIP+"/32", "dev", "lo")
+	run(m.T, "ip", "route", "add", serviceCIDR, "dev", "lo")
+	run(m.T, "chroot", process.Tool(m, "node"), "iptables", "-w", "-t", "nat", "-A", "OUTPUT", "-p", "tcp",
+		"-s", callerIP, "-d", serviceCIDR, "-j", "REDIRECT", "--to-ports", port)
+}
+
+// callCart returns what a port of the Service answers to the pod web, or the HTTP status of a failure.
+func callCart(port int) (string, error) {
+	dialer, address := &net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(callerIP)}}, fmt.Sprint(cartIP, ":", port)
+	const patience = 8 * time.Second // less than a proxy waits for a client's first bytes
+	if port >= greeterPort {
+		c, err := dialer.Dial("tcp", address)
+		if err != nil {
+			return "", err
+		}
+		defer c.Close()
+		c.SetDeadline(time.Now().Add(patience))
+		answer, err := io.ReadAll(c)
+		return string(answer), err
+	}
+	transport := &http.Transport{DialContext: dialer.DialContext, DisableKeepAlives: true}
+	r, err := (&http.Client{Transport: transport, Timeout: patience}).Get("http://" + address)
+	if err != nil {
+		return "", err
+	}
+	defer r.Body.Close()
+	if r.StatusCode != http.StatusOK {
+		return strconv.Itoa(r.StatusCode), nil
+	}
+	answer, err := io.ReadAll(r.Body)
+	return string(answer), err
+}
+
+// awaitCart calls a port of the Service until each of the given answers has come.
+func (m *mesh) awaitCart(port int, answers ...string) {
+	m.Helper()
+	seen := map[string]bool{}
+	process.Eventually(m, timeout, fmt.Sprintf("port %d answers %q", port, answers), func() error {
+		answer, err := callCart(port)
+		seen[answer] = seen[answer] || err == nil
+		for _, want := range answers {
+			if !seen[want] {
+				return errors.Join(err, fmt.Errorf("the answers were %v", seen))
+			}
+		}
+		return nil
+	})
+}
+
+// callServices follows docs/linkerd-identity.md, and sends traffic out of a real proxy to a Service with two more.
+func (m *mesh) callServices() {
+	server := m.addReplica("never", "publishing: {linkerd: true}\npolicy: {clusters: [{name: Kubernetes}]}")
+	m.apply(cartServers)
+	m.permit("web")
+	roots := m.publishedRoots(1)
+	m.awaitService(m.inject("probe", "probe", roots), cartIP, "cart") // a proxy would remember that it is no Service
+	m.startCart(roots)
+	m.startCaller(roots)
+	issued := time.Now()
+	identified := []string{cartPods[0] + " " + m.name(m.app, "web"), cartPods[1] + " " + m.name(m.app, "web")}
+	m.awaitCart(80, identified...)
+	m.awaitCart(81, identified...)
+	m.awaitCart(greeterPort, cartPods...)
+	m.awaitCart(greeterPort+1, cartPods...)
+
+	// After the restart, every watch is new and shows a revoked certificate.
+	time.Sleep(time.Until(issued.Add(2 * time.Second)))
+	m.command("revoke", "--issued-before", "1s")
+	server.Kill()
+	m.start(server)
+	m.permit("nobody")
+	m.awaitCart(80, "403")
+	m.permit("web")
+	m.awaitCart(82, identified...)
+
+	for port := 1000; port < 1300; port++ { // more watches than a connection to the main listener may have
+		process.Eventually(m, timeout, fmt.Sprint("port ", port, " answers"), func() error {
+			if answer, err := callCart(port); !strings.HasSuffix(answer, m.name(m.app, "web")) {
+				return fmt.Errorf("got %q and %v", answer, err)
+			}
+			return nil
+		})
+	}
+
+	cart := "spiffe://cluster.local/ns/" + m.app + "/sa/cart"
+	m.command("revoke", cart)
+	process.Eventually(m, timeout, "the revoked pods are closed", func() error {
+		for i := range 20 {
+			if answer, _ := callCart([]int{80, greeterPort}[i%2]); strings.HasPrefix(answer, "192.") {
+				return errors.New(answer + " answers")
+			}
+		}
+		return nil
+	})
+	m.command("restore", cart)
+	m.awaitCart(80, identified...)
+}

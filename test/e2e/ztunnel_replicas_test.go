@@ -56,6 +56,7 @@ func startAmbientReplicas(t *testing.T, replicas int) *ambientReplicas {
 		if r.servers = append(r.servers, s); i == 0 {
 			MustRun(t, "authority", "init", "-c", s.Config)
 		}
+		s.Roots = r.servers[0].Roots
 		s.Start(t)
 		s.WaitReady(t)
 	}

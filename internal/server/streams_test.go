@@ -33,6 +33,7 @@ var streams = map[string]string{
 	"chancery.v1.Parent.Follow":      "as csr.Service.NodeStream, and when its cluster is forgotten",
 
 	"io.linkerd.proxy.inbound.InboundServerPolicies.WatchPort": "the handler checks its caller again",
+	"io.linkerd.proxy.outbound.OutboundPolicies.Watch":         "the handler checks its caller again",
 	"envoy.service.discovery.v3.AggregatedDiscoveryService.DeltaAggregatedResources": "on a server, " +
 		"csr.Service.NodeStream; on an agent, as SDS",
 	"envoy.service.discovery.v3.AggregatedDiscoveryService.StreamAggregatedResources": notServed,
@@ -56,7 +57,8 @@ var streams = map[string]string{
 	"spiffe.broker.API.SubscribeToX509Bundles": onBroker,
 	"spiffe.broker.API.SubscribeToJWTBundles":  onBroker,
 
-	"csi.v1.SnapshotMetadata": notServed,
+	"csi.v1.SnapshotMetadata":                  notServed,
+	"io.linkerd.proxy.destination.Destination": notServed,
 
 	"grpc.health.v1.Health.Watch":                                   public,
 	"grpc.reflection.v1.ServerReflection.ServerReflectionInfo":      public,

@@ -10,11 +10,15 @@ import (
 	"encoding/binary"
 	"math"
 	"net/netip"
+	"time"
 
 	pb "github.com/linkerd/linkerd2-proxy-api/go/outbound"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 )
+
+// recheckInterval is how often the caller of a watch is authenticated again.
+const recheckInterval = 2 * time.Second
 
 // Service implements OutboundPolicies.
 type Service struct {
@@ -47,18 +51,22 @@ func (s *Service) Watch(spec *pb.TrafficSpec, stream pb.OutboundPolicies_WatchSe
 		return err
 	}
 	address, t, changed, err := s.lookup(spec)
-	for err == nil {
-		if err = stream.Send(encode(t, address.Port(), s.ClusterDomain)); err != nil {
-			break
-		}
-		for sent := t; t == sent || t == nil; t, _, changed = s.Index.find(address.Addr()) {
-			select {
-			case <-ctx.Done():
-				return status.FromContextError(ctx.Err()).Err()
-			case <-changed:
+	tick := time.NewTicker(recheckInterval)
+	defer tick.Stop()
+	for sent := (*Target)(nil); err == nil; err = check() {
+		if t != nil && t != sent {
+			if err := stream.Send(encode(t, address.Port(), s.ClusterDomain)); err != nil {
+				return err
 			}
+			sent = t
 		}
-		err = check()
+		select {
+		case <-ctx.Done():
+			return status.FromContextError(ctx.Err()).Err()
+		case <-tick.C:
+		case <-changed:
+			t, _, changed = s.Index.find(address.Addr())
+		}
 	}
 	return err
 }

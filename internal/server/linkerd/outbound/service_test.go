@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	pbnet "github.com/linkerd/linkerd2-proxy-api/go/net"
 	pb "github.com/linkerd/linkerd2-proxy-api/go/outbound"
@@ -141,7 +142,7 @@ func TestAWatchFollowsItsAddress(t *testing.T) {
 		s.Index.Drop(target("db", nil))
 		expect("with a new Service before the deletion", "h1=web.shop.svc.example:80 ")
 		revoked.Store(true)
-		s.Index.Put(target("web", opaque, "10.96.0.1"))
+		time.Sleep(5 * time.Second)
 		if expect("after a revocation", ""); len(ended) == 0 || status.Code(<-ended) != codes.PermissionDenied {
 			t.Error("the watch of a revoked identity goes on")
 		}

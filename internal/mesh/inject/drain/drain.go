@@ -26,6 +26,9 @@ const (
 	idleTimeout  = "2.5s"
 	pressureFile = "draining"
 	pollInterval = 50 * time.Millisecond
+	// Data can move from one queue to another between two reads, so one empty result is not enough. If a peer is gone,
+	// data for other peers shows only when it reaches their sockets, which a busy proxy may delay.
+	quietReads, quietReadsIfGone = 3, 20
 )
 
 // EnvoyArgs returns the flags that prepare Envoy for draining. Dir is a directory that it shares with the sidecar.
@@ -74,22 +77,26 @@ func (p *Proxy) setPressure(value string) error {
 }
 
 // Finish makes the proxy refuse new inbound connections, and waits until the peers have received all that the
-// application has sent. It has no timeout, because the kubelet enforces the pod's grace period.
+// application has sent, or are gone. It has no timeout, because the kubelet enforces the pod's grace period.
 func (p *Proxy) Finish(ctx context.Context) error {
 	if _, err := p.admin(ctx, http.MethodPost, "/drain_listeners?inboundonly"); err != nil {
 		p.Logger.Warn("cannot close the proxy's listeners", "error", err)
 	}
-	started, logged := time.Now(), false
-	// Data can move from one queue to another between two reads, so one empty result is not enough.
+	started, logged, w := time.Now(), false, watch{net: p.Net, skipped: p.Admin.Port()}
 	for quiet := 0; ; {
-		pending, err := p.pending(ctx)
+		sockets, err := w.read(time.Now())
 		if err != nil {
 			return err
 		}
+		pending := sockets.pending(p.buffered(ctx))
 		if quiet++; pending != "" {
 			quiet = 0
 		}
-		if quiet == 3 {
+		if sockets.gone == "" && quiet >= quietReads {
+			return nil
+		}
+		if quiet >= quietReadsIfGone {
+			p.Logger.Info("not waiting for a peer that acknowledges nothing", "connection", sockets.gone)
 			return nil
 		}
 		if pending != "" && !logged && time.Since(started) > time.Second {
@@ -107,18 +114,18 @@ func (p *Proxy) Finish(ctx context.Context) error {
 // gauges are not zero while Envoy has data to send. With HTTP/2's flow control, the kernel then may have none.
 var gauges = url.QueryEscape(`(downstream_rq_active|tx_bytes_buffered|pending_send_bytes)$`)
 
-// pending describes some data that is not yet delivered, or returns "".
-func (p *Proxy) pending(ctx context.Context) (string, error) {
+// buffered describes some data that the proxy holds, or returns "".
+func (p *Proxy) buffered(ctx context.Context) string {
 	stats, err := p.admin(ctx, http.MethodGet, "/stats?usedonly&type=Gauges&filter="+gauges)
 	if os.IsTimeout(err) { // an Envoy that fails otherwise has exited, and holds nothing
-		return "the proxy does not answer", nil
+		return "the proxy does not answer"
 	}
 	for line := range strings.Lines(stats) {
 		if line = strings.TrimSpace(line); !strings.HasPrefix(line, "http.admin.") && !strings.HasSuffix(line, ": 0") {
-			return line, nil
+			return line
 		}
 	}
-	return queued(p.Net, p.Admin.Port())
+	return ""
 }
 
 func (p *Proxy) admin(ctx context.Context, method, path string) (string, error) {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	jsonv2 "encoding/json/v2"
+	"errors"
 	"fmt"
 	"net/http"
 
@@ -56,7 +57,10 @@ func (in *Injector) review(
 	if skipped(&pod) {
 		return nil, nil, nil
 	}
-	warned = warnings(&pod)
+	if needsOtherOS(&pod.Spec) {
+		return nil, nil, errors.New("the proxy needs Linux")
+	}
+	warned = append(warnings(&pod), sandboxWarnings(&pod.Spec)...)
 	ops, err := in.patch(&pod, func() *constraints {
 		c, err := in.reader.read(ctx, r.Namespace)
 		if err != nil { // the API server still enforces them

@@ -26,9 +26,10 @@ const (
 	idleTimeout  = "2.5s"
 	pressureFile = "draining"
 	pollInterval = 50 * time.Millisecond
-	// Data can move from one queue to another between two reads, so one empty result is not enough. If a peer is gone,
-	// data for other peers shows only when it reaches their sockets, which a busy proxy may delay.
-	quietReads, quietReadsIfGone = 3, 20
+	// Data can move from one queue to another between two reads, so one empty result is not enough.
+	quietReads = 3
+	// If a peer is gone, data for other peers shows only when it reaches their sockets, which a busy proxy may delay.
+	quietIfGone = time.Second
 )
 
 // EnvoyArgs returns the flags that prepare Envoy for draining. Dir is a directory that it shares with the sidecar.
@@ -83,19 +84,19 @@ func (p *Proxy) Finish(ctx context.Context) error {
 		p.Logger.Warn("cannot close the proxy's listeners", "error", err)
 	}
 	started, logged, w := time.Now(), false, watch{net: p.Net, skipped: p.Admin.Port()}
-	for quiet := 0; ; {
+	for quiet, lastPending := 0, started; ; {
 		sockets, err := w.read(time.Now())
 		if err != nil {
 			return err
 		}
 		pending := sockets.pending(p.buffered(ctx))
 		if quiet++; pending != "" {
-			quiet = 0
+			quiet, lastPending = 0, time.Now()
 		}
 		if sockets.gone == "" && quiet >= quietReads {
 			return nil
 		}
-		if quiet >= quietReadsIfGone {
+		if quiet >= quietReads && time.Since(lastPending) >= quietIfGone {
 			p.Logger.Info("not waiting for a peer that acknowledges nothing", "connection", sockets.gone)
 			return nil
 		}

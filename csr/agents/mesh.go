@@ -37,10 +37,29 @@ const (
 
 // meshType serves one table of the mesh's destinations. A subscriber gets those of its topics, or all if it
 // names none. A machine gets them only while one of its workloads is in the mesh. An agent that asks for pods also gets
-// those of its cluster, and its node's name.
+// those of its cluster, and its node's name and zone.
 type meshType struct {
 	table *feed.Table[[]byte]
 	index *meshIndex
+}
+
+// ServesWholeMesh reports whether a connected agent may have a proxy that gets every destination: one that 0.2.0
+// injected, or any proxy if the agent is of that release.
+func (h *Hub) ServesWholeMesh() bool {
+	h.mesh.mu.Lock()
+	defer h.mesh.mu.Unlock()
+	for _, x := range h.mesh.indexes {
+		if x.servesWholeMesh() {
+			return true
+		}
+	}
+	return false
+}
+
+func (x *meshIndex) servesWholeMesh() bool {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	return x.withoutTopics.Load() > 0 || len(x.watchers[meshTopicOf(mesh.AllDestinations)]) > 0
 }
 
 // takeInterest handles a request that has only an interest. The answer does not wait for resourceInterval.
@@ -125,6 +144,10 @@ func (s *meshStream) subscribe(m *chanceryv1.SyncRequest) {
 	}
 	if !s.subscribed && m.GetMesh() {
 		if s.subscribed, s.pods = true, m.GetMeshPods(); in == nil {
+			if x := s.index; x != nil {
+				x.withoutTopics.Add(1)
+				context.AfterFunc(s.ctx, func() { x.withoutTopics.Add(-1) })
+			}
 			go s.followAll()
 			return
 		}
@@ -217,6 +240,9 @@ func (s *meshStream) refill() {
 
 // wants reports whether the agent gets a resource.
 func (s *meshStream) wants(key string) bool {
+	if mesh.IsZoneKey(key) {
+		return s.pods && key == mesh.ZoneKey(s.origin.Node)
+	}
 	at, isPod := mesh.ParsePodKey(key)
 	return !isPod || s.pods && s.origin.seesPodsOf(at.Cluster)
 }

@@ -5,6 +5,7 @@ import (
 	"hash/maphash"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"github.com/chancery-project/chancery/internal/feed"
 	"github.com/chancery-project/chancery/internal/mesh"
@@ -22,6 +23,9 @@ func meshTopicOf(t mesh.Topic) meshTopic { return meshTopic(maphash.String(meshS
 
 // everyAgent is the topic of the settings and the ranges.
 var everyAgent = meshTopicOf("")
+
+// zoneTopic returns the topic of a node's zone, to which the streams of that node subscribe unasked.
+func zoneTopic(key string) meshTopic { return meshTopicOf(mesh.NameTopic(key)) }
 
 // meshVersion is one version of a resource other than a pod.
 type meshVersion struct {
@@ -41,18 +45,22 @@ type meshPatch struct {
 
 func newMeshVersion(key string, value []byte) *meshVersion {
 	v := &meshVersion{value: value, digest: mesh.DigestOf(key, value)}
+	if mesh.IsZoneKey(key) {
+		v.topics = []meshTopic{zoneTopic(key)}
+		return v
+	}
 	var r mesh.Resource
 	if json.Unmarshal(value, &r) != nil || r.Destination == nil {
 		v.topics = []meshTopic{everyAgent}
 		return v
 	}
-	topics := r.Destination.Topics()
+	topics := r.Current().Topics()
 	v.topics = make([]meshTopic, len(topics))
 	for i, t := range topics {
 		v.topics[i] = meshTopicOf(t)
 	}
 	slices.Sort(v.topics)
-	v.ranges = mesh.RangesOf(r.Destination)
+	v.ranges = mesh.RangesOf(r.Current())
 	return v
 }
 
@@ -87,6 +95,8 @@ type meshIndex struct {
 	table  *feed.Table[[]byte]
 	ending <-chan struct{}
 	start  sync.Once
+	// withoutTopics counts the streams of agents that know no topics.
+	withoutTopics atomic.Int32
 
 	mu      sync.Mutex // guards the rest, and all selections
 	loaded  bool

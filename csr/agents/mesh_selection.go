@@ -122,7 +122,8 @@ func (s *meshSelection) selects(v *meshVersion) bool {
 	return slices.ContainsFunc(few, func(t meshTopic) bool { return hasTopic(many, t) })
 }
 
-func chargedTopics(topics []meshTopic) int { return max(len(topics)-freeMeshTopics, 0) }
+// chargedTopics leaves out the free ones, and that of the zone.
+func chargedTopics(topics []meshTopic) int { return max(len(topics)-freeMeshTopics-1, 0) }
 
 // watch replaces the topics.
 func (s *meshSelection) watch(next []meshTopic) {
@@ -159,7 +160,7 @@ func (s *meshSelection) update(in *chanceryv1.MeshInterest) bool {
 		return true
 	case in.GetRestart():
 		s.clear()
-		add = append(add, everyAgent)
+		add = append(add, everyAgent, zoneTopic(mesh.ZoneKey(s.origin.Node)))
 	case len(s.topics) == 0: // it has crossed the marker that asks for a restart
 		return true
 	case s.serial != 0: // an agent that does not read must not make more and more resources due
@@ -169,7 +170,7 @@ func (s *meshSelection) update(in *chanceryv1.MeshInterest) bool {
 	next := slices.DeleteFunc(slices.Concat(s.topics, add), func(t meshTopic) bool { return hasTopic(remove, t) })
 	slices.Sort(next)
 	next = slices.Compact(next)
-	if len(next) > mesh.MaxTopics+1 || chargedTopics(next)-chargedTopics(s.topics) > x.topics.available(s.place) {
+	if len(next) > mesh.MaxTopics+2 || chargedTopics(next)-chargedTopics(s.topics) > x.topics.available(s.place) {
 		return false
 	}
 	for _, t := range slices.Concat(add, remove) {

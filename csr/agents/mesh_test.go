@@ -67,12 +67,13 @@ func TestMachinesOutsideTheMeshGetNoMeshTable(t *testing.T) {
 func TestPodsGoOnlyToAgentsOfTheirClusterThatAsk(t *testing.T) {
 	for pods, want := range map[bool]string{
 		false: `shop/cart={}`,
-		true:  `node={"node":"a"} pod:10.1.0.1={} pod:fd00::1@east={} shop/cart={}`,
+		true:  `node={"node":"a"} pod:10.1.0.1={} pod:fd00::1@east={} shop/cart={} zone:a={}`,
 	} {
 		var table feed.Table[[]byte]
 		value := []byte("{}")
 		table.Apply(map[string][]byte{
 			"shop/cart": value, "pod:10.1.0.1": value, "pod:fd00::1@east": value, "pod:10.1.0.2@west": value,
+			"zone:a": value, "zone:b": value,
 		}, nil)
 		s := meshType{table: &table}.open(&stream{origin: Origin{Cluster: "east", Node: "a"}}, func() {})
 		defer s.Close()

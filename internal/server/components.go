@@ -94,6 +94,7 @@ func (s *core) openDistribution(src sources, all []*clusters.Cluster, clusterNam
 	for _, cluster := range all {
 		cluster.OnTerminated(d.Consumers().PodTerminated)
 	}
+	src.mesh.CountWholeMesh(d.Agents().ServesWholeMesh)
 	src.naming.OnChange(func(services ...string) {
 		d.Agents().NamingChanged(services...)
 		src.mesh.NamingChanged(services...)

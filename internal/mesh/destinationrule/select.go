@@ -18,6 +18,7 @@ type share struct {
 	// size counts the rules that would be sent, and wildcardSize those of them that have a wildcard.
 	size, wildcardSize int
 	exceeded           string // the limit that closes it, if any
+	wholeMesh          bool   // it is closed for proxies that get the whole mesh
 }
 
 // matching calls f for each host that matches a service, in order of precedence.
@@ -67,18 +68,23 @@ func (x *Index) Cost(service registry.Name) (c Cost) {
 }
 
 // For returns a service's rules in Istio's order: a client uses one of its own namespace, or else one that the
-// service's namespace exports to it, or else one of the root namespace. Envoy has the given number of clusters for it.
-func (x *Index) For(service registry.Name, clusters int) (rules []mesh.Rule, problems []Problem) {
-	shares := x.shares(service, clusters)
+// service's namespace exports to it, or else one of the root namespace. The service has the given number of ports, and
+// of listeners in a proxy that gets the whole mesh. A problem without Closed affects only those.
+func (x *Index) For(service registry.Name, ports, listeners int) (rules []mesh.Rule, problems []Problem) {
+	shares := x.shares(service, ports, listeners)
 	var closed []string
 	for _, namespace := range slices.Sorted(maps.Keys(shares)) {
 		s := shares[namespace]
 		if s.exceeded != "" {
 			closed = append(closed, namespace)
-			largest := slices.MaxFunc(s.groups, func(a, b *group) int { return a.ownSize - b.ownSize })
-			problems = append(problems, Problem{largest.rules[0].Object, s.exceeded,
+			problems = append(problems, Problem{s.largest(), s.exceeded,
 				"the traffic that those rules target is closed", true})
 			continue
+		}
+		if s.wholeMesh {
+			rules = append(rules, mesh.Rule{Namespaces: []string{namespace}, TLS: mesh.ClosedTLS(), WholeMesh: true})
+			problems = append(problems, Problem{Object: s.largest(), Cause: exceed(
+				"the namespace's rules for a service, times its ports and headless endpoints,", maxCopiedBytes)})
 		}
 		for _, g := range s.groups {
 			rules = append(rules, g.own...)
@@ -106,8 +112,15 @@ func (x *Index) For(service registry.Name, clusters int) (rules []mesh.Rule, pro
 	return rules, problems
 }
 
+// largest returns a rule of the share's largest group.
+func (s *share) largest() *registry.Object {
+	return slices.MaxFunc(s.groups, func(a, b *group) int { return a.ownSize - b.ownSize }).rules[0].Object
+}
+
+func exceed(what string, limit int) string { return fmt.Sprintf("%s exceed %d bytes", what, limit) }
+
 // shares returns the share of each namespace that has rules for a service, with the limits applied.
-func (x *Index) shares(service registry.Name, clusters int) map[string]*share {
+func (x *Index) shares(service registry.Name, ports, listeners int) map[string]*share {
 	shares := map[string]*share{}
 	x.matching(service, func(byNamespace map[string]*group, wildcard bool) {
 		for namespace, g := range byNamespace {
@@ -118,7 +131,6 @@ func (x *Index) shares(service registry.Name, clusters int) map[string]*share {
 			shares[namespace].add(g, wildcard)
 		}
 	})
-	exceed := func(what string, limit int) string { return fmt.Sprintf("%s exceed %d bytes", what, limit) }
 	var clients []*share
 	for _, s := range shares {
 		switch {
@@ -127,11 +139,10 @@ func (x *Index) shares(service registry.Name, clusters int) map[string]*share {
 		case s.exports:
 		case s.wildcardSize > maxWildcardBytes:
 			s.exceeded = exceed("the namespace's wildcard rules for a service of another", maxWildcardBytes)
-		case s.size*clusters > maxCopiedBytes:
-			s.exceeded = exceed("the namespace's rules for a service, times its ports and headless endpoints,",
-				maxCopiedBytes)
+		case s.size*ports > maxCopiedBytes:
+			s.exceeded = exceed("the namespace's rules for a service, times its ports,", maxCopiedBytes)
 		default:
-			clients = append(clients, s)
+			clients, s.wholeMesh = append(clients, s), s.size*listeners > maxCopiedBytes
 		}
 	}
 	slices.SortFunc(clients, func(a, b *share) int {

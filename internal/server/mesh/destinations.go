@@ -140,6 +140,7 @@ func (c *Controller) derive(changes registry.Changes, all bool) map[string]*mesh
 	}
 	d.usage.measure(d.budgets, byNamespace)
 	c.derivePods(changes.Addresses, allPods, next)
+	c.deriveZones(changes, all, next)
 	return next
 }
 
@@ -165,7 +166,7 @@ func (c *Controller) deriveNamespace(namespace string, dirty []registry.Name, ne
 	for name, in := range inputs {
 		d.addresses.forget(name)
 		if next[name.String()] = nil; len(in.instances) > 0 {
-			next[name.String()] = &mesh.Resource{Destination: c.destination(in, b.services[name.Name])}
+			next[name.String()] = c.resource(in, b.services[name.Name])
 		}
 		if len(in.found) > 0 {
 			d.found.Store(name, in.found)
@@ -197,8 +198,16 @@ func (c *Controller) inputOf(name registry.Name) *input {
 	return in
 }
 
-// destination builds a Service's destination, as far as its account allows.
-func (c *Controller) destination(in *input, a *account) *mesh.Destination {
+// resource builds a Service's resource, as far as its account allows.
+func (c *Controller) resource(in *input, a *account) *mesh.Resource {
+	r := &mesh.Resource{Destination: c.destination(in, a.cost, a.allowance)}
+	if a.onDemand {
+		r.OnDemand = c.destination(in, a.cost, allowance{})
+	}
+	return r
+}
+
+func (c *Controller) destination(in *input, size cost, a allowance) *mesh.Destination {
 	short := in.name.Name + "." + in.name.Namespace
 	d := &mesh.Destination{
 		Name: in.name.String(), Addresses: map[string][]netip.Addr{}, Headless: in.headless,
@@ -209,15 +218,21 @@ func (c *Controller) destination(in *input, a *account) *mesh.Destination {
 		d.Hosts = nil
 	}
 	if a.closed != "" {
-		c.buildClosed(d, in, a.allowance)
+		c.buildClosed(d, in, a)
 		return d
 	}
 	if d.Identities = in.identities; !isEntry {
 		var problems []destinationrule.Problem
-		d.Rules, problems = c.derived.rules.Load().For(in.name, a.cost.listeners)
-		in.found = append(in.found, ruleFindings(problems)...)
+		d.Rules, problems = c.derived.rules.Load().For(in.name, size.ports, size.listeners)
+		for _, f := range ruleFindings(problems) {
+			if !f.closed {
+				f.effect, f.warning = closedForOld, true
+			}
+			in.found = append(in.found, f)
+		}
 	}
 	c.addInstances(d, in, in.instances)
+	limitHints(d, in, size)
 	return d
 }
 

@@ -87,9 +87,9 @@ func TestServicesOverTheBudgetStayClosed(t *testing.T) {
 			tenantService("large", "10.96.1.3", 100, many) +
 			tenantService("wide", "10.96.1.4", maxListeners+1, "{addresses: [10.2.0.1]}")
 		m.write(rest + tenantService("a", "10.96.1.1", maxListeners-1, ""))
-		m.expectFaulty("acme/b true", "acme/large true", "acme/wide true")
+		m.expectFaulty("acme/large true") // the others only for proxies that get the whole mesh
 		for name, ports := range map[string]int{"acme/b": 2, "acme/large": 100, "acme/wide": maxClosedListeners - 102} {
-			d := m.published(name)
+			d := m.sent(name).Destination
 			open := func(p mesh.Port) bool { return p.TLS.Mode != mesh.Closed || len(p.Endpoints) > 0 }
 			if len(d.Ports) != ports || slices.ContainsFunc(d.Ports, open) || len(d.Addresses[""]) != 1 ||
 				reflect.DeepEqual(d.Blocked, d.Addresses) != (name == "acme/wide") {
@@ -100,8 +100,8 @@ func TestServicesOverTheBudgetStayClosed(t *testing.T) {
 			t.Error("another namespace's service has changed")
 		}
 		m.write(rest)
-		m.expectFaulty("acme/large true", "acme/wide true")
-		if p := m.published("acme/b").Ports[0]; p.TLS.Mode != mesh.Auto || len(p.Endpoints) != 1 {
+		m.expectFaulty("acme/large true")
+		if p := m.sent("acme/b").Destination.Ports[0]; p.TLS.Mode != mesh.Auto || len(p.Endpoints) != 1 {
 			t.Errorf("once there is room: %+v", p)
 		}
 	})

@@ -14,8 +14,8 @@ import (
 
 // An agent may need every destination, so each namespace has a budget of its own. There is no shared total.
 const (
-	// maxListeners limits a namespace's Service ports and the ports of its headless endpoints. Each is a listener and a
-	// cluster in every proxy.
+	// maxListeners limits a namespace's Service ports and the ports of its headless endpoints, but only for proxies
+	// that get the whole mesh. There, each is a listener and a cluster.
 	maxListeners = 5000
 	// maxClosedListeners is a further allowance for the Services that are closed. Agents that do not know
 	// Destination.Blocked close only these.
@@ -31,20 +31,34 @@ const (
 
 	// Upper bounds on the JSON of a port and of an endpoint, without the names of its cluster and node.
 	portBytes, endpointBytes = 64, 128
+	// addressBytes bounds the JSON of an address, and claimBytes is what an agent keeps for each address and port.
+	addressBytes, claimBytes = 42, 128
 
 	serviceClosed = "connections to it are closed"
+	closedForOld  = "proxies that 0.2.0 injected, and those of agents before 0.4.0, close such connections"
+)
+
+var (
+	serviceTooLarge   = fmt.Sprintf("its endpoints, identities and rules exceed %d bytes", maxServiceBytes)
+	namespaceTooLarge = fmt.Sprintf("the namespace's endpoints, identities and rules exceed %d bytes",
+		maxNamespaceBytes)
 )
 
 // cost is what a Service takes of its namespace's budget.
 type cost struct {
 	listeners        int
 	encoded, derived int // bytes
+	// The rest is for proxies that get destinations on demand.
+	ports    int
+	onDemand int // like derived
+	withBoth int // like encoded, together with the closed form
 }
 
 // allowance is what a Service gets.
 type allowance struct {
 	closed    string // the limit that it exceeds; empty if it is open
 	listeners int    // if it is closed
+	onDemand  bool   // it is closed only for proxies that get the whole mesh
 }
 
 // account is a Service's entry in a budget.
@@ -64,7 +78,16 @@ func (c *Controller) accountOf(in *input) *account {
 		names += len(id) + 4
 	}
 	shared, most, endpoints := 0, 0, 0 // a proxy has the listeners of the files and of one cluster
+	ports, closedForm := map[uint16]bool{}, 0
 	for _, i := range in.instances {
+		for _, p := range i.Ports {
+			ports[p.Number] = true
+		}
+		closedForm += min(len(i.Ports), maxClosedListeners)*portBytes + 2*len(i.Addresses)*addressBytes
+		if in.headless {
+			closedForm += min(len(i.Ports)*len(i.Endpoints), maxClosedListeners)*(endpointBytes+len(i.Cluster)) +
+				min(len(i.Endpoints), maxBlocked)*addressBytes
+		}
 		if n := len(i.Ports) * listenersPerPort(i, in.headless); i.Cluster == registry.Files {
 			shared = n
 		} else {
@@ -81,6 +104,9 @@ func (c *Controller) accountOf(in *input) *account {
 	a.cost.listeners = (shared + most) * views
 	a.cost.encoded = endpoints + names + rules.Bytes
 	a.cost.derived = rules.Bytes + names + endpoints*views + a.cost.listeners*(names+rules.Largest)
+	a.cost.ports, a.cost.withBoth = len(ports)*views, a.cost.encoded+closedForm
+	a.cost.onDemand = rules.Bytes + names + endpoints*views + a.cost.ports*(names+rules.Largest) +
+		(shared+most)*claimBytes
 	return a
 }
 
@@ -106,6 +132,7 @@ func (b *budget) set(name string, a *account) {
 	count := func(a *account, sign int) {
 		b.total.listeners += sign * a.cost.listeners
 		b.total.derived += sign * a.cost.derived
+		b.total.onDemand += sign * a.cost.onDemand
 		if a.cost.encoded > maxServiceBytes {
 			b.oversized += sign
 		}
@@ -120,7 +147,8 @@ func (b *budget) set(name string, a *account) {
 	}
 }
 
-// settle assigns the allowances, oldest Service first, and returns the Services whose allowance has changed.
+// settle assigns the allowances, oldest Service first, and returns the Services whose allowance has changed. Those
+// that are closed for proxies that get the whole mesh then share what is left for the others.
 func (b *budget) settle() (changed []string) {
 	if !b.limited && b.oversized == 0 && b.total.listeners <= maxListeners && b.total.derived <= maxNamespaceBytes {
 		return nil
@@ -135,17 +163,29 @@ func (b *budget) settle() (changed []string) {
 		var why string
 		switch c := b.services[name].cost; {
 		case c.encoded > maxServiceBytes:
-			why = fmt.Sprintf("its endpoints, identities and rules exceed %d bytes", maxServiceBytes)
+			why = serviceTooLarge
 		case used.listeners+c.listeners > maxListeners:
 			why = fmt.Sprintf("the namespace has more than %d Service ports and ports of headless endpoints",
 				maxListeners)
 		case used.derived+c.derived > maxNamespaceBytes:
-			why = fmt.Sprintf("the namespace's endpoints, identities and rules exceed %d bytes", maxNamespaceBytes)
+			why = namespaceTooLarge
 		default:
 			used.listeners, used.derived = used.listeners+c.listeners, used.derived+c.derived
+			used.onDemand += c.onDemand
 			continue
 		}
 		next[name], closed = allowance{closed: why}, append(closed, name)
+	}
+	for _, name := range closed {
+		switch c := b.services[name].cost; {
+		case c.withBoth > maxServiceBytes:
+			next[name] = allowance{closed: serviceTooLarge}
+		case used.onDemand+c.onDemand > maxNamespaceBytes:
+			next[name] = allowance{closed: namespaceTooLarge}
+		default:
+			next[name] = allowance{closed: next[name].closed, onDemand: true}
+			used.onDemand += c.onDemand
+		}
 	}
 	slices.SortStableFunc(closed, func(x, y string) int { // so that as many as possible get all their listeners
 		return b.services[x].cost.listeners - b.services[y].cost.listeners
@@ -153,7 +193,7 @@ func (b *budget) settle() (changed []string) {
 	room := maxClosedListeners
 	for _, name := range closed {
 		n := min(room, b.services[name].cost.listeners)
-		next[name], room = allowance{next[name].closed, n}, room-n
+		next[name], room = allowance{next[name].closed, n, next[name].onDemand}, room-n
 	}
 	for name, a := range b.services {
 		if a.allowance != next[name] {
@@ -190,6 +230,9 @@ func (c *Controller) buildClosed(d *mesh.Destination, in *input, a allowance) {
 	}
 	f := findingOf(in.instances[0].Object, a.closed, serviceClosed)
 	f.closed = true
+	if a.onDemand {
+		f.effect, f.closed, f.warning = closedForOld, false, true
+	}
 	in.found = append(in.found, f)
 }
 

@@ -72,10 +72,10 @@ func markRedeclared(before, after *mesh.Resource, dirty map[netip.Addr]bool) {
 	}
 	versions := map[declaration]int{} // a bit for each
 	for i, r := range []*mesh.Resource{before, after} {
-		if r == nil || r.Destination == nil {
+		if r.Current() == nil {
 			continue
 		}
-		for _, p := range r.Destination.Ports {
+		for _, p := range r.Current().Ports {
 			for _, e := range p.Endpoints {
 				versions[declaration{e.Address, e.Port, p.Protocol}] |= 1 << i
 			}
@@ -164,10 +164,10 @@ func (p podPass) tcpPorts(o *registry.Object, at mesh.PodAddress) []uint16 {
 		if !changed {
 			r = p.published(service)
 		}
-		if r == nil || r.Destination == nil {
+		if r.Current() == nil {
 			continue
 		}
-		for _, port := range r.Destination.Ports {
+		for _, port := range r.Current().Ports {
 			if port.TLS.Mode == mesh.Closed {
 				break // all are, and they are not within the namespace's budget
 			}

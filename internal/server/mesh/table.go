@@ -23,12 +23,13 @@ func (t *table) Has(key string) bool {
 	return ok
 }
 
-// Get decodes a published resource.
+// Get decodes a published resource. Its destination is the one that current proxies get.
 func (t *table) Get(key string) (r *mesh.Resource, ok bool) {
 	data, ok := t.encoded.Get(key)
 	if !ok || json.Unmarshal(data, &r) != nil {
 		return nil, false
 	}
+	r.Destination, r.OnDemand = r.Current(), nil
 	return r, true
 }
 
@@ -38,7 +39,7 @@ func (t *table) eachDestination(visit func(*mesh.Destination)) (known bool) {
 	for key, data := range all.Put {
 		var r mesh.Resource
 		if _, pod := mesh.ParsePodKey(key); !pod && json.Unmarshal(data, &r) == nil && r.Destination != nil {
-			visit(r.Destination)
+			visit(r.Current())
 		}
 	}
 	return all.Version != 0
@@ -73,7 +74,7 @@ func (c *Controller) apply(next map[string]*mesh.Resource) error {
 		if r.Pod != nil {
 			data = c.table.sharedPod(data)
 		} else if len(data) > maxEncodedBytes {
-			data, err = json.Marshal(c.closeEncoded(r.Destination, len(data)))
+			data, err = json.Marshal(c.closeEncoded(r.Current(), len(data)))
 		}
 		if err != nil {
 			return err

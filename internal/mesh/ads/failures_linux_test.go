@@ -145,6 +145,13 @@ func TestDeadEndpointsAreAvoidedWithoutTheAgent(t *testing.T) {
 		for address, want := range map[string]int{"10.96.0.1:80": 3, "10.96.0.1:81": 3, "10.96.0.2:80": 1} {
 			c.expect("ejections of "+address, fmt.Sprint(want), func() string { return fmt.Sprint(c.ejected(address)) })
 		}
+		for range 3 {
+			conn := pkitest.Must(c.dial(captured, "10.96.0.6:80"))
+			got := converse(conn, offer("GET /", "x")+"1", "\r\n\r\n1", "2", "2")
+			if !strings.HasSuffix(got, "\r\n\r\n12") {
+				t.Errorf("an upgrade with early data: %q", got)
+			}
+		}
 
 		// What an application has seen is not repeated, and its failures eject nothing.
 		for path, want := range map[string]string{"/drop": "closed", "/fail": "503"} {

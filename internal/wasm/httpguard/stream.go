@@ -19,7 +19,7 @@ const (
 	// it to the client's proxy.
 	ResetHeader = "x-chancery-reset"
 	Relay       = "relay"
-	// Outbound is the root ID of a filter in front of a client, which checks no tunnel.
+	// Outbound is the root ID of a filter in front of a client, which checks no tunnel and holds nothing back.
 	Outbound = "outbound"
 	// TunnelMessage is what Envoy logs when it closes a tunnel.
 	TunnelMessage = "closed a CONNECT tunnel that carries HTTP, which policies cannot check; declare the port as TCP"
@@ -153,7 +153,8 @@ func onRequestHeaders() w.Code {
 				w.Set(i, w.Add(w.Get(i), w.Constant(1)))),
 			// Envoy 1.40 would hold the body back too, for which the application waits.
 			w.When(w.Get(length), remove("upgrade"), remove("connection")),
-			// A retry would send the shared buffer.
+			// A retry would send the shared buffer. So a client's proxy, which needs retries, holds nothing back.
+			w.When(w.IsZero(isInbound), w.Exit(proceed)),
 			w.When(w.Call(replaceHeader, w.Constant(requestHeaders), text("x-envoy-max-retries"), text("0")),
 				reset(request)),
 			saveState(offered, w.Get(length)), w.Exit(proceed)),

@@ -23,26 +23,10 @@ func TestApplications(t *testing.T) {
 	if !process.Full() {
 		t.Skip("takes minutes; set CHANCERY_FULL=1")
 	}
-	process.Tool(t, "nginx")
-	process.Tool(t, "postgresql")
 	images := buildImages(t)
-	build := exec.Command("bash", appsData+"image.sh", toolsDir(t), images)
-	build.Dir = process.Root(t)
-	if out, err := build.CombinedOutput(); err != nil {
-		t.Fatalf("building the applications' image: %v\n%s", err, out)
-	}
+	addApplicationsImage(t, images)
 	n := startCluster(t, images, 1)
-	n.step("install")
-	n.sh(`default=$(awk '/proxyImage:/ {print $2}' deploy/helm/chancery/values.yaml)
-		ctr -n k8s.io images tag images.test/envoy:1 "docker.io/$default"
-		kubectl apply -f ` + appsData + "namespace.yaml")
-	n.sh(n.documented(injectionGuide, "Enable injection") + " --set server.replicas=1")
-	n.await(apps+"apply -f "+appsData+"apps.yaml && echo 'all applied'", "all applied")
-	n.sh(apps + "wait --for=condition=Available --timeout=4m deployment --all")
-	n.sh(apps + "wait --for=condition=Ready --timeout=4m pod --all")
-	for _, pod := range appClients {
-		n.await(inPod(pod, fetchFrom("web")), "web-")
-	}
+	deployApplications(n)
 
 	n.run("quota", testQuota)
 	n.run("unknown upgrade", func(n *node) {
@@ -57,6 +41,33 @@ func TestApplications(t *testing.T) {
 	n.run("terminating endpoint", testTerminatingEndpoint)
 	n.run("logged decisions", testLoggedDecisions)
 	n.run("open connection after a DENY", testDenyCloses)
+}
+
+func addApplicationsImage(t *testing.T, images string) {
+	process.Tool(t, "nginx")
+	process.Tool(t, "postgresql")
+	build := exec.Command("bash", appsData+"image.sh", toolsDir(t), images)
+	build.Dir = process.Root(t)
+	if out, err := build.CombinedOutput(); err != nil {
+		t.Fatalf("building the applications' image: %v\n%s", err, out)
+	}
+}
+
+// deployApplications installs the mesh with one server, and waits until the applications answer.
+func deployApplications(n *node) {
+	n.step("install")
+	for _, h := range n.hosts {
+		n.on(h.number).sh(`default=$(awk '/proxyImage:/ {print $2}' deploy/helm/chancery/values.yaml)
+			ctr -n k8s.io images tag images.test/envoy:1 "docker.io/$default"`)
+	}
+	n.sh("kubectl apply -f " + appsData + "namespace.yaml")
+	n.sh(n.documented(injectionGuide, "Enable injection") + " --set server.replicas=1")
+	n.await(apps+"apply -f "+appsData+"apps.yaml && echo 'all applied'", "all applied")
+	n.sh(apps + "wait --for=condition=Available --timeout=4m deployment --all")
+	n.sh(apps + "wait --for=condition=Ready --timeout=4m pod --all")
+	for _, pod := range appClients {
+		n.await(inPod(pod, fetchFrom("web")), "web-")
+	}
 }
 
 func inPod(pod, script string) string {

@@ -17,7 +17,8 @@ import (
 const shortTTL = time.Minute
 
 // TestThreeNodes breaks clusters that are installed as the README says. Each node has a server. Requests go from an
-// Envoy on n1 to one on n2. Each of the innermost subtests can also run alone.
+// Envoy on n1 to one on n2. Each of the innermost subtests can also run alone. The group "mesh" has injected proxies
+// instead, and needs only two nodes.
 func TestThreeNodes(t *testing.T) {
 	if !process.Full() {
 		t.Skip("takes many minutes; set CHANCERY_FULL=1")
@@ -45,6 +46,10 @@ func TestThreeNodes(t *testing.T) {
 		withoutLoss("drain", testDrain)
 		withoutLoss("rotation", func(n *node, _ *load) { rotateRoot(n, "") })
 		n.run("partition", func(n *node) { testPartition(n, l) })
+	})
+	t.Run("mesh", func(t *testing.T) {
+		addApplicationsImage(t, images)
+		testMeshFailures(startCluster(t, images, 2))
 	})
 }
 

@@ -141,8 +141,8 @@ var ciStages = []stage{{
 }}
 
 var fullStages = []stage{{
-	Name: "nodes", Suite: "full", Tools: nodeTools, Root: true, Binary: true,
-	covers: "three nodes through an API server outage, a drain, a partition, a reboot and a restore",
+	Name: "nodes", Suite: "full", Tools: with(nodeTools, "nginx", "postgresql"), Root: true, Binary: true,
+	covers: "three nodes through an API server outage, a drain, a partition, a reboot and a restore; dead peers",
 	Steps:  []step{{Packages: cluster, Only: []string{"TestThreeNodes"}, Long: true}},
 }, {
 	Name: "fuzz", Suite: "full", Reads: []string{"test/fuzz.sh"},

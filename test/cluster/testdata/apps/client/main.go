@@ -2,12 +2,18 @@
 //
 //	client load     sends requests and queries until /tmp/stop exists, and downloads from both once /tmp/read does
 //	client session  queries on one connection until that fails
+//	client calls    sends requests over an HTTP and a TCP port until /tmp/stop exists
+//	client hold     takes a lock in the database, and keeps it
+//	client api      connects to the Kubernetes API
 package main
 
 import (
 	"context"
+	"crypto/tls"
 	"fmt"
 	"io"
+	"log"
+	"net"
 	"net/http"
 	"os"
 	"sync"
@@ -17,8 +23,9 @@ import (
 )
 
 const (
-	web = "http://web.apps.svc.cluster.local."
-	db  = "postgres://app@db.apps.svc.cluster.local./postgres?sslmode=disable&connect_timeout=60"
+	web    = "http://web.apps.svc.cluster.local."
+	webTCP = "http://web-tcp.apps.svc.cluster.local."
+	db     = "postgres://app@db.apps.svc.cluster.local./postgres?sslmode=disable&connect_timeout=60"
 	// size is more than all buffers between a server and its client hold.
 	size = 40_000_000
 )
@@ -26,28 +33,54 @@ const (
 var ctx = context.Background()
 
 func main() {
-	if os.Args[1] == "session" {
-		fmt.Println("the session has ended:", withDB(func(c *pgconn.PgConn) (err error) {
-			for ; err == nil; time.Sleep(200 * time.Millisecond) {
-				if err = query(c); err == nil {
-					fmt.Println("answered")
-				}
-			}
-			return err
-		}))
-		return
-	}
 	var wg sync.WaitGroup
-	wg.Go(func() {
-		repeat("new connections", func() error { return post(&http.Transport{DisableKeepAlives: true}) })
-	})
-	kept := new(http.Transport)
-	wg.Go(func() { repeat("keep-alive", func() error { return post(kept) }) })
-	wg.Go(func() { repeat("queries", func() error { return withDB(query) }) })
-	wg.Go(func() { download("file", getFile) })
-	wg.Go(func() { download("table", getTable) })
+	calls := func(name, url string, keepAlive bool) {
+		transport := &http.Transport{DisableKeepAlives: !keepAlive}
+		wg.Go(func() { repeat(name, func() error { return post(transport, url) }) })
+	}
+	switch os.Args[1] {
+	case "session":
+		fmt.Println("the session has ended:", withDB(session))
+		return
+	case "hold":
+		log.Fatal(withDB(hold))
+	case "api":
+		address := net.JoinHostPort(os.Getenv("KUBERNETES_SERVICE_HOST"), os.Getenv("KUBERNETES_SERVICE_PORT"))
+		_, err := tls.DialWithDialer(&net.Dialer{Timeout: 20 * time.Second}, "tcp", address,
+			&tls.Config{InsecureSkipVerify: true}) // nothing is sent
+		if err != nil {
+			log.Fatal(err)
+		}
+		return
+	case "calls":
+		calls("TCP port", webTCP, false)
+	default:
+		wg.Go(func() { repeat("queries", func() error { return withDB(query) }) })
+		wg.Go(func() { download("file", getFile) })
+		wg.Go(func() { download("table", getTable) })
+	}
+	calls("new connections", web, false)
+	calls("keep-alive", web, true)
 	wg.Wait()
 	fmt.Println("finished")
+}
+
+func session(c *pgconn.PgConn) (err error) {
+	for ; err == nil; time.Sleep(200 * time.Millisecond) {
+		if err = query(c); err == nil {
+			fmt.Println("answered")
+		}
+	}
+	return err
+}
+
+func hold(c *pgconn.PgConn) error {
+	fmt.Println("waits for the lock")
+	if err := c.Exec(ctx, "select pg_advisory_lock(1)").Close(); err != nil {
+		return err
+	}
+	fmt.Println(time.Now().UTC().Format(time.RFC3339Nano), "has the lock")
+	return c.WaitForNotification(ctx) // none is sent
 }
 
 func exists(file string) bool {
@@ -72,9 +105,9 @@ func repeat(name string, request func() error) {
 	fmt.Printf("%s: %d sent\n", name, sent)
 }
 
-func post(transport *http.Transport) error {
+func post(transport *http.Transport, url string) error {
 	// net/http retries only idempotent requests.
-	r, err := (&http.Client{Transport: transport, Timeout: time.Minute}).Post(web, "", nil)
+	r, err := (&http.Client{Transport: transport, Timeout: time.Minute}).Post(url, "", nil)
 	if err != nil {
 		return err
 	}

@@ -312,6 +312,9 @@ func (c *Controller) endpoints(
 			Address: e.Address.String(), Port: port, Cluster: c.scopeOf(in.Cluster), NotReady: !e.Ready, MTLS: mtls,
 			Local: local[e.Address], Draining: e.Draining && local == nil, Node: nodeOf(in, e),
 		})
+		if last := &all[len(all)-1]; e.Ready && !in.NodeLocal && local == nil { // kube-proxy ignores the others' hints
+			last.ForNodes, last.ForZones = e.ForNodes, e.ForZones
+		}
 	}
 	return all
 }

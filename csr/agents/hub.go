@@ -81,6 +81,7 @@ type Hub struct {
 	mesh      meshTables
 	policies  *PolicyRegistry
 	onUnknown atomic.Pointer[func(trust.Domain)] // see OnUnknown
+	istioCRLs atomic.Pointer[func(cluster string) (ztunnel, sidecars bool)]
 
 	mu          sync.Mutex // guards all below
 	current     *update    // nil before the first Publish

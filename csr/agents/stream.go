@@ -297,10 +297,7 @@ func (h *Hub) NotEnforcing(now time.Time) []string {
 		}
 	}
 	h.issuedMu.Unlock()
-	if len(istio) > 0 {
-		out = append(out, some(istio, "has a certificate", "have certificates")+
-			" from the Istio API, whose clients get no CRLs from this server")
-	}
+	out = append(out, h.istioNotEnforcing(istio, now)...)
 	if len(linkerd) > 0 {
 		out = append(out, some(linkerd, "runs", "run")+" Linkerd proxies, which do not check CRLs")
 	}

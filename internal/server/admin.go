@@ -65,7 +65,7 @@ func (s *Server) newReport() *admin.Reporter {
 		Problems: []func() []*admin.Problem{
 			s.clusterProblems, s.downstream.Problems, s.follower.Problems,
 			s.meshProblems, s.endorsementProblems, s.clockProblems, s.distributor.Problems, s.machineProblems,
-			s.formats.Problems, s.rotations.Problems, s.sourceProblems, s.svidTypeProblems,
+			s.formats.Problems, s.rotations.Problems, s.sourceProblems, s.svidTypeProblems, s.enforcementProblems,
 		},
 	}
 	for _, k := range s.clusters {
@@ -75,6 +75,7 @@ func (s *Server) newReport() *admin.Reporter {
 		})
 	}
 	s.declareLimits()
+	s.observeProxies()
 	r.Logs = s.reportResources
 	return admin.NewReporter(r)
 }

@@ -13,14 +13,8 @@ import (
 // clusterProblems returns the findings about where the objects of several clusters meet.
 func (s *Server) clusterProblems() (all []*admin.Problem) {
 	addProblem := func(id, subject, verb string, cases []string) {
-		const most = 10
-		if len(cases) > most {
-			cases = append(cases[:most], fmt.Sprintf("and %d more", len(cases)-most))
-		}
 		if len(cases) > 0 {
-			all = append(all, &admin.Problem{
-				Id: id, Subject: subject, Text: verb + ": " + text.Shorten(strings.Join(cases, "; "), 3000),
-			})
+			all = append(all, &admin.Problem{Id: id, Subject: subject, Text: verb + ": " + listCases(cases)})
 		}
 	}
 	conflicts, inherited := policies.Conflicts(s.policies)
@@ -30,4 +24,13 @@ func (s *Server) clusterProblems() (all []*admin.Problem) {
 		append(inherited, kumaInherited...))
 	addProblem("naming.conflict", "secure naming", "differs between clusters", naming.Conflicts(s.naming))
 	return all
+}
+
+// listCases joins the first few cases of a finding.
+func listCases(cases []string) string {
+	const most = 10
+	if len(cases) > most {
+		cases = append(cases[:most:most], fmt.Sprintf("and %d more", len(cases)-most))
+	}
+	return text.Shorten(strings.Join(cases, "; "), 3000)
 }

@@ -4,15 +4,16 @@ import (
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/internal/server/admin/inspection"
 	"github.com/chancery-project/chancery/internal/server/distribution"
+	"github.com/chancery-project/chancery/internal/server/policies"
 )
 
-func (s *core) openInspection(
+func (s *Server) openInspection(
 	d *distribution.Distributor, clusters map[string]csr.ClusterConfig, ready func() error,
 ) *inspection.Service {
 	return inspection.New(inspection.Config{
 		Replica: s.settings.stateStore.Replica(), Domain: s.settings.domain, Document: s.authority.Document,
 		Rows:    s.rows,
 		Issuers: s.authority.Issuers, Ready: ready, Revocations: d.Revoked, Profile: s.settings.profile,
-		Agents: d.Agents(), Clusters: clusters,
+		Agents: d.Agents(), Clusters: clusters, Notices: policies.Notifier(s.policies),
 	})
 }

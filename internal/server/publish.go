@@ -20,6 +20,7 @@ func (s *core) openPublishing(d *distribution.Distributor) (*publishing.Publishe
 			return b, lists
 		},
 	})
+	d.Agents().SetIstioCRLs(publishing.IstioCRLs(p))
 	s.add(p)
 	return p, err
 }

@@ -71,6 +71,12 @@ func (a *Attacher) gather(n *node) {
 		a.publish(n, s)
 		return
 	}
+	a.fill(n, s)
+	a.publish(n, s)
+}
+
+// fill adds the objects that attach to a workload to its empty set.
+func (a *Attacher) fill(n *node, s *policy.Set) {
 	s.Ports = a.ports(n)
 	for _, e := range a.shelf.candidates(&n.workload) {
 		if !attaches(e.now.object, &n.workload, a.mesh.RootNamespace) {
@@ -86,7 +92,6 @@ func (a *Attacher) gather(n *node) {
 		}
 	}
 	s.Peer = a.join(n.peers)
-	a.publish(n, s)
 }
 
 // exchange derives a workload's set from its previous one, after one object changed.

@@ -13,6 +13,7 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/cmd/chancery/admin"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/internal/enforcement"
 	"github.com/chancery-project/chancery/internal/mesh/kuma"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/text/human"
@@ -74,5 +75,12 @@ func printExternal(out io.Writer, s *kuma.Status) {
 	for _, why := range s.Warnings {
 		line("warning: %s", why)
 	}
-	line("%s; the mode is %s", human.Count(len(s.Services), "external service"), s.Mode)
+	for _, share := range s.Exceptions {
+		line("warning: the permissions are %s", share)
+	}
+	except := ""
+	if gaps := s.Exceptions.Where(enforcement.Verdict.Gap); len(gaps) > 0 {
+		except = ", except for " + human.Count(gaps.Total().Workloads, "pod")
+	}
+	line("%s; the mode is %s%s", human.Count(len(s.Services), "external service"), s.Mode, except)
 }

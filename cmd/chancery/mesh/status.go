@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -12,6 +13,7 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/cmd/chancery/admin"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/internal/enforcement"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/text/human"
 )
@@ -131,6 +133,12 @@ func (s *statusJSON) print(out io.Writer) {
 		line("not synced: proxies keep the configuration that they have")
 		return
 	}
+	passthrough := map[bool]string{true: "on", false: "off"}[s.Passthrough]
+	if slices.ContainsFunc(s.Warnings, func(w string) bool {
+		return strings.HasPrefix(w, enforcement.Plain(enforcement.Passthrough.Name))
+	}) {
+		passthrough += ", except as warned above"
+	}
 	line("%d services with %s, %d of them with mTLS; passthrough is %s", s.Services,
-		human.Count(s.Endpoints, "endpoint"), s.MTLSEndpoints, map[bool]string{true: "on", false: "off"}[s.Passthrough])
+		human.Count(s.Endpoints, "endpoint"), s.MTLSEndpoints, passthrough)
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -14,6 +15,7 @@ import (
 	"github.com/chancery-project/chancery/cmd/chancery/admin"
 	"github.com/chancery-project/chancery/cmd/chancery/dev"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/internal/enforcement"
 	"github.com/chancery-project/chancery/internal/policy/linkerd"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/text/human"
@@ -28,9 +30,9 @@ func StatusCommand() *cobra.Command {
 		Use:   "status [NAMESPACE[/NAME]] [-c FILE|--admin ADDRESS]",
 		Short: "Show the status of each policy on a running server",
 		Args:  cli.MaybeOneArg,
-		Long: "Prints each policy object: whether it is accepted, how many workloads it applies to, how many " +
-			"agents' proxies\n" +
-			"have applied it, and its errors and warnings. Exits with 1 if an object is invalid or has an " +
+		Long: "Prints each policy object: whether it is accepted, which workloads it selects, which proxies " +
+			"enforce it\n" +
+			"and which do not, and its errors and warnings. Exits with 1 if an object is invalid or has an " +
 			"unresolved\n" +
 			"reference, a proxy rejects its compiled configuration, an older agent denies more, a source cannot be " +
 			"read, or\n" +
@@ -94,9 +96,10 @@ type listJSON struct {
 
 type policyJSON struct {
 	policy.Status
-	Agents       uint32          `json:"agents"`
-	Acknowledged uint32          `json:"acknowledged"`
-	Rejections   []rejectionJSON `json:"rejections,omitempty"`
+	Enforcement  enforcement.Shares `json:"enforcement,omitempty"`
+	Agents       uint32             `json:"agents"`
+	Acknowledged uint32             `json:"acknowledged"`
+	Rejections   []rejectionJSON    `json:"rejections,omitempty"`
 }
 
 type rejectionJSON struct {
@@ -114,7 +117,7 @@ func showStatus(out io.Writer, format string, resp *chanceryv1.ListPoliciesRespo
 	invalid, rejected, unresolved := 0, 0, 0
 	for _, p := range resp.GetPolicies() {
 		one := policyJSON{Agents: p.GetAgents(), Acknowledged: p.GetAcknowledged()}
-		if err := json.Unmarshal(p.GetStatus(), &one.Status); err != nil {
+		if err := json.Unmarshal(p.GetStatus(), &one); err != nil {
 			return fmt.Errorf("cannot parse the server's response; the server may be a different version: %w", err)
 		}
 		for _, r := range p.GetRejections() {
@@ -165,7 +168,10 @@ func printStatus(out io.Writer, all *listJSON) {
 		p := &all.Policies[i]
 		line("%s: %s (%s)", p.Ref, state(p), p.Source)
 		if len(p.Examples) > 0 {
-			line("  applies to %s", strings.Join(p.Examples, ", ")+more(p.Attached-len(p.Examples)))
+			line("  selects %s", strings.Join(p.Examples, ", ")+more(p.Attached-len(p.Examples)))
+		}
+		for _, share := range p.Enforcement {
+			line("  %s", share)
 		}
 		for _, e := range p.Errors {
 			line("  error: %s", e)
@@ -174,7 +180,11 @@ func printStatus(out io.Writer, all *listJSON) {
 			line("  unresolved: %s", u)
 		}
 		for _, w := range p.Warnings {
-			line("  warning: %s", w)
+			if !slices.ContainsFunc(p.Enforcement, func(s enforcement.Share) bool {
+				return s.Warning() == w.Message && w.Field == "" // it is printed above
+			}) {
+				line("  warning: %s", w)
+			}
 		}
 		for _, r := range p.Rejections {
 			line("  rejected by %s: %s: %s", r.Consumer, r.Resource, r.Why)
@@ -225,6 +235,9 @@ func state(p *policyJSON) string {
 	s += ", " + human.Count(p.Attached, "workload")
 	if p.Agents > 0 {
 		s += fmt.Sprintf(", applied by %d of %s", p.Acknowledged, human.Count(p.Agents, "agent"))
+	}
+	if n := p.Enforcement.Where(enforcement.Verdict.Open).Total().Workloads; n > 0 {
+		s += fmt.Sprintf(", NOT ENFORCED for %d", n)
 	}
 	if len(p.Rejections) > 0 {
 		s += ", REJECTED"

@@ -195,21 +195,46 @@ func RestoreCommand() *cobra.Command {
 			if err != nil {
 				return fmt.Errorf("restore: %w", err)
 			}
+			var warnings []string
 			err = server.Call(cmd.Context(), timeout, func(ctx context.Context, c chanceryv1.AdminClient) error {
 				_, err := c.Restore(ctx, &chanceryv1.RestoreRequest{SpiffeId: id.String()})
+				if err == nil {
+					warnings = restarts(ctx, c)
+				}
 				return err
 			})
 			if err != nil {
 				return fmt.Errorf("restore: %w", err)
 			}
 			if format == "json" {
-				return process.WriteJSON(cmd.OutOrStdout(), map[string]any{"spiffeId": id.String(), "restored": true})
+				return process.WriteJSON(cmd.OutOrStdout(), struct {
+					Restored bool     `json:"restored"`
+					SPIFFEID string   `json:"spiffeId"`
+					Warnings []string `json:"warnings,omitempty"`
+				}{true, id.String(), warnings})
 			}
 			fmt.Fprintf(cmd.OutOrStdout(), "%s can get certificates again. Revoked certificates stay revoked.\n", id)
+			for _, w := range warnings {
+				fmt.Fprintf(cmd.OutOrStdout(), "WARNING: %s.\n", process.Printable(w))
+			}
 			return nil
 		},
 	}
 	server.Add(cmd)
 	cli.AddFormat(cmd, &format)
 	return cmd
+}
+
+// restarts returns what the server's status says must be restarted because it holds a revoked certificate.
+func restarts(ctx context.Context, c chanceryv1.AdminClient) (all []string) {
+	status, err := c.GetStatus(ctx, new(chanceryv1.GetStatusRequest))
+	if err != nil {
+		return []string{"cannot check which proxies must be restarted; run `chancery status`: " + err.Error()}
+	}
+	for _, p := range status.GetProblems() {
+		if p.GetId() == "revocation.restart" {
+			all = append(all, p.GetSubject()+" "+p.GetText())
+		}
+	}
+	return all
 }

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/chancery-project/chancery/internal/api/trafficv1"
+	"github.com/chancery-project/chancery/internal/enforcement"
 	"github.com/chancery-project/chancery/internal/mesh"
 	"github.com/chancery-project/chancery/internal/mesh/call"
 	"github.com/chancery-project/chancery/internal/text/human"
@@ -90,6 +91,10 @@ func (d *callDiagnosis) unchecked() []string {
 		all = append(all, "whether the connection bypasses the client's proxy, because of an excluded port or a CNI "+
 			"that balances services at the socket, as Cilium can without socketLB.hostNamespaceOnly=true; the proxy "+
 			"then logs no line for "+d.service())
+	}
+	if e := d.f.Client.Proxy.Enforcer(); e == enforcement.None || e == enforcement.Linkerd {
+		v := enforcement.SecureNaming.Judge(e, 0, true)
+		all = append(all, "the server's identity, because secure naming is "+v.Warning())
 	}
 	return all
 }
@@ -226,9 +231,9 @@ func (d *callDiagnosis) checkEndpoints() bool {
 
 func (d *callDiagnosis) checkExternal(effect string) {
 	f := d.f
-	switch {
-	case f.Client.Proxy != call.Envoy:
-		d.add("endpoints", Unknown, "", "the service is external, and only Envoy applies its permissions")
+	switch v := enforcement.ExternalPermissions.Judge(f.Client.Proxy.Enforcer(), 0, true); {
+	case v.Gap():
+		d.add("endpoints", Unknown, "", "the service is external, and its permissions are %s", v.Warning())
 	case len(f.Denials) > 0 && len(f.Denials) == f.Endpoints:
 		d.add("policy", Problem, "see the permissions in `chancery mesh external`",
 			"the client may use no backend of the external service; denied by: %s",

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/chancery-project/chancery/internal/enforcement"
 	"github.com/chancery-project/chancery/internal/mesh"
 	"github.com/chancery-project/chancery/internal/mesh/call"
 	"github.com/chancery-project/chancery/policy"
@@ -44,6 +45,11 @@ func (d *callDiagnosis) checkBackends(b *call.Backends) {
 	if !d.checkTransport(b, e, mtls) || mtls && !d.checkNaming(b, e) {
 		return
 	}
+	for _, n := range b.Notices {
+		if n.Outcome != enforcement.Closes { // the decision below shows that
+			d.addNotice(at+": ", n)
+		}
+	}
 	switch {
 	case b.Proxy == call.None:
 		d.add("policy", Note, "", "%s: the port has no proxy, so no policy is enforced", at)
@@ -66,7 +72,8 @@ func (d *callDiagnosis) usesMTLS(b *call.Backends) bool {
 	case call.Envoy:
 		return mode == mesh.MeshMutual || mode == mesh.Auto && b.MTLS
 	case call.Ztunnel, call.Linkerd:
-		return b.Proxy == d.f.Client.Proxy
+		row := enforcement.MTLSTo(b.Proxy.Enforcer())
+		return row != nil && row.On(d.f.Client.Proxy.Enforcer(), 0).Outcome == enforcement.Enforced
 	}
 	return false
 }
@@ -108,6 +115,10 @@ func (d *callDiagnosis) checkTransport(b *call.Backends, e *policy.Effective, mt
 	case client == call.Envoy && (rule == mesh.Simple || rule == mesh.Mutual):
 		d.add("mtls", Unknown, "", "a DestinationRule sets the mode %s for %s, and its certificates were not checked",
 			rule, at)
+		return true
+	case client != call.None && b.Proxy != call.None && client != b.Proxy:
+		d.add("mtls", Note, "give both the same kind of proxy",
+			"%s: plaintext, which it accepts; %s cannot use mTLS with %s", at, client, b.Proxy)
 		return true
 	default:
 		d.add("mtls", Note, "", "%s: plaintext, which it accepts", at)

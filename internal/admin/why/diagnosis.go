@@ -100,6 +100,7 @@ func Diagnose(f Facts) Report {
 		d.checkIdentity()
 		d.checkServers()
 		d.checkHolders()
+		d.checkEnforcement()
 		d.checkRefusals()
 	}
 	d.checkReplicas()

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/chancery-project/chancery/internal/api/inspectionv1"
+	"github.com/chancery-project/chancery/internal/enforcement"
 	"github.com/chancery-project/chancery/internal/text"
 )
 
@@ -110,7 +111,11 @@ func (d *diagnosis) noAgent(unlisted *inspectionv1.InspectedAgent) {
 func (d *diagnosis) checkClient(c *certificate) {
 	who := directClients[c.GetVia()]
 	d.add("agent", OK, "", "%s requests certificates directly, last at %s", who, text.Time(c.GetIssued().AsTime()))
-	if d.checkUsable(c, "the server issued it", "restart it, so that it requests a new certificate") {
+	fix := "restart it, so that it requests a new certificate"
+	if c.GetVia() == "ztunnel" {
+		fix = "restart the ztunnel pod of its node, because " + enforcement.Ztunnel.RestartReason()
+	}
+	if d.checkUsable(c, "the server issued it", fix) {
 		d.add("svid", OK, "", "the server issued it %s", d.describe(c))
 	}
 	d.add("proxy", Unknown, "", "%s does not report which certificate and roots it uses", who)

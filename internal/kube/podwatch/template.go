@@ -12,6 +12,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/chancery-project/chancery/internal/enforcement"
 )
 
 const (
@@ -29,6 +31,8 @@ type Template struct {
 	Labels map[string]string
 	// LabelsDropped marks a pod whose labels exceed MaxMetadata and are not kept.
 	LabelsDropped bool
+	// Injected marks a pod that Chancery has given a proxy.
+	Injected bool
 
 	// These are set with Needs.Mesh. Annotations are those of MeshEntries, and nil if MetadataSize exceeds MaxMetadata.
 	HostNetwork          bool
@@ -83,6 +87,7 @@ type templates struct {
 
 func (ts *templates) of(o *corev1.Pod, needs *Needs) *Template {
 	t := Template{Namespace: o.Namespace, Account: o.Spec.ServiceAccountName}
+	t.Injected = enforcement.OfPod(o.Labels, nil) == enforcement.Injected
 	size := Size(o.Labels)
 	if needs.Labels || needs.Mesh || needs.Ports {
 		if t.LabelsDropped = size > MaxMetadata && !needs.Ports; !t.LabelsDropped {
@@ -140,7 +145,7 @@ func (t *Template) sum() [sha256.Size]byte {
 			text(entries[key])
 		}
 	}
-	for _, set := range [...]bool{t.HostNetwork, t.LabelsDropped} {
+	for _, set := range [...]bool{t.HostNetwork, t.LabelsDropped, t.Injected} {
 		if data = append(data, 0); set {
 			data[len(data)-1] = 1
 		}

@@ -7,6 +7,7 @@ package podwatch
 import (
 	"context"
 	"log/slog"
+	"slices"
 	"sync"
 	"time"
 
@@ -144,6 +145,16 @@ func (w *Watch) Get(namespace, name string) *Pod {
 	w.mu.RLock()
 	defer w.mu.RUnlock()
 	return w.pods[namespace].Get(name)
+}
+
+// All returns the pods in no order, however old the watch's state is.
+func (w *Watch) All() (all []*Pod) {
+	w.mu.RLock()
+	defer w.mu.RUnlock()
+	for _, names := range w.pods {
+		all = slices.AppendSeq(all, names.All())
+	}
+	return all
 }
 
 // Put adds or updates a pod. Put, Drop and Replace are what Run calls, and must not be called concurrently.

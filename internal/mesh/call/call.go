@@ -5,6 +5,7 @@ package call
 import (
 	"net/netip"
 
+	"github.com/chancery-project/chancery/internal/enforcement"
 	"github.com/chancery-project/chancery/internal/mesh"
 	"github.com/chancery-project/chancery/policy"
 )
@@ -19,6 +20,19 @@ const (
 	Ztunnel Proxy = "ztunnel"
 	Linkerd Proxy = "Linkerd"
 )
+
+// Enforcer returns the proxy's column in the table of restrictions.
+func (p Proxy) Enforcer() enforcement.Enforcer {
+	switch p {
+	case Envoy:
+		return enforcement.Injected
+	case Ztunnel:
+		return enforcement.Ztunnel
+	case Linkerd:
+		return enforcement.Linkerd
+	}
+	return enforcement.None
+}
 
 // Workload is a pod, or an endpoint that has none.
 type Workload struct {
@@ -42,6 +56,8 @@ type Backends struct {
 	MTLS bool `json:"mtls,omitempty"`
 	// Policies is nil if there is no proxy, or if they are unknown.
 	Policies *policy.Set `json:"policies,omitempty"`
+	// Notices are the policies that the first one's proxy, if it has one, does not enforce as written.
+	Notices []enforcement.Notice `json:"notices,omitempty"`
 }
 
 // Facts describe one call.

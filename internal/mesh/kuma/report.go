@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/enforcement"
 	"github.com/chancery-project/chancery/internal/mesh"
 	"github.com/chancery-project/chancery/internal/mesh/registry"
 	"github.com/chancery-project/chancery/internal/text/human"
@@ -46,10 +47,12 @@ func (m *Mesh) Dataplanes(known []Workload) (all []Workload) {
 // Status is Kuma's part of `chancery mesh status`.
 type Status struct {
 	Mode Mode `json:"mode"`
-	// Enforced is false in report mode, and with passthrough.
+	// Enforced is false in report mode, with passthrough, and if the proxy of some client cannot enforce permissions.
 	Enforced bool            `json:"enforced"`
 	Services []ServiceStatus `json:"externalServices"`
 	Warnings []string        `json:"warnings,omitempty"`
+	// Exceptions are the clients that are not known to enforce the permissions. Only a server sets it.
+	Exceptions enforcement.Shares `json:"exceptions,omitempty"`
 }
 
 // ServiceStatus describes an ExternalService.

@@ -40,7 +40,9 @@ type Service struct {
 
 // Register registers chancery.v1.Traffic and the services in More.
 func (s Service) Register(r grpc.ServiceRegistrar) {
-	trafficv1.RegisterTrafficServer(r, servermesh.Traffic{Controller: s.Mesh, Follow: s.Policies.Follow().Follow})
+	trafficv1.RegisterTrafficServer(r, servermesh.Traffic{
+		Controller: s.Mesh, Follow: s.Policies.Follow().Follow, Notices: policies.Notifier(s.Policies),
+	})
 	for desc, implementation := range s.More {
 		r.RegisterService(desc, implementation)
 	}

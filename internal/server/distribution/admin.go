@@ -43,7 +43,7 @@ func (d Distributor) Revoke(ctx context.Context, q *chanceryv1.RevokeRequest) (*
 			"serial %s is the server's own certificate, which agents need to connect: restart the server to "+
 				"replace it, then revoke it", r.Serial)
 	}
-	running := ctx
+	running, restarts := ctx, d.restartWarnings(r.Predicate)
 	if !q.GetDryRun() { // finish the revocation even if the caller disconnects
 		running = context.WithoutCancel(ctx)
 	}
@@ -59,6 +59,7 @@ func (d Distributor) Revoke(ctx context.Context, q *chanceryv1.RevokeRequest) (*
 	}
 	resp := &chanceryv1.RevokeResponse{Count: result.Count, Revocation: result.Revocation, Warnings: d.warnings()}
 	resp.Warnings = append(resp.Warnings, d.sizeWarnings(result.Count, q.GetDryRun())...)
+	resp.Warnings = append(resp.Warnings, restarts...)
 	for _, c := range result.Certificates {
 		node := c.Node
 		if node != "" {

@@ -15,7 +15,8 @@ import (
 const confirmGrace = 30 * time.Second
 
 // Problems returns a finding for each replica that has not confirmed a revocation in time, and for each identity that
-// is not revoked and has more certificates than the CRLs of some clients hold. It adds those about siblings.
+// is not revoked and has more certificates than the CRLs of some clients hold. It adds those about clients
+// without an agent, and about siblings.
 func (d Distributor) Problems() (out []*chanceryv1.GetStatusResponse_Problem) {
 	now := time.Now()
 	for _, l := range d.lagging() {
@@ -36,5 +37,5 @@ func (d Distributor) Problems() (out []*chanceryv1.GetStatusResponse_Problem) {
 			})
 		}
 	}
-	return append(out, d.siblingProblems()...)
+	return slices.Concat(out, d.revocationProblems(), d.siblingProblems())
 }

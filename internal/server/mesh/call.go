@@ -15,6 +15,7 @@ import (
 
 	"github.com/chancery-project/chancery/csr/agents"
 	"github.com/chancery-project/chancery/internal/api/trafficv1"
+	"github.com/chancery-project/chancery/internal/enforcement"
 	"github.com/chancery-project/chancery/internal/mesh"
 	"github.com/chancery-project/chancery/internal/mesh/ads"
 	"github.com/chancery-project/chancery/internal/mesh/call"
@@ -36,6 +37,8 @@ type Traffic struct {
 	Controller *Controller
 	// Follow subscribes to a workload's policies as its agent would. It is nil if policies are not configured.
 	Follow func(policy.Workload) agents.PolicySubscription
+	// Notices returns the policies that a pod's proxy does not enforce as written. Optional.
+	Notices func(cluster, namespace, pod string) []enforcement.Notice
 }
 
 // party is one end of a call.
@@ -150,12 +153,12 @@ func partyOfEntry(o *registry.Object) party {
 }
 
 func proxyOf(o *registry.Object) call.Proxy {
-	switch {
-	case o.Labels[mesh.ProxyLabel] == mesh.ProxyLabelValue:
+	switch e := enforcement.OfPod(o.Labels, o.Annotations); {
+	case o.Labels[mesh.ProxyLabel] == mesh.ProxyLabelValue: // this label decides on automatic mTLS
 		return call.Envoy
-	case o.Annotations["ambient.istio.io/redirection"] == "enabled":
+	case e == enforcement.Ztunnel:
 		return call.Ztunnel
-	case o.Labels["linkerd.io/control-plane-ns"] != "":
+	case e == enforcement.Linkerd:
 		return call.Linkerd
 	}
 	return call.None
@@ -322,6 +325,9 @@ func (t Traffic) group(ctx context.Context, f *call.Facts, usable []mesh.Endpoin
 				Workload: p.Workload, Address: e.Address, Count: 1, Port: e.Port, MTLS: e.MTLS,
 				Policies: t.policiesOf(ctx, p),
 			})
+			if t.Notices != nil {
+				f.Backends[index[key]].Notices = t.Notices(p.Cluster, p.Namespace, p.Name)
+			}
 		}
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/chancery-project/chancery/internal/enforcement"
 	"github.com/chancery-project/chancery/internal/feed"
 	"github.com/chancery-project/chancery/internal/kube/podwatch"
 	"github.com/chancery-project/chancery/internal/limits/capacity"
@@ -75,6 +76,9 @@ type Controller struct {
 	entries entryIndex
 	kuma    kumaState
 	table   table
+
+	ztunnels ztunnels
+	surveys  enforcement.Memo[*coverage]
 }
 
 // Open creates a Controller. It contacts no API server before Run.

@@ -36,7 +36,7 @@ func (c *Controller) Notices(cluster string) (all []events.Notice) {
 		}
 		add(o.Key, o.UID, reason, events.Message("", o.Warnings))
 	}
-	for _, f := range c.findings() {
+	for _, f := range c.findings(c.covered().findings...) {
 		reason := events.Invalid
 		if f.closed {
 			reason = events.Closed

@@ -32,14 +32,15 @@ func ruleFindings(problems []destinationrule.Problem) (all []finding) {
 // destinationKind stands for the objects behind a destination that has no Service.
 var destinationKind = &registry.Kind{Kind: "destination"}
 
-// findings returns the current findings, sorted by object and without repetitions.
-func (c *Controller) findings() (all []finding) {
+// findings returns the current findings and further ones, sorted by object and without repetitions.
+func (c *Controller) findings(more ...finding) (all []finding) {
 	seen := map[finding]bool{}
 	for _, v := range c.serving() {
-		for _, f := range v.ownFindings() {
-			if !seen[f] {
-				seen[f], all = true, append(all, f)
-			}
+		more = append(slices.Clip(more), v.ownFindings()...)
+	}
+	for _, f := range more {
+		if !seen[f] {
+			seen[f], all = true, append(all, f)
 		}
 	}
 	slices.SortFunc(all, func(x, y finding) int {

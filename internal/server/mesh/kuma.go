@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/internal/enforcement"
 	"github.com/chancery-project/chancery/internal/mesh"
 	"github.com/chancery-project/chancery/internal/mesh/kuma"
 	"github.com/chancery-project/chancery/internal/mesh/registry"
@@ -156,6 +157,9 @@ func (c *Controller) GetExternalServices(
 	} else if m == nil {
 		return nil, status.Error(codes.FailedPrecondition, "the registry has not synced; see `chancery mesh status`")
 	}
-	data, err := json.Marshal(m.Status(c.kumaWorkloads(), c.settings.passthrough))
+	s := m.Status(c.kumaWorkloads(), c.settings.passthrough)
+	s.Exceptions = c.covered().permissions
+	s.Enforced = s.Enforced && len(s.Exceptions.Where(enforcement.Verdict.Gap)) == 0
+	data, err := json.Marshal(s)
 	return &chanceryv1.GetExternalServicesResponse{Status: data}, err
 }

@@ -70,6 +70,7 @@ func (c *Controller) GetMeshStatus(
 			"the config has no `policy`, so Envoy proxies wait for policies and stay unready")
 	}
 	c.addAmbient(ctx, resp)
+	resp.Warnings = append(resp.Warnings, c.covered().warnings()...)
 	resp.Warnings = append(resp.Warnings, c.files.Warnings()...)
 	resp.Warnings = append(resp.Warnings, c.kumaWarnings()...)
 	resp.Warnings = append(resp.Warnings, c.warnings()...)
@@ -111,7 +112,7 @@ func (c *Controller) warnings() (lines []string) {
 		text string
 	}
 	var all []warning
-	for _, f := range c.findings() {
+	for _, f := range c.findings(c.covered().findings...) {
 		if f.warning {
 			all = append(all, warning{f.Key, f.cause + "; " + f.effect})
 		}

@@ -43,7 +43,7 @@ func (d *Controller) ListPolicies(
 	}
 	_, resp.Degraded = Degraded(said)
 	reached := d.rollouts(said)
-	for _, s := range d.statuses() {
+	for _, s := range d.cover(d.statuses()) {
 		if q.GetNamespace() != "" && s.Ref.Namespace != q.GetNamespace() || q.GetName() != "" &&
 			s.Ref.Name != q.GetName() {
 			continue

@@ -16,7 +16,7 @@ func (d *Controller) Notices(cluster string) func() []events.Notice {
 	}
 	i := slices.IndexFunc(d.readers, func(r *reader) bool { return r.name == cluster })
 	var all []events.Notice
-	var seen [2]uint64
+	var seen [3]uint64
 	var last time.Time
 	return func() []events.Notice {
 		if i < 0 || !d.readers[i].synced() {
@@ -24,7 +24,8 @@ func (d *Controller) Notices(cluster string) func() []events.Notice {
 		}
 		// Statuses are costly. Those that change with pods alone can wait.
 		r := d.readers[i]
-		if now := [2]uint64{r.changes.Load(), d.intake.Version()}; now != seen || time.Since(last) > writeAgain {
+		now := [3]uint64{r.changes.Load(), d.intake.Version(), d.surveyed().digest()}
+		if now != seen || time.Since(last) > writeAgain {
 			all, seen, last = r.notices(), now, time.Now()
 		}
 		return all
@@ -33,7 +34,7 @@ func (d *Controller) Notices(cluster string) func() []events.Notice {
 
 func (r *reader) notices() (all []events.Notice) {
 	d := r.controller
-	for _, s := range d.views.StatusesOf(r.name, d.env.Pods()) {
+	for _, s := range d.cover(d.views.StatusesOf(r.name, d.env.Pods())) {
 		if s.Source != r.source || s.Accepted && len(s.Warnings) == 0 {
 			continue
 		}

@@ -14,6 +14,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/internal/admin/paging"
+	"github.com/chancery-project/chancery/internal/enforcement"
 	"github.com/chancery-project/chancery/internal/policy/frontend"
 	"github.com/chancery-project/chancery/policy"
 )
@@ -60,7 +61,14 @@ func (d *Controller) ExportPolicies(
 	}
 	resp.Workloads = make([][]byte, len(pods))
 	for i := range pods {
-		if resp.Workloads[i], err = json.Marshal(&pods[i]); err != nil {
+		w := struct {
+			*policy.Workload
+			Enforcement []enforcement.Notice `json:"enforcement,omitempty"`
+		}{Workload: &pods[i]}
+		if q := req.GetQuery(); q != nil && q.Name != nil { // the console's page of one workload
+			w.Enforcement = d.noticesOf(w.Cluster, w.Namespace, w.Name)
+		}
+		if resp.Workloads[i], err = json.Marshal(w); err != nil {
 			return nil, status.Error(codes.Internal, err.Error())
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/enforcement"
 	"github.com/chancery-project/chancery/internal/infile"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/yamldoc"
@@ -21,9 +22,12 @@ import (
 // defaultRoot is Istio's default root namespace.
 const defaultRoot = "istio-system"
 
-// meshes combines the policy config, Istio's mesh config and the document's trust domains.
+// meshes combines the policy config, Istio's mesh config, the document's trust domains and what is known of proxies.
 type meshes struct {
 	root string // fixed, because the scope of objects depends on it
+
+	proxies Surroundings // see Observe
+	surveys enforcement.Memo[*survey]
 
 	mu   sync.Mutex // guards what follows
 	file policy.Mesh

@@ -7,7 +7,11 @@ import (
 	"github.com/chancery-project/chancery/policy"
 )
 
-const sourceRevocations = "revocations"
+const (
+	sourceRevocations = "revocations"
+	// revokedName is that of the policy that denies revoked identities. No Kubernetes object can have it.
+	revokedName = "chancery:revoked-identities"
+)
 
 // denyRevoked keeps a mesh-wide DENY policy for the revoked identities, because Envoy's SPIFFE validator ignores CRLs.
 func (d *Controller) denyRevoked() {
@@ -26,8 +30,7 @@ func (d *Controller) denyRevoked() {
 	if slices.Equal(principals, d.denied) {
 		return
 	}
-	// No Kubernetes object can have this name.
-	revokedRef := policy.Ref{Kind: "AuthorizationPolicy", Namespace: d.mesh.root, Name: "chancery:revoked-identities"}
+	revokedRef := policy.Ref{Kind: "AuthorizationPolicy", Namespace: d.mesh.root, Name: revokedName}
 	if d.denied = principals; len(principals) == 0 {
 		d.views.Drop(sourceRevocations, revokedRef)
 		return

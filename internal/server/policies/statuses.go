@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/enforcement"
 	"github.com/chancery-project/chancery/internal/policy/linkerd"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/policy"
@@ -106,18 +107,23 @@ func (r *reader) state() string {
 		}
 		rejected += len(r.Rejections)
 	}
-	return fmt.Sprint(r.changes.Load(), d.intake.Version(), d.views.Generation(), len(all), took, rejected)
+	return fmt.Sprint(r.changes.Load(), d.intake.Version(), d.views.Generation(), len(all), took, rejected,
+		d.surveyed().digest())
 }
 
 // outcomes returns the statuses to write to the cluster's objects.
 func (r *reader) outcomes() (all []kube.Outcome) {
 	d := r.controller
 	reached := d.rollouts(d.reports())(r.source)
-	for _, s := range append(d.views.StatusesOf(r.name, d.env.Pods()), d.intake.refusedStatuses()...) {
+	for _, s := range d.cover(append(d.views.StatusesOf(r.name, d.env.Pods()), d.intake.refusedStatuses()...)) {
 		if istio := s.Ref.Group == ""; s.Source != r.source || istio && !r.status || !istio && !r.linkerdStatus {
 			continue
 		}
-		o := kube.Outcome{Status: s}
+		o := kube.Outcome{
+			Status: s.Status, Proxies: s.Enforcement.String(),
+			Enforced:   s.Enforcement.Where(enforcement.Verdict.Holds).Total().Workloads,
+			Unenforced: s.Enforcement.Where(enforcement.Verdict.Open).Total().Workloads,
+		}
 		o.NoFallback, o.Parents = d.intake.describe(r.source, s.Ref)
 		if strings.HasSuffix(s.Ref.Kind, "Route") && slices.Contains(s.Errors, policy.Problem{Message: whyOverQuota}) {
 			continue // its parents are unknown, and it must still be attached when its namespace reopens

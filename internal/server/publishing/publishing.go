@@ -43,7 +43,8 @@ type Env struct {
 // Publisher publishes roots. A nil Publisher does nothing.
 type Publisher struct {
 	publisher *kube.Publisher
-	others    *[]other // a pointer keeps the type comparable
+	others    *[]other    // a pointer keeps the type comparable
+	crls      *sharedCRLs // nil without `istio`
 }
 
 // other publishes the ConfigMaps in a further cluster.
@@ -80,14 +81,17 @@ func (p *Plan) Open(e Env) (*Publisher, error) {
 			c.ConfigMaps[IstioName] = []kube.Key{{Name: "root-cert.pem", Of: roots}}
 		}
 	}
+	var crls *sharedCRLs
 	if p.istio != nil {
 		c.Istio = p.openIstio(e)
+		crls = &sharedCRLs{cluster: p.cluster.Name, compute: c.Istio.CRLs}
+		c.Istio.CRLs = crls.current
 	}
 	k, err := kube.New(c)
 	if err != nil {
 		return nil, fmt.Errorf("publishing: %w", err)
 	}
-	out := &Publisher{k, new([]other)}
+	out := &Publisher{k, new([]other), crls}
 	for _, cluster := range p.others {
 		k, err := p.openOther(c, cluster)
 		if err != nil {

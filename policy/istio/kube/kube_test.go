@@ -405,7 +405,7 @@ func testStatus(t *testing.T, s *apiserver.Server) {
 	got := b.status("a")
 	b.expect(got, "ZtunnelAccepted", "True", "")
 	b.expect(got, Accepted, "True", "")
-	b.expect(got, Attached, "True", "applies to 2 workloads, such as shop/web")
+	b.expect(got, Attached, "True", "selects 2 workloads, such as shop/web")
 	b.expect(got, Programmed, "True", "applied by 1 of 1 agent")
 	if got.Object["other"] != "kept" || len(got.Messages) != 1 || got.Messages[0].Type.Code != "IST0001" {
 		t.Errorf("what others have in it is gone: %+v", got)

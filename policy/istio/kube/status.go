@@ -17,8 +17,8 @@ import (
 // The condition types that Chancery writes. Other conditions on the object are left alone.
 const (
 	Accepted   = "Accepted"   // it is valid
-	Attached   = "Attached"   // it applies to some workload
-	Programmed = "Programmed" // agents and their proxies applied it
+	Attached   = "Attached"   // it selects some workload
+	Programmed = "Programmed" // the proxies of those workloads enforce it
 	// ResolvedRefs is true if the objects that it refers to exist and are valid. Istio's kinds do not have it.
 	ResolvedRefs = "ResolvedRefs"
 )
@@ -36,6 +36,10 @@ type Outcome struct {
 	Took, Of int
 	// Rejections are a few of the errors from proxies and agents that rejected it.
 	Rejections []string
+	// Enforced counts the workloads whose proxies are known to have it, and Unenforced those that it should protect and
+	// does not. Proxies describes all of them.
+	Enforced, Unenforced int
+	Proxies              string
 	// NoFallback is that of the policy.Object.
 	NoFallback bool
 	// Parents are a route's references to parents that get a status.
@@ -153,7 +157,7 @@ func conditions(o Outcome) []condition {
 		accepted.Reason = "ValidWithWarnings"
 	}
 	attached := condition{Type: Attached, Status: "True", Reason: "Attached",
-		Message: "applies to " + human.Count(o.Attached, "workload")}
+		Message: "selects " + human.Count(o.Attached, "workload")}
 	if len(o.Examples) > 0 {
 		attached.Message += ", such as " + strings.Join(o.Examples, ", ")
 	}
@@ -161,25 +165,32 @@ func conditions(o Outcome) []condition {
 		attached.Status, attached.Reason, attached.Message = "False", "NoWorkload",
 			"its selector or targetRefs match no known workload"
 	}
-	applied := fmt.Sprintf("applied by %d of %s", o.Took, human.Count(o.Of, "agent"))
-	programmed := condition{Type: Programmed, Status: "True", Reason: "Programmed", Message: applied}
-	switch {
-	case len(o.Rejections) > 0:
-		programmed.Status, programmed.Reason, programmed.Message = "False", "Rejected",
-			clip(applied+"; rejected: "+strings.Join(o.Rejections, "; "))
-	case o.Of == 0:
-		programmed.Status, programmed.Reason, programmed.Message = "Unknown", "NoAgent",
-			"no agent has a workload that it applies to"
-	case o.Took < o.Of:
-		programmed.Status, programmed.Reason, programmed.Message = "False", "Pending", applied+" so far"
-	}
 	if o.Ref.Group == "" {
-		return []condition{accepted, attached, programmed}
+		return []condition{accepted, attached, programmed(o)}
 	}
 	if o.Attached == 0 {
-		attached.Message = "it applies to no port of a known workload"
+		attached.Message = "it selects no port of a known workload"
 	}
-	return []condition{accepted, resolved(o), attached, programmed}
+	return []condition{accepted, resolved(o), attached, programmed(o)}
+}
+
+func programmed(o Outcome) condition {
+	applied := fmt.Sprintf("applied by %d of %s", o.Took, human.Count(o.Of, "agent"))
+	c := condition{Type: Programmed, Status: "True", Reason: "Programmed", Message: applied}
+	switch {
+	case len(o.Rejections) > 0:
+		c.Status, c.Reason, c.Message = "False", "Rejected", applied+"; rejected: "+strings.Join(o.Rejections, "; ")
+	case o.Unenforced > 0:
+		c.Status, c.Reason, c.Message = "False", "NotEnforced", ""
+	case o.Of == 0 && o.Enforced > 0:
+		c.Message = ""
+	case o.Of == 0:
+		c.Status, c.Reason, c.Message = "Unknown", "NoAgent", "no proxy that has it is connected to the leader"
+	case o.Took < o.Of:
+		c.Status, c.Reason, c.Message = "False", "Pending", applied+" so far"
+	}
+	c.Message = clip(strings.Trim(c.Message+"; "+o.Proxies, "; "))
+	return c
 }
 
 func resolved(o Outcome) condition {

@@ -102,6 +102,10 @@ func TestConditions(t *testing.T) {
 		o                                    Outcome
 	}{
 		{"good", "True Valid", "True Attached", "True Programmed", Outcome{Status: policy.Status{Accepted: true, Attached: 1}, Took: 2, Of: 2}},
+		{"ztunnel", "True Valid", "True Attached", "True Programmed",
+			Outcome{Status: policy.Status{Accepted: true, Attached: 1}, Enforced: 1}},
+		{"no proxy", "True Valid", "True Attached", "False NotEnforced",
+			Outcome{Status: policy.Status{Accepted: true, Attached: 2}, Took: 1, Of: 1, Enforced: 1, Unenforced: 1}},
 		{"warned", "True ValidWithWarnings", "False NoWorkload", "Unknown NoAgent", Outcome{Status: policy.Status{Accepted: true, Warnings: wrong}}},
 		{"never good", "False Invalid", "True Attached", "False Pending", Outcome{Status: policy.Status{Errors: wrong, Attached: 1}, Of: 1}},
 		{"last good", "False LastGoodCounts", "True Attached", "False Rejected", Outcome{Status: policy.Status{Errors: wrong, LastGood: true, Attached: 1}, Took: 1, Of: 1, Rejections: []string{"no"}}},

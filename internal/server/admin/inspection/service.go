@@ -17,6 +17,7 @@ import (
 	"github.com/chancery-project/chancery/csr/evidence"
 	"github.com/chancery-project/chancery/csr/kube"
 	"github.com/chancery-project/chancery/internal/api/inspectionv1"
+	"github.com/chancery-project/chancery/internal/enforcement"
 	"github.com/chancery-project/chancery/internal/machine/rows"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -40,6 +41,8 @@ type Config struct {
 	Profile     *ca.Profile
 	Agents      *agents.Hub
 	Clusters    map[string]csr.ClusterConfig
+	// Notices returns the policies that a pod's proxy does not enforce as written. Optional.
+	Notices func(cluster, namespace, pod string) []enforcement.Notice
 }
 
 // Service implements inspectionv1.InspectionServer and csr.Observer. It is safe for concurrent use.

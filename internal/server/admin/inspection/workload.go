@@ -2,6 +2,7 @@ package inspection
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"maps"
 	"slices"
@@ -88,6 +89,11 @@ func (s *Service) InspectWorkload(
 	s.describeIdentity(w, resp)
 	resp.Refusals = s.refusals.list(w.concerns)
 	resp.Refusals = resp.Refusals[:min(len(resp.Refusals), maxWorkloadRefusals)]
+	if s.config.Notices != nil {
+		if notices := s.config.Notices(w.cluster, w.namespace, w.name); len(notices) > 0 {
+			resp.Enforcement, _ = json.Marshal(notices) // strings always encode
+		}
+	}
 	resp.Time = timestamppb.Now()
 	return resp, nil
 }

@@ -1,0 +1,82 @@
+package enforcement
+
+import (
+	"slices"
+	"strings"
+)
+
+// OwnProxyLabel declares, with the value "envoy", that a pod runs an Envoy that its owner has configured.
+const OwnProxyLabel = "chancery.dev/proxy"
+
+// OfPod returns a pod's enforcer, judging by the marks that injectors and owners leave on it.
+func OfPod(labels, annotations map[string]string) Enforcer {
+	switch {
+	case labels["chancery.dev/capture"] != "":
+		return Injected
+	case labels[OwnProxyLabel] == "envoy":
+		return OwnEnvoy
+	case annotations["sidecar.istio.io/status"] != "" || labels["gateway.istio.io/managed"] != "":
+		return Istio
+	case labels["security.istio.io/tlsMode"] == "istio":
+		return OwnEnvoy
+	case annotations["ambient.istio.io/redirection"] == "enabled":
+		return Ztunnel
+	case labels["linkerd.io/control-plane-ns"] != "":
+		return Linkerd
+	}
+	return None
+}
+
+// OptedOut reports whether a pod has no proxy by intention, or cannot have one.
+func OptedOut(labels map[string]string, hostNetwork bool) bool {
+	return hostNetwork || labels["chancery.dev/inject"] == "disabled" || labels["sidecar.istio.io/inject"] == "false" ||
+		labels["istio.io/dataplane-mode"] == "none"
+}
+
+// OptedIn reports whether the labels of a Namespace ask for proxies.
+func OptedIn(labels map[string]string) bool {
+	return labels["chancery.dev/inject"] == "enabled" || labels["istio-injection"] == "enabled" ||
+		labels["istio.io/rev"] != "" || labels["istio.io/dataplane-mode"] == "ambient"
+}
+
+// OfClient returns the enforcer behind a caller that has no agent, given the API that it called, its own SPIFFE ID
+// and the one that it requested.
+func OfClient(api, caller, requested string) Enforcer {
+	path := func(id string) string {
+		_, path, _ := strings.Cut(strings.TrimPrefix(id, "spiffe://"), "/")
+		return path
+	}
+	switch {
+	case api == "linkerd":
+		return Linkerd
+	case api != "istio":
+		return None
+	case path(caller) != path(requested) || strings.HasSuffix(caller, "/sa/ztunnel"):
+		return Ztunnel
+	}
+	return Istio
+}
+
+// maxExamples is how many workloads a Share names.
+const maxExamples = 3
+
+// Group counts workloads, and keeps the first few names.
+type Group struct {
+	Workloads int      `json:"workloads"`
+	Examples  []string `json:"examples,omitempty"` // sorted
+}
+
+// One returns the group of one workload.
+func One(name string) Group { return Group{1, []string{name}} }
+
+// Plus returns the union of two groups that have no workload in common.
+func (g Group) Plus(other Group) Group {
+	g.Workloads += other.Workloads
+	for _, name := range other.Examples {
+		if i, _ := slices.BinarySearch(g.Examples, name); i < maxExamples {
+			g.Examples = slices.Insert(slices.Clone(g.Examples), i, name)
+			g.Examples = g.Examples[:min(len(g.Examples), maxExamples)]
+		}
+	}
+	return g
+}

@@ -1,0 +1,204 @@
+package enforcement
+
+// Table lists the rows in the order of the manual. Each must have a cell for every enforcer.
+var Table = []*Restriction{
+	Strict, Authorization, HTTPAllow, HTTPDeny, Custom, Tokens, LinkerdPorts, LinkerdRoutes, DryRun, Audit,
+	OpenConnections, Passthrough, ExternalPermissions, DestinationTLS, SecureNaming, MTLSToEnvoy, MTLSToZtunnel,
+	MTLSToLinkerd, Revocation, RevokedConnections,
+}
+
+// Sections of the manual, and where the product reports their rows.
+const (
+	inbound    = "Inbound: the server's proxy"
+	outbound   = "Outbound: the client's proxy"
+	revocation = "Revocation: the proxy of a revoked workload's peer"
+
+	byPolicy = "the object's status, `why`, the console, `policy.unenforced` and `policy.closes`"
+	byStatus = "the object's status"
+	byMesh   = "`mesh status`, Events and `mesh.unenforced`"
+	byCall   = "`mesh status`, `why --from` and `mesh.plaintext`"
+)
+
+// Cells that several rows share.
+var (
+	noProxy     = notEnforced("traffic reaches the application unchecked")
+	noOutbound  = notEnforced("the application connects directly")
+	captured    = enforced("except on [excluded ports](injection.md#exclude-traffic)")
+	withFilters = enforced("on listeners that have the [policy filters](envoy.md#policies)")
+	listeners   = enforced("for traffic that passes its listeners, so bind the application to 127.0.0.1")
+	bootstrap   = byHand("it needs the configuration of `chancery proxy bootstrap`, and capture")
+	byIstiod    = when(InCluster, delegated("istiod configures this proxy"),
+		notEnforced("istiod configures this proxy, and reads only its own cluster's objects"))
+	istioOnly   = notEnforced("Linkerd's proxy enforces only Linkerd's policies")
+	linkerdOnly = notEnforced("istiod configures this proxy, and does not read Linkerd's policies")
+	byLinkerd   = when(InCluster, delegated("Linkerd's policy controller configures this proxy"),
+		notEnforced("Linkerd's policy controller configures this proxy, and reads only its own cluster's objects"))
+	plaintext = notEnforced("calls are plaintext, which a STRICT port refuses")
+)
+
+// istioPolicy returns a row for Istio's objects, which differ only in what ztunnel does when Chancery serves it.
+func istioPolicy(name string, ztunnel Cell) *Restriction {
+	onZtunnel := when(ServesZtunnel, ztunnel, byIstiod)
+	if ztunnel.condition != 0 { // its own condition is the narrower one
+		onZtunnel = when(ServesZtunnel|ztunnel.condition, ztunnel, when(ServesZtunnel, *ztunnel.otherwise, byIstiod))
+	}
+	return &Restriction{Name: name, section: inbound, reported: byPolicy, cells: cells{
+		Injected: captured, OwnEnvoy: withFilters, Machine: listeners,
+		Istio: byIstiod, Ztunnel: onZtunnel, Linkerd: istioOnly, None: noProxy,
+	}}
+}
+
+// linkerdPolicy is istioPolicy for Linkerd's objects.
+func linkerdPolicy(name string, ztunnel Cell) *Restriction {
+	return &Restriction{Name: name, section: inbound, reported: byPolicy, cells: cells{
+		Injected: captured, OwnEnvoy: withFilters, Machine: listeners,
+		Istio: linkerdOnly, Ztunnel: when(ServesZtunnel, ztunnel, linkerdOnly),
+		Linkerd: when(ServesLinkerd, enforced(""), byLinkerd), None: noProxy,
+	}}
+}
+
+func advisory(r *Restriction) *Restriction {
+	r.Advisory, r.reported = true, byStatus
+	return r
+}
+
+// Inbound restrictions.
+var (
+	Strict        = istioPolicy("STRICT mTLS", enforced(""))
+	Authorization = istioPolicy("ALLOW and DENY by identity, address or port", enforced(""))
+	HTTPAllow     = istioPolicy("ALLOW with HTTP fields",
+		closes("ztunnel sees only identities, addresses and ports, so a rule with another field admits nothing"))
+	HTTPDeny = istioPolicy("DENY with HTTP fields", when(FailsClosed,
+		closes("ztunnel sees only identities, addresses and ports, so it ignores other fields and denies more"),
+		notEnforced("as in Istio, a rule that has only HTTP fields matches nothing on ztunnel")))
+	Custom = istioPolicy("CUSTOM", closes("ztunnel cannot call a provider, so it denies what the policy matches"))
+	Tokens = istioPolicy("RequestAuthentication", notEnforced("ztunnel sees no tokens, so it passes invalid ones"))
+
+	LinkerdPorts  = linkerdPolicy("Linkerd's Servers and default policies", enforced(""))
+	LinkerdRoutes = linkerdPolicy("Linkerd's routes",
+		closes("ztunnel sees no HTTP, so it closes the port unless one route matches every request"))
+
+	DryRun = advisory(istioPolicy("Dry runs", enforced("ztunnel 1.29 and later log them")))
+	Audit  = advisory(istioPolicy("AUDIT", notEnforced("ztunnel has no AUDIT action")))
+
+	OpenConnections = &Restriction{
+		Name: "A policy change on open connections", section: inbound,
+		reported: "the policy's own row; `mesh status` for ztunnel's limit",
+		cells: cells{
+			Injected: closesOpen, Machine: closesOpen,
+			OwnEnvoy: byHand("it needs the [close filter](envoy.md#open-connections)"),
+			Istio:    delegated("istiod configures this proxy"),
+			Ztunnel: when(ServesZtunnel,
+				enforced("at once, [except after a change of the pod's labels](ztunnel.md#open-connections)"),
+				delegated("istiod configures this proxy")),
+			Linkerd: enforced("for Linkerd's policies"), None: noProxy,
+		},
+	}
+	closesOpen = enforced("[within 30 s](envoy.md#open-connections)")
+)
+
+// Outbound restrictions.
+var (
+	Passthrough = &Restriction{
+		Name: "`mesh.passthrough: false`", section: outbound, reported: "`mesh status` and `mesh.unenforced`",
+		cells: cells{
+			Injected: captured, OwnEnvoy: bootstrap, Machine: bootstrap,
+			Istio:   notEnforced("istiod does not read this setting; use Istio's outboundTrafficPolicy"),
+			Ztunnel: notEnforced("ztunnel passes every unknown address through; use a NetworkPolicy"),
+			Linkerd: notEnforced("Linkerd's proxy passes every unknown address through; use a NetworkPolicy"),
+			None:    noOutbound,
+		},
+	}
+	ExternalPermissions = &Restriction{
+		Name: "Kuma's permissions", section: outbound, reported: "`mesh external`, `why --from`, " + byMesh,
+		cells: cells{
+			Injected: enforced("with `mesh.passthrough: false`"), OwnEnvoy: bootstrap, Machine: bootstrap,
+			Istio: dialsExternal, Ztunnel: dialsExternal, Linkerd: dialsExternal, None: noOutbound,
+		},
+	}
+	dialsExternal = notEnforced("the proxy dials external addresses directly; use an egress and a NetworkPolicy")
+
+	DestinationTLS = &Restriction{
+		Name: "A DestinationRule's TLS", section: outbound, reported: byMesh,
+		cells: cells{
+			Injected: captured, OwnEnvoy: bootstrap, Machine: bootstrap, Istio: byIstiod,
+			Ztunnel: notEnforced("ztunnel does not read DestinationRules"),
+			Linkerd: notEnforced("Linkerd's proxy does not read DestinationRules"), None: noOutbound,
+		},
+	}
+	SecureNaming = &Restriction{
+		Name: "Secure naming", section: outbound, reported: "`why --from`",
+		cells: cells{
+			Injected: captured, Machine: enforced(""),
+			OwnEnvoy: byHand("it needs a [`service:` context](envoy.md#services) or `chancery proxy bootstrap`"),
+			Istio:    delegated("istiod tells this proxy which identities to accept"),
+			Ztunnel: when(ServesZtunnel, enforced("it accepts the identity of the pod that it selects"),
+				delegated("istiod tells this proxy which identities to accept")),
+			Linkerd: delegated("Linkerd's destination service tells this proxy which identities to accept"),
+			None:    noOutbound,
+		},
+	}
+
+	MTLSToEnvoy = &Restriction{
+		Name: "mTLS to Envoy or Istio's sidecar", section: outbound, reported: byCall,
+		cells: cells{
+			Injected: captured, OwnEnvoy: bootstrap, Machine: enforced(""),
+			Istio: delegated("istiod configures this proxy"), Ztunnel: plaintext, Linkerd: plaintext, None: plaintext,
+		},
+	}
+	MTLSToZtunnel = &Restriction{
+		Name: "mTLS to ztunnel", section: outbound, reported: byCall,
+		cells: cells{
+			Injected: plaintext, OwnEnvoy: plaintext, Machine: plaintext,
+			Istio: delegated("istiod configures this proxy"), Ztunnel: enforced(""), Linkerd: plaintext, None: plaintext,
+		},
+	}
+	MTLSToLinkerd = &Restriction{
+		Name: "mTLS to Linkerd's proxy", section: outbound, reported: byCall,
+		cells: cells{
+			Injected: noIdentity, OwnEnvoy: noIdentity, Machine: noIdentity, Istio: noIdentity, Ztunnel: noIdentity,
+			Linkerd: enforced(""), None: noIdentity,
+		},
+	}
+	noIdentity = notEnforced("calls are plaintext, which a port that requires an identity refuses")
+)
+
+// Revocation, as the peers of a revoked workload enforce it.
+var (
+	Revocation = &Restriction{
+		Name: "Revocation, for new connections", section: revocation, reported: "`revoke` and `revocation.unenforced`",
+		cells: cells{
+			Injected: enforced(""), Machine: enforced(""),
+			OwnEnvoy: byHand("[not with the SDS context `ALL`](revocation.md#who-does-not-enforce-it)"),
+			Istio:    when(SidecarCRLs, enforced("gateways and waypoints get no CRLs"), noCRLs),
+			Ztunnel:  when(ZtunnelCRLs, enforced("it needs `peerCaCrl.enabled`"), noCRLs),
+			Linkerd:  notEnforced("Linkerd's proxy does not check CRLs"),
+			None:     notEnforced("the application must check CRLs itself"),
+		},
+	}
+	noCRLs = notEnforced("the proxy gets no CRLs from this server")
+
+	RevokedConnections = &Restriction{
+		Name: "Revocation, for open connections", section: revocation, reported: "`revoke`",
+		cells: cells{
+			Injected: closesRevoked, Machine: closesRevoked,
+			OwnEnvoy: byHand("it needs the [close filter](envoy.md#open-connections)"),
+			Istio:    staysOpen, Ztunnel: when(ZtunnelCRLs, enforced("when it has loaded the CRL"), noCRLs),
+			Linkerd: staysOpen, None: staysOpen,
+		},
+	}
+	closesRevoked = enforced("within 30 s for an identity, but not after a revocation by serial, node or time")
+	staysOpen     = notEnforced("connections continue until their next handshake")
+)
+
+// restarts has what replaces a revoked certificate that each enforcer holds. It is empty where an agent does so.
+var restarts = map[Enforcer]string{
+	Injected: "", OwnEnvoy: "", Machine: "",
+	Istio:   "Istio's proxy renews only on its own schedule",
+	Ztunnel: "ztunnel keeps a certificate for half of its lifetime, even if the workload restarts",
+	Linkerd: "Linkerd's proxy renews only at 70% of a certificate's lifetime",
+	None:    "a client without an agent is not told of a revocation",
+}
+
+// RestartReason returns why the holder of a revoked certificate must be restarted, or "" if it need not be.
+func (e Enforcer) RestartReason() string { return restarts[e] }

@@ -1,0 +1,37 @@
+package destinationrule
+
+import (
+	"iter"
+	"slices"
+	"strings"
+
+	"github.com/chancery-project/chancery/internal/mesh"
+	"github.com/chancery-project/chancery/internal/mesh/registry"
+)
+
+// RequiringTLS yields each rule that requires TLS on some port, with the namespaces that it is exported to. x may be
+// nil.
+func (x *Index) RequiringTLS() iter.Seq2[*registry.Object, mesh.Rule] {
+	return func(yield func(*registry.Object, mesh.Rule) bool) {
+		if x == nil {
+			return
+		}
+		for _, byNamespace := range x.groups {
+			for namespace, g := range byNamespace {
+				for _, r := range g.rules {
+					out := r.Rule
+					if r.private(namespace) {
+						out.Namespaces = []string{namespace}
+					} else if !slices.Contains(r.ExportTo, "*") {
+						for _, to := range r.ExportTo {
+							out.Namespaces = append(out.Namespaces, strings.Replace(to, ".", namespace, 1))
+						}
+					}
+					if anyTLS(&out, restricts) && !yield(r.Object, out) {
+						return
+					}
+				}
+			}
+		}
+	}
+}

@@ -1,0 +1,64 @@
+package server
+
+import (
+	"github.com/chancery-project/chancery/internal/enforcement"
+	"github.com/chancery-project/chancery/internal/kube/podwatch"
+	"github.com/chancery-project/chancery/internal/server/admin"
+	"github.com/chancery-project/chancery/internal/server/policies"
+)
+
+// observeProxies tells the policies which pods and proxies there are.
+func (s *Server) observeProxies() {
+	known := policies.Surroundings{Pods: map[string]*podwatch.Watch{}, Ztunnel: s.mesh.Ztunnel, OptedIn: s.mesh.OptedIn}
+	for _, c := range s.clusters {
+		if c.Pods != nil {
+			known.Pods[c.Name] = c.Pods
+		}
+	}
+	policies.Observe(s.policies, known)
+}
+
+// enforcementProblems returns the findings about restrictions that some workloads' proxies do not enforce as written.
+func (s *Server) enforcementProblems() (all []*admin.Problem) {
+	add := func(p *admin.Problem, cases []string) {
+		if len(cases) > 0 {
+			p.Text += ": " + listCases(cases)
+			all = append(all, p)
+		}
+	}
+	open, closed := policies.Gaps(s.policies)
+	outbound, plaintext := s.mesh.Gaps()
+	add(&admin.Problem{Id: "policy.unenforced", Subject: "policies", Text: "do not protect every pod"}, open)
+	add(&admin.Problem{Id: "policy.closes", Subject: "policies", Text: "are stricter than written"}, closed)
+	add(&admin.Problem{Id: "mesh.unenforced", Subject: "outbound restrictions", Text: "have gaps"}, outbound)
+	add(&admin.Problem{Id: "mesh.plaintext", Subject: "proxies of different kinds", Text: "cannot use mTLS"}, plaintext)
+	add(&admin.Problem{Id: "proxy.unconfigured", Subject: "proxies", Text: "get no configuration"}, s.unconfigured())
+	return all
+}
+
+// unconfigured describes the injected pods, if the server lacks a group that their proxies need.
+func (s *Server) unconfigured() []string {
+	missing := "`mesh`"
+	switch {
+	case s.mesh != nil && s.policies != nil:
+		return nil
+	case s.mesh != nil:
+		missing = "`policy`"
+	}
+	var pods enforcement.Group
+	for _, c := range s.clusters {
+		if c.Pods == nil {
+			continue
+		}
+		for _, p := range c.Pods.All() {
+			if p.Injected {
+				pods = pods.Plus(enforcement.One(p.Namespace + "/" + p.Name))
+			}
+		}
+	}
+	if pods.Workloads == 0 {
+		return nil
+	}
+	return []string{"the server's config has no " + missing + ", and there " +
+		map[bool]string{true: "is ", false: "are "}[pods.Workloads == 1] + enforcement.Injected.Count(pods)}
+}

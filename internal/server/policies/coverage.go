@@ -1,0 +1,345 @@
+package policies
+
+import (
+	"cmp"
+	"fmt"
+	"iter"
+	"slices"
+	"strings"
+
+	"github.com/chancery-project/chancery/csr"
+	"github.com/chancery-project/chancery/csr/agents"
+	"github.com/chancery-project/chancery/internal/enforcement"
+	"github.com/chancery-project/chancery/internal/kube/podwatch"
+	"github.com/chancery-project/chancery/internal/server/pods"
+	"github.com/chancery-project/chancery/policy"
+)
+
+// This file finds the enforcer of each policy on each workload that it selects.
+
+// Surroundings is what the rest of a server knows about pods and their proxies.
+type Surroundings struct {
+	// Pods has the watched clusters.
+	Pods map[string]*podwatch.Watch
+	// Ztunnel reports whether a cluster's ztunnels are served, and whether that of a node is connected.
+	Ztunnel func(cluster, node string) (served, connected bool)
+	// OptedIn reports whether a Namespace is known to ask for proxies.
+	OptedIn func(cluster, namespace string) bool
+}
+
+// Observe makes statuses say which proxies enforce each policy. Call it before the watches run. d may be nil.
+func Observe(d *Controller, s Surroundings) {
+	if d == nil {
+		return
+	}
+	d.mesh.proxies = s
+	for _, w := range s.Pods {
+		w.Need(podwatch.Needs{Mesh: true})
+	}
+}
+
+// located is an object, as the workloads of one cluster see it.
+type located struct {
+	cluster string
+	policy.Ref
+}
+
+// coverage is what becomes of one object.
+type coverage struct {
+	shares enforcement.Shares
+	// outside are the pods in namespaces outside the mesh. They count as gaps only if no selected pod has a proxy.
+	outside enforcement.Shares
+	proxied bool
+	field   string // the first that ztunnel cannot see
+}
+
+type podName struct{ cluster, namespace, name string }
+
+// survey is the coverage of all objects at one time.
+type survey struct {
+	*Controller
+	objects map[located]*coverage
+	envoys  map[podName]bool   // the workloads whose Envoy gets its filters from an agent of this replica
+	meshed  map[[2]string]bool // by cluster and namespace
+	// required has the authentications of each of Linkerd's authorizations.
+	required map[policy.Ref][]policy.Ref
+}
+
+// cohort is the pods on which every policy has the same outcome.
+type cohort struct {
+	*podwatch.Template // nil for a workload that is no watched pod
+	cluster            string
+	enforcer           enforcement.Enforcer
+	seen               bool
+	setup              enforcement.Setup
+}
+
+func (d *Controller) surveyed() *survey { return d.mesh.surveys.Get(d.survey) }
+
+func (d *Controller) survey() *survey {
+	s := &survey{d, map[located]*coverage{}, map[podName]bool{}, map[[2]string]bool{}, d.intake.required()}
+	if n, _ := d.intake.Counted(); n == 0 && d.env.Linkerd == nil {
+		return s
+	}
+	unwatched := map[podName]agents.PolicyReport{}
+	for _, r := range d.reports() {
+		if r.Consumers > 0 && r.Set != nil {
+			name := podName{r.Workload.Cluster, r.Workload.Namespace, r.Workload.Name}
+			s.envoys[name], unwatched[name] = true, r
+		}
+	}
+	groups, first := map[cohort]enforcement.Group{}, map[cohort]*podwatch.Pod{}
+	for cluster, watch := range d.mesh.proxies.Pods {
+		for _, p := range watch.All() {
+			if len(p.Addresses) == 0 { // nothing can reach it, and a CNI plugin may yet give it a proxy
+				continue
+			}
+			c := s.cohortOf(cluster, p)
+			groups[c], first[c] = groups[c].Plus(enforcement.One(p.Namespace+"/"+p.Name)), cmp.Or(first[c], p)
+			delete(unwatched, podName{cluster, p.Namespace, p.Name})
+			if c.enforcer != enforcement.None {
+				s.meshed[[2]string{cluster, p.Namespace}] = true
+			}
+		}
+	}
+	for c, g := range groups {
+		s.count(c, s.setOf(c.cluster, first[c]), g)
+	}
+	for name, r := range unwatched {
+		c := cohort{cluster: name.cluster, enforcer: enforcement.OwnEnvoy, seen: true}
+		if name.cluster == csr.MachineCluster || strings.HasPrefix(name.name, "machine:") {
+			c.enforcer = enforcement.Machine
+		}
+		s.count(c, r.Set, enforcement.One(r.Workload.String()))
+	}
+	for _, o := range s.objects {
+		for _, share := range o.outside {
+			share.Expected = o.proxied
+			o.shares.Add(share.Verdict, share.Group)
+		}
+	}
+	return s
+}
+
+func (s *survey) cohortOf(cluster string, p *podwatch.Pod) cohort {
+	c := cohort{Template: p.Template, cluster: cluster, enforcer: enforcement.OfPod(p.Labels, p.Annotations)}
+	switch {
+	case s.envoys[podName{cluster, p.Namespace, p.Name}]:
+		c.seen = true
+		if !c.enforcer.HasAgent() {
+			c.enforcer = enforcement.OwnEnvoy
+		}
+	case c.enforcer == enforcement.Ztunnel:
+		var served bool
+		served, c.seen = s.mesh.proxies.Ztunnel(cluster, p.Node)
+		c.setup = c.setup.With(enforcement.ServesZtunnel, served)
+	case c.enforcer == enforcement.Linkerd:
+		_, c.seen = s.pods.Details(cluster, pods.Key{Namespace: p.Namespace, Name: p.Name})
+		c.setup = c.setup.With(enforcement.ServesLinkerd, s.env.Proxies.Name == cluster)
+	}
+	return c
+}
+
+// setOf returns a pod's policies, or nil while they are unknown.
+func (s *survey) setOf(cluster string, p *podwatch.Pod) *policy.Set {
+	details, _ := s.pods.Details(cluster, pods.Key{Namespace: p.Namespace, Name: p.Name})
+	return s.views.Preview(policy.Workload{
+		Cluster: cluster, Namespace: p.Namespace, ServiceAccount: p.Account, Labels: p.Labels, Pod: details,
+	})
+}
+
+func (s *survey) count(c cohort, set *policy.Set, g enforcement.Group) {
+	for u := range s.judge(c, set) {
+		at := located{c.cluster, u.Ref}
+		o := s.objects[at]
+		if o == nil {
+			o = new(coverage)
+			s.objects[at] = o
+		}
+		o.proxied, o.field = o.proxied || c.enforcer != enforcement.None, cmp.Or(o.field, u.field)
+		if u.outside {
+			o.outside.Add(u.Verdict, g)
+		} else {
+			o.shares.Add(u.Verdict, g)
+		}
+	}
+}
+
+// use is an object in a workload's set.
+type use struct {
+	policy.Ref
+	row *enforcement.Restriction
+	// harmless marks an object that restricts nothing itself, or that another finding covers.
+	harmless bool
+	field    string
+
+	enforcement.Verdict
+	outside bool // see coverage
+}
+
+// judge yields the verdict on each object of a cohort's set, which may be nil.
+func (s *survey) judge(c cohort, set *policy.Set) iter.Seq[use] {
+	return func(yield func(use) bool) {
+		for _, u := range usesOf(set, c.enforcer == enforcement.Ztunnel, s.required) {
+			source, selects := s.intake.locate(c.cluster, u.Ref)
+			builtIn := u.Kind == policy.KindDefault
+			if source == "" && !builtIn && c.enforcer == enforcement.None && !u.harmless {
+				continue // another cluster's object, which was not written for this pod
+			}
+			setup := c.setup.With(enforcement.InCluster, source == sourceOf(c.cluster) || builtIn).
+				With(enforcement.FailsClosed, set.Mesh.Compat != policy.CompatIstio)
+			u.Verdict = u.row.Judge(c.enforcer, setup, c.seen)
+			u.Expected = u.Expected || u.harmless
+			if c.enforcer == enforcement.None && !selects && !u.Expected {
+				u.Expected = enforcement.OptedOut(c.Labels, c.HostNetwork)
+				u.outside = !u.Expected && (builtIn || u.Ref.Namespace == s.mesh.root) &&
+					!s.meshed[[2]string{c.cluster, c.Namespace}] && !s.mesh.proxies.OptedIn(c.cluster, c.Namespace)
+			}
+			if u.Expected && u.Outcome != enforcement.NotEnforced && u.Outcome != enforcement.Closes {
+				u.Expected = false // it tells only gaps apart
+			}
+			if !yield(u) {
+				return
+			}
+		}
+	}
+}
+
+// usesOf returns each object of a set once, with its row of the table.
+func usesOf(set *policy.Set, ztunnel bool, required map[policy.Ref][]policy.Ref) (all []use) {
+	if set == nil {
+		return nil
+	}
+	seen := map[policy.Ref]bool{}
+	add := func(u use) {
+		if !seen[u.Ref] {
+			seen[u.Ref], all = true, append(all, u)
+		}
+	}
+	for _, a := range set.Authorizations {
+		add(useOf(a, ztunnel))
+	}
+	for _, r := range set.Requests {
+		add(use{Ref: r.Ref, row: enforcement.Tokens})
+	}
+	for _, mode := range set.Peer.Ports {
+		if mode == policy.Strict && set.Peer.PortsFrom != nil {
+			add(use{Ref: *set.Peer.PortsFrom, row: enforcement.Strict})
+		}
+	}
+	if from := set.Peer.From; from != nil {
+		add(use{Ref: *from, row: enforcement.Strict, harmless: set.Peer.Mode != policy.Strict})
+	}
+	if from := set.Peer.PortsFrom; from != nil {
+		add(use{Ref: *from, row: enforcement.Strict, harmless: true})
+	}
+	for _, p := range set.Ports {
+		if p.Ref != policy.Default("all-unauthenticated") && p.Ref != policy.Default("audit") {
+			add(use{Ref: p.Ref, row: enforcement.LinkerdPorts})
+		}
+		row, grants := enforcement.LinkerdPorts, slices.Clip(p.Grants)
+		if ztunnel && closedByRoutes(set, &p) {
+			row = enforcement.LinkerdRoutes
+		}
+		for _, route := range p.Routes {
+			if grants = append(grants, route.Grants...); route.Ref.Kind != policy.KindDefault {
+				add(use{Ref: route.Ref, row: row, harmless: row == enforcement.LinkerdPorts})
+			}
+		}
+		for _, g := range grants {
+			if g.Ref.Kind != policy.KindDefault && !seen[g.Ref] {
+				for _, ref := range append(slices.Clip(required[g.Ref]), g.Ref) {
+					add(use{Ref: ref, row: row, harmless: true})
+				}
+			}
+		}
+	}
+	return all
+}
+
+// useOf finds the row of an authorization. Only ztunnel tells the rows of ALLOW and DENY apart.
+func useOf(a *policy.Authorization, ztunnel bool) use {
+	u := use{Ref: a.Ref, row: enforcement.Authorization, harmless: a.Ref.Name == revokedName}
+	switch {
+	case a.Broken != "":
+	case a.DryRun:
+		u.row = enforcement.DryRun
+	case a.Action == policy.Audit:
+		u.row = enforcement.Audit
+	case a.Action == policy.Custom:
+		u.row = enforcement.Custom
+	case ztunnel:
+		if unseen := policy.Inexpressible(a, policy.Ztunnel, ""); len(unseen) > 0 {
+			u.row, u.field = enforcement.HTTPDeny, unseen[0].Field
+			if a.Action == policy.Allow {
+				u.row = enforcement.HTTPAllow
+			}
+		}
+	}
+	return u
+}
+
+// closedByRoutes reports whether a port has routes, and ztunnel would refuse even a client that is granted everything.
+func closedByRoutes(set *policy.Set, p *policy.PortPolicy) bool {
+	if !slices.ContainsFunc(p.Routes, func(r *policy.Route) bool { return r.Ref.Kind != policy.KindDefault }) {
+		return false
+	}
+	open := *p
+	open.Grants = []*policy.Grant{{Ref: p.Ref, Clients: policy.ClientsAll}}
+	e, err := policy.NewEffective(&policy.Set{
+		Workload: set.Workload, Mesh: set.Mesh, Peer: policy.PeerModes{Mode: policy.Permissive},
+		Ports: []policy.PortPolicy{open},
+	})
+	if err != nil {
+		return true // ztunnel is then sent a denial
+	}
+	denials, _ := e.For(policy.Ztunnel)
+	return len(denials) > 0
+}
+
+// locate returns the source from which a cluster's workloads have an object, or "" if only another cluster has it. It
+// also reports whether the object selects particular workloads.
+func (in *Intake) locate(cluster string, ref policy.Ref) (source string, selects bool) {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	for _, source := range []string{sourceOf(cluster), sourceFiles} {
+		if k := in.objects[source][ref]; k != nil {
+			return source, len(k.now.Target.Labels)+len(k.now.Target.Refs) > 0 || ref.Group != ""
+		}
+	}
+	return "", false
+}
+
+// Notifier returns a function that lists the policies of a pod that its proxy, if it has one, does not enforce as
+// written. d may be nil.
+func Notifier(d *Controller) func(cluster, namespace, pod string) []enforcement.Notice {
+	return d.noticesOf
+}
+
+func (d *Controller) noticesOf(cluster, namespace, name string) (all []enforcement.Notice) {
+	if d == nil || d.mesh.proxies.Pods[cluster] == nil {
+		return nil
+	}
+	p := d.mesh.proxies.Pods[cluster].Get(namespace, name)
+	if p == nil || len(p.Addresses) == 0 {
+		return nil
+	}
+	s := d.surveyed()
+	for u := range s.judge(s.cohortOf(cluster, p), s.setOf(cluster, p)) {
+		if o := s.objects[located{cluster, u.Ref}]; u.outside && o != nil {
+			u.Expected = o.proxied
+		}
+		if !u.harmless && !u.row.Advisory && u.Outcome != enforcement.Enforced &&
+			u.Outcome != enforcement.Unconfirmed && len(all) < maxNamed {
+			all = append(all, enforcement.Notice{Policy: describeRef(u.Ref), Verdict: u.Verdict})
+		}
+	}
+	return all
+}
+
+func describeRef(ref policy.Ref) string {
+	if ref.Kind == policy.KindDefault {
+		return fmt.Sprintf("Linkerd's default policy %s", ref.Name)
+	}
+	return ref.String()
+}

@@ -1,0 +1,144 @@
+package policies
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"log/slog"
+	"strings"
+	"testing"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/csr/agents"
+	"github.com/chancery-project/chancery/internal/enforcement"
+	"github.com/chancery-project/chancery/internal/kube/podwatch"
+	"github.com/chancery-project/chancery/policy"
+)
+
+// marks has the label and annotation, as KEY=VALUE, by which each kind of pod is known.
+var marks = map[string][2]string{
+	"injected": {"chancery.dev/capture=node"}, "own": {"chancery.dev/proxy=envoy"},
+	"istio":   {"security.istio.io/tlsMode=istio", "sidecar.istio.io/status={}"},
+	"ambient": {1: "ambient.istio.io/redirection=enabled"}, "linkerd": {"linkerd.io/control-plane-ns=linkerd"},
+	"bare": {}, "optedout": {"chancery.dev/inject=disabled"},
+}
+
+// coveredWorld has one policy, and pods named NAMESPACE/KIND with the label app=KIND. Its ztunnels are connected.
+func coveredWorld(t *testing.T, manifest string, pods ...string) *world {
+	w := newWorld(t, &Config{}, map[string]string{"a.yaml": manifest})
+	watch := podwatch.New(podwatch.Config{Logger: slog.New(slog.DiscardHandler)})
+	Observe(w.Controller, Surroundings{
+		Pods:    map[string]*podwatch.Watch{"c": watch},
+		Ztunnel: func(string, string) (bool, bool) { return true, true },
+		OptedIn: func(_, namespace string) bool { return namespace == "labeled" },
+	})
+	for _, name := range pods {
+		namespace, kind, _ := strings.Cut(name, "/")
+		p := &corev1.Pod{Status: corev1.PodStatus{PodIP: "10.0.0.1"}, ObjectMeta: metav1.ObjectMeta{
+			Namespace: namespace, Name: kind, Labels: map[string]string{"app": kind}, Annotations: map[string]string{},
+		}}
+		for i, into := range []map[string]string{p.Labels, p.Annotations} {
+			if key, value, ok := strings.Cut(marks[kind][i], "="); ok {
+				into[key] = value
+			}
+		}
+		if kind == "pending" {
+			p.Status.PodIP = ""
+		}
+		watch.Put(watch.Record(p))
+	}
+	w.run()
+	w.until("the first set", func(s *policy.Set) bool { return s != nil })
+	return w
+}
+
+func (w *world) covered() (s coveredStatus) {
+	resp, err := w.ListPolicies(context.WithValue(w.t.Context(), who{}, true), &chanceryv1.ListPoliciesRequest{})
+	if err == nil {
+		err = json.Unmarshal(resp.GetPolicies()[0].GetStatus(), &s)
+	}
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	return s
+}
+
+func istioObject(kind, namespace, spec string) string {
+	return fmt.Sprintf("{apiVersion: security.istio.io/v1, kind: %s, metadata: {name: p, namespace: %s}, spec: {%s}}",
+		kind, namespace, spec)
+}
+
+func TestStatusNamesTheEnforcerOfEachPod(t *testing.T) {
+	const (
+		strict = "mtls: {mode: STRICT}"
+		get    = "rules: [{to: [{operation: {methods: [GET]}}]}]"
+		server = `{apiVersion: policy.linkerd.io/v1beta3, kind: Server, metadata: {name: p, namespace: a},
+ spec: {podSelector: {}, port: 80}}`
+	)
+	peer := func(namespace, spec string) string { return istioObject("PeerAuthentication", namespace, spec) }
+	authorization := func(spec string) string { return istioObject("AuthorizationPolicy", "a", spec) }
+	// In want, "!" marks a gap, which also needs a warning, a finding and a notice for `why`.
+	for _, x := range []struct{ name, manifest, pods, want string }{
+		{"every enforcer", peer("a", strict), "a/injected a/own a/istio a/ambient a/linkerd a/bare a/pending b/bare",
+			"!notEnforced:a/istio !notEnforced:a/linkerd !notEnforced:a/bare enforced:a/ambient " +
+				"unconfirmed:a/injected unconfirmed:a/own"},
+		{"nothing is restricted", peer("a", "mtls: {mode: PERMISSIVE}"), "a/bare", "notEnforced:a/bare"},
+		{"a STRICT port", peer("a", "selector: {matchLabels: {app: bare}}, portLevelMtls: {80: {mode: STRICT}}"),
+			"a/bare", "!notEnforced:a/bare"},
+		{"opted out", peer("a", strict), "a/optedout", "notEnforced:a/optedout"},
+		{"opted out but selected", authorization("selector: {matchLabels: {app: optedout}}"), "a/optedout",
+			"!notEnforced:a/optedout"},
+		{"mesh-wide", peer("istio-system", strict), "a/ambient a/bare labeled/bare other/bare",
+			"!notEnforced:a/bare,labeled/bare enforced:a/ambient notEnforced:other/bare"},
+		{"mesh-wide without any proxy", peer("istio-system", strict), "other/bare", "!notEnforced:other/bare"},
+		{"ALLOW with HTTP", authorization(get), "a/ambient", "!closes:a/ambient"},
+		{"DENY with HTTP", authorization("action: DENY, " + get), "a/ambient", "!closes:a/ambient"},
+		{"ALLOW by port", authorization(`rules: [{to: [{operation: {ports: ["80"]}}]}]`), "a/ambient",
+			"enforced:a/ambient"},
+		{"AUDIT", authorization("action: AUDIT, rules: [{}]"), "a/ambient", "notEnforced:a/ambient"},
+		{"tokens", istioObject("RequestAuthentication", "a", ""), "a/ambient", "!notEnforced:a/ambient"},
+		{"Linkerd's Server", server, "a/ambient a/bare", "!notEnforced:a/bare enforced:a/ambient"},
+	} {
+		t.Run(x.name, func(t *testing.T) {
+			t.Parallel()
+			w := coveredWorld(t, x.manifest, strings.Fields(x.pods)...)
+			s, got := w.covered(), []string(nil)
+			open, closed := Gaps(w.Controller)
+			for _, share := range s.Enforcement {
+				got = append(got, map[bool]string{true: "!"}[share.Gap()]+string(share.Outcome)+":"+
+					strings.Join(share.Examples, ","))
+				namespace, name, _ := strings.Cut(share.Examples[0], "/")
+				notices := w.noticesOf("c", namespace, name)
+				if share.Gap() != strings.Contains(fmt.Sprint(open, closed), share.String()) ||
+					share.Gap() != (len(notices) > 0 && notices[0].Gap()) ||
+					share.Gap() && !strings.Contains(fmt.Sprint(s.Warnings), share.Warning()) {
+					t.Errorf("%s has the findings %q, notices %v and warnings %v", share, append(open, closed...),
+						notices, s.Warnings)
+				}
+			}
+			if strings.Join(got, " ") != x.want || s.Attached == 0 {
+				t.Errorf("%d workloads: %s\nwant %s", s.Attached, strings.Join(got, " "), x.want)
+			}
+		})
+	}
+}
+
+// An agent's subscription proves nothing until a proxy takes the filters.
+func TestOnlyAConnectedEnvoyCountsAsAnEnforcer(t *testing.T) {
+	w := coveredWorld(t, istioObject("PeerAuthentication", "shop", "mtls: {mode: STRICT}"), "shop/bare")
+	set := w.until("the set", func(s *policy.Set) bool { return s != nil })
+	for consumers, want := range []enforcement.Outcome{enforcement.NotEnforced, enforcement.Enforced} {
+		w.Reported(func() []agents.PolicyReport {
+			return []agents.PolicyReport{{
+				Workload: policy.Workload{Cluster: "c", Namespace: "shop", Name: "bare"}, Set: set, Consumers: consumers,
+			}}
+		})
+		w.mesh.surveys = enforcement.Memo[*survey]{}
+		if got := w.covered().Enforcement; len(got) != 1 || got[0].Outcome != want {
+			t.Errorf("with %d consumers: %s; want %s", consumers, got, want)
+		}
+	}
+}

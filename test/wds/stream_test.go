@@ -146,7 +146,8 @@ func TestPolicies(t *testing.T) {
 		}
 		c.observe = func() {}
 		a.Replace("test", nil)
-		if synctest.Wait(); !c.admits("p", 80) || len(c.has[wds.AuthorizationType]) > 0 {
+		const stable = 4 // two for each pod
+		if synctest.Wait(); !c.admits("p", 80) || len(c.has[wds.AuthorizationType]) != stable {
 			w.Errorf("left %v", c.has[wds.AuthorizationType])
 		}
 	})

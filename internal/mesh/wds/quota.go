@@ -29,6 +29,8 @@ const (
 	rankEndpoint
 	// rankRemote is added for another cluster's resources, so that they cannot displace local ones.
 	rankRemote
+	// rankStable is that of the policies for open connections, which new connections do not need.
+	rankStable = 2 * rankRemote
 )
 
 // classify returns the namespace and rank of the resource with a key.
@@ -44,7 +46,10 @@ func classify(key string) (namespace string, rank int) {
 			return "", rank // a network gateway, which tenants cannot add
 		}
 	}
-	namespace, _, _ = strings.Cut(name, "/")
+	namespace, name, _ = strings.Cut(name, "/")
+	if isPolicy && strings.HasPrefix(name, stablePrefix) {
+		rank = rankStable
+	}
 	return namespace, rank
 }
 
@@ -146,7 +151,7 @@ func (b *builder) withhold(namespace string, s *share) {
 		}
 	}
 	var used size
-	withheld := 0
+	withheld, unchecked := 0, false
 	for _, key := range slices.SortedFunc(maps.Keys(ranks), func(x, y string) int {
 		return cmp.Or(ranks[x]-ranks[y], strings.Compare(x, y))
 	}) {
@@ -154,8 +159,15 @@ func (b *builder) withhold(namespace string, s *share) {
 			b.batch[key] = s.resources[key]
 		} else {
 			b.batch.remove(key)
-			withheld++
+			if ranks[key] == rankStable {
+				unchecked = true
+			} else {
+				withheld++
+			}
 		}
+	}
+	if unchecked && withheld == 0 {
+		b.warn(&registry.Object{Key: key}, "it is at its limits, so a new policy may leave open connections open")
 	}
 	if withheld > 0 {
 		b.warn(&registry.Object{Key: key}, "%d of its %s cannot be sent, so its pods may refuse connections: "+

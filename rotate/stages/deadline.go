@@ -150,7 +150,7 @@ func (v *view) skipGates(s *document.DomainState, gates []Gate) (events []Action
 		}
 		g.Passed = true
 		s.Rotation.Overrides = append(s.Rotation.Overrides, document.Override{
-			Gate: g.Name, Phase: v.r.Phase, Because: skippedNames(g), Actor: document.ActorDeadline,
+			Gate: g.Name, Phase: v.r.Phase, Because: v.skippedNames(g), Actor: document.ActorDeadline,
 			Time: v.overrideTime(),
 		})
 		events = append(events, v.event("the deadline has passed; gate %s of phase %s no longer waits for: %s",
@@ -159,17 +159,25 @@ func (v *view) skipGates(s *document.DomainState, gates []Gate) (events []Action
 	return events
 }
 
+// settleTime is how long a replica may take to confirm a consumer that has moved to it, and that another still lists.
+const settleTime = 15 * time.Second
+
 // skippedNames lists what a gate was waiting for, shortened to fit into an override. The audit log has the gate's full
 // text.
-func skippedNames(g *Gate) string {
+func (v *view) skippedNames(g *Gate) string {
 	const more = "; and others, which the audit log names"
 	names := make([]string, len(g.Waiting))
 	for i, line := range g.Waiting {
 		names[i], _, _ = strings.Cut(line, ": ")
 	}
-	all := "proceeded without: " + strings.Join(names, "; ")
-	if len(all) > maxBecause {
-		return text.Shorten(all, maxBecause-len(more)-len("...")) + more
+	all, caveat := "proceeded without: "+strings.Join(names, "; "), ""
+	// Waiting for the confirmation would keep the stolen root trusted, and change nothing but this text.
+	if g.Name == GateConsumers && len(v.d.Live()) > 1 && v.now.Before(v.r.Since.Add(settleTime)) &&
+		slices.ContainsFunc(v.lagging(), func(b board.Behind) bool { return !b.Here }) {
+		caveat = " (as last seen; one that has moved to another replica may be up to date there)"
 	}
-	return all
+	if len(all)+len(caveat) > maxBecause {
+		all = text.Shorten(all, maxBecause-len(caveat)-len(more)-len("...")) + more
+	}
+	return all + caveat
 }

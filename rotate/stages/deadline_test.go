@@ -75,6 +75,11 @@ func TestDeadline(t *testing.T) {
 			if past.Outcome != OutcomeDone || named != (c.named != "") {
 				t.Errorf("%s with overrides %+v", past.Outcome, past.Overrides)
 			}
+			for i, o := range past.Overrides { // only the first phase is long enough to rule that out
+				if strings.Contains(o.Because, "moved to another replica") != (name == "disconnected" && i > 0) {
+					t.Errorf("in phase %s: %s", o.Phase, o.Because)
+				}
+			}
 		})
 	}
 }
@@ -117,7 +122,7 @@ func TestSkippedNamesFitIntoAnOverride(t *testing.T) {
 	for i := range maxWaiting {
 		g.Waiting = append(g.Waiting, fmt.Sprintf("machine %s%d: disconnected", strings.Repeat("é", 50), i))
 	}
-	if got := skippedNames(g); len(got) > maxBecause || !strings.Contains(got, "the audit log names") {
+	if got := new(view).skippedNames(g); len(got) > maxBecause || !strings.Contains(got, "the audit log names") {
 		t.Errorf("%d bytes: %s", len(got), got)
 	}
 }

@@ -53,6 +53,7 @@ func bootstrapCommand(defaultSocket string) *cobra.Command {
 	f.StringVar(&b.ready, "ready", strconv.Itoa(ads.ReadyPort), "[IP:]PORT of /healthz/ready, or off")
 	f.BoolVar(&b.proxy.Federated, "federated", false, "accept clients of federated trust domains; no CRLs are checked")
 	f.BoolVar(&b.proxy.NoAccessLog, "no-access-log", false, "write no access log")
+	f.BoolVar(&b.proxy.Metrics, "metrics", false, "serve counters by peer identity at /metrics, on the --ready address")
 	return cmd
 }
 
@@ -78,6 +79,9 @@ func (b *bootstrapFlags) run(stdout io.Writer) (err error) {
 	admin, err := optionalListener("--envoy-admin", b.admin, netip.MustParseAddr("127.0.0.1"))
 	if err != nil {
 		return err
+	}
+	if p.Metrics && (!p.Ready.IsValid() || !admin.IsValid()) {
+		return errors.New("--metrics needs --ready, where they are served, and --envoy-admin, where they are read")
 	}
 	if b.socket == "" {
 		return errors.New("--socket is empty")

@@ -24,6 +24,9 @@ func TestBootstrapFlags(t *testing.T) {
 		"--inbound 80=81 --outbound 80=a/b:1":   "error: two listeners use",
 		"--outbound 80=db:80":                   "error: expected [IP:]PORT=NAMESPACE/NAME:PORT",
 		"--outbound localhost:80=a/b:80":        "error: invalid address",
+		"--metrics":                             `\"metrics\":true`,
+		"--metrics --ready off":                 "error: --metrics needs",
+		"--metrics --envoy-admin off":           "error: --metrics needs",
 		"--ready 15006":                         "error: two listeners use",
 		"--socket /" + strings.Repeat("x", 200): "error: the limit is 107",
 	} {

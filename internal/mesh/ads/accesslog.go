@@ -12,6 +12,7 @@ import (
 
 	"github.com/chancery-project/chancery/internal/mesh/ads/plaintext"
 	"github.com/chancery-project/chancery/internal/wasm/closer"
+	"github.com/chancery-project/chancery/policy/envoy"
 )
 
 // The fields of access logs. `policy simulate` replays each line that has Istio's field names, so only the lines of
@@ -136,13 +137,29 @@ func (o *own) refusalLogs() []*accesslogv3.AccessLog {
 			"event": event, "reason": reason, "failure": "%DOWNSTREAM_TRANSPORT_FAILURE_REASON%",
 		})
 	}
-	// A client that waits for the server to speak first causes no TLS error. It is past the listener's timeout, unlike a
-	// proxy that gives up during the handshake.
 	return []*accesslogv3.AccessLog{
-		log(plaintext.Refused, "the port is STRICT, and the client did not use mesh mTLS",
-			allFilters(satisfies(onMTLSChain+" && !connection.mtls && !"+certificateRejected),
-				anyFilter(lasted(detectFor), satisfies(tlsError)))),
-		log(plaintext.HandshakeFailed, "one side rejected the other's certificate",
-			satisfies(onMTLSChain+" && "+certificateRejected)),
+		log(plaintext.Refused, "the port is STRICT, and the client did not use mesh mTLS", refusedPlaintext()),
+		log(plaintext.HandshakeFailed, "one side rejected the other's certificate", refusedCertificate()),
 	}
 }
+
+// refusedPlaintext selects the connections that STRICT refused. A client that waits for the server to speak first
+// causes no TLS error. It is past the listener's timeout, unlike a proxy that gives up during the handshake.
+func refusedPlaintext() *logFilter {
+	return allFilters(satisfies(onMTLSChain+" && !connection.mtls && !"+certificateRejected),
+		anyFilter(lasted(detectFor), satisfies(tlsError)))
+}
+
+func refusedCertificate() *logFilter { return satisfies(onMTLSChain + " && " + certificateRejected) }
+
+// tokenFields has the principal of the verified JWT as policies match it, ISSUER/SUBJECT, or "" without one.
+var tokenFields = func() map[string]string {
+	const claims = "metadata.filter_metadata['" + envoy.TokenMetadata + "'].payload"
+	const verified = "'" + envoy.TokenMetadata + "' in metadata.filter_metadata && has(" + claims + ".iss) && has(" +
+		claims + ".sub)"
+	format := ""
+	for _, part := range []string{claims + ".iss", "'/'", claims + ".sub"} { // Envoy's CEL cannot join strings
+		format += "%CEL(" + verified + " ? " + part + " : '')%"
+	}
+	return map[string]string{"request_principal": format}
+}()

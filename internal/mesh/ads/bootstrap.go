@@ -68,6 +68,9 @@ func (p *Proxy) Bootstrap(socket string, admin netip.AddrPort) ([]byte, error) {
 	}
 	if admin.IsValid() {
 		b.Admin = &bootstrapv3.Admin{Address: addressOf(admin)}
+		if p.Metrics {
+			bootstrapMetrics(b, admin)
+		}
 	}
 	return envoy.JSON(b)
 }

@@ -241,7 +241,7 @@ func (o *own) inboundHTTP(chain, cluster, scope string) []*listenerv3.Filter {
 			Name: f.name + scope, ConfigType: &hcmv3.HttpFilter_ConfigDiscovery{ConfigDiscovery: f.source()},
 		})
 	}
-	logs := append(o.inboundLogs(chain, envoy.DecisionFields(true)), reportRequests(scope))
+	logs := append(o.inboundLogs(chain, envoy.DecisionFields(true), tokenFields), reportRequests(scope))
 	m := httpProxy("inbound", cluster, logs, filters...)
 	m.AccessLogOptions = &hcmv3.HttpConnectionManager_HcmAccessLogOptions{
 		AccessLogFlushInterval: durationpb.New(reportEvery),

@@ -150,6 +150,7 @@ func (o *own) resources() *resources {
 	if o.ready && o.proxy.Ready.IsValid() {
 		r.addReachable(o.readiness())
 	}
+	o.addCounters(r)
 	return r
 }
 
@@ -196,10 +197,10 @@ func (o *own) alsoListen(l *listenerv3.Listener, a netip.AddrPort) {
 func (o *own) readiness() *listenerv3.Listener {
 	m := &hcmv3.HttpConnectionManager{
 		StatPrefix: readyListener, HttpFilters: []*hcmv3.HttpFilter{router()},
-		RouteSpecifier: routes(&routev3.Route{
+		RouteSpecifier: routes(append(o.proxy.metricsRoutes(), &routev3.Route{
 			Match:  &routev3.RouteMatch{PathSpecifier: &routev3.RouteMatch_Path{Path: "/healthz/ready"}},
 			Action: &routev3.Route_DirectResponse{DirectResponse: &routev3.DirectResponseAction{Status: 200}},
-		}),
+		})...),
 	}
 	l := &listenerv3.Listener{
 		Name: readyListener, Address: addressOf(o.proxy.Ready),

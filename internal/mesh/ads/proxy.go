@@ -48,6 +48,10 @@ type Proxy struct {
 	// OnDemand is set by Bootstrap, whose Envoy has internal listeners. With capture, such a proxy gets a destination
 	// when it dials it. One with an older bootstrap gets the whole mesh.
 	OnDemand bool `json:"onDemand,omitempty"`
+	// Metrics serves /metrics on the Ready address.
+	Metrics bool `json:"metrics,omitempty"`
+
+	counts bool // see countsPeers
 }
 
 // Inbound is a listener in front of an application's port on 127.0.0.1.
@@ -182,7 +186,7 @@ func proxyOf(node *corev3.Node) (*Proxy, error) {
 	if text == "" {
 		return nil, fmt.Errorf("node metadata has no %q; start Envoy from `chancery proxy bootstrap`", metadataKey)
 	}
-	p := new(Proxy)
+	p := &Proxy{counts: countsPeers(node)}
 	err := json.Unmarshal([]byte(text), p)
 	if err == nil {
 		err = p.check(netip.AddrPort{})

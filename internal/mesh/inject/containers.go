@@ -1,8 +1,10 @@
 package inject
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
+	"strconv"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
@@ -31,6 +33,9 @@ const (
 	// helperUID is not the proxy's, whose connections to its own pod are captured.
 	helperUID = 65532
 )
+
+// metricsAnnotation overrides Config.Metrics for a pod.
+const metricsAnnotation = annotationPrefix + "metrics"
 
 var volumes = []corev1.Volume{
 	{Name: socketVolume, VolumeSource: corev1.VolumeSource{
@@ -101,6 +106,14 @@ func (in *Injector) setup(annotations map[string]string, hasProbes bool) (corev1
 	c.Args = append(c.Args, "--pod-ip=$(POD_IPS)", "--bootstrap="+bootstrapFile)
 	c.Env = append(c.Env, fromField("POD_IPS", "status.podIPs"))
 	c.VolumeMounts = append(c.VolumeMounts, corev1.VolumeMount{Name: bootstrapVolume, MountPath: bootstrapDir})
+	metrics, err := strconv.ParseBool(cmp.Or(annotations[metricsAnnotation], strconv.FormatBool(in.metrics)))
+	if err != nil {
+		return c, fmt.Errorf("annotation %s is %.40q; use true or false", metricsAnnotation,
+			annotations[metricsAnnotation])
+	}
+	if metrics {
+		c.Args = append(c.Args, "--metrics")
+	}
 	for _, key := range []string{excludeInboundPorts, excludeOutboundPorts, excludeOutboundNetworks} {
 		list := annotations[key]
 		_, err := capture.ParsePorts(list)

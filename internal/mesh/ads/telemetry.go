@@ -63,14 +63,15 @@ func (p *Proxy) metricsRoutes() []*routev3.Route {
 	if !p.Metrics {
 		return nil
 	}
+	exactly := func(name, value string) *routev3.HeaderMatcher {
+		return &routev3.HeaderMatcher{Name: name, HeaderMatchSpecifier: &routev3.HeaderMatcher_StringMatch{
+			StringMatch: &matcherv3.StringMatcher{MatchPattern: &matcherv3.StringMatcher_Exact{Exact: value}},
+		}}
+	}
 	r := &routev3.Route{Match: &routev3.RouteMatch{
 		PathSpecifier: &routev3.RouteMatch_Path{Path: metricsPath},
 		// Unlike the path above, the header includes the query, which Envoy would pass on.
-		Headers: []*routev3.HeaderMatcher{methodIs(http.MethodGet), {
-			Name: ":path", HeaderMatchSpecifier: &routev3.HeaderMatcher_StringMatch{
-				StringMatch: &matcherv3.StringMatcher{MatchPattern: &matcherv3.StringMatcher_Exact{Exact: metricsPath}},
-			},
-		}},
+		Headers: []*routev3.HeaderMatcher{exactly(":method", http.MethodGet), exactly(":path", metricsPath)},
 	}}
 	r.Action = &routev3.Route_Route{Route: &routev3.RouteAction{
 		ClusterSpecifier: &routev3.RouteAction_Cluster{Cluster: adminCluster}, PrefixRewrite: adminQuery,

@@ -114,6 +114,8 @@ mesh:
     # pod: an init container with root and NET_ADMIN.
     capture: node
     proxyImage: envoyproxy/envoy:v1.40.2
+    # Each proxy serves counters by peer identity to any caller, on port 15021 (docs/proxy-metrics.md).
+    metrics: false
     # The proxy's requests, and the limits of each injected container. The small sidecars get at most 128Mi.
     resources:
       requests: {cpu: 50m, memory: 64Mi}

@@ -34,12 +34,15 @@ type Config struct {
 	Requests map[string]string `json:"requests,omitempty"`
 	// Limits are the resource limits of each injected container. The small sidecars get at most 128Mi.
 	Limits map[string]string `json:"limits,omitempty"`
+	// Metrics makes each proxy serve counters by peer identity, unless its pod opts out (docs/proxy-metrics.md).
+	Metrics bool `json:"metrics,omitempty"`
 }
 
 // Injector is the webhook's HTTP handler.
 type Injector struct {
 	image, proxyImage string
 	capture           string
+	metrics           bool
 	reader            *constraintReader // optional
 	pullPolicy        corev1.PullPolicy
 	pullSecrets       []corev1.LocalObjectReference
@@ -51,7 +54,7 @@ func New(c Config) (*Injector, error) {
 	in := &Injector{
 		image: c.Image, proxyImage: cmp.Or(c.ProxyImage, DefaultProxyImage),
 		pullPolicy: cmp.Or(corev1.PullPolicy(c.ImagePullPolicy), corev1.PullIfNotPresent),
-		capture:    cmp.Or(c.Capture, capture.ByPod),
+		capture:    cmp.Or(c.Capture, capture.ByPod), metrics: c.Metrics,
 	}
 	if in.capture != capture.ByNode && in.capture != capture.ByPod {
 		return nil, fmt.Errorf("capture is %.40q; use %s or %s", c.Capture, capture.ByNode, capture.ByPod)

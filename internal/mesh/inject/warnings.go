@@ -11,7 +11,7 @@ import (
 const maxWarnings = 5
 
 var knownAnnotations = []string{
-	excludeInboundPorts, excludeOutboundPorts, excludeOutboundNetworks,
+	excludeInboundPorts, excludeOutboundPorts, excludeOutboundNetworks, metricsAnnotation,
 	cpuRequest, cpuLimit, memoryRequest, memoryLimit,
 }
 

@@ -67,6 +67,9 @@ injection:
     {{- with dig "injection" "capture" "" .Values.mesh }}
     capture: {{ . }}
     {{- end }}
+    {{- if dig "injection" "metrics" false .Values.mesh }}
+    metrics: true
+    {{- end }}
     imagePullPolicy: {{ .Values.imagePullPolicy }}
     imagePullSecrets: [{{ range .Values.imagePullSecrets }}{{ quote .name }}, {{ end }}]
     {{- range $key, $quantities := dig "injection" "resources" dict .Values.mesh }}

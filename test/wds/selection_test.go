@@ -108,6 +108,16 @@ func TestLoadBalancing(t *testing.T) {
 		w.standard(nil, "a", "b")
 		w.expect(svc, "a 100%")
 	})
+	run(t, "a LOCAL service uses the closest waypoint of its cluster", func(w *world) {
+		w.standard(nil, "a", "a2", "b")
+		w.expect(svc, "a 50%, a2 50%")
+		w.pod("c1", "a", pod{node: "far"})
+		w.expect(svc, "a2 100%")
+		w.pod("c1", "a2", pod{down: true})
+		w.expect(svc, "a 100%") // although b is closer
+		w.pod("c1", "a", pod{down: true})
+		w.expect(svc, "error 100%")
+	})
 	run(t, "S14", func(w *world) {
 		w.standard(nil)
 		w.waypoint("wp", global, object{"internalTrafficPolicy": "Local"}, "a", "b")
@@ -128,10 +138,10 @@ func TestLoadBalancing(t *testing.T) {
 	})
 	run(t, "S25", func(w *world) {
 		w.standard(nil, "a", "b")
-		for _, uid := range []string{"c1//Pod/ns/a", "c1//Pod/ns/client"} {
+		for _, uid := range []string{"c2//Pod/ns/b", "c1//Pod/ns/client"} { // the scope does not depend on the field
 			s := w.state()
 			s.Workloads[uid].ClusterId = ""
-			w.expectIn(s, "client", svc, "error 100%")
+			w.expectIn(s, "client", svc, "a 100%")
 		}
 		for _, workload := range w.state().Workloads {
 			if workload.ClusterId == "" {

@@ -218,18 +218,11 @@ func (b *builder) twinHost(name registry.Name, limit pb.LoadBalancing_Scope) str
 	return host + ".same-" + strings.ToLower(limit.String()) + ".internal"
 }
 
-// twin returns a copy of a waypoint's Service that has no address and selects only endpoints within a limit. The twin
-// for a network is balanced like the Service, since endpoints on other networks do not join it.
+// twin returns a copy of a waypoint's Service that has no address. Only the endpoints within the limit join it. A
+// STRICT preference could not do that, because ztunnel would then require the same zone too, instead of preferring it.
 func (b *builder) twin(s *pb.Service, limit pb.LoadBalancing_Scope) *pb.Service {
-	lb := s.LoadBalancing
-	if limit == sameCluster && lb.GetMode() != pb.LoadBalancing_STRICT { // a STRICT one starts with the cluster
-		lb = &pb.LoadBalancing{
-			Mode: pb.LoadBalancing_STRICT, RoutingPreference: []pb.LoadBalancing_Scope{limit},
-			HealthPolicy: lb.GetHealthPolicy(),
-		}
-	}
 	return &pb.Service{
-		Name: s.Name, Namespace: s.Namespace, Ports: s.Ports, LoadBalancing: lb,
+		Name: s.Name, Namespace: s.Namespace, Ports: s.Ports, LoadBalancing: s.LoadBalancing,
 		Hostname: b.twinHost(registry.Name{Namespace: s.Namespace, Name: s.Name}, limit),
 	}
 }

@@ -8,6 +8,9 @@ import (
 	pb "github.com/chancery-project/chancery/api/istioworkload"
 )
 
+// sameCluster ends the hostname of a waypoint's twin, which only the endpoints in the client's cluster join.
+const sameCluster = ".same-cluster.internal"
+
 // choice is an endpoint that a service's load balancing may select.
 type choice struct {
 	*pb.Workload
@@ -20,6 +23,13 @@ func (t *trace) balance(s *pb.Service, port uint32, waypoint bool) (best []choic
 	lb := s.GetLoadBalancing()
 	if len(lb.GetRoutingPreference()) > 0 {
 		t.step("%s is balanced %s by %v", s.Hostname, lb.GetMode(), lb.GetRoutingPreference())
+	}
+	if host, twin := strings.CutSuffix(s.Hostname, sameCluster); twin {
+		for _, w := range matching(t.Workloads, func(w *pb.Workload) bool {
+			return w.Services[s.Namespace+"/"+host] != nil && w.Services[key(s)] == nil
+		}) {
+			t.step("%s is excluded: it is in another cluster", w.Uid)
+		}
 	}
 	var ranks []int
 	var eligible []choice

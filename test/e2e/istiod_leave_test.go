@@ -25,7 +25,7 @@ func TestIstiodRootIsReplaced(t *testing.T) {
 		m.migrates = true
 		m.leaveAndMigrate(m.cutOver("istio-ca-secret"))
 	})
-	// A generated root has no CRL, so sidecars must drop theirs before they see a chain under it.
+	// Sidecars must have the CRLs of the generated root and its issuer before they see a chain under them.
 	t.Run("cacerts with CRLs", func(t *testing.T) {
 		t.Parallel()
 		m := newIstioMesh(t)

@@ -35,6 +35,19 @@ func (d Distributor) ProxyCRLs() (_ siblings.Lists, known bool) {
 	return siblings.Lists{}, false
 }
 
+// RootCRLs returns the CRLs of the roots whose keys this CA has, and whether it knows of no other CA under its roots.
+func RootCRLs(d *Distributor) (ders [][]byte, alone bool) {
+	d.sent.mu.Lock()
+	defer d.sent.mu.Unlock()
+	s, own := d.sent.selection.Load(), d.sent.lists
+	if s == nil || own == nil {
+		return nil, false
+	}
+	state := d.config.Authority.Document().Of(d.config.Domain)
+	return own.RootCRLs, len(s.CRLs) == len(own.CRLs) && len(s.Lost) == 0 && state.Parent == nil &&
+		len(state.Downstream) == 0
+}
+
 // topology reads from the document which other CAs there are or may be.
 func (d Distributor) topology(now time.Time) (t siblings.Topology) {
 	state := d.config.Authority.Document().Domains[d.config.Domain.String()]

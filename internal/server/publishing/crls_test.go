@@ -87,3 +87,44 @@ func TestCRLsForIstio(t *testing.T) {
 		}
 	}
 }
+
+func TestSidecarsGetTheRootsCRL(t *testing.T) {
+	root, external := newCA("root", nil), newCA("external root", nil)
+	issuer := newCA("issuer", root)
+	ofRoot, empty, revoking := root.crl(time.Hour, 0), issuer.crl(time.Hour, 0), issuer.crl(time.Hour, 1)
+	for name, tc := range map[string]struct {
+		crls, roots       [][]byte
+		moreRoots         []*x509.Certificate
+		shared, asked     bool
+		sidecars, ztunnel int // CRLs
+		onRevocation      bool
+	}{
+		"revoking":               {crls: [][]byte{revoking}, roots: [][]byte{ofRoot}, sidecars: 2, ztunnel: 2},
+		"nothing is revoked":     {crls: [][]byte{empty}, roots: [][]byte{ofRoot}, ztunnel: 1, onRevocation: true},
+		"the same, on request":   {crls: [][]byte{empty}, roots: [][]byte{ofRoot}, asked: true, sidecars: 2, ztunnel: 2},
+		"no issuer has a CRL":    {roots: [][]byte{ofRoot}},
+		"the root's key is away": {crls: [][]byte{revoking}, ztunnel: 1},
+		"about to expire":        {crls: [][]byte{revoking}, roots: [][]byte{root.crl(time.Minute, 0)}, ztunnel: 1},
+		"with other CAs":         {crls: [][]byte{revoking}, roots: [][]byte{ofRoot}, shared: true, ztunnel: 1},
+		"a second root without a CRL": {crls: [][]byte{revoking}, roots: [][]byte{ofRoot}, ztunnel: 1,
+			moreRoots: []*x509.Certificate{external.Certificate}},
+		"a sibling supplies it too": {crls: [][]byte{revoking, root.crl(time.Hour, 1)}, roots: [][]byte{ofRoot},
+			shared: true, asked: true, sidecars: 2, ztunnel: 2},
+	} {
+		b := must(trust.NewBundle(must(trust.ParseDomain("cluster.local")), 7, append(tc.moreRoots, root.Certificate)))
+		s := crlSource{
+			sidecars: tc.asked, margin: 6 * time.Minute,
+			readRoots: func() ([][]byte, bool) { return tc.roots, !tc.shared },
+			read: func() (*trust.Bundle, siblings.Lists) {
+				return b, siblings.Lists{CRLs: tc.crls, Issuers: [][]byte{issuer.Raw}}
+			},
+		}
+		got := s.current()
+		sidecars, ztunnel := strings.Count(got.Sidecars, "BEGIN X509 CRL"), strings.Count(got.Ztunnel, "BEGIN X509 CRL")
+		if sidecars != tc.sidecars || ztunnel != tc.ztunnel || got.SidecarsOnRevocation != tc.onRevocation ||
+			got.Problem != "" {
+			t.Errorf("%s: %d CRLs for sidecars and %d for ztunnel; on revocation: %t; problem: %q", name, sidecars,
+				ztunnel, got.SidecarsOnRevocation, got.Problem)
+		}
+	}
+}

@@ -1,6 +1,7 @@
 package publishing
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 
@@ -20,9 +21,11 @@ type IstioConfig struct {
 	Revisions []string `json:"revisions,omitempty"`
 	// DNSNames are more names for that certificate.
 	DNSNames []string `json:"dnsNames,omitempty"`
-	// SidecarCRLs publishes CRLs for sidecars too, while the set is complete. Every other CA of the mesh must be in
-	// `siblings`.
+	// SidecarCRLs publishes CRLs for sidecars whenever the set is complete. Every other CA of the mesh must be in
+	// `siblings`. By default, sidecars get CRLs only if this CA is the only one, and signs those of its roots.
 	SidecarCRLs bool `json:"sidecarCRLs,omitempty"`
+	// NoSidecarCRLs gives sidecars no CRLs. Set it if they trust roots that this CA does not know.
+	NoSidecarCRLs bool `json:"noSidecarCRLs,omitempty"`
 }
 
 const (
@@ -32,6 +35,9 @@ const (
 
 // parseIstio validates c and returns it with defaults, and with all of istiod's names in DNSNames.
 func parseIstio(c IstioConfig) (*IstioConfig, error) {
+	if c.SidecarCRLs && c.NoSidecarCRLs {
+		return nil, errors.New("publishing.istio: sidecarCRLs and noSidecarCRLs are both set; remove one")
+	}
 	process.SetDefault(&c.Namespace, istioSystem)
 	process.SetDefault(&c.ZtunnelNamespace, c.Namespace)
 	for field, ns := range map[string]string{"namespace": c.Namespace, "ztunnelNamespace": c.ZtunnelNamespace} {

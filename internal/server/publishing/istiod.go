@@ -34,6 +34,9 @@ type istiod struct {
 
 func (p *Plan) openIstio(e Env) *kube.Istio {
 	crls := &crlSource{read: e.CRLs, sidecars: p.istio.SidecarCRLs, margin: 2 * p.floor}
+	if !p.istio.NoSidecarCRLs {
+		crls.readRoots = e.RootCRLs
+	}
 	capacity.Declare(e.Metrics, "istio_crl_bytes", func() (used, limit int64) { return crls.size.Load(), maxCRLText })
 	// Even with short workload certificates, a renewal must reach istiod well before the previous one expires.
 	lifetime := max(min(e.MaxTTL, ca.DefaultMaxTTL), 10*p.hint)

@@ -55,6 +55,8 @@ type IstioCRLs struct {
 	Generation        uint64 // of the bundle that they belong to
 	Sidecars, Ztunnel string
 	Problem           string // why a set is empty that should not be
+	// SidecarsOnRevocation is set if Sidecars is empty only because nothing is revoked.
+	SidecarsOnRevocation bool
 }
 
 // IstioProgress is what Istio's pods can be assumed to have loaded.

@@ -149,8 +149,11 @@ istio:
   # Revisions and tags, and other names by which proxies reach istiod.
   revisions: []
   dnsNames: []
-  # Publish CRLs for sidecars too. Read docs/istio.md first: a sidecar rejects peers of a CA without a CRL.
+  # Publish CRLs for sidecars under an external root, or beside other CAs. Read docs/istio.md first: a sidecar rejects
+  # peers of a CA without a CRL.
   sidecarCRLs: false
+  # Give sidecars no CRLs, even under Chancery's own root. Set this if they trust other roots too.
+  noSidecarCRLs: false
 
 # Metrics Services, ServiceMonitors, alerts and a Grafana dashboard (docs/alerts.md). The ServiceMonitors and the
 # PrometheusRule are left out if the cluster lacks their CRDs. Also set networkPolicy.metricsNamespace.

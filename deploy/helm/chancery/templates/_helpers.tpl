@@ -138,7 +138,8 @@ clusters:
 publishing:
   configMaps: {name: chancery-roots}
 {{- if $istio.enabled }}
-  istio: {{ omit $istio "enabled" | toJson }}
+  {{- /* Earlier servers reject the key noSidecarCRLs. */}}
+  istio: {{ omit $istio "enabled" (ternary "" "noSidecarCRLs" (eq true ($istio.noSidecarCRLs | default false))) | toJson }}
 {{- end }}
 {{- if .Values.naming.enabled }}
 naming:

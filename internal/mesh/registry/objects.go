@@ -265,6 +265,8 @@ type SliceEndpoint struct {
 	// Pod is the name of its pod in the slice's namespace, or empty.
 	Pod        string
 	Node, Zone string
+	// ForNodes and ForZones are the names in its topology hints, separated by commas.
+	ForNodes, ForZones string
 }
 
 func parseSlice(o *Object, data []byte) (any, []policy.Problem) {
@@ -304,6 +306,7 @@ func sliceOf(o *Object, in *discoveryv1.EndpointSlice) (any, []policy.Problem) {
 			Address: all[0], Ready: valueOr(e.Conditions.Ready, true),
 			Node: podwatch.Intern(valueOr(e.NodeName, "")), Zone: podwatch.Intern(valueOr(e.Zone, "")),
 		}
+		one.ForNodes, one.ForZones = hintsOf(e.Hints)
 		one.Draining = !one.Ready && valueOr(e.Conditions.Terminating, false) && valueOr(e.Conditions.Serving, true)
 		if t := e.TargetRef; t != nil && t.Kind == "Pod" && cmp.Or(t.Namespace, o.Namespace) == o.Namespace {
 			one.Pod = t.Name
@@ -311,6 +314,20 @@ func sliceOf(o *Object, in *discoveryv1.EndpointSlice) (any, []policy.Problem) {
 		s.Endpoints = append(slices.Grow(s.Endpoints, len(in.Endpoints)-i), one)
 	}
 	return s, nil
+}
+
+func hintsOf(h *discoveryv1.EndpointHints) (forNodes, forZones string) {
+	if h == nil {
+		return "", ""
+	}
+	var nodes, zones []string
+	for _, n := range h.ForNodes {
+		nodes = append(nodes, n.Name)
+	}
+	for _, z := range h.ForZones {
+		zones = append(zones, z.Name)
+	}
+	return podwatch.Intern(strings.Join(nodes, ",")), podwatch.Intern(strings.Join(zones, ","))
 }
 
 func valueOr[T any](p *T, otherwise T) T {

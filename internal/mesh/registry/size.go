@@ -41,7 +41,8 @@ func (o *Object) measure(data []byte) int {
 			size += entryOverhead + len(name)
 		}
 		for _, e := range v.Endpoints {
-			size += endpointOverhead + len(e.Pod) + len(e.Node) + len(e.Zone)
+			// Hints usually repeat the node and the zone, and then share their memory.
+			size += endpointOverhead + len(e.Pod) + max(len(e.Node), len(e.ForNodes)) + max(len(e.Zone), len(e.ForZones))
 		}
 	case nil:
 		if o.named != nil {

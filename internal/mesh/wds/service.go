@@ -49,7 +49,7 @@ func (b *builder) join(w *pb.Workload, name registry.Name, m membership) {
 		if w.Network == b.network(b.cluster) {
 			w.Services[name.Namespace+"/"+b.twinHost(name, sameNetwork)] = list
 		}
-		if !b.SingleCluster {
+		if !b.SingleCluster && b.local(w.ClusterId) {
 			w.Services[name.Namespace+"/"+b.twinHost(name, sameCluster)] = list
 		}
 	}

@@ -19,6 +19,7 @@ func (s *core) openPublishing(d *distribution.Distributor) (*publishing.Publishe
 			lists, _ := d.ProxyCRLs()
 			return b, lists
 		},
+		RootCRLs: func() ([][]byte, bool) { return distribution.RootCRLs(d) },
 	})
 	d.Agents().SetIstioCRLs(publishing.IstioCRLs(p))
 	s.add(p)

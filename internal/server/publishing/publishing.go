@@ -38,6 +38,8 @@ type Env struct {
 	Ledger *evidence.Ledger
 	// CRLs returns those that are safe for proxies, and their bundle, which is nil until they are known.
 	CRLs func() (*trust.Bundle, siblings.Lists)
+	// RootCRLs returns those that this CA signs, and whether it is the only CA under its roots. Optional.
+	RootCRLs func() (ders [][]byte, alone bool)
 }
 
 // Publisher publishes roots. A nil Publisher does nothing.

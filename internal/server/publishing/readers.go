@@ -27,6 +27,6 @@ func IstioCRLs(p *Publisher) func(cluster string) (ztunnel, sidecars bool) {
 			return false, false
 		}
 		crls := p.crls.current()
-		return crls != nil && crls.Ztunnel != "", crls != nil && crls.Sidecars != ""
+		return crls != nil && crls.Ztunnel != "", crls != nil && (crls.Sidecars != "" || crls.SidecarsOnRevocation)
 	}
 }

@@ -1083,7 +1083,9 @@ type InspectWorkloadResponse struct {
 	// The last unexpired certificate that this replica issued to each of its holders.
 	Issued []*InspectedCertificate `protobuf:"bytes,12,rep,name=issued,proto3" json:"issued,omitempty"`
 	// Those of its own requests, and those of requests that may have been made for it. At most 20.
-	Refusals      []*RecentRefusal `protobuf:"bytes,13,rep,name=refusals,proto3" json:"refusals,omitempty"`
+	Refusals []*RecentRefusal `protobuf:"bytes,13,rep,name=refusals,proto3" json:"refusals,omitempty"`
+	// The policies that the pod's proxy does not enforce as written: a JSON list of enforcement.Notice, or empty.
+	Enforcement   []byte `protobuf:"bytes,14,opt,name=enforcement,proto3" json:"enforcement,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1205,6 +1207,13 @@ func (x *InspectWorkloadResponse) GetIssued() []*InspectedCertificate {
 func (x *InspectWorkloadResponse) GetRefusals() []*RecentRefusal {
 	if x != nil {
 		return x.Refusals
+	}
+	return nil
+}
+
+func (x *InspectWorkloadResponse) GetEnforcement() []byte {
+	if x != nil {
+		return x.Enforcement
 	}
 	return nil
 }
@@ -2195,7 +2204,7 @@ const file_chancery_inspection_proto_rawDesc = "" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x10\n" +
 	"\x03pod\x18\x03 \x01(\tR\x03pod\x12\x18\n" +
-	"\amachine\x18\x04 \x01(\tR\amachine\"\xb7\x04\n" +
+	"\amachine\x18\x04 \x01(\tR\amachine\"\xd9\x04\n" +
 	"\x17InspectWorkloadResponse\x12\x18\n" +
 	"\areplica\x18\x01 \x01(\tR\areplica\x12.\n" +
 	"\x04time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12\x1b\n" +
@@ -2210,7 +2219,8 @@ const file_chancery_inspection_proto_rawDesc = "" +
 	" \x01(\x04R\x10bundleGeneration\x123\n" +
 	"\x06agents\x18\v \x03(\v2\x1b.chancery.v1.InspectedAgentR\x06agents\x129\n" +
 	"\x06issued\x18\f \x03(\v2!.chancery.v1.InspectedCertificateR\x06issued\x126\n" +
-	"\brefusals\x18\r \x03(\v2\x1a.chancery.v1.RecentRefusalR\brefusals\"\xc7\x03\n" +
+	"\brefusals\x18\r \x03(\v2\x1a.chancery.v1.RecentRefusalR\brefusals\x12 \n" +
+	"\venforcement\x18\x0e \x01(\fR\venforcement\"\xc7\x03\n" +
 	"\fInspectedPod\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x18\n" +
 	"\awatched\x18\x02 \x01(\bR\awatched\x12\x1f\n" +

@@ -8,9 +8,10 @@ import (
 	"fmt"
 	"log/slog"
 	"strings"
-	"sync"
+	"sync/atomic"
 
 	"github.com/chancery-project/chancery/api/istiosecurity"
+	"github.com/chancery-project/chancery/internal/enforcement"
 	"github.com/chancery-project/chancery/internal/mesh/registry"
 	"github.com/chancery-project/chancery/internal/policy/scoped"
 	"github.com/chancery-project/chancery/policy"
@@ -31,8 +32,11 @@ type group struct {
 	stop         context.CancelFunc
 	pods         map[registry.Key]bool
 	set          *policy.Set // the last one compiled
+	offered      *policy.Set // the last one seen, even if it failed to compile
 	keys         []string    // of its resources
 	references   []string
+	// ambient marks pods that ztunnel serves. unchecked is set if their stable policies lack some rules.
+	ambient, unchecked bool
 }
 
 // policies compiles the policies of a view's pods. Only changed is used by other goroutines.
@@ -49,7 +53,7 @@ type policies struct {
 	ofPod   map[registry.Key]*group
 	users   map[string]int // the groups that have each resource
 	unknown int            // groups that have no set yet
-	changed sync.Map       // of *group
+	changed atomic.Bool    // some group's set
 }
 
 // join returns the policies that a pod must refer to, and false if they are not known yet.
@@ -67,10 +71,11 @@ func (p *policies) join(o *registry.Object) (references []string, known bool) {
 		w.Name = o.Name.Name
 	}
 	encoded, _ := json.Marshal(w) // strings always encode
-	id := string(encoded)
+	ambient := enforcement.OfPod(nil, o.Annotations) == enforcement.Ztunnel
+	id := fmt.Sprint(string(encoded), ambient)
 	g := p.groups[id]
 	if g == nil {
-		g = p.open(id, w)
+		g = p.open(id, w, ambient)
 	}
 	if g.set == nil { // a relabeled pod keeps its former policies meanwhile
 		g.pods[o.Key] = true
@@ -85,9 +90,9 @@ func (p *policies) join(o *registry.Object) (references []string, known bool) {
 	return g.references, g.set != nil
 }
 
-func (p *policies) open(id string, w policy.Workload) *group {
+func (p *policies) open(id string, w policy.Workload, ambient bool) *group {
 	ctx, stop := context.WithCancel(p.ctx)
-	g := &group{id: id, subscription: p.follow(w), stop: stop, pods: map[registry.Key]bool{}}
+	g := &group{id: id, subscription: p.follow(w), stop: stop, pods: map[registry.Key]bool{}, ambient: ambient}
 	p.groups[id] = g
 	p.unknown++
 	set, _, changed := g.subscription.Set()
@@ -100,7 +105,7 @@ func (p *policies) open(id string, w policy.Workload) *group {
 				return
 			case <-changed:
 				_, _, changed = g.subscription.Set()
-				p.changed.Store(g, true)
+				p.changed.Store(true)
 				p.wake()
 			}
 		}
@@ -141,10 +146,13 @@ func (p *policies) release(keys []string) {
 // have been rebuilt.
 func (p *policies) update(dirty map[registry.Key]bool) (done func()) {
 	var groups []*group
-	for key := range p.changed.Range {
-		p.changed.Delete(key)
-		if g := key.(*group); p.groups[g.id] == g {
-			set, _, _ := g.subscription.Set()
+	// Groups share the policies without a selector, so all must change in one update. Otherwise ztunnel would briefly
+	// see a namespace's new ALLOW without a pod's own, and close that pod's connections.
+	if !p.changed.Swap(false) {
+		return func() {}
+	}
+	for _, g := range p.groups {
+		if set, _, _ := g.subscription.Set(); set != g.offered {
 			p.compile(g, set)
 			groups = append(groups, g)
 			for pod := range g.pods {
@@ -165,6 +173,7 @@ func (p *policies) update(dirty map[registry.Key]bool) (done func()) {
 }
 
 func (p *policies) compile(g *group, set *policy.Set) {
+	g.offered = set
 	if set == nil || set == g.set {
 		return
 	}
@@ -195,7 +204,13 @@ func (p *policies) compile(g *group, set *policy.Set) {
 		if a.Scope == istiosecurity.Scope_WORKLOAD_SELECTOR { // it must count towards a namespace's quota
 			a.Namespace = cmp.Or(a.Namespace, set.Workload.Namespace)
 		}
-		a.Name = uniqueName(a)
+		a.Name = uniqueName(a) + selectorSuffix(set, a)
+	}
+	if g.ambient {
+		stable, whole := stablePolicies(set.Workload.Namespace, g.id, all)
+		all, g.unchecked = append(all, stable...), !whole
+	}
+	for _, a := range all {
 		r := newResource(AuthorizationType, a.Namespace+"/"+a.Name, a, "")
 		g.keys = append(g.keys, keyOf(r))
 		p.users[keyOf(r)]++

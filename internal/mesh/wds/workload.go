@@ -52,6 +52,10 @@ func (b *builder) buildPod(key registry.Key) *Resource {
 		if w.AuthorizationPolicies, known = b.policies.join(o); !known {
 			return nil
 		}
+		if g := b.policies.ofPod[key]; g != nil && g.unchecked {
+			b.warn(o, "its policies with a selector exceed %d KiB, so a new one may leave open connections open",
+				maxStableBytes>>10)
+		}
 	}
 	w.Name, w.Namespace, w.ServiceAccount, w.Node = key.Name.Name, key.Namespace, pod.Account, pod.Node
 	w.TunnelProtocol, w.NativeTunnel = tunnel(o), nativeTunnel(o)

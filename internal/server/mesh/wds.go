@@ -122,6 +122,7 @@ func (c *Controller) ServeZtunnel(env ZtunnelEnv) ([]*grpc.ServiceDesc, error) {
 	}
 	c.wds = wds.New(config)
 	serve := func(ctx context.Context, caller csr.Caller, stream grpc.ServerStream) error {
+		defer c.ztunnels.connect(caller.Cluster, caller.Node)()
 		return c.wds.ServeClient(ctx, caller.Cluster, caller.Namespace+"/"+caller.PodName, stream)
 	}
 	return []*grpc.ServiceDesc{env.Service.NodeStream("wds", wds.Service, wds.Method, serve)}, nil

@@ -39,14 +39,15 @@ func Refuse(reason string) error { return Refusal{errors.New(reason)} }
 
 // Request asks the node agent to capture the caller's network namespace. It returns nil only once the agent has
 // installed the rules. It retries until the agent refuses or ctx is canceled, and reports each new reason for waiting.
-// It does not wait in a sandbox, where no agent can help.
+// It does not wait in a sandbox that cannot connect to the agent.
 func Request(ctx context.Context, socket string, e Exclusions, waiting func(error)) error {
 	for last := ""; ; {
 		err := exchange(ctx, socket, e, nil)
 		if err == nil || errors.As(err, new(Refusal)) {
 			return err
 		}
-		if sharedIntoSandbox(filepath.Dir(socket)) {
+		if dial, ok := errors.AsType[*net.OpError](err); ok && dial.Op == "dial" &&
+			sharedIntoSandbox(filepath.Dir(socket)) {
 			return fmt.Errorf("cannot ask the node's agent from this pod, which gets its volumes through a sandbox's "+
 				"file server: %w. %s", err, sandboxAdvice)
 		}

@@ -5,7 +5,6 @@ import (
 	"context"
 	"encoding/json"
 	jsonv2 "encoding/json/v2"
-	"errors"
 	"fmt"
 	"net/http"
 
@@ -56,9 +55,6 @@ func (in *Injector) review(
 	}
 	if skipped(&pod) {
 		return nil, nil, nil
-	}
-	if needsOtherOS(&pod.Spec) {
-		return nil, nil, errors.New("the proxy needs Linux")
 	}
 	warned = append(warnings(&pod), sandboxWarnings(&pod.Spec)...)
 	ops, err := in.patch(&pod, func() *constraints {

@@ -103,7 +103,7 @@ func check(pod *corev1.Pod) error {
 	if value, ok := pod.Labels[Label]; ok && value != Enabled {
 		return fmt.Errorf("label %s is %.70q; use %s or %s", Label, value, Enabled, Disabled)
 	}
-	if os := pod.Spec.OS; os != nil && os.Name != corev1.Linux {
+	if needsOtherOS(&pod.Spec) {
 		return errors.New("the proxy needs Linux")
 	}
 	reserved := []int32{capture.AdminPort, capture.OutboundPort, capture.InboundPort, probe.Port, capture.ReadyPort}

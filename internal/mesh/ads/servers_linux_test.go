@@ -91,6 +91,7 @@ func TestNoFirstLineCarriesHTTPToRealServers(t *testing.T) {
 			t.Skip("set CHANCERY_FULL=1")
 		}
 		w.web.startRealServers()
+		setPassthrough(w.table, true)
 		w.web.enforce(policy.PeerModes{Mode: policy.Strict})
 		w.startCaptured(tool)
 		c := w.client

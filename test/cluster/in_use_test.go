@@ -34,13 +34,18 @@ func testFeaturesInUse(n *node) {
 
 	n.step("refusals")
 	n.fails("kubectl chancery preflight", "used by 2 pods: demo/client-")
-	resetting := strings.Replace(install, "--reset-then-reuse-values", "", 1) + small
-	n.fails(resetting, "used by 2 pods: demo/client-")
+	const uids = "kubectl get pods -A -l 'app.kubernetes.io/name in (chancery,chancery-agent)' -o jsonpath={..uid}"
+	before := n.sh(uids)
 	n.fails("helm rollback chancery 2 -n chancery --wait", "used by 2 pods: demo/client-")
-	n.sh("helm rollback chancery 3 -n chancery --wait")
+	n.sh(n.documented(guide, "After a refusal"))
 	n.fails(n.documented(guide, "Uninstall"), "2 pods: demo/client-")
 	n.sh("helm rollback chancery 3 -n chancery --wait")
+	resetting := strings.Replace(install, "--reset-then-reuse-values", "", 1) + small
+	n.fails(resetting, "used by 2 pods: demo/client-")
 	n.sh(install)
+	if after := n.sh(uids); after != before {
+		n.Errorf("servers or agents were replaced: %s, and now %s", before, after)
+	}
 	awaitRequests(n)
 	if lost := n.sh("grep -v '^ok$' /results/requests | head -20 || true"); lost != "" {
 		n.Errorf("requests were lost:\n%s", lost)

@@ -18,7 +18,7 @@ const stageRelease = `dist=$1 arch=$2 images=$3 source=$4
 	mkdir "$images/chancery-$arch"
 	tar -xf "$dist"/chancery_*_linux_"$arch".tar.gz -C "$images/chancery-$arch" chancery
 	cp -r --parents test/cluster/testdata deploy/examples docs "$source"
-	sed -i -e 's|deploy/helm/chancery|/images/chart.tgz|' -e '/--install/s/ --set image=$IMAGE//' \
+	sed -i -e 's|deploy/helm/chancery|/images/chart.tgz|' -e '/--install/{n;s/ --set image=$IMAGE//}' \
 		"$source/docs/install.md"`
 
 // TestRelease runs the traffic scenario with what `make release` built, on a node that does not have the checkout.

@@ -35,6 +35,7 @@ type hooked struct {
 
 func newHooked(t *testing.T, tool string) *hooked {
 	program := process.Tool(t, tool)
+	t.Setenv("HELM_MAX_HISTORY", "0")
 	return &hooked{t, newWorld(t), program}
 }
 
@@ -118,6 +119,16 @@ func (h *hooked) refuses(args string, texts ...string) string {
 	return logs
 }
 
+// forgetRollback runs the command that a refused rollback prints.
+func (h *hooked) forgetRollback(logs string) {
+	h.Helper()
+	_, command, _ := strings.Cut(logs, "kubectl ")
+	command, _, _ = strings.Cut(command, "\n")
+	_, err := run(process.Tool(h, "kubernetes/bin/kubectl"),
+		append(strings.Fields(command), "--kubeconfig", h.AdminKubeconfig)...)
+	check(h.T, err)
+}
+
 func (h *hooked) pod(namespace, name, labels, spec string) {
 	h.Helper()
 	var pod corev1.Pod
@@ -152,26 +163,23 @@ func TestHelmKeepsFeaturesInUse(t *testing.T) {
 	})
 }
 
+const withMesh, meshUsers = upgradeWith + ",mesh.enabled=true", "used by 1 pod: default/web"
+
 func testHelmKeepsFeatures(h *hooked) {
-	const mesh, users = upgradeWith + ",mesh.enabled=true", "used by 1 pod: default/web"
 	h.succeeds(upgradeWith)
-	h.succeeds(mesh)
+	h.succeeds(withMesh)
 	_, err := h.Client.CoreV1().Namespaces().Get(h.Context(), "istio-system", metav1.GetOptions{})
 	check(h.T, err)
 	h.pod("default", "web", "", injectedPod)
 
-	token := forceValue.FindString(h.refuses(upgradeWith, "proxy injection", "mesh.enabled", users))
+	h.forgetRollback(h.refuses("rollback chancery 1", meshUsers, "--no-hooks"))
+	h.refuses("uninstall chancery", "default/web", "--no-hooks")
+	h.succeeds("rollback chancery 2") // as the refusal says
+	token := forceValue.FindString(h.refuses(upgradeWith, "proxy injection", "mesh.enabled", meshUsers))
 	out, _ := run(h.binary, "preflight", "--kubeconfig", h.AdminKubeconfig)
-	if !strings.Contains(out, users) || !strings.Contains(out, token) {
+	if !strings.Contains(out, meshUsers) || !strings.Contains(out, token) {
 		h.Errorf("preflight does not warn with %s:\n%s", token, out)
 	}
-	h.refuses("rollback chancery 1", users, "--no-hooks")
-	h.succeeds("rollback chancery 2")
-	h.refuses("uninstall chancery", "default/web", "--no-hooks")
-	if !h.injects() {
-		h.Fatal("a refused command removed the webhook")
-	}
-	h.succeeds("rollback chancery 2") // as the refusal says
 
 	readme, err := os.ReadFile("../../README.md")
 	check(h.T, err)
@@ -181,25 +189,38 @@ func testHelmKeepsFeatures(h *hooked) {
 	if !h.injects() {
 		h.Fatal("the README's command removed the webhook")
 	}
-	if !process.Full() {
-		return
+	if process.Full() {
+		testForce(h)
+		testUnusedFeatures(h)
 	}
+}
 
-	token = forceValue.FindString(h.refuses(upgradeWith))
+func testForce(h *hooked) {
+	h.forgetRollback(h.refuses("rollback chancery 1"))
+	h.succeeds("rollback chancery 1 --no-hooks")
+	if h.injects() {
+		h.Fatal("the forced rollback left the webhook")
+	}
+	h.succeeds("rollback chancery 2")
+
+	token := forceValue.FindString(h.refuses(upgradeWith))
 	h.refuses(upgradeWith+",naming.enabled=false,"+token, "secure naming")
 	h.succeeds(upgradeWith + "," + token)
 	h.succeeds(upgradeWith) // nothing more is removed
-	h.succeeds(mesh + "," + token)
-	h.refuses(upgradeWith+","+token, users) // the value was left behind
+	h.succeeds(withMesh + "," + token)
+	h.refuses(upgradeWith+","+token, meshUsers) // the value was left behind
+}
 
+// testUnusedFeatures checks that only running pods prevent a change.
+func testUnusedFeatures(h *hooked) {
 	h.pod("default", "agent", "app.kubernetes.io/name: chancery-agent",
 		"nodeName: n1, serviceAccountName: chancery-agent")
-	_, err = h.Client.CoreV1().Nodes().Create(h.Context(), &corev1.Node{ObjectMeta: metav1.ObjectMeta{
+	_, err := h.Client.CoreV1().Nodes().Create(h.Context(), &corev1.Node{ObjectMeta: metav1.ObjectMeta{
 		Name: "n1", Labels: map[string]string{"kubernetes.io/os": "linux", "pool": "old"},
 	}}, metav1.CreateOptions{})
 	check(h.T, err)
-	h.refuses(mesh+",agent.nodeSelector.pool=new", "the agent of 1 node", users)
-	h.succeeds(mesh + ",agent.nodeSelector.pool=old")
+	h.refuses(withMesh+",agent.nodeSelector.pool=new", "the agent of 1 node", meshUsers)
+	h.succeeds(withMesh + ",agent.nodeSelector.pool=old")
 
 	_, err = h.Client.CoreV1().Pods("default").Patch(h.Context(), "web", types.MergePatchType,
 		[]byte(`{"status": {"phase": "Succeeded"}}`), metav1.PatchOptions{}, "status")

@@ -35,6 +35,7 @@ type Agent struct {
 
 // Plan is a change of the release in a cluster.
 type Plan struct {
+	Name           string  `json:"release"`
 	Namespace      string  `json:"namespace"`
 	AgentNamespace string  `json:"agentNamespace"`
 	Target         Release `json:"target"`

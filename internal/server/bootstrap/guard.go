@@ -4,23 +4,16 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"slices"
 
 	statestore "github.com/chancery-project/chancery/ca/store/kube"
 	"github.com/chancery-project/chancery/internal/kube/dependents"
 )
 
-// remedies says how to go on after a refusal, for each Helm command. A rollback and an uninstall take no values.
-var remedies = map[string]string{
-	"upgrade":   "keep the installed values (Helm's --reset-then-reuse-values), or move the workloads away first",
-	"rollback":  "choose another revision, or move the workloads away first",
-	"uninstall": "move the workloads away first",
-}
-
 // Guard returns an error if a Helm command would remove a feature that is in use, and lists such features.
 // kubeconfig is empty in a pod.
 func Guard(ctx context.Context, kubeconfig, command string, plan *dependents.Plan, out io.Writer) error {
-	remedy, ok := remedies[command]
-	if !ok {
+	if !slices.Contains([]string{"upgrade", "rollback", "uninstall"}, command) {
 		return fmt.Errorf("unknown Helm command %.40q; use upgrade, rollback or uninstall", command)
 	}
 	k, err := connect(statestore.Config{Kubeconfig: kubeconfig})
@@ -39,14 +32,29 @@ func Guard(ctx context.Context, kubeconfig, command string, plan *dependents.Pla
 	for _, r := range impact.Removals {
 		fmt.Fprintf(out, "  - %s\n", r)
 	}
-	// Helm records the command before it runs the hooks, and refuses upgrades while that record is the latest.
-	force := "add --no-hooks. Otherwise, run `helm rollback` to the revision that is running before the next upgrade"
-	if command == "upgrade" {
-		if force = "add --set force=" + impact.Token; plan.Force == impact.Token {
-			fmt.Fprintln(out, "The value force accepts this.")
-			return nil
-		}
+	if command == "upgrade" && plan.Force == impact.Token {
+		fmt.Fprintln(out, "The value force accepts this.")
+		return nil
 	}
-	return fmt.Errorf("the %s is refused, because it removes features in use; %s. To proceed anyway, %s",
-		command, remedy, force)
+	fmt.Fprintln(out, remedy(command, plan, impact.Token))
+	return fmt.Errorf("the %s is refused, because it removes features in use", command)
+}
+
+// remedy says how to go on after a refusal. Helm records a command before it runs the hooks, and a rollback starts from
+// the latest record, although none of its objects were applied. A rollback and an uninstall take no values.
+func remedy(command string, plan *dependents.Plan, token string) string {
+	switch command {
+	case "upgrade":
+		return "Keep the installed values with --reset-then-reuse-values, or move the workloads away first.\n" +
+			"To proceed anyway, add --set force=" + token
+	case "rollback":
+		return fmt.Sprintf("Before any other Helm command, delete Helm's record of this rollback:\n"+
+			"  kubectl -n %s delete secret -l owner=helm,name=%s,status=pending-rollback\n"+
+			"Then choose another revision, or move the workloads away first. To proceed anyway, add --no-hooks.",
+			plan.Namespace, plan.Name)
+	default:
+		return fmt.Sprintf("Move the workloads away first. To proceed anyway, add --no-hooks.\n"+
+			"To keep the release, run `helm rollback %s REVISION -n %s` with the revision that is running.",
+			plan.Name, plan.Namespace)
+	}
 }

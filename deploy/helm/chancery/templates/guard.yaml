@@ -19,7 +19,7 @@ same for an upgrade.
 {{- $_ = set $target "agent" (merge $agent (pick .Values.agent "nodeSelector" "tolerations")) }}
 {{- end }}
 {{- $plan := dict "namespace" .Release.Namespace "agentNamespace" .Values.agent.namespace "target" $target }}
-{{- toJson (set $plan "force" (.Values.force | default "")) }}
+{{- toJson (merge $plan (dict "release" .Release.Name "force" (.Values.force | default ""))) }}
 {{- end }}
 
 {{- define "chancery.guardRules" -}}
@@ -38,7 +38,7 @@ same for an upgrade.
 {{- $command := last . }}
 {{- with first . -}}
 {{- $plan := include "chancery.plan" . }}
-{{- if eq $command "uninstall" }}{{ $plan = pick (fromJson $plan) "namespace" "agentNamespace" | toJson }}{{ end -}}
+{{- if eq $command "uninstall" }}{{ $plan = omit (fromJson $plan) "target" | toJson }}{{ end -}}
 backoffLimit: {{ if include "chancery.rendered" . }}4{{ else }}0{{ end }} # as for chancery-prepare
 ttlSecondsAfterFinished: 600
 template:

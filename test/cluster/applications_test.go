@@ -39,6 +39,7 @@ func TestApplications(t *testing.T) {
 	n.run("rolling update", testRollingUpdate)
 	n.run("job", testJob)
 	n.run("terminating endpoint", testTerminatingEndpoint)
+	n.run("vanished client", testVanishedClient)
 	n.run("logged decisions", testLoggedDecisions)
 	n.run("open connection after a DENY", testDenyCloses)
 }

@@ -34,6 +34,7 @@ type netPod struct {
 	*netHost
 	Pod
 	addr  string
+	agent *Agent
 	envoy *Process
 }
 
@@ -60,7 +61,7 @@ func (n *netHost) start(name string, command ...string) *Process {
 }
 
 // startPod adds a pod to the network. Its service account and its label app are its name.
-func (n *netHost) startPod(k *Kube, s *Server, namespace, name, node, ip string) *netPod {
+func (n *netHost) startPod(k *Kube, s *Server, namespace, name, node, ip string, envoyFlags ...string) *netPod {
 	t := n.t
 	p := &netPod{netHost: &netHost{newNetns(t), t}, Pod: k.RunPod(t, namespace, name, name, node), addr: ip}
 	n.configure("link add "+name+" type veth peer name eth0 netns "+p.path(), "link set "+name+" master br0 up")
@@ -78,13 +79,16 @@ func (n *netHost) startPod(k *Kube, s *Server, namespace, name, node, ip string)
 		Pod: p.Pod, Token: k.BoundToken(t, p.Pod, time.Hour, audience), TTL: time.Hour,
 		Labels: map[string]string{"app": name}, UIDs: []uint32{capture.ProxyUID},
 	})
+	p.agent = a
 	check(t, os.Chmod(a.dir, 0o755))
 	// Envoy's user has no access to the parents of the agent's directory, and maybe none to the tools.
 	socket, uid := "/proc/self/fd/8/"+filepath.Base(a.Socket), strconv.Itoa(capture.ProxyUID)
 	bootstrap := MustRun(t, "proxy", "bootstrap", "--socket", socket, "--pod-ip", ip)
-	p.envoy = p.start(name+"-envoy", "sh", "-c", `exec 9<"$0" 8<"$1" && shift && exec "$@"`, Tool(t, "envoy"), a.dir,
+	p.envoy = p.start(name+"-envoy", append([]string{
+		"sh", "-c", `exec 9<"$0" 8<"$1" && shift && exec "$@"`, Tool(t, "envoy"), a.dir,
 		"setpriv", "--reuid", uid, "--regid", uid, "--clear-groups", "--pdeathsig", "KILL", "/proc/self/fd/9",
-		"--config-yaml", bootstrap, "--concurrency", "1", "--disable-hot-restart", "-l", "warn")
+		"--config-yaml", bootstrap, "--concurrency", "1", "--disable-hot-restart", "-l", "warn",
+	}, envoyFlags...)...)
 	return p
 }
 

@@ -23,6 +23,7 @@ import (
 type style struct {
 	trust    Trust
 	captured bool // each address has a listener
+	earlier  bool // those listeners are from an agent before 0.4.0
 	noLog    bool
 }
 
@@ -73,6 +74,9 @@ func outbound(d *mesh.Destination, addresses []dialed, s style) *resources {
 		}
 		l := outboundListener(a.address, cluster, p, s)
 		l.BindToPort = wrapperspb.Bool(false) // the listener on OutboundPort hands connections over
+		if s.earlier {
+			asEarlier(l)
+		}
 		r.listeners = append(r.listeners, newResource(l.Name, l))
 	}
 	return r

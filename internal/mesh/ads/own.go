@@ -44,6 +44,8 @@ type own struct {
 	related map[string]*mesh.Destination
 	// ready is set once the proxy has accepted its first configuration.
 	ready bool
+	// earlierListeners is set if the proxy got its listeners from an agent before 0.4.0; see upgrade.go.
+	earlierListeners bool
 
 	// For an on-demand proxy; see ranges and askChain.
 	publicRanges []netip.Prefix
@@ -151,6 +153,7 @@ func (o *own) resources() *resources {
 		r.addReachable(o.readiness())
 	}
 	o.addCounters(r)
+	o.finishListeners(r)
 	return r
 }
 

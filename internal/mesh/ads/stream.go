@@ -170,6 +170,9 @@ func (s *stream) handle(r *discoveryv3.DeltaDiscoveryRequest) error {
 		if _, was := sub.initial[readyListener]; was {
 			s.own.ready, s.ownStale = true, true
 		}
+		if sub == &s.listeners && hasEarlierListeners(sub.initial) {
+			s.own.earlierListeners, s.ownStale = true, true
+		}
 	}
 	sub.requested = true
 	if nack := sub.answer(r); nack != "" {
@@ -351,6 +354,7 @@ func (s *stream) read() (u feed.Update[*entry], changed inputs) {
 	client.Cluster = o.client.Cluster
 	next := &style{trust: *trust, captured: o.proxy.captured() && !o.proxy.onDemand(), noLog: o.proxy.NoAccessLog}
 	next.trust.mldsa, client.WholeMesh = o.mldsa, next.captured
+	next.earlier = next.captured && o.earlierListeners
 	if s.style == nil || !s.style.equal(next) || !reflect.DeepEqual(client, o.client) ||
 		o.policies != policies && !reflect.DeepEqual(o.policies.Set().Mesh.Providers, policies.Set().Mesh.Providers) {
 		s.style, s.version, o.client, o.trust = next, 0, client, next.trust

@@ -1,0 +1,103 @@
+package e2e
+
+import (
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/chancery-project/chancery/internal/pki/pkitest"
+)
+
+// listeningSockets returns the inodes of the sockets that listen in the pod.
+func (p *netPod) listeningSockets() (inodes []string) {
+	const state, inode = 3, 9
+	for line := range strings.Lines(string(pkitest.Must(os.ReadFile(fmt.Sprintf("/proc/%d/net/tcp", p.envoy.PID()))))) {
+		if fields := strings.Fields(line); fields[state] == "0A" {
+			inodes = append(inodes, fields[inode])
+		}
+	}
+	slices.Sort(inodes)
+	return inodes
+}
+
+// awaitDrained waits until the proxy has the configuration of the running agent, and nothing of an earlier one.
+func (p *netPod) awaitDrained() {
+	p.t.Helper()
+	p.envoy.WaitFor(p.t, time.Minute, "the proxy follows its agent", func() error {
+		if page, err := p.agent.get(p.t, "/proxies"); err != nil || !strings.Contains(string(page), "synced") {
+			return fmt.Errorf("/proxies: %s, %v", page, err)
+		}
+		stats := p.get("http://127.0.0.1:15000/stats?filter=^listener_manager.total_.*ing$")
+		if strings.Count(stats, ": 0\n") != 3 {
+			return fmt.Errorf("the proxy's statistics: %s", stats)
+		}
+		return nil
+	})
+}
+
+// A proxy that got its listeners from release 0.3.0 keeps their sockets and its outbound TCP connections.
+func TestAnAgentsUpgradeKeepsSocketsAndOutboundConnections(t *testing.T) {
+	t.Parallel()
+	skipShort(t)
+	const publicIP = "198.51.100.1"
+	released := filepath.Join(Tool(t, "released-a5c620ea"), "chancery")
+	outside, k := newPodNetwork(t), SharedKube(t)
+	outside.configure("addr add " + publicIP + "/32 dev br0")
+	cluster := k.Cluster(k.AdminKubeconfig)
+	s := NewServer(t, serverYAML{
+		Clusters: []clusterYAML{cluster}, Policy: map[string]any{"files": []string{t.TempDir()}},
+		Mesh: map[string]any{"clusters": []map[string]string{{"name": cluster.Name}}},
+	})
+	s.Start(t)
+	s.WaitReady(t)
+	p := outside.startPod(k, s, k.Namespace(t, "upgrade"), "web", "node-a", "10.231.0.2", "--drain-time-s", "1")
+	restart := func(start func(testing.TB)) {
+		t.Helper()
+		p.agent.Kill()
+		start(t)
+		p.awaitDrained()
+	}
+	expectSockets := func(when string, want []string) {
+		t.Helper()
+		if got := p.listeningSockets(); !slices.Equal(got, want) {
+			t.Errorf("%s replaced the listening sockets %v by %v", when, want, got)
+		}
+	}
+	p.awaitDrained()
+	sockets := p.listeningSockets()
+	restart(p.agent.Start)
+	expectSockets("a restart", sockets)
+
+	restart(func(t testing.TB) {
+		p.agent.Process = StartProcess(t, ProcessConfig{
+			Name: "released-agent", Path: released, Dir: p.agent.dir, Args: []string{"agent", "-c", "agent.yaml"},
+		})
+	})
+	sockets = p.listeningSockets()
+	database, links := outside.listen(t, "0.0.0.0:5432"), map[string][2]net.Conn{}
+	database.(*net.TCPListener).SetDeadline(time.Now().Add(time.Minute))
+	for _, ip := range []string{podGateway, publicIP} {
+		client := pkitest.Must(p.Dial("tcp4", ip+":5432"))
+		defer client.Close()
+		server := pkitest.Must(database.Accept())
+		defer server.Close()
+		links[ip] = [2]net.Conn{client, server}
+	}
+	for _, when := range []string{"the upgrade", "a restart after the upgrade"} {
+		restart(p.agent.Start)
+		expectSockets(when, sockets)
+		for ip, ends := range links {
+			io.WriteString(ends[0], "?")
+			ends[1].SetDeadline(time.Now().Add(time.Minute))
+			if _, err := ends[1].Read(make([]byte, 1)); err != nil {
+				t.Errorf("%s closed the connection to %s: %v", when, ip, err)
+			}
+		}
+	}
+}

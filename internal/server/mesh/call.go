@@ -203,7 +203,7 @@ func (t Traffic) describeService(
 		}
 		return nil
 	}
-	usable := ads.Usable(d, f.Port.Number, client.node)
+	usable := ads.Usable(d, f.Port.Number, client.node, c.zoneOf(client.node))
 	if x := d.External; x != nil {
 		f.Endpoints = len(x.Backends)
 		for i := range x.Backends {

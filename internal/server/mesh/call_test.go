@@ -46,6 +46,12 @@ func TestCallsAreExplained(t *testing.T) {
 	withTLS := func(tls string) string {
 		return cart + destinationRuleYAML("shop", "host: cart, trafficPolicy: {tls: "+tls+"}")
 	}
+	zoned := func(pod, podless string) string {
+		return cartWith("http", "{hints: {forZones: [{name: "+pod+"}]}, "+endpoint+"}, "+
+			"{hints: {forZones: [{name: "+podless+"}]}, addresses: [10.1.0.3]}") +
+			"{apiVersion: v1, kind: Node, metadata: {name: a, labels: {" + zoneLabel + ": east}}}"
+	}
+	denyCart := authorize("{selector: {matchLabels: {app: cart}}, action: DENY, rules: [{}]}")
 	const cilium = `{apiVersion: v1, kind: Pod, metadata: {name: c, namespace: kube-system, labels: {k8s-app: cilium}},
  spec: {nodeName: a, containers: [{name: a, image: a}]}}`
 	for _, x := range []struct {
@@ -80,6 +86,8 @@ func TestCallsAreExplained(t *testing.T) {
 		{"not ready", "web", "cart", cartWith("tcp", "{conditions: {ready: false}, "+endpoint+"}"), "",
 			why.Unhealthy, "no endpoint is ready on this port (1 in total), so the client's proxy closes"},
 		{"no pod", "web", "cart", cartWith("http", "{addresses: [10.1.0.3]}"), strict, why.Healthy, "is allowed"},
+		{"denied in the zone", "web", "cart", zoned("east", "west"), denyCart, why.Unhealthy, "the DENY policy"},
+		{"denied in another zone", "web", "cart", zoned("west", "east"), denyCart, why.Healthy, "is allowed"},
 		{"no port", "web", "cart:8080", cart, "", why.Unhealthy, "no such TCP port; it has [80]"},
 		{"no service", "web", "other", cart, "", why.Unhealthy, "no service shop/other"},
 		{"cilium", "web", "cart", cart + cilium, "", why.Incomplete, "Cilium runs on the client's node"},

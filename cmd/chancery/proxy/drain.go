@@ -34,7 +34,7 @@ func drainCommand() *cobra.Command {
 			if err := p.Reset(); err != nil {
 				return err
 			}
-			<-cmd.Context().Done()
+			p.Follow(cmd.Context())
 			return p.Finish(context.WithoutCancel(cmd.Context()))
 		},
 	}

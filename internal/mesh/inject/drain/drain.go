@@ -80,7 +80,7 @@ func (p *Proxy) setPressure(value string) error {
 // Finish makes the proxy refuse new inbound connections, and waits until the peers have received all that the
 // application has sent, or are gone. It has no timeout, because the kubelet enforces the pod's grace period.
 func (p *Proxy) Finish(ctx context.Context) error {
-	if _, err := p.admin(ctx, http.MethodPost, "/drain_listeners?inboundonly"); err != nil {
+	if err := p.refuse(ctx); err != nil {
 		p.Logger.Warn("cannot close the proxy's listeners", "error", err)
 	}
 	started, logged, w := time.Now(), false, watch{net: p.Net, skipped: p.Admin.Port()}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -45,7 +46,7 @@ func (s socket) String() string {
 	return fmt.Sprintf("%d bytes between the ports %d and %d", s.bytes, s.local.port, s.remote.port)
 }
 
-// readSockets lists the pod's connections, except those of one port.
+// readSockets lists the pod's sockets, except those of one port.
 func readSockets(net fs.FS, skipped uint16) (all []socket, _ error) {
 	for _, name := range []string{"tcp", "tcp6"} {
 		table, err := fs.ReadFile(net, name)
@@ -69,7 +70,7 @@ func readSockets(net fs.FS, skipped uint16) (all []socket, _ error) {
 			if s.state == closeWait { // the proxy has not read all that the application left behind
 				s.bytes = max(s.bytes, number(7, 16))
 			}
-			if s.state != listen && s.local.port != uint64(skipped) && s.remote.port != uint64(skipped) {
+			if s.local.port != uint64(skipped) && s.remote.port != uint64(skipped) {
 				all = append(all, s)
 			}
 		}
@@ -95,6 +96,7 @@ type summary struct {
 
 func (w *watch) read(now time.Time) (sum summary, _ error) {
 	all, err := readSockets(w.net, w.skipped)
+	all = slices.DeleteFunc(all, func(s socket) bool { return s.state == listen })
 	locals, remotes, silent := map[endpoint]bool{}, map[endpoint]bool{}, map[connection]time.Time{}
 	for _, s := range all {
 		locals[s.local], remotes[s.remote] = true, true

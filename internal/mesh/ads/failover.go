@@ -17,8 +17,12 @@ import (
 // down. A failed attempt is repeated elsewhere, and an endpoint that keeps failing is left out for a while.
 
 const (
-	// maxAttempts limits how often a proxy tries to connect for one connection or request.
+	// maxAttempts limits how many endpoints a proxy tries for one request.
 	maxAttempts = 5
+	// maxTCPAttempts gets past as many dead endpoints. Envoy's TCP proxy may pick the same one until it is ejected.
+	maxTCPAttempts = (maxAttempts-1)*failuresToEject + 1
+
+	failuresToEject = 2
 
 	// unsentHeader marks the response of a server's proxy that could not connect to its application.
 	unsentHeader = "x-chancery-unsent"
@@ -33,7 +37,7 @@ var (
 	// minutes. Responses never count, because an application's errors are not the proxy's business. If all endpoints
 	// are left out, Envoy uses all.
 	ejectUnreachable = &clusterv3.OutlierDetection{
-		SplitExternalLocalOriginErrors: true, ConsecutiveLocalOriginFailure: wrapperspb.UInt32(2),
+		SplitExternalLocalOriginErrors: true, ConsecutiveLocalOriginFailure: wrapperspb.UInt32(failuresToEject),
 		MaxEjectionPercent:       wrapperspb.UInt32(100),
 		EnforcingConsecutive_5Xx: wrapperspb.UInt32(0), EnforcingSuccessRate: wrapperspb.UInt32(0),
 		EnforcingLocalOriginSuccessRate: wrapperspb.UInt32(0),

@@ -3,6 +3,7 @@ package ads_test
 import (
 	"fmt"
 	"io"
+	"maps"
 	"net"
 	"net/http"
 	"os"
@@ -125,12 +126,18 @@ func TestDeadEndpointsAreAvoidedWithoutTheAgent(t *testing.T) {
 			page := c.get(captured, "http://127.0.0.1:15000/clusters")
 			return fmt.Sprint(strings.Count(page, "::"+alive.Address+":7000::priority::1"))
 		})
-		c.first("http://10.96.0.4:81/", vanished.Address)
+		c.expectGet(captured, "http://10.96.0.4:81/", vanished.Address)
 
 		c.stop()
 		crash()
 		// As after a pod's deletion, nothing answers. No request has left a connection to it in a pool.
 		c.ip("neigh replace " + vanished.Address + " lladdr 02:00:00:00:00:01 dev eth0")
+		ejections := map[string]int{"10.96.0.1:80": 3, "10.96.0.1:81": 3, "10.96.0.2:80": 1, "10.96.0.2:81": 1}
+		if !process.Full() { // each attempt at a silent endpoint takes seconds
+			silent := func(a string) bool { return strings.Contains(a, ".2:") || strings.Contains(a, ".4:") }
+			addresses = slices.DeleteFunc(addresses, silent)
+			maps.DeleteFunc(ejections, func(a string, _ int) bool { return silent(a) })
+		}
 		var wg sync.WaitGroup
 		for _, address := range addresses {
 			wg.Go(func() {
@@ -142,7 +149,7 @@ func TestDeadEndpointsAreAvoidedWithoutTheAgent(t *testing.T) {
 			})
 		}
 		wg.Wait()
-		for address, want := range map[string]int{"10.96.0.1:80": 3, "10.96.0.1:81": 3, "10.96.0.2:80": 1} {
+		for address, want := range ejections {
 			c.expect("ejections of "+address, fmt.Sprint(want), func() string { return fmt.Sprint(c.ejected(address)) })
 		}
 		for range 3 {

@@ -89,7 +89,7 @@ func tcpProxy(stats, cluster string, logs []*accesslogv3.AccessLog) *tcpproxyv3.
 		IdleTimeout: noTimeout,
 	}
 	if stats != "inbound" {
-		p.MaxConnectAttempts, p.BackoffOptions = wrapperspb.UInt32(maxAttempts), connectBackoff
+		p.MaxConnectAttempts, p.BackoffOptions = wrapperspb.UInt32(maxTCPAttempts), connectBackoff
 	}
 	return p
 }

@@ -24,11 +24,11 @@ var HasMaxRTO = sync.OnceValue(func() bool {
 const retriesSysctl = "/proc/sys/net/ipv4/tcp_retries2" // also for IPv6
 
 // limitRetransmissions makes the connections of the current network namespace give up on unacknowledged data after
-// about 52 s instead of 15 minutes. It stands in for TCPMaxRTO on older kernels, and keeps the pod's own value.
+// about 26 s instead of 15 minutes. It stands in for TCPMaxRTO on older kernels, and keeps the pod's own value.
 func limitRetransmissions() error {
 	current, err := os.ReadFile(retriesSysctl)
 	if err != nil || strings.TrimSpace(string(current)) != "15" {
 		return err
 	}
-	return os.WriteFile(retriesSysctl, []byte("7"), 0)
+	return os.WriteFile(retriesSysctl, []byte("6"), 0)
 }

@@ -100,6 +100,7 @@ func testScaleDownWithoutServers(n *node) {
 			losses = append(losses, at)
 		}
 	}
+	n.Logf("%d requests were lost", len(losses))
 	if len(losses) == 0 {
 		return
 	}

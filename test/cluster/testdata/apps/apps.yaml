@@ -28,7 +28,7 @@ items:
         client_body_temp_path /tmp/1; proxy_temp_path /tmp/2; fastcgi_temp_path /tmp/3;
         uwsgi_temp_path /tmp/4; scgi_temp_path /tmp/5;
         send_timeout 10m;
-        server { listen 8080; root /tmp; location = / { return 200 "$hostname\n"; } }
+        server { listen 8080; listen 8081; root /tmp; location = / { return 200 "$hostname\n"; } }
       }
 - apiVersion: apps/v1
   kind: Deployment

@@ -5,7 +5,7 @@ items:
 - apiVersion: v1
   kind: Service
   metadata: {name: web-tcp}
-  spec: {selector: {app: web}, ports: [{name: tcp, port: 80, targetPort: 8080}]}
+  spec: {selector: {app: web}, ports: [{name: tcp, port: 80, targetPort: 8081}]}
 - apiVersion: v1
   kind: Service
   metadata: {name: same-zone}

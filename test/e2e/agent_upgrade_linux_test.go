@@ -69,7 +69,7 @@ func TestAnAgentsUpgradeKeepsSocketsAndOutboundConnections(t *testing.T) {
 			t.Errorf("%s replaced the listening sockets %v by %v", when, want, got)
 		}
 	}
-	p.awaitDrained()
+	p.expect(p.envoy, "http://127.0.0.1:15021/healthz/ready", "")
 	sockets := p.listeningSockets()
 	restart(p.agent.Start)
 	expectSockets("a restart", sockets)

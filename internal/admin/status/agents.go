@@ -203,7 +203,8 @@ func (in *Installation) judgeExpected(answers []*Answer, connected map[string][]
 	}
 	if len(broken) > 0 {
 		in.Findings = append(in.Findings, checkup.Found("node.no-agent", checkup.Critical, count(broken, "node"),
-			"cannot give new pods an identity, because the agent is connected to no replica: %s", some(broken)))
+			"cannot give new pods an identity, or proxies new endpoints, because the agent is connected to no "+
+				"replica: %s", some(broken)))
 	}
 	if len(bare) > 0 {
 		in.Findings = append(in.Findings, checkup.Found("node.no-agent", checkup.Warning, count(bare, "node"),

@@ -67,10 +67,7 @@ func (r *constraintReader) read(ctx context.Context, namespace string) (c constr
 	return c, err
 }
 
-// fit changes a container's resources as little as it takes to be admitted.
-func (c *constraints) fit(container *corev1.Container) {
-	r := &container.Resources
-	var items []corev1.LimitRangeItem
+func (c *constraints) containerRanges() (items []corev1.LimitRangeItem) {
 	for _, limits := range c.ranges.Items {
 		for _, item := range limits.Spec.Limits {
 			if item.Type == corev1.LimitTypeContainer {
@@ -78,6 +75,12 @@ func (c *constraints) fit(container *corev1.Container) {
 			}
 		}
 	}
+	return items
+}
+
+// fit changes a container's resources as little as it takes to be admitted.
+func (c *constraints) fit(container *corev1.Container) {
+	r, items := &container.Resources, c.containerRanges()
 	for _, item := range items { // Kubernetes would add these later, even below the request
 		setMissing(&r.Limits, item.Default)
 		setMissing(&r.Requests, item.DefaultRequest)

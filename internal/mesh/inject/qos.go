@@ -52,8 +52,8 @@ func setResources(
 		if changed := earlier(pod, c.Name); changed != nil {
 			*c = merge(*changed, *c)
 		} else {
-			if equal { // before a LimitRange's default, which may reserve whole cores for each sidecar
-				setMissing(&c.Resources.Limits, requiredLimits(c))
+			if equal {
+				setMissing(&c.Resources.Limits, namespace().modestLimits(c))
 				if isHelper(c) {
 					lower(c.Resources.Limits, corev1.ResourceCPU, requiredLimits(c)[corev1.ResourceCPU])
 				}
@@ -88,6 +88,18 @@ func requiredLimits(c *corev1.Container) corev1.ResourceList {
 	return corev1.ResourceList{
 		corev1.ResourceCPU: resource.MustParse(cpu), corev1.ResourceMemory: resource.MustParse(memory),
 	}
+}
+
+// modestLimits returns the limits of a container that will reserve them. A LimitRange's default counts only if it is
+// lower than requiredLimits, because it may reserve whole cores for each sidecar.
+func (c *constraints) modestLimits(container *corev1.Container) corev1.ResourceList {
+	limits := requiredLimits(container)
+	for _, item := range c.containerRanges() {
+		for name, q := range item.Default {
+			lower(limits, name, q)
+		}
+	}
+	return limits
 }
 
 // sidecarTotals sums the injected sidecars' requests and limits, in thousandths. As in the API server, a missing

@@ -35,6 +35,7 @@ func TestGuaranteedPodsStayGuaranteed(t *testing.T) {
 		{proxy: "500m/500m 512Mi/512Mi", helper: "100m/100m 128Mi/128Mi"},
 		{other: "{name: setup}", proxy: "50m/0 64Mi/512Mi", helper: "5m/0 16Mi/128Mi"},
 		{limits: "default: {cpu: 2}", proxy: "500m/500m 512Mi/512Mi", helper: "100m/100m 128Mi/128Mi"},
+		{limits: "default: {cpu: 200m}", proxy: "200m/200m 512Mi/512Mi", helper: "100m/100m 128Mi/128Mi"},
 		{limits: "min: {cpu: 200m}, max: {memory: 256Mi}",
 			proxy: "500m/500m 256Mi/256Mi", helper: "200m/200m 128Mi/128Mi"},
 		{annotations: "proxy-cpu-limit: '2', proxy-memory-limit: 96Mi",

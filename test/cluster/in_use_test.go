@@ -70,6 +70,7 @@ func testFeaturesInUse(n *node) {
 	n.step("force")
 	out, _ := n.try(resetting)
 	_, token, _ := strings.Cut(out, "force=")
-	n.sh(resetting + ",force=" + strings.Fields(token + " none")[0])
+	token, _, _ = strings.Cut(token, "`")
+	n.sh(resetting + ",force=" + token)
 	n.await(status, "proxy.unconfigured")
 }

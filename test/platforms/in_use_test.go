@@ -123,7 +123,7 @@ func (h *hooked) refuses(args string, texts ...string) string {
 func (h *hooked) forgetRollback(logs string) {
 	h.Helper()
 	_, command, _ := strings.Cut(logs, "kubectl ")
-	command, _, _ = strings.Cut(command, "\n")
+	command, _, _ = strings.Cut(command, "`")
 	_, err := run(process.Tool(h, "kubernetes/bin/kubectl"),
 		append(strings.Fields(command), "--kubeconfig", h.AdminKubeconfig)...)
 	check(h.T, err)
@@ -151,7 +151,7 @@ const (
 		"volumes: [{name: a, csi: {driver: csi.chancery.dev}}]"
 )
 
-var forceValue = regexp.MustCompile(`force=\S+`)
+var forceValue = regexp.MustCompile(`force=[\w-]+`)
 
 func TestHelmKeepsFeaturesInUse(t *testing.T) {
 	t.Run("Helm 4", func(t *testing.T) { testHelmKeepsFeatures(newHooked(t, "kubernetes/bin/helm")) })

@@ -60,6 +60,7 @@ func TestEverySwitchIsGuarded(t *testing.T) {
 		"networkPolicy": "no pod uses it", "server.colocateJobs": "it places the chart's Jobs",
 		"installCRDs": "the CRDs are kept", "createNamespace": "it is kept", "createRootNamespace": "it is kept",
 		"writeStatus": "enforcement does not depend on it", "istio.sidecarCRLs": "`revoke` reports who enforces it",
+		"istio.noSidecarCRLs": "`revoke` reports who enforces it", "mesh.injection.metrics": "it carries no traffic",
 	}
 	data, err := os.ReadFile(chartFile(t, "values.yaml"))
 	if err != nil {

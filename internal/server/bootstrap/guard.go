@@ -42,18 +42,20 @@ func Guard(ctx context.Context, kubeconfig, command string, plan *dependents.Pla
 
 // remedy says how to go on after a refusal. Helm records a command before it runs the hooks, and a rollback starts from
 // the latest record, although none of its objects were applied. A rollback and an uninstall take no values.
+//
+// Helm 4 prints the log as one quoted line, so backticks mark the text to copy.
 func remedy(command string, plan *dependents.Plan, token string) string {
 	switch command {
 	case "upgrade":
-		return "Keep the installed values with --reset-then-reuse-values, or move the workloads away first.\n" +
-			"To proceed anyway, add --set force=" + token
+		return "Keep the installed values with `--reset-then-reuse-values`, or move the workloads away first.\n" +
+			"To proceed anyway, add `--set force=" + token + "`."
 	case "rollback":
-		return fmt.Sprintf("Before any other Helm command, delete Helm's record of this rollback:\n"+
-			"  kubectl -n %s delete secret -l owner=helm,name=%s,status=pending-rollback\n"+
-			"Then choose another revision, or move the workloads away first. To proceed anyway, add --no-hooks.",
+		return fmt.Sprintf("Before any other Helm command, delete Helm's record of this rollback with "+
+			"`kubectl -n %s delete secret -l owner=helm,name=%s,status=pending-rollback`.\n"+
+			"Then choose another revision, or move the workloads away first. To proceed anyway, add `--no-hooks`.",
 			plan.Namespace, plan.Name)
 	default:
-		return fmt.Sprintf("Move the workloads away first. To proceed anyway, add --no-hooks.\n"+
+		return fmt.Sprintf("Move the workloads away first. To proceed anyway, add `--no-hooks`.\n"+
 			"To keep the release, run `helm rollback %s REVISION -n %s` with the revision that is running.",
 			plan.Name, plan.Namespace)
 	}

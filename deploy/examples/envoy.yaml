@@ -80,7 +80,7 @@ data:
 ---
 apiVersion: v1
 kind: Pod
-metadata: {name: web, namespace: demo, labels: {app: web}}
+metadata: {name: web, namespace: demo, labels: {app: web, chancery.dev/proxy: envoy}}
 spec:
   serviceAccountName: web
   automountServiceAccountToken: false

@@ -46,11 +46,13 @@ const (
 	Delegated Outcome = "delegated"
 	// Unconfirmed is not in the table. It replaces Enforced for a proxy that the server has no evidence of.
 	Unconfirmed Outcome = "unconfirmed"
+	// Logged is not in the table either. It replaces Enforced in an advisory row.
+	Logged Outcome = "logged"
 )
 
 var outcomes = map[Outcome]string{
 	Enforced: "enforced", Closes: "closes traffic", NotEnforced: "not enforced", Delegated: "delegated",
-	Unconfirmed: "unconfirmed",
+	Unconfirmed: "unconfirmed", Logged: "logged",
 }
 
 // Setup is a set of the circumstances that cells depend on.
@@ -69,11 +71,11 @@ const (
 
 var conditions = map[Setup]string{
 	ServesZtunnel: "with `mesh.ztunnel`",
-	ServesLinkerd: "with `linkerd.listen`",
+	ServesLinkerd: "with `linkerd.listen` and `policy`",
 	InCluster:     "if the object is in the pod's cluster",
 	FailsClosed:   "without `policy.compat: istio`",
 	ZtunnelCRLs:   "while [its CRLs are published](istio.md#revocation)",
-	SidecarCRLs:   "while [the sidecars' CRLs are published](istio.md#revocation)",
+	SidecarCRLs:   "while [sidecars get CRLs](istio.md#crls-for-sidecars), as by default under a generated root",
 }
 
 // With returns the setup with a circumstance added if it holds.

@@ -38,7 +38,9 @@ func (r *Restriction) Judge(e Enforcer, s Setup, seen bool) Verdict {
 	case c.ByHand:
 		v.Outcome, v.Reason = Unconfirmed, Plain(c.Note)
 	case !seen:
-		v.Outcome, v.Reason = Unconfirmed, "the proxy does not get its policies from this replica now"
+		v.Outcome, v.Reason = Unconfirmed, "this replica has no evidence that the proxy has it"
+	case r.Advisory:
+		v.Outcome, v.Reason = Logged, ""
 	default:
 		v.Reason = ""
 	}
@@ -78,7 +80,7 @@ type Share struct {
 
 // String describes the share, as the predicate of a restriction.
 func (s Share) String() string {
-	if s.Outcome == Enforced {
+	if s.Outcome == Enforced && s.Reason == "" || s.Outcome == Logged {
 		s.Examples = nil
 	}
 	text := cmp.Or(outcomes[s.Outcome], string(s.Outcome)) + " for " + s.Enforcer.Count(s.Group)
@@ -138,8 +140,10 @@ func (all Shares) String() string {
 // Open reports whether the verdict is a gap that lets traffic pass.
 func (v Verdict) Open() bool { return v.Gap() && v.Outcome == NotEnforced }
 
-// Holds reports whether a proxy is known to refuse at least what the restriction forbids.
-func (v Verdict) Holds() bool { return v.Outcome == Enforced || v.Outcome == Closes }
+// Holds reports whether a proxy is known to have the restriction, or a stricter one.
+func (v Verdict) Holds() bool {
+	return v.Outcome == Enforced || v.Outcome == Closes || v.Outcome == Logged
+}
 
 // Notice is the verdict on one policy for one pod.
 type Notice struct {

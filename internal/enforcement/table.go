@@ -3,8 +3,8 @@ package enforcement
 // Table lists the rows in the order of the manual. Each must have a cell for every enforcer.
 var Table = []*Restriction{
 	Strict, Authorization, HTTPAllow, HTTPDeny, Custom, Tokens, LinkerdPorts, LinkerdRoutes, DryRun, Audit,
-	OpenConnections, Passthrough, ExternalPermissions, DestinationTLS, SecureNaming, MTLSToEnvoy, MTLSToZtunnel,
-	MTLSToLinkerd, Revocation, RevokedConnections,
+	OpenConnections, Passthrough, ExternalPermissions, DestinationTLS, LinkerdOutbound, SecureNaming, MTLSToEnvoy,
+	MTLSToZtunnel, MTLSToLinkerd, Revocation, RevokedConnections,
 }
 
 // Sections of the manual, and where the product reports their rows.
@@ -53,8 +53,17 @@ func linkerdPolicy(name string, ztunnel Cell) *Restriction {
 	return &Restriction{Name: name, section: inbound, reported: byPolicy, cells: cells{
 		Injected: captured, OwnEnvoy: withFilters, Machine: listeners,
 		Istio: linkerdOnly, Ztunnel: when(ServesZtunnel, ztunnel, linkerdOnly),
-		Linkerd: when(ServesLinkerd, enforced(""), byLinkerd), None: noProxy,
+		Linkerd: when(ServesLinkerd,
+			enforced("[once the proxy has the port's policy](linkerd-identity.md#when-a-proxy-has-no-policy)"), byLinkerd),
+		None: noProxy,
 	}}
+}
+
+// onHTTP adds what the injected Envoy does with a row's restriction where it sees no HTTP.
+func onHTTP(r *Restriction) *Restriction {
+	r.cells[Injected] = enforced(captured.Note + ". On a port without a declared protocol, it closes connections " +
+		"that [only resemble HTTP](proxy.md#protocol-detection), such as RTSP's")
+	return r
 }
 
 func advisory(r *Restriction) *Restriction {
@@ -66,19 +75,19 @@ func advisory(r *Restriction) *Restriction {
 var (
 	Strict        = istioPolicy("STRICT mTLS", enforced(""))
 	Authorization = istioPolicy("ALLOW and DENY by identity, address or port", enforced(""))
-	HTTPAllow     = istioPolicy("ALLOW with HTTP fields",
-		closes("ztunnel sees only identities, addresses and ports, so a rule with another field admits nothing"))
-	HTTPDeny = istioPolicy("DENY with HTTP fields", when(FailsClosed,
+	HTTPAllow     = onHTTP(istioPolicy("ALLOW with HTTP fields",
+		closes("ztunnel sees only identities, addresses and ports, so a rule with another field admits nothing")))
+	HTTPDeny = onHTTP(istioPolicy("DENY with HTTP fields", when(FailsClosed,
 		closes("ztunnel sees only identities, addresses and ports, so it ignores other fields and denies more"),
-		notEnforced("as in Istio, a rule that has only HTTP fields matches nothing on ztunnel")))
+		notEnforced("as in Istio, a rule that has only HTTP fields matches nothing on ztunnel"))))
 	Custom = istioPolicy("CUSTOM", closes("ztunnel cannot call a provider, so it denies what the policy matches"))
 	Tokens = istioPolicy("RequestAuthentication", notEnforced("ztunnel sees no tokens, so it passes invalid ones"))
 
 	LinkerdPorts  = linkerdPolicy("Linkerd's Servers and default policies", enforced(""))
-	LinkerdRoutes = linkerdPolicy("Linkerd's routes",
-		closes("ztunnel sees no HTTP, so it closes the port unless one route matches every request"))
+	LinkerdRoutes = onHTTP(linkerdPolicy("Linkerd's routes",
+		closes("ztunnel sees no HTTP, so it closes the port unless one route matches every request")))
 
-	DryRun = advisory(istioPolicy("Dry runs", enforced("ztunnel 1.29 and later log them")))
+	DryRun = advisory(istioPolicy("Dry runs", byHand("only [ztunnel 1.29 and later](ztunnel.md#dry-runs) get them")))
 	Audit  = advisory(istioPolicy("AUDIT", notEnforced("ztunnel has no AUDIT action")))
 
 	OpenConnections = &Restriction{
@@ -126,6 +135,18 @@ var (
 			Linkerd: notEnforced("Linkerd's proxy does not read DestinationRules"), None: noOutbound,
 		},
 	}
+	LinkerdOutbound = &Restriction{
+		Name: "Linkerd's EgressNetworks and routes of Services", section: outbound,
+		reported: "`policy check` and `policy status`, for files only: the server does not read a cluster's",
+		cells: cells{
+			Injected: unread, OwnEnvoy: unread, Machine: unread, Istio: unread, Ztunnel: unread, None: noOutbound,
+			Linkerd: when(ServesLinkerd,
+				notEnforced("[its outbound policies](linkerd-identity.md#outbound-traffic) only name each Service"),
+				delegated("Linkerd's policy controller configures this proxy")),
+		},
+	}
+	unread = notEnforced("only Linkerd's policy controller implements them")
+
 	SecureNaming = &Restriction{
 		Name: "Secure naming", section: outbound, reported: "`why --from`",
 		cells: cells{
@@ -157,7 +178,8 @@ var (
 		Name: "mTLS to Linkerd's proxy", section: outbound, reported: byCall,
 		cells: cells{
 			Injected: noIdentity, OwnEnvoy: noIdentity, Machine: noIdentity, Istio: noIdentity, Ztunnel: noIdentity,
-			Linkerd: enforced(""), None: noIdentity,
+			None:    noIdentity,
+			Linkerd: enforced("for a cluster IP, the server must [watch Services](linkerd-identity.md#outbound-traffic)"),
 		},
 	}
 	noIdentity = notEnforced("calls are plaintext, which a port that requires an identity refuses")
@@ -170,7 +192,7 @@ var (
 		cells: cells{
 			Injected: enforced(""), Machine: enforced(""),
 			OwnEnvoy: byHand("[not with the SDS context `ALL`](revocation.md#who-does-not-enforce-it)"),
-			Istio:    when(SidecarCRLs, enforced("gateways and waypoints get no CRLs"), noCRLs),
+			Istio:    when(SidecarCRLs, enforced("not by gateways, waypoints, or sidecars older than the CRLs' ConfigMap"), noCRLs),
 			Ztunnel:  when(ZtunnelCRLs, enforced("it needs `peerCaCrl.enabled`"), noCRLs),
 			Linkerd:  notEnforced("Linkerd's proxy does not check CRLs"),
 			None:     notEnforced("the application must check CRLs itself"),

@@ -94,6 +94,8 @@ func TestCellsFollowTheSetup(t *testing.T) {
 		{HTTPDeny, Ztunnel, ServesZtunnel | FailsClosed, true, Closes},
 		{HTTPDeny, Ztunnel, ServesZtunnel | InCluster, true, NotEnforced},
 		{HTTPDeny, Ztunnel, FailsClosed | InCluster, true, Delegated},
+		{DryRun, Injected, 0, true, Logged},
+		{DryRun, Ztunnel, ServesZtunnel, true, Unconfirmed},
 		{Passthrough, OwnEnvoy, 0, true, Unconfirmed},
 		{Revocation, Istio, ZtunnelCRLs, true, NotEnforced},
 		{Revocation, Istio, SidecarCRLs, true, Enforced},
@@ -208,13 +210,17 @@ func manual() string {
 	b.WriteString("\n## What to restart after a revocation\n\n")
 	head("Holder of the revoked certificate", "Restart", "Why")
 	for _, e := range Enforcers {
+		reason := e.RestartReason()
+		if strings.HasPrefix(reason, "a ") {
+			reason = "A" + reason[1:]
+		}
 		switch {
 		case e.HasAgent():
 			row(names[e][0], "Nothing", "Its agent requests a new certificate within 5 s")
 		case e == Ztunnel:
-			row(names[e][0], "The ztunnel pod of that node", e.RestartReason())
+			row(names[e][0], "The ztunnel pod of that node", reason)
 		default:
-			row(names[e][0], "The pod", e.RestartReason())
+			row(names[e][0], "The pod", reason)
 		}
 	}
 	b.WriteString("\n## Where each restriction is reported\n\n")

@@ -3,15 +3,13 @@ package e2e
 import (
 	"errors"
 	"fmt"
-	"io"
-	"net"
-	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 	"time"
 
-	"golang.org/x/net/proxy"
+	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 )
@@ -96,67 +94,43 @@ metadata: {name: default, namespace: `+ns+`}, spec: {mtls: {mode: STRICT}}}`, 0o
 	s.awaitOutput(t, "status", "has no `mesh`, and there is 1 pod with an injected Envoy ("+ns+"/client)", true)
 }
 
-func TestZtunnelClosesOpenConnections(t *testing.T) {
-	needZtunnel(t)
+// A cluster has pods without a proxy that no policy is meant for, such as Chancery's own. They are no finding.
+func TestOnlyUnprotectedPodsOfTheMeshAreFindings(t *testing.T) {
+	skipShort(t)
 	t.Parallel()
-	c := startScopeCluster(t, "c1", 10)
-	policies := filepath.Join(t.TempDir(), "policies.yaml")
-	set := func(kind, spec string) {
-		writeFile(t, policies+".next", `{apiVersion: security.istio.io/v1, kind: `+kind+`,
-metadata: {name: p, namespace: shop}, spec: {selector: {matchLabels: {app: client}}, `+spec+`}}`, 0o600)
-		check(t, os.Rename(policies+".next", policies))
+	c, policies := startScopeCluster(t, "c1", 10), filepath.Join(t.TempDir(), "policies.yaml")
+	run := func(namespace, name, labels, ip string) {
+		c.EnsureNamespace(t, namespace)
+		c.RunPod(t, namespace, name, name, "c1")
+		patch := fmt.Appendf(nil, `{"metadata": {"labels": {%s}}, "status": {"podIP": %q, "podIPs": [{"ip": %[2]q}]}}`,
+			labels, ip)
+		_, err := c.Client.CoreV1().Pods(namespace).Patch(t.Context(), name, types.MergePatchType, patch,
+			metav1.PatchOptions{}, "status")
+		check(t, err)
 	}
-	permit := func() { set("PeerAuthentication", "mtls: {mode: PERMISSIVE}") }
-	permit()
+	run("chancery", "chancery-0", "", "192.0.2.20")
+	run("shop", "backup", `"istio.io/dataplane-mode": "none"`, "192.0.2.21")
+	writeFile(t, policies, `{apiVersion: security.istio.io/v1, kind: PeerAuthentication,
+metadata: {name: default, namespace: istio-system}, spec: {mtls: {mode: STRICT}}}`, 0o600)
 	s := NewServer(t, serverYAML{
 		Clusters: []clusterYAML{c.config(t)}, Policy: map[string]any{"files": []string{policies}},
 		Mesh: map[string]any{"clusters": []map[string]string{{"name": "c1"}}, "ztunnel": struct{}{}},
 	})
 	s.Start(t)
 	s.WaitReady(t)
-	from, to := &c.pods[0], &c.pods[1]
-	from.netns, to.netns = newNetns(t), newNetns(t)
-	from.ip(t, "link add eth0 type veth peer name eth0 netns "+to.path())
-	for _, p := range c.pods {
-		p.ip(t, "address add "+p.addr.String()+"/24 dev eth0")
-		p.ip(t, "link set eth0 up")
-	}
-	go func(l net.Listener) {
-		for conn, err := l.Accept(); err == nil; conn, err = l.Accept() {
-			go func() { io.Copy(conn, conn); conn.Close() }()
-		}
-	}(to.listen(t, ":8080"))
-	startZtunnel(t, s, newNetns(t), c.token, c.pods, "CA_ROOT_CA="+s.Roots, "XDS_ROOT_CA="+s.Roots,
-		"XDS_ADDRESS=https://localhost:8443", "ISTIO_META_CLUSTER_ID=c1")
-	socks, err := proxy.SOCKS5("tcp", "127.0.0.1:15080", nil, from.netns)
+	s.awaitOutput(t, "policy status", "2 pods without a proxy (chancery/chancery-0, shop/backup)", true)
+	s.awaitOutput(t, "policy status", "unconfirmed for 2 pods with ztunnel", true) // none is connected
+	s.awaitOutput(t, "status", "No problems found", true)
+
+	run("shop", "local", "", "192.0.2.22")
+	s.awaitOutput(t, "status", "not enforced for 1 pod without a proxy (shop/local)", true)
+	_, err := c.Client.DiscoveryV1().EndpointSlices("shop").Create(t.Context(), &discoveryv1.EndpointSlice{
+		ObjectMeta:  metav1.ObjectMeta{Name: "local", Labels: map[string]string{discoveryv1.LabelServiceName: "local"}},
+		AddressType: discoveryv1.AddressTypeIPv4, Ports: []discoveryv1.EndpointPort{{Port: new(int32(80))}},
+		Endpoints: []discoveryv1.Endpoint{{
+			Addresses: []string{"192.0.2.22"}, TargetRef: &corev1.ObjectReference{Kind: "Pod", Name: "local"},
+		}},
+	}, metav1.CreateOptions{})
 	check(t, err)
-	echo := func(conn net.Conn) error {
-		conn.SetDeadline(time.Now().Add(20 * time.Second))
-		io.WriteString(conn, "x")
-		_, err := conn.Read(make([]byte, 1))
-		return err
-	}
-	for _, spec := range []string{
-		"action: DENY, rules: [{}]", "rules: [{from: [{source: {namespaces: [other]}}]}]",
-		"rules: [{to: [{operation: {methods: [GET]}}]}]",
-	} {
-		var conn net.Conn
-		permit()
-		Eventually(t, phaseTime, "a connection is open", func() error {
-			if conn, err = socks.Dial("tcp", to.addr.String()+":8080"); err != nil {
-				return err
-			}
-			return echo(conn)
-		})
-		s.awaitOutput(t, "policy status", "enforced for 1 pod with ztunnel", true)
-		set("AuthorizationPolicy", spec)
-		Eventually(t, 30*time.Second, "it is closed after "+spec, func() error {
-			if echo(conn) == nil {
-				return errors.New("it still carries data")
-			}
-			return nil
-		})
-		conn.Close()
-	}
-	s.awaitOutput(t, "status", "closes traffic for 1 pod with ztunnel (shop/client)", true)
+	s.awaitOutput(t, "why --from shop/backup --to shop/local", "istio-system/default: not enforced for pods without", true)
 }

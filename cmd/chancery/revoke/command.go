@@ -106,6 +106,9 @@ func send(
 		}
 		return err
 	})
+	if err == nil && !req.GetDryRun() && adminclient.IsRemote(address) { // each replica knows only its own clients
+		resp.Warnings = append(resp.Warnings, restarts(ctx, server, resp.Warnings)...)
+	}
 	return resp, err
 }
 
@@ -195,17 +198,14 @@ func RestoreCommand() *cobra.Command {
 			if err != nil {
 				return fmt.Errorf("restore: %w", err)
 			}
-			var warnings []string
 			err = server.Call(cmd.Context(), timeout, func(ctx context.Context, c chanceryv1.AdminClient) error {
 				_, err := c.Restore(ctx, &chanceryv1.RestoreRequest{SpiffeId: id.String()})
-				if err == nil {
-					warnings = restarts(ctx, c)
-				}
 				return err
 			})
 			if err != nil {
 				return fmt.Errorf("restore: %w", err)
 			}
+			warnings := restarts(cmd.Context(), &server, nil)
 			if format == "json" {
 				return process.WriteJSON(cmd.OutOrStdout(), struct {
 					Restored bool     `json:"restored"`
@@ -223,18 +223,4 @@ func RestoreCommand() *cobra.Command {
 	server.Add(cmd)
 	cli.AddFormat(cmd, &format)
 	return cmd
-}
-
-// restarts returns what the server's status says must be restarted because it holds a revoked certificate.
-func restarts(ctx context.Context, c chanceryv1.AdminClient) (all []string) {
-	status, err := c.GetStatus(ctx, new(chanceryv1.GetStatusRequest))
-	if err != nil {
-		return []string{"cannot check which proxies must be restarted; run `chancery status`: " + err.Error()}
-	}
-	for _, p := range status.GetProblems() {
-		if p.GetId() == "revocation.restart" {
-			all = append(all, p.GetSubject()+" "+p.GetText())
-		}
-	}
-	return all
 }

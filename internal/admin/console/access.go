@@ -17,6 +17,7 @@ type target struct {
 	Name, Account, Link string
 	Labels              []string
 	Set                 *policy.Set
+	Notices             []notice
 }
 
 type access struct {
@@ -53,7 +54,7 @@ func loadAccess(ctx context.Context, f *fleet, query url.Values) (any, error) {
 		rows = append(rows, byKey[key]...)
 	}
 	for i, set := range m.sets(rows...) {
-		v.Rows = append(v.Rows, targetOf(rows[i], set))
+		v.Rows = append(v.Rows, m.targetOf(rows[i], set))
 	}
 	skipped := m.before
 	if q.Backward {
@@ -64,9 +65,10 @@ func loadAccess(ctx context.Context, f *fleet, query url.Values) (any, error) {
 	return v, nil
 }
 
-func targetOf(w *workloads.Workload, set *policy.Set) target {
+func (m *mesh) targetOf(w *workloads.Workload, set *policy.Set) target {
 	return target{Name: w.String(), Account: w.ServiceAccount, Labels: labelsOf(w), Set: set,
-		Link: link("workload", nil, "name", w.String(), "variant", variantOf(w))}
+		Notices: m.notices[paging.WorkloadKey(w.String(), &w.Workload, m.volatile)],
+		Link:    link("workload", nil, "name", w.String(), "variant", variantOf(w))}
 }
 
 func labelsOf(w *workloads.Workload) (out []string) {

@@ -29,6 +29,7 @@ import (
 	"github.com/chancery-project/chancery/internal/api/fleetv1"
 	"github.com/chancery-project/chancery/internal/api/inspectionv1"
 	"github.com/chancery-project/chancery/internal/api/roles"
+	"github.com/chancery-project/chancery/internal/enforcement"
 	"github.com/chancery-project/chancery/internal/policy/frontend"
 	"github.com/chancery-project/chancery/policy"
 )
@@ -55,14 +56,15 @@ type fakeReplica struct {
 	fleetv1.UnimplementedFleetServer
 	downstreamv1.UnimplementedDownstreamServer
 	name, notReady string
-	released       bool                          // it ignores queries
-	replicas       string                        // the live ones; empty for "a b c"
-	survey         *fleetv1.SurveyAgentsResponse // nil if it has no such call
-	laggards       []*inspectionv1.Laggard       // likewise
-	refusals       []*inspectionv1.RecentRefusal // likewise
-	identities     []*inspectionv1.IdentityInUse // nil fails the call
-	pods           []policy.Workload             // in the policy export
-	objects        [][]byte                      // likewise
+	released       bool                            // it ignores queries
+	replicas       string                          // the live ones; empty for "a b c"
+	survey         *fleetv1.SurveyAgentsResponse   // nil if it has no such call
+	laggards       []*inspectionv1.Laggard         // likewise
+	refusals       []*inspectionv1.RecentRefusal   // likewise
+	identities     []*inspectionv1.IdentityInUse   // nil fails the call
+	pods           []policy.Workload               // in the policy export
+	objects        [][]byte                        // likewise
+	notices        map[string][]enforcement.Notice // likewise, by pod
 	clusters       []*downstreamv1.DownstreamCluster
 	called         sync.Map
 }
@@ -150,7 +152,10 @@ func (r *fakeReplica) ExportPolicies(
 		}
 	}
 	for _, pod := range pods {
-		data, err := json.Marshal(pod)
+		data, err := json.Marshal(struct {
+			policy.Workload
+			Enforcement []enforcement.Notice `json:"enforcement,omitempty"`
+		}{pod, r.notices[pod.Name]})
 		if err != nil {
 			return nil, err
 		}

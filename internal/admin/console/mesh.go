@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"hash/crc32"
-	"maps"
 	"net/url"
 	"slices"
 	"strings"
@@ -33,7 +32,7 @@ type mesh struct {
 	volatile  []string              // the volatile labels that the objects select
 	workloads []*workloads.Workload // those that the query selects, sorted by name
 
-	notices []podNotice // of the pods that the query names
+	notices map[string][]notice // by paging.WorkloadKey
 
 	before, after int      // the numbers of matching workloads on each side of the query's cursor
 	accounts      []string // of all workloads, if the query asks for them
@@ -65,41 +64,18 @@ func askMesh(ctx context.Context, f *fleet, q *chanceryv1.WorkloadQuery) (*mesh,
 		before, after = append(before, e.Summary.Before...), append(after, e.Summary.After...)
 		m.accounts = append(m.accounts, e.Summary.Accounts...)
 	}
-	m.notices = commonNotices(exports)
+	m.notices = commonNotices(exports, m.volatile)
 	m.before, m.after = len(paging.Distinct(before)), len(paging.Distinct(after))
 	m.accounts = paging.Distinct(m.accounts)
 	return m, nil
-}
-
-// podNotice is a policy that a pod's proxy does not enforce as written.
-type podNotice struct {
-	Pod string
-	enforcement.Notice
-}
-
-// commonNotices returns the notices of the first replica, except for pods that another has none for: only one replica
-// may know of a pod's own Envoy.
-func commonNotices(exports []*export) (all []podNotice) {
-	for _, pod := range slices.Sorted(maps.Keys(exports[0].notices)) {
-		if !slices.ContainsFunc(exports, func(e *export) bool {
-			return e.notices[pod] == nil && slices.ContainsFunc(e.pods, func(w policy.Workload) bool {
-				return w.String() == pod
-			})
-		}) {
-			for _, n := range exports[0].notices[pod] {
-				all = append(all, podNotice{pod, n})
-			}
-		}
-	}
-	return all
 }
 
 // export is one replica's answer to a query.
 type export struct {
 	*chanceryv1.ExportPoliciesResponse
 	pods []policy.Workload
-	// notices has, by pod, the policies that its proxy does not enforce as written.
-	notices map[string][]enforcement.Notice
+	// notices has, by cluster and pod, the policies that its proxy does not enforce as written.
+	notices map[[2]string][]enforcement.Notice
 }
 
 // askExport applies the query itself if the server is too old to do so.
@@ -108,7 +84,7 @@ func askExport(ctx context.Context, c *adminclient.Conn, q *chanceryv1.WorkloadQ
 	if err != nil {
 		return nil, err
 	}
-	e := &export{resp, make([]policy.Workload, len(resp.Workloads)), map[string][]enforcement.Notice{}}
+	e := &export{resp, make([]policy.Workload, len(resp.Workloads)), map[[2]string][]enforcement.Notice{}}
 	for i, data := range resp.Workloads {
 		w := struct {
 			*policy.Workload
@@ -117,9 +93,7 @@ func askExport(ctx context.Context, c *adminclient.Conn, q *chanceryv1.WorkloadQ
 		if err := json.Unmarshal(data, &w); err != nil {
 			return nil, fmt.Errorf("invalid workload in the policy export: %w", err)
 		}
-		if len(w.Enforcement) > 0 {
-			e.notices[w.String()] = w.Enforcement
-		}
+		e.notices[[2]string{w.Cluster, w.String()}] = w.Enforcement
 	}
 	if e.Summary == nil {
 		e.pods, e.Summary, err = paging.SelectWorkloads(q, slices.Values(e.pods), e.Objects)

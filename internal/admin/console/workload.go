@@ -26,7 +26,6 @@ type workload struct {
 	Missing string // why there is no such workload
 	Variant string
 	Rules   []rule
-	Notices []podNotice
 	Form    requestForm
 	Invalid string // why the form cannot be evaluated
 
@@ -59,8 +58,7 @@ func loadWorkload(ctx context.Context, f *fleet, query url.Values) (any, error) 
 	if err != nil {
 		return nil, fmt.Errorf("policies of %s: %w", w, err)
 	}
-	v := &workload{target: targetOf(w, set), Variant: variantOf(w), Rules: rulesOf(set), Form: formOf(query, set)}
-	v.Notices = m.notices
+	v := &workload{target: m.targetOf(w, set), Variant: variantOf(w), Rules: rulesOf(set), Form: formOf(query, set)}
 	q, err := v.Form.query(m.own, w, set, f.Now())
 	if err != nil {
 		v.Invalid = err.Error()

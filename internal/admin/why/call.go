@@ -57,8 +57,7 @@ func DiagnoseCall(c Call, f *call.Facts, pods ...Report) CallReport {
 	if port := c.Ends.GetPort(); port != 0 {
 		d.report.Subject += fmt.Sprint(":", port)
 	}
-	d.checkClient()
-	if d.checkService() && d.checkEndpoints() {
+	if d.checkClient() && d.checkService() && d.checkEndpoints() {
 		for i := range f.Backends {
 			d.checkBackends(&f.Backends[i])
 		}
@@ -92,7 +91,7 @@ func (d *callDiagnosis) unchecked() []string {
 			"that balances services at the socket, as Cilium can without socketLB.hostNamespaceOnly=true; the proxy "+
 			"then logs no line for "+d.service())
 	}
-	if e := d.f.Client.Proxy.Enforcer(); e == enforcement.None || e == enforcement.Linkerd {
+	if e := d.f.Client.Enforcer(); e == enforcement.None || e == enforcement.Linkerd || e == enforcement.Istio {
 		v := enforcement.SecureNaming.Judge(e, 0, true)
 		all = append(all, "the server's identity, because secure naming is "+v.Warning())
 	}
@@ -117,16 +116,25 @@ func (d *callDiagnosis) idOf(w call.Workload) string {
 	return mesh.Client{Namespace: w.Namespace, ServiceAccount: w.Account}.ID(domain)
 }
 
-func (d *callDiagnosis) checkClient() {
-	switch client := d.f.Client; client.Proxy {
-	case call.None:
+// checkClient describes the client's proxy, and reports whether further checks make sense.
+func (d *callDiagnosis) checkClient() bool {
+	switch client := d.f.Client; {
+	case client.Proxy == call.None && client.Enforcer() != enforcement.None:
+		d.add("client", Unknown, "run `chancery policy explain --from ID --to NAMESPACE/WORKLOAD:PORT`",
+			"the client has a proxy whose configuration the server does not know")
+		return false
+	case client.Enforcer() == enforcement.Istio:
+		d.report.SPIFFEID = d.idOf(client)
+		d.add("client", Unknown, "", "the client has Istio's proxy, whose routing the server does not know")
+	case client.Proxy == call.None:
 		d.add("client", Note, "", "it has no proxy, so it sends plaintext and has no identity")
-	case call.Linkerd:
+	case client.Proxy == call.Linkerd:
 		d.add("client", Unknown, "", "the client has Linkerd's proxy, whose routing the server does not know")
 	default:
 		d.report.SPIFFEID = d.idOf(client)
 		d.add("client", OK, "", "it has %s, and the identity %s", client.Proxy, d.report.SPIFFEID)
 	}
+	return true
 }
 
 func (d *callDiagnosis) checkCapture() {
@@ -146,7 +154,7 @@ func (d *callDiagnosis) checkService() bool {
 	case !f.Found:
 		d.add("service", Problem, "check the namespace and the name; an ExternalName service is not in the mesh",
 			"the mesh has no service %s", d.service())
-	case closed && f.Client.Proxy == call.Envoy:
+	case closed && f.Client.Enforcer().HasAgent():
 		d.add("service", Problem, "correct the object that `chancery mesh status` names",
 			"the destination is closed, so %s: %s", d.refusal("the client's proxy", 503),
 			cmp.Or(strings.Join(f.Closures, "; "), "an object is invalid or over a limit"))
@@ -194,7 +202,7 @@ func (d *callDiagnosis) checkEndpoints() bool {
 	for _, b := range f.Backends {
 		usable += b.Count
 	}
-	if len(f.Unnamed) > 0 && f.Client.Proxy == call.Envoy {
+	if len(f.Unnamed) > 0 && f.Client.Enforcer().HasAgent() {
 		status, result := Note, "proxies do not use its pods"
 		if usable == 0 {
 			status, result = Problem, effect
@@ -231,7 +239,7 @@ func (d *callDiagnosis) checkEndpoints() bool {
 
 func (d *callDiagnosis) checkExternal(effect string) {
 	f := d.f
-	switch v := enforcement.ExternalPermissions.Judge(f.Client.Proxy.Enforcer(), 0, true); {
+	switch v := enforcement.ExternalPermissions.Judge(f.Client.Enforcer(), 0, true); {
 	case v.Gap():
 		d.add("endpoints", Unknown, "", "the service is external, and its permissions are %s", v.Warning())
 	case len(f.Denials) > 0 && len(f.Denials) == f.Endpoints:

@@ -41,14 +41,18 @@ func (d *callDiagnosis) checkBackends(b *call.Backends) {
 	if b.Policies != nil {
 		e, err = policy.NewEffective(b.Policies)
 	}
+	defer d.addNotices(b) // last, so that the summary names an obstacle if there is one
+	if b.Delegated && slices.ContainsFunc(b.Notices, func(n enforcement.Notice) bool { return n.Open() }) {
+		return // its proxy has other policies than b.Policies
+	}
+	if b.Proxy == call.None && b.Enforcer() == enforcement.OwnEnvoy {
+		d.add("policy", Unknown, "run `chancery policy explain --from ID --to NAMESPACE/WORKLOAD:PORT`",
+			"%s has its own Envoy, whose listeners the server does not know", at)
+		return
+	}
 	mtls := d.usesMTLS(b)
 	if !d.checkTransport(b, e, mtls) || mtls && !d.checkNaming(b, e) {
 		return
-	}
-	for _, n := range b.Notices {
-		if n.Outcome != enforcement.Closes { // the decision below shows that
-			d.addNotice(at+": ", n)
-		}
 	}
 	switch {
 	case b.Proxy == call.None:
@@ -66,14 +70,22 @@ func (d *callDiagnosis) checkBackends(b *call.Backends) {
 	}
 }
 
+// addNotices reports the policies that the endpoints' proxy does not enforce as written.
+func (d *callDiagnosis) addNotices(b *call.Backends) {
+	for _, n := range b.Notices {
+		n.Expected = n.Expected || n.Outcome == enforcement.Closes // the decision shows whether it closes this call
+		d.addNotice(describeBackends(b)+": ", n)
+	}
+}
+
 // usesMTLS reports whether the client's proxy uses mesh mTLS.
 func (d *callDiagnosis) usesMTLS(b *call.Backends) bool {
 	switch mode := d.f.Port.TLS.Mode; d.f.Client.Proxy {
 	case call.Envoy:
 		return mode == mesh.MeshMutual || mode == mesh.Auto && b.MTLS
 	case call.Ztunnel, call.Linkerd:
-		row := enforcement.MTLSTo(b.Proxy.Enforcer())
-		return row != nil && row.On(d.f.Client.Proxy.Enforcer(), 0).Outcome == enforcement.Enforced
+		row := enforcement.MTLSTo(b.Enforcer())
+		return row != nil && row.On(d.f.Client.Enforcer(), 0).Outcome == enforcement.Enforced
 	}
 	return false
 }
@@ -129,7 +141,7 @@ func (d *callDiagnosis) checkTransport(b *call.Backends, e *policy.Effective, mt
 
 // checkNaming checks that the client accepts the server's identity, and reports whether the call goes on.
 func (d *callDiagnosis) checkNaming(b *call.Backends, e *policy.Effective) bool {
-	if d.f.Client.Proxy != call.Envoy {
+	if !d.f.Client.Enforcer().HasAgent() {
 		return true
 	}
 	at, id := describeBackends(b), d.idOf(b.Workload)

@@ -21,9 +21,12 @@ const (
 	Linkerd Proxy = "Linkerd"
 )
 
-// Enforcer returns the proxy's column in the table of restrictions.
-func (p Proxy) Enforcer() enforcement.Enforcer {
-	switch p {
+// Enforcer returns the workload's column in the table of restrictions.
+func (w Workload) Enforcer() enforcement.Enforcer {
+	if w.Marked != "" {
+		return w.Marked
+	}
+	switch w.Proxy {
 	case Envoy:
 		return enforcement.Injected
 	case Ztunnel:
@@ -41,6 +44,8 @@ type Workload struct {
 	Name      string `json:"name,omitempty"` // empty if the pod is unknown
 	Account   string `json:"account,omitempty"`
 	Proxy     Proxy  `json:"proxy,omitempty"`
+	// Marked is the enforcer by a pod's labels and annotations. It tells apart the kinds of Envoy.
+	Marked enforcement.Enforcer `json:"marked,omitempty"`
 	// Addresses may be unknown.
 	Addresses []netip.Addr `json:"addresses,omitempty"`
 }
@@ -56,6 +61,8 @@ type Backends struct {
 	MTLS bool `json:"mtls,omitempty"`
 	// Policies is nil if there is no proxy, or if they are unknown.
 	Policies *policy.Set `json:"policies,omitempty"`
+	// Delegated is set if istiod configures the proxy.
+	Delegated bool `json:"delegated,omitempty"`
 	// Notices are the policies that the first one's proxy, if it has one, does not enforce as written.
 	Notices []enforcement.Notice `json:"notices,omitempty"`
 }

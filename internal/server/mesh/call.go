@@ -128,6 +128,7 @@ func partyOf(o *registry.Object) party {
 	pod := o.Value.(*registry.Pod)
 	p := party{labels: o.Labels, node: pod.Node, Workload: call.Workload{
 		Namespace: o.Namespace, Name: o.Name.Name, Account: pod.Account, Addresses: pod.Addresses, Proxy: proxyOf(o),
+		Marked: enforcement.OfPod(o.Labels, o.Annotations),
 	}}
 	if o.Cluster != registry.Files {
 		p.Cluster = o.Cluster
@@ -264,7 +265,7 @@ func (t Traffic) describeBackends(
 			} else if e.Owner != nil {
 				if p = partyOf(e.Owner); p.Proxy == call.Envoy &&
 					!e.Owner.Value.(*registry.Pod).Capture.Has(e.Port(in.Ports[i])) {
-					p.Proxy = call.None
+					p.Proxy, p.Marked = call.None, enforcement.None
 				}
 			} else if p.Proxy = proxyOf(e.Slice); p.labels == nil {
 				p.labels = e.Slice.Labels
@@ -314,7 +315,7 @@ func (t Traffic) group(ctx context.Context, f *call.Facts, usable []mesh.Endpoin
 	index := map[string]int{}
 	for _, e := range usable {
 		p := parties[e.Address]
-		key := fmt.Sprintf("%q %q %d %t %q", p.Account, p.Proxy, e.Port, e.MTLS, p.labels)
+		key := fmt.Sprintf("%q %q %q %d %t %q", p.Account, p.Proxy, p.Marked, e.Port, e.MTLS, p.labels)
 		if i, seen := index[key]; seen {
 			f.Backends[i].Count++
 		} else if len(f.Backends) == maxBackendKinds {
@@ -323,7 +324,8 @@ func (t Traffic) group(ctx context.Context, f *call.Facts, usable []mesh.Endpoin
 			index[key] = len(f.Backends)
 			f.Backends = append(f.Backends, call.Backends{
 				Workload: p.Workload, Address: e.Address, Count: 1, Port: e.Port, MTLS: e.MTLS,
-				Policies: t.policiesOf(ctx, p),
+				Policies: t.policiesOf(ctx, p), Delegated: p.Marked == enforcement.Istio ||
+					p.Marked == enforcement.Ztunnel && t.Controller.settings.config.Ztunnel == nil,
 			})
 			if t.Notices != nil {
 				f.Backends[index[key]].Notices = t.Notices(p.Cluster, p.Namespace, p.Name)

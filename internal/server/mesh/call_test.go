@@ -54,6 +54,9 @@ func TestCallsAreExplained(t *testing.T) {
 	denyCart := authorize("{selector: {matchLabels: {app: cart}}, action: DENY, rules: [{}]}")
 	const cilium = `{apiVersion: v1, kind: Pod, metadata: {name: c, namespace: kube-system, labels: {k8s-app: cilium}},
  spec: {nodeName: a, containers: [{name: a, image: a}]}}`
+	const istioClient = `{apiVersion: v1, kind: Pod, spec: {containers: [{name: a, image: a}]},
+ metadata: {name: istio, namespace: shop, labels: {security.istio.io/tlsMode: istio},
+  annotations: {sidecar.istio.io/status: "{}"}}}`
 	for _, x := range []struct {
 		name, from, to, objects, policies string
 		verdict                           why.Verdict
@@ -91,6 +94,7 @@ func TestCallsAreExplained(t *testing.T) {
 		{"no port", "web", "cart:8080", cart, "", why.Unhealthy, "no such TCP port; it has [80]"},
 		{"no service", "web", "other", cart, "", why.Unhealthy, "no service shop/other"},
 		{"cilium", "web", "cart", cart + cilium, "", why.Incomplete, "Cilium runs on the client's node"},
+		{"Istio's client", "istio", "cart", cart + istioClient, "", why.Incomplete, "the client has Istio's proxy"},
 		{"no client", "other", "cart", cart, "", "", "the mesh has no pod shop/other"},
 	} {
 		t.Run(x.name, func(t *testing.T) {
@@ -117,7 +121,6 @@ func (m *fileMesh) explainCall(from, to string) (why.Verdict, string) {
 	if err != nil {
 		m.Fatal(err)
 	}
-	m.env.TrustDomains = func() []string { return []string{"cluster.local"} } // nothing else reads it here
 	follow := func(w policy.Workload) agents.PolicySubscription { return m.policies.Follow(w) }
 	resp, err := Traffic{Controller: m.Controller, Follow: follow}.DescribeCall(m.Context(), q)
 	if err != nil {

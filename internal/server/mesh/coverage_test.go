@@ -31,6 +31,7 @@ func TestOutboundRestrictionsNameTheProxiesThatIgnoreThem(t *testing.T) {
 		m.Controller, m.policies = startMesh(t, Config{
 			Files: []string{m.file}, Passthrough: new(false), Kuma: kuma.Config{Mode: kuma.Enforce},
 		})
+		m.setPolicies("")
 		const gap = " not enforced for 1 pod with ztunnel (bank/web)"
 		for _, x := range []struct {
 			objects          string

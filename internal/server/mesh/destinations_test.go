@@ -74,8 +74,8 @@ func startMesh(t *testing.T, config Config, known ...clusters.Config) (*Controll
 		goodFile = config.Files[0] + ".good"
 	}
 	c, err := settings.Open(Env{
-		GoodFile: goodFile,
-		Naming:   names, Policies: scoped.Of(policies), Logger: logger, Metrics: metrics,
+		GoodFile: goodFile, TrustDomains: func() []string { return []string{"cluster.local"} },
+		Naming: names, Policies: scoped.Of(policies), Logger: logger, Metrics: metrics,
 		ActorOf: func(context.Context) (string, error) { return "test", nil },
 	})
 	must(err)

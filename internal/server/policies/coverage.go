@@ -6,6 +6,7 @@ import (
 	"iter"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/csr/agents"
@@ -59,8 +60,10 @@ type podName struct{ cluster, namespace, name string }
 type survey struct {
 	*Controller
 	objects map[located]*coverage
-	envoys  map[podName]bool   // the workloads whose Envoy gets its filters from an agent of this replica
-	meshed  map[[2]string]bool // by cluster and namespace
+	// envoys has the workloads whose Envoy gets its filters from an agent of this replica, and whether it has
+	// acknowledged the latest.
+	envoys map[podName]bool
+	meshed map[[2]string]bool // by cluster and namespace
 	// required has the authentications of each of Linkerd's authorizations.
 	required map[policy.Ref][]policy.Ref
 }
@@ -85,7 +88,8 @@ func (d *Controller) survey() *survey {
 	for _, r := range d.reports() {
 		if r.Consumers > 0 && r.Set != nil {
 			name := podName{r.Workload.Cluster, r.Workload.Namespace, r.Workload.Name}
-			s.envoys[name], unwatched[name] = true, r
+			s.envoys[name] = s.envoys[name] || r.Acknowledged >= r.Set.Generation && r.Trouble == ""
+			unwatched[name] = r
 		}
 	}
 	groups, first := map[cohort]enforcement.Group{}, map[cohort]*podwatch.Pod{}
@@ -106,7 +110,7 @@ func (d *Controller) survey() *survey {
 		s.count(c, s.setOf(c.cluster, first[c]), g)
 	}
 	for name, r := range unwatched {
-		c := cohort{cluster: name.cluster, enforcer: enforcement.OwnEnvoy, seen: true}
+		c := cohort{cluster: name.cluster, enforcer: enforcement.OwnEnvoy, seen: s.envoys[name]}
 		if name.cluster == csr.MachineCluster || strings.HasPrefix(name.name, "machine:") {
 			c.enforcer = enforcement.Machine
 		}
@@ -123,9 +127,9 @@ func (d *Controller) survey() *survey {
 
 func (s *survey) cohortOf(cluster string, p *podwatch.Pod) cohort {
 	c := cohort{Template: p.Template, cluster: cluster, enforcer: enforcement.OfPod(p.Labels, p.Annotations)}
-	switch {
-	case s.envoys[podName{cluster, p.Namespace, p.Name}]:
-		c.seen = true
+	switch acknowledged, connected := s.envoys[podName{cluster, p.Namespace, p.Name}]; {
+	case connected:
+		c.seen = acknowledged
 		if !c.enforcer.HasAgent() {
 			c.enforcer = enforcement.OwnEnvoy
 		}
@@ -165,6 +169,8 @@ func (s *survey) count(c cohort, set *policy.Set, g enforcement.Group) {
 	}
 }
 
+const excludedPorts = "chancery.dev/exclude-inbound-ports"
+
 // use is an object in a workload's set.
 type use struct {
 	policy.Ref
@@ -190,6 +196,10 @@ func (s *survey) judge(c cohort, set *policy.Set) iter.Seq[use] {
 				With(enforcement.FailsClosed, set.Mesh.Compat != policy.CompatIstio)
 			u.Verdict = u.row.Judge(c.enforcer, setup, c.seen)
 			u.Expected = u.Expected || u.harmless
+			if u.Outcome == enforcement.Enforced && c.enforcer == enforcement.Injected &&
+				c.Annotations[excludedPorts] != "" {
+				u.Reason = "except on its excluded ports"
+			}
 			if c.enforcer == enforcement.None && !selects && !u.Expected {
 				u.Expected = enforcement.OptedOut(c.Labels, c.HostNetwork)
 				u.outside = !u.Expected && (builtIn || u.Ref.Namespace == s.mesh.root) &&
@@ -313,20 +323,34 @@ func (in *Intake) locate(cluster string, ref policy.Ref) (source string, selects
 // Notifier returns a function that lists the policies of a pod that its proxy, if it has one, does not enforce as
 // written. d may be nil.
 func Notifier(d *Controller) func(cluster, namespace, pod string) []enforcement.Notice {
-	return d.noticesOf
+	return func(cluster, namespace, pod string) []enforcement.Notice {
+		return d.notifier()(cluster, namespace, pod)
+	}
 }
 
-func (d *Controller) noticesOf(cluster, namespace, name string) (all []enforcement.Notice) {
-	if d == nil || d.mesh.proxies.Pods[cluster] == nil {
-		return nil
+// notifier is Notifier for many pods at one time. Its result is not safe for concurrent use.
+func (d *Controller) notifier() func(cluster, namespace, pod string) []enforcement.Notice {
+	surveyed, known := sync.OnceValue(d.surveyed), map[cohort][]enforcement.Notice{}
+	return func(cluster, namespace, name string) []enforcement.Notice {
+		if d == nil || d.mesh.proxies.Pods[cluster] == nil {
+			return nil
+		}
+		p := d.mesh.proxies.Pods[cluster].Get(namespace, name)
+		if p == nil || len(p.Addresses) == 0 {
+			return nil
+		}
+		s := surveyed()
+		c := s.cohortOf(cluster, p)
+		if _, ok := known[c]; !ok {
+			known[c] = s.notices(c, s.setOf(cluster, p))
+		}
+		return known[c]
 	}
-	p := d.mesh.proxies.Pods[cluster].Get(namespace, name)
-	if p == nil || len(p.Addresses) == 0 {
-		return nil
-	}
-	s := d.surveyed()
-	for u := range s.judge(s.cohortOf(cluster, p), s.setOf(cluster, p)) {
-		if o := s.objects[located{cluster, u.Ref}]; u.outside && o != nil {
+}
+
+func (s *survey) notices(c cohort, set *policy.Set) (all []enforcement.Notice) {
+	for u := range s.judge(c, set) {
+		if o := s.objects[located{c.cluster, u.Ref}]; u.outside && o != nil {
 			u.Expected = o.proxied
 		}
 		if !u.harmless && !u.row.Advisory && u.Outcome != enforcement.Enforced &&

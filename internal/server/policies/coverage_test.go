@@ -24,6 +24,7 @@ var marks = map[string][2]string{
 	"istio":   {"security.istio.io/tlsMode=istio", "sidecar.istio.io/status={}"},
 	"ambient": {1: "ambient.istio.io/redirection=enabled"}, "linkerd": {"linkerd.io/control-plane-ns=linkerd"},
 	"bare": {}, "optedout": {"chancery.dev/inject=disabled"},
+	"excluding": {"chancery.dev/capture=node", "chancery.dev/exclude-inbound-ports=80"},
 }
 
 // coveredWorld has one policy, and pods named NAMESPACE/KIND with the label app=KIND. Its ztunnels are connected.
@@ -111,7 +112,7 @@ func TestStatusNamesTheEnforcerOfEachPod(t *testing.T) {
 				got = append(got, map[bool]string{true: "!"}[share.Gap()]+string(share.Outcome)+":"+
 					strings.Join(share.Examples, ","))
 				namespace, name, _ := strings.Cut(share.Examples[0], "/")
-				notices := w.noticesOf("c", namespace, name)
+				notices := Notifier(w.Controller)("c", namespace, name)
 				if share.Gap() != strings.Contains(fmt.Sprint(open, closed), share.String()) ||
 					share.Gap() != (len(notices) > 0 && notices[0].Gap()) ||
 					share.Gap() && !strings.Contains(fmt.Sprint(s.Warnings), share.Warning()) {
@@ -126,19 +127,52 @@ func TestStatusNamesTheEnforcerOfEachPod(t *testing.T) {
 	}
 }
 
-// An agent's subscription proves nothing until a proxy takes the filters.
-func TestOnlyAConnectedEnvoyCountsAsAnEnforcer(t *testing.T) {
-	w := coveredWorld(t, istioObject("PeerAuthentication", "shop", "mtls: {mode: STRICT}"), "shop/bare")
+// An agent's subscription proves nothing until a proxy has taken the filters.
+func TestOnlyAnEnvoyThatHasThePolicyCountsAsAnEnforcer(t *testing.T) {
+	w := coveredWorld(t, istioObject("PeerAuthentication", "shop", "mtls: {mode: STRICT}"), "shop/bare", "shop/excluding")
 	set := w.until("the set", func(s *policy.Set) bool { return s != nil })
-	for consumers, want := range []enforcement.Outcome{enforcement.NotEnforced, enforcement.Enforced} {
+	for _, x := range []struct {
+		pod          string
+		consumers    int
+		acknowledged uint64
+		want         string
+	}{
+		{"bare", 0, 0, "not enforced for 1 pod without a proxy"},
+		{"bare", 1, set.Generation - 1, "unconfirmed for 1 workload with its own Envoy"},
+		{"bare", 1, set.Generation, "enforced for 1 workload with its own Envoy"},
+		{"excluding", 1, set.Generation,
+			"; enforced for 1 pod with an injected Envoy (shop/excluding): except on its excluded ports"},
+	} {
 		w.Reported(func() []agents.PolicyReport {
 			return []agents.PolicyReport{{
-				Workload: policy.Workload{Cluster: "c", Namespace: "shop", Name: "bare"}, Set: set, Consumers: consumers,
+				Workload: policy.Workload{Cluster: "c", Namespace: "shop", Name: x.pod}, Set: set,
+				Consumers: x.consumers, Acknowledged: x.acknowledged,
 			}}
 		})
 		w.mesh.surveys = enforcement.Memo[*survey]{}
-		if got := w.covered().Enforcement; len(got) != 1 || got[0].Outcome != want {
-			t.Errorf("with %d consumers: %s; want %s", consumers, got, want)
+		if got := w.covered().Enforcement.String(); !strings.Contains(got, x.want) {
+			t.Errorf("%+v: %s", x, got)
+		}
+	}
+}
+
+func TestTheConsoleIsToldOfUnprotectedPods(t *testing.T) {
+	w := coveredWorld(t, istioObject("PeerAuthentication", "a", "mtls: {mode: STRICT}"), "a/bare", "a/ambient")
+	w.env.Pods = func() []policy.Workload {
+		return []policy.Workload{{Cluster: "c", Namespace: "a", Name: "bare"}, {Cluster: "c", Namespace: "a", Name: "ambient"}}
+	}
+	resp, err := w.ExportPolicies(context.WithValue(t.Context(), who{}, true),
+		&chanceryv1.ExportPoliciesRequest{Query: &chanceryv1.WorkloadQuery{Search: "a/"}})
+	if err != nil || len(resp.Workloads) != 2 {
+		t.Fatalf("%q: %v", resp.GetWorkloads(), err)
+	}
+	for _, data := range resp.Workloads {
+		var pod struct {
+			Name        string
+			Enforcement []enforcement.Notice
+		}
+		if err := json.Unmarshal(data, &pod); err != nil || (len(pod.Enforcement) == 1) != (pod.Name == "bare") {
+			t.Errorf("%s: %v", data, err)
 		}
 	}
 }

@@ -60,13 +60,14 @@ func (d *Controller) ExportPolicies(
 		}
 	}
 	resp.Workloads = make([][]byte, len(pods))
+	noticesOf := d.notifier()
 	for i := range pods {
 		w := struct {
 			*policy.Workload
 			Enforcement []enforcement.Notice `json:"enforcement,omitempty"`
 		}{Workload: &pods[i]}
-		if q := req.GetQuery(); q != nil && q.Name != nil { // the console's page of one workload
-			w.Enforcement = d.noticesOf(w.Cluster, w.Namespace, w.Name)
+		if req.GetQuery() != nil { // only the console sends one
+			w.Enforcement = noticesOf(w.Cluster, w.Namespace, w.Name)
 		}
 		if resp.Workloads[i], err = json.Marshal(w); err != nil {
 			return nil, status.Error(codes.Internal, err.Error())

@@ -185,7 +185,7 @@ func programmed(o Outcome) condition {
 	case o.Of == 0 && o.Enforced > 0:
 		c.Message = ""
 	case o.Of == 0:
-		c.Status, c.Reason, c.Message = "Unknown", "NoAgent", "no proxy that has it is connected to the leader"
+		c.Status, c.Reason, c.Message = "Unknown", "NoAgent", "the leader cannot confirm that a proxy has it"
 	case o.Took < o.Of:
 		c.Status, c.Reason, c.Message = "False", "Pending", applied+" so far"
 	}

@@ -1,0 +1,72 @@
+package revoke
+
+import (
+	"context"
+	"errors"
+	"net"
+	"strings"
+	"testing"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
+
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	adminclient "github.com/chancery-project/chancery/internal/admin/client"
+)
+
+// replica is a server with one client that holds a revoked certificate.
+type replica struct {
+	chanceryv1.UnimplementedAdminServer
+	restart string
+}
+
+func (r replica) Revoke(context.Context, *chanceryv1.RevokeRequest) (*chanceryv1.RevokeResponse, error) {
+	return &chanceryv1.RevokeResponse{Count: 2, Warnings: []string{"after revoking, " + r.restart}}, nil
+}
+
+func (replica) Restore(context.Context, *chanceryv1.RestoreRequest) (*chanceryv1.RestoreResponse, error) {
+	return new(chanceryv1.RestoreResponse), nil
+}
+
+func (r replica) GetStatus(context.Context, *chanceryv1.GetStatusRequest) (*chanceryv1.GetStatusResponse, error) {
+	return &chanceryv1.GetStatusResponse{Problems: []*chanceryv1.GetStatusResponse_Problem{
+		{Id: "revocation.restart", Subject: "clients", Text: "still hold revoked certificates: " + r.restart},
+	}}, nil
+}
+
+func TestEveryReplicaIsAskedWhatToRestart(t *testing.T) {
+	var targets []adminclient.Target
+	for _, name := range []string{"a", "b"} {
+		l, err := net.Listen("tcp", "127.0.0.1:0")
+		if err != nil {
+			t.Fatal(err)
+		}
+		g := grpc.NewServer()
+		chanceryv1.RegisterAdminServer(g, replica{restart: "restart ztunnel-" + name})
+		go g.Serve(l)
+		t.Cleanup(g.Stop)
+		targets = append(targets, adminclient.Target{Name: name, Dial: func(context.Context) (*adminclient.Conn, error) {
+			return adminclient.NewConn(name, l.Addr().String(), grpc.WithTransportCredentials(insecure.NewCredentials()))
+		}})
+	}
+	targets = append(targets, adminclient.Target{Name: "c", Dial: func(context.Context) (*adminclient.Conn, error) {
+		return nil, errors.New("c is down")
+	}})
+	adminclient.Register("replicas", func(context.Context, string) ([]adminclient.Target, error) { return targets, nil })
+	for _, arg := range []string{"--node=n1", "spiffe://example.org/web"} {
+		cmd, out := RestoreCommand(), new(strings.Builder)
+		if arg == "--node=n1" {
+			cmd = Command()
+		}
+		cmd.SetArgs([]string{arg, "--admin=replicas://all"})
+		cmd.SetOut(out)
+		if err := cmd.ExecuteContext(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		for _, want := range []string{"restart ztunnel-a", "restart ztunnel-b", "c is down"} {
+			if strings.Count(out.String(), want) != 1 {
+				t.Errorf("%s should print %q once:\n%s", cmd.Name(), want, out)
+			}
+		}
+	}
+}

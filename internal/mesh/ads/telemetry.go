@@ -130,8 +130,11 @@ func (c counters) addTo(l *listenerv3.Listener) {
 // the client. The periodic entries show those that stay open.
 func inboundCounters() counters {
 	const peer = "%DOWNSTREAM_PEER_URI_SAN%"
+	// A listener's log also has the certificate of a handshake that failed, in which a client can claim any identity.
+	const verified = "%CEL(connection.mtls && connection.peer_certificate_valid && !" + tlsError +
+		" ? connection.uri_san_peer_certificate : '')%"
 	ended := exceptTypes(whileOpen...)
-	denial := func(reason string, filter *logFilter) *accesslogv3.AccessLog {
+	denial := func(peer, reason string, filter *logFilter) *accesslogv3.AccessLog {
 		return counter("inbound_denials_total", 1, allFilters(ended, filter), "peer", peer, "reason", reason)
 	}
 	details := func(prefix string) string {
@@ -143,15 +146,15 @@ func inboundCounters() counters {
 		onlyTypes(tcpPeriodic, httpPeriodic), "peer", peer)
 	return counters{
 		listener: []*accesslogv3.AccessLog{
-			counter("inbound_connections_total", 1, nil, "peer", peer),
-			denial("plaintext", refusedPlaintext()), denial("certificate", refusedCertificate()),
-			denial("closed", satisfies(`"`+closer.ReasonKey+`" in filter_state`)),
+			counter("inbound_connections_total", 1, nil, "peer", verified),
+			denial(verified, "plaintext", refusedPlaintext()), denial(verified, "certificate", refusedCertificate()),
+			denial(verified, "closed", satisfies(`"`+closer.ReasonKey+`" in filter_state`)),
 		},
 		http: []*accesslogv3.AccessLog{
 			counter("inbound_requests_total", 1, ended, "peer", peer, "code", "%RESPONSE_CODE%"),
-			denial("policy", byPolicy), denial("token", satisfies(details("jwt_authn_access_denied"))), open,
+			denial(peer, "policy", byPolicy), denial(peer, "token", satisfies(details("jwt_authn_access_denied"))), open,
 		},
-		tcp: []*accesslogv3.AccessLog{denial("policy", byPolicy), open},
+		tcp: []*accesslogv3.AccessLog{denial(peer, "policy", byPolicy), open},
 	}
 }
 

@@ -144,6 +144,10 @@ func TestMetricsCountByPeer(t *testing.T) {
 	w.web.expectSeries("inbound_denials", "{peer=,reason=certificate} 1", "{peer=,reason=plaintext} 1",
 		"{peer=alice,reason=policy} 2", "{peer=bob,reason=closed} 1", "{peer=client,reason=token} 1")
 	w.web.expectSeries(`inbound_connections_total{peer="`+id("alice"), "} 2")
+	w.web.expectSeries(`inbound_connections_total{peer=""`, "} 2")
+	if all := strings.Join(w.web.series(""), "\n"); strings.Contains(all, "impostor") {
+		t.Errorf("a certificate that was not verified has chosen a label:\n%s", all)
+	}
 
 	// The counters outlive a change of the listener and a restart of the agent.
 	w.web.stop()
@@ -152,6 +156,21 @@ func TestMetricsCountByPeer(t *testing.T) {
 	c.expectGet(uncaptured, "http://"+webIP+":8080/", "plain")
 	w.web.expectSeries("inbound_requests",
 		"{peer=,code=200} 1", "{peer=alice,code=403} 1", "{peer=client,code=200} 2", "{peer=client,code=401} 1")
+}
+
+func TestMetricsNameNoUnverifiedServer(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	d := webService(true)
+	d.Identities = []string{id("other")}
+	put(w.table, d)
+	w.web.enforce(policy.PeerModes{Mode: policy.Strict})
+	w.startWithMetrics("envoy")
+	if got := w.client.get(captured, "http://10.96.0.1/"); got != "503" {
+		t.Fatalf("a server with another identity: %s", got)
+	}
+	w.client.expectGreeting(captured, "10.96.0.1:3306", "closed")
+	w.client.expectSeries("outbound_", "connections{peer=} 1", "requests{peer=,code=503} 1")
 }
 
 func TestPrometheusScrapesAStrictProxy(t *testing.T) {
@@ -165,15 +184,23 @@ func TestPrometheusScrapesAStrictProxy(t *testing.T) {
 	c.expectGet(captured, "http://10.96.0.1/", "403")
 	w.web.expectSeries("inbound_denials", "{peer=client,reason=policy} 1")
 
+	// The job of the guide, with the targets that Kubernetes would give for the pod. Debian's build cannot discover them.
+	const discovery = "kubernetes_sd_configs: [{role: pod}]"
+	_, job, _ := strings.Cut(string(pkitest.Must(os.ReadFile("../../../docs/proxy-metrics.md"))), "```yaml\nscrape_configs:")
+	job, _, _ = strings.Cut(job, "```")
+	job = strings.Replace(job, discovery, `scrape_interval: 1s
+  static_configs:
+  - targets: ["`+webIP+`"]
+    labels: {__meta_kubernetes_pod_container_name: chancery-proxy, __meta_kubernetes_pod_ip: `+webIP+`,
+      __meta_kubernetes_namespace: shop, __meta_kubernetes_pod_name: web-0}`, 1)
 	config := filepath.Join(c.dir, "prometheus.yml")
-	must(t, os.WriteFile(config, []byte(`scrape_configs: [{job_name: proxies, scrape_interval: 1s,
-  static_configs: [{targets: ["`+webIP+`:15021"]}]}]`), 0o644))
+	must(t, os.WriteFile(config, []byte("scrape_configs:"+job), 0o644))
 	scraper := process.Start(t, process.Config{Name: "prometheus", Path: "nsenter", Dir: c.dir, Args: []string{
 		fmt.Sprintf("--net=/proc/%d/fd/%d", os.Getpid(), c.netns.Fd()), filepath.Join(bin, "prometheus"),
 		"--config.file", config, "--storage.tsdb.path", filepath.Join(c.dir, "data"),
 		"--web.listen-address", "127.0.0.1:9090", "--scrape.discovery-reload-interval", "100ms",
 	}})
-	query := `sum by (peer) (envoy_chancery_inbound_denials_total{reason="policy"}) == 1`
+	query := `sum by (peer) (envoy_chancery_inbound_denials_total{reason="policy",namespace="shop",pod="web-0"}) == 1`
 	scraper.WaitFor(t, patience, "Prometheus has the denial", func() error {
 		got := c.get(captured, "http://127.0.0.1:9090/api/v1/query?query="+url.QueryEscape(query))
 		if !strings.Contains(got, id("client")) {
@@ -182,14 +209,18 @@ func TestPrometheusScrapesAStrictProxy(t *testing.T) {
 		return nil
 	})
 
-	// The scrape configuration of the guide.
-	guide := string(pkitest.Must(os.ReadFile("../../../docs/proxy-metrics.md")))
-	_, guide, _ = strings.Cut(guide, "```yaml\nscrape_configs:")
-	guide, _, _ = strings.Cut(guide, "```")
-	must(t, os.WriteFile(config, []byte("scrape_configs:"+guide), 0o644))
-	out, err := exec.Command(filepath.Join(bin, "promtool"), "check", "config", config).CombinedOutput()
-	if err != nil || guide == "" {
-		t.Errorf("promtool: %v: %s", err, out)
+	for _, p := range []*pod{c, w.web} {
+		lint := exec.Command(filepath.Join(bin, "promtool"), "check", "metrics")
+		lint.Stdin = strings.NewReader(p.get(uncaptured, "http://127.0.0.1:15021/metrics"))
+		out, _ := lint.CombinedOutput()
+		if len(out) == 0 { // Envoy writes no help text, which promtool reports for each metric that it has parsed
+			t.Error("promtool has found no metric")
+		}
+		for line := range strings.Lines(string(out)) {
+			if !strings.HasSuffix(line, " no help text\n") && !strings.HasPrefix(line, "envoy_server_stats_overflow") {
+				t.Errorf("promtool: %s", line)
+			}
+		}
 	}
 }
 

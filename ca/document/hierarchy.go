@@ -88,6 +88,10 @@ type Parent struct {
 	CRLs     []IssuerCRL `json:"crls,omitempty"`
 	Pending  []string    `json:"pending,omitempty"`
 	Withheld []string    `json:"withheld,omitempty"`
+	// RootCRLs are those of the roots, which Istio's sidecars need too. Their Until is their Next. Gaps says why some CA
+	// may sign with an issuer that CRLs lacks.
+	RootCRLs []IssuerCRL `json:"rootCRLs,omitempty"`
+	Gaps     []string    `json:"gaps,omitempty"`
 
 	// The downstream server sets the fields below.
 
@@ -203,7 +207,8 @@ func (x *DownstreamServer) unshare() {
 
 func (p *Parent) unshare() {
 	p.Roots, p.Rotation, p.CRLs = slices.Clone(p.Roots), clone(p.Rotation), cloneCRLs(p.CRLs)
-	for _, list := range []*[]string{&p.Tainted, &p.Former, &p.Pending, &p.Withheld, &p.Replaced, &p.Revoked} {
+	p.RootCRLs = cloneCRLs(p.RootCRLs)
+	for _, list := range []*[]string{&p.Tainted, &p.Former, &p.Pending, &p.Withheld, &p.Gaps, &p.Replaced, &p.Revoked} {
 		*list = slices.Clone(*list)
 	}
 	if r := p.Rotation; r != nil && r.Portion != nil {

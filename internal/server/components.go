@@ -127,8 +127,8 @@ func (s *core) openRotation(
 		Metrics: s.registry, ReissueTime: d.ReissueTime, CheckFormat: s.board.CheckFormat,
 		KeyType: c.keys.Type(), Verifiers: d.Consumers().Verifiers,
 		Webhooks: c.Mesh != nil && c.Mesh.Injection != nil || c.Policy != nil && c.Policy.Webhook != nil,
-		Siblings: distribution.SiblingsOf(d).Set(),
-		Parent:   s.parent.forRotations(), Replacement: c.replacement, Follows: c.parent.pinned() != "",
+		Siblings: distribution.SiblingsOf(d).Set(), LoadingCRLs: distribution.IstioOf(d).Loading,
+		Parent: s.parent.forRotations(), Replacement: c.replacement, Follows: c.parent.pinned() != "",
 	})
 	distribution.SiblingsOf(d).Exchange(siblings.Caller{Own: s.own}, m.ReportForSiblings)
 	s.add(m)

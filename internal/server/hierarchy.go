@@ -28,6 +28,7 @@ func (s *Server) openHierarchy(d *distribution.Distributor, rotation *staged.Man
 		follower.Parent, follower.Server, follower.Cluster = s.parent.followed, f.Server, f.Cluster
 	}
 	s.downstream, s.follower = hierarchy.NewService(env), hierarchy.NewFollower(follower)
+	env.Distribution.Follows(s.follower.CutOff)
 	s.add(s.downstream, s.follower)
 }
 

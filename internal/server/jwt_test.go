@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/server/distribution"
 )
 
 // Removing the last JWT key raises the generation outside a rotation, which the issuer and the CRLs must follow.
@@ -22,7 +23,7 @@ func TestServerFollowsTheRemovalOfJWTKeys(t *testing.T) {
 	}
 	soon(t, "the new generation is in use and acknowledged", func() bool {
 		b, err := srv.Bundle()
-		crls := srv.distributor.CRLBundle()
+		crls := distribution.IstioOf(srv.distributor).CRLs().Bundle
 		return err == nil && b.Generation() == 6 && crls != nil && crls.Generation() == 6 &&
 			srv.board.Mine().Acknowledged == srv.authority.Document().Version && srv.ready() == nil
 	})

@@ -3,7 +3,6 @@ package server
 import (
 	"github.com/chancery-project/chancery/internal/server/distribution"
 	"github.com/chancery-project/chancery/internal/server/publishing"
-	"github.com/chancery-project/chancery/internal/server/siblings"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -14,12 +13,7 @@ func (s *core) openPublishing(d *distribution.Distributor) (*publishing.Publishe
 		Drives: s.authority.Drives, Pin: d.ServerPin, Logger: s.logger, Metrics: s.registry,
 		LinkerdNamespace: s.settings.linkerd.Mesh.ControlNamespace,
 		Issuer:           s.authority.Issuer, MaxTTL: s.settings.profile.MaxTTL(), Ledger: d.Consumers(),
-		CRLs: func() (*trust.Bundle, siblings.Lists) {
-			b := d.CRLBundle() // first, so that the CRLs are never older than it
-			lists, _ := d.ProxyCRLs()
-			return b, lists
-		},
-		RootCRLs: func() ([][]byte, bool) { return distribution.RootCRLs(d) },
+		CRLs: distribution.IstioOf(d),
 	})
 	d.Agents().SetIstioCRLs(publishing.IstioCRLs(p))
 	s.add(p)

@@ -32,6 +32,8 @@ type Config struct {
 	Propagation time.Duration
 	// Unpublished: see stages.Evidence. It is called every second. May be nil.
 	Unpublished func() []string
+	// LoadingCRLs: see stages.Evidence. May be nil.
+	LoadingCRLs func() bool
 	// Holders: see stages.Evidence. May be nil.
 	Holders func() ([]publish.Holder, error)
 	// ReissueTime: see stages.Evidence. May be nil.
@@ -214,6 +216,7 @@ func (m *Manager) evidence() stages.Evidence {
 	}
 	if r := m.config.Authority.Document().Rotating(m.config.Domain); r != nil {
 		e.Floor = m.floor(r.Reason)
+		e.LoadingCRLs = m.config.LoadingCRLs != nil && m.config.LoadingCRLs()
 		if !r.Deadline.IsZero() && m.config.ReissueTime != nil {
 			e.ReissueTime = m.config.ReissueTime()
 		}

@@ -363,6 +363,17 @@ func later(a, b time.Time) time.Time {
 // readers gives readers that cannot acknowledge roots Evidence.Floor to fetch them. The wait starts at Rotation.Spread,
 // because until then a reader may have been served the old roots (decision D3).
 func (v *view) readers() Gate {
+	g := v.rootReaders()
+	if v.e.LoadingCRLs {
+		g.Name, g.Passed, g.Until = GateReaders, false, time.Time{}
+		g.Waiting = append(g.Waiting, loadingCRLs)
+	}
+	return g
+}
+
+const loadingCRLs = "Istio's sidecars: kubelets may not have delivered the CRL of a new issuer yet"
+
+func (v *view) rootReaders() Gate {
 	if v.e.Floor <= 0 {
 		return Gate{}
 	}

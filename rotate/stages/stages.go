@@ -19,6 +19,8 @@ type Evidence struct {
 	// Unpublished names the published copies of the roots that the leader has not updated yet. The wait for readers
 	// starts only when it is empty.
 	Unpublished []string
+	// LoadingCRLs is set while Istio's sidecars may lack the CRL of a new issuer, of this CA or of another.
+	LoadingCRLs bool
 	// LeafTTL is the longest leaf lifetime of any profile.
 	LeafTTL time.Duration
 	// Files holds the IDs of the roots in the plugged-in files, if the rotation follows those.

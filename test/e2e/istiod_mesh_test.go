@@ -60,6 +60,8 @@ type istioMesh struct {
 	echo       string
 	migrates   bool // clients also accept otherDomain, and make a handshake for each request
 	pods       int
+	parent     map[string]any // in Chancery's config
+	initArgs   []string       // of `authority init`
 }
 
 func newIstioMesh(t *testing.T) *istioMesh {
@@ -190,8 +192,8 @@ func (m *istioMesh) installChancery(set ...string) {
 	m.check(m.WriteKubeconfig(kubeconfig, &clientcmdapi.AuthInfo{Token: token}))
 	m.chancery = NewServer(t, serverYAML{
 		Clusters: []clusterYAML{m.Cluster(kubeconfig)}, Issuer: config.Issuer, Publishing: config.Publishing,
-		Profile: map[string]string{"maxTTL": "20s"}, IssuanceLog: "log",
-	})
+		Profile: map[string]string{"maxTTL": "20s"}, IssuanceLog: "log", Parent: m.parent,
+	}, m.initArgs...)
 	if len(config.Siblings) > 0 {
 		more, err := yaml.Marshal(map[string]any{"siblings": config.Siblings})
 		m.check(err)

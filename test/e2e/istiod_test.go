@@ -230,14 +230,21 @@ func (m *istioMesh) rotateRoot(server *meshPod) {
 func (m *istioMesh) revoke(server *meshPod) {
 	t := m.t
 	p := m.sidecar("revoked", server)
-	passage, err := Request(p.Envoy.Listen, true)
+	_, err := Request(p.Envoy.Listen, true)
 	m.check(err)
+	MustRun(t, "revoke", p.pod.SPIFFEID(trustDomain), "-c", m.chancery.Config)
+	m.refuses(server, p.Envoy)
+	m.remove(p)
+}
+
+// refuses waits until a sidecar refuses a client because its certificate is revoked.
+func (m *istioMesh) refuses(server *meshPod, client *Envoy) {
+	t := m.t
 	resp, err := http.Post(server.Envoy.Admin+"/logging?connection=debug", "", nil) // logs why handshakes fail
 	m.check(err)
 	resp.Body.Close()
-	MustRun(t, "revoke", p.pod.SPIFFEID(trustDomain), "-c", m.chancery.Config)
-	Eventually(t, meshWait, "the server's Envoy rejects the revoked certificate "+passage.ClientSerial, func() error {
-		if _, err := Request(p.Envoy.Listen, true); err == nil {
+	Eventually(t, meshWait, "the server's Envoy rejects the revoked certificate", func() error {
+		if _, err := Request(client.Listen, true); err == nil {
 			time.Sleep(200 * time.Millisecond) // each handshake adds debug lines to the log
 			return errors.New("it is accepted")
 		}
@@ -245,11 +252,12 @@ func (m *istioMesh) revoke(server *meshPod) {
 	})
 	Eventually(t, meshWait, "the server's Envoy logs revocation as the reason", func() error {
 		if !strings.Contains(server.Log(), "certificate revoked") {
-			return errors.New(server.LogTail(10))
+			_, err := Request(client.Listen, true)
+			time.Sleep(200 * time.Millisecond)
+			return errors.Join(err, errors.New(server.LogTail(10)))
 		}
 		return nil
 	})
-	m.remove(p)
 }
 
 // goBack returns the mesh to istiod's CA.

@@ -149,8 +149,8 @@ istio:
   # Revisions and tags, and other names by which proxies reach istiod.
   revisions: []
   dnsNames: []
-  # Publish CRLs for sidecars under an external root, or beside other CAs. Read docs/istio.md first: a sidecar rejects
-  # peers of a CA without a CRL.
+  # Publish CRLs for sidecars even if some CA of the mesh may be missing from them. Read docs/istio.md first: a sidecar
+  # rejects peers of a CA without a CRL.
   sidecarCRLs: false
   # Give sidecars no CRLs, even under Chancery's own root. Set this if they trust other roots too.
   noSidecarCRLs: false

@@ -93,6 +93,10 @@ type sent struct {
 	newIssuer  time.Time                    // when the CRL of an issuer first appeared, other than at the start
 	selected   selected
 	selection  atomic.Pointer[siblings.Selection] // read without mu
+
+	// Set once, and used without mu.
+	sidecars atomic.Pointer[Sidecars]
+	cutOff   atomic.Pointer[func() bool] // see Hierarchy.Follows
 }
 
 const (
@@ -294,14 +298,4 @@ func (d *Distributor) announce(ctx context.Context) error {
 			"agents", all, "acknowledged", have)
 	}
 	return d.manager.Acknowledged(ctx, version)
-}
-
-// CRLBundle returns the bundle for which CRLs were last published, or nil before the first time.
-func (d Distributor) CRLBundle() *trust.Bundle {
-	d.sent.mu.Lock()
-	defer d.sent.mu.Unlock()
-	if d.sent.lists == nil {
-		return nil
-	}
-	return d.sent.lists.Bundle
 }

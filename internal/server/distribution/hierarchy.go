@@ -51,6 +51,12 @@ func (h Hierarchy) Unenforced() string {
 	return strings.Join(all, "; ")
 }
 
+// Follows sets the function that reports whether the other clusters may have new issuers that this CA has not heard of.
+func (h Hierarchy) Follows(cutOff func() bool) { h.d.sent.cutOff.Store(&cutOff) }
+
+// LoadingCRLs reports whether Istio's sidecars may still lack the CRL of an issuer that this replica knows.
+func (h Hierarchy) LoadingCRLs() bool { return h.d.sidecarsLoading() }
+
 // Shared is a snapshot of the CRLs that this CA shares. Snapshots with the same content compare as equal.
 type Shared struct {
 	lists     *revocation.Lists // nil before the first
@@ -101,6 +107,17 @@ func (s Shared) Withheld() []string {
 		return []string{"the parent has no CRLs; see `chancery status` there"}
 	}
 	return slices.Concat(s.selection.Disabled, s.selection.Missing)
+}
+
+// RootCRLs returns the CRLs of the roots.
+func (s Shared) RootCRLs() [][]byte { return s.selection.RootCRLs }
+
+// Gaps says why the sidecars of downstream servers might reject healthy peers if they had the shared CRLs.
+func (s Shared) Gaps() []string {
+	if s.selection.Siblings {
+		return []string{"siblings are declared, whose new issuers do not wait for downstream servers"}
+	}
+	return s.selection.Gaps
 }
 
 // selectCRLs returns what proxies get. The CRLs of the hierarchy count like this CA's own: one that is missing or has

@@ -85,7 +85,7 @@ func (d Distributor) restartWarnings(p authority.Predicate) []string {
 
 // revocationProblems returns the findings about clients that hold a revoked certificate, and that accept one.
 func (d Distributor) revocationProblems() (out []*chanceryv1.GetStatusResponse_Problem) {
-	if !slices.ContainsFunc(d.manager.State().Counts, func(n uint64) bool { return n > 0 }) {
+	if !d.selection().Revoking && !slices.ContainsFunc(d.manager.State().Counts, func(n uint64) bool { return n > 0 }) {
 		return nil
 	}
 	set := d.manager.Set()
@@ -104,6 +104,7 @@ func (d Distributor) revocationProblems() (out []*chanceryv1.GetStatusResponse_P
 		})
 	}
 	var blind enforcement.Shares
+	sidecars := false
 	setups, seen := map[string]enforcement.Setup{}, map[[2]string]bool{}
 	for _, h := range d.ledger.LiveHoldings(time.Now()) {
 		c, e := h.Client, enforcerOf(h.Client)
@@ -112,13 +113,17 @@ func (d Distributor) revocationProblems() (out []*chanceryv1.GetStatusResponse_P
 		}
 		v, pod := enforcement.Revocation.Judge(e, setups[c.Cluster], true), [2]string{c.Cluster, c.CallerPod}
 		if v.Gap() && e != enforcement.None && !seen[pod] { // an application may well check CRLs
-			seen[pod] = true
+			seen[pod], sidecars = true, sidecars || e == enforcement.Istio
 			blind.Add(v, enforcement.One(c.CallerPod))
 		}
 	}
 	if len(blind) > 0 {
+		text := "is " + blind.String()
+		if why := d.sidecarsUnenforced(); sidecars && why != "" {
+			text += ". Istio's sidecars get no CRLs: " + why
+		}
 		out = append(out, &chanceryv1.GetStatusResponse_Problem{
-			Id: "revocation.unenforced", Subject: "revocation", Text: "is " + blind.String(),
+			Id: "revocation.unenforced", Subject: "revocation", Text: text,
 		})
 	}
 	return out

@@ -24,30 +24,6 @@ type selected struct {
 // SiblingService returns the gRPC service from which sibling CAs fetch this CA's CRLs.
 func (d Distributor) SiblingService() *grpc.ServiceDesc { return d.service.Desc() }
 
-// ProxyCRLs returns the CRLs that are safe to publish for Istio's proxies. They are empty if proxies must have none.
-// Before the first CRLs are signed, known is false, and a publisher should leave in place what it published before.
-func (d Distributor) ProxyCRLs() (_ siblings.Lists, known bool) {
-	d.sent.mu.Lock()
-	defer d.sent.mu.Unlock()
-	if s := d.sent.selection.Load(); s != nil {
-		return forConfigMap(s.Lists, d.sent.lists), true
-	}
-	return siblings.Lists{}, false
-}
-
-// RootCRLs returns the CRLs of the roots whose keys this CA has, and whether it knows of no other CA under its roots.
-func RootCRLs(d *Distributor) (ders [][]byte, alone bool) {
-	d.sent.mu.Lock()
-	defer d.sent.mu.Unlock()
-	s, own := d.sent.selection.Load(), d.sent.lists
-	if s == nil || own == nil {
-		return nil, false
-	}
-	state := d.config.Authority.Document().Of(d.config.Domain)
-	return own.RootCRLs, len(s.CRLs) == len(own.CRLs) && len(s.Lost) == 0 && state.Parent == nil &&
-		len(state.Downstream) == 0
-}
-
 // topology reads from the document which other CAs there are or may be.
 func (d Distributor) topology(now time.Time) (t siblings.Topology) {
 	state := d.config.Authority.Document().Domains[d.config.Domain.String()]
@@ -73,6 +49,8 @@ func (d Distributor) reselect() bool {
 		return false
 	}
 	s := d.selectCRLs(d.sent.lists, now)
+	d.siblings.AddSidecars(s, d.state(), d.sent.lists.Bundle, d.sent.lists.RootCRLs, now)
+	s.Gaps = append(s.Gaps, hierarchyGaps(d.state(), now)...)
 	d.sent.selected = next
 	before := d.sent.selection.Swap(s)
 	if s.Undeclared && len(s.CRLs) > 0 && (before == nil || len(before.CRLs) == 0) {

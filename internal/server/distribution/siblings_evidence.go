@@ -53,14 +53,14 @@ func (d Distributor) state() *document.DomainState {
 }
 
 // recordSiblingCRLs keeps in the status record which siblings' CRLs this replica's agents have. As for the CRL of an
-// own issuer, agents get announceTime to acknowledge them.
+// own issuer, agents get announceTime to acknowledge them, and Istio's sidecars the time that kubelets need.
 func (d Distributor) recordSiblingCRLs(ctx context.Context) error {
 	recorded := ""
 	return eachSecond(ctx, func() {
 		d.sent.mu.Lock() // so the selection has been sent
 		next := d.selection().Evidence()
 		d.sent.mu.Unlock()
-		if next == recorded {
+		if next == recorded || d.sidecarsLoading() {
 			return
 		}
 		wait, cancel := context.WithTimeout(ctx, announceTime)
@@ -72,8 +72,11 @@ func (d Distributor) recordSiblingCRLs(ctx context.Context) error {
 	})
 }
 
-// CheckIssuer implements authority.Siblings.
+// CheckIssuer implements authority.Siblings. It also waits for this CA's own sidecars.
 func (s Siblings) CheckIssuer(next *authority.Authority) error {
+	if s.d.sidecarsLoading() {
+		return errSidecarsLoading
+	}
 	return s.Set().CheckIssuer(s.d.state(), next, time.Now())
 }
 
@@ -97,7 +100,7 @@ func (d *Distributor) awaitSiblingReports(ctx context.Context) {
 	if next == nil || using == nil || time.Until(using.NotAfter()) < 2*announceTime {
 		return
 	}
-	for ctx.Err() == nil && SiblingsOf(d).CheckIssuer(next) != nil {
+	for ctx.Err() == nil && d.siblings.CheckIssuer(d.state(), next, time.Now()) != nil {
 		select {
 		case <-ctx.Done():
 		case <-time.After(100 * time.Millisecond):

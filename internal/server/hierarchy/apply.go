@@ -149,17 +149,19 @@ func (f *Follower) follow(
 func withLocalFields(st *state, have *document.Parent, pin string, version uint64, now time.Time) *document.Parent {
 	p := st.Parent
 	p.Pin, p.Replaced, p.Stored, p.Revoked = pin, nil, version, nil
-	var crls []document.IssuerCRL
+	var crls, ofRoots []document.IssuerCRL
 	switch {
 	case have == nil:
 	case have.Pin != pin:
 		p.Replaced = append(slices.Clone(have.Replaced), have.Pin)
 	default:
-		if p.Replaced, crls = have.Replaced, have.CRLs; p.Revision <= have.Revision {
+		if p.Replaced, crls, ofRoots = have.Replaced, have.CRLs, have.RootCRLs; p.Revision <= have.Revision {
 			p.Revision, p.Stored = have.Revision, have.Stored
 		}
 	}
 	p.CRLs, _ = merge(crls, st.CRLs, func(root string) bool { return p.Root(root) != nil }, now, nil)
+	// This CA removes a root later than the parent does, and its sidecars need the CRL until then.
+	p.RootCRLs, _ = merge(ofRoots, st.RootCRLs, func(string) bool { return true }, now, nil)
 	for _, r := range st.Revocations {
 		if r.SPIFFEID != "" && r.Restored == nil {
 			p.Revoked = append(p.Revoked, r.ID)

@@ -262,6 +262,7 @@ func (f *Follower) report(ctx context.Context, now time.Time) {
 		c.Distribution.Settle(ctx)
 	}
 	next.crls = c.Distribution.Shared().Own() // at least as new as the evidence
+	r.LoadingCRLs = c.Distribution.LoadingCRLs()
 	r.Version, r.Unenforced = c.Version, c.Distribution.Unenforced()
 	if trouble != nil {
 		r.Trouble = trouble.Error()
@@ -290,7 +291,7 @@ func (f *Follower) report(ctx context.Context, now time.Time) {
 
 // essence returns the part of a report that can pass or hold a gate.
 func essence(r document.Report) document.Report {
-	out := document.Report{Roots: r.Roots, Signing: r.Signing, Applied: r.Applied}
+	out := document.Report{Roots: r.Roots, Signing: r.Signing, Applied: r.Applied, LoadingCRLs: r.LoadingCRLs}
 	if p := r.Progress; p != nil {
 		out.Progress = &document.Progress{
 			ToRoot: p.ToRoot, Phase: p.Phase, Responding: p.Responding, Waiting: make([]string, min(len(p.Waiting), 1)),

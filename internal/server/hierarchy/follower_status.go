@@ -36,6 +36,17 @@ func (f *Follower) Problems() (out []*chanceryv1.GetStatusResponse_Problem) {
 	return append(out, p)
 }
 
+// CutOff reports whether the other clusters may have new issuers that the leader has not heard of. They may stop
+// waiting for it five minutes after its last report, and withdrawing the CRLs from Istio's sidecars takes three.
+func (f *Follower) CutOff() bool {
+	if f.config.Pin == "" || !f.config.Authority.Drives() {
+		return false
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.contact.IsZero() || f.lost != nil && time.Since(f.lostAt) >= troubleAfter
+}
+
 // Failures says why the leader has no stream to the parent, until that is a finding.
 func (f *Follower) Failures() []string {
 	if c := f.connection(); !c.GetLeader() || c.GetConnected() {

@@ -30,6 +30,9 @@ type state struct {
 // rebuildEvery bounds how late the state reflects the passing of time.
 const rebuildEvery = 30 * time.Second
 
+// maxGaps limits Parent.Gaps, which every cluster stores.
+const maxGaps = 3
+
 // signedState is a state with what it was made from.
 type signedState struct {
 	inputs  inputs
@@ -44,6 +47,7 @@ type inputs struct {
 	doc         *document.Document
 	crls        distribution.Shared
 	own, lowest uint64 // the revisions that this replica, and all live ones, have acknowledged
+	loading     bool   // Istio's sidecars in the parent's cluster may lack a CRL
 }
 
 // current returns the signed state.
@@ -60,7 +64,7 @@ func (s *Service) current(now time.Time) (*signedState, error) {
 	if !in.crls.Ready() {
 		return nil, errors.New("its CRLs are not signed yet")
 	}
-	in.lowest = in.own
+	in.lowest, in.loading = in.own, s.env.Distribution.LoadingCRLs()
 	for _, n := range s.env.Board.Others() {
 		if slices.ContainsFunc(in.doc.Live(), func(l document.LogState) bool { return l.Replica == n.Replica }) {
 			in.lowest = min(in.lowest, n.Acknowledged)
@@ -111,6 +115,17 @@ func stateOf(in inputs, td trust.Domain, now time.Time) (*state, error) {
 		}
 	}
 	out.CRLs, _ = merge(nil, append(out.CRLs, known...), listed, now, nil)
+	for _, der := range in.crls.RootCRLs() {
+		if crl, _, err := describe(der, bundle.All(), bundle, now); err == nil {
+			crl.Chain, crl.Until = nil, crl.Next
+			out.RootCRLs = append(out.RootCRLs, crl)
+		}
+	}
+	gaps := in.crls.Gaps()
+	out.Gaps = gaps[:min(len(gaps), maxGaps)]
+	if in.loading {
+		in.lowest = 0
+	}
 	out.Pending = pending(s, in.lowest, now)
 	for _, r := range s.Revocations {
 		// Each CA has its own names for clusters and nodes.
@@ -122,11 +137,14 @@ func stateOf(in inputs, td trust.Domain, now time.Time) (*state, error) {
 }
 
 // pending lists the issuers of downstream servers whose CRL a replica of the parent, or another cluster, may lack.
+// Sidecars that are still loading CRLs may lack any.
 func pending(s *document.DomainState, replicas uint64, now time.Time) (ids []string) {
 	everywhere, revoking := uint64(math.MaxUint64), s.Revoking(now)
 	for i := range s.Downstream {
 		if x := &s.Downstream[i]; x.NeedsCRLs(revoking, now) {
-			everywhere = min(everywhere, x.Applied())
+			if everywhere = min(everywhere, x.Applied()); x.Report != nil && x.Report.LoadingCRLs {
+				everywhere = 0
+			}
 		}
 	}
 	for i := range s.Downstream {

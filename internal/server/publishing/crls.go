@@ -4,11 +4,16 @@ import (
 	"bytes"
 	"crypto/x509"
 	"encoding/pem"
+	"errors"
 	"fmt"
+	"reflect"
 	"slices"
+	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/server/distribution"
 	"github.com/chancery-project/chancery/internal/server/siblings"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust"
@@ -18,81 +23,142 @@ import (
 const (
 	maxCRLText = 1000 << 10 // a ConfigMap holds 1 MiB
 	crlRecheck = 10 * time.Second
+	// gapGrace is how long sidecars keep a set that has become incomplete. A new leader or a new root leaves a gap for a
+	// moment, which must not lift the revocations.
+	gapGrace = 10 * time.Second
+	maxGaps  = 3 // that are named
 )
 
-// crlSource computes the contents of istio-ca-crl.
+// CRLSource computes the contents of istio-ca-crl, and tracks whether sidecars have them. It is safe for concurrent use.
 //
 // pilot-agent hands that file to Envoy without only_verify_leaf_cert_crl. Envoy then rejects every peer unless each CA
 // in its chain, the root included, has a current CRL, so sidecars get a complete set or an empty one. ztunnel accepts
 // a certificate whose issuer has no CRL.
 //
-// Unless the config asks for it, sidecars get CRLs only while something is revoked, and only from a CA that is alone
-// under its roots. Another CA's new issuer would sign before its CRL has reached them.
-type crlSource struct {
-	read func() (*trust.Bundle, siblings.Lists)
-	// readRoots is Env.RootCRLs, or nil if sidecars must not get them.
-	readRoots func() (ders [][]byte, alone bool)
-	sidecars  bool
-	margin    time.Duration // sidecars lose a CRL this long before its next update
+// Unless the config asks for more, sidecars get CRLs only while something is revoked and no CA may be missing.
+type CRLSource struct {
+	config      IstioConfig
+	read        func() distribution.IstioCRLs
+	leads       func() bool
+	propagation time.Duration
+	size        atomic.Int64 // of the last CRLs, as PEM
 
-	lists   siblings.Lists
-	roots   [][]byte
-	alone   bool
+	mu      sync.Mutex // guards the fields below
+	input   distribution.IstioCRLs
 	checked time.Time
-	result  *kube.IstioCRLs
-	size    atomic.Int64 // of the last CRLs, as PEM
+	last    crlSet
+	gap     time.Time // since when last is kept although the set is incomplete; zero if it is not
+	changed time.Time // when last.Epoch was raised
+	loaded  uint64    // the epoch that the leader has delivered
 }
 
-func (s *crlSource) current() *kube.IstioCRLs {
-	b, lists := s.read()
-	if b == nil {
-		return nil
+// crlSet is the result of one computation.
+type crlSet struct {
+	*kube.IstioCRLs
+	issuers    []string // of the CRLs for sidecars
+	unenforced string   // why sidecars get no CRLs, even if something is revoked
+	revoking   bool
+}
+
+// NewCRLSource returns a source. propagation is how long a changed ConfigMap may take to reach pods.
+func NewCRLSource(
+	c IstioConfig, read func() distribution.IstioCRLs, leads func() bool, propagation time.Duration,
+) *CRLSource {
+	return &CRLSource{config: c, read: read, leads: leads, propagation: propagation}
+}
+
+// Current returns what to publish. It is nil until that is known.
+func (s *CRLSource) Current() *kube.IstioCRLs {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.update()
+	return s.last.IstioCRLs
+}
+
+// Loading implements distribution.Sidecars. Only the leader knows whether the ConfigMaps were written.
+func (s *CRLSource) Loading() bool {
+	leads := s.leads()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	switch s.update(); {
+	case s.last.IstioCRLs == nil || !s.gap.IsZero():
+		return true
+	case leads:
+		return s.loaded < s.last.Epoch
 	}
-	var roots [][]byte
-	alone := false
-	if s.readRoots != nil {
-		roots, alone = s.readRoots()
+	return time.Since(s.changed) < s.propagation
+}
+
+// Unenforced implements distribution.Sidecars.
+func (s *CRLSource) Unenforced() string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.update()
+	return s.last.unenforced
+}
+
+// Delivered records that all pods have the CRLs of an epoch.
+func (s *CRLSource) Delivered(epoch uint64) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.loaded = max(s.loaded, epoch)
+}
+
+// update computes the set again if it may be outdated. The caller holds mu.
+func (s *CRLSource) update() {
+	in, now, was := s.read(), time.Now(), s.last
+	if in.Bundle == nil || now.Sub(s.checked) < crlRecheck && reflect.DeepEqual(in, s.input) {
+		return
 	}
-	if time.Since(s.checked) >= crlRecheck || b.Generation() != s.result.Generation || !lists.Equal(&s.lists) ||
-		alone != s.alone || !slices.EqualFunc(roots, s.roots, bytes.Equal) {
-		s.lists, s.roots, s.alone, s.checked = lists, roots, alone, time.Now()
-		if next := s.compute(b, lists, s.checked); s.result == nil || *next != *s.result {
-			s.result = next
+	s.input, s.checked = in, now
+	next, first := s.compute(in, now), was.IstioCRLs == nil
+	if next.revoking && len(in.Gaps) > 0 && next.Sidecars == "" && first ||
+		!first && was.Sidecars != "" && next.unenforced != "" {
+		if s.gap.IsZero() {
+			s.gap = now
+		}
+		if now.Sub(s.gap) < gapGrace {
+			s.checked = s.gap.Add(gapGrace - crlRecheck)
+			return
 		}
 	}
-	return s.result
+	s.gap = time.Time{}
+	if !first {
+		next.Epoch = was.Epoch
+	}
+	// Sidecars with an empty file accept every issuer, and the next set that they get has all that are known now.
+	lacked := func(issuer string) bool { return !slices.Contains(was.issuers, issuer) }
+	if first && next.Sidecars != "" ||
+		!first && was.Sidecars != "" && (next.Sidecars == "" || slices.ContainsFunc(next.issuers, lacked)) {
+		next.Epoch, s.changed = next.Epoch+1, now
+	}
+	s.last = next
 }
 
-func (s *crlSource) compute(b *trust.Bundle, lists siblings.Lists, now time.Time) *kube.IstioCRLs {
-	out := &kube.IstioCRLs{Generation: b.Generation()}
-	if len(lists.CRLs) == 0 {
-		s.size.Store(0)
-		return out
-	}
-	full, revoking := withRoots(lists, s.roots)
+func (s *CRLSource) compute(in distribution.IstioCRLs, now time.Time) crlSet {
+	out := crlSet{IstioCRLs: &kube.IstioCRLs{Generation: in.Bundle.Generation()}}
+	full, issuers, revoking := withRoots(in.Lists, in.Roots)
 	all := encodeCRLs(full.CRLs)
 	s.size.Store(int64(len(all)))
 	if len(all) > maxCRLText {
-		out.Problem = fmt.Sprintf("Istio's proxies do not enforce revocation: CRLs of %d bytes do not fit "+
-			"in a ConfigMap",
-			len(all))
+		out.unenforced = fmt.Sprintf("CRLs of %d bytes do not fit in a ConfigMap", len(all))
+		out.Problem = "Istio's proxies do not enforce revocation: " + out.unenforced
 		return out
 	}
-	if err := lists.CheckRustls(); err != nil {
+	wanted := !in.Idle && len(in.Lists.CRLs) > 0
+	if err := in.Lists.CheckRustls(); wanted && err != nil {
 		out.Problem = fmt.Sprintf("ztunnel does not enforce revocation: %v. ", err)
-	} else {
-		out.Ztunnel = encodeCRLs(lists.CRLs)
+	} else if wanted {
+		out.Ztunnel = encodeCRLs(in.Lists.CRLs)
 	}
-	if !s.sidecars && !s.alone {
-		return out
-	}
-	switch err := s.checkSidecars(b, full, now); {
-	case err != nil && s.sidecars:
-		out.Problem += "Istio's sidecars do not enforce revocation: " + err.Error()
+	out.revoking = revoking
+	switch err := s.checkSidecars(in, full, now); {
 	case err != nil:
-	case s.sidecars || revoking:
-		out.Sidecars = all
-		if full.CheckRustls() == nil {
+		if out.unenforced = err.Error(); s.config.SidecarCRLs && wanted {
+			out.Problem += "Istio's sidecars do not enforce revocation: " + out.unenforced
+		}
+	case wanted && (s.config.SidecarCRLs || revoking):
+		if out.Sidecars, out.issuers = all, issuers; full.CheckRustls() == nil {
 			out.Ztunnel = all // so that a sidecar may share its namespace
 		}
 	default:
@@ -101,23 +167,23 @@ func (s *crlSource) compute(b *trust.Bundle, lists siblings.Lists, now time.Time
 	return out
 }
 
-// withRoots adds the CRLs of the roots for which no sibling supplies one, and reports whether any CRL has an entry.
-func withRoots(lists siblings.Lists, roots [][]byte) (_ siblings.Lists, revoking bool) {
-	all, have := slices.Concat(lists.CRLs, roots), map[[2]string]bool{}
-	given := len(lists.CRLs)
+// withRoots adds the CRLs of the roots for which the lists have none. It also returns a key for the issuer of each CRL,
+// and whether any has an entry.
+func withRoots(lists siblings.Lists, roots [][]byte) (_ siblings.Lists, issuers []string, revoking bool) {
+	all, given := slices.Concat(lists.CRLs, roots), len(lists.CRLs)
 	lists.CRLs = slices.Clone(lists.CRLs)
 	for i, der := range all {
 		l, err := x509.ParseRevocationList(der)
 		if err != nil {
 			continue // the checks report it
 		}
-		issuer := [2]string{string(l.RawIssuer), string(l.AuthorityKeyId)}
-		if i >= given && !have[issuer] {
+		issuer := string(l.RawIssuer) + string(l.AuthorityKeyId)
+		if i >= given && !slices.Contains(issuers, issuer) {
 			lists.CRLs = append(lists.CRLs, der)
 		}
-		have[issuer], revoking = true, revoking || len(l.RevokedCertificateEntries) > 0
+		issuers, revoking = append(issuers, issuer), revoking || len(l.RevokedCertificateEntries) > 0
 	}
-	return lists, revoking
+	return lists, issuers, revoking
 }
 
 func encodeCRLs(ders [][]byte) string {
@@ -129,7 +195,20 @@ func encodeCRLs(ders [][]byte) string {
 }
 
 // checkSidecars returns why sidecars must not get the CRLs.
-func (s *crlSource) checkSidecars(b *trust.Bundle, lists siblings.Lists, now time.Time) error {
+func (s *CRLSource) checkSidecars(in distribution.IstioCRLs, full siblings.Lists, now time.Time) error {
+	switch none := len(in.Lists.CRLs) == 0; {
+	case s.config.NoSidecarCRLs:
+		return errors.New("publishing.istio.noSidecarCRLs is set")
+	case len(in.Gaps) > 0 && (none || !s.config.SidecarCRLs):
+		return errors.New(strings.Join(in.Gaps[:min(len(in.Gaps), maxGaps)], "; "))
+	case none:
+		return errors.New("this CA signs none")
+	}
+	return checkChains(in.Bundle, full, now, 2*s.propagation)
+}
+
+// checkChains returns an error if a CA in some chain has no CRL, or one that expires within margin.
+func checkChains(b *trust.Bundle, lists siblings.Lists, now time.Time, margin time.Duration) error {
 	// Roots count as issuers: a root without a CRL may have signed the CA of another cluster.
 	lists.Issuers = slices.Clone(lists.Issuers)
 	for _, root := range b.All() {
@@ -149,7 +228,7 @@ func (s *crlSource) checkSidecars(b *trust.Bundle, lists siblings.Lists, now tim
 			c, err := x509.ParseCertificate(der)
 			return err == nil && !l.NextUpdate.Before(c.NotAfter) && l.CheckSignatureFrom(c) == nil
 		}
-		if !now.Add(s.margin).Before(l.NextUpdate) && !slices.ContainsFunc(lists.Issuers, expiresWithIssuer) {
+		if !now.Add(margin).Before(l.NextUpdate) && !slices.ContainsFunc(lists.Issuers, expiresWithIssuer) {
 			return fmt.Errorf("the CRL of %q expires at %s", l.Issuer, text.Time(l.NextUpdate))
 		}
 	}

@@ -21,8 +21,8 @@ type IstioConfig struct {
 	Revisions []string `json:"revisions,omitempty"`
 	// DNSNames are more names for that certificate.
 	DNSNames []string `json:"dnsNames,omitempty"`
-	// SidecarCRLs publishes CRLs for sidecars whenever the set is complete. Every other CA of the mesh must be in
-	// `siblings`. By default, sidecars get CRLs only if this CA is the only one, and signs those of its roots.
+	// SidecarCRLs publishes CRLs for sidecars even if some CA of the mesh may be missing from them, whose workloads are
+	// then rejected. By default, sidecars get CRLs only while something is revoked and every CA is accounted for.
 	SidecarCRLs bool `json:"sidecarCRLs,omitempty"`
 	// NoSidecarCRLs gives sidecars no CRLs. Set it if they trust roots that this CA does not know.
 	NoSidecarCRLs bool `json:"noSidecarCRLs,omitempty"`

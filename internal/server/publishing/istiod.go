@@ -30,23 +30,20 @@ type istiod struct {
 	name    string
 	id      []byte
 	stream  *evidence.Stream
+	crls    *CRLSource
 }
 
-func (p *Plan) openIstio(e Env) *kube.Istio {
-	crls := &crlSource{read: e.CRLs, sidecars: p.istio.SidecarCRLs, margin: 2 * p.floor}
-	if !p.istio.NoSidecarCRLs {
-		crls.readRoots = e.RootCRLs
-	}
+func (p *Plan) openIstio(e Env, crls *CRLSource) *kube.Istio {
 	capacity.Declare(e.Metrics, "istio_crl_bytes", func() (used, limit int64) { return crls.size.Load(), maxCRLText })
 	// Even with short workload certificates, a renewal must reach istiod well before the previous one expires.
 	lifetime := max(min(e.MaxTTL, ca.DefaultMaxTTL), 10*p.hint)
-	d := &istiod{env: e, config: p.istio, profile: ca.IstiodProfile(lifetime), name: "istiod"}
+	d := &istiod{env: e, config: p.istio, profile: ca.IstiodProfile(lifetime), name: "istiod", crls: crls}
 	sum := sha256.Sum256([]byte(p.cluster.Name + "/" + p.istio.Namespace))
 	d.id = sum[:evidence.AgentID]
 	d.stream = e.Ledger.Open(d.name, "", "namespace "+p.istio.Namespace)
 	return &kube.Istio{
 		Namespace: p.istio.Namespace, ZtunnelNamespace: p.istio.ZtunnelNamespace, DNSNames: p.istio.DNSNames,
-		Lifetime: lifetime, Propagation: p.floor, Issuer: d.issuer, Issue: d.issue, CRLs: crls.current,
+		Lifetime: lifetime, Propagation: p.floor, Issuer: d.issuer, Issue: d.issue, CRLs: crls.Current,
 		Report: d.report,
 	}
 }
@@ -96,6 +93,7 @@ func (d *istiod) report(p *kube.IstioProgress) {
 		d.stream.Close()
 		return
 	}
+	d.crls.Delivered(p.Epoch)
 	m := &chanceryv1.ConsumersState{
 		Agent: d.id, Generation: p.Generation, Until: timestamppb.New(time.Now().Add(d.profile.MaxTTL())),
 		Lagging:  []*chanceryv1.LaggingConsumer{{Name: "Istio", Why: fmt.Sprintf("%.300s", p.Reason)}},

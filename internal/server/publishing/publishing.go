@@ -16,7 +16,7 @@ import (
 	reach "github.com/chancery-project/chancery/internal/kube"
 	"github.com/chancery-project/chancery/internal/pki/endorsement"
 	"github.com/chancery-project/chancery/internal/server/clusters"
-	"github.com/chancery-project/chancery/internal/server/siblings"
+	"github.com/chancery-project/chancery/internal/server/distribution"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/publish"
 	"github.com/chancery-project/chancery/trust/publish/kube"
@@ -36,17 +36,15 @@ type Env struct {
 	Issuer func() (*ca.Issuer, error)
 	MaxTTL time.Duration // of workload certificates
 	Ledger *evidence.Ledger
-	// CRLs returns those that are safe for proxies, and their bundle, which is nil until they are known.
-	CRLs func() (*trust.Bundle, siblings.Lists)
-	// RootCRLs returns those that this CA signs, and whether it is the only CA under its roots. Optional.
-	RootCRLs func() (ders [][]byte, alone bool)
+	CRLs   distribution.Istio
 }
 
 // Publisher publishes roots. A nil Publisher does nothing.
 type Publisher struct {
 	publisher *kube.Publisher
-	others    *[]other    // a pointer keeps the type comparable
-	crls      *sharedCRLs // nil without `istio`
+	others    *[]other   // a pointer keeps the type comparable
+	crls      *CRLSource // nil without `istio`
+	cluster   string
 }
 
 // other publishes the ConfigMaps in a further cluster.
@@ -83,17 +81,17 @@ func (p *Plan) Open(e Env) (*Publisher, error) {
 			c.ConfigMaps[IstioName] = []kube.Key{{Name: "root-cert.pem", Of: roots}}
 		}
 	}
-	var crls *sharedCRLs
+	var crls *CRLSource
 	if p.istio != nil {
-		c.Istio = p.openIstio(e)
-		crls = &sharedCRLs{cluster: p.cluster.Name, compute: c.Istio.CRLs}
-		c.Istio.CRLs = crls.current
+		crls = NewCRLSource(*p.istio, e.CRLs.CRLs, e.Drives, p.floor)
+		e.CRLs.WaitFor(crls)
+		c.Istio = p.openIstio(e, crls)
 	}
 	k, err := kube.New(c)
 	if err != nil {
 		return nil, fmt.Errorf("publishing: %w", err)
 	}
-	out := &Publisher{k, new([]other), crls}
+	out := &Publisher{k, new([]other), crls, p.cluster.Name}
 	for _, cluster := range p.others {
 		k, err := p.openOther(c, cluster)
 		if err != nil {

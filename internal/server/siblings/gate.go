@@ -31,22 +31,31 @@ type other struct {
 // others returns the siblings that count.
 func (s *Set) others(own *document.DomainState, now time.Time) (all []other) {
 	for _, src := range s.sources {
-		o := other{source: src, known: src.state.Load()}
-		if h := src.heard.Load(); h != nil {
-			o.last, o.fresh = h.report, !h.stale
-			if o.fresh {
-				o.flaw = h.flaw
-			}
-		}
-		if src.Server == "" {
-			o.flaw = "it is not declared with `server`, so it sends no report"
-		}
-		itself := o.last != nil && o.last.Pin != "" && src.as.Pin != nil && o.last.Pin == src.as.Pin()
-		if !itself && (o.fresh || !o.known.expired(now)) && (src.Server != "" || !o.known.onlyAbove(own)) {
+		o := src.other()
+		if !o.itself() && (o.fresh || !o.known.expired(now)) && (src.Server != "" || !o.known.onlyAbove(own)) {
 			all = append(all, o)
 		}
 	}
 	return all
+}
+
+func (s *source) other() other {
+	o := other{source: s, known: s.state.Load()}
+	if h := s.heard.Load(); h != nil {
+		o.last, o.fresh = h.report, !h.stale
+		if o.fresh {
+			o.flaw = h.flaw
+		}
+	}
+	if s.Server == "" {
+		o.flaw = "it is not declared with `server`, so it sends no report"
+	}
+	return o
+}
+
+// itself reports whether the sibling is this CA, in a list that all siblings share.
+func (o other) itself() bool {
+	return o.last != nil && o.last.Pin != "" && o.as.Pin != nil && o.last.Pin == o.as.Pin()
 }
 
 // onlyAbove reports whether the CRLs are only those of roots and of this CA's own chain, as Istio's sidecars need them.

@@ -28,6 +28,8 @@ type Report struct {
 	CRLs map[string][]string `json:"crls,omitempty"`
 	// Partial is set if that replica has no CRLs of some declared sibling, which other replicas may have.
 	Partial bool `json:"partial,omitempty"`
+	// Shared is what it knows about the roots and the CAs under them.
+	Shared Roots `json:"shared,omitzero"`
 }
 
 func (r Report) encode() []byte {
@@ -37,7 +39,7 @@ func (r Report) encode() []byte {
 
 // redacted returns the report without the names of pods, machines and replicas. It passes and holds the same gates.
 func (r Report) redacted() Report {
-	out := Report{Pin: r.Pin, Idle: r.Idle, Partial: r.Partial, CRLs: map[string][]string{}}
+	out := Report{Pin: r.Pin, Idle: r.Idle, Partial: r.Partial, Shared: r.Shared, CRLs: map[string][]string{}}
 	out.Roots, out.Signing = r.Roots, r.Signing
 	if p := r.Progress; p != nil {
 		out.Progress = &document.Progress{ToRoot: p.ToRoot, Phase: p.Phase, Responding: p.Responding}
@@ -56,7 +58,7 @@ func (r Report) redacted() Report {
 
 // Complete adds to a report what only siblings need.
 func (s *Selection) Complete(r document.Report, live []document.LogState, notes []board.Note) Report {
-	out := Report{Report: r.Bounded(), CRLs: map[string][]string{}}
+	out := Report{Report: r.Bounded(), Shared: s.Roots, CRLs: map[string][]string{}}
 	out.Partial = slices.ContainsFunc(s.Lost, func(l Lost) bool { return !l.Expired })
 	for _, c := range s.issuers {
 		var lagging []string
@@ -91,6 +93,9 @@ func (s *Selection) Evidence() string {
 	return strings.Join(ids, " ")
 }
 
+// maxRootCRLs limits the signatures that a report makes this CA verify.
+const maxRootCRLs = 16
+
 // heard is the last answer of a sibling's server. It is immutable.
 type heard struct {
 	report *Report // nil if the answer had none
@@ -118,6 +123,7 @@ func (s *source) hear(data []byte, failed error) {
 		for id, names := range r.CRLs {
 			r.CRLs[id] = document.Report{Lagging: names}.Bounded().Lagging
 		}
+		r.Shared.CRLs = r.Shared.CRLs[:min(len(r.Shared.CRLs), maxRootCRLs)]
 		next.report = r
 	}
 	s.heard.Store(next)
@@ -157,10 +163,7 @@ func (r *Report) distributes(root string) bool {
 // no CRL of any of them has not declared this one, so waiting would not help.
 func (r *Report) lacksCRL(own *document.DomainState, issuer string) []string {
 	lagging, has := r.CRLs[issuer]
-	declared := r.Partial || slices.ContainsFunc(own.Authorities, func(a document.Authority) bool {
-		_, has := r.CRLs[a.ID]
-		return has && a.Kind == document.KindIssuer
-	})
+	declared := r.Partial || r.hasCRLOf(own)
 	switch {
 	case !has && declared:
 		return []string{fmt.Sprintf("its server: has not loaded the CRL of issuer %s", issuer)}
@@ -169,6 +172,14 @@ func (r *Report) lacksCRL(own *document.DomainState, issuer string) []string {
 			strings.Join(lagging, ", "), issuer)}
 	}
 	return nil
+}
+
+// hasCRLOf reports whether the CA has the CRL of some issuer of this one.
+func (r *Report) hasCRLOf(own *document.DomainState) bool {
+	return slices.ContainsFunc(own.Authorities, func(a document.Authority) bool {
+		_, has := r.CRLs[a.ID]
+		return has && a.Kind == document.KindIssuer
+	})
 }
 
 // IdleRoots returns the value of Report.Idle. leafTTL is the longest lifetime of a certificate.

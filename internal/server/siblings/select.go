@@ -41,6 +41,12 @@ type Selection struct {
 	Lost       []Lost   // siblings whose CRLs are left out
 	Stale      []string // CAs whose CRLs may lack revocations
 
+	// For Istio's sidecars; see AddSidecars.
+	RootCRLs [][]byte // the newest of each root, whichever CA has signed it
+	Gaps     []string // why some CA may sign with an issuer whose CRL All lacks
+	Siblings bool     // some sibling issues certificates
+	Roots    Roots    // for this CA's report
+
 	siblings []*trust.CRLs
 	issuers  []*x509.Certificate // of the siblings' CRLs that are in use
 }

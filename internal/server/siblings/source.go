@@ -144,7 +144,7 @@ func (s *Set) Run(ctx context.Context) error {
 		wg.Go(func() {
 			defer src.disconnect()
 			for first := true; ctx.Err() == nil; first = false {
-				if src.poll(ctx) {
+				if before := src.gapInputs(); src.poll(ctx) || src.gapInputs() != before {
 					s.revision.Add(1)
 				}
 				if first {

@@ -57,6 +57,8 @@ type IstioCRLs struct {
 	Problem           string // why a set is empty that should not be
 	// SidecarsOnRevocation is set if Sidecars is empty only because nothing is revoked.
 	SidecarsOnRevocation bool
+	// Epoch grows with each change that a new issuer must wait for.
+	Epoch uint64
 }
 
 // IstioProgress is what Istio's pods can be assumed to have loaded.
@@ -64,6 +66,7 @@ type IstioProgress struct {
 	Generation uint64               // the newest bundle that has been in all ConfigMaps for Propagation
 	Issuers    map[string]time.Time // until when istiod may present a certificate of each issuer, by key ID in hex
 	Reason     string               // what a rotation would be waiting for
+	Epoch      uint64               // the newest IstioCRLs.Epoch that has been in all ConfigMaps for Propagation
 }
 
 // meshState is what decides the contents of Istio's ConfigMaps, apart from the roots.
@@ -87,11 +90,14 @@ type mesh struct {
 	sidecars map[place]bool
 
 	// Used only by the goroutine that calls report.
-	began      time.Time
-	generation uint64
-	since      time.Time // when generation was first seen in all ConfigMaps; zero if it is not
-	loaded     uint64
+	began   time.Time
+	written version
+	since   time.Time // when written was first seen in all ConfigMaps; zero if it is not
+	loaded  version
 }
+
+// version identifies the contents of Istio's ConfigMaps.
+type version struct{ generation, epoch uint64 }
 
 func newMesh(p *Publisher) *mesh {
 	x := &mesh{p: p, config: p.config.Istio, cas: map[place]bool{}, sidecars: map[place]bool{}, began: time.Now()}
@@ -267,17 +273,17 @@ func (x *mesh) report(m *configMaps, now time.Time) {
 	if want == nil {
 		return
 	}
-	reason, generation := s.yield, min(want.Generation, s.crls.Generation)
+	reason, current := s.yield, version{min(want.Generation, s.crls.Generation), s.crls.Epoch}
 	if reason == "" {
 		reason = m.staleForIstio(*want)
 	}
 	switch {
 	case reason != "":
 		x.since = time.Time{}
-	case x.since.IsZero() || generation != x.generation:
-		x.generation, x.since = generation, now
+	case x.since.IsZero() || current != x.written:
+		x.written, x.since = current, now
 	case now.Sub(x.since) >= x.config.Propagation:
-		x.loaded = generation
+		x.loaded = current
 	}
 	issuers, err := x.secret.issuers(now)
 	if now.Sub(x.began) < x.config.Propagation {
@@ -291,7 +297,7 @@ func (x *mesh) report(m *configMaps, now time.Time) {
 		reason = fmt.Sprintf("kubelets may take %s to update %s and %s in pods", x.config.Propagation, istioRoots,
 			istiodSecret)
 	}
-	progress := &IstioProgress{Generation: x.loaded, Issuers: issuers, Reason: reason}
+	progress := &IstioProgress{Generation: x.loaded.generation, Epoch: x.loaded.epoch, Issuers: issuers, Reason: reason}
 	if err != nil && len(issuers) == 0 {
 		progress.Generation = 0 // istiod may be serving a certificate that is unknown here
 	}

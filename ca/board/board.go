@@ -55,6 +55,8 @@ type Config struct {
 	Format  int // highest format of the document that this process reads
 	Logger  *slog.Logger
 	Clock   *clock.Monitor // is told the times in other replicas' notes; may be nil
+	// ZtunnelDomain is the trust domain that this process's config sets for ztunnels, if any.
+	ZtunnelDomain string
 }
 
 // Board writes this replica's note and reads those of the others. All methods are safe for concurrent use.
@@ -502,6 +504,7 @@ func (b *Board) write(ctx context.Context, beat bool) error {
 	b.hurry = false
 	n := b.own
 	b.mu.Unlock()
+	n.Evidence.ZtunnelDomain = b.config.ZtunnelDomain
 	data, shown, err := b.encode(&n)
 	if err != nil {
 		return fmt.Errorf("writing this replica's status record: %w", err)

@@ -42,6 +42,8 @@ type Evidence struct {
 	// SiblingCRLs stands for the issuers of other CAs whose CRLs the replica has sent to its agents, in at most MaxWhy
 	// bytes of text. It does not depend on the goal.
 	SiblingCRLs string
+	// ZtunnelDomain is Config.ZtunnelDomain. The Board sets it in what it writes.
+	ZtunnelDomain string
 }
 
 // Behind is a consumer that has not reached the goal.

@@ -12,16 +12,19 @@ func TestSiblingCRLsAreStoredAsASample(t *testing.T) {
 	}
 	programs := []VerifierCount{{Verifier: "envoy/1.40", Count: 2}}
 	for _, e := range []Evidence{{}, {Verifiers: programs}, {Sample: full}, {Sample: full, Verifiers: programs}} {
-		e.SiblingCRLs = "0a0b0c 010203"
-		data, err := e.append(nil)
-		if err != nil {
-			t.Fatal(err)
-		}
-		r := &reader{rest: data}
-		got := r.evidence()
-		if r.bad || got.SiblingCRLs != e.SiblingCRLs || !reflect.DeepEqual(got.Verifiers, e.Verifiers) ||
-			len(got.Sample) != min(len(e.Sample), MaxSample-e.reservedSlots()) {
-			t.Errorf("%+v reads as %+v", e, got)
+		for _, texts := range [][2]string{{"0a0b0c 010203", ""}, {"0a0b0c", "mesh.example"}, {"", "mesh.example"}} {
+			e.SiblingCRLs, e.ZtunnelDomain = texts[0], texts[1]
+			data, err := e.append(nil)
+			if err != nil {
+				t.Fatal(err)
+			}
+			r := &reader{rest: data}
+			got := r.evidence()
+			if r.bad || [2]string{got.SiblingCRLs, got.ZtunnelDomain} != texts ||
+				!reflect.DeepEqual(got.Verifiers, e.Verifiers) ||
+				len(got.Sample) != min(len(e.Sample), MaxSample-e.reservedSlots()) {
+				t.Errorf("%+v reads as %+v", e, got)
+			}
 		}
 	}
 }

@@ -18,16 +18,31 @@ type VerifierCount struct {
 // MaxVerifiers limits Evidence.Verifiers.
 const MaxVerifiers = 10
 
-// A note stores Evidence.SiblingCRLs and Evidence.Verifiers as the last entries of Sample, under reserved consumer IDs.
-// Earlier releases ignore an entry that is not in Behind, so this needs no new version of the encoding.
+// A note stores Evidence.ZtunnelDomain, SiblingCRLs and Verifiers as the last entries of Sample, under reserved
+// consumer IDs. Earlier releases ignore an entry that is not in Behind, so this needs no new version of the encoding.
 const (
 	firstVerifierSlot = math.MaxUint64 - MaxVerifiers + 1
 	verifierPrefix    = "verifier "
-	siblingSlot       = firstVerifierSlot - 1
-	siblingName       = "sibling CRLs"
 )
 
-func (e *Evidence) reservedSlots() int { return len(e.Verifiers) + min(len(e.SiblingCRLs), 1) }
+// textSlot is a field that is stored, unless it is empty, as the Why of one entry.
+type textSlot struct {
+	id    uint64
+	name  string
+	value *string
+}
+
+// textSlots returns them in ascending order.
+func (e *Evidence) textSlots() []textSlot {
+	return []textSlot{
+		{firstVerifierSlot - 2, "ztunnel domain", &e.ZtunnelDomain},
+		{firstVerifierSlot - 1, "sibling CRLs", &e.SiblingCRLs},
+	}
+}
+
+func (e *Evidence) reservedSlots() int {
+	return len(e.Verifiers) + min(len(e.SiblingCRLs), 1) + min(len(e.ZtunnelDomain), 1)
+}
 
 func (c VerifierCount) slot(i int) Laggard {
 	names := c.Names
@@ -45,30 +60,31 @@ func (e *Evidence) storedSample() []Laggard {
 	if e.reservedSlots() == 0 {
 		return e.Sample
 	}
-	first := uint64(firstVerifierSlot)
-	if e.SiblingCRLs != "" {
-		first = siblingSlot
+	var reserved []Laggard
+	for _, s := range e.textSlots() {
+		if *s.value != "" {
+			reserved = append(reserved, Laggard{Consumer: s.id, Name: s.name, Why: *s.value})
+		}
 	}
-	all := slices.DeleteFunc(slices.Clone(e.Sample), func(l Laggard) bool { return l.Consumer >= first })
+	for i, c := range e.Verifiers {
+		reserved = append(reserved, c.slot(i))
+	}
+	all := slices.DeleteFunc(slices.Clone(e.Sample), func(l Laggard) bool { return l.Consumer >= reserved[0].Consumer })
 	for len(all) > 0 && len(all)+e.reservedSlots() > MaxSample {
 		i := max(0, slices.IndexFunc(all, func(l Laggard) bool { return !strings.HasPrefix(l.Why, NeedsAction) }))
 		all = slices.Delete(all, i, i+1)
 	}
-	if e.SiblingCRLs != "" {
-		all = append(all, Laggard{Consumer: siblingSlot, Name: siblingName, Why: e.SiblingCRLs})
-	}
-	for i, c := range e.Verifiers {
-		all = append(all, c.slot(i))
-	}
-	return all
+	return append(all, reserved...)
 }
 
 // splitSample reverses storedSample. Slots that it would not have written stay in Sample.
 func (e *Evidence) splitSample() {
 	e.splitVerifiers()
-	if n := len(e.Sample) - 1; n >= 0 {
-		if l := e.Sample[n]; l.Consumer == siblingSlot && l.Name == siblingName && l.Why != "" {
-			e.Sample, e.SiblingCRLs = append([]Laggard(nil), e.Sample[:n]...), l.Why
+	for _, s := range slices.Backward(e.textSlots()) {
+		if n := len(e.Sample) - 1; n >= 0 {
+			if l := e.Sample[n]; l.Consumer == s.id && l.Name == s.name && l.Why != "" {
+				e.Sample, *s.value = append([]Laggard(nil), e.Sample[:n]...), l.Why
+			}
 		}
 	}
 }

@@ -154,7 +154,7 @@ func (s *core) openState(ctx context.Context) (err error) {
 	}
 	s.board = board.Open(board.Config{
 		Store: s.store, Sealer: s.sealer, Domain: c.domain, Replica: c.stateStore.Replica(),
-		Format: document.NewestFormat(), Clock: s.clock, Logger: s.logger,
+		Format: document.NewestFormat(), Clock: s.clock, Logger: s.logger, ZtunnelDomain: c.mesh.ZtunnelDomain(),
 	})
 	s.openClock(ctx)
 	if err := s.openRows(ctx); err != nil {

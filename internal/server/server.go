@@ -180,14 +180,10 @@ func (s *Server) assembleIssuance(byName map[string]csr.ClusterConfig) error {
 	if err != nil {
 		return c.configError(err)
 	}
-	ztunnels, err := s.mesh.ServeZtunnel(servermesh.ZtunnelEnv{
+	more = append(more, s.mesh.ServeZtunnel(servermesh.ZtunnelEnv{
 		Service: service, Policies: s.policies.Follow(), Linkerd: c.Linkerd != nil, Domain: c.domain,
-		Authority: s.authority,
-	})
-	if err != nil {
-		return c.configError(err)
-	}
-	more = append(more, ztunnels...)
+		Authority: s.authority, Replicas: s.board.Others,
+	})...)
 	more = append(more, service.EnrollmentService(s.machines.Enroll), service.JWTService(s.jwt), d.SiblingService())
 	s.grpc = csr.NewServer(service, s.own, more...)
 	if s.proxies, err = s.openLinkerd(service, s.policies); err != nil {

@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -123,6 +124,15 @@ func (r *ambientReplicas) awaitDomain(t *testing.T, want string) {
 	}
 }
 
+// restart restarts a replica with a value of mesh.ztunnel.trustDomain.
+func (r *ambientReplicas) restart(t *testing.T, s *Server, domain string) {
+	s.Kill()
+	s.yaml.Mesh["ztunnel"] = map[string]string{"trustDomain": domain}
+	s.writeConfig(t)
+	s.Start(t)
+	s.WaitReady(t)
+}
+
 // Where ZTUNNEL_BIN is set, traffic passes between the ztunnels of the two replicas.
 func TestZtunnelMigrationOnTwoReplicas(t *testing.T) {
 	if !process.Full() {
@@ -149,18 +159,16 @@ func TestZtunnelMigrationOnTwoReplicas(t *testing.T) {
 	stop := traffic()
 	MustRun(t, "trust", "migrate", "start", "--to", "mesh.example", "--share", "0", "-c", first.Config)
 	first.awaitPhase(t, "issue")
-	second.Kill()
-	second.yaml.Mesh["ztunnel"] = map[string]string{"trustDomain": "mesh.exampel"}
-	second.writeConfig(t)
-	if _, stderr, err := Run(t, "", "server", "-c", second.Config); err == nil ||
-		!strings.Contains(stderr, "does not issue identities in mesh.exampel") {
-		t.Errorf("with a misspelled domain: %v: %s", err, stderr)
+	for domain, why := range map[string]string{"mesh.exampel": "does not issue", "mesh.example": "replica chancery-0"} {
+		r.restart(t, second, domain)
+		r.awaitDomain(t, trustDomain)
+		Eventually(t, phaseTime, "mesh status warns of "+domain, func() error {
+			if out, _, _ := Run(t, "", "mesh", "status", "-c", second.Config); !strings.Contains(out, why) {
+				return errors.New(out)
+			}
+			return nil
+		})
 	}
-	second.yaml.Mesh["ztunnel"] = map[string]string{"trustDomain": "mesh.example"}
-	second.writeConfig(t)
-	second.Start(t)
-	second.WaitReady(t)
-	r.awaitDomain(t, trustDomain)
 	stop()
 
 	MustRun(t, "trust", "migrate", "issue", "--share", "100", "-c", first.Config)
@@ -168,6 +176,28 @@ func TestZtunnelMigrationOnTwoReplicas(t *testing.T) {
 	defer traffic()()
 	first.awaitPhase(t, "done")
 	r.awaitDomain(t, "mesh.example")
+}
+
+// The steps that 0.3.0 documents still work.
+func TestZtunnelDomainKeyOnTwoReplicas(t *testing.T) {
+	if !process.Full() {
+		t.Skip("needs CHANCERY_FULL=1")
+	}
+	t.Parallel()
+	r := startAmbientReplicas(t, 2)
+	first, second := r.servers[0], r.servers[1]
+	MustRun(t, "trust", "migrate", "start", "--to", "mesh.example", "--share", "0", "-c", first.Config)
+	first.awaitPhase(t, "issue")
+	r.restart(t, first, "mesh.example")
+	r.awaitDomain(t, trustDomain)
+	r.restart(t, second, "mesh.example")
+	r.awaitDomain(t, "mesh.example")
+	r.restart(t, second, "mesh.example")
+	if got := r.domainAt(t, second); got != "mesh.example" {
+		t.Errorf("a restarted replica first sends %q", got)
+	}
+	r.restart(t, first, "")
+	r.awaitDomain(t, trustDomain)
 }
 
 func TestZtunnelFollowsARollback(t *testing.T) {

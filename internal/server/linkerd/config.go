@@ -3,7 +3,6 @@
 package linkerd
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -27,7 +26,8 @@ type Config struct {
 	// identity.l5d.io, which no cluster may list in `audiences`.
 	Cluster string `json:"cluster,omitempty"`
 	// ClusterDomain is the DNS domain of Services (Linkerd's clusterDomain), by which proxies ask Linkerd's destination
-	// service for their endpoints. Default cluster.local.
+	// service for their endpoints. Default: what follows `.svc.` in the address at which a proxy reaches this server,
+	// or else cluster.local.
 	ClusterDomain string `json:"clusterDomain,omitempty"`
 }
 
@@ -63,8 +63,8 @@ func Parse(c *Config, workload *ca.Profile, all []clusters.Config) (s Settings, 
 	if s.Cluster, err = pickCluster(c.Cluster, all); err != nil {
 		return s, err
 	}
-	s.Listen, s.ClusterDomain = c.Listen, cmp.Or(c.ClusterDomain, "cluster.local")
-	if len(validation.IsDNS1123Subdomain(s.ClusterDomain)) > 0 {
+	s.Listen, s.ClusterDomain = c.Listen, c.ClusterDomain
+	if s.ClusterDomain != "" && len(validation.IsDNS1123Subdomain(s.ClusterDomain)) > 0 {
 		return s, fmt.Errorf("linkerd.clusterDomain: invalid DNS name %.80q", s.ClusterDomain)
 	}
 	for _, account := range []string{"linkerd-identity", "linkerd-destination"} {

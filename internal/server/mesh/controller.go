@@ -55,6 +55,8 @@ type Controller struct {
 	watch    *registry.Watch
 	clusters []*registry.Cluster
 	wds      *wds.Server // may be nil
+	// ztunnelDomain is set with wds.
+	ztunnelDomain func() (name, ignored string)
 
 	injection *webhook.Server // may be nil
 

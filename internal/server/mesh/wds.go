@@ -3,8 +3,6 @@ package mesh
 import (
 	"context"
 	"fmt"
-	"log/slog"
-	"slices"
 	"time"
 
 	"google.golang.org/grpc"
@@ -13,13 +11,13 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/csr/agents"
 	"github.com/chancery-project/chancery/internal/mesh/registry"
 	"github.com/chancery-project/chancery/internal/mesh/wds"
 	"github.com/chancery-project/chancery/policy"
-	"github.com/chancery-project/chancery/rotate/stages"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -30,8 +28,8 @@ type ZtunnelConfig struct {
 	ServiceScopeConfigs []wds.ScopeConfig `json:"serviceScopeConfigs,omitempty"`
 	// SingleCluster sends each ztunnel only its own cluster, and no scope.
 	SingleCluster bool `json:"singleCluster,omitempty"`
-	// TrustDomain is deprecated and has no effect: ztunnels follow a migration when its share reaches 100. A domain
-	// that the CA has never had stops the start.
+	// TrustDomain is deprecated: ztunnels follow a migration when its share reaches 100. In the phase issue, it selects
+	// the old or the new domain instead, if every replica has the same value. Otherwise it has no effect.
 	TrustDomain string `json:"trustDomain,omitempty"`
 	// GatewayNamespaces may hold east-west Gateways, besides the root namespace. Their writers control the way into a
 	// network.
@@ -68,40 +66,23 @@ type ZtunnelEnv struct {
 		Document() *document.Document
 		NextDocument() <-chan struct{}
 	}
-}
-
-// ztunnelDomain returns the trust domain of all ambient workloads. ztunnel accepts peers of its own domain only, so a
-// migration moves them together, once it moves all identities. Only the shared state decides, so replicas agree.
-func ztunnelDomain(doc *document.Document, td trust.Domain) string {
-	r := doc.Rotating(td)
-	if r == nil || r.Migration == nil || r.Phase == document.PhasePrepare || r.Phase == document.PhaseDistribute ||
-		r.Phase == document.PhaseIssue && r.Migration.Share < stages.All {
-		return doc.Present(td).String()
-	}
-	return r.Migration.To // after a rollback, the original domain
-}
-
-// checkDomain refuses a deprecated trustDomain that is not one of the CA's.
-func (z *ZtunnelConfig) checkDomain(doc *document.Document, td trust.Domain, logger *slog.Logger) error {
-	if z.TrustDomain == "" {
-		return nil
-	}
-	const remedy = "remove the key: ztunnels switch when a migration's share reaches 100 (docs/migration.md#ztunnel)"
-	if !slices.ContainsFunc(doc.Names(td), func(d trust.Domain) bool { return d.String() == z.TrustDomain }) {
-		return fmt.Errorf("mesh.ztunnel.trustDomain: the CA does not issue identities in %s; %s", z.TrustDomain, remedy)
-	}
-	logger.Warn("mesh.ztunnel.trustDomain is deprecated and has no effect; "+remedy, "sent", ztunnelDomain(doc, td))
-	return nil
+	// Replicas returns the status records of the other replicas.
+	Replicas func() []board.Note
 }
 
 // ServeZtunnel returns the gRPC service for ztunnels, if `mesh.ztunnel` is set. Call it before Run.
-func (c *Controller) ServeZtunnel(env ZtunnelEnv) ([]*grpc.ServiceDesc, error) {
+func (c *Controller) ServeZtunnel(env ZtunnelEnv) []*grpc.ServiceDesc {
 	if c == nil || c.settings.config.Ztunnel == nil {
-		return nil, nil
+		return nil
 	}
 	z := c.settings.config.Ztunnel
-	if err := z.checkDomain(env.Authority.Document(), env.Domain, c.env.Logger); err != nil {
-		return nil, err
+	c.ztunnelDomain = func() (name, ignored string) {
+		return ztunnelDomain(env.Authority.Document(), env.Domain, z.TrustDomain, env.Replicas())
+	}
+	if z.TrustDomain != "" {
+		name, _ := c.ztunnelDomain()
+		c.env.Logger.Warn("mesh.ztunnel.trustDomain is deprecated: ztunnels switch when a migration's share reaches "+
+			"100 (docs/migration.md#ztunnel)", "configured", z.TrustDomain, "sent", name)
 	}
 	scopes, warnings, _ := wds.NewScopes(z.ServiceScopeConfigs) // see validate
 	for _, why := range warnings {
@@ -109,7 +90,7 @@ func (c *Controller) ServeZtunnel(env ZtunnelEnv) ([]*grpc.ServiceDesc, error) {
 	}
 	config := wds.Config{
 		Registry: c.registry, Networks: map[string]string{}, ClusterDomain: c.settings.config.ClusterDomain,
-		TrustDomain:   func() string { return ztunnelDomain(env.Authority.Document(), env.Domain) },
+		TrustDomain:   func() string { name, _ := c.ztunnelDomain(); return name },
 		DomainChanged: env.Authority.NextDocument, Scopes: scopes, SingleCluster: z.SingleCluster, PerPod: env.Linkerd,
 		RootNamespace: c.settings.config.RootNamespace, GatewayNamespaces: z.GatewayNamespaces,
 		WaitUntil: c.waitUntil, Logger: c.env.Logger, Metrics: c.env.Metrics,
@@ -125,7 +106,7 @@ func (c *Controller) ServeZtunnel(env ZtunnelEnv) ([]*grpc.ServiceDesc, error) {
 		defer c.ztunnels.connect(caller.Cluster, caller.Node)()
 		return c.wds.ServeClient(ctx, caller.Cluster, caller.Namespace+"/"+caller.PodName, stream)
 	}
-	return []*grpc.ServiceDesc{env.Service.NodeStream("wds", wds.Service, wds.Method, serve)}, nil
+	return []*grpc.ServiceDesc{env.Service.NodeStream("wds", wds.Service, wds.Method, serve)}
 }
 
 // viewTimeout is how long a status waits for the first view of a cluster to be built.
@@ -157,6 +138,10 @@ func (c *Controller) addAmbient(ctx context.Context, resp *chanceryv1.GetMeshSta
 	warnings, err := c.wds.Warnings(ctx)
 	if err != nil {
 		warnings = []string{"ztunnel's configuration was not checked: " + err.Error()}
+	}
+	if name, ignored := c.ztunnelDomain(); ignored != "" {
+		warnings = append(warnings, fmt.Sprintf("mesh.ztunnel.trustDomain has no effect, because %s; ztunnels are "+
+			"sent %s (docs/migration.md#ztunnel)", ignored, name))
 	}
 	resp.Warnings = append(resp.Warnings, warnings...)
 }

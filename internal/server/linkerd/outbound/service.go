@@ -10,10 +10,12 @@ import (
 	"encoding/binary"
 	"math"
 	"net/netip"
+	"strings"
 	"time"
 
 	pb "github.com/linkerd/linkerd2-proxy-api/go/outbound"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 )
 
@@ -24,7 +26,8 @@ const recheckInterval = 2 * time.Second
 type Service struct {
 	pb.UnimplementedOutboundPoliciesServer
 
-	Index         *Index
+	Index *Index
+	// ClusterDomain is the DNS domain of Services. If it is empty, see clusterDomain.
 	ClusterDomain string
 	// Check returns a function that authenticates a call, and may be called repeatedly. Its error is a gRPC status.
 	Check func(context.Context) func() error
@@ -39,7 +42,7 @@ func (s *Service) Get(ctx context.Context, spec *pb.TrafficSpec) (*pb.OutboundPo
 	if err != nil {
 		return nil, err
 	}
-	return encode(t, address.Port(), s.ClusterDomain), nil
+	return encode(t, address.Port(), s.clusterDomain(ctx)), nil
 }
 
 // Watch sends an address's policy, and again whenever its Service changes. A deleted Service keeps its policy until
@@ -55,7 +58,7 @@ func (s *Service) Watch(spec *pb.TrafficSpec, stream pb.OutboundPolicies_WatchSe
 	defer tick.Stop()
 	for sent := (*Target)(nil); err == nil; err = check() {
 		if t != nil && t != sent {
-			if err := stream.Send(encode(t, address.Port(), s.ClusterDomain)); err != nil {
+			if err := stream.Send(encode(t, address.Port(), s.clusterDomain(ctx))); err != nil {
 				return err
 			}
 			sent = t
@@ -69,6 +72,22 @@ func (s *Service) Watch(spec *pb.TrafficSpec, stream pb.OutboundPolicies_WatchSe
 		}
 	}
 	return err
+}
+
+// clusterDomain returns the domain that Linkerd's destination service expects in the names of Services. Unless it is
+// configured, it is that of the Service through which the proxy calls. A wrong one misleads only that proxy.
+func (s *Service) clusterDomain(ctx context.Context) string {
+	if s.ClusterDomain != "" {
+		return s.ClusterDomain
+	}
+	for _, authority := range metadata.ValueFromIncomingContext(ctx, ":authority") {
+		host, _, _ := strings.Cut(authority, ":")
+		_, domain, _ := strings.Cut(strings.TrimSuffix(host, "."), ".svc.")
+		if domain != "" && domain != "clusterset.local" { // that is the domain of Services imported from other clusters
+			return domain
+		}
+	}
+	return "cluster.local"
 }
 
 // lookup returns the Service of a request. Proxies retry after Unavailable, but not after NotFound.

@@ -14,6 +14,7 @@ import (
 	pb "github.com/linkerd/linkerd2-proxy-api/go/outbound"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 )
 
@@ -97,6 +98,25 @@ func TestEachServiceHasABalancer(t *testing.T) {
 	}
 	revoked.Store(true)
 	expect(spec(cart, 80), codes.PermissionDenied, "")
+}
+
+func TestTheClusterDomainNeedsNoConfig(t *testing.T) {
+	s, _ := newService()
+	s.Index.Replace([]*Target{target("cart", map[uint16]Protocol{80: Opaque}, "10.96.0.1")})
+	for _, row := range [][3]string{ // the config, the server's address, and the domain
+		{"", "chancery-linkerd.chancery.svc.corp.example.:8080", "corp.example"},
+		{"", "chancery-linkerd.chancery.svc.corp.example", "corp.example"},
+		{"", "chancery-linkerd.chancery.svc.clusterset.local:8080", "cluster.local"},
+		{"", "chancery-linkerd.chancery.svc:8080", "cluster.local"},
+		{"", "[fd96::1]:8080", "cluster.local"},
+		{"own.example", "chancery-linkerd.chancery.svc.corp.example.:8080", "own.example"},
+	} {
+		s.ClusterDomain = row[0]
+		ctx := metadata.NewIncomingContext(t.Context(), metadata.Pairs(":authority", row[1]))
+		if got, err := s.Get(ctx, spec(v4(0x0a600001), 80)); describe(got) != "tcp=cart.shop.svc."+row[2]+":80 " {
+			t.Errorf("%q: got %q and %v", row, describe(got), err)
+		}
+	}
 }
 
 type proxyStream struct {

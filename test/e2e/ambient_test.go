@@ -243,13 +243,13 @@ func startZtunnel(t *testing.T, s *Server, node netns, token string, pods []ambi
 	t.Cleanup(func() { cni.Close() })
 	ztunnel := StartProcess(t, ProcessConfig{
 		Name: "ztunnel", Path: "/usr/bin/nsenter", Args: []string{"--net=" + node.path(), os.Getenv("ZTUNNEL_BIN")},
-		Dir: dir, Env: append(env,
-			"CA_ADDRESS=https://localhost:8443", "AUTH_TOKEN="+filepath.Join(dir, "token"),
-			"INPOD_UDS="+cni.Addr().String(), "NODE_NAME="+pods[0].Node, "UNSTABLE_ENABLE_SOCKS5=true",
+		Dir: dir, Env: append([]string{
+			"CA_ADDRESS=https://localhost:8443", "AUTH_TOKEN=" + filepath.Join(dir, "token"),
+			"INPOD_UDS=" + cni.Addr().String(), "NODE_NAME=" + pods[0].Node, "UNSTABLE_ENABLE_SOCKS5=true",
 			"ENABLE_ORIG_SRC=false", "IPV6_ENABLED=false", "ISTIO_META_DNS_CAPTURE=false",
 			"RUST_LOG=info,access=warn,ztunnel::tls::crl=debug",
 			"POOL_UNUSED_RELEASE_TIMEOUT=10ms", // so that requests make handshakes
-		),
+		}, env...),
 	})
 	handOver(t, cni, pods)
 	return ztunnel

@@ -28,6 +28,7 @@ const (
 	serviceCIDR = "10.0.0.0/24" // of the test's API server
 	cartIP      = "10.0.0.200"
 	inboundPort = 4143
+	h2cPort     = 8081
 	greeterPort = 9000 // its server speaks first
 )
 
@@ -38,6 +39,11 @@ apiVersion: policy.linkerd.io/v1beta3
 kind: Server
 metadata: {name: http}
 spec: {podSelector: {}, port: 8080, proxyProtocol: HTTP/1}
+---
+apiVersion: policy.linkerd.io/v1beta3
+kind: Server
+metadata: {name: h2c}
+spec: {podSelector: {}, port: 8081, proxyProtocol: HTTP/2}
 ---
 apiVersion: policy.linkerd.io/v1beta3
 kind: Server
@@ -52,6 +58,7 @@ spec:
   ports:
   - {name: detected, port: 80, targetPort: 8080}
   - {name: declared, port: 81, targetPort: 8080, appProtocol: http}
+  - {name: h2c, port: 8081, appProtocol: kubernetes.io/h2c}
   - {name: annotated, port: 9000}
   - {name: opaque, port: 9001, targetPort: 9000, appProtocol: linkerd.io/opaque}
 `
@@ -67,16 +74,21 @@ spec:
 }
 
 // destinations stands in for Linkerd's destination service, for the Service cart. Like the real one, it names the
-// endpoints and their identities only for a Service's full name, and sends no routes without a ServiceProfile.
+// endpoints and their identities only for a Service's full name or a pod's address, and sends no routes without a
+// ServiceProfile.
 type destinations struct {
 	destination.UnimplementedDestinationServer
 	host, identity string
 }
 
 func (d destinations) GetProfile(q *destination.GetDestination, s destination.Destination_GetProfileServer) error {
-	s.Send(&destination.DestinationProfile{
+	profile := &destination.DestinationProfile{
 		FullyQualifiedName: d.host, OpaqueProtocol: q.Path == fmt.Sprint(cartIP, ":", greeterPort),
-	})
+	}
+	if a := netip.MustParseAddrPort(q.Path); a.Addr().String() != cartIP {
+		profile = &destination.DestinationProfile{Endpoint: d.endpoint(a.Addr().String(), int(a.Port()))}
+	}
+	s.Send(profile)
 	<-s.Context().Done()
 	return nil
 }
@@ -86,39 +98,59 @@ func (d destinations) Get(q *destination.GetDestination, s destination.Destinati
 	if !ok {
 		return status.Errorf(codes.InvalidArgument, "invalid authority %s", q.Path)
 	}
-	port, hint := uint32(8080), &destination.ProtocolHint{
-		OpaqueTransport: &destination.ProtocolHint_OpaqueTransport{InboundPort: inboundPort},
-	}
-	if must(strconv.Atoi(text)) >= greeterPort {
-		port, hint.Protocol = greeterPort, &destination.ProtocolHint_Opaque_{Opaque: &destination.ProtocolHint_Opaque{}}
-	}
 	set := &destination.WeightedAddrSet{}
 	for _, pod := range cartPods {
-		ip := &pbnet.IPAddress_Ipv4{Ipv4: binary.BigEndian.Uint32(netip.MustParseAddr(pod).AsSlice())}
-		set.Addrs = append(set.Addrs, &destination.WeightedAddr{
-			Addr: &pbnet.TcpAddress{Ip: &pbnet.IPAddress{Ip: ip}, Port: port}, Weight: 1, ProtocolHint: hint,
-			TlsIdentity: &destination.TlsIdentity{Strategy: &destination.TlsIdentity_DnsLikeIdentity_{
-				DnsLikeIdentity: &destination.TlsIdentity_DnsLikeIdentity{Name: d.identity},
-			}},
-		})
+		set.Addrs = append(set.Addrs, d.endpoint(pod, must(strconv.Atoi(text))))
 	}
 	s.Send(&destination.Update{Update: &destination.Update_Add{Add: set}})
 	<-s.Context().Done()
 	return nil
 }
 
+// endpoint returns the port of a pod that is behind a port of the Service.
+func (d destinations) endpoint(pod string, port int) *destination.WeightedAddr {
+	hint := &destination.ProtocolHint{
+		OpaqueTransport: &destination.ProtocolHint_OpaqueTransport{InboundPort: inboundPort},
+	}
+	if port >= greeterPort {
+		port, hint.Protocol = greeterPort, &destination.ProtocolHint_Opaque_{Opaque: &destination.ProtocolHint_Opaque{}}
+	} else if port != h2cPort {
+		port = 8080
+	}
+	ip := &pbnet.IPAddress_Ipv4{Ipv4: binary.BigEndian.Uint32(netip.MustParseAddr(pod).AsSlice())}
+	return &destination.WeightedAddr{
+		Addr: &pbnet.TcpAddress{Ip: &pbnet.IPAddress{Ip: ip}, Port: uint32(port)}, Weight: 1, ProtocolHint: hint,
+		TlsIdentity: &destination.TlsIdentity{Strategy: &destination.TlsIdentity_DnsLikeIdentity_{
+			DnsLikeIdentity: &destination.TlsIdentity_DnsLikeIdentity{Name: d.identity},
+		}},
+	}
+}
+
+// protocolsOf returns the HTTP version that a port speaks.
+func protocolsOf(port int) *http.Protocols {
+	p := new(http.Protocols)
+	p.SetHTTP1(port != h2cPort)
+	p.SetUnencryptedHTTP2(port == h2cPort)
+	return p
+}
+
 // startCart starts the Service's pods. Each answers with its address and, over HTTP, its client's identity.
 func (m *mesh) startCart(roots string) {
 	for i, ip := range cartPods {
 		run(m.T, "ip", "address", "add", ip+"/32", "dev", "lo")
-		m.startProxy(m.inject(fmt.Sprint("cart-", i), "cart", roots), "LINKERD2_PROXY_INBOUND_PORTS=8080,9000",
+		m.startProxy(m.inject(fmt.Sprint("cart-", i), "cart", roots), "LINKERD2_PROXY_INBOUND_PORTS=8080,8081,9000",
 			fmt.Sprint("LINKERD2_PROXY_INBOUND_LISTEN_ADDR=", ip, ":", inboundPort),
 			"LINKERD2_PROXY_INBOUND_DEFAULT_POLICY=deny")
-		web, greeter := must(net.Listen("tcp", ip+":8080")), must(net.Listen("tcp", fmt.Sprint(ip, ":", greeterPort)))
-		m.Cleanup(func() { web.Close(); greeter.Close() })
-		go http.Serve(web, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			io.WriteString(w, ip+" "+r.Header.Get("l5d-client-id"))
-		}))
+		for _, port := range []int{8080, h2cPort} {
+			web := &http.Server{Protocols: protocolsOf(port)}
+			web.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				io.WriteString(w, ip+" "+r.Header.Get("l5d-client-id"))
+			})
+			go web.Serve(must(net.Listen("tcp", fmt.Sprint(ip, ":", port))))
+			m.Cleanup(func() { web.Close() })
+		}
+		greeter := must(net.Listen("tcp", fmt.Sprint(ip, ":", greeterPort)))
+		m.Cleanup(func() { greeter.Close() })
 		go func() {
 			for c, err := greeter.Accept(); err == nil; c, err = greeter.Accept() {
 				io.WriteString(c, ip)
@@ -138,18 +170,20 @@ func (m *mesh) startCaller(roots string) {
 	port := fmt.Sprint(must(process.FreePort()))
 	m.startProxy(m.inject("web", "web", roots), "LINKERD2_PROXY_OUTBOUND_LISTEN_ADDR=127.0.0.1:"+port,
 		"LINKERD2_PROXY_DESTINATION_SVC_ADDR="+l.Addr().String(),
-		"LINKERD2_PROXY_DESTINATION_PROFILE_NETWORKS="+serviceCIDR,
+		"LINKERD2_PROXY_DESTINATION_PROFILE_NETWORKS="+serviceCIDR+",192.0.2.0/24",
 		"LINKERD2_PROXY_DESTINATION_PROFILE_INITIAL_TIMEOUT=1m", "LINKERD2_PROXY_OUTBOUND_CONNECT_TIMEOUT=1m",
 		"LINKERD2_PROXY_OUTBOUND_DISCOVERY_IDLE_TIMEOUT=1h")
 	run(m.T, "ip", "address", "add", callerIP+"/32", "dev", "lo")
 	run(m.T, "ip", "route", "add", serviceCIDR, "dev", "lo")
 	run(m.T, "chroot", process.Tool(m, "node"), "iptables", "-w", "-t", "nat", "-A", "OUTPUT", "-p", "tcp",
-		"-s", callerIP, "-d", serviceCIDR, "-j", "REDIRECT", "--to-ports", port)
+		"-s", callerIP, "-d", serviceCIDR+","+cartPods[0], "-j", "REDIRECT", "--to-ports", port)
 }
 
-// callCart returns what a port of the Service answers to the pod web, or the HTTP status of a failure.
-func callCart(port int) (string, error) {
-	dialer, address := &net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(callerIP)}}, fmt.Sprint(cartIP, ":", port)
+func callCart(port int) (string, error) { return callFromWeb(cartIP, port) }
+
+// callFromWeb returns what a port answers to the pod web, or the HTTP status of a failure.
+func callFromWeb(ip string, port int) (string, error) {
+	dialer, address := &net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(callerIP)}}, fmt.Sprint(ip, ":", port)
 	const patience = 8 * time.Second // less than a proxy waits for a client's first bytes
 	if port >= greeterPort {
 		c, err := dialer.Dial("tcp", address)
@@ -161,7 +195,7 @@ func callCart(port int) (string, error) {
 		answer, err := io.ReadAll(c)
 		return string(answer), err
 	}
-	transport := &http.Transport{DialContext: dialer.DialContext, DisableKeepAlives: true}
+	transport := &http.Transport{DialContext: dialer.DialContext, DisableKeepAlives: true, Protocols: protocolsOf(port)}
 	r, err := (&http.Client{Transport: transport, Timeout: patience}).Get("http://" + address)
 	if err != nil {
 		return "", err
@@ -203,8 +237,12 @@ func (m *mesh) callServices() {
 	identified := []string{cartPods[0] + " " + m.name(m.app, "web"), cartPods[1] + " " + m.name(m.app, "web")}
 	m.awaitCart(80, identified...)
 	m.awaitCart(81, identified...)
+	m.awaitCart(h2cPort, identified...)
 	m.awaitCart(greeterPort, cartPods...)
 	m.awaitCart(greeterPort+1, cartPods...)
+	if answer, err := callFromWeb(cartPods[0], 8080); answer != identified[0] {
+		m.Errorf("a pod's own address answers %q and %v", answer, err)
+	}
 
 	// After the restart, every watch is new and shows a revoked certificate.
 	time.Sleep(time.Until(issued.Add(2 * time.Second)))

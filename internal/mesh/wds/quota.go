@@ -151,7 +151,7 @@ func (b *builder) withhold(namespace string, s *share) {
 		}
 	}
 	var used size
-	withheld, unchecked := 0, false
+	withheld, stable := 0, 0 // the latter are not counted among the former
 	for _, key := range slices.SortedFunc(maps.Keys(ranks), func(x, y string) int {
 		return cmp.Or(ranks[x]-ranks[y], strings.Compare(x, y))
 	}) {
@@ -160,18 +160,18 @@ func (b *builder) withhold(namespace string, s *share) {
 		} else {
 			b.batch.remove(key)
 			if ranks[key] == rankStable {
-				unchecked = true
+				stable++
 			} else {
 				withheld++
 			}
 		}
 	}
-	if unchecked && withheld == 0 {
+	if stable > 0 && withheld == 0 {
 		b.warn(&registry.Object{Key: key}, "it is at its limits, so a new policy may leave open connections open")
 	}
 	if withheld > 0 {
 		b.warn(&registry.Object{Key: key}, "%d of its %s cannot be sent, so its pods may refuse connections: "+
 			"the limits are %d MiB of names and %d MiB in all",
-			withheld, human.Count(len(ranks), "resource"), maxListed>>20, maxEncoded>>20)
+			withheld, human.Count(len(ranks)-stable, "resource"), maxListed>>20, maxEncoded>>20)
 	}
 }

@@ -44,7 +44,7 @@ func TestAnAgentFollowsOnlyTheZoneOfItsNode(t *testing.T) {
 		}
 		put("east")
 		_, next := startSelective(t, &table)
-		if got := next(&chanceryv1.MeshInterest{Serial: 1, Restart: true}); got != "zone:a node" {
+		if got := next(&chanceryv1.MeshInterest{Serial: 1, Restart: true}); got != "node zone:a" {
 			t.Errorf("at first: %q", got)
 		}
 		put("west")

@@ -156,10 +156,10 @@ func describe(c Cell) string {
 // tried lists, for the proxies of other projects, the rows that have been run against the real program. The manual
 // marks their other cells.
 var tried = map[Enforcer][]*Restriction{
-	Istio: nil,
+	Istio: {Revocation},
 	Ztunnel: {
-		Strict, Authorization, HTTPAllow, Passthrough, ExternalPermissions, MTLSToZtunnel, Revocation,
-		RevokedConnections,
+		Strict, Authorization, HTTPAllow, HTTPDeny, Custom, LinkerdPorts, LinkerdRoutes, DryRun, OpenConnections,
+		Passthrough, ExternalPermissions, MTLSToZtunnel, Revocation, RevokedConnections,
 	},
 	Linkerd: {LinkerdPorts, LinkerdRoutes, MTLSToLinkerd},
 }

@@ -43,11 +43,14 @@ func startGuardedPod(t *testing.T, mesh map[string]any) *guardedPod {
 	}
 	g.permit(t)
 	mesh["clusters"], mesh["ztunnel"] = []map[string]string{{"name": "c1"}}, struct{}{}
+	cluster := c.config(t)
+	cluster.Kubeconfig = c.AdminKubeconfig // for Kuma's kinds
 	g.Server = NewServer(t, serverYAML{
-		Clusters: []clusterYAML{c.config(t)}, Policy: map[string]any{"files": []string{g.policies}}, Mesh: mesh,
+		Clusters: []clusterYAML{cluster}, Policy: map[string]any{"files": []string{g.policies}}, Mesh: mesh,
 	})
 	g.Start(t)
 	g.WaitReady(t)
+	g.awaitOutput(t, "mesh status", "passthrough is", true)
 	from.ip(t, "link add eth0 type veth peer name eth0 netns "+to.path())
 	for _, p := range c.pods {
 		p.ip(t, "address add "+p.addr.String()+"/24 dev eth0")

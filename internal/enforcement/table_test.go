@@ -158,8 +158,9 @@ func describe(c Cell) string {
 var tried = map[Enforcer][]*Restriction{
 	Istio: {Revocation},
 	Ztunnel: {
-		Strict, Authorization, HTTPAllow, HTTPDeny, Custom, LinkerdPorts, LinkerdRoutes, DryRun, OpenConnections,
-		Passthrough, ExternalPermissions, MTLSToZtunnel, Revocation, RevokedConnections,
+		Strict, Authorization, HTTPAllow, HTTPDeny, Custom, Tokens, LinkerdPorts, LinkerdRoutes, DryRun, Audit,
+		OpenConnections, Passthrough, ExternalPermissions, DestinationTLS, MTLSToEnvoy, MTLSToZtunnel, Revocation,
+		RevokedConnections,
 	},
 	Linkerd: {LinkerdPorts, LinkerdRoutes, MTLSToLinkerd},
 }

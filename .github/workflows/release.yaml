@@ -1,4 +1,5 @@
-# Builds and tests the release of a tag, pushes its image, and drafts the release. docs/releases.md has the settings.
+# Builds and tests the release of a tag, pushes its image, and drafts the release. docs/reference/releases.md has the
+# settings.
 name: Release
 
 on:

@@ -24,7 +24,8 @@ var (
 	both      = []Severity{Warning, Critical}
 )
 
-// Catalogue lists every finding. IDs are stable, because alerts match on them. docs/findings.md is generated from it.
+// Catalogue lists every finding. IDs are stable, because alerts match on them. docs/reference/findings.md is generated
+// from it.
 var Catalogue = []Entry{
 	{"unchecked", warns, "The check could not run, so the result is unknown.",
 		"Fix the stated cause, such as a missing permission, and check again."},
@@ -55,12 +56,12 @@ var Catalogue = []Entry{
 		"The certificate has expired, so nothing under it verifies. Only a warning if the server renews it at " +
 			"start.",
 		"Issuer: start the server, import a new one, or replace the plugged-in files. Root: set up the trust " +
-			"domain again (docs/recovery.md)."},
+			"domain again (docs/reference/recovery.md)."},
 	{"certificate.ending", both,
 		"Less than a third of the lifetime is left (a quarter for plugged-in files), so renewal is failing. " +
 			"Critical below a tenth.",
 		"Issuer: check the log, the parent, or the tool that writes the files, or import a new one. Root: " +
-			"`chancery rotate plan --root` if Chancery has its key; otherwise see docs/rotation.md."},
+			"`chancery rotate plan --root` if Chancery has its key; otherwise see docs/reference/rotation.md."},
 	{"certificate.not-begun", criticals,
 		"The certificate is not yet valid. This clock is behind, or the one that issued it was ahead.",
 		"Check the clock (`timedatectl`). If it is right, a running server replaces its own certificate, and an " +
@@ -71,7 +72,7 @@ var Catalogue = []Entry{
 	{"issuer-files.unusable", both,
 		"The plugged-in issuer files are invalid. A server that needs their key does not start; a running one " +
 			"keeps the previous issuer (warning).",
-		"Fix the stated cause or restore the previous files (docs/existing-ca.md)."},
+		"Fix the stated cause or restore the previous files (docs/integrations/existing-ca.md)."},
 	{"parent.unfollowed", both,
 		"This server misses its parent's rotations and revocations. It issues until its issuer expires. Critical if " +
 			"it receives the parent's state and cannot apply it.",
@@ -102,24 +103,25 @@ var Catalogue = []Entry{
 		"The parent CA, or files that are not in use, have a root that is not trusted. Nothing changes until you " +
 			"accept it, and a parent that has moved no longer renews the issuer.",
 		"Confirm the fingerprint with the root's owner, and run the command in the finding " +
-			"(docs/rotation.md#change-the-source)."},
+			"(docs/reference/rotation.md#change-the-source)."},
 	{"source.missing", warns,
 		"The config lacks a working source of keys or issuers that the CA needs now, or will need for its next issuer.",
-		"Correct the named key of the config, or rotate to another source (docs/rotation.md#change-the-source)."},
+		"Correct the named key of the config, or rotate to another source " +
+			"(docs/reference/rotation.md#change-the-source)."},
 	{"source.unused", warns,
 		"The config names a source of keys or issuers that the CA does not use, usually after a rotation.",
-		"Remove it from the config of every server (docs/rotation.md#change-the-source)."},
+		"Remove it from the config of every server (docs/reference/rotation.md#change-the-source)."},
 	{"rotation.config", warns, "The rotation that `rotation.replace` asks for has not started, or cannot be changed.",
-		"Fix the stated cause, or remove `rotation.replace` (docs/rotation.md#from-the-config)."},
+		"Fix the stated cause, or remove `rotation.replace` (docs/reference/rotation.md#from-the-config)."},
 	{"keys.svid-type", warns,
 		"SVIDs do not have the keys that `keys.svidType` names, or their chain has a classical CA.",
-		"Rotate the root, or correct the config; replace a classical issuer (docs/post-quantum.md)."},
+		"Rotate the root, or correct the config; replace a classical issuer (docs/reference/post-quantum.md)."},
 	{"chain.weak", warns, "A CA certificate works with Chancery, but some verifiers may reject it.",
-		"Correct it when you next replace that certificate (docs/existing-ca.md)."},
+		"Correct it when you next replace that certificate (docs/integrations/existing-ca.md)."},
 	{"chain.unsupported", warns,
 		"A consumer runs a program that rejects an algorithm or constraint in the issuer's chain, so it rejects " +
 			"every peer under that issuer. A prepared issuer waits meanwhile.",
-		"Upgrade the consumer, or roll back or rotate to a chain that it accepts (docs/verifiers.md)."},
+		"Upgrade the consumer, or roll back or rotate to a chain that it accepts (docs/integrations/verifiers.md)."},
 	{"root.ended", warns, "An expired root is still listed. Verifiers ignore it.",
 		"None needed. Remove it from plugged-in files; Chancery's own is removed by the next root rotation."},
 	{"root.too-short", criticals, "The root's expiry now shortens new issuers and certificates.",
@@ -127,7 +129,7 @@ var Catalogue = []Entry{
 	{"key.failed", both,
 		"The key cannot sign. The issuer's key is needed for every certificate (critical), the root's for the " +
 			"next issuer.",
-		"Fix the stated cause (docs/keys.md). The token may have been removed or restarted, or its PIN " +
+		"Fix the stated cause (docs/integrations/keys.md). The token may have been removed or restarted, or its PIN " +
 			"changed."},
 	{"key.slow", warns, "The key signs slowly, which delays every certificate.",
 		"Check the token and its network, or raise its sessions. A signature times out after 30 s."},
@@ -152,10 +154,11 @@ var Catalogue = []Entry{
 		"ClusterTrustBundles or ConfigMaps may have stale roots, which holds the gate `readers`; or another " +
 			"controller, such as istiod, manages them.",
 		"Check the permissions (deploy/kubernetes/publishing/rbac.yaml), the API server and other writers " +
-			"(docs/kubernetes.md)."},
+			"(docs/integrations/kubernetes.md)."},
 	{"jwt.failing", both,
 		"JWT-SVIDs are enabled, but this server has no key that may sign.",
-		"Upgrade or forget the replica that the message names, and enable `jwt` on every server (docs/jwt.md)."},
+		"Upgrade or forget the replica that the message names, and enable `jwt` on every server " +
+			"(docs/reference/jwt.md)."},
 	{"jwt.stalled", warns,
 		"A JWT key cannot be activated or removed. The active key keeps signing.",
 		"Start the replica that the message names, or run `chancery replica forget NAME`. See `chancery jwt keys`."},
@@ -164,11 +167,11 @@ var Catalogue = []Entry{
 		"See `chancery mesh status`."},
 	{"mesh.unenforced", warns,
 		"Some pods of the mesh have no proxy that enforces an outbound restriction, and can connect regardless of it.",
-		"Give the pods an injected Envoy, or restrict them with a NetworkPolicy (docs/enforcement.md)."},
+		"Give the pods an injected Envoy, or restrict them with a NetworkPolicy (docs/reference/enforcement.md)."},
 	{"mesh.plaintext", warns,
 		"A cluster has proxies that cannot use mTLS with each other. Calls between them are plaintext, or fail " +
 			"under STRICT.",
-		"Give workloads that call each other the same kind of proxy (docs/enforcement.md)."},
+		"Give workloads that call each other the same kind of proxy (docs/reference/enforcement.md)."},
 	{"naming.failing", both,
 		"Secure naming is stale: new workloads of a service may be rejected, and former ones accepted. " +
 			"Critical before the first sync, when agents without a cached list serve no `service:` context.",
@@ -177,14 +180,17 @@ var Catalogue = []Entry{
 	{"naming.conflict", warns,
 		"Clusters give a service different identities. A cluster's clients accept only its own, so their calls to " +
 			"the other cluster's pods fail.",
-		"Use one service account in all clusters, or list the other identity in `naming.rules` (docs/one-ca.md)."},
+		"Use one service account in all clusters, or list the other identity in `naming.rules` " +
+			"(docs/reference/one-ca.md)."},
 	{"policy.conflict", warns,
 		"Clusters disagree about a policy. Each cluster's own version applies to its workloads, and another's " +
 			"never grants access there.",
-		"Make the objects equal, or set `policy.isolateClusters` if they are meant to differ (docs/one-ca.md)."},
+		"Make the objects equal, or set `policy.isolateClusters` if they are meant to differ " +
+			"(docs/reference/one-ca.md)."},
 	{"policy.inherited", warns,
 		"One cluster's object restricts the workloads of another, which does not have it.",
-		"Copy the object to each cluster that needs it, and then set `policy.isolateClusters` (docs/one-ca.md)."},
+		"Copy the object to each cluster that needs it, and then set `policy.isolateClusters` " +
+			"(docs/reference/one-ca.md)."},
 	{"policy.failing", both,
 		"Policy changes are not being applied. Critical before the first sync, when agents keep their cached " +
 			"policies, or deny if they have none.",
@@ -203,7 +209,7 @@ var Catalogue = []Entry{
 		"This server's view of a cluster is staler than another's. Agents that have seen the newer one keep " +
 			"it, and ignore this server's policies.",
 		"Usually the API server is unreachable (`policy.failing`). After an API server is restored or " +
-			"replaced, agents accept its policies after 10 minutes (docs/policy.md)."},
+			"replaced, agents accept its policies after 10 minutes (docs/reference/policy.md)."},
 	{"policy.invalid", warns,
 		"A policy is invalid. Its last valid version applies; without one, it denies all requests to its " +
 			"target. An invalid Linkerd authorization or authentication grants nothing.",
@@ -213,14 +219,16 @@ var Catalogue = []Entry{
 		"`chancery policy status` names the field. Create or fix the object, or remove the reference."},
 	{"policy.unenforced", warns,
 		"A policy selects pods that have no proxy, or one that cannot enforce it. Traffic that it forbids reaches them.",
-		"Give the pods a proxy that enforces it and restart them, or narrow the policy (docs/enforcement.md)."},
+		"Give the pods a proxy that enforces it and restart them, or narrow the policy " +
+			"(docs/reference/enforcement.md)."},
 	{"policy.closes", warns,
 		"A policy has parts that the pods' proxy cannot evaluate, so the proxy refuses more than the policy forbids.",
-		"Move the rules about HTTP to a policy for a waypoint, or give the pods an Envoy (docs/enforcement.md)."},
+		"Move the rules about HTTP to a policy for a waypoint, or give the pods an Envoy " +
+			"(docs/reference/enforcement.md)."},
 	{"proxy.unconfigured", warns,
 		"Injected pods run, but the server does not configure proxies. They keep stale endpoints, and stay unready " +
 			"after a restart.",
-		"Restore the groups `mesh` and `policy`, or restart the pods without a proxy (docs/injection.md)."},
+		"Restore the groups `mesh` and `policy`, or restart the pods without a proxy (docs/reference/injection.md)."},
 	{"policy.degraded", warns,
 		"An agent is too old for a workload's policies, and denies what it cannot express.", "Upgrade the agent."},
 	{"policy.unwritten", warns,
@@ -238,11 +246,12 @@ var Catalogue = []Entry{
 	{"release.feature-missing", criticals,
 		"Running pods use a feature that the Helm release does not have, as after a rollback. Their proxies get no " +
 			"updates, and their replacements may start unprotected.",
-		"Set the named values again with `helm upgrade`, or move the pods away from the feature (docs/install.md)."},
+		"Set the named values again with `helm upgrade`, or move the pods away from the feature " +
+			"(docs/reference/install.md)."},
 	{"proxy.not-injected", both,
 		"The pods or their namespaces opted in to injection, but they have no proxy, so no policy protects them. " +
 			"Critical while injection is off.",
-		"Set the chart's `mesh.enabled` if it is off, and then restart the pods (docs/injection.md)."},
+		"Set the chart's `mesh.enabled` if it is off, and then restart the pods (docs/reference/injection.md)."},
 
 	// Revocation.
 	{"crl.off", warns,
@@ -255,7 +264,7 @@ var Catalogue = []Entry{
 			"log is unavailable. Replicas that have applied the revocation refuse renewal, but peers may accept " +
 			"the certificates until they expire.",
 		"Start that server or restore the key. If it is lost, or the CRLs have no room, wait until the " +
-			"certificates expire, or replace the root (docs/revocation.md)."},
+			"certificates expire, or replace the root (docs/reference/revocation.md)."},
 	{"crl.stale", both,
 		"Recent revocations may not have reached verifiers. After a CRL's next update, agents stop serving " +
 			"it. Critical after 5 minutes of failures, or if that is within a day.",
@@ -270,7 +279,7 @@ var Catalogue = []Entry{
 	{"sibling.rejected", criticals,
 		"A sibling has no usable CRLs while a certificate is revoked, so Envoy rejects all of its workloads.",
 		"Restore the connection to it, or its files. Declaring it with `noCRL` lets them in, and lifts every " +
-			"revocation (docs/shared-root.md)."},
+			"revocation (docs/integrations/shared-root.md)."},
 	{"sibling.awaited", warns,
 		"A new issuer does not sign, because a sibling's workloads may lack its CRL or root. It starts anyway " +
 			"shortly before the active issuer expires.",
@@ -281,13 +290,13 @@ var Catalogue = []Entry{
 		"Upgrade the sibling's servers to 0.4.0 or later."},
 	{"sibling.other-root", criticals,
 		"This CA or a sibling signs under a root that the other lacks, so calls between their workloads fail.",
-		"Finish the rotation to the same root at both, or roll it back (docs/shared-root.md)."},
+		"Finish the rotation to the same root at both, or roll it back (docs/integrations/shared-root.md)."},
 	{"revocation.restart", warns,
 		"A client without an agent still uses a revoked certificate. Peers that check CRLs refuse it until it renews.",
 		"Delete the pods that the finding names. For ztunnel, restarting the workload is not enough."},
 	{"revocation.unenforced", warns,
 		"Some proxies check no CRLs, and accept revoked certificates until they expire.",
-		"Publish CRLs for Istio's proxies (docs/istio.md), or deny the revoked identity with a policy."},
+		"Publish CRLs for Istio's proxies (docs/integrations/istio.md), or deny the revoked identity with a policy."},
 	{"revocation.unconfirmed", warns,
 		"A replica has not confirmed a revocation. If it runs without its store, it may still issue what was revoked.",
 		"Restore its access to the store, or stop it. If it is lost, run `chancery replica forget NAME`."},
@@ -300,7 +309,7 @@ var Catalogue = []Entry{
 	{"rotation.waiting", warns,
 		"A rotation gate has waited twice as long as estimated (at least 10 minutes; a day without an " +
 			"estimate).",
-		"`chancery rotate status` shows what it waits for; docs/rotation.md explains each gate."},
+		"`chancery rotate status` shows what it waits for; docs/reference/rotation.md explains each gate."},
 	{"rotation.paused", warns, "A rotation has been paused for over a day, or over an hour after a compromise.",
 		"`chancery rotate resume`, `abort` or `rollback`."},
 	{"rotation.failing", warns, "The leader cannot complete a rotation step, and retries every second.",
@@ -313,12 +322,12 @@ var Catalogue = []Entry{
 	// Federation.
 	{"federation.failing", warns,
 		"A federated bundle has missed three refreshes, or was never fetched. The last one stays in use.",
-		"Check the endpoint's address, network and certificate (docs/federation.md). `chancery trust refresh` " +
-			"retries."},
+		"Check the endpoint's address, network and certificate (docs/integrations/federation.md). `chancery trust " +
+			"refresh` retries."},
 	{"spire.trust", warns,
 		"SPIRE's bundle is followed, and the workloads of one CA reject those of the other, or soon will.",
 		"Keep `chancery spire share --spire-socket PATH --watch` running. See `chancery spire status` and " +
-			"docs/spire.md."},
+			"docs/integrations/spire.md."},
 	{"bundle-endpoint.failing", both,
 		"The bundle endpoint's certificate cannot be reloaded, expires within a day, or has expired " +
 			"(critical). Federated peers then cannot fetch the roots.",
@@ -345,18 +354,18 @@ var Catalogue = []Entry{
 	{"upgrade.unfinished", warns,
 		"The state keeps the format of an earlier release so that you can roll back, and some work needs a newer one.",
 		"Once every server is upgraded and you no longer need to roll back, run `chancery state upgrade`, or set " +
-			"`state.format` (docs/state.md#upgrades)."},
+			"`state.format` (docs/reference/state.md#upgrades)."},
 	{"store.down", both,
 		"The store is unavailable. Issuance continues until the issuer expires, or for up to an hour during a root " +
 			"rotation, but revocations, issuer renewals and imports fail. Critical after 5 minutes, " +
 			"or when the issuer is due for renewal.",
 		"See `state.unreachable`. If the store is lost, `chancery state export -o FILE` still works on a running " +
-			"server (docs/recovery.md)."},
+			"server (docs/reference/recovery.md)."},
 	{"replica.gone", both,
 		"A registered replica is not reporting, and the next issuer waits for it. Critical after an hour if " +
 			"the issuer is due for renewal.",
 		"Start it. If it is lost, run `chancery replica forget NAME`. Its issuance log is needed to revoke " +
-			"what it issued (docs/recovery.md)."},
+			"what it issued (docs/reference/recovery.md)."},
 	{"replica.unreachable", warns,
 		"A server of the admin address did not answer. It may be down, restarting or cut off, and agents use the " +
 			"others.",
@@ -380,8 +389,8 @@ var Catalogue = []Entry{
 	{"state.rolled-back", criticals,
 		"The store has an older document than this server has seen, which could undo revocations. The server " +
 			"does not start.",
-		"Import the newest document from a server or an export (docs/recovery.md), and find out who can write " +
-			"to the store."},
+		"Import the newest document from a server or an export (docs/reference/recovery.md), and find out who can " +
+			"write to the store."},
 	{"config.other-domain", warns,
 		"The config names a former or future trust domain of this CA. It works, but is misleading.",
 		"After the migration, set `trustDomain` to the current domain. If agents still use the " +
@@ -389,26 +398,26 @@ var Catalogue = []Entry{
 	{"config.wrong-domain", criticals,
 		"The config names a trust domain that this CA never had, so the server does not start with it.",
 		"Undo the edit of `trustDomain`, and leave the state and its files as they are. Only `chancery trust migrate` " +
-			"changes the trust domain of a CA (docs/migration.md)."},
+			"changes the trust domain of a CA (docs/reference/migration.md)."},
 	{"mark.unusable", criticals,
 		"The high-water mark is unusable, so a rollback of the store could go unnoticed. The server does not " +
 			"start.",
 		"Restore the file. If it is lost, remove it and run `chancery replica forget NAME` for this server " +
-			"(docs/recovery.md)."},
+			"(docs/reference/recovery.md)."},
 	{"state.unreachable", criticals, "The shared store is unreachable from here, so a server does not start.",
-		"Check the address, password, certificates and permissions (docs/postgres.md, " +
-			"docs/kubernetes-state.md), and the store itself."},
+		"Check the address, password, certificates and permissions (docs/integrations/postgres.md, " +
+			"docs/reference/kubernetes-state.md), and the store itself."},
 	{"sealing-key.unusable", criticals,
 		"Without the sealing key the state cannot be read, and the server does not start.",
 		"Restore it from its backup, with mode 0600, owned by the server's user."},
 	{"bundle-key.unusable", criticals,
 		"Bundles are not signed. Agents that pinned the bundle key keep their last roots and CRLs.",
-		"Restore an export from before the damage (docs/recovery.md). Issuance continues meanwhile."},
+		"Restore an export from before the damage (docs/reference/recovery.md). Issuance continues meanwhile."},
 	{"servers.unbound", warns,
 		"Another CA under the same root could pose as a server and collect tokens. Agents require the bundle key's " +
 			"endorsement of a server only once no earlier release can start on the state.",
 		"Upgrade every server, and run `chancery state upgrade`. Then give new agents roots.pem.pin with the roots " +
-			"(docs/shared-root.md)."},
+			"(docs/integrations/shared-root.md)."},
 	{"bundle-key.missing", warns,
 		"An older version created this CA without a bundle key, so agents trust roots from any holder of a " +
 			"server certificate.",
@@ -426,7 +435,7 @@ var Catalogue = []Entry{
 	// Host.
 	{"file.exposed", both, "Other users can read a secret (critical; the server refuses most such files) or a log.",
 		"`chmod` it to the stated mode. Treat a secret in it as compromised."},
-	{"file.writable", warns, "Other users can write a file that the CA depends on (docs/security.md).",
+	{"file.writable", warns, "Other users can write a file that the CA depends on (docs/reference/security.md).",
 		"`chmod` it to the stated mode."},
 	{"file.unreadable", both, "A file is missing or unreadable. Critical if the server cannot start without it.",
 		"Create it, and give the server's user read permission."},
@@ -446,7 +455,7 @@ var Catalogue = []Entry{
 		"The oldest log entries were deleted within the last day to keep the disk below `logs.maxDiskPercent`.",
 		"Expand the volume, or lower `logs.retention` to what fits."},
 	{"capacity.low", both, "At least 70 % of a fixed limit is in use; critical from 95 %.",
-		"Look up the limit's name in docs/sizing.md, which gives its effect and the remedy."},
+		"Look up the limit's name in docs/reference/sizing.md, which gives its effect and the remedy."},
 	{"clock.behind", warns,
 		"A file or a replica's status record is dated in the future. This clock is behind, or the one that " +
 			"wrote it was ahead.",
@@ -479,12 +488,12 @@ var Catalogue = []Entry{
 			"clock or the server's may be wrong, or it may have pinned another CA, or have stale roots.",
 		"Read its log, and compare its clock with the server's (`timedatectl`); a wrong clock needs only " +
 			"correcting. " +
-			"If the CA was replaced by mistake, restore it (docs/recovery.md). Otherwise update the " +
+			"If the CA was replaced by mistake, restore it (docs/reference/recovery.md). Otherwise update the " +
 			"agent's serverRoots, delete its `bundle` file and restart it. A machine must join again."},
 	{"machine.unknown", warns,
 		"Callers claim to be machines that enrolled after the restored backup. They get no SVIDs. The server lacks " +
 			"their keys, so it cannot verify the names.",
-		"Restore a later backup, or enroll each of these machines again if it is yours (docs/recovery.md)."},
+		"Restore a later backup, or enroll each of these machines again if it is yours (docs/reference/recovery.md)."},
 	{"agent.disconnected", warns,
 		"The sidecar agent of a running pod is connected to no replica, so it may be unable to renew.",
 		"Read the agent's log, and check the pod's network."},

@@ -8,7 +8,7 @@ func Reported(id string, critical bool, subject, problem string) Finding {
 	e, ok := entry(id)
 	if !ok {
 		e.Meaning = "The server reports a finding that this version of chancery does not know."
-		e.Remedy = "Look up its ID in docs/findings.md of the server's version."
+		e.Remedy = "Look up its ID in docs/reference/findings.md of the server's version."
 	}
 	severity := Warning
 	if critical {

@@ -12,7 +12,8 @@ import (
 	"github.com/chancery-project/chancery/internal/pki"
 )
 
-// State is a snapshot of a CA. Its JSON is part of `chancery status -o json`, which docs/operations.md documents.
+// State is a snapshot of a CA. Its JSON is part of `chancery status -o json`, which docs/reference/operations.md
+// documents.
 type State struct {
 	Time        time.Time     `json:"time"`
 	Running     bool          `json:"running"` // false if the state was read from files

@@ -1,6 +1,6 @@
 // Package issuelog implements the issuance log: an append-only Merkle tree of every intent to sign and every
-// certificate, with signed checkpoints, in a local directory in the C2SP tlog-tiles layout. docs/log.md describes the
-// files.
+// certificate, with signed checkpoints, in a local directory in the C2SP tlog-tiles layout. docs/reference/log.md
+// describes the files.
 //
 // Write appends entries to a journal, as part of the audit log's group commit. Once a second the journal is moved into
 // the tree and a checkpoint is signed. Open recovers from a crash with the same code, so a process crash loses no

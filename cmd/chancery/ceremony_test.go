@@ -13,9 +13,10 @@ import (
 	"github.com/chancery-project/chancery/internal/process"
 )
 
-const ceremonyDoc = "../../docs/ceremony.md"
+const ceremonyDoc = "../../docs/reference/ceremony.md"
 
-// TestCeremonyReference: docs/ceremony.md has a row for every field, and no other; the comments begin with the field's name.
+// TestCeremonyReference: docs/reference/ceremony.md has a row for every field, and no other; the comments begin with
+// the field's name.
 func TestCeremonyReference(t *testing.T) {
 	data, err := os.ReadFile(ceremonyDoc)
 	if err != nil {
@@ -28,7 +29,7 @@ func TestCeremonyReference(t *testing.T) {
 	for _, f := range configFields(t, "../../ca/ceremony/config.go") {
 		known[f.name] = true
 		if !strings.Contains(reference, "| `"+f.name+"` |") {
-			t.Errorf("docs/ceremony.md has no row for `%s` (%s)", f.name, f.owner)
+			t.Errorf("docs/reference/ceremony.md has no row for `%s` (%s)", f.name, f.owner)
 		}
 		if name := f.owner[strings.LastIndex(f.owner, ".")+1:]; !strings.HasPrefix(f.doc, name+" ") {
 			t.Errorf("%s has no comment that begins with its name", f.owner)
@@ -36,12 +37,12 @@ func TestCeremonyReference(t *testing.T) {
 	}
 	for line := range strings.Lines(reference) {
 		if name, _, ok := strings.Cut(strings.TrimPrefix(line, "| `"), "` |"); ok && strings.HasPrefix(line, "| `") && !known[name] {
-			t.Errorf("docs/ceremony.md has a row for `%s`, which is no field", name)
+			t.Errorf("docs/reference/ceremony.md has a row for `%s`, which is no field", name)
 		}
 	}
 }
 
-// TestCeremonyWalkThrough runs the files and commands of docs/ceremony.md as they stand there.
+// TestCeremonyWalkThrough runs the files and commands of docs/reference/ceremony.md as they stand there.
 func TestCeremonyWalkThrough(t *testing.T) {
 	data, err := os.ReadFile(ceremonyDoc)
 	if err != nil {

@@ -21,10 +21,11 @@ const (
 	configEnv = "CHANCERY_CONFIG" // the path of its config file
 )
 
-// discoveryHelp describes findServer, in the root command's help and in docs/cli.md.
+// discoveryHelp describes findServer, in the root command's help and in docs/reference/cli.md.
 const discoveryHelp = "Commands find the server by -c FILE or --admin ADDRESS, then by the address in $" +
 	adminEnv + ", then by\nthe config file in $" + configEnv + ", then by a running `chancery dev` in its default " +
-	"directory. An address is\nan admin socket or a remote server (docs/admin.md). Without a flag, a command that " +
+	"directory. An address is\nan admin socket or a remote server (docs/reference/admin.md). Without a flag, a " +
+	"command that " +
 	"changes or exports state\nnames the server on standard error. `server`, `authority init`, `bootstrap init` " +
 	"and `state import` never use\nthe dev server."
 

@@ -27,5 +27,5 @@ func findingsReference() string {
 }
 
 func TestFindingsReference(t *testing.T) {
-	checkReferencePage(t, "docs/findings.md", findingsReference())
+	checkReferencePage(t, "docs/reference/findings.md", findingsReference())
 }

@@ -79,17 +79,17 @@ func checkReferencePage(t *testing.T, page, generated string) {
 }
 
 func TestConfigReference(t *testing.T) {
-	checkReferencePage(t, "docs/config.md", configReference(t, "Server", reflect.TypeFor[server.Config]())+
+	checkReferencePage(t, "docs/reference/config.md", configReference(t, "Server", reflect.TypeFor[server.Config]())+
 		configReference(t, "Agent", reflect.TypeFor[agent.Config]()))
 }
 
 func TestMetricsReference(t *testing.T) {
-	checkReferencePage(t, "docs/metrics.md", metricsReference(t, "../.."))
+	checkReferencePage(t, "docs/reference/metrics.md", metricsReference(t, "../.."))
 }
 
-// TestConfigExamples loads the examples in docs/config.md as the server and the agent would.
+// TestConfigExamples loads the examples in docs/reference/config.md as the server and the agent would.
 func TestConfigExamples(t *testing.T) {
-	data, err := os.ReadFile("../../docs/config.md")
+	data, err := os.ReadFile("../../docs/reference/config.md")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -75,7 +75,7 @@ func TestExamplesParse(t *testing.T) {
 }
 
 func TestHelpOfEveryCommand(t *testing.T) {
-	page := regexp.MustCompile(`(\S*?)(docs/[\w-]+\.md)`)
+	page := regexp.MustCompile(`(\S*?)(docs/[\w/-]+\.md)`)
 	links := 0
 	walk(newRoot(), func(cmd *cobra.Command) {
 		for _, m := range page.FindAllStringSubmatch(cmd.Short+"\n"+cmd.Long+"\n"+cmd.UsageString(), -1) {

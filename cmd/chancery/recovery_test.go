@@ -28,13 +28,13 @@ import (
 	"github.com/chancery-project/chancery/test/process"
 )
 
-// The blocks of docs/recovery.md and docs/state.md that are marked `sh` begin with "# NAME" or "# NAME: when"; those of one name are
-// run by the test of that name, as they stand there.
+// The blocks of docs/reference/recovery.md and docs/reference/state.md that are marked `sh` begin with "# NAME" or "#
+// NAME: when"; those of one name are run by the test of that name, as they stand there.
 
 func allBlocks(t *testing.T) map[string][]string {
 	t.Helper()
 	all := map[string][]string{}
-	for _, file := range []string{"../../docs/recovery.md", "../../docs/state.md"} {
+	for _, file := range []string{"../../docs/reference/recovery.md", "../../docs/reference/state.md"} {
 		data, err := os.ReadFile(file)
 		if err != nil {
 			t.Fatal(err)
@@ -63,7 +63,8 @@ var recoveries = map[string]func(t *testing.T, blocks []string){
 	"machine-lost": machineLostTest, "sqlite-lost": sqliteLostTest, "reseal": resealTest, "upgrade": upgradeTest,
 }
 
-// TestRecovery runs the commands of docs/recovery.md and docs/state.md, each where it is meant for, and looks what they lead to.
+// TestRecovery runs the commands of docs/reference/recovery.md and docs/reference/state.md, each where it is meant for,
+// and looks what they lead to.
 func TestRecovery(t *testing.T) {
 	if testing.Short() {
 		t.Skip("it runs servers and agents")
@@ -93,7 +94,7 @@ type site struct {
 	metrics string
 }
 
-// newSite sets up a machine with the config of docs/recovery.md. State, if not empty, replaces its `state`.
+// newSite sets up a machine with the config of docs/reference/recovery.md. State, if not empty, replaces its `state`.
 func newSite(t *testing.T, state string) *site {
 	t.Helper()
 	dir, err := os.MkdirTemp("", "rec") // short: there will be sockets
@@ -109,7 +110,7 @@ func newSite(t *testing.T, state string) *site {
 		}
 		*addr = fmt.Sprintf("127.0.0.1:%d", port)
 	}
-	data, err := os.ReadFile("../../docs/recovery.md")
+	data, err := os.ReadFile("../../docs/reference/recovery.md")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -11,7 +11,7 @@ import (
 	"github.com/spf13/cobra"
 )
 
-var update = flag.Bool("update", false, "rewrite docs/cli.md")
+var update = flag.Bool("update", false, "rewrite docs/reference/cli.md")
 
 const cliReferenceIntro = `# Command reference
 
@@ -37,7 +37,7 @@ Times are RFC 3339, a date such as '2026-11-30' (midnight UTC), or a duration ag
 // commonFlag matches the help of the flags that the introduction describes.
 var commonFlag = regexp.MustCompile(`^(--admin |-o, --output string +text or json \(default)`)
 
-// cliReference renders docs/cli.md.
+// cliReference renders docs/reference/cli.md.
 func cliReference() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, strings.ReplaceAll(cliReferenceIntro, "'", "`"), discoveryHelp)
@@ -76,7 +76,7 @@ func cliReference() string {
 }
 
 func TestCLIReference(t *testing.T) {
-	const file = "../../docs/cli.md"
+	const file = "../../docs/reference/cli.md"
 	t.Setenv("XDG_STATE_HOME", "/xdg-state-home")
 	want := cliReference()
 	if *update {
@@ -85,6 +85,6 @@ func TestCLIReference(t *testing.T) {
 		}
 	}
 	if got, err := os.ReadFile(file); err != nil || string(got) != want {
-		t.Errorf("docs/cli.md is out of date (%v); run: go test ./cmd/chancery -run TestCLIReference -update", err)
+		t.Errorf("docs/reference/cli.md is out of date (%v); run: go test ./cmd/chancery -run TestCLIReference -update", err)
 	}
 }

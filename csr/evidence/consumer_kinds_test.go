@@ -13,9 +13,9 @@ import (
 	"github.com/chancery-project/chancery/csr/evidence"
 )
 
-// TestWhenEachKindOfConsumerIsReleased checks the table in docs/rotation.md for the consumers that a server tracks
-// itself, with and without a crash of the server. Package consumers has the same test for the processes behind an
-// agent.
+// TestWhenEachKindOfConsumerIsReleased checks the table in docs/reference/rotation.md for the consumers that a server
+// tracks itself, with and without a crash of the server. Package consumers has the same test for the processes behind
+// an agent.
 func TestWhenEachKindOfConsumerIsReleased(t *testing.T) {
 	podHash := bytes.Repeat([]byte{7}, 16)
 	agent := func(pod []byte, o evidence.Origin) func(*replica) {

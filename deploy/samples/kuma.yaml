@@ -1,5 +1,5 @@
-# Two permissions for one external service, in Kuma's universal format (docs/kuma.md). They are equally specific, so
-# only the newer one applies: web reaches httpbin, and backend does not.
+# Two permissions for one external service, in Kuma's universal format (docs/integrations/kuma.md). They are equally
+# specific, so only the newer one applies: web reaches httpbin, and backend does not.
 type: ExternalService
 mesh: default
 name: httpbin

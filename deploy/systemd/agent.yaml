@@ -1,3 +1,3 @@
-# /etc/chancery/agent.yaml: serves the enrollment of `chancery join`. See docs/config.md.
+# /etc/chancery/agent.yaml: serves the enrollment of `chancery join`. See docs/reference/config.md.
 machine: {stateDir: /var/lib/chancery-agent}
 socket: /run/chancery/agent.sock

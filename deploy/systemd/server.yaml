@@ -1,4 +1,4 @@
-# /etc/chancery/server.yaml: one server without Kubernetes. See docs/config.md.
+# /etc/chancery/server.yaml: one server without Kubernetes. See docs/reference/config.md.
 trustDomain: example.org # CHANGE
 listen: 0.0.0.0:8443
 state: {sqlite: /var/lib/chancery/state.db}

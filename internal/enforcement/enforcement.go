@@ -1,5 +1,5 @@
 // Package enforcement has the one table of what each kind of proxy does with each restriction. Object statuses,
-// findings, `chancery why`, the console and docs/enforcement.md are derived from it.
+// findings, `chancery why`, the console and docs/reference/enforcement.md are derived from it.
 package enforcement
 
 // Enforcer is what stands between a workload and the network. The values appear in JSON.
@@ -74,8 +74,9 @@ var conditions = map[Setup]string{
 	ServesLinkerd: "with `linkerd.listen` and `policy`",
 	InCluster:     "if the object is in the pod's cluster",
 	FailsClosed:   "without `policy.compat: istio`",
-	ZtunnelCRLs:   "while [its CRLs are published](istio.md#revocation)",
-	SidecarCRLs:   "while [sidecars get CRLs](istio.md#crls-for-sidecars), as by default under a generated root",
+	ZtunnelCRLs:   "while [its CRLs are published](../integrations/istio.md#revocation)",
+	SidecarCRLs: "while [sidecars get CRLs](../integrations/istio.md#crls-for-sidecars), as by default under a " +
+		"generated root",
 }
 
 // With returns the setup with a circumstance added if it holds.

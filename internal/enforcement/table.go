@@ -24,7 +24,7 @@ var (
 	noProxy     = notEnforced("traffic reaches the application unchecked")
 	noOutbound  = notEnforced("the application connects directly")
 	captured    = enforced("except on [excluded ports](injection.md#exclude-traffic)")
-	withFilters = enforced("on listeners that have the [policy filters](envoy.md#policies)")
+	withFilters = enforced("on listeners that have the [policy filters](../integrations/envoy.md#policies)")
 	listeners   = enforced("for traffic that passes its listeners, so bind the application to 127.0.0.1")
 	bootstrap   = byHand("it needs the configuration of `chancery proxy bootstrap`, and capture")
 	byIstiod    = when(InCluster, delegated("istiod configures this proxy"),
@@ -54,7 +54,8 @@ func linkerdPolicy(name string, ztunnel Cell) *Restriction {
 		Injected: captured, OwnEnvoy: withFilters, Machine: listeners,
 		Istio: linkerdOnly, Ztunnel: when(ServesZtunnel, ztunnel, linkerdOnly),
 		Linkerd: when(ServesLinkerd,
-			enforced("[once the proxy has the port's policy](linkerd-identity.md#when-a-proxy-has-no-policy)"), byLinkerd),
+			enforced("[once the proxy has the port's "+
+				"policy](../integrations/linkerd-identity.md#when-a-proxy-has-no-policy)"), byLinkerd),
 		None: noProxy,
 	}}
 }
@@ -87,23 +88,25 @@ var (
 	LinkerdRoutes = onHTTP(linkerdPolicy("Linkerd's routes",
 		closes("ztunnel sees no HTTP, so it closes the port unless one route matches every request")))
 
-	DryRun = advisory(istioPolicy("Dry runs", byHand("only [ztunnel 1.29 and later](ztunnel.md#dry-runs) get them")))
-	Audit  = advisory(istioPolicy("AUDIT", notEnforced("ztunnel has no AUDIT action")))
+	DryRun = advisory(istioPolicy(
+		"Dry runs", byHand("only [ztunnel 1.29 and later](../integrations/ztunnel.md#dry-runs) get them")))
+	Audit = advisory(istioPolicy("AUDIT", notEnforced("ztunnel has no AUDIT action")))
 
 	OpenConnections = &Restriction{
 		Name: "A policy change on open connections", section: inbound,
 		reported: "the policy's own row; `mesh status` for ztunnel's limit",
 		cells: cells{
 			Injected: closesOpen, Machine: closesOpen,
-			OwnEnvoy: byHand("it needs the [close filter](envoy.md#open-connections)"),
+			OwnEnvoy: byHand("it needs the [close filter](../integrations/envoy.md#open-connections)"),
 			Istio:    delegated("istiod configures this proxy"),
 			Ztunnel: when(ServesZtunnel,
-				enforced("at once, [except after a change of the pod's labels](ztunnel.md#open-connections)"),
+				enforced("at once, [except after a change of the pod's "+
+					"labels](../integrations/ztunnel.md#open-connections)"),
 				delegated("istiod configures this proxy")),
 			Linkerd: enforced("for Linkerd's policies"), None: noProxy,
 		},
 	}
-	closesOpen = enforced("[within 30 s](envoy.md#open-connections)")
+	closesOpen = enforced("[within 30 s](../integrations/envoy.md#open-connections)")
 )
 
 // Outbound restrictions.
@@ -141,7 +144,8 @@ var (
 		cells: cells{
 			Injected: unread, OwnEnvoy: unread, Machine: unread, Istio: unread, Ztunnel: unread, None: noOutbound,
 			Linkerd: when(ServesLinkerd,
-				notEnforced("[its outbound policies](linkerd-identity.md#outbound-traffic) only name each Service"),
+				notEnforced("[its outbound policies](../integrations/linkerd-identity.md#outbound-traffic) only name "+
+					"each Service"),
 				delegated("Linkerd's policy controller configures this proxy")),
 		},
 	}
@@ -151,8 +155,9 @@ var (
 		Name: "Secure naming", section: outbound, reported: "`why --from`",
 		cells: cells{
 			Injected: captured, Machine: enforced(""),
-			OwnEnvoy: byHand("it needs a [`service:` context](envoy.md#services) or `chancery proxy bootstrap`"),
-			Istio:    delegated("istiod tells this proxy which identities to accept"),
+			OwnEnvoy: byHand(
+				"it needs a [`service:` context](../integrations/envoy.md#services) or `chancery proxy bootstrap`"),
+			Istio: delegated("istiod tells this proxy which identities to accept"),
 			Ztunnel: when(ServesZtunnel, enforced("it accepts the identity of the pod that it selects"),
 				delegated("istiod tells this proxy which identities to accept")),
 			Linkerd: delegated("Linkerd's destination service tells this proxy which identities to accept"),
@@ -178,8 +183,9 @@ var (
 		Name: "mTLS to Linkerd's proxy", section: outbound, reported: byCall,
 		cells: cells{
 			Injected: noIdentity, OwnEnvoy: noIdentity, Machine: noIdentity, Istio: noIdentity, Ztunnel: noIdentity,
-			None:    noIdentity,
-			Linkerd: enforced("for a cluster IP, the server must [watch Services](linkerd-identity.md#outbound-traffic)"),
+			None: noIdentity,
+			Linkerd: enforced("for a cluster IP, the server must [watch " +
+				"Services](../integrations/linkerd-identity.md#outbound-traffic)"),
 		},
 	}
 	noIdentity = notEnforced("calls are plaintext, which a port that requires an identity refuses")
@@ -204,7 +210,7 @@ var (
 		Name: "Revocation, for open connections", section: revocation, reported: "`revoke`",
 		cells: cells{
 			Injected: closesRevoked, Machine: closesRevoked,
-			OwnEnvoy: byHand("it needs the [close filter](envoy.md#open-connections)"),
+			OwnEnvoy: byHand("it needs the [close filter](../integrations/envoy.md#open-connections)"),
 			Istio:    staysOpen, Ztunnel: when(ZtunnelCRLs, enforced("when it has loaded the CRL"), noCRLs),
 			Linkerd: staysOpen, None: staysOpen,
 		},

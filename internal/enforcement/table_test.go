@@ -14,7 +14,7 @@ import (
 	"time"
 )
 
-var update = flag.Bool("update", false, "rewrite the tables in docs/enforcement.md")
+var update = flag.Bool("update", false, "rewrite the tables in docs/reference/enforcement.md")
 
 // faults describes the cells of a row that are missing or incomplete.
 func faults(r *Restriction) (all []string) {
@@ -234,7 +234,7 @@ func manual() string {
 
 func TestManualHasTheTable(t *testing.T) {
 	const (
-		page  = "../../docs/enforcement.md"
+		page  = "../../docs/reference/enforcement.md"
 		begin = "<!-- generated from internal/enforcement/table.go: go test ./internal/enforcement -update -->\n"
 		end   = "<!-- end of the generated part -->\n"
 	)

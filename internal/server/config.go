@@ -21,7 +21,7 @@ import (
 )
 
 // Config is the file read by `chancery server -c FILE`. The comments on its fields, and on those of its groups, are the
-// source of docs/config.md.
+// source of docs/reference/config.md.
 type Config struct {
 	// TrustDomain is the trust domain of issued identities, such as cluster.local. Required. After a migration, former
 	// names still work.
@@ -39,13 +39,14 @@ type Config struct {
 	// Metrics is the unauthenticated HTTP address of /metrics, /healthz and /readyz. On loopback, /readyz also gives
 	// the reason and /debug/pprof/ is served. Default 127.0.0.1:9443.
 	Metrics string `json:"metrics,omitempty"`
-	// Admins lists the SPIFFE IDs that may run every command over mutual TLS (docs/admin.md), such as
+	// Admins lists the SPIFFE IDs that may run every command over mutual TLS (docs/reference/admin.md), such as
 	// spiffe://cluster.local/admin/alice. They may be in a federated trust domain; local ones follow a migration.
 	// Anyone who can obtain one of these identities controls the CA.
 	Admins []string `json:"admins,omitempty"`
 	// Viewers lists the SPIFFE IDs that may run the commands that change nothing and read no secret.
 	Viewers []string `json:"viewers,omitempty"`
-	// KubernetesAdmins admits the users of a cluster, with roles from its RBAC (docs/admin.md); `{}` uses the default.
+	// KubernetesAdmins admits the users of a cluster, with roles from its RBAC (docs/reference/admin.md); `{}` uses the
+	// default.
 	// Anyone who can create ClusterRoleBindings there, or impersonate an admin, controls the CA.
 	KubernetesAdmins *KubernetesAdminsConfig `json:"kubernetesAdmins,omitempty"`
 	// AdminListen is the address of the admin API over mutual TLS. Default: port 8445 on the host of `listen` if
@@ -54,76 +55,82 @@ type Config struct {
 	// AddrFile is a file written once the server listens, with a line NAME=HOST:PORT for listen, metrics and, if
 	// configured, admin, bundleEndpoint, policyWebhook, injectionWebhook, jwtDiscovery and linkerd.
 	AddrFile string `json:"addrFile,omitempty"`
-	// State is the store of the authority document (docs/state.md). Set exactly one of `sqlite`, `postgres` and
-	// `kubernetes`; several servers can share the last two. Write access to the store allows rolling the state back or
-	// deleting it, but not forging it.
+	// State is the store of the authority document (docs/reference/state.md). Set exactly one of `sqlite`, `postgres`
+	// and `kubernetes`; several servers can share the last two. Write access to the store allows rolling the state back
+	// or deleting it, but not forging it.
 	State stores.Config `json:"state"`
 	// AuditLog is the audit log file (JSON lines). Required. Nothing is signed while it is unwritable. SIGHUP reopens
 	// it. Write access allows hiding issuance.
 	AuditLog string `json:"auditLog"`
-	// IssuanceLog is the directory of the optional issuance log (docs/log.md), which `chancery authority init` creates.
+	// IssuanceLog is the directory of the optional issuance log (docs/reference/log.md), which `chancery authority
+	// init` creates.
 	// From then on the server does not start without it, and signs nothing while it is unwritable. Write access allows
 	// hiding issuance from anyone without a checkpoint.
 	IssuanceLog string `json:"issuanceLog,omitempty"`
-	// Logs sets the rotation and retention of both logs (docs/log.md). New servers apply the defaults; a server
-	// installed without retention deletes nothing until this group is set.
+	// Logs sets the rotation and retention of both logs (docs/reference/log.md). New servers apply the defaults; a
+	// server installed without retention deletes nothing until this group is set.
 	Logs *logs.Config `json:"logs,omitempty"`
-	// Issuer plugs in an existing issuer from files (docs/existing-ca.md). Set exactly one key. Write access to the
-	// directory gives control of the CA. Changed files are reloaded; invalid ones are ignored. A new issuer under the
-	// same root is used once every server has it and every agent has its CRL. Files with a new root start a rotation
-	// (docs/rotation.md#plugged-in-files). Under the root of the files, they take precedence over `parent`.
+	// Issuer plugs in an existing issuer from files (docs/integrations/existing-ca.md). Set exactly one key. Write
+	// access to the directory gives control of the CA. Changed files are reloaded; invalid ones are ignored. A new
+	// issuer under the same root is used once every server has it and every agent has its CRL. Files with a new root
+	// start a rotation (docs/reference/rotation.md#plugged-in-files). Under the root of the files, they take precedence
+	// over `parent`.
 	Issuer *IssuerConfig `json:"issuer,omitempty"`
-	// Parent is an external CA that signs and renews this server's issuer (docs/parents.md). Set exactly one kind. Each
-	// issuer is verified against the roots given to `authority init --root` or to a rotation, and a failing parent
-	// never affects the issuer in use. Credential and root files are reread for each request.
+	// Parent is an external CA that signs and renews this server's issuer (docs/integrations/parents.md). Set exactly
+	// one kind. Each issuer is verified against the roots given to `authority init --root` or to a rotation, and a
+	// failing parent never affects the issuer in use. Credential and root files are reread for each request.
 	Parent *ParentConfig `json:"parent,omitempty"`
 	// Previous keeps the former `parent` or `keys` available until a rotation has replaced what depends on it
-	// (docs/rotation.md#change-the-source).
+	// (docs/reference/rotation.md#change-the-source).
 	Previous PreviousConfig `json:"previous,omitzero"`
 	// Issuers lists the downstream servers that may obtain an issuer under this server's root, whose key must be held
 	// here. Each can then issue any identity of the trust domain. They authenticate with a token from one of
 	// `clusters`, not with a certificate.
 	Issuers []DownstreamConfig `json:"issuers,omitempty"`
-	// Siblings lists the other CAs under the same roots, whose CRLs proxies also need (docs/revocation.md). Each sets
-	// exactly one of `server`, `files` and `noCRL`.
+	// Siblings lists the other CAs under the same roots, whose CRLs proxies also need (docs/reference/revocation.md).
+	// Each sets exactly one of `server`, `files` and `noCRL`.
 	Siblings []siblings.Config `json:"siblings,omitempty"`
-	// Keys selects where new root and issuer keys are created (docs/keys.md). Set at most one of `dir`, `secrets`,
-	// `pkcs11` and `kms`. By default keys are sealed in the state. To leave another store, move it to `previous.keys`.
+	// Keys selects where new root and issuer keys are created (docs/integrations/keys.md). Set at most one of `dir`,
+	// `secrets`, `pkcs11` and `kms`. By default keys are sealed in the state. To leave another store, move it to
+	// `previous.keys`.
 	Keys KeysConfig `json:"keys,omitzero"`
 	// Lifetimes sets the lifetimes of the root and issuers that the server creates.
 	Lifetimes LifetimesConfig `json:"lifetimes,omitzero"`
-	// Rotation tunes root and issuer rotation (docs/rotation.md).
+	// Rotation tunes root and issuer rotation (docs/reference/rotation.md).
 	Rotation admin.RotationConfig `json:"rotation,omitzero"`
-	// Naming enables secure naming: which identities may serve a service (docs/naming.md). Set at least one of
-	// `clusters` and `rules`.
+	// Naming enables secure naming: which identities may serve a service (docs/reference/naming.md). Set at least one
+	// of `clusters` and `rules`.
 	Naming *naming.Config `json:"naming,omitempty"`
-	// Policy enables policy distribution to agents (docs/policy.md). Set at least one of `files` and `clusters`. An
-	// object in several sources is taken from the first: clusters by name, then files. Write access to a source gives
-	// control of authorization. The last valid objects are kept in policy-objects.json in `state.dir`.
+	// Policy enables policy distribution to agents (docs/reference/policy.md). Set at least one of `files` and
+	// `clusters`. An object in several sources is taken from the first: clusters by name, then files. Write access to a
+	// source gives control of authorization. The last valid objects are kept in policy-objects.json in `state.dir`.
 	Policy *policies.Config `json:"policy,omitempty"`
-	// Mesh enables the service registry, from which proxies are configured (docs/mesh.md).
+	// Mesh enables the service registry, from which proxies are configured (docs/reference/mesh.md).
 	Mesh *servermesh.Config `json:"mesh,omitempty"`
 	// Linkerd sets the names and defaults of Linkerd's policies, and serves Linkerd proxies
-	// (docs/linkerd-identity.md).
+	// (docs/integrations/linkerd-identity.md).
 	Linkerd *serverlinkerd.Config `json:"linkerd,omitempty"`
-	// JWT enables JWT-SVIDs (docs/jwt.md); `jwt: {}` uses the defaults. Once a key exists, servers of versions without
-	// JWT-SVIDs cannot read the state.
+	// JWT enables JWT-SVIDs (docs/reference/jwt.md); `jwt: {}` uses the defaults. Once a key exists, servers of
+	// versions without JWT-SVIDs cannot read the state.
 	JWT *jwtkeys.Config `json:"jwt,omitempty"`
 	// Profile sets the lifetimes and key types of workload certificates.
 	Profile ca.ProfileConfig `json:"profile,omitzero"`
-	// DNSNames bounds the DNS names and common names of workloads, and lets pods opt in to them (docs/dns-names.md).
+	// DNSNames bounds the DNS names and common names of workloads, and lets pods opt in to them
+	// (docs/reference/dns-names.md).
 	DNSNames *dnsnames.Config `json:"dnsNames,omitempty"`
-	// Machines configures the enrollment of machines outside Kubernetes (docs/machines.md). Join tokens need none.
+	// Machines configures the enrollment of machines outside Kubernetes (docs/reference/machines.md). Join tokens need
+	// none.
 	Machines *machines.Config `json:"machines,omitempty"`
 	// Clusters lists the Kubernetes clusters whose tokens are accepted, if any. Each needs one of `jwksFile`,
 	// `discovery`, `kubeconfig` and `inCluster`. Only the last two watch pods; otherwise a token is accepted until it
 	// expires. A starting server waits 10 s for all clusters, and then needs only one. An outage fails only that
-	// cluster's requests (docs/one-ca.md).
+	// cluster's requests (docs/reference/one-ca.md).
 	Clusters []clusters.Config `json:"clusters,omitempty"`
-	// Signing makes the leader sign Kubernetes certificate requests (docs/kubernetes.md).
+	// Signing makes the leader sign Kubernetes certificate requests (docs/integrations/kubernetes.md).
 	Signing *signing.Config `json:"signing,omitempty"`
-	// Publishing makes the leader publish the local roots to Kubernetes (docs/kubernetes.md). After publishing a new
-	// root, a rotation waits for twice `kubeletSync` plus `reread`, or for `rotation.readers` if that is longer.
+	// Publishing makes the leader publish the local roots to Kubernetes (docs/integrations/kubernetes.md). After
+	// publishing a new root, a rotation waits for twice `kubeletSync` plus `reread`, or for `rotation.readers` if that
+	// is longer.
 	Publishing *publishing.Config `json:"publishing,omitempty"`
 	// Admission limits load. Waiting requests are queued fairly by node, then by identity, earliest SVID expiry first;
 	// a caller without a valid SVID counts as having 15s left. Rejected requests get ResourceExhausted with a
@@ -131,8 +138,8 @@ type Config struct {
 	Admission AdmissionConfig `json:"admission,omitzero"`
 	// Connections controls when client connections close.
 	Connections ConnectionsConfig `json:"connections,omitzero"`
-	// Federation lists up to 100 federated trust domains (docs/federation.md). None may be the local trust domain, a
-	// former one or an alias. Write access to `roots` or `bootstrap` allows impersonating that trust domain.
+	// Federation lists up to 100 federated trust domains (docs/integrations/federation.md). None may be the local trust
+	// domain, a former one or an alias. Write access to `roots` or `bootstrap` allows impersonating that trust domain.
 	Federation []serverfederation.RelationshipConfig `json:"federation,omitempty"`
 	// BundleEndpoint serves this trust domain's roots to federated peers, without authentication.
 	BundleEndpoint *serverfederation.EndpointConfig `json:"bundleEndpoint,omitempty"`

@@ -46,7 +46,8 @@ func OpenIssuanceLog(dir string, log *audit.Log, logger *slog.Logger) (*issuelog
 	l, err := issuelog.Open(issuelog.Config{Dir: dir, Logger: logger})
 	if errors.Is(err, fs.ErrNotExist) {
 		err = fmt.Errorf(
-			"%w; restore it or, if it is lost, run `chancery replica forget NAME` for this server (docs/recovery.md). "+
+			"%w; restore it or, if it is lost, run `chancery replica forget NAME` for this server "+
+				"(docs/reference/recovery.md). "+
 				"If it never existed, run `chancery authority init -c FILE` once; if another server has this name, "+
 				"set a different state.replica", err)
 	}

@@ -84,9 +84,9 @@ func TestParentPathsAreAbsolute(t *testing.T) {
 	}
 }
 
-// TestParentExamples: what docs/parents.md shows as a server's config is one.
+// TestParentExamples: what docs/integrations/parents.md shows as a server's config is one.
 func TestParentExamples(t *testing.T) {
-	data, err := os.ReadFile("../../docs/parents.md")
+	data, err := os.ReadFile("../../docs/integrations/parents.md")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -60,8 +60,8 @@ func (m *sourceMesh) waitsOnlyFor(phase document.Phase, gate string) func() erro
 	}
 }
 
-// The steps of "Rotate the parent's root" in docs/parents.md. The workloads of both CAs accept each other throughout,
-// also if the admin takes longer between the steps than the downstream issuer lives.
+// The steps of "Rotate the parent's root" in docs/integrations/parents.md. The workloads of both CAs accept each other
+// throughout, also if the admin takes longer between the steps than the downstream issuer lives.
 func TestRotateTheRootOfAChanceryParent(t *testing.T) {
 	t.Parallel()
 	for _, pause := range []time.Duration{0, 35 * time.Minute} {

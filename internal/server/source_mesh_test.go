@@ -320,7 +320,7 @@ func (m *sourceMesh) supplyWith(s, also *source, replicas ...int) {
 	}
 }
 
-// settings returns a replica's config, as docs/rotation.md describes it for the current and previous source.
+// settings returns a replica's config, as docs/reference/rotation.md describes it for the current and previous source.
 func (m *sourceMesh) settings(i int) *Settings {
 	dir := filepath.Join(m.dir, fmt.Sprint("ca-", i))
 	m.check(os.MkdirAll(dir, 0o700))

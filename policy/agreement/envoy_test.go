@@ -119,8 +119,8 @@ func agreesWithEnvoy(t *testing.T, tool string) {
 	}
 }
 
-// casesFor returns the cases for an Envoy. The oldest is spared the differences that docs/envoy.md lists, and in the
-// quick form gets half of the cases: one of the two for each cell.
+// casesFor returns the cases for an Envoy. The oldest is spared the differences that docs/integrations/envoy.md lists,
+// and in the quick form gets half of the cases: one of the two for each cell.
 func casesFor(t *testing.T, tool string, capability policy.Capability) (out []policytest.Case) {
 	t.Helper()
 	if tool != process.OldestEnvoy {

@@ -21,7 +21,7 @@ type Options struct {
 	AgentCluster string
 }
 
-// DefaultAgentCluster is the name that docs/envoy.md gives to the cluster of the node's agent.
+// DefaultAgentCluster is the name that docs/integrations/envoy.md gives to the cluster of the node's agent.
 const DefaultAgentCluster = "chancery_agent"
 
 // Config is what an Envoy enforces for one workload. Callers must not change it.

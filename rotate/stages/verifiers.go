@@ -115,7 +115,8 @@ func (v *view) doubts(needs verifiers.Features, current func(*board.Note) bool) 
 	unknown := verifiers.Verifier{}.Check(needs)
 	if anyGo := verifiers.Parse(verifiers.Go).Check(needs); v.e.Webhooks && !anyGo.OK() {
 		all = append(all, Doubt{Rejects: anyGo.Rejects != 0, Text: fmt.Sprintf("the Kubernetes API server, which calls "+
-			"the webhooks, %s; look up its goVersion (`kubectl version -o yaml`) in docs/verifiers.md", anyGo)})
+			"the webhooks, %s; look up its goVersion (`kubectl version -o yaml`) in "+
+			"docs/integrations/verifiers.md", anyGo)})
 	}
 	for _, name := range slices.Sorted(maps.Keys(v.d.Foreign)) {
 		all = append(all, Doubt{Text: fmt.Sprintf("federated trust domain %s %s", name, unknown)})
@@ -134,7 +135,7 @@ func (v *view) doubts(needs verifiers.Features, current func(*board.Note) bool) 
 // settingsHint names the remedy for a program that lacks only settings.
 func settingsHint(program verifiers.Verifier, needs verifiers.Features) string {
 	if program.Configured = true; program.Check(needs).OK() {
-		return " without the settings in docs/post-quantum.md"
+		return " without the settings in docs/reference/post-quantum.md"
 	}
 	return ""
 }

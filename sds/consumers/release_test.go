@@ -55,8 +55,8 @@ func TestOnlyEvidenceReleases(t *testing.T) {
 	}
 }
 
-// TestEveryEndOfEveryProcess checks the table in docs/rotation.md for the processes behind an agent. The end of a pod
-// is in TestOnlyEvidenceReleases.
+// TestEveryEndOfEveryProcess checks the table in docs/reference/rotation.md for the processes behind an agent. The end
+// of a pod is in TestOnlyEvidenceReleases.
 func TestEveryEndOfEveryProcess(t *testing.T) {
 	revoked, served := revoking(t, issuer)
 	_, other := revoking(t, []byte("another key ID"))

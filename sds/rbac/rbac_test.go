@@ -33,7 +33,7 @@ import (
 	"github.com/chancery-project/chancery/sds/socket"
 )
 
-// allNames are the names of docs/envoy.md.
+// allNames are the names of docs/integrations/envoy.md.
 var allNames = []string{
 	"chancery.http.allow", "chancery.http.audit", "chancery.http.custom", "chancery.http.deny", "chancery.http.ext_authz", "chancery.http.jwt",
 	"chancery.tcp.allow", "chancery.tcp.audit", "chancery.tcp.custom", "chancery.tcp.deny", "chancery.tcp.ext_authz",

@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	clustersGuide = "docs/clusters.md"
+	clustersGuide = "docs/reference/clusters.md"
 	inWork        = "cd /root/work; PARENT=10.201.0.1:30443\n"
 )
 
@@ -48,8 +48,8 @@ func runOnBoth(a, b *node, name string, test func(a, b *node)) {
 	})
 }
 
-// testParent follows docs/clusters.md, and then rotates the root at the parent while each cluster's Envoy calls the
-// other's. It ends by removing the cluster.
+// testParent follows docs/reference/clusters.md, and then rotates the root at the parent while each cluster's Envoy
+// calls the other's. It ends by removing the cluster.
 func testParent(hub, east *node) {
 	follow := func(n *node, heading, more string) string {
 		n.Helper()
@@ -102,8 +102,8 @@ func testParent(hub, east *node) {
 		n.sh("kubectl -n demo delete pods --all --grace-period 1; kubectl delete namespace demo --wait=false")
 	}
 	hub.sh("admin downstream forget east")
-	east.sh(east.documented("docs/install.md", "Uninstall"))
-	east.sh(east.documented("docs/install.md", "Delete the CA") + "\nrm -r /var/lib/chancery-agent")
+	east.sh(east.documented("docs/reference/install.md", "Uninstall"))
+	east.sh(east.documented("docs/reference/install.md", "Delete the CA") + "\nrm -r /var/lib/chancery-agent")
 }
 
 // connect links the first nodes of two clusters, as 10.201.0.1 and 10.201.0.2. Both use the same addresses otherwise.

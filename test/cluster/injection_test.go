@@ -9,7 +9,7 @@ import (
 )
 
 const (
-	injectionGuide = "docs/injection.md"
+	injectionGuide = "docs/reference/injection.md"
 	webPod         = "kubectl -n demo get pod -l app=web -o jsonpath="
 )
 

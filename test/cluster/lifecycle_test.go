@@ -3,7 +3,7 @@ package cluster
 import "strings"
 
 const (
-	guide     = "docs/install.md"
+	guide     = "docs/reference/install.md"
 	showRoots = "admin authority show -o pem"
 )
 

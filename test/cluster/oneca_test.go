@@ -8,10 +8,10 @@ import (
 	"strings"
 )
 
-const oneCAGuide = "docs/one-ca.md"
+const oneCAGuide = "docs/reference/one-ca.md"
 
-// testOneCA follows docs/one-ca.md. The servers run in east, and west gets only agents. All commands of the guide run
-// on east's node, which has a kubectl context for each cluster.
+// testOneCA follows docs/reference/one-ca.md. The servers run in east, and west gets only agents. All commands of the
+// guide run on east's node, which has a kubectl context for each cluster.
 func testOneCA(east, west *node) {
 	steps := numberedBlocks(east, oneCAGuide, "Add a cluster")
 	if len(steps) != 4 {

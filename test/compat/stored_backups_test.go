@@ -49,7 +49,7 @@ func (u upgrade) rowsInKubernetes() {
 		"chancery-state/chancery-state-notes", "chancery-state/chancery-state-rows-*",
 		backups+"/chancery-backup-latest", backups+"/chancery-backup-*-??????", backups+"/chancery-backup-*-01")
 
-	// The parts are copied as docs/recovery.md describes.
+	// The parts are copied as docs/reference/recovery.md describes.
 	latest := secret(backups, "chancery-backup-latest")
 	released := strings.Fields(latest.Annotations["chancery.dev/parts"])
 	for i, name := range append([]string{latest.Name}, released...) {

@@ -36,7 +36,12 @@ func readCurrent(t *testing.T, name string) string {
 // references returns a page of the docs in the release and in this tree. These pages are generated, and other tests
 // keep them equal to the code. The first release had none, and machinesRelease has all of its names.
 func references(t *testing.T, r release, page string) (released, current string) {
-	return git(t, "show", r.commit+":docs/"+page), readCurrent(t, "docs/"+page)
+	path := "docs/reference/" + page
+	current = readCurrent(t, path)
+	if strings.TrimSpace(git(t, "ls-tree", "--full-tree", r.commit, path)) == "" { // the manual was one directory
+		path = "docs/" + page
+	}
+	return git(t, "show", r.commit+":"+path), current
 }
 
 func TestFlags(t *testing.T) {

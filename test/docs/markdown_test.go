@@ -176,7 +176,8 @@ func TestIndexListsEveryPage(t *testing.T) {
 	const index = "docs/README.md"
 	all := pages(t)
 	for path := range all {
-		if filepath.Dir(path) == "docs" && path != index && !strings.Contains(all[index].prose, "("+filepath.Base(path)+")") {
+		name, ok := strings.CutPrefix(path, "docs/")
+		if ok && strings.Contains(name, "/") && !strings.Contains(all[index].prose, "("+name+")") {
 			t.Errorf("%s does not link to %s", index, path)
 		}
 	}

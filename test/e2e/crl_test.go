@@ -32,8 +32,8 @@ var (
 	distributionPoint = pkix.Extension{Id: userCertsOnly.Id, Critical: true, Value: append([]byte{0x30, 0x1b, 0xa0, 0x19, 0xa0, 0x17, 0x86, 0x15}, "http://crl.test/a.crl"...)}
 )
 
-// TestD22CRLsInEnvoy holds what docs/envoy.md says of Envoy 1.40 and CRLs, as found by trying. It is why agents check CRLs
-// before they pass them on: one that is wrong shuts out all peers of its issuer.
+// TestD22CRLsInEnvoy holds what docs/integrations/envoy.md says of Envoy 1.40 and CRLs, as found by trying. It is why
+// agents check CRLs before they pass them on: one that is wrong shuts out all peers of its issuer.
 func TestD22CRLsInEnvoy(t *testing.T) {
 	t.Parallel()
 	Tool(t, "envoy")

@@ -24,7 +24,8 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 )
 
-// This file is about policies on their way from the server's files to what Envoys do, by filters that the agent serves (docs/envoy.md).
+// This file is about policies on their way from the server's files to what Envoys do, by filters that the agent serves
+// (docs/integrations/envoy.md).
 
 // startTCPEcho answers each line with itself.
 func startTCPEcho(t *testing.T) string {
@@ -156,7 +157,8 @@ static_resources:
   {{- end}}
 `))
 
-// Names are those of the agent's cluster: the parts that tests share call it agent, docs/envoy.md chancery_agent.
+// Names are those of the agent's cluster: the parts that tests share call it agent, docs/integrations/envoy.md
+// chancery_agent.
 func (ruled) Names() []string { return []string{"agent", "chancery_agent"} }
 
 // startRuled starts an Envoy that enforces the policies of an agent's workload.

@@ -53,7 +53,7 @@ type EnvoyConfig struct {
 	// Extensions are filters of a server that it asks SDSSocket for.
 	Extensions []Extension
 
-	// MLDSA allows ML-DSA leaves and declares that, as docs/post-quantum.md says.
+	// MLDSA allows ML-DSA leaves and declares that, as docs/reference/post-quantum.md says.
 	MLDSA bool
 
 	// Anonymous is a client that shows no certificate.
@@ -284,7 +284,7 @@ func startEcho(t testing.TB, seen func(xfcc string)) string {
 }
 
 // The parts that both bootstraps share. Strings go in by %q: YAML reads them as Go writes them. Without a retry_policy Envoy may wait for 30 s before it
-// comes back to an agent that was away for two, which outlasts the SVIDs of these tests (docs/envoy.md).
+// comes back to an agent that was away for two, which outlasts the SVIDs of these tests (docs/integrations/envoy.md).
 const bootstrapParts = `
 {{define "admin"}}admin:
   address: {socket_address: {address: 127.0.0.1, port_value: 0}}

@@ -23,17 +23,17 @@ import (
 	"github.com/chancery-project/chancery/internal/pki/pkitest"
 )
 
-// guideBlocks returns the code blocks of a language in docs/ingress.md.
+// guideBlocks returns the code blocks of a language in docs/reference/ingress.md.
 func guideBlocks(t *testing.T, language string) (all []string) {
-	page := string(pkitest.Must(os.ReadFile(filepath.Join(repoRoot(t), "docs/ingress.md"))))
+	page := string(pkitest.Must(os.ReadFile(filepath.Join(repoRoot(t), "docs/reference/ingress.md"))))
 	for _, m := range regexp.MustCompile("(?s)```"+language+"\n(.*?)```").FindAllStringSubmatch(page, -1) {
 		all = append(all, m[1])
 	}
 	return all
 }
 
-// TestIngressGuide follows docs/ingress.md with its policies and its nginx configuration, and with real nginx,
-// Prometheus and Envoys. The pods are network namespaces, which a real API server describes.
+// TestIngressGuide follows docs/reference/ingress.md with its policies and its nginx configuration, and with real
+// nginx, Prometheus and Envoys. The pods are network namespaces, which a real API server describes.
 func TestIngressGuide(t *testing.T) {
 	t.Parallel()
 	nginx, prometheus := Tool(t, "nginx"), filepath.Join(Tool(t, "prometheus"), "usr/bin/prometheus")

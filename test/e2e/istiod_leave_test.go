@@ -13,7 +13,8 @@ import (
 )
 
 // TestIstiodRootIsReplaced takes over the CA of a real istiod, replaces it with a generated one as in
-// docs/existing-ca.md, and then migrates. Istio's sidecars make a handshake for each request, and lose none.
+// docs/integrations/existing-ca.md, and then migrates. Istio's sidecars make a handshake for each request, and lose
+// none.
 func TestIstiodRootIsReplaced(t *testing.T) {
 	t.Parallel()
 	if !process.Full() {

@@ -28,7 +28,8 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// TestIstiodCutOver follows docs/istio.md with a real istiod, pilot-agents and Envoys, under constant traffic.
+// TestIstiodCutOver follows docs/integrations/istio.md with a real istiod, pilot-agents and Envoys, under constant
+// traffic.
 func TestIstiodCutOver(t *testing.T) {
 	t.Parallel()
 	t.Run("self-signed", func(t *testing.T) {

@@ -109,8 +109,8 @@ func namesCaller(name string) http.HandlerFunc {
 	}
 }
 
-// TestMachineInTheMesh follows docs/machine-mesh.md with real Envoys and a real API server. The machine and the pod are
-// network namespaces.
+// TestMachineInTheMesh follows docs/reference/machine-mesh.md with real Envoys and a real API server. The machine and
+// the pod are network namespaces.
 func TestMachineInTheMesh(t *testing.T) {
 	t.Parallel()
 	Tool(t, "envoy")
@@ -143,7 +143,7 @@ func TestMachineInTheMesh(t *testing.T) {
 	site.why(t, "vm1", 1, noEntry, "add or correct its WorkloadEntry")
 	m.expect(ledger, "http://127.0.0.1:15021/healthz/ready", "closed")
 
-	page := pkitest.Must(os.ReadFile(filepath.Join(repoRoot(t), "docs/machine-mesh.md")))
+	page := pkitest.Must(os.ReadFile(filepath.Join(repoRoot(t), "docs/reference/machine-mesh.md")))
 	guide := string(regexp.MustCompile("(?s)```yaml\n(.*?)```").FindSubmatch(page)[1])
 	guide = strings.ReplaceAll(guide, "192.0.2.10", machineIP)
 	m.apply(guide)

@@ -22,10 +22,10 @@ import (
 	authenticationv1 "k8s.io/api/authentication/v1"
 )
 
-// parentsDoc returns that code block of docs/parents.md in a language which has the word in it.
+// parentsDoc returns that code block of docs/integrations/parents.md in a language which has the word in it.
 func parentsDoc(t *testing.T, language, word string) string {
 	t.Helper()
-	data, err := os.ReadFile(filepath.Join(repoRoot(t), "docs", "parents.md"))
+	data, err := os.ReadFile(filepath.Join(repoRoot(t), "docs", "integrations", "parents.md"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -34,7 +34,7 @@ func parentsDoc(t *testing.T, language, word string) string {
 			return text
 		}
 	}
-	t.Fatalf("docs/parents.md has no block of %s with %q", language, word)
+	t.Fatalf("docs/integrations/parents.md has no block of %s with %q", language, word)
 	return ""
 }
 

@@ -100,7 +100,8 @@ func (r *ringClusters) replacesStolenKeys() {
 	r.isUnder(r.replaces("east's stolen issuer", issuer).ToRoot, issuer)
 }
 
-// replaces runs the command of docs/downstream.md for a stolen key. If there are words, the gate must show them.
+// replaces runs the command of docs/reference/downstream.md for a stolen key. If there are words, the gate must show
+// them.
 func (r *ringClusters) replaces(what string, key stolen, words ...string) *document.PastRotation {
 	r.presents(key, true, "before the compromise")
 	var let func()

@@ -23,26 +23,26 @@ import (
 	keyskube "github.com/chancery-project/chancery/ca/keys/kube"
 )
 
-// documented is an object that docs/keys.md shows: what a server is said to need is what it has here.
+// documented is an object that docs/integrations/keys.md shows: what a server is said to need is what it has here.
 func documented(t *testing.T, kind string, into any) {
 	t.Helper()
-	data, err := os.ReadFile(filepath.Join(repoRoot(t), "docs", "keys.md"))
+	data, err := os.ReadFile(filepath.Join(repoRoot(t), "docs", "integrations", "keys.md"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, block := range strings.Split(string(data), "```") {
 		if text, ok := strings.CutPrefix(block, "yaml\n"); ok && strings.Contains(text, "\nkind: "+kind+"\n") {
 			if err := yaml.UnmarshalStrict([]byte(text), into); err != nil {
-				t.Fatalf("the %s in docs/keys.md: %v", kind, err)
+				t.Fatalf("the %s in docs/integrations/keys.md: %v", kind, err)
 			}
 			return
 		}
 	}
-	t.Fatalf("docs/keys.md shows no %s", kind)
+	t.Fatalf("docs/integrations/keys.md shows no %s", kind)
 }
 
-// keysKubeconfig makes the account that docs/keys.md describes, for keys in the given namespace, and writes a kubeconfig
-// that acts as it.
+// keysKubeconfig makes the account that docs/integrations/keys.md describes, for keys in the given namespace, and
+// writes a kubeconfig that acts as it.
 func (k *Kube) keysKubeconfig(t *testing.T, namespace string) string {
 	t.Helper()
 	var role rbacv1.Role
@@ -54,10 +54,10 @@ func (k *Kube) keysKubeconfig(t *testing.T, namespace string) string {
 	server.Namespace = k.Namespace(t, server.Namespace)
 	k.ServiceAccount(t, server.Namespace, server.Name)
 	if _, err := k.Client.RbacV1().Roles(namespace).Create(t.Context(), &role, metav1.CreateOptions{}); err != nil {
-		t.Fatalf("creating the Role of docs/keys.md: %v", err)
+		t.Fatalf("creating the Role of docs/integrations/keys.md: %v", err)
 	}
 	if _, err := k.Client.RbacV1().RoleBindings(namespace).Create(t.Context(), &binding, metav1.CreateOptions{}); err != nil {
-		t.Fatalf("creating the RoleBinding of docs/keys.md: %v", err)
+		t.Fatalf("creating the RoleBinding of docs/integrations/keys.md: %v", err)
 	}
 	return k.accountKubeconfig(t, server.Namespace, server.Name)
 }
@@ -137,8 +137,8 @@ func (k *Kube) replace(t *testing.T, s *corev1.Secret) {
 	}
 }
 
-// TestSecretKeysContract runs the contract of all key stores against a real API server, with the rights that docs/keys.md
-// gives and no others.
+// TestSecretKeysContract runs the contract of all key stores against a real API server, with the rights that
+// docs/integrations/keys.md gives and no others.
 func TestSecretKeysContract(t *testing.T) {
 	t.Parallel()
 	k := SharedKube(t)
@@ -206,7 +206,8 @@ func TestSecretKeysPutThereByOthers(t *testing.T) {
 	}
 }
 
-// TestSecretKeysRights: what lacks is named, and a right of less than docs/keys.md gives is enough for what it allows.
+// TestSecretKeysRights: what lacks is named, and a right of less than docs/integrations/keys.md gives is enough for
+// what it allows.
 func TestSecretKeysRights(t *testing.T) {
 	t.Parallel()
 	k := SharedKube(t)

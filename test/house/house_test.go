@@ -237,7 +237,7 @@ func receiver(fn *ast.FuncDecl) string {
 
 // TestPagesNameRealTests: each test that a page names as `folder: TestName` is there.
 func TestPagesNameRealTests(t *testing.T) {
-	for page, least := range map[string]int{"security.md": 100, "spiffe.md": 40} {
+	for page, least := range map[string]int{"reference/security.md": 100, "reference/spiffe.md": 40} {
 		namesRealTests(t, page, least)
 	}
 }

@@ -80,22 +80,22 @@ func covered(t *testing.T, cases []byte) (fires, silent map[string]bool) {
 }
 
 func TestEveryAlertHasARunbook(t *testing.T) {
-	page := string(must(os.ReadFile("../../docs/alerts.md")))
+	page := string(must(os.ReadFile("../../docs/reference/alerts.md")))
 	rules := decode[ruleFile](t, must(os.ReadFile(chart+"/files/alerts.yaml"))).all()
 	for _, r := range rules {
 		severity := r.Labels["severity"]
 		if !slices.Contains([]string{"warning", "critical"}, severity) || r.Annotations["summary"] == "" {
 			t.Errorf("%s lacks a severity or a summary", r.Alert)
 		}
-		if url := r.Annotations["runbook_url"]; !strings.HasSuffix(url, "/docs/alerts.md#"+strings.ToLower(r.Alert)) {
+		if url := r.Annotations["runbook_url"]; !strings.HasSuffix(url, "/docs/reference/alerts.md#"+strings.ToLower(r.Alert)) {
 			t.Errorf("%s links to %s", r.Alert, url)
 		}
 		section := regexp.MustCompile(`\n### ` + r.Alert + `\n\n(?i:` + severity + `)[^#]+- Check: [\s\S]+?- Fix: `)
 		if text := section.FindString(page); text == "" || strings.Count(text, "\n### ") != 1 {
-			t.Errorf("docs/alerts.md has no section %s with its severity, a check and a fix", r.Alert)
+			t.Errorf("docs/reference/alerts.md has no section %s with its severity, a check and a fix", r.Alert)
 		}
 	}
 	if n := strings.Count(page, "\n### "); n != len(rules) {
-		t.Errorf("docs/alerts.md has %d runbooks for %d alerts", n, len(rules))
+		t.Errorf("docs/reference/alerts.md has %d runbooks for %d alerts", n, len(rules))
 	}
 }

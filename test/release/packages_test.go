@@ -105,7 +105,7 @@ func (m *machine) setUp() {
 // documented returns the first shell block under a heading of the agent's guide.
 func (m *machine) documented(heading string) string {
 	m.Helper()
-	text, err := os.ReadFile(process.Root(m) + "/docs/machine-agent.md")
+	text, err := os.ReadFile(process.Root(m) + "/docs/reference/machine-agent.md")
 	check(m.T, err)
 	_, section, _ := strings.Cut(string(text), "# "+heading+"\n")
 	_, block, _ := strings.Cut(section, "```sh\n")

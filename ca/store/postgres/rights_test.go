@@ -15,10 +15,10 @@ import (
 	"github.com/chancery-project/chancery/ca/store/storetest"
 )
 
-// fromDocs returns the statements in docs/postgres.md, block by block.
+// fromDocs returns the statements in docs/integrations/postgres.md, block by block.
 func fromDocs(t *testing.T) [][]string {
 	t.Helper()
-	data, err := os.ReadFile("../../../docs/postgres.md")
+	data, err := os.ReadFile("../../../docs/integrations/postgres.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -37,7 +37,7 @@ func fromDocs(t *testing.T) [][]string {
 		all = append(all, statements)
 	}
 	if len(all) != 3 {
-		t.Fatalf("docs/postgres.md has %d blocks of SQL", len(all))
+		t.Fatalf("docs/integrations/postgres.md has %d blocks of SQL", len(all))
 	}
 	return all
 }
@@ -60,8 +60,8 @@ func TestSetUpOfTheDocs(t *testing.T) {
 	}
 }
 
-// TestRightsOfTheDocs: a server's role with the rights in docs/postgres.md, and no others, does all that a store does; without any
-// one of them it does not.
+// TestRightsOfTheDocs: a server's role with the rights in docs/integrations/postgres.md, and no others, does all that a
+// store does; without any one of them it does not.
 func TestRightsOfTheDocs(t *testing.T) {
 	c := pgtest.New(t)
 	c.Exec(t, "postgres", fromDocs(t)[1]...)
@@ -116,7 +116,7 @@ func TestRightsOfTheDocs(t *testing.T) {
 				}
 				err = errors.Join(err, written)
 			}
-			if err == nil || !strings.Contains(err.Error(), "permission denied") || !strings.Contains(err.Error(), "docs/postgres.md") {
+			if err == nil || !strings.Contains(err.Error(), "permission denied") || !strings.Contains(err.Error(), "docs/integrations/postgres.md") {
 				t.Errorf("got %v", err)
 			}
 		})

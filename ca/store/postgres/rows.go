@@ -50,7 +50,8 @@ func (s *Store) prepareRows(ctx context.Context) error {
 	case err != nil:
 		return err
 	case !allowed:
-		return errors.New("the role needs SELECT, INSERT and UPDATE on both, and DELETE on entry; see docs/postgres.md")
+		return errors.New(
+			"the role needs SELECT, INSERT and UPDATE on both, and DELETE on entry; see docs/integrations/postgres.md")
 	case count == 2:
 		return nil
 	}

@@ -42,7 +42,7 @@ func addCommand() *cobra.Command {
 		Short: "Let a cluster join, and print its Helm values",
 		Long: "Prints the values with which the chart installs a CA that follows this one. They hold a join token that\n" +
 			"works once. Whoever uses it first can issue any identity, so keep the values secret until the cluster\n" +
-			"has joined. See docs/clusters.md.",
+			"has joined. See docs/reference/clusters.md.",
 		Example: "  chancery downstream add east --server ca.example.org:8443 > east.yaml",
 		Args:    cli.OneArg,
 	}

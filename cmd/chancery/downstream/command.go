@@ -27,7 +27,7 @@ type action func(ctx context.Context, c downstreamv1.DownstreamClient, args []st
 func Command() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "downstream", Short: "Add, list or forget the clusters under this CA", Args: cli.Group, RunE: cli.Help,
-		Long: "Manages the downstream servers of a parent CA. See docs/downstream.md.",
+		Long: "Manages the downstream servers of a parent CA. See docs/reference/downstream.md.",
 	}
 	cmd.AddCommand(addCommand(), listCommand(), subcommand(forget, &cobra.Command{
 		Use: "forget -c FILE|--admin ADDRESS NAME", Short: "Stop waiting for a downstream server", Args: cli.OneArg,

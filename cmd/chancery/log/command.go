@@ -28,7 +28,7 @@ func Command() *cobra.Command {
 			"running.\n" +
 			"With --admin, the commands ask every replica that the address reaches, and name those that it does " +
 			"not.\n" +
-			"docs/log.md describes the format.",
+			"docs/reference/log.md describes the format.",
 	}
 	cmd.AddCommand(verifyCommand(), proveCommand(), checkProofCommand(), searchCommand(), auditCommand(),
 		eventsCommand())

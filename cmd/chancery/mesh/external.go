@@ -24,7 +24,8 @@ func externalCommand() *cobra.Command {
 	var format string
 	cmd := &cobra.Command{
 		Use: "external", Short: "Show which workloads are denied access to each of Kuma's external services",
-		Long: "Evaluates the permissions for the pods that have a proxy, and for Dataplanes (docs/kuma.md).",
+		Long: "Evaluates the permissions for the pods that have a proxy, and for Dataplanes " +
+			"(docs/integrations/kuma.md).",
 		Args: cli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			var s kuma.Status

@@ -27,7 +27,7 @@ func Command() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "naming", Short: "Show which identities may serve which service", Args: cli.Group, RunE: cli.Help,
 		Long: "Shows secure naming: the identities that may serve a service, as sent to agents for the SDS name\n" +
-			"service:NAMESPACE/NAME. docs/naming.md describes where they come from.",
+			"service:NAMESPACE/NAME. docs/reference/naming.md describes where they come from.",
 	}
 	cmd.AddCommand(showCommand(), listCommand())
 	return cmd
@@ -110,7 +110,7 @@ func listCommand() *cobra.Command {
 	return cmd
 }
 
-// The shape of -o json. It is stable: fields are added, never changed. docs/naming.md has them all.
+// The shape of -o json. It is stable: fields are added, never changed. docs/reference/naming.md has them all.
 
 type serviceJSON struct {
 	Service    string         `json:"service"`

@@ -16,14 +16,15 @@ import (
 
 func page(t *testing.T) string {
 	t.Helper()
-	data, err := os.ReadFile("../../../docs/naming.md")
+	data, err := os.ReadFile("../../../docs/reference/naming.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	return string(data)
 }
 
-// TestCommandsOfTheDocs: each `chancery naming ...` that docs/naming.md shows is one that there is, with flags that it has.
+// TestCommandsOfTheDocs: each `chancery naming ...` that docs/reference/naming.md shows is one that there is, with
+// flags that it has.
 func TestCommandsOfTheDocs(t *testing.T) {
 	seen := map[string]bool{}
 	for _, line := range regexp.MustCompile("chancery (naming [^`#\n]*)").FindAllStringSubmatch(page(t), -1) {
@@ -40,12 +41,12 @@ func TestCommandsOfTheDocs(t *testing.T) {
 	}
 	for _, cmd := range Command().Commands() {
 		if !seen[cmd.Name()] {
-			t.Errorf("docs/naming.md does not show `chancery naming %s`", cmd.Name())
+			t.Errorf("docs/reference/naming.md does not show `chancery naming %s`", cmd.Name())
 		}
 	}
 }
 
-// TestFieldsAreDocumented: docs/naming.md knows every field of -o json.
+// TestFieldsAreDocumented: docs/reference/naming.md knows every field of -o json.
 func TestFieldsAreDocumented(t *testing.T) {
 	_, section, _ := strings.Cut(page(t), "\n## JSON\n")
 	for _, v := range []any{serviceJSON{}, identityJSON{}, listJSON{}} {

@@ -23,8 +23,8 @@ func checkCommand() *cobra.Command {
 		Use: "check FILE|DIR...", Short: "Validate policies and warn about likely mistakes",
 		Args: cobra.ArbitraryArgs,
 		Long: "Validates each policy with the same rules as the server and its webhook, then lints the valid ones\n" +
-			"(docs/policy.md#lints). It also validates DestinationRules, ServiceEntries, WorkloadEntries and " +
-			"Gateways, and\n" +
+			"(docs/reference/policy.md#lints). It also validates DestinationRules, ServiceEntries, WorkloadEntries " +
+			"and Gateways, and\n" +
 			"warns about each mesh kind and field that is not enforced. Exits with 1 if an object is invalid, or " +
 			"with\n" +
 			"--strict if there is a warning.\n" +
@@ -39,7 +39,7 @@ func checkCommand() *cobra.Command {
 			err := process.CheckFormat(format, "text", "json")
 			for _, id := range ignore {
 				if err == nil && !slices.ContainsFunc(lint.Catalogue, func(l lint.Lint) bool { return l.ID == id }) {
-					err = fmt.Errorf("--ignore: unknown lint %q; see docs/policy.md#lints", id)
+					err = fmt.Errorf("--ignore: unknown lint %q; see docs/reference/policy.md#lints", id)
 				}
 			}
 			var w *World
@@ -111,7 +111,8 @@ func check(w *World, ztunnel bool, ignore []string) (*report, error) {
 	r := &report{Objects: len(w.Objects), Workloads: len(w.Workloads), Errors: []problemJSON{}, Warnings: []problemJSON{}, Notes: w.Notes,
 		PassedOver: w.Passed[:min(len(w.Passed), maxListed)], PassedOverCount: len(w.Passed)}
 	if len(w.Workloads) == 0 && len(w.Objects) > 0 {
-		r.Notes = append(r.Notes, "no workloads were loaded: lints that need them were skipped (docs/policy.md#lints)")
+		r.Notes = append(r.Notes,
+			"no workloads were loaded: lints that need them were skipped (docs/reference/policy.md#lints)")
 	}
 	settings := w.Parser().LinkerdSettings()
 	for _, one := range w.Workloads {

@@ -16,14 +16,15 @@ import (
 
 func page(t *testing.T) string {
 	t.Helper()
-	data, err := os.ReadFile("../../../docs/policy.md")
+	data, err := os.ReadFile("../../../docs/reference/policy.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	return string(data)
 }
 
-// TestCommandsOfTheDocs: each `chancery policy ...` that docs/policy.md shows is one that there is, with flags that it has; and each command is shown.
+// TestCommandsOfTheDocs: each `chancery policy ...` that docs/reference/policy.md shows is one that there is, with
+// flags that it has; and each command is shown.
 func TestCommandsOfTheDocs(t *testing.T) {
 	seen := map[string]bool{}
 	for _, line := range regexp.MustCompile("chancery (policy [a-z][^`#\n]*)").FindAllStringSubmatch(page(t), -1) {
@@ -44,7 +45,7 @@ func TestCommandsOfTheDocs(t *testing.T) {
 	}
 	for _, cmd := range Command().Commands() {
 		if !seen[cmd.Name()] {
-			t.Errorf("docs/policy.md does not show `chancery policy %s`", cmd.Name())
+			t.Errorf("docs/reference/policy.md does not show `chancery policy %s`", cmd.Name())
 		}
 	}
 }
@@ -84,7 +85,7 @@ func TestFormatsOfTheDocs(t *testing.T) {
 	}
 	for f := range reflect.TypeFor[assert.Assertion]().Fields() {
 		if name := f.Tag.Get("json"); !strings.Contains(page(t), "`"+name+"`") {
-			t.Errorf("docs/policy.md does not have the field %s of assertions", name)
+			t.Errorf("docs/reference/policy.md does not have the field %s of assertions", name)
 		}
 	}
 }

@@ -83,7 +83,7 @@ func missing(q *chanceryv1.ListPoliciesRequest, resp *chanceryv1.ListPoliciesRes
 		q.GetNamespace(), q.GetName())
 }
 
-// JSON output. Fields may be added but never changed. docs/policy.md lists them all.
+// JSON output. Fields may be added but never changed. docs/reference/policy.md lists them all.
 
 type listJSON struct {
 	Policies   []policyJSON `json:"policies"`

@@ -83,9 +83,9 @@ func TestMissing(t *testing.T) {
 	}
 }
 
-// TestFieldsAreDocumented: docs/policy.md has every field of -o json.
+// TestFieldsAreDocumented: docs/reference/policy.md has every field of -o json.
 func TestFieldsAreDocumented(t *testing.T) {
-	data, err := os.ReadFile("../../../docs/policy.md")
+	data, err := os.ReadFile("../../../docs/reference/policy.md")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -11,7 +11,7 @@ import (
 func Command(defaultSocket string) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "proxy", Short: "Run Envoy as a sidecar with automatic mTLS", Args: cli.Group, RunE: cli.Help,
-		Long: "The agent configures a stock Envoy over ADS. docs/proxy.md describes what the proxy does.",
+		Long: "The agent configures a stock Envoy over ADS. docs/reference/proxy.md describes what the proxy does.",
 	}
 	cmd.AddCommand(bootstrapCommand(defaultSocket), plaintextCommand(), captureCommand(defaultSocket), probesCommand(),
 		drainCommand())

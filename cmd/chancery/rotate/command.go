@@ -92,7 +92,7 @@ func Command(dev string) *cobra.Command {
 			"reissue, retire.\n" +
 			"A phase finishes when its gates pass, that is, when servers and consumers have confirmed it. Nothing " +
 			"restarts and\n" +
-			"no connection is lost. docs/rotation.md explains each gate.",
+			"no connection is lost. docs/reference/rotation.md explains each gate.",
 	}
 	ask := func() *Asker { return NewAsker("rotate", dev) }
 	cmd.AddCommand(planCommand(ask()), startCommand(ask()), statusCommand(ask()), OverrideCommand(ask()),

@@ -16,15 +16,15 @@ import (
 
 func page(t *testing.T) string {
 	t.Helper()
-	data, err := os.ReadFile("../../../docs/rotation.md")
+	data, err := os.ReadFile("../../../docs/reference/rotation.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	return string(data)
 }
 
-// TestD3GatesAreDocumented checks that docs/rotation.md has a row for each gate, including the minimum wait for
-// readers, and quotes the risk of each override as rotate/stages states it.
+// TestD3GatesAreDocumented checks that docs/reference/rotation.md has a row for each gate, including the minimum wait
+// for readers, and quotes the risk of each override as rotate/stages states it.
 func TestD3GatesAreDocumented(t *testing.T) {
 	text := page(t)
 	gates := []string{
@@ -57,7 +57,7 @@ func TestD3GatesAreDocumented(t *testing.T) {
 	}
 }
 
-// TestFieldsAreDocumented checks that docs/rotation.md lists every field of -o json.
+// TestFieldsAreDocumented checks that docs/reference/rotation.md lists every field of -o json.
 func TestFieldsAreDocumented(t *testing.T) {
 	_, section, _ := strings.Cut(page(t), "\n## JSON\n")
 	for _, v := range []any{statusJSON{}, rotationJSON{}, gateJSON{}, overrideJSON{}, planJSON{}, phaseJSON{},
@@ -71,7 +71,8 @@ func TestFieldsAreDocumented(t *testing.T) {
 	}
 }
 
-// TestCommandsOfTheDocs checks that docs/rotation.md shows every subcommand, and only commands and flags that exist.
+// TestCommandsOfTheDocs checks that docs/reference/rotation.md shows every subcommand, and only commands and flags that
+// exist.
 func TestCommandsOfTheDocs(t *testing.T) {
 	seen := map[string]bool{}
 	for _, line := range regexp.MustCompile("chancery (rotate [^`#\n]*)").FindAllStringSubmatch(page(t), -1) {
@@ -91,7 +92,7 @@ func TestCommandsOfTheDocs(t *testing.T) {
 	}
 	for _, cmd := range Command("").Commands() {
 		if !seen[cmd.Name()] {
-			t.Errorf("docs/rotation.md does not show `chancery rotate %s`", cmd.Name())
+			t.Errorf("docs/reference/rotation.md does not show `chancery rotate %s`", cmd.Name())
 		}
 		checkHelp(t, cmd)
 	}

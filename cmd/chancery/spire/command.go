@@ -39,7 +39,8 @@ type options struct {
 func Command(dev string) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "spire", Short: "Move over from SPIRE within one trust domain", Args: cli.Group, RunE: cli.Help,
-		Long: "Makes the workloads of SPIRE and of this CA trust each other while they move. See docs/spire.md.",
+		Long: "Makes the workloads of SPIRE and of this CA trust each other while they move. See " +
+			"docs/integrations/spire.md.",
 	}
 	for _, build := range []func(*options) *cobra.Command{followCommand, shareCommand, statusCommand, dropCommand} {
 		o := &options{server: admin.Flags{Dev: dev}}

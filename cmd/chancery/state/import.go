@@ -60,7 +60,8 @@ func importCommand() *cobra.Command {
 			"the store are\n" +
 			"kept. Other changes since the export are lost; the command lists those in the store and in the audit " +
 			"log.\n" +
-			"--dry-run prints what would happen and changes nothing. docs/recovery.md has the full procedure.",
+			"--dry-run prints what would happen and changes nothing. docs/reference/recovery.md has the full " +
+			"procedure.",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			s, err := server.Load(file)
 			if err != nil {

@@ -19,7 +19,7 @@ import (
 
 // ExitCodes describes the exit codes in the help of status and doctor.
 const ExitCodes = "Exit codes: 0 no findings, 2 warnings, 3 critical findings, 1 the command failed (for example,\n" +
-	"an invalid flag or config). docs/findings.md lists all findings."
+	"an invalid flag or config). docs/reference/findings.md lists all findings."
 
 // Command returns `chancery status`.
 func Command() *cobra.Command {

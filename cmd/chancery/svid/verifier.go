@@ -21,7 +21,8 @@ func (v *verifierFlag) Type() string { return "string" }
 // Set implements pflag.Value.
 func (v *verifierFlag) Set(s string) error {
 	if *v = verifierFlag(verifiers.Parse(s).ID()); *v == "" {
-		return errors.New("expected envoy, go, openssl or another program in docs/verifiers.md, as PROGRAM/MAJOR.MINOR")
+		return errors.New(
+			"expected envoy, go, openssl or another program in docs/integrations/verifiers.md, as PROGRAM/MAJOR.MINOR")
 	}
 	return nil
 }

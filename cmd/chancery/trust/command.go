@@ -60,7 +60,7 @@ func Command(dev string) *cobra.Command {
 		Use: "trust", Short: "Manage trusted roots, federation and migrations", Args: cli.Group, RunE: cli.Help,
 		Long: "Shows the trust domains whose roots the server has, and imports or removes those of federated " +
 			"domains.\n" +
-			"See docs/federation.md.",
+			"See docs/integrations/federation.md.",
 	}
 	for _, make := range []func(*asking) *cobra.Command{listCommand, showCommand, diffCommand, exportCommand, importCommand, refreshCommand, forgetCommand} {
 		a := &asking{server: admin.Flags{Dev: dev}}

@@ -8,9 +8,10 @@ import (
 	"testing"
 )
 
-// TestCommandsOfTheDocs: each `chancery trust migrate ...` of docs/migration.md is one that there is, with flags that it has; and each is there.
+// TestCommandsOfTheDocs: each `chancery trust migrate ...` of docs/reference/migration.md is one that there is, with
+// flags that it has; and each is there.
 func TestCommandsOfTheDocs(t *testing.T) {
-	page, err := os.ReadFile("../../../docs/migration.md")
+	page, err := os.ReadFile("../../../docs/reference/migration.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -32,7 +33,7 @@ func TestCommandsOfTheDocs(t *testing.T) {
 	}
 	for _, cmd := range MigrateCommand("").Commands() {
 		if !seen[cmd.Name()] {
-			t.Errorf("docs/migration.md does not show `chancery trust migrate %s`", cmd.Name())
+			t.Errorf("docs/reference/migration.md does not show `chancery trust migrate %s`", cmd.Name())
 		}
 		for _, flag := range regexp.MustCompile(`--([a-z-]+)`).FindAllStringSubmatch(cmd.Use, -1) {
 			if cmd.Flags().Lookup(flag[1]) == nil {

@@ -39,7 +39,7 @@ func Command() *cobra.Command {
 		Example:           "  chancery why shop/web-1\n  chancery why --from shop/web-1 --to shop/cart:80 --path /admin",
 		Long: "Asks every replica about a pod or an enrolled machine, and checks that server, agent and proxy agree\n" +
 			"on its SVID, its roots and its policies. Prints a verdict, then each check, with what to do about a\n" +
-			"failure. docs/why.md lists the checks.\n\n" +
+			"failure. docs/reference/why.md lists the checks.\n\n" +
 			"With --from and --to, explains a 403, a 503 or a closed connection instead: it checks the service's\n" +
 			"endpoints, mTLS, secure naming and the policies.\n\n" +
 			"Exit codes: 0 all checks pass, 1 there is a problem or the command failed, 2 no problem was found\n" +

@@ -1,4 +1,4 @@
-# Values for OpenShift (docs/platforms.md).
+# Values for OpenShift (docs/integrations/platforms.md).
 openshift: true
 networkPolicy:
   metricsNamespace: openshift-user-workload-monitoring

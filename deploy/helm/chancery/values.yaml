@@ -4,22 +4,23 @@ imagePullPolicy: IfNotPresent
 # Each must exist in the release's namespace, in agent.namespace and in namespaces with injected pods.
 imagePullSecrets: []
 
-# To change it after the first install, first migrate with server.config.rotation.replace (docs/rotation.md#with-helm).
+# To change it after the first install, first migrate with server.config.rotation.replace
+# (docs/reference/rotation.md#with-helm).
 trustDomain: cluster.local
 # The DNS domain of Services.
 clusterDomain: cluster.local
 # Holds only the CA's state, apart from the sealing key. It is created once and never deleted.
 stateNamespace: chancery-state
 # Finishes an upgrade: the servers raise the state to this format, and releases that cannot read it no longer start
-# (docs/state.md#upgrades). 0 keeps the stored format. A new installation starts with the newest.
+# (docs/reference/state.md#upgrades). 0 keeps the stored format. A new installation starts with the newest.
 stateFormat: 0
 # Accepts an upgrade that removes a feature in use. The refusal prints the value, which fits only that one change
-# (docs/install.md#features-in-use).
+# (docs/reference/install.md#features-in-use).
 force: ""
-# Render for OpenShift (docs/platforms.md): true, false, or auto for true if the cluster has its API.
+# Render for OpenShift (docs/integrations/platforms.md): true, false, or auto for true if the cluster has its API.
 openshift: auto
 
-# Scheduled backups of the state, as Secrets (docs/recovery.md). They do not include the sealing key.
+# Scheduled backups of the state, as Secrets (docs/reference/recovery.md). They do not include the sealing key.
 backup:
   enabled: true
   # Cron syntax, in UTC. The alert ChanceryBackupStale expects at least one backup a day.
@@ -29,23 +30,23 @@ backup:
   # Holds only the backups. Uninstalling keeps it.
   namespace: chancery-backups
   createNamespace: true
-# A Secret in the release's namespace with a backup to restore (docs/recovery.md). With it, no CA is ever created. The
-# backup is restored once, and undoes no change unless you choose that, so the value can stay set.
+# A Secret in the release's namespace with a backup to restore (docs/reference/recovery.md). With it, no CA is ever
+# created. The backup is restored once, and undoes no change unless you choose that, so the value can stay set.
 restoreFrom: ""
 
-# The server's entry in `clusters` (docs/config.md).
+# The server's entry in `clusters` (docs/reference/config.md).
 cluster:
   name: Kubernetes
   # The issuer of service-account tokens. Empty: that of the server's own token.
   issuer: ""
   # When to ask the API server about a token: never, always, or fallback for unknown keys and issuers, as on EKS.
   tokenReview: fallback
-  # How long into an API server outage known pods still get certificates (docs/outages.md). Empty: 24h.
+  # How long into an API server outage known pods still get certificates (docs/reference/outages.md). Empty: 24h.
   maxOutage: ""
   # Other node agents as NAMESPACE/SERVICEACCOUNT, besides ours and the ztunnel of istio.enabled.
   nodeAgents: []
 
-# Further clusters that these servers serve, and that run agents alone (docs/one-ca.md). Each has:
+# Further clusters that these servers serve, and that run agents alone (docs/reference/one-ca.md). Each has:
 #   name: its cluster.name
 #   issuer: that of its service-account tokens
 #   kubeconfigSecret: a Secret in the release's namespace, with the key `kubeconfig`
@@ -60,17 +61,17 @@ remoteServers:
   # server.externalService.names.
   injectionURL: ""
 
-# `kubectl chancery`, with the ClusterRoles chancery-viewer and chancery-admin (docs/admin.md).
+# `kubectl chancery`, with the ClusterRoles chancery-viewer and chancery-admin (docs/reference/admin.md).
 admin:
   enabled: true
   # Kubernetes users and groups to bind to each role. Cluster admins need no binding.
   admins: {users: [], groups: []}
   viewers: {users: [], groups: []}
 
-# Secure naming from Services and pods (docs/naming.md).
+# Secure naming from Services and pods (docs/reference/naming.md).
 naming:
   enabled: true
-# Istio's security policies from the API server (docs/policy.md). The CRDs need not be installed.
+# Istio's security policies from the API server (docs/reference/policy.md). The CRDs need not be installed.
 policy:
   enabled: true
   # Leave this off beside an istiod, which writes the same status.
@@ -83,21 +84,22 @@ policy:
   # With mesh.enabled, create that namespace unless it exists. Uninstalling keeps it.
   createRootNamespace: true
 
-# JWT-SVIDs (docs/jwt.md). Off by default, because versions without them cannot read a state that has JWT keys.
+# JWT-SVIDs (docs/reference/jwt.md). Off by default, because versions without them cannot read a state that has JWT
+# keys.
 jwt:
   enabled: false
-  # Keys of the group `jwt` (docs/config.md). With an issuer, the Service chancery-oidc:8081 serves OIDC discovery,
-  # so discovery.listen has no effect.
+  # Keys of the group `jwt` (docs/reference/config.md). With an issuer, the Service chancery-oidc:8081 serves OIDC
+  # discovery, so discovery.listen has no effect.
   config: {}
 
-# DNS names and common names for pods that opt in, and for registrations (docs/dns-names.md). The servers then read
-# Services, webhook configurations, CRDs and APIServices.
+# DNS names and common names for pods that opt in, and for registrations (docs/reference/dns-names.md). The servers then
+# read Services, webhook configurations, CRDs and APIServices.
 dnsNames:
   enabled: false
-  # Keys of the group `dnsNames` (docs/config.md), such as allow.
+  # Keys of the group `dnsNames` (docs/reference/config.md), such as allow.
   config: {}
 
-# The service registry, from which agents configure Envoy proxies (docs/mesh.md).
+# The service registry, from which agents configure Envoy proxies (docs/reference/mesh.md).
 mesh:
   enabled: false
   # Install CRDs for Istio's three security kinds and DestinationRule. Leave this off if the cluster has Istio's.
@@ -105,23 +107,23 @@ mesh:
   installCRDs: false
   # Let connections to addresses outside the registry leave a proxy unchanged. Otherwise they are closed.
   passthrough: true
-  # Other keys of the group `mesh` (docs/config.md), such as ztunnel.
+  # Other keys of the group `mesh` (docs/reference/config.md), such as ztunnel.
   config: {}
-  # Add a proxy to pods that opt in (docs/injection.md). Needs agent.enabled and policy.enabled.
+  # Add a proxy to pods that opt in (docs/reference/injection.md). Needs agent.enabled and policy.enabled.
   injection:
     enabled: true
     # Who installs a pod's traffic rules. node: the agent, so that pods pass the restricted Pod Security Standard.
     # pod: an init container with root and NET_ADMIN.
     capture: node
     proxyImage: envoyproxy/envoy:v1.40.2
-    # Each proxy serves counters by peer identity to any caller, on port 15021 (docs/proxy-metrics.md).
+    # Each proxy serves counters by peer identity to any caller, on port 15021 (docs/reference/proxy-metrics.md).
     metrics: false
     # The proxy's requests, and the limits of each injected container. The small sidecars get at most 128Mi.
     resources:
       requests: {cpu: 50m, memory: 64Mi}
       limits: {memory: 512Mi}
 
-# Linkerd's policies from the API server (docs/linkerd.md). Needs policy.enabled.
+# Linkerd's policies from the API server (docs/integrations/linkerd.md). Needs policy.enabled.
 linkerd:
   enabled: false
   # Install the CRDs of policy.linkerd.io. Leave this off if the cluster has Linkerd's. Uninstalling keeps them. The
@@ -131,15 +133,15 @@ linkerd:
   writeStatus: true
   # Serve identities and policies to Linkerd proxies at chancery-linkerd:8080.
   proxies: true
-  # Other keys of the group `linkerd` (docs/config.md), such as defaultPolicy.
+  # Other keys of the group `linkerd` (docs/reference/config.md), such as defaultPolicy.
   config: {}
 
-# Kuma's permissions for external services (docs/kuma.md). Turn them on with mesh.config.kuma.mode.
+# Kuma's permissions for external services (docs/integrations/kuma.md). Turn them on with mesh.config.kuma.mode.
 kuma:
   # Install the CRDs of kuma.io that Chancery reads. Leave this off if the cluster has Kuma's. Uninstalling keeps them.
   installCRDs: false
 
-# Replace istiod's CA (docs/istio.md). A running mesh also needs server.cacertsSecret.
+# Replace istiod's CA (docs/integrations/istio.md). A running mesh also needs server.cacertsSecret.
 istio:
   enabled: false
   # Where istiod runs. It must exist.
@@ -149,14 +151,14 @@ istio:
   # Revisions and tags, and other names by which proxies reach istiod.
   revisions: []
   dnsNames: []
-  # Publish CRLs for sidecars even if some CA of the mesh may be missing from them. Read docs/istio.md first: a sidecar
-  # rejects peers of a CA without a CRL.
+  # Publish CRLs for sidecars even if some CA of the mesh may be missing from them. Read docs/integrations/istio.md
+  # first: a sidecar rejects peers of a CA without a CRL.
   sidecarCRLs: false
   # Give sidecars no CRLs, even under Chancery's own root. Set this if they trust other roots too.
   noSidecarCRLs: false
 
-# Metrics Services, ServiceMonitors, alerts and a Grafana dashboard (docs/alerts.md). The ServiceMonitors and the
-# PrometheusRule are left out if the cluster lacks their CRDs. Also set networkPolicy.metricsNamespace.
+# Metrics Services, ServiceMonitors, alerts and a Grafana dashboard (docs/reference/alerts.md). The ServiceMonitors and
+# the PrometheusRule are left out if the cluster lacks their CRDs. Also set networkPolicy.metricsNamespace.
 monitoring:
   enabled: false
   # Labels of the ServiceMonitors and the PrometheusRule, by which your Prometheus selects them.
@@ -169,7 +171,7 @@ monitoring:
     disabled: []
     # Added to every alert, such as for routing.
     labels: {}
-    # Where your copy of docs/alerts.md is served. Empty: the project's.
+    # Where your copy of docs/reference/alerts.md is served. Empty: the project's.
     runbookURL: ""
   # A ConfigMap for Grafana's dashboard sidecar.
   dashboard:
@@ -184,7 +186,7 @@ networkPolicy:
   # Pods of this namespace may read the servers' and agents' metrics.
   metricsNamespace: monitoring
   # Servers may reach these TCP ports, besides DNS, the API server and the addresses in their config
-  # (docs/platforms.md). Add those of JWKS URLs, and with `helm template` that of the API server.
+  # (docs/integrations/platforms.md). Add those of JWKS URLs, and with `helm template` that of the API server.
   egressPorts: [443, 6443, 8443]
   # More rules for the servers' NetworkPolicy.
   extraIngress: []
@@ -194,17 +196,18 @@ server:
   # false installs agents alone, for the servers in remoteServers.
   enabled: true
   replicas: 3
-  # Merged over the generated server.yaml (docs/config.md). `parent`, `keys` and `previous` are sources of the root, and
-  # get their permissions, tokens and egress ports from the chart. `rotation.replace` replaces the root, such as with
-  # {root: ID, with: generate}. Keep the old source until that rotation is done (docs/rotation.md#with-helm).
+  # Merged over the generated server.yaml (docs/reference/config.md). `parent`, `keys` and `previous` are sources of the
+  # root, and get their permissions, tokens and egress ports from the chart. `rotation.replace` replaces the root, such
+  # as with {root: ID, with: generate}. Keep the old source until that rotation is done
+  # (docs/reference/rotation.md#with-helm).
   config: {}
   # Files beside server.yaml, by name, such as new-root.pem for config.rotation.replace.with. They are stored in a
   # ConfigMap, so mount secrets with extraVolumes instead.
   configFiles: {}
   # The pods' ports. Managed control planes can often reach only 443 and 10250, so the two webhooks use those.
   ports: {grpc: 8443, metrics: 9443, injection: 10250, policy: 443}
-  # The Service chancery-external, for machines (docs/machine-agent.md) and other clusters (docs/clusters.md). TLS must
-  # pass through.
+  # The Service chancery-external, for machines (docs/reference/machine-agent.md) and other clusters
+  # (docs/reference/clusters.md). TLS must pass through.
   externalService:
     # LoadBalancer or NodePort. Empty: no Service.
     type: ""
@@ -225,15 +228,15 @@ server:
   # Path of a root whose key is kept elsewhere, for config.parent. Only the first install reads it. Mount it with
   # extraVolumes, or put it into configFiles, which are in /etc/chancery/config.
   rootFile: ""
-  # From `chancery downstream add` at a parent CA, which prints all values that it needs (docs/clusters.md). To keep it
-  # out of the values, create the Secret chancery-join-token with the key `token` instead.
+  # From `chancery downstream add` at a parent CA, which prints all values that it needs (docs/reference/clusters.md).
+  # To keep it out of the values, create the Secret chancery-join-token with the key `token` instead.
   joinToken: ""
   # For each server's audit log and issuance log. Kubernetes does not allow changing these in an upgrade.
   storage:
     size: 10Gi
     className: ""
   serviceAccountAnnotations: {}
-  # The limit holds 150,000 pods. Raise the requests with the cluster's size (docs/sizing.md).
+  # The limit holds 150,000 pods. Raise the requests with the cluster's size (docs/reference/sizing.md).
   resources:
     requests: {cpu: 100m, memory: 64Mi}
     limits: {memory: 1Gi}
@@ -243,15 +246,15 @@ server:
   tolerations: []
   # Each key replaces that of the default, a podAntiAffinity that prefers separate nodes.
   affinity: {}
-  # Run the Jobs that can read the sealing key only on a node that has a server (docs/kubernetes-state.md). Turn this
-  # off where a node runs one pod, as on Fargate.
+  # Run the Jobs that can read the sealing key only on a node that has a server (docs/reference/kubernetes-state.md).
+  # Turn this off where a node runs one pod, as on Fargate.
   colocateJobs: true
   # Empty: prefer separate zones.
   topologySpreadConstraints: []
   # Each key replaces that of the defaults, which meet the restricted Pod Security Standard. They apply to Jobs too.
   podSecurityContext: {}
   securityContext: {}
-  # Such as the credentials of a cloud KMS (docs/platforms.md).
+  # Such as the credentials of a cloud KMS (docs/integrations/platforms.md).
   env: []
   envFrom: []
   # Of the StatefulSet, and of the pods of servers and Jobs.
@@ -267,9 +270,10 @@ agent:
   namespace: chancery-agents
   createNamespace: true
   kubeletDir: /var/lib/kubelet
-  # Service accounts, as NAMESPACE/NAME, whose pods may get the SVIDs of all pods of their node (docs/broker.md).
+  # Service accounts, as NAMESPACE/NAME, whose pods may get the SVIDs of all pods of their node
+  # (docs/integrations/broker.md).
   brokers: []
-  # Merged over the generated agent.yaml (docs/config.md).
+  # Merged over the generated agent.yaml (docs/reference/config.md).
   config: {}
   resources:
     requests: {cpu: 20m, memory: 48Mi}

@@ -1,4 +1,5 @@
-# For `kubectl chancery` (docs/admin.md), in addition to publishing/. With more servers, add their pods to both roles.
+# For `kubectl chancery` (docs/reference/admin.md), in addition to publishing/. With more servers, add their pods to
+# both roles.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:

@@ -1,4 +1,5 @@
-# For the group `linkerd` (docs/linkerd.md), in addition to ../policy/rbac.yaml, in each cluster of `policy.clusters`.
+# For the group `linkerd` (docs/integrations/linkerd.md), in addition to ../policy/rbac.yaml, in each cluster of
+# `policy.clusters`.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:

@@ -29,7 +29,7 @@ func (c *check) ca(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	const putBack = "create it from your copy (docs/install.md), or install into the namespace that has it"
+	const putBack = "create it from your copy (docs/reference/install.md), or install into the namespace that has it"
 	switch hasCA := len(state.Data) > 0; {
 	case !hasKey && (hasCA || v.RestoreFrom != ""):
 		c.report(Failed, fmt.Sprintf("the existing CA or its backup needs the Secret %s/%s, which is missing",
@@ -91,7 +91,8 @@ func (c *check) earlierCA(ctx context.Context) error {
 		if exists {
 			c.report(Failed, fmt.Sprintf("namespace %s holds no CA, but %s %s/%s shows that there was one",
 				c.Values.StateNamespace, o.Resource, o.Namespace, o.Name),
-				"correct stateNamespace, set restoreFrom (docs/recovery.md), or delete the old CA (docs/install.md)")
+				"correct stateNamespace, set restoreFrom (docs/reference/recovery.md), or delete the old CA "+
+					"(docs/reference/install.md)")
 			break
 		}
 	}
@@ -129,7 +130,8 @@ func (c *check) istioCA(ctx context.Context) error {
 		}
 		if exists {
 			c.report(Warning, fmt.Sprintf("istiod's workloads trust the CA in the Secret %s/%s, and not a new one",
-				c.Values.Istio.Namespace, name), "copy it and --set server.cacertsSecret=cacerts (docs/istio.md)")
+				c.Values.Istio.Namespace, name),
+				"copy it and --set server.cacertsSecret=cacerts (docs/integrations/istio.md)")
 			break
 		}
 	}

@@ -30,7 +30,8 @@ func (c *check) release(ctx context.Context) error {
 	case role == nil || c.owns(role):
 	case role.Annotations[ownerName] == "":
 		c.report(Warning, "Chancery is installed without Helm, so `helm install` would refuse its objects",
-			"keep applying manifests (docs/gitops.md), or install with --take-ownership (docs/install.md)")
+			"keep applying manifests (docs/integrations/gitops.md), or install with --take-ownership "+
+				"(docs/reference/install.md)")
 	default:
 		name, namespace := role.Annotations[ownerName], role.Annotations[ownerNamespace]
 		c.report(Failed, fmt.Sprintf("the release %s is installed in namespace %s, and a cluster can hold only one",

@@ -50,7 +50,7 @@ const (
 
 // Check is one finding. Its text may quote agents and proxies, but has no control characters.
 type Check struct {
-	Name   string `json:"name"` // stable; see docs/why.md
+	Name   string `json:"name"` // stable; see docs/reference/why.md
 	Status Status `json:"status"`
 	Text   string `json:"text"`
 	Fix    string `json:"fix,omitempty"`

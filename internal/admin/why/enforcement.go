@@ -6,7 +6,7 @@ import (
 	"github.com/chancery-project/chancery/internal/enforcement"
 )
 
-const fixEnforcement = "give the pod a proxy that enforces it, or change the policy; see docs/enforcement.md"
+const fixEnforcement = "give the pod a proxy that enforces it, or change the policy; see docs/reference/enforcement.md"
 
 // checkEnforcement reports the policies that the pod's proxy, if it has one, does not enforce as written.
 func (d *diagnosis) checkEnforcement() {

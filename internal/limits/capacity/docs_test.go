@@ -9,9 +9,9 @@ import (
 	"testing"
 )
 
-// Findings and alerts send their readers to the table in docs/sizing.md.
+// Findings and alerts send their readers to the table in docs/reference/sizing.md.
 func TestEveryLimitIsDocumented(t *testing.T) {
-	page, err := os.ReadFile("../../../docs/sizing.md")
+	page, err := os.ReadFile("../../../docs/reference/sizing.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -32,7 +32,7 @@ func TestEveryLimitIsDocumented(t *testing.T) {
 			}
 			for _, m := range declaration.FindAllStringSubmatch(string(code), -1) {
 				if declared[m[1]] = true; !documented[m[1]] {
-					t.Errorf("%s: docs/sizing.md has no row for %s", path, m[1])
+					t.Errorf("%s: docs/reference/sizing.md has no row for %s", path, m[1])
 				}
 			}
 			return nil
@@ -43,7 +43,7 @@ func TestEveryLimitIsDocumented(t *testing.T) {
 	}
 	for name := range documented {
 		if !declared[name] {
-			t.Errorf("docs/sizing.md has a row for %s, which is not declared", name)
+			t.Errorf("docs/reference/sizing.md has a row for %s, which is not declared", name)
 		}
 	}
 }

@@ -25,8 +25,8 @@ import (
 // The proxy's ports in these tests, and the port of an application with an endless download.
 const proxiedHTTP, proxiedTCP, proxiedDownload, downloadPort = 7090, 7306, 7100, 9100
 
-// startOwn starts an Envoy that is configured to close connections as docs/envoy.md describes. It has the same ports as
-// that of startGenerated, and also accepts TLS clients without a certificate.
+// startOwn starts an Envoy that is configured to close connections as docs/integrations/envoy.md describes. It has the
+// same ports as that of startGenerated, and also accepts TLS clients without a certificate.
 func (p *pod) startOwn(tool string) {
 	const extensions = `"@type": type.googleapis.com/envoy.extensions.`
 	const agent = `{api_config_source: {api_type: GRPC, transport_api_version: V3,

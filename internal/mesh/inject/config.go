@@ -34,7 +34,8 @@ type Config struct {
 	Requests map[string]string `json:"requests,omitempty"`
 	// Limits are the resource limits of each injected container. The small sidecars get at most 128Mi.
 	Limits map[string]string `json:"limits,omitempty"`
-	// Metrics makes each proxy serve counters by peer identity, unless its pod opts out (docs/proxy-metrics.md).
+	// Metrics makes each proxy serve counters by peer identity, unless its pod opts out
+	// (docs/reference/proxy-metrics.md).
 	Metrics bool `json:"metrics,omitempty"`
 }
 

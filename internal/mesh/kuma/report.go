@@ -165,11 +165,12 @@ func (m *Mesh) objectWarnings() (all []string) {
 func (m *Mesh) Notes() (all []string) {
 	for _, name := range m.Unknown {
 		all = append(all, "the source "+serviceTag+": "+name+" matches no client: no known Dataplane, Service or "+
-			"workload has that tag (docs/kuma.md#a-clients-tags)")
+			"workload has that tag (docs/integrations/kuma.md#a-clients-tags)")
 	}
 	for _, namespace := range slices.Sorted(maps.Keys(m.exceeded)) {
 		all = append(all, "the namespace "+namespace+" has an invalid Service, or too many Services or identities "+
-			"that match one source: a Deny matches all of its clients, and an allow none (docs/kuma.md#who-can-change-what)")
+			"that match one source: a Deny matches all of its clients, and an allow none "+
+			"(docs/integrations/kuma.md#who-can-change-what)")
 	}
 	return all
 }

@@ -20,7 +20,7 @@ type RotationConfig struct {
 	// the server goes as fast as it can sign. Default: no limit, or 600 if the key is in a KMS or HSM.
 	ReissueRate int `json:"reissueRate,omitempty"`
 	// Replace starts one root rotation or migration, for servers that are managed only through their config
-	// (docs/rotation.md#from-the-config). It starts once, and may stay in the config afterwards.
+	// (docs/reference/rotation.md#from-the-config). It starts once, and may stay in the config afterwards.
 	Replace *ReplaceConfig `json:"replace,omitempty"`
 }
 

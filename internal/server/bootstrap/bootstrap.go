@@ -157,8 +157,8 @@ func Init(ctx context.Context, s *server.Settings, readRoots func() ([]*x509.Cer
 		case hasCA:
 			return auditRestore(ctx, s)
 		case !marked:
-			return fmt.Errorf("namespace %s holds no CA; restore the state (docs/recovery.md) or, during the first "+
-				"install, see the log of the Job chancery-prepare", k.config.Namespace)
+			return fmt.Errorf("namespace %s holds no CA; restore the state (docs/reference/recovery.md) or, during "+
+				"the first install, see the log of the Job chancery-prepare", k.config.Namespace)
 		case s.State.Replica == layout.FirstServer:
 			var roots []*x509.Certificate
 			if readRoots != nil {

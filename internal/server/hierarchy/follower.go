@@ -213,7 +213,8 @@ func (f *Follower) checkNewer(st *state, have *document.Parent) error {
 		return fmt.Errorf("bundle key %s was replaced by %s; correct parent.chancery.bundleKey", pin, have.Pin)
 	case have.Pin == pin && st.Version < have.Version:
 		return trust.NewOlder(fmt.Sprintf("the parent sent version %d of its document, but version %d was already "+
-			"seen; if its store was rolled back, restore it as docs/recovery.md describes", st.Version, have.Version))
+			"seen; if its store was rolled back, restore it as docs/reference/recovery.md "+
+			"describes", st.Version, have.Version))
 	}
 	return nil
 }

@@ -104,7 +104,7 @@ func joinTerms(d *document.Document, td trust.Domain) (*downstreamv1.AddDownstre
 	switch r := d.Rotating(td); {
 	case !root.HasKey():
 		return nil, errors.New("this CA does not have its root's key, so it cannot sign issuers; add the cluster at " +
-			"the CA that has the key, or see docs/clusters.md for the other layouts")
+			"the CA that has the key, or see docs/reference/clusters.md for the other layouts")
 	case !d.Allows(document.FleetFormat) || d.Of(td).BundleKey == nil:
 		return nil, errors.New("this CA's upgrade is not finished; run `chancery state upgrade` first")
 	case r != nil && r.Migration != nil:

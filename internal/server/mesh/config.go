@@ -35,7 +35,7 @@ type Config struct {
 	ClusterDomain string `json:"clusterDomain,omitempty"`
 	// Ztunnel serves workloads and policies to ztunnel on `listen`. Gateways are then watched too.
 	Ztunnel *ZtunnelConfig `json:"ztunnel,omitempty"`
-	// Injection enables the webhook that adds proxies to pods (docs/injection.md).
+	// Injection enables the webhook that adds proxies to pods (docs/reference/injection.md).
 	Injection *InjectionConfig `json:"injection,omitempty"`
 }
 

@@ -120,7 +120,7 @@ func (c *Controller) survey() *coverage {
 	}
 	warn := func(o *registry.Object, shares enforcement.Shares) {
 		for _, gap := range shares.Where(enforcement.Verdict.Gap) {
-			f := findingOf(o, gap.Warning(), "see docs/enforcement.md")
+			f := findingOf(o, gap.Warning(), "see docs/reference/enforcement.md")
 			f.warning = true
 			out.findings = append(out.findings, f)
 		}

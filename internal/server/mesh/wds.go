@@ -82,7 +82,7 @@ func (c *Controller) ServeZtunnel(env ZtunnelEnv) []*grpc.ServiceDesc {
 	if z.TrustDomain != "" {
 		name, _ := c.ztunnelDomain()
 		c.env.Logger.Warn("mesh.ztunnel.trustDomain is deprecated: ztunnels switch when a migration's share reaches "+
-			"100 (docs/migration.md#ztunnel)", "configured", z.TrustDomain, "sent", name)
+			"100 (docs/reference/migration.md#ztunnel)", "configured", z.TrustDomain, "sent", name)
 	}
 	scopes, warnings, _ := wds.NewScopes(z.ServiceScopeConfigs) // see validate
 	for _, why := range warnings {
@@ -141,7 +141,7 @@ func (c *Controller) addAmbient(ctx context.Context, resp *chanceryv1.GetMeshSta
 	}
 	if name, ignored := c.ztunnelDomain(); ignored != "" {
 		warnings = append(warnings, fmt.Sprintf("mesh.ztunnel.trustDomain has no effect, because %s; ztunnels are "+
-			"sent %s (docs/migration.md#ztunnel)", ignored, name))
+			"sent %s (docs/reference/migration.md#ztunnel)", ignored, name))
 	}
 	resp.Warnings = append(resp.Warnings, warnings...)
 }

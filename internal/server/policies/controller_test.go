@@ -464,12 +464,12 @@ func TestMigrating(t *testing.T) {
 	w.until("the new domain", func(s *policy.Set) bool { return slices.Equal(s.Mesh.TrustDomains, []string{"new", "td", "alias"}) })
 }
 
-// TestMetricsAreDocumented: docs/metrics.md has each policy metric that is registered, and no other.
+// TestMetricsAreDocumented: docs/reference/metrics.md has each policy metric that is registered, and no other.
 func TestMetricsAreDocumented(t *testing.T) {
 	w := newWorld(t, &Config{}, nil)
 	w.env.Proxies.Name, w.env.Linkerd = "east", new(linkerd.Defaults())
 	w.ServeLinkerd(grpc.NewServer(), nil)
-	data, err := os.ReadFile("../../../docs/metrics.md")
+	data, err := os.ReadFile("../../../docs/reference/metrics.md")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,6 +1,7 @@
 package cli
 
-// ExitError is an error with an exit code other than 1. The command's help and docs/operations.md document it.
+// ExitError is an error with an exit code other than 1. The command's help and docs/reference/operations.md document
+// it.
 type ExitError struct {
 	Code int
 	Err  error

@@ -1,4 +1,4 @@
-{{/* One CA for several clusters (docs/one-ca.md). */}}
+{{/* One CA for several clusters (docs/reference/one-ca.md). */}}
 
 {{/* "true" unless the release has agents alone. With --reuse-values from an older chart, the value is missing. */}}
 {{- define "chancery.servers" -}}

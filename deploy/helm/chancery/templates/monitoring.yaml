@@ -73,7 +73,7 @@ spec:
 {{- end }}
 {{- end }}
 {{- with $unknown }}
-{{- fail (printf "monitoring.alerts.disabled: no alert is named %s; see docs/alerts.md" (join ", " .)) }}
+{{- fail (printf "monitoring.alerts.disabled: no alert is named %s; see docs/reference/alerts.md" (join ", " .)) }}
 {{- end }}
 {{- if and (dig "enabled" true $alerts) (.Capabilities.APIVersions.Has "monitoring.coreos.com/v1/PrometheusRule") }}
 ---

@@ -31,7 +31,7 @@ spec:
       oldObject.metadata.name != {{ .Release.Namespace | quote }} &&
       !(has(oldObject.metadata.labels) && "chancery.dev/keep" in oldObject.metadata.labels)
     reason: Forbidden
-    message: deleting it can destroy Chancery's CA or policies; see docs/gitops.md
+    message: deleting it can destroy Chancery's CA or policies; see docs/integrations/gitops.md
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding

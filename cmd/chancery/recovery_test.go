@@ -29,19 +29,21 @@ import (
 )
 
 // The blocks of docs/reference/recovery.md and docs/reference/state.md that are marked `sh` begin with "# NAME" or "#
-// NAME: when"; those of one name are run by the test of that name, as they stand there.
+// NAME: when"; those of one name are run by the test of that name, as they stand there. Of upgrades.md, only the
+// blocks named "upgrade" are run.
 
 func allBlocks(t *testing.T) map[string][]string {
 	t.Helper()
 	all := map[string][]string{}
-	for _, file := range []string{"../../docs/reference/recovery.md", "../../docs/reference/state.md"} {
+	const upgrades = "../../docs/reference/upgrades.md"
+	for _, file := range []string{"../../docs/reference/recovery.md", "../../docs/reference/state.md", upgrades} {
 		data, err := os.ReadFile(file)
 		if err != nil {
 			t.Fatal(err)
 		}
 		for i, block := range strings.Split(string(data), "```") {
 			text, ok := strings.CutPrefix(block, "sh\n")
-			if i%2 == 0 || !ok {
+			if i%2 == 0 || !ok || file == upgrades && !strings.HasPrefix(text, "# upgrade:") {
 				continue
 			}
 			text = regexp.MustCompile(`(?m)^   `).ReplaceAllString(text, "") // in a list

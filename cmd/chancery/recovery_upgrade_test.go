@@ -8,7 +8,7 @@ import (
 
 // upgradeTest takes a new installation back to the format of 0.3.0, and then finishes the upgrade.
 func upgradeTest(t *testing.T, blocks []string) {
-	page, err := os.ReadFile("../../docs/reference/state.md")
+	page, err := os.ReadFile("../../docs/reference/upgrades.md")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -27,16 +27,21 @@ func OfPod(labels, annotations map[string]string) Enforcer {
 	return None
 }
 
-// OptedOut reports whether a pod has no proxy by intention, or cannot have one.
+// OptedOut reports whether a pod has no proxy by intention, or cannot have one. A pod that declines Istio's
+// proxies in order to get Chancery's has not opted out.
 func OptedOut(labels map[string]string, hostNetwork bool) bool {
+	if labels["chancery.dev/inject"] == "enabled" {
+		return hostNetwork
+	}
 	return hostNetwork || labels["chancery.dev/inject"] == "disabled" || labels["sidecar.istio.io/inject"] == "false" ||
 		labels["istio.io/dataplane-mode"] == "none"
 }
 
-// OptedIn reports whether the labels of a Namespace ask for proxies.
+// OptedIn reports whether the labels of a Namespace or a pod ask for proxies.
 func OptedIn(labels map[string]string) bool {
 	return labels["chancery.dev/inject"] == "enabled" || labels["istio-injection"] == "enabled" ||
-		labels["istio.io/rev"] != "" || labels["istio.io/dataplane-mode"] == "ambient"
+		labels["istio.io/rev"] != "" && labels["istio-injection"] != "disabled" ||
+		labels["sidecar.istio.io/inject"] == "true" || labels["istio.io/dataplane-mode"] == "ambient"
 }
 
 // OfClient returns the enforcer behind a caller that has no agent, given the API that it called, its own SPIFFE ID

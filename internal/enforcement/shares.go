@@ -87,6 +87,9 @@ func (s Share) String() string {
 	if s.Reason != "" {
 		text += ": " + s.Reason
 	}
+	if s.Expected && (s.Outcome == NotEnforced || s.Outcome == Closes) {
+		text += " (raises no finding)"
+	}
 	return text
 }
 
@@ -140,7 +143,7 @@ func (all Shares) String() string {
 // Open reports whether the verdict is a gap that lets traffic pass.
 func (v Verdict) Open() bool { return v.Gap() && v.Outcome == NotEnforced }
 
-// Holds reports whether a proxy is known to have the restriction, or a stricter one.
+// Holds reports whether a proxy that is up to date has the restriction, or a stricter one.
 func (v Verdict) Holds() bool {
 	return v.Outcome == Enforced || v.Outcome == Closes || v.Outcome == Logged
 }

@@ -63,7 +63,7 @@ type client struct {
 	enforcer enforcement.Enforcer
 }
 
-// clients returns the workloads that have a proxy, and the pods in their namespaces that lack one unintentionally.
+// clients returns the workloads that have a proxy, and the pods of the mesh that lack one unintentionally.
 func (c *Controller) clients() (all []client) {
 	meshed := map[[2]string]bool{}
 	for o := range c.registry.AllPods() {
@@ -83,7 +83,7 @@ func (c *Controller) clients() (all []client) {
 		if _, known := meshed[space]; !known {
 			meshed[space] = c.OptedIn(w.Cluster, w.Namespace)
 		}
-		return !meshed[space]
+		return !meshed[space] && !enforcement.OptedIn(w.labels)
 	})
 	for _, o := range c.registry.List(registry.WorkloadEntries) {
 		if e, ok := o.Value.(*registry.Entry); ok && e.Workload != nil && e.Workload.Proxied {

@@ -51,6 +51,7 @@ type coverage struct {
 	// outside are the pods in namespaces outside the mesh. They count as gaps only if no selected pod has a proxy.
 	outside enforcement.Shares
 	proxied bool
+	held    int    // the workloads whose proxies are known to have it
 	field   string // the first that ztunnel cannot see
 }
 
@@ -161,6 +162,9 @@ func (s *survey) count(c cohort, set *policy.Set, g enforcement.Group) {
 			s.objects[at] = o
 		}
 		o.proxied, o.field = o.proxied || c.enforcer != enforcement.None, cmp.Or(o.field, u.field)
+		if c.seen && u.Holds() {
+			o.held += g.Workloads
+		}
 		if u.outside {
 			o.outside.Add(u.Verdict, g)
 		} else {
@@ -203,7 +207,8 @@ func (s *survey) judge(c cohort, set *policy.Set) iter.Seq[use] {
 			if c.enforcer == enforcement.None && !selects && !u.Expected {
 				u.Expected = enforcement.OptedOut(c.Labels, c.HostNetwork)
 				u.outside = !u.Expected && (builtIn || u.Ref.Namespace == s.mesh.root) &&
-					!s.meshed[[2]string{c.cluster, c.Namespace}] && !s.mesh.proxies.OptedIn(c.cluster, c.Namespace)
+					!enforcement.OptedIn(c.Labels) && !s.meshed[[2]string{c.cluster, c.Namespace}] &&
+					!s.mesh.proxies.OptedIn(c.cluster, c.Namespace)
 			}
 			if u.Expected && u.Outcome != enforcement.NotEnforced && u.Outcome != enforcement.Closes {
 				u.Expected = false // it tells only gaps apart

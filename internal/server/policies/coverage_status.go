@@ -13,6 +13,7 @@ import (
 type coveredStatus struct {
 	policy.Status
 	Enforcement enforcement.Shares `json:"enforcement,omitempty"`
+	held        int                // see coverage
 }
 
 // cover adds each object's enforcers to its status, and a warning for each gap.
@@ -29,7 +30,7 @@ func (d *Controller) cover(statuses []policy.Status) []coveredStatus {
 		}
 		for _, at := range byRef[status.Ref] {
 			if o := s.objects[at]; d.views.Owns(at.cluster, source) {
-				field = max(field, o.field)
+				field, c.held = max(field, o.field), c.held+o.held
 				for _, share := range o.shares {
 					c.Enforcement.Add(share.Verdict, share.Group)
 				}
@@ -55,15 +56,16 @@ func (d *Controller) cover(statuses []policy.Status) []coveredStatus {
 
 var digestSeed = maphash.MakeSeed()
 
-// digest returns a value that changes when an object gains or loses a verdict.
+// digest returns a value that changes when an object gains or loses a verdict, or its only confirmation.
 func (s *survey) digest() (sum uint64) {
 	type entry struct {
 		located
 		enforcement.Verdict
+		held bool
 	}
 	for at, o := range s.objects {
 		for _, share := range o.shares {
-			sum += maphash.Comparable(digestSeed, entry{at, share.Verdict})
+			sum += maphash.Comparable(digestSeed, entry{at, share.Verdict, o.held > 0})
 		}
 	}
 	return sum

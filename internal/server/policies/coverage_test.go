@@ -24,6 +24,7 @@ var marks = map[string][2]string{
 	"istio":   {"security.istio.io/tlsMode=istio", "sidecar.istio.io/status={}"},
 	"ambient": {1: "ambient.istio.io/redirection=enabled"}, "linkerd": {"linkerd.io/control-plane-ns=linkerd"},
 	"bare": {}, "optedout": {"chancery.dev/inject=disabled"},
+	"asking": {"chancery.dev/inject=enabled"}, "switching": {"chancery.dev/inject=enabled,istio.io/dataplane-mode=none"},
 	"excluding": {"chancery.dev/capture=node", "chancery.dev/exclude-inbound-ports=80"},
 }
 
@@ -42,8 +43,10 @@ func coveredWorld(t *testing.T, manifest string, pods ...string) *world {
 			Namespace: namespace, Name: kind, Labels: map[string]string{"app": kind}, Annotations: map[string]string{},
 		}}
 		for i, into := range []map[string]string{p.Labels, p.Annotations} {
-			if key, value, ok := strings.Cut(marks[kind][i], "="); ok {
-				into[key] = value
+			for mark := range strings.SplitSeq(marks[kind][i], ",") {
+				if key, value, ok := strings.Cut(mark, "="); ok {
+					into[key] = value
+				}
 			}
 		}
 		if kind == "pending" {
@@ -94,6 +97,9 @@ func TestStatusNamesTheEnforcerOfEachPod(t *testing.T) {
 			"!notEnforced:a/optedout"},
 		{"mesh-wide", peer("istio-system", strict), "a/ambient a/bare labeled/bare other/bare",
 			"!notEnforced:a/bare,labeled/bare enforced:a/ambient notEnforced:other/bare"},
+		{"opted out of Istio only", peer("a", strict), "a/switching", "!notEnforced:a/switching"},
+		{"opted in by its own label", peer("istio-system", strict), "a/ambient other/asking other/bare",
+			"!notEnforced:other/asking enforced:a/ambient notEnforced:other/bare"},
 		{"mesh-wide without any proxy", peer("istio-system", strict), "other/bare", "!notEnforced:other/bare"},
 		{"ALLOW with HTTP", authorization(get), "a/ambient", "!closes:a/ambient"},
 		{"DENY with HTTP", authorization("action: DENY, " + get), "a/ambient", "!closes:a/ambient"},
@@ -114,6 +120,7 @@ func TestStatusNamesTheEnforcerOfEachPod(t *testing.T) {
 				namespace, name, _ := strings.Cut(share.Examples[0], "/")
 				notices := Notifier(w.Controller)("c", namespace, name)
 				if share.Gap() != strings.Contains(fmt.Sprint(open, closed), share.String()) ||
+					share.Expected != strings.HasSuffix(share.String(), "(raises no finding)") ||
 					share.Gap() != (len(notices) > 0 && notices[0].Gap()) ||
 					share.Gap() && !strings.Contains(fmt.Sprint(s.Warnings), share.Warning()) {
 					t.Errorf("%s has the findings %q, notices %v and warnings %v", share, append(open, closed...),
@@ -153,6 +160,23 @@ func TestOnlyAnEnvoyThatHasThePolicyCountsAsAnEnforcer(t *testing.T) {
 		if got := w.covered().Enforcement.String(); !strings.Contains(got, x.want) {
 			t.Errorf("%+v: %s", x, got)
 		}
+	}
+}
+
+func TestAPolicyThatClosesTrafficIsProgrammedOnlyWithAConnectedZtunnel(t *testing.T) {
+	w := coveredWorld(t, istioObject("AuthorizationPolicy", "a", "rules: [{to: [{operation: {methods: [GET]}}]}]"),
+		"a/ambient")
+	status, digests := w.covered().Status, map[uint64]bool{}
+	for want, connected := range []bool{false, true} {
+		w.mesh.proxies.Ztunnel = func(string, string) (bool, bool) { return true, connected }
+		w.mesh.surveys = enforcement.Memo[*survey]{}
+		if got := w.cover([]policy.Status{status})[0].held; got != want {
+			t.Errorf("connected %t: %d proxies count as having the policy", connected, got)
+		}
+		digests[w.surveyed().digest()] = true
+	}
+	if len(digests) != 2 {
+		t.Error("the condition is not written again when the ztunnel connects")
 	}
 }
 

@@ -121,7 +121,7 @@ func (r *reader) outcomes() (all []kube.Outcome) {
 		}
 		o := kube.Outcome{
 			Status: s.Status, Proxies: s.Enforcement.String(),
-			Enforced:   s.Enforcement.Where(enforcement.Verdict.Holds).Total().Workloads,
+			Enforced:   s.held,
 			Unenforced: s.Enforcement.Where(enforcement.Verdict.Open).Total().Workloads,
 		}
 		o.NoFallback, o.Parents = d.intake.describe(r.source, s.Ref)

@@ -51,7 +51,8 @@ func Command() *cobra.Command {
 			"A revoked SPIFFE ID gets no certificates until `chancery restore`; in the other cases a workload " +
 			"with a valid\n" +
 			"token gets a new one. Established connections continue until their next handshake, except that sidecar\n" +
-			"proxies close those of a revoked SPIFFE ID. docs/revocation.md describes enforcement.\n" +
+			"proxies close those of a revoked SPIFFE ID, and ztunnel those of any certificate on its CRLs.\n" +
+			"docs/revocation.md describes enforcement.\n" +
 			"\n" +
 			incompleteHelp,
 		Args: cli.MaybeOneArg,

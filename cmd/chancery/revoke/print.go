@@ -124,9 +124,9 @@ func printRevoked(out io.Writer, format string, q *chanceryv1.RevokeRequest, r *
 			"No log on this server has an unexpired certificate with this serial. A revocation adds the serial to "+
 				"every CRL anyway.")
 	case v.DryRun && v.Count > 0 && v.Predicate.Serial == "" && v.Predicate.SPIFFEID == "":
-		fmt.Fprintf(out, "WARNING: workloads that use these certificates fail new connections for several "+
-			"seconds, until they have\nrenewed. To avoid that, replace the certificates first. If Chancery has the "+
-			"root key, run\n"+
+		fmt.Fprintf(out, "WARNING: workloads that use these certificates fail new connections until they have "+
+			"renewed, which takes an\nagent several seconds. To avoid that, replace the certificates first. "+
+			"If Chancery has the root key, run\n"+
 			"`chancery rotate start --issuer --now` and `chancery rotate status -w`,\n"+
 			"then revoke with --issued-before %s.\n", cmp.Or(v.Predicate.IssuedBefore,
 			new(time.Now())).UTC().Format(time.RFC3339))
@@ -154,11 +154,12 @@ func blocked(id predicateJSON, r *chanceryv1.RevokeResponse) string {
 func limits(p predicateJSON) string {
 	if p.SPIFFEID != "" {
 		return "Established connections continue until their next handshake, except that Chancery's sidecar proxies\n" +
-			"close them within 30 s. Consumers that check neither CRLs nor policies accept the certificates until " +
-			"they expire."
+			"close them within 30 s, and ztunnel when it loads the CRL. Consumers that check neither CRLs nor\n" +
+			"policies accept the certificates until they expire."
 	}
-	return "Established connections continue until their next handshake. Consumers that do not check CRLs, such as\n" +
-		"Envoy's SPIFFE validator (SDS name ALL), accept the certificates until they expire."
+	return "Established connections continue until their next handshake. Only ztunnel closes them, when it loads\n" +
+		"the CRL. Consumers that do not check CRLs, such as Envoy's SPIFFE validator (SDS name ALL), accept the\n" +
+		"certificates until they expire."
 }
 
 // warnIfNoMatch warns about a revocation that matches no certificate, which is usually a typo.

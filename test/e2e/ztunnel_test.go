@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"net/netip"
 	"strings"
 	"sync"
@@ -17,17 +18,26 @@ import (
 
 // These tests run where ZTUNNEL_BIN is set.
 
-// request sends a byte from one pod to the other, through ztunnel's mTLS, and waits for the echo.
-func (a *ambient) request() error {
+// dial connects one pod to the other, through ztunnel's mTLS.
+func (a *ambient) dial() (net.Conn, error) {
 	socks, err := proxy.SOCKS5("tcp", "127.0.0.1:15080", nil, a.pods[0].netns)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	c, err := socks.Dial("tcp", netip.AddrPortFrom(a.pods[1].addr, 8080).String())
+	return socks.Dial("tcp", netip.AddrPortFrom(a.pods[1].addr, 8080).String())
+}
+
+// request sends a byte on a new connection, and waits for the echo.
+func (a *ambient) request() error {
+	c, err := a.dial()
 	if err != nil {
 		return err
 	}
 	defer c.Close()
+	return echoByte(c)
+}
+
+func echoByte(c net.Conn) error {
 	c.SetDeadline(time.Now().Add(20 * time.Second))
 	_, sent := c.Write([]byte{1})
 	_, received := io.ReadFull(c, make([]byte, 1))
@@ -120,12 +130,21 @@ func TestZtunnelEnforcesCRLs(t *testing.T) {
 
 	publish(0)
 	a.ztunnel.WaitLog(t, phaseTime, "crl reloaded successfully")
-	check(t, a.request())
+	open, err := a.dial()
+	check(t, err)
+	defer open.Close()
+	check(t, echoByte(open))
 	MustRun(t, "revoke", a.pods[0].SPIFFEID(trustDomain), "-c", a.Config)
 	publish(1)
 	a.ztunnel.WaitFor(t, phaseTime, "refuses the revoked pod", func() error {
 		if a.request() == nil || !strings.Contains(strings.ToLower(a.ztunnel.Log()), "revoked") {
 			return errors.New("it does not")
+		}
+		return nil
+	})
+	a.ztunnel.WaitFor(t, phaseTime, "closes the revoked pod's open connection", func() error {
+		if echoByte(open) == nil {
+			return errors.New("it still carries data")
 		}
 		return nil
 	})

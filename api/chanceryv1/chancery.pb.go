@@ -6091,7 +6091,7 @@ func (x *Authority) GetTainted() *timestamppb.Timestamp {
 // Capacity is the usage of a fixed limit.
 type Capacity struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// As in docs/reference/sizing.md, at most 64 bytes.
+	// As in docs/reference/limits.md, at most 64 bytes.
 	Name  string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	Used  int64  `protobuf:"varint,2,opt,name=used,proto3" json:"used,omitempty"`
 	Limit int64  `protobuf:"varint,3,opt,name=limit,proto3" json:"limit,omitempty"`

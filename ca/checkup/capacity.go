@@ -12,7 +12,7 @@ const nearlyFull = 0.95
 
 // Capacity is the usage of a fixed limit.
 type Capacity struct {
-	Name  string `json:"name"` // as in docs/reference/sizing.md
+	Name  string `json:"name"` // as in docs/reference/limits.md
 	Used  int64  `json:"used"`
 	Limit int64  `json:"limit"`
 	// For a limit of agents, Agent is the fullest one, and Agents counts those that are near the limit.

@@ -455,7 +455,7 @@ var Catalogue = []Entry{
 		"The oldest log entries were deleted within the last day to keep the disk below `logs.maxDiskPercent`.",
 		"Expand the volume, or lower `logs.retention` to what fits."},
 	{"capacity.low", both, "At least 70 % of a fixed limit is in use; critical from 95 %.",
-		"Look up the limit's name in docs/reference/sizing.md, which gives its effect and the remedy."},
+		"Look up the limit's name in docs/reference/limits.md, which gives its effect and the remedy."},
 	{"clock.behind", warns,
 		"A file or a replica's status record is dated in the future. This clock is behind, or the one that " +
 			"wrote it was ahead.",

@@ -2,7 +2,7 @@
 //
 // A component declares a limit where it registers its metrics. The limit then has the metrics chancery_capacity_used
 // and chancery_capacity_limit, the alert on them, and a finding in `status` and `doctor` from WarnAt on. Each name
-// needs a row in docs/reference/sizing.md.
+// needs a row in docs/reference/limits.md, which test/reference generates.
 package capacity
 
 import (
@@ -52,7 +52,7 @@ func Read(reg prometheus.Registerer) []Usage {
 
 var (
 	usedDesc = prometheus.NewDesc("chancery_capacity_used",
-		"How much of a fixed limit is in use, by the name in docs/reference/sizing.md.", []string{"name"}, nil)
+		"How much of a fixed limit is in use, by the name in docs/reference/limits.md.", []string{"name"}, nil)
 	limitDesc = prometheus.NewDesc("chancery_capacity_limit",
 		"A fixed limit, in the unit of chancery_capacity_used.", []string{"name"}, nil)
 )

@@ -9,13 +9,14 @@ import (
 	"testing"
 )
 
-// Findings and alerts send their readers to the table in docs/reference/sizing.md.
+// Findings and alerts send their readers to the tables in docs/reference/limits.md.
 func TestEveryLimitIsDocumented(t *testing.T) {
-	page, err := os.ReadFile("../../../docs/reference/sizing.md")
+	page, err := os.ReadFile("../../../docs/reference/limits.md")
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, table, _ := strings.Cut(string(page), "\n## Limits\n")
+	_, table, _ := strings.Cut(string(page), "\n## Capacity\n")
+	table, _, _ = strings.Cut(table, "\n## ")
 	documented := map[string]bool{}
 	for _, m := range regexp.MustCompile("(?m)^\\| `(\\w+)` \\|").FindAllStringSubmatch(table, -1) {
 		documented[m[1]] = true
@@ -32,7 +33,7 @@ func TestEveryLimitIsDocumented(t *testing.T) {
 			}
 			for _, m := range declaration.FindAllStringSubmatch(string(code), -1) {
 				if declared[m[1]] = true; !documented[m[1]] {
-					t.Errorf("%s: docs/reference/sizing.md has no row for %s", path, m[1])
+					t.Errorf("%s: test/reference/testdata/limits.txt has no row for %s", path, m[1])
 				}
 			}
 			return nil
@@ -43,7 +44,7 @@ func TestEveryLimitIsDocumented(t *testing.T) {
 	}
 	for name := range documented {
 		if !declared[name] {
-			t.Errorf("docs/reference/sizing.md has a row for %s, which is not declared", name)
+			t.Errorf("test/reference/testdata/limits.txt has a row for %s, which is not declared", name)
 		}
 	}
 }

@@ -13,7 +13,7 @@ export CHANCERY_RESULTS ?= $(CHANCERY_TOOLS)/.results
 # Everything is compiled once, like the released binary. Only the PKCS #11 key store needs a C compiler.
 export CGO_ENABLED ?= $(if $(findstring pkcs11,$(TAGS)),1,0)
 
-.PHONY: run build image release version check lint test stage stages test-cluster test-nodes test-release test-full soak tools bench generate fuzz
+.PHONY: run build image release version check docs lint test stage stages test-cluster test-nodes test-release test-full soak tools bench generate fuzz
 
 run: build ## start everything embedded; ARGS="--svid-ttl 20s" shows rotation
 	./bin/chancery dev $(ARGS)
@@ -58,6 +58,11 @@ check: ## formatting, vet and the tests that need no tools
 	test -z "$$(gofmt -l .)" || { gofmt -l .; exit 1; }
 	$(GO) vet ./...
 	$(GO) test -short ./...
+
+docs: ## the manual as a searchable site in bin/site; a broken link or a page missing from docs/README.md fails it
+	CI=true bash test/tools/install.sh py-mkdocs
+	"$(CHANCERY_TOOLS)/py-mkdocs" -B -m mkdocs build --config-file test/site/mkdocs.yml
+	@echo "To read it at http://127.0.0.1:8000, run: python3 -m http.server --bind 127.0.0.1 --directory bin/site"
 
 tools: ## the test tools that need no compiling; each stage installs its own anyway
 	bash test/tools/install.sh

@@ -43,9 +43,16 @@ lint_javascript() {
 
 lint_python() {
 	set -- test/e2e/testdata/*.py internal/mesh/kuma/testdata/*.py
-	"$CHANCERY_TOOLS/py-lint" -m ruff check --no-cache --line-length 120 "$@"
-	"$CHANCERY_TOOLS/py-lint" -m ruff format --no-cache --line-length 120 --diff "$@"
+	"$CHANCERY_TOOLS/py-lint" -m ruff check --no-cache --line-length 120 "$@" test/site/*.py
+	"$CHANCERY_TOOLS/py-lint" -m ruff format --no-cache --line-length 120 --diff "$@" test/site/*.py
 	"$CHANCERY_TOOLS/py-lint" -m mypy --strict --cache-dir /dev/null --python-executable "$CHANCERY_TOOLS/py-spiffe" "$@"
+}
+
+lint_site() {
+	"$CHANCERY_TOOLS/py-lint" -m mypy --strict --cache-dir /dev/null --python-executable "$CHANCERY_TOOLS/py-mkdocs" test/site/*.py
+	site=$(mktemp -d)
+	trap 'rm -rf "$site"' EXIT
+	"$CHANCERY_TOOLS/py-mkdocs" -B -m mkdocs build --config-file test/site/mkdocs.yml --site-dir "$site"
 }
 
 # It generates in a copy, because tests may be reading the files meanwhile.
@@ -71,7 +78,7 @@ lint_vulnerabilities() {
 }
 
 failed=0
-for check in format go key_stores shell python javascript generated vulnerabilities; do
+for check in format go key_stores shell python javascript site generated vulnerabilities; do
 	started=$SECONDS
 	(set -e; "lint_$check") # not in a condition, which would turn -e off
 	# shellcheck disable=SC2181

@@ -134,9 +134,9 @@ var ciStages = []stage{{
 		{Packages: core, Kind: shortenedTests, Flags: manyPackages},
 	},
 }, {
-	Name: "lint", Suite: "ci", Reads: []string{"..."},
-	Tools:  []string{"shellcheck", "actionlint", "js-lint", "py-lint", "py-spiffe", "protoc"},
-	covers: "gofmt, vet, staticcheck, the other languages' linters, generated code and govulncheck",
+	Name: "lint", Suite: "ci", Reads: []string{"...", everyPage},
+	Tools:  []string{"shellcheck", "actionlint", "js-lint", "py-lint", "py-mkdocs", "py-spiffe", "protoc"},
+	covers: "gofmt, vet, staticcheck, the other languages' linters, the manual's site, generated code and govulncheck",
 	Steps:  []step{{Command: "bash test/lint.sh", Early: true}},
 }}
 

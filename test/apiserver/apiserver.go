@@ -41,6 +41,7 @@ const adminToken = "test-admin"
 // Server is a running API server with its etcd.
 type Server struct {
 	URL             string // https://127.0.0.1:PORT
+	EtcdURL         string // http://127.0.0.1:PORT
 	Issuer          string // "iss" of its tokens
 	CAFile          string // root of its TLS certificate
 	AdminKubeconfig string // file; member of system:masters
@@ -94,6 +95,7 @@ func (s *Server) start(c Config) error {
 	if err != nil {
 		return err
 	}
+	s.EtcdURL = etcdURL
 	return s.startAPIServer(c, etcdURL)
 }
 

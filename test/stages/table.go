@@ -294,6 +294,11 @@ var benchStages = []stage{
 		"scale -proxies 110 -dials 10 -services 10000 -endpoints 14 -pods 15000 -agents 0 -churn 0",
 		"naming", "policy", "policy/clients", "ads", "console"),
 	{
+		Name: "bench-etcd", Suite: "bench", Tools: apiServerTools, Reads: []string{"internal/server/machines"},
+		covers: "what 10,000 idle machines write to etcd",
+		Steps:  []step{{Command: "go test -run NONE -bench IdleMachines -benchtime 1x ./internal/server/machines"}},
+	},
+	{
 		Name: "bench-fleet", Suite: "bench", Reads: []string{"internal/agent/..."}, covers: "10,000 agents after an outage",
 		Steps: []step{{Command: "FLEET_AGENTS=10000 go test -count=1 -v -run AFleet ./internal/agent"}},
 	},

@@ -142,6 +142,14 @@ func (k Kind[T]) Get(v View, name string) *T {
 	return nil
 }
 
+// Shard returns a number that is equal for entries that the store writes together.
+func (k Kind[T]) Shard(v View, name string) int {
+	if r := v.get(k.prefix + name); r != nil {
+		return int(r.shard)
+	}
+	return inline
+}
+
 // Enrolled reports whether a machine has this UID and has not expired. It decodes nothing, so every stream may poll it.
 func Enrolled(v View, name, uid string, now time.Time) bool {
 	r := v.get(Machines.prefix + name)

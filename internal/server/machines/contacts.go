@@ -1,6 +1,7 @@
 package machines
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"slices"
@@ -50,8 +51,8 @@ func (r *Registry) lastSeen(name string, m *document.Machine) time.Time {
 	return m.Seen()
 }
 
-// resolution returns how far a stored contact may lag. In a large fleet it allows about one write of a row a second.
-// It follows the document, not the config, so that replicas with different configs agree.
+// resolution returns how far a stored contact may lag. It grows with the fleet, which keeps the bytes written in a day
+// about constant. It follows the document, not the config, so that replicas with different configs agree.
 func (r *Registry) resolution() time.Duration {
 	lag := min(max(time.Duration(rows.Machines.Len(r.env.Rows))*time.Second, time.Hour), 24*time.Hour)
 	if after := r.document().Purge.After; after > 0 {
@@ -60,53 +61,84 @@ func (r *Registry) resolution() time.Duration {
 	return lag
 }
 
-// storeContacts writes the contacts that the store lags behind, and forgets machines that are gone. It stores nothing
-// while the state's format lacks last-seen times.
+// snapshot returns a copy of the contacts, and forgets the machines that are gone.
+func (c *contacts) snapshot(v rows.View) map[enrollment]time.Time {
+	c.mu.Lock()
+	now := time.Now().UTC().Truncate(time.Second)
+	for e, at := range c.last {
+		if at.After(now) { // the clock was set back
+			c.last[e] = now
+		}
+	}
+	all := maps.Clone(c.last)
+	c.mu.Unlock()
+	for e := range all {
+		if _, ok := rows.Seen(v, e.name, e.uid); !ok {
+			delete(all, e)
+			c.mu.Lock()
+			delete(c.last, e)
+			c.mu.Unlock()
+		}
+	}
+	return all
+}
+
+// lagOf returns how far the stored contact of a machine is behind a newer one.
+func lagOf(v rows.View, e enrollment, contact time.Time) time.Duration {
+	stored, ok := rows.Seen(v, e.name, e.uid)
+	if !ok {
+		return 0
+	}
+	return max(contact.Sub(stored), time.Until(stored)) // a stored time in the future is that of a wrong clock
+}
+
+// dueBatches returns the contacts to store now, starting with those that are closest to a purge.
+//
+// The Kubernetes store rewrites a whole shard to change one row. So a contact that is due takes along the others of its
+// shard, and from then on they fall due together. Recent ones are left out, so that a returning machine costs one row.
+func dueBatches(v rows.View, all map[enrollment]time.Time, resolution time.Duration) (due [][]enrollment) {
+	type batch struct {
+		machines []enrollment
+		lag      time.Duration // the largest
+	}
+	byShard := map[int]batch{}
+	for e, contact := range all {
+		if lag := lagOf(v, e, contact); lag >= resolution/3 {
+			shard := rows.Machines.Shard(v, e.name)
+			b := byShard[shard]
+			byShard[shard] = batch{append(b.machines, e), max(b.lag, lag)}
+		}
+	}
+	batches := slices.SortedFunc(maps.Values(byShard), func(a, b batch) int { return cmp.Compare(b.lag, a.lag) })
+	for i, b := range batches {
+		// One shard in each round may be a little early. That spreads the shards over the rounds, so that the
+		// document, which is written whole, rarely carries the changes of several.
+		if early := i == 0 && b.lag >= resolution-resolution/20; b.lag >= resolution || early {
+			due = slices.AppendSeq(due, slices.Chunk(b.machines, pruneBatch))
+		}
+	}
+	return due
+}
+
+// storeContacts writes the contacts that the store lags behind. It stores nothing while the state's format lacks
+// last-seen times.
 func (r *Registry) storeContacts(ctx context.Context) error {
 	if r.env.Replica.Clock().MayLead() != nil { // it would replace true times with wrong ones
 		return nil
 	}
-	r.contacts.mu.Lock()
-	now := time.Now().UTC().Truncate(time.Second)
-	for e, at := range r.contacts.last {
-		if at.After(now) { // the clock was set back
-			r.contacts.last[e] = now
-		}
-	}
-	all := maps.Clone(r.contacts.last)
-	r.contacts.mu.Unlock()
-	resolution := r.resolution()
-	lags := func(v rows.View, e enrollment) bool {
-		stored, ok := rows.Seen(v, e.name, e.uid)
-		// A stored time in the future is that of a wrong clock.
-		return ok && (all[e].Sub(stored) >= resolution || time.Until(stored) >= resolution)
-	}
-	var due []enrollment
-	for e := range all {
-		if lags(r.env.Rows, e) {
-			due = append(due, e)
-		} else if _, ok := rows.Seen(r.env.Rows, e.name, e.uid); !ok {
-			r.contacts.mu.Lock()
-			delete(r.contacts.last, e)
-			r.contacts.mu.Unlock()
-		}
-	}
+	all, resolution := r.contacts.snapshot(r.env.Rows), r.resolution()
+	due := dueBatches(r.env.Rows, all, resolution)
 	if len(due) == 0 || !r.env.Replica.Allows(document.FollowedFormat, "storing when machines were last seen") {
 		return nil
 	}
-	slices.SortFunc(due, func(a, b enrollment) int { // those closest to a purge first
-		x, _ := rows.Seen(r.env.Rows, a.name, a.uid)
-		y, _ := rows.Seen(r.env.Rows, b.name, b.uid)
-		return x.Compare(y)
-	})
-	for batch := range slices.Chunk(due, pruneBatch) {
+	for _, machines := range due {
 		if backlogged(r.env.Rows) {
 			return nil
 		}
 		if err := r.env.Rows.Change(ctx, func(tx *rows.Tx) error {
 			tx.Share = shareOfJoins // a full store must not make its machines look stale
-			for _, e := range batch {
-				if lags(tx, e) {
+			for _, e := range machines {
+				if lagOf(tx, e, all[e]) >= resolution/3 {
 					m := rows.Machines.Get(tx, e.name)
 					m.LastSeen = all[e]
 					rows.Machines.Put(tx, e.name, m)

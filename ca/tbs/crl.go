@@ -5,7 +5,6 @@ import (
 	"math/big"
 	"time"
 
-	"golang.org/x/crypto/cryptobyte"
 	cbasn1 "golang.org/x/crypto/cryptobyte/asn1"
 )
 
@@ -38,43 +37,42 @@ var UserCertsOnlyIDP = []byte{0x30, 3, 0x81, 1, 0xff}
 
 // Marshal writes the to-be-signed bytes.
 func (c *CRL) Marshal() ([]byte, error) {
-	b := cryptobyte.NewBuilder(make([]byte, 0, 256+48*len(c.Entries)))
-	b.AddASN1(cbasn1.SEQUENCE, func(b *cryptobyte.Builder) {
-		b.AddASN1Int64(1) // version 2
-		b.AddBytes(c.Algorithm)
-		b.AddBytes(c.Issuer)
-		addTime(b, c.ThisUpdate)
-		addTime(b, c.NextUpdate)
+	e := &encoder{out: make([]byte, 0, 256+48*len(c.Entries))}
+	e.sequence(func() {
+		e.text(cbasn1.INTEGER, "\x01") // version 2
+		e.raw(c.Algorithm...)
+		e.raw(c.Issuer...)
+		e.time(c.ThisUpdate)
+		e.time(c.NextUpdate)
 		if len(c.Entries) > 0 { // section 5.1.2.6: absent when there is none
-			b.AddASN1(cbasn1.SEQUENCE, func(b *cryptobyte.Builder) {
-				for _, e := range c.Entries {
-					e.add(b)
+			e.sequence(func() {
+				for _, entry := range c.Entries {
+					entry.add(e)
 				}
 			})
 		}
-		b.AddASN1(cbasn1.Tag(0).ContextSpecific().Constructed(), func(b *cryptobyte.Builder) {
-			b.AddASN1(cbasn1.SEQUENCE, func(b *cryptobyte.Builder) {
-				addAKI(b, c.AKI)
-				addExtension(b, OIDCRLNumber, false, func(b *cryptobyte.Builder) { b.AddASN1BigInt(c.Number) })
+		e.element(cbasn1.Tag(0).ContextSpecific().Constructed(), func() {
+			e.sequence(func() {
+				e.authorityKeyID(c.AKI)
+				e.extension(OIDCRLNumber, false, func() { e.integer(cbasn1.INTEGER, c.Number) })
 				if c.UserCertsOnly {
-					addExtension(b, OIDIssuingDistributionPoint, true,
-						func(b *cryptobyte.Builder) { b.AddBytes(UserCertsOnlyIDP) })
+					e.extension(OIDIssuingDistributionPoint, true, func() { e.raw(UserCertsOnlyIDP...) })
 				}
 			})
 		})
 	})
-	return b.Bytes()
+	return e.result()
 }
 
-func (e CRLEntry) add(b *cryptobyte.Builder) {
-	b.AddASN1(cbasn1.SEQUENCE, func(b *cryptobyte.Builder) {
-		b.AddASN1BigInt(e.Serial)
-		addTime(b, e.Time)
-		if e.Reason == 0 {
+func (c CRLEntry) add(e *encoder) {
+	e.sequence(func() {
+		e.integer(cbasn1.INTEGER, c.Serial)
+		e.time(c.Time)
+		if c.Reason == 0 {
 			return
 		}
-		b.AddASN1(cbasn1.SEQUENCE, func(b *cryptobyte.Builder) {
-			addExtension(b, oidReason, false, func(b *cryptobyte.Builder) { b.AddASN1Enum(int64(e.Reason)) })
+		e.sequence(func() {
+			e.extension(oidReason, false, func() { e.integer(cbasn1.ENUM, big.NewInt(int64(c.Reason))) })
 		})
 	})
 }

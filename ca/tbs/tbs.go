@@ -18,6 +18,7 @@ import (
 	"encoding/asn1"
 	"errors"
 	"fmt"
+	"math/big"
 	"net/netip"
 	"time"
 
@@ -142,120 +143,94 @@ type Template struct {
 
 // Marshal writes the to-be-signed bytes.
 func (t *Template) Marshal() ([]byte, error) {
-	b := cryptobyte.NewBuilder(make([]byte, 0, 1024))
-	b.AddASN1(cbasn1.SEQUENCE, func(b *cryptobyte.Builder) {
-		b.AddASN1(cbasn1.Tag(0).ContextSpecific().Constructed(), func(b *cryptobyte.Builder) { b.AddASN1Int64(2) })
-		b.AddASN1(cbasn1.INTEGER, func(b *cryptobyte.Builder) { b.AddBytes(t.Serial) })
-		b.AddBytes(t.Algorithm)
-		b.AddBytes(t.Issuer)
-		b.AddASN1(cbasn1.SEQUENCE, func(b *cryptobyte.Builder) {
-			addTime(b, t.NotBefore)
-			addTime(b, t.NotAfter)
+	const rest = 300 // is enough for the other parts of an SVID
+	e := &encoder{out: make([]byte, 0, rest+len(t.Issuer)+len(t.SPKI)+len(t.URI)+len(t.Description))}
+	e.sequence(func() {
+		e.element(cbasn1.Tag(0).ContextSpecific().Constructed(), func() { e.text(cbasn1.INTEGER, "\x02") }) // version 3
+		e.bytes(cbasn1.INTEGER, t.Serial)
+		e.raw(t.Algorithm...)
+		e.raw(t.Issuer...)
+		e.sequence(func() {
+			e.time(t.NotBefore)
+			e.time(t.NotAfter)
 		})
-		b.AddBytes(t.Subject)
-		b.AddBytes(t.SPKI)
-		b.AddASN1(cbasn1.Tag(3).ContextSpecific().Constructed(), func(b *cryptobyte.Builder) {
-			b.AddASN1(cbasn1.SEQUENCE, t.addExtensions)
+		e.raw(t.Subject...)
+		e.raw(t.SPKI...)
+		e.element(cbasn1.Tag(3).ContextSpecific().Constructed(), func() {
+			e.sequence(func() { t.addExtensions(e) })
 		})
 	})
-	return b.Bytes()
+	return e.result()
 }
 
-func (t *Template) addExtensions(b *cryptobyte.Builder) {
-	addExtension(b, OIDKeyUsage, true, func(b *cryptobyte.Builder) { AddKeyUsage(b, t.KeyUsage) })
-	if t.CA {
-		addBasic(b, true, t.PathLen)
-	} else {
-		b.AddBytes(leafExtensions)
+func (t *Template) addExtensions(e *encoder) {
+	e.extension(OIDKeyUsage, true, func() { e.keyUsage(t.KeyUsage) })
+	if !t.CA {
+		e.extension(OIDExtKeyUsage, false, func() {
+			e.sequence(func() {
+				e.oid(OIDServerAuth)
+				e.oid(OIDClientAuth)
+			})
+		})
 	}
-	addExtension(b, OIDSKI, false, func(b *cryptobyte.Builder) { b.AddASN1OctetString(t.SKI) })
-	addAKI(b, t.AKI)
+	e.extension(OIDBasic, true, func() { t.addBasic(e) })
+	e.extension(OIDSKI, false, func() { e.bytes(cbasn1.OCTET_STRING, t.SKI) })
+	e.authorityKeyID(t.AKI)
 	// RFC 5280 section 4.1.2.6: critical when the subject is empty.
-	addExtension(b, OIDSAN, len(t.Subject) == 2, t.addSAN)
+	e.extension(OIDSAN, len(t.Subject) == 2, func() { t.addSAN(e) })
 	if t.Attestation != nil {
-		addExtension(b, OIDAttestation, false, func(b *cryptobyte.Builder) { b.AddBytes(t.Attestation) })
+		e.extension(OIDAttestation, false, func() { e.raw(t.Attestation...) })
 	}
 	if t.Description != "" {
-		addExtension(b, OIDDirectoryAttributes, false, t.addDescription)
+		e.extension(OIDDirectoryAttributes, false, func() { t.addDescription(e) })
 	}
 }
 
 // addDescription writes a sequence of one attribute with one value.
-func (t *Template) addDescription(b *cryptobyte.Builder) {
-	b.AddASN1(cbasn1.SEQUENCE, func(b *cryptobyte.Builder) {
-		b.AddASN1(cbasn1.SEQUENCE, func(b *cryptobyte.Builder) {
-			b.AddASN1ObjectIdentifier(OIDDescription)
-			b.AddASN1(cbasn1.SET, func(b *cryptobyte.Builder) {
-				b.AddASN1(cbasn1.UTF8String, func(b *cryptobyte.Builder) { b.AddBytes([]byte(t.Description)) })
-			})
+func (t *Template) addDescription(e *encoder) {
+	e.sequence(func() {
+		e.sequence(func() {
+			e.oid(OIDDescription)
+			e.element(cbasn1.SET, func() { e.text(cbasn1.UTF8String, t.Description) })
 		})
 	})
 }
 
-// leafExtensions are the two that all leaves have alike.
-var leafExtensions = func() []byte {
-	b := cryptobyte.NewBuilder(nil)
-	addExtension(b, OIDExtKeyUsage, false, func(b *cryptobyte.Builder) {
-		b.AddASN1(cbasn1.SEQUENCE, func(b *cryptobyte.Builder) {
-			b.AddASN1ObjectIdentifier(OIDServerAuth)
-			b.AddASN1ObjectIdentifier(OIDClientAuth)
-		})
-	})
-	addBasic(b, false, -1)
-	return b.BytesOrPanic()
-}()
-
-func addBasic(b *cryptobyte.Builder, ca bool, pathLen int) {
-	addExtension(b, OIDBasic, true, func(b *cryptobyte.Builder) {
-		b.AddASN1(cbasn1.SEQUENCE, func(b *cryptobyte.Builder) {
-			if !ca {
-				return // FALSE is the default, which DER leaves out
-			}
-			b.AddASN1Boolean(true)
-			if pathLen >= 0 {
-				b.AddASN1Int64(int64(pathLen))
-			}
-		})
-	})
-}
-
-func (t *Template) addSAN(b *cryptobyte.Builder) {
-	b.AddASN1(cbasn1.SEQUENCE, func(b *cryptobyte.Builder) {
-		if t.FirstDNS != "" {
-			b.AddASN1(cbasn1.Tag(2).ContextSpecific(), func(b *cryptobyte.Builder) { b.AddBytes([]byte(t.FirstDNS)) })
+func (t *Template) addBasic(e *encoder) {
+	e.sequence(func() {
+		if !t.CA {
+			return // FALSE is the default, which DER leaves out
 		}
-		b.AddASN1(cbasn1.Tag(6).ContextSpecific(), func(b *cryptobyte.Builder) { b.AddBytes([]byte(t.URI)) })
+		e.booleanTrue()
+		if t.PathLen >= 0 {
+			e.integer(cbasn1.INTEGER, big.NewInt(int64(t.PathLen)))
+		}
+	})
+}
+
+func (t *Template) addSAN(e *encoder) {
+	e.sequence(func() {
+		if t.FirstDNS != "" {
+			e.text(cbasn1.Tag(2).ContextSpecific(), t.FirstDNS)
+		}
+		e.text(cbasn1.Tag(6).ContextSpecific(), t.URI)
 		for _, d := range t.DNS {
-			b.AddASN1(cbasn1.Tag(2).ContextSpecific(), func(b *cryptobyte.Builder) { b.AddBytes([]byte(d)) })
+			e.text(cbasn1.Tag(2).ContextSpecific(), d)
 		}
 		for _, ip := range t.IPs {
-			b.AddASN1(cbasn1.Tag(7).ContextSpecific(), func(b *cryptobyte.Builder) { b.AddBytes(ip.AsSlice()) })
+			e.bytes(cbasn1.Tag(7).ContextSpecific(), ip.AsSlice())
 		}
-	})
-}
-
-func addAKI(b *cryptobyte.Builder, id []byte) {
-	addExtension(b, OIDAKI, false, func(b *cryptobyte.Builder) {
-		b.AddASN1(cbasn1.SEQUENCE, func(b *cryptobyte.Builder) {
-			b.AddASN1(cbasn1.Tag(0).ContextSpecific(), func(b *cryptobyte.Builder) { b.AddBytes(id) })
-		})
-	})
-}
-
-func addExtension(
-	b *cryptobyte.Builder, oid asn1.ObjectIdentifier, critical bool, value cryptobyte.BuilderContinuation,
-) {
-	b.AddASN1(cbasn1.SEQUENCE, func(b *cryptobyte.Builder) {
-		b.AddASN1ObjectIdentifier(oid)
-		if critical {
-			b.AddASN1Boolean(true)
-		}
-		b.AddASN1(cbasn1.OCTET_STRING, value)
 	})
 }
 
 // AddKeyUsage writes the named bit list: bit i of usage is bit i of the list, trailing zero bits are left out (DER).
 func AddKeyUsage(b *cryptobyte.Builder, usage x509.KeyUsage) {
+	var e encoder
+	e.keyUsage(usage)
+	b.AddBytes(e.out)
+}
+
+func (e *encoder) keyUsage(usage x509.KeyUsage) {
 	var bits [2]byte
 	last := 0
 	for i := range 9 {
@@ -264,31 +239,24 @@ func AddKeyUsage(b *cryptobyte.Builder, usage x509.KeyUsage) {
 			last = i
 		}
 	}
-	b.AddASN1(cbasn1.BIT_STRING, func(b *cryptobyte.Builder) {
-		b.AddUint8(uint8(7 - last%8))
-		b.AddBytes(bits[:last/8+1])
+	e.element(cbasn1.BIT_STRING, func() {
+		e.raw(uint8(7 - last%8))
+		e.raw(bits[:last/8+1]...)
 	})
-}
-
-// addTime writes UTCTime up to 2049 and GeneralizedTime from then on (RFC 5280 section 4.1.2.5).
-func addTime(b *cryptobyte.Builder, t time.Time) {
-	t = t.UTC()
-	if t.Year() < 2050 {
-		b.AddASN1UTCTime(t)
-		return
-	}
-	b.AddASN1GeneralizedTime(t)
 }
 
 // Assemble puts a certificate or CRL together from its signed bytes.
 func Assemble(tbs, algorithm, signature []byte) ([]byte, error) {
-	b := cryptobyte.NewBuilder(make([]byte, 0, len(tbs)+len(signature)+32))
-	b.AddASN1(cbasn1.SEQUENCE, func(b *cryptobyte.Builder) {
-		b.AddBytes(tbs)
-		b.AddBytes(algorithm)
-		b.AddASN1BitString(signature)
+	e := &encoder{out: make([]byte, 0, len(tbs)+len(signature)+32)}
+	e.sequence(func() {
+		e.raw(tbs...)
+		e.raw(algorithm...)
+		e.element(cbasn1.BIT_STRING, func() {
+			e.raw(0) // unused bits
+			e.raw(signature...)
+		})
 	})
-	return b.Bytes()
+	return e.result()
 }
 
 // EmptyName is a name without any part, in DER.
@@ -299,16 +267,16 @@ func Name(commonName string) []byte {
 	if commonName == "" {
 		return EmptyName
 	}
-	b := cryptobyte.NewBuilder(nil)
-	b.AddASN1(cbasn1.SEQUENCE, func(b *cryptobyte.Builder) {
-		b.AddASN1(cbasn1.SET, func(b *cryptobyte.Builder) {
-			b.AddASN1(cbasn1.SEQUENCE, func(b *cryptobyte.Builder) {
-				b.AddASN1ObjectIdentifier(asn1.ObjectIdentifier{2, 5, 4, 3})
-				b.AddASN1(cbasn1.UTF8String, func(b *cryptobyte.Builder) { b.AddBytes([]byte(commonName)) })
+	var e encoder
+	e.sequence(func() {
+		e.element(cbasn1.SET, func() {
+			e.sequence(func() {
+				e.oid(asn1.ObjectIdentifier{2, 5, 4, 3})
+				e.text(cbasn1.UTF8String, commonName)
 			})
 		})
 	})
-	return b.BytesOrPanic()
+	return e.out
 }
 
 // Key returns a public key's SubjectPublicKeyInfo in DER. P-256, the usual case, has a path that is ten times faster.

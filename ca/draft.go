@@ -92,7 +92,7 @@ func (d *Draft) use() error {
 // token must be called only once the intent is durable.
 func (d *Draft) token() *Token {
 	return &Token{
-		issuer: d.issuer, message: d.message, intent: d.intent, notAfter: d.notAfter, made: d.made, crl: d.crl != nil,
+		issuer: d.issuer, message: d.message, intent: &d.intent, notAfter: d.notAfter, made: d.made, crl: d.crl != nil,
 	}
 }
 

@@ -174,7 +174,7 @@ func (i *Issuer) SKI() string { return hex.EncodeToString(i.ski) }
 type Token struct {
 	issuer   *Issuer
 	message  []byte // the to-be-signed bytes
-	intent   audit.Record
+	intent   *audit.Record
 	notAfter time.Time
 	made     time.Time
 	crl      bool // for a CRL, not a certificate
@@ -235,14 +235,16 @@ func (i *Issuer) redeem(t *Token) ([]byte, error) {
 		return nil, fmt.Errorf("the token is older than %s", tokenLife)
 	}
 	result := audit.Record{Event: audit.Issued, Serial: t.intent.Serial, SPIFFEID: t.intent.SPIFFEID}
-	what := "certificate " + t.intent.Serial
 	if t.crl {
-		what = t.intent.Detail
 		result.Profile, result.Issuer, result.Detail = t.intent.Profile, t.intent.Issuer, t.intent.Detail
 	}
 	der, err := i.sign(t.message)
 	if err != nil {
 		result.Event, result.Reason, result.Detail = audit.Failed, "SIGNING_FAILED", err.Error()
+		what := "certificate " + t.intent.Serial
+		if t.crl {
+			what = t.intent.Detail
+		}
 		// ErrNotReady sends the caller to another replica, which may still reach the key.
 		return nil, errors.Join(fmt.Errorf("%w: signing %s: %w", ErrNotReady, what, err), i.log.Note(result))
 	}

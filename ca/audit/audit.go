@@ -37,8 +37,6 @@ type Log struct {
 	reject   func(Record) error // see Restrict
 	closed   bool
 	closing  chan struct{} // closed with closed, to end waits
-	spare    []byte        // of the last batch, to be filled again
-	copies   []Record      // likewise
 	begun    time.Time     // of the commit in progress; zero if there is none
 	failed   error         // of the last commit
 
@@ -48,14 +46,22 @@ type Log struct {
 
 // batch is a group of lines that are committed together.
 type batch struct {
-	lines   []byte
-	copies  []Record      // of the lines, for the mirror; empty without one
-	certs   int           // bytes of the certificates in copies
-	urgent  chan struct{} // closed once a caller waits for the commit
-	waiters int           // urgent is closed by the first
-	done    chan struct{} // closed after the commit
-	err     error         // set before done is closed
+	*buffers               // nil while the batch is empty, and after its commit
+	certs    int           // bytes of the certificates in copies
+	urgent   chan struct{} // closed once a caller waits for the commit
+	waiters  int           // urgent is closed by the first
+	done     chan struct{} // closed after the commit
+	err      error         // set before done is closed
 }
+
+// buffers hold the contents of a batch.
+type buffers struct {
+	lines  []byte
+	copies []Record // of the lines, for the mirror; empty without one
+}
+
+// spares lets a busy log reuse its buffers, and the garbage collector free those of an idle one.
+var spares = sync.Pool{New: func() any { return new(buffers) }}
 
 const (
 	// commitSpacing is the minimum time between syncs. Under load it merges several syncs, which cost the same whatever
@@ -70,8 +76,8 @@ const (
 	hangs = 5 * time.Second
 )
 
-// maxSpare bounds the memory that an idle log holds on to.
-const maxSpare = 64 << 10
+// maxSpare bounds the lines of the buffers that are reused.
+const maxSpare = 1 << 20
 
 // maxPending bounds the memory of the lines and certificates that wait for a slow disk. It keeps a batch within one
 // write of the issuance log, also with ML-DSA certificates, which are 20 times as large as their lines.
@@ -143,10 +149,13 @@ func (l *Log) add(records []Record, urgent bool) (*batch, error) {
 			return nil, err
 		}
 	}
-	if size := len(l.pending.lines) + l.pending.certs; size > maxPending {
+	b := l.pending
+	if b.buffers == nil {
+		b.buffers = spares.Get().(*buffers)
+	}
+	if size := len(b.lines) + b.certs; size > maxPending {
 		return nil, fmt.Errorf("audit log %s: write queue is full (%d bytes)", l.path, size)
 	}
-	b := l.pending
 	for i := range records {
 		b.lines = append(records[i].AppendJSON(b.lines), '\n')
 	}
@@ -177,16 +186,25 @@ func (l *Log) flush() {
 		l.await(b)
 		l.mu.Lock()
 		l.writing, l.pending = b, newBatch()
-		l.pending.lines, l.spare = l.spare, nil
-		l.pending.copies, l.copies = l.copies, nil
 		l.mu.Unlock()
 		begun := time.Now()
 		b.err = l.commit(b)
 		close(b.done)
+		b.recycle()
 		if l.rest(begun, b) {
 			return
 		}
 	}
+}
+
+// recycle gives up the buffers of a committed batch.
+func (b *batch) recycle() {
+	if cap(b.lines) <= maxSpare {
+		clear(b.copies)
+		b.lines, b.copies = b.lines[:0], b.copies[:0]
+		spares.Put(b.buffers)
+	}
+	b.buffers = nil
 }
 
 // await returns when a batch should be committed, which is at once if a caller waits for it.
@@ -201,7 +219,7 @@ func (l *Log) await(b *batch) {
 }
 
 // rest keeps the spacing between commits, and reports whether nothing is pending after it; then flush must return.
-// written is the last batch, whose memory is used again.
+// written is the last batch.
 func (l *Log) rest(begun time.Time, written *batch) (idle bool) {
 	took, spacing := time.Since(begun), commitSpacing
 	l.mu.Lock()
@@ -217,14 +235,7 @@ func (l *Log) rest(begun time.Time, written *batch) (idle bool) {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if cap(written.lines) <= maxSpare {
-		l.spare = written.lines[:0]
-		clear(written.copies)
-		l.copies = written.copies[:0]
-	}
-	if len(l.pending.lines) == 0 {
-		l.flushing = false
-	}
+	l.flushing = l.pending.buffers != nil
 	return !l.flushing
 }
 
@@ -360,7 +371,7 @@ func (l *Log) Close() error {
 	if l.flushing && l.writing != nil {
 		left = append(left, l.writing)
 	}
-	if l.flushing && len(l.pending.lines) > 0 {
+	if l.flushing && l.pending.buffers != nil {
 		left = append(left, l.pending)
 	}
 	l.mu.Unlock()

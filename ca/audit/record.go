@@ -3,6 +3,7 @@ package audit
 import (
 	"encoding/json"
 	"strconv"
+	"strings"
 	"time"
 )
 
@@ -118,6 +119,14 @@ func (r *Requester) append(b []byte) []byte {
 	return b
 }
 
+// verbatim marks the bytes that encoding/json never escapes.
+var verbatim = func() (table [256]bool) {
+	for c := ' '; c <= '~'; c++ {
+		table[c] = !strings.ContainsRune(`"\<>&`, c)
+	}
+	return table
+}()
+
 // field appends a name and a value; an empty value is left out.
 func field(b []byte, name, value string) []byte {
 	if value == "" {
@@ -125,7 +134,7 @@ func field(b []byte, name, value string) []byte {
 	}
 	b = append(append(append(b, ',', '"'), name...), '"', ':')
 	for i := 0; i < len(value); i++ {
-		if c := value[i]; c < 0x20 || c > 0x7e || c == '"' || c == '\\' || c == '<' || c == '>' || c == '&' {
+		if !verbatim[value[i]] {
 			quoted, err := json.Marshal(value)
 			if err != nil { // a string always encodes
 				return strconv.AppendQuoteToASCII(b, value)

@@ -1,7 +1,8 @@
 package answers
 
 import (
-	"encoding/pem"
+	"encoding/base64"
+	"slices"
 	"strings"
 	"sync/atomic"
 
@@ -63,10 +64,22 @@ func (r *Chains) Bundle() *chanceryv1.Bundle { return r.bundle }
 
 // Istio returns the chain of a leaf in DER as Istio's clients know it: an element for each certificate, the last with all roots.
 func (r *Chains) Istio(leaf []byte) []string {
+	return append(append(make([]string, 0, len(r.pem)+1), encodePEM(leaf)), r.pem...)
+}
+
+// encodePEM returns what encoding/pem does for a certificate, without that package's streams and their buffers.
+func encodePEM(der []byte) string {
+	const perLine = 48 // bytes, which make 64 characters
 	var text strings.Builder
-	text.Grow(64 + len(leaf)*4/3 + len(leaf)/48 + 4)                    // frame, base64, line ends: one allocation instead of five
-	_ = pem.Encode(&text, &pem.Block{Type: "CERTIFICATE", Bytes: leaf}) // a Builder takes everything
-	return append(append(make([]string, 0, len(r.pem)+1), text.String()), r.pem...)
+	var line [64]byte
+	text.Grow(64 + len(der)*4/3 + len(der)/perLine + 4)
+	text.WriteString("-----BEGIN CERTIFICATE-----\n")
+	for chunk := range slices.Chunk(der, perLine) {
+		text.Write(base64.StdEncoding.AppendEncode(line[:0], chunk))
+		text.WriteByte('\n')
+	}
+	text.WriteString("-----END CERTIFICATE-----\n")
+	return text.String()
 }
 
 // Native returns the chain of a leaf in DER, without the roots.

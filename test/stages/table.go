@@ -276,8 +276,8 @@ func bench(name, covers string, tools []string, benchmarks ...string) stage {
 }
 
 var benchStages = []stage{
-	bench("bench-issuance", "issuance beside a bare server, and the logs", []string{"postgresql"},
-		"csr", "csr -issuance-log", "csr -two-servers", "csr -two-servers -unbounded", "log", "verify"),
+	bench("bench-issuance", "issuance beside a bare server and the cryptography, and the logs", []string{"postgresql"},
+		"csr", "csr -issuance-log", "csr -cost", "csr -two-servers", "csr -two-servers -unbounded", "log", "verify"),
 	bench("bench-keytypes", "certificates and handshakes with ML-DSA beside P-256", []string{"envoy"}, "keytypes"),
 	bench("bench-istiod", "issuance beside istiod", with(apiServerTools, "pilot-discovery"), "csr -cluster -duration 48s"),
 	bench("bench-spire", "registration and JWT-SVIDs beside SPIRE", []string{"spire-server", "spire-agent"}, "spire"),

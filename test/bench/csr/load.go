@@ -168,15 +168,27 @@ func (r *request) callNative(ctx context.Context, conn *grpc.ClientConn) error {
 	if err != nil {
 		return err
 	}
-	results := answer.GetResults()
-	if len(results) != 1 || len(results[0].GetCertificate().GetChain()) == 0 {
-		return fmt.Errorf("checking answer: no certificate in %v", results)
+	results, want := answer.GetResults(), r.batch
+	if want == nil {
+		want = []request{*r}
 	}
-	leaf, err := x509.ParseCertificate(results[0].GetCertificate().GetChain()[0])
-	if err != nil {
-		return fmt.Errorf("checking leaf: %w", err)
+	if len(results) != len(want) {
+		return fmt.Errorf("checking answer: %d results for %d requests", len(results), len(want))
 	}
-	return r.checkLeaf(leaf)
+	for i, result := range results {
+		chain := result.GetCertificate().GetChain()
+		if len(chain) == 0 {
+			return fmt.Errorf("checking answer: no certificate in %v", result)
+		}
+		leaf, err := x509.ParseCertificate(chain[0])
+		if err != nil {
+			return fmt.Errorf("checking leaf: %w", err)
+		}
+		if err := want[i].checkLeaf(leaf); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func (r *request) checkLeaf(leaf *x509.Certificate) error {

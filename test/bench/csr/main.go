@@ -25,9 +25,18 @@
 //	go run ./test/bench/csr -floor-only     # the floor alone
 //	go run ./test/bench/csr -two-servers    # two servers on one PostgreSQL against one of them
 //	go run ./test/bench/csr -cluster        # a real API server; also istiod, the native API and new connections
+//	go run ./test/bench/csr -cost           # CPU time for a certificate, against the cryptography alone
+//
+// With -cost, a server with both logs answers the Istio API on kept connections, and another one the batches of node
+// agents with 30 pods. The baseline is a loop that verifies a CSR's signature and makes one signature with Go's P-256.
+// Each ratio is the median and range of the rounds. Further arguments are other binaries to measure in the same rounds.
+//
+//	cost cryptography=Nus
+//	cost load=kept server=chancery rate=N/s certificate=Nus ratio=N min=N max=N target=N    (then load=batch)
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"flag"
@@ -35,6 +44,7 @@ import (
 	"io"
 	"os"
 	"os/signal"
+	"path/filepath"
 	"slices"
 	"syscall"
 	"time"
@@ -56,11 +66,13 @@ type config struct {
 	csrs      int           // distinct certificate requests, spread over the tokens
 	dir       string        // parent of the temporary directory: the audit log's fsync costs what this disk costs
 	floorOnly bool
-	logged    bool   // the issuance log is on
-	two       bool   // two servers against one
-	unbounded bool   // these have all cores
-	cluster   bool   // with a real API server, and against istiod too
-	profile   string // directory for the server's CPU profiles; empty for none
+	logged    bool     // the issuance log is on
+	two       bool     // two servers against one
+	unbounded bool     // these have all cores
+	cluster   bool     // with a real API server, and against istiod too
+	cost      bool     // CPU time against the cryptography
+	others    []string // more binaries for that
+	profile   string   // directory for the server's CPU profiles; empty for none
 }
 
 func main() {
@@ -91,12 +103,16 @@ func parseFlags(args []string) (config, error) {
 	flags.BoolVar(&c.two, "two-servers", false, "measure two servers on one store against one; result lines then begin with servers")
 	flags.BoolVar(&c.unbounded, "unbounded", false, "with -two-servers: give both servers all cores")
 	flags.BoolVar(&c.cluster, "cluster", false, "measure with a real API server and both logs, also against istiod")
-	flags.StringVar(&c.profile, "profile", "", "with -cluster: write the server's CPU profiles to this directory")
+	flags.BoolVar(&c.cost, "cost", false, "measure the CPU time for a certificate against verifying a CSR and signing")
+	flags.StringVar(&c.profile, "profile", "", "with -cluster or -cost: write the server's CPU profiles to this directory")
 	if err := flags.Parse(args); err != nil {
 		return config{}, err
 	}
 	if c.duration < 2*rounds*100*time.Millisecond || c.callers < 1 || c.conns < 1 || c.tokens < 1 {
 		return config{}, errors.New("reading flags: -duration must be 1.2s or more, -callers, -conns and -tokens 1 or more")
+	}
+	if c.others = flags.Args(); len(c.others) > 0 && !c.cost {
+		return config{}, fmt.Errorf("reading flags: unexpected argument %q; only -cost takes other binaries", c.others[0])
 	}
 	c.csrs = max(c.csrs, c.tokens)
 	return c, nil
@@ -107,11 +123,17 @@ func run(ctx context.Context, args []string, stdout io.Writer) error {
 	if err != nil {
 		return err
 	}
+	if c.dir, err = filepath.Abs(cmp.Or(c.dir, os.TempDir())); err != nil { // configs name files in it
+		return err
+	}
 	dir, err := os.MkdirTemp(c.dir, "chancery-bench-csr-")
 	if err != nil {
 		return fmt.Errorf("making temporary directory: %w", err)
 	}
 	defer os.RemoveAll(dir)
+	if c.cost {
+		return runCost(ctx, stdout, c, dir)
+	}
 	if c.cluster {
 		return runCluster(ctx, stdout, c, dir)
 	}
@@ -192,7 +214,7 @@ func reportRatio(w io.Writer, name string, a, b *target, failed uint64) {
 		pairs = append(pairs, a.rates[i]/b.rates[i])
 	}
 	slices.Sort(pairs)
-	median := (pairs[(len(pairs)-1)/2] + pairs[len(pairs)/2]) / 2
+	median := median(pairs)
 	// Cut, not rounded: 0.996 must not read as 1.00.
 	fmt.Fprintf(w, "%s ratio=%.2f failed=%d\n", name, float64(int(median*100))/100, failed)
 	fmt.Fprintf(w, "%s pairs min=%.3f median=%.3f max=%.3f\n", name, pairs[0], median, pairs[len(pairs)-1])

@@ -30,7 +30,12 @@ type request struct {
 	native   *chanceryv1.IssueRequest
 	id       string // the SPIFFE ID that the token stands for
 	spki     []byte // the request's public key, DER
+
+	batch []request // what the results of a node agent's call must hold; nil for other calls
 }
+
+// certificates returns how many certificates the call asks for.
+func (r *request) certificates() int { return len(r.native.GetRequests()) }
 
 // prepare makes a service-account key, writes its JWKS and one token (for the agent) to dir, and returns calls with
 // distinct keys, ready to be sent, so that under load the client only sends and checks.

@@ -42,6 +42,8 @@ type boundClaims struct {
 type Workload struct {
 	ID    string // SPIFFE
 	Token string
+
+	PodUID, AccountUID string // set by Tokens
 }
 
 // Tokens makes tokens as the API server of a cluster does.
@@ -91,10 +93,11 @@ func (t *Tokens) Pod(namespace, account, pod, node string) (Workload, error) {
 	claims.Kubernetes.Namespace = namespace
 	claims.Kubernetes.Node = named{Name: node, UID: uuid.NewString()}
 	claims.Kubernetes.Pod = named{Name: pod, UID: uuid.NewString()}
-	claims.Kubernetes.ServiceAccount = named{Name: account, UID: uuid.NewString()}
+	claims.Kubernetes.ServiceAccount = named{Name: account, UID: uuid.NewMD5(uuid.Nil, []byte(claims.Subject)).String()}
 	token, err := jwt.Signed(t.signer).Claims(claims).Serialize()
 	if err != nil {
 		return Workload{}, fmt.Errorf("signing token: %w", err)
 	}
-	return Workload{ID: "spiffe://" + TrustDomain + "/ns/" + namespace + "/sa/" + account, Token: token}, nil
+	id, k := "spiffe://"+TrustDomain+"/ns/"+namespace+"/sa/"+account, claims.Kubernetes
+	return Workload{ID: id, Token: token, PodUID: k.Pod.UID, AccountUID: k.ServiceAccount.UID}, nil
 }

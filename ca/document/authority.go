@@ -88,9 +88,9 @@ func (a *Authority) sealContext(td trust.Domain) string {
 	return fmt.Sprintf("key of %s %s of %s, generation %d", a.Kind, a.ID, td, a.Generation)
 }
 
-// X509 returns the authority's certificate.
+// X509 returns the authority's certificate. Its slices and its key are shared, so callers must not change those.
 func (a *Authority) X509() (*x509.Certificate, error) {
-	certs, err := trust.ParseCertificates([]byte(a.Certificate))
+	certs, err := parsed.certificates(a.Certificate)
 	if err != nil || len(certs) != 1 {
 		return nil, fmt.Errorf("authority %s: its certificate does not parse: %w", a.ID, err)
 	}
@@ -103,7 +103,7 @@ func (a *Authority) Certificates() ([]*x509.Certificate, error) {
 	if err != nil || a.Chain == "" {
 		return []*x509.Certificate{cert}, err
 	}
-	chain, err := trust.ParseCertificates([]byte(a.Chain))
+	chain, err := parsed.certificates(a.Chain)
 	if err != nil {
 		return nil, fmt.Errorf("authority %s: its chain does not parse: %w", a.ID, err)
 	}

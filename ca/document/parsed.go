@@ -1,0 +1,52 @@
+package document
+
+import (
+	"crypto/x509"
+	"sync"
+
+	"github.com/chancery-project/chancery/trust"
+)
+
+// parsed serves every version of the document. Most changes leave the authorities as they are, and several components
+// read them after each change.
+var parsed certificateCache
+
+// maxParsed bounds the PEM text whose certificates are cached, in bytes. A document has a few kilobytes of it.
+const maxParsed = 256 << 10
+
+// certificateCache holds parsed certificates by their PEM text. It is safe for concurrent use.
+type certificateCache struct {
+	mu     sync.Mutex
+	byText map[string][]*x509.Certificate
+	size   int // of the keys
+}
+
+// certificates is trust.ParseCertificates. It returns shallow copies, so that a caller may assign to their fields.
+func (c *certificateCache) certificates(text string) ([]*x509.Certificate, error) {
+	c.mu.Lock()
+	certs, known := c.byText[text]
+	c.mu.Unlock()
+	if !known {
+		var err error
+		if certs, err = trust.ParseCertificates([]byte(text)); err != nil {
+			return nil, err
+		}
+		c.add(text, certs)
+	}
+	copies := make([]*x509.Certificate, len(certs))
+	for i, cert := range certs {
+		copies[i] = clone(cert)
+	}
+	return copies, nil
+}
+
+// add empties a full cache first. That drops the authorities that have left the document.
+func (c *certificateCache) add(text string, certs []*x509.Certificate) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.byText == nil || c.size+len(text) > maxParsed {
+		c.byText, c.size = map[string][]*x509.Certificate{}, 0
+	}
+	c.byText[text] = certs
+	c.size += len(text)
+}

@@ -82,6 +82,7 @@ type Hold struct {
 	woke     atomic.Int64  // when it resumed, until it checks the store; otherwise 0. See awake
 	changed  chan struct{} // see Changed
 	wake     chan struct{} // see Wake
+	reported chan struct{} // the store has reported a change of the document; see Watch
 	driving  chan struct{} // see Driving
 	adopted  notify.Signal // see NextDocument
 	waiting  sync.Map      // the format that each piece of work needs; see Waiting
@@ -120,6 +121,7 @@ func Open(ctx context.Context, c Config) (*Hold, error) {
 	h := &Hold{
 		config: c, by: fmt.Sprintf("%s %08x", c.Name, rand.Uint32()), changed: make(chan struct{}, 1),
 		wake: make(chan struct{}, 1), driving: make(chan struct{}, 1), lock: make(chan struct{}, 1),
+		reported: make(chan struct{}, 1),
 	}
 	data, version, err := c.Store.Load(ctx)
 	if errors.Is(err, store.ErrMissing) {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/internal/backoff"
 )
 
@@ -33,19 +34,53 @@ func (h *Hold) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	wg.Go(func() { h.keepLease(ctx) })
 	wg.Go(func() { h.keepPulse(ctx) })
+	for h.awaitChange(ctx) {
+		h.Follow(ctx)
+	}
+	wg.Wait()
+	return nil
+}
+
+// awaitChange waits until the store may have another document. It returns false if ctx is canceled.
+func (h *Hold) awaitChange(ctx context.Context) bool {
+	timer := time.NewTimer(about(pollEvery))
+	defer timer.Stop()
 	for {
-		timer := time.NewTimer(about(pollEvery))
 		select {
 		case <-ctx.Done():
-			timer.Stop()
-			wg.Wait()
-			return nil
+			return false
+		case <-h.reported:
+			if h.hasOwnChange(ctx) {
+				continue
+			}
 		case <-h.wake:
 		case <-timer.C:
 		}
-		timer.Stop()
-		h.Follow(ctx)
+		return true
 	}
+}
+
+// hasOwnChange reports whether the last change that the store reported is this replica's write of the document in use.
+// It takes the change lock, because the report may overtake the write's response.
+func (h *Hold) hasOwnChange(ctx context.Context) bool {
+	if h.acquire(ctx) != nil {
+		return false
+	}
+	defer h.release()
+	w, ok := h.config.Store.(store.Watcher)
+	return ok && w.OwnChange() == h.Document().Version
+}
+
+// Watch makes Run follow the store's changes, and calls notes after each change of the status records. notes must not
+// block. It returns like store.Store.Watch.
+func (h *Hold) Watch(ctx context.Context, notes func()) error {
+	if w, ok := h.config.Store.(store.Watcher); ok {
+		return w.WatchEach(ctx, func() { signal(h.reported) }, notes)
+	}
+	return h.config.Store.Watch(ctx, func() {
+		h.Wake()
+		notes()
+	})
 }
 
 // about adds jitter to d, so that replicas do not act in step.

@@ -120,11 +120,36 @@ func (s *SQLite) DropNote(ctx context.Context, replica string) error {
 
 // Watch implements Store.
 func (s *SQLite) Watch(ctx context.Context, changed func()) error {
-	for {
+	return s.watch(ctx, func(_, _ bool) { changed() })
+}
+
+// WatchEach implements Watcher.
+func (s *SQLite) WatchEach(ctx context.Context, document, notes func()) error {
+	return s.watch(ctx, func(newDocument, newNotes bool) {
+		if newDocument {
+			document()
+		}
+		if newNotes {
+			notes()
+		}
+	})
+}
+
+// OwnChange implements Watcher. No other handle can write.
+func (s *SQLite) OwnChange() uint64 {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.version
+}
+
+func (s *SQLite) watch(ctx context.Context, changed func(document, notes bool)) error {
+	var version, noted uint64
+	for first := true; ; first = false {
 		s.mu.Lock()
-		next := s.changed.Next()
+		next, document, notes := s.changed.Next(), first || version != s.version, first || noted != s.noted
+		version, noted = s.version, s.noted
 		s.mu.Unlock()
-		changed()
+		changed(document, notes)
 		select {
 		case <-ctx.Done():
 			return nil
@@ -135,10 +160,11 @@ func (s *SQLite) Watch(ctx context.Context, changed func()) error {
 	}
 }
 
-// news wakes the watchers.
+// news wakes the watchers after a change of the status records.
 func (s *SQLite) news() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	s.noted++
 	s.changed.Notify()
 }
 

@@ -26,8 +26,10 @@ type SQLite struct {
 	lock *os.File
 	file os.FileInfo // of the database, as opened
 
-	mu      sync.Mutex     // guards both
+	mu      sync.Mutex     // guards the next four
 	changed notify.Guarded // notified at the next change
+	version uint64         // of the last document that this handle wrote
+	noted   uint64         // counts the changes of status records
 	lease   lease
 
 	closing sync.Once
@@ -131,7 +133,8 @@ func (s *SQLite) Create(ctx context.Context, version uint64, data []byte) error 
 	if err := CheckDocument(0, version, data); err != nil {
 		return fmt.Errorf("creating document in %s: %w", s.path, err)
 	}
-	return s.change(ctx, "creating", `INSERT INTO document (id, version, data) VALUES (1, ?, ?) ON CONFLICT DO NOTHING`, version, blob(data))
+	return s.change(ctx, version, "creating",
+		`INSERT INTO document (id, version, data) VALUES (1, ?, ?) ON CONFLICT DO NOTHING`, version, blob(data))
 }
 
 // Replace implements Document. After an error other than ErrConflict, call Load to learn whether the write happened.
@@ -139,7 +142,8 @@ func (s *SQLite) Replace(ctx context.Context, old, next uint64, data []byte) err
 	if err := CheckDocument(old, next, data); err != nil {
 		return fmt.Errorf("replacing document in %s: %w", s.path, err)
 	}
-	return s.change(ctx, "replacing", `UPDATE document SET version = ?, data = ? WHERE id = 1 AND version = ?`, next, blob(data), old)
+	return s.change(ctx, next, "replacing",
+		`UPDATE document SET version = ?, data = ? WHERE id = 1 AND version = ?`, next, blob(data), old)
 }
 
 // blob keeps the driver from storing empty data as NULL.
@@ -150,8 +154,8 @@ func blob(data []byte) []byte {
 	return data
 }
 
-// change runs a statement that changes one row, or none after a concurrent change.
-func (s *SQLite) change(ctx context.Context, doing, statement string, args ...any) error {
+// change runs a statement that stores a version, or changes no row after a concurrent change.
+func (s *SQLite) change(ctx context.Context, version uint64, doing, statement string, args ...any) error {
 	var res sql.Result
 	err := durable.Do(durable.Step{Kind: durable.Commit, Path: s.path}, func(int) (err error) {
 		if err := s.checkFile(); err != nil {
@@ -170,7 +174,10 @@ func (s *SQLite) change(ctx context.Context, doing, statement string, args ...an
 	if err != nil {
 		return fmt.Errorf("%s document in %s: %w", doing, s.path, s.why(ctx, err))
 	}
-	s.news()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.version = max(s.version, version)
+	s.changed.Notify()
 	return nil
 }
 

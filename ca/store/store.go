@@ -52,6 +52,16 @@ type Store interface {
 	io.Closer
 }
 
+// Watcher is a Store that tells its changes apart, so that a replica need not load the document after each one.
+type Watcher interface {
+	// WatchEach is like Watch, but calls document or notes for what may have changed. They must not block, and their
+	// calls may overlap.
+	WatchEach(ctx context.Context, document, notes func()) error
+	// OwnChange returns the document's version if this handle made the last change that was reported to document, and
+	// otherwise 0. The result may also be 0 until the call that makes the change has returned.
+	OwnChange() uint64
+}
+
 // Document stores the authority document.
 type Document interface {
 	// Load returns the document and its version, or ErrMissing if none was created. The result reflects every write

@@ -85,12 +85,7 @@ func (s *core) open(ctx context.Context) error {
 	return nil
 }
 
-func (s *core) watchStore(ctx context.Context) error {
-	return s.store.Watch(ctx, func() {
-		s.authority.Wake()
-		s.board.Wake()
-	})
-}
+func (s *core) watchStore(ctx context.Context) error { return s.authority.Watch(ctx, s.board.Wake) }
 
 func (s *core) renewOwn(ctx context.Context) error {
 	s.parent.Wait(ctx, s.authority)

@@ -71,11 +71,15 @@ func (s *Store) swap(ctx context.Context, old, next uint64, data []byte) error {
 		case d.version != old:
 			return fmt.Errorf("stored version is %d: %w", d.version, store.ErrConflict)
 		}
-		err = s.patch(ctx, s.documentSecret(), struct {
+		result, err := s.patched(ctx, s.documentSecret(), struct {
 			Metadata version           `json:"metadata"`
 			Data     map[string][]byte `json:"data"`
 		}{version{d.resource}, packed})
 		if err == nil {
+			if secret := new(corev1.Secret); result.Into(secret) == nil {
+				s.packed.Store(int64(len(packed[documentField])))
+				s.written.Store(&written{secret.ResourceVersion, next})
+			}
 			return nil
 		}
 		// The write may have succeeded although its response was lost or client-go resent it; the change ID tells. A
@@ -111,7 +115,7 @@ func (s *Store) document(ctx context.Context) (stored, error) {
 	return unpack(secret)
 }
 
-// PackedSize returns the compressed size of the document when it was last read, and its limit.
+// PackedSize returns the compressed size of the document when it was last read or written, and its limit.
 func (s *Store) PackedSize() (used, limit int64) { return s.packed.Load(), corev1.MaxSecretSize }
 
 // pack returns the data of the document's Secret.

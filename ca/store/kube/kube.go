@@ -107,7 +107,9 @@ type Store struct {
 	life            context.Context // until Close
 	end             context.CancelFunc
 
-	packed atomic.Int64 // see PackedSize
+	packed   atomic.Int64            // see PackedSize
+	written  atomic.Pointer[written] // the last document that this handle wrote
+	reported atomic.Value            // a string: the resourceVersion that the document's watch reported last, if any
 
 	mu   sync.Mutex // guards seen, never held over a request
 	seen observed   // of the lease
@@ -277,12 +279,19 @@ func (s *Store) get(ctx context.Context, o object, into runtime.Object) error {
 // patch applies a JSON merge patch (RFC 7396). If the patch has metadata.resourceVersion, any other version is a
 // conflict.
 func (s *Store) patch(ctx context.Context, o object, patch any) error {
+	_, err := s.patched(ctx, o, patch)
+	return err
+}
+
+// patched is patch with the response, which repeats the object.
+func (s *Store) patched(ctx context.Context, o object, patch any) (rest.Result, error) {
 	body, err := json.Marshal(patch)
 	if err != nil {
-		return err
+		return rest.Result{}, err
 	}
-	// The response repeats the object, which is not needed.
-	return s.hint(o.group.Patch(types.MergePatchType).MaxRetries(retries).Namespace(s.namespace).Resource(o.resource).Name(o.name).Body(body).Do(ctx).Error())
+	result := o.group.Patch(types.MergePatchType).MaxRetries(retries).Namespace(s.namespace).Resource(o.resource).
+		Name(o.name).Body(body).Do(ctx)
+	return result, s.hint(result.Error())
 }
 
 // version is a patch's precondition.

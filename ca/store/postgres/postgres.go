@@ -8,6 +8,7 @@ package postgres
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -38,7 +39,8 @@ type Store struct {
 	log    *slog.Logger
 
 	sql    statements
-	pooled atomic.Bool // see detectPooler
+	pooled atomic.Bool   // see detectPooler
+	own    atomic.Uint64 // see OwnChange
 
 	callTimeout, keepAlive time.Duration // tests shorten both
 
@@ -190,6 +192,8 @@ type statements struct {
 	hold, giveUp                                              string
 	updateNote, lockNotes, countNotes, insertNote, drop, list string
 	listen, version                                           string
+
+	wrote string // begins the payload of this handle's changes of the document; the version follows
 }
 
 // newStatements builds the SQL. A change and its NOTIFY are one statement, and so one transaction.
@@ -199,12 +203,19 @@ func newStatements(t target) statements {
 			"@most", strconv.Itoa(store.MaxNotes), "@document", strconv.Itoa(store.MaxDocument), "@note", strconv.Itoa(store.MaxNote)).Replace(s)
 	}
 	told := func(change string) string {
-		return in(`WITH changed AS (` + change + ` RETURNING 1) SELECT pg_notify('@channel', '') FROM changed`)
+		return in(`WITH changed AS (` + change + ` RETURNING 1)
+			SELECT pg_notify('@channel', '` + notesPayload + `') FROM changed`)
+	}
+	wrote := documentPayload + rand.Text() + " "
+	stored := func(change string) string {
+		return in(`WITH changed AS (` + change + ` RETURNING version)
+			SELECT pg_notify('@channel', '` + wrote + `' || version::text) FROM changed`)
 	}
 	return statements{
+		wrote:   wrote,
 		load:    in(`SELECT version, octet_length(data), CASE WHEN octet_length(data) <= @document THEN data END FROM @schema.document WHERE id = 1`),
-		create:  told(`INSERT INTO @schema.document (id, version, data) VALUES (1, $1, $2) ON CONFLICT DO NOTHING`),
-		replace: told(`UPDATE @schema.document SET version = $1, data = $2 WHERE id = 1 AND version = $3`),
+		create:  stored(`INSERT INTO @schema.document (id, version, data) VALUES (1, $1, $2) ON CONFLICT DO NOTHING`),
+		replace: stored(`UPDATE @schema.document SET version = $1, data = $2 WHERE id = 1 AND version = $3`),
 		// Asking for a held lease writes nothing; "now" is the prior state. The row lock decides between concurrent
 		// takers. A lease that lasts longer than any can be asked for dates from before the clock was set back.
 		hold: in(`WITH now AS (SELECT holder, holder <> $1 AND until > clock_timestamp()

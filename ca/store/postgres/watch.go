@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strconv"
+	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -18,9 +20,40 @@ const (
 	lastBackoff  = 5 * time.Second
 )
 
+// A notification's payload says what has changed. Earlier releases send none and ignore it.
+const (
+	documentPayload = "document "
+	notesPayload    = "notes"
+)
+
 // Watch implements store.Store on a dedicated connection. After reconnecting it reports a change, because one may have
 // been missed.
 func (s *Store) Watch(ctx context.Context, changed func()) error {
+	return s.watch(ctx, func(string) { changed() })
+}
+
+// WatchEach implements store.Watcher.
+func (s *Store) WatchEach(ctx context.Context, document, notes func()) error {
+	return s.watch(ctx, func(payload string) {
+		if payload != notesPayload {
+			var version uint64
+			if text, own := strings.CutPrefix(payload, s.sql.wrote); own {
+				version, _ = strconv.ParseUint(text, 10, 64)
+			}
+			s.own.Store(version)
+			document()
+		}
+		if !strings.HasPrefix(payload, documentPayload) {
+			notes()
+		}
+	})
+}
+
+// OwnChange implements store.Watcher.
+func (s *Store) OwnChange() uint64 { return s.own.Load() }
+
+// watch calls changed with each notification's payload, and with "" when one may have been missed.
+func (s *Store) watch(ctx context.Context, changed func(payload string)) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	failing := false
@@ -38,7 +71,7 @@ func (s *Store) Watch(ctx context.Context, changed func()) error {
 		if ctx.Err() != nil {
 			return nil
 		}
-		err := s.listen(ctx, func() { works(); retry.Reset(); changed() })
+		err := s.listen(ctx, func(payload string) { works(); retry.Reset(); changed(payload) })
 		if err != nil && ctx.Err() == nil && !s.isClosed() && !failing {
 			failing = true
 			s.log.Warn("state watch failed; changes by other replicas are delayed until it recovers",
@@ -54,7 +87,7 @@ func (s *Store) Watch(ctx context.Context, changed func()) error {
 
 // listen calls changed once it is listening and after each notification, until the connection is lost, ctx is canceled
 // or the store is closed. It returns an error if it could not start listening.
-func (s *Store) listen(ctx context.Context, changed func()) error {
+func (s *Store) listen(ctx context.Context, changed func(payload string)) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	go func() {
@@ -85,17 +118,18 @@ func (s *Store) listen(ctx context.Context, changed func()) error {
 	if err := s.bounded(ctx, func(ctx context.Context) error { _, err := conn.Exec(ctx, s.sql.listen); return err }); err != nil {
 		return fmt.Errorf("listening to %s: %w", s.target.name, err)
 	}
-	for {
-		changed()
+	for payload := ""; ; {
+		changed(payload)
 		for told := false; !told; {
 			wait, cancel := context.WithTimeout(ctx, s.keepAlive)
-			_, err := conn.WaitForNotification(wait)
+			n, err := conn.WaitForNotification(wait)
 			silent := errors.Is(err, context.DeadlineExceeded)
 			cancel()
 			if ctx.Err() != nil {
 				return nil
 			}
 			if told = err == nil; told {
+				payload = n.Payload
 				continue
 			}
 			// Silence may mean a lost connection.

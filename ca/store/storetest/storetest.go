@@ -49,7 +49,7 @@ func Run(t *testing.T, c Config) {
 		{"notes", notes}, {"bounds of notes", boundsOfNotes}, {"many notes", manyNotes},
 		{"lease", lease}, {"lease that ends", leaseEnds}, {"lease under contention", leaseContention}, {"bounds of a lease", boundsOfLease},
 		{"watch", watch}, {"slow watcher", slowWatcher}, {"ended context", endedContext}, {"closed", closed}, {"close ends what waits", closeEnds},
-		{"cut", cutOff}, {"hang", hang}, {"shards", shards},
+		{"cut", cutOff}, {"hang", hang}, {"shards", shards}, {"own changes", ownChanges},
 	} {
 		t.Run(part.name, func(t *testing.T) { part.run(t, c) })
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -117,6 +118,52 @@ func watch(t *testing.T, c Config) {
 	if err := ended("Watch", func() error { return own.Watch(ctx, func() {}) }); err != nil {
 		t.Errorf("with a context that had ended Watch gave %v", err)
 	}
+}
+
+// ownChanges checks that a store.Watcher recognizes its own write of the document and no other, and that it reports the
+// document and the status records separately.
+func ownChanges(t *testing.T, c Config) {
+	all := open(t, c, 2)
+	own, other := all[0], all[1]
+	w, ok := own.(store.Watcher)
+	if !ok {
+		t.Skip("this store does not tell its changes apart")
+	}
+	ctx, stop := context.WithCancel(t.Context())
+	defer stop()
+	must(t, own.Create(ctx, 1, documentOf(1)))
+	var documents, notes atomic.Int64
+	done := make(chan error, 1)
+	go func() { done <- w.WatchEach(ctx, func() { documents.Add(1) }, func() { notes.Add(1) }) }()
+	version := uint64(1)
+	write := func(by store.Store) {
+		must(t, by.Replace(ctx, version, version+1, documentOf(version+1)))
+		version++
+	}
+	eventually(t, "its own write is recognized", func() (bool, error) {
+		if w.OwnChange() == version && version > 1 {
+			return true, nil
+		}
+		before := documents.Load()
+		write(own) // again, because the watch may have opened after the previous one
+		eventually(t, "its own write is reported", func() (bool, error) { return documents.Load() > before, nil })
+		return false, nil
+	})
+	eventually(t, "a status record is reported alone", func() (bool, error) {
+		before := [2]int64{documents.Load(), notes.Load()}
+		must(t, other.PutNote(ctx, "a", fmt.Append(nil, before)))
+		eventually(t, "a status record is reported", func() (bool, error) { return notes.Load() > before[1], nil })
+		return documents.Load() == before[0], nil
+	})
+	if before := documents.Load(); !c.Alone {
+		write(other)
+		eventually(t, "another handle's write is reported", func() (bool, error) { return documents.Load() > before, nil })
+		if got := w.OwnChange(); got != 0 {
+			t.Errorf("after another handle's write, OwnChange returns %d", got)
+		}
+	}
+	stop()
+	must(t, ended("WatchEach", func() error { return <-done }))
 }
 
 // slowWatcher checks that a change during the callback is reported after it, and that a slow callback blocks no writer

@@ -31,6 +31,8 @@ const (
 	Beat = time.Minute
 	// writeEvery is the minimum time between writes.
 	writeEvery = time.Second
+	// writeBurst is how many writes may come sooner while a compromised key is replaced. It is enough for all phases.
+	writeBurst = 20
 	// checkpointEvery is the write interval if only the checkpoint has changed and there are other replicas.
 	checkpointEvery = 10 * time.Second
 	// evidenceEvery is the write interval if only the lagging consumers or their reasons have changed. See Hurry.
@@ -72,11 +74,12 @@ type Board struct {
 	written Note              // the last note written, as trimmed to fit
 	raw     []byte            // its bytes
 	wrote   time.Time         // when it was written
+	paced   time.Time         // when a write of a burst may follow; see writeBurst
 	news    bool              // Wake was called
 	others  map[string]*other // by replica
 	list    []Note            // of others
 	listed  func(string) bool // see Keep; nil: not known yet
-	changed notify.Guarded    // notified at the next change of list or Err
+	changed notify.Guarded    // see Changed
 	read    time.Time         // when all notes were read last; zero: never
 	asked   time.Time         // when that read began
 	failing [2]error          // why the last write and the last read failed
@@ -193,7 +196,8 @@ func (b *Board) Others() []Note {
 	return b.list
 }
 
-// Changed returns a channel that is closed when Others, Trouble or Err next change. Call it before those.
+// Changed returns a channel that is closed when Others, Trouble or Err next change, or this replica has written an
+// acknowledgment or evidence that gates read from All. Call it before those.
 func (b *Board) Changed() <-chan struct{} {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -508,9 +512,14 @@ func (b *Board) write(ctx context.Context, beat bool) error {
 	}
 	if err = b.put(ctx, b.config.Replica, data); err == nil {
 		b.mu.Lock()
+		if shown.Acknowledged != b.written.Acknowledged || !shown.Evidence.sameLaggards(&b.written.Evidence) {
+			b.changed.Notify()
+		}
 		// jitter lets two processes with one name detect each other
 		b.stored, b.written, b.wrote, b.beat = &n, *shown, time.Now(), Beat-mrand.N(Beat/10)
 		b.raw = data
+		unused := min(max(b.wrote.Sub(b.paced), 0), writeBurst*writeEvery)
+		b.paced = b.wrote.Add(writeEvery - unused)
 		b.announced.Store(int64(seconds(n.Evidence.Ahead)))
 		b.mu.Unlock()
 	}
@@ -614,6 +623,16 @@ func (b *Board) Run(ctx context.Context) error {
 	}
 }
 
+// pressing reports whether the rotation of a compromised key waits for the next write, because a phase has begun or a
+// gate may pass. Other rotations keep to writeEvery, which leaves an admin time to follow them. Caller holds mu.
+func (b *Board) pressing() bool {
+	goal := b.own.Evidence.Goal
+	if !goal.Compromised || b.stored == nil {
+		return false
+	}
+	return b.hurry || !b.stored.Evidence.Goal.Compromised || !goal.Equal(b.stored.Evidence.Goal)
+}
+
 // due returns when to write and when to read next.
 func (b *Board) due(now time.Time) (write, read time.Time) {
 	b.mu.Lock()
@@ -621,6 +640,8 @@ func (b *Board) due(now time.Time) (write, read time.Time) {
 	switch {
 	case !b.ready:
 		write = now.Add(time.Hour) // Own wakes us
+	case b.pressing():
+		write = b.paced
 	case b.stored == nil || !b.own.means(b.stored):
 		write = b.wrote.Add(writeEvery) // long ago, before the first
 	case b.hurry || clock.Jumped(b.wrote, now): // the others compare their clocks with the note's time

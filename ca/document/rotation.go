@@ -133,6 +133,8 @@ type Goal struct {
 	// Urgent is set while a stolen root is still trusted. Live clients are then remembered for the last phase, but
 	// are not waited for beyond their expiry.
 	Urgent bool
+	// Compromised is set in every phase of a rotation for a compromised key. Replicas then report each step at once.
+	Compromised bool
 	// From is the trust domain that a migration leaves, from the phase issue on.
 	From string
 	// PinnedOnly narrows the goal to clients that ask for From by name: they must hold the new name before the old
@@ -167,7 +169,8 @@ func (s *DomainState) Goal() (g Goal) {
 	g.PinnedOnly = r.Phase == PhaseIssue && portion.Share >= 100
 	g.Shown = r.Phase == PhaseIssue && !g.PinnedOnly
 	g.Live = r.Kind == KindRoot && !g.Shown
-	g.Urgent = r.Reason == ReasonCompromised && r.Phase != PhaseRetire
+	g.Compromised = r.Reason == ReasonCompromised
+	g.Urgent = g.Compromised && r.Phase != PhaseRetire
 	return g
 }
 

@@ -107,6 +107,7 @@ type Manager struct {
 	reordered     time.Time              // when it last did so to replace a listing that is oldestFirst
 	acknowledged  uint64                 // version of the document
 	blocked       error                  // why the document cannot be acknowledged
+	blockedSince  time.Time              // since when
 	blockedLogged bool                   // whether that was logged
 }
 
@@ -278,6 +279,7 @@ func (m *Manager) Run(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		case <-m.config.Authority.Changed():
+			m.retryAcknowledgment()
 		case <-m.news():
 		case <-timer.C:
 		}
@@ -302,6 +304,14 @@ func (m *Manager) Run(ctx context.Context) error {
 			timer.Reset(wait)
 		}
 	}
+}
+
+// retryAcknowledgment makes the next Refresh repeat an acknowledgment that was blocked. A Refresh can see a document
+// before its issuer is in use, whereas Changed is signaled afterwards.
+func (m *Manager) retryAcknowledgment() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.dirty = m.dirty || m.blocked != nil
 }
 
 // news returns a channel that is closed when another replica's status record changes.

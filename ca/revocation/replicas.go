@@ -398,8 +398,12 @@ func (m *Manager) acknowledge(ctx context.Context, doc *authority.Document) {
 	}
 	if m.blocked != nil {
 		m.due = now.Add(2 * gather)
-		if before == nil { // an issuer comes into use a moment after its document
-			m.due, m.blockedLogged = now.Add(gather/4), false
+		if before == nil {
+			m.blockedSince, m.blockedLogged = now, false
+		}
+		// An issuer comes into use a moment after its document.
+		if soon := m.blockedSince.Add(gather / 4); now.Before(soon) {
+			m.due = soon
 		} else if !m.blockedLogged {
 			m.blockedLogged = true
 			m.config.Logger.Warn(
@@ -447,7 +451,7 @@ func (m *Manager) Acknowledged(ctx context.Context, version uint64) error {
 			return fmt.Errorf("version %d of the authority document is not acknowledged by %s", version,
 				strings.Join(waits, ", "))
 		case <-changed:
-		case <-time.After(gather / 10): // this replica's own acknowledgment does not signal changed
+		case <-time.After(gather / 10): // this replica's own acknowledgment counts before it is written
 		}
 	}
 }

@@ -187,7 +187,7 @@ func New(c Config) *Hub {
 	if c.Metrics != nil {
 		h.register(c.Metrics)
 	}
-	c.Ledger.Ask(h.Again)
+	c.Ledger.Ask(h.requestReports)
 	return h
 }
 
@@ -239,6 +239,19 @@ func (h *Hub) Again() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.again = true
+}
+
+// requestReports is Again for the ledger, which limits how often it asks. So only a large update waits for the rate
+// limit. The update is spread over the streams either way.
+func (h *Hub) requestReports() {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.current == nil || len(h.current.shared) >= checkpointBytes {
+		h.again = true
+		return
+	}
+	h.pushed = time.Now()
+	h.set(&update{h.nextVersion(), h.current.content, h.current.shared})
 }
 
 // PushCheckpoints sends the checkpoints and the high-water mark if they have changed: at most every 10 s, less often if

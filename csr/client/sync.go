@@ -1,6 +1,7 @@
 package client
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"crypto/sha256"
@@ -333,7 +334,7 @@ type wakeups struct {
 }
 
 // sendRequest sends the agent's state if it has changed. Changes to consumers alone are sent at most once a second, but
-// at once when the last consumer reaches the newest generation. It returns the events to wait for.
+// at once when the last consumer has done what a rotation waits for. It returns the events to wait for.
 func (w *syncStream) sendRequest() (next wakeups, err error) {
 	w.state.Node, w.state.Machine = w.config.Pods != nil, w.config.Registrations != nil
 	if w.config.servesMany() {
@@ -360,12 +361,18 @@ func (w *syncStream) sendRequest() (next wakeups, err error) {
 	if w.sent != nil && proto.Equal(w.sent, w.state) {
 		return next, nil
 	}
-	if left := consumersInterval - time.Since(w.sentAt); w.sent != nil && left > 0 && w.reached() == 0 {
+	if left := consumersInterval - time.Since(w.sentAt); w.sent != nil && left > 0 && !w.caughtUp() {
 		before := w.sent.Consumers
 		w.sent.Consumers = w.state.Consumers
 		alone := proto.Equal(w.sent, w.state)
 		if w.sent.Consumers = before; alone {
-			next.moved, next.wait = nil, time.After(left)
+			switch {
+			case !w.lacksRoots(w.sent) && !w.holdsOutgoing(w.sent):
+				next.moved = nil
+			case w.config.servesMany(): // a report for each consumer's acknowledgment would cost too much
+				next.moved, left = nil, min(left, nodeReportInterval)
+			}
+			next.wait = time.After(left)
 			return next, nil
 		}
 	}
@@ -377,13 +384,22 @@ func (w *syncStream) sendRequest() (next wakeups, err error) {
 	return next, nil
 }
 
-// reached returns the newest generation, if all consumers have it and the server does not know yet; else 0.
-func (w *syncStream) reached() uint64 {
-	if g := w.state.GetConsumers().GetGeneration(); w.newest > 0 && g >= w.newest &&
-		w.sent.GetConsumers().GetGeneration() < w.newest {
-		return w.newest
-	}
-	return 0
+// caughtUp reports whether the consumers have stopped lagging in some respect since the last request.
+func (w *syncStream) caughtUp() bool {
+	return w.lacksRoots(w.sent) && !w.lacksRoots(w.state) || w.holdsOutgoing(w.sent) && !w.holdsOutgoing(w.state)
+}
+
+// lacksRoots reports whether a request has a consumer without the newest generation.
+func (w *syncStream) lacksRoots(r *chanceryv1.SyncRequest) bool {
+	return r.GetConsumers().GetGeneration() < w.newest
+}
+
+// holdsOutgoing reports whether a request has a consumer with an SVID that the server wants replaced.
+func (w *syncStream) holdsOutgoing(r *chanceryv1.SyncRequest) bool {
+	return slices.ContainsFunc(r.GetConsumers().GetHeld(), func(h *chanceryv1.HeldIssuer) bool {
+		held := func(id []byte) bool { return bytes.Equal(id, h.GetIssuer()) }
+		return slices.ContainsFunc(w.reissue.GetIssuers(), held)
+	})
 }
 
 // highest returns the highest high-water mark from any server, or nil.

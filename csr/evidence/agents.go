@@ -162,7 +162,7 @@ func (s *Stream) Say(m *chanceryv1.ConsumersState) error {
 	}
 	s.consumer = consumer
 	e.issued = slices.DeleteFunc(e.issued, func(g leaf) bool { return x.covers(g) })
-	l.dirty.Store(true)
+	l.touch()
 	return nil
 }
 
@@ -249,7 +249,7 @@ func (s *Stream) Close() {
 	defer sh.mu.Unlock()
 	e := sh.all[s.consumer]
 	s.consumer = 0
-	s.ledger.dirty.Store(true)
+	s.ledger.touch()
 	if e == nil {
 		return
 	}

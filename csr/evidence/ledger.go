@@ -72,6 +72,7 @@ type Ledger struct {
 	calls          sync.Map     // *Calls by callKey
 	// entering counts the calls that have not selected their issuer yet, and so are not in calls.
 	entering atomic.Int64
+	touched  chan struct{} // wakes Run when dirty becomes true
 	dropLog  *rate.Sometimes
 	failures failures
 	journal  *journal // nil without one
@@ -88,6 +89,7 @@ type Ledger struct {
 	changed        <-chan struct{}        // the board's change signal at that time
 	lastScan       time.Time
 	maxNotAfter    time.Time                            // as announced in this replica's status record
+	awaited        int                                  // of the last scan; see scanResult
 	urgentWrites   *rate.Limiter                        // limits status writes that skip the usual delay
 	requestReports func()                               // see Ask
 	lastRequest    time.Time                            // when requestReports was last called
@@ -224,8 +226,8 @@ func New(c Config) *Ledger {
 	}
 	l := &Ledger{
 		config: c, start: time.Now(), dropLog: &rate.Sometimes{First: 10, Interval: time.Second},
-		urgentWrites: rate.NewLimiter(rate.Every(20*time.Second), 3),
-		peerLagging:  map[uint64]time.Time{}, terminated: map[uint64]termination{},
+		urgentWrites: rate.NewLimiter(rate.Every(urgentInterval), urgentBurst), touched: make(chan struct{}, 1),
+		peerLagging: map[uint64]time.Time{}, terminated: map[uint64]termination{},
 	}
 	l.failures.byHost, l.failures.byName = map[string]failure{}, map[uint64]failure{}
 	l.limit.Store(maxConsumers)
@@ -351,7 +353,7 @@ func (l *Ledger) record(consumer uint64, x Leaf, name func() string, apply func(
 		sequence = l.journal.addCertificate(consumer, e, x)
 	}
 	s.mu.Unlock()
-	l.dirty.Store(true)
+	l.touch()
 	if !l.journal.sync(sequence) { // only the status record can now warn the next process
 		l.raiseExpiry(&l.overflowExpiry, x.NotAfter)
 	}

@@ -70,7 +70,7 @@ func recordFailure[K comparable](l *Ledger, all map[K]failure, key K, f failure)
 	if _, known := all[key]; known || len(all) < maxFailures {
 		f.At = time.Now()
 		all[key] = f
-		l.dirty.Store(true)
+		l.touch()
 	}
 }
 

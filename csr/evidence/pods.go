@@ -43,7 +43,7 @@ func (l *Ledger) PodTerminated(pod []byte, hostPath bool) {
 	defer l.mu.Unlock()
 	if key := podKey(pod); key != 0 && key != severalPods && len(l.terminated) < maxTerminations {
 		l.terminated[key] = termination{time.Now(), hostPath}
-		l.dirty.Store(true)
+		l.touch()
 	}
 }
 

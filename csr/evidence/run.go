@@ -8,6 +8,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"golang.org/x/time/rate"
+
 	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/clock"
@@ -18,7 +20,11 @@ const (
 	tick = time.Second
 	// consumersPerTick spaces the passes over a large ledger, so that they take a small share of a core.
 	consumersPerTick = 25_000
-	// scanInterval is the maximum interval between scans, and the minimum between requests for reports.
+	// minRest is the minimum time between scans while a compromised key is replaced, when each change causes one.
+	minRest = 25 * time.Millisecond
+	// urgentInterval and urgentBurst limit the status writes that skip the usual delay.
+	urgentInterval, urgentBurst = 20 * time.Second, 3
+	// scanInterval is the maximum interval between scans, and the minimum between repeated requests for reports.
 	scanInterval = 10 * time.Second
 	// slowScanInterval applies to a goal that no gate waits for, where each renewal would otherwise cause a status
 	// write.
@@ -203,12 +209,18 @@ func (l *Ledger) Acknowledge(ctx context.Context, version, since uint64, goal do
 		l.phase = phase{true, goal, since}
 		l.peerLagging, l.changed, l.window = map[uint64]time.Time{}, nil, window{}
 		l.resume()
+		if goal.Compromised { // each other replica's first record for the phase may need one more write
+			l.urgentWrites = rate.NewLimiter(rate.Every(urgentInterval), urgentBurst+len(b.Others()))
+		}
 	}
 	l.goal = goal // Equal ignores some fields
 	l.failures.enabled.Store(goal.Live)
 	l.readPeers(now)
 	e := l.buildEvidence(now)
 	b.Own(func(n *board.Note) { n.Acknowledged, n.Evidence = version, e.Evidence })
+	if goal.Compromised {
+		l.touch() // Run begins to follow the other replicas' records
+	}
 	return nil
 }
 
@@ -274,11 +286,47 @@ func (l *Ledger) buildEvidence(now time.Time) scanResult {
 	l.lastScan = now
 	e := l.scan(now)
 	e.Ahead, e.SiblingCRLs = l.nextMaxNotAfter(now), l.siblingCRLs
-	if l.requestReports != nil && e.needReports && now.Sub(l.lastRequest) >= scanInterval {
+	l.awaited = e.awaited
+	if l.goal.Compromised && e.untracked {
+		l.touch()
+	}
+	if l.requestReports != nil && e.needReports {
+		l.askForReports(now)
+	}
+	return e
+}
+
+// askForReports requests reports from the agents, unless it did so recently. Only a report that is newer than another
+// replica's listing settles an agent. So while a compromised key is replaced, each replica's first record for a phase
+// allows another request. The caller holds mu.
+func (l *Ledger) askForReports(now time.Time) {
+	joined := l.window.lastJoined
+	switch {
+	case l.goal.Compromised && now.Sub(joined) < minRest: // an answer in the listing's millisecond would not count
+		l.touch()
+	case l.goal.Compromised && joined.After(l.lastRequest) || now.Sub(l.lastRequest) >= scanInterval:
 		l.lastRequest = now
 		l.requestReports()
 	}
-	return e
+}
+
+// touch records that the evidence may have changed.
+func (l *Ledger) touch() {
+	if l.dirty.Load() || l.dirty.Swap(true) {
+		return
+	}
+	select {
+	case l.touched <- struct{}{}:
+	default:
+	}
+}
+
+// rest returns the minimum time between two scans. The caller holds mu.
+func (l *Ledger) rest() time.Duration {
+	if l.goal.Compromised {
+		return max(minRest, tick*time.Duration(l.count.Load())/consumersPerTick)
+	}
+	return tick * time.Duration(l.count.Load()/consumersPerTick)
 }
 
 // nextMaxNotAfter returns the maximum NotAfter to announce. It moves in steps, so that not every scan changes the
@@ -327,15 +375,18 @@ func (l *Ledger) updateRecord(now time.Time) {
 		b.Vouch(func(e *board.Evidence) { e.Ahead = ahead })
 		b.Hurry()
 	}
-	pause := tick * time.Duration(l.count.Load()/consumersPerTick)
-	due := !l.goal.IsZero() && l.dirty.Load() && now.Sub(l.lastScan) >= pause || now.Sub(l.lastScan) >= scanInterval
+	age := now.Sub(l.lastScan)
+	due := !l.goal.IsZero() && l.dirty.Load() && age >= l.rest() || age >= scanInterval
 	if l.goal.Shown {
-		due = now.Sub(l.lastScan) >= slowScanInterval
+		due = age >= slowScanInterval
 	}
 	if due {
+		awaited := l.awaited
 		e, unblocked := l.buildEvidence(now), false
 		b.Vouch(func(record *board.Evidence) {
-			unblocked = len(e.Behind) == 0 && len(record.Behind) > 0 ||
+			// With several replicas, each lists agents that have moved to another, so no list becomes empty.
+			donePart := e.awaited == 0 && (awaited > 0 || len(e.Settled) > len(record.Settled))
+			unblocked = len(e.Behind) == 0 && len(record.Behind) > 0 || l.goal.Compromised && donePart ||
 				e.unsettled == 0 && len(e.Settled) > len(record.Settled) ||
 				!l.goal.IsZero() && !e.SameVerifiers(record)
 			*record = e.Evidence
@@ -354,19 +405,37 @@ func (l *Ledger) Run(ctx context.Context) error {
 	}
 	ticker := time.NewTicker(tick / 50)
 	defer ticker.Stop()
-	for known := false; ; {
+	for known, ticked := false, true; ; {
+		var peers <-chan struct{}
+		var rested <-chan time.Time
 		l.mu.Lock()
-		l.updateRecord(time.Now())
+		// While a compromised key is replaced, a gate must not wait for the next tick.
+		eager := l.goal.Compromised && !l.goal.IsZero() && !l.goal.Shown
+		if ticked || eager {
+			l.updateRecord(time.Now())
+		}
+		if eager {
+			if peers = l.changed; l.dirty.Load() {
+				rested = time.After(max(time.Until(l.lastScan.Add(l.rest())), minRest))
+			}
+		}
 		if l.inherited && !known { // fast polling is needed only for the first announcement
 			known = true
 			ticker.Reset(tick)
 		}
 		l.mu.Unlock()
-		l.journal.maintain()
+		if ticked {
+			l.journal.maintain()
+		}
+		ticked = false
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-ticker.C:
+			ticked = true
+		case <-l.touched:
+		case <-peers:
+		case <-rested:
 		}
 	}
 }

@@ -152,6 +152,10 @@ type scanResult struct {
 	board.Evidence
 	needReports bool // a fresh report could clear or settle an agent
 	unsettled   int  // how many consumers that other replicas list are not settled here
+	// awaited counts what can still improve within moments: connected agents that lag or have yet to confirm their
+	// state, and the untracked consumers.
+	awaited   int
+	untracked bool // it lists consumers without an entry, whose progress does not mark the ledger as dirty
 }
 
 // scan evaluates all consumers, and drops those that have expired or terminated. The caller holds mu.
@@ -161,6 +165,7 @@ func (l *Ledger) scan(now time.Time) (out scanResult) {
 	var sample []board.Laggard
 	// Calls in progress come first: one that has finished by now has its entry in the shards.
 	l.addUntracked(&out, &sample, now)
+	out.awaited, out.untracked = len(out.Behind), len(out.Behind) > 0
 	// For each consumer that the previous process listed, judged is set if this process has newer evidence.
 	judged := map[uint64]bool{}
 	inherits := l.inherits() && !l.previous.listed
@@ -194,13 +199,11 @@ func (l *Ledger) scan(now time.Time) (out scanResult) {
 						board.Laggard{Consumer: consumer, Name: e.displayName(), Why: shorten(why, board.MaxWhy)})
 				}
 				out.needReports = out.needReports || e.reportWouldHelp(&a)
-			default:
-				if since, listed := l.peerLagging[consumer]; listed {
-					proved, ask := e.confirmedAfter(l.window.confirmAfter(e, since))
-					if out.needReports = out.needReports || ask; proved {
-						out.Settled = append(out.Settled, consumer)
-					}
+				if v.here {
+					out.awaited++
 				}
+			default:
+				l.settle(&out, consumer, e)
 			}
 			if pins.add(e, v.lastExpiry); l.verifiesHere(consumer, e, v) {
 				programs.add(consumer, e)
@@ -230,6 +233,22 @@ func (l *Ledger) scan(now time.Time) (out scanResult) {
 	l.fitToRecord(&out.Evidence, sample, &a, now)
 	out.unsettled, out.Verifiers = len(l.peerLagging)-len(out.Settled), programs.counts()
 	return out
+}
+
+// settle adds a consumer that has reached the goal to the settled ones, if another replica lists it and it has
+// confirmed its state since. The caller holds mu and the shard.
+func (l *Ledger) settle(out *scanResult, consumer uint64, e *entry) {
+	since, listed := l.peerLagging[consumer]
+	if !listed {
+		return
+	}
+	switch proved, ask := e.confirmedAfter(l.window.confirmAfter(e, since)); {
+	case proved:
+		out.Settled = append(out.Settled, consumer)
+	case ask:
+		out.needReports = true
+		out.awaited++
+	}
 }
 
 // reportWouldHelp reports whether a connected agent lags because of an issued certificate that its next report would
@@ -390,7 +409,7 @@ func (l *Ledger) readPeers(now time.Time) {
 			l.peerLagging[b.Consumer] = since
 		}
 	}
-	l.dirty.Store(true)
+	l.touch()
 }
 
 // Goal returns the current goal and the number of tracked consumers.

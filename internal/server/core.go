@@ -95,7 +95,7 @@ func (s *core) renewOwn(ctx context.Context) error {
 // rootsFile maintains roots.pem, which a new replica lacks and a rotation changes.
 func (s *core) rootsFile() admin.RootsFile {
 	return admin.RootsFile{
-		Path: s.settings.rootsFile(), Logger: s.logger,
+		Path: s.settings.rootsFile(), Logger: s.logger, Changed: s.authority.NextDocument,
 		Bundle: func() (*trust.Bundle, error) { return s.authority.Document().Bundle(s.settings.domain) },
 		Pin:    func() string { return s.authority.Document().ServerPin(s.settings.domain) },
 		Write:  func() error { return s.settings.WriteRoots(s.authority.Document()) },

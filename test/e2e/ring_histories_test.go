@@ -112,8 +112,8 @@ func rotatesIssuer(r *ring) {
 // replacesCompromised: the tainted root leaves, and nothing brings it back (decision D6).
 func replacesCompromised(r *ring) {
 	before, old := r.authorities(), r.steal()
-	id := r.begin("--root", "--reason", "compromised")
 	let := r.hold(document.PhaseRetire)
+	id := r.begin("--root", "--reason", "compromised")
 	r.reaches(id, document.PhaseReissue, rotationLimit)
 	for _, change := range []string{"abort", "rollback"} {
 		if _, stderr, err := r.rotate(r.admin, change); err == nil {

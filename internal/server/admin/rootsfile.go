@@ -18,9 +18,12 @@ type RootsFile struct {
 	Pin    func() string                 // of the document; "" if there must be no pin file. May be nil
 	Write  func() error                  // writes both files
 	Logger *slog.Logger
+	// Changed returns a channel that is closed at the document's next change. May be nil.
+	Changed func() <-chan struct{}
 }
 
-// rootsPollInterval is the file's maximum lag. Running agents get new roots over Sync.
+// rootsPollInterval is the interval between retries, and the file's lag without Changed. Running
+// agents get new roots over Sync.
 const rootsPollInterval = time.Second
 
 // Run maintains the file until ctx is canceled. A failed write is logged once and retried. It updates the files once
@@ -32,6 +35,10 @@ func (r RootsFile) Run(ctx context.Context) error {
 	writtenPin, logged := "", false
 	for {
 		last := ctx.Err() != nil
+		var changed <-chan struct{}
+		if r.Changed != nil && !logged {
+			changed = r.Changed()
+		}
 		b, err := r.Bundle()
 		if pem := []byte(nil); err == nil {
 			pin := r.pin()
@@ -51,6 +58,7 @@ func (r RootsFile) Run(ctx context.Context) error {
 		}
 		select {
 		case <-ctx.Done():
+		case <-changed:
 		case <-ticker.C:
 		}
 	}

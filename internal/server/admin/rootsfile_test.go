@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca"
+	"github.com/chancery-project/chancery/internal/notify"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -97,6 +98,29 @@ func TestRootsFileFollows(t *testing.T) {
 		look(two, 7)
 		if n := strings.Count(log.String(), "no space left"); n != 1 {
 			t.Errorf("it is said %d times:\n%s", n, log.String())
+		}
+	})
+}
+
+// The rotation of a compromised root can finish between two polls.
+func TestRootsFileFollowsTheDocumentAtOnce(t *testing.T) {
+	one, two := bundleOf(t, 1), bundleOf(t, 2)
+	synctest.Test(t, func(t *testing.T) {
+		path := filepath.Join(t.TempDir(), "roots.pem")
+		var now atomic.Pointer[trust.Bundle]
+		var changed notify.Signal
+		now.Store(one)
+		go RootsFile{
+			Path: path, Logger: slog.New(slog.DiscardHandler), Changed: changed.Next,
+			Bundle: func() (*trust.Bundle, error) { return now.Load(), nil },
+			Write:  func() error { return os.WriteFile(path, now.Load().PEM(), 0o644) },
+		}.Run(t.Context())
+		synctest.Wait()
+		now.Store(two)
+		changed.Notify()
+		synctest.Wait()
+		if got, err := os.ReadFile(path); !bytes.Equal(got, two.PEM()) {
+			t.Errorf("the file has the previous roots; %v", err)
 		}
 	})
 }

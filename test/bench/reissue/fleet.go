@@ -49,6 +49,7 @@ type counts struct {
 	Safe     int    // no longer trust their first root
 	Failed   int    // tries for one that failed
 	Last     int64  // when an SVID was replaced last, in nanoseconds
+	LastSafe int64  // when an agent last became safe
 	Why      string // the last of these failed
 }
 
@@ -63,6 +64,9 @@ func (c *counts) add(n int, at time.Time) {
 		c.Twice++
 	}
 }
+
+// distrust counts an agent that has dropped its first root.
+func (c *counts) distrust(at time.Time) { c.Safe, c.LastSafe = c.Safe+1, at.UnixNano() }
 
 func startFleet(ctx context.Context, c config, dir string, s *server, agents []parts.Workload) (*fleet, error) {
 	self, err := os.Executable()
@@ -124,7 +128,7 @@ func (f *fleet) read() (sum counts, err error) {
 			return sum, fmt.Errorf("reading what agents have: %w", err)
 		}
 		sum.Held, sum.Replaced, sum.Twice = sum.Held+one.Held, sum.Replaced+one.Replaced, sum.Twice+one.Twice
-		sum.Safe += one.Safe
+		sum.Safe, sum.LastSafe = sum.Safe+one.Safe, max(sum.LastSafe, one.LastSafe)
 		sum.Failed, sum.Last = sum.Failed+one.Failed, max(sum.Last, one.Last)
 		if one.Why != "" {
 			sum.Why = one.Why
@@ -255,7 +259,7 @@ func (p *player) watch(ctx context.Context, k *agent.Keeper) {
 		id, changed := k.Current()
 		if !safe && id != nil && !slices.ContainsFunc(id.Bundle.Roots(), p.roots[0].Equal) {
 			safe = true
-			p.count(func(n *counts) { n.Safe++ })
+			p.count(func(n *counts) { n.distrust(time.Now()) })
 		}
 		if id != nil && id.Serial() != last {
 			last = id.Serial()

@@ -2,21 +2,28 @@
 // --reason compromised` is run, and every SVID is replaced while new pods ask for their first one. It exits with code 1
 // if a new pod gets no certificate, or an SVID is replaced twice.
 //
-// The server is the real one, with SQLite and both logs on disk. By default the fleet consists of complete node agents,
-// with their pods in a real API server. With -node-agents=false it consists of sidecar agents without their sockets.
-// Many agents share a process. They run at low priority, because they share the server's CPUs, which real ones do not.
-// Time counts from the last moment at which the rotation was seen before the phase reissue. The floor is the same
-// number of single requests to the same server, over kept connections.
+// The server is the real one, with SQLite and both logs on disk. Several servers keep their state in the API server,
+// behind a balancer that moves the agents once, so that each server knows agents that are now connected to another.
+//
+// By default the fleet consists of complete node agents, with their pods in a real API server. With -node-agents=false
+// it consists of sidecar agents without their sockets. Many agents share a process. They run at low priority, because
+// they share the server's CPUs, which real ones do not.
+//
+// The time of the re-issue counts from the last moment at which the rotation was seen before that phase. Distrusted is
+// the time from the command until no agent trusts the old root, and confirmed until the gates show that. The floor is
+// the same number of single requests to the same server, over kept connections. With -baseline, the servers of a
+// release take turns with these, under the same agents.
 //
 // Output:
 //
-//	fleet svids=N agents=N start=Ns                   until all have an SVID and a stream
-//	reissue svids=N seconds=N rate=N/s target=2000/s twice=N failed=N
-//	distrusted seconds=N target=60                    from the command until no agent trusts the old root
+//	round who=chancery start=Ns reissue=Ns distrusted=Ns confirmed=Ns   start: until all have an SVID and a stream
+//	reissue svids=N seconds=N rate=N/s target=2000/s twice=N failed=N    from here to the ratio: the last round
 //	new-pods when=reissue rate=20/s n=N p50=Nms p99=Nms max=Nms failed=N target=100ms   (then when=quiet)
 //	cpu who=server seconds=N svid=Nus                 (then who=agents and who=new-pods)
 //	floor rate=N/s n=N
 //	reissue ratio=N
+//	median who=chancery svids=N servers=N rounds=N distrusted=Ns confirmed=Ns   (and target=8s for 1,500 SVIDs)
+//	calculated who=chancery pods=150000 servers=3 seconds=N target=60 ...       with -servers 3; see estimate
 //
 // In the line reissue, failed counts attempts.
 //
@@ -50,6 +57,9 @@ const (
 // config is what the flags say.
 type config struct {
 	svids, nodes int
+	servers      int
+	rounds       int
+	baseline     string // a release in the tools' directory
 	nodeAgents   bool
 	admission    string
 	processes    int // that play the agents
@@ -82,6 +92,9 @@ func parseFlags(args []string) (config, error) {
 	flags.BoolVar(&c.nodeAgents, "node-agents", true, "one agent for each node; false: one for each pod")
 	flags.StringVar(&c.admission, "admission", "", "the server's group admission, as YAML without its braces")
 	flags.IntVar(&c.nodes, "nodes", 500, "nodes that they are on")
+	flags.IntVar(&c.servers, "servers", 1, "replicas of the server")
+	flags.IntVar(&c.rounds, "rounds", 1, "rotations, each with a new CA and a new fleet")
+	flags.StringVar(&c.baseline, "baseline", "", "a release in CHANCERY_TOOLS to compare with: released-COMMIT")
 	flags.IntVar(&c.processes, "processes", 2, "processes that play the agents")
 	flags.IntVar(&c.nice, "nice", 19, "how far their priority is lowered; use 0 on a machine that has other work")
 	flags.IntVar(&c.rate, "rate", 0, "rotation.reissueRate; 0 for the default")
@@ -92,8 +105,12 @@ func parseFlags(args []string) (config, error) {
 	if err := flags.Parse(args); err != nil {
 		return config{}, err
 	}
-	if c.svids < c.nodes || c.nodes < 1 || c.processes < 1 || c.pods < 1 {
-		return config{}, errors.New("-nodes, -processes and -pods must be 1 or more, and -svids at least -nodes")
+	if c.svids < c.nodes || c.nodes < 1 || c.processes < 1 || c.pods < 1 || c.servers < 1 || c.rounds < 1 {
+		return config{}, errors.New(
+			"-nodes, -servers, -rounds, -processes and -pods must be 1 or more, and -svids at least -nodes")
+	}
+	if c.servers > 1 && !c.nodeAgents {
+		return config{}, errors.New("several servers need the API server of -node-agents")
 	}
 	if info, err := os.Stat("/dev/shm"); c.dir == "" && err == nil && info.IsDir() {
 		c.dir = "/dev/shm"
@@ -106,65 +123,129 @@ func run(ctx context.Context, args []string, stdout io.Writer) error {
 	if err != nil {
 		return err
 	}
-	dir := parts.Must(os.MkdirTemp("", "reissue"))
-	defer os.RemoveAll(dir)
-	agentsDir := parts.Must(os.MkdirTemp(c.dir, "reissue"))
-	defer os.RemoveAll(agentsDir)
-	var text string
-	var agents, spare []parts.Workload
-	if c.nodeAgents {
-		k := startCluster(ctx, c, dir)
-		defer k.Stop()
-		text, agents, spare = fmt.Sprintf(nodeServerConfig, k.Issuer, k.AdminKubeconfig), k.agents, k.spare
-	} else {
-		jwks := filepath.Join(dir, "jwks.json")
-		tokens := parts.Must(parts.NewTokens(jwks))
-		for i := range c.svids + 10*c.pods {
-			agents = append(agents, parts.Must(tokens.Workload(i, c.nodes)))
-		}
-		text = fmt.Sprintf(parts.ServerConfig, "sqlite: state.db", jwks)
-		agents, spare = agents[:c.svids], agents[c.svids:]
-	}
-	s, err := startServer(ctx, dir, text, c)
+	b := &bench{config: c, dir: parts.Must(os.MkdirTemp("", "reissue")), out: stdout}
+	defer os.RemoveAll(b.dir)
+	binary, err := parts.Binary(ctx, b.dir)
 	if err != nil {
 		return err
+	}
+	if c.nodeAgents {
+		b.cluster = startCluster(ctx, c, b.dir)
+		defer b.cluster.Stop()
+		b.agents, b.spare = b.cluster.agents, b.cluster.spare
+	} else {
+		tokens := parts.Must(parts.NewTokens(filepath.Join(b.dir, "jwks.json")))
+		for i := range c.svids + 10*c.pods {
+			b.agents = append(b.agents, parts.Must(tokens.Workload(i, c.nodes)))
+		}
+		b.agents, b.spare = b.agents[:c.svids], b.agents[c.svids:]
+	}
+	var own, baseline []*measured
+	for round := 1; round <= c.rounds; round++ {
+		if c.baseline != "" {
+			m, err := b.round(ctx, "baseline", filepath.Join(toolsDir(), c.baseline, "chancery"), false)
+			if err != nil {
+				return fmt.Errorf("baseline: %w", err)
+			}
+			baseline = append(baseline, m)
+		}
+		m, err := b.round(ctx, "chancery", binary, round == c.rounds)
+		if err == nil {
+			err = m.verdict()
+		}
+		if err != nil {
+			return err
+		}
+		own = append(own, m)
+	}
+	summarize(stdout, "baseline", baseline)
+	summarize(stdout, "chancery", own)
+	return nil
+}
+
+// bench is what the rounds share.
+type bench struct {
+	config        config
+	dir           string
+	out           io.Writer
+	cluster       *cluster // nil for sidecar agents
+	agents, spare []parts.Workload
+}
+
+// serverConfig returns the config of a replica of the CA in dir.
+func (b *bench) serverConfig(dir string, replica int) string {
+	state, k := "sqlite: state.db", b.cluster
+	if k == nil {
+		return fmt.Sprintf(parts.ServerConfig, state, filepath.Join(b.dir, "jwks.json"))
+	}
+	if b.config.servers > 1 {
+		state = fmt.Sprintf("kubernetes: {namespace: kube-system, name: %s, kubeconfig: %q}, replica: server-%d, "+
+			"dir: ., sealingKey: %q", filepath.Base(dir), k.AdminKubeconfig, replica, filepath.Join(dir, "state.key"))
+	}
+	return fmt.Sprintf(nodeServerConfig, state, k.Issuer, k.AdminKubeconfig)
+}
+
+// round rotates the root of a new CA under a new fleet. The last round prints its details.
+func (b *bench) round(ctx context.Context, who, binary string, last bool) (*measured, error) {
+	c, dir := b.config, parts.Must(os.MkdirTemp(b.dir, "ca"))
+	agentsDir := parts.Must(os.MkdirTemp(c.dir, "reissue"))
+	defer os.RemoveAll(agentsDir)
+	s, err := startServer(ctx, binary, dir, func(replica int) string { return b.serverConfig(dir, replica) }, c)
+	if err != nil {
+		return nil, err
 	}
 	defer s.stop()
 	begun := time.Now()
-	f, err := startFleet(ctx, c, agentsDir, s, agents)
+	f, err := startFleet(ctx, c, agentsDir, s, b.agents)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	defer f.stop()
 	if err := f.await(ctx, c.limit, func(n counts) bool { return n.Held == c.svids }); err != nil {
-		return fmt.Errorf("waiting for each first SVID: %w", err)
+		return nil, fmt.Errorf("waiting for each first SVID: %w", err)
 	}
-	if err := s.awaitSync(ctx, len(agents), c.limit); err != nil {
-		return err
+	err = s.awaitSync(ctx, len(b.agents), c.limit)
+	if err == nil && s.balancer != nil {
+		s.balancer.cut() // most agents move, as they do when their streams reach the maximum age
+		err = s.awaitSync(ctx, len(b.agents), c.limit)
 	}
-	fmt.Fprintf(stdout, "fleet svids=%d agents=%d start=%.0fs\n", c.svids, len(agents), time.Since(begun).Seconds())
-	pods := &pods{config: c, server: s, tokens: spare, domain: parts.Must(trust.ParseDomain(parts.TrustDomain))}
+	if err != nil {
+		return nil, err
+	}
+	start := time.Since(begun)
+	pods := &pods{config: c, server: s, tokens: b.spare, domain: parts.Must(trust.ParseDomain(parts.TrustDomain))}
 	m := &measured{config: c, server: s, fleet: f, pods: pods}
 	if err := m.rotate(ctx); err != nil {
-		return err
+		return nil, err
 	}
 	f.stop() // what is still to come is about the server alone
-	quiet, err := pods.ask(ctx, time.After(c.quiet))
+	fmt.Fprintf(b.out, "round who=%s start=%.0fs reissue=%.1fs distrusted=%.1fs confirmed=%.1fs\n", who,
+		start.Seconds(), m.elapsed.Seconds(), m.exposed.Seconds(), m.confirmed.Seconds())
+	if !last {
+		return m, nil
+	}
+	return m, b.detail(ctx, m)
+}
+
+// detail prints a round's figures, and measures its server without the fleet.
+func (b *bench) detail(ctx context.Context, m *measured) error {
+	c := b.config
+	quiet, err := m.pods.ask(ctx, time.After(c.quiet))
 	if err != nil {
 		return err
 	}
-	m.report(stdout)
-	quiet.print(stdout, "quiet", c.pods, "")
-	if c.admission != "" { // it would refuse the floor's callers
-		return m.verdict()
+	m.report(b.out)
+	quiet.print(b.out, "quiet", c.pods, "")
+	if c.admission != "" || c.servers > 1 { // the floor's callers would be refused, or pass the balancer
+		return nil
 	}
-	rate, err := floor(ctx, s, spare, c.svids)
+	rate, err := floor(ctx, m.server, b.spare, c.svids)
 	if err != nil {
 		return err
 	}
-	fmt.Fprintf(stdout, "floor rate=%.0f/s n=%d\n", rate, c.svids)
-	fmt.Fprintf(stdout, "reissue ratio=%.2f\n", m.rate()/rate)
-	return m.verdict()
+	fmt.Fprintf(b.out, "floor rate=%.0f/s n=%d\n", rate, c.svids)
+	fmt.Fprintf(b.out, "reissue ratio=%.2f\n", m.rate()/rate)
+	return nil
 }
 
 // measured is what came of the rotation.
@@ -181,15 +262,13 @@ type measured struct {
 	used    [3]time.Duration // by server, agents, new pods
 	elapsed time.Duration
 	exposed time.Duration // from the command until no agent trusts the old root
+
+	confirmed time.Duration // from the command until the gates show that
+	servers   time.Duration // the CPU time of all servers in that time
 }
 
 // rotate has the root rotated as one that is compromised, and waits until each SVID is replaced.
 func (m *measured) rotate(ctx context.Context) error {
-	began := time.Now()
-	command := exec.CommandContext(ctx, m.server.binary, "rotate", "start", "--root", "--reason", "compromised", "-c", m.server.config)
-	if out, err := command.CombinedOutput(); err != nil {
-		return fmt.Errorf("starting the rotation: %w: %s", err, out)
-	}
 	var before, used [3]time.Duration
 	var at time.Time
 	var have counts
@@ -198,7 +277,13 @@ func (m *measured) rotate(ctx context.Context) error {
 		at, used, have = time.Now(), parts.Must(m.cpu()), parts.Must(m.fleet.read())
 	}
 	mark()
-	reissue := func(phase string) bool { return phase == "reissue" }
+	began, idle := at, used[0]
+	command := exec.CommandContext(ctx, m.server.binary, "rotate", "start", "--root", "--reason", "compromised",
+		"-c", m.server.replicas[0].config)
+	if out, err := command.CombinedOutput(); err != nil {
+		return fmt.Errorf("starting the rotation: %w: %s", err, out)
+	}
+	reissue := func(phase string) bool { return phase == "reissue" || phase == "retire" || phase == "" }
 	err := m.server.awaitPhase(ctx, m.config.limit, reissue, mark)
 	if err != nil {
 		return err
@@ -221,26 +306,34 @@ func (m *measured) rotate(ctx context.Context) error {
 	if err := m.awaitDistrust(ctx); err != nil {
 		return fmt.Errorf("waiting for the old root to be removed: %w", err)
 	}
-	m.exposed = time.Since(began)
+	m.confirmed, m.servers = time.Since(began), parts.Must(m.cpu())[0]-idle
 	if m.end, err = m.fleet.read(); err != nil {
 		return err
 	}
-	m.elapsed = time.Unix(0, m.end.Last).Sub(m.from)
+	m.elapsed, m.exposed = time.Unix(0, m.end.Last).Sub(m.from), time.Unix(0, m.end.LastSafe).Sub(began)
 	return nil
 }
 
-// awaitDistrust waits until no agent trusts the old root.
+// awaitDistrust waits until no agent trusts the old root, and the gates show that.
 func (m *measured) awaitDistrust(ctx context.Context) error {
-	if !m.config.nodeAgents {
-		return m.fleet.await(ctx, m.config.limit, func(n counts) bool { return n.Safe == m.config.svids })
+	agents := m.config.svids
+	if m.config.nodeAgents {
+		agents = m.config.nodes
 	}
-	return m.server.awaitRetired(ctx, m.config.nodes, m.config.limit)
+	if err := m.fleet.await(ctx, m.config.limit, func(n counts) bool { return n.Safe >= agents }); err != nil {
+		return err
+	}
+	return m.server.awaitRetired(ctx, min(m.pods.next, len(m.pods.tokens)), m.config.limit)
 }
 
 // cpu is the processor time that server, agents and new pods have used so far.
 func (m *measured) cpu() (used [3]time.Duration, err error) {
-	if used[0], err = parts.CPUTime(m.server.process.PID()); err != nil {
-		return used, err
+	for _, r := range m.server.replicas {
+		one, err := parts.CPUTime(r.process.PID())
+		if err != nil {
+			return used, err
+		}
+		used[0] += one
 	}
 	for _, p := range m.fleet.processes {
 		one, err := parts.CPUTime(p.PID())
@@ -258,7 +351,6 @@ func (m *measured) rate() float64 { return float64(m.config.svids) / m.elapsed.S
 func (m *measured) report(w io.Writer) {
 	fmt.Fprintf(w, "reissue svids=%d seconds=%.1f rate=%.0f/s target=%d/s twice=%d failed=%d\n",
 		m.config.svids, m.elapsed.Seconds(), m.rate(), targetRate, m.end.Twice, m.end.Failed-m.begin.Failed)
-	fmt.Fprintf(w, "distrusted seconds=%.0f target=60\n", m.exposed.Seconds())
 	m.waits.print(w, "reissue", m.config.pods, fmt.Sprintf(" target=%dms", targetWait.Milliseconds()))
 	for i, who := range []string{"server", "agents", "new-pods"} {
 		fmt.Fprintf(w, "cpu who=%s seconds=%.1f svid=%.0fus\n", who, m.used[i].Seconds(),

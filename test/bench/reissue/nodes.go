@@ -24,7 +24,7 @@ const (
 listen: 127.0.0.1:0
 metrics: 127.0.0.1:0
 addrFile: server.addr
-state: {sqlite: state.db}
+state: {%s}
 auditLog: audit.jsonl
 clusters: [{name: Kubernetes, issuer: %q, audiences: [chancery], kubeconfig: %q, nodeAgents: [default/agent]}]
 `
@@ -43,9 +43,13 @@ type cluster struct {
 	agents, spare []parts.Workload
 }
 
+func toolsDir() string {
+	return cmp.Or(os.Getenv("CHANCERY_TOOLS"), parts.Must(filepath.Abs(".tools")))
+}
+
 // startCluster spreads c.svids pods over c.nodes nodes. The first pod of each node is its agent.
 func startCluster(ctx context.Context, c config, dir string) *cluster {
-	tools := cmp.Or(os.Getenv("CHANCERY_TOOLS"), parts.Must(filepath.Abs(".tools")))
+	tools := toolsDir()
 	k := &cluster{agents: make([]parts.Workload, c.nodes), spare: make([]parts.Workload, sparePods)}
 	k.Server = parts.Must(apiserver.Launch(apiserver.Config{
 		Dir: filepath.Join(dir, "api"), APIServer: tools + "/kube-apiserver", Etcd: tools + "/etcd",
@@ -96,28 +100,54 @@ func (p *player) nodeAgent(ctx context.Context, i int) error {
 	if err != nil {
 		return err
 	}
-	return agent.Serve(ctx, settings, slog.New(&podLog{player: p, started: sync.OnceFunc(func() { <-p.places })}))
+	n := &node{started: sync.OnceFunc(func() { <-p.places })}
+	return agent.Serve(ctx, settings, slog.New(&podLog{player: p, node: n}))
+}
+
+// node is what a node agent's log has shown. player.mu guards it.
+type node struct {
+	started    func() // called for each SVID
+	generation uint64 // of the roots that all its pods have
+	reissued   bool   // an SVID was replaced, so the next generation is the one without the old root
+}
+
+func (n *node) applied(generation uint64, c *counts) {
+	if n.reissued && generation > n.generation {
+		c.distrust(time.Now())
+	}
+	n.generation = generation
 }
 
 // podLog counts the SVIDs of a pod from its log lines. The agent derives one handler for each pod.
 type podLog struct {
-	player  *player
-	started func() // called for each SVID of the node
-	svids   int    // guarded by player.mu
+	player *player
+	node   *node
+	svids  int // guarded by player.mu
 }
 
-func (l *podLog) Enabled(_ context.Context, level slog.Level) bool { return level >= slog.LevelInfo }
-func (l *podLog) WithGroup(string) slog.Handler                    { return l }
+func (l *podLog) Enabled(context.Context, slog.Level) bool { return true }
+func (l *podLog) WithGroup(string) slog.Handler            { return l }
 
 func (l *podLog) WithAttrs([]slog.Attr) slog.Handler {
-	return &podLog{player: l.player, started: l.started}
+	return &podLog{player: l.player, node: l.node}
 }
 
 func (l *podLog) Handle(_ context.Context, r slog.Record) error {
 	switch r.Message {
 	case "identity renewed":
-		l.started()
-		l.player.count(func(n *counts) { l.svids++; n.add(l.svids, time.Now()) })
+		l.node.started()
+		l.player.count(func(n *counts) {
+			l.svids++
+			n.add(l.svids, time.Now())
+			l.node.reissued = l.node.reissued || l.svids == 2
+		})
+	case "applied roots and CRLs":
+		r.Attrs(func(a slog.Attr) bool {
+			if a.Key == "generation" {
+				l.player.count(func(n *counts) { l.node.applied(a.Value.Uint64(), n) })
+			}
+			return true
+		})
 	case "identity not renewed; the old one stays in use":
 		l.player.count(func(n *counts) {
 			n.Failed++

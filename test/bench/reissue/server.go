@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"sync"
 	"time"
 
 	"google.golang.org/grpc"
@@ -18,55 +19,85 @@ import (
 )
 
 // pollEvery is how often the rotation's phase is looked at, which is how exactly its begin is known.
-const pollEvery = 100 * time.Millisecond
+const pollEvery = 50 * time.Millisecond
 
-// server is the server under test.
+// server is the CA under test.
 type server struct {
-	process        *parts.Process
-	binary, config string
-	addr, roots    string
-	trusted        func() ([]*x509.Certificate, error) // its roots, read again each time
-	conn           *grpc.ClientConn
-	admin          chanceryv1.AdminClient
+	binary      string
+	replicas    []*replica // the first gets the commands
+	balancer    *balancer  // nil for one replica
+	addr, roots string
+	trusted     func() ([]*x509.Certificate, error) // its roots, read again each time
 }
 
-func startServer(ctx context.Context, dir, text string, c config) (*server, error) {
-	binary, err := parts.Binary(ctx, dir)
-	if err != nil {
-		return nil, err
-	}
-	s := &server{binary: binary, config: filepath.Join(dir, "server.yaml")}
-	text += fmt.Sprintf("issuanceLog: log\nrotation: {reissueRate: %d}\nadmission: {%s}\n", c.rate, c.admission)
-	if err := os.WriteFile(s.config, []byte(text), 0o600); err != nil {
-		return nil, fmt.Errorf("writing server config: %w", err)
-	}
-	if err := parts.MakeAuthority(ctx, binary, s.config); err != nil {
-		return nil, err
-	}
-	s.roots = filepath.Join(dir, "roots.pem")
+// replica is one server process.
+type replica struct {
+	process      *parts.Process
+	config, addr string
+	conn         *grpc.ClientConn
+	admin        chanceryv1.AdminClient
+}
+
+// startServer creates a CA in dir and starts its replicas. text returns the config of each.
+func startServer(ctx context.Context, binary, dir string, text func(replica int) string, c config) (*server, error) {
+	s := &server{binary: binary, roots: filepath.Join(dir, "0", "roots.pem")}
 	s.trusted = client.RootsFile(s.roots)
-	if s.process, err = parts.Start(ctx, dir, binary, "server", "-c", s.config); err != nil {
-		return nil, err
+	more := fmt.Sprintf("issuanceLog: log\nrotation: {reissueRate: %d}\nadmission: {%s}\n", c.rate, c.admission)
+	var addrs []string
+	for i := range c.servers {
+		r, err := startReplica(ctx, binary, filepath.Join(dir, fmt.Sprint(i)), text(i)+more, i == 0)
+		if err != nil {
+			s.stop()
+			return nil, err
+		}
+		s.replicas, addrs = append(s.replicas, r), append(addrs, r.addr)
 	}
-	addrs, err := s.process.Addresses(ctx, filepath.Join(dir, "server.addr"))
-	if err == nil {
-		err = s.process.WaitFor(ctx, "readiness", func() bool { return parts.Get(ctx, "http://"+addrs["metrics"]+"/readyz") == nil })
+	if s.addr = addrs[0]; len(addrs) > 1 {
+		s.balancer = startBalancer(addrs)
+		s.addr = s.balancer.listener.Addr().String()
 	}
-	if err == nil {
-		s.addr = addrs["listen"]
-		s.conn, err = grpc.NewClient("unix:"+filepath.Join(dir, "admin.sock"), grpc.WithTransportCredentials(insecure.NewCredentials()))
-	}
-	if err != nil {
-		s.process.Stop()
-		return nil, err
-	}
-	s.admin = chanceryv1.NewAdminClient(s.conn)
 	return s, nil
 }
 
+func startReplica(ctx context.Context, binary, dir, text string, first bool) (_ *replica, err error) {
+	r := &replica{config: filepath.Join(dir, "server.yaml")}
+	parts.Check(os.Mkdir(dir, 0o700))
+	parts.Check(os.WriteFile(r.config, []byte(text), 0o600))
+	if first {
+		if err := parts.MakeAuthority(ctx, binary, r.config); err != nil {
+			return nil, err
+		}
+	}
+	if r.process, err = parts.Start(ctx, dir, binary, "server", "-c", r.config); err != nil {
+		return nil, err
+	}
+	addrs, err := r.process.Addresses(ctx, filepath.Join(dir, "server.addr"))
+	if err == nil {
+		ready := func() bool { return parts.Get(ctx, "http://"+addrs["metrics"]+"/readyz") == nil }
+		err = r.process.WaitFor(ctx, "readiness", ready)
+	}
+	if err == nil {
+		r.conn, err = grpc.NewClient("unix:"+filepath.Join(dir, "admin.sock"),
+			grpc.WithTransportCredentials(insecure.NewCredentials()))
+	}
+	if err != nil {
+		r.process.Stop()
+		return nil, err
+	}
+	r.addr, r.admin = addrs["listen"], chanceryv1.NewAdminClient(r.conn)
+	return r, nil
+}
+
 func (s *server) stop() {
-	_ = s.conn.Close()
-	s.process.Stop()
+	if s.balancer != nil {
+		s.balancer.stop()
+	}
+	var all sync.WaitGroup
+	for _, r := range s.replicas {
+		_ = r.conn.Close()
+		all.Go(r.process.Stop)
+	}
+	all.Wait()
 }
 
 // awaitSync waits until so many agents have a stream and all that there is.
@@ -74,14 +105,18 @@ func (s *server) awaitSync(ctx context.Context, agents int, limit time.Duration)
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	for {
-		got, err := s.admin.ListRevocations(ctx, &chanceryv1.ListRevocationsRequest{})
-		if err != nil {
-			return fmt.Errorf("waiting for each agent's stream: %w", err)
+		time.Sleep(10 * pollEvery)
+		var streams, current uint32
+		for _, r := range s.replicas {
+			got, err := r.admin.ListRevocations(ctx, &chanceryv1.ListRevocationsRequest{})
+			if err != nil {
+				return fmt.Errorf("waiting for each agent's stream: %w", err)
+			}
+			streams, current = streams+got.GetAgents(), current+got.GetAcknowledged()
 		}
-		if got.GetAgents() == uint32(agents) && got.GetAcknowledged() == got.GetAgents() {
+		if streams == uint32(agents) && current == streams {
 			return nil
 		}
-		time.Sleep(10 * pollEvery)
 	}
 }
 
@@ -93,7 +128,7 @@ func (s *server) awaitPhase(ctx context.Context, limit time.Duration, want func(
 	var gates []*chanceryv1.Gate
 	for {
 		mark()
-		got, err := s.admin.GetRotation(ctx, &chanceryv1.GetRotationRequest{})
+		got, err := s.replicas[0].admin.GetRotation(ctx, &chanceryv1.GetRotationRequest{})
 		if err != nil {
 			return fmt.Errorf("the rotation is in phase %s, behind %v: %w", last, gates, err)
 		}
@@ -109,20 +144,21 @@ func (s *server) awaitPhase(ctx context.Context, limit time.Duration, want func(
 	}
 }
 
-// awaitRetired waits until this many agents have confirmed the bundle without the old root. The gate remembers them,
-// unlike the count of streams, which reconnect in the minute after the server's certificate changes. The new pods do
-// not call again, so they confirm nothing.
-func (s *server) awaitRetired(ctx context.Context, agents int, limit time.Duration) error {
+// awaitRetired waits until the gates show that the agents have confirmed the bundle without the old root. The gates
+// remember them, unlike the count of streams, which reconnect in the minute after the server's certificate changes. The
+// new pods do not call again, so they confirm nothing.
+func (s *server) awaitRetired(ctx context.Context, newPods int, limit time.Duration) error {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	confirmed := func(g *chanceryv1.Gate) bool { return g.GetName() == "consumers" && g.GetHave() >= uint64(agents) }
+	waits := func(g *chanceryv1.Gate) bool {
+		return !g.GetPassed() && (g.GetName() != "consumers" || g.GetWant()-g.GetHave() > uint64(newPods))
+	}
 	for {
-		got, err := s.admin.GetRotation(ctx, &chanceryv1.GetRotationRequest{})
+		got, err := s.replicas[0].admin.GetRotation(ctx, &chanceryv1.GetRotationRequest{})
 		if err != nil {
 			return err
 		}
-		r := got.GetRotation()
-		if r == nil || r.GetPhase() == "retire" && slices.ContainsFunc(r.GetGates(), confirmed) {
+		if r := got.GetRotation(); r == nil || r.GetPhase() == "retire" && !slices.ContainsFunc(r.GetGates(), waits) {
 			return nil
 		}
 		time.Sleep(pollEvery)

@@ -156,9 +156,10 @@ func describe(c Cell) string {
 // tried lists, for the proxies of other projects, the rows that have been run against the real program. The manual
 // marks their other cells.
 var tried = map[Enforcer][]*Restriction{
-	Istio: nil,
+	Istio: {Revocation},
 	Ztunnel: {
-		Strict, Authorization, HTTPAllow, Passthrough, ExternalPermissions, MTLSToZtunnel, Revocation,
+		Strict, Authorization, HTTPAllow, HTTPDeny, Custom, Tokens, LinkerdPorts, LinkerdRoutes, DryRun, Audit,
+		OpenConnections, Passthrough, ExternalPermissions, DestinationTLS, MTLSToEnvoy, MTLSToZtunnel, Revocation,
 		RevokedConnections,
 	},
 	Linkerd: {LinkerdPorts, LinkerdRoutes, MTLSToLinkerd},

@@ -242,7 +242,7 @@ var Catalogue = []Entry{
 	{"proxy.not-injected", both,
 		"The pods or their namespaces opted in to injection, but they have no proxy, so no policy protects them. " +
 			"Critical while injection is off.",
-		"Set the chart's `mesh.enabled` if it is off, and then restart the pods (docs/injection.md)."},
+		"Set `mesh.enabled` in the chart if it is off, and then restart the pods (docs/injection.md)."},
 
 	// Revocation.
 	{"crl.off", warns,

@@ -281,7 +281,7 @@ func TestEveryConfigKeyThatAMessageNamesExists(t *testing.T) {
 	dotted := regexp.MustCompile("(?:^|[ `(])([a-z]\\w*)((?:(?:\\[§?\\])?\\.[a-z][\\w-]*)+)")
 	notKey := regexp.MustCompile(`\.(db|key|mark|pem|json|yaml|md|sock|io|proto|example)$`)
 	// These name keys of the chart's values, of cfssl's config or of the policy model.
-	otherKeys := regexp.MustCompile(`/preflight/|/cfssl/cfssl.go|/ceremony/import.go|^\.\./\.\./policy/`)
+	otherKeys := regexp.MustCompile(`/preflight/|/dependents/features.go|/cfssl/cfssl.go|/ceremony/import.go|^\.\./\.\./policy/`)
 	checked := 0
 	for _, m := range productMessages(t) {
 		if m.file || otherKeys.MatchString(m.at) || strings.Contains(m.text, "in the chart") {

@@ -13,7 +13,7 @@ func (s *core) openPublishing(d *distribution.Distributor) (*publishing.Publishe
 		Drives: s.authority.Drives, Pin: d.ServerPin, Logger: s.logger, Metrics: s.registry,
 		LinkerdNamespace: s.settings.linkerd.Mesh.ControlNamespace,
 		Issuer:           s.authority.Issuer, MaxTTL: s.settings.profile.MaxTTL(), Ledger: d.Consumers(),
-		CRLs: distribution.IstioOf(d),
+		Istio: distribution.IstioOf(d),
 	})
 	d.Agents().SetIstioCRLs(publishing.IstioCRLs(p))
 	s.add(p)

@@ -17,6 +17,7 @@ import (
 	"github.com/chancery-project/chancery/internal/pki/endorsement"
 	"github.com/chancery-project/chancery/internal/server/clusters"
 	"github.com/chancery-project/chancery/internal/server/distribution"
+	"github.com/chancery-project/chancery/internal/server/siblings"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/publish"
 	"github.com/chancery-project/chancery/trust/publish/kube"
@@ -36,7 +37,24 @@ type Env struct {
 	Issuer func() (*ca.Issuer, error)
 	MaxTTL time.Duration // of workload certificates
 	Ledger *evidence.Ledger
-	CRLs   distribution.Istio
+	Istio  distribution.Istio
+	// CRLs returns those that are safe for proxies, and their bundle, which is nil until they are known.
+	//
+	// Deprecated: Set Istio, which also supplies the roots' CRLs. CRLs is used only without it.
+	CRLs func() (*trust.Bundle, siblings.Lists)
+}
+
+// crlSource returns the source of the CRLs for Istio's proxies.
+func (e Env) crlSource(c IstioConfig, floor time.Duration) *CRLSource {
+	if e.Istio == (distribution.Istio{}) {
+		return NewCRLSource(c, func() distribution.IstioCRLs {
+			bundle, lists := e.CRLs()
+			return distribution.IstioCRLs{Bundle: bundle, Lists: lists}
+		}, e.Drives, floor)
+	}
+	s := NewCRLSource(c, e.Istio.CRLs, e.Drives, floor)
+	e.Istio.WaitFor(s)
+	return s
 }
 
 // Publisher publishes roots. A nil Publisher does nothing.
@@ -83,8 +101,7 @@ func (p *Plan) Open(e Env) (*Publisher, error) {
 	}
 	var crls *CRLSource
 	if p.istio != nil {
-		crls = NewCRLSource(*p.istio, e.CRLs.CRLs, e.Drives, p.floor)
-		e.CRLs.WaitFor(crls)
+		crls = e.crlSource(*p.istio, p.floor)
 		c.Istio = p.openIstio(e, crls)
 	}
 	k, err := kube.New(c)

@@ -276,13 +276,16 @@ func bench(name, covers string, tools []string, benchmarks ...string) stage {
 }
 
 var benchStages = []stage{
-	bench("bench-issuance", "issuance beside a bare server, and the logs", []string{"postgresql"},
-		"csr", "csr -issuance-log", "csr -two-servers", "csr -two-servers -unbounded", "log", "verify"),
+	bench("bench-issuance", "issuance beside a bare server and the cryptography, and the logs", []string{"postgresql"},
+		"csr", "csr -issuance-log", "csr -cost", "csr -two-servers", "csr -two-servers -unbounded", "log", "verify"),
 	bench("bench-keytypes", "certificates and handshakes with ML-DSA beside P-256", []string{"envoy"}, "keytypes"),
 	bench("bench-istiod", "issuance beside istiod", with(apiServerTools, "pilot-discovery"), "csr -cluster -duration 48s"),
 	bench("bench-spire", "registration and JWT-SVIDs beside SPIRE", []string{"spire-server", "spire-agent"}, "spire"),
-	bench("bench-rotation", "pushes of roots, and re-issue after a compromise", apiServerTools,
-		"push", "sds", "reissue -svids 1500 -nodes 50", "reissue", "reissue -node-agents=false -svids 10000 -nodes 100"),
+	bench("bench-rotation", "pushes of roots, and re-issue after a compromise",
+		with(apiServerTools, newestRelease), "push", "sds",
+		"reissue -svids 1500 -nodes 50 -rounds 3 -baseline "+newestRelease,
+		"reissue -svids 1500 -nodes 50 -rounds 3 -servers 3 -quiet 1s -baseline "+newestRelease,
+		"reissue", "reissue -node-agents=false -svids 10000 -nodes 100"),
 	bench("bench-downstream", "rotations and a revocation with 100 downstream servers", nil,
 		"downstream -servers 2", "downstream"),
 	bench("bench-scale", "node agents, 150,000 pods and fleets of machines",
@@ -293,6 +296,11 @@ var benchStages = []stage{
 		"scale -proxies 110 -dials 10 -services 1000 -endpoints 14 -pods 1500 -agents 0 -churn 0",
 		"scale -proxies 110 -dials 10 -services 10000 -endpoints 14 -pods 15000 -agents 0 -churn 0",
 		"naming", "policy", "policy/clients", "ads", "console"),
+	{
+		Name: "bench-etcd", Suite: "bench", Tools: apiServerTools, Reads: []string{"internal/server/machines"},
+		covers: "what 10,000 idle machines write to etcd",
+		Steps:  []step{{Command: "go test -run NONE -bench IdleMachines -benchtime 1x ./internal/server/machines"}},
+	},
 	{
 		Name: "bench-fleet", Suite: "bench", Reads: []string{"internal/agent/..."}, covers: "10,000 agents after an outage",
 		Steps: []step{{Command: "FLEET_AGENTS=10000 go test -count=1 -v -run AFleet ./internal/agent"}},

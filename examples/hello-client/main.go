@@ -1,0 +1,58 @@
+// Command hello-client calls hello-server with its SVID, and checks the server's identity. See
+// docs/guides/use-an-identity.md.
+package main
+
+import (
+	"context"
+	"flag"
+	"fmt"
+	"io"
+	"log"
+	"net/http"
+	"os"
+	"time"
+
+	"github.com/spiffe/go-spiffe/v2/spiffeid"
+	"github.com/spiffe/go-spiffe/v2/spiffetls/tlsconfig"
+	"github.com/spiffe/go-spiffe/v2/workloadapi"
+)
+
+func main() {
+	url := flag.String("url", "https://127.0.0.1:8444", "the URL to get")
+	expect := flag.String("expect", "", "the SPIFFE ID that the server must have")
+	flag.Parse()
+	log.SetFlags(0)
+	if err := get(*url, *expect); err != nil {
+		log.Fatal(err)
+	}
+}
+
+func get(url, expect string) error {
+	serverID, err := spiffeid.FromString(expect)
+	if err != nil {
+		return fmt.Errorf("-expect: %w", err)
+	}
+
+	// The source connects to the agent at $SPIFFE_ENDPOINT_SOCKET, and keeps the SVID and the roots up to date.
+	// The timeout applies only to the first SVID.
+	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
+	defer cancel()
+	source, err := workloadapi.NewX509Source(ctx)
+	if err != nil {
+		return fmt.Errorf("getting an SVID from the agent: %w", err)
+	}
+	defer source.Close()
+
+	config := tlsconfig.MTLSClientConfig(source, source, tlsconfig.AuthorizeID(serverID))
+	client := &http.Client{Transport: &http.Transport{TLSClientConfig: config}, Timeout: 30 * time.Second}
+	response, err := client.Get(url)
+	if err != nil {
+		return err
+	}
+	defer response.Body.Close()
+	if response.StatusCode != http.StatusOK {
+		return fmt.Errorf("the server answered %s", response.Status)
+	}
+	_, err = io.Copy(os.Stdout, response.Body)
+	return err
+}

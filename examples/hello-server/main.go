@@ -1,0 +1,64 @@
+// Command hello-server serves HTTPS with its SVID to one client identity. See docs/guides/use-an-identity.md.
+package main
+
+import (
+	"context"
+	"flag"
+	"fmt"
+	"log"
+	"net"
+	"net/http"
+	"time"
+
+	"github.com/spiffe/go-spiffe/v2/spiffeid"
+	"github.com/spiffe/go-spiffe/v2/spiffetls/tlsconfig"
+	"github.com/spiffe/go-spiffe/v2/svid/x509svid"
+	"github.com/spiffe/go-spiffe/v2/workloadapi"
+)
+
+func main() {
+	listen := flag.String("listen", "127.0.0.1:8444", "the address to listen on")
+	allow := flag.String("allow", "", "the SPIFFE ID of the client that may call")
+	flag.Parse()
+	log.SetFlags(0)
+	log.Fatal(serve(*listen, *allow))
+}
+
+func serve(address, allow string) error {
+	clientID, err := spiffeid.FromString(allow)
+	if err != nil {
+		return fmt.Errorf("-allow: %w", err)
+	}
+
+	// The source connects to the agent at $SPIFFE_ENDPOINT_SOCKET, and keeps the SVID and the roots up to date.
+	// The timeout applies only to the first SVID.
+	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
+	defer cancel()
+	source, err := workloadapi.NewX509Source(ctx)
+	if err != nil {
+		return fmt.Errorf("getting an SVID from the agent: %w", err)
+	}
+	defer source.Close()
+
+	listener, err := net.Listen("tcp", address)
+	if err != nil {
+		return err
+	}
+	log.Printf("listening on %s", listener.Addr())
+	server := &http.Server{
+		Handler:           http.HandlerFunc(hello),
+		TLSConfig:         tlsconfig.MTLSServerConfig(source, source, tlsconfig.AuthorizeID(clientID)),
+		ReadHeaderTimeout: 10 * time.Second,
+	}
+	return server.ServeTLS(listener, "", "")
+}
+
+// hello greets the caller, whose certificate the TLS handshake has verified.
+func hello(w http.ResponseWriter, r *http.Request) {
+	caller, err := x509svid.IDFromCert(r.TLS.PeerCertificates[0])
+	if err != nil {
+		http.Error(w, err.Error(), http.StatusUnauthorized)
+		return
+	}
+	fmt.Fprintf(w, "Hello, %s\n", caller)
+}

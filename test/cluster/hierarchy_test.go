@@ -102,8 +102,8 @@ func testParent(hub, east *node) {
 		n.sh("kubectl -n demo delete pods --all --grace-period 1; kubectl delete namespace demo --wait=false")
 	}
 	hub.sh("admin downstream forget east")
-	east.sh(east.documented("docs/reference/install.md", "Uninstall"))
-	east.sh(east.documented("docs/reference/install.md", "Delete the CA") + "\nrm -r /var/lib/chancery-agent")
+	east.sh(east.documented(guide, "Uninstall"))
+	east.sh(east.documented(chartGuide, "Delete the CA") + "\nrm -r /var/lib/chancery-agent")
 }
 
 // connect links the first nodes of two clusters, as 10.201.0.1 and 10.201.0.2. Both use the same addresses otherwise.

@@ -37,7 +37,7 @@ func testFeaturesInUse(n *node) {
 	const uids = "kubectl get pods -A -l 'app.kubernetes.io/name in (chancery,chancery-agent)' -o jsonpath={..uid}"
 	before := n.sh(uids)
 	n.fails("helm rollback chancery 2 -n chancery --wait", "used by 2 pods: demo/client-")
-	n.sh(n.documented(guide, "After a refusal"))
+	n.sh(n.documented(chartGuide, "After a refusal"))
 	n.fails(n.documented(guide, "Uninstall"), "2 pods: demo/client-")
 	n.sh("helm rollback chancery 3 -n chancery --wait")
 	resetting := strings.Replace(install, "--reset-then-reuse-values", "", 1) + small

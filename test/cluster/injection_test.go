@@ -9,7 +9,7 @@ import (
 )
 
 const (
-	injectionGuide = "docs/reference/injection.md"
+	injectionGuide = "docs/guides/mutual-tls.md"
 	webPod         = "kubectl -n demo get pod -l app=web -o jsonpath="
 )
 
@@ -40,8 +40,7 @@ func testInjection(n *node) {
 	n.sh(n.documented(injectionGuide, "Require mutual TLS"))
 	n.await(service+" || echo refused", "refused")
 	awaitRequests(n)
-	n.await(`kubectl -n demo logs deployment/web -c chancery-proxy --tail 1 |
-		jq -r '.downstream_peer_uri_san + " " + .downstream_local_uri_san'`, clientID+" "+webID)
+	n.await(n.documented(injectionGuide, "Verify the result"), clientID+" "+webID)
 	n.Log(n.sh("grep -c '^ok$' /results/requests"), "requests succeeded")
 	if lost := n.sh("grep -v '^ok$' /results/requests | head -20 || true"); lost != "" {
 		if at, err := time.Parse(time.RFC3339, strings.Fields(lost)[0]); err == nil {

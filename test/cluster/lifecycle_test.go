@@ -3,8 +3,9 @@ package cluster
 import "strings"
 
 const (
-	guide     = "docs/reference/install.md"
-	showRoots = "admin authority show -o pem"
+	guide      = "docs/start/install-kubernetes.md"
+	chartGuide = "docs/reference/install.md"
+	showRoots  = "admin authority show -o pem"
 )
 
 // testLifecycle follows the install guide with default values, and checks that no step loses or replaces the CA.
@@ -37,7 +38,7 @@ func testLifecycle(n *node) {
 	}
 
 	n.step("adopt them")
-	n.sh(n.documented(guide, "Adopt the plain manifests"))
+	n.sh(n.documented(chartGuide, "Adopt the plain manifests"))
 	sameCA()
 	n.fails(n.documented(guide, "Upgrade")+" --set trustDomain=other.test", "the existing CA is for trust domain cluster.local")
 
@@ -66,7 +67,7 @@ func testLifecycle(n *node) {
 
 	n.step("delete the CA")
 	n.sh(n.documented(guide, "Uninstall"))
-	n.sh(n.documented(guide, "Delete the CA"))
+	n.sh(n.documented(chartGuide, "Delete the CA"))
 	n.sh(install + " --set server.replicas=1,agent.enabled=false")
 	n.await(showRoots, "CERTIFICATE")
 	if n.sh(showRoots) == roots {

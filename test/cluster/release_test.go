@@ -19,7 +19,7 @@ const stageRelease = `dist=$1 arch=$2 images=$3 source=$4
 	tar -xf "$dist"/chancery_*_linux_"$arch".tar.gz -C "$images/chancery-$arch" chancery
 	cp -r --parents test/cluster/testdata deploy/examples docs "$source"
 	sed -i -e 's|deploy/helm/chancery|/images/chart.tgz|' -e '/--install/{n;s/ --set image=$IMAGE//}' \
-		"$source/docs/reference/install.md"`
+		"$source/docs/start/install-kubernetes.md"`
 
 // TestRelease runs the traffic scenario with what `make release` built, on a node that does not have the checkout.
 func TestRelease(t *testing.T) {

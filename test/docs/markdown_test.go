@@ -17,6 +17,7 @@ import (
 type page struct {
 	path    string // relative to the repository
 	prose   string // the text outside fenced blocks
+	words   int    // of the whole file
 	anchors []string
 	blocks  []block
 }
@@ -27,9 +28,11 @@ type block struct {
 	script string
 	output string // what the page says that it prints
 	skip   string // why it is not run
+	fails  bool   // its last command must fail
 	newDev bool
 	newDir bool
 	config string // added to server.yaml if newDir is set
+	host   string // "a new" or "an installed" if the block starts a session on such a host
 	ttl    string // of the new server's SVIDs, if the default is too short
 }
 
@@ -37,6 +40,7 @@ var (
 	skipOne    = regexp.MustCompile(`<!-- not run here: (.+) -->`)
 	skipRest   = regexp.MustCompile(`<!-- no block below is run here: (.+) -->`)
 	newDir     = regexp.MustCompile(`<!-- run in a new directory(?:, with config: (.+))? -->`)
+	onHost     = regexp.MustCompile(`<!-- run on (a new|an installed) host -->`)
 	withTTL    = regexp.MustCompile(`<!-- run with SVIDs of (\w+) -->`)
 	heading    = regexp.MustCompile(`^#+ (.*)`)
 	notInSlug  = regexp.MustCompile(`[^\pL\pN _-]`)
@@ -46,7 +50,7 @@ var (
 )
 
 func parse(path, text string) *page {
-	p := &page{path: path}
+	p := &page{path: path, words: len(strings.Fields(text))}
 	var next block
 	var fenced bool
 	var language, indent, rest string
@@ -74,12 +78,15 @@ func parse(path, text string) *page {
 		default:
 			p.prose += line + "\n"
 			next.newDev = next.newDev || strings.Contains(line, "`chancery dev")
+			next.fails = next.fails || strings.Contains(line, "<!-- this fails -->")
 			if m := skipOne.FindStringSubmatch(line); m != nil {
 				next.skip = m[1]
 			} else if m := skipRest.FindStringSubmatch(line); m != nil {
 				rest = m[1]
 			} else if m := newDir.FindStringSubmatch(line); m != nil {
 				next.newDir, next.config = true, m[1]
+			} else if m := onHost.FindStringSubmatch(line); m != nil {
+				next.host = m[1]
 			} else if m := withTTL.FindStringSubmatch(line); m != nil {
 				next.ttl = m[1]
 			} else if m := heading.FindStringSubmatch(line); m != nil {

@@ -43,7 +43,7 @@ func TestShellBlocks(t *testing.T) {
 			if b.skip != "" {
 				continue
 			}
-			if len(sessions) == 0 || b.newDev || b.newDir {
+			if len(sessions) == 0 || b.newDev || b.newDir || b.host != "" {
 				sessions = append(sessions, nil)
 			}
 			sessions[len(sessions)-1] = append(sessions[len(sessions)-1], b)
@@ -68,8 +68,13 @@ func runSession(t *testing.T, bin string, blocks []block) {
 	script := prelude
 	if blocks[0].newDir {
 		script += offlineSetup
+	} else if blocks[0].host == "an installed" {
+		script += installSteps(t)
 	}
 	for _, b := range blocks {
+		if b.fails {
+			b.script = fmt.Sprintf("if {\n%s}; then echo 'line %d did not fail'; exit 1; fi\n", b.script, b.line)
+		}
 		if b.output != "" {
 			b.script = fmt.Sprintf("{\n%s} >%s/output-%d 2>&1\n", b.script, home, b.line)
 		}
@@ -81,7 +86,13 @@ func runSession(t *testing.T, bin string, blocks []block) {
 		}
 		t.Skip(err)
 	}
-	if blocks[0].newDir {
+	if strings.Contains(script, "hello-server") {
+		script = withExamples(t, script)
+	}
+	if blocks[0].host != "" {
+		setup, commands := m.becomeHost()
+		script = "set -e\n" + setup + commands.Replace(script)
+	} else if blocks[0].newDir {
 		m.write("jwks.json", string(jwttest.KeySet(t, "p256")))
 		m.write("server.yaml", "trustDomain: cluster.local\nstate: {sqlite: state.db}\nauditLog: audit.jsonl\n"+
 			"clusters: [{name: k8s, issuer: 'https://k8s.example', audiences: [chancery], jwksFile: jwks.json}]\n"+
@@ -100,7 +111,7 @@ func runSession(t *testing.T, bin string, blocks []block) {
 	}
 	for _, b := range blocks {
 		if b.output != "" {
-			checkOutput(t, b, fmt.Sprintf("%s/output-%d", home, b.line))
+			checkOutput(t, b, home)
 		}
 	}
 }

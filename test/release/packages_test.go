@@ -74,7 +74,7 @@ func TestReleaseWithoutAPackage(t *testing.T) {
 	d := openDist(t)
 	m := boot(t, d)
 	m.sh("cd /root; tar -xf /dist/" + filepath.Base(d.file("linux/"+runtime.GOARCH, "tar.gz")) +
-		"\ninstall chancery /usr/local/bin; cd systemd\n" + m.documented("Without a package"))
+		"\ninstall chancery /usr/local/bin; cd systemd\n" + m.documented("reference/machine-agent.md", "Without a package"))
 	m.setUp()
 }
 
@@ -84,10 +84,10 @@ const setTrustDomain = "sed -i s/example.org/corp.test/ /etc/chancery/server.yam
 func (m *machine) setUp() {
 	m.Helper()
 	m.sh(setTrustDomain + "; useradd billing")
-	m.sh(m.documented("Start a server"))
+	m.sh(m.documented("start/install-hosts.md", "Start a server"))
 	m.await(asServer+"status"+config, "corp.test")
 	token := m.sh(asServer + "join-token create --name vm1 --server 127.0.0.1:8443" + config + " 2>/dev/null")
-	m.sh("TOKEN=" + token + "\n" + m.documented("Start an agent"))
+	m.sh("TOKEN=" + token + "\n" + m.documented("start/install-hosts.md", "Start an agent"))
 	m.sh(asServer + "registration create --machine vm1 --id /billing" + config +
 		" --selector user:billing --selector path:$(command -v chancery)")
 	m.await(fetch, billingID)
@@ -102,10 +102,10 @@ func (m *machine) setUp() {
 	m.expect("systemctl show --value -p NRestarts"+units+" | xargs", "0 0 0")
 }
 
-// documented returns the first shell block under a heading of the agent's guide.
-func (m *machine) documented(heading string) string {
+// documented returns the first shell block under a heading of a page in docs.
+func (m *machine) documented(page, heading string) string {
 	m.Helper()
-	text, err := os.ReadFile(process.Root(m) + "/docs/reference/machine-agent.md")
+	text, err := os.ReadFile(process.Root(m) + "/docs/" + page)
 	check(m.T, err)
 	_, section, _ := strings.Cut(string(text), "# "+heading+"\n")
 	_, block, _ := strings.Cut(section, "```sh\n")

@@ -152,7 +152,9 @@ func ExtAuthzTCP(name string, p policy.Provider, agent AgentProvider) *tcpv3.Ext
 // exist, and so deny, if the preceding RBAC filter matches something after all.
 func ExtAuthzUnused() (*httpv3.ExtAuthz, *tcpv3.ExtAuthz) {
 	none := policy.Provider{Type: "grpc", Service: "none.invalid", Port: 1}
-	return ExtAuthzHTTP("", none, AgentProvider{}), ExtAuthzTCP("", none, AgentProvider{})
+	tcp := ExtAuthzTCP("", none, AgentProvider{})
+	none.Type = "http" // Envoy makes a client for every request, and one for gRPC costs more
+	return ExtAuthzHTTP("", none, AgentProvider{}), tcp
 }
 
 // ExtAuthzAlone makes a filter call its provider for anything that the preceding RBAC filter matched, for any provider.

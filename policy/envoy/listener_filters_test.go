@@ -13,11 +13,13 @@ import (
 	"time"
 
 	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
+	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 	authv3 "github.com/envoyproxy/go-control-plane/envoy/service/auth/v3"
 	"google.golang.org/genproto/googleapis/rpc/status"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 
+	"github.com/chancery-project/chancery/internal/pki/pkitest"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/envoy"
 )
@@ -142,6 +144,32 @@ func TestProviders(t *testing.T) {
 		if got != c.want || a.count()-askedA != c.a || b.count()-askedB != c.b {
 			t.Errorf("%s%s, ok %v: status %d, a asked %d times, b %d; expected %d, %d, %d", c.listener.Name, c.path, c.ok, got,
 				a.count()-askedA, b.count()-askedB, c.want, c.a, c.b)
+		}
+	}
+}
+
+// A proxy can have a CUSTOM policy's rules while its ext_authz filter is still the placeholder.
+func TestThePlaceholderProviderDenies(t *testing.T) {
+	w, m := newWorld(t), mesh
+	m.Providers = map[string]policy.Provider{"a": {Type: "grpc", Service: "a.x", Port: 1}}
+	l := w.listener(t, &policy.Set{Workload: httpbin, Mesh: mesh, Peer: policy.PeerModes{Mode: policy.Permissive}},
+		envoy.ListenerOptions{Protocol: envoy.ProtocolHTTP, Upstream: "workload-http"})
+	e := pkitest.Must(policy.NewEffective(&policy.Set{
+		Workload: httpbin, Mesh: m, Peer: policy.PeerModes{Mode: policy.Permissive},
+		Authorizations: []*policy.Authorization{inboundAuthorization("by-a", policy.Custom, "a", path("/a"))},
+	}))
+	withExtensions(t, l, pkitest.Must(envoy.Compile(e, envoy.Options{})))
+	placeholder := pkitest.Must(envoy.Idle().ECDS())[envoy.HTTPExtAuthz].TypedConfig
+	for _, chain := range l.FilterChains {
+		if h := new(hcmv3.HttpConnectionManager); chain.Filters[0].GetTypedConfig().UnmarshalTo(h) == nil {
+			h.HttpFilters[1].ConfigType = &hcmv3.HttpFilter_TypedConfig{TypedConfig: placeholder}
+			chain.Filters[0].ConfigType = &listenerv3.Filter_TypedConfig{TypedConfig: pkitest.Must(envoy.Pack(h))}
+		}
+	}
+	w.start(t, []*listenerv3.Listener{l})
+	for path, want := range map[string]int{"/": 200, "/a": 403} {
+		if got := statusOf(t, addressOf(l), path, http.Header{}); got != want {
+			t.Errorf("%s: status %d, want %d", path, got, want)
 		}
 	}
 }

@@ -152,14 +152,20 @@ func refusedPlaintext() *logFilter {
 
 func refusedCertificate() *logFilter { return satisfies(onMTLSChain + " && " + certificateRejected) }
 
-// tokenFields has the principal of the verified JWT as policies match it, ISSUER/SUBJECT, or "" without one.
-var tokenFields = func() map[string]string {
-	const claims = "metadata.filter_metadata['" + envoy.TokenMetadata + "'].payload"
-	const verified = "'" + envoy.TokenMetadata + "' in metadata.filter_metadata && has(" + claims + ".iss) && has(" +
-		claims + ".sub)"
-	format := ""
-	for _, part := range []string{claims + ".iss", "'/'", claims + ".sub"} { // Envoy's CEL cannot join strings
-		format += "%CEL(" + verified + " ? " + part + " : '')%"
+// requestLogs returns the logs of an inbound HTTP chain. The field request_principal is that of the verified JWT as
+// policies match it, ISSUER/SUBJECT, or "" without one. Each request goes to one of two logs, because a condition in
+// the format needs CEL, which costs as much as the rest of the line.
+func (o *own) requestLogs(chain string) []*accesslogv3.AccessLog {
+	logs := o.inboundLogs(chain, envoy.DecisionFields(true), map[string]string{"request_principal": ""})
+	if len(logs) == 0 {
+		return nil
 	}
-	return map[string]string{"request_principal": format}
-}()
+	ended := logs[0].Filter
+	logs[0].Filter = allFilters(ended, anyFilter(hasClaim("sub", false), hasClaim("iss", false)))
+	claim := func(name string) string {
+		return "%DYNAMIC_METADATA(" + envoy.TokenMetadata + ":payload:" + name + ")%"
+	}
+	return append(logs, accessLog(allFilters(hasClaim("sub", true), hasClaim("iss", true), ended),
+		o.logFields(chain), inboundFields, envoy.DecisionFields(true),
+		map[string]string{"request_principal": claim("iss") + "/" + claim("sub")}))
+}

@@ -75,6 +75,20 @@ func httpProxy(
 	return m
 }
 
+// guardOnlyUpgrades takes the first filter of httpProxy and its guard, a WebAssembly filter, off the path of ordinary
+// requests. Envoy uses the filters of an upgrade config for every CONNECT and every request that keeps its Upgrade
+// header. It is only for inbound mTLS, where the client's proxy turns a marked response into a reset.
+func guardOnlyUpgrades(m *hcmv3.HttpConnectionManager) {
+	for _, upgrade := range m.UpgradeConfigs {
+		upgrade.Filters = m.HttpFilters
+	}
+	m.HttpFilters = slices.DeleteFunc(slices.Clone(m.HttpFilters), func(f *hcmv3.HttpFilter) bool {
+		return f == restoreUpgrade() || f == inboundGuard()
+	})
+	// Envoy removes an Upgrade header that Connection does not list, but only after renameUpgrade has copied it.
+	m.GetRouteConfig().RequestHeadersToRemove = []string{upgradeHeader}
+}
+
 // routesTo returns the routes to a cluster, which is the pod's own application or has endpoints to choose from.
 func routesTo(cluster string, application bool) *hcmv3.HttpConnectionManager_RouteConfig {
 	route := func(match *routev3.RouteMatch, retry *routev3.RetryPolicy) *routev3.Route {

@@ -148,6 +148,7 @@ func TestHTTPPassesAsSent(t *testing.T) {
 	everywhere := map[string]conversation{
 		"case and reason": {steps: []string{head("GET /", "mY-nAME: 1"), "mY-nAME"}, want: "200 Fine\r\nsOME-cASE"},
 		"no added header": {steps: []string{head("GET /", "X-Chancery-Upgrade: x"), "\r\n\r\nGET"}, lacks: "pgrade"},
+		"unlisted offer":  {steps: []string{head("GET /", "Upgrade: x"), "\r\n\r\nGET"}, lacks: "pgrade"},
 		"large header":    {steps: []string{head("GET /", large), large}},
 		"many headers":    {steps: []string{head("GET /", many), "X-Last"}},
 		"many cookies":    {steps: []string{head("GET /cookies"), "GET /cookies"}},
@@ -180,6 +181,8 @@ func TestHTTPPassesAsSent(t *testing.T) {
 	guarded := map[string]conversation{
 		"denied":          {steps: []string{secret, "403 "}},
 		"denied upgrade":  {steps: []string{offer("GET /switch", "banned", "X-Chancery-Upgrade: other"), "403 "}},
+		"denied by path":  {steps: []string{offer("GET /secret", "websocket"), "403 "}},
+		"after unlisted":  {steps: []string{head("GET /", "Upgrade: other") + secret, "403 "}},
 		"after upgrade":   {steps: []string{offer("GET /", "other") + secret, anything}, want: "200 Fine"},
 		"after WebSocket": {steps: []string{offer("GET /", "websocket") + secret, anything}, want: "200 "},
 		"after no name":   {steps: []string{offer("GET /", "") + secret, "200 "}},

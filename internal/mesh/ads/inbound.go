@@ -241,8 +241,11 @@ func (o *own) inboundHTTP(chain, cluster, scope string) []*listenerv3.Filter {
 			Name: f.name + scope, ConfigType: &hcmv3.HttpFilter_ConfigDiscovery{ConfigDiscovery: f.source()},
 		})
 	}
-	logs := append(o.inboundLogs(chain, envoy.DecisionFields(true), tokenFields), reportRequests(scope))
+	logs := append(o.requestLogs(chain), reportRequests(scope))
 	m := httpProxy("inbound", cluster, logs, filters...)
+	if chain == mtlsHTTPChain {
+		guardOnlyUpgrades(m)
+	}
 	m.AccessLogOptions = &hcmv3.HttpConnectionManager_HcmAccessLogOptions{
 		AccessLogFlushInterval: durationpb.New(reportEvery),
 	}

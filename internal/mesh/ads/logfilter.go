@@ -7,7 +7,11 @@ import (
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	datav3 "github.com/envoyproxy/go-control-plane/envoy/data/accesslog/v3"
 	celv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/access_loggers/filters/cel/v3"
+	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
 	typev3 "github.com/envoyproxy/go-control-plane/envoy/type/v3"
+	"google.golang.org/protobuf/types/known/wrapperspb"
+
+	"github.com/chancery-project/chancery/policy/envoy"
 )
 
 // logFilter selects the entries of an access log.
@@ -52,6 +56,22 @@ func lasted(d time.Duration) *logFilter {
 	return &logFilter{FilterSpecifier: &accesslogv3.AccessLogFilter_DurationFilter{
 		DurationFilter: &accesslogv3.DurationFilter{
 			Comparison: &accesslogv3.ComparisonFilter{Op: accesslogv3.ComparisonFilter_GE, Value: least},
+		},
+	}}
+}
+
+// hasClaim selects the requests whose verified JWT has a claim, or else all others.
+func hasClaim(name string, has bool) *logFilter {
+	key := func(k string) *matcherv3.MetadataMatcher_PathSegment {
+		return &matcherv3.MetadataMatcher_PathSegment{Segment: &matcherv3.MetadataMatcher_PathSegment_Key{Key: k}}
+	}
+	return &logFilter{FilterSpecifier: &accesslogv3.AccessLogFilter_MetadataFilter{
+		MetadataFilter: &accesslogv3.MetadataFilter{
+			Matcher: &matcherv3.MetadataMatcher{
+				Filter: envoy.TokenMetadata, Path: []*matcherv3.MetadataMatcher_PathSegment{key("payload"), key(name)},
+				Value: &matcherv3.ValueMatcher{MatchPattern: &matcherv3.ValueMatcher_PresentMatch{PresentMatch: has}},
+			},
+			MatchIfKeyNotFound: wrapperspb.Bool(!has),
 		},
 	}}
 }

@@ -1,6 +1,7 @@
 // Command ads measures how long one changed endpoint takes to reach simulated proxies, beside go-control-plane's
 // snapshot cache, and the memory of a real agent that serves the whole mesh to each of its proxies. As root, it also
-// measures real sidecars that load their destinations on demand.
+// measures real sidecars that load their destinations on demand. Last, it compares the CPU time of an inbound proxy
+// with that of a minimal Envoy with mutual TLS, in alternating rounds.
 package main
 
 import (
@@ -23,6 +24,7 @@ var (
 	pods      = flag.Int("pods", 100, "proxies of the agent whose memory is measured; 0 skips this part")
 	among     = flag.Int("among", 10000, "services in the mesh of the real sidecars; 0 skips this part")
 	called    = flag.Int("called", 50, "services that the application calls")
+	rounds    = flag.Int("rounds", 31, "rounds that compare the inbound proxy's CPU time; 0 skips this part")
 )
 
 func main() {
@@ -65,6 +67,9 @@ func main() {
 	}
 	if *among > 0 {
 		measureSidecars(ctx, dir)
+	}
+	if *rounds > 0 {
+		measureInbound(ctx, dir)
 	}
 }
 

@@ -4,6 +4,7 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
+	"sync"
 
 	"github.com/chancery-project/chancery/internal/mesh"
 )
@@ -35,6 +36,8 @@ type rangeCounts struct {
 	counts map[netip.Prefix]int
 	stale  bool
 	list   []netip.Prefix // as of the last call of settle
+	// merged returns list with the ranges of all namespaces. The namespace's proxies share the result.
+	merged func() []netip.Prefix
 }
 
 // add counts an address n more times, for the clients of a namespace or, with "", for all.
@@ -65,30 +68,46 @@ func (r ranges) addRange(in mesh.Range, n int) {
 }
 
 func (r ranges) settle() {
-	for namespace, c := range r {
-		switch {
-		case len(c.counts) == 0:
-			delete(r, namespace)
-		case len(c.counts) > maxRanges:
-			c.list = allRanges
-		case c.stale:
-			c.list = slices.SortedFunc(maps.Keys(c.counts), netip.Prefix.Compare)
-		}
-		c.stale = false
+	var shared []netip.Prefix
+	sharedChanged := false
+	if c := r[""]; c != nil {
+		sharedChanged = c.settle()
+		shared = c.list
 	}
+	for namespace, c := range r {
+		if len(c.counts) == 0 {
+			delete(r, namespace)
+		} else if c.settle() || sharedChanged || c.merged == nil {
+			own := c.list
+			c.merged = sync.OnceValue(func() []netip.Prefix { return merge(shared, own) })
+		}
+	}
+}
+
+// settle updates the list, and reports whether it may have changed.
+func (c *rangeCounts) settle() bool {
+	if !c.stale {
+		return false
+	}
+	if c.stale, c.list = false, allRanges; len(c.counts) <= maxRanges {
+		c.list = slices.SortedFunc(maps.Keys(c.counts), netip.Prefix.Compare)
+	}
+	return true
 }
 
 // of returns the ranges that count for the clients of a namespace. Callers must not change them.
 func (r ranges) of(namespace string) []netip.Prefix {
-	var shared []netip.Prefix
-	if c := r[""]; c != nil {
-		shared = c.list
+	if own := r[namespace]; own != nil {
+		return own.merged()
 	}
-	own := r[namespace]
-	if own == nil {
-		return shared
+	if shared := r[""]; shared != nil {
+		return shared.list
 	}
-	both := slices.Concat(shared, own.list)
+	return nil
+}
+
+func merge(shared, own []netip.Prefix) []netip.Prefix {
+	both := slices.Concat(shared, own)
 	slices.SortFunc(both, netip.Prefix.Compare)
 	if both = slices.Compact(both); len(both) > maxRanges {
 		return allRanges

@@ -179,12 +179,14 @@ func (h *nodeHost) find(namespace, name, uid string) (_ *pod, listErr error) {
 	if uid != "" {
 		return n.pods[uid], n.listErr
 	}
-	for _, p := range n.pods {
-		if spec := p.spec.Load(); spec.Namespace == namespace && spec.Name == name {
-			return p, n.listErr
+	if n.named == nil {
+		n.named = make(map[[2]string]*pod, len(n.pods))
+		for _, p := range n.pods {
+			spec := p.spec.Load()
+			n.named[[2]string{spec.Namespace, spec.Name}] = p
 		}
 	}
-	return nil, n.listErr
+	return n.named[[2]string{namespace, name}], n.listErr
 }
 
 // machineHost implements broker.Host for the processes of a machine.

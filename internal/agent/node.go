@@ -36,6 +36,8 @@ type node struct {
 	reconnect chan struct{}
 	pods      map[string]*pod // by UID; guarded by mu
 	listed    bool            // a synced server has listed the pods since the start; guarded by mu
+
+	named map[[2]string]*pod // pods by namespace and name; nil until a broker asks after a change; guarded by mu
 }
 
 func newNode(s *Settings, c KeeperConfig, cache *svidCache, reg prometheus.Registerer) (_ *node, err error) {
@@ -124,7 +126,7 @@ func (n *node) setPods(ctx context.Context, list *chanceryv1.NodePods) {
 		}
 	}
 	maps.DeleteFunc(n.pods, func(uid string, _ *pod) bool { return gone[uid] != nil })
-	n.listErr, n.listed = nil, true
+	n.listErr, n.listed, n.named = nil, true, nil
 	n.mu.Unlock()
 	for _, p := range gone {
 		p.evict()

@@ -71,5 +71,5 @@ func (n *node) addPod(ctx context.Context, e cacheEntry) {
 		served.Dirs = append(served.Dirs, filepath.Join(dir, spec.Namespace, spec.ServiceAccount))
 	}
 	p.views.view.Pod = served
-	n.pods[p.uid] = p
+	n.pods[p.uid], n.named = p, nil
 }

@@ -1,6 +1,7 @@
 package strictjson
 
 import (
+	"encoding/json"
 	"encoding/json/jsontext"
 	"errors"
 	"fmt"
@@ -37,6 +38,27 @@ func EachObject[T any](path string, limit int, formatKey string, format int, eac
 		}
 	}
 	return nil
+}
+
+// JoinObjects returns the contents of a file for EachObject. size estimates an object's JSON. json.Marshal would need
+// several times the file's size, as its buffer grows and is copied.
+func JoinObjects[T any](formatKey string, format int, objects []T, size func(T) int) ([]byte, error) {
+	total := len(formatKey) + 64
+	for _, o := range objects {
+		total += size(o)
+	}
+	data := fmt.Appendf(make([]byte, 0, total), `{%q:%d,"objects":[`, formatKey, format)
+	for i, o := range objects {
+		one, err := json.Marshal(o)
+		if err != nil {
+			return nil, err
+		}
+		if i > 0 {
+			data = append(data, ',')
+		}
+		data = append(data, one...)
+	}
+	return append(data, "]}"...), nil
 }
 
 // window limits the bytes that the decoder buffers for one value.

@@ -2,7 +2,6 @@ package mesh
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"io/fs"
 	"time"
@@ -17,12 +16,6 @@ const (
 	maxGoodBytes = 256 << 20
 	saveInterval = time.Second
 )
-
-// goodFile is the stored form of the last valid objects.
-type goodFile struct {
-	Format  int              `json:"format"`
-	Objects []registry.Saved `json:"objects"`
-}
 
 // restore loads the last valid objects, so that a restart does not drop a rule whose newest version is invalid.
 func (c *Controller) restore() {
@@ -53,7 +46,9 @@ func (c *Controller) save(ctx context.Context, w *registry.Watch) error {
 		if dirty = w.Take().Has(c.registry.Persistent()...) || dirty; !dirty || !c.registry.Synced() {
 			continue
 		}
-		data, err := json.Marshal(goodFile{goodFormat, c.registry.Save()})
+		data, err := strictjson.JoinObjects("format", goodFormat, c.registry.Save(), func(s registry.Saved) int {
+			return 80 + len(s.Cluster) + len(s.Kind) + len(s.Namespace) + len(s.Source) + len(s.Object)
+		})
 		if err == nil {
 			err = process.ReplaceFile(c.env.GoodFile, data, 0o600)
 		}

@@ -27,12 +27,7 @@ type LastGood struct {
 	stored [sha256.Size]byte // of the file's contents, which may be megabytes
 }
 
-// goodFile is the file's format.
-type goodFile struct {
-	Version int          `json:"version"`
-	Objects []goodObject `json:"objects"`
-}
-
+// goodObject is an entry of the file.
 type goodObject struct {
 	From   string          `json:"from"`             // the attacher's source
 	Source string          `json:"source,omitempty"` // for messages
@@ -40,6 +35,11 @@ type goodObject struct {
 
 	namespace string
 }
+
+// framing bounds the JSON around an object's fields, and that around the objects.
+const framing = 64
+
+func (o goodObject) size() int { return framing + len(o.From) + len(o.Source) + len(o.Object) }
 
 const (
 	goodVersion = 1
@@ -106,7 +106,7 @@ func (g *LastGood) store(in *Intake) error {
 			objects = append(objects, goodObject{From: source + completeMark, Object: json.RawMessage("{}")})
 		}
 	}
-	data, err := json.Marshal(goodFile{goodVersion, objects})
+	data, err := strictjson.JoinObjects("version", goodVersion, objects, goodObject.size)
 	if err != nil {
 		return err
 	}
@@ -129,12 +129,10 @@ func (g *LastGood) store(in *Intake) error {
 
 // withinFile omits the namespaces with the most bytes until the others fit, so that none can cost the others theirs.
 func withinFile(all []goodObject, limit int) (_ []goodObject, omitted []string) {
-	const framing = 64
 	sizes, total := map[string]int{}, framing
 	for _, o := range all {
-		size := framing + len(o.From) + len(o.Source) + len(o.Object)
-		sizes[o.namespace] += size
-		total += size
+		sizes[o.namespace] += o.size()
+		total += o.size()
 	}
 	for _, namespace := range slices.SortedFunc(maps.Keys(sizes), func(a, b string) int {
 		return cmp.Or(sizes[b]-sizes[a], strings.Compare(a, b))

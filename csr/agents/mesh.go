@@ -213,7 +213,7 @@ func (s *meshStream) refill() {
 		s.queue = s.selection.take()
 		return
 	}
-	u, _ := s.table.Since(s.version)
+	u, _ := s.table.SinceWhere(s.version, s.wants)
 	if s.queue = nil; u.Version == s.version {
 		return
 	}
@@ -223,15 +223,12 @@ func (s *meshStream) refill() {
 			s.queue = append(s.queue, nodeItems(s.origin)...)
 		}
 	}
+	s.queue = slices.Grow(s.queue, len(u.Put)+len(u.Removed)+1)
 	for key, value := range u.Put {
-		if s.wants(key) {
-			s.queue = append(s.queue, meshItem{key: key, value: value})
-		}
+		s.queue = append(s.queue, meshItem{key: key, value: value})
 	}
 	for _, key := range u.Removed {
-		if s.wants(key) {
-			s.queue = append(s.queue, meshItem{key: key})
-		}
+		s.queue = append(s.queue, meshItem{key: key})
 	}
 	if len(s.queue) > 0 {
 		s.queue = append(s.queue, meshItem{field: fieldMeshComplete})

@@ -1,6 +1,7 @@
 package enforcement
 
 import (
+	"slices"
 	"sync"
 	"time"
 )
@@ -17,14 +18,19 @@ type Memo[T any] struct {
 	mu    sync.Mutex // guards the rest
 	value T
 	until time.Time
+	of    []any // the inputs of value; see Of
 }
 
 // Get returns a recent result of survey, which callers must not change.
-func (m *Memo[T]) Get(survey func() T) T {
+func (m *Memo[T]) Get(survey func() T) T { return m.Of(nil, survey) }
+
+// Of is like Get, but also keeps the result for as long as the inputs are equal. They are comparable values that stand
+// for all that survey reads.
+func (m *Memo[T]) Of(inputs []any, survey func() T) T {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if start := time.Now(); !start.Before(m.until) {
-		m.value = survey()
+	if start := time.Now(); !start.Before(m.until) && (inputs == nil || !slices.Equal(inputs, m.of)) {
+		m.value, m.of = survey(), inputs
 		if took := time.Since(start); took > quickSurvey {
 			m.until = start.Add(min(reuseFactor*took, maxReuse))
 		}

@@ -71,6 +71,11 @@ func (t *Table[V]) Changed() <-chan struct{} { return t.changed.Next() }
 
 // Since returns the changes after a version, 0 for everything, and a channel that is closed at the next change.
 func (t *Table[V]) Since(version uint64) (Update[V], <-chan struct{}) {
+	return t.SinceWhere(version, func(string) bool { return true })
+}
+
+// SinceWhere is Since for some keys. wanted must not call the table.
+func (t *Table[V]) SinceWhere(version uint64, wanted func(key string) bool) (Update[V], <-chan struct{}) {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
 	if !t.known {
@@ -79,12 +84,17 @@ func (t *Table[V]) Since(version uint64) (Update[V], <-chan struct{}) {
 	u := Update[V]{Version: t.first + uint64(len(t.log)), Full: version < t.first, Put: map[string]V{}}
 	if u.Full {
 		for key, v := range t.values {
-			u.Put[key] = v
+			if wanted(key) {
+				u.Put[key] = v
+			}
 		}
 		return u, t.changed.Next()
 	}
 	gone := map[string]bool{}
 	for _, key := range t.log[version-t.first:] {
+		if !wanted(key) {
+			continue
+		}
 		if v, ok := t.values[key]; ok {
 			u.Put[key] = v
 		} else if !gone[key] {

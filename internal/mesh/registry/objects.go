@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"time"
+	"unique"
 
 	discoveryv1 "k8s.io/api/discovery/v1"
 
@@ -263,10 +264,24 @@ type SliceEndpoint struct {
 	// Draining marks an endpoint that is not ready because it is terminating, and still serves.
 	Draining bool
 	// Pod is the name of its pod in the slice's namespace, or empty.
-	Pod        string
+	Pod string
+
+	topology unique.Handle[Topology] // the endpoints of a node mostly share one
+}
+
+// Topology is where an endpoint runs, and whose clients prefer it.
+type Topology struct {
 	Node, Zone string
-	// ForNodes and ForZones are the names in its topology hints, separated by commas.
+	// ForNodes and ForZones are the names in its hints, separated by commas.
 	ForNodes, ForZones string
+}
+
+// Topology returns the endpoint's node, zone and hints.
+func (e *SliceEndpoint) Topology() Topology {
+	if e.topology == (unique.Handle[Topology]{}) {
+		return Topology{}
+	}
+	return e.topology.Value()
 }
 
 func parseSlice(o *Object, data []byte) (any, []policy.Problem) {
@@ -302,11 +317,9 @@ func sliceOf(o *Object, in *discoveryv1.EndpointSlice) (any, []policy.Problem) {
 		if len(all) == 0 {
 			continue
 		}
-		one := SliceEndpoint{
-			Address: all[0], Ready: valueOr(e.Conditions.Ready, true),
-			Node: podwatch.Intern(valueOr(e.NodeName, "")), Zone: podwatch.Intern(valueOr(e.Zone, "")),
-		}
-		one.ForNodes, one.ForZones = hintsOf(e.Hints)
+		at := Topology{Node: valueOr(e.NodeName, ""), Zone: valueOr(e.Zone, "")}
+		at.ForNodes, at.ForZones = hintsOf(e.Hints)
+		one := SliceEndpoint{Address: all[0], Ready: valueOr(e.Conditions.Ready, true), topology: unique.Make(at)}
 		one.Draining = !one.Ready && valueOr(e.Conditions.Terminating, false) && valueOr(e.Conditions.Serving, true)
 		if t := e.TargetRef; t != nil && t.Kind == "Pod" && cmp.Or(t.Namespace, o.Namespace) == o.Namespace {
 			one.Pod = t.Name
@@ -327,7 +340,7 @@ func hintsOf(h *discoveryv1.EndpointHints) (forNodes, forZones string) {
 	for _, z := range h.ForZones {
 		zones = append(zones, z.Name)
 	}
-	return podwatch.Intern(strings.Join(nodes, ",")), podwatch.Intern(strings.Join(zones, ","))
+	return strings.Join(nodes, ","), strings.Join(zones, ",")
 }
 
 func valueOr[T any](p *T, otherwise T) T {

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/chancery-project/chancery/internal/enforcement"
 	"github.com/chancery-project/chancery/internal/kube/podwatch"
 	"github.com/chancery-project/chancery/internal/text/human"
 	"github.com/chancery-project/chancery/policy"
@@ -80,25 +81,34 @@ func (s *podSet) get(name Name) *podwatch.Pod {
 	return p
 }
 
-// all returns the pods that are within their quota, in no order.
-func (s *podSet) all() (all []*podwatch.Pod) {
+// all returns the pods that are within their quota, namespace by namespace.
+func (s *podSet) all() []*podwatch.Pod {
+	n := 0
+	for _, space := range s.spaces {
+		n += space.within
+	}
+	all := make([]*podwatch.Pod, 0, n)
 	for _, space := range s.spaces {
 		all = append(all, space.entries[:space.within]...)
 	}
 	return all
 }
 
+// podsOf returns the pods of the files as objects, and those of a watched cluster as the records of its set.
+func (r *Registry) podsOf(cluster string) (objects []*Object, s *podSet, records []*podwatch.Pod) {
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	if s = r.pods[cluster]; s != nil {
+		records = s.all()
+	}
+	return slices.Collect(maps.Values(r.objects[part{cluster, Pods}])), s, records
+}
+
 // AllPods iterates over the pods of all clusters, in no order. Unlike List, it does not hold an Object for each.
 func (r *Registry) AllPods() iter.Seq[*Object] {
 	return func(yield func(*Object) bool) {
 		for _, cluster := range r.clusters {
-			var records []*podwatch.Pod
-			r.mu.RLock()
-			objects, s := slices.Collect(maps.Values(r.objects[part{cluster, Pods}])), r.pods[cluster]
-			if s != nil {
-				records = s.all()
-			}
-			r.mu.RUnlock()
+			objects, s, records := r.podsOf(cluster)
 			for _, o := range objects {
 				if !yield(o) {
 					return
@@ -109,6 +119,85 @@ func (r *Registry) AllPods() iter.Seq[*Object] {
 					return
 				}
 			}
+		}
+	}
+}
+
+// Replicas counts pods that have equal labels, annotations, account and owner.
+type Replicas struct {
+	namespace string
+	n         int
+	first     [enforcement.MaxExamples]string // sorted names
+}
+
+// Alone returns the Replicas of a single object.
+func Alone(o *Object) Replicas {
+	r := Replicas{namespace: o.Namespace}
+	r.add(o.Name.Name)
+	return r
+}
+
+func (r *Replicas) add(name string) {
+	named := min(r.n, len(r.first))
+	if i, _ := slices.BinarySearch(r.first[:named], name); i < len(r.first) {
+		copy(r.first[i+1:], r.first[i:])
+		r.first[i] = name
+	}
+	r.n++
+}
+
+// Group returns their number and their first names.
+func (r *Replicas) Group() enforcement.Group {
+	g := enforcement.Group{Workloads: r.n}
+	for _, name := range r.first[:min(r.n, len(r.first))] {
+		g.Examples = append(g.Examples, Name{r.namespace, name}.String())
+	}
+	return g
+}
+
+// AllReplicas iterates over the pods that have an address, in no order. One pod stands for its replicas.
+func (r *Registry) AllReplicas() iter.Seq2[*Object, Replicas] {
+	return func(yield func(*Object, Replicas) bool) {
+		for _, cluster := range r.clusters {
+			objects, s, records := r.podsOf(cluster)
+			for _, o := range objects {
+				if len(addressesOf(o)) > 0 && !yield(o, Alone(o)) {
+					return
+				}
+			}
+			for p, replicas := range replicasOf(records) {
+				if !yield(s.object(p), replicas) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// replicasOf groups pods that are in the order of podSet.all, one namespace at a time.
+func replicasOf(pods []*podwatch.Pod) iter.Seq2[*podwatch.Pod, Replicas] {
+	return func(yield func(*podwatch.Pod, Replicas) bool) {
+		var first []*podwatch.Pod
+		var groups []Replicas
+		index := map[*podwatch.Template]int{}
+		for n, p := range pods {
+			if len(p.Addresses) > 0 {
+				i, known := index[p.Template]
+				if !known {
+					i, index[p.Template] = len(first), len(first)
+					first, groups = append(first, p), append(groups, Replicas{namespace: p.Namespace})
+				}
+				groups[i].add(p.Name)
+			}
+			if n+1 < len(pods) && pods[n+1].Namespace == p.Namespace {
+				continue
+			}
+			for i, p := range first {
+				if delete(index, p.Template); !yield(p, groups[i]) {
+					return
+				}
+			}
+			first, groups = first[:0], groups[:0]
 		}
 	}
 }

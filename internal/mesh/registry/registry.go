@@ -42,6 +42,7 @@ type store struct {
 	byPod    multimap[hash, *Object]       // the slices that name each pod
 	holders  multimap[netip.Addr, *Object] // those in objects
 	watches  map[*Watch]bool
+	version  uint64 // counts changes
 }
 
 // builtIn are the kinds that every API server has.
@@ -201,9 +202,17 @@ func (r *Registry) set(key Key, o *Object) {
 }
 
 func (r *Registry) announce(key Key, services []Name, addresses []netip.Addr) {
+	r.version++
 	for w := range r.watches {
 		w.add(key, services, addresses)
 	}
+}
+
+// Version returns a number that grows with each change of the objects in effect, in any cluster.
+func (r *Registry) Version() uint64 {
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	return r.version
 }
 
 func (o *Object) same(p *Object) bool {

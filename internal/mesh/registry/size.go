@@ -41,8 +41,9 @@ func (o *Object) measure(data []byte) int {
 			size += entryOverhead + len(name)
 		}
 		for _, e := range v.Endpoints {
-			// Hints usually repeat the node and the zone, and then share their memory.
-			size += endpointOverhead + len(e.Pod) + max(len(e.Node), len(e.ForNodes)) + max(len(e.Zone), len(e.ForZones))
+			// Hints usually repeat the node and the zone, and endpoints then share all four.
+			t := e.Topology()
+			size += endpointOverhead + len(e.Pod) + max(len(t.Node), len(t.ForNodes)) + max(len(t.Zone), len(t.ForZones))
 		}
 	case nil:
 		if o.named != nil {

@@ -167,8 +167,8 @@ func (b *builder) endpoints(out *service, base, in registry.Instance) (resources
 			out.members[e.Owner.Key] = m
 		} else if e.Pod == "" {
 			w := b.workload(in.Cluster, "/Service/"+in.Name.String()+"/"+e.Address.String())
-			w.Name, w.Namespace, w.Node = in.Name.Name, in.Namespace, e.Node
-			w.Addresses, w.Locality = [][]byte{e.Address.AsSlice()}, &pb.Locality{Zone: e.Zone}
+			w.Name, w.Namespace, w.Node = in.Name.Name, in.Namespace, e.Topology().Node
+			w.Addresses, w.Locality = [][]byte{e.Address.AsSlice()}, &pb.Locality{Zone: e.Topology().Zone}
 			w.NetworkMode = pb.NetworkMode_HOST_NETWORK // a slice must not claim a pod's address
 			if !e.Ready {
 				w.Status = pb.WorkloadStatus_UNHEALTHY

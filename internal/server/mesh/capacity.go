@@ -1,6 +1,7 @@
 package mesh
 
 import (
+	"sync"
 	"sync/atomic"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -9,9 +10,10 @@ import (
 	"github.com/chancery-project/chancery/internal/mesh/registry"
 )
 
-// budgetUsage is the usage of the fullest namespace and Service, for readers other than publish.
+// budgetUsage is the usage of each namespace, for readers other than publish.
 type budgetUsage struct {
-	listeners, namespaceBytes, onDemandBytes, serviceBytes atomic.Int64
+	mu     sync.Mutex      // guards spaces
+	spaces map[string]cost // encoded is that of the largest Service
 
 	wholeMesh atomic.Pointer[func() bool] // see CountWholeMesh
 }
@@ -34,21 +36,34 @@ func (u *budgetUsage) servesWholeMesh() bool {
 
 // measure updates the usage after the given Services have changed.
 func (u *budgetUsage) measure(all map[string]*budget, changed map[string][]registry.Name) {
-	var most cost
-	for namespace, b := range all {
-		if changed[namespace] != nil {
-			b.largest = 0
-			for _, a := range b.services {
-				b.largest = max(b.largest, a.cost.encoded)
-			}
-		}
-		most.listeners, most.derived = max(most.listeners, b.total.listeners), max(most.derived, b.total.derived)
-		most.encoded, most.onDemand = max(most.encoded, b.largest), max(most.onDemand, b.total.onDemand)
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	if u.spaces == nil {
+		u.spaces = map[string]cost{}
 	}
-	u.listeners.Store(int64(most.listeners))
-	u.namespaceBytes.Store(int64(most.derived))
-	u.onDemandBytes.Store(int64(most.onDemand))
-	u.serviceBytes.Store(int64(most.encoded))
+	for namespace := range changed {
+		b := all[namespace]
+		if b == nil {
+			delete(u.spaces, namespace)
+			continue
+		}
+		used := b.total
+		for _, a := range b.services {
+			used.encoded = max(used.encoded, a.cost.encoded)
+		}
+		u.spaces[namespace] = used
+	}
+}
+
+// fullest returns the highest usage of each kind.
+func (u *budgetUsage) fullest() (most cost) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	for _, c := range u.spaces {
+		most.listeners, most.derived = max(most.listeners, c.listeners), max(most.derived, c.derived)
+		most.encoded, most.onDemand = max(most.encoded, c.encoded), max(most.onDemand, c.onDemand)
+	}
+	return most
 }
 
 func (u *budgetUsage) declare(reg prometheus.Registerer) {
@@ -56,14 +71,15 @@ func (u *budgetUsage) declare(reg prometheus.Registerer) {
 		if !u.servesWholeMesh() {
 			return 0, maxListeners
 		}
-		return u.listeners.Load(), maxListeners
+		return int64(u.fullest().listeners), maxListeners
 	})
 	capacity.Declare(reg, "mesh_namespace_bytes", func() (int64, int64) {
+		most := u.fullest()
 		if !u.servesWholeMesh() {
-			return u.onDemandBytes.Load(), maxNamespaceBytes
+			return int64(most.onDemand), maxNamespaceBytes
 		}
-		return max(u.namespaceBytes.Load(), u.onDemandBytes.Load()), maxNamespaceBytes
+		return int64(max(most.derived, most.onDemand)), maxNamespaceBytes
 	})
 	capacity.Declare(reg, "mesh_service_bytes",
-		func() (int64, int64) { return u.serviceBytes.Load(), maxServiceBytes })
+		func() (int64, int64) { return int64(u.fullest().encoded), maxServiceBytes })
 }

@@ -56,9 +56,10 @@ func (c *Controller) OptedIn(cluster, namespace string) bool {
 	return o != nil && enforcement.OptedIn(o.Labels)
 }
 
-// client is a workload of the mesh.
+// client is a workload of the mesh, with its replicas.
 type client struct {
 	registry.Key
+	replicas registry.Replicas
 	labels   map[string]string
 	enforcer enforcement.Enforcer
 }
@@ -66,17 +67,15 @@ type client struct {
 // clients returns the workloads that have a proxy, and the pods of the mesh that lack one unintentionally.
 func (c *Controller) clients() (all []client) {
 	meshed := map[[2]string]bool{}
-	for o := range c.registry.AllPods() {
+	for o, replicas := range c.registry.AllReplicas() {
 		pod, e := o.Value.(*registry.Pod), enforcement.OfPod(o.Labels, o.Annotations)
 		switch space := [2]string{o.Cluster, o.Namespace}; {
-		case len(pod.Addresses) == 0:
-			continue
 		case e != enforcement.None:
 			meshed[space] = true
 		case o.Cluster == registry.Files || enforcement.OptedOut(o.Labels, pod.HostNetwork):
 			continue // a pod in a file need not declare its proxy
 		}
-		all = append(all, client{o.Key, o.Labels, e})
+		all = append(all, client{o.Key, replicas, o.Labels, e})
 	}
 	all = slices.DeleteFunc(all, func(w client) bool {
 		space := [2]string{w.Cluster, w.Namespace}
@@ -87,7 +86,7 @@ func (c *Controller) clients() (all []client) {
 	})
 	for _, o := range c.registry.List(registry.WorkloadEntries) {
 		if e, ok := o.Value.(*registry.Entry); ok && e.Workload != nil && e.Workload.Proxied {
-			all = append(all, client{o.Key, e.Labels, enforcement.Machine})
+			all = append(all, client{o.Key, registry.Alone(o), e.Labels, enforcement.Machine})
 		}
 	}
 	return all
@@ -103,7 +102,13 @@ type coverage struct {
 	plaintext []string
 }
 
-func (c *Controller) covered() *coverage { return c.surveys.Get(c.survey) }
+func (c *Controller) covered() *coverage {
+	inputs := []any{c.registry.Version()}
+	for _, v := range c.serving() {
+		inputs = append(inputs, v.derived.rules.Load())
+	}
+	return c.surveys.Of(inputs, c.survey)
+}
 
 func (c *Controller) survey() *coverage {
 	out, clients := new(coverage), c.clients()
@@ -113,7 +118,7 @@ func (c *Controller) survey() *coverage {
 			w := &clients[i]
 			v := r.Judge(w.enforcer, enforcement.Setup(0).With(enforcement.InCluster, w.Cluster == cluster), true)
 			if v.Outcome != enforcement.Enforced && (selects == nil || selects(w)) {
-				all.Add(v, enforcement.One(w.Name.String()))
+				all.Add(v, w.replicas.Group())
 			}
 		}
 		return all
@@ -160,13 +165,20 @@ func (c *Controller) survey() *coverage {
 }
 
 func plaintextPairs(clients []client) (all []string) {
+	kinds := map[enforcement.Enforcer]bool{}
+	for i := range clients {
+		kinds[clients[i].enforcer] = true
+	}
+	if delete(kinds, enforcement.None); len(kinds) < 2 {
+		return nil
+	}
 	groups := map[string]map[enforcement.Enforcer]enforcement.Group{}
 	for _, w := range clients {
 		if groups[w.Cluster] == nil {
 			groups[w.Cluster] = map[enforcement.Enforcer]enforcement.Group{}
 		}
 		if w.enforcer != enforcement.None {
-			groups[w.Cluster][w.enforcer] = groups[w.Cluster][w.enforcer].Plus(enforcement.One(w.Name.String()))
+			groups[w.Cluster][w.enforcer] = groups[w.Cluster][w.enforcer].Plus(w.replicas.Group())
 		}
 	}
 	for _, of := range groups {

@@ -158,7 +158,8 @@ func (c *Controller) deriveNamespace(namespace string, dirty []registry.Name, ne
 	for _, service := range b.settle() {
 		if name := (registry.Name{Namespace: namespace, Name: service}); inputs[name] == nil {
 			inputs[name] = c.inputOf(name)
-			if fresh := c.accountOf(inputs[name]); fresh == nil || fresh.cost != b.services[service].cost {
+			fresh, known := c.accountOf(inputs[name]), b.services[service]
+			if fresh == nil || fresh.cost != known.cost || fresh.tcp != known.tcp {
 				delete(inputs, name) // it has changed since; the next pass takes it
 			}
 		}
@@ -266,7 +267,7 @@ func (c *Controller) addInstances(d *mesh.Destination, in *input, instances []re
 				i, index[p.Number] = len(d.Ports), len(d.Ports)
 				d.Ports = append(d.Ports, mesh.Port{Number: p.Number, Protocol: p.Protocol})
 			}
-			d.Ports[i].Endpoints = append(d.Ports[i].Endpoints, c.endpoints(instance, p, accounts, local)...)
+			d.Ports[i].Endpoints = c.addEndpoints(d.Ports[i].Endpoints, instance, p, accounts, local)
 		}
 	}
 	for i := range d.Ports {
@@ -283,10 +284,11 @@ func (c *Controller) scopeOf(cluster string) string {
 	return cluster
 }
 
-func (c *Controller) endpoints(
-	in registry.Instance, p registry.ServicePort, accounts map[string]bool, local map[netip.Addr]bool,
-) (all []mesh.Endpoint) {
-	all = make([]mesh.Endpoint, 0, len(in.Endpoints))
+func (c *Controller) addEndpoints(
+	all []mesh.Endpoint, in registry.Instance, p registry.ServicePort, accounts map[string]bool,
+	local map[netip.Addr]bool,
+) []mesh.Endpoint {
+	all = slices.Grow(all, len(in.Endpoints))
 	for _, e := range in.Endpoints {
 		port := e.Port(p)
 		// Without its pod, an endpoint would look like one that needs plaintext.
@@ -313,7 +315,8 @@ func (c *Controller) endpoints(
 			Local: local[e.Address], Draining: e.Draining && local == nil, Node: nodeOf(in, e),
 		})
 		if last := &all[len(all)-1]; e.Ready && !in.NodeLocal && local == nil { // kube-proxy ignores the others' hints
-			last.ForNodes, last.ForZones = e.ForNodes, e.ForZones
+			hints := e.Topology()
+			last.ForNodes, last.ForZones = hints.ForNodes, hints.ForZones
 		}
 	}
 	return all
@@ -324,7 +327,7 @@ func nodeOf(in registry.Instance, e registry.Endpoint) string {
 	if !in.NodeLocal || in.Headless {
 		return ""
 	}
-	return cmp.Or(e.Node, "(none)") // kube-proxy takes an endpoint without a node for a remote one
+	return cmp.Or(e.Topology().Node, "(none)") // kube-proxy takes an endpoint without a node for a remote one
 }
 
 // disabled reports whether a workload's port refuses mTLS.

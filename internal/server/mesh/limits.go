@@ -65,6 +65,7 @@ type allowance struct {
 type account struct {
 	created time.Time
 	cost    cost
+	tcp     bool // it declares a port as TCP
 	allowance
 }
 
@@ -81,7 +82,7 @@ func (c *Controller) accountOf(in *input) *account {
 	ports, closedForm := map[uint16]bool{}, 0
 	for _, i := range in.instances {
 		for _, p := range i.Ports {
-			ports[p.Number] = true
+			ports[p.Number], a.tcp = true, a.tcp || p.Protocol == mesh.TCP
 		}
 		closedForm += min(len(i.Ports), maxClosedListeners)*portBytes + 2*len(i.Addresses)*addressBytes
 		if in.headless {
@@ -124,7 +125,7 @@ type budget struct {
 	// oversized counts the Services that exceed maxServiceBytes. limited is set while any Service is closed.
 	oversized int
 	limited   bool
-	largest   int // encoded bytes of one Service; see budgetUsage
+	tcp       int // Services that declare a port as TCP
 }
 
 // set replaces or, with nil, removes an account.
@@ -135,6 +136,9 @@ func (b *budget) set(name string, a *account) {
 		b.total.onDemand += sign * a.cost.onDemand
 		if a.cost.encoded > maxServiceBytes {
 			b.oversized += sign
+		}
+		if a.tcp {
+			b.tcp += sign
 		}
 	}
 	if before := b.services[name]; before != nil {

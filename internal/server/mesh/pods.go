@@ -41,8 +41,10 @@ func (c *Controller) derivePods(dirty map[netip.Addr]bool, all bool, next map[st
 		}
 	} else {
 		for name, r := range next {
-			current, _ := c.table.Get(name)
-			markRedeclared(current, r, dirty)
+			if namespace, _, _ := strings.Cut(name, "/"); c.declaresTCP(namespace) || c.table.mayDeclareTCP(name) {
+				current, _ := c.table.Get(name)
+				markRedeclared(current, r, dirty)
+			}
 		}
 	}
 	scopes := map[string]bool{}
@@ -60,6 +62,13 @@ func (c *Controller) derivePods(dirty map[netip.Addr]bool, all bool, next map[st
 			}
 		}
 	}
+}
+
+// declaresTCP reports whether a Service of a namespace declares a port as TCP. Only then do the namespace's pods depend
+// on its destinations, which are costly to decode.
+func (c *Controller) declaresTCP(namespace string) bool {
+	b := c.derived.budgets[namespace]
+	return b != nil && b.tcp > 0
 }
 
 // markRedeclared marks the addresses of the endpoints whose declared protocol differs between two versions of a
@@ -154,6 +163,9 @@ func sortedSet(ports []uint16) []uint16 {
 
 // tcpPorts returns the ports that a pod's Services declare as TCP and none as HTTP, as the pod's own proxy finds them.
 func (p podPass) tcpPorts(o *registry.Object, at mesh.PodAddress) []uint16 {
+	if !p.declaresTCP(o.Namespace) {
+		return nil
+	}
 	var tcp, http []uint16
 	want := mesh.Endpoint{Cluster: at.Cluster, Address: at.IP.String()}
 	compare := func(x, y mesh.Endpoint) int {

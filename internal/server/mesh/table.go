@@ -33,12 +33,21 @@ func (t *table) Get(key string) (r *mesh.Resource, ok bool) {
 	return r, true
 }
 
+// mayDeclareTCP is false if no port of a published resource is declared as TCP.
+func (t *table) mayDeclareTCP(key string) bool {
+	data, _ := t.encoded.Get(key)
+	return bytes.Contains(data, []byte(`"`+mesh.TCP+`"`))
+}
+
 // eachDestination visits the published destinations, and reports whether anything has been published.
 func (t *table) eachDestination(visit func(*mesh.Destination)) (known bool) {
-	all, _ := t.encoded.Since(0)
-	for key, data := range all.Put {
+	all, _ := t.encoded.SinceWhere(0, func(key string) bool {
+		_, pod := mesh.ParsePodKey(key)
+		return !pod
+	})
+	for _, data := range all.Put {
 		var r mesh.Resource
-		if _, pod := mesh.ParsePodKey(key); !pod && json.Unmarshal(data, &r) == nil && r.Destination != nil {
+		if json.Unmarshal(data, &r) == nil && r.Destination != nil {
 			visit(r.Current())
 		}
 	}

@@ -90,25 +90,36 @@ func (d *Controller) survey() *survey {
 		if r.Consumers > 0 && r.Set != nil {
 			name := podName{r.Workload.Cluster, r.Workload.Namespace, r.Workload.Name}
 			s.envoys[name] = s.envoys[name] || r.Acknowledged >= r.Set.Generation && r.Trouble == ""
-			unwatched[name] = r
+			if !d.watches(name) {
+				unwatched[name] = r
+			}
 		}
 	}
-	groups, first := map[cohort]enforcement.Group{}, map[cohort]*podwatch.Pod{}
+	type members struct {
+		enforcement.Group
+		first *podwatch.Pod
+	}
+	groups := map[cohort]*members{}
 	for cluster, watch := range d.mesh.proxies.Pods {
 		for _, p := range watch.All() {
 			if len(p.Addresses) == 0 { // nothing can reach it, and a CNI plugin may yet give it a proxy
 				continue
 			}
 			c := s.cohortOf(cluster, p)
-			groups[c], first[c] = groups[c].Plus(enforcement.One(p.Namespace+"/"+p.Name)), cmp.Or(first[c], p)
-			delete(unwatched, podName{cluster, p.Namespace, p.Name})
-			if c.enforcer != enforcement.None {
-				s.meshed[[2]string{cluster, p.Namespace}] = true
+			g := groups[c]
+			if g == nil {
+				g = &members{first: p}
+				groups[c] = g
+				if c.enforcer != enforcement.None {
+					s.meshed[[2]string{cluster, p.Namespace}] = true
+				}
 			}
+			g.Group = g.With(p.Namespace, p.Name)
+			delete(unwatched, podName{cluster, p.Namespace, p.Name}) // it may have come meanwhile
 		}
 	}
 	for c, g := range groups {
-		s.count(c, s.setOf(c.cluster, first[c]), g)
+		s.count(c, s.setOf(c.cluster, g.first), g.Group)
 	}
 	for name, r := range unwatched {
 		c := cohort{cluster: name.cluster, enforcer: enforcement.OwnEnvoy, seen: s.envoys[name]}
@@ -124,6 +135,16 @@ func (d *Controller) survey() *survey {
 		}
 	}
 	return s
+}
+
+// watches reports whether a workload is a watched pod that has an address.
+func (d *Controller) watches(name podName) bool {
+	watch := d.mesh.proxies.Pods[name.cluster]
+	if watch == nil {
+		return false
+	}
+	p := watch.Get(name.namespace, name.name)
+	return p != nil && len(p.Addresses) > 0
 }
 
 func (s *survey) cohortOf(cluster string, p *podwatch.Pod) cohort {

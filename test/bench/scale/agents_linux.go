@@ -39,7 +39,7 @@ func simulateAgent(node int, started func()) {
 	stream := must(chanceryv1.NewIssuanceClient(dial()).Sync(ctx, grpc.WaitForReady(true)))
 	table, until := sha256.Sum256(fmt.Append(nil, node)), timestamppb.New(time.Now().Add(time.Hour))
 	m := &chanceryv1.SyncRequest{
-		Reads: 3, Node: true, Mesh: *mesh,
+		Reads: 3, Node: true, Mesh: *mesh && (*byTopic || node < *meshAgents),
 		Consumers: &chanceryv1.ConsumersState{Agent: table[:16], Until: until},
 	}
 	var topics *subscription
@@ -131,6 +131,7 @@ func (c counted) Write(b []byte) (int, error) {
 // dial connects to the server of this run. It is in the run's own network namespace, so there is nothing to verify.
 func dial() *grpc.ClientConn {
 	return must(grpc.NewClient("passthrough:///"+serverAddress, grpc.WithNoProxy(),
+		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(64<<20)), // an update may have a batch of each resource type
 		grpc.WithReadBufferSize(4<<10), grpc.WithWriteBufferSize(4<<10),
 		grpc.WithStaticStreamWindowSize(256<<10), grpc.WithStaticConnWindowSize(256<<10),
 		grpc.WithTransportCredentials(credentials.NewTLS(&tls.Config{InsecureSkipVerify: true})),

@@ -7,5 +7,7 @@
 //
 // With -proxies, it also measures a real node agent whose simulated proxies each call -dials Services.
 //
+// With -baseline, it measures another binary in turns with this code, and prints the medians.
+//
 // It runs in new network and mount namespaces, so it needs Linux, ip, and root or user namespaces.
 package main

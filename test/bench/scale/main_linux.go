@@ -7,6 +7,7 @@ import (
 	"encoding/base64"
 	"flag"
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -27,6 +28,11 @@ var (
 	mesh        = flag.Bool("mesh", true, "enable the mesh")
 	agents      = flag.Int("agents", -1, "simulated node agents (default: a third of the nodes)")
 	meshAgents  = flag.Int("whole-mesh", 0, "how many of them subscribe to all destinations, as released ones do")
+	byTopic     = flag.Bool("topics", true, "the other agents subscribe to what their pods call; if false, to nothing")
+	failover    = flag.Bool("failover", true, "connect half of all agents at the end")
+	idle        = flag.Duration("idle", 0, "how long to measure without changes")
+	baseline    = flag.String("baseline", "", "a binary, or a release in CHANCERY_TOOLS, to measure in turns")
+	rounds      = flag.Int("rounds", 3, "runs of each binary, with -baseline")
 	proxies     = flag.Int("proxies", 0, "simulated proxies of a real node agent")
 	dials       = flag.Int("dials", 3, "Services that each pod calls")
 	churn       = flag.Int("churn", 1000, "pods to replace, at 100 a second")
@@ -61,23 +67,31 @@ func main() {
 	}
 	runtime.LockOSThread() // children end with the thread that started them
 	flag.Parse()
-	if os.Getenv("SCALE_INSIDE") == "" {
-		os.Exit(isolate())
+	switch {
+	case os.Getenv("SCALE_INSIDE") != "":
+	case *baseline == "":
+		os.Exit(isolate("", os.Stdout))
+	case *keep != "" || *rounds < 1:
+		fail("-baseline needs at least one round, and no -keep")
+	default:
+		os.Exit(compare())
 	}
 	check(exec.Command("ip", "link", "set", "lo", "up").Run())
 	run()
 }
 
-// isolate runs this program again in its own namespaces and directory.
-func isolate() int {
+// isolate runs this program again in its own namespaces and directory. An empty binary means this code.
+func isolate(binary string, out io.Writer) int {
 	cmd := exec.Command(must(os.Executable()), os.Args[1:]...)
-	cmd.Stdout, cmd.Stderr, cmd.Dir = os.Stdout, os.Stderr, *keep
+	cmd.Stdout, cmd.Stderr, cmd.Dir = out, os.Stderr, *keep
 	if *keep == "" {
 		cmd.Dir = must(os.MkdirTemp("", "scale"))
 		defer os.RemoveAll(cmd.Dir)
 	}
 	check(os.MkdirAll(cmd.Dir, 0o700))
-	binary := must(parts.Binary(context.Background(), must(filepath.Abs(cmd.Dir))))
+	if binary == "" {
+		binary = must(parts.Binary(context.Background(), must(filepath.Abs(cmd.Dir))))
+	}
 	cmd.Env = append(os.Environ(), "SCALE_INSIDE=1", "CHANCERY_BIN="+binary)
 	cmd.SysProcAttr = &syscall.SysProcAttr{
 		Unshareflags: syscall.CLONE_NEWNET | syscall.CLONE_NEWNS, Pdeathsig: syscall.SIGKILL,
@@ -159,6 +173,10 @@ func run() {
 		figure("agents_cpu_s=%.1f", measure("agents", *agents, func() { startAgents(0, *agents) }))
 		fmt.Printf("  policy subscriptions=%d answered=%d\n", subscriptions.Load(), policySets.Load())
 	}
+	if *idle > 0 {
+		seconds := max(1, int(idle.Seconds()))
+		figure("idle_ms_per_s=%.1f", 1e3/float64(seconds)*measure("idle", seconds, func() { time.Sleep(*idle) }))
+	}
 	if *churn > 0 {
 		figure("churn_ms_per_pod=%.1f", 1e3/float64(*churn)*measure("churn", *churn, func() {
 			tick := time.Tick(10 * time.Millisecond)
@@ -171,7 +189,7 @@ func run() {
 	if *proxies > 0 {
 		measureNode(figure)
 	}
-	if more := nodes/2 - *agents; *agents > 0 && more > 0 { // one of three servers is down
+	if more := nodes/2 - *agents; *failover && *agents > 0 && more > 0 { // one of three servers is down
 		_, peak := phase("failover", more, func() { startAgents(*agents, nodes/2) })
 		figure("half_of_agents_peak_mib=%d", peak["server"])
 	}

@@ -1,0 +1,52 @@
+package main
+
+import (
+	"bytes"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// compare measures this code and the baseline in turns, and prints the median of each figure.
+func compare() int {
+	old := *baseline
+	if !strings.Contains(old, "/") {
+		old = filepath.Join(os.Getenv("CHANCERY_TOOLS"), old, "chancery")
+	}
+	if _, err := os.Stat(old); err != nil {
+		fmt.Fprintln(os.Stderr, "-baseline:", err)
+		return 1
+	}
+	var names []string
+	figures := map[string]*[2][]float64{}
+	for range *rounds {
+		for i, binary := range []string{"", must(filepath.Abs(old))} {
+			var out bytes.Buffer
+			if code := isolate(binary, io.MultiWriter(os.Stdout, &out)); code != 0 {
+				return code
+			}
+			lines := strings.Split(strings.TrimSpace(out.String()), "\n")
+			for figure := range strings.FieldsSeq(lines[len(lines)-1]) {
+				name, text, _ := strings.Cut(figure, "=")
+				value, err := strconv.ParseFloat(text, 64)
+				if err != nil {
+					continue
+				}
+				if figures[name] == nil {
+					figures[name], names = new([2][]float64), append(names, name)
+				}
+				figures[name][i] = append(figures[name][i], value)
+			}
+		}
+	}
+	median := func(all []float64) float64 { return slices.Sorted(slices.Values(all))[len(all)/2] }
+	fmt.Printf("\n%-24s %10s %10s\n", fmt.Sprintf("median of %d", *rounds), "this code", "baseline")
+	for _, name := range names {
+		fmt.Printf("%-24s %10g %10g\n", name, median(figures[name][0]), median(figures[name][1]))
+	}
+	return 0
+}

@@ -132,6 +132,29 @@ func TestOnlySlowSurveysAreReused(t *testing.T) {
 	})
 }
 
+func TestASurveyIsKeptWhileItsInputsAreEqual(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var m Memo[int]
+		n := 0
+		get := func(version int) int { return m.Of([]any{version}, func() int { n++; return n }) }
+		first := get(7)
+		time.Sleep(time.Hour)
+		if got := []int{first, get(7), get(8)}; !slices.Equal(got, []int{1, 1, 2}) {
+			t.Errorf("the surveys were %v", got)
+		}
+	})
+}
+
+func TestAGroupNamesItsFirstPodsInAnyOrder(t *testing.T) {
+	var g Group
+	for _, pod := range [][2]string{{"b", "4"}, {"b", "2"}, {"b", "5"}, {"b", "6"}, {"b", "1"}, {"a", "9"}, {"c", "0"}} {
+		g = g.With(pod[0], pod[1])
+	}
+	if g.Workloads != 7 || !slices.Equal(g.Examples, []string{"a/9", "b/1", "b/2"}) {
+		t.Errorf("got %v", g)
+	}
+}
+
 // describe returns a cell with all of its conditions.
 func describe(c Cell) string {
 	text := outcomes[c.Outcome]

@@ -57,6 +57,9 @@ func (r *Resolver) required(a *Authorization) (all []*policy.Grant, unresolved [
 			r.settings.admit(g, []string{r.settings.Name(ref.Namespace, ref.Name)})
 			all = append(all, g)
 		case found == nil || found.Invalid:
+			if len(unresolved) == maxProblems { // a policy may list thousands
+				return nil, unresolved
+			}
 			state := "does not exist"
 			if found != nil {
 				state = "is invalid"

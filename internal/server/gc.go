@@ -45,9 +45,10 @@ func BoundGarbage(ctx context.Context) {
 	})
 }
 
-// memoryLimit allows a burst less garbage than the percentage would, and does not bind at the normal size.
+// memoryLimit allows a burst less garbage than the percentage would. At the normal size, it leaves room for the lowest
+// percentage and for the runtime's own memory.
 func memoryLimit(used, normal uint64) int64 {
-	return int64(max(burstMemory, used*13/10+16<<20, normal*3))
+	return int64(max(burstMemory, used*13/10+16<<20, normal*2+32<<20))
 }
 
 // normalSize tracks the smallest live heap of the current and the previous burstWindow.

@@ -15,7 +15,7 @@ func TestMemoryLimitBindsOnlyDuringABurst(t *testing.T) {
 	for _, step := range []struct {
 		seconds, used int
 		want          int64
-	}{{0, 10, 144}, {6, 10, 144}, {7, 100, 146}, {12, 100, 146}, {18, 100, 300}, {19, 1000, 1316}, {20, 10, 144}} {
+	}{{0, 10, 144}, {6, 10, 144}, {7, 100, 146}, {12, 100, 146}, {18, 100, 232}, {19, 1000, 1316}, {20, 10, 144}} {
 		if got := limitAt(step.seconds, step.used); got != step.want {
 			t.Errorf("%+v: got %d MiB", step, got)
 		}

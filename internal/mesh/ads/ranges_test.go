@@ -33,6 +33,22 @@ func TestPublicRanges(t *testing.T) {
 	}
 }
 
+func TestTheProxiesOfANamespaceShareItsRanges(t *testing.T) {
+	r := ranges{}
+	r.add(netip.MustParseAddr("35.1.0.1"), "shop", 1)
+	for _, step := range []struct {
+		shared int
+		want   []netip.Prefix
+	}{{1, prefixes("34.1.0.0/16", "35.1.0.0/16")}, {-1, prefixes("35.1.0.0/16")}} {
+		r.add(netip.MustParseAddr("34.1.0.1"), "", step.shared)
+		r.settle()
+		first := r.of("shop")
+		if r.settle(); !slices.Equal(first, step.want) || &r.of("shop")[0] != &first[0] {
+			t.Errorf("got %v, want %v, and the same list again", first, step.want)
+		}
+	}
+}
+
 // A tenant can list any address, but only its own connections then depend on an agent and a server.
 func TestInvariant13LocalAddressesMakeOnlyTheirNamespaceAsk(t *testing.T) {
 	endpoint, entry := netip.MustParseAddr("34.1.2.3"), netip.MustParseAddr("35.1.2.3")

@@ -1,0 +1,27 @@
+package agent
+
+import (
+	"testing"
+
+	"github.com/chancery-project/chancery/api/chanceryv1"
+)
+
+func TestABrokerFindsAPodByItsCurrentName(t *testing.T) {
+	web := &pod{uid: "1"}
+	web.spec.Store(&podSpec{UID: "1", Namespace: "shop", Name: "cached"})
+	n := &node{pods: map[string]*pod{"1": web}}
+	n.settings = new(Settings)
+	n.settings.Node = &NodeConfig{StateDir: t.TempDir()}
+	n.policies = &nodePolicies{node: n, pods: map[string]*podRules{}}
+	find := func(namespace, name string) *pod {
+		p, _ := (&nodeHost{node: n}).find(namespace, name, "")
+		return p
+	}
+	if find("shop", "cached") != web || find("bank", "cached") != nil {
+		t.Error("the pod is not found in its namespace alone")
+	}
+	n.setPods(t.Context(), &chanceryv1.NodePods{Pods: []*chanceryv1.NodePod{{Uid: "1", Namespace: "shop", Name: "web"}}})
+	if find("shop", "web") != web || find("shop", "cached") != nil {
+		t.Error("the new list has no effect")
+	}
+}

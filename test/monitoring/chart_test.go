@@ -110,7 +110,8 @@ func TestObjectsFollowValuesAndCRDs(t *testing.T) {
 			"Service/chancery-server-metrics ServiceMonitor/chancery-server",
 	} {
 		got := render(t, strings.Fields(args)...)
-		maps.DeleteFunc(got, func(name string, _ object) bool { return base[name].Kind != "" })
+		// A rendered Job's name follows the values.
+		maps.DeleteFunc(got, func(name string, o object) bool { return base[name].Kind != "" || o.Kind == "Job" })
 		if names := slices.Sorted(maps.Keys(got)); !slices.Equal(names, strings.Fields(want)) {
 			t.Errorf("%s: got %q, want %s", args, names, want)
 		}

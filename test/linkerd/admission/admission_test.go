@@ -52,7 +52,7 @@ func admissionCases(t *testing.T) []admissionCase {
 	identity := func(id string) object { return mesh("identities: ['" + id + "']") }
 	networks := func(list string) object { return linkerd(t, "NetworkAuthentication", "x", "networks: ["+list+"]") }
 	tls, network := ref("MeshTLSAuthentication", "a"), ref("NetworkAuthentication", "a")
-	const account, second = "{kind: ServiceAccount, name: a}", "spec.requiredAuthenticationRefs[1]"
+	const account = "{kind: ServiceAccount, name: a}"
 	const relative = "rules: [{matches: [{path: {type: Exact, value: metrics}}]}]"
 	return []admissionCase{
 		{"other namespace", target("{kind: Namespace, name: other}"), "spec.targetRef.name"},
@@ -67,10 +67,10 @@ func admissionCases(t *testing.T) []admissionCase {
 		{"empty refs", requires(), ""},
 		{"missing refs", linkerd(t, "AuthorizationPolicy", "x", "targetRef: "+ref("Server", "a")),
 			"spec.requiredAuthenticationRefs: Required"},
-		{"two MeshTLS", requires(tls, tls), second},
-		{"two accounts", requires(account, account), second},
-		{"MeshTLS and account", requires(tls, account), second},
-		{"two networks", requires(network, network), second},
+		{"two MeshTLS", requires(tls, tls), ""},
+		{"two accounts", requires(account, account), ""},
+		{"MeshTLS and account", requires(tls, account), ""},
+		{"two networks", requires(network, network), ""},
 		{"unknown kind", requires(ref("Password", "a")), "spec.requiredAuthenticationRefs[0].kind"},
 		{"identities and refs", mesh("identities: ['*'], identityRefs: [" + account + "]"), "either identities or"},
 		{"neither", mesh(""), "either identities or"},

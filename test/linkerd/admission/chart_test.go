@@ -17,7 +17,7 @@ func TestChartValues(t *testing.T) {
 		values      string
 		with, lacks []string
 	}{
-		{"naming.enabled=true", nil, []string{"linkerd", "webhook", "gateway.networking"}},
+		{"naming.enabled=true", nil, []string{"linkerd", "validatingwebhook", "ValidatingWebhook", "gateway.networking"}},
 		{"linkerd=null", nil, []string{"linkerd"}}, // as after --reuse-values from an older chart
 		{"policy.webhook=true", []string{"kind: ValidatingWebhookConfiguration", "- chancery-policy.chancery.svc"},
 			[]string{"linkerd"}},

@@ -111,7 +111,7 @@ func TestCRLEntriesAreBounded(t *testing.T) {
 		testFlood(t, MaxEntries, MaxFullEntries, MaxFullEntries+100)
 	})
 	if maxListed != 1000 {
-		t.Error("docs/reference/security.md says that 1,000 are listed")
+		t.Error("docs/reference/limits.md says that 1,000 are listed")
 	}
 }
 

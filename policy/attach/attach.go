@@ -15,7 +15,8 @@ import (
 	"github.com/chancery-project/chancery/policy"
 )
 
-// Attacher maintains the policy sets. It is safe for concurrent use.
+// Attacher maintains the policy sets. It is safe for concurrent use. One lock covers the sets of all namespaces, so a
+// large update in one namespace delays the updates of the others.
 type Attacher struct {
 	mu         sync.Mutex
 	mesh       policy.Mesh

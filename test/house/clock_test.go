@@ -14,4 +14,4 @@ func TestFalseClocksAreForTests(t *testing.T) {
 	}
 }
 
-func TestClocksPageNamesRealTests(t *testing.T) { namesRealTests(t, "../internal/server/README.md", 8) }
+func TestClocksPageNamesRealTests(t *testing.T) { namesRealTests(t, "internal/server/README.md", 8) }

@@ -235,25 +235,23 @@ func receiver(fn *ast.FuncDecl) string {
 	return ""
 }
 
-// TestPagesNameRealTests: each test that a page names as `folder: TestName` is there.
-func TestPagesNameRealTests(t *testing.T) {
-	for page, least := range map[string]int{"reference/security.md": 100, "reference/spiffe.md": 40} {
-		namesRealTests(t, page, least)
-	}
-}
+// TestPagesNameRealTests: each test that test/README.md names as `directory: TestName` exists.
+func TestPagesNameRealTests(t *testing.T) { namesRealTests(t, "test/README.md", 300) }
 
+// namesRealTests checks the tests that a page names. The page's name is relative to the repository's root.
 func namesRealTests(t *testing.T, name string, least int) {
 	t.Helper()
-	page, err := os.ReadFile(filepath.Join("../../docs", name))
+	page, err := os.ReadFile(filepath.Join("../..", name))
 	if err != nil {
 		t.Fatal(err)
 	}
 	named := regexp.MustCompile("`([a-z][a-z0-9/]*): ((?:Test|Fuzz)[A-Za-z0-9_]+)`").FindAllStringSubmatch(string(page), -1)
 	if len(named) < least {
-		t.Fatalf("docs/%s names only %d tests", name, len(named))
+		t.Fatalf("%s names only %d tests", name, len(named))
 	}
 	if n := len(regexp.MustCompile(`\b(Test|Fuzz)[A-Z]\w*`).FindAllString(string(page), -1)); n != len(named) {
-		t.Errorf("docs/%s names %d tests as `folder: TestName`, and %d in all; a name that is not found this way is not checked", name, len(named), n)
+		t.Errorf("%s names %d tests as `directory: TestName`, and %d in all; the others are not checked",
+			name, len(named), n)
 	}
 	functions := map[string]string{} // of the tests in a folder
 	for _, n := range named {
@@ -272,7 +270,7 @@ func namesRealTests(t *testing.T, name string, least int) {
 			}
 		}
 		if !strings.Contains(functions[dir], "\nfunc "+test+"(") {
-			t.Errorf("docs/%s names %s in %s, which is not there", name, test, dir)
+			t.Errorf("%s names %s in %s, which is not there", name, test, dir)
 		}
 	}
 }

@@ -186,9 +186,11 @@ func withRoots(lists siblings.Lists, roots [][]byte) (_ siblings.Lists, issuers 
 	return lists, issuers, revoking
 }
 
+// encodeCRLs returns CRLs in a stable order, with the longest first. Tools such as `openssl crl` show only the first,
+// and a root's CRL is usually empty.
 func encodeCRLs(ders [][]byte) string {
 	var text []byte
-	for _, der := range slices.SortedFunc(slices.Values(ders), bytes.Compare) {
+	for _, der := range slices.Backward(slices.SortedFunc(slices.Values(ders), bytes.Compare)) {
 		text = append(text, pem.EncodeToMemory(&pem.Block{Type: "X509 CRL", Bytes: der})...)
 	}
 	return string(text)

@@ -65,8 +65,8 @@ func watchServices(kubeconfig string, index *outbound.Index) (*kube.Watch, error
 			return err
 		}
 		index.Waive()
-		return fmt.Errorf("Linkerd proxies reach Services without mutual TLS until the server's service account may "+
-			"list and watch services (see deploy/kubernetes/linkerd): %w", err)
+		return fmt.Errorf("all Linkerd proxies reach Services without mutual TLS until the server's service "+
+			"account may list and watch services (see deploy/kubernetes/linkerd): %w", err)
 	}
 	w.Client, err = kube.Group(cfg, httpClient, scheme, corev1.SchemeGroupVersion)
 	return w, err

@@ -209,9 +209,9 @@ func TestLeaveGoalOfAgents(t *testing.T) {
 		}
 		call.Leave()
 		own.Store(i2)
-		sleep(12 * time.Second)
+		sleep(24 * time.Second) // the call is listed for two more seconds; a scan and a write can each take ten
 		r.expect("nothing is under way", 1, 0)
-		if sleep(12 * time.Second); r.asked.Load() == 0 || r.asked.Load() > 3 {
+		if r.asked.Load() == 0 || r.asked.Load() > 3 {
 			t.Errorf("it was asked %d times", r.asked.Load())
 		}
 		r.report(s, state(1, 1, i2))

@@ -128,6 +128,12 @@ func (m *istioMesh) installUnderParent(follows bool) *Server {
 		parent.Start(t)
 		parent.WaitReady(t)
 	}
+	Eventually(t, meshWait, "the roots are published", func() error { // a kubelet waits for that too
+		if len(m.files(m.configMapFiles(meshApps, "istio-ca-root-cert"))["root-cert.pem"]) == 0 {
+			return errors.New("the ConfigMap has none")
+		}
+		return nil
+	})
 	return parent
 }
 

@@ -157,7 +157,7 @@ func TestZtunnelMigrationOnTwoReplicas(t *testing.T) {
 	}
 
 	stop := traffic()
-	MustRun(t, "trust", "migrate", "start", "--to", "mesh.example", "--share", "0", "-c", first.Config)
+	startEmptyMigration(t, first)
 	first.awaitPhase(t, "issue")
 	for domain, why := range map[string]string{"mesh.exampel": "does not issue", "mesh.example": "replica chancery-0"} {
 		r.restart(t, second, domain)
@@ -178,6 +178,15 @@ func TestZtunnelMigrationOnTwoReplicas(t *testing.T) {
 	r.awaitDomain(t, "mesh.example")
 }
 
+// startEmptyMigration starts a migration with a share of 0. The server refuses until it has read the status records of
+// the replicas that have just started.
+func startEmptyMigration(t *testing.T, s *Server) {
+	Eventually(t, time.Minute, "the migration starts", func() error {
+		_, _, err := Run(t, "", "trust", "migrate", "start", "--to", "mesh.example", "--share", "0", "-c", s.Config)
+		return err
+	})
+}
+
 // The steps that 0.3.0 documents still work.
 func TestZtunnelDomainKeyOnTwoReplicas(t *testing.T) {
 	if !process.Full() {
@@ -186,7 +195,7 @@ func TestZtunnelDomainKeyOnTwoReplicas(t *testing.T) {
 	t.Parallel()
 	r := startAmbientReplicas(t, 2)
 	first, second := r.servers[0], r.servers[1]
-	MustRun(t, "trust", "migrate", "start", "--to", "mesh.example", "--share", "0", "-c", first.Config)
+	startEmptyMigration(t, first)
 	first.awaitPhase(t, "issue")
 	r.restart(t, first, "mesh.example")
 	r.awaitDomain(t, trustDomain)

@@ -129,10 +129,8 @@ func (m *istioMesh) installUnderParent(follows bool) *Server {
 		parent.WaitReady(t)
 	}
 	Eventually(t, meshWait, "the roots are published", func() error { // a kubelet waits for that too
-		if len(m.files(m.configMapFiles(meshApps, "istio-ca-root-cert"))["root-cert.pem"]) == 0 {
-			return errors.New("the ConfigMap has none")
-		}
-		return nil
+		_, err := m.configMapFiles(meshApps, "istio-ca-root-cert")(t.Context())
+		return err
 	})
 	return parent
 }

@@ -154,8 +154,12 @@ func TestMetricsCountByPeer(t *testing.T) {
 	w.web.enforce(policy.PeerModes{Mode: policy.Permissive})
 	w.web.start(w.table)
 	c.expectGet(uncaptured, "http://"+webIP+":8080/", "plain")
-	w.web.expectSeries("inbound_requests",
-		"{peer=,code=200} 1", "{peer=alice,code=403} 1", "{peer=client,code=200} 2", "{peer=client,code=401} 1")
+	const want = "{peer=,code=200} 1; {peer=alice,code=403} 1; {peer=client,code=200} 2; {peer=client,code=401} 1"
+	w.web.expect("inbound_requests", want, func() string {
+		// Plaintext is denied for a moment if the mode arrives before the policies.
+		return strings.Join(slices.DeleteFunc(w.web.series("inbound_requests"),
+			func(s string) bool { return strings.HasPrefix(s, "{peer=,code=403}") }), "; ")
+	})
 }
 
 func TestMetricsNameNoUnverifiedServer(t *testing.T) {

@@ -268,7 +268,10 @@ func TestARevocationReachesEveryClusterWithinTenSeconds(t *testing.T) {
 			resp.GetDownstream() != 2 {
 			t.Errorf("the response is %v", resp)
 		}
-		parent.check(errors.Join(rejected(inEast)(), rejected(inWest)(), rejected(inParent)()))
+		// The response confirms the clusters' servers. Their agents may get the CRLs a moment later.
+		parent.within(2*time.Second, func() error {
+			return errors.Join(rejected(inEast)(), rejected(inWest)(), rejected(inParent)())
+		})
 		if took := time.Since(began); took >= 10*time.Second {
 			t.Errorf("the revocation took %s", took)
 		}

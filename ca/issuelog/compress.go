@@ -34,8 +34,7 @@ func ReadCompressed(path string) ([]byte, error) {
 // compress compresses the full bundles before end, except for pruned ones. The original is removed only once its
 // replacement is durable.
 func (l *Log) compress(ctx context.Context, p *Pruned, end int64) error {
-	encoder, err := zstd.NewWriter(nil, zstd.WithEncoderConcurrency(1), zstd.WithWindowSize(512<<10),
-		zstd.WithEncoderLevel(zstd.SpeedFastest)) // hashes and keys are most of the result, at any level
+	encoder, err := zstd.NewWriter(nil, zstd.WithEncoderConcurrency(1), zstd.WithWindowSize(512<<10))
 	if err != nil {
 		return err
 	}

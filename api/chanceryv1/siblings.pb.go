@@ -25,7 +25,7 @@ const (
 
 type GetCRLsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The digest of the last response, if any.
+	// The digest of the caller's previous response. Empty in the first call.
 	KnownDigest   []byte `protobuf:"bytes,1,opt,name=known_digest,json=knownDigest,proto3" json:"known_digest,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -70,14 +70,15 @@ func (x *GetCRLsRequest) GetKnownDigest() []byte {
 
 type GetCRLsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Identifies the content. If it equals known_digest, crls and issuers are left out.
+	// Identifies crls and issuers. If it equals known_digest, they have not changed and are left out.
 	Digest []byte `protobuf:"bytes,1,opt,name=digest,proto3" json:"digest,omitempty"`
-	// One full CRL (DER) for each issuer that may have unexpired leaves. Empty if one of them cannot sign a CRL.
+	// One complete CRL for each issuer that may have unexpired leaves. Empty if any of these issuers cannot sign a CRL.
 	Crls [][]byte `protobuf:"bytes,2,rep,name=crls,proto3" json:"crls,omitempty"`
-	// The certificates (DER) of these issuers, and those between them and the roots.
+	// The certificates of these issuers, and those between them and the roots.
 	Issuers [][]byte `protobuf:"bytes,3,rep,name=issuers,proto3" json:"issuers,omitempty"`
-	// The CA's evidence for the rotations of its siblings, as JSON. It is sent whatever the digest. A caller gets the
-	// evidence only if it presents a server's certificate under the CA's roots. Empty before release 0.4.0.
+	// The CA's evidence for the rotations of its siblings, as JSON. It is sent even if the digest is unchanged. It has
+	// the evidence only if the caller presents a server's certificate under the CA's roots. Servers before 0.4.0 leave it
+	// empty.
 	Report        []byte `protobuf:"bytes,4,opt,name=report,proto3" json:"report,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

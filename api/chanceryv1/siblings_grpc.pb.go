@@ -28,8 +28,8 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Siblings lets other CAs under the same root distribute this CA's CRLs with their own, and wait for its
-// consumers in their rotations.
+// Siblings serves other CAs under the same root. They use it to distribute this CA's CRLs together with their own, and
+// to wait for this CA's consumers in their rotations.
 type SiblingsClient interface {
 	// GetCRLs returns the CRLs of this CA's own issuers. CRLs are public, so the call needs no credential.
 	GetCRLs(ctx context.Context, in *GetCRLsRequest, opts ...grpc.CallOption) (*GetCRLsResponse, error)
@@ -57,8 +57,8 @@ func (c *siblingsClient) GetCRLs(ctx context.Context, in *GetCRLsRequest, opts .
 // All implementations must embed UnimplementedSiblingsServer
 // for forward compatibility.
 //
-// Siblings lets other CAs under the same root distribute this CA's CRLs with their own, and wait for its
-// consumers in their rotations.
+// Siblings serves other CAs under the same root. They use it to distribute this CA's CRLs together with their own, and
+// to wait for this CA's consumers in their rotations.
 type SiblingsServer interface {
 	// GetCRLs returns the CRLs of this CA's own issuers. CRLs are public, so the call needs no credential.
 	GetCRLs(context.Context, *GetCRLsRequest) (*GetCRLsResponse, error)

@@ -1,0 +1,83 @@
+package quota
+
+import "slices"
+
+// Ledger admits the objects of one namespace, oldest first, up to the first one that does not fit. The result depends
+// only on the objects, not on the order of their changes, so every replica admits the same ones. It is not safe for
+// concurrent use.
+type Ledger[T any] struct {
+	Limit Cost
+	// ByAge orders different objects strictly. Neither its result nor that of Cost may change while an object is held.
+	ByAge func(x, y *T) int
+	Cost  func(*T) Cost
+
+	objects []*T // oldest first
+	within  int  // how many of them are admitted
+	used    Cost // by those
+}
+
+// All returns the objects, oldest first. Like Admitted and Refused, it is valid until the next change.
+func (l *Ledger[T]) All() []*T { return l.objects }
+
+// Admitted returns the objects that fit.
+func (l *Ledger[T]) Admitted() []*T { return l.objects[:l.within] }
+
+// Refused returns the objects that do not fit.
+func (l *Ledger[T]) Refused() []*T { return l.objects[l.within:] }
+
+// Used returns the cost of the admitted objects.
+func (l *Ledger[T]) Used() Cost { return l.used }
+
+// Admits reports whether an object that the ledger holds fits.
+func (l *Ledger[T]) Admits(x *T) bool {
+	return l.within == len(l.objects) || l.ByAge(x, l.objects[l.within]) < 0
+}
+
+// Replace exchanges an object that the ledger holds for another. Either may be nil. It calls moved for each object that
+// stops or starts being admitted, including those two, and in an order that never exceeds the limit. moved must not
+// use the ledger.
+func (l *Ledger[T]) Replace(old, now *T, moved func(x *T, admitted bool)) {
+	if old == now {
+		return
+	}
+	var i int
+	if old != nil {
+		if i, _ = slices.BinarySearchFunc(l.objects, old, l.ByAge); i < l.within {
+			l.within, l.used = l.within-1, l.used.Minus(l.Cost(old))
+			moved(old, false)
+		}
+	}
+	switch {
+	case now == nil:
+		l.objects = slices.Delete(l.objects, i, i+1)
+	case old != nil && l.ByAge(old, now) == 0: // an update, which needs to move no other object
+		l.objects[i] = now
+	default:
+		if old != nil {
+			l.objects = slices.Delete(l.objects, i, i+1)
+		}
+		i, _ = slices.BinarySearchFunc(l.objects, now, l.ByAge)
+		l.objects = slices.Insert(l.objects, i, now)
+	}
+	if now != nil && i < l.within {
+		l.within, l.used = l.within+1, l.used.Plus(l.Cost(now))
+		for !l.used.Within(l.Limit) {
+			last := l.objects[l.within-1]
+			l.within, l.used = l.within-1, l.used.Minus(l.Cost(last))
+			if last != now {
+				moved(last, false)
+			}
+		}
+		if i < l.within {
+			moved(now, true)
+		}
+	}
+	for _, next := range l.Refused() {
+		used := l.used.Plus(l.Cost(next))
+		if !used.Within(l.Limit) {
+			return
+		}
+		l.within, l.used = l.within+1, used
+		moved(next, true)
+	}
+}

@@ -84,7 +84,7 @@ type PolicyRegistry struct {
 
 	problems map[*policyItem]struct{} // the items that Hub.PolicyProblems reports
 
-	namespaces map[string]namespaceUse
+	namespaces namespaceQuota
 
 	machineEntries MachineEntries // may be nil
 }
@@ -163,7 +163,7 @@ func NewPolicyRegistry(c PolicyConfig) *PolicyRegistry {
 		config:   c, warnings: rate.Sometimes{Interval: time.Minute},
 		bytes:   newQuota(maxPolicyBytes, maxPlacePolicyBytes),
 		entries: map[workloadKey]*workloadEntry{}, streams: map[*PolicyStream]struct{}{},
-		cache: map[uint64]weak.Pointer[encodedSet]{}, namespaces: map[string]namespaceUse{},
+		cache: map[uint64]weak.Pointer[encodedSet]{}, namespaces: namespaceQuota{Limit: subscriptionLimit},
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	nsquota "github.com/chancery-project/chancery/internal/quota"
 	"github.com/chancery-project/chancery/policy"
 )
 
@@ -88,26 +89,29 @@ func (d *PolicyRegistry) leave(place string, e *workloadEntry, bytes int) {
 	d.charge(place, e.workload.Namespace, -1, -bytes)
 }
 
-// namespaceUse is what the policy subscriptions of one namespace's workloads take.
-type namespaceUse struct{ workloads, bytes int }
+// namespaceQuota holds the number and the bytes of each namespace's subscriptions. Its limit is that of all namespaces.
+type namespaceQuota = nsquota.Quota[string]
+
+var subscriptionLimit = nsquota.Cost{Count: maxAllWorkloads, Bytes: maxPolicyBytes}
 
 // withinShare reports whether a namespace may take more. It may use no more than would remain free, so that it cannot
 // take a total from the others, however many nodes it runs on. The caller holds mu.
 func (d *PolicyRegistry) withinShare(namespace string, workloads, bytes int) bool {
-	own := d.namespaces[namespace]
-	return (workloads <= 0 || own.workloads+workloads <= maxAllWorkloads-d.all-workloads) &&
-		(bytes <= 0 || own.bytes+bytes <= d.bytes.limit-d.bytes.used-bytes)
+	var more nsquota.Cost // the new total, and the namespace's increase
+	if workloads > 0 {
+		more.Count = d.all + 2*workloads
+	}
+	if bytes > 0 {
+		more.Bytes = d.bytes.used + 2*bytes
+	}
+	return more == nsquota.Cost{} || d.namespaces.Fits(namespace, more)
 }
 
 // charge adds to the use of a place and a namespace, or releases negative amounts. The caller holds mu.
 func (d *PolicyRegistry) charge(place, namespace string, workloads, bytes int) {
 	d.all += workloads
 	d.bytes.add(place, bytes)
-	own := d.namespaces[namespace]
-	own.workloads, own.bytes = own.workloads+workloads, own.bytes+bytes
-	if d.namespaces[namespace] = own; own.workloads == 0 {
-		delete(d.namespaces, namespace)
-	}
+	d.namespaces.Add(namespace, nsquota.Cost{Count: workloads, Bytes: bytes})
 }
 
 // PolicyUsage returns how close policy subscriptions are to their first refusal, in bytes. The fullest namespace counts
@@ -116,9 +120,5 @@ func (h *Hub) PolicyUsage() (used, limit int64) {
 	d := h.policies
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	most := 0
-	for _, own := range d.namespaces {
-		most = max(most, own.bytes)
-	}
-	return int64(d.bytes.used + most), int64(d.bytes.limit)
+	return int64(d.bytes.used + d.namespaces.Fullest().Bytes), int64(d.bytes.limit)
 }

@@ -28,14 +28,14 @@ func TestOneNamespaceCannotTakeAllSubscriptions(t *testing.T) {
 			streams = append(streams, ask("tenant", fmt.Sprint(node), 15))
 		}
 		other := ask("bank", "another node", 10)
-		if used := w.registry.namespaces["tenant"].bytes; used > maxPolicyBytes/2 || len(other.items) != 10 {
+		if used := w.registry.namespaces.Used("tenant").Bytes; used > maxPolicyBytes/2 || len(other.items) != 10 {
 			t.Errorf("the tenant takes %d bytes, and the other namespace has %d subscriptions", used, len(other.items))
 		}
 		for _, s := range append(streams, other) {
 			s.Close()
 		}
-		if len(w.registry.namespaces) != 0 {
-			t.Errorf("%v is still charged", w.registry.namespaces)
+		if most := w.registry.namespaces.Fullest(); most.Count != 0 || most.Bytes != 0 {
+			t.Errorf("%v is still charged", most)
 		}
 	})
 }

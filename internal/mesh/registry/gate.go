@@ -4,13 +4,16 @@ import (
 	"maps"
 	"slices"
 	"sync"
+
+	"github.com/chancery-project/chancery/internal/quota"
 )
 
 // gate passes the objects of one kind in one cluster to the registry, within each namespace's quota.
 type gate struct {
 	registry *Registry
 	part
-	quota quota
+	limit  quota.Cost
+	excess int // see maxExcess
 
 	mu      sync.Mutex // held while the registry is changed, to keep changes in order
 	ledgers map[string]*ledger
@@ -20,8 +23,8 @@ type gate struct {
 func (g *gate) ledger(all map[string]*ledger, namespace string) *ledger {
 	if all[namespace] == nil {
 		all[namespace] = &ledger{
-			quota: g.registry.quotaIn(namespace, g.quota), part: g.part, namespace: namespace,
-			byName: map[string]*Object{},
+			Ledger: quota.Ledger[Object]{Limit: g.registry.limitIn(namespace, g.limit), ByAge: byAge, Cost: costOf},
+			part:   g.part, namespace: namespace, excess: g.excess, byName: map[string]*Object{},
 		}
 	}
 	return all[namespace]
@@ -54,7 +57,7 @@ func (g *gate) change(name Name, apply func(*ledger)) {
 	if l.refill != nil {
 		l.refill.changed[name.Name] = true
 	}
-	if apply(l); len(l.entries) == 0 && !l.forgot && l.refill == nil {
+	if apply(l); len(l.All()) == 0 && !l.forgot && l.refill == nil {
 		delete(g.ledgers, name.Namespace)
 	}
 }

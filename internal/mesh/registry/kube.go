@@ -63,7 +63,7 @@ func NewCluster(r *Registry, name, kubeconfig string, shared podwatch.Shared, lo
 			continue
 		}
 		f := &kindFeed{part: part{name, kind}, log: log.With("cluster", name, "resource", kind.Resource)}
-		f.gate = &gate{registry: r, part: f.part, quota: quotaOf(kind)}
+		f.gate = &gate{registry: r, part: f.part, limit: limitOf(kind), excess: maxExcess}
 		f.watch = kube.KindWatch{OnAbsent: f.absent, Follow: f.follow, Logger: f.log}
 		if slices.Contains(builtIn, kind) { // never absent
 			f.watch.NotFound = func(_ context.Context, err error) error { return err }
@@ -207,9 +207,7 @@ func (c *Cluster) QuotaUsage() (used, limit int64) {
 	for _, f := range c.feeds {
 		f.gate.mu.Lock()
 		for _, l := range f.gate.ledgers {
-			if most = max(most, l.percent(len(l.entries), l.bytes)); l.within < len(l.entries) {
-				most = max(most, 100)
-			}
+			most = max(most, percentOf(&l.Ledger))
 		}
 		f.gate.mu.Unlock()
 	}
@@ -217,9 +215,7 @@ func (c *Cluster) QuotaUsage() (used, limit int64) {
 	defer c.registry.mu.RUnlock()
 	if s := c.registry.pods[c.name]; s != nil {
 		for _, space := range s.spaces {
-			if most = max(most, space.percent(len(space.entries), space.bytes)); space.within < len(space.entries) {
-				most = max(most, 100)
-			}
+			most = max(most, percentOf(&space.Ledger))
 		}
 	}
 	return int64(most), 100

@@ -9,6 +9,7 @@ import (
 
 	"github.com/chancery-project/chancery/internal/enforcement"
 	"github.com/chancery-project/chancery/internal/kube/podwatch"
+	"github.com/chancery-project/chancery/internal/quota"
 	"github.com/chancery-project/chancery/internal/text/human"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/trust/naming"
@@ -27,10 +28,9 @@ type podSet struct {
 // podSpace applies the quota to one namespace. Unlike a ledger it forgets nothing, because the watch holds every record
 // anyway.
 type podSpace struct {
-	quota
-	byName        *podwatch.Names
-	entries       []*podwatch.Pod // oldest first
-	within, bytes int             // number and size of the first entries, which fit
+	quota.Ledger[podwatch.Pod]
+	excess int // how many of the refused pods get a status
+	byName *podwatch.Names
 }
 
 // podHandler returns what feeds the registry with a cluster's pods.
@@ -75,7 +75,7 @@ func (s *podSet) get(name Name) *podwatch.Pod {
 		return nil
 	}
 	p := space.byName.Get(name.Name)
-	if p != nil && space.within < len(space.entries) && podwatch.CompareAge(p, space.entries[space.within]) >= 0 {
+	if p != nil && !space.Admits(p) {
 		return nil
 	}
 	return p
@@ -85,11 +85,11 @@ func (s *podSet) get(name Name) *podwatch.Pod {
 func (s *podSet) all() []*podwatch.Pod {
 	n := 0
 	for _, space := range s.spaces {
-		n += space.within
+		n += len(space.Admitted())
 	}
 	all := make([]*podwatch.Pod, 0, n)
 	for _, space := range s.spaces {
-		all = append(all, space.entries[:space.within]...)
+		all = append(all, space.Admitted()...)
 	}
 	return all
 }
@@ -234,7 +234,7 @@ func (s *podSet) replace(all []*podwatch.Pod) {
 			listed[p.Namespace][p.Name] = true
 		}
 		for namespace, space := range s.spaces {
-			for _, p := range slices.Backward(slices.Clone(space.entries)) {
+			for _, p := range slices.Backward(slices.Clone(space.All())) {
 				if !listed[namespace][p.Name] {
 					s.set(Name{namespace, p.Name}, nil)
 				}
@@ -261,10 +261,20 @@ func (s *podSet) set(name Name, p *podwatch.Pod) (affected []*podwatch.Pod) {
 	delete(s.registry.invalid, s.key(name))
 	space := s.spaces[name.Namespace]
 	if space == nil {
-		space = &podSpace{quota: s.registry.quotaIn(name.Namespace, quotaOf(Pods)), byName: podwatch.NewNames()}
+		limit := s.registry.limitIn(name.Namespace, limitOf(Pods))
+		space = &podSpace{
+			Ledger: quota.Ledger[podwatch.Pod]{Limit: limit, ByAge: podwatch.CompareAge, Cost: podCost},
+			excess: maxExcess, byName: podwatch.NewNames(),
+		}
 		s.spaces[name.Namespace] = space
 	}
-	space.set(name.Name, p, func(p *podwatch.Pod, admitted bool) {
+	old := space.byName.Get(name.Name)
+	if p != nil {
+		space.byName.Put(p)
+	} else {
+		space.byName.Delete(name.Name)
+	}
+	space.Replace(old, p, func(p *podwatch.Pod, admitted bool) {
 		affected = append(affected, p)
 		for _, a := range p.Addresses {
 			if admitted {
@@ -276,62 +286,31 @@ func (s *podSet) set(name Name, p *podwatch.Pod) (affected []*podwatch.Pod) {
 		key := s.key(Name{p.Namespace, p.Name})
 		s.registry.announce(key, s.registry.servicesOf(key), p.Addresses)
 	})
-	if len(space.entries) == 0 {
+	if len(space.All()) == 0 {
 		delete(s.spaces, name.Namespace)
 	}
 	return affected
 }
 
-// set calls moved for each record that enters or leaves the quota.
-func (s *podSpace) set(name string, p *podwatch.Pod, moved func(p *podwatch.Pod, admitted bool)) {
-	old := s.byName.Get(name)
-	if old == p {
-		return
-	}
-	admit := func(p *podwatch.Pod) { s.within, s.bytes = s.within+1, s.bytes+podSize(p); moved(p, true) }
-	evict := func(p *podwatch.Pod) { s.within, s.bytes = s.within-1, s.bytes-podSize(p); moved(p, false) }
-	if old != nil {
-		i, _ := slices.BinarySearchFunc(s.entries, old, podwatch.CompareAge)
-		if s.entries = slices.Delete(s.entries, i, i+1); i < s.within {
-			evict(old)
-		}
-		s.byName.Delete(name)
-	}
-	if p != nil {
-		i, _ := slices.BinarySearchFunc(s.entries, p, podwatch.CompareAge)
-		s.byName.Put(p)
-		if s.entries = slices.Insert(s.entries, i, p); i < s.within {
-			admit(p)
-		}
-	}
-	for s.within > s.objects || s.bytes > s.quota.bytes {
-		evict(s.entries[s.within-1])
-	}
-	for s.within < min(len(s.entries), s.objects) && podSize(s.entries[s.within]) <= s.quota.bytes-s.bytes {
-		admit(s.entries[s.within])
-	}
-}
-
-// podSize is what a pod costs in its quota.
-func podSize(p *podwatch.Pod) int {
-	return objectOverhead + p.MetadataSize + len(p.Name) + len(p.Account) + len(p.Node) + len(p.OwnerKind) +
-		len(p.OwnerName)
+func podCost(p *podwatch.Pod) quota.Cost {
+	text := len(p.Name) + len(p.Account) + len(p.Node) + len(p.OwnerKind) + len(p.OwnerName)
+	return quota.Cost{Count: 1, Bytes: objectOverhead + p.MetadataSize + text}
 }
 
 // overQuota describes the oldest pods that do not fit, and counts the rest.
 func (s *podSet) overQuota() (all []Status) {
 	for namespace, space := range s.spaces {
-		over := space.entries[space.within:]
+		over := space.Refused()
 		for _, p := range over[:min(len(over), space.excess)] {
 			all = append(all, Status{
 				Key: s.key(Name{namespace, p.Name}), UID: p.UID,
-				Errors: []policy.Problem{space.exceeded(namespace, Pods)},
+				Errors: []policy.Problem{exceeded(namespace, Pods, space.Limit)},
 			})
 		}
 		if n := len(over) - space.excess; n > 0 {
 			all = append(all, Status{Key: s.key(Name{namespace, standInName}), Errors: []policy.Problem{{
 				Message: fmt.Sprintf("namespace %s has %s over its quota of %s",
-					namespace, human.Count(n, "more pod"), space.quota),
+					namespace, human.Count(n, "more pod"), describeLimit(space.Limit)),
 			}}})
 		}
 	}

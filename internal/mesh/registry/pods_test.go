@@ -82,7 +82,8 @@ func TestOldestPodsCountInAnyOrder(t *testing.T) {
 	r := New([]string{"c"})
 	h, changes := r.podHandler("c"), r.Watch()
 	h.Replace([]*podwatch.Pod{record(t, podText("first", 0, ""))})
-	r.pods["c"].spaces["n"].quota = quota{objects: 4, bytes: 1 << 20, excess: 2}
+	space := r.pods["c"].spaces["n"]
+	space.Limit.Count, space.excess = 4, 2
 	live, before := map[int]*podwatch.Pod{}, map[netip.Addr]bool{}
 	for range 500 {
 		switch i := 1 + random.IntN(12); {

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/chancery-project/chancery/internal/quota"
 )
 
 // list passes objects through a gate as a watch's list does.
@@ -19,14 +21,14 @@ func list(g *gate, all ...*Object) {
 	g.replace(cells)
 }
 
-func newGate(q quota) *gate {
-	g := &gate{registry: New([]string{"c"}, rules), part: part{"c", rules}, quota: q}
+func newGate(limit quota.Cost, excess int) *gate {
+	g := &gate{registry: New([]string{"c"}, rules), part: part{"c", rules}, limit: limit, excess: excess}
 	list(g)
 	return g
 }
 
 func TestOverQuotaClosesAndRecovers(t *testing.T) {
-	g := newGate(quota{objects: 2, bytes: 1 << 20, excess: 1})
+	g := newGate(quota.Cost{Count: 2, Bytes: 1 << 20}, 1)
 	g.registry.Exempt("root")
 	for i, name := range []string{"a", "b", "c", "d"} {
 		g.put(rule("n", name, i, ""))
@@ -57,7 +59,7 @@ func TestOverQuotaClosesAndRecovers(t *testing.T) {
 
 // TestLastValidVersionsCountAgainstTheQuota uses the real quota.
 func TestLastValidVersionsCountAgainstTheQuota(t *testing.T) {
-	g := newGate(quotaOf(rules))
+	g := newGate(limitOf(rules), maxExcess)
 	for i := range 8 {
 		g.put(rule("n", fmt.Sprint(i), i, padding(1<<20)))
 		g.put(rule("n", fmt.Sprint(i), i, `, "bad": true`))
@@ -69,10 +71,10 @@ func TestLastValidVersionsCountAgainstTheQuota(t *testing.T) {
 }
 
 func TestListIsBoundedWhileItIsRead(t *testing.T) {
-	q := quotaOf(rules)
-	l := newGate(q).listing()
+	q := limitOf(rules)
+	l := newGate(q, maxExcess).listing()
 	var cells []*decoded
-	for i := q.objects + q.excess + 100; i > 0; i-- {
+	for i := q.Count + maxExcess + 100; i > 0; i-- {
 		cells = append(cells, l.add(&decoded{Object: rule("n", fmt.Sprintf("%05d", i), 0, "")}))
 	}
 	kept, whole := 0, 0
@@ -83,7 +85,7 @@ func TestListIsBoundedWhileItIsRead(t *testing.T) {
 			}
 		}
 	}
-	if whole != q.objects || kept != q.objects+q.excess {
+	if whole != q.Count || kept != q.Count+maxExcess {
 		t.Errorf("%d objects are kept, %d of them whole", kept, whole)
 	}
 }
@@ -91,10 +93,10 @@ func TestListIsBoundedWhileItIsRead(t *testing.T) {
 // TestQuotaDoesNotDependOnOrder compares a replica that saw every change, and one that lists in any order, with the
 // rule itself.
 func TestQuotaDoesNotDependOnOrder(t *testing.T) {
-	q := quota{objects: 5, bytes: 5000, excess: 3}
+	q, excess := quota.Cost{Count: 5, Bytes: 5000}, 3
 	type version struct{ second, pad int }
 	for seed := range uint64(20) {
-		random, g, cluster := rand.New(rand.NewPCG(seed, 0)), newGate(q), map[string]version{}
+		random, g, cluster := rand.New(rand.NewPCG(seed, 0)), newGate(q, excess), map[string]version{}
 		current := func() (all []*Object) {
 			for _, name := range slices.Sorted(maps.Keys(cluster)) {
 				all = append(all, rule("n", name, cluster[name].second, padding(cluster[name].pad)))
@@ -122,9 +124,9 @@ func TestQuotaDoesNotDependOnOrder(t *testing.T) {
 					t.Fatalf("seed %d, step %d: still stale, error %v", seed, step, err)
 				}
 			}
-			listed := newGate(q)
+			listed := newGate(q, excess)
 			list(listed, current()...)
-			if want := withinQuota(q, current()); values(g.registry) != want || values(listed.registry) != want {
+			if want := withinQuota(q, excess, current()); values(g.registry) != want || values(listed.registry) != want {
 				t.Fatalf("seed %d, step %d:\nwatched %s\nlisted  %s\nwant    %s",
 					seed, step, values(g.registry), values(listed.registry), want)
 			}
@@ -133,14 +135,14 @@ func TestQuotaDoesNotDependOnOrder(t *testing.T) {
 }
 
 // withinQuota returns what values should show for a namespace's objects.
-func withinQuota(q quota, all []*Object) string {
+func withinQuota(q quota.Cost, excess int, all []*Object) string {
 	slices.SortFunc(all, byAge)
 	effect, bytes, closed := map[string]string{}, 0, 0
 	for i, o := range all {
 		name := o.Name.Name
-		if bytes += o.size; i < q.objects && bytes <= q.bytes {
+		if bytes += o.size; i < q.Count && bytes <= q.Bytes {
 			effect[name] = "n/" + name
-		} else if closed++; closed <= q.excess {
+		} else if closed++; closed <= excess {
 			effect[name] = "n/closed " + name
 		} else {
 			effect[standInName] = "n/closed *"

@@ -32,7 +32,7 @@ func newCodecs(scheme *runtime.Scheme) codecs {
 				jsonserializer.SerializerOptions{})
 		} else if info := &c.infos[i]; info.MediaType == runtime.ContentTypeProtobuf {
 			stream := *info.StreamSerializer
-			stream.Serializer = eventDecoder{stream.Serializer}
+			stream.Serializer, stream.Framer = eventDecoder{stream.Serializer}, bufferedFramer{stream.Framer}
 			info.Serializer, info.StreamSerializer = objectDecoder{info.Serializer, scheme}, &stream
 		}
 	}

@@ -1,7 +1,9 @@
 package kube
 
 import (
+	"bufio"
 	"bytes"
+	"io"
 
 	"google.golang.org/protobuf/encoding/protowire"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -12,6 +14,20 @@ import (
 // The object of a watch event is inside two envelopes, and client-go copies it out of each. For pods, those copies
 // would be most of a server's garbage. The serializers here read the envelopes in place, and leave everything unusual
 // to client-go's.
+
+// watchBuffer is how much of a watch is read at once.
+const watchBuffer = 64 << 10
+
+// bufferedFramer reads all events that have arrived in one call. HTTP/2 answers each read of more than 4 KiB with a
+// window update, which would otherwise be a packet for every pod.
+type bufferedFramer struct{ runtime.Framer }
+
+func (f bufferedFramer) NewFrameReader(body io.ReadCloser) io.ReadCloser {
+	return f.Framer.NewFrameReader(struct {
+		io.Reader
+		io.Closer
+	}{bufio.NewReaderSize(body, watchBuffer), body})
+}
 
 // eventDecoder decodes a watch event whose object points into the frame. client-go decodes that object before it reads
 // the next frame.

@@ -2,6 +2,7 @@ package kube
 
 import (
 	"bytes"
+	"io"
 	"reflect"
 	"testing"
 
@@ -40,5 +41,23 @@ func TestEventsAreDecodedInPlace(t *testing.T) {
 	clear(frame) // as the next event overwrites it
 	if !reflect.DeepEqual(got, want) || event.Object.Raw[0] != 0 {
 		t.Errorf("got %v, error %v; or the object was copied", got, err)
+	}
+}
+
+func TestWaitingEventsAreReadAtOnce(t *testing.T) {
+	info, _ := runtime.SerializerInfoForMediaType(newCodecs(scheme.Scheme).SupportedMediaTypes(),
+		runtime.ContentTypeProtobuf)
+	var body bytes.Buffer
+	const events, size = 8, 5000
+	for i := range byte(events) {
+		if _, err := info.StreamSerializer.NewFrameWriter(&body).Write(bytes.Repeat([]byte{i}, size)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	frames, frame := info.StreamSerializer.NewFrameReader(io.NopCloser(&body)), make([]byte, size)
+	for i := range byte(events) {
+		if n, err := frames.Read(frame); err != nil || bytes.Count(frame[:n], []byte{i}) != size || body.Len() > 0 {
+			t.Fatalf("event %d: %d bytes, error %v; %d bytes are unread", i, n, err, body.Len())
+		}
 	}
 }

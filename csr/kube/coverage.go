@@ -1,6 +1,7 @@
 package kube
 
 import (
+	"slices"
 	"strings"
 	"time"
 )
@@ -33,22 +34,20 @@ func (c *Cluster) NodesNeedingAgents() (nodes []NodeWithPods, synced bool) {
 	}
 	w.mu.RLock()
 	defer w.mu.RUnlock()
+	live := func(p *pod) bool { return p.Account != "" && p.alive(now) } // static pods get no identity
+	nodes = slices.Grow(nodes, len(w.byNode))
 	for name, index := range w.byNode {
-		node, live := NodeWithPods{Name: name}, false
-		for _, p := range index.pods {
-			if p.Account == "" || !p.alive(now) { // static pods get no identity
-				continue
-			}
-			live = true
+		node := NodeWithPods{Name: name}
+		for _, p := range index.agents {
 			switch account := [2]string{p.Namespace, p.Account}; {
-			case !accounts[account]:
+			case !accounts[account] || !live(p):
 			case p.Labels["app"] == ztunnel:
 				delete(accounts, account)
 			default:
 				node.AgentPod = max(node.AgentPod, p.Namespace+"/"+p.Name) // the same one at each call
 			}
 		}
-		if live {
+		if slices.ContainsFunc(index.pods, live) {
 			nodes = append(nodes, node)
 		}
 	}

@@ -127,10 +127,8 @@ func (c *Cluster) nodeAgentsOn(node string) (all []podName) {
 	c.pods.mu.RLock()
 	defer c.pods.mu.RUnlock()
 	if n := c.pods.byNode[node]; n != nil {
-		for _, p := range n.pods {
-			if c.agents[p.Namespace+"/"+p.Account] {
-				all = append(all, podName{p.Namespace, p.Name})
-			}
+		for _, p := range n.agents {
+			all = append(all, podName{p.Namespace, p.Name})
 		}
 	}
 	return all

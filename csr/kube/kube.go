@@ -193,8 +193,8 @@ func build(cfg Config) (*Cluster, error) {
 	}
 	if cfg.Client != nil {
 		c.pods = newPodWatch(cfg.Name, cfg.Client, c.log)
-		c.pods.nodeAgents = len(c.agents) > 0
-		c.pods.shared.Need(podwatch.Needs{Labels: c.pods.nodeAgents})
+		c.pods.nodeAgents = c.agents
+		c.pods.shared.Need(podwatch.Needs{Labels: len(c.agents) > 0})
 		c.pods.maxOutage = cmp.Or(cfg.MaxOutage, DefaultMaxOutage)
 		if cfg.CheckAccounts {
 			c.accounts = newAccountWatch(cfg.Client, c.pods, c.log)

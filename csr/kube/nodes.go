@@ -42,12 +42,17 @@ func (p *pod) tooManyLabels() bool { return p.LabelsDropped || labelBytes(p.Labe
 // nodeIndex holds the pods of one node.
 type nodeIndex struct {
 	pods    []*pod                              // sorted by UID
+	agents  []*pod                              // those of pods whose service account is in nodeAgents
 	list    atomic.Pointer[chanceryv1.NodePods] // for its agent; nil until it is requested after a change
 	changed notify.Signal
 }
 
 func (n *nodeIndex) find(uid string) (int, bool) {
 	return slices.BinarySearchFunc(n.pods, uid, func(p *pod, uid string) int { return strings.Compare(p.UID, uid) })
+}
+
+func (n *nodeIndex) dropAgent(uid string) {
+	n.agents = slices.DeleteFunc(n.agents, func(p *pod) bool { return p.UID == uid })
 }
 
 func (n *nodeIndex) announce() {
@@ -68,6 +73,9 @@ func (w *podWatch) putOnNode(old, p *pod) {
 		n = new(nodeIndex)
 		w.byNode[p.Node] = n
 	}
+	if n.dropAgent(p.UID); w.nodeAgents[p.Namespace+"/"+p.Account] {
+		n.agents = append(n.agents, p)
+	}
 	i, found := n.find(p.UID)
 	if !found {
 		n.pods = slices.Insert(n.pods, i, p)
@@ -75,7 +83,7 @@ func (w *podWatch) putOnNode(old, p *pod) {
 		return // the agent's list has nothing else that can change
 	}
 	n.announce()
-	if w.nodeAgents && p.tooManyLabels() {
+	if len(w.nodeAgents) > 0 && p.tooManyLabels() {
 		limits.Logger(w.logger, p.Namespace).Warn("a pod's labels are too large, so no node agent serves it",
 			"cluster", w.cluster, "pod", p.Namespace+"/"+p.Name, "limit", maxLabelBytes)
 	}
@@ -88,6 +96,7 @@ func (w *podWatch) removeFromNode(p *pod) {
 		return
 	}
 	if i, found := n.find(p.UID); found {
+		n.dropAgent(p.UID)
 		if n.pods = slices.Delete(n.pods, i, i+1); len(n.pods) == 0 {
 			delete(w.byNode, p.Node)
 		}

@@ -61,7 +61,7 @@ type podWatch struct {
 		Run(context.Context)
 		Lag(now time.Time) (lag time.Duration, listed bool)
 	}
-	nodeAgents bool // the cluster has some
+	nodeAgents map[string]bool // by NAMESPACE/ACCOUNT
 
 	mu     sync.RWMutex // guards the rest
 	byHash *keyed.Set[podHash, pod]

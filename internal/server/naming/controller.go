@@ -307,7 +307,7 @@ func (d *Controller) Former(from trust.Domain) (uses []staged.Use) {
 	return uses
 }
 
-// Pods returns up to frontend.MaxExportedPods watched pods, with their labels.
+// Pods returns up to frontend.MaxExportedPods watched pods. Those with equal labels share one map.
 func (d *Controller) Pods() (all []policy.Workload) {
 	if d == nil {
 		return nil
@@ -319,18 +319,19 @@ func (d *Controller) Pods() (all []policy.Workload) {
 }
 
 func appendPods(all []policy.Workload, cluster string, pods []naming.Pod) []policy.Workload {
+	all = slices.Grow(all, len(pods))
+	shared := map[naming.Labels]map[string]string{"": {}}
 	for _, p := range pods {
-		w := policy.Workload{
-			Cluster: cluster, Namespace: p.Namespace, ServiceAccount: p.Account, Name: p.Name,
-			Labels: map[string]string{},
-		}
-		if p.Labels != "" {
+		if shared[p.Labels] == nil {
+			shared[p.Labels] = map[string]string{}
 			for l := range strings.SplitSeq(string(p.Labels), ",") {
 				k, v, _ := strings.Cut(l, "=")
-				w.Labels[k] = v
+				shared[p.Labels][k] = v
 			}
 		}
-		all = append(all, w)
+		all = append(all, policy.Workload{
+			Cluster: cluster, Namespace: p.Namespace, ServiceAccount: p.Account, Name: p.Name, Labels: shared[p.Labels],
+		})
 	}
 	return all
 }

@@ -110,6 +110,20 @@ func (c *Controller) covered() *coverage {
 	return c.surveys.Of(inputs, c.survey)
 }
 
+// objectGaps returns the findings of the survey. It surveys no pods unless some object can have such a finding.
+func (c *Controller) objectGaps() []finding {
+	possible := c.settings.config.Kuma.Mode == kuma.Enforce
+	for _, v := range c.serving() {
+		for range v.derived.rules.Load().RequiringTLS() {
+			possible = true
+		}
+	}
+	if !possible {
+		return nil
+	}
+	return c.covered().findings
+}
+
 func (c *Controller) survey() *coverage {
 	out, clients := new(coverage), c.clients()
 	// judge leaves out the clients that enforce a restriction, of which only their own replica has evidence.

@@ -12,6 +12,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"golang.org/x/time/rate"
+
 	"github.com/chancery-project/chancery/internal/mesh"
 	"github.com/chancery-project/chancery/internal/mesh/destinationrule"
 	"github.com/chancery-project/chancery/internal/mesh/registry"
@@ -26,9 +28,16 @@ func (c *Controller) ready() bool {
 		(c.env.Policies == nil || c.env.Policies.Known(c.cluster))
 }
 
+// After passBurst passes in quick succession, changes are collected for passInterval. Each pass wakes the subscribed
+// agents and writes to them, which costs more than the changes in it.
+const (
+	passBurst    = 20
+	passInterval = 50 * time.Millisecond
+)
+
 // publish recomputes the destinations that each change affects.
 func (c *Controller) publish(ctx context.Context) error {
-	all := true
+	all, pace := true, rate.NewLimiter(rate.Every(passInterval), passBurst)
 	var kuma <-chan struct{}
 	if c.kumaWatch != nil {
 		kuma = c.kumaWatch.Wake
@@ -49,6 +58,7 @@ func (c *Controller) publish(ctx context.Context) error {
 		case <-kuma:
 		case <-peers:
 		}
+		time.Sleep(pace.Reserve().Delay())
 		select {
 		case <-peers:
 			all = true

@@ -232,3 +232,23 @@ func TestInvalidObjectsKeepTheLastGoodVersion(t *testing.T) {
 		m.expect("web", "80/httpISTIO_MUTUAL ")
 	})
 }
+
+func TestOnlySustainedChangesAreCollected(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := startFileMesh(t)
+		m.setPolicies("")
+		time.Sleep(time.Minute)
+		states := [2]string{"80/http 10.1.0.1:8080 10.1.0.2:8080,unready", "80/http 10.1.0.1:8080 10.1.0.2:8080,mtls,unready"}
+		policies := [2]string{`{apiVersion: security.istio.io/v1, kind: PeerAuthentication,
+ metadata: {name: a, namespace: shop}, spec: {mtls: {mode: DISABLE}}}`}
+		for i := range passBurst {
+			m.setPolicies(policies[i%2])
+			m.expect("web", states[i%2])
+		}
+		m.setPolicies(policies[0])
+		m.expect("web", states[1])
+		time.Sleep(passInterval)
+		synctest.Wait()
+		m.expect("web", states[0])
+	})
+}

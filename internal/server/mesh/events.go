@@ -36,7 +36,7 @@ func (c *Controller) Notices(cluster string) (all []events.Notice) {
 		}
 		add(o.Key, o.UID, reason, events.Message("", o.Warnings))
 	}
-	for _, f := range c.findings(c.covered().findings...) {
+	for _, f := range c.findings(c.objectGaps()...) {
 		reason := events.Invalid
 		if f.closed {
 			reason = events.Closed

@@ -69,13 +69,14 @@ const (
 	SidecarCRLs
 )
 
+// conditions has the words that follow "If" in the manual.
 var conditions = map[Setup]string{
-	ServesZtunnel: "with `mesh.ztunnel`",
-	ServesLinkerd: "with `linkerd.listen` and `policy`",
-	InCluster:     "if the object is in the pod's cluster",
-	FailsClosed:   "without `policy.compat: istio`",
-	ZtunnelCRLs:   "while [its CRLs are published](../integrations/istio.md#revocation)",
-	SidecarCRLs: "while [sidecars get CRLs](../integrations/istio.md#crls-for-sidecars), as by default under a " +
+	ServesZtunnel: "the server's config has `mesh.ztunnel`",
+	ServesLinkerd: "the server's config has `linkerd.listen` and `policy`",
+	InCluster:     "the object is in the pod's cluster",
+	FailsClosed:   "`policy.compat` is not `istio`",
+	ZtunnelCRLs:   "the server [publishes CRLs for ztunnel](../integrations/istio.md#revocation)",
+	SidecarCRLs: "[sidecars get CRLs](../integrations/istio.md#crls-for-sidecars), as they do by default under a " +
 		"generated root",
 }
 
@@ -90,7 +91,8 @@ func (s Setup) With(circumstance Setup, holds bool) Setup {
 // Cell is what one enforcer does with one restriction.
 type Cell struct {
 	Outcome Outcome
-	// Note is the reason for any outcome but Enforced, and otherwise a limit. It may then be empty.
+	// Note is the reason for any outcome but Enforced, and otherwise a limit. It may then be empty. It is a whole
+	// sentence without its capital and full stop: messages print it after a colon, and the manual by itself.
 	Note string
 	// ByHand is set if the outcome depends on configuration that the user writes and the server cannot see.
 	ByHand bool

@@ -23,10 +23,11 @@ const (
 var (
 	noProxy     = notEnforced("traffic reaches the application unchecked")
 	noOutbound  = notEnforced("the application connects directly")
-	captured    = enforced("except on [excluded ports](injection.md#exclude-traffic)")
-	withFilters = enforced("on listeners that have the [policy filters](../integrations/envoy.md#policies)")
-	listeners   = enforced("for traffic that passes its listeners, so bind the application to 127.0.0.1")
-	bootstrap   = byHand("it needs the configuration of `chancery proxy bootstrap`, and capture")
+	captured    = enforced("traffic on [excluded ports](injection.md#exclude-traffic) bypasses the proxy")
+	withFilters = enforced("each listener must have the [policy filters](../integrations/envoy.md#policies)")
+	listeners   = enforced("the proxy checks only traffic through its listeners, so bind the application to 127.0.0.1")
+	bootstrap   = byHand("the proxy must be set up by `chancery proxy bootstrap`, and must capture the traffic")
+	closeFilter = byHand("the proxy must have the [close filter](../integrations/envoy.md#open-connections)")
 	byIstiod    = when(InCluster, delegated("istiod configures this proxy"),
 		notEnforced("istiod configures this proxy, and reads only its own cluster's objects"))
 	istioOnly   = notEnforced("Linkerd's proxy enforces only Linkerd's policies")
@@ -54,16 +55,16 @@ func linkerdPolicy(name string, ztunnel Cell) *Restriction {
 		Injected: captured, OwnEnvoy: withFilters, Machine: listeners,
 		Istio: linkerdOnly, Ztunnel: when(ServesZtunnel, ztunnel, linkerdOnly),
 		Linkerd: when(ServesLinkerd,
-			enforced("[once the proxy has the port's "+
-				"policy](../integrations/linkerd-identity.md#when-a-proxy-has-no-policy)"), byLinkerd),
+			enforced("until the proxy has received a port's policy, it applies "+
+				"[its default](../integrations/linkerd-identity.md#when-a-proxy-has-no-policy)"), byLinkerd),
 		None: noProxy,
 	}}
 }
 
 // onHTTP adds what the injected Envoy does with a row's restriction where it sees no HTTP.
 func onHTTP(r *Restriction) *Restriction {
-	r.cells[Injected] = enforced(captured.Note + ". On a port without a declared protocol, it closes connections " +
-		"that [only resemble HTTP](proxy.md#protocol-detection), such as RTSP's")
+	r.cells[Injected] = enforced(captured.Note + ". On a port without a declared protocol, the proxy closes " +
+		"connections that [only resemble HTTP](proxy.md#protocol-detection), such as RTSP's")
 	return r
 }
 
@@ -94,19 +95,20 @@ var (
 
 	OpenConnections = &Restriction{
 		Name: "A policy change on open connections", section: inbound,
-		reported: "the policy's own row; `mesh status` for ztunnel's limit",
+		reported: "the same as for the policy. `mesh status` also warns of ztunnel's exceptions",
 		cells: cells{
 			Injected: closesOpen, Machine: closesOpen,
-			OwnEnvoy: byHand("it needs the [close filter](../integrations/envoy.md#open-connections)"),
+			OwnEnvoy: closeFilter,
 			Istio:    delegated("istiod configures this proxy"),
 			Ztunnel: when(ServesZtunnel,
-				enforced("at once, [except after a change of the pod's "+
-					"labels](../integrations/ztunnel.md#open-connections)"),
+				enforced("ztunnel closes a forbidden connection at once, with "+
+					"[two exceptions](../integrations/ztunnel.md#open-connections)"),
 				delegated("istiod configures this proxy")),
-			Linkerd: enforced("for Linkerd's policies"), None: noProxy,
+			Linkerd: enforced("this holds only for Linkerd's policies"), None: noProxy,
 		},
 	}
-	closesOpen = enforced("[within 30 s](../integrations/envoy.md#open-connections)")
+	closesOpen = enforced("the proxy closes a forbidden connection " +
+		"[within 30 s](../integrations/envoy.md#open-connections)")
 )
 
 // Outbound restrictions.
@@ -124,7 +126,8 @@ var (
 	ExternalPermissions = &Restriction{
 		Name: "Kuma's permissions", section: outbound, reported: "`mesh external`, `why --from`, " + byMesh,
 		cells: cells{
-			Injected: enforced("with `mesh.passthrough: false`"), OwnEnvoy: bootstrap, Machine: bootstrap,
+			Injected: enforced("the server's config must have `mesh.passthrough: false`"),
+			OwnEnvoy: bootstrap, Machine: bootstrap,
 			Istio: dialsExternal, Ztunnel: dialsExternal, Linkerd: dialsExternal, None: noOutbound,
 		},
 	}
@@ -140,12 +143,13 @@ var (
 	}
 	LinkerdOutbound = &Restriction{
 		Name: "Linkerd's EgressNetworks and routes of Services", section: outbound,
-		reported: "`policy check` and `policy status`, for files only: the server does not read a cluster's",
+		reported: "`policy check` and `policy status`, but only for files. The server does not read these objects " +
+			"from a cluster",
 		cells: cells{
 			Injected: unread, OwnEnvoy: unread, Machine: unread, Istio: unread, Ztunnel: unread, None: noOutbound,
 			Linkerd: when(ServesLinkerd,
-				notEnforced("[its outbound policies](../integrations/linkerd-identity.md#outbound-traffic) only name "+
-					"each Service"),
+				notEnforced("Chancery's [outbound policies](../integrations/linkerd-identity.md#outbound-traffic) "+
+					"tell the proxy only each Service's name"),
 				delegated("Linkerd's policy controller configures this proxy")),
 		},
 	}
@@ -155,10 +159,10 @@ var (
 		Name: "Secure naming", section: outbound, reported: "`why --from`",
 		cells: cells{
 			Injected: captured, Machine: enforced(""),
-			OwnEnvoy: byHand(
-				"it needs a [`service:` context](../integrations/envoy.md#services) or `chancery proxy bootstrap`"),
+			OwnEnvoy: byHand("the proxy must use a [`service:` context](../integrations/envoy.md#services), or be " +
+				"set up by `chancery proxy bootstrap`"),
 			Istio: delegated("istiod tells this proxy which identities to accept"),
-			Ztunnel: when(ServesZtunnel, enforced("it accepts the identity of the pod that it selects"),
+			Ztunnel: when(ServesZtunnel, enforced("ztunnel accepts only the identity of the pod that it selects"),
 				delegated("istiod tells this proxy which identities to accept")),
 			Linkerd: delegated("Linkerd's destination service tells this proxy which identities to accept"),
 			None:    noOutbound,
@@ -184,8 +188,8 @@ var (
 		cells: cells{
 			Injected: noIdentity, OwnEnvoy: noIdentity, Machine: noIdentity, Istio: noIdentity, Ztunnel: noIdentity,
 			None: noIdentity,
-			Linkerd: enforced("for a cluster IP, the server must [watch " +
-				"Services](../integrations/linkerd-identity.md#outbound-traffic)"),
+			Linkerd: enforced("calls to a cluster IP use mTLS only if the server may " +
+				"[watch Services](../integrations/linkerd-identity.md#outbound-traffic)"),
 		},
 	}
 	noIdentity = notEnforced("calls are plaintext, which a port that requires an identity refuses")
@@ -197,11 +201,13 @@ var (
 		Name: "Revocation, for new connections", section: revocation, reported: "`revoke` and `revocation.unenforced`",
 		cells: cells{
 			Injected: enforced(""), Machine: enforced(""),
-			OwnEnvoy: byHand("[not with the SDS context `ALL`](revocation.md#who-does-not-enforce-it)"),
-			Istio:    when(SidecarCRLs, enforced("not by gateways, waypoints, or sidecars older than the CRLs' ConfigMap"), noCRLs),
-			Ztunnel:  when(ZtunnelCRLs, enforced("it needs `peerCaCrl.enabled`"), noCRLs),
-			Linkerd:  notEnforced("Linkerd's proxy does not check CRLs"),
-			None:     notEnforced("the application must check CRLs itself"),
+			OwnEnvoy: byHand("a proxy that uses the SDS context `ALL` " +
+				"[gets no CRLs](revocation.md#who-does-not-enforce-it)"),
+			Istio: when(SidecarCRLs, enforced("gateways and waypoints check no CRLs. Neither does a sidecar that "+
+				"started before its namespace had the ConfigMap `istio-ca-crl`"), noCRLs),
+			Ztunnel: when(ZtunnelCRLs, enforced("ztunnel's chart must have `peerCaCrl.enabled`"), noCRLs),
+			Linkerd: notEnforced("Linkerd's proxy does not check CRLs"),
+			None:    notEnforced("the application must check CRLs itself"),
 		},
 	}
 	noCRLs = notEnforced("the proxy gets no CRLs from this server")
@@ -210,13 +216,14 @@ var (
 		Name: "Revocation, for open connections", section: revocation, reported: "`revoke`",
 		cells: cells{
 			Injected: closesRevoked, Machine: closesRevoked,
-			OwnEnvoy: byHand("it needs the [close filter](../integrations/envoy.md#open-connections)"),
-			Istio:    staysOpen, Ztunnel: when(ZtunnelCRLs, enforced("when it has loaded the CRL"), noCRLs),
+			OwnEnvoy: closeFilter, Istio: staysOpen,
+			Ztunnel: when(ZtunnelCRLs, enforced("ztunnel closes the connections once it has loaded the CRL"), noCRLs),
 			Linkerd: staysOpen, None: staysOpen,
 		},
 	}
-	closesRevoked = enforced("within 30 s for an identity, but not after a revocation by serial, node or time")
-	staysOpen     = notEnforced("connections continue until their next handshake")
+	closesRevoked = enforced("the proxy closes a revoked identity's connections within 30 s. After a revocation by " +
+		"serial, node or time, connections stay open")
+	staysOpen = notEnforced("connections continue until their next handshake")
 )
 
 // restarts has what replaces a revoked certificate that each enforcer holds. It is empty where an agent does so.

@@ -155,25 +155,39 @@ func TestAGroupNamesItsFirstPodsInAnyOrder(t *testing.T) {
 	}
 }
 
-// describe returns a cell with all of its conditions.
+// sentence capitalizes a note, unless it starts with a name that is written in lower case.
+func sentence(note string) string {
+	if strings.HasPrefix(note, "ztunnel") || strings.HasPrefix(note, "istiod") {
+		return note + "."
+	}
+	return strings.ToUpper(note[:1]) + note[1:] + "."
+}
+
+// describeOutcome returns a cell's outcome and its note, whatever its condition.
+func describeOutcome(c Cell) string {
+	if c.Note == "" {
+		return "**" + outcomes[c.Outcome] + ".**"
+	}
+	return "**" + outcomes[c.Outcome] + ".** " + sentence(c.Note)
+}
+
+// describe returns a cell's note in the manual. A cell with conditions gets a list with one item for each case.
 func describe(c Cell) string {
-	text := outcomes[c.Outcome]
-	var needs []string
-	for s := Setup(1); s <= SidecarCRLs; s <<= 1 {
-		if c.condition&s != 0 {
-			needs = append(needs, conditions[s])
+	if c.otherwise == nil {
+		text := describeOutcome(c)
+		return "**" + strings.ToUpper(text[2:3]) + text[3:]
+	}
+	text, start := "This depends on the setup:", "If "
+	for ; c.otherwise != nil; c, start = *c.otherwise, "Otherwise, if " {
+		var needs []string
+		for s := Setup(1); s <= SidecarCRLs; s <<= 1 {
+			if c.condition&s != 0 {
+				needs = append(needs, conditions[s])
+			}
 		}
+		text += "\n    - " + start + strings.Join(needs, ", and ") + ": " + describeOutcome(c)
 	}
-	if len(needs) > 0 {
-		text += " " + strings.Join(needs, " and ")
-	}
-	if c.Note != "" {
-		text += ": " + c.Note
-	}
-	if c.otherwise != nil {
-		text += ". Otherwise " + describe(*c.otherwise)
-	}
-	return text
+	return text + "\n    - Otherwise: " + describeOutcome(c)
 }
 
 // tried lists, for the proxies of other projects, the rows that have been run against the real program. The manual
@@ -213,7 +227,7 @@ func manual() string {
 				word := map[Outcome]string{
 					Enforced: "yes", Closes: "**closes**", NotEnforced: "**no**", Delegated: "delegated",
 				}[c.Outcome]
-				if note := describe(c); note != outcomes[Enforced] {
+				if note := describe(c); c != enforced("") {
 					if !slices.Contains(notes, note) {
 						notes = append(notes, note)
 					}
@@ -228,29 +242,25 @@ func manual() string {
 		}
 		b.WriteString("\n")
 		for i, note := range notes {
-			fmt.Fprintf(&b, "%d. %s%s.\n", i+1, strings.ToUpper(note[:1]), note[1:])
+			fmt.Fprintf(&b, "%d. %s\n", i+1, note)
 		}
 	}
 	b.WriteString("\n## What to restart after a revocation\n\n")
 	head("Holder of the revoked certificate", "Restart", "Why")
 	for _, e := range Enforcers {
-		reason := e.RestartReason()
-		if strings.HasPrefix(reason, "a ") {
-			reason = "A" + reason[1:]
-		}
 		switch {
 		case e.HasAgent():
 			row(names[e][0], "Nothing", "Its agent requests a new certificate within 5 s")
 		case e == Ztunnel:
-			row(names[e][0], "The ztunnel pod of that node", reason)
+			row(names[e][0], "The ztunnel pod of that node", strings.TrimSuffix(sentence(e.RestartReason()), "."))
 		default:
-			row(names[e][0], "The pod", reason)
+			row(names[e][0], "The pod", strings.TrimSuffix(sentence(e.RestartReason()), "."))
 		}
 	}
 	b.WriteString("\n## Where each restriction is reported\n\n")
 	head("Restriction", "Reported by")
 	for _, r := range Table {
-		row(r.Name, r.reported)
+		row(r.Name, strings.TrimSuffix(sentence(r.reported), "."))
 	}
 	return b.String() + "\n"
 }

@@ -354,7 +354,7 @@ var Catalogue = []Entry{
 	{"upgrade.unfinished", warns,
 		"The state keeps the format of an earlier release so that you can roll back, and some work needs a newer one.",
 		"Once every server is upgraded and you no longer need to roll back, run `chancery state upgrade`, or set " +
-			"`state.format` (docs/reference/state.md#upgrades)."},
+			"`state.format` (docs/reference/upgrades.md#upgrade)."},
 	{"store.down", both,
 		"The store is unavailable. Issuance continues until the issuer expires, or for up to an hour during a root " +
 			"rotation, but revocations, issuer renewals and imports fail. Critical after 5 minutes, " +

@@ -231,5 +231,5 @@ func FormatEffect(from, to int) string {
 func errNewerFormat(format int) error {
 	return fmt.Errorf("authority document has format %d; this binary supports up to %d: use a newer one. To go back "+
 		"to this release, run `chancery state downgrade --to %[2]d` with the newer one, or import an export from "+
-		"before the upgrade into an empty store (docs/reference/state.md#upgrades)", format, NewestFormat())
+		"before the upgrade into an empty store (docs/reference/upgrades.md#roll-back)", format, NewestFormat())
 }

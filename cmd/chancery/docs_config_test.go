@@ -143,14 +143,14 @@ func fieldComments(t *testing.T, config reflect.Type) map[string]string {
 	return nil
 }
 
-var docsPage = regexp.MustCompile(`\bdocs/([a-z]+)/([a-z-]+\.md)`)
+var docsPage = regexp.MustCompile(`\bdocs/([a-z]+)/([a-z-]+\.md)(#[a-z0-9-]+)?`)
 
 // markdownText links the pages that a comment names, and escapes markup outside code spans.
 func markdownText(s string) string {
 	parts := strings.Split(s, "`")
 	for i := 0; i < len(parts); i += 2 {
 		parts[i] = strings.NewReplacer("*", `\*`, "<", `\<`).Replace(parts[i])
-		parts[i] = docsPage.ReplaceAllString(parts[i], "[$2](../$1/$2)")
+		parts[i] = docsPage.ReplaceAllString(parts[i], "[$2](../$1/$2$3)")
 		parts[i] = strings.ReplaceAll(parts[i], "](../reference/", "](")
 	}
 	return strings.Join(parts, "`")

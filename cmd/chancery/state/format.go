@@ -23,7 +23,7 @@ func upgradeCommand() *cobra.Command {
 		Use: "upgrade -c FILE|--admin ADDRESS", Short: "Finish an upgrade by raising the state's format",
 		Long: "After an upgrade, the servers keep the state in its old format, so that the previous release can " +
 			"still start.\nThis command raises the format, which makes all features available. Run it once every " +
-			"server is upgraded\nand you no longer need to roll back. See docs/reference/state.md#upgrades.",
+			"server is upgraded\nand you no longer need to roll back. See docs/reference/upgrades.md#upgrade.",
 	}, new(operatorv1.ChangeFormatRequest), "format to raise the state to (default: the newest that the server reads)")
 }
 
@@ -32,7 +32,8 @@ func downgradeCommand() *cobra.Command {
 		Use: "downgrade --to FORMAT -c FILE|--admin ADDRESS", Short: "Lower the state's format before a rollback",
 		Long: "Makes the running servers store the state in an older format, so that an earlier release can start " +
 			"on it.\nIt drops optional data that the format lacks, such as last-seen times below format 8. It " +
-			"fails, and\nchanges nothing, if the state holds other such data. See docs/reference/state.md#upgrades.",
+			"fails, and\nchanges nothing, if the state holds other such data. See " +
+			"docs/reference/upgrades.md#roll-back.",
 	}, &operatorv1.ChangeFormatRequest{Downgrade: true}, "format that the earlier release reads (required)")
 }
 

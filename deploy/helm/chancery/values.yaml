@@ -12,7 +12,7 @@ clusterDomain: cluster.local
 # Holds only the CA's state, apart from the sealing key. It is created once and never deleted.
 stateNamespace: chancery-state
 # Finishes an upgrade: the servers raise the state to this format, and releases that cannot read it no longer start
-# (docs/reference/state.md#upgrades). 0 keeps the stored format. A new installation starts with the newest.
+# (docs/reference/upgrades.md#upgrade). 0 keeps the stored format. A new installation starts with the newest.
 stateFormat: 0
 # Accepts an upgrade that removes a feature in use. The refusal prints the value, which fits only that one change
 # (docs/reference/install.md#features-in-use).

@@ -157,10 +157,8 @@ func (a *Keeper) warnUnannounced(why error) {
 // a rotation needs. A replica acknowledges a document only after that, so the leader does not take the key for lost.
 func (a *Keeper) HoldsPrepared(ctx context.Context) error {
 	doc := a.Document()
-	for _, x := range a.keysToKeep(doc) {
-		if a.heldKey(x) != nil {
-			return fmt.Errorf("this server has not yet stored the key of plugged-in issuer %s for the rotation", x.ID)
-		}
+	if x := a.unsealedKey(doc); x != nil {
+		return fmt.Errorf("this server has not yet stored the key of plugged-in issuer %s for the rotation", x.ID)
 	}
 	state := a.stateOf(doc)
 	for i := range state.Authorities {

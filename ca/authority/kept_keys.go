@@ -24,14 +24,11 @@ const keptKeyGrace = 10 * time.Minute
 // KeepSigningKeys seals the plugged-in keys that the rotation in progress needs. Every replica calls it when the
 // document or its files change.
 func (a *Keeper) KeepSigningKeys(ctx context.Context) error {
-	canKeep := func(doc *Document) bool {
-		return slices.ContainsFunc(a.keysToKeep(doc), func(x *Authority) bool { return a.heldKey(x) != nil })
-	}
-	if !canKeep(a.Document()) {
+	if a.unsealedKey(a.Document()) == nil {
 		return nil
 	}
 	err := a.Change(ctx, func(next *Document) error {
-		if !canKeep(next) {
+		if a.unsealedKey(next) == nil {
 			return replica.ErrUnchanged
 		}
 		return a.SealSigningKeys(next)
@@ -61,6 +58,16 @@ func (a *Keeper) SealSigningKeys(next *Document) error {
 	return nil
 }
 
+// unsealedKey returns an issuer whose key this process can seal into the document and should, or nil.
+func (a *Keeper) unsealedKey(doc *Document) *Authority {
+	for _, x := range a.keysToKeep(doc) {
+		if a.heldKey(x) != nil {
+			return x
+		}
+	}
+	return nil
+}
+
 // heldKey returns an issuer's key if this process has it, and otherwise nil.
 func (a *Keeper) heldKey(x *Authority) crypto.Signer {
 	have, ok := a.held.Get(x.ID)
@@ -84,7 +91,7 @@ func (a *Keeper) keysToKeep(doc *Document) (all []*Authority) {
 	}
 	// The files were replaced again, so the successor is the predecessor of the next rotation.
 	again := state.Get(KindRoot, FilesRootID(set)) == nil && FilesRootID(set) != r.FromRoot
-	if x := state.Successor(); x != nil && !x.HasKey() && again && !undistributed(r) {
+	if x := state.Successor(); x != nil && !x.HasKey() && again && r.HasSigned() {
 		all = append(all, x)
 	}
 	return all

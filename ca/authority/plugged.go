@@ -180,7 +180,7 @@ func (a *Keeper) filesApply(doc *Document) bool {
 // replica with current files leads.
 func (a *Keeper) checkFilesCurrent(doc *Document) error {
 	r := a.stateOf(doc).Rotation
-	if r == nil || r.Back || undistributed(r) || r.Phase == document.PhaseIssue || a.filesUnder(r.FromRoot) == nil {
+	if r == nil || r.Back || !r.HasSigned() || r.Phase == document.PhaseIssue || a.filesUnder(r.FromRoot) == nil {
 		return nil
 	}
 	return fmt.Errorf(

@@ -240,9 +240,9 @@ func (j *swapCheck) during(r *document.Rotation) (step SwapStep) {
 	follows := r.Reason == document.ReasonFiles && !r.Back
 	switch {
 	case r.Kind != document.KindRoot:
-	case undistributed(r) && j.under == r.ToRoot:
+	case !r.HasSigned() && j.under == r.ToRoot:
 		step.Kind = SwapNext
-	case follows && undistributed(r) && !j.lists(r.ToRoot):
+	case follows && !r.HasSigned() && !j.lists(r.ToRoot):
 		if j.seen.went[r.ToRoot].After(r.Started) || j.replacesSuccessor(r) {
 			return SwapStep{Kind: SwapBack, Root: j.certificateOf(r.ToRoot)}
 		}

@@ -67,15 +67,10 @@ func (a *Keeper) ExternalRoots() (all []ExternalRoot) {
 // pendingRoot returns the new root of a rotation until it becomes the active one, and otherwise nil.
 func pendingRoot(state *document.DomainState) *Authority {
 	r := state.Rotation
-	if r == nil || !undistributed(r) && r.Phase != document.PhaseIssue {
+	if r == nil || r.HasSigned() && r.Phase != document.PhaseIssue {
 		return nil
 	}
 	return state.Get(KindRoot, r.ToRoot)
-}
-
-// undistributed reports whether a rotation's successor has not started to sign.
-func undistributed(r *document.Rotation) bool {
-	return r.Phase == document.PhasePrepare || r.Phase == document.PhaseDistribute
 }
 
 // filesUnder returns the plugged-in files if their issuer is under a root, and otherwise nil.

@@ -110,7 +110,7 @@ func (s *DomainState) DomainFor(key trust.Domain, id trust.ID) trust.Domain {
 // until the new root is distributed, then the portion, then all. After a rollback the successor is the original root.
 func (r *Rotation) Gives(id trust.ID) bool {
 	switch portion, has := r.Portion(); {
-	case !has || r.Phase == PhasePrepare || r.Phase == PhaseDistribute:
+	case !has || !r.HasSigned():
 		return false
 	case r.Phase == PhaseIssue:
 		return portion.Takes(id)

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca"
+	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -36,7 +37,7 @@ func (d *Document) SetMaxTTL(l *LogState, maxTTL time.Duration, now time.Time) {
 	}
 	next := storedMaxTTL(maxTTL)
 	if next < l.MaxTTL {
-		l.Until = latest(l.Until, now.Add(time.Duration(l.MaxTTL)*time.Second).UTC().Truncate(time.Second))
+		l.Until = clock.Later(l.Until, now.Add(time.Duration(l.MaxTTL)*time.Second).UTC().Truncate(time.Second))
 	}
 	l.MaxTTL = next
 }
@@ -57,7 +58,7 @@ func (d *Document) forgetMaxTTLs() {
 func (d *Document) LastExpiry(td trust.Domain, dead *LogState, maxTTL time.Duration) time.Time {
 	declared := dead.DeclaredDead.Truncate(time.Second)
 	stopped := declared.Add(lastSignature)
-	until := latest(dead.Until.Add(lastSignature),
+	until := clock.Later(dead.Until.Add(lastSignature),
 		stopped.Add(max(ca.DefaultMaxTTL, maxTTL, time.Duration(dead.MaxTTL)*time.Second)))
 	trusted := false
 	for _, a := range d.Of(td).Authorities {
@@ -75,17 +76,10 @@ func (d *Document) LastExpiry(td trust.Domain, dead *LogState, maxTTL time.Durat
 		if cert, err := a.X509(); err == nil && cert.NotAfter.Before(limit) {
 			limit = cert.NotAfter
 		}
-		until = latest(until, limit)
+		until = clock.Later(until, limit)
 	}
 	if !trusted {
 		return time.Time{}
 	}
 	return until
-}
-
-func latest(a, b time.Time) time.Time {
-	if b.After(a) {
-		return b
-	}
-	return a
 }

@@ -94,6 +94,9 @@ type Rotation struct {
 	Partial *Portion `json:"partial,omitempty"`
 }
 
+// HasSigned reports whether the successor may have signed a leaf. It may in every phase after PhaseDistribute.
+func (r *Rotation) HasSigned() bool { return r.Phase != PhasePrepare && r.Phase != PhaseDistribute }
+
 // Override is an admin's decision to pass a gate without evidence, for one phase.
 type Override struct {
 	Gate    string    `json:"gate"`
@@ -162,7 +165,7 @@ func (s *DomainState) Goal() (g Goal) {
 	case PhaseIssue, PhaseReissue:
 		g.Leave = s.Leaving()
 	}
-	if m := r.Migration; m != nil && r.Phase != PhasePrepare && r.Phase != PhaseDistribute {
+	if m := r.Migration; m != nil && r.HasSigned() {
 		g.From = m.From
 	}
 	portion, _ := r.Portion()

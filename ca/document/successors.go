@@ -87,7 +87,7 @@ func (s *DomainState) ExternalSuccessor() bool {
 func (d *Document) SupplySuccessor(td trust.Domain, s *keys.Sealer, issuer *Made) (*Authority, error) {
 	state := d.State(td)
 	r, chain := state.Rotation, append([]*x509.Certificate{issuer.Certificate}, issuer.Chain...)
-	if !state.ExternalSuccessor() || r.Phase != PhasePrepare && r.Phase != PhaseDistribute && r.Phase != PhaseIssue {
+	if !state.ExternalSuccessor() || r.HasSigned() && r.Phase != PhaseIssue {
 		return nil, errors.New("no rotation is waiting for an issuer")
 	}
 	if err := state.CheckUntainted(chain...); err != nil {
@@ -124,8 +124,7 @@ func (d *Document) SupplySuccessor(td trust.Domain, s *keys.Sealer, issuer *Made
 // or it has waited for three quarters of its lifetime.
 func (s *DomainState) LacksSuccessor(rotation string, now time.Time) bool {
 	r := s.Rotation
-	if r == nil || r.ID != rotation || s.ExternalSuccessor() ||
-		r.Phase != PhasePrepare && r.Phase != PhaseDistribute {
+	if r == nil || r.ID != rotation || s.ExternalSuccessor() || r.HasSigned() {
 		return false
 	}
 	x := s.Successor()

@@ -452,15 +452,7 @@ func (h *Hold) adopt(ctx context.Context, next *document.Document, data []byte, 
 				"a restart", "reason", err.Error())
 	}
 	if !quiet {
-		signal(h.changed)
-	}
-}
-
-// signal sends on a channel of capacity one without blocking.
-func signal(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
+		notify.Wake(h.changed)
 	}
 }
 

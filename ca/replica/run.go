@@ -9,6 +9,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/internal/backoff"
+	"github.com/chancery-project/chancery/internal/notify"
 )
 
 // The lease keeps two replicas from doing the same work. The document fences out a paused leader: a new leader writes
@@ -75,7 +76,7 @@ func (h *Hold) hasOwnChange(ctx context.Context) bool {
 // block. It returns like store.Store.Watch.
 func (h *Hold) Watch(ctx context.Context, notes func()) error {
 	if w, ok := h.config.Store.(store.Watcher); ok {
-		return w.WatchEach(ctx, func() { signal(h.reported) }, notes)
+		return w.WatchEach(ctx, func() { notify.Wake(h.reported) }, notes)
 	}
 	return h.config.Store.Watch(ctx, func() {
 		h.Wake()
@@ -87,7 +88,7 @@ func (h *Hold) Watch(ctx context.Context, notes func()) error {
 func about(d time.Duration) time.Duration { return backoff.Jitter(d, 0.1) }
 
 // Wake makes Run check the store soon.
-func (h *Hold) Wake() { signal(h.wake) }
+func (h *Hold) Wake() { notify.Wake(h.wake) }
 
 // Follow checks the store once and adopts a newer document. Fresh and Err report failures.
 func (h *Hold) Follow(ctx context.Context) {
@@ -197,7 +198,7 @@ func (h *Hold) TakeLease(ctx context.Context) bool {
 	}
 	if h.lease.Store(now); h.Drives() {
 		if was == nil {
-			signal(h.driving)
+			notify.Wake(h.driving)
 		}
 		return true
 	}
@@ -256,7 +257,7 @@ func (h *Hold) beginTerm(ctx context.Context, until time.Time) error {
 	h.term = term
 	h.lease.Store(&lease{until, term})
 	h.config.Logger.Info("this replica is the leader", "replica", h.config.Name, "term", term)
-	signal(h.driving)
+	notify.Wake(h.driving)
 	return nil
 }
 

@@ -31,6 +31,14 @@ func Rebase(then time.Time) time.Time {
 // Future reports whether a stored time is later than an agreeing clock could have written it.
 func Future(t, now time.Time) bool { return t.Sub(now) > Tolerance }
 
+// Later returns the later of two times.
+func Later(a, b time.Time) time.Time {
+	if b.After(a) {
+		return b
+	}
+	return a
+}
+
 // checkEvery is how often At reads the wall clock.
 const checkEvery = 10 * time.Second
 

@@ -42,3 +42,12 @@ func (g *Guarded) Notify() {
 		g.next = nil
 	}
 }
+
+// Wake wakes the one goroutine that receives from c, without waiting for it. c must have a buffer of one, which keeps
+// the call for a receiver that is busy.
+func Wake(c chan<- struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
+}

@@ -28,7 +28,7 @@ func (m *Manager) checkGoingBack(d *document.Document, now time.Time) error {
 	switch r := s.Rotation; {
 	case m.config.Siblings == nil || r == nil || r.Kind != document.KindRoot || r.Phase == document.PhaseRetire:
 		return nil
-	case r.Phase == document.PhasePrepare || r.Phase == document.PhaseDistribute:
+	case !r.HasSigned():
 		return m.config.Siblings.CheckRemoval(s, r.ToRoot, now)
 	default:
 		return m.config.Siblings.CheckReturn(s, r.FromRoot, now)

@@ -63,7 +63,7 @@ func Start(d *document.Document, td trust.Domain, q Request, now time.Time) erro
 	case takesOver && !s.ExternalSuccessor():
 		return fmt.Errorf("root %s was generated here, so its key is stored beside the compromised one; use "+
 			"`--new-root generate`, or name an external root", s.Rotation.ToRoot)
-	case takesOver && hasSigned(s.Rotation):
+	case takesOver && s.Rotation.HasSigned():
 		err := escalate(s, q, now)
 		if err == nil && s.Rotation.Phase == document.PhaseIssue { // a tainted issuer keeps no share
 			newView(d, td, Evidence{}, now).activate(s)
@@ -231,7 +231,7 @@ func Abort(d *document.Document, td trust.Domain, actor string, now time.Time) e
 	switch {
 	case err != nil:
 		return err
-	case r.Phase != document.PhasePrepare && r.Phase != document.PhaseDistribute:
+	case r.HasSigned():
 		return fmt.Errorf("%s is in phase %s, and its successor has already signed; use `%s rollback`",
 			describe(r), r.Phase, commandName(r))
 	}

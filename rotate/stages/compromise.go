@@ -21,7 +21,7 @@ func preempt(d *document.Document, td trust.Domain, now time.Time) {
 		return
 	}
 	defer s.EndRotation(document.OutcomePreempted, now)
-	if r.Phase == document.PhasePrepare || r.Phase == document.PhaseDistribute {
+	if !r.HasSigned() {
 		external := s.ExternalSuccessor()
 		dropSuccessor(s)
 		if external { // its key was never here, so the record of this rotation must not taint it

@@ -6,6 +6,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/internal/pki"
 	"github.com/chancery-project/chancery/internal/text"
 )
@@ -25,14 +26,14 @@ func (v *view) boundEarlierLeaves(r *document.Rotation) {
 		n := v.record(l.Replica)
 		switch {
 		case l.DeclaredDead != nil: // it may be cut off, and still sign
-			until = later(until, r.NotBefore)
+			until = clock.Later(until, r.NotBefore)
 			if n != nil {
-				until = later(until, n.Evidence.Ahead)
+				until = clock.Later(until, n.Evidence.Ahead)
 			}
 		case n == nil || n.Acknowledged < v.r.Version || n.Evidence.Ahead.IsZero(): // after an override
-			until = later(until, later(r.NotBefore, v.now.Add(v.longestLeaf())))
+			until = clock.Later(until, clock.Later(r.NotBefore, v.now.Add(v.longestLeaf())))
 		default:
-			until = later(until, n.Evidence.Ahead)
+			until = clock.Later(until, n.Evidence.Ahead)
 		}
 	}
 	r.NotBefore = until.UTC()
@@ -53,7 +54,7 @@ func (v *view) earlierLeaves() Gate {
 		a := &v.s.Authorities[i]
 		earlier := func(o document.Authority) bool { return o.ID == a.ID && o.RootID() != a.RootID() }
 		if a.Created.After(v.r.Since) && slices.ContainsFunc(v.s.Authorities, earlier) {
-			g.Until = later(g.Until, v.r.Since.Add(v.longestLeaf()+clockSkew))
+			g.Until = clock.Later(g.Until, v.r.Since.Add(v.longestLeaf()+clockSkew))
 		}
 	}
 	if g.Passed = !v.now.Before(g.Until); !g.Passed {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/internal/text/human"
 	"github.com/chancery-project/chancery/trust"
@@ -77,10 +78,10 @@ func RootRemovedBy(s *document.DomainState, e Evidence, now time.Time) time.Time
 	} else if i := slices.Index(phases, r.Phase); i >= 0 {
 		phases = phases[i:]
 	} else {
-		return later(r.Deadline, end).Add(stepTime)
+		return clock.Later(r.Deadline, end).Add(stepTime)
 	}
 	for _, p := range phases {
-		end = later(later(r.Deadline, now), endOfGrace(s, p, end, e)).Add(stepTime)
+		end = clock.Later(clock.Later(r.Deadline, now), endOfGrace(s, p, end, e)).Add(stepTime)
 	}
 	return end
 }
@@ -104,7 +105,7 @@ func (v *view) limitByDeadline(g *Gate) {
 	if v.r.Deadline.IsZero() || v.r.Paused != nil || g.Passed || outlastsDeadline(*g) || g.rejected {
 		return
 	}
-	if end := later(v.r.Deadline, v.graceEnd()); g.Until.IsZero() || end.Before(g.Until) {
+	if end := clock.Later(v.r.Deadline, v.graceEnd()); g.Until.IsZero() || end.Before(g.Until) {
 		g.Until = end
 	}
 }
@@ -136,7 +137,7 @@ func (v *view) graceEnd() time.Time {
 	from := v.r.Since
 	if to := v.s.Successor(); to != nil && v.r.Phase == document.PhaseDistribute &&
 		v.s.ExternalSuccessor() && !to.Created.After(v.now) {
-		from = later(from, to.Created)
+		from = clock.Later(from, to.Created)
 	}
 	return endOfGrace(v.s, v.r.Phase, from, v.e)
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -66,7 +67,7 @@ func (v *view) issuers() Gate {
 	for _, root := range v.s.LeavingRoots() {
 		for _, x := range document.DownstreamUnder(v.s.Below, root, v.now.Add(-clockSkew)) {
 			if v.r.Phase == document.PhaseDistribute || v.r.Phase == document.PhaseReissue {
-				g.Until = later(g.Until, x.Until.Add(clockSkew))
+				g.Until = clock.Later(g.Until, x.Until.Add(clockSkew))
 				g.Waiting = append(g.Waiting, fmt.Sprintf(
 					"downstream server %s has an issuer under root %s, which it pins, and counts until %s", x.To,
 					x.Root, text.Time(x.Until)))

@@ -97,7 +97,7 @@ func (w *world) key(s *state, buf []byte) []byte {
 	k.byte(s.reads, byte(s.age), byte(s.faults), byte(s.commandsLeft), byte(s.outage))
 	k.bool(s.unlucky, s.issuerStolen, s.rootStolen)
 	if from, to := s.dom().Predecessor(), s.dom().Successor(); w.source == "files" && from != nil && !from.HasKey() &&
-		!hasSigned(s.dom().Rotation) {
+		!s.dom().Rotation.HasSigned() {
 		k.time(to.Created, int16(lostKeyWait/time.Minute)-1)
 	}
 	return k.b

@@ -57,12 +57,7 @@ func (q Request) takesOver(r *document.Rotation) bool {
 		return false
 	}
 	return q.Reason == document.ReasonCompromised ||
-		q.Reason != document.ReasonFiles && r.Reason == document.ReasonFiles && !hasSigned(r)
-}
-
-// hasSigned reports whether a rotation's successor may have signed a certificate.
-func hasSigned(r *document.Rotation) bool {
-	return r.Phase != document.PhasePrepare && r.Phase != document.PhaseDistribute
+		q.Reason != document.ReasonFiles && r.Reason == document.ReasonFiles && !r.HasSigned()
 }
 
 // escalate turns a rotation whose successor already signs into one for a compromised predecessor.

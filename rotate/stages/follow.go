@@ -195,7 +195,7 @@ func (f *follower) steer() error {
 	case r == nil || r.Kind != document.KindRoot && f.activeRoot().ID == want.ID:
 	case r.ToRoot == want.ID || f.catchesUp(r):
 		return f.keepInStep(r)
-	case hasSigned(r) && r.FromRoot == want.ID && Rollback(f.d, f.key, document.ActorParent, f.now) == nil:
+	case r.HasSigned() && r.FromRoot == want.ID && Rollback(f.d, f.key, document.ActorParent, f.now) == nil:
 		f.event("rotation %s is rolled back to root %s", r.ID, want.ID)
 		return nil
 	default:
@@ -209,7 +209,7 @@ func (f *follower) steer() error {
 
 // catchesUp reports whether a rotation has yet to remove a root that the parent has removed. It finishes first.
 func (f *follower) catchesUp(r *document.Rotation) bool {
-	return hasSigned(r) && r.Phase != document.PhaseRetire && f.p.Root(r.FromRoot) == nil &&
+	return r.HasSigned() && r.Phase != document.PhaseRetire && f.p.Root(r.FromRoot) == nil &&
 		f.p.Root(r.ToRoot) != nil && !slices.Contains(f.p.Tainted, r.ToRoot)
 }
 
@@ -218,13 +218,13 @@ func (f *follower) abandon(r *document.Rotation) {
 	outcome := OutcomeAborted
 	switch {
 	// Other clusters may have leaves under it. An untainted root comes back as a spare one, but this one could not.
-	case !hasSigned(r) && f.p.Root(r.ToRoot) != nil && slices.Contains(f.p.Tainted, r.ToRoot):
+	case !r.HasSigned() && f.p.Root(r.ToRoot) != nil && slices.Contains(f.p.Tainted, r.ToRoot):
 		f.s.DropIssuer(r.ToIssuer)
 		f.s.Retire(document.KindRoot, r.ToRoot, f.now)
 		if m := r.Migration; m != nil {
 			f.addFormer(m.To)
 		}
-	case !hasSigned(r):
+	case !r.HasSigned():
 		dropSuccessor(f.s)
 	case r.Phase == document.PhaseIssue:
 		if next := f.s.NextSecond(); next != nil {
@@ -235,7 +235,7 @@ func (f *follower) abandon(r *document.Rotation) {
 	case r.Phase == document.PhaseRetire || r.Kind != document.KindRoot:
 		outcome = OutcomeDone
 	}
-	if m := r.Migration; m != nil && hasSigned(r) && r.Phase != document.PhaseRetire {
+	if m := r.Migration; m != nil && r.HasSigned() && r.Phase != document.PhaseRetire {
 		root := f.activeRoot()
 		f.s.Become(f.key, root.DomainOf(f.s.Present(f.key)))
 		f.addFormer(m.From)
@@ -338,7 +338,7 @@ func (f *follower) keepInStep(r *document.Rotation) error {
 	lacks := func(ns string) bool { return !slices.Contains(have.Namespaces, ns) }
 	var err error
 	switch {
-	case r.Back || hasSigned(r) && r.Phase != document.PhaseIssue:
+	case r.Back || r.HasSigned() && r.Phase != document.PhaseIssue:
 		return nil
 	case !has && partial:
 		err = widen(r, want.Share, want.Namespaces)

@@ -11,6 +11,7 @@ import (
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/internal/text/human"
 	"github.com/chancery-project/chancery/trust"
@@ -209,7 +210,7 @@ func (v *view) consumers() Gate {
 	}
 	behind := v.lagging()
 	for _, b := range behind {
-		if g.Until = later(g.Until, b.Until.Add(clockSkew)); silent {
+		if g.Until = clock.Later(g.Until, b.Until.Add(clockSkew)); silent {
 			g.Until = time.Time{}
 		}
 	}
@@ -229,7 +230,7 @@ func (v *view) consumers() Gate {
 				"replica %s has lost track of some consumers, after a restart or because there are too many; they "+
 					"count until %s", n.Replica, text.Time(n.Evidence.Lost)))
 			if !silent && !slices.ContainsFunc(lines, needsAction) {
-				g.Until = later(g.Until, until)
+				g.Until = clock.Later(g.Until, until)
 			}
 		}
 	}
@@ -270,7 +271,7 @@ func union(a, b []board.Behind) []board.Behind {
 		case x.Consumer > y.Consumer:
 			out, b = append(out, y), b[1:]
 		default:
-			x.Until, x.Here = later(x.Until, y.Until), x.Here || y.Here
+			x.Until, x.Here = clock.Later(x.Until, y.Until), x.Here || y.Here
 			out, a, b = append(out, x), a[1:], b[1:]
 		}
 	}
@@ -353,13 +354,6 @@ func displayRank(reason string) int {
 	return 2
 }
 
-func later(a, b time.Time) time.Time {
-	if b.After(a) {
-		return b
-	}
-	return a
-}
-
 // readers gives readers that cannot acknowledge roots Evidence.Floor to fetch them. The wait starts at Rotation.Spread,
 // because until then a reader may have been served the old roots (decision D3).
 func (v *view) readers() Gate {
@@ -408,7 +402,7 @@ func (v *view) stragglers() Gate {
 		if !v.now.Before(until) {
 			continue
 		}
-		g.Passed, g.Until = false, later(g.Until, until)
+		g.Passed, g.Until = false, clock.Later(g.Until, until)
 		g.Waiting = append(g.Waiting,
 			fmt.Sprintf("replica %s was declared dead; %s until %s", l.Replica, why, text.Time(until)))
 	}
@@ -444,10 +438,10 @@ func (v *view) stragglersUntil(dead *document.LogState, replaced bool) (until ti
 	case n == nil && v.e.LeafTTL <= 0:
 		return at.Add(ca.LeafTTLLimit + clockSkew), "it left no status record, and its certificates may be valid"
 	case n == nil:
-		return later(at.Add(v.e.LeafTTL+clockSkew), resumed),
+		return clock.Later(at.Add(v.e.LeafTTL+clockSkew), resumed),
 			"it left no status record, and its certificates may be valid"
 	}
-	return later(n.Evidence.Stragglers(v.goal).Add(clockSkew), resumed),
+	return clock.Later(n.Evidence.Stragglers(v.goal).Add(clockSkew), resumed),
 		"certificates that only it tracked may be valid"
 }
 

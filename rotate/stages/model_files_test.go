@@ -105,7 +105,7 @@ func (w *world) busy(s *state) bool {
 
 // countOutage is called when a minute passes.
 func (w *world) countOutage(s *state) {
-	if r := s.dom().Rotation; w.prompt && r != nil && !hasSigned(r) && !s.canSign(0) && !s.canSign(1) {
+	if r := s.dom().Rotation; w.prompt && r != nil && !r.HasSigned() && !s.canSign(0) && !s.canSign(1) {
 		s.outage++
 	} else {
 		s.outage = 0

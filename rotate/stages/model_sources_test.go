@@ -150,7 +150,7 @@ func (s *state) stolen(id string) bool {
 // offerSteps let an issuer arrive under the external root. Replacing one that has arrived uses up a command.
 func (w *world) offerSteps(s *state, do func(string, func(*state) bool)) {
 	r := s.dom().Rotation
-	if r == nil || hasSigned(r) || r.ToIssuer != "" && (!w.replaces || s.commandsLeft == 0) {
+	if r == nil || r.HasSigned() || r.ToIssuer != "" && (!w.replaces || s.commandsLeft == 0) {
 		return
 	}
 	for _, name := range w.offers {

@@ -219,7 +219,7 @@ func taintMutants() []mutant {
 			s.Rotation.Reason = document.ReasonAsked // the reason also records the taint
 		}), back},
 		{"late compromise: a rollback ignores the taint", rules{back: func(d *document.Document, now time.Time) error {
-			if !hasSigned(domain(d).Rotation) {
+			if !domain(d).Rotation.HasSigned() {
 				return Abort(d, td, "admin", now)
 			}
 			return withoutTaints(d, func() error { return Rollback(d, td, "admin", now) })

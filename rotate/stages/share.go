@@ -81,7 +81,7 @@ func Issue(d *document.Document, td trust.Domain, actor string, share *int, name
 		return fmt.Errorf("%s was rolled back; %s is no longer issued", describe(r), r.Migration.From)
 	case r.Back:
 		return fmt.Errorf("%s was rolled back; the new root no longer signs", describe(r))
-	case r.Phase != document.PhasePrepare && r.Phase != document.PhaseDistribute && r.Phase != document.PhaseIssue:
+	case r.HasSigned() && r.Phase != document.PhaseIssue:
 		return fmt.Errorf("%s is in phase %s; all identities already get certificates of %s", describe(r), r.Phase,
 			destination(r))
 	case share == nil && len(namespaces) == 0:

@@ -166,8 +166,7 @@ func (v *view) event(format string, args ...any) Action {
 // useful lifetime.
 func (v *view) extendNotBefore(s *document.DomainState) bool {
 	w := signingWindow(v.e.LeafTTL)
-	predecessorSigns := v.r.Phase == document.PhasePrepare || v.r.Phase == document.PhaseDistribute ||
-		v.r.Phase == document.PhaseIssue
+	predecessorSigns := !v.r.HasSigned() || v.r.Phase == document.PhaseIssue
 	if v.r.Kind != document.KindRoot || !predecessorSigns || v.r.NotBefore.Sub(v.now) >= w/2 {
 		return false
 	}

@@ -71,7 +71,8 @@ func namespaceOf(destination string) string {
 
 // change adds or removes a claim, and marks the destinations that may gain or lose the address.
 func (cs claims) change(c claim, add bool, dirty map[string]bool) {
-	if c.precedence < localServiceAddress {
+	namespace := c.namespace()
+	if namespace == "" {
 		changeClaimant(cs.shared, c.address, c.claimant, add, dirty)
 		if len(cs.shared[c.address]) <= 1 {
 			for _, list := range cs.local[c.address] {
@@ -83,7 +84,7 @@ func (cs claims) change(c claim, add bool, dirty map[string]bool) {
 	if cs.local[c.address] == nil {
 		cs.local[c.address] = map[string][]claimant{}
 	}
-	changeClaimant(cs.local[c.address], namespaceOf(c.name), c.claimant, add, dirty)
+	changeClaimant(cs.local[c.address], namespace, c.claimant, add, dirty)
 	if len(cs.local[c.address]) == 0 {
 		delete(cs.local, c.address)
 	}

@@ -35,13 +35,21 @@ func target(q *chanceryv1.StartRotationRequest) (*stages.Target, error) {
 
 // portion returns the identities that a request moves at first.
 func portion(q *chanceryv1.StartRotationRequest) document.Portion {
-	namespaces := slices.Compact(slices.Sorted(slices.Values(q.GetNamespaces())))
-	p := document.Portion{Share: stages.All, Namespaces: namespaces}
-	switch {
-	case q.Share != nil:
-		p.Share = int(min(q.GetShare(), stages.All+1)) // rejected later if too large
-	case len(p.Namespaces) > 0: // only these namespaces
-		p.Share = 0
+	var share *int
+	if q.Share != nil {
+		share = new(int(min(q.GetShare(), stages.All+1))) // rejected later if too large
+	}
+	return firstPortion(share, slices.Compact(slices.Sorted(slices.Values(q.GetNamespaces()))))
+}
+
+// firstPortion applies the default to a share that may be nil. Only the namespaces move if there are any, and otherwise
+// all identities do.
+func firstPortion(share *int, namespaces []string) document.Portion {
+	p := document.Portion{Namespaces: namespaces}
+	if share != nil {
+		p.Share = *share
+	} else if len(namespaces) == 0 {
+		p.Share = stages.All
 	}
 	return p
 }

@@ -99,12 +99,7 @@ func (c *ReplaceConfig) parse(p *staged.Replacement) (err error) {
 
 // parseTarget sets where the identities move, and which of them do.
 func (c *ReplaceConfig) parseTarget(p *staged.Replacement) error {
-	first := document.Portion{Namespaces: c.Namespaces}
-	if c.Share != nil {
-		first.Share = *c.Share
-	} else if len(c.Namespaces) == 0 {
-		first.Share = stages.All
-	}
+	first := firstPortion(c.Share, c.Namespaces)
 	switch {
 	case first.Share < 0 || first.Share > stages.All:
 		return fmt.Errorf("share: %d is not between 0 and %d", first.Share, stages.All)

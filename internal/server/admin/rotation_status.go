@@ -10,6 +10,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/rotate/staged"
 	"github.com/chancery-project/chancery/rotate/stages"
 )
@@ -170,9 +171,9 @@ func (e *estimate) latest(phase document.Phase) (time.Time, bool) {
 			g.Name == stages.GateFiles && g.Until.IsZero():
 			return time.Time{}, false // an admin or another CA must supply the issuer, or change the files
 		case !g.Until.IsZero():
-			end = later(end, g.Until)
+			end = clock.Later(end, g.Until)
 		default:
-			end = later(end, r.Since.Add(e.plan[i].Most))
+			end = clock.Later(end, r.Since.Add(e.plan[i].Most))
 			if !e.now.Before(r.Since.Add(e.plan[i].Most)) {
 				return time.Time{}, false
 			}
@@ -193,11 +194,4 @@ func earlier(a *timestamppb.Timestamp, b time.Time) *timestamppb.Timestamp {
 		return a
 	}
 	return timestamppb.New(b)
-}
-
-func later(a, b time.Time) time.Time {
-	if b.After(a) {
-		return b
-	}
-	return a
 }

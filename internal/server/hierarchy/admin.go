@@ -14,6 +14,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/api/downstreamv1"
+	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/internal/server/admin/access"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -34,7 +35,7 @@ func (s *Service) List() []*downstreamv1.DownstreamCluster {
 		if i < 0 {
 			i, all = len(all), append(all, &downstreamv1.DownstreamCluster{Name: b.To, Identity: b.To})
 		}
-		all[i].CountsUntil = timestamp(latest(b.Until, all[i].GetCountsUntil().AsTime()))
+		all[i].CountsUntil = timestamp(clock.Later(b.Until, all[i].GetCountsUntil().AsTime()))
 	}
 	slices.SortFunc(all, func(a, b *downstreamv1.DownstreamCluster) int {
 		return strings.Compare(a.GetName(), b.GetName())
@@ -54,7 +55,7 @@ func (s *Service) contact(x *document.DownstreamServer) (last time.Time, connect
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if p := s.peers[key{x.Cluster, x.Account}]; p != nil && x.Forgotten.IsZero() {
-		return latest(x.Contact, p.contact), p.streams > 0
+		return clock.Later(x.Contact, p.contact), p.streams > 0
 	}
 	return x.Contact, false
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/tbs"
+	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/internal/pki"
 	"github.com/chancery-project/chancery/internal/server/siblings"
 	"github.com/chancery-project/chancery/internal/text"
@@ -50,7 +51,7 @@ func describe(
 			continue
 		}
 		chain := append([]*x509.Certificate{c}, slices.Delete(slices.Clone(issuers), i, i+1)...)
-		path, err := b.PathTo(chain, latest(now, c.NotBefore))
+		path, err := b.PathTo(chain, clock.Later(now, c.NotBefore))
 		if err != nil {
 			continue
 		}
@@ -64,13 +65,6 @@ func describe(
 		return out, list, nil
 	}
 	return out, list, errOtherRoot
-}
-
-func latest(a, b time.Time) time.Time {
-	if b.After(a) {
-		return b
-	}
-	return a
 }
 
 // parseIssuers leaves out what does not parse. The CRLs of those issuers are then left out too.

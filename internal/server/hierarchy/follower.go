@@ -14,6 +14,7 @@ import (
 	"github.com/chancery-project/chancery/csr/client"
 	"github.com/chancery-project/chancery/internal/api/downstreamv1"
 	"github.com/chancery-project/chancery/internal/backoff"
+	"github.com/chancery-project/chancery/internal/notify"
 	"github.com/chancery-project/chancery/internal/server/siblings"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -197,7 +198,7 @@ func (f *Follower) stream(ctx context.Context, conn *grpc.ClientConn) (answered 
 		f.mu.Lock()
 		f.incoming, f.contact = st, time.Now()
 		f.mu.Unlock()
-		signal(f.wake)
+		notify.Wake(f.wake)
 		if !answered {
 			answered = true
 			wg.Go(func() { f.sendReports(ctx, stream) })
@@ -287,7 +288,7 @@ func (f *Follower) report(ctx context.Context, now time.Time) {
 	f.mu.Lock()
 	f.outgoing = next
 	f.mu.Unlock()
-	signal(f.send)
+	notify.Wake(f.send)
 }
 
 // essence returns the part of a report that can pass or hold a gate.

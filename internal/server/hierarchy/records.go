@@ -17,6 +17,8 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/csr"
+	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/internal/notify"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -46,7 +48,7 @@ func (s *Service) Run(ctx context.Context) error {
 		wait := writeEvery
 		if failing = err != nil; failing {
 			wait = 2 * tick
-			signal(s.wake)
+			notify.Wake(s.wake)
 		}
 		select {
 		case <-ctx.Done():
@@ -75,7 +77,7 @@ func (s *Service) store(ctx context.Context) error {
 		earliest := a.Clock().Earliest(now)
 		state.Downstream = slices.DeleteFunc(state.Downstream, func(x document.DownstreamServer) bool {
 			return x.Forgotten.IsZero() && !x.Join.Admits(earliest.Add(-keepExpired)) &&
-				earliest.Sub(latest(x.Until, x.Contact)) > keepExpired
+				earliest.Sub(clock.Later(x.Until, x.Contact)) > keepExpired
 		})
 		return nil
 	}
@@ -109,7 +111,7 @@ func recordPeer(s *document.DomainState, k key, p peer, version uint64, full boo
 		return false
 	}
 	changed = p.contact.Sub(x.Contact) > contactEvery
-	if x.Contact = latest(x.Contact, p.contact); r == nil {
+	if x.Contact = clock.Later(x.Contact, p.contact); r == nil {
 		return changed
 	}
 	refused, most := r.refused, allowance(s, x)
@@ -128,7 +130,7 @@ func recordPeer(s *document.DomainState, k key, p peer, version uint64, full boo
 	}
 	more := slices.Clone(r.crls)
 	for i := range more {
-		more[i].Added, x.Until = version, latest(x.Until, more[i].Until)
+		more[i].Added, x.Until = version, clock.Later(x.Until, more[i].Until)
 	}
 	slices.SortStableFunc(more, func(a, b document.IssuerCRL) int { return a.Entries - b.Entries })
 	crls, took := merge(x.CRLs, more, func(root string) bool { return s.Get(document.KindRoot, root) != nil }, now, fits)
@@ -152,7 +154,7 @@ func addRecord(s *document.DomainState, k key, identity string) *document.Downst
 	s.Below = slices.DeleteFunc(s.Below, func(b document.DownstreamIssuers) bool {
 		same := document.IdentityPath(b.To) == document.IdentityPath(identity)
 		if same {
-			x.Until = latest(x.Until, b.Until)
+			x.Until = clock.Later(x.Until, b.Until)
 		}
 		return same
 	})

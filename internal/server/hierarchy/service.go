@@ -20,6 +20,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/internal/api/downstreamv1"
+	"github.com/chancery-project/chancery/internal/notify"
 	"github.com/chancery-project/chancery/internal/server/admin/access"
 	"github.com/chancery-project/chancery/internal/server/distribution"
 	"github.com/chancery-project/chancery/internal/server/siblings"
@@ -84,13 +85,6 @@ type received struct {
 // NewService returns a service. It does nothing until a downstream server connects.
 func NewService(e Env) *Service {
 	return &Service{env: e, wake: make(chan struct{}, 1), peers: map[key]*peer{}}
-}
-
-func signal(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
 }
 
 // Follow serves the stream of an authorized caller.
@@ -203,6 +197,6 @@ func (s *Service) receive(ctx context.Context, p *peer, identity string, stream 
 		s.mu.Lock()
 		p.contact, p.received = time.Now().UTC(), new(last)
 		s.mu.Unlock()
-		signal(s.wake)
+		notify.Wake(s.wake)
 	}
 }

@@ -28,7 +28,7 @@ func ztunnelDomain(
 ) (name, ignored string) {
 	name, ignored = doc.Present(td).String(), "the CA does not issue identities in "+configured
 	switch r := doc.Rotating(td); {
-	case r == nil || r.Migration == nil || r.Phase == document.PhasePrepare || r.Phase == document.PhaseDistribute:
+	case r == nil || r.Migration == nil || !r.HasSigned():
 	case r.Phase != document.PhaseIssue:
 		name = r.Migration.To // after a rollback, the original domain
 	default:

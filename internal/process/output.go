@@ -48,9 +48,10 @@ func WriteAddrFile(path, content string) error {
 	return nil
 }
 
-// ReplaceFile atomically writes a file with the given mode, regardless of the umask.
+// ReplaceFile atomically writes a file with the given mode, regardless of the umask. Commands hold no lock, so
+// several may write the file at once; the last one wins.
 func ReplaceFile(path string, data []byte, mode os.FileMode) error {
-	if err := durable.Replace(path, data, mode); err != nil {
+	if err := durable.ReplaceShared(path, data, mode); err != nil {
 		return fmt.Errorf("writing %s: %w", path, err)
 	}
 	return nil

@@ -22,6 +22,8 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+
+	"github.com/chancery-project/chancery/ca/durable"
 )
 
 type inner struct {
@@ -189,6 +191,23 @@ func TestSayStopping(t *testing.T) {
 	}
 }
 
+func TestReplaceFileSurvivesAnotherCommand(t *testing.T) {
+	dir, interrupted := t.TempDir(), false
+	path := filepath.Join(dir, "f")
+	var other error
+	defer durable.Inject(dir, func(s durable.Step, do func(int) error) error {
+		if s.Kind == durable.Rename && !interrupted {
+			interrupted = true
+			other = ReplaceFile(path, []byte("first"), 0o600)
+		}
+		return do(-1)
+	})()
+	err := ReplaceFile(path, []byte("last"), 0o600)
+	if data, _ := os.ReadFile(path); err != nil || other != nil || !interrupted || string(data) != "last" {
+		t.Errorf("got %q, %v, %v", data, err, other)
+	}
+}
+
 func TestReplaceFile(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "f")
 	if err := os.WriteFile(path+".new", []byte("of a crash"), 0o644); err != nil {
@@ -216,7 +235,8 @@ func TestReplaceFile(t *testing.T) {
 	}
 	// A symlink that another user planted is not followed.
 	victim := filepath.Join(t.TempDir(), "victim")
-	if err := errors.Join(os.WriteFile(victim, []byte("mine"), 0o600), os.Symlink(victim, path+".new")); err != nil {
+	if err := errors.Join(os.WriteFile(victim, []byte("mine"), 0o600), os.Remove(path), os.Symlink(victim, path),
+		os.RemoveAll(path+".new"), os.Symlink(victim, path+".new")); err != nil {
 		t.Fatal(err)
 	}
 	if err := ReplaceFile(path, []byte("three"), 0o600); err != nil {

@@ -3,7 +3,6 @@ package client
 import (
 	"context"
 	"crypto"
-	"crypto/rand"
 	"crypto/x509"
 	"errors"
 	"fmt"
@@ -77,20 +76,10 @@ func (d Directory) WriteKey(key crypto.Signer) error {
 	return process.ReplaceFile(d.KeyFile(), data, 0o600)
 }
 
-// replace writes a file atomically. Its temporary name is unique, because several connections and commands may refresh
-// one directory at once.
+// replace writes a file atomically. Several connections and commands may refresh one directory at once.
 func replace(path string, data []byte) error {
 	sys.KeepOwner(filepath.Dir(path))
-	tmp := path + ".new-" + rand.Text()
-	err := durable.WriteNew(tmp, data, 0o600)
-	if err == nil {
-		err = durable.RenameFile(tmp, path)
-	}
-	if err != nil {
-		sys.Remove(tmp)
-		return fmt.Errorf("writing %s: %w", path, err)
-	}
-	return durable.SyncDirectory(filepath.Dir(path))
+	return process.ReplaceFile(path, data, 0o600)
 }
 
 // Write checks that a certificate is valid for the key under its roots, stores both, and returns the leaf. The roots

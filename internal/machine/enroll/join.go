@@ -260,7 +260,7 @@ func (e *enrollment) save(dir string, key ed25519.PrivateKey, servers []string) 
 	if err != nil {
 		return nil, fmt.Errorf("invalid response: %w", err)
 	}
-	if err := durable.Replace(m.RootsFile(), e.bundle.PEM(), 0o644); err != nil {
+	if err := durable.ReplaceShared(m.RootsFile(), e.bundle.PEM(), 0o644); err != nil {
 		return nil, err
 	}
 	// The agent prefers a pin file to its bundle, so that of an earlier enrollment would make it refuse this CA.

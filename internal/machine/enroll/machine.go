@@ -112,7 +112,7 @@ func (s *storedMachine) save(dir string) error {
 	if err != nil {
 		return err
 	}
-	return durable.Replace(filepath.Join(dir, machineFile), append(data, '\n'), 0o600)
+	return durable.ReplaceShared(filepath.Join(dir, machineFile), append(data, '\n'), 0o600)
 }
 
 // Token returns a bearer token, for client.Config.Token. It is reused for a minute, so that the server need not verify

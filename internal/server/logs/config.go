@@ -73,7 +73,7 @@ func MarkIfNew(auditLog, mark string) error {
 		}
 	}
 	const text = "While this file exists, the default log retention applies unless the config sets `logs`.\n"
-	if err := durable.Replace(auditLog+markerSuffix, []byte(text), 0o600); err != nil {
+	if err := durable.ReplaceShared(auditLog+markerSuffix, []byte(text), 0o600); err != nil {
 		return fmt.Errorf("creating audit log %s: %w", auditLog, err)
 	}
 	return nil

@@ -86,8 +86,12 @@ func (g *Registry) DeleteRegistration(
 	ctx context.Context, q *registrationsv1.DeleteRegistrationRequest,
 ) (*registrationsv1.DeleteRegistrationResponse, error) {
 	id := q.GetId()
-	if err := access.Audited(ctx, g.config.ActorOf, g.config.Log,
-		fmt.Sprintf("registration delete %.80q", id)); err != nil {
+	actor, err := g.config.ActorOf(ctx)
+	if err != nil {
+		return nil, err
+	}
+	command := fmt.Sprintf("registration delete %.80q", id)
+	if err := access.Record(g.config.Log, actor, command); err != nil {
 		return nil, err
 	}
 	if id == csr.MachineRegistration {
@@ -96,7 +100,7 @@ func (g *Registry) DeleteRegistration(
 	}
 	var deleted *document.Registration
 	var warnings []string
-	err := g.config.Rows.Change(ctx, func(tx *rows.Tx) (err error) {
+	err = g.config.Rows.Change(ctx, func(tx *rows.Tx) (err error) {
 		if deleted, err = get(tx, id); err != nil {
 			return err
 		}
@@ -105,7 +109,7 @@ func (g *Registry) DeleteRegistration(
 		return nil
 	})
 	if err != nil {
-		return nil, access.ChangeError(err, listCommand)
+		return nil, g.failed(actor, command, err)
 	}
 	return &registrationsv1.DeleteRegistrationResponse{
 		Registration: g.describer()(id, deleted), Warnings: warnings,

@@ -205,16 +205,46 @@ func TestAChangeThatTheStoreRefusesIsAuditedAsRefused(t *testing.T) {
 	}
 }
 
-func TestAChangeThatFailsAfterItsRecordsIsAuditedAsFailed(t *testing.T) {
-	f, plans := newFixture(t), 0
-	_, err := f.transact(t.Context(), "alice", "registration apply", false, func(*rows.Tx) ([]change, error) {
-		if plans++; plans > 1 {
-			return nil, errors.New("the store is down")
+func TestALateErrorGetsOneAuditRecord(t *testing.T) {
+	for want, late := range map[string]error{
+		"apply: not confirmed: the store is down":         errors.New("the store is down"),
+		"apply: not confirmed: context deadline exceeded": context.DeadlineExceeded,
+		`"reason":"` + ReasonConflict:                     access.Reject(ReasonConflict, "changed meanwhile"),
+	} {
+		f, plans := newFixture(t), 0
+		_, err := f.transact(t.Context(), "alice", "registration apply", false, func(*rows.Tx) ([]change, error) {
+			if plans++; plans > 1 {
+				return nil, late
+			}
+			return nil, nil
+		})
+		_, rest, _ := strings.Cut(string(must(os.ReadFile(f.logPath))), "registration apply: 0 changes")
+		if err == nil || !strings.Contains(rest, want) || strings.Count(rest, `"event"`) != 1 {
+			t.Errorf("after %q: got %v, and the records %s", late, err, rest)
 		}
-		return nil, nil
-	})
-	if log := string(must(os.ReadFile(f.logPath))); err == nil || !strings.Contains(log, "apply: failed: the store is down") {
-		t.Errorf("got %v, and the log %s", err, log)
+	}
+}
+
+func TestAuditRecordsOfRegistrations(t *testing.T) {
+	f := newFixture(t)
+	r := &document.Registration{
+		Path: "/db", Machine: "c", Selectors: []string{"uid:1"}, DNSNames: []string{"db"}, CommonName: "db",
+		TTL: 3600, JWTTTL: 300,
+	}
+	const terms = `, selectors ["uid:1"], hint "", DNS names ["db"], common name "db", TTL 1h, JWT TTL 5m`
+	if got := (change{after: entry{Name: "r1", Value: r}}).String(); got != "registration create r1: /db on "+targetOf(r)+terms {
+		t.Error(got)
+	}
+
+	// A command that is canceled after its first record gets a second one.
+	id := f.create("/web", "c", "").GetId()
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	_, deleteErr := f.DeleteRegistration(ctx, &pb.DeleteRegistrationRequest{Id: id})
+	_, createErr := f.CreateRegistration(ctx, on("c", "/new", "uid:2"))
+	if log := string(must(os.ReadFile(f.logPath))); deleteErr == nil || createErr == nil ||
+		strings.Count(log, ": not confirmed: ") != 2 {
+		t.Errorf("got %v, %v, and the log %s", deleteErr, createErr, log)
 	}
 }
 

@@ -32,13 +32,16 @@ func invalid(reason string, err error) *access.Rejection {
 	return &access.Rejection{Code: codes.InvalidArgument, Reason: reason, Message: err.Error()}
 }
 
-// failed returns the status for the error of a command, and audits it if it is a refusal.
+// failed returns the status for the error of a command, and writes one audit record of it. The log may already have the
+// command's changes, and must not suggest that they were made.
 func (g *Registry) failed(actor, command string, err error) error {
 	if errors.Is(err, rows.ErrFull) || errors.Is(err, rows.ErrTooLarge) {
 		err = access.Reject(ReasonLimit, "%v", err)
 	}
 	r, refused := errors.AsType[*access.Rejection](err)
 	if !refused {
+		// Not "failed": after a timeout or a lost connection, the store may still make the change.
+		_ = access.Record(g.config.Log, actor, fmt.Sprintf("%s: not confirmed: %v", command, err)) // err matters more
 		return access.ChangeError(err, listCommand)
 	}
 	r.Record(g.config.Log, actor, command)
@@ -113,8 +116,6 @@ func (g *Registry) transact(
 		return g.write(tx, again)
 	})
 	if err != nil {
-		// The log has the changes already, and must not suggest that they were made. If it fails, err matters more.
-		_ = access.Record(g.config.Log, actor, fmt.Sprintf("%s: failed: %v", command, err))
 		return nil, g.failed(actor, command, err)
 	}
 	return changes, nil

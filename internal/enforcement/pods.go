@@ -8,6 +8,12 @@ import (
 // OwnProxyLabel declares, with the value "envoy", that a pod runs an Envoy that its owner has configured.
 const OwnProxyLabel = "chancery.dev/proxy"
 
+// InjectLabel asks for Chancery's proxy with the value "enabled", and declines it with "disabled".
+const InjectLabel = "chancery.dev/inject"
+
+// ZtunnelAccount is the name of the service account that Istio gives ztunnel.
+const ZtunnelAccount = "ztunnel"
+
 // OfPod returns a pod's enforcer, judging by the marks that injectors and owners leave on it.
 func OfPod(labels, annotations map[string]string) Enforcer {
 	switch {
@@ -30,16 +36,16 @@ func OfPod(labels, annotations map[string]string) Enforcer {
 // OptedOut reports whether a pod has no proxy by intention, or cannot have one. A pod that declines Istio's
 // proxies in order to get Chancery's has not opted out.
 func OptedOut(labels map[string]string, hostNetwork bool) bool {
-	if labels["chancery.dev/inject"] == "enabled" {
+	if labels[InjectLabel] == "enabled" {
 		return hostNetwork
 	}
-	return hostNetwork || labels["chancery.dev/inject"] == "disabled" || labels["sidecar.istio.io/inject"] == "false" ||
+	return hostNetwork || labels[InjectLabel] == "disabled" || labels["sidecar.istio.io/inject"] == "false" ||
 		labels["istio.io/dataplane-mode"] == "none"
 }
 
 // OptedIn reports whether the labels of a Namespace or a pod ask for proxies.
 func OptedIn(labels map[string]string) bool {
-	return labels["chancery.dev/inject"] == "enabled" || labels["istio-injection"] == "enabled" ||
+	return labels[InjectLabel] == "enabled" || labels["istio-injection"] == "enabled" ||
 		labels["istio.io/rev"] != "" && labels["istio-injection"] != "disabled" ||
 		labels["sidecar.istio.io/inject"] == "true" || labels["istio.io/dataplane-mode"] == "ambient"
 }
@@ -56,7 +62,7 @@ func OfClient(api, caller, requested string) Enforcer {
 		return Linkerd
 	case api != "istio":
 		return None
-	case path(caller) != path(requested) || strings.HasSuffix(caller, "/sa/ztunnel"):
+	case path(caller) != path(requested) || strings.HasSuffix(caller, "/sa/"+ZtunnelAccount):
 		return Ztunnel
 	}
 	return Istio

@@ -251,7 +251,7 @@ func TestRollbackToAnOlderChart(t *testing.T) {
 	survey := func() string {
 		d, err := dependents.Survey(t.Context(), h.Client.RESTClient(), "chancery")
 		check(t, err)
-		return fmt.Sprint(d.Removals, " ", d.NotInjected.Count)
+		return fmt.Sprint(d.Removals, " ", d.NotInjected.Workloads)
 	}
 	h.upgrade(t, released)
 	h.succeeds(upgradeWith + ",mesh.enabled=true")

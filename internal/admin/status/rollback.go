@@ -42,7 +42,7 @@ func judgeDamage(d *dependents.Damage) (all []checkup.Finding) {
 	for _, r := range d.Removals {
 		all = append(all, checkup.Found("release.feature-missing", checkup.Critical, "the release", "lacks %s", r))
 	}
-	if d.NotInjected.Count > 0 {
+	if d.NotInjected.Workloads > 0 {
 		severity := checkup.Critical
 		if d.Injects { // as between labeling a namespace and restarting its workloads
 			severity = checkup.Warning

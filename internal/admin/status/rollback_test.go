@@ -14,7 +14,7 @@ func TestMissingProxiesAreCriticalWithoutInjection(t *testing.T) {
 		if got := judgeDamage(d); len(got) > 0 {
 			t.Errorf("without damage: %v", got)
 		}
-		d.NotInjected.Count = 2
+		d.NotInjected.Workloads = 2
 		if got := judgeDamage(d); len(got) != 1 || got[0].Severity != want {
 			t.Errorf("with injection %t: %v", injects, got)
 		}

@@ -14,10 +14,9 @@ import (
 
 // Names that every release of the chart uses.
 const (
-	nameLabel   = "app.kubernetes.io/name"
-	agentName   = "chancery-agent"
-	csiDriver   = "csi.chancery.dev"
-	injectLabel = "chancery.dev/inject"
+	nameLabel = "app.kubernetes.io/name"
+	agentName = "chancery-agent"
+	csiDriver = "csi.chancery.dev"
 )
 
 // cluster reads the cluster that has a release in a namespace.

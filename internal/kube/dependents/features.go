@@ -7,6 +7,8 @@ import (
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
+
+	"github.com/chancery-project/chancery/internal/enforcement"
 )
 
 // feature is something that a release provides and that workloads may depend on.
@@ -177,15 +179,18 @@ func (p *pod) isOwn() bool {
 	return p.isAgent() || p.Namespace == p.release && strings.HasPrefix(p.Labels[nameLabel], "chancery")
 }
 
+// isInjected looks for the container, because anyone can copy or remove the label that enforcement.OfPod reads.
 func (p *pod) isInjected(string) bool {
 	return slices.ContainsFunc(p.Spec.InitContainers, func(c corev1.Container) bool {
 		return c.Name == "chancery-proxy"
 	})
 }
 
-// isMeshed also covers an Envoy of the user's own, which has the label for automatic mTLS.
+// isMeshed also covers an Envoy of the user's own, which has the label for automatic mTLS. Istio's sidecars have that
+// label too, but istiod configures them.
 func (p *pod) isMeshed(string) bool {
-	return p.isInjected("") || p.Labels["security.istio.io/tlsMode"] == "istio" && p.hasAgent()
+	return p.isInjected("") || p.Labels["security.istio.io/tlsMode"] == "istio" && p.hasAgent() &&
+		enforcement.OfPod(p.Labels, p.Annotations) != enforcement.Istio
 }
 
 func (p *pod) usesAgent(string) bool {

@@ -34,10 +34,12 @@ func TestEachFeatureFindsItsUsers(t *testing.T) {
 		"files":    "spec: {" + csi + "}",
 		"injected": "spec: {initContainers: [{name: chancery-proxy}], " + csi + "}",
 		"envoy":    "{metadata: {labels: {security.istio.io/tlsMode: istio}}, spec: {" + csi + "}}",
-		"named":    "{metadata: {labels: {chancery.dev/dns-names: 'true'}}, spec: {" + csi + "}}",
-		"broker":   "spec: {serviceAccountName: b, volumes: [{hostPath: {path: /run/chancery-broker/}}]}",
-		"sidecar":  projected("serviceAccountToken: {audience: chancery}"),
-		"istio":    env("CA_ADDR", "chancery.ca.svc:8443"),
+		"istio-sds": "{metadata: {labels: {security.istio.io/tlsMode: istio}, " +
+			"annotations: {sidecar.istio.io/status: x}}, spec: {" + csi + "}}",
+		"named":   "{metadata: {labels: {chancery.dev/dns-names: 'true'}}, spec: {" + csi + "}}",
+		"broker":  "spec: {serviceAccountName: b, volumes: [{hostPath: {path: /run/chancery-broker/}}]}",
+		"sidecar": projected("serviceAccountToken: {audience: chancery}"),
+		"istio":   env("CA_ADDR", "chancery.ca.svc:8443"),
 		"ztunnel": "spec: {serviceAccountName: ztunnel, containers: [{env: [" +
 			"{name: XDS_ADDRESS, value: 'https://chancery.ca.svc:8443'}]}]}",
 		"linkerd":     env("LINKERD2_PROXY_IDENTITY_SVC_ADDR", "chancery-linkerd.ca.svc.cluster.local.:8080"),
@@ -45,9 +47,9 @@ func TestEachFeatureFindsItsUsers(t *testing.T) {
 		"bundle":      projected("clusterTrustBundle: {path: a}"),
 		"certificate": projected("podCertificate: {signerName: a}"),
 	}
-	const clients, meshed = "broker envoy files injected istio linkerd named sidecar", "envoy injected"
+	const clients, meshed = "broker envoy files injected istio istio-sds linkerd named sidecar", "envoy injected"
 	want := map[string]string{
-		"the node agents": "broker envoy files injected named", "proxy injection": "injected",
+		"the node agents": "broker envoy files injected istio-sds named", "proxy injection": "injected",
 		"the proxies' configuration": meshed, "the ban on unknown addresses": meshed, "the services in files": meshed,
 		"the enforcement of Kuma's permissions": meshed, "the mesh-wide DestinationRules of namespace root": meshed,
 		"ztunnel's configuration": "ztunnel", "the node agent a/ztunnel": "ztunnel", "the broker a/b": "broker",
@@ -84,7 +86,7 @@ server:
 		for name, text := range pods {
 			p, r := parse[corev1.Pod](t, text), []Removal{{feature: f, instance: instances[0]}}
 			p.Namespace = "a"
-			if countUser(r, &pod{p, "ca"}, false); r[0].pods.Count > 0 {
+			if countUser(r, &pod{p, "ca"}, false); r[0].pods.Workloads > 0 {
 				got = append(got, name)
 			}
 		}
@@ -128,7 +130,7 @@ func TestManyPodsAreCounted(t *testing.T) {
 	for range 7 {
 		s.add(&pod{Pod: parse[corev1.Pod](t, "metadata: {namespace: a, name: b}")})
 	}
-	if got := s.String(); got != "7 pods: a/b, a/b, a/b, a/b, a/b and 2 more" {
+	if got := s.String(); got != "7 pods: a/b, a/b, a/b and 4 more" {
 		t.Error(got)
 	}
 }

@@ -11,28 +11,19 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/client-go/rest"
 
+	"github.com/chancery-project/chancery/internal/enforcement"
 	"github.com/chancery-project/chancery/internal/text/human"
 )
 
-// maxNamed limits the pods that one line names.
-const maxNamed = 5
-
 // Pods counts pods, and names the first few.
-type Pods struct {
-	Count int
-	names []string
-}
+type Pods struct{ enforcement.Group }
 
-func (s *Pods) add(p *pod) {
-	if s.Count++; len(s.names) < maxNamed {
-		s.names = append(s.names, p.Namespace+"/"+p.Name)
-	}
-}
+func (s *Pods) add(p *pod) { s.Group = s.With(p.Namespace, p.Name) }
 
 // String returns, for example, "2 pods: shop/db, shop/web".
 func (s Pods) String() string {
-	text := human.Count(s.Count, "pod") + ": " + strings.Join(s.names, ", ")
-	if more := s.Count - len(s.names); more > 0 {
+	text := human.Count(s.Workloads, "pod") + ": " + strings.Join(s.Examples, ", ")
+	if more := s.Workloads - len(s.Examples); more > 0 {
 		text += fmt.Sprintf(" and %d more", more)
 	}
 	return text
@@ -121,7 +112,7 @@ func countUser(all []Removal, p *pod, onlyFirst bool) {
 }
 
 func inUse(all []Removal) []Removal {
-	return slices.DeleteFunc(all, func(r Removal) bool { return r.feature.usedBy != nil && r.pods.Count == 0 })
+	return slices.DeleteFunc(all, func(r Removal) bool { return r.feature.usedBy != nil && r.pods.Workloads == 0 })
 }
 
 // Damage is what running pods lack.
@@ -148,13 +139,15 @@ func Survey(ctx context.Context, client rest.Interface, namespace string) (*Dama
 		}
 	}
 	optedIn := map[string]bool{}
-	err = each(ctx, c, "namespaces", injectLabel+"=enabled", func(n *corev1.Namespace) { optedIn[n.Name] = true })
+	err = each(ctx, c, "namespaces", enforcement.InjectLabel+"=enabled",
+		func(n *corev1.Namespace) { optedIn[n.Name] = true })
 	if err != nil {
 		return nil, err
 	}
 	err = c.pods(ctx, "", func(p *pod) {
 		countUser(d.Removals, p, false)
-		label, labeled := p.Labels[injectLabel]
+		// This follows the webhook's selectors. enforcement.OptedIn and OptedOut also count Istio's labels.
+		label, labeled := p.Labels[enforcement.InjectLabel]
 		_, mirror := p.Annotations[corev1.MirrorPodAnnotationKey]
 		exempt := mirror || p.Spec.HostNetwork || p.isOwn() || p.Namespace == namespace || p.Namespace == "kube-system"
 		if (label == "enabled" || !labeled && optedIn[p.Namespace]) && !exempt && !p.isInjected("") &&

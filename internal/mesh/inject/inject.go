@@ -10,6 +10,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/chancery-project/chancery/internal/enforcement"
 	"github.com/chancery-project/chancery/internal/mesh"
 	"github.com/chancery-project/chancery/internal/mesh/capture"
 	"github.com/chancery-project/chancery/internal/mesh/inject/probe"
@@ -18,7 +19,7 @@ import (
 // Label opts a namespace or a pod in with the value Enabled, and a pod out with Disabled. The webhook configuration's
 // selectors decide which pods the webhook sees.
 const (
-	Label    = "chancery.dev/inject"
+	Label    = enforcement.InjectLabel
 	Enabled  = "enabled"
 	Disabled = "disabled"
 )

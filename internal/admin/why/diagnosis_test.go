@@ -110,7 +110,11 @@ var cases = []struct {
 	{"no agent on the node", (*site).noAgent, Unhealthy, "no node agent (sys/agent) runs on node n1"},
 	{"no node agents", func(s *site) { s.noAgent(); s.Pod.NodeAgents = nil }, Unhealthy, "has no nodeAgents"},
 	{"agent never connected", func(s *site) { s.noAgent(); s.Pod.NodeAgentPods = []string{"sys/agent-1"} },
-		Unhealthy, "sys/agent-1 on node n1 is not connected"},
+		Unhealthy, "sys/agent-1 on node n1 is not connected; no sidecar"},
+	{"ztunnel never asked", func(s *site) {
+		s.noAgent()
+		s.Pod.NodeAgents, s.Pod.NodeAgentPods = []string{"istio/ztunnel"}, []string{"istio/ztunnel-1"}
+	}, Unhealthy, "or is a ztunnel that has not requested"},
 	{"agent disconnected", func(s *site) { s.Agents = nil },
 		Unhealthy, "has a problem: its node agent is not connected"},
 	{"sidecar disconnected beside a node agent", func(s *site) { s.Issued = append(s.Issued, svid(9, 1, kindSidecar)) },

@@ -96,15 +96,26 @@ func (d *diagnosis) noAgent(unlisted *inspectionv1.InspectedAgent) {
 			"the agent on node %s, %s, is not in nodeAgents", p.GetNode(), unlisted.GetSpiffeId())
 	case len(p.GetNodeAgentPods()) > 0:
 		d.unsure = true
-		d.absent(fixAgentConnection, "%s on node %s is not connected, or is a ztunnel that has not requested this "+
-			"identity; %s", strings.Join(p.GetNodeAgentPods(), ", "), p.GetNode(), none)
+		d.absent(fixAgentConnection, "%s on node %s is not connected%s; %s",
+			strings.Join(p.GetNodeAgentPods(), ", "), p.GetNode(), orIdleZtunnel(p), none)
 	case len(p.GetNodeAgents()) > 0:
 		d.absent("check the node selector and tolerations of the agent's DaemonSet, or give the pod a sidecar agent",
 			"no node agent (%s) runs on node %s, and %s", strings.Join(p.GetNodeAgents(), ", "), p.GetNode(), none)
 	default:
 		d.absent("install the node agent, or give the pod a sidecar agent; if it has one, read that agent's log",
-			"cluster %s has no nodeAgents, and %s", p.GetCluster(), none)
+			"cluster %s has no nodeAgents for this pod, and %s", p.GetCluster(), none)
 	}
+}
+
+// orIdleZtunnel returns a clause for a pod that a ztunnel may serve. The server knows a ztunnel only by its
+// requests.
+func orIdleZtunnel(p *inspectionv1.InspectedPod) string {
+	for _, account := range p.GetNodeAgents() {
+		if strings.HasSuffix(account, "/"+enforcement.ZtunnelAccount) {
+			return ", or is a ztunnel that has not requested this identity"
+		}
+	}
+	return ""
 }
 
 // checkClient checks a direct client, of which the server knows only the last response.

@@ -172,3 +172,18 @@ func BenchmarkListIdentities(b *testing.B) {
 		}
 	}
 }
+
+func TestZtunnelIsAClientOnlyOfThePodsThatItServes(t *testing.T) {
+	s := newService(0)
+	const ztunnel = "spiffe://example.org/ns/istio-system/sa/ztunnel"
+	w := &subject{cluster: "east", node: "n1", hash: string(hashOf(1)), id: callerOf(t, "web").ID}
+	s.config.Agents.Ledger().ToClient(evidence.Client{
+		Cluster: "east", Pod: hashOf(2), Identity: w.id.String(), Caller: ztunnel, Place: "east/n1", API: agents.Istio,
+	}, evidence.Leaf{Issuer: "0a0b", Serial: "01", Generation: 1, NotAfter: time.Now().Add(time.Hour)})
+	for account, want := range map[string]int{"istio-system/ztunnel": 1, "chancery/agent": 0} {
+		w.nodeAgents = []string{account}
+		if got := s.clientsOf(w); len(got) != want {
+			t.Errorf("a pod that %s may serve has the clients %v", account, got)
+		}
+	}
+}

@@ -40,7 +40,7 @@ type subject struct {
 	uid, hash       string
 	id              trust.ID
 	addresses       []string // of the pod, and of its node's agents
-	nodeAgents      []string // service accounts
+	nodeAgents      []string // the service accounts that may serve it
 	nodeAgentPods   []string // on its node
 }
 
@@ -190,7 +190,8 @@ func (s *Service) describeIdentity(w *subject, resp *inspectionv1.InspectWorkloa
 	resp.SpiffeId, resp.Revoked = id.String(), s.config.Revocations().Identity(id.String())
 }
 
-// clientsOf returns the pod's direct clients, and the ztunnel of its node if that holds its identity.
+// clientsOf returns the pod's direct clients, and the ztunnel of its node if that serves the pod and holds its
+// identity. It may hold the identity for another pod.
 func (s *Service) clientsOf(w *subject) []evidence.Holding {
 	return slices.DeleteFunc(s.config.Agents.Ledger().Holdings(time.Now()), func(h evidence.Holding) bool {
 		c := h.Client
@@ -200,7 +201,7 @@ func (s *Service) clientsOf(w *subject) []evidence.Holding {
 		case w.isMachine():
 			return nodeOf(c) != w.node
 		case isZtunnel(c):
-			return !w.has(c.Identity) || nodeOf(c) != w.node
+			return !w.has(c.Identity) || nodeOf(c) != w.node || !w.isNodeAgent(c.Caller)
 		}
 		return !w.is(string(c.Pod), c.CallerPod)
 	})

@@ -271,6 +271,9 @@ func checkRemoteLog(s *site, viewer laptop, serial string) {
 	viewer.expect("log verify --key saved/*.pub --checkpoint saved/*.checkpoint", 0, `: clean$`)
 	viewer.write("proof.json", viewer.run("log prove -o json "+serial).stdout)
 	viewer.expect("log check-proof proof.json --key saved/*.pub", 0, serial)
+	// PowerShell redirects output as UTF-16.
+	viewer.write("wide.json", "\xff\xfe"+strings.Join(strings.Split(viewer.run("log prove -o json "+serial).stdout, ""), "\x00")+"\x00")
+	viewer.expect("log check-proof wide.json --key saved/*.pub", 0, serial)
 	s.sh("cmp log/log.pub " + viewer.path("saved") + "/*.pub")
 
 	// Damage on the server is found on the laptop, and named by the server's path.

@@ -5,6 +5,7 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
+	"runtime"
 	"strings"
 	"sync"
 	"testing"
@@ -54,4 +55,46 @@ func TestWatchesOfOneClientGetLargeAndSmallEventsWhole(t *testing.T) {
 		})
 	}
 	wg.Wait()
+}
+
+func TestAnOpenWatchKeepsNoCopyOfALargeEvent(t *testing.T) {
+	const size = 16 << 20
+	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Content-Type", "application/json")
+		for _, parts := range []int{size >> 10, 0, 0} {
+			io.WriteString(w, `{"type":"ADDED","object":{"kind":"ConfigMap","apiVersion":"v1","data":{"text":"`)
+			for range parts {
+				io.WriteString(w, strings.Repeat("a", 1<<10))
+			}
+			io.WriteString(w, `"}}}`+"\n")
+		}
+		w.(http.Flusher).Flush()
+		<-r.Context().Done()
+	}))
+	defer s.Close()
+	client, err := Group(&rest.Config{Host: s.URL}, s.Client(), scheme.Scheme, corev1.SchemeGroupVersion)
+	if err != nil {
+		t.Fatal(err)
+	}
+	heap := func() int64 {
+		runtime.GC()
+		runtime.GC() // empties the pools
+		var m runtime.MemStats
+		runtime.ReadMemStats(&m)
+		return int64(m.HeapAlloc)
+	}
+	before := heap()
+	w, err := client.Get().Resource("configmaps").Watch(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer w.Stop()
+	for range 3 {
+		if e := <-w.ResultChan(); e.Type != watch.Added {
+			t.Fatalf("got %v", e)
+		}
+	}
+	if kept := heap() - before; kept > size/2 {
+		t.Errorf("the watch keeps %d bytes after an event of %d", kept, size)
+	}
 }

@@ -21,6 +21,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/csr/client"
+	"github.com/chancery-project/chancery/internal/pki"
 	"github.com/chancery-project/chancery/rotate"
 	"github.com/chancery-project/chancery/sds/consumers"
 	"github.com/chancery-project/chancery/trust"
@@ -298,6 +299,22 @@ func TestD1WhatIsReported(t *testing.T) {
 			if c == nil {
 				t.Error("no collector")
 			}
+		}
+	})
+}
+
+func TestAnEarlyRenewalLogsTheIssuerAsStatusNamesIt(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		old := newAuthority("old")
+		w := startWorld(t, old)
+		var log bytes.Buffer
+		synctest.Wait()
+		w.logger = slog.New(slog.NewTextHandler(&log, nil))
+		w.reissue([][]byte{old.root.SubjectKeyId}, time.Second)
+		time.Sleep(time.Minute)
+		synctest.Wait()
+		if want := "issuer=" + pki.ID(old.root) + " "; !strings.Contains(log.String(), want) {
+			t.Errorf("the log lacks %q: %s", want, &log)
 		}
 	})
 }

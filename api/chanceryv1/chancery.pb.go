@@ -9170,7 +9170,10 @@ type GetStatusResponse_Crls struct {
 	// How many of these agents have acknowledged the current roots and CRLs.
 	Acknowledged uint32 `protobuf:"varint,9,opt,name=acknowledged,proto3" json:"acknowledged,omitempty"`
 	// When the roots or the CRLs last changed.
-	Published     *timestamppb.Timestamp `protobuf:"bytes,10,opt,name=published,proto3" json:"published,omitempty"`
+	Published *timestamppb.Timestamp `protobuf:"bytes,10,opt,name=published,proto3" json:"published,omitempty"`
+	// The earliest next update of the CRLs that the server must renew. It is not set if each CRL expires with its
+	// issuer, or if the server is an older release.
+	Due           *timestamppb.Timestamp `protobuf:"bytes,11,opt,name=due,proto3" json:"due,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -9271,6 +9274,13 @@ func (x *GetStatusResponse_Crls) GetAcknowledged() uint32 {
 func (x *GetStatusResponse_Crls) GetPublished() *timestamppb.Timestamp {
 	if x != nil {
 		return x.Published
+	}
+	return nil
+}
+
+func (x *GetStatusResponse_Crls) GetDue() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Due
 	}
 	return nil
 }
@@ -9936,7 +9946,7 @@ const file_chancery_proto_rawDesc = "" +
 	"\x05limit\x18\x03 \x01(\x03R\x05limit\x12\x14\n" +
 	"\x05agent\x18\x04 \x01(\tR\x05agent\x12\x16\n" +
 	"\x06agents\x18\x05 \x01(\rR\x06agents\"\x12\n" +
-	"\x10GetStatusRequest\"\xbd&\n" +
+	"\x10GetStatusRequest\"\xeb&\n" +
 	"\x11GetStatusResponse\x12.\n" +
 	"\x04time\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x124\n" +
 	"\astarted\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\astarted\x12!\n" +
@@ -10074,7 +10084,7 @@ const file_chancery_proto_rawDesc = "" +
 	"checkpoint\x128\n" +
 	"\tsequenced\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\tsequenced\x12\x14\n" +
 	"\x05error\x18\x06 \x01(\tR\x05error\x12)\n" +
-	"\x10checkpoint_error\x18\a \x01(\tR\x0fcheckpointError\x1a\xe6\x02\n" +
+	"\x10checkpoint_error\x18\a \x01(\tR\x0fcheckpointError\x1a\x94\x03\n" +
 	"\x04Crls\x12\x10\n" +
 	"\x03off\x18\x01 \x03(\tR\x03off\x12\x14\n" +
 	"\x05stale\x18\x02 \x03(\tR\x05stale\x12\x14\n" +
@@ -10086,7 +10096,8 @@ const file_chancery_proto_rawDesc = "" +
 	"\x06agents\x18\b \x01(\rR\x06agents\x12\"\n" +
 	"\facknowledged\x18\t \x01(\rR\facknowledged\x128\n" +
 	"\tpublished\x18\n" +
-	" \x01(\v2\x1a.google.protobuf.TimestampR\tpublished\x1a\x83\x01\n" +
+	" \x01(\v2\x1a.google.protobuf.TimestampR\tpublished\x12,\n" +
+	"\x03due\x18\v \x01(\v2\x1a.google.protobuf.TimestampR\x03due\x1a\x83\x01\n" +
 	"\aCluster\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1b\n" +
 	"\tnot_ready\x18\x02 \x01(\tR\bnotReady\x12\x1b\n" +
@@ -10512,67 +10523,68 @@ var file_chancery_proto_depIdxs = []int32{
 	121, // 139: chancery.v1.GetStatusResponse.Crls.failing:type_name -> google.protobuf.Timestamp
 	121, // 140: chancery.v1.GetStatusResponse.Crls.ends:type_name -> google.protobuf.Timestamp
 	121, // 141: chancery.v1.GetStatusResponse.Crls.published:type_name -> google.protobuf.Timestamp
-	30,  // 142: chancery.v1.Issuance.Issue:input_type -> chancery.v1.IssueRequest
-	7,   // 143: chancery.v1.Issuance.Sync:input_type -> chancery.v1.SyncRequest
-	0,   // 144: chancery.v1.Issuance.GetBundle:input_type -> chancery.v1.GetBundleRequest
-	27,  // 145: chancery.v1.Mesh.GetMeshStatus:input_type -> chancery.v1.GetMeshStatusRequest
-	24,  // 146: chancery.v1.Mesh.ExplainRoute:input_type -> chancery.v1.ExplainRouteRequest
-	22,  // 147: chancery.v1.Mesh.GetExternalServices:input_type -> chancery.v1.GetExternalServicesRequest
-	77,  // 148: chancery.v1.Admin.GetAuthorities:input_type -> chancery.v1.GetAuthoritiesRequest
-	73,  // 149: chancery.v1.Admin.RequestIssuer:input_type -> chancery.v1.RequestIssuerRequest
-	75,  // 150: chancery.v1.Admin.ImportIssuer:input_type -> chancery.v1.ImportIssuerRequest
-	62,  // 151: chancery.v1.Admin.Revoke:input_type -> chancery.v1.RevokeRequest
-	65,  // 152: chancery.v1.Admin.Restore:input_type -> chancery.v1.RestoreRequest
-	67,  // 153: chancery.v1.Admin.ListRevocations:input_type -> chancery.v1.ListRevocationsRequest
-	70,  // 154: chancery.v1.Admin.ListServed:input_type -> chancery.v1.ListServedRequest
-	82,  // 155: chancery.v1.Admin.GetStatus:input_type -> chancery.v1.GetStatusRequest
-	52,  // 156: chancery.v1.Admin.ListReplicas:input_type -> chancery.v1.ListReplicasRequest
-	55,  // 157: chancery.v1.Admin.ForgetReplica:input_type -> chancery.v1.ForgetReplicaRequest
-	59,  // 158: chancery.v1.Admin.ExportState:input_type -> chancery.v1.ExportStateRequest
-	42,  // 159: chancery.v1.Admin.PlanRotation:input_type -> chancery.v1.StartRotationRequest
-	42,  // 160: chancery.v1.Admin.StartRotation:input_type -> chancery.v1.StartRotationRequest
-	45,  // 161: chancery.v1.Admin.GetRotation:input_type -> chancery.v1.GetRotationRequest
-	84,  // 162: chancery.v1.Admin.ListTrust:input_type -> chancery.v1.ListTrustRequest
-	88,  // 163: chancery.v1.Admin.ImportTrust:input_type -> chancery.v1.ImportTrustRequest
-	90,  // 164: chancery.v1.Admin.RefreshTrust:input_type -> chancery.v1.RefreshTrustRequest
-	92,  // 165: chancery.v1.Admin.ShowNaming:input_type -> chancery.v1.ShowNamingRequest
-	96,  // 166: chancery.v1.Admin.ListPolicies:input_type -> chancery.v1.ListPoliciesRequest
-	99,  // 167: chancery.v1.Admin.ExportPolicies:input_type -> chancery.v1.ExportPoliciesRequest
-	46,  // 168: chancery.v1.Admin.ChangeRotation:input_type -> chancery.v1.ChangeRotationRequest
-	57,  // 169: chancery.v1.Sealing.ResealState:input_type -> chancery.v1.ResealStateRequest
-	32,  // 170: chancery.v1.Issuance.Issue:output_type -> chancery.v1.IssueResponse
-	18,  // 171: chancery.v1.Issuance.Sync:output_type -> chancery.v1.SyncUpdate
-	1,   // 172: chancery.v1.Issuance.GetBundle:output_type -> chancery.v1.SignedBundle
-	28,  // 173: chancery.v1.Mesh.GetMeshStatus:output_type -> chancery.v1.GetMeshStatusResponse
-	25,  // 174: chancery.v1.Mesh.ExplainRoute:output_type -> chancery.v1.ExplainRouteResponse
-	23,  // 175: chancery.v1.Mesh.GetExternalServices:output_type -> chancery.v1.GetExternalServicesResponse
-	78,  // 176: chancery.v1.Admin.GetAuthorities:output_type -> chancery.v1.GetAuthoritiesResponse
-	74,  // 177: chancery.v1.Admin.RequestIssuer:output_type -> chancery.v1.RequestIssuerResponse
-	76,  // 178: chancery.v1.Admin.ImportIssuer:output_type -> chancery.v1.ImportIssuerResponse
-	63,  // 179: chancery.v1.Admin.Revoke:output_type -> chancery.v1.RevokeResponse
-	66,  // 180: chancery.v1.Admin.Restore:output_type -> chancery.v1.RestoreResponse
-	68,  // 181: chancery.v1.Admin.ListRevocations:output_type -> chancery.v1.ListRevocationsResponse
-	71,  // 182: chancery.v1.Admin.ListServed:output_type -> chancery.v1.ListServedResponse
-	83,  // 183: chancery.v1.Admin.GetStatus:output_type -> chancery.v1.GetStatusResponse
-	53,  // 184: chancery.v1.Admin.ListReplicas:output_type -> chancery.v1.ListReplicasResponse
-	56,  // 185: chancery.v1.Admin.ForgetReplica:output_type -> chancery.v1.ForgetReplicaResponse
-	60,  // 186: chancery.v1.Admin.ExportState:output_type -> chancery.v1.ExportStateResponse
-	43,  // 187: chancery.v1.Admin.PlanRotation:output_type -> chancery.v1.PlanRotationResponse
-	47,  // 188: chancery.v1.Admin.StartRotation:output_type -> chancery.v1.RotationStatus
-	47,  // 189: chancery.v1.Admin.GetRotation:output_type -> chancery.v1.RotationStatus
-	85,  // 190: chancery.v1.Admin.ListTrust:output_type -> chancery.v1.ListTrustResponse
-	89,  // 191: chancery.v1.Admin.ImportTrust:output_type -> chancery.v1.ImportTrustResponse
-	91,  // 192: chancery.v1.Admin.RefreshTrust:output_type -> chancery.v1.RefreshTrustResponse
-	93,  // 193: chancery.v1.Admin.ShowNaming:output_type -> chancery.v1.ShowNamingResponse
-	97,  // 194: chancery.v1.Admin.ListPolicies:output_type -> chancery.v1.ListPoliciesResponse
-	102, // 195: chancery.v1.Admin.ExportPolicies:output_type -> chancery.v1.ExportPoliciesResponse
-	47,  // 196: chancery.v1.Admin.ChangeRotation:output_type -> chancery.v1.RotationStatus
-	58,  // 197: chancery.v1.Sealing.ResealState:output_type -> chancery.v1.ResealStateResponse
-	170, // [170:198] is the sub-list for method output_type
-	142, // [142:170] is the sub-list for method input_type
-	142, // [142:142] is the sub-list for extension type_name
-	142, // [142:142] is the sub-list for extension extendee
-	0,   // [0:142] is the sub-list for field type_name
+	121, // 142: chancery.v1.GetStatusResponse.Crls.due:type_name -> google.protobuf.Timestamp
+	30,  // 143: chancery.v1.Issuance.Issue:input_type -> chancery.v1.IssueRequest
+	7,   // 144: chancery.v1.Issuance.Sync:input_type -> chancery.v1.SyncRequest
+	0,   // 145: chancery.v1.Issuance.GetBundle:input_type -> chancery.v1.GetBundleRequest
+	27,  // 146: chancery.v1.Mesh.GetMeshStatus:input_type -> chancery.v1.GetMeshStatusRequest
+	24,  // 147: chancery.v1.Mesh.ExplainRoute:input_type -> chancery.v1.ExplainRouteRequest
+	22,  // 148: chancery.v1.Mesh.GetExternalServices:input_type -> chancery.v1.GetExternalServicesRequest
+	77,  // 149: chancery.v1.Admin.GetAuthorities:input_type -> chancery.v1.GetAuthoritiesRequest
+	73,  // 150: chancery.v1.Admin.RequestIssuer:input_type -> chancery.v1.RequestIssuerRequest
+	75,  // 151: chancery.v1.Admin.ImportIssuer:input_type -> chancery.v1.ImportIssuerRequest
+	62,  // 152: chancery.v1.Admin.Revoke:input_type -> chancery.v1.RevokeRequest
+	65,  // 153: chancery.v1.Admin.Restore:input_type -> chancery.v1.RestoreRequest
+	67,  // 154: chancery.v1.Admin.ListRevocations:input_type -> chancery.v1.ListRevocationsRequest
+	70,  // 155: chancery.v1.Admin.ListServed:input_type -> chancery.v1.ListServedRequest
+	82,  // 156: chancery.v1.Admin.GetStatus:input_type -> chancery.v1.GetStatusRequest
+	52,  // 157: chancery.v1.Admin.ListReplicas:input_type -> chancery.v1.ListReplicasRequest
+	55,  // 158: chancery.v1.Admin.ForgetReplica:input_type -> chancery.v1.ForgetReplicaRequest
+	59,  // 159: chancery.v1.Admin.ExportState:input_type -> chancery.v1.ExportStateRequest
+	42,  // 160: chancery.v1.Admin.PlanRotation:input_type -> chancery.v1.StartRotationRequest
+	42,  // 161: chancery.v1.Admin.StartRotation:input_type -> chancery.v1.StartRotationRequest
+	45,  // 162: chancery.v1.Admin.GetRotation:input_type -> chancery.v1.GetRotationRequest
+	84,  // 163: chancery.v1.Admin.ListTrust:input_type -> chancery.v1.ListTrustRequest
+	88,  // 164: chancery.v1.Admin.ImportTrust:input_type -> chancery.v1.ImportTrustRequest
+	90,  // 165: chancery.v1.Admin.RefreshTrust:input_type -> chancery.v1.RefreshTrustRequest
+	92,  // 166: chancery.v1.Admin.ShowNaming:input_type -> chancery.v1.ShowNamingRequest
+	96,  // 167: chancery.v1.Admin.ListPolicies:input_type -> chancery.v1.ListPoliciesRequest
+	99,  // 168: chancery.v1.Admin.ExportPolicies:input_type -> chancery.v1.ExportPoliciesRequest
+	46,  // 169: chancery.v1.Admin.ChangeRotation:input_type -> chancery.v1.ChangeRotationRequest
+	57,  // 170: chancery.v1.Sealing.ResealState:input_type -> chancery.v1.ResealStateRequest
+	32,  // 171: chancery.v1.Issuance.Issue:output_type -> chancery.v1.IssueResponse
+	18,  // 172: chancery.v1.Issuance.Sync:output_type -> chancery.v1.SyncUpdate
+	1,   // 173: chancery.v1.Issuance.GetBundle:output_type -> chancery.v1.SignedBundle
+	28,  // 174: chancery.v1.Mesh.GetMeshStatus:output_type -> chancery.v1.GetMeshStatusResponse
+	25,  // 175: chancery.v1.Mesh.ExplainRoute:output_type -> chancery.v1.ExplainRouteResponse
+	23,  // 176: chancery.v1.Mesh.GetExternalServices:output_type -> chancery.v1.GetExternalServicesResponse
+	78,  // 177: chancery.v1.Admin.GetAuthorities:output_type -> chancery.v1.GetAuthoritiesResponse
+	74,  // 178: chancery.v1.Admin.RequestIssuer:output_type -> chancery.v1.RequestIssuerResponse
+	76,  // 179: chancery.v1.Admin.ImportIssuer:output_type -> chancery.v1.ImportIssuerResponse
+	63,  // 180: chancery.v1.Admin.Revoke:output_type -> chancery.v1.RevokeResponse
+	66,  // 181: chancery.v1.Admin.Restore:output_type -> chancery.v1.RestoreResponse
+	68,  // 182: chancery.v1.Admin.ListRevocations:output_type -> chancery.v1.ListRevocationsResponse
+	71,  // 183: chancery.v1.Admin.ListServed:output_type -> chancery.v1.ListServedResponse
+	83,  // 184: chancery.v1.Admin.GetStatus:output_type -> chancery.v1.GetStatusResponse
+	53,  // 185: chancery.v1.Admin.ListReplicas:output_type -> chancery.v1.ListReplicasResponse
+	56,  // 186: chancery.v1.Admin.ForgetReplica:output_type -> chancery.v1.ForgetReplicaResponse
+	60,  // 187: chancery.v1.Admin.ExportState:output_type -> chancery.v1.ExportStateResponse
+	43,  // 188: chancery.v1.Admin.PlanRotation:output_type -> chancery.v1.PlanRotationResponse
+	47,  // 189: chancery.v1.Admin.StartRotation:output_type -> chancery.v1.RotationStatus
+	47,  // 190: chancery.v1.Admin.GetRotation:output_type -> chancery.v1.RotationStatus
+	85,  // 191: chancery.v1.Admin.ListTrust:output_type -> chancery.v1.ListTrustResponse
+	89,  // 192: chancery.v1.Admin.ImportTrust:output_type -> chancery.v1.ImportTrustResponse
+	91,  // 193: chancery.v1.Admin.RefreshTrust:output_type -> chancery.v1.RefreshTrustResponse
+	93,  // 194: chancery.v1.Admin.ShowNaming:output_type -> chancery.v1.ShowNamingResponse
+	97,  // 195: chancery.v1.Admin.ListPolicies:output_type -> chancery.v1.ListPoliciesResponse
+	102, // 196: chancery.v1.Admin.ExportPolicies:output_type -> chancery.v1.ExportPoliciesResponse
+	47,  // 197: chancery.v1.Admin.ChangeRotation:output_type -> chancery.v1.RotationStatus
+	58,  // 198: chancery.v1.Sealing.ResealState:output_type -> chancery.v1.ResealStateResponse
+	171, // [171:199] is the sub-list for method output_type
+	143, // [143:171] is the sub-list for method input_type
+	143, // [143:143] is the sub-list for extension type_name
+	143, // [143:143] is the sub-list for extension extendee
+	0,   // [0:143] is the sub-list for field type_name
 }
 
 func init() { file_chancery_proto_init() }

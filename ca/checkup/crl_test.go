@@ -32,6 +32,12 @@ func TestCRLs(t *testing.T) {
 			s.Certs = append(s.Certs, NewCertificate(KindIssuer, "retiring", false, old, s.Time))
 			*c.Ends = old.NotAfter
 		}, nil},
+		{"overdue behind one that ends with its issuer", func(s *State, c *CRLs) {
+			old := certificate(t, "retired", s.Time.Add(-6*day), 7*day, true)
+			s.Certs = append(s.Certs, NewCertificate(KindIssuer, "retiring", false, old, s.Time))
+			*c.Ends, c.Due = old.NotAfter, new(s.Time.Add(2*day))
+		}, []string{"warning crl.stale"}},
+		{"only a CRL that cannot be renewed ends soon", func(s *State, c *CRLs) { *c.Ends, c.Due = s.Time.Add(time.Hour), new(s.Time.Add(5*day)) }, nil},
 		{"an agent is behind", func(_ *State, c *CRLs) { c.Acknowledged = 2 }, []string{"warning crl.unacknowledged"}},
 		{"an agent is behind for a moment", func(s *State, c *CRLs) { *c.Published = s.Time.Add(-time.Minute); c.Acknowledged = 2 }, nil},
 		{"counts that make no sense", func(_ *State, c *CRLs) { c.Acknowledged = 9 }, nil},

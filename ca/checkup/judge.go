@@ -234,14 +234,14 @@ func (s *State) judgeCRLs() (all []Finding) {
 		all = append(all, Found("crl.stale", severity, subject, "has not been updated for %s: %s",
 			Span(s.Time.Sub(*c.Failing)), c.Error))
 	}
-	if c.Ends != nil && len(c.Off) == 0 && !s.justStarted() {
-		if short, left := s.crlOverdue(c); short {
+	if due := s.crlDue(c); due != nil && len(c.Off) == 0 && !s.justStarted() {
+		if left := due.Sub(s.Time); left < shortCRL {
 			severity := Warning
 			if left < criticalCRL {
 				severity = Critical
 			}
 			all = append(all, Found("crl.stale", severity, subject,
-				"has an overdue CRL whose next update is in %s, at %s", Span(left), stamp(*c.Ends)))
+				"has an overdue CRL whose next update is in %s, at %s", Span(left), stamp(*due)))
 		}
 	}
 	if n := c.Agents - min(c.Agents, c.Acknowledged); n > 0 && c.Published != nil &&
@@ -253,17 +253,19 @@ func (s *State) judgeCRLs() (all []Finding) {
 	return all
 }
 
-// crlOverdue reports whether the earliest CRL is overdue, and the time until its next update. A CRL that expires with
-// its issuer cannot be extended, so it is not overdue.
-func (s *State) crlOverdue(c *CRLs) (short bool, left time.Duration) {
-	left = c.Ends.Sub(s.Time)
+// crlDue returns the earliest next update of the CRLs that must be renewed, or nil. A CRL that expires with its issuer
+// cannot be extended. An older server reports no Due, so such a CRL is then recognized by its time.
+func (s *State) crlDue(c *CRLs) *time.Time {
+	if c.Due != nil || c.Ends == nil {
+		return c.Due
+	}
 	for i := range s.Certs {
 		if x := &s.Certs[i]; (x.Kind == KindIssuer || x.Kind == KindIntermediate || x.Kind == KindRoot) &&
 			x.NotAfter.Sub(*c.Ends).Abs() < time.Minute {
-			return false, left
+			return nil
 		}
 	}
-	return left < shortCRL, left
+	return c.Ends
 }
 
 func (s *State) judgeClusters() (all []Finding) {

@@ -228,6 +228,7 @@ type CRLs struct {
 	Error        string     `json:"error,omitempty"` // why the last update failed
 	Failing      *time.Time `json:"failingSince,omitempty"`
 	Ends         *time.Time `json:"ends,omitempty"` // the earliest next update
+	Due          *time.Time `json:"due,omitempty"`  // the same, of the CRLs that their issuer outlives
 	Revocations  uint64     `json:"revocations"`
 	Certificates uint64     `json:"certificates"` // revoked and not yet expired
 	Agents       uint32     `json:"agents"`

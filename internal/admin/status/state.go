@@ -67,7 +67,7 @@ func StateOf(r *chanceryv1.GetStatusResponse) (*checkup.State, error) {
 	if c := r.GetCrls(); c != nil {
 		s.CRLs = &checkup.CRLs{
 			Off: c.GetOff(), Stale: c.GetStale(), Error: c.GetError(), Failing: timeOf(c.GetFailing()),
-			Ends: timeOf(c.GetEnds()), Revocations: c.GetRevocations(),
+			Ends: timeOf(c.GetEnds()), Due: timeOf(c.GetDue()), Revocations: c.GetRevocations(),
 			Certificates: c.GetCertificates(), Agents: c.GetAgents(), Acknowledged: c.GetAcknowledged(),
 			Published: timeOf(c.GetPublished()),
 		}

@@ -1,5 +1,5 @@
 // Command scale measures a server with the chart's configuration against a simulated Kubernetes cluster. It reports CPU
-// time, allocations, memory and bytes, which a busy machine hardly affects.
+// time, allocations, memory and bytes. A busy machine inflates the CPU time, because the caches are shared.
 //
 // The API server is a fake with streaming lists: pods of 7 kB, a Service for 15 of them and a node for 30. Simulated
 // node agents report an SVID for each pod, but request none. Memory is anonymous resident memory, which a container's

@@ -147,8 +147,12 @@ func phase(name string, n int, run func()) (cpu map[string]float64, peak map[str
 	for _, p := range measured {
 		u, b := p.usage(), before[p]
 		cpu[p.name], peak[p.name] = u.cpu-b.cpu, p.peak.Load()
-		fmt.Printf("  %-8s cpu=%.2fs (%.3fms/op) allocated=%.1fkB/op in_use=%.0fMiB anonymous=%dMiB peak=%dMiB\n",
-			p.name, cpu[p.name], per(cpu[p.name]*1e3), per(u.allocated-b.allocated)/1e3, u.live/mib, p.anonymous(),
+		inUse := ""
+		if u.live > 0 { // a process without a memory limit does not report it
+			inUse = fmt.Sprintf(" in_use=%.0fMiB", u.live/mib)
+		}
+		fmt.Printf("  %-8s cpu=%.2fs (%.3fms/op) allocated=%.1fkB/op%s anonymous=%dMiB peak=%dMiB\n",
+			p.name, cpu[p.name], per(cpu[p.name]*1e3), per(u.allocated-b.allocated)/1e3, inUse, p.anonymous(),
 			peak[p.name])
 	}
 	hook("after-" + name)

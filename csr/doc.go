@@ -8,4 +8,13 @@
 // The identity never comes from the CSR. Only its public key is used, and a CSR with names that differ from the derived
 // identity is denied. Every denial has a stable reason, which is the same in the audit log, the metrics and the status
 // details. Kubernetes is behind the Cluster interface, which csr/kube implements.
+//
+// A client certificate must come from one of this CA's own issuers, because another CA under the same root could state
+// any identity.
+//
+// A replica that has lost the API server answers from the pods that it last saw. It cannot know whether the other
+// replicas are cut off too, so a client first asks each replica to serve it only if synced (outage.go).
+//
+// Clients use P-256 keys unless the issuer that would sign asks for its root's ML-DSA type (keytype.go). So only a root
+// rotation, behind its gates, changes the type.
 package csr

@@ -8,4 +8,8 @@
 //
 // Notes that fail authentication or strict decoding are rejected. A second process that writes under this replica's
 // name is reported as an error.
+//
+// Earlier releases decode notes strictly. Later additions, such as the programs of consumers and the siblings' CRLs
+// that a replica has distributed, are therefore stored in entries that those releases ignore (verifiers.go), and need
+// no new format.
 package board

@@ -11,4 +11,14 @@
 //
 // Without an issuance log, revocation by node or time is refused. Logs that could not be searched are reported, and so
 // are certificates that do not fit on the CRLs.
+//
+// The request path reads the predicates from the document, so no number of certificates can prevent or delay a denial.
+//
+// Each replica searches its own log, and shares the serials in its status record. Serials are encrypted counters
+// (internal/pki/serials), so those of a whole fleet take a few kilobytes. The document binds each CRL number to a hash
+// of its entries, so replicas sign independently without conflict (replicas.go). If the serials exceed the CRLs, the
+// replicas divide the room by demand (room.go).
+//
+// A root's CRL is empty, and is only for verifiers that check the whole chain (roots.go). Agents keep the newest one,
+// so a replica without the root's key delays nothing.
 package revocation

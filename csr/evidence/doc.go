@@ -16,4 +16,10 @@
 // The replica also announces a maximum NotAfter in advance (Ahead), which is how long the others wait if it dies. No
 // certificate expires later, as long as the store is reachable. Issuance waits for the store only for a certificate
 // with an unusually long lifetime.
+//
+// Status records are paced to spare the store. While a compromised key is replaced, events drive them instead: an
+// agent's report causes a scan, and the replica writes when a phase begins and when none of its connected agents is
+// awaited any more. Only a report that is newer than another replica's listing settles an agent that has moved, so each
+// first listing causes a request for reports. Bursts bound these writes, and the timers remain as a fallback. The gates
+// are the same either way.
 package evidence

@@ -14,4 +14,11 @@
 //
 // A new filter applies only to new connections and requests. The package therefore also serves Envoy's access log
 // service, to which proxies report those that are open, and closes the ones that the policies now deny.
+//
+// Envoy reports each open connection every 10 s, and a WebAssembly filter closes those that the agent names. Clients
+// choose much of a report's size and content, so Envoy must not drop reports, and the agent decodes them one at a time
+// as they arrive. Reports have no headers, so the agent remembers when each rule was added or removed, and closes the
+// older requests that the change may forbid (history.go).
+//
+// Envoy applies each filter's update separately, so the package orders the updates (transition.go).
 package rbac

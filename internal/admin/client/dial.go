@@ -1,5 +1,9 @@
 // Package client connects to the admin API of running servers. An address is the path of an admin socket, or has
 // the form SCHEME://..., such as tls://HOST:PORT, and may then reach several replicas.
+//
+// Replicas never call each other. A command that needs what only one replica knows, such as its agents or its log, must
+// ask all of them and name those that it could not reach. An agent counts as missing only if every replica has reported
+// and none has its stream.
 package client
 
 import (

@@ -8,4 +8,14 @@
 // The package does not use go-control-plane's server and caches. They order responses by type, but cannot withhold one
 // endpoint set until its cluster is accepted, or resend it when an unchanged name warms again. They also keep a version
 // for each resource and stream, which a node with many pods cannot afford.
+//
+// Envoy holds only the addresses that its application dials. Each captured connection waits for a cluster that is named
+// after its address (dispatch.go). The agent applies kube-proxy's rules, including session affinity (endpoints.go).
+//
+// Envoy avoids dead endpoints by itself, with retries and outlier detection (failover.go). The endpoints that affinity
+// or topology hints exclude are therefore lower priorities, not absent. Keepalive and a limit on retransmissions find
+// dead peers (keepalive_linux.go).
+//
+// Envoy selects a filter chain before it can see late or encrypted bytes. So the TCP chains of ports with protocol
+// detection check the client's first line again, and close HTTP (internal/wasm/httpguard).
 package ads

@@ -3,6 +3,10 @@
 // A root does not identify a server: any CA under the same root can sign the server's SPIFFE ID. So a server also shows
 // a signature of its certificate by the bundle key, which only this CA's replicas have. The client checks it during the
 // TLS handshake, before it sends a credential. It needs only the CA pin for that, which no rotation or restore changes.
+//
+// A list of the CA's issuers could not replace the endorsement. It would be stale in an agent that missed a rotation,
+// and would accept a stolen issuer. Signed bundles require the endorsement only from document format 9, on which no
+// server without one can start.
 package endorsement
 
 import (

@@ -7,4 +7,11 @@
 //
 // A downstream server is not trusted. Its report affects only the gates that wait for it. Its CRLs are verified,
 // limited and never replaced by older ones, and their absence affects only its own certificates.
+//
+// Because both sides store what they receive, the gates stay pure functions of the document, and replicas still never
+// call each other.
+//
+// A cluster joins like a machine, with a single-use token, and then authenticates with its bundle key, which all its
+// replicas and backups have. A service account token would need the cluster's token keys at the parent, and would let
+// that cluster get any SVID there.
 package hierarchy

@@ -23,7 +23,7 @@ import (
 	"github.com/chancery-project/chancery/test/bench/parts"
 )
 
-// Targets of DESIGN.md.
+// The benchmark's targets.
 const (
 	targetTime   = time.Minute
 	targetMemory = 200 // MB

@@ -23,7 +23,7 @@ import (
 	"github.com/chancery-project/chancery/trust/naming"
 )
 
-// Targets of DESIGN.md.
+// The benchmark's targets.
 const (
 	targetChange = time.Millisecond
 	targetMemory = 200 // MB

@@ -27,7 +27,7 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// Targets of DESIGN.md.
+// The benchmark's targets and sizes.
 const (
 	domains     = 20
 	roots       = 5 // of each

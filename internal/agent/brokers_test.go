@@ -12,7 +12,7 @@ func TestABrokerFindsAPodByItsCurrentName(t *testing.T) {
 	n := &node{pods: map[string]*pod{"1": web}}
 	n.settings = new(Settings)
 	n.settings.Node = &NodeConfig{StateDir: t.TempDir()}
-	n.policies = &nodePolicies{node: n, pods: map[string]*podRules{}}
+	n.policies = &nodePolicies{node: n, budget: newPolicyBudget(), pods: map[string]*podRules{}}
 	find := func(namespace, name string) *pod {
 		p, _ := (&nodeHost{node: n}).find(namespace, name, "")
 		return p

@@ -3,6 +3,8 @@ package agent
 import (
 	"fmt"
 	"sync"
+
+	"github.com/chancery-project/chancery/internal/quota"
 )
 
 const (
@@ -15,10 +17,13 @@ const (
 var errPolicyBudget = fmt.Errorf("the policies of the namespace's pods take more than %d MiB on this node; select them "+
 	"with fewer or smaller policies", maxNamespacePolicies>>20)
 
-// policyBudget tracks the memory of each pod's policies. It is safe for concurrent use, and takes no other lock.
+// policyBudget tracks the memory of each pod's policies. Sync does not tell an agent how old its pods are, so the pod
+// whose set does not fit is the one that is closed. It is safe for concurrent use, and takes no other lock.
 type policyBudget struct {
 	mu   sync.Mutex
 	pods map[string]podCharge // by UID
+	// used is what each namespace's pods take. wanted also has the sets that did not fit.
+	used, wanted quota.Quota[string]
 }
 
 type podCharge struct {
@@ -29,35 +34,37 @@ type podCharge struct {
 	attempt int
 }
 
-// others returns what the other pods of a pod's namespace take. The caller holds mu.
-func (b *policyBudget) others(uid string) (n int) {
-	for other, c := range b.pods {
-		if other != uid && c.namespace == b.pods[uid].namespace {
-			n += c.set + c.compiled
-		}
+func newPolicyBudget() *policyBudget {
+	return &policyBudget{
+		pods: map[string]podCharge{}, used: quota.Quota[string]{Limit: quota.Cost{Bytes: maxNamespacePolicies}},
 	}
-	return n
+}
+
+// charge replaces a pod's charge. The caller holds mu.
+func (b *policyBudget) charge(uid string, c podCharge) {
+	was := b.pods[uid]
+	b.used.Release(was.namespace, quota.Cost{Bytes: was.set + was.compiled})
+	b.wanted.Release(was.namespace, quota.Cost{Bytes: was.set + was.compiled + was.refused})
+	b.used.Add(c.namespace, quota.Cost{Bytes: c.set + c.compiled})
+	b.wanted.Add(c.namespace, quota.Cost{Bytes: c.set + c.compiled + c.refused})
+	b.pods[uid] = c
+}
+
+// fits reports whether a pod may take this many bytes instead of its charge. The caller holds mu.
+func (b *policyBudget) fits(uid string, bytes int) bool {
+	c := b.pods[uid]
+	return b.used.Fits(c.namespace, quota.Cost{Bytes: bytes - c.set - c.compiled})
 }
 
 // usage returns what the fullest namespace takes, including sets that did not fit.
 func (b *policyBudget) usage() (used, limit int64) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	byNamespace := map[string]int64{}
-	for _, c := range b.pods {
-		byNamespace[c.namespace] += int64(c.set + c.compiled + c.refused)
-		used = max(used, byNamespace[c.namespace])
-	}
-	return used, maxNamespacePolicies
+	return int64(b.wanted.Fullest().Bytes), maxNamespacePolicies
 }
 
 func (b *policyBudget) add(uid, namespace string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.pods == nil {
-		b.pods = map[string]podCharge{}
-	}
-	b.pods[uid] = podCharge{namespace: namespace}
+	b.charge(uid, podCharge{namespace: namespace})
 }
 
 // admit charges a pod for a set of this many bytes of JSON, and reports whether it fits.
@@ -68,10 +75,11 @@ func (b *policyBudget) admit(uid string, size int) bool {
 	if !known {
 		return false
 	}
-	if c.set, c.refused = decodedSize*size, 0; b.others(uid)+c.set > maxNamespacePolicies {
+	c.set, c.refused = decodedSize*size, 0
+	if !b.fits(uid, c.set) {
 		c.set, c.compiled, c.refused = 0, 0, c.set
 	}
-	b.pods[uid] = c
+	b.charge(uid, c)
 	return c.refused == 0
 }
 
@@ -80,10 +88,11 @@ func (b *policyBudget) compiled(uid string, size int) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	c, known := b.pods[uid]
-	if c.compiled = size; known {
-		b.pods[uid] = c
+	if known {
+		c.compiled = size
+		b.charge(uid, c)
 	}
-	if b.others(uid)+c.set+size >= maxNamespacePolicies {
+	if !b.fits(uid, c.set+size+1) {
 		return errPolicyBudget
 	}
 	return nil
@@ -95,6 +104,7 @@ func (b *policyBudget) keep(present func(uid string) bool) {
 	defer b.mu.Unlock()
 	for uid := range b.pods {
 		if !present(uid) {
+			b.charge(uid, podCharge{})
 			delete(b.pods, uid)
 		}
 	}
@@ -106,9 +116,9 @@ func (b *policyBudget) state(uid string) (attempt int, refused bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	c := b.pods[uid]
-	if c.refused > 0 && b.others(uid)+c.refused <= maxNamespacePolicies {
+	if c.refused > 0 && b.fits(uid, c.refused) {
 		c.set, c.refused, c.attempt = c.refused, 0, c.attempt+1
-		b.pods[uid] = c
+		b.charge(uid, c)
 	}
 	return c.attempt, c.refused > 0
 }

@@ -30,7 +30,7 @@ type nodePolicies struct {
 	node     *node
 	services []sds.Service
 	changed  notify.Signal
-	budget   policyBudget
+	budget   *policyBudget
 
 	mu         sync.Mutex           // guards the rest
 	pods       map[string]*podRules // by UID
@@ -49,7 +49,7 @@ type podRules struct {
 func (s *Settings) policyDir() string { return filepath.Join(s.Node.StateDir, "policies") }
 
 func newNodePolicies(n *node, reg prometheus.Registerer) (_ *nodePolicies, err error) {
-	p := &nodePolicies{node: n, pods: map[string]*podRules{}}
+	p := &nodePolicies{node: n, budget: newPolicyBudget(), pods: map[string]*podRules{}}
 	reg.MustRegister(RuleCollectors(func() (all []*Rules) {
 		for _, r := range p.all() {
 			all = append(all, r.Rules)

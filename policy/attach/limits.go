@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/chancery-project/chancery/internal/quota"
 	"github.com/chancery-project/chancery/internal/text/human"
 	"github.com/chancery-project/chancery/policy"
 )
@@ -23,7 +24,7 @@ type limits struct {
 	auths    map[*policy.Authorization]int // weights
 	requests map[*policy.RequestAuthentication]int
 	closed   map[string]*policy.Authorization // by CloseNamespace
-	held     map[string]int                   // bytes, by namespace
+	held     quota.Quota[string]              // see hold
 	starved  map[string]map[*node]bool        // the workloads for which their namespace has no memory left
 	// over has the workloads whose sets lack a namespace's policies, by that namespace, with the reason.
 	over map[string]map[*node]string
@@ -37,7 +38,7 @@ func (a *Attacher) Limit() {
 	if a.limits == nil {
 		a.limits = &limits{
 			auths: map[*policy.Authorization]int{}, requests: map[*policy.RequestAuthentication]int{},
-			closed: map[string]*policy.Authorization{}, held: map[string]int{},
+			closed: map[string]*policy.Authorization{}, held: quota.Quota[string]{Limit: quota.Cost{Bytes: maxHeld}},
 			starved: map[string]map[*node]bool{}, over: map[string]map[*node]string{},
 		}
 	}
@@ -130,9 +131,7 @@ func (l *limits) forget(n *node) {
 		return
 	}
 	own := n.workload.Namespace
-	if l.held[own] -= n.held; l.held[own] == 0 {
-		delete(l.held, own)
-	}
+	l.held.Release(own, quota.Cost{Bytes: n.held})
 	n.held = 0
 	remove(l.starved, own, n)
 	remove(l.over, own, n)
@@ -160,7 +159,7 @@ func remove[V any](m map[string]map[*node]V, namespace string, n *node) {
 func (l *limits) hold(n *node, s *policy.Set) {
 	const pointer, port = 8, 160
 	n.held = pointer*(len(s.Authorizations)+len(s.Requests)+len(n.peers)) + port*len(s.Ports) + 24*len(s.Peer.Ports)
-	l.held[n.workload.Namespace] += n.held
+	l.held.Add(n.workload.Namespace, quota.Cost{Bytes: n.held})
 }
 
 // HeldUsage returns the memory that the sets of the fullest namespace take, and its limit, which is 0 without Limit.
@@ -170,16 +169,14 @@ func (a *Attacher) HeldUsage() (used, limit int64) {
 	if a.limits == nil {
 		return 0, 0
 	}
-	for _, held := range a.limits.held {
-		used = max(used, int64(held))
-	}
-	return used, maxHeld
+	return int64(a.limits.held.Fullest().Bytes), maxHeld
 }
 
-// refusal returns the denial of a workload for which no set is computed, or nil.
+// refusal returns the denial of a workload for which no set is computed, or nil. A set's size is unknown until it is
+// computed, so a workload gets one as long as the others leave it a single byte.
 func (a *Attacher) refusal(n *node) *policy.Authorization {
 	l, own := a.limits, n.workload.Namespace
-	if denial := l.closure(own); l == nil || denial != nil || l.held[own]-n.held < maxHeld {
+	if denial := l.closure(own); l == nil || denial != nil || l.held.Fits(own, quota.Cost{Bytes: 1 - n.held}) {
 		return denial
 	}
 	return policy.OverLimit(own, fmt.Sprintf("the policy sets of the namespace's workloads take more than %d MiB; "+

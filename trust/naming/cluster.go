@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/chancery-project/chancery/internal/keyed"
+	"github.com/chancery-project/chancery/internal/quota"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -17,6 +18,7 @@ type Cluster struct {
 
 	// Guarded by the engine's mutex.
 	spaces map[string]*space
+	links  quota.Quota[string] // see maxLinks
 	read   map[Kind]bool
 	epoch  uint32 // incremented by Replace; objects that it did not list keep an older epoch
 }
@@ -34,7 +36,6 @@ type space struct {
 	entries   map[string]*source
 	selectors map[label][]*source
 	backends  map[string][]*source // EndpointSlices by service
-	links     int                  // used of maxLinks
 	problems  map[string]string    // of WorkloadEntries, by name
 	starved   map[*source]bool     // sources that were refused links
 }

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/quota"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -52,12 +53,12 @@ type Engine struct {
 	mu       sync.Mutex // guards the remaining fields and everything they refer to
 	services map[string]*serviceState
 	dirty    []*serviceState
-	unread   int              // kinds not yet synced, in all clusters
-	synced   int              // clusters that had synced when Changed was last called without names; -1 before
-	partial  bool             // Proceed was called
-	several  bool             // services have parts; constant
-	leaving  []graceExpiry    // ordered by expiry, since all grace periods have the same length
-	graces   map[graceKey]int // entries of leaving
+	unread   int                   // kinds not yet synced, in all clusters
+	synced   int                   // clusters that had synced when Changed was last called without names; -1 before
+	partial  bool                  // Proceed was called
+	several  bool                  // services have parts; constant
+	leaving  []graceExpiry         // ordered by expiry, since all grace periods have the same length
+	graces   quota.Quota[graceKey] // entries of leaving
 }
 
 // graceExpiry is the scheduled expiry of an identity's grace period.
@@ -83,7 +84,7 @@ func New(c Config) (*Engine, error) {
 	}
 	e := &Engine{
 		config: c, clusters: map[string]*Cluster{}, services: map[string]*serviceState{}, wake: make(chan struct{}, 1),
-		graces: map[graceKey]int{}, synced: -1,
+		graces: quota.Quota[graceKey]{Limit: quota.Cost{Count: maxGraces}}, synced: -1,
 	}
 	separate := 0
 	for _, cc := range c.Clusters {
@@ -93,7 +94,10 @@ func New(c Config) (*Engine, error) {
 		if e.clusters[cc.Name] != nil {
 			return nil, fmt.Errorf("cluster %s occurs twice", cc.Name)
 		}
-		e.clusters[cc.Name] = &Cluster{engine: e, name: cc.Name, domain: cc.Domain, spaces: map[string]*space{}, read: map[Kind]bool{}}
+		e.clusters[cc.Name] = &Cluster{
+			engine: e, name: cc.Name, domain: cc.Domain, spaces: map[string]*space{}, read: map[Kind]bool{},
+			links: quota.Quota[string]{Limit: quota.Cost{Count: maxLinks}},
+		}
 		if c.Shared != "" && cc.Name == c.Shared {
 			e.clusters[cc.Name].shared = true
 		} else {

@@ -6,6 +6,8 @@ import (
 	"maps"
 	"slices"
 	"strings"
+
+	"github.com/chancery-project/chancery/internal/quota"
 )
 
 // Limits on what the objects of one namespace make the engine hold. Hosts, identities and selected pods multiply, so
@@ -30,20 +32,19 @@ func (e *Engine) PairsUsage() (used, limit int64) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	for _, c := range e.clusters {
-		for _, sp := range c.spaces {
-			used = max(used, int64(sp.links))
-		}
+		used = max(used, int64(c.links.Fullest().Count))
 	}
 	return used, maxLinks
 }
 
-// admit reserves links for a source, or reports that it gets none.
+// admit reserves links for a source, or reports that it gets none. The objects here have no creation time, so the
+// links that exist stay, and a service that is being served never loses an identity to another.
 func (s *source) admit(links int) bool {
 	sp := s.space
 	// A tenant must not starve an entry of the root namespace that also names the services of others.
 	full := func(t *serviceState) bool { return t.countedIn(sp.cluster) >= maxCounted && t.namespace() == sp.name }
-	if sp.links+links <= maxLinks && !slices.ContainsFunc(s.targets, full) {
-		sp.links, s.links = sp.links+links, s.links+links
+	if !slices.ContainsFunc(s.targets, full) && sp.cluster.links.Take(sp.name, quota.Cost{Count: links}) {
+		s.links += links
 		return true
 	}
 	if sp.starved == nil {
@@ -65,18 +66,25 @@ func (s *source) admitFixed() {
 
 func (s *source) joinCost() int { return max(len(s.targets), 1) }
 
-func (s *source) release(links int) { s.space.links, s.links = s.space.links-links, s.links-links }
+func (s *source) release(links int) {
+	s.space.cluster.links.Release(s.space.name, quota.Cost{Count: links})
+	s.links -= links
+}
+
+func (sp *space) halfFree() bool {
+	return sp.cluster.links.Fits(sp.name, quota.Cost{Count: maxLinks / 2})
+}
 
 // readmit adds the starved sources again once half of the limits is free. The margin keeps a namespace that stays near
 // a limit from repeating that work for each change.
 func (sp *space) readmit() {
-	if len(sp.starved) == 0 || sp.links > maxLinks/2 {
+	if len(sp.starved) == 0 || !sp.halfFree() {
 		return
 	}
 	crowded := func(t *serviceState) bool { return t.countedIn(sp.cluster) > maxCounted/2 && t.namespace() == sp.name }
 	byName := func(a, b *source) int { return cmp.Or(cmp.Compare(a.name, b.name), cmp.Compare(a.kind, b.kind)) }
 	for _, s := range slices.SortedFunc(maps.Keys(sp.starved), byName) {
-		if sp.links > maxLinks/2 || s.broken || slices.ContainsFunc(s.targets, crowded) {
+		if !sp.halfFree() || s.broken || slices.ContainsFunc(s.targets, crowded) {
 			continue
 		}
 		sp.remove(s)
@@ -106,15 +114,7 @@ func (s *serviceState) graceKey() graceKey { return graceKey{s.namespace(), s.cl
 
 // admitGrace reserves a grace period for an identity of a service, if there is room.
 func (e *Engine) admitGrace(s *serviceState) bool {
-	if len(s.leaving) >= maxListed || e.graces[s.graceKey()] >= maxGraces {
-		return false
-	}
-	e.graces[s.graceKey()]++
-	return true
+	return len(s.leaving) < maxListed && e.graces.Take(s.graceKey(), quota.Cost{Count: 1})
 }
 
-func (e *Engine) releaseGrace(s *serviceState) {
-	if e.graces[s.graceKey()]--; e.graces[s.graceKey()] == 0 {
-		delete(e.graces, s.graceKey())
-	}
-}
+func (e *Engine) releaseGrace(s *serviceState) { e.graces.Release(s.graceKey(), quota.Cost{Count: 1}) }

@@ -25,7 +25,7 @@ func TestNamespaceOverItsLinksAffectsOnlyItself(t *testing.T) {
 	const last = "acme/e4-0.example"
 	want(t, e, last, "")
 	reported := slices.Contains(e.Why(last).Problems, "cluster east: serviceentry acme/4: "+overLimit)
-	if links := c.spaces["acme"].links; links > maxLinks || !reported {
+	if links := c.links.Used("acme").Count; links > maxLinks || !reported {
 		t.Errorf("%d links; problems %q", links, e.Why(last).Problems)
 	}
 	for i := range entries - 1 {

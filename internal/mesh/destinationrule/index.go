@@ -10,6 +10,7 @@ import (
 
 	"github.com/chancery-project/chancery/internal/mesh"
 	"github.com/chancery-project/chancery/internal/mesh/registry"
+	"github.com/chancery-project/chancery/internal/quota"
 )
 
 // Limits on the rules that are copied into destinations, in bytes as sizeOf counts them. Each but the last depends only
@@ -77,10 +78,10 @@ func NewIndex(objects []*registry.Object, config Config) *Index {
 	x := &Index{config: config, groups: map[string]map[string]*group{}}
 	objects = slices.Clone(objects)
 	slices.SortStableFunc(objects, func(a, b *registry.Object) int { return a.Created.Compare(b.Created) })
-	used := map[string]int{}
+	used := quota.Quota[string]{Limit: quota.Cost{Bytes: maxNamespaceBytes}}
 	for _, o := range objects {
 		r := rule{o, o.Value.(*Spec)}
-		if used[o.Namespace] += encodedSize(r.Spec) + ruleOverhead; used[o.Namespace] > maxNamespaceBytes {
+		if !used.Add(o.Namespace, quota.Cost{Bytes: encodedSize(r.Spec) + ruleOverhead}) {
 			r.Spec = &Spec{Host: r.Host, HasPolicy: true, Rule: mesh.Rule{TLS: mesh.ClosedTLS()}}
 			x.Problems = append(x.Problems, Problem{o, fmt.Sprintf("the namespace's rules exceed %d bytes",
 				maxNamespaceBytes), "the traffic that it targets is closed", true})

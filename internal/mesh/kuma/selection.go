@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/chancery-project/chancery/internal/mesh"
+	"github.com/chancery-project/chancery/internal/quota"
 )
 
 const (
@@ -23,12 +24,15 @@ type selection struct {
 
 	all      []mesh.Selector
 	seen     map[string]bool
-	used     map[string]int
+	used     quota.Quota[string]
 	exceeded map[string]bool
 }
 
 func newSelection(denies bool) *selection {
-	return &selection{denies: denies, seen: map[string]bool{}, used: map[string]int{}, exceeded: map[string]bool{}}
+	return &selection{
+		denies: denies, seen: map[string]bool{}, exceeded: map[string]bool{},
+		used: quota.Quota[string]{Limit: quota.Cost{Bytes: maxNamespaceBytes}},
+	}
 }
 
 func (s *selection) add(one mesh.Selector) {
@@ -39,7 +43,7 @@ func (s *selection) add(one mesh.Selector) {
 	if s.seen[key] {
 		return
 	}
-	if s.used[one.Namespace] += len(key); s.used[one.Namespace] > maxNamespaceBytes {
+	if !s.used.Add(one.Namespace, quota.Cost{Bytes: len(key)}) {
 		s.exceed(one.Namespace)
 		return
 	}

@@ -4,11 +4,11 @@ import (
 	"context"
 	"net/netip"
 	"slices"
-	"sync/atomic"
 	"time"
 
 	"github.com/chancery-project/chancery/internal/feed"
 	"github.com/chancery-project/chancery/internal/mesh/registry"
+	"github.com/chancery-project/chancery/internal/quota"
 	"github.com/chancery-project/chancery/policy"
 )
 
@@ -29,8 +29,8 @@ type builder struct {
 	pods        map[registry.Key]bool
 	claims      claims
 	entries     entries
-	shares      map[string]*share    // by namespace
-	fullest     atomic.Pointer[size] // of shares, for other goroutines
+	shares      map[string]map[string]*Resource // all resources of each namespace, published or not
+	quota       quota.Quota[string]             // what they cost
 	warnings    warnings
 	gatewayKeys []string
 }
@@ -57,7 +57,8 @@ func newBuilder(c *Config, cluster string) *builder {
 	return &builder{
 		Config: c, cluster: cluster, batch: batch{}, built: map[registry.Name]*service{},
 		dependents: map[registry.Name]bool{}, memberships: map[registry.Key]map[registry.Name]membership{},
-		pods: map[registry.Key]bool{}, shares: map[string]*share{},
+		pods: map[registry.Key]bool{}, shares: map[string]map[string]*Resource{},
+		quota:    quota.Quota[string]{Limit: namespaceLimit},
 		claims:   claims{map[netip.Addr][]claim{}, map[registry.Key][]claim{}},
 		warnings: warnings{found: map[registry.Key][]warning{}},
 	}

@@ -36,7 +36,7 @@ func TestInvariant13NoClusterBypassesAnothersWaypoint(t *testing.T) {
 		b := pkitest.Must(m.builderOf("c1"))
 		m.expect("bank", "10.96.0.2", "c2/shop/a")
 		synctest.Wait()
-		for key := range b.shares["shop"].resources {
+		for key := range b.shares["shop"] {
 			_, rank := classify(key)
 			name := key[len(prefixes[AddressType]):]
 			if want := name == "c2//Pod/shop/a" || name == "shop/a.shop.svc.cluster.local"; b.remote(key, rank) != want {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/chancery-project/chancery/internal/limits/capacity"
 	"github.com/chancery-project/chancery/internal/mesh/registry"
+	"github.com/chancery-project/chancery/internal/quota"
 	"github.com/chancery-project/chancery/internal/text/human"
 )
 
@@ -53,77 +54,61 @@ func classify(key string) (namespace string, rank int) {
 	return namespace, rank
 }
 
-type size struct{ listed, encoded int }
+// namespaceLimit counts the bytes of names in Count.
+var namespaceLimit = quota.Cost{Count: maxListed, Bytes: maxEncoded}
 
-func (s *size) add(r *Resource, sign int) {
-	if r != nil {
-		s.listed += sign * (len(r.Name) + listingOverhead)
-		s.encoded += sign * (len(r.Name) + len(r.Resource.TypeUrl) + len(r.Resource.Value))
+func costOf(r *Resource) quota.Cost {
+	if r == nil {
+		return quota.Cost{}
 	}
-}
-
-func (s size) fits() bool { return s.listed <= maxListed && s.encoded <= maxEncoded }
-
-// share holds all resources of a namespace, published or not.
-type share struct {
-	size
-	resources map[string]*Resource
+	return quota.Cost{
+		Count: len(r.Name) + listingOverhead, Bytes: len(r.Name) + len(r.Resource.TypeUrl) + len(r.Resource.Value),
+	}
 }
 
 // applyQuotas changes the batch so that each namespace stays within its quota.
 func (b *builder) applyQuotas() {
-	fitted := map[string]bool{} // before this batch
+	changes := map[string]quota.Cost{}
 	for key, r := range b.batch {
 		namespace, _ := classify(key)
 		if namespace == "" || namespace == b.rootNamespace() {
 			continue
 		}
-		s := b.shares[namespace]
-		if s == nil {
-			s = &share{resources: map[string]*Resource{}}
-			b.shares[namespace] = s
+		if b.shares[namespace] == nil {
+			b.shares[namespace] = map[string]*Resource{}
 		}
-		if _, seen := fitted[namespace]; !seen {
-			fitted[namespace] = s.fits()
-		}
-		s.add(s.resources[key], -1)
-		s.add(r, 1)
-		if s.resources[key] = r; r == nil {
-			delete(s.resources, key)
+		share := b.shares[namespace]
+		changes[namespace] = changes[namespace].Plus(costOf(r)).Minus(costOf(share[key]))
+		share[key] = r
+		if r == nil {
+			delete(share, key)
 		}
 	}
-	for namespace, did := range fitted {
-		s := b.shares[namespace]
-		if !did || !s.fits() {
-			b.withhold(namespace, s)
+	for namespace, change := range changes {
+		fitted := b.quota.Used(namespace).Within(namespaceLimit)
+		if fits := b.quota.Add(namespace, change); !fitted || !fits {
+			b.withhold(namespace, b.shares[namespace])
 		}
-		if len(s.resources) == 0 {
+		if len(b.shares[namespace]) == 0 {
 			delete(b.shares, namespace)
 		}
 	}
-	most := new(size)
-	for _, s := range b.shares {
-		*most = size{max(most.listed, s.listed), max(most.encoded, s.encoded)}
-	}
-	b.fullest.Store(most)
 }
 
 // declareLimits exports the usage of the fullest namespace in any view.
 func (s *Server) declareLimits() {
-	fullest := func() (most size) {
+	fullest := func() (most quota.Cost) {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		for _, b := range s.views {
-			if x := b.fullest.Load(); x != nil {
-				most = size{max(most.listed, x.listed), max(most.encoded, x.encoded)}
-			}
+			most = most.Max(b.quota.Fullest())
 		}
 		return most
 	}
 	capacity.Declare(s.config.Metrics, "ztunnel_namespace_bytes",
-		func() (used, limit int64) { return int64(fullest().listed), maxListed })
+		func() (used, limit int64) { return int64(fullest().Count), maxListed })
 	capacity.Declare(s.config.Metrics, "ztunnel_namespace_bytes",
-		func() (used, limit int64) { return int64(fullest().encoded), maxEncoded })
+		func() (used, limit int64) { return int64(fullest().Bytes), maxEncoded })
 }
 
 // remote reports whether the resource with a key and rank is only another cluster's.
@@ -140,23 +125,24 @@ func (b *builder) remote(key string, rank int) bool {
 		!b.hasLocal(service)
 }
 
-// withhold adds a namespace's resources to the batch: those that fit, and the rest as removals.
-func (b *builder) withhold(namespace string, s *share) {
+// withhold adds a namespace's resources to the batch: those that fit, and the rest as removals. It admits them by rank,
+// not by age: an old pod must not be sent without a newer policy that denies traffic to it.
+func (b *builder) withhold(namespace string, share map[string]*Resource) {
 	key := registry.Key{Kind: registry.Namespaces, Name: registry.Name{Name: namespace}}
 	defer b.warnings.collect(key)()
-	ranks := make(map[string]int, len(s.resources))
-	for key := range s.resources {
+	ranks := make(map[string]int, len(share))
+	for key := range share {
 		if _, ranks[key] = classify(key); b.remote(key, ranks[key]) {
 			ranks[key] += rankRemote
 		}
 	}
-	var used size
+	sent := quota.Quota[string]{Limit: namespaceLimit}
 	withheld, stable := 0, 0 // the latter are not counted among the former
 	for _, key := range slices.SortedFunc(maps.Keys(ranks), func(x, y string) int {
 		return cmp.Or(ranks[x]-ranks[y], strings.Compare(x, y))
 	}) {
-		if used.add(s.resources[key], 1); used.fits() {
-			b.batch[key] = s.resources[key]
+		if sent.Add(namespace, costOf(share[key])) {
+			b.batch[key] = share[key]
 		} else {
 			b.batch.remove(key)
 			if ranks[key] == rankStable {

@@ -1,19 +1,18 @@
 package mesh
 
 import (
-	"sync"
 	"sync/atomic"
 
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/chancery-project/chancery/internal/limits/capacity"
 	"github.com/chancery-project/chancery/internal/mesh/registry"
+	"github.com/chancery-project/chancery/internal/quota"
 )
 
 // budgetUsage is the usage of each namespace, for readers other than publish.
 type budgetUsage struct {
-	mu     sync.Mutex      // guards spaces
-	spaces map[string]cost // encoded is that of the largest Service
+	forWholeMesh, forOnDemand, largestService quota.Quota[string]
 
 	wholeMesh atomic.Pointer[func() bool] // see CountWholeMesh
 }
@@ -36,50 +35,33 @@ func (u *budgetUsage) servesWholeMesh() bool {
 
 // measure updates the usage after the given Services have changed.
 func (u *budgetUsage) measure(all map[string]*budget, changed map[string][]registry.Name) {
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	if u.spaces == nil {
-		u.spaces = map[string]cost{}
-	}
 	for namespace := range changed {
-		b := all[namespace]
-		if b == nil {
-			delete(u.spaces, namespace)
-			continue
+		var total cost
+		if b := all[namespace]; b != nil {
+			total = b.total
+			for _, a := range b.services {
+				total.encoded = max(total.encoded, a.cost.encoded)
+			}
 		}
-		used := b.total
-		for _, a := range b.services {
-			used.encoded = max(used.encoded, a.cost.encoded)
-		}
-		u.spaces[namespace] = used
+		u.forWholeMesh.Set(namespace, total.forWholeMesh())
+		u.forOnDemand.Set(namespace, total.forOnDemand())
+		u.largestService.Set(namespace, quota.Cost{Bytes: total.encoded})
 	}
 }
 
-// fullest returns the highest usage of each kind.
-func (u *budgetUsage) fullest() (most cost) {
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	for _, c := range u.spaces {
-		most.listeners, most.derived = max(most.listeners, c.listeners), max(most.derived, c.derived)
-		most.encoded, most.onDemand = max(most.encoded, c.encoded), max(most.onDemand, c.onDemand)
+// fullest returns the highest usage of the quotas that apply to the connected proxies.
+func (u *budgetUsage) fullest() quota.Cost {
+	if !u.servesWholeMesh() {
+		return u.forOnDemand.Fullest()
 	}
-	return most
+	return u.forOnDemand.Fullest().Max(u.forWholeMesh.Fullest())
 }
 
 func (u *budgetUsage) declare(reg prometheus.Registerer) {
-	capacity.Declare(reg, "mesh_namespace_ports", func() (int64, int64) {
-		if !u.servesWholeMesh() {
-			return 0, maxListeners
-		}
-		return int64(u.fullest().listeners), maxListeners
-	})
-	capacity.Declare(reg, "mesh_namespace_bytes", func() (int64, int64) {
-		most := u.fullest()
-		if !u.servesWholeMesh() {
-			return int64(most.onDemand), maxNamespaceBytes
-		}
-		return int64(max(most.derived, most.onDemand)), maxNamespaceBytes
-	})
+	capacity.Declare(reg, "mesh_namespace_ports",
+		func() (int64, int64) { return int64(u.fullest().Count), maxListeners })
+	capacity.Declare(reg, "mesh_namespace_bytes",
+		func() (int64, int64) { return int64(u.fullest().Bytes), maxNamespaceBytes })
 	capacity.Declare(reg, "mesh_service_bytes",
-		func() (int64, int64) { return int64(u.fullest().encoded), maxServiceBytes })
+		func() (int64, int64) { return int64(u.largestService.Fullest().Bytes), maxServiceBytes })
 }

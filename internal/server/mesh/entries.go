@@ -15,6 +15,7 @@ import (
 	"github.com/chancery-project/chancery/internal/mesh"
 	"github.com/chancery-project/chancery/internal/mesh/registry"
 	"github.com/chancery-project/chancery/internal/notify"
+	"github.com/chancery-project/chancery/internal/quota"
 )
 
 // maxSelections limits the work for a namespace's WorkloadEntries. Each host of a selecting object counts once for each
@@ -134,10 +135,10 @@ func newEntrySpace(objects map[registry.Key]*registry.Object) *entrySpace {
 			}
 		}
 	}
-	room := maxSelections
+	work := quota.Quota[string]{Limit: quota.Cost{Count: maxSelections}}
 	for _, o := range all {
 		if names := servicesOf(o); len(names) > 0 {
-			s.addSelector(o, names, byLabel, &room)
+			s.addSelector(o, names, byLabel, &work)
 		}
 	}
 	return s
@@ -165,7 +166,7 @@ func isHost(host string) bool {
 }
 
 func (s *entrySpace) addSelector(
-	o *registry.Object, names []string, byLabel map[[2]string][]*registry.Object, room *int,
+	o *registry.Object, names []string, byLabel map[[2]string][]*registry.Object, work *quota.Quota[string],
 ) {
 	labels := strings.Split(string(o.Selector()), ",")
 	var candidates []*registry.Object
@@ -175,7 +176,7 @@ func (s *entrySpace) addSelector(
 		}
 	}
 	one := selection{by: o}
-	if *room -= len(names) * max(len(candidates), 1); *room < 0 {
+	if !work.Add(o.Namespace, quota.Cost{Count: len(names) * max(len(candidates), 1)}) {
 		one.exceeded, candidates, names = true, nil, names[:1]
 	}
 	for _, candidate := range candidates {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/chancery-project/chancery/internal/mesh"
 	"github.com/chancery-project/chancery/internal/mesh/registry"
+	"github.com/chancery-project/chancery/internal/quota"
 )
 
 // An agent may need every destination, so each namespace has a budget of its own. There is no shared total.
@@ -42,6 +43,8 @@ var (
 	serviceTooLarge   = fmt.Sprintf("its endpoints, identities and rules exceed %d bytes", maxServiceBytes)
 	namespaceTooLarge = fmt.Sprintf("the namespace's endpoints, identities and rules exceed %d bytes",
 		maxNamespaceBytes)
+	tooManyListeners = fmt.Sprintf("the namespace has more than %d Service ports and ports of headless endpoints",
+		maxListeners)
 )
 
 // cost is what a Service takes of its namespace's budget.
@@ -53,6 +56,15 @@ type cost struct {
 	onDemand int // like derived
 	withBoth int // like encoded, together with the closed form
 }
+
+// The quotas of a namespace, for proxies that get the whole mesh and for those that get destinations on demand.
+var (
+	wholeMeshLimit = quota.Cost{Count: maxListeners, Bytes: maxNamespaceBytes}
+	onDemandLimit  = quota.Cost{Bytes: maxNamespaceBytes}
+)
+
+func (c cost) forWholeMesh() quota.Cost { return quota.Cost{Count: c.listeners, Bytes: c.derived} }
+func (c cost) forOnDemand() quota.Cost  { return quota.Cost{Bytes: c.onDemand} }
 
 // allowance is what a Service gets.
 type allowance struct {
@@ -153,14 +165,18 @@ func (b *budget) set(name string, a *account) {
 
 // settle assigns the allowances, oldest Service first, and returns the Services whose allowance has changed. Those
 // that are closed for proxies that get the whole mesh then share what is left for the others.
+//
+// Unlike a quota.Ledger, it continues after a Service that does not fit. A single Service can exceed a whole quota, and
+// would otherwise close all newer ones.
 func (b *budget) settle() (changed []string) {
-	if !b.limited && b.oversized == 0 && b.total.listeners <= maxListeners && b.total.derived <= maxNamespaceBytes {
+	if !b.limited && b.oversized == 0 && b.total.forWholeMesh().Within(wholeMeshLimit) {
 		return nil
 	}
 	names := slices.SortedFunc(maps.Keys(b.services), func(x, y string) int {
 		return cmp.Or(b.services[x].created.Compare(b.services[y].created), cmp.Compare(x, y))
 	})
-	var used cost
+	const namespace = "" // these quotas hold no other
+	wholeMesh, onDemand := quota.Quota[string]{Limit: wholeMeshLimit}, quota.Quota[string]{Limit: onDemandLimit}
 	var closed []string
 	next := map[string]allowance{}
 	for _, name := range names {
@@ -168,15 +184,13 @@ func (b *budget) settle() (changed []string) {
 		switch c := b.services[name].cost; {
 		case c.encoded > maxServiceBytes:
 			why = serviceTooLarge
-		case used.listeners+c.listeners > maxListeners:
-			why = fmt.Sprintf("the namespace has more than %d Service ports and ports of headless endpoints",
-				maxListeners)
-		case used.derived+c.derived > maxNamespaceBytes:
+		case wholeMesh.Take(namespace, c.forWholeMesh()):
+			onDemand.Add(namespace, c.forOnDemand())
+			continue
+		case wholeMesh.Fits(namespace, quota.Cost{Count: c.listeners}):
 			why = namespaceTooLarge
 		default:
-			used.listeners, used.derived = used.listeners+c.listeners, used.derived+c.derived
-			used.onDemand += c.onDemand
-			continue
+			why = tooManyListeners
 		}
 		next[name], closed = allowance{closed: why}, append(closed, name)
 	}
@@ -184,11 +198,10 @@ func (b *budget) settle() (changed []string) {
 		switch c := b.services[name].cost; {
 		case c.withBoth > maxServiceBytes:
 			next[name] = allowance{closed: serviceTooLarge}
-		case used.onDemand+c.onDemand > maxNamespaceBytes:
+		case !onDemand.Take(namespace, c.forOnDemand()):
 			next[name] = allowance{closed: namespaceTooLarge}
 		default:
 			next[name] = allowance{closed: next[name].closed, onDemand: true}
-			used.onDemand += c.onDemand
 		}
 	}
 	slices.SortStableFunc(closed, func(x, y string) int { // so that as many as possible get all their listeners

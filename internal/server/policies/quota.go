@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"hash/maphash"
 	"log/slog"
+	"maps"
 	"slices"
 	"strings"
 
@@ -13,6 +14,7 @@ import (
 	"github.com/chancery-project/chancery/internal/limits/capacity"
 	"github.com/chancery-project/chancery/internal/policy/linkerd"
 	"github.com/chancery-project/chancery/internal/policy/scoped"
+	"github.com/chancery-project/chancery/internal/quota"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/attach"
 )
@@ -29,66 +31,47 @@ var whyOverQuota = fmt.Sprintf("the namespace's policy objects exceed its quota 
 	"delete some, or make them smaller", maxNamespaceObjects, maxNamespaceBytes>>20)
 
 // quotas tracks what each namespace's objects take. An object that does not fit is not kept, and its namespace is
-// closed for as long as there is one, because it may be a denial. The Intake's lock guards it.
+// closed for as long as there is one, because it may be a denial. Age therefore decides nothing: the namespace is
+// closed if all its objects together do not fit, in whatever order they came. The Intake's lock guards it.
 type quotas struct {
 	root     string
 	logger   *slog.Logger
 	attacher *scoped.Views
 	seed     maphash.Seed
-	used     map[space]amount
+	used     quota.Quota[space]  // by the objects that are kept
+	wanted   quota.Quota[space]  // by those and the refused ones
 	refused  map[space]*refusals // those that are closed
 }
 
 // space is a namespace of one source.
 type space struct{ source, namespace string }
 
-type amount struct{ objects, bytes int }
-
-func (a amount) plus(b amount) amount { return amount{a.objects + b.objects, a.bytes + b.bytes} }
-
-func (a amount) fits() bool { return a.objects <= maxNamespaceObjects && a.bytes <= maxNamespaceBytes }
+func objectCost(bytes int) quota.Cost { return quota.Cost{Count: 1, Bytes: bytes} }
 
 // refusals holds just enough of a namespace's refused objects to tell when all would fit.
 type refusals struct {
-	total amount
-	costs map[listKey]map[uint64]int // by the hash of the name
-	named map[sourced]bool           // the first few
-}
-
-// listKey names the objects that one list of an API server replaces.
-type listKey struct{ source, kind string }
-
-type sourced struct {
-	source string
-	ref    policy.Ref
+	costs map[string]map[uint64]int // by kind, then by the hash of the name
+	named map[policy.Ref]bool       // the first few
 }
 
 // limit applies the quotas, and the attacher's limits on sets. Call it before adding objects.
 func (in *Intake) limit(root string, logger *slog.Logger) {
 	in.attacher.Limit()
+	limit := quota.Cost{Count: maxNamespaceObjects, Bytes: maxNamespaceBytes}
 	in.quotas = &quotas{
 		root: root, logger: logger, attacher: in.attacher, seed: maphash.MakeSeed(),
-		used: map[space]amount{}, refused: map[space]*refusals{},
+		used: quota.Quota[space]{Limit: limit}, wanted: quota.Quota[space]{Limit: limit},
+		refused: map[space]*refusals{},
 	}
 }
 
 // declareLimits exports the usage of the fullest namespace. Call it after limit.
 func (in *Intake) declareLimits(reg prometheus.Registerer) {
-	fullest := func() (most amount) {
-		in.mu.Lock()
-		defer in.mu.Unlock()
-		for namespace, a := range in.quotas.used {
-			if r := in.quotas.refused[namespace]; r != nil {
-				a = a.plus(r.total)
-			}
-			most = amount{max(most.objects, a.objects), max(most.bytes, a.bytes)}
-		}
-		return most
-	}
+	fullest := in.quotas.wanted.Fullest
 	capacity.Declare(reg, "policy_namespace_objects",
-		func() (used, limit int64) { return int64(fullest().objects), maxNamespaceObjects })
+		func() (used, limit int64) { return int64(fullest().Count), maxNamespaceObjects })
 	capacity.Declare(reg, "policy_namespace_bytes",
-		func() (used, limit int64) { return int64(fullest().bytes), maxNamespaceBytes })
+		func() (used, limit int64) { return int64(fullest().Bytes), maxNamespaceBytes })
 }
 
 // cost estimates the memory of an object: its JSON, its parsed form, in which each value takes far more than its text,
@@ -113,26 +96,25 @@ func (q *quotas) admit(source string, k *kept) bool {
 	if !q.counts(source, ref) {
 		return true
 	}
-	need := amount{1, k.cost}
-	if after := q.used[at].plus(need); after.fits() {
-		q.used[at] = after
+	q.wanted.Add(at, objectCost(k.cost))
+	if q.used.Take(at, objectCost(k.cost)) {
 		return true
 	}
 	r := q.refused[at]
 	if r == nil {
-		r = &refusals{costs: map[listKey]map[uint64]int{}, named: map[sourced]bool{}}
+		r = &refusals{costs: map[string]map[uint64]int{}, named: map[policy.Ref]bool{}}
 		q.refused[at] = r
 		q.attacher.CloseNamespace(source, ref.Namespace, whyOverQuota)
 		q.logger.Error("denying all traffic to a namespace", "namespace", ref.Namespace, "source", source,
 			"reason", whyOverQuota)
 	}
-	list := listKey{source, ref.GroupKind()}
-	if r.costs[list] == nil {
-		r.costs[list] = map[uint64]int{}
+	kind := ref.GroupKind()
+	if r.costs[kind] == nil {
+		r.costs[kind] = map[uint64]int{}
 	}
-	r.costs[list][maphash.String(q.seed, ref.Name)], r.total = k.cost, r.total.plus(need)
+	r.costs[kind][maphash.String(q.seed, ref.Name)] = k.cost
 	if len(r.named) < maxNamedRefusals {
-		r.named[sourced{source, ref}] = true
+		r.named[ref] = true
 	}
 	return false
 }
@@ -143,15 +125,14 @@ func (q *quotas) release(source string, ref policy.Ref, k *kept) {
 		return
 	}
 	if at := (space{source, ref.Namespace}); k != nil {
-		if q.used[at] = q.used[at].plus(amount{-1, -k.cost}); q.used[at].objects == 0 {
-			delete(q.used, at)
-		}
+		q.used.Release(at, objectCost(k.cost))
+		q.wanted.Release(at, objectCost(k.cost))
 	} else if q.isRefused(source, ref) {
 		r, name := q.refused[at], maphash.String(q.seed, ref.Name)
-		costs := r.costs[listKey{source, ref.GroupKind()}]
-		r.total = r.total.plus(amount{-1, -costs[name]})
+		costs := r.costs[ref.GroupKind()]
+		q.wanted.Release(at, objectCost(costs[name]))
 		delete(costs, name)
-		delete(r.named, sourced{source, ref})
+		delete(r.named, ref)
 	}
 }
 
@@ -160,7 +141,7 @@ func (q *quotas) isRefused(source string, ref policy.Ref) bool {
 	if q == nil || q.refused[at] == nil {
 		return false
 	}
-	_, is := q.refused[at].costs[listKey{source, ref.GroupKind()}][maphash.String(q.seed, ref.Name)]
+	_, is := q.refused[at].costs[ref.GroupKind()][maphash.String(q.seed, ref.Name)]
 	return is
 }
 
@@ -169,20 +150,16 @@ func (q *quotas) relisted(source, kind string) {
 	if q == nil {
 		return
 	}
-	for _, r := range q.refused {
+	for at, r := range q.refused {
 		for list, costs := range r.costs {
-			if list.source == source && (kind == "" || list.kind == kind) {
+			if at.source == source && (kind == "" || list == kind) {
 				for _, cost := range costs {
-					r.total = r.total.plus(amount{-1, -cost})
+					q.wanted.Release(at, objectCost(cost))
 				}
 				delete(r.costs, list)
 			}
 		}
-		for o := range r.named {
-			if !q.isRefused(o.source, o.ref) {
-				delete(r.named, o)
-			}
-		}
+		maps.DeleteFunc(r.named, func(ref policy.Ref, _ bool) bool { return !q.isRefused(at.source, ref) })
 	}
 }
 
@@ -191,8 +168,8 @@ func (q *quotas) reopen() {
 	if q == nil {
 		return
 	}
-	for at, r := range q.refused {
-		if r.total.objects == 0 {
+	for at := range q.refused {
+		if q.wanted.Used(at) == q.used.Used(at) {
 			delete(q.refused, at)
 			q.attacher.CloseNamespace(at.source, at.namespace, "")
 			q.logger.Info("a namespace's policy objects are within its quota again", "namespace", at.namespace,
@@ -205,11 +182,10 @@ func (q *quotas) reopen() {
 func (in *Intake) needsList(source string) bool {
 	in.mu.Lock()
 	defer in.mu.Unlock()
-	for namespace, r := range in.quotas.refused {
-		for list, costs := range r.costs {
-			if list.source == source && len(costs) > 0 && in.quotas.used[namespace].plus(r.total).fits() {
-				return true
-			}
+	q := in.quotas
+	for at := range q.refused {
+		if at.source == source && q.wanted.Used(at).Within(q.wanted.Limit) {
+			return true
 		}
 	}
 	return false
@@ -219,10 +195,10 @@ func (in *Intake) needsList(source string) bool {
 func (in *Intake) refusedStatuses() (all []policy.Status) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
-	for _, r := range in.quotas.refused {
-		for o := range r.named {
+	for at, r := range in.quotas.refused {
+		for ref := range r.named {
 			all = append(all,
-				policy.Status{Ref: o.ref, Source: o.source, Errors: []policy.Problem{{Message: whyOverQuota}}})
+				policy.Status{Ref: ref, Source: at.source, Errors: []policy.Problem{{Message: whyOverQuota}}})
 		}
 	}
 	slices.SortFunc(all, func(a, b policy.Status) int { return strings.Compare(a.Ref.String(), b.Ref.String()) })

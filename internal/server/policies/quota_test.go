@@ -3,6 +3,8 @@ package policies
 import (
 	"fmt"
 	"log/slog"
+	"maps"
+	"math/rand/v2"
 	"slices"
 	"strings"
 	"testing"
@@ -17,6 +19,7 @@ import (
 
 	"github.com/chancery-project/chancery/internal/policy/frontend"
 	"github.com/chancery-project/chancery/internal/policy/linkerd"
+	"github.com/chancery-project/chancery/internal/quota"
 	"github.com/chancery-project/chancery/internal/server/clusters"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/attach"
@@ -78,8 +81,45 @@ func TestQuotaCountsObjectsPerNamespace(t *testing.T) {
 	}
 	in.Put("c", read(defaultRoot, 0, 500_000))
 	in.Put(sourceFiles, read("bank", 0, 500_000))
-	if in.Replace("c", kind, nil); a.Closed() != nil || len(in.quotas.used) != 0 {
-		t.Errorf("closed are %q, and %v is charged", a.Closed(), in.quotas.used)
+	in.Replace("c", kind, nil)
+	charged := in.quotas.used.Fullest().Max(in.quotas.wanted.Fullest())
+	if a.Closed() != nil || charged != (quota.Cost{}) {
+		t.Errorf("closed are %q, and %v is charged", a.Closed(), charged)
+	}
+}
+
+// A namespace is never open while one of its objects is missing, and is closed only if they do not all fit.
+func TestClosureDoesNotDependOnOrder(t *testing.T) {
+	const limit = 5
+	for seed := range uint64(20) {
+		random, a := rand.New(rand.NewPCG(seed, 0)), attach.New(policy.Mesh{})
+		in := NewIntake(a, fetch.New(fetch.Config{}))
+		in.limit(defaultRoot, slog.New(slog.DiscardHandler))
+		in.quotas.used.Limit.Count, in.quotas.wanted.Limit.Count = limit, limit
+		tenant, bank := a.Follow(policy.Workload{Namespace: "tenant"}), a.Follow(policy.Workload{Namespace: "bank"})
+		untouched, _, _ := bank.Set()
+		live := map[policy.Ref]ReadObjects{}
+		for step := range 60 {
+			data := idle("tenant", fmt.Sprint("p", random.IntN(9)), random.IntN(100))
+			r := ReadObjects{Object: frontend.Parser{}.ParseJSON(data, "c"), JSON: data}
+			if random.IntN(5) < 2 {
+				delete(live, r.Ref)
+				in.Drop("c", r.Ref)
+			} else {
+				live[r.Ref] = r
+				in.Put("c", r)
+			}
+			if set, _, _ := tenant.Set(); !isClosed(set) && len(a.Objects()) != len(live) {
+				t.Fatalf("seed %d, step %d: open with %d of %d objects", seed, step, len(a.Objects()), len(live))
+			}
+			if in.needsList("c") {
+				in.Replace("c", "", slices.Collect(maps.Values(live)))
+			}
+			set, _, _ := tenant.Set()
+			if other, _, _ := bank.Set(); isClosed(set) != (len(live) > limit) || other != untouched {
+				t.Fatalf("seed %d, step %d: with %d objects, closed are %q", seed, step, len(live), a.Closed())
+			}
+		}
 	}
 }
 

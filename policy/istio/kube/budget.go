@@ -6,6 +6,8 @@ import (
 	"sync"
 
 	"k8s.io/apimachinery/pkg/runtime"
+
+	"github.com/chancery-project/chancery/internal/quota"
 )
 
 // maxListedBytes bounds what the lists of all kinds hold of one namespace until they are complete. It is above the
@@ -15,29 +17,33 @@ const maxListedBytes = 40 << 20
 // budget counts the bytes of the lists that are being read.
 type budget struct {
 	mu    sync.Mutex
-	lists map[*feed]map[string]int // by namespace
+	lists map[*feed]*quota.Quota[string]
 }
 
 // begin starts a feed's list, and returns the function that empties the objects beyond their namespace's budget.
 func (b *budget) begin(f *feed) func(runtime.Object) runtime.Object {
-	own, root := map[string]int{}, cmp.Or(f.r.config.Options.RootNamespace, "istio-system")
+	own := &quota.Quota[string]{Limit: quota.Cost{Bytes: maxListedBytes}}
+	root := cmp.Or(f.r.config.Options.RootNamespace, "istio-system")
 	b.mu.Lock()
 	defer b.mu.Unlock()
+	if b.lists == nil {
+		b.lists = map[*feed]*quota.Quota[string]{}
+	}
 	b.lists[f] = own
 	return func(x runtime.Object) runtime.Object {
 		o, ok := x.(*object)
 		if !ok || o.Namespace == root {
 			return x
 		}
-		size := o.size()
+		cost := quota.Cost{Bytes: o.size()}
 		b.mu.Lock()
 		defer b.mu.Unlock()
-		used := 0
+		all := cost
 		for _, list := range b.lists {
-			used += list[o.Namespace]
+			all = all.Plus(list.Used(o.Namespace))
 		}
-		if used+size <= maxListedBytes {
-			own[o.Namespace] += size
+		if all.Within(own.Limit) {
+			own.Add(o.Namespace, cost)
 		} else {
 			// Every parser finds this spec invalid, and closes what an object without a known target closes.
 			o.spec, o.Labels, o.Annotations, o.Status, o.unread = json.RawMessage(`""`), nil, nil, status{}, true

@@ -23,7 +23,7 @@ func TestStrayFieldsAreIgnored(t *testing.T) {
 }
 
 func TestListsAreBoundedForEachNamespace(t *testing.T) {
-	r := &Reader{budget: budget{lists: map[*feed]map[string]int{}}}
+	r := new(Reader)
 	one, other := &feed{r: r, kind: istioKinds[0]}, &feed{r: r, kind: istioKinds[1]}
 	spec := json.RawMessage(`"` + strings.Repeat("x", 1<<20-2) + `"`)
 	list := func(f *feed, namespace string, n int) (kept int, last *object) {

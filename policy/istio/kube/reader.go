@@ -83,7 +83,6 @@ func New(c Config) (*Reader, error) {
 	// Custom resources are served as JSON only.
 	cfg.ContentType, cfg.AcceptContentTypes = runtime.ContentTypeJSON, runtime.ContentTypeJSON
 	r := &Reader{config: c, limit: newLimiter(c.StatusesPerSecond), routeLimit: newLimiter(c.StatusesPerSecond)}
-	r.budget.lists = map[*feed]map[string]int{}
 	for _, k := range slices.Concat(istioKinds, c.Kinds) {
 		f := &feed{
 			r: r, kind: k, scheme: runtime.NewScheme(), log: c.Logger.With("resource", k.resourceName()),

@@ -26,6 +26,8 @@ import (
 	"time"
 
 	"golang.org/x/time/rate"
+
+	"github.com/chancery-project/chancery/internal/limits"
 )
 
 // Defaults of Config.
@@ -75,8 +77,8 @@ func (b *Busy) Error() string { return b.Detail }
 type Admission struct {
 	config   Config
 	global   *rate.Limiter
-	identity limiters
-	node     limiters
+	identity *limits.Rate[string]
+	node     *limits.Rate[string]
 
 	mu       sync.Mutex // guards all below
 	inFlight int
@@ -98,7 +100,7 @@ func New(c Config) *Admission {
 		c.MaxWait = DefaultMaxWait
 	}
 	a := &Admission{
-		config: c, identity: limiters{rate: c.PerIdentity}, node: limiters{rate: c.PerNode},
+		config: c, identity: c.PerIdentity.perName(), node: c.PerNode.perName(),
 		waiting: NewQueue[chan bool](),
 	}
 	if c.Global.PerSecond > 0 {

@@ -84,7 +84,7 @@ func TestD19DefaultsBoundConcurrencyAndSetNoRates(t *testing.T) {
 			}
 		}
 		wantState(t, a, DefaultMaxInFlight, 0)
-		if a.global != nil || a.identity.all != nil || a.node.all != nil {
+		if a.global != nil || a.identity != nil || a.node != nil {
 			t.Error("there are rates though none is set")
 		}
 	})
@@ -366,19 +366,27 @@ func TestD19RateSaysAWaitThatMakesSense(t *testing.T) {
 
 func TestD19RememberedRatesAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := limiters{rate: Rate{PerSecond: 1}}
-		l.get("used").Allow()
+		l := Rate{PerSecond: 1}.perName()
+		l.Allow("used")
 		for i := range maxLimiters {
-			l.get(fmt.Sprint(i)) // full
+			l.Bucket(fmt.Sprint(i)) // full
 		}
-		if l.get("used").Tokens() >= 1 {
+		if l.Bucket("used").Tokens() >= 1 {
 			t.Error("a bucket in use was forgotten, full ones were kept")
 		}
 		for i := range 2 * maxLimiters {
-			l.get(fmt.Sprint("b", i)).Allow()
+			if busy := limitedByName(l, false, "identity ", fmt.Sprint("b", i)); busy != nil {
+				t.Fatalf("an identity's first request was refused: %v", busy)
+			}
 		}
-		if n := len(l.all); n > maxLimiters {
-			t.Errorf("%d buckets, want at most %d", n, maxLimiters)
+		remembered := 0
+		for i := range 2 * maxLimiters {
+			if l.Bucket(fmt.Sprint("b", i)).Tokens() < 1 {
+				remembered++
+			}
+		}
+		if remembered < 20_000-1 || remembered > maxLimiters { // "used" may be among the 20,000
+			t.Errorf("%d buckets, want 20,000 to %d", remembered, maxLimiters)
 		}
 	})
 }

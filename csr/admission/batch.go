@@ -22,10 +22,10 @@ const (
 // every token from new pods.
 func (a *Admission) Allow(r Request, canWait bool) (*Busy, Scope) {
 	spare := canWait && !r.Urgent()
-	if b := limited(a.identity.get(r.Identity), spare, "identity ", r.Identity); b != nil {
+	if b := limitedByName(a.identity, spare, "identity ", r.Identity); b != nil {
 		return b, IdentityScope
 	}
-	if b := limited(a.node.get(r.node()), spare, "node ", r.node()); b != nil {
+	if b := limitedByName(a.node, spare, "node ", r.node()); b != nil {
 		return b, NodeScope
 	}
 	if b := limited(a.global, spare, "the server", ""); b != nil {

@@ -2,14 +2,15 @@ package admission
 
 import (
 	"fmt"
-	"sync"
 	"time"
 
 	"golang.org/x/time/rate"
+
+	"github.com/chancery-project/chancery/internal/limits"
 )
 
 const (
-	maxLimiters = 20_000    // identities or nodes with a token bucket
+	maxLimiters = 25_000    // identities or nodes with a token bucket; the 20,000 busiest are never forgotten
 	maxRetry    = time.Hour // the longest retry hint
 )
 
@@ -19,12 +20,29 @@ type Rate struct {
 	Burst     int // 0 = PerSecond, at least 1
 }
 
-func (r Rate) limiter() *rate.Limiter {
-	burst := r.Burst
-	if burst <= 0 {
-		burst = max(1, int(r.PerSecond))
+func (r Rate) burst() int {
+	if r.Burst <= 0 {
+		return max(1, int(r.PerSecond))
 	}
-	return rate.NewLimiter(rate.Limit(r.PerSecond), burst)
+	return r.Burst
+}
+
+func (r Rate) limiter() *rate.Limiter { return rate.NewLimiter(rate.Limit(r.PerSecond), r.burst()) }
+
+// perName returns a limit of this rate for each name, or nil if the rate sets no limit.
+func (r Rate) perName() *limits.Rate[string] {
+	if r.PerSecond <= 0 {
+		return nil
+	}
+	return limits.NewSeparateRate[string](rate.Limit(r.PerSecond), r.burst(), maxLimiters)
+}
+
+// limitedByName is limited for the bucket of one name.
+func limitedByName(l *limits.Rate[string], spare bool, what, name string) *Busy {
+	if l == nil {
+		return nil
+	}
+	return limited(l.Bucket(name), spare, what, name)
 }
 
 // limited takes a token, or returns why not. If spare is set, half of the burst must remain.
@@ -45,42 +63,4 @@ func limited(l *rate.Limiter, spare bool, what, name string) *Busy {
 	wait := time.Duration(min(seconds, maxRetry.Seconds()) * float64(time.Second))
 	return &Busy{fmt.Sprintf("rate limit exceeded for %s%s (%v per second)",
 		what, name, float64(l.Limit())), max(wait, time.Millisecond)}
-}
-
-// limiters is a bounded set of token buckets by name.
-type limiters struct {
-	rate Rate
-	mu   sync.Mutex // guards all
-	all  map[string]*rate.Limiter
-}
-
-func (l *limiters) get(name string) *rate.Limiter {
-	if l.rate.PerSecond <= 0 {
-		return nil
-	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if x := l.all[name]; x != nil {
-		return x
-	}
-	if l.all == nil || len(l.all) >= maxLimiters {
-		l.sweep()
-	}
-	x := l.rate.limiter()
-	l.all[name] = x
-	return x
-}
-
-// sweep removes full buckets, which are equivalent to new ones. If that is not enough, it removes all.
-func (l *limiters) sweep() {
-	kept := map[string]*rate.Limiter{}
-	for name, x := range l.all {
-		if x.Tokens() < float64(x.Burst()) {
-			kept[name] = x
-		}
-	}
-	if len(kept) >= maxLimiters {
-		clear(kept)
-	}
-	l.all = kept
 }

@@ -5,6 +5,8 @@
 // decoded size, and a budget for the messages in flight. Small messages bypass the budget. NewServer applies the checks
 // to gRPC, and Bodies to HTTP. The bytes that a gRPC connection makes the process hold otherwise (headers, unread
 // requests, unsent responses and subscriptions) have a budget of their own.
+//
+// Rate is the one rate limiter with a limit for each key, such as a caller, a node or a namespace.
 package limits
 
 import "net"

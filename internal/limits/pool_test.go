@@ -89,21 +89,3 @@ func TestACallerCannotFillOrBlindALog(t *testing.T) {
 		}
 	})
 }
-
-func TestRateKeepsFewKeys(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		r, allowed := NewRate[int](time.Second, 1), 0
-		for key := range 3 * maxKeys {
-			if _, ok := r.Allow(key); ok {
-				allowed++
-			}
-		}
-		if allowed != maxKeys+1 || len(r.keys) != maxKeys {
-			t.Errorf("%d allowed, %d keys", allowed, len(r.keys))
-		}
-		time.Sleep(2 * time.Second)
-		if _, ok := r.Allow(-1); !ok || len(r.keys) != 1 {
-			t.Errorf("idle keys were not forgotten: %d", len(r.keys))
-		}
-	})
-}

@@ -11,7 +11,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"log/slog"
-	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -19,6 +18,7 @@ import (
 	"golang.org/x/time/rate"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
+	"github.com/chancery-project/chancery/internal/limits"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/policy"
 )
@@ -79,7 +79,7 @@ type Recorder struct {
 	log     *slog.Logger
 
 	limit      *rate.Limiter
-	namespaces map[string]*rate.Limiter
+	namespaces *limits.Rate[string]
 	due        map[digest]time.Time // of the notices that were tried
 	warned     time.Time
 }
@@ -99,7 +99,7 @@ func newRecorder(
 ) *Recorder {
 	return &Recorder{
 		notices: notices, leader: leader, create: create, log: log, limit: rate.NewLimiter(clusterRate, clusterRate),
-		namespaces: map[string]*rate.Limiter{},
+		namespaces: limits.NewRate[string](namespaceInterval, namespaceBurst),
 	}
 }
 
@@ -119,13 +119,9 @@ func (r *Recorder) Run(ctx context.Context) error {
 
 // writeDue lets the namespaces take turns, until each has nothing due or has reached its limit.
 func (r *Recorder) writeDue(ctx context.Context) {
-	maps.DeleteFunc(r.namespaces, func(_ string, l *rate.Limiter) bool { return l.Tokens() >= namespaceBurst })
 	for queues := r.queues(); len(queues) > 0; {
 		for namespace, queue := range queues {
-			if r.namespaces[namespace] == nil {
-				r.namespaces[namespace] = rate.NewLimiter(rate.Every(namespaceInterval), namespaceBurst)
-			}
-			if len(queue) == 0 || !r.namespaces[namespace].Allow() {
+			if _, ok := r.namespaces.Allow(namespace); !ok {
 				delete(queues, namespace)
 				continue
 			}
@@ -134,6 +130,9 @@ func (r *Recorder) writeDue(ctx context.Context) {
 			}
 			r.write(ctx, queue[0])
 			queues[namespace] = queue[1:]
+			if len(queue) == 1 {
+				delete(queues, namespace)
+			}
 		}
 	}
 }

@@ -19,6 +19,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/internal/api/roles"
+	"github.com/chancery-project/chancery/internal/limits"
 	"github.com/chancery-project/chancery/internal/notice"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/sds/socket"
@@ -48,7 +49,7 @@ type Guard struct {
 	authenticators []Authenticator
 	logger         *slog.Logger
 	refusals       *refusalLog
-	reads          *budget // of viewers
+	reads          *limits.Rate[string] // of viewers
 }
 
 // NewGuard returns a guard.

@@ -8,6 +8,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/chancery-project/chancery/ca/audit"
+	"github.com/chancery-project/chancery/internal/limits"
 	"github.com/chancery-project/chancery/internal/text"
 )
 
@@ -22,7 +23,7 @@ const (
 type refusalLog struct {
 	log    *audit.Log
 	total  *prometheus.CounterVec
-	budget *budget // by reason
+	budget *limits.Rate[string] // by reason
 }
 
 func newRefusalLog(log *audit.Log, metrics prometheus.Registerer) *refusalLog {
@@ -35,13 +36,13 @@ func newRefusalLog(log *audit.Log, metrics prometheus.Registerer) *refusalLog {
 		_ = log.Note(audit.Record{Event: audit.Denied, Reason: reason,
 			Detail: fmt.Sprintf("%d more refused admin calls in the last %s", omitted, refusalWindow)})
 	}
-	return &refusalLog{log, total, &budget{most: refusalsPerWindow, window: refusalWindow, report: report}}
+	return &refusalLog{log, total, limits.NewWindowRate(refusalWindow, refusalsPerWindow, report)}
 }
 
 // record does not wait for the disk, since nothing was done. The audit log reports its own write errors.
 func (l *refusalLog) record(r *Refusal, method string, from net.Addr) {
 	l.total.WithLabelValues(r.Reason).Inc()
-	if !l.budget.allow(r.Reason) {
+	if _, ok := l.budget.Allow(r.Reason); !ok {
 		return
 	}
 	record := audit.Record{

@@ -11,7 +11,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"golang.org/x/time/rate"
@@ -26,6 +25,7 @@ import (
 	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/csr/evidence"
 	"github.com/chancery-project/chancery/internal/api/accessv1"
+	"github.com/chancery-project/chancery/internal/limits"
 	"github.com/chancery-project/chancery/internal/server/admin/access"
 	"github.com/chancery-project/chancery/internal/text/human"
 	"github.com/chancery-project/chancery/trust"
@@ -33,6 +33,12 @@ import (
 
 // maxCSR bounds a certificate request; one for an RSA key of 8192 bits has about 2 kB.
 const maxCSR = 16 << 10
+
+// A person can refresh refreshBurst certificates, and then one a minute. maxPeople bounds the memory of that limit.
+const (
+	refreshBurst = 100
+	maxPeople    = 10_000
+)
 
 // ServiceConfig configures a Service.
 type ServiceConfig struct {
@@ -55,7 +61,7 @@ type Service struct {
 	accessv1.UnimplementedAccessServer
 	config    ServiceConfig
 	profile   *ca.Profile
-	refreshes sync.Map // *rate.Limiter by the path of a listed identity
+	refreshes *limits.Rate[string] // by the path of a listed identity
 }
 
 // NewService returns the service.
@@ -65,7 +71,8 @@ func NewService(c ServiceConfig) (*Service, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Service{config: c, profile: profile.ForMachines()}, nil
+	refreshes := limits.NewSeparateRate[string](rate.Every(time.Minute), refreshBurst, maxPeople)
+	return &Service{config: c, profile: profile.ForMachines(), refreshes: refreshes}, nil
 }
 
 // WhoAmI returns the caller.
@@ -215,8 +222,8 @@ func (s *Service) RefreshAdminCertificate(
 // mayRefresh limits the certificates that one person causes, so that a viewer can neither fill the logs during a
 // rotation nor use up the admins' refreshes.
 func (s *Service) mayRefresh(id trust.ID) bool {
-	limit, _ := s.refreshes.LoadOrStore(id.Path(), rate.NewLimiter(rate.Every(time.Minute), 100))
-	return limit.(*rate.Limiter).Allow()
+	_, ok := s.refreshes.Allow(id.Path())
+	return ok
 }
 
 // presented returns the caller's admin certificate. It verifies it again, because another Authenticator may have

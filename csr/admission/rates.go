@@ -10,7 +10,7 @@ import (
 )
 
 const (
-	maxLimiters = 25_000    // identities or nodes with a token bucket; the 20,000 busiest are never forgotten
+	maxLimiters = 40_000    // identities or nodes with a token bucket; the 20,000 busiest are never forgotten
 	maxRetry    = time.Hour // the longest retry hint
 )
 

@@ -1,7 +1,7 @@
 package limits
 
 import (
-	"maps"
+	"cmp"
 	"slices"
 	"sync"
 	"time"
@@ -38,7 +38,7 @@ func NewRate[K comparable](interval time.Duration, burst int) *Rate[K] {
 	r.admit = func(key K) *bucket {
 		if len(r.keys) >= maxKeys && time.Since(searched) >= time.Second {
 			searched = time.Now()
-			r.forgetFull(searched)
+			r.keepEmptiest(maxKeys) // removes only full buckets
 		}
 		if len(r.keys) >= maxKeys {
 			return shared
@@ -49,12 +49,12 @@ func NewRate[K comparable](interval time.Duration, burst int) *Rate[K] {
 }
 
 // NewSeparateRate is for authenticated keys, of which none may be refused because of another. It tracks at most
-// capacity keys. To make room, it forgets the keys that have the most tokens left, and keeps four fifths.
+// capacity keys. To make room, it forgets the half of them that have the most tokens left.
 func NewSeparateRate[K comparable](limit rate.Limit, burst, capacity int) *Rate[K] {
 	r := &Rate[K]{limit: limit, burst: burst, keys: map[K]*bucket{}}
 	r.admit = func(key K) *bucket {
 		if len(r.keys) >= capacity {
-			r.keepEmptiest(capacity * 4 / 5)
+			r.keepEmptiest(capacity / 2)
 		}
 		return r.add(key)
 	}
@@ -116,24 +116,25 @@ func (r *Rate[K]) add(key K) *bucket {
 	return b
 }
 
-// forgetFull removes the full buckets, which are equivalent to new ones.
-func (r *Rate[K]) forgetFull(now time.Time) {
-	maps.DeleteFunc(r.keys, func(_ K, b *bucket) bool { return b.TokensAt(now) >= float64(r.burst) })
-}
-
-// keepEmptiest removes the full buckets, and then all but the n that have the fewest tokens.
+// keepEmptiest keeps at most the n buckets that have the fewest tokens. It keeps no full one.
 func (r *Rate[K]) keepEmptiest(n int) {
-	now := time.Now()
-	r.forgetFull(now)
-	if len(r.keys) <= n {
+	type usedKey struct {
+		key    K
+		tokens float64
+	}
+	now, used := time.Now(), make([]usedKey, 0, len(r.keys))
+	for key, b := range r.keys {
+		if tokens := b.TokensAt(now); tokens < float64(r.burst) {
+			used = append(used, usedKey{key, tokens})
+		} else {
+			delete(r.keys, key) // a full bucket is equivalent to a new one
+		}
+	}
+	if len(used) <= n {
 		return
 	}
-	tokens := make([]float64, 0, len(r.keys))
-	for _, b := range r.keys {
-		tokens = append(tokens, b.TokensAt(now))
+	slices.SortFunc(used, func(a, b usedKey) int { return cmp.Compare(a.tokens, b.tokens) })
+	for _, u := range used[n:] {
+		delete(r.keys, u.key)
 	}
-	slices.Sort(tokens)
-	// Those above the threshold go first. Then as many of those at the threshold go as are still too many.
-	maps.DeleteFunc(r.keys, func(_ K, b *bucket) bool { return b.TokensAt(now) > tokens[n] })
-	maps.DeleteFunc(r.keys, func(_ K, b *bucket) bool { return len(r.keys) > n && b.TokensAt(now) >= tokens[n] })
 }

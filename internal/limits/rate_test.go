@@ -37,7 +37,7 @@ func TestSeparateRateKeepsTheEmptiestBuckets(t *testing.T) {
 			if _, ok := r.Allow(key); !ok {
 				t.Fatalf("key %d was refused because of other keys", key)
 			}
-			if n := len(r.keys); n > capacity || n < min(key, capacity*4/5) {
+			if n := len(r.keys); n > capacity || n < min(key, capacity/2) {
 				t.Fatalf("%d buckets after key %d", n, key)
 			}
 		}

@@ -174,7 +174,7 @@ func (c *catalog) apply(u feed.Update[*mesh.Resource]) {
 	if u.Full && put[mesh.SettingsKey] == nil {
 		put[mesh.SettingsKey] = &entry{settings: new(mesh.Settings)}
 	}
-	c.ranges.settle()
+	c.ranges.updateLists()
 	c.entries.Apply(put, removed)
 }
 

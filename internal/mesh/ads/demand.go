@@ -14,69 +14,78 @@ import (
 	"github.com/chancery-project/chancery/internal/notify"
 )
 
-// Limits on the loads of one proxy. Beyond them, the least recently used are dropped.
+// Limits on the dial targets of one proxy.
 const (
-	maxUnknownLoads = 256 // addresses that are not in the mesh
-	// The ADS streams of one pod share maxLoadBytes. The socket allows it so few that each can have minLoadBytes.
-	maxLoadBytes, minLoadBytes = 8 << 20, 512 << 10
-	// maxFreshLoads is the number of addresses that are taken in before they are answered.
-	maxFreshLoads = 64
-	// maxPendingLoads is the number of addresses that may wait for a server.
-	maxPendingLoads = 256
+	// maxUnknownTargets limits the addresses that are not in the mesh. Beyond it, the least recently used are dropped.
+	maxUnknownTargets = 256
+	// The targets of all ADS streams of one pod share maxTargetBytes. Beyond a stream's share, the least recently used
+	// are dropped. The socket allows a pod so few streams that each can have minTargetBytes.
+	maxTargetBytes, minTargetBytes = 8 << 20, 512 << 10
+	// maxUnbuiltTargets limits the new addresses that wait for the stream's next update.
+	maxUnbuiltTargets = 64
+	// maxPendingTargets limits the addresses that wait for an answer from a server.
+	maxPendingTargets = 256
 )
 
 // demand holds the addresses that an on-demand proxy has dialed. The stream's mutex guards it.
 type demand struct {
-	loads map[key]*load // by the key of the address's text
-	fresh []*load       // those that must be built
-	// restored are the addresses that the proxy had when it connected, until the catalog knows them.
+	targets map[key]*dialTarget // by the key of the address's text
+	unbuilt []*dialTarget       // targets whose resources the next update must build
+	// restored are the addresses for which the proxy already had clusters when it connected. They stay here until the
+	// catalog can decide where they lead.
 	restored []netip.Addr
 	// preloaded are the addresses that are never dropped; see preload.
 	preloaded []netip.AddrPort
-	// pending counts the loads that wait for a server.
+	// pending counts the targets that wait for an answer from a server.
 	pending int
-	// The totals of the loads that are built.
+	// Of the targets that have resources, unknown counts those outside the mesh, and bytes is the memory of all.
 	unknown, bytes int
-	// sweep is set when it is time to look for unused loads.
+	// sweep is set when it is time to look for unused targets.
 	sweep bool
-	// catalog is closed once the catalog has changed after the last refresh.
+	// catalog is closed when the catalog changes after the last refresh.
 	catalog <-chan struct{}
-	room    notify.Signal
+	// refreshed is notified after each refresh, which may have made room for a blocked call of request.
+	refreshed notify.Signal
 	// streams counts the on-demand streams of the same caller.
 	streams *atomic.Int32
 }
 
-func (d *demand) maxBytes() int { return max(maxLoadBytes/int(max(d.streams.Load(), 1)), minLoadBytes) }
+// maxBytes returns this stream's share of maxTargetBytes.
+func (d *demand) maxBytes() int {
+	return max(maxTargetBytes/int(max(d.streams.Load(), 1)), minTargetBytes)
+}
 
-func (d *demand) crowded() bool { return d.unknown > maxUnknownLoads || d.bytes > d.maxBytes() }
+func (d *demand) overLimit() bool { return d.unknown > maxUnknownTargets || d.bytes > d.maxBytes() }
 
-// touch marks an address as used, and reports whether it has to be built.
+// touch marks an address as used, and adds its target if there is none. It reports whether the resources of the target
+// must be built. inner says that an internal listener needs a cluster for the address too.
 func (d *demand) touch(a netip.AddrPort, inner bool) bool {
 	k := keyOf(a.String())
-	l := d.loads[k]
-	build := l == nil || inner && !l.inner
-	if l == nil {
-		l = &load{address: a}
-		d.loads[k] = l
+	t := d.targets[k]
+	build := t == nil || inner && !t.inner
+	if t == nil {
+		t = &dialTarget{address: a}
+		d.targets[k] = t
 	}
-	if l.used, l.inner = time.Now(), l.inner || inner; build {
-		l.from.style, d.fresh = nil, append(d.fresh, l)
+	if t.used, t.inner = time.Now(), t.inner || inner; build {
+		t.from.style, d.unbuilt = nil, append(d.unbuilt, t)
 	}
 	return build
 }
 
-func (d *demand) setPending(l *load, pending bool) {
-	if pending && !l.pending {
+func (d *demand) setPending(t *dialTarget, pending bool) {
+	if pending && !t.pending {
 		d.pending++
-	} else if !pending && l.pending {
+	} else if !pending && t.pending {
 		d.pending--
 	}
-	l.pending = pending
+	t.pending = pending
 }
 
-func (d *demand) count(l *load, n int) {
-	if l.resources != nil {
-		if d.bytes += n * l.bytes; !l.from.known() {
+// count adds a target to the totals if n is 1, and subtracts it if n is -1.
+func (d *demand) count(t *dialTarget, n int) {
+	if t.resources != nil {
+		if d.bytes += n * t.bytes; !t.from.known() {
 			d.unknown += n
 		}
 	}
@@ -86,29 +95,29 @@ func (d *demand) count(l *load, n int) {
 func (s *stream) startOnDemand(node *corev3.Node, streams *atomic.Int32) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.demand, s.clusters.held = &demand{loads: map[key]*load{}, streams: streams}, map[string]string{}
+	s.demand, s.clusters.held = &demand{targets: map[key]*dialTarget{}, streams: streams}, map[string]string{}
 	version := node.GetUserAgentBuildVersion().GetVersion()
-	s.own.asksOnce = version.GetMajorNumber() > 1 || version.GetMinorNumber() > 36
-	s.own.useEvery = min(longestUseInterval, s.server.cfg.KeepUnused/4)
+	s.own.requestsOnce = version.GetMajorNumber() > 1 || version.GetMinorNumber() > 36
+	s.own.usageInterval = min(maxUsageInterval, s.server.cfg.KeepUnused/4)
 }
 
-// loads returns the proxy's loads, if it has any.
-func (s *stream) loads() map[key]*load {
+// targets returns the proxy's dial targets, or nil if the proxy is not on demand.
+func (s *stream) targets() map[key]*dialTarget {
 	if s.demand == nil {
 		return nil
 	}
-	return s.demand.loads
+	return s.demand.targets
 }
 
-// want makes sure that the proxy gets the clusters of an address. While the proxy is behind with earlier ones, it
-// blocks until ctx is canceled.
-func (s *stream) want(ctx context.Context, a netip.AddrPort, inner bool) error {
+// request makes sure that the proxy gets the clusters of an address. If the address is new and the stream is at one of
+// its limits, request blocks until there is room, ctx is canceled or the stream closes.
+func (s *stream) request(ctx context.Context, a netip.AddrPort, inner bool) error {
 	for d := s.demand; ; {
 		s.mu.Lock()
-		room := d.room.Next()
-		full := d.loads[keyOf(a.String())] == nil &&
-			(len(d.fresh) >= maxFreshLoads || d.unknown > 2*maxUnknownLoads || d.bytes > d.maxBytes()*5/4 ||
-				d.pending >= maxPendingLoads && s.server.catalog.find("", a).pending)
+		refreshed := d.refreshed.Next()
+		full := d.targets[keyOf(a.String())] == nil &&
+			(len(d.unbuilt) >= maxUnbuiltTargets || d.unknown > 2*maxUnknownTargets || d.bytes > d.maxBytes()*5/4 ||
+				d.pending >= maxPendingTargets && s.server.catalog.find("", a).pending)
 		if !full && d.touch(a, inner) {
 			s.wakeUp()
 		}
@@ -117,7 +126,7 @@ func (s *stream) want(ctx context.Context, a netip.AddrPort, inner bool) error {
 			return nil
 		}
 		select {
-		case <-room:
+		case <-refreshed:
 		case <-ctx.Done():
 			return ctx.Err()
 		case <-s.ctx.Done():
@@ -126,10 +135,10 @@ func (s *stream) want(ctx context.Context, a netip.AddrPort, inner bool) error {
 	}
 }
 
-// restoreLoads takes in the clusters that a proxy had when it connected.
-func (s *stream) restoreLoads(versions map[string]string) {
+// restoreTargets adds a target for each on-demand cluster that the proxy already had when it connected.
+func (s *stream) restoreTargets(versions map[string]string) {
 	for name, version := range versions {
-		if a, inner, ok := parseClusterName(name); ok && len(s.demand.loads) < s.demand.maxBytes()/loadBytes {
+		if a, inner, ok := parseClusterName(name); ok && len(s.demand.targets) < s.demand.maxBytes()/targetBytes {
 			s.demand.touch(a, inner)
 			s.demand.restored = append(s.demand.restored, a.Addr())
 			s.clusters.held[name] = version
@@ -137,13 +146,15 @@ func (s *stream) restoreLoads(versions map[string]string) {
 	}
 }
 
-// refresh drops and builds loads, and calls differ for each one that has changed.
+// refresh drops unused targets, and builds the resources of new and outdated ones. It calls differ with the old and
+// the new resources of each target that has changed.
 func (s *stream) refresh(differ func(old, next *resources)) {
 	d, o := s.demand, &s.own
-	defer d.room.Notify()
+	defer d.refreshed.Notify()
 	s.drop(differ)
-	due := slices.DeleteFunc(d.fresh, func(l *load) bool { return !l.held }) // a pending one may have been dropped
-	d.fresh = nil
+	// A target without a subscription was dropped while it waited for a server.
+	due := slices.DeleteFunc(d.unbuilt, func(t *dialTarget) bool { return !t.subscribed })
+	d.unbuilt = nil
 	stale := s.ownStale || d.catalog == nil
 	select {
 	case <-d.catalog:
@@ -151,46 +162,48 @@ func (s *stream) refresh(differ func(old, next *resources)) {
 	default:
 	}
 	if stale {
-		d.catalog, due = s.server.catalog.changed(), slices.Collect(maps.Values(d.loads))
+		d.catalog, due = s.server.catalog.changed(), slices.Collect(maps.Values(d.targets))
 		if public := s.server.catalog.publicRanges(o.client.Namespace); !slices.Equal(public, o.publicRanges) {
 			o.publicRanges, s.ownStale = public, true
 		}
 	}
-	rebuild := func(l *load, from source, rejection string) {
-		old := l.current()
-		d.count(l, -1)
-		l.from, l.rejection, l.pin.client = from, rejection, o.name
-		l.build(o.client)
-		d.count(l, 1)
-		differ(old, l.resources)
+	rebuild := func(t *dialTarget, from source, rejection string) {
+		old := t.current()
+		d.count(t, -1)
+		t.from, t.rejection, t.pin.client = from, rejection, o.name
+		t.build(o.client)
+		d.count(t, 1)
+		differ(old, t.resources)
 	}
-	// Envoy keeps the previous version of a cluster that it rejects. Without one, connections would wait in vain, and
-	// one for another destination, or for passing through, must not be used.
+	// When Envoy rejects a cluster, it keeps the previous version. That is right only if the previous version leads to
+	// the same destination. If there is none, connections would wait until they time out. If it leads elsewhere, or
+	// passes traffic through, it must not be used. In both cases the proxy gets a cluster that refuses connections.
 	for name, message := range s.clusters.rejected {
 		a, _, _ := parseClusterName(name)
-		l := d.loads[keyOf(a.String())]
-		if l == nil || l.rejection != "" || l.from.style == nil {
+		t := d.targets[keyOf(a.String())]
+		if t == nil || t.rejection != "" || t.from.style == nil {
 			continue
 		}
-		if slices.ContainsFunc(l.resources.clusters, func(r *resource) bool {
+		if slices.ContainsFunc(t.resources.clusters, func(r *resource) bool {
 			return r.Name == name && !sameDestination(r.Version, s.clusters.held[name])
-		}) && s.sourceOf(a, o.namedPorts()) == l.from {
-			rebuild(l, l.from, message)
+		}) && s.sourceOf(a, o.namedPorts()) == t.from {
+			rebuild(t, t.from, message)
 		}
 	}
 	if len(due) == 0 {
 		return
 	}
 	named := o.namedPorts()
-	for _, l := range due {
-		// Without an answer, connections wait, or use the clusters that the proxy has.
-		from := s.sourceOf(l.address, named)
-		if d.setPending(l, from.pending); !from.pending && from != l.from {
-			rebuild(l, from, "")
+	for _, t := range due {
+		// Until a server has answered, connections wait, or use the clusters that the proxy already has.
+		from := s.sourceOf(t.address, named)
+		if d.setPending(t, from.pending); !from.pending && from != t.from {
+			rebuild(t, from, "")
 		}
 	}
 }
 
+// sourceOf returns the current inputs for the resources of an address.
 func (s *stream) sourceOf(a netip.AddrPort, named map[uint16][]*mesh.Destination) source {
 	o := &s.own
 	from := source{match: s.server.catalog.find(o.client.Namespace, a), style: s.style, cluster: o.client.Cluster}
@@ -204,40 +217,41 @@ func (s *stream) sourceOf(a netip.AddrPort, named map[uint16][]*mesh.Destination
 	return from
 }
 
-// drop removes the loads that are unused, and the least recently used ones beyond the limits. Envoy lets the
+// drop removes the unused targets, and the least recently used ones if the stream is over a limit. Envoy lets the
 // connections and requests of a removed cluster finish.
 func (s *stream) drop(differ func(old, next *resources)) {
 	d := s.demand
-	crowded := d.crowded()
-	if !crowded && !d.sweep {
+	overLimit := d.overLimit()
+	if !overLimit && !d.sweep {
 		return
 	}
 	d.sweep = false
-	// Until Envoy has answered, it may not have given a cluster to the connections that wait for it.
+	// A cluster that Envoy has not acknowledged must stay, because connections may still be waiting for it.
 	unanswered := map[string]bool{}
 	for _, sent := range s.clusters.unanswered {
 		for _, r := range sent.Resources {
 			unanswered[r.Name] = true
 		}
 	}
-	for _, l := range slices.SortedFunc(maps.Values(d.loads), func(a, b *load) int { return a.used.Compare(b.used) }) {
-		if slices.Contains(d.preloaded, l.address) {
+	byLastUse := func(a, b *dialTarget) int { return a.used.Compare(b.used) }
+	for _, t := range slices.SortedFunc(maps.Values(d.targets), byLastUse) {
+		if slices.Contains(d.preloaded, t.address) {
 			continue
 		}
-		idle := time.Since(l.used)
+		idle := time.Since(t.used)
 		awaited := idle < lookupTimeout &&
-			slices.ContainsFunc(l.current().clusters, func(r *resource) bool { return unanswered[r.Name] })
-		// Going somewhat below a limit spares the next addresses this work.
-		excess := crowded && (d.bytes > d.maxBytes()*7/8 || !l.from.known() && d.unknown > maxUnknownLoads*7/8)
-		if l.pending && l.resources == nil {
-			excess = d.pending > maxPendingLoads/2 && idle > lookupTimeout
+			slices.ContainsFunc(t.current().clusters, func(r *resource) bool { return unanswered[r.Name] })
+		// Dropping to 7/8 of a limit avoids another sort for each new address.
+		excess := overLimit && (d.bytes > d.maxBytes()*7/8 || !t.from.known() && d.unknown > maxUnknownTargets*7/8)
+		if t.pending && t.resources == nil {
+			excess = d.pending > maxPendingTargets/2 && idle > lookupTimeout
 		}
-		if (l.from.style != nil || l.pending) && !awaited && (excess || idle > s.server.cfg.KeepUnused) {
-			d.count(l, -1)
-			d.setPending(l, false)
-			s.release(l)
-			delete(d.loads, keyOf(l.address.String()))
-			differ(l.current(), none)
+		if (t.from.style != nil || t.pending) && !awaited && (excess || idle > s.server.cfg.KeepUnused) {
+			d.count(t, -1)
+			d.setPending(t, false)
+			s.release(t)
+			delete(d.targets, keyOf(t.address.String()))
+			differ(t.current(), none)
 		}
 	}
 }

@@ -56,12 +56,13 @@ func TestLoadsAreBounded(t *testing.T) {
 	s.demand.streams.Add(15) // as many as a pod can have
 	used := netip.AddrPortFrom(podIP, 1)
 	for port := range uint16(2000) {
-		if err := errors.Join(s.want(t.Context(), netip.AddrPortFrom(podIP, 2+port), false),
-			s.want(t.Context(), used, false)); err != nil {
+		if err := errors.Join(s.request(t.Context(), netip.AddrPortFrom(podIP, 2+port), false),
+			s.request(t.Context(), used, false)); err != nil {
 			t.Fatal(err)
 		}
-		if update(true); s.demand.bytes > minLoadBytes+4<<10 || len(s.clusters.held) > 2*len(s.demand.loads)+3 {
-			t.Fatalf("%d bytes in %d loads, and %d clusters", s.demand.bytes, len(s.demand.loads), len(s.clusters.held))
+		if update(true); s.demand.bytes > minTargetBytes+4<<10 || len(s.clusters.held) > 2*len(s.demand.targets)+3 {
+			t.Fatalf("%d bytes in %d targets, and %d clusters",
+				s.demand.bytes, len(s.demand.targets), len(s.clusters.held))
 		}
 		if s.clusters.held[used.String()] == "" {
 			t.Fatal("the address in use was dropped")
@@ -75,15 +76,15 @@ func TestAProxyThatDoesNotAnswerHasToWait(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		ip, n := netip.MustParseAddr("10.0.0.2"), 0
-		for ; n < 10*maxUnknownLoads && s.want(ctx, netip.AddrPortFrom(ip, uint16(n)), false) == nil; n++ {
+		for ; n < 10*maxUnknownTargets && s.request(ctx, netip.AddrPortFrom(ip, uint16(n)), false) == nil; n++ {
 			update(false)
 		}
-		if n != 2*maxUnknownLoads+1 || len(s.demand.loads) != n {
-			t.Errorf("%d addresses were taken in, and %d kept", n, len(s.demand.loads))
+		if n != 2*maxUnknownTargets+1 || len(s.demand.targets) != n {
+			t.Errorf("%d addresses were taken in, and %d kept", n, len(s.demand.targets))
 		}
 		time.Sleep(lookupTimeout)
-		if update(false); len(s.demand.loads) > maxUnknownLoads {
-			t.Errorf("%d loads after no connection waits any more", len(s.demand.loads))
+		if update(false); len(s.demand.targets) > maxUnknownTargets {
+			t.Errorf("%d targets after no connection waits any more", len(s.demand.targets))
 		}
 	})
 }

@@ -30,8 +30,8 @@ import (
 // and waits if there is none. For TCP, that cluster has the destination's endpoints. Otherwise it leads to an internal
 // listener (inner.go). No filter chain belongs to a destination, so dropping one drains no connection.
 const (
-	askChain    = "ask"
-	byNameChain = "by-name"
+	onDemandChain = "ask"
+	byNameChain   = "by-name"
 
 	dialedAddress = "%DOWNSTREAM_LOCAL_ADDRESS%"
 
@@ -39,8 +39,8 @@ const (
 	lookupTimeout = 30 * time.Second
 )
 
-// lookups is where Envoy asks for missing clusters. It is a stream of its own, because Envoy sends no cluster request on
-// ADS while a cluster is warming. The clusters arrive on ADS.
+// lookups is where Envoy requests missing clusters. It is a stream of its own, because Envoy sends no cluster request
+// on ADS while a cluster is warming. The clusters arrive on ADS.
 var lookups = func() *corev3.ConfigSource {
 	api := agentAPI(corev3.ApiConfigSource_DELTA_GRPC)
 	api.SetNodeOnFirstMessageOnly = true
@@ -83,7 +83,7 @@ func (o *own) dispatchListener(namedPorts []uint16) *listenerv3.Listener {
 		TrafficDirection: corev3.TrafficDirection_OUTBOUND,
 		ListenerFilters:  []*listenerv3.ListenerFilter{originalDestination()},
 		FilterChains: []*listenerv3.FilterChain{
-			o.askChain(),
+			o.onDemandChain(),
 			{Name: byNameChain, Filters: hopFilters(byNameChain+"|%DOWNSTREAM_LOCAL_PORT%",
 				tcpProxy("dispatch", blockedCluster, nil))},
 		},
@@ -102,13 +102,13 @@ func (o *own) dispatchListener(namedPorts []uint16) *listenerv3.Listener {
 		outside = nested(byValue(port, cases, outside))
 	}
 	l.FilterChainMatcher = byValue(port, map[string]*onMatch{strconv.Itoa(OutboundPort): useChain(blockedCluster)},
-		ifDialed(slices.Concat(privateRanges, o.publicRanges), useChain(askChain), outside))
+		ifDialed(slices.Concat(privateRanges, o.publicRanges), useChain(onDemandChain), outside))
 	o.alsoListen(l, netip.AddrPortFrom(netip.IPv6Loopback(), OutboundPort))
 	return l
 }
 
 func ifDialed(ranges []netip.Prefix, then, otherwise *onMatch) *onMatch {
-	in := &ipv3.Ip{StatPrefix: askChain}
+	in := &ipv3.Ip{StatPrefix: onDemandChain}
 	for _, p := range ranges {
 		in.CidrRanges = append(in.CidrRanges,
 			&corev3.CidrRange{AddressPrefix: p.Addr().String(), PrefixLen: wrapperspb.UInt32(uint32(p.Bits()))})
@@ -130,24 +130,26 @@ func ifDialed(ranges []netip.Prefix, then, otherwise *onMatch) *onMatch {
 	}})
 }
 
-// askChain returns the chain for addresses that may be in the mesh. It reports its connections to the agent, which
-// thus knows the addresses in use. After 1.36, Envoy asks for each name only once in its life, so the report of a new
-// connection is also what brings a dropped address back.
-func (o *own) askChain() *listenerv3.FilterChain {
+// onDemandChain returns the filter chain for addresses that may be in the mesh. It reports its connections, so that the
+// agent knows which addresses are in use. After version 1.36, an Envoy process requests each cluster name only once. So
+// the report of a new connection also makes the agent send a cluster again that it has dropped.
+func (o *own) onDemandChain() *listenerv3.FilterChain {
 	p := tcpProxy("outbound", blockedCluster, onlyIf(outboundLogs(o.proxy.NoAccessLog), allFilters(
 		onlyTypes(datav3.AccessLogType_TcpConnectionEnd),
 		// An internal listener has its own log.
 		satisfies(`!has(upstream.address) || !upstream.address.startsWith("envoy://")`))))
 	each := datav3.AccessLogType_TcpConnectionEnd
-	p.AccessLogOptions = &tcpproxyv3.TcpProxy_TcpAccessLogOptions{AccessLogFlushInterval: durationpb.New(o.useEvery)}
-	if o.asksOnce {
+	p.AccessLogOptions = &tcpproxyv3.TcpProxy_TcpAccessLogOptions{
+		AccessLogFlushInterval: durationpb.New(o.usageInterval),
+	}
+	if o.requestsOnce {
 		p.AccessLogOptions.FlushAccessLogOnStart, each = true, datav3.AccessLogType_TcpConnectionStart
 	}
 	p.AccessLog = append(p.AccessLog, &accesslogv3.AccessLog{
 		Name: "agent", Filter: onlyTypes(each, datav3.AccessLogType_TcpPeriodic),
-		ConfigType: &accesslogv3.AccessLog_TypedConfig{TypedConfig: useLog()},
+		ConfigType: &accesslogv3.AccessLog_TypedConfig{TypedConfig: usageLog()},
 	})
-	return &listenerv3.FilterChain{Name: askChain, Filters: hopFilters(dialedAddress, waitForCluster(p))}
+	return &listenerv3.FilterChain{Name: onDemandChain, Filters: hopFilters(dialedAddress, waitForCluster(p))}
 }
 
 // onlyIf returns copies of logs that omit the entries which a filter rejects.
@@ -163,12 +165,12 @@ func onlyIf(logs []*accesslogv3.AccessLog, filter *logFilter) (out []*accesslogv
 	return out
 }
 
-var useLog = sync.OnceValue(func() *anypb.Any {
+var usageLog = sync.OnceValue(func() *anypb.Any {
 	service := agentAPI(corev3.ApiConfigSource_GRPC).GrpcServices[0]
-	service.InitialMetadata = []*corev3.HeaderValue{{Key: useLogName, Value: "1"}}
+	service.InitialMetadata = []*corev3.HeaderValue{{Key: usageLogName, Value: "1"}}
 	service.GetEnvoyGrpc().RetryPolicy = nil // the next entry opens a new stream
 	return pack(&grpclogv3.TcpGrpcAccessLogConfig{CommonConfig: &grpclogv3.CommonGrpcAccessLogConfig{
-		LogName: useLogName, GrpcService: service, TransportApiVersion: corev3.ApiVersion_V3,
+		LogName: usageLogName, GrpcService: service, TransportApiVersion: corev3.ApiVersion_V3,
 		BufferSizeBytes: wrapperspb.UInt32(0), // a connection may be waiting
 	}})
 })

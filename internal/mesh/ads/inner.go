@@ -80,7 +80,7 @@ func (o *own) byAddress(filters []*listenerv3.Filter) (out []*listenerv3.Filter)
 			out = append(out, selectCluster(innerPrefix+dialedAddress), networkFilter(f.Name, waitForCluster(tcp)))
 		case f.GetTypedConfig().UnmarshalTo(http) == nil:
 			routeByAddress(http)
-			if !o.asksOnce { // Envoy 1.36 starts a request again after it has waited
+			if !o.requestsOnce { // Envoy 1.36 starts a request again after it has waited
 				http.AccessLog = onlyIf(http.AccessLog,
 					satisfies(`!has(response.code_details) || response.code_details != "internal_redirect"`))
 			}

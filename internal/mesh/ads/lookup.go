@@ -11,7 +11,7 @@ import (
 // probePort is where an injected pod answers the kubelet's probes. Like ReadyPort, it is never captured.
 const probePort = 15020
 
-// match is what has an address. Equal matches give equal views.
+// match is the result of looking up an address in the catalog. For equal matches, view returns equal results.
 type match struct {
 	entry *entry    // the destination that has the address, or nil
 	pod   *mesh.Pod // the pod with a proxy that has the IP address, or nil
@@ -28,7 +28,7 @@ func (m match) known() bool { return m.entry != nil || m.pod != nil }
 // changed returns a channel that is closed when the results of find may have changed.
 func (c *catalog) changed() <-chan struct{} { return c.applied.Next() }
 
-// find returns what the clients of a namespace reach at an address.
+// find looks up where an address leads for the clients of a namespace.
 func (c *catalog) find(namespace string, a netip.AddrPort) match {
 	c.mu.RLock()
 	defer c.mu.RUnlock()

@@ -47,10 +47,10 @@ type own struct {
 	// earlierListeners is set if the proxy got its listeners from an agent before 0.4.0; see upgrade.go.
 	earlierListeners bool
 
-	// For an on-demand proxy; see ranges and askChain.
-	publicRanges []netip.Prefix
-	useEvery     time.Duration
-	asksOnce     bool
+	// For an on-demand proxy; see ranges and onDemandChain.
+	publicRanges  []netip.Prefix
+	usageInterval time.Duration
+	requestsOnce  bool
 }
 
 // relates reports whether the proxy's own resources depend on a destination.

@@ -9,9 +9,9 @@ import (
 	"github.com/chancery-project/chancery/internal/mesh"
 )
 
-// Envoy remembers every name that it has asked for. So that a client of the internet does not make it grow, a proxy
-// asks only about the addresses that are not public, and about the public ranges in which the mesh has an address.
-// Beyond maxRanges of those, it asks about every address.
+// Envoy remembers every cluster name that it has requested, so an application that dials many internet addresses would
+// make its memory grow. A proxy therefore requests clusters only for private addresses, and for the public ranges in
+// which the mesh has an address. If there are more than maxRanges such ranges, it requests one for every address.
 const maxRanges = 1024
 
 var (
@@ -35,7 +35,7 @@ type ranges map[string]*rangeCounts
 type rangeCounts struct {
 	counts map[netip.Prefix]int
 	stale  bool
-	list   []netip.Prefix // as of the last call of settle
+	list   []netip.Prefix // as of the last call of updateList
 	// merged returns list with the ranges of all namespaces. The namespace's proxies share the result.
 	merged func() []netip.Prefix
 }
@@ -67,25 +67,26 @@ func (r ranges) addRange(in mesh.Range, n int) {
 	c.stale = c.stale || len(c.counts) != before
 }
 
-func (r ranges) settle() {
+// updateLists makes the added and removed ranges visible to of.
+func (r ranges) updateLists() {
 	var shared []netip.Prefix
 	sharedChanged := false
 	if c := r[""]; c != nil {
-		sharedChanged = c.settle()
+		sharedChanged = c.updateList()
 		shared = c.list
 	}
 	for namespace, c := range r {
 		if len(c.counts) == 0 {
 			delete(r, namespace)
-		} else if c.settle() || sharedChanged || c.merged == nil {
+		} else if c.updateList() || sharedChanged || c.merged == nil {
 			own := c.list
 			c.merged = sync.OnceValue(func() []netip.Prefix { return merge(shared, own) })
 		}
 	}
 }
 
-// settle updates the list, and reports whether it may have changed.
-func (c *rangeCounts) settle() bool {
+// updateList rebuilds the list if it is stale, and reports whether it may have changed.
+func (c *rangeCounts) updateList() bool {
 	if !c.stale {
 		return false
 	}
@@ -115,7 +116,7 @@ func merge(shared, own []netip.Prefix) []netip.Prefix {
 	return both
 }
 
-// publicRanges returns the public ranges that the proxies of a namespace must ask about.
+// publicRanges returns the public ranges for which the proxies of a namespace must request clusters.
 func (c *catalog) publicRanges(namespace string) []netip.Prefix {
 	c.mu.RLock()
 	defer c.mu.RUnlock()

@@ -13,7 +13,7 @@ func TestPublicRanges(t *testing.T) {
 	r := ranges{}
 	expect := func(want []netip.Prefix) {
 		t.Helper()
-		if r.settle(); !slices.Equal(r.of("shop"), want) {
+		if r.updateLists(); !slices.Equal(r.of("shop"), want) {
 			t.Errorf("got %.100v, want %v", r.of("shop"), want)
 		}
 	}
@@ -41,9 +41,9 @@ func TestTheProxiesOfANamespaceShareItsRanges(t *testing.T) {
 		want   []netip.Prefix
 	}{{1, prefixes("34.1.0.0/16", "35.1.0.0/16")}, {-1, prefixes("35.1.0.0/16")}} {
 		r.add(netip.MustParseAddr("34.1.0.1"), "", step.shared)
-		r.settle()
+		r.updateLists()
 		first := r.of("shop")
-		if r.settle(); !slices.Equal(first, step.want) || &r.of("shop")[0] != &first[0] {
+		if r.updateLists(); !slices.Equal(first, step.want) || &r.of("shop")[0] != &first[0] {
 			t.Errorf("got %v, want %v, and the same list again", first, step.want)
 		}
 	}
@@ -89,7 +89,7 @@ func TestPartlyPrivateRangesAreAskedAbout(t *testing.T) {
 	for _, p := range prefixes("10.1.0.0/16", "192.0.0.0/16", "192.168.0.0/16", "fd00::/32") {
 		r.addRange(mesh.Range{Prefix: p}, 1)
 	}
-	if r.settle(); !slices.Equal(r.of("shop"), prefixes("192.0.0.0/16")) {
+	if r.updateLists(); !slices.Equal(r.of("shop"), prefixes("192.0.0.0/16")) {
 		t.Errorf("got %v", r.of("shop"))
 	}
 }

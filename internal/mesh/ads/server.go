@@ -122,10 +122,10 @@ func (s *Server) Register(g grpc.ServiceRegistrar) {
 	discoveryv3.RegisterAggregatedDiscoveryServiceServer(g, s)
 	cds := cdsv3.ClusterDiscoveryService_ServiceDesc
 	cds.Methods = nil // the stub of FetchClusters would read the request of a caller that is not attested
-	g.RegisterService(&cds, clusterAsks{server: s})
-	reports := &useReports{server: s}
+	g.RegisterService(&cds, clusterRequests{server: s})
+	reports := &usageReports{server: s}
 	for _, other := range s.cfg.Beside {
-		other.Register(sharingLogs{g, reports})
+		other.Register(sharedLogRegistrar{g, reports})
 	}
 	alsv3.RegisterAccessLogServiceServer(g, reports)
 }

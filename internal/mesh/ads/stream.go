@@ -74,7 +74,7 @@ type stream struct {
 }
 
 // inputs are the channels that are closed when a stream's inputs change.
-type inputs struct{ client, policies, trust, catalog, loads <-chan struct{} }
+type inputs struct{ client, policies, trust, catalog, targets <-chan struct{} }
 
 func newStream(ctx context.Context, s *Server, w *Workload) *stream {
 	return &stream{
@@ -102,7 +102,7 @@ func (s *stream) serve(conn deltaConn, first *discoveryv3.DeltaDiscoveryRequest,
 	}()
 	var sweep <-chan time.Time
 	if s.demand != nil {
-		sweep = time.Tick(s.own.useEvery)
+		sweep = time.Tick(s.own.usageInterval)
 	}
 	for {
 		responses, changed := s.update()
@@ -122,7 +122,7 @@ func (s *stream) serve(conn deltaConn, first *discoveryv3.DeltaDiscoveryRequest,
 		case <-changed.policies:
 		case <-changed.trust:
 		case <-changed.catalog:
-		case <-changed.loads:
+		case <-changed.targets:
 		case <-sweep:
 			s.mu.Lock()
 			s.demand.sweep = true
@@ -165,7 +165,7 @@ func (s *stream) handle(r *discoveryv3.DeltaDiscoveryRequest) error {
 	if !sub.requested && sub != &s.endpoints { // endpoints are sent again: a warming cluster may wait for them
 		sub.restore(r.GetInitialResourceVersions())
 		if sub == &s.clusters && s.demand != nil {
-			s.restoreLoads(sub.initial)
+			s.restoreTargets(sub.initial)
 		}
 		if _, was := sub.initial[readyListener]; was {
 			s.own.ready, s.ownStale = true, true
@@ -181,7 +181,7 @@ func (s *stream) handle(r *discoveryv3.DeltaDiscoveryRequest) error {
 			"workload", s.name(), "error", nack)
 		due = true
 	}
-	due = due || s.demand != nil && s.demand.crowded()
+	due = due || s.demand != nil && s.demand.overLimit()
 	if sub == &s.endpoints {
 		if names := r.GetResourceNamesUnsubscribe(); len(names) > 0 {
 			gone := map[key]bool{}
@@ -225,8 +225,9 @@ func (s *stream) account() {
 	limits.Keep(s.ctx, 8*len(s.subscribed)+16*len(s.asked)+s.clusters.kept+s.listeners.kept)
 }
 
-// update returns the responses that are due: additions from the clusters up, then removals from the listeners down.
-// It never waits for an ACK, because Envoy withholds that of a cluster while any cluster lacks its endpoints.
+// update returns the responses that are due. It adds clusters, endpoints and listeners in that order, and then removes
+// listeners and clusters, so that no resource refers to a missing one. It never waits for an ACK, because Envoy
+// withholds the ACK of a cluster while any cluster lacks its endpoints.
 func (s *stream) update() (out []*response, changed inputs) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -251,7 +252,7 @@ func (s *stream) update() (out []*response, changed inputs) {
 	if s.follow(u, differ); s.demand != nil {
 		s.refresh(differ)
 		s.preload()
-		changed.loads = s.demand.catalog
+		changed.targets = s.demand.catalog
 	}
 	if !s.own.ready && s.accepted() {
 		s.own.ready, s.ownStale = true, true
@@ -336,7 +337,7 @@ func (s *stream) awaitData(ctx context.Context) error {
 	}
 }
 
-// read takes in the workload's state, and returns the changes of the catalog, unless waitsFor is set.
+// read gets the workload's state, and returns the changes of the catalog. If data is missing, it sets waitsFor instead.
 func (s *stream) read() (u feed.Update[*entry], changed inputs) {
 	is, changed := s.poll()
 	if s.waitsFor != "" {
@@ -422,20 +423,21 @@ func (s *stream) follow(u feed.Update[*entry], differ func(old, next *resources)
 	}
 }
 
-// complete turns the changes into what a subscription needs: before its first response, that is everything.
+// complete adapts changes to the state of a subscription. Before the first request there are none, and the first
+// response covers all resources.
 func (s *stream) complete(sub *subscription, c *changes, of func(*resources) []*resource) {
 	switch {
 	case !sub.requested:
 		*c = changes{}
 	case sub.started:
-		c.settle()
+		c.keepMoved()
 	default:
 		all := slices.Clone(of(s.ownSent))
 		for _, r := range s.sent {
 			all = append(all, of(r)...)
 		}
-		for _, l := range s.loads() {
-			all = append(all, of(l.current())...)
+		for _, target := range s.targets() {
+			all = append(all, of(target.current())...)
 		}
 		*c = sub.first(all)
 	}
@@ -451,8 +453,8 @@ func (s *stream) wanted(changed []*resource) (out []*resource) {
 		}
 		for _, asked := range s.asked {
 			of := s.sent[asked.destination]
-			if l := s.loads()[asked.destination]; l != nil {
-				of = l.resources
+			if target := s.targets()[asked.destination]; target != nil {
+				of = target.resources
 			}
 			if of != nil {
 				i := slices.IndexFunc(of.endpoints, func(r *resource) bool { return keyOf(r.Name) == asked.name })
@@ -486,9 +488,9 @@ func (s *stream) status() Status {
 		st.Synced = st.Synced && len(sub.unanswered) == 0
 		st.Rejections = slices.AppendSeq(st.Rejections, maps.Values(sub.rejected))
 	}
-	for _, l := range s.loads() {
-		if l.rejection != "" {
-			st.Rejections = append(st.Rejections, l.rejection)
+	for _, target := range s.targets() {
+		if target.rejection != "" {
+			st.Rejections = append(st.Rejections, target.rejection)
 		}
 	}
 	slices.Sort(st.Rejections)

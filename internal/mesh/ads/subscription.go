@@ -30,7 +30,8 @@ type subscription struct {
 	requested, started bool
 	// initial holds the versions that the proxy had when it connected, until the first response.
 	initial map[string]string
-	// kept is the memory of initial, and then of the names in it that are removed, until the proxy has answered.
+	// kept is the number of bytes that count against the connection's budget. At first these are the bytes of initial.
+	// After the first response they are those of the names that it removes, until the proxy has answered it.
 	kept       int
 	nonce      uint64
 	unanswered []*response
@@ -64,8 +65,8 @@ func (c *changes) add(old, next []*resource) {
 	c.removed = slices.AppendSeq(c.removed, maps.Keys(had))
 }
 
-// settle cancels the removal of resources that have moved to another destination.
-func (c *changes) settle() {
+// keepMoved cancels the removal of resources that have moved to another destination.
+func (c *changes) keepMoved() {
 	if len(c.removed) == 0 {
 		return
 	}
@@ -87,7 +88,7 @@ func (s *subscription) restore(versions map[string]string) {
 	}
 }
 
-// first returns what a proxy that has just connected needs, to have exactly these resources.
+// first returns the changes that take a proxy that has just connected from its initial versions to all.
 func (s *subscription) first(all []*resource) (c changes) {
 	for _, r := range all {
 		if s.initial[r.Name] != r.Version {
@@ -133,7 +134,7 @@ func (s *subscription) respond(put []*resource, removed []string) *response {
 	r := &response{TypeUrl: s.url, Nonce: strconv.FormatUint(s.nonce, 10), Resources: put, RemovedResources: removed}
 	if len(s.unanswered) == maxUnanswered {
 		if s.held != nil {
-			s.hold(s.unanswered[:1], s.unanswered[0].Resources)
+			s.recordApplied(s.unanswered[:1], s.unanswered[0].Resources)
 		}
 		s.unanswered = slices.Delete(s.unanswered, 0, 1)
 	}
@@ -153,7 +154,7 @@ func (s *subscription) answer(r *discoveryv3.DeltaDiscoveryRequest) (nack string
 		refused = s.reject(s.unanswered[i].Resources, s.unanswered[i+1:], detail.GetMessage(), nack)
 	}
 	if s.held != nil {
-		s.hold(s.unanswered[:i+1], refused)
+		s.recordApplied(s.unanswered[:i+1], refused)
 	}
 	if s.unanswered = slices.Delete(s.unanswered, 0, i+1); len(s.unanswered) == 0 {
 		s.kept = 0
@@ -161,8 +162,8 @@ func (s *subscription) answer(r *discoveryv3.DeltaDiscoveryRequest) (nack string
 	return nack
 }
 
-// hold records the effect of responses that the proxy has applied, except for the resources that it has refused.
-func (s *subscription) hold(applied []*response, refused []*resource) {
+// recordApplied updates held from responses that the proxy has applied, except for the resources that it has refused.
+func (s *subscription) recordApplied(applied []*response, refused []*resource) {
 	for _, sent := range applied {
 		for _, r := range sent.Resources {
 			if !slices.Contains(refused, r) {

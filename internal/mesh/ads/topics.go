@@ -9,7 +9,8 @@ import (
 	"github.com/chancery-project/chancery/policy"
 )
 
-// Topics learns which parts of the mesh proxies use. Each Hold is followed by one Release.
+// Topics subscribes to the parts of the mesh that proxies use. Hold starts a subscription, and exactly one Release
+// ends it.
 type Topics interface {
 	Hold(mesh.Topic)
 	// Release also names the namespace of the proxy.
@@ -21,14 +22,15 @@ type noTopics struct{}
 func (noTopics) Hold(mesh.Topic)            {}
 func (noTopics) Release(mesh.Topic, string) {}
 
-// coverage is what the catalog knows about the parts of the mesh that it lacks.
+// coverage records which parts of the mesh the catalog has: whether the table is partial, which topics a server has
+// answered, and which address ranges the mesh uses.
 type coverage map[string]bool // by the keys for which mesh.IsMark holds
 
 // has reports whether the catalog has all resources of a topic.
 func (c coverage) has(t mesh.Topic) bool { return !c[mesh.PartialKey] || c[t.Key()] }
 
-// decides reports whether the catalog knows what the clients of a namespace reach at an address. It needs no server for
-// one outside their ranges.
+// decides reports whether the catalog knows where an address leads for the clients of a namespace. An address outside
+// the ranges that the mesh uses needs no answer from a server.
 func (c coverage) decides(namespace string, ip netip.Addr) bool {
 	return c.has(mesh.AddressTopic(ip)) || !c[mesh.RangeOf(ip, "").Key()] && !c[mesh.RangeOf(ip, namespace).Key()]
 }
@@ -48,15 +50,16 @@ func (c *catalog) setMark(key string, present bool) {
 	}
 }
 
-// ownTopics are the topics of a proxy's own resources.
+// ownTopics are the subscriptions that a proxy's own resources need, as opposed to its dial targets.
 type ownTopics struct {
 	held []mesh.Topic
-	// What they were derived from.
+	// The inputs from which the topics were derived.
 	namespace, account string
 	policies           *policy.Effective
 }
 
-// topics returns the topics of the destinations for which relates can hold, and of those that the proxy gets unasked.
+// topics returns the topics of the destinations on which the proxy's own resources may depend (see own.relates), and of
+// those that the proxy gets without requesting them.
 func (p *Proxy) topics(client mesh.Client, policies *policy.Effective) []mesh.Topic {
 	if p.captured() && !p.onDemand() {
 		return []mesh.Topic{mesh.AllDestinations}
@@ -80,7 +83,7 @@ func (p *Proxy) topics(client mesh.Client, policies *policy.Effective) []mesh.To
 	return all
 }
 
-// holdTopics subscribes to what the proxy needs before it can be updated.
+// holdTopics subscribes to the topics of the proxy's own resources and of its new dial targets.
 func (s *stream) holdTopics(is state) {
 	t, topics := &s.topics, s.server.cfg.Topics
 	if t.policies != is.policies || t.namespace != is.client.Namespace || t.account != is.client.ServiceAccount {
@@ -97,19 +100,19 @@ func (s *stream) holdTopics(is state) {
 	if s.demand == nil {
 		return
 	}
-	for _, l := range s.demand.fresh {
-		if !l.held {
-			l.held = true
-			topics.Hold(mesh.AddressTopic(l.address.Addr()))
+	for _, target := range s.demand.unbuilt {
+		if !target.subscribed {
+			target.subscribed = true
+			topics.Hold(mesh.AddressTopic(target.address.Addr()))
 		}
 	}
 }
 
-// release ends a load's subscription.
-func (s *stream) release(l *load) {
-	if l.held {
-		l.held = false
-		s.server.cfg.Topics.Release(mesh.AddressTopic(l.address.Addr()), s.topics.namespace)
+// release ends the subscription of a dial target.
+func (s *stream) release(target *dialTarget) {
+	if target.subscribed {
+		target.subscribed = false
+		s.server.cfg.Topics.Release(mesh.AddressTopic(target.address.Addr()), s.topics.namespace)
 	}
 }
 
@@ -120,14 +123,14 @@ func (s *stream) releaseTopics() {
 	for _, topic := range s.topics.held {
 		s.server.cfg.Topics.Release(topic, s.topics.namespace)
 	}
-	for _, l := range s.loads() {
-		s.release(l)
+	for _, target := range s.targets() {
+		s.release(target)
 	}
 }
 
-// covered reports whether the catalog has all that the proxy's own resources need, and knows the addresses that the
-// proxy had when it connected: the first response removes each cluster that it does not confirm. The caller holds the
-// catalog's lock.
+// covered reports whether the catalog has enough data to update the proxy. It needs the topics of the proxy's own
+// resources. It also needs each address for which the proxy had a cluster when it connected, because the first response
+// removes every cluster that it does not confirm. The caller holds the catalog's lock.
 func (s *stream) covered() bool {
 	c := s.server.catalog.coverage
 	if slices.ContainsFunc(s.topics.held, func(t mesh.Topic) bool { return !c.has(t) }) {

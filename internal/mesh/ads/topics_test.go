@@ -41,21 +41,21 @@ func TestAddressesThatWaitForAServerAreBounded(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		n := 0
-		for ip := podIP.Next(); n < 1000 && s.want(ctx, netip.AddrPortFrom(ip, 80), false) == nil; ip = ip.Next() {
+		for ip := podIP.Next(); n < 1000 && s.request(ctx, netip.AddrPortFrom(ip, 80), false) == nil; ip = ip.Next() {
 			n++
 			update(true)
 		}
-		if n != maxPendingLoads || len(held) != own+n || len(s.clusters.held) != clusters {
+		if n != maxPendingTargets || len(held) != own+n || len(s.clusters.held) != clusters {
 			t.Errorf("%d addresses were taken in, with %d topics and %d clusters", n, len(held)-own,
 				len(s.clusters.held)-clusters)
 		}
 		answered := netip.AddrPortFrom(podIP, 80)
-		if err := s.want(ctx, answered, false); err != nil {
+		if err := s.request(ctx, answered, false); err != nil {
 			t.Errorf("an answered address had to wait: %v", err)
 		}
 		time.Sleep(lookupTimeout + time.Second)
 		s.demand.sweep = true
-		if update(true); s.demand.pending != maxPendingLoads/2 || s.clusters.held[answered.String()] == "" {
+		if update(true); s.demand.pending != maxPendingTargets/2 || s.clusters.held[answered.String()] == "" {
 			t.Errorf("%d addresses wait after the timeout; clusters: %v", s.demand.pending, s.clusters.held)
 		}
 		if s.releaseTopics(); len(held) > 0 {

@@ -20,23 +20,29 @@ import (
 	"github.com/chancery-project/chancery/sds/socket"
 )
 
-// An on-demand proxy names the addresses that it dials on two more kinds of streams: it asks for missing clusters over
-// CDS, and reports its connections as an access log. Neither is answered. They add loads to its ADS stream.
+// An on-demand proxy gets clusters only for the addresses that its application dials. It tells the agent about those
+// addresses on two kinds of streams, beside its ADS stream:
+//   - On a CDS stream, it requests each cluster that a connection is waiting for.
+//   - On access log streams, it reports its connections, which shows which addresses are still in use.
+//
+// The agent sends no resources on these streams. It adds each address to the proxy's ADS stream as a dialTarget, and
+// the clusters arrive there.
 const (
-	// useLogName is the name of that log, and the gRPC metadata that marks its streams.
-	useLogName = "chancery-outbound"
+	// usageLogName is the name of that access log, and the key of the gRPC metadata that marks its streams.
+	usageLogName = "chancery-outbound"
 
 	defaultKeepUnused = 15 * time.Minute
-	// longestUseInterval is how often a proxy reports each open connection. It is below lookupTimeout, so a connection
-	// whose other signals were lost is only delayed.
-	longestUseInterval = 20 * time.Second
+	// maxUsageInterval is the longest time between two reports of an open connection. It is shorter than lookupTimeout.
+	// So if the CDS request and the first report of a connection are lost, its cluster still arrives in time.
+	maxUsageInterval = 20 * time.Second
 
-	// maxReplayed is the longest list of names that is served when a proxy reconnects. The list has all that it ever
-	// asked for, and does not show which are still awaited.
+	// maxReplayed limits the cluster names in the first request of a CDS stream; a longer list is ignored. A proxy that
+	// reconnects lists every name that it has ever requested, and does not say which ones a connection is waiting for.
 	maxReplayed = 2048
 )
 
-// proxyID tells the on-demand proxies apart. The caller is known from the kernel, so no pod can ask for another.
+// proxyID links the CDS and access log streams of a proxy to its ADS stream. The kernel identifies the caller, so a pod
+// cannot request clusters for another pod's proxy.
 type proxyID struct {
 	caller string
 	pid    int32
@@ -48,7 +54,7 @@ func proxyIDOf(ctx context.Context, p *Proxy) proxyID {
 	return proxyID{peer.Caller(), peer.PID, keyOf(fmt.Sprint(p.IPs))}
 }
 
-// attach makes a stream the one that serves its proxy's asks, until the returned function is called.
+// attach makes st the ADS stream that gets the addresses which its proxy dials, until detach is called.
 func (s *Server) attach(st *stream, node *corev3.Node) (detach func()) {
 	id := proxyIDOf(st.ctx, st.own.proxy)
 	s.mu.Lock()
@@ -73,7 +79,7 @@ func (s *Server) attach(st *stream, node *corev3.Node) (detach func()) {
 	}
 }
 
-// identify returns the proxy that a node describes.
+// identify returns the ID of the proxy that sent an xDS node description.
 func identify(ctx context.Context, node *corev3.Node) (proxyID, error) {
 	p, err := proxyOf(node)
 	if err != nil {
@@ -82,7 +88,7 @@ func identify(ctx context.Context, node *corev3.Node) (proxyID, error) {
 	return proxyIDOf(ctx, p), nil
 }
 
-// streamOf waits for a proxy's ADS stream.
+// streamOf returns a proxy's ADS stream. If the proxy has none, it waits for one.
 func (s *Server) streamOf(ctx context.Context, id proxyID) (*stream, error) {
 	for {
 		s.mu.Lock()
@@ -99,14 +105,15 @@ func (s *Server) streamOf(ctx context.Context, id proxyID) (*stream, error) {
 	}
 }
 
-// clusterAsks is the CDS service.
-type clusterAsks struct {
+// clusterRequests is the CDS service, which receives the names of the clusters that a proxy lacks.
+type clusterRequests struct {
 	cdsv3.UnimplementedClusterDiscoveryServiceServer
 	server *Server
 }
 
-// DeltaClusters takes in a proxy's asks. It ends with the ADS stream, so that the proxy repeats them for the next one.
-func (c clusterAsks) DeltaClusters(conn cdsv3.ClusterDiscoveryService_DeltaClustersServer) error {
+// DeltaClusters passes a proxy's cluster requests to its ADS stream. When that stream closes, this one closes too. The
+// proxy then reconnects and repeats the requests, which reach its next ADS stream.
+func (c clusterRequests) DeltaClusters(conn cdsv3.ClusterDiscoveryService_DeltaClustersServer) error {
 	ctx := conn.Context()
 	if _, err := c.server.attest(ctx); err != nil {
 		return err
@@ -128,7 +135,7 @@ func (c clusterAsks) DeltaClusters(conn cdsv3.ClusterDiscoveryService_DeltaClust
 		return err
 	}
 	failed := make(chan error, 1)
-	go func() { failed <- takeAsks(conn, st, names) }()
+	go func() { failed <- forwardRequests(conn, st, names) }()
 	select {
 	case err := <-failed:
 		if errors.Is(err, io.EOF) {
@@ -140,11 +147,12 @@ func (c clusterAsks) DeltaClusters(conn cdsv3.ClusterDiscoveryService_DeltaClust
 	}
 }
 
-func takeAsks(conn cdsv3.ClusterDiscoveryService_DeltaClustersServer, st *stream, names []string) error {
+// forwardRequests passes the addresses in names to st, and then those of each further request.
+func forwardRequests(conn cdsv3.ClusterDiscoveryService_DeltaClustersServer, st *stream, names []string) error {
 	for {
 		for _, name := range names {
 			if a, inner, ok := parseClusterName(name); ok {
-				if err := st.want(conn.Context(), a, inner); err != nil {
+				if err := st.request(conn.Context(), a, inner); err != nil {
 					return err
 				}
 			}
@@ -157,17 +165,18 @@ func takeAsks(conn cdsv3.ClusterDiscoveryService_DeltaClustersServer, st *stream
 	}
 }
 
-// useReports is the access log service.
-type useReports struct {
+// usageReports is the access log service, which receives the reports of open connections.
+type usageReports struct {
 	alsv3.UnimplementedAccessLogServiceServer
 	server *Server
-	other  alsv3.AccessLogServiceServer // for other logs; may be nil
+	other  alsv3.AccessLogServiceServer // handles the streams of all other access logs; may be nil
 }
 
-// StreamAccessLogs takes in the connections of one of a proxy's threads.
-func (u *useReports) StreamAccessLogs(conn alsv3.AccessLogService_StreamAccessLogsServer) error {
+// StreamAccessLogs marks the destination address of each reported connection as in use. Each worker thread of a proxy
+// has a stream of its own.
+func (u *usageReports) StreamAccessLogs(conn alsv3.AccessLogService_StreamAccessLogsServer) error {
 	ctx := conn.Context()
-	if u.other != nil && len(metadata.ValueFromIncomingContext(ctx, useLogName)) == 0 {
+	if u.other != nil && len(metadata.ValueFromIncomingContext(ctx, usageLogName)) == 0 {
 		return u.other.StreamAccessLogs(conn)
 	}
 	if _, err := u.server.attest(ctx); err != nil {
@@ -185,7 +194,7 @@ func (u *useReports) StreamAccessLogs(conn alsv3.AccessLogService_StreamAccessLo
 			if err != nil || ip.Zone() != "" {
 				continue
 			}
-			if err := u.server.use(ctx, id, netip.AddrPortFrom(ip, uint16(a.GetPortValue()))); err != nil {
+			if err := u.server.markUsed(ctx, id, netip.AddrPortFrom(ip, uint16(a.GetPortValue()))); err != nil {
 				return err
 			}
 		}
@@ -196,11 +205,11 @@ func (u *useReports) StreamAccessLogs(conn alsv3.AccessLogService_StreamAccessLo
 	return err
 }
 
-// use passes an address to a proxy's current ADS stream, or to its next one.
-func (s *Server) use(ctx context.Context, id proxyID, a netip.AddrPort) error {
+// markUsed passes an address to a proxy's ADS stream. If that stream closes first, it waits for the next one.
+func (s *Server) markUsed(ctx context.Context, id proxyID, a netip.AddrPort) error {
 	for {
 		st, err := s.streamOf(ctx, id)
-		if err != nil || st.want(ctx, a, false) == nil {
+		if err != nil || st.request(ctx, a, false) == nil {
 			return err
 		}
 		if ctx.Err() != nil {
@@ -209,13 +218,14 @@ func (s *Server) use(ctx context.Context, id proxyID, a netip.AddrPort) error {
 	}
 }
 
-// sharingLogs is a registrar that hands an access log service to useReports: a gRPC server can have only one.
-type sharingLogs struct {
+// sharedLogRegistrar lets another component register an access log service, although a gRPC server can have only one.
+// It puts that service behind usageReports, and registers all other services as usual.
+type sharedLogRegistrar struct {
 	grpc.ServiceRegistrar
-	reports *useReports
+	reports *usageReports
 }
 
-func (r sharingLogs) RegisterService(desc *grpc.ServiceDesc, impl any) {
+func (r sharedLogRegistrar) RegisterService(desc *grpc.ServiceDesc, impl any) {
 	if desc.ServiceName == alsv3.AccessLogService_ServiceDesc.ServiceName {
 		r.reports.other, _ = impl.(alsv3.AccessLogServiceServer)
 		return

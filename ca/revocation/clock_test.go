@@ -15,7 +15,7 @@ import (
 func TestClockThatIsAhead(t *testing.T) {
 	f := newFleet(t, "a", "b")
 	a, b := f.replicas["a"], f.replicas["b"]
-	b.manager.gather = 0
+	b.manager.numbers.gather = 0
 	cert := b.issue("spiffe://cluster.local/ns/prod/sa/web", "")
 	if _, err := b.revoke(authority.Predicate{Serial: serials(cert)[0]}); err != nil {
 		t.Fatal(err)
@@ -60,7 +60,7 @@ func TestClockThatIsAhead(t *testing.T) {
 	if good(); b.keeper.Document().Version != version {
 		t.Error("it takes a number each time that the other one does")
 	}
-	b.manager.corrected = time.Now().Add(-correctEvery - time.Second)
+	b.manager.numbers.corrected = time.Now().Add(-correctEvery - time.Second)
 	if err := b.manager.Refresh(t.Context()); err != nil {
 		t.Error(err)
 	}

@@ -68,7 +68,7 @@ func (g gaps) count(now time.Time) (n int) {
 
 // unlisted describes the revoked certificates that do not fit on the CRLs. Caller holds mu.
 func (m *Manager) unlisted(doc *authority.Document) (out []string) {
-	now, all := time.Now(), []gaps{m.dropped, m.unshared}
+	now, all := time.Now(), []gaps{m.dropped, m.own.unshared}
 	if m.at != nil && m.at.predicates == m.predicates { // otherwise its indexes mean other revocations
 		all = append(all, m.at.overflow)
 	}
@@ -102,12 +102,12 @@ func (m *Manager) unlisted(doc *authority.Document) (out []string) {
 		out = append(out, "the CRLs also lack certificates of "+human.Count(more, "more revocation"))
 	}
 	for _, l := range m.others(doc) {
-		if d, ok := m.demands(doc)[l.ID]; ok && m.statusOf(l).Omitted > 0 {
+		if d, ok := m.demands(doc)[l.ID]; ok && m.peers.statusOf(l).Omitted > 0 {
 			r := &m.predicates.All[d.largest]
 			out = append(out, fmt.Sprintf(
 				"the CRLs have no room for %s that replica %s issued, whose largest revocation is %s (%s). Peers "+
 					"that check only CRLs accept them until they expire. %s",
-				human.Count(m.statusOf(l).Omitted, "revoked certificate"), nameOf(l), r.ID, r.Predicate.String(),
+				human.Count(m.peers.statusOf(l).Omitted, "revoked certificate"), nameOf(l), r.ID, r.Predicate.String(),
 				replaceRoot))
 		}
 	}

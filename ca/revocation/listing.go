@@ -76,7 +76,7 @@ func fewer(entries []entry, n int) []entry {
 // writes its record before it takes a CRL number. Caller holds mu.
 func (m *Manager) outdated(doc *authority.Document) (names []string) {
 	for _, l := range m.others(doc) {
-		if n := m.statusOf(l); l.DeclaredDead == nil && n != nil && n.Format < board.PackedFormat {
+		if n := m.peers.statusOf(l); l.DeclaredDead == nil && n != nil && n.Format < board.PackedFormat {
 			names = append(names, nameOf(l))
 		}
 	}
@@ -170,8 +170,8 @@ func (m *Manager) listingFrom(doc *authority.Document, c document.CRL, list []Ce
 // improvable reports whether a new number would give better CRLs of the same revocations. Caller holds mu.
 func (m *Manager) improvable(doc *authority.Document, now time.Time) bool {
 	l, upgraded := m.at, m.limit(doc) > m.maxEntries
-	return l.short && upgraded || l.legacy && now.Sub(m.took) >= upgradeEvery ||
-		l.oldestFirst && upgraded && now.Sub(m.reordered) >= upgradeEvery ||
+	return l.short && upgraded || l.legacy && now.Sub(m.numbers.took) >= upgradeEvery ||
+		l.oldestFirst && upgraded && now.Sub(m.numbers.reordered) >= upgradeEvery ||
 		len(l.overflow) > 0 && now.After(l.frees) && now.Sub(l.Time) >= refillEvery
 }
 

@@ -14,7 +14,7 @@ func (m *Manager) mayBeValid(doc *authority.Document, l *authority.LogState) (un
 		return "", true
 	}
 	last := m.config.Authority.LastExpiry(doc, l)
-	if n := m.statusOf(l); n != nil && !last.IsZero() && n.Evidence.Ahead.After(last) {
+	if n := m.peers.statusOf(l); n != nil && !last.IsZero() && n.Evidence.Ahead.After(last) {
 		last = n.Evidence.Ahead
 	}
 	return "; its certificates may be valid until " + text.Time(last) + ", or until their root is replaced",

@@ -40,7 +40,7 @@ func TestD2WhatANoteSaidIsWaitedFor(t *testing.T) {
 	if in, _ := a.manager.Set().Serial(a1.SerialNumber); !in || !a.manager.Set().Identity(db) {
 		t.Error("it may renew itself meanwhile")
 	}
-	a.manager.started = time.Now().Add(-missingCRLTimeout)
+	a.manager.numbers.started = time.Now().Add(-missingCRLTimeout)
 	if err := a.manager.Refresh(t.Context()); err != nil {
 		t.Error(err)
 	}

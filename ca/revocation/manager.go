@@ -84,31 +84,7 @@ type Manager struct {
 	published  *Lists
 	off, stale []string // see State
 
-	// State for multiple replicas; see replicas.go.
-	started       time.Time
-	gather        time.Duration          // see the constant
-	changed       <-chan struct{}        // the board's channel when notes was last loaded
-	notes         []board.Note           // status records of other replicas
-	shared        *board.Shared          // entries of this replica's status record; nil to rebuild from found
-	packs         bool                   // whether shared was allowed to be packed
-	unshared      gaps                   // what of found is not in shared
-	recordFull    bool                   // the size of the status record limits shared
-	refilled      time.Time              // see refill
-	wanted        map[uint32]demand      // see demands; nil to rebuild
-	all           map[string]Certificate // see union; nil to rebuild
-	unions        uint64                 // counts how often all was built
-	logs          string                 // the document's logs, as far as all depends on them
-	listed        uint64                 // version of the document whose replicas the board knows
-	differs       time.Time              // since when the CRLs are out of date; zero if they are current
-	waiting       bool                   // for other replicas to search their logs
-	corrected     time.Time              // when a future-dated CRL number was last replaced
-	took          time.Time              // when this replica last allocated a CRL number
-	cutShort      uint64                 // a CRL number that must be replaced; see noteRecertified
-	reordered     time.Time              // when it last did so to replace a listing that is oldestFirst
-	acknowledged  uint64                 // version of the document
-	blocked       error                  // why the document cannot be acknowledged
-	blockedSince  time.Time              // since when
-	blockedLogged bool                   // whether that was logged
+	replicaState
 }
 
 // State is a snapshot of revocation status.
@@ -132,8 +108,9 @@ type State struct {
 func New(c Config) *Manager {
 	m := &Manager{
 		config: c, looked: make(chan struct{}), found: map[string]Certificate{}, last: map[string]signed{},
-		started: time.Now(), gather: gather, rootWait: rootWait,
-		maxSmall: smallEntries, maxEntries: MaxEntries, maxFull: MaxFullEntries,
+		replicaState: replicaState{numbers: numbering{started: time.Now(), gather: gather}},
+
+		rootWait: rootWait, maxSmall: smallEntries, maxEntries: MaxEntries, maxFull: MaxFullEntries,
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -202,7 +179,7 @@ func (m *Manager) loadDocument(doc *authority.Document) {
 		return
 	}
 	// issuers and replicas may have changed
-	m.version, m.dirty, m.wanted = doc.Version, true, nil
+	m.version, m.dirty, m.peers.demands = doc.Version, true, nil
 	logs := ""
 	for _, l := range m.others(doc) {
 		logs += fmt.Sprintln(l.ID, l.Replica)
@@ -237,7 +214,7 @@ func (m *Manager) loadDocument(doc *authority.Document) {
 
 // forget forces a new search of the log. Caller holds mu.
 func (m *Manager) forget() {
-	m.found, m.dropped, m.unshared, m.shared, m.all = map[string]Certificate{}, nil, nil, nil, nil
+	m.found, m.dropped, m.own.unshared, m.own.shared, m.all = map[string]Certificate{}, nil, nil, nil, nil
 	m.resolved, m.searched, m.upTo, m.pruned = false, 0, 0, time.Time{}
 }
 
@@ -249,8 +226,8 @@ func (m *Manager) storeSet(resolved bool) {
 	for serial := range m.found {
 		s.serials[serial] = true
 	}
-	for i := range m.notes {
-		for _, r := range m.notes[i].Revoked {
+	for i := range m.peers.notes {
+		for _, r := range m.peers.notes[i].Revoked {
 			s.serials[r.Serial] = true
 		}
 	}
@@ -311,20 +288,20 @@ func (m *Manager) Run(ctx context.Context) error {
 func (m *Manager) retryAcknowledgment() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.dirty = m.dirty || m.blocked != nil
+	m.dirty = m.dirty || m.ack.blocked != nil
 }
 
 // news returns a channel that is closed when another replica's status record changes.
 func (m *Manager) news() <-chan struct{} {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return m.changed
+	return m.peers.changed
 }
 
 func (m *Manager) isWaiting() bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return m.waiting
+	return m.numbers.waiting
 }
 
 // isGathering reports whether another replica has yet to report its matches for the newest revocations.
@@ -389,7 +366,7 @@ func (m *Manager) refresh(ctx context.Context) error {
 		Leave: doc.Domains[m.config.Domain.String()].Hurried()}, signers, off)
 	late = errors.Join(late, failed)
 	m.dirty = m.version != doc.Version // syncListing has loaded a newer document, which is not published yet
-	if m.due = now.Add(reviewEvery); late != nil || m.waiting {
+	if m.due = now.Add(reviewEvery); late != nil || m.numbers.waiting {
 		m.due = now
 	}
 	if late == nil {
@@ -448,7 +425,7 @@ func (l *Lists) same(o *Lists) bool {
 func (m *Manager) describe(err error) {
 	s := &State{
 		Revocations: m.predicates.All, Counts: make([]uint64, len(m.predicates.All)), Off: m.off, Stale: m.stale,
-		Blocked: m.blocked, Err: err, Failing: m.failing,
+		Blocked: m.ack.blocked, Err: err, Failing: m.failing,
 	}
 	now := time.Now()
 	doc := m.config.Authority.Document()
@@ -460,9 +437,9 @@ func (m *Manager) describe(err error) {
 			s.Entries++
 		}
 	}
-	if s.Limit = m.limit(doc); m.shared != nil {
-		s.Shared, s.SharedMax = m.shared.Bytes, m.config.Board.Room()
-		if m.recordFull {
+	if s.Limit = m.limit(doc); m.own.shared != nil {
+		s.Shared, s.SharedMax = m.own.shared.Bytes, m.config.Board.Room()
+		if m.own.full {
 			s.Shared = s.SharedMax
 		}
 	}

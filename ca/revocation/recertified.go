@@ -10,7 +10,7 @@ func (m *Manager) noteRecertified(signers []authority.CRLSigner) {
 		have, ok := m.last[keyOf(s)]
 		if ok && s.Issuer != nil && m.at != nil && have.number == m.at.Number && have.final &&
 			have.ends.Before(m.at.request(s.Issuer).NextUpdate) {
-			m.cutShort = have.number
+			m.numbers.cutShort = have.number
 		}
 	}
 }

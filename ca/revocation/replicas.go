@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 	"time"
 
@@ -45,37 +44,10 @@ const (
 
 // loadStatus loads the status records of other replicas. Caller holds mu.
 func (m *Manager) loadStatus() {
-	b := m.config.Board
-	if b == nil {
-		return
-	}
-	changed := b.Changed()
-	if changed == m.changed {
-		return
-	}
-	m.changed = changed
-	before := m.notes
-	m.notes = b.Others()
-	same := slices.EqualFunc(before, m.notes, func(a, b board.Note) bool {
-		return a.LogID == b.LogID && a.Resolved == b.Resolved && a.Omitted == b.Omitted && a.Format == b.Format &&
-			slices.Equal(a.Revoked, b.Revoked)
-	})
-	if !same {
-		m.all, m.wanted, m.dirty = nil, nil, true
+	if b := m.config.Board; b != nil && m.peers.load(b) {
+		m.all, m.peers.demands, m.dirty = nil, nil, true
 		m.storeSet(m.resolved)
 	}
-}
-
-// statusOf returns a replica's latest status record, or nil. It matches by log ID, because names change.
-func (m *Manager) statusOf(l *authority.LogState) *board.Note {
-	var best *board.Note
-	for i := range m.notes {
-		if n := &m.notes[i]; n.LogID == l.ID &&
-			(best == nil || n.Replica == l.Replica || best.Replica != l.Replica && n.Resolved > best.Resolved) {
-			best = n
-		}
-	}
-	return best
 }
 
 // others returns the document's entries of all other replicas. Callers must not change them.
@@ -107,8 +79,8 @@ func (m *Manager) publishStatus(doc *authority.Document) {
 			n.Checkpoint = m.config.Issuance.Checkpoint()
 		}
 	})
-	if m.listed != doc.Version {
-		m.listed = doc.Version
+	if m.peers.listed != doc.Version {
+		m.peers.listed = doc.Version
 		names := map[string]bool{}
 		for _, l := range doc.Logs {
 			names[l.Replica], names[board.HeirName(l.Replica, l.ID)] = true, true
@@ -143,8 +115,8 @@ func (m *Manager) union(doc *authority.Document) map[string]Certificate {
 	} else {
 		told(m.sharedRevoked(doc).Revoked)
 		for _, l := range m.others(doc) {
-			for i := range m.notes {
-				if n := &m.notes[i]; n.LogID == l.ID && n == m.statusOf(l) {
+			for i := range m.peers.notes {
+				if n := &m.peers.notes[i]; n.LogID == l.ID && n == m.peers.statusOf(l) {
 					told(n.Revoked)
 				}
 			}
@@ -170,7 +142,7 @@ func before(a, b *Certificate) bool {
 // syncListing sets m.at to the document's latest CRL number, and first allocates a new one if the content is out of
 // date. After an error the previous listing stays in effect. Caller holds mu.
 func (m *Manager) syncListing(ctx context.Context, now time.Time, life time.Duration) error {
-	m.waiting = false
+	m.numbers.waiting = false
 	for range maxAttempts {
 		doc := m.config.Authority.Document()
 		m.loadDocument(doc)
@@ -181,7 +153,7 @@ func (m *Manager) syncListing(ctx context.Context, now time.Time, life time.Dura
 		m.loadStatus()
 		last := doc.Domains[m.config.Domain.String()].LastCRL()
 		ahead := last.Content != "" && last.Time.After(now.Add(maxSkew))
-		if ahead && now.Sub(m.corrected) < correctEvery {
+		if ahead && now.Sub(m.numbers.corrected) < correctEvery {
 			return fmt.Errorf(
 				"CRL number %d is dated %s: the clock of the replica that allocated it is ahead, or this replica's is "+
 					"behind. The previous CRLs stay in effect", last.Number,
@@ -189,12 +161,12 @@ func (m *Manager) syncListing(ctx context.Context, now time.Time, life time.Dura
 		}
 		current := func() bool {
 			return !ahead && m.adoptListing(doc, last) && !due(last, now, life) && !m.improvable(doc, now) &&
-				last.Number != m.cutShort
+				last.Number != m.numbers.cutShort
 		}
 		if current() {
 			return nil
 		}
-		if err := m.prepareAllocation(ctx, doc, last, now); err != nil || m.waiting {
+		if err := m.prepareAllocation(ctx, doc, last, now); err != nil || m.numbers.waiting {
 			return err
 		}
 		if current() { // with the status records just read
@@ -212,10 +184,10 @@ func (m *Manager) syncListing(ctx context.Context, now time.Time, life time.Dura
 			return fmt.Errorf("allocating a CRL number: %w", err)
 		}
 		if m.at != nil && m.at.oldestFirst && m.at.Number == last.Number {
-			m.reordered = now
+			m.numbers.reordered = now
 		}
-		if m.took = now; ahead {
-			m.corrected = now
+		if m.numbers.took = now; ahead {
+			m.numbers.corrected = now
 			m.config.Logger.Error("the last CRL number was allocated with a clock that is ahead; allocated a new one",
 				"number", last.Number, "time", last.Time)
 		}
@@ -238,7 +210,7 @@ func (m *Manager) adoptListing(doc *authority.Document, last document.CRL) bool 
 	if m.at == nil || m.at.Number != last.Number || m.at.sum != l.sum {
 		m.prune(last.Time)
 	}
-	m.at, m.differs = l, time.Time{}
+	m.at, m.numbers.differs = l, time.Time{}
 	return true
 }
 
@@ -248,7 +220,7 @@ func (m *Manager) prune(at time.Time) {
 	for serial, c := range m.found {
 		if _, named := m.predicates.Serials[serial]; !named && c.gone(at) {
 			delete(m.found, serial)
-			m.shared, m.all = nil, nil
+			m.own.shared, m.all = nil, nil
 		}
 	}
 	m.pruned = at
@@ -270,11 +242,11 @@ func (m *Manager) prepareAllocation(
 	if b == nil {
 		return nil
 	}
-	if m.differs.IsZero() {
-		m.differs = now
+	if m.numbers.differs.IsZero() {
+		m.numbers.differs = now
 	}
-	if now.Sub(m.differs) < m.gather && m.gathering(doc, now) {
-		m.waiting = true
+	if now.Sub(m.numbers.differs) < m.numbers.gather && m.gathering(doc, now) {
+		m.numbers.waiting = true
 		return nil
 	}
 	if err := b.Write(ctx); err != nil {
@@ -284,15 +256,15 @@ func (m *Manager) prepareAllocation(
 		return fmt.Errorf("reading the revoked certificates of other replicas: %w", err)
 	}
 	m.loadStatus()
-	if m.at != nil || last.Content == "" || now.Sub(m.started) >= missingCRLTimeout {
+	if m.at != nil || last.Content == "" || now.Sub(m.numbers.started) >= missingCRLTimeout {
 		return nil
 	}
 	for _, l := range m.others(doc) { // just started: entries that this replica has not seen would be dropped
-		if l.Key != "" && m.statusOf(l) == nil && m.listingOf(doc, last).sum != last.Content {
+		if l.Key != "" && m.peers.statusOf(l) == nil && m.listingOf(doc, last).sum != last.Content {
 			return fmt.Errorf(
 				"CRL number %d lists certificates known only to replica %s, which has no status record; waiting for "+
 					"it until %s", last.Number, nameOf(l),
-				text.Time(m.started.Add(missingCRLTimeout)))
+				text.Time(m.numbers.started.Add(missingCRLTimeout)))
 		}
 	}
 	return nil
@@ -302,7 +274,8 @@ func (m *Manager) prepareAllocation(
 func (m *Manager) gathering(doc *authority.Document, now time.Time) bool {
 	need := doc.Domains[m.config.Domain.String()].NeedsResolved()
 	for _, l := range m.others(doc) {
-		if n := m.statusOf(l); n != nil && l.DeclaredDead == nil && n.Resolved < need && now.Sub(n.Seen) < liveWindow {
+		n := m.peers.statusOf(l)
+		if n != nil && l.DeclaredDead == nil && n.Resolved < need && now.Sub(n.Seen) < liveWindow {
 			return true
 		}
 	}
@@ -321,7 +294,7 @@ func (m *Manager) behind() map[uint32]bool {
 		return out
 	}
 	for _, l := range m.others(doc) {
-		if n := m.statusOf(l); n == nil || n.Resolved < state.NeedsResolved() || n.Omitted > 0 {
+		if n := m.peers.statusOf(l); n == nil || n.Resolved < state.NeedsResolved() || n.Omitted > 0 {
 			out[l.ID] = true
 		}
 	}
@@ -344,7 +317,7 @@ func (m *Manager) missingLogs(doc *authority.Document) (out []string) {
 		trouble = m.config.Board.Trouble()
 	}
 	for _, l := range m.others(doc) {
-		n := m.statusOf(l)
+		n := m.peers.statusOf(l)
 		why := ""
 		if t := trouble[l.Replica]; t != "" {
 			why = ": its status record was rejected because " + t
@@ -386,33 +359,33 @@ func (m *Manager) unseen() (out []string) {
 // its prepared issuers. Caller holds mu.
 func (m *Manager) acknowledge(ctx context.Context, doc *authority.Document) {
 	b := m.config.Board
-	if b == nil || m.acknowledged >= doc.Version {
+	if b == nil || m.ack.version >= doc.Version {
 		return
 	}
-	now, before := time.Now(), m.blocked
-	if m.blocked = m.config.Authority.HoldsPrepared(ctx); m.blocked == nil {
-		m.blocked = m.checkIssuerCurrent(doc)
+	now, before := time.Now(), m.ack.blocked
+	if m.ack.blocked = m.config.Authority.HoldsPrepared(ctx); m.ack.blocked == nil {
+		m.ack.blocked = m.checkIssuerCurrent(doc)
 	}
-	if m.blocked == nil && m.config.Acknowledge != nil {
-		m.blocked = m.config.Acknowledge(ctx, doc)
+	if m.ack.blocked == nil && m.config.Acknowledge != nil {
+		m.ack.blocked = m.config.Acknowledge(ctx, doc)
 	}
-	if m.blocked != nil {
+	if m.ack.blocked != nil {
 		m.due = now.Add(2 * gather)
 		if before == nil {
-			m.blockedSince, m.blockedLogged = now, false
+			m.ack.blockedSince, m.ack.blockedLogged = now, false
 		}
 		// An issuer comes into use a moment after its document.
-		if soon := m.blockedSince.Add(gather / 4); now.Before(soon) {
+		if soon := m.ack.blockedSince.Add(gather / 4); now.Before(soon) {
 			m.due = soon
-		} else if !m.blockedLogged {
-			m.blockedLogged = true
+		} else if !m.ack.blockedLogged {
+			m.ack.blockedLogged = true
 			m.config.Logger.Warn(
 				"this replica cannot acknowledge the authority document; other replicas wait until it does or is "+
-					"forgotten", "version", doc.Version, "reason", m.blocked.Error())
+					"forgotten", "version", doc.Version, "reason", m.ack.blocked.Error())
 		}
 		return
 	}
-	m.acknowledged = doc.Version
+	m.ack.version = doc.Version
 	if m.config.Acknowledge == nil {
 		b.Own(func(n *board.Note) { n.Acknowledged = doc.Version })
 	}
@@ -462,15 +435,15 @@ func (m *Manager) unacknowledged(version uint64) (out []string) {
 	defer m.mu.Unlock()
 	m.loadStatus()
 	doc := m.config.Authority.Document()
-	if m.acknowledged < version {
+	if m.ack.version < version {
 		why := m.state.Load().Err
-		if m.blocked != nil {
-			why = m.blocked
+		if m.ack.blocked != nil {
+			why = m.ack.blocked
 		}
 		out = append(out, fmt.Sprintf("this replica (%v)", why))
 	}
 	for _, l := range m.others(doc) {
-		switch n := m.statusOf(l); {
+		switch n := m.peers.statusOf(l); {
 		case l.DeclaredDead != nil || n != nil && n.Acknowledged >= version:
 		case n == nil:
 			out = append(out, fmt.Sprintf("replica %s, which has never been seen", nameOf(l)))

@@ -165,7 +165,7 @@ func (f *fleet) open(name string) *replica {
 	r.keeper = must(authority.Open(f.t.Context(), c))
 	r.board = board.Open(board.Config{Store: f.shop, Sealer: f.sealer, Domain: td, Replica: name, Format: cmp.Or(f.formats[name], 2), Logger: logger})
 	r.manager = New(Config{Domain: td, Authority: r.keeper, Issuance: r.issuance, Board: r.board, Logger: logger, Publish: r.publish})
-	r.manager.gather = f.gather
+	r.manager.numbers.gather = f.gather
 	r.keeper.Announce(func(ctx context.Context) error { // as a server does
 		if err := r.manager.Refresh(ctx); err != nil {
 			return err

@@ -78,7 +78,7 @@ func (m *Manager) resolve(ctx context.Context) error {
 		end, err = m.scan(ctx, p, m.upTo, since, keep)
 	}
 	if changed {
-		m.dirty, m.shared, m.all = true, nil, nil
+		m.dirty, m.own.shared, m.all = true, nil, nil
 		m.storeSet(err == nil || m.resolved)
 	}
 	if err != nil {

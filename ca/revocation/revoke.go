@@ -64,7 +64,7 @@ func (m *Manager) Revoke(ctx context.Context, r authority.Revocation, dryRun boo
 	result.Revocation = stored.ID
 	settled := *result
 	if !m.finishes(func() {
-		settled.Delayed = cmp.Or(m.settle(ctx), unsequenced)
+		settled.Delayed = cmp.Or(m.awaitReplicas(ctx), unsequenced)
 		m.count(&settled)
 	}) {
 		result.Delayed = errSearching
@@ -153,9 +153,9 @@ func (m *Manager) preview(ctx context.Context, r authority.Revocation, out *Resu
 	return ends, err
 }
 
-// settle calls Refresh until the live replicas have reported their matches, or the wait times out.
-func (m *Manager) settle(ctx context.Context) error {
-	for end := time.Now().Add(m.gather); ; {
+// awaitReplicas calls Refresh until the live replicas have reported their matches, or the wait times out.
+func (m *Manager) awaitReplicas(ctx context.Context) error {
+	for end := time.Now().Add(m.numbers.gather); ; {
 		changed := m.news()
 		err := m.Refresh(ctx)
 		if more := m.isWaiting() || m.isGathering() && time.Now().Before(end); err != nil || !more {

@@ -68,13 +68,13 @@ type demand struct {
 
 // demands returns the demand of each other replica that has any, by log ID. Caller holds mu.
 func (m *Manager) demands(doc *authority.Document) map[uint32]demand {
-	if m.wanted != nil {
-		return m.wanted
+	if m.peers.demands != nil {
+		return m.peers.demands
 	}
-	m.wanted = map[uint32]demand{}
+	m.peers.demands = map[uint32]demand{}
 	now := time.Now()
 	for _, l := range m.others(doc) {
-		n := m.statusOf(l)
+		n := m.peers.statusOf(l)
 		if n == nil {
 			continue
 		}
@@ -87,10 +87,10 @@ func (m *Manager) demands(doc *authority.Document) map[uint32]demand {
 			}
 		}
 		if live > 0 { // otherwise the omitted ones, which expire first, no longer matter either
-			m.wanted[l.ID] = demand{live + int(n.Omitted), slices.Index(counts, slices.Max(counts))}
+			m.peers.demands[l.ID] = demand{live + int(n.Omitted), slices.Index(counts, slices.Max(counts))}
 		}
 	}
-	return m.wanted
+	return m.peers.demands
 }
 
 // quota returns how many certificates this replica may put on the CRLs: an equal part, plus what other replicas leave
@@ -112,11 +112,11 @@ func (m *Manager) quota(doc *authority.Document) int {
 // holds mu.
 func (m *Manager) sharedRevoked(doc *authority.Document) *board.Shared {
 	packs, quota := m.config.Issuance != nil && len(m.outdated(doc)) == 0, m.quota(doc)
-	if m.shared != nil && m.packs == packs && len(m.shared.Revoked) <= quota {
-		return m.shared
+	if m.own.shared != nil && m.own.packs == packs && len(m.own.shared.Revoked) <= quota {
+		return m.own.shared
 	}
 	var key *[32]byte
-	if m.packs = packs; packs {
+	if m.own.packs = packs; packs {
 		key = new(m.config.Issuance.SerialKey())
 	}
 	pack := func(list []Certificate) board.Shared {
@@ -133,28 +133,28 @@ func (m *Manager) sharedRevoked(doc *authority.Document) *board.Shared {
 	if len(list) <= quota { // expired certificates leave the CRLs with the next number
 		shared = pack(list)
 	}
-	m.unshared, m.recordFull = nil, false
+	m.own.unshared, m.own.full = nil, false
 	if len(shared.Revoked) < len(list) {
 		list = inTurns(slices.DeleteFunc(list, func(c Certificate) bool { return c.gone(now) }))
 		n := min(len(list), quota)
 		for shared = pack(list[:n]); shared.Omitted > 0; shared = pack(list[:n]) { // Pack omits arbitrary ones
-			n, m.recordFull = len(shared.Revoked)*99/100, true
+			n, m.own.full = len(shared.Revoked)*99/100, true
 		}
-		m.unshared = m.unshared.add(list[n:])
+		m.own.unshared = m.own.unshared.add(list[n:])
 	}
-	shared.Omitted = m.unshared.count(now) + m.dropped.count(now)
-	m.shared, m.refilled, m.all, m.dirty = &shared, now, nil, true
-	return m.shared
+	shared.Omitted = m.own.unshared.count(now) + m.dropped.count(now)
+	m.own.shared, m.own.refilled, m.all, m.dirty = &shared, now, nil, true
+	return m.own.shared
 }
 
 // refill lets certificates that did not fit use the room that has become free since. Caller holds mu.
 func (m *Manager) refill(now time.Time) {
-	if now.Sub(m.refilled).Abs() < refillEvery {
+	if now.Sub(m.own.refilled).Abs() < refillEvery {
 		return
 	}
-	m.refilled, m.wanted = now, nil
-	if m.shared != nil && m.shared.Omitted > 0 {
-		m.shared = nil
+	m.own.refilled, m.peers.demands = now, nil
+	if m.own.shared != nil && m.own.shared.Omitted > 0 {
+		m.own.shared = nil
 	}
 	if m.dropped.count(now) == 0 {
 		return

@@ -1,0 +1,85 @@
+package revocation
+
+import (
+	"slices"
+	"time"
+
+	"github.com/chancery-project/chancery/ca/authority"
+	"github.com/chancery-project/chancery/ca/board"
+)
+
+// replicaState is what a Manager needs to sign the same CRLs as the other replicas. replicas.go describes the protocol.
+// The Manager's mutex guards it.
+type replicaState struct {
+	peers   peerRecords
+	own     ownRecord
+	numbers numbering
+	ack     acknowledgment
+
+	all    map[string]Certificate // the cached result of union; nil to rebuild
+	unions uint64                 // counts how often all was built
+	logs   string                 // the document's logs, as far as all depends on them
+}
+
+// peerRecords is this replica's copy of the other replicas' status records.
+type peerRecords struct {
+	notes   []board.Note
+	changed <-chan struct{}   // the board's channel when notes was last loaded
+	demands map[uint32]demand // the cached result of Manager.demands; nil to rebuild
+	listed  uint64            // version of the document whose replicas the board knows
+}
+
+// load copies the records if the board has changed. It reports whether they differ in anything that affects the CRLs.
+func (p *peerRecords) load(b *board.Board) (differ bool) {
+	changed := b.Changed()
+	if changed == p.changed {
+		return false
+	}
+	before := p.notes
+	p.changed, p.notes = changed, b.Others()
+	return !slices.EqualFunc(before, p.notes, func(a, b board.Note) bool {
+		return a.LogID == b.LogID && a.Resolved == b.Resolved && a.Omitted == b.Omitted && a.Format == b.Format &&
+			slices.Equal(a.Revoked, b.Revoked)
+	})
+}
+
+// statusOf returns a replica's latest status record, or nil. It matches by log ID, because names change.
+func (p *peerRecords) statusOf(l *authority.LogState) *board.Note {
+	var best *board.Note
+	for i := range p.notes {
+		if n := &p.notes[i]; n.LogID == l.ID &&
+			(best == nil || n.Replica == l.Replica || best.Replica != l.Replica && n.Resolved > best.Resolved) {
+			best = n
+		}
+	}
+	return best
+}
+
+// ownRecord describes the revoked certificates in this replica's status record.
+type ownRecord struct {
+	shared   *board.Shared // the record's entries; nil to rebuild from Manager.found
+	packs    bool          // whether shared was allowed to be packed
+	unshared gaps          // the certificates in Manager.found that are not in shared
+	full     bool          // the size of the status record limits shared
+	refilled time.Time     // see refill
+}
+
+// numbering decides when this replica may allocate the next CRL number.
+type numbering struct {
+	started   time.Time     // when the Manager was created
+	gather    time.Duration // see the constant
+	differs   time.Time     // since when the CRLs are out of date; zero if they are current
+	waiting   bool          // for other replicas to search their logs
+	took      time.Time     // when this replica last allocated a CRL number
+	corrected time.Time     // when it last did so to replace a number that is dated in the future
+	reordered time.Time     // when it last did so to replace a listing that is oldestFirst
+	cutShort  uint64        // a CRL number that must be replaced; see noteRecertified
+}
+
+// acknowledgment tracks the version of the document that this replica has acknowledged to the others.
+type acknowledgment struct {
+	version       uint64
+	blocked       error // why the current document cannot be acknowledged
+	blockedSince  time.Time
+	blockedLogged bool
+}

@@ -60,9 +60,12 @@ func (r *restoring) report(ctx context.Context, next *document.Document, kept []
 			report.Warnings = append(report.Warnings, "Machines evicted and registrations deleted after the export "+
 				"are back. Find them in the audit logs, and remove them again.")
 		}
-	} else if report.ReplacedVersion = r.version; r.damaged != nil {
-		report.Warnings = []string{"The stored machines and registrations are damaged, so changes to them after the " +
-			"export cannot be kept. Find evictions and deletions in the audit logs, and repeat them."}
+	} else {
+		report.ReplacedVersion = r.version
+		if r.damaged != nil {
+			report.Warnings = []string{"The stored machines and registrations are damaged, so changes to them after " +
+				"the export cannot be kept. Find evictions and deletions in the audit logs, and repeat them."}
+		}
 	}
 	r.listLosses(ctx, report, next)
 	if n := len(r.from.JoinTokens) - len(next.JoinTokens); n > 0 {

@@ -203,7 +203,7 @@ func (l *Ledger) scan(now time.Time) (out scanResult) {
 					out.awaited++
 				}
 			default:
-				l.settle(&out, consumer, e)
+				l.addIfSettled(&out, consumer, e)
 			}
 			if pins.add(e, v.lastExpiry); l.verifiesHere(consumer, e, v) {
 				programs.add(consumer, e)
@@ -235,9 +235,9 @@ func (l *Ledger) scan(now time.Time) (out scanResult) {
 	return out
 }
 
-// settle adds a consumer that has reached the goal to the settled ones, if another replica lists it and it has
+// addIfSettled adds a consumer that has reached the goal to the settled ones, if another replica lists it and it has
 // confirmed its state since. The caller holds mu and the shard.
-func (l *Ledger) settle(out *scanResult, consumer uint64, e *entry) {
+func (l *Ledger) addIfSettled(out *scanResult, consumer uint64, e *entry) {
 	since, listed := l.peerLagging[consumer]
 	if !listed {
 		return

@@ -116,7 +116,7 @@ func (t *meshTable) complete(c *chanceryv1.MeshChange) {
 		t.session = meshSession{selective: true, lost: true}
 		return
 	case answer:
-		t.settle(c.GetKept())
+		t.applyAnswer(c.GetKept())
 	}
 	if t.reset {
 		t.values = map[string][]byte{}

@@ -79,9 +79,9 @@ func (t *meshTable) ask() *chanceryv1.MeshInterest {
 	return in
 }
 
-// settle adds to the pending update what follows from an answer: the resources that stay, and the marks of the topics.
-// The marks change together with the resources, so no reader takes a missing answer for an unknown address.
-func (t *meshTable) settle(kept []byte) {
+// applyAnswer adds the effects of a server's answer to the pending update: the resources that stay, and the marks of
+// the topics. The marks change together with the resources, so no reader takes a missing answer for an unknown address.
+func (t *meshTable) applyAnswer(kept []byte) {
 	s, mark := &t.session, new(mesh.Resource)
 	if s.asked.GetRestart() {
 		t.reset, t.answered, t.pending[mesh.PartialKey] = true, map[mesh.Topic]bool{}, mark

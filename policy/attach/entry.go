@@ -122,7 +122,7 @@ func (a *Attacher) take(source string, o policy.Object) (change, bool) {
 	} else if o.NoFallback {
 		v.good = nil
 	}
-	return a.settle(e)
+	return a.reindex(e)
 }
 
 // forget records that a source no longer has an object.
@@ -134,11 +134,11 @@ func (a *Attacher) forget(source string, ref policy.Ref) (change, bool) {
 	if delete(e.by, source); len(e.by) == 0 {
 		delete(a.entries, ref)
 	}
-	return a.settle(e)
+	return a.reindex(e)
 }
 
-// settle reindexes an object after a source changed it.
-func (a *Attacher) settle(e *entry) (change, bool) {
+// reindex reindexes an object after a source changed it.
+func (a *Attacher) reindex(e *entry) (change, bool) {
 	before, now := e.now, partOf(e.counts())
 	if before.same(now) {
 		e.now.object = now.object

@@ -231,7 +231,7 @@ func forTest(t *assert.Test, stdin *input) (*World, error) {
 			return nil, fmt.Errorf("linkerd: %w", err)
 		}
 	}
-	if err := w.settle(t.TrustDomain, t.TrustDomainAliases, t.RootNamespace, ""); err != nil {
+	if err := w.completeMesh(t.TrustDomain, t.TrustDomainAliases, t.RootNamespace, ""); err != nil {
 		return nil, err
 	}
 	for _, f := range FilesOf(t) {

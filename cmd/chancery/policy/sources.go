@@ -259,11 +259,11 @@ func (f *SourceFlags) mesh(w *World) error {
 			return err
 		}
 	}
-	return w.settle(f.TrustDomain, f.Aliases, f.RootNamespace, f.Compat)
+	return w.completeMesh(f.TrustDomain, f.Aliases, f.RootNamespace, f.Compat)
 }
 
-// settle applies overrides and defaults to the mesh settings.
-func (w *World) settle(domain string, aliases []string, root, compat string) error {
+// completeMesh applies overrides and defaults to the mesh settings.
+func (w *World) completeMesh(domain string, aliases []string, root, compat string) error {
 	switch {
 	case domain != "" && len(w.Mesh.TrustDomains) > 0:
 		w.Mesh.TrustDomains[0] = domain

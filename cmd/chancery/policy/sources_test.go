@@ -156,7 +156,7 @@ func TestForTest(t *testing.T) {
 // TestClusterObjects: what files have stands for what the cluster has; pods that have ended are no workloads.
 func TestClusterObjects(t *testing.T) {
 	w := &World{}
-	if err := w.settle("", nil, "", ""); err != nil {
+	if err := w.completeMesh("", nil, "", ""); err != nil {
 		t.Fatal(err)
 	}
 	if err := w.Read(write(t, t.TempDir(), "a.yaml", allow), Everything); err != nil {

@@ -349,7 +349,7 @@ func (m *configMaps) work(ctx context.Context) {
 		}
 		o.queued, o.working = false, true
 		m.mu.Unlock()
-		again := m.settle(ctx, at, o)
+		again := m.reconcileMap(ctx, at, o)
 		m.mu.Lock()
 		o.working = false
 		if o.queued || again {
@@ -370,8 +370,9 @@ func (m *configMaps) unknown() error {
 	return nil
 }
 
-// settle reconciles a ConfigMap. It returns true if something changed meanwhile and it must run again.
-func (m *configMaps) settle(ctx context.Context, at place, o *object) (again bool) {
+// reconcileMap writes the wanted data to a ConfigMap. It returns true if something changed meanwhile and it must run
+// again.
+func (m *configMaps) reconcileMap(ctx context.Context, at place, o *object) (again bool) {
 	want := m.p.want.Load()
 	m.mu.Lock()
 	if want == nil || !m.selects(at) || m.mesh.yields(at.name) {

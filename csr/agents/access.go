@@ -30,7 +30,9 @@ func (s *stream) revoked() bool { return s.access != nil && s.access.Revoked() }
 // forRevoked reports whether a revoked caller still gets a resource type. A new type is withheld by default.
 func forRevoked(sub subscriber) bool {
 	switch sub.(type) {
-	case *PolicyStream, *jwtStream, *queryStream: // PolicyStream withholds the policies of a node's pods itself
+	case *jwtStream, *queryStream:
+		return true
+	case *PolicyStream, *podsStream: // they withhold the node's pods and their policies themselves
 		return true
 	}
 	return false
@@ -43,7 +45,8 @@ func (h *Hub) watchAccess(s *stream, cancel context.CancelCauseFunc) {
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if s.cancel = cancel; !h.checking {
+	s.cancel = cancel
+	if !h.checking {
 		h.checking = true
 		time.AfterFunc(accessInterval, h.checkAccess)
 	}

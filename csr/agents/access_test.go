@@ -17,6 +17,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/internal/api/syncwire"
 	"github.com/chancery-project/chancery/internal/feed"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/attach"
@@ -75,7 +76,8 @@ func (a *scripted) SendMsg(m any) error {
 	for _, set := range u.GetPolicies() {
 		a.got["policies:"+set.GetKey()] = true
 	}
-	if u.Policies, u.Version = nil, 0; len(u.GetNode().GetPods()) == 0 {
+	u.Policies, u.Version = nil, 0
+	if len(u.GetNode().GetPods()) == 0 {
 		u.Node = nil
 	}
 	u.ProtoReflect().Range(func(f protoreflect.FieldDescriptor, _ protoreflect.Value) bool {
@@ -122,7 +124,7 @@ func TestRevokedAgentGetsOnlyTrustAndItsOwnPolicies(t *testing.T) {
 			a := &scripted{ctx: ctx, requests: make(chan *chanceryv1.SyncRequest), got: map[string]bool{}}
 			caller := Caller{ID: "spiffe://td/ns/foo/sa/sa", Access: a, Node: a}
 			request := &chanceryv1.SyncRequest{
-				Reads: readsJWT, Services: []string{"bank/db"}, Mesh: true, Node: true,
+				Reads: syncwire.ReadsJWT, Services: []string{"bank/db"}, Mesh: true, Node: true,
 				Workloads: []*chanceryv1.PolicyWorkload{workload("own", "web", ""), {Key: "pod", Namespace: "x", PodUid: "u"}},
 			}
 			const kept = "crls jwt policies:own"
@@ -133,7 +135,7 @@ func TestRevokedAgentGetsOnlyTrustAndItsOwnPolicies(t *testing.T) {
 			}
 			ended := make(chan error, 1)
 			a.revoked.Store(true)
-			go func() { ended <- h.Serve(caller, a) }()
+			go func() { ended <- h.ServeCaller(&caller, a) }()
 			change()
 			a.requests <- request
 			eq(t, "revoked from the start", a.received(), kept)

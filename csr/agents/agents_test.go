@@ -22,6 +22,7 @@ import (
 	"google.golang.org/grpc/test/bufconn"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/internal/api/syncwire"
 )
 
 // server serves a hub on loopback; callers name themselves in the metadata.
@@ -32,7 +33,7 @@ type server struct {
 
 func (s server) Sync(g grpc.BidiStreamingServer[chanceryv1.SyncRequest, chanceryv1.SyncUpdate]) error {
 	md, _ := metadata.FromIncomingContext(g.Context())
-	return s.hub.Serve(Caller{ID: strings.Join(md.Get("id"), ""), Remote: "192.0.2.1:1", Place: "node"}, g)
+	return s.hub.ServeCaller(&Caller{ID: strings.Join(md.Get("id"), ""), Remote: "192.0.2.1:1", Place: "node"}, g)
 }
 
 var checkpoint atomic.Pointer[string] // of the log; nil for none
@@ -304,7 +305,7 @@ func TestBounds(t *testing.T) {
 		}
 	}
 	many := dial("many")
-	send(t, many, &chanceryv1.SyncRequest{Served: make([]*chanceryv1.ServedSvid, maxServed+1)})
+	send(t, many, &chanceryv1.SyncRequest{Served: make([]*chanceryv1.ServedSvid, syncwire.MaxServed+1)})
 	if c := code(many); c != codes.InvalidArgument {
 		t.Errorf("too many SVIDs: %v", c)
 	}
@@ -350,7 +351,7 @@ func TestBounds(t *testing.T) {
 	}
 	report := func(s *stream, idBytes int) {
 		m := &chanceryv1.SyncRequest{}
-		for range maxServed {
+		for range syncwire.MaxServed {
 			m.Served = append(m.Served, &chanceryv1.ServedSvid{SpiffeId: strings.Repeat("x", idBytes)})
 		}
 		if err := h.take(s, m); err != nil {
@@ -375,7 +376,7 @@ func TestBounds(t *testing.T) {
 		streams = append(streams, s)
 		report(s, 50)
 	}
-	if _, omitted := h.Served(); omitted != 300*maxServed+1-maxReported || h.kept != maxReported {
+	if _, omitted := h.Served(); omitted != 300*syncwire.MaxServed+1-maxReported || h.kept != maxReported {
 		t.Errorf("%d kept, %d omitted", h.kept, omitted)
 	}
 	for _, s := range streams {

@@ -39,7 +39,8 @@ func (h *Hub) NearLimits() (all []*chanceryv1.Capacity) {
 				f = &chanceryv1.Capacity{Name: c.GetName()}
 				fullest[c.GetName()] = f
 			}
-			if f.Agents++; share(c) > share(f) {
+			f.Agents++
+			if share(c) > share(f) {
 				f.Used, f.Limit, f.Agent = c.GetUsed(), c.GetLimit(), s.id+" at "+s.remote
 			}
 		}

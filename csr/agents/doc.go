@@ -3,9 +3,10 @@
 //
 // Roots, CRLs and federated bundles go to all agents, as one versioned update. A stream gets the newest update and
 // skips older ones, so a slow agent delays no other. Versions start at the process's start time, so that they grow
-// across restarts, and an acknowledgement counts only for a version sent on its own stream. Secure naming and policies
-// go only to subscribers; see resourceType.
+// across restarts, and an acknowledgement counts only for a version sent on its own stream. Everything else, such as
+// secure naming, policies and a node's pods, goes only to subscribers; see resourceType.
 //
-// Streams and reports are limited, in total and per place. Reports are unverified and authorize nothing. A revoked
-// identity may keep its stream: the data is public, and an agent that serves other workloads still needs the CRLs.
+// Streams and reports are limited, in total and per place. A place is an identity together with the node, pod or
+// address that it calls from. Reports are unverified and authorize nothing. A revoked identity may keep its stream: the
+// data is public, and an agent that serves other workloads still needs the CRLs.
 package agents

@@ -96,14 +96,14 @@ func checkDomains(m *chanceryv1.SyncRequest) error {
 // not block.
 func (h *Hub) OnUnknown(tell func(trust.Domain)) { h.onUnknown.Store(&tell) }
 
-// unknown forwards the reported trust domains that were not in the agent's previous message. It returns the list to
-// pass as before next time.
-func (h *Hub) unknown(said, before []string) []string {
+// forwardUnknown passes the reported trust domains to OnUnknown's function, except those that were in the agent's
+// previous request. It returns the list to pass as before next time.
+func (h *Hub) forwardUnknown(reported, before []string) []string {
 	tell := h.onUnknown.Load()
 	if tell == nil {
 		return nil
 	}
-	for _, name := range said {
+	for _, name := range reported {
 		if slices.Contains(before, name) {
 			continue
 		}
@@ -111,5 +111,5 @@ func (h *Hub) unknown(said, before []string) []string {
 			(*tell)(d)
 		}
 	}
-	return said
+	return reported
 }

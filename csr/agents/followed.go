@@ -1,16 +1,17 @@
 package agents
 
-import "slices"
+import (
+	"slices"
 
-// readsFollowed is the bit of SyncRequest.reads for Bundle.followed_roots.
-const readsFollowed = 16
+	"github.com/chancery-project/chancery/internal/api/syncwire"
+)
 
 // WithoutFollowedRoots names the connected agents that are too old to serve followed roots.
 func (h *Hub) WithoutFollowedRoots() (names []string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for s := range h.streams {
-		if s.reported && s.reads&readsFollowed == 0 {
+		if s.reported && s.reads&syncwire.ReadsFollowed == 0 {
 			names = append(names, s.id+" at "+s.remote)
 		}
 	}

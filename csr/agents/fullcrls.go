@@ -6,12 +6,14 @@ import (
 	"google.golang.org/grpc/mem"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/encoding/protowire"
+
+	"github.com/chancery-project/chancery/internal/api/syncwire"
 )
 
 const fullCRLsField = 30 // of SyncUpdate
 
 func readsFullCRLs(ctx context.Context) bool {
-	return len(metadata.ValueFromIncomingContext(ctx, "chancery-full-crls")) > 0
+	return len(metadata.ValueFromIncomingContext(ctx, syncwire.FullCRLsHeader)) > 0
 }
 
 // readable returns the parts of an encoded update that a stream gets. Full CRLs exceed the message limit of agents that

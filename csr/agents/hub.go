@@ -15,6 +15,7 @@ import (
 	"github.com/chancery-project/chancery/csr/evidence"
 	"github.com/chancery-project/chancery/internal/feed"
 	"github.com/chancery-project/chancery/internal/limits/capacity"
+	"github.com/chancery-project/chancery/internal/mesh/meshsync"
 	"github.com/chancery-project/chancery/internal/notify"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -22,8 +23,7 @@ import (
 // Limits on all streams together, and on one agent's report.
 const (
 	maxAgents      = 20_000
-	maxPlaceAgents = 256 // agents may share an identity and an address, but not this many
-	maxServed      = 1000
+	maxPlaceAgents = 256      // agents may share an identity and an address, but not this many
 	maxReported    = 200_000  // SVIDs reported by all agents
 	maxReportBytes = 48 << 20 // their size, which fits in an admin API response
 	// maxPlaceReportBytes is the share of one identity and place, so that it cannot crowd out the others.
@@ -31,7 +31,6 @@ const (
 	maxNotEnforcing     = 20 // lines about consumers that do not enforce CRLs
 	maxText             = 200
 	maxHolders          = 10_000
-	maxMark             = 64 // bytes of a high-water mark's MAC
 	checkpointTime      = 10 * time.Second
 	// checkpointBytes scales the interval between checkpoint-only updates: each checkpointBytes of update size adds one
 	// checkpointTime.
@@ -78,23 +77,23 @@ type Hub struct {
 	end       sync.Once     // closes ending
 	naming    naming
 	jwt       jwtType
-	mesh      meshTables
+	mesh      meshType
 	policies  *PolicyRegistry
 	onUnknown atomic.Pointer[func(trust.Domain)] // see OnUnknown
 	istioCRLs atomic.Pointer[func(cluster string) (ztunnel, sidecars bool)]
 
 	mu          sync.Mutex // guards all below
 	current     *update    // nil before the first Publish
-	news        time.Time  // see Published
+	published   time.Time  // see Published
 	changed     notify.Guarded
 	streams     map[*stream]struct{}
 	slots       quota     // one per stream
 	kept        int       // SVIDs in reports
 	reportBytes quota     // of these SVIDs
 	pushed      time.Time // when checkpoints were last pushed
-	last        []string  // the checkpoints pushed then
-	marked      uint64    // the high-water mark's version then
-	again       bool      // see Again
+	checkpoints []string  // the checkpoints pushed then
+	markVersion uint64    // the high-water mark's version then
+	wantReports bool      // the next push is sent even if nothing has changed; see Again
 	checking    bool      // checkAccess is scheduled
 	former      int       // bytes of the names of former domains, of all streams
 	reissuer    reissuer
@@ -117,9 +116,10 @@ type update struct {
 
 // stream is one connected agent.
 type stream struct {
-	id, remote, place  string
-	sent, acknowledged uint64
-	refused            string
+	id, remote         string
+	place              string // the key of its quotas: Caller.ID and Caller.Place
+	sent, acknowledged uint64 // versions
+	refused            string // why the agent rejected the last update, if it did
 	served             servedList
 	bytes              int    // size of served
 	omitted            uint64 // SVIDs of the report that were not kept
@@ -130,16 +130,16 @@ type stream struct {
 	pending            bool        // a subscriber may have resources to send
 	paused             time.Time   // no resources are sent before this time
 
-	subscribers []subscriber  // one per resource type; immutable after join
-	policies    *PolicyStream // also in subscribers
+	subscribers []subscriber // one per resource type; immutable after join
+	// The subscribers that other code needs by name.
+	policies *PolicyStream
+	pods     podsStream
+	queries  queryStream
 
-	node    Node
-	podFeed podFeed
-	pods    *chanceryv1.NodePods // waiting to be sent
-
-	podNames PodNames // may be nil
-
-	machine Machine // nil for other callers
+	// The sources of the caller's own resources. Each may be nil.
+	node     Node
+	podNames PodNames
+	machine  Machine
 
 	access   Access                  // may be nil
 	cancel   context.CancelCauseFunc // set once, by watchAccess
@@ -147,12 +147,11 @@ type stream struct {
 
 	origin   Origin
 	pod      string // as in Caller
-	reported bool   // the agent has sent a request,
-	nodeMode bool   // which asked for the pods of its node
-	reads    uint32 // of its last request
-	queries  queryStream
+	reported bool   // the agent has sent a request
+	nodeMode bool   // its last request asked for the pods of its node
+	fullCRLs bool   // it accepts full CRLs
+	reads    uint32 // the capabilities in its last request
 
-	fullCRLs   bool                   // the agent reads them
 	nearLimits []*chanceryv1.Capacity // as it reported them
 }
 
@@ -181,8 +180,8 @@ func New(c Config) *Hub {
 		c.Naming, c.NamingIn,
 	}
 	if c.Mesh != nil {
-		h.mesh = meshTables{tableOf: c.MeshIn, all: c.Mesh, ending: h.ending}
-		capacity.Declare(c.Metrics, "mesh_topics", h.mesh.usage)
+		h.mesh = meshType{all: c.Mesh, tableOf: c.MeshIn, server: meshsync.Server{Done: h.ending}}
+		capacity.Declare(c.Metrics, "mesh_topics", h.mesh.server.Usage)
 	}
 	if c.Metrics != nil {
 		h.register(c.Metrics)
@@ -212,7 +211,7 @@ func (h *Hub) set(u *update) {
 func (h *Hub) Published() time.Time {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return h.news
+	return h.published
 }
 
 // SVIDs estimates how many SVIDs the connected agents hold.
@@ -238,7 +237,7 @@ func (h *Hub) PolicyProblems() []PolicyReport { return h.policies.problemReports
 func (h *Hub) Again() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.again = true
+	h.wantReports = true
 }
 
 // requestReports is Again for the ledger, which limits how often it asks. So only a large update waits for the rate
@@ -247,7 +246,7 @@ func (h *Hub) requestReports() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.current == nil || len(h.current.shared) >= checkpointBytes {
-		h.again = true
+		h.wantReports = true
 		return
 	}
 	h.pushed = time.Now()
@@ -260,13 +259,13 @@ func (h *Hub) PushCheckpoints(now time.Time) {
 	all, mark := h.config.Checkpoints(), h.config.Mark().GetVersion()
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if h.current == nil || slices.Equal(h.last, all) && h.marked == mark && !h.again {
+	if h.current == nil || slices.Equal(h.checkpoints, all) && h.markVersion == mark && !h.wantReports {
 		return
 	}
 	if now.Sub(h.pushed) < checkpointTime*time.Duration(1+len(h.current.shared)/checkpointBytes) {
 		return
 	}
-	h.pushed, h.last, h.marked, h.again = now, all, mark, false
+	h.pushed, h.checkpoints, h.markVersion, h.wantReports = now, all, mark, false
 	h.set(&update{h.nextVersion(), h.current.content, h.current.shared})
 }
 

@@ -8,10 +8,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/internal/api/syncwire"
 )
-
-// readsJWT is the bit of SyncRequest.reads for SyncUpdate.jwt.
-const readsJWT = 4
 
 // JWTUpdate holds the JWT bundles of one version of the authority document.
 type JWTUpdate struct {
@@ -89,7 +87,7 @@ func (s *jwtStream) subscribe(m *chanceryv1.SyncRequest) {
 	t := s.of
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if s.closed || m.GetReads()&readsJWT == 0 {
+	if s.closed || m.GetReads()&syncwire.ReadsJWT == 0 {
 		return
 	}
 	if t.streams == nil {

@@ -7,6 +7,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/internal/api/syncwire"
 )
 
 func TestJWTBundlesGoToTheAgentsThatNeedThem(t *testing.T) {
@@ -46,7 +47,7 @@ func TestJWTBundlesGoToTheAgentsThatNeedThem(t *testing.T) {
 		}
 	}
 
-	old, fresh := connect(3, 0), connect(readsJWT, 0)
+	old, fresh := connect(3, 0), connect(syncwire.ReadsJWT, 0)
 	publish(1, 1, true)
 	expect("without keys", fresh, 0)
 	behind("without keys", 1, 0)
@@ -54,12 +55,12 @@ func TestJWTBundlesGoToTheAgentsThatNeedThem(t *testing.T) {
 	expect("the first key", fresh, 2)
 	expect("an agent without the bit", old, 0)
 	behind("before the acknowledgment", 2, 1)
-	fresh.subscribe(&chanceryv1.SyncRequest{Reads: readsJWT, JwtVersion: 2})
+	fresh.subscribe(&chanceryv1.SyncRequest{Reads: syncwire.ReadsJWT, JwtVersion: 2})
 	behind("after it", 2, 0)
 	publish(3, 2, false)
 	expect("the same keys", fresh, 0)
 
-	ahead := connect(readsJWT, 4)
+	ahead := connect(syncwire.ReadsJWT, 4)
 	expect("a new stream", ahead, 3)
 	publish(5, 2, false)
 	expect("an agent with a version that this server skipped", ahead, 5)
@@ -67,9 +68,9 @@ func TestJWTBundlesGoToTheAgentsThatNeedThem(t *testing.T) {
 
 	publish(6, 6, true)
 	expect("the last key is removed", fresh, 6)
-	expect("an agent that was away meanwhile", connect(readsJWT, 2), 6)
+	expect("an agent that was away meanwhile", connect(syncwire.ReadsJWT, 2), 6)
 	behind("three agents have keys", 6, 3)
 	ahead.Close()
-	ahead.subscribe(&chanceryv1.SyncRequest{Reads: readsJWT})
+	ahead.subscribe(&chanceryv1.SyncRequest{Reads: syncwire.ReadsJWT})
 	behind("one has left", 6, 2)
 }

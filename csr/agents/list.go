@@ -31,31 +31,26 @@ type Agent struct {
 	stream *stream
 }
 
-// Agents returns the connected agents that have sent their first request.
+// Agents returns a copy of each agent of Scan.
 func (h *Hub) Agents() []Agent {
-	all, served := h.snapshot()
-	for i := range all {
-		all[i].Served = served[i].decode()
+	all := []Agent{}
+	for a := range h.Scan() {
+		all = append(all, a.Clone())
 	}
 	return all
 }
 
 // AgentsWithoutSVIDs is like Agents, but leaves out Served, which is most of the cost.
 func (h *Hub) AgentsWithoutSVIDs() []Agent {
-	all, _ := h.snapshot()
-	return all
-}
-
-func (h *Hub) snapshot() (all []Agent, served []servedList) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	all, served = make([]Agent, 0, len(h.streams)), make([]servedList, 0, len(h.streams))
+	all := make([]Agent, 0, len(h.streams))
 	for s := range h.streams {
 		if s.reported {
-			all, served = append(all, h.describe(s)), append(served, s.served)
+			all = append(all, h.describe(s))
 		}
 	}
-	return all, served
+	return all
 }
 
 // describe returns a stream's agent without Served. The caller holds mu.

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/internal/api/syncwire"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -37,7 +38,7 @@ func newBook(h *Hub) *book {
 	return b
 }
 
-func namingOf(s *stream) *serviceSubscriber { return s.subscribers[0].(*serviceSubscriber) }
+func namingOf(s *stream) *serviceSubscriber { return s.subscribers[1].(*serviceSubscriber) }
 
 func ask(s *stream, services []string) {
 	namingOf(s).subscribe(&chanceryv1.SyncRequest{Services: services})
@@ -241,7 +242,7 @@ func TestNamingHasBounds(t *testing.T) {
 			break
 		}
 		got := namingOf(s).Parts()
-		if got.Len() > maxBatch || len(got) < 10 {
+		if got.Len() > syncwire.MaxBatch || len(got) < 10 {
 			t.Errorf("a message has %d bytes of %d services", got.Len(), len(got))
 		}
 		told += len(got)

@@ -1,8 +1,10 @@
 package agents
 
 import (
+	"fmt"
 	"time"
 
+	"google.golang.org/grpc/mem"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
@@ -22,50 +24,82 @@ type Node interface {
 	Pods() (*chanceryv1.NodePods, <-chan struct{})
 }
 
-// podFeed follows the pods of a stream's node. Serve's goroutine owns it, except that start may be called from another.
-type podFeed struct {
-	due     *time.Timer // stopped until the agent requests its pods
-	changed <-chan struct{}
+// podsType is the resource type for the pods of a node. Each update has the whole list.
+//
+// It does not use wake, for two reasons. A new pod waits for this list and then for its policies, and resourceInterval
+// must delay neither. And the goroutine that sends can wait for the node's changes, which saves one for each stream.
+type podsType struct{}
+
+func (podsType) check(*chanceryv1.SyncRequest) error { return nil }
+
+func (podsType) open(s *stream, _ func()) subscriber {
+	s.pods.stream, s.pods.timer = s, time.NewTimer(time.Hour)
+	s.pods.timer.Stop()
+	return &s.pods
+}
+
+// podsStream watches the pods of a stream's node.
+type podsStream struct {
+	stream *stream
+	timer  *time.Timer // fires when refresh is due; stopped until the agent subscribes
+
+	subscribed bool // only the goroutine that receives uses it
+
+	// Only the goroutine that sends uses the rest.
+	changed <-chan struct{} // refresh is also due when it is closed; may be nil
 	last    *chanceryv1.NodePods
+	unsent  []byte // last, encoded, until Parts returns it
 }
 
-func newPodFeed() podFeed {
-	f := podFeed{due: time.NewTimer(time.Hour)}
-	f.due.Stop()
-	return f
-}
-
-func (f *podFeed) start() { f.due.Reset(0) }
-
-// pollPods calls queuePods if that is due. A stream that always has something to send never waits for the feed.
-func (h *Hub) pollPods(s *stream) {
-	select {
-	case <-s.podFeed.changed:
-	case <-s.podFeed.due.C:
-	default:
-		return
+func (p *podsStream) subscribe(m *chanceryv1.SyncRequest) {
+	if m.GetNode() && p.stream.node != nil && !p.subscribed {
+		p.subscribed = true
+		p.timer.Reset(0)
 	}
-	h.queuePods(s)
 }
 
-// queuePods queues the pods of a stream's node if they have changed, and schedules the next call.
-func (h *Hub) queuePods(s *stream) {
-	f := &s.podFeed
+// refreshIfDue is for a stream that always has something to send, and so never waits for changed or timer.
+func (p *podsStream) refreshIfDue() error {
+	select {
+	case <-p.changed:
+	case <-p.timer.C:
+	default:
+		return nil
+	}
+	return p.refresh()
+}
+
+// refresh reads the node's pods, encodes them if they have changed, and schedules the next call.
+func (p *podsStream) refresh() error {
+	s := p.stream
 	list, changed := s.node.Pods()
 	if s.revoked() { // the agent keeps the pods that it has
 		list, changed = &chanceryv1.NodePods{Node: list.GetNode(), Error: "the agent's identity is revoked"}, nil
 	}
-	if proto.Equal(list, f.last) {
-		f.changed = changed
-		f.due.Reset(podsRecheck)
-		return
+	if proto.Equal(list, p.last) {
+		p.changed = changed
+		p.timer.Reset(podsRecheck)
+		return nil
 	}
 	if list.GetError() == "" || len(list.GetPods()) > 0 {
 		s.policies.SetPods(list.GetPods()) // before the agent can request their policies
 	}
-	f.last, f.changed = list, nil
-	f.due.Reset(podsInterval)
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	s.pods = list
+	data, err := proto.Marshal(&chanceryv1.SyncUpdate{Node: list})
+	if err != nil {
+		return fmt.Errorf("encoding the pods of a node: %w", err)
+	}
+	p.last, p.unsent, p.changed = list, data, nil
+	p.timer.Reset(podsInterval)
+	return nil
 }
+
+// Parts implements subscriber.
+func (p *podsStream) Parts() (parts mem.BufferSlice) {
+	if len(p.unsent) > 0 {
+		parts, p.unsent = mem.BufferSlice{mem.SliceBuffer(p.unsent)}, nil
+	}
+	return parts
+}
+
+// Close implements subscriber.
+func (p *podsStream) Close() { p.timer.Stop() }

@@ -25,7 +25,8 @@ func (h *Hub) Publish(m *chanceryv1.SyncUpdate) error {
 	r := m.GetReissue()
 	m.Reissue = nil
 	shared, err := proto.MarshalOptions{Deterministic: true}.Marshal(m)
-	if m.Reissue = r; err != nil {
+	m.Reissue = r
+	if err != nil {
 		return fmt.Errorf("encoding an update for agents: %w", err)
 	}
 	h.mu.Lock()
@@ -38,7 +39,7 @@ func (h *Hub) Publish(m *chanceryv1.SyncUpdate) error {
 	if h.current != nil && bytes.Equal(h.current.shared, shared) && (before == nil || before == r) {
 		return nil
 	}
-	h.news = time.Now()
+	h.published = time.Now()
 	v := h.nextVersion()
 	h.set(&update{v, v, shared})
 	return nil
@@ -50,45 +51,45 @@ func sameIssuers(a, b *chanceryv1.Reissue) bool {
 
 // schedule says when a stream is sent updates that are not urgent. The hub's lock guards it.
 type schedule struct {
-	checkpointsAt time.Time // zero if it has the latest
+	checkpointsAt time.Time // when to send an update whose roots and CRLs the agent already has, or zero
 	turn
 }
 
 // turn is a stream's progress with the current reissue request.
 type turn struct {
-	queued  bool                // it is in line, or was
+	queued  bool                // the stream was added to reissuer.waiting
 	grant   *grant              // nil until its turn
-	reissue *chanceryv1.Reissue // what each update tells it from then on
-	told    bool                // that was sent
+	reissue *chanceryv1.Reissue // nil until its turn; every later update includes it
+	told    bool                // an update with reissue was sent
 }
 
-// news is the content of a stream's next message.
-type news struct {
+// message says what a stream's next message has, besides any unsent pods.
+type message struct {
 	update    *update             // nil for resources or pods only
 	reissue   *chanceryv1.Reissue // the SVIDs to replace
 	resources bool                // include the pending resources
-	pods      *chanceryv1.NodePods
 }
 
 // next returns what to send on the stream now. If there is nothing, it returns a channel that is closed at the next
 // update, and the time at which s.timer fires, or zero.
-func (h *Hub) next(s *stream, now time.Time) (n news, changed <-chan struct{}, again time.Time) {
+func (h *Hub) next(s *stream, now time.Time) (n message, changed <-chan struct{}, again time.Time) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	u := h.current
 	if u == nil {
-		return news{}, h.changed.Next(), time.Time{}
+		return message{}, h.changed.Next(), time.Time{}
 	}
 	due, again := h.isDue(s, u, now)
-	n.pods, s.pods = s.pods, nil
-	if n.resources = s.pending && !now.Before(s.paused); !due && !n.resources && n.pods == nil {
+	n.resources = s.pending && !now.Before(s.paused)
+	if !due && !n.resources && len(s.pods.unsent) == 0 {
 		if s.pending && (again.IsZero() || s.paused.Before(again)) {
 			again = s.paused
 		}
-		if s.timer.Stop(); !again.IsZero() {
+		s.timer.Stop()
+		if !again.IsZero() {
 			s.timer.Reset(again.Sub(now))
 		}
-		return news{}, h.changed.Next(), again
+		return message{}, h.changed.Next(), again
 	}
 	if n.resources {
 		s.pending, s.paused = false, now.Add(resourceInterval)
@@ -104,10 +105,12 @@ func (h *Hub) next(s *stream, now time.Time) (n news, changed <-chan struct{}, a
 
 // isDue reports whether a stream is due an update, and otherwise when to check again, or zero. The caller holds mu.
 func (h *Hub) isDue(s *stream, u *update, now time.Time) (due bool, again time.Time) {
-	if s.sent >= u.content && s.sent != u.version && s.schedule.checkpointsAt.IsZero() {
+	lacksContent := s.sent < u.content
+	lacksCheckpoints := !lacksContent && s.sent != u.version
+	if lacksCheckpoints && s.schedule.checkpointsAt.IsZero() {
 		s.schedule.checkpointsAt = now.Add(mrand.N(time.Duration(len(h.streams))*time.Second/checkpointRate + 1))
 	}
-	if s.sent < u.content || s.sent != u.version && !now.Before(s.schedule.checkpointsAt) ||
+	if lacksContent || lacksCheckpoints && !now.Before(s.schedule.checkpointsAt) ||
 		s.schedule.reissue != nil && !s.schedule.told {
 		return true, time.Time{}
 	}

@@ -2,20 +2,16 @@ package agents
 
 import (
 	"context"
-	"sync"
 	"time"
 
-	"google.golang.org/grpc/mem"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/internal/api/syncwire"
 )
 
-const (
-	readsPodNames = 256 // bit of SyncRequest.reads
-	// podNamesInterval is the minimum time between two evaluations for one stream.
-	podNamesInterval = time.Second
-)
+// podNamesInterval is the minimum time between two evaluations for one stream.
+const podNamesInterval = time.Second
 
 // PodNames supplies the DNS names of the pods that a stream's caller serves.
 type PodNames interface {
@@ -34,23 +30,15 @@ func (podNamesType) open(s *stream, wake func()) subscriber {
 }
 
 type podNamesStream struct {
+	listStream
 	source PodNames // may be nil
 	wake   func()
-
-	mu      sync.Mutex // guards the rest
-	cancel  func()     // nil until it is subscribed or closed
-	pending mem.BufferSlice
 }
 
 func (p *podNamesStream) subscribe(m *chanceryv1.SyncRequest) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.cancel != nil || p.source == nil || m.GetReads()&readsPodNames == 0 {
-		return
+	if p.source != nil && m.GetReads()&syncwire.ReadsPodNames != 0 {
+		p.start(p.watch)
 	}
-	ctx, cancel := context.WithCancel(context.Background())
-	p.cancel = cancel
-	go p.watch(ctx)
 }
 
 // watch sends the names once they are known, and again when they change.
@@ -78,27 +66,9 @@ func (p *podNamesStream) watch(ctx context.Context) {
 // send drops a list that exceeds a batch. Its pods then get their names at their next renewal.
 func (p *podNamesStream) send(names *chanceryv1.PodNames) {
 	data, err := proto.Marshal(&chanceryv1.SyncUpdate{PodNames: names})
-	if err != nil || len(data) > maxBatch {
+	if err != nil || len(data) > syncwire.MaxBatch {
 		return
 	}
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.pending = mem.BufferSlice{mem.SliceBuffer(data)}
+	p.set(data)
 	p.wake()
-}
-
-func (p *podNamesStream) Parts() (parts mem.BufferSlice) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	parts, p.pending = p.pending, nil
-	return parts
-}
-
-func (p *podNamesStream) Close() {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.cancel != nil {
-		p.cancel()
-	}
-	p.cancel = func() {}
 }

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/internal/api/syncwire"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -72,12 +73,12 @@ type PolicyReport struct {
 // Nothing is sent until the source is synced, so that agents keep the policies they have.
 type PolicyRegistry struct {
 	config   PolicyConfig
-	warnings rate.Sometimes // of warnings
+	warnings rate.Sometimes // limits how often warnings are logged
 
 	mu      sync.Mutex // guards the fields below, and those of streams, items and entries
 	entries map[workloadKey]*workloadEntry
 	streams map[*PolicyStream]struct{} // with at least one workload
-	all     int                        // workloads of all streams,
+	all     int                        // number of workloads of all streams
 	bytes   quota                      // of workloads and their reports
 	waiting bool                       // pollRevisions is running
 	cache   map[uint64]weak.Pointer[encodedSet]
@@ -98,10 +99,10 @@ type PolicyStream struct {
 	revoked              func() bool      // may be nil
 	machine              *machinePolicies // nil for other agents
 
-	items []*policyItem // the registry's lock guards this and the fields below
-	left  bool
-	ports bool                  // the agent reads port policies
-	pods  []*chanceryv1.NodePod // of a node agent's node, sorted by UID
+	items  []*policyItem // the registry's lock guards this and the fields below
+	closed bool
+	ports  bool                  // the agent reads port policies; otherwise it gets Set.Legacy
+	pods   []*chanceryv1.NodePod // of a node agent's node, sorted by UID
 }
 
 // policyItem is one workload of one stream. The registry's lock guards it, except for changed.
@@ -186,12 +187,9 @@ func (d *PolicyRegistry) open(s *stream, wake func()) subscriber {
 	return s.policies
 }
 
-// readsPorts is the bit of SyncRequest.reads for Set.Ports. Agents without it get Set.Legacy.
-const readsPorts = 2
-
 func (s *PolicyStream) subscribe(m *chanceryv1.SyncRequest) {
 	s.registry.mu.Lock()
-	s.ports = m.GetReads()&readsPorts != 0
+	s.ports = m.GetReads()&syncwire.ReadsPorts != 0
 	s.registry.mu.Unlock()
 	s.Ask(m.GetWorkloads())
 }
@@ -204,7 +202,7 @@ func (s *PolicyStream) Close() {
 	for _, it := range s.items {
 		d.release(it)
 	}
-	s.items, s.left = nil, true
+	s.items, s.closed = nil, true
 	delete(d.streams, s)
 }
 
@@ -223,7 +221,7 @@ func (s *PolicyStream) Ask(workloads []*chanceryv1.PolicyWorkload) {
 	if s.machine != nil {
 		workloads = s.ofMachine(registrations, workloads)
 	}
-	if s.left || len(workloads) == 0 && len(s.items) == 0 {
+	if s.closed || len(workloads) == 0 && len(s.items) == 0 {
 		return
 	}
 	had := make(map[string]*policyItem, len(s.items))
@@ -259,14 +257,15 @@ func (s *PolicyStream) Ask(workloads []*chanceryv1.PolicyWorkload) {
 		}
 		s.items = append(s.items, it)
 	}
-	if d.streams[s] = struct{}{}; len(s.items) == 0 {
+	d.streams[s] = struct{}{}
+	if len(s.items) == 0 {
 		delete(d.streams, s)
 	}
 }
 
-// own checks that a workload has the agent's authenticated identity, because the policies of other workloads are
+// checkOwn checks that a workload has the agent's authenticated identity, because the policies of other workloads are
 // confidential. Labels are self-reported, since the agent enforces the policies itself.
-func (s *PolicyStream) own(w *chanceryv1.PolicyWorkload) error {
+func (s *PolicyStream) checkOwn(w *chanceryv1.PolicyWorkload) error {
 	if w.GetPodUid() != "" || s.machine != nil {
 		return nil // describePod found it on the agent's node, or ofMachine among its registrations
 	}
@@ -285,12 +284,13 @@ func (s *PolicyStream) own(w *chanceryv1.PolicyWorkload) error {
 
 // add subscribes a stream to a workload. The caller holds mu.
 func (d *PolicyRegistry) add(s *PolicyStream, w *chanceryv1.PolicyWorkload) (*policyItem, error) {
-	if err := s.own(w); err != nil {
+	if err := s.checkOwn(w); err != nil {
 		return nil, err
 	}
 	it := &policyItem{key: w.GetKey(), name: w.GetName(), stream: s}
 	var err error
-	if it.entry, err = d.join(s.place, w, it.size()); err != nil {
+	it.entry, err = d.join(s.place, w, it.size())
+	if err != nil {
 		return nil, err
 	}
 	d.report(it, w)
@@ -318,7 +318,7 @@ func (d *PolicyRegistry) report(it *policyItem, w *chanceryv1.PolicyWorkload) {
 		return
 	}
 	d.setProblem(it, p)
-	d.await(it)
+	d.resendWhenCaughtUp(it)
 	if size != 0 {
 		d.charge(it.stream.place, namespace, 0, size)
 	}
@@ -336,7 +336,7 @@ func (s *PolicyStream) Parts() mem.BufferSlice {
 			due = append(due, it)
 		}
 	}
-	var b batch
+	var b syncwire.Batch
 	sets, read := d.current(due)
 	read = ofCluster(read, s.cluster)
 	readings := encodeReadings(read)
@@ -355,7 +355,7 @@ func (s *PolicyStream) Parts() mem.BufferSlice {
 			})
 			continue
 		}
-		if !b.add(mem.SliceBuffer(encodeHeader(it.key, set, readings)), mem.SliceBuffer(set.data)) {
+		if !b.Add(mem.SliceBuffer(encodeHeader(it.key, set, readings)), mem.SliceBuffer(set.data)) {
 			for _, later := range due[i:] {
 				later.changed.Store(true)
 			}
@@ -365,7 +365,7 @@ func (s *PolicyStream) Parts() mem.BufferSlice {
 		it.resend, it.sent, it.read, p.failure, p.degraded = false, sets[i], read, "", set.loss
 		d.setProblem(it, p)
 	}
-	return b.parts
+	return b.Parts
 }
 
 // Numbers of the protobuf fields that are encoded by hand, so that streams can share the bytes of a set.

@@ -37,20 +37,20 @@ func (it *policyItem) current() *policy.Set {
 	return set
 }
 
-// awaited is a subscription whose changes a goroutine waits for.
-type awaited struct {
+// watchedSubscription is a subscription whose changes a goroutine waits for.
+type watchedSubscription struct {
 	PolicySubscription
 	closed chan struct{}
 }
 
-func (a awaited) Close() {
+func (a watchedSubscription) Close() {
 	close(a.closed)
 	a.PolicySubscription.Close()
 }
 
 // watch announces the changes of a subscription that is no changeNotifier, until the result is closed.
 func (d *PolicyRegistry) watch(it *policyItem, s PolicySubscription) PolicySubscription {
-	a := awaited{s, make(chan struct{})}
+	a := watchedSubscription{s, make(chan struct{})}
 	_, _, changed := s.Set()
 	go func() {
 		for {

@@ -69,7 +69,7 @@ func (s *PolicyStream) ofMachine(
 			unused[[2]string{namespace, account}] = ok
 		}
 	}
-	for _, it := range s.items { // it stays, to be sent its denial
+	for _, it := range s.items { // a workload that lost its registration stays, so that it is sent a denial
 		unused[[2]string{it.entry.workload.Namespace, it.entry.workload.ServiceAccount}] = true
 	}
 	for _, w := range asked {
@@ -172,7 +172,8 @@ func (m *machineSubscription) use(e *MachineEntry) {
 		m.machine.cluster.CompareAndSwap(nil, &e.Cluster)
 		m.machine.members.Add(1)
 	}
-	if m.state.Store(next); old.policies != nil {
+	m.state.Store(next)
+	if old.policies != nil {
 		m.machine.members.Add(-1)
 		old.policies.Close()
 	}

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/internal/api/syncwire"
 	"github.com/chancery-project/chancery/internal/feed"
 	"github.com/chancery-project/chancery/internal/mesh"
 	"github.com/chancery-project/chancery/internal/notify"
@@ -79,7 +80,7 @@ func TestAMachineGetsOnlyWhatItsRegistrationsAndEntriesGrant(t *testing.T) {
 			{Key: "other", Namespace: "bank", ServiceAccount: "sa", PodUid: mesh.MachinePodUID},
 		}
 		for _, sub := range s.subscribers {
-			sub.subscribe(&chanceryv1.SyncRequest{Mesh: true, Reads: readsPorts, Workloads: asked})
+			sub.subscribe(&chanceryv1.SyncRequest{Mesh: true, Reads: syncwire.ReadsPorts, Workloads: asked})
 		}
 		labeled := func(app string) *MachineEntry { return &MachineEntry{Labels: map[string]string{"app": app}} }
 		for i, step := range []struct {

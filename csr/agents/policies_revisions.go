@@ -105,8 +105,9 @@ func (d *PolicyRegistry) current(items []*policyItem) (sets []*policy.Set, read 
 	return sets, read
 }
 
-// await arranges to resend a set that was rejected as older, once the server has caught up. The caller holds mu.
-func (d *PolicyRegistry) await(it *policyItem) {
+// resendWhenCaughtUp arranges to resend a set that the agent rejected as older, once the server has caught up. The
+// caller holds mu.
+func (d *PolicyRegistry) resendWhenCaughtUp(it *policyItem) {
 	if len(it.trouble().newer) > 0 && d.config.At != nil && !d.waiting {
 		d.waiting = true
 		go d.pollRevisions()

@@ -72,7 +72,8 @@ func TestSetsSayHowFarWasRead(t *testing.T) {
 		one, other := open(), open()
 		ask := func(a *agent, newer ...*chanceryv1.PolicyReading) {
 			w := workload("k", "web", "web-1")
-			if w.Newer = newer; len(newer) > 0 {
+			w.Newer = newer
+			if len(newer) > 0 {
 				w.Rejections = []*chanceryv1.PolicyRejection{{Why: "older"}}
 			}
 			if err := CheckWorkloads([]*chanceryv1.PolicyWorkload{w}); err != nil {

@@ -16,6 +16,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/internal/api/syncwire"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/attach"
 )
@@ -296,7 +297,7 @@ func TestPoliciesBounds(t *testing.T) {
 			if len(parts) == 0 {
 				break
 			}
-			if n := parts.Len(); n > maxBatch+1<<10 {
+			if n := parts.Len(); n > syncwire.MaxBatch+1<<10 {
 				t.Errorf("a message has %d bytes", n)
 			}
 			messages, sets = messages+1, sets+len(parts)/2

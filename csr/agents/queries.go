@@ -11,12 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-)
-
-const (
-	readsQueries   = 8 // bit of SyncRequest.reads
-	maxQueries     = 4 // open on one stream
-	maxAnswerBytes = 128 << 10
+	"github.com/chancery-project/chancery/internal/api/syncwire"
 )
 
 // Errors of Agent.Query.
@@ -30,12 +25,13 @@ var (
 type queriesType struct{}
 
 func (queriesType) check(m *chanceryv1.SyncRequest) error {
-	if n := len(m.GetAnswers()); n > maxQueries {
-		return status.Errorf(codes.InvalidArgument, "%d answers sent; the limit is %d", n, maxQueries)
+	if n := len(m.GetAnswers()); n > syncwire.MaxQueries {
+		return status.Errorf(codes.InvalidArgument, "%d answers sent; the limit is %d", n, syncwire.MaxQueries)
 	}
 	for _, a := range m.GetAnswers() {
-		if n := len(a.GetReport()); n > maxAnswerBytes {
-			return status.Errorf(codes.InvalidArgument, "an answer has %d bytes; the limit is %d", n, maxAnswerBytes)
+		if n := len(a.GetReport()); n > syncwire.MaxAnswerBytes {
+			return status.Errorf(codes.InvalidArgument, "an answer has %d bytes; the limit is %d",
+				n, syncwire.MaxAnswerBytes)
 		}
 	}
 	return nil
@@ -66,7 +62,7 @@ type query struct {
 func (q *queryStream) subscribe(m *chanceryv1.SyncRequest) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.supported = m.GetReads()&readsQueries != 0
+	q.supported = m.GetReads()&syncwire.ReadsQueries != 0
 	for _, a := range m.GetAnswers() {
 		if x := q.open[a.GetId()]; x != nil {
 			x.answer <- a.GetReport()
@@ -111,7 +107,7 @@ func (q *queryStream) add(x *query) (id uint64, err error) {
 		return 0, errDisconnected
 	case !q.supported:
 		return 0, ErrNoQueries
-	case len(q.open) >= maxQueries:
+	case len(q.open) >= syncwire.MaxQueries:
 		return 0, errQueriesBusy
 	case q.open == nil:
 		q.open = map[uint64]*query{}

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/internal/api/syncwire"
 )
 
 // queried connects an agent that reads the given bits.
@@ -23,20 +24,20 @@ func queried(t *testing.T, reads uint32) (Agent, chanceryv1.Issuance_SyncClient)
 	until(t, "its request is handled", func() bool {
 		a.stream.queries.mu.Lock()
 		defer a.stream.queries.mu.Unlock()
-		return a.stream.queries.supported == (reads == readsQueries)
+		return a.stream.queries.supported == (reads == syncwire.ReadsQueries)
 	})
 	return a, stream
 }
 
 func TestAnOlderAgentIsNotQueried(t *testing.T) {
-	a, _ := queried(t, readsPorts)
+	a, _ := queried(t, syncwire.ReadsPorts)
 	if _, err := a.Query(t.Context(), ""); !errors.Is(err, ErrNoQueries) {
 		t.Error(err)
 	}
 }
 
 func TestQueries(t *testing.T) {
-	a, stream := queried(t, readsQueries)
+	a, stream := queried(t, syncwire.ReadsQueries)
 	results := make(chan error, 1)
 	ask := func(ctx context.Context) uint64 {
 		go func() {
@@ -54,11 +55,12 @@ func TestQueries(t *testing.T) {
 	}
 	answer := func(id uint64, report []byte) {
 		one := &chanceryv1.AgentAnswer{Id: id, Report: report}
-		send(t, stream, &chanceryv1.SyncRequest{Reads: readsQueries, Answers: []*chanceryv1.AgentAnswer{one, one}})
+		send(t, stream, &chanceryv1.SyncRequest{Reads: syncwire.ReadsQueries,
+			Answers: []*chanceryv1.AgentAnswer{one, one}})
 	}
 
 	var late uint64
-	for range maxQueries + 1 { // an abandoned query frees its slot
+	for range syncwire.MaxQueries + 1 { // an abandoned query frees its slot
 		ctx, cancel := context.WithCancel(t.Context())
 		late = ask(ctx)
 		if cancel(); !errors.Is(<-results, context.Canceled) {
@@ -71,7 +73,7 @@ func TestQueries(t *testing.T) {
 		t.Error("the query did not get its own answer")
 	}
 
-	answer(ask(t.Context()), make([]byte, maxAnswerBytes+1))
+	answer(ask(t.Context()), make([]byte, syncwire.MaxAnswerBytes+1))
 	if _, err := stream.Recv(); status.Code(err) != codes.InvalidArgument {
 		t.Errorf("an oversized answer: %v", err)
 	}

@@ -21,7 +21,8 @@ func (q *quota) available(place string) int {
 // add charges n to a place. A negative n releases it.
 func (q *quota) add(place string, n int) {
 	q.used += n
-	if q.byPlace[place] += n; q.byPlace[place] == 0 {
+	q.byPlace[place] += n
+	if q.byPlace[place] == 0 {
 		delete(q.byPlace, place)
 	}
 }

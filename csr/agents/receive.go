@@ -28,13 +28,12 @@ type receiver struct {
 	cancel    context.CancelCauseFunc
 
 	reports, interests *rate.Limiter
-	pace               *rate.Limiter // that of the last message
-	told               uint64        // the highest version passed to Seen from this stream
-	unknown            []string
-	sendingPods        bool
+	pace               *rate.Limiter // reports or interests, whichever the last message was
+	seenMark           uint64        // the highest version passed to Config.Seen from this stream
+	unknown            []string      // the trust domains with unknown authorities in the last request
 }
 
-// startReceiving handles the agent's requests until the stream closes, at the latest after Serve returns.
+// startReceiving handles the agent's requests until the stream closes, at the latest after ServeCaller returns.
 func (h *Hub) startReceiving(s *stream, place string, g grpc.ServerStream, cancel context.CancelCauseFunc) {
 	r := &receiver{
 		hub: h, stream: s, transport: g, consumers: h.config.Ledger.Open(s.id, place, s.remote), cancel: cancel,
@@ -78,21 +77,17 @@ func (r *receiver) receive() error {
 	if err := h.take(s, m); err != nil {
 		return err
 	}
-	if m.GetNode() && s.node != nil && !r.sendingPods {
-		r.sendingPods = true
-		s.podFeed.start()
-	}
 	for _, sub := range s.subscribers {
 		sub.subscribe(m)
 	}
-	r.unknown = h.unknown(m.GetUnknownAuthorities(), r.unknown)
+	r.unknown = h.forwardUnknown(m.GetUnknownAuthorities(), r.unknown)
 	r.consumers.Reads(m.GetReads())
 	if err := r.consumers.Say(m.GetConsumers()); err != nil {
 		return status.Error(codes.InvalidArgument, err.Error())
 	}
-	if mark := m.GetDocumentMark(); h.config.Seen != nil && mark.GetVersion() > r.told &&
+	if mark := m.GetDocumentMark(); h.config.Seen != nil && mark.GetVersion() > r.seenMark &&
 		mark.GetVersion() > h.config.Mark().GetVersion() {
-		r.told = mark.GetVersion()
+		r.seenMark = mark.GetVersion()
 		h.config.Seen(ctx, mark)
 	}
 	return nil

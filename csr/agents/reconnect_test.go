@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/internal/api/syncwire"
 )
 
 // A stream ends before its connection grows too old, and a while after its credential; each at another time.
@@ -31,7 +32,8 @@ func TestStreamsEndWithAgeAndCredential(t *testing.T) {
 		seen := map[time.Duration]bool{}
 		for range 500 {
 			lifetime := tc.caller.lifetime(now)
-			if seen[lifetime] = true; lifetime < tc.least || lifetime > tc.most {
+			seen[lifetime] = true
+			if lifetime < tc.least || lifetime > tc.most {
 				t.Fatalf("%s: lives %s, want %s to %s", tc.name, lifetime, tc.least, tc.most)
 			}
 		}
@@ -97,7 +99,9 @@ func TestD9Marks(t *testing.T) {
 	if got := recv(t, s).GetDocumentMark().GetVersion(); got != 11 || h.current.version == before {
 		t.Errorf("a new mark is not pushed: %d", got)
 	}
-	send(t, s, &chanceryv1.SyncRequest{DocumentMark: &chanceryv1.DocumentMark{Version: 12, Mac: make([]byte, maxMark+1)}})
+	send(t, s, &chanceryv1.SyncRequest{DocumentMark: &chanceryv1.DocumentMark{
+		Version: 12, Mac: make([]byte, syncwire.MaxMarkMAC+1),
+	}})
 	for {
 		if _, err := s.Recv(); err != nil {
 			if status.Code(err) != codes.InvalidArgument {

@@ -3,10 +3,8 @@ package agents
 import (
 	"context"
 	"slices"
-	"sync"
 	"time"
 
-	"google.golang.org/grpc/mem"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
@@ -43,23 +41,15 @@ func (t registrationsType) open(s *stream, _ func()) subscriber {
 }
 
 type registrationsStream struct {
+	listStream
 	hub    *Hub
 	stream *stream
-
-	mu      sync.Mutex // guards the rest
-	cancel  func()     // nil until it is subscribed or closed
-	pending mem.BufferSlice
 }
 
 func (r *registrationsStream) subscribe(m *chanceryv1.SyncRequest) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.cancel != nil || !m.GetMachine() {
-		return
+	if m.GetMachine() {
+		r.start(r.watch)
 	}
-	ctx, cancel := context.WithCancel(context.Background())
-	r.cancel = cancel
-	go r.watch(ctx)
 }
 
 // watch sends the list at once, and again when it changes.
@@ -108,27 +98,9 @@ func (r *registrationsStream) send(list *chanceryv1.MachineRegistrations) {
 		h.config.Logger.Error("cannot encode a machine's registrations", "spiffe_id", s.id, "reason", err.Error())
 		return
 	}
-	r.mu.Lock()
-	r.pending = mem.BufferSlice{mem.SliceBuffer(data)}
-	r.mu.Unlock()
+	r.set(data)
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	s.pending, s.paused = true, time.Time{}
 	s.timer.Reset(0)
-}
-
-func (r *registrationsStream) Parts() (parts mem.BufferSlice) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	parts, r.pending = r.pending, nil
-	return parts
-}
-
-func (r *registrationsStream) Close() {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.cancel != nil {
-		r.cancel()
-	}
-	r.cancel = func() {}
 }

@@ -11,12 +11,13 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 )
 
-// Agents are granted their re-issue one after the other. Each grant takes room in a window until the agent's calls are
-// answered, so the pace follows what the server achieves, and no queue forms in front of new pods.
+// A reissue request asks agents to replace the SVIDs of some issuers. The hub sends it to one agent after another, and
+// records each as a grant. A grant counts towards a window of outstanding SVIDs until the server has answered the
+// agent's calls. So the pace follows what the server achieves, and no queue forms in front of new pods.
 const (
 	// reissueWindow is the work that may be outstanding, in SVIDs. The last grant may exceed it.
 	reissueWindow = 256
-	// grantOverhead is the room that a grant takes besides its SVIDs, for the cost of a call.
+	// grantOverhead is the cost of a call, in SVIDs. Each grant counts that much more towards the window.
 	grantOverhead = 7
 	// leastReissueRate is the rate, in SVIDs per second, at which grants lapse if their agents do not call. Agents that
 	// are distant, dead or hostile therefore cannot slow down the others any further.
@@ -32,15 +33,15 @@ type reissuer struct {
 	rate, admitted float64 // see SetReissueRate and SetAdmissionRate
 
 	request *chanceryv1.Reissue // nil if there is none
-	derived float64             // the rate that spreads the request over its window
-	waiting []*stream
-	granted map[string]*grant // by the place of the stream
-	window  map[*grant]struct{}
-	next    time.Time // the rate limit allows no grant before this
-	timer   *time.Timer
+	derived float64             // the rate that spreads all SVIDs over the request's Within
+	waiting []*stream           // the queue of streams without a grant
+	granted map[string]*grant   // by the place of the stream
+	window  map[*grant]struct{} // the grants that are outstanding
+	next    time.Time           // the rate limit allows no grant before this
+	timer   *time.Timer         // calls grantReissue when the next grant may be possible
 }
 
-// grant is an agent's turn.
+// grant records that an agent was told to replace its SVIDs.
 type grant struct {
 	place string
 	svids int       // that it has to replace
@@ -49,7 +50,8 @@ type grant struct {
 	until time.Time // when it lapses, unless a call is in progress
 }
 
-// lease returns how long the agent has to call.
+// lease returns how long the agent has to call. If a full window of such grants lapsed in that time, the hub would
+// still grant leastReissueRate SVIDs per second.
 func (g *grant) lease() time.Duration {
 	return time.Duration(g.svids) * reissueWindow * time.Second / time.Duration(g.svids+grantOverhead) / leastReissueRate
 }
@@ -70,6 +72,7 @@ func (h *Hub) SetAdmissionRate(perSecond float64) {
 	h.reissuer.admitted = perSecond
 }
 
+// limit returns the SVIDs per second that may be granted.
 func (p *reissuer) limit() float64 {
 	rate := p.rate
 	if rate <= 0 {
@@ -99,7 +102,8 @@ func (h *Hub) startReissue(r *chanceryv1.Reissue) {
 	h.grantReissue()
 }
 
-// enqueue puts a stream in line for the current request, once. The caller holds mu.
+// enqueue queues a stream for the current request, and returns false if there is none or the stream was queued
+// before. The caller holds mu.
 func (h *Hub) enqueue(s *stream) bool {
 	if h.reissuer.request == nil || s.schedule.queued {
 		return false
@@ -160,7 +164,7 @@ func (h *Hub) grantReissue() {
 	})
 }
 
-// grantTo wakes a stream with the request, and returns the room that this takes in the window.
+// grantTo wakes a stream with the request, and returns how much its grant counts towards the window.
 func (p *reissuer) grantTo(s *stream, now time.Time) int {
 	n := s.toReplace(p.request.GetIssuers())
 	share := time.Duration(min(float64(n)/p.limit(), time.Hour.Seconds()) * float64(time.Second))
@@ -241,7 +245,8 @@ func (c *ReissueCall) Done(answered int, busy bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	g.calls--
-	if g.left -= answered; g.left <= 0 {
+	g.left -= answered
+	if g.left <= 0 {
 		delete(h.reissuer.window, g)
 	} else if busy {
 		g.until = time.Now().Add(busyHold)

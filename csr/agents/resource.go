@@ -1,6 +1,8 @@
 package agents
 
 import (
+	"context"
+	"sync"
 	"time"
 
 	"google.golang.org/grpc/mem"
@@ -8,13 +10,9 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 )
 
-const (
-	// maxBatch limits the bytes that one resource type contributes to an update.
-	maxBatch = 4 << 20
-	// resourceInterval is the minimum time between two updates with resources on one stream. It coalesces the many
-	// changes of a rollout.
-	resourceInterval = 50 * time.Millisecond
-)
+// resourceInterval is the minimum time between two updates with resources on one stream. It coalesces the many changes
+// of a rollout.
+const resourceInterval = 50 * time.Millisecond
 
 // resourceType is a kind of resource that agents subscribe to over Sync.
 //
@@ -24,13 +22,13 @@ const (
 // nothing, because another server may have sent good data.
 //
 // To add a type, implement this interface and list it in Hub.resourceTypes. If its resources are named after services,
-// embed a serviceRegistry, as naming does.
+// embed a serviceRegistry, as naming does. If older agents do not know it, give it a capability in package syncwire.
 type resourceType interface {
 	// check validates the type's fields of a request. An error closes the stream.
 	check(*chanceryv1.SyncRequest) error
 	// open returns the type's state for a new stream. The subscriber calls wake whenever Parts may return something.
-	// Since wake takes the hub's lock, the type's own lock is ordered before it; open is called with the hub's lock
-	// held and must take no lock.
+	// Since wake takes the hub's lock, the type's own lock is ordered before it. open is called with the hub's lock
+	// held, and so must take no lock that is held while wake is called.
 	open(s *stream, wake func()) subscriber
 }
 
@@ -46,7 +44,9 @@ type subscriber interface {
 
 // resourceTypes lists the types in the order in which they appear in an update.
 func (h *Hub) resourceTypes() []resourceType {
-	return []resourceType{&h.naming, h.policies, &h.mesh, registrationsType{h}, &h.jwt, podNamesType{}, queriesType{}}
+	return []resourceType{
+		podsType{}, &h.naming, h.policies, &h.mesh, registrationsType{h}, &h.jwt, podNamesType{}, queriesType{},
+	}
 }
 
 // wake schedules an update with the stream's pending resources.
@@ -59,18 +59,46 @@ func (h *Hub) wake(s *stream) {
 	}
 }
 
-// batch collects the resources of one type for one update. It does not copy them, so streams share the bytes.
-type batch struct {
-	parts mem.BufferSlice
-	size  int
+// listStream is the common part of subscribers whose updates have a whole list, which a goroutine watches.
+type listStream struct {
+	mu     sync.Mutex // guards the rest
+	cancel func()     // nil until it is started or closed
+	unsent mem.BufferSlice
 }
 
-// add appends the parts of one resource, or returns false if they do not fit.
-func (b *batch) add(parts ...mem.Buffer) bool {
-	size := b.size + mem.BufferSlice(parts).Len()
-	if size > maxBatch {
-		return false
+// start runs watch in a goroutine, unless it was started or closed before. Close cancels the context.
+func (l *listStream) start(watch func(context.Context)) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.cancel != nil {
+		return
 	}
-	b.parts, b.size = append(b.parts, parts...), size
-	return true
+	ctx, cancel := context.WithCancel(context.Background())
+	l.cancel = cancel
+	go watch(ctx)
+}
+
+// set queues an encoded update. It replaces one that is still unsent.
+func (l *listStream) set(update []byte) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.unsent = mem.BufferSlice{mem.SliceBuffer(update)}
+}
+
+// Parts implements subscriber.
+func (l *listStream) Parts() (parts mem.BufferSlice) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	parts, l.unsent = l.unsent, nil
+	return parts
+}
+
+// Close implements subscriber.
+func (l *listStream) Close() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.cancel != nil {
+		l.cancel()
+	}
+	l.cancel = func() {}
 }

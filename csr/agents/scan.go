@@ -19,8 +19,8 @@ const (
 	fieldServedPodHash  = 6
 )
 
-// Scan iterates over the agents that Agents returns. It reuses the memory of Served, so that a query over a large fleet
-// causes almost no garbage collection. Use Clone to keep an agent beyond one iteration.
+// Scan iterates over the connected agents that have sent their first request. It reuses the memory of Served, so that a
+// query over a large fleet causes almost no garbage collection. Use Clone to keep an agent beyond one iteration.
 func (h *Hub) Scan() iter.Seq[Agent] {
 	return func(yield func(Agent) bool) {
 		h.mu.Lock()
@@ -64,7 +64,8 @@ func (l servedList) decodeInto(all []*chanceryv1.ServedSvid, own string) {
 		for number, value := range bytesFields(data) {
 			switch number {
 			case fieldServedID:
-				if x.SpiffeId = own; own != string(value) {
+				x.SpiffeId = own
+				if own != string(value) {
 					x.SpiffeId = string(value)
 				}
 			case fieldServedSerial:
@@ -72,7 +73,8 @@ func (l servedList) decodeInto(all []*chanceryv1.ServedSvid, own string) {
 			case fieldServedHash:
 				x.CertificateHash = value
 			case fieldServedNotAfter:
-				if x.NotAfter = notAfter; notAfter == nil {
+				x.NotAfter = notAfter
+				if notAfter == nil {
 					x.NotAfter = new(timestamppb.Timestamp)
 				}
 				_ = proto.Unmarshal(value, x.NotAfter) // newServedList encoded it

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/internal/api/syncwire"
 )
 
 // Limits on subscriptions to services.
@@ -202,7 +203,8 @@ func (s *serviceSubscriber) release(keep map[*service]bool) {
 			continue
 		}
 		delete(s.pending, x)
-		if delete(x.subscribers, s); len(x.subscribers) == 0 {
+		delete(x.subscribers, s)
+		if len(x.subscribers) == 0 {
 			delete(s.registry.all, x.serviceKey)
 		}
 	}
@@ -214,19 +216,19 @@ func (s *serviceSubscriber) release(keep map[*service]bool) {
 func (s *serviceSubscriber) Parts() mem.BufferSlice {
 	s.registry.mu.Lock()
 	defer s.registry.mu.Unlock()
-	b := batch{parts: make(mem.BufferSlice, 0, len(s.pending))}
+	b := syncwire.Batch{Parts: make(mem.BufferSlice, 0, len(s.pending))}
 	for _, x := range s.services {
 		if _, pending := s.pending[x]; !pending {
 			continue
 		}
-		if x.encoded != nil && !b.add(x.part) {
+		if x.encoded != nil && !b.Add(x.part) {
 			s.wake()
-			return b.parts
+			return b.Parts
 		}
 		delete(s.pending, x)
 	}
 	s.pending = nil
-	return b.parts
+	return b.Parts
 }
 
 // Close implements subscriber.

@@ -17,6 +17,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/csr/evidence"
+	"github.com/chancery-project/chancery/internal/api/syncwire"
 	"github.com/chancery-project/chancery/internal/text"
 )
 
@@ -45,11 +46,15 @@ type Caller struct {
 // ErrBusy means that there are too many streams.
 var ErrBusy = errors.New("too many Sync streams")
 
-// Serve serves one stream until it closes, at the latest shortly after the caller's credential expires.
+// Serve is ServeCaller with a copy of the caller.
+//
+// Deprecated: Use ServeCaller. The copy can double the stack of each waiting stream.
 func (h *Hub) Serve(c Caller, g grpc.ServerStream) error { return h.ServeCaller(&c, g) }
 
-// ServeCaller is Serve without copies of the caller on the stack. The collector shrinks the stack of a waiting stream
-// to 8 KiB only if its frames, with gRPC's, take less than 3,296 bytes.
+// ServeCaller serves one stream until it closes, at the latest shortly after the caller's credential expires.
+//
+// Keep its frame small, and those of its callers. The collector shrinks the stack of a waiting stream to 8 KiB only if
+// its frames, with gRPC's, take less than 3,296 bytes.
 func (h *Hub) ServeCaller(c *Caller, g grpc.ServerStream) error {
 	s, over := newStream(c, g)
 	defer s.timer.Stop()
@@ -79,10 +84,11 @@ func (h *Hub) ServeCaller(c *Caller, g grpc.ServerStream) error {
 			return &moved{"the stream reached its maximum age; reconnect", moveSpread}
 		case <-changed:
 		case <-s.timer.C:
-		case <-s.podFeed.changed:
-			h.queuePods(s)
-		case <-s.podFeed.due.C:
-			h.queuePods(s)
+		case <-s.pods.changed: // it stays closed, so sendDue notices it
+		case <-s.pods.timer.C:
+			if err := s.pods.refresh(); err != nil {
+				return err
+			}
 		}
 	}
 }
@@ -93,14 +99,15 @@ func newStream(c *Caller, g grpc.ServerStream) (s *stream, over *time.Timer) {
 	s.origin, s.pod, s.access = c.Origin, c.Pod, c.Access
 	s.fullCRLs, s.podNames = readsFullCRLs(g.Context()), c.PodNames
 	s.timer = time.NewTimer(time.Hour) // reset whenever something is due
-	s.podFeed = newPodFeed()
 	return s, time.NewTimer(c.lifetime(time.Now()))
 }
 
 // sendDue sends messages until none is due or ctx is canceled. It returns the channel of Hub.next.
 func (h *Hub) sendDue(ctx context.Context, s *stream, g grpc.ServerStream) (<-chan struct{}, error) {
 	for {
-		h.pollPods(s)
+		if err := s.pods.refreshIfDue(); err != nil {
+			return nil, err
+		}
 		n, changed, _ := h.next(s, time.Now())
 		if changed != nil || ctx.Err() != nil {
 			return changed, nil
@@ -119,7 +126,7 @@ func (h *Hub) sendDue(ctx context.Context, s *stream, g grpc.ServerStream) (<-ch
 }
 
 // encode builds a stream's next message.
-func (h *Hub) encode(s *stream, n news) (*encoded, error) {
+func (h *Hub) encode(s *stream, n message) (*encoded, error) {
 	m := new(encoded)
 	if n.update != nil {
 		own, err := proto.Marshal(&chanceryv1.SyncUpdate{
@@ -131,14 +138,8 @@ func (h *Hub) encode(s *stream, n news) (*encoded, error) {
 		}
 		m.parts = append(s.readable(n.update.shared), mem.SliceBuffer(own))
 	}
-	if n.pods != nil {
-		pods, err := proto.Marshal(&chanceryv1.SyncUpdate{Node: n.pods})
-		if err != nil {
-			return nil, fmt.Errorf("encoding the pods of a node: %w", err)
-		}
-		m.parts = append(m.parts, mem.SliceBuffer(pods))
-	}
 	if !n.resources {
+		m.parts = append(m.parts, s.pods.Parts()...) // the one type that does not wait for resourceInterval
 		return m, nil
 	}
 	revoked := s.revoked()
@@ -158,6 +159,7 @@ func (h *Hub) encode(s *stream, n news) (*encoded, error) {
 	return m, nil
 }
 
+// join adds a stream and opens its subscribers, unless there are too many streams.
 func (h *Hub) join(s *stream) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -173,6 +175,7 @@ func (h *Hub) join(s *stream) error {
 	return nil
 }
 
+// leave reverses join, and releases what the stream holds of the quotas.
 func (h *Hub) leave(s *stream) {
 	for _, sub := range s.subscribers {
 		sub.Close()
@@ -186,9 +189,10 @@ func (h *Hub) leave(s *stream) {
 	h.slots.add(s.place, -1)
 }
 
+// take validates a request and records the agent's report. The subscribers get the request afterwards.
 func (h *Hub) take(s *stream, m *chanceryv1.SyncRequest) error {
-	if n := len(m.GetServed()); n > maxServed {
-		return status.Errorf(codes.InvalidArgument, "%d served SVIDs reported; the limit is %d", n, maxServed)
+	if n := len(m.GetServed()); n > syncwire.MaxServed {
+		return status.Errorf(codes.InvalidArgument, "%d served SVIDs reported; the limit is %d", n, syncwire.MaxServed)
 	}
 	for _, x := range m.GetServed() {
 		if len(x.GetSpiffeId()) > 2048 || len(x.GetSerial()) > 20 || len(x.GetCertificateHash()) > 32 {
@@ -202,8 +206,9 @@ func (h *Hub) take(s *stream, m *chanceryv1.SyncRequest) error {
 				len(x.GetIssuer()), len(x.GetPodHash()))
 		}
 	}
-	if n := len(m.GetDocumentMark().GetMac()); n > maxMark {
-		return status.Errorf(codes.InvalidArgument, "high-water mark MAC is %d bytes long; the limit is %d", n, maxMark)
+	if n := len(m.GetDocumentMark().GetMac()); n > syncwire.MaxMarkMAC {
+		return status.Errorf(codes.InvalidArgument, "high-water mark MAC is %d bytes long; the limit is %d",
+			n, syncwire.MaxMarkMAC)
 	}
 	if err := evidence.Check(m.GetConsumers(), time.Now()); err != nil {
 		return status.Error(codes.InvalidArgument, err.Error())
@@ -252,7 +257,7 @@ func sizeOf(x *chanceryv1.ServedSvid) int {
 		len(x.GetIssuer()) + len(x.GetPodHash())
 }
 
-// keep replaces a stream's reported SVIDs, up to the limits. list is served, encoded. The caller holds mu.
+// keep replaces a stream's reported SVIDs, up to the limits. list is the encoding of served. The caller holds mu.
 func (h *Hub) keep(s *stream, served []*chanceryv1.ServedSvid, list servedList) {
 	h.kept -= s.served.n
 	h.reportBytes.add(s.place, -s.bytes)

@@ -30,7 +30,8 @@ func (v volume) add(id string, notAfter time.Time) {
 		return
 	}
 	for other := range counts {
-		if counts[other]--; counts[other] == 0 {
+		counts[other]--
+		if counts[other] == 0 {
 			delete(counts, other)
 		}
 	}

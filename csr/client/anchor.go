@@ -49,12 +49,12 @@ type Anchor struct {
 	config   AnchorConfig
 	unpinned sync.Once // warns of a server that only a shared root identifies
 
-	mu     sync.Mutex // guards all below
-	key    ed25519.PublicKey
-	signed trust.SignedBundle
-	bundle *trust.Bundle       // parsed from signed; nil before the first
-	left   [][sha256.Size]byte // roots removed from the bundle, newest last
-	dirty  bool                // there are unsaved changes
+	mu      sync.Mutex // guards all below
+	key     ed25519.PublicKey
+	signed  trust.SignedBundle
+	bundle  *trust.Bundle       // parsed from signed; nil before the first
+	removed [][sha256.Size]byte // roots removed from the bundle, newest last
+	dirty   bool                // there are unsaved changes
 
 	endorsed bool // signed requires servers that the key endorses
 }
@@ -122,7 +122,7 @@ func (a *Anchor) parse(data []byte) error {
 		}
 		left = append(left, [sha256.Size]byte(l))
 	}
-	a.key, a.signed, a.bundle, a.endorsed, a.left = signed.Key, signed, bundle, endorsed, left
+	a.key, a.signed, a.bundle, a.endorsed, a.removed = signed.Key, signed, bundle, endorsed, left
 	return nil
 }
 
@@ -266,18 +266,18 @@ func (a *Anchor) TakeAnswer(
 }
 
 // Offer accepts a bundle from an unverified peer if the pinned key signed it, and reports whether it is newer.
-func (a *Anchor) Offer(signed *chanceryv1.SignedBundle) (news bool, err error) {
+func (a *Anchor) Offer(signed *chanceryv1.SignedBundle) (newer bool, err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.key == nil && a.config.Pin == "" {
 		return false, errors.New("no bundle key is pinned")
 	}
-	_, news, err = a.take(signedOf(signed))
-	return news, err
+	_, newer, err = a.take(signedOf(signed))
+	return newer, err
 }
 
 // take verifies a signed bundle and keeps it if it is newer. The caller holds mu.
-func (a *Anchor) take(s trust.SignedBundle) (b *trust.Bundle, news bool, err error) {
+func (a *Anchor) take(s trust.SignedBundle) (b *trust.Bundle, newer bool, err error) {
 	if a.bundle != nil && bytes.Equal(s.Bundle, a.signed.Bundle) && bytes.Equal(s.Key, a.key) &&
 		bytes.Equal(s.Signature, a.signed.Signature) {
 		a.save()
@@ -306,37 +306,37 @@ func (a *Anchor) take(s trust.SignedBundle) (b *trust.Bundle, news bool, err err
 			return nil, false, fmt.Errorf("the same key signed two bundles of generation %d with different roots%s",
 				b.Generation(), a.remedy())
 		}
-		news = b.Generation() > a.bundle.Generation()
+		newer = b.Generation() > a.bundle.Generation()
 	} else {
-		news = true
+		newer = true
 		a.config.Logger.Info("pinned the bundle key",
 			"key", trust.KeyFingerprint(s.Key), "trust_domain", a.config.Domain.String(), "file", a.config.File)
 	}
 	// Within a generation the requirement is only ever added, because anyone can replay the bundle from before it.
-	if news || endorsed && !a.endorsed {
-		a.leave(b)
+	if newer || endorsed && !a.endorsed {
+		a.recordRemoved(b)
 		a.key, a.signed, a.bundle, a.endorsed, a.dirty = bytes.Clone(s.Key), s, b, endorsed, true
 	}
 	a.save()
-	return b, news, nil
+	return b, newer, nil
 }
 
-// leave records the roots that a new bundle removes. The caller holds mu.
-func (a *Anchor) leave(next *trust.Bundle) {
+// recordRemoved records the roots that a new bundle removes. The caller holds mu.
+func (a *Anchor) recordRemoved(next *trust.Bundle) {
 	in := map[[sha256.Size]byte]bool{}
 	for _, r := range next.All() {
 		in[sha256.Sum256(r.Raw)] = true
 	}
-	a.left = slices.DeleteFunc(a.left, func(l [sha256.Size]byte) bool { return in[l] })
+	a.removed = slices.DeleteFunc(a.removed, func(l [sha256.Size]byte) bool { return in[l] })
 	if a.bundle == nil {
 		return
 	}
 	for _, r := range a.bundle.All() {
 		if sum := sha256.Sum256(r.Raw); !in[sum] {
-			a.left = append(a.left, sum)
+			a.removed = append(a.removed, sum)
 		}
 	}
-	a.left = a.left[max(0, len(a.left)-maxLeft):]
+	a.removed = a.removed[max(0, len(a.removed)-maxLeft):]
 }
 
 // save writes unsaved changes. After a failure they stay in effect in memory, and the next bundle retries the write.
@@ -350,7 +350,7 @@ func (a *Anchor) save() {
 		return
 	}
 	c := anchorFile{Format: anchorFormat, Bundle: a.signed.Bundle, Signature: a.signed.Signature, Key: a.signed.Key}
-	for _, l := range a.left {
+	for _, l := range a.removed {
 		c.Left = append(c.Left, l[:])
 	}
 	data, err := json.Marshal(&c)
@@ -400,5 +400,5 @@ func (a *Anchor) Bundle() *trust.Bundle {
 func (a *Anchor) HasLeft(root *x509.Certificate) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return slices.Contains(a.left, sha256.Sum256(root.Raw))
+	return slices.Contains(a.removed, sha256.Sum256(root.Raw))
 }

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/internal/api/syncwire"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -103,7 +104,7 @@ func issuerCRLs(u *chanceryv1.SyncUpdate, bundle, last *trust.Bundle, now time.T
 
 // withFullCRLs requests SyncUpdate.full_crls. It is a header, because the first update does not wait for a request.
 func withFullCRLs(ctx context.Context) context.Context {
-	return metadata.AppendToOutgoingContext(ctx, "chancery-full-crls", "1")
+	return metadata.AppendToOutgoingContext(ctx, syncwire.FullCRLsHeader, "1")
 }
 
 // Introduce pins the key of a signed bundle that includes the configured trust domain, if the sender verifies against

@@ -39,10 +39,11 @@ type PodRequest struct {
 	Current *trust.Identity
 }
 
+// batchQueue holds the requests of a node or machine agent that have not been sent yet.
 type batchQueue struct {
 	mu      sync.Mutex
 	waiting []*queued
-	senders int
+	senders int // goroutines that run sendWaiting
 
 	expected int         // renewals that are still to come; see ExpectRenewals
 	gathered []*queued   // those that have come
@@ -91,16 +92,16 @@ func (c *Client) issueBatched(
 	q.mu.Lock()
 	if q.expected > 0 && !replaces.IsZero() {
 		q.gathered = append(q.gathered, item)
-		if q.expected--; q.expected == 0 {
+		q.expected--
+		if q.expected == 0 {
 			c.sendGathered()
 		}
-	} else if q.waiting = append(q.waiting, item); q.senders < maxBatches {
-		q.senders++
-		go func() {
-			for batch := q.next(); len(batch) > 0; batch = q.next() {
-				c.sendBatch(batch)
-			}
-		}()
+	} else {
+		q.waiting = append(q.waiting, item)
+		if q.senders < maxBatches {
+			q.senders++
+			go c.sendWaiting()
+		}
 	}
 	q.mu.Unlock()
 	select {
@@ -108,6 +109,13 @@ func (c *Client) issueBatched(
 		return item.chain, item.bundle, item.err
 	case <-ctx.Done():
 		return nil, nil, ctx.Err()
+	}
+}
+
+// sendWaiting sends batches until the queue is empty.
+func (c *Client) sendWaiting() {
+	for batch := c.batches.next(); len(batch) > 0; batch = c.batches.next() {
+		c.sendBatch(batch)
 	}
 }
 
@@ -167,7 +175,8 @@ func (c *Client) sendBatch(pending []*queued) {
 		}
 		var retry []*queued
 		for i, x := range pending {
-			if x.chain, x.bundle, x.err = c.read(resp, i); retryable(x.err) {
+			x.chain, x.bundle, x.err = c.read(resp, i)
+			if retryable(x.err) {
 				retry, err = append(retry, x), x.err
 			} else {
 				close(x.done)
@@ -179,11 +188,11 @@ func (c *Client) sendBatch(pending []*queued) {
 	ctx, cancel := context.WithTimeout(context.Background(), batchTimeout)
 	defer cancel()
 	ctx, who, err := c.withCredentials(ctx)
-	settled := err != nil
-	if s := c.active.Current(); !settled && s != nil && (s.Only || !c.servers.Avoids(s.To)) {
-		settled, err = c.callOverStream(ctx, s, do)
+	final := err != nil
+	if s := c.active.Current(); !final && s != nil && (s.Only || !c.servers.Avoids(s.To)) {
+		final, err = c.callOverStream(ctx, s, do)
 	}
-	if !settled {
+	if !final {
 		err = c.askAll(ctx, who.own, do)
 	}
 	for _, x := range pending {

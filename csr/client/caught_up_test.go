@@ -47,8 +47,9 @@ func TestTheLastConsumerToCatchUpIsReportedAtOnce(t *testing.T) {
 				state.Held = []*chanceryv1.HeldIssuer{{Issuer: old, Consumers: step.holders}}
 			}
 			next, err := w.sendRequest()
-			if err != nil || stream.sent != step.sent || (next.moved != nil) != step.watches {
-				t.Errorf("step %d: %d requests, watching %t, %v; want %+v", i, stream.sent, next.moved != nil, err, step)
+			if err != nil || stream.sent != step.sent || (next.consumers != nil) != step.watches {
+				t.Errorf("step %d: %d requests, watching %t, %v; want %+v",
+					i, stream.sent, next.consumers != nil, err, step)
 			}
 		}
 	})

@@ -41,7 +41,8 @@ func ParseCheckpoint(text string) (*Checkpoint, error) {
 		return nil, errors.New("checkpoint must have three lines: origin, size and root hash")
 	}
 	c := &Checkpoint{Origin: lines[0], Text: text, root: lines[2]}
-	if c.Size, err = strconv.ParseInt(lines[1], 10, 64); err != nil || c.Size < 0 ||
+	c.Size, err = strconv.ParseInt(lines[1], 10, 64)
+	if err != nil || c.Size < 0 ||
 		strconv.FormatInt(c.Size, 10) != lines[1] {
 		return nil, fmt.Errorf("invalid checkpoint size %.40q", lines[1])
 	}

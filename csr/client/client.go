@@ -177,11 +177,11 @@ func (c *Client) Issue(ctx context.Context, key crypto.Signer) ([]*x509.Certific
 		chain, bundle, err = c.read(resp, 0)
 		return err
 	}
-	settled := false
+	final := false
 	if s := c.streamConnection(who); s != nil {
-		settled, err = c.callOverStream(ctx, s, do)
+		final, err = c.callOverStream(ctx, s, do)
 	}
-	if !settled {
+	if !final {
 		err = c.askAll(ctx, who.own, do)
 	}
 	if err != nil {

@@ -40,7 +40,8 @@ func (a *Anchor) VerifyEndorsement(cs tls.ConnectionState) (err error) {
 		pin, u.remedy, u.byBundle = a.requiredPin(), a.remedy(), true
 	}
 	if pin != "" {
-		if u.cause = endorsement.Verify(cs, pin); u.cause != nil {
+		u.cause = endorsement.Verify(cs, pin)
+		if u.cause != nil {
 			return u
 		}
 		return nil

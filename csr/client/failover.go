@@ -57,7 +57,8 @@ func (c *Client) ask(ctx context.Context, do func(context.Context, *grpc.ClientC
 func (c *Client) withCredentials(ctx context.Context) (context.Context, callCredentials, error) {
 	who := callCredentials{own: c.valid()}
 	var err error
-	if who.token, err = c.token(ctx, who.own != nil); err != nil {
+	who.token, err = c.token(ctx, who.own != nil)
+	if err != nil {
 		return nil, callCredentials{}, err
 	}
 	if who.token != "" {

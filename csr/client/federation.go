@@ -106,11 +106,13 @@ func (d *Federation) read(s trust.SignedFederation) (*federationState, error) {
 			"reading signed federation: it is for agents of %s, which is not one of this agent's trust domains", own)
 	}
 	w := &federationState{version: m.GetVersion()}
-	if w.bundles, err = parseFederatedBundles(&m); err != nil {
+	w.bundles, err = parseFederatedBundles(&m)
+	if err != nil {
 		return nil, fmt.Errorf("reading signed federation: %w", err)
 	}
 	m.Version, m.TrustDomain = 0, "" // a migration changes the name
-	if w.content, err = (proto.MarshalOptions{Deterministic: true}).Marshal(&m); err != nil {
+	w.content, err = proto.MarshalOptions{Deterministic: true}.Marshal(&m)
+	if err != nil {
 		return nil, fmt.Errorf("reading signed federation: %w", err)
 	}
 	return w, nil

@@ -51,7 +51,7 @@ func (c *Client) SignJWT(ctx context.Context, req *chanceryv1.SignJWTRequest) (*
 		if err != nil {
 			return nil, err
 		}
-		if settled, err := c.callOverStream(metadata.NewOutgoingContext(ctx, headers), s, do); settled {
+		if final, err := c.callOverStream(metadata.NewOutgoingContext(ctx, headers), s, do); final {
 			return resp, err
 		}
 		c.jwt.spare.CompareAndSwap(s, nil)

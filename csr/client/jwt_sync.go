@@ -6,10 +6,9 @@ import (
 	"log/slog"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/internal/api/syncwire"
 	"github.com/chancery-project/chancery/trust"
 )
-
-const readsJWT = 4 // bit of SyncRequest.reads
 
 // JWTBundles receives the keys that verify JWT-SVIDs.
 type JWTBundles interface {
@@ -23,6 +22,7 @@ type JWTBundles interface {
 // jwtResource applies the JWT bundles of one stream. They are verified with the bundle key, which the same update or a
 // later one may pin. So they wait for the next request, which follows each update and acknowledges them.
 type jwtResource struct {
+	resourceDefaults
 	table  JWTBundles
 	anchor *Anchor
 	logger *slog.Logger
@@ -58,7 +58,7 @@ func (r *jwtResource) apply() {
 
 func (r *jwtResource) subscribe(m *chanceryv1.SyncRequest) <-chan struct{} {
 	r.apply()
-	m.Reads |= readsJWT
+	m.Reads |= syncwire.ReadsJWT
 	m.JwtVersion = r.table.Version()
 	return nil
 }
@@ -67,5 +67,3 @@ func (r *jwtResource) stale() bool {
 	_, older := errors.AsType[*trust.Older](r.err)
 	return older
 }
-
-func (*jwtResource) disconnected() {}

@@ -172,7 +172,8 @@ func (t *NamingTable) Drop(name string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if e := t.all[name]; e != nil {
-		if e.holds--; e.holds == 0 {
+		e.holds--
+		if e.holds == 0 {
 			e.idle = time.Now()
 		}
 	}
@@ -223,7 +224,8 @@ func (t *NamingTable) set(known map[string][]trust.ID) {
 
 // ask schedules a request with the changed subscriptions. The caller holds mu.
 func (t *NamingTable) ask() {
-	if t.asked = nil; t.waiting {
+	t.asked = nil
+	if t.waiting {
 		return
 	}
 	t.waiting = true

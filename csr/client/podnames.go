@@ -8,18 +8,25 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/ca"
+	"github.com/chancery-project/chancery/internal/api/syncwire"
+	"github.com/chancery-project/chancery/trust"
 )
 
+// A pod renews for its names at most renameBurst times at once, and then once in each renameInterval. This bounds the
+// load from a Service that keeps changing, or from replicas that disagree.
 const (
-	readsPodNames = 256 // bit of SyncRequest.reads
-	// A pod renews for its names at most renameBurst times at once, and then once in each renameInterval. This bounds
-	// the load from a Service that keeps changing, or from replicas that disagree.
 	renameBurst    = 10
 	renameInterval = time.Minute
 )
 
-// podNames renews the SVIDs of pods whose DNS names have changed. It belongs to one Sync stream.
-type podNames struct {
+// podNamesResource is the resource type for the DNS names of pods. It renews the SVIDs of pods whose names have
+// changed.
+type podNamesResource struct {
+	resourceDefaults
+	served func() ([]*trust.Identity, <-chan struct{}) // SyncConfig.Served
+	renew  func(*x509.Certificate)                     // SyncConfig.Renew
+
 	wanted   map[string][]string  // by pod hash; nil until the server has sent them
 	renewals map[string]*renaming // by pod hash
 }
@@ -30,31 +37,28 @@ type renaming struct {
 	last  *x509.Certificate // whose renewal was requested
 }
 
-func (s *SyncConfig) readsPodNames() uint32 {
-	if s.Renew == nil {
-		return 0
-	}
-	return readsPodNames
+func (*podNamesResource) subscribe(m *chanceryv1.SyncRequest) <-chan struct{} {
+	m.Reads |= syncwire.ReadsPodNames
+	return nil
 }
 
-// receive takes the list of an update, if it has one.
-func (p *podNames) receive(list *chanceryv1.PodNames, s *SyncConfig) {
-	if list == nil || s.Renew == nil {
+func (p *podNamesResource) receive(u *chanceryv1.SyncUpdate) {
+	if u.GetPodNames() == nil {
 		return
 	}
 	p.wanted = map[string][]string{}
-	for _, pod := range list.GetPods() {
+	for _, pod := range u.GetPodNames().GetPods() {
 		p.wanted[string(pod.GetPodHash())] = pod.GetDnsNames()
 	}
-	p.check(s)
+	p.recheck()
 }
 
-// check requests the renewal of each served SVID that has other names than its pod.
-func (p *podNames) check(s *SyncConfig) {
+// recheck requests the renewal of each served SVID that has other names than its pod.
+func (p *podNamesResource) recheck() {
 	if p.wanted == nil {
 		return
 	}
-	served, _ := s.Served()
+	served, _ := p.served()
 	before := p.renewals
 	p.renewals = map[string]*renaming{}
 	for _, id := range served {
@@ -67,11 +71,19 @@ func (p *podNames) check(s *SyncConfig) {
 			}
 			if r.last != leaf && r.limit.Allow() {
 				r.last = leaf
-				s.Renew(leaf)
+				p.renew(leaf)
 			}
 		}
 		if r != nil {
 			p.renewals[hash] = r
 		}
 	}
+}
+
+// podHashOf returns the hash of the pod that a leaf is bound to, or nil.
+func podHashOf(leaf *x509.Certificate) []byte {
+	if att, err := ca.AttestationOf(leaf); err == nil && att != nil {
+		return att.PodHash
+	}
+	return nil
 }

@@ -14,21 +14,21 @@ import (
 func TestRenewalsForNamesAreLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		leaf, renewals := new(x509.Certificate), 0
-		s := &SyncConfig{
-			Served: func() ([]*trust.Identity, <-chan struct{}) {
+		p := &podNamesResource{
+			served: func() ([]*trust.Identity, <-chan struct{}) {
 				return []*trust.Identity{{Chain: []*x509.Certificate{leaf}}}, nil
 			},
-			Renew: func(*x509.Certificate) { leaf, renewals = new(x509.Certificate), renewals+1 },
+			renew: func(*x509.Certificate) { leaf, renewals = new(x509.Certificate), renewals+1 },
 		}
-		var p podNames
-		p.receive(&chanceryv1.PodNames{Pods: []*chanceryv1.PodNames_Pod{{DnsNames: []string{"web.shop.svc"}}}}, s)
+		pods := []*chanceryv1.PodNames_Pod{{DnsNames: []string{"web.shop.svc"}}}
+		p.receive(&chanceryv1.SyncUpdate{PodNames: &chanceryv1.PodNames{Pods: pods}})
 		for _, step := range []struct {
 			after time.Duration
 			want  int
 		}{{0, 10}, {59 * time.Second, 10}, {2 * time.Second, 11}, {time.Hour, 21}} {
 			time.Sleep(step.after)
 			for range 100 {
-				p.check(s)
+				p.recheck()
 			}
 			if renewals != step.want {
 				t.Fatalf("%d renewals after a further %v; want %d", renewals, step.after, step.want)

@@ -60,20 +60,20 @@ type PolicyTable struct {
 	config PolicyConfig
 	file   tableFile
 
-	mu       sync.Mutex // guards all below
-	workload policy.Workload
-	key      string
-	set      *policy.Set    // in effect; nil for none
-	number   uint64         // from Enforce, for set
-	ours     bool           // set came from the current server
-	taken    uint64         // that server's generation that all consumers have, or 0
-	refused  *PolicyRefused // the last set, if it was rejected
-	asks     notify.Guarded // the result of Asked has changed
-	known    readings       // highest resource versions of the accepted sets
-	older    *waits         // the last set, if it was rejected as older
-	waited   time.Duration  // part of olderGrace used before older.from
-	waits    chan struct{}  // signals that older has changed
-	wake     chan struct{}  // signals Run to save
+	mu           sync.Mutex // guards all below
+	workload     policy.Workload
+	key          string
+	set          *policy.Set    // in effect; nil for none
+	number       uint64         // from Enforce, for set
+	fromServer   bool           // set came from the current server
+	acknowledged uint64         // that server's generation that all consumers have, or 0
+	refused      *PolicyRefused // the last set, if it was rejected
+	askedChanged notify.Guarded // the result of Asked has changed
+	known        readings       // highest resource versions of the accepted sets
+	older        *olderSet      // the last set, if it was rejected as older
+	waited       time.Duration  // part of olderGrace used before older.from
+	olderChanged chan struct{}  // signals that older has changed
+	wake         chan struct{}  // signals Run to save
 }
 
 // PolicyRefused is a set that was refused, and why.
@@ -95,7 +95,7 @@ func OpenPolicies(c PolicyConfig) *PolicyTable {
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
-	t := &PolicyTable{config: c, wake: make(chan struct{}, 1), waits: make(chan struct{}, 1)}
+	t := &PolicyTable{config: c, wake: make(chan struct{}, 1), olderChanged: make(chan struct{}, 1)}
 	t.workload, t.key = c.Workload, keyOf(c.Workload)
 	t.file.CacheFile = CacheFile{
 		Path: c.File, Logger: c.Logger,
@@ -112,7 +112,8 @@ func (t *PolicyTable) load(data []byte) error {
 	if err != nil {
 		return err
 	}
-	if t.number, err = t.config.Enforce(set); err == nil {
+	t.number, err = t.config.Enforce(set)
+	if err == nil {
 		t.set, t.known = set, known
 	}
 	return err
@@ -185,9 +186,9 @@ func (t *PolicyTable) Leave() {
 
 // forget drops the state of the server's last update. The caller holds mu.
 func (t *PolicyTable) forget() {
-	t.ours, t.taken, t.refused = false, 0, nil
+	t.fromServer, t.acknowledged, t.refused = false, 0, nil
 	t.stopWaiting()
-	t.asks.Notify()
+	t.askedChanged.Notify()
 }
 
 // Asked returns the subscription with its report, and a channel that is closed when that changes.
@@ -198,7 +199,7 @@ func (t *PolicyTable) Asked() ([]*chanceryv1.PolicyWorkload, <-chan struct{}) {
 	w := &chanceryv1.PolicyWorkload{
 		Key: t.key, Namespace: t.workload.Namespace, ServiceAccount: t.workload.ServiceAccount, Name: t.workload.Name,
 		Labels:       t.workload.Labels,
-		Acknowledged: t.settle(&state), Consumers: uint32(max(state.Consumers, 0)),
+		Acknowledged: t.updateAcknowledged(&state), Consumers: uint32(max(state.Consumers, 0)),
 	}
 	if g := t.workload.Gateway; g != nil {
 		data, err := json.Marshal(g)
@@ -210,7 +211,7 @@ func (t *PolicyTable) Asked() ([]*chanceryv1.PolicyWorkload, <-chan struct{}) {
 		w.Newer = t.older.why.lower
 	}
 	generation := uint64(0)
-	if t.ours {
+	if t.fromServer {
 		generation = t.set.Generation
 	}
 	if r := t.refused; r != nil {
@@ -224,18 +225,18 @@ func (t *PolicyTable) Asked() ([]*chanceryv1.PolicyWorkload, <-chan struct{}) {
 			Consumer: text.Clip(r.GetConsumer(), maxResource), Why: text.Clip(r.GetWhy(), maxWhy),
 		})
 	}
-	return []*chanceryv1.PolicyWorkload{w}, t.asks.Next()
+	return []*chanceryv1.PolicyWorkload{w}, t.askedChanged.Next()
 }
 
-// settle updates and returns the generation that all consumers have. The caller holds mu.
-func (t *PolicyTable) settle(s *PolicyState) uint64 {
+// updateAcknowledged updates and returns the generation that all consumers have. The caller holds mu.
+func (t *PolicyTable) updateAcknowledged(s *PolicyState) uint64 {
 	switch {
 	case s.Taken == 0: // a consumer has no policies, or there are no consumers
-		t.taken = 0
-	case t.ours && s.Taken >= t.number:
-		t.taken = t.set.Generation
+		t.acknowledged = 0
+	case t.fromServer && s.Taken >= t.number:
+		t.acknowledged = t.set.Generation
 	}
-	return t.taken
+	return t.acknowledged
 }
 
 // Take applies a server's update.
@@ -252,59 +253,59 @@ func (t *PolicyTable) take(s *chanceryv1.PolicySet) {
 	if s.GetKey() != t.key { // for earlier labels
 		return
 	}
-	defer t.asks.Notify()
+	defer t.askedChanged.Notify()
 	set, err := t.read(s.GetSet())
 	if err == nil && set.Generation != s.GetGeneration() {
 		err = fmt.Errorf("the policy set has generation %d, but the update declares %d",
 			set.Generation, s.GetGeneration())
 	}
-	var said readings
+	var sent readings
 	if err == nil {
-		said, err = updateReadings(s.GetReadings())
+		sent, err = updateReadings(s.GetReadings())
 	}
-	var anyway *older
+	var overruled *olderError // set if the set is older, but its grace period is over
 	if err == nil {
-		if why := t.compare(set, s.GetReadings()); why != nil && t.wait(s, why) {
+		if why := t.compare(set, s.GetReadings()); why != nil && t.postpone(s, why) {
 			err = why
 		} else {
-			anyway = why
+			overruled = why
 		}
 	}
-	news, number := t.set == nil || err == nil && !same(t.set, set), t.number
-	if err == nil && news {
+	differs, number := t.set == nil || err == nil && !same(t.set, set), t.number
+	if err == nil && differs {
 		number, err = t.config.Enforce(set)
 	}
 	if err != nil {
 		t.refuse(s.GetGeneration(), err)
 		return
 	}
-	if anyway != nil {
+	if overruled != nil {
 		t.config.Logger.Error(
 			"accepting older policies: servers with a working watch have had no newer ones for the grace period, "+
 				"as happens after an API server is restored from a backup",
-			"for", olderGrace.String(), "reason", anyway.Error())
+			"for", olderGrace.String(), "reason", overruled.Error())
 	}
-	known := t.known.with(said, anyway != nil)
-	if news || !maps.Equal(known, t.known) {
+	known := t.known.with(sent, overruled != nil)
+	if differs || !maps.Equal(known, t.known) {
 		t.file.dirty.Store(true)
 		t.requestSave()
 	}
-	t.set, t.number, t.ours, t.refused, t.known = set, number, true, nil, known
+	t.set, t.number, t.fromServer, t.refused, t.known = set, number, true, nil, known
 	t.stopWaiting()
 	// A server with a failing watch still has the data from before a restore, so its set does not rule one out.
-	if anyway != nil || !slices.ContainsFunc(s.GetReadings(), (*chanceryv1.PolicyReading).GetFailing) {
+	if overruled != nil || !slices.ContainsFunc(s.GetReadings(), (*chanceryv1.PolicyReading).GetFailing) {
 		t.waited = 0
 	}
 }
 
 // refuse records why a set was rejected. The caller holds mu.
 func (t *PolicyTable) refuse(generation uint64, err error) {
-	if !asOlder(err) {
+	if !isOlder(err) {
 		t.stopWaiting() // this set supersedes the waiting one
 	}
 	if t.refused == nil || t.refused.Why != err.Error() {
 		level := slog.LevelError
-		if asOlder(err) { // a server may be a moment behind
+		if isOlder(err) { // a server may be a moment behind
 			level = slog.LevelWarn
 		}
 		t.config.Logger.Log(context.Background(), level, "rejected policies from the server; keeping the previous ones",
@@ -336,7 +337,8 @@ func (t *PolicyTable) Status() PolicyStatus {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return PolicyStatus{
-		Workload: t.workload, Set: t.set, Said: t.ours, Refused: t.refused, Older: t.older != nil, State: state,
+		Workload: t.workload, Set: t.set, Said: t.fromServer, Refused: t.refused, Older: t.older != nil,
+		State: state,
 	}
 }
 
@@ -347,7 +349,7 @@ func (t *PolicyTable) Run(ctx context.Context) error {
 		for changed := (<-chan struct{})(nil); ctx.Err() == nil; pause(ctx, policyReportInterval, changed) {
 			_, changed = t.config.State() // before the report, so that no change is missed
 			t.mu.Lock()
-			t.asks.Notify()
+			t.askedChanged.Notify()
 			t.mu.Unlock()
 		}
 	})

@@ -27,8 +27,8 @@ const (
 	// restart. It does not run without a server or while the server's watch is failing; otherwise every agent would
 	// accept stale policies ten minutes into an outage.
 	olderGrace = 10 * time.Minute
-	// olderSettles is the minimum wait on the current server. One that is only slightly behind catches up in that time.
-	olderSettles = 30 * time.Second
+	// olderMinWait is the minimum wait on the current server. One that is only slightly behind catches up in that time.
+	olderMinWait = 30 * time.Second
 )
 
 // revisionKey identifies a watch. Versions are compared per cluster and kind: with a single number, a server whose
@@ -74,9 +74,9 @@ func fileReadings(kept []reading) (readings, error) {
 }
 
 // updateReadings validates the readings of a server's update.
-func updateReadings(said []*chanceryv1.PolicyReading) (readings, error) {
+func updateReadings(sent []*chanceryv1.PolicyReading) (readings, error) {
 	all := readings{}
-	for _, s := range said {
+	for _, s := range sent {
 		r := reading{s.GetCluster(), s.GetKind(), s.GetRevision()}
 		if err := r.check(all); err != nil {
 			return nil, err
@@ -96,37 +96,37 @@ func (r readings) list() (all []reading) {
 	return all
 }
 
-// with returns the readings after a set was accepted: the higher value of each, or the set's own if it was accepted
-// although it is older.
-func (r readings) with(said readings, anyway bool) readings {
+// with returns the readings after a set with the readings sent was accepted. It keeps the higher value of each, unless
+// the set was accepted although it is older.
+func (r readings) with(sent readings, acceptedOlder bool) readings {
 	next := maps.Clone(r)
 	if next == nil {
 		next = readings{}
 	}
-	for at, n := range said {
-		if anyway || n > next[at] {
+	for at, n := range sent {
+		if acceptedOlder || n > next[at] {
 			next[at] = n
 		}
 	}
 	if len(next) > maxReadings { // the others are from clusters that are no longer watched
-		return said
+		return sent
 	}
 	return next
 }
 
-// older is the error for a set with lower resource versions than the one in effect.
-type older struct {
+// olderError is the error for a set with lower resource versions than the one in effect.
+type olderError struct {
 	lower   []*chanceryv1.PolicyReading // the versions of the set in effect
-	said    []uint64                    // those of the rejected set
+	sent    []uint64                    // those of the rejected set
 	failing bool                        // one of the server's watches is failing
 }
 
 // Error describes the first lower version.
-func (o *older) Error() string {
+func (o *olderError) Error() string {
 	text := fmt.Sprintf(
 		"the policies are older than the current ones: the server has read %s of cluster %q up to revision "+
 			"%d, but another server had reached %d",
-		o.lower[0].GetKind(), o.lower[0].GetCluster(), o.said[0], o.lower[0].GetRevision())
+		o.lower[0].GetKind(), o.lower[0].GetCluster(), o.sent[0], o.lower[0].GetRevision())
 	if n := len(o.lower) - 1; n > 0 {
 		text += fmt.Sprintf(" (and %d more)", n)
 	}
@@ -136,27 +136,27 @@ func (o *older) Error() string {
 	return text
 }
 
-// waits is a set that was refused as older.
-type waits struct {
+// olderSet is a set that was rejected as older. It is kept until its grace period is over.
+type olderSet struct {
 	set *chanceryv1.PolicySet
-	why *older
+	why *olderError
 	// from is when the current server, with a working watch, began to be behind. It is zero if the watch is failing.
 	from time.Time
 }
 
 // compare returns why a set is older than the one in effect, or nil. Equal content is never older, because a healthy
 // watch that saw no changes can have a lower version than one that has just listed. The caller holds mu.
-func (t *PolicyTable) compare(set *policy.Set, said []*chanceryv1.PolicyReading) *older {
+func (t *PolicyTable) compare(set *policy.Set, sent []*chanceryv1.PolicyReading) *olderError {
 	if t.set == nil {
 		return nil
 	}
-	o := &older{}
-	for _, s := range said {
+	o := &olderError{}
+	for _, s := range sent {
 		if n := t.known[revisionKey{s.GetCluster(), s.GetKind()}]; s.GetRevision() < n &&
 			!alike(t.set, set, s.GetKind()) {
 			o.lower = append(o.lower, &chanceryv1.PolicyReading{Cluster: s.GetCluster(), Kind: s.GetKind(),
 				Revision: n})
-			o.said = append(o.said, s.GetRevision())
+			o.sent = append(o.sent, s.GetRevision())
 			o.failing = o.failing || s.GetFailing()
 		}
 	}
@@ -166,9 +166,9 @@ func (t *PolicyTable) compare(set *policy.Set, said []*chanceryv1.PolicyReading)
 	return o
 }
 
-// wait holds an older set until the server sends another. It returns false once the grace period is over. The caller
-// holds mu.
-func (t *PolicyTable) wait(s *chanceryv1.PolicySet, why *older) bool {
+// postpone keeps an older set aside until the server sends another. It returns false once the grace period is over. The
+// caller holds mu.
+func (t *PolicyTable) postpone(s *chanceryv1.PolicySet, why *olderError) bool {
 	now := time.Now()
 	from := now
 	switch {
@@ -178,23 +178,23 @@ func (t *PolicyTable) wait(s *chanceryv1.PolicySet, why *older) bool {
 	case t.older != nil && !t.older.from.IsZero():
 		from = t.older.from
 	}
-	t.older = &waits{s, why, from}
-	if end := t.end(); !end.IsZero() && !now.Before(end) {
+	t.older = &olderSet{s, why, from}
+	if end := t.graceEnd(); !end.IsZero() && !now.Before(end) {
 		return false
 	}
 	select {
-	case t.waits <- struct{}{}:
+	case t.olderChanged <- struct{}{}:
 	default:
 	}
 	return true
 }
 
-// end returns when the waiting set is accepted although it is older, or zero for never. The caller holds mu.
-func (t *PolicyTable) end() time.Time {
+// graceEnd returns when the waiting set is accepted although it is older, or zero for never. The caller holds mu.
+func (t *PolicyTable) graceEnd() time.Time {
 	if t.older == nil || t.older.from.IsZero() {
 		return time.Time{}
 	}
-	return t.older.from.Add(max(olderGrace-t.waited, olderSettles))
+	return t.older.from.Add(max(olderGrace-t.waited, olderMinWait))
 }
 
 // stopWaiting drops the waiting set, if any. Its wait counts toward the next one's. The caller holds mu.
@@ -209,7 +209,7 @@ func (t *PolicyTable) stopWaiting() {
 func (t *PolicyTable) acceptAfterGrace(ctx context.Context) {
 	for {
 		t.mu.Lock()
-		end := t.end()
+		end := t.graceEnd()
 		t.mu.Unlock()
 		var due <-chan time.Time
 		if !end.IsZero() {
@@ -218,10 +218,10 @@ func (t *PolicyTable) acceptAfterGrace(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 			return
-		case <-t.waits:
+		case <-t.olderChanged:
 		case <-due:
 			t.mu.Lock()
-			if end := t.end(); !end.IsZero() && !time.Now().Before(end) {
+			if end := t.graceEnd(); !end.IsZero() && !time.Now().Before(end) {
 				t.take(t.older.set)
 			}
 			t.mu.Unlock()
@@ -236,9 +236,9 @@ func (t *PolicyTable) Older() bool {
 	return t.older != nil
 }
 
-// asOlder reports whether a set was rejected as older.
-func asOlder(err error) bool {
-	_, is := errors.AsType[*older](err)
+// isOlder reports whether a set was rejected as older.
+func isOlder(err error) bool {
+	_, is := errors.AsType[*olderError](err)
 	return is
 }
 

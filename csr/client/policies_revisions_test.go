@@ -257,11 +257,11 @@ func TestOlderGrace(t *testing.T) {
 		n.hear(t, setFor(web, 6, "e"), at("east", 50))
 		after(olderGrace-time.Second, "[d]")
 
-		// Another server has until it has settled, and one that says nothing has nothing older.
+		// Another server gets olderMinWait to catch up. One that sends nothing has no older set.
 		n.Leave()
 		after(olderGrace, "[d]")
 		n.hear(t, setFor(web, 7, "f"), at("east", 101))
-		after(olderSettles-time.Second, "[d]")
+		after(olderMinWait-time.Second, "[d]")
 		after(2*time.Second, "[f]")
 
 		// The time with servers that read is added up; that without any, or with one that cannot read, is not, whatever that one has.

@@ -1,44 +1,33 @@
 package client
 
 import (
-	"crypto/x509"
-
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/ca"
+	"github.com/chancery-project/chancery/internal/api/syncwire"
 )
 
-// The server's limits on answers, and the bit of SyncRequest.reads that invites queries.
-const (
-	maxAnswers     = 4
-	maxAnswerBytes = 128 << 10
-	readsQueries   = 8
-)
-
-func (s *SyncConfig) readsQueries() uint32 {
-	if s.Report == nil {
-		return 0
-	}
-	return readsQueries
+// queriesResource is the resource type for a server's queries. It answers them when the next request is built, so that
+// an answer reflects all of the update that brought the query. Queries beyond the limit time out.
+type queriesResource struct {
+	resourceDefaults
+	report     func(podUID string) []byte // SyncConfig.Report
+	unanswered []*chanceryv1.AgentQuery
 }
 
-// answer adds the answers to a server's queries to the next request. Queries beyond the limit time out.
-func (w *syncStream) answer(queries []*chanceryv1.AgentQuery) {
-	for _, q := range queries {
-		if w.config.Report == nil || len(w.state.Answers) >= maxAnswers {
-			return
-		}
+func (r *queriesResource) receive(u *chanceryv1.SyncUpdate) {
+	queries := u.GetQueries()
+	r.unanswered = append(r.unanswered, queries[:min(len(queries), syncwire.MaxQueries-len(r.unanswered))]...)
+}
+
+// subscribe sets the answers. A request that has any is always sent, and they are then cleared.
+func (r *queriesResource) subscribe(m *chanceryv1.SyncRequest) <-chan struct{} {
+	m.Reads |= syncwire.ReadsQueries
+	for _, q := range r.unanswered {
 		a := &chanceryv1.AgentAnswer{Id: q.GetId()}
-		if report := w.config.Report(q.GetPodUid()); len(report) <= maxAnswerBytes {
+		if report := r.report(q.GetPodUid()); len(report) <= syncwire.MaxAnswerBytes {
 			a.Report = report
 		}
-		w.state.Answers = append(w.state.Answers, a)
+		m.Answers = append(m.Answers, a)
 	}
-}
-
-// podHashOf returns the hash of the pod that a leaf is bound to, or nil.
-func podHashOf(leaf *x509.Certificate) []byte {
-	if att, err := ca.AttestationOf(leaf); err == nil && att != nil {
-		return att.PodHash
-	}
+	r.unanswered = nil
 	return nil
 }

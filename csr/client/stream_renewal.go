@@ -29,11 +29,11 @@ func (c *Client) streamConnection(who callCredentials) *Connection {
 	return s
 }
 
-// callOverStream runs a call on the stream's connection. The result is settled if another connection would not change
+// callOverStream runs a call on the stream's connection. The result is final if another connection would not change
 // it. Otherwise the caller proceeds as usual, and a server that failed is tried last.
 func (c *Client) callOverStream(
 	ctx context.Context, s *Connection, do func(context.Context, *grpc.ClientConn, attempt) error,
-) (settled bool, err error) {
+) (final bool, err error) {
 	// With several servers, one that hangs delays the call no longer than one that is unreachable.
 	most := connectTime
 	if s.Only {

@@ -25,6 +25,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/internal/api/syncwire"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -67,15 +68,10 @@ const (
 	// maxWithin limits the window of a reissue request.
 	maxWithin = time.Hour
 
-	maxServed     = 1000
-	maxBatchBytes = 4 << 20 // each for naming, policies, the mesh, pods, their names and JWT bundles
-	maxUpdate     = trust.MaxCRLBytes + trust.MaxSignedBundle + trust.MaxSignedFederation + 6*maxBatchBytes + 1<<20
-	readsKin      = 1 // bits of SyncRequest.reads
-	readsPorts    = 2
-	readsFollowed = 16
-	maxNames      = 20   // of unknown trust domains, and of former ones
-	maxMark       = 64   // bytes of a high-water mark's MAC
-	maxRefusal    = 1024 // bytes of a rejection reason
+	// maxUpdate allows one batch each for naming, policies, the mesh, pods, their names and JWT bundles.
+	maxUpdate  = trust.MaxCRLBytes + trust.MaxSignedBundle + trust.MaxSignedFederation + 6*syncwire.MaxBatch + 1<<20
+	maxNames   = 20   // of unknown trust domains, and of former ones
+	maxRefusal = 1024 // bytes of a rejection reason
 )
 
 // SyncConfig holds the callbacks of Sync.
@@ -148,10 +144,10 @@ func (c *Client) Sync(ctx context.Context, s SyncConfig) error {
 		if ctx.Err() != nil {
 			return nil
 		}
-		wait, say := p.after(err, time.Since(began))
-		if say != "" && warnings.Allow() {
-			c.config.Logger.Warn(say, "server", strings.Join(c.config.Servers, ","), "reason", err.Error(), "retry_in",
-				wait.Round(time.Millisecond).String())
+		wait, warning := p.after(err, time.Since(began))
+		if warning != "" && warnings.Allow() {
+			c.config.Logger.Warn(warning, "server", strings.Join(c.config.Servers, ","), "reason", err.Error(),
+				"retry_in", wait.Round(time.Millisecond).String())
 		} else {
 			c.config.Logger.Debug("Sync stream closed; reconnecting", "reason", err.Error(), "retry_in",
 				wait.Round(time.Millisecond).String())
@@ -167,7 +163,7 @@ func (c *Client) Sync(ctx context.Context, s SyncConfig) error {
 // syncOnce runs one stream with the current credentials. It fails over only before the first update.
 func (c *Client) syncOnce(ctx context.Context, s SyncConfig) error {
 	return c.ask(ctx, func(ctx context.Context, conn *grpc.ClientConn, t attempt) error {
-		began, err := c.follow(ctx, conn, s, t)
+		began, err := c.runStream(ctx, conn, s, t)
 		if began {
 			return &streamClosed{err}
 		}
@@ -184,30 +180,32 @@ type syncStream struct {
 	types  []resourceType
 	known  logs // checkpoints seen before
 
-	state, sent *chanceryv1.SyncRequest // the next request, and the last one sent or nil
-	sentAt      time.Time
-	newest      uint64                 // generation of the bundle that was applied last
-	open        *chanceryv1.SyncUpdate // the last update, if it was rejected or deferred
-	why         string                 // the reason last logged for it
-	reissue     *chanceryv1.Reissue    // of the last update
-	older       bool                   // the last update was older than what another server has sent
-	behind      time.Time              // since when the server has been stale; zero if it is not
-	timeout     time.Duration          // how long to stay with a stale server
-	leave       func()                 // withdraws the active connection; nil before the first update
-	unwatch     func()                 // stops watching the subscriptions of the last request
-	verified    *trust.Bundle          // the bundle that the server was last verified against
-	foreign     string                 // the last error logged for federated bundles
-	distrusted  <-chan time.Time       // closes the stream of a server that is no longer trusted
-	podNames    podNames
+	state, sent     *chanceryv1.SyncRequest // the next request, and the last one sent or nil
+	sentAt          time.Time
+	newest          uint64                 // generation of the bundle that was applied last
+	unapplied       *chanceryv1.SyncUpdate // the last update, if it was rejected or deferred
+	loggedReason    string                 // the reason last logged for it
+	reissue         *chanceryv1.Reissue    // of the last update
+	older           bool                   // the last update was older than what another server has sent
+	staleSince      time.Time              // since when the server has been stale; zero if it is not
+	staleTimeout    time.Duration          // how long to stay with a stale server
+	leave           func()                 // withdraws the active connection; nil before the first update
+	unwatch         func()                 // stops watching the subscriptions of the last request
+	verified        *trust.Bundle          // the bundle that the server was last verified against
+	federationError string                 // the last error logged for federated bundles
+	distrusted      <-chan time.Time       // closes the stream of a server that is no longer trusted
 }
 
-// follow runs one stream until it closes. began reports whether an update arrived.
-func (c *Client) follow(ctx context.Context, conn *grpc.ClientConn, s SyncConfig, t attempt) (began bool, err error) {
+// runStream runs one stream until it closes. began reports whether an update arrived.
+func (c *Client) runStream(
+	ctx context.Context, conn *grpc.ClientConn, s SyncConfig, t attempt,
+) (began bool, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	w := &syncStream{Client: c, config: s, known: c.seen(), opened: time.Now(), state: new(chanceryv1.SyncRequest),
-		types: c.config.resourceTypes(), unwatch: func() {}, timeout: cmp.Or(c.config.behind, behindTime)}
-	w.timeout += mrand.N(w.timeout / 2) // a fleet should not leave all at once
+		unwatch: func() {}, staleTimeout: cmp.Or(c.config.behind, behindTime)}
+	w.types = resourceTypes(&c.config, &w.config)
+	w.staleTimeout += mrand.N(w.staleTimeout / 2) // a fleet should not leave all at once
 	w.stream, err = chanceryv1.NewIssuanceClient(conn).Sync(withFullCRLs(ctx),
 		grpc.MaxCallRecvMsgSize(maxUpdate+trust.MaxFullCRLBytes))
 	if err != nil {
@@ -251,9 +249,9 @@ func (c *Client) follow(ctx context.Context, conn *grpc.ClientConn, s SyncConfig
 				}
 			}
 			w.handleUpdate(u)
-		case <-next.changed:
+		case <-next.served:
 			w.retry()
-		case <-next.moved:
+		case <-next.consumers:
 		case <-next.subscriptions:
 		case <-next.topics:
 		case <-next.wait:
@@ -267,7 +265,7 @@ func (c *Client) follow(ctx context.Context, conn *grpc.ClientConn, s SyncConfig
 			return began, refusedBy(err)
 		case <-s.Reconnect:
 			return began, status.Error(codes.Unavailable, "the server does not list the pods of this node")
-		case <-w.late():
+		case <-w.staleTimer():
 			return began, errBehind
 		case <-w.distrusted:
 			return began, errDistrusted
@@ -277,44 +275,36 @@ func (c *Client) follow(ctx context.Context, conn *grpc.ClientConn, s SyncConfig
 	}
 }
 
-// handleUpdate applies an update. One with version 0 has only subscribed resources, pods and registrations.
+// handleUpdate applies an update. One with version 0 has only subscribed resources.
 func (w *syncStream) handleUpdate(u *chanceryv1.SyncUpdate) {
-	if w.config.Pods != nil && u.GetNode() != nil {
-		w.config.Pods(u.GetNode())
-	}
-	if w.config.Registrations != nil && u.GetRegistrations() != nil {
-		w.config.Registrations(u.GetRegistrations())
-	}
-	w.podNames.receive(u.GetPodNames(), &w.config)
 	for _, r := range w.types {
 		r.receive(u)
 	}
-	defer w.answer(u.GetQueries()) // after the rest of the update is applied
 	if u.GetVersion() == 0 {
 		return
 	}
 	w.active.Ask(u.GetReissue())
 	w.seeCheckpoints(u.GetCheckpoints(), w.known)
 	w.seeMark(u.GetDocumentMark())
-	w.take(u)
-	w.takeFederation(u.GetFederation())
+	w.applyTrust(u)
+	w.applyFederation(u.GetFederation())
 }
 
-// takeFederation applies federated bundles. An error in them does not affect roots and CRLs.
-func (w *syncStream) takeFederation(m *chanceryv1.SignedFederation) {
+// applyFederation applies federated bundles. An error in them does not affect roots and CRLs.
+func (w *syncStream) applyFederation(m *chanceryv1.SignedFederation) {
 	f := w.Client.config.Foreign
 	if f == nil || m == nil {
 		return
 	}
 	err := f.Take(m)
 	if err == nil {
-		w.foreign = ""
+		w.federationError = ""
 		return
 	}
-	if w.foreign == err.Error() {
+	if w.federationError == err.Error() {
 		return
 	}
-	w.foreign = err.Error()
+	w.federationError = err.Error()
 	if _, older := errors.AsType[*trust.Older](err); older {
 		w.Client.config.Logger.Info("this server has older federated bundles than a previous one",
 			"reason", err.Error())
@@ -326,30 +316,28 @@ func (w *syncStream) takeFederation(m *chanceryv1.SignedFederation) {
 
 // wakeups are the events after which another request may be due.
 type wakeups struct {
-	changed       <-chan struct{} // served SVIDs
-	moved         <-chan struct{} // consumers
-	subscriptions <-chan struct{}
-	topics        <-chan struct{} // of the mesh
-	wait          <-chan time.Time
+	served        <-chan struct{}  // the served SVIDs have changed
+	consumers     <-chan struct{}  // the state of the consumers has changed
+	subscriptions <-chan struct{}  // those of a resource type have changed
+	topics        <-chan struct{}  // those of the mesh have changed
+	wait          <-chan time.Time // a request that was held back may be sent
 }
 
 // sendRequest sends the agent's state if it has changed. Changes to consumers alone are sent at most once a second, but
 // at once when the last consumer has done what a rotation waits for. It returns the events to wait for.
 func (w *syncStream) sendRequest() (next wakeups, err error) {
-	w.state.Node, w.state.Machine = w.config.Pods != nil, w.config.Registrations != nil
 	if w.config.servesMany() {
 		if left := nodeReportInterval - time.Since(w.sentAt); left > 0 {
 			return wakeups{wait: time.After(left)}, nil
 		}
 	}
 	var served []*trust.Identity
-	served, next.changed = w.config.Served()
-	w.state.Reads = readsKin | readsPorts | readsFollowed | w.config.readsQueries()
-	w.state.Reads |= w.config.readsPodNames()
+	served, next.served = w.config.Served()
+	w.state.Reads = syncwire.ReadsKin | syncwire.ReadsPorts | syncwire.ReadsFollowed // the types add theirs
 	w.state.Served, w.state.NotEnforcing, w.state.DocumentMark = servedOf(served), w.config.notEnforcing(), w.highest()
 	w.state.NearLimits = w.Client.config.Metrics.nearLimits()
 	if w.config.Consumers != nil {
-		w.state.Consumers, next.moved = w.config.Consumers()
+		w.state.Consumers, next.consumers = w.config.Consumers()
 	}
 	w.unwatch()
 	next.subscriptions, w.unwatch = subscribe(w.types, w.state)
@@ -361,20 +349,16 @@ func (w *syncStream) sendRequest() (next wakeups, err error) {
 	if w.sent != nil && proto.Equal(w.sent, w.state) {
 		return next, nil
 	}
-	if left := consumersInterval - time.Since(w.sentAt); w.sent != nil && left > 0 && !w.caughtUp() {
-		before := w.sent.Consumers
-		w.sent.Consumers = w.state.Consumers
-		alone := proto.Equal(w.sent, w.state)
-		if w.sent.Consumers = before; alone {
-			switch {
-			case !w.lacksRoots(w.sent) && !w.holdsOutgoing(w.sent):
-				next.moved = nil
-			case w.config.servesMany(): // a report for each consumer's acknowledgment would cost too much
-				next.moved, left = nil, min(left, nodeReportInterval)
-			}
-			next.wait = time.After(left)
-			return next, nil
+	left := consumersInterval - time.Since(w.sentAt)
+	if w.sent != nil && left > 0 && !w.caughtUp() && w.onlyConsumersChanged() {
+		switch {
+		case !w.lacksRoots(w.sent) && !w.holdsOutgoing(w.sent): // no consumer lags, so no change can be urgent
+			next.consumers = nil
+		case w.config.servesMany(): // a report for each consumer's acknowledgment would cost too much
+			next.consumers, left = nil, min(left, nodeReportInterval)
 		}
+		next.wait = time.After(left)
+		return next, nil
 	}
 	if err := w.stream.Send(w.state); err != nil {
 		return wakeups{}, err
@@ -382,6 +366,15 @@ func (w *syncStream) sendRequest() (next wakeups, err error) {
 	w.state.Answers, w.state.MeshInterest = nil, nil
 	w.sent, w.sentAt = proto.CloneOf(w.state), time.Now()
 	return next, nil
+}
+
+// onlyConsumersChanged reports whether the next request equals the last one, apart from Consumers.
+func (w *syncStream) onlyConsumersChanged() bool {
+	before := w.sent.Consumers
+	w.sent.Consumers = w.state.Consumers
+	same := proto.Equal(w.sent, w.state)
+	w.sent.Consumers = before
+	return same
 }
 
 // caughtUp reports whether the consumers have stopped lagging in some respect since the last request.
@@ -412,7 +405,7 @@ func (c *Client) highest() *chanceryv1.DocumentMark {
 // seeMark keeps a high-water mark if it is the highest so far. The agent presents it to other servers, so that they can
 // detect a rolled-back store. Only its version is interpreted here.
 func (c *Client) seeMark(m *chanceryv1.DocumentMark) {
-	if len(m.GetMac()) > maxMark {
+	if len(m.GetMac()) > syncwire.MaxMarkMAC {
 		return
 	}
 	c.mu.Lock()
@@ -466,18 +459,21 @@ func (w *syncStream) requestReissue() {
 	}
 }
 
-// retry applies the last update again if it was rejected or deferred, because the cause may be gone.
+// retry repeats the work that depends on the served SVIDs or the time. It applies the last update again if that was
+// rejected or deferred, because the cause may be gone.
 func (w *syncStream) retry() {
 	w.requestReissue() // a new SVID may again be from an old issuer
-	w.podNames.check(&w.config)
-	if w.open != nil {
-		w.take(w.open)
+	for _, r := range w.types {
+		r.recheck()
+	}
+	if w.unapplied != nil {
+		w.applyTrust(w.unapplied)
 	}
 }
 
-// take applies or rejects an update and records the result. Early in a stream, an update that is older than another
-// server's is deferred instead, because this server is probably about to catch up.
-func (w *syncStream) take(u *chanceryv1.SyncUpdate) {
+// applyTrust applies or rejects the roots and CRLs of an update, and records the result. Early in a stream, it defers
+// an update that is older than another server's instead, because this server is probably about to catch up.
+func (w *syncStream) applyTrust(u *chanceryv1.SyncUpdate) {
 	w.reissue = u.GetReissue()
 	w.requestReissue()
 	metrics, logger := w.Client.config.Metrics, w.Client.config.Logger
@@ -489,25 +485,26 @@ func (w *syncStream) take(u *chanceryv1.SyncUpdate) {
 		err = w.config.Apply(bundle)
 	}
 	older, is := errors.AsType[*trust.Older](err)
-	if w.older = is; is && w.state.GetAcknowledged() == 0 && time.Since(w.opened) < catchUp {
-		w.open = u
-		if w.why != older.Error() {
-			w.why = older.Error()
+	w.older = is
+	if is && w.state.GetAcknowledged() == 0 && time.Since(w.opened) < catchUp {
+		w.unapplied = u
+		if w.loggedReason != older.Error() {
+			w.loggedReason = older.Error()
 			metrics.updates.WithLabelValues("older").Inc()
 			logger.Info("this server has older CRLs or roots than a previous one; waiting for it to catch up",
-				"version", u.GetVersion(), "reason", w.why)
+				"version", u.GetVersion(), "reason", w.loggedReason)
 		}
 		return
 	}
 	if err != nil {
-		again := w.open == u && w.state.GetRefused() != ""
-		w.open, w.state.Refused = u, text.Clip(err.Error(), maxRefusal)
-		if !again || w.why != err.Error() {
+		again := w.unapplied == u && w.state.GetRefused() != ""
+		w.unapplied, w.state.Refused = u, text.Clip(err.Error(), maxRefusal)
+		if !again || w.loggedReason != err.Error() {
 			metrics.updates.WithLabelValues("refused").Inc()
 			logger.Error("rejected roots and CRLs from the server; keeping the last good ones",
 				"version", u.GetVersion(), "reason", err.Error())
 		}
-		w.why = err.Error()
+		w.loggedReason = err.Error()
 		return
 	}
 	w.mu.Lock()
@@ -516,7 +513,7 @@ func (w *syncStream) take(u *chanceryv1.SyncUpdate) {
 	if w.config.Applied != nil {
 		w.config.Applied(u)
 	}
-	w.open, w.why, w.newest = nil, "", bundle.Generation()
+	w.unapplied, w.loggedReason, w.newest = nil, "", bundle.Generation()
 	w.state.Acknowledged, w.state.Refused = u.GetVersion(), ""
 	metrics.updates.WithLabelValues("applied").Inc()
 	metrics.lastUpdate.SetToCurrentTime()
@@ -566,18 +563,18 @@ func (w *syncStream) distrust(why error) {
 	w.distrusted = time.After(mrand.N(cmp.Or(w.Client.config.behind, leaveSpread)))
 }
 
-// late returns a timer for leaving a stale server, or nil if the server is current.
-func (w *syncStream) late() <-chan time.Time {
+// staleTimer returns a timer for leaving a stale server, or nil if the server is current.
+func (w *syncStream) staleTimer() <-chan time.Time {
 	newest := w.Client.config.Anchor.Bundle()
 	stale := w.older || slices.ContainsFunc(w.types, resourceType.stale)
 	if !stale && (w.newest == 0 || newest == nil || newest.Generation() <= w.newest) {
-		w.behind = time.Time{}
+		w.staleSince = time.Time{}
 		return nil
 	}
-	if w.behind.IsZero() {
-		w.behind = time.Now()
+	if w.staleSince.IsZero() {
+		w.staleSince = time.Now()
 	}
-	return time.After(w.timeout - time.Since(w.behind))
+	return time.After(w.staleTimeout - time.Since(w.staleSince))
 }
 
 // readUpdate verifies an update, by itself and against the last one.
@@ -591,7 +588,7 @@ func (c *Client) readUpdate(u *chanceryv1.SyncUpdate, now time.Time) (*trust.Bun
 // servedOf describes the served SVIDs, in a stable order.
 func servedOf(ids []*trust.Identity) []*chanceryv1.ServedSvid {
 	var out []*chanceryv1.ServedSvid
-	for _, id := range ids[:min(len(ids), maxServed)] {
+	for _, id := range ids[:min(len(ids), syncwire.MaxServed)] {
 		hash := sha256.Sum256(id.Leaf().Raw)
 		out = append(out, &chanceryv1.ServedSvid{
 			SpiffeId: id.ID.String(), Serial: id.Leaf().SerialNumber.Bytes(), CertificateHash: hash[:],

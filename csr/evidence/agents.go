@@ -9,6 +9,7 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/board"
+	"github.com/chancery-project/chancery/internal/api/syncwire"
 	"github.com/chancery-project/chancery/internal/text"
 )
 
@@ -113,7 +114,7 @@ type Stream struct {
 }
 
 // ReadsKin is the bit of SyncRequest.reads that stands for Bundle.kin.
-const ReadsKin = 1
+const ReadsKin = syncwire.ReadsKin
 
 // Reads records which parts of an update the agent supports. It takes effect with the next report.
 func (s *Stream) Reads(bits uint32) { s.reads = bits }

@@ -20,7 +20,7 @@ var (
 		"csr", "csr/admission", "csr/agents", "csr/client", "csr/evidence",
 		"rotate", "rotate/staged", "sds", "sds/consumers", "sds/rbac",
 		"internal/agent", "internal/feed", "internal/kube/podwatch", "internal/limits", "internal/notify", "internal/xds",
-		"internal/server", "internal/server/distribution",
+		"internal/mesh/meshsync", "internal/server", "internal/server/distribution",
 	}
 
 	// simulations are the concurrent packages whose tests simulate days, which takes minutes under the race detector.

@@ -29,7 +29,7 @@ type syncing struct {
 }
 
 func (s syncing) Sync(g grpc.BidiStreamingServer[chanceryv1.SyncRequest, chanceryv1.SyncUpdate]) error {
-	return s.hub.Serve(agents.Caller{ID: "spiffe://cluster.local/ns/foo/sa/web", Remote: "192.0.2.1:1", Place: "node"}, g)
+	return s.hub.ServeCaller(&agents.Caller{ID: "spiffe://cluster.local/ns/foo/sa/web", Remote: "192.0.2.1:1", Place: "node"}, g)
 }
 
 // agent opens a stream to a server.

@@ -29,7 +29,7 @@ func (s *server) connect(t *testing.T) chanceryv1.Issuance_SyncClient {
 	g.RegisterService(&grpc.ServiceDesc{ServiceName: chanceryv1.Issuance_ServiceDesc.ServiceName, HandlerType: (*any)(nil), Streams: []grpc.StreamDesc{{
 		StreamName: "Sync", ServerStreams: true, ClientStreams: true,
 		Handler: func(_ any, stream grpc.ServerStream) error {
-			return s.Agents().Serve(agents.Caller{ID: "spiffe://cluster.local/ns/foo/sa/web"}, stream)
+			return s.Agents().ServeCaller(&agents.Caller{ID: "spiffe://cluster.local/ns/foo/sa/web"}, stream)
 		},
 	}}}, nil)
 	l := bufconn.Listen(64 << 10)

@@ -1,0 +1,33 @@
+package meshsync
+
+import "github.com/chancery-project/chancery/internal/mesh"
+
+// Limits on the topics of one table's subscribers. A topic takes 12 to 70 bytes.
+const (
+	// freeTopics of each stream count towards no limit, so that no caller can take them from the others.
+	freeTopics   = 1024
+	maxAllTopics = 1 << 20
+	maxKeyTopics = 2 * mesh.MaxTopics // of the streams with one Agent.QuotaKey
+)
+
+// quotaCost returns how many of a stream's topics count towards the limits. The free ones do not, nor does the zone's.
+func quotaCost(topics []topicID) int { return max(len(topics)-freeTopics-1, 0) }
+
+// topicQuota adds up the quotaCost of the streams, in total and by Agent.QuotaKey.
+type topicQuota struct {
+	used  int
+	byKey map[string]int
+}
+
+func (q *topicQuota) available(key string) int {
+	return min(maxAllTopics-q.used, maxKeyTopics-q.byKey[key])
+}
+
+// add charges n to a key. A negative n releases it.
+func (q *topicQuota) add(key string, n int) {
+	q.used += n
+	q.byKey[key] += n
+	if q.byKey[key] == 0 {
+		delete(q.byKey, key)
+	}
+}

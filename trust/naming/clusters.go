@@ -129,8 +129,8 @@ func (s *serviceState) countedIn(c *Cluster) int {
 	return 0
 }
 
-// settleParts rebuilds the lists of the parts that were touched, and reports whether any has changed.
-func (s *serviceState) settleParts(now time.Time) (changed bool) {
+// rebuildParts rebuilds the lists of the parts that were touched, and reports whether any has changed.
+func (s *serviceState) rebuildParts(now time.Time) (changed bool) {
 	s.parts = slices.DeleteFunc(s.parts, func(p *serviceState) bool {
 		if p.dirty {
 			p.dirty = false

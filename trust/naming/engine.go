@@ -114,7 +114,7 @@ func New(c Config) (*Engine, error) {
 		s.targets = []*serviceState{e.service(r.Service)}
 		s.register()
 	}
-	if e.settle(); e.unread == 0 {
+	if e.publishChanges(); e.unread == 0 {
 		e.synced = 0 // there are no earlier readers to notify
 	}
 	return e, nil
@@ -205,7 +205,7 @@ func (e *Engine) locked(f func()) (changed []string, first bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	f()
-	changed = e.settle()
+	changed = e.publishChanges()
 	if synced, publishes := e.progress(); publishes && synced != e.synced {
 		changed, first, e.synced = nil, true, synced
 	}
@@ -233,9 +233,9 @@ func (e *Engine) touch(s *serviceState) {
 	}
 }
 
-// settle publishes the lists that have changed and returns their services. It publishes nothing until all clusters have
-// synced, or as Proceed allows.
-func (e *Engine) settle() (changed []string) {
+// publishChanges publishes the lists that have changed and returns their services. It publishes nothing until all
+// clusters have synced, or as Proceed allows.
+func (e *Engine) publishChanges() (changed []string) {
 	if _, publishes := e.progress(); !publishes {
 		return nil
 	}
@@ -248,7 +248,7 @@ func (e *Engine) settle() (changed []string) {
 		if differs {
 			changes = append(changes, c)
 		}
-		if s.settleParts(now) || differs {
+		if s.rebuildParts(now) || differs {
 			changed = append(changed, s.name)
 		}
 		if s.empty() {

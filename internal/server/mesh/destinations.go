@@ -165,7 +165,7 @@ func (c *Controller) deriveNamespace(namespace string, dirty []registry.Name, ne
 		inputs[name] = c.inputOf(name)
 		b.set(name.Name, c.accountOf(inputs[name]))
 	}
-	for _, service := range b.settle() {
+	for _, service := range b.assign() {
 		if name := (registry.Name{Namespace: namespace, Name: service}); inputs[name] == nil {
 			inputs[name] = c.inputOf(name)
 			fresh, known := c.accountOf(inputs[name]), b.services[service]

@@ -163,12 +163,12 @@ func (b *budget) set(name string, a *account) {
 	}
 }
 
-// settle assigns the allowances, oldest Service first, and returns the Services whose allowance has changed. Those
-// that are closed for proxies that get the whole mesh then share what is left for the others.
+// assign sets the allowances, oldest Service first, and returns the Services whose allowance has changed. Those that
+// are closed for proxies that get the whole mesh then share what is left for the others.
 //
 // Unlike a quota.Ledger, it continues after a Service that does not fit. A single Service can exceed a whole quota, and
 // would otherwise close all newer ones.
-func (b *budget) settle() (changed []string) {
+func (b *budget) assign() (changed []string) {
 	if !b.limited && b.oversized == 0 && b.total.forWholeMesh().Within(wholeMeshLimit) {
 		return nil
 	}

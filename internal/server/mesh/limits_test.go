@@ -58,7 +58,7 @@ func TestServicesForCurrentProxiesShareWhatIsLeft(t *testing.T) {
 	add("first", maxListeners+1, 6)
 	add("second", maxListeners+1, 6)
 	add("small", 1, 6) // the newest, which must not lose its place to those that were closed for all proxies
-	b.settle()
+	b.assign()
 	var got []string
 	for name, a := range b.services {
 		got = append(got, fmt.Sprint(name, " ", a.closed == "", a.onDemand))

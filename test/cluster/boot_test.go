@@ -115,7 +115,8 @@ func (n *node) awaitBoot() {
 		}
 		return nil
 	}); err != nil {
-		n.Fatal(err)
+		logs, _ := n.try("tail -n 10 /var/log/node/{containerd,kubelet}.log | cut -c-300")
+		n.Fatalf("%v\n%s", err, logs)
 	}
 }
 

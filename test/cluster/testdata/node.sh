@@ -81,7 +81,8 @@ imageGCHighThresholdPercent: 100
 clusterDomain: cluster.local
 clusterDNS: [$control]
 X
-kubelet --config $own/kubelet.yaml --kubeconfig $own/kubelet.conf --node-ip "$address" &>>kubelet.log &
+# The kubelet exits if containerd does not answer yet. It is started again, as systemd would do.
+until kubelet --config $own/kubelet.yaml --kubeconfig $own/kubelet.conf --node-ip "$address"; do sleep 1; done &>>kubelet.log &
 
 until kubectl wait --for="jsonpath={.status.nodeInfo.bootID}=$(</run/sys/boot_id)" "node/$name" &&
 	kubectl wait --for=condition=Ready "node/$name" && kubectl get serviceaccount default; do sleep 1; done

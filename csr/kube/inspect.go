@@ -4,12 +4,15 @@ import (
 	"context"
 	"errors"
 	"maps"
+	"path"
 	"slices"
 	"time"
 
+	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
 	"github.com/chancery-project/chancery/csr"
+	"github.com/chancery-project/chancery/internal/enforcement"
 )
 
 // PodRef identifies a pod in the watch.
@@ -59,7 +62,7 @@ type PodState struct {
 	AccountDeleted                   bool
 	AccountError                     string // why the ServiceAccount could not be checked
 
-	NodeAgents    []string // as configured
+	NodeAgents    []string // as configured, but ztunnel's only if it may serve the pod
 	NodeAgentPods []string // NAMESPACE/NAME of their pods on this pod's node
 	// Addresses are those of the pod and of NodeAgentPods, to recognize their unauthenticated requests.
 	Addresses []string
@@ -76,15 +79,22 @@ func (c *Cluster) InspectPod(ctx context.Context, namespace, name string) PodSta
 		s.WatchError = "the watch has been broken for " + lag.Round(time.Second).String()
 	}
 	watched := (*pod)(w.shared.Get(namespace, name))
-	p, phase, addresses, err := c.lookUp(ctx, podName{namespace, name})
-	if err != nil {
+	var p *pod
+	if o, err := c.lookUp(ctx, podName{namespace, name}); err != nil {
 		p, s.LookupError = watched, err.Error()
+	} else if o != nil {
+		p, s.Phase, s.Addresses = c.pods.podOf(o), string(o.Status.Phase), addressesOf(o)
+		if enforcement.OfPod(nil, o.Annotations) != enforcement.Ztunnel {
+			s.NodeAgents = slices.DeleteFunc(s.NodeAgents, func(account string) bool {
+				return path.Base(account) == enforcement.ZtunnelAccount
+			})
+		}
 	}
 	if p == nil {
 		return s
 	}
 	s.Found, s.InWatch, s.Live = true, watched != nil && watched.UID == p.UID, p.alive(now)
-	s.UID, s.Node, s.ServiceAccount, s.Phase, s.Addresses = p.UID, p.Node, p.Account, phase, addresses
+	s.UID, s.Node, s.ServiceAccount = p.UID, p.Node, p.Account
 	if c.accounts != nil && p.Account != "" {
 		if d, ok := errors.AsType[*csr.Denial](c.accounts.check(ctx, namespace, p.Account, "")); ok {
 			if s.AccountDeleted = d.Reason == csr.ReasonAccountGone; !s.AccountDeleted {
@@ -92,11 +102,12 @@ func (c *Cluster) InspectPod(ctx context.Context, namespace, name string) PodSta
 			}
 		}
 	}
-	for i, agent := range c.nodeAgentsOn(p.Node) {
+	for i, agent := range c.agentsOn(p.Node, s.NodeAgents) {
 		s.NodeAgentPods = append(s.NodeAgentPods, agent.namespace+"/"+agent.name)
 		if s.LookupError == "" && i < maxAgentLookups {
-			_, _, addresses, _ := c.lookUp(ctx, agent) // without them, fewer refusals are shown
-			s.Addresses = append(s.Addresses, addresses...)
+			if o, _ := c.lookUp(ctx, agent); o != nil { // without its addresses, fewer refusals are shown
+				s.Addresses = append(s.Addresses, addressesOf(o)...)
+			}
 		}
 	}
 	slices.Sort(s.NodeAgentPods)
@@ -107,28 +118,34 @@ func (c *Cluster) InspectPod(ctx context.Context, namespace, name string) PodSta
 const maxAgentLookups = 4
 
 // lookUp gets a pod from the API server. It is nil if there is none.
-func (c *Cluster) lookUp(ctx context.Context, n podName) (_ *pod, phase string, addresses []string, _ error) {
+func (c *Cluster) lookUp(ctx context.Context, n podName) (*corev1.Pod, error) {
 	ctx, cancel := context.WithTimeout(ctx, podTimeout)
 	defer cancel()
 	o, err := c.client.getPod(ctx, n.namespace, n.name)
 	if apierrors.IsNotFound(err) {
-		return nil, "", nil, nil
+		return nil, nil
 	} else if err != nil {
-		return nil, "", nil, err
+		return nil, err
 	}
-	for _, ip := range o.Status.PodIPs {
-		addresses = append(addresses, ip.IP)
-	}
-	return c.pods.podOf(o), string(o.Status.Phase), addresses, nil
+	return o, nil
 }
 
-// nodeAgentsOn returns a node's pods whose service account is in nodeAgents.
-func (c *Cluster) nodeAgentsOn(node string) (all []podName) {
+func addressesOf(o *corev1.Pod) (all []string) {
+	for _, ip := range o.Status.PodIPs {
+		all = append(all, ip.IP)
+	}
+	return all
+}
+
+// agentsOn returns the node agents of a node that run as one of the service accounts, which are NAMESPACE/NAME.
+func (c *Cluster) agentsOn(node string, accounts []string) (all []podName) {
 	c.pods.mu.RLock()
 	defer c.pods.mu.RUnlock()
 	if n := c.pods.byNode[node]; n != nil {
 		for _, p := range n.agents {
-			all = append(all, podName{p.Namespace, p.Name})
+			if slices.Contains(accounts, p.Namespace+"/"+p.Account) {
+				all = append(all, podName{p.Namespace, p.Name})
+			}
 		}
 	}
 	return all

@@ -300,3 +300,27 @@ func TestEveryConfigKeyThatAMessageNamesExists(t *testing.T) {
 		t.Errorf("found only %d keys", checked)
 	}
 }
+
+// The guard of a Helm release reads the servers' config as plain YAML, so a renamed key would silently turn it off.
+func TestEveryConfigKeyThatTheGuardReadsExists(t *testing.T) {
+	known := map[string]bool{}
+	for _, config := range configTypes {
+		walkConfig(config, "", func(path string, _ reflect.Type) { known[strings.TrimSuffix(path, "[]")] = true })
+	}
+	source, err := os.ReadFile("../../internal/kube/dependents/features.go")
+	if err != nil {
+		t.Fatal(err)
+	}
+	reads := regexp.MustCompile(`(?:\bkey\(|r\.has\(|\(r\.Server, |\(r\.Agent\.Config, )("[\w.", ]+")\)`)
+	checked := 0
+	for _, call := range reads.FindAllStringSubmatch(string(source), -1) {
+		for quoted := range strings.SplitSeq(call[1], ", ") {
+			if checked++; !known[strings.Trim(quoted, `"`)] {
+				t.Errorf("there is no config key %s", quoted)
+			}
+		}
+	}
+	if checked < 30 {
+		t.Errorf("found only %d keys", checked)
+	}
+}

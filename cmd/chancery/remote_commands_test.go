@@ -12,8 +12,11 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/text/encoding/unicode"
+
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/internal/pki"
+	"github.com/chancery-project/chancery/internal/pki/pkitest"
 )
 
 func TestEveryServerCommandTakesAnAddress(t *testing.T) {
@@ -272,7 +275,8 @@ func checkRemoteLog(s *site, viewer laptop, serial string) {
 	viewer.write("proof.json", viewer.run("log prove -o json "+serial).stdout)
 	viewer.expect("log check-proof proof.json --key saved/*.pub", 0, serial)
 	// PowerShell redirects output as UTF-16.
-	viewer.write("wide.json", "\xff\xfe"+strings.Join(strings.Split(viewer.run("log prove -o json "+serial).stdout, ""), "\x00")+"\x00")
+	wide := unicode.UTF16(unicode.LittleEndian, unicode.UseBOM).NewEncoder()
+	viewer.write("wide.json", pkitest.Must(wide.String(viewer.run("log prove -o json "+serial).stdout)))
 	viewer.expect("log check-proof wide.json --key saved/*.pub", 0, serial)
 	s.sh("cmp log/log.pub " + viewer.path("saved") + "/*.pub")
 

@@ -1,10 +1,11 @@
 package agents
 
 import (
-	"fmt"
+	"slices"
 	"time"
 
 	"google.golang.org/grpc/mem"
+	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
@@ -48,7 +49,7 @@ type podsStream struct {
 	// Only the goroutine that sends uses the rest.
 	changed <-chan struct{} // refresh is also due when it is closed; may be nil
 	last    *chanceryv1.NodePods
-	unsent  []byte // last, encoded, until Parts returns it
+	unsent  mem.BufferSlice // last, encoded, until Parts returns it
 }
 
 func (p *podsStream) subscribe(m *chanceryv1.SyncRequest) {
@@ -59,45 +60,77 @@ func (p *podsStream) subscribe(m *chanceryv1.SyncRequest) {
 }
 
 // refreshIfDue is for a stream that always has something to send, and so never waits for changed or timer.
-func (p *podsStream) refreshIfDue() error {
+func (p *podsStream) refreshIfDue() {
 	select {
 	case <-p.changed:
 	case <-p.timer.C:
 	default:
-		return nil
+		return
 	}
-	return p.refresh()
+	p.refresh()
 }
 
 // refresh reads the node's pods, encodes them if they have changed, and schedules the next call.
-func (p *podsStream) refresh() error {
+func (p *podsStream) refresh() {
 	s := p.stream
 	list, changed := s.node.Pods()
 	if s.revoked() { // the agent keeps the pods that it has
 		list, changed = &chanceryv1.NodePods{Node: list.GetNode(), Error: "the agent's identity is revoked"}, nil
 	}
-	if proto.Equal(list, p.last) {
+	if samePods(list, p.last) {
 		p.changed = changed
-		p.timer.Reset(podsRecheck)
-		return nil
+		// All streams recheck at the same moments, so an idle server wakes up once for them instead of once for each.
+		p.timer.Reset(time.Until(time.Now().Truncate(podsRecheck).Add(podsRecheck)))
+		return
 	}
 	if list.GetError() == "" || len(list.GetPods()) > 0 {
 		s.policies.SetPods(list.GetPods()) // before the agent can request their policies
 	}
-	data, err := proto.Marshal(&chanceryv1.SyncUpdate{Node: list})
-	if err != nil {
-		return fmt.Errorf("encoding the pods of a node: %w", err)
-	}
-	p.last, p.unsent, p.changed = list, data, nil
+	p.last, p.unsent, p.changed = list, encodePods(list), nil
 	p.timer.Reset(podsInterval)
-	return nil
+}
+
+// samePods reports whether two lists are equal. Most that differ have other pods, which is much cheaper to find out.
+func samePods(a, b *chanceryv1.NodePods) bool {
+	sameUID := func(x, y *chanceryv1.NodePod) bool { return x.GetUid() == y.GetUid() }
+	return a == b || slices.EqualFunc(a.GetPods(), b.GetPods(), sameUID) && proto.Equal(a, b)
+}
+
+// encodePods returns a SyncUpdate that has only a node's pods. proto.Marshal would allocate for each label of each pod.
+func encodePods(list *chanceryv1.NodePods) mem.BufferSlice {
+	const fieldNode, fieldPods, fieldError, fieldLabels = 12, 2, 3, 5
+	var pod, label []byte
+	all := appendStrings(appendStrings(nil, 1, list.GetNode()), fieldError, list.GetError())
+	for i, p := range list.GetPods() {
+		pod = appendStrings(pod[:0], 1, p.GetUid(), p.GetNamespace(), p.GetName(), p.GetServiceAccount())
+		for key, value := range p.GetLabels() {
+			label = appendStrings(label[:0], 1, key, value)
+			pod = appendMessage(pod, fieldLabels, label)
+		}
+		if i == 0 { // the others are usually of a similar size
+			all = slices.Grow(all, len(list.GetPods())*min(len(pod)+16, 1<<10))
+		}
+		all = appendMessage(all, fieldPods, pod)
+	}
+	header := protowire.AppendVarint(protowire.AppendTag(nil, fieldNode, protowire.BytesType), uint64(len(all)))
+	return mem.BufferSlice{mem.SliceBuffer(header), mem.SliceBuffer(all)}
+}
+
+// appendStrings appends string fields with consecutive numbers.
+func appendStrings(data []byte, first protowire.Number, values ...string) []byte {
+	for i, value := range values {
+		data = protowire.AppendString(protowire.AppendTag(data, first+protowire.Number(i), protowire.BytesType), value)
+	}
+	return data
+}
+
+func appendMessage(data []byte, field protowire.Number, message []byte) []byte {
+	return protowire.AppendBytes(protowire.AppendTag(data, field, protowire.BytesType), message)
 }
 
 // Parts implements subscriber.
 func (p *podsStream) Parts() (parts mem.BufferSlice) {
-	if len(p.unsent) > 0 {
-		parts, p.unsent = mem.BufferSlice{mem.SliceBuffer(p.unsent)}, nil
-	}
+	parts, p.unsent = p.unsent, nil
 	return parts
 }
 

@@ -86,9 +86,7 @@ func (h *Hub) ServeCaller(c *Caller, g grpc.ServerStream) error {
 		case <-s.timer.C:
 		case <-s.pods.changed: // it stays closed, so sendDue notices it
 		case <-s.pods.timer.C:
-			if err := s.pods.refresh(); err != nil {
-				return err
-			}
+			s.pods.refresh()
 		}
 	}
 }
@@ -105,9 +103,7 @@ func newStream(c *Caller, g grpc.ServerStream) (s *stream, over *time.Timer) {
 // sendDue sends messages until none is due or ctx is canceled. It returns the channel of Hub.next.
 func (h *Hub) sendDue(ctx context.Context, s *stream, g grpc.ServerStream) (<-chan struct{}, error) {
 	for {
-		if err := s.pods.refreshIfDue(); err != nil {
-			return nil, err
-		}
+		s.pods.refreshIfDue()
 		n, changed, _ := h.next(s, time.Now())
 		if changed != nil || ctx.Err() != nil {
 			return changed, nil

@@ -56,7 +56,9 @@ func (l *Ledger[T]) Replace(old, now *T, moved func(x *T, admitted bool)) {
 		if old != nil {
 			l.objects = slices.Delete(l.objects, i, i+1)
 		}
-		i, _ = slices.BinarySearchFunc(l.objects, now, l.ByAge)
+		if i = len(l.objects); i > 0 && l.ByAge(now, l.objects[i-1]) < 0 { // usually it is the newest
+			i, _ = slices.BinarySearchFunc(l.objects, now, l.ByAge)
+		}
 		l.objects = slices.Insert(l.objects, i, now)
 	}
 	if now != nil && i < l.within {

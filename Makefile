@@ -87,7 +87,7 @@ lint:
 	@$(STAGES) run lint
 
 test-cluster: ## the image and the chart on a real Kubernetes node; needs root
-	@$(STAGES) run cluster scenarios
+	@$(STAGES) run cluster scenarios upgrades
 
 test-nodes: ## outages, a reboot and a restore on three nodes; needs root
 	@$(STAGES) run nodes

@@ -15,9 +15,6 @@ func TestCluster(t *testing.T) {
 	scenarios := map[string]func(*node){"traffic": testTraffic, "lifecycle": testLifecycle, "injection": testInjection}
 	if process.Full() {
 		scenarios["sources"], scenarios["in-use"] = testSources, testFeaturesInUse
-		for _, commit := range []string{"01e23d2c", "a5c620ea"} {
-			scenarios["upgrade-"+commit] = func(n *node) { testUpgrade(n, commit) }
-		}
 	}
 	for name, test := range scenarios {
 		t.Run(name, func(t *testing.T) {

@@ -6,9 +6,24 @@ import (
 	"runtime"
 	"slices"
 	"strings"
+	"testing"
 
 	"github.com/chancery-project/chancery/test/process"
 )
+
+// TestUpgrade upgrades each release that has a chart, on a one-node cluster of its own.
+func TestUpgrade(t *testing.T) {
+	if !process.Full() {
+		t.Skip("set CHANCERY_FULL=1")
+	}
+	images := buildImages(t)
+	for _, commit := range []string{"01e23d2c", "a5c620ea"} {
+		t.Run(commit, func(t *testing.T) {
+			t.Parallel()
+			testUpgrade(startCluster(t, images, 1), commit)
+		})
+	}
+}
 
 // installRelease installs a release's chart and image. All scenarios share the images, so each names its own directory.
 func installRelease(n *node, commit, dir, flags string) {

@@ -29,6 +29,10 @@ var (
 	e2e     = []string{"test/e2e"}
 	cluster = []string{"test/cluster"}
 	compat  = []string{"test/compat"}
+
+	// The long tests of these packages have stages of their own.
+	server    = []string{"internal/server"}
+	isolation = []string{"test/isolation"}
 )
 
 // Many tests wait for a process or the disk, so more of them run at once than there are processors.
@@ -90,9 +94,8 @@ var ciStages = []stage{{
 	Name: "cluster", Suite: "ci", Tools: nodeTools, Root: true, Binary: true,
 	covers: "the image, the chart and injection on a real node",
 	Steps: []step{{Packages: cluster, Except: []string{
-		"TestCluster/traffic|lifecycle|sources|upgrade.*", "TestThreeNodes", "TestApplications", "TestGitOps",
-		"TestRelease", "TestTwoClusters",
-		"TestPostQuantumInjection",
+		"TestCluster/traffic|lifecycle|sources", "TestThreeNodes", "TestApplications", "TestGitOps", "TestUpgrade",
+		"TestRelease", "TestTwoClusters", "TestPostQuantumInjection",
 	}}},
 }, {
 	Name: "rotation", Suite: "ci", Tools: commonTools, Binary: true,
@@ -156,11 +159,16 @@ var fullStages = []stage{{
 	},
 }, {
 	Name: "scenarios", Suite: "full", Root: true, Binary: true,
-	Tools:  with(nodeTools, "helm3", "nginx", "postgresql", "released-01e23d2c", newestRelease),
-	covers: "traffic, upgrades, changes of the root's source, GitOps and real applications on one node",
+	Tools:  with(nodeTools, "nginx", "postgresql", newestRelease),
+	covers: "traffic, the chart's life cycle, changes of the root's source and real applications on one node",
 	Steps: []step{{Packages: cluster, Long: true, Only: []string{
-		"TestCluster", "TestApplications", "TestGitOps", "TestPostQuantumInjection",
+		"TestCluster", "TestApplications", "TestPostQuantumInjection",
 	}}},
+}, {
+	Name: "upgrades", Suite: "full", Root: true, Binary: true,
+	Tools:  with(nodeTools, "helm3", "released-01e23d2c", newestRelease),
+	covers: "upgrades from earlier releases, rollbacks and GitOps on one node",
+	Steps:  []step{{Packages: cluster, Long: true, Only: []string{"TestUpgrade", "TestGitOps"}}},
 }, {
 	Name: "two-clusters", Suite: "full", Tools: nodeTools, Root: true, Binary: true,
 	covers: "the Helm steps that join a cluster to a parent or to one CA, and a root rotation across clusters",
@@ -200,13 +208,21 @@ var fullStages = []stage{{
 }, {
 	Name: "source-pairs", Suite: "full",
 	covers: "a rotation from every source of the root to every other, with a restart in each phase",
-	Steps:  []step{{Packages: []string{"internal/server"}, Only: sourcePairs, Long: true}},
+	Steps:  []step{{Packages: server, Only: sourcePairs, Long: true}},
+}, {
+	Name: "long-server", Suite: "full", Tools: with(apiServerTools, "postgresql"), Binary: true,
+	covers: "whole servers through outages, wrong clocks, siblings and many clusters",
+	Steps:  []step{{Packages: server, Kind: longTests, Except: sourcePairs, Long: true, Flags: fewTests}},
+}, {
+	Name: "isolation", Suite: "full", Tools: commonTools, Root: true, Binary: true,
+	covers: "tenants and clusters that fill every quota, while the others' configuration and the memory are watched",
+	Steps:  []step{{Packages: isolation, Kind: longTests, Long: true}},
 }, {
 	Name: "long-rest", Suite: "full", Tools: with(packageTools, "py-spiffe"), Root: true, Binary: true,
-	covers: "the long forms of all other tests, such as outages, isolation and a fleet's return",
+	covers: "the long forms of all other tests, such as proxies, size limits and a fleet's return",
 	Steps: []step{
-		{Packages: slices.Concat(ordinary, except(core), e2e), Kind: longTests, Long: true,
-			Except: slices.Concat(fleet, rings, ringClusters, sourceRings, sourcePairs), Flags: manyPackages},
+		{Packages: slices.Concat(ordinary, except(core), except(server), except(isolation), e2e), Kind: longTests, Long: true,
+			Except: slices.Concat(fleet, rings, ringClusters, sourceRings), Flags: manyPackages},
 		{Packages: []string{"internal/agent"}, Only: fleet, Long: true},
 	},
 }, {

@@ -55,7 +55,7 @@ func (s *Server) describe() (_ *operatorv1.ServerDescription, err error) {
 	c := s.settings
 	d := &operatorv1.ServerDescription{
 		Replica: c.stateStore.Replica(), TrustDomain: c.TrustDomain, HasParent: c.HasParent(),
-		LogDir: c.IssuanceLog, LogKey: s.logKey(),
+		LogDir: c.IssuanceLog, LogKey: s.logKey(), RootMaxAgeSeconds: new(int64(c.rotation.RootMaxAge.Seconds())),
 	}
 	for _, l := range s.authority.Document().Logs {
 		d.Replicas = append(d.Replicas,

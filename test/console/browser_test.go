@@ -198,13 +198,16 @@ func (b *browser) audit(t *testing.T, name string) {
 		for _, fault := range eval[[]string](t, b, "{%s; audit(%t)}", script, dark) {
 			t.Errorf("%s, %s: %s", name, variant, fault)
 		}
-		b.screenshot(t, name+"-"+variant)
 	}
 	b.theme(t, "dark")
 	check("dark", true)
+	b.screenshot(t, name+"-dark")
 	b.theme(t, "light")
 	check("light", false)
+	b.screenshot(t, name+"-light")
 	b.resize(t, 380, 800)
 	check("narrow", false)
+	b.resize(t, 390, 800) // a common phone
+	b.screenshot(t, name+"-narrow")
 	b.resize(t, 1280, 800)
 }

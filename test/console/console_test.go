@@ -31,7 +31,7 @@ func TestConsoleInChromium(t *testing.T) {
 	}{
 		{"SignIn", s.signIn}, {"EveryPageWithoutScripts", s.everyPage}, {"KeyboardOnly", s.keyboard},
 		{"ExplainAgreesWithTheCommand", s.explain}, {"MarkupStaysText", s.markup}, {"LiveRotation", s.rotation},
-		{"NoConsoleErrorAndNoOtherOrigin", s.quiet}, {"NoStaleHealth", s.outage},
+		{"MachinesAndRevocations", s.inventory}, {"NoConsoleErrorAndNoOtherOrigin", s.quiet}, {"NoStaleHealth", s.outage},
 	} {
 		if !t.Run(step.name, step.run) && s.base == "" { // not signed in
 			return
@@ -85,11 +85,17 @@ func (s *scenario) everyPage(t *testing.T) {
 		name, path string
 		want       []string
 	}{
-		{"healthy", "", []string{"No problems found", "Certificates in use 8", "Connected agents 8", "10 y"}},
+		{"healthy", "", []string{"No problems found", "Certificates in use 8", "Connected agents 8",
+			"Rotates in 364 d Expires in 10 y", "Rotates in 14 d Expires in 29 d", "CRL Renews in 3 d", "JWT key"}},
 		{"nodes", "nodes", []string{"worker-1 healthy 3 sidecars", "worker-3 healthy 2 sidecars", "1–3 of 3"}},
 		{"authority", "authority", []string{"root", "issuer", "in use", "ES256", "leader"}},
 		{"no-rotation", "rotation", []string{"No rotation is in progress", "chancery rotate start"}},
 		{"identities", "identities", []string{"spiffe://cluster.local/ns/shop/sa/cart", slowPod, "1–8 of 8"}},
+		{"no-registrations", "registrations", []string{"There are no registrations"}},
+		{"no-revocations", "revocations", []string{"Nothing is revoked"}},
+		{"mesh", "mesh", []string{"shop 5 5 of 5 1 of 5 4 partly restricted", "payments 2 0 of 2 2 with plaintext"}},
+		{"graph", "graph", []string{"ledger Anyone even in plaintext: all requests", "as prometheus: some requests",
+			"as checkout: some requests", "catalog Every workload with mutual TLS: some requests"}},
 		{"no-refusals", "refusals", []string{"No recent refusals"}},
 		{"access", "access", []string{"1–8 of 8", "app=cart", "STRICT", "2 authorizations", "open to all"}},
 		{"workload", "workload?name=shop/cart", []string{"shop/cart-callers rule 1", "path is /admin*", "2 of "}},
@@ -102,6 +108,7 @@ func (s *scenario) everyPage(t *testing.T) {
 	if text := s.text(t, "body"); strings.Count(text, "No problems")+strings.Count(text, "Healthy") != 1 {
 		t.Errorf("the overview repeats that all is well: %s", text)
 	}
+	s.open(t, "authority")
 	s.shows(t, "tr:has(.depth-0) + tr .depth-1", "issuer")
 	s.open(t, "nodes?q=worker-3")
 	s.load(t, 200, chromedp.Navigate(eval[string](t, s.browser, `document.querySelector("tbody a").href`)))
@@ -125,6 +132,12 @@ func (s *scenario) keyboard(t *testing.T) {
 	s.shows(t, ".pager", "1–1 of 1")
 	s.follow(t, "tbody a")
 	s.shows(t, "h1", slowPod)
+
+	s.follow(t, `nav a[href$="mesh"]`)
+	s.follow(t, `tbody a[href$="namespace=shop"]`)
+	s.shows(t, ".pager", "1–5 of 5")
+	s.follow(t, `.graph .called a`)
+	s.shows(t, "h1", "Who may call shop/")
 
 	s.follow(t, `nav a[href$="access"]`)
 	s.tabTo(t, "#q")
@@ -162,6 +175,7 @@ func (s *scenario) markup(t *testing.T) {
 	s.audit(t, "refusals")
 	s.open(t, "")
 	s.shows(t, `.warning:has(a[href$="refusals"])`, "Refused in the last hour")
+	s.shows(t, "#problems", "the CA has refused")
 	quoted := url.QueryEscape(`">` + markup)
 	for name, page := range map[string]string{
 		"markup-policy": "workload?name=shop/cart", "markup-name": "workload?name=x/" + url.QueryEscape("<img onerror>"),
@@ -186,9 +200,10 @@ func (s *scenario) rotation(t *testing.T) {
 	s.waitFor(t, "main", "of the root", "7 of 8")
 	s.waitFor(t, ".pods tbody:not(:has(tr + tr))", slowPod)
 	s.shows(t, "[aria-current=step]", "distribute")
-	if gates := s.text(t, ".gates"); strings.Contains(gates, "ledger") {
-		t.Errorf("the gate repeats the reason of the pod: %s", gates)
+	if gates := s.text(t, ".gates"); strings.Count(gates, "ledger") != 1 {
+		t.Errorf("the gate should name the pod only in its command: %s", gates)
 	}
+	s.shows(t, ".advice", "chancery why "+slowPod, "chancery rotate override consumers --dry-run")
 	s.audit(t, "rotation")
 
 	s.resize(t, 1280, 300)
@@ -234,6 +249,24 @@ func (s *scenario) rotation(t *testing.T) {
 		return nil
 	})
 	s.audit(t, "rotation-advanced")
+}
+
+func (s *scenario) inventory(t *testing.T) {
+	machine := s.startMachine(t, "db-1")
+	s.reloadUntil(t, "nodes?q=machine", "db-1", "1–1 of 1", "SVIDs")
+	must(t, machine.Stop(t, patience))
+	s.reloadUntil(t, "nodes", "db-1 offline", "1 machine is offline", "last seen")
+	s.audit(t, "offline")
+	s.reloadUntil(t, "registrations?q=POSTGRES", "/postgres machine db-1 uid:")
+	s.audit(t, "registrations")
+
+	s.run(t, "revoke", "spiffe://cluster.local/ns/shop/sa/search", "--reason", "keyCompromise")
+	s.reloadUntil(t, "revocations", "/ns/shop/sa/search revoked keyCompromise")
+	s.audit(t, "revocations")
+	s.reloadUntil(t, "revocations?q=cart", "No revocation matches")
+	s.startPod(t, "new", "shop", "search", "search-new", 0, "cluster: Kubernetes\n")
+	s.reloadUntil(t, "", "Pod shop/search-new was refused", "IDENTITY_REVOKED")
+	s.audit(t, "refused")
 }
 
 func (s *scenario) waitForUpdate(t *testing.T) {

@@ -75,7 +75,7 @@ func startMesh(t *testing.T) *mesh {
 	must(t, err)
 	config := fmt.Sprintf(parts.ServerConfig, "sqlite: state.db", "jwks.json")
 	m.write(t, "server.yaml", strings.Replace(config, "127.0.0.1:0", m.listen, 1)+
-		"issuanceLog: log\njwt: {}\npolicy: {files: [policies.yaml]}\n")
+		"issuanceLog: log\njwt: {}\nlifetimes: {issuer: 720h}\nrotation: {rootMaxAge: 8760h}\npolicy: {files: [policies.yaml]}\n")
 	m.write(t, "policies.yaml", policies)
 	m.run(t, "authority", "init")
 	m.startServer(t)
@@ -109,6 +109,20 @@ func (m *mesh) startPod(t *testing.T, name, namespace, account, pod string, node
 		"tokenFile: %[3]s.token\nsocket: %[3]s.sock\nmetrics: 127.0.0.1:0\naddrFile: %[3]s.addr\n%[4]s",
 		m.listen, w.ID, name, config))
 	return m.start(t, name, "agent", "-c", name+".yaml")
+}
+
+// startMachine enrolls a machine, and waits until its agent serves a registration.
+func (m *mesh) startMachine(t *testing.T, name string) *process.Process {
+	token, err := m.command(t, "join-token", "create", "--name", name, "--server", m.listen, "-c", "server.yaml").Output()
+	must(t, err)
+	m.write(t, name+".token", string(token))
+	m.run(t, "registration", "create", "--machine", name, "--id", "/postgres", "--selector", fmt.Sprint("uid:", os.Getuid()))
+	p := m.start(t, name, "agent", "--join-file", name+".token", "--state-dir", name, "--socket", name+".sock",
+		"--metrics", "127.0.0.1:0")
+	p.WaitFor(t, patience, name, func() error {
+		return m.command(t, "svid", "fetch", "--socket", m.dir+"/"+name+".sock").Run()
+	})
+	return p
 }
 
 func (m *mesh) ready(addrFile string) error {

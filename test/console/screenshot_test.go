@@ -40,7 +40,7 @@ func TestScreenshotForTheManual(t *testing.T) {
 	b.reloadUntil(t, "", "36 of 38", "Listed below", slowPod)
 	eval[bool](t, b, `document.querySelector("footer").hidden = true`) // it shows a temporary directory
 	b.screenshot(t, "console")
-	for _, page := range []string{"nodes", "authority", "rotation", "identities", "refusals", "access"} {
+	for _, page := range []string{"nodes", "authority", "rotation", "identities", "refusals", "mesh", "graph", "access"} {
 		b.open(t, page)
 		b.audit(t, "large-"+page)
 	}
@@ -75,18 +75,8 @@ func (m *mesh) populate(t *testing.T) (last *process.Process) {
 			last.WaitFor(t, patience, pod, func() error { return m.ready(pod + ".addr") })
 		}
 	}
-	for _, name := range []string{"db-1", "db-2"} {
-		token, err := m.command(t, "join-token", "create", "--name", name, "--server", m.listen, "-c", "server.yaml").Output()
-		must(t, err)
-		m.write(t, name+".token", string(token))
-		m.run(t, "registration", "create", "--machine", name, "--id", "/postgres",
-			"--selector", fmt.Sprint("uid:", os.Getuid()))
-		p := m.start(t, name, "agent", "--join-file", name+".token", "--state-dir", name, "--socket", name+".sock",
-			"--metrics", "127.0.0.1:0")
-		p.WaitFor(t, patience, name, func() error {
-			return m.command(t, "svid", "fetch", "--socket", m.dir+"/"+name+".sock").Run()
-		})
-	}
+	m.startMachine(t, "db-1")
+	m.startMachine(t, "db-2")
 	refused := start("shop", "reviews", "reviews-"+suffix(9)+"-"+suffix(5), "staging")
 	refused.WaitLog(t, patience, "CLUSTER_UNKNOWN")
 	must(t, refused.Stop(t, patience))

@@ -38,8 +38,8 @@ func Command(devAdmin string) *cobra.Command {
 		Use: "ui [-c FILE|--admin ADDRESS] [--no-browser]", Short: "Open a read-only web console for a running server",
 		Args: cli.NoArgs,
 		Long: "Serves a console on 127.0.0.1 until it is interrupted, and opens it in the default browser. It shows\n" +
-			"problems, the CA chain, rotations, nodes, identities, refusals and who may call a workload. It needs\n" +
-			"only the viewer role. Each printed URL signs in one browser, once.",
+			"problems, expiries, rotations, nodes, identities, revocations, policy coverage and who may call whom.\n" +
+			"It needs only the viewer role. Each printed URL signs in one browser, once.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if err := f.run(cmd.Context(), cmd.OutOrStdout(), cmd.ErrOrStderr()); err != nil {
 				return fmt.Errorf("ui: %w", err)

@@ -18,6 +18,8 @@ type target struct {
 	Labels              []string
 	Set                 *policy.Set
 	Notices             []notice
+	// Continues is set if the row before has the same workload, whose pods differ in their ports or annotations.
+	Continues bool
 }
 
 type access struct {
@@ -50,11 +52,14 @@ func loadAccess(ctx context.Context, f *fleet, query url.Values) (any, error) {
 		return v, nil
 	}
 	var rows []*workloads.Workload
+	firsts := map[int]bool{}
 	for _, key := range keys {
+		firsts[len(rows)] = true
 		rows = append(rows, byKey[key]...)
 	}
 	for i, set := range m.sets(rows...) {
 		v.Rows = append(v.Rows, m.targetOf(rows[i], set))
+		v.Rows[i].Continues = !firsts[i]
 	}
 	skipped := m.before
 	if q.Backward {
@@ -67,8 +72,11 @@ func loadAccess(ctx context.Context, f *fleet, query url.Values) (any, error) {
 
 func (m *mesh) targetOf(w *workloads.Workload, set *policy.Set) target {
 	return target{Name: w.String(), Account: w.ServiceAccount, Labels: labelsOf(w), Set: set,
-		Notices: m.notices[paging.WorkloadKey(w.String(), &w.Workload, m.volatile)],
-		Link:    link("workload", nil, "name", w.String(), "variant", variantOf(w))}
+		Notices: m.noticesOf(w), Link: workloadLink(w)}
+}
+
+func workloadLink(w *workloads.Workload) string {
+	return link("workload", nil, "name", w.String(), "variant", variantOf(w))
 }
 
 func labelsOf(w *workloads.Workload) (out []string) {

@@ -98,3 +98,14 @@ func TestPodsThatAPolicyDistinguishesArePaged(t *testing.T) {
 	get("access?q=pod-name=db-0", "1–1 of 1", "1 authorization")
 	get("workload?name=shop/db-0", "shop/selected")
 }
+
+func TestPodsWithOtherPortsContinueTheirWorkloadsRow(t *testing.T) {
+	pods := []policy.Workload{deploymentPod("web", "v1", 0), deploymentPod("web", "v1", 1)}
+	for i := range pods {
+		pods[i].Pod = &policy.Pod{PortNames: map[string][]uint16{"http": {uint16(80 + i)}}}
+	}
+	body := browse(t, (&fakeReplica{name: "a", pods: pods}).serve(t))("access", "1–1 of 1")
+	if rows := rowsOf(body); len(rows) != 2 || strings.Count(body, "also has pods with other ports") != 1 {
+		t.Errorf("the rows are %q", rows)
+	}
+}

@@ -8,9 +8,6 @@ import (
 	"net/url"
 	"slices"
 
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
-
 	"github.com/chancery-project/chancery/ca/checkup"
 	"github.com/chancery-project/chancery/internal/api/jwtv1"
 )
@@ -33,12 +30,8 @@ type authority struct {
 	JWT   *jwtv1.JWTKeyList
 }
 
-func loadAuthority(ctx context.Context, f *fleet, _ url.Values) (any, error) {
-	keys, err := jwtv1.NewJWTKeysClient(f.Replicas[0].conn).ListJWTKeys(ctx, new(jwtv1.ListJWTKeysRequest))
-	if err != nil && status.Code(err) != codes.Unimplemented {
-		return nil, f.explain(err)
-	}
-	return &authority{Chain: chainOf(f.State()), JWT: keys}, nil
+func loadAuthority(_ context.Context, f *fleet, _ url.Values) (any, error) {
+	return &authority{Chain: chainOf(f.State()), JWT: f.Replicas[0].jwt}, nil
 }
 
 // chainOf returns the CA certificates as a forest: each follows the one that signed it, and those in use come first.

@@ -20,7 +20,7 @@ func commonNotices(exports []*export, volatile []string) map[string][]notice {
 	all := map[string][]notice{}
 	for _, p := range exports[0].pods {
 		pod := [2]string{p.Cluster, p.String()}
-		if slices.ContainsFunc(exports, func(e *export) bool {
+		if len(exports[0].notices[pod]) == 0 || slices.ContainsFunc(exports, func(e *export) bool {
 			notices, known := e.notices[pod]
 			return known && len(notices) == 0
 		}) {
@@ -36,6 +36,13 @@ func commonNotices(exports []*export, volatile []string) map[string][]notice {
 		}
 	}
 	return all
+}
+
+func (m *mesh) noticesOf(w *workloads.Workload) []notice {
+	if len(m.notices) == 0 {
+		return nil
+	}
+	return m.notices[paging.WorkloadKey(w.String(), &w.Workload, m.volatile)]
 }
 
 // Has reports whether one of the workload's policies has an outcome on some of its pods.

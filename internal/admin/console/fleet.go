@@ -16,6 +16,7 @@ import (
 	adminclient "github.com/chancery-project/chancery/internal/admin/client"
 	adminstatus "github.com/chancery-project/chancery/internal/admin/status"
 	"github.com/chancery-project/chancery/internal/api/fleetv1"
+	"github.com/chancery-project/chancery/internal/api/jwtv1"
 )
 
 // statusTimeout leaves time for the page if one replica hangs.
@@ -27,6 +28,7 @@ type replica struct {
 	State  *checkup.State
 	answer *adminstatus.Answer
 	conn   *adminclient.Conn
+	jwt    *jwtv1.JWTKeyList // nil if it is too old to have JWT keys
 
 	// agents waits for its survey of its agents, which goes on while the page loads.
 	agents func() (*fleetv1.SurveyAgentsResponse, error)
@@ -110,7 +112,7 @@ func askReplica(ctx context.Context, c *adminclient.Conn, byNode bool) (*replica
 		return adminstatus.AskAgents(ctx, c, summary, largeResponse)
 	})
 	go agents()
-	state, err := askState(ctx, c)
+	state, jwt, err := askState(ctx, c)
 	if err != nil {
 		return nil, err
 	}
@@ -118,24 +120,27 @@ func askReplica(ctx context.Context, c *adminclient.Conn, byNode bool) (*replica
 	limited, cancel := context.WithTimeout(ctx, statusTimeout/2)
 	defer cancel()
 	answer.Clusters, answer.ClustersErr = adminstatus.AskClusters(limited, c)
-	return &replica{Name: c.Name, State: state, answer: answer, conn: c, agents: agents}, nil
+	return &replica{Name: c.Name, State: state, answer: answer, conn: c, jwt: jwt, agents: agents}, nil
 }
 
-func askState(ctx context.Context, c *adminclient.Conn) (*checkup.State, error) {
+func askState(ctx context.Context, c *adminclient.Conn) (*checkup.State, *jwtv1.JWTKeyList, error) {
 	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
 	defer cancel()
 	resp, err := chanceryv1.NewAdminClient(c).GetStatus(ctx, new(chanceryv1.GetStatusRequest))
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	state, err := adminstatus.StateOf(resp)
-	if err == nil {
-		state.JWT, err = adminstatus.AskJWT(ctx, c)
+	if err != nil {
+		return nil, nil, err
 	}
-	if err == nil {
-		state.SPIRE, err = adminstatus.AskSPIRE(ctx, c)
+	jwt, err := jwtv1.NewJWTKeysClient(c).ListJWTKeys(ctx, new(jwtv1.ListJWTKeysRequest))
+	if err != nil && status.Code(err) != codes.Unimplemented {
+		return nil, nil, fmt.Errorf("querying the server's JWT keys: %w", err)
 	}
-	return state, err
+	state.JWT = adminstatus.JWTOf(jwt)
+	state.SPIRE, err = adminstatus.AskSPIRE(ctx, c)
+	return state, jwt, err
 }
 
 func (f *fleet) add(r *replica) {

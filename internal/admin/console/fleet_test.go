@@ -28,6 +28,9 @@ import (
 	"github.com/chancery-project/chancery/internal/api/downstreamv1"
 	"github.com/chancery-project/chancery/internal/api/fleetv1"
 	"github.com/chancery-project/chancery/internal/api/inspectionv1"
+	"github.com/chancery-project/chancery/internal/api/machinesv1"
+	"github.com/chancery-project/chancery/internal/api/operatorv1"
+	"github.com/chancery-project/chancery/internal/api/registrationsv1"
 	"github.com/chancery-project/chancery/internal/api/roles"
 	"github.com/chancery-project/chancery/internal/enforcement"
 	"github.com/chancery-project/chancery/internal/policy/frontend"
@@ -55,6 +58,7 @@ type fakeReplica struct {
 	inspectionv1.UnimplementedInspectionServer
 	fleetv1.UnimplementedFleetServer
 	downstreamv1.UnimplementedDownstreamServer
+	machinesv1.UnimplementedMachinesServer
 	name, notReady string
 	released       bool                            // it ignores queries
 	replicas       string                          // the live ones; empty for "a b c"
@@ -66,6 +70,8 @@ type fakeReplica struct {
 	objects        [][]byte                        // likewise
 	notices        map[string][]enforcement.Notice // likewise, by pod
 	clusters       []*downstreamv1.DownstreamCluster
+	machines       []*machinesv1.EnrolledMachine
+	refused        uint64 // in the last hour
 	called         sync.Map
 }
 
@@ -75,6 +81,7 @@ func (r *fakeReplica) GetStatus(context.Context, *chanceryv1.GetStatusRequest) (
 		replicas = append(replicas, &chanceryv1.Replica{Name: name})
 	}
 	return &chanceryv1.GetStatusResponse{Time: timestamppb.Now(), TrustDomain: "example.org", NotReady: r.notReady,
+		Outcomes: []*chanceryv1.GetStatusResponse_Outcome{{Outcome: "DENIED", Hour: r.refused}},
 		Policies: new(chanceryv1.GetStatusResponse_Policies),
 		Store:    &chanceryv1.GetStatusResponse_Store{Replica: r.name, Driver: "b", Replicas: replicas}}, nil
 }
@@ -182,6 +189,9 @@ func (r *fakeReplica) serve(t *testing.T) string {
 	inspectionv1.RegisterInspectionServer(g, r)
 	fleetv1.RegisterFleetServer(g, r)
 	downstreamv1.RegisterDownstreamServer(g, r)
+	machinesv1.RegisterMachinesServer(g, r)
+	operatorv1.RegisterOperatorServer(g, operatorv1.UnimplementedOperatorServer{})
+	registrationsv1.RegisterRegistrationsServer(g, registrationsv1.UnimplementedRegistrationsServer{})
 	go g.Serve(l)
 	t.Cleanup(g.Stop)
 	return l.Addr().String()
@@ -195,6 +205,7 @@ func browse(t *testing.T, servers ...string) func(page string, want ...string) s
 	return func(page string, want ...string) string {
 		t.Helper()
 		body := request(c, c.session.origin+cookie.Path+page, func(r *http.Request) { r.AddCookie(cookie) }).Body.String()
+		body = strings.ReplaceAll(body, "<wbr>", "")
 		for _, w := range want {
 			if !strings.Contains(body, w) {
 				t.Errorf("page %q lacks %q:\n%s", page, w, body)
@@ -282,7 +293,7 @@ func TestOnlyViewerRPCsAreCalled(t *testing.T) {
 			t.Errorf("the console calls %s, which needs the role %v", method, role)
 		}
 	}
-	if n < 7 {
+	if n < 11 {
 		t.Errorf("only %d RPCs were called", n)
 	}
 }

@@ -14,22 +14,27 @@ const (
 
 // listing is one page of a table's rows.
 type listing[T any] struct {
-	Rows               []T
+	Rows []T
+	position
+}
+
+// position is the place of a page among the others.
+type position struct {
 	First, Last, Total int
 	Previous, Next     string // links; empty at either end
 }
 
 // paginate selects the page that the query names, or the nearest that exists.
 func paginate[T any](rows []T, path string, query url.Values) listing[T] {
-	return paginateFirst(rows, len(rows), path, query)
+	return paginateBy(pageSize, rows, len(rows), path, query)
 }
 
-// paginateFirst is like paginate, but takes only the first of total rows. They must reach to the end of the page.
-func paginateFirst[T any](rows []T, total int, path string, query url.Values) listing[T] {
-	last := max(1, (total+pageSize-1)/pageSize)
+// paginateBy is like paginate for any page size. It needs only the first of total rows, up to the end of the page.
+func paginateBy[T any](size int, rows []T, total int, path string, query url.Values) listing[T] {
+	last := max(1, (total+size-1)/size)
 	n := min(pageOf(query), last)
-	from, to := min((n-1)*pageSize, len(rows)), min(n*pageSize, len(rows))
-	l := listing[T]{Rows: rows[from:to], First: from + 1, Last: to, Total: total}
+	from, to := min((n-1)*size, len(rows)), min(n*size, len(rows))
+	l := listing[T]{rows[from:to], position{First: from + 1, Last: to, Total: total}}
 	if n > 1 {
 		l.Previous = link(path, query, "page", strconv.Itoa(n-1))
 	}

@@ -156,11 +156,12 @@ func (p *exportParser) parseObjects(parser frontend.Parser, e *export) (objects 
 
 // sets returns the policies that apply to each workload.
 func (m *mesh) sets(of ...*workloads.Workload) []*policy.Set {
-	plain := make([]policy.Workload, len(of))
+	a := attach.NewWith(m.parser.Resolver(), m.settings)
+	a.Replace("", m.objects)
+	sets := make([]*policy.Set, len(of))
 	for i, w := range of {
-		plain[i] = w.Workload
+		sets[i] = a.Preview(w.Workload)
 	}
-	sets, _ := attach.SetsWith(m.parser.Resolver(), m.settings, m.objects, plain)
 	return sets
 }
 

@@ -8,14 +8,23 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"github.com/chancery-project/chancery/ca/checkup"
+	"github.com/chancery-project/chancery/csr"
+	adminclient "github.com/chancery-project/chancery/internal/admin/client"
 	"github.com/chancery-project/chancery/internal/admin/paging"
 	"github.com/chancery-project/chancery/internal/api/fleetv1"
+	"github.com/chancery-project/chancery/internal/api/machinesv1"
 )
 
 // nodeStates are the states of a node, in the order of the page.
-var nodeStates = []string{string(checkup.Critical), string(checkup.Warning), "unknown", "updating", "healthy"}
+var nodeStates = []string{
+	string(checkup.Critical), string(checkup.Warning), "offline", "unknown", "updating", "healthy",
+}
 
 // node is a node or a machine, as all replicas report it. Without a name, it has the agents whose node is not known.
 type node struct {
@@ -28,7 +37,8 @@ type node struct {
 	Sidecars             int
 	Replicas             []string
 	State                string
-	Notes                []string // the reasons for State
+	Notes                []string  // the reasons for State
+	LastSeen             time.Time // of an enrolled machine
 
 	sidecars [][]uint64 // by replica
 	pending  uint64
@@ -42,6 +52,7 @@ type nodes struct {
 	// Complete is set if every replica reported its nodes, and knows which need an agent.
 	Complete        bool
 	SeveralClusters bool
+	Offline         int // machines
 }
 
 // nodeTable has the nodes by cluster and name.
@@ -56,7 +67,7 @@ func (t nodeTable) get(cluster, name string) *node {
 }
 
 // loadNodes pages in the console: a replica sends only one row for each node, and cannot tell which are missing.
-func loadNodes(_ context.Context, f *fleet, query url.Values) (any, error) {
+func loadNodes(ctx context.Context, f *fleet, query url.Values) (any, error) {
 	search, err := paging.NewSearch(query.Get("q"))
 	if err != nil {
 		return nil, err
@@ -72,6 +83,7 @@ func loadNodes(_ context.Context, f *fleet, query url.Values) (any, error) {
 		table.add(r)
 		reported++
 	}
+	table.addMachines(ctx, f)
 	// Whatever is found without any agent is about the replicas, and belongs to no node.
 	common := f.assess(func(*replica) ([]*fleetv1.SurveyedAgent, []*fleetv1.ExpectedAgent) { return nil, nil })
 	v := &nodes{Search: query.Get("q"), SeveralClusters: len(f.State().Clusters) > 1,
@@ -79,6 +91,9 @@ func loadNodes(_ context.Context, f *fleet, query url.Values) (any, error) {
 	var rows []*node
 	for _, n := range table {
 		n.judge(f, common.Findings, common.Unknown, v.Complete)
+		if n.State == "offline" {
+			v.Offline++
+		}
 		kind := "node"
 		if n.Machine {
 			kind, n.Cluster = "machine", ""
@@ -140,6 +155,29 @@ func (t nodeTable) add(r *replica) {
 	}
 }
 
+// addMachines enters the enrolled machines, including those without a connected agent. It asks every replica, because
+// each knows only its own contacts exactly.
+func (t nodeTable) addMachines(ctx context.Context, f *fleet) {
+	answers, err := gather(f, func(c *adminclient.Conn) (*machinesv1.ListMachinesResponse, error) {
+		resp, err := machinesv1.NewMachinesClient(c).ListMachines(ctx, new(machinesv1.ListMachinesRequest), largeResponse)
+		if status.Code(err) == codes.Unimplemented { // such a server cannot enroll machines
+			return nil, nil
+		}
+		return resp, err
+	})
+	if err != nil {
+		f.addGap("Offline machines could not be listed: " + err.Error())
+	}
+	for _, a := range answers {
+		for _, m := range a.GetMachines() {
+			n := t.get(csr.MachineCluster, m.GetName())
+			if n.Machine = true; timeOf(m.LastSeen).After(n.LastSeen) {
+				n.LastSeen = timeOf(m.LastSeen)
+			}
+		}
+	}
+}
+
 func appendAt[T any](m map[*replica][]T, r *replica, values ...T) map[*replica][]T {
 	if len(values) == 0 {
 		return m
@@ -177,6 +215,11 @@ func (n *node) judge(f *fleet, commonFindings []checkup.Finding, commonUnknown [
 	}
 	if n.pending > 0 {
 		note("updating", plural(n.pending, "agent has", "agents have")+" not acknowledged the latest roots and CRLs")
+	}
+	if n.Machine && !n.HasAgent && complete {
+		note("offline", "its agent is connected to no replica")
+	} else if n.Machine && !n.HasAgent {
+		note("unknown", "its agent is not connected to the replicas that reported their agents")
 	}
 	// A node or machine agent is checked by the replica that it is connected to. Sidecars may be at any replica.
 	if !complete && !n.Machine && (n.Sidecars > 0 || !n.HasAgent) {

@@ -1,14 +1,18 @@
 package console
 
 import (
+	"context"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/internal/api/fleetv1"
+	"github.com/chancery-project/chancery/internal/api/machinesv1"
 )
 
 func surveyOf(nodes ...*fleetv1.SurveyedNode) *fleetv1.SurveyAgentsResponse {
@@ -67,5 +71,24 @@ func TestNodesAreJoinedAcrossReplicas(t *testing.T) {
 	check(browse(t, a.serve(t), released.serve(t))("nodes", "Replica b did not report its nodes"), partial)
 	if body := browse(t, released.serve(t))("nodes", "No node was reported"); strings.Contains(body, "healthy") {
 		t.Error(body)
+	}
+}
+
+func (r *fakeReplica) ListMachines(
+	context.Context, *machinesv1.ListMachinesRequest,
+) (*machinesv1.ListMachinesResponse, error) {
+	return &machinesv1.ListMachinesResponse{Machines: r.machines}, nil
+}
+
+func TestAMachineIsOfflineOnlyIfNoReplicaHasIt(t *testing.T) {
+	seen := func(age time.Duration) []*machinesv1.EnrolledMachine {
+		return []*machinesv1.EnrolledMachine{{Name: "off", LastSeen: timestamppb.New(time.Now().Add(-age))}, {Name: "on"}}
+	}
+	a := &fakeReplica{name: "a", replicas: "a b", machines: seen(3 * time.Hour), survey: surveyOf(
+		&fleetv1.SurveyedNode{Cluster: csr.MachineCluster, Name: "on", Machine: true, Agents: fingerprints("on")})}
+	b := &fakeReplica{name: "b", replicas: "a b", machines: seen(20 * day), survey: surveyOf()}
+	browse(t, a.serve(t), b.serve(t))("nodes?q=offline", "1–1 of 1", "1 machine is offline", "last seen 3 h")
+	if body := browse(t, b.serve(t), "gone")("nodes?q=machine", "1–2 of 2"); strings.Contains(body, "offline") {
+		t.Errorf("a machine is offline, although a replica was not asked:\n%s", body)
 	}
 }

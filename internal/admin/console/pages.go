@@ -1,6 +1,7 @@
 package console
 
 import (
+	"cmp"
 	"context"
 	"net/http"
 	"net/url"
@@ -17,6 +18,8 @@ type page struct {
 	Refresh int
 	// Section is the path of the navigation entry of a page that has none of its own.
 	Section string
+	// Tab is its label among the pages of its section. A page with a Section and no Tab is about one object.
+	Tab string
 
 	template string
 	byNode   bool // it needs the agents of each node
@@ -29,8 +32,14 @@ var pages = []page{
 	{Path: "rotation", Title: "Rotation", Refresh: 2, template: "rotation", load: loadRotation},
 	{Path: "clusters", Title: "Clusters", template: "clusters", load: loadClusters},
 	{Path: "nodes", Title: "Nodes", template: "nodes", byNode: true, load: loadNodes},
-	{Path: "identities", Title: "Identities", template: "identities", load: loadIdentities},
+	{Path: "identities", Title: "Identities", Tab: "In use", template: "identities", load: loadIdentities},
+	{Path: "registrations", Title: "Registrations", Section: "identities", Tab: "Registrations",
+		template: "registrations", load: loadRegistrations},
+	{Path: "revocations", Title: "Revocations", Section: "identities", Tab: "Revocations",
+		template: "revocations", load: loadRevocations},
 	{Path: "refusals", Title: "Refusals", template: "refusals", load: loadRefusals},
+	{Path: "mesh", Title: "Mesh", Tab: "Namespaces", template: "namespaces", load: loadNamespaces},
+	{Path: "graph", Title: "Who may call whom", Section: "mesh", Tab: "Graph", template: "graph", load: loadGraph},
 	{Path: "access", Title: "Access", template: "access", load: loadAccess},
 	{Path: "pod", Title: "Pod", Section: "identities", template: "pod-page", load: loadPod},
 	{Path: "workload", Title: "Who may call", Section: "access", template: "workload", load: loadWorkload},
@@ -52,6 +61,27 @@ func (v *view) ListsProblems() bool { return v.State() == nil || v.Page.Path == 
 // Lists reports whether the navigation has an entry for a page. Only a parent CA has clusters.
 func (v *view) Lists(p page) bool {
 	return p.Section == "" && (p.Path != "clusters" || len(v.Clusters) > 0 || v.Page.Path == p.Path)
+}
+
+// Tabs returns the pages that share this page's entry in the navigation.
+func (v *view) Tabs() (all []page) {
+	for _, p := range v.Pages {
+		if p.Tab != "" && v.Page.Tab != "" && cmp.Or(p.Section, p.Path) == cmp.Or(v.Page.Section, v.Page.Path) {
+			all = append(all, p)
+		}
+	}
+	return all
+}
+
+// spiffeID is an ID in two parts. Own is the CA's trust domain, which tables do not repeat, or else empty.
+type spiffeID struct{ Own, Rest string }
+
+// ID splits a SPIFFE ID.
+func (v *view) ID(id string) spiffeID {
+	if own := "spiffe://" + v.State().TrustDomain; strings.HasPrefix(id, own+"/") {
+		return spiffeID{own, id[len(own):]}
+	}
+	return spiffeID{Rest: id}
 }
 
 func (c *Console) servePage(w http.ResponseWriter, r *http.Request) {

@@ -23,25 +23,35 @@ type refusals struct {
 }
 
 func loadRefusals(ctx context.Context, f *fleet, query url.Values) (any, error) {
-	search, err := paging.NewSearch(query.Get("q"))
-	if err != nil {
-		return nil, err
-	}
 	// Each replica may have all rows up to the end of the page.
 	request := &inspectionv1.ListRefusalsRequest{Search: query.Get("q"), Limit: uint32(pageOf(query) * pageSize)}
-	answers, err := gather(f, func(c *adminclient.Conn) (*inspectionv1.ListRefusalsResponse, error) {
-		return inspectionv1.NewInspectionClient(c).ListRefusals(ctx, request, largeResponse)
-	})
+	all, answers, err := askRefusals(ctx, f, request)
 	if err != nil {
 		return nil, err
 	}
-	v, omitted := &refusals{Search: query.Get("q")}, 0
-	var all []refusal
+	v, total := &refusals{Search: query.Get("q")}, len(all)
 	for _, a := range answers {
-		omitted += int(a.GetOmitted())
+		total += int(a.GetOmitted())
 		if since := timeOf(a.GetSince()); since.After(v.Since) {
 			v.Since = since
 		}
+	}
+	v.listing = paginateBy(pageSize, all, total, "refusals", query)
+	return v, nil
+}
+
+// askRefusals returns the matching refusals of all replicas, the latest first, and the replicas' answers.
+func askRefusals(
+	ctx context.Context, f *fleet, request *inspectionv1.ListRefusalsRequest,
+) (all []refusal, answers []*inspectionv1.ListRefusalsResponse, _ error) {
+	search, err := paging.NewSearch(request.Search)
+	if err != nil {
+		return nil, nil, err
+	}
+	answers, err = gather(f, func(c *adminclient.Conn) (*inspectionv1.ListRefusalsResponse, error) {
+		return inspectionv1.NewInspectionClient(c).ListRefusals(ctx, request, largeResponse)
+	})
+	for _, a := range answers {
 		for _, r := range a.GetRefusals() {
 			if search.MatchesRefusal(r) { // an older server ignores the search
 				all = append(all, refusal{r, a.GetReplica()})
@@ -49,6 +59,5 @@ func loadRefusals(ctx context.Context, f *fleet, query url.Values) (any, error) 
 		}
 	}
 	slices.SortStableFunc(all, func(a, b refusal) int { return timeOf(b.Last).Compare(timeOf(a.Last)) })
-	v.listing = paginateFirst(all, len(all)+omitted, "refusals", query)
-	return v, nil
+	return all, answers, err
 }

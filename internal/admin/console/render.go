@@ -54,7 +54,7 @@ func render(w http.ResponseWriter, code int, name string, data any) {
 	}
 	w.Header().Set("Content-Type", "text/html; charset=utf-8")
 	w.WriteHeader(code)
-	io.WriteString(w, strings.Map(visible, b.String()))
+	io.WriteString(w, adaptToWidth(strings.Map(visible, b.String())))
 }
 
 // visible replaces control and format characters, with which a name could hide or reorder the text around it.

@@ -159,7 +159,7 @@ func (v *workload) listCallers(m *mesh, e *policy.Effective, q policy.Query, que
 		}
 	}
 	l := paginate(append(admitted, denied...), "workload", query)
-	v.Callers = listing[caller]{First: l.First, Last: l.Last, Total: l.Total, Previous: l.Previous, Next: l.Next}
+	v.Callers.position = l.position
 	for _, id := range l.Rows {
 		q.Peer.ID = id
 		c := caller{Name: assert.PeerName(q.Peer), Decision: e.Decide(q)}

@@ -72,8 +72,10 @@ type ServerDescription struct {
 	Replicas []*ListedReplica `protobuf:"bytes,6,rep,name=replicas,proto3" json:"replicas,omitempty"`
 	// JSON in the shape of a server's config, with only the keys that decide how policies are read.
 	PolicySettings []byte `protobuf:"bytes,7,opt,name=policy_settings,json=policySettings,proto3" json:"policy_settings,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// The age at which the server rotates the root, or 0 if it never does. An older server leaves it unset.
+	RootMaxAgeSeconds *int64 `protobuf:"varint,8,opt,name=root_max_age_seconds,json=rootMaxAgeSeconds,proto3,oneof" json:"root_max_age_seconds,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *ServerDescription) Reset() {
@@ -153,6 +155,13 @@ func (x *ServerDescription) GetPolicySettings() []byte {
 		return x.PolicySettings
 	}
 	return nil
+}
+
+func (x *ServerDescription) GetRootMaxAgeSeconds() int64 {
+	if x != nil && x.RootMaxAgeSeconds != nil {
+		return *x.RootMaxAgeSeconds
+	}
+	return 0
 }
 
 type ListedReplica struct {
@@ -981,7 +990,7 @@ var File_chancery_operator_proto protoreflect.FileDescriptor
 const file_chancery_operator_proto_rawDesc = "" +
 	"\n" +
 	"\x17chancery_operator.proto\x12\vchancery.v1\x1a\x0echancery.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x17\n" +
-	"\x15DescribeServerRequest\"\x82\x02\n" +
+	"\x15DescribeServerRequest\"\xd1\x02\n" +
 	"\x11ServerDescription\x12\x18\n" +
 	"\areplica\x18\x01 \x01(\tR\areplica\x12!\n" +
 	"\ftrust_domain\x18\x02 \x01(\tR\vtrustDomain\x12\x1d\n" +
@@ -990,7 +999,9 @@ const file_chancery_operator_proto_rawDesc = "" +
 	"\alog_dir\x18\x04 \x01(\tR\x06logDir\x12\x17\n" +
 	"\alog_key\x18\x05 \x01(\tR\x06logKey\x126\n" +
 	"\breplicas\x18\x06 \x03(\v2\x1a.chancery.v1.ListedReplicaR\breplicas\x12'\n" +
-	"\x0fpolicy_settings\x18\a \x01(\fR\x0epolicySettings\"P\n" +
+	"\x0fpolicy_settings\x18\a \x01(\fR\x0epolicySettings\x124\n" +
+	"\x14root_max_age_seconds\x18\b \x01(\x03H\x00R\x11rootMaxAgeSeconds\x88\x01\x01B\x17\n" +
+	"\x15_root_max_age_seconds\"P\n" +
 	"\rListedReplica\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x17\n" +
 	"\alog_key\x18\x02 \x01(\tR\x06logKey\x12\x12\n" +
@@ -1122,6 +1133,7 @@ func file_chancery_operator_proto_init() {
 	if File_chancery_operator_proto != nil {
 		return
 	}
+	file_chancery_operator_proto_msgTypes[1].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

@@ -40,6 +40,11 @@ var pages = []page{
 	{"nodes", "nodes", "sidecar"},
 	{"identities", "identities", "of {n}<"},
 	{"identities, search", "identities?q=cluster.local+app&sort=expiry", "of {n}<"},
+	{"registrations", "registrations", "of {n}<"},
+	{"revocations", "revocations", "<tbody>"},
+	{"namespaces", "mesh", ">{n}<"},
+	{"graph", "graph", `<path class`},
+	{"graph, one namespace", "graph?namespace=bench-1", "in bench-2"},
 	{"refusals", "refusals", "<tbody>"},
 	{"access", "access", "of {n}<"},
 	{"access, search", "access?q=version=v1&after=bench-8", "of {n}<"},
@@ -111,6 +116,7 @@ func measure(dir, binary string, identities, rounds int) []result {
 	parts.Check(server.WaitFor(ctx, "readiness", func() bool {
 		return parts.Get(ctx, "http://"+addresses["metrics"]+"/readyz") == nil
 	}))
+	addInventory(ctx, dir, binary, config, identities)
 	defer connectAgents(ctx, dir, addresses["listen"], tokens, identities)()
 	parts.Must(exec.CommandContext(ctx, binary, "rotate", "start", "--root", "-c", config).Output())
 
@@ -143,12 +149,26 @@ func measure(dir, binary string, identities, rounds int) []result {
 			r.console += after.console - before.console
 			r.bytes += after.bytes - before.bytes
 			want := strings.ReplaceAll(p.want, "{n}", count)
-			if !strings.Contains(body, want) || strings.Contains(body, "Incomplete.") {
+			if body = strings.ReplaceAll(body, "<wbr>", ""); !strings.Contains(body, want) || strings.Contains(body, "Incomplete.") {
 				panic(fmt.Sprintf("page %s is incomplete or lacks %q:\n%.4000s", p.name, want, body))
 			}
 		}
 	}
 	return results
+}
+
+// addInventory creates as many registrations as there are identities, and one revocation.
+func addInventory(ctx context.Context, dir, binary, config string, identities int) {
+	file, text := filepath.Join(dir, "registrations.yaml"), []byte("registrations:\n")
+	for i := range identities {
+		text = fmt.Appendf(text, "- {spiffeId: /app-%d, machine: vm-%d, selectors: [uid:%[1]d]}\n", i, i/10)
+	}
+	parts.Check(os.WriteFile(file, text, 0o600))
+	for _, args := range [][]string{{"registration", "apply", "-f", file}, {"revoke", "spiffe://cluster.local/gone"}} {
+		if out, err := exec.CommandContext(ctx, binary, append(args, "-c", config)...).CombinedOutput(); err != nil {
+			panic(fmt.Sprintf("chancery %s: %v: %s", args[0], err, out))
+		}
+	}
 }
 
 // policies returns a policy for each namespace, and one for every tenth workload.

@@ -23,6 +23,26 @@ function background(element) {
 }
 
 /**
+ * Returns the words of an element's own text that continue on another line. Longer words may not fit on any line.
+ * @param {Element} element
+ * @returns {string[]}
+ */
+function brokenWords(element) {
+  const broken = [];
+  const range = document.createRange();
+  for (const node of element.childNodes) {
+    if (!(node instanceof Text)) continue;
+    for (const word of node.data.matchAll(/(?<![a-z0-9])[a-z0-9]{2,40}(?![a-z0-9])/gi)) {
+      range.setStart(node, word.index);
+      range.setEnd(node, word.index + word[0].length);
+      const boxes = [...range.getClientRects()].filter((box) => box.width > 0);
+      if (boxes.some((box) => box.top > boxes[0].top + 4)) broken.push(word[0]);
+    }
+  }
+  return broken;
+}
+
+/**
  * Lists the faults of the current page.
  * @param {boolean} dark whether the browser prefers a dark theme
  * @returns {string[]}
@@ -36,6 +56,10 @@ function audit(dark) {
   for (const element of document.body.querySelectorAll("*")) {
     const start = element.outerHTML.slice(0, 100);
     if (element.id && document.getElementById(element.id) !== element) faults.push(`duplicate ID: ${start}`);
+    if (element.matches(".scroll, .graph li") && element.scrollWidth > element.clientWidth) {
+      faults.push(`content is out of view: ${start}`);
+    }
+    for (const word of brokenWords(element)) faults.push(`the word ${word} is broken: ${start}`);
     if (element.matches("table:not(:has(thead th))")) faults.push(`no column headers: ${start}`);
     if (element.matches("input:not([type=hidden]), select, textarea")) {
       if (!(/** @type {HTMLInputElement} */ (element).labels?.length)) faults.push(`no label: ${start}`);

@@ -1,0 +1,238 @@
+package console
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net/url"
+	"slices"
+	"strings"
+
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/internal/admin/paging"
+	"github.com/chancery-project/chancery/policy"
+	"github.com/chancery-project/chancery/policy/witness"
+	"github.com/chancery-project/chancery/policy/workloads"
+	"github.com/chancery-project/chancery/trust"
+)
+
+// The limits that keep a graph readable.
+const (
+	graphTargets = 12 // the called workloads on a page
+	graphSources = 14 // the boxes of callers
+	maxListed    = 10 // the callers, or groups of callers, of one workload
+)
+
+// graph is the page that draws the callers on the left, and the workloads that they may call on the right.
+type graph struct {
+	listing[*callee]
+	Enabled           bool
+	Search, Namespace string
+	Sources           []source
+	Edges             []edge
+	Cut               bool // some callers have no box of their own
+}
+
+// source is a box on the left: a caller, or a group of callers.
+type source struct {
+	Name, Detail string
+	Link         string // empty if no page has more
+	Class        string // of its box and its edges
+}
+
+var (
+	anyone   = source{Name: "Anyone", Detail: "even in plaintext", Class: "open"}
+	everyone = source{Name: "Every workload", Detail: "with mutual TLS", Class: "group"}
+	notDrawn = source{Name: "More callers", Detail: "not drawn", Class: "group"}
+)
+
+// probeLabel is in each identity that package witness invents.
+const probeLabel = "chancery-probe"
+
+// permit is the reach of a source on one workload.
+type permit struct {
+	source
+	Reach reach
+}
+
+// callee is a box on the right.
+type callee struct {
+	target
+	Box     source
+	Callers []permit
+	More    int    // the permits beyond maxListed
+	Partial bool   // only a part of its rules was tried
+	Invalid string // why its policies cannot be decided
+}
+
+// edge joins two boxes. From and To are their centers, in percent of the graph's height.
+type edge struct {
+	permit
+	Callee   string
+	From, To float64
+}
+
+// account is an identity that workloads call with.
+type account struct {
+	namespace, name string
+	workloads       []*workloads.Workload
+}
+
+func loadGraph(ctx context.Context, f *fleet, query url.Values) (any, error) {
+	search, err := paging.NewSearch(query.Get("q"))
+	if err != nil {
+		return nil, err
+	}
+	m, err := askMesh(ctx, f, new(chanceryv1.WorkloadQuery))
+	if m == nil {
+		return new(graph), err
+	}
+	g := &graph{Enabled: true, Search: query.Get("q"), Namespace: query.Get("namespace")}
+	selected := slices.DeleteFunc(slices.Clone(m.workloads), func(w *workloads.Workload) bool {
+		return g.Namespace != "" && w.Namespace != g.Namespace || !search.Matches(w.String(), w.ServiceAccount)
+	})
+	page := paginateBy(graphTargets, selected, len(selected), "graph", query)
+	g.position = page.position
+	accounts := accountsOf(m.workloads)
+	for i, set := range m.sets(page.Rows...) {
+		w := page.Rows[i]
+		c := &callee{target: m.targetOf(w, set), Box: boxOf(w)}
+		if e, err := policy.NewEffective(set); err != nil {
+			c.Invalid = err.Error()
+		} else {
+			c.findCallers(e, m.own, accounts)
+		}
+		g.Rows = append(g.Rows, c)
+	}
+	g.layOut()
+	return g, nil
+}
+
+func boxOf(w *workloads.Workload) source {
+	s := source{Name: cmp.Or(w.Name, w.ServiceAccount), Detail: "in " + w.Namespace, Link: workloadLink(w)}
+	if s.Name != w.ServiceAccount {
+		s.Detail += ", as " + w.ServiceAccount
+	}
+	return s
+}
+
+// accountsOf groups workloads by their identity, and sorts the groups.
+func accountsOf(all []*workloads.Workload) []account {
+	all = slices.Clone(all)
+	slices.SortFunc(all, func(a, b *workloads.Workload) int {
+		return cmp.Or(strings.Compare(a.Namespace, b.Namespace), strings.Compare(a.ServiceAccount, b.ServiceAccount))
+	})
+	accounts := make([]account, 0, len(all))
+	for start, i := 0, 1; i <= len(all); i++ {
+		if w := all[start]; i == len(all) || all[i].Namespace != w.Namespace || all[i].ServiceAccount != w.ServiceAccount {
+			accounts, start = append(accounts, account{w.Namespace, w.ServiceAccount, all[start:i]}), i
+		}
+	}
+	return accounts
+}
+
+func (a account) source() source {
+	if len(a.workloads) > 1 {
+		return source{Name: number(len(a.workloads)) + " workloads", Detail: "in " + a.namespace + ", as " + a.name,
+			Link: link("access", nil, "q", a.namespace+"/ "+a.name)}
+	}
+	return boxOf(a.workloads[0])
+}
+
+// findCallers lists the widest groups first. A narrower group, or one account, follows only if it may send more.
+func (c *callee) findCallers(e *policy.Effective, own trust.Domain, accounts []account) {
+	reaches, t := reachOf(e, own, accounts)
+	c.Partial = t.partial
+	add := func(r, floor reach, s func() source) reach {
+		if r > floor && len(c.Callers) == maxListed {
+			c.More++
+		} else if r > floor {
+			c.Callers = append(c.Callers, permit{s(), r})
+		}
+		return max(r, floor)
+	}
+	floor := add(t.reach(trust.ID{}), reachNone, func() source { return anyone })
+	floor = add(slices.Min(reaches), floor, func() source { return everyone })
+	floors := slices.Repeat([]reach{floor}, len(accounts))
+	for start, end := 0, 1; end <= len(accounts); end++ {
+		namespace := accounts[start].namespace
+		if end < len(accounts) && accounts[end].namespace == namespace {
+			continue
+		}
+		if end-start > 1 {
+			shared := add(slices.Min(reaches[start:end]), floor, func() source {
+				return source{Name: "Every workload", Detail: "in " + namespace, Class: "group",
+					Link: link("graph", nil, "namespace", namespace)}
+			})
+			for i := start; i < end; i++ {
+				floors[i] = shared
+			}
+		}
+		start = end
+	}
+	for i, a := range accounts {
+		add(reaches[i], floors[i], a.source)
+	}
+	for _, id := range witness.Peers(own, nil, e.Set()) {
+		if s, ok := stranger(id, e, accounts); ok && len(c.Callers)+c.More <= maxListed {
+			add(t.reach(id), floor, func() source { return s })
+		}
+	}
+}
+
+// stranger describes an identity that a policy names, unless a known workload has it or it is only an example of them.
+func stranger(id trust.ID, e *policy.Effective, accounts []account) (s source, ok bool) {
+	domain, path, _ := strings.Cut(strings.TrimPrefix(id.String(), "spiffe://"), "/")
+	local := slices.ContainsFunc(e.Aliases().All(), func(d trust.Domain) bool { return d.String() == domain })
+	switch example := strings.Contains(path, probeLabel); {
+	case id.IsZero(), example && local, strings.Contains(domain, probeLabel):
+		return s, false
+	case example:
+		return source{Name: "Identities", Detail: "of " + domain, Class: "group"}, true
+	case !local:
+		return source{Name: "/" + path, Detail: "of " + domain}, true
+	}
+	namespace, name, _ := strings.Cut(strings.TrimPrefix(path, "ns/"), "/sa/")
+	_, known := slices.BinarySearchFunc(accounts, account{namespace: namespace, name: name}, func(a, b account) int {
+		return cmp.Or(strings.Compare(a.namespace, b.namespace), strings.Compare(a.name, b.name))
+	})
+	return source{Name: "/" + path, Detail: "no known workload"}, !known
+}
+
+// layOut chooses the sources that get a box. Each box goes to the mean height of its workloads, so few edges cross.
+func (g *graph) layOut() {
+	for rank := range maxListed { // the workloads take turns
+		for _, c := range g.Rows {
+			if rank < len(c.Callers) && len(g.Sources) < graphSources && !slices.Contains(g.Sources, c.Callers[rank].source) {
+				g.Sources = append(g.Sources, c.Callers[rank].source)
+			}
+		}
+	}
+	center := func(i, n int) float64 { return 100 * (float64(i) + 0.5) / float64(n) }
+	sum, count := map[source]float64{}, map[source]float64{}
+	for i, c := range g.Rows {
+		drawn := slices.DeleteFunc(slices.Clone(c.Callers), func(p permit) bool {
+			return !slices.Contains(g.Sources, p.source)
+		})
+		if len(drawn) < len(c.Callers)+c.More {
+			g.Cut, drawn = true, append(drawn, permit{notDrawn, reachSome})
+		}
+		for _, p := range drawn {
+			e := edge{permit: p, Callee: c.Name, To: center(i, len(g.Rows))}
+			g.Edges = append(g.Edges, e)
+			sum[p.source], count[p.source] = sum[p.source]+e.To, count[p.source]+1
+		}
+	}
+	slices.SortStableFunc(g.Sources, func(a, b source) int { return cmp.Compare(sum[a]/count[a], sum[b]/count[b]) })
+	if g.Cut {
+		g.Sources = append(g.Sources, notDrawn)
+	}
+	for i, e := range g.Edges {
+		g.Edges[i].From = center(slices.Index(g.Sources, e.source), len(g.Sources))
+	}
+}
+
+// Path returns the edge as an SVG path.
+func (e edge) Path() string {
+	return fmt.Sprintf("M0 %.2f C50 %.2[1]f 50 %.2[2]f 100 %.2[2]f", e.From, e.To)
+}

@@ -1,0 +1,71 @@
+package console
+
+import (
+	"strings"
+
+	"golang.org/x/net/html"
+)
+
+// longWord is the length from which a name may also wrap after a dot, a colon or an underscore.
+const longWord = 16
+
+// adaptToWidth prepares a rendered page for narrow columns, so that no template has to. It lets names wrap at their
+// separators, and gives each table cell the heading that the style sheet shows when the rows are stacked.
+func adaptToWidth(page string) string {
+	var out strings.Builder
+	var headings []string
+	var inHead bool
+	column, open := 0, ""
+	for tokens := html.NewTokenizer(strings.NewReader(page)); ; {
+		kind := tokens.Next()
+		raw := string(tokens.Raw())
+		if kind == html.ErrorToken {
+			return out.String()
+		}
+		if kind == html.TextToken {
+			if inHead && open == "th" {
+				headings[len(headings)-1] += raw
+			} else if open != "title" && open != "textarea" && open != "option" { // these cannot contain tags
+				raw = breakable(raw)
+			}
+			out.WriteString(raw)
+			continue
+		}
+		name, _ := tokens.TagName()
+		if open = string(name); kind != html.StartTagToken {
+			inHead, open = inHead && open != "thead", ""
+		}
+		switch open {
+		case "thead":
+			inHead, headings = true, nil
+		case "tr":
+			column = 0
+		case "th", "td":
+			if inHead {
+				headings = append(headings, "")
+			} else if open == "td" && column < len(headings) && !strings.Contains(raw, " colspan=") {
+				raw = raw[:len(raw)-1] + ` data-label="` + headings[column] + `">`
+			}
+			column++
+		}
+		out.WriteString(raw)
+	}
+}
+
+// breakable inserts break opportunities into escaped text. Browsers would otherwise break a long name at any letter.
+func breakable(text string) string {
+	var out strings.Builder
+	for word := range strings.SplitAfterSeq(text, " ") {
+		separators := "/="
+		if len(strings.TrimSpace(word)) >= longWord {
+			separators = "/=.:_,"
+		}
+		for i := range len(word) {
+			if i > 0 && strings.IndexByte(separators, word[i-1]) >= 0 && !strings.ContainsRune("/ \n", rune(word[i])) {
+				out.WriteString("<wbr>")
+			}
+			out.WriteByte(word[i])
+		}
+	}
+	return out.String()
+}

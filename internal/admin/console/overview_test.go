@@ -1,0 +1,115 @@
+package console
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/ca/checkup"
+	"github.com/chancery-project/chancery/internal/api/inspectionv1"
+	"github.com/chancery-project/chancery/internal/api/jwtv1"
+)
+
+func TestRefusalsAreNotCalledHealthy(t *testing.T) {
+	refused := func(pod string, age time.Duration) *inspectionv1.RecentRefusal {
+		return &inspectionv1.RecentRefusal{Pod: pod, Reason: "DENIED", Last: timestamppb.New(time.Now().Add(-age))}
+	}
+	a := &fakeReplica{name: "a", replicas: "a b", survey: surveyOf(), refused: 57,
+		identities: []*inspectionv1.IdentityInUse{inUse("x/web-10", 1, time.Hour)},
+		refusals: []*inspectionv1.RecentRefusal{
+			refused("x/web-1", 0), refused("x/served", time.Second), refused("x/deleted", time.Hour),
+		}}
+	b := &fakeReplica{name: "b", replicas: "a b", survey: surveyOf(), released: true, refusals: a.refusals[:1],
+		identities: []*inspectionv1.IdentityInUse{inUse("x/served", 2, time.Hour)}}
+	a.survey.Expected, b.survey.Expected = nil, nil
+	body := browse(t, a.serve(t), b.serve(t))("", `href="./refusals?q=DENIED">57 requests`)
+	got := matches(`>([^<]*)</a></strong> was refused`, body)
+	if !slices.Equal(got, []string{"x/web-1"}) || strings.Contains(body, "No problems") {
+		t.Errorf("the pods without an identity are %q:\n%s", got, body)
+	}
+	if body := browse(t, a.serve(t), "gone")(""); strings.Contains(body, "no identity") {
+		t.Error("a pod is said to have no identity, although a replica was not asked")
+	}
+}
+
+func TestTimelineShowsOnlyPlannedRenewals(t *testing.T) {
+	now := time.Now()
+	cert := func(kind string, days time.Duration) checkup.Certificate {
+		return checkup.Certificate{Kind: kind, InUse: true, NotBefore: now, NotAfter: now.Add(days * day)}
+	}
+	keys := []*jwtv1.JWTKeyInfo{{State: "tainted"}, {State: "active", Until: timestamppb.New(now.Add(day))}}
+	for _, c := range []struct {
+		renewedBy  string
+		rootMaxAge *int64
+		crl        time.Duration
+		want       string
+	}{
+		{checkup.RenewedByServer, new(int64(100 * 86400)), 7, "JWT key 1, CRL 3.5, issuer 15, root 100"},
+		{checkup.RenewedByServer, new(int64(0)), 30, "JWT key 1, issuer 15, CRL -, root -"},
+		{checkup.RenewedByServer, nil, 7, "JWT key 1, CRL 3.5, issuer 15, root -"},
+		{checkup.RenewedByParent, new(int64(86400)), 7, "JWT key 1, CRL 3.5, issuer 15, root -"},
+		{checkup.RenewedByImport, nil, 7, "JWT key 1, CRL 3.5, issuer -, root -"},
+		{checkup.RenewedByFiles, nil, 7, "JWT key 1, CRL 3.5, issuer -, root -"},
+	} {
+		line := newTimeline(&checkup.State{Time: now, RenewedBy: c.renewedBy, CRLs: &checkup.CRLs{Ends: new(now.Add(c.crl * day))},
+			Certs: []checkup.Certificate{cert("root", 3650), cert("issuer", 30), cert("server", 1)}}, keys, c.rootMaxAge)
+		var got []string
+		for _, m := range line.Rows {
+			days := "-"
+			if !m.Planned.IsZero() {
+				days = fmt.Sprint(m.Planned.Sub(now).Hours() / 24)
+			}
+			got = append(got, m.Name+" "+days)
+		}
+		if strings.Join(got, ", ") != c.want {
+			t.Errorf("renewed by %s: got %q; want %s", c.renewedBy, got, c.want)
+		}
+		if first, last := line.At(now.Add(-day)), line.At(now.Add(3650*day)); first != 0 || last != 100 {
+			t.Errorf("the axis runs from %v to %v", first, last)
+		}
+	}
+}
+
+func TestAWaitingGateNamesACommand(t *testing.T) {
+	advice := func(r *chanceryv1.Rotation, gate string, laggards ...*inspectionv1.Laggard) string {
+		return strings.Join((&rotation{Rotation: r, Laggards: laggards}).Advice(&chanceryv1.Gate{Name: gate}), " ")
+	}
+	root, migration := &chanceryv1.Rotation{Phase: "distribute"}, &chanceryv1.Rotation{Phase: "issue", ToDomain: "new"}
+	for _, c := range []struct{ got, want, not string }{
+		{advice(root, "consumers", &inspectionv1.Laggard{Pod: "a/b"}), "`chancery why a/b`", "NAMESPACE"},
+		{advice(root, "consumers", &inspectionv1.Laggard{Machine: "vm"}), "`chancery machine evict vm`", "NAMESPACE"},
+		{advice(root, "consumers", &inspectionv1.Laggard{Machine: "a;b"}), "override consumers --dry-run`", "a;b"},
+		{advice(root, "successor"), "`chancery authority csr`", "override"},
+		{advice(root, "newer"), "`chancery rotate status`", "override"},
+		{advice(migration, "share"), "`chancery trust migrate issue --share 100`", "rotate"},
+		{advice(migration, "consumers"), "`chancery trust migrate override consumers --dry-run`", "rotate"},
+	} {
+		if !strings.Contains(c.got, c.want) || strings.Contains(c.got, c.not) {
+			t.Errorf("the advice is %q; want %q without %q", c.got, c.want, c.not)
+		}
+	}
+	if got := (&rotation{Rotation: root}).Advice(&chanceryv1.Gate{Name: "consumers", Passed: true}); got != nil {
+		t.Errorf("a passed gate has the advice %q", got)
+	}
+}
+
+func TestAnOlderServerIsNamedAsTheCause(t *testing.T) {
+	get := browse(t, (&fakeReplica{name: "a"}).serve(t))
+	get("registrations", "too old for this page")
+	get("revocations", "too old for this page")
+}
+
+func TestAdaptingToWidthChangesOnlyWhereLinesBreak(t *testing.T) {
+	const table = `<title>a/b</title><thead><tr><th>A</th><th>B &amp; C</th></tr></thead><tr><th>x</th><td%s>%s</td></tr>` +
+		`<tr><td colspan="2"><a href="./a/b">1.5 y</a><textarea>a/b</textarea><option>a/b</option></td></tr>`
+	got := adaptToWidth(fmt.Sprintf(table, "", "spiffe://example.org/&lt;a&gt; b/c"))
+	want := fmt.Sprintf(table, ` data-label="B &amp; C"`, "spiffe://<wbr>example.<wbr>org/<wbr>&lt;a&gt; b/<wbr>c")
+	if got != want {
+		t.Errorf("got  %s\nwant %s", got, want)
+	}
+}

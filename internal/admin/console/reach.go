@@ -1,0 +1,206 @@
+package console
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	"github.com/chancery-project/chancery/policy"
+	"github.com/chancery-project/chancery/policy/witness"
+	"github.com/chancery-project/chancery/trust"
+)
+
+// maxDecisions limits the calls of Decide for one workload of the graph. Beyond it, fewer requests are tried.
+const maxDecisions = 20_000
+
+// reach is how many of a workload's sample requests a caller may send.
+type reach int8
+
+const (
+	reachNone reach = iota
+	reachSome
+	reachAll
+)
+
+// IsAll reports whether every sample request is allowed.
+func (r reach) IsAll() bool { return r == reachAll }
+
+// trial decides sample requests against the policies of one workload.
+type trial struct {
+	policies *policy.Effective
+	queries  []policy.Query
+	partial  bool // the rules call for more queries
+}
+
+// newTrial builds HTTP requests from the rules, on each port that the rules tell apart. It keeps as many as the
+// budget allows for this number of callers.
+func newTrial(e *policy.Effective, callers int) *trial {
+	set, most := e.Set(), max(1, maxDecisions/callers)
+	probes, more := witness.Probes(set)
+	t := &trial{policies: e, partial: more}
+	ports := witness.Ports(nil, set)
+	for _, p := range append(probes, portProbes(set, most+1)...) {
+		for _, port := range ports {
+			if len(t.queries) == most {
+				t.partial = true
+				return t
+			}
+			t.queries = append(t.queries, p.Query(policy.HTTP, port, trust.ID{}, set.Requests))
+		}
+	}
+	return t
+}
+
+// reach decides the requests for a caller. The zero ID is a caller without mutual TLS.
+func (t *trial) reach(id trust.ID) reach {
+	var admitted, restricted bool
+	for _, q := range t.queries {
+		q.Peer.ID = id
+		outcome := t.policies.Decide(q).Outcome
+		admitted, restricted = admitted || outcome != policy.Denied, restricted || outcome != policy.Allowed
+		if admitted && restricted {
+			return reachSome
+		}
+	}
+	if admitted {
+		return reachAll
+	}
+	return reachNone
+}
+
+// portProbes returns about most requests for Linkerd's routes, from each network that their grants name. It leaves out
+// the route of the kubelet's probes, which is open on nearly every pod.
+func portProbes(set *policy.Set, most int) (all []witness.Probe) {
+	add := func(request policy.Clause, grants []*policy.Grant) {
+		from := policy.Match{Field: policy.FieldSourceIP}
+		for _, g := range grants {
+			for _, n := range g.Networks {
+				from.Values = append(from.Values, policy.Value{Type: policy.Network, Net: n.Net})
+			}
+		}
+		for p := range witness.Variants(append(request, from), set) {
+			if all = append(all, p); len(all) >= most {
+				return
+			}
+		}
+	}
+	for _, port := range set.Ports {
+		add(nil, port.Grants)
+		for _, route := range port.Routes {
+			for _, rule := range route.Rules {
+				if route.Ref == policy.Default(policy.DefaultProbe) || len(all) >= most {
+					break
+				}
+				matches := rule.Matches
+				if len(matches) == 0 {
+					matches = []policy.RouteMatch{{}}
+				}
+				for _, m := range matches {
+					add(requestFor(route, m), slices.Concat(route.Grants, port.Grants))
+				}
+			}
+		}
+	}
+	return all
+}
+
+// requestFor returns the fields of one request that a route's match accepts.
+func requestFor(route *policy.Route, m policy.RouteMatch) (c policy.Clause) {
+	add := func(field policy.Field, text string, key ...string) {
+		if text != "" {
+			c = append(c, policy.Match{Field: field, Key: key, Values: []policy.Value{{Type: policy.Exact, Text: text}}})
+		}
+	}
+	path := exampleOf(m.Path)
+	if m.RPC != nil {
+		m.Method, path = "POST", "/"+cmp.Or(m.RPC.Service, "x.X")+"/"+cmp.Or(m.RPC.Method, "X")
+	}
+	separator := "?"
+	for _, q := range m.Query {
+		path, separator = path+separator+q.Name+"="+exampleOf(q.Value), "&"
+	}
+	add(policy.FieldMethod, m.Method)
+	add(policy.FieldPath, path)
+	for _, h := range m.Headers {
+		add(policy.FieldHeader, exampleOf(h.Value), h.Name)
+	}
+	if len(route.Hosts) > 0 {
+		add(policy.FieldHost, strings.Replace(route.Hosts[0], "*", "x", 1))
+	}
+	return c
+}
+
+func exampleOf(v policy.Value) string {
+	if v.Type == policy.Regex {
+		return cmp.Or(witness.Examples(v.Text)...)
+	}
+	return v.Text
+}
+
+// accountFilter finds the service accounts that a workload's policies may name. The policies treat all other accounts
+// of a namespace alike, so one decision serves for those. It may select too many, but never too few.
+type accountFilter struct {
+	exact    map[string]bool
+	patterns []policy.Value
+}
+
+func newAccountFilter(set *policy.Set) *accountFilter {
+	f := &accountFilter{exact: map[string]bool{}}
+	for _, a := range set.Authorizations {
+		for _, rule := range a.Rules {
+			for _, m := range slices.Concat(slices.Concat(rule.From...), rule.When) {
+				if m.Field == policy.FieldPrincipal || m.Field == policy.FieldServiceAccount {
+					f.add(slices.Concat(m.Values, m.Not))
+				}
+			}
+		}
+	}
+	for g := range witness.Grants(set) {
+		f.add(g.Principals(&set.Mesh))
+	}
+	return f
+}
+
+// add keeps the last segment of each value, which is the only one that can be about the account.
+func (f *accountFilter) add(values []policy.Value) {
+	for _, v := range values {
+		switch v.Text = v.Text[strings.LastIndexByte(v.Text, '/')+1:]; {
+		case v.Type == policy.Exact:
+			f.exact[v.Text] = true
+		case v.Text != "" && !slices.Contains(f.patterns, v):
+			f.patterns = append(f.patterns, v)
+		}
+	}
+}
+
+func (f *accountFilter) selects(account string) bool {
+	return f.exact[account] || slices.ContainsFunc(f.patterns, func(v policy.Value) bool {
+		return strings.HasPrefix(account, v.Text) || strings.HasSuffix(account, v.Text)
+	})
+}
+
+// reachOf returns the reach of each account. The accounts are sorted by namespace.
+func reachOf(e *policy.Effective, own trust.Domain, accounts []account) ([]reach, *trial) {
+	filter, named := newAccountFilter(e.Set()), make([]bool, len(accounts))
+	callers := 1 // the one without mutual TLS
+	for i, a := range accounts {
+		if named[i] = filter.selects(a.name); named[i] {
+			callers++
+		}
+		if i == 0 || a.namespace != accounts[i-1].namespace {
+			callers++
+		}
+	}
+	t, all := newTrial(e, callers), make([]reach, len(accounts))
+	stands := -1 // the account that stands for the unnamed ones of its namespace
+	for i, a := range accounts {
+		if !named[i] && stands >= 0 && accounts[stands].namespace == a.namespace {
+			all[i] = all[stands]
+		} else if id, err := trust.WorkloadID(own, a.namespace, a.name); err == nil {
+			if all[i] = t.reach(id); !named[i] {
+				stands = i
+			}
+		}
+	}
+	return all, t
+}

@@ -7748,7 +7748,11 @@ type WorkloadQuery struct {
 	// The maximum number of workloads on the page. 0 means no limit.
 	Limit uint32 `protobuf:"varint,5,opt,name=limit,proto3" json:"limit,omitempty"`
 	// Asks for WorkloadSummary.accounts.
-	WantAccounts  bool `protobuf:"varint,6,opt,name=want_accounts,json=wantAccounts,proto3" json:"want_accounts,omitempty"`
+	WantAccounts bool `protobuf:"varint,6,opt,name=want_accounts,json=wantAccounts,proto3" json:"want_accounts,omitempty"`
+	// Selects only the workloads of this namespace. An older server ignores it.
+	Namespace string `protobuf:"bytes,7,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	// Asks for the coverage of all workloads instead of a page. An older server ignores it, and returns the page.
+	WantCoverage  bool `protobuf:"varint,8,opt,name=want_coverage,json=wantCoverage,proto3" json:"want_coverage,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7825,6 +7829,20 @@ func (x *WorkloadQuery) GetWantAccounts() bool {
 	return false
 }
 
+func (x *WorkloadQuery) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+func (x *WorkloadQuery) GetWantCoverage() bool {
+	if x != nil {
+		return x.WantCoverage
+	}
+	return false
+}
+
 // WorkloadSummary describes the workloads beyond a page, so that a client can join the pages of several replicas.
 type WorkloadSummary struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -7836,7 +7854,12 @@ type WorkloadSummary struct {
 	// The matching workloads after the cursor, in the same form.
 	After []uint64 `protobuf:"fixed64,3,rep,packed,name=after,proto3" json:"after,omitempty"`
 	// The service accounts of all pods as NAMESPACE/NAME, sorted. Empty unless the query sets want_accounts.
-	Accounts      []string `protobuf:"bytes,4,rep,name=accounts,proto3" json:"accounts,omitempty"`
+	Accounts []string `protobuf:"bytes,4,rep,name=accounts,proto3" json:"accounts,omitempty"`
+	// With want_coverage, all workloads in groups.
+	Coverage []*WorkloadCoverage `protobuf:"bytes,5,rep,name=coverage,proto3" json:"coverage,omitempty"`
+	// With want_coverage, the pods that have a policy that no proxy enforces. The key is the hash of the pod's
+	// NAMESPACE/NAME, and the value is that of its workload's key.
+	Unenforced    map[uint64]uint64 `protobuf:"bytes,6,rep,name=unenforced,proto3" json:"unenforced,omitempty" protobuf_key:"fixed64,1,opt,name=key" protobuf_val:"fixed64,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7899,6 +7922,92 @@ func (x *WorkloadSummary) GetAccounts() []string {
 	return nil
 }
 
+func (x *WorkloadSummary) GetCoverage() []*WorkloadCoverage {
+	if x != nil {
+		return x.Coverage
+	}
+	return nil
+}
+
+func (x *WorkloadSummary) GetUnenforced() map[uint64]uint64 {
+	if x != nil {
+		return x.Unenforced
+	}
+	return nil
+}
+
+// WorkloadCoverage lists the workloads of one namespace that their policies protect to the same extent.
+type WorkloadCoverage struct {
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Namespace string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	// Whether "all", "part" or "none" of their ports require mutual TLS.
+	MutualTls string `protobuf:"bytes,2,opt,name=mutual_tls,json=mutualTls,proto3" json:"mutual_tls,omitempty"`
+	// "all" if they deny what no policy allows, "part" if they only deny some requests, or else "none".
+	Authorization string `protobuf:"bytes,3,opt,name=authorization,proto3" json:"authorization,omitempty"`
+	// The hashes of their keys, as in WorkloadSummary.
+	Workloads     []uint64 `protobuf:"fixed64,4,rep,packed,name=workloads,proto3" json:"workloads,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *WorkloadCoverage) Reset() {
+	*x = WorkloadCoverage{}
+	mi := &file_chancery_proto_msgTypes[102]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *WorkloadCoverage) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*WorkloadCoverage) ProtoMessage() {}
+
+func (x *WorkloadCoverage) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_proto_msgTypes[102]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use WorkloadCoverage.ProtoReflect.Descriptor instead.
+func (*WorkloadCoverage) Descriptor() ([]byte, []int) {
+	return file_chancery_proto_rawDescGZIP(), []int{102}
+}
+
+func (x *WorkloadCoverage) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+func (x *WorkloadCoverage) GetMutualTls() string {
+	if x != nil {
+		return x.MutualTls
+	}
+	return ""
+}
+
+func (x *WorkloadCoverage) GetAuthorization() string {
+	if x != nil {
+		return x.Authorization
+	}
+	return ""
+}
+
+func (x *WorkloadCoverage) GetWorkloads() []uint64 {
+	if x != nil {
+		return x.Workloads
+	}
+	return nil
+}
+
 type ExportPoliciesResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The JSON of the Go type policy.Mesh.
@@ -7923,7 +8032,7 @@ type ExportPoliciesResponse struct {
 
 func (x *ExportPoliciesResponse) Reset() {
 	*x = ExportPoliciesResponse{}
-	mi := &file_chancery_proto_msgTypes[102]
+	mi := &file_chancery_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7935,7 +8044,7 @@ func (x *ExportPoliciesResponse) String() string {
 func (*ExportPoliciesResponse) ProtoMessage() {}
 
 func (x *ExportPoliciesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[102]
+	mi := &file_chancery_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7948,7 +8057,7 @@ func (x *ExportPoliciesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportPoliciesResponse.ProtoReflect.Descriptor instead.
 func (*ExportPoliciesResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{102}
+	return file_chancery_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *ExportPoliciesResponse) GetMesh() []byte {
@@ -8018,7 +8127,7 @@ type PodNames_Pod struct {
 
 func (x *PodNames_Pod) Reset() {
 	*x = PodNames_Pod{}
-	mi := &file_chancery_proto_msgTypes[105]
+	mi := &file_chancery_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8030,7 +8139,7 @@ func (x *PodNames_Pod) String() string {
 func (*PodNames_Pod) ProtoMessage() {}
 
 func (x *PodNames_Pod) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[105]
+	mi := &file_chancery_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8098,7 +8207,7 @@ type GetStatusResponse_Policies struct {
 
 func (x *GetStatusResponse_Policies) Reset() {
 	*x = GetStatusResponse_Policies{}
-	mi := &file_chancery_proto_msgTypes[106]
+	mi := &file_chancery_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8110,7 +8219,7 @@ func (x *GetStatusResponse_Policies) String() string {
 func (*GetStatusResponse_Policies) ProtoMessage() {}
 
 func (x *GetStatusResponse_Policies) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[106]
+	mi := &file_chancery_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8240,7 +8349,7 @@ type GetStatusResponse_Federated struct {
 
 func (x *GetStatusResponse_Federated) Reset() {
 	*x = GetStatusResponse_Federated{}
-	mi := &file_chancery_proto_msgTypes[107]
+	mi := &file_chancery_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8252,7 +8361,7 @@ func (x *GetStatusResponse_Federated) String() string {
 func (*GetStatusResponse_Federated) ProtoMessage() {}
 
 func (x *GetStatusResponse_Federated) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[107]
+	mi := &file_chancery_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8311,7 +8420,7 @@ type GetStatusResponse_BundleEndpoint struct {
 
 func (x *GetStatusResponse_BundleEndpoint) Reset() {
 	*x = GetStatusResponse_BundleEndpoint{}
-	mi := &file_chancery_proto_msgTypes[108]
+	mi := &file_chancery_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8323,7 +8432,7 @@ func (x *GetStatusResponse_BundleEndpoint) String() string {
 func (*GetStatusResponse_BundleEndpoint) ProtoMessage() {}
 
 func (x *GetStatusResponse_BundleEndpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[108]
+	mi := &file_chancery_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8380,7 +8489,7 @@ type GetStatusResponse_Document struct {
 
 func (x *GetStatusResponse_Document) Reset() {
 	*x = GetStatusResponse_Document{}
-	mi := &file_chancery_proto_msgTypes[109]
+	mi := &file_chancery_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8392,7 +8501,7 @@ func (x *GetStatusResponse_Document) String() string {
 func (*GetStatusResponse_Document) ProtoMessage() {}
 
 func (x *GetStatusResponse_Document) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[109]
+	mi := &file_chancery_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8463,7 +8572,7 @@ type GetStatusResponse_Log struct {
 
 func (x *GetStatusResponse_Log) Reset() {
 	*x = GetStatusResponse_Log{}
-	mi := &file_chancery_proto_msgTypes[110]
+	mi := &file_chancery_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8475,7 +8584,7 @@ func (x *GetStatusResponse_Log) String() string {
 func (*GetStatusResponse_Log) ProtoMessage() {}
 
 func (x *GetStatusResponse_Log) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[110]
+	mi := &file_chancery_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8533,7 +8642,7 @@ type GetStatusResponse_Store struct {
 
 func (x *GetStatusResponse_Store) Reset() {
 	*x = GetStatusResponse_Store{}
-	mi := &file_chancery_proto_msgTypes[111]
+	mi := &file_chancery_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8545,7 +8654,7 @@ func (x *GetStatusResponse_Store) String() string {
 func (*GetStatusResponse_Store) ProtoMessage() {}
 
 func (x *GetStatusResponse_Store) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[111]
+	mi := &file_chancery_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8649,7 +8758,7 @@ type GetStatusResponse_Certificate struct {
 
 func (x *GetStatusResponse_Certificate) Reset() {
 	*x = GetStatusResponse_Certificate{}
-	mi := &file_chancery_proto_msgTypes[112]
+	mi := &file_chancery_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8661,7 +8770,7 @@ func (x *GetStatusResponse_Certificate) String() string {
 func (*GetStatusResponse_Certificate) ProtoMessage() {}
 
 func (x *GetStatusResponse_Certificate) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[112]
+	mi := &file_chancery_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8733,7 +8842,7 @@ type GetStatusResponse_Key struct {
 
 func (x *GetStatusResponse_Key) Reset() {
 	*x = GetStatusResponse_Key{}
-	mi := &file_chancery_proto_msgTypes[113]
+	mi := &file_chancery_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8745,7 +8854,7 @@ func (x *GetStatusResponse_Key) String() string {
 func (*GetStatusResponse_Key) ProtoMessage() {}
 
 func (x *GetStatusResponse_Key) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[113]
+	mi := &file_chancery_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8820,7 +8929,7 @@ type GetStatusResponse_Outcome struct {
 
 func (x *GetStatusResponse_Outcome) Reset() {
 	*x = GetStatusResponse_Outcome{}
-	mi := &file_chancery_proto_msgTypes[114]
+	mi := &file_chancery_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8832,7 +8941,7 @@ func (x *GetStatusResponse_Outcome) String() string {
 func (*GetStatusResponse_Outcome) ProtoMessage() {}
 
 func (x *GetStatusResponse_Outcome) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[114]
+	mi := &file_chancery_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8899,7 +9008,7 @@ type GetStatusResponse_Disk struct {
 
 func (x *GetStatusResponse_Disk) Reset() {
 	*x = GetStatusResponse_Disk{}
-	mi := &file_chancery_proto_msgTypes[115]
+	mi := &file_chancery_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8911,7 +9020,7 @@ func (x *GetStatusResponse_Disk) String() string {
 func (*GetStatusResponse_Disk) ProtoMessage() {}
 
 func (x *GetStatusResponse_Disk) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[115]
+	mi := &file_chancery_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8992,7 +9101,7 @@ type GetStatusResponse_AuditLog struct {
 
 func (x *GetStatusResponse_AuditLog) Reset() {
 	*x = GetStatusResponse_AuditLog{}
-	mi := &file_chancery_proto_msgTypes[116]
+	mi := &file_chancery_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9004,7 +9113,7 @@ func (x *GetStatusResponse_AuditLog) String() string {
 func (*GetStatusResponse_AuditLog) ProtoMessage() {}
 
 func (x *GetStatusResponse_AuditLog) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[116]
+	mi := &file_chancery_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9071,7 +9180,7 @@ type GetStatusResponse_IssuanceLog struct {
 
 func (x *GetStatusResponse_IssuanceLog) Reset() {
 	*x = GetStatusResponse_IssuanceLog{}
-	mi := &file_chancery_proto_msgTypes[117]
+	mi := &file_chancery_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9083,7 +9192,7 @@ func (x *GetStatusResponse_IssuanceLog) String() string {
 func (*GetStatusResponse_IssuanceLog) ProtoMessage() {}
 
 func (x *GetStatusResponse_IssuanceLog) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[117]
+	mi := &file_chancery_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9180,7 +9289,7 @@ type GetStatusResponse_Crls struct {
 
 func (x *GetStatusResponse_Crls) Reset() {
 	*x = GetStatusResponse_Crls{}
-	mi := &file_chancery_proto_msgTypes[118]
+	mi := &file_chancery_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9192,7 +9301,7 @@ func (x *GetStatusResponse_Crls) String() string {
 func (*GetStatusResponse_Crls) ProtoMessage() {}
 
 func (x *GetStatusResponse_Crls) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[118]
+	mi := &file_chancery_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9302,7 +9411,7 @@ type GetStatusResponse_Cluster struct {
 
 func (x *GetStatusResponse_Cluster) Reset() {
 	*x = GetStatusResponse_Cluster{}
-	mi := &file_chancery_proto_msgTypes[119]
+	mi := &file_chancery_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9314,7 +9423,7 @@ func (x *GetStatusResponse_Cluster) String() string {
 func (*GetStatusResponse_Cluster) ProtoMessage() {}
 
 func (x *GetStatusResponse_Cluster) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[119]
+	mi := &file_chancery_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9375,7 +9484,7 @@ type GetStatusResponse_Problem struct {
 
 func (x *GetStatusResponse_Problem) Reset() {
 	*x = GetStatusResponse_Problem{}
-	mi := &file_chancery_proto_msgTypes[120]
+	mi := &file_chancery_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9387,7 +9496,7 @@ func (x *GetStatusResponse_Problem) String() string {
 func (*GetStatusResponse_Problem) ProtoMessage() {}
 
 func (x *GetStatusResponse_Problem) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[120]
+	mi := &file_chancery_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10180,20 +10289,35 @@ const file_chancery_proto_rawDesc = "" +
 	"rejections\x18\x04 \x03(\v2\x1c.chancery.v1.PolicyRejectionR\n" +
 	"rejections\"I\n" +
 	"\x15ExportPoliciesRequest\x120\n" +
-	"\x05query\x18\x01 \x01(\v2\x1a.chancery.v1.WorkloadQueryR\x05query\"\xb8\x01\n" +
+	"\x05query\x18\x01 \x01(\v2\x1a.chancery.v1.WorkloadQueryR\x05query\"\xfb\x01\n" +
 	"\rWorkloadQuery\x12\x16\n" +
 	"\x06search\x18\x01 \x01(\tR\x06search\x12\x17\n" +
 	"\x04name\x18\x02 \x01(\tH\x00R\x04name\x88\x01\x01\x12\x16\n" +
 	"\x06cursor\x18\x03 \x01(\tR\x06cursor\x12\x1a\n" +
 	"\bbackward\x18\x04 \x01(\bR\bbackward\x12\x14\n" +
 	"\x05limit\x18\x05 \x01(\rR\x05limit\x12#\n" +
-	"\rwant_accounts\x18\x06 \x01(\bR\fwantAccountsB\a\n" +
-	"\x05_name\"o\n" +
+	"\rwant_accounts\x18\x06 \x01(\bR\fwantAccounts\x12\x1c\n" +
+	"\tnamespace\x18\a \x01(\tR\tnamespace\x12#\n" +
+	"\rwant_coverage\x18\b \x01(\bR\fwantCoverageB\a\n" +
+	"\x05_name\"\xb7\x02\n" +
 	"\x0fWorkloadSummary\x12\x12\n" +
 	"\x04pods\x18\x01 \x01(\x04R\x04pods\x12\x16\n" +
 	"\x06before\x18\x02 \x03(\x06R\x06before\x12\x14\n" +
 	"\x05after\x18\x03 \x03(\x06R\x05after\x12\x1a\n" +
-	"\baccounts\x18\x04 \x03(\tR\baccounts\"\xa8\x02\n" +
+	"\baccounts\x18\x04 \x03(\tR\baccounts\x129\n" +
+	"\bcoverage\x18\x05 \x03(\v2\x1d.chancery.v1.WorkloadCoverageR\bcoverage\x12L\n" +
+	"\n" +
+	"unenforced\x18\x06 \x03(\v2,.chancery.v1.WorkloadSummary.UnenforcedEntryR\n" +
+	"unenforced\x1a=\n" +
+	"\x0fUnenforcedEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\x06R\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\x06R\x05value:\x028\x01\"\x93\x01\n" +
+	"\x10WorkloadCoverage\x12\x1c\n" +
+	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x1d\n" +
+	"\n" +
+	"mutual_tls\x18\x02 \x01(\tR\tmutualTls\x12$\n" +
+	"\rauthorization\x18\x03 \x01(\tR\rauthorization\x12\x1c\n" +
+	"\tworkloads\x18\x04 \x03(\x06R\tworkloads\"\xa8\x02\n" +
 	"\x16ExportPoliciesResponse\x12\x12\n" +
 	"\x04mesh\x18\x01 \x01(\fR\x04mesh\x12\x18\n" +
 	"\aobjects\x18\x02 \x03(\fR\aobjects\x12\x1c\n" +
@@ -10252,7 +10376,7 @@ func file_chancery_proto_rawDescGZIP() []byte {
 	return file_chancery_proto_rawDescData
 }
 
-var file_chancery_proto_msgTypes = make([]protoimpl.MessageInfo, 121)
+var file_chancery_proto_msgTypes = make([]protoimpl.MessageInfo, 123)
 var file_chancery_proto_goTypes = []any{
 	(*GetBundleRequest)(nil),                 // 0: chancery.v1.GetBundleRequest
 	(*SignedBundle)(nil),                     // 1: chancery.v1.SignedBundle
@@ -10356,37 +10480,39 @@ var file_chancery_proto_goTypes = []any{
 	(*ExportPoliciesRequest)(nil),            // 99: chancery.v1.ExportPoliciesRequest
 	(*WorkloadQuery)(nil),                    // 100: chancery.v1.WorkloadQuery
 	(*WorkloadSummary)(nil),                  // 101: chancery.v1.WorkloadSummary
-	(*ExportPoliciesResponse)(nil),           // 102: chancery.v1.ExportPoliciesResponse
-	nil,                                      // 103: chancery.v1.NodePod.LabelsEntry
-	nil,                                      // 104: chancery.v1.PolicyWorkload.LabelsEntry
-	(*PodNames_Pod)(nil),                     // 105: chancery.v1.PodNames.Pod
-	(*GetStatusResponse_Policies)(nil),       // 106: chancery.v1.GetStatusResponse.Policies
-	(*GetStatusResponse_Federated)(nil),      // 107: chancery.v1.GetStatusResponse.Federated
-	(*GetStatusResponse_BundleEndpoint)(nil), // 108: chancery.v1.GetStatusResponse.BundleEndpoint
-	(*GetStatusResponse_Document)(nil),       // 109: chancery.v1.GetStatusResponse.Document
-	(*GetStatusResponse_Log)(nil),            // 110: chancery.v1.GetStatusResponse.Log
-	(*GetStatusResponse_Store)(nil),          // 111: chancery.v1.GetStatusResponse.Store
-	(*GetStatusResponse_Certificate)(nil),    // 112: chancery.v1.GetStatusResponse.Certificate
-	(*GetStatusResponse_Key)(nil),            // 113: chancery.v1.GetStatusResponse.Key
-	(*GetStatusResponse_Outcome)(nil),        // 114: chancery.v1.GetStatusResponse.Outcome
-	(*GetStatusResponse_Disk)(nil),           // 115: chancery.v1.GetStatusResponse.Disk
-	(*GetStatusResponse_AuditLog)(nil),       // 116: chancery.v1.GetStatusResponse.AuditLog
-	(*GetStatusResponse_IssuanceLog)(nil),    // 117: chancery.v1.GetStatusResponse.IssuanceLog
-	(*GetStatusResponse_Crls)(nil),           // 118: chancery.v1.GetStatusResponse.Crls
-	(*GetStatusResponse_Cluster)(nil),        // 119: chancery.v1.GetStatusResponse.Cluster
-	(*GetStatusResponse_Problem)(nil),        // 120: chancery.v1.GetStatusResponse.Problem
-	(*timestamppb.Timestamp)(nil),            // 121: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),              // 122: google.protobuf.Duration
-	(*MachineRegistrations)(nil),             // 123: chancery.v1.MachineRegistrations
-	(*SignedJWTBundles)(nil),                 // 124: chancery.v1.SignedJWTBundles
+	(*WorkloadCoverage)(nil),                 // 102: chancery.v1.WorkloadCoverage
+	(*ExportPoliciesResponse)(nil),           // 103: chancery.v1.ExportPoliciesResponse
+	nil,                                      // 104: chancery.v1.NodePod.LabelsEntry
+	nil,                                      // 105: chancery.v1.PolicyWorkload.LabelsEntry
+	(*PodNames_Pod)(nil),                     // 106: chancery.v1.PodNames.Pod
+	(*GetStatusResponse_Policies)(nil),       // 107: chancery.v1.GetStatusResponse.Policies
+	(*GetStatusResponse_Federated)(nil),      // 108: chancery.v1.GetStatusResponse.Federated
+	(*GetStatusResponse_BundleEndpoint)(nil), // 109: chancery.v1.GetStatusResponse.BundleEndpoint
+	(*GetStatusResponse_Document)(nil),       // 110: chancery.v1.GetStatusResponse.Document
+	(*GetStatusResponse_Log)(nil),            // 111: chancery.v1.GetStatusResponse.Log
+	(*GetStatusResponse_Store)(nil),          // 112: chancery.v1.GetStatusResponse.Store
+	(*GetStatusResponse_Certificate)(nil),    // 113: chancery.v1.GetStatusResponse.Certificate
+	(*GetStatusResponse_Key)(nil),            // 114: chancery.v1.GetStatusResponse.Key
+	(*GetStatusResponse_Outcome)(nil),        // 115: chancery.v1.GetStatusResponse.Outcome
+	(*GetStatusResponse_Disk)(nil),           // 116: chancery.v1.GetStatusResponse.Disk
+	(*GetStatusResponse_AuditLog)(nil),       // 117: chancery.v1.GetStatusResponse.AuditLog
+	(*GetStatusResponse_IssuanceLog)(nil),    // 118: chancery.v1.GetStatusResponse.IssuanceLog
+	(*GetStatusResponse_Crls)(nil),           // 119: chancery.v1.GetStatusResponse.Crls
+	(*GetStatusResponse_Cluster)(nil),        // 120: chancery.v1.GetStatusResponse.Cluster
+	(*GetStatusResponse_Problem)(nil),        // 121: chancery.v1.GetStatusResponse.Problem
+	nil,                                      // 122: chancery.v1.WorkloadSummary.UnenforcedEntry
+	(*timestamppb.Timestamp)(nil),            // 123: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),              // 124: google.protobuf.Duration
+	(*MachineRegistrations)(nil),             // 125: chancery.v1.MachineRegistrations
+	(*SignedJWTBundles)(nil),                 // 126: chancery.v1.SignedJWTBundles
 }
 var file_chancery_proto_depIdxs = []int32{
-	121, // 0: chancery.v1.ConsumersState.until:type_name -> google.protobuf.Timestamp
+	123, // 0: chancery.v1.ConsumersState.until:type_name -> google.protobuf.Timestamp
 	4,   // 1: chancery.v1.ConsumersState.held:type_name -> chancery.v1.HeldIssuer
 	5,   // 2: chancery.v1.ConsumersState.lagging:type_name -> chancery.v1.LaggingConsumer
 	3,   // 3: chancery.v1.ConsumersState.details:type_name -> chancery.v1.ReportedConsumer
-	121, // 4: chancery.v1.HeldIssuer.until:type_name -> google.protobuf.Timestamp
-	122, // 5: chancery.v1.Reissue.within:type_name -> google.protobuf.Duration
+	123, // 4: chancery.v1.HeldIssuer.until:type_name -> google.protobuf.Timestamp
+	124, // 5: chancery.v1.Reissue.within:type_name -> google.protobuf.Duration
 	17,  // 6: chancery.v1.SyncRequest.served:type_name -> chancery.v1.ServedSvid
 	16,  // 7: chancery.v1.SyncRequest.document_mark:type_name -> chancery.v1.DocumentMark
 	2,   // 8: chancery.v1.SyncRequest.consumers:type_name -> chancery.v1.ConsumersState
@@ -10395,12 +10521,12 @@ var file_chancery_proto_depIdxs = []int32{
 	20,  // 11: chancery.v1.SyncRequest.mesh_interest:type_name -> chancery.v1.MeshInterest
 	81,  // 12: chancery.v1.SyncRequest.near_limits:type_name -> chancery.v1.Capacity
 	11,  // 13: chancery.v1.NodePods.pods:type_name -> chancery.v1.NodePod
-	103, // 14: chancery.v1.NodePod.labels:type_name -> chancery.v1.NodePod.LabelsEntry
-	104, // 15: chancery.v1.PolicyWorkload.labels:type_name -> chancery.v1.PolicyWorkload.LabelsEntry
+	104, // 14: chancery.v1.NodePod.labels:type_name -> chancery.v1.NodePod.LabelsEntry
+	105, // 15: chancery.v1.PolicyWorkload.labels:type_name -> chancery.v1.PolicyWorkload.LabelsEntry
 	14,  // 16: chancery.v1.PolicyWorkload.rejections:type_name -> chancery.v1.PolicyRejection
 	13,  // 17: chancery.v1.PolicyWorkload.newer:type_name -> chancery.v1.PolicyReading
 	13,  // 18: chancery.v1.PolicySet.readings:type_name -> chancery.v1.PolicyReading
-	121, // 19: chancery.v1.ServedSvid.not_after:type_name -> google.protobuf.Timestamp
+	123, // 19: chancery.v1.ServedSvid.not_after:type_name -> google.protobuf.Timestamp
 	36,  // 20: chancery.v1.SyncUpdate.bundle:type_name -> chancery.v1.Bundle
 	16,  // 21: chancery.v1.SyncUpdate.document_mark:type_name -> chancery.v1.DocumentMark
 	1,   // 22: chancery.v1.SyncUpdate.signed_bundle:type_name -> chancery.v1.SignedBundle
@@ -10410,181 +10536,183 @@ var file_chancery_proto_depIdxs = []int32{
 	15,  // 26: chancery.v1.SyncUpdate.policies:type_name -> chancery.v1.PolicySet
 	10,  // 27: chancery.v1.SyncUpdate.node:type_name -> chancery.v1.NodePods
 	21,  // 28: chancery.v1.SyncUpdate.mesh:type_name -> chancery.v1.MeshChange
-	123, // 29: chancery.v1.SyncUpdate.registrations:type_name -> chancery.v1.MachineRegistrations
-	124, // 30: chancery.v1.SyncUpdate.jwt:type_name -> chancery.v1.SignedJWTBundles
+	125, // 29: chancery.v1.SyncUpdate.registrations:type_name -> chancery.v1.MachineRegistrations
+	126, // 30: chancery.v1.SyncUpdate.jwt:type_name -> chancery.v1.SignedJWTBundles
 	8,   // 31: chancery.v1.SyncUpdate.queries:type_name -> chancery.v1.AgentQuery
 	19,  // 32: chancery.v1.SyncUpdate.pod_names:type_name -> chancery.v1.PodNames
-	105, // 33: chancery.v1.PodNames.pods:type_name -> chancery.v1.PodNames.Pod
+	106, // 33: chancery.v1.PodNames.pods:type_name -> chancery.v1.PodNames.Pod
 	26,  // 34: chancery.v1.ExplainRouteResponse.hops:type_name -> chancery.v1.RouteHop
 	29,  // 35: chancery.v1.GetMeshStatusResponse.invalid:type_name -> chancery.v1.InvalidMeshObject
 	31,  // 36: chancery.v1.IssueRequest.requests:type_name -> chancery.v1.CertificateRequest
-	122, // 37: chancery.v1.CertificateRequest.lifetime:type_name -> google.protobuf.Duration
-	121, // 38: chancery.v1.CertificateRequest.replaces_until:type_name -> google.protobuf.Timestamp
+	124, // 37: chancery.v1.CertificateRequest.lifetime:type_name -> google.protobuf.Duration
+	123, // 38: chancery.v1.CertificateRequest.replaces_until:type_name -> google.protobuf.Timestamp
 	33,  // 39: chancery.v1.IssueResponse.results:type_name -> chancery.v1.Result
 	36,  // 40: chancery.v1.IssueResponse.bundle:type_name -> chancery.v1.Bundle
 	1,   // 41: chancery.v1.IssueResponse.signed_bundle:type_name -> chancery.v1.SignedBundle
 	35,  // 42: chancery.v1.Result.certificate:type_name -> chancery.v1.Certificate
 	34,  // 43: chancery.v1.Result.refusal:type_name -> chancery.v1.Refusal
-	122, // 44: chancery.v1.Refusal.retry_after:type_name -> google.protobuf.Duration
-	121, // 45: chancery.v1.Certificate.not_after:type_name -> google.protobuf.Timestamp
+	124, // 44: chancery.v1.Refusal.retry_after:type_name -> google.protobuf.Duration
+	123, // 45: chancery.v1.Certificate.not_after:type_name -> google.protobuf.Timestamp
 	37,  // 46: chancery.v1.Bundle.kin:type_name -> chancery.v1.DomainRoots
 	39,  // 47: chancery.v1.Federation.bundles:type_name -> chancery.v1.ForeignBundle
-	122, // 48: chancery.v1.StartRotationRequest.deadline:type_name -> google.protobuf.Duration
+	124, // 48: chancery.v1.StartRotationRequest.deadline:type_name -> google.protobuf.Duration
 	44,  // 49: chancery.v1.PlanRotationResponse.phases:type_name -> chancery.v1.PlannedPhase
-	122, // 50: chancery.v1.PlannedPhase.least:type_name -> google.protobuf.Duration
-	122, // 51: chancery.v1.PlannedPhase.most:type_name -> google.protobuf.Duration
-	122, // 52: chancery.v1.ChangeRotationRequest.deadline:type_name -> google.protobuf.Duration
+	124, // 50: chancery.v1.PlannedPhase.least:type_name -> google.protobuf.Duration
+	124, // 51: chancery.v1.PlannedPhase.most:type_name -> google.protobuf.Duration
+	124, // 52: chancery.v1.ChangeRotationRequest.deadline:type_name -> google.protobuf.Duration
 	49,  // 53: chancery.v1.RotationStatus.rotation:type_name -> chancery.v1.Rotation
 	49,  // 54: chancery.v1.RotationStatus.past:type_name -> chancery.v1.Rotation
-	121, // 55: chancery.v1.RotationStatus.time:type_name -> google.protobuf.Timestamp
+	123, // 55: chancery.v1.RotationStatus.time:type_name -> google.protobuf.Timestamp
 	48,  // 56: chancery.v1.RotationStatus.former:type_name -> chancery.v1.FormerUse
-	121, // 57: chancery.v1.Rotation.started:type_name -> google.protobuf.Timestamp
-	121, // 58: chancery.v1.Rotation.since:type_name -> google.protobuf.Timestamp
-	121, // 59: chancery.v1.Rotation.paused:type_name -> google.protobuf.Timestamp
-	121, // 60: chancery.v1.Rotation.ended:type_name -> google.protobuf.Timestamp
+	123, // 57: chancery.v1.Rotation.started:type_name -> google.protobuf.Timestamp
+	123, // 58: chancery.v1.Rotation.since:type_name -> google.protobuf.Timestamp
+	123, // 59: chancery.v1.Rotation.paused:type_name -> google.protobuf.Timestamp
+	123, // 60: chancery.v1.Rotation.ended:type_name -> google.protobuf.Timestamp
 	50,  // 61: chancery.v1.Rotation.gates:type_name -> chancery.v1.Gate
 	51,  // 62: chancery.v1.Rotation.overrides:type_name -> chancery.v1.RotationOverride
-	121, // 63: chancery.v1.Rotation.latest:type_name -> google.protobuf.Timestamp
-	122, // 64: chancery.v1.Rotation.phase_estimate:type_name -> google.protobuf.Duration
-	121, // 65: chancery.v1.Rotation.deadline:type_name -> google.protobuf.Timestamp
-	121, // 66: chancery.v1.Rotation.trusted_until:type_name -> google.protobuf.Timestamp
-	121, // 67: chancery.v1.Gate.until:type_name -> google.protobuf.Timestamp
-	121, // 68: chancery.v1.RotationOverride.time:type_name -> google.protobuf.Timestamp
+	123, // 63: chancery.v1.Rotation.latest:type_name -> google.protobuf.Timestamp
+	124, // 64: chancery.v1.Rotation.phase_estimate:type_name -> google.protobuf.Duration
+	123, // 65: chancery.v1.Rotation.deadline:type_name -> google.protobuf.Timestamp
+	123, // 66: chancery.v1.Rotation.trusted_until:type_name -> google.protobuf.Timestamp
+	123, // 67: chancery.v1.Gate.until:type_name -> google.protobuf.Timestamp
+	123, // 68: chancery.v1.RotationOverride.time:type_name -> google.protobuf.Timestamp
 	54,  // 69: chancery.v1.ListReplicasResponse.replicas:type_name -> chancery.v1.Replica
-	121, // 70: chancery.v1.Replica.seen:type_name -> google.protobuf.Timestamp
-	121, // 71: chancery.v1.Replica.declared_dead:type_name -> google.protobuf.Timestamp
-	121, // 72: chancery.v1.Predicate.issued_before:type_name -> google.protobuf.Timestamp
+	123, // 70: chancery.v1.Replica.seen:type_name -> google.protobuf.Timestamp
+	123, // 71: chancery.v1.Replica.declared_dead:type_name -> google.protobuf.Timestamp
+	123, // 72: chancery.v1.Predicate.issued_before:type_name -> google.protobuf.Timestamp
 	61,  // 73: chancery.v1.RevokeRequest.predicate:type_name -> chancery.v1.Predicate
-	122, // 74: chancery.v1.RevokeRequest.wait:type_name -> google.protobuf.Duration
+	124, // 74: chancery.v1.RevokeRequest.wait:type_name -> google.protobuf.Duration
 	64,  // 75: chancery.v1.RevokeResponse.certificates:type_name -> chancery.v1.RevokedCertificate
-	121, // 76: chancery.v1.RevokedCertificate.not_after:type_name -> google.protobuf.Timestamp
+	123, // 76: chancery.v1.RevokedCertificate.not_after:type_name -> google.protobuf.Timestamp
 	69,  // 77: chancery.v1.ListRevocationsResponse.revocations:type_name -> chancery.v1.Revocation
 	61,  // 78: chancery.v1.Revocation.predicate:type_name -> chancery.v1.Predicate
-	121, // 79: chancery.v1.Revocation.time:type_name -> google.protobuf.Timestamp
-	121, // 80: chancery.v1.Revocation.restored:type_name -> google.protobuf.Timestamp
+	123, // 79: chancery.v1.Revocation.time:type_name -> google.protobuf.Timestamp
+	123, // 80: chancery.v1.Revocation.restored:type_name -> google.protobuf.Timestamp
 	72,  // 81: chancery.v1.ListServedResponse.agents:type_name -> chancery.v1.ServedByAgent
 	17,  // 82: chancery.v1.ServedByAgent.served:type_name -> chancery.v1.ServedSvid
 	79,  // 83: chancery.v1.GetAuthoritiesResponse.domains:type_name -> chancery.v1.DomainAuthorities
 	80,  // 84: chancery.v1.DomainAuthorities.authorities:type_name -> chancery.v1.Authority
-	121, // 85: chancery.v1.Authority.tainted:type_name -> google.protobuf.Timestamp
-	121, // 86: chancery.v1.GetStatusResponse.time:type_name -> google.protobuf.Timestamp
-	121, // 87: chancery.v1.GetStatusResponse.started:type_name -> google.protobuf.Timestamp
-	109, // 88: chancery.v1.GetStatusResponse.document:type_name -> chancery.v1.GetStatusResponse.Document
-	112, // 89: chancery.v1.GetStatusResponse.certificates:type_name -> chancery.v1.GetStatusResponse.Certificate
-	122, // 90: chancery.v1.GetStatusResponse.max_ttl:type_name -> google.protobuf.Duration
-	113, // 91: chancery.v1.GetStatusResponse.keys:type_name -> chancery.v1.GetStatusResponse.Key
-	114, // 92: chancery.v1.GetStatusResponse.outcomes:type_name -> chancery.v1.GetStatusResponse.Outcome
-	116, // 93: chancery.v1.GetStatusResponse.audit_log:type_name -> chancery.v1.GetStatusResponse.AuditLog
-	117, // 94: chancery.v1.GetStatusResponse.issuance_log:type_name -> chancery.v1.GetStatusResponse.IssuanceLog
-	119, // 95: chancery.v1.GetStatusResponse.clusters:type_name -> chancery.v1.GetStatusResponse.Cluster
-	118, // 96: chancery.v1.GetStatusResponse.crls:type_name -> chancery.v1.GetStatusResponse.Crls
-	111, // 97: chancery.v1.GetStatusResponse.store:type_name -> chancery.v1.GetStatusResponse.Store
+	123, // 85: chancery.v1.Authority.tainted:type_name -> google.protobuf.Timestamp
+	123, // 86: chancery.v1.GetStatusResponse.time:type_name -> google.protobuf.Timestamp
+	123, // 87: chancery.v1.GetStatusResponse.started:type_name -> google.protobuf.Timestamp
+	110, // 88: chancery.v1.GetStatusResponse.document:type_name -> chancery.v1.GetStatusResponse.Document
+	113, // 89: chancery.v1.GetStatusResponse.certificates:type_name -> chancery.v1.GetStatusResponse.Certificate
+	124, // 90: chancery.v1.GetStatusResponse.max_ttl:type_name -> google.protobuf.Duration
+	114, // 91: chancery.v1.GetStatusResponse.keys:type_name -> chancery.v1.GetStatusResponse.Key
+	115, // 92: chancery.v1.GetStatusResponse.outcomes:type_name -> chancery.v1.GetStatusResponse.Outcome
+	117, // 93: chancery.v1.GetStatusResponse.audit_log:type_name -> chancery.v1.GetStatusResponse.AuditLog
+	118, // 94: chancery.v1.GetStatusResponse.issuance_log:type_name -> chancery.v1.GetStatusResponse.IssuanceLog
+	120, // 95: chancery.v1.GetStatusResponse.clusters:type_name -> chancery.v1.GetStatusResponse.Cluster
+	119, // 96: chancery.v1.GetStatusResponse.crls:type_name -> chancery.v1.GetStatusResponse.Crls
+	112, // 97: chancery.v1.GetStatusResponse.store:type_name -> chancery.v1.GetStatusResponse.Store
 	49,  // 98: chancery.v1.GetStatusResponse.rotation:type_name -> chancery.v1.Rotation
-	106, // 99: chancery.v1.GetStatusResponse.policies:type_name -> chancery.v1.GetStatusResponse.Policies
-	107, // 100: chancery.v1.GetStatusResponse.federation:type_name -> chancery.v1.GetStatusResponse.Federated
-	108, // 101: chancery.v1.GetStatusResponse.bundle_endpoint:type_name -> chancery.v1.GetStatusResponse.BundleEndpoint
-	115, // 102: chancery.v1.GetStatusResponse.disks:type_name -> chancery.v1.GetStatusResponse.Disk
+	107, // 99: chancery.v1.GetStatusResponse.policies:type_name -> chancery.v1.GetStatusResponse.Policies
+	108, // 100: chancery.v1.GetStatusResponse.federation:type_name -> chancery.v1.GetStatusResponse.Federated
+	109, // 101: chancery.v1.GetStatusResponse.bundle_endpoint:type_name -> chancery.v1.GetStatusResponse.BundleEndpoint
+	116, // 102: chancery.v1.GetStatusResponse.disks:type_name -> chancery.v1.GetStatusResponse.Disk
 	81,  // 103: chancery.v1.GetStatusResponse.capacity:type_name -> chancery.v1.Capacity
 	81,  // 104: chancery.v1.GetStatusResponse.agent_capacity:type_name -> chancery.v1.Capacity
-	120, // 105: chancery.v1.GetStatusResponse.problems:type_name -> chancery.v1.GetStatusResponse.Problem
+	121, // 105: chancery.v1.GetStatusResponse.problems:type_name -> chancery.v1.GetStatusResponse.Problem
 	86,  // 106: chancery.v1.ListTrustResponse.domains:type_name -> chancery.v1.TrustedDomain
-	121, // 107: chancery.v1.ListTrustResponse.time:type_name -> google.protobuf.Timestamp
-	121, // 108: chancery.v1.TrustedDomain.since:type_name -> google.protobuf.Timestamp
+	123, // 107: chancery.v1.ListTrustResponse.time:type_name -> google.protobuf.Timestamp
+	123, // 108: chancery.v1.TrustedDomain.since:type_name -> google.protobuf.Timestamp
 	87,  // 109: chancery.v1.TrustedDomain.relationship:type_name -> chancery.v1.Relationship
-	121, // 110: chancery.v1.Relationship.last_success:type_name -> google.protobuf.Timestamp
-	121, // 111: chancery.v1.Relationship.last_try:type_name -> google.protobuf.Timestamp
-	121, // 112: chancery.v1.Relationship.next_try:type_name -> google.protobuf.Timestamp
-	122, // 113: chancery.v1.Relationship.refresh_hint:type_name -> google.protobuf.Duration
+	123, // 110: chancery.v1.Relationship.last_success:type_name -> google.protobuf.Timestamp
+	123, // 111: chancery.v1.Relationship.last_try:type_name -> google.protobuf.Timestamp
+	123, // 112: chancery.v1.Relationship.next_try:type_name -> google.protobuf.Timestamp
+	124, // 113: chancery.v1.Relationship.refresh_hint:type_name -> google.protobuf.Duration
 	86,  // 114: chancery.v1.RefreshTrustResponse.domains:type_name -> chancery.v1.TrustedDomain
 	94,  // 115: chancery.v1.ShowNamingResponse.services:type_name -> chancery.v1.NamedService
 	95,  // 116: chancery.v1.NamedService.identities:type_name -> chancery.v1.NamedIdentity
-	121, // 117: chancery.v1.NamedIdentity.until:type_name -> google.protobuf.Timestamp
+	123, // 117: chancery.v1.NamedIdentity.until:type_name -> google.protobuf.Timestamp
 	98,  // 118: chancery.v1.ListPoliciesResponse.policies:type_name -> chancery.v1.PolicyStatus
 	14,  // 119: chancery.v1.PolicyStatus.rejections:type_name -> chancery.v1.PolicyRejection
 	100, // 120: chancery.v1.ExportPoliciesRequest.query:type_name -> chancery.v1.WorkloadQuery
-	101, // 121: chancery.v1.ExportPoliciesResponse.summary:type_name -> chancery.v1.WorkloadSummary
-	121, // 122: chancery.v1.GetStatusResponse.Federated.since:type_name -> google.protobuf.Timestamp
-	87,  // 123: chancery.v1.GetStatusResponse.Federated.relationship:type_name -> chancery.v1.Relationship
-	121, // 124: chancery.v1.GetStatusResponse.BundleEndpoint.not_after:type_name -> google.protobuf.Timestamp
-	110, // 125: chancery.v1.GetStatusResponse.Document.logs:type_name -> chancery.v1.GetStatusResponse.Log
-	121, // 126: chancery.v1.GetStatusResponse.Document.requested:type_name -> google.protobuf.Timestamp
-	121, // 127: chancery.v1.GetStatusResponse.Store.confirmed:type_name -> google.protobuf.Timestamp
-	54,  // 128: chancery.v1.GetStatusResponse.Store.replicas:type_name -> chancery.v1.Replica
-	121, // 129: chancery.v1.GetStatusResponse.Store.imported:type_name -> google.protobuf.Timestamp
-	121, // 130: chancery.v1.GetStatusResponse.Store.changed:type_name -> google.protobuf.Timestamp
-	121, // 131: chancery.v1.GetStatusResponse.Certificate.tainted:type_name -> google.protobuf.Timestamp
-	121, // 132: chancery.v1.GetStatusResponse.Key.checked:type_name -> google.protobuf.Timestamp
-	122, // 133: chancery.v1.GetStatusResponse.Key.took:type_name -> google.protobuf.Duration
-	121, // 134: chancery.v1.GetStatusResponse.Key.waiting:type_name -> google.protobuf.Timestamp
-	122, // 135: chancery.v1.GetStatusResponse.Disk.observed:type_name -> google.protobuf.Duration
-	121, // 136: chancery.v1.GetStatusResponse.Disk.pruned:type_name -> google.protobuf.Timestamp
-	121, // 137: chancery.v1.GetStatusResponse.IssuanceLog.checkpoint:type_name -> google.protobuf.Timestamp
-	121, // 138: chancery.v1.GetStatusResponse.IssuanceLog.sequenced:type_name -> google.protobuf.Timestamp
-	121, // 139: chancery.v1.GetStatusResponse.Crls.failing:type_name -> google.protobuf.Timestamp
-	121, // 140: chancery.v1.GetStatusResponse.Crls.ends:type_name -> google.protobuf.Timestamp
-	121, // 141: chancery.v1.GetStatusResponse.Crls.published:type_name -> google.protobuf.Timestamp
-	121, // 142: chancery.v1.GetStatusResponse.Crls.due:type_name -> google.protobuf.Timestamp
-	30,  // 143: chancery.v1.Issuance.Issue:input_type -> chancery.v1.IssueRequest
-	7,   // 144: chancery.v1.Issuance.Sync:input_type -> chancery.v1.SyncRequest
-	0,   // 145: chancery.v1.Issuance.GetBundle:input_type -> chancery.v1.GetBundleRequest
-	27,  // 146: chancery.v1.Mesh.GetMeshStatus:input_type -> chancery.v1.GetMeshStatusRequest
-	24,  // 147: chancery.v1.Mesh.ExplainRoute:input_type -> chancery.v1.ExplainRouteRequest
-	22,  // 148: chancery.v1.Mesh.GetExternalServices:input_type -> chancery.v1.GetExternalServicesRequest
-	77,  // 149: chancery.v1.Admin.GetAuthorities:input_type -> chancery.v1.GetAuthoritiesRequest
-	73,  // 150: chancery.v1.Admin.RequestIssuer:input_type -> chancery.v1.RequestIssuerRequest
-	75,  // 151: chancery.v1.Admin.ImportIssuer:input_type -> chancery.v1.ImportIssuerRequest
-	62,  // 152: chancery.v1.Admin.Revoke:input_type -> chancery.v1.RevokeRequest
-	65,  // 153: chancery.v1.Admin.Restore:input_type -> chancery.v1.RestoreRequest
-	67,  // 154: chancery.v1.Admin.ListRevocations:input_type -> chancery.v1.ListRevocationsRequest
-	70,  // 155: chancery.v1.Admin.ListServed:input_type -> chancery.v1.ListServedRequest
-	82,  // 156: chancery.v1.Admin.GetStatus:input_type -> chancery.v1.GetStatusRequest
-	52,  // 157: chancery.v1.Admin.ListReplicas:input_type -> chancery.v1.ListReplicasRequest
-	55,  // 158: chancery.v1.Admin.ForgetReplica:input_type -> chancery.v1.ForgetReplicaRequest
-	59,  // 159: chancery.v1.Admin.ExportState:input_type -> chancery.v1.ExportStateRequest
-	42,  // 160: chancery.v1.Admin.PlanRotation:input_type -> chancery.v1.StartRotationRequest
-	42,  // 161: chancery.v1.Admin.StartRotation:input_type -> chancery.v1.StartRotationRequest
-	45,  // 162: chancery.v1.Admin.GetRotation:input_type -> chancery.v1.GetRotationRequest
-	84,  // 163: chancery.v1.Admin.ListTrust:input_type -> chancery.v1.ListTrustRequest
-	88,  // 164: chancery.v1.Admin.ImportTrust:input_type -> chancery.v1.ImportTrustRequest
-	90,  // 165: chancery.v1.Admin.RefreshTrust:input_type -> chancery.v1.RefreshTrustRequest
-	92,  // 166: chancery.v1.Admin.ShowNaming:input_type -> chancery.v1.ShowNamingRequest
-	96,  // 167: chancery.v1.Admin.ListPolicies:input_type -> chancery.v1.ListPoliciesRequest
-	99,  // 168: chancery.v1.Admin.ExportPolicies:input_type -> chancery.v1.ExportPoliciesRequest
-	46,  // 169: chancery.v1.Admin.ChangeRotation:input_type -> chancery.v1.ChangeRotationRequest
-	57,  // 170: chancery.v1.Sealing.ResealState:input_type -> chancery.v1.ResealStateRequest
-	32,  // 171: chancery.v1.Issuance.Issue:output_type -> chancery.v1.IssueResponse
-	18,  // 172: chancery.v1.Issuance.Sync:output_type -> chancery.v1.SyncUpdate
-	1,   // 173: chancery.v1.Issuance.GetBundle:output_type -> chancery.v1.SignedBundle
-	28,  // 174: chancery.v1.Mesh.GetMeshStatus:output_type -> chancery.v1.GetMeshStatusResponse
-	25,  // 175: chancery.v1.Mesh.ExplainRoute:output_type -> chancery.v1.ExplainRouteResponse
-	23,  // 176: chancery.v1.Mesh.GetExternalServices:output_type -> chancery.v1.GetExternalServicesResponse
-	78,  // 177: chancery.v1.Admin.GetAuthorities:output_type -> chancery.v1.GetAuthoritiesResponse
-	74,  // 178: chancery.v1.Admin.RequestIssuer:output_type -> chancery.v1.RequestIssuerResponse
-	76,  // 179: chancery.v1.Admin.ImportIssuer:output_type -> chancery.v1.ImportIssuerResponse
-	63,  // 180: chancery.v1.Admin.Revoke:output_type -> chancery.v1.RevokeResponse
-	66,  // 181: chancery.v1.Admin.Restore:output_type -> chancery.v1.RestoreResponse
-	68,  // 182: chancery.v1.Admin.ListRevocations:output_type -> chancery.v1.ListRevocationsResponse
-	71,  // 183: chancery.v1.Admin.ListServed:output_type -> chancery.v1.ListServedResponse
-	83,  // 184: chancery.v1.Admin.GetStatus:output_type -> chancery.v1.GetStatusResponse
-	53,  // 185: chancery.v1.Admin.ListReplicas:output_type -> chancery.v1.ListReplicasResponse
-	56,  // 186: chancery.v1.Admin.ForgetReplica:output_type -> chancery.v1.ForgetReplicaResponse
-	60,  // 187: chancery.v1.Admin.ExportState:output_type -> chancery.v1.ExportStateResponse
-	43,  // 188: chancery.v1.Admin.PlanRotation:output_type -> chancery.v1.PlanRotationResponse
-	47,  // 189: chancery.v1.Admin.StartRotation:output_type -> chancery.v1.RotationStatus
-	47,  // 190: chancery.v1.Admin.GetRotation:output_type -> chancery.v1.RotationStatus
-	85,  // 191: chancery.v1.Admin.ListTrust:output_type -> chancery.v1.ListTrustResponse
-	89,  // 192: chancery.v1.Admin.ImportTrust:output_type -> chancery.v1.ImportTrustResponse
-	91,  // 193: chancery.v1.Admin.RefreshTrust:output_type -> chancery.v1.RefreshTrustResponse
-	93,  // 194: chancery.v1.Admin.ShowNaming:output_type -> chancery.v1.ShowNamingResponse
-	97,  // 195: chancery.v1.Admin.ListPolicies:output_type -> chancery.v1.ListPoliciesResponse
-	102, // 196: chancery.v1.Admin.ExportPolicies:output_type -> chancery.v1.ExportPoliciesResponse
-	47,  // 197: chancery.v1.Admin.ChangeRotation:output_type -> chancery.v1.RotationStatus
-	58,  // 198: chancery.v1.Sealing.ResealState:output_type -> chancery.v1.ResealStateResponse
-	171, // [171:199] is the sub-list for method output_type
-	143, // [143:171] is the sub-list for method input_type
-	143, // [143:143] is the sub-list for extension type_name
-	143, // [143:143] is the sub-list for extension extendee
-	0,   // [0:143] is the sub-list for field type_name
+	102, // 121: chancery.v1.WorkloadSummary.coverage:type_name -> chancery.v1.WorkloadCoverage
+	122, // 122: chancery.v1.WorkloadSummary.unenforced:type_name -> chancery.v1.WorkloadSummary.UnenforcedEntry
+	101, // 123: chancery.v1.ExportPoliciesResponse.summary:type_name -> chancery.v1.WorkloadSummary
+	123, // 124: chancery.v1.GetStatusResponse.Federated.since:type_name -> google.protobuf.Timestamp
+	87,  // 125: chancery.v1.GetStatusResponse.Federated.relationship:type_name -> chancery.v1.Relationship
+	123, // 126: chancery.v1.GetStatusResponse.BundleEndpoint.not_after:type_name -> google.protobuf.Timestamp
+	111, // 127: chancery.v1.GetStatusResponse.Document.logs:type_name -> chancery.v1.GetStatusResponse.Log
+	123, // 128: chancery.v1.GetStatusResponse.Document.requested:type_name -> google.protobuf.Timestamp
+	123, // 129: chancery.v1.GetStatusResponse.Store.confirmed:type_name -> google.protobuf.Timestamp
+	54,  // 130: chancery.v1.GetStatusResponse.Store.replicas:type_name -> chancery.v1.Replica
+	123, // 131: chancery.v1.GetStatusResponse.Store.imported:type_name -> google.protobuf.Timestamp
+	123, // 132: chancery.v1.GetStatusResponse.Store.changed:type_name -> google.protobuf.Timestamp
+	123, // 133: chancery.v1.GetStatusResponse.Certificate.tainted:type_name -> google.protobuf.Timestamp
+	123, // 134: chancery.v1.GetStatusResponse.Key.checked:type_name -> google.protobuf.Timestamp
+	124, // 135: chancery.v1.GetStatusResponse.Key.took:type_name -> google.protobuf.Duration
+	123, // 136: chancery.v1.GetStatusResponse.Key.waiting:type_name -> google.protobuf.Timestamp
+	124, // 137: chancery.v1.GetStatusResponse.Disk.observed:type_name -> google.protobuf.Duration
+	123, // 138: chancery.v1.GetStatusResponse.Disk.pruned:type_name -> google.protobuf.Timestamp
+	123, // 139: chancery.v1.GetStatusResponse.IssuanceLog.checkpoint:type_name -> google.protobuf.Timestamp
+	123, // 140: chancery.v1.GetStatusResponse.IssuanceLog.sequenced:type_name -> google.protobuf.Timestamp
+	123, // 141: chancery.v1.GetStatusResponse.Crls.failing:type_name -> google.protobuf.Timestamp
+	123, // 142: chancery.v1.GetStatusResponse.Crls.ends:type_name -> google.protobuf.Timestamp
+	123, // 143: chancery.v1.GetStatusResponse.Crls.published:type_name -> google.protobuf.Timestamp
+	123, // 144: chancery.v1.GetStatusResponse.Crls.due:type_name -> google.protobuf.Timestamp
+	30,  // 145: chancery.v1.Issuance.Issue:input_type -> chancery.v1.IssueRequest
+	7,   // 146: chancery.v1.Issuance.Sync:input_type -> chancery.v1.SyncRequest
+	0,   // 147: chancery.v1.Issuance.GetBundle:input_type -> chancery.v1.GetBundleRequest
+	27,  // 148: chancery.v1.Mesh.GetMeshStatus:input_type -> chancery.v1.GetMeshStatusRequest
+	24,  // 149: chancery.v1.Mesh.ExplainRoute:input_type -> chancery.v1.ExplainRouteRequest
+	22,  // 150: chancery.v1.Mesh.GetExternalServices:input_type -> chancery.v1.GetExternalServicesRequest
+	77,  // 151: chancery.v1.Admin.GetAuthorities:input_type -> chancery.v1.GetAuthoritiesRequest
+	73,  // 152: chancery.v1.Admin.RequestIssuer:input_type -> chancery.v1.RequestIssuerRequest
+	75,  // 153: chancery.v1.Admin.ImportIssuer:input_type -> chancery.v1.ImportIssuerRequest
+	62,  // 154: chancery.v1.Admin.Revoke:input_type -> chancery.v1.RevokeRequest
+	65,  // 155: chancery.v1.Admin.Restore:input_type -> chancery.v1.RestoreRequest
+	67,  // 156: chancery.v1.Admin.ListRevocations:input_type -> chancery.v1.ListRevocationsRequest
+	70,  // 157: chancery.v1.Admin.ListServed:input_type -> chancery.v1.ListServedRequest
+	82,  // 158: chancery.v1.Admin.GetStatus:input_type -> chancery.v1.GetStatusRequest
+	52,  // 159: chancery.v1.Admin.ListReplicas:input_type -> chancery.v1.ListReplicasRequest
+	55,  // 160: chancery.v1.Admin.ForgetReplica:input_type -> chancery.v1.ForgetReplicaRequest
+	59,  // 161: chancery.v1.Admin.ExportState:input_type -> chancery.v1.ExportStateRequest
+	42,  // 162: chancery.v1.Admin.PlanRotation:input_type -> chancery.v1.StartRotationRequest
+	42,  // 163: chancery.v1.Admin.StartRotation:input_type -> chancery.v1.StartRotationRequest
+	45,  // 164: chancery.v1.Admin.GetRotation:input_type -> chancery.v1.GetRotationRequest
+	84,  // 165: chancery.v1.Admin.ListTrust:input_type -> chancery.v1.ListTrustRequest
+	88,  // 166: chancery.v1.Admin.ImportTrust:input_type -> chancery.v1.ImportTrustRequest
+	90,  // 167: chancery.v1.Admin.RefreshTrust:input_type -> chancery.v1.RefreshTrustRequest
+	92,  // 168: chancery.v1.Admin.ShowNaming:input_type -> chancery.v1.ShowNamingRequest
+	96,  // 169: chancery.v1.Admin.ListPolicies:input_type -> chancery.v1.ListPoliciesRequest
+	99,  // 170: chancery.v1.Admin.ExportPolicies:input_type -> chancery.v1.ExportPoliciesRequest
+	46,  // 171: chancery.v1.Admin.ChangeRotation:input_type -> chancery.v1.ChangeRotationRequest
+	57,  // 172: chancery.v1.Sealing.ResealState:input_type -> chancery.v1.ResealStateRequest
+	32,  // 173: chancery.v1.Issuance.Issue:output_type -> chancery.v1.IssueResponse
+	18,  // 174: chancery.v1.Issuance.Sync:output_type -> chancery.v1.SyncUpdate
+	1,   // 175: chancery.v1.Issuance.GetBundle:output_type -> chancery.v1.SignedBundle
+	28,  // 176: chancery.v1.Mesh.GetMeshStatus:output_type -> chancery.v1.GetMeshStatusResponse
+	25,  // 177: chancery.v1.Mesh.ExplainRoute:output_type -> chancery.v1.ExplainRouteResponse
+	23,  // 178: chancery.v1.Mesh.GetExternalServices:output_type -> chancery.v1.GetExternalServicesResponse
+	78,  // 179: chancery.v1.Admin.GetAuthorities:output_type -> chancery.v1.GetAuthoritiesResponse
+	74,  // 180: chancery.v1.Admin.RequestIssuer:output_type -> chancery.v1.RequestIssuerResponse
+	76,  // 181: chancery.v1.Admin.ImportIssuer:output_type -> chancery.v1.ImportIssuerResponse
+	63,  // 182: chancery.v1.Admin.Revoke:output_type -> chancery.v1.RevokeResponse
+	66,  // 183: chancery.v1.Admin.Restore:output_type -> chancery.v1.RestoreResponse
+	68,  // 184: chancery.v1.Admin.ListRevocations:output_type -> chancery.v1.ListRevocationsResponse
+	71,  // 185: chancery.v1.Admin.ListServed:output_type -> chancery.v1.ListServedResponse
+	83,  // 186: chancery.v1.Admin.GetStatus:output_type -> chancery.v1.GetStatusResponse
+	53,  // 187: chancery.v1.Admin.ListReplicas:output_type -> chancery.v1.ListReplicasResponse
+	56,  // 188: chancery.v1.Admin.ForgetReplica:output_type -> chancery.v1.ForgetReplicaResponse
+	60,  // 189: chancery.v1.Admin.ExportState:output_type -> chancery.v1.ExportStateResponse
+	43,  // 190: chancery.v1.Admin.PlanRotation:output_type -> chancery.v1.PlanRotationResponse
+	47,  // 191: chancery.v1.Admin.StartRotation:output_type -> chancery.v1.RotationStatus
+	47,  // 192: chancery.v1.Admin.GetRotation:output_type -> chancery.v1.RotationStatus
+	85,  // 193: chancery.v1.Admin.ListTrust:output_type -> chancery.v1.ListTrustResponse
+	89,  // 194: chancery.v1.Admin.ImportTrust:output_type -> chancery.v1.ImportTrustResponse
+	91,  // 195: chancery.v1.Admin.RefreshTrust:output_type -> chancery.v1.RefreshTrustResponse
+	93,  // 196: chancery.v1.Admin.ShowNaming:output_type -> chancery.v1.ShowNamingResponse
+	97,  // 197: chancery.v1.Admin.ListPolicies:output_type -> chancery.v1.ListPoliciesResponse
+	103, // 198: chancery.v1.Admin.ExportPolicies:output_type -> chancery.v1.ExportPoliciesResponse
+	47,  // 199: chancery.v1.Admin.ChangeRotation:output_type -> chancery.v1.RotationStatus
+	58,  // 200: chancery.v1.Sealing.ResealState:output_type -> chancery.v1.ResealStateResponse
+	173, // [173:201] is the sub-list for method output_type
+	145, // [145:173] is the sub-list for method input_type
+	145, // [145:145] is the sub-list for extension type_name
+	145, // [145:145] is the sub-list for extension extendee
+	0,   // [0:145] is the sub-list for field type_name
 }
 
 func init() { file_chancery_proto_init() }
@@ -10601,14 +10729,14 @@ func file_chancery_proto_init() {
 	file_chancery_proto_msgTypes[42].OneofWrappers = []any{}
 	file_chancery_proto_msgTypes[46].OneofWrappers = []any{}
 	file_chancery_proto_msgTypes[100].OneofWrappers = []any{}
-	file_chancery_proto_msgTypes[115].OneofWrappers = []any{}
+	file_chancery_proto_msgTypes[116].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_chancery_proto_rawDesc), len(file_chancery_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   121,
+			NumMessages:   123,
 			NumExtensions: 0,
 			NumServices:   4,
 		},

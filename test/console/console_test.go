@@ -94,8 +94,8 @@ func (s *scenario) everyPage(t *testing.T) {
 		{"no-registrations", "registrations", []string{"There are no registrations"}},
 		{"no-revocations", "revocations", []string{"Nothing is revoked"}},
 		{"mesh", "mesh", []string{"shop 5 5 of 5 1 of 5 4 partly restricted", "payments 2 0 of 2 2 with plaintext"}},
-		{"graph", "graph", []string{"ledger Anyone even in plaintext: all requests", "as prometheus: some requests",
-			"as checkout: some requests", "catalog Every workload with mutual TLS: some requests"}},
+		{"graph", "graph", []string{"ledger Anyone even in plaintext: all requests", "prometheus in monitoring: some requests",
+			"checkout in shop: some requests", "catalog Every workload with mutual TLS: some requests"}},
 		{"no-refusals", "refusals", []string{"No recent refusals"}},
 		{"access", "access", []string{"1–8 of 8", "app=cart", "STRICT", "2 authorizations", "open to all"}},
 		{"workload", "workload?name=shop/cart", []string{"shop/cart-callers rule 1", "path is /admin*", "2 of "}},
@@ -263,6 +263,7 @@ func (s *scenario) inventory(t *testing.T) {
 	s.run(t, "revoke", "spiffe://cluster.local/ns/shop/sa/search", "--reason", "keyCompromise")
 	s.reloadUntil(t, "revocations", "/ns/shop/sa/search revoked keyCompromise")
 	s.audit(t, "revocations")
+	s.reloadUntil(t, "mesh?q=payments", "2 open to all") // the denial of revoked identities is no protection
 	s.reloadUntil(t, "revocations?q=cart", "No revocation matches")
 	s.startPod(t, "new", "shop", "search", "search-new", 0, "cluster: Kubernetes\n")
 	s.reloadUntil(t, "", "Pod shop/search-new was refused", "IDENTITY_REVOKED")

@@ -8,6 +8,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/internal/admin/paging"
+	"github.com/chancery-project/chancery/internal/policy/coverage"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/workloads"
 )
@@ -29,7 +30,15 @@ type access struct {
 }
 
 func loadAccess(ctx context.Context, f *fleet, query url.Values) (any, error) {
-	q := &chanceryv1.WorkloadQuery{Search: query.Get("q"), Cursor: query.Get("after"), Limit: pageSize}
+	page, m, err := askTargets(ctx, f, "access", query, &chanceryv1.WorkloadQuery{Search: query.Get("q"), Limit: pageSize})
+	return &access{page, m != nil, query.Get("q")}, err
+}
+
+// askTargets returns the page of workloads at the cursor of a link. The mesh is nil as in askMesh.
+func askTargets(
+	ctx context.Context, f *fleet, path string, query url.Values, q *chanceryv1.WorkloadQuery,
+) (v listing[target], _ *mesh, _ error) {
+	q.Cursor = query.Get("after")
 	if before := query.Get("before"); before != "" {
 		q.Cursor, q.Backward = before, true
 	}
@@ -39,9 +48,8 @@ func loadAccess(ctx context.Context, f *fleet, query url.Values) (any, error) {
 		m, err = askMesh(ctx, f, q)
 	}
 	if m == nil {
-		return new(access), err
+		return v, nil, err
 	}
-	v := &access{Enabled: true, Search: q.Search}
 	byKey := map[string][]*workloads.Workload{} // several only if their pods differ in more than labels
 	for _, w := range m.workloads {
 		key := paging.WorkloadKey(w.String(), &w.Workload, m.volatile)
@@ -49,7 +57,7 @@ func loadAccess(ctx context.Context, f *fleet, query url.Values) (any, error) {
 	}
 	keys := paging.Nearest(slices.Sorted(maps.Keys(byKey)), q.Limit, q.Backward)
 	if len(keys) == 0 {
-		return v, nil
+		return v, m, nil
 	}
 	var rows []*workloads.Workload
 	firsts := map[int]bool{}
@@ -66,18 +74,18 @@ func loadAccess(ctx context.Context, f *fleet, query url.Values) (any, error) {
 		skipped -= len(keys)
 	}
 	v.First, v.Last, v.Total = skipped+1, skipped+len(keys), m.before+m.after
-	v.linkByCursor("access", query, keys[0], keys[len(keys)-1])
-	return v, nil
+	v.linkByCursor(int(q.Limit), path, query, keys[0], keys[len(keys)-1])
+	return v, m, nil
 }
 
 func (m *mesh) targetOf(w *workloads.Workload, set *policy.Set) target {
 	return target{Name: w.String(), Account: w.ServiceAccount, Labels: labelsOf(w), Set: set,
-		Notices: m.noticesOf(w), Link: workloadLink(w)}
+		Notices: m.notices[paging.WorkloadKey(w.String(), &w.Workload, m.volatile)],
+		Link:    link("workload", nil, "name", w.String(), "variant", variantOf(w))}
 }
 
-func workloadLink(w *workloads.Workload) string {
-	return link("workload", nil, "name", w.String(), "variant", variantOf(w))
-}
+// IsOpen reports whether no policy restricts who may call the workload.
+func (t target) IsOpen() bool { return coverage.Authorization(t.Set) == coverage.None }
 
 func labelsOf(w *workloads.Workload) (out []string) {
 	for _, key := range slices.Sorted(maps.Keys(w.Labels)) {

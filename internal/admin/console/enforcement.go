@@ -38,13 +38,6 @@ func commonNotices(exports []*export, volatile []string) map[string][]notice {
 	return all
 }
 
-func (m *mesh) noticesOf(w *workloads.Workload) []notice {
-	if len(m.notices) == 0 {
-		return nil
-	}
-	return m.notices[paging.WorkloadKey(w.String(), &w.Workload, m.volatile)]
-}
-
 // Has reports whether one of the workload's policies has an outcome on some of its pods.
 func (t target) Has(outcome enforcement.Outcome) bool {
 	return slices.ContainsFunc(t.Notices, func(n notice) bool { return n.Outcome == outcome })

@@ -35,6 +35,7 @@ import (
 	"github.com/chancery-project/chancery/internal/enforcement"
 	"github.com/chancery-project/chancery/internal/policy/frontend"
 	"github.com/chancery-project/chancery/policy"
+	"github.com/chancery-project/chancery/policy/attach"
 )
 
 // The address replicas://A,B reaches the listed servers. The one named "gone" cannot be dialed.
@@ -153,7 +154,15 @@ func (r *fakeReplica) ExportPolicies(
 	_ context.Context, req *chanceryv1.ExportPoliciesRequest,
 ) (resp *chanceryv1.ExportPoliciesResponse, err error) {
 	resp, pods := &chanceryv1.ExportPoliciesResponse{Objects: r.objects}, r.pods
-	if !r.released {
+	if !r.released && req.GetQuery().GetWantCoverage() {
+		var parser frontend.Parser
+		a := attach.NewWith(parser.Resolver(), policy.Mesh{TrustDomains: []string{"example.org"}})
+		for _, data := range r.objects {
+			a.Put("", parser.ParseJSON(data, ""))
+		}
+		pods, resp.Summary = nil, paging.CoverWorkloads(slices.Values(pods), r.objects, a.Preview,
+			func(_, _, pod string) []enforcement.Notice { return r.notices[pod] })
+	} else if !r.released {
 		if pods, resp.Summary, err = paging.SelectWorkloads(req.GetQuery(), slices.Values(pods), r.objects); err != nil {
 			return nil, err
 		}

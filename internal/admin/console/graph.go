@@ -9,10 +9,8 @@ import (
 	"strings"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/internal/admin/paging"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/witness"
-	"github.com/chancery-project/chancery/policy/workloads"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -73,31 +71,39 @@ type edge struct {
 }
 
 // account is an identity that workloads call with.
-type account struct {
-	namespace, name string
-	workloads       []*workloads.Workload
+type account struct{ namespace, name string }
+
+func (a account) compare(b account) int {
+	return cmp.Or(strings.Compare(a.namespace, b.namespace), strings.Compare(a.name, b.name))
+}
+
+func (a account) source() source {
+	return source{Name: a.name, Detail: "in " + a.namespace, Link: link("access", nil, "q", a.namespace+"/ "+a.name)}
 }
 
 func loadGraph(ctx context.Context, f *fleet, query url.Values) (any, error) {
-	search, err := paging.NewSearch(query.Get("q"))
-	if err != nil {
-		return nil, err
+	g := &graph{Search: query.Get("q"), Namespace: query.Get("namespace")}
+	q := &chanceryv1.WorkloadQuery{Search: g.Search, Namespace: g.Namespace, Limit: graphTargets, WantAccounts: true}
+	if g.Namespace != "" && g.Search == "" { // an older server knows only the search, which may find a few more
+		q.Search = g.Namespace + "/"
 	}
-	m, err := askMesh(ctx, f, new(chanceryv1.WorkloadQuery))
+	page, m, err := askTargets(ctx, f, "graph", query, q)
 	if m == nil {
-		return new(graph), err
+		return g, err
 	}
-	g := &graph{Enabled: true, Search: query.Get("q"), Namespace: query.Get("namespace")}
-	selected := slices.DeleteFunc(slices.Clone(m.workloads), func(w *workloads.Workload) bool {
-		return g.Namespace != "" && w.Namespace != g.Namespace || !search.Matches(w.String(), w.ServiceAccount)
-	})
-	page := paginateBy(graphTargets, selected, len(selected), "graph", query)
-	g.position = page.position
-	accounts := accountsOf(m.workloads)
-	for i, set := range m.sets(page.Rows...) {
-		w := page.Rows[i]
-		c := &callee{target: m.targetOf(w, set), Box: boxOf(w)}
-		if e, err := policy.NewEffective(set); err != nil {
+	g.Enabled, g.position = true, page.position
+	accounts := make([]account, len(m.accounts))
+	for i, a := range m.accounts {
+		accounts[i].namespace, accounts[i].name, _ = strings.Cut(a, "/")
+	}
+	slices.SortFunc(accounts, account.compare)
+	for _, t := range page.Rows {
+		namespace, name, _ := strings.Cut(t.Name, "/")
+		c := &callee{target: t, Box: source{Name: name, Detail: "in " + namespace}}
+		if name != t.Account {
+			c.Box.Detail += ", as " + t.Account
+		}
+		if e, err := policy.NewEffective(t.Set); err != nil {
 			c.Invalid = err.Error()
 		} else {
 			c.findCallers(e, m.own, accounts)
@@ -106,37 +112,6 @@ func loadGraph(ctx context.Context, f *fleet, query url.Values) (any, error) {
 	}
 	g.layOut()
 	return g, nil
-}
-
-func boxOf(w *workloads.Workload) source {
-	s := source{Name: cmp.Or(w.Name, w.ServiceAccount), Detail: "in " + w.Namespace, Link: workloadLink(w)}
-	if s.Name != w.ServiceAccount {
-		s.Detail += ", as " + w.ServiceAccount
-	}
-	return s
-}
-
-// accountsOf groups workloads by their identity, and sorts the groups.
-func accountsOf(all []*workloads.Workload) []account {
-	all = slices.Clone(all)
-	slices.SortFunc(all, func(a, b *workloads.Workload) int {
-		return cmp.Or(strings.Compare(a.Namespace, b.Namespace), strings.Compare(a.ServiceAccount, b.ServiceAccount))
-	})
-	accounts := make([]account, 0, len(all))
-	for start, i := 0, 1; i <= len(all); i++ {
-		if w := all[start]; i == len(all) || all[i].Namespace != w.Namespace || all[i].ServiceAccount != w.ServiceAccount {
-			accounts, start = append(accounts, account{w.Namespace, w.ServiceAccount, all[start:i]}), i
-		}
-	}
-	return accounts
-}
-
-func (a account) source() source {
-	if len(a.workloads) > 1 {
-		return source{Name: number(len(a.workloads)) + " workloads", Detail: "in " + a.namespace + ", as " + a.name,
-			Link: link("access", nil, "q", a.namespace+"/ "+a.name)}
-	}
-	return boxOf(a.workloads[0])
 }
 
 // findCallers lists the widest groups first. A narrower group, or one account, follows only if it may send more.
@@ -152,7 +127,9 @@ func (c *callee) findCallers(e *policy.Effective, own trust.Domain, accounts []a
 		return max(r, floor)
 	}
 	floor := add(t.reach(trust.ID{}), reachNone, func() source { return anyone })
-	floor = add(slices.Min(reaches), floor, func() source { return everyone })
+	if len(reaches) > 0 {
+		floor = add(slices.Min(reaches), floor, func() source { return everyone })
+	}
 	floors := slices.Repeat([]reach{floor}, len(accounts))
 	for start, end := 0, 1; end <= len(accounts); end++ {
 		namespace := accounts[start].namespace
@@ -193,9 +170,7 @@ func stranger(id trust.ID, e *policy.Effective, accounts []account) (s source, o
 		return source{Name: "/" + path, Detail: "of " + domain}, true
 	}
 	namespace, name, _ := strings.Cut(strings.TrimPrefix(path, "ns/"), "/sa/")
-	_, known := slices.BinarySearchFunc(accounts, account{namespace: namespace, name: name}, func(a, b account) int {
-		return cmp.Or(strings.Compare(a.namespace, b.namespace), strings.Compare(a.name, b.name))
-	})
+	_, known := slices.BinarySearchFunc(accounts, account{namespace, name}, account.compare)
 	return source{Name: "/" + path, Detail: "no known workload"}, !known
 }
 

@@ -80,8 +80,9 @@ func smallMesh() *fakeReplica {
 }
 
 func TestCoverageCountsOnlyWhatIsEnforced(t *testing.T) {
-	r := smallMesh()
-	for _, r.released = range []bool{false, true} {
+	for _, released := range []bool{false, true} {
+		r := smallMesh()
+		r.released = released
 		get := browse(t, r.serve(t))
 		wantRows(t, get("mesh"),
 			"bank 2 1 not enforced 0 of 2 1 on some ports 0 of 2 1 open to all",
@@ -89,6 +90,11 @@ func TestCoverageCountsOnlyWhatIsEnforced(t *testing.T) {
 			"shop 4 4 of 4 2 of 4 1 open to all 1 partly restricted")
 		get("mesh?q=OPS", "1–1 of 1")
 	}
+	// Another replica knows the same pods, and a proxy for the one that seemed to have none.
+	a, b := smallMesh(), smallMesh()
+	b.name, b.notices = "c", nil
+	wantRows(t, browse(t, a.serve(t), b.serve(t))("mesh?q=bank"),
+		"bank 2 0 of 2 1 with plaintext 1 on some ports 1 of 2 1 open to all")
 }
 
 func TestGraphNamesTheWidestGroupsOfCallers(t *testing.T) {
@@ -149,7 +155,7 @@ func TestALargeGraphSaysThatItIsCut(t *testing.T) {
 	if n := strings.Count(body, "<small>"); n != graphSources+1+graphTargets {
 		t.Errorf("the graph has %d boxes", n)
 	}
-	get("graph?page=9", "97–100 of 100", "shop/w99")
+	get(matches(`rel="next" href="./(.*?)"`, body)[0], "13–24 of 100", "shop/w23")
 
 	var paths []string
 	for i := range 2100 {

@@ -57,7 +57,7 @@ func loadIdentities(ctx context.Context, f *fleet, query url.Values) (any, error
 	}
 	v.Rows, v.First, v.Last, v.Total = rows, skipped+1, skipped+len(rows), int(counts.Matching)
 	if len(rows) > 0 {
-		v.linkByCursor("identities", query, cursorOf(rows[0]), cursorOf(rows[len(rows)-1]))
+		v.linkByCursor(pageSize, "identities", query, cursorOf(rows[0]), cursorOf(rows[len(rows)-1]))
 	}
 	return v, nil
 }

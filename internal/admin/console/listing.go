@@ -26,14 +26,14 @@ type position struct {
 
 // paginate selects the page that the query names, or the nearest that exists.
 func paginate[T any](rows []T, path string, query url.Values) listing[T] {
-	return paginateBy(pageSize, rows, len(rows), path, query)
+	return paginateFirst(rows, len(rows), path, query)
 }
 
-// paginateBy is like paginate for any page size. It needs only the first of total rows, up to the end of the page.
-func paginateBy[T any](size int, rows []T, total int, path string, query url.Values) listing[T] {
-	last := max(1, (total+size-1)/size)
+// paginateFirst is like paginate, but takes only the first of total rows. They must reach to the end of the page.
+func paginateFirst[T any](rows []T, total int, path string, query url.Values) listing[T] {
+	last := max(1, (total+pageSize-1)/pageSize)
 	n := min(pageOf(query), last)
-	from, to := min((n-1)*size, len(rows)), min(n*size, len(rows))
+	from, to := min((n-1)*pageSize, len(rows)), min(n*pageSize, len(rows))
 	l := listing[T]{rows[from:to], position{First: from + 1, Last: to, Total: total}}
 	if n > 1 {
 		l.Previous = link(path, query, "page", strconv.Itoa(n-1))
@@ -45,8 +45,8 @@ func paginateBy[T any](size int, rows []T, total int, path string, query url.Val
 }
 
 // linkByCursor sets the links of a page from the cursors of its first and last rows.
-func (l *listing[T]) linkByCursor(path string, query url.Values, first, last string) {
-	if skipped := l.First - 1; skipped > pageSize {
+func (l *listing[T]) linkByCursor(size int, path string, query url.Values, first, last string) {
+	if skipped := l.First - 1; skipped > size {
 		l.Previous = link(path, query, "after", "", "before", first)
 	} else if skipped > 0 {
 		l.Previous = link(path, query, "after", "", "before", "")

@@ -32,6 +32,7 @@ type mesh struct {
 	volatile  []string              // the volatile labels that the objects select
 	workloads []*workloads.Workload // those that the query selects, sorted by name
 
+	exports []*export
 	notices map[string][]notice // by paging.WorkloadKey
 
 	before, after int      // the numbers of matching workloads on each side of the query's cursor
@@ -64,7 +65,7 @@ func askMesh(ctx context.Context, f *fleet, q *chanceryv1.WorkloadQuery) (*mesh,
 		before, after = append(before, e.Summary.Before...), append(after, e.Summary.After...)
 		m.accounts = append(m.accounts, e.Summary.Accounts...)
 	}
-	m.notices = commonNotices(exports, m.volatile)
+	m.exports, m.notices = exports, commonNotices(exports, m.volatile)
 	m.before, m.after = len(paging.Distinct(before)), len(paging.Distinct(after))
 	m.accounts = paging.Distinct(m.accounts)
 	return m, nil
@@ -154,11 +155,15 @@ func (p *exportParser) parseObjects(parser frontend.Parser, e *export) (objects 
 	return objects, paging.Distinct(volatile)
 }
 
-// sets returns the policies that apply to each workload.
-func (m *mesh) sets(of ...*workloads.Workload) []*policy.Set {
+func (m *mesh) attacher() *attach.Attacher {
 	a := attach.NewWith(m.parser.Resolver(), m.settings)
 	a.Replace("", m.objects)
-	sets := make([]*policy.Set, len(of))
+	return a
+}
+
+// sets returns the policies that apply to each workload.
+func (m *mesh) sets(of ...*workloads.Workload) []*policy.Set {
+	a, sets := m.attacher(), make([]*policy.Set, len(of))
 	for i, w := range of {
 		sets[i] = a.Preview(w.Workload)
 	}

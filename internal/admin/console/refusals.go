@@ -36,7 +36,7 @@ func loadRefusals(ctx context.Context, f *fleet, query url.Values) (any, error) 
 			v.Since = since
 		}
 	}
-	v.listing = paginateBy(pageSize, all, total, "refusals", query)
+	v.listing = paginateFirst(all, total, "refusals", query)
 	return v, nil
 }
 

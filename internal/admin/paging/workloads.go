@@ -29,7 +29,7 @@ func SelectWorkloads(
 		if sum.Pods++; q.WantAccounts {
 			sum.Accounts = append(sum.Accounts, p.Namespace+"/"+p.ServiceAccount)
 		}
-		if q.Name != nil && !workloads.MayMatch(&p, *q.Name) {
+		if q.Name != nil && !workloads.MayMatch(&p, *q.Name) || q.Namespace != "" && p.Namespace != q.Namespace {
 			continue
 		}
 		name := workloads.NameOf(&p, volatile)

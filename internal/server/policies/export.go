@@ -51,8 +51,11 @@ func (d *Controller) ExportPolicies(
 		return nil, status.Error(codes.Internal, err.Error())
 	}
 	var pods []policy.Workload
+	noticesOf := d.notifier()
 	if q := req.GetQuery(); q == nil {
 		pods = slices.Collect(within(slices.Values(d.views.Workloads())))
+	} else if q.WantCoverage {
+		resp.Summary = paging.CoverWorkloads(within(d.views.AllWorkloads()), resp.Objects, d.views.Preview, noticesOf)
 	} else {
 		pods, resp.Summary, err = paging.SelectWorkloads(q, within(d.views.AllWorkloads()), resp.Objects)
 		if err != nil {
@@ -60,7 +63,6 @@ func (d *Controller) ExportPolicies(
 		}
 	}
 	resp.Workloads = make([][]byte, len(pods))
-	noticesOf := d.notifier()
 	for i := range pods {
 		w := struct {
 			*policy.Workload

@@ -1,0 +1,83 @@
+// Package coverage says how far a workload's policies protect it, for the console's summary of each namespace.
+package coverage
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/chancery-project/chancery/policy"
+	"github.com/chancery-project/chancery/policy/witness"
+)
+
+// Extent says how much of a workload a kind of protection covers. The values are part of the admin API.
+type Extent string
+
+// The extents.
+const (
+	None Extent = "none"
+	Part Extent = "part"
+	All  Extent = "all"
+)
+
+// MutualTLS returns on how many ports the workload requires a client certificate, by its mode or by Linkerd's grants.
+func MutualTLS(set *policy.Set) Extent {
+	return onPorts(set, func(port uint16) bool {
+		mode, _ := set.Peer.At(port)
+		return mode == policy.Strict || !hasGrant(set.Port(port), func(g *policy.Grant) bool {
+			return g.Clients == policy.ClientsAll || g.Clients == policy.ClientsTLS
+		})
+	})
+}
+
+// Authorization returns All if the workload denies what no policy allows, and Part if its policies only deny
+// some requests or restrict some ports.
+func Authorization(set *policy.Set) Extent {
+	var allows, allowsAll, denies bool
+	for _, a := range set.Authorizations {
+		switch {
+		case a.DryRun || a.Action == policy.Audit:
+		case a.Broken == "" && strings.HasPrefix(a.Ref.Name, "chancery:"): // the server's own denial of revoked identities
+		case a.Broken != "":
+			return All
+		case a.Action == policy.Allow:
+			allows = true
+			allowsAll = allowsAll || slices.ContainsFunc(a.Rules, func(r policy.Rule) bool {
+				return len(r.From)+len(r.To)+len(r.When) == 0
+			})
+		default:
+			denies = denies || len(a.Rules) > 0
+		}
+	}
+	if allows && !allowsAll {
+		return All
+	}
+	ports := onPorts(set, func(port uint16) bool {
+		return !slices.ContainsFunc(set.Port(port).Grants, (*policy.Grant).Open)
+	})
+	if denies && ports == None {
+		return Part
+	}
+	return ports
+}
+
+// hasGrant tests the grants of a port and its routes, except for the grant of the kubelet's probes.
+func hasGrant(p *policy.PortPolicy, test func(*policy.Grant) bool) bool {
+	return slices.ContainsFunc(p.Grants, test) || slices.ContainsFunc(p.Routes, func(r *policy.Route) bool {
+		return r.Ref != policy.Default(policy.DefaultProbe) && slices.ContainsFunc(r.Grants, test)
+	})
+}
+
+// onPorts tests each port that has a mode or a policy of its own, and one that stands for the others.
+func onPorts(set *policy.Set, test func(port uint16) bool) Extent {
+	ports := []uint16{0}
+	if len(set.Peer.Ports)+len(set.Ports) > 0 {
+		ports = witness.Ports(nil, set)
+	}
+	switch all := len(ports); len(slices.DeleteFunc(ports, test)) {
+	case 0:
+		return All
+	case all:
+		return None
+	}
+	return Part
+}

@@ -1,6 +1,7 @@
 package console
 
 import (
+	"regexp"
 	"strings"
 
 	"golang.org/x/net/html"
@@ -8,6 +9,11 @@ import (
 
 // longWord is the length from which a name may also wrap after a dot, a colon or an underscore.
 const longWord = 16
+
+// A key ID or serial fits on a phone only in a narrow font. A longer word has to be split somewhere.
+var unbroken = regexp.MustCompile(`[0-9A-Za-z]{32,}`)
+
+const keyIDLength = 40
 
 // adaptToWidth prepares a rendered page for narrow columns, so that no template has to. It lets names wrap at their
 // separators, and gives each table cell the heading that the style sheet shows when the rows are stacked.
@@ -67,5 +73,10 @@ func breakable(text string) string {
 			out.WriteByte(word[i])
 		}
 	}
-	return out.String()
+	return unbroken.ReplaceAllStringFunc(out.String(), func(word string) string {
+		if len(word) > keyIDLength {
+			return `<span class="overlong">` + word + "</span>"
+		}
+		return `<span class="key">` + word + "</span>"
+	})
 }

@@ -8,7 +8,6 @@ import (
 	"slices"
 	"time"
 
-	adminclient "github.com/chancery-project/chancery/internal/admin/client"
 	"github.com/chancery-project/chancery/internal/api/inspectionv1"
 	"github.com/chancery-project/chancery/internal/api/operatorv1"
 )
@@ -17,7 +16,8 @@ const (
 	// overviewLaggards limits the consumers that the overview lists for a rotation.
 	overviewLaggards = 5
 	// overviewReasons limits its reasons for refusals, and overviewPods the refused pods whose certificates it looks up.
-	overviewReasons, overviewPods = 3, 3
+	// Each lookup makes the servers scan all certificates.
+	overviewReasons, overviewPods = 3, 2
 	// stillRetrying is the age after which a refusal no longer shows that its pod exists.
 	stillRetrying = 10 * time.Minute
 )
@@ -59,16 +59,9 @@ func loadOverview(ctx context.Context, f *fleet, _ url.Values) (any, error) {
 			o.Rotation.limitLaggards(overviewLaggards)
 		}
 	}
-	if _, counts, err := askIdentities(ctx, f, new(inspectionv1.IdentityQuery)); err != nil {
+	o.Reasons = f.commonReasons()
+	if err := o.countIdentities(ctx, f, askRefusedPods(ctx, f)); err != nil {
 		f.addGap("The identities could not be listed: " + err.Error())
-	} else {
-		o.InUse = counts
-	}
-	if f.Refused() > 0 {
-		o.Reasons = f.commonReasons()
-		if o.Pods, err = askPodsWithoutIdentity(ctx, f); err != nil {
-			f.addGap("The refused pods could not be checked: " + err.Error())
-		}
 	}
 	f.judge()
 	o.Agents = f.connectedAgents()
@@ -99,35 +92,40 @@ func (f *fleet) commonReasons() (all []reasonCount) {
 	return all[:min(len(all), overviewReasons)]
 }
 
-// askPodsWithoutIdentity checks the pods that were refused last, and returns the refusals of those that have no
-// certificate. It returns none unless all replicas answer, because any of them may have issued one.
-func askPodsWithoutIdentity(ctx context.Context, f *fleet) (without []*inspectionv1.RecentRefusal, _ error) {
+// askRefusedPods returns the latest refusal of each of the pods that were refused last.
+func askRefusedPods(ctx context.Context, f *fleet) (pods []*inspectionv1.RecentRefusal) {
+	if f.Refused() == 0 {
+		return nil
+	}
 	recent, _, err := askRefusals(ctx, f, &inspectionv1.ListRefusalsRequest{Limit: pageSize})
-	if err != nil || len(f.Unasked) > 0 {
-		return nil, err
+	if err != nil {
+		f.addGap("The refusals could not be listed: " + err.Error())
 	}
-	checked := map[string]bool{}
 	for _, r := range recent {
-		if r.Pod == "" || checked[r.Pod] || len(checked) == overviewPods || f.Now().Sub(timeOf(r.Last)) > stillRetrying {
-			continue
-		}
-		checked[r.Pod] = true
-		sources, err := gather(f, func(c *adminclient.Conn) (*identitySource, error) {
-			s := &identitySource{conn: c}
-			return s, s.ask(ctx, &inspectionv1.IdentityQuery{Search: r.Pod, Limit: pageSize})
-		})
-		if err != nil || len(sources) < len(f.Replicas) {
-			return nil, err
-		}
-		if !slices.ContainsFunc(sources, func(s *identitySource) bool { return s.mayServe(r.Pod) }) {
-			without = append(without, r.RecentRefusal)
+		if r.Pod != "" && len(pods) < overviewPods && f.Now().Sub(timeOf(r.Last)) <= stillRetrying &&
+			!slices.ContainsFunc(pods, func(p *inspectionv1.RecentRefusal) bool { return p.Pod == r.Pod }) {
+			pods = append(pods, r.RecentRefusal)
 		}
 	}
-	return without, nil
+	return pods
 }
 
-// mayServe reports whether a search found a usable certificate of the pod, or did not return all that it found.
-func (s *identitySource) mayServe(pod string) bool {
-	return s.omitted > 0 || s.counts.Matching > uint64(len(s.rows)) ||
-		slices.ContainsFunc(s.rows, func(x *inspectionv1.IdentityInUse) bool { return x.Pod == pod && !x.Revoked })
+// countIdentities sets InUse, which every query returns, and finds the refused pods that have no usable certificate.
+// It names no pod unless all replicas have answered, because any of them may have issued one.
+func (o *overview) countIdentities(ctx context.Context, f *fleet, refused []*inspectionv1.RecentRefusal) (err error) {
+	if len(refused) == 0 {
+		_, o.InUse, err = askIdentities(ctx, f, new(inspectionv1.IdentityQuery))
+	}
+	for _, r := range refused {
+		var rows []*inspectionv1.IdentityInUse
+		rows, o.InUse, err = askIdentities(ctx, f, &inspectionv1.IdentityQuery{Search: r.Pod, Limit: pageSize})
+		if err != nil {
+			return err
+		}
+		usable := func(x *inspectionv1.IdentityInUse) bool { return x.Pod == r.Pod && !x.Revoked }
+		if len(f.Gaps)+len(f.Unasked) == 0 && o.InUse.Matching == uint64(len(rows)) && !slices.ContainsFunc(rows, usable) {
+			o.Pods = append(o.Pods, r)
+		}
+	}
+	return err
 }

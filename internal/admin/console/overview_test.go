@@ -22,7 +22,7 @@ func TestRefusalsAreNotCalledHealthy(t *testing.T) {
 	a := &fakeReplica{name: "a", replicas: "a b", survey: surveyOf(), refused: 57,
 		identities: []*inspectionv1.IdentityInUse{inUse("x/web-10", 1, time.Hour)},
 		refusals: []*inspectionv1.RecentRefusal{
-			refused("x/web-1", 0), refused("x/served", time.Second), refused("x/deleted", time.Hour),
+			refused("x/web-1", 0), refused("x/served", time.Second),
 		}}
 	b := &fakeReplica{name: "b", replicas: "a b", survey: surveyOf(), released: true, refusals: a.refusals[:1],
 		identities: []*inspectionv1.IdentityInUse{inUse("x/served", 2, time.Hour)}}
@@ -31,6 +31,11 @@ func TestRefusalsAreNotCalledHealthy(t *testing.T) {
 	got := matches(`>([^<]*)</a></strong> was refused`, body)
 	if !slices.Equal(got, []string{"x/web-1"}) || strings.Contains(body, "No problems") {
 		t.Errorf("the pods without an identity are %q:\n%s", got, body)
+	}
+	old := &fakeReplica{name: "a", replicas: "a", refused: 1, identities: a.identities,
+		refusals: []*inspectionv1.RecentRefusal{refused("x/deleted", time.Hour)}}
+	if body := browse(t, old.serve(t))(""); strings.Contains(body, "no identity") {
+		t.Error("a pod that stopped asking long ago is said to have no identity")
 	}
 	if body := browse(t, a.serve(t), "gone")(""); strings.Contains(body, "no identity") {
 		t.Error("a pod is said to have no identity, although a replica was not asked")

@@ -39,7 +39,8 @@ func (i *Issuer) Draft(p *Profile, r Request) (*Draft, error) {
 	if err != nil {
 		return nil, fmt.Errorf("encoding certificate: %w", err)
 	}
-	if d.cert, err = x509.ParseCertificate(unsigned); err != nil {
+	d.cert, err = x509.ParseCertificate(unsigned)
+	if err != nil {
 		return nil, fmt.Errorf("the certificate to sign does not parse: %w", err)
 	}
 	return d, nil

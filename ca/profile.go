@@ -70,13 +70,16 @@ type Profile struct {
 func NewProfile(name string, c ProfileConfig) (*Profile, error) {
 	p := &Profile{name: name, keyEncipherment: c.KeyEncipherment, defaultPaths: len(c.IDPaths) == 0}
 	var err error
-	if p.maxTTL, err = duration(c.MaxTTL, DefaultMaxTTL); err != nil {
+	p.maxTTL, err = duration(c.MaxTTL, DefaultMaxTTL)
+	if err != nil {
 		return nil, fmt.Errorf("profile %s: maxTTL: %w", name, err)
 	}
-	if p.defaultTTL, err = duration(c.DefaultTTL, min(DefaultTTL, p.maxTTL)); err != nil {
+	p.defaultTTL, err = duration(c.DefaultTTL, min(DefaultTTL, p.maxTTL))
+	if err != nil {
 		return nil, fmt.Errorf("profile %s: defaultTTL: %w", name, err)
 	}
-	if p.backdate, err = duration(c.Backdate, DefaultBackdate); err != nil {
+	p.backdate, err = duration(c.Backdate, DefaultBackdate)
+	if err != nil {
 		return nil, fmt.Errorf("profile %s: backdate: %w", name, err)
 	}
 	switch {
@@ -94,10 +97,12 @@ func NewProfile(name string, c ProfileConfig) (*Profile, error) {
 		return nil, fmt.Errorf("profile %s: backdate %s is not between 0s and %s",
 			name, human.FlagValue(p.backdate), human.FlagValue(backdateLimit))
 	}
-	if p.keyTypes, err = parseKeyTypes(c.KeyTypes); err != nil {
+	p.keyTypes, err = parseKeyTypes(c.KeyTypes)
+	if err != nil {
 		return nil, fmt.Errorf("profile %s: keyTypes: %w", name, err)
 	}
-	if p.paths, err = parsePaths(c.IDPaths); err != nil {
+	p.paths, err = parsePaths(c.IDPaths)
+	if err != nil {
 		return nil, fmt.Errorf("profile %s: idPaths: %w", name, err)
 	}
 	return p, nil

@@ -101,9 +101,12 @@ func (i *Issuer) selfCheck(p *Profile, kt KeyType) error {
 	}
 	if p.ca {
 		r.CA = &CARequest{Domain: i.domain, CommonName: "check"}
-	} else if r.ID, err = trust.ParseID(i.domain.URI() + "/" + strings.ReplaceAll(strings.Join(p.paths[0], "/"), "*",
-		"check")); err != nil {
-		return err
+	} else {
+		r.ID, err = trust.ParseID(i.domain.URI() + "/" + strings.ReplaceAll(strings.Join(p.paths[0], "/"), "*",
+			"check"))
+		if err != nil {
+			return err
+		}
 	}
 	signed, _, _, err := i.build(p, r, time.Now())
 	if err != nil {

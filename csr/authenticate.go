@@ -191,7 +191,8 @@ func (s *Service) byToken(ctx context.Context, cred credentialsOf) (caller, *Den
 func (s *Service) tokenCaller(who Caller, name string, cred credentialsOf) (caller, *Denial) {
 	var err error
 	who.Cluster, who.Method = name, MethodToken
-	if who.ID, err = trust.WorkloadID(s.present(), who.Namespace, who.ServiceAccount); err != nil {
+	who.ID, err = trust.WorkloadID(s.present(), who.Namespace, who.ServiceAccount)
+	if err != nil {
 		return caller{}, unauthenticated(ReasonTokenMalformed,
 			"namespace and service account do not form a valid SPIFFE ID: %v", err)
 	}

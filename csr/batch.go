@@ -104,7 +104,8 @@ func (b *batch) proceed(ctx context.Context, n int) *Denial {
 func (b *batch) prepare(ctx context.Context) (prepared []*batchItem) {
 	var drafts ca.Batch
 	for n, x := range b.pending() {
-		if x.denial = b.proceed(ctx, n); x.denial == nil {
+		x.denial = b.proceed(ctx, n)
+		if x.denial == nil {
 			x.order, x.denial = b.authorize(ctx, b.call, b.caller, x.request)
 		}
 		if x.denial != nil {

@@ -152,7 +152,8 @@ func NewService(c Config) (*Service, error) {
 		denials: refusals.NewRate(time.Second, 1000), faults: refusals.NewRate(time.Second, 1000),
 		anonymous: refusals.NewRate(time.Minute, 100),
 	}
-	if s.registrations = c.Registrations; s.registrations != nil {
+	s.registrations = c.Registrations
+	if s.registrations != nil {
 		s.machineProfile = c.Profile.ForMachines()
 	}
 	s.agents.SetAdmissionRate(c.Admission.Global.PerSecond)
@@ -253,7 +254,8 @@ type order struct {
 
 // authorize checks a request and its CSR. The caller holds an admission slot.
 func (s *Service) authorize(ctx context.Context, call *IssuerCall, c caller, a certRequest) (o order, d *Denial) {
-	if o.grant, d = s.identity(ctx, call, c, a); d != nil {
+	o.grant, d = s.identity(ctx, call, c, a)
+	if d != nil {
 		return order{}, d
 	}
 	id := o.id
@@ -281,7 +283,8 @@ func (s *Service) authorize(ctx context.Context, call *IssuerCall, c caller, a c
 		return o, d
 	}
 	var err error
-	if o.issuer, err = s.reserve(ctx, o.by.Issuer(), lifetime); err != nil {
+	o.issuer, err = s.reserve(ctx, o.by.Issuer(), lifetime)
+	if err != nil {
 		return o, notReady(err)
 	}
 	return o, nil

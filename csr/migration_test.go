@@ -85,7 +85,8 @@ func (m *moving) change(f func(d *document.Document, s *document.DomainState)) {
 func (m *moving) phase(p document.Phase, namespaces ...string) {
 	m.t.Helper()
 	m.change(func(_ *document.Document, s *document.DomainState) {
-		if s.Rotation.Phase = p; p == document.PhaseActivate {
+		s.Rotation.Phase = p
+		if p == document.PhaseActivate {
 			s.Activate(document.KindRoot, s.Rotation.ToRoot, time.Now())
 			s.Activate(document.KindIssuer, s.Rotation.ToIssuer, time.Now())
 		}
@@ -136,7 +137,8 @@ func (m *moving) has(c call, want string, asked *chanceryv1.CertificateRequest) 
 		chain = append(chain, must(x509.ParseCertificate(der)))
 	}
 	i := m.read(chain)
-	if i.Key = key; i.ID.String() != want || one.GetSpiffeId() != want {
+	i.Key = key
+	if i.ID.String() != want || one.GetSpiffeId() != want {
 		m.t.Fatalf("got %s, said %s, want %s", i.ID, one.GetSpiffeId(), want)
 	}
 	return i

@@ -37,7 +37,8 @@ func (s *Service) NodeStream(
 func (s *Service) checkedStream(
 	api, service, name string, check func(caller) *Denial, handle func(context.Context, Caller, grpc.ServerStream) error,
 ) *grpc.ServiceDesc {
-	if s.nodes.services = append(s.nodes.services, service); s.nodes.stopping == nil {
+	s.nodes.services = append(s.nodes.services, service)
+	if s.nodes.stopping == nil {
 		s.nodes.stopping = make(chan struct{})
 	}
 	handler := func(_ any, stream grpc.ServerStream) error {

@@ -120,7 +120,8 @@ func TestTCPDisabled(t *testing.T) {
 	s.Peer.Mode = policy.Disable
 	q := request(t)
 	for c, want := range map[policy.Capability]policy.Outcome{policy.TCP: policy.Denied, policy.Ztunnel: policy.Allowed} {
-		if q.Capability = c; effective(t, s).Decide(q).Outcome != want {
+		q.Capability = c
+		if effective(t, s).Decide(q).Outcome != want {
 			t.Errorf("%s: %+v", c, effective(t, s).Decide(q))
 		}
 	}
@@ -211,7 +212,8 @@ func TestHTTPProviderOnTCP(t *testing.T) {
 	if d := e.Decide(q); d.Outcome != policy.NeedsExternal {
 		t.Errorf("HTTP: %+v", d)
 	}
-	if q.Capability = policy.TCP; e.Decide(q).Outcome != policy.Denied || !strings.Contains(e.Decide(q).Why, "type http") {
+	q.Capability = policy.TCP
+	if e.Decide(q).Outcome != policy.Denied || !strings.Contains(e.Decide(q).Why, "type http") {
 		t.Errorf("TCP: %+v", e.Decide(q))
 	}
 }

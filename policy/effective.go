@@ -51,7 +51,8 @@ func NewEffective(s *Set) (*Effective, error) {
 	}
 	left := maxValues
 	for i, a := range s.Authorizations {
-		if e.expanded[i], err = expand(a, aliases, &left); err != nil {
+		e.expanded[i], err = expand(a, aliases, &left)
+		if err != nil {
 			return nil, err
 		}
 	}

@@ -192,7 +192,8 @@ func keyOf(m *Match, v Value, tail bool) key {
 		k.field, k.name = FieldClaim, "azp"
 	case FieldRequestPrincipal:
 		part, subject := v.RequestPrincipal()
-		if k.name = "iss"; tail {
+		k.name = "iss"
+		if tail {
 			part, k.name = subject, "sub"
 		}
 		k.field, k.kind, k.text = FieldClaim, part.Type, part.Text

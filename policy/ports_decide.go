@@ -194,7 +194,8 @@ func (v *portView) decide(f *Facts) Decision {
 			return d
 		}
 		route := v.Routes[s.Route]
-		if own, d.Scope.Route = route.Grants, &route.Ref; s.Unsupported != "" {
+		own, d.Scope.Route = route.Grants, &route.Ref
+		if s.Unsupported != "" {
 			d.Policy, d.Why = &route.Ref, s.Unsupported
 			return d
 		}

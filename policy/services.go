@@ -131,7 +131,8 @@ func (s *Set) ForService(service string) *Set {
 			out.Authorizations = append(out.Authorizations, a)
 		case service == "" || slices.Contains(only, service):
 			c := *a
-			if c.Target.Refs = nil; service == "" && c.Action == Allow {
+			c.Target.Refs = nil
+			if service == "" && c.Action == Allow {
 				c.Rules = nil
 			}
 			out.Authorizations = append(out.Authorizations, &c)

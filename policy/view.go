@@ -62,7 +62,8 @@ func enforced(a *Authorization, c Capability, compat string) (*Enforced, []Probl
 	}
 	if c == Ztunnel && (a.Action == Custom || a.Action == Audit) {
 		p := Problem{Field: "spec.action", Message: "ztunnel cannot call a provider: connections that match the policy are denied there"}
-		if e.Action, e.Instead = Deny, a.Ref.String()+" asks a provider, which ztunnel cannot"; a.Action == Audit {
+		e.Action, e.Instead = Deny, a.Ref.String()+" asks a provider, which ztunnel cannot"
+		if a.Action == Audit {
 			e.Action, e.Instead, e.Rules = Audit, "", nil
 			p.Message = "ztunnel does not support AUDIT: the policy has no effect there"
 		}
@@ -98,13 +99,16 @@ func (d *dropper) rule(r Rule, index int) (Rule, bool) {
 	}
 	out := Rule{}
 	var ok bool
-	if out.From, ok = d.clauses(r.From); !ok {
+	out.From, ok = d.clauses(r.From)
+	if !ok {
 		return Rule{}, false
 	}
-	if out.To, ok = d.clauses(r.To); !ok {
+	out.To, ok = d.clauses(r.To)
+	if !ok {
 		return Rule{}, false
 	}
-	if out.When = d.clause(r.When); d.noop && len(out.When) < len(r.When) {
+	out.When = d.clause(r.When)
+	if d.noop && len(out.When) < len(r.When) {
 		return Rule{}, false
 	}
 	return out, true

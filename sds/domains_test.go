@@ -374,7 +374,8 @@ func (h *holder) Hold(service string) error {
 func (h *holder) Drop(service string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if h.holds[service]--; h.holds[service] == 0 {
+	h.holds[service]--
+	if h.holds[service] == 0 {
 		delete(h.holds, service)
 	}
 }

@@ -136,7 +136,8 @@ func readCRLEntry(entries *cryptobyte.String, serial *big.Int) (r revocation, ok
 	if code, found := bytes.CutPrefix(entry, reasonPrefix); found && len(code) == 1 {
 		r.reason, entry = code[0], nil
 	}
-	if r.time = at.Unix(); ok {
+	r.time = at.Unix()
+	if ok {
 		r.serial, ok = serialOf(serial)
 	}
 	return r, ok && entry.Empty()

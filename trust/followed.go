@@ -12,7 +12,8 @@ import (
 func (b *Bundle) WithFollowed(roots []*x509.Certificate) (*Bundle, error) {
 	roots = slices.DeleteFunc(slices.Clone(roots), b.HasRoot)
 	next := *b
-	if next.followed, next.peers = nil, nil; len(roots) == 0 {
+	next.followed, next.peers = nil, nil
+	if len(roots) == 0 {
 		return &next, nil
 	}
 	if n := len(b.All()) + len(roots); n > MaxCertificates {

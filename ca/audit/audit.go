@@ -166,7 +166,8 @@ func (l *Log) add(records []Record, urgent bool) (*batch, error) {
 		}
 	}
 	if urgent {
-		if b.waiters++; b.waiters == 1 {
+		b.waiters++
+		if b.waiters == 1 {
 			close(b.urgent)
 		}
 	}

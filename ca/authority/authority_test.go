@@ -277,7 +277,8 @@ func TestD7PluggedInIssuer(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if second.Issuer, second.IssuerKey, err = root.NewIssuer(t.Context(), time.Hour, audit.Requester{}); err != nil {
+	second.Issuer, second.IssuerKey, err = root.NewIssuer(t.Context(), time.Hour, audit.Requester{})
+	if err != nil {
 		t.Fatal(err)
 	}
 	plugged(t, dir, &second, made.Root)

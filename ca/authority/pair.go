@@ -37,7 +37,8 @@ func (h *Issuers) Pair(ctx context.Context, d *document.Document, first KeyedIss
 	case was != nil && was.Second.Issuer != nil && h.Is(was.Second.Issuer, d, x):
 		p.Second = was.Second
 	default:
-		if p.Second, err = h.Open(ctx, d, x); err == nil {
+		p.Second, err = h.Open(ctx, d, x)
+		if err == nil {
 			if err = h.Check(p.Second.Issuer); err == nil {
 				h.Keep(p.Second)
 			}

@@ -533,7 +533,8 @@ func TestD7PluggedInFilesOfSeveralReplicas(t *testing.T) {
 		t.Fatal(err)
 	}
 	next = *made
-	if next.Issuer, next.IssuerKey, err = root.NewIssuer(t.Context(), 24*time.Hour, audit.Requester{}); err != nil {
+	next.Issuer, next.IssuerKey, err = root.NewIssuer(t.Context(), 24*time.Hour, audit.Requester{})
+	if err != nil {
 		t.Fatal(err)
 	}
 	change := func(k *Keeper, made *ca.Created) {
@@ -783,7 +784,8 @@ func TestFormat1(t *testing.T) {
 	if err := os.WriteFile(path, key, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if c.Sealer, err = keys.LoadSealer(path); err != nil {
+	c.Sealer, err = keys.LoadSealer(path)
+	if err != nil {
 		t.Fatal(err)
 	}
 	if err := c.Store.Create(t.Context(), 5, data); err != nil {

@@ -112,7 +112,8 @@ func CheckSwap(
 	}
 	set = withPathInUse(set, doc, td)
 	j := &swapCheck{state: doc.Of(td), set: set, under: FilesRootID(set), seen: seen, dir: dir}
-	if j.root, err = doc.Active(td, KindRoot); err != nil {
+	j.root, err = doc.Active(td, KindRoot)
+	if err != nil {
 		return SwapStep{}, err
 	}
 	j.issuer, _ = doc.Active(td, KindIssuer)

@@ -452,7 +452,8 @@ func (b *Board) adopt(name string, o *other, raw []byte) {
 		o.note, o.raw, o.trouble = n, raw, ""
 		return
 	}
-	if o.trouble = err.Error(); o.trouble != before {
+	o.trouble = err.Error()
+	if o.trouble != before {
 		b.config.Logger.Error("rejected the status record of another replica", "replica", name, "reason", o.trouble)
 	}
 }
@@ -476,7 +477,8 @@ func (b *Board) look(raw []byte) bool {
 		return false
 	}
 	first := b.twin.IsZero() || time.Since(b.twin) > twinTime
-	if b.twin, b.twinSum = time.Now(), sum; first {
+	b.twin, b.twinSum = time.Now(), sum
+	if first {
 		b.config.Logger.Error("another process is writing to the store under this replica's name",
 			"replica", b.config.Replica)
 	}

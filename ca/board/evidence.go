@@ -313,7 +313,8 @@ func (r *reader) behind() (all []Behind) {
 		}
 		all = append(all, x)
 	}
-	if r.bad = r.bad || least != first || first == 0; r.bad {
+	r.bad = r.bad || least != first || first == 0
+	if r.bad {
 		return nil
 	}
 	return all

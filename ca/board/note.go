@@ -280,12 +280,16 @@ func decodeAfter(previous *Note, data []byte, s *keys.Sealer, td trust.Domain, r
 	}
 	if body[0] == packedVersion {
 		var err error
-		if n.packed, err = r.packed(s, cmp.Or(previous, n).packed); err != nil {
+		n.packed, err = r.packed(s, cmp.Or(previous, n).packed)
+		if err != nil {
 			return nil, err
 		}
 		n.Revoked = n.packed.all
-	} else if n.Revoked = r.revoked(); r.bad {
-		return nil, errMalformed
+	} else {
+		n.Revoked = r.revoked()
+		if r.bad {
+			return nil, errMalformed
+		}
 	}
 	return n, nil
 }

@@ -116,7 +116,8 @@ func pack(all []Revoked, key serials.Key, room int) Shared {
 	found, room = found[:min(len(found), MaxPacked)], room-packedOverhead
 	for ; ; found = found[:len(found)*room/len(p.data)*99/100] {
 		var err error
-		if p.data, err = encodeLocated(found); err != nil || len(found) == 0 {
+		p.data, err = encodeLocated(found)
+		if err != nil || len(found) == 0 {
 			return Shared{}
 		} else if len(p.data) <= room {
 			break
@@ -124,7 +125,8 @@ func pack(all []Revoked, key serials.Key, room int) Shared {
 	}
 	p.plain, _ = fitInto(p.plain, room-len(p.data)+restOfNote)
 	p.plain = p.plain[:min(len(p.plain), MaxPacked-len(found))]
-	if p.all = all; len(found)+len(p.plain) < len(all) {
+	p.all = all
+	if len(found)+len(p.plain) < len(all) {
 		p.all = slices.Clone(p.plain)
 		for _, l := range found {
 			p.all = append(p.all, *l.Revoked)
@@ -188,7 +190,8 @@ func (r *reader) packed(s *keys.Sealer, known *packing) (*packing, error) {
 		return known, nil
 	}
 	p.data = bytes.Clone(r.take(int(r.number(store.MaxNote))))
-	if p.plain = r.revoked(); r.bad {
+	p.plain = r.revoked()
+	if r.bad {
 		return nil, errMalformed
 	}
 	decoder, err := zstd.NewReader(nil, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxMemory(maxUnpacked))

@@ -140,7 +140,8 @@ func (s *step) parseTimes() error {
 			continue
 		}
 		var err error
-		if *t.into, err = parseTime(t.text); err != nil {
+		*t.into, err = parseTime(t.text)
+		if err != nil {
 			return fmt.Errorf("%s: %w", t.name, err)
 		}
 	}
@@ -165,7 +166,8 @@ func (s *step) parseKey() (err error) {
 	case (k.Generate == "") == (k.File == ""):
 		return errors.New("key: set exactly one of generate and file")
 	case k.Generate != "":
-		if s.keyType, err = ca.ParseKeyType(k.Generate); err != nil {
+		s.keyType, err = ca.ParseKeyType(k.Generate)
+		if err != nil {
 			return fmt.Errorf("key.generate: %w", err)
 		}
 	}

@@ -83,7 +83,8 @@ func NewPlan(c Config, o Options) (*Plan, error) {
 		if s.Key == nil {
 			continue
 		}
-		if s.made.key, err = p.keyOf(s); err != nil {
+		s.made.key, err = p.keyOf(s)
+		if err != nil {
 			return nil, fmt.Errorf("%s (%s): %w", s.field, s.Name, err)
 		}
 	}
@@ -187,7 +188,8 @@ func (p *Plan) draft(s *step) (err error) {
 	pathLen := 0
 	if s.Kind == kindRoot {
 		pathLen = -1
-		if s.issuer, err = p.selfIssuer(s); err != nil {
+		s.issuer, err = p.selfIssuer(s)
+		if err != nil {
 			return err
 		}
 	} else {

@@ -90,7 +90,8 @@ func (s *DomainState) reissue(version uint64, now time.Time) {
 	if r == nil {
 		return
 	}
-	if r.Version = version; r.Generation != 0 {
+	r.Version = version
+	if r.Generation != 0 {
 		r.Generation = s.Generation
 	}
 	if now = now.UTC(); now.After(r.Since) {
@@ -140,17 +141,20 @@ func (s *DomainState) clone() *DomainState {
 	for i := range n.Downstream {
 		n.Downstream[i].unshare()
 	}
-	if n.Parent = clone(s.Parent); n.Parent != nil {
+	n.Parent = clone(s.Parent)
+	if n.Parent != nil {
 		n.Parent.unshare()
 	}
 	n.Former, n.JWTKeys = slices.Clone(s.Former), cloneJWTKeys(s.JWTKeys)
-	if n.Followed = clone(s.Followed); n.Followed != nil {
+	n.Followed = clone(s.Followed)
+	if n.Followed != nil {
 		f := n.Followed
 		f.Roots, f.JWTKeys = slices.Clone(f.Roots), slices.Clone(f.JWTKeys)
 		f.Ours, f.Retired = maps.Clone(f.Ours), slices.Clone(f.Retired)
 	}
 	n.Requested, n.CRL, n.BundleKey = clone(s.Requested), clone(s.CRL), clone(s.BundleKey)
-	if n.Rotation = clone(s.Rotation); n.Rotation != nil {
+	n.Rotation = clone(s.Rotation)
+	if n.Rotation != nil {
 		n.Rotation.unshare()
 	}
 	n.Past = slices.Clone(s.Past)

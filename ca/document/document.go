@@ -289,7 +289,8 @@ func (d *Document) Next(data []byte) (*Document, error) {
 	if err := json.Unmarshal(raw, n); err != nil {
 		return nil, fmt.Errorf("copying authority document: %w", err)
 	}
-	if n.Version, n.Previous = d.Version+1, Hash(data); d.Previous != "" {
+	n.Version, n.Previous = d.Version+1, Hash(data)
+	if d.Previous != "" {
 		n.Before = append([]string{short(d.Previous)}, d.Before[:min(len(d.Before), maxBefore-1)]...)
 	}
 	return n, nil

@@ -42,7 +42,8 @@ type FollowedEndpoint struct {
 func (d *Document) Follow(td trust.Domain, f *Followed) {
 	s := d.State(td)
 	was := s.Followed
-	if s.Followed = f; was.sameKeys(f) {
+	s.Followed = f
+	if was.sameKeys(f) {
 		return
 	}
 	// A rotation then waits for the new generation, but its readers keep the time that has passed. Otherwise SPIRE's

@@ -247,7 +247,8 @@ func (s *DomainState) checkLineage() error {
 		if err := r.checkPartial(); err != nil {
 			return err
 		}
-		switch is.Migration = r.Migration; {
+		is.Migration = r.Migration
+		switch {
 		case r.Phase == PhaseIssue && r.Migration == nil && r.Partial == nil:
 			return fmt.Errorf("rotation %.80q is in phase %s, which only a migration has, or a partial rotation",
 				r.ID, r.Phase)

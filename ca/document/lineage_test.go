@@ -130,7 +130,8 @@ func TestD17WhoGetsWhichDomain(t *testing.T) {
 		return n
 	}
 	for phase, want := range map[Phase][2]int{PhasePrepare: {0, 0}, PhaseDistribute: {0, 0}, PhaseIssue: {240, 360}, PhaseActivate: {1000, 1000}, PhaseReissue: {1000, 1000}} {
-		if s.Rotation.Phase = phase; count() < want[0] || count() > want[1] {
+		s.Rotation.Phase = phase
+		if count() < want[0] || count() > want[1] {
 			t.Errorf("%s: %d", phase, count())
 		}
 	}

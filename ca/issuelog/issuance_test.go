@@ -33,7 +33,8 @@ func newMint(t *testing.T) *mint {
 	t.Helper()
 	m := &mint{t: t}
 	var err error
-	if m.domain, err = trust.ParseDomain("cluster.local"); err != nil {
+	m.domain, err = trust.ParseDomain("cluster.local")
+	if err != nil {
 		t.Fatal(err)
 	}
 	log, err := audit.Open(filepath.Join(t.TempDir(), "audit.jsonl"))
@@ -41,13 +42,16 @@ func newMint(t *testing.T) *mint {
 		t.Fatal(err)
 	}
 	defer log.Close()
-	if m.made, err = ca.Create(t.Context(), ca.CreateConfig{Domain: m.domain, LogID: ca.MinLogID, Log: log}); err != nil {
+	m.made, err = ca.Create(t.Context(), ca.CreateConfig{Domain: m.domain, LogID: ca.MinLogID, Log: log})
+	if err != nil {
 		t.Fatal(err)
 	}
-	if m.bundle, err = trust.NewBundle(m.domain, 1, []*x509.Certificate{m.made.Root}); err != nil {
+	m.bundle, err = trust.NewBundle(m.domain, 1, []*x509.Certificate{m.made.Root})
+	if err != nil {
 		t.Fatal(err)
 	}
-	if m.profile, err = ca.NewProfile("workload", ca.ProfileConfig{}); err != nil {
+	m.profile, err = ca.NewProfile("workload", ca.ProfileConfig{})
+	if err != nil {
 		t.Fatal(err)
 	}
 	key, err := ca.GenerateKey(ca.P256)

@@ -192,7 +192,8 @@ func ParseCheckpoint(data []byte, publicKey string) (*Checkpoint, error) {
 		return nil, fmt.Errorf("the checkpoint's origin is %q; expected %s", lines[0], v.Name())
 	}
 	c := &Checkpoint{Origin: lines[0], Note: string(data)}
-	if c.Size, err = strconv.ParseInt(lines[1], 10, 64); err != nil || c.Size < 0 ||
+	c.Size, err = strconv.ParseInt(lines[1], 10, 64)
+	if err != nil || c.Size < 0 ||
 		strconv.FormatInt(c.Size, 10) != lines[1] {
 		return nil, fmt.Errorf("invalid checkpoint size %q", lines[1])
 	}

@@ -88,12 +88,14 @@ func Open(c Config) (_ *Log, err error) {
 	if err != nil {
 		return nil, err
 	}
-	if l.signer, l.public, err = parseSecret(string(secret)); err != nil {
+	l.signer, l.public, err = parseSecret(string(secret))
+	if err != nil {
 		return nil, fmt.Errorf("%s: %w", keyFile, err)
 	}
 	l.serialKey = deriveSerialKey(secret)
-	if l.lock, err = durable.OpenFile(filepath.Join(c.Dir, lockFile), os.O_RDWR|os.O_CREATE|os.O_APPEND,
-		0o600); err != nil {
+	l.lock, err = durable.OpenFile(filepath.Join(c.Dir, lockFile), os.O_RDWR|os.O_CREATE|os.O_APPEND,
+		0o600)
+	if err != nil {
 		return nil, err
 	}
 	if err := sys.TryLock(l.lock.File); err != nil {
@@ -310,8 +312,9 @@ func (l *Log) recover() error {
 			l.journals[i].Close() // the page cache is unreliable after a failed sync
 		}
 		var err error
-		if l.journals[i], err = durable.OpenFile(l.disk.path(name), os.O_RDWR|os.O_CREATE|os.O_APPEND,
-			0o600); err != nil {
+		l.journals[i], err = durable.OpenFile(l.disk.path(name), os.O_RDWR|os.O_CREATE|os.O_APPEND,
+			0o600)
+		if err != nil {
 			return err
 		}
 	}
@@ -319,7 +322,8 @@ func (l *Log) recover() error {
 		return err
 	}
 	var err error
-	if l.tree, err = l.load(); err != nil {
+	l.tree, err = l.load()
+	if err != nil {
 		return err
 	}
 	order := l.journals
@@ -372,7 +376,8 @@ func loadTree(dir string, size int64) (*TileTree, error) {
 		if err != nil {
 			return nil, err
 		}
-		if t.Levels[level], err = DecodeHashes(data, width); err != nil {
+		t.Levels[level], err = DecodeHashes(data, width)
+		if err != nil {
 			return nil, fmt.Errorf("%s: %w", name, err)
 		}
 	}
@@ -381,7 +386,8 @@ func loadTree(dir string, size int64) (*TileTree, error) {
 	}
 	name := BundlePath(t.Tile(0), int(size%TileWidth))
 	var err error
-	if t.Bundle, err = infile.Read(filepath.Join(dir, name), MaxBundle); err != nil {
+	t.Bundle, err = infile.Read(filepath.Join(dir, name), MaxBundle)
+	if err != nil {
 		return nil, err
 	}
 	rest := t.Bundle

@@ -130,7 +130,8 @@ func (c *Contents) readExtension(list *cryptobyte.String) error {
 	}
 	e.Value = value
 	if read := extensions[string(e.OID)]; read != nil {
-		if e.known = true; !read(c, value) {
+		e.known = true
+		if !read(c, value) {
 			return fmt.Errorf("extension %d, of a known kind, does not parse", n)
 		}
 	}
@@ -228,7 +229,8 @@ func (c *Contents) readSAN(in cryptobyte.String) bool {
 		case cbasn1.Tag(6).ContextSpecific():
 			c.URIs = append(c.URIs, string(name))
 		case cbasn1.Tag(2).ContextSpecific():
-			if c.DNS++; first {
+			c.DNS++
+			if first {
 				c.FirstDNS = string(name)
 			} else {
 				c.DNSNames = append(c.DNSNames, string(name))

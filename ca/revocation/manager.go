@@ -206,7 +206,8 @@ func (m *Manager) loadDocument(doc *authority.Document) {
 	for h := range m.dropped {
 		extends = extends && old.All[h.revocation].SPIFFEID != ""
 	}
-	if m.predicates, m.resolved = NewPredicates(names, all), false; !extends || !old.NeedLog() {
+	m.predicates, m.resolved = NewPredicates(names, all), false
+	if !extends || !old.NeedLog() {
 		m.forget()
 	}
 	m.storeSet(false)
@@ -366,7 +367,8 @@ func (m *Manager) refresh(ctx context.Context) error {
 		Leave: doc.Domains[m.config.Domain.String()].Hurried()}, signers, off)
 	late = errors.Join(late, failed)
 	m.dirty = m.version != doc.Version // syncListing has loaded a newer document, which is not published yet
-	if m.due = now.Add(reviewEvery); late != nil || m.numbers.waiting {
+	m.due = now.Add(reviewEvery)
+	if late != nil || m.numbers.waiting {
 		m.due = now
 	}
 	if late == nil {
@@ -437,7 +439,8 @@ func (m *Manager) describe(err error) {
 			s.Entries++
 		}
 	}
-	if s.Limit = m.limit(doc); m.own.shared != nil {
+	s.Limit = m.limit(doc)
+	if m.own.shared != nil {
 		s.Shared, s.SharedMax = m.own.shared.Bytes, m.config.Board.Room()
 		if m.own.full {
 			s.Shared = s.SharedMax

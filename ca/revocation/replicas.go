@@ -186,7 +186,8 @@ func (m *Manager) syncListing(ctx context.Context, now time.Time, life time.Dura
 		if m.at != nil && m.at.oldestFirst && m.at.Number == last.Number {
 			m.numbers.reordered = now
 		}
-		if m.numbers.took = now; ahead {
+		m.numbers.took = now
+		if ahead {
 			m.numbers.corrected = now
 			m.config.Logger.Error("the last CRL number was allocated with a clock that is ahead; allocated a new one",
 				"number", last.Number, "time", last.Time)
@@ -363,7 +364,8 @@ func (m *Manager) acknowledge(ctx context.Context, doc *authority.Document) {
 		return
 	}
 	now, before := time.Now(), m.ack.blocked
-	if m.ack.blocked = m.config.Authority.HoldsPrepared(ctx); m.ack.blocked == nil {
+	m.ack.blocked = m.config.Authority.HoldsPrepared(ctx)
+	if m.ack.blocked == nil {
 		m.ack.blocked = m.checkIssuerCurrent(doc)
 	}
 	if m.ack.blocked == nil && m.config.Acknowledge != nil {

@@ -132,7 +132,8 @@ func (m *Manager) preview(ctx context.Context, r authority.Revocation, out *Resu
 		case !now.Before(c.NotAfter):
 			return nil
 		}
-		if out.Count++; out.Count <= maxListed {
+		out.Count++
+		if out.Count <= maxListed {
 			out.Certificates = append(out.Certificates, c)
 		}
 		if c.NotAfter.After(ends) {

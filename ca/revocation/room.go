@@ -116,7 +116,8 @@ func (m *Manager) sharedRevoked(doc *authority.Document) *board.Shared {
 		return m.own.shared
 	}
 	var key *[32]byte
-	if m.own.packs = packs; packs {
+	m.own.packs = packs
+	if packs {
 		key = new(m.config.Issuance.SerialKey())
 	}
 	pack := func(list []Certificate) board.Shared {

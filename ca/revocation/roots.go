@@ -82,7 +82,8 @@ func (m *Manager) signRoot(ctx context.Context, doc *authority.Document, id stri
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), rootOpenTimeout)
 		defer cancel()
 		root, err := m.config.Authority.RootSigner(ctx, doc, id)
-		if a.err = err; err == nil {
+		a.err = err
+		if err == nil {
 			a.crl, a.err = signCRL(ctx, root, at.request(root))
 		}
 	}()

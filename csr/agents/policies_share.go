@@ -82,7 +82,8 @@ func (d *PolicyRegistry) join(place string, w *chanceryv1.PolicyWorkload, bytes 
 
 // leave reverses join. The caller holds mu.
 func (d *PolicyRegistry) leave(place string, e *workloadEntry, bytes int) {
-	if e.users--; e.users == 0 {
+	e.users--
+	if e.users == 0 {
 		delete(d.entries, e.workloadKey)
 		d.charge(e.place, e.workload.Namespace, 0, -e.bytes)
 	}

@@ -263,7 +263,8 @@ func (s *Stream) Close() {
 		e.reports = slices.Delete(e.reports, i, i+1)
 		return
 	}
-	if e.reports[i].stream = nil; e.reports[i].noTable {
+	e.reports[i].stream = nil
+	if e.reports[i].noTable {
 		e.reports[i].at = time.Now().UnixMilli()
 	}
 }

@@ -101,14 +101,16 @@ func (l *Ledger) settledElsewhere(consumer uint64) bool {
 
 // locate adds the consumer's node, machine and pod.
 func (e *entry) locate(whole Laggard) Laggard {
-	if whole.Node, whole.Machine = e.origin.node(), e.origin.Machine; e.holder != nil {
+	whole.Node, whole.Machine = e.origin.node(), e.origin.Machine
+	if e.holder != nil {
 		whole.Pod, whole.Machine = e.holder.CallerPod, e.holder.Machine
 		if whole.Machine == "" {
 			whole.Node = e.holder.Place
 		}
 	}
 	if !e.origin.NodeAgent {
-		if whole.Pod = cmp.Or(whole.Pod, e.origin.PodName); e.pod != severalPods {
+		whole.Pod = cmp.Or(whole.Pod, e.origin.PodName)
+		if e.pod != severalPods {
 			whole.PodKey = e.pod
 		}
 	}
@@ -122,7 +124,8 @@ func (e *entry) laggards(a *target, whole Laggard) (out []Laggard) {
 		x := &e.reports[i]
 		for _, d := range x.lagging(a) {
 			one := whole
-			if one.Process, one.Why = d.Name, d.Why; d.Pod != "" {
+			one.Process, one.Why = d.Name, d.Why
+			if d.Pod != "" {
 				one.Pod, one.PodKey = d.Pod, 0
 			}
 			if x.stream == nil {

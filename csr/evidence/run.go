@@ -458,7 +458,8 @@ func (l *Ledger) close() {
 		e = l.config.Board.Mine().Evidence
 	}
 	if !signing {
-		if e.Ahead = time.Unix(max(l.latestExpiry(now).Unix(), now.Unix()), 0).UTC(); l.previous.ahead.After(e.Ahead) {
+		e.Ahead = time.Unix(max(l.latestExpiry(now).Unix(), now.Unix()), 0).UTC()
+		if l.previous.ahead.After(e.Ahead) {
 			e.Ahead = l.previous.ahead
 		}
 		if err := l.save(now); err != nil {

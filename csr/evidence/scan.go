@@ -78,7 +78,8 @@ func (e *entry) judge(a *target, explain bool) (v verdict) {
 		return v
 	}
 	behind := func(until uint32, here bool, why func() string) {
-		if v.behind, v.until, v.here = true, max(v.until, until), v.here || here; explain && v.why == "" {
+		v.behind, v.until, v.here = true, max(v.until, until), v.here || here
+		if explain && v.why == "" {
 			v.why = why()
 		}
 	}
@@ -339,7 +340,8 @@ func (l *Ledger) fitToRecord(e *board.Evidence, sample []board.Laggard, a *targe
 		}
 		e.Behind = slices.Clone(e.Behind[:behind])
 	}
-	if e.Lost = (time.Time{}); now.Before(lost) {
+	e.Lost = (time.Time{})
+	if now.Before(lost) {
 		e.Lost = lost.UTC()
 	}
 	e.Settled = e.Settled[:min(len(e.Settled), settled)]

@@ -202,7 +202,8 @@ func (l *Ledger) Unfit(needs verifiers.Features, now time.Time, limit int) (all 
 				omitted++
 				return
 			}
-			if one.Process, one.Why = process, program.String()+" "+d.String(); pod != "" {
+			one.Process, one.Why = process, program.String()+" "+d.String()
+			if pod != "" {
 				one.Pod, one.PodKey = pod, 0
 			}
 			all = append(all, one)

@@ -65,10 +65,12 @@ func (v *Verifier) readClaims(payload []byte) (*verifiedToken, error) {
 		return nil, v.wrongIssuer(w.Issuer)
 	}
 	var err error
-	if t.expires, t.notBefore, err = w.times(); err != nil {
+	t.expires, t.notBefore, err = w.times()
+	if err != nil {
 		return nil, malformed("%v", err)
 	}
-	if t.caller, err = w.caller(); err != nil {
+	t.caller, err = w.caller()
+	if err != nil {
 		return nil, malformed("%v", err)
 	}
 	return t, nil
@@ -127,7 +129,8 @@ func (w *wireClaims) caller() (csr.Caller, error) {
 		}
 	}
 	if k.Node != nil {
-		if c.Node = k.Node.Name; len(validation.IsDNS1123Subdomain(c.Node)) > 0 {
+		c.Node = k.Node.Name
+		if len(validation.IsDNS1123Subdomain(c.Node)) > 0 {
 			return c, errors.New("kubernetes.io node: name is not a DNS-1123 subdomain")
 		}
 	}

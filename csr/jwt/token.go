@@ -49,7 +49,8 @@ func parseToken(token string) (*parsedToken, error) {
 	}
 	jws, err := jose.ParseSignedCompact(token, algorithms)
 	if unknown := (*jose.ErrUnexpectedSignatureAlgorithm)(nil); errors.As(err, &unknown) {
-		if p.alg = unknown.Got; p.alg == "" {
+		p.alg = unknown.Got
+		if p.alg == "" {
 			return nil, malformed("no algorithm in its header")
 		}
 		if a := strings.ToUpper(string(p.alg)); a == "NONE" || strings.HasPrefix(a, "HS") {

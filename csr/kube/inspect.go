@@ -97,7 +97,8 @@ func (c *Cluster) InspectPod(ctx context.Context, namespace, name string) PodSta
 	s.UID, s.Node, s.ServiceAccount = p.UID, p.Node, p.Account
 	if c.accounts != nil && p.Account != "" {
 		if d, ok := errors.AsType[*csr.Denial](c.accounts.check(ctx, namespace, p.Account, "")); ok {
-			if s.AccountDeleted = d.Reason == csr.ReasonAccountGone; !s.AccountDeleted {
+			s.AccountDeleted = d.Reason == csr.ReasonAccountGone
+			if !s.AccountDeleted {
 				s.AccountError = d.Detail
 			}
 		}

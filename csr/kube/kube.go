@@ -182,7 +182,8 @@ func build(cfg Config) (*Cluster, error) {
 		c.log.Warn("node agents are configured, but no pods are watched: their requests for other pods will be denied")
 	}
 	var err error
-	if c.tokens, err = jwt.New(c.tokensConfig(cfg)); err != nil {
+	c.tokens, err = jwt.New(c.tokensConfig(cfg))
+	if err != nil {
 		return nil, err
 	}
 	c.linkerd = c.tokens.For(csr.LinkerdAudience, c.reviewer([]string{csr.LinkerdAudience}))
@@ -201,7 +202,8 @@ func build(cfg Config) (*Cluster, error) {
 			c.watches = append(c.watches, c.accounts.watch)
 		}
 	}
-	if c.metrics, err = newMetrics(cfg.Metrics, c); err != nil {
+	c.metrics, err = newMetrics(cfg.Metrics, c)
+	if err != nil {
 		return nil, fmt.Errorf("registering metrics: %w", err)
 	}
 	return c, nil

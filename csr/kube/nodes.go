@@ -79,8 +79,11 @@ func (w *podWatch) putOnNode(old, p *pod) {
 	i, found := n.find(p.UID)
 	if !found {
 		n.pods = slices.Insert(n.pods, i, p)
-	} else if old, n.pods[i] = n.pods[i], p; old.Template == p.Template {
-		return // the agent's list has nothing else that can change
+	} else {
+		old, n.pods[i] = n.pods[i], p
+		if old.Template == p.Template {
+			return // the agent's list has nothing else that can change
+		}
 	}
 	n.announce()
 	if len(w.nodeAgents) > 0 && p.tooManyLabels() {
@@ -97,7 +100,8 @@ func (w *podWatch) removeFromNode(p *pod) {
 	}
 	if i, found := n.find(p.UID); found {
 		n.dropAgent(p.UID)
-		if n.pods = slices.Delete(n.pods, i, i+1); len(n.pods) == 0 {
+		n.pods = slices.Delete(n.pods, i, i+1)
+		if len(n.pods) == 0 {
 			delete(w.byNode, p.Node)
 		}
 		n.announce()

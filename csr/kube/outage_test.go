@@ -114,10 +114,12 @@ func linked(t *testing.T, f func(watching, *link), change func(*apiServer, *Conf
 		ztunnel.Namespace = "istio-system"
 		s.put(ztunnel)
 		var err error
-		if c.Client, err = newClient(&rest.Config{Host: "http://api.invalid", Transport: l}); err != nil {
+		c.Client, err = newClient(&rest.Config{Host: "http://api.invalid", Transport: l})
+		if err != nil {
 			t.Fatal(err)
 		}
-		if c.CheckAccounts = true; change != nil {
+		c.CheckAccounts = true
+		if change != nil {
 			change(s, c)
 		}
 	})

@@ -480,7 +480,8 @@ func TestDeletedPodBehindBalancerWithoutBackends(t *testing.T) {
 		}, shortOutage, func(s *apiServer, c *Config) {
 			s.noStream, b.backend = !stream, inMemory{s}
 			var err error
-			if c.Client, err = newClient(&rest.Config{Host: "http://api.invalid", Transport: b}); err != nil {
+			c.Client, err = newClient(&rest.Config{Host: "http://api.invalid", Transport: b})
+			if err != nil {
 				t.Fatal(err)
 			}
 		})

@@ -67,9 +67,11 @@ func Parse(der []byte) (*Request, error) {
 		return nil, err
 	}
 	var ok bool
-	if r.algorithm, ok = algorithms[string(algorithm)]; !ok {
+	r.algorithm, ok = algorithms[string(algorithm)]
+	if !ok {
 		var err error
-		if r.algorithm, err = rareAlgorithm(der); err != nil {
+		r.algorithm, err = rareAlgorithm(der)
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -99,10 +101,12 @@ func (r *Request) readInfo(message cryptobyte.String) error {
 		return errors.New("missing attributes, or trailing data after them")
 	}
 	var err error
-	if r.PublicKey, err = parseKey(spki); err != nil {
+	r.PublicKey, err = parseKey(spki)
+	if err != nil {
 		return fmt.Errorf("public key: %w", err)
 	}
-	if r.Subject, err = readName(subject); err != nil {
+	r.Subject, err = readName(subject)
+	if err != nil {
 		return err
 	}
 	return r.readAttributes(attributes)

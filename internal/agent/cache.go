@@ -107,7 +107,8 @@ func (c *svidCache) load(verifier *client.Client) (bundle *trust.Bundle, entries
 		if err := proto.Unmarshal(content.Update, update); err != nil {
 			return err
 		}
-		if update.FullCrls, err = c.loadFull(content.FullSum); err != nil {
+		update.FullCrls, err = c.loadFull(content.FullSum)
+		if err != nil {
 			return err
 		}
 		if bundle, err = verifier.Restore(update); err == nil {
@@ -197,7 +198,8 @@ func (c *svidCache) encode(entries []cacheEntry) (_ []byte, err error) {
 	for i := range entries {
 		if e := &entries[i]; e.id != nil {
 			e.Chain, e.Received = sds.RawOf(e.id.Chain), e.id.ReceivedAt
-			if e.Key, err = x509.MarshalPKCS8PrivateKey(e.id.Key); err != nil {
+			e.Key, err = x509.MarshalPKCS8PrivateKey(e.id.Key)
+			if err != nil {
 				return nil, err
 			}
 		}

@@ -298,7 +298,8 @@ func (s *Settings) parseIdentity() (err error) {
 	if s.Node != nil || s.Machine != nil {
 		return nil
 	}
-	if s.id, err = trust.ParseID(s.Identity); err != nil {
+	s.id, err = trust.ParseID(s.Identity)
+	if err != nil {
 		return fmt.Errorf("identity: %w", err)
 	}
 	if s.id.Reserved() {

@@ -347,7 +347,8 @@ func (f *fleet) run(ctx context.Context, m *member, count *atomic.Int64) error {
 		}
 		m.lastError = err
 		if r, ok := errors.AsType[*client.Refused](err); ok {
-			if m.refusals++; r.Reason != csr.ReasonBusy {
+			m.refusals++
+			if r.Reason != csr.ReasonBusy {
 				return err
 			}
 		}

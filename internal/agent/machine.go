@@ -51,10 +51,12 @@ func newMachine(s *Settings, c KeeperConfig, cache *svidCache, reg prometheus.Re
 		},
 		list: &registrationList{replaced: make(chan struct{})},
 	}
-	if m.attestor.ContainerSockets = s.Machine.ContainerSockets; m.attestor.ContainerSockets == nil {
+	m.attestor.ContainerSockets = s.Machine.ContainerSockets
+	if m.attestor.ContainerSockets == nil {
 		m.attestor.ContainerSockets = selector.DefaultContainerSockets()
 	}
-	if m.policies, err = newMachinePolicies(m, reg); err != nil {
+	m.policies, err = newMachinePolicies(m, reg)
+	if err != nil {
 		return nil, err
 	}
 	m.config.Client.Policies = m.policies

@@ -73,7 +73,8 @@ func (s *Settings) Join(ctx context.Context, token func() (string, error), logge
 		return err
 	}
 	o := enroll.Options{StateDir: s.Machine.StateDir, Servers: s.Addresses()}
-	if o.Token, err = token(); err != nil {
+	o.Token, err = token()
+	if err != nil {
 		return err
 	}
 	if m, err = enroll.Join(ctx, o); err != nil {

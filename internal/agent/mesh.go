@@ -122,7 +122,8 @@ func (t *meshTable) complete(c *chanceryv1.MeshChange) {
 		t.values = map[string][]byte{}
 	}
 	for key, value := range t.received {
-		if t.values[key] = value; len(value) == 0 {
+		t.values[key] = value
+		if len(value) == 0 {
 			delete(t.values, key)
 		}
 	}

@@ -45,7 +45,8 @@ func (m *meshTopics) Hold(t mesh.Topic) {
 		m.topics = map[mesh.Topic]topicUse{}
 	}
 	use, known := m.topics[t]
-	if m.topics[t] = (topicUse{users: use.users + 1}); !known {
+	m.topics[t] = (topicUse{users: use.users + 1})
+	if !known {
 		m.changed.Notify()
 	} else if use.users == 0 {
 		m.idle--
@@ -57,10 +58,12 @@ func (m *meshTopics) Release(t mesh.Topic, namespace string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	users := m.topics[t].users - 1
-	if m.topics[t] = (topicUse{users, namespace, time.Now()}); users > 0 {
+	m.topics[t] = (topicUse{users, namespace, time.Now()})
+	if users > 0 {
 		return
 	}
-	if m.idle++; m.idle > maxIdleTopics {
+	m.idle++
+	if m.idle > maxIdleTopics {
 		m.trim()
 	}
 }

@@ -51,7 +51,8 @@ func newNode(s *Settings, c KeeperConfig, cache *svidCache, reg prometheus.Regis
 			Help: "Seconds from learning of a pod to receiving its first SVID (node mode).",
 		}),
 	}
-	if n.policies, err = newNodePolicies(n, reg); err != nil {
+	n.policies, err = newNodePolicies(n, reg)
+	if err != nil {
 		return nil, err
 	}
 	n.config.Client.Policies = n.policies

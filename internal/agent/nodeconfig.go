@@ -84,7 +84,8 @@ func (s *Settings) parseNode() (err error) {
 	if s.TrustDomain == "" {
 		return errors.New("trustDomain is missing; node mode needs the server's, such as cluster.local")
 	}
-	if s.domain, err = trust.ParseDomain(s.TrustDomain); err != nil {
+	s.domain, err = trust.ParseDomain(s.TrustDomain)
+	if err != nil {
 		return fmt.Errorf("trustDomain: %w", err)
 	}
 	if r := s.Node.CgroupRoot; r != "" && (r[0] != '/' || len(r) > 4096 || !utf8.ValidString(r)) {

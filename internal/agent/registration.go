@@ -53,7 +53,8 @@ func (r *registration) String() string { return kindRegistration + " " + r.spec.
 func (m *machine) newRegistration(ctx context.Context, e cacheEntry) *registration {
 	r := &registration{spec: e.Registration, running: ctx, tried: make(chan struct{})}
 	var err error
-	if r.id, err = trust.ParseID(r.spec.SPIFFEID); err == nil {
+	r.id, err = trust.ParseID(r.spec.SPIFFEID)
+	if err == nil {
 		r.selectors, err = selector.ParseAll(r.spec.Selectors)
 	}
 	if err != nil {
@@ -86,7 +87,8 @@ func (m *machine) need(r *registration) error {
 
 // remove withdraws the identity, and reports whether it was in use. The machine's mu is held.
 func (r *registration) remove() bool {
-	if r.removed = true; r.poolMember != nil {
+	r.removed = true
+	if r.poolMember != nil {
 		r.evict()
 	}
 	return r.poolMember != nil

@@ -24,7 +24,8 @@ func newSidecar(s *Settings, c KeeperConfig, cache *svidCache, reg prometheus.Re
 	}
 	c.Client.Policies = policies.client()
 	k := NewKeeper(c)
-	if k.cache = cache; cache != nil {
+	k.cache = cache
+	if cache != nil {
 		cache.entries = func() ([]cacheEntry, <-chan struct{}) {
 			id, changed := k.Current()
 			return []cacheEntry{{id: id}}, changed

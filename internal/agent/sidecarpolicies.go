@@ -44,11 +44,13 @@ func (s *Settings) parseWorkload() (err error) {
 	if err != nil {
 		return fmt.Errorf("labels: %w", err)
 	}
-	if w.Labels, err = s.Labels, CheckLabels(s.Labels); err != nil {
+	w.Labels, err = s.Labels, CheckLabels(s.Labels)
+	if err != nil {
 		return fmt.Errorf("labels: %w", err)
 	}
 	if s.LabelsFile != "" {
-		if w.Labels, err = ReadLabels(s.LabelsFile); err != nil {
+		w.Labels, err = ReadLabels(s.LabelsFile)
+		if err != nil {
 			return fmt.Errorf("labelsFile: %w", err)
 		}
 	}
@@ -62,7 +64,8 @@ func (s *Settings) parseWorkload() (err error) {
 				Group: x.Group, Kind: x.Kind, Namespace: x.Namespace, Name: x.Name,
 			})
 		}
-		if w.Gateway, err = GatewayOf(made); err != nil {
+		w.Gateway, err = GatewayOf(made)
+		if err != nil {
 			return fmt.Errorf("gateway: %w", err)
 		}
 	}

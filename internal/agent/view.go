@@ -138,7 +138,8 @@ func (v *views) warn(next *sds.View) {
 		if v.logged[service] == left {
 			continue
 		}
-		if v.logged[service] = left; left != "" {
+		v.logged[service] = left
+		if left != "" {
 			v.keeper.logger.Warn(
 				"federated identities omitted from a service's validation context: their trust domain is unknown, or "+
 					"the service also has local identities, whose roots must not validate federated ones",

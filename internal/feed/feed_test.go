@@ -41,7 +41,8 @@ func TestReadersConverge(t *testing.T) {
 				continue
 			}
 			u, _ := table.Since(r.version)
-			if r.version = u.Version; u.Full {
+			r.version = u.Version
+			if u.Full {
 				r.values = map[string]int{}
 				r.full++
 			}

@@ -44,7 +44,8 @@ func (s *Set[K, T]) Put(record *T) (old *T) {
 		s.grow()
 	}
 	i := s.find(s.key(record))
-	if old, s.slots[i] = s.slots[i], record; old == nil {
+	old, s.slots[i] = s.slots[i], record
+	if old == nil {
 		s.n++
 	}
 	return old

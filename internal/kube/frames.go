@@ -50,7 +50,8 @@ func (r *frameReader) Read(p []byte) (int, error) {
 		if err := r.decoder.Decode(&event); err != nil {
 			return 0, err
 		}
-		if r.rest = event; len(event) > largeEvent {
+		r.rest = event
+		if len(event) > largeEvent {
 			r.stream.large, r.rest = event, []byte("0") // a frame that no other decoder accepts
 			ahead, _ := io.ReadAll(r.decoder.Buffered())
 			r.source = io.MultiReader(bytes.NewReader(ahead), r.source)
@@ -58,7 +59,8 @@ func (r *frameReader) Read(p []byte) (int, error) {
 		}
 	}
 	n := copy(p, r.rest)
-	if r.rest = r.rest[n:]; len(r.rest) > 0 {
+	r.rest = r.rest[n:]
+	if len(r.rest) > 0 {
 		return n, io.ErrShortBuffer
 	}
 	r.rest = nil

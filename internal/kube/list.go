@@ -57,7 +57,8 @@ func (w *Watch) Each(ctx context.Context, namespace string, visit func(runtime.O
 			return "", err
 		}
 		err = meta.EachListItemWithAlloc(page, func(o runtime.Object) error { visit(o); return nil })
-		if options.Continue = m.GetContinue(); err != nil || options.Continue == "" {
+		options.Continue = m.GetContinue()
+		if err != nil || options.Continue == "" {
 			return m.GetResourceVersion(), err
 		}
 		if size < maxPageBytes/4 {

@@ -72,7 +72,8 @@ func (r *run) watch(ctx context.Context, o metav1.ListOptions) (watch.Interface,
 	}
 	r.update(func(w *Watch) {
 		w.synced = w.synced || w.List == nil
-		if r.streaming, r.incomplete = listing, listing; !listing && !r.suspect {
+		r.streaming, r.incomplete = listing, listing
+		if !listing && !r.suspect {
 			r.established(w)
 		}
 	})

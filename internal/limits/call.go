@@ -71,7 +71,8 @@ func begin(ctx context.Context) (*call, error) {
 		return nil, err
 	}
 	if slots := c.method.Slots; slots != nil {
-		if c.slot = slots.pool.claim(c.owner, func() { c.abort(slots.full) }); c.slot == nil {
+		c.slot = slots.pool.claim(c.owner, func() { c.abort(slots.full) })
+		if c.slot == nil {
 			c.end()
 			return nil, slots.full
 		}

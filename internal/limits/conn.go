@@ -111,7 +111,8 @@ func (c *conn) update(a *account, change func()) {
 func (c *conn) updateLocked(a *account, change func()) {
 	before, granules := a.total(), c.held/granule
 	change()
-	if c.held += a.total() - before; c.held/granule != granules && !c.closed {
+	c.held += a.total() - before
+	if c.held/granule != granules && !c.closed {
 		c.lease.resize(c.held / granule * granule)
 	}
 }
@@ -195,7 +196,8 @@ func (c *conn) shed() {
 		if rest <= 0 {
 			break
 		}
-		if rest, c.shedding = rest-a.total(), append(c.shedding, a); a.call != nil {
+		rest, c.shedding = rest-a.total(), append(c.shedding, a)
+		if a.call != nil {
 			go a.call.abort(errHeavy) // it takes gRPC's locks
 		}
 	}
@@ -251,7 +253,8 @@ func (s *scanner) scan(p []byte, found func(frame)) {
 		skipped := min(s.skip, len(p))
 		s.skip -= skipped
 		n := copy(s.header[s.filled:], p[skipped:])
-		if s.filled += n; s.filled < len(s.header) {
+		s.filled += n
+		if s.filled < len(s.header) {
 			return
 		}
 		h := &s.header

@@ -67,7 +67,8 @@ func (p *pool) remove(l *lease) {
 	}
 	delete(p.leases, l)
 	p.used -= l.n
-	if p.byCaller[l.caller] -= l.n; p.byCaller[l.caller] == 0 {
+	p.byCaller[l.caller] -= l.n
+	if p.byCaller[l.caller] == 0 {
 		delete(p.byCaller, l.caller)
 	}
 }
@@ -212,7 +213,8 @@ func (l *lease) resize(n int) {
 	l.pool.mu.Lock()
 	defer l.pool.mu.Unlock()
 	l.pool.remove(l)
-	if l.n = n; n > 0 {
+	l.n = n
+	if n > 0 {
 		l.pool.add(l)
 	}
 }

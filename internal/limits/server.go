@@ -188,7 +188,8 @@ func (s *Server) count(c *call, n int) error {
 			c.method.Calls)
 	}
 	for _, key := range []callKey{all, same} {
-		if s.calls[key] += n; s.calls[key] == 0 {
+		s.calls[key] += n
+		if s.calls[key] == 0 {
 			delete(s.calls, key)
 		}
 	}

@@ -169,7 +169,8 @@ func (d *Destination) withAccess(c Client) *Destination {
 		}
 		// A client that may use nothing still goes to the egress, which counts the denial. It does not if the egress
 		// would let it pass because it shares its identity with a permitted workload.
-		if out.Ports[i].Endpoints = allowed; allowed == nil {
+		out.Ports[i].Endpoints = allowed
+		if allowed == nil {
 			out.Ports[i].Endpoints = refused
 		}
 	}

@@ -122,7 +122,8 @@ func (s *Server) certificateIn(d trust.Domain) *trust.Identity {
 	c.issuer, c.renew = issuer.SKI(), now.Add(outgoingRetry)
 	ctx, cancel := context.WithTimeout(context.Background(), outgoingTimeout)
 	defer cancel()
-	if c.id, err = s.issueIdentity(ctx, issuer); err != nil {
+	c.id, err = s.issueIdentity(ctx, issuer)
+	if err != nil {
 		s.logger.Warn("cannot issue a server certificate for admins", "trust_domain", d.String(), "reason", err.Error())
 		return nil
 	}

@@ -85,7 +85,8 @@ const rotatesRoots = "rotation: {rootMaxAge: 8760h}\n"
 func startClockMesh(t *testing.T, replicas int, witness bool, config string, parent *faultyParent) *clockMesh {
 	m := &clockMesh{outageMesh: newOutageMesh(t, replicas, config, parent)}
 	m.agentClock, m.apiClock = clocktest.New(t), clocktest.New(t)
-	if m.stops = make([]func(), replicas); witness {
+	m.stops = make([]func(), replicas)
+	if witness {
 		m.storeClock = clocktest.New(t)
 	}
 	time.Sleep(30 * day)

@@ -33,10 +33,12 @@ type ConnectionTimes struct {
 
 // ParseConnections validates the group `connections`.
 func ParseConnections(c ConnectionsConfig) (t ConnectionTimes, err error) {
-	if t.MaxAge, err = process.Duration("connections.maxAge", c.MaxAge); err != nil {
+	t.MaxAge, err = process.Duration("connections.maxAge", c.MaxAge)
+	if err != nil {
 		return t, err
 	}
-	if t.DrainDelay, err = process.Duration("connections.drainDelay", c.DrainDelay); err != nil {
+	t.DrainDelay, err = process.Duration("connections.drainDelay", c.DrainDelay)
+	if err != nil {
 		return t, err
 	}
 	if t.MaxAge != 0 && (t.MaxAge < minAge || t.MaxAge > maxAge) {

@@ -106,20 +106,24 @@ func (s *core) rootsFile() admin.RootsFile {
 func (s *core) openState(ctx context.Context) (err error) {
 	c := s.settings
 	s.clock = clock.NewMonitor()
-	if s.store, err = c.stateStore.Open(ctx, s.logger); err != nil {
+	s.store, err = c.stateStore.Open(ctx, s.logger)
+	if err != nil {
 		return c.explainStore(err)
 	}
-	if s.sealer, err = keys.LoadSealer(c.State.SealingKey); err != nil {
+	s.sealer, err = keys.LoadSealer(c.State.SealingKey)
+	if err != nil {
 		return err
 	}
-	if s.log, err = c.OpenAuditLog(); err != nil {
+	s.log, err = c.OpenAuditLog()
+	if err != nil {
 		return err
 	}
 	if err := s.firstLog(ctx); err != nil {
 		return err
 	}
 	var listed authority.LogState
-	if s.issuance, listed, err = OpenIssuanceLog(c.IssuanceLog, s.log, s.logger); err != nil {
+	s.issuance, listed, err = OpenIssuanceLog(c.IssuanceLog, s.log, s.logger)
+	if err != nil {
 		return err
 	}
 	s.logs = logs.New(logs.Env{

@@ -185,7 +185,8 @@ func (s *site) settings(i int) *Settings {
 // connect implements parentNetwork.
 func (s *site) connect(c *client.Config) {
 	parent := s.parent
-	if c.Resolver = parent.dns.resolver(); !s.joins {
+	c.Resolver = parent.dns.resolver()
+	if !s.joins {
 		c.Token = s.token("chancery", "server")
 	}
 	c.Dial = func(ctx context.Context, address string) (net.Conn, error) {

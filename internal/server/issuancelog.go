@@ -83,7 +83,8 @@ func AttachIssuanceLog(
 	if dir == "" || own == nil || own.Key != "" {
 		return false, nil
 	}
-	if c.IssuanceLog, err = CreateIssuanceLog(dir, c.Domain, own.ID); err != nil {
+	c.IssuanceLog, err = CreateIssuanceLog(dir, c.Domain, own.ID)
+	if err != nil {
 		return false, err
 	}
 	if err := replica.AttachLog(ctx, c.Store, c.Sealer, cmp.Or(c.Replica, "server"), c.IssuanceLog); err != nil {

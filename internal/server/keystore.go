@@ -88,7 +88,8 @@ func ParseKeys(c KeysConfig) (*KeySettings, error) {
 	p := &KeySettings{config: c}
 	var err error
 	if c.Type != "" {
-		if p.kind, err = ca.ParseKeyType(c.Type); err != nil {
+		p.kind, err = ca.ParseKeyType(c.Type)
+		if err != nil {
 			return nil, fmt.Errorf("keys.type: %w", err)
 		}
 	}
@@ -105,11 +106,13 @@ func ParseKeys(c KeysConfig) (*KeySettings, error) {
 	case (c.PKCS11 != "" || c.KMS != "") && (p.kind == ca.Ed25519 || p.kind.PostQuantum()):
 		return nil, errors.New("keys.type: pkcs11 and kms support only p256, p384 and rsa")
 	case c.PKCS11 != "":
-		if p.token, err = pkcs11.ParseURI(c.PKCS11); err != nil {
+		p.token, err = pkcs11.ParseURI(c.PKCS11)
+		if err != nil {
 			return nil, fmt.Errorf("keys.pkcs11: %w", err)
 		}
 	case c.KMS != "":
-		if p.cloud, err = kms.ParseURI(c.KMS); err != nil {
+		p.cloud, err = kms.ParseURI(c.KMS)
+		if err != nil {
 			return nil, fmt.Errorf("keys.kms: %w", err)
 		}
 	case c.Secrets != nil:

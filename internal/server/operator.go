@@ -82,16 +82,20 @@ func (s *Server) diagnose(ctx context.Context, service admin.Service) (_ *operat
 			"this server is embedded in another program; run `chancery doctor -c FILE` on its host")
 	}
 	e := Examination{Settings: c}
-	if e.Config, err = filepath.Abs(c.file); err != nil {
+	e.Config, err = filepath.Abs(c.file)
+	if err != nil {
 		return nil, err
 	}
-	if e.Status, err = service.GetStatus(ctx, new(chanceryv1.GetStatusRequest)); err != nil {
+	e.Status, err = service.GetStatus(ctx, new(chanceryv1.GetStatusRequest))
+	if err != nil {
 		return nil, err
 	}
-	if e.JWT, err = s.jwt.Admin().ListJWTKeys(ctx, new(jwtv1.ListJWTKeysRequest)); err != nil {
+	e.JWT, err = s.jwt.Admin().ListJWTKeys(ctx, new(jwtv1.ListJWTKeysRequest))
+	if err != nil {
 		return nil, err
 	}
-	if e.SPIRE, err = s.following.Admin().GetFollowed(ctx, new(spirev1.GetFollowedRequest)); err != nil {
+	e.SPIRE, err = s.following.Admin().GetFollowed(ctx, new(spirev1.GetFollowedRequest))
+	if err != nil {
 		return nil, err
 	}
 	report, err := c.doctor(ctx, e)

@@ -274,7 +274,8 @@ func (p *ParentSettings) parseKind() error {
 		}
 		if key := c.Chancery.BundleKey; key != "" {
 			var err error
-			if p.pin, err = endorsement.ParsePin(key); err != nil {
+			p.pin, err = endorsement.ParsePin(key)
+			if err != nil {
 				return fmt.Errorf(".bundleKey: %w", err)
 			}
 		}

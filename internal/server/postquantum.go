@@ -14,7 +14,8 @@ import (
 
 // parseSVIDType validates keys.svidType, which is also the default of keys.type.
 func (p *KeySettings) parseSVIDType() error {
-	switch p.svids = ca.KeyType(p.config.SVIDType); {
+	p.svids = ca.KeyType(p.config.SVIDType)
+	switch {
 	case p.svids == "" || p.svids == ca.P256:
 		return nil
 	case !p.svids.PostQuantum():
@@ -22,7 +23,8 @@ func (p *KeySettings) parseSVIDType() error {
 	case p.config.PKCS11 != "" || p.config.KMS != "":
 		return fmt.Errorf("keys.svidType: %s needs ML-DSA issuers, which pkcs11 and kms do not support", p.svids)
 	}
-	if p.kind = cmp.Or(p.kind, p.svids); !p.kind.PostQuantum() {
+	p.kind = cmp.Or(p.kind, p.svids)
+	if !p.kind.PostQuantum() {
 		return fmt.Errorf("keys.svidType: %s needs an ML-DSA root, but keys.type is %s; remove keys.type",
 			p.svids, p.kind)
 	}

@@ -31,7 +31,8 @@ func (s *Settings) parsePrevious() (err error) {
 	if s.Issuer == nil { // nothing has replaced it
 		s.Issuer, s.Previous.Issuer = s.Previous.Issuer, nil
 	}
-	if s.previousParent, err = ParseParent(s.Previous.Parent); err != nil {
+	s.previousParent, err = ParseParent(s.Previous.Parent)
+	if err != nil {
 		return fmt.Errorf("previous.%w", err)
 	}
 	if s.parent != nil {
@@ -46,7 +47,8 @@ func (s *Settings) parsePrevious() (err error) {
 	if s.Previous.Keys.backends() == 0 { // sealed keys need no setting
 		return nil
 	}
-	if s.previousKeys, err = ParseKeys(s.Previous.Keys); err != nil {
+	s.previousKeys, err = ParseKeys(s.Previous.Keys)
+	if err != nil {
 		return fmt.Errorf("previous.%w", err)
 	}
 	return nil
@@ -74,7 +76,8 @@ func (s *Settings) openKeys(ctx context.Context, sealer *keys.Sealer, logger *sl
 	k := new(keyStores)
 	k.current, k.currentErr = s.keys.Open(ctx, sealer, logger)
 	if s.previousKeys != nil {
-		if k.previous, k.previousErr = s.previousKeys.Open(ctx, sealer, logger); k.previousErr != nil {
+		k.previous, k.previousErr = s.previousKeys.Open(ctx, sealer, logger)
+		if k.previousErr != nil {
 			k.previousErr = fmt.Errorf("previous.%w", k.previousErr)
 		}
 	}

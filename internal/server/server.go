@@ -96,7 +96,8 @@ func Open(ctx context.Context, settings *Settings, logger *slog.Logger) (_ *Serv
 		}
 	}()
 	var byName map[string]csr.ClusterConfig
-	if s.clusters, byName, err = settings.clusters.Open(logger, s.registry); err != nil {
+	s.clusters, byName, err = settings.clusters.Open(logger, s.registry)
+	if err != nil {
 		return nil, settings.configError(err)
 	}
 	for _, c := range s.clusters {
@@ -145,7 +146,8 @@ func (s *Server) assemble(byName map[string]csr.ClusterConfig) error {
 	if err := errors.Join(federationErr, machinesErr, accessErr); err != nil {
 		return err
 	}
-	if s.names, err = s.openDNSNames(byName); err != nil {
+	s.names, err = s.openDNSNames(byName)
+	if err != nil {
 		return err
 	}
 	s.openHierarchy(d, rotation)
@@ -171,7 +173,8 @@ func (s *Server) assembleIssuance(byName map[string]csr.ClusterConfig) error {
 	if err != nil {
 		return err
 	}
-	if s.signer, err = s.openSigner(d, sampler, byName); err != nil {
+	s.signer, err = s.openSigner(d, sampler, byName)
+	if err != nil {
 		return c.configError(err)
 	}
 	// Picks up new roots, and replaces at once a certificate that expired while there was no issuer.
@@ -186,7 +189,8 @@ func (s *Server) assembleIssuance(byName map[string]csr.ClusterConfig) error {
 	})...)
 	more = append(more, service.EnrollmentService(s.machines.Enroll), service.JWTService(s.jwt), d.SiblingService())
 	s.grpc = csr.NewServer(service, s.own, more...)
-	if s.proxies, err = s.openLinkerd(service, s.policies); err != nil {
+	s.proxies, err = s.openLinkerd(service, s.policies)
+	if err != nil {
 		return c.configError(err)
 	}
 	return nil
@@ -252,13 +256,16 @@ func (s *Server) readyToServe() error {
 
 // Listen opens all addresses and the admin socket, so that one in use is an error before anything runs.
 func (s *Server) Listen() (listen, metrics net.Addr, err error) {
-	if s.listener, err = process.Listen("listen", s.settings.Listen); err != nil {
+	s.listener, err = process.Listen("listen", s.settings.Listen)
+	if err != nil {
 		return nil, nil, s.settings.configError(err)
 	}
-	if s.metrics, err = process.Listen("metrics", s.settings.Metrics); err != nil {
+	s.metrics, err = process.Listen("metrics", s.settings.Metrics)
+	if err != nil {
 		return nil, nil, s.settings.configError(err)
 	}
-	if s.admin, err = access.Listen(s.settings.AdminSocket()); err != nil {
+	s.admin, err = access.Listen(s.settings.AdminSocket())
+	if err != nil {
 		return nil, nil, err
 	}
 	var errs []error

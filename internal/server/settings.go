@@ -145,53 +145,67 @@ func (s *Settings) AdminSocket() string { return s.stateStore.AdminSocket() }
 func (s *Settings) Place() *stores.Settings { return s.stateStore }
 
 func (s *Settings) parse() (err error) {
-	if s.domain, err = trust.ParseDomain(s.TrustDomain); err != nil {
+	s.domain, err = trust.ParseDomain(s.TrustDomain)
+	if err != nil {
 		return fmt.Errorf("trustDomain: %w", err)
 	}
-	if s.aliases, err = ParseAliases(s.TrustDomainAliases, s.domain); err != nil {
+	s.aliases, err = ParseAliases(s.TrustDomainAliases, s.domain)
+	if err != nil {
 		return err
 	}
-	if s.profile, err = ca.NewProfile("workload", s.Profile); err != nil {
+	s.profile, err = ca.NewProfile("workload", s.Profile)
+	if err != nil {
 		return err // it names the profile
 	}
 	if _, err := s.Logs.Parse(); err != nil {
 		return err
 	}
-	if s.keys, err = ParseKeys(s.Keys); err != nil {
+	s.keys, err = ParseKeys(s.Keys)
+	if err != nil {
 		return err
 	}
-	if s.lifetimes, err = ParseLifetimes(s.Lifetimes, s.profile.DefaultTTL()); err != nil {
+	s.lifetimes, err = ParseLifetimes(s.Lifetimes, s.profile.DefaultTTL())
+	if err != nil {
 		return err
 	}
-	if s.federation, err = serverfederation.Parse(s.Federation, s.BundleEndpoint, s.domain, s.aliases); err != nil {
+	s.federation, err = serverfederation.Parse(s.Federation, s.BundleEndpoint, s.domain, s.aliases)
+	if err != nil {
 		return err
 	}
-	if s.rotation, err = admin.ParseRotation(s.Rotation.AtLeast(s.federation.Readers()), s.profile.MaxTTL(),
-		s.lifetimes.Root); err != nil {
+	s.rotation, err = admin.ParseRotation(s.Rotation.AtLeast(s.federation.Readers()), s.profile.MaxTTL(),
+		s.lifetimes.Root)
+	if err != nil {
 		return err
 	}
-	if s.replacement, err = s.Rotation.Replace.Parse(); err != nil {
+	s.replacement, err = s.Rotation.Replace.Parse()
+	if err != nil {
 		return err
 	}
-	if s.jwt, err = jwtkeys.Parse(s.JWT); err != nil {
+	s.jwt, err = jwtkeys.Parse(s.JWT)
+	if err != nil {
 		return err
 	}
-	if s.admission, err = ParseAdmission(s.Admission); err != nil {
+	s.admission, err = ParseAdmission(s.Admission)
+	if err != nil {
 		return err
 	}
-	if s.connections, err = ParseConnections(s.Connections); err != nil {
+	s.connections, err = ParseConnections(s.Connections)
+	if err != nil {
 		return err
 	}
-	if s.minTLS, err = s.MinTLSVersion.parse(); err != nil {
+	s.minTLS, err = s.MinTLSVersion.parse()
+	if err != nil {
 		return err
 	}
 	if err := s.parseClusters(); err != nil {
 		return err
 	}
-	if s.parent, err = ParseParent(s.Parent); err != nil {
+	s.parent, err = ParseParent(s.Parent)
+	if err != nil {
 		return err
 	}
-	if s.grants, err = ParseDownstream(s.Issuers, s.domain); err != nil {
+	s.grants, err = ParseDownstream(s.Issuers, s.domain)
+	if err != nil {
 		return err
 	}
 	if err := s.Machines.Check(); err != nil {
@@ -208,24 +222,30 @@ func (s *Settings) parse() (err error) {
 
 // parseClusters parses the clusters, and the settings that refer to them.
 func (s *Settings) parseClusters() (err error) {
-	if s.clusters, err = clusters.Parse(s.Clusters); err != nil {
+	s.clusters, err = clusters.Parse(s.Clusters)
+	if err != nil {
 		return err
 	}
-	if s.linkerd, err = serverlinkerd.Parse(s.Linkerd, s.profile, s.Clusters); err != nil {
+	s.linkerd, err = serverlinkerd.Parse(s.Linkerd, s.profile, s.Clusters)
+	if err != nil {
 		return err
 	}
-	if s.naming, err = naming.Parse(s.Naming, s.domain, s.Clusters); err != nil {
+	s.naming, err = naming.Parse(s.Naming, s.domain, s.Clusters)
+	if err != nil {
 		return err
 	}
-	if s.mesh, err = servermesh.Parse(s.Mesh, s.clusters); err != nil {
+	s.mesh, err = servermesh.Parse(s.Mesh, s.clusters)
+	if err != nil {
 		return err
 	}
 	root, clusterDomain := s.mesh.Names()
 	s.naming = s.naming.WithRegistry(s.mesh.Clusters(), s.domain, root, clusterDomain)
-	if s.policies, err = policies.Parse(s.Policy, s.clusters); err != nil {
+	s.policies, err = policies.Parse(s.Policy, s.clusters)
+	if err != nil {
 		return err
 	}
-	if s.signing, err = signing.Parse(s.Signing, s.profile, s.clusters); err != nil {
+	s.signing, err = signing.Parse(s.Signing, s.profile, s.clusters)
+	if err != nil {
 		return err
 	}
 	s.publishing, err = publishing.Parse(s.Publishing, s.domain, s.clusters)
@@ -234,7 +254,8 @@ func (s *Settings) parseClusters() (err error) {
 
 // parseState follows the keys, because not every key store works with every state store.
 func (s *Settings) parseState() (err error) {
-	if s.stateStore, err = stores.Parse(s.State); err != nil {
+	s.stateStore, err = stores.Parse(s.State)
+	if err != nil {
 		return err
 	}
 	if s.stateStore.Shared() && s.keys.Local() {
@@ -308,7 +329,8 @@ func (s *Settings) checkFiles() error {
 
 // parseNames reads the bounds of workloads' names, and splits the server's own into DNS names and IPs.
 func (s *Settings) parseNames() (err error) {
-	if s.dnsNames, err = dnsnames.Parse(s.DNSNames); err != nil {
+	s.dnsNames, err = dnsnames.Parse(s.DNSNames)
+	if err != nil {
 		return err
 	}
 	s.dns, s.ips, err = ParseNames(s.ServerNames, s.Listen)

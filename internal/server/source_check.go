@@ -26,17 +26,20 @@ func ParseSources(data []byte) (*Sources, error) {
 	if err != nil {
 		return nil, err
 	}
-	if s.keys, err = ParseKeys(s.Keys); err != nil {
+	s.keys, err = ParseKeys(s.Keys)
+	if err != nil {
 		return nil, err
 	}
 	if s.keys.Local() {
 		return nil, errors.New("keys.dir is local to one server; remove keys to seal them in the state, or use " +
 			"pkcs11, kms or secrets")
 	}
-	if s.parent, err = ParseParent(s.Parent); err != nil {
+	s.parent, err = ParseParent(s.Parent)
+	if err != nil {
 		return nil, err
 	}
-	if s.replacement, err = s.Rotation.Replace.Parse(); err != nil {
+	s.replacement, err = s.Rotation.Replace.Parse()
+	if err != nil {
 		return nil, err
 	}
 	if err := errors.Join(s.Issuer.check(), s.parsePrevious()); err != nil {

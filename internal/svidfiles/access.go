@@ -25,14 +25,17 @@ func ParseAccess(mode, keyMode, group string) (Access, error) {
 	var err error
 	if group != "" {
 		usual = "0640"
-		if a.gid, err = lookupGroup(group); err != nil {
+		a.gid, err = lookupGroup(group)
+		if err != nil {
 			return Access{}, err
 		}
 	}
-	if a.public, err = parseMode(cmp.Or(mode, usual), 0o644); err != nil {
+	a.public, err = parseMode(cmp.Or(mode, usual), 0o644)
+	if err != nil {
 		return Access{}, fmt.Errorf("invalid --mode %w", err)
 	}
-	if a.secret, err = parseMode(cmp.Or(keyMode, usual), 0o640); err != nil {
+	a.secret, err = parseMode(cmp.Or(keyMode, usual), 0o640)
+	if err != nil {
 		return Access{}, fmt.Errorf("invalid --key-mode %w; use --group to share the key", err)
 	}
 	return a, nil

@@ -96,7 +96,8 @@ func (w *walker) open(name string, flag int, mode uint32) (int, error) {
 	if proc { // a link such as /proc/self/fd/1 has no target that could be opened by name
 		return openat(w.dir, name, flag, mode)
 	}
-	if w.links++; w.links > maxLinks {
+	w.links++
+	if w.links > maxLinks {
 		return -1, unix.ELOOP
 	}
 	target := make([]byte, unix.PathMax)

@@ -45,7 +45,8 @@ func PeerCredentials(fd uintptr) (Credentials, error) {
 		return Credentials{}, err
 	}
 	c := Credentials{UID: cred.Uid, GID: cred.Gid, PID: cred.Pid}
-	if c.PIDFD, err = unix.GetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_PEERPIDFD); err != nil {
+	c.PIDFD, err = unix.GetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_PEERPIDFD)
+	if err != nil {
 		c.PIDFD, c.Unverified = -1, !errors.Is(err, unix.ENOPROTOOPT)
 	}
 	return c, nil

@@ -22,7 +22,8 @@ type flight[I any] struct {
 func (f *Flights[I]) Launch(items []I) (nonce string) {
 	f.nonce++
 	nonce = strconv.FormatUint(f.nonce, 16)
-	if f.open = append(f.open, flight[I]{nonce, items}); len(f.open) > maxFlights {
+	f.open = append(f.open, flight[I]{nonce, items})
+	if len(f.open) > maxFlights {
 		f.open = slices.Delete(f.open, 0, 1)
 	}
 	return nonce

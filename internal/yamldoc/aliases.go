@@ -92,7 +92,8 @@ func (e *expansion) size(n *yaml.Node) (extent, error) {
 		if !complete {
 			return size, fmt.Errorf("line %d: alias *%.80s is inside its own anchor", n.Line, n.Value)
 		}
-		if e.added = e.added.plus(size); e.added.bytes > MaxExpansion {
+		e.added = e.added.plus(size)
+		if e.added.bytes > MaxExpansion {
 			return size, fmt.Errorf("line %d: aliases such as *%.80s expand the file by more than %d MiB; use fewer",
 				n.Line, n.Value, MaxExpansion>>20)
 		}

@@ -148,7 +148,8 @@ type tally struct {
 
 func (n *tally) add(c *policytest.Case, allowed bool) {
 	i := 0
-	if n.pairs++; allowed {
+	n.pairs++
+	if allowed {
 		n.allowed++
 		i = 1
 	}

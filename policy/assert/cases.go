@@ -116,10 +116,12 @@ func (c *Call) query(own trust.Domain, w *workloads.Workload, port uint16) (poli
 		q.Capability = w.Capability(port)
 	}
 	var err error
-	if q.Peer, err = caller(own, c.From); err != nil {
+	q.Peer, err = caller(own, c.From)
+	if err != nil {
 		return q, fmt.Errorf("from: %w", err)
 	}
-	if q.Service, err = c.ServiceOf(w); err != nil {
+	q.Service, err = c.ServiceOf(w)
+	if err != nil {
 		return q, err
 	}
 	destination := netip.Addr{}
@@ -130,7 +132,8 @@ func (c *Call) query(own trust.Domain, w *workloads.Workload, port uint16) (poli
 		if a.text == "" {
 			continue
 		}
-		if *a.into, err = netip.ParseAddr(a.text); err != nil {
+		*a.into, err = netip.ParseAddr(a.text)
+		if err != nil {
 			return q, fmt.Errorf("%s: %q is not an IP address, such as 10.1.2.3 or 2001:db8::1", a.field, a.text)
 		}
 		*a.into = a.into.Unmap().WithZone("")

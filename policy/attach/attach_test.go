@@ -36,7 +36,8 @@ func object(namespace, name string, errors []policy.Problem, kv ...string) polic
 	if len(kv) > 0 {
 		o.Target.Labels = labels(kv...)
 	}
-	if o.Errors = errors; len(errors) == 0 {
+	o.Errors = errors
+	if len(errors) == 0 {
 		o.Authorization = &policy.Authorization{Ref: o.Ref, Target: o.Target, Action: policy.Deny, Rules: []policy.Rule{{To: []policy.Clause{{{Field: policy.FieldPort, Values: []policy.Value{{Type: policy.Port, Number: 80}}}}}}}}
 	}
 	return o

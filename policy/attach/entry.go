@@ -117,7 +117,8 @@ func (a *Attacher) take(source string, o policy.Object) (change, bool) {
 		v = &version{}
 		e.by[source] = v
 	}
-	if v.newest = &o; len(o.Errors) == 0 {
+	v.newest = &o
+	if len(o.Errors) == 0 {
 		v.good = &o
 	} else if o.NoFallback {
 		v.good = nil

@@ -52,10 +52,12 @@ func (a *Attacher) CloseNamespace(namespace, why string) {
 	if was := a.limits.closed[namespace]; was == nil && why == "" || was != nil && was.Broken == why {
 		return
 	}
-	if a.limits.closed[namespace] = policy.OverLimit(namespace, why); why == "" {
+	a.limits.closed[namespace] = policy.OverLimit(namespace, why)
+	if why == "" {
 		delete(a.limits.closed, namespace)
 	}
-	if a.generation++; len(a.waiting) > 0 {
+	a.generation++
+	if len(a.waiting) > 0 {
 		return
 	}
 	a.peers.Notify()
@@ -215,7 +217,8 @@ func (a *Attacher) fit(n *node, whole *policy.Set) *policy.Set {
 	}
 	l.forget(n)
 	if denial := a.refusal(n); denial != nil {
-		if n.whole, n.peers = nil, nil; l.closed[own] == nil {
+		n.whole, n.peers = nil, nil
+		if l.closed[own] == nil {
 			add(l.starved, own, n, true)
 			add(l.over, own, n, denial.Broken)
 		}

@@ -79,7 +79,8 @@ func (s *Subscription) Close() {
 	}
 	last := len(n.users) - 1
 	n.users[s.index], n.users[last].index = n.users[last], s.index
-	if n.users, s.index = slices.Delete(n.users, last, last+1), -1; last == 0 {
+	n.users, s.index = slices.Delete(n.users, last, last+1), -1
+	if last == 0 {
 		delete(a.followed, n.key)
 		a.places.remove(n)
 		a.limits.forget(n)

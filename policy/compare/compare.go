@@ -195,7 +195,8 @@ func (v *versions) number(a *policy.Authorization) uint32 {
 	}
 	for _, other := range v.byRef[a.Ref] {
 		aged := *a
-		if aged.Created, aged.Target = other.Created, other.Target; reflect.DeepEqual(&aged, other) {
+		aged.Created, aged.Target = other.Created, other.Target
+		if reflect.DeepEqual(&aged, other) {
 			v.numbers[a] = v.numbers[other]
 			return v.numbers[a]
 		}

@@ -35,7 +35,8 @@ func effective(t *testing.T, w *workloads.Workload, text string) *policy.Effecti
 func diff(t *testing.T, w *workloads.Workload, before, after string, o Options) *Result {
 	t.Helper()
 	var err error
-	if o.Own, err = trust.ParseDomain("td"); err != nil {
+	o.Own, err = trust.ParseDomain("td")
+	if err != nil {
 		t.Fatal(err)
 	}
 	if o.Peers == nil {

@@ -15,7 +15,8 @@ func server(grants []*policy.Grant, routes ...*policy.Route) []policy.PortPolicy
 }
 
 func grants(g policy.Grant) []*policy.Grant {
-	if g.Ref.Name = "g"; g.Clients == "" {
+	g.Ref.Name = "g"
+	if g.Clients == "" {
 		g.Clients = policy.ClientsListed
 	}
 	return []*policy.Grant{&g}

@@ -326,12 +326,14 @@ func (s *search) decide(c Change, cuts []int) {
 		peer := s.peers.list[cuts[i-1]]
 		decide := func(e *policy.Effective) policy.Decision {
 			q := c.Probe.Query(c.Capability, c.Port, peer.ID, e.Set().Requests)
-			if q.Peer.DNS, q.Peer.TLS = peer.DNS, peer.TLS; s.linkerd {
+			q.Peer.DNS, q.Peer.TLS = peer.DNS, peer.TLS
+			if s.linkerd {
 				q.Capability = policy.Linkerd
 			}
 			return e.Decide(q)
 		}
-		if c.Old, c.New = decide(s.sides[0]), decide(s.sides[1]); c.Old.Outcome != c.New.Outcome {
+		c.Old, c.New = decide(s.sides[0]), decide(s.sides[1])
+		if c.Old.Outcome != c.New.Outcome {
 			s.record(c, s.peers.list, span{cuts[i-1], cuts[i]})
 		}
 	}

@@ -150,7 +150,8 @@ func (s *shapes) way(clause policy.Clause, r request, set *policy.Set) *way {
 		}
 	}
 	s.budget.spend(len(cuts) / 8)
-	if r.clause = slices.Concat(r.clause, rest); r.bound != nil {
+	r.clause = slices.Concat(r.clause, rest)
+	if r.bound != nil {
 		r.bound = append(slices.Clip(r.bound), rest...)
 	}
 	w.shape = s.shape(r, set)

@@ -19,7 +19,8 @@ type budget struct {
 // spend takes n steps, and reports whether the search may continue.
 func (b *budget) spend(n int) bool {
 	b.left -= n
-	if b.calls++; b.calls%1024 == 0 && b.ctx.Err() != nil {
+	b.calls++
+	if b.calls%1024 == 0 && b.ctx.Err() != nil {
 		b.left = -1
 	}
 	return !b.out()

@@ -134,7 +134,8 @@ func Chains(o ChainOptions) ([]*listenerv3.FilterChain, error) {
 			f.Filters = o.HTTP
 		}
 		if c.mtls {
-			if f.TransportSocket, err = o.TLS.socket(c.http); err != nil {
+			f.TransportSocket, err = o.TLS.socket(c.http)
+			if err != nil {
 				return nil, err
 			}
 		}

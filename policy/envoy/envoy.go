@@ -48,16 +48,20 @@ func Compile(e *policy.Effective, o Options) (*Config, error) {
 	e = e.ForService(o.Service)
 	c := &Config{}
 	var err error
-	if c.http, err = compile(e, o, policy.HTTP, c); err != nil {
+	c.http, err = compile(e, o, policy.HTTP, c)
+	if err != nil {
 		return nil, err
 	}
-	if c.tcp, err = compile(e, o, policy.TCP, c); err != nil {
+	c.tcp, err = compile(e, o, policy.TCP, c)
+	if err != nil {
 		return nil, err
 	}
-	if c.HTTP, err = c.http.httpFilters(); err != nil {
+	c.HTTP, err = c.http.httpFilters()
+	if err != nil {
 		return nil, err
 	}
-	if c.TCP, err = c.tcp.tcpFilters(); err != nil {
+	c.TCP, err = c.tcp.tcpFilters()
+	if err != nil {
 		return nil, err
 	}
 	c.Clusters, err = clusters(e)

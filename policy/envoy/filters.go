@@ -253,7 +253,8 @@ func Nothing() *Config {
 		s.allow.active[nothingKnown] = RBACNever()
 	}
 	var err error
-	if c.HTTP, err = c.http.httpFilters(); err == nil {
+	c.HTTP, err = c.http.httpFilters()
+	if err == nil {
 		c.TCP, err = c.tcp.tcpFilters()
 	}
 	if err != nil {

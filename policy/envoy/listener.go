@@ -57,10 +57,12 @@ func Listener(e *policy.Effective, o ListenerOptions) (*listenerv3.Listener, *Co
 	}
 	mode, _ := e.Mode(port)
 	chains := ChainOptions{Mode: mode, Protocol: o.Protocol, TLS: o.TLS}
-	if chains.HTTP, err = httpFilters(e.Set().Mesh.Paths, config, o); err != nil {
+	chains.HTTP, err = httpFilters(e.Set().Mesh.Paths, config, o)
+	if err != nil {
 		return nil, nil, err
 	}
-	if chains.TCP, err = tcpFilters(config, o); err != nil {
+	chains.TCP, err = tcpFilters(config, o)
+	if err != nil {
 		return nil, nil, err
 	}
 	l := &listenerv3.Listener{Name: o.Name, TrafficDirection: corev3.TrafficDirection_INBOUND}
@@ -74,7 +76,8 @@ func Listener(e *policy.Effective, o ListenerOptions) (*listenerv3.Listener, *Co
 	l.Address = &corev3.Address{Address: &corev3.Address_SocketAddress{SocketAddress: &corev3.SocketAddress{
 		Address: address.String(), PortSpecifier: &corev3.SocketAddress_PortValue{PortValue: uint32(o.Address.Port())},
 	}}}
-	if l.FilterChains, err = Chains(chains); err != nil {
+	l.FilterChains, err = Chains(chains)
+	if err != nil {
 		return nil, nil, err
 	}
 	// A server-first protocol gives the inspectors nothing to read. It is then treated as plaintext, for which STRICT

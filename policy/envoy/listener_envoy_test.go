@@ -56,7 +56,8 @@ func newWorld(t *testing.T) *world {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if w.ca, err = x509.ParseCertificate(der); err != nil {
+	w.ca, err = x509.ParseCertificate(der)
+	if err != nil {
 		t.Fatal(err)
 	}
 	w.roots.AddCert(w.ca)

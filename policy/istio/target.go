@@ -46,7 +46,8 @@ func target(spec node, h head, refs bool) policy.Target {
 		t.Refs = append(t.Refs, targetRef(n, h))
 	}
 	if len(t.Refs) < writtenRefs(spec) {
-		if t.Refs = append(t.Refs, unknownRefs...); t.Labels == nil {
+		t.Refs = append(t.Refs, unknownRefs...)
+		if t.Labels == nil {
 			t.Labels = map[string]string{} // nothing shows that it is only for gateways
 		}
 	}

@@ -49,22 +49,26 @@ func parse(text string) (*token, *bad) {
 		return nil, unauthorized("its header is " + err.Error())
 	}
 	var ok bool
-	if t.algorithm, ok = header["alg"].(string); !ok {
+	t.algorithm, ok = header["alg"].(string)
+	if !ok {
 		return nil, unauthorized("its header has no string alg")
 	}
 	if !algorithms[t.algorithm] {
 		return nil, unauthorized("its alg is not supported by proxies")
 	}
-	if t.keyID, err = stringOf(header, "kid"); err != nil {
+	t.keyID, err = stringOf(header, "kid")
+	if err != nil {
 		return nil, unauthorized("its header's " + err.Error())
 	}
-	if t.claims, err = section(sections[1]); err != nil {
+	t.claims, err = section(sections[1])
+	if err != nil {
 		return nil, unauthorized("its payload is " + err.Error())
 	}
 	if err := t.standard(); err != nil {
 		return nil, unauthorized("its " + err.Error())
 	}
-	if t.signature, err = decode(sections[2]); err != nil {
+	t.signature, err = decode(sections[2])
+	if err != nil {
 		return nil, unauthorized("its signature is " + err.Error())
 	}
 	return t, nil
@@ -72,7 +76,8 @@ func parse(text string) (*token, *bad) {
 
 // standard reads the registered claims.
 func (t *token) standard() (err error) {
-	if t.issuer, err = stringOf(t.claims, "iss"); err != nil {
+	t.issuer, err = stringOf(t.claims, "iss")
+	if err != nil {
 		return err
 	}
 	for _, name := range []string{"sub", "jti"} {
@@ -83,10 +88,12 @@ func (t *token) standard() (err error) {
 	if _, err := seconds(t.claims, "iat"); err != nil {
 		return err
 	}
-	if t.notBefore, err = seconds(t.claims, "nbf"); err != nil {
+	t.notBefore, err = seconds(t.claims, "nbf")
+	if err != nil {
 		return err
 	}
-	if t.expires, err = seconds(t.claims, "exp"); err != nil {
+	t.expires, err = seconds(t.claims, "exp")
+	if err != nil {
 		return err
 	}
 	switch aud := t.claims["aud"].(type) {

@@ -127,7 +127,8 @@ func termOf(m *policy.Match, v policy.Value, part int) term {
 			v, t.key = subject, "subject"
 		}
 	}
-	switch t.kind, t.text = v.Type, v.Text; v.Type {
+	t.kind, t.text = v.Type, v.Text
+	switch v.Type {
 	case policy.Port:
 		t.kind, t.text = policy.Exact, v.Pattern()
 	case policy.Network: // as the family and one byte per bit, so that a wider network is a prefix

@@ -134,7 +134,8 @@ func (t *Tokens) add(key *ecdsa.PrivateKey, claims map[string]any, bad string) e
 		return err
 	}
 	out := token{bad: bad}
-	if out.text, err = signed.CompactSerialize(); err != nil {
+	out.text, err = signed.CompactSerialize()
+	if err != nil {
 		return err
 	}
 	if bad != "" {

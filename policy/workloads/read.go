@@ -236,7 +236,8 @@ func readController(d yamldoc.Document) (*Workload, error) {
 	w.predictPods(d.Kind, o.Spec.Ordinals.Start, int(min(replicas, maxReplicas)))
 	w.Pod = &policy.Pod{}
 	if text := raw.template(d.Kind); text != nil {
-		if w.Pod, err = DescribePod(text); err != nil {
+		w.Pod, err = DescribePod(text)
+		if err != nil {
 			return nil, fmt.Errorf("pod template: %w", err)
 		}
 	}

@@ -63,7 +63,8 @@ func (s *Services) Add(d yamldoc.Document, namespace string) (known bool, err er
 	if err != nil || s.seen[key] {
 		return true, err
 	}
-	if s.seen = with(s.seen, key, true); d.Kind == "Namespace" {
+	s.seen = with(s.seen, key, true)
+	if d.Kind == "Namespace" {
 		s.namespaces = with(s.namespaces, m.Name, m.Labels)
 	} else {
 		s.services = with(s.services, m.Namespace, append(s.services[m.Namespace], o))

@@ -274,7 +274,8 @@ func TestD7IssuerUnderTheSameRootDuringASwap(t *testing.T) {
 				Domain: td, Key: made.RootKey, Chain: []*x509.Certificate{made.Root}, LogID: ca.MinLogID, Log: p.log, Bundle: must(trust.NewBundle(td, 1, []*x509.Certificate{made.Root})),
 			}))
 			var err error
-			if next.Issuer, next.IssuerKey, err = root.NewIssuer(t.Context(), 4000*time.Hour, audit.Requester{}); err != nil {
+			next.Issuer, next.IssuerKey, err = root.NewIssuer(t.Context(), 4000*time.Hour, audit.Requester{})
+			if err != nil {
 				t.Fatal(err)
 			}
 			return &next

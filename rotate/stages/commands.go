@@ -105,7 +105,8 @@ func begin(d *document.Document, td trust.Domain, q Request, now time.Time) (err
 		Phase: document.PhasePrepare, Since: now.UTC(), Version: d.Version,
 	}
 	if q.Migrate != nil {
-		if r.Migration, err = newMigration(d, td, *q.Migrate); err != nil {
+		r.Migration, err = newMigration(d, td, *q.Migrate)
+		if err != nil {
 			return err
 		}
 	}

@@ -57,7 +57,8 @@ func (v *view) earlierLeaves() Gate {
 			g.Until = clock.Later(g.Until, v.r.Since.Add(v.longestLeaf()+clockSkew))
 		}
 	}
-	if g.Passed = !v.now.Before(g.Until); !g.Passed {
+	g.Passed = !v.now.Before(g.Until)
+	if !g.Passed {
 		g.Waiting = []string{"the issuer keeps its key, so consumers cannot show which chain they have; certificates " +
 			"that were sent with the old chain are valid until " + text.Time(g.Until)}
 	}

@@ -94,7 +94,8 @@ func (v *view) issuers() Gate {
 	if open { // a cluster that renews its issuer has no latest time
 		g.Until = time.Time{}
 	}
-	if g.Passed = len(g.Waiting) == 0; g.Passed && g.Want == 0 {
+	g.Passed = len(g.Waiting) == 0
+	if g.Passed && g.Want == 0 {
 		return Gate{}
 	}
 	return g

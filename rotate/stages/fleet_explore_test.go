@@ -297,7 +297,8 @@ func (f *fleet) explore(limit int) outcome {
 	add(-1, "", f.first())
 	for i := int32(0); int(i) < len(nodes); i++ {
 		from, busy := nodes[i].state, false
-		if nodes[i].state = nil; from.violation != "" {
+		nodes[i].state = nil
+		if from.violation != "" {
 			return outcome{len(nodes), false, from.violation, fleetHistory(nodes, int(i))}
 		} else if len(nodes) > limit {
 			return outcome{states: len(nodes)}

@@ -155,7 +155,8 @@ func (f *fleet) first() fleetState {
 		d := &document.Document{Format: document.Format, Version: 10, Logs: []document.LogState{{ID: 1, Replica: "a"}}}
 		d.Domains = map[string]*document.DomainState{td.String(): {}}
 		mustDo(d.Add(td, document.KindRoot, root.Key, nil, root.Certificate))
-		if root.Key = (document.Key{}); i != 1 || !f.joins {
+		root.Key = (document.Key{})
+		if i != 1 || !f.joins {
 			issuer := f.newIssuer(&s, i, rootID(0))
 			mustDo(d.Add(td, document.KindIssuer, issuer.Key, nil, issuer.Certificate))
 		}
@@ -181,7 +182,8 @@ func mustDo(err error) { must(0, err) }
 // edited returns the next version of a document, or nil if the change is refused.
 func edited(d *document.Document, now time.Time, change func(*document.Document) error) *document.Document {
 	next := d.Clone()
-	if next.Version++; change(next) != nil {
+	next.Version++
+	if change(next) != nil {
 		return nil
 	}
 	dateAdditions(next, now)
@@ -195,7 +197,8 @@ func (f *fleet) write(s *fleetState, i int, next *document.Document) bool {
 	}
 	m := &s.cas[i]
 	before := domain(m.doc)
-	if m.doc = next; i != 1 || !f.lag {
+	m.doc = next
+	if i != 1 || !f.lag {
 		m.applied = next
 	}
 	for _, o := range newOverrides(before, domain(next)) {
@@ -454,7 +457,8 @@ func (f *fleet) hear(s *fleetState, i int, from *document.Document) bool {
 			p := have
 			if from != nil {
 				p = new(*f.stateOf(s, from))
-				if p.Stored = d.Version; have != nil {
+				p.Stored = d.Version
+				if have != nil {
 					p.CRLs = mergeCRLs(s.rootsOf(from), have.CRLs, p.CRLs)
 					if p.Revision <= have.Revision {
 						p.Revision, p.Stored = have.Revision, have.Stored

@@ -402,7 +402,8 @@ func (f *follower) addSpareRoots() {
 			continue
 		}
 		added := f.s.Get(document.KindRoot, root.ID)
-		if added.SVIDKeyType = root.SVIDKeyType; !current {
+		added.SVIDKeyType = root.SVIDKeyType
+		if !current {
 			added.Domain = root.Domain
 		}
 		f.s.Retire(document.KindRoot, root.ID, f.now)

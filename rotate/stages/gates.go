@@ -210,7 +210,8 @@ func (v *view) consumers() Gate {
 	}
 	behind := v.lagging()
 	for _, b := range behind {
-		if g.Until = clock.Later(g.Until, b.Until.Add(clockSkew)); silent {
+		g.Until = clock.Later(g.Until, b.Until.Add(clockSkew))
+		if silent {
 			g.Until = time.Time{}
 		}
 	}
@@ -246,7 +247,8 @@ func (v *view) lagging() []board.Behind {
 	for _, n := range v.phaseRecords() {
 		live, set := v.isLive(n.Replica), make([]board.Behind, 0, len(n.Evidence.Behind))
 		for _, b := range n.Evidence.Behind {
-			if b.Here = b.Here && live; v.now.Before(b.Until.Add(clockSkew)) {
+			b.Here = b.Here && live
+			if v.now.Before(b.Until.Add(clockSkew)) {
 				set = append(set, b)
 			}
 		}
@@ -379,7 +381,8 @@ func (v *view) rootReaders() Gate {
 		return g
 	}
 	g.Until = v.r.Spread.Add(v.e.Floor + clockSkew)
-	if g.Passed = !v.now.Before(g.Until); !g.Passed {
+	g.Passed = !v.now.Before(g.Until)
+	if !g.Passed {
 		g.Waiting = []string{"readers of published roots have until " + text.Time(g.Until)}
 	}
 	return g
@@ -472,7 +475,8 @@ func (v *view) wait() Gate {
 		return Gate{Name: GateWait, Passed: true}
 	}
 	g := Gate{Name: GateWait, Until: v.r.NotBefore.Add(clockSkew)}
-	if g.Passed = !v.now.Before(g.Until); !g.Passed {
+	g.Passed = !v.now.Before(g.Until)
+	if !g.Passed {
 		g.Waiting = []string{"a server that was cut off may have signed under the old root until " + text.Time(g.Until)}
 		if v.now.Sub(v.r.Since) < deadGrace && v.stragglers().Name == "" { // healthy replicas report within seconds
 			g.Until, g.Waiting = time.Time{}, []string{"not every server has reported yet"}

@@ -39,7 +39,8 @@ func ReportOf(d *document.Document, td trust.Domain, e Evidence, now time.Time) 
 		}
 	}
 	if p := s.Parent; p != nil {
-		if out.Lagging = LaggingReplicas(d, e.Notes, p.Stored); len(out.Lagging) == 0 {
+		out.Lagging = LaggingReplicas(d, e.Notes, p.Stored)
+		if len(out.Lagging) == 0 {
 			out.Applied = p.Revision
 		}
 	}
@@ -67,7 +68,8 @@ func (v *view) progress() *document.Progress {
 	}
 	gates := slices.DeleteFunc(v.gates(), func(g Gate) bool { return g.Passed || slices.Contains(peerGates, g.Name) })
 	for _, g := range gates {
-		if p.Waiting = append(p.Waiting, g.Waiting...); len(g.Waiting) == 0 {
+		p.Waiting = append(p.Waiting, g.Waiting...)
+		if len(g.Waiting) == 0 {
 			p.Waiting = append(p.Waiting, "gate "+g.Name)
 		}
 		p.Responding = p.Responding || g.Name == GateSuccessor

@@ -43,7 +43,8 @@ func TestRestartsGate(t *testing.T) {
 		if g := v.restarts(); g.Passed != (c.want == "") || !strings.Contains(strings.Join(g.Waiting, "\n"), c.want) {
 			t.Errorf("%s, %+v: got %+v, want %q", c.phase, c.holder, g, c.want)
 		}
-		if r.Kind = document.KindIssuer; v.restarts().Name != "" {
+		r.Kind = document.KindIssuer
+		if v.restarts().Name != "" {
 			t.Error("an issuer rotation waits for restarts")
 		}
 	}

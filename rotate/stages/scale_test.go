@@ -87,10 +87,12 @@ func TestD2CutOffReplicaSignsBeyondItsAnnouncedExpiry(t *testing.T) {
 	for _, life := range []time.Duration{time.Hour, 12 * time.Hour} {
 		n.Evidence.Ahead = n.Seen.Add(life)
 		v := newView(d, td, e, now)
-		if v.now = dead.Add(life); v.stragglers().Name == "" {
+		v.now = dead.Add(life)
+		if v.stragglers().Name == "" {
 			t.Errorf("with certificates of %s it is not waited for that long", life)
 		}
-		if v.now = dead.Add(life + deadGrace + 2*clockSkew); v.stragglers().Name != "" {
+		v.now = dead.Add(life + deadGrace + 2*clockSkew)
+		if v.stragglers().Name != "" {
 			t.Errorf("with certificates of %s: %+v", life, v.stragglers())
 		}
 	}

@@ -25,7 +25,8 @@ func (v *view) spireHasRoot() Gate {
 			fmt.Sprintf("SPIRE's bundle lacks root %s; run `chancery spire share --spire-socket PATH`", v.r.ToRoot)}}
 	}
 	g := Gate{Name: GateSPIRE, Until: seen.Add(max(SPIRELead, v.e.Floor) + clockSkew)}
-	if g.Passed = !v.now.Before(g.Until); !g.Passed {
+	g.Passed = !v.now.Before(g.Until)
+	if !g.Passed {
 		g.Waiting = []string{"SPIRE has the new root; its agents and readers have until " + text.Time(g.Until)}
 	}
 	return g

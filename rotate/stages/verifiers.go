@@ -134,7 +134,8 @@ func (v *view) doubts(needs verifiers.Features, current func(*board.Note) bool) 
 
 // settingsHint names the remedy for a program that lacks only settings.
 func settingsHint(program verifiers.Verifier, needs verifiers.Features) string {
-	if program.Configured = true; program.Check(needs).OK() {
+	program.Configured = true
+	if program.Check(needs).OK() {
 		return " without the settings in docs/reference/post-quantum.md"
 	}
 	return ""

@@ -620,8 +620,10 @@ func (w *world) minute(n *state) bool {
 		return false
 	}
 	w.countOutage(n)
-	if n.now++; w.reader {
-		if n.age++; n.age > floor {
+	n.now++
+	if w.reader {
+		n.age++
+		if n.age > floor {
 			return false // the reader always reads within the floor
 		}
 	}
@@ -731,7 +733,8 @@ func (w *world) serverSteps(s *state, i int, do func(string, func(*state) bool))
 			n.faults--
 			w.writeNote(n, i)
 			w.publishRecords(n)
-			if n.srv[i].up, n.srv[i].saved = false, true; w.rules.emptySnapshot {
+			n.srv[i].up, n.srv[i].saved = false, true
+			if w.rules.emptySnapshot {
 				clear(n.srv[i].entries[:])
 			}
 			return true
@@ -893,7 +896,8 @@ func (w *world) check(s *state) {
 		s.violation = "no active issuer under an active root"
 		return
 	}
-	if s.violation = wrongDomain(d, active[document.KindIssuer]); s.violation != "" {
+	s.violation = wrongDomain(d, active[document.KindIssuer])
+	if s.violation != "" {
 		return
 	}
 	if d.Rotation == nil && (active[document.KindRoot].Tainted != nil || active[document.KindIssuer].Tainted != nil) {

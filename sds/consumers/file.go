@@ -40,7 +40,8 @@ func Open(c Config) (*Table, error) {
 		roots: map[string][][]byte{},
 	}
 	var err error
-	if t.lock, err = hold(c.File + ".lock"); err != nil {
+	t.lock, err = hold(c.File + ".lock")
+	if err != nil {
 		return nil, err
 	}
 	data, err := readFile(c.File)

@@ -165,7 +165,8 @@ func startNode(t *testing.T, cfg extauthz.Config, kinds []*kind) *node {
 	}
 	var listeners []object
 	for _, k := range kinds {
-		if k.listen, err = process.FreePort(); err != nil {
+		k.listen, err = process.FreePort()
+		if err != nil {
 			t.Fatal(err)
 		}
 		n.kinds[k.name] = k

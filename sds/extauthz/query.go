@@ -55,7 +55,8 @@ func query(ctx context.Context, req *authv3.CheckRequest) (asked, error) {
 		return q, err
 	}
 	q.Peer = peer
-	if q.Destination, err = address("destination", a.GetDestination()); err != nil {
+	q.Destination, err = address("destination", a.GetDestination())
+	if err != nil {
 		return q, err
 	}
 	if err := q.read(ctx); err != nil {
@@ -82,7 +83,8 @@ func (q *asked) read(ctx context.Context) error {
 		return err
 	}
 	q.provider = provider != ""
-	if q.service, err = metadataOf(ctx, MetadataService); err != nil {
+	q.service, err = metadataOf(ctx, MetadataService)
+	if err != nil {
 		return err
 	}
 	if q.service != "" {
@@ -106,7 +108,8 @@ func (q *asked) read(ctx context.Context) error {
 		return err
 	}
 	if remote != "" && remote != "-" { // Envoy sends "-" for an unknown address
-		if q.Peer.Remote, err = netip.ParseAddr(remote); err != nil {
+		q.Peer.Remote, err = netip.ParseAddr(remote)
+		if err != nil {
 			return fmt.Errorf("metadata %s: %.60q is not an IP address", MetadataRemote, remote)
 		}
 		q.Peer.Remote = q.Peer.Remote.Unmap()

@@ -141,7 +141,8 @@ func (w *Watcher) Drop(r Ref) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if held := w.watched[r]; held != nil {
-		if held.holders--; held.holders == 0 {
+		held.holders--
+		if held.holders == 0 {
 			delete(w.watched, r)
 		}
 	}

@@ -249,7 +249,8 @@ func (e *report) readToken(r *wireReader, metadata field) {
 // take reads an attribute of the request, if there is room for it.
 func (e *report) take(r *wireReader, f field) []byte {
 	data, ok := r.content(f, e.room)
-	if e.room -= int64(len(data)); !ok {
+	e.room -= int64(len(data))
+	if !ok {
 		e.badRequest = "its method, host, path and token's claims exceed 64 KiB"
 	}
 	return data

@@ -78,7 +78,8 @@ type reviewer struct {
 // setLog takes the log's name, which only the first message has.
 func (v *reviewer) setLog(name string) error {
 	var filter string
-	if filter, v.in, _ = parse(name); filter != closer.Filter {
+	filter, v.in, _ = parse(name)
+	if filter != closer.Filter {
 		return status.Errorf(codes.InvalidArgument, "log_name %.100q is not %s[@PORT]", name, closer.Filter)
 	}
 	return nil

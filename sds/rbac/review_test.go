@@ -25,11 +25,13 @@ func TestReviewAgreesWithDecide(t *testing.T) {
 			p := &policies{effective: pkitest.Must(policy.NewEffective(c.Set))}
 			for i, q := range c.Queries {
 				o := &open{Query: q.Query, unknown: unknowns{serverName: i%2 == 1, token: i%3 == 1}}
-				if o.Peer.Metadata = nil; o.unknown.serverName {
+				o.Peer.Metadata = nil
+				if o.unknown.serverName {
 					o.Peer.ServerName = ""
 				}
 				if r := q.Request; r != nil {
-					if o.Request = (&policy.Request{Method: r.Method, Host: r.Host, Path: r.Path}); !o.unknown.token {
+					o.Request = (&policy.Request{Method: r.Method, Host: r.Host, Path: r.Path})
+					if !o.unknown.token {
 						o.Request.Claims = r.Claims
 					}
 				}

@@ -154,7 +154,8 @@ func (sub *subscription) OnAnswer(items []item, nack *rpcstatus.Status) {
 		}
 		switch {
 		case nack == nil:
-			if e.acked, e.everAcked, e.taken = it.version, true, it.number; latest {
+			e.acked, e.everAcked, e.taken = it.version, true, it.number
+			if latest {
 				e.taken, e.rejected, e.substitutes = e.number, "", substitutes{}
 			}
 		case !latest || had: // a NACK of several resources does not affect one that the client already had
@@ -162,7 +163,8 @@ func (sub *subscription) OnAnswer(items []item, nack *rpcstatus.Status) {
 			if e.rejected == "" {
 				e.substitutes = substitutesFor(e.Sent)
 			}
-			if e.rejected = message; e.acked == it.version {
+			e.rejected = message
+			if e.acked == it.version {
 				e.acked = "" // it may have accepted another version in between, whose ACK was stale
 			}
 		}
@@ -226,7 +228,8 @@ func (sub *subscription) offer(d *xds.Diff, name string, now *policies) {
 	if of == nil {
 		return
 	}
-	if e.number = of.number; e.has(r.Version) {
+	e.number = of.number
+	if e.has(r.Version) {
 		e.taken = of.number
 	}
 }

@@ -49,7 +49,8 @@ func (sub *subscription) send(d *xds.Diff, e *entry, r *resource) {
 	if len(s.left) == 0 {
 		return
 	}
-	if d.Full[len(d.Full)-1] = s.left[0]; !s.sent {
+	d.Full[len(d.Full)-1] = s.left[0]
+	if !s.sent {
 		sub.server.logger(sub.peer).Warn("sending a stricter filter in place of the rejected one",
 			"node", sub.Node, "resource", r.Name, "deniesEverything", len(s.left) == 1)
 		sub.sends++

@@ -75,7 +75,8 @@ func NewWorkload(logger *slog.Logger) *Workload {
 func (w *Workload) LimitCompiled(budget func(size int) error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.budget = budget; w.policies != nil { // from a cache
+	w.budget = budget
+	if w.policies != nil { // from a cache
 		w.policies.budget = budget
 	}
 }

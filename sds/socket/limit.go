@@ -48,7 +48,8 @@ func (l *Limit) leave(uid uint32) {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.conns[uid]--; l.conns[uid] == 0 {
+	l.conns[uid]--
+	if l.conns[uid] == 0 {
 		delete(l.conns, uid)
 	}
 }

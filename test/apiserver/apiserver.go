@@ -129,7 +129,8 @@ func (s *Server) startAPIServer(c Config, etcdURL string) error {
 	s.URL = fmt.Sprintf("https://127.0.0.1:%d", port)
 	file := func(name string) string { return filepath.Join(c.Dir, name) }
 	s.CAFile, s.AdminKubeconfig = file("apiserver.crt"), file("admin.kubeconfig")
-	if s.TokenKey, err = rsa.GenerateKey(rand.Reader, 2048); err != nil {
+	s.TokenKey, err = rsa.GenerateKey(rand.Reader, 2048)
+	if err != nil {
 		return fmt.Errorf("generating the service-account key: %w", err)
 	}
 	err = writeAll(
@@ -167,7 +168,8 @@ func (s *Server) startAPIServer(c Config, etcdURL string) error {
 		s.config.Args = append(s.config.Args, "--audit-policy-file="+file("audit-policy.yaml"), "--audit-log-path="+s.AuditFile, "--audit-log-mode=blocking")
 	}
 	s.config.Args = append(s.config.Args, c.Args...)
-	if s.apiserver, err = process.Launch(s.config); err != nil {
+	s.apiserver, err = process.Launch(s.config)
+	if err != nil {
 		return err
 	}
 	return s.connect()
@@ -181,7 +183,8 @@ func (s *Server) connect() error {
 	}
 	cfg.QPS, cfg.Burst = 1000, 1000 // the defaults (5, 10) are for being polite to a shared cluster
 	cfg.WarningHandler = rest.NoWarnings{}
-	if s.Client, err = kubernetes.NewForConfig(cfg); err != nil {
+	s.Client, err = kubernetes.NewForConfig(cfg)
+	if err != nil {
 		return fmt.Errorf("making the admin's client: %w", err)
 	}
 	return s.apiserver.Await(3*time.Minute, "is ready", s.ready)
@@ -226,7 +229,8 @@ func (s *Server) Etcd() *process.Process { return s.etcd }
 func (s *Server) RestartAPIServer(t testing.TB) {
 	t.Helper()
 	var err error
-	if s.apiserver, err = process.Launch(s.config); err != nil {
+	s.apiserver, err = process.Launch(s.config)
+	if err != nil {
 		t.Fatal(err)
 	}
 	if err := s.apiserver.Await(3*time.Minute, "is ready again", s.ready); err != nil {

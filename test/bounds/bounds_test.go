@@ -116,7 +116,8 @@ func (w *world) discover(ctx context.Context) (all []rpc) {
 				if limit := tooLarge.FindStringSubmatch(st.Message()); limit != nil {
 					r.limit = must(strconv.Atoi(limit[1]))
 				}
-				if r.open = st.Code() == codes.OK; !unknownMethod.MatchString(st.Message()) {
+				r.open = st.Code() == codes.OK
+				if !unknownMethod.MatchString(st.Message()) {
 					found[i] = append(found[i], r)
 				}
 			}

@@ -83,7 +83,8 @@ func (r *received) add(cert *x509.Certificate, err error) {
 func issueContinuously(t *testing.T, s *Server, ask Ask) *received {
 	t.Helper()
 	var err error
-	if ask.CSR, err = newCSR(nil); err != nil {
+	ask.CSR, err = newCSR(nil)
+	if err != nil {
 		t.Fatal(err)
 	}
 	r := new(received)

@@ -65,7 +65,8 @@ func (p *fileProgram) load(link string) error {
 		return err
 	}
 	l := &loadedFiles{pool: x509.NewCertPool()}
-	if l.pair, err = tls.LoadX509KeyPair(filepath.Join(set, "svid.pem"), filepath.Join(set, "svid_key.pem")); err != nil {
+	l.pair, err = tls.LoadX509KeyPair(filepath.Join(set, "svid.pem"), filepath.Join(set, "svid_key.pem"))
+	if err != nil {
 		return err
 	}
 	roots, err := os.ReadFile(filepath.Join(set, "bundle.pem"))

@@ -226,8 +226,10 @@ func (m *istioMesh) sidecar(account string, server *meshPod) *meshPod {
 		Discovery: "localhost:" + port, // for this host the agent expects istiod's usual name
 		Roots:     m.configMapFiles(meshApps, "istio-ca-root-cert"), CRLs: m.configMapFiles(meshApps, "istio-ca-crl"),
 	}
-	if cfg.CAAddr = cfg.Discovery; m.values.Global.CAAddress != "" {
-		if cfg.CAAddr = m.addresses[m.values.Global.CAAddress]; cfg.CAAddr == "" {
+	cfg.CAAddr = cfg.Discovery
+	if m.values.Global.CAAddress != "" {
+		cfg.CAAddr = m.addresses[m.values.Global.CAAddress]
+		if cfg.CAAddr == "" {
 			t.Fatalf("caAddress %s is not among the chart's addresses %v", m.values.Global.CAAddress, m.addresses)
 		}
 	}

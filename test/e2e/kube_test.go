@@ -49,7 +49,8 @@ func SharedKube(t testing.TB) *Kube {
 		started := time.Now()
 		cfg.Dir = filepath.Join(sharedDir(), "kube")
 		var server *apiserver.Server
-		if server, shared.err = apiserver.Launch(cfg); shared.err == nil {
+		server, shared.err = apiserver.Launch(cfg)
+		if shared.err == nil {
 			shared.kube = &Kube{server}
 			atExit(server.Stop)
 			t.Logf("kube-apiserver and etcd ready in %v", time.Since(started).Round(time.Millisecond))

@@ -298,7 +298,8 @@ func (a Ask) Create(ctx context.Context, conn *grpc.ClientConn) ([]string, error
 	req := &istio.IstioCertificateRequest{Csr: a.CSR, ValidityDuration: a.Seconds}
 	if req.Csr == "" {
 		var err error
-		if req.Csr, err = newCSR(nil); err != nil {
+		req.Csr, err = newCSR(nil)
+		if err != nil {
 			return nil, err
 		}
 	}

@@ -489,7 +489,8 @@ const patience = 3 * time.Second
 func startFleetLoad(t *testing.T, conns []*grpc.ClientConn, ask Ask) *fleetLoad {
 	t.Helper()
 	var err error
-	if ask.CSR, err = newCSR(nil); err != nil {
+	ask.CSR, err = newCSR(nil)
+	if err != nil {
 		t.Fatal(err)
 	}
 	l := &fleetLoad{t: t, ask: ask}

@@ -376,7 +376,8 @@ func (w *phaseWalk) step() error {
 		w.killed.Start(w.t)
 		w.killed.WaitReady(w.t)
 		release := w.let
-		if w.killed, w.ahead = nil, w.ahead[1:]; len(w.ahead) > 1 {
+		w.killed, w.ahead = nil, w.ahead[1:]
+		if len(w.ahead) > 1 {
 			w.let = w.hold(w.ahead[1])
 		}
 		release()

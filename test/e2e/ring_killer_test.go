@@ -24,7 +24,8 @@ func newKiller(r *ring) *killer {
 
 // start begins to kill.
 func (k *killer) start(every time.Duration) {
-	if k.every = every; every > 0 {
+	k.every = every
+	if every > 0 {
 		k.plan()
 	}
 }

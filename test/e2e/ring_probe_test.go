@@ -56,7 +56,8 @@ func (r *ring) startProbe(ns string) {
 	ctx, cancel := context.WithTimeout(r.t.Context(), 30*time.Second)
 	defer cancel()
 	var err error
-	if p.source, err = workloadapi.NewX509Source(ctx, workloadapi.WithClientOptions(workloadapi.WithAddr("unix://"+agent.Socket))); err != nil {
+	p.source, err = workloadapi.NewX509Source(ctx, workloadapi.WithClientOptions(workloadapi.WithAddr("unix://"+agent.Socket)))
+	if err != nil {
 		r.t.Fatalf("go-spiffe: %v", err)
 	}
 	target := r.nodes[probeTarget]

@@ -142,7 +142,8 @@ func (m *move) startInstance(path, socket string) *instance {
 	t := m.t
 	w := &instance{id: spiffeid.RequireFromString("spiffe://" + spireDomain + path)}
 	var err error
-	if w.api, err = workloadapi.New(t.Context(), workloadapi.WithAddr("unix://"+socket)); err != nil {
+	w.api, err = workloadapi.New(t.Context(), workloadapi.WithAddr("unix://"+socket))
+	if err != nil {
 		t.Fatal(err)
 	}
 	own := func(all []*x509svid.SVID) *x509svid.SVID {
@@ -165,7 +166,8 @@ func (m *move) startInstance(path, socket string) *instance {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if w.jwt, err = workloadapi.NewJWTSource(t.Context(), client); err != nil {
+	w.jwt, err = workloadapi.NewJWTSource(t.Context(), client)
+	if err != nil {
 		t.Fatal(err)
 	}
 	w.server = httptest.NewUnstartedServer(w)

@@ -54,7 +54,8 @@ func startAmbientReplicas(t *testing.T, replicas int) *ambientReplicas {
 			Mesh:    map[string]any{"clusters": []map[string]string{{"name": "c1"}}, "ztunnel": struct{}{}},
 			Profile: map[string]string{"defaultTTL": "40s", "maxTTL": "40s"},
 		})
-		if r.servers = append(r.servers, s); i == 0 {
+		r.servers = append(r.servers, s)
+		if i == 0 {
 			MustRun(t, "authority", "init", "-c", s.Config)
 		}
 		s.Roots = r.servers[0].Roots

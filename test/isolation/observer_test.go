@@ -55,7 +55,8 @@ func observe(t *testing.T, o *observer, follow func(context.Context, *observer) 
 func (o *observer) put(name string, m proto.Message) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if o.current[name] = m; m == nil {
+	o.current[name] = m
+	if m == nil {
 		delete(o.current, name)
 	}
 	var err error

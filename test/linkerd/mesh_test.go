@@ -102,7 +102,8 @@ clusters: [{name: Kubernetes, issuer: %q, audiences: [chancery], kubeconfig: %[3
 linkerd: {listen: %q, controlNamespace: %[2]s}
 %[8]s
 `, r.metrics, m.control, m.api.AdminKubeconfig, name, m.api.Issuer, tokenReview, r.linkerd, moreConfig), 0o600))
-	if m.replicas = append(m.replicas, r); len(m.replicas) == 1 {
+	m.replicas = append(m.replicas, r)
+	if len(m.replicas) == 1 {
 		m.command("authority", "init")
 	}
 	m.start(r)

@@ -182,7 +182,8 @@ func TestChartInstallsAgentsAloneAgainstRemoteServers(t *testing.T) {
 	}
 	w := &world{T: t, dir: pkitest.Must(os.MkdirTemp("", "remote"))} // short enough for sockets
 	t.Cleanup(func() { os.RemoveAll(w.dir) })
-	if w.bin = cmp.Or(os.Getenv("CHANCERY_BIN"), w.path("chancery")); w.bin == w.path("chancery") {
+	w.bin = cmp.Or(os.Getenv("CHANCERY_BIN"), w.path("chancery"))
+	if w.bin == w.path("chancery") {
 		w.must(run("go", "build", "-o", w.bin, "github.com/chancery-project/chancery/cmd/chancery"))
 	}
 	w.east = apiserver.Start(t, "")

@@ -25,10 +25,12 @@ func (r row) passed() bool { return r.result != nil && r.result.Outcome == passe
 func (r *runner) rows(stages []stage) (rows []row, err error) {
 	for _, s := range stages {
 		row := row{Stage: s.Name, stage: s}
-		if row.Hash, err = r.hash(s); err != nil {
+		row.Hash, err = r.hash(s)
+		if err != nil {
 			return nil, err
 		}
-		if row.result, err = r.results.load(s.Name, row.Hash); err != nil {
+		row.result, err = r.results.load(s.Name, row.Hash)
+		if err != nil {
 			return nil, err
 		}
 		rows = append(rows, row)

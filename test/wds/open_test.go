@@ -84,7 +84,8 @@ func TestOpenConnectionsFollowEveryPolicyChange(t *testing.T) {
 				allowed, open := c.connection("p"), true
 				c.observe = func() { open = open && allowed() }
 				set(after)
-				if c.observe = func() {}; open != c.admits("p", 80) {
+				c.observe = func() {}
+				if open != c.admits("p", 80) {
 					w.Errorf("from %v to %v: open is %t, unlike for a new connection", before, after, open)
 				} else if !open {
 					closed++

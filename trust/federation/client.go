@@ -113,7 +113,8 @@ func (c *Client) fetch(ctx context.Context) (*spiffebundle.Bundle, error) {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.tag, c.last = resp.Header.Get("ETag"), b; len(c.tag) > maxTag {
+	c.tag, c.last = resp.Header.Get("ETag"), b
+	if len(c.tag) > maxTag {
 		c.tag = ""
 	}
 	return b, nil

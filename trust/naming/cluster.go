@@ -191,7 +191,8 @@ func (c *Cluster) drop(k Key) {
 		if k.Kind == KindWorkload {
 			delete(sp.problems, k.Name)
 		}
-		if p.uid = 0; len(p.uses) == 0 {
+		p.uid = 0
+		if len(p.uses) == 0 {
 			pods.Delete(k.Name)
 		}
 	}
@@ -296,7 +297,8 @@ func (p *pod) leave() {
 		u.slice.follow(ref{p, u.uid}, -1)
 	}
 	p.class = nil
-	if c.n--; c.n > 0 {
+	c.n--
+	if c.n > 0 {
 		return
 	}
 	delete(c.space.classes, c.key)
@@ -348,7 +350,8 @@ func (sp *space) unrefer(s *source) {
 	for _, r := range s.refs {
 		s.follow(r, -1)
 		i := slices.IndexFunc(r.pod.uses, func(u use) bool { return u.slice == s && u.uid == r.uid })
-		if r.pod.uses = slices.Delete(r.pod.uses, i, i+1); len(r.pod.uses) == 0 && r.pod.class == nil {
+		r.pod.uses = slices.Delete(r.pod.uses, i, i+1)
+		if len(r.pod.uses) == 0 && r.pod.class == nil {
 			sp.pods.Delete(r.pod.name)
 		}
 	}

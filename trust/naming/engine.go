@@ -275,7 +275,8 @@ func (e *Engine) updateGrace(s *serviceState, now time.Time) {
 		if t.held && !e.config.Revoked(t.id) && e.admitGrace(s) {
 			until := now.Add(Grace)
 			s.leaving = append(s.leaving, graceEntry{t.id, until})
-			if e.leaving = append(e.leaving, graceExpiry{until, s, t.id}); len(e.leaving) == 1 {
+			e.leaving = append(e.leaving, graceExpiry{until, s, t.id})
+			if len(e.leaving) == 1 {
 				select {
 				case e.wake <- struct{}{}:
 				default:

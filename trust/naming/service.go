@@ -110,7 +110,8 @@ func (ts *tallies) add(id trust.ID, by int32, keep bool) (was, is int32) {
 	for i := range *ts {
 		if t := &(*ts)[i]; t.id == id {
 			was, is = t.n, t.n+by
-			if t.n = is; is == 0 && !keep {
+			t.n = is
+			if is == 0 && !keep {
 				*ts = slices.Delete(*ts, i, i+1)
 			}
 			return was, is

@@ -135,7 +135,8 @@ func TestParseRefuses(t *testing.T) {
 			t.Fatal(err)
 		}
 		template := &x509.Certificate{SerialNumber: big.NewInt(1), NotAfter: time.Now().Add(time.Hour), BasicConstraintsValid: true}
-		if notCA.Raw, err = x509.CreateCertificate(rand.Reader, template, template, key.Public(), key); err != nil {
+		notCA.Raw, err = x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
+		if err != nil {
 			t.Fatal(err)
 		}
 		return x5c("", &notCA)

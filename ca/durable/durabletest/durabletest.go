@@ -68,7 +68,8 @@ func Watch(t testing.TB, dir string) *Disk {
 	t.Helper()
 	d := &Disk{dir: dir, t: t, at: -1}
 	var err error
-	if d.base, err = read(dir); err != nil {
+	d.base, err = read(dir)
+	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(durable.Inject(dir, d.around))

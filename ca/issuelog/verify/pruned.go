@@ -34,7 +34,8 @@ func (v *verifier) skip(n int64) error {
 		if err == nil {
 			v.level1, err = issuelog.DecodeHashes(data, width)
 		}
-		if v.level1Name = name; err != nil {
+		v.level1Name = name
+		if err != nil {
 			return fmt.Errorf("%s: %w", filepath.Join(v.r.Dir, name), err)
 		}
 	}

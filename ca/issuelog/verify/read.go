@@ -43,7 +43,8 @@ func OpenReader(dir, publicKey string) (*Reader, error) {
 		if r.Checkpoint != nil && string(data) == r.Checkpoint.Note {
 			return r, nil // nothing changed since; what was not found is not there
 		}
-		if r.Checkpoint, err = issuelog.ParseCheckpoint(data, publicKey); err != nil {
+		r.Checkpoint, err = issuelog.ParseCheckpoint(data, publicKey)
+		if err != nil {
 			return nil, fmt.Errorf("%s: %w", filepath.Join(dir, issuelog.CheckpointFile), err)
 		}
 		if err := r.readPruned(); err != nil {

@@ -105,7 +105,8 @@ func Log(ctx context.Context, c Config) (*Report, error) {
 		Origin: r.Checkpoint.Origin, Size: r.Checkpoint.Size, Root: r.Checkpoint.Root, Findings: []Finding{},
 	}, ledger: ledger{}}
 	if c.Earlier != nil {
-		if v.earlier, err = issuelog.ParseCheckpoint(c.Earlier, r.PublicKey); err != nil {
+		v.earlier, err = issuelog.ParseCheckpoint(c.Earlier, r.PublicKey)
+		if err != nil {
 			return nil, fmt.Errorf("%s: %w", c.EarlierName, err)
 		}
 	}
@@ -161,7 +162,8 @@ func (r *Reader) readBundle(n int64) bundle {
 	}
 	b.tileErr = err
 	data, err := r.entries(n)
-	if b.pruned = err == errPruned; b.pruned {
+	b.pruned = err == errPruned
+	if b.pruned {
 		return b
 	} else if err != nil {
 		b.problem = err.Error()

@@ -73,7 +73,8 @@ func (p *Parent) Sign(ctx context.Context, der []byte) ([]*x509.Certificate, err
 	if err != nil {
 		return nil, err
 	}
-	if in.Token, err = provider.Token(in.Request); err != nil {
+	in.Token, err = provider.Token(in.Request)
+	if err != nil {
 		return nil, err
 	}
 	const path = "api/v1/cfssl/authsign"

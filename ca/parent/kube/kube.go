@@ -284,7 +284,8 @@ type limited struct {
 // Read implements io.Reader.
 func (l *limited) Read(b []byte) (int, error) {
 	n, err := l.ReadCloser.Read(b)
-	if l.left -= n; l.left < 0 {
+	l.left -= n
+	if l.left < 0 {
 		return n, fmt.Errorf("API server response is larger than %d bytes", maxAnswer)
 	}
 	return n, err

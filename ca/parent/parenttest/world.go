@@ -57,7 +57,8 @@ func NewCA(t testing.TB, name string, under *CA, change func(*x509.Certificate))
 	if under == nil {
 		under = &CA{template, key}
 	}
-	if made.Cert, err = under.Sign(template, key.Public()); err != nil {
+	made.Cert, err = under.Sign(template, key.Public())
+	if err != nil {
 		t.Fatal(err)
 	}
 	return made
@@ -147,11 +148,13 @@ func NewWorldWith(t testing.TB, store keys.Store) *World {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if w.Log, err = audit.Open(filepath.Join(dir, "audit.jsonl")); err != nil {
+	w.Log, err = audit.Open(filepath.Join(dir, "audit.jsonl"))
+	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { w.Log.Close() })
-	if w.profile, err = ca.NewProfile("workload", ca.ProfileConfig{}); err != nil {
+	w.profile, err = ca.NewProfile("workload", ca.ProfileConfig{})
+	if err != nil {
 		t.Fatal(err)
 	}
 	w.config = authority.Config{

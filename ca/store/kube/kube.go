@@ -174,7 +174,8 @@ func connect(c Config, log *slog.Logger) (*Store, error) {
 		s.log = slog.New(slog.DiscardHandler)
 	}
 	s.life, s.end = context.WithCancel(context.Background())
-	if s.core, err = kube.Group(cfg, client, scheme, corev1.SchemeGroupVersion); err == nil {
+	s.core, err = kube.Group(cfg, client, scheme, corev1.SchemeGroupVersion)
+	if err == nil {
 		s.coord, err = kube.Group(cfg, client, scheme, coordination.SchemeGroupVersion)
 	}
 	if err != nil {

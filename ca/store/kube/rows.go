@@ -132,7 +132,8 @@ func (s *Store) WriteShard(ctx context.Context, w store.ShardWrite) (stamp strin
 			return err
 		}
 		if w.Stamp == "" {
-			if w.Stamp, err = s.createShard(ctx, o); err != nil {
+			w.Stamp, err = s.createShard(ctx, o)
+			if err != nil {
 				return err
 			}
 		}

@@ -208,7 +208,8 @@ func (t target) connConfig() (*pgx.ConnConfig, error) {
 		return nil, err
 	}
 	if t.passwordFile != "" {
-		if c.Password, err = keys.ReadSecret("passwordFile", t.passwordFile); err != nil {
+		c.Password, err = keys.ReadSecret("passwordFile", t.passwordFile)
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -234,7 +235,8 @@ func (t target) poolConfig() (*pgxpool.Config, error) {
 	if err != nil {
 		return nil, err
 	}
-	if c.ConnConfig, err = t.connConfig(); err != nil {
+	c.ConnConfig, err = t.connConfig()
+	if err != nil {
 		return nil, err
 	}
 	c.MaxConns, c.MinConns, c.MinIdleConns = 4, 0, 0

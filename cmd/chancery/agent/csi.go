@@ -23,7 +23,8 @@ func CSICommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "csi", Short: "Run the CSI driver that mounts the agent's socket into pods", Args: cli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) (err error) {
-			if c.Logger, err = logs.Logger(cmd.ErrOrStderr()); err != nil {
+			c.Logger, err = logs.Logger(cmd.ErrOrStderr())
+			if err != nil {
 				return err
 			}
 			if c.Node == "" {

@@ -76,7 +76,8 @@ func run(ctx context.Context, file, format string, sign bool, out, stderr io.Wri
 	if err := process.Absolute(file, &c.AuditLog); err != nil {
 		return err
 	}
-	if o.Log, err = audit.Open(c.AuditLog); err != nil {
+	o.Log, err = audit.Open(c.AuditLog)
+	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, o.Log.Close()) }()

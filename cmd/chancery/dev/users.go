@@ -115,12 +115,14 @@ func (u *users) member(uid uint32) (*member, error) {
 	c.Token = func(context.Context) (string, error) { return u.tokens.token(account) }
 	m := new(member)
 	if u.files != "" {
-		if c.Anchor, err = client.OpenAnchor(client.AnchorConfig{File: fmt.Sprintf("%s.bundle.%d", u.files, uid),
-			Domain: domain, Logger: u.logger}); err != nil {
+		c.Anchor, err = client.OpenAnchor(client.AnchorConfig{File: fmt.Sprintf("%s.bundle.%d", u.files, uid),
+			Domain: domain, Logger: u.logger})
+		if err != nil {
 			return nil, err
 		}
-		if m.table, err = consumers.Open(consumers.Config{File: fmt.Sprintf("%s.consumers.%d", u.files, uid),
-			Logger: u.logger}); err != nil {
+		m.table, err = consumers.Open(consumers.Config{File: fmt.Sprintf("%s.consumers.%d", u.files, uid),
+			Logger: u.logger})
+		if err != nil {
 			return nil, err
 		}
 	}

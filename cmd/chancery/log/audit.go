@@ -130,7 +130,8 @@ func (s *sources) audit(ctx context.Context, served *chanceryv1.ListServedRespon
 	v := audited{Agents: len(served.GetAgents()), Certificates: len(certs), NotLogged: []*inUse{},
 		Omitted: served.GetOmitted()}
 	for _, c := range certs {
-		if c.Problem = c.fault(); c.Problem != "" {
+		c.Problem = c.fault()
+		if c.Problem != "" {
 			v.NotLogged = append(v.NotLogged, c)
 		}
 	}

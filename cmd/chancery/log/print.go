@@ -18,7 +18,8 @@ import (
 
 func parseQuery(args []string, since string, now time.Time) (q verify.Query, err error) {
 	if since != "" {
-		if q.Since, err = cli.TimeOrAgo("--since", since, now); err != nil {
+		q.Since, err = cli.TimeOrAgo("--since", since, now)
+		if err != nil {
 			return q, err
 		}
 	}

@@ -47,7 +47,8 @@ func dialReplicas(ctx context.Context, address string) (*replicas, error) {
 		asking, cancel := context.WithTimeout(ctx, callTimeout)
 		d, err := r.client.DescribeServer(asking, new(operatorv1.DescribeServerRequest))
 		cancel()
-		if r.ServerDescription = d; err != nil {
+		r.ServerDescription = d
+		if err != nil {
 			all.failure = errors.Join(all.failure, adminclient.Explain(address, err))
 		} else if !slices.ContainsFunc(all.reached, r.is) {
 			all.reached = append(all.reached, r)

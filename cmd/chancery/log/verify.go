@@ -56,11 +56,13 @@ func verifyCommand() *cobra.Command {
 			if err := process.CheckFormat(v.format, "text", "json"); err != nil {
 				return err
 			}
-			if v.config.PublicKey, err = readKey(key); err != nil {
+			v.config.PublicKey, err = readKey(key)
+			if err != nil {
 				return err
 			}
 			if name := v.config.EarlierName; name != "" {
-				if v.config.Earlier, err = issuelog.ReadCopy(name); err != nil {
+				v.config.Earlier, err = issuelog.ReadCopy(name)
+				if err != nil {
 					return fmt.Errorf("--checkpoint: %w", err)
 				}
 			}

@@ -87,13 +87,15 @@ type report struct {
 const maxListed = 10_000
 
 func (r *report) fault(p problemJSON) {
-	if r.ErrorCount++; len(r.Errors) < maxListed {
+	r.ErrorCount++
+	if len(r.Errors) < maxListed {
 		r.Errors = append(r.Errors, p)
 	}
 }
 
 func (r *report) warn(p problemJSON) {
-	if r.WarningCount++; len(r.Warnings) < maxListed {
+	r.WarningCount++
+	if len(r.Warnings) < maxListed {
 		r.Warnings = append(r.Warnings, p)
 	}
 }

@@ -97,7 +97,8 @@ func (c *compileFlags) run(cmd *cobra.Command) error {
 	if err != nil {
 		return fmt.Errorf("policy compile: %w", err)
 	}
-	if c.service, err = (&assert.Call{Service: c.service}).ServiceOf(one); err != nil {
+	c.service, err = (&assert.Call{Service: c.service}).ServiceOf(one)
+	if err != nil {
 		return fmt.Errorf("policy compile: %w", flagError(err))
 	}
 	if c.service == "" && len(e.Set().Services()) > 0 {

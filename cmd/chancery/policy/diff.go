@@ -248,11 +248,13 @@ func (d *diffFlags) load(ctx context.Context, name string) (*World, error) {
 	shared, f.Files = f.Files, nil
 	switch name {
 	case cluster:
-		if f.Server.Config, f.Server.Socket = "", ""; f.Kubeconfig == "" {
+		f.Server.Config, f.Server.Socket = "", ""
+		if f.Kubeconfig == "" {
 			return nil, fmt.Errorf("%s needs --kubeconfig", cluster)
 		}
 	case running:
-		if f.Kubeconfig = ""; f.Server.Config == "" && f.Server.Socket == "" {
+		f.Kubeconfig = ""
+		if f.Server.Config == "" && f.Server.Socket == "" {
 			return nil, fmt.Errorf("%s needs -c or --admin", running)
 		}
 	default:

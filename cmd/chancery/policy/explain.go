@@ -146,7 +146,8 @@ func (q *explainFlags) check(given func(string) bool) error {
 		return fmt.Errorf("invalid --external %q; it should be allow or deny", q.call.External)
 	}
 	for _, flag := range requestFlags {
-		if q.request = q.request || given(flag); given(flag) && (q.tcp || q.ztunnel) {
+		q.request = q.request || given(flag)
+		if given(flag) && (q.tcp || q.ztunnel) {
 			return fmt.Errorf("a connection has no request: --%s cannot be used with --tcp or --ztunnel", flag)
 		}
 	}

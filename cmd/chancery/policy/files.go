@@ -37,7 +37,8 @@ func (w *World) Read(name string, kinds Kinds) (err error) {
 			return fmt.Errorf("reading policies: %w", err)
 		}
 	}
-	if w.count, err = manifests.Count(w.count, name, sources); err != nil {
+	w.count, err = manifests.Count(w.count, name, sources)
+	if err != nil {
 		return fmt.Errorf("reading policies: %w", err)
 	}
 	if len(sources) == 0 {

@@ -150,8 +150,11 @@ func (r *report) checkKuma(w *World, ignore []string) {
 			one := problemJSON{Source: o.Source, Object: kumaRef(o), Field: p.Field, Message: p.Message}
 			if kuma.Unsupported(o) {
 				r.fault(one)
-			} else if one.Lint = lint.Reading; !slices.Contains(ignore, lint.Reading) {
-				r.warn(one)
+			} else {
+				one.Lint = lint.Reading
+				if !slices.Contains(ignore, lint.Reading) {
+					r.warn(one)
+				}
 			}
 		}
 	}

@@ -56,7 +56,8 @@ func (w *World) registryDocument(d yamldoc.Document, source string) bool {
 		o.Errors = append(o.Errors, model.Problem{Field: "metadata.name",
 			Message: "duplicate, first defined at " + r.first[key]})
 	}
-	if r.objects = append(r.objects, o); kind != destinationrule.Kind {
+	r.objects = append(r.objects, o)
+	if kind != destinationrule.Kind {
 		return false
 	}
 	r.rules++

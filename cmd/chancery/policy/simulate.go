@@ -222,7 +222,8 @@ func (r *replayer) read(ctx context.Context, in io.Reader) error {
 		if err := ctx.Err(); err != nil {
 			return err
 		}
-		if r.number++; len(strings.TrimSpace(scan.Text())) == 0 {
+		r.number++
+		if len(strings.TrimSpace(scan.Text())) == 0 {
 			continue
 		}
 		r.out.Lines++
@@ -244,8 +245,10 @@ func (r *replayer) judge(name string) *judged {
 	}
 	j := &judged{}
 	var e *model.Effective
-	if j.workload, j.err = r.chosen.Find(r.world, name); j.err == nil {
-		if e, j.err = r.world.Effective(j.workload); j.err == nil {
+	j.workload, j.err = r.chosen.Find(r.world, name)
+	if j.err == nil {
+		e, j.err = r.world.Effective(j.workload)
+		if j.err == nil {
 			j.judge = replay.NewJudge(e, r.own, r.peers)
 		}
 	}

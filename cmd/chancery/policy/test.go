@@ -166,7 +166,8 @@ func Decided(w *World, t *assert.Test, now time.Time) ([]Decision, error) {
 				continue
 			}
 			e := effective[i]
-			if c.Query, err = assert.Present(e.Set(), c.Query, c.Claims, c.Token, now); err != nil {
+			c.Query, err = assert.Present(e.Set(), c.Query, c.Claims, c.Token, now)
+			if err != nil {
 				return nil, fmt.Errorf("assertions[%d]: %w", c.Index, Keyless(err,
 					"the test's jwks field, as jwks: {%q: FILE}"))
 			}

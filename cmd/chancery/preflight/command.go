@@ -29,7 +29,8 @@ func Command() *cobra.Command {
 		Example: "  chancery preflight -f values.yaml --set server.storage.className=gp3",
 		RunE: func(cmd *cobra.Command, _ []string) (err error) {
 			values.Stdin = cmd.InOrStdin()
-			if install.Values, err = values.Load(); err != nil {
+			install.Values, err = values.Load()
+			if err != nil {
 				return err
 			}
 			if err := install.Check(); err != nil {

@@ -59,21 +59,26 @@ func bootstrapCommand(defaultSocket string) *cobra.Command {
 
 func (b *bootstrapFlags) run(stdout io.Writer) (err error) {
 	p := &b.proxy
-	if p.IPs, err = parseAll("--pod-ip", b.ips, parseIP); err != nil {
+	p.IPs, err = parseAll("--pod-ip", b.ips, parseIP)
+	if err != nil {
 		return err
 	}
 	if len(p.IPs) == 0 {
-		if p.IPs, err = interfaceIPs(); err != nil {
+		p.IPs, err = interfaceIPs()
+		if err != nil {
 			return fmt.Errorf("listing this host's addresses: %w; use --pod-ip", err)
 		}
 	}
-	if p.Inbound, err = parseAll("--inbound", b.inbound, ads.ParseInbound); err != nil {
+	p.Inbound, err = parseAll("--inbound", b.inbound, ads.ParseInbound)
+	if err != nil {
 		return err
 	}
-	if p.Outbound, err = parseAll("--outbound", b.outbound, ads.ParseOutbound); err != nil {
+	p.Outbound, err = parseAll("--outbound", b.outbound, ads.ParseOutbound)
+	if err != nil {
 		return err
 	}
-	if p.Ready, err = optionalListener("--ready", b.ready, netip.IPv4Unspecified()); err != nil {
+	p.Ready, err = optionalListener("--ready", b.ready, netip.IPv4Unspecified())
+	if err != nil {
 		return err
 	}
 	admin, err := optionalListener("--envoy-admin", b.admin, netip.MustParseAddr("127.0.0.1"))

@@ -25,7 +25,8 @@ func drainCommand() *cobra.Command {
 		Long: "Keep an injected pod's proxy running until its data is delivered. This runs in an injected sidecar.\n" +
 			"It waits for SIGTERM, and exits once the peers have received all that the application sent.",
 		RunE: func(cmd *cobra.Command, _ []string) (err error) {
-			if p.Logger, err = logs.Logger(cmd.ErrOrStderr()); err != nil {
+			p.Logger, err = logs.Logger(cmd.ErrOrStderr())
+			if err != nil {
 				return err
 			}
 			if start {

@@ -143,7 +143,8 @@ func (w *rotationFlags) request() (*chanceryv1.StartRotationRequest, error) {
 		return nil, err
 	}
 	var err error
-	if q.Share, q.Namespaces, err = w.first.Fields(); err != nil || w.deadline == "" {
+	q.Share, q.Namespaces, err = w.first.Fields()
+	if err != nil || w.deadline == "" {
 		return q, err
 	}
 	q.Deadline, err = parseDeadline(document.Reason(q.Reason), w.deadline)

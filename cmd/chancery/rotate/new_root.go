@@ -35,7 +35,8 @@ func (f *NewRootFlag) Fill(q *chanceryv1.StartRotationRequest) error {
 	if err != nil {
 		return fmt.Errorf("--new-root: %w", err)
 	}
-	if q.NewRoot = root.Name; root.Certificate != nil {
+	q.NewRoot = root.Name
+	if root.Certificate != nil {
 		q.NewRootCertificate = root.Certificate.Raw
 	}
 	return nil

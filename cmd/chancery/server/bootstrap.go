@@ -26,7 +26,8 @@ func BootstrapCommand() *cobra.Command {
 	var domain, file, root, key string
 	var keep int
 	parse := func(*cobra.Command, []string) (err error) {
-		if c.Domain, err = trust.ParseDomain(domain); err != nil {
+		c.Domain, err = trust.ParseDomain(domain)
+		if err != nil {
 			return fmt.Errorf("--trust-domain: %w", err)
 		}
 		c.State.InCluster = true
@@ -37,7 +38,8 @@ func BootstrapCommand() *cobra.Command {
 		Args: cli.NoArgs, PreRunE: parse,
 		RunE: func(cmd *cobra.Command, _ []string) (err error) {
 			if sources := os.Getenv("CHANCERY_SOURCES"); sources != "" { // set by the chart
-				if c.Sources, err = server.ParseSources([]byte(sources)); err != nil {
+				c.Sources, err = server.ParseSources([]byte(sources))
+				if err != nil {
 					return fmt.Errorf("server.config: %w", err)
 				}
 			}

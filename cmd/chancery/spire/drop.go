@@ -53,7 +53,8 @@ func (o *options) drop(cmd *cobra.Command, _ []string) error {
 			human.Count(len(r.Breaks.Agents), "live agent"), human.Count(len(r.Breaks.Identities), "identity"))
 	}
 	safe := r.Breaks != nil && len(r.Breaks.Agents) == 0
-	if r.Dropped = !o.dryRun && (safe || o.force); r.Dropped {
+	r.Dropped = !o.dryRun && (safe || o.force)
+	if r.Dropped {
 		q := &spirev1.DropFollowedRequest{Note: found}
 		if _, err := call(ctx, o, spirev1.SPIREClient.DropFollowed, q); err != nil {
 			return err

@@ -146,7 +146,8 @@ func restore(ctx context.Context, s *server.Settings, path string, ask options, 
 	if err != nil {
 		return err
 	}
-	if r.dirs, err = r.planFiles(); r.refuse(err) != nil {
+	r.dirs, err = r.planFiles()
+	if r.refuse(err) != nil {
 		return err
 	}
 	defer r.close()
@@ -206,7 +207,8 @@ func (r *restoring) replaced() []recovery.State {
 
 // read reads the export.
 func (r *restoring) read(ctx context.Context, path string) (err error) {
-	if r.sealer, err = keys.LoadSealer(r.settings.State.SealingKey); err != nil {
+	r.sealer, err = keys.LoadSealer(r.settings.State.SealingKey)
+	if err != nil {
 		return fmt.Errorf("%w; restoring an export requires the sealing key that it was created with", err)
 	}
 	data, err := readInput(ctx, path, r.ask.stdin)
@@ -216,7 +218,8 @@ func (r *restoring) read(ctx context.Context, path string) (err error) {
 	if path == "-" {
 		path = "on standard input"
 	}
-	if r.export, r.from, err = exportfile.Open(data, r.sealer); err != nil {
+	r.export, r.from, err = exportfile.Open(data, r.sealer)
+	if err != nil {
 		return fmt.Errorf("export %s: %w", path, err)
 	}
 	if err := r.export.CheckDomain(r.from, r.settings.Domain()); err != nil {
@@ -254,7 +257,8 @@ func (r *restoring) load(ctx context.Context, st store.Document) error {
 		return fmt.Errorf("%s contains the authorities of another trust domain: %s", place, place.Another())
 	}
 	var stored *rows.Stored
-	if stored, r.damaged = rows.LoadFor(ctx, st, r.sealer, data, present); stored == nil {
+	stored, r.damaged = rows.LoadFor(ctx, st, r.sealer, data, present)
+	if stored == nil {
 		return r.damaged
 	}
 	r.data, r.version, r.present = stored.Data, stored.Document.Version, stored.Document

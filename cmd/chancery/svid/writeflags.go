@@ -85,10 +85,12 @@ func (f *flags) checkWrite(cmd *cobra.Command, command []string) (err error) {
 	}
 	stderr := cmd.ErrOrStderr()
 	f.files = svidfiles.Config{Dir: f.write, Formats: w.formats, Warn: func(err error) { warn(stderr, err) }}
-	if f.files.Access, err = svidfiles.ParseAccess(w.mode, w.keyMode, w.group); err != nil {
+	f.files.Access, err = svidfiles.ParseAccess(w.mode, w.keyMode, w.group)
+	if err != nil {
 		return err
 	}
-	if f.files.Reloader, err = w.reloader(command, stderr); err != nil {
+	f.files.Reloader, err = w.reloader(command, stderr)
+	if err != nil {
 		return err
 	}
 	if stores {

@@ -77,7 +77,8 @@ func (f *callFlags) run(cmd *cobra.Command, server *admin.Flags, cluster, format
 	if err != nil {
 		return fmt.Errorf("why: %w", err)
 	}
-	if c.Ends, err = why.ParseCall(f.from, f.to, cluster); err != nil {
+	c.Ends, err = why.ParseCall(f.from, f.to, cluster)
+	if err != nil {
 		return fmt.Errorf("why: %w", err)
 	}
 	ctx, out := cmd.Context(), cmd.OutOrStdout()

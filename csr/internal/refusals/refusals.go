@@ -46,7 +46,8 @@ func (c *Counts) Add(log *audit.Log, reason, from string) {
 	if c.byReason == nil {
 		c.byReason = map[string]int{}
 	}
-	if c.byReason[reason]++; c.byReason[reason] > 1 {
+	c.byReason[reason]++
+	if c.byReason[reason] > 1 {
 		return
 	}
 	time.AfterFunc(time.Minute, func() {

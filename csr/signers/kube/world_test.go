@@ -89,7 +89,8 @@ func server(t testing.TB) *apiserver.Server {
 	shared.Lock()
 	defer shared.Unlock()
 	if shared.server == nil && shared.err == nil {
-		if shared.dir, shared.err = os.MkdirTemp("", "signers-"); shared.err == nil {
+		shared.dir, shared.err = os.MkdirTemp("", "signers-")
+		if shared.err == nil {
 			cfg.Dir = shared.dir
 			shared.server, shared.err = apiserver.Launch(cfg)
 		}

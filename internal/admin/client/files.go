@@ -37,13 +37,16 @@ func (f files) load(context.Context) (*credential, error) {
 
 func (f files) read() (c *credential, err error) {
 	c = new(credential)
-	if c.chain, err = ReadFile(f.cert, trust.ParseCertificates); err != nil {
+	c.chain, err = ReadFile(f.cert, trust.ParseCertificates)
+	if err != nil {
 		return nil, err
 	}
-	if c.id, err = trust.LeafID(c.chain[0]); err != nil {
+	c.id, err = trust.LeafID(c.chain[0])
+	if err != nil {
 		return nil, fmt.Errorf("%s is not an X.509-SVID: %w", f.cert, err)
 	}
-	if c.key, err = ReadFile(f.key, trust.ParseKey); err != nil {
+	c.key, err = ReadFile(f.key, trust.ParseKey)
+	if err != nil {
 		return nil, err
 	}
 	if !trust.SameKey(c.key.Public(), c.chain[0].PublicKey) {

@@ -19,7 +19,8 @@ func hasFingerprint(sorted []uint64, s string) bool {
 // as full ones. An expected agent is not missing if it is connected to any replica.
 func (f *fleet) joinAgents() {
 	for _, r := range f.Replicas {
-		if r.keys = r.answer.Agents.GetSummary().GetKeys(); r.answer.Agents.GetSummary() == nil {
+		r.keys = r.answer.Agents.GetSummary().GetKeys()
+		if r.answer.Agents.GetSummary() == nil {
 			for _, a := range r.answer.Agents.GetAgents() {
 				r.keys = append(r.keys, fingerprint(a.GetKey()))
 			}

@@ -26,7 +26,8 @@ func TestUnenforcedPoliciesAreShownForTheirWorkload(t *testing.T) {
 		for range x.pods {
 			pod := deploymentPod(x.workload, x.version, len(a.pods))
 			for r, v := range map[*fakeReplica]enforcement.Verdict{a: x.atA, b: x.atB} {
-				if r.pods = append(r.pods, pod); v.Outcome != "" {
+				r.pods = append(r.pods, pod)
+				if v.Outcome != "" {
 					r.notices[pod.Name] = []enforcement.Notice{{Policy: name, Verdict: v}}
 				}
 			}

@@ -146,7 +146,8 @@ func askState(ctx context.Context, c *adminclient.Conn) (*checkup.State, *jwtv1.
 func (f *fleet) add(r *replica) {
 	at := len(f.Replicas)
 	if store := r.State.Store; store != nil {
-		if r.Name = store.Replica; store.Driver == store.Replica {
+		r.Name = store.Replica
+		if store.Driver == store.Replica {
 			at = 0
 		}
 	}

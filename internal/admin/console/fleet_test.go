@@ -163,7 +163,8 @@ func (r *fakeReplica) ExportPolicies(
 		pods, resp.Summary = nil, paging.CoverWorkloads(slices.Values(pods), r.objects, a.Preview,
 			func(_, _, pod string) []enforcement.Notice { return r.notices[pod] })
 	} else if !r.released {
-		if pods, resp.Summary, err = paging.SelectWorkloads(req.GetQuery(), slices.Values(pods), r.objects); err != nil {
+		pods, resp.Summary, err = paging.SelectWorkloads(req.GetQuery(), slices.Values(pods), r.objects)
+		if err != nil {
 			return nil, err
 		}
 	}

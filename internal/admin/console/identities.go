@@ -97,7 +97,8 @@ func (s *identitySource) ask(ctx context.Context, q *inspectionv1.IdentityQuery)
 		if err != nil {
 			return err
 		}
-		if s.rows, s.counts, s.omitted = resp.GetIdentities(), resp.GetCounts(), resp.GetOmitted(); s.counts != nil {
+		s.rows, s.counts, s.omitted = resp.GetIdentities(), resp.GetCounts(), resp.GetOmitted()
+		if s.counts != nil {
 			return nil
 		}
 		s.whole = resp
@@ -155,7 +156,8 @@ func removeSuperseded(ctx context.Context, sources []*identitySource, q *inspect
 	superseded := paging.Superseded(counts)
 	_, errs := each(sources, func(s *identitySource) (struct{}, error) {
 		again := proto.CloneOf(q)
-		if again.WantHolders, again.Superseded = false, superseded[slices.Index(sources, s)]; again.Superseded == nil {
+		again.WantHolders, again.Superseded = false, superseded[slices.Index(sources, s)]
+		if again.Superseded == nil {
 			return struct{}{}, nil
 		}
 		return struct{}{}, s.ask(ctx, again)

@@ -121,7 +121,8 @@ func (p *exportParser) parse(exports []*export) (m *mesh, err error) {
 	if len(m.settings.TrustDomains) == 0 {
 		return nil, errors.New("it has no trust domain")
 	}
-	if m.own, err = trust.ParseDomain(m.settings.TrustDomains[0]); err != nil {
+	m.own, err = trust.ParseDomain(m.settings.TrustDomains[0])
+	if err != nil {
 		return nil, err
 	}
 	m.parser = frontend.Parser{DefaultNamespace: first.GetDefaultNamespace(), RootNamespace: m.settings.RootNamespace}

@@ -36,7 +36,8 @@ type census struct {
 }
 
 func (c *census) add(group *chanceryv1.WorkloadCoverage, unenforced bool) {
-	if c.Workloads++; unenforced {
+	c.Workloads++
+	if unenforced {
 		c.Unenforced++
 		return
 	}

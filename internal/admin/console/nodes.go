@@ -149,7 +149,8 @@ func (t nodeTable) add(r *replica) {
 	}
 	for _, e := range survey.GetExpected() {
 		n := t.get(e.GetCluster(), e.GetNodeName())
-		if n.missing = appendAt(n.missing, r, e); e.GetNode() {
+		n.missing = appendAt(n.missing, r, e)
+		if e.GetNode() {
 			n.NeedsAgent, n.AgentPod = true, e.GetAgentPod()
 		}
 	}
@@ -171,7 +172,8 @@ func (t nodeTable) addMachines(ctx context.Context, f *fleet) {
 	for _, a := range answers {
 		for _, m := range a.GetMachines() {
 			n := t.get(csr.MachineCluster, m.GetName())
-			if n.Machine = true; timeOf(m.LastSeen).After(n.LastSeen) {
+			n.Machine = true
+			if timeOf(m.LastSeen).After(n.LastSeen) {
 				n.LastSeen = timeOf(m.LastSeen)
 			}
 		}

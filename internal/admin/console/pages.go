@@ -103,7 +103,8 @@ func (c *Console) servePage(w http.ResponseWriter, r *http.Request) {
 	if _, err := paging.NewSearch(query.Get("q")); err != nil {
 		failure, v.Error = http.StatusBadRequest, err.Error()
 	} else if v.State() != nil {
-		if v.Data, err = v.Page.load(ctx, v.fleet, query); err != nil {
+		v.Data, err = v.Page.load(ctx, v.fleet, query)
+		if err != nil {
 			v.Error = err.Error()
 		}
 	}

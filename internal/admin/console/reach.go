@@ -164,7 +164,8 @@ func newAccountFilter(set *policy.Set) *accountFilter {
 // add keeps the last segment of each value, which is the only one that can be about the account.
 func (f *accountFilter) add(values []policy.Value) {
 	for _, v := range values {
-		switch v.Text = v.Text[strings.LastIndexByte(v.Text, '/')+1:]; {
+		v.Text = v.Text[strings.LastIndexByte(v.Text, '/')+1:]
+		switch {
 		case v.Type == policy.Exact:
 			f.exact[v.Text] = true
 		case v.Text != "" && !slices.Contains(f.patterns, v):

@@ -71,7 +71,8 @@ func examineAgent(ctx context.Context, s *agent.Settings, offline bool) *status.
 		facts: agentFacts{Identity: s.Identity, SVIDs: []svidFacts{}}}
 	var err error
 	// unexpected: the config is valid
-	if e.id, err = trust.ParseID(s.Identity); err != nil && s.Node == nil && s.Machine == nil {
+	e.id, err = trust.ParseID(s.Identity)
+	if err != nil && s.Node == nil && s.Machine == nil {
 		e.unchecked("identity", err)
 	}
 	type check struct {

@@ -91,7 +91,8 @@ func (s *ownerSearch) check(path string, info fs.FileInfo) {
 		return
 	}
 	s.seen[path] = true
-	if s.wrong++; s.wrong > maxWrongOwners {
+	s.wrong++
+	if s.wrong > maxWrongOwners {
 		path += ", like any further files that are not listed,"
 	}
 	s.wrongOwner("file "+path, ownerOf(info), s.user)

@@ -67,7 +67,8 @@ func openCluster(ctx context.Context, a Address) (*cluster, error) {
 	scheme := runtime.NewScheme() // for error responses; objects are plain JSON
 	metav1.AddToGroupVersion(scheme, corev1.SchemeGroupVersion)
 	c := &cluster{config: config}
-	if c.client, err = kube.Group(config, httpClient, scheme, corev1.SchemeGroupVersion); err != nil {
+	c.client, err = kube.Group(config, httpClient, scheme, corev1.SchemeGroupVersion)
+	if err != nil {
 		return nil, fmt.Errorf("using the kubeconfig: %w", err)
 	}
 	var role metav1.PartialObjectMetadata

@@ -38,10 +38,12 @@ func open(ctx context.Context, a Address) (_ *client, err error) {
 		return c.(*client), nil
 	}
 	c := new(client)
-	if c.cluster, err = openCluster(ctx, a); err != nil {
+	c.cluster, err = openCluster(ctx, a)
+	if err != nil {
 		return nil, err
 	}
-	if c.session, err = openSession(ctx, c.cluster); err != nil {
+	c.session, err = openSession(ctx, c.cluster)
+	if err != nil {
 		return nil, err
 	}
 	first, _ := clients.LoadOrStore(a, c)

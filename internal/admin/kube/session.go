@@ -41,11 +41,14 @@ type session struct {
 
 func openSession(ctx context.Context, c *cluster) (_ *session, err error) {
 	s := &session{cluster: c}
-	if s.cache, err = openCache(ctx, c); err != nil {
+	s.cache, err = openCache(ctx, c)
+	if err != nil {
 		return nil, err
 	}
-	if s.key, s.name, s.created = s.cache.load(); s.key == nil || !s.fresh() {
-		if s.key, err = ecdsa.GenerateKey(elliptic.P256(), rand.Reader); err != nil {
+	s.key, s.name, s.created = s.cache.load()
+	if s.key == nil || !s.fresh() {
+		s.key, err = ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+		if err != nil {
 			return nil, err
 		}
 		s.name = ""

@@ -26,7 +26,8 @@ func SelectWorkloads(
 	sum, volatile := new(chanceryv1.WorkloadSummary), volatileIn(objects)
 	page := workloadPage{query: q, pods: map[string][]policy.Workload{}}
 	for p := range pods {
-		if sum.Pods++; q.WantAccounts {
+		sum.Pods++
+		if q.WantAccounts {
 			sum.Accounts = append(sum.Accounts, p.Namespace+"/"+p.ServiceAccount)
 		}
 		if q.Name != nil && !workloads.MayMatch(&p, *q.Name) || q.Namespace != "" && p.Namespace != q.Namespace {

@@ -36,7 +36,8 @@ type valueSchema struct {
 }
 
 func (s *valueSchema) UnmarshalJSON(data []byte) error {
-	if s.forbidden = string(data) == "false"; s.forbidden {
+	s.forbidden = string(data) == "false"
+	if s.forbidden {
 		return nil
 	}
 	type keywords valueSchema

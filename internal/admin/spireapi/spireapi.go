@@ -160,7 +160,8 @@ func (c *Client) Usage(ctx context.Context, now time.Time) (*Usage, error) {
 				u.Agents, live[a.GetId().GetPath()] = append(u.Agents, Agent{idOf(a.GetId()), expires}), true
 			}
 		}
-		if q.PageToken = page.GetNextPageToken(); q.PageToken == "" {
+		q.PageToken = page.GetNextPageToken()
+		if q.PageToken == "" {
 			break
 		}
 	}
@@ -175,7 +176,8 @@ func (c *Client) Usage(ctx context.Context, now time.Time) (*Usage, error) {
 				u.Identities = append(u.Identities, idOf(e.GetSpiffeId()))
 			}
 		}
-		if q.PageToken = page.GetNextPageToken(); q.PageToken == "" {
+		q.PageToken = page.GetNextPageToken()
+		if q.PageToken == "" {
 			break
 		}
 	}

@@ -37,7 +37,8 @@ func Survey(ctx context.Context, address string, examine Examiner) (*Report, err
 			r, a := &replies[i], &replies[i].answer
 			limited, cancel := context.WithTimeout(ctx, askTimeout)
 			defer cancel()
-			if a.State, r.err = askState(limited, address, conn); r.err != nil {
+			a.State, r.err = askState(limited, address, conn)
+			if r.err != nil {
 				return
 			}
 			a.Agents, a.AgentsErr = AskAgents(limited, conn, new(fleetv1.SurveyAgentsRequest))

@@ -29,7 +29,8 @@ func ParseCall(from, to, cluster string) (*trafficv1.DescribeCallRequest, error)
 	name, digits, hasPort := strings.Cut(strings.ToLower(to), ":")
 	port, err := strconv.ParseUint(digits, 10, 16)
 	var qualified bool
-	if q.ServiceNamespace, q.Service, qualified = strings.Cut(name, "/"); !qualified {
+	q.ServiceNamespace, q.Service, qualified = strings.Cut(name, "/")
+	if !qualified {
 		q.ServiceNamespace, q.Service = serviceOfHost(name, namespace)
 	}
 	if q.ServiceNamespace == "" || q.Service == "" || hasPort && (err != nil || port == 0) {

@@ -264,7 +264,8 @@ func (d *callDiagnosis) checkAssumptions(
 		d.add("policy", Note, "give its claims with --claim, or verify one with the --jwt of `chancery policy explain`",
 			"the server verifies tokens, and the result is for a request without one")
 	}
-	if q.Capability = policy.TCP; d.f.Port.Protocol == mesh.Unknown && d.Protocol == "" {
+	q.Capability = policy.TCP
+	if d.f.Port.Protocol == mesh.Unknown && d.Protocol == "" {
 		if t := e.Explain(q); t.Decision.Outcome != outcome {
 			d.add("policy", Unknown, "give --tcp or --path, or declare the port's protocol",
 				"the port's protocol is detected, and another protocol than HTTP is %s", t.Why)

@@ -138,7 +138,8 @@ func (s *Server) identify(ctx context.Context, c *caller) (err error) {
 		return refuse(ReasonUnauthenticated, "the connection has no client certificate")
 	}
 	c.peer, c.leaf = conn.peer, conn.State.PeerCertificates[0]
-	if c.id, err = trust.LeafID(c.leaf); err != nil {
+	c.id, err = trust.LeafID(c.leaf)
+	if err != nil {
 		return refuse(ReasonUnauthenticated, "%v", err)
 	}
 	if v := metadata.ValueFromIncomingContext(ctx, SecurityHeader); len(v) != 1 || v[0] != "true" {
@@ -151,7 +152,8 @@ func (s *Server) identify(ctx context.Context, c *caller) (err error) {
 	if !slices.ContainsFunc(s.config.IDs, func(id trust.ID) bool { return same(own.Bundle, id, c.id) }) {
 		return refuse(ReasonNotListed, "%s is not in the agent's broker.ids", c.id)
 	}
-	if c.self, err = s.config.Host.Process(ctx, c.peer); err != nil {
+	c.self, err = s.config.Host.Process(ctx, c.peer)
+	if err != nil {
 		if r, is := errors.AsType[*sds.Refused](err); is {
 			return refuse(ReasonNotAttested, "the calling process has no identity here: %s", r.Reason)
 		}

@@ -68,7 +68,8 @@ func (c cluster) installed(ctx context.Context, agentNamespace string) (r Releas
 	r.External = get("/api/v1/namespaces/"+c.namespace+"/services/chancery-external") != nil
 	r.Injects = get("/apis/admissionregistration.k8s.io/v1/mutatingwebhookconfigurations/chancery-inject") != nil
 	if get("/apis/storage.k8s.io/v1/csidrivers/"+csiDriver) != nil {
-		if r.Agent = new(Agent); agentNamespace != "" {
+		r.Agent = new(Agent)
+		if agentNamespace != "" {
 			r.Agent.Config = config(agentNamespace, agentName, "agent.yaml")
 		}
 	}

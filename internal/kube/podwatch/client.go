@@ -31,7 +31,8 @@ func NewClient(cfg *rest.Config, transport *http.Client) (c Client, err error) {
 		d.scheme.AddKnownTypeWithName(corev1.SchemeGroupVersion.WithKind("Pod"), d.object)
 		d.scheme.AddKnownTypes(corev1.SchemeGroupVersion, &corev1.PodList{})
 		metav1.AddToGroupVersion(d.scheme, corev1.SchemeGroupVersion)
-		if d.client, err = kube.Group(cfg, transport, d.scheme, corev1.SchemeGroupVersion); err != nil {
+		d.client, err = kube.Group(cfg, transport, d.scheme, corev1.SchemeGroupVersion)
+		if err != nil {
 			return Client{}, err
 		}
 	}

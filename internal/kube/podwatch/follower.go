@@ -138,7 +138,8 @@ func (f *Follower) deliver() (ok bool) {
 func (f *Follower) finish(replaced bool, panicked any) {
 	first := false
 	f.locked(func() {
-		if f.busy = (time.Time{}); panicked == nil {
+		f.busy = (time.Time{})
+		if panicked == nil {
 			f.synced, f.fault = f.synced || replaced, nil
 			return
 		}

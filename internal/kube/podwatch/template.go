@@ -90,13 +90,15 @@ func (ts *templates) of(o *corev1.Pod, needs *Needs) *Template {
 	t.Injected = enforcement.OfPod(o.Labels, nil) == enforcement.Injected
 	size := Size(o.Labels)
 	if needs.Labels || needs.Mesh || needs.Ports {
-		if t.LabelsDropped = size > MaxMetadata && !needs.Ports; !t.LabelsDropped {
+		t.LabelsDropped = size > MaxMetadata && !needs.Ports
+		if !t.LabelsDropped {
 			t.Labels = o.Labels
 		}
 	}
 	if needs.Mesh {
 		t.HostNetwork, t.Annotations = o.Spec.HostNetwork, MeshEntries(o.Annotations)
-		if t.MetadataSize = size + Size(t.Annotations); t.MetadataSize > MaxMetadata {
+		t.MetadataSize = size + Size(t.Annotations)
+		if t.MetadataSize > MaxMetadata {
 			t.Annotations = nil
 		}
 		if owners := o.OwnerReferences; len(owners) > 0 {

@@ -53,7 +53,8 @@ func (j *joiner) enroll(ctx context.Context, server string) (*enrollment, error)
 		return nil, err
 	}
 	if j.certificate != nil {
-		if j.request.Certificate, err = j.certificate(e.signed.GetKey(), j.request.GetKey()); err != nil {
+		j.request.Certificate, err = j.certificate(e.signed.GetKey(), j.request.GetKey())
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -70,7 +71,8 @@ func (j *joiner) enroll(ctx context.Context, server string) (*enrollment, error)
 			return nil, err
 		}
 	}
-	if e.response, err = service.Enroll(ctx, j.request); err != nil {
+	e.response, err = service.Enroll(ctx, j.request)
+	if err != nil {
 		return nil, explain(err)
 	}
 	return e, nil

@@ -98,7 +98,8 @@ func Join(ctx context.Context, o Options) (*Machine, error) {
 		return nil, fmt.Errorf("cannot write the state directory; run as its owner, or choose another: %w", err)
 	}
 	if o.TPM != nil { // before the timeout, because a TPM may be slow to derive its key
-		if j.tpm, err = o.TPM(); err != nil {
+		j.tpm, err = o.TPM()
+		if err != nil {
 			return nil, err
 		}
 		defer j.tpm.Close()
@@ -114,7 +115,8 @@ func Join(ctx context.Context, o Options) (*Machine, error) {
 		r.Credential = []byte(token)
 	}
 	if o.Instance != nil {
-		if r.Credential, err = o.Instance(ctx); err != nil {
+		r.Credential, err = o.Instance(ctx)
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -154,7 +156,8 @@ func (o *Options) joiner() (j *joiner, err error) {
 	case o.CAPin != "":
 		j.pin, err = endorsement.ParsePin(o.CAPin)
 	default:
-		if j.roots, err = client.RootsFile(o.ServerRoots)(); err == nil {
+		j.roots, err = client.RootsFile(o.ServerRoots)()
+		if err == nil {
 			j.pin, err = endorsement.ReadPin(o.ServerRoots)
 			j.endorsed = j.pin != ""
 		}
@@ -170,7 +173,8 @@ func (j *joiner) useToken(printed string) error {
 	if err != nil {
 		return err
 	}
-	if j.domain, err = trust.ParseDomain(t.GetTrustDomain()); err != nil {
+	j.domain, err = trust.ParseDomain(t.GetTrustDomain())
+	if err != nil {
 		return fmt.Errorf("join token: %w", err)
 	}
 	if len(j.servers) == 0 {

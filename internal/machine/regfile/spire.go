@@ -319,7 +319,8 @@ func (p *parents) targetOf(parent string, notes *[]string) (Target, error) {
 	if other := p.taken[t]; other != "" && other != source {
 		return t, fmt.Errorf("the parents %s and %s would both become %s; map one with --parent", other, parent, t)
 	}
-	if p.taken[t] = source; !p.noted[parent] {
+	p.taken[t] = source
+	if !p.noted[parent] {
 		p.noted[parent] = true
 		*notes = append(*notes, fmt.Sprintf("parent %s becomes %s; --parent changes that", parent, t))
 	}

@@ -49,7 +49,8 @@ type Tx struct {
 func (tx *Tx) Document() *document.Document { return tx.next }
 
 func (tx *Tx) set(key string, r *row) {
-	if tx.writes[key] = r; r != nil {
+	tx.writes[key] = r
+	if r != nil {
 		for _, tag := range r.tags {
 			tx.tagged[tag] = append(tx.tagged[tag], r)
 		}

@@ -113,7 +113,8 @@ func (s shard) index() (err error) {
 		if attributesOf == nil {
 			return fmt.Errorf("entry %.160q is of an unknown kind: use a newer binary", r.Key)
 		}
-		if r.attributes, err = attributesOf(r.Value); err != nil {
+		r.attributes, err = attributesOf(r.Value)
+		if err != nil {
 			return fmt.Errorf("entry %.160q: %w", r.Key, err)
 		}
 		r.indexed = true

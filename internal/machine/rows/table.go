@@ -138,7 +138,8 @@ func (s *state) update(removed, added []*row) {
 		if len(rows) > 32 {
 			isGone = func(r *row) bool { return s.byKey[r.Key] == nil }
 		}
-		if s.byTag[tag] = slices.DeleteFunc(s.byTag[tag], isGone); len(s.byTag[tag]) == 0 {
+		s.byTag[tag] = slices.DeleteFunc(s.byTag[tag], isGone)
+		if len(s.byTag[tag]) == 0 {
 			delete(s.byTag, tag)
 		}
 	}

@@ -310,7 +310,8 @@ func (c *catalog) set(name string, d *mesh.Destination, dirty map[string]bool) {
 		c.claims.change(a, true, dirty)
 		c.ranges.add(a.address.Addr(), a.namespace(), 1)
 	}
-	if c.destinations[name] = d; d == nil {
+	c.destinations[name] = d
+	if d == nil {
 		delete(c.destinations, name)
 	}
 }

@@ -67,7 +67,8 @@ func (d *demand) touch(a netip.AddrPort, inner bool) bool {
 		t = &dialTarget{address: a}
 		d.targets[k] = t
 	}
-	if t.used, t.inner = time.Now(), t.inner || inner; build {
+	t.used, t.inner = time.Now(), t.inner || inner
+	if build {
 		t.from.style, d.unbuilt = nil, append(d.unbuilt, t)
 	}
 	return build
@@ -85,7 +86,8 @@ func (d *demand) setPending(t *dialTarget, pending bool) {
 // count adds a target to the totals if n is 1, and subtracts it if n is -1.
 func (d *demand) count(t *dialTarget, n int) {
 	if t.resources != nil {
-		if d.bytes += n * t.bytes; !t.from.known() {
+		d.bytes += n * t.bytes
+		if !t.from.known() {
 			d.unknown += n
 		}
 	}

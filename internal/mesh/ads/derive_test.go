@@ -67,7 +67,8 @@ func TestEndpointsOfOtherNamesAreNotSent(t *testing.T) {
 	after := outbound(destination("spiffe://td/b", true), nil, style{})
 	old, next := before.endpoints[0], after.endpoints[0]
 	s := &stream{sent: map[key]*resources{keyOf("shop/web"): after}, subscribed: []key{keyOf(old.Name)}}
-	if s.asked = []edsName{edsNameOf(old.Name)}; len(s.wanted([]*resource{next})) > 0 {
+	s.asked = []edsName{edsNameOf(old.Name)}
+	if len(s.wanted([]*resource{next})) > 0 {
 		t.Error("a proxy with the previous cluster got endpoints")
 	}
 	s.subscribed, s.asked = []key{keyOf(next.Name)}, []edsName{edsNameOf(next.Name)}

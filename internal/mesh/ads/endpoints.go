@@ -25,7 +25,8 @@ func usablePort(d *mesh.Destination, p *mesh.Port, dialed netip.Addr, pin *affin
 			return err == nil && ip.Is4() != dialed.Is4()
 		})
 	}
-	if out.Endpoints = readyEndpoints(&out); d.Sticky && pin != nil {
+	out.Endpoints = readyEndpoints(&out)
+	if d.Sticky && pin != nil {
 		out.Endpoints = pin.choose(out.Endpoints)
 	}
 	return &out

@@ -47,7 +47,8 @@ func (c *catalog) find(namespace string, a netip.AddrPort) match {
 		m.blocked = c.blocked[a.Addr()] > 0
 	}
 	if m.direct && !m.blocked {
-		if m.pod = c.pods[mesh.PodAddress{Cluster: c.clusterName(), IP: a.Addr()}]; m.pod == nil {
+		m.pod = c.pods[mesh.PodAddress{Cluster: c.clusterName(), IP: a.Addr()}]
+		if m.pod == nil {
 			m.pod = c.pods[mesh.PodAddress{IP: a.Addr()}]
 		}
 	}
@@ -87,8 +88,11 @@ func podView(pod *mesh.Pod, a netip.AddrPort) (*mesh.Destination, *mesh.Port) {
 	p := mesh.Port{Number: a.Port(), Endpoints: []mesh.Endpoint{{Address: a.Addr().String(), Port: a.Port()}}}
 	if !pod.MTLS(p.Number) || p.Number == ReadyPort || p.Number == probePort {
 		p.Protocol, p.TLS.Mode = mesh.TCP, mesh.Disable
-	} else if p.Endpoints[0].MTLS = true; slices.Contains(pod.TCP, p.Number) {
-		p.Protocol = mesh.TCP
+	} else {
+		p.Endpoints[0].MTLS = true
+		if slices.Contains(pod.TCP, p.Number) {
+			p.Protocol = mesh.TCP
+		}
 	}
 	d := &mesh.Destination{
 		Name: mesh.PodAddress{IP: a.Addr()}.Key(), Identities: pod.Identities, Ports: []mesh.Port{p},
@@ -122,7 +126,8 @@ func (c *catalog) setPod(a mesh.PodAddress, next *mesh.Pod, now time.Time) {
 	} else if was != nil && next == nil {
 		c.ranges.add(a.IP, "", -1)
 	}
-	if c.pods[a] = next; next == nil {
+	c.pods[a] = next
+	if next == nil {
 		delete(c.pods, a)
 	}
 }
@@ -134,7 +139,8 @@ func (c *catalog) block(d *mesh.Destination, n int) {
 	}
 	for _, ip := range slices.Concat(d.Blocked[""], d.Blocked[c.clusterName()]) {
 		c.ranges.add(ip, "", n)
-		if c.blocked[ip] += n; c.blocked[ip] <= 0 {
+		c.blocked[ip] += n
+		if c.blocked[ip] <= 0 {
 			delete(c.blocked, ip)
 		}
 	}

@@ -90,7 +90,8 @@ func ParseInbound(s string) (in Inbound, err error) {
 	}
 	app, protocol, _ := strings.Cut(app, "/")
 	in.Protocol = mesh.Protocol(protocol)
-	if in.Listen, err = ParseListen(listen, netip.IPv4Unspecified()); err == nil {
+	in.Listen, err = ParseListen(listen, netip.IPv4Unspecified())
+	if err == nil {
 		in.Port, err = parsePort(app)
 	}
 	return in, err
@@ -105,7 +106,8 @@ func ParseOutbound(s string) (out Outbound, err error) {
 		return out, errors.New("expected [IP:]PORT=NAMESPACE/NAME:PORT")
 	}
 	out.Destination = name
-	if out.Listen, err = ParseListen(listen, loopback); err == nil {
+	out.Listen, err = ParseListen(listen, loopback)
+	if err == nil {
 		out.Port, err = parsePort(port)
 	}
 	return out, err

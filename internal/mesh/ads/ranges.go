@@ -61,7 +61,8 @@ func (r ranges) addRange(in mesh.Range, n int) {
 		r[in.Namespace] = c
 	}
 	before := len(c.counts)
-	if c.counts[p] += n; c.counts[p] <= 0 {
+	c.counts[p] += n
+	if c.counts[p] <= 0 {
 		delete(c.counts, p)
 	}
 	c.stale = c.stale || len(c.counts) != before
@@ -90,7 +91,8 @@ func (c *rangeCounts) updateList() bool {
 	if !c.stale {
 		return false
 	}
-	if c.stale, c.list = false, allRanges; len(c.counts) <= maxRanges {
+	c.stale, c.list = false, allRanges
+	if len(c.counts) <= maxRanges {
 		c.list = slices.SortedFunc(maps.Keys(c.counts), netip.Prefix.Compare)
 	}
 	return true

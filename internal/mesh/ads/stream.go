@@ -366,7 +366,8 @@ func (s *stream) read() (u feed.Update[*entry], changed inputs) {
 	}
 	u, changed.catalog = s.server.catalog.entries.Since(s.version)
 	if cluster := s.server.catalog.clusterName(); cluster != o.client.Cluster {
-		if o.client.Cluster = cluster; !u.Full {
+		o.client.Cluster = cluster
+		if !u.Full {
 			u, changed.catalog = s.server.catalog.entries.Since(0)
 		}
 	}

@@ -156,7 +156,8 @@ func (s *subscription) answer(r *discoveryv3.DeltaDiscoveryRequest) (nack string
 	if s.held != nil {
 		s.recordApplied(s.unanswered[:i+1], refused)
 	}
-	if s.unanswered = slices.Delete(s.unanswered, 0, i+1); len(s.unanswered) == 0 {
+	s.unanswered = slices.Delete(s.unanswered, 0, i+1)
+	if len(s.unanswered) == 0 {
 		s.kept = 0
 	}
 	return nack

@@ -41,7 +41,8 @@ func (c *catalog) setMark(key string, present bool) {
 		return
 	}
 	n := 1
-	if c.coverage[key] = present; !present {
+	c.coverage[key] = present
+	if !present {
 		delete(c.coverage, key)
 		n = -1
 	}
@@ -138,7 +139,8 @@ func (s *stream) covered() bool {
 	}
 	if d := s.demand; d != nil {
 		decided := func(ip netip.Addr) bool { return c.decides(s.topics.namespace, ip) }
-		if d.restored = slices.DeleteFunc(d.restored, decided); len(d.restored) > 0 {
+		d.restored = slices.DeleteFunc(d.restored, decided)
+		if len(d.restored) > 0 {
 			return false
 		}
 		d.restored = nil

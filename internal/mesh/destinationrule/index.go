@@ -90,7 +90,8 @@ func NewIndex(objects []*registry.Object, config Config) *Index {
 		if host != "" && host != "*" && !strings.Contains(host, ".") {
 			host = x.hostOf(registry.Name{Namespace: o.Namespace, Name: host})
 		}
-		if x.wildcards = x.wildcards || strings.HasPrefix(host, "*"); x.groups[host] == nil {
+		x.wildcards = x.wildcards || strings.HasPrefix(host, "*")
+		if x.groups[host] == nil {
 			x.groups[host] = map[string]*group{}
 		}
 		if x.groups[host][o.Namespace] == nil {

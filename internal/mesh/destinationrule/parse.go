@@ -171,7 +171,8 @@ func closeTargets(_ *registry.Object, data []byte) any {
 		s.ExportTo = p.exportTo(exportTo)
 	}
 	if read(spec["workloadSelector"], &selector) && selector != nil {
-		if s.ExportTo = []string{"."}; read(selector["matchLabels"], &labels) {
+		s.ExportTo = []string{"."}
+		if read(selector["matchLabels"], &labels) {
 			s.Rule.Labels = p.selector(labels)
 		}
 	}

@@ -36,7 +36,8 @@ func (s *share) add(g *group, wildcard bool) {
 	if s.exports {
 		size += g.exportedSize
 	}
-	if s.groups, s.size = append(s.groups, g), s.size+size; wildcard {
+	s.groups, s.size = append(s.groups, g), s.size+size
+	if wildcard {
 		s.wildcardSize += size
 	}
 }

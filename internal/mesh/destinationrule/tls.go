@@ -164,7 +164,8 @@ func coversAll(r, other *mesh.Rule) bool {
 
 // withoutFiles returns a rule in which the settings that name files are closed.
 func withoutFiles(r mesh.Rule) mesh.Rule {
-	if r.Ports = maps.Clone(r.Ports); r.TLS.HasFiles() {
+	r.Ports = maps.Clone(r.Ports)
+	if r.TLS.HasFiles() {
 		r.TLS = mesh.ClosedTLS()
 	}
 	for port, t := range r.Ports {

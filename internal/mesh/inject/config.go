@@ -70,10 +70,12 @@ func New(c Config) (*Injector, error) {
 		in.pullSecrets = append(in.pullSecrets, corev1.LocalObjectReference{Name: name})
 	}
 	var err error
-	if in.resources.Requests, err = parseResources("requests", c.Requests); err != nil {
+	in.resources.Requests, err = parseResources("requests", c.Requests)
+	if err != nil {
 		return nil, err
 	}
-	if in.resources.Limits, err = parseResources("limits", c.Limits); err != nil {
+	in.resources.Limits, err = parseResources("limits", c.Limits)
+	if err != nil {
 		return nil, err
 	}
 	for name, limit := range in.resources.Limits {

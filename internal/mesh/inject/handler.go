@@ -29,7 +29,8 @@ func (in *Injector) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	response := &admissionv1.AdmissionResponse{UID: review.Request.UID, Allowed: true}
-	if response.Patch, response.Warnings, err = in.review(r.Context(), review.Request); err != nil {
+	response.Patch, response.Warnings, err = in.review(r.Context(), review.Request)
+	if err != nil {
 		response.Allowed = false
 		response.Result = &metav1.Status{Code: http.StatusBadRequest, Message: fmt.Sprintf(
 			"cannot inject the proxy: %v. To run the pod without one, label it %s=%s", err, Label, Disabled)}

@@ -26,7 +26,8 @@ func rewriteProbes(pod *corev1.Pod) (_ []operation, _ probe.Targets, err error) 
 		if !isInjected(c) {
 			r.container(fmt.Sprintf("/spec/initContainers/%d/", i), &c)
 		} else if j := slices.IndexFunc(c.Env, func(e corev1.EnvVar) bool { return e.Name == probe.Env }); j >= 0 {
-			if r.earlier, err = probe.Parse(c.Env[j].Value); err != nil {
+			r.earlier, err = probe.Parse(c.Env[j].Value)
+			if err != nil {
 				return nil, nil, fmt.Errorf("container %s: %w", c.Name, err)
 			}
 		}
@@ -36,7 +37,8 @@ func rewriteProbes(pod *corev1.Pod) (_ []operation, _ probe.Targets, err error) 
 	}
 	for path, target := range r.targets {
 		if target.Protocol == "" { // rewritten earlier
-			if r.targets[path] = r.earlier[path]; r.earlier[path].Protocol == "" {
+			r.targets[path] = r.earlier[path]
+			if r.earlier[path].Protocol == "" {
 				return nil, nil, fmt.Errorf("a probe calls port %d, but container %s does not define it; "+
 					"restore the original probe", probe.Port, probesContainer)
 			}

@@ -62,7 +62,8 @@ func closing(o *registry.Object, data []byte, inline bool) (*parser, object) {
 	if p.setMesh(top.text("mesh")); p.problems != nil || top["mesh"] != nil && top.text("mesh") == "" {
 		p.Mesh = anyMesh
 	}
-	if p.problems = nil; p.Universal && inline {
+	p.problems = nil
+	if p.Universal && inline {
 		return p, top
 	}
 	return p, members(top["spec"])
@@ -75,7 +76,8 @@ func closePermission(o *registry.Object, data []byte) any {
 	out := &permission{meta: p.meta, Name: o.Name.Name}
 	var exact selectors
 	if spec.decode("destinations", &exact) {
-		if out.Destinations = p.selectors("", exact); p.problems == nil {
+		out.Destinations = p.selectors("", exact)
+		if p.problems == nil {
 			return out
 		}
 	}

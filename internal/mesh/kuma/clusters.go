@@ -37,7 +37,8 @@ func compileFor(in Input) *Mesh {
 		mine.Workloads = slices.DeleteFunc(slices.Clone(in.Workloads), func(w Workload) bool { return !isOwn(w.Cluster) })
 	}
 	m := compileAlike(mine)
-	if m.Conflicts = conflicts; len(services)+len(permissions) > 0 {
+	m.Conflicts = conflicts
+	if len(services)+len(permissions) > 0 {
 		m.inherit(compileAlike(all), isOwn)
 	}
 	return m

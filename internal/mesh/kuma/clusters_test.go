@@ -14,7 +14,8 @@ func compileIn(t *testing.T, cluster string, isolated bool, z0, z1 string) *Mesh
 	in := Input{Config: Config{Mode: Enforce}, TrustDomains: []string{"td"}, Cluster: cluster, Isolated: isolated}
 	for i, text := range []string{z0, z1} {
 		for _, o := range parse(t, text) {
-			if o.Cluster = fmt.Sprint("z", i); o.Errors != nil {
+			o.Cluster = fmt.Sprint("z", i)
+			if o.Errors != nil {
 				t.Fatal(text, o.Errors)
 			}
 			in.Objects = append(in.Objects, o)

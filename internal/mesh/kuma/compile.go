@@ -240,7 +240,8 @@ func (m *Mesh) backend(s *externalService) mesh.Backend {
 				r.Clients = append(r.Clients, d.Of)
 			}
 		}
-		if r.Peers = m.peers(r.Clients, false); r.Clients != nil {
+		r.Peers = m.peers(r.Clients, false)
+		if r.Clients != nil {
 			b.By, b.Access = r.By, []mesh.AccessRule{r}
 		}
 	}

@@ -60,7 +60,8 @@ func (m *Mesh) destinations(backends []mesh.Backend) (all []*mesh.Destination) {
 		if !byAddress {
 			host, ip = meshHost(strings.TrimPrefix(name, ServicePrefix)), virtualIP(name, taken)
 		}
-		if d.Hosts, d.Ports = []string{host}, ports(d.External, closed[name]); ip.IsValid() {
+		d.Hosts, d.Ports = []string{host}, ports(d.External, closed[name])
+		if ip.IsValid() {
 			d.Addresses = map[string][]netip.Addr{"": {ip}}
 		}
 		if e := m.in.Egress; e != nil {

@@ -63,7 +63,8 @@ func parseExternal(o *registry.Object, data []byte) (any, []policy.Problem) {
 	}
 	p.tags("tags", spec.Tags)
 	b := mesh.Backend{Name: o.Name.Name, Zone: spec.Tags[zoneTag], TLS: mesh.TLS{Mode: mesh.Disable}}
-	if b.Protocol = protocols[strings.ToLower(spec.Tags[protocolTag])]; b.Protocol == "" {
+	b.Protocol = protocols[strings.ToLower(spec.Tags[protocolTag])]
+	if b.Protocol == "" {
 		p.fail("tags["+protocolTag+"]", "must be tcp, http, http2, grpc or kafka")
 	}
 	if service := spec.Tags[serviceTag]; strings.Contains(service, ":") {

@@ -183,7 +183,8 @@ func TestEveryUpstreamFieldIsClassified(t *testing.T) {
 				path := strings.ReplaceAll(marked, "[]", "")
 				paths = append(paths, path)
 				d := u.fields[path]
-				if d.class = table.Class(path); d.value == "" {
+				d.class = table.Class(path)
+				if d.value == "" {
 					d.value = map[string]string{"string": "x", "integer": "1", "boolean": "true", "object": "{}"}[kind]
 				}
 				t.Run(path, func(t *testing.T) { u.check(t, d, prefix, strings.Split(marked, ".")) })

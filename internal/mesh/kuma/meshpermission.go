@@ -133,10 +133,12 @@ func parseMeshPermission(o *registry.Object, data []byte) (any, []policy.Problem
 // policyLabels reads the labels that scope and order a policy. On Kubernetes, Kuma takes the display name from an
 // annotation, and the role from the namespace.
 func (p *parser) policyLabels(out *meshPermission) {
-	if out.DryRun = p.labels[effectTag] == dryRun; out.DryRun {
+	out.DryRun = p.labels[effectTag] == dryRun
+	if out.DryRun {
 		p.warnLabel(effectTag, "makes this policy a dry run, so it has no effect")
 	}
-	if out.Origin = map[string]int{"global": -1, "zone": 1}[p.labels[originTag]]; out.Origin > 0 {
+	out.Origin = map[string]int{"global": -1, "zone": 1}[p.labels[originTag]]
+	if out.Origin > 0 {
 		out.Zone = p.labels[zoneTag]
 	}
 	out.DisplayName = cmp.Or(p.object.Annotations[displayNameTag], out.Name.Name)
@@ -144,7 +146,8 @@ func (p *parser) policyLabels(out *meshPermission) {
 		return
 	}
 	out.DisplayName = cmp.Or(p.labels[displayNameTag], out.Name.Name)
-	if out.Role = slices.Index([]string{"producer", "consumer", "workload-owner"}, p.labels[roleTag]) + 1; out.Role > 0 {
+	out.Role = slices.Index([]string{"producer", "consumer", "workload-owner"}, p.labels[roleTag]) + 1
+	if out.Role > 0 {
 		out.NoAllows = true
 		p.warnLabel(roleTag, "marks the policy of a tenant's namespace, so it allows nobody")
 	}
@@ -184,7 +187,8 @@ func (p *parser) match(field, action string, in matchSpec) match {
 		}
 	}
 	if sni := in.SNI; sni != nil {
-		if m.SNI = sni.Value; sni.Type != "Exact" {
+		m.SNI = sni.Value
+		if sni.Type != "Exact" {
 			p.fail(field+".sni.type", "must be Exact")
 		}
 		if len(validation.IsDNS1123Subdomain(strings.ReplaceAll(m.SNI, "_", "-"))) > 0 {

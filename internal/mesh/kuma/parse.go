@@ -155,7 +155,8 @@ func isUniversal(o *registry.Object, top object) bool {
 
 func (p *parser) setMesh(field string) {
 	label := p.labels[meshTag]
-	if p.Mesh = cmp.Or(field, label, "default"); label != "" && label != p.Mesh {
+	p.Mesh = cmp.Or(field, label, "default")
+	if label != "" && label != p.Mesh {
 		p.fail("mesh", "is %.80q, but the label %s is %.80q", field, meshTag, label)
 	} else if !validObjectName.MatchString(p.Mesh) {
 		p.fail("mesh", "%.80q is not a valid name", p.Mesh)

@@ -67,7 +67,8 @@ func (t Tags) match(tags Tags) (r rank) {
 		if !ok || want != "*" && want != got {
 			return rank{}
 		}
-		if r.tags++; want != "*" {
+		r.tags++
+		if want != "*" {
 			r.exact++
 		}
 	}

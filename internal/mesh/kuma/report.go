@@ -262,7 +262,8 @@ func Applied(existing, objects []*registry.Object, now time.Time) []*registry.Ob
 	for i, o := range out {
 		if p, ok := o.Value.(*permission); ok && cluster && !p.Universal && o.Cluster == registry.Files {
 			object, value := *o, *p
-			if value.Created, ok = created[p.Name]; !ok {
+			value.Created, ok = created[p.Name]
+			if !ok {
 				value.Created = now
 			}
 			object.Value, out[i] = &value, &object

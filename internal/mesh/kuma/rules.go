@@ -61,7 +61,8 @@ func (m *Mesh) rule(key any, by, action string, sources ...Tags) mesh.AccessRule
 		r = mesh.AccessRule{By: by, Deny: action == deny, Shadow: action == shadow}
 		for _, source := range sources {
 			clients := m.clients(source, r.Deny)
-			if r.Clients = append(r.Clients, clients...); m.in.Egress != nil {
+			r.Clients = append(r.Clients, clients...)
+			if m.in.Egress != nil {
 				r.Peers = append(r.Peers, m.peers(clients, r.Deny)...)
 			}
 		}
@@ -94,7 +95,8 @@ func (m *Mesh) identities(one *match) (r mesh.AccessRule) {
 	}
 	partial := denies && one.Prefix && !strings.HasSuffix(one.ID, "/")
 	for _, d := range domains {
-		if r.IDs = append(r.IDs, everyone+d+path); one.Prefix {
+		r.IDs = append(r.IDs, everyone+d+path)
+		if one.Prefix {
 			r.IDs = append(r.IDs, everyone+d+path+"/")
 		}
 		if partial {

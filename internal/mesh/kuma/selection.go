@@ -56,7 +56,8 @@ func (s *selection) exceed(namespace string) { s.exceeded[namespace] = true }
 func (m *Mesh) selected(s *selection) []mesh.Selector {
 	all := slices.DeleteFunc(s.all, func(one mesh.Selector) bool { return s.exceeded[one.Namespace] })
 	for _, namespace := range slices.Sorted(maps.Keys(s.exceeded)) {
-		if m.exceeded[namespace] = true; s.denies {
+		m.exceeded[namespace] = true
+		if s.denies {
 			all = append(all, mesh.Selector{Namespace: namespace})
 		}
 	}

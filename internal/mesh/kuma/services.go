@@ -56,7 +56,8 @@ func parseSelector(o *registry.Object, data []byte) (any, []policy.Problem) {
 		if cmp.Or(p.Protocol, "TCP") != "TCP" {
 			continue
 		}
-		if out.Ports = append(out.Ports, p.Port); out.Sections == nil {
+		out.Ports = append(out.Ports, p.Port)
+		if out.Sections == nil {
 			out.Sections = []string{p.Name, strconv.Itoa(int(p.Port)), fmt.Sprint(p.Target)}
 		}
 	}

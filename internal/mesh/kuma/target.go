@@ -132,7 +132,8 @@ func (m *Mesh) targets(p *meshPermission, s *externalService) fit {
 	f, known := m.egressFits[p]
 	if !known {
 		f = m.targetsEgress(p.Target)
-		if m.egressFits[p] = f; f == maybe {
+		m.egressFits[p] = f
+		if f == maybe {
 			m.warn(m.objects[p], "allows nobody: its targetRef has a sectionName or labels that are not known for the "+
 				"egress")
 		}

@@ -59,7 +59,8 @@ func Decode(cluster string, kind *Kind, data []byte, namespace string) *Object {
 		o.data = data
 	}
 	if as, ok := namingKinds[kind]; ok && len(o.Errors) == 0 {
-		if o.named, err = namingkube.Decode(as, data, o.Namespace); err != nil {
+		o.named, err = namingkube.Decode(as, data, o.Namespace)
+		if err != nil {
 			o.Errors = Problems(err)
 		}
 	}

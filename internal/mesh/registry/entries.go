@@ -91,7 +91,8 @@ func (r *entryReader) add(to []netip.Prefix, field, text string) []netip.Prefix 
 // endpoint notes the transport security that Istio would use for an endpoint.
 func (r *entryReader) endpoint(field string, e entryEndpoint) (tunnel bool) {
 	tunnel = e.Labels[tunnelLabel] == "http"
-	if r.Tunnel = r.Tunnel || tunnel; tunnel || e.Labels["security.istio.io/tlsMode"] == "istio" {
+	r.Tunnel = r.Tunnel || tunnel
+	if tunnel || e.Labels["security.istio.io/tlsMode"] == "istio" {
 		r.warn(field, "proxies are not sent this endpoint, and use no mTLS for it; use a WorkloadEntry")
 	}
 	return tunnel
@@ -114,7 +115,8 @@ func parseServiceEntry(o *Object, data []byte) (any, []policy.Problem) {
 	}
 	r := &entryReader{Entry{Labels: o.Labels, Allocated: map[string][]netip.Prefix{}}, o}
 	r.decode(data, &in)
-	if r.Hosts = in.Spec.Hosts; len(r.Hosts) > maxEntryItems {
+	r.Hosts = in.Spec.Hosts
+	if len(r.Hosts) > maxEntryItems {
 		r.Hosts, r.Unreadable = append([]string(nil), r.Hosts[:maxEntryItems]...), true
 		r.warn("spec.hosts", "has more than %d hosts", maxEntryItems)
 	}

@@ -22,7 +22,8 @@ func (r *Registry) ReadDocuments(path string, docs []yamldoc.Document) (all []*O
 			continue
 		}
 		o := DecodeDocument(Files, kind, d, "default")
-		if o.Source = d.At(path); o.Name.Name == "" {
+		o.Source = d.At(path)
+		if o.Name.Name == "" {
 			return nil, fmt.Errorf("%s: the %s has no name", o.Source, kind.Kind)
 		}
 		all = append(all, o)

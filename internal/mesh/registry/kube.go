@@ -79,7 +79,8 @@ func NewCluster(r *Registry, name, kubeconfig string, shared podwatch.Shared, lo
 			metav1.AddToGroupVersion(scheme, gv)
 			w := f.newWatch()
 			w.Scheme, w.Object, w.List = scheme, types[0], types[1].DeepCopyObject
-			if w.Client, err = kube.Group(cfg, httpClient, scheme, gv); err != nil {
+			w.Client, err = kube.Group(cfg, httpClient, scheme, gv)
+			if err != nil {
 				return nil, err
 			}
 			f.watch.Versions = append(f.watch.Versions, w)

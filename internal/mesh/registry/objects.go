@@ -211,7 +211,8 @@ func parseService(_ *Object, data []byte) (any, []policy.Problem) {
 	}
 	for i, p := range spec.Ports {
 		port := ServicePort{Name: p.Name, Number: p.Port, Protocol: protocolOf(cmp.Or(p.AppProtocol, p.Name), p.Port)}
-		if port.TargetName, _ = p.TargetPort.(string); port.TargetName == "" {
+		port.TargetName, _ = p.TargetPort.(string)
+		if port.TargetName == "" {
 			number, _ := p.TargetPort.(float64)
 			port.Target = cmp.Or(uint16(number), p.Port)
 		}

@@ -49,7 +49,8 @@ func TestWatchedObjectsEqualDecodedOnes(t *testing.T) {
 	if named := namingkube.PodsOf(record(t, text))[0]; !reflect.DeepEqual(named, want.named) {
 		t.Errorf("naming gets %+v, want %+v", named, want.named)
 	}
-	if want.named = nil; !r.Get(want.Key).same(want) {
+	want.named = nil
+	if !r.Get(want.Key).same(want) {
 		t.Errorf("got %+v, want %+v", r.Get(want.Key), want)
 	}
 

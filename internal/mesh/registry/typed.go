@@ -28,7 +28,8 @@ func decodeTyped(cluster string, kind *Kind, in metav1.Object) *Object {
 		o.Namespace = ""
 	}
 	if slice, ok := in.(*discoveryv1.EndpointSlice); ok {
-		if o.Value, o.Errors = sliceOf(o, slice); len(o.Errors) == 0 {
+		o.Value, o.Errors = sliceOf(o, slice)
+		if len(o.Errors) == 0 {
 			o.named = namingkube.SliceOf(slice)
 		}
 	}

@@ -52,7 +52,8 @@ func parseWorkload(r *entryReader, data []byte) {
 		r.Unreadable = true
 		r.warn("spec.labels", "%v", err)
 	}
-	if r.Tunnel = r.Labels[tunnelLabel] == "http"; r.Tunnel {
+	r.Tunnel = r.Labels[tunnelLabel] == "http"
+	if r.Tunnel {
 		r.warn("spec.labels", "proxies use HBONE only for pods and waypoints")
 	}
 	r.Tunnel = r.Tunnel || o.Annotations["ambient.istio.io/redirection"] == "enabled"

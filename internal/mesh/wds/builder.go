@@ -251,7 +251,8 @@ func (b *builder) updateService(name registry.Name, dirty map[registry.Key]bool)
 	}
 	now, resources := b.buildService(name)
 	delete(b.dependents, name)
-	if b.built[name] = now; now == nil {
+	b.built[name] = now
+	if now == nil {
 		delete(b.built, name)
 		now = &service{}
 	} else if now.depends != nil {

@@ -44,7 +44,8 @@ func (c claims) set(key registry.Key, now []claim, changed map[netip.Addr]bool) 
 	}
 	for _, old := range c.by[key] {
 		a := old.address
-		if c.on[a] = slices.DeleteFunc(c.on[a], func(x claim) bool { return x.Key == old.Key }); len(c.on[a]) == 0 {
+		c.on[a] = slices.DeleteFunc(c.on[a], func(x claim) bool { return x.Key == old.Key })
+		if len(c.on[a]) == 0 {
 			delete(c.on, a)
 		}
 		changed[a] = true
@@ -53,7 +54,8 @@ func (c claims) set(key registry.Key, now []claim, changed map[netip.Addr]bool) 
 		i, _ := slices.BinarySearchFunc(c.on[one.address], one, claim.compare)
 		c.on[one.address], changed[one.address] = slices.Insert(c.on[one.address], i, one), true
 	}
-	if c.by[key] = now; now == nil {
+	c.by[key] = now
+	if now == nil {
 		delete(c.by, key)
 	}
 }

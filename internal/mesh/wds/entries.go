@@ -81,7 +81,8 @@ func (b *builder) restrict(o *registry.Object, e *registry.Entry) *pb.Service {
 		limit = anywhere
 	}
 	labeled := *o
-	if labeled.Labels = e.Labels; o.Kind == registry.ServiceEntries {
+	labeled.Labels = e.Labels
+	if o.Kind == registry.ServiceEntries {
 		for _, name := range b.setWaypoints(s, &labeled, limit) {
 			b.entries.depends[name] = true
 		}
@@ -98,7 +99,8 @@ func (b *builder) restrict(o *registry.Object, e *registry.Entry) *pb.Service {
 		s.Waypoint, s.WeightedWaypoints = nil, nil
 	}
 	if o.Namespace != b.rootNamespace() || e.Private {
-		if s.Visibility = pb.Service_NAMESPACE; !e.Private {
+		s.Visibility = pb.Service_NAMESPACE
+		if !e.Private {
 			b.warn(o, "it applies only to clients in its namespace, with ztunnel 1.31 or later; "+
 				"move it to %s, or set exportTo: [\".\"]", b.rootNamespace())
 		}
@@ -115,7 +117,8 @@ func (b *builder) buildEntry(o *registry.Object, taken map[registry.Name]bool) (
 	}
 	add := func(host string, prefixes []netip.Prefix, closed bool) {
 		s := proto.CloneOf(common)
-		if s.Hostname, s.Addresses = host, b.freeAddresses(o, prefixes); closed {
+		s.Hostname, s.Addresses = host, b.freeAddresses(o, prefixes)
+		if closed {
 			s.Waypoint, s.WeightedWaypoints = nil, nil
 		}
 		services = append(services, s)

@@ -135,7 +135,8 @@ func (p *policies) closeIfEmpty(g *group) {
 
 func (p *policies) release(keys []string) {
 	for _, key := range keys {
-		if p.users[key]--; p.users[key] == 0 {
+		p.users[key]--
+		if p.users[key] == 0 {
 			delete(p.users, key)
 			p.batch.remove(key)
 		}

@@ -75,10 +75,14 @@ func NewScopes(entries []ScopeConfig) (_ Scopes, warnings []error, _ error) {
 			return nil, nil, fmt.Errorf("serviceScopeConfigs[%d].scope: %.40q is not LOCAL or GLOBAL", i, e.Scope)
 		}
 		var err error
-		if rule.namespaces, err = e.NamespaceSelector.compile(); err != nil {
+		rule.namespaces, err = e.NamespaceSelector.compile()
+		if err != nil {
 			err = fmt.Errorf("serviceScopeConfigs[%d].namespaceSelector: %w", i, err)
-		} else if rule.services, err = e.ServicesSelector.compile(); err != nil {
-			err = fmt.Errorf("serviceScopeConfigs[%d].servicesSelector: %w", i, err)
+		} else {
+			rule.services, err = e.ServicesSelector.compile()
+			if err != nil {
+				err = fmt.Errorf("serviceScopeConfigs[%d].servicesSelector: %w", i, err)
+			}
 		}
 		switch {
 		case err == nil:

@@ -115,7 +115,8 @@ func (b *builder) buildService(name registry.Name) (out *service, resources []*R
 	}
 	limit := anywhere
 	if !b.SingleCluster {
-		if s.Extensions = scopeExtension(global); !global {
+		s.Extensions = scopeExtension(global)
+		if !global {
 			limit = sameCluster
 		}
 	}

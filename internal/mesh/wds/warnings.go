@@ -31,7 +31,8 @@ func (w *warnings) collect(step registry.Key) (done func()) {
 	return func() {
 		w.mu.Lock()
 		defer w.mu.Unlock()
-		if w.found[step] = w.pending; w.pending == nil {
+		w.found[step] = w.pending
+		if w.pending == nil {
 			delete(w.found, step)
 		}
 		w.pending = nil

@@ -162,7 +162,8 @@ type use struct {
 // uses returns the waypoint that a label of an object, or else of its namespace, names.
 func (b *builder) uses(o *registry.Object, label string) (u use, ok bool) {
 	namespace := b.namespace(o)
-	if u.from = o; o.Labels[label] == "" && namespace != nil {
+	u.from = o
+	if o.Labels[label] == "" && namespace != nil {
 		u.from = namespace
 	}
 	u.name.Namespace, u.name.Name = cmp.Or(u.from.Labels[label+"-namespace"], o.Namespace), u.from.Labels[label]

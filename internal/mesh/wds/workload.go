@@ -49,7 +49,8 @@ func (b *builder) buildPod(key registry.Key) *Resource {
 	w := b.workload(key.Cluster, "/Pod/"+key.Name.String())
 	if b.local(key.Cluster) && !pod.HostNetwork {
 		var known bool
-		if w.AuthorizationPolicies, known = b.policies.join(o); !known {
+		w.AuthorizationPolicies, known = b.policies.join(o)
+		if !known {
 			return nil
 		}
 		if g := b.policies.ofPod[key]; g != nil && g.unchecked {

@@ -85,7 +85,8 @@ func (c *Config) Settings() (Settings, error) {
 	}
 	var err error
 	if len(c.ClusterNetworks) > 0 {
-		if s.ClusterNetworks, err = parseNetworks("clusterNetworks", c.ClusterNetworks); err != nil {
+		s.ClusterNetworks, err = parseNetworks("clusterNetworks", c.ClusterNetworks)
+		if err != nil {
 			return s, err
 		}
 	}

@@ -66,10 +66,12 @@ func (s Settings) podDefaults(pod *policy.Pod, inherited map[string]string) podD
 			fmt.Sprintf("annotation %s %s; using %s", annotationPolicy, notOneOf(name, defaultPolicies), d.policy))
 	}
 	var err error
-	if d.opaque, err = parsePorts(pod, annotationOpaque, annotation(annotationOpaque)); err != nil {
+	d.opaque, err = parsePorts(pod, annotationOpaque, annotation(annotationOpaque))
+	if err != nil {
 		d.warnings = append(d.warnings, fmt.Sprintf("%v; ignoring it", err))
 	}
-	if d.identity, err = parsePorts(pod, annotationIdentity, annotation(annotationIdentity)); err != nil {
+	d.identity, err = parsePorts(pod, annotationIdentity, annotation(annotationIdentity))
+	if err != nil {
 		d.policy = requireIdentity(d.policy)
 		d.warnings = append(d.warnings, fmt.Sprintf("%v; requiring an identity on all ports", err))
 	}

@@ -215,7 +215,8 @@ func (p *parser) head(namespace string) {
 	}
 	if p.Metadata.Created != "" {
 		var err error
-		if p.created, err = time.Parse(time.RFC3339, p.Metadata.Created); err != nil {
+		p.created, err = time.Parse(time.RFC3339, p.Metadata.Created)
+		if err != nil {
 			p.fail("metadata.creationTimestamp", "invalid time %q; it should be like 2026-01-31T12:00:00Z",
 				clip(p.Metadata.Created))
 		}
@@ -286,7 +287,8 @@ func (p *parser) resolve(field string, r reference, kinds ...policy.Ref) (policy
 			continue
 		}
 		p.name(field+".name", r.Name)
-		if k.Name, k.Namespace = r.Name, p.out.Ref.Namespace; r.Namespace != "" {
+		k.Name, k.Namespace = r.Name, p.out.Ref.Namespace
+		if r.Namespace != "" {
 			k.Namespace = r.Namespace
 			p.namespace(field+".namespace", r.Namespace)
 		}

@@ -52,7 +52,8 @@ func (r *Resolver) Ports(w *policy.Workload) []policy.PortPolicy {
 		default:
 			var name string
 			name, p.Protocol = defaults.at(port)
-			if p.Ref, p.Grants = policy.Default(name), r.defaults[name]; covered {
+			p.Ref, p.Grants = policy.Default(name), r.defaults[name]
+			if covered {
 				p.Ref, p.Grants = policy.Default(deny), r.grants(c, w.Namespace, key)
 			}
 		}

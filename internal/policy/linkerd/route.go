@@ -116,7 +116,8 @@ func (p *parser) route() *Route {
 		}
 		r.Rules = append(r.Rules, p.rule(index("spec.rules", i), &rule))
 	}
-	if r.Broken = p.broken(); r.Broken != "" {
+	r.Broken = p.broken()
+	if r.Broken != "" {
 		r.Hosts, r.Rules = nil, nil
 	}
 	for _, why := range r.EnvoyProblems() {

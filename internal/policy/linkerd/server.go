@@ -52,7 +52,8 @@ func (p *parser) server() *Server {
 		s.Pods = labels.Nothing()
 		p.warn("spec.externalWorkloadSelector", "ExternalWorkloads are not supported, so it selects nothing")
 	default:
-		if s.Pods = p.selector("spec.podSelector", spec.Pods); spec.External != nil {
+		s.Pods = p.selector("spec.podSelector", spec.Pods)
+		if spec.External != nil {
 			p.fail("spec.externalWorkloadSelector", "cannot be set together with podSelector")
 		}
 	}

@@ -53,7 +53,8 @@ func (c client) peer(t *testing.T) policy.Peer {
 	p := policy.Peer{Source: netip.MustParseAddr(c.address), DNS: c.dns, TLS: c.tls}
 	if c.id != "" {
 		var err error
-		if p.ID, err = trust.ParseID(c.id); err != nil {
+		p.ID, err = trust.ParseID(c.id)
+		if err != nil {
 			t.Fatal(err)
 		}
 	}

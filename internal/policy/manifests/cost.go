@@ -22,7 +22,8 @@ const (
 
 // charge counts entries towards the limit of the current build.
 func (s *snapshot) charge(entries int) error {
-	if s.entries += entries; s.entries > maxBuildEntries {
+	s.entries += entries
+	if s.entries > maxBuildEntries {
 		return fmt.Errorf("the build has more than %d keys and list items; %s", maxBuildEntries, buildYourself)
 	}
 	return nil

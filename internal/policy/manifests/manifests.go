@@ -74,7 +74,8 @@ func List(path string) ([]Source, error) {
 		}
 		built.dirs, built.files = append(built.dirs, dir), append(built.files, f)
 	}
-	if built.dirs = slices.Compact(built.dirs); len(built.dirs) > 0 {
+	built.dirs = slices.Compact(built.dirs)
+	if len(built.dirs) > 0 {
 		all = append(all, built)
 	}
 	return all, nil

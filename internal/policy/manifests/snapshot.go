@@ -66,7 +66,8 @@ func realPath(path string) (string, error) {
 // read returns a file's real path and text. Each use counts, because kustomize copies a base for each overlay.
 func (s *snapshot) read(file string) (string, []byte, error) {
 	s.visit(file)
-	if s.reads++; s.reads > MaxFiles {
+	s.reads++
+	if s.reads > MaxFiles {
 		return "", nil, fmt.Errorf("the kustomizations use more than %d files", MaxFiles)
 	}
 	data, err := readFile(file, false)
@@ -280,7 +281,8 @@ func (r *references) resource(name string) error {
 		return r.addDir(path, r.within)
 	}
 	return r.file(name, func(path string, data []byte) (_ []byte, err error) {
-		if r.docs[path], err = yamldoc.Read(data); err != nil {
+		r.docs[path], err = yamldoc.Read(data)
+		if err != nil {
 			return nil, err
 		}
 		var texts [][]byte

@@ -92,7 +92,8 @@ func intersect(grants, limits []*policy.Grant) (out []*policy.Grant) {
 			if len(g.Networks) == 0 {
 				both.Networks = limit.Networks
 			} else if len(limit.Networks) > 0 && !reflect.DeepEqual(g.Networks, limit.Networks) {
-				if both.Networks = overlap(g.Networks, limit.Networks); both.Networks == nil {
+				both.Networks = overlap(g.Networks, limit.Networks)
+				if both.Networks == nil {
 					continue
 				}
 			}

@@ -98,7 +98,8 @@ func (s *subscription) inherit() (*policy.Set, Outcome) {
 	next, outcome := Inherit(in.own, in.all, in.annotated)
 	s.inputs, s.outcome = in, outcome
 	if s.set != nil {
-		if next.Generation = s.set.Generation; reflect.DeepEqual(next, s.set) {
+		next.Generation = s.set.Generation
+		if reflect.DeepEqual(next, s.set) {
 			return s.set, outcome
 		}
 	}

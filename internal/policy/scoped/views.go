@@ -148,7 +148,8 @@ func (v *Views) annotate(source string, ref policy.Ref, is bool) {
 	if v.annotated[key] == is {
 		return
 	}
-	if v.annotated[key] = true; !is {
+	v.annotated[key] = true
+	if !is {
 		delete(v.annotated, key)
 	}
 	for s := range v.subscriptions {
@@ -235,7 +236,8 @@ func (v *Views) CloseNamespace(source, namespace, why string) {
 	if v.closed[namespace] == nil {
 		v.closed[namespace] = map[string]string{}
 	}
-	if v.closed[namespace][source] = why; why == "" {
+	v.closed[namespace][source] = why
+	if why == "" {
 		delete(v.closed[namespace], source)
 	}
 	reasons := maps.Clone(v.closed[namespace])

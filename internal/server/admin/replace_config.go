@@ -68,7 +68,8 @@ func (c *ReplaceConfig) Parse() (*staged.Replacement, error) {
 func (c *ReplaceConfig) parse(p *staged.Replacement) (err error) {
 	p.Root = strings.ToLower(c.Root)
 	if _, notID := hex.DecodeString(p.Root); notID != nil || p.Root == "" {
-		if p.Root, err = pki.ParseFingerprint(c.Root); err != nil {
+		p.Root, err = pki.ParseFingerprint(c.Root)
+		if err != nil {
 			return fmt.Errorf("root: %.80q is neither a root's ID, which `chancery authority show` prints, nor "+
 				"sha256:HEX", c.Root)
 		}
@@ -86,7 +87,8 @@ func (c *ReplaceConfig) parse(p *staged.Replacement) (err error) {
 	if c.Reason != "" && !p.Reason.Urgent() {
 		return fmt.Errorf("reason: %.40q is unknown; use now or %s, or omit it", c.Reason, Compromised)
 	}
-	if p.Deadline, err = process.Duration("deadline", c.Deadline); err != nil {
+	p.Deadline, err = process.Duration("deadline", c.Deadline)
+	if err != nil {
 		return err
 	}
 	if c.Deadline != "" {

@@ -164,10 +164,12 @@ func parseRequest(q *chanceryv1.StartRotationRequest) (what staged.Asked, err er
 			return what, status.Error(codes.InvalidArgument, err.Error())
 		}
 	}
-	if what.NewRoot, err = newRoot(q); err != nil {
+	what.NewRoot, err = newRoot(q)
+	if err != nil {
 		return what, status.Errorf(codes.InvalidArgument, "the new root: %v", err)
 	}
-	if what.Partial, err = partial(q); err != nil {
+	what.Partial, err = partial(q)
+	if err != nil {
 		return what, err
 	}
 	what.Migrate, err = target(q)
@@ -176,7 +178,8 @@ func parseRequest(q *chanceryv1.StartRotationRequest) (what staged.Asked, err er
 
 // newRoot returns the root that a request names. It never reads a file.
 func newRoot(q *chanceryv1.StartRotationRequest) (n staged.NewRoot, err error) {
-	switch n.Name = q.GetNewRoot(); {
+	n.Name = q.GetNewRoot()
+	switch {
 	case len(q.GetNewRootCertificate()) > 0 && n.Name != "":
 		err = errors.New("both a name and a certificate are given")
 	case len(q.GetNewRootCertificate()) > 0:

@@ -42,10 +42,12 @@ const maxReaders = 7 * 24 * time.Hour
 // ParseRotation validates the group `rotation`. leaf and root are the longest workload lifetime and the root's
 // lifetime.
 func ParseRotation(c RotationConfig, leaf, root time.Duration) (t RotationTimes, err error) {
-	if t.RootMaxAge, err = process.Duration("rotation.rootMaxAge", c.RootMaxAge); err != nil {
+	t.RootMaxAge, err = process.Duration("rotation.rootMaxAge", c.RootMaxAge)
+	if err != nil {
 		return t, err
 	}
-	if t.Readers, err = process.Duration("rotation.readers", c.Readers); err != nil {
+	t.Readers, err = process.Duration("rotation.readers", c.Readers)
+	if err != nil {
 		return t, err
 	}
 	if c.ReissueRate < 0 {

@@ -250,7 +250,8 @@ func (m *model) covers(a, b truth) bool {
 // restoreOne restores a random backup, sometimes after a loss of the state or of the whole cluster.
 func (m *model) restoreOne() error {
 	if loss := m.IntN(6); loss < 2 {
-		if m.store, m.state = new(memory), (truth{}); loss == 0 {
+		m.store, m.state = new(memory), (truth{})
+		if loss == 0 {
 			m.latest = nil
 		}
 		m.step("lose the state; the latest backup survives: %t", m.latest != nil)
@@ -259,7 +260,8 @@ func (m *model) restoreOne() error {
 	backup, before, version := m.backups[n], m.state, m.store.version
 	r := restoration{config: m.config, sealer: m.sealer, choice: []string{"", "", replaceState, keepState}[m.IntN(4)]}
 	var err error
-	if r.export, r.backup, err = exportfile.Open(backup.export, m.sealer); err != nil {
+	r.export, r.backup, err = exportfile.Open(backup.export, m.sealer)
+	if err != nil {
 		return err
 	}
 	facts := with(backup.facts, before.facts...)

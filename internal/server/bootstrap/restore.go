@@ -74,7 +74,8 @@ func (k *cluster) restore(ctx context.Context, c Config, sealer *keys.Sealer, ou
 		return fmt.Errorf("annotation %s of %s is %.40q; it must be %s or %s",
 			existingState, name, r.choice, keepState, replaceState)
 	}
-	if r.export, r.backup, err = k.openRestore(ctx, c, dataOf(source), sealer); err != nil {
+	r.export, r.backup, err = k.openRestore(ctx, c, dataOf(source), sealer)
+	if err != nil {
 		return fmt.Errorf("cannot restore the backup in %s with the sealing key in Secret %s/%s: %w",
 			name, c.Namespace, layout.KeySecret, err)
 	}

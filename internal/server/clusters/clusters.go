@@ -82,7 +82,8 @@ func (cs *Clusters) open(i int, logger *slog.Logger, reg prometheus.Registerer) 
 	}
 	if cfg.Issuer == "" && c.InCluster {
 		var err error
-		if cfg.Issuer, err = api.OwnIssuer(); err != nil {
+		cfg.Issuer, err = api.OwnIssuer()
+		if err != nil {
 			return nil, fmt.Errorf("issuer is not set and has no default: %w", err)
 		}
 	}

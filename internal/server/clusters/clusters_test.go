@@ -93,7 +93,8 @@ func TestServerStartsWithoutALostCluster(t *testing.T) {
 		if needed = errors.New("east inherits from it"); !blocked() {
 			t.Error("the server is ready although it cannot give east its policies")
 		}
-		if needed, all[1].opened = nil, time.Now(); !blocked() {
+		needed, all[1].opened = nil, time.Now()
+		if !blocked() {
 			t.Error("a starting server does not wait for west")
 		}
 	})

@@ -30,11 +30,13 @@ func (d Distributor) Revoke(ctx context.Context, q *chanceryv1.RevokeRequest) (*
 		return nil, err
 	}
 	r := authority.Revocation{Time: time.Now(), Actor: actor}
-	if r.Predicate, err = d.predicate(q.GetPredicate()); err != nil {
+	r.Predicate, err = d.predicate(q.GetPredicate())
+	if err != nil {
 		return nil, status.Error(codes.InvalidArgument, err.Error())
 	}
 	var known bool
-	if r.Reason, known = reasons[q.GetReason()]; !known {
+	r.Reason, known = reasons[q.GetReason()]
+	if !known {
 		return nil, status.Errorf(codes.InvalidArgument, "unknown reason %.60q; use one of %s",
 			q.GetReason(), strings.Join(Reasons(), ", "))
 	}

@@ -279,7 +279,8 @@ func (d Distributor) send(signed *chanceryv1.SignedBundle) {
 		m.RootCrls = l.RootCRLs
 	}
 	m.Federation = d.sent.foreign
-	if m.Reissue = d.reissue(l.Leave); m.Reissue != nil {
+	m.Reissue = d.reissue(l.Leave)
+	if m.Reissue != nil {
 		d.hub.SetReissueRate(d.reissueLimit())
 	}
 	if err := d.hub.Publish(m); err != nil { // a bug

@@ -53,7 +53,8 @@ func (d Distributor) signFederation(f *federation) (*chanceryv1.SignedFederation
 	if f.doc != doc {
 		if f.doc == nil || !maps.EqualFunc(doc.Foreign, f.from,
 			func(a, b *document.FederatedDomain) bool { return bytes.Equal(a.Bundle, b.Bundle) }) {
-			if f.bundles, err = federatedBundles(doc); err != nil {
+			f.bundles, err = federatedBundles(doc)
+			if err != nil {
 				return nil, err
 			}
 			f.from = doc.Foreign

@@ -67,7 +67,8 @@ func (d *Distributor) auditSkipped(state *document.DomainState) {
 			})
 		}
 	}
-	if was.rotation = ""; now != nil {
+	was.rotation = ""
+	if now != nil {
 		was.rotation, was.phase, was.since = now.ID, now.Phase, now.Since
 	}
 }

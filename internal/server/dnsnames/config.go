@@ -39,20 +39,24 @@ type Settings struct {
 
 // Parse validates the group, which may be nil.
 func Parse(c *Config) (s Settings, err error) {
-	if s.configured = c != nil; c == nil {
+	s.configured = c != nil
+	if c == nil {
 		c = new(Config)
 	}
-	if s.allow, err = parsePatterns("allow", c.Allow); err != nil {
+	s.allow, err = parsePatterns("allow", c.Allow)
+	if err != nil {
 		return s, err
 	}
 	if c.Allow == nil {
 		s.allow = []pattern{"**"}
 	}
-	if s.deny, err = parsePatterns("deny", c.Deny); err != nil {
+	s.deny, err = parsePatterns("deny", c.Deny)
+	if err != nil {
 		return s, err
 	}
 	s.services = c.Services
-	if s.clusterDomain, err = hostname.Parse("svc." + cmp.Or(c.ClusterDomain, "cluster.local")); err != nil {
+	s.clusterDomain, err = hostname.Parse("svc." + cmp.Or(c.ClusterDomain, "cluster.local"))
+	if err != nil {
 		return s, fmt.Errorf("dnsNames.clusterDomain: %w", err)
 	}
 	s.clusterDomain = strings.TrimPrefix(s.clusterDomain, "svc.")

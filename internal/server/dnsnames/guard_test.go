@@ -28,7 +28,8 @@ func must[T any](v T, err error) T {
 var quiet = slog.New(slog.DiscardHandler)
 
 func open(t *testing.T, c *Config, env Env) *Guard {
-	if env.Logger = quiet; env.HistoryFile == "" {
+	env.Logger = quiet
+	if env.HistoryFile == "" {
 		env.HistoryFile = filepath.Join(t.TempDir(), "server-names")
 	}
 	return must(must(Parse(c)).Open(env))

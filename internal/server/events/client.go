@@ -38,7 +38,8 @@ func (c *client) create(ctx context.Context, n Notice) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	if n.UID == "" {
-		if n.UID, err = c.uid(ctx, n); err != nil || n.UID == "" {
+		n.UID, err = c.uid(ctx, n)
+		if err != nil || n.UID == "" {
 			return err // or it was deleted meanwhile
 		}
 	}

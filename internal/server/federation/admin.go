@@ -123,8 +123,9 @@ func (d *Controller) ImportTrust(
 		if err := d.refuses(next, td); err != nil {
 			return err
 		}
-		if next.Foreign, resp.Changed, err = document.StoreFederated(next.Foreign, b, actor, q.GetOlder(),
-			time.Now()); err == nil && !resp.Changed {
+		next.Foreign, resp.Changed, err = document.StoreFederated(next.Foreign, b, actor, q.GetOlder(),
+			time.Now())
+		if err == nil && !resp.Changed {
 			err = replica.ErrUnchanged
 		}
 		return err
@@ -238,7 +239,8 @@ func (d *Controller) ours(k *known) (all []*chanceryv1.TrustedDomain, err error)
 		case len(b.Roots) == 0:
 			one.Standing = Former
 		}
-		if one.Bundle, err = b.Marshal(); err != nil {
+		one.Bundle, err = b.Marshal()
+		if err != nil {
 			return nil, fmt.Errorf("bundle of %s: %w", b.Domain, err)
 		}
 		all = append(all, one)

@@ -35,14 +35,16 @@ func (d *Controller) known() *known {
 		return was
 	}
 	k := &known{document: doc, foreign: map[trust.Domain]*federated{}}
-	if k.own, k.ownErr = doc.Bundle(d.config.Domain); k.ownErr == nil && was != nil && was.own != nil &&
+	k.own, k.ownErr = doc.Bundle(d.config.Domain)
+	if k.ownErr == nil && was != nil && was.own != nil &&
 		was.own.Generation() == k.own.Generation() && was.own.SameRoots(k.own) {
 		k.own = was.own
 	}
 	if k.ownErr == nil {
 		k.served, k.ownErr = jwtkeys.SPIFFEBundles(doc, d.config.Domain, d.config.Place.hint)
 	}
-	if k.endpoint = k.served; k.ownErr == nil && doc.Of(d.config.Domain).Followed != nil {
+	k.endpoint = k.served
+	if k.ownErr == nil && doc.Of(d.config.Domain).Followed != nil {
 		k.endpoint, k.ownErr = jwtkeys.WorkloadBundles(doc, d.config.Domain, d.config.Place.hint)
 	}
 	for name, stored := range doc.Foreign {
@@ -57,7 +59,8 @@ func (d *Controller) known() *known {
 			continue
 		}
 		one := &federated{stored: stored}
-		if one.bundle, one.err = spiffebundle.Parse(td, stored.Bundle); one.err != nil {
+		one.bundle, one.err = spiffebundle.Parse(td, stored.Bundle)
+		if one.err != nil {
 			d.config.Logger.Error("cannot parse a stored federated bundle", "reason", one.err.Error())
 		}
 		k.foreign[td] = one

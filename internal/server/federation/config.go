@@ -120,12 +120,14 @@ func parseRelation(c *RelationshipConfig) (r relation, err error) {
 		URL: c.URL, Profile: federation.Profile(c.Profile),
 	}, roots: c.Roots, bootstrap: c.Bootstrap}
 	if c.TrustDomain != "" { // otherwise Check reports it as missing
-		if r.Domain, err = trust.ParseDomain(c.TrustDomain); err != nil {
+		r.Domain, err = trust.ParseDomain(c.TrustDomain)
+		if err != nil {
 			return r, fmt.Errorf("trustDomain: %w", err)
 		}
 	}
 	if c.EndpointID != "" {
-		if r.EndpointID, err = trust.ParseID(c.EndpointID); err != nil {
+		r.EndpointID, err = trust.ParseID(c.EndpointID)
+		if err != nil {
 			return r, fmt.Errorf("endpointID: %w", err)
 		}
 	}
@@ -145,7 +147,8 @@ func parseRelation(c *RelationshipConfig) (r relation, err error) {
 		return r, fmt.Errorf("bundleKey: applies only to a Chancery's own endpoint, with %s and the endpointID %s",
 			federation.SPIFFE, trust.SystemID(r.Domain, "server"))
 	case c.BundleKey != "":
-		if r.bundleKey, err = endorsement.ParsePin(c.BundleKey); err != nil {
+		r.bundleKey, err = endorsement.ParsePin(c.BundleKey)
+		if err != nil {
 			return r, fmt.Errorf("bundleKey: %w", err)
 		}
 	}
@@ -178,7 +181,8 @@ func (p *Settings) parseEndpoint() (err error) {
 		return fmt.Errorf("bundleEndpoint: with %s the server presents its own SVID; remove certificate and key",
 			federation.SPIFFE)
 	}
-	if p.hint, err = process.Duration("bundleEndpoint.refreshHint", c.RefreshHint); err != nil {
+	p.hint, err = process.Duration("bundleEndpoint.refreshHint", c.RefreshHint)
+	if err != nil {
 		return err
 	}
 	switch {

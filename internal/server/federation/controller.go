@@ -253,8 +253,9 @@ func (d *Controller) take(
 		if err != nil {
 			return err
 		}
-		if next.Foreign, changed, err = document.StoreFederated(next.Foreign, b, r.URL, repinned,
-			time.Now()); err == nil && !changed {
+		next.Foreign, changed, err = document.StoreFederated(next.Foreign, b, r.URL, repinned,
+			time.Now())
+		if err == nil && !changed {
 			err = replica.ErrUnchanged
 		}
 		return err

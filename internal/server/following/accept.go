@@ -63,7 +63,8 @@ func accept(s *document.DomainState, b *spiffebundle.Bundle, force bool, now tim
 	}
 	f := &document.Followed{Sequence: b.Sequence, Retired: was.Retired, Ours: map[string]time.Time{}}
 	seen := func(id string) {
-		if f.Ours[id] = was.Ours[id]; f.Ours[id].IsZero() {
+		f.Ours[id] = was.Ours[id]
+		if f.Ours[id].IsZero() {
 			f.Ours[id] = now.UTC()
 		}
 	}

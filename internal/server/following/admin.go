@@ -82,7 +82,8 @@ func (c *Controller) updateOf(ctx context.Context, actor string, q *spirev1.Foll
 		u.endpoint = &e
 	}
 	if len(q.GetBundle()) > 0 {
-		if u.bundle, err = parse(c.domain(), q.GetBundle()); err != nil || u.endpoint == nil || e.URL == "" {
+		u.bundle, err = parse(c.domain(), q.GetBundle())
+		if err != nil || u.endpoint == nil || e.URL == "" {
 			return u, err
 		}
 		if known, err = accept(state, u.bundle, true, time.Now()); err != nil { // it only verifies the endpoint
@@ -97,7 +98,8 @@ func (c *Controller) updateOf(ctx context.Context, actor string, q *spirev1.Foll
 	if err != nil {
 		return u, err
 	}
-	if u.bundle, err = client.Fetch(ctx); err != nil {
+	u.bundle, err = client.Fetch(ctx)
+	if err != nil {
 		return u, access.Reject(ReasonFetch, "%v", err)
 	}
 	u.source = e.URL

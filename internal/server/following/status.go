@@ -41,7 +41,8 @@ func (c *Controller) Status(now time.Time) (*spirev1.FollowedStatus, error) {
 	}
 	own[0].Roots = slices.DeleteFunc(slices.Clone(own[0].Roots),
 		func(root *x509.Certificate) bool { return compromised(s, pki.ID(root)) })
-	if st.OwnBundle, err = own[0].Marshal(); err != nil {
+	st.OwnBundle, err = own[0].Marshal()
+	if err != nil {
 		return nil, err
 	}
 	st.Roots, st.JwtKeys, st.Sequence = f.Roots, keyIDs(f), f.Sequence

@@ -65,7 +65,8 @@ func (f *Follower) apply(ctx context.Context, w *writer, now time.Time) {
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.trouble = trouble; err == nil && f.incoming == st {
+	f.trouble = trouble
+	if err == nil && f.incoming == st {
 		f.incoming = nil
 	}
 }
@@ -155,7 +156,8 @@ func withLocalFields(st *state, have *document.Parent, pin string, version uint6
 	case have.Pin != pin:
 		p.Replaced = append(slices.Clone(have.Replaced), have.Pin)
 	default:
-		if p.Replaced, crls, ofRoots = have.Replaced, have.CRLs, have.RootCRLs; p.Revision <= have.Revision {
+		p.Replaced, crls, ofRoots = have.Replaced, have.CRLs, have.RootCRLs
+		if p.Revision <= have.Revision {
 			p.Revision, p.Stored = have.Revision, have.Stored
 		}
 	}

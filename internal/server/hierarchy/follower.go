@@ -276,7 +276,8 @@ func (f *Follower) report(ctx context.Context, now time.Time) {
 	} else if last.findings.Before(last.settled) {
 		every = tick
 	}
-	if r.Findings, r.AllFindings = last.report.Findings, last.report.AllFindings; now.Sub(last.findings) >= every {
+	r.Findings, r.AllFindings = last.report.Findings, last.report.AllFindings
+	if now.Sub(last.findings) >= every {
 		r.Findings, r.AllFindings, next.findings = c.Findings(), 0, now
 	}
 	*r = r.Bounded()

@@ -111,7 +111,8 @@ func recordPeer(s *document.DomainState, k key, p peer, version uint64, full boo
 		return false
 	}
 	changed = p.contact.Sub(x.Contact) > contactEvery
-	if x.Contact = clock.Later(x.Contact, p.contact); r == nil {
+	x.Contact = clock.Later(x.Contact, p.contact)
+	if r == nil {
 		return changed
 	}
 	refused, most := r.refused, allowance(s, x)

@@ -190,7 +190,8 @@ func (s *Service) receive(ctx context.Context, p *peer, identity string, stream 
 		if err != nil {
 			return status.Error(codes.Unavailable, err.Error())
 		}
-		if last.report = report.Bounded(); generation != bundle.Generation() || last.refused != "" {
+		last.report = report.Bounded()
+		if generation != bundle.Generation() || last.refused != "" {
 			generation = bundle.Generation()
 			last.crls, last.refused = verify(lists, bundle, time.Now())
 		}

@@ -151,7 +151,8 @@ func (c *Controller) list() *jwtv1.JWTKeyList {
 				k.State, k.ID, strings.Join(info.WaitingFor, ", ")))
 		}
 		if awaitsSPIRE(c.stateOf(doc), &k, time.Now()) {
-			if info.Until = nil; time.Since(k.Since) >= stalledAfter {
+			info.Until = nil
+			if time.Since(k.Since) >= stalledAfter {
 				list.Stalled = cmp.Or(list.Stalled,
 					fmt.Sprintf("prepared key %s waits for SPIRE to have it; run `chancery spire share "+
 						"--spire-socket PATH`", k.ID))

@@ -57,7 +57,8 @@ func SPIFFEBundles(doc *document.Document, td trust.Domain, hint time.Duration) 
 	var all []*spiffebundle.Bundle
 	for _, roots := range append([]*trust.Bundle{own}, own.Kin()...) {
 		b := spiffebundle.FromTrust(roots, hint)
-		if b.Sequence = state.Sequence(); len(b.Roots) > 0 {
+		b.Sequence = state.Sequence()
+		if len(b.Roots) > 0 {
 			b.Keys = keys
 		}
 		all = append(all, b)
@@ -153,7 +154,8 @@ func (c *Controller) federatedKeys(doc *document.Document, was map[string]federa
 		td, _ := trust.ParseDomain(name)                            // checked when the document was decoded
 		if b, err := spiffebundle.Parse(td, f.Bundle); err == nil { // otherwise package federation logs it
 			var omitted []string
-			if one.jwks, omitted = keySet(b); len(omitted) > 0 {
+			one.jwks, omitted = keySet(b)
+			if len(omitted) > 0 {
 				c.env.Logger.Warn("ignoring invalid JWT keys of a federated bundle",
 					"trust_domain", name, "keys", fmt.Sprintf("%.40q", omitted))
 			}

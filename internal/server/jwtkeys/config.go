@@ -68,13 +68,16 @@ func Parse(c *Config) (*Settings, error) {
 		return nil, fmt.Errorf("jwt.keyType: %.40q is unknown; use ES256 or RS256", c.KeyType)
 	}
 	var err error
-	if s.ttl, err = seconds("jwt.ttl", cmp.Or(c.TTL, "5m"), 2*time.Second, day); err != nil {
+	s.ttl, err = seconds("jwt.ttl", cmp.Or(c.TTL, "5m"), 2*time.Second, day)
+	if err != nil {
 		return nil, err
 	}
-	if s.keyLifetime, err = seconds("jwt.keyLifetime", cmp.Or(c.KeyLifetime, "24h"), s.ttl, 3650*day); err != nil {
+	s.keyLifetime, err = seconds("jwt.keyLifetime", cmp.Or(c.KeyLifetime, "24h"), s.ttl, 3650*day)
+	if err != nil {
 		return nil, err
 	}
-	if s.maxAge, err = seconds("jwt.discovery.maxAge", cmp.Or(c.Discovery.MaxAge, "5m"), time.Second, day); err != nil {
+	s.maxAge, err = seconds("jwt.discovery.maxAge", cmp.Or(c.Discovery.MaxAge, "5m"), time.Second, day)
+	if err != nil {
 		return nil, err
 	}
 	if c.Issuer == "" {
@@ -83,7 +86,8 @@ func Parse(c *Config) (*Settings, error) {
 		}
 		return s, nil
 	}
-	if s.issuerPath, err = parseIssuer(c.Issuer); err != nil {
+	s.issuerPath, err = parseIssuer(c.Issuer)
+	if err != nil {
 		return nil, fmt.Errorf("jwt.issuer: %w", err)
 	}
 	if s.listen != "" {

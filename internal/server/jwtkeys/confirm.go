@@ -77,7 +77,8 @@ func (c *Controller) confirmKeys(s *document.DomainState, delivered string) (cha
 		default:
 			continue
 		}
-		if k.Replicas, changed = append(k.Replicas, self), true; until.After(k.Until) {
+		k.Replicas, changed = append(k.Replicas, self), true
+		if until.After(k.Until) {
 			k.Until = until
 		}
 	}

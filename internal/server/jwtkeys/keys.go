@@ -92,8 +92,11 @@ func (c *Controller) Active() (*csr.JWTKey, error) {
 		a.key, a.err = &csr.JWTKey{ID: k.ID, TTL: min(c.settings.ttl, k.TTL), Issuer: c.settings.issuer}, nil
 		if was != nil && was.key != nil && was.key.ID == k.ID {
 			a.key.Signer = was.key.Signer
-		} else if a.key.Signer, a.err = c.open(k); a.err != nil {
-			a.key = nil
+		} else {
+			a.key.Signer, a.err = c.open(k)
+			if a.err != nil {
+				a.key = nil
+			}
 		}
 	}
 	c.active.Store(a)

@@ -52,7 +52,8 @@ func Parse(c *Config, workload *ca.Profile, all []clusters.Config) (s Settings, 
 	if c == nil {
 		return Settings{Mesh: linkerd.Defaults()}, nil
 	}
-	if s.Mesh, err = c.Settings(); err != nil {
+	s.Mesh, err = c.Settings()
+	if err != nil {
 		return s, fmt.Errorf("linkerd.%w", err)
 	}
 	if c.Listen == "" {
@@ -64,7 +65,8 @@ func Parse(c *Config, workload *ca.Profile, all []clusters.Config) (s Settings, 
 	if err := process.CheckAddress("linkerd.listen", c.Listen); err != nil {
 		return s, err
 	}
-	if s.Cluster, err = pickCluster(c.Cluster, all); err != nil {
+	s.Cluster, err = pickCluster(c.Cluster, all)
+	if err != nil {
 		return s, err
 	}
 	s.Listen, s.ClusterDomain = c.Listen, c.ClusterDomain

@@ -87,7 +87,8 @@ func (d *disk) observe(now time.Time, free uint64) *chanceryv1.GetStatusResponse
 	}
 	s := &chanceryv1.GetStatusResponse_Disk{Path: d.dir, Free: free, Full: d.full}
 	if v := d.survey.Load(); v != nil {
-		if s.Exhausted = v.exhausted; !v.pruned.IsZero() {
+		s.Exhausted = v.exhausted
+		if !v.pruned.IsZero() {
 			s.Pruned = timestamppb.New(v.pruned)
 		}
 		// Logs that will be pruned in time do not fill the disk, so the trend is that of the other files.

@@ -45,7 +45,8 @@ func newManager(t *testing.T, dir string, c *Config) *Manager {
 func (m *Manager) issueBatch(n, batch int) time.Time {
 	now, records := issuelogtest.Start.Add(time.Duration(n)*day), issuelogtest.Pairs((8*n+batch)*perBatch, perBatch)
 	for i := range records {
-		if records[i].Time = now; records[i].NotAfter != nil {
+		records[i].Time = now
+		if records[i].NotAfter != nil {
 			records[i].NotAfter = new(now.Add(time.Hour))
 		}
 	}

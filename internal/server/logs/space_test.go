@@ -26,7 +26,8 @@ func (m *Manager) step(t *testing.T, n int, lifetime time.Duration) (*chanceryv1
 	t.Helper()
 	now, records := issuelogtest.Start.Add(time.Duration(n)*10*time.Minute), issuelogtest.Pairs(n*perStep, perStep)
 	for i := range records {
-		if records[i].Time = now; records[i].NotAfter != nil {
+		records[i].Time = now
+		if records[i].NotAfter != nil {
 			records[i].NotAfter = new(now.Add(lifetime))
 		}
 	}

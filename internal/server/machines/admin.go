@@ -55,7 +55,8 @@ func (s Service) ListMachines(
 		for _, m := range page {
 			resp.Machines = append(resp.Machines, s.describe(m.Name, m.Value))
 		}
-		if token, resp.NextPageToken = "", next; next != "" {
+		token, resp.NextPageToken = "", next
+		if next != "" {
 			return resp, nil
 		}
 		if size > 0 && len(page) > 0 {

@@ -102,7 +102,8 @@ func (c MethodConfig) parse(logger *slog.Logger) (m *method, err error) {
 	if err := checkName("group", c.Group); err != nil && c.Group != "" {
 		return nil, err
 	}
-	if m.lifetime, err = process.Duration("lifetime", c.Lifetime); err != nil {
+	m.lifetime, err = process.Duration("lifetime", c.Lifetime)
+	if err != nil {
 		return nil, err
 	}
 	kinds := []bool{c.OIDC != nil, c.X509 != nil, c.AWS != nil, c.TPM != nil}

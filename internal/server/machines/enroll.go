@@ -175,7 +175,8 @@ func (r *Registry) store(ctx context.Context, c *candidate, record audit.Record)
 			return err
 		}
 		stored := m
-		if stored.Enrolled = now.Truncate(time.Second); c.lifetime > 0 {
+		stored.Enrolled = now.Truncate(time.Second)
+		if c.lifetime > 0 {
 			stored.Expires = stored.Enrolled.Add(c.lifetime)
 		}
 		c.spend(tx, stored.Enrolled)

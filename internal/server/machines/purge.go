@@ -60,7 +60,8 @@ func (r *Registry) purge(ctx context.Context, now time.Time) error {
 	if err := r.checkReplicas(now); err != nil || backlogged(r.env.Rows) {
 		return err
 	}
-	if r.settled = settled + 1; r.settled <= settleRounds {
+	r.settled = settled + 1
+	if r.settled <= settleRounds {
 		return nil
 	}
 	watch := r.document().Purge

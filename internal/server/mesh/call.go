@@ -189,11 +189,13 @@ func (t Traffic) describeService(
 	}
 	d := whole.For(as)
 	f.Found, f.Identities, f.NodeLocal, f.External = true, d.Identities, d.NodeLocal, d.External != nil
-	if f.Closures = c.closures(name, client.Namespace); len(d.Hosts) > 0 {
+	f.Closures = c.closures(name, client.Namespace)
+	if len(d.Hosts) > 0 {
 		f.Host = d.Hosts[0]
 	}
 	for _, p := range d.Ports {
-		if f.Ports = append(f.Ports, p.Number); uint32(p.Number) == number || number == 0 && len(d.Ports) == 1 {
+		f.Ports = append(f.Ports, p.Number)
+		if uint32(p.Number) == number || number == 0 && len(d.Ports) == 1 {
 			f.Port = &mesh.Port{Number: p.Number, Protocol: p.Protocol, TLS: p.TLS}
 		}
 	}
@@ -222,7 +224,8 @@ func (t Traffic) describeService(
 			return err
 		}
 		for _, h := range route.Hops {
-			if f.Waypoint = f.Waypoint || h.Waypoint; h.Error != "" && !slices.Contains(f.RouteErrors, h.Error) {
+			f.Waypoint = f.Waypoint || h.Waypoint
+			if h.Error != "" && !slices.Contains(f.RouteErrors, h.Error) {
 				f.RouteErrors = append(f.RouteErrors, h.Error)
 			}
 		}
@@ -267,11 +270,15 @@ func (t Traffic) describeBackends(
 					!e.Owner.Value.(*registry.Pod).Capture.Has(e.Port(in.Ports[i])) {
 					p.Proxy, p.Marked = call.None, enforcement.None
 				}
-			} else if p.Proxy = proxyOf(e.Slice); p.labels == nil {
-				p.labels = e.Slice.Labels
+			} else {
+				p.Proxy = proxyOf(e.Slice)
+				if p.labels == nil {
+					p.labels = e.Slice.Labels
+				}
 			}
 			parties[e.Address.String()] = p
-			if f.Endpoints++; !e.Ready || e.Port(in.Ports[i]) == 0 {
+			f.Endpoints++
+			if !e.Ready || e.Port(in.Ports[i]) == 0 {
 				continue
 			}
 			f.Ready++

@@ -118,7 +118,8 @@ func Parse(c *Config, known *clusters.Clusters) (*Settings, error) {
 		s.kubeconfigs = append(s.kubeconfigs, found.Kubeconfig)
 	}
 	var err error
-	if s.injection, err = parseInjection(c.Injection, known); err != nil {
+	s.injection, err = parseInjection(c.Injection, known)
+	if err != nil {
 		return nil, err
 	}
 	return s, nil

@@ -113,7 +113,8 @@ func (s *Settings) Open(env Env) (*Controller, error) {
 		})
 	}
 	var err error
-	if c.injection, err = s.injection.open(env.Webhook); err != nil {
+	c.injection, err = s.injection.open(env.Webhook)
+	if err != nil {
 		return nil, err
 	}
 	for _, v := range c.deriving() {

@@ -232,7 +232,8 @@ func (c *Controller) destination(in *input, size cost, a allowance) *mesh.Destin
 		c.buildClosed(d, in, a)
 		return d
 	}
-	if d.Identities = in.identities; !isEntry {
+	d.Identities = in.identities
+	if !isEntry {
 		var problems []destinationrule.Problem
 		d.Rules, problems = c.derived.rules.Load().For(in.name, size.ports, size.listeners)
 		for _, f := range ruleFindings(problems) {

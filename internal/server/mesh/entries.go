@@ -82,7 +82,8 @@ func (x *entryIndex) update(r *registry.Registry, changes registry.Changes) {
 		x.spaces = map[string]*entrySpace{}
 	}
 	for namespace, s := range next {
-		if x.spaces[namespace] = s; s == nil {
+		x.spaces[namespace] = s
+		if s == nil {
 			delete(x.spaces, namespace)
 		}
 	}
@@ -245,7 +246,8 @@ func (c *Controller) addEntryAddresses(d *mesh.Destination, in *input, i registr
 		if d.LocalAddresses == nil {
 			d.LocalAddresses = map[string][]netip.Addr{}
 		}
-		if d.LocalAddresses[cluster] = append(d.LocalAddresses[cluster], free...); !private {
+		d.LocalAddresses[cluster] = append(d.LocalAddresses[cluster], free...)
+		if !private {
 			f := findingOf(i.Object, "it is not in the root namespace",
 				"proxies of other namespaces treat its addresses as unknown")
 			f.warning = true

@@ -54,10 +54,12 @@ func parseInjection(c *InjectionConfig, known *clusters.Clusters) (*injection, e
 		return nil, err
 	}
 	in.kubeconfig = cluster.Kubeconfig
-	if in.others, err = clusters.Others(known, "mesh.injection.otherClusters", c.OtherClusters, cluster); err != nil {
+	in.others, err = clusters.Others(known, "mesh.injection.otherClusters", c.OtherClusters, cluster)
+	if err != nil {
 		return nil, err
 	}
-	if in.injector, err = inject.New(c.Pod); err != nil {
+	in.injector, err = inject.New(c.Pod)
+	if err != nil {
 		return nil, fmt.Errorf("mesh.injection.pod.%w", err)
 	}
 	return in, process.CheckAddress("mesh.injection.listen", c.Listen)
@@ -83,7 +85,8 @@ func (in *injection) open(env webhook.Env) (*webhook.Server, error) {
 	for _, c := range in.others {
 		own := env
 		own.Logger = env.Logger.With("cluster", c.Name)
-		if s.Others[c.Name], err = in.openFor(own, c.Kubeconfig, inject.Path+"/"+url.PathEscape(c.Name)); err != nil {
+		s.Others[c.Name], err = in.openFor(own, c.Kubeconfig, inject.Path+"/"+url.PathEscape(c.Name))
+		if err != nil {
 			return nil, fmt.Errorf("mesh.injection.otherClusters: %s: %w", c.Name, err)
 		}
 	}

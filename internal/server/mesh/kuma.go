@@ -81,7 +81,8 @@ func (c *Controller) publishKuma(changes registry.Changes, next map[string]*mesh
 	for _, cluster := range c.settings.config.Clusters {
 		in.Zones = append(in.Zones, cluster.Name)
 	}
-	if in.Workloads = c.whole.kumaWorkloads(); config.Egress != "" {
+	in.Workloads = c.whole.kumaWorkloads()
+	if config.Egress != "" {
 		in.Egress = c.whole.egress(config.EgressName())
 	}
 	compiled := kuma.Compile(in)
@@ -107,7 +108,8 @@ func (c *Controller) egress(name registry.Name) *mesh.Egress {
 		out.Port = cmp.Or(out.Port, in.Ports[0].Target)
 		for _, e := range in.Endpoints {
 			port := e.Port(in.Ports[0])
-			if out.Port = cmp.Or(out.Port, port); e.Ready && port != 0 {
+			out.Port = cmp.Or(out.Port, port)
+			if e.Ready && port != 0 {
 				out.Endpoints = append(out.Endpoints,
 					mesh.Endpoint{Address: e.Address.String(), Port: port, Cluster: c.scopeOf(in.Cluster)})
 			}

@@ -265,7 +265,8 @@ func (c *Controller) closeEncoded(d *mesh.Destination, size int) *mesh.Resource 
 		out.External = &mesh.External{TrustDomain: x.TrustDomain, ByAddress: x.ByAddress}
 	}
 	for _, p := range d.Ports[:min(len(d.Ports), maxListeners)] {
-		if p.TLS = mesh.ClosedTLS(); !d.Headless {
+		p.TLS = mesh.ClosedTLS()
+		if !d.Headless {
 			p.Endpoints = nil
 		}
 		out.Ports = append(out.Ports, p)

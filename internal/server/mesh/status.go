@@ -49,13 +49,15 @@ func (c *Controller) GetMeshStatus(
 		services[d.Name] = true
 		for _, p := range d.Ports {
 			for _, e := range p.Endpoints {
-				if resp.Endpoints++; e.MTLS || ambient[podAddress{e.Cluster, e.Address}] {
+				resp.Endpoints++
+				if e.MTLS || ambient[podAddress{e.Cluster, e.Address}] {
 					resp.MtlsEndpoints++
 				}
 			}
 		}
 	}
-	if resp.Synced = c.table.eachDestination(count); !resp.Synced {
+	resp.Synced = c.table.eachDestination(count)
+	if !resp.Synced {
 		for _, v := range c.views {
 			if v.table.eachDestination(count) {
 				resp.Synced = true

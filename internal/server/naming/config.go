@@ -113,7 +113,8 @@ func Parse(c *Config, own trust.Domain, known []clusters.Config) (*Settings, err
 func parseCluster(c ClusterConfig, own trust.Domain, known []clusters.Config) (out cluster, err error) {
 	out.name, out.domain = c.Name, own
 	if c.TrustDomain != "" {
-		if out.domain, err = trust.ParseDomain(c.TrustDomain); err != nil {
+		out.domain, err = trust.ParseDomain(c.TrustDomain)
+		if err != nil {
 			return out, fmt.Errorf("trustDomain: %w", err)
 		}
 	}

@@ -80,7 +80,8 @@ func (p *Settings) Open(env Env) (*Controller, error) {
 		c.Clusters = append(c.Clusters, naming.ClusterConfig{Name: one.name, Domain: one.domain})
 	}
 	var err error
-	if d.engine, err = naming.New(c); err != nil {
+	d.engine, err = naming.New(c)
+	if err != nil {
 		return nil, fmt.Errorf("naming: %w", err)
 	}
 	for i, one := range p.clusters {
@@ -236,7 +237,8 @@ func (d *Controller) update() (news bool) {
 	}
 	w := &snapshot{revoked: map[trust.ID]bool{}}
 	var err error
-	if w.aliases, err = trust.NewAliases(d.env.Domain, others...); err != nil {
+	w.aliases, err = trust.NewAliases(d.env.Domain, others...)
+	if err != nil {
 		d.env.Logger.Error("secure naming is using only the trust domain from the config", "reason", err.Error())
 		w.aliases, _ = trust.NewAliases(d.env.Domain)
 	}

@@ -153,7 +153,8 @@ func (x *Index) Watch(ctx context.Context, q Query) (*Watch, error) {
 func (w *Watch) Close() {
 	w.index.mu.Lock()
 	defer w.index.mu.Unlock()
-	if w.changes.count--; w.changes.count == 0 {
+	w.changes.count--
+	if w.changes.count == 0 {
 		delete(w.index.watchers, w.query.Key)
 	}
 }

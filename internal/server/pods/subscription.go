@@ -122,7 +122,8 @@ func (s *Subscription) Close() {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	others := slices.DeleteFunc(slices.Clone(x.subscriptions[key]), func(o *Subscription) bool { return o == s })
-	if x.subscriptions[key] = others; len(others) == 0 {
+	x.subscriptions[key] = others
+	if len(others) == 0 {
 		delete(x.subscriptions, key)
 	}
 }

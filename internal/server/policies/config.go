@@ -265,7 +265,8 @@ func parseProvider(c *ProviderConfig) (policy.Provider, error) {
 		return out, errors.New("name: must be the name that policies use for the provider, at most 253 bytes")
 	}
 	var err error
-	if out.Timeout, err = process.Duration("timeout", c.Timeout); err != nil {
+	out.Timeout, err = process.Duration("timeout", c.Timeout)
+	if err != nil {
 		return out, err
 	}
 	http := c.PathPrefix != "" || len(c.IncludeRequestHeaders)+len(c.IncludeAdditionalHeaders)+

@@ -40,7 +40,8 @@ func (r *reader) notices() (all []events.Notice) {
 		}
 		n := events.Notice{Kind: s.Ref.Kind, Namespace: s.Ref.Namespace, Name: s.Ref.Name, Reason: events.Invalid}
 		var known bool
-		if n.APIVersion, n.UID, known = r.Identify(s.Ref); !known {
+		n.APIVersion, n.UID, known = r.Identify(s.Ref)
+		if !known {
 			continue
 		}
 		switch noFallback, _ := d.intake.describe(r.source, s.Ref); {

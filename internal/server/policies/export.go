@@ -47,7 +47,8 @@ func (d *Controller) ExportPolicies(
 	} else if !d.clustersAgree() {
 		resp.SourceErrors = append(resp.SourceErrors, frontend.ClustersDiffer+strings.Join(d.views.Clusters(), ", "))
 	}
-	if resp.Linkerd, err = json.Marshal(d.parse.LinkerdSettings()); err != nil {
+	resp.Linkerd, err = json.Marshal(d.parse.LinkerdSettings())
+	if err != nil {
 		return nil, status.Error(codes.Internal, err.Error())
 	}
 	var pods []policy.Workload
@@ -71,7 +72,8 @@ func (d *Controller) ExportPolicies(
 		if req.GetQuery() != nil { // only the console sends one
 			w.Enforcement = noticesOf(w.Cluster, w.Namespace, w.Name)
 		}
-		if resp.Workloads[i], err = json.Marshal(w); err != nil {
+		resp.Workloads[i], err = json.Marshal(w)
+		if err != nil {
 			return nil, status.Error(codes.Internal, err.Error())
 		}
 	}

@@ -199,7 +199,8 @@ func (w *Watcher) read(s manifests.Source, f *file, room int64) (told bool, err 
 	}
 	f.listed, f.inputs, f.read = s.Listed(), map[string]fingerprint{}, time.Now()
 	c, err := s.Read(room, func(name string) { f.inputs[name] = printOf(name) })
-	if f.refused = err; err != nil {
+	f.refused = err
+	if err != nil {
 		return false, err
 	}
 	for _, note := range c.Notes {

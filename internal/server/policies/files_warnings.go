@@ -80,7 +80,8 @@ func (w *Watcher) Review(file string, docs []yamldoc.Document, sources FileSourc
 	var now fileWarnings
 	for _, d := range docs {
 		if why := sources.why(file, d); why != "" {
-			if now.total++; len(now.first) < maxFileWarnings {
+			now.total++
+			if len(now.first) < maxFileWarnings {
 				now.first = append(now.first, d.At(file)+": "+unenforced.Describe(d, why))
 			}
 		}

@@ -31,7 +31,8 @@ func (d *Controller) openKeys() error {
 		if err != nil {
 			return fmt.Errorf("policy.jwks.roots: %w", err)
 		}
-		if c.Roots = x509.NewCertPool(); !c.Roots.AppendCertsFromPEM(data) {
+		c.Roots = x509.NewCertPool()
+		if !c.Roots.AppendCertsFromPEM(data) {
 			return fmt.Errorf("policy.jwks.roots: %s has no PEM certificate", file)
 		}
 	}

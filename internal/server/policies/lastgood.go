@@ -120,7 +120,8 @@ func (g *LastGood) store(in *Intake) error {
 	if err := process.ReplaceFile(g.File, data, 0o600); err != nil {
 		return err
 	}
-	if g.stored = sum; len(omitted) > 0 {
+	g.stored = sum
+	if len(omitted) > 0 {
 		g.Logger.Warn("not storing the last valid policy versions of the largest namespaces; after a restart, their "+
 			"invalid objects would deny the traffic that they target", "namespaces", omitted, "limit", maxGood)
 	}

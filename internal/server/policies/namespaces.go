@@ -60,7 +60,8 @@ func (w *namespaceWatch) open(cfg *rest.Config, httpClient *http.Client) error {
 // read parses a Namespace. Its JSON is nil if it sets no defaults.
 func (w *namespaceWatch) read(o runtime.Object) (name string, r ReadObjects) {
 	ns := o.(*corev1.Namespace)
-	if r.JSON = linkerd.NamespaceJSON(ns.Name, ns.Annotations); r.JSON != nil {
+	r.JSON = linkerd.NamespaceJSON(ns.Name, ns.Annotations)
+	if r.JSON != nil {
 		r.Object = w.controller.parse.ParseJSON(r.JSON, w.source)
 	}
 	return ns.Name, r

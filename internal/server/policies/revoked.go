@@ -31,7 +31,8 @@ func (d *Controller) denyRevoked() {
 		return
 	}
 	revokedRef := policy.Ref{Kind: "AuthorizationPolicy", Namespace: d.mesh.root, Name: revokedName}
-	if d.denied = principals; len(principals) == 0 {
+	d.denied = principals
+	if len(principals) == 0 {
 		d.views.Drop(sourceRevocations, revokedRef)
 		return
 	}

@@ -153,7 +153,8 @@ func (in *Intake) describe(source string, ref policy.Ref) (noFallback bool, pare
 	}
 	for _, p := range route.Parents {
 		parent, server := kube.Parent{Index: p.Index}, serverKind
-		if server.Namespace, server.Name = ref.Namespace, p.Server; !in.has(source, server) {
+		server.Namespace, server.Name = ref.Namespace, p.Server
+		if !in.has(source, server) {
 			parent.Unmatched = server.String() + " does not exist"
 		}
 		parents = append(parents, parent)

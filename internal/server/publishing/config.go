@@ -107,7 +107,8 @@ func Parse(c *Config, td trust.Domain, all *clusters.Clusters) (*Plan, error) {
 	p := &Plan{force: c.Force, manager: c.FieldManager, linkerd: c.Linkerd, selector: labels.Nothing()}
 	process.SetDefault(&p.manager, "chancery-"+td.String())
 	var err error
-	if p.cluster, err = all.WithServer("publishing.cluster", c.Cluster); err != nil {
+	p.cluster, err = all.WithServer("publishing.cluster", c.Cluster)
+	if err != nil {
 		return nil, err
 	}
 	if c.AllClusters && c.ConfigMaps == nil && c.Istio == nil {
@@ -132,15 +133,17 @@ func Parse(c *Config, td trust.Domain, all *clusters.Clusters) (*Plan, error) {
 			return nil, err
 		}
 		p.signer = b.SignerName
-		if p.lead, err = within("publishing.clusterTrustBundle.canaryLead", b.CanaryLead, time.Minute, 0,
-			longest); err != nil {
+		p.lead, err = within("publishing.clusterTrustBundle.canaryLead", b.CanaryLead, time.Minute, 0,
+			longest)
+		if err != nil {
 			return nil, err
 		}
 	}
 	if c.Istio == nil {
 		return p, p.parseMaps(c.ConfigMaps)
 	}
-	if p.istio, err = parseIstio(*c.Istio); err != nil {
+	p.istio, err = parseIstio(*c.Istio)
+	if err != nil {
 		return nil, err
 	}
 	return p, p.parseMaps(cmp.Or(c.ConfigMaps, &MapsConfig{}))
@@ -165,7 +168,8 @@ func (p *Plan) parseMaps(c *MapsConfig) (err error) {
 	own := *c
 	process.SetDefault(&own.Name, "chancery-roots")
 	p.maps = &own
-	if p.selector, err = labels.Parse(c.NamespaceSelector); err != nil {
+	p.selector, err = labels.Parse(c.NamespaceSelector)
+	if err != nil {
 		return fmt.Errorf("publishing.configMaps.namespaceSelector: %.200q is not a valid label selector, such as "+
 			"istio-injection=enabled: %w", c.NamespaceSelector, err)
 	}

@@ -154,11 +154,13 @@ func (s *CRLSource) compute(in distribution.IstioCRLs, now time.Time) crlSet {
 	out.revoking = revoking
 	switch err := s.checkSidecars(in, full, now); {
 	case err != nil:
-		if out.unenforced = err.Error(); s.config.SidecarCRLs && wanted {
+		out.unenforced = err.Error()
+		if s.config.SidecarCRLs && wanted {
 			out.Problem += "Istio's sidecars do not enforce revocation: " + out.unenforced
 		}
 	case wanted && (s.config.SidecarCRLs || revoking):
-		if out.Sidecars, out.issuers = all, issuers; full.CheckRustls() == nil {
+		out.Sidecars, out.issuers = all, issuers
+		if full.CheckRustls() == nil {
 			out.Ztunnel = all // so that a sidecar may share its namespace
 		}
 	default:

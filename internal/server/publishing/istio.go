@@ -62,7 +62,8 @@ func parseIstio(c IstioConfig) (*IstioConfig, error) {
 		names = append(names, service+"."+c.Namespace+".svc")
 	}
 	slices.Sort(names)
-	if c.DNSNames = slices.Compact(names); len(c.DNSNames) > maxIstiodNames {
+	c.DNSNames = slices.Compact(names)
+	if len(c.DNSNames) > maxIstiodNames {
 		return nil, fmt.Errorf("publishing.istio: revisions and dnsNames give %d names; the limit is %d",
 			len(c.DNSNames), maxIstiodNames)
 	}

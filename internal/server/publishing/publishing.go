@@ -121,7 +121,8 @@ func (p *Plan) Open(e Env) (*Publisher, error) {
 
 // openOther derives a further cluster's publisher from the config of the first.
 func (p *Plan) openOther(c kube.Config, cluster clusters.Config) (_ *kube.Publisher, err error) {
-	if c.REST, c.HTTP, err = reach.Client(cluster.Kubeconfig); err != nil {
+	c.REST, c.HTTP, err = reach.Client(cluster.Kubeconfig)
+	if err != nil {
 		return nil, err
 	}
 	c.ConfigMaps = maps.Clone(c.ConfigMaps)

@@ -65,7 +65,8 @@ func (s *Set) AddSidecars(out *Selection, own *document.DomainState, b *trust.Bu
 		case o.last != nil:
 			offered = append(offered, o.last.Shared.CRLs...)
 		}
-		if out.Siblings = true; len(o.known.signers) > 0 {
+		out.Siblings = true
+		if len(o.known.signers) > 0 {
 			out.Roots.CAs = append(out.Roots.CAs, idsOf(o.known.signers))
 		}
 		if why := o.gap(own, out.Lost, have, now); why != "" {

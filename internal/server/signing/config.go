@@ -90,7 +90,8 @@ func Parse(c *Config, profile *ca.Profile, all *clusters.Clusters) (*Plan, error
 	}
 	p := &Plan{}
 	var err error
-	if p.cluster, err = all.WithServer("signing.cluster", c.Cluster); err != nil {
+	p.cluster, err = all.WithServer("signing.cluster", c.Cluster)
+	if err != nil {
 		return nil, err
 	}
 	if c.PodCertificates != nil {
@@ -117,7 +118,8 @@ func (p *Plan) parsePods(c PodsConfig, profile *ca.Profile) (err error) {
 		return err
 	}
 	p.pods = c.SignerName
-	if p.life, err = process.Duration(field+".lifetime", c.Lifetime); err != nil {
+	p.life, err = process.Duration(field+".lifetime", c.Lifetime)
+	if err != nil {
 		return err
 	}
 	if p.life == 0 {

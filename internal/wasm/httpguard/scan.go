@@ -98,7 +98,8 @@ func (s scan) nextInWord(c byte) scan {
 		}
 		s = scan{words: min(s.words+1, 4), inWord: true, shape: s.shape}
 	}
-	if s.shape = s.shape.next(s.words, c); s.shape == hasTarget {
+	s.shape = s.shape.next(s.words, c)
+	if s.shape == hasTarget {
 		return scan{verdict: isHTTP}
 	}
 	candidates := []string{version}

@@ -82,11 +82,13 @@ func open(t *testing.T, s *apiserver.Server) *bench {
 	t.Helper()
 	b := &bench{t: t, server: s, log: new(lockedBuffer), told: map[policy.Ref]Read{}, whole: map[string]int{}, upTo: map[string]uint64{}}
 	var err error
-	if b.rest, err = clientcmd.BuildConfigFromFlags("", s.AdminKubeconfig); err != nil {
+	b.rest, err = clientcmd.BuildConfigFromFlags("", s.AdminKubeconfig)
+	if err != nil {
 		t.Fatal(err)
 	}
 	b.rest.QPS = -1
-	if b.dynamic, err = dynamic.NewForConfig(b.rest); err != nil {
+	b.dynamic, err = dynamic.NewForConfig(b.rest)
+	if err != nil {
 		t.Fatal(err)
 	}
 	return b

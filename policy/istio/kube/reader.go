@@ -271,8 +271,11 @@ func (f *feed) parse(o *object) (Read, *entry) {
 	r, ours := Read{JSON: o.text(&f.kind)}, true
 	if f.kind.isIstio() {
 		r.Object = c.Options.ParseJSON(r.JSON, c.Source)
-	} else if r.Object, ours = c.Parse(r.JSON, c.Source); !ours {
-		return Read{}, nil
+	} else {
+		r.Object, ours = c.Parse(r.JSON, c.Source)
+		if !ours {
+			return Read{}, nil
+		}
 	}
 	r.Ref, r.Resource = f.kind.ref(o.Namespace, o.Name), o.ResourceVersion
 	if o.unread {

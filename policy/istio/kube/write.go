@@ -86,7 +86,8 @@ func (w *write) prepare(o Outcome) bool {
 	if e.fits != nil && reflect.DeepEqual(*e.fits, o) {
 		return false
 	}
-	if w.outcome = o; kind.isRoute() {
+	w.outcome = o
+	if kind.isRoute() {
 		w.next, w.change = kind.routeStatus(e, o, time.Now())
 	} else {
 		w.next, w.change = e.status.with(o, e.generation, time.Now())

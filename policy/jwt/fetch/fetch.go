@@ -350,7 +350,8 @@ func (f *Fetcher) start(now time.Time, begin func(s source, st *state, namespace
 func (f *Fetcher) finish(namespace string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.running[namespace]--; f.running[namespace] == 0 {
+	f.running[namespace]--
+	if f.running[namespace] == 0 {
 		delete(f.running, namespace)
 	}
 	f.wakeUp()
@@ -362,7 +363,8 @@ func (f *Fetcher) fetch(ctx context.Context, s source, st *state, timeout time.D
 	now := time.Now()
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if st.running = false; !st.gone.IsZero() || ctx.Err() != nil { // unused by now, or shutting down: not a failure
+	st.running = false
+	if !st.gone.IsZero() || ctx.Err() != nil { // unused by now, or shutting down: not a failure
 		return
 	}
 	if err == nil {
@@ -371,7 +373,8 @@ func (f *Fetcher) fetch(ctx context.Context, s source, st *state, timeout time.D
 	f.metrics.fetched(err)
 	was := st.err
 	if err != nil {
-		if st.err = err.Error(); st.err != was {
+		st.err = err.Error()
+		if st.err != was {
 			defer f.changed.Notify()
 		}
 		st.next = now.Add(retries.Delay(st.failures))

@@ -72,7 +72,8 @@ func runCost(ctx context.Context, w io.Writer, c config, dir string) error {
 			parts.Check(parts.MakeAuthority(ctx, binary, path))
 			x.server = parts.Must(runServer(ctx, binary, own, path, c.conns))
 			defer x.server.stop()
-			if x.server.native = x.name == "batch"; i > 0 {
+			x.server.native = x.name == "batch"
+			if i > 0 {
 				x.server.name = binary
 			}
 			all = append(all, new(x))

@@ -118,7 +118,8 @@ func newFloor(dir string) (*floor, error) {
 	if err != nil {
 		return nil, fmt.Errorf("signing root: %w", err)
 	}
-	if f.root, err = x509.ParseCertificate(der); err != nil {
+	f.root, err = x509.ParseCertificate(der)
+	if err != nil {
 		return nil, fmt.Errorf("parsing root: %w", err)
 	}
 	f.key, f.pem = key, string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}))

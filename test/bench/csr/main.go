@@ -111,7 +111,8 @@ func parseFlags(args []string) (config, error) {
 	if c.duration < 2*rounds*100*time.Millisecond || c.callers < 1 || c.conns < 1 || c.tokens < 1 {
 		return config{}, errors.New("reading flags: -duration must be 1.2s or more, -callers, -conns and -tokens 1 or more")
 	}
-	if c.others = flags.Args(); len(c.others) > 0 && !c.cost {
+	c.others = flags.Args()
+	if len(c.others) > 0 && !c.cost {
 		return config{}, fmt.Errorf("reading flags: unexpected argument %q; only -cost takes other binaries", c.others[0])
 	}
 	c.csrs = max(c.csrs, c.tokens)
@@ -123,7 +124,8 @@ func run(ctx context.Context, args []string, stdout io.Writer) error {
 	if err != nil {
 		return err
 	}
-	if c.dir, err = filepath.Abs(cmp.Or(c.dir, os.TempDir())); err != nil { // configs name files in it
+	c.dir, err = filepath.Abs(cmp.Or(c.dir, os.TempDir())) // configs name files in it
+	if err != nil {
 		return err
 	}
 	dir, err := os.MkdirTemp(c.dir, "chancery-bench-csr-")

@@ -21,7 +21,8 @@ import (
 
 // join starts all clusters at once. In turn, each would cause an update in all earlier ones.
 func (f *fleet) join(ctx context.Context, dir string) (err error) {
-	if f.pin, err = f.command(ctx, f.parent, "machine", "ca-pin"); err != nil {
+	f.pin, err = f.command(ctx, f.parent, "machine", "ca-pin")
+	if err != nil {
 		return err
 	}
 	return f.measure(ctx, "join", 0, func() error {

@@ -135,7 +135,8 @@ func (f *fleet) startCluster(ctx context.Context, dir, name string) (*cluster, e
 	more := fmt.Sprintf("parent: {chancery: {server: %q, cluster: %s, tokenFile: token, bundleKey: %q}}\n",
 		f.parent.addr, c.name, f.pin)
 	var err error
-	if c.server, err = f.startServer(ctx, dir, more, f.nice, "--root", f.parent.roots()); err != nil {
+	c.server, err = f.startServer(ctx, dir, more, f.nice, "--root", f.parent.roots())
+	if err != nil {
 		return nil, err
 	}
 	logger := slog.New(slog.DiscardHandler)

@@ -173,7 +173,8 @@ func (f *fleet) answer(s chanceryv1.Issuance_SyncClient, i int) error {
 		return nil
 	}
 	f.has[i] = content
-	if f.seen[content]++; f.seen[content] == len(f.conns) {
+	f.seen[content]++
+	if f.seen[content] == len(f.conns) {
 		f.last, f.at = u.GetVersion(), time.Now()
 		close(f.changed)
 		f.changed = make(chan struct{})
@@ -215,7 +216,8 @@ func (f *fleet) fail(err error) {
 	if f.closing {
 		return
 	}
-	if f.failed++; f.first == nil {
+	f.failed++
+	if f.first == nil {
 		f.first = err
 		close(f.changed)
 		f.changed = make(chan struct{})

@@ -90,7 +90,8 @@ func (f *floor) acknowledge(mine *uint64, version uint64) {
 	defer f.mu.Unlock()
 	if *mine < f.version && version == f.version {
 		*mine = version
-		if f.behind--; f.behind == 0 {
+		f.behind--
+		if f.behind == 0 {
 			_ = os.WriteFile(f.done, fmt.Appendln(nil, version), 0o600) // without it the measurement ends in an error
 		}
 	}

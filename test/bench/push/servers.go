@@ -150,7 +150,8 @@ func (t *target) launch(dir, path string, args ...string) (err error) {
 		if text, err = os.ReadFile(filepath.Join(dir, "roots.pem")); err != nil {
 			return err
 		}
-		if t.roots = x509.NewCertPool(); !t.roots.AppendCertsFromPEM(text) {
+		t.roots = x509.NewCertPool()
+		if !t.roots.AppendCertsFromPEM(text) {
 			return fmt.Errorf("no certificate in %s", filepath.Join(dir, "roots.pem"))
 		}
 		return nil

@@ -307,7 +307,8 @@ func (m *measured) rotate(ctx context.Context) error {
 		return fmt.Errorf("waiting for the old root to be removed: %w", err)
 	}
 	m.confirmed, m.servers = time.Since(began), parts.Must(m.cpu())[0]-idle
-	if m.end, err = m.fleet.read(); err != nil {
+	m.end, err = m.fleet.read()
+	if err != nil {
 		return err
 	}
 	m.elapsed, m.exposed = time.Unix(0, m.end.Last).Sub(m.from), time.Unix(0, m.end.LastSafe).Sub(began)

@@ -74,7 +74,8 @@ func (p *pods) ask(ctx context.Context, over <-chan time.Time) (latencies, error
 				l.took = append(l.took, took)
 				return
 			}
-			if l.failed++; l.first == nil {
+			l.failed++
+			if l.first == nil {
 				l.first = err
 			}
 		})

@@ -52,7 +52,8 @@ func startServer(ctx context.Context, binary, dir string, text func(replica int)
 		}
 		s.replicas, addrs = append(s.replicas, r), append(addrs, r.addr)
 	}
-	if s.addr = addrs[0]; len(addrs) > 1 {
+	s.addr = addrs[0]
+	if len(addrs) > 1 {
 		s.balancer = startBalancer(addrs)
 		s.addr = s.balancer.listener.Addr().String()
 	}
@@ -68,7 +69,8 @@ func startReplica(ctx context.Context, binary, dir, text string, first bool) (_ 
 			return nil, err
 		}
 	}
-	if r.process, err = parts.Start(ctx, dir, binary, "server", "-c", r.config); err != nil {
+	r.process, err = parts.Start(ctx, dir, binary, "server", "-c", r.config)
+	if err != nil {
 		return nil, err
 	}
 	addrs, err := r.process.Addresses(ctx, filepath.Join(dir, "server.addr"))

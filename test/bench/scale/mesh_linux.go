@@ -44,7 +44,8 @@ func (s *subscription) interest() *chanceryv1.MeshInterest {
 			in.Add = append(in.Add, []byte(t))
 		}
 	}
-	if s.stale = false; len(in.Add) == 0 {
+	s.stale = false
+	if len(in.Add) == 0 {
 		return nil
 	}
 	maps.Copy(topics, s.topics)

@@ -98,7 +98,8 @@ func newWorld(equalNames bool) (*world, error) {
 			all = append(all, root)
 			w.peers = append(w.peers, p)
 		}
-		if w.bundles[td], err = trust.NewBundle(td, 1, all); err != nil {
+		w.bundles[td], err = trust.NewBundle(td, 1, all)
+		if err != nil {
 			return nil, err
 		}
 	}

@@ -120,7 +120,8 @@ func entryOf(o *custom) *naming.Entry {
 			out.Problem = "spec.workloadSelector.labels: " + err.Error()
 			return out
 		}
-		if out.Selector = naming.LabelsOf(sel.Labels); len(sel.Labels) == 0 {
+		out.Selector = naming.LabelsOf(sel.Labels)
+		if len(sel.Labels) == 0 {
 			out.Note = "spec.workloadSelector has no labels; it is treated as selecting nothing, " +
 				"since it would match every workload"
 		}

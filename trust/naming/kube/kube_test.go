@@ -70,14 +70,16 @@ func start(t *testing.T, s *apiserver.Server, kubeconfig string) *bench {
 		t.Fatal(err)
 	}
 	b := &bench{t: t, server: s, log: new(lockedBuffer)}
-	if b.engine, err = naming.New(naming.Config{RootNamespace: "istio-system", ClusterDomain: "cluster.local", Clusters: []naming.ClusterConfig{{Name: "east", Domain: td}}}); err != nil {
+	b.engine, err = naming.New(naming.Config{RootNamespace: "istio-system", ClusterDomain: "cluster.local", Clusters: []naming.ClusterConfig{{Name: "east", Domain: td}}})
+	if err != nil {
 		t.Fatal(err)
 	}
 	admin, err := clientcmd.BuildConfigFromFlags("", s.AdminKubeconfig)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if b.dynamic, err = dynamic.NewForConfig(admin); err != nil {
+	b.dynamic, err = dynamic.NewForConfig(admin)
+	if err != nil {
 		t.Fatal(err)
 	}
 	cfg, err := clientcmd.BuildConfigFromFlags("", kubeconfig)

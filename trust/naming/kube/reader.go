@@ -44,7 +44,8 @@ func New(c Config) (*Reader, error) {
 		return nil, err
 	}
 	r := &Reader{log: c.Logger}
-	if r.pods, err = followPods(c); err != nil {
+	r.pods, err = followPods(c)
+	if err != nil {
 		return nil, err
 	}
 	for _, kind := range naming.Kinds {
@@ -101,7 +102,8 @@ func newFeed(kind naming.Kind, r resource, to *naming.Cluster, log *slog.Logger)
 		Put:  func(o runtime.Object) { f.to.Put(o.(*trimmed).kept) },
 		Drop: func(o runtime.Object) { f.to.Drop(o.(*trimmed).kept.Key()) },
 	}
-	if f.watch = w; f.optional {
+	f.watch = w
+	if f.optional {
 		f.watch = &kube.KindWatch{
 			Versions: []*kube.Watch{w}, Logger: log.With("resource", f.name),
 			OnAbsent: func() { // common, so not worth more than a debug message

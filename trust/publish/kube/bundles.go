@@ -122,7 +122,8 @@ func (b *bundles) connect(ctx context.Context) error {
 				continue
 			}
 			version := certificatesv1.SchemeGroupVersion
-			if b.beta = gv != version.String(); b.beta {
+			b.beta = gv != version.String()
+			if b.beta {
 				version = certificatesv1beta1.SchemeGroupVersion
 			}
 			b.client, err = kube.Group(b.p.config.REST, b.p.config.HTTP, b.p.scheme, version)

@@ -40,7 +40,8 @@ func TestDeletedBeforeTheWriteIsAnswered(t *testing.T) {
 			t.Parallel()
 			root, late := newRoot("one"), lateAnswers{release: make(chan struct{})}
 			w := newWorld(t, server(t), []*x509.Certificate{root}, func(w *world, c *Config) {
-				if late.name = w.names[0]; resource == trustBundles {
+				late.name = w.names[0]
+				if resource == trustBundles {
 					late.name = publish.BundleName(w.signer, publish.Live)
 				}
 				c.REST, c.HTTP = account(t, w.Server, w.role())

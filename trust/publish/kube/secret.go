@@ -173,7 +173,8 @@ func (s *secret) reconcile(ctx context.Context) error {
 		return fmt.Errorf("%s keeps overwriting it", other)
 	}
 	if !current(s.pending) {
-		if s.pending, err = s.issue(ctx, want.Roots); err != nil {
+		s.pending, err = s.issue(ctx, want.Roots)
+		if err != nil {
 			return err
 		}
 	}

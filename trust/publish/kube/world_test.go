@@ -134,7 +134,8 @@ func (w *world) role(without ...string) []rbacv1.PolicyRule {
 	var rules []rbacv1.PolicyRule
 	for _, r := range role.Rules {
 		for i, name := range r.ResourceNames {
-			if r.ResourceNames[i] = to[name]; to[name] == "" {
+			r.ResourceNames[i] = to[name]
+			if to[name] == "" {
 				w.t.Fatalf("%s is not known", name)
 			}
 		}
@@ -148,7 +149,8 @@ func (w *world) role(without ...string) []rbacv1.PolicyRule {
 				verbs = append(verbs, v)
 			}
 		}
-		if r.Verbs = verbs; len(verbs) > 0 {
+		r.Verbs = verbs
+		if len(verbs) > 0 {
 			rules = append(rules, r)
 		}
 	}

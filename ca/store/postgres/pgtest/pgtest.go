@@ -140,7 +140,8 @@ func version(path string) int {
 // newCluster makes a cluster and starts it.
 func newCluster(program func(string) []string) (_ *Cluster, err error) {
 	c := &Cluster{program: program}
-	if c.dir, err = os.MkdirTemp("", "pg-"); err != nil { // not the test's folder: a socket's name has 107 bytes at most
+	c.dir, err = os.MkdirTemp("", "pg-") // not the test's folder: a socket's name has 107 bytes at most
+	if err != nil {
 		return nil, err
 	}
 	defer func() {
@@ -169,7 +170,8 @@ func newCluster(program func(string) []string) (_ *Cluster, err error) {
 // startOnAnyPort starts it on a port that nobody else has taken in the meantime.
 func (c *Cluster) startOnAnyPort() (err error) {
 	for range 5 {
-		if c.Port, err = freePort(); err != nil {
+		c.Port, err = freePort()
+		if err != nil {
 			return err
 		}
 		if err = c.start(); err == nil || !strings.Contains(err.Error(), "Address already in use") {
@@ -184,7 +186,8 @@ func (c *Cluster) Standby(t testing.TB) *Cluster {
 	t.Helper()
 	s := &Cluster{program: c.program}
 	var err error
-	if s.dir, err = os.MkdirTemp("", "pg-"); err != nil {
+	s.dir, err = os.MkdirTemp("", "pg-")
+	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(s.Remove)

@@ -88,14 +88,16 @@ func NewAWS(c AWSConfig) (a *AWS, err error) {
 	}
 	a = &AWS{config: c, maxAge: defaultInstanceAge}
 	if c.MaxAge != "" {
-		if a.maxAge, err = text.ParseDuration(c.MaxAge); err != nil || a.maxAge <= 0 {
+		a.maxAge, err = text.ParseDuration(c.MaxAge)
+		if err != nil || a.maxAge <= 0 {
 			return nil, fmt.Errorf("maxAge: %.40q is not a positive duration, such as 1h or 30d", c.MaxAge)
 		}
 	}
 	if c.Name == "" {
 		c.Name = "{instanceId}"
 	}
-	if a.rules, err = newRules(c.Claims, c.ID, c.Name); err != nil {
+	a.rules, err = newRules(c.Claims, c.ID, c.Name)
+	if err != nil {
 		return nil, err
 	}
 	return a, a.rules.checkClaims("an instance", instanceClaims)

@@ -89,14 +89,17 @@ func newRules(checks map[string]Patterns, id, name string) (r rules, err error) 
 		for _, p := range patterns {
 			alternatives = append(alternatives, strings.ReplaceAll(regexp.QuoteMeta(p), `\*`, ".*"))
 		}
-		if r.checks[claim], err = regexp.Compile("^(?:" + strings.Join(alternatives, "|") + ")$"); err != nil {
+		r.checks[claim], err = regexp.Compile("^(?:" + strings.Join(alternatives, "|") + ")$")
+		if err != nil {
 			return r, fmt.Errorf("claims.%s: %w", claim, err)
 		}
 	}
-	if r.id, err = parseIDTemplate(id); err != nil {
+	r.id, err = parseIDTemplate(id)
+	if err != nil {
 		return r, fmt.Errorf("id: %w", err)
 	}
-	if r.name, err = parseNameTemplate(name); err != nil {
+	r.name, err = parseNameTemplate(name)
+	if err != nil {
 		return r, fmt.Errorf("name: %w", err)
 	}
 	return r, nil
@@ -134,10 +137,12 @@ func (r rules) apply(c claims) (out Result, err error) {
 				strings.Join(values, ", "))
 		}
 	}
-	if out.Path, err = r.id.path(c); err != nil {
+	out.Path, err = r.id.path(c)
+	if err != nil {
 		return out, refuse(ReasonClaim, "cannot derive the ID: %v", err)
 	}
-	if out.Name, err = r.name.render(c); err != nil {
+	out.Name, err = r.name.render(c)
+	if err != nil {
 		return out, refuse(ReasonClaim, "cannot derive the machine's name: %v", err)
 	}
 	return out, nil

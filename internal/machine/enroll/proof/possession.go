@@ -62,7 +62,8 @@ func Prove(certificateFile, keyFile string, b Binding, now time.Time) (Possessio
 		p.Chain = append(p.Chain, c.Raw)
 	}
 	_, opts := algorithmOf(key.Public())
-	if p.Signature, err = crypto.SignMessage(key, rand.Reader, b.message(p.Time), opts); err != nil {
+	p.Signature, err = crypto.SignMessage(key, rand.Reader, b.message(p.Time), opts)
+	if err != nil {
 		return Possession{}, fmt.Errorf("signing with %s: %w", keyFile, err)
 	}
 	return p, nil

@@ -81,7 +81,8 @@ func (e emulator) Write(command []byte) (int, error) {
 
 func (d *Device) loadKey() (err error) {
 	if stored, err := (tpm2.ReadPublic{ObjectHandle: keyHandle}).Execute(d.tpm); err == nil {
-		if d.Key, err = standardKey(stored.OutPublic); err == nil {
+		d.Key, err = standardKey(stored.OutPublic)
+		if err == nil {
 			d.key = tpm2.NamedHandle{Handle: keyHandle, Name: stored.Name}
 			return nil
 		}

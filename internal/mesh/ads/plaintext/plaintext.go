@@ -142,7 +142,8 @@ func (s *Scanner) add(line []byte) bool {
 	if e.Event == Refused || strictRule.MatchString(e.Details) {
 		sender.Refused++
 	}
-	if sender.Entries++; e.Start.After(sender.Last) {
+	sender.Entries++
+	if e.Start.After(sender.Last) {
 		sender.Last = e.Start
 	}
 	s.workloads[workload] = true

@@ -82,7 +82,8 @@ func (s *Service) inspectAgent(ctx context.Context, w *subject, a agents.Agent) 
 	}
 	out.PolicyGeneration, out.PolicyError = a.Policies(w.namespace, w.name)
 	var err error
-	if out.Report, err = query(ctx, a, w.uid); err == nil {
+	out.Report, err = query(ctx, a, w.uid)
+	if err == nil {
 		for _, id := range out.Report.GetIdentities() {
 			if id.GetSvid() != nil {
 				s.withRevocation(id.GetSvid())

@@ -104,7 +104,8 @@ func (s *Service) describeServed(out *inspectionv1.IdentityInUse, a *agents.Agen
 	}
 	out.Cluster = a.Origin.Cluster
 	if !a.NodeMode {
-		if out.Pod = a.Origin.PodName; out.Pod == "" {
+		out.Pod = a.Origin.PodName
+		if out.Pod == "" {
 			out.Pod, _ = s.podByHash(out.Cluster, []byte(a.Pod))
 		}
 	} else if pod, node := s.podByHash(out.Cluster, x.GetPodHash()); node == out.Node {

@@ -67,7 +67,8 @@ func (r *recentRefusals) add(key refusalKey, detail, remote string, limit int) {
 		if len(r.rows) >= limit {
 			oldest := r.order.Remove(r.order.Back()).(*refusal)
 			delete(r.rows, oldest.refusalKey)
-			if r.bySource[oldest.source]--; r.bySource[oldest.source] == 0 {
+			r.bySource[oldest.source]--
+			if r.bySource[oldest.source] == 0 {
 				delete(r.bySource, oldest.source)
 			}
 		}

@@ -129,7 +129,8 @@ func (s *Service) findPod(
 	w.uid, w.hash, w.node = p.UID, string(csr.PodHash(w.cluster, p.UID)), p.Node
 	w.addresses, w.nodeAgents, w.nodeAgentPods = p.Addresses, p.NodeAgents, p.NodeAgentPods
 	var err error
-	if w.id, err = trust.WorkloadID(s.present(), w.namespace, p.ServiceAccount); err != nil {
+	w.id, err = trust.WorkloadID(s.present(), w.namespace, p.ServiceAccount)
+	if err != nil {
 		resp.IdentityError = fmt.Sprintf("service account %q does not form a SPIFFE ID: %v", p.ServiceAccount, err)
 	}
 	return w, nil
@@ -149,7 +150,8 @@ func (s *Service) findMachine(
 	resp.Machine = &inspectionv1.InspectedMachine{Enrolled: m != nil && !m.Expired(time.Now())}
 	if m != nil {
 		var err error
-		if w.id, err = trust.ParseID(s.present().URI() + m.Path); err != nil {
+		w.id, err = trust.ParseID(s.present().URI() + m.Path)
+		if err != nil {
 			resp.IdentityError = err.Error()
 		}
 	}

@@ -42,7 +42,8 @@ func newReviewer(kubeconfig string) (*reviewer, error) {
 	metav1.AddToGroupVersion(scheme, certificatesv1.SchemeGroupVersion)
 	metav1.AddToGroupVersion(scheme, authorizationv1.SchemeGroupVersion)
 	r := new(reviewer)
-	if r.requests, err = kube.Group(config, client, scheme, certificatesv1.SchemeGroupVersion); err != nil {
+	r.requests, err = kube.Group(config, client, scheme, certificatesv1.SchemeGroupVersion)
+	if err != nil {
 		return nil, err
 	}
 	r.reviews, err = kube.Group(config, client, scheme, authorizationv1.SchemeGroupVersion)

@@ -177,7 +177,8 @@ func (s *recordSearch) compressed(path string) error {
 }
 
 func (s *recordSearch) scan(size int64) error {
-	if s.budget -= size + 1; s.budget < 0 {
+	s.budget -= size + 1
+	if s.budget < 0 {
 		return errScanLimit
 	}
 	return s.ctx.Err()

@@ -44,14 +44,16 @@ func (s *slots) take(ctx context.Context) (release func(), err error) {
 }
 
 func (s *slots) add(caller access.Caller, n int) {
-	if s.all += n; caller.Role != access.Viewer {
+	s.all += n
+	if caller.Role != access.Viewer {
 		return
 	}
 	if s.byViewer == nil {
 		s.byViewer = map[string]int{}
 	}
 	s.viewers += n
-	if s.byViewer[caller.Name] += n; s.byViewer[caller.Name] == 0 {
+	s.byViewer[caller.Name] += n
+	if s.byViewer[caller.Name] == 0 {
 		delete(s.byViewer, caller.Name)
 	}
 }

@@ -46,7 +46,8 @@ func (l *limitedListener) add(c *limitedConn) (evicted *limitedConn) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	c.timer = time.AfterFunc(pendingTime, func() { c.Close() })
-	if l.pending = append(l.pending, c); len(l.pending) <= maxPending {
+	l.pending = append(l.pending, c)
+	if len(l.pending) <= maxPending {
 		return nil
 	}
 	count := map[string]int{}

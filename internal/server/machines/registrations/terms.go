@@ -55,7 +55,8 @@ func parseTerms(q *registrationsv1.CreateRegistrationRequest, r *document.Regist
 			r.DNSNames = append(r.DNSNames, name)
 		}
 	}
-	if r.CommonName = q.GetCommonName(); r.CommonName != "" {
+	r.CommonName = q.GetCommonName()
+	if r.CommonName != "" {
 		if err := hostname.CheckCommonName(r.CommonName); err != nil {
 			return err
 		}

@@ -90,7 +90,8 @@ func (f *floor) acknowledge(mine *uint64, version string) {
 	defer f.mu.Unlock()
 	if version == fmt.Sprint(f.version) && *mine < f.version {
 		*mine = f.version
-		if f.behind--; f.behind == 0 {
+		f.behind--
+		if f.behind == 0 {
 			close(f.all)
 		}
 	}

@@ -77,7 +77,8 @@ type reader struct {
 
 func (r *reader) cluster(ctx context.Context) (out *Cluster, err error) {
 	out = &Cluster{}
-	if out.Pods, err = r.list(ctx, "/api/v1/pods", "Pod", "v1"); err != nil {
+	out.Pods, err = r.list(ctx, "/api/v1/pods", "Pod", "v1")
+	if err != nil {
 		return nil, err
 	}
 	for _, k := range frontend.Kinds() {

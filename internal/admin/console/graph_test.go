@@ -95,6 +95,36 @@ func TestCoverageCountsOnlyWhatIsEnforced(t *testing.T) {
 	b.name, b.notices = "c", nil
 	wantRows(t, browse(t, a.serve(t), b.serve(t))("mesh?q=bank"),
 		"bank 2 0 of 2 1 with plaintext 1 on some ports 1 of 2 1 open to all")
+
+	// A replica that does not know the pod yet says nothing about its proxy.
+	b.pods = podsOf("bank/ledger")
+	for _, get := range []func(string, ...string) string{browse(t, a.serve(t), b.serve(t)), browse(t, b.serve(t), a.serve(t))} {
+		wantRows(t, get("mesh?q=bank"), "bank 2 1 not enforced 0 of 2 1 on some ports 0 of 2 1 open to all")
+	}
+}
+
+func TestCoverageOfDefaultPoliciesAndInvalidDryRuns(t *testing.T) {
+	withDefault := func(name, defaultPolicy string) policy.Workload {
+		p := podsOf(name)[0]
+		p.Pod = &policy.Pod{Annotations: map[string]string{"config.linkerd.io/default-inbound-policy": defaultPolicy}}
+		return p
+	}
+	a := &fakeReplica{name: "a", replicas: "a", pods: []policy.Workload{
+		withDefault("cluster/web", "cluster-unauthenticated"), withDefault("deny/web", "deny"),
+		podsOf("invalid/web")[0], withDefault("mesh/web", "all-authenticated"), withDefault("replicas/web", "deny"),
+		withDefault("rollout/web", "deny"), withDefault("rollout/web", "all-unauthenticated"),
+		withDefault("rollout/web", "deny"),
+	}, objects: [][]byte{[]byte(`{"apiVersion": "security.istio.io/v1", "kind": "AuthorizationPolicy",
+		"metadata": {"namespace": "invalid", "name": "all", "annotations": {"istio.io/dry-run": "true"}},
+		"spec": {"rules": [{"from": [{"source": {"ipBlocks": ["no address"]}}]}]}}`)}}
+	b := &fakeReplica{name: "c", replicas: "a", pods: []policy.Workload{withDefault("replicas/web", "all-unauthenticated")}}
+	wantRows(t, browse(t, a.serve(t), b.serve(t))("mesh"),
+		"cluster 1 0 of 1 1 with plaintext 0 of 1 1 open to all",
+		"deny 1 1 of 1 1 of 1",
+		"invalid 1 0 of 1 1 with plaintext 1 of 1",
+		"mesh 1 1 of 1 0 of 1 1 open to all",
+		"replicas 1 0 of 1 1 on some ports 0 of 1 1 partly restricted",
+		"rollout 1 0 of 1 1 on some ports 0 of 1 1 partly restricted")
 }
 
 func TestGraphNamesTheWidestGroupsOfCallers(t *testing.T) {

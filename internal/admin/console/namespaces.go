@@ -15,8 +15,8 @@ import (
 // tally counts workloads by the extent of a protection.
 type tally struct{ All, Part, None int }
 
-func (t *tally) add(extent string) {
-	switch coverage.Extent(extent) {
+func (t *tally) add(extent coverage.Extent) {
+	switch extent {
 	case coverage.All:
 		t.All++
 	case coverage.Part:
@@ -35,14 +35,22 @@ type census struct {
 	MTLS, Authorization tally
 }
 
-func (c *census) add(group *chanceryv1.WorkloadCoverage, unenforced bool) {
+// protection is what the replicas together say about one workload.
+type protection struct {
+	namespace                string
+	mutualTLS, authorization coverage.Extent
+	replicas                 int // that know the workload
+	unenforced               bool
+}
+
+func (c *census) add(p *protection) {
 	c.Workloads++
-	if unenforced {
+	if p.unenforced {
 		c.Unenforced++
 		return
 	}
-	c.MTLS.add(group.MutualTls)
-	c.Authorization.add(group.Authorization)
+	c.MTLS.add(p.mutualTLS)
+	c.Authorization.add(p.authorization)
 }
 
 type namespaces struct {
@@ -63,19 +71,12 @@ func loadNamespaces(ctx context.Context, f *fleet, query url.Values) (any, error
 		return new(namespaces), err
 	}
 	v, byName := &namespaces{Enabled: true, Search: query.Get("q")}, map[string]*census{}
-	groups, unenforced := m.coverage()
-	counted := map[uint64]bool{} // several replicas may know a workload
-	for _, g := range groups {
-		if byName[g.Namespace] == nil {
-			byName[g.Namespace] = &census{Name: g.Namespace}
+	for _, p := range m.coverage() {
+		if byName[p.namespace] == nil {
+			byName[p.namespace] = &census{Name: p.namespace}
 		}
-		for _, w := range g.Workloads {
-			if !counted[w] {
-				counted[w] = true
-				byName[g.Namespace].add(g, unenforced[w])
-				v.Mesh.add(g, unenforced[w])
-			}
-		}
+		byName[p.namespace].add(p)
+		v.Mesh.add(p)
 	}
 	var rows []*census
 	for _, name := range slices.Sorted(maps.Keys(byName)) {
@@ -87,9 +88,10 @@ func loadNamespaces(ctx context.Context, f *fleet, query url.Values) (any, error
 	return v, nil
 }
 
-// coverage returns the groups of all replicas, and the workloads with a pod that all of them report as unenforced. Only
-// one replica may know of a pod's own Envoy.
-func (m *mesh) coverage() (groups []*chanceryv1.WorkloadCoverage, unenforced map[uint64]bool) {
+// coverage returns the protection of each workload. A workload is unenforced if all replicas that know it say so about
+// one of its pods, because only one replica may know of a pod's own Envoy.
+func (m *mesh) coverage() map[uint64]*protection {
+	all, reports := map[uint64]*protection{}, map[[2]uint64]int{}
 	for _, e := range m.exports {
 		if len(e.pods) > 0 { // an older server has sent them instead
 			e.Summary = paging.CoverWorkloads(slices.Values(e.pods), e.Objects, m.attacher().Preview,
@@ -97,13 +99,26 @@ func (m *mesh) coverage() (groups []*chanceryv1.WorkloadCoverage, unenforced map
 					return e.notices[[2]string{cluster, namespace + "/" + pod}]
 				})
 		}
-		groups = append(groups, e.Summary.Coverage...)
-	}
-	unenforced = map[uint64]bool{}
-	for pod, workload := range m.exports[0].Summary.Unenforced {
-		if !slices.ContainsFunc(m.exports, func(e *export) bool { return e.Summary.Unenforced[pod] != workload }) {
-			unenforced[workload] = true
+		for _, g := range e.Summary.Coverage {
+			mutualTLS, authorization := coverage.Extent(g.MutualTls), coverage.Extent(g.Authorization)
+			for _, workload := range g.Workloads {
+				p := all[workload]
+				if p == nil {
+					p = &protection{namespace: g.Namespace, mutualTLS: mutualTLS, authorization: authorization}
+					all[workload] = p
+				}
+				p.mutualTLS, p.authorization = p.mutualTLS.With(mutualTLS), p.authorization.With(authorization)
+				p.replicas++
+			}
+		}
+		for pod, workload := range e.Summary.Unenforced {
+			reports[[2]uint64{workload, pod}]++
 		}
 	}
-	return groups, unenforced
+	for key, count := range reports {
+		if p := all[key[0]]; p != nil && count == p.replicas {
+			p.unenforced = true
+		}
+	}
+	return all
 }

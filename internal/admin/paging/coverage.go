@@ -2,6 +2,7 @@ package paging
 
 import (
 	"iter"
+	"reflect"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/internal/enforcement"
@@ -10,14 +11,21 @@ import (
 	"github.com/chancery-project/chancery/policy/workloads"
 )
 
-// CoverWorkloads answers a query with want_coverage. It calls setOf for one pod of each workload, and noticesOf for
-// every pod. Sending the pods instead would take the console about three times as long.
+// covered is the protection of a workload's pods so far.
+type covered struct {
+	last                     policy.Workload // the pod that was evaluated last
+	mutualTLS, authorization coverage.Extent
+}
+
+// CoverWorkloads answers a query with want_coverage. It calls setOf for each pod whose policies may differ from those
+// of the workload's previous pod, and noticesOf for every pod. Sending the pods instead would take the console about
+// three times as long.
 func CoverWorkloads(
 	pods iter.Seq[policy.Workload], objects [][]byte, setOf func(policy.Workload) *policy.Set,
 	noticesOf func(cluster, namespace, pod string) []enforcement.Notice,
 ) *chanceryv1.WorkloadSummary {
 	sum, volatile := &chanceryv1.WorkloadSummary{Unenforced: map[uint64]uint64{}}, volatileIn(objects)
-	groups, seen := map[[3]string]*chanceryv1.WorkloadCoverage{}, map[uint64]bool{}
+	seen := map[uint64]*covered{}
 	for p := range pods {
 		sum.Pods++
 		workload := Fingerprint([]byte(WorkloadKey(workloads.NameOf(&p, volatile), &p, volatile)))
@@ -26,14 +34,22 @@ func CoverWorkloads(
 				sum.Unenforced[Fingerprint([]byte(p.String()))] = workload
 			}
 		}
-		if seen[workload] {
+		before := seen[workload]
+		if before != nil && before.last.Cluster == p.Cluster && reflect.DeepEqual(before.last.Pod, p.Pod) {
 			continue
 		}
-		seen[workload] = true
-		key := [3]string{p.Namespace, string(coverage.None), string(coverage.None)}
+		c := &covered{p, coverage.None, coverage.None}
 		if set := setOf(p); set != nil { // nil while its cluster's policies are not synced, which the export reports
-			key[1], key[2] = string(coverage.MutualTLS(set)), string(coverage.Authorization(set))
+			c.mutualTLS, c.authorization = coverage.MutualTLS(set), coverage.Authorization(set)
 		}
+		if before != nil {
+			c.mutualTLS, c.authorization = c.mutualTLS.With(before.mutualTLS), c.authorization.With(before.authorization)
+		}
+		seen[workload] = c
+	}
+	groups := map[[3]string]*chanceryv1.WorkloadCoverage{}
+	for workload, c := range seen {
+		key := [3]string{c.last.Namespace, string(c.mutualTLS), string(c.authorization)}
 		if groups[key] == nil {
 			groups[key] = &chanceryv1.WorkloadCoverage{Namespace: key[0], MutualTls: key[1], Authorization: key[2]}
 			sum.Coverage = append(sum.Coverage, groups[key])

@@ -19,6 +19,14 @@ const (
 	All  Extent = "all"
 )
 
+// With returns the extent of two parts of a workload together, such as pods with different policies.
+func (e Extent) With(other Extent) Extent {
+	if e != other {
+		return Part
+	}
+	return e
+}
+
 // MutualTLS returns on how many ports the workload requires a client certificate, by its mode or by Linkerd's grants.
 func MutualTLS(set *policy.Set) Extent {
 	return onPorts(set, func(port uint16) bool {
@@ -35,10 +43,10 @@ func Authorization(set *policy.Set) Extent {
 	var allows, allowsAll, denies bool
 	for _, a := range set.Authorizations {
 		switch {
-		case a.DryRun || a.Action == policy.Audit:
-		case a.Broken == "" && strings.HasPrefix(a.Ref.Name, "chancery:"): // the server's own denial of revoked identities
-		case a.Broken != "":
+		case a.Broken != "": // denies everything, even as a dry run
 			return All
+		case a.DryRun || a.Action == policy.Audit:
+		case strings.HasPrefix(a.Ref.Name, "chancery:"): // the server's own denial of revoked identities
 		case a.Action == policy.Allow:
 			allows = true
 			allowsAll = allowsAll || slices.ContainsFunc(a.Rules, func(r policy.Rule) bool {
@@ -52,7 +60,10 @@ func Authorization(set *policy.Set) Extent {
 		return All
 	}
 	ports := onPorts(set, func(port uint16) bool {
-		return !slices.ContainsFunc(set.Port(port).Grants, (*policy.Grant).Open)
+		// Linkerd's default policies admit the whole cluster or mesh, although no policy names it.
+		return !slices.ContainsFunc(set.Port(port).Grants, func(g *policy.Grant) bool {
+			return g.Open() || g.Ref.Kind == policy.KindDefault
+		})
 	})
 	if denies && ports == None {
 		return Part

@@ -60,6 +60,7 @@ type fleet struct {
 	parser   *exportParser
 	failures []error
 	judged   bool
+	gapsMu   sync.Mutex // a page may make calls in parallel
 }
 
 // survey asks every replica for its status, and starts to ask for its agents, with byNode by node. Call judge before
@@ -257,6 +258,8 @@ func gather[R any](f *fleet, call func(*adminclient.Conn) (R, error)) ([]R, erro
 
 // addGap records a gap once, although a page may repeat a call.
 func (f *fleet) addGap(gap string) {
+	f.gapsMu.Lock()
+	defer f.gapsMu.Unlock()
 	if !slices.Contains(f.Gaps, gap) {
 		f.Gaps = append(f.Gaps, gap)
 	}

@@ -116,16 +116,24 @@ func (o *overview) countIdentities(ctx context.Context, f *fleet, refused []*ins
 	if len(refused) == 0 {
 		_, o.InUse, err = askIdentities(ctx, f, new(inspectionv1.IdentityQuery))
 	}
-	for _, r := range refused {
-		var rows []*inspectionv1.IdentityInUse
-		rows, o.InUse, err = askIdentities(ctx, f, &inspectionv1.IdentityQuery{Search: r.Pod, Limit: pageSize})
-		if err != nil {
-			return err
-		}
-		usable := func(x *inspectionv1.IdentityInUse) bool { return x.Pod == r.Pod && !x.Revoked }
-		if len(f.Gaps)+len(f.Unasked) == 0 && o.InUse.Matching == uint64(len(rows)) && !slices.ContainsFunc(rows, usable) {
-			o.Pods = append(o.Pods, r)
+	type answer struct {
+		rows   []*inspectionv1.IdentityInUse
+		counts *inspectionv1.IdentityCounts
+	}
+	answers, errs := each(refused, func(r *inspectionv1.RecentRefusal) (a answer, err error) {
+		a.rows, a.counts, err = askIdentities(ctx, f, &inspectionv1.IdentityQuery{Search: r.Pod, Limit: pageSize})
+		return a, err
+	})
+	if err = cmp.Or(err, cmp.Or(errs...)); err != nil {
+		return err
+	}
+	for i, a := range answers {
+		o.InUse = a.counts
+		usable := func(x *inspectionv1.IdentityInUse) bool { return x.Pod == refused[i].Pod && !x.Revoked }
+		complete := len(f.Gaps)+len(f.Unasked) == 0 && a.counts.Matching == uint64(len(a.rows))
+		if complete && !slices.ContainsFunc(a.rows, usable) {
+			o.Pods = append(o.Pods, refused[i])
 		}
 	}
-	return err
+	return nil
 }

@@ -33,10 +33,10 @@ func TestExplain(t *testing.T) {
 	}
 	want := []string{
 		"AUDIT c-audit[0] matched=true decided=false matches",
-		`DENY b-deny[0] matched=false decided=false namespace is "cluster.local/ns/shop/sa/web", which is excluded by shop or bank`,
+		`DENY b-deny[0] matched=false decided=false namespace is that of "cluster.local/ns/shop/sa/web", which is excluded by shop or bank`,
 		"DENY d-dry[0] matched=true decided=false matches",
 		"DENY e-none[-1] matched=false decided=false the policy has no rules, so it never matches",
-		`ALLOW a-allow[0] matched=false decided=false namespace is "cluster.local/ns/shop/sa/web", not other or third; principal is "cluster.local/ns/shop/sa/web", not x; path is "/v1/orders/7", not /admin/*; header[x-secret] is different or absent, not s3cret`,
+		`ALLOW a-allow[0] matched=false decided=false namespace is that of "cluster.local/ns/shop/sa/web", not other or third; principal is "cluster.local/ns/shop/sa/web", not x; path is "/v1/orders/7", not /admin/*; header[x-secret] is different or absent, not s3cret`,
 		"ALLOW a-allow[1] matched=true decided=true matches",
 	}
 	if !slices.Equal(got, want) {

@@ -78,6 +78,9 @@ func (f *Facts) has(m *Match) string {
 		if f.principal == "" {
 			return "absent (no identity)"
 		}
+		if m.Field != FieldPrincipal { // these are matched as parts of the principal
+			return "that of " + quote(f.principal)
+		}
 		return quote(f.principal)
 	case FieldSourceIP:
 		return quote(addr(f.source))

@@ -206,8 +206,8 @@ func waitsFor(s *statusJSON, g *gateJSON) (all []string) {
 	}
 	all = append(all, sample...)
 	if len(lagging.Errors) == 0 {
-		return append(all, fmt.Sprintf("INCOMPLETE: %d of these may be described only by a status record; "+
-			"for all details, give --admin the address of every replica", lagging.Unlisted))
+		return append(all, fmt.Sprintf("INCOMPLETE: %d of these may be described only by a status record, which "+
+			"can be some seconds old. If the CA has further replicas, give --admin the address of each", lagging.Unlisted))
 	}
 	return append(all, fmt.Sprintf("INCOMPLETE: %d of these may be described only by a status record: %s",
 		lagging.Unlisted, strings.Join(lagging.Errors, "; ")))

@@ -130,13 +130,14 @@ func (c *callee) findCallers(e *policy.Effective, own trust.Domain, accounts []a
 	if len(reaches) > 0 {
 		floor = add(slices.Min(reaches), floor, func() source { return everyone })
 	}
-	floors := slices.Repeat([]reach{floor}, len(accounts))
+	floors, named := slices.Repeat([]reach{floor}, len(accounts)), newAccountFilter(e.Set())
 	for start, end := 0, 1; end <= len(accounts); end++ {
 		namespace := accounts[start].namespace
 		if end < len(accounts) && accounts[end].namespace == namespace {
 			continue
 		}
-		if end-start > 1 {
+		// A namespace's only account stands for all of them, unless a policy may name it.
+		if end-start > 1 || !named.selects(accounts[start].name) {
 			shared := add(slices.Min(reaches[start:end]), floor, func() source {
 				return source{Name: "Every workload", Detail: "in " + namespace, Class: "group",
 					Link: link("graph", nil, "namespace", namespace)}

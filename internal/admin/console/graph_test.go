@@ -143,6 +143,12 @@ func TestGraphNamesTheWidestGroupsOfCallers(t *testing.T) {
 		"bank/ledger Anyone even in plaintext: some requests; Every workload with mutual TLS: all requests;")
 	get("graph?q=bare", "Others may get through")
 	get("graph?namespace=hop", "No workload matches")
+
+	// A policy that names a namespace admits more than the one account that it has now.
+	get = browse(t, (&fakeReplica{name: "a", replicas: "a", pods: podsOf("bank/teller", "pay/ledger", "shop/db"),
+		objects: [][]byte{istio("AuthorizationPolicy", "shop/db",
+			`"rules": [{`+from("namespaces", "pay")+`}, {`+from("serviceAccounts", "bank/teller")+`}]`)}}).serve(t))
+	wantRows(t, get("graph?q=db"), "shop/db Every workload in pay: all requests; teller in bank: all requests;")
 }
 
 func TestLinkerdsGrantsCount(t *testing.T) {

@@ -87,7 +87,7 @@ func planFor(s *checkup.State, c *checkup.Certificate, rootMaxAge *int64) (time.
 	case root && *rootMaxAge > 0:
 		return c.NotBefore.Add(time.Duration(*rootMaxAge) * time.Second), "Rotates"
 	case root:
-		return never, "Rotate it with `chancery rotate start --root`"
+		return never, "Not renewed automatically. Before it expires, run `chancery rotate start --root`"
 	case s.RenewedBy == checkup.RenewedByServer:
 		return half, "Rotates"
 	case s.RenewedBy == checkup.RenewedByParent:

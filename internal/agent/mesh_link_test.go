@@ -103,7 +103,7 @@ func (w *meshWorld) connect(replica int, released bool) {
 		first.MeshInterest = nil
 	}
 	l.requests <- first
-	go w.replicas[replica].Serve(agents.Caller{ID: "agent", Origin: agents.Origin{Cluster: "east", Node: "a"}}, l)
+	go w.replicas[replica].ServeCaller(&agents.Caller{ID: "agent", Origin: agents.Origin{Cluster: "east", Node: "a"}}, l)
 	go func() {
 		for l.ctx.Err() == nil {
 			interest, changed := w.agent.NextInterest()

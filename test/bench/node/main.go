@@ -61,7 +61,7 @@ func main() {
 	b.agent()
 	if *clusterPods > 0 {
 		b.fillCluster()
-		fmt.Printf("server peak at %d pods without streaming lists: %d MiB (target 200), last release %d MiB\n",
+		fmt.Printf("server peak at %d pods without streaming lists: %d MiB (target 200), 0.1.0 %d MiB\n",
 			*clusterPods, b.serverPeak(b.binary), b.serverPeak(tools+"/released/chancery"))
 	}
 }
@@ -159,8 +159,13 @@ func (b *bench) fillCluster() {
 	parts.Check(g.Wait())
 }
 
+// serverPeak gives the binary a state of its own, because an earlier release cannot open a later one's.
 func (b *bench) serverPeak(binary string) (mib int) {
-	server := b.start(binary, "server")
+	own := *b
+	own.dir = parts.Must(os.MkdirTemp(b.dir, "peak"))
+	own.write("server.yaml", "%s", parts.Must(os.ReadFile(b.dir+"/server.yaml")))
+	parts.Check(parts.MakeAuthority(b.ctx, binary, own.dir+"/server.yaml"))
+	server := own.start(binary, "server")
 	defer server.Kill()
 	b.await(server, "/metrics", `(server_cluster_ready\S* 1|naming_cluster_unread\S* 0)\n`, 2)
 	peak := regexp.MustCompile(`VmHWM:\s*(\d+)`).FindSubmatch(parts.Must(os.ReadFile(fmt.Sprintf("/proc/%d/status", server.PID()))))

@@ -77,6 +77,7 @@ func (f *fleet) measure(
 ) error {
 	ctx, cancel := context.WithTimeout(ctx, f.limit)
 	defer cancel()
+	f.rejected = map[string]bool{}
 	began, before, peak := time.Now(), f.cpu(), f.watchPeak(ctx)
 	err := command()
 	if err == nil {
@@ -103,6 +104,9 @@ func (f *fleet) measure(
 	if target > 0 {
 		fmt.Fprintf(f.out, " target=%.0f", target.Seconds())
 	}
+	if len(f.rejected) > 0 {
+		fmt.Fprintf(f.out, " rejected-after-deadline=%d", len(f.rejected))
+	}
 	fmt.Fprintf(f.out, " finished=%.1fs parent-cpu=%.1fs parent-peak=%.0fMB downstream-cpu=%.1fs agents-cpu=%.1fs\n",
 		finished.Seconds(), (after.parent - before.parent).Seconds(), <-peak,
 		(after.downstream - before.downstream).Seconds(), (after.agents - before.agents).Seconds())
@@ -112,7 +116,7 @@ func (f *fleet) measure(
 // await polls a condition, and meanwhile checks that the servers run and the agents accept each other.
 func (f *fleet) await(ctx context.Context, every time.Duration, condition func() error) error {
 	for {
-		if err := errors.Join(f.parent.Ended(), f.checkClusters()); err != nil {
+		if err := errors.Join(f.parent.Ended(), f.checkClusters(ctx)); err != nil {
 			return err
 		}
 		err := condition()
@@ -127,8 +131,9 @@ func (f *fleet) await(ctx context.Context, every time.Duration, condition func()
 	}
 }
 
-// checkClusters verifies each agent's SVID as a proxy in the cluster before it would.
-func (f *fleet) checkClusters() error {
+// checkClusters verifies each agent's SVID as a proxy in the cluster before it would. A rejection is an error,
+// unless the deadline has passed a gate: the clusters that it left behind may lack the new root or a new issuer's CRL.
+func (f *fleet) checkClusters(ctx context.Context) error {
 	for i, c := range f.clusters {
 		if err := c.Ended(); err != nil {
 			return err
@@ -145,7 +150,11 @@ func (f *fleet) checkClusters() error {
 			err = crls.Covers(peer.Chain[0], now)
 		}
 		if err != nil {
-			return fmt.Errorf("the agent of %s rejects the SVID of %s: %w", c.name, next.name, err)
+			status, _ := f.admin.GetRotation(ctx, new(chanceryv1.GetRotationRequest))
+			if len(status.GetRotation().GetOverrides()) == 0 {
+				return fmt.Errorf("the agent of %s rejects the SVID of %s: %w", c.name, next.name, err)
+			}
+			f.rejected[c.name] = true
 		}
 		c.checked = [2]*trust.Identity{own, peer}
 	}

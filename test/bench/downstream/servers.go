@@ -39,6 +39,7 @@ type fleet struct {
 	admin      chanceryv1.AdminClient
 	downstream downstreamv1.DownstreamClient
 	clusters   []*cluster
+	rejected   map[string]bool // the clusters whose agents rejected a peer after this measurement's deadline
 }
 
 // server is a running server.

@@ -36,6 +36,7 @@ type idleFleet struct {
 	replicas []*Registry
 	machines []enrollment
 	now      time.Time
+	rounds   int // so far; the machines' moves follow it, so that no result depends on the time of day
 }
 
 func newIdleFleet(tb testing.TB, st store.Store, size int) *idleFleet {
@@ -102,8 +103,9 @@ func (f *idleFleet) flush() {
 // the next replica every six hours.
 func (f *idleFleet) run(d time.Duration, storeContacts func(*Registry, context.Context) error) (worst time.Duration) {
 	for end := f.now.Add(d); f.now.Before(end); f.now = f.now.Add(pruneEvery) {
+		f.rounds++
 		for i, e := range f.machines {
-			moves := (int(f.now.Unix()/60) + i) / 360
+			moves := (f.rounds + i) / 360
 			f.replicas[(i+moves)%len(f.replicas)].contacts.last[e] = f.now
 		}
 		for _, r := range f.replicas {

@@ -98,7 +98,9 @@ var subscriptionLimit = nsquota.Cost{Count: maxAllWorkloads, Bytes: maxPolicyByt
 // withinShare reports whether a namespace may take more. It may use no more than would remain free, so that it cannot
 // take a total from the others, however many nodes it runs on. The caller holds mu.
 func (d *PolicyRegistry) withinShare(namespace string, workloads, bytes int) bool {
-	var more nsquota.Cost // the new total, and the namespace's increase
+	// The rule is: namespace + increase <= limit - (total + increase). Fits compares the namespace's use plus a cost
+	// with the limit, so the cost is the total plus twice the increase. A resource that does not grow is not checked.
+	var more nsquota.Cost
 	if workloads > 0 {
 		more.Count = d.all + 2*workloads
 	}

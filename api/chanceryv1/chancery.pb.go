@@ -7858,8 +7858,10 @@ type WorkloadSummary struct {
 	// With want_coverage, all workloads in groups.
 	Coverage []*WorkloadCoverage `protobuf:"bytes,5,rep,name=coverage,proto3" json:"coverage,omitempty"`
 	// With want_coverage, the pods that have a policy that no proxy enforces. The key is the hash of the pod's
-	// NAMESPACE/NAME, and the value is that of its workload's key.
-	Unenforced    map[uint64]uint64 `protobuf:"bytes,6,rep,name=unenforced,proto3" json:"unenforced,omitempty" protobuf_key:"fixed64,1,opt,name=key" protobuf_val:"fixed64,2,opt,name=value"`
+	// CLUSTER/NAMESPACE/NAME, and the value is that of its workload's key.
+	Unenforced map[uint64]uint64 `protobuf:"bytes,6,rep,name=unenforced,proto3" json:"unenforced,omitempty" protobuf_key:"fixed64,1,opt,name=key" protobuf_val:"fixed64,2,opt,name=value"`
+	// With want_coverage, the hashes of all other pods.
+	OtherPods     []uint64 `protobuf:"fixed64,7,rep,packed,name=other_pods,json=otherPods,proto3" json:"other_pods,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7932,6 +7934,13 @@ func (x *WorkloadSummary) GetCoverage() []*WorkloadCoverage {
 func (x *WorkloadSummary) GetUnenforced() map[uint64]uint64 {
 	if x != nil {
 		return x.Unenforced
+	}
+	return nil
+}
+
+func (x *WorkloadSummary) GetOtherPods() []uint64 {
+	if x != nil {
+		return x.OtherPods
 	}
 	return nil
 }
@@ -10299,7 +10308,7 @@ const file_chancery_proto_rawDesc = "" +
 	"\rwant_accounts\x18\x06 \x01(\bR\fwantAccounts\x12\x1c\n" +
 	"\tnamespace\x18\a \x01(\tR\tnamespace\x12#\n" +
 	"\rwant_coverage\x18\b \x01(\bR\fwantCoverageB\a\n" +
-	"\x05_name\"\xb7\x02\n" +
+	"\x05_name\"\xd6\x02\n" +
 	"\x0fWorkloadSummary\x12\x12\n" +
 	"\x04pods\x18\x01 \x01(\x04R\x04pods\x12\x16\n" +
 	"\x06before\x18\x02 \x03(\x06R\x06before\x12\x14\n" +
@@ -10308,7 +10317,9 @@ const file_chancery_proto_rawDesc = "" +
 	"\bcoverage\x18\x05 \x03(\v2\x1d.chancery.v1.WorkloadCoverageR\bcoverage\x12L\n" +
 	"\n" +
 	"unenforced\x18\x06 \x03(\v2,.chancery.v1.WorkloadSummary.UnenforcedEntryR\n" +
-	"unenforced\x1a=\n" +
+	"unenforced\x12\x1d\n" +
+	"\n" +
+	"other_pods\x18\a \x03(\x06R\totherPods\x1a=\n" +
 	"\x0fUnenforcedEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\x06R\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x06R\x05value:\x028\x01\"\x93\x01\n" +

@@ -259,6 +259,8 @@ func (s *scenario) inventory(t *testing.T) {
 	s.reloadUntil(t, "nodes", "db-1 offline", "1 machine is offline", "last seen")
 	s.audit(t, "offline")
 	s.reloadUntil(t, "registrations?q=POSTGRES", "/postgres machine db-1 uid:")
+	s.run(t, "revoke", "spiffe://cluster.local/postgres")
+	s.reloadUntil(t, "registrations?q=POSTGRES", "/postgres revoked machine db-1 uid:")
 	s.audit(t, "registrations")
 
 	s.run(t, "revoke", "spiffe://cluster.local/ns/shop/sa/search", "--reason", "keyCompromise")

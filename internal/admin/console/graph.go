@@ -116,7 +116,7 @@ func loadGraph(ctx context.Context, f *fleet, query url.Values) (any, error) {
 
 // findCallers lists the widest groups first. A narrower group, or one account, follows only if it may send more.
 func (c *callee) findCallers(e *policy.Effective, own trust.Domain, accounts []account) {
-	reaches, t := reachOf(e, own, accounts)
+	reaches, named, t := reachOf(e, own, accounts)
 	c.Partial = t.partial
 	add := func(r, floor reach, s func() source) reach {
 		if r > floor && len(c.Callers) == maxListed {
@@ -130,14 +130,14 @@ func (c *callee) findCallers(e *policy.Effective, own trust.Domain, accounts []a
 	if len(reaches) > 0 {
 		floor = add(slices.Min(reaches), floor, func() source { return everyone })
 	}
-	floors, named := slices.Repeat([]reach{floor}, len(accounts)), newAccountFilter(e.Set())
+	floors := slices.Repeat([]reach{floor}, len(accounts))
 	for start, end := 0, 1; end <= len(accounts); end++ {
 		namespace := accounts[start].namespace
 		if end < len(accounts) && accounts[end].namespace == namespace {
 			continue
 		}
 		// A namespace's only account stands for all of them, unless a policy may name it.
-		if end-start > 1 || !named.selects(accounts[start].name) {
+		if end-start > 1 || !named[start] {
 			shared := add(slices.Min(reaches[start:end]), floor, func() source {
 				return source{Name: "Every workload", Detail: "in " + namespace, Class: "group",
 					Link: link("graph", nil, "namespace", namespace)}

@@ -101,6 +101,15 @@ func TestCoverageCountsOnlyWhatIsEnforced(t *testing.T) {
 	for _, get := range []func(string, ...string) string{browse(t, a.serve(t), b.serve(t)), browse(t, b.serve(t), a.serve(t))} {
 		wantRows(t, get("mesh?q=bank"), "bank 2 1 not enforced 0 of 2 1 on some ports 0 of 2 1 open to all")
 	}
+
+	// Nor does a replica that knows only another pod of the same workload.
+	first, second := deploymentPod("web", "v1", 0), deploymentPod("web", "v1", 1)
+	a = &fakeReplica{name: "a", replicas: "a", pods: []policy.Workload{first, second},
+		notices: map[string][]enforcement.Notice{second.Name: smallMesh().notices["bare"]}}
+	b = &fakeReplica{name: "c", replicas: "a", pods: []policy.Workload{first}}
+	for _, get := range []func(string, ...string) string{browse(t, a.serve(t), b.serve(t)), browse(t, b.serve(t), a.serve(t))} {
+		wantRows(t, get("mesh"), "shop 1 1 not enforced 0 of 1 0 of 1")
+	}
 }
 
 func TestCoverageOfDefaultPoliciesAndInvalidDryRuns(t *testing.T) {
@@ -172,7 +181,7 @@ func TestLinkerdsGrantsCount(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	got, _ := reachOf(e, e.Aliases().Own(), []account{{namespace: "shop", name: "cart"}, {namespace: "shop", name: "web"}})
+	got, _, _ := reachOf(e, e.Aliases().Own(), []account{{namespace: "shop", name: "cart"}, {namespace: "shop", name: "web"}})
 	if !slices.Equal(got, []reach{reachNone, reachSome}) {
 		t.Errorf("the reach on a route is %v; want none for cart, and some for web", got)
 	}
@@ -232,7 +241,7 @@ func TestAccountsThatShareADecisionAreAlike(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		got, trial := reachOf(e, e.Aliases().Own(), accounts)
+		got, _, trial := reachOf(e, e.Aliases().Own(), accounts)
 		for i, a := range accounts {
 			id, _ := trust.WorkloadID(e.Aliases().Own(), a.namespace, a.name)
 			if seen[got[i]] = true; got[i] != trial.reach(id) {

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/admin/paging"
 	"github.com/chancery-project/chancery/internal/api/registrationsv1"
 )
@@ -16,8 +17,12 @@ import (
 
 type registrations struct {
 	listing[*registrationsv1.RegistrationInfo]
-	Search string
+	Search  string
+	revoked map[string]bool // by path, because a revocation applies to both trust domains of a migration
 }
+
+// Revoked reports whether the CA refuses to issue a registration's identity.
+func (v *registrations) Revoked(id string) bool { return v.revoked[document.IdentityPath(id)] }
 
 func loadRegistrations(ctx context.Context, f *fleet, query url.Values) (any, error) {
 	search, err := paging.NewSearch(query.Get("q"))
@@ -33,7 +38,17 @@ func loadRegistrations(ctx context.Context, f *fleet, query url.Values) (any, er
 		return !search.Matches(r.Id, r.SpiffeId, r.Machine, r.Group, r.Hint, strings.Join(r.Selectors, " "),
 			strings.Join(r.DnsNames, " "))
 	})
-	return &registrations{paginate(rows, "registrations", query), query.Get("q")}, nil
+	all, err := f.admin().ListRevocations(ctx, new(chanceryv1.ListRevocationsRequest), largeResponse)
+	if err != nil {
+		return nil, f.explain(err)
+	}
+	revoked := map[string]bool{}
+	for _, r := range all.Revocations {
+		if id := r.GetPredicate().GetSpiffeId(); id != "" && r.Restored == nil {
+			revoked[document.IdentityPath(id)] = true
+		}
+	}
+	return &registrations{paginate(rows, "registrations", query), query.Get("q"), revoked}, nil
 }
 
 type revocations struct {

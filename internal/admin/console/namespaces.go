@@ -39,7 +39,6 @@ type census struct {
 type protection struct {
 	namespace                string
 	mutualTLS, authorization coverage.Extent
-	replicas                 int // that know the workload
 	unenforced               bool
 }
 
@@ -88,10 +87,10 @@ func loadNamespaces(ctx context.Context, f *fleet, query url.Values) (any, error
 	return v, nil
 }
 
-// coverage returns the protection of each workload. A workload is unenforced if all replicas that know it say so about
-// one of its pods, because only one replica may know of a pod's own Envoy.
+// coverage returns the protection of each workload. A workload is unenforced if one of its pods is. All replicas that
+// know the pod must agree on that, because only one replica may know of a pod's own Envoy.
 func (m *mesh) coverage() map[uint64]*protection {
-	all, reports := map[uint64]*protection{}, map[[2]uint64]int{}
+	all, unenforced := map[uint64]*protection{}, map[uint64]uint64{}
 	for _, e := range m.exports {
 		if len(e.pods) > 0 { // an older server has sent them instead
 			e.Summary = paging.CoverWorkloads(slices.Values(e.pods), e.Objects, m.attacher().Preview,
@@ -108,15 +107,17 @@ func (m *mesh) coverage() map[uint64]*protection {
 					all[workload] = p
 				}
 				p.mutualTLS, p.authorization = p.mutualTLS.With(mutualTLS), p.authorization.With(authorization)
-				p.replicas++
 			}
 		}
-		for pod, workload := range e.Summary.Unenforced {
-			reports[[2]uint64{workload, pod}]++
+		maps.Copy(unenforced, e.Summary.Unenforced)
+	}
+	for _, e := range m.exports {
+		for _, pod := range e.Summary.OtherPods {
+			delete(unenforced, pod)
 		}
 	}
-	for key, count := range reports {
-		if p := all[key[0]]; p != nil && count == p.replicas {
+	for _, workload := range unenforced {
+		if p := all[workload]; p != nil {
 			p.unenforced = true
 		}
 	}

@@ -41,7 +41,7 @@ var pages = []page{
 	{Path: "mesh", Title: "Mesh", Tab: "Namespaces", template: "namespaces", load: loadNamespaces},
 	{Path: "graph", Title: "Who may call whom", Section: "mesh", Tab: "Graph", template: "graph", load: loadGraph},
 	{Path: "access", Title: "Access", template: "access", load: loadAccess},
-	{Path: "pod", Title: "Pod", Section: "identities", template: "pod-page", load: loadPod},
+	{Path: "pod", Title: "Pod or machine", Section: "identities", template: "pod-page", load: loadPod},
 	{Path: "workload", Title: "Who may call", Section: "access", template: "workload", load: loadWorkload},
 }
 

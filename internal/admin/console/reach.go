@@ -180,9 +180,10 @@ func (f *accountFilter) selects(account string) bool {
 	})
 }
 
-// reachOf returns the reach of each account. The accounts are sorted by namespace.
-func reachOf(e *policy.Effective, own trust.Domain, accounts []account) ([]reach, *trial) {
-	filter, named := newAccountFilter(e.Set()), make([]bool, len(accounts))
+// reachOf returns the reach of each account, and whether a policy may name it. The accounts are sorted by namespace.
+func reachOf(e *policy.Effective, own trust.Domain, accounts []account) (all []reach, named []bool, t *trial) {
+	filter := newAccountFilter(e.Set())
+	named = make([]bool, len(accounts))
 	callers := 1 // the one without mutual TLS
 	for i, a := range accounts {
 		if named[i] = filter.selects(a.name); named[i] {
@@ -192,7 +193,7 @@ func reachOf(e *policy.Effective, own trust.Domain, accounts []account) ([]reach
 			callers++
 		}
 	}
-	t, all := newTrial(e, callers), make([]reach, len(accounts))
+	t, all = newTrial(e, callers), make([]reach, len(accounts))
 	stands := -1 // the account that stands for the unnamed ones of its namespace
 	for i, a := range accounts {
 		if !named[i] && stands >= 0 && accounts[stands].namespace == a.namespace {
@@ -203,5 +204,5 @@ func reachOf(e *policy.Effective, own trust.Domain, accounts []account) ([]reach
 			}
 		}
 	}
-	return all, t
+	return all, named, t
 }

@@ -3,6 +3,7 @@ package paging
 import (
 	"iter"
 	"reflect"
+	"slices"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/internal/enforcement"
@@ -13,9 +14,12 @@ import (
 
 // covered is the protection of a workload's pods so far.
 type covered struct {
-	last                     policy.Workload // the pod that was evaluated last
+	cluster, namespace       string
+	last                     *policy.Pod // the ports and annotations that were evaluated last
 	mutualTLS, authorization coverage.Extent
 }
+
+func notEnforced(n enforcement.Notice) bool { return n.Outcome == enforcement.NotEnforced }
 
 // CoverWorkloads answers a query with want_coverage. It calls setOf for each pod whose policies may differ from those
 // of the workload's previous pod, and noticesOf for every pod. Sending the pods instead would take the console about
@@ -29,16 +33,17 @@ func CoverWorkloads(
 	for p := range pods {
 		sum.Pods++
 		workload := Fingerprint([]byte(WorkloadKey(workloads.NameOf(&p, volatile), &p, volatile)))
-		for _, n := range noticesOf(p.Cluster, p.Namespace, p.Name) {
-			if n.Outcome == enforcement.NotEnforced {
-				sum.Unenforced[Fingerprint([]byte(p.String()))] = workload
-			}
+		pod := Fingerprint([]byte(p.Cluster + "/" + p.String()))
+		if slices.ContainsFunc(noticesOf(p.Cluster, p.Namespace, p.Name), notEnforced) {
+			sum.Unenforced[pod] = workload
+		} else {
+			sum.OtherPods = append(sum.OtherPods, pod)
 		}
 		before := seen[workload]
-		if before != nil && before.last.Cluster == p.Cluster && reflect.DeepEqual(before.last.Pod, p.Pod) {
+		if before != nil && before.cluster == p.Cluster && reflect.DeepEqual(before.last, p.Pod) {
 			continue
 		}
-		c := &covered{p, coverage.None, coverage.None}
+		c := &covered{p.Cluster, p.Namespace, p.Pod, coverage.None, coverage.None}
 		if set := setOf(p); set != nil { // nil while its cluster's policies are not synced, which the export reports
 			c.mutualTLS, c.authorization = coverage.MutualTLS(set), coverage.Authorization(set)
 		}
@@ -49,7 +54,7 @@ func CoverWorkloads(
 	}
 	groups := map[[3]string]*chanceryv1.WorkloadCoverage{}
 	for workload, c := range seen {
-		key := [3]string{c.last.Namespace, string(c.mutualTLS), string(c.authorization)}
+		key := [3]string{c.namespace, string(c.mutualTLS), string(c.authorization)}
 		if groups[key] == nil {
 			groups[key] = &chanceryv1.WorkloadCoverage{Namespace: key[0], MutualTls: key[1], Authorization: key[2]}
 			sum.Coverage = append(sum.Coverage, groups[key])

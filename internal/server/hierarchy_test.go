@@ -204,10 +204,14 @@ func TestAStolenKeyLeavesConnectedClustersWithinAMinute(t *testing.T) {
 		}
 		parent.within(time.Minute, settled(all...))
 		north.check(north.agentWorks())
+		if north.accepts(must(east.issueTo("new"))) == nil {
+			t.Error("north accepts a certificate under a root that it cannot have received")
+		}
 
 		t.Log("the cluster that the deadline has passed recovers by itself")
 		north.link.set(working)
-		parent.within(90*time.Second, distrust(old, north), settled(parent, east, west, north))
+		parent.within(90*time.Second, distrust(old, north), settled(parent, east, west, north),
+			allAccept(east, west, north))
 		if north.state().Past[0].Reason != document.ReasonCompromised {
 			t.Errorf("north caught up by %+v", north.state().Past[0])
 		}

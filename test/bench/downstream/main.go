@@ -1,7 +1,8 @@
 // Command downstream measures a parent CA with many downstream servers. It rotates the root with --now, replaces a
 // stolen root, revokes an identity that has a certificate in every cluster, and then repeats the replacement while
 // proxies get all clusters' CRLs. It exits with code 1 if an agent rejects the SVID of the next cluster's agent.
-// Once a deadline has passed a gate, it counts those agents instead, as rejected-after-deadline=N.
+// Once a deadline has left clusters behind, it counts those agents as rejected-after-deadline=N, and exits with code 1
+// only if they do not catch up.
 //
 // Every server is a process of the real binary, with SQLite and both logs. The parent's files are on disk, and the
 // others' in -dir. Each downstream server has one sidecar agent without its socket, and all agents share this process.

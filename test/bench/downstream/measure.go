@@ -13,8 +13,10 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca"
+	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/csr/client"
 	"github.com/chancery-project/chancery/internal/api/downstreamv1"
+	"github.com/chancery-project/chancery/rotate/stages"
 	"github.com/chancery-project/chancery/test/bench/parts"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -92,7 +94,7 @@ func (f *fleet) measure(
 	}
 	took := time.Since(began)
 	if err == nil {
-		err = f.await(ctx, 5*pollEvery, func() error { return f.finished(ctx) })
+		err = f.await(ctx, 5*pollEvery, func() error { return errors.Join(f.finished(ctx), f.caughtUp()) })
 	}
 	if err != nil {
 		status, _ := f.command(context.WithoutCancel(ctx), f.parent, "rotate", "status")
@@ -131,8 +133,8 @@ func (f *fleet) await(ctx context.Context, every time.Duration, condition func()
 	}
 }
 
-// checkClusters verifies each agent's SVID as a proxy in the cluster before it would. A rejection is an error,
-// unless the deadline has passed a gate: the clusters that it left behind may lack the new root or a new issuer's CRL.
+// checkClusters verifies each agent's SVID as a proxy in the cluster before it would. A rejection is an error, unless
+// the deadline has left clusters behind. Those may lack the new root or a new issuer's CRL until they have caught up.
 func (f *fleet) checkClusters(ctx context.Context) error {
 	for i, c := range f.clusters {
 		if err := c.Ended(); err != nil {
@@ -149,16 +151,32 @@ func (f *fleet) checkClusters(ctx context.Context) error {
 		if crls := own.Bundle.CRLs(); err == nil && crls != nil {
 			err = crls.Covers(peer.Chain[0], now)
 		}
+		c.checked, c.rejection = [2]*trust.Identity{own, peer}, nil
 		if err != nil {
-			status, _ := f.admin.GetRotation(ctx, new(chanceryv1.GetRotationRequest))
-			if len(status.GetRotation().GetOverrides()) == 0 {
-				return fmt.Errorf("the agent of %s rejects the SVID of %s: %w", c.name, next.name, err)
+			c.rejection = fmt.Errorf("the agent of %s rejects the SVID of %s: %w", c.name, next.name, err)
+			if !f.leftClustersBehind(ctx) {
+				return c.rejection
 			}
 			f.rejected[c.name] = true
 		}
-		c.checked = [2]*trust.Identity{own, peer}
 	}
 	return nil
+}
+
+// leftClustersBehind reports whether the deadline has stopped the parent from waiting for its clusters.
+func (f *fleet) leftClustersBehind(ctx context.Context) bool {
+	status, _ := f.admin.GetRotation(ctx, new(chanceryv1.GetRotationRequest))
+	return slices.ContainsFunc(status.GetRotation().GetOverrides(), func(o *chanceryv1.RotationOverride) bool {
+		return o.Actor == document.ActorDeadline && o.Gate == stages.GateIssuers
+	})
+}
+
+// caughtUp returns the rejections that still hold.
+func (f *fleet) caughtUp() (err error) {
+	for _, c := range f.clusters {
+		err = errors.Join(err, c.rejection)
+	}
+	return err
 }
 
 // finished returns an error unless no rotation runs, and every cluster has confirmed the parent's state.

@@ -54,7 +54,8 @@ type cluster struct {
 	name      string
 	agent     *agent.Keeper
 	stopAgent func()
-	checked   [2]*trust.Identity // its own and the next agent's, when they last accepted each other
+	checked   [2]*trust.Identity // its own and the next agent's, at the last check
+	rejection error              // the result of that check
 }
 
 func clusterName(i int) string { return fmt.Sprintf("cluster-%d", i) }

@@ -26,7 +26,7 @@ var (
 
 // Catalogue lists every finding. IDs are stable, because alerts match on them. docs/reference/findings.md is generated
 // from it.
-var Catalogue = []Entry{
+var Catalogue = slices.Concat([]Entry{
 	{"unchecked", warns, "The check could not run, so the result is unknown.",
 		"Fix the stated cause, such as a missing permission, and check again."},
 
@@ -73,32 +73,7 @@ var Catalogue = []Entry{
 		"The plugged-in issuer files are invalid. A server that needs their key does not start; a running one " +
 			"keeps the previous issuer (warning).",
 		"Fix the stated cause or restore the previous files (docs/integrations/existing-ca.md)."},
-	{"parent.unfollowed", both,
-		"This server misses its parent's rotations and revocations. It issues until its issuer expires. Critical if " +
-			"it receives the parent's state and cannot apply it.",
-		"Fix the stated cause: the route, the token, `parent.chancery.bundleKey`, or `issuers` at the parent. The " +
-			"server then catches up by itself."},
-	{"parent.other-root", warns,
-		"The parent's workloads, and the clusters that have caught up with it, reject this cluster's certificates.",
-		"This server rotates to the parent's root by itself; `chancery rotate status` shows what it waits for. If it " +
-			"also reports `parent.unfollowed`, fix that first."},
-	{"downstream.silent", both,
-		"A cluster that has an issuer misses revocations, and holds root rotations until that issuer expires. " +
-			"Critical once it has. A cluster that never had an issuer holds nothing.",
-		"Run `chancery status` in that cluster, or finish its installation. If it is gone for good, run " +
-			"`chancery downstream forget NAME`."},
-	{"downstream.lagging", both,
-		"The cluster may accept revoked certificates or a removed root, and calls between it and the others may " +
-			"fail. Critical if that root is compromised.",
-		"Run `chancery status` and `chancery rotate status` in that cluster. It catches up by itself if it can " +
-			"reach this CA. If this CA was restored from before a compromise, the clusters refuse its root: replace it."},
-	{"downstream.unhealthy", both,
-		"The cluster has findings of its own, with this severity. The quoted text comes from that cluster.",
-		"`chancery downstream list` shows the findings, and `chancery status` in that cluster their remedies."},
-	{"downstream.crl", warns,
-		"The other clusters keep the issuer's previous CRL, and accept the certificates that only the new one lists. " +
-			"Without any CRL, they reject all of its certificates while something is revoked.",
-		"Fix the stated cause. To withdraw more certificates than fit, replace the root."},
+}, fleetEntries, []Entry{
 	{"root.offered", warns,
 		"The parent CA, or files that are not in use, have a root that is not trusted. Nothing changes until you " +
 			"accept it, and a parent that has moved no longer renews the issuer.",
@@ -528,4 +503,4 @@ var Catalogue = []Entry{
 		"If the roots were rotated while the agent was down, write the output of `chancery authority show -o " +
 			"pem` to serverRoots. Otherwise check the address in `server`, and the pin file beside serverRoots: the " +
 			"connection may be intercepted."},
-}
+})

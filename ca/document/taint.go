@@ -28,10 +28,25 @@ func (d *Document) NoteTaints(before *Document) {
 				state.taintJWTKeys(*a.Tainted)
 			}
 		}
-		if state.taintsJWTKey(before.Domains[name]) {
+		if old := before.Domains[name]; state.taintsJWTKey(old) || state.givesUpAuthority(old) {
 			state.TaintedAt = d.Version
 		}
 	}
+}
+
+// givesUpAuthority reports whether s treats an authority as compromised that before, which may be nil, did not. That
+// includes a preempted successor, which is dropped without a taint of its own.
+func (s *DomainState) givesUpAuthority(before *DomainState) bool {
+	if before == nil {
+		return false
+	}
+	known := before.EverTainted()
+	for key := range s.EverTainted() {
+		if known[key] == nil {
+			return true
+		}
+	}
+	return false
 }
 
 // Tainted returns when each tainted authority was tainted, by kind and ID.

@@ -120,11 +120,7 @@ func begin(d *document.Document, td trust.Domain, q Request, now time.Time) (err
 	}
 	if q.Reason == document.ReasonCompromised {
 		preempt(d, td, now)
-		if q.Kind == document.KindRoot {
-			s.Taint(document.KindRoot, r.FromRoot, now)
-		}
-		s.Taint(document.KindIssuer, r.FromIssuer, now)
-		s.Requested = nil // its key was stored beside the stolen one
+		giveUpKeys(s, r, q.Kind, now)
 	}
 	if q.Deadline > 0 {
 		r.Deadline = now.Add(q.Deadline).UTC()

@@ -9,6 +9,19 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
+// giveUpKeys taints the predecessor of r, whose key of a kind is stolen, and discards the keys that were stored beside
+// it. A repeated declaration does so too: the predecessor is already tainted then, but the other keys may be new.
+func giveUpKeys(s *document.DomainState, r *document.Rotation, stolen document.AuthorityKind, now time.Time) {
+	if stolen == document.KindRoot {
+		s.Taint(document.KindRoot, r.FromRoot, now)
+	}
+	s.Taint(document.KindIssuer, r.FromIssuer, now)
+	for _, k := range s.PublishedJWTKeys() {
+		s.TaintJWTKey(k.ID, now)
+	}
+	s.Requested = nil
+}
+
 // preempt cancels the rotation in progress, if any, so that one for a compromised key can start. The active issuer
 // keeps signing.
 //

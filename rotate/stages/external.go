@@ -69,10 +69,7 @@ func escalate(s *document.DomainState, q Request, now time.Time) error {
 	case r.Migration != nil || r.Back:
 		return fmt.Errorf("%s cannot continue as a rotation for a compromised key; name another new root", describe(r))
 	}
-	if q.Kind == document.KindRoot {
-		s.Taint(document.KindRoot, r.FromRoot, now)
-	}
-	s.Taint(document.KindIssuer, r.FromIssuer, now)
+	giveUpKeys(s, r, q.Kind, now)
 	r.ID, r.Reason, r.Actor, r.Paused, r.PausedBy = q.ID, q.Reason, q.Actor, nil, ""
 	if q.Deadline > 0 {
 		r.Deadline = now.Add(q.Deadline).UTC()

@@ -185,12 +185,17 @@ func (h history) addTrust(s *document.DomainState, r *audit.Record) {
 }
 
 // taintOlder taints the authorities that existed when a key of a kind was declared compromised, and reports whether
-// there are any. A root's compromise includes its issuers.
+// there are any. A root's compromise includes its issuers, and every compromise the JWT keys.
 func taintOlder(s *document.DomainState, kind document.AuthorityKind, at time.Time) (found bool) {
 	for _, a := range s.Authorities {
 		if !a.Created.After(at) && (kind == document.KindRoot || a.Kind == document.KindIssuer) {
 			s.Taint(a.Kind, a.ID, at)
 			found = true
+		}
+	}
+	for _, k := range s.PublishedJWTKeys() {
+		if !k.Created.After(at) {
+			s.TaintJWTKey(k.ID, at)
 		}
 	}
 	return found

@@ -114,3 +114,42 @@ func TestPreemptionTaintsAnIssuerStoredAfterTheSuccessor(t *testing.T) {
 		t.Errorf("from root %q and issuer %q; tainted: %v", r.FromRoot, r.FromIssuer, s.dom().Tainted())
 	}
 }
+
+func TestEveryCompromiseTaintsTheJWTKeys(t *testing.T) {
+	for _, second := range []string{"root compromised", "issuer compromised"} {
+		for _, phase := range []document.Phase{"prepare", "distribute", "activate", "reissue", "retire"} {
+			s := new(world).first()
+			mustDo(s.begin("root compromised"))
+			advanceUntil(t, s.doc, phase, addSuccessor)
+			s.dom().AddJWTKey(document.JWTKey{ID: "between", State: document.JWTActive})
+			mustDo(s.begin(second))
+			if keys := s.dom().PublishedJWTKeys(); len(keys) > 0 {
+				t.Errorf("%s in phase %s leaves %v", second, phase, keys)
+			}
+		}
+	}
+}
+
+func TestEscalationTaintsTheJWTKeysAgain(t *testing.T) {
+	s := new(world).first()
+	mustDo(s.begin("root compromised"))
+	advanceUntil(t, s.doc, document.PhaseReissue, addSuccessor)
+	s.dom().AddJWTKey(document.JWTKey{ID: "between", State: document.JWTActive})
+	s.dom().Requested = new(document.RequestedIssuer)
+	mustDo(escalate(s.dom(), Request{Kind: document.KindRoot, Reason: document.ReasonCompromised}, epoch))
+	if keys := s.dom().PublishedJWTKeys(); len(keys) > 0 || s.dom().Requested != nil {
+		t.Errorf("JWT keys %v and request %v remain", keys, s.dom().Requested)
+	}
+}
+
+func TestSecondCompromiseRaisesTheTaintMark(t *testing.T) {
+	s := new(world).first()
+	mustDo(s.begin("root compromised"))
+	advanceUntil(t, s.doc, document.PhaseDistribute, addSuccessor)
+	before := s.doc.Clone()
+	mustDo(s.begin("root compromised"))
+	s.doc.NoteTaints(before)
+	if got := s.doc.TaintedAt(td); got != s.doc.Version {
+		t.Errorf("the mark is %d in version %d", got, s.doc.Version)
+	}
+}

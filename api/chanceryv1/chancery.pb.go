@@ -5170,7 +5170,9 @@ type RevokeResponse struct {
 	// Every live replica has confirmed the revocation. Servers up to 0.3.0 set neither this field nor unconfirmed.
 	Confirmed bool `protobuf:"varint,11,opt,name=confirmed,proto3" json:"confirmed,omitempty"`
 	// The number of downstream servers that also apply the revocation. count does not include their certificates.
-	Downstream    uint32 `protobuf:"varint,12,opt,name=downstream,proto3" json:"downstream,omitempty"`
+	Downstream uint32 `protobuf:"varint,12,opt,name=downstream,proto3" json:"downstream,omitempty"`
+	// The CRLs that agents and acknowledged refer to. Absent after a dry run, and from servers up to 0.4.0.
+	Published     *PublishedCRLs `protobuf:"bytes,13,opt,name=published,proto3" json:"published,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5289,6 +5291,68 @@ func (x *RevokeResponse) GetDownstream() uint32 {
 	return 0
 }
 
+func (x *RevokeResponse) GetPublished() *PublishedCRLs {
+	if x != nil {
+		return x.Published
+	}
+	return nil
+}
+
+// PublishedCRLs describes the CRLs that one replica sends to its agents.
+type PublishedCRLs struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Their CRL number, which has the same entries at every replica. 0 if there are none.
+	Number uint64 `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"`
+	// Why this replica cannot list some revoked certificates, or publishes no CRLs.
+	Gaps          []string `protobuf:"bytes,2,rep,name=gaps,proto3" json:"gaps,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PublishedCRLs) Reset() {
+	*x = PublishedCRLs{}
+	mi := &file_chancery_proto_msgTypes[64]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PublishedCRLs) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PublishedCRLs) ProtoMessage() {}
+
+func (x *PublishedCRLs) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_proto_msgTypes[64]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PublishedCRLs.ProtoReflect.Descriptor instead.
+func (*PublishedCRLs) Descriptor() ([]byte, []int) {
+	return file_chancery_proto_rawDescGZIP(), []int{64}
+}
+
+func (x *PublishedCRLs) GetNumber() uint64 {
+	if x != nil {
+		return x.Number
+	}
+	return 0
+}
+
+func (x *PublishedCRLs) GetGaps() []string {
+	if x != nil {
+		return x.Gaps
+	}
+	return nil
+}
+
 // RevokedCertificate is a certificate that a revocation matches.
 type RevokedCertificate struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -5305,7 +5369,7 @@ type RevokedCertificate struct {
 
 func (x *RevokedCertificate) Reset() {
 	*x = RevokedCertificate{}
-	mi := &file_chancery_proto_msgTypes[64]
+	mi := &file_chancery_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5317,7 +5381,7 @@ func (x *RevokedCertificate) String() string {
 func (*RevokedCertificate) ProtoMessage() {}
 
 func (x *RevokedCertificate) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[64]
+	mi := &file_chancery_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5330,7 +5394,7 @@ func (x *RevokedCertificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokedCertificate.ProtoReflect.Descriptor instead.
 func (*RevokedCertificate) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{64}
+	return file_chancery_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *RevokedCertificate) GetSerial() string {
@@ -5371,7 +5435,7 @@ type RestoreRequest struct {
 
 func (x *RestoreRequest) Reset() {
 	*x = RestoreRequest{}
-	mi := &file_chancery_proto_msgTypes[65]
+	mi := &file_chancery_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5383,7 +5447,7 @@ func (x *RestoreRequest) String() string {
 func (*RestoreRequest) ProtoMessage() {}
 
 func (x *RestoreRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[65]
+	mi := &file_chancery_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5396,7 +5460,7 @@ func (x *RestoreRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreRequest.ProtoReflect.Descriptor instead.
 func (*RestoreRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{65}
+	return file_chancery_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *RestoreRequest) GetSpiffeId() string {
@@ -5414,7 +5478,7 @@ type RestoreResponse struct {
 
 func (x *RestoreResponse) Reset() {
 	*x = RestoreResponse{}
-	mi := &file_chancery_proto_msgTypes[66]
+	mi := &file_chancery_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5426,7 +5490,7 @@ func (x *RestoreResponse) String() string {
 func (*RestoreResponse) ProtoMessage() {}
 
 func (x *RestoreResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[66]
+	mi := &file_chancery_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5439,18 +5503,22 @@ func (x *RestoreResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreResponse.ProtoReflect.Descriptor instead.
 func (*RestoreResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{66}
+	return file_chancery_proto_rawDescGZIP(), []int{67}
 }
 
 type ListRevocationsRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// How long the server may wait for crl_number, and then for its agents. It waits at most 30 seconds.
+	Wait *durationpb.Duration `protobuf:"bytes,1,opt,name=wait,proto3" json:"wait,omitempty"`
+	// The CRL number that another replica has published.
+	CrlNumber     uint64 `protobuf:"varint,2,opt,name=crl_number,json=crlNumber,proto3" json:"crl_number,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ListRevocationsRequest) Reset() {
 	*x = ListRevocationsRequest{}
-	mi := &file_chancery_proto_msgTypes[67]
+	mi := &file_chancery_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5462,7 +5530,7 @@ func (x *ListRevocationsRequest) String() string {
 func (*ListRevocationsRequest) ProtoMessage() {}
 
 func (x *ListRevocationsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[67]
+	mi := &file_chancery_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5475,7 +5543,21 @@ func (x *ListRevocationsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRevocationsRequest.ProtoReflect.Descriptor instead.
 func (*ListRevocationsRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{67}
+	return file_chancery_proto_rawDescGZIP(), []int{68}
+}
+
+func (x *ListRevocationsRequest) GetWait() *durationpb.Duration {
+	if x != nil {
+		return x.Wait
+	}
+	return nil
+}
+
+func (x *ListRevocationsRequest) GetCrlNumber() uint64 {
+	if x != nil {
+		return x.CrlNumber
+	}
+	return 0
 }
 
 type ListRevocationsResponse struct {
@@ -5492,14 +5574,16 @@ type ListRevocationsResponse struct {
 	// Why the revocations are not fully distributed. The server keeps trying. Empty if nothing delays them.
 	Delayed string `protobuf:"bytes,6,opt,name=delayed,proto3" json:"delayed,omitempty"`
 	// The live replicas that have not confirmed every revocation.
-	Unconfirmed   []string `protobuf:"bytes,7,rep,name=unconfirmed,proto3" json:"unconfirmed,omitempty"`
+	Unconfirmed []string `protobuf:"bytes,7,rep,name=unconfirmed,proto3" json:"unconfirmed,omitempty"`
+	// See RevokeResponse.published.
+	Published     *PublishedCRLs `protobuf:"bytes,8,opt,name=published,proto3" json:"published,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ListRevocationsResponse) Reset() {
 	*x = ListRevocationsResponse{}
-	mi := &file_chancery_proto_msgTypes[68]
+	mi := &file_chancery_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5511,7 +5595,7 @@ func (x *ListRevocationsResponse) String() string {
 func (*ListRevocationsResponse) ProtoMessage() {}
 
 func (x *ListRevocationsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[68]
+	mi := &file_chancery_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5524,7 +5608,7 @@ func (x *ListRevocationsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRevocationsResponse.ProtoReflect.Descriptor instead.
 func (*ListRevocationsResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{68}
+	return file_chancery_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *ListRevocationsResponse) GetRevocations() []*Revocation {
@@ -5576,6 +5660,13 @@ func (x *ListRevocationsResponse) GetUnconfirmed() []string {
 	return nil
 }
 
+func (x *ListRevocationsResponse) GetPublished() *PublishedCRLs {
+	if x != nil {
+		return x.Published
+	}
+	return nil
+}
+
 // Revocation is a stored revocation.
 type Revocation struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
@@ -5596,7 +5687,7 @@ type Revocation struct {
 
 func (x *Revocation) Reset() {
 	*x = Revocation{}
-	mi := &file_chancery_proto_msgTypes[69]
+	mi := &file_chancery_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5608,7 +5699,7 @@ func (x *Revocation) String() string {
 func (*Revocation) ProtoMessage() {}
 
 func (x *Revocation) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[69]
+	mi := &file_chancery_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5621,7 +5712,7 @@ func (x *Revocation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Revocation.ProtoReflect.Descriptor instead.
 func (*Revocation) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{69}
+	return file_chancery_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *Revocation) GetId() string {
@@ -5681,7 +5772,7 @@ type ListServedRequest struct {
 
 func (x *ListServedRequest) Reset() {
 	*x = ListServedRequest{}
-	mi := &file_chancery_proto_msgTypes[70]
+	mi := &file_chancery_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5693,7 +5784,7 @@ func (x *ListServedRequest) String() string {
 func (*ListServedRequest) ProtoMessage() {}
 
 func (x *ListServedRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[70]
+	mi := &file_chancery_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5706,7 +5797,7 @@ func (x *ListServedRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServedRequest.ProtoReflect.Descriptor instead.
 func (*ListServedRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{70}
+	return file_chancery_proto_rawDescGZIP(), []int{71}
 }
 
 type ListServedResponse struct {
@@ -5720,7 +5811,7 @@ type ListServedResponse struct {
 
 func (x *ListServedResponse) Reset() {
 	*x = ListServedResponse{}
-	mi := &file_chancery_proto_msgTypes[71]
+	mi := &file_chancery_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5732,7 +5823,7 @@ func (x *ListServedResponse) String() string {
 func (*ListServedResponse) ProtoMessage() {}
 
 func (x *ListServedResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[71]
+	mi := &file_chancery_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5745,7 +5836,7 @@ func (x *ListServedResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServedResponse.ProtoReflect.Descriptor instead.
 func (*ListServedResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{71}
+	return file_chancery_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *ListServedResponse) GetAgents() []*ServedByAgent {
@@ -5776,7 +5867,7 @@ type ServedByAgent struct {
 
 func (x *ServedByAgent) Reset() {
 	*x = ServedByAgent{}
-	mi := &file_chancery_proto_msgTypes[72]
+	mi := &file_chancery_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5788,7 +5879,7 @@ func (x *ServedByAgent) String() string {
 func (*ServedByAgent) ProtoMessage() {}
 
 func (x *ServedByAgent) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[72]
+	mi := &file_chancery_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5801,7 +5892,7 @@ func (x *ServedByAgent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServedByAgent.ProtoReflect.Descriptor instead.
 func (*ServedByAgent) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{72}
+	return file_chancery_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *ServedByAgent) GetSpiffeId() string {
@@ -5835,7 +5926,7 @@ type RequestIssuerRequest struct {
 
 func (x *RequestIssuerRequest) Reset() {
 	*x = RequestIssuerRequest{}
-	mi := &file_chancery_proto_msgTypes[73]
+	mi := &file_chancery_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5847,7 +5938,7 @@ func (x *RequestIssuerRequest) String() string {
 func (*RequestIssuerRequest) ProtoMessage() {}
 
 func (x *RequestIssuerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[73]
+	mi := &file_chancery_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5860,7 +5951,7 @@ func (x *RequestIssuerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequestIssuerRequest.ProtoReflect.Descriptor instead.
 func (*RequestIssuerRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{73}
+	return file_chancery_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *RequestIssuerRequest) GetFresh() bool {
@@ -5880,7 +5971,7 @@ type RequestIssuerResponse struct {
 
 func (x *RequestIssuerResponse) Reset() {
 	*x = RequestIssuerResponse{}
-	mi := &file_chancery_proto_msgTypes[74]
+	mi := &file_chancery_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5892,7 +5983,7 @@ func (x *RequestIssuerResponse) String() string {
 func (*RequestIssuerResponse) ProtoMessage() {}
 
 func (x *RequestIssuerResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[74]
+	mi := &file_chancery_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5905,7 +5996,7 @@ func (x *RequestIssuerResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequestIssuerResponse.ProtoReflect.Descriptor instead.
 func (*RequestIssuerResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{74}
+	return file_chancery_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *RequestIssuerResponse) GetRequest() []byte {
@@ -5925,7 +6016,7 @@ type ImportIssuerRequest struct {
 
 func (x *ImportIssuerRequest) Reset() {
 	*x = ImportIssuerRequest{}
-	mi := &file_chancery_proto_msgTypes[75]
+	mi := &file_chancery_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5937,7 +6028,7 @@ func (x *ImportIssuerRequest) String() string {
 func (*ImportIssuerRequest) ProtoMessage() {}
 
 func (x *ImportIssuerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[75]
+	mi := &file_chancery_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5950,7 +6041,7 @@ func (x *ImportIssuerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportIssuerRequest.ProtoReflect.Descriptor instead.
 func (*ImportIssuerRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{75}
+	return file_chancery_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *ImportIssuerRequest) GetCertificates() [][]byte {
@@ -5970,7 +6061,7 @@ type ImportIssuerResponse struct {
 
 func (x *ImportIssuerResponse) Reset() {
 	*x = ImportIssuerResponse{}
-	mi := &file_chancery_proto_msgTypes[76]
+	mi := &file_chancery_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5982,7 +6073,7 @@ func (x *ImportIssuerResponse) String() string {
 func (*ImportIssuerResponse) ProtoMessage() {}
 
 func (x *ImportIssuerResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[76]
+	mi := &file_chancery_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5995,7 +6086,7 @@ func (x *ImportIssuerResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportIssuerResponse.ProtoReflect.Descriptor instead.
 func (*ImportIssuerResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{76}
+	return file_chancery_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *ImportIssuerResponse) GetRotation() string {
@@ -6013,7 +6104,7 @@ type GetAuthoritiesRequest struct {
 
 func (x *GetAuthoritiesRequest) Reset() {
 	*x = GetAuthoritiesRequest{}
-	mi := &file_chancery_proto_msgTypes[77]
+	mi := &file_chancery_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6025,7 +6116,7 @@ func (x *GetAuthoritiesRequest) String() string {
 func (*GetAuthoritiesRequest) ProtoMessage() {}
 
 func (x *GetAuthoritiesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[77]
+	mi := &file_chancery_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6038,7 +6129,7 @@ func (x *GetAuthoritiesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetAuthoritiesRequest.ProtoReflect.Descriptor instead.
 func (*GetAuthoritiesRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{77}
+	return file_chancery_proto_rawDescGZIP(), []int{78}
 }
 
 type GetAuthoritiesResponse struct {
@@ -6050,7 +6141,7 @@ type GetAuthoritiesResponse struct {
 
 func (x *GetAuthoritiesResponse) Reset() {
 	*x = GetAuthoritiesResponse{}
-	mi := &file_chancery_proto_msgTypes[78]
+	mi := &file_chancery_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6062,7 +6153,7 @@ func (x *GetAuthoritiesResponse) String() string {
 func (*GetAuthoritiesResponse) ProtoMessage() {}
 
 func (x *GetAuthoritiesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[78]
+	mi := &file_chancery_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6075,7 +6166,7 @@ func (x *GetAuthoritiesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetAuthoritiesResponse.ProtoReflect.Descriptor instead.
 func (*GetAuthoritiesResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{78}
+	return file_chancery_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *GetAuthoritiesResponse) GetDomains() []*DomainAuthorities {
@@ -6100,7 +6191,7 @@ type DomainAuthorities struct {
 
 func (x *DomainAuthorities) Reset() {
 	*x = DomainAuthorities{}
-	mi := &file_chancery_proto_msgTypes[79]
+	mi := &file_chancery_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6112,7 +6203,7 @@ func (x *DomainAuthorities) String() string {
 func (*DomainAuthorities) ProtoMessage() {}
 
 func (x *DomainAuthorities) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[79]
+	mi := &file_chancery_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6125,7 +6216,7 @@ func (x *DomainAuthorities) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DomainAuthorities.ProtoReflect.Descriptor instead.
 func (*DomainAuthorities) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{79}
+	return file_chancery_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *DomainAuthorities) GetTrustDomain() string {
@@ -6176,7 +6267,7 @@ type Authority struct {
 
 func (x *Authority) Reset() {
 	*x = Authority{}
-	mi := &file_chancery_proto_msgTypes[80]
+	mi := &file_chancery_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6188,7 +6279,7 @@ func (x *Authority) String() string {
 func (*Authority) ProtoMessage() {}
 
 func (x *Authority) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[80]
+	mi := &file_chancery_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6201,7 +6292,7 @@ func (x *Authority) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Authority.ProtoReflect.Descriptor instead.
 func (*Authority) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{80}
+	return file_chancery_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *Authority) GetId() string {
@@ -6263,7 +6354,7 @@ type Capacity struct {
 
 func (x *Capacity) Reset() {
 	*x = Capacity{}
-	mi := &file_chancery_proto_msgTypes[81]
+	mi := &file_chancery_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6275,7 +6366,7 @@ func (x *Capacity) String() string {
 func (*Capacity) ProtoMessage() {}
 
 func (x *Capacity) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[81]
+	mi := &file_chancery_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6288,7 +6379,7 @@ func (x *Capacity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Capacity.ProtoReflect.Descriptor instead.
 func (*Capacity) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{81}
+	return file_chancery_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *Capacity) GetName() string {
@@ -6334,7 +6425,7 @@ type GetStatusRequest struct {
 
 func (x *GetStatusRequest) Reset() {
 	*x = GetStatusRequest{}
-	mi := &file_chancery_proto_msgTypes[82]
+	mi := &file_chancery_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6346,7 +6437,7 @@ func (x *GetStatusRequest) String() string {
 func (*GetStatusRequest) ProtoMessage() {}
 
 func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[82]
+	mi := &file_chancery_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6359,7 +6450,7 @@ func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetStatusRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{82}
+	return file_chancery_proto_rawDescGZIP(), []int{83}
 }
 
 // GetStatusResponse describes the health of the responding server. An error field is empty if there is no error.
@@ -6435,7 +6526,7 @@ type GetStatusResponse struct {
 
 func (x *GetStatusResponse) Reset() {
 	*x = GetStatusResponse{}
-	mi := &file_chancery_proto_msgTypes[83]
+	mi := &file_chancery_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6447,7 +6538,7 @@ func (x *GetStatusResponse) String() string {
 func (*GetStatusResponse) ProtoMessage() {}
 
 func (x *GetStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[83]
+	mi := &file_chancery_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6460,7 +6551,7 @@ func (x *GetStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{83}
+	return file_chancery_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *GetStatusResponse) GetTime() *timestamppb.Timestamp {
@@ -6704,7 +6795,7 @@ type ListTrustRequest struct {
 
 func (x *ListTrustRequest) Reset() {
 	*x = ListTrustRequest{}
-	mi := &file_chancery_proto_msgTypes[84]
+	mi := &file_chancery_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6716,7 +6807,7 @@ func (x *ListTrustRequest) String() string {
 func (*ListTrustRequest) ProtoMessage() {}
 
 func (x *ListTrustRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[84]
+	mi := &file_chancery_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6729,7 +6820,7 @@ func (x *ListTrustRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTrustRequest.ProtoReflect.Descriptor instead.
 func (*ListTrustRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{84}
+	return file_chancery_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *ListTrustRequest) GetTrustDomain() string {
@@ -6751,7 +6842,7 @@ type ListTrustResponse struct {
 
 func (x *ListTrustResponse) Reset() {
 	*x = ListTrustResponse{}
-	mi := &file_chancery_proto_msgTypes[85]
+	mi := &file_chancery_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6763,7 +6854,7 @@ func (x *ListTrustResponse) String() string {
 func (*ListTrustResponse) ProtoMessage() {}
 
 func (x *ListTrustResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[85]
+	mi := &file_chancery_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6776,7 +6867,7 @@ func (x *ListTrustResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTrustResponse.ProtoReflect.Descriptor instead.
 func (*ListTrustResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{85}
+	return file_chancery_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *ListTrustResponse) GetDomains() []*TrustedDomain {
@@ -6818,7 +6909,7 @@ type TrustedDomain struct {
 
 func (x *TrustedDomain) Reset() {
 	*x = TrustedDomain{}
-	mi := &file_chancery_proto_msgTypes[86]
+	mi := &file_chancery_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6830,7 +6921,7 @@ func (x *TrustedDomain) String() string {
 func (*TrustedDomain) ProtoMessage() {}
 
 func (x *TrustedDomain) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[86]
+	mi := &file_chancery_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6843,7 +6934,7 @@ func (x *TrustedDomain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrustedDomain.ProtoReflect.Descriptor instead.
 func (*TrustedDomain) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{86}
+	return file_chancery_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *TrustedDomain) GetTrustDomain() string {
@@ -6927,7 +7018,7 @@ type Relationship struct {
 
 func (x *Relationship) Reset() {
 	*x = Relationship{}
-	mi := &file_chancery_proto_msgTypes[87]
+	mi := &file_chancery_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6939,7 +7030,7 @@ func (x *Relationship) String() string {
 func (*Relationship) ProtoMessage() {}
 
 func (x *Relationship) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[87]
+	mi := &file_chancery_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6952,7 +7043,7 @@ func (x *Relationship) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Relationship.ProtoReflect.Descriptor instead.
 func (*Relationship) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{87}
+	return file_chancery_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *Relationship) GetUrl() string {
@@ -7027,7 +7118,7 @@ type ImportTrustRequest struct {
 
 func (x *ImportTrustRequest) Reset() {
 	*x = ImportTrustRequest{}
-	mi := &file_chancery_proto_msgTypes[88]
+	mi := &file_chancery_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7039,7 +7130,7 @@ func (x *ImportTrustRequest) String() string {
 func (*ImportTrustRequest) ProtoMessage() {}
 
 func (x *ImportTrustRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[88]
+	mi := &file_chancery_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7052,7 +7143,7 @@ func (x *ImportTrustRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportTrustRequest.ProtoReflect.Descriptor instead.
 func (*ImportTrustRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{88}
+	return file_chancery_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *ImportTrustRequest) GetTrustDomain() string {
@@ -7093,7 +7184,7 @@ type ImportTrustResponse struct {
 
 func (x *ImportTrustResponse) Reset() {
 	*x = ImportTrustResponse{}
-	mi := &file_chancery_proto_msgTypes[89]
+	mi := &file_chancery_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7105,7 +7196,7 @@ func (x *ImportTrustResponse) String() string {
 func (*ImportTrustResponse) ProtoMessage() {}
 
 func (x *ImportTrustResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[89]
+	mi := &file_chancery_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7118,7 +7209,7 @@ func (x *ImportTrustResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportTrustResponse.ProtoReflect.Descriptor instead.
 func (*ImportTrustResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{89}
+	return file_chancery_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *ImportTrustResponse) GetChanged() bool {
@@ -7138,7 +7229,7 @@ type RefreshTrustRequest struct {
 
 func (x *RefreshTrustRequest) Reset() {
 	*x = RefreshTrustRequest{}
-	mi := &file_chancery_proto_msgTypes[90]
+	mi := &file_chancery_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7150,7 +7241,7 @@ func (x *RefreshTrustRequest) String() string {
 func (*RefreshTrustRequest) ProtoMessage() {}
 
 func (x *RefreshTrustRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[90]
+	mi := &file_chancery_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7163,7 +7254,7 @@ func (x *RefreshTrustRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RefreshTrustRequest.ProtoReflect.Descriptor instead.
 func (*RefreshTrustRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{90}
+	return file_chancery_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *RefreshTrustRequest) GetTrustDomain() string {
@@ -7183,7 +7274,7 @@ type RefreshTrustResponse struct {
 
 func (x *RefreshTrustResponse) Reset() {
 	*x = RefreshTrustResponse{}
-	mi := &file_chancery_proto_msgTypes[91]
+	mi := &file_chancery_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7195,7 +7286,7 @@ func (x *RefreshTrustResponse) String() string {
 func (*RefreshTrustResponse) ProtoMessage() {}
 
 func (x *RefreshTrustResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[91]
+	mi := &file_chancery_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7208,7 +7299,7 @@ func (x *RefreshTrustResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RefreshTrustResponse.ProtoReflect.Descriptor instead.
 func (*RefreshTrustResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{91}
+	return file_chancery_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *RefreshTrustResponse) GetDomains() []*TrustedDomain {
@@ -7228,7 +7319,7 @@ type ShowNamingRequest struct {
 
 func (x *ShowNamingRequest) Reset() {
 	*x = ShowNamingRequest{}
-	mi := &file_chancery_proto_msgTypes[92]
+	mi := &file_chancery_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7240,7 +7331,7 @@ func (x *ShowNamingRequest) String() string {
 func (*ShowNamingRequest) ProtoMessage() {}
 
 func (x *ShowNamingRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[92]
+	mi := &file_chancery_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7253,7 +7344,7 @@ func (x *ShowNamingRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShowNamingRequest.ProtoReflect.Descriptor instead.
 func (*ShowNamingRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{92}
+	return file_chancery_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *ShowNamingRequest) GetService() string {
@@ -7277,7 +7368,7 @@ type ShowNamingResponse struct {
 
 func (x *ShowNamingResponse) Reset() {
 	*x = ShowNamingResponse{}
-	mi := &file_chancery_proto_msgTypes[93]
+	mi := &file_chancery_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7289,7 +7380,7 @@ func (x *ShowNamingResponse) String() string {
 func (*ShowNamingResponse) ProtoMessage() {}
 
 func (x *ShowNamingResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[93]
+	mi := &file_chancery_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7302,7 +7393,7 @@ func (x *ShowNamingResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShowNamingResponse.ProtoReflect.Descriptor instead.
 func (*ShowNamingResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{93}
+	return file_chancery_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *ShowNamingResponse) GetServices() []*NamedService {
@@ -7342,7 +7433,7 @@ type NamedService struct {
 
 func (x *NamedService) Reset() {
 	*x = NamedService{}
-	mi := &file_chancery_proto_msgTypes[94]
+	mi := &file_chancery_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7354,7 +7445,7 @@ func (x *NamedService) String() string {
 func (*NamedService) ProtoMessage() {}
 
 func (x *NamedService) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[94]
+	mi := &file_chancery_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7367,7 +7458,7 @@ func (x *NamedService) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NamedService.ProtoReflect.Descriptor instead.
 func (*NamedService) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{94}
+	return file_chancery_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *NamedService) GetService() string {
@@ -7414,7 +7505,7 @@ type NamedIdentity struct {
 
 func (x *NamedIdentity) Reset() {
 	*x = NamedIdentity{}
-	mi := &file_chancery_proto_msgTypes[95]
+	mi := &file_chancery_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7426,7 +7517,7 @@ func (x *NamedIdentity) String() string {
 func (*NamedIdentity) ProtoMessage() {}
 
 func (x *NamedIdentity) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[95]
+	mi := &file_chancery_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7439,7 +7530,7 @@ func (x *NamedIdentity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NamedIdentity.ProtoReflect.Descriptor instead.
 func (*NamedIdentity) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{95}
+	return file_chancery_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *NamedIdentity) GetSpiffeId() string {
@@ -7475,14 +7566,16 @@ type ListPoliciesRequest struct {
 	// Only the objects in this namespace. Empty means all namespaces.
 	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	// Only the objects with this name. Empty means all names.
-	Name          string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	Name string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	// Also return what is needed to join the answers of several replicas.
+	WantCohorts   bool `protobuf:"varint,3,opt,name=want_cohorts,json=wantCohorts,proto3" json:"want_cohorts,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ListPoliciesRequest) Reset() {
 	*x = ListPoliciesRequest{}
-	mi := &file_chancery_proto_msgTypes[96]
+	mi := &file_chancery_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7494,7 +7587,7 @@ func (x *ListPoliciesRequest) String() string {
 func (*ListPoliciesRequest) ProtoMessage() {}
 
 func (x *ListPoliciesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[96]
+	mi := &file_chancery_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7507,7 +7600,7 @@ func (x *ListPoliciesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListPoliciesRequest.ProtoReflect.Descriptor instead.
 func (*ListPoliciesRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{96}
+	return file_chancery_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *ListPoliciesRequest) GetNamespace() string {
@@ -7524,6 +7617,13 @@ func (x *ListPoliciesRequest) GetName() string {
 	return ""
 }
 
+func (x *ListPoliciesRequest) GetWantCohorts() bool {
+	if x != nil {
+		return x.WantCohorts
+	}
+	return false
+}
+
 type ListPoliciesResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// At most 10,000 objects.
@@ -7538,14 +7638,16 @@ type ListPoliciesResponse struct {
 	// Up to 20 workloads whose agents are too old for their policies, and therefore deny more than the policies do.
 	Degraded []string `protobuf:"bytes,5,rep,name=degraded,proto3" json:"degraded,omitempty"`
 	// Up to 100 objects in policy files that are not enforced, followed by a count of the rest.
-	Warnings      []string `protobuf:"bytes,6,rep,name=warnings,proto3" json:"warnings,omitempty"`
+	Warnings []string `protobuf:"bytes,6,rep,name=warnings,proto3" json:"warnings,omitempty"`
+	// With want_cohorts, the workloads that the objects select. Servers up to 0.4.0 leave it out.
+	Cohorts       *WorkloadCohorts `protobuf:"bytes,7,opt,name=cohorts,proto3" json:"cohorts,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ListPoliciesResponse) Reset() {
 	*x = ListPoliciesResponse{}
-	mi := &file_chancery_proto_msgTypes[97]
+	mi := &file_chancery_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7557,7 +7659,7 @@ func (x *ListPoliciesResponse) String() string {
 func (*ListPoliciesResponse) ProtoMessage() {}
 
 func (x *ListPoliciesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[97]
+	mi := &file_chancery_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7570,7 +7672,7 @@ func (x *ListPoliciesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListPoliciesResponse.ProtoReflect.Descriptor instead.
 func (*ListPoliciesResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{97}
+	return file_chancery_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *ListPoliciesResponse) GetPolicies() []*PolicyStatus {
@@ -7615,6 +7717,59 @@ func (x *ListPoliciesResponse) GetWarnings() []string {
 	return nil
 }
 
+func (x *ListPoliciesResponse) GetCohorts() *WorkloadCohorts {
+	if x != nil {
+		return x.Cohorts
+	}
+	return nil
+}
+
+// WorkloadCohorts groups workloads so that each policy has one outcome on a whole group.
+type WorkloadCohorts struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The key "cohorts" in the JSON of a PolicyStatus has indexes into this list.
+	All           []*WorkloadCohorts_Cohort `protobuf:"bytes,1,rep,name=all,proto3" json:"all,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *WorkloadCohorts) Reset() {
+	*x = WorkloadCohorts{}
+	mi := &file_chancery_proto_msgTypes[99]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *WorkloadCohorts) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*WorkloadCohorts) ProtoMessage() {}
+
+func (x *WorkloadCohorts) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_proto_msgTypes[99]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use WorkloadCohorts.ProtoReflect.Descriptor instead.
+func (*WorkloadCohorts) Descriptor() ([]byte, []int) {
+	return file_chancery_proto_rawDescGZIP(), []int{99}
+}
+
+func (x *WorkloadCohorts) GetAll() []*WorkloadCohorts_Cohort {
+	if x != nil {
+		return x.All
+	}
+	return nil
+}
+
 // PolicyStatus is the status of one policy object.
 type PolicyStatus struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -7632,7 +7787,7 @@ type PolicyStatus struct {
 
 func (x *PolicyStatus) Reset() {
 	*x = PolicyStatus{}
-	mi := &file_chancery_proto_msgTypes[98]
+	mi := &file_chancery_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7644,7 +7799,7 @@ func (x *PolicyStatus) String() string {
 func (*PolicyStatus) ProtoMessage() {}
 
 func (x *PolicyStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[98]
+	mi := &file_chancery_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7657,7 +7812,7 @@ func (x *PolicyStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PolicyStatus.ProtoReflect.Descriptor instead.
 func (*PolicyStatus) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{98}
+	return file_chancery_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *PolicyStatus) GetStatus() []byte {
@@ -7698,7 +7853,7 @@ type ExportPoliciesRequest struct {
 
 func (x *ExportPoliciesRequest) Reset() {
 	*x = ExportPoliciesRequest{}
-	mi := &file_chancery_proto_msgTypes[99]
+	mi := &file_chancery_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7710,7 +7865,7 @@ func (x *ExportPoliciesRequest) String() string {
 func (*ExportPoliciesRequest) ProtoMessage() {}
 
 func (x *ExportPoliciesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[99]
+	mi := &file_chancery_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7723,7 +7878,7 @@ func (x *ExportPoliciesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportPoliciesRequest.ProtoReflect.Descriptor instead.
 func (*ExportPoliciesRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{99}
+	return file_chancery_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *ExportPoliciesRequest) GetQuery() *WorkloadQuery {
@@ -7759,7 +7914,7 @@ type WorkloadQuery struct {
 
 func (x *WorkloadQuery) Reset() {
 	*x = WorkloadQuery{}
-	mi := &file_chancery_proto_msgTypes[100]
+	mi := &file_chancery_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7771,7 +7926,7 @@ func (x *WorkloadQuery) String() string {
 func (*WorkloadQuery) ProtoMessage() {}
 
 func (x *WorkloadQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[100]
+	mi := &file_chancery_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7784,7 +7939,7 @@ func (x *WorkloadQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkloadQuery.ProtoReflect.Descriptor instead.
 func (*WorkloadQuery) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{100}
+	return file_chancery_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *WorkloadQuery) GetSearch() string {
@@ -7860,7 +8015,7 @@ type WorkloadSummary struct {
 	// With want_coverage, the pods that have a policy that no proxy enforces. The key is the hash of the pod's
 	// CLUSTER/NAMESPACE/NAME, and the value is that of its workload's key.
 	Unenforced map[uint64]uint64 `protobuf:"bytes,6,rep,name=unenforced,proto3" json:"unenforced,omitempty" protobuf_key:"fixed64,1,opt,name=key" protobuf_val:"fixed64,2,opt,name=value"`
-	// With want_coverage, the hashes of all other pods.
+	// With want_coverage, the hashes of the other pods that another replica may list in unenforced.
 	OtherPods     []uint64 `protobuf:"fixed64,7,rep,packed,name=other_pods,json=otherPods,proto3" json:"other_pods,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -7868,7 +8023,7 @@ type WorkloadSummary struct {
 
 func (x *WorkloadSummary) Reset() {
 	*x = WorkloadSummary{}
-	mi := &file_chancery_proto_msgTypes[101]
+	mi := &file_chancery_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7880,7 +8035,7 @@ func (x *WorkloadSummary) String() string {
 func (*WorkloadSummary) ProtoMessage() {}
 
 func (x *WorkloadSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[101]
+	mi := &file_chancery_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7893,7 +8048,7 @@ func (x *WorkloadSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkloadSummary.ProtoReflect.Descriptor instead.
 func (*WorkloadSummary) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{101}
+	return file_chancery_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *WorkloadSummary) GetPods() uint64 {
@@ -7961,7 +8116,7 @@ type WorkloadCoverage struct {
 
 func (x *WorkloadCoverage) Reset() {
 	*x = WorkloadCoverage{}
-	mi := &file_chancery_proto_msgTypes[102]
+	mi := &file_chancery_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7973,7 +8128,7 @@ func (x *WorkloadCoverage) String() string {
 func (*WorkloadCoverage) ProtoMessage() {}
 
 func (x *WorkloadCoverage) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[102]
+	mi := &file_chancery_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7986,7 +8141,7 @@ func (x *WorkloadCoverage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkloadCoverage.ProtoReflect.Descriptor instead.
 func (*WorkloadCoverage) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{102}
+	return file_chancery_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *WorkloadCoverage) GetNamespace() string {
@@ -8041,7 +8196,7 @@ type ExportPoliciesResponse struct {
 
 func (x *ExportPoliciesResponse) Reset() {
 	*x = ExportPoliciesResponse{}
-	mi := &file_chancery_proto_msgTypes[103]
+	mi := &file_chancery_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8053,7 +8208,7 @@ func (x *ExportPoliciesResponse) String() string {
 func (*ExportPoliciesResponse) ProtoMessage() {}
 
 func (x *ExportPoliciesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[103]
+	mi := &file_chancery_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8066,7 +8221,7 @@ func (x *ExportPoliciesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportPoliciesResponse.ProtoReflect.Descriptor instead.
 func (*ExportPoliciesResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{103}
+	return file_chancery_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *ExportPoliciesResponse) GetMesh() []byte {
@@ -8136,7 +8291,7 @@ type PodNames_Pod struct {
 
 func (x *PodNames_Pod) Reset() {
 	*x = PodNames_Pod{}
-	mi := &file_chancery_proto_msgTypes[106]
+	mi := &file_chancery_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8148,7 +8303,7 @@ func (x *PodNames_Pod) String() string {
 func (*PodNames_Pod) ProtoMessage() {}
 
 func (x *PodNames_Pod) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[106]
+	mi := &file_chancery_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8216,7 +8371,7 @@ type GetStatusResponse_Policies struct {
 
 func (x *GetStatusResponse_Policies) Reset() {
 	*x = GetStatusResponse_Policies{}
-	mi := &file_chancery_proto_msgTypes[107]
+	mi := &file_chancery_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8228,7 +8383,7 @@ func (x *GetStatusResponse_Policies) String() string {
 func (*GetStatusResponse_Policies) ProtoMessage() {}
 
 func (x *GetStatusResponse_Policies) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[107]
+	mi := &file_chancery_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8241,7 +8396,7 @@ func (x *GetStatusResponse_Policies) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Policies.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Policies) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{83, 0}
+	return file_chancery_proto_rawDescGZIP(), []int{84, 0}
 }
 
 func (x *GetStatusResponse_Policies) GetError() string {
@@ -8358,7 +8513,7 @@ type GetStatusResponse_Federated struct {
 
 func (x *GetStatusResponse_Federated) Reset() {
 	*x = GetStatusResponse_Federated{}
-	mi := &file_chancery_proto_msgTypes[108]
+	mi := &file_chancery_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8370,7 +8525,7 @@ func (x *GetStatusResponse_Federated) String() string {
 func (*GetStatusResponse_Federated) ProtoMessage() {}
 
 func (x *GetStatusResponse_Federated) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[108]
+	mi := &file_chancery_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8383,7 +8538,7 @@ func (x *GetStatusResponse_Federated) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Federated.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Federated) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{83, 1}
+	return file_chancery_proto_rawDescGZIP(), []int{84, 1}
 }
 
 func (x *GetStatusResponse_Federated) GetTrustDomain() string {
@@ -8429,7 +8584,7 @@ type GetStatusResponse_BundleEndpoint struct {
 
 func (x *GetStatusResponse_BundleEndpoint) Reset() {
 	*x = GetStatusResponse_BundleEndpoint{}
-	mi := &file_chancery_proto_msgTypes[109]
+	mi := &file_chancery_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8441,7 +8596,7 @@ func (x *GetStatusResponse_BundleEndpoint) String() string {
 func (*GetStatusResponse_BundleEndpoint) ProtoMessage() {}
 
 func (x *GetStatusResponse_BundleEndpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[109]
+	mi := &file_chancery_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8454,7 +8609,7 @@ func (x *GetStatusResponse_BundleEndpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_BundleEndpoint.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_BundleEndpoint) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{83, 2}
+	return file_chancery_proto_rawDescGZIP(), []int{84, 2}
 }
 
 func (x *GetStatusResponse_BundleEndpoint) GetListen() string {
@@ -8498,7 +8653,7 @@ type GetStatusResponse_Document struct {
 
 func (x *GetStatusResponse_Document) Reset() {
 	*x = GetStatusResponse_Document{}
-	mi := &file_chancery_proto_msgTypes[110]
+	mi := &file_chancery_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8510,7 +8665,7 @@ func (x *GetStatusResponse_Document) String() string {
 func (*GetStatusResponse_Document) ProtoMessage() {}
 
 func (x *GetStatusResponse_Document) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[110]
+	mi := &file_chancery_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8523,7 +8678,7 @@ func (x *GetStatusResponse_Document) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Document.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Document) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{83, 3}
+	return file_chancery_proto_rawDescGZIP(), []int{84, 3}
 }
 
 func (x *GetStatusResponse_Document) GetVersion() uint64 {
@@ -8581,7 +8736,7 @@ type GetStatusResponse_Log struct {
 
 func (x *GetStatusResponse_Log) Reset() {
 	*x = GetStatusResponse_Log{}
-	mi := &file_chancery_proto_msgTypes[111]
+	mi := &file_chancery_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8593,7 +8748,7 @@ func (x *GetStatusResponse_Log) String() string {
 func (*GetStatusResponse_Log) ProtoMessage() {}
 
 func (x *GetStatusResponse_Log) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[111]
+	mi := &file_chancery_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8606,7 +8761,7 @@ func (x *GetStatusResponse_Log) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Log.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Log) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{83, 4}
+	return file_chancery_proto_rawDescGZIP(), []int{84, 4}
 }
 
 func (x *GetStatusResponse_Log) GetId() uint32 {
@@ -8651,7 +8806,7 @@ type GetStatusResponse_Store struct {
 
 func (x *GetStatusResponse_Store) Reset() {
 	*x = GetStatusResponse_Store{}
-	mi := &file_chancery_proto_msgTypes[112]
+	mi := &file_chancery_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8663,7 +8818,7 @@ func (x *GetStatusResponse_Store) String() string {
 func (*GetStatusResponse_Store) ProtoMessage() {}
 
 func (x *GetStatusResponse_Store) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[112]
+	mi := &file_chancery_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8676,7 +8831,7 @@ func (x *GetStatusResponse_Store) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Store.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Store) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{83, 5}
+	return file_chancery_proto_rawDescGZIP(), []int{84, 5}
 }
 
 func (x *GetStatusResponse_Store) GetKind() string {
@@ -8767,7 +8922,7 @@ type GetStatusResponse_Certificate struct {
 
 func (x *GetStatusResponse_Certificate) Reset() {
 	*x = GetStatusResponse_Certificate{}
-	mi := &file_chancery_proto_msgTypes[113]
+	mi := &file_chancery_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8779,7 +8934,7 @@ func (x *GetStatusResponse_Certificate) String() string {
 func (*GetStatusResponse_Certificate) ProtoMessage() {}
 
 func (x *GetStatusResponse_Certificate) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[113]
+	mi := &file_chancery_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8792,7 +8947,7 @@ func (x *GetStatusResponse_Certificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Certificate.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Certificate) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{83, 6}
+	return file_chancery_proto_rawDescGZIP(), []int{84, 6}
 }
 
 func (x *GetStatusResponse_Certificate) GetKind() string {
@@ -8851,7 +9006,7 @@ type GetStatusResponse_Key struct {
 
 func (x *GetStatusResponse_Key) Reset() {
 	*x = GetStatusResponse_Key{}
-	mi := &file_chancery_proto_msgTypes[114]
+	mi := &file_chancery_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8863,7 +9018,7 @@ func (x *GetStatusResponse_Key) String() string {
 func (*GetStatusResponse_Key) ProtoMessage() {}
 
 func (x *GetStatusResponse_Key) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[114]
+	mi := &file_chancery_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8876,7 +9031,7 @@ func (x *GetStatusResponse_Key) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Key.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Key) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{83, 7}
+	return file_chancery_proto_rawDescGZIP(), []int{84, 7}
 }
 
 func (x *GetStatusResponse_Key) GetName() string {
@@ -8938,7 +9093,7 @@ type GetStatusResponse_Outcome struct {
 
 func (x *GetStatusResponse_Outcome) Reset() {
 	*x = GetStatusResponse_Outcome{}
-	mi := &file_chancery_proto_msgTypes[115]
+	mi := &file_chancery_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8950,7 +9105,7 @@ func (x *GetStatusResponse_Outcome) String() string {
 func (*GetStatusResponse_Outcome) ProtoMessage() {}
 
 func (x *GetStatusResponse_Outcome) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[115]
+	mi := &file_chancery_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8963,7 +9118,7 @@ func (x *GetStatusResponse_Outcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Outcome.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Outcome) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{83, 8}
+	return file_chancery_proto_rawDescGZIP(), []int{84, 8}
 }
 
 func (x *GetStatusResponse_Outcome) GetOutcome() string {
@@ -9017,7 +9172,7 @@ type GetStatusResponse_Disk struct {
 
 func (x *GetStatusResponse_Disk) Reset() {
 	*x = GetStatusResponse_Disk{}
-	mi := &file_chancery_proto_msgTypes[116]
+	mi := &file_chancery_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9029,7 +9184,7 @@ func (x *GetStatusResponse_Disk) String() string {
 func (*GetStatusResponse_Disk) ProtoMessage() {}
 
 func (x *GetStatusResponse_Disk) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[116]
+	mi := &file_chancery_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9042,7 +9197,7 @@ func (x *GetStatusResponse_Disk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Disk.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Disk) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{83, 9}
+	return file_chancery_proto_rawDescGZIP(), []int{84, 9}
 }
 
 func (x *GetStatusResponse_Disk) GetPath() string {
@@ -9110,7 +9265,7 @@ type GetStatusResponse_AuditLog struct {
 
 func (x *GetStatusResponse_AuditLog) Reset() {
 	*x = GetStatusResponse_AuditLog{}
-	mi := &file_chancery_proto_msgTypes[117]
+	mi := &file_chancery_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9122,7 +9277,7 @@ func (x *GetStatusResponse_AuditLog) String() string {
 func (*GetStatusResponse_AuditLog) ProtoMessage() {}
 
 func (x *GetStatusResponse_AuditLog) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[117]
+	mi := &file_chancery_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9135,7 +9290,7 @@ func (x *GetStatusResponse_AuditLog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_AuditLog.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_AuditLog) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{83, 10}
+	return file_chancery_proto_rawDescGZIP(), []int{84, 10}
 }
 
 func (x *GetStatusResponse_AuditLog) GetPath() string {
@@ -9189,7 +9344,7 @@ type GetStatusResponse_IssuanceLog struct {
 
 func (x *GetStatusResponse_IssuanceLog) Reset() {
 	*x = GetStatusResponse_IssuanceLog{}
-	mi := &file_chancery_proto_msgTypes[118]
+	mi := &file_chancery_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9201,7 +9356,7 @@ func (x *GetStatusResponse_IssuanceLog) String() string {
 func (*GetStatusResponse_IssuanceLog) ProtoMessage() {}
 
 func (x *GetStatusResponse_IssuanceLog) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[118]
+	mi := &file_chancery_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9214,7 +9369,7 @@ func (x *GetStatusResponse_IssuanceLog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_IssuanceLog.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_IssuanceLog) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{83, 11}
+	return file_chancery_proto_rawDescGZIP(), []int{84, 11}
 }
 
 func (x *GetStatusResponse_IssuanceLog) GetDir() string {
@@ -9298,7 +9453,7 @@ type GetStatusResponse_Crls struct {
 
 func (x *GetStatusResponse_Crls) Reset() {
 	*x = GetStatusResponse_Crls{}
-	mi := &file_chancery_proto_msgTypes[119]
+	mi := &file_chancery_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9310,7 +9465,7 @@ func (x *GetStatusResponse_Crls) String() string {
 func (*GetStatusResponse_Crls) ProtoMessage() {}
 
 func (x *GetStatusResponse_Crls) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[119]
+	mi := &file_chancery_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9323,7 +9478,7 @@ func (x *GetStatusResponse_Crls) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Crls.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Crls) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{83, 12}
+	return file_chancery_proto_rawDescGZIP(), []int{84, 12}
 }
 
 func (x *GetStatusResponse_Crls) GetOff() []string {
@@ -9420,7 +9575,7 @@ type GetStatusResponse_Cluster struct {
 
 func (x *GetStatusResponse_Cluster) Reset() {
 	*x = GetStatusResponse_Cluster{}
-	mi := &file_chancery_proto_msgTypes[120]
+	mi := &file_chancery_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9432,7 +9587,7 @@ func (x *GetStatusResponse_Cluster) String() string {
 func (*GetStatusResponse_Cluster) ProtoMessage() {}
 
 func (x *GetStatusResponse_Cluster) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[120]
+	mi := &file_chancery_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9445,7 +9600,7 @@ func (x *GetStatusResponse_Cluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Cluster.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Cluster) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{83, 13}
+	return file_chancery_proto_rawDescGZIP(), []int{84, 13}
 }
 
 func (x *GetStatusResponse_Cluster) GetName() string {
@@ -9493,7 +9648,7 @@ type GetStatusResponse_Problem struct {
 
 func (x *GetStatusResponse_Problem) Reset() {
 	*x = GetStatusResponse_Problem{}
-	mi := &file_chancery_proto_msgTypes[121]
+	mi := &file_chancery_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9505,7 +9660,7 @@ func (x *GetStatusResponse_Problem) String() string {
 func (*GetStatusResponse_Problem) ProtoMessage() {}
 
 func (x *GetStatusResponse_Problem) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[121]
+	mi := &file_chancery_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9518,7 +9673,7 @@ func (x *GetStatusResponse_Problem) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Problem.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Problem) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{83, 14}
+	return file_chancery_proto_rawDescGZIP(), []int{84, 14}
 }
 
 func (x *GetStatusResponse_Problem) GetId() string {
@@ -9545,6 +9700,78 @@ func (x *GetStatusResponse_Problem) GetText() string {
 func (x *GetStatusResponse_Problem) GetCritical() bool {
 	if x != nil {
 		return x.Critical
+	}
+	return false
+}
+
+// Cohort is one group.
+type WorkloadCohorts_Cohort struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Cluster string                 `protobuf:"bytes,1,opt,name=cluster,proto3" json:"cluster,omitempty"`
+	// Each is NAMESPACE/NAME.
+	Workloads []string `protobuf:"bytes,2,rep,name=workloads,proto3" json:"workloads,omitempty"`
+	// Their agents are connected to this server.
+	Connected bool `protobuf:"varint,3,opt,name=connected,proto3" json:"connected,omitempty"`
+	// This server has evidence that their proxies have the latest policies.
+	Confirmed     bool `protobuf:"varint,4,opt,name=confirmed,proto3" json:"confirmed,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *WorkloadCohorts_Cohort) Reset() {
+	*x = WorkloadCohorts_Cohort{}
+	mi := &file_chancery_proto_msgTypes[124]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *WorkloadCohorts_Cohort) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*WorkloadCohorts_Cohort) ProtoMessage() {}
+
+func (x *WorkloadCohorts_Cohort) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_proto_msgTypes[124]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use WorkloadCohorts_Cohort.ProtoReflect.Descriptor instead.
+func (*WorkloadCohorts_Cohort) Descriptor() ([]byte, []int) {
+	return file_chancery_proto_rawDescGZIP(), []int{99, 0}
+}
+
+func (x *WorkloadCohorts_Cohort) GetCluster() string {
+	if x != nil {
+		return x.Cluster
+	}
+	return ""
+}
+
+func (x *WorkloadCohorts_Cohort) GetWorkloads() []string {
+	if x != nil {
+		return x.Workloads
+	}
+	return nil
+}
+
+func (x *WorkloadCohorts_Cohort) GetConnected() bool {
+	if x != nil {
+		return x.Connected
+	}
+	return false
+}
+
+func (x *WorkloadCohorts_Cohort) GetConfirmed() bool {
+	if x != nil {
+		return x.Confirmed
 	}
 	return false
 }
@@ -9977,7 +10204,7 @@ const file_chancery_proto_rawDesc = "" +
 	"\tpredicate\x18\x01 \x01(\v2\x16.chancery.v1.PredicateR\tpredicate\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x17\n" +
 	"\adry_run\x18\x03 \x01(\bR\x06dryRun\x12-\n" +
-	"\x04wait\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\x04wait\"\xa5\x03\n" +
+	"\x04wait\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\x04wait\"\xdf\x03\n" +
 	"\x0eRevokeResponse\x12C\n" +
 	"\fcertificates\x18\x01 \x03(\v2\x1f.chancery.v1.RevokedCertificateR\fcertificates\x12\x14\n" +
 	"\x05count\x18\x02 \x01(\x04R\x05count\x12!\n" +
@@ -9995,7 +10222,11 @@ const file_chancery_proto_rawDesc = "" +
 	"\tconfirmed\x18\v \x01(\bR\tconfirmed\x12\x1e\n" +
 	"\n" +
 	"downstream\x18\f \x01(\rR\n" +
-	"downstream\"\x96\x01\n" +
+	"downstream\x128\n" +
+	"\tpublished\x18\r \x01(\v2\x1a.chancery.v1.PublishedCRLsR\tpublished\";\n" +
+	"\rPublishedCRLs\x12\x16\n" +
+	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x12\n" +
+	"\x04gaps\x18\x02 \x03(\tR\x04gaps\"\x96\x01\n" +
 	"\x12RevokedCertificate\x12\x16\n" +
 	"\x06serial\x18\x01 \x01(\tR\x06serial\x12\x1b\n" +
 	"\tspiffe_id\x18\x02 \x01(\tR\bspiffeId\x12\x12\n" +
@@ -10003,8 +10234,11 @@ const file_chancery_proto_rawDesc = "" +
 	"\tnot_after\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\bnotAfter\"-\n" +
 	"\x0eRestoreRequest\x12\x1b\n" +
 	"\tspiffe_id\x18\x01 \x01(\tR\bspiffeId\"\x11\n" +
-	"\x0fRestoreResponse\"\x18\n" +
-	"\x16ListRevocationsRequest\"\x94\x02\n" +
+	"\x0fRestoreResponse\"f\n" +
+	"\x16ListRevocationsRequest\x12-\n" +
+	"\x04wait\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\x04wait\x12\x1d\n" +
+	"\n" +
+	"crl_number\x18\x02 \x01(\x04R\tcrlNumber\"\xce\x02\n" +
 	"\x17ListRevocationsResponse\x129\n" +
 	"\vrevocations\x18\x01 \x03(\v2\x17.chancery.v1.RevocationR\vrevocations\x12\x16\n" +
 	"\x06agents\x18\x02 \x01(\rR\x06agents\x12\"\n" +
@@ -10012,7 +10246,8 @@ const file_chancery_proto_rawDesc = "" +
 	"\fmissing_logs\x18\x04 \x03(\tR\vmissingLogs\x12#\n" +
 	"\rnot_enforcing\x18\x05 \x03(\tR\fnotEnforcing\x12\x18\n" +
 	"\adelayed\x18\x06 \x01(\tR\adelayed\x12 \n" +
-	"\vunconfirmed\x18\a \x03(\tR\vunconfirmed\"\xfe\x01\n" +
+	"\vunconfirmed\x18\a \x03(\tR\vunconfirmed\x128\n" +
+	"\tpublished\x18\b \x01(\v2\x1a.chancery.v1.PublishedCRLsR\tpublished\"\xfe\x01\n" +
 	"\n" +
 	"Revocation\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x124\n" +
@@ -10277,10 +10512,11 @@ const file_chancery_proto_rawDesc = "" +
 	"\tspiffe_id\x18\x01 \x01(\tR\bspiffeId\x12\x18\n" +
 	"\abecause\x18\x02 \x03(\tR\abecause\x12\x12\n" +
 	"\x04more\x18\x03 \x01(\x04R\x04more\x120\n" +
-	"\x05until\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\x05until\"G\n" +
+	"\x05until\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\x05until\"j\n" +
 	"\x13ListPoliciesRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
-	"\x04name\x18\x02 \x01(\tR\x04name\"\xd9\x01\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\x12!\n" +
+	"\fwant_cohorts\x18\x03 \x01(\bR\vwantCohorts\"\x91\x02\n" +
 	"\x14ListPoliciesResponse\x125\n" +
 	"\bpolicies\x18\x01 \x03(\v2\x19.chancery.v1.PolicyStatusR\bpolicies\x12\x18\n" +
 	"\aomitted\x18\x02 \x01(\x04R\aomitted\x12\x18\n" +
@@ -10289,7 +10525,15 @@ const file_chancery_proto_rawDesc = "" +
 	"generation\x18\x04 \x01(\x04R\n" +
 	"generation\x12\x1a\n" +
 	"\bdegraded\x18\x05 \x03(\tR\bdegraded\x12\x1a\n" +
-	"\bwarnings\x18\x06 \x03(\tR\bwarnings\"\xa0\x01\n" +
+	"\bwarnings\x18\x06 \x03(\tR\bwarnings\x126\n" +
+	"\acohorts\x18\a \x01(\v2\x1c.chancery.v1.WorkloadCohortsR\acohorts\"\xc6\x01\n" +
+	"\x0fWorkloadCohorts\x125\n" +
+	"\x03all\x18\x01 \x03(\v2#.chancery.v1.WorkloadCohorts.CohortR\x03all\x1a|\n" +
+	"\x06Cohort\x12\x18\n" +
+	"\acluster\x18\x01 \x01(\tR\acluster\x12\x1c\n" +
+	"\tworkloads\x18\x02 \x03(\tR\tworkloads\x12\x1c\n" +
+	"\tconnected\x18\x03 \x01(\bR\tconnected\x12\x1c\n" +
+	"\tconfirmed\x18\x04 \x01(\bR\tconfirmed\"\xa0\x01\n" +
 	"\fPolicyStatus\x12\x16\n" +
 	"\x06status\x18\x01 \x01(\fR\x06status\x12\x16\n" +
 	"\x06agents\x18\x02 \x01(\rR\x06agents\x12\"\n" +
@@ -10387,7 +10631,7 @@ func file_chancery_proto_rawDescGZIP() []byte {
 	return file_chancery_proto_rawDescData
 }
 
-var file_chancery_proto_msgTypes = make([]protoimpl.MessageInfo, 123)
+var file_chancery_proto_msgTypes = make([]protoimpl.MessageInfo, 126)
 var file_chancery_proto_goTypes = []any{
 	(*GetBundleRequest)(nil),                 // 0: chancery.v1.GetBundleRequest
 	(*SignedBundle)(nil),                     // 1: chancery.v1.SignedBundle
@@ -10453,91 +10697,94 @@ var file_chancery_proto_goTypes = []any{
 	(*Predicate)(nil),                        // 61: chancery.v1.Predicate
 	(*RevokeRequest)(nil),                    // 62: chancery.v1.RevokeRequest
 	(*RevokeResponse)(nil),                   // 63: chancery.v1.RevokeResponse
-	(*RevokedCertificate)(nil),               // 64: chancery.v1.RevokedCertificate
-	(*RestoreRequest)(nil),                   // 65: chancery.v1.RestoreRequest
-	(*RestoreResponse)(nil),                  // 66: chancery.v1.RestoreResponse
-	(*ListRevocationsRequest)(nil),           // 67: chancery.v1.ListRevocationsRequest
-	(*ListRevocationsResponse)(nil),          // 68: chancery.v1.ListRevocationsResponse
-	(*Revocation)(nil),                       // 69: chancery.v1.Revocation
-	(*ListServedRequest)(nil),                // 70: chancery.v1.ListServedRequest
-	(*ListServedResponse)(nil),               // 71: chancery.v1.ListServedResponse
-	(*ServedByAgent)(nil),                    // 72: chancery.v1.ServedByAgent
-	(*RequestIssuerRequest)(nil),             // 73: chancery.v1.RequestIssuerRequest
-	(*RequestIssuerResponse)(nil),            // 74: chancery.v1.RequestIssuerResponse
-	(*ImportIssuerRequest)(nil),              // 75: chancery.v1.ImportIssuerRequest
-	(*ImportIssuerResponse)(nil),             // 76: chancery.v1.ImportIssuerResponse
-	(*GetAuthoritiesRequest)(nil),            // 77: chancery.v1.GetAuthoritiesRequest
-	(*GetAuthoritiesResponse)(nil),           // 78: chancery.v1.GetAuthoritiesResponse
-	(*DomainAuthorities)(nil),                // 79: chancery.v1.DomainAuthorities
-	(*Authority)(nil),                        // 80: chancery.v1.Authority
-	(*Capacity)(nil),                         // 81: chancery.v1.Capacity
-	(*GetStatusRequest)(nil),                 // 82: chancery.v1.GetStatusRequest
-	(*GetStatusResponse)(nil),                // 83: chancery.v1.GetStatusResponse
-	(*ListTrustRequest)(nil),                 // 84: chancery.v1.ListTrustRequest
-	(*ListTrustResponse)(nil),                // 85: chancery.v1.ListTrustResponse
-	(*TrustedDomain)(nil),                    // 86: chancery.v1.TrustedDomain
-	(*Relationship)(nil),                     // 87: chancery.v1.Relationship
-	(*ImportTrustRequest)(nil),               // 88: chancery.v1.ImportTrustRequest
-	(*ImportTrustResponse)(nil),              // 89: chancery.v1.ImportTrustResponse
-	(*RefreshTrustRequest)(nil),              // 90: chancery.v1.RefreshTrustRequest
-	(*RefreshTrustResponse)(nil),             // 91: chancery.v1.RefreshTrustResponse
-	(*ShowNamingRequest)(nil),                // 92: chancery.v1.ShowNamingRequest
-	(*ShowNamingResponse)(nil),               // 93: chancery.v1.ShowNamingResponse
-	(*NamedService)(nil),                     // 94: chancery.v1.NamedService
-	(*NamedIdentity)(nil),                    // 95: chancery.v1.NamedIdentity
-	(*ListPoliciesRequest)(nil),              // 96: chancery.v1.ListPoliciesRequest
-	(*ListPoliciesResponse)(nil),             // 97: chancery.v1.ListPoliciesResponse
-	(*PolicyStatus)(nil),                     // 98: chancery.v1.PolicyStatus
-	(*ExportPoliciesRequest)(nil),            // 99: chancery.v1.ExportPoliciesRequest
-	(*WorkloadQuery)(nil),                    // 100: chancery.v1.WorkloadQuery
-	(*WorkloadSummary)(nil),                  // 101: chancery.v1.WorkloadSummary
-	(*WorkloadCoverage)(nil),                 // 102: chancery.v1.WorkloadCoverage
-	(*ExportPoliciesResponse)(nil),           // 103: chancery.v1.ExportPoliciesResponse
-	nil,                                      // 104: chancery.v1.NodePod.LabelsEntry
-	nil,                                      // 105: chancery.v1.PolicyWorkload.LabelsEntry
-	(*PodNames_Pod)(nil),                     // 106: chancery.v1.PodNames.Pod
-	(*GetStatusResponse_Policies)(nil),       // 107: chancery.v1.GetStatusResponse.Policies
-	(*GetStatusResponse_Federated)(nil),      // 108: chancery.v1.GetStatusResponse.Federated
-	(*GetStatusResponse_BundleEndpoint)(nil), // 109: chancery.v1.GetStatusResponse.BundleEndpoint
-	(*GetStatusResponse_Document)(nil),       // 110: chancery.v1.GetStatusResponse.Document
-	(*GetStatusResponse_Log)(nil),            // 111: chancery.v1.GetStatusResponse.Log
-	(*GetStatusResponse_Store)(nil),          // 112: chancery.v1.GetStatusResponse.Store
-	(*GetStatusResponse_Certificate)(nil),    // 113: chancery.v1.GetStatusResponse.Certificate
-	(*GetStatusResponse_Key)(nil),            // 114: chancery.v1.GetStatusResponse.Key
-	(*GetStatusResponse_Outcome)(nil),        // 115: chancery.v1.GetStatusResponse.Outcome
-	(*GetStatusResponse_Disk)(nil),           // 116: chancery.v1.GetStatusResponse.Disk
-	(*GetStatusResponse_AuditLog)(nil),       // 117: chancery.v1.GetStatusResponse.AuditLog
-	(*GetStatusResponse_IssuanceLog)(nil),    // 118: chancery.v1.GetStatusResponse.IssuanceLog
-	(*GetStatusResponse_Crls)(nil),           // 119: chancery.v1.GetStatusResponse.Crls
-	(*GetStatusResponse_Cluster)(nil),        // 120: chancery.v1.GetStatusResponse.Cluster
-	(*GetStatusResponse_Problem)(nil),        // 121: chancery.v1.GetStatusResponse.Problem
-	nil,                                      // 122: chancery.v1.WorkloadSummary.UnenforcedEntry
-	(*timestamppb.Timestamp)(nil),            // 123: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),              // 124: google.protobuf.Duration
-	(*MachineRegistrations)(nil),             // 125: chancery.v1.MachineRegistrations
-	(*SignedJWTBundles)(nil),                 // 126: chancery.v1.SignedJWTBundles
+	(*PublishedCRLs)(nil),                    // 64: chancery.v1.PublishedCRLs
+	(*RevokedCertificate)(nil),               // 65: chancery.v1.RevokedCertificate
+	(*RestoreRequest)(nil),                   // 66: chancery.v1.RestoreRequest
+	(*RestoreResponse)(nil),                  // 67: chancery.v1.RestoreResponse
+	(*ListRevocationsRequest)(nil),           // 68: chancery.v1.ListRevocationsRequest
+	(*ListRevocationsResponse)(nil),          // 69: chancery.v1.ListRevocationsResponse
+	(*Revocation)(nil),                       // 70: chancery.v1.Revocation
+	(*ListServedRequest)(nil),                // 71: chancery.v1.ListServedRequest
+	(*ListServedResponse)(nil),               // 72: chancery.v1.ListServedResponse
+	(*ServedByAgent)(nil),                    // 73: chancery.v1.ServedByAgent
+	(*RequestIssuerRequest)(nil),             // 74: chancery.v1.RequestIssuerRequest
+	(*RequestIssuerResponse)(nil),            // 75: chancery.v1.RequestIssuerResponse
+	(*ImportIssuerRequest)(nil),              // 76: chancery.v1.ImportIssuerRequest
+	(*ImportIssuerResponse)(nil),             // 77: chancery.v1.ImportIssuerResponse
+	(*GetAuthoritiesRequest)(nil),            // 78: chancery.v1.GetAuthoritiesRequest
+	(*GetAuthoritiesResponse)(nil),           // 79: chancery.v1.GetAuthoritiesResponse
+	(*DomainAuthorities)(nil),                // 80: chancery.v1.DomainAuthorities
+	(*Authority)(nil),                        // 81: chancery.v1.Authority
+	(*Capacity)(nil),                         // 82: chancery.v1.Capacity
+	(*GetStatusRequest)(nil),                 // 83: chancery.v1.GetStatusRequest
+	(*GetStatusResponse)(nil),                // 84: chancery.v1.GetStatusResponse
+	(*ListTrustRequest)(nil),                 // 85: chancery.v1.ListTrustRequest
+	(*ListTrustResponse)(nil),                // 86: chancery.v1.ListTrustResponse
+	(*TrustedDomain)(nil),                    // 87: chancery.v1.TrustedDomain
+	(*Relationship)(nil),                     // 88: chancery.v1.Relationship
+	(*ImportTrustRequest)(nil),               // 89: chancery.v1.ImportTrustRequest
+	(*ImportTrustResponse)(nil),              // 90: chancery.v1.ImportTrustResponse
+	(*RefreshTrustRequest)(nil),              // 91: chancery.v1.RefreshTrustRequest
+	(*RefreshTrustResponse)(nil),             // 92: chancery.v1.RefreshTrustResponse
+	(*ShowNamingRequest)(nil),                // 93: chancery.v1.ShowNamingRequest
+	(*ShowNamingResponse)(nil),               // 94: chancery.v1.ShowNamingResponse
+	(*NamedService)(nil),                     // 95: chancery.v1.NamedService
+	(*NamedIdentity)(nil),                    // 96: chancery.v1.NamedIdentity
+	(*ListPoliciesRequest)(nil),              // 97: chancery.v1.ListPoliciesRequest
+	(*ListPoliciesResponse)(nil),             // 98: chancery.v1.ListPoliciesResponse
+	(*WorkloadCohorts)(nil),                  // 99: chancery.v1.WorkloadCohorts
+	(*PolicyStatus)(nil),                     // 100: chancery.v1.PolicyStatus
+	(*ExportPoliciesRequest)(nil),            // 101: chancery.v1.ExportPoliciesRequest
+	(*WorkloadQuery)(nil),                    // 102: chancery.v1.WorkloadQuery
+	(*WorkloadSummary)(nil),                  // 103: chancery.v1.WorkloadSummary
+	(*WorkloadCoverage)(nil),                 // 104: chancery.v1.WorkloadCoverage
+	(*ExportPoliciesResponse)(nil),           // 105: chancery.v1.ExportPoliciesResponse
+	nil,                                      // 106: chancery.v1.NodePod.LabelsEntry
+	nil,                                      // 107: chancery.v1.PolicyWorkload.LabelsEntry
+	(*PodNames_Pod)(nil),                     // 108: chancery.v1.PodNames.Pod
+	(*GetStatusResponse_Policies)(nil),       // 109: chancery.v1.GetStatusResponse.Policies
+	(*GetStatusResponse_Federated)(nil),      // 110: chancery.v1.GetStatusResponse.Federated
+	(*GetStatusResponse_BundleEndpoint)(nil), // 111: chancery.v1.GetStatusResponse.BundleEndpoint
+	(*GetStatusResponse_Document)(nil),       // 112: chancery.v1.GetStatusResponse.Document
+	(*GetStatusResponse_Log)(nil),            // 113: chancery.v1.GetStatusResponse.Log
+	(*GetStatusResponse_Store)(nil),          // 114: chancery.v1.GetStatusResponse.Store
+	(*GetStatusResponse_Certificate)(nil),    // 115: chancery.v1.GetStatusResponse.Certificate
+	(*GetStatusResponse_Key)(nil),            // 116: chancery.v1.GetStatusResponse.Key
+	(*GetStatusResponse_Outcome)(nil),        // 117: chancery.v1.GetStatusResponse.Outcome
+	(*GetStatusResponse_Disk)(nil),           // 118: chancery.v1.GetStatusResponse.Disk
+	(*GetStatusResponse_AuditLog)(nil),       // 119: chancery.v1.GetStatusResponse.AuditLog
+	(*GetStatusResponse_IssuanceLog)(nil),    // 120: chancery.v1.GetStatusResponse.IssuanceLog
+	(*GetStatusResponse_Crls)(nil),           // 121: chancery.v1.GetStatusResponse.Crls
+	(*GetStatusResponse_Cluster)(nil),        // 122: chancery.v1.GetStatusResponse.Cluster
+	(*GetStatusResponse_Problem)(nil),        // 123: chancery.v1.GetStatusResponse.Problem
+	(*WorkloadCohorts_Cohort)(nil),           // 124: chancery.v1.WorkloadCohorts.Cohort
+	nil,                                      // 125: chancery.v1.WorkloadSummary.UnenforcedEntry
+	(*timestamppb.Timestamp)(nil),            // 126: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),              // 127: google.protobuf.Duration
+	(*MachineRegistrations)(nil),             // 128: chancery.v1.MachineRegistrations
+	(*SignedJWTBundles)(nil),                 // 129: chancery.v1.SignedJWTBundles
 }
 var file_chancery_proto_depIdxs = []int32{
-	123, // 0: chancery.v1.ConsumersState.until:type_name -> google.protobuf.Timestamp
+	126, // 0: chancery.v1.ConsumersState.until:type_name -> google.protobuf.Timestamp
 	4,   // 1: chancery.v1.ConsumersState.held:type_name -> chancery.v1.HeldIssuer
 	5,   // 2: chancery.v1.ConsumersState.lagging:type_name -> chancery.v1.LaggingConsumer
 	3,   // 3: chancery.v1.ConsumersState.details:type_name -> chancery.v1.ReportedConsumer
-	123, // 4: chancery.v1.HeldIssuer.until:type_name -> google.protobuf.Timestamp
-	124, // 5: chancery.v1.Reissue.within:type_name -> google.protobuf.Duration
+	126, // 4: chancery.v1.HeldIssuer.until:type_name -> google.protobuf.Timestamp
+	127, // 5: chancery.v1.Reissue.within:type_name -> google.protobuf.Duration
 	17,  // 6: chancery.v1.SyncRequest.served:type_name -> chancery.v1.ServedSvid
 	16,  // 7: chancery.v1.SyncRequest.document_mark:type_name -> chancery.v1.DocumentMark
 	2,   // 8: chancery.v1.SyncRequest.consumers:type_name -> chancery.v1.ConsumersState
 	12,  // 9: chancery.v1.SyncRequest.workloads:type_name -> chancery.v1.PolicyWorkload
 	9,   // 10: chancery.v1.SyncRequest.answers:type_name -> chancery.v1.AgentAnswer
 	20,  // 11: chancery.v1.SyncRequest.mesh_interest:type_name -> chancery.v1.MeshInterest
-	81,  // 12: chancery.v1.SyncRequest.near_limits:type_name -> chancery.v1.Capacity
+	82,  // 12: chancery.v1.SyncRequest.near_limits:type_name -> chancery.v1.Capacity
 	11,  // 13: chancery.v1.NodePods.pods:type_name -> chancery.v1.NodePod
-	104, // 14: chancery.v1.NodePod.labels:type_name -> chancery.v1.NodePod.LabelsEntry
-	105, // 15: chancery.v1.PolicyWorkload.labels:type_name -> chancery.v1.PolicyWorkload.LabelsEntry
+	106, // 14: chancery.v1.NodePod.labels:type_name -> chancery.v1.NodePod.LabelsEntry
+	107, // 15: chancery.v1.PolicyWorkload.labels:type_name -> chancery.v1.PolicyWorkload.LabelsEntry
 	14,  // 16: chancery.v1.PolicyWorkload.rejections:type_name -> chancery.v1.PolicyRejection
 	13,  // 17: chancery.v1.PolicyWorkload.newer:type_name -> chancery.v1.PolicyReading
 	13,  // 18: chancery.v1.PolicySet.readings:type_name -> chancery.v1.PolicyReading
-	123, // 19: chancery.v1.ServedSvid.not_after:type_name -> google.protobuf.Timestamp
+	126, // 19: chancery.v1.ServedSvid.not_after:type_name -> google.protobuf.Timestamp
 	36,  // 20: chancery.v1.SyncUpdate.bundle:type_name -> chancery.v1.Bundle
 	16,  // 21: chancery.v1.SyncUpdate.document_mark:type_name -> chancery.v1.DocumentMark
 	1,   // 22: chancery.v1.SyncUpdate.signed_bundle:type_name -> chancery.v1.SignedBundle
@@ -10547,183 +10794,188 @@ var file_chancery_proto_depIdxs = []int32{
 	15,  // 26: chancery.v1.SyncUpdate.policies:type_name -> chancery.v1.PolicySet
 	10,  // 27: chancery.v1.SyncUpdate.node:type_name -> chancery.v1.NodePods
 	21,  // 28: chancery.v1.SyncUpdate.mesh:type_name -> chancery.v1.MeshChange
-	125, // 29: chancery.v1.SyncUpdate.registrations:type_name -> chancery.v1.MachineRegistrations
-	126, // 30: chancery.v1.SyncUpdate.jwt:type_name -> chancery.v1.SignedJWTBundles
+	128, // 29: chancery.v1.SyncUpdate.registrations:type_name -> chancery.v1.MachineRegistrations
+	129, // 30: chancery.v1.SyncUpdate.jwt:type_name -> chancery.v1.SignedJWTBundles
 	8,   // 31: chancery.v1.SyncUpdate.queries:type_name -> chancery.v1.AgentQuery
 	19,  // 32: chancery.v1.SyncUpdate.pod_names:type_name -> chancery.v1.PodNames
-	106, // 33: chancery.v1.PodNames.pods:type_name -> chancery.v1.PodNames.Pod
+	108, // 33: chancery.v1.PodNames.pods:type_name -> chancery.v1.PodNames.Pod
 	26,  // 34: chancery.v1.ExplainRouteResponse.hops:type_name -> chancery.v1.RouteHop
 	29,  // 35: chancery.v1.GetMeshStatusResponse.invalid:type_name -> chancery.v1.InvalidMeshObject
 	31,  // 36: chancery.v1.IssueRequest.requests:type_name -> chancery.v1.CertificateRequest
-	124, // 37: chancery.v1.CertificateRequest.lifetime:type_name -> google.protobuf.Duration
-	123, // 38: chancery.v1.CertificateRequest.replaces_until:type_name -> google.protobuf.Timestamp
+	127, // 37: chancery.v1.CertificateRequest.lifetime:type_name -> google.protobuf.Duration
+	126, // 38: chancery.v1.CertificateRequest.replaces_until:type_name -> google.protobuf.Timestamp
 	33,  // 39: chancery.v1.IssueResponse.results:type_name -> chancery.v1.Result
 	36,  // 40: chancery.v1.IssueResponse.bundle:type_name -> chancery.v1.Bundle
 	1,   // 41: chancery.v1.IssueResponse.signed_bundle:type_name -> chancery.v1.SignedBundle
 	35,  // 42: chancery.v1.Result.certificate:type_name -> chancery.v1.Certificate
 	34,  // 43: chancery.v1.Result.refusal:type_name -> chancery.v1.Refusal
-	124, // 44: chancery.v1.Refusal.retry_after:type_name -> google.protobuf.Duration
-	123, // 45: chancery.v1.Certificate.not_after:type_name -> google.protobuf.Timestamp
+	127, // 44: chancery.v1.Refusal.retry_after:type_name -> google.protobuf.Duration
+	126, // 45: chancery.v1.Certificate.not_after:type_name -> google.protobuf.Timestamp
 	37,  // 46: chancery.v1.Bundle.kin:type_name -> chancery.v1.DomainRoots
 	39,  // 47: chancery.v1.Federation.bundles:type_name -> chancery.v1.ForeignBundle
-	124, // 48: chancery.v1.StartRotationRequest.deadline:type_name -> google.protobuf.Duration
+	127, // 48: chancery.v1.StartRotationRequest.deadline:type_name -> google.protobuf.Duration
 	44,  // 49: chancery.v1.PlanRotationResponse.phases:type_name -> chancery.v1.PlannedPhase
-	124, // 50: chancery.v1.PlannedPhase.least:type_name -> google.protobuf.Duration
-	124, // 51: chancery.v1.PlannedPhase.most:type_name -> google.protobuf.Duration
-	124, // 52: chancery.v1.ChangeRotationRequest.deadline:type_name -> google.protobuf.Duration
+	127, // 50: chancery.v1.PlannedPhase.least:type_name -> google.protobuf.Duration
+	127, // 51: chancery.v1.PlannedPhase.most:type_name -> google.protobuf.Duration
+	127, // 52: chancery.v1.ChangeRotationRequest.deadline:type_name -> google.protobuf.Duration
 	49,  // 53: chancery.v1.RotationStatus.rotation:type_name -> chancery.v1.Rotation
 	49,  // 54: chancery.v1.RotationStatus.past:type_name -> chancery.v1.Rotation
-	123, // 55: chancery.v1.RotationStatus.time:type_name -> google.protobuf.Timestamp
+	126, // 55: chancery.v1.RotationStatus.time:type_name -> google.protobuf.Timestamp
 	48,  // 56: chancery.v1.RotationStatus.former:type_name -> chancery.v1.FormerUse
-	123, // 57: chancery.v1.Rotation.started:type_name -> google.protobuf.Timestamp
-	123, // 58: chancery.v1.Rotation.since:type_name -> google.protobuf.Timestamp
-	123, // 59: chancery.v1.Rotation.paused:type_name -> google.protobuf.Timestamp
-	123, // 60: chancery.v1.Rotation.ended:type_name -> google.protobuf.Timestamp
+	126, // 57: chancery.v1.Rotation.started:type_name -> google.protobuf.Timestamp
+	126, // 58: chancery.v1.Rotation.since:type_name -> google.protobuf.Timestamp
+	126, // 59: chancery.v1.Rotation.paused:type_name -> google.protobuf.Timestamp
+	126, // 60: chancery.v1.Rotation.ended:type_name -> google.protobuf.Timestamp
 	50,  // 61: chancery.v1.Rotation.gates:type_name -> chancery.v1.Gate
 	51,  // 62: chancery.v1.Rotation.overrides:type_name -> chancery.v1.RotationOverride
-	123, // 63: chancery.v1.Rotation.latest:type_name -> google.protobuf.Timestamp
-	124, // 64: chancery.v1.Rotation.phase_estimate:type_name -> google.protobuf.Duration
-	123, // 65: chancery.v1.Rotation.deadline:type_name -> google.protobuf.Timestamp
-	123, // 66: chancery.v1.Rotation.trusted_until:type_name -> google.protobuf.Timestamp
-	123, // 67: chancery.v1.Gate.until:type_name -> google.protobuf.Timestamp
-	123, // 68: chancery.v1.RotationOverride.time:type_name -> google.protobuf.Timestamp
+	126, // 63: chancery.v1.Rotation.latest:type_name -> google.protobuf.Timestamp
+	127, // 64: chancery.v1.Rotation.phase_estimate:type_name -> google.protobuf.Duration
+	126, // 65: chancery.v1.Rotation.deadline:type_name -> google.protobuf.Timestamp
+	126, // 66: chancery.v1.Rotation.trusted_until:type_name -> google.protobuf.Timestamp
+	126, // 67: chancery.v1.Gate.until:type_name -> google.protobuf.Timestamp
+	126, // 68: chancery.v1.RotationOverride.time:type_name -> google.protobuf.Timestamp
 	54,  // 69: chancery.v1.ListReplicasResponse.replicas:type_name -> chancery.v1.Replica
-	123, // 70: chancery.v1.Replica.seen:type_name -> google.protobuf.Timestamp
-	123, // 71: chancery.v1.Replica.declared_dead:type_name -> google.protobuf.Timestamp
-	123, // 72: chancery.v1.Predicate.issued_before:type_name -> google.protobuf.Timestamp
+	126, // 70: chancery.v1.Replica.seen:type_name -> google.protobuf.Timestamp
+	126, // 71: chancery.v1.Replica.declared_dead:type_name -> google.protobuf.Timestamp
+	126, // 72: chancery.v1.Predicate.issued_before:type_name -> google.protobuf.Timestamp
 	61,  // 73: chancery.v1.RevokeRequest.predicate:type_name -> chancery.v1.Predicate
-	124, // 74: chancery.v1.RevokeRequest.wait:type_name -> google.protobuf.Duration
-	64,  // 75: chancery.v1.RevokeResponse.certificates:type_name -> chancery.v1.RevokedCertificate
-	123, // 76: chancery.v1.RevokedCertificate.not_after:type_name -> google.protobuf.Timestamp
-	69,  // 77: chancery.v1.ListRevocationsResponse.revocations:type_name -> chancery.v1.Revocation
-	61,  // 78: chancery.v1.Revocation.predicate:type_name -> chancery.v1.Predicate
-	123, // 79: chancery.v1.Revocation.time:type_name -> google.protobuf.Timestamp
-	123, // 80: chancery.v1.Revocation.restored:type_name -> google.protobuf.Timestamp
-	72,  // 81: chancery.v1.ListServedResponse.agents:type_name -> chancery.v1.ServedByAgent
-	17,  // 82: chancery.v1.ServedByAgent.served:type_name -> chancery.v1.ServedSvid
-	79,  // 83: chancery.v1.GetAuthoritiesResponse.domains:type_name -> chancery.v1.DomainAuthorities
-	80,  // 84: chancery.v1.DomainAuthorities.authorities:type_name -> chancery.v1.Authority
-	123, // 85: chancery.v1.Authority.tainted:type_name -> google.protobuf.Timestamp
-	123, // 86: chancery.v1.GetStatusResponse.time:type_name -> google.protobuf.Timestamp
-	123, // 87: chancery.v1.GetStatusResponse.started:type_name -> google.protobuf.Timestamp
-	110, // 88: chancery.v1.GetStatusResponse.document:type_name -> chancery.v1.GetStatusResponse.Document
-	113, // 89: chancery.v1.GetStatusResponse.certificates:type_name -> chancery.v1.GetStatusResponse.Certificate
-	124, // 90: chancery.v1.GetStatusResponse.max_ttl:type_name -> google.protobuf.Duration
-	114, // 91: chancery.v1.GetStatusResponse.keys:type_name -> chancery.v1.GetStatusResponse.Key
-	115, // 92: chancery.v1.GetStatusResponse.outcomes:type_name -> chancery.v1.GetStatusResponse.Outcome
-	117, // 93: chancery.v1.GetStatusResponse.audit_log:type_name -> chancery.v1.GetStatusResponse.AuditLog
-	118, // 94: chancery.v1.GetStatusResponse.issuance_log:type_name -> chancery.v1.GetStatusResponse.IssuanceLog
-	120, // 95: chancery.v1.GetStatusResponse.clusters:type_name -> chancery.v1.GetStatusResponse.Cluster
-	119, // 96: chancery.v1.GetStatusResponse.crls:type_name -> chancery.v1.GetStatusResponse.Crls
-	112, // 97: chancery.v1.GetStatusResponse.store:type_name -> chancery.v1.GetStatusResponse.Store
-	49,  // 98: chancery.v1.GetStatusResponse.rotation:type_name -> chancery.v1.Rotation
-	107, // 99: chancery.v1.GetStatusResponse.policies:type_name -> chancery.v1.GetStatusResponse.Policies
-	108, // 100: chancery.v1.GetStatusResponse.federation:type_name -> chancery.v1.GetStatusResponse.Federated
-	109, // 101: chancery.v1.GetStatusResponse.bundle_endpoint:type_name -> chancery.v1.GetStatusResponse.BundleEndpoint
-	116, // 102: chancery.v1.GetStatusResponse.disks:type_name -> chancery.v1.GetStatusResponse.Disk
-	81,  // 103: chancery.v1.GetStatusResponse.capacity:type_name -> chancery.v1.Capacity
-	81,  // 104: chancery.v1.GetStatusResponse.agent_capacity:type_name -> chancery.v1.Capacity
-	121, // 105: chancery.v1.GetStatusResponse.problems:type_name -> chancery.v1.GetStatusResponse.Problem
-	86,  // 106: chancery.v1.ListTrustResponse.domains:type_name -> chancery.v1.TrustedDomain
-	123, // 107: chancery.v1.ListTrustResponse.time:type_name -> google.protobuf.Timestamp
-	123, // 108: chancery.v1.TrustedDomain.since:type_name -> google.protobuf.Timestamp
-	87,  // 109: chancery.v1.TrustedDomain.relationship:type_name -> chancery.v1.Relationship
-	123, // 110: chancery.v1.Relationship.last_success:type_name -> google.protobuf.Timestamp
-	123, // 111: chancery.v1.Relationship.last_try:type_name -> google.protobuf.Timestamp
-	123, // 112: chancery.v1.Relationship.next_try:type_name -> google.protobuf.Timestamp
-	124, // 113: chancery.v1.Relationship.refresh_hint:type_name -> google.protobuf.Duration
-	86,  // 114: chancery.v1.RefreshTrustResponse.domains:type_name -> chancery.v1.TrustedDomain
-	94,  // 115: chancery.v1.ShowNamingResponse.services:type_name -> chancery.v1.NamedService
-	95,  // 116: chancery.v1.NamedService.identities:type_name -> chancery.v1.NamedIdentity
-	123, // 117: chancery.v1.NamedIdentity.until:type_name -> google.protobuf.Timestamp
-	98,  // 118: chancery.v1.ListPoliciesResponse.policies:type_name -> chancery.v1.PolicyStatus
-	14,  // 119: chancery.v1.PolicyStatus.rejections:type_name -> chancery.v1.PolicyRejection
-	100, // 120: chancery.v1.ExportPoliciesRequest.query:type_name -> chancery.v1.WorkloadQuery
-	102, // 121: chancery.v1.WorkloadSummary.coverage:type_name -> chancery.v1.WorkloadCoverage
-	122, // 122: chancery.v1.WorkloadSummary.unenforced:type_name -> chancery.v1.WorkloadSummary.UnenforcedEntry
-	101, // 123: chancery.v1.ExportPoliciesResponse.summary:type_name -> chancery.v1.WorkloadSummary
-	123, // 124: chancery.v1.GetStatusResponse.Federated.since:type_name -> google.protobuf.Timestamp
-	87,  // 125: chancery.v1.GetStatusResponse.Federated.relationship:type_name -> chancery.v1.Relationship
-	123, // 126: chancery.v1.GetStatusResponse.BundleEndpoint.not_after:type_name -> google.protobuf.Timestamp
-	111, // 127: chancery.v1.GetStatusResponse.Document.logs:type_name -> chancery.v1.GetStatusResponse.Log
-	123, // 128: chancery.v1.GetStatusResponse.Document.requested:type_name -> google.protobuf.Timestamp
-	123, // 129: chancery.v1.GetStatusResponse.Store.confirmed:type_name -> google.protobuf.Timestamp
-	54,  // 130: chancery.v1.GetStatusResponse.Store.replicas:type_name -> chancery.v1.Replica
-	123, // 131: chancery.v1.GetStatusResponse.Store.imported:type_name -> google.protobuf.Timestamp
-	123, // 132: chancery.v1.GetStatusResponse.Store.changed:type_name -> google.protobuf.Timestamp
-	123, // 133: chancery.v1.GetStatusResponse.Certificate.tainted:type_name -> google.protobuf.Timestamp
-	123, // 134: chancery.v1.GetStatusResponse.Key.checked:type_name -> google.protobuf.Timestamp
-	124, // 135: chancery.v1.GetStatusResponse.Key.took:type_name -> google.protobuf.Duration
-	123, // 136: chancery.v1.GetStatusResponse.Key.waiting:type_name -> google.protobuf.Timestamp
-	124, // 137: chancery.v1.GetStatusResponse.Disk.observed:type_name -> google.protobuf.Duration
-	123, // 138: chancery.v1.GetStatusResponse.Disk.pruned:type_name -> google.protobuf.Timestamp
-	123, // 139: chancery.v1.GetStatusResponse.IssuanceLog.checkpoint:type_name -> google.protobuf.Timestamp
-	123, // 140: chancery.v1.GetStatusResponse.IssuanceLog.sequenced:type_name -> google.protobuf.Timestamp
-	123, // 141: chancery.v1.GetStatusResponse.Crls.failing:type_name -> google.protobuf.Timestamp
-	123, // 142: chancery.v1.GetStatusResponse.Crls.ends:type_name -> google.protobuf.Timestamp
-	123, // 143: chancery.v1.GetStatusResponse.Crls.published:type_name -> google.protobuf.Timestamp
-	123, // 144: chancery.v1.GetStatusResponse.Crls.due:type_name -> google.protobuf.Timestamp
-	30,  // 145: chancery.v1.Issuance.Issue:input_type -> chancery.v1.IssueRequest
-	7,   // 146: chancery.v1.Issuance.Sync:input_type -> chancery.v1.SyncRequest
-	0,   // 147: chancery.v1.Issuance.GetBundle:input_type -> chancery.v1.GetBundleRequest
-	27,  // 148: chancery.v1.Mesh.GetMeshStatus:input_type -> chancery.v1.GetMeshStatusRequest
-	24,  // 149: chancery.v1.Mesh.ExplainRoute:input_type -> chancery.v1.ExplainRouteRequest
-	22,  // 150: chancery.v1.Mesh.GetExternalServices:input_type -> chancery.v1.GetExternalServicesRequest
-	77,  // 151: chancery.v1.Admin.GetAuthorities:input_type -> chancery.v1.GetAuthoritiesRequest
-	73,  // 152: chancery.v1.Admin.RequestIssuer:input_type -> chancery.v1.RequestIssuerRequest
-	75,  // 153: chancery.v1.Admin.ImportIssuer:input_type -> chancery.v1.ImportIssuerRequest
-	62,  // 154: chancery.v1.Admin.Revoke:input_type -> chancery.v1.RevokeRequest
-	65,  // 155: chancery.v1.Admin.Restore:input_type -> chancery.v1.RestoreRequest
-	67,  // 156: chancery.v1.Admin.ListRevocations:input_type -> chancery.v1.ListRevocationsRequest
-	70,  // 157: chancery.v1.Admin.ListServed:input_type -> chancery.v1.ListServedRequest
-	82,  // 158: chancery.v1.Admin.GetStatus:input_type -> chancery.v1.GetStatusRequest
-	52,  // 159: chancery.v1.Admin.ListReplicas:input_type -> chancery.v1.ListReplicasRequest
-	55,  // 160: chancery.v1.Admin.ForgetReplica:input_type -> chancery.v1.ForgetReplicaRequest
-	59,  // 161: chancery.v1.Admin.ExportState:input_type -> chancery.v1.ExportStateRequest
-	42,  // 162: chancery.v1.Admin.PlanRotation:input_type -> chancery.v1.StartRotationRequest
-	42,  // 163: chancery.v1.Admin.StartRotation:input_type -> chancery.v1.StartRotationRequest
-	45,  // 164: chancery.v1.Admin.GetRotation:input_type -> chancery.v1.GetRotationRequest
-	84,  // 165: chancery.v1.Admin.ListTrust:input_type -> chancery.v1.ListTrustRequest
-	88,  // 166: chancery.v1.Admin.ImportTrust:input_type -> chancery.v1.ImportTrustRequest
-	90,  // 167: chancery.v1.Admin.RefreshTrust:input_type -> chancery.v1.RefreshTrustRequest
-	92,  // 168: chancery.v1.Admin.ShowNaming:input_type -> chancery.v1.ShowNamingRequest
-	96,  // 169: chancery.v1.Admin.ListPolicies:input_type -> chancery.v1.ListPoliciesRequest
-	99,  // 170: chancery.v1.Admin.ExportPolicies:input_type -> chancery.v1.ExportPoliciesRequest
-	46,  // 171: chancery.v1.Admin.ChangeRotation:input_type -> chancery.v1.ChangeRotationRequest
-	57,  // 172: chancery.v1.Sealing.ResealState:input_type -> chancery.v1.ResealStateRequest
-	32,  // 173: chancery.v1.Issuance.Issue:output_type -> chancery.v1.IssueResponse
-	18,  // 174: chancery.v1.Issuance.Sync:output_type -> chancery.v1.SyncUpdate
-	1,   // 175: chancery.v1.Issuance.GetBundle:output_type -> chancery.v1.SignedBundle
-	28,  // 176: chancery.v1.Mesh.GetMeshStatus:output_type -> chancery.v1.GetMeshStatusResponse
-	25,  // 177: chancery.v1.Mesh.ExplainRoute:output_type -> chancery.v1.ExplainRouteResponse
-	23,  // 178: chancery.v1.Mesh.GetExternalServices:output_type -> chancery.v1.GetExternalServicesResponse
-	78,  // 179: chancery.v1.Admin.GetAuthorities:output_type -> chancery.v1.GetAuthoritiesResponse
-	74,  // 180: chancery.v1.Admin.RequestIssuer:output_type -> chancery.v1.RequestIssuerResponse
-	76,  // 181: chancery.v1.Admin.ImportIssuer:output_type -> chancery.v1.ImportIssuerResponse
-	63,  // 182: chancery.v1.Admin.Revoke:output_type -> chancery.v1.RevokeResponse
-	66,  // 183: chancery.v1.Admin.Restore:output_type -> chancery.v1.RestoreResponse
-	68,  // 184: chancery.v1.Admin.ListRevocations:output_type -> chancery.v1.ListRevocationsResponse
-	71,  // 185: chancery.v1.Admin.ListServed:output_type -> chancery.v1.ListServedResponse
-	83,  // 186: chancery.v1.Admin.GetStatus:output_type -> chancery.v1.GetStatusResponse
-	53,  // 187: chancery.v1.Admin.ListReplicas:output_type -> chancery.v1.ListReplicasResponse
-	56,  // 188: chancery.v1.Admin.ForgetReplica:output_type -> chancery.v1.ForgetReplicaResponse
-	60,  // 189: chancery.v1.Admin.ExportState:output_type -> chancery.v1.ExportStateResponse
-	43,  // 190: chancery.v1.Admin.PlanRotation:output_type -> chancery.v1.PlanRotationResponse
-	47,  // 191: chancery.v1.Admin.StartRotation:output_type -> chancery.v1.RotationStatus
-	47,  // 192: chancery.v1.Admin.GetRotation:output_type -> chancery.v1.RotationStatus
-	85,  // 193: chancery.v1.Admin.ListTrust:output_type -> chancery.v1.ListTrustResponse
-	89,  // 194: chancery.v1.Admin.ImportTrust:output_type -> chancery.v1.ImportTrustResponse
-	91,  // 195: chancery.v1.Admin.RefreshTrust:output_type -> chancery.v1.RefreshTrustResponse
-	93,  // 196: chancery.v1.Admin.ShowNaming:output_type -> chancery.v1.ShowNamingResponse
-	97,  // 197: chancery.v1.Admin.ListPolicies:output_type -> chancery.v1.ListPoliciesResponse
-	103, // 198: chancery.v1.Admin.ExportPolicies:output_type -> chancery.v1.ExportPoliciesResponse
-	47,  // 199: chancery.v1.Admin.ChangeRotation:output_type -> chancery.v1.RotationStatus
-	58,  // 200: chancery.v1.Sealing.ResealState:output_type -> chancery.v1.ResealStateResponse
-	173, // [173:201] is the sub-list for method output_type
-	145, // [145:173] is the sub-list for method input_type
-	145, // [145:145] is the sub-list for extension type_name
-	145, // [145:145] is the sub-list for extension extendee
-	0,   // [0:145] is the sub-list for field type_name
+	127, // 74: chancery.v1.RevokeRequest.wait:type_name -> google.protobuf.Duration
+	65,  // 75: chancery.v1.RevokeResponse.certificates:type_name -> chancery.v1.RevokedCertificate
+	64,  // 76: chancery.v1.RevokeResponse.published:type_name -> chancery.v1.PublishedCRLs
+	126, // 77: chancery.v1.RevokedCertificate.not_after:type_name -> google.protobuf.Timestamp
+	127, // 78: chancery.v1.ListRevocationsRequest.wait:type_name -> google.protobuf.Duration
+	70,  // 79: chancery.v1.ListRevocationsResponse.revocations:type_name -> chancery.v1.Revocation
+	64,  // 80: chancery.v1.ListRevocationsResponse.published:type_name -> chancery.v1.PublishedCRLs
+	61,  // 81: chancery.v1.Revocation.predicate:type_name -> chancery.v1.Predicate
+	126, // 82: chancery.v1.Revocation.time:type_name -> google.protobuf.Timestamp
+	126, // 83: chancery.v1.Revocation.restored:type_name -> google.protobuf.Timestamp
+	73,  // 84: chancery.v1.ListServedResponse.agents:type_name -> chancery.v1.ServedByAgent
+	17,  // 85: chancery.v1.ServedByAgent.served:type_name -> chancery.v1.ServedSvid
+	80,  // 86: chancery.v1.GetAuthoritiesResponse.domains:type_name -> chancery.v1.DomainAuthorities
+	81,  // 87: chancery.v1.DomainAuthorities.authorities:type_name -> chancery.v1.Authority
+	126, // 88: chancery.v1.Authority.tainted:type_name -> google.protobuf.Timestamp
+	126, // 89: chancery.v1.GetStatusResponse.time:type_name -> google.protobuf.Timestamp
+	126, // 90: chancery.v1.GetStatusResponse.started:type_name -> google.protobuf.Timestamp
+	112, // 91: chancery.v1.GetStatusResponse.document:type_name -> chancery.v1.GetStatusResponse.Document
+	115, // 92: chancery.v1.GetStatusResponse.certificates:type_name -> chancery.v1.GetStatusResponse.Certificate
+	127, // 93: chancery.v1.GetStatusResponse.max_ttl:type_name -> google.protobuf.Duration
+	116, // 94: chancery.v1.GetStatusResponse.keys:type_name -> chancery.v1.GetStatusResponse.Key
+	117, // 95: chancery.v1.GetStatusResponse.outcomes:type_name -> chancery.v1.GetStatusResponse.Outcome
+	119, // 96: chancery.v1.GetStatusResponse.audit_log:type_name -> chancery.v1.GetStatusResponse.AuditLog
+	120, // 97: chancery.v1.GetStatusResponse.issuance_log:type_name -> chancery.v1.GetStatusResponse.IssuanceLog
+	122, // 98: chancery.v1.GetStatusResponse.clusters:type_name -> chancery.v1.GetStatusResponse.Cluster
+	121, // 99: chancery.v1.GetStatusResponse.crls:type_name -> chancery.v1.GetStatusResponse.Crls
+	114, // 100: chancery.v1.GetStatusResponse.store:type_name -> chancery.v1.GetStatusResponse.Store
+	49,  // 101: chancery.v1.GetStatusResponse.rotation:type_name -> chancery.v1.Rotation
+	109, // 102: chancery.v1.GetStatusResponse.policies:type_name -> chancery.v1.GetStatusResponse.Policies
+	110, // 103: chancery.v1.GetStatusResponse.federation:type_name -> chancery.v1.GetStatusResponse.Federated
+	111, // 104: chancery.v1.GetStatusResponse.bundle_endpoint:type_name -> chancery.v1.GetStatusResponse.BundleEndpoint
+	118, // 105: chancery.v1.GetStatusResponse.disks:type_name -> chancery.v1.GetStatusResponse.Disk
+	82,  // 106: chancery.v1.GetStatusResponse.capacity:type_name -> chancery.v1.Capacity
+	82,  // 107: chancery.v1.GetStatusResponse.agent_capacity:type_name -> chancery.v1.Capacity
+	123, // 108: chancery.v1.GetStatusResponse.problems:type_name -> chancery.v1.GetStatusResponse.Problem
+	87,  // 109: chancery.v1.ListTrustResponse.domains:type_name -> chancery.v1.TrustedDomain
+	126, // 110: chancery.v1.ListTrustResponse.time:type_name -> google.protobuf.Timestamp
+	126, // 111: chancery.v1.TrustedDomain.since:type_name -> google.protobuf.Timestamp
+	88,  // 112: chancery.v1.TrustedDomain.relationship:type_name -> chancery.v1.Relationship
+	126, // 113: chancery.v1.Relationship.last_success:type_name -> google.protobuf.Timestamp
+	126, // 114: chancery.v1.Relationship.last_try:type_name -> google.protobuf.Timestamp
+	126, // 115: chancery.v1.Relationship.next_try:type_name -> google.protobuf.Timestamp
+	127, // 116: chancery.v1.Relationship.refresh_hint:type_name -> google.protobuf.Duration
+	87,  // 117: chancery.v1.RefreshTrustResponse.domains:type_name -> chancery.v1.TrustedDomain
+	95,  // 118: chancery.v1.ShowNamingResponse.services:type_name -> chancery.v1.NamedService
+	96,  // 119: chancery.v1.NamedService.identities:type_name -> chancery.v1.NamedIdentity
+	126, // 120: chancery.v1.NamedIdentity.until:type_name -> google.protobuf.Timestamp
+	100, // 121: chancery.v1.ListPoliciesResponse.policies:type_name -> chancery.v1.PolicyStatus
+	99,  // 122: chancery.v1.ListPoliciesResponse.cohorts:type_name -> chancery.v1.WorkloadCohorts
+	124, // 123: chancery.v1.WorkloadCohorts.all:type_name -> chancery.v1.WorkloadCohorts.Cohort
+	14,  // 124: chancery.v1.PolicyStatus.rejections:type_name -> chancery.v1.PolicyRejection
+	102, // 125: chancery.v1.ExportPoliciesRequest.query:type_name -> chancery.v1.WorkloadQuery
+	104, // 126: chancery.v1.WorkloadSummary.coverage:type_name -> chancery.v1.WorkloadCoverage
+	125, // 127: chancery.v1.WorkloadSummary.unenforced:type_name -> chancery.v1.WorkloadSummary.UnenforcedEntry
+	103, // 128: chancery.v1.ExportPoliciesResponse.summary:type_name -> chancery.v1.WorkloadSummary
+	126, // 129: chancery.v1.GetStatusResponse.Federated.since:type_name -> google.protobuf.Timestamp
+	88,  // 130: chancery.v1.GetStatusResponse.Federated.relationship:type_name -> chancery.v1.Relationship
+	126, // 131: chancery.v1.GetStatusResponse.BundleEndpoint.not_after:type_name -> google.protobuf.Timestamp
+	113, // 132: chancery.v1.GetStatusResponse.Document.logs:type_name -> chancery.v1.GetStatusResponse.Log
+	126, // 133: chancery.v1.GetStatusResponse.Document.requested:type_name -> google.protobuf.Timestamp
+	126, // 134: chancery.v1.GetStatusResponse.Store.confirmed:type_name -> google.protobuf.Timestamp
+	54,  // 135: chancery.v1.GetStatusResponse.Store.replicas:type_name -> chancery.v1.Replica
+	126, // 136: chancery.v1.GetStatusResponse.Store.imported:type_name -> google.protobuf.Timestamp
+	126, // 137: chancery.v1.GetStatusResponse.Store.changed:type_name -> google.protobuf.Timestamp
+	126, // 138: chancery.v1.GetStatusResponse.Certificate.tainted:type_name -> google.protobuf.Timestamp
+	126, // 139: chancery.v1.GetStatusResponse.Key.checked:type_name -> google.protobuf.Timestamp
+	127, // 140: chancery.v1.GetStatusResponse.Key.took:type_name -> google.protobuf.Duration
+	126, // 141: chancery.v1.GetStatusResponse.Key.waiting:type_name -> google.protobuf.Timestamp
+	127, // 142: chancery.v1.GetStatusResponse.Disk.observed:type_name -> google.protobuf.Duration
+	126, // 143: chancery.v1.GetStatusResponse.Disk.pruned:type_name -> google.protobuf.Timestamp
+	126, // 144: chancery.v1.GetStatusResponse.IssuanceLog.checkpoint:type_name -> google.protobuf.Timestamp
+	126, // 145: chancery.v1.GetStatusResponse.IssuanceLog.sequenced:type_name -> google.protobuf.Timestamp
+	126, // 146: chancery.v1.GetStatusResponse.Crls.failing:type_name -> google.protobuf.Timestamp
+	126, // 147: chancery.v1.GetStatusResponse.Crls.ends:type_name -> google.protobuf.Timestamp
+	126, // 148: chancery.v1.GetStatusResponse.Crls.published:type_name -> google.protobuf.Timestamp
+	126, // 149: chancery.v1.GetStatusResponse.Crls.due:type_name -> google.protobuf.Timestamp
+	30,  // 150: chancery.v1.Issuance.Issue:input_type -> chancery.v1.IssueRequest
+	7,   // 151: chancery.v1.Issuance.Sync:input_type -> chancery.v1.SyncRequest
+	0,   // 152: chancery.v1.Issuance.GetBundle:input_type -> chancery.v1.GetBundleRequest
+	27,  // 153: chancery.v1.Mesh.GetMeshStatus:input_type -> chancery.v1.GetMeshStatusRequest
+	24,  // 154: chancery.v1.Mesh.ExplainRoute:input_type -> chancery.v1.ExplainRouteRequest
+	22,  // 155: chancery.v1.Mesh.GetExternalServices:input_type -> chancery.v1.GetExternalServicesRequest
+	78,  // 156: chancery.v1.Admin.GetAuthorities:input_type -> chancery.v1.GetAuthoritiesRequest
+	74,  // 157: chancery.v1.Admin.RequestIssuer:input_type -> chancery.v1.RequestIssuerRequest
+	76,  // 158: chancery.v1.Admin.ImportIssuer:input_type -> chancery.v1.ImportIssuerRequest
+	62,  // 159: chancery.v1.Admin.Revoke:input_type -> chancery.v1.RevokeRequest
+	66,  // 160: chancery.v1.Admin.Restore:input_type -> chancery.v1.RestoreRequest
+	68,  // 161: chancery.v1.Admin.ListRevocations:input_type -> chancery.v1.ListRevocationsRequest
+	71,  // 162: chancery.v1.Admin.ListServed:input_type -> chancery.v1.ListServedRequest
+	83,  // 163: chancery.v1.Admin.GetStatus:input_type -> chancery.v1.GetStatusRequest
+	52,  // 164: chancery.v1.Admin.ListReplicas:input_type -> chancery.v1.ListReplicasRequest
+	55,  // 165: chancery.v1.Admin.ForgetReplica:input_type -> chancery.v1.ForgetReplicaRequest
+	59,  // 166: chancery.v1.Admin.ExportState:input_type -> chancery.v1.ExportStateRequest
+	42,  // 167: chancery.v1.Admin.PlanRotation:input_type -> chancery.v1.StartRotationRequest
+	42,  // 168: chancery.v1.Admin.StartRotation:input_type -> chancery.v1.StartRotationRequest
+	45,  // 169: chancery.v1.Admin.GetRotation:input_type -> chancery.v1.GetRotationRequest
+	85,  // 170: chancery.v1.Admin.ListTrust:input_type -> chancery.v1.ListTrustRequest
+	89,  // 171: chancery.v1.Admin.ImportTrust:input_type -> chancery.v1.ImportTrustRequest
+	91,  // 172: chancery.v1.Admin.RefreshTrust:input_type -> chancery.v1.RefreshTrustRequest
+	93,  // 173: chancery.v1.Admin.ShowNaming:input_type -> chancery.v1.ShowNamingRequest
+	97,  // 174: chancery.v1.Admin.ListPolicies:input_type -> chancery.v1.ListPoliciesRequest
+	101, // 175: chancery.v1.Admin.ExportPolicies:input_type -> chancery.v1.ExportPoliciesRequest
+	46,  // 176: chancery.v1.Admin.ChangeRotation:input_type -> chancery.v1.ChangeRotationRequest
+	57,  // 177: chancery.v1.Sealing.ResealState:input_type -> chancery.v1.ResealStateRequest
+	32,  // 178: chancery.v1.Issuance.Issue:output_type -> chancery.v1.IssueResponse
+	18,  // 179: chancery.v1.Issuance.Sync:output_type -> chancery.v1.SyncUpdate
+	1,   // 180: chancery.v1.Issuance.GetBundle:output_type -> chancery.v1.SignedBundle
+	28,  // 181: chancery.v1.Mesh.GetMeshStatus:output_type -> chancery.v1.GetMeshStatusResponse
+	25,  // 182: chancery.v1.Mesh.ExplainRoute:output_type -> chancery.v1.ExplainRouteResponse
+	23,  // 183: chancery.v1.Mesh.GetExternalServices:output_type -> chancery.v1.GetExternalServicesResponse
+	79,  // 184: chancery.v1.Admin.GetAuthorities:output_type -> chancery.v1.GetAuthoritiesResponse
+	75,  // 185: chancery.v1.Admin.RequestIssuer:output_type -> chancery.v1.RequestIssuerResponse
+	77,  // 186: chancery.v1.Admin.ImportIssuer:output_type -> chancery.v1.ImportIssuerResponse
+	63,  // 187: chancery.v1.Admin.Revoke:output_type -> chancery.v1.RevokeResponse
+	67,  // 188: chancery.v1.Admin.Restore:output_type -> chancery.v1.RestoreResponse
+	69,  // 189: chancery.v1.Admin.ListRevocations:output_type -> chancery.v1.ListRevocationsResponse
+	72,  // 190: chancery.v1.Admin.ListServed:output_type -> chancery.v1.ListServedResponse
+	84,  // 191: chancery.v1.Admin.GetStatus:output_type -> chancery.v1.GetStatusResponse
+	53,  // 192: chancery.v1.Admin.ListReplicas:output_type -> chancery.v1.ListReplicasResponse
+	56,  // 193: chancery.v1.Admin.ForgetReplica:output_type -> chancery.v1.ForgetReplicaResponse
+	60,  // 194: chancery.v1.Admin.ExportState:output_type -> chancery.v1.ExportStateResponse
+	43,  // 195: chancery.v1.Admin.PlanRotation:output_type -> chancery.v1.PlanRotationResponse
+	47,  // 196: chancery.v1.Admin.StartRotation:output_type -> chancery.v1.RotationStatus
+	47,  // 197: chancery.v1.Admin.GetRotation:output_type -> chancery.v1.RotationStatus
+	86,  // 198: chancery.v1.Admin.ListTrust:output_type -> chancery.v1.ListTrustResponse
+	90,  // 199: chancery.v1.Admin.ImportTrust:output_type -> chancery.v1.ImportTrustResponse
+	92,  // 200: chancery.v1.Admin.RefreshTrust:output_type -> chancery.v1.RefreshTrustResponse
+	94,  // 201: chancery.v1.Admin.ShowNaming:output_type -> chancery.v1.ShowNamingResponse
+	98,  // 202: chancery.v1.Admin.ListPolicies:output_type -> chancery.v1.ListPoliciesResponse
+	105, // 203: chancery.v1.Admin.ExportPolicies:output_type -> chancery.v1.ExportPoliciesResponse
+	47,  // 204: chancery.v1.Admin.ChangeRotation:output_type -> chancery.v1.RotationStatus
+	58,  // 205: chancery.v1.Sealing.ResealState:output_type -> chancery.v1.ResealStateResponse
+	178, // [178:206] is the sub-list for method output_type
+	150, // [150:178] is the sub-list for method input_type
+	150, // [150:150] is the sub-list for extension type_name
+	150, // [150:150] is the sub-list for extension extendee
+	0,   // [0:150] is the sub-list for field type_name
 }
 
 func init() { file_chancery_proto_init() }
@@ -10739,15 +10991,15 @@ func file_chancery_proto_init() {
 	}
 	file_chancery_proto_msgTypes[42].OneofWrappers = []any{}
 	file_chancery_proto_msgTypes[46].OneofWrappers = []any{}
-	file_chancery_proto_msgTypes[100].OneofWrappers = []any{}
-	file_chancery_proto_msgTypes[116].OneofWrappers = []any{}
+	file_chancery_proto_msgTypes[102].OneofWrappers = []any{}
+	file_chancery_proto_msgTypes[118].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_chancery_proto_rawDesc), len(file_chancery_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   123,
+			NumMessages:   126,
 			NumExtensions: 0,
 			NumServices:   4,
 		},

@@ -39,6 +39,8 @@ type RegistrationInfo struct {
 	// 0 for the server's default.
 	TtlSeconds    int64 `protobuf:"varint,11,opt,name=ttl_seconds,json=ttlSeconds,proto3" json:"ttl_seconds,omitempty"`
 	JwtTtlSeconds int64 `protobuf:"varint,12,opt,name=jwt_ttl_seconds,json=jwtTtlSeconds,proto3" json:"jwt_ttl_seconds,omitempty"`
+	// Its identity is revoked, so it gets no SVIDs. Servers up to 0.4.0 never set this.
+	Revoked       bool `protobuf:"varint,13,opt,name=revoked,proto3" json:"revoked,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -155,6 +157,13 @@ func (x *RegistrationInfo) GetJwtTtlSeconds() int64 {
 		return x.JwtTtlSeconds
 	}
 	return 0
+}
+
+func (x *RegistrationInfo) GetRevoked() bool {
+	if x != nil {
+		return x.Revoked
+	}
+	return false
 }
 
 type CreateRegistrationRequest struct {
@@ -871,7 +880,7 @@ var File_chancery_registrations_admin_proto protoreflect.FileDescriptor
 
 const file_chancery_registrations_admin_proto_rawDesc = "" +
 	"\n" +
-	"\"chancery_registrations_admin.proto\x12\vchancery.v1\x1a\x1fgoogle/protobuf/timestamp.proto\"\xfa\x02\n" +
+	"\"chancery_registrations_admin.proto\x12\vchancery.v1\x1a\x1fgoogle/protobuf/timestamp.proto\"\x94\x03\n" +
 	"\x10RegistrationInfo\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1b\n" +
 	"\tspiffe_id\x18\x02 \x01(\tR\bspiffeId\x12\x18\n" +
@@ -887,7 +896,8 @@ const file_chancery_registrations_admin_proto_rawDesc = "" +
 	"commonName\x12\x1f\n" +
 	"\vttl_seconds\x18\v \x01(\x03R\n" +
 	"ttlSeconds\x12&\n" +
-	"\x0fjwt_ttl_seconds\x18\f \x01(\x03R\rjwtTtlSeconds\"\xa1\x02\n" +
+	"\x0fjwt_ttl_seconds\x18\f \x01(\x03R\rjwtTtlSeconds\x12\x18\n" +
+	"\arevoked\x18\r \x01(\bR\arevoked\"\xa1\x02\n" +
 	"\x19CreateRegistrationRequest\x12\x1b\n" +
 	"\tspiffe_id\x18\x01 \x01(\tR\bspiffeId\x12\x18\n" +
 	"\amachine\x18\x02 \x01(\tR\amachine\x12\x14\n" +

@@ -10,8 +10,8 @@ import (
 )
 
 // KeepExport copies into a restored document what must survive from the one that it replaces: taints, so that a
-// compromised authority does not become usable again, the bundle key that agents have pinned, and what stops a
-// credential from enrolling again. It returns a description of each item that it kept.
+// compromised authority does not become usable again, the bundle key that agents have pinned, the names of published
+// trust domains, and what stops a credential from enrolling again. It describes each item that it kept, except names.
 func KeepExport(restored, replaced *Document) (kept []string) {
 	for _, name := range slices.Sorted(maps.Keys(restored.Domains)) {
 		state, old := restored.Domains[name], replaced.Domains[name]
@@ -29,6 +29,7 @@ func KeepExport(restored, replaced *Document) (kept []string) {
 					a.Kind, a.ID, text.Time(*since)))
 			}
 		}
+		restored.keepDomains(name, old)
 		state.keepPastTaints(old)
 		if state.BundleKey == nil && old.BundleKey != nil {
 			state.BundleKey = old.BundleKey

@@ -25,13 +25,27 @@ func (d *Document) Line(td trust.Domain) (key trust.Domain, ok bool) {
 	if d.Domains[td.String()] != nil {
 		return td, true
 	}
-	for name, s := range d.Domains {
-		if s != nil && slices.Contains(s.names(name), td.String()) {
-			key, err := trust.ParseDomain(name)
-			return key, err == nil
+	name, ok := d.keyOf(td.String())
+	for other, s := range d.Domains {
+		if !ok && s != nil && slices.Contains(d.withdrawn(other), td.String()) {
+			name, ok = other, true
 		}
 	}
-	return td, false
+	if !ok {
+		return td, false
+	}
+	key, err := trust.ParseDomain(name)
+	return key, err == nil
+}
+
+// keyOf is like Line, but ignores withdrawn trust domains.
+func (d *Document) keyOf(name string) (key string, ok bool) {
+	for key, s := range d.Domains {
+		if s != nil && slices.Contains(s.names(key), name) {
+			return key, true
+		}
+	}
+	return "", false
 }
 
 // Of returns the state of the lineage that contains a trust domain, or nil. Callers must not change it.
@@ -59,14 +73,14 @@ func (s *DomainState) names(key string) []string {
 	return all
 }
 
-// Names returns the trust domains of a lineage, the current one first.
+// Names returns the trust domains of a lineage, the current one first and the withdrawn ones last.
 func (d *Document) Names(td trust.Domain) []trust.Domain {
 	key, ok := d.Line(td)
 	if !ok {
 		return []trust.Domain{td}
 	}
 	var all []trust.Domain
-	for _, name := range d.Domains[key.String()].names(key.String()) {
+	for _, name := range append(d.Domains[key.String()].names(key.String()), d.withdrawn(key.String())...) {
 		if x, err := trust.ParseDomain(name); err == nil {
 			all = append(all, x)
 		}
@@ -196,7 +210,7 @@ func (d *Document) CheckMigration(td, to trust.Domain) error {
 	case len(s.Former) >= MaxFormerDomains && !slices.Contains(s.Former, to.String()):
 		return fmt.Errorf("this authority already has %d former trust domains, which is the limit", len(s.Former))
 	}
-	if other, taken := d.Line(to); taken && other != key {
+	if other, taken := d.keyOf(to.String()); taken && other != key.String() {
 		return fmt.Errorf("trust domain %s belongs to another authority in the same state, %s", to, other)
 	}
 	return nil

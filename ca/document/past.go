@@ -12,7 +12,8 @@ const maxPastTaints = 54
 // ActorConfig is the actor of a rotation that the servers' config asks for.
 const ActorConfig = "config"
 
-// trimPast forgets the oldest rotations. It keeps the last one that the config asked for, which would start again.
+// trimPast forgets the oldest rotations. It keeps the last one that the config asked for, which would start again, and
+// the last one that abandoned each trust domain.
 func (s *DomainState) trimPast() {
 	if len(s.Past) <= MaxPast {
 		return
@@ -21,10 +22,22 @@ func (s *DomainState) trimPast() {
 	if i := slices.IndexFunc(s.Past, func(r PastRotation) bool { return r.Actor == ActorConfig }); i >= 0 {
 		configured = s.Past[i].ID
 	}
-	older := slices.DeleteFunc(s.Past[MaxPast:], func(r PastRotation) bool {
-		return len(r.tainted()) == 0 && (r.Actor != ActorConfig || r.ID != configured)
-	})
-	s.Past = s.Past[:MaxPast+min(len(older), maxPastTaints)]
+	var kept []PastRotation
+	room, abandoned := maxPastTaints, map[string]bool{}
+	for i, r := range s.Past {
+		name := r.abandoned()
+		recordsDomain := name != "" && !abandoned[name] && len(abandoned) < maxWithdrawn
+		if recordsDomain {
+			abandoned[name] = true
+		}
+		switch {
+		case i < MaxPast || recordsDomain:
+			kept = append(kept, r)
+		case room > 0 && (len(r.tainted()) > 0 || r.Actor == ActorConfig && r.ID == configured):
+			kept, room = append(kept, r), room-1
+		}
+	}
+	s.Past = kept
 }
 
 // tainted returns the kinds and IDs of the authorities that the rotation gave up as compromised.

@@ -2,7 +2,6 @@ package stages
 
 import (
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/chancery-project/chancery/ca/document"
@@ -56,11 +55,7 @@ func preempt(d *document.Document, td trust.Domain, now time.Time) {
 		}
 	}
 	if m := r.Migration; m != nil { // certificates of the other trust domain are still valid
-		for _, name := range []string{m.From, m.To} {
-			if name != s.Present(key).String() && !slices.Contains(s.Former, name) {
-				s.Former = append(s.Former, name)
-			}
-		}
+		keepFormer(s, key, m)
 		s.Generation++
 	}
 }

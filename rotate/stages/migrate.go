@@ -3,6 +3,7 @@ package stages
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/chancery-project/chancery/ca/document"
@@ -92,5 +93,14 @@ func reverseMigration(s *document.DomainState, r *document.Rotation, now time.Ti
 	if m := r.Migration; m != nil {
 		r.Migration = m.Clone()
 		r.Migration.From, r.Migration.To = m.To, m.From
+	}
+}
+
+// keepFormer records the other trust domain of a migration that has signed in both, however it ends.
+func keepFormer(s *document.DomainState, key trust.Domain, m *document.Migration) {
+	for _, name := range []string{m.From, m.To} {
+		if name != s.Present(key).String() && !slices.Contains(s.Former, name) {
+			s.Former = append(s.Former, name)
+		}
 	}
 }

@@ -269,6 +269,8 @@ func (v *view) retire(s *document.DomainState) {
 		if to, err := trust.ParseDomain(m.To); err == nil { // validated when the migration started
 			s.Become(v.key, to)
 		}
+	} else if m != nil {
+		keepFormer(s, v.key, m)
 	}
 	v.beginPhase(r, document.PhaseRetire)
 	r.Generation = s.Generation

@@ -47,6 +47,9 @@ func (d *Controller) known() *known {
 	if k.ownErr == nil && doc.Of(d.config.Domain).Followed != nil {
 		k.endpoint, k.ownErr = jwtkeys.WorkloadBundles(doc, d.config.Domain, d.config.Place.hint)
 	}
+	if k.ownErr == nil {
+		k.endpoint = withWithdrawn(k.endpoint, doc.Names(d.config.Domain))
+	}
 	for name, stored := range doc.Foreign {
 		td, err := trust.ParseDomain(name)
 		if err != nil {
@@ -68,6 +71,18 @@ func (d *Controller) known() *known {
 	d.advertise(k)
 	d.last.Store(k)
 	return k
+}
+
+// withWithdrawn adds an empty bundle for each of the CA's trust domains that has none, so that peers drop its keys.
+func withWithdrawn(all []*spiffebundle.Bundle, names []trust.Domain) []*spiffebundle.Bundle {
+	for _, td := range names {
+		if !slices.ContainsFunc(all, func(b *spiffebundle.Bundle) bool { return b.Domain == td }) {
+			all = append(slices.Clip(all), &spiffebundle.Bundle{
+				Domain: td, Sequence: all[0].Sequence, HasSequence: true, RefreshHint: all[0].RefreshHint,
+			})
+		}
+	}
+	return all
 }
 
 // bundles returns the bundles of this CA's trust domains, for the endpoint.
@@ -113,7 +128,9 @@ func (r *relation) readBootstrap() (*spiffebundle.Bundle, error) {
 
 // refuseOurs rejects a trust domain that cannot be federated: a current, former or future local one, or an alias.
 func (d *Controller) refuseOurs(doc *document.Document, td trust.Domain) error {
-	switch key, ok := doc.Line(td); {
+	trial := *doc // a withdrawn trust domain is local only until it is federated
+	trial.Foreign = document.FederatedDomains{td.String(): {}}
+	switch key, ok := trial.Line(td); {
 	case ok && td == doc.Present(key):
 		return fmt.Errorf("trust domain %s is the local trust domain and cannot be federated", td)
 	case ok:

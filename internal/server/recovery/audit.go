@@ -23,6 +23,7 @@ import (
 	"github.com/chancery-project/chancery/internal/auditline"
 	"github.com/chancery-project/chancery/internal/sys"
 	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/trust"
 )
 
 // Logged lists the changes since a time that an audit log records and that d lacks. It serves a restore whose store no
@@ -30,6 +31,7 @@ import (
 //
 // The log is not authenticated, and has failed commands too, so its records are only reported. The exception is a
 // compromise: Logged taints the authorities of d that it concerns, because a false taint costs only a rotation.
+// It also withdraws the target of a lost migration, which grants nothing.
 func Logged(ctx context.Context, path string, since time.Time, d *document.Document) ([]string, error) {
 	h := history{d, map[string]string{}}
 	files, err := logFiles(path, since)
@@ -108,6 +110,7 @@ var (
 	revokeDetail     = regexp.MustCompile(`^revoke ([^-].*) \(reason [^()]*\)$`)
 	restoreDetail    = regexp.MustCompile(`^restore (\S+)$`)
 	compromiseDetail = regexp.MustCompile(`^rotate start: rotation (\S+) of the (\S+), reason compromised`)
+	migrateDetail    = regexp.MustCompile(`^trust migrate start: migration (\S+) from (\S+) to (\S+), `)
 	jwtTaintDetail   = regexp.MustCompile(`^jwt taint "(\S+)"$`)
 )
 
@@ -145,9 +148,29 @@ func (h history) add(r *audit.Record) {
 	if f := deleteDetail.FindStringSubmatch(r.Detail); f != nil {
 		h.deleted(f[1])
 	}
+	if f := migrateDetail.FindStringSubmatch(r.Detail); f != nil {
+		h.migrated(f[1], &document.Migration{From: f[2], To: f[3]}, r.Time)
+	}
 	for _, s := range h.d.Domains {
 		h.addTrust(s, r)
 	}
+}
+
+// migrated records a migration to a trust domain that the document does not know as aborted, so that the bundle
+// endpoint withdraws that domain's keys from federated peers.
+func (h history) migrated(id string, m *document.Migration, at time.Time) {
+	from, _ := trust.ParseDomain(m.From)
+	to, _ := trust.ParseDomain(m.To)
+	s := h.d.Of(from)
+	if m.Check() != nil || s == nil || h.d.Of(to) != nil {
+		return
+	}
+	s.Past = append(s.Past, document.PastRotation{Ended: at, Outcome: "aborted", Rotation: document.Rotation{
+		ID: document.Hash([]byte(id))[:16], Kind: document.KindRoot, Reason: document.ReasonAsked, Actor: "restore",
+		Phase: document.PhasePrepare, Started: at, Since: at, Migration: m,
+	}})
+	h.d.Format = max(h.d.Format, h.d.Needs())
+	h.set("migration to "+m.To, true, lostMigration, m.To, h.d.Present(from))
 }
 
 func (h history) deleted(id string) {

@@ -105,6 +105,8 @@ const (
 	lostEviction     = "the eviction of machine %s: evict it again"
 	lostDeletion     = "the deletion of registration %s (%s): delete it again"
 	lostRestoration  = "the restoration of %s: restore it again"
+	lostMigration    = "the migration to trust domain %s: every identity gets its name in %s back, and certificates " +
+		"with the new name are rejected. Migrate again, or keep the old name in policies and at federated peers"
 )
 
 // returning lists what next brings back although has removed it, or may have.

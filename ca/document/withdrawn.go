@@ -1,0 +1,67 @@
+package document
+
+import "slices"
+
+// A CA never forgets a trust domain that it has published: a federated peer keeps the last bundle that it fetched, until
+// the endpoint serves an empty one. A domain in which certificates were issued becomes a former one. The target of a
+// migration that ended before that is only withdrawn. Its identities are no aliases of the current ones, and another CA
+// may take the name. The migration's entry in Past is the record of it.
+
+// maxWithdrawn limits the abandoned migrations that are remembered, one for each trust domain.
+const maxWithdrawn = 64
+
+// abandoned returns the trust domain that the rotation published and gave up, or "".
+func (r *PastRotation) abandoned() string {
+	switch m := r.Migration; {
+	case m == nil || r.Outcome == "done":
+		return ""
+	case r.Back:
+		return m.From
+	default:
+		return m.To
+	}
+}
+
+// withdrawn returns the withdrawn trust domains of the lineage with this key, except those that now have another use.
+func (d *Document) withdrawn(key string) (all []string) {
+	s := d.Domains[key]
+	for i := range s.Past {
+		name := s.Past[i].abandoned()
+		if _, local := d.keyOf(name); name != "" && !local && d.Foreign[name] == nil && !slices.Contains(all, name) {
+			all = append(all, name)
+		}
+	}
+	return all
+}
+
+// keepDomains gives the lineage with this key the trust domains that only the state which it replaces has published.
+func (d *Document) keepDomains(key string, replaced *DomainState) {
+	s := d.Domains[key]
+	for _, name := range replaced.names(key) {
+		_, local := d.keyOf(name)
+		hasRoom := len(s.Former) < MaxFormerDomains-1 // a migration in progress needs the last place
+		if !local && d.Foreign[name] == nil && hasRoom && replaced.hasIssuedIn(name) {
+			s.Former = append(s.Former, name)
+		}
+	}
+	for _, r := range replaced.rotations() {
+		name := r.abandoned()
+		_, local := d.keyOf(name)
+		recorded := slices.ContainsFunc(s.Past, func(p PastRotation) bool { return p.abandoned() == name })
+		if name == "" || local || recorded {
+			continue
+		}
+		// It gets another ID, because a migration that the config asks for must start again.
+		s.Past = append(slices.Clip(s.Past), PastRotation{Ended: r.Ended, Outcome: "aborted", Rotation: Rotation{
+			ID: Hash([]byte(r.ID))[:16], Kind: r.Kind, Reason: r.Reason, Actor: "restore", Phase: r.Phase,
+			Started: r.Started, Since: r.Since, Back: r.Back, Migration: r.Migration.Clone(),
+		}})
+	}
+}
+
+// hasIssuedIn reports whether certificates may have been issued in one of the lineage's trust domains.
+func (s *DomainState) hasIssuedIn(name string) bool {
+	r := s.Rotation
+	onlyAnnounced := r != nil && r.Migration != nil && r.Migration.To == name && !r.HasSigned()
+	return !onlyAnnounced || slices.Contains(s.Former, name)
+}

@@ -24,8 +24,8 @@ func (u *Unfit) Unwrap() error { return u.err }
 // and a *trust.Older if the bundle has been superseded.
 //
 // CRLs that do not cover the SVID's own issuer are out of date, and would cut off peers: once Envoy has any CRL, it
-// rejects every leaf whose issuer has no current one. Such CRLs are kept, but served only once they cover the SVID. A
-// revoked SVID stays in use until the server issues a replacement.
+// rejects every leaf whose issuer has no current one. Such CRLs are kept, but served only once they cover the SVID, so
+// it is renewed at once. A revoked SVID stays in use until the server issues a replacement.
 func (k *Keeper) Adopt(b *trust.Bundle) error { return k.adopt(b, false) }
 
 // Enforce is like Adopt, but also accepts roots against which the current SVID does not verify, as after the removal of
@@ -131,6 +131,7 @@ func (k *Keeper) swap(id *trust.Identity, b *trust.Bundle) *trust.Identity {
 		}
 	}
 	k.signalIfRevoked(id, crls)
+	k.scheduleCover(id.Leaf(), reason == "")
 	if k.current != nil && id.Leaf() == k.current.Leaf() && b.SameRoots(k.current.Bundle) &&
 		b.Generation() == k.current.Bundle.Generation() && b.CRLs().Equal(k.current.Bundle.CRLs()) &&
 		b.FileCRLs().Equal(k.current.Bundle.FileCRLs()) {

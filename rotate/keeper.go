@@ -73,6 +73,7 @@ type Keeper struct {
 	config KeeperConfig
 
 	revoked   chan struct{}      // signaled when the current SVID is found on a CRL
+	uncovered chan struct{}      // signaled when cover is scheduled
 	renewSoon chan time.Duration // a pending request from Renew
 
 	retry   chan time.Duration // a pending request from Retry
@@ -87,13 +88,14 @@ type Keeper struct {
 	revokedLeaf     *x509.Certificate // the leaf that was last found to be revoked
 	replaceLeaf     *x509.Certificate // the leaf that Replace was last called for
 	withheld        string            // see Withheld
+	cover           coverRenewal
 }
 
 // NewKeeper returns a keeper without an SVID. Run fetches the first.
 func NewKeeper(c KeeperConfig) *Keeper {
 	return &Keeper{
 		config: c, revoked: make(chan struct{}, 1), keyType: cmp.Or(c.KeyType, ca.P256),
-		renewSoon: make(chan time.Duration, 1), retry: make(chan time.Duration, 1),
+		renewSoon: make(chan time.Duration, 1), retry: make(chan time.Duration, 1), uncovered: make(chan struct{}, 1),
 	}
 }
 
@@ -182,6 +184,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 		synced = k.sleep(ctx, 0, restored.Leaf().NotBefore, at)
 	}
 	for ctx.Err() == nil {
+		k.beginCover()
 		next, err := k.renew(ctx)
 		if ctx.Err() != nil {
 			return nil
@@ -323,9 +326,9 @@ func pause(busy retryAfterError, backoff, left time.Duration) time.Duration {
 	return wait
 }
 
-// sleep waits for the duration least, and then for as long as the wall clock is between from and until. Renew, Retry or
-// a revocation ends it at a random earlier time. It reports whether it ended early, or because the clock was set back,
-// either of which can affect many agents at once. Meanwhile it withdraws CRLs that are not current.
+// sleep waits for the duration least, and then for as long as the wall clock is between from and until. Renew, Retry, a
+// revocation or withheld CRLs end it at a random earlier time. It reports whether it ended early, or because the clock
+// was set back, either of which can affect many agents at once. Meanwhile it withdraws CRLs that are not current.
 func (k *Keeper) sleep(ctx context.Context, least time.Duration, from, until time.Time) (hurried bool) {
 	rested := time.Now().Add(least) // this and sooner are on the monotonic clock, which does not jump
 	var sooner time.Time
@@ -338,8 +341,12 @@ func (k *Keeper) sleep(ctx context.Context, least time.Duration, from, until tim
 		if hurried {
 			left = min(left, sooner.Sub(now))
 		}
+		toCover, uncovered := k.untilCover()
+		if uncovered {
+			left = min(left, toCover)
+		}
 		if left <= 0 {
-			return hurried || setBack
+			return hurried || setBack || uncovered
 		}
 		within := time.Duration(-1)
 		timer := time.NewTimer(min(left, checkEvery))
@@ -349,6 +356,7 @@ func (k *Keeper) sleep(ctx context.Context, least time.Duration, from, until tim
 			return false
 		case <-k.revoked:
 			within = revokedSpread
+		case <-k.uncovered:
 		case within = <-k.renewSoon:
 		case d := <-k.retry:
 			if k.failing {

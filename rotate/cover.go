@@ -1,0 +1,54 @@
+package rotate
+
+import (
+	"crypto/x509"
+	mrand "math/rand/v2"
+	"time"
+)
+
+// Timing of the renewal of an SVID that the CRLs do not cover. Until it is replaced, its workload gets no CRLs.
+const (
+	// coverDelay lets the CRL of a new issuer arrive, because an SVID can overtake it.
+	coverDelay = time.Second
+	// coverSpread is the window for the renewal. A restore that loses an issuer affects a whole fleet at once.
+	coverSpread = 4 * time.Second
+	// The window grows by coverGrowth after each renewal that has not helped, as when all CRLs have expired.
+	coverGrowth, maxCoverSpread = 8, 24 * time.Hour
+)
+
+// coverRenewal is the early renewal of an SVID that the CRLs do not cover. It is zero while they do.
+type coverRenewal struct {
+	leaf   *x509.Certificate
+	spread time.Duration
+	at     time.Time // zero once the renewal has begun
+}
+
+// scheduleCover schedules one renewal of each SVID that is not covered, and cancels it once the SVID is. The caller
+// holds mu.
+func (k *Keeper) scheduleCover(leaf *x509.Certificate, covered bool) {
+	switch {
+	case covered:
+		k.cover = coverRenewal{}
+	case k.cover.leaf != leaf:
+		spread := min(max(coverSpread, coverGrowth*k.cover.spread), maxCoverSpread)
+		k.cover = coverRenewal{leaf, spread, time.Now().Add(coverDelay + mrand.N(spread))}
+		select {
+		case k.uncovered <- struct{}{}:
+		default:
+		}
+	}
+}
+
+// untilCover returns the time until the scheduled renewal, if there is one.
+func (k *Keeper) untilCover() (_ time.Duration, scheduled bool) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return time.Until(k.cover.at), !k.cover.at.IsZero()
+}
+
+// beginCover lets the attempt that begins stand for the scheduled renewal. If it fails, the usual backoff applies.
+func (k *Keeper) beginCover() {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.cover.at = time.Time{}
+}

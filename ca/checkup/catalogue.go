@@ -248,6 +248,11 @@ var Catalogue = slices.Concat([]Entry{
 		"These agents rejected or did not acknowledge the last update, so their workloads accept revoked " +
 			"certificates.",
 		"`chancery revoke list` names them. Check their logs, or restart them."},
+	{"crl.withheld", warns,
+		"An agent has no current CRL of a workload's issuer, so it serves that workload none. The workload accepts " +
+			"revoked certificates. A restore that loses an issuer causes this.",
+		"The agent renews the SVID within seconds. If the finding stays, check the agent's log and clock, and " +
+			"restart it."},
 	{"sibling.lost", warns,
 		"A sibling's CRLs have expired or were never fetched. Revocations stay enforced without them.",
 		"Restore the connection to it, or its files. If it is gone for good, remove it from `siblings`."},
@@ -458,6 +463,10 @@ var Catalogue = slices.Concat([]Entry{
 		"A connected agent cannot get or renew an SVID. Critical if a workload has no valid one, or a new " +
 			"workload would get none.",
 		"Fix the stated cause. `chancery why NAMESPACE/POD` examines one pod, and `chancery why MACHINE` one machine."},
+	{"agent.fallback", warns,
+		"An agent cannot take or store an update, and keeps what it had. Its workloads may accept a withdrawn key or " +
+			"identity, or miss a policy.",
+		"Fix the stated cause; the agent's log has the details. If the agent does not respond, restart it."},
 	{"agent.rejects-ca", warns,
 		"An agent or another client does not trust this CA, so it gets no new certificates, roots or CRLs. Its " +
 			"clock or the server's may be wrong, or it may have pinned another CA, or have stale roots.",

@@ -3,6 +3,7 @@ package agents
 import (
 	"fmt"
 	"sync"
+	"time"
 
 	"google.golang.org/grpc/mem"
 	"google.golang.org/protobuf/proto"
@@ -29,8 +30,10 @@ type jwtType struct {
 
 type jwtStream struct {
 	of         *jwtType
+	agent      *stream
 	wake       func()
-	sent, have uint64 // versions
+	sent, have uint64    // versions
+	awaited    time.Time // since when the agent has left an update with other keys unacknowledged
 	closed     bool
 }
 
@@ -66,7 +69,9 @@ func (h *Hub) JWTBehind(version uint64) (n int) {
 
 func (*jwtType) check(*chanceryv1.SyncRequest) error { return nil }
 
-func (t *jwtType) open(_ *stream, wake func()) subscriber { return &jwtStream{of: t, wake: wake} }
+func (t *jwtType) open(s *stream, wake func()) subscriber {
+	return &jwtStream{of: t, agent: s, wake: wake}
+}
 
 // needsNone reports whether neither side has a key. The caller holds the lock.
 func (s *jwtStream) needsNone() bool {
@@ -94,6 +99,9 @@ func (s *jwtStream) subscribe(m *chanceryv1.SyncRequest) {
 		t.streams = map[*jwtStream]struct{}{}
 	}
 	t.streams[s], s.have = struct{}{}, m.GetJwtVersion()
+	if s.have >= t.current.Since {
+		s.awaited = time.Time{}
+	}
 	if s.due() {
 		s.wake()
 	}
@@ -107,6 +115,9 @@ func (s *jwtStream) Parts() mem.BufferSlice {
 		return nil
 	}
 	s.sent = t.current.Version
+	if s.awaited.IsZero() && s.have < t.current.Since {
+		s.awaited = time.Now()
+	}
 	return mem.BufferSlice{mem.SliceBuffer(t.encoded)}
 }
 

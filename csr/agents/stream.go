@@ -319,7 +319,7 @@ func (h *Hub) behind() (out []string, reported map[string]bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for s := range h.streams {
-		who := fmt.Sprintf("agent %s at %s", s.id, s.remote)
+		who := s.name()
 		switch {
 		case s.refused != "":
 			out = append(out, who+" refused the last update: "+s.refused)
@@ -327,7 +327,9 @@ func (h *Hub) behind() (out []string, reported map[string]bool) {
 			out = append(out, who+" has not acknowledged the last update yet")
 		}
 		for _, w := range s.notEnforcing {
-			out = append(out, who+": "+w)
+			if !strings.HasPrefix(w, syncwire.NoticeFallback) { // those do not concern CRLs
+				out = append(out, who+": "+w)
+			}
 		}
 		for id := range s.served.values(fieldServedID) {
 			if !reported[string(id)] { // only the assignment copies it

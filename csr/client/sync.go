@@ -193,6 +193,7 @@ type syncStream struct {
 	unwatch         func()                 // stops watching the subscriptions of the last request
 	verified        *trust.Bundle          // the bundle that the server was last verified against
 	federationError string                 // the last error logged for federated bundles
+	federationOlder bool                   // that error means only that this server is behind
 	distrusted      <-chan time.Time       // closes the stream of a server that is no longer trusted
 }
 
@@ -305,7 +306,8 @@ func (w *syncStream) applyFederation(m *chanceryv1.SignedFederation) {
 		return
 	}
 	w.federationError = err.Error()
-	if _, older := errors.AsType[*trust.Older](err); older {
+	_, w.federationOlder = errors.AsType[*trust.Older](err)
+	if w.federationOlder {
 		w.Client.config.Logger.Info("this server has older federated bundles than a previous one",
 			"reason", err.Error())
 		return
@@ -334,7 +336,7 @@ func (w *syncStream) sendRequest() (next wakeups, err error) {
 	var served []*trust.Identity
 	served, next.served = w.config.Served()
 	w.state.Reads = syncwire.ReadsKin | syncwire.ReadsPorts | syncwire.ReadsFollowed // the types add theirs
-	w.state.Served, w.state.NotEnforcing, w.state.DocumentMark = servedOf(served), w.config.notEnforcing(), w.highest()
+	w.state.Served, w.state.NotEnforcing, w.state.DocumentMark = servedOf(served), w.notices(), w.highest()
 	w.state.NearLimits = w.Client.config.Metrics.nearLimits()
 	if w.config.Consumers != nil {
 		w.state.Consumers, next.consumers = w.config.Consumers()
@@ -606,9 +608,9 @@ func (s *SyncConfig) notEnforcing() []string {
 		return nil
 	}
 	texts := s.NotEnforcing()
-	texts = texts[:min(len(texts), 20)]
+	texts = texts[:min(len(texts), maxNotices)]
 	for i, t := range texts {
-		texts[i] = text.Clip(t, 200)
+		texts[i] = text.Clip(t, maxNotice)
 	}
 	return texts
 }

@@ -3,6 +3,7 @@ package agent
 import (
 	"strings"
 
+	"github.com/chancery-project/chancery/internal/api/syncwire"
 	"github.com/chancery-project/chancery/internal/text/human"
 	"github.com/chancery-project/chancery/sds"
 )
@@ -65,12 +66,23 @@ func carriesCRLs(name string) bool {
 	return name == sds.NameRoots || strings.HasPrefix(name, sds.PrefixService) || isID && !strings.Contains(domain, "/")
 }
 
-// notices returns the NotEnforcing messages, preceded by a warning if acknowledged CRLs are being withheld.
+// withheld returns why a workload gets no CRLs, or "". One without a usable SVID does not count, because peers reject
+// it anyway and its issuer may be gone for good.
+func (k *Keeper) withheld() string {
+	if why := k.Withheld(); why != "" && !k.revoked() && ready(k) == nil {
+		return why
+	}
+	return ""
+}
+
+// notices returns the NotEnforcing messages, preceded by the fallbacks that are in effect.
 func (k *Keeper) notices() []string {
 	var out []string
-	if why := k.Withheld(); why != "" {
-		out = append(out,
-			"CRLs are withheld from its proxies, which would otherwise reject peers that are not revoked: "+why)
+	if why := k.withheld(); why != "" {
+		out = append(out, syncwire.NoticeWithheld+", which would otherwise reject peers that are not revoked: "+why)
+	}
+	if why, _ := k.labelsError.Load().(string); why != "" {
+		out = append(out, syncwire.NoticeFallback+"policies use the labels last read: "+why)
 	}
 	if k.notEnforcing != nil {
 		out = append(out, k.notEnforcing()...)

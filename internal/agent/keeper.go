@@ -38,6 +38,7 @@ type Keeper struct {
 	streams      func() []sds.StreamStatus  // the open streams; may be nil
 	report       func(podUID string) []byte // as in client.SyncConfig; may be nil
 	lastError    atomic.Value               // a string: why the last request for an SVID failed
+	labelsError  atomic.Value               // a string: why the workload's labels cannot be read
 	revocation   atomic.Pointer[revocation] // the last one; see revoked
 
 	mu       sync.Mutex        // guards all below

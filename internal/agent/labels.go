@@ -8,6 +8,7 @@ import (
 	"maps"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"time"
 	"unicode/utf8"
 
@@ -100,6 +101,14 @@ func ReadLabels(file string) (map[string]string, error) {
 func WatchLabels(
 	ctx context.Context, file string, labels map[string]string, logger *slog.Logger, onChange func(map[string]string),
 ) error {
+	return watchLabels(ctx, file, labels, logger, onChange, new(atomic.Value))
+}
+
+// watchLabels also stores in failure why the file is unreadable, or "".
+func watchLabels(
+	ctx context.Context, file string, labels map[string]string, logger *slog.Logger, onChange func(map[string]string),
+	failure *atomic.Value,
+) error {
 	ticker := time.NewTicker(labelsPollInterval)
 	defer ticker.Stop()
 	logged := ""
@@ -116,10 +125,12 @@ func WatchLabels(
 		if err != nil {
 			if logged != err.Error() {
 				logged = err.Error()
+				failure.Store(logged)
 				logger.Error("cannot read the workload's labels; policies use the labels last read", "reason", logged)
 			}
 			continue
 		}
+		failure.Store("")
 		if logged = ""; before != nil && maps.Equal(next, before) && !maps.Equal(next, labels) {
 			labels = next
 			logger.Info("workload labels changed", "labels", len(labels))

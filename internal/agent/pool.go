@@ -19,6 +19,7 @@ import (
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/csr/client"
 	"github.com/chancery-project/chancery/internal/agent/jwtsvid"
+	"github.com/chancery-project/chancery/internal/api/syncwire"
 	"github.com/chancery-project/chancery/internal/notify"
 	"github.com/chancery-project/chancery/rotate"
 	"github.com/chancery-project/chancery/trust"
@@ -235,8 +236,8 @@ func (p *pool) evidence() (*chanceryv1.ConsumersState, <-chan struct{}) {
 func (p *pool) notices() []string {
 	out := p.config.NotEnforcing()
 	for _, m := range p.members() {
-		if why := m.Withheld(); why != "" {
-			out = append(out, fmt.Sprintf("CRLs are not served to %s: %s", m, why))
+		if why := m.withheld(); why != "" {
+			out = append(out, fmt.Sprintf("%s%s: %s", syncwire.NoticeNotServed, m, why))
 		}
 	}
 	return out

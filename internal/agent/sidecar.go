@@ -24,7 +24,7 @@ func newSidecar(s *Settings, c KeeperConfig, cache *svidCache, reg prometheus.Re
 	}
 	c.Client.Policies = policies.client()
 	k := NewKeeper(c)
-	k.cache = cache
+	k.cache, policies.labelsError = cache, &k.labelsError
 	if cache != nil {
 		cache.entries = func() ([]cacheEntry, <-chan struct{}) {
 			id, changed := k.Current()

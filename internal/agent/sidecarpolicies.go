@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
+	"sync/atomic"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sync/errgroup"
@@ -21,6 +22,8 @@ type sidecarPolicies struct {
 	logger   *slog.Logger
 	rules    *Rules // nil if the config has no labels
 	services []sds.Service
+
+	labelsError *atomic.Value // the keeper's field of that name
 }
 
 var errNoWorkload = errors.New(
@@ -121,10 +124,10 @@ func (p *sidecarPolicies) run(ctx context.Context) error {
 	if file := p.settings.LabelsFile; file != "" {
 		g.Go(func() error {
 			w := *p.settings.rules
-			return WatchLabels(ctx, file, w.Labels, p.logger, func(labels map[string]string) {
+			return watchLabels(ctx, file, w.Labels, p.logger, func(labels map[string]string) {
 				w.Labels = labels
 				p.rules.Table.SetWorkload(w)
-			})
+			}, p.labelsError)
 		})
 	}
 	return g.Wait()

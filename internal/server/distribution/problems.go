@@ -37,5 +37,5 @@ func (d Distributor) Problems() (out []*chanceryv1.GetStatusResponse_Problem) {
 			})
 		}
 	}
-	return slices.Concat(out, d.revocationProblems(), d.siblingProblems())
+	return slices.Concat(out, d.revocationProblems(), d.siblingProblems(), d.fallbackProblems())
 }

@@ -1,0 +1,12 @@
+package syncwire
+
+// The beginnings of those lines of SyncRequest.not_enforcing that report a fallback, which weakens a check. The other
+// lines describe consumers that never check CRLs.
+const (
+	// NoticeWithheld is sent by an agent with one identity, if it serves no CRLs although it has some.
+	NoticeWithheld = "CRLs are withheld from its proxies"
+	// NoticeNotServed is the same from an agent with many identities.
+	NoticeNotServed = "CRLs are not served to "
+	// NoticeFallback reports any other fallback.
+	NoticeFallback = "fallback: "
+)

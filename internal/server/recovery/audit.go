@@ -111,6 +111,7 @@ var (
 	restoreDetail    = regexp.MustCompile(`^restore (\S+)$`)
 	compromiseDetail = regexp.MustCompile(`^rotate start: rotation (\S+) of the (\S+), reason compromised`)
 	migrateDetail    = regexp.MustCompile(`^trust migrate start: migration (\S+) from (\S+) to (\S+), `)
+	importDetail     = regexp.MustCompile(`^trust import: bundle of (\S+), `)
 	jwtTaintDetail   = regexp.MustCompile(`^jwt taint "(\S+)"$`)
 )
 
@@ -147,6 +148,11 @@ func (h history) add(r *audit.Record) {
 	}
 	if f := deleteDetail.FindStringSubmatch(r.Detail); f != nil {
 		h.deleted(f[1])
+	}
+	if f := importDetail.FindStringSubmatch(r.Detail); f != nil && h.d.Foreign[f[1]] == nil {
+		h.set("bundle "+f[1], true, lostBundle+importAgain, f[1])
+	} else if f != nil { // Since is truncated, and set just after the record
+		h.set("bundle "+f[1], h.d.Foreign[f[1]].Since.Add(time.Second).Before(r.Time), lostBundleUpdate, f[1])
 	}
 	if f := migrateDetail.FindStringSubmatch(r.Detail); f != nil {
 		h.migrated(f[1], &document.Migration{From: f[2], To: f[3]}, r.Time)

@@ -2,6 +2,7 @@ package recovery
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -34,6 +35,7 @@ func Losses(has State, backup, next *document.Document, now time.Time) []Loss {
 	if relation.Precedes() {
 		return all
 	}
+	all = append(all, changed(has.Document, next)...)
 	for _, what := range returning(has, next, relation, now) {
 		all = append(all, Loss{what, OfAdmin})
 	}
@@ -63,7 +65,7 @@ func dropped(has, next *document.Document, superseded bool, now time.Time) (all 
 			if a.Kind == document.KindIssuer {
 				kind = OfIssuer
 			}
-			add(kind, "", "%s %s (%s) of %s", a.Kind, a.ID, a.State, name)
+			add(kind, "", "%s %s (%s) of %s", a.Kind, a.ID, a.State, cmp.Or(a.Domain, old.Domain, name))
 		}
 		if had, gets := old.PublicBundleKey(), state.PublicBundleKey(); had != nil && gets != nil &&
 			!bytes.Equal(had, gets) {
@@ -75,7 +77,7 @@ func dropped(has, next *document.Document, superseded bool, now time.Time) (all 
 		}
 	}
 	for _, name := range onlyIn(has.Foreign, next.Foreign) {
-		add(OfAdmin, ": import it again, unless it has an endpoint", "the bundle of trust domain %s", name)
+		add(OfAdmin, importAgain, lostBundle, name)
 	}
 	for _, name := range slices.Sorted(maps.Keys(has.Machines)) {
 		switch old, m := has.Machines[name], next.Machines[name]; {
@@ -105,6 +107,9 @@ const (
 	lostEviction     = "the eviction of machine %s: evict it again"
 	lostDeletion     = "the deletion of registration %s (%s): delete it again"
 	lostRestoration  = "the restoration of %s: restore it again"
+	lostBundle       = "the bundle of trust domain %s"
+	importAgain      = ": import it again, unless it has an endpoint"
+	lostBundleUpdate = "the update of the bundle of trust domain %s, whose earlier keys are trusted again" + importAgain
 	lostMigration    = "the migration to trust domain %s: every identity gets its name in %s back, and certificates " +
 		"with the new name are rejected. Migrate again, or keep the old name in policies and at federated peers"
 )
@@ -143,6 +148,11 @@ func returning(has State, next *document.Document, relation Relation, now time.T
 	for _, name := range onlyIn(next.Machines, has.Machines) {
 		if m := next.Machines[name]; had(m.Enrolled) && !m.Expired(now) {
 			all = append(all, fmt.Sprintf(lostEviction, name)+doubt)
+		}
+	}
+	for _, name := range onlyIn(next.Evictions, has.Evictions) {
+		if had(next.Evictions[name].Time) {
+			all = append(all, fmt.Sprintf("the permission for machine %s to enroll again: allow it again", name)+doubt)
 		}
 	}
 	for _, id := range onlyIn(next.Registrations, has.Registrations) {

@@ -20,7 +20,8 @@ type State struct {
 }
 
 // Merge returns base as the first version of a new epoch, above seen and all the states. The result also has the
-// taints, revocations and evictions of the others, which kept describes. Merge changes none of its arguments.
+// taints, revocations, evictions and newer federated bundles of the others, which kept describes. Merge changes none of
+// its arguments.
 func Merge(
 	base *document.Document, seen uint64, by document.Import, others ...State,
 ) (next *document.Document, kept []string, err error) {
@@ -38,7 +39,7 @@ func Merge(
 		}
 		kept = slices.Concat(kept, authorities, document.KeepExport(merged, &refusals),
 			keepRevocations(merged, other.Document, by.Time), keepEvictions(merged, other, relation, by.Time),
-			keepClusters(merged, other.Document, relation))
+			keepClusters(merged, other.Document, relation), keepFederated(merged, other.Document, relation))
 	}
 	expireClusterTokens(merged, by.Time)
 	if next, err = merged.ReissueBy(seen, by); err != nil {

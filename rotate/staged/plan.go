@@ -4,6 +4,7 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -58,7 +59,7 @@ func (m *Manager) Plan(q Asked) (Plan, error) {
 	}
 	extendPhase(p.Phases, document.PhaseDistribute, now, m.lostUntil())
 	extendPhase(p.Phases, document.PhaseDistribute, now, stages.StragglersUntil(doc, m.evidence(), now))
-	p.Notes = append(p.Notes, m.keyTypeNotes(doc, q)...)
+	p.Notes = slices.Concat(p.Notes, m.lostNotes(q, now), m.keyTypeNotes(doc, q))
 	m.planAlgorithms(&p, doc, q, now)
 	p.Notes = append(m.planNotes(doc, q, now), p.Notes...)
 	return p, nil

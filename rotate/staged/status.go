@@ -53,6 +53,7 @@ func (m *Manager) Status() Status {
 		if p, err := m.outline(doc, requestOf(out.Rotation), now); err == nil { // the estimates are optional
 			out.Phases = p.Phases
 			extendPhase(out.Phases, out.Rotation.Phase, out.Rotation.Since, fixedWait(out.Gates, m.lostUntil()))
+			m.extendPrepare(out.Phases, out.Rotation)
 		}
 	}
 	m.mu.Lock()

@@ -1,9 +1,12 @@
 package staged
 
 import (
+	"fmt"
 	"time"
 
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/internal/text/human"
 	"github.com/chancery-project/chancery/rotate/stages"
 )
 
@@ -27,6 +30,32 @@ func (m *Manager) lostUntil() (until time.Time) {
 		}
 	}
 	return until
+}
+
+// extendPrepare completes the estimates of a rotation that has no gate for consumers yet.
+func (m *Manager) extendPrepare(phases []PlannedPhase, r *document.Rotation) {
+	if r.Phase != document.PhasePrepare {
+		return
+	}
+	extendPhase(phases, document.PhaseDistribute, r.Since, m.lostUntil())
+	if r.Reason == document.ReasonCompromised { // the command that starts it reports a bound
+		extendPhase(phases, document.PhasePrepare, r.Since, r.Since.Add(propagationEstimate))
+	}
+}
+
+// lostNotes says how long a rotation waits for the consumers that a replica has lost track of.
+func (m *Manager) lostNotes(q Asked, now time.Time) []string {
+	until := m.lostUntil()
+	if !until.After(now) || q.Deadline > 0 {
+		return nil
+	}
+	note := fmt.Sprintf("a replica has no record of some of its consumers, as after the loss of the store, so the "+
+		"rotation waits %s for their certificates to expire, until %s", human.Duration(until.Sub(now).Round(time.Second)),
+		text.Time(until))
+	if q.Reason == document.ReasonCompromised {
+		note += ". The stolen root stays trusted for that long; --deadline shortens the wait"
+	}
+	return []string{note}
 }
 
 // fixedWait returns the latest fixed time that a gate waits for. The deadlines of lagging consumers are not fixed: they

@@ -80,6 +80,22 @@ func exposure(s *statusJSON) (l lines) {
 	return l
 }
 
+// waitWithoutDeadline says how long a rotation for a compromised key that has just started may wait.
+func waitWithoutDeadline(s *statusJSON) (l lines) {
+	x := s.Rotation
+	if x.Reason != string(document.ReasonCompromised) || x.Deadline != nil {
+		return nil
+	}
+	if t := x.TrustedUntil; t != nil {
+		l.add("It has no deadline, so THE STOLEN ROOT MAY STAY TRUSTED for up to %s, until %s.",
+			checkup.Span(max(0, t.Sub(s.Time))), stamp(*t))
+	} else {
+		l.add("It has no deadline, so the stolen root stays trusted for as long as a consumer lags.")
+	}
+	l.add("--deadline shortens that. To set one now, run `chancery rotate deadline 2m`.")
+	return l
+}
+
 // skipped lists the gates that a finished rotation passed because of its deadline.
 func skipped(x *rotationJSON) (l lines) {
 	for _, o := range x.Overrides {

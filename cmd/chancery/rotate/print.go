@@ -137,6 +137,7 @@ func printChanged(out io.Writer, format, flags, action string, r *chanceryv1.Rot
 		l.add("No rotation is in progress.")
 	case action == "started":
 		l.add("%s has started: it replaces%s.", title(x), authorities(x.FromRoot, x.FromIssuer))
+		l = append(l, waitWithoutDeadline(&s)...)
 		l.add("Watch it with `%s status -w%s`.", command(x), flags)
 	default:
 		l = append(l, table(&s)...)

@@ -40,7 +40,11 @@ func (s *Server) reseal(ctx context.Context) (remaining []string, err error) {
 	if err := s.awaitReplicas(ctx, live); err != nil {
 		return nil, err
 	}
-	return s.staleKeys(ctx)
+	stale, err := s.staleKeys(ctx)
+	if err != nil {
+		return nil, fmt.Errorf("the state is resealed, but keep the old key: checking the key store: %w", err)
+	}
+	return stale, nil
 }
 
 // awaitReplicas waits until the named replicas have adopted the current document, which rewrites their state.mark.

@@ -61,8 +61,9 @@ func Command(dev string) *cobra.Command {
 	add(&cobra.Command{
 		Use: "taint KEY", Short: "Withdraw a compromised key at once", Args: cli.OneArg,
 		Long: "Removes a key from all bundles, which invalidates its tokens. If it was signing, another key takes\n" +
-			"over within seconds. Fails if a replica or one of this server's agents has not confirmed the change\n" +
-			"within 10s; the taint stays in effect, and the command can be repeated.",
+			"over within seconds.\n\n" +
+			"Exit code 2 (INCOMPLETE): the key is tainted, but a replica or one of this server's agents has not\n" +
+			"confirmed that within 10s, or no key signs yet. Repeat the command to check again.",
 	}, (*options).taint)
 	return cmd
 }
@@ -94,7 +95,10 @@ func (o *options) keys(cmd *cobra.Command, _ []string) error {
 func (o *options) rotate(cmd *cobra.Command, _ []string) error {
 	list, err := call(cmd.Context(), o, jwtv1.JWTKeysClient.RotateJWTKey, new(jwtv1.RotateJWTKeyRequest))
 	if err == nil && o.wait {
-		list, err = o.awaitActive(cmd.Context(), list, cmd.ErrOrStderr())
+		next := list.GetNext()
+		if list, err = o.awaitActive(cmd.Context(), list, cmd.ErrOrStderr()); err != nil {
+			err = fmt.Errorf("key %s was published, but waiting for it to sign failed: %w", next, err)
+		}
 	}
 	if err != nil {
 		return err
@@ -140,6 +144,11 @@ func (o *options) taint(cmd *cobra.Command, args []string) error {
 	if err := printList(cmd.OutOrStdout(), o.format, list); err != nil {
 		return err
 	}
+	return incompleteTaint(args[0], list)
+}
+
+// incompleteTaint returns an error with exit code 2 if a stored taint is not in effect everywhere.
+func incompleteTaint(key string, list *jwtv1.JWTKeyList) error {
 	var missing []string
 	if names := list.GetReplicasBehind(); len(names) > 0 {
 		missing = append(missing, "replica "+strings.Join(names, ", ")+" has not confirmed it")
@@ -151,9 +160,10 @@ func (o *options) taint(cmd *cobra.Command, args []string) error {
 	if list.GetError() != "" {
 		missing = append(missing, "no key signs yet")
 	}
-	if len(missing) > 0 {
-		return fmt.Errorf("the taint is stored, but %s; repeat the command to check again",
-			strings.Join(missing, ", and "))
+	if len(missing) == 0 {
+		return nil
 	}
-	return nil
+	return &cli.ExitError{Code: 2, Err: fmt.Errorf(
+		"INCOMPLETE: the taint of key %s is stored, but %s; repeat the command to check again",
+		key, strings.Join(missing, ", and "))}
 }

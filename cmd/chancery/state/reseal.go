@@ -57,9 +57,9 @@ func printResealed(out io.Writer, format string, remaining []string) error {
 			"Create a new export: earlier exports need the old key.")
 	}
 	if len(remaining) > 0 {
-		return fmt.Errorf("state reseal: keep the old sealing key: the keys %q in Secrets still need it. "+
-			"Replace them with `chancery rotate start --root` or, under an external root, with a new issuer, then "+
-			"reseal again", remaining)
+		return fmt.Errorf("state reseal: the state is sealed with the first key, but keep the old sealing key: the "+
+			"keys %q in Secrets still need it. Replace them with `chancery rotate start --root` or, under an external "+
+			"root, with a new issuer, then reseal again", remaining)
 	}
 	return nil
 }

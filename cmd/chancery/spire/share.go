@@ -3,6 +3,7 @@ package spire
 import (
 	"context"
 	"errors"
+	"fmt"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -63,8 +64,11 @@ func (o *options) share(ctx context.Context, st *spirev1.FollowedStatus) (*spire
 		return st, err
 	}
 	data, err := theirs.Marshal()
-	if err != nil {
-		return nil, err
+	if err == nil {
+		st, err = o.update(ctx, data)
 	}
-	return o.update(ctx, data)
+	if err != nil {
+		return nil, fmt.Errorf("SPIRE has this CA's roots and JWT keys, but the followed copy was not updated: %w", err)
+	}
+	return st, nil
 }

@@ -19,6 +19,9 @@ func Explain(address string, err error) error {
 	switch {
 	case err == nil:
 		return nil
+	case status.Code(err) == codes.DeadlineExceeded: // a change may have been stored
+		return fmt.Errorf("the server %s did not answer in time, so the request's outcome is unknown: %w",
+			Describe(address), err)
 	case IsRemote(address):
 		return explainRemote(address, err)
 	}

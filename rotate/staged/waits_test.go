@@ -1,9 +1,11 @@
 package staged
 
 import (
+	"strings"
 	"testing"
 	"time"
 
+	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/rotate/stages"
 )
@@ -34,5 +36,25 @@ func TestEstimatesCoverFixedWaits(t *testing.T) {
 		if phases[0].Most != c.want || phases[1].Most != time.Hour {
 			t.Errorf("%s: %+v", name, phases)
 		}
+	}
+}
+
+func TestCompromiseAfterALostStoreSaysHowLongItWaits(t *testing.T) {
+	now, m := time.Now(), new(Manager)
+	m.config.Notes = func() []board.Note {
+		return []board.Note{{Evidence: board.Evidence{Lost: now.Add(24 * time.Hour)}}}
+	}
+	q := Asked{Kind: document.KindRoot, Reason: document.ReasonCompromised}
+	if notes := m.lostNotes(q, now); len(notes) != 1 || !strings.Contains(notes[0], "--deadline") {
+		t.Errorf("the plan's notes: %q", notes)
+	}
+	q.Deadline = time.Minute
+	if notes := m.lostNotes(q, now); len(notes) > 0 {
+		t.Errorf("with a deadline: %q", notes)
+	}
+	phases := []PlannedPhase{{Phase: document.PhasePrepare}, {Phase: document.PhaseDistribute, Most: time.Hour}}
+	m.extendPrepare(phases, &document.Rotation{Reason: q.Reason, Phase: document.PhasePrepare, Since: now})
+	if phases[0].Most == 0 || phases[1].Most != 24*time.Hour {
+		t.Errorf("the estimates at the start: %+v", phases)
 	}
 }

@@ -1,0 +1,26 @@
+package rotate
+
+import (
+	"strings"
+	"testing"
+	"time"
+)
+
+func TestStartSaysHowLongACompromiseWaits(t *testing.T) {
+	status := full()
+	status.Rotation.Reason, status.Rotation.TrustedUntil = "compromised", at(25*time.Hour)
+	printed := func() string {
+		var out strings.Builder
+		if err := printChanged(&out, "text", "", "started", status); err != nil {
+			t.Fatal(err)
+		}
+		return out.String()
+	}
+	if got := printed(); !strings.Contains(got, "for up to 1 d 1 h") || !strings.Contains(got, "--deadline") {
+		t.Errorf("without a deadline:\n%s", got)
+	}
+	status.Rotation.Deadline = at(time.Minute)
+	if got := printed(); strings.Contains(got, "no deadline") {
+		t.Errorf("with a deadline:\n%s", got)
+	}
+}

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"slices"
 	"time"
 
 	"github.com/chancery-project/chancery/ca/issuelog"
@@ -31,76 +30,49 @@ type replica struct {
 
 // replicas are the servers that an address reaches.
 type replicas struct {
-	conns   []*adminclient.Conn
+	*adminclient.Replicas
 	reached []*replica
-	failure error // why some servers of the address were not reached
 }
 
 // dialReplicas connects to every server of an address. It fails only if none answers.
 func dialReplicas(ctx context.Context, address string) (*replicas, error) {
-	dialing, cancel := context.WithTimeout(ctx, callTimeout)
-	defer cancel()
-	all := new(replicas)
-	all.conns, all.failure = adminclient.DialAll(dialing, address)
-	for _, conn := range all.conns {
-		r := &replica{conn: conn, client: operatorv1.NewOperatorClient(conn), address: address}
-		asking, cancel := context.WithTimeout(ctx, callTimeout)
-		d, err := r.client.DescribeServer(asking, new(operatorv1.DescribeServerRequest))
-		cancel()
-		r.ServerDescription = d
-		if err != nil {
-			all.failure = errors.Join(all.failure, adminclient.Explain(address, err))
-		} else if !slices.ContainsFunc(all.reached, r.is) {
-			all.reached = append(all.reached, r)
-		}
+	dialed, err := adminclient.DialReplicas(ctx, address)
+	if err != nil {
+		return nil, err
 	}
-	if len(all.reached) == 0 {
-		all.close()
-		return nil, all.failure
+	all := &replicas{Replicas: dialed}
+	for _, r := range dialed.Reached {
+		if r.GetTrustDomain() == "" {
+			dialed.Close()
+			return nil, fmt.Errorf("%s is not a server's admin address, or the server is too old for this command",
+				r.Conn.Name)
+		}
+		all.reached = append(all.reached,
+			&replica{r.ServerDescription, r.Conn, operatorv1.NewOperatorClient(r.Conn), address})
 	}
 	return all, nil
 }
 
-// is reports whether two connections lead to the same server.
-func (r *replica) is(other *replica) bool {
-	return r.GetReplica() == other.GetReplica() && r.GetLogKey() == other.GetLogKey()
-}
-
 func (all *replicas) close() {
-	if all == nil {
-		return
-	}
-	for _, conn := range all.conns {
-		conn.Close()
+	if all != nil {
+		all.Close()
 	}
 }
 
 // unreached returns an error for each replica in the authority document that was not asked for what. If there is one,
 // the connection errors follow.
 func (all *replicas) unreached(what string, includeDead bool) (missing []error) {
-	var seen []*operatorv1.ListedReplica
-	for _, r := range all.reached {
-		for _, l := range r.GetReplicas() {
-			same := func(o *operatorv1.ListedReplica) bool {
-				return o.GetName() == l.GetName() && o.GetLogKey() == l.GetLogKey()
-			}
-			asked := func(r *replica) bool {
-				return r.GetLogKey() == l.GetLogKey() && (l.GetLogKey() != "" || r.GetReplica() == l.GetName())
-			}
-			if slices.ContainsFunc(seen, same) || slices.ContainsFunc(all.reached, asked) {
-				continue
-			}
-			if seen = append(seen, l); !l.GetDead() {
-				missing = append(missing, fmt.Errorf(
-					"replica %s was not asked for its %s, because %s does not reach it", l.GetName(), what, r.address))
-			} else if includeDead {
-				missing = append(missing, fmt.Errorf("replica %s was not asked for its %s, because it is declared dead",
-					l.GetName(), what))
-			}
+	for _, l := range all.Unreached() {
+		if !l.GetDead() {
+			missing = append(missing, fmt.Errorf(
+				"replica %s was not asked for its %s, because %s does not reach it", l.GetName(), what, all.Address))
+		} else if includeDead {
+			missing = append(missing, fmt.Errorf("replica %s was not asked for its %s, because it is declared dead",
+				l.GetName(), what))
 		}
 	}
-	if len(missing) > 0 && all.failure != nil {
-		missing = append(missing, all.failure)
+	if len(missing) > 0 && all.Failure != nil {
+		missing = append(missing, all.Failure)
 	}
 	return missing
 }

@@ -7,10 +7,11 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
-	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/internal/admin/revoking"
 	"github.com/chancery-project/chancery/internal/api/machinesv1"
 	"github.com/chancery-project/chancery/internal/process"
 )
@@ -24,6 +25,7 @@ type eviction struct {
 	ExemptMethod   string   `json:"exemptMethod,omitempty"` // in which the subject's other machines still enroll
 	Revoked        *uint64  `json:"revoked,omitempty"`      // certificates; set by --revoke
 	Incomplete     []string `json:"incomplete,omitempty"`
+	Unknown        []string `json:"unknown,omitempty"` // what --revoke could not ask
 }
 
 func evictCommand() *cobra.Command {
@@ -82,7 +84,7 @@ func evict(ctx context.Context, in invocation, revoke, blockSubject bool) error 
 			"machine until it reads the store")
 	}
 	if revoke {
-		e.revoke(ctx, chanceryv1.NewAdminClient(in.conn), resp)
+		e.revoke(ctx, in.address, resp)
 	}
 	lines := append([]string{"Machine " + e.Name + " is evicted."}, e.blocks()...)
 	if e.Revoked != nil {
@@ -92,6 +94,9 @@ func evict(ctx context.Context, in invocation, revoke, blockSubject bool) error 
 		lines = append(lines, "Its SVIDs stay valid until they expire; `chancery revoke --node "+resp.GetNode()+
 			"` revokes its certificates.")
 	}
+	for _, what := range e.Unknown {
+		lines = append(lines, "Unknown: "+process.Printable(what)+".")
+	}
 	if err := in.print(e, "%s", strings.Join(lines, "\n")); err != nil || len(e.Incomplete) == 0 {
 		return err
 	}
@@ -99,19 +104,15 @@ func evict(ctx context.Context, in invocation, revoke, blockSubject bool) error 
 }
 
 // revoke revokes what was issued to an evicted machine.
-func (e *eviction) revoke(ctx context.Context, admin chanceryv1.AdminClient, of *machinesv1.EvictMachineResponse) {
-	resp, err := admin.Revoke(ctx, &chanceryv1.RevokeRequest{
+func (e *eviction) revoke(ctx context.Context, address string, of *machinesv1.EvictMachineResponse) {
+	resp, delivery, err := revoking.Revoke(ctx, address, &chanceryv1.RevokeRequest{
 		Predicate: &chanceryv1.Predicate{Node: of.GetNode(), IssuedBefore: of.GetTime()},
-		Reason:    "privilegeWithdrawn",
+		Reason:    "privilegeWithdrawn", Wait: durationpb.New(revoking.DefaultWait),
 	})
 	if err != nil {
-		e.Incomplete = append(e.Incomplete, fmt.Sprintf("`chancery revoke --node %s` failed: %s", of.GetNode(),
-			status.Convert(err).Message()))
+		e.Incomplete = append(e.Incomplete, fmt.Sprintf("`chancery revoke --node %s` failed: %v", of.GetNode(), err))
 		return
 	}
-	e.Revoked = new(resp.GetCount())
-	e.Incomplete = append(e.Incomplete, resp.GetMissingLogs()...)
-	if resp.GetDelayed() != "" {
-		e.Incomplete = append(e.Incomplete, "the CRLs are not published yet: "+resp.GetDelayed())
-	}
+	e.Revoked, e.Unknown = new(resp.GetCount()), delivery.Unknown
+	e.Incomplete = append(e.Incomplete, delivery.Incomplete()...)
 }

@@ -27,7 +27,7 @@ const timeout = 2 * time.Minute
 // invocation is a running command with its connection to the server.
 type invocation struct {
 	machinesv1.MachinesClient
-	conn        *grpc.ClientConn
+	address     string
 	args        []string
 	out, errOut io.Writer
 	json        bool
@@ -42,7 +42,11 @@ func withServer(cmd *cobra.Command, run func(context.Context, invocation) error)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		var exit error
 		err := server.CallConn(cmd.Context(), timeout, func(ctx context.Context, conn *grpc.ClientConn) error {
-			err := run(ctx, invocation{machinesv1.NewMachinesClient(conn), conn, args, cmd.OutOrStdout(),
+			address, err := server.Path(ctx)
+			if err != nil {
+				return err
+			}
+			err = run(ctx, invocation{machinesv1.NewMachinesClient(conn), address, args, cmd.OutOrStdout(),
 				cmd.ErrOrStderr(), format == "json"})
 			if _, ok := err.(*cli.ExitError); ok { // not an error of the call
 				exit, err = err, nil

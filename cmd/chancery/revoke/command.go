@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
-	"google.golang.org/grpc"
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
@@ -20,18 +19,16 @@ import (
 	"github.com/chancery-project/chancery/cmd/chancery/admin"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	adminclient "github.com/chancery-project/chancery/internal/admin/client"
-	"github.com/chancery-project/chancery/internal/api/operatorv1"
+	"github.com/chancery-project/chancery/internal/admin/revoking"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/server/distribution"
 	"github.com/chancery-project/chancery/trust"
 )
 
-// timeout bounds a call to the server, which may have to read a whole log and then wait for agents.
-const timeout = 2 * time.Minute
-
-const incompleteHelp = "Exit code 2 (INCOMPLETE): the revocation is stored, but a replica has not confirmed it, " +
-	"a log was not searched,\n" +
-	"or the CRLs are not published yet or have no room for all certificates."
+const incompleteHelp = "Exit code 2 (INCOMPLETE): the revocation is stored, but a replica or a connected agent has " +
+	"not confirmed it,\n" +
+	"a log was not searched, or a certificate is not on the published CRLs. Every replica that the address\n" +
+	"reaches is asked; the output names the others."
 
 // Command returns `chancery revoke`.
 func Command() *cobra.Command {
@@ -68,12 +65,12 @@ func Command() *cobra.Command {
 				fmt.Fprintf(cmd.ErrOrStderr(), "Warning: --wait is limited to %s; `chancery revoke list` shows later "+
 					"acknowledgments\n", distribution.MaxWait)
 			}
-			resp, err := send(cmd.Context(), &server, req)
+			resp, delivery, err := send(cmd.Context(), &server, req)
 			if err != nil {
 				return fmt.Errorf("revoke: %w", err)
 			}
 			warnIfNoMatch(cmd.ErrOrStderr(), req, resp)
-			return printRevoked(cmd.OutOrStdout(), format, req, resp)
+			return printRevoked(cmd.OutOrStdout(), format, req, resp, delivery)
 		},
 	}
 	server.Add(cmd)
@@ -85,32 +82,29 @@ func Command() *cobra.Command {
 			"for a machine, @machines/NAME")
 	cmd.Flags().StringVar(&ask.reason, "reason", "", strings.Join(distribution.Reasons(), ", ")+
 		" (default: unspecified)")
-	cli.AddDuration(cmd, &ask.wait, "wait", 5*time.Second, "how long to wait for replicas and agents, at most 30s")
+	cli.AddDuration(cmd, &ask.wait, "wait", revoking.DefaultWait,
+		"how long to wait for replicas and agents, at most 30s")
 	cmd.Flags().StringVarP(&format, "output", "o", "text", "text or json")
 	cmd.AddCommand(listCommand())
 	return cmd
 }
 
-// send sends a request. A remote dry run has its own RPC, which a viewer may call.
+// send sends a request, and asks every replica for what only it knows.
 func send(
 	ctx context.Context, server *admin.Flags, req *chanceryv1.RevokeRequest,
-) (resp *chanceryv1.RevokeResponse, err error) {
+) (*chanceryv1.RevokeResponse, revoking.Delivery, error) {
 	address, err := server.Path(ctx)
 	if err != nil {
-		return nil, err
+		return nil, revoking.Delivery{}, err
 	}
-	err = adminclient.WithConn(ctx, address, timeout, func(ctx context.Context, conn *grpc.ClientConn) (err error) {
-		if req.GetDryRun() && adminclient.IsRemote(address) {
-			resp, err = operatorv1.NewOperatorClient(conn).PlanRevocation(ctx, req)
-		} else {
-			resp, err = chanceryv1.NewAdminClient(conn).Revoke(ctx, req)
-		}
-		return err
-	})
-	if err == nil && !req.GetDryRun() && adminclient.IsRemote(address) { // each replica knows only its own clients
+	if req.GetDryRun() {
+		return revoking.Plan(ctx, address, req)
+	}
+	resp, delivery, err := revoking.Revoke(ctx, address, req)
+	if err == nil && adminclient.IsRemote(address) { // each replica knows only its own clients
 		resp.Warnings = append(resp.Warnings, restarts(ctx, server, resp.Warnings)...)
 	}
-	return resp, err
+	return resp, delivery, err
 }
 
 // options holds the flags of `chancery revoke`.
@@ -169,15 +163,15 @@ func listCommand() *cobra.Command {
 			if err := process.CheckFormat(format, "text", "json"); err != nil {
 				return err
 			}
-			var resp *chanceryv1.ListRevocationsResponse
-			err := server.Call(cmd.Context(), timeout, func(ctx context.Context, c chanceryv1.AdminClient) (err error) {
-				resp, err = c.ListRevocations(ctx, new(chanceryv1.ListRevocationsRequest))
-				return err
-			})
+			address, err := server.Path(cmd.Context())
 			if err != nil {
 				return fmt.Errorf("revoke list: %w", err)
 			}
-			return printList(cmd.OutOrStdout(), format, resp)
+			resp, delivery, err := revoking.List(cmd.Context(), address)
+			if err != nil {
+				return fmt.Errorf("revoke list: %w", err)
+			}
+			return printList(cmd.OutOrStdout(), format, resp, delivery)
 		},
 	}
 	server.Add(cmd)
@@ -199,11 +193,11 @@ func RestoreCommand() *cobra.Command {
 			if err != nil {
 				return fmt.Errorf("restore: %w", err)
 			}
-			err = server.Call(cmd.Context(), timeout, func(ctx context.Context, c chanceryv1.AdminClient) error {
+			restore := func(ctx context.Context, c chanceryv1.AdminClient) error {
 				_, err := c.Restore(ctx, &chanceryv1.RestoreRequest{SpiffeId: id.String()})
 				return err
-			})
-			if err != nil {
+			}
+			if err := server.Call(cmd.Context(), revoking.Timeout, restore); err != nil {
 				return fmt.Errorf("restore: %w", err)
 			}
 			warnings := restarts(cmd.Context(), &server, nil)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/internal/admin/revoking"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/text/human"
 )
@@ -63,28 +64,18 @@ type revokedJSON struct {
 	Predicate    predicateJSON     `json:"predicate"`
 	Count        uint64            `json:"count"`
 	Certificates []certificateJSON `json:"certificates"` // at most 1,000
-	audienceJSON
-	Delayed  string   `json:"delayed,omitempty"`
+	revoking.Delivery
 	Warnings []string `json:"warnings,omitempty"`
 	// Downstream counts the downstream servers that also apply it.
 	Downstream uint32 `json:"downstream,omitempty"`
 }
 
-// audienceJSON describes delivery to agents and enforcement.
-type audienceJSON struct {
-	Agents       uint32   `json:"agents"`
-	Acknowledged uint32   `json:"acknowledged"`
-	NotEnforcing []string `json:"notEnforcing"`
-	MissingLogs  []string `json:"missingLogs"`
-	Unconfirmed  []string `json:"unconfirmed,omitempty"` // replicas that may still issue what is revoked
-}
-
-func printRevoked(out io.Writer, format string, q *chanceryv1.RevokeRequest, r *chanceryv1.RevokeResponse) error {
+func printRevoked(
+	out io.Writer, format string, q *chanceryv1.RevokeRequest, r *chanceryv1.RevokeResponse, d revoking.Delivery,
+) error {
 	v := revokedJSON{
 		Revocation: r.GetRevocation(), DryRun: q.GetDryRun(), Predicate: predicateOf(q.GetPredicate()),
-		Count: r.GetCount(), Certificates: []certificateJSON{},
-		audienceJSON: audienceJSON{r.GetAgents(), r.GetAcknowledged(), orEmpty(r.GetNotEnforcing()),
-			orEmpty(r.GetMissingLogs()), r.GetUnconfirmed()}, Delayed: r.GetDelayed(),
+		Count: r.GetCount(), Certificates: []certificateJSON{}, Delivery: d,
 		Warnings: r.GetWarnings(), Downstream: r.GetDownstream(),
 	}
 	for _, c := range r.GetCertificates() {
@@ -95,7 +86,7 @@ func printRevoked(out io.Writer, format string, q *chanceryv1.RevokeRequest, r *
 		if err := process.WriteJSON(out, v); err != nil {
 			return err
 		}
-		return v.incomplete(v.Delayed)
+		return incomplete(d)
 	}
 	if v.DryRun {
 		fmt.Fprintf(out, "DRY RUN: nothing was changed. Revoking %s would affect ", v.Predicate)
@@ -120,9 +111,12 @@ func printRevoked(out io.Writer, format string, q *chanceryv1.RevokeRequest, r *
 	}
 	switch {
 	case v.Count == 0 && v.Predicate.Serial != "":
-		fmt.Fprintln(out,
-			"No log on this server has an unexpired certificate with this serial. A revocation adds the serial to "+
-				"every CRL anyway.")
+		logs := "on this server"
+		if len(d.Replicas) > 1 {
+			logs = "of the replicas"
+		}
+		fmt.Fprintf(out, "No log %s has an unexpired certificate with this serial. A revocation adds the serial to "+
+			"every CRL anyway.\n", logs)
 	case v.DryRun && v.Count > 0 && v.Predicate.Serial == "" && v.Predicate.SPIFFEID == "":
 		fmt.Fprintf(out, "WARNING: workloads that use these certificates fail new connections until they have "+
 			"renewed, which takes an\nagent several seconds. To avoid that, replace the certificates first. "+
@@ -136,9 +130,9 @@ func printRevoked(out io.Writer, format string, q *chanceryv1.RevokeRequest, r *
 	for _, w := range v.Warnings {
 		fmt.Fprintf(out, "WARNING: %s.\n", process.Printable(w))
 	}
-	v.print(out)
+	printDelivery(out, d)
 	fmt.Fprintln(out, limits(v.Predicate))
-	return v.incomplete(v.Delayed)
+	return incomplete(d)
 }
 
 // blocked says where a revoked identity is refused. An older server shows a replica that is behind only by its log.
@@ -188,44 +182,32 @@ func certificates(n uint64) string {
 	return fmt.Sprintf("%d certificates", n)
 }
 
-// print prints how many agents have the CRLs, and which consumers ignore them.
-func (a audienceJSON) print(out io.Writer) {
-	fmt.Fprintf(out, "Agents: %d connected to this server, %s the latest CRLs.\n",
-		a.Agents, human.Phrase(a.Acknowledged, "of them has", "of them have"))
-	if len(a.NotEnforcing) > 0 {
+// printDelivery prints how many agents have the CRLs, and which consumers ignore them.
+func printDelivery(out io.Writer, d revoking.Delivery) {
+	servers := "this server"
+	if len(d.Replicas) > 0 {
+		servers = human.Count(len(d.Replicas), "replica") + " (" + process.Printable(strings.Join(d.Replicas, ", ")) + ")"
+	}
+	fmt.Fprintf(out, "Agents: %d connected to %s, %s the latest CRLs.\n",
+		d.Agents, servers, human.Phrase(d.Acknowledged, "of them has", "of them have"))
+	for _, what := range d.Unknown {
+		fmt.Fprintf(out, "Unknown: %s.\n", process.Printable(what))
+	}
+	if len(d.NotEnforcing) > 0 {
 		fmt.Fprintln(out, "Not enforced by:")
-		for _, w := range a.NotEnforcing {
+		for _, w := range d.NotEnforcing {
 			fmt.Fprintf(out, "  - %s\n", process.Printable(w))
 		}
 	}
 }
 
-// incomplete returns an error with exit code 2 if a replica is behind, or the CRLs lack certificates or are delayed.
-func (a audienceJSON) incomplete(delayed string) error {
-	var words []string
-	for _, replica := range a.Unconfirmed {
-		words = append(words, "INCOMPLETE: replica "+replica+" has not confirmed the newest revocation, and may issue "+
-			"what it forbids until it reads the store; stop it if it is cut off")
-	}
-	if len(a.MissingLogs) > 0 {
-		words = append(words, "INCOMPLETE: revoked certificates may be missing from the CRLs: "+
-			strings.Join(a.MissingLogs, "; "))
-	}
-	if delayed != "" {
-		words = append(words,
-			"INCOMPLETE: the stored revocations are not all in effect yet; the server is retrying: "+delayed)
-	}
-	if len(words) == 0 {
+// incomplete returns an error with exit code 2 unless the revocations are in effect.
+func incomplete(d revoking.Delivery) error {
+	why := d.Incomplete()
+	if len(why) == 0 {
 		return nil
 	}
-	return &cli.ExitError{Code: 2, Err: errors.New(strings.Join(words, ". "))}
-}
-
-func orEmpty(s []string) []string {
-	if s == nil {
-		return []string{}
-	}
-	return s
+	return &cli.ExitError{Code: 2, Err: errors.New("INCOMPLETE: " + strings.Join(why, ". INCOMPLETE: "))}
 }
 
 // revocationJSON is one revocation in `revoke list -o json`.
@@ -239,13 +221,11 @@ type revocationJSON struct {
 	Count     uint64        `json:"count"`
 }
 
-func printList(out io.Writer, format string, r *chanceryv1.ListRevocationsResponse) error {
+func printList(out io.Writer, format string, r *chanceryv1.ListRevocationsResponse, d revoking.Delivery) error {
 	v := struct {
 		Revocations []revocationJSON `json:"revocations"`
-		audienceJSON
-		Delayed string `json:"delayed,omitempty"`
-	}{[]revocationJSON{}, audienceJSON{r.GetAgents(), r.GetAcknowledged(), orEmpty(r.GetNotEnforcing()),
-		orEmpty(r.GetMissingLogs()), r.GetUnconfirmed()}, r.GetDelayed()}
+		revoking.Delivery
+	}{[]revocationJSON{}, d}
 	for _, x := range r.GetRevocations() {
 		one := revocationJSON{x.GetId(), predicateOf(x.GetPredicate()), x.GetReason(), x.GetTime().AsTime(),
 			x.GetActor(), nil, x.GetCount()}
@@ -259,7 +239,7 @@ func printList(out io.Writer, format string, r *chanceryv1.ListRevocationsRespon
 		if err := process.WriteJSON(out, v); err != nil {
 			return err
 		}
-		return v.incomplete(v.Delayed)
+		return incomplete(d)
 	}
 	if len(v.Revocations) == 0 {
 		fmt.Fprintln(out, "Nothing is revoked.")
@@ -275,6 +255,6 @@ func printList(out io.Writer, format string, r *chanceryv1.ListRevocationsRespon
 		}
 		fmt.Fprintln(out, process.Printable(strings.Join(words, "  ")))
 	}
-	v.print(out)
-	return v.incomplete(v.Delayed)
+	printDelivery(out, d)
+	return incomplete(d)
 }

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/json"
 	"errors"
+	"io"
 	"strings"
 	"testing"
 	"time"
@@ -12,9 +13,19 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/internal/admin/revoking"
 )
 
 const web = "spiffe://cluster.local/ns/foo/sa/web"
+
+// showRevoked prints the answer of a single server.
+func showRevoked(out io.Writer, format string, q *chanceryv1.RevokeRequest, r *chanceryv1.RevokeResponse) error {
+	return printRevoked(out, format, q, r, revoking.DeliveryOf(r))
+}
+
+func showList(out io.Writer, format string, r *chanceryv1.ListRevocationsResponse) error {
+	return printList(out, format, r, revoking.DeliveryOf(r))
+}
 
 // TestD13IncompleteAnswersSaySo: exit code 2, with the logs that could not be read, in both formats and both commands.
 func TestD13IncompleteAnswersSaySo(t *testing.T) {
@@ -23,16 +34,16 @@ func TestD13IncompleteAnswersSaySo(t *testing.T) {
 	for _, format := range []string{"text", "json"} {
 		for name, print := range map[string]func(*bytes.Buffer) error{
 			"revoke": func(b *bytes.Buffer) error {
-				return printRevoked(b, format, q, &chanceryv1.RevokeResponse{MissingLogs: missing})
+				return showRevoked(b, format, q, &chanceryv1.RevokeResponse{MissingLogs: missing})
 			},
 			"delayed": func(b *bytes.Buffer) error {
-				return printRevoked(b, format, q, &chanceryv1.RevokeResponse{Delayed: missing[0]})
+				return showRevoked(b, format, q, &chanceryv1.RevokeResponse{Delayed: missing[0]})
 			},
 			"list": func(b *bytes.Buffer) error {
-				return printList(b, format, &chanceryv1.ListRevocationsResponse{MissingLogs: missing})
+				return showList(b, format, &chanceryv1.ListRevocationsResponse{MissingLogs: missing})
 			},
 			"list delayed": func(b *bytes.Buffer) error {
-				return printList(b, format, &chanceryv1.ListRevocationsResponse{Delayed: missing[0]})
+				return showList(b, format, &chanceryv1.ListRevocationsResponse{Delayed: missing[0]})
 			},
 		} {
 			var out bytes.Buffer
@@ -53,7 +64,7 @@ func TestD23AnswersNameWhoDoesNotEnforce(t *testing.T) {
 		Certificates: []*chanceryv1.RevokedCertificate{{Serial: "abcd", SpiffeId: web, Node: "east/n1", NotAfter: timestamppb.New(time.Unix(60, 0))}},
 	}
 	var out bytes.Buffer
-	if err := printRevoked(&out, "text", q, r); err != nil {
+	if err := showRevoked(&out, "text", q, r); err != nil {
 		t.Fatal(err)
 	}
 	for _, want := range []string{
@@ -66,7 +77,7 @@ func TestD23AnswersNameWhoDoesNotEnforce(t *testing.T) {
 		}
 	}
 	out.Reset()
-	if err := printRevoked(&out, "json", q, r); err != nil {
+	if err := showRevoked(&out, "json", q, r); err != nil {
 		t.Fatal(err)
 	}
 	var back revokedJSON
@@ -89,7 +100,7 @@ func TestBlockIsClaimedOnlyIfEveryReplicaHasConfirmedIt(t *testing.T) {
 		"older server, one lags": {&chanceryv1.RevokeResponse{MissingLogs: []string{"log of b"}}, false, "log of b"},
 	} {
 		var out bytes.Buffer
-		err := printRevoked(&out, "text", q, c.r)
+		err := showRevoked(&out, "text", q, c.r)
 		if strings.Contains(out.String(), "gets no new certificate") != c.claimed || (err == nil) != (c.failure == "") ||
 			err != nil && !strings.Contains(err.Error(), c.failure) {
 			t.Errorf("%s: %v after\n%s", name, err, out.String())
@@ -99,7 +110,7 @@ func TestBlockIsClaimedOnlyIfEveryReplicaHasConfirmedIt(t *testing.T) {
 
 func TestListNamesUnconfirmedReplicasAndNothingElse(t *testing.T) {
 	var out bytes.Buffer
-	err := printList(&out, "text", &chanceryv1.ListRevocationsResponse{Unconfirmed: []string{"b"}})
+	err := showList(&out, "text", &chanceryv1.ListRevocationsResponse{Unconfirmed: []string{"b"}})
 	if err == nil || !strings.Contains(err.Error(), "replica b has not confirmed") || strings.Count(out.String(), "\n") != 2 {
 		t.Errorf("%v after\n%s", err, out.String())
 	}

@@ -2,8 +2,6 @@ package revoke
 
 import (
 	"context"
-	"errors"
-	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -18,22 +16,25 @@ const restartsTimeout = 10 * time.Second
 // restarts asks every replica at the address which pods must restart because they hold a revoked certificate. It omits
 // what known already says.
 func restarts(ctx context.Context, server *admin.Flags, known []string) (all []string) {
-	ctx, cancel := context.WithTimeout(ctx, restartsTimeout)
-	defer cancel()
-	var conns []*adminclient.Conn
-	address, failed := server.Path(ctx)
-	if failed == nil {
-		conns, failed = adminclient.DialAll(ctx, address)
+	const more = "more pods may need a restart: "
+	var replicas *adminclient.Replicas
+	address, err := server.Path(ctx)
+	if err == nil {
+		replicas, err = adminclient.DialReplicas(ctx, address)
 	}
-	for _, conn := range conns {
-		status, err := chanceryv1.NewAdminClient(conn).GetStatus(ctx, new(chanceryv1.GetStatusRequest))
-		conn.Close()
-		failed = errors.Join(failed, adminclient.Explain(conn.Name, err))
-		all = append(all, restartsIn(status, slices.Concat(known, all))...)
+	if err != nil {
+		return []string{more + "no replica answered: " + strings.ReplaceAll(err.Error(), "\n", "; ")}
 	}
-	if failed != nil {
-		all = append(all, fmt.Sprintf("more pods may need a restart, because a replica did not answer: %v",
-			strings.ReplaceAll(failed.Error(), "\n", "; ")))
+	defer replicas.Close()
+	answers, silent, _ := adminclient.Ask(ctx, replicas, restartsTimeout, // silent names all that failed
+		func(ctx context.Context, r *adminclient.Replica) (*chanceryv1.GetStatusResponse, error) {
+			return chanceryv1.NewAdminClient(r.Conn).GetStatus(ctx, new(chanceryv1.GetStatusRequest))
+		})
+	for _, a := range answers {
+		all = append(all, restartsIn(a.Value, slices.Concat(known, all))...)
+	}
+	for _, replica := range silent.All() {
+		all = append(all, more+"the clients of "+replica)
 	}
 	return all
 }

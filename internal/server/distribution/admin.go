@@ -73,6 +73,7 @@ func (d Distributor) Revoke(ctx context.Context, q *chanceryv1.RevokeRequest) (*
 	}
 	if !q.GetDryRun() {
 		d.await(ctx, min(q.GetWait().AsDuration(), MaxWait), result.Delayed, resp)
+		resp.Published = d.published()
 	}
 	all, have := d.hub.Counts()
 	resp.Agents, resp.Acknowledged = uint32(all), uint32(have)
@@ -227,7 +228,7 @@ func (d Distributor) Restore(ctx context.Context, q *chanceryv1.RestoreRequest) 
 
 // ListRevocations implements chancery.v1.Admin.
 func (d Distributor) ListRevocations(
-	ctx context.Context, _ *chanceryv1.ListRevocationsRequest,
+	ctx context.Context, q *chanceryv1.ListRevocationsRequest,
 ) (*chanceryv1.ListRevocationsResponse, error) {
 	if err := access.Audited(ctx, d.config.ActorOf, d.config.Log, "revoke list"); err != nil {
 		return nil, err
@@ -238,10 +239,13 @@ func (d Distributor) ListRevocations(
 		return nil, status.FromContextError(ctx.Err()).Err()
 	case <-time.After(MaxWait): // a long log or an unresponsive key: report what is known
 	}
-	s := d.manager.State()
+	if len(d.manager.State().Revocations) > 0 || q.GetCrlNumber() > 0 {
+		d.awaitPublished(ctx, q.GetCrlNumber(), q.GetWait().AsDuration())
+	}
+	s, published := d.manager.State(), d.published()
 	all, have := d.hub.Counts()
 	resp := &chanceryv1.ListRevocationsResponse{
-		Agents: uint32(all), Acknowledged: uint32(have), NotEnforcing: d.notEnforcing(),
+		Agents: uint32(all), Acknowledged: uint32(have), NotEnforcing: d.notEnforcing(), Published: published,
 		MissingLogs: slices.Concat(s.MissingLogs, d.downstreamGaps()), Unconfirmed: d.unconfirmed(),
 	}
 	if s.Err != nil {

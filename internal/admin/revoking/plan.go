@@ -1,0 +1,74 @@
+package revoking
+
+import (
+	"context"
+	"slices"
+	"strings"
+
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	adminclient "github.com/chancery-project/chancery/internal/admin/client"
+	"github.com/chancery-project/chancery/internal/api/operatorv1"
+)
+
+const (
+	// maxListed is how many certificates a response lists.
+	maxListed = 1000
+	// notSearched is in the line with which a replica names each other replica's log after a dry run.
+	notSearched = ": a dry run searches only the log"
+)
+
+// Plan returns what a revocation would affect. Each replica searches its own log.
+func Plan(
+	ctx context.Context, address string, q *chanceryv1.RevokeRequest,
+) (*chanceryv1.RevokeResponse, Delivery, error) {
+	all, err := adminclient.DialReplicas(ctx, address)
+	if err != nil {
+		return nil, Delivery{}, err
+	}
+	defer all.Close()
+	plans, silent, err := adminclient.Ask(ctx, all, Timeout,
+		func(ctx context.Context, r *adminclient.Replica) (*chanceryv1.RevokeResponse, error) {
+			if adminclient.IsRemote(address) { // a viewer may call this one
+				return operatorv1.NewOperatorClient(r.Conn).PlanRevocation(ctx, q)
+			}
+			return chanceryv1.NewAdminClient(r.Conn).Revoke(ctx, q)
+		})
+	if err != nil {
+		return nil, Delivery{}, err
+	}
+	sum := &chanceryv1.RevokeResponse{Downstream: plans[0].Value.GetDownstream()}
+	var answers []answer
+	for _, p := range plans {
+		answers = append(answers, answer{Replica: p.Replica, Value: p.Value})
+		sum.Count += p.Value.GetCount()
+		sum.Certificates = append(sum.Certificates, p.Value.GetCertificates()...)
+		sum.Warnings = appendNew(sum.Warnings, p.Value.GetWarnings())
+		sum.MissingLogs = appendNew(sum.MissingLogs, p.Value.GetMissingLogs())
+	}
+	sum.Certificates = sum.Certificates[:min(len(sum.Certificates), maxListed)]
+	foundSerial := q.GetPredicate().GetSerial() != "" && sum.Count > 0
+	sum.MissingLogs = slices.DeleteFunc(sum.MissingLogs, func(line string) bool {
+		searched := slices.ContainsFunc(answers, func(a answer) bool {
+			return strings.HasPrefix(line, "log "+a.GetLogKey()+" ")
+		})
+		return strings.Contains(line, notSearched) && (searched || foundSerial)
+	})
+	d := DeliveryOf(sum)
+	d.count(answers)
+	if !hasPeers(plans[0].Replica) {
+		d.Replicas = nil
+	}
+	for _, replica := range silent.All() {
+		d.Unknown = append(d.Unknown, "the certificates and the agents of "+replica)
+	}
+	return sum, d, nil
+}
+
+func appendNew(all, more []string) []string {
+	for _, line := range more {
+		if !slices.Contains(all, line) {
+			all = append(all, line)
+		}
+	}
+	return all
+}

@@ -83,7 +83,7 @@ func (m *Manager) crls(
 			}
 		}
 	}
-	m.stale, m.last = r.stale, r.last
+	m.stale, m.last = append(r.stale, m.orphans(signers, now)...), r.last
 	if err := m.config.Authority.KeepCRLs(ctx, r.keep); err != nil {
 		for key := range r.last { // so that they are stored next time
 			if _, ok := r.keep[key[:strings.IndexByte(key, ' ')]]; ok {

@@ -21,7 +21,7 @@ type Result struct {
 	Count        uint64
 	Revocation   string   // its ID; empty after a dry run
 	Delayed      error    // a failure after it was stored, which is retried
-	Unseen       []string // logs that a dry run has not searched, such as those of other replicas
+	Unseen       []string // logs that a dry run has not searched, and its certificates that no CRL could list
 }
 
 const (
@@ -112,6 +112,9 @@ func (m *Manager) dryRun(ctx context.Context, r authority.Revocation) (*Result, 
 	}
 	if r.Serial == "" || result.Count == 0 {
 		result.Unseen = append(result.Unseen, m.unseen()...)
+	}
+	if signers, err := m.config.Authority.CRLSigners(ctx); err == nil { // otherwise the CRLs' own status reports it
+		result.Unseen = append(result.Unseen, m.unlistable(result.Certificates, signers)...)
 	}
 	return result, nil
 }

@@ -78,6 +78,11 @@ func (d Distributor) Revoke(ctx context.Context, q *chanceryv1.RevokeRequest) (*
 	all, have := d.hub.Counts()
 	resp.Agents, resp.Acknowledged = uint32(all), uint32(have)
 	resp.MissingLogs, resp.NotEnforcing = slices.Concat(d.manager.State().MissingLogs, result.Unseen), d.notEnforcing()
+	if matches := result.Count > 0 || r.Serial != ""; matches && q.GetDryRun() {
+		resp.MissingLogs = append(resp.MissingLogs, d.manager.State().Off...)
+	} else if matches {
+		resp.MissingLogs = append(resp.MissingLogs, resp.Published.Gaps...)
+	}
 	if _, clusters := d.downstream(time.Now()); r.Node == "" {
 		resp.Downstream = uint32(len(clusters))
 		if !q.GetDryRun() {
@@ -246,7 +251,7 @@ func (d Distributor) ListRevocations(
 	all, have := d.hub.Counts()
 	resp := &chanceryv1.ListRevocationsResponse{
 		Agents: uint32(all), Acknowledged: uint32(have), NotEnforcing: d.notEnforcing(), Published: published,
-		MissingLogs: slices.Concat(s.MissingLogs, d.downstreamGaps()), Unconfirmed: d.unconfirmed(),
+		MissingLogs: slices.Concat(s.MissingLogs, published.Gaps, d.downstreamGaps()), Unconfirmed: d.unconfirmed(),
 	}
 	if s.Err != nil {
 		resp.Delayed = s.Err.Error()

@@ -1,0 +1,61 @@
+package revocation
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/chancery-project/chancery/ca/authority"
+	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/internal/text/human"
+)
+
+// This file finds the certificates for whose issuer nobody can sign a CRL.
+
+// withoutSigner describes the valid certificates whose issuer is none of the signers, as after a restore from before
+// that issuer. No CRL lists them.
+func withoutSigner(all []Certificate, signers []authority.CRLSigner, issuers issuerSet, now time.Time) (out []string) {
+	known, byIssuer := map[string]bool{"": true}, map[string]gap{}
+	for i := range signers {
+		known[signers[i].ID] = true
+	}
+	for _, c := range all {
+		// Only a revocation by serial matches a certificate under a removed root. Its own replica knows its age.
+		untrusted := issuers.removed(c.Issuer) && time.Unix(0, c.issued).Before(issuers.rotated)
+		if !known[c.Issuer] && !untrusted && now.Before(c.NotAfter) {
+			byIssuer[c.Issuer] = byIssuer[c.Issuer].plus(gap{count: 1, until: c.NotAfter})
+		}
+	}
+	for _, id := range slices.Sorted(maps.Keys(byIssuer)) {
+		g := byIssuer[id]
+		out = append(out, fmt.Sprintf("issuer %s is no longer one of this CA's, so no CRL can list %s of it, valid "+
+			"until %s at the latest. %s", id, human.Count(g.count, "certificate"), text.Time(g.until), replaceRoot))
+	}
+	return out
+}
+
+// orphans is withoutSigner for all that is revoked. Caller holds mu.
+func (m *Manager) orphans(signers []authority.CRLSigner, now time.Time) []string {
+	var all []Certificate
+	for serial, c := range m.union(m.config.Authority.Document()) {
+		if !slices.ContainsFunc(signers, func(s authority.CRLSigner) bool { return s.ID == c.Issuer }) {
+			c.issued = m.found[serial].issued
+			all = append(all, c)
+		}
+	}
+	return withoutSigner(all, signers, m.issuers, now)
+}
+
+// unlistable says which of a dry run's certificates a revocation could not put on a CRL.
+func (m *Manager) unlistable(all []Certificate, signers []authority.CRLSigner) []string {
+	issuers := issuersOf(m.config.Authority.Document().Of(m.config.Domain))
+	out := withoutSigner(all, signers, issuers, time.Now())
+	for _, s := range signers {
+		keyless := s.Issuer == nil && !s.Retry
+		if keyless && slices.ContainsFunc(all, func(c Certificate) bool { return c.Issuer == s.ID }) {
+			out = append(out, fmt.Sprintf("issuer %s: %v, so no CRL can list its certificates", s.ID, s.Why))
+		}
+	}
+	return out
+}

@@ -18,6 +18,19 @@ type Verdict struct {
 	Expected bool `json:"expected,omitempty"`
 }
 
+const (
+	// NoEvidence is the reason for a proxy that one replica knows nothing of.
+	NoEvidence = "this replica has no evidence that the proxy has it"
+	// AttachedToNothing starts the warning about an object that selects no workload.
+	AttachedToNothing = "attached to nothing"
+)
+
+// CohortVerdict is the verdict on a policy for one of chancery.v1.WorkloadCohorts.
+type CohortVerdict struct {
+	Verdict
+	Cohort int `json:"cohort"`
+}
+
 // link matches a Markdown link.
 var link = regexp.MustCompile(`\[([^]]*)\]\([^)]*\)`)
 
@@ -38,7 +51,7 @@ func (r *Restriction) Judge(e Enforcer, s Setup, seen bool) Verdict {
 	case c.ByHand:
 		v.Outcome, v.Reason = Unconfirmed, Plain(c.Note)
 	case !seen:
-		v.Outcome, v.Reason = Unconfirmed, "this replica has no evidence that the proxy has it"
+		v.Outcome, v.Reason = Unconfirmed, NoEvidence
 	case r.Advisory:
 		v.Outcome, v.Reason = Logged, ""
 	default:

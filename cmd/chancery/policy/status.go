@@ -2,7 +2,6 @@ package policy
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -28,7 +27,7 @@ func StatusCommand() *cobra.Command {
 	var format string
 	cmd := &cobra.Command{
 		Use:   "status [NAMESPACE[/NAME]] [-c FILE|--admin ADDRESS]",
-		Short: "Show the status of each policy on a running server",
+		Short: "Show the status of each policy on the running servers",
 		Args:  cli.MaybeOneArg,
 		Long: "Prints each policy object: whether it is accepted, which workloads it selects, which proxies " +
 			"enforce it\n" +
@@ -36,7 +35,8 @@ func StatusCommand() *cobra.Command {
 			"unresolved\n" +
 			"reference, a proxy rejects its compiled configuration, an older agent denies more, a source cannot be " +
 			"read, or\n" +
-			"the named object does not exist.",
+			"the named object does not exist. Every replica that the address reaches is asked; the output names the " +
+			"others.",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := process.CheckFormat(format, "text", "json"); err != nil {
 				return fmt.Errorf("policy status: %w", err)
@@ -60,23 +60,19 @@ func StatusCommand() *cobra.Command {
 func runStatus(
 	ctx context.Context, server *admin.Flags, q *chanceryv1.ListPoliciesRequest, format string, out io.Writer,
 ) error {
-	var resp *chanceryv1.ListPoliciesResponse
-	err := server.Call(ctx, serverTimeout, func(ctx context.Context, a chanceryv1.AdminClient) (err error) {
-		resp, err = a.ListPolicies(ctx, q)
-		return err
-	})
+	all, err := askStatus(ctx, server, q)
 	if err != nil {
 		return err
 	}
-	if err := showStatus(out, format, resp); err != nil {
+	if err := showStatus(out, format, all); err != nil {
 		return err
 	}
-	return missing(q, resp)
+	return missing(q, all)
 }
 
 // missing returns an error if an object that was requested by name does not exist.
-func missing(q *chanceryv1.ListPoliciesRequest, resp *chanceryv1.ListPoliciesResponse) error {
-	if q.GetName() == "" || len(resp.GetPolicies()) > 0 {
+func missing(q *chanceryv1.ListPoliciesRequest, all *listJSON) error {
+	if q.GetName() == "" || len(all.Policies) > 0 {
 		return nil
 	}
 	return fmt.Errorf("the server has no policy %s/%s; omit the name to list all policies",
@@ -92,6 +88,7 @@ type listJSON struct {
 	Degraded   []string     `json:"degraded,omitempty"`
 	Warnings   []string     `json:"warnings,omitempty"`
 	Generation uint64       `json:"generation"`
+	Unknown    []string     `json:"unknown,omitempty"`
 }
 
 type policyJSON struct {
@@ -109,20 +106,9 @@ type rejectionJSON struct {
 	Generation uint64 `json:"generation"`
 }
 
-func showStatus(out io.Writer, format string, resp *chanceryv1.ListPoliciesResponse) error {
-	all := listJSON{
-		Policies: []policyJSON{}, Omitted: resp.GetOmitted(), Trouble: resp.GetTrouble(), Degraded: resp.GetDegraded(),
-		Warnings: resp.GetWarnings(), Generation: resp.GetGeneration(),
-	}
+func showStatus(out io.Writer, format string, all *listJSON) error {
 	invalid, rejected, unresolved := 0, 0, 0
-	for _, p := range resp.GetPolicies() {
-		one := policyJSON{Agents: p.GetAgents(), Acknowledged: p.GetAcknowledged()}
-		if err := json.Unmarshal(p.GetStatus(), &one); err != nil {
-			return fmt.Errorf("cannot parse the server's response; the server may be a different version: %w", err)
-		}
-		for _, r := range p.GetRejections() {
-			one.Rejections = append(one.Rejections, rejectionJSON{r.GetResource(), r.GetConsumer(), r.GetWhy(), r.GetGeneration()})
-		}
+	for _, one := range all.Policies {
 		if !one.Accepted {
 			invalid++
 		}
@@ -132,14 +118,13 @@ func showStatus(out io.Writer, format string, resp *chanceryv1.ListPoliciesRespo
 		if len(one.Unresolved) > 0 {
 			unresolved++
 		}
-		all.Policies = append(all.Policies, one)
 	}
 	if format == "json" {
 		if err := process.WriteJSON(out, all); err != nil {
 			return err
 		}
 	} else {
-		printStatus(out, &all)
+		printStatus(out, all)
 	}
 	switch {
 	case invalid > 0 && rejected > 0:
@@ -201,6 +186,9 @@ func printStatus(out io.Writer, all *listJSON) {
 	}
 	for _, d := range all.Degraded {
 		line("degraded: %s; upgrade the agent", d)
+	}
+	for _, what := range all.Unknown {
+		line("unknown: %s", what)
 	}
 }
 

@@ -59,7 +59,10 @@ func TestShow(t *testing.T) {
 		{"no JSON", "text", &chanceryv1.ListPoliciesResponse{Policies: []*chanceryv1.PolicyStatus{one("x", 7, 6)}}, "", "may be a different version"},
 	} {
 		var out bytes.Buffer
-		err := showStatus(&out, c.format, c.resp)
+		all, err := joinStatuses(answersOf(c.resp))
+		if err == nil {
+			err = showStatus(&out, c.format, all)
+		}
 		if (err == nil) != (c.err == "") || err != nil && !strings.Contains(err.Error(), c.err) {
 			t.Errorf("%s: %v", c.name, err)
 		}
@@ -71,7 +74,7 @@ func TestShow(t *testing.T) {
 
 // TestMissing: an object that was asked for by its name and is not there is an error; of a namespace there may be none.
 func TestMissing(t *testing.T) {
-	none, some := &chanceryv1.ListPoliciesResponse{}, &chanceryv1.ListPoliciesResponse{Policies: []*chanceryv1.PolicyStatus{one(fine, 1, 1)}}
+	none, some := &listJSON{}, &listJSON{Policies: make([]policyJSON, 1)}
 	if err := missing(&chanceryv1.ListPoliciesRequest{Namespace: "shop", Name: "wbe"}, none); err == nil || !strings.Contains(err.Error(), "the server has no policy shop/wbe") {
 		t.Errorf("a name that is not there: %v", err)
 	}

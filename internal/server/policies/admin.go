@@ -43,6 +43,10 @@ func (d *Controller) ListPolicies(
 	}
 	_, resp.Degraded = Degraded(said)
 	reached := d.rollouts(said)
+	cohorts := newCohortList()
+	if q.GetWantCohorts() {
+		resp.Cohorts = cohorts.WorkloadCohorts
+	}
 	for _, s := range d.cover(d.statuses()) {
 		if q.GetNamespace() != "" && s.Ref.Namespace != q.GetNamespace() || q.GetName() != "" &&
 			s.Ref.Name != q.GetName() {
@@ -51,6 +55,9 @@ func (d *Controller) ListPolicies(
 		if len(resp.Policies) == maxListed {
 			resp.Omitted++
 			continue
+		}
+		if q.GetWantCohorts() {
+			s.Cohorts = cohorts.verdicts(s.sources)
 		}
 		text, err := json.Marshal(s)
 		if err != nil {

@@ -53,6 +53,21 @@ type coverage struct {
 	proxied bool
 	held    int    // the workloads whose proxies are known to have it
 	field   string // the first that ztunnel cannot see
+	parts   []ruling
+}
+
+// ruling is the verdict on an object for one cohort.
+type ruling struct {
+	enforcement.Verdict
+	outside bool // see coverage
+	of      *members
+}
+
+// members are the workloads of a cohort.
+type members struct {
+	cohort
+	enforcement.Group
+	pods []*podwatch.Pod // empty for a workload that is no watched pod, which is then the only example
 }
 
 type podName struct{ cluster, namespace, name string }
@@ -74,7 +89,7 @@ type cohort struct {
 	*podwatch.Template // nil for a workload that is no watched pod
 	cluster            string
 	enforcer           enforcement.Enforcer
-	seen               bool
+	connected, seen    bool // see survey.envoys
 	setup              enforcement.Setup
 }
 
@@ -95,10 +110,6 @@ func (d *Controller) survey() *survey {
 			}
 		}
 	}
-	type members struct {
-		enforcement.Group
-		first *podwatch.Pod
-	}
 	groups := map[cohort]*members{}
 	for cluster, watch := range d.mesh.proxies.Pods {
 		for _, p := range watch.All() {
@@ -108,25 +119,25 @@ func (d *Controller) survey() *survey {
 			c := s.cohortOf(cluster, p)
 			g := groups[c]
 			if g == nil {
-				g = &members{first: p}
+				g = &members{cohort: c}
 				groups[c] = g
 				if c.enforcer != enforcement.None {
 					s.meshed[[2]string{cluster, p.Namespace}] = true
 				}
 			}
-			g.Group = g.With(p.Namespace, p.Name)
+			g.Group, g.pods = g.With(p.Namespace, p.Name), append(g.pods, p)
 			delete(unwatched, podName{cluster, p.Namespace, p.Name}) // it may have come meanwhile
 		}
 	}
 	for c, g := range groups {
-		s.count(c, s.setOf(c.cluster, g.first), g.Group)
+		s.count(g, s.setOf(c.cluster, g.pods[0]))
 	}
 	for name, r := range unwatched {
-		c := cohort{cluster: name.cluster, enforcer: enforcement.OwnEnvoy, seen: s.envoys[name]}
+		c := cohort{cluster: name.cluster, enforcer: enforcement.OwnEnvoy, connected: true, seen: s.envoys[name]}
 		if name.cluster == csr.MachineCluster || strings.HasPrefix(name.name, "machine:") {
 			c.enforcer = enforcement.Machine
 		}
-		s.count(c, r.Set, enforcement.One(r.Workload.String()))
+		s.count(&members{cohort: c, Group: enforcement.One(r.Workload.String())}, r.Set)
 	}
 	for _, o := range s.objects {
 		for _, share := range o.outside {
@@ -151,7 +162,7 @@ func (s *survey) cohortOf(cluster string, p *podwatch.Pod) cohort {
 	c := cohort{Template: p.Template, cluster: cluster, enforcer: enforcement.OfPod(p.Labels, p.Annotations)}
 	switch acknowledged, connected := s.envoys[podName{cluster, p.Namespace, p.Name}]; {
 	case connected:
-		c.seen = acknowledged
+		c.connected, c.seen = true, acknowledged
 		if !c.enforcer.HasAgent() {
 			c.enforcer = enforcement.OwnEnvoy
 		}
@@ -174,7 +185,8 @@ func (s *survey) setOf(cluster string, p *podwatch.Pod) *policy.Set {
 	})
 }
 
-func (s *survey) count(c cohort, set *policy.Set, g enforcement.Group) {
+func (s *survey) count(m *members, set *policy.Set) {
+	c, g := m.cohort, m.Group
 	for u := range s.judge(c, set) {
 		at := located{c.cluster, u.Ref}
 		o := s.objects[at]
@@ -183,6 +195,7 @@ func (s *survey) count(c cohort, set *policy.Set, g enforcement.Group) {
 			s.objects[at] = o
 		}
 		o.proxied, o.field = o.proxied || c.enforcer != enforcement.None, cmp.Or(o.field, u.field)
+		o.parts = append(o.parts, ruling{u.Verdict, u.outside, m})
 		if c.seen && u.Holds() {
 			o.held += g.Workloads
 		}

@@ -12,8 +12,10 @@ import (
 // coveredStatus is an object's status with its enforcers. It is the JSON in chancery.v1.PolicyStatus.
 type coveredStatus struct {
 	policy.Status
-	Enforcement enforcement.Shares `json:"enforcement,omitempty"`
-	held        int                // see coverage
+	Enforcement enforcement.Shares          `json:"enforcement,omitempty"`
+	Cohorts     []enforcement.CohortVerdict `json:"cohorts,omitempty"` // see cohortList
+	held        int                         // see coverage
+	sources     []*coverage
 }
 
 // cover adds each object's enforcers to its status, and a warning for each gap.
@@ -31,6 +33,7 @@ func (d *Controller) cover(statuses []policy.Status) []coveredStatus {
 		for _, at := range byRef[status.Ref] {
 			if o := s.objects[at]; d.views.Owns(at.cluster, source) {
 				field, c.held = max(field, o.field), c.held+o.held
+				c.sources = append(c.sources, o)
 				for _, share := range o.shares {
 					c.Enforcement.Add(share.Verdict, share.Group)
 				}
@@ -40,7 +43,7 @@ func (d *Controller) cover(statuses []policy.Status) []coveredStatus {
 		if total := c.Enforcement.Total(); total.Workloads > c.Attached { // without naming, only agents report pods
 			c.Attached, c.Examples = total.Workloads, total.Examples
 			c.Warnings = slices.DeleteFunc(c.Warnings, func(p policy.Problem) bool {
-				return strings.HasPrefix(p.Message, "attached to nothing")
+				return strings.HasPrefix(p.Message, enforcement.AttachedToNothing)
 			})
 		}
 		for _, gap := range c.Enforcement.Where(enforcement.Verdict.Gap) {

@@ -200,3 +200,25 @@ func TestTheConsoleIsToldOfUnprotectedPods(t *testing.T) {
 		}
 	}
 }
+
+func TestCohortsNameThePodsOfEachShare(t *testing.T) {
+	w := coveredWorld(t, istioObject("AuthorizationPolicy", "shop", ""), "shop/excluding", "shop/bare")
+	resp, err := w.ListPolicies(context.WithValue(t.Context(), who{}, true),
+		&chanceryv1.ListPoliciesRequest{WantCohorts: true})
+	var s coveredStatus
+	if err == nil {
+		err = json.Unmarshal(resp.GetPolicies()[0].GetStatus(), &s)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	var shares enforcement.Shares
+	for _, v := range s.Cohorts {
+		for _, name := range resp.GetCohorts().GetAll()[v.Cohort].GetWorkloads() {
+			shares.Add(v.Verdict, enforcement.One(name))
+		}
+	}
+	if len(shares) < 2 || shares.String() != s.Enforcement.String() {
+		t.Errorf("the cohorts give %q; want %q", shares, s.Enforcement)
+	}
+}

@@ -1,0 +1,89 @@
+package policy
+
+import (
+	"encoding/json"
+	"strings"
+	"testing"
+
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	adminclient "github.com/chancery-project/chancery/internal/admin/client"
+	"github.com/chancery-project/chancery/internal/api/operatorv1"
+	"github.com/chancery-project/chancery/internal/enforcement"
+	"github.com/chancery-project/chancery/policy"
+)
+
+// answersOf returns the answers of replicas named a, b and so on.
+func answersOf(all ...*statusResponse) (answers []statusAnswer) {
+	for i, resp := range all {
+		r := &adminclient.Replica{ServerDescription: &operatorv1.ServerDescription{Replica: string(rune('a' + i))}}
+		answers = append(answers, statusAnswer{Replica: r, Value: resp})
+	}
+	return answers
+}
+
+// replicaWith is the status of one policy at a replica that has the agents of some pods. Only its agent shows that the
+// pod "own" has an Envoy.
+func replicaWith(t *testing.T, connected ...string) *statusResponse {
+	o := opinion{cohorts: new(chanceryv1.WorkloadCohorts)}
+	o.Ref, o.Accepted, o.Attached = policy.Ref{Kind: "AuthorizationPolicy", Namespace: "shop", Name: "p"}, true, 4
+	for i, pod := range []string{"web-1", "web-2", "web-3", "own"} {
+		here, enforcer := strings.Contains(strings.Join(connected, " "), pod), enforcement.Injected
+		if pod == "own" && !here {
+			enforcer = enforcement.None
+		}
+		v := enforcement.Authorization.Judge(enforcer, 0, here)
+		if v.Gap() {
+			o.Warnings = append(o.Warnings, policy.Problem{Message: v.Warning()})
+		}
+		o.Enforcement.Add(v, enforcement.One("shop/"+pod))
+		o.Cohorts = append(o.Cohorts, enforcement.CohortVerdict{Verdict: v, Cohort: i})
+		o.cohorts.All = append(o.cohorts.All,
+			&chanceryv1.WorkloadCohorts_Cohort{Workloads: []string{"shop/" + pod}, Connected: here, Confirmed: here})
+	}
+	data, err := json.Marshal(o)
+	if err != nil {
+		t.Fatal(err)
+	}
+	n := uint32(len(connected))
+	return &statusResponse{Cohorts: o.cohorts, Policies: []*chanceryv1.PolicyStatus{one(string(data), n, n)}}
+}
+
+func TestStatusCountsEachPodOnceAcrossReplicas(t *testing.T) {
+	older := replicaWith(t)
+	older.Cohorts, older.Policies[0].Status = nil, []byte(`{"ref":{"kind":"AuthorizationPolicy","namespace":"shop","name":"p"},"accepted":true}`)
+	for name, c := range map[string]struct {
+		replicas []*statusResponse
+		want     []string
+		not      string
+	}{
+		"all confirmed": {
+			[]*statusResponse{replicaWith(t), replicaWith(t, "web-1", "own"), replicaWith(t, "web-2", "web-3")},
+			[]string{"accepted, 4 workloads, applied by 4 of 4 agents (", "\n  enforced for 4 pods with an injected Envoy\n"},
+			"warning",
+		},
+		"one at two replicas, one at none": {
+			[]*statusResponse{replicaWith(t, "web-1"), replicaWith(t, "web-1", "own"), replicaWith(t, "web-2")},
+			[]string{"enforced for 3 pods", "unconfirmed for 1 pod with an injected Envoy (shop/web-3): no replica has"},
+			"not enforced",
+		},
+		"a gap": {
+			[]*statusResponse{replicaWith(t, "web-1"), replicaWith(t, "web-2"), replicaWith(t, "web-3")},
+			[]string{"NOT ENFORCED for 1", "enforced for 3 pods"}, "unconfirmed",
+		},
+		"an older replica": {
+			[]*statusResponse{older, replicaWith(t, "web-1", "own")},
+			[]string{"enforced for 2 pods", "unknown: which pods have their proxies at replica a"}, "not enforced",
+		},
+	} {
+		var out strings.Builder
+		all, err := joinStatuses(answersOf(c.replicas...))
+		if err == nil {
+			err = showStatus(&out, "text", all)
+		}
+		for _, want := range c.want {
+			if err != nil || !strings.Contains(out.String(), want) || strings.Contains(out.String(), c.not) {
+				t.Errorf("%s: want %q and no %q, got %v after\n%s", name, want, c.not, err, &out)
+			}
+		}
+	}
+}

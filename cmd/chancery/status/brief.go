@@ -33,11 +33,7 @@ func (w summary) brief(s *checkup.State) {
 		w.row("rotation", "none in progress")
 	}
 	w.agents(s)
-	if r := s.Requests; r != nil {
-		where := ""
-		if w.answers() != "" && s.Store != nil {
-			where = ", by replica " + s.Store.Replica
-		}
+	if r, where := w.requests(s); r != nil {
 		w.row("requests", "%d issued and %d refused in the last hour%s", r.Issued.Hour, r.Refused.Hour, where)
 	}
 }

@@ -49,7 +49,7 @@ issuer           cccccccccccc, expires 2026-12-02T00:00:00Z, 1 d 12 h left
 rotation         none in progress
 agents           3 connected, 3 with the latest roots and CRLs
 nodes            3 with pods, 3 with a connected agent
-requests         900 issued and 2 refused in the last hour, by replica ca-0
+requests         900 issued and 2 refused in the last hour
 `
 	if out.String() != want {
 		t.Errorf("got\n%swant\n%s", &out, want)

@@ -38,9 +38,9 @@ func (w summary) print(s *checkup.State) {
 	}
 	w.certificates(s)
 	w.keys(s)
-	if r := s.Requests; r != nil {
-		w.row("issued", "%s", countOf(r.Issued))
-		w.row("refused", "%s", countOf(r.Refused))
+	if r, where := w.requests(s); r != nil {
+		w.row("issued", "%s%s", countOf(r.Issued), where)
+		w.row("refused", "%s%s", countOf(r.Refused), where)
 		for _, reason := range slices.Sorted(maps.Keys(r.Reasons)) {
 			w.row("refused", "%s: %s", reason, countOf(r.Reasons[reason]))
 		}

@@ -2,6 +2,7 @@ package status
 
 import (
 	"fmt"
+	"strings"
 
 	"github.com/chancery-project/chancery/ca/checkup"
 	adminstatus "github.com/chancery-project/chancery/internal/admin/status"
@@ -11,7 +12,7 @@ import (
 // replicas says how many replicas answered, and whose state the other rows show.
 func (w summary) replicas(s *checkup.State) {
 	if answers := w.answers(); answers != "" && s.Store != nil {
-		w.row("replicas", "%s; keys, requests, logs and disks below are those of %s", answers, s.Store.Replica)
+		w.row("replicas", "%s; keys, logs and disks below are those of %s", answers, s.Store.Replica)
 	}
 }
 
@@ -30,6 +31,23 @@ func (w summary) answers() string {
 		}
 	}
 	return fmt.Sprintf("%d of %d answered, %d ready", answered, len(w.all.Replicas), ready)
+}
+
+// requests returns the requests of all replicas that answered, and a clause that names the others.
+func (w summary) requests(s *checkup.State) (_ *checkup.Requests, without string) {
+	if w.all == nil || w.all.Requests == nil {
+		return s.Requests, ""
+	}
+	var silent []string
+	for _, r := range w.all.Replicas {
+		if !r.Answered {
+			silent = append(silent, r.Name)
+		}
+	}
+	if len(silent) > 0 {
+		without = "; without replica " + strings.Join(silent, ", ")
+	}
+	return w.all.Requests, without
 }
 
 // answerOf returns what a replica's own answer adds to its status record.

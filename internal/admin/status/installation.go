@@ -33,10 +33,11 @@ func (a *Answer) Name() string {
 
 // Installation summarizes all replicas and their agents. Its JSON is part of the output of `chancery status`.
 type Installation struct {
-	Replicas []ReplicaSummary `json:"replicas"`
-	Agents   AgentSummary     `json:"agents"`
-	Clusters []Cluster        `json:"clusters,omitempty"` // downstream ones; see AssessClusters
-	Parent   *Parent          `json:"parent,omitempty"`   // nil unless the CA follows one
+	Replicas []ReplicaSummary  `json:"replicas"`
+	Agents   AgentSummary      `json:"agents"`
+	Requests *checkup.Requests `json:"requests,omitempty"` // the sum of the replicas that answered
+	Clusters []Cluster         `json:"clusters,omitempty"` // downstream ones; see AssessClusters
+	Parent   *Parent           `json:"parent,omitempty"`   // nil unless the CA follows one
 
 	// Findings are those that no single replica's state shows.
 	Findings []checkup.Finding `json:"-"`
@@ -64,6 +65,7 @@ func Assess(answers []*Answer, failures []error) *Installation {
 			r.Agents = new(int(c.Agents))
 		}
 		in.Replicas = append(in.Replicas, r)
+		in.addRequests(a.State.Requests)
 	}
 	in.addUnanswered(answers, failures)
 	for _, a := range answers {
@@ -81,6 +83,23 @@ func Assess(answers []*Answer, failures []error) *Installation {
 	in.assessAgents(answers)
 	slices.SortFunc(in.Replicas, func(a, b ReplicaSummary) int { return strings.Compare(a.Name, b.Name) })
 	return in
+}
+
+func (in *Installation) addRequests(r *checkup.Requests) {
+	if r == nil {
+		return
+	}
+	if in.Requests == nil {
+		in.Requests = &checkup.Requests{Reasons: map[string]checkup.Count{}}
+	}
+	plus := func(a, b checkup.Count) checkup.Count {
+		return checkup.Count{Minute: a.Minute + b.Minute, Hour: a.Hour + b.Hour, Total: a.Total + b.Total}
+	}
+	sum := in.Requests
+	sum.Issued, sum.Refused = plus(sum.Issued, r.Issued), plus(sum.Refused, r.Refused)
+	for reason, n := range r.Reasons {
+		sum.Reasons[reason] = plus(sum.Reasons[reason], n)
+	}
 }
 
 func (in *Installation) unknown(format string, args ...any) {

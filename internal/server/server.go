@@ -151,7 +151,7 @@ func (s *Server) assemble(byName map[string]csr.ClusterConfig) error {
 		return err
 	}
 	s.openHierarchy(d, rotation)
-	s.replicas, s.registrations = s.openReplicas(), s.openRegistrations(s.names)
+	s.replicas, s.registrations = s.openReplicas(), s.openRegistrations(s.names, d)
 	s.fleet, s.inspection = s.openFleet(d, byName), s.openInspection(d, byName, s.ready)
 	return nil
 }

@@ -7,22 +7,18 @@ import (
 	"strings"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/ca/document"
+	adminclient "github.com/chancery-project/chancery/internal/admin/client"
 	"github.com/chancery-project/chancery/internal/admin/paging"
 	"github.com/chancery-project/chancery/internal/api/registrationsv1"
 )
 
-// This file has the lists that all replicas share, so the leader's answer is enough. The console searches and pages
-// them, because their RPCs cannot search.
+// This file has the lists that all replicas share. The console searches and pages them, because their RPCs cannot
+// search.
 
 type registrations struct {
 	listing[*registrationsv1.RegistrationInfo]
-	Search  string
-	revoked map[string]bool // by path, because a revocation applies to both trust domains of a migration
+	Search string
 }
-
-// Revoked reports whether the CA refuses to issue a registration's identity.
-func (v *registrations) Revoked(id string) bool { return v.revoked[document.IdentityPath(id)] }
 
 func loadRegistrations(ctx context.Context, f *fleet, query url.Values) (any, error) {
 	search, err := paging.NewSearch(query.Get("q"))
@@ -38,17 +34,7 @@ func loadRegistrations(ctx context.Context, f *fleet, query url.Values) (any, er
 		return !search.Matches(r.Id, r.SpiffeId, r.Machine, r.Group, r.Hint, strings.Join(r.Selectors, " "),
 			strings.Join(r.DnsNames, " "))
 	})
-	all, err := f.admin().ListRevocations(ctx, new(chanceryv1.ListRevocationsRequest), largeResponse)
-	if err != nil {
-		return nil, f.explain(err)
-	}
-	revoked := map[string]bool{}
-	for _, r := range all.Revocations {
-		if id := r.GetPredicate().GetSpiffeId(); id != "" && r.Restored == nil {
-			revoked[document.IdentityPath(id)] = true
-		}
-	}
-	return &registrations{paginate(rows, "registrations", query), query.Get("q"), revoked}, nil
+	return &registrations{paginate(rows, "registrations", query), query.Get("q")}, nil
 }
 
 type revocations struct {
@@ -62,9 +48,19 @@ func loadRevocations(ctx context.Context, f *fleet, query url.Values) (any, erro
 	if err != nil {
 		return nil, err
 	}
-	resp, err := f.admin().ListRevocations(ctx, new(chanceryv1.ListRevocationsRequest), largeResponse)
+	answers, err := gather(f, func(c *adminclient.Conn) (*chanceryv1.ListRevocationsResponse, error) {
+		return chanceryv1.NewAdminClient(c).ListRevocations(ctx, new(chanceryv1.ListRevocationsRequest), largeResponse)
+	})
 	if err != nil {
-		return nil, f.explain(err)
+		return nil, err
+	}
+	resp := answers[0]
+	for _, other := range answers[1:] { // each replica knows only its own agents and clients
+		for _, line := range other.NotEnforcing {
+			if !slices.Contains(resp.NotEnforcing, line) {
+				resp.NotEnforcing = append(resp.NotEnforcing, line)
+			}
+		}
 	}
 	rows := slices.DeleteFunc(resp.Revocations, func(r *chanceryv1.Revocation) bool {
 		p := r.GetPredicate()

@@ -34,6 +34,8 @@ type Config struct {
 	JWTTTL time.Duration              // the longest lifetime of JWT-SVIDs; 0 if they are not enabled
 	// CheckFormat returns an error if a live replica could not read a document.
 	CheckFormat func(*document.Document) error
+	// Revoked reports whether an identity is revoked. It is optional.
+	Revoked func(id string) bool
 }
 
 // Registry implements csr.Registrations and the service chancery.v1.Registrations.

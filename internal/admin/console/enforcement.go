@@ -1,10 +1,12 @@
 package console
 
 import (
+	"iter"
 	"slices"
 
 	"github.com/chancery-project/chancery/internal/admin/paging"
 	"github.com/chancery-project/chancery/internal/enforcement"
+	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/workloads"
 )
 
@@ -14,20 +16,62 @@ type notice struct {
 	enforcement.Share
 }
 
-// commonNotices returns the first replica's notices by workload. It omits the pods for which another replica has none,
-// because only one may know of a pod's own Envoy.
-func commonNotices(exports []*export, volatile []string) map[string][]notice {
-	all := map[string][]notice{}
-	for _, p := range exports[0].pods {
-		pod := [2]string{p.Cluster, p.String()}
-		if len(exports[0].notices[pod]) == 0 || slices.ContainsFunc(exports, func(e *export) bool {
-			notices, known := e.notices[pod]
-			return known && len(notices) == 0
-		}) {
-			continue
+// complaints joins what the replicas say against pods. A complaint stands unless a replica that knows the pod has none,
+// because only one replica may know of a pod's own Envoy.
+type complaints[Pod comparable, V any] struct {
+	pods      []Pod // in the order of their first complaint
+	first     map[Pod]V
+	dismissed map[Pod]bool
+}
+
+func newComplaints[Pod comparable, V any]() *complaints[Pod, V] {
+	return &complaints[Pod, V]{first: map[Pod]V{}, dismissed: map[Pod]bool{}}
+}
+
+func (c *complaints[Pod, V]) raise(pod Pod, v V) {
+	if _, ok := c.first[pod]; !ok {
+		c.pods, c.first[pod] = append(c.pods, pod), v
+	}
+}
+
+func (c *complaints[Pod, V]) dismiss(pod Pod) { c.dismissed[pod] = true }
+
+// upheld yields one complaint for each pod that no replica has dismissed.
+func (c *complaints[Pod, V]) upheld() iter.Seq[V] {
+	return func(yield func(V) bool) {
+		for _, pod := range c.pods {
+			if !c.dismissed[pod] && !yield(c.first[pod]) {
+				return
+			}
 		}
-		key := paging.WorkloadKey(workloads.NameOf(&p, volatile), &p, volatile)
-		for _, n := range exports[0].notices[pod] {
+	}
+}
+
+// commonNotices returns the notices that the replicas agree on, by workload.
+func commonNotices(exports []*export, volatile []string) map[string][]notice {
+	type noticed struct {
+		pod     *policy.Workload
+		notices []enforcement.Notice
+	}
+	pods := newComplaints[[2]string, noticed]()
+	for _, e := range exports {
+		for i := range e.pods {
+			pod := [2]string{e.pods[i].Cluster, e.pods[i].String()}
+			if notices := e.notices[pod]; len(notices) > 0 {
+				pods.raise(pod, noticed{&e.pods[i], notices})
+			}
+		}
+		for pod, notices := range e.notices {
+			if len(notices) == 0 {
+				pods.dismiss(pod)
+			}
+		}
+	}
+	all := map[string][]notice{}
+	for c := range pods.upheld() {
+		p := c.pod
+		key := paging.WorkloadKey(workloads.NameOf(p, volatile), p, volatile)
+		for _, n := range c.notices {
 			i := slices.IndexFunc(all[key], func(x notice) bool { return x.Policy == n.Policy && x.Verdict == n.Verdict })
 			if i < 0 {
 				i, all[key] = len(all[key]), append(all[key], notice{n.Policy, enforcement.Share{Verdict: n.Verdict}})

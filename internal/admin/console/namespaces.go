@@ -35,21 +35,14 @@ type census struct {
 	MTLS, Authorization tally
 }
 
-// protection is what the replicas together say about one workload.
-type protection struct {
-	namespace                string
-	mutualTLS, authorization coverage.Extent
-	unenforced               bool
-}
-
-func (c *census) add(p *protection) {
+func (c *census) add(p paging.Protection, unenforced bool) {
 	c.Workloads++
-	if p.unenforced {
+	if unenforced {
 		c.Unenforced++
 		return
 	}
-	c.MTLS.add(p.mutualTLS)
-	c.Authorization.add(p.authorization)
+	c.MTLS.add(p.MutualTLS)
+	c.Authorization.add(p.Authorization)
 }
 
 type namespaces struct {
@@ -70,12 +63,13 @@ func loadNamespaces(ctx context.Context, f *fleet, query url.Values) (any, error
 		return new(namespaces), err
 	}
 	v, byName := &namespaces{Enabled: true, Search: query.Get("q")}, map[string]*census{}
-	for _, p := range m.coverage() {
-		if byName[p.namespace] == nil {
-			byName[p.namespace] = &census{Name: p.namespace}
+	all, unenforced := m.coverage()
+	for workload, p := range all {
+		if byName[p.Namespace] == nil {
+			byName[p.Namespace] = &census{Name: p.Namespace}
 		}
-		byName[p.namespace].add(p)
-		v.Mesh.add(p)
+		byName[p.Namespace].add(p, unenforced[workload])
+		v.Mesh.add(p, unenforced[workload])
 	}
 	var rows []*census
 	for _, name := range slices.Sorted(maps.Keys(byName)) {
@@ -87,10 +81,10 @@ func loadNamespaces(ctx context.Context, f *fleet, query url.Values) (any, error
 	return v, nil
 }
 
-// coverage returns the protection of each workload. A workload is unenforced if one of its pods is. All replicas that
-// know the pod must agree on that, because only one replica may know of a pod's own Envoy.
-func (m *mesh) coverage() map[uint64]*protection {
-	all, unenforced := map[uint64]*protection{}, map[uint64]uint64{}
+// coverage returns the protection of each workload, and the workloads that have an unenforced pod.
+func (m *mesh) coverage() (all paging.Protections, unenforced map[uint64]bool) {
+	all, unenforced = paging.Protections{}, map[uint64]bool{}
+	pods := newComplaints[uint64, uint64]()
 	for _, e := range m.exports {
 		if len(e.pods) > 0 { // an older server has sent them instead
 			e.Summary = paging.CoverWorkloads(slices.Values(e.pods), e.Objects, m.attacher().Preview,
@@ -99,27 +93,22 @@ func (m *mesh) coverage() map[uint64]*protection {
 				})
 		}
 		for _, g := range e.Summary.Coverage {
-			mutualTLS, authorization := coverage.Extent(g.MutualTls), coverage.Extent(g.Authorization)
+			p := paging.Protection{
+				Namespace: g.Namespace, MutualTLS: coverage.Extent(g.MutualTls), Authorization: coverage.Extent(g.Authorization),
+			}
 			for _, workload := range g.Workloads {
-				p := all[workload]
-				if p == nil {
-					p = &protection{namespace: g.Namespace, mutualTLS: mutualTLS, authorization: authorization}
-					all[workload] = p
-				}
-				p.mutualTLS, p.authorization = p.mutualTLS.With(mutualTLS), p.authorization.With(authorization)
+				all.Add(workload, p)
 			}
 		}
-		maps.Copy(unenforced, e.Summary.Unenforced)
-	}
-	for _, e := range m.exports {
+		for pod, workload := range e.Summary.Unenforced {
+			pods.raise(pod, workload)
+		}
 		for _, pod := range e.Summary.OtherPods {
-			delete(unenforced, pod)
+			pods.dismiss(pod)
 		}
 	}
-	for _, workload := range unenforced {
-		if p := all[workload]; p != nil {
-			p.unenforced = true
-		}
+	for workload := range pods.upheld() {
+		unenforced[workload] = true
 	}
-	return all
+	return all, unenforced
 }

@@ -12,11 +12,27 @@ import (
 	"github.com/chancery-project/chancery/policy/workloads"
 )
 
-// covered is the protection of a workload's pods so far.
-type covered struct {
-	cluster, namespace       string
-	last                     *policy.Pod // the ports and annotations that were evaluated last
-	mutualTLS, authorization coverage.Extent
+// Protection is how far the policies of a workload's pods protect it.
+type Protection struct {
+	Namespace                string
+	MutualTLS, Authorization coverage.Extent
+}
+
+// Protections has workloads by the fingerprint of their key.
+type Protections map[uint64]Protection
+
+// Add joins what is known of more pods of a workload.
+func (all Protections) Add(workload uint64, p Protection) {
+	if before, ok := all[workload]; ok {
+		p.MutualTLS, p.Authorization = p.MutualTLS.With(before.MutualTLS), p.Authorization.With(before.Authorization)
+	}
+	all[workload] = p
+}
+
+// evaluated is what decides whether a pod has the policies of its workload's previous pod.
+type evaluated struct {
+	cluster string
+	pod     *policy.Pod // its ports and annotations
 }
 
 func notEnforced(n enforcement.Notice) bool { return n.Outcome == enforcement.NotEnforced }
@@ -29,34 +45,32 @@ func CoverWorkloads(
 	noticesOf func(cluster, namespace, pod string) []enforcement.Notice,
 ) *chanceryv1.WorkloadSummary {
 	sum, volatile := &chanceryv1.WorkloadSummary{Unenforced: map[uint64]uint64{}}, volatileIn(objects)
-	seen := map[uint64]*covered{}
+	all, last := Protections{}, map[uint64]evaluated{}
 	for p := range pods {
 		sum.Pods++
 		workload := Fingerprint([]byte(WorkloadKey(workloads.NameOf(&p, volatile), &p, volatile)))
 		pod := Fingerprint([]byte(p.Cluster + "/" + p.String()))
 		if slices.ContainsFunc(noticesOf(p.Cluster, p.Namespace, p.Name), notEnforced) {
 			sum.Unenforced[pod] = workload
-		} else {
+		} else if !enforcement.OfPod(p.Labels, nil).HasAgent() { // every replica sees a label's Envoy
 			sum.OtherPods = append(sum.OtherPods, pod)
 		}
-		before := seen[workload]
-		if before != nil && before.cluster == p.Cluster && reflect.DeepEqual(before.last, p.Pod) {
+		if before, ok := last[workload]; ok && before.cluster == p.Cluster && reflect.DeepEqual(before.pod, p.Pod) {
 			continue
 		}
-		c := &covered{p.Cluster, p.Namespace, p.Pod, coverage.None, coverage.None}
+		last[workload] = evaluated{p.Cluster, p.Pod}
+		c := Protection{p.Namespace, coverage.None, coverage.None}
 		if set := setOf(p); set != nil { // nil while its cluster's policies are not synced, which the export reports
-			c.mutualTLS, c.authorization = coverage.MutualTLS(set), coverage.Authorization(set)
+			c.MutualTLS, c.Authorization = coverage.MutualTLS(set), coverage.Authorization(set)
 		}
-		if before != nil {
-			c.mutualTLS, c.authorization = c.mutualTLS.With(before.mutualTLS), c.authorization.With(before.authorization)
-		}
-		seen[workload] = c
+		all.Add(workload, c)
 	}
-	groups := map[[3]string]*chanceryv1.WorkloadCoverage{}
-	for workload, c := range seen {
-		key := [3]string{c.namespace, string(c.mutualTLS), string(c.authorization)}
+	groups := map[Protection]*chanceryv1.WorkloadCoverage{}
+	for workload, key := range all {
 		if groups[key] == nil {
-			groups[key] = &chanceryv1.WorkloadCoverage{Namespace: key[0], MutualTls: key[1], Authorization: key[2]}
+			groups[key] = &chanceryv1.WorkloadCoverage{
+				Namespace: key.Namespace, MutualTls: string(key.MutualTLS), Authorization: string(key.Authorization),
+			}
 			sum.Coverage = append(sum.Coverage, groups[key])
 		}
 		groups[key].Workloads = append(groups[key].Workloads, workload)

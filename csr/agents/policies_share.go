@@ -98,17 +98,14 @@ var subscriptionLimit = nsquota.Cost{Count: maxAllWorkloads, Bytes: maxPolicyByt
 // withinShare reports whether a namespace may take more. It may use no more than would remain free, so that it cannot
 // take a total from the others, however many nodes it runs on. The caller holds mu.
 func (d *PolicyRegistry) withinShare(namespace string, workloads, bytes int) bool {
-	// The rule is: namespace + increase <= limit - (total + increase). Fits compares the namespace's use plus a cost
-	// with the limit, so the cost is the total plus twice the increase. A resource that does not grow is not checked.
-	var more nsquota.Cost
-	if workloads > 0 {
-		more.Count = d.all + 2*workloads
-	}
-	if bytes > 0 {
-		more.Bytes = d.bytes.used + 2*bytes
-	}
-	return more == nsquota.Cost{} || d.namespaces.Fits(namespace, more)
+	used := d.namespaces.Used(namespace)
+	return leavesAsMuch(workloads, used.Count, maxAllWorkloads-d.all) &&
+		leavesAsMuch(bytes, used.Bytes, maxPolicyBytes-d.bytes.used)
 }
+
+// leavesAsMuch reports whether, after taking more of a resource, a namespace uses no more than remains free. A resource
+// that does not grow is not checked.
+func leavesAsMuch(more, used, free int) bool { return more <= 0 || used+more <= free-more }
 
 // charge adds to the use of a place and a namespace, or releases negative amounts. The caller holds mu.
 func (d *PolicyRegistry) charge(place, namespace string, workloads, bytes int) {

@@ -1,0 +1,60 @@
+package main
+
+import (
+	"strings"
+	"syscall"
+	"testing"
+)
+
+// Each of three replicas has one agent, and has issued that agent's certificate.
+func TestCommandsAskThreeReplicas(t *testing.T) {
+	t.Parallel()
+	_, _, state := database(t)
+	first := initialized(t, state("ca-1"))
+	sites := []*site{first, first.second(state("ca-2")), first.second(state("ca-3"))}
+	var servers, agents []*program
+	var serials []string
+	for _, s := range sites {
+		s.write("policy.yaml", readsPolicy)
+		s.sh("sed -i '/^profile:/d' server.yaml")
+		servers = append(servers, s.withRoles("policy: {files: [policy.yaml], defaultNamespace: foo}\n").serve())
+		agents, serials = append(agents, s.agent()), append(serials, s.serial())
+	}
+	local, admin, viewer := first.laptops(sites[1].adminAddress(), sites[2].adminAddress())
+	const all = `^Agents: 3 connected to 3 replicas \(ca-1, ca-2, ca-3\), `
+
+	viewer.expect("revoke "+revoked+"web --dry-run", 0, `would affect 3 certificates(?s:.*)`+all)
+	viewer.expect("revoke "+serials[2]+" --dry-run", 0, `would affect 1 certificate\.`)
+	local.expect("revoke "+revoked+"web --dry-run", 2, `^Unknown: the certificates and the agents of replica ca-2, ca-3`)
+	if o := viewer.run("status"); !strings.Contains(o.stdout, " 3 issued and 0 refused in the last hour\n") {
+		t.Errorf("status: %+v", o)
+	}
+	if o := viewer.expect("policy status", 0, `foo/reads: accepted`); strings.Count(o.stdout, "foo/reads") != 1 ||
+		strings.Contains(o.stdout, "unknown") {
+		t.Errorf("policy status: %+v", o)
+	}
+	local.expect("policy status", 0, `^unknown: the proxies of replica ca-2, ca-3`)
+
+	admin.expect("revoke "+revoked+"gone --wait 30s", 0, all+"3 of them have")
+	local.expect("revoke "+revoked+"lost --wait 30s", 0, `^Unknown: the agents of replica ca-2, ca-3`)
+	local.expect("restore "+revoked+"lost", 0, `the clients of replica ca-2, ca-3`)
+
+	signal := func(s syscall.Signal) {
+		if err := agents[2].cmd.Process.Signal(s); err != nil {
+			t.Fatal(err)
+		}
+	}
+	signal(syscall.SIGSTOP)
+	admin.expect("revoke 0badc0de --wait 2s", 2, `INCOMPLETE: .*replica ca-3`)
+	signal(syscall.SIGCONT)
+	first.until("every agent has the CRLs", func() bool { return viewer.run("revoke list").code == 0 },
+		func() string { return viewer.run("revoke list").stderr })
+	viewer.expect("revoke list", 0, all+"3 of them have")
+
+	servers[2].kill()
+	const silent = `replica ca-3, which did not answer`
+	viewer.expect("revoke list", 2, `INCOMPLETE: .*the agents of `+silent)
+	viewer.expect("revoke "+revoked+"web --dry-run", 2, `would affect 2 certificates(?s:.*)`+silent)
+	viewer.expect("policy status", 0, `^unknown: the proxies of `+silent)
+	viewer.expect("status", 2, ` 2 issued and 0 refused in the last hour; without replica ca-3$`)
+}

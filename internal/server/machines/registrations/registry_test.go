@@ -325,3 +325,11 @@ func TestAChangeWakesOnlyTheMachinesThatItConcerns(t *testing.T) {
 	}
 	f.expect("a", "1", "next/x next/machine/a")
 }
+
+func TestRevokedIdentityIsMarked(t *testing.T) {
+	f := newFixture(t)
+	f.config.Revoked = func(id string) bool { return id == "spiffe://td/gone" }
+	if gone, kept := f.create("/gone", "", "all"), f.create("/kept", "", "all"); !gone.GetRevoked() || kept.GetRevoked() {
+		t.Errorf("%v, %v", gone, kept)
+	}
+}

@@ -40,11 +40,12 @@ func replicaWith(t *testing.T, connected ...string) *statusResponse {
 		o.cohorts.All = append(o.cohorts.All,
 			&chanceryv1.WorkloadCohorts_Cohort{Workloads: []string{"shop/" + pod}, Connected: here, Confirmed: here})
 	}
+	n := uint32(len(connected))
+	o.Agents, o.Acknowledged = n, n
 	data, err := json.Marshal(o)
 	if err != nil {
 		t.Fatal(err)
 	}
-	n := uint32(len(connected))
 	return &statusResponse{Cohorts: o.cohorts, Policies: []*chanceryv1.PolicyStatus{one(string(data), n, n)}}
 }
 

@@ -2,7 +2,7 @@ package document
 
 import "slices"
 
-// A CA never forgets a trust domain that it has published: a federated peer keeps the last bundle that it fetched, until
+// A CA never forgets a trust domain that it has published: a federated peer keeps the bundle that it last fetched until
 // the endpoint serves an empty one. A domain in which certificates were issued becomes a former one. The target of a
 // migration that ended before that is only withdrawn. Its identities are no aliases of the current ones, and another CA
 // may take the name. The migration's entry in Past is the record of it.

@@ -50,8 +50,8 @@ func (m *Manager) lostNotes(q Asked, now time.Time) []string {
 		return nil
 	}
 	note := fmt.Sprintf("a replica has no record of some of its consumers, as after the loss of the store, so the "+
-		"rotation waits %s for their certificates to expire, until %s", human.Duration(until.Sub(now).Round(time.Second)),
-		text.Time(until))
+		"rotation waits %s for their certificates to expire, until %s",
+		human.Duration(until.Sub(now).Round(time.Second)), text.Time(until))
 	if q.Reason == document.ReasonCompromised {
 		note += ". The stolen root stays trusted for that long; --deadline shortens the wait"
 	}

@@ -16,8 +16,8 @@ func gateAdvice(group string) map[string]string {
 			"`chancery authority csr`, have the request signed, and run `chancery authority import CHAIN.pem`.",
 		stages.GateReplicas: "Start the replica that is down. If it is lost for good, run " +
 			"`chancery replica forget NAME`.",
-		stages.GateConsumers: "Find out what holds a pod back with `chancery why NAMESPACE/POD`, or list all consumers " +
-			"with `" + group + " status`.",
+		stages.GateConsumers: "Find out what holds a pod back with `chancery why NAMESPACE/POD`, or list all " +
+			"consumers with `" + group + " status`.",
 		stages.GateRestarts: "Restart the named pods, for example with " +
 			"`kubectl rollout restart deployment -n NAMESPACE`.",
 		stages.GateReaders: "This gate passes by itself. Meanwhile, update your copies of the roots from " +

@@ -31,7 +31,8 @@ func keepFederated(d, other *document.Document, relation Relation) (kept []strin
 		}
 		if all, _, err := document.StoreFederated(d.Foreign, b, theirs.Actor, true, theirs.Since); err == nil {
 			d.Foreign = all
-			kept = append(kept, fmt.Sprintf("the newer bundle of trust domain %s, from %s", name, text.Time(theirs.Since)))
+			kept = append(kept,
+				fmt.Sprintf("the newer bundle of trust domain %s, from %s", name, text.Time(theirs.Since)))
 		}
 	}
 	return kept

@@ -22,7 +22,8 @@ func importing(d *document.Document, sequence uint64, at time.Time) *document.Do
 	d = after(d, "x")
 	b := &spiffebundle.Bundle{Domain: pkitest.Must(trust.ParseDomain(partner)), Sequence: sequence, HasSequence: true}
 	var err error
-	if d.Foreign, _, err = document.StoreFederated(d.Foreign, b, "admin", true, at); err != nil {
+	d.Foreign, _, err = document.StoreFederated(d.Foreign, b, "admin", true, at)
+	if err != nil {
 		panic(err)
 	}
 	return d
@@ -45,7 +46,8 @@ func TestRestoreKeepsTheNewerFederatedBundle(t *testing.T) {
 
 	h := history{backup, map[string]string{}}
 	h.add(&audit.Record{
-		Event: audit.Admin, Time: now.Add(time.Hour), Detail: "trust import: bundle of " + partner + ", sequence 6, roots 1",
+		Event: audit.Admin, Time: now.Add(time.Hour),
+		Detail: "trust import: bundle of " + partner + ", sequence 6, roots 1",
 	})
 	if !strings.Contains(fmt.Sprint(h.lost), "update of the bundle of trust domain "+partner) {
 		t.Errorf("the audit log shows only %q", h.lost)

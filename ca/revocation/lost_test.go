@@ -91,14 +91,19 @@ func TestD2WhatALostLogHadStaysRevoked(t *testing.T) {
 
 // TestD13AllAtOnce: replicas that find out in the same moment take one number, for what is revoked and for what is signed early.
 func TestD13AllAtOnce(t *testing.T) {
+	synctest.Test(t, testD13AllAtOnce) // no replica gets tired of waiting for a slow one
+}
+
+func testD13AllAtOnce(t *testing.T) {
 	f := newFleet(t, "a", "b", "c", "d")
 	var certs []*x509.Certificate
+	// The replicas race within each round, as with Run. None may use up its rounds before another has begun.
 	refresh := func() {
 		t.Helper()
-		var wg sync.WaitGroup
-		for _, r := range f.replicas {
-			wg.Go(func() {
-				for range 20 { // as Run does
+		for range 20 {
+			var wg sync.WaitGroup
+			for _, r := range f.replicas {
+				wg.Go(func() {
 					r.keeper.Follow(t.Context())
 					if err := r.manager.Refresh(t.Context()); err != nil && !awaited(err) {
 						t.Errorf("%s: %v", r.name, err)
@@ -107,10 +112,10 @@ func TestD13AllAtOnce(t *testing.T) {
 						t.Error(err)
 					}
 					_ = r.board.Write(t.Context())
-				}
-			})
+				})
+			}
+			wg.Wait()
 		}
-		wg.Wait()
 	}
 	for _, r := range f.replicas {
 		certs = append(certs, r.issue(web, "n1"))

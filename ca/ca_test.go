@@ -202,6 +202,7 @@ func TestInvariant1TokenIsOneShot(t *testing.T) {
 }
 
 func TestInvariant3LeafEndsWithItsChainAndProfile(t *testing.T) {
+	began := time.Now().Truncate(time.Second)
 	short, _, _ := newIssuer(t, CreateConfig{IssuerTTL: 10 * time.Minute, RootTTL: 20 * time.Minute})
 	long, _, _ := newIssuer(t, CreateConfig{})
 	p := profile(t, ProfileConfig{DefaultTTL: "2h", MaxTTL: "4h"})
@@ -223,7 +224,7 @@ func TestInvariant3LeafEndsWithItsChainAndProfile(t *testing.T) {
 			t.Errorf("%s: %v", tc.name, err)
 			continue
 		}
-		if got := time.Until(cert.NotAfter); got > tc.want || got < tc.want-5*time.Second {
+		if got := time.Until(cert.NotAfter); got > tc.want || cert.NotAfter.Before(began.Add(tc.want)) {
 			t.Errorf("%s: lives %s, want %s", tc.name, got, tc.want)
 		}
 	}

@@ -277,7 +277,7 @@ func TestFollowerSwapsIssuersWithoutAGap(t *testing.T) {
 	var running sync.WaitGroup
 	ctx, cancel := context.WithCancel(t.Context())
 	running.Go(func() { b.Hold.Run(ctx) })
-	issued := map[string]int{}
+	var issuing atomic.Value // the issuer with which b last began a certificate
 	running.Go(func() {
 		for {
 			select {
@@ -289,7 +289,7 @@ func TestFollowerSwapsIssuersWithoutAGap(t *testing.T) {
 					t.Errorf("a gap: %v", err)
 					return
 				}
-				issued[i.SKI()]++
+				issuing.Store(i.SKI())
 				issue(t, b)
 			}
 		}
@@ -301,16 +301,13 @@ func TestFollowerSwapsIssuersWithoutAGap(t *testing.T) {
 		if err := a.activate(t.Context(), a.Drive, a.Document().Prepared(c.Domain).ID); err != nil {
 			t.Fatal(err)
 		}
-		for want := a.issuer.Load().SKI(); b.issuer.Load().SKI() != want; {
+		for want := a.issuer.Load().SKI(); issuing.Load() != want && !t.Failed(); {
 			time.Sleep(time.Millisecond)
 		}
 	}
 	close(done)
 	cancel()
 	running.Wait()
-	if len(issued) < 2 {
-		t.Errorf("it issued by %v", issued)
-	}
 }
 
 // TestActiveIssuerThatCannotBeOpened: the replica issues nothing, says why, and goes on once it can; others are not touched.

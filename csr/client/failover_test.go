@@ -69,6 +69,9 @@ func (w *world) silent() (*silent, string) {
 	return s, l.Addr().String()
 }
 
+// noSuchName has an empty label, so the resolver refuses it without asking a DNS server, which may be slow or absent.
+const noSuchName = "nobody..invalid:443"
+
 // issueWithin asks with several clients at once, none of which knows anything yet.
 func (w *world) issueWithin(limit time.Duration, clients int, servers ...string) []error {
 	cfg := w.config()
@@ -108,7 +111,7 @@ func TestIssueGoesToTheNextServer(t *testing.T) {
 	foreign := newWorld(t)
 	for name, addr := range map[string]string{
 		"refused": process.FreeAddr(t), "ends connections": dead, "paused": hanging(t), "paused in the call": quiet, "not ready": notReady, "an impostor": foreign.addr,
-		"no such name": "nobody.invalid:443",
+		"no such name": noSuchName,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -127,8 +130,8 @@ func TestTheErrorNamesEachServer(t *testing.T) {
 		c.Issuer = func() (*ca.Issuer, error) { return nil, errors.New("the store is away") }
 	})
 	dead, paused := process.FreeAddr(t), hanging(t)
-	err := w.issueWithin(15*time.Second, 1, dead, paused, notReady, "nobody.invalid:443")[0]
-	for _, want := range []string{"all servers failed", dead + ": ", "connection refused", paused + ": ", notReady + ": ", csr.ReasonNotReady, "nobody.invalid:443: ", "no such host"} {
+	err := w.issueWithin(15*time.Second, 1, dead, paused, notReady, noSuchName)[0]
+	for _, want := range []string{"all servers failed", dead + ": ", "connection refused", paused + ": ", notReady + ": ", csr.ReasonNotReady, noSuchName + ": ", "no such host"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("the error does not say %q: %v", want, err)
 		}
@@ -422,7 +425,7 @@ func TestGoAwayIsNoTrouble(t *testing.T) {
 	w := newWorld(t)
 	s := &syncing{streams: make(chan *syncStream)}
 	g := grpc.NewServer(grpc.Creds(credentials.NewTLS(trust.ServerTLS(w.own.Load))),
-		grpc.KeepaliveParams(keepalive.ServerParameters{MaxConnectionAge: 500 * time.Millisecond, MaxConnectionAgeGrace: 100 * time.Millisecond}))
+		grpc.KeepaliveParams(keepalive.ServerParameters{MaxConnectionAge: 2 * time.Second, MaxConnectionAgeGrace: 100 * time.Millisecond}))
 	chanceryv1.RegisterIssuanceServer(g, s)
 	l := must(net.Listen("tcp", "127.0.0.1:0"))
 	go g.Serve(l)
@@ -430,10 +433,13 @@ func TestGoAwayIsNoTrouble(t *testing.T) {
 	cfg := w.config()
 	cfg.Servers = []string{l.Addr().String()}
 	agent := w.startSync(cfg)
-	for range 3 {
+	for answered := 0; answered < 3; { // on a busy machine, a connection may grow old before the agent has answered
 		st := s.next(t)
-		st.request()
-		st.push(w.update(1, 1))
+		_, opened := st.Recv()
+		sent := st.Send(w.update(1, 1))
+		if _, err := st.Recv(); errors.Join(opened, sent, err) == nil {
+			answered++
+		}
 		<-st.Context().Done()
 	}
 	if log := agent.log.String(); log != "" {

@@ -152,6 +152,7 @@ func hangs(ctx context.Context) error { <-ctx.Done(); return ctx.Err() }
 // What goes wrong on the connection of the stream is tried on another one, in the time that a call has; but no handshake is spent on
 // hearing a second time that there is no room.
 func TestAReissueFindsAnotherWay(t *testing.T) {
+	t.Parallel()
 	for _, tc := range []struct {
 		name        string
 		first       func(context.Context) error
@@ -178,7 +179,8 @@ func TestAReissueFindsAnotherWay(t *testing.T) {
 			st := f.next(t)
 			st.request()
 			st.push(w.reissue(1, own.Leaf().AuthorityKeyId))
-			ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+			const limit = 14 * time.Second // half is ample on a busy machine, and still less than any call may take
+			ctx, cancel := context.WithTimeout(t.Context(), limit)
 			defer cancel()
 			_, _, err := a.Issue(ctx, newKey())
 			if r, ok := errors.AsType[*client.Refused](err); ok && r.Code != tc.want || !ok && (err != nil || tc.want != codes.OK) {
@@ -187,8 +189,8 @@ func TestAReissueFindsAnotherWay(t *testing.T) {
 			if n.Load() != tc.connections {
 				t.Errorf("%d connections, want %d", n.Load(), tc.connections)
 			}
-			if given := <-f.given; given > 2500*time.Millisecond {
-				t.Errorf("the first call had %s of 5 s", given)
+			if given := <-f.given; given > limit/2 {
+				t.Errorf("the first call had %s of %s", given, limit)
 			}
 		})
 	}

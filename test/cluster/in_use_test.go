@@ -5,7 +5,7 @@ import (
 )
 
 // testFeaturesInUse tries each Helm command that would take the mesh from injected pods under STRICT. It then rolls
-// back to the last release, whose chart cannot refuse.
+// back to 0.3.0, whose chart cannot refuse.
 func testFeaturesInUse(n *node) {
 	const (
 		small   = " --set server.replicas=1,server.config.connections.drainDelay=1s"

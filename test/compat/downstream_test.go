@@ -17,7 +17,7 @@ func TestADownstreamServerOfAReleaseUpgradesInPlace(t *testing.T) {
 	if !process.Full() {
 		t.Skip("waits for several issuers to expire; set CHANCERY_FULL=1")
 	}
-	eachRelease(t, rowsRelease, func(t *testing.T, r release) {
+	eachReleaseIf(t, func(r release) bool { return r.commit == rowsRelease }, func(t *testing.T, r release) {
 		var wg sync.WaitGroup // the cases mostly wait, so they share one slot of -parallel
 		defer wg.Wait()
 		for name, upgrade := range map[string]func(parent, child *member){
@@ -115,4 +115,33 @@ func (m *member) awaitNewIssuer() {
 		issuers[string(svid.Certificates[0].AuthorityKeyId)] = true
 		return fmt.Sprint(len(issuers), " issuers"), nil
 	}, "3 issuers")
+}
+
+// TestAHierarchyOfBothVersions has a cluster of one version join a parent of the other, and follow its root rotation.
+func TestAHierarchyOfBothVersions(t *testing.T) {
+	eachRelease(t, fleetRelease, func(t *testing.T, r release) {
+		var wg sync.WaitGroup // the cases mostly wait, so they share one slot of -parallel
+		defer wg.Wait()
+		for name, releasedParent := range map[string]bool{"released parent": true, "current parent": false} {
+			wg.Go(func() {
+				t.Run(name, func(t *testing.T) {
+					parent, currentParent := newSite(t, r)
+					releasedChild, child := newSite(t, r)
+					if !releasedParent {
+						parent, child = currentParent, releasedChild
+					}
+					parent.configureServer("server", sqlite, shortLived)
+					parent.run("authority init" + c)
+					parent.startServer()
+					parent.invite("east", child, shortLived)
+					child.startServer()
+					child.start("agent", "agent", "/readyz")
+					parent.rotateRoot(c, []*workload{child.watch("agent.sock")})
+
+					parent.await("revoke " + workloadID + c)
+					child.await("revoke list"+c, workloadID)
+				})
+			})
+		}
+	})
 }

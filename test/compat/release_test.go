@@ -11,6 +11,7 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/test/bench/parts"
 	"github.com/chancery-project/chancery/test/process"
 )
@@ -24,6 +25,10 @@ const machinesRelease = "01e23d2c"
 // rowsRelease added rows, document formats 6 to 8, backups, the consumer journal and the Broker API.
 const rowsRelease = "a5c620ea"
 
+// fleetRelease added document formats 9 to 11, pin files, the directories of file writers, each cluster's reserved
+// names, and the reserved entries of status records. Its new installations start with its newest format.
+const fleetRelease = "a6956bb2"
+
 // release is an installed release.
 type release struct {
 	commit, dir string
@@ -34,6 +39,14 @@ func (r release) binary() string { return filepath.Join(r.dir, "chancery") }
 // since reports whether r is the release with this commit or a later one. Every release is since "".
 func (r release) since(commit string) bool {
 	return strings.Index(releases, r.commit) >= strings.Index(releases, commit)
+}
+
+// format returns the document format of a CA that r has created, and whose data needs this format.
+func (r release) format(needed int) int {
+	if r.since(fleetRelease) {
+		return document.FleetFormat
+	}
+	return needed
 }
 
 // git runs a command in the repository and returns its output.

@@ -30,6 +30,8 @@ func TestRollback(t *testing.T) {
 		running := u.startAll(now)
 		if r.since(machinesRelease) {
 			now.registerMany(40)
+		}
+		if r.since(machinesRelease) && format < document.FollowedFormat {
 			now.awaitUnfinished("when machines were last seen", "to rows")
 		}
 		now.run("revoke spiffe://cluster.local/ns/default/sa/gone" + c)
@@ -39,6 +41,9 @@ func TestRollback(t *testing.T) {
 		now.storedDocument(format)
 		u.rollBack()
 		old.run("state import upgraded.json --as test --confirm cluster.local --dry-run" + c)
+		if format == document.NewestFormat() {
+			return // there is no upgrade to finish
+		}
 
 		running = u.startAll(now)
 		out, from := now.run("state upgrade"+c), format
@@ -57,7 +62,7 @@ func TestRollback(t *testing.T) {
 			t.Errorf("the upgrade is finished, but the status is %s", status)
 		}
 		if r.since(rowsRelease) {
-			format = document.FollowedFormat // which keeps the rows
+			format = max(format, document.FollowedFormat) // which keeps the rows
 		}
 		now.run(fmt.Sprintf("state downgrade --to %d", format) + c)
 		now.stop(running...)
@@ -95,7 +100,7 @@ func (u upgrade) install() (format int) {
 		d.Machines["vm"].Enrolled = time.Now().AddDate(0, 0, -2).UTC()
 		return nil
 	}))
-	return 5
+	return u.format(5)
 }
 
 // startAll starts one version's server, and its agent in each mode that the release has. The server comes last in the

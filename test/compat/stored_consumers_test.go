@@ -36,8 +36,8 @@ func (u upgrade) crash() {
 	if info, err := os.Stat(old.path("consumers.sealed")); err == nil && info.Size() > 0 {
 		u.Fatal("the killed server saved its consumers")
 	}
-	u.handOver("consumers.journal", "server-names", "audit.jsonl.bounded", "admin.sock",
-		"alice/admin-cert.txt", "alice/*.pem")
+	u.handOver(append(u.addedBy(fleetRelease, "alice/bundle.pem.pin"),
+		"consumers.journal", "server-names", "audit.jsonl.bounded", "admin.sock", "alice/admin-cert.txt", "alice/*.pem")...)
 
 	now.configureServer("server", sqlite, admins)
 	server = now.startServer()

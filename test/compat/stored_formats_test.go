@@ -47,7 +47,7 @@ func (u upgrade) deadline() {
 	want := old.await(status+c, `"distribute"`)
 	u.export(6)
 	old.stop(server)
-	old.storedDocument(6)
+	old.storedDocument(u.format(6))
 	u.handOver("export")
 
 	kept := []string{`"compromised"`, old.field(want, "id"), `"deadline": "` + old.field(want, "deadline")}
@@ -83,7 +83,7 @@ func (u upgrade) format8() {
 	registrations := old.run("registration list -o json" + c)
 	u.export(8)
 	old.stop(agent, server)
-	lastSeen := old.field(old.storedDocument(8), "lastSeen")
+	lastSeen := old.field(old.storedDocument(u.format(8)), "lastSeen")
 	u.handOver(machineFiles("export")...)
 
 	agent = now.start("agent", "machine", "/healthz")

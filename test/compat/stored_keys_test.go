@@ -53,11 +53,12 @@ func (u upgrade) sealingKeys() {
 	u.useKeys(roots)
 }
 
-// siblings covers the output of a ceremony as a plugged-in issuer, and the cached CRLs of another CA under its root.
-func (u upgrade) siblings() {
-	old, now := u.old, u.now
+// holdCeremony has the release make an issuer in the directory "issuer", and another CA with a CRL under the same root.
+// It returns the keys of a server with that issuer and that sibling, and those of a further step of a ceremony.
+func (u upgrade) holdCeremony() (serverKeys, validity string) {
+	old := u.old
 	end := time.Now().AddDate(1, 0, 0).UTC().Format(time.RFC3339)
-	validity := "key: {generate: p256}, notAfter: " + end
+	validity = "key: {generate: p256}, notAfter: " + end
 	old.write("ceremony.yaml", fmt.Sprintf(`{trustDomain: cluster.local, auditLog: ceremony.jsonl, output: made,
   steps: [
   {name: root, kind: root, %[1]s},
@@ -69,8 +70,14 @@ func (u upgrade) siblings() {
 	for to, from := range cacerts {
 		old.write("issuer/"+to+".pem", old.read("made/"+from+".pem"))
 	}
-	old.configureServer("server", sqlite,
-		"issuer: {cacerts: issuer}, siblings: [{name: other, files: [made/other-crl.pem, made/other.pem]}]")
+	return "issuer: {cacerts: issuer}, siblings: [{name: other, files: [made/other-crl.pem, made/other.pem]}]", validity
+}
+
+// siblings covers the output of a ceremony as a plugged-in issuer, and the cached CRLs of another CA under its root.
+func (u upgrade) siblings() {
+	old, now := u.old, u.now
+	keys, validity := u.holdCeremony()
+	old.configureServer("server", sqlite, keys)
 	old.configureSidecar("agent", "")
 	old.run("authority init" + c)
 	server := old.startServer()

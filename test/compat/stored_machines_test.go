@@ -125,8 +125,9 @@ func (u upgrade) credentials() {
 	old.run("admin-cert create /admin/alice --write alice" + c)
 	old.run(files + " -- true")
 	old.stop(agent, server)
-	u.handOver("consumers.sealed", "alice/admin-cert.txt", "alice/svid.pem", "alice/svid_key.pem", "alice/bundle.pem",
-		"tls/..data", "tls/*.pem", "tls/*.p12", "tls/..*/*.pem", "tls/..*/*.p12", "tls/..*/..reloaded")
+	u.handOver(append(u.addedBy(fleetRelease, "alice/bundle.pem.pin", "agent.sock.consumers.writers"),
+		"consumers.sealed", "alice/admin-cert.txt", "alice/svid.pem", "alice/svid_key.pem", "alice/bundle.pem",
+		"tls/..data", "tls/*.pem", "tls/*.p12", "tls/..*/*.pem", "tls/..*/*.p12", "tls/..*/..reloaded")...)
 
 	// Only the saved consumers let the server name a holder that has not called it.
 	server = now.startServer()

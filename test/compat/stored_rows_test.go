@@ -127,9 +127,9 @@ func (u upgrade) rowsInSQLite() {
 		old.fillRows(fmt.Sprintf("large%d-", i), 140, 16)
 	}
 	want := old.entries(c)
-	u.exportAs(2, 3)
+	u.exportAs(2, u.format(3))
 	old.stop(server)
-	old.storedDocument(7)
+	old.storedDocument(u.format(7))
 	u.handOver(append([]string{"export"}, enrolledFiles...)...)
 
 	u.useRows(want)

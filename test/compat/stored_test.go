@@ -58,6 +58,13 @@ func TestStored(t *testing.T) {
 		{"crash", rowsRelease, upgrade.crash},
 		{"machine workloads", rowsRelease, upgrade.machineWorkloads},
 		{"fleet", rowsRelease, upgrade.fleet},
+		{"format 9", fleetRelease, upgrade.format9},
+		{"format 10", fleetRelease, upgrade.format10},
+		{"format 11", fleetRelease, upgrade.format11},
+		{"pins", fleetRelease, upgrade.pins},
+		{"writers", fleetRelease, upgrade.writers},
+		{"reserved names", fleetRelease, upgrade.reservedNames},
+		{"status record", fleetRelease, upgrade.statusRecord},
 	}
 	eachRelease(t, "", func(t *testing.T, r release) {
 		for _, tc := range cases {
@@ -72,10 +79,10 @@ func TestStored(t *testing.T) {
 	})
 }
 
-// commonFiles are written in many cases, and checked by upgrade.authority, crash, credentials, policies or retention.
-// Those in the last line have no content.
+// commonFiles are written in many cases, and checked by upgrade.authority, crash, credentials, pins, policies or
+// retention. Those in the last line have no content.
 var commonFiles = strings.Fields(`
-	state.db* state.key state.mark roots.pem consumers.sealed consumers.journal server-names
+	state.db* state.key state.mark roots.pem roots.pem.pin consumers.sealed consumers.journal server-names
 	policy-keys.json audit.jsonl
 	log/checkpoint log/checkpoints/* log/log.key log/log.pub log/journal.? log/tile/*/*.p/*
 	agent.sock.consumers agent.sock.bundle agent.sock.bundle.federation
@@ -94,6 +101,14 @@ func (u upgrade) handOver(patterns ...string) {
 		return err
 	}))
 	u.checkCovered(files, patterns, commonFiles)
+}
+
+// addedBy returns the patterns if the release is this one or a later one.
+func (u upgrade) addedBy(commit string, patterns ...string) []string {
+	if u.since(commit) {
+		return patterns
+	}
+	return nil
 }
 
 // checkCovered fails for a name that matches no pattern, and for a required pattern that matches no name.
@@ -116,13 +131,13 @@ func (u upgrade) checkCovered(names, required, optional []string) {
 	}
 }
 
-// export has the release write the file "export", whose document must have this format.
-func (u upgrade) export(format int) {
+// export has the release write the file "export", whose document needs this format.
+func (u upgrade) export(needed int) {
 	u.Helper()
-	u.exportAs(1, format)
+	u.exportAs(1, u.format(needed))
 }
 
-// exportAs is export for any format of the file itself.
+// exportAs is export for exact formats of the file itself and of its document.
 func (u upgrade) exportAs(exportFormat, format int) {
 	u.Helper()
 	u.old.run("state export -o export" + c)

@@ -64,12 +64,17 @@ var (
 	nodeTools      = []string{"kubernetes", "etcd", "envoy", "node"}
 	commonTools    = with(apiServerTools, "envoy", "envoy-oldest", "postgresql", "nginx", "swtpm")
 	packageTools   = with(commonTools, "pgbouncer", "prometheus", "chromium", "softhsm2", "openssl35", "nodejs")
-	e2eTools       = with(commonTools, "prometheus", "bao", "py-spiffe", "certificaterequests.yaml", newestRelease)
+	e2eTools       = with(commonTools, "prometheus", "bao", "py-spiffe", "certificaterequests.yaml", release030)
 )
 
-const newestRelease = "released-a5c620ea"
+const (
+	release010    = "released"
+	release020    = "released-01e23d2c"
+	release030    = "released-a5c620ea"
+	newestRelease = "released-a6956bb2"
+)
 
-var olderReleases = []string{"released", "released-01e23d2c"}
+var olderReleases = []string{release010, release020, release030}
 
 func with(list []string, more ...string) []string { return slices.Concat(list, more) }
 
@@ -159,14 +164,14 @@ var fullStages = []stage{{
 	},
 }, {
 	Name: "scenarios", Suite: "full", Root: true, Binary: true,
-	Tools:  with(nodeTools, "nginx", "postgresql", newestRelease),
+	Tools:  with(nodeTools, "nginx", "postgresql", release030),
 	covers: "traffic, the chart's life cycle, changes of the root's source and real applications on one node",
 	Steps: []step{{Packages: cluster, Long: true, Only: []string{
 		"TestCluster", "TestApplications", "TestPostQuantumInjection",
 	}}},
 }, {
 	Name: "upgrades", Suite: "full", Root: true, Binary: true,
-	Tools:  with(nodeTools, "helm3", "released-01e23d2c", newestRelease),
+	Tools:  with(nodeTools, "helm3", release020, release030, newestRelease),
 	covers: "upgrades from earlier releases, rollbacks and GitOps on one node",
 	Steps:  []step{{Packages: cluster, Long: true, Only: []string{"TestUpgrade", "TestGitOps"}}},
 }, {
@@ -242,7 +247,7 @@ var fullStages = []stage{{
 	Steps:  []step{{Packages: core, Kind: longTests, Long: true, Flags: manyPackages}},
 }, {
 	Name: "spire", Suite: "full", Root: true, Binary: true,
-	Tools:  with(commonTools, "spire-server", "spire-agent", "released-01e23d2c"),
+	Tools:  with(commonTools, "spire-server", "spire-agent", release020),
 	covers: "federation with a real SPIRE, and the move from it",
 	Steps: []step{{
 		Packages: with(e2e, "internal/pki/verifiers"), Only: []string{"Test.*SPIRE.*"}, Long: true, Flags: fewTests,
@@ -297,15 +302,15 @@ var benchStages = []stage{
 	bench("bench-keytypes", "certificates and handshakes with ML-DSA beside P-256", []string{"envoy"}, "keytypes"),
 	bench("bench-istiod", "issuance beside istiod", with(apiServerTools, "pilot-discovery"), "csr -cluster -duration 48s"),
 	bench("bench-spire", "registration and JWT-SVIDs beside SPIRE", []string{"spire-server", "spire-agent"}, "spire"),
-	bench("bench-rotation", "pushes of roots, and re-issue after a compromise",
-		with(apiServerTools, newestRelease), "push", "sds",
-		"reissue -svids 1500 -nodes 50 -rounds 3 -baseline "+newestRelease,
-		"reissue -svids 1500 -nodes 50 -rounds 3 -servers 3 -quiet 1s -baseline "+newestRelease,
+	bench("bench-rotation", "pushes of roots, and re-issue after a compromise beside 0.3.0",
+		with(apiServerTools, release030), "push", "sds",
+		"reissue -svids 1500 -nodes 50 -rounds 3 -baseline "+release030,
+		"reissue -svids 1500 -nodes 50 -rounds 3 -servers 3 -quiet 1s -baseline "+release030,
 		"reissue", "reissue -node-agents=false -svids 10000 -nodes 100"),
 	bench("bench-downstream", "rotations and a revocation with 100 downstream servers", nil,
 		"downstream -servers 2", "downstream"),
 	bench("bench-scale", "node agents, 150,000 pods and fleets of machines",
-		with(apiServerTools, "postgresql", "released"),
+		with(apiServerTools, "postgresql", release010),
 		"node", "scale -pods 15000", "scale -pods 150000",
 		"machines -store sqlite", "machines -store postgres", "machines -store kubernetes"),
 	bench("bench-pods", "a server with 150,000 pods and no memory limit, beside the newest release",

@@ -1,0 +1,80 @@
+package compat
+
+import (
+	"fmt"
+	"strings"
+	"time"
+)
+
+// invite has a running parent add a cluster, and configures and initializes the server of that cluster.
+func (s site) invite(name string, child site, more string) {
+	s.Helper()
+	invitation := s.await(fmt.Sprintf("downstream add %s --server %s -o json", name, s.listen) + c)
+	child.write("join.token", s.field(invitation, "joinToken"))
+	child.write("parent-roots.pem", s.read("roots.pem"))
+	child.configureServer("server", sqlite, fmt.Sprintf(
+		"parent: {chancery: {server: %q, cluster: %s, joinTokenFile: join.token, bundleKey: %q}}, %s",
+		s.listen, name, s.field(invitation, "bundleKey"), more))
+	child.configureSidecar("agent", "")
+	child.run("authority init --root parent-roots.pem" + c)
+}
+
+// format11 covers both sides of a hierarchy: a downstream server's copy of its parent's state, and the parent's records
+// of a cluster that has joined, with its report and CRL, and of one that has not. It also covers the parent's export.
+func (u upgrade) format11() {
+	const list = "downstream list -o json"
+	old, now := u.old, u.now
+	east := upgrade{T: u.T, release: u.release}
+	east.old, east.now = newSite(u.T, u.release)
+	_, west := newSite(u.T, u.release)
+	old.configureServer("server", sqlite, "")
+	old.configureSidecar("agent", "")
+	old.run("authority init" + c)
+	parent := old.startServer()
+	old.invite("east", east.old, "")
+	old.invite("west", west, "")
+	child := east.old.startServer()
+
+	// Each side revokes a certificate, and waits until its CRL has reached the other.
+	revoke := func(s site) (serial string) {
+		serial = s.issue(1, time.Hour)
+		s.await("log search "+serial+c, workloadID)
+		s.await("revoke " + serial + c)
+		return strings.TrimLeft(serial, "0")
+	}
+	serials := []string{revoke(old), revoke(east.old)}
+	for _, s := range []site{old, east.old} {
+		s.awaitOnCRLs(serials...)
+	}
+	signing := old.field(old.await(list+c, `"signingRoot"`), "signingRoot")
+	u.export(11)
+	old.stop(child, parent)
+	old.contains("the parent's document", old.storedDocument(11), `"downstream"`, `"join"`, `"report"`, `"crls"`)
+	old.contains("the cluster's document", east.old.storedDocument(11), `"parent"`, `"crls"`)
+	u.handOver("export")
+	east.handOver()
+
+	// Each side runs alone at first, so it knows the other only from its document.
+	child = east.now.startServer()
+	east.now.awaitOnCRLs(serials...)
+	now.stop(child)
+	parent = now.startServer()
+	now.await(list+c, `"east"`, `"west"`, signing)
+	now.awaitOnCRLs(serials...)
+
+	child = east.now.startServer()
+	now.awaitOnCRLs(revoke(east.now))
+	now.stop(west.startServer(), child, parent) // it is ready once it has an issuer
+
+	restored, parent := u.startRestored("")
+	now.await(list+restored, `"east"`, `"west"`, signing)
+	now.stop(parent)
+}
+
+// awaitOnCRLs starts an agent without a cache, and waits until it gets CRLs with these serials.
+func (s site) awaitOnCRLs(serials ...string) {
+	s.Helper()
+	agent := s.start("agent", "agent", "/readyz")
+	s.await(fetch, serials...)
+	s.stop(agent)
+}

@@ -1,0 +1,120 @@
+package compat
+
+import (
+	"encoding/json"
+	"fmt"
+	"os"
+	"strings"
+
+	admissionv1 "k8s.io/api/admissionregistration/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/chancery-project/chancery/test/apiserver"
+	"github.com/chancery-project/chancery/test/bench/parts"
+	"github.com/chancery-project/chancery/test/process"
+)
+
+// pins covers the pin files beside a server's and an admin's roots.
+func (u upgrade) pins() {
+	const alice = "spiffe://" + parts.TrustDomain + "/admin/alice"
+	old, now := u.old, u.now
+	address := process.FreeAddr(u)
+	whoami := "whoami --admin tls://" + address + " --admin-credentials alice"
+	keys, _ := u.holdCeremony()
+	keys += fmt.Sprintf(", admins: [%q], adminListen: %q", alice, address)
+	old.configureServer("server", sqlite, keys)
+	old.configureSidecar("agent", "")
+	old.run("authority init" + c)
+	server := old.startServer()
+	old.run("admin-cert create /admin/alice --write alice" + c)
+	old.awaitFiles("sibling-*.pem")
+	old.stop(server)
+	pin := old.read("roots.pem.pin")
+	u.handOver("roots.pem.pin", "alice/bundle.pem.pin", "alice/*", "made/*.pem", "ceremony.jsonl", "sibling-*.pem")
+
+	// Another CA with the same issuer listens on the server's addresses. Only the pins tell the two apart.
+	_, other := newSite(u.T, u.release)
+	other.listen = old.listen
+	for _, dir := range []string{"issuer", "made"} {
+		check(u.T, os.CopyFS(other.path(dir), os.DirFS(old.path(dir))))
+	}
+	other.configureServer("server", sqlite, keys)
+	other.run("authority init" + c)
+	server = other.startServer()
+	const refusal = "the server belongs to another CA"
+	agent := now.start("agent", "agent", "/healthz")
+	agent.WaitLog(u, timeout, refusal)
+	_, err := now.try(whoami)
+	now.contains("the admin's refusal", fmt.Sprint(err), refusal)
+	now.stop(agent, server)
+
+	server = now.startServer()
+	now.equal("the pin", now.run("machine ca-pin"+c), pin)
+	now.await(whoami, alice)
+	now.stop(now.start("agent", "agent", "/readyz"), server)
+}
+
+// writers covers the directories of an agent's file writers.
+func (u upgrade) writers() {
+	const write = "svid fetch --socket agent.sock --write tls -- true"
+	old, now := u.old, u.now
+	rows := func() (pids []int) {
+		var table struct{ Rows []struct{ PID int } }
+		check(u.T, json.Unmarshal([]byte(old.read("agent.sock.consumers")), &table))
+		for _, row := range table.Rows {
+			pids = append(pids, row.PID)
+		}
+		return pids
+	}
+	old.configureServer("server", sqlite, "")
+	old.configureSidecar("agent", "")
+	old.run("authority init" + c)
+	server, agent := old.startServer(), old.start("agent", "agent", "/readyz")
+	old.run(write)
+	old.stop(agent, server)
+	released := rows()
+	u.handOver("agent.sock.consumers.writers", "tls/*", "tls/*/*")
+
+	// The new writer takes the place of the release's only if the agent knows that both have the same directory.
+	server, agent = now.startServer(), now.start("agent", "agent", "/readyz")
+	now.run(write)
+	now.stop(agent, server)
+	if current := rows(); len(released) != 1 || len(current) != 1 || current[0] == released[0] {
+		u.Errorf("the consumers were the processes %v and are %v, want one that replaces the other", released, current)
+	}
+}
+
+// reservedNames covers the DNS names that a server last saw reserved in each of its clusters.
+func (u upgrade) reservedNames() {
+	const host = "webhook.example.org"
+	old, now := u.old, u.now
+	api := apiserver.Start(u, "")
+	_, err := api.Client.AdmissionregistrationV1().ValidatingWebhookConfigurations().Create(u.Context(),
+		&admissionv1.ValidatingWebhookConfiguration{
+			ObjectMeta: metav1.ObjectMeta{Name: "released"},
+			Webhooks: []admissionv1.ValidatingWebhook{{ // it has no rules, so it is never called
+				Name: host, ClientConfig: admissionv1.WebhookClientConfig{URL: new("https://" + host)},
+				SideEffects: new(admissionv1.SideEffectClassNone), AdmissionReviewVersions: []string{"v1"},
+			}},
+		}, metav1.CreateOptions{})
+	check(u.T, err)
+	kubeconfig, err := os.ReadFile(api.AdminKubeconfig)
+	check(u.T, err)
+	old.write("kubeconfig", string(kubeconfig))
+	old.configureServer("server", sqlite, fmt.Sprintf(`dnsNames: {allow: ["*.example.org"]}, clusters: [
+  {name: lost, issuer: %q, audiences: [chancery], kubeconfig: kubeconfig},
+  {name: k, issuer: %q, audiences: [%s], jwksFile: jwks.json}]`, api.Issuer, parts.TokenIssuer, parts.TokenAudience))
+	old.run("authority init" + c)
+	server := old.startServer()
+	old.awaitFile("server-names.lost", host)
+	old.stop(server)
+	u.handOver("server-names.lost")
+
+	now.replace("kubeconfig", strings.TrimPrefix(api.URL, "https://"), process.FreeAddr(u))
+	server = now.start("server", "server", "/healthz")
+	now.eventually("the name stays reserved", func() (string, error) {
+		_, err := now.try("registration create --machine vm --id /db --selector uid:1 --dns-name " + host + c)
+		return fmt.Sprint(err), nil
+	}, "released in cluster lost")
+	now.stop(server)
+}

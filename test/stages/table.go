@@ -26,6 +26,13 @@ var (
 	// simulations are the concurrent packages whose tests simulate days, which takes minutes under the race detector.
 	simulations = []string{"ca/revocation", "csr/evidence", "rotate/staged"}
 
+	// The race detector's other packages are in four stages, each with about as many lines of tests.
+	raceCA     = []string{"trust/...", "ca/...", "csr/..."}
+	racePolicy = []string{"rotate/...", "sds/...", "policy/...", "internal/policy/..."}
+	raceServer = []string{"internal/server/...", "internal/machine/...", "internal/mesh/..."}
+	raceRest   = slices.Concat(ordinary, except(raceCA), except(racePolicy), except(raceServer),
+		[]string{"-deploy/...", "-test/stages"})
+
 	e2e     = []string{"test/e2e"}
 	cluster = []string{"test/cluster"}
 	compat  = []string{"test/compat"}
@@ -65,6 +72,7 @@ var (
 	commonTools    = with(apiServerTools, "envoy", "envoy-oldest", "postgresql", "nginx", "swtpm")
 	packageTools   = with(commonTools, "pgbouncer", "prometheus", "chromium", "softhsm2", "openssl35", "nodejs")
 	e2eTools       = with(commonTools, "prometheus", "bao", "py-spiffe", "certificaterequests.yaml", release030)
+	raceTools      = with(apiServerTools, "postgresql", "pgbouncer")
 )
 
 const (
@@ -183,12 +191,26 @@ var fullStages = []stage{{
 	covers: "every kind of rotation, rollback and migration under faults",
 	Steps:  []step{{Packages: e2e, Only: rings, Long: true, Flags: fewTests}},
 }, {
-	Name: "race-rest", Suite: "full", Tools: with(apiServerTools, "postgresql", "pgbouncer"), Root: true,
+	Name: "race-ca", Suite: "full", Tools: raceTools, Root: true,
 	beside: "rings",
-	covers: "the race detector on all other packages that start goroutines, and with real databases",
+	covers: "the race detector on the rest of trust, ca and csr, and with real databases",
 	Steps: []step{
-		{Packages: with(ordinary, except(with(concurrent, "deploy/...", "test/stages"))...), Except: agreementModel, Race: true, Short: true},
+		{Packages: with(raceCA, except(concurrent)...), Race: true, Short: true},
 		{Packages: []string{"ca/store", "ca/store/postgres"}, Race: true},
+	},
+}, {
+	Name: "race-policy", Suite: "full", Tools: raceTools, Root: true,
+	covers: "the race detector on the policies, and on the rest of rotate and sds",
+	Steps:  []step{{Packages: with(racePolicy, except(concurrent)...), Except: agreementModel, Race: true, Short: true}},
+}, {
+	Name: "race-server", Suite: "full", Tools: raceTools, Root: true,
+	covers: "the race detector on the server's parts, machines and the mesh",
+	Steps:  []step{{Packages: with(raceServer, except(concurrent)...), Race: true, Short: true}},
+}, {
+	Name: "race-rest", Suite: "full", Tools: raceTools, Root: true,
+	covers: "the race detector on the commands, the node agent and all other packages that start goroutines",
+	Steps: []step{
+		{Packages: with(raceRest, except(concurrent)...), Race: true, Short: true},
 		{Packages: []string{"internal/agent"}, Only: []string{"TestNode.*"}, Race: true},
 	},
 }, {

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"runtime"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -115,11 +116,11 @@ func TestInvariant6LeafChainAndRootsAreOneSnapshot(t *testing.T) {
 				return
 			default:
 				w.issuer.Store(issuers[i%3])
+				runtime.Gosched() // on a busy machine, the callers need the processor
 			}
 		}
 	})
 	conn := w.dial(nil)
-	ctx := w.context(bearer(token(claims{})))
 	var callers sync.WaitGroup
 	for range 4 {
 		callers.Go(func() {
@@ -136,6 +137,7 @@ func TestInvariant6LeafChainAndRootsAreOneSnapshot(t *testing.T) {
 		})
 		callers.Go(func() {
 			for range 15 {
+				ctx := w.context(bearer(token(claims{})))
 				resp, err := chanceryv1.NewIssuanceClient(conn).Issue(ctx, &chanceryv1.IssueRequest{
 					Requests: []*chanceryv1.CertificateRequest{askNative(""), askNative("")},
 				})

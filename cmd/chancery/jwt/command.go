@@ -14,6 +14,7 @@ import (
 
 	"github.com/chancery-project/chancery/cmd/chancery/admin"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	adminclient "github.com/chancery-project/chancery/internal/admin/client"
 	"github.com/chancery-project/chancery/internal/api/jwtv1"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/text/human"
@@ -62,7 +63,7 @@ func Command(dev string) *cobra.Command {
 		Use: "taint KEY", Short: "Withdraw a compromised key at once", Args: cli.OneArg,
 		Long: "Removes a key from all bundles, which invalidates its tokens. If it was signing, another key takes\n" +
 			"over within seconds.\n\n" +
-			"Exit code 2 (INCOMPLETE): the key is tainted, but a replica or one of this server's agents has not\n" +
+			"Exit code 2 (INCOMPLETE): the key is tainted, but a replica or a connected agent has not\n" +
 			"confirmed that within 10s, or no key signs yet. Repeat the command to check again.",
 	}, (*options).taint)
 	return cmd
@@ -141,21 +142,56 @@ func (o *options) taint(cmd *cobra.Command, args []string) error {
 	if err != nil {
 		return err
 	}
+	silent := o.confirmTaint(cmd.Context(), args[0], list)
 	if err := printList(cmd.OutOrStdout(), o.format, list); err != nil {
 		return err
 	}
-	return incompleteTaint(args[0], list)
+	for _, replica := range silent.Unasked {
+		fmt.Fprintf(cmd.ErrOrStderr(), "Unknown: the agents of %s.\n", process.Printable(replica))
+	}
+	return incompleteTaint(args[0], list, silent.Failed...)
+}
+
+// confirmTaint makes list count the agents of every replica. A repeated taint changes nothing, and waits for the agents
+// of the replica that gets it.
+func (o *options) confirmTaint(ctx context.Context, key string, list *jwtv1.JWTKeyList) adminclient.Silence {
+	var replicas *adminclient.Replicas
+	address, err := o.server.Path(ctx)
+	if err == nil {
+		replicas, err = adminclient.DialReplicas(ctx, address)
+	}
+	if err != nil {
+		return adminclient.Silence{Failed: []string{"other replicas: " + err.Error()}}
+	}
+	defer replicas.Close()
+	answers, silent, err := adminclient.Ask(ctx, replicas, callTimeout,
+		func(ctx context.Context, r *adminclient.Replica) (*jwtv1.JWTKeyList, error) {
+			if len(replicas.Reached) == 1 {
+				return list, nil
+			}
+			return jwtv1.NewJWTKeysClient(r.Conn).TaintJWTKey(ctx, &jwtv1.TaintJWTKeyRequest{Id: key})
+		})
+	if err == nil { // otherwise silent names them all
+		behind := uint32(0)
+		for _, a := range answers {
+			behind += a.Value.GetAgentsBehind()
+		}
+		list.AgentsBehind = behind
+	}
+	return silent
 }
 
 // incompleteTaint returns an error with exit code 2 if a stored taint is not in effect everywhere.
-func incompleteTaint(key string, list *jwtv1.JWTKeyList) error {
+func incompleteTaint(key string, list *jwtv1.JWTKeyList, unanswered ...string) error {
 	var missing []string
+	for _, replica := range unanswered {
+		missing = append(missing, "nothing is known of the agents of "+replica)
+	}
 	if names := list.GetReplicasBehind(); len(names) > 0 {
 		missing = append(missing, "replica "+strings.Join(names, ", ")+" has not confirmed it")
 	}
 	if n := list.GetAgentsBehind(); n > 0 {
-		missing = append(missing,
-			human.Phrase(n, "of this server's agents has", "of this server's agents have")+" not acknowledged it")
+		missing = append(missing, human.Phrase(n, "agent has", "agents have")+" not acknowledged it")
 	}
 	if list.GetError() != "" {
 		missing = append(missing, "no key signs yet")

@@ -98,7 +98,7 @@ func TestAdminActionsOnAFullDisk(t *testing.T) {
 		t.Fatal(err)
 	}
 	a.await("status", "reserved for admin actions")
-	a.run("revoke spiffe://cluster.local/ns/a/sa/b")
+	a.run("revoke spiffe://cluster.local/ns/a/sa/b --wait 0s")
 	a.run("state export -o " + t.TempDir() + "/export")
 	a.run("rotate start --issuer --now")
 	free()

@@ -133,7 +133,7 @@ func follow[R report](
 		d.Undelivered = append(d.Undelivered,
 			fmt.Sprintf("other replicas could not be asked: %v", adminclient.Explain(address, err)))
 	}
-	if !revoked {
+	if waived := wait.AsDuration() == 0; waived || !revoked {
 		d.Unknown, d.Undelivered = append(d.Undelivered, d.Unknown...), nil
 	}
 	return resp, d, nil

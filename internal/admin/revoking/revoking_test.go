@@ -9,6 +9,7 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	adminclient "github.com/chancery-project/chancery/internal/admin/client"
@@ -90,7 +91,7 @@ func TestRevocationIsCompleteOnlyAtTheAgentsOfEveryReplica(t *testing.T) {
 		"older version":  {func(_, c *replica) { c.published = nil }, 6, 6, "", "CRLs of replica c"},
 	} {
 		address := serve(t, x.change)
-		_, revoked, err := Revoke(t.Context(), address, new(chanceryv1.RevokeRequest))
+		_, revoked, err := Revoke(t.Context(), address, &chanceryv1.RevokeRequest{Wait: durationpb.New(DefaultWait)})
 		_, listed, listErr := List(t.Context(), address)
 		if err = errors.Join(err, listErr); err != nil {
 			t.Fatalf("%s: %v", name, err)
@@ -104,5 +105,12 @@ func TestRevocationIsCompleteOnlyAtTheAgentsOfEveryReplica(t *testing.T) {
 				t.Errorf("%s: %+v", name, d)
 			}
 		}
+	}
+}
+
+func TestAgentsAreUnknownToACallerThatDoesNotWait(t *testing.T) {
+	_, d, err := Revoke(t.Context(), serve(t, func(_, c *replica) { c.acknowledged = 0 }), new(chanceryv1.RevokeRequest))
+	if err != nil || len(d.Incomplete()) > 0 || len(d.Unknown) != 1 {
+		t.Errorf("%+v, %v", d, err)
 	}
 }

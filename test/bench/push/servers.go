@@ -68,7 +68,7 @@ func startServer(ctx context.Context, dir, binary string) (*target, error) {
 	}
 	t.push = func(ctx context.Context, n int) error {
 		out, err := exec.CommandContext(ctx, binary, "revoke", fmt.Sprintf("77%038x", n+1), "--wait", "0s", "-c", config).CombinedOutput()
-		if exit, ok := err.(*exec.ExitError); err != nil && (!ok || exit.ExitCode() != 2) { // 2: it has not waited
+		if err != nil {
 			return fmt.Errorf("revoking: %w: %s", err, out)
 		}
 		return nil

@@ -17,7 +17,7 @@ func TestCommandsAskThreeReplicas(t *testing.T) {
 	for _, s := range sites {
 		s.write("policy.yaml", readsPolicy)
 		s.sh("sed -i '/^profile:/d' server.yaml")
-		servers = append(servers, s.withRoles("policy: {files: [policy.yaml], defaultNamespace: foo}\n").serve())
+		servers = append(servers, s.withRoles("jwt: {}\npolicy: {files: [policy.yaml], defaultNamespace: foo}\n").serve())
 		agents, serials = append(agents, s.agent()), append(serials, s.serial())
 	}
 	local, admin, viewer := first.laptops(sites[1].adminAddress(), sites[2].adminAddress())
@@ -38,6 +38,10 @@ func TestCommandsAskThreeReplicas(t *testing.T) {
 	admin.expect("revoke "+revoked+"gone --wait 30s", 0, all+"3 of them have")
 	local.expect("revoke "+revoked+"lost --wait 30s", 0, `^Unknown: the agents of replica ca-2, ca-3`)
 	local.expect("restore "+revoked+"lost", 0, `the clients of replica ca-2, ca-3`)
+
+	const activeKey = `$(chancery jwt keys | awk '/ active / {print $1}')`
+	admin.expect("jwt taint "+activeKey, 0, "tainted")
+	local.expect("jwt taint "+activeKey, 0, `^Unknown: the agents of replica ca-2, ca-3`)
 
 	signal := func(s syscall.Signal) {
 		if err := agents[2].cmd.Process.Signal(s); err != nil {

@@ -178,10 +178,7 @@ func (f *SourceFlags) settings(
 		w.Mesh.TrustDomains = slices.Clone(w.Mesh.TrustDomains)
 	}
 	if f.Server.Config != "" || f.Server.Socket != "" {
-		err := f.Server.Call(ctx, serverTimeout, func(ctx context.Context, c chanceryv1.AdminClient) (err error) {
-			exported, err = w.askExport(ctx, c, f.cluster)
-			return err
-		})
+		exported, err = w.askReplicas(ctx, &f.Server, f.cluster)
 		if err != nil {
 			return nil, err
 		}

@@ -1,0 +1,68 @@
+package policy
+
+import (
+	"context"
+	"encoding/json"
+
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/cmd/chancery/admin"
+	adminclient "github.com/chancery-project/chancery/internal/admin/client"
+	"github.com/chancery-project/chancery/policy"
+)
+
+// askReplicas returns one replica's policies with the workloads of all, because a workload that is no watched pod is
+// known only to the replica of its agent.
+func (w *World) askReplicas(
+	ctx context.Context, server *admin.Flags, cluster string,
+) (*chanceryv1.ExportPoliciesResponse, error) {
+	address, err := server.Path(ctx)
+	if err != nil {
+		return nil, err
+	}
+	replicas, err := adminclient.DialReplicas(ctx, address)
+	if err != nil {
+		return nil, err
+	}
+	defer replicas.Close()
+	type export struct {
+		*chanceryv1.ExportPoliciesResponse
+		inherited [][]byte
+	}
+	answers, silent, err := adminclient.Ask(ctx, replicas, serverTimeout,
+		func(ctx context.Context, r *adminclient.Replica) (export, error) {
+			var own World
+			resp, err := own.askExport(ctx, chanceryv1.NewAdminClient(r.Conn), cluster)
+			return export{resp, own.allExported}, err
+		})
+	if err != nil {
+		return nil, err
+	}
+	first := answers[0].Value
+	w.allExported = first.inherited
+	for _, a := range answers[1:] {
+		first.Workloads = withNewWorkloads(first.Workloads, a.Value.GetWorkloads())
+	}
+	for _, replica := range silent.All() {
+		w.Notes = append(w.Notes, "workloads that only their agents report are missing for "+replica)
+	}
+	return first.ExportPoliciesResponse, nil
+}
+
+// withNewWorkloads appends the exported workloads that all lacks.
+func withNewWorkloads(all, more [][]byte) [][]byte {
+	nameOf := func(data []byte) [2]string {
+		var w policy.Workload
+		_ = json.Unmarshal(data, &w) // whoever reads the export reports an invalid one
+		return [2]string{w.Cluster, w.String()}
+	}
+	known := make(map[[2]string]bool, len(all))
+	for _, data := range all {
+		known[nameOf(data)] = true
+	}
+	for _, data := range more {
+		if !known[nameOf(data)] {
+			all = append(all, data)
+		}
+	}
+	return all
+}

@@ -33,6 +33,8 @@ func TestCommandsAskThreeReplicas(t *testing.T) {
 		strings.Contains(o.stdout, "unknown") {
 		t.Errorf("policy status: %+v", o)
 	}
+	viewer.expect("policy check", 0, `^1 polic`)
+	local.expect("policy check", 0, `workloads that only their agents report are missing for replica ca-2, ca-3`)
 	local.expect("policy status", 0, `^unknown: the proxies of replica ca-2, ca-3`)
 
 	admin.expect("revoke "+revoked+"gone --wait 30s", 0, all+"3 of them have")

@@ -75,7 +75,8 @@ func joinStatuses(answers []statusAnswer) (*listJSON, error) {
 		for _, p := range a.Value.GetPolicies() {
 			o, err := opinionOf(p, a.Value.GetCohorts())
 			if err != nil {
-				return nil, fmt.Errorf("cannot parse the server's response; the server may be a different version: %w", err)
+				return nil, fmt.Errorf(
+					"cannot parse the server's response; the server may be a different version: %w", err)
 			}
 			kind := statusKeyOf(&o.Status)
 			key := statusKey{kind.ref, kind.cluster, repeats[kind]}
@@ -117,7 +118,8 @@ func opinionOf(p *chanceryv1.PolicyStatus, cohorts *chanceryv1.WorkloadCohorts) 
 		}
 	}
 	for _, r := range p.GetRejections() {
-		o.Rejections = append(o.Rejections, rejectionJSON{r.GetResource(), r.GetConsumer(), r.GetWhy(), r.GetGeneration()})
+		o.Rejections = append(o.Rejections,
+			rejectionJSON{r.GetResource(), r.GetConsumer(), r.GetWhy(), r.GetGeneration()})
 	}
 	return o, nil
 }

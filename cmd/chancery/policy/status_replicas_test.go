@@ -88,3 +88,19 @@ func TestStatusCountsEachPodOnceAcrossReplicas(t *testing.T) {
 		}
 	}
 }
+
+func TestExportsOfReplicasListEachWorkloadOnce(t *testing.T) {
+	export := func(names ...string) (all [][]byte) {
+		for _, name := range names {
+			data, err := json.Marshal(policy.Workload{Namespace: "shop", Name: name})
+			if err != nil {
+				t.Fatal(err)
+			}
+			all = append(all, data)
+		}
+		return all
+	}
+	if got := withNewWorkloads(export("pod", "vm-1"), export("vm-2", "pod")); len(got) != 3 {
+		t.Errorf("got %s", got)
+	}
+}

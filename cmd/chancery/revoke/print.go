@@ -186,7 +186,8 @@ func certificates(n uint64) string {
 func printDelivery(out io.Writer, d revoking.Delivery) {
 	servers := "this server"
 	if len(d.Replicas) > 0 {
-		servers = human.Count(len(d.Replicas), "replica") + " (" + process.Printable(strings.Join(d.Replicas, ", ")) + ")"
+		names := process.Printable(strings.Join(d.Replicas, ", "))
+		servers = human.Count(len(d.Replicas), "replica") + " (" + names + ")"
 	}
 	fmt.Fprintf(out, "Agents: %d connected to %s, %s the latest CRLs.\n",
 		d.Agents, servers, human.Phrase(d.Acknowledged, "of them has", "of them have"))

@@ -94,7 +94,8 @@ func (m *mesh) coverage() (all paging.Protections, unenforced map[uint64]bool) {
 		}
 		for _, g := range e.Summary.Coverage {
 			p := paging.Protection{
-				Namespace: g.Namespace, MutualTLS: coverage.Extent(g.MutualTls), Authorization: coverage.Extent(g.Authorization),
+				Namespace: g.Namespace, MutualTLS: coverage.Extent(g.MutualTls),
+				Authorization: coverage.Extent(g.Authorization),
 			}
 			for _, workload := range g.Workloads {
 				all.Add(workload, p)

@@ -140,7 +140,9 @@ func follow[R report](
 }
 
 func hasPeers(r *adminclient.Replica) bool {
-	return slices.ContainsFunc(r.GetReplicas(), func(l *operatorv1.ListedReplica) bool { return !l.GetDead() && !r.Is(l) })
+	return slices.ContainsFunc(r.GetReplicas(), func(l *operatorv1.ListedReplica) bool {
+		return !l.GetDead() && !r.Is(l)
+	})
 }
 
 // lagging describes the agents of a replica that lack its CRLs, or returns "".

@@ -62,13 +62,12 @@ func Follow(
 	}
 	key, _ := d.Line(td)
 	f := &follower{d: d, s: d.State(td), key: key, p: p, now: now}
-	repinned := f.s.Parent != nil && f.s.Parent.Pin != p.Pin
-	f.s.Parent = p
+	f.before, f.s.Parent = f.s.Parent, p
 	var err error
 	if _, none := d.Active(td, document.KindIssuer); none != nil {
 		err = f.adoptFirstRoot()
 	} else {
-		f.taint(repinned)
+		f.taint()
 		err = f.steer()
 	}
 	f.addFormerDomains()
@@ -106,6 +105,7 @@ type follower struct {
 	s      *document.DomainState
 	key    trust.Domain
 	p      *document.Parent
+	before *document.Parent // the state that p replaces; nil if there is none
 	now    time.Time
 	events []string
 }
@@ -169,7 +169,8 @@ func (f *follower) adoptFirstRoot() error {
 // taint copies the parent's taints. Every issuer under a compromised root is tainted too, because the parent does not
 // say whose key was stolen. A parent that was restored cannot name the roots that it made after its backup, so its
 // rotation for a compromise also taints every root that it does not list.
-func (f *follower) taint(repinned bool) {
+func (f *follower) taint() {
+	repinned := f.before != nil && f.before.Pin != f.p.Pin
 	unlistedToo := repinned || f.p.Rotation != nil && f.p.Rotation.Reason == document.ReasonCompromised
 	for _, a := range f.s.Authorities {
 		root := a.RootID()

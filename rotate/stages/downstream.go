@@ -45,6 +45,12 @@ func ParentOf(d *document.Document, td trust.Domain) (*document.Parent, error) {
 			p.Tainted = append(p.Tainted, id)
 		}
 	}
+	// Every declaration of a compromise adds to the list, even one that found no new root to taint.
+	for _, r := range s.Past {
+		if r.Outcome == document.OutcomePreempted && r.Reason == document.ReasonCompromised && r.ToRoot == "" {
+			p.Tainted = append(p.Tainted, "successor of rotation "+r.ID)
+		}
+	}
 	if r := s.Rotation; r != nil && r.Kind == document.KindRoot && r.ToRoot != "" {
 		p.Rotation = &document.ParentRotation{
 			ID: r.ID, Reason: r.Reason, Phase: r.Phase, FromRoot: r.FromRoot, ToRoot: r.ToRoot, Deadline: r.Deadline,

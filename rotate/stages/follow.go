@@ -180,6 +180,15 @@ func (f *follower) taint() {
 			f.event("%s %s is tainted", a.Kind, a.ID)
 		}
 	}
+	// A repeated declaration may name no authority that is untainted here, but the other keys may be new.
+	isNew := func(id string) bool { return f.before != nil && !slices.Contains(f.before.Tainted, id) }
+	if slices.ContainsFunc(f.p.Tainted, isNew) {
+		f.s.Requested = nil
+		for _, k := range f.s.PublishedJWTKeys() {
+			f.s.TaintJWTKey(k.ID, f.now)
+			f.event("JWT key %s is tainted", k.ID)
+		}
+	}
 }
 
 // steer makes the rotation lead to the wanted root.

@@ -68,7 +68,9 @@ func Follow(
 		err = f.adoptFirstRoot()
 	} else {
 		f.taint()
+		stranded := f.stranded()
 		err = f.steer()
+		f.hurry(stranded)
 	}
 	f.addFormerDomains()
 	f.addSpareRoots()

@@ -245,6 +245,9 @@ func (v *view) nextPhase(next *document.Document, s *document.DomainState) Actio
 		return v.activate(s)
 	case document.PhaseActivate:
 		v.boundEarlierLeaves(r)
+		if catchingUp(r) {
+			r.Deadline = time.Time{}
+		}
 		v.beginPhase(r, document.PhaseReissue)
 		return v.event("every server signs with issuer %s; replacing the previous issuer's certificates", r.ToIssuer)
 	case document.PhaseReissue:

@@ -1,0 +1,34 @@
+package stages
+
+import "github.com/chancery-project/chancery/ca/document"
+
+// A cluster that was restored, or has missed a rotation, may sign under a root that the parent has removed. The other
+// clusters then reject all that it issues, so its rotation gets a deadline that has passed, as after a compromise. That
+// deadline ends once the new root signs: the old root is not stolen, and stays until its leaves are replaced.
+
+// stranded returns the root that signs here if the parent has removed it, and otherwise "". A CA that joins with a
+// root of its own is not stranded: its workloads have no peers in the other clusters yet.
+func (f *follower) stranded() string {
+	root, r := f.activeRoot().ID, f.s.Rotation
+	wasListed := f.before != nil && f.before.Root(root) != nil
+	noticedEarlier := r != nil && r.FromRoot == root && catchingUp(r)
+	if f.p.Root(root) == nil && (wasListed || noticedEarlier) {
+		return root
+	}
+	return ""
+}
+
+// catchingUp reports whether a rotation has the deadline of a stranded cluster.
+func catchingUp(r *document.Rotation) bool {
+	return r.Reason != document.ReasonCompromised && !r.Deadline.IsZero()
+}
+
+// hurry sets the deadline of the rotation that leaves a stranded root.
+func (f *follower) hurry(root string) {
+	r := f.s.Rotation
+	if root == "" || r == nil || r.FromRoot != root || r.Reason == document.ReasonCompromised || catchingUp(r) {
+		return
+	}
+	r.Reason, r.Deadline = document.ReasonNow, f.now.UTC()
+	f.event("rotation %s does not wait for absent consumers, because the parent has removed root %s", r.ID, root)
+}

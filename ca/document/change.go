@@ -86,6 +86,9 @@ func (s *DomainState) EndRotation(outcome string, now time.Time) {
 // reissue moves a rotation into the epoch of a restored document and restarts the gates of its phase. Earlier
 // acknowledgments may refer to a different version history.
 func (s *DomainState) reissue(version uint64, now time.Time) {
+	for i := range s.Downstream { // so every cluster must confirm the restored revocations
+		s.Downstream[i].Changed = version
+	}
 	r := s.Rotation
 	if r == nil {
 		return

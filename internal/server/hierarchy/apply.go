@@ -5,26 +5,18 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/replica"
-	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/rotate/stages"
-	"github.com/chancery-project/chancery/trust"
 )
 
 // This file stores the parent's state in a downstream server's document.
 
-const (
-	// retryWrite is the pause after a failed write.
-	retryWrite = 2 * time.Second
-	// maxAhead is how far in the future a followed revocation's cutoff may be. It cannot be undone, and revokes every
-	// new certificate until then.
-	maxAhead = time.Minute
-)
+// retryWrite is the pause after a failed write.
+const retryWrite = 2 * time.Second
 
 // writer is the state of apply between passes.
 type writer struct {
@@ -66,7 +58,7 @@ func (f *Follower) apply(ctx context.Context, w *writer, now time.Time) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.trouble = trouble
-	if err == nil && f.incoming == st {
+	if err == nil && w.refused == nil && f.incoming == st { // a refused revocation may only be ahead of this clock
 		f.incoming = nil
 	}
 }
@@ -129,7 +121,9 @@ func (f *Follower) follow(
 		}
 		var revoked []string
 		revoked, w.refused = followRevocations(d, c.Domain, st.Revocations, now)
-		events = append(events, revoked...)
+		if events = append(events, revoked...); len(revoked) > 0 {
+			p.Stored = d.Version
+		}
 		unversioned := *p
 		if have != nil {
 			unversioned.Version = have.Version
@@ -170,53 +164,6 @@ func withLocalFields(st *state, have *document.Parent, pin string, version uint6
 		}
 	}
 	return &p
-}
-
-// followRevocations copies the parent's revocations, and whether they were restored. It never removes one, so a parent
-// that was restored from a backup lifts nothing.
-func followRevocations(
-	d *document.Document, td trust.Domain, theirs []document.Revocation, now time.Time,
-) (events []string, refused error) {
-	s, index := d.State(td), map[string]int{}
-	for i, r := range s.Revocations {
-		index[r.ID] = i
-	}
-	for _, r := range theirs {
-		if i, known := index[r.ID]; known {
-			if own := &s.Revocations[i]; own.Restored == nil && r.Restored != nil {
-				own.Restored, own.Until = r.Restored, r.Until
-				events = append(events, "following the parent: restore "+own.SPIFFEID)
-			}
-			continue
-		}
-		if err := checkRevocation(&r, now); err != nil {
-			refused = fmt.Errorf("its revocation %.40q: %w", r.ID, err)
-			continue
-		}
-		r.Version, r.Actor = d.Version, text.Clip("parent, "+r.Actor, 256)
-		index[r.ID], s.Revocations = len(s.Revocations), append(s.Revocations, r)
-		events = append(events, fmt.Sprintf("following the parent: revoke %s (reason %s)",
-			r.Predicate.String(), trust.ReasonName(r.Reason)))
-	}
-	if len(events) > 0 {
-		s.Revocations = slices.DeleteFunc(s.Revocations, func(r document.Revocation) bool {
-			return r.Until != nil && now.Sub(*r.Until) > keepExpired
-		})
-	}
-	return events, refused
-}
-
-// checkRevocation validates a revocation. An identity counts by its path, so its trust domain may be one that this CA
-// has yet to migrate to.
-func checkRevocation(r *document.Revocation, now time.Time) error {
-	var domains []trust.Domain
-	if id, err := trust.ParseID(r.SPIFFEID); err == nil {
-		domains = append(domains, id.Domain())
-	}
-	if len(r.ID) != 16 || strings.Trim(r.ID, "0123456789abcdef") != "" || r.Node != "" {
-		return errors.New("its ID is not 8 bytes in hex, or it names a node")
-	}
-	return r.Check(domains, now.Add(maxAhead))
 }
 
 // unfollow removes the parent's state once the pin has been removed from the config. A root rotation keeps it until it

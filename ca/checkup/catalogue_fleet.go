@@ -25,7 +25,13 @@ var fleetEntries = []Entry{
 		"The cluster has findings of its own, with this severity. The quoted text comes from that cluster.",
 		"`chancery downstream list` shows the findings, and `chancery status` in that cluster their remedies."},
 	{"downstream.crl", warns,
-		"The other clusters keep the issuer's previous CRL, and accept the certificates that only the new one lists. " +
+		"The other clusters keep the issuer's previous CRL, and accept the revoked certificates that it lacks. " +
 			"Without any CRL, they reject all of its certificates while something is revoked.",
-		"Fix the stated cause. To withdraw more certificates than fit, replace the root."},
+		"Fix the stated cause. If the certificates do not fit, or their issuer is lost, replace the root with " +
+			"`chancery rotate start --root --now`."},
+	{"downstream.forgotten", warns,
+		"Only a cluster's own CA can put its certificates on a CRL. Every cluster accepts the revoked certificates of " +
+			"a forgotten one until its issuer expires.",
+		"Replace the root with `chancery rotate start --root --now`. If the cluster still runs and is trusted, " +
+			"`chancery downstream allow NAME` is enough."},
 }

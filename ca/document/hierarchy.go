@@ -24,7 +24,7 @@ type DownstreamServer struct {
 
 	CRLs    []IssuerCRL `json:"crls,omitempty"`
 	Changed uint64      `json:"changed,omitempty"` // the document version that last changed one of them
-	Refused string      `json:"refused,omitempty"` // why one of its newest CRLs was not accepted
+	Refused string      `json:"refused,omitempty"` // why one of them is outdated or missing
 }
 
 // Counts reports whether the server may have valid leaves, and has not been forgotten.
@@ -56,9 +56,10 @@ type IssuerCRL struct {
 	Chain   [][]byte  `json:"chain"`  // DER, the issuer first
 	CRL     []byte    `json:"crl"`
 	Entries int       `json:"entries,omitempty"`
-	Next    time.Time `json:"next"`            // the CRL's nextUpdate
-	Until   time.Time `json:"until"`           // the issuer's expiry
-	Added   uint64    `json:"added,omitempty"` // the parent's document version that first had the issuer
+	Next    time.Time `json:"next"`  // the CRL's nextUpdate
+	Until   time.Time `json:"until"` // the issuer's expiry
+	// Added is the parent's document version that first had the issuer, or 0 once its CA has discarded it.
+	Added uint64 `json:"added,omitempty"`
 }
 
 // Supersedes reports whether the CRL has a higher number than another of the same issuer.

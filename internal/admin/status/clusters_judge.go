@@ -62,11 +62,11 @@ func JudgeClusters(all []Cluster, now time.Time) (findings []checkup.Finding) {
 	}, "report problems", func(c Cluster) (string, bool) { return c.ownProblem(now) })
 	add(func(s checkup.Severity, subject, problem string) checkup.Finding {
 		return checkup.Found("downstream.crl", s, subject, "%s", problem)
-	}, "have refused CRLs", func(c Cluster) (string, bool) {
+	}, "have outdated CRLs", func(c Cluster) (string, bool) {
 		if c.RefusedCRL == "" {
 			return "", false
 		}
-		return "has a CRL that the other clusters do not get: " + c.RefusedCRL, false
+		return "has an outdated CRL in the other clusters: " + c.RefusedCRL, false
 	})
 	return findings
 }

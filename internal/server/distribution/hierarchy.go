@@ -195,13 +195,13 @@ func (d Distributor) downstream(now time.Time) (_ *document.DomainState, all []*
 }
 
 // awaitDownstream waits until every downstream server that is not silent has applied the revocations, and has the CRLs
-// that they cause in the other clusters.
+// that they cause in the other clusters. A server whose CRL was discarded may send a better one within seconds.
 func (d Distributor) awaitDownstream(ctx context.Context) {
 	for {
 		next, now := d.config.Authority.NextDocument(), time.Now()
 		s, all := d.downstream(now)
 		if revision := s.Revision(); !slices.ContainsFunc(all, func(x *document.DownstreamServer) bool {
-			return x.Applied() < revision && now.Sub(x.Contact) <= document.SilentAfter
+			return (x.Applied() < revision || x.Refused != "") && now.Sub(x.Contact) <= document.SilentAfter
 		}) {
 			return
 		}
@@ -227,9 +227,13 @@ func (d Distributor) downstreamGaps() (out []string) {
 		case x.Applied() < revision:
 			out = append(out, fmt.Sprintf("cluster %s has not confirmed the newest revocations and CRLs, and last "+
 				"reported at %s", name, text.Time(x.Contact)))
-		case x.Refused != "" || x.Report.Unenforced != "":
-			out = append(out, fmt.Sprintf("cluster %s: %s", name, cmp.Or(x.Refused, x.Report.Unenforced)))
+		case x.Refused != "" || x.Report.Unenforced != "" || x.Report.Trouble != "":
+			why := cmp.Or(x.Refused, x.Report.Unenforced, x.Report.Trouble)
+			out = append(out, fmt.Sprintf("cluster %s: %s", name, why))
 		}
+	}
+	for _, p := range forgottenProblems(s, time.Now()) {
+		out = append(out, p.GetSubject()+" "+p.GetText()+". "+ReplaceRoot)
 	}
 	return out
 }

@@ -37,5 +37,6 @@ func (d Distributor) Problems() (out []*chanceryv1.GetStatusResponse_Problem) {
 			})
 		}
 	}
-	return slices.Concat(out, d.revocationProblems(), d.siblingProblems(), d.fallbackProblems())
+	return slices.Concat(out, d.revocationProblems(), d.siblingProblems(), d.fallbackProblems(),
+		forgottenProblems(d.state(), now))
 }

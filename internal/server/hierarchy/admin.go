@@ -158,7 +158,10 @@ func (s *Service) Allow(ctx context.Context, actor, name string) (*downstreamv1.
 		}
 		cluster, account := x.Cluster, x.Account
 		if x.Join.Joined() { // it has no other way to authenticate
-			*x = document.DownstreamServer{Cluster: cluster, Account: account, Join: x.Join}
+			// Its CRLs stay, so that its revocations do, and so that its issuers are known.
+			*x = document.DownstreamServer{
+				Cluster: cluster, Account: account, Join: x.Join, CRLs: x.CRLs, Changed: x.Changed,
+			}
 			return nil
 		}
 		state.Downstream = slices.DeleteFunc(state.Downstream, func(o document.DownstreamServer) bool {

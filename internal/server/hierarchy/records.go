@@ -2,6 +2,7 @@ package hierarchy
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/x509"
 	"encoding/json"
@@ -138,6 +139,12 @@ func recordPeer(s *document.DomainState, k key, p peer, version uint64, full boo
 	if took {
 		x.Changed = version
 	}
+	for i := range crls {
+		if c := &crls[i]; c.Added != 0 && slices.Contains(r.discarded, c.Issuer) {
+			c.Added, changed = 0, true
+		}
+	}
+	refused = cmp.Or(refused, unlisted(crls, r.crls), lostIssuer(s, x, crls, r.crls, now))
 	changed = changed || took || refused != x.Refused || !sameJSON(x.Report, &r.report)
 	x.CRLs, x.Refused, x.Report = crls, refused, &r.report
 	return changed

@@ -80,6 +80,9 @@ type received struct {
 	report   document.Report
 	crls     []document.IssuerCRL
 	refused  string
+	// discarded has the issuers that the stream has stopped reporting. A running CA drops only those that it no longer
+	// needs, such as a prepared one.
+	discarded []string
 }
 
 // NewService returns a service. It does nothing until a downstream server connects.
@@ -193,7 +196,11 @@ func (s *Service) receive(ctx context.Context, p *peer, identity string, stream 
 		last.report = report.Bounded()
 		if generation != bundle.Generation() || last.refused != "" {
 			generation = bundle.Generation()
+			before := last.crls
 			last.crls, last.refused = verify(lists, bundle, time.Now())
+			if last.refused == "" {
+				last.discarded = noteDiscarded(last.discarded, before, last.crls)
+			}
 		}
 		s.mu.Lock()
 		p.contact, p.received = time.Now().UTC(), new(last)

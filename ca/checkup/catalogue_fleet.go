@@ -21,6 +21,11 @@ var fleetEntries = []Entry{
 			"fail. Critical if that root is compromised.",
 		"Run `chancery status` and `chancery rotate status` in that cluster. It catches up by itself if it can " +
 			"reach this CA. If this CA was restored from before a compromise, the clusters refuse its root: replace it."},
+	{"downstream.duplicate", warns,
+		"A copy of a cluster's CA, such as a restored backup, runs beside the original. Both can issue certificates, " +
+			"and this CA cannot tell whose reports to believe.",
+		"Stop the copy. For a restore drill, block the copy's route to the parent. If nobody started a copy, the " +
+			"cluster's keys are stolen: run `chancery downstream forget NAME` and replace the root as compromised."},
 	{"downstream.unhealthy", both,
 		"The cluster has findings of its own, with this severity. The quoted text comes from that cluster.",
 		"`chancery downstream list` shows the findings, and `chancery status` in that cluster their remedies."},

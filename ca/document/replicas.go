@@ -54,7 +54,9 @@ func (d *Document) Reissue(seen uint64) (*Document, error) {
 	n.Previous, n.Before = "", nil
 	for _, state := range n.Domains {
 		// Clearing the content forces a new CRL number at once, which replaces CRLs from before the restore.
-		state.CRL, state.CRLNumber = nil, epoch<<epochBits|state.LastCRL().Number&(1<<epochBits-1)
+		// A cluster may have taken over the numbers of a copy, which are in a later epoch than its own.
+		number := state.LastCRL().Number
+		state.CRL, state.CRLNumber = nil, max(epoch, number>>epochBits+1)<<epochBits|number&(1<<epochBits-1)
 		if state.TaintedAt != 0 { // a replica with an older document cannot know whether it has the same taints
 			state.TaintedAt = n.Version
 		}

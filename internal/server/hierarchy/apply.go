@@ -10,6 +10,7 @@ import (
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/replica"
+	"github.com/chancery-project/chancery/internal/server/distribution"
 	"github.com/chancery-project/chancery/rotate/stages"
 )
 
@@ -20,11 +21,14 @@ const retryWrite = 2 * time.Second
 
 // writer is the state of apply between passes.
 type writer struct {
-	doc     *document.Document // that the last pass saw
+	doc     *document.Document  // that the last pass saw
+	crls    distribution.Shared // likewise
 	at      time.Time
 	failed  bool
 	audited map[string]bool // the events of a change that is not stored yet
 	refused error           // the revocation of the last state that could not be followed
+	raising bool            // the change in progress raises the CRL number
+	raised  time.Time       // when one last did
 }
 
 var errUnaudited = errors.New("the authority document changed concurrently")
@@ -36,7 +40,9 @@ func (f *Follower) apply(ctx context.Context, w *writer, now time.Time) {
 	st, before := f.incoming, f.trouble
 	f.mu.Unlock()
 	doc := f.config.Authority.Document()
-	if w.failed && now.Sub(w.at) < retryWrite || !w.failed && st == nil && doc == w.doc && now.Sub(w.at) < heartbeat {
+	crls := f.config.Distribution.Shared()
+	unchanged := st == nil && doc == w.doc && crls == w.crls
+	if w.failed && now.Sub(w.at) < retryWrite || !w.failed && unchanged && now.Sub(w.at) < heartbeat {
 		return
 	}
 	trouble, err := f.write(ctx, w, st, now)
@@ -45,7 +51,7 @@ func (f *Follower) apply(ctx context.Context, w *writer, now time.Time) {
 		without.CRLs, without.Revision = nil, 0
 		_, _ = f.write(ctx, w, &without, now) // the first error is reported
 	}
-	w.doc, w.at, w.failed = doc, now, err != nil
+	w.doc, w.crls, w.at, w.failed = doc, crls, now, err != nil
 	if errors.Is(err, replica.ErrNotDriver) || errors.Is(err, errUnaudited) || ctx.Err() != nil {
 		return
 	}
@@ -99,7 +105,9 @@ func (f *Follower) write(ctx context.Context, w *writer, st *state, now time.Tim
 	if err != nil {
 		return nil, err
 	}
-	clear(w.audited)
+	if clear(w.audited); w.raising {
+		w.raised = now
+	}
 	for _, event := range events {
 		f.config.Logger.Info(event)
 	}
@@ -136,7 +144,15 @@ func (f *Follower) follow(
 	if s.Parent != p { // it is invalid
 		return nil, false, err
 	}
-	events = append(events, steps...)
+	var before []document.IssuerCRL
+	if have != nil {
+		before = have.CRLs
+	}
+	own := c.Distribution.Shared().Own()
+	adopted := adoptEntries(d, s, before, own)
+	raised := raiseNumber(s, own, now.Sub(w.raised) >= reclaimEvery)
+	w.raising = len(raised) > 0
+	events = slices.Concat(events, steps, adopted, raised)
 	return events, changed || len(events) > 0, errors.Join(err, w.refused)
 }
 

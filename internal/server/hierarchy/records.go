@@ -117,6 +117,9 @@ func recordPeer(s *document.DomainState, k key, p peer, version uint64, full boo
 		return changed
 	}
 	refused, most := r.refused, allowance(s, x)
+	if r.twins {
+		refused = twinsText
+	}
 	fits := func(all []document.IssuerCRL) bool {
 		switch n, had := entriesOf(all), entriesOf(x.CRLs); {
 		case len(all) > maxIssuers:
@@ -134,6 +137,11 @@ func recordPeer(s *document.DomainState, k key, p peer, version uint64, full boo
 	for i := range more {
 		more[i].Added, x.Until = version, clock.Later(x.Until, more[i].Until)
 	}
+	more = slices.DeleteFunc(more, func(c document.IssuerCRL) bool {
+		why := checkKeepsEntries(s, x, r, c, now)
+		refused = cmp.Or(refused, why)
+		return why != ""
+	})
 	slices.SortStableFunc(more, func(a, b document.IssuerCRL) int { return a.Entries - b.Entries })
 	crls, took := merge(x.CRLs, more, func(root string) bool { return s.Get(document.KindRoot, root) != nil }, now, fits)
 	if took {

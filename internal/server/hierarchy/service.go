@@ -67,6 +67,7 @@ type key struct{ cluster, account string }
 // peer is what this replica has received from a downstream server.
 type peer struct {
 	streams int
+	links   []*link // of the streams that have reported, the earliest first
 	// A new CRL causes a write in every cluster, and a report one in the parent.
 	reports, crls *rate.Limiter
 
@@ -83,6 +84,7 @@ type received struct {
 	// discarded has the issuers that the stream has stopped reporting. A running CA drops only those that it no longer
 	// needs, such as a prepared one.
 	discarded []string
+	twins     bool // another CA reports under the same name, and crls has those of both
 }
 
 // NewService returns a service. It does nothing until a downstream server connects.
@@ -170,7 +172,13 @@ func (s *Service) leave(p *peer) {
 func (s *Service) receive(ctx context.Context, p *peer, identity string, stream grpc.ServerStream) error {
 	var lists siblings.Lists
 	var generation uint64 // of the bundle that last has verified lists against
-	last := received{identity: identity}
+	last, l := received{identity: identity}, new(link)
+	defer func() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		p.closed(l, time.Now())
+		notify.Wake(s.wake)
+	}()
 	for {
 		var q downstreamv1.FollowRequest
 		if err := stream.RecvMsg(&q); errors.Is(err, io.EOF) {
@@ -203,7 +211,7 @@ func (s *Service) receive(ctx context.Context, p *peer, identity string, stream 
 			}
 		}
 		s.mu.Lock()
-		p.contact, p.received = time.Now().UTC(), new(last)
+		p.heard(l, last, time.Now())
 		s.mu.Unlock()
 		notify.Wake(s.wake)
 	}

@@ -3,18 +3,33 @@ package authority
 import (
 	"crypto/x509"
 	"errors"
+	"fmt"
 	"time"
+
+	"github.com/chancery-project/chancery/ca/document"
 )
 
 var errUndistributed = errors.New("the parent has not confirmed that every cluster has it; see `chancery downstream " +
 	"list` there")
 
-// awaitClusters holds back a prepared issuer while another cluster under a followed parent may lack its CRL, and the
-// issuer in use has time left.
+// awaitClusters holds back a prepared issuer while another cluster of the hierarchy may lack its CRL, and the issuer
+// in use has time left.
 func (a *Keeper) awaitClusters(id string, using *x509.Certificate, now time.Time) error {
-	p := a.stateOf(a.Document()).Parent
-	if p == nil || p.Distributed(id) || now.Before(using.NotBefore) || using.NotAfter.Sub(now) < a.lead(using) {
+	if now.Before(using.NotBefore) || using.NotAfter.Sub(now) < a.lead(using) {
 		return nil
 	}
-	return &pendingError{id, errUndistributed}
+	s := a.stateOf(a.Document())
+	if s.Parent != nil && !s.Parent.Distributed(id) {
+		return &pendingError{id, errUndistributed}
+	}
+	next := s.Get(KindIssuer, id)
+	for i := range s.Downstream {
+		x := &s.Downstream[i]
+		silent := next != nil && x.Contact.Before(next.Created) && now.Sub(x.Contact) > document.SilentAfter
+		loading := x.Report != nil && x.Report.LoadingCRLs
+		if (silent || loading) && x.Counts(now) && s.Revoking(now) {
+			return &pendingError{id, fmt.Errorf("workloads of cluster %s may lack it", s.DownstreamName(x))}
+		}
+	}
+	return nil
 }

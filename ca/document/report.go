@@ -22,7 +22,7 @@ type Report struct {
 	// Applied is the Parent.Revision that all of its live replicas use. It is 0 while Lagging names some that do not.
 	Applied uint64   `json:"applied,omitempty"`
 	Lagging []string `json:"lagging,omitempty"`
-	// LoadingCRLs is set while its Istio sidecars may lack the CRL of an issuer in the state that it has applied.
+	// LoadingCRLs is set while its Istio sidecars or absent agents may lack the CRL of an issuer that it has applied.
 	LoadingCRLs bool `json:"loadingCRLs,omitempty"`
 	// Trouble is why it cannot follow its parent's roots, and Unenforced why its revocations may be incomplete.
 	Trouble    string `json:"trouble,omitempty"`

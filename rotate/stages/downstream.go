@@ -147,7 +147,7 @@ func (v *view) downstreamLacks(x *document.DownstreamServer, needed uint64) (lin
 		return []string{"its server: has not confirmed the newest roots and CRLs; it last reported at " +
 			text.Time(x.Contact)}, true
 	case x.Report.LoadingCRLs && v.r.Phase == document.PhaseDistribute:
-		return []string{loadingCRLs}, false
+		return []string{"Istio's sidecars or absent agents: may lack the CRL of a new issuer"}, false
 	case x.Refused != "" && v.r.Phase == document.PhaseDistribute && v.r.Kind == document.KindRoot &&
 		!slices.ContainsFunc(x.CRLs, func(c document.IssuerCRL) bool { return c.Root == v.r.ToRoot }):
 		return []string{"its server: has no CRL under the new root; " + x.Refused}, false

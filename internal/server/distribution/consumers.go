@@ -56,6 +56,7 @@ func (d *Distributor) consumers() evidence.Config {
 func (d *Distributor) acknowledge(ctx context.Context, doc *authority.Document) error {
 	d.resend() // the document may have CRLs of other clusters
 	d.awaitSiblings(ctx)
+	d.awaitDelivery(ctx)
 	state, since := doc.Domains[d.config.Domain.String()], uint64(0)
 	if state.Rotation != nil {
 		since = state.Rotation.Version

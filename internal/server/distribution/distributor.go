@@ -86,6 +86,7 @@ type Distributor struct {
 	source     *BundleSource
 	bundles    *answers.Bundles
 	sent       *sent
+	delivery   *delivery
 	phase      *acknowledgedPhase
 	siblings   *siblings.Set
 	service    *siblings.Service
@@ -117,7 +118,7 @@ const (
 // Open creates a Distributor. The document's revocations are enforced from this point.
 func Open(c Config) *Distributor {
 	d := &Distributor{config: c, badMarkLog: &rate.Sometimes{Interval: time.Minute}, sent: new(sent)}
-	d.phase = new(acknowledgedPhase)
+	d.phase, d.delivery = new(acknowledgedPhase), new(delivery)
 	d.source = NewBundleSource(BundlesConfig{
 		Domain: c.Domain, Authority: c.Authority, Sealer: c.Sealer, Log: c.Log, Logger: c.Logger,
 	})
@@ -213,6 +214,7 @@ func (d Distributor) Run(ctx context.Context) error {
 		return eachSecond(ctx, func() {
 			d.source.Mind(ctx)
 			d.resend()
+			d.recordDelivery()
 		})
 	})
 	return g.Wait()

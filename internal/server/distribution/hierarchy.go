@@ -54,8 +54,10 @@ func (h Hierarchy) Unenforced() string {
 // Follows sets the function that reports whether the other clusters may have new issuers that this CA has not heard of.
 func (h Hierarchy) Follows(cutOff func() bool) { h.d.sent.cutOff.Store(&cutOff) }
 
-// LoadingCRLs reports whether Istio's sidecars may still lack the CRL of an issuer that this replica knows.
-func (h Hierarchy) LoadingCRLs() bool { return h.d.sidecarsLoading() }
+// LoadingCRLs reports whether Istio's sidecars or an absent agent may lack the CRL of a known issuer.
+func (h Hierarchy) LoadingCRLs() bool {
+	return h.d.sidecarsLoading() || !distributesRoot(h.d.state()) && h.d.agentLacksCRL()
+}
 
 // Shared is a snapshot of the CRLs that this CA shares. Snapshots with the same content compare as equal.
 type Shared struct {

@@ -53,6 +53,7 @@ func (d Distributor) reselect() bool {
 	s.Gaps = append(s.Gaps, hierarchyGaps(d.state(), now)...)
 	d.sent.selected = next
 	before := d.sent.selection.Swap(s)
+	d.delivery.noteIssuers(before, s, now)
 	if s.Undeclared && len(s.CRLs) > 0 && (before == nil || len(before.CRLs) == 0) {
 		d.config.Logger.Warn(undeclared)
 	}

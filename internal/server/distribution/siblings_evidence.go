@@ -65,17 +65,23 @@ func (d Distributor) recordSiblingCRLs(ctx context.Context) error {
 		}
 		wait, cancel := context.WithTimeout(ctx, announceTime)
 		defer cancel()
-		if d.hub.Wait(wait); ctx.Err() == nil {
-			d.ledger.SetSiblingCRLs(next)
-			recorded = next
+		if d.hub.Wait(wait); ctx.Err() != nil || d.recordDelivery() && !distributesRoot(d.state()) {
+			return
 		}
+		d.delivery.mu.Lock()
+		d.delivery.siblings, recorded = next, next
+		d.delivery.mu.Unlock()
+		d.recordDelivery()
 	})
 }
 
-// CheckIssuer implements authority.Siblings. It also waits for this CA's own sidecars.
+// CheckIssuer implements authority.Siblings. It also waits for this CA's own sidecars and absent agents.
 func (s Siblings) CheckIssuer(next *authority.Authority) error {
 	if s.d.sidecarsLoading() {
 		return errSidecarsLoading
+	}
+	if s.d.agentLacksCRL() {
+		return errAgentAbsent
 	}
 	return s.Set().CheckIssuer(s.d.state(), next, time.Now())
 }

@@ -47,7 +47,7 @@ type inputs struct {
 	doc         *document.Document
 	crls        distribution.Shared
 	own, lowest uint64 // the revisions that this replica, and all live ones, have acknowledged
-	loading     bool   // Istio's sidecars in the parent's cluster may lack a CRL
+	loading     bool   // Istio's sidecars or an absent agent in the parent's cluster may lack a CRL
 }
 
 // current returns the signed state.
@@ -137,7 +137,7 @@ func stateOf(in inputs, td trust.Domain, now time.Time) (*state, error) {
 }
 
 // pending lists the issuers of downstream servers whose CRL a replica of the parent, or another cluster, may lack.
-// Sidecars that are still loading CRLs may lack any.
+// Sidecars that are still loading CRLs, and absent agents, may lack any.
 func pending(s *document.DomainState, replicas uint64, now time.Time) (ids []string) {
 	everywhere, revoking := uint64(math.MaxUint64), s.Revoking(now)
 	for i := range s.Downstream {

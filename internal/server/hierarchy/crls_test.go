@@ -109,7 +109,7 @@ func TestAClusterCannotTakeACRLBack(t *testing.T) {
 			t.Errorf("the record has %+v", x)
 		}
 	}
-	if x := p.send("west", listsOf(issuer, 6, 0)); x.CRLs[0].Entries != 0 || x.CRLs[0].Added != changed {
+	if x := p.report(listsOf(issuer, 6, 0)); x.CRLs[0].Entries != 0 || x.CRLs[0].Added != changed {
 		t.Errorf("after a newer CRL, the record has %+v", x)
 	}
 }

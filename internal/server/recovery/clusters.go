@@ -19,6 +19,7 @@ func keepClusters(d, other *document.Document, relation Relation) (kept []string
 		}
 		if bytes.Equal(state.PublicBundleKey(), theirs.PublicBundleKey()) { // a cluster joins one bundle key
 			kept = append(kept, keepJoins(state, theirs, relation)...)
+			keepClusterCRLs(state, theirs)
 		}
 		if !relation.Precedes() { // otherwise an admin has allowed those that only other has forgotten
 			kept = append(kept, keepForgotten(state, theirs)...)
@@ -53,6 +54,24 @@ func keepJoins(s, theirs *document.DomainState, relation Relation) (kept []strin
 		}
 	}
 	return kept
+}
+
+// keepClusterCRLs gives s the newest CRLs of its clusters. One that is forgotten or cut off would not send them again.
+func keepClusterCRLs(s, theirs *document.DomainState) {
+	for _, o := range theirs.Downstream {
+		x := s.DownstreamOf(o.Cluster, o.Account)
+		if x == nil {
+			continue
+		}
+		for _, c := range o.CRLs {
+			i := slices.IndexFunc(x.CRLs, func(have document.IssuerCRL) bool { return have.Issuer == c.Issuer })
+			if i < 0 {
+				x.CRLs = append(x.CRLs, c)
+			} else if c.Supersedes(x.CRLs[i]) {
+				x.CRLs[i] = c
+			}
+		}
+	}
 }
 
 // keepForgotten makes s refuse the servers that theirs has forgotten, unless an admin has added them again since.

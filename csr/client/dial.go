@@ -18,6 +18,7 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/internal/host"
 	"github.com/chancery-project/chancery/internal/pki"
 	"github.com/chancery-project/chancery/internal/pki/endorsement"
 	"github.com/chancery-project/chancery/trust"
@@ -57,6 +58,7 @@ func (c *Client) dial(a Address, own *trust.Identity, untrusted *atomic.Pointer[
 }
 
 func (c *Client) open(a Address, config *tls.Config) (*grpc.ClientConn, error) {
+	dial := host.Dialer(new(net.Dialer))
 	target, options := "passthrough:///"+a.Addr, []grpc.DialOption{grpc.WithNoProxy(), grpc.WithAuthority(a.Name),
 		grpc.WithContextDialer(func(ctx context.Context, addr string) (net.Conn, error) {
 			ctx, cancel := context.WithTimeout(ctx, connectTime) // an address may drop all packets
@@ -64,7 +66,7 @@ func (c *Client) open(a Address, config *tls.Config) (*grpc.ClientConn, error) {
 			if c.config.Dial != nil {
 				return c.config.Dial(ctx, addr)
 			}
-			return new(net.Dialer).DialContext(ctx, "tcp", addr)
+			return dial(ctx, "tcp", addr)
 		}),
 	}
 	if ViaProxy(a.Name) {

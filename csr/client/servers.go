@@ -13,6 +13,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/chancery-project/chancery/internal/host"
 )
 
 const (
@@ -80,7 +82,7 @@ func lookup(ctx context.Context, r *net.Resolver, name string) ([]Address, error
 // Find returns the addresses of all names in the order to try them: random, so that a fleet spreads over the current
 // servers, with avoided ones last. It also returns the failed lookups, for which it uses the last known addresses.
 func (s *Servers) Find(ctx context.Context) ([]Address, Failures) {
-	all, failed := s.known.resolve(ctx, cmp.Or(s.Resolver, net.DefaultResolver), s.Names)
+	all, failed := s.known.resolve(ctx, cmp.Or(s.Resolver, host.Resolver()), s.Names)
 	return s.order(all), failed
 }
 

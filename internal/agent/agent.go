@@ -40,6 +40,11 @@ type mode interface {
 // Serve runs an agent as the main job of this process, until ctx is canceled.
 func Serve(ctx context.Context, s *Settings, logger *slog.Logger) error {
 	boundGarbage(ctx)
+	return Run(ctx, s, logger)
+}
+
+// Run is like Serve, but leaves the settings of the process alone.
+func Run(ctx context.Context, s *Settings, logger *slog.Logger) error {
 	if s.Machine != nil {
 		if _, err := s.LoadEnrollment(); err != nil {
 			return err

@@ -5,11 +5,13 @@ import (
 	"fmt"
 	"net"
 	"syscall"
+
+	"github.com/chancery-project/chancery/internal/host"
 )
 
 // Listen listens on the TCP address from a config field.
 func Listen(field, address string) (net.Listener, error) {
-	l, err := net.Listen("tcp", address)
+	l, err := host.Listen("tcp", address)
 	if errors.Is(err, syscall.EADDRINUSE) {
 		return nil, fmt.Errorf("%s: %s is in use; stop the process that listens there, or choose another address",
 			field, address)

@@ -12,6 +12,7 @@ import (
 	"github.com/chancery-project/chancery/ca/keys/kms"
 	"github.com/chancery-project/chancery/ca/keys/kube"
 	"github.com/chancery-project/chancery/ca/keys/pkcs11"
+	"github.com/chancery-project/chancery/internal/host"
 )
 
 // KeysConfig selects where new private keys are created and stored.
@@ -143,6 +144,9 @@ func (p *KeySettings) Open(ctx context.Context, sealer *keys.Sealer, logger *slo
 	case p.opened != nil:
 		store = p.opened
 	case p.config.Secrets != nil:
+		if standIn, ok := host.StandIn[KeyStore](p.config.Secrets.Namespace); ok {
+			return standIn, nil
+		}
 		store, err = kube.Open(kube.Config{
 			Namespace: p.config.Secrets.Namespace, Kubeconfig: p.config.Secrets.Kubeconfig, Sealer: sealer,
 		})

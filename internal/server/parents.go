@@ -25,6 +25,7 @@ import (
 	"github.com/chancery-project/chancery/ca/parent/vault"
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/csr/client"
+	"github.com/chancery-project/chancery/internal/host"
 	"github.com/chancery-project/chancery/internal/kube"
 	"github.com/chancery-project/chancery/internal/pki/endorsement"
 	"github.com/chancery-project/chancery/internal/process"
@@ -295,6 +296,11 @@ func (p *ParentSettings) web() (renewal.Parent, error) { return p.webFor(trust.D
 
 // webFor creates the parents that are called over HTTPS.
 func (p *ParentSettings) webFor(td trust.Domain) (renewal.Parent, error) {
+	if f := p.config.Vault; f != nil {
+		if standIn, ok := host.StandIn[renewal.Parent](f.Address); ok {
+			return standIn, nil
+		}
+	}
 	if f := p.config.CFSSL; f != nil {
 		return cfssl.New(cfssl.Config{
 			Address: f.Address, Roots: f.Roots, Label: f.Label, Profile: f.Profile, KeyFile: f.AuthKeyFile,

@@ -12,6 +12,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/host"
 	"github.com/chancery-project/chancery/internal/sys"
 )
 
@@ -53,12 +54,12 @@ func ListenWithLock(path, lockFile string) (net.Listener, error) {
 		sys.Unlock(lock)
 		return nil, err
 	}
-	return &listener{UnixListener: ln, path: path, lock: lock}, nil
+	return &listener{Listener: ln, path: path, lock: lock}, nil
 }
 
 // listener holds its socket's lock.
 type listener struct {
-	*net.UnixListener
+	net.Listener
 	path   string
 	lock   *os.File
 	remove sync.Once
@@ -71,7 +72,7 @@ func (l *listener) Addr() net.Addr { return &net.UnixAddr{Name: l.path, Net: "un
 // each.
 func (l *listener) Close() error {
 	l.remove.Do(func() { sys.Remove(l.path) })
-	return errors.Join(l.UnixListener.Close(), ignoreClosed(sys.Unlock(l.lock)))
+	return errors.Join(l.Listener.Close(), ignoreClosed(sys.Unlock(l.lock)))
 }
 
 // ignoreClosed makes a second Close of the lock no error, besides the listener's own.
@@ -98,9 +99,12 @@ func hold(path string) (*os.File, error) {
 	return nil, fmt.Errorf("locking %s: %w", path, err)
 }
 
-func bind(path string) (*net.UnixListener, error) {
+func bind(path string) (net.Listener, error) {
 	if err := removeStale(path); err != nil {
 		return nil, fmt.Errorf("listening on socket %s: %w", path, err)
+	}
+	if host.IsSimulated() {
+		return host.Listen("unix", path)
 	}
 	var ln *net.UnixListener
 	err := sys.At(path, func(name string) (err error) {

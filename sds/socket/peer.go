@@ -137,20 +137,33 @@ type Info struct {
 // AuthType names the kind of authentication.
 func (Info) AuthType() string { return "unix_peercred" }
 
-func peerOfConn(c net.Conn) (Peer, error) {
+// simulatedConn is a connection of a simulated host, which takes the place of the kernel.
+type simulatedConn interface{ PeerCredentials() sys.Credentials }
+
+func credentialsOf(c net.Conn) (cred sys.Credentials, err error) {
+	if simulated, ok := c.(simulatedConn); ok {
+		return simulated.PeerCredentials(), nil
+	}
 	sc, ok := c.(*net.UnixConn)
 	if !ok {
-		return Peer{}, fmt.Errorf("connection of type %T is not a Unix socket; cannot identify its peer", c)
+		return cred, fmt.Errorf("connection of type %T is not a Unix socket; cannot identify its peer", c)
 	}
 	raw, err := sc.SyscallConn()
 	if err != nil {
-		return Peer{}, fmt.Errorf("reading peer credentials: %w", err)
+		return cred, fmt.Errorf("reading peer credentials: %w", err)
 	}
-	var cred sys.Credentials
 	var credErr error
 	err = raw.Control(func(fd uintptr) { cred, credErr = sys.PeerCredentials(fd) })
 	if err := errors.Join(err, credErr); err != nil {
-		return Peer{}, fmt.Errorf("reading peer credentials: %w", err)
+		return cred, fmt.Errorf("reading peer credentials: %w", err)
+	}
+	return cred, nil
+}
+
+func peerOfConn(c net.Conn) (Peer, error) {
+	cred, err := credentialsOf(c)
+	if err != nil {
+		return Peer{}, err
 	}
 	p := Peer{UID: cred.UID, GID: cred.GID, PID: cred.PID, unverified: cred.Unverified}
 	if cred.PIDFD >= 0 {

@@ -13,6 +13,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/host"
 	"github.com/chancery-project/chancery/internal/pki/endorsement"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/spiffebundle"
@@ -58,7 +59,7 @@ func NewClient(c ClientConfig) (*Client, error) {
 	if err := c.Relationship.Check(); err != nil {
 		return nil, err
 	}
-	return &Client{config: c, dial: new(net.Dialer).DialContext}, nil
+	return &Client{config: c, dial: host.Dialer(new(net.Dialer))}, nil
 }
 
 // Relationship returns what the client fetches.

@@ -5,13 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"net"
 	"syscall"
 	"time"
 
 	"google.golang.org/grpc"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/internal/host"
 )
 
 // ErrDown means that nothing is listening on the socket.
@@ -27,7 +27,7 @@ func Probe(ctx context.Context, path string) error {
 		}
 		return conn.Close()
 	}
-	conn, err := new(net.Dialer).DialContext(ctx, "unix", path)
+	conn, err := host.Dial(ctx, "unix", path)
 	switch {
 	case err == nil:
 		return conn.Close()

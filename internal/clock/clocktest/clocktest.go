@@ -22,27 +22,39 @@ var clocks sync.Map // of *Clock, by labels
 
 // Clock is a wall clock that starts out right.
 type Clock struct {
+	t      testing.TB
 	labels unsafe.Pointer
 	offset atomic.Int64 // in seconds
 }
 
 // New returns a Clock.
 func New(t testing.TB) *Clock {
-	if err := installed; err != nil {
-		if supported {
-			t.Fatal(err)
-		}
-		t.Skip(err)
-	}
 	defer setLabels(labels())
 	pprof.SetGoroutineLabels(pprof.WithLabels(context.Background(), pprof.Labels("clock", t.Name())))
-	c := &Clock{labels: labels()}
+	c := &Clock{t: t, labels: labels()}
 	clocks.Store(c.labels, c)
 	return c
 }
 
 // Set puts the clock ahead of the right time, or behind it if the offset is negative. Zero corrects it.
-func (c *Clock) Set(offset time.Duration) { c.offset.Store(int64(offset / time.Second)) }
+func (c *Clock) Set(offset time.Duration) {
+	if err := installed; err != nil && supported {
+		c.t.Fatal(err)
+	} else if err != nil {
+		c.t.Skip(err)
+	}
+	c.offset.Store(int64(offset / time.Second))
+}
+
+// Offset returns how far the clock is ahead.
+func (c *Clock) Offset() time.Duration { return time.Duration(c.offset.Load()) * time.Second }
+
+// Current returns the calling goroutine's Clock, or nil.
+func Current() *Clock {
+	c, _ := clocks.Load(labels())
+	clock, _ := c.(*Clock)
+	return clock
+}
 
 // Do calls f with this clock. The goroutines that f starts keep it, but functions of time.AfterFunc do not.
 func (c *Clock) Do(f func()) {

@@ -3,5 +3,5 @@
 //
 // Certificates are verified inside crypto/tls and crypto/x509, where no clock can be injected. The package therefore
 // redirects the call with which time.Now reads the runtime's clock, in the memory of the test process. That works on
-// linux/amd64; elsewhere New skips the test. Goroutines without a Clock are unaffected. Only tests may import it.
+// linux/amd64; elsewhere Set skips the test. Goroutines without a Clock are unaffected. Only tests may import it.
 package clocktest

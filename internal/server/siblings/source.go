@@ -22,6 +22,7 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/durable"
 	"github.com/chancery-project/chancery/csr/client"
+	"github.com/chancery-project/chancery/internal/host"
 	"github.com/chancery-project/chancery/internal/pki"
 	"github.com/chancery-project/chancery/internal/sys"
 	"github.com/chancery-project/chancery/trust"
@@ -284,11 +285,8 @@ func (s *source) connect() (err error) {
 	if s.newest {
 		config.NextProtos = []string{"h2", chanceryv1.ALPNFollowsBundle}
 	}
-	options := []grpc.DialOption{grpc.WithTransportCredentials(credentials.NewTLS(config))}
-	if s.as.Dial != nil {
-		options = append(options, grpc.WithContextDialer(s.as.Dial))
-	}
-	s.conn, err = grpc.NewClient(s.Server, options...)
+	s.conn, err = grpc.NewClient(s.Server, grpc.WithTransportCredentials(credentials.NewTLS(config)),
+		grpc.WithContextDialer(host.GRPCDialer("tcp")))
 	return err
 }
 

@@ -15,6 +15,7 @@ import (
 	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/ca/store/kube"
 	"github.com/chancery-project/chancery/ca/store/postgres"
+	"github.com/chancery-project/chancery/internal/host"
 )
 
 // Settings is a validated Config.
@@ -97,6 +98,9 @@ func (p *Settings) open(ctx context.Context, logger *slog.Logger, create bool) (
 	case p.opened != nil:
 		return p.opened, nil
 	case c.Postgres != nil:
+		if st, ok := host.StandIn[store.Store](c.Postgres.URL); ok {
+			return st, nil
+		}
 		open := postgres.Open
 		if create {
 			open = postgres.Create

@@ -1,0 +1,185 @@
+package world
+
+import (
+	"context"
+	"crypto/rand"
+	"crypto/x509"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/chancery-project/chancery/ca/keys"
+	"github.com/chancery-project/chancery/internal/pki/endorsement"
+	"github.com/chancery-project/chancery/internal/pki/pkitest"
+	"github.com/chancery-project/chancery/trust"
+)
+
+// SourceKinds are the sources of a root. The kinds parent and parent-without-root stand for protocols, whose own tests
+// move each of them to a new root: Vault and cert-manager send their root, and cfssl does not.
+var SourceKinds = []string{
+	"sealed", "key-store", "files", "root-in-files", "parent-files", "parent", "parent-without-root", "parent-chancery",
+	"offline",
+}
+
+// Source is one root, with what a server needs to get issuers under it.
+type Source struct {
+	Switch       // of a key store or a parent, for all replicas
+	Kind, Name   string
+	Root, Signer *pkitest.CA   // nil if the server generates the root
+	Between      []*pkitest.CA // the certificates above a plugged-in signer
+	Above        *CA           // a Chancery that signs issuers, but is not followed
+	Lifetime     time.Duration // of the issuers that it signs
+
+	world *World
+}
+
+// NewSource returns a source of any kind but parent-chancery. Its name is a DNS label that no other source has.
+func (w *World) NewSource(kind, name string) *Source {
+	s := &Source{Kind: kind, Name: name, Lifetime: 7 * 24 * time.Hour, world: w}
+	switch kind {
+	case "sealed":
+	case "key-store":
+		kept := keys.NewMemory()
+		w.standIns.Store(name, func(h *Host) any { return keyStore{kept, path{&h.killed, &h.Keys, &s.Switch}} })
+	case "root-in-files", "offline", "parent-without-root":
+		s.Root = pkitest.New(w.T, "root", nil) // every root has this subject, as after a renewal by cert-manager
+		s.Signer = s.Root
+	case "files", "parent-files", "parent":
+		s.Root = pkitest.New(w.T, "root", nil)
+		s.Signer = pkitest.New(w.T, "middle", s.Root)
+	default:
+		w.T.Fatalf("unknown kind of source %q", kind)
+	}
+	w.standIns.Store(s.address(), func(*Host) any { return s })
+	return s
+}
+
+// IssuerAccount is the service account with which servers ask a Chancery parent for issuers.
+const IssuerAccount = "chancery/server"
+
+// AsSource returns a running CA as a source of the kind parent-chancery. Its config must list IssuerAccount under
+// issuers.
+func (c *CA) AsSource() *Source {
+	s := &Source{Kind: "parent-chancery", Name: c.Name, Above: c, Lifetime: 7 * 24 * time.Hour, world: c.world}
+	s.CopyRoots()
+	data, err := os.ReadFile(s.ServerRoots())
+	c.world.Check(err)
+	roots, err := trust.ParseCertificates(data)
+	c.world.Check(err)
+	s.Root = &pkitest.CA{Cert: roots[0]}
+	return s
+}
+
+// ServerRoots returns the path of the downstream servers' copy of a Chancery parent's roots.
+func (s *Source) ServerRoots() string { return s.Above.Path("copied-roots.pem") }
+
+// CopyRoots copies a Chancery parent's roots.pem and its pin.
+func (s *Source) CopyRoots() { s.world.Check(copyRoots(s.Above.RootsFile(), s.ServerRoots())) }
+
+func copyRoots(from, to string) error {
+	for from, to := range map[string]string{from: to, endorsement.PinFile(from): endorsement.PinFile(to)} {
+		data, err := os.ReadFile(from)
+		if err == nil {
+			err = writeFile(to, string(data))
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// Plugged reports whether the servers read the issuer from files.
+func (s *Source) Plugged() bool { return s.Kind == "files" || s.Kind == "root-in-files" }
+
+// Parented reports whether the servers ask a parent for their issuers.
+func (s *Source) Parented() bool { return strings.HasPrefix(s.Kind, "parent") }
+
+// Key returns the config key of the source, if it has one.
+func (s *Source) Key() string {
+	switch {
+	case s.Plugged():
+		return "issuer"
+	case s.Parented():
+		return "parent"
+	case s.Kind == "key-store":
+		return "keys"
+	}
+	return ""
+}
+
+func (s *Source) address() string { return "https://" + s.Name + ".test" }
+
+// config returns the value of Key.
+func (s *Source) config() string {
+	switch {
+	case s.Plugged():
+		return "{cacerts: ca}"
+	case s.Kind == "parent-files":
+		return fmt.Sprintf("{lifetime: %s, files: {cacerts: %q}}", s.Lifetime, s.directory())
+	case s.Above != nil:
+		return fmt.Sprintf("{lifetime: %s, chancery: {server: %q, serverRoots: %q, cluster: %s, tokenFile: %q}}",
+			s.Lifetime, s.Above.Server(), s.ServerRoots(), Cluster, s.world.TokenFile(IssuerAccount))
+	case s.Parented():
+		return fmt.Sprintf("{lifetime: %s, vault: {address: %q, tokenFile: t}}", s.Lifetime, s.address())
+	}
+	return fmt.Sprintf("{secrets: {namespace: %s, inCluster: true}}", s.Name)
+}
+
+func (s *Source) directory() string { return filepath.Join(s.world.Dir, "source-"+s.Name) }
+
+// RootFile writes the root to a file, and returns its path.
+func (s *Source) RootFile() string {
+	s.world.Check(writeFile(s.directory()+".pem", pkitest.PEM(s.Root)))
+	return s.directory() + ".pem"
+}
+
+// Supply writes the source's files, if it has any: to the given replicas if they are plugged in. The files also have
+// the root of also, unless that is nil.
+func (s *Source) Supply(also *Source, replicas ...*Replica) {
+	var dirs []string
+	for _, r := range replicas {
+		if s.Plugged() {
+			dirs = append(dirs, r.Path("ca"))
+		}
+	}
+	if s.Kind == "parent-files" {
+		dirs = append(dirs, s.directory())
+	}
+	roots := []*pkitest.CA{s.Root}
+	if also != nil {
+		roots = append(roots, also.Root)
+	}
+	for _, dir := range dirs {
+		for name, text := range pkitest.CACerts(append([]*pkitest.CA{s.Signer}, s.Between...), roots...) {
+			s.world.Check(writeFile(filepath.Join(dir, name), text))
+		}
+	}
+}
+
+// Sign implements renewal.Parent. Its clock is the caller's.
+func (s *Source) Sign(ctx context.Context, der []byte) ([]*x509.Certificate, error) {
+	if err := (path{&s.Switch}).pass(ctx, time.Hour); err != nil {
+		return nil, err
+	}
+	csr, err := x509.ParseCertificateRequest(der)
+	if err != nil {
+		return nil, err
+	}
+	signed, err := x509.CreateCertificate(rand.Reader, &x509.Certificate{
+		RawSubject: csr.RawSubject, URIs: csr.URIs, NotBefore: time.Now().Add(-time.Minute),
+		NotAfter: time.Now().Add(s.Lifetime), IsCA: true, BasicConstraintsValid: true, MaxPathLenZero: true,
+		KeyUsage: x509.KeyUsageCertSign | x509.KeyUsageCRLSign,
+	}, s.Signer.Cert, csr.PublicKey, s.Signer.Key)
+	if err != nil {
+		return nil, err
+	}
+	cert, err := x509.ParseCertificate(signed)
+	chain := []*x509.Certificate{cert}
+	if s.Signer != s.Root {
+		chain = append(chain, s.Signer.Cert, s.Root.Cert)
+	}
+	return chain, err
+}

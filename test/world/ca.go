@@ -106,6 +106,18 @@ func (c *CA) Publish(replicas ...*Replica) {
 	c.world.network.route(c.balancer, to)
 }
 
+// Retire kills the programs of a CA's site, and removes its files, so that another CA can have its name.
+func (c *CA) Retire() {
+	for _, h := range c.world.hosts {
+		if h.site == c.Site {
+			h.Kill()
+			c.world.Check(os.RemoveAll(h.Dir))
+			h.killed.Set(Refusing)
+		}
+	}
+	c.world.Check(os.RemoveAll(c.Path("")))
+}
+
 // Server returns the replica's own gRPC address.
 func (r *Replica) Server() string { return net.JoinHostPort(r.Addr.String(), grpcPort) }
 

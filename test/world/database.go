@@ -36,13 +36,14 @@ type SharedStore interface {
 
 func (w *World) newDatabase(name string) *Database {
 	d := &Database{world: w, url: fmt.Sprintf("postgres:///%s?host=%s", name, w.Dir)}
-	d.create(name)
+	d.create()
 	w.standIns.Store(d.url, d.open)
 	w.closers = append(w.closers, func() { d.Direct().Close() })
 	return d
 }
 
-func (d *Database) create(name string) (previous *store.SQLite) {
+func (d *Database) create() (previous *store.SQLite) {
+	name := fmt.Sprint("store-", d.world.newAddress())
 	st, err := store.CreateSQLite(context.Background(), filepath.Join(d.world.Dir, name+".db"))
 	d.world.Check(err)
 	return d.current.Swap(st)
@@ -52,9 +53,7 @@ func (d *Database) create(name string) (previous *store.SQLite) {
 func (d *Database) Direct() *store.SQLite { return d.current.Load() }
 
 // Lose replaces the store with an empty one, also for running servers.
-func (d *Database) Lose() {
-	d.create(fmt.Sprint("empty-", d.world.newAddress())).Close()
-}
+func (d *Database) Lose() { d.create().Close() }
 
 func (d *Database) open(h *Host) any {
 	c := &connection{d: d, route: path{&h.killed, &h.Store, &d.Switch}}

@@ -35,6 +35,8 @@ type X509View struct {
 	Key   []byte                         // PKCS #8
 	Roots map[string][]*x509.Certificate // by trust domain
 	CRLs  []*x509.RevocationList
+
+	LeafSince time.Time // when the workload first got this certificate
 }
 
 func parseX509(r *workload.X509SVIDResponse) (v *X509View, err error) {

@@ -105,7 +105,7 @@ func (w *Workload) connect(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(withHeader(ctx))
 	defer cancel()
 	failed := make(chan error, 2)
-	go func() { failed <- follow(ctx, client.FetchX509SVID, parseX509, &w.x509) }()
+	go func() { failed <- follow(ctx, client.FetchX509SVID, w.parseX509, &w.x509) }()
 	go func() { failed <- follow(ctx, client.FetchJWTBundles, parseJWTKeys, &w.keys) }()
 	select {
 	case <-raw.(*link).closed:
@@ -113,6 +113,18 @@ func (w *Workload) connect(ctx context.Context) error {
 	case err := <-failed:
 		return err
 	}
+}
+
+func (w *Workload) parseX509(r *workload.X509SVIDResponse) (*X509View, error) {
+	v, err := parseX509(r)
+	if err != nil {
+		return nil, err
+	}
+	v.LeafSince = time.Now()
+	if last := w.X509(); last != nil && last.Leaf().Equal(v.Leaf()) {
+		v.LeafSince = last.LeafSince
+	}
+	return v, nil
 }
 
 func (w *Workload) use(client workload.SpiffeWorkloadAPIClient) {

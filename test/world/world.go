@@ -59,7 +59,11 @@ func Run(t *testing.T, test func(*World)) {
 
 // tempDir prefers memory, because days of syncs are slow on a disk. Its path is short enough for sockets.
 func tempDir(t *testing.T) string {
-	dir, err := os.MkdirTemp("/dev/shm", "world-")
+	parent := "/dev/shm"
+	if strings.HasPrefix(os.TempDir(), parent) {
+		parent = os.TempDir()
+	}
+	dir, err := os.MkdirTemp(parent, "world-")
 	if err != nil {
 		dir, err = os.MkdirTemp("", "world-")
 	}

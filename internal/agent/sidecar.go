@@ -52,6 +52,7 @@ func (s *sidecar) pages() map[string]func() string {
 }
 
 func (s *sidecar) run(ctx context.Context) error {
+	defer close(s.keeper.stopped)
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return s.keeper.Run(ctx) })
 	g.Go(func() error { return s.policies.run(ctx) })

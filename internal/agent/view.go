@@ -88,13 +88,15 @@ func (v *views) current() (*sds.View, <-chan struct{}) {
 	if v.changed == nil {
 		v.changed = make(chan struct{})
 		go func(changed chan struct{}) { // runs until the next change
-			defer close(changed)
 			select {
+			case <-k.stopped:
+				return
 			case <-v.evicted:
 			case <-renewed:
 			case <-in.federated:
 			case <-in.named:
 			}
+			close(changed)
 		}(v.changed)
 	}
 	return v.make(in), v.changed

@@ -78,17 +78,20 @@ func (s *Source) ServerRoots() string { return s.Above.Path("copied-roots.pem") 
 // CopyRoots copies a Chancery parent's roots.pem and its pin.
 func (s *Source) CopyRoots() { s.world.Check(copyRoots(s.Above.RootsFile(), s.ServerRoots())) }
 
+// copyRoots also copies the pin, which a state in an early format lacks.
 func copyRoots(from, to string) error {
-	for from, to := range map[string]string{from: to, endorsement.PinFile(from): endorsement.PinFile(to)} {
-		data, err := os.ReadFile(from)
-		if err == nil {
-			err = writeFile(to, string(data))
-		}
-		if err != nil {
-			return err
-		}
+	if err := copyFile(endorsement.PinFile(from), endorsement.PinFile(to)); err != nil && !os.IsNotExist(err) {
+		return err
 	}
-	return nil
+	return copyFile(from, to)
+}
+
+func copyFile(from, to string) error {
+	data, err := os.ReadFile(from)
+	if err != nil {
+		return err
+	}
+	return writeFile(to, string(data))
 }
 
 // Plugged reports whether the servers read the issuer from files.

@@ -3,6 +3,8 @@ package world
 import (
 	"context"
 	"net"
+	"runtime"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -81,8 +83,10 @@ func (w *Workload) FetchJWT(ctx context.Context) (string, error) {
 	return resp.GetSvids()[0].GetSvid(), nil
 }
 
+// withHeader also names the workload's verifier, without which a rotation to ML-DSA waits for it.
 func withHeader(ctx context.Context) context.Context {
-	return metadata.AppendToOutgoingContext(ctx, "workload.spiffe.io", "true")
+	verifier := "go/" + strings.TrimPrefix(runtime.Version(), "go")
+	return metadata.AppendToOutgoingContext(ctx, "workload.spiffe.io", "true", "chancery-verifier", verifier)
 }
 
 // connect follows the agent's streams for as long as one connection lasts. Only a malformed response is an error.

@@ -4,48 +4,31 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/netip"
 	"sync"
 	"testing"
 	"time"
-
-	"google.golang.org/grpc/test/bufconn"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/csr/client"
-	"github.com/chancery-project/chancery/internal/server/stores"
+	"github.com/chancery-project/chancery/test/world"
 	"github.com/chancery-project/chancery/trust"
 )
-
-// addServer starts a second replica at 192.0.2.11, with its own route to the store.
-func (m *outageMesh) addServer(route *faultyStore) *Server {
-	settings := m.settings(1)
-	settings.stateStore = stores.Using(settings.stateStore, route)
-	s := must(Open(m.t.Context(), settings, m.logger("ca-1")))
-	s.listener, s.metrics, s.admin = m.network.listen("192.0.2.11:8443"), bufconn.Listen(1), bufconn.Listen(1)
-	m.background(func(ctx context.Context) error {
-		defer s.Close()
-		return s.Run(ctx, nil)
-	})
-	m.servers = append(m.servers, s)
-	m.dns.addresses.Store(&[]netip.Addr{netip.MustParseAddr("192.0.2.10"), netip.MustParseAddr("192.0.2.11")})
-	m.within(time.Minute, m.ready)
-	return s
-}
 
 // One replica loses the store and misses a revocation. It is named until it has caught up, and it stops issuing when
 // an agent shows it a newer mark.
 func TestCutOffReplicaStopsOnceItIsBehind(t *testing.T) {
-	eachFault(t, func(t *testing.T, f fault) {
-		m := newOutageMesh(t, 1, "", nil)
+	eachFault(t, func(t *testing.T, w *world.World, f world.Fault) {
+		m := newOutageCA(w, 2)
+		first, second := m.Replicas[0], m.Replicas[1]
+		m.Publish(first) // for the pod
 		m.start()
-		route := &faultyStore{Store: &m.store}
-		a, b := m.servers[0], m.addServer(route)
+		m.Publish()
+		a, b, route := m.servers[0], m.servers[1], &second.Store
 		// atB asks only the second replica, like a new pod that has no mark.
 		onlyB := m.clientConfig()
-		onlyB.Servers = []string{"192.0.2.11:8443"}
+		onlyB.Servers = []string{second.Server()}
 		atB := func() (x509Err, jwtErr error) {
 			ctx, cancel := context.WithTimeout(t.Context(), 15*time.Second)
 			defer cancel()
@@ -60,13 +43,13 @@ func TestCutOffReplicaStopsOnceItIsBehind(t *testing.T) {
 			}
 			return nil
 		}
-		route.set(f)
+		route.Set(f)
 		time.Sleep(time.Minute)
 		version, _, mac := b.authority.Mark()
 		b.distributor.Agents().TakeMark(t.Context(), &chanceryv1.DocumentMark{Version: version + 100, Mac: mac},
 			func() bool { return true })
 		time.Sleep(time.Minute)
-		m.check(bIssues()) // neither the outage nor a forged mark stops it
+		m.Check(bIssues()) // neither the outage nor a forged mark stops it
 
 		must(a.authority.Revoke(t.Context(), authority.Revocation{
 			Predicate: authority.Predicate{SPIFFEID: "spiffe://cluster.local/ns/foo/sa/db"}, Time: time.Now(), Actor: "test",
@@ -77,10 +60,10 @@ func TestCutOffReplicaStopsOnceItIsBehind(t *testing.T) {
 		}
 		// A client that has synced with the first replica renews at the second.
 		roaming := onlyB
-		roaming.Servers = []string{"chancery.test.:8443"}
+		roaming.Servers = []string{m.Server()}
 		c, synced := client.New(roaming), make(chan struct{})
-		m.dns.addresses.Store(&[]netip.Addr{netip.MustParseAddr("192.0.2.10")})
-		stop := m.background(func(ctx context.Context) error {
+		m.Publish(first)
+		stop := m.Background(func(ctx context.Context) error {
 			return c.Sync(ctx, client.SyncConfig{
 				Apply: func(*trust.Bundle) error { return nil }, Connected: sync.OnceFunc(func() { close(synced) }),
 				Served: func() ([]*trust.Identity, <-chan struct{}) { return nil, nil },
@@ -89,17 +72,17 @@ func TestCutOffReplicaStopsOnceItIsBehind(t *testing.T) {
 		<-synced
 		time.Sleep(time.Second)
 		stop()
-		m.dns.addresses.Store(&[]netip.Addr{netip.MustParseAddr("192.0.2.11")})
-		m.check(bIssues())
+		m.Publish(second)
+		m.Check(bIssues())
 		time.Sleep(time.Minute) // for the client to resolve the name again
 		if _, _, err := c.Issue(t.Context(), must(ca.GenerateKey(ca.P256))); err == nil {
 			t.Error("the call that brought the newer mark was served")
 		}
-		m.dns.addresses.Store(&[]netip.Addr{netip.MustParseAddr("192.0.2.10"), netip.MustParseAddr("192.0.2.11")})
-		m.throughout(time.Now().Add(10*time.Minute), bRefuses, a.ready, m.agentWorks, m.issues, m.signsJWTs)
-		route.set(working)
+		m.Publish()
+		m.Throughout(time.Now().Add(10*time.Minute), bRefuses, a.ready, m.podsWork, m.issues, m.signsJWTs)
+		route.Set(world.Working)
 		m.recovers(3 * time.Minute)
-		m.check(bIssues())
+		m.Check(bIssues())
 		if p := a.distributor.Problems(); len(p) > 0 {
 			t.Errorf("after the outage the status reports %v", p)
 		}

@@ -1,12 +1,9 @@
 package server
 
 import (
-	"context"
 	"crypto/x509"
 	"errors"
 	"fmt"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -16,33 +13,30 @@ import (
 	"github.com/chancery-project/chancery/internal/pki"
 	"github.com/chancery-project/chancery/internal/pki/pkitest"
 	"github.com/chancery-project/chancery/rotate/staged"
+	"github.com/chancery-project/chancery/test/world"
 	"github.com/chancery-project/chancery/trust"
 )
 
 type testChain = []*pkitest.CA
 
 // plug writes both replicas' files.
-func (m *sourceMesh) plug(chain testChain, roots ...*pkitest.CA) {
-	for i := range 2 {
+func (m *testCA) plug(chain testChain, roots ...*pkitest.CA) {
+	for _, r := range m.Replicas {
 		for name, text := range pkitest.CACerts(chain, roots...) {
-			m.check(os.WriteFile(filepath.Join(m.dir, fmt.Sprint("ca-", i), "ca", name), []byte(text), 0o600))
+			r.Write("ca/"+name, text)
 		}
 	}
 }
 
-// serves returns a condition: each agent's SVID has this chain.
-func (m *sourceMesh) serves(chain ...*pkitest.CA) func() error {
-	return func() error {
-		for _, a := range m.agents {
-			id, _ := a.Current()
-			same := func(c *x509.Certificate, o *pkitest.CA) bool { return c.Equal(o.Cert) }
-			if !slices.EqualFunc(id.Chain[1:], chain, same) {
-				return fmt.Errorf("an agent's chain has %d certificates, the last from %q", len(id.Chain),
-					id.Chain[len(id.Chain)-1].Issuer)
-			}
+// serves holds if each SVID has this chain.
+func (m *testCA) serves(chain ...*pkitest.CA) func() error {
+	same := func(c *x509.Certificate, o *pkitest.CA) bool { return c.Equal(o.Cert) }
+	return m.eachSVID(func(v *world.X509View) error {
+		if n := len(v.Chain); !slices.EqualFunc(v.Chain[1:], chain, same) {
+			return fmt.Errorf("its chain has %d certificates, the last from %q", n, v.Chain[n-1].Issuer)
 		}
 		return nil
-	}
+	})
 }
 
 func crossSign(t *testing.T, of, by *pkitest.CA) *pkitest.CA {
@@ -79,11 +73,6 @@ var crossForms = map[string]func(t *testing.T, old, next *pkitest.CA) (first, on
 	},
 }
 
-// startCrossMesh starts a mesh whose plugged-in issuer has a chain to a root.
-func startCrossMesh(t *testing.T, first testChain, root *pkitest.CA) *sourceMesh {
-	return startSourceMesh(t, &source{kind: "files", name: "old", root: root, signer: first[0], between: first[1:]}, "")
-}
-
 // Each form takes the three steps, or all at once, or is rolled back. Both replicas restart in each phase. The agents
 // accept each other throughout, and so does a client that never renews.
 func TestEveryFormOfCrossSigning(t *testing.T) {
@@ -91,11 +80,12 @@ func TestEveryFormOfCrossSigning(t *testing.T) {
 	for name, form := range crossForms {
 		for _, way := range []string{"steps", "at once", "rollback", "abort"} {
 			t.Run(name+"/"+way, func(t *testing.T) {
-				sourceTest(t, way == "steps" && (name == "issuer key" || name == "new root"), func(t *testing.T) {
+				quick := way == "steps" && (name == "issuer key" || name == "new root")
+				sourceTest(t, quick, func(t *testing.T, w *world.World) {
 					old, next := pkitest.New(t, "old", nil), pkitest.New(t, "new", nil)
 					first, one, two, last := form(t, old, next)
-					m := startCrossMesh(t, first, old)
-					defer m.watchPeers()()
+					m := startFrom(w, plugged(w, old, first...))
+					defer m.Always(m.podsWork)()
 					m.holdPhases()
 					if way == "at once" {
 						m.plug(two, next)
@@ -107,10 +97,10 @@ func TestEveryFormOfCrossSigning(t *testing.T) {
 						last = first
 						m.plug(first, old)
 					}
-					m.within(4*sourceTTL, func() error { m.release(); return m.inPhase("")() })
-					m.within(sourceTTL, m.trustsOnly(pki.ID(stays.Cert)))
+					m.Within(4*sourceTTL, func() error { m.release(); return m.inPhase("")() })
+					m.Within(sourceTTL, m.trustsOnly(pki.ID(stays.Cert)))
 					m.restart()
-					m.within(12*time.Minute, m.serves(last...), m.reports(), m.peersAccept)
+					m.Within(12*time.Minute, m.serves(last...), m.reportsOnly(), m.podsWork)
 				})
 			})
 		}
@@ -118,19 +108,19 @@ func TestEveryFormOfCrossSigning(t *testing.T) {
 }
 
 // runCrossRotation takes a rotation that has started to its last phase, and returns the root that stays.
-func (m *sourceMesh) runCrossRotation(way string, old, next *pkitest.CA, two testChain) (stays *pkitest.CA) {
+func (m *testCA) runCrossRotation(way string, old, next *pkitest.CA, two testChain) (stays *pkitest.CA) {
 	enter := func(phase document.Phase) {
-		m.t.Helper()
+		m.T.Helper()
 		m.release()
-		m.within(4*sourceTTL, m.inPhase(phase))
+		m.Within(4*sourceTTL, m.inPhase(phase))
 		m.restart()
 	}
-	m.within(time.Minute, m.inPhase(document.PhasePrepare))
+	m.Within(time.Minute, m.inPhase(document.PhasePrepare))
 	enter(document.PhaseDistribute)
 	if way != "at once" {
 		m.plug(two, old, next)
 	}
-	m.within(3*sourceTTL, func() error {
+	m.Within(3*sourceTTL, func() error {
 		if m.state().Successor() == nil {
 			return errors.New("there is no successor")
 		}
@@ -156,78 +146,74 @@ func (m *sourceMesh) runCrossRotation(way string, old, next *pkitest.CA, two tes
 	return stays
 }
 
-// startRecertified starts a mesh whose issuer expires after a time, and returns that key's certificate from a new root.
-func startRecertified(t *testing.T, expiry time.Duration) (m *sourceMesh, old, next, again *pkitest.CA) {
+// startRecertified starts a CA whose issuer expires after a time, and returns that key's certificate from a new root.
+func startRecertified(w *world.World, expiry time.Duration) (m *testCA, old, next, again *pkitest.CA) {
+	t := w.T
 	old, next = pkitest.New(t, "old", nil), pkitest.New(t, "new", nil)
 	issuer := pkitest.New(t, "issuer", old, func(s *pkitest.Spec) { s.NotAfter = time.Now().Add(expiry) })
-	return startCrossMesh(t, testChain{issuer}, old), old, next, crossSign(t, issuer, next)
+	return startFrom(w, plugged(w, old, issuer)), old, next, crossSign(t, issuer, next)
 }
 
 // No consumer can show which of a key's certificates it has, so the old root stays until its leaves have expired. The
 // key's one CRL lists the serials from both certificates, and outlasts the first.
 func TestOneKeyWithTwoCertificates(t *testing.T) {
-	sourceTest(t, false, func(t *testing.T) {
-		m, old, next, again := startRecertified(t, 30*time.Minute)
-		defer m.watchPeers()()
+	sourceTest(t, false, func(t *testing.T, w *world.World) {
+		m, old, next, again := startRecertified(w, 30*time.Minute)
+		defer m.Always(m.podsWork)()
 		revoke := func(leaf *x509.Certificate) func() error {
 			serial := fmt.Sprintf("%x", leaf.SerialNumber.Bytes())
 			must(m.servers[0].authority.Revoke(t.Context(), document.Revocation{
 				Predicate: document.Predicate{Serial: serial}, Time: time.Now(), Until: new(time.Now().Add(time.Hour)),
 			}))
-			return func() error {
-				if id, _ := m.agents[0].Current(); id.Bundle.CRLs().Check(leaf) == nil {
-					return fmt.Errorf("%s is on no CRL", serial)
-				}
-				return nil
-			}
+			return m.revokes(leaf)
 		}
 		earlier := revoke(must(m.issue(time.Minute)))
-		m.within(time.Minute, earlier)
+		m.Within(time.Minute, earlier)
 		m.plug(testChain{again}, old, next)
-		m.within(2*sourceTTL, m.inPhase(document.PhaseReissue))
+		m.Within(2*sourceTTL, m.inPhase(document.PhaseReissue))
 		m.plug(testChain{again}, next)
-		m.within(time.Minute, func() error {
+		m.Within(time.Minute, func() error {
 			if gates := fmt.Sprint(m.servers[0].rotation.Status().Gates); !strings.Contains(gates, "keeps its key") {
 				return errors.New(gates)
 			}
 			return nil
 		})
-		m.within(3*sourceTTL, m.trustsOnly(pki.ID(next.Cert)), m.inPhase(""), m.serves(again))
-		m.throughout(m.began.Add(35*time.Minute), m.peersAccept, m.ready)
-		m.within(time.Minute, earlier, revoke(must(m.issue(time.Minute))))
+		m.Within(3*sourceTTL, m.trustsOnly(pki.ID(next.Cert)), m.inPhase(""), m.serves(again))
+		m.Throughout(m.Began.Add(35*time.Minute), m.podsWork, m.ready)
+		m.Within(time.Minute, earlier, revoke(must(m.issue(time.Minute))))
 	})
 }
 
 func TestALongLeafKeepsTheOldRootOfASharedKey(t *testing.T) {
-	sourceTest(t, false, func(t *testing.T) {
-		m, _, next, again := startRecertified(t, 7*day)
+	sourceTest(t, false, func(t *testing.T, w *world.World) {
+		m, _, next, again := startRecertified(w, 7*day)
 		leaf := must(m.issue(20 * time.Minute))
 		m.plug(testChain{again}, next)
-		m.within(2*sourceTTL, func() error { // the client acknowledges the new root by calling again
+		m.Within(2*sourceTTL, func() error { // the client acknowledges the new root by calling again
 			time.Sleep(10 * time.Second)
 			must(m.issue(time.Minute))
 			return m.inPhase(document.PhaseReissue)()
 		})
-		m.throughout(leaf.NotAfter, m.inPhase(document.PhaseReissue))
-		m.within(time.Hour, m.inPhase(""))
+		m.Throughout(leaf.NotAfter, m.inPhase(document.PhaseReissue))
+		m.Within(time.Hour, m.inPhase(""))
 	})
 }
 
-func (m *sourceMesh) compromise(root staged.NewRoot) error {
-	return m.servers[1].rotation.Start(m.t.Context(), "test", staged.Asked{
+func (m *testCA) compromise(root staged.NewRoot) error {
+	return m.rotateAt(1, staged.Asked{
 		Kind: document.KindRoot, Reason: document.ReasonCompromised, NewRoot: root,
 	})
 }
 
 func TestARootThatCertifiedAStolenKeyIsNoSuccessor(t *testing.T) {
-	sourceTest(t, true, func(t *testing.T) {
-		m, old, next, again := startRecertified(t, 7*day)
+	sourceTest(t, true, func(t *testing.T, w *world.World) {
+		m, old, next, again := startRecertified(w, 7*day)
 		m.holdPhases()
 		m.plug(testChain{again}, old, next)
-		m.within(time.Minute, m.inPhase(document.PhasePrepare))
+		m.Within(time.Minute, m.inPhase(document.PhasePrepare))
 		for _, phase := range []document.Phase{document.PhaseDistribute, document.PhaseActivate} {
 			m.release()
-			m.within(3*sourceTTL, m.inPhase(phase), func() error {
+			m.Within(3*sourceTTL, m.inPhase(phase), func() error {
 				if m.state().Successor() == nil {
 					return errors.New("there is no successor")
 				}
@@ -240,14 +226,14 @@ func TestARootThatCertifiedAStolenKeyIsNoSuccessor(t *testing.T) {
 			}
 		}
 		third := pkitest.New(t, "third", nil)
-		m.within(time.Minute, func() error { m.release(); return m.compromise(staged.NewRoot{Certificate: third.Cert}) })
+		m.Within(time.Minute, func() error { m.release(); return m.compromise(staged.NewRoot{Certificate: third.Cert}) })
 		for _, a := range m.state().Authorities {
 			if (a.Tainted == nil) != (a.ID == pki.ID(third.Cert)) {
 				t.Errorf("%s %s under %s has the taint %v", a.Kind, a.ID, a.RootID(), a.Tainted)
 			}
 		}
 		m.plug(testChain{crossSign(t, again, third)}, third)
-		m.within(time.Minute, m.reports("issuer-files.unusable", "given up as compromised"))
+		m.Within(time.Minute, m.reportsOnly("issuer-files.unusable", "given up as compromised"))
 		if m.state().Successor() != nil {
 			t.Error("the tainted key is the successor")
 		}
@@ -255,64 +241,61 @@ func TestARootThatCertifiedAStolenKeyIsNoSuccessor(t *testing.T) {
 }
 
 func TestNoCrossCertificateOfATaintedRootIsServed(t *testing.T) {
-	sourceTest(t, true, func(t *testing.T) {
+	sourceTest(t, true, func(t *testing.T, w *world.World) {
 		old, next := pkitest.New(t, "old", nil), pkitest.New(t, "new", nil)
-		m := startCrossMesh(t, testChain{pkitest.New(t, "issuer", old)}, old)
-		m.check(m.compromise(staged.NewRoot{Certificate: next.Cert}))
+		m := startFrom(w, plugged(w, old, pkitest.New(t, "issuer", old)))
+		m.Check(m.compromise(staged.NewRoot{Certificate: next.Cert}))
 		chain := testChain{pkitest.New(t, "next issuer", next), crossSign(t, next, old)}
 		m.plug(chain, next)
-		defer m.background(func(ctx context.Context) error {
-			for ; ctx.Err() == nil; time.Sleep(time.Second) {
-				if id, _ := m.agents[0].Current(); len(id.Chain) > 2 {
-					return errors.New("the cross-certificate is served")
-				}
+		defer m.Always(func() error {
+			if len(m.svid().Chain) > 2 {
+				return errors.New("the cross-certificate is served")
 			}
 			return nil
 		})()
-		m.within(3*sourceTTL, m.trustsOnly(pki.ID(next.Cert)), m.inPhase(""), m.serves(chain[0]))
+		m.Within(3*sourceTTL, m.trustsOnly(pki.ID(next.Cert)), m.inPhase(""), m.serves(chain[0]))
 		time.Sleep(sourceTTL)
 	})
 }
 
 func TestACrossCertificateComesAndExpires(t *testing.T) {
-	sourceTest(t, true, func(t *testing.T) {
+	sourceTest(t, true, func(t *testing.T, w *world.World) {
 		root := pkitest.New(t, "root", nil)
 		issuer := pkitest.New(t, "issuer", root)
-		m := startCrossMesh(t, testChain{issuer}, root)
-		defer m.watchPeers()()
+		m := startFrom(w, plugged(w, root, issuer))
+		defer m.Always(m.podsWork)()
 		cross := pkitest.New(t, "", pkitest.New(t, "other", nil), pkitest.Renews(root), func(s *pkitest.Spec) {
 			s.NotBefore, s.NotAfter = time.Now(), time.Now().Add(4*sourceTTL)
 		})
 		m.plug(testChain{issuer, cross}, root)
-		m.within(sourceTTL, m.serves(issuer, cross))
+		m.Within(sourceTTL, m.serves(issuer, cross))
 		time.Sleep(time.Until(cross.Cert.NotAfter))
-		m.within(sourceTTL, m.serves(issuer), m.ready, m.reports())
+		m.Within(sourceTTL, m.serves(issuer), m.ready, m.reportsOnly())
 	})
 }
 
 // An offline root certifies the key that the server already has, and the import brings the root's cross-certificate.
 func TestImportOfTheIssuerKeyUnderANewRoot(t *testing.T) {
-	sourceTest(t, true, func(t *testing.T) {
-		old, next := newSource(t, "offline", "old"), pkitest.New(t, "new", nil)
-		m := startSourceMesh(t, old, "")
-		defer m.watchPeers()()
+	sourceTest(t, true, func(t *testing.T, w *world.World) {
+		old, next := newSource(w, "offline", "old"), pkitest.New(t, "new", nil)
+		m := startFrom(w, old)
+		defer m.Always(m.podsWork)()
 		a := m.servers[0].authority
 		current := must(a.Issuers()).First
 		again := crossSign(t, &pkitest.CA{Cert: current.Certificate(), Key: current.Key}, next)
-		cross := crossSign(t, next, old.root)
-		chain := []*x509.Certificate{again.Cert, cross.Cert, old.root.Cert}
+		cross := crossSign(t, next, old.Root)
+		chain := []*x509.Certificate{again.Cert, cross.Cert, old.Root.Cert}
 		if a.Import(t.Context(), "test", chain) == nil {
 			t.Fatal("the import needs no rotation")
 		}
-		m.check(m.servers[0].rotation.Start(t.Context(), "test", staged.Asked{
+		m.Check(m.rotateAt(0, staged.Asked{
 			Kind: document.KindRoot, Reason: document.ReasonNow, NewRoot: staged.NewRoot{Certificate: next.Cert},
 		}))
-		m.check(a.Import(t.Context(), "test", chain))
-		m.within(4*sourceTTL, m.trustsOnly(pki.ID(next.Cert)), m.inPhase(""), m.serves(again, cross))
+		m.Check(a.Import(t.Context(), "test", chain))
+		m.Within(4*sourceTTL, m.trustsOnly(pki.ID(next.Cert)), m.inPhase(""), m.serves(again, cross))
 		m.restart()
-		id, _ := m.agents[0].Current()
-		onlyOld := must(trust.NewBundle(id.ID.Domain(), 1, []*x509.Certificate{old.root.Cert}))
-		if _, _, err := trust.Verify(id.Chain, onlyOld.Of, time.Now()); err != nil {
+		onlyOld := must(trust.NewBundle(m.domain(), 1, []*x509.Certificate{old.Root.Cert}))
+		if _, _, err := trust.Verify(m.svid().Chain, onlyOld.Of, time.Now()); err != nil {
 			t.Error(err)
 		}
 	})

@@ -7,20 +7,18 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/internal/api/operatorv1"
 	"github.com/chancery-project/chancery/internal/machine/rows"
-	"github.com/chancery-project/chancery/test/process"
+	"github.com/chancery-project/chancery/test/world"
 )
 
 const upgradedMachines = 40 // more than stay in the document once rows are allowed
 
-// upgradedMesh returns a running mesh whose state an earlier release left in format 5, with connected machines.
-func upgradedMesh(t *testing.T, replicas int, config string) *outageMesh {
-	m := newOutageMesh(t, replicas, config, nil)
-	sealer := must(keys.LoadSealer(m.settings(0).State.SealingKey))
-	m.check(replica.Change(t.Context(), m.store.Store, sealer, func(d *document.Document) error {
+// startUpgraded returns a running CA whose state an earlier release left in format 5, with connected machines.
+func startUpgraded(w *world.World, replicas int, config ...string) *testCA {
+	m := newOutageCA(w, replicas, config...)
+	m.Check(replica.Change(w.T.Context(), m.Database.Direct(), m.sealer, func(d *document.Document) error {
 		d.SetFormat(5, "a test")
 		d.Machines = map[string]*document.Machine{}
 		for i := range upgradedMachines {
@@ -33,7 +31,7 @@ func upgradedMesh(t *testing.T, replicas int, config string) *outageMesh {
 }
 
 // runMachines lets time pass while every machine is connected to a replica.
-func (m *outageMesh) runMachines(d time.Duration) {
+func (m *testCA) runMachines(d time.Duration) {
 	for end := time.Now().Add(d); time.Now().Before(end); time.Sleep(time.Minute) {
 		for i := range upgradedMachines {
 			m.servers[i%len(m.servers)].machines.Seen(fmt.Sprint("vm", i), "1")
@@ -42,17 +40,17 @@ func (m *outageMesh) runMachines(d time.Duration) {
 }
 
 // formatState describes the stored format, and the features that depend on it.
-func (m *outageMesh) formatState() string {
+func (m *testCA) formatState() string {
 	s := m.servers[0]
 	d := s.authority.Document()
 	return fmt.Sprintf("format %d, machines %d, last seen %v, findings %d", d.Format, rows.Machines.Len(s.rows),
 		!rows.Machines.Get(s.rows, "vm0").LastSeen.IsZero(), len(s.formats.Problems()))
 }
 
-func (m *outageMesh) expectFormat(want string) {
-	m.t.Helper()
+func (m *testCA) expectFormat(want string) {
+	m.T.Helper()
 	if got := m.formatState(); got != want {
-		m.t.Fatalf("after %s: %s; want %s", time.Since(m.began), got, want)
+		m.T.Fatalf("after %s: %s; want %s", time.Since(m.Began), got, want)
 	}
 }
 
@@ -63,12 +61,10 @@ const (
 
 // The longest interval of a server's background work is an hour. The rest depends on lifetimes, which are short here.
 func TestNoBackgroundWorkRaisesTheFormat(t *testing.T) {
-	if !process.Full() {
-		t.Skip("simulates a day; set CHANCERY_FULL=1")
-	}
-	inBubble(t, func(t *testing.T) {
-		m := upgradedMesh(t, 2, "lifetimes: {issuer: 4h}\nprofile: {defaultTTL: 20m, maxTTL: 20m}\n"+
-			"rotation: {rootMaxAge: 10h}\nlogs: {retention: 2h, proofRetention: 3h}\n")
+	onlyInFullSuite(t)
+	inWorld(t, func(t *testing.T, w *world.World) {
+		m := startUpgraded(w, 2, "lifetimes: {issuer: 4h}", "profile: {defaultTTL: 20m, maxTTL: 20m}",
+			"rotation: {rootMaxAge: 10h}", "logs: {retention: 2h, proofRetention: 3h}")
 		m.runMachines(26 * time.Hour) // a JWT key signs for a day
 		m.expectFormat(unfinished)
 		s := m.servers[0]
@@ -82,24 +78,24 @@ func TestNoBackgroundWorkRaisesTheFormat(t *testing.T) {
 				}
 			}
 		}
-		m.within(time.Minute, m.ready, m.agentWorks)
+		m.Within(time.Minute, m.ready, m.podsWork)
 	})
 }
 
 func TestUpgradeAndDowngrade(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
-		m := upgradedMesh(t, 2, "")
+	inWorld(t, func(t *testing.T, w *world.World) {
+		m := startUpgraded(w, 2)
 		change := func(q *operatorv1.ChangeFormatRequest) error {
 			_, err := m.servers[1].formats.Change(t.Context(), q)
 			m.runMachines(2 * time.Minute)
 			return err
 		}
-		m.check(change(&operatorv1.ChangeFormatRequest{DryRun: true}))
+		m.Check(change(&operatorv1.ChangeFormatRequest{DryRun: true}))
 		m.expectFormat(unfinished)
 		for range 2 {
-			m.check(change(&operatorv1.ChangeFormatRequest{Format: 8}))
+			m.Check(change(&operatorv1.ChangeFormatRequest{Format: 8}))
 			m.expectFormat(finished)
-			m.check(change(&operatorv1.ChangeFormatRequest{Format: 5, Downgrade: true}))
+			m.Check(change(&operatorv1.ChangeFormatRequest{Format: 5, Downgrade: true}))
 			m.expectFormat(unfinished)
 		}
 		m.servers[1].formats.Features = nil
@@ -117,8 +113,8 @@ func TestUpgradeAndDowngrade(t *testing.T) {
 }
 
 func TestAConfiguredFeatureRaisesTheFormat(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
-		m := upgradedMesh(t, 2, "machines: {purgeAfter: 30d}\n")
+	inWorld(t, func(t *testing.T, w *world.World) {
+		m := startUpgraded(w, 2, "machines: {purgeAfter: 30d}")
 		m.runMachines(4 * time.Minute)
 		m.expectFormat(finished)
 		_, err := m.servers[0].formats.Change(t.Context(), &operatorv1.ChangeFormatRequest{Format: 5, Downgrade: true})

@@ -7,21 +7,18 @@ import (
 	"encoding/json"
 	"fmt"
 	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 	"time"
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/csr"
-	"github.com/chancery-project/chancery/csr/client"
 	"github.com/chancery-project/chancery/internal/api/downstreamv1"
 	"github.com/chancery-project/chancery/internal/server/hierarchy"
 	"github.com/chancery-project/chancery/rotate/stages"
+	"github.com/chancery-project/chancery/test/world"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -29,80 +26,74 @@ import (
 
 const joinTokenTTL = 2 * time.Minute
 
-func (s *site) tryAdd(name string, replace bool) (*downstreamv1.AddDownstreamResponse, error) {
-	return s.servers[0].downstream.Add(s.t.Context(), "test", &downstreamv1.AddDownstreamRequest{
+func (s *testCA) tryAdd(name string, replace bool) (*downstreamv1.AddDownstreamResponse, error) {
+	return s.servers[0].downstream.Add(s.T.Context(), "test", &downstreamv1.AddDownstreamRequest{
 		Name: name, Replace: replace, TokenLifetime: durationpb.New(joinTokenTTL), IssuerLifetime: durationpb.New(day),
 	})
 }
 
-func (s *site) add(name string, replace bool) *downstreamv1.AddDownstreamResponse {
-	s.t.Helper()
+func (s *testCA) add(name string, replace bool) *downstreamv1.AddDownstreamResponse {
+	s.T.Helper()
 	resp, err := s.tryAdd(name, replace)
-	s.check(err)
+	s.Check(err)
 	return resp
 }
 
 // install creates a CA with the response of the command alone. It does not run yet.
-func (s *site) install(name string, replicas int, added *downstreamv1.AddDownstreamResponse) *site {
-	d := newSite(s.t, name, replicas)
-	d.parent, d.pin, d.joins = s, added.GetPin(), true
-	d.putJoinToken(added.GetJoinToken())
-	d.create([]*x509.Certificate{must(x509.ParseCertificate(added.GetRoot()))})
+func (s *testCA) install(name string, replicas int, added *downstreamv1.AddDownstreamResponse) *testCA {
+	d := newCluster(s.World, name, replicas)
+	d.followAdded(s, added)
+	d.create(must(x509.ParseCertificate(added.GetRoot())))
 	return d
 }
 
-func (s *site) joinTokenFile() string { return filepath.Join(s.dir, "join-token") }
-
-func (s *site) putJoinToken(token string) {
-	s.check(os.WriteFile(s.joinTokenFile(), []byte(token+"\n"), 0o600))
+func (s *testCA) followAdded(parent *testCA, added *downstreamv1.AddDownstreamResponse) {
+	s.followWith(parent, added.GetPin(), "joinTokenFile", s.joinTokenFile())
+	s.putJoinToken(added.GetJoinToken())
 }
 
+func (s *testCA) joinTokenFile() string { return s.Path("join-token") }
+
+func (s *testCA) putJoinToken(token string) { s.Write("join-token", token+"\n") }
+
 // refused returns a condition: a cluster has no issuer, and its server names the reason.
-func (s *site) refused(reason string) func() error {
+func (s *testCA) refused(reason string) func() error {
 	return func() error {
 		if err := s.servers[0].ready(); err == nil || !strings.Contains(err.Error(), reason) {
-			return fmt.Errorf("%s is not refused with %s: %v", s.name, reason, err)
+			return fmt.Errorf("%s is not refused with %s: %v", s.Name, reason, err)
 		}
 		return nil
 	}
 }
 
 // signedTokens returns the source of a cluster's tokens for a parent.
-func (s *site) signedTokens(name, pin string) func(context.Context) (string, error) {
+func (s *testCA) signedTokens(name, pin string) func(context.Context) (string, error) {
 	joined := func() bool { return s.state().Parent != nil }
 	return hierarchy.SignedTokens(name, pin, s.joinTokenFile(), joined, func() (*trust.BundleSigner, error) {
-		sealer := must(keys.LoadSealer(filepath.Join(s.dir, "state.key")))
-		return document.OpenBundleKey(s.state().BundleKey, s.domain(), sealer)
+		return document.OpenBundleKey(s.state().BundleKey, s.domain(), s.sealer)
 	})
-}
-
-func checkRefusal(t *testing.T, err error, want string) {
-	t.Helper()
-	if err == nil || !strings.Contains(err.Error(), want) {
-		t.Errorf("got %v, want an error with %q", err, want)
-	}
 }
 
 func TestAnAddedClusterJoinsAndFollowsARotation(t *testing.T) {
 	t.Parallel()
-	inBubble(t, func(t *testing.T) {
-		parent := startParent(t, 1)
+	inWorld(t, func(t *testing.T, w *world.World) {
+		parent := startParent(w, 1)
 		added := parent.add("east", false)
-		parent.check(parent.reports("east", "has not joined yet")())
+		parent.Check(parent.reports("east", "has not joined yet")())
 		east := parent.install("east", 2, added)
 		east.run()
-		east.within(time.Minute, east.isCurrent)
+		east.Within(time.Minute, east.isCurrent)
 		if left := time.Until(east.issuerExpiry()); left > day {
 			t.Errorf("the issuer lasts %s, but the admin allowed a day", left)
 		}
 
 		// Neither a restart nor a rotation needs the join token, which expires meanwhile.
-		east.check(os.Remove(east.joinTokenFile()))
+		east.Check(os.Remove(east.joinTokenFile()))
 		time.Sleep(joinTokenTTL)
 		east.roll()
-		old, stop := parent.activeRoot(), parent.always(allAccept(parent, east))
+		old, stop := parent.activeRoot(), parent.Always(allAccept(parent, east))
 		parent.rotate(urgently)
-		parent.within(2*hierarchyTTL, distrust(old, parent, east), settled(parent, east))
+		parent.Within(2*hierarchyTTL, distrust(old, parent, east), settled(parent, east))
 		stop()
 		checkNoOverrides(t, parent, east)
 
@@ -121,26 +112,27 @@ func TestAnAddedClusterJoinsAndFollowsARotation(t *testing.T) {
 
 func TestAJoinTokenAdmitsOneCA(t *testing.T) {
 	t.Parallel()
-	inBubble(t, func(t *testing.T) {
-		parent := startParent(t, 1)
+	inWorld(t, func(t *testing.T, w *world.World) {
+		parent := startParent(w, 1)
 		service, outdated := parent.servers[0].downstream, parent.add("east", false)
 		added := parent.add("east", false)
-		east, other := parent.install("east", 1, outdated), parent.install("east", 1, added)
-		call := func(s *site, name, pin string) error {
+		east, other := parent.install("east", 1, outdated), parent.install("east-2nd", 1, added)
+		pin := added.GetPin()
+		call := func(s *testCA, name, pin string) error {
 			_, err := service.Authenticate(t.Context(), must(s.signedTokens(name, pin)(t.Context())))
 			return err
 		}
-		checkRefusal(t, call(east, "east", east.pin), csr.ReasonJoinToken)
+		checkRefusal(t, call(east, "east", pin), csr.ReasonJoinToken)
 		east.putJoinToken(added.GetJoinToken())
-		checkRefusal(t, call(east, "west", east.pin), csr.ReasonJoinToken)
-		checkRefusal(t, call(east, "east", strings.Repeat("0", len(east.pin))), "another parent")
-		east.check(call(east, "east", east.pin))
-		checkRefusal(t, call(other, "east", east.pin), csr.ReasonTokenReplayed)
+		checkRefusal(t, call(east, "west", pin), csr.ReasonJoinToken)
+		checkRefusal(t, call(east, "east", strings.Repeat("0", len(pin))), "another parent")
+		east.Check(call(east, "east", pin))
+		checkRefusal(t, call(other, "east", pin), csr.ReasonTokenReplayed)
 		_, err := parent.tryAdd("east", false)
 		checkRefusal(t, err, "--replace")
 
-		token := must(east.signedTokens("east", east.pin)(t.Context()))
-		otherToken := must(other.signedTokens("east", east.pin)(t.Context()))
+		token := must(east.signedTokens("east", pin)(t.Context()))
+		otherToken := must(other.signedTokens("east", pin)(t.Context()))
 		wrongSignature := token[:strings.LastIndex(token, ".")] + otherToken[strings.LastIndex(otherToken, "."):]
 		for _, bad := range []string{"", added.GetJoinToken(), token[:len(token)/2], wrongSignature} {
 			_, err := service.Authenticate(t.Context(), bad)
@@ -148,25 +140,25 @@ func TestAJoinTokenAdmitsOneCA(t *testing.T) {
 		}
 
 		// The key is good for issuers only.
-		c := parent.clientConfig()
-		c.ID, c.Cluster, c.Token = parent.workload(), csr.JoinedCluster, east.signedTokens("east", east.pin)
-		_, _, err = client.New(c).Issue(t.Context(), must(ca.GenerateKey(ca.P256)))
+		c := parent.callAs(csr.JoinedCluster, "foo", "parent")
+		c.Token = east.signedTokens("east", pin)
+		_, err = parent.request(c)
 		checkRefusal(t, err, csr.ReasonCluster)
 
 		other.putJoinToken(parent.add("west", false).GetJoinToken())
 		time.Sleep(6 * time.Minute)
-		checkRefusal(t, call(other, "west", east.pin), "join token of cluster west expired")
+		checkRefusal(t, call(other, "west", pin), "join token of cluster west expired")
 		_, err = service.Authenticate(t.Context(), token)
 		checkRefusal(t, err, "clock")
 
 		other.putJoinToken(parent.add("west", false).GetJoinToken())
 		must(service.Forget(t.Context(), "test", "west"))
-		checkRefusal(t, call(other, "west", east.pin), "forgotten")
+		checkRefusal(t, call(other, "west", pin), "forgotten")
 		must(service.Allow(t.Context(), "test", "west"))
-		checkRefusal(t, call(other, "west", east.pin), "was not added")
+		checkRefusal(t, call(other, "west", pin), "was not added")
 
 		other.putJoinToken("eyJhbGciOi.secret")
-		_, err = other.signedTokens("west", east.pin)(t.Context())
+		_, err = other.signedTokens("west", pin)(t.Context())
 		if checkRefusal(t, err, "does not hold a join token"); strings.Contains(fmt.Sprint(err), "secret") {
 			t.Errorf("the error quotes the file: %v", err)
 		}
@@ -176,48 +168,47 @@ func TestAJoinTokenAdmitsOneCA(t *testing.T) {
 func TestAJoinedClusterIsForgottenAllowedAndReplaced(t *testing.T) {
 	onlyInFullSuite(t)
 	t.Parallel()
-	inBubble(t, func(t *testing.T) {
-		parent := startParent(t, 1)
+	inWorld(t, func(t *testing.T, w *world.World) {
+		parent := startParent(w, 1)
 		service, added := parent.servers[0].downstream, parent.add("east", false)
 		east := parent.install("east", 1, added)
 		east.run()
-		east.within(time.Minute, east.isCurrent)
+		east.Within(time.Minute, east.isCurrent)
 		must(service.Forget(t.Context(), "test", "east"))
-		east.within(2*time.Minute, east.reports("parent.unfollowed", "forgotten"))
+		east.Within(2*time.Minute, east.reports("parent.unfollowed", "forgotten"))
 		must(service.Allow(t.Context(), "test", "east"))
-		east.within(time.Minute, east.isCurrent)
+		east.Within(time.Minute, east.isCurrent)
 
-		reinstalled := parent.install("east", 1, added)
+		reinstalled := parent.install("east-2nd", 1, added)
 		reinstalled.startReplica(0)
-		reinstalled.within(time.Minute, reinstalled.refused(csr.ReasonTokenReplayed))
+		reinstalled.Within(time.Minute, reinstalled.refused(csr.ReasonTokenReplayed))
 		reinstalled.putJoinToken(parent.add("east", true).GetJoinToken())
-		east.within(2*time.Minute, east.reports("parent.unfollowed", csr.ReasonJoinToken)) // its open stream has closed
-		reinstalled.within(10*time.Minute, reinstalled.servers[0].ready)
-		reinstalled.startAgent()
-		reinstalled.within(time.Minute, reinstalled.isCurrent, allAccept(parent, reinstalled))
+		east.Within(2*time.Minute, east.reports("parent.unfollowed", csr.ReasonJoinToken)) // its open stream has closed
+		reinstalled.Within(10*time.Minute, reinstalled.servers[0].ready)
+		reinstalled.runPod()
+		reinstalled.Within(time.Minute, reinstalled.isCurrent, allAccept(parent, reinstalled))
 	})
 }
 
 func TestARunningCAJoinsWithAToken(t *testing.T) {
 	onlyInFullSuite(t)
 	t.Parallel()
-	inBubble(t, func(t *testing.T) {
-		parent, east := startParent(t, 1), newSite(t, "east", 2)
-		east.create(nil)
+	inWorld(t, func(t *testing.T, w *world.World) {
+		parent, east := startParent(w, 1), newCluster(w, "east", 2)
+		east.create()
 		east.run()
-		defer east.always(allAccept(east))()
+		defer east.Always(allAccept(east))()
 		added := parent.add("east", false)
-		east.parent, east.pin, east.joins = parent, added.GetPin(), true
-		east.putJoinToken(added.GetJoinToken())
+		east.followAdded(parent, added)
 		east.roll()
-		parent.within(2*hierarchyTTL, settled(parent, east))
+		parent.Within(2*hierarchyTTL, settled(parent, east))
 
 		parent.rotate(migrationTo("mesh.example", stages.All))
 		_, err := parent.tryAdd("west", false)
 		checkRefusal(t, err, "is migrating")
-		parent.within(4*hierarchyTTL, settled(parent, east), inDomain("mesh.example", parent, east))
+		parent.Within(4*hierarchyTTL, settled(parent, east), inDomain("mesh.example", parent, east))
 		east.roll()
-		east.within(time.Minute, east.isCurrent)
+		east.Within(time.Minute, east.isCurrent)
 		if got := parent.add("west", false).GetTrustDomain(); got != "mesh.example" {
 			t.Errorf("a new cluster gets the trust domain %s", got)
 		}

@@ -4,6 +4,7 @@ import (
 	"crypto/rand"
 	"crypto/x509"
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 
@@ -15,6 +16,7 @@ import (
 	"github.com/chancery-project/chancery/internal/server/admin/remote"
 	"github.com/chancery-project/chancery/internal/server/clusters"
 	"github.com/chancery-project/chancery/rotate/staged"
+	"github.com/chancery-project/chancery/test/world"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -33,47 +35,38 @@ func TestNoClusterStretchesTheDeadline(t *testing.T) {
 		"the least deadline":  {time.Second, 41 * time.Second, true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			inBubble(t, func(t *testing.T) {
-				parent := startParent(t, 2, "east", "west")
+			inWorld(t, func(t *testing.T, w *world.World) {
+				parent := startParent(w, 2, "east", "west")
 				east, west := parent.join("east", 2), parent.join("west", 1)
-				all, old := []*site{parent, east, west}, parent.activeRoot()
+				all, old := []*testCA{parent, east, west}, parent.activeRoot()
 				for _, s := range all[:2] {
 					if s == east || c.alsoTheParent {
-						s.stores[1].set(refusing)
-						s.stops[1]()
+						s.Replicas[1].Kill()
 					}
 				}
 				time.Sleep(20 * time.Second) // the agents and streams move to the first replicas
-				defer parent.always(allAccept(all...))()
+				defer parent.Always(allAccept(all...))()
 				parent.rotate(staged.Asked{Reason: document.ReasonCompromised, Deadline: c.deadline})
-				parent.within(c.gone, distrust(old, all...))
-				parent.within(2*time.Minute, settled(all...))
+				parent.Within(c.gone, distrust(old, all...))
+				parent.Within(2*time.Minute, settled(all...))
 				checkNoOverrides(t, west)
 			})
 		})
 	}
 }
 
-// callAs returns the config of a client that has a token of one of the parent's clusters.
-func (s *site) callAs(cluster, namespace, account string) client.Config {
-	c := s.clientConfig()
-	c.ID = must(trust.WorkloadID(s.domain(), namespace, account))
-	c.Cluster, c.Token = cluster, s.token(namespace, account)
-	return c
-}
-
-func (s *site) requestIssuer(cluster, account string) error {
+func (s *testCA) requestIssuer(cluster, account string) error {
 	request := must(x509.CreateCertificateRequest(rand.Reader, new(x509.CertificateRequest),
 		must(ca.GenerateKey(ca.P256))))
-	_, err := client.NewParent(s.callAs(cluster, "chancery", account)).SignUnder(s.t.Context(), request, s.activeRoot())
+	_, err := client.NewParent(s.callAs(cluster, "chancery", account)).SignUnder(s.T.Context(), request, s.activeRoot())
 	return err
 }
 
 func TestADownstreamClustersTokensReachNoOtherRole(t *testing.T) {
 	t.Parallel()
-	inBubble(t, func(t *testing.T) {
-		parent := startParent(t, 1, "east", "west")
-		parent.check(parent.requestIssuer("west", "server"))
+	inWorld(t, func(t *testing.T, w *world.World) {
+		parent := startParent(w, 1, "east", "west")
+		parent.Check(parent.requestIssuer("west", "server"))
 		server, key := parent.servers[0], must(ca.GenerateKey(ca.P256))
 		svids := &remote.SVIDs{
 			Settings: must(remote.Parse(remote.Config{
@@ -84,17 +77,17 @@ func TestADownstreamClustersTokensReachNoOtherRole(t *testing.T) {
 		}
 		administer := func(cluster string) error {
 			chain, _, err := client.New(parent.callAs(cluster, "ops", "ci")).Issue(t.Context(), key)
-			parent.check(err)
+			parent.Check(err)
 			caller, err := svids.Authenticate(t.Context(), access.Peer{Chain: chain})
 			if err == nil && caller.Role != access.Admin {
 				return fmt.Errorf("the caller is %+v", caller)
 			}
 			return err
 		}
-		parent.check(administer("Kubernetes"))
+		parent.Check(administer("Kubernetes"))
 		checkRefusal(t, administer("west"), "downstream cluster")
 		svids.OwnClusters = []string{"west"}
-		parent.check(administer("west"))
+		parent.Check(administer("west"))
 
 		t.Log("a forgotten cluster does not return under another account")
 		must(server.downstream.Forget(t.Context(), "test", "west"))
@@ -104,8 +97,8 @@ func TestADownstreamClustersTokensReachNoOtherRole(t *testing.T) {
 		t.Log("with downstreamAccount, a cluster gets only that account's issuers")
 		renewing := parent.callAs("west", "foo", "web")
 		chain, bundle, err := client.New(renewing).Issue(t.Context(), key)
-		parent.check(err)
-		parent.account = "chancery/server"
+		parent.Check(err)
+		parent.listClusters("chancery/server", "east", "west")
 		parent.roll()
 		checkRefusal(t, parent.requestIssuer("west", "other"), "has its own CA")
 		renewing.Token, renewing.Current = nil, func() *trust.Identity {
@@ -123,10 +116,9 @@ func TestADownstreamClustersTokensReachNoOtherRole(t *testing.T) {
 
 func TestOnlyAServerThatHasNeverFollowedRenewsWithoutAnEndorsement(t *testing.T) {
 	t.Parallel()
-	inBubble(t, func(t *testing.T) {
-		parent := startParent(t, 1, "east")
+	inWorld(t, func(t *testing.T, w *world.World) {
+		parent := startParent(w, 1, "east")
 		east := parent.newDownstream("east", 1)
-		pin := east.pin
 		expect := func(when string, want bool) {
 			s := east.servers[0]
 			p := followedParent{root: parent.activeRoot(), unpinned: &parentClients{
@@ -136,20 +128,20 @@ func TestOnlyAServerThatHasNeverFollowedRenewsWithoutAnEndorsement(t *testing.T)
 				t.Errorf("%s: it accepts a parent without an endorsement: %t", when, !want)
 			}
 		}
-		east.link.set(refusing)
+		east.Uplink.Set(world.Refusing)
 		east.startReplica(0)
 		time.Sleep(5 * time.Second)
 		expect("a new installation", false)
-		east.stops[0]()
-		east.link.set(working)
-		east.pin = ""
+		east.Replicas[0].Stop()
+		east.Uplink.Set(world.Working)
+		east.follow(parent, "")
 		east.run()
-		east.link.set(refusing)
-		east.pin = pin
+		east.Uplink.Set(world.Refusing)
+		east.follow(parent, parent.pin())
 		east.roll()
 		expect("the pin was added", true)
-		east.link.set(working)
-		east.within(time.Minute, east.isCurrent)
+		east.Uplink.Set(world.Working)
+		east.Within(time.Minute, east.isCurrent)
 		expect("it follows", false)
 	})
 }
@@ -172,26 +164,25 @@ func TestInvalidDownstreamAccounts(t *testing.T) {
 func TestEveryClusterFollowsToAnMLDSARoot(t *testing.T) {
 	onlyInFullSuite(t)
 	t.Parallel()
-	inBubble(t, func(t *testing.T) {
-		parent := startParent(t, 1, "east")
+	inWorld(t, func(t *testing.T, w *world.World) {
+		parent := startParent(w, 1, "east")
 		east, old := parent.join("east", 1), parent.activeRoot()
-		parent.config = "keys: {svidType: mldsa65}\n"
+		parent.Config["keys"] = "{svidType: mldsa65}"
 		parent.roll()
 		enforceCRLs(parent, east)
-		defer parent.always(allAccept(parent, east))()
+		defer parent.Always(allAccept(parent, east))()
 		parent.rotate(urgently)
-		parent.within(2*hierarchyTTL, distrust(old, parent, east), settled(parent, east))
+		parent.Within(2*hierarchyTTL, distrust(old, parent, east), settled(parent, east))
 		checkNoOverrides(t, parent, east)
 
-		parent.clusters = append(parent.clusters, "west")
+		parent.listClusters("", "east", "west")
 		parent.roll()
 		west := parent.join("west", 1)
-		parent.within(time.Minute, allAccept(parent, east, west))
-		for _, s := range []*site{east, west} {
-			id, _ := s.agent.Current()
-			for _, c := range append(id.Bundle.All(), id.Chain...) {
+		parent.Within(time.Minute, allAccept(parent, east, west))
+		for _, s := range []*testCA{east, west} {
+			for _, c := range slices.Concat(s.svid().OwnRoots(), s.svid().Chain) {
 				if kind, err := ca.TypeOf(c.PublicKey); err != nil || kind != ca.MLDSA65 {
-					t.Errorf("in %s, the key of %q is %v (%v)", s.name, c.Subject, kind, err)
+					t.Errorf("in %s, the key of %q is %v (%v)", s.Name, c.Subject, kind, err)
 				}
 			}
 		}

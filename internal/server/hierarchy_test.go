@@ -14,19 +14,20 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/rotate/staged"
 	"github.com/chancery-project/chancery/rotate/stages"
+	"github.com/chancery-project/chancery/test/world"
 	"github.com/chancery-project/chancery/trust"
 )
 
 // These tests run a parent CA and downstream servers that follow it, each with an agent, on simulated time.
 
 // inHierarchy runs a test with a parent and the clusters east and west. A long one runs only in the full suite.
-func inHierarchy(t *testing.T, long bool, test func(t *testing.T, parent, east, west *site)) {
+func inHierarchy(t *testing.T, long bool, test func(t *testing.T, parent, east, west *testCA)) {
 	if long {
 		onlyInFullSuite(t)
 	}
 	t.Parallel()
-	inBubble(t, func(t *testing.T) {
-		parent := startParent(t, 1, "east", "west", "north")
+	inWorld(t, func(t *testing.T, w *world.World) {
+		parent := startParent(w, 1, "east", "west", "north")
 		test(t, parent, parent.join("east", 1), parent.join("west", 1))
 	})
 }
@@ -40,11 +41,11 @@ func migrationTo(domain string, share int) staged.Asked {
 var urgently = staged.Asked{Reason: document.ReasonNow}
 
 // inDomain returns a condition: the agents' SVIDs are in a trust domain.
-func inDomain(domain string, sites ...*site) func() error {
+func inDomain(domain string, sites ...*testCA) func() error {
 	return func() error {
 		for _, s := range sites {
-			if id, _ := s.agent.Current(); id.ID.Domain().String() != domain {
-				return fmt.Errorf("the agent of %s is %s; gates %q", s.name, id.ID, s.waiting())
+			if id := s.svid().ID(); id.Host != domain {
+				return fmt.Errorf("the agent of %s is %s; gates %q", s.Name, id, s.waiting())
 			}
 		}
 		return nil
@@ -52,73 +53,73 @@ func inDomain(domain string, sites ...*site) func() error {
 }
 
 // checkNoOverrides fails if the last rotation of a site passed a gate without evidence.
-func checkNoOverrides(t *testing.T, sites ...*site) {
+func checkNoOverrides(t *testing.T, sites ...*testCA) {
 	t.Helper()
 	for _, s := range sites {
 		if past := s.state().Past[0]; past.Outcome != stages.OutcomeDone || len(past.Overrides) > 0 {
-			t.Errorf("the rotation of %s finished as %+v", s.name, past)
+			t.Errorf("the rotation of %s finished as %+v", s.Name, past)
 		}
 	}
 }
 
 func TestOneCommandRotatesTheRootOfEveryCluster(t *testing.T) {
-	inHierarchy(t, false, func(t *testing.T, parent, east, west *site) {
-		all, old := []*site{parent, east, west}, parent.activeRoot()
+	inHierarchy(t, false, func(t *testing.T, parent, east, west *testCA) {
+		all, old := []*testCA{parent, east, west}, parent.activeRoot()
 		enforceCRLs(all...)
-		defer parent.always(allAccept(all...))()
-		if err := east.servers[0].rotation.Start(t.Context(), "test", staged.Asked{
+		defer parent.Always(allAccept(all...))()
+		if err := east.rotateAt(0, staged.Asked{
 			Kind: document.KindRoot, Reason: document.ReasonNow, NewRoot: staged.NewRoot{Name: staged.Generate},
 		}); err == nil || !strings.Contains(err.Error(), "run the command there") {
 			t.Errorf("a root rotation in a cluster: %v", err)
 		}
 		parent.rotate(urgently)
-		parent.within(time.Minute, distrust(old, all...), settled(all...))
+		parent.Within(time.Minute, distrust(old, all...), settled(all...))
 		checkNoOverrides(t, all...)
 	})
 }
 
 func TestTheParentsGateNamesTheClusterAndThePod(t *testing.T) {
-	inHierarchy(t, true, func(t *testing.T, parent, east, west *site) {
-		all, old := []*site{parent, east, west}, parent.activeRoot()
-		defer parent.always(allAccept(all...))()
+	inHierarchy(t, true, func(t *testing.T, parent, east, west *testCA) {
+		all, old := []*testCA{parent, east, west}, parent.activeRoot()
+		defer parent.Always(allAccept(all...))()
 		must(west.issueTo("batch"))
 		parent.rotate(staged.Asked{Reason: document.ReasonAsked})
-		parent.within(30*time.Second, parent.waitsFor("issuers: cluster west", "batch"))
-		east.within(30*time.Second, east.waitsFor("parent: the parent has not activated"))
-		parent.throughout(time.Now().Add(3*time.Minute), parent.inPhase(document.PhaseDistribute),
+		parent.Within(30*time.Second, parent.waitsFor("issuers: cluster west", "batch"))
+		east.Within(30*time.Second, east.waitsFor("parent: the parent has not activated"))
+		parent.Throughout(time.Now().Add(3*time.Minute), parent.inPhase(document.PhaseDistribute),
 			east.inPhase(document.PhaseDistribute))
-		parent.within(3*hierarchyTTL, distrust(old, all...), settled(all...))
+		parent.Within(3*hierarchyTTL, distrust(old, all...), settled(all...))
 		checkNoOverrides(t, all...)
 	})
 }
 
 func TestOneCommandMigratesEveryCluster(t *testing.T) {
-	inHierarchy(t, true, func(t *testing.T, parent, east, west *site) {
-		all := []*site{parent, east, west}
+	inHierarchy(t, true, func(t *testing.T, parent, east, west *testCA) {
+		all := []*testCA{parent, east, west}
 		enforceCRLs(all...)
-		defer parent.always(allAccept(all...))()
+		defer parent.Always(allAccept(all...))()
 		parent.rotate(migrationTo("mesh.example", 0))
-		parent.within(time.Minute, parent.inPhase(document.PhaseIssue), east.inPhase(document.PhaseIssue))
-		parent.throughout(time.Now().Add(hierarchyTTL), inDomain("cluster.local", all...))
+		parent.Within(time.Minute, parent.inPhase(document.PhaseIssue), east.inPhase(document.PhaseIssue))
+		parent.Throughout(time.Now().Add(hierarchyTTL), inDomain("cluster.local", all...))
 		parent.command(staged.Change{What: "issue", Namespaces: []string{"foo"}})
-		parent.within(hierarchyTTL, inDomain("mesh.example", all...), west.inPhase(document.PhaseIssue))
+		parent.Within(hierarchyTTL, inDomain("mesh.example", all...), west.inPhase(document.PhaseIssue))
 		parent.command(staged.Change{What: "issue", Share: new(stages.All)})
-		parent.within(2*hierarchyTTL, settled(all...))
+		parent.Within(2*hierarchyTTL, settled(all...))
 		checkNoOverrides(t, all...)
 
 		t.Log("configs that name the old trust domain keep working")
 		west.roll()
 		old := parent.activeRoot()
 		parent.rotate(urgently)
-		parent.within(2*hierarchyTTL, distrust(old, all...), settled(all...), inDomain("mesh.example", all...))
+		parent.Within(2*hierarchyTTL, distrust(old, all...), settled(all...), inDomain("mesh.example", all...))
 	})
 }
 
 func TestEveryClusterFollowsAnAbortAndARollback(t *testing.T) {
-	inHierarchy(t, true, func(t *testing.T, parent, east, west *site) {
-		all, old := []*site{parent, east, west}, parent.activeRoot()
+	inHierarchy(t, true, func(t *testing.T, parent, east, west *testCA) {
+		all, old := []*testCA{parent, east, west}, parent.activeRoot()
 		enforceCRLs(all...)
-		defer parent.always(allAccept(all...))()
+		defer parent.Always(allAccept(all...))()
 		for _, c := range []struct {
 			q     staged.Asked
 			phase document.Phase
@@ -128,11 +129,11 @@ func TestEveryClusterFollowsAnAbortAndARollback(t *testing.T) {
 			{migrationTo("mesh.example", 99), document.PhaseIssue},
 		} {
 			parent.rotate(c.q)
-			parent.within(time.Minute, parent.inPhase(c.phase), east.inPhase(c.phase))
+			parent.Within(time.Minute, parent.inPhase(c.phase), east.inPhase(c.phase))
 			parent.command(staged.Change{What: "pause"})
 			time.Sleep(hierarchyTTL) // so the agents renew
 			parent.command(staged.Change{What: "rollback"})
-			if parent.within(2*hierarchyTTL, settled(all...)); east.activeRoot() != old {
+			if parent.Within(2*hierarchyTTL, settled(all...)); east.activeRoot() != old {
 				t.Fatalf("after a rollback in phase %s, the root is not the old one", c.phase)
 			}
 		}
@@ -147,26 +148,26 @@ func TestLeadersAreKilledInEachPhaseOnBothSides(t *testing.T) {
 		"compromise": {Reason: document.ReasonCompromised},
 	} {
 		t.Run(name, func(t *testing.T) {
-			inBubble(t, func(t *testing.T) {
-				parent := startParent(t, 2, "east", "west")
-				all, old := []*site{parent, parent.join("east", 2), parent.join("west", 2)}, parent.activeRoot()
+			inWorld(t, func(t *testing.T, w *world.World) {
+				parent := startParent(w, 2, "east", "west")
+				all, old := []*testCA{parent, parent.join("east", 2), parent.join("west", 2)}, parent.activeRoot()
 				enforceCRLs(all...)
-				defer parent.always(allAccept(all...))()
+				defer parent.Always(allAccept(all...))()
 				for _, s := range all {
-					s.phases.on.Store(true)
+					s.holdPhases()
 				}
 				parent.rotate(q)
 				killed := map[string][]document.Phase{}
-				parent.within(time.Hour, func() error {
+				parent.Within(time.Hour, func() error {
 					for _, s := range all {
 						if !s.phases.held.Load() {
 							continue
 						}
 						if r := s.state().Rotation; r != nil {
-							killed[s.name] = append(killed[s.name], r.Phase)
+							killed[s.Name] = append(killed[s.Name], r.Phase)
 							s.killLeader()
 						}
-						s.phases.held.Store(false)
+						s.release()
 					}
 					return errors.Join(distrust(old, all...)(), settled(all...)())
 				})
@@ -176,8 +177,8 @@ func TestLeadersAreKilledInEachPhaseOnBothSides(t *testing.T) {
 					want = slices.Insert(want, 2, document.PhaseIssue)
 				}
 				for _, s := range all {
-					if !slices.Equal(killed[s.name], want) {
-						t.Errorf("the leader of %s was killed in %v", s.name, killed[s.name])
+					if !slices.Equal(killed[s.Name], want) {
+						t.Errorf("the leader of %s was killed in %v", s.Name, killed[s.Name])
 					}
 				}
 			})
@@ -186,31 +187,31 @@ func TestLeadersAreKilledInEachPhaseOnBothSides(t *testing.T) {
 }
 
 func TestAStolenKeyLeavesConnectedClustersWithinAMinute(t *testing.T) {
-	inHierarchy(t, false, func(t *testing.T, parent, east, west *site) {
-		all, old := []*site{parent, east, west}, parent.activeRoot()
+	inHierarchy(t, false, func(t *testing.T, parent, east, west *testCA) {
+		all, old := []*testCA{parent, east, west}, parent.activeRoot()
 		stolen := must(east.issueTo("thief")) // signed by east's issuer, and never renewed
 		north := parent.join("north", 1)
-		north.link.set(hanging)
+		north.Uplink.Set(world.Hanging)
 		time.Sleep(time.Second) // its last report precedes the rotation
-		parent.check(west.accepts(stolen))
-		defer parent.always(allAccept(all...))()
+		parent.Check(west.svid().Accepts(stolen))
+		defer parent.Always(allAccept(all...))()
 
 		parent.rotate(staged.Asked{Reason: document.ReasonCompromised, Deadline: 20 * time.Second})
-		parent.within(10*time.Second, parent.waitsFor("issuers: cluster north", "downstream forget north"),
+		parent.Within(10*time.Second, parent.waitsFor("issuers: cluster north", "downstream forget north"),
 			east.reports("authority.tainted"))
-		parent.within(50*time.Second, distrust(old, all...))
-		if west.accepts(stolen) == nil {
+		parent.Within(50*time.Second, distrust(old, all...))
+		if west.svid().Accepts(stolen) == nil {
 			t.Error("west accepts a certificate of east's stolen issuer")
 		}
-		parent.within(time.Minute, settled(all...))
-		north.check(north.agentWorks())
-		if north.accepts(must(east.issueTo("new"))) == nil {
+		parent.Within(time.Minute, settled(all...))
+		north.Check(north.podsWork())
+		if north.svid().Accepts(must(east.issueTo("new"))) == nil {
 			t.Error("north accepts a certificate under a root that it cannot have received")
 		}
 
 		t.Log("the cluster that the deadline has passed recovers by itself")
-		north.link.set(working)
-		parent.within(90*time.Second, distrust(old, north), settled(parent, east, west, north),
+		north.Uplink.Set(world.Working)
+		parent.Within(90*time.Second, distrust(old, north), settled(parent, east, west, north),
 			allAccept(east, west, north))
 		if north.state().Past[0].Reason != document.ReasonCompromised {
 			t.Errorf("north caught up by %+v", north.state().Past[0])
@@ -219,47 +220,47 @@ func TestAStolenKeyLeavesConnectedClustersWithinAMinute(t *testing.T) {
 }
 
 func TestRetireAtTheParentRemovesAStolenRootEverywhere(t *testing.T) {
-	inHierarchy(t, true, func(t *testing.T, parent, east, west *site) {
-		all, old := []*site{parent, east, west}, parent.activeRoot()
+	inHierarchy(t, true, func(t *testing.T, parent, east, west *testCA) {
+		all, old := []*testCA{parent, east, west}, parent.activeRoot()
 		must(east.issueTo("batch"))
 		parent.rotate(staged.Asked{Reason: document.ReasonCompromised})
-		parent.within(30*time.Second, parent.waitsFor("cluster east", "batch"))
+		parent.Within(30*time.Second, parent.waitsFor("cluster east", "batch"))
 		parent.command(staged.Change{What: "retire", Because: "test"})
-		parent.within(10*time.Second, distrust(old, all...))
-		parent.within(2*hierarchyTTL, settled(all...))
+		parent.Within(10*time.Second, distrust(old, all...))
+		parent.Within(2*hierarchyTTL, settled(all...))
 	})
 }
 
 func TestACompromisePreemptsARotationInEveryCluster(t *testing.T) {
-	inHierarchy(t, true, func(t *testing.T, parent, east, west *site) {
-		all := []*site{parent, east, west}
-		defer parent.always(allAccept(all...))()
+	inHierarchy(t, true, func(t *testing.T, parent, east, west *testCA) {
+		all := []*testCA{parent, east, west}
+		defer parent.Always(allAccept(all...))()
 		for i, q := range []staged.Asked{
 			{Reason: document.ReasonAsked}, migrationTo("a.example", 50), migrationTo("b.example", stages.All),
 		} {
 			phase := []document.Phase{document.PhaseReissue, document.PhaseIssue, document.PhaseReissue}[i]
 			parent.rotate(q)
-			parent.within(time.Minute, east.inPhase(phase), west.inPhase(phase))
+			parent.Within(time.Minute, east.inPhase(phase), west.inPhase(phase))
 			r := parent.state().Rotation
 			parent.rotate(staged.Asked{Reason: document.ReasonCompromised})
-			parent.within(time.Minute, distrust(r.FromRoot, all...), distrust(r.ToRoot, all...), settled(all...))
+			parent.Within(time.Minute, distrust(r.FromRoot, all...), distrust(r.ToRoot, all...), settled(all...))
 		}
-		parent.check(inDomain("b.example", all...)())
+		parent.Check(inDomain("b.example", all...)())
 	})
 }
 
 func TestARevocationReachesEveryClusterWithinTenSeconds(t *testing.T) {
 	t.Parallel()
-	inBubble(t, func(t *testing.T) {
-		parent := startParent(t, 2, "east", "west")
+	inWorld(t, func(t *testing.T, w *world.World) {
+		parent := startParent(w, 2, "east", "west")
 		east, west := parent.join("east", 2), parent.join("west", 1)
-		all := []*site{parent, east, west}
-		defer parent.always(allAccept(all...))()
+		all := []*testCA{parent, east, west}
+		defer parent.Always(allAccept(all...))()
 		rejected := func(chain []*x509.Certificate) func() error {
 			return func() error {
 				for _, s := range all {
-					if err := s.accepts(chain); err == nil || !strings.Contains(err.Error(), "was revoked") {
-						return fmt.Errorf("%s does not find the certificate revoked: %v", s.name, err)
+					if err := s.svid().Accepts(chain); !errors.Is(err, world.ErrRevoked) {
+						return fmt.Errorf("%s does not find the certificate revoked: %v", s.Name, err)
 					}
 				}
 				return nil
@@ -273,7 +274,7 @@ func TestARevocationReachesEveryClusterWithinTenSeconds(t *testing.T) {
 			t.Errorf("the response is %v", resp)
 		}
 		// The response confirms the clusters' servers. Their agents may get the CRLs a moment later.
-		parent.within(2*time.Second, func() error {
+		parent.Within(2*time.Second, func() error {
 			return errors.Join(rejected(inEast)(), rejected(inWest)(), rejected(inParent)())
 		})
 		if took := time.Since(began); took >= 10*time.Second {
@@ -291,16 +292,16 @@ func TestARevocationReachesEveryClusterWithinTenSeconds(t *testing.T) {
 		must(parent.servers[0].distributor.Restore(parent.asAdmin(), restore))
 		time.Sleep(3 * time.Second)
 		again := must(west.issueTo("bad"))
-		parent.check(errors.Join(east.accepts(again), rejected(inWest)()))
+		parent.Check(errors.Join(east.svid().Accepts(again), rejected(inWest)()))
 
 		t.Log("a cluster's own revocation reaches the others")
 		west.revoke(&chanceryv1.Predicate{Serial: hex.EncodeToString(again[0].SerialNumber.Bytes())})
-		parent.within(8*time.Second, rejected(again))
+		parent.Within(8*time.Second, rejected(again))
 
 		t.Log("a silent cluster is named, and lifts nothing")
-		west.link.set(hanging)
+		west.Uplink.Set(world.Hanging)
 		resp := parent.revoke(&chanceryv1.Predicate{SpiffeId: id + "2"})
-		parent.check(errors.Join(someLine(resp.GetMissingLogs(), "cluster west has not confirmed"), rejected(again)()))
+		parent.Check(errors.Join(someLine(resp.GetMissingLogs(), "cluster west has not confirmed"), rejected(again)()))
 	})
 }
 
@@ -309,16 +310,16 @@ func TestAClusterIssuesWithoutItsParentAndCatchesUp(t *testing.T) {
 	t.Parallel()
 	for name, expire := range map[string]bool{"before its issuer expires": false, "afterwards": true} {
 		t.Run(name, func(t *testing.T) {
-			inBubble(t, func(t *testing.T) {
-				parent := startParent(t, 1, "east", "west")
-				parent.lifetime = time.Hour
+			inWorld(t, func(t *testing.T, w *world.World) {
+				parent := startParent(w, 1, "east", "west")
+				parent.issuerTTL = time.Hour
 				east, west := parent.join("east", 1), parent.join("west", 1)
-				west.link.set(hanging)
+				west.Uplink.Set(world.Hanging)
 				end := west.issuerExpiry()
-				defer parent.always(allAccept(parent, east))()
+				defer parent.Always(allAccept(parent, east))()
 				for _, q := range []staged.Asked{urgently, migrationTo("mesh.example", stages.All), urgently} {
 					parent.rotate(q)
-					parent.within(2*hierarchyTTL, func() error { // pass west, and only west, in each phase
+					parent.Within(2*hierarchyTTL, func() error { // pass west, and only west, in each phase
 						if lines := parent.waiting(); len(lines) == 1 && strings.Contains(lines[0], "cluster west") {
 							parent.command(staged.Change{What: "override", Gate: stages.GateIssuers, Because: "test"})
 						}
@@ -326,17 +327,17 @@ func TestAClusterIssuesWithoutItsParentAndCatchesUp(t *testing.T) {
 					})
 				}
 				west.roll()
-				west.within(11*time.Minute, west.reports("parent.unfollowed"), parent.reports("downstream.silent", "west"))
-				west.throughout(end.Add(-6*time.Minute), west.ready, west.agentWorks)
+				west.Within(11*time.Minute, west.reports("parent.unfollowed"), parent.reports("downstream.silent", "west"))
+				west.Throughout(end.Add(-6*time.Minute), west.ready, west.podsWork)
 				if expire {
-					west.throughout(end.Add(-time.Minute), west.ready, west.issues)
+					west.Throughout(end.Add(-time.Minute), west.ready, west.issues)
 					time.Sleep(time.Until(end) + 5*time.Minute)
-					west.check(west.unready())
+					west.Check(west.unready())
 				} else {
-					defer west.always(allAccept(west))()
+					defer west.Always(allAccept(west))()
 				}
-				west.link.set(working)
-				parent.within(2*hierarchyTTL, settled(parent, east, west), inDomain("mesh.example", west), west.isCurrent)
+				west.Uplink.Set(world.Working)
+				parent.Within(2*hierarchyTTL, settled(parent, east, west), inDomain("mesh.example", west), west.isCurrent)
 			})
 		})
 	}
@@ -345,23 +346,23 @@ func TestAClusterIssuesWithoutItsParentAndCatchesUp(t *testing.T) {
 func TestARenewedIssuerWaitsUntilEveryClusterHasItsCRL(t *testing.T) {
 	onlyInFullSuite(t)
 	t.Parallel()
-	inBubble(t, func(t *testing.T) {
-		parent := startParent(t, 1, "east", "west")
+	inWorld(t, func(t *testing.T, w *world.World) {
+		parent := startParent(w, 1, "east", "west")
 		west := parent.join("west", 1)
-		parent.lifetime = time.Hour
+		parent.issuerTTL = time.Hour
 		east := parent.join("east", 1)
 		enforceCRLs(parent, east, west)
-		defer parent.always(allAccept(parent, east, west))()
-		west.link.set(hanging)
+		defer parent.Always(allAccept(parent, east, west))()
+		west.Uplink.Set(world.Hanging)
 		first, parents := east.activeIssuer(), parent.activeIssuer()
-		parent.check(parent.servers[0].rotation.Start(t.Context(), "test", rotationOf(document.KindIssuer)))
+		parent.Check(parent.rotateAt(0, rotationOf(document.KindIssuer)))
 		time.Sleep(40 * time.Minute)
 		if east.activeIssuer() != first || east.document().Prepared(east.domain()) == nil ||
 			parent.activeIssuer() != parents {
 			t.Fatal("a new issuer signs, or east has none")
 		}
-		west.link.set(working)
-		parent.within(2*time.Minute, func() error {
+		west.Uplink.Set(world.Working)
+		parent.Within(2*time.Minute, func() error {
 			if east.activeIssuer() == first || parent.activeIssuer() == parents {
 				return fmt.Errorf("a new issuer does not sign yet; gates %q", parent.waiting())
 			}
@@ -372,19 +373,19 @@ func TestARenewedIssuerWaitsUntilEveryClusterHasItsCRL(t *testing.T) {
 }
 
 func TestAForgottenClusterHoldsNothing(t *testing.T) {
-	inHierarchy(t, true, func(t *testing.T, parent, east, west *site) {
+	inHierarchy(t, true, func(t *testing.T, parent, east, west *testCA) {
 		old, service := parent.activeRoot(), parent.servers[0].downstream
 		must(west.issueTo("batch"))
 		parent.rotate(urgently)
-		parent.within(30*time.Second, parent.waitsFor("cluster west"))
+		parent.Within(30*time.Second, parent.waitsFor("cluster west"))
 		if _, err := service.Forget(t.Context(), "test", "south"); err == nil {
 			t.Error("an unknown cluster was forgotten")
 		}
 		must(service.Forget(t.Context(), "test", "west"))
-		parent.within(time.Minute, distrust(old, parent, east), settled(parent, east))
-		west.within(2*time.Minute, west.reports("parent.unfollowed", "downstream allow west"), west.agentWorks)
+		parent.Within(time.Minute, distrust(old, parent, east), settled(parent, east))
+		west.Within(2*time.Minute, west.reports("parent.unfollowed", "downstream allow west"), west.podsWork)
 		must(service.Allow(t.Context(), "test", "west"))
-		parent.within(2*hierarchyTTL, settled(parent, east, west), west.isCurrent)
+		parent.Within(2*hierarchyTTL, settled(parent, east, west), west.isCurrent)
 	})
 }
 
@@ -396,20 +397,20 @@ func TestAClusterJoinsDuringARotation(t *testing.T) {
 			"rotation": {Reason: document.ReasonAsked}, "migration": migrationTo("mesh.example", stages.All),
 		} {
 			t.Run(name+"/"+string(phase), func(t *testing.T) {
-				inBubble(t, func(t *testing.T) {
-					parent := startParent(t, 1, "east", "west")
+				inWorld(t, func(t *testing.T, w *world.World) {
+					parent := startParent(w, 1, "east", "west")
 					east, west := parent.join("east", 1), parent.newDownstream("west", 1) // with the old root
 					parent.rotate(q)
-					if parent.within(2*hierarchyTTL, parent.inPhase(phase)); phase != "" {
+					if parent.Within(2*hierarchyTTL, parent.inPhase(phase)); phase != "" {
 						parent.command(staged.Change{What: "pause"})
 					}
 					west.run()
-					parent.within(10*time.Second, allAccept(parent, east, west))
-					defer parent.always(allAccept(parent, east, west))()
+					parent.Within(10*time.Second, allAccept(parent, east, west))
+					defer parent.Always(allAccept(parent, east, west))()
 					if phase != "" {
 						parent.command(staged.Change{What: "resume"})
 					}
-					parent.within(3*hierarchyTTL, settled(parent, east, west))
+					parent.Within(3*hierarchyTTL, settled(parent, east, west))
 				})
 			})
 		}
@@ -419,20 +420,20 @@ func TestAClusterJoinsDuringARotation(t *testing.T) {
 func TestACAWithItsOwnRootJoinsAParent(t *testing.T) {
 	onlyInFullSuite(t)
 	t.Parallel()
-	inBubble(t, func(t *testing.T) {
-		parent, east := startParent(t, 1, "east"), newSite(t, "east", 2)
-		east.create(nil)
+	inWorld(t, func(t *testing.T, w *world.World) {
+		parent, east := startParent(w, 1, "east"), newCluster(w, "east", 2)
+		east.create()
 		east.run()
-		defer east.always(allAccept(east))()
-		east.parent, east.pin = parent, parent.servers[0].distributor.ServerPin()
+		defer east.Always(allAccept(east))()
+		east.follow(parent, parent.pin())
 		east.roll()
-		parent.within(2*hierarchyTTL, settled(parent, east))
+		parent.Within(2*hierarchyTTL, settled(parent, east))
 	})
 }
 
 // setFormat changes the format of a site's state, as `state upgrade` and `state downgrade` do.
-func (s *site) setFormat(format int) error {
-	return s.servers[0].authority.Change(s.t.Context(), func(next *document.Document) error {
+func (s *testCA) setFormat(format int) error {
+	return s.servers[0].authority.Change(s.T.Context(), func(next *document.Document) error {
 		next.DropOptional(format)
 		next.SetFormat(format, "the test")
 		return nil
@@ -442,93 +443,93 @@ func (s *site) setFormat(format int) error {
 func TestADownstreamServerUpgradesInPlace(t *testing.T) {
 	onlyInFullSuite(t)
 	t.Parallel()
-	inBubble(t, func(t *testing.T) {
-		parent := startParent(t, 1, "east")
+	inWorld(t, func(t *testing.T, w *world.World) {
+		parent := startParent(w, 1, "east")
 		east := parent.newDownstream("east", 2)
-		pin, old := east.pin, parent.activeRoot()
-		east.pin = ""
+		old := parent.activeRoot()
+		east.follow(parent, "")
 		east.run()
-		parent.check(errors.Join(east.setFormat(document.FollowedFormat), parent.setFormat(document.SuccessorFormat)))
-		defer parent.always(allAccept(parent, east))()
+		parent.Check(errors.Join(east.setFormat(document.FollowedFormat), parent.setFormat(document.SuccessorFormat)))
+		defer parent.Always(allAccept(parent, east))()
 
 		t.Log("without the pin in its config, it follows nothing, although it has the pin file")
 		parent.rotate(urgently)
 		time.Sleep(time.Minute)
-		parent.check(parent.waitsFor("issuers", "which it pins")())
+		parent.Check(parent.waitsFor("issuers", "which it pins")())
 		if s := east.state(); s.Parent != nil || s.Rotation != nil {
 			t.Fatalf("east follows: %+v", s)
 		}
 
 		t.Log("the parent's upgrade must be finished")
-		east.pin = pin
+		east.follow(parent, parent.pin())
 		east.roll()
-		east.within(2*time.Minute, east.reports("parent.unfollowed", "state upgrade"), parent.reports("upgrade.unfinished"))
-		parent.check(parent.setFormat(document.FleetFormat))
-		parent.within(2*hierarchyTTL, distrust(old, parent, east), settled(parent, east))
+		east.Within(2*time.Minute, east.reports("parent.unfollowed", "state upgrade"), parent.reports("upgrade.unfinished"))
+		parent.Check(parent.setFormat(document.FleetFormat))
+		parent.Within(2*hierarchyTTL, distrust(old, parent, east), settled(parent, east))
 		checkNoOverrides(t, parent, east)
 
 		t.Log("without the pin again, it can go back")
-		east.pin = ""
+		east.follow(parent, "")
 		east.roll()
-		east.within(time.Minute, func() error { return east.setFormat(document.FollowedFormat) })
+		east.Within(time.Minute, func() error { return east.setFormat(document.FollowedFormat) })
 	})
 }
 
 func TestAClusterPinsANewBundleKeyAfterItsTheft(t *testing.T) {
 	onlyInFullSuite(t)
 	t.Parallel()
-	inBubble(t, func(t *testing.T) {
-		robbed := startParent(t, 1, "east")
+	inWorld(t, func(t *testing.T, w *world.World) {
+		robbed := startParent(w, 1, "east")
 		east := robbed.join("east", 2)
-		stolenPin := east.pin
 		robbed.rotate(migrationTo("thief.example", stages.All)) // to a root of the thief's, at a high version
-		robbed.within(2*hierarchyTTL, settled(robbed, east))
+		robbed.Within(2*hierarchyTTL, settled(robbed, east))
 		forged := east.activeRoot()
 
-		parent := startParent(t, 1, "east")
-		east.parent = parent
+		parent := newCluster(w, "parent-2nd", 1)
+		parent.runAsParent("east")
+		east.follow(parent, robbed.pin())
 		east.roll()
-		east.within(2*time.Minute, east.reports("parent.unfollowed", "pinned key"))
-		east.pin = parent.servers[0].distributor.ServerPin()
-		defer east.always(allAccept(east))()
+		east.Within(2*time.Minute, east.reports("parent.unfollowed", "pinned key"))
+		east.follow(parent, parent.pin())
+		defer east.Always(allAccept(east))()
 		east.roll()
-		parent.within(2*time.Minute, distrust(forged, east), settled(parent, east), east.isCurrent)
+		parent.Within(2*time.Minute, distrust(forged, east), settled(parent, east), east.isCurrent)
 
 		t.Log("the stolen key is refused from then on")
-		east.parent, east.pin = robbed, stolenPin
+		east.follow(robbed, robbed.pin())
 		east.roll()
-		east.within(2*time.Minute, east.reports("parent.unfollowed", "was replaced"))
-		east.check(settled(parent, east)())
+		east.Within(2*time.Minute, east.reports("parent.unfollowed", "was replaced"))
+		east.Check(settled(parent, east)())
 	})
 }
 
 func TestAParentOfAHundredClusters(t *testing.T) {
 	onlyInFullSuite(t)
-	inBubble(t, func(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world.World) {
 		var names []string
 		for i := range 100 {
 			names = append(names, fmt.Sprint("c", i))
 		}
-		parent := startParent(t, 1, names...)
-		all, old := []*site{parent}, parent.activeRoot()
+		parent := startParent(w, 1, names...)
+		all, old := []*testCA{parent}, parent.activeRoot()
 		for _, name := range names {
 			all = append(all, parent.newDownstream(name, 1))
 			all[len(all)-1].startReplica(0)
 		}
 		first, last := all[1], all[100]
-		for _, s := range []*site{first, last} {
-			s.startAgent()
+		for _, s := range []*testCA{first, last} {
+			s.runPod()
 		}
 		for _, s := range all[1:] {
-			s.within(time.Minute, s.isCurrent)
+			s.Within(time.Minute, s.isCurrent)
 		}
 		enforceCRLs(parent, first, last)
-		defer parent.always(allAccept(parent, first, last))()
+		defer parent.Always(allAccept(parent, first, last))()
 		parent.rotate(staged.Asked{Reason: document.ReasonCompromised})
-		parent.within(time.Minute, parent.inPhase(""), distrust(old, parent, first, last))
+		parent.Within(time.Minute, parent.inPhase(""), distrust(old, parent, first, last))
 		for _, s := range all {
 			if s.state().Get(document.KindRoot, old) != nil {
-				t.Errorf("%s still has the stolen root", s.name)
+				t.Errorf("%s still has the stolen root", s.Name)
 			}
 		}
 		used, _ := parent.servers[0].authority.Size()
@@ -537,7 +538,7 @@ func TestAParentOfAHundredClusters(t *testing.T) {
 }
 
 func TestTheStreamOfADownstreamServerEndsWithItsAccess(t *testing.T) {
-	inHierarchy(t, false, func(t *testing.T, parent, _, _ *site) {
+	inHierarchy(t, false, func(t *testing.T, parent, _, _ *testCA) {
 		service := parent.servers[0].downstream
 		connected := func(want ...string) func() error {
 			return func() error {
@@ -553,11 +554,11 @@ func TestTheStreamOfADownstreamServerEndsWithItsAccess(t *testing.T) {
 				return nil
 			}
 		}
-		parent.check(connected("east", "west")())
+		parent.Check(connected("east", "west")())
 		must(parent.servers[0].distributor.Revoke(parent.asAdmin(), &chanceryv1.RevokeRequest{
 			Predicate: &chanceryv1.Predicate{SpiffeId: "spiffe://cluster.local/ns/chancery/sa/server"},
 		}))
-		parent.within(5*time.Second, connected())
-		parent.throughout(time.Now().Add(10*time.Second), connected())
+		parent.Within(5*time.Second, connected())
+		parent.Throughout(time.Now().Add(10*time.Second), connected())
 	})
 }

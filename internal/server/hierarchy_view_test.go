@@ -16,23 +16,24 @@ import (
 	"github.com/chancery-project/chancery/internal/api/downstreamv1"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/rotate/staged"
+	"github.com/chancery-project/chancery/test/world"
 )
 
 // These tests check that neither side of a hierarchy reports more than it knows.
 
-func (s *site) listDownstream() *downstreamv1.ListDownstreamResponse {
+func (s *testCA) listDownstream() *downstreamv1.ListDownstreamResponse {
 	server := s.servers[s.leader()]
 	return must(server.downstream.Admin(server.follower).ListDownstream(s.asAdmin(), nil))
 }
 
 // connectedToParent returns a condition: a cluster's own status says whether it is connected.
-func (s *site) connectedToParent(want bool) func() error {
+func (s *testCA) connectedToParent(want bool) func() error {
 	return func() error {
 		p := s.listDownstream().GetParent()
 		pending := checkup.Pending(must(status.StateOf(must(s.servers[s.leader()].report.Status("test")))))
-		if p.GetConnected() != want || p.GetCluster() != s.name || p.GetServer() == "" ||
+		if p.GetConnected() != want || p.GetCluster() != s.Name || p.GetServer() == "" ||
 			(someLine(pending, "connecting to the parent") == nil) == want {
-			return fmt.Errorf("%s has the parent %v, and %q pending", s.name, p, pending)
+			return fmt.Errorf("%s has the parent %v, and %q pending", s.Name, p, pending)
 		}
 		return nil
 	}
@@ -40,8 +41,8 @@ func (s *site) connectedToParent(want bool) func() error {
 
 func TestARevocationInAClusterIsIncompleteUntilTheParentHasIt(t *testing.T) {
 	t.Parallel()
-	inBubble(t, func(t *testing.T) {
-		parent := startParent(t, 1, "west")
+	inWorld(t, func(t *testing.T, w *world.World) {
+		parent := startParent(w, 1, "west")
 		west := parent.join("west", 2)
 		listed := func() error {
 			if why := must(west.servers[0].distributor.ListRevocations(west.asAdmin(), nil)).GetDelayed(); why != "" {
@@ -51,7 +52,7 @@ func TestARevocationInAClusterIsIncompleteUntilTheParentHasIt(t *testing.T) {
 		}
 		service := parent.servers[0].downstream
 		for i, c := range []struct{ cut, mend func() }{
-			{func() { west.link.set(hanging) }, func() { west.link.set(working) }},
+			{func() { west.Uplink.Set(world.Hanging) }, func() { west.Uplink.Set(world.Working) }},
 			{func() { must(service.Forget(t.Context(), "test", "west")) },
 				func() { must(service.Allow(t.Context(), "test", "west")) }},
 		} {
@@ -70,22 +71,22 @@ func TestARevocationInAClusterIsIncompleteUntilTheParentHasIt(t *testing.T) {
 			}
 			checkRefusal(t, listed(), "the parent has not confirmed")
 			c.mend()
-			west.within(2*time.Minute, listed, west.isCurrent)
+			west.Within(2*time.Minute, listed, west.isCurrent)
 		}
 	})
 }
 
 func TestTheJoinTokenFileMattersOnlyUntilTheClusterHasJoined(t *testing.T) {
 	t.Parallel()
-	inBubble(t, func(t *testing.T) {
-		parent := startParent(t, 1)
+	inWorld(t, func(t *testing.T, w *world.World) {
+		parent := startParent(w, 1)
 		added := parent.add("east", false)
 		east := parent.install("east", 1, added)
 		east.putJoinToken("")
 		east.startReplica(0)
-		east.within(time.Minute, east.refused("is empty"), east.connectedToParent(false))
+		east.Within(time.Minute, east.refused("is empty"), east.connectedToParent(false))
 
-		defer parent.always(func() error {
+		defer parent.Always(func() error {
 			for _, c := range parent.servers[0].downstream.List() {
 				if c.GetIssuerExpiry() != nil && slices.ContainsFunc(c.GetFindings(),
 					func(f *downstreamv1.DownstreamFinding) bool { return f.GetId() == "issuer.missing" }) {
@@ -95,32 +96,32 @@ func TestTheJoinTokenFileMattersOnlyUntilTheClusterHasJoined(t *testing.T) {
 			return nil
 		})()
 		east.putJoinToken("\ufeff" + added.GetJoinToken() + "\r")
-		east.within(time.Minute, east.servers[0].ready, east.isCurrent, east.connectedToParent(true))
+		east.Within(time.Minute, east.servers[0].ready, east.isCurrent, east.connectedToParent(true))
 
 		for _, spoil := range []func(){
 			func() { east.putJoinToken("") },
 			func() { east.putJoinToken("used") },
 			func() {
-				east.check(errors.Join(os.Remove(east.joinTokenFile()), os.Mkdir(east.joinTokenFile(), 0o700)))
+				east.Check(errors.Join(os.Remove(east.joinTokenFile()), os.Mkdir(east.joinTokenFile(), 0o700)))
 			},
 		} {
 			spoil()
 			east.roll()
-			east.within(10*time.Second, east.connectedToParent(true))
+			east.Within(10*time.Second, east.connectedToParent(true))
 		}
 	})
 }
 
 func TestAClusterUnderAnUnlistedRootIsNotHealthyAndObeysTheDeadline(t *testing.T) {
 	t.Parallel()
-	inBubble(t, func(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world.World) {
 		// Like a restored parent, this one has never heard of the cluster's root.
-		parent, east := startParent(t, 1, "east"), newSite(t, "east", 1)
-		east.create(nil)
+		parent, east := startParent(w, 1, "east"), newCluster(w, "east", 1)
+		east.create()
 		east.run()
 		must(east.issueTo("batch")) // holds every ordinary rotation
 		old := east.activeRoot()
-		east.parent, east.pin = parent, parent.servers[0].distributor.ServerPin()
+		east.follow(parent, parent.pin())
 		east.roll()
 		unhealthy := []func() error{
 			east.reports("parent.other-root", old), parent.reports("downstream.lagging", old), func() error {
@@ -130,11 +131,11 @@ func TestAClusterUnderAnUnlistedRootIsNotHealthyAndObeysTheDeadline(t *testing.T
 				return nil
 			},
 		}
-		parent.within(15*time.Second, unhealthy...)
+		parent.Within(15*time.Second, unhealthy...)
 		parent.rotate(staged.Asked{Reason: document.ReasonCompromised, Deadline: 20 * time.Second})
-		parent.throughout(time.Now().Add(15*time.Second), unhealthy...)
-		parent.within(45*time.Second, distrust(old, east))
-		parent.within(time.Minute, settled(parent, east), east.isCurrent)
+		parent.Throughout(time.Now().Add(15*time.Second), unhealthy...)
+		parent.Within(45*time.Second, distrust(old, east))
+		parent.Within(time.Minute, settled(parent, east), east.isCurrent)
 		if err := east.reports("parent.other-root")(); err == nil {
 			t.Error("the finding stays")
 		}
@@ -143,12 +144,12 @@ func TestAClusterUnderAnUnlistedRootIsNotHealthyAndObeysTheDeadline(t *testing.T
 
 func TestTheGateDoesNotCallItsLimitTheIssuersExpiry(t *testing.T) {
 	t.Parallel()
-	inBubble(t, func(t *testing.T) {
-		parent := startParent(t, 1, "west")
-		parent.join("west", 1).link.set(hanging)
+	inWorld(t, func(t *testing.T, w *world.World) {
+		parent := startParent(w, 1, "west")
+		parent.join("west", 1).Uplink.Set(world.Hanging)
 		time.Sleep(time.Second)
 		parent.rotate(urgently)
 		until := parent.listDownstream().GetClusters()[0].GetCountsUntil().AsTime()
-		parent.within(10*time.Second, parent.waitsFor("cluster west", "counts until "+text.Time(until)))
+		parent.Within(10*time.Second, parent.waitsFor("cluster west", "counts until "+text.Time(until)))
 	})
 }

@@ -19,11 +19,11 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/internal/agent"
 	"github.com/chancery-project/chancery/internal/pki"
 	"github.com/chancery-project/chancery/internal/pki/pkitest"
 	"github.com/chancery-project/chancery/internal/server/distribution"
 	"github.com/chancery-project/chancery/internal/server/publishing"
+	"github.com/chancery-project/chancery/test/world"
 )
 
 // These tests give each CA a sidecar of Istio on simulated time. test/e2e has real ones, with the real ConfigMaps.
@@ -40,15 +40,15 @@ type istioSidecar struct {
 	crls   atomic.Pointer[[]*x509.RevocationList]
 }
 
-func (m *outageMesh) istioSidecar(name string, servers []*Server) *istioSidecar {
-	s := &istioSidecar{name: name}
+func (m *testCA) istioSidecar() *istioSidecar {
+	s := &istioSidecar{name: m.Name}
 	s.crls.Store(new([]*x509.RevocationList))
-	for _, server := range slices.Backward(servers) {
+	for _, server := range slices.Backward(m.servers) {
 		view := distribution.IstioOf(server.distributor)
 		s.source = publishing.NewCRLSource(publishing.IstioConfig{}, view.CRLs, func() bool { return false }, propagation)
 		view.WaitFor(s.source)
 	}
-	m.background(func(ctx context.Context) error {
+	m.Background(func(ctx context.Context) error {
 		queue, published, loaded := make([]string, kubeletLag/time.Second), "", ""
 		for ; ctx.Err() == nil; time.Sleep(time.Second) {
 			if next := s.source.Current(); next != nil {
@@ -110,13 +110,12 @@ func (s *istioSidecar) withdrawn(why string) func() error {
 	}
 }
 
-// sidecarsAccept returns a condition: each sidecar accepts the SVID of each agent.
-func sidecarsAccept(sidecars []*istioSidecar, agents ...*agent.Keeper) func() error {
+// sidecarsAccept returns a condition: each sidecar accepts the SVID of each CA's first pod.
+func sidecarsAccept(sidecars []*istioSidecar, all ...*testCA) func() error {
 	return func() (err error) {
-		for _, a := range agents {
-			id, _ := a.Current()
+		for _, m := range all {
 			for _, s := range sidecars {
-				err = errors.Join(err, s.verify(id.Chain))
+				err = errors.Join(err, s.verify(m.svid().Chain))
 			}
 		}
 		return err
@@ -124,12 +123,11 @@ func sidecarsAccept(sidecars []*istioSidecar, agents ...*agent.Keeper) func() er
 }
 
 // istioSidecars gives each site a sidecar that must accept all their agents from now on.
-func istioSidecars(sites ...*site) (all []*istioSidecar, enforce func() error) {
-	var agents []*agent.Keeper
+func istioSidecars(sites ...*testCA) (all []*istioSidecar, enforce func() error) {
 	for _, s := range sites {
-		all, agents = append(all, s.istioSidecar(s.name, s.servers)), append(agents, s.agent)
+		all = append(all, s.istioSidecar())
 	}
-	sites[len(sites)-1].always(sidecarsAccept(all, agents...))
+	sites[len(sites)-1].Always(sidecarsAccept(all, sites...))
 	return all, func() (err error) {
 		for _, s := range all {
 			err = errors.Join(err, s.enforces())
@@ -139,7 +137,7 @@ func istioSidecars(sites ...*site) (all []*istioSidecar, enforce func() error) {
 }
 
 func TestSidecarsOfEveryClusterEnforceRevocation(t *testing.T) {
-	inHierarchy(t, false, func(t *testing.T, parent, east, west *site) {
+	inHierarchy(t, false, func(t *testing.T, parent, east, west *testCA) {
 		sidecars, enforce := istioSidecars(parent, east, west)
 		for _, s := range sidecars {
 			if crls := s.source.Current(); !crls.SidecarsOnRevocation || crls.Sidecars != "" || s.source.Loading() {
@@ -148,7 +146,7 @@ func TestSidecarsOfEveryClusterEnforceRevocation(t *testing.T) {
 		}
 		chain := must(east.issueTo("thief"))
 		east.revoke(&chanceryv1.Predicate{Serial: hex.EncodeToString(chain[0].SerialNumber.Bytes())})
-		parent.within(propagation+10*time.Second, enforce)
+		parent.Within(propagation+10*time.Second, enforce)
 		for _, s := range sidecars {
 			if err := s.verify(chain); !errors.Is(err, errSidecarRevoked) {
 				t.Errorf("the revoked certificate in %s: %v", s.name, err)
@@ -164,37 +162,37 @@ func TestNewIssuersAndRootsWaitForTheSidecarsOfEveryCluster(t *testing.T) {
 	for _, with := range []string{"parent", "east", "west"} {
 		t.Run(with, func(t *testing.T) {
 			t.Parallel()
-			inBubble(t, func(t *testing.T) {
-				parent := startParent(t, 1, "east", "west")
+			inWorld(t, func(t *testing.T, w *world.World) {
+				parent := startParent(w, 1, "east", "west")
 				west := parent.join("west", 1)
-				parent.lifetime = time.Hour
+				parent.issuerTTL = time.Hour
 				east := parent.join("east", 1)
-				home := map[string]*site{"parent": parent, "east": east, "west": west}[with]
-				sidecar := home.istioSidecar(with, home.servers)
+				home := map[string]*testCA{"parent": parent, "east": east, "west": west}[with]
+				sidecar := home.istioSidecar()
 				enforceCRLs(parent, east, west)
-				parent.within(propagation+10*time.Second, sidecar.enforces)
-				defer parent.always(sidecar.enforces)()
-				defer parent.always(sidecarsAccept([]*istioSidecar{sidecar}, parent.agent, east.agent, west.agent))()
-				replaces := func(s *site) func() error {
+				parent.Within(propagation+10*time.Second, sidecar.enforces)
+				defer parent.Always(sidecar.enforces)()
+				defer parent.Always(sidecarsAccept([]*istioSidecar{sidecar}, parent, east, west))()
+				replaces := func(s *testCA) func() error {
 					old := s.activeIssuer()
 					return func() error {
 						if s.activeIssuer() == old {
-							return fmt.Errorf("%s has its old issuer; gates %q", s.name, s.waiting())
+							return fmt.Errorf("%s has its old issuer; gates %q", s.Name, s.waiting())
 						}
 						return s.inPhase("")()
 					}
 				}
 				t.Log("the parent rotates its issuer")
 				done := replaces(parent)
-				parent.check(parent.servers[0].rotation.Start(t.Context(), "test", rotationOf(document.KindIssuer)))
-				parent.within(2*propagation+2*hierarchyTTL, done)
+				parent.Check(parent.rotateAt(0, rotationOf(document.KindIssuer)))
+				parent.Within(2*propagation+2*hierarchyTTL, done)
 				t.Log("east renews its issuer")
-				east.within(40*time.Minute, replaces(east))
+				east.Within(40*time.Minute, replaces(east))
 				time.Sleep(hierarchyTTL)
 				t.Log("the root is replaced")
 				old := parent.activeRoot()
 				parent.rotate(urgently)
-				parent.within(4*propagation+hierarchyTTL, distrust(old, parent, east, west), settled(parent, east, west))
+				parent.Within(4*propagation+hierarchyTTL, distrust(old, parent, east, west), settled(parent, east, west))
 				checkNoOverrides(t, parent, east, west)
 				time.Sleep(propagation)
 			})
@@ -203,25 +201,25 @@ func TestNewIssuersAndRootsWaitForTheSidecarsOfEveryCluster(t *testing.T) {
 }
 
 func TestSidecarsGetNoCRLsWhileAClusterIsUnaccountedFor(t *testing.T) {
-	inHierarchy(t, true, func(t *testing.T, parent, east, west *site) {
+	inHierarchy(t, true, func(t *testing.T, parent, east, west *testCA) {
 		sidecars, enforce := istioSidecars(parent, east, west)
 		enforceCRLs(parent, east, west)
-		parent.within(propagation+10*time.Second, enforce)
+		parent.Within(propagation+10*time.Second, enforce)
 
 		t.Log("a short outage lifts nothing, but a cluster that is cut off cannot know the issuers")
-		west.link.set(hanging)
+		west.Uplink.Set(world.Hanging)
 		time.Sleep(time.Minute)
-		parent.check(enforce())
-		west.within(time.Minute, sidecars[2].withdrawn("the parent cannot be reached"))
-		parent.check(errors.Join(sidecars[0].enforces(), sidecars[1].enforces()))
-		west.link.set(working)
-		parent.within(2*propagation, enforce)
+		parent.Check(enforce())
+		west.Within(time.Minute, sidecars[2].withdrawn("the parent cannot be reached"))
+		parent.Check(errors.Join(sidecars[0].enforces(), sidecars[1].enforces()))
+		west.Uplink.Set(world.Working)
+		parent.Within(2*propagation, enforce)
 
 		t.Log("a downstream server that does not follow")
 		north := parent.newDownstream("north", 1)
-		north.pin = ""
+		north.follow(parent, "")
 		north.run()
-		parent.within(time.Minute, sidecars[0].withdrawn("is not declared"), sidecars[1].withdrawn("at the parent"))
+		parent.Within(time.Minute, sidecars[0].withdrawn("is not declared"), sidecars[1].withdrawn("at the parent"))
 	})
 }
 
@@ -240,27 +238,26 @@ func rootCRLSibling(t *testing.T, root *pkitest.CA) string {
 
 func TestASiblingsNewIssuerWaitsForSidecars(t *testing.T) {
 	simulatesSiblings(t)
-	inBubble(t, func(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world.World) {
 		root := pkitest.New(t, "root", nil)
-		next, own := issuerUnder(t, root, "east 2"), issuerUnder(t, root, "west 2")
-		east, west := startSiblings(t, issuerUnder(t, root, "east 1"), issuerUnder(t, root, "west 1"))
-		west.within(time.Minute, west.istioSidecar("west", west.servers[:]).withdrawn(`no CRL of "CN=root`))
+		next, own := issuerUnder(w, root, "east 2"), issuerUnder(w, root, "west 2")
+		east, west := startSiblings(w, issuerUnder(w, root, "east 1"), issuerUnder(w, root, "west 1"))
+		west.Within(time.Minute, west.istioSidecar().withdrawn(`no CRL of "CN=root`))
 
-		withRoot := strings.Replace(bothSiblings, "[", "["+rootCRLSibling(t, root)+", ", 1)
-		west.declare(withRoot)
-		sidecar := west.istioSidecar("west", west.servers[:])
-		west.within(propagation+time.Minute, sidecar.enforces)
-		stop := west.watch(func() error {
-			return errors.Join(sidecar.enforces(), sidecarsAccept([]*istioSidecar{sidecar}, east.agents[0], west.agents[0])())
+		west.declare(rootCRLSibling(t, root), east.entry(), west.entry())
+		sidecar := west.istioSidecar()
+		west.Within(propagation+time.Minute, sidecar.enforces)
+		stop := west.Always(func() error {
+			return errors.Join(sidecar.enforces(), sidecarsAccept([]*istioSidecar{sidecar}, east, west)())
 		})
-		for m, issuer := range map[*siblingMesh]*source{east: next, west: own} {
+		for m, issuer := range map[*testCA]*world.Source{east: next, west: own} {
 			time.Sleep(propagation)
-			m.supply(issuer, 0, 1)
-			m.within(propagation+2*time.Minute, m.signsWith(issuer))
+			m.supply(issuer)
+			m.Within(propagation+2*time.Minute, m.signsWith(issuer))
 			time.Sleep(sourceTTL)
 		}
 		t.Log("a sibling that is down keeps its revocations")
-		east.lose()
+		east.stopReplicas()
 		time.Sleep(sourceTTL / 4)
 		stop()
 	})
@@ -268,21 +265,21 @@ func TestASiblingsNewIssuerWaitsForSidecars(t *testing.T) {
 
 func TestSidecarsGetNoCRLsWhileSiblingsDisagree(t *testing.T) {
 	simulatesSiblings(t)
-	inBubble(t, func(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world.World) {
 		root := pkitest.New(t, "root", nil)
-		east, west := startSiblings(t, issuerUnder(t, root, "east"), issuerUnder(t, root, "west"))
-		west.declare(strings.Replace(bothSiblings, "[", "["+rootCRLSibling(t, root)+", ", 1))
-		sidecar := west.istioSidecar("west", west.servers[:])
-		east.declare(strings.Replace(bothSiblings, "[", "[{name: istiod, noCRL: true}, ", 1))
-		west.within(time.Minute, sidecar.withdrawn("sibling east knows a CA whose CRLs are missing here"))
-		east.declare("")
-		west.within(time.Minute, sidecar.withdrawn("sibling east has not declared this CA"))
-		east.declare(bothSiblings)
-		west.within(propagation+time.Minute, sidecar.enforces)
+		east, west := startSiblings(w, issuerUnder(w, root, "east"), issuerUnder(w, root, "west"))
+		west.declare(rootCRLSibling(t, root), east.entry(), west.entry())
+		sidecar := west.istioSidecar()
+		east.declare("{name: istiod, noCRL: true}", east.entry(), west.entry())
+		west.Within(time.Minute, sidecar.withdrawn("sibling east knows a CA whose CRLs are missing here"))
+		east.declare()
+		west.Within(time.Minute, sidecar.withdrawn("sibling east has not declared this CA"))
+		east.declare(east.entry(), west.entry())
+		west.Within(propagation+time.Minute, sidecar.enforces)
 
-		west.declare("siblings: [" + rootCRLSibling(t, root) + "]\n")
-		west.within(time.Minute, func() error {
-			if why := west.istioSidecar("west", west.servers[:]).source.Unenforced(); !strings.Contains(why, "unknown CAs") {
+		west.declare(rootCRLSibling(t, root))
+		west.Within(time.Minute, func() error {
+			if why := west.istioSidecar().source.Unenforced(); !strings.Contains(why, "unknown CAs") {
 				return fmt.Errorf("the reason is %q", why)
 			}
 			return nil

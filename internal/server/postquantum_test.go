@@ -1,6 +1,7 @@
 package server
 
 import (
+	"crypto/x509"
 	"fmt"
 	"slices"
 	"strings"
@@ -11,21 +12,20 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/pki/pkitest"
 	"github.com/chancery-project/chancery/rotate/staged"
-	"github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/test/world"
 )
 
 // haveKeys returns a condition: the chains of the agents and the servers have only keys of one type.
-func (m *sourceMesh) haveKeys(want ca.KeyType) func() error {
+func (m *testCA) haveKeys(want ca.KeyType) func() error {
 	return func() error {
-		all := []*trust.Identity{m.servers[0].own(), m.servers[1].own()}
-		for _, a := range m.agents {
-			id, _ := a.Current()
-			all = append(all, id)
+		all := [][]*x509.Certificate{m.servers[0].own().Chain, m.servers[1].own().Chain}
+		for _, v := range m.svids() {
+			all = append(all, v.Chain)
 		}
-		for _, id := range all {
-			for _, c := range id.Chain {
+		for _, chain := range all {
+			for _, c := range chain {
 				if kt := must(ca.TypeOf(c.PublicKey)); kt != want {
-					return fmt.Errorf("the chain of %s has a %s key; want %s", id.ID, kt, want)
+					return fmt.Errorf("the chain of %s has a %s key; want %s", chain[0].URIs, kt, want)
 				}
 			}
 		}
@@ -38,20 +38,23 @@ func TestSVIDKeysFollowTheRoot(t *testing.T) {
 	t.Parallel()
 	for _, kind := range []string{"sealed", "parent", "files"} {
 		t.Run(kind, func(t *testing.T) {
-			sourceTest(t, kind == "sealed", func(t *testing.T) { svidKeysFollowTheRoot(t, newSource(t, kind, "new")) })
+			sourceTest(t, kind == "sealed", func(t *testing.T, w *world.World) {
+				svidKeysFollowTheRoot(w, newSource(w, kind, "new"))
+			})
 		})
 	}
 }
 
-func svidKeysFollowTheRoot(t *testing.T, to *source) {
-	if to.root != nil {
+func svidKeysFollowTheRoot(w *world.World, to *world.Source) {
+	t := w.T
+	if to.Root != nil {
 		key := func(s *pkitest.Spec) { s.Key = must(ca.GenerateKey(ca.MLDSA65)) }
-		to.root = pkitest.New(t, "root", nil, key)
-		to.signer = pkitest.New(t, "middle", to.root, key)
+		to.Root = pkitest.New(t, "root", nil, key)
+		to.Signer = pkitest.New(t, "middle", to.Root, key)
 	}
-	p := &sourcePair{from: newSource(t, "sealed", "old"), to: to, reason: "planned"}
-	p.sourceMesh = startSourceMesh(t, p.from, "")
-	p.oldRoot, p.extra = p.activeRoot(), "keys: {svidType: mldsa65}\n"
+	p := &sourcePair{from: newSource(w, "sealed", "old"), to: to, reason: "planned"}
+	p.testCA = startFrom(w, p.from)
+	p.oldRoot, p.Config["keys"] = p.activeRoot(), "{svidType: mldsa65}"
 	p.restart()
 	p.holdPhases()
 	if got := p.servers[0].svidTypeProblems(); len(got) != 1 {
@@ -65,23 +68,23 @@ func svidKeysFollowTheRoot(t *testing.T, to *source) {
 	}
 	p.start()
 	for _, phase := range []document.Phase{document.PhasePrepare, document.PhaseDistribute, document.PhaseActivate} {
-		p.within(2*sourceTTL, p.inPhase(phase))
+		p.Within(2*sourceTTL, p.inPhase(phase))
 		if phase == document.PhaseDistribute {
 			time.Sleep(sourceTTL) // the agents renew
-			p.check(p.haveKeys(ca.P256)())
+			p.Check(p.haveKeys(ca.P256)())
 		}
 		p.release()
 	}
-	p.within(2*sourceTTL, p.inPhase(document.PhaseReissue), p.haveKeys(ca.MLDSA65), p.peersAccept)
-	p.extra = "" // the root has recorded the type
+	p.Within(2*sourceTTL, p.inPhase(document.PhaseReissue), p.haveKeys(ca.MLDSA65), p.podsWork)
+	delete(p.Config, "keys") // the root has recorded the type
 	p.restart()
-	p.check(p.haveKeys(ca.MLDSA65)())
+	p.Check(p.haveKeys(ca.MLDSA65)())
 
 	p.change("pause")
 	p.release()
 	p.change("rollback")
-	p.within(4*sourceTTL, func() error { p.release(); return p.inPhase("")() })
-	p.within(time.Minute, p.trustsOnly(p.oldRoot), p.haveKeys(ca.P256))
+	p.Within(4*sourceTTL, func() error { p.release(); return p.inPhase("")() })
+	p.Within(time.Minute, p.trustsOnly(p.oldRoot), p.haveKeys(ca.P256))
 	if need := p.servers[0].authority.Document().Needs(); need >= document.SuccessorFormat {
 		t.Errorf("the state still needs format %d", need)
 	}

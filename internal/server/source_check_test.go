@@ -2,7 +2,6 @@ package server
 
 import (
 	"fmt"
-	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -11,18 +10,18 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/pki"
 	"github.com/chancery-project/chancery/internal/pki/pkitest"
+	"github.com/chancery-project/chancery/test/world"
 )
 
 // writeTLS writes a source's files in cert-manager's layout, and returns their directory.
-func (m *sourceMesh) writeTLS(s *source) string {
-	dir := filepath.Join(m.dir, "tls-"+s.name)
-	m.check(os.MkdirAll(dir, 0o700))
+func (m *testCA) writeTLS(s *world.Source) string {
+	dir := "tls-" + s.Name
 	for name, text := range map[string]string{
-		"tls.crt": pkitest.PEM(s.signer), "tls.key": pkitest.KeyPEM(s.signer.Key), "ca.crt": pkitest.PEM(s.root),
+		"tls.crt": pkitest.PEM(s.Signer), "tls.key": pkitest.KeyPEM(s.Signer.Key), "ca.crt": pkitest.PEM(s.Root),
 	} {
-		m.check(os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600))
+		m.Write(filepath.Join(dir, name), text)
 	}
-	return dir
+	return m.Path(dir)
 }
 
 // Pods that restart with another Secret never see both sets of files in one directory. All stop at once here, so no
@@ -31,43 +30,44 @@ func TestPreviousIssuerSignsUntilItIsReplaced(t *testing.T) {
 	t.Parallel()
 	for _, change := range []string{"root", "issuer", "migration"} {
 		t.Run(change, func(t *testing.T) {
-			sourceTest(t, change == "issuer", func(t *testing.T) {
-				old, next := newSource(t, "files", "old"), newSource(t, "files", "new")
+			sourceTest(t, change == "issuer", func(t *testing.T, w *world.World) {
+				old, next := newSource(w, "files", "old"), newSource(w, "files", "new")
 				if change == "issuer" {
-					next.root, next.signer = old.root, pkitest.New(t, "middle", old.root)
+					next.Root, next.Signer = old.Root, pkitest.New(t, "middle", old.Root)
 				}
-				m := startSourceMesh(t, old, "")
-				defer m.watchPeers()()
-				m.extra = fmt.Sprintf("previous: {issuer: {cacerts: %q}}\n", m.writeTLS(old))
+				m := startFrom(w, old)
+				defer m.Always(m.podsWork)()
+				m.Config["previous"] = fmt.Sprintf("{issuer: {cacerts: %q}}", m.writeTLS(old))
 				if change == "migration" {
-					m.extra += fmt.Sprintf("rotation: {replace: {root: %q, with: %q, trustDomain: mesh.example}}\n",
-						pki.ID(old.root.Cert), pki.Fingerprint(next.root.Cert))
+					m.Config["rotation"] = fmt.Sprintf("{replace: {root: %q, with: %q, trustDomain: mesh.example}}",
+						pki.ID(old.Root.Cert), pki.Fingerprint(next.Root.Cert))
 				}
 				for _, i := range []int{1, 0} {
-					m.stops[i]()
-					m.supply(next, i)
+					m.Replicas[i].Stop()
+					next.Supply(nil, m.Replicas[i])
 					m.startReplica(i)
-					m.within(10*time.Second, m.servers[i].ready)
+					m.Within(10*time.Second, m.servers[i].ready)
 					m.restart()
 				}
-				m.within(4*sourceTTL, m.trustsOnly(pki.ID(next.root.Cert)), m.inPhase(""),
-					m.reports("source.unused", "previous.issuer"))
-				if id, _ := m.agents[0].Current(); (id.ID.Domain().String() == "mesh.example") != (change == "migration") {
-					t.Errorf("the agent is %s", id.ID)
+				m.Within(4*sourceTTL, m.trustsOnly(pki.ID(next.Root.Cert)), m.inPhase(""),
+					m.reportsOnly("source.unused", "previous.issuer"))
+				if id := m.svid().ID(); (id.Host == "mesh.example") != (change == "migration") {
+					t.Errorf("the workload is %s", id)
 				}
-				m.extra = ""
+				delete(m.Config, "previous")
+				delete(m.Config, "rotation")
 				m.restart()
-				m.within(time.Minute, m.reports(), m.issues)
+				m.Within(time.Minute, m.reportsOnly(), m.issues)
 			})
 		})
 	}
 }
 
 func TestSourcesThatWouldStopTheServers(t *testing.T) {
-	sourceTest(t, true, func(t *testing.T) {
-		old := newSource(t, "files", "old")
-		m := startSourceMesh(t, old, "")
-		fill := strings.NewReplacer("OLD", m.writeTLS(old), "NEW", m.writeTLS(newSource(t, "files", "new")),
+	sourceTest(t, true, func(t *testing.T, w *world.World) {
+		old := newSource(w, "files", "old")
+		m := startFrom(w, old)
+		fill := strings.NewReplacer("OLD", m.writeTLS(old), "NEW", m.writeTLS(newSource(w, "files", "new")),
 			"EMPTY", t.TempDir(), "SECRETS", "{secrets: {namespace: keys, inCluster: true}}").Replace
 		const secret = "server.previousCacertsSecret"
 		for _, c := range []struct{ keyRef, config, want string }{

@@ -2,8 +2,6 @@ package server
 
 import (
 	"fmt"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -11,9 +9,9 @@ import (
 
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/pki"
-	"github.com/chancery-project/chancery/internal/pki/pkitest"
 	"github.com/chancery-project/chancery/rotate/staged"
 	"github.com/chancery-project/chancery/rotate/stages"
+	"github.com/chancery-project/chancery/test/world"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -28,8 +26,8 @@ var quickPairs = []string{
 // throughout. Half of the rotations start from a command, and half from the config.
 func TestEverySourceToEverySource(t *testing.T) {
 	t.Parallel()
-	for i, from := range sourceKinds {
-		for j, to := range sourceKinds {
+	for i, from := range world.SourceKinds {
+		for j, to := range world.SourceKinds {
 			for k, reason := range []string{"planned", "compromise", "migration", "rollback"} {
 				name := from + "/" + to + "/" + reason
 				t.Run(name, func(t *testing.T) {
@@ -37,14 +35,14 @@ func TestEverySourceToEverySource(t *testing.T) {
 						onlyInFullSuite(t)
 					}
 					t.Parallel()
-					inBubble(t, func(t *testing.T) {
-						p := &sourcePair{from: newSource(t, from, "old"), reason: reason, byConfig: (i+j+k)%2 == 1}
+					inWorld(t, func(t *testing.T, w *world.World) {
+						p := &sourcePair{from: newSource(w, from, "old"), reason: reason, byConfig: (i+j+k)%2 == 1}
 						if to == "parent-chancery" && reason == "migration" { // it signs only for its own trust domain
-							p.to = newChanceryParent(t, "new", "mesh.example", 1)
+							p.to = startChanceryParent(w, "new", "mesh.example", 1).AsSource()
 						} else {
-							p.to = newSource(t, to, "new")
+							p.to = newSource(w, to, "new")
 						}
-						p.run(t)
+						p.run(w)
 					})
 				})
 			}
@@ -54,16 +52,17 @@ func TestEverySourceToEverySource(t *testing.T) {
 
 // sourcePair is one row of the table.
 type sourcePair struct {
-	*sourceMesh
-	from, to *source
+	*testCA
+	from, to *world.Source
 	reason   string
 	byConfig bool
 	oldRoot  string
 }
 
-func (p *sourcePair) run(t *testing.T) {
-	p.sourceMesh = startSourceMesh(t, p.from, "")
-	defer p.watchPeers()()
+func (p *sourcePair) run(w *world.World) {
+	t := w.T
+	p.testCA = startFrom(w, p.from)
+	defer p.Always(p.podsWork)()
 	p.oldRoot = p.activeRoot()
 	p.holdPhases()
 	if p.reason == "compromise" { // this client never returns, so only the deadline lets the rotation finish
@@ -78,24 +77,24 @@ func (p *sourcePair) run(t *testing.T) {
 		phases = slices.Insert(phases, 4, document.PhaseActivate, document.PhaseReissue)
 	}
 	for i, phase := range phases {
-		p.within(2*sourceTTL, p.inPhase(phase))
+		p.Within(2*sourceTTL, p.inPhase(phase))
 		p.restart()
-		p.within(time.Minute, p.issuesBriefly)
+		p.Within(time.Minute, p.issuesBriefly)
 		if p.reason == "rollback" && i == 3 {
 			p.change("pause") // or the released rotation might retire the root first
 		}
 		p.release()
 		switch {
-		case phase == document.PhaseDistribute && p.to.kind == "offline":
+		case phase == document.PhaseDistribute && p.to.Kind == "offline":
 			a := p.servers[1].authority
-			p.check(a.Import(t.Context(), "test", must(p.to.Sign(t.Context(), must(a.Request(t.Context(), "test", false))))))
+			p.Check(a.Import(t.Context(), "test", must(p.to.Sign(t.Context(), must(a.Request(t.Context(), "test", false))))))
 		case phase == document.PhaseActivate && p.reason == "compromise":
 			p.refusesTheTaintedKey(staged.Change{What: "rollback"})
 		case p.reason == "rollback" && i == 3:
 			p.rollBack()
 		}
 	}
-	p.within(2*sourceTTL, p.inPhase(""))
+	p.Within(2*sourceTTL, p.inPhase(""))
 	p.finish()
 }
 
@@ -106,13 +105,13 @@ func (p *sourcePair) issuesBriefly() error {
 
 // start adds the new source to the config, and starts the rotation.
 func (p *sourcePair) start() {
-	sameDirectory := p.from.plugged() && p.to.plugged()
-	p.current, p.previous = p.to, p.from
+	sameDirectory := p.from.Plugged() && p.to.Plugged()
+	p.Source, p.Previous = p.to, p.from
 	if !sameDirectory || p.reason != "migration" {
-		p.supply(p.to, 1, 0)
+		p.supply(p.to)
 	}
 	if sameDirectory && p.reason != "migration" { // the files start it
-		p.within(time.Minute, p.inPhase(document.PhasePrepare), p.keeps(p.from, true))
+		p.Within(time.Minute, p.inPhase(document.PhasePrepare), p.keeps(p.from, true))
 		if p.reason != "compromise" {
 			p.byConfig = false
 			return
@@ -120,12 +119,11 @@ func (p *sourcePair) start() {
 	}
 	with := staged.Generate
 	switch {
-	case p.to.kind == "offline" || p.to.kind == "parent-without-root" ||
-		(sameDirectory || p.to.above != nil) && p.reason == "migration":
-		with = filepath.Join(p.dir, "new-root.pem")
-		p.check(os.WriteFile(with, []byte(pkitest.PEM(p.to.root)), 0o600))
-	case p.to.root != nil:
-		with = pki.Fingerprint(p.to.root.Cert)
+	case p.to.Kind == "offline" || p.to.Kind == "parent-without-root" ||
+		(sameDirectory || p.to.Above != nil) && p.reason == "migration":
+		with = p.to.RootFile()
+	case p.to.Root != nil:
+		with = pki.Fingerprint(p.to.Root.Cert)
 	}
 	q := staged.Asked{Kind: document.KindRoot, Reason: document.ReasonAsked, NewRoot: must(staged.ParseNewRoot(with))}
 	replace := fmt.Sprintf("root: %q, with: %q", p.oldRoot, with)
@@ -138,26 +136,26 @@ func (p *sourcePair) start() {
 		replace += ", trustDomain: mesh.example"
 	}
 	if p.byConfig {
-		p.extra = "rotation: {replace: {" + replace + "}}\n"
+		p.Config["rotation"] = "{replace: {" + replace + "}}"
 	}
 	p.roll()
 	if !p.byConfig {
 		// Under an offline root, `parent` is first asked when the issuer is due for renewal.
-		if strings.HasPrefix(with, "sha256:") && !sameDirectory && !(p.from.kind == "offline" && p.to.parented()) {
-			p.within(time.Minute, p.reports("root.offered", "`chancery rotate start --root --new-root "+with+"`"))
-			p.check(p.trustsOnly(p.oldRoot)())
+		if strings.HasPrefix(with, "sha256:") && !sameDirectory && !(p.from.Kind == "offline" && p.to.Parented()) {
+			p.Within(time.Minute, p.reportsOnly("root.offered", "`chancery rotate start --root --new-root "+with+"`"))
+			p.Check(p.trustsOnly(p.oldRoot)())
 		}
-		must(p.servers[1].rotation.Plan(q))
-		p.check(p.servers[1].rotation.Start(p.t.Context(), "test", q))
+		p.Replicas[1].Do(func() { must(p.servers[1].rotation.Plan(q)) })
+		p.Check(p.rotateAt(1, q))
 	}
-	p.within(time.Minute, func() error {
+	p.Within(time.Minute, func() error {
 		if r := p.state().Rotation; r == nil || r.Reason != q.Reason {
-			return fmt.Errorf("the rotation is %+v; findings %q", r, p.findings(0))
+			return fmt.Errorf("the rotation is %+v; findings %q", r, p.sourceFindings(0))
 		}
 		return nil
 	})
 	if sameDirectory && p.reason == "migration" {
-		p.supply(p.to, 1, 0)
+		p.supply(p.to)
 	}
 }
 
@@ -166,54 +164,54 @@ func (p *sourcePair) rollBack() {
 		p.change("rollback")
 		return
 	}
-	p.extra = strings.Replace(p.extra, "}}", ", rollback: true}}", 1)
+	p.Config["rotation"] = strings.Replace(p.Config["rotation"], "}}", ", rollback: true}}", 1)
 	p.roll()
 }
 
 // refusesTheTaintedKey checks that a change is refused because of the taint.
 func (p *sourcePair) refusesTheTaintedKey(c staged.Change) {
-	if err := p.servers[0].rotation.Change(p.t.Context(), "test", c); err == nil ||
+	if err := p.changeAt(0, c); err == nil ||
 		!strings.Contains(err.Error(), "tainted") {
-		p.t.Errorf("%s after a compromise: %v", c.What, err)
+		p.T.Errorf("%s after a compromise: %v", c.What, err)
 	}
 }
 
 // finish checks the result, and removes the source that is no longer in use.
 func (p *sourcePair) finish() {
-	t, past := p.t, p.state().Past[0]
+	t, past := p.T, p.state().Past[0]
 	stays, leaves, outcome := p.to, p.from, stages.OutcomeDone
 	if p.reason == "rollback" {
 		stays, leaves, outcome = p.from, p.to, stages.OutcomeRolledBack
 	}
 	if past.Outcome != outcome || (past.ToRoot == p.oldRoot) != (p.reason == "rollback") ||
-		stays.root != nil && past.ToRoot != pki.ID(stays.root.Cert) {
+		stays.Root != nil && past.ToRoot != pki.ID(stays.Root.Cert) {
 		t.Fatalf("the rotation finished as %+v", past)
 	}
-	p.within(time.Minute, p.trustsOnly(past.ToRoot))
+	p.Within(time.Minute, p.trustsOnly(past.ToRoot))
 	root := p.state().Get(document.KindRoot, past.ToRoot)
-	if (len(root.Key) > 0) != (stays.kind == "sealed") || (root.KeyRef != "") != (stays.kind == "key-store") {
+	if (len(root.Key) > 0) != (stays.Kind == "sealed") || (root.KeyRef != "") != (stays.Kind == "key-store") {
 		t.Errorf("the root's key is sealed: %t, or is %q", len(root.Key) > 0, root.KeyRef)
 	}
-	if id, _ := p.agents[0].Current(); (id.ID.Domain().String() == "mesh.example") != (p.reason == "migration") {
-		t.Errorf("the agent is %s", id.ID)
+	if id := p.svid().ID(); (id.Host == "mesh.example") != (p.reason == "migration") {
+		t.Errorf("the workload is %s", id)
 	}
-	if p.reason == "compromise" && p.from.root != nil {
-		err := p.servers[0].rotation.Start(t.Context(), "test", staged.Asked{
-			Kind: document.KindRoot, Reason: document.ReasonAsked, NewRoot: staged.NewRoot{Certificate: p.from.root.Cert},
+	if p.reason == "compromise" && p.from.Root != nil {
+		err := p.rotateAt(0, staged.Asked{
+			Kind: document.KindRoot, Reason: document.ReasonAsked, NewRoot: staged.NewRoot{Certificate: p.from.Root.Cert},
 		})
 		if err == nil || !strings.Contains(err.Error(), "compromised") {
 			t.Errorf("returning to the stolen root: %v", err)
 		}
 	}
-	if p.reason != "rollback" && leaves.key() != "" && !(leaves.plugged() && stays.plugged()) &&
-		!(leaves.parented() && stays.kind == "offline") {
-		p.within(2*time.Minute, p.reports("source.unused", leaves.key()))
+	if p.reason != "rollback" && leaves.Key() != "" && !(leaves.Plugged() && stays.Plugged()) &&
+		!(leaves.Parented() && stays.Kind == "offline") {
+		p.Within(2*time.Minute, p.reportsOnly("source.unused", leaves.Key()))
 	}
-	p.current, p.previous = stays, nil
-	p.supply(stays, 0, 1)
+	p.Source, p.Previous = stays, nil
+	p.supply(stays)
 	p.roll()
-	p.within(time.Minute, p.reports(), p.issuesBriefly, p.inPhase(""), p.trustsOnly(past.ToRoot))
-	if stays.plugged() {
-		p.within(12*time.Minute, p.keeps(stays, false))
+	p.Within(time.Minute, p.reportsOnly(), p.issuesBriefly, p.inPhase(""), p.trustsOnly(past.ToRoot))
+	if stays.Plugged() {
+		p.Within(12*time.Minute, p.keeps(stays, false))
 	}
 }

@@ -5,21 +5,22 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/rotate/staged"
+	"github.com/chancery-project/chancery/test/world"
 )
 
 // In simulated time, only timers take any. The agents have moved, so each replica lists agents that the other must
 // settle. The rotations follow each other sooner than any rate limit recovers.
 func TestAStolenRootIsDistrustedWithoutWaitingForTimers(t *testing.T) {
-	sourceTest(t, true, func(t *testing.T) {
-		m := startSourceMesh(t, newSource(t, "sealed", "first"), "")
+	sourceTest(t, true, func(t *testing.T, w *world.World) {
+		m := startFrom(w, newSource(w, "sealed", "first"))
 		m.roll()
 		time.Sleep(time.Minute)
 		for range 3 {
 			stolen := m.activeRoot()
-			m.check(m.compromise(staged.NewRoot{}))
+			m.Check(m.compromise(staged.NewRoot{}))
 			time.Sleep(2 * time.Second)
-			m.check(m.inPhase("")())
-			m.check(m.trustsOnly(m.activeRoot())())
+			m.Check(m.inPhase("")())
+			m.Check(m.trustsOnly(m.activeRoot())())
 			past := m.state().Past[0]
 			if past.FromRoot != stolen || m.activeRoot() == stolen || len(past.Overrides) > 0 {
 				t.Errorf("root %s was stolen, and the rotation ended as %+v", stolen, past)

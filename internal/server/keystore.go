@@ -75,7 +75,6 @@ type KeySettings struct {
 	svids  ca.KeyType
 	token  *pkcs11.URI
 	cloud  *kms.URI
-	opened KeyStore // set by tests, in place of the configured store
 }
 
 // KeyStore is a key store that this process opened.
@@ -141,8 +140,6 @@ func (p *KeySettings) Local() bool { return p.config.Dir != "" }
 // Open opens the key store. It returns nil if keys are sealed in the state.
 func (p *KeySettings) Open(ctx context.Context, sealer *keys.Sealer, logger *slog.Logger) (store KeyStore, err error) {
 	switch {
-	case p.opened != nil:
-		store = p.opened
 	case p.config.Secrets != nil:
 		if standIn, ok := host.StandIn[KeyStore](p.config.Secrets.Namespace); ok {
 			return standIn, nil

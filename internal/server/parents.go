@@ -155,14 +155,10 @@ func (e ParentEnv) bundleSigner() (*trust.BundleSigner, error) {
 
 func (p *ParentSettings) chanceryClient(td trust.Domain, anchor *client.Anchor) client.Config {
 	f := p.config.Chancery
-	c := client.Config{
+	return client.Config{
 		Servers: []string{f.Server}, Domain: td, Roots: client.RootsFile(f.ServerRoots),
 		Token: client.TokenFile(f.TokenFile), Cluster: f.Cluster, TTL: p.lifetime, Anchor: anchor,
 	}
-	if p.network != nil {
-		p.network.connect(&c)
-	}
-	return c
 }
 
 // Open creates the renewer of one parent without contacting it. Nil settings return nil.
@@ -259,9 +255,6 @@ func (r *Renewer) Explain(err error) error {
 }
 
 func (p *ParentSettings) open(e ParentEnv) (renewal.Parent, error) {
-	if p.opened != nil {
-		return p.opened, nil
-	}
 	switch c := p.config; p.kind {
 	case "files":
 		cfg := parentfiles.Config{Dir: c.Files.CACerts, Layout: files.CACerts, Domain: e.Domain, TTL: p.lifetime,

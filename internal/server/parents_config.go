@@ -8,9 +8,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca"
-	"github.com/chancery-project/chancery/ca/parent/renewal"
 	"github.com/chancery-project/chancery/csr"
-	"github.com/chancery-project/chancery/csr/client"
 	"github.com/chancery-project/chancery/internal/pki/endorsement"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/server/hierarchy"
@@ -184,11 +182,9 @@ func (c *ParentConfig) Secrets() map[string]string {
 type ParentSettings struct {
 	config   ParentConfig
 	kind     string
-	lifetime time.Duration  // 0 if the parent decides
-	pin      string         // of a Chancery that this server follows; otherwise empty
-	domain   trust.Domain   // as the config names it; the bundle of a followed parent must have it
-	opened   renewal.Parent // set by tests, in place of the configured client
-	network  parentNetwork  // set by tests, to reach a Chancery parent in memory
+	lifetime time.Duration // 0 if the parent decides
+	pin      string        // of a Chancery that this server follows; otherwise empty
+	domain   trust.Domain  // as the config names it; the bundle of a followed parent must have it
 }
 
 // pinned returns the CA pin of the parent that this server follows, or "".
@@ -198,9 +194,6 @@ func (p *ParentSettings) pinned() string {
 	}
 	return p.pin
 }
-
-// parentNetwork changes how a client reaches a Chancery parent.
-type parentNetwork interface{ connect(*client.Config) }
 
 // Kind returns which kind of parent it is, as the config spells it.
 func (p *ParentSettings) Kind() string { return p.kind }

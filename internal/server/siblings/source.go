@@ -10,7 +10,6 @@ import (
 	"fmt"
 	"io/fs"
 	"log/slog"
-	"net"
 	"path/filepath"
 	"sync"
 	"sync/atomic"
@@ -44,9 +43,8 @@ type Env struct {
 
 // Caller is the server as its siblings see it. Each field may be nil.
 type Caller struct {
-	Own  func() *trust.Identity // its certificate, or nil
-	Pin  func() string          // of the CA's bundle key
-	Dial func(context.Context, string) (net.Conn, error)
+	Own func() *trust.Identity // its certificate, or nil
+	Pin func() string          // of the CA's bundle key
 }
 
 // Set holds the last good CRLs of the configured siblings. It is safe for concurrent use.

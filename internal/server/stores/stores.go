@@ -21,7 +21,6 @@ import (
 // Settings is a validated Config.
 type Settings struct {
 	config Config
-	opened store.Store // see Using
 }
 
 // Parse checks a config without opening anything. Its defaults should be set, its paths absolute.
@@ -31,9 +30,6 @@ func Parse(c Config) (*Settings, error) {
 	}
 	return &Settings{config: c}, nil
 }
-
-// Using returns settings whose Open and Create return st. Tests use it to make a whole server's store fail.
-func Using(p *Settings, st store.Store) *Settings { return &Settings{config: p.config, opened: st} }
 
 // Shared reports whether several servers may work on the store.
 func (p *Settings) Shared() bool { return p.config.shared() }
@@ -95,8 +91,6 @@ func (p *Settings) open(ctx context.Context, logger *slog.Logger, create bool) (
 		return nil, err
 	}
 	switch c := p.config; {
-	case p.opened != nil:
-		return p.opened, nil
 	case c.Postgres != nil:
 		if st, ok := host.StandIn[store.Store](c.Postgres.URL); ok {
 			return st, nil

@@ -40,7 +40,7 @@ type Keeper struct {
 	lastError    atomic.Value               // a string: why the last request for an SVID failed
 	labelsError  atomic.Value               // a string: why the workload's labels cannot be read
 	revocation   atomic.Pointer[revocation] // the last one; see revoked
-	stopped      chan struct{}              // closed when a sidecar stops
+	stopped      <-chan struct{}            // closed when the agent stops; may be nil
 
 	mu       sync.Mutex        // guards all below
 	renewing *x509.Certificate // the last SVID for which an early renewal was scheduled
@@ -66,7 +66,6 @@ type KeeperConfig struct {
 // renewals.
 func NewKeeper(c KeeperConfig) *Keeper {
 	k := unconnectedKeeper(c)
-	k.stopped = make(chan struct{})
 	if c.Table != nil {
 		c.Client.Agent = c.Table.ID()
 	}

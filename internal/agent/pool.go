@@ -115,6 +115,7 @@ func (p *pool) start(ctx context.Context, c memberConfig) *poolMember {
 
 	// Shutdown is not eviction: it must not tell workloads that their identity was withdrawn.
 	evicted := make(chan struct{})
+	m.stopped = ctx.Done()
 	ctx, cancel := context.WithCancel(ctx)
 	m.ctx, m.evict = ctx, func() { cancel(); close(evicted) }
 	m.jwt = p.config.jwtSource(ctx,

@@ -15,6 +15,7 @@ type sidecar struct {
 	settings *Settings
 	keeper   *Keeper
 	policies *sidecarPolicies
+	stopped  chan struct{}
 }
 
 func newSidecar(s *Settings, c KeeperConfig, cache *svidCache, reg prometheus.Registerer) (*sidecar, error) {
@@ -24,7 +25,8 @@ func newSidecar(s *Settings, c KeeperConfig, cache *svidCache, reg prometheus.Re
 	}
 	c.Client.Policies = policies.client()
 	k := NewKeeper(c)
-	k.cache, policies.labelsError = cache, &k.labelsError
+	stopped := make(chan struct{})
+	k.cache, k.stopped, policies.labelsError = cache, stopped, &k.labelsError
 	if cache != nil {
 		cache.entries = func() ([]cacheEntry, <-chan struct{}) {
 			id, changed := k.Current()
@@ -34,7 +36,7 @@ func newSidecar(s *Settings, c KeeperConfig, cache *svidCache, reg prometheus.Re
 			entries[0].restore(k, bundle)
 		}
 	}
-	return &sidecar{s, k, policies}, nil
+	return &sidecar{s, k, policies, stopped}, nil
 }
 
 func (s *sidecar) configure(c *sds.Config) {
@@ -52,7 +54,7 @@ func (s *sidecar) pages() map[string]func() string {
 }
 
 func (s *sidecar) run(ctx context.Context) error {
-	defer close(s.keeper.stopped)
+	defer close(s.stopped)
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return s.keeper.Run(ctx) })
 	g.Go(func() error { return s.policies.run(ctx) })

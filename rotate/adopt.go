@@ -1,6 +1,7 @@
 package rotate
 
 import (
+	"crypto/x509"
 	"fmt"
 	"time"
 
@@ -24,8 +25,8 @@ func (u *Unfit) Unwrap() error { return u.err }
 // and a *trust.Older if the bundle has been superseded.
 //
 // CRLs that do not cover the SVID's own issuer are out of date, and would cut off peers: once Envoy has any CRL, it
-// rejects every leaf whose issuer has no current one. Such CRLs are kept, but served only once they cover the SVID, so
-// it is renewed at once. A revoked SVID stays in use until the server issues a replacement.
+// rejects every leaf whose issuer has no current one. The SVID is renewed at once. Until then, the issuer's last CRL
+// is served with the others, or none if it has no current one. A revoked SVID stays in use until the server issues a replacement.
 func (k *Keeper) Adopt(b *trust.Bundle) error { return k.adopt(b, false) }
 
 // Enforce is like Adopt, but also accepts roots against which the current SVID does not verify, as after the removal of
@@ -116,10 +117,9 @@ func (k *Keeper) recheckCRLs() {
 func (k *Keeper) swap(id *trust.Identity, b *trust.Bundle) *trust.Identity {
 	crls := b.CRLs()
 	reason := ""
-	if crls != nil {
-		if err := crls.Covers(id.Leaf(), time.Now()); err != nil {
-			b, reason = b.WithCRLs(nil), err.Error()
-		}
+	covered := crls == nil || crls.Covers(id.Leaf(), time.Now()) == nil
+	if !covered {
+		b, reason = k.withLastCRL(id.Leaf(), b)
 	}
 	if reason != k.withheld {
 		k.withheld = reason
@@ -131,7 +131,7 @@ func (k *Keeper) swap(id *trust.Identity, b *trust.Bundle) *trust.Identity {
 		}
 	}
 	k.signalIfRevoked(id, crls)
-	k.scheduleCover(id.Leaf(), reason == "")
+	k.scheduleCover(id.Leaf(), covered)
 	if k.current != nil && id.Leaf() == k.current.Leaf() && b.SameRoots(k.current.Bundle) &&
 		b.Generation() == k.current.Bundle.Generation() && b.CRLs().Equal(k.current.Bundle.CRLs()) &&
 		b.FileCRLs().Equal(k.current.Bundle.FileCRLs()) {
@@ -142,6 +142,19 @@ func (k *Keeper) swap(id *trust.Identity, b *trust.Bundle) *trust.Identity {
 	k.current = &served
 	k.changed.Notify()
 	return k.current
+}
+
+// withLastCRL completes a bundle's CRLs with the last served one of an SVID's issuer, which a restore may have lost.
+// If they still do not cover the SVID, it removes all of them, and says why. The caller holds mu.
+func (k *Keeper) withLastCRL(leaf *x509.Certificate, b *trust.Bundle) (_ *trust.Bundle, withheld string) {
+	crls := b.CRLs()
+	if k.current != nil {
+		crls = crls.KeepingIssuerOf(leaf, k.current.Bundle.CRLs())
+	}
+	if err := crls.Covers(leaf, time.Now()); err != nil {
+		return b.WithCRLs(nil), err.Error()
+	}
+	return b.WithCRLs(crls), ""
 }
 
 // signalIfRevoked wakes Run if the SVID is on a CRL, once for each SVID. The caller holds mu.

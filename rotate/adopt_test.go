@@ -82,11 +82,13 @@ func TestD22IncompleteOrExpiredCRLsAreWithheld(t *testing.T) {
 		other := newAuthority(t, time.Hour)
 		k := startKeeper(t, a, nil)
 		wantCRLs(t, k, 0, "")
+		adopt(t, k, a.bundle(2, time.Hour, []*authority{other}))
+		wantCRLs(t, k, 0, "no CRL for the SVID's issuer")
 		adopt(t, k, a.bundle(2, time.Hour, []*authority{a, other}))
 		wantCRLs(t, k, 2, "")
 		_, changed := k.Current()
 		adopt(t, k, a.bundle(2, time.Hour, []*authority{other}))
-		wantCRLs(t, k, 0, "no CRL for the SVID's issuer")
+		wantCRLs(t, k, 2, "") // with the last CRL of the SVID's issuer
 		<-changed
 		adopt(t, k, a.bundle(2, time.Hour, []*authority{a, other}))
 		wantCRLs(t, k, 2, "")

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// Timing of the renewal of an SVID that the CRLs do not cover. Until it is replaced, its workload gets no CRLs.
+// Timing of the renewal of an SVID that the CRLs do not cover. Until it is replaced, its workload may get no CRLs.
 const (
 	// coverDelay lets the CRL of a new issuer arrive, because an SVID can overtake it.
 	coverDelay = time.Second

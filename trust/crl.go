@@ -120,9 +120,7 @@ func NextCRLs(b, last *Bundle, ders [][]byte, issuers []*x509.Certificate, now t
 		}
 		c.lists = append(c.lists, compact(list))
 	}
-	slices.SortFunc(c.lists, func(x, y crl) int {
-		return cmpFirst(bytes.Compare(x.name, y.name), bytes.Compare(x.keyID, y.keyID))
-	})
+	slices.SortFunc(c.lists, byIssuer)
 	for i, l := range c.lists {
 		if i > 0 && l.sameIssuer(&c.lists[i-1]) { // proxies would take the first that they find
 			return nil, fmt.Errorf("duplicate CRLs for the issuer with key %x; expected one full CRL", l.keyID)
@@ -240,6 +238,24 @@ func compact(l *x509.RevocationList) crl {
 	}
 	slices.SortFunc(out.revoked, func(a, b revocation) int { return a.compare(b.serial) })
 	return out
+}
+
+func byIssuer(x, y crl) int {
+	return cmpFirst(bytes.Compare(x.name, y.name), bytes.Compare(x.keyID, y.keyID))
+}
+
+// KeepingIssuerOf returns c with the CRL that last has for a certificate's issuer, if c has CRLs but not that one.
+// Otherwise it returns c.
+func (c *CRLs) KeepingIssuerOf(cert *x509.Certificate, last *CRLs) *CRLs {
+	kept := last.of(cert)
+	if c == nil || kept == nil || c.of(cert) != nil {
+		return c
+	}
+	next := *c
+	next.lists = append(slices.Clone(c.lists), *kept)
+	slices.SortFunc(next.lists, byIssuer)
+	next.sum = sumOf(next.lists)
+	return &next
 }
 
 func (l *crl) sameIssuer(o *crl) bool {

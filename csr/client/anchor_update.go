@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/x509"
 	"fmt"
+	"slices"
 	"time"
 
 	"google.golang.org/grpc/metadata"
@@ -92,7 +93,10 @@ func issuerCRLs(u *chanceryv1.SyncUpdate, bundle, last *trust.Bundle, now time.T
 	}
 	if last != nil {
 		if err := crls.Follows(last.CRLs()); err != nil {
-			return nil, err
+			if !restoredSince(crls, last.CRLs()) {
+				return nil, err
+			}
+			crls = crls.NoOlderThan(last.CRLs(), now)
 		}
 		if bundle.SameRoots(last) && crls.Says(last.CRLs()) {
 			// equivalent CRLs from another server; spare the consumers an update
@@ -100,6 +104,27 @@ func issuerCRLs(u *chanceryv1.SyncUpdate, bundle, last *trust.Bundle, now time.T
 		}
 	}
 	return crls, nil
+}
+
+// restoredSince reports whether the CRLs come from a CA that was restored after it had signed each held CRL that they
+// go back on. It has then lost that CRL's issuer, and can only pass on an older copy from its parent or a sibling. To
+// wait for a newer one would hold back the roots for as long as that issuer is valid.
+func restoredSince(crls, held *trust.CRLs) bool {
+	const epochBits = 32 // the higher bits of a CRL number count restores
+	numbers, epoch := map[string]uint64{}, uint64(0)
+	for _, der := range crls.DER() {
+		if l, err := x509.ParseRevocationList(der); err == nil && l.Number.IsUint64() {
+			numbers[string(l.AuthorityKeyId)], epoch = l.Number.Uint64(), max(epoch, l.Number.Uint64()>>epochBits)
+		}
+	}
+	return !slices.ContainsFunc(held.DER(), func(der []byte) bool {
+		l, err := x509.ParseRevocationList(der)
+		if err != nil || !l.Number.IsUint64() {
+			return true
+		}
+		offered, ok := numbers[string(l.AuthorityKeyId)]
+		return ok && offered < l.Number.Uint64() && l.Number.Uint64()>>epochBits >= epoch
+	})
 }
 
 // withFullCRLs requests SyncUpdate.full_crls. It is a header, because the first update does not wait for a request.

@@ -22,6 +22,31 @@ func (l *Ledger) HasAgentAbsentSince(since, now time.Time) (found bool) {
 	return found
 }
 
+// AbsentAgent is an agent that has no stream to this replica, while its workloads may hold valid SVIDs.
+type AbsentAgent struct {
+	Origin Origin
+	PodKey uint64 // 0 if its pod is unknown
+}
+
+// AbsentAgents returns such agents. Most are connected to another replica.
+func (l *Ledger) AbsentAgents(now time.Time) (all []AbsentAgent) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	valid := func(x leaf) bool { return int64(x.until) > now.Unix() }
+	l.each(func(_ uint64, e *entry) {
+		if !e.agent || e.connected() || l.released(e) {
+			return
+		}
+		if l.excluded != nil && e.identity != "" && l.excluded(e.identity, e.origin) {
+			return // but one whose root was removed counts, because it still trusts that root
+		}
+		if slices.ContainsFunc(e.issued, valid) || valid(leaf{until: l.streamedUntil(e, now)}) {
+			all = append(all, AbsentAgent{e.origin, e.locate(Laggard{}).PodKey})
+		}
+	})
+	return all
+}
+
 // streamedUntil returns when the last certificate expires that an agent held while it had a stream to this replica.
 // Later ones say nothing, because an agent may renew here while its stream goes to another replica.
 func (l *Ledger) streamedUntil(e *entry, now time.Time) (until uint32) {

@@ -2,6 +2,7 @@ package server
 
 import (
 	"github.com/chancery-project/chancery/csr"
+	"github.com/chancery-project/chancery/csr/evidence"
 	"github.com/chancery-project/chancery/internal/server/distribution"
 	"github.com/chancery-project/chancery/internal/server/fleet"
 )
@@ -17,6 +18,9 @@ func (s *core) openFleet(d *distribution.Distributor, clusters map[string]csr.Cl
 		Agents: d.Agents().Agents, Clusters: clusters, Revocations: d.Revoked,
 		Domain: s.authority.Present, DefaultTTL: s.settings.profile.DefaultTTL(),
 		Sampled: d.Agents().AgentsWithoutSVIDs, Scan: d.Agents().Scan,
+		Absent: func() []evidence.AbsentAgent {
+			return distribution.AbsentAgents(d, s.authority.Document().Of(s.settings.domain), s.settings.profile.MaxTTL())
+		},
 	})
 	s.add(f)
 	return f

@@ -27,6 +27,8 @@ const (
 	recoveredAfter = 10 * time.Second
 	// maxNamed limits the agents that one line names.
 	maxNamed = 5
+	// shortPodKey is the length of an absent pod's key.
+	shortPodKey = len("pod ") + 16
 )
 
 var errNoSurvey = errors.New("its version does not report them; upgrade it")
@@ -81,6 +83,31 @@ func (in *Installation) assessAgents(answers []*Answer) {
 	in.judgeConnected(agents)
 	rejected := in.judgeHandshakes(answers, agents)
 	in.judgeExpected(answers, connected, rejected)
+	in.judgeAbsent(answers, connected)
+}
+
+// judgeAbsent names the agents that may be missing a revocation, because no replica has their stream. They may just as
+// well be switched off, so that is not a finding.
+func (in *Installation) judgeAbsent(answers []*Answer, connected map[string][]*fleetv1.SurveyedAgent) {
+	seen := map[string]bool{}
+	for key := range connected {
+		if strings.HasPrefix(key, "pod ") {
+			key = key[:min(len(key), shortPodKey)]
+		}
+		seen[key] = true
+	}
+	var absent []string
+	for _, a := range answers {
+		for _, x := range a.Agents.GetAbsent() {
+			if !seen[x.GetKey()] {
+				seen[x.GetKey()], absent = true, append(absent, x.GetName())
+			}
+		}
+	}
+	if len(absent) > 0 && in.Agents.Complete {
+		in.unknown("whether the workloads of %s have the latest revocations and keys; they may hold valid SVIDs, "+
+			"but no replica is connected to: %s", count(absent, "agent"), some(absent))
+	}
 }
 
 func (in *Installation) judgeConnected(agents []*fleetv1.SurveyedAgent) {

@@ -87,7 +87,10 @@ type SurveyAgentsResponse struct {
 	// Clusters with node agents whose pod watch is not synced, so that their nodes are missing from expected.
 	UnsyncedClusters []string `protobuf:"bytes,4,rep,name=unsynced_clusters,json=unsyncedClusters,proto3" json:"unsynced_clusters,omitempty"`
 	// Set if it was requested. An older server ignores the request, and lists all agents.
-	Summary       *AgentSummary `protobuf:"bytes,5,opt,name=summary,proto3" json:"summary,omitempty"`
+	Summary *AgentSummary `protobuf:"bytes,5,opt,name=summary,proto3" json:"summary,omitempty"`
+	// While something is revoked or tainted: the agents that are not connected to this replica, and whose workloads may
+	// hold valid SVIDs from it. Only key and name are set. The key of a pod is a prefix of its key in agents.
+	Absent        []*SurveyedAgent `protobuf:"bytes,6,rep,name=absent,proto3" json:"absent,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -153,6 +156,13 @@ func (x *SurveyAgentsResponse) GetUnsyncedClusters() []string {
 func (x *SurveyAgentsResponse) GetSummary() *AgentSummary {
 	if x != nil {
 		return x.Summary
+	}
+	return nil
+}
+
+func (x *SurveyAgentsResponse) GetAbsent() []*SurveyedAgent {
+	if x != nil {
+		return x.Absent
 	}
 	return nil
 }
@@ -618,13 +628,14 @@ const file_chancery_fleet_proto_rawDesc = "" +
 	"\x14chancery_fleet.proto\x12\vchancery.v1\x1a\x1egoogle/protobuf/duration.proto\"L\n" +
 	"\x13SurveyAgentsRequest\x12\x1c\n" +
 	"\tsummarize\x18\x01 \x01(\bR\tsummarize\x12\x17\n" +
-	"\aby_node\x18\x02 \x01(\bR\x06byNode\"\xa0\x02\n" +
+	"\aby_node\x18\x02 \x01(\bR\x06byNode\"\xd4\x02\n" +
 	"\x14SurveyAgentsResponse\x122\n" +
 	"\x06agents\x18\x01 \x03(\v2\x1a.chancery.v1.SurveyedAgentR\x06agents\x126\n" +
 	"\bexpected\x18\x02 \x03(\v2\x1a.chancery.v1.ExpectedAgentR\bexpected\x12:\n" +
 	"\trejecting\x18\x03 \x03(\v2\x1c.chancery.v1.RejectingClientR\trejecting\x12+\n" +
 	"\x11unsynced_clusters\x18\x04 \x03(\tR\x10unsyncedClusters\x123\n" +
-	"\asummary\x18\x05 \x01(\v2\x19.chancery.v1.AgentSummaryR\asummary\"i\n" +
+	"\asummary\x18\x05 \x01(\v2\x19.chancery.v1.AgentSummaryR\asummary\x122\n" +
+	"\x06absent\x18\x06 \x03(\v2\x1a.chancery.v1.SurveyedAgentR\x06absent\"i\n" +
 	"\fAgentSummary\x12\x12\n" +
 	"\x04keys\x18\x01 \x03(\x06R\x04keys\x12\x14\n" +
 	"\x05hosts\x18\x02 \x03(\x06R\x05hosts\x12/\n" +
@@ -692,21 +703,22 @@ var file_chancery_fleet_proto_goTypes = []any{
 	(*durationpb.Duration)(nil),  // 7: google.protobuf.Duration
 }
 var file_chancery_fleet_proto_depIdxs = []int32{
-	4, // 0: chancery.v1.SurveyAgentsResponse.agents:type_name -> chancery.v1.SurveyedAgent
-	5, // 1: chancery.v1.SurveyAgentsResponse.expected:type_name -> chancery.v1.ExpectedAgent
-	6, // 2: chancery.v1.SurveyAgentsResponse.rejecting:type_name -> chancery.v1.RejectingClient
-	2, // 3: chancery.v1.SurveyAgentsResponse.summary:type_name -> chancery.v1.AgentSummary
-	3, // 4: chancery.v1.AgentSummary.nodes:type_name -> chancery.v1.SurveyedNode
-	7, // 5: chancery.v1.SurveyedAgent.rejecting_for:type_name -> google.protobuf.Duration
-	7, // 6: chancery.v1.ExpectedAgent.absent_for:type_name -> google.protobuf.Duration
-	7, // 7: chancery.v1.RejectingClient.since_last:type_name -> google.protobuf.Duration
-	0, // 8: chancery.v1.Fleet.SurveyAgents:input_type -> chancery.v1.SurveyAgentsRequest
-	1, // 9: chancery.v1.Fleet.SurveyAgents:output_type -> chancery.v1.SurveyAgentsResponse
-	9, // [9:10] is the sub-list for method output_type
-	8, // [8:9] is the sub-list for method input_type
-	8, // [8:8] is the sub-list for extension type_name
-	8, // [8:8] is the sub-list for extension extendee
-	0, // [0:8] is the sub-list for field type_name
+	4,  // 0: chancery.v1.SurveyAgentsResponse.agents:type_name -> chancery.v1.SurveyedAgent
+	5,  // 1: chancery.v1.SurveyAgentsResponse.expected:type_name -> chancery.v1.ExpectedAgent
+	6,  // 2: chancery.v1.SurveyAgentsResponse.rejecting:type_name -> chancery.v1.RejectingClient
+	2,  // 3: chancery.v1.SurveyAgentsResponse.summary:type_name -> chancery.v1.AgentSummary
+	4,  // 4: chancery.v1.SurveyAgentsResponse.absent:type_name -> chancery.v1.SurveyedAgent
+	3,  // 5: chancery.v1.AgentSummary.nodes:type_name -> chancery.v1.SurveyedNode
+	7,  // 6: chancery.v1.SurveyedAgent.rejecting_for:type_name -> google.protobuf.Duration
+	7,  // 7: chancery.v1.ExpectedAgent.absent_for:type_name -> google.protobuf.Duration
+	7,  // 8: chancery.v1.RejectingClient.since_last:type_name -> google.protobuf.Duration
+	0,  // 9: chancery.v1.Fleet.SurveyAgents:input_type -> chancery.v1.SurveyAgentsRequest
+	1,  // 10: chancery.v1.Fleet.SurveyAgents:output_type -> chancery.v1.SurveyAgentsResponse
+	10, // [10:11] is the sub-list for method output_type
+	9,  // [9:10] is the sub-list for method input_type
+	9,  // [9:9] is the sub-list for extension type_name
+	9,  // [9:9] is the sub-list for extension extendee
+	0,  // [0:9] is the sub-list for field type_name
 }
 
 func init() { file_chancery_fleet_proto_init() }

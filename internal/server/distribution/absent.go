@@ -123,3 +123,23 @@ func (d Distributor) agentLacksCRL() bool {
 func distributesRoot(s *document.DomainState) bool {
 	return s.Rotation != nil && s.Rotation.Kind == document.KindRoot && s.Rotation.Phase == document.PhaseDistribute
 }
+
+// AbsentAgents returns the agents that are not connected here and may still serve SVIDs, but only while their workloads
+// could miss something: a revocation, or a change of keys within maxTTL. After that, their SVIDs have expired.
+func AbsentAgents(d *Distributor, state *document.DomainState, maxTTL time.Duration) []evidence.AbsentAgent {
+	now, revoking := time.Now(), d.selection().Revoking
+	for _, n := range d.manager.State().Counts {
+		revoking = revoking || n > 0
+	}
+	newJWTKey := slices.ContainsFunc(state.JWTKeys, func(k document.JWTKey) bool {
+		replaced := k.State == document.JWTTainted || k.State == document.JWTRetiring
+		return replaced && now.Sub(k.Since) < maxTTL
+	})
+	stolenRoot := slices.ContainsFunc(state.Past, func(r document.PastRotation) bool {
+		return r.Reason == document.ReasonCompromised && now.Sub(r.Ended) < maxTTL
+	})
+	if !revoking && !newJWTKey && !stolenRoot {
+		return nil
+	}
+	return d.ledger.AbsentAgents(now)
+}

@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/hex"
+	"fmt"
 	"iter"
 	"net"
 	"sync"
@@ -17,6 +18,7 @@ import (
 	"github.com/chancery-project/chancery/ca/revocation"
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/csr/agents"
+	"github.com/chancery-project/chancery/csr/evidence"
 	"github.com/chancery-project/chancery/csr/kube"
 	"github.com/chancery-project/chancery/internal/api/fleetv1"
 	"github.com/chancery-project/chancery/trust"
@@ -42,6 +44,8 @@ type Config struct {
 	Sampled func() []agents.Agent
 	// Scan is a form of Agents that keeps none in memory, for summaries.
 	Scan func() iter.Seq[agents.Agent]
+	// Absent returns the agents that may be missing a revocation. Optional.
+	Absent func() []evidence.AbsentAgent
 }
 
 // Service implements fleetv1.FleetServer. It is safe for concurrent use.
@@ -106,7 +110,7 @@ func (s *Service) SurveyAgents(
 	if q.GetSummarize() {
 		out.Summary, connected = s.summarize(q.GetByNode()) // Run samples the others
 	} else {
-		connected = s.config.Agents()
+		connected, out.Absent = s.config.Agents(), s.absent()
 	}
 	out.UnsyncedClusters = s.sample(connected)
 	s.mu.Lock()
@@ -134,6 +138,29 @@ func (s *Service) SurveyAgents(
 	s.mu.Unlock()
 	s.checkRenewals(ctx, connected, out.Agents)
 	return out, nil
+}
+
+// absent returns the absent agents that another replica's survey could identify.
+func (s *Service) absent() (all []*fleetv1.SurveyedAgent) {
+	if s.config.Absent == nil {
+		return nil
+	}
+	for _, a := range s.config.Absent() {
+		one := new(fleetv1.SurveyedAgent)
+		switch o := a.Origin; {
+		case o.Machine != "":
+			one.Key, one.Name = "machine "+o.Machine, "machine "+o.Machine
+		case o.NodeAgent && o.Node != "":
+			one.Key, one.Name = string(appendNodeKey(nil, o.Cluster, o.Node)), s.nodeName(o.Cluster, o.Node)
+		case a.PodKey != 0:
+			one.Key = fmt.Sprintf("pod %016x", a.PodKey)
+			one.Name = "pod " + cmp.Or(o.PodName, "of unknown name") + s.ofCluster(o.Cluster)
+		default:
+			continue
+		}
+		all = append(all, one)
+	}
+	return all
 }
 
 // sample updates the tables, and returns the clusters whose nodes are unknown.

@@ -23,8 +23,13 @@ func (d *Document) NoteTaints(before *Document) {
 			was = old.Tainted()
 		}
 		for i := range state.Authorities {
-			if a := &state.Authorities[i]; a.Tainted != nil && was[string(a.Kind)+a.ID] == nil {
-				state.TaintedAt = d.Version
+			a := &state.Authorities[i]
+			if a.Tainted == nil || was[string(a.Kind)+a.ID] != nil {
+				continue
+			}
+			state.TaintedAt = d.Version
+			// An issuer that is renewed under a tainted root is no sign of another theft.
+			if inherited := a.Kind == KindIssuer && was[string(KindRoot)+a.RootID()] != nil; !inherited {
 				state.taintJWTKeys(*a.Tainted)
 			}
 		}

@@ -2,6 +2,7 @@ package checkup
 
 import (
 	"bytes"
+	"cmp"
 	"crypto/x509"
 	"strings"
 	"time"
@@ -34,7 +35,8 @@ func Take(d *authority.Document, td trust.Domain, chain, roots []*x509.Certifica
 		if id := string(c.Raw); !known[id] {
 			known[id] = true
 			one := NewCertificate(kind, state, inUse, c, now)
-			one.Tainted = tainted[kind+" "+one.ID]
+			// A root that also issues is listed once, whichever of its roles was tainted.
+			one.Tainted = cmp.Or(tainted[kind+" "+one.ID], tainted[KindIssuer+" "+one.ID], tainted[KindRoot+" "+one.ID])
 			inv.Certs = append(inv.Certs, one)
 		}
 	}

@@ -255,7 +255,8 @@ var Catalogue = slices.Concat([]Entry{
 			"restart it."},
 	{"sibling.lost", warns,
 		"A sibling's CRLs have expired or were never fetched. Revocations stay enforced without them.",
-		"Restore the connection to it, or its files. If it is gone for good, remove it from `siblings`."},
+		"Restore the connection to it, or its files. If it is gone for good, remove it from `siblings`. If it has " +
+			"another root, rotate both to the same one, and override the gate `siblings`."},
 	{"sibling.rejected", criticals,
 		"A sibling has no usable CRLs while a certificate is revoked, so Envoy rejects all of its workloads.",
 		"Restore the connection to it, or its files. Declaring it with `noCRL` lets them in, and lifts every " +
@@ -270,7 +271,8 @@ var Catalogue = slices.Concat([]Entry{
 		"Upgrade the sibling's servers to 0.4.0 or later."},
 	{"sibling.other-root", criticals,
 		"This CA or a sibling signs under a root that the other lacks, so calls between their workloads fail.",
-		"Finish the rotation to the same root at both, or roll it back (docs/integrations/shared-root.md)."},
+		"Finish the rotation to the same root at both, or roll it back. If each waits for the other, override the gate " +
+			"`siblings` (docs/integrations/shared-root.md)."},
 	{"revocation.restart", warns,
 		"A client without an agent still uses a revoked certificate. Peers that check CRLs refuse it until it renews.",
 		"Delete the pods that the finding names. For ztunnel, restarting the workload is not enough."},

@@ -83,8 +83,8 @@ func (s signer) signUnder(
 		return nil, fmt.Errorf("%w: %w", ca.ErrNotReady, err)
 	}
 	above, err := s.authority.RootSigner(ctx, doc, root.ID)
-	if err != nil {
-		return nil, err
+	if err != nil { // such as an outage of the key store, which another replica may still reach
+		return nil, fmt.Errorf("%w: %w", ca.ErrNotReady, err)
 	}
 	cert, err := above.SignSubordinate(ctx, pub, terms, who)
 	if err != nil {

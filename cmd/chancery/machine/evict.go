@@ -88,8 +88,8 @@ func evict(ctx context.Context, in invocation, revoke, blockSubject bool) error 
 	}
 	lines := append([]string{"Machine " + e.Name + " is evicted."}, e.blocks()...)
 	if e.Revoked != nil {
-		lines = append(lines, fmt.Sprintf("Certificates revoked: %d. `chancery revoke list` shows who enforces that.",
-			*e.Revoked))
+		lines = append(lines, fmt.Sprintf("Certificates revoked: %d. `chancery revoke list` shows who enforces that; "+
+			"federated peers do not.", *e.Revoked))
 	} else if !revoke {
 		lines = append(lines, "Its SVIDs stay valid until they expire; `chancery revoke --node "+resp.GetNode()+
 			"` revokes its certificates.")

@@ -149,11 +149,11 @@ func limits(p predicateJSON) string {
 	if p.SPIFFEID != "" {
 		return "Established connections continue until their next handshake, except that Chancery's sidecar proxies\n" +
 			"close them within 30 s, and ztunnel when it loads the CRL. Consumers that check neither CRLs nor\n" +
-			"policies accept the certificates until they expire."
+			"policies accept the certificates until they expire, and so do federated peers."
 	}
 	return "Established connections continue until their next handshake. Only ztunnel closes them, when it loads\n" +
 		"the CRL. Consumers that do not check CRLs, such as Envoy's SPIFFE validator (SDS name ALL), accept the\n" +
-		"certificates until they expire."
+		"certificates until they expire, and so do federated peers."
 }
 
 // warnIfNoMatch warns about a revocation that matches no certificate, which is usually a typo.

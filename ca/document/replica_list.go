@@ -131,8 +131,8 @@ func (l *LogState) Check(have LogState) error {
 		return errors.New(
 			"the authority document lists no issuance log yet: run `chancery authority init -c FILE` once")
 	}
-	return fmt.Errorf("the issuance log is %s, but the authority document lists %s: restore that log's directory",
-		have.Key, l.Key)
+	return fmt.Errorf("the issuance log is %s, but the authority document lists %s: restore that log's directory "+
+		"or, if it is lost, run `chancery replica forget %s`", have.Key, l.Key, l.Replica)
 }
 
 // ForgetReplica declares a replica dead, so that no one waits for it. It reports whether that is a change.

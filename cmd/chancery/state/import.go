@@ -168,7 +168,11 @@ func restore(ctx context.Context, s *server.Settings, path string, ask options, 
 	if err := r.refuse(rows.CheckStage(r.room, next, r.present)); err != nil {
 		return err
 	}
-	report := r.report(ctx, next, kept)
+	keyChecks := r.checkKeys(ctx, next)
+	if err := r.refuse(r.checkKeysExist(next, keyChecks)); err != nil {
+		return err
+	}
+	report := r.report(ctx, next, kept, keyChecks)
 	if warning := recovery.SettleFormat(r.room, next, r.present, r.from); warning != "" {
 		report.Warnings = append(report.Warnings, warning)
 	}
@@ -349,6 +353,9 @@ func (r *restoring) seen() (uint64, error) {
 	marked, err := r.marked()
 	if err != nil {
 		return 0, err
+	}
+	if r.version == 0 && marked == 0 { // a new machine
+		marked = recovery.VersionAt(time.Now())
 	}
 	return max(r.version, r.export.Version, marked, r.ask.above), nil
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/chancery-project/chancery/ca/checkup"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/issuelog"
+	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/server/recovery"
 	"github.com/chancery-project/chancery/internal/text/human"
@@ -40,12 +41,16 @@ type importReport struct {
 type keyCheck struct {
 	Key   string `json:"key"`
 	Error string `json:"error,omitempty"`
+
+	deleted bool // the key store has answered that it lacks the key
 }
 
-func (r *restoring) report(ctx context.Context, next *document.Document, kept []string) *importReport {
+func (r *restoring) report(
+	ctx context.Context, next *document.Document, kept []string, keyChecks []keyCheck,
+) *importReport {
 	report := &importReport{
 		DryRun: r.ask.dryRun, TrustDomains: r.export.TrustDomains, Exported: r.export.Time,
-		ExportVersion: r.export.Version, Version: next.Version, Keys: r.checkKeys(ctx),
+		ExportVersion: r.export.Version, Version: next.Version, Keys: keyChecks,
 		Kept: append([]string{}, kept...), Lost: []string{}, Warnings: []string{},
 		Creates: append([]string{}, r.dirs...), Blockers: append([]string{}, r.blockers...),
 	}
@@ -56,6 +61,8 @@ func (r *restoring) report(ctx context.Context, next *document.Document, kept []
 			"Revocations made after the export are lost. Find them in the audit logs " +
 				`(event "admin", detail "revoke") and revoke them again.`,
 		}
+		report.Warnings = append(report.Warnings, "Roots, issuers and JWT keys made after the export are lost. Their "+
+			"SVIDs are rejected until they are renewed.")
 		if len(r.from.Machines) > 0 {
 			report.Warnings = append(report.Warnings, "Machines evicted and registrations deleted after the export "+
 				"are back. Find them in the audit logs, and remove them again.")
@@ -164,8 +171,8 @@ func (r *restoring) printReport(out io.Writer, report *importReport) {
 const keyTime = 20 * time.Second
 
 // checkKeys looks up the keys that the document refers to in the key store.
-func (r *restoring) checkKeys(ctx context.Context) []keyCheck {
-	refs := slices.Sorted(maps.Keys(r.from.KeyRefs()))
+func (r *restoring) checkKeys(ctx context.Context, next *document.Document) []keyCheck {
+	refs := slices.Sorted(maps.Keys(next.KeyRefs()))
 	checks := []keyCheck{}
 	if len(refs) == 0 {
 		return checks
@@ -186,9 +193,27 @@ func (r *restoring) checkKeys(ctx context.Context) []keyCheck {
 		}
 		check := keyCheck{Key: ref}
 		if why != nil {
-			check.Error = why.Error()
+			check.Error, check.deleted = why.Error(), errors.Is(why, keys.ErrNotFound)
 		}
 		checks = append(checks, check)
 	}
 	return checks
+}
+
+// checkKeysExist refuses to replace a stored state with one that cannot sign its certificates or CRLs. A root rotation
+// deletes the keys that it has retired, so that a backup from before it is of no use.
+func (r *restoring) checkKeysExist(next *document.Document, checks []keyCheck) error {
+	if r.data == nil {
+		return nil
+	}
+	for _, state := range next.Domains {
+		for _, a := range state.Authorities {
+			deleted := slices.ContainsFunc(checks, func(c keyCheck) bool { return c.deleted && c.Key == a.KeyRef })
+			if cert, err := a.X509(); deleted && err == nil && time.Now().Before(cert.NotAfter) {
+				return fmt.Errorf("the key store lacks key %s of the export's %s %s, as after a rotation that has "+
+					"deleted it; restore a later export, or correct `keys` in the config", a.KeyRef, a.State, a.Kind)
+			}
+		}
+	}
+	return nil
 }

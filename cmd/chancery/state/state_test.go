@@ -22,6 +22,7 @@ import (
 	"github.com/chancery-project/chancery/ca/store/postgres/pgtest"
 	"github.com/chancery-project/chancery/internal/server"
 	"github.com/chancery-project/chancery/internal/server/admin/access"
+	"github.com/chancery-project/chancery/internal/server/recovery"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -480,6 +481,7 @@ func TestImportIntoASharedStoreThatIsInUse(t *testing.T) {
 // TestTwoImportsAtOnce: one of them restores, and the other says why it did not, over a store with a document and without; what the
 // store has then is that of the one, and the server starts with it.
 func TestTwoImportsAtOnce(t *testing.T) {
+	began := time.Now()
 	c := pgtest.Shared(t)
 	for _, empty := range []bool{false, true} {
 		t.Run(fmt.Sprintf("empty=%t", empty), func(t *testing.T) {
@@ -518,7 +520,11 @@ func TestTwoImportsAtOnce(t *testing.T) {
 				t.Errorf("none restored: %v", fails)
 			}
 			st := stored(t, s)
-			if st.Document.Version>>32 != uint64(won) || st.Document.Imported == nil {
+			var least, most uint64 // the epoch before the first import
+			if empty {
+				least, most = recovery.VersionAt(began)>>32, recovery.VersionAt(time.Now())>>32
+			}
+			if before := st.Document.Version>>32 - uint64(won); before < least || before > most || st.Document.Imported == nil {
 				t.Errorf("after %d imports the store has version %d", won, st.Document.Version)
 			}
 		})

@@ -377,7 +377,7 @@ func (m *model) run(steps int) error {
 // explore runs the model with many seeds, and returns the first violation with the steps that led to it.
 func explore(t *testing.T, s subject, seeds uint64, seen map[string]int) (violation error) {
 	synctest.Test(t, func(t *testing.T) {
-		time.Sleep(time.Until(time.Date(2027, 1, 1, 0, 0, 0, 0, time.UTC))) // versionAt counts from 2026
+		time.Sleep(time.Until(time.Date(2027, 1, 1, 0, 0, 0, 0, time.UTC))) // recovery.VersionAt counts from 2026
 		sealer := must(keys.ParseSealer(keys.NewSealingKey(), ""))
 		for seed := range seeds {
 			m := &model{

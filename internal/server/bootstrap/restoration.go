@@ -92,7 +92,7 @@ func (r restoration) plan(existing recovery.State, now time.Time) (*document.Doc
 	if existing.Document != nil {
 		others = append(others, existing)
 	}
-	restored, kept, err := recovery.Merge(r.backup, versionAt(now),
+	restored, kept, err := recovery.Merge(r.backup, recovery.VersionAt(now),
 		document.Import{Time: now, Actor: restoreActor, Exported: r.export.Time}, append(others, r.latestState()...)...)
 	if err != nil {
 		return nil, nil, err
@@ -150,7 +150,7 @@ func (r restoration) planKeep(
 		base.Machines, base.JoinTokens, base.UsedTokens = restored.Machines, restored.JoinTokens, restored.UsedTokens
 		base.Evictions, base.Registrations = restored.Evictions, restored.Registrations
 	}
-	next, kept, err := recovery.Merge(&base, versionAt(now),
+	next, kept, err := recovery.Merge(&base, recovery.VersionAt(now),
 		document.Import{Time: now, Actor: restoreActor, Exported: now},
 		append(r.latestState(), recovery.State{Document: r.backup, Name: "the backup to restore"})...)
 	if err != nil {
@@ -220,10 +220,4 @@ func lostLines(losses []recovery.Loss) (lines []string) {
 		lines = append(lines, "  lost: "+loss.Text)
 	}
 	return lines
-}
-
-// versionAt returns a version whose epoch counts minutes. Surviving volumes and agents may have seen an earlier restore
-// that the backup predates, and Prepare cannot ask them, so only the clock orders restores.
-func versionAt(now time.Time) uint64 {
-	return uint64(max(0, now.Sub(time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC))/time.Minute)) << 32
 }

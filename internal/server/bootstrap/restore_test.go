@@ -26,6 +26,7 @@ import (
 	"github.com/chancery-project/chancery/internal/kube/layout"
 	"github.com/chancery-project/chancery/internal/server"
 	"github.com/chancery-project/chancery/internal/server/exportfile"
+	"github.com/chancery-project/chancery/internal/server/recovery"
 	"github.com/chancery-project/chancery/test/apiserver"
 	"github.com/chancery-project/chancery/test/process"
 	"github.com/chancery-project/chancery/trust"
@@ -285,7 +286,7 @@ func TestBackupAndRestore(t *testing.T) {
 	r.check(os.RemoveAll(filepath.Join(r.dir, "chancery-0")))
 	r.check(os.Rename(filepath.Join(r.dir, "saved"), filepath.Join(r.dir, "chancery-0")))
 	r.check(replica.WriteMark(r.settings("chancery-0").Place().Mark(), r.c.Domain, r.sealer,
-		replica.Mark{Version: versionAt(time.Now().Add(-time.Minute)) + 1<<32 + 9, Hash: "00"}))
+		replica.Mark{Version: recovery.VersionAt(time.Now().Add(-time.Minute)) + 1<<32 + 9, Hash: "00"}))
 	r.check(r.restore(second))
 	r.start("chancery-0")
 	r.start("chancery-1")

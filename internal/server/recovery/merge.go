@@ -1,8 +1,10 @@
 package recovery
 
 import (
+	"crypto/x509"
 	"fmt"
 	"maps"
+	"math/big"
 	"slices"
 	"time"
 
@@ -32,6 +34,7 @@ func Merge(
 		if err != nil {
 			return nil, nil, err
 		}
+		keepLastCRLs(merged, other.Document)
 		relation := Compare(other.Document, base)
 		refusals := *other.Document
 		if relation.Precedes() { // an admin has lifted the blocks that base lacks
@@ -39,7 +42,8 @@ func Merge(
 		}
 		kept = slices.Concat(kept, authorities, document.KeepExport(merged, &refusals),
 			keepRevocations(merged, other.Document, by.Time), keepEvictions(merged, other, relation, by.Time),
-			keepClusters(merged, other.Document, relation), keepFederated(merged, other.Document, relation))
+			keepClusters(merged, other.Document, relation), keepFederated(merged, other.Document, relation),
+			keepReplicas(merged, other.Document, relation, by.Time))
 	}
 	expireClusterTokens(merged, by.Time)
 	if next, err = merged.ReissueBy(seen, by); err != nil {
@@ -54,6 +58,12 @@ func Merge(
 		}
 	}
 	return next, kept, nil
+}
+
+// VersionAt returns a version whose epoch counts minutes. Agents and surviving volumes may have seen an earlier restore
+// that the backup predates. If nothing remembers that restore, only the clock orders the two.
+func VersionAt(now time.Time) uint64 {
+	return uint64(max(0, now.Sub(time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC))/time.Minute)) << 32
 }
 
 // keepAuthorities gives d the authorities of other where its own would undo a part of a rotation for a compromised key.
@@ -113,6 +123,29 @@ func revived(s, other *document.DomainState) (all []document.Authority) {
 }
 
 func taintKey(a document.Authority) string { return string(a.Kind) + a.ID }
+
+// keepLastCRLs gives d's plugged-in issuers the later CRLs that other has stored. If an issuer's files were replaced
+// since the backup, its key is gone, and the backup's CRL would lift every later revocation.
+func keepLastCRLs(d, other *document.Document) {
+	numberOf := func(der []byte) *big.Int {
+		if crl, err := x509.ParseRevocationList(der); err == nil && crl.Number != nil {
+			return crl.Number
+		}
+		return big.NewInt(-1)
+	}
+	for name, state := range d.Domains {
+		if other.Domains[name] == nil {
+			continue
+		}
+		for i := range state.Authorities {
+			own := &state.Authorities[i]
+			theirs := other.Domains[name].Get(own.Kind, own.ID)
+			if theirs != nil && numberOf(theirs.CRL).Cmp(numberOf(own.CRL)) > 0 {
+				own.CRL = theirs.CRL
+			}
+		}
+	}
+}
 
 // keepRevocations adds to d the revocations that only other has.
 func keepRevocations(d, other *document.Document, now time.Time) (kept []string) {

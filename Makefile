@@ -98,7 +98,8 @@ test-release: ## builds a release, and installs its packages under systemd and i
 test-full: ## every stage that has not passed on this code
 	@$(STAGES) finish full
 
-soak: ## rotations under kill -9 with ever new seeds, for RING_SOAK (2h); RING_SEED=N repeats one
+soak: ## ever new seeds: the simulation for SIM_SOAK (1h), then rotations under kill -9 for RING_SOAK (2h)
+	SIM_SOAK=$${SIM_SOAK:-1h} $(GO) test -count=1 -timeout 0 -run '^TestSimulationSeeds$$' ./cmd/chancery
 	bash test/tools/install.sh kube-apiserver etcd envoy postgresql pilot-agent
 	RING_SOAK=$${RING_SOAK:-2h} $(GO) test -v -count=1 -timeout 0 -run '^TestRingSoak$$' ./test/e2e
 

@@ -60,7 +60,10 @@ func main() {
 // run executes one command line and returns its exit code: 0 on success, including a long-running command stopped by a
 // signal; 1 on failure or interruption; or the code of a cli.ExitError.
 func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.Writer) int {
-	cmd := newRoot()
+	return execute(ctx, newRoot(), args, stdin, stdout, stderr)
+}
+
+func execute(ctx context.Context, cmd *cobra.Command, args []string, stdin io.Reader, stdout, stderr io.Writer) int {
 	if isPlugin(os.Args[0]) {
 		stderr = asPlugin(cmd, stderr)
 	}
@@ -89,6 +92,15 @@ func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.
 }
 
 func newRoot() *cobra.Command {
+	root := newCommands()
+	addGroups(root)
+	walk(root, completeHelp)
+	walk(root, addCompletions)
+	return root
+}
+
+// newCommands returns the tree of commands, without the help and completions that take most of the time to build.
+func newCommands() *cobra.Command {
 	info, _ := debug.ReadBuildInfo()
 	b := buildOf(info, version, commit)
 	process.SetVersion(b.Version)
@@ -121,8 +133,5 @@ func newRoot() *cobra.Command {
 	root.AddCommand(jwt.Command(dev.DefaultAdmin()))
 	root.AddCommand(spire.Command(dev.DefaultAdmin()))
 	root.AddCommand(access.WhoAmICommand(), access.CertCommand())
-	addGroups(root)
-	walk(root, completeHelp)
-	walk(root, addCompletions)
 	return root
 }

@@ -18,8 +18,8 @@ import (
 	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/internal/clock/clocktest"
 	"github.com/chancery-project/chancery/internal/machine/rows"
+	"github.com/chancery-project/chancery/internal/simulation/world"
 	"github.com/chancery-project/chancery/rotate/staged"
-	"github.com/chancery-project/chancery/test/world"
 )
 
 // These tests set the wall clocks of whole servers and agents, each separately, in simulated time. The test's own

@@ -10,7 +10,7 @@ import (
 	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/internal/api/operatorv1"
 	"github.com/chancery-project/chancery/internal/machine/rows"
-	"github.com/chancery-project/chancery/test/world"
+	"github.com/chancery-project/chancery/internal/simulation/world"
 )
 
 const upgradedMachines = 40 // more than stay in the document once rows are allowed

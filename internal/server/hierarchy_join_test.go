@@ -17,8 +17,8 @@ import (
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/internal/api/downstreamv1"
 	"github.com/chancery-project/chancery/internal/server/hierarchy"
+	"github.com/chancery-project/chancery/internal/simulation/world"
 	"github.com/chancery-project/chancery/rotate/stages"
-	"github.com/chancery-project/chancery/test/world"
 	"github.com/chancery-project/chancery/trust"
 )
 

@@ -15,8 +15,8 @@ import (
 	"github.com/chancery-project/chancery/internal/server/admin/access"
 	"github.com/chancery-project/chancery/internal/server/admin/remote"
 	"github.com/chancery-project/chancery/internal/server/clusters"
+	"github.com/chancery-project/chancery/internal/simulation/world"
 	"github.com/chancery-project/chancery/rotate/staged"
-	"github.com/chancery-project/chancery/test/world"
 	"github.com/chancery-project/chancery/trust"
 )
 

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/test/world"
+	"github.com/chancery-project/chancery/internal/simulation/world"
 )
 
 func TestARevocationIsIncompleteWhileAForgottenClustersIssuerIsValid(t *testing.T) {

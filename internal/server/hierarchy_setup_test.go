@@ -13,8 +13,8 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/server/admin/access"
+	"github.com/chancery-project/chancery/internal/simulation/world"
 	"github.com/chancery-project/chancery/rotate/staged"
-	"github.com/chancery-project/chancery/test/world"
 )
 
 // In a hierarchy, each cluster is a CA with its own store and site, and one pod.

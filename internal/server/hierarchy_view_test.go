@@ -14,9 +14,9 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/admin/status"
 	"github.com/chancery-project/chancery/internal/api/downstreamv1"
+	"github.com/chancery-project/chancery/internal/simulation/world"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/rotate/staged"
-	"github.com/chancery-project/chancery/test/world"
 )
 
 // These tests check that neither side of a hierarchy reports more than it knows.

@@ -23,7 +23,7 @@ import (
 	"github.com/chancery-project/chancery/internal/pki/pkitest"
 	"github.com/chancery-project/chancery/internal/server/distribution"
 	"github.com/chancery-project/chancery/internal/server/publishing"
-	"github.com/chancery-project/chancery/test/world"
+	"github.com/chancery-project/chancery/internal/simulation/world"
 )
 
 // These tests give each CA a sidecar of Istio on simulated time. test/e2e has real ones, with the real ConfigMaps.

@@ -7,7 +7,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/test/world"
+	"github.com/chancery-project/chancery/internal/simulation/world"
 )
 
 // These tests check what the docs promise for an outage: until when service continues, what happens then, and that

@@ -11,8 +11,8 @@ import (
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/pki/pkitest"
+	"github.com/chancery-project/chancery/internal/simulation/world"
 	"github.com/chancery-project/chancery/rotate/staged"
-	"github.com/chancery-project/chancery/test/world"
 )
 
 // haveKeys returns a condition: the chains of the agents and the servers have only keys of one type.

@@ -13,9 +13,9 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/pki"
 	"github.com/chancery-project/chancery/internal/pki/pkitest"
+	"github.com/chancery-project/chancery/internal/simulation/world"
 	"github.com/chancery-project/chancery/rotate/staged"
 	"github.com/chancery-project/chancery/rotate/stages"
-	"github.com/chancery-project/chancery/test/world"
 )
 
 // Each sibling is a cluster with two replicas and two pods, whose issuer is plugged in under a shared root.

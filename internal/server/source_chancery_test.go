@@ -8,9 +8,9 @@ import (
 
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/pki/pkitest"
+	"github.com/chancery-project/chancery/internal/simulation/world"
 	"github.com/chancery-project/chancery/rotate/staged"
 	"github.com/chancery-project/chancery/rotate/stages"
-	"github.com/chancery-project/chancery/test/world"
 )
 
 // startChanceryParent starts the servers of a parent with a generated root.

@@ -7,7 +7,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/store"
-	"github.com/chancery-project/chancery/test/world"
+	"github.com/chancery-project/chancery/internal/simulation/world"
 )
 
 // watchedStore shows each version that it stores to a test.

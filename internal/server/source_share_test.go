@@ -7,9 +7,9 @@ import (
 
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/pki"
+	"github.com/chancery-project/chancery/internal/simulation/world"
 	"github.com/chancery-project/chancery/rotate/staged"
 	"github.com/chancery-project/chancery/rotate/stages"
-	"github.com/chancery-project/chancery/test/world"
 )
 
 // A rotation from or to an external root moves only the selected namespaces, across restarts, and can move them back.

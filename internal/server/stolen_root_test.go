@@ -4,8 +4,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/simulation/world"
 	"github.com/chancery-project/chancery/rotate/staged"
-	"github.com/chancery-project/chancery/test/world"
 )
 
 // In simulated time, only timers take any. The agents have moved, so each replica lists agents that the other must

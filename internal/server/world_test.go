@@ -17,9 +17,9 @@ import (
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/csr/client"
 	"github.com/chancery-project/chancery/internal/admin/status"
+	"github.com/chancery-project/chancery/internal/simulation/world"
 	"github.com/chancery-project/chancery/rotate/staged"
 	"github.com/chancery-project/chancery/test/process"
-	"github.com/chancery-project/chancery/test/world"
 	"github.com/chancery-project/chancery/trust"
 )
 

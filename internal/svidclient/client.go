@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
+	"github.com/chancery-project/chancery/internal/host"
 	"github.com/chancery-project/chancery/internal/pki/verifiers"
 )
 
@@ -29,6 +30,7 @@ func New(address string, options ...grpc.DialOption) (*Client, error) {
 	if err != nil {
 		return nil, err
 	}
+	options = append([]grpc.DialOption{grpc.WithContextDialer(host.GRPCDialer("unix"))}, options...)
 	conn, err := grpc.NewClient(target, append(options, grpc.WithTransportCredentials(insecure.NewCredentials()))...)
 	if err != nil {
 		return nil, err

@@ -2,15 +2,17 @@ package house
 
 import (
 	"slices"
+	"strings"
 	"testing"
 )
 
-// Importing clocktest patches time.Now, so only test files may do it, and the harness, which the layers keep out of
-// the product.
+// Importing clocktest patches time.Now, so only test files may do it, and the simulation, which only test files import.
 func TestFalseClocksAreForTests(t *testing.T) {
 	for _, p := range packages(t) {
-		if slices.Contains(p.Imports, module+"/internal/clock/clocktest") && p.dir() != "test/world" {
-			t.Errorf("%s imports clocktest outside its tests", p.dir())
+		for _, only := range []string{"clock/clocktest", "simulation", "simulation/world"} {
+			if slices.Contains(p.Imports, module+"/internal/"+only) && !strings.HasPrefix(p.dir(), "internal/simulation") {
+				t.Errorf("%s imports %s outside its tests", p.dir(), only)
+			}
 		}
 	}
 }

@@ -33,9 +33,10 @@ var (
 	raceRest   = slices.Concat(ordinary, except(raceCA), except(racePolicy), except(raceServer),
 		[]string{"-deploy/...", "-test/stages"})
 
-	e2e     = []string{"test/e2e"}
-	cluster = []string{"test/cluster"}
-	compat  = []string{"test/compat"}
+	commands = []string{"cmd/chancery"}
+	e2e      = []string{"test/e2e"}
+	cluster  = []string{"test/cluster"}
+	compat   = []string{"test/compat"}
 
 	// The long tests of these packages have stages of their own.
 	server    = []string{"internal/server"}
@@ -61,6 +62,8 @@ var (
 	sourcePairs = []string{"TestEverySourceToEverySource"} // over 300 rotations, which take six minutes of one processor
 
 	ringClusters = []string{"TestRingClusters"} // three API servers, and six servers for each history
+
+	simulationTests = []string{"TestSimulation.*"} // keep every processor busy
 
 	fleet = []string{"TestD19AFleetComesBack"} // needs the processors to itself
 )
@@ -143,10 +146,15 @@ var ciStages = []stage{{
 		{Packages: with(ordinary, "-test/stages", "-test/release"), Kind: docsTests, Flags: manyPackages},
 	},
 }, {
+	Name: "simulation", Suite: "ci",
+	covers: "the whole system under a random operator, with fixed seeds, and the scripts of earlier and known faults",
+	Steps:  []step{{Packages: commands, Only: simulationTests}},
+}, {
 	Name: "packages", Suite: "ci", Tools: with(packageTools, "node", newestRelease), Root: true, Binary: true,
 	covers: "all tests that quick leaves, with real databases, API servers and proxies",
 	Steps: []step{
-		{Packages: slices.Concat(ordinary, except(core), []string{"-test/stages"}), Except: fleet, Flags: manyPackages},
+		{Packages: slices.Concat(ordinary, except(core), []string{"-test/stages"}), Flags: manyPackages,
+			Except: slices.Concat(fleet, simulationTests)},
 		{Packages: core, Kind: shortenedTests, Flags: manyPackages},
 	},
 }, {
@@ -240,6 +248,14 @@ var fullStages = []stage{{
 	Name: "long-server", Suite: "full", Tools: with(apiServerTools, "postgresql"), Binary: true,
 	covers: "whole servers through outages, wrong clocks, siblings and many clusters",
 	Steps:  []step{{Packages: server, Kind: longTests, Except: sourcePairs, Long: true, Flags: fewTests}},
+}, {
+	Name: "seeds-1", Suite: "full",
+	covers: "the whole system under a random operator, with the seeds up to 250",
+	Steps:  []step{{Packages: commands, Only: []string{"TestSimulationSeeds"}, Env: []string{"SIM_SEEDS=1-250"}}},
+}, {
+	Name: "seeds-2", Suite: "full",
+	covers: "the whole system under a random operator, with the seeds from 251 to 500",
+	Steps:  []step{{Packages: commands, Only: []string{"TestSimulationSeeds"}, Env: []string{"SIM_SEEDS=251-500"}}},
 }, {
 	Name: "isolation", Suite: "full", Tools: commonTools, Root: true, Binary: true,
 	covers: "tenants and clusters that fill every quota, while the others' configuration and the memory are watched",

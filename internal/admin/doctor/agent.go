@@ -10,7 +10,6 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"net"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -26,6 +25,7 @@ import (
 	"github.com/chancery-project/chancery/csr/client"
 	"github.com/chancery-project/chancery/internal/admin/status"
 	"github.com/chancery-project/chancery/internal/agent"
+	"github.com/chancery-project/chancery/internal/host"
 	"github.com/chancery-project/chancery/internal/pki/endorsement"
 	"github.com/chancery-project/chancery/internal/svidclient"
 	"github.com/chancery-project/chancery/trust"
@@ -226,7 +226,7 @@ func (e *agentExam) tryServer(
 ) (unreachable string) {
 	ctx, cancel := context.WithTimeout(ctx, agentTimeout)
 	defer cancel()
-	conn, err := new(net.Dialer).DialContext(ctx, "tcp", addr)
+	conn, err := host.Dial(ctx, "tcp", addr)
 	if err != nil {
 		return fmt.Sprintf("cannot be reached: %v", err)
 	}
@@ -265,7 +265,7 @@ func (e *agentExam) checkSocket(ctx context.Context) {
 	subject := "agent on " + e.agent.Socket
 	ctx, cancel := context.WithTimeout(ctx, agentTimeout)
 	defer cancel()
-	conn, err := new(net.Dialer).DialContext(ctx, "unix", e.agent.Socket)
+	conn, err := host.Dial(ctx, "unix", e.agent.Socket)
 	switch {
 	case errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ECONNREFUSED):
 		e.found("agent.down", checkup.Critical, subject, "does not respond: %v", err)
@@ -337,7 +337,7 @@ func (e *agentExam) checkReady(ctx context.Context, subject string) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+e.agent.Metrics+"/readyz", nil)
 	var resp *http.Response
 	if err == nil {
-		resp, err = (&http.Transport{DisableKeepAlives: true}).RoundTrip(req)
+		resp, err = (&http.Transport{DisableKeepAlives: true, DialContext: host.Dial}).RoundTrip(req)
 	}
 	if err != nil {
 		e.unchecked(subject, err)

@@ -13,6 +13,7 @@ import (
 	"strings"
 
 	"github.com/chancery-project/chancery/ca/checkup"
+	"github.com/chancery-project/chancery/internal/host"
 )
 
 const maxMetrics = 16 << 20
@@ -36,7 +37,7 @@ func scrapeCapacity(ctx context.Context, address string) (all []checkup.Capacity
 	if err != nil {
 		return nil, err
 	}
-	resp, err := (&http.Transport{DisableKeepAlives: true}).RoundTrip(req)
+	resp, err := (&http.Transport{DisableKeepAlives: true, DialContext: host.Dial}).RoundTrip(req)
 	if err != nil {
 		return nil, err
 	}

@@ -31,6 +31,7 @@ type CA struct {
 	Domain   string            // the trust domain in the config
 	Source   *Source           // nil for keys that are sealed in the state
 	Previous *Source           // nil unless the config has both
+	OldKeys  *Source           // a key store under previous.keys, unless it is Source; may be nil
 	Config   map[string]string // further keys of the config, with their values in YAML's flow style
 
 	world    *World
@@ -164,13 +165,19 @@ func (c *CA) addSources(config map[string]string) {
 	if key != "" {
 		config[key] = c.Source.config()
 	}
-	switch p := c.Previous; {
-	case p == nil || p.Key() == "":
-	case p.Plugged() && key == p.Key(): // the new files have replaced the old ones
-	case p.Key() == key || p.Key() == "keys":
-		config["previous"] = fmt.Sprintf("{%s: %s}", p.Key(), p.config())
-	default:
-		config[p.Key()] = p.config()
+	var previous []string
+	for _, p := range slices.Compact([]*Source{c.Previous, c.OldKeys}) {
+		switch {
+		case p == nil || p.Key() == "" || p == c.Source:
+		case p.Plugged() && key == p.Key(): // the new files have replaced the old ones
+		case p.Key() == key || p.Key() == "keys":
+			previous = append(previous, p.Key()+": "+p.config())
+		default:
+			config[p.Key()] = p.config()
+		}
+	}
+	if len(previous) > 0 {
+		config["previous"] = "{" + strings.Join(previous, ", ") + "}"
 	}
 }
 

@@ -52,7 +52,6 @@ func Run(t *testing.T, test func(*World)) {
 	synctest.Test(t, func(t *testing.T) {
 		w := &World{T: t, Dir: tempDir(t), Began: time.Now(), APIClock: clocktest.New(t)}
 		t.Cleanup(w.close)
-		w.Background(w.refreshTokens)
 		test(w)
 	})
 }

@@ -52,6 +52,7 @@ func (w *World) tokenFile(account, pod string) string {
 	defer w.tokens.mu.Unlock()
 	if w.tokens.files == nil {
 		w.tokens.files = map[string]func() string{}
+		w.Background(w.refreshTokens)
 	}
 	w.tokens.files[path] = token
 	w.Check(writeFile(path, token()))

@@ -45,7 +45,8 @@ func parseX509(r *workload.X509SVIDResponse) (v *X509View, err error) {
 	}
 	svid := r.GetSvids()[0]
 	v = &X509View{Key: svid.GetX509SvidKey(), Roots: map[string][]*x509.Certificate{}}
-	if v.Chain, err = x509.ParseCertificates(svid.GetX509Svid()); err != nil {
+	v.Chain, err = x509.ParseCertificates(svid.GetX509Svid())
+	if err != nil {
 		return nil, err
 	}
 	bundles := map[string][]byte{svid.GetSpiffeId(): svid.GetBundle()}

@@ -14,6 +14,7 @@ type Agent struct {
 	*Host
 	CA        *CA
 	Account   string // a pod's service account, as NAMESPACE/NAME; empty for a machine
+	Domain    string // in a pod's config
 	Workloads []*Workload
 }
 
@@ -60,7 +61,11 @@ func (a *Agent) modeConfig() string {
 	if a.Account == "" {
 		return "machine: {stateDir: state, containerSockets: []}"
 	}
-	a.world.Check(copyRoots(a.CA.RootsFile(), a.Path("roots.pem")))
+	a.CopyRoots()
+	a.Domain = a.CA.Domain
 	return fmt.Sprintf("server: %q, serverRoots: roots.pem, cluster: %s, tokenFile: %q, identity: 'spiffe://%s%s'",
-		a.CA.Server(), Cluster, a.world.tokenFile(a.Account, a.Name), a.CA.Domain, a.Workloads[0].Path)
+		a.CA.Server(), Cluster, a.world.tokenFile(a.Account, a.Name), a.Domain, a.Workloads[0].Path)
 }
+
+// CopyRoots gives a pod the current roots.pem of its CA, as the kubelet does with the ConfigMap.
+func (a *Agent) CopyRoots() { a.world.Check(copyRoots(a.CA.RootsFile(), a.Path("roots.pem"))) }

@@ -9,5 +9,5 @@
 // exists, so pods have sidecar agents, and servers verify their tokens with a key file.
 //
 // The package does not import the server, so that the server's own tests can use it and still look inside a replica.
-// The random operator in test/simulation uses it with the real commands.
+// The random operator in internal/simulation uses it with the real commands.
 package world

@@ -1,0 +1,50 @@
+package main
+
+import (
+	"context"
+	"io"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/spf13/cobra"
+
+	"github.com/chancery-project/chancery/internal/simulation"
+)
+
+// These tests are here because the simulation runs this package's commands. internal/simulation/README.md describes them.
+
+const simulationDir = "../../internal/simulation"
+
+func TestSimulationChild(t *testing.T) {
+	simulation.Child(t, func(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.Writer) int {
+		return execute(ctx, newCommands(), args, stdin, stdout, stderr)
+	})
+}
+
+func TestSimulationSeeds(t *testing.T) { simulation.Seeds(t) }
+
+func TestSimulationScripts(t *testing.T) { simulation.Scripts(t, simulationDir) }
+
+// notSimulated has the commands that use a server and are no operation of the simulation, besides the lists.
+var notSimulated = map[string]string{
+	"bootstrap init": "needs a Kubernetes API server",
+	"mesh external":  "only reads",
+	"policy convert": "only reads",
+	"spire share":    "changes SPIRE, and not the CA",
+}
+
+func TestSimulationRunsEveryCommand(t *testing.T) {
+	var ran []string
+	for _, name := range []string{"every-command", "every-fleet-command"} {
+		ran = append(ran, simulation.Replay(t, simulationDir+"/testdata/"+name+".sim").Commands...)
+	}
+	walk(newRoot(), func(cmd *cobra.Command) {
+		name := commandName(cmd)
+		onlyReads := slices.Contains(unannounced, name) || strings.HasSuffix(name, " list") || name == "ui"
+		if usesServer(cmd) && !onlyReads && notSimulated[name] == "" && !slices.Contains(ran, name) {
+			t.Errorf("`%s` may change a CA, so it needs an operation in internal/simulation, and a step in "+
+				"every-command.sim", name)
+		}
+	})
+}

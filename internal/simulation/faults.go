@@ -1,0 +1,216 @@
+package simulation
+
+import (
+	"slices"
+	"time"
+
+	"github.com/chancery-project/chancery/internal/simulation/world"
+)
+
+// The times within which everything must work again, as docs/reference/outages.md and clocks.md promise them.
+const (
+	restartLag  = 30 * time.Second // after a program has started
+	networkLag  = 70 * time.Second // after a kill or a partition, which a connection notices only by its keepalives
+	recoveryLag = 3 * time.Minute  // after any other fault
+)
+
+// fault is a fault that has not ended.
+type fault struct {
+	name  string
+	site  *site
+	host  *world.Host // nil if it affects the whole site
+	until time.Time
+	lag   time.Duration
+	end   func()
+}
+
+// begin records a fault that lasts for the duration in an argument.
+func (s *sim) begin(f *fault, duration string) bool {
+	f.until = time.Now().Add(s.duration(duration))
+	s.faults = append(s.faults, f)
+	return true
+}
+
+func (s *sim) duration(text string) time.Duration {
+	d, err := time.ParseDuration(text)
+	s.Check(err)
+	return d
+}
+
+// endFaults ends the faults that are due by a time.
+func (s *sim) endFaults(by time.Time) {
+	for _, f := range slices.Clone(s.faults) {
+		if !f.until.After(by) {
+			s.say("  end of %s", f.name)
+			f.end()
+			s.impair(f.site, f.host, f.lag)
+			s.faults = slices.DeleteFunc(s.faults, func(other *fault) bool { return other == f })
+		}
+	}
+}
+
+func (s *sim) suffers(name string) bool {
+	return slices.ContainsFunc(s.faults, func(f *fault) bool { return f.name == name })
+}
+
+func (s *sim) killed(h *world.Host) bool { return s.suffers("kill " + h.Name) }
+
+// subject returns what a fault of a host disturbs: an agent, or else the whole site.
+func subject(c *site, h *world.Host) any {
+	if h == nil || c.replicaOn(h) != nil {
+		return c
+	}
+	return h
+}
+
+// impair notes that a host, or the whole site for nil, may not work for a time.
+func (s *sim) impair(c *site, h *world.Host, lag time.Duration) {
+	if key, until := subject(c, h), time.Now().Add(lag); until.After(s.impaired[key]) {
+		s.impaired[key] = until
+	}
+}
+
+func (s *sim) isImpaired(key any) bool {
+	return time.Now().Before(s.impaired[key]) ||
+		slices.ContainsFunc(s.faults, func(f *fault) bool { return f.lag > 0 && subject(f.site, f.host) == key })
+}
+
+// disturbed reports whether a site or its parent has a fault, or is still recovering from one.
+func (s *sim) disturbed(c *site) bool {
+	return s.isImpaired(c) || c.forgotten || c.unknown || c.gone || c.parent != nil && s.isImpaired(c.parent)
+}
+
+// cutOff reports whether a workload's agent may be unable to reach a working server.
+func (s *sim) cutOff(w *workload) bool { return s.isImpaired(w.Agent.Host) || s.disturbed(w.site) }
+
+// target returns the site with a name, or the host with that name and its site.
+func (s *sim) target(name string) (*site, *world.Host) {
+	if c := s.site(name); c != nil {
+		return c, nil
+	}
+	return s.host(name)
+}
+
+func (s *sim) kill(args []string) bool {
+	c, h := s.host(args[0])
+	if h == nil || !h.Running() {
+		return false
+	}
+	s.begin(&fault{name: "kill " + h.Name, site: c, host: h, lag: networkLag, end: func() {}}, args[1])
+	s.await(h.Kill)
+	return true
+}
+
+// switchOff makes a dependency fail, unless it already does.
+func (s *sim) switchOff(f *fault, sw *world.Switch, how, duration string) bool {
+	mode := slices.Index(world.Faults, how)
+	if mode < 0 {
+		s.T.Fatalf("%s: no fault is called %q", f.name, how)
+	}
+	if sw.Get() != world.Working {
+		return false
+	}
+	sw.Set(world.Fault(mode))
+	f.end = func() { sw.Set(world.Working) }
+	return s.begin(f, duration)
+}
+
+func (s *sim) partition(args []string) bool {
+	c, h := s.target(args[0])
+	if c == nil {
+		return false
+	}
+	sw := &c.Uplink
+	if h != nil {
+		sw = &h.Link
+	}
+	return s.switchOff(&fault{name: "partition " + args[0], site: c, host: h, lag: networkLag}, sw, "hanging", args[1])
+}
+
+func (s *sim) failStore(args []string) bool {
+	c, h := s.target(args[0])
+	if c == nil || c.Database == nil {
+		return false
+	}
+	sw := &c.Database.Switch
+	if h != nil {
+		sw = &h.Store
+	}
+	return s.switchOff(&fault{name: "fail-store " + args[0], site: c, lag: networkLag}, sw, args[1], args[2])
+}
+
+// failSource makes a site's key store or parent CA fail.
+func (s *sim) failSource(c *site, args []string) bool {
+	if c.Source.Kind != "key-store" && c.Source.Kind != "parent" && c.Source.Kind != "parent-without-root" {
+		return false
+	}
+	f := &fault{name: "fail-source " + c.Name, site: c, lag: recoveryLag}
+	return s.switchOff(f, &c.Source.Switch, args[0], args[1])
+}
+
+func (s *sim) setClock(args []string) bool {
+	c, h := s.host(args[0])
+	if h == nil || h.Clock.Offset() != 0 {
+		return false
+	}
+	h.Clock.Set(s.duration(args[1]))
+	f := &fault{name: "set-clock " + h.Name, site: c, host: h, lag: recoveryLag, end: func() { h.Clock.Set(0) }}
+	s.told("wrong clock", reply{}, recoveryLag, func() bool { return h.Clock.Offset() != 0 })
+	return s.begin(f, args[2])
+}
+
+// loseDisk loses a host's disk, and recovers as docs/reference/recovery.md says.
+func (s *sim) loseDisk(args []string) bool {
+	c, h := s.host(args[0])
+	if h == nil || s.killed(h) {
+		return false
+	}
+	r := c.replicaOn(h)
+	if r == nil {
+		return s.replaceAgent(s.workloadOn(h.Name))
+	}
+	if c.Database == nil && !s.canRestore(c) {
+		return false
+	}
+	s.impair(c, h, networkLag)
+	s.await(h.LoseDisk)
+	s.told("lost issuance log", reply{}, s.layout.TTL, nil)
+	if c.Database == nil {
+		s.restore(c, c.backups[len(c.backups)-1], true)
+		s.local(r, "replica", "forget", "server")
+	} else {
+		s.run(c, "replica", "forget", r.Name)
+	}
+	c.Source.Supply(nil, r)
+	s.start(c, h)
+	return true
+}
+
+// canRestore makes sure that a site's newest backup is of use on a new machine, and reports whether it is.
+func (s *sim) canRestore(c *site) bool {
+	s.wait(time.Until(c.nextEpoch))               // no machine is lost within a minute of its last restore
+	if c.keyStore != nil || len(c.backups) == 0 { // a rotation may have deleted the keys of earlier backups
+		return s.backUp(c)
+	}
+	return true
+}
+
+// replaceAgent gives an agent a new disk. Its workload ends with it.
+func (s *sim) replaceAgent(w *workload) bool {
+	if !w.isMachine() && !slices.ContainsFunc(w.site.Replicas, (*world.Replica).Running) {
+		return false // the new pod would lack the roots
+	}
+	s.await(w.Agent.LoseDisk)
+	w.Restart()
+	w.token.Store(nil)
+	for _, b := range s.bans {
+		delete(b.accepts, w)
+	}
+	w.admitted, w.enrollment = time.Now(), ""
+	if w.isMachine() {
+		s.enroll(w)
+	} else {
+		s.start(w.site, w.Agent.Host)
+	}
+	return true
+}

@@ -1,0 +1,54 @@
+package simulation
+
+import (
+	"strconv"
+	"time"
+)
+
+// This file has the steps that only the scripts of known faults take.
+
+// expect takes a step, and fails if it is refused.
+func (s *sim) expect(step []string) bool {
+	op := operationNamed(step[0])
+	if op == nil {
+		s.T.Fatalf("expect %s: no such operation", Step(step))
+	}
+	if !op.do(s, step[1:]) {
+		s.fail("effect: refused", "%s", Step(step))
+	}
+	return true
+}
+
+// breakFiles damages a server's plugged-in issuer, which it survives, and then restarts it.
+func (s *sim) breakFiles(c *site, _ []string) bool {
+	r := c.Replicas[0]
+	r.Write("ca/ca-cert.pem", "damaged")
+	s.wait(10 * time.Second)
+	if s.start(c, r.Host); !r.Running() {
+		s.fail("recovered: restart", "%s does not start with the files that it had rejected", r.Name)
+	}
+	return true
+}
+
+// stealCluster runs a copy of a cluster with a pod of its own, and has the parent replace the stolen issuer as the
+// manual says. After a time, the parent's workloads must reject that pod.
+func (s *sim) stealCluster(c *site, args []string) bool {
+	if c.parent == nil || !s.backUp(c) {
+		return false
+	}
+	copied := s.runCopy(c, strconv.Itoa(len(c.backups)))
+	if copied == nil {
+		return false
+	}
+	s.sleep(5 * time.Second)
+	thief := copied.NewPod("thief", "shop/web")
+	s.await(thief.Start)
+	s.wait(10 * time.Second)
+	s.compromise(c.parent, []string{"root", "sealed", "--deadline=20s"})
+	s.wait(s.duration(args[0]))
+	if v := thief.Workloads[0].X509(); v != nil && s.workloadOn("main-pod").X509().Trusts(v.Chain) == nil {
+		s.fail("rejected: thief", "a copy of %s issues under the new root", c.Name)
+	}
+	s.await(copied.Retire)
+	return true
+}

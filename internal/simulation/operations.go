@@ -1,0 +1,114 @@
+package simulation
+
+import "slices"
+
+// operation is a kind of step. Every operation can be taken in any state: if it does not apply, or a command refuses,
+// do returns false. A script therefore stays valid when steps are removed.
+type operation struct {
+	name, usage string
+	kind        string // under which overlaps are counted; empty for waits and chores
+	do          func(s *sim, args []string) bool
+}
+
+var operations []operation
+
+func operationNamed(name string) *operation {
+	if i := slices.IndexFunc(operations, func(op operation) bool { return op.name == name }); i >= 0 {
+		return &operations[i]
+	}
+	return nil
+}
+
+// at adapts an operation whose first argument names a CA.
+func at(do func(*sim, *site, []string) bool) func(*sim, []string) bool {
+	return func(s *sim, args []string) bool {
+		c := s.site(args[0])
+		return c != nil && do(s, c, args[1:])
+	}
+}
+
+// The operations refer to the table through sim.take, so a variable's initializer cannot hold it.
+func init() {
+	operations = slices.Concat(rotationOperations(), stateOperations(), faultOperations())
+}
+
+func rotationOperations() []operation {
+	return []operation{
+		{"wait", "<duration>", "", func(s *sim, args []string) bool { s.wait(s.duration(args[0])); return true }},
+		{"chores", "", "", (*sim).chores},
+		{"await", "<ca> <phase|idle> <limit>", "", at((*sim).awaitPhase)},
+		{"compromise-if-idle", "<ca>", "", at((*sim).compromiseIfIdle)},
+		{"rotate-if-idle", "<ca>", "", at((*sim).rotateIfIdle)},
+		{"rejoin-cluster", "<cluster>", "", at((*sim).rejoin)},
+		{"expect", "<step>...", "", (*sim).expect},
+		{"break-files", "<ca>", "", at((*sim).breakFiles)},
+		{"steal-cluster", "<cluster> <duration>", "", at((*sim).stealCluster)},
+		{"drop-old-keys", "<ca>", "", at((*sim).dropOldKeys)},
+		{"remove-replace", "<ca>", "", at((*sim).removeReplace)},
+		{"fix-sources", "<ca>", "", at(func(s *sim, c *site, _ []string) bool { return s.fixSources(c) })},
+
+		{"rotate-issuer", "<ca> [flags]", "issuer rotation", at((*sim).rotateIssuer)},
+		{"new-issuer", "<ca>", "external issuer", at((*sim).newIssuer)},
+		{"rotate-root", "<ca> <source> [flags]", "root rotation", at((*sim).rotateRoot)},
+		{"replace-root", "<ca> [key:value]...", "rotation by config", at((*sim).replaceByConfig)},
+		{"migrate", "<ca> <domain> <source> [flags]", "migration", at((*sim).migrate)},
+		{"compromise", "<ca> <root|issuer> <source> [flags]", "compromise", at((*sim).compromise)},
+		{"share", "<ca> <percent>", "share", at((*sim).raiseShare)},
+		{"pause", "<ca>", "pause or resume", at((*sim).pause)},
+		{"resume", "<ca>", "pause or resume", at((*sim).resume)},
+		{"abort", "<ca>", "abort", at((*sim).abort)},
+		{"rollback", "<ca>", "rollback", at((*sim).rollBack)},
+		{"deadline", "<ca> <duration>", "deadline or retire", at((*sim).deadline)},
+		{"retire", "<ca>", "deadline or retire", at((*sim).retire)},
+		{"override", "<ca>", "override", at((*sim).override)},
+	}
+}
+
+func stateOperations() []operation {
+	return []operation{
+		{"revoke-identity", "<ca> <agent>", "revoke identity", at((*sim).revokeIdentity)},
+		{"restore-identity", "<ca> <agent>", "restore identity", at((*sim).restoreIdentity)},
+		{"revoke-serial", "<ca> <agent>", "revoke certificates", at((*sim).revokeSerial)},
+		{"revoke-node", "<agent>", "revoke certificates", (*sim).revokeNode},
+		{"revoke-all", "<ca>", "revoke certificates", at((*sim).revokeAll)},
+		{"rotate-jwt-key", "<ca>", "JWT key rotation", at((*sim).rotateJWTKey)},
+		{"taint-jwt-key", "<ca>", "JWT key taint", at((*sim).taintJWTKey)},
+
+		{"evict", "<machine> [flags]", "evict", (*sim).evict},
+		{"enroll", "<machine>", "enroll", func(s *sim, args []string) bool {
+			w := s.machineOf(args[0])
+			return w != nil && s.enroll(w)
+		}},
+		{"registration", "<machine> <create|update|apply|delete>", "registration", (*sim).changeRegistration},
+		{"join-token", "<ca> [delete]", "credential", at((*sim).spareToken)},
+		{"admin-cert", "<ca>", "credential", at((*sim).issueAdminCertificate)},
+
+		{"backup", "<ca>", "backup", at(func(s *sim, c *site, _ []string) bool { return s.backUp(c) })},
+		{"restore", "<ca> <backup>", "restore", at((*sim).restoreBackup)},
+		{"copy", "<ca> <backup> <duration>", "copy", at((*sim).startCopy)},
+		{"reseal", "<ca>", "reseal", at((*sim).reseal)},
+		{"format", "<ca> <number|newest>", "state format", at((*sim).changeFormat)},
+
+		{"forget-cluster", "<cluster>", "forget or allow cluster", at((*sim).forgetCluster)},
+		{"allow-cluster", "<cluster>", "forget or allow cluster", at((*sim).allowCluster)},
+		{"rebuild-cluster", "<cluster>", "rebuild cluster", at((*sim).rebuildCluster)},
+		{"peer", "<import|forget|refresh|stolen>", "federation", (*sim).changePeer},
+		{"spire", "<ca> <follow|drop>", "SPIRE", at((*sim).followSPIRE)},
+
+		{"rename-domain", "<ca>", "config edit", at((*sim).renameDomain)},
+		{"set-lifetime", "<ca> <duration>", "config edit", at((*sim).setLifetime)},
+		{"restart", "<ca>", "config edit", at(func(s *sim, c *site, _ []string) bool { s.roll(c); return true })},
+	}
+}
+
+func faultOperations() []operation {
+	return []operation{
+		{"kill", "<host> <duration>", "kill", (*sim).kill},
+		{"lose-disk", "<host>", "lost disk", (*sim).loseDisk},
+		{"lose-store", "<ca>", "lost store", at((*sim).loseStore)},
+		{"partition", "<host|ca> <duration>", "partition", (*sim).partition},
+		{"fail-store", "<replica|ca> <fault> <duration>", "failing store", (*sim).failStore},
+		{"fail-source", "<ca> <fault> <duration>", "failing key store or parent", at((*sim).failSource)},
+		{"set-clock", "<host> <offset> <duration>", "wrong clock", (*sim).setClock},
+	}
+}

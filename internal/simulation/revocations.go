@@ -1,0 +1,233 @@
+package simulation
+
+import (
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/chancery-project/chancery/internal/simulation/world"
+)
+
+// revocationList is the output of `revoke list -o json`.
+type revocationList struct {
+	Revocations []struct {
+		Predicate struct{ Serial, SPIFFEID, Node string }
+		Time      time.Time
+		Restored  *time.Time
+	}
+}
+
+// blocked returns the identities that are revoked and not restored.
+func (l revocationList) blocked() (ids []string) {
+	for _, r := range l.Revocations {
+		if r.Predicate.SPIFFEID != "" && r.Restored == nil {
+			ids = append(ids, r.Predicate.SPIFFEID)
+		}
+	}
+	return ids
+}
+
+// isBlocked returns an effect: a workload's identity is revoked in some trust domain, or in none.
+func (s *sim) isBlocked(c *site, w *workload, want bool) effect {
+	return func() (bool, bool) {
+		var list revocationList
+		known := s.query(c, &list, "revoke", "list")
+		return slices.ContainsFunc(list.blocked(), w.hasID) == want, known
+	}
+}
+
+// hasID reports whether an ID is the workload's, in any of main's trust domains.
+func (w *workload) hasID(id string) bool {
+	return slices.ContainsFunc(domains, func(domain string) bool { return id == "spiffe://"+domain+w.Path })
+}
+
+// revoke runs a command that revokes the current certificates of some workloads. It returns those workloads.
+func (s *sim) revoke(c *site, done effect, selects func(*workload) bool, args ...string) (reply, []*workload) {
+	var bans []ban
+	var selected []*workload
+	for _, w := range s.workloads {
+		if !selects(w) {
+			continue
+		}
+		selected = append(selected, w)
+		if v := w.X509(); v != nil && world.Valid(v.Leaf()) {
+			bans = append(bans, ban{what: "certificate", id: serialOf(v.Leaf()), chain: v.Chain, holder: w, site: c})
+		}
+	}
+	s.sleep(time.Second) // so that a revocation by time selects them
+	var early []*bar
+	for _, w := range selected { // they may lose their SVIDs before the command returns
+		if w.bars[nil] == nil {
+			w.bars[nil] = new(bar)
+			early = append(early, w.bars[nil])
+		}
+	}
+	r := s.change(c, done, args...)
+	for _, w := range selected {
+		if slices.Contains(early, w.bars[nil]) {
+			delete(w.bars, nil)
+		}
+	}
+	if !r.stored() {
+		return r, nil
+	}
+	for _, b := range bans {
+		b.confirmed = r.code == exitOK
+		s.ban(b)
+		b.holder.admitted = time.Now()
+	}
+	s.told("peer without CRLs", r, s.layout.TTL, nil)
+	return r, selected
+}
+
+// revokeIdentity takes the agent whose workload's identity is revoked.
+func (s *sim) revokeIdentity(c *site, args []string) bool {
+	of := s.workloadOn(args[0])
+	if of == nil {
+		return false
+	}
+	r, selected := s.revoke(c, s.isBlocked(c, of, true), func(w *workload) bool {
+		return w.Path == of.Path && w.site.follows(c)
+	}, "revoke", of.id())
+	for _, w := range selected {
+		if old := w.bars[c]; old == nil || !old.confirmed {
+			w.bars[c] = &bar{since: time.Now(), confirmed: r.code == exitOK && !w.site.gone}
+		}
+	}
+	return r.stored()
+}
+
+// restoreIdentity takes the agent whose workload's identity is restored.
+func (s *sim) restoreIdentity(c *site, args []string) bool {
+	of := s.workloadOn(args[0])
+	if of == nil {
+		return false
+	}
+	for _, w := range s.workloads {
+		for at, b := range w.bars {
+			if at != nil && at.follows(c) && w.Path == of.Path {
+				b.confirmed = false // its agent may renew before the command returns
+			}
+		}
+	}
+	var list revocationList
+	s.query(c, &list, "revoke", "list")
+	ids := slices.DeleteFunc(list.blocked(), func(id string) bool { return !of.hasID(id) })
+	r := s.change(c, s.isBlocked(c, of, len(ids) > 1), "restore", append(ids, of.id())[0])
+	s.syncBars(c)
+	return r.stored()
+}
+
+// syncBars takes from `revoke list` which identities a site has revoked, after a command may have lifted some.
+func (s *sim) syncBars(c *site) {
+	var list revocationList
+	if !s.query(c, &list, "revoke", "list") {
+		return
+	}
+	for _, w := range s.workloads {
+		switch blocked := slices.ContainsFunc(list.blocked(), w.hasID); {
+		case !w.site.follows(c):
+		case blocked && w.bars[c] == nil && w.bars[c.parent] == nil:
+			w.bars[c] = &bar{since: time.Now()}
+		case !blocked && w.bars[c] != nil && !w.bars[c].confirmed:
+			delete(w.bars, c)
+			w.admitted = time.Now()
+		}
+	}
+}
+
+// hasNewRevocation returns an effect: a site has a revocation from after this call.
+func (s *sim) hasNewRevocation(c *site) effect {
+	var before revocationList
+	known := s.query(c, &before, "revoke", "list")
+	return func() (bool, bool) {
+		var now revocationList
+		answered := s.query(c, &now, "revoke", "list")
+		for _, r := range now.Revocations {
+			if !slices.Contains(before.Revocations, r) && r.Predicate.SPIFFEID == "" {
+				return true, known && answered
+			}
+		}
+		return false, known && answered
+	}
+}
+
+// revokeSerial takes the agent whose workload's certificate is revoked.
+func (s *sim) revokeSerial(c *site, args []string) bool {
+	of := s.workloadOn(args[0])
+	if of == nil || of.X509() == nil || !of.site.follows(c) {
+		return false
+	}
+	serial := serialOf(of.X509().Leaf())
+	r, _ := s.revoke(c, s.listed(c, true, serial, "revoke", "list"), func(w *workload) bool { return w == of },
+		"revoke", serial)
+	return r.stored()
+}
+
+// revokeNode takes the agent whose node or machine is revoked.
+func (s *sim) revokeNode(args []string) bool {
+	of := s.workloadOn(args[0])
+	if of == nil || of.site.gone {
+		return false
+	}
+	node := world.Cluster + "/" + world.NodeOf(of.Agent.Name)
+	if of.isMachine() {
+		node = "@machines/" + of.Agent.Name
+	}
+	r, _ := s.revoke(of.site, s.hasNewRevocation(of.site), func(w *workload) bool { return w == of },
+		"revoke", "--node", node)
+	return r.stored()
+}
+
+func (s *sim) revokeAll(c *site, _ []string) bool {
+	r, _ := s.revoke(c, s.hasNewRevocation(c), func(w *workload) bool { return w.site.follows(c) },
+		"revoke", "--issued-before", time.Now().Add(time.Second).UTC().Format(time.RFC3339))
+	return r.stored()
+}
+
+// jwtKeys is the output of `jwt keys -o json`.
+type jwtKeys struct{ Keys []struct{ ID, State string } }
+
+func (k jwtKeys) in(state string) (ids []string) {
+	for _, key := range k.Keys {
+		if key.State == state {
+			ids = append(ids, key.ID)
+		}
+	}
+	return ids
+}
+
+func (s *sim) rotateJWTKey(c *site, _ []string) bool {
+	var before jwtKeys
+	if !s.query(c, &before, "jwt", "keys") {
+		return false
+	}
+	return s.change(c, func() (bool, bool) {
+		var now jwtKeys
+		known := s.query(c, &now, "jwt", "keys")
+		return len(now.in("prepared")) > 0 || !slices.Equal(now.in("active"), before.in("active")), known
+	}, "jwt", "rotate").stored()
+}
+
+func (s *sim) taintJWTKey(c *site, _ []string) bool {
+	var before jwtKeys
+	if !s.query(c, &before, "jwt", "keys") || len(before.in("active")) == 0 {
+		return false
+	}
+	id := before.in("active")[0]
+	s.ban(ban{what: "key", id: id, site: c}) // workloads may drop it before the command returns
+	r := s.change(c, func() (bool, bool) {
+		var now jwtKeys
+		known := s.query(c, &now, "jwt", "keys")
+		return slices.Contains(now.in("tainted"), id), known
+	}, "jwt", "taint", id)
+	if !r.stored() {
+		s.bans = slices.DeleteFunc(s.bans, func(b *ban) bool { return b.id == id && b.site == c && !b.confirmed })
+		return false
+	}
+	s.ban(ban{what: "key", id: id, site: c, confirmed: r.code == exitOK})
+	s.told("tainted JWT key", r, 2*refreshHint, s.anyDisturbance)
+	return true
+}
+
+func uidSelector(uid uint32) string { return "uid:" + strconv.Itoa(int(uid)) }

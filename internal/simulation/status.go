@@ -1,0 +1,61 @@
+package simulation
+
+import (
+	"slices"
+	"time"
+
+	"github.com/chancery-project/chancery/internal/simulation/world"
+)
+
+// report is the output of `status -o json`.
+type report struct {
+	Complete bool
+	Unknown  []string
+	Findings []finding
+}
+
+type finding struct{ ID, Subject, Problem, Remedy string }
+
+// status returns a site's status, without the findings about the machine that runs the test.
+func (s *sim) status(c *site) (r report) {
+	if !s.query(c, &r, "status") {
+		return report{Unknown: []string{"status gave no answer"}}
+	}
+	r.Findings = slices.DeleteFunc(r.Findings, func(f finding) bool { return slices.Contains(ofTestMachine, f.ID) })
+	return r
+}
+
+var ofTestMachine = []string{"disk.low", "place.volatile", "capacity.memory"}
+
+func (r report) clean() bool { return r.Complete && len(r.Findings) == 0 }
+
+// checkStatus applies the fourth check, at most once in statusLag for each violation.
+func (s *sim) checkStatus() {
+	var due []violation
+	for v, st := range s.standing {
+		if time.Since(st.unseen) > statusLag+max(v.lag(), 0) {
+			due = append(due, v)
+			st.unseen = time.Now().Add(-max(v.lag(), 0))
+		}
+	}
+	if len(due) == 0 || !s.allClean() {
+		return
+	}
+	if s.sleep(deliveryLag); !s.allClean() { // the cause may just have ended
+		return
+	}
+	for _, v := range due {
+		if st := s.standing[v]; st != nil && !(st.excuse.byDoctor && s.doctorObjects(v.prover.Agent)) {
+			s.fail("status: clean", "for %s, %s (%s)", time.Since(st.since).Round(time.Second), v, st.excuse.name)
+		}
+	}
+}
+
+func (s *sim) allClean() bool {
+	return !slices.ContainsFunc(s.family(), func(c *site) bool { return !s.status(c).clean() })
+}
+
+// doctorObjects reports whether `doctor` finds a critical problem on an agent's host.
+func (s *sim) doctorObjects(a *world.Agent) bool {
+	return s.exec(a.Host, "doctor", "-c", a.Path("agent.yaml")).code > exitIncomplete
+}

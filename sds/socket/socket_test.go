@@ -25,7 +25,7 @@ func TestListen(t *testing.T) {
 		t.Errorf("a live socket was taken over: %v", err)
 	}
 	// A crash leaves the socket behind.
-	ln.(*listener).SetUnlinkOnClose(false)
+	ln.(*listener).Listener.(*net.UnixListener).SetUnlinkOnClose(false)
 	ln.Close()
 	if ln, err = Listen(path); err != nil {
 		t.Fatalf("stale socket: %v", err)

@@ -93,7 +93,7 @@ func issuerCRLs(u *chanceryv1.SyncUpdate, bundle, last *trust.Bundle, now time.T
 	}
 	if last != nil {
 		if err := crls.Follows(last.CRLs()); err != nil {
-			if !restoredSince(crls, last.CRLs()) {
+			if !restoredSince(bundle, crls, last.CRLs()) {
 				return nil, err
 			}
 			crls = crls.NoOlderThan(last.CRLs(), now)
@@ -109,12 +109,12 @@ func issuerCRLs(u *chanceryv1.SyncUpdate, bundle, last *trust.Bundle, now time.T
 // restoredSince reports whether the CRLs come from a CA that was restored after it had signed each held CRL that they
 // go back on. It has then lost that CRL's issuer, and can only pass on an older copy from its parent or a sibling. To
 // wait for a newer one would hold back the roots for as long as that issuer is valid.
-func restoredSince(crls, held *trust.CRLs) bool {
-	const epochBits = 32 // the higher bits of a CRL number count restores
-	numbers, epoch := map[string]uint64{}, uint64(0)
+func restoredSince(b *trust.Bundle, crls, held *trust.CRLs) bool {
+	const epochBits = 32 // the higher bits of a CRL number count restores; a generation has half as many low bits
+	numbers, epoch := map[string]uint64{}, b.Generation()>>(epochBits/2)
 	for _, der := range crls.DER() {
 		if l, err := x509.ParseRevocationList(der); err == nil && l.Number.IsUint64() {
-			numbers[string(l.AuthorityKeyId)], epoch = l.Number.Uint64(), max(epoch, l.Number.Uint64()>>epochBits)
+			numbers[string(l.AuthorityKeyId)] = l.Number.Uint64()
 		}
 	}
 	return !slices.ContainsFunc(held.DER(), func(der []byte) bool {

@@ -158,7 +158,8 @@ func limits(p predicateJSON) string {
 
 // warnIfNoMatch warns about a revocation that matches no certificate, which is usually a typo.
 func warnIfNoMatch(stderr io.Writer, q *chanceryv1.RevokeRequest, r *chanceryv1.RevokeResponse) {
-	if r.GetCount() > 0 || r.GetDelayed() != "" || r.GetDownstream() > 0 { // it may match what was not searched
+	unsearched := r.GetDelayed() != "" || r.GetDownstream() > 0 || len(r.GetMissingLogs()) > 0
+	if r.GetCount() > 0 || unsearched {
 		return
 	}
 	stored := " The revocation was recorded anyway."

@@ -53,8 +53,23 @@ func (s *sim) restoreBackup(c *site, args []string) bool {
 	if !ok || cannotCheckKeys {
 		return false
 	}
+	if c.keyStore != nil && s.lacksKeys(c, b) {
+		return false
+	}
 	s.stopServers(c)
 	return s.restore(c, b, false)
+}
+
+// lacksKeys reports whether a dry run lists a missing key of a backup, and yet the import would not refuse it.
+func (s *sim) lacksKeys(c *site, b backup) bool {
+	var report struct {
+		Keys     []struct{ Error string }
+		Blockers []string
+	}
+	c.OldKeys = c.keyStore
+	s.local(c.Replicas[0], "state", "import", b.file, "--dry-run", "-o", "json").decode(&report)
+	refused := slices.ContainsFunc(report.Blockers, func(why string) bool { return strings.Contains(why, "lacks key") })
+	return !refused && slices.ContainsFunc(report.Keys, func(k struct{ Error string }) bool { return k.Error != "" })
 }
 
 // loseStore loses the store under running servers, and recovers from their memory.

@@ -209,7 +209,8 @@ func (r *restoring) checkKeysExist(next *document.Document, checks []keyCheck) e
 	for _, state := range next.Domains {
 		for _, a := range state.Authorities {
 			deleted := slices.ContainsFunc(checks, func(c keyCheck) bool { return c.deleted && c.Key == a.KeyRef })
-			if cert, err := a.X509(); deleted && err == nil && time.Now().Before(cert.NotAfter) {
+			needed := deleted && a.State != document.StatePrepared // whose rotation can be aborted again
+			if cert, err := a.X509(); needed && err == nil && time.Now().Before(cert.NotAfter) {
 				return fmt.Errorf("the key store lacks key %s of the export's %s %s, as after a rotation that has "+
 					"deleted it; restore a later export, or correct `keys` in the config", a.KeyRef, a.State, a.Kind)
 			}

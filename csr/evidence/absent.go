@@ -28,10 +28,14 @@ type AbsentAgent struct {
 	PodKey uint64 // 0 if its pod is unknown
 }
 
-// AbsentAgents returns such agents. Most are connected to another replica.
+// AbsentAgents returns such agents. Most are connected to another replica. A zero AbsentAgent stands for those that
+// this replica has lost track of.
 func (l *Ledger) AbsentAgents(now time.Time) (all []AbsentAgent) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	if now.Before(l.previous.lost) {
+		all = append(all, AbsentAgent{})
+	}
 	valid := func(x leaf) bool { return int64(x.until) > now.Unix() }
 	l.each(func(_ uint64, e *entry) {
 		if !e.agent || e.connected() || l.released(e) {
@@ -41,7 +45,9 @@ func (l *Ledger) AbsentAgents(now time.Time) (all []AbsentAgent) {
 			return // but one whose root was removed counts, because it still trusts that root
 		}
 		if slices.ContainsFunc(e.issued, valid) || valid(leaf{until: l.streamedUntil(e, now)}) {
-			all = append(all, AbsentAgent{e.origin, e.locate(Laggard{}).PodKey})
+			if a := (AbsentAgent{e.origin, e.locate(Laggard{}).PodKey}); a != (AbsentAgent{}) {
+				all = append(all, a)
+			}
 		}
 	})
 	return all

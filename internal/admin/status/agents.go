@@ -105,8 +105,8 @@ func (in *Installation) judgeAbsent(answers []*Answer, connected map[string][]*f
 		}
 	}
 	if len(absent) > 0 && in.Agents.Complete {
-		in.unknown("whether the workloads of %s have the latest revocations and keys; they may hold valid SVIDs, "+
-			"but no replica is connected to: %s", count(absent, "agent"), some(absent))
+		in.unknown("whether the workloads of absent agents have the latest revocations and keys; they may hold valid "+
+			"SVIDs, but no replica is connected to: %s", some(absent))
 	}
 }
 

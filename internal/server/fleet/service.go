@@ -148,6 +148,8 @@ func (s *Service) absent() (all []*fleetv1.SurveyedAgent) {
 	for _, a := range s.config.Absent() {
 		one := new(fleetv1.SurveyedAgent)
 		switch o := a.Origin; {
+		case a == evidence.AbsentAgent{}:
+			one.Key, one.Name = "lost", "any agent from before the record of consumers was lost"
 		case o.Machine != "":
 			one.Key, one.Name = "machine "+o.Machine, "machine "+o.Machine
 		case o.NodeAgent && o.Node != "":

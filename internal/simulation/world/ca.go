@@ -125,6 +125,8 @@ func (r *Replica) Server() string { return net.JoinHostPort(r.Addr.String(), grp
 // Move stops the replica, and gives its host a new address. DNS has it at once.
 func (r *Replica) Move() {
 	r.Stop()
+	r.world.network.mu.Lock()
+	defer r.world.network.mu.Unlock()
 	r.Addr = r.world.newAddress()
 }
 

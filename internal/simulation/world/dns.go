@@ -40,10 +40,10 @@ func (w *World) answerQuery(conn net.Conn) {
 	}
 	m.Response, m.Authoritative, m.Additionals = true, true, nil
 	if q := m.Questions[0]; q.Type == dnsmessage.TypeA {
-		for _, h := range w.network.behind(q.Name.String()) {
+		for _, addr := range w.network.addressesOf(q.Name.String()) {
 			m.Answers = append(m.Answers, dnsmessage.Resource{
 				Header: dnsmessage.ResourceHeader{Name: q.Name, Class: q.Class},
-				Body:   &dnsmessage.AResource{A: h.Addr.As4()},
+				Body:   &dnsmessage.AResource{A: addr.As4()},
 			})
 		}
 	}

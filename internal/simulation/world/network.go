@@ -45,10 +45,13 @@ func (n *network) route(name string, to []*Host) {
 	n.names[strings.TrimSuffix(name, ".")] = to
 }
 
-func (n *network) behind(name string) []*Host {
+func (n *network) addressesOf(name string) (all []netip.Addr) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return n.names[strings.TrimSuffix(name, ".")]
+	for _, h := range n.names[strings.TrimSuffix(name, ".")] {
+		all = append(all, h.Addr)
+	}
+	return all
 }
 
 // find returns the listener at an address, or nil. Under a name, the hosts that listen take turns.

@@ -85,9 +85,8 @@ func BundlesResponse(v *View) (*workload.X509BundlesResponse, error) {
 }
 
 // WorkloadName returns the consumer table's name for an SVID served over the Workload API. It differs from the SDS
-// name, because a process may get the same SVID over both. It omits the trust domain, so that the SVID of a
-// migration replaces the earlier one.
-func WorkloadName(id *trust.Identity) string { return "x509:" + id.ID.Path() }
+// name, because a process may get the same SVID over both.
+func WorkloadName(id *trust.Identity) string { return "x509:" + id.ID.String() }
 
 // WorkloadVersion returns the consumer table's version for such an SVID.
 func WorkloadVersion(id *trust.Identity) string {

@@ -15,6 +15,7 @@ import (
 	"log/slog"
 	"os"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -290,7 +291,7 @@ func (s *Stream) acknowledge(name, version string) (changed bool) {
 	c.SVIDs[at].Acked = true
 	keep := c.SVIDs[:0:0]
 	for i, v := range c.SVIDs {
-		if i < at && v.Name == name && !c.holds(name, v.Version) {
+		if i < at && sameResource(v.Name, name) && !c.holds(v.Name, v.Version) {
 			changed = true
 			continue
 		}
@@ -298,6 +299,13 @@ func (s *Stream) acknowledge(name, version string) (changed bool) {
 	}
 	c.SVIDs = keep
 	return changed
+}
+
+// sameResource reports whether two names are for one SVID of a process. A Workload API client's SVID is named by its
+// SPIFFE ID, whose trust domain changes in a migration.
+func sameResource(a, b string) bool {
+	const workloadAPI = "x509:"
+	return a == b || strings.HasPrefix(a, workloadAPI) && strings.HasPrefix(b, workloadAPI) && pathOf(a) == pathOf(b)
 }
 
 // holds reports whether any stream may still have a version: its last ACK was for it, or it has sent none. mu is held.

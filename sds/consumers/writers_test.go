@@ -2,6 +2,7 @@ package consumers
 
 import (
 	"os"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -97,5 +98,20 @@ func TestADamagedFileOfWritersLosesNoConsumer(t *testing.T) {
 	table, log := table.again(t)
 	if table.State(1).Consumers != 1 || !strings.Contains(log, "cannot read the directories") {
 		t.Errorf("got %+v and the log %q", table.State(1), log)
+	}
+}
+
+func TestAMigrationReplacesTheSVIDOfAWorkloadAPIClient(t *testing.T) {
+	table, _ := open(t, t.TempDir())
+	s := firstWriter().start(t, table)
+	const migrated = "x509:spiffe://b.example/web"
+	hand(t, s, svid("x509:spiffe://a.example/db", "v1", time.Hour), svid(migrated, "v2", time.Hour))
+	s.See(acked(migrated, "v2"))
+	var names []string
+	for _, h := range s.of.SVIDs {
+		names = append(names, h.Name)
+	}
+	if want := []string{"x509:spiffe://a.example/db", migrated}; !slices.Equal(names, want) {
+		t.Errorf("the process counts with %q, want %q", names, want)
 	}
 }

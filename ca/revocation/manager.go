@@ -191,8 +191,8 @@ func (m *Manager) loadDocument(doc *authority.Document) {
 	if state := doc.Domains[m.config.Domain.String()]; state != nil && state.LastCRL().Time.Before(m.pruned) {
 		m.forget()
 	}
-	if issuers := issuersOf(doc.Of(m.config.Domain)); !issuers.equal(&m.issuers) {
-		m.issuers = issuers
+	before := m.issuers
+	if m.issuers = issuersOf(doc.Of(m.config.Domain)); !m.issuers.equal(&before) {
 		m.forget()
 	}
 	all, names := doc.Revocations(m.config.Domain), doc.Names(m.config.Domain)

@@ -176,11 +176,16 @@ func (m *Manager) refill(now time.Time) {
 type issuerSet struct {
 	rotated time.Time // when the last root rotation finished; zero if none is known
 	ids     []string  // of the document's issuers; empty if rotated is zero
+	// retiring is when a running root rotation removed the old root from the bundle; zero if none has.
+	retiring time.Time
 }
 
 func issuersOf(state *document.DomainState) (s issuerSet) {
 	if state == nil {
 		return s
+	}
+	if r := state.Rotation; r != nil && r.Kind == document.KindRoot && r.Phase == document.PhaseRetire {
+		s.retiring = r.Since
 	}
 	i := slices.IndexFunc(state.Past, func(p document.PastRotation) bool {
 		return p.Kind == document.KindRoot && p.Phase == document.PhaseRetire
@@ -197,6 +202,7 @@ func issuersOf(state *document.DomainState) (s issuerSet) {
 	return s
 }
 
+// equal reports whether both count the same issuers as removed.
 func (s *issuerSet) equal(o *issuerSet) bool {
 	return s.rotated.Equal(o.rotated) && slices.Equal(s.ids, o.ids)
 }

@@ -44,8 +44,11 @@ func TestCertificateOfALostIssuerIsOnNoCRL(t *testing.T) {
 	if got := w.manager.orphans(signers, cert.NotAfter.Add(time.Second)); len(got) > 0 {
 		t.Errorf("after the certificate's expiry: %q", got)
 	}
-	w.manager.issuers = issuerSet{rotated: time.Now().Add(time.Second)}
-	if got := w.manager.orphans(signers, time.Now()); len(got) > 0 {
-		t.Errorf("after the root's removal: %q", got)
+	later := time.Now().Add(time.Second)
+	for when, issuers := range map[string]issuerSet{"in its last phase": {retiring: later}, "ended": {rotated: later}} {
+		w.manager.issuers = issuers
+		if got := w.manager.orphans(signers, time.Now()); len(got) > 0 {
+			t.Errorf("with a root rotation %s: %q", when, got)
+		}
 	}
 }

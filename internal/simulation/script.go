@@ -21,6 +21,7 @@ type Script struct {
 // Step is the name of an operation, followed by its arguments.
 type Step []string
 
+// String returns the step's line in a script.
 func (s Step) String() string { return strings.Join(s, " ") }
 
 // Layout describes a world. Its first CA is called main.

@@ -22,6 +22,7 @@ const (
 // Faults has the name of each Fault.
 var Faults = []string{"working", "refusing", "hanging", "slow", "unanswered"}
 
+// String returns the fault's name in Faults.
 func (f Fault) String() string { return Faults[f] }
 
 // Switch makes a dependency fail. The zero value works.

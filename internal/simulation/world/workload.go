@@ -54,6 +54,7 @@ func (a *Agent) NewWorkload(path string, uid uint32) *Workload {
 	return w
 }
 
+// String returns the agent's name and the path of the workload's SPIFFE ID.
 func (w *Workload) String() string { return w.Agent.Name + w.Path }
 
 // X509 returns the workload's latest X.509-SVID, roots and CRLs, or nil.

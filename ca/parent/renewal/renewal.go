@@ -492,7 +492,7 @@ func (r *Renewer) logFailure(err error, wait time.Duration) {
 	}
 	args = append(args, "not_after", in.NotAfter().UTC(), "left", time.Until(in.NotAfter()).Truncate(time.Second).String())
 	level := slog.LevelWarn
-	if time.Until(in.NotAfter()) < in.NotAfter().Sub(in.Chain()[0].NotBefore)/4 {
+	if time.Until(in.NotAfter()) < in.NotAfter().Sub(in.Certificate().NotBefore)/4 {
 		level = slog.LevelError
 	}
 	r.config.Logger.Log(context.Background(), level,

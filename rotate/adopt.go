@@ -26,7 +26,8 @@ func (u *Unfit) Unwrap() error { return u.err }
 //
 // CRLs that do not cover the SVID's own issuer are out of date, and would cut off peers: once Envoy has any CRL, it
 // rejects every leaf whose issuer has no current one. The SVID is renewed at once. Until then, the issuer's last CRL
-// is served with the others, or none if it has no current one. A revoked SVID stays in use until the server issues a replacement.
+// is served with the others, or none if it has no current one. A revoked SVID stays in use until the server issues a
+// replacement.
 func (k *Keeper) Adopt(b *trust.Bundle) error { return k.adopt(b, false) }
 
 // Enforce is like Adopt, but also accepts roots against which the current SVID does not verify, as after the removal of

@@ -6,6 +6,7 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/chancery-project/chancery/ca"
@@ -106,7 +107,7 @@ func (h *Issuers) crlIssuer(
 		return have.Issuer, false, nil
 	}
 	if !x.HasKey() {
-		if h.config.Plugged && x.State != document.StateRetiring {
+		if h.config.Plugged && x.State != document.StateRetiring && !h.filesMovedOn(doc, x) {
 			return nil, true, h.config.Lacks(x) // the files may get the key later
 		}
 		return nil, false, errors.New("its key is no longer available")
@@ -117,4 +118,14 @@ func (h *Issuers) crlIssuer(
 	}
 	h.Keep(use)
 	return use.Issuer, false, nil
+}
+
+// filesMovedOn reports whether the plugged-in files have the successor of the active issuer x. They will not get the
+// key of x back then, and to wait for its CRL would keep the successor from ever signing.
+func (h *Issuers) filesMovedOn(doc *document.Document, x *document.Authority) bool {
+	inFiles := func(next document.Authority) bool {
+		_, open := h.Get(next.ID)
+		return open && next.Kind == document.KindIssuer && next.State == document.StatePrepared && !next.HasKey()
+	}
+	return x.State == document.StateActive && slices.ContainsFunc(doc.Of(h.config.Domain).Authorities, inFiles)
 }

@@ -164,6 +164,15 @@ var KnownFaults = []KnownFault{{
 		}
 		return v.prover.token.Load().Subject != v.prover.id()
 	},
+}, {
+	Name: "restart-ends-the-wait-of-a-plugged-in-issuer", Kind: "accepted: no current CRL of its issuer",
+	covers: func(s *sim, v violation) bool {
+		if !v.is(world.ErrNoCRL) || !s.cutOff(v.verifier) {
+			return false
+		}
+		c := v.prover.site
+		return c.started.After(c.replugged) && c.started.Sub(c.replugged) < s.layout.TTL
+	},
 },
 	{Name: "migration-cannot-be-hurried", Kind: "effect: refused"},
 	{Name: "restart-with-broken-issuer-files", Kind: "recovered: restart"},

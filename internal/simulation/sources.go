@@ -155,6 +155,7 @@ func (s *sim) newIssuer(c *site, _ []string) bool {
 	case "files":
 		source.Signer = pkitest.New(s.T, s.newName("middle"), source.Root)
 		source.Supply(nil, c.Replicas...)
+		c.replugged = time.Now()
 		s.wait(10 * time.Second) // the servers read their files every 5 s
 		return true
 	}

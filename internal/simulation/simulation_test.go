@@ -71,7 +71,7 @@ const (
 	overlapsIntro = `# Overlaps
 
 Each cell counts the runs in which two kinds of operation were both carried out, within one SVID lifetime of each
-other. The table is generated from the seeds 1 to 500 and the scripts:
+other. The runs are random ones and the scripts. These commands generate the table again:
 
 ` + "```text" + `
 export SIM_OVERLAPS=$(mktemp -d)

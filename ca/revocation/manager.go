@@ -192,7 +192,8 @@ func (m *Manager) loadDocument(doc *authority.Document) {
 		m.forget()
 	}
 	before := m.issuers
-	if m.issuers = issuersOf(doc.Of(m.config.Domain)); !m.issuers.equal(&before) {
+	m.issuers = issuersOf(doc.Of(m.config.Domain))
+	if !m.issuers.equal(&before) {
 		m.forget()
 	}
 	all, names := doc.Revocations(m.config.Domain), doc.Names(m.config.Domain)

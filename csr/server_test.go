@@ -3,6 +3,8 @@ package csr_test
 import (
 	"context"
 	"crypto/tls"
+	"errors"
+	"io"
 	"net"
 	"slices"
 	"strings"
@@ -231,7 +233,7 @@ func TestBoundOfStrangersMessages(t *testing.T) {
 		if err == nil {
 			err = stream.Send(&reflectionpb.ServerReflectionRequest{MessageRequest: &reflectionpb.ServerReflectionRequest_ListServices{}})
 		}
-		if err == nil {
+		if err == nil || errors.Is(err, io.EOF) { // if the server has closed the stream, only Recv has the reason
 			_, err = stream.Recv()
 		}
 		return err

@@ -1,7 +1,6 @@
 package ca
 
 import (
-	"crypto/x509"
 	"fmt"
 	"slices"
 	"time"
@@ -24,9 +23,7 @@ func (p *Profile) ForLinkerd(sample string) (*Profile, error) {
 // permits returns an ErrName error if the chain's name constraints forbid a DNS name. SelfCheck cannot settle that,
 // because a constraint may single out one namespace.
 func (i *Issuer) permits(name string, now time.Time) error {
-	if !slices.ContainsFunc(i.path, func(c *x509.Certificate) bool {
-		return len(c.PermittedDNSDomains)+len(c.ExcludedDNSDomains) > 0
-	}) {
+	if !slices.ContainsFunc(i.path, pki.ConstrainsDNS) {
 		return nil
 	}
 	if _, err := pki.Verify(i.path, i.path[len(i.path)-1:], pki.Names{DNS: []string{name}}, now); err != nil {

@@ -1,13 +1,12 @@
 package ca
 
 import (
-	"crypto/x509"
-	"encoding/asn1"
 	"fmt"
 	"slices"
 	"strings"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/pki"
 	"github.com/chancery-project/chancery/internal/pki/hostname"
 )
 
@@ -37,18 +36,18 @@ func (i *Issuer) CheckNames(dns []string, commonName string) error {
 	if err := hostname.CheckCommonName(commonName); err != nil {
 		return fmt.Errorf("%w: %w", ErrName, err)
 	}
-	if slices.ContainsFunc(i.path, constrainsSubjects) {
+	if slices.ContainsFunc(i.path, pki.ConstrainsSubjects) {
 		return fmt.Errorf("%w: the issuer's chain constrains subjects, so it cannot certify a common name", ErrName)
 	}
-	if len(dns) == 0 && strings.Contains(commonName, ".") && !strings.ContainsAny(commonName, "@ ") {
-		return i.permits(strings.ToLower(commonName), now) // OpenSSL applies DNS constraints to such a common name
+	if len(dns) == 0 && hostname.LooksLikeHost(commonName) {
+		return i.permits(strings.ToLower(commonName), now)
 	}
 	return nil
 }
 
 // commonName returns a leaf's common name, or "". A workload's default is its first DNS name that fits.
 func (i *Issuer) commonName(p *Profile, r *Request) string {
-	if r.CommonName != "" || !p.workloadNames || slices.ContainsFunc(i.path, constrainsSubjects) {
+	if r.CommonName != "" || !p.workloadNames || slices.ContainsFunc(i.path, pki.ConstrainsSubjects) {
 		return r.CommonName
 	}
 	for _, name := range r.DNSNames {
@@ -57,25 +56,6 @@ func (i *Issuer) commonName(p *Profile, r *Request) string {
 		}
 	}
 	return ""
-}
-
-// constrainsSubjects reports whether a CA has directory name constraints, from which only an empty subject is exempt.
-func constrainsSubjects(c *x509.Certificate) bool {
-	const directoryName = 4
-	type subtree struct{ Base asn1.RawValue }
-	for _, e := range c.Extensions {
-		if !e.Id.Equal(asn1.ObjectIdentifier{2, 5, 29, 30}) {
-			continue
-		}
-		var constraints struct {
-			Permitted []subtree `asn1:"optional,tag:0"`
-			Excluded  []subtree `asn1:"optional,tag:1"`
-		}
-		_, err := asn1.Unmarshal(e.Value, &constraints)
-		return err != nil || slices.ContainsFunc(append(constraints.Permitted, constraints.Excluded...),
-			func(s subtree) bool { return s.Base.Tag == directoryName })
-	}
-	return false
 }
 
 // describeNames lists a workload's names for the audit log.

@@ -216,6 +216,8 @@ type certRequest struct {
 	pod      string          // UID of the pod that a node agent requests it for
 	linkerd  *linkerdRequest // replaces csr
 	keyTypes []string        // that the client can generate on request
+	trial    bool            // it asks for a trial certificate
+	replaces []byte          // key identifier of the issuer of the client's current SVID; empty if it is unknown
 
 	registration string // ID of the registration that a machine requests it for
 }
@@ -258,11 +260,16 @@ func (s *Service) authorize(ctx context.Context, call *IssuerCall, c caller, a c
 	if d != nil {
 		return order{}, d
 	}
-	id := o.id
-	if d := s.stillAllowed(id, c); d != nil {
+	if d := s.stillAllowed(o.id, c); d != nil {
 		return o, d
 	}
-	lifetime := o.terms.lifetime(a.lifetime)
+	if d := s.chooseIssuer(ctx, call, a, &o.grant); d != nil {
+		return o, d
+	}
+	id, lifetime := o.id, o.terms.lifetime(a.lifetime)
+	if a.trial {
+		lifetime = min(s.profile.Lifetime(lifetime), trialTTL)
+	}
 	o.profile, o.request = s.profile, ca.Request{ID: id, TTL: lifetime, Attestation: o.att, Requester: c.requester()}
 	if c.Machine != "" {
 		o.profile = s.machineProfile
@@ -294,6 +301,10 @@ func (s *Service) authorize(ctx context.Context, call *IssuerCall, c caller, a c
 func (s *Service) issued(ctx context.Context, c caller, g grant, a certRequest, cert *ca.Certificate) {
 	s.sampler.Offer(cert)
 	s.agents.Issued(a.api, g.id.String(), cert.NotAfter)
+	if a.trial { // no gate may wait for it
+		s.logger.Info("issued a trial certificate", "spiffe_id", g.id.String(), "issuer", g.by.Issuer().SKI())
+		return
+	}
 	s.recordIssued(ctx, c, g, a, g.by.Leaf(cert))
 }
 

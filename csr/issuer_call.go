@@ -17,6 +17,7 @@ import (
 type IssuerCache struct {
 	last          atomic.Pointer[IssuerCall]
 	first, second answers.Cache
+	held, trial   answers.Cache
 }
 
 // IssuerCall selects the issuer for a call. During a migration there are two, one for each trust domain, and a call
@@ -24,6 +25,7 @@ type IssuerCache struct {
 type IssuerCall struct {
 	pair          *authority.Pair
 	first, second *answers.Chains
+	held          *answers.Chains // see authority.Pair.Held; may be nil
 }
 
 // Of returns the IssuerCall for a pair. The ledger counts calls in progress, so each needs a matching Leave.
@@ -34,10 +36,15 @@ func (c *IssuerCache) Of(p *authority.Pair, l *evidence.Ledger) (*IssuerCall, *e
 		if i := p.Second.Issuer; i != nil {
 			r.second = c.second.Of(i, l)
 		}
+		if i := p.Held(); i != nil {
+			r.held = c.held.Of(i, l)
+		}
 		c.last.Store(r)
 	}
-	if r.second != nil {
-		r.second.Calls().Enter()
+	for _, other := range [...]*answers.Chains{r.second, r.held} {
+		if other != nil {
+			other.Calls().Enter()
+		}
 	}
 	return r, r.first.Calls()
 }
@@ -49,6 +56,7 @@ func (c *IssuerCall) Leave() {
 	}
 	c.first.Leave()
 	c.second.Leave()
+	c.held.Leave()
 }
 
 // Chains returns the parts of a response that do not depend on the certificate.

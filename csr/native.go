@@ -129,10 +129,10 @@ func (s *Service) issueBatch(ctx context.Context, read func(proto.Message) error
 	b := s.runBatch(ctx, call, c, r)
 	for i, one := range r.GetRequests() {
 		resp.Results = append(resp.Results, b.result(b.items[i]))
-		if b.items[i].awaitsKey() {
+		d := b.items[i].denial
+		if b.items[i].awaitsKey() || d != nil && d.Reason == reasonNoTrial {
 			continue
 		}
-		d := b.items[i].denial
 		s.metrics.observe(apiNative, c.Method, outcome(d), time.Since(begun))
 		if d != nil {
 			c.forPod = one.GetPodUid()
@@ -149,7 +149,8 @@ func (s *Service) runBatch(ctx context.Context, call *IssuerCall, c caller, r *c
 	for _, one := range r.GetRequests() {
 		x := &batchItem{ends: c.svidEnds, request: certRequest{
 			csr: one.GetCsr(), identity: one.GetSpiffeId(), api: apiNative, agent: r.GetAgent(), pod: one.GetPodUid(),
-			registration: one.GetRegistration(), keyTypes: one.GetKeyTypes(),
+			registration: one.GetRegistration(), keyTypes: one.GetKeyTypes(), trial: one.GetTrial(),
+			replaces: one.GetReplacesIssuer(),
 		}}
 		if t := one.GetReplacesUntil(); t != nil { // the connection may present an older SVID, or none
 			x.ends = t.AsTime()
@@ -185,6 +186,7 @@ func (b *batch) result(x *batchItem) *chanceryv1.Result {
 	}
 	return &chanceryv1.Result{Outcome: &chanceryv1.Result_Certificate{Certificate: &chanceryv1.Certificate{
 		SpiffeId: x.order.id.String(), Chain: x.order.by.Native(x.cert.DER), NotAfter: timestamppb.New(x.cert.NotAfter),
+		Trial: x.request.trial,
 	}}}
 }
 

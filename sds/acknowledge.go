@@ -93,19 +93,23 @@ func (a *acknowledgments) delivered(o consumers.Observed) {
 	a.report()
 }
 
-// answer records an ACK, or a NACK if failure is set. It returns false if a newer response has been sent.
-func (a *acknowledgments) answer(ctx context.Context, receipt, failure string) bool {
+// answer records an ACK, or a NACK if the request has an error. It returns false if a newer response has been sent.
+func (a *acknowledgments) answer(ctx context.Context, r *delivery.AcknowledgeRequest) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if receipt != a.receipt {
+	if r.GetReceipt() != a.receipt {
 		return false
 	}
+	failure := text.Clip(r.GetError(), maxNACKBytes)
 	if failure != "" && failure != a.rejected {
 		a.sub.server.logger(a.sub.peer).Info("a workload cannot use its SVID or roots; rotations wait for it",
 			"uid", a.sub.peer.UID, "pid", a.sub.peer.PID, "reason", failure)
 	}
 	a.accepted, a.rejected = failure == "", failure
 	recordDirectory(ctx, a.sub)
+	if a.sub.consumer != nil { // first, so that no report has the ACK without the probes
+		a.sub.consumer.Feeds(r)
+	}
 	a.report()
 	if a.accepted && a.sub.consumer != nil {
 		a.sub.consumer.Wrote()
@@ -142,8 +146,7 @@ func (s *deliveryService) Acknowledge(
 	found, _ := s.server.receipts.Load(r.GetReceipt())
 	a, known := found.(*acknowledgments)
 	p, ok := socket.PeerOf(ctx)
-	if !known || !ok || consumers.ProcessOf(p) != consumers.ProcessOf(a.sub.peer) ||
-		!a.answer(ctx, r.GetReceipt(), text.Clip(r.GetError(), maxNACKBytes)) {
+	if !known || !ok || consumers.ProcessOf(p) != consumers.ProcessOf(a.sub.peer) || !a.answer(ctx, r) {
 		return nil, status.Error(codes.NotFound, "the receipt is not that of the caller's latest response")
 	}
 	return &delivery.AcknowledgeResponse{}, nil

@@ -39,6 +39,9 @@ type View struct {
 	// Pod is the caller's pod, in node mode. It is the same in all views of one caller.
 	Pod *Pod
 
+	// KeysInMemory is set if the caller's registration or pod says what HeaderKeysInMemory does.
+	KeysInMemory bool
+
 	// Withdrawn, if set, closes the caller's streams with PermissionDenied. It is a reason as in Refused. See
 	// Config.Withdraws.
 	Withdrawn string

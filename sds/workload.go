@@ -61,15 +61,17 @@ func deliver[T any](
 		return err
 	}
 	defer s.close(sub)
+	sub.acks = expectAcknowledgments(stream.Context(), sub)
+	defer sub.acks.close()
+	first, _ := source()
+	declared := first.KeysInMemory && sub.acks == nil // a client that acknowledges has said that it passes its key on
 	inMemory := metadata.ValueFromIncomingContext(stream.Context(), HeaderKeysInMemory)
-	if sub.consumer != nil && slices.Contains(inMemory, "true") {
+	if sub.consumer != nil && (declared || slices.Contains(inMemory, "true")) {
 		sub.consumer.KeysInMemory()
 	}
 	if sub.consumer != nil {
 		sub.consumer.SetVerifier(declaredVerifier(stream.Context()))
 	}
-	sub.acks = expectAcknowledgments(stream.Context(), sub)
-	defer sub.acks.close()
 	sent := ""
 	for {
 		seen, changed := source()

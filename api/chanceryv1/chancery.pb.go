@@ -159,7 +159,9 @@ type ConsumersState struct {
 	// The number of consumers that details leaves out.
 	Omitted uint32 `protobuf:"varint,8,opt,name=omitted,proto3" json:"omitted,omitempty"`
 	// The agent's own program, in the form of ReportedConsumer.verifier. Empty if the agent does not report programs.
-	Verifier      string `protobuf:"bytes,9,opt,name=verifier,proto3" json:"verifier,omitempty"`
+	Verifier string `protobuf:"bytes,9,opt,name=verifier,proto3" json:"verifier,omitempty"`
+	// Up to 50 programs that fail, or that a planned rotation must wait for.
+	Programs      []*ReportedProgram `protobuf:"bytes,10,rep,name=programs,proto3" json:"programs,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -257,6 +259,121 @@ func (x *ConsumersState) GetVerifier() string {
 	return ""
 }
 
+func (x *ConsumersState) GetPrograms() []*ReportedProgram {
+	if x != nil {
+		return x.Programs
+	}
+	return nil
+}
+
+// ReportedProgram is what an agent has seen of a program's use of its SVID and roots.
+type ReportedProgram struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// A display name of at most 200 bytes.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// As in ReportedConsumer.
+	Pod string `protobuf:"bytes,2,opt,name=pod,proto3" json:"pod,omitempty"`
+	// What the agent has seen, as the rest of a sentence that starts with name. At most 300 bytes.
+	Why string `protobuf:"bytes,3,opt,name=why,proto3" json:"why,omitempty"`
+	// The program has not accepted a trial certificate for ConsumersState.generation, and may reject the new chain.
+	Untested bool `protobuf:"varint,4,opt,name=untested,proto3" json:"untested,omitempty"`
+	// The program has not left an earlier issuer. issuer is that issuer's subject key identifier, if it is known.
+	Stuck  bool   `protobuf:"varint,5,opt,name=stuck,proto3" json:"stuck,omitempty"`
+	Issuer []byte `protobuf:"bytes,6,opt,name=issuer,proto3" json:"issuer,omitempty"`
+	// Empty unless something has failed: "probe", "reload", "rejection", "renewal", "handshake", "expiring" or "expired".
+	Failure string `protobuf:"bytes,7,opt,name=failure,proto3" json:"failure,omitempty"`
+	// How long ago the failure began. Absent if the program is not known to have worked before.
+	FailingFor    *durationpb.Duration `protobuf:"bytes,8,opt,name=failing_for,json=failingFor,proto3" json:"failing_for,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReportedProgram) Reset() {
+	*x = ReportedProgram{}
+	mi := &file_chancery_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReportedProgram) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReportedProgram) ProtoMessage() {}
+
+func (x *ReportedProgram) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReportedProgram.ProtoReflect.Descriptor instead.
+func (*ReportedProgram) Descriptor() ([]byte, []int) {
+	return file_chancery_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *ReportedProgram) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *ReportedProgram) GetPod() string {
+	if x != nil {
+		return x.Pod
+	}
+	return ""
+}
+
+func (x *ReportedProgram) GetWhy() string {
+	if x != nil {
+		return x.Why
+	}
+	return ""
+}
+
+func (x *ReportedProgram) GetUntested() bool {
+	if x != nil {
+		return x.Untested
+	}
+	return false
+}
+
+func (x *ReportedProgram) GetStuck() bool {
+	if x != nil {
+		return x.Stuck
+	}
+	return false
+}
+
+func (x *ReportedProgram) GetIssuer() []byte {
+	if x != nil {
+		return x.Issuer
+	}
+	return nil
+}
+
+func (x *ReportedProgram) GetFailure() string {
+	if x != nil {
+		return x.Failure
+	}
+	return ""
+}
+
+func (x *ReportedProgram) GetFailingFor() *durationpb.Duration {
+	if x != nil {
+		return x.FailingFor
+	}
+	return nil
+}
+
 // ReportedConsumer is a process that may present an SVID that it got from an agent.
 type ReportedConsumer struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -273,14 +390,17 @@ type ReportedConsumer struct {
 	// Why the consumer is behind its agent, or a note that it is not connected. At most 300 bytes.
 	Why string `protobuf:"bytes,6,opt,name=why,proto3" json:"why,omitempty"`
 	// The program and version that the consumer reports, such as "envoy/1.40". Empty if they are unknown.
-	Verifier      string `protobuf:"bytes,7,opt,name=verifier,proto3" json:"verifier,omitempty"`
+	Verifier string `protobuf:"bytes,7,opt,name=verifier,proto3" json:"verifier,omitempty"`
+	// What shows that the consumer uses new roots: "proven" (a handshake), "acknowledged" or "delivered" (nothing).
+	// Empty from agents up to 0.4.0.
+	Assurance     string `protobuf:"bytes,8,opt,name=assurance,proto3" json:"assurance,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ReportedConsumer) Reset() {
 	*x = ReportedConsumer{}
-	mi := &file_chancery_proto_msgTypes[3]
+	mi := &file_chancery_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -292,7 +412,7 @@ func (x *ReportedConsumer) String() string {
 func (*ReportedConsumer) ProtoMessage() {}
 
 func (x *ReportedConsumer) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[3]
+	mi := &file_chancery_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -305,7 +425,7 @@ func (x *ReportedConsumer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportedConsumer.ProtoReflect.Descriptor instead.
 func (*ReportedConsumer) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{3}
+	return file_chancery_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *ReportedConsumer) GetName() string {
@@ -357,6 +477,13 @@ func (x *ReportedConsumer) GetVerifier() string {
 	return ""
 }
 
+func (x *ReportedConsumer) GetAssurance() string {
+	if x != nil {
+		return x.Assurance
+	}
+	return ""
+}
+
 // HeldIssuer summarizes the SVIDs from one issuer that an agent or its consumers may still present.
 type HeldIssuer struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -374,7 +501,7 @@ type HeldIssuer struct {
 
 func (x *HeldIssuer) Reset() {
 	*x = HeldIssuer{}
-	mi := &file_chancery_proto_msgTypes[4]
+	mi := &file_chancery_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -386,7 +513,7 @@ func (x *HeldIssuer) String() string {
 func (*HeldIssuer) ProtoMessage() {}
 
 func (x *HeldIssuer) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[4]
+	mi := &file_chancery_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -399,7 +526,7 @@ func (x *HeldIssuer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeldIssuer.ProtoReflect.Descriptor instead.
 func (*HeldIssuer) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{4}
+	return file_chancery_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *HeldIssuer) GetIssuer() []byte {
@@ -445,7 +572,7 @@ type LaggingConsumer struct {
 
 func (x *LaggingConsumer) Reset() {
 	*x = LaggingConsumer{}
-	mi := &file_chancery_proto_msgTypes[5]
+	mi := &file_chancery_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -457,7 +584,7 @@ func (x *LaggingConsumer) String() string {
 func (*LaggingConsumer) ProtoMessage() {}
 
 func (x *LaggingConsumer) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[5]
+	mi := &file_chancery_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -470,7 +597,7 @@ func (x *LaggingConsumer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LaggingConsumer.ProtoReflect.Descriptor instead.
 func (*LaggingConsumer) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{5}
+	return file_chancery_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *LaggingConsumer) GetName() string {
@@ -500,14 +627,18 @@ type Reissue struct {
 	// The subject key identifiers of the issuers whose SVIDs the agent must replace.
 	Issuers [][]byte `protobuf:"bytes,1,rep,name=issuers,proto3" json:"issuers,omitempty"`
 	// The agent replaces the SVIDs at a random time within this duration.
-	Within        *durationpb.Duration `protobuf:"bytes,2,opt,name=within,proto3" json:"within,omitempty"`
+	Within *durationpb.Duration `protobuf:"bytes,2,opt,name=within,proto3" json:"within,omitempty"`
+	// If partial is set, only the identities that share and namespaces select are replaced; see StartRotationRequest.
+	Partial       bool     `protobuf:"varint,3,opt,name=partial,proto3" json:"partial,omitempty"`
+	Share         uint32   `protobuf:"varint,4,opt,name=share,proto3" json:"share,omitempty"`
+	Namespaces    []string `protobuf:"bytes,5,rep,name=namespaces,proto3" json:"namespaces,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Reissue) Reset() {
 	*x = Reissue{}
-	mi := &file_chancery_proto_msgTypes[6]
+	mi := &file_chancery_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -519,7 +650,7 @@ func (x *Reissue) String() string {
 func (*Reissue) ProtoMessage() {}
 
 func (x *Reissue) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[6]
+	mi := &file_chancery_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -532,7 +663,7 @@ func (x *Reissue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reissue.ProtoReflect.Descriptor instead.
 func (*Reissue) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{6}
+	return file_chancery_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Reissue) GetIssuers() [][]byte {
@@ -545,6 +676,27 @@ func (x *Reissue) GetIssuers() [][]byte {
 func (x *Reissue) GetWithin() *durationpb.Duration {
 	if x != nil {
 		return x.Within
+	}
+	return nil
+}
+
+func (x *Reissue) GetPartial() bool {
+	if x != nil {
+		return x.Partial
+	}
+	return false
+}
+
+func (x *Reissue) GetShare() uint32 {
+	if x != nil {
+		return x.Share
+	}
+	return 0
+}
+
+func (x *Reissue) GetNamespaces() []string {
+	if x != nil {
+		return x.Namespaces
 	}
 	return nil
 }
@@ -608,7 +760,7 @@ type SyncRequest struct {
 
 func (x *SyncRequest) Reset() {
 	*x = SyncRequest{}
-	mi := &file_chancery_proto_msgTypes[7]
+	mi := &file_chancery_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -620,7 +772,7 @@ func (x *SyncRequest) String() string {
 func (*SyncRequest) ProtoMessage() {}
 
 func (x *SyncRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[7]
+	mi := &file_chancery_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -633,7 +785,7 @@ func (x *SyncRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SyncRequest.ProtoReflect.Descriptor instead.
 func (*SyncRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{7}
+	return file_chancery_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *SyncRequest) GetAcknowledged() uint64 {
@@ -782,7 +934,7 @@ type AgentQuery struct {
 
 func (x *AgentQuery) Reset() {
 	*x = AgentQuery{}
-	mi := &file_chancery_proto_msgTypes[8]
+	mi := &file_chancery_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -794,7 +946,7 @@ func (x *AgentQuery) String() string {
 func (*AgentQuery) ProtoMessage() {}
 
 func (x *AgentQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[8]
+	mi := &file_chancery_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -807,7 +959,7 @@ func (x *AgentQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AgentQuery.ProtoReflect.Descriptor instead.
 func (*AgentQuery) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{8}
+	return file_chancery_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *AgentQuery) GetId() uint64 {
@@ -837,7 +989,7 @@ type AgentAnswer struct {
 
 func (x *AgentAnswer) Reset() {
 	*x = AgentAnswer{}
-	mi := &file_chancery_proto_msgTypes[9]
+	mi := &file_chancery_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -849,7 +1001,7 @@ func (x *AgentAnswer) String() string {
 func (*AgentAnswer) ProtoMessage() {}
 
 func (x *AgentAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[9]
+	mi := &file_chancery_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -862,7 +1014,7 @@ func (x *AgentAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AgentAnswer.ProtoReflect.Descriptor instead.
 func (*AgentAnswer) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{9}
+	return file_chancery_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *AgentAnswer) GetId() uint64 {
@@ -895,7 +1047,7 @@ type NodePods struct {
 
 func (x *NodePods) Reset() {
 	*x = NodePods{}
-	mi := &file_chancery_proto_msgTypes[10]
+	mi := &file_chancery_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -907,7 +1059,7 @@ func (x *NodePods) String() string {
 func (*NodePods) ProtoMessage() {}
 
 func (x *NodePods) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[10]
+	mi := &file_chancery_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -920,7 +1072,7 @@ func (x *NodePods) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodePods.ProtoReflect.Descriptor instead.
 func (*NodePods) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{10}
+	return file_chancery_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *NodePods) GetNode() string {
@@ -952,13 +1104,19 @@ type NodePod struct {
 	Name           string                 `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
 	ServiceAccount string                 `protobuf:"bytes,4,opt,name=service_account,json=serviceAccount,proto3" json:"service_account,omitempty"`
 	Labels         map[string]string      `protobuf:"bytes,5,rep,name=labels,proto3" json:"labels,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// The annotation chancery.dev/probe.
+	Probe string `protobuf:"bytes,6,opt,name=probe,proto3" json:"probe,omitempty"`
+	// The pod's address. It is set only with probe.
+	Ip string `protobuf:"bytes,7,opt,name=ip,proto3" json:"ip,omitempty"`
+	// The annotation chancery.dev/keys-in-memory.
+	KeysInMemory  string `protobuf:"bytes,8,opt,name=keys_in_memory,json=keysInMemory,proto3" json:"keys_in_memory,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *NodePod) Reset() {
 	*x = NodePod{}
-	mi := &file_chancery_proto_msgTypes[11]
+	mi := &file_chancery_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -970,7 +1128,7 @@ func (x *NodePod) String() string {
 func (*NodePod) ProtoMessage() {}
 
 func (x *NodePod) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[11]
+	mi := &file_chancery_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -983,7 +1141,7 @@ func (x *NodePod) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodePod.ProtoReflect.Descriptor instead.
 func (*NodePod) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{11}
+	return file_chancery_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *NodePod) GetUid() string {
@@ -1021,6 +1179,27 @@ func (x *NodePod) GetLabels() map[string]string {
 	return nil
 }
 
+func (x *NodePod) GetProbe() string {
+	if x != nil {
+		return x.Probe
+	}
+	return ""
+}
+
+func (x *NodePod) GetIp() string {
+	if x != nil {
+		return x.Ip
+	}
+	return ""
+}
+
+func (x *NodePod) GetKeysInMemory() string {
+	if x != nil {
+		return x.KeysInMemory
+	}
+	return ""
+}
+
 // PolicyWorkload subscribes to the policies of one workload, and reports how far they are enforced.
 type PolicyWorkload struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1054,7 +1233,7 @@ type PolicyWorkload struct {
 
 func (x *PolicyWorkload) Reset() {
 	*x = PolicyWorkload{}
-	mi := &file_chancery_proto_msgTypes[12]
+	mi := &file_chancery_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1066,7 +1245,7 @@ func (x *PolicyWorkload) String() string {
 func (*PolicyWorkload) ProtoMessage() {}
 
 func (x *PolicyWorkload) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[12]
+	mi := &file_chancery_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1079,7 +1258,7 @@ func (x *PolicyWorkload) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PolicyWorkload.ProtoReflect.Descriptor instead.
 func (*PolicyWorkload) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{12}
+	return file_chancery_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *PolicyWorkload) GetKey() string {
@@ -1176,7 +1355,7 @@ type PolicyReading struct {
 
 func (x *PolicyReading) Reset() {
 	*x = PolicyReading{}
-	mi := &file_chancery_proto_msgTypes[13]
+	mi := &file_chancery_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1188,7 +1367,7 @@ func (x *PolicyReading) String() string {
 func (*PolicyReading) ProtoMessage() {}
 
 func (x *PolicyReading) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[13]
+	mi := &file_chancery_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1201,7 +1380,7 @@ func (x *PolicyReading) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PolicyReading.ProtoReflect.Descriptor instead.
 func (*PolicyReading) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{13}
+	return file_chancery_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *PolicyReading) GetCluster() string {
@@ -1249,7 +1428,7 @@ type PolicyRejection struct {
 
 func (x *PolicyRejection) Reset() {
 	*x = PolicyRejection{}
-	mi := &file_chancery_proto_msgTypes[14]
+	mi := &file_chancery_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1261,7 +1440,7 @@ func (x *PolicyRejection) String() string {
 func (*PolicyRejection) ProtoMessage() {}
 
 func (x *PolicyRejection) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[14]
+	mi := &file_chancery_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1274,7 +1453,7 @@ func (x *PolicyRejection) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PolicyRejection.ProtoReflect.Descriptor instead.
 func (*PolicyRejection) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{14}
+	return file_chancery_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *PolicyRejection) GetGeneration() uint64 {
@@ -1323,7 +1502,7 @@ type PolicySet struct {
 
 func (x *PolicySet) Reset() {
 	*x = PolicySet{}
-	mi := &file_chancery_proto_msgTypes[15]
+	mi := &file_chancery_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1335,7 +1514,7 @@ func (x *PolicySet) String() string {
 func (*PolicySet) ProtoMessage() {}
 
 func (x *PolicySet) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[15]
+	mi := &file_chancery_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1348,7 +1527,7 @@ func (x *PolicySet) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PolicySet.ProtoReflect.Descriptor instead.
 func (*PolicySet) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{15}
+	return file_chancery_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *PolicySet) GetKey() string {
@@ -1395,7 +1574,7 @@ type DocumentMark struct {
 
 func (x *DocumentMark) Reset() {
 	*x = DocumentMark{}
-	mi := &file_chancery_proto_msgTypes[16]
+	mi := &file_chancery_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1407,7 +1586,7 @@ func (x *DocumentMark) String() string {
 func (*DocumentMark) ProtoMessage() {}
 
 func (x *DocumentMark) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[16]
+	mi := &file_chancery_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1420,7 +1599,7 @@ func (x *DocumentMark) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DocumentMark.ProtoReflect.Descriptor instead.
 func (*DocumentMark) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{16}
+	return file_chancery_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *DocumentMark) GetVersion() uint64 {
@@ -1466,7 +1645,7 @@ type ServedSvid struct {
 
 func (x *ServedSvid) Reset() {
 	*x = ServedSvid{}
-	mi := &file_chancery_proto_msgTypes[17]
+	mi := &file_chancery_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1478,7 +1657,7 @@ func (x *ServedSvid) String() string {
 func (*ServedSvid) ProtoMessage() {}
 
 func (x *ServedSvid) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[17]
+	mi := &file_chancery_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1491,7 +1670,7 @@ func (x *ServedSvid) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServedSvid.ProtoReflect.Descriptor instead.
 func (*ServedSvid) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{17}
+	return file_chancery_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *ServedSvid) GetSpiffeId() string {
@@ -1605,7 +1784,7 @@ type SyncUpdate struct {
 
 func (x *SyncUpdate) Reset() {
 	*x = SyncUpdate{}
-	mi := &file_chancery_proto_msgTypes[18]
+	mi := &file_chancery_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1617,7 +1796,7 @@ func (x *SyncUpdate) String() string {
 func (*SyncUpdate) ProtoMessage() {}
 
 func (x *SyncUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[18]
+	mi := &file_chancery_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1630,7 +1809,7 @@ func (x *SyncUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SyncUpdate.ProtoReflect.Descriptor instead.
 func (*SyncUpdate) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{18}
+	return file_chancery_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *SyncUpdate) GetVersion() uint64 {
@@ -1785,7 +1964,7 @@ type PodNames struct {
 
 func (x *PodNames) Reset() {
 	*x = PodNames{}
-	mi := &file_chancery_proto_msgTypes[19]
+	mi := &file_chancery_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1797,7 +1976,7 @@ func (x *PodNames) String() string {
 func (*PodNames) ProtoMessage() {}
 
 func (x *PodNames) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[19]
+	mi := &file_chancery_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1810,7 +1989,7 @@ func (x *PodNames) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PodNames.ProtoReflect.Descriptor instead.
 func (*PodNames) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{19}
+	return file_chancery_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *PodNames) GetPods() []*PodNames_Pod {
@@ -1847,7 +2026,7 @@ type MeshInterest struct {
 
 func (x *MeshInterest) Reset() {
 	*x = MeshInterest{}
-	mi := &file_chancery_proto_msgTypes[20]
+	mi := &file_chancery_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1859,7 +2038,7 @@ func (x *MeshInterest) String() string {
 func (*MeshInterest) ProtoMessage() {}
 
 func (x *MeshInterest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[20]
+	mi := &file_chancery_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1872,7 +2051,7 @@ func (x *MeshInterest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MeshInterest.ProtoReflect.Descriptor instead.
 func (*MeshInterest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{20}
+	return file_chancery_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *MeshInterest) GetSerial() uint64 {
@@ -1951,7 +2130,7 @@ type MeshChange struct {
 
 func (x *MeshChange) Reset() {
 	*x = MeshChange{}
-	mi := &file_chancery_proto_msgTypes[21]
+	mi := &file_chancery_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1963,7 +2142,7 @@ func (x *MeshChange) String() string {
 func (*MeshChange) ProtoMessage() {}
 
 func (x *MeshChange) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[21]
+	mi := &file_chancery_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1976,7 +2155,7 @@ func (x *MeshChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MeshChange.ProtoReflect.Descriptor instead.
 func (*MeshChange) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{21}
+	return file_chancery_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *MeshChange) GetKey() string {
@@ -2043,7 +2222,7 @@ type GetExternalServicesRequest struct {
 
 func (x *GetExternalServicesRequest) Reset() {
 	*x = GetExternalServicesRequest{}
-	mi := &file_chancery_proto_msgTypes[22]
+	mi := &file_chancery_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2055,7 +2234,7 @@ func (x *GetExternalServicesRequest) String() string {
 func (*GetExternalServicesRequest) ProtoMessage() {}
 
 func (x *GetExternalServicesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[22]
+	mi := &file_chancery_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2068,7 +2247,7 @@ func (x *GetExternalServicesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetExternalServicesRequest.ProtoReflect.Descriptor instead.
 func (*GetExternalServicesRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{22}
+	return file_chancery_proto_rawDescGZIP(), []int{23}
 }
 
 type GetExternalServicesResponse struct {
@@ -2081,7 +2260,7 @@ type GetExternalServicesResponse struct {
 
 func (x *GetExternalServicesResponse) Reset() {
 	*x = GetExternalServicesResponse{}
-	mi := &file_chancery_proto_msgTypes[23]
+	mi := &file_chancery_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2093,7 +2272,7 @@ func (x *GetExternalServicesResponse) String() string {
 func (*GetExternalServicesResponse) ProtoMessage() {}
 
 func (x *GetExternalServicesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[23]
+	mi := &file_chancery_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2106,7 +2285,7 @@ func (x *GetExternalServicesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetExternalServicesResponse.ProtoReflect.Descriptor instead.
 func (*GetExternalServicesResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{23}
+	return file_chancery_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *GetExternalServicesResponse) GetStatus() []byte {
@@ -2128,7 +2307,7 @@ type ExplainRouteRequest struct {
 
 func (x *ExplainRouteRequest) Reset() {
 	*x = ExplainRouteRequest{}
-	mi := &file_chancery_proto_msgTypes[24]
+	mi := &file_chancery_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2140,7 +2319,7 @@ func (x *ExplainRouteRequest) String() string {
 func (*ExplainRouteRequest) ProtoMessage() {}
 
 func (x *ExplainRouteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[24]
+	mi := &file_chancery_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2153,7 +2332,7 @@ func (x *ExplainRouteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainRouteRequest.ProtoReflect.Descriptor instead.
 func (*ExplainRouteRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{24}
+	return file_chancery_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ExplainRouteRequest) GetFrom() string {
@@ -2182,7 +2361,7 @@ type ExplainRouteResponse struct {
 
 func (x *ExplainRouteResponse) Reset() {
 	*x = ExplainRouteResponse{}
-	mi := &file_chancery_proto_msgTypes[25]
+	mi := &file_chancery_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2194,7 +2373,7 @@ func (x *ExplainRouteResponse) String() string {
 func (*ExplainRouteResponse) ProtoMessage() {}
 
 func (x *ExplainRouteResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[25]
+	mi := &file_chancery_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2207,7 +2386,7 @@ func (x *ExplainRouteResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainRouteResponse.ProtoReflect.Descriptor instead.
 func (*ExplainRouteResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{25}
+	return file_chancery_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *ExplainRouteResponse) GetSteps() []string {
@@ -2251,7 +2430,7 @@ type RouteHop struct {
 
 func (x *RouteHop) Reset() {
 	*x = RouteHop{}
-	mi := &file_chancery_proto_msgTypes[26]
+	mi := &file_chancery_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2263,7 +2442,7 @@ func (x *RouteHop) String() string {
 func (*RouteHop) ProtoMessage() {}
 
 func (x *RouteHop) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[26]
+	mi := &file_chancery_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2276,7 +2455,7 @@ func (x *RouteHop) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouteHop.ProtoReflect.Descriptor instead.
 func (*RouteHop) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{26}
+	return file_chancery_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *RouteHop) GetShare() float64 {
@@ -2350,7 +2529,7 @@ type GetMeshStatusRequest struct {
 
 func (x *GetMeshStatusRequest) Reset() {
 	*x = GetMeshStatusRequest{}
-	mi := &file_chancery_proto_msgTypes[27]
+	mi := &file_chancery_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2362,7 +2541,7 @@ func (x *GetMeshStatusRequest) String() string {
 func (*GetMeshStatusRequest) ProtoMessage() {}
 
 func (x *GetMeshStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[27]
+	mi := &file_chancery_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2375,7 +2554,7 @@ func (x *GetMeshStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMeshStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetMeshStatusRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{27}
+	return file_chancery_proto_rawDescGZIP(), []int{28}
 }
 
 type GetMeshStatusResponse struct {
@@ -2404,7 +2583,7 @@ type GetMeshStatusResponse struct {
 
 func (x *GetMeshStatusResponse) Reset() {
 	*x = GetMeshStatusResponse{}
-	mi := &file_chancery_proto_msgTypes[28]
+	mi := &file_chancery_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2416,7 +2595,7 @@ func (x *GetMeshStatusResponse) String() string {
 func (*GetMeshStatusResponse) ProtoMessage() {}
 
 func (x *GetMeshStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[28]
+	mi := &file_chancery_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2429,7 +2608,7 @@ func (x *GetMeshStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMeshStatusResponse.ProtoReflect.Descriptor instead.
 func (*GetMeshStatusResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{28}
+	return file_chancery_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *GetMeshStatusResponse) GetSynced() bool {
@@ -2517,7 +2696,7 @@ type InvalidMeshObject struct {
 
 func (x *InvalidMeshObject) Reset() {
 	*x = InvalidMeshObject{}
-	mi := &file_chancery_proto_msgTypes[29]
+	mi := &file_chancery_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2529,7 +2708,7 @@ func (x *InvalidMeshObject) String() string {
 func (*InvalidMeshObject) ProtoMessage() {}
 
 func (x *InvalidMeshObject) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[29]
+	mi := &file_chancery_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2542,7 +2721,7 @@ func (x *InvalidMeshObject) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InvalidMeshObject.ProtoReflect.Descriptor instead.
 func (*InvalidMeshObject) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{29}
+	return file_chancery_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *InvalidMeshObject) GetKind() string {
@@ -2613,7 +2792,7 @@ type IssueRequest struct {
 
 func (x *IssueRequest) Reset() {
 	*x = IssueRequest{}
-	mi := &file_chancery_proto_msgTypes[30]
+	mi := &file_chancery_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2625,7 +2804,7 @@ func (x *IssueRequest) String() string {
 func (*IssueRequest) ProtoMessage() {}
 
 func (x *IssueRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[30]
+	mi := &file_chancery_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2638,7 +2817,7 @@ func (x *IssueRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IssueRequest.ProtoReflect.Descriptor instead.
 func (*IssueRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{30}
+	return file_chancery_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *IssueRequest) GetRequests() []*CertificateRequest {
@@ -2677,14 +2856,21 @@ type CertificateRequest struct {
 	// The key types that the client can generate on request, such as "p256" and "mldsa65". If the issuer wants one of
 	// these and csr has another type, the server refuses with the reason "KEY_TYPE". If the list is empty, the server
 	// does not ask for another key.
-	KeyTypes      []string `protobuf:"bytes,7,rep,name=key_types,json=keyTypes,proto3" json:"key_types,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	KeyTypes []string `protobuf:"bytes,7,rep,name=key_types,json=keyTypes,proto3" json:"key_types,omitempty"`
+	// Asks for a trial certificate: a short-lived one from the successor of the rotation in progress, before that issuer
+	// signs SVIDs. It is only for testing the workload's listeners, and no gate waits for it. If no successor is waiting,
+	// the server refuses with the reason "NO_TRIAL".
+	Trial bool `protobuf:"varint,8,opt,name=trial,proto3" json:"trial,omitempty"`
+	// The subject key identifier of the issuer of the SVID that the new one replaces. While failures hold a rotation,
+	// only an identity that has already moved gets its certificates from the successor.
+	ReplacesIssuer []byte `protobuf:"bytes,9,opt,name=replaces_issuer,json=replacesIssuer,proto3" json:"replaces_issuer,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *CertificateRequest) Reset() {
 	*x = CertificateRequest{}
-	mi := &file_chancery_proto_msgTypes[31]
+	mi := &file_chancery_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2696,7 +2882,7 @@ func (x *CertificateRequest) String() string {
 func (*CertificateRequest) ProtoMessage() {}
 
 func (x *CertificateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[31]
+	mi := &file_chancery_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2709,7 +2895,7 @@ func (x *CertificateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CertificateRequest.ProtoReflect.Descriptor instead.
 func (*CertificateRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{31}
+	return file_chancery_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *CertificateRequest) GetCsr() []byte {
@@ -2761,6 +2947,20 @@ func (x *CertificateRequest) GetKeyTypes() []string {
 	return nil
 }
 
+func (x *CertificateRequest) GetTrial() bool {
+	if x != nil {
+		return x.Trial
+	}
+	return false
+}
+
+func (x *CertificateRequest) GetReplacesIssuer() []byte {
+	if x != nil {
+		return x.ReplacesIssuer
+	}
+	return nil
+}
+
 type IssueResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// One result for each request, in the same order.
@@ -2777,7 +2977,7 @@ type IssueResponse struct {
 
 func (x *IssueResponse) Reset() {
 	*x = IssueResponse{}
-	mi := &file_chancery_proto_msgTypes[32]
+	mi := &file_chancery_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2789,7 +2989,7 @@ func (x *IssueResponse) String() string {
 func (*IssueResponse) ProtoMessage() {}
 
 func (x *IssueResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[32]
+	mi := &file_chancery_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2802,7 +3002,7 @@ func (x *IssueResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IssueResponse.ProtoReflect.Descriptor instead.
 func (*IssueResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{32}
+	return file_chancery_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *IssueResponse) GetResults() []*Result {
@@ -2847,7 +3047,7 @@ type Result struct {
 
 func (x *Result) Reset() {
 	*x = Result{}
-	mi := &file_chancery_proto_msgTypes[33]
+	mi := &file_chancery_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2859,7 +3059,7 @@ func (x *Result) String() string {
 func (*Result) ProtoMessage() {}
 
 func (x *Result) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[33]
+	mi := &file_chancery_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2872,7 +3072,7 @@ func (x *Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Result.ProtoReflect.Descriptor instead.
 func (*Result) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{33}
+	return file_chancery_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Result) GetOutcome() isResult_Outcome {
@@ -2936,7 +3136,7 @@ type Refusal struct {
 
 func (x *Refusal) Reset() {
 	*x = Refusal{}
-	mi := &file_chancery_proto_msgTypes[34]
+	mi := &file_chancery_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2948,7 +3148,7 @@ func (x *Refusal) String() string {
 func (*Refusal) ProtoMessage() {}
 
 func (x *Refusal) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[34]
+	mi := &file_chancery_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2961,7 +3161,7 @@ func (x *Refusal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Refusal.ProtoReflect.Descriptor instead.
 func (*Refusal) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{34}
+	return file_chancery_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *Refusal) GetCode() uint32 {
@@ -3007,14 +3207,16 @@ type Certificate struct {
 	// The leaf, followed by the intermediates. The root is not included.
 	Chain [][]byte `protobuf:"bytes,2,rep,name=chain,proto3" json:"chain,omitempty"`
 	// When the leaf expires.
-	NotAfter      *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=not_after,json=notAfter,proto3" json:"not_after,omitempty"`
+	NotAfter *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=not_after,json=notAfter,proto3" json:"not_after,omitempty"`
+	// It is a trial certificate. Servers up to 0.4.0 answer a request for one with an ordinary certificate.
+	Trial         bool `protobuf:"varint,4,opt,name=trial,proto3" json:"trial,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Certificate) Reset() {
 	*x = Certificate{}
-	mi := &file_chancery_proto_msgTypes[35]
+	mi := &file_chancery_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3026,7 +3228,7 @@ func (x *Certificate) String() string {
 func (*Certificate) ProtoMessage() {}
 
 func (x *Certificate) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[35]
+	mi := &file_chancery_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3039,7 +3241,7 @@ func (x *Certificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Certificate.ProtoReflect.Descriptor instead.
 func (*Certificate) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{35}
+	return file_chancery_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *Certificate) GetSpiffeId() string {
@@ -3061,6 +3263,13 @@ func (x *Certificate) GetNotAfter() *timestamppb.Timestamp {
 		return x.NotAfter
 	}
 	return nil
+}
+
+func (x *Certificate) GetTrial() bool {
+	if x != nil {
+		return x.Trial
+	}
+	return false
 }
 
 // Bundle has the roots of the CA's trust domain.
@@ -3088,7 +3297,7 @@ type Bundle struct {
 
 func (x *Bundle) Reset() {
 	*x = Bundle{}
-	mi := &file_chancery_proto_msgTypes[36]
+	mi := &file_chancery_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3100,7 +3309,7 @@ func (x *Bundle) String() string {
 func (*Bundle) ProtoMessage() {}
 
 func (x *Bundle) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[36]
+	mi := &file_chancery_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3113,7 +3322,7 @@ func (x *Bundle) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Bundle.ProtoReflect.Descriptor instead.
 func (*Bundle) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{36}
+	return file_chancery_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *Bundle) GetTrustDomain() string {
@@ -3169,7 +3378,7 @@ type DomainRoots struct {
 
 func (x *DomainRoots) Reset() {
 	*x = DomainRoots{}
-	mi := &file_chancery_proto_msgTypes[37]
+	mi := &file_chancery_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3181,7 +3390,7 @@ func (x *DomainRoots) String() string {
 func (*DomainRoots) ProtoMessage() {}
 
 func (x *DomainRoots) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[37]
+	mi := &file_chancery_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3194,7 +3403,7 @@ func (x *DomainRoots) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DomainRoots.ProtoReflect.Descriptor instead.
 func (*DomainRoots) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{37}
+	return file_chancery_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *DomainRoots) GetTrustDomain() string {
@@ -3226,7 +3435,7 @@ type Federation struct {
 
 func (x *Federation) Reset() {
 	*x = Federation{}
-	mi := &file_chancery_proto_msgTypes[38]
+	mi := &file_chancery_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3238,7 +3447,7 @@ func (x *Federation) String() string {
 func (*Federation) ProtoMessage() {}
 
 func (x *Federation) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[38]
+	mi := &file_chancery_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3251,7 +3460,7 @@ func (x *Federation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Federation.ProtoReflect.Descriptor instead.
 func (*Federation) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{38}
+	return file_chancery_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *Federation) GetTrustDomain() string {
@@ -3289,7 +3498,7 @@ type ForeignBundle struct {
 
 func (x *ForeignBundle) Reset() {
 	*x = ForeignBundle{}
-	mi := &file_chancery_proto_msgTypes[39]
+	mi := &file_chancery_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3301,7 +3510,7 @@ func (x *ForeignBundle) String() string {
 func (*ForeignBundle) ProtoMessage() {}
 
 func (x *ForeignBundle) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[39]
+	mi := &file_chancery_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3314,7 +3523,7 @@ func (x *ForeignBundle) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForeignBundle.ProtoReflect.Descriptor instead.
 func (*ForeignBundle) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{39}
+	return file_chancery_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *ForeignBundle) GetTrustDomain() string {
@@ -3354,7 +3563,7 @@ type SignedFederation struct {
 
 func (x *SignedFederation) Reset() {
 	*x = SignedFederation{}
-	mi := &file_chancery_proto_msgTypes[40]
+	mi := &file_chancery_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3366,7 +3575,7 @@ func (x *SignedFederation) String() string {
 func (*SignedFederation) ProtoMessage() {}
 
 func (x *SignedFederation) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[40]
+	mi := &file_chancery_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3379,7 +3588,7 @@ func (x *SignedFederation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SignedFederation.ProtoReflect.Descriptor instead.
 func (*SignedFederation) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{40}
+	return file_chancery_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *SignedFederation) GetFederation() []byte {
@@ -3419,7 +3628,7 @@ type ServiceIdentities struct {
 
 func (x *ServiceIdentities) Reset() {
 	*x = ServiceIdentities{}
-	mi := &file_chancery_proto_msgTypes[41]
+	mi := &file_chancery_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3431,7 +3640,7 @@ func (x *ServiceIdentities) String() string {
 func (*ServiceIdentities) ProtoMessage() {}
 
 func (x *ServiceIdentities) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[41]
+	mi := &file_chancery_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3444,7 +3653,7 @@ func (x *ServiceIdentities) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceIdentities.ProtoReflect.Descriptor instead.
 func (*ServiceIdentities) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{41}
+	return file_chancery_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *ServiceIdentities) GetService() string {
@@ -3475,7 +3684,8 @@ type StartRotationRequest struct {
 	// Empty for a routine rotation. "now" replaces SVIDs without waiting for their renewal. "compromised" does so too,
 	// and permanently marks the old key as compromised.
 	Reason string `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`
-	// The trust domain to migrate to, or empty for a rotation. A migration requires the kind "root" and an empty reason.
+	// The trust domain to migrate to, or empty for a rotation. A migration requires the kind "root", and its reason must
+	// be empty or "now".
 	ToDomain string `protobuf:"bytes,3,opt,name=to_domain,json=toDomain,proto3" json:"to_domain,omitempty"`
 	// For a migration or a root rotation: the percentage of identities, 0 to 100, that move to the new root once all
 	// consumers trust it. The change "issue" of ChangeRotation moves more. The default is 0 if namespaces is set, and
@@ -3492,13 +3702,15 @@ type StartRotationRequest struct {
 	NewRoot string `protobuf:"bytes,10,opt,name=new_root,json=newRoot,proto3" json:"new_root,omitempty"`
 	// The certificate of an external new root. Do not set it together with new_root.
 	NewRootCertificate []byte `protobuf:"bytes,11,opt,name=new_root_certificate,json=newRootCertificate,proto3" json:"new_root_certificate,omitempty"`
-	unknownFields      protoimpl.UnknownFields
-	sizeCache          protoimpl.SizeCache
+	// Starts the rotation despite PlanRotationResponse.breaks, and overrides the gate "chain".
+	Force         bool `protobuf:"varint,12,opt,name=force,proto3" json:"force,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *StartRotationRequest) Reset() {
 	*x = StartRotationRequest{}
-	mi := &file_chancery_proto_msgTypes[42]
+	mi := &file_chancery_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3510,7 +3722,7 @@ func (x *StartRotationRequest) String() string {
 func (*StartRotationRequest) ProtoMessage() {}
 
 func (x *StartRotationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[42]
+	mi := &file_chancery_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3523,7 +3735,7 @@ func (x *StartRotationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartRotationRequest.ProtoReflect.Descriptor instead.
 func (*StartRotationRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{42}
+	return file_chancery_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *StartRotationRequest) GetKind() string {
@@ -3582,6 +3794,13 @@ func (x *StartRotationRequest) GetNewRootCertificate() []byte {
 	return nil
 }
 
+func (x *StartRotationRequest) GetForce() bool {
+	if x != nil {
+		return x.Force
+	}
+	return false
+}
+
 type PlanRotationResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// "generate", or the new root's fingerprint. Empty if the root stays.
@@ -3593,14 +3812,16 @@ type PlanRotationResponse struct {
 	// The ID of the root that the rotation replaces, if any.
 	FromRoot string `protobuf:"bytes,3,opt,name=from_root,json=fromRoot,proto3" json:"from_root,omitempty"`
 	// The ID of the issuer that the rotation replaces.
-	FromIssuer    string `protobuf:"bytes,4,opt,name=from_issuer,json=fromIssuer,proto3" json:"from_issuer,omitempty"`
+	FromIssuer string `protobuf:"bytes,4,opt,name=from_issuer,json=fromIssuer,proto3" json:"from_issuer,omitempty"`
+	// What the new root is certain to break. StartRotation refuses such a planned rotation unless force is set.
+	Breaks        []string `protobuf:"bytes,11,rep,name=breaks,proto3" json:"breaks,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *PlanRotationResponse) Reset() {
 	*x = PlanRotationResponse{}
-	mi := &file_chancery_proto_msgTypes[43]
+	mi := &file_chancery_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3612,7 +3833,7 @@ func (x *PlanRotationResponse) String() string {
 func (*PlanRotationResponse) ProtoMessage() {}
 
 func (x *PlanRotationResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[43]
+	mi := &file_chancery_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3625,7 +3846,7 @@ func (x *PlanRotationResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlanRotationResponse.ProtoReflect.Descriptor instead.
 func (*PlanRotationResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{43}
+	return file_chancery_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *PlanRotationResponse) GetNewRoot() string {
@@ -3663,6 +3884,13 @@ func (x *PlanRotationResponse) GetFromIssuer() string {
 	return ""
 }
 
+func (x *PlanRotationResponse) GetBreaks() []string {
+	if x != nil {
+		return x.Breaks
+	}
+	return nil
+}
+
 // PlannedPhase describes one phase of a planned rotation.
 type PlannedPhase struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -3682,7 +3910,7 @@ type PlannedPhase struct {
 
 func (x *PlannedPhase) Reset() {
 	*x = PlannedPhase{}
-	mi := &file_chancery_proto_msgTypes[44]
+	mi := &file_chancery_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3694,7 +3922,7 @@ func (x *PlannedPhase) String() string {
 func (*PlannedPhase) ProtoMessage() {}
 
 func (x *PlannedPhase) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[44]
+	mi := &file_chancery_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3707,7 +3935,7 @@ func (x *PlannedPhase) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlannedPhase.ProtoReflect.Descriptor instead.
 func (*PlannedPhase) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{44}
+	return file_chancery_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *PlannedPhase) GetPhase() string {
@@ -3753,7 +3981,7 @@ type GetRotationRequest struct {
 
 func (x *GetRotationRequest) Reset() {
 	*x = GetRotationRequest{}
-	mi := &file_chancery_proto_msgTypes[45]
+	mi := &file_chancery_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3765,7 +3993,7 @@ func (x *GetRotationRequest) String() string {
 func (*GetRotationRequest) ProtoMessage() {}
 
 func (x *GetRotationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[45]
+	mi := &file_chancery_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3778,13 +4006,14 @@ func (x *GetRotationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetRotationRequest.ProtoReflect.Descriptor instead.
 func (*GetRotationRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{45}
+	return file_chancery_proto_rawDescGZIP(), []int{46}
 }
 
 type ChangeRotationRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// "pause", "resume", "abort", "rollback", "override", "retire", "deadline" or "issue". docs/reference/rotation.md
-	// describes them. "issue" moves more identities in a migration or a partial root rotation.
+	// "pause", "resume", "abort", "rollback", "override", "retire", "deadline", "issue", "undo" or "commit".
+	// docs/reference/rotation.md describes them. "issue" moves more identities in a migration or a partial root rotation.
+	// "rollback", "undo" and "commit" also apply to a root rotation that has finished; see RotationStatus.undo.
 	Change string `protobuf:"bytes,1,opt,name=change,proto3" json:"change,omitempty"`
 	// For "override": the name of the gate to pass.
 	Gate string `protobuf:"bytes,2,opt,name=gate,proto3" json:"gate,omitempty"`
@@ -3797,14 +4026,16 @@ type ChangeRotationRequest struct {
 	// For "issue": namespaces to add to those that have moved.
 	Namespaces []string `protobuf:"bytes,6,rep,name=namespaces,proto3" json:"namespaces,omitempty"`
 	// For "deadline": as in StartRotationRequest, counted from now.
-	Deadline      *durationpb.Duration `protobuf:"bytes,7,opt,name=deadline,proto3" json:"deadline,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Deadline *durationpb.Duration `protobuf:"bytes,7,opt,name=deadline,proto3" json:"deadline,omitempty"`
+	// For "resume": no later failure pauses this rotation again.
+	IgnoreFailures bool `protobuf:"varint,8,opt,name=ignore_failures,json=ignoreFailures,proto3" json:"ignore_failures,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *ChangeRotationRequest) Reset() {
 	*x = ChangeRotationRequest{}
-	mi := &file_chancery_proto_msgTypes[46]
+	mi := &file_chancery_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3816,7 +4047,7 @@ func (x *ChangeRotationRequest) String() string {
 func (*ChangeRotationRequest) ProtoMessage() {}
 
 func (x *ChangeRotationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[46]
+	mi := &file_chancery_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3829,7 +4060,7 @@ func (x *ChangeRotationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeRotationRequest.ProtoReflect.Descriptor instead.
 func (*ChangeRotationRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{46}
+	return file_chancery_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *ChangeRotationRequest) GetChange() string {
@@ -3881,6 +4112,13 @@ func (x *ChangeRotationRequest) GetDeadline() *durationpb.Duration {
 	return nil
 }
 
+func (x *ChangeRotationRequest) GetIgnoreFailures() bool {
+	if x != nil {
+		return x.IgnoreFailures
+	}
+	return false
+}
+
 type RotationStatus struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The rotation in progress. Absent if there is none.
@@ -3896,14 +4134,16 @@ type RotationStatus struct {
 	// During a migration: the remaining uses of the old trust domain.
 	Former []*FormerUse `protobuf:"bytes,6,rep,name=former,proto3" json:"former,omitempty"`
 	// In the response to StartRotation or ChangeRotation: the steps that admins must take at other CAs.
-	Notes         []string `protobuf:"bytes,20,rep,name=notes,proto3" json:"notes,omitempty"`
+	Notes []string `protobuf:"bytes,20,rep,name=notes,proto3" json:"notes,omitempty"`
+	// The root rotation that can still be undone. Absent if there is none.
+	Undo          *RotationStatus_Undo `protobuf:"bytes,21,opt,name=undo,proto3" json:"undo,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *RotationStatus) Reset() {
 	*x = RotationStatus{}
-	mi := &file_chancery_proto_msgTypes[47]
+	mi := &file_chancery_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3915,7 +4155,7 @@ func (x *RotationStatus) String() string {
 func (*RotationStatus) ProtoMessage() {}
 
 func (x *RotationStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[47]
+	mi := &file_chancery_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3928,7 +4168,7 @@ func (x *RotationStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotationStatus.ProtoReflect.Descriptor instead.
 func (*RotationStatus) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{47}
+	return file_chancery_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *RotationStatus) GetRotation() *Rotation {
@@ -3980,6 +4220,13 @@ func (x *RotationStatus) GetNotes() []string {
 	return nil
 }
 
+func (x *RotationStatus) GetUndo() *RotationStatus_Undo {
+	if x != nil {
+		return x.Undo
+	}
+	return nil
+}
+
 // FormerUse is a remaining use of the trust domain that a migration leaves.
 type FormerUse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -4003,7 +4250,7 @@ type FormerUse struct {
 
 func (x *FormerUse) Reset() {
 	*x = FormerUse{}
-	mi := &file_chancery_proto_msgTypes[48]
+	mi := &file_chancery_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4015,7 +4262,7 @@ func (x *FormerUse) String() string {
 func (*FormerUse) ProtoMessage() {}
 
 func (x *FormerUse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[48]
+	mi := &file_chancery_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4028,7 +4275,7 @@ func (x *FormerUse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FormerUse.ProtoReflect.Descriptor instead.
 func (*FormerUse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{48}
+	return file_chancery_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *FormerUse) GetKind() string {
@@ -4065,8 +4312,8 @@ type Rotation struct {
 	Id    string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	// "root" or "issuer". A migration has the kind "root".
 	Kind string `protobuf:"bytes,2,opt,name=kind,proto3" json:"kind,omitempty"`
-	// Why the rotation started, such as "asked" or "now" (by an admin), "compromised", "policy" (on schedule) or "files"
-	// (the plugged-in files changed).
+	// Why the rotation started, such as "asked", "now" or "undo" (by an admin), "compromised", "policy" (on schedule) or
+	// "files" (the plugged-in files changed).
 	Reason string `protobuf:"bytes,3,opt,name=reason,proto3" json:"reason,omitempty"`
 	// Who started the rotation.
 	Actor string `protobuf:"bytes,4,opt,name=actor,proto3" json:"actor,omitempty"`
@@ -4085,8 +4332,10 @@ type Rotation struct {
 	Since *timestamppb.Timestamp `protobuf:"bytes,11,opt,name=since,proto3" json:"since,omitempty"`
 	// When the rotation was paused. Absent if it is not paused.
 	Paused *timestamppb.Timestamp `protobuf:"bytes,12,opt,name=paused,proto3" json:"paused,omitempty"`
-	// The actor who paused it.
+	// The actor who paused it, or "failures" if the server did.
 	PausedBy string `protobuf:"bytes,13,opt,name=paused_by,json=pausedBy,proto3" json:"paused_by,omitempty"`
+	// The failure that made the server pause it.
+	PausedBecause string `protobuf:"bytes,41,opt,name=paused_because,json=pausedBecause,proto3" json:"paused_because,omitempty"`
 	// The rotation was rolled back, so the from and to fields are swapped.
 	Back bool `protobuf:"varint,14,opt,name=back,proto3" json:"back,omitempty"`
 	// When the rotation finished. Absent while it is in progress.
@@ -4125,7 +4374,7 @@ type Rotation struct {
 
 func (x *Rotation) Reset() {
 	*x = Rotation{}
-	mi := &file_chancery_proto_msgTypes[49]
+	mi := &file_chancery_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4137,7 +4386,7 @@ func (x *Rotation) String() string {
 func (*Rotation) ProtoMessage() {}
 
 func (x *Rotation) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[49]
+	mi := &file_chancery_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4150,7 +4399,7 @@ func (x *Rotation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rotation.ProtoReflect.Descriptor instead.
 func (*Rotation) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{49}
+	return file_chancery_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *Rotation) GetId() string {
@@ -4240,6 +4489,13 @@ func (x *Rotation) GetPaused() *timestamppb.Timestamp {
 func (x *Rotation) GetPausedBy() string {
 	if x != nil {
 		return x.PausedBy
+	}
+	return ""
+}
+
+func (x *Rotation) GetPausedBecause() string {
+	if x != nil {
+		return x.PausedBecause
 	}
 	return ""
 }
@@ -4372,7 +4628,7 @@ type Gate struct {
 
 func (x *Gate) Reset() {
 	*x = Gate{}
-	mi := &file_chancery_proto_msgTypes[50]
+	mi := &file_chancery_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4384,7 +4640,7 @@ func (x *Gate) String() string {
 func (*Gate) ProtoMessage() {}
 
 func (x *Gate) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[50]
+	mi := &file_chancery_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4397,7 +4653,7 @@ func (x *Gate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Gate.ProtoReflect.Descriptor instead.
 func (*Gate) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{50}
+	return file_chancery_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *Gate) GetName() string {
@@ -4465,7 +4721,7 @@ type RotationOverride struct {
 
 func (x *RotationOverride) Reset() {
 	*x = RotationOverride{}
-	mi := &file_chancery_proto_msgTypes[51]
+	mi := &file_chancery_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4477,7 +4733,7 @@ func (x *RotationOverride) String() string {
 func (*RotationOverride) ProtoMessage() {}
 
 func (x *RotationOverride) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[51]
+	mi := &file_chancery_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4490,7 +4746,7 @@ func (x *RotationOverride) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotationOverride.ProtoReflect.Descriptor instead.
 func (*RotationOverride) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{51}
+	return file_chancery_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *RotationOverride) GetGate() string {
@@ -4536,7 +4792,7 @@ type ListReplicasRequest struct {
 
 func (x *ListReplicasRequest) Reset() {
 	*x = ListReplicasRequest{}
-	mi := &file_chancery_proto_msgTypes[52]
+	mi := &file_chancery_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4548,7 +4804,7 @@ func (x *ListReplicasRequest) String() string {
 func (*ListReplicasRequest) ProtoMessage() {}
 
 func (x *ListReplicasRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[52]
+	mi := &file_chancery_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4561,7 +4817,7 @@ func (x *ListReplicasRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListReplicasRequest.ProtoReflect.Descriptor instead.
 func (*ListReplicasRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{52}
+	return file_chancery_proto_rawDescGZIP(), []int{53}
 }
 
 type ListReplicasResponse struct {
@@ -4576,7 +4832,7 @@ type ListReplicasResponse struct {
 
 func (x *ListReplicasResponse) Reset() {
 	*x = ListReplicasResponse{}
-	mi := &file_chancery_proto_msgTypes[53]
+	mi := &file_chancery_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4588,7 +4844,7 @@ func (x *ListReplicasResponse) String() string {
 func (*ListReplicasResponse) ProtoMessage() {}
 
 func (x *ListReplicasResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[53]
+	mi := &file_chancery_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4601,7 +4857,7 @@ func (x *ListReplicasResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListReplicasResponse.ProtoReflect.Descriptor instead.
 func (*ListReplicasResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{53}
+	return file_chancery_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *ListReplicasResponse) GetReplicas() []*Replica {
@@ -4649,7 +4905,7 @@ type Replica struct {
 
 func (x *Replica) Reset() {
 	*x = Replica{}
-	mi := &file_chancery_proto_msgTypes[54]
+	mi := &file_chancery_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4661,7 +4917,7 @@ func (x *Replica) String() string {
 func (*Replica) ProtoMessage() {}
 
 func (x *Replica) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[54]
+	mi := &file_chancery_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4674,7 +4930,7 @@ func (x *Replica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replica.ProtoReflect.Descriptor instead.
 func (*Replica) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{54}
+	return file_chancery_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *Replica) GetName() string {
@@ -4764,7 +5020,7 @@ type ForgetReplicaRequest struct {
 
 func (x *ForgetReplicaRequest) Reset() {
 	*x = ForgetReplicaRequest{}
-	mi := &file_chancery_proto_msgTypes[55]
+	mi := &file_chancery_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4776,7 +5032,7 @@ func (x *ForgetReplicaRequest) String() string {
 func (*ForgetReplicaRequest) ProtoMessage() {}
 
 func (x *ForgetReplicaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[55]
+	mi := &file_chancery_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4789,7 +5045,7 @@ func (x *ForgetReplicaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetReplicaRequest.ProtoReflect.Descriptor instead.
 func (*ForgetReplicaRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{55}
+	return file_chancery_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *ForgetReplicaRequest) GetName() string {
@@ -4807,7 +5063,7 @@ type ForgetReplicaResponse struct {
 
 func (x *ForgetReplicaResponse) Reset() {
 	*x = ForgetReplicaResponse{}
-	mi := &file_chancery_proto_msgTypes[56]
+	mi := &file_chancery_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4819,7 +5075,7 @@ func (x *ForgetReplicaResponse) String() string {
 func (*ForgetReplicaResponse) ProtoMessage() {}
 
 func (x *ForgetReplicaResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[56]
+	mi := &file_chancery_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4832,7 +5088,7 @@ func (x *ForgetReplicaResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetReplicaResponse.ProtoReflect.Descriptor instead.
 func (*ForgetReplicaResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{56}
+	return file_chancery_proto_rawDescGZIP(), []int{57}
 }
 
 type ResealStateRequest struct {
@@ -4843,7 +5099,7 @@ type ResealStateRequest struct {
 
 func (x *ResealStateRequest) Reset() {
 	*x = ResealStateRequest{}
-	mi := &file_chancery_proto_msgTypes[57]
+	mi := &file_chancery_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4855,7 +5111,7 @@ func (x *ResealStateRequest) String() string {
 func (*ResealStateRequest) ProtoMessage() {}
 
 func (x *ResealStateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[57]
+	mi := &file_chancery_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4868,7 +5124,7 @@ func (x *ResealStateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResealStateRequest.ProtoReflect.Descriptor instead.
 func (*ResealStateRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{57}
+	return file_chancery_proto_rawDescGZIP(), []int{58}
 }
 
 type ResealStateResponse struct {
@@ -4881,7 +5137,7 @@ type ResealStateResponse struct {
 
 func (x *ResealStateResponse) Reset() {
 	*x = ResealStateResponse{}
-	mi := &file_chancery_proto_msgTypes[58]
+	mi := &file_chancery_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4893,7 +5149,7 @@ func (x *ResealStateResponse) String() string {
 func (*ResealStateResponse) ProtoMessage() {}
 
 func (x *ResealStateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[58]
+	mi := &file_chancery_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4906,7 +5162,7 @@ func (x *ResealStateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResealStateResponse.ProtoReflect.Descriptor instead.
 func (*ResealStateResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{58}
+	return file_chancery_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *ResealStateResponse) GetRemainingKeys() []string {
@@ -4924,7 +5180,7 @@ type ExportStateRequest struct {
 
 func (x *ExportStateRequest) Reset() {
 	*x = ExportStateRequest{}
-	mi := &file_chancery_proto_msgTypes[59]
+	mi := &file_chancery_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4936,7 +5192,7 @@ func (x *ExportStateRequest) String() string {
 func (*ExportStateRequest) ProtoMessage() {}
 
 func (x *ExportStateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[59]
+	mi := &file_chancery_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4949,7 +5205,7 @@ func (x *ExportStateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportStateRequest.ProtoReflect.Descriptor instead.
 func (*ExportStateRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{59}
+	return file_chancery_proto_rawDescGZIP(), []int{60}
 }
 
 type ExportStateResponse struct {
@@ -4962,7 +5218,7 @@ type ExportStateResponse struct {
 
 func (x *ExportStateResponse) Reset() {
 	*x = ExportStateResponse{}
-	mi := &file_chancery_proto_msgTypes[60]
+	mi := &file_chancery_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4974,7 +5230,7 @@ func (x *ExportStateResponse) String() string {
 func (*ExportStateResponse) ProtoMessage() {}
 
 func (x *ExportStateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[60]
+	mi := &file_chancery_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4987,7 +5243,7 @@ func (x *ExportStateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportStateResponse.ProtoReflect.Descriptor instead.
 func (*ExportStateResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{60}
+	return file_chancery_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *ExportStateResponse) GetExport() []byte {
@@ -5015,7 +5271,7 @@ type Predicate struct {
 
 func (x *Predicate) Reset() {
 	*x = Predicate{}
-	mi := &file_chancery_proto_msgTypes[61]
+	mi := &file_chancery_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5027,7 +5283,7 @@ func (x *Predicate) String() string {
 func (*Predicate) ProtoMessage() {}
 
 func (x *Predicate) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[61]
+	mi := &file_chancery_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5040,7 +5296,7 @@ func (x *Predicate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Predicate.ProtoReflect.Descriptor instead.
 func (*Predicate) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{61}
+	return file_chancery_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *Predicate) GetSerial() string {
@@ -5088,7 +5344,7 @@ type RevokeRequest struct {
 
 func (x *RevokeRequest) Reset() {
 	*x = RevokeRequest{}
-	mi := &file_chancery_proto_msgTypes[62]
+	mi := &file_chancery_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5100,7 +5356,7 @@ func (x *RevokeRequest) String() string {
 func (*RevokeRequest) ProtoMessage() {}
 
 func (x *RevokeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[62]
+	mi := &file_chancery_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5113,7 +5369,7 @@ func (x *RevokeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeRequest.ProtoReflect.Descriptor instead.
 func (*RevokeRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{62}
+	return file_chancery_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *RevokeRequest) GetPredicate() *Predicate {
@@ -5179,7 +5435,7 @@ type RevokeResponse struct {
 
 func (x *RevokeResponse) Reset() {
 	*x = RevokeResponse{}
-	mi := &file_chancery_proto_msgTypes[63]
+	mi := &file_chancery_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5191,7 +5447,7 @@ func (x *RevokeResponse) String() string {
 func (*RevokeResponse) ProtoMessage() {}
 
 func (x *RevokeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[63]
+	mi := &file_chancery_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5204,7 +5460,7 @@ func (x *RevokeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeResponse.ProtoReflect.Descriptor instead.
 func (*RevokeResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{63}
+	return file_chancery_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *RevokeResponse) GetCertificates() []*RevokedCertificate {
@@ -5311,7 +5567,7 @@ type PublishedCRLs struct {
 
 func (x *PublishedCRLs) Reset() {
 	*x = PublishedCRLs{}
-	mi := &file_chancery_proto_msgTypes[64]
+	mi := &file_chancery_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5323,7 +5579,7 @@ func (x *PublishedCRLs) String() string {
 func (*PublishedCRLs) ProtoMessage() {}
 
 func (x *PublishedCRLs) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[64]
+	mi := &file_chancery_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5336,7 +5592,7 @@ func (x *PublishedCRLs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PublishedCRLs.ProtoReflect.Descriptor instead.
 func (*PublishedCRLs) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{64}
+	return file_chancery_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *PublishedCRLs) GetNumber() uint64 {
@@ -5369,7 +5625,7 @@ type RevokedCertificate struct {
 
 func (x *RevokedCertificate) Reset() {
 	*x = RevokedCertificate{}
-	mi := &file_chancery_proto_msgTypes[65]
+	mi := &file_chancery_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5381,7 +5637,7 @@ func (x *RevokedCertificate) String() string {
 func (*RevokedCertificate) ProtoMessage() {}
 
 func (x *RevokedCertificate) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[65]
+	mi := &file_chancery_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5394,7 +5650,7 @@ func (x *RevokedCertificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokedCertificate.ProtoReflect.Descriptor instead.
 func (*RevokedCertificate) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{65}
+	return file_chancery_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *RevokedCertificate) GetSerial() string {
@@ -5435,7 +5691,7 @@ type RestoreRequest struct {
 
 func (x *RestoreRequest) Reset() {
 	*x = RestoreRequest{}
-	mi := &file_chancery_proto_msgTypes[66]
+	mi := &file_chancery_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5447,7 +5703,7 @@ func (x *RestoreRequest) String() string {
 func (*RestoreRequest) ProtoMessage() {}
 
 func (x *RestoreRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[66]
+	mi := &file_chancery_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5460,7 +5716,7 @@ func (x *RestoreRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreRequest.ProtoReflect.Descriptor instead.
 func (*RestoreRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{66}
+	return file_chancery_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *RestoreRequest) GetSpiffeId() string {
@@ -5478,7 +5734,7 @@ type RestoreResponse struct {
 
 func (x *RestoreResponse) Reset() {
 	*x = RestoreResponse{}
-	mi := &file_chancery_proto_msgTypes[67]
+	mi := &file_chancery_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5490,7 +5746,7 @@ func (x *RestoreResponse) String() string {
 func (*RestoreResponse) ProtoMessage() {}
 
 func (x *RestoreResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[67]
+	mi := &file_chancery_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5503,7 +5759,7 @@ func (x *RestoreResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreResponse.ProtoReflect.Descriptor instead.
 func (*RestoreResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{67}
+	return file_chancery_proto_rawDescGZIP(), []int{68}
 }
 
 type ListRevocationsRequest struct {
@@ -5518,7 +5774,7 @@ type ListRevocationsRequest struct {
 
 func (x *ListRevocationsRequest) Reset() {
 	*x = ListRevocationsRequest{}
-	mi := &file_chancery_proto_msgTypes[68]
+	mi := &file_chancery_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5530,7 +5786,7 @@ func (x *ListRevocationsRequest) String() string {
 func (*ListRevocationsRequest) ProtoMessage() {}
 
 func (x *ListRevocationsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[68]
+	mi := &file_chancery_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5543,7 +5799,7 @@ func (x *ListRevocationsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRevocationsRequest.ProtoReflect.Descriptor instead.
 func (*ListRevocationsRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{68}
+	return file_chancery_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *ListRevocationsRequest) GetWait() *durationpb.Duration {
@@ -5583,7 +5839,7 @@ type ListRevocationsResponse struct {
 
 func (x *ListRevocationsResponse) Reset() {
 	*x = ListRevocationsResponse{}
-	mi := &file_chancery_proto_msgTypes[69]
+	mi := &file_chancery_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5595,7 +5851,7 @@ func (x *ListRevocationsResponse) String() string {
 func (*ListRevocationsResponse) ProtoMessage() {}
 
 func (x *ListRevocationsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[69]
+	mi := &file_chancery_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5608,7 +5864,7 @@ func (x *ListRevocationsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRevocationsResponse.ProtoReflect.Descriptor instead.
 func (*ListRevocationsResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{69}
+	return file_chancery_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *ListRevocationsResponse) GetRevocations() []*Revocation {
@@ -5687,7 +5943,7 @@ type Revocation struct {
 
 func (x *Revocation) Reset() {
 	*x = Revocation{}
-	mi := &file_chancery_proto_msgTypes[70]
+	mi := &file_chancery_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5699,7 +5955,7 @@ func (x *Revocation) String() string {
 func (*Revocation) ProtoMessage() {}
 
 func (x *Revocation) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[70]
+	mi := &file_chancery_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5712,7 +5968,7 @@ func (x *Revocation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Revocation.ProtoReflect.Descriptor instead.
 func (*Revocation) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{70}
+	return file_chancery_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *Revocation) GetId() string {
@@ -5772,7 +6028,7 @@ type ListServedRequest struct {
 
 func (x *ListServedRequest) Reset() {
 	*x = ListServedRequest{}
-	mi := &file_chancery_proto_msgTypes[71]
+	mi := &file_chancery_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5784,7 +6040,7 @@ func (x *ListServedRequest) String() string {
 func (*ListServedRequest) ProtoMessage() {}
 
 func (x *ListServedRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[71]
+	mi := &file_chancery_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5797,7 +6053,7 @@ func (x *ListServedRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServedRequest.ProtoReflect.Descriptor instead.
 func (*ListServedRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{71}
+	return file_chancery_proto_rawDescGZIP(), []int{72}
 }
 
 type ListServedResponse struct {
@@ -5811,7 +6067,7 @@ type ListServedResponse struct {
 
 func (x *ListServedResponse) Reset() {
 	*x = ListServedResponse{}
-	mi := &file_chancery_proto_msgTypes[72]
+	mi := &file_chancery_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5823,7 +6079,7 @@ func (x *ListServedResponse) String() string {
 func (*ListServedResponse) ProtoMessage() {}
 
 func (x *ListServedResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[72]
+	mi := &file_chancery_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5836,7 +6092,7 @@ func (x *ListServedResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServedResponse.ProtoReflect.Descriptor instead.
 func (*ListServedResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{72}
+	return file_chancery_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *ListServedResponse) GetAgents() []*ServedByAgent {
@@ -5867,7 +6123,7 @@ type ServedByAgent struct {
 
 func (x *ServedByAgent) Reset() {
 	*x = ServedByAgent{}
-	mi := &file_chancery_proto_msgTypes[73]
+	mi := &file_chancery_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5879,7 +6135,7 @@ func (x *ServedByAgent) String() string {
 func (*ServedByAgent) ProtoMessage() {}
 
 func (x *ServedByAgent) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[73]
+	mi := &file_chancery_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5892,7 +6148,7 @@ func (x *ServedByAgent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServedByAgent.ProtoReflect.Descriptor instead.
 func (*ServedByAgent) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{73}
+	return file_chancery_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *ServedByAgent) GetSpiffeId() string {
@@ -5926,7 +6182,7 @@ type RequestIssuerRequest struct {
 
 func (x *RequestIssuerRequest) Reset() {
 	*x = RequestIssuerRequest{}
-	mi := &file_chancery_proto_msgTypes[74]
+	mi := &file_chancery_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5938,7 +6194,7 @@ func (x *RequestIssuerRequest) String() string {
 func (*RequestIssuerRequest) ProtoMessage() {}
 
 func (x *RequestIssuerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[74]
+	mi := &file_chancery_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5951,7 +6207,7 @@ func (x *RequestIssuerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequestIssuerRequest.ProtoReflect.Descriptor instead.
 func (*RequestIssuerRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{74}
+	return file_chancery_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *RequestIssuerRequest) GetFresh() bool {
@@ -5971,7 +6227,7 @@ type RequestIssuerResponse struct {
 
 func (x *RequestIssuerResponse) Reset() {
 	*x = RequestIssuerResponse{}
-	mi := &file_chancery_proto_msgTypes[75]
+	mi := &file_chancery_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5983,7 +6239,7 @@ func (x *RequestIssuerResponse) String() string {
 func (*RequestIssuerResponse) ProtoMessage() {}
 
 func (x *RequestIssuerResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[75]
+	mi := &file_chancery_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5996,7 +6252,7 @@ func (x *RequestIssuerResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequestIssuerResponse.ProtoReflect.Descriptor instead.
 func (*RequestIssuerResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{75}
+	return file_chancery_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *RequestIssuerResponse) GetRequest() []byte {
@@ -6016,7 +6272,7 @@ type ImportIssuerRequest struct {
 
 func (x *ImportIssuerRequest) Reset() {
 	*x = ImportIssuerRequest{}
-	mi := &file_chancery_proto_msgTypes[76]
+	mi := &file_chancery_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6028,7 +6284,7 @@ func (x *ImportIssuerRequest) String() string {
 func (*ImportIssuerRequest) ProtoMessage() {}
 
 func (x *ImportIssuerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[76]
+	mi := &file_chancery_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6041,7 +6297,7 @@ func (x *ImportIssuerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportIssuerRequest.ProtoReflect.Descriptor instead.
 func (*ImportIssuerRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{76}
+	return file_chancery_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *ImportIssuerRequest) GetCertificates() [][]byte {
@@ -6061,7 +6317,7 @@ type ImportIssuerResponse struct {
 
 func (x *ImportIssuerResponse) Reset() {
 	*x = ImportIssuerResponse{}
-	mi := &file_chancery_proto_msgTypes[77]
+	mi := &file_chancery_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6073,7 +6329,7 @@ func (x *ImportIssuerResponse) String() string {
 func (*ImportIssuerResponse) ProtoMessage() {}
 
 func (x *ImportIssuerResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[77]
+	mi := &file_chancery_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6086,7 +6342,7 @@ func (x *ImportIssuerResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportIssuerResponse.ProtoReflect.Descriptor instead.
 func (*ImportIssuerResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{77}
+	return file_chancery_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *ImportIssuerResponse) GetRotation() string {
@@ -6104,7 +6360,7 @@ type GetAuthoritiesRequest struct {
 
 func (x *GetAuthoritiesRequest) Reset() {
 	*x = GetAuthoritiesRequest{}
-	mi := &file_chancery_proto_msgTypes[78]
+	mi := &file_chancery_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6116,7 +6372,7 @@ func (x *GetAuthoritiesRequest) String() string {
 func (*GetAuthoritiesRequest) ProtoMessage() {}
 
 func (x *GetAuthoritiesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[78]
+	mi := &file_chancery_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6129,7 +6385,7 @@ func (x *GetAuthoritiesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetAuthoritiesRequest.ProtoReflect.Descriptor instead.
 func (*GetAuthoritiesRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{78}
+	return file_chancery_proto_rawDescGZIP(), []int{79}
 }
 
 type GetAuthoritiesResponse struct {
@@ -6141,7 +6397,7 @@ type GetAuthoritiesResponse struct {
 
 func (x *GetAuthoritiesResponse) Reset() {
 	*x = GetAuthoritiesResponse{}
-	mi := &file_chancery_proto_msgTypes[79]
+	mi := &file_chancery_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6153,7 +6409,7 @@ func (x *GetAuthoritiesResponse) String() string {
 func (*GetAuthoritiesResponse) ProtoMessage() {}
 
 func (x *GetAuthoritiesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[79]
+	mi := &file_chancery_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6166,7 +6422,7 @@ func (x *GetAuthoritiesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetAuthoritiesResponse.ProtoReflect.Descriptor instead.
 func (*GetAuthoritiesResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{79}
+	return file_chancery_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *GetAuthoritiesResponse) GetDomains() []*DomainAuthorities {
@@ -6191,7 +6447,7 @@ type DomainAuthorities struct {
 
 func (x *DomainAuthorities) Reset() {
 	*x = DomainAuthorities{}
-	mi := &file_chancery_proto_msgTypes[80]
+	mi := &file_chancery_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6203,7 +6459,7 @@ func (x *DomainAuthorities) String() string {
 func (*DomainAuthorities) ProtoMessage() {}
 
 func (x *DomainAuthorities) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[80]
+	mi := &file_chancery_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6216,7 +6472,7 @@ func (x *DomainAuthorities) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DomainAuthorities.ProtoReflect.Descriptor instead.
 func (*DomainAuthorities) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{80}
+	return file_chancery_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *DomainAuthorities) GetTrustDomain() string {
@@ -6267,7 +6523,7 @@ type Authority struct {
 
 func (x *Authority) Reset() {
 	*x = Authority{}
-	mi := &file_chancery_proto_msgTypes[81]
+	mi := &file_chancery_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6279,7 +6535,7 @@ func (x *Authority) String() string {
 func (*Authority) ProtoMessage() {}
 
 func (x *Authority) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[81]
+	mi := &file_chancery_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6292,7 +6548,7 @@ func (x *Authority) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Authority.ProtoReflect.Descriptor instead.
 func (*Authority) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{81}
+	return file_chancery_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *Authority) GetId() string {
@@ -6354,7 +6610,7 @@ type Capacity struct {
 
 func (x *Capacity) Reset() {
 	*x = Capacity{}
-	mi := &file_chancery_proto_msgTypes[82]
+	mi := &file_chancery_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6366,7 +6622,7 @@ func (x *Capacity) String() string {
 func (*Capacity) ProtoMessage() {}
 
 func (x *Capacity) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[82]
+	mi := &file_chancery_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6379,7 +6635,7 @@ func (x *Capacity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Capacity.ProtoReflect.Descriptor instead.
 func (*Capacity) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{82}
+	return file_chancery_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *Capacity) GetName() string {
@@ -6425,7 +6681,7 @@ type GetStatusRequest struct {
 
 func (x *GetStatusRequest) Reset() {
 	*x = GetStatusRequest{}
-	mi := &file_chancery_proto_msgTypes[83]
+	mi := &file_chancery_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6437,7 +6693,7 @@ func (x *GetStatusRequest) String() string {
 func (*GetStatusRequest) ProtoMessage() {}
 
 func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[83]
+	mi := &file_chancery_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6450,7 +6706,7 @@ func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetStatusRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{83}
+	return file_chancery_proto_rawDescGZIP(), []int{84}
 }
 
 // GetStatusResponse describes the health of the responding server. An error field is empty if there is no error.
@@ -6526,7 +6782,7 @@ type GetStatusResponse struct {
 
 func (x *GetStatusResponse) Reset() {
 	*x = GetStatusResponse{}
-	mi := &file_chancery_proto_msgTypes[84]
+	mi := &file_chancery_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6538,7 +6794,7 @@ func (x *GetStatusResponse) String() string {
 func (*GetStatusResponse) ProtoMessage() {}
 
 func (x *GetStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[84]
+	mi := &file_chancery_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6551,7 +6807,7 @@ func (x *GetStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{84}
+	return file_chancery_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *GetStatusResponse) GetTime() *timestamppb.Timestamp {
@@ -6795,7 +7051,7 @@ type ListTrustRequest struct {
 
 func (x *ListTrustRequest) Reset() {
 	*x = ListTrustRequest{}
-	mi := &file_chancery_proto_msgTypes[85]
+	mi := &file_chancery_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6807,7 +7063,7 @@ func (x *ListTrustRequest) String() string {
 func (*ListTrustRequest) ProtoMessage() {}
 
 func (x *ListTrustRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[85]
+	mi := &file_chancery_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6820,7 +7076,7 @@ func (x *ListTrustRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTrustRequest.ProtoReflect.Descriptor instead.
 func (*ListTrustRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{85}
+	return file_chancery_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *ListTrustRequest) GetTrustDomain() string {
@@ -6842,7 +7098,7 @@ type ListTrustResponse struct {
 
 func (x *ListTrustResponse) Reset() {
 	*x = ListTrustResponse{}
-	mi := &file_chancery_proto_msgTypes[86]
+	mi := &file_chancery_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6854,7 +7110,7 @@ func (x *ListTrustResponse) String() string {
 func (*ListTrustResponse) ProtoMessage() {}
 
 func (x *ListTrustResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[86]
+	mi := &file_chancery_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6867,7 +7123,7 @@ func (x *ListTrustResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTrustResponse.ProtoReflect.Descriptor instead.
 func (*ListTrustResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{86}
+	return file_chancery_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *ListTrustResponse) GetDomains() []*TrustedDomain {
@@ -6909,7 +7165,7 @@ type TrustedDomain struct {
 
 func (x *TrustedDomain) Reset() {
 	*x = TrustedDomain{}
-	mi := &file_chancery_proto_msgTypes[87]
+	mi := &file_chancery_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6921,7 +7177,7 @@ func (x *TrustedDomain) String() string {
 func (*TrustedDomain) ProtoMessage() {}
 
 func (x *TrustedDomain) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[87]
+	mi := &file_chancery_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6934,7 +7190,7 @@ func (x *TrustedDomain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrustedDomain.ProtoReflect.Descriptor instead.
 func (*TrustedDomain) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{87}
+	return file_chancery_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *TrustedDomain) GetTrustDomain() string {
@@ -7018,7 +7274,7 @@ type Relationship struct {
 
 func (x *Relationship) Reset() {
 	*x = Relationship{}
-	mi := &file_chancery_proto_msgTypes[88]
+	mi := &file_chancery_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7030,7 +7286,7 @@ func (x *Relationship) String() string {
 func (*Relationship) ProtoMessage() {}
 
 func (x *Relationship) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[88]
+	mi := &file_chancery_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7043,7 +7299,7 @@ func (x *Relationship) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Relationship.ProtoReflect.Descriptor instead.
 func (*Relationship) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{88}
+	return file_chancery_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *Relationship) GetUrl() string {
@@ -7118,7 +7374,7 @@ type ImportTrustRequest struct {
 
 func (x *ImportTrustRequest) Reset() {
 	*x = ImportTrustRequest{}
-	mi := &file_chancery_proto_msgTypes[89]
+	mi := &file_chancery_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7130,7 +7386,7 @@ func (x *ImportTrustRequest) String() string {
 func (*ImportTrustRequest) ProtoMessage() {}
 
 func (x *ImportTrustRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[89]
+	mi := &file_chancery_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7143,7 +7399,7 @@ func (x *ImportTrustRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportTrustRequest.ProtoReflect.Descriptor instead.
 func (*ImportTrustRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{89}
+	return file_chancery_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *ImportTrustRequest) GetTrustDomain() string {
@@ -7184,7 +7440,7 @@ type ImportTrustResponse struct {
 
 func (x *ImportTrustResponse) Reset() {
 	*x = ImportTrustResponse{}
-	mi := &file_chancery_proto_msgTypes[90]
+	mi := &file_chancery_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7196,7 +7452,7 @@ func (x *ImportTrustResponse) String() string {
 func (*ImportTrustResponse) ProtoMessage() {}
 
 func (x *ImportTrustResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[90]
+	mi := &file_chancery_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7209,7 +7465,7 @@ func (x *ImportTrustResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportTrustResponse.ProtoReflect.Descriptor instead.
 func (*ImportTrustResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{90}
+	return file_chancery_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *ImportTrustResponse) GetChanged() bool {
@@ -7229,7 +7485,7 @@ type RefreshTrustRequest struct {
 
 func (x *RefreshTrustRequest) Reset() {
 	*x = RefreshTrustRequest{}
-	mi := &file_chancery_proto_msgTypes[91]
+	mi := &file_chancery_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7241,7 +7497,7 @@ func (x *RefreshTrustRequest) String() string {
 func (*RefreshTrustRequest) ProtoMessage() {}
 
 func (x *RefreshTrustRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[91]
+	mi := &file_chancery_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7254,7 +7510,7 @@ func (x *RefreshTrustRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RefreshTrustRequest.ProtoReflect.Descriptor instead.
 func (*RefreshTrustRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{91}
+	return file_chancery_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *RefreshTrustRequest) GetTrustDomain() string {
@@ -7274,7 +7530,7 @@ type RefreshTrustResponse struct {
 
 func (x *RefreshTrustResponse) Reset() {
 	*x = RefreshTrustResponse{}
-	mi := &file_chancery_proto_msgTypes[92]
+	mi := &file_chancery_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7286,7 +7542,7 @@ func (x *RefreshTrustResponse) String() string {
 func (*RefreshTrustResponse) ProtoMessage() {}
 
 func (x *RefreshTrustResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[92]
+	mi := &file_chancery_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7299,7 +7555,7 @@ func (x *RefreshTrustResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RefreshTrustResponse.ProtoReflect.Descriptor instead.
 func (*RefreshTrustResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{92}
+	return file_chancery_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *RefreshTrustResponse) GetDomains() []*TrustedDomain {
@@ -7319,7 +7575,7 @@ type ShowNamingRequest struct {
 
 func (x *ShowNamingRequest) Reset() {
 	*x = ShowNamingRequest{}
-	mi := &file_chancery_proto_msgTypes[93]
+	mi := &file_chancery_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7331,7 +7587,7 @@ func (x *ShowNamingRequest) String() string {
 func (*ShowNamingRequest) ProtoMessage() {}
 
 func (x *ShowNamingRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[93]
+	mi := &file_chancery_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7344,7 +7600,7 @@ func (x *ShowNamingRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShowNamingRequest.ProtoReflect.Descriptor instead.
 func (*ShowNamingRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{93}
+	return file_chancery_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *ShowNamingRequest) GetService() string {
@@ -7368,7 +7624,7 @@ type ShowNamingResponse struct {
 
 func (x *ShowNamingResponse) Reset() {
 	*x = ShowNamingResponse{}
-	mi := &file_chancery_proto_msgTypes[94]
+	mi := &file_chancery_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7380,7 +7636,7 @@ func (x *ShowNamingResponse) String() string {
 func (*ShowNamingResponse) ProtoMessage() {}
 
 func (x *ShowNamingResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[94]
+	mi := &file_chancery_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7393,7 +7649,7 @@ func (x *ShowNamingResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShowNamingResponse.ProtoReflect.Descriptor instead.
 func (*ShowNamingResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{94}
+	return file_chancery_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *ShowNamingResponse) GetServices() []*NamedService {
@@ -7433,7 +7689,7 @@ type NamedService struct {
 
 func (x *NamedService) Reset() {
 	*x = NamedService{}
-	mi := &file_chancery_proto_msgTypes[95]
+	mi := &file_chancery_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7445,7 +7701,7 @@ func (x *NamedService) String() string {
 func (*NamedService) ProtoMessage() {}
 
 func (x *NamedService) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[95]
+	mi := &file_chancery_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7458,7 +7714,7 @@ func (x *NamedService) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NamedService.ProtoReflect.Descriptor instead.
 func (*NamedService) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{95}
+	return file_chancery_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *NamedService) GetService() string {
@@ -7505,7 +7761,7 @@ type NamedIdentity struct {
 
 func (x *NamedIdentity) Reset() {
 	*x = NamedIdentity{}
-	mi := &file_chancery_proto_msgTypes[96]
+	mi := &file_chancery_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7517,7 +7773,7 @@ func (x *NamedIdentity) String() string {
 func (*NamedIdentity) ProtoMessage() {}
 
 func (x *NamedIdentity) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[96]
+	mi := &file_chancery_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7530,7 +7786,7 @@ func (x *NamedIdentity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NamedIdentity.ProtoReflect.Descriptor instead.
 func (*NamedIdentity) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{96}
+	return file_chancery_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *NamedIdentity) GetSpiffeId() string {
@@ -7575,7 +7831,7 @@ type ListPoliciesRequest struct {
 
 func (x *ListPoliciesRequest) Reset() {
 	*x = ListPoliciesRequest{}
-	mi := &file_chancery_proto_msgTypes[97]
+	mi := &file_chancery_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7587,7 +7843,7 @@ func (x *ListPoliciesRequest) String() string {
 func (*ListPoliciesRequest) ProtoMessage() {}
 
 func (x *ListPoliciesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[97]
+	mi := &file_chancery_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7600,7 +7856,7 @@ func (x *ListPoliciesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListPoliciesRequest.ProtoReflect.Descriptor instead.
 func (*ListPoliciesRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{97}
+	return file_chancery_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *ListPoliciesRequest) GetNamespace() string {
@@ -7647,7 +7903,7 @@ type ListPoliciesResponse struct {
 
 func (x *ListPoliciesResponse) Reset() {
 	*x = ListPoliciesResponse{}
-	mi := &file_chancery_proto_msgTypes[98]
+	mi := &file_chancery_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7659,7 +7915,7 @@ func (x *ListPoliciesResponse) String() string {
 func (*ListPoliciesResponse) ProtoMessage() {}
 
 func (x *ListPoliciesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[98]
+	mi := &file_chancery_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7672,7 +7928,7 @@ func (x *ListPoliciesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListPoliciesResponse.ProtoReflect.Descriptor instead.
 func (*ListPoliciesResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{98}
+	return file_chancery_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *ListPoliciesResponse) GetPolicies() []*PolicyStatus {
@@ -7735,7 +7991,7 @@ type WorkloadCohorts struct {
 
 func (x *WorkloadCohorts) Reset() {
 	*x = WorkloadCohorts{}
-	mi := &file_chancery_proto_msgTypes[99]
+	mi := &file_chancery_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7747,7 +8003,7 @@ func (x *WorkloadCohorts) String() string {
 func (*WorkloadCohorts) ProtoMessage() {}
 
 func (x *WorkloadCohorts) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[99]
+	mi := &file_chancery_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7760,7 +8016,7 @@ func (x *WorkloadCohorts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkloadCohorts.ProtoReflect.Descriptor instead.
 func (*WorkloadCohorts) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{99}
+	return file_chancery_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *WorkloadCohorts) GetAll() []*WorkloadCohorts_Cohort {
@@ -7787,7 +8043,7 @@ type PolicyStatus struct {
 
 func (x *PolicyStatus) Reset() {
 	*x = PolicyStatus{}
-	mi := &file_chancery_proto_msgTypes[100]
+	mi := &file_chancery_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7799,7 +8055,7 @@ func (x *PolicyStatus) String() string {
 func (*PolicyStatus) ProtoMessage() {}
 
 func (x *PolicyStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[100]
+	mi := &file_chancery_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7812,7 +8068,7 @@ func (x *PolicyStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PolicyStatus.ProtoReflect.Descriptor instead.
 func (*PolicyStatus) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{100}
+	return file_chancery_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *PolicyStatus) GetStatus() []byte {
@@ -7853,7 +8109,7 @@ type ExportPoliciesRequest struct {
 
 func (x *ExportPoliciesRequest) Reset() {
 	*x = ExportPoliciesRequest{}
-	mi := &file_chancery_proto_msgTypes[101]
+	mi := &file_chancery_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7865,7 +8121,7 @@ func (x *ExportPoliciesRequest) String() string {
 func (*ExportPoliciesRequest) ProtoMessage() {}
 
 func (x *ExportPoliciesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[101]
+	mi := &file_chancery_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7878,7 +8134,7 @@ func (x *ExportPoliciesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportPoliciesRequest.ProtoReflect.Descriptor instead.
 func (*ExportPoliciesRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{101}
+	return file_chancery_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *ExportPoliciesRequest) GetQuery() *WorkloadQuery {
@@ -7914,7 +8170,7 @@ type WorkloadQuery struct {
 
 func (x *WorkloadQuery) Reset() {
 	*x = WorkloadQuery{}
-	mi := &file_chancery_proto_msgTypes[102]
+	mi := &file_chancery_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7926,7 +8182,7 @@ func (x *WorkloadQuery) String() string {
 func (*WorkloadQuery) ProtoMessage() {}
 
 func (x *WorkloadQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[102]
+	mi := &file_chancery_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7939,7 +8195,7 @@ func (x *WorkloadQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkloadQuery.ProtoReflect.Descriptor instead.
 func (*WorkloadQuery) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{102}
+	return file_chancery_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *WorkloadQuery) GetSearch() string {
@@ -8023,7 +8279,7 @@ type WorkloadSummary struct {
 
 func (x *WorkloadSummary) Reset() {
 	*x = WorkloadSummary{}
-	mi := &file_chancery_proto_msgTypes[103]
+	mi := &file_chancery_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8035,7 +8291,7 @@ func (x *WorkloadSummary) String() string {
 func (*WorkloadSummary) ProtoMessage() {}
 
 func (x *WorkloadSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[103]
+	mi := &file_chancery_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8048,7 +8304,7 @@ func (x *WorkloadSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkloadSummary.ProtoReflect.Descriptor instead.
 func (*WorkloadSummary) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{103}
+	return file_chancery_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *WorkloadSummary) GetPods() uint64 {
@@ -8116,7 +8372,7 @@ type WorkloadCoverage struct {
 
 func (x *WorkloadCoverage) Reset() {
 	*x = WorkloadCoverage{}
-	mi := &file_chancery_proto_msgTypes[104]
+	mi := &file_chancery_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8128,7 +8384,7 @@ func (x *WorkloadCoverage) String() string {
 func (*WorkloadCoverage) ProtoMessage() {}
 
 func (x *WorkloadCoverage) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[104]
+	mi := &file_chancery_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8141,7 +8397,7 @@ func (x *WorkloadCoverage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkloadCoverage.ProtoReflect.Descriptor instead.
 func (*WorkloadCoverage) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{104}
+	return file_chancery_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *WorkloadCoverage) GetNamespace() string {
@@ -8196,7 +8452,7 @@ type ExportPoliciesResponse struct {
 
 func (x *ExportPoliciesResponse) Reset() {
 	*x = ExportPoliciesResponse{}
-	mi := &file_chancery_proto_msgTypes[105]
+	mi := &file_chancery_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8208,7 +8464,7 @@ func (x *ExportPoliciesResponse) String() string {
 func (*ExportPoliciesResponse) ProtoMessage() {}
 
 func (x *ExportPoliciesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[105]
+	mi := &file_chancery_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8221,7 +8477,7 @@ func (x *ExportPoliciesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportPoliciesResponse.ProtoReflect.Descriptor instead.
 func (*ExportPoliciesResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{105}
+	return file_chancery_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *ExportPoliciesResponse) GetMesh() []byte {
@@ -8291,7 +8547,7 @@ type PodNames_Pod struct {
 
 func (x *PodNames_Pod) Reset() {
 	*x = PodNames_Pod{}
-	mi := &file_chancery_proto_msgTypes[108]
+	mi := &file_chancery_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8303,7 +8559,7 @@ func (x *PodNames_Pod) String() string {
 func (*PodNames_Pod) ProtoMessage() {}
 
 func (x *PodNames_Pod) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[108]
+	mi := &file_chancery_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8316,7 +8572,7 @@ func (x *PodNames_Pod) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PodNames_Pod.ProtoReflect.Descriptor instead.
 func (*PodNames_Pod) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{19, 0}
+	return file_chancery_proto_rawDescGZIP(), []int{20, 0}
 }
 
 func (x *PodNames_Pod) GetPodHash() []byte {
@@ -8329,6 +8585,70 @@ func (x *PodNames_Pod) GetPodHash() []byte {
 func (x *PodNames_Pod) GetDnsNames() []string {
 	if x != nil {
 		return x.DnsNames
+	}
+	return nil
+}
+
+// Undo describes the old root that the servers have kept.
+type RotationStatus_Undo struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The ID of the rotation that removed it.
+	Rotation string `protobuf:"bytes,1,opt,name=rotation,proto3" json:"rotation,omitempty"`
+	// The root's ID.
+	Root string `protobuf:"bytes,2,opt,name=root,proto3" json:"root,omitempty"`
+	// When the servers delete its keys.
+	Until         *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=until,proto3" json:"until,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RotationStatus_Undo) Reset() {
+	*x = RotationStatus_Undo{}
+	mi := &file_chancery_proto_msgTypes[110]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RotationStatus_Undo) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RotationStatus_Undo) ProtoMessage() {}
+
+func (x *RotationStatus_Undo) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_proto_msgTypes[110]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RotationStatus_Undo.ProtoReflect.Descriptor instead.
+func (*RotationStatus_Undo) Descriptor() ([]byte, []int) {
+	return file_chancery_proto_rawDescGZIP(), []int{48, 0}
+}
+
+func (x *RotationStatus_Undo) GetRotation() string {
+	if x != nil {
+		return x.Rotation
+	}
+	return ""
+}
+
+func (x *RotationStatus_Undo) GetRoot() string {
+	if x != nil {
+		return x.Root
+	}
+	return ""
+}
+
+func (x *RotationStatus_Undo) GetUntil() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Until
 	}
 	return nil
 }
@@ -8371,7 +8691,7 @@ type GetStatusResponse_Policies struct {
 
 func (x *GetStatusResponse_Policies) Reset() {
 	*x = GetStatusResponse_Policies{}
-	mi := &file_chancery_proto_msgTypes[109]
+	mi := &file_chancery_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8383,7 +8703,7 @@ func (x *GetStatusResponse_Policies) String() string {
 func (*GetStatusResponse_Policies) ProtoMessage() {}
 
 func (x *GetStatusResponse_Policies) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[109]
+	mi := &file_chancery_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8396,7 +8716,7 @@ func (x *GetStatusResponse_Policies) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Policies.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Policies) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{84, 0}
+	return file_chancery_proto_rawDescGZIP(), []int{85, 0}
 }
 
 func (x *GetStatusResponse_Policies) GetError() string {
@@ -8513,7 +8833,7 @@ type GetStatusResponse_Federated struct {
 
 func (x *GetStatusResponse_Federated) Reset() {
 	*x = GetStatusResponse_Federated{}
-	mi := &file_chancery_proto_msgTypes[110]
+	mi := &file_chancery_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8525,7 +8845,7 @@ func (x *GetStatusResponse_Federated) String() string {
 func (*GetStatusResponse_Federated) ProtoMessage() {}
 
 func (x *GetStatusResponse_Federated) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[110]
+	mi := &file_chancery_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8538,7 +8858,7 @@ func (x *GetStatusResponse_Federated) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Federated.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Federated) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{84, 1}
+	return file_chancery_proto_rawDescGZIP(), []int{85, 1}
 }
 
 func (x *GetStatusResponse_Federated) GetTrustDomain() string {
@@ -8584,7 +8904,7 @@ type GetStatusResponse_BundleEndpoint struct {
 
 func (x *GetStatusResponse_BundleEndpoint) Reset() {
 	*x = GetStatusResponse_BundleEndpoint{}
-	mi := &file_chancery_proto_msgTypes[111]
+	mi := &file_chancery_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8596,7 +8916,7 @@ func (x *GetStatusResponse_BundleEndpoint) String() string {
 func (*GetStatusResponse_BundleEndpoint) ProtoMessage() {}
 
 func (x *GetStatusResponse_BundleEndpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[111]
+	mi := &file_chancery_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8609,7 +8929,7 @@ func (x *GetStatusResponse_BundleEndpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_BundleEndpoint.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_BundleEndpoint) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{84, 2}
+	return file_chancery_proto_rawDescGZIP(), []int{85, 2}
 }
 
 func (x *GetStatusResponse_BundleEndpoint) GetListen() string {
@@ -8653,7 +8973,7 @@ type GetStatusResponse_Document struct {
 
 func (x *GetStatusResponse_Document) Reset() {
 	*x = GetStatusResponse_Document{}
-	mi := &file_chancery_proto_msgTypes[112]
+	mi := &file_chancery_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8665,7 +8985,7 @@ func (x *GetStatusResponse_Document) String() string {
 func (*GetStatusResponse_Document) ProtoMessage() {}
 
 func (x *GetStatusResponse_Document) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[112]
+	mi := &file_chancery_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8678,7 +8998,7 @@ func (x *GetStatusResponse_Document) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Document.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Document) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{84, 3}
+	return file_chancery_proto_rawDescGZIP(), []int{85, 3}
 }
 
 func (x *GetStatusResponse_Document) GetVersion() uint64 {
@@ -8736,7 +9056,7 @@ type GetStatusResponse_Log struct {
 
 func (x *GetStatusResponse_Log) Reset() {
 	*x = GetStatusResponse_Log{}
-	mi := &file_chancery_proto_msgTypes[113]
+	mi := &file_chancery_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8748,7 +9068,7 @@ func (x *GetStatusResponse_Log) String() string {
 func (*GetStatusResponse_Log) ProtoMessage() {}
 
 func (x *GetStatusResponse_Log) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[113]
+	mi := &file_chancery_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8761,7 +9081,7 @@ func (x *GetStatusResponse_Log) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Log.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Log) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{84, 4}
+	return file_chancery_proto_rawDescGZIP(), []int{85, 4}
 }
 
 func (x *GetStatusResponse_Log) GetId() uint32 {
@@ -8806,7 +9126,7 @@ type GetStatusResponse_Store struct {
 
 func (x *GetStatusResponse_Store) Reset() {
 	*x = GetStatusResponse_Store{}
-	mi := &file_chancery_proto_msgTypes[114]
+	mi := &file_chancery_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8818,7 +9138,7 @@ func (x *GetStatusResponse_Store) String() string {
 func (*GetStatusResponse_Store) ProtoMessage() {}
 
 func (x *GetStatusResponse_Store) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[114]
+	mi := &file_chancery_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8831,7 +9151,7 @@ func (x *GetStatusResponse_Store) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Store.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Store) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{84, 5}
+	return file_chancery_proto_rawDescGZIP(), []int{85, 5}
 }
 
 func (x *GetStatusResponse_Store) GetKind() string {
@@ -8922,7 +9242,7 @@ type GetStatusResponse_Certificate struct {
 
 func (x *GetStatusResponse_Certificate) Reset() {
 	*x = GetStatusResponse_Certificate{}
-	mi := &file_chancery_proto_msgTypes[115]
+	mi := &file_chancery_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8934,7 +9254,7 @@ func (x *GetStatusResponse_Certificate) String() string {
 func (*GetStatusResponse_Certificate) ProtoMessage() {}
 
 func (x *GetStatusResponse_Certificate) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[115]
+	mi := &file_chancery_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8947,7 +9267,7 @@ func (x *GetStatusResponse_Certificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Certificate.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Certificate) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{84, 6}
+	return file_chancery_proto_rawDescGZIP(), []int{85, 6}
 }
 
 func (x *GetStatusResponse_Certificate) GetKind() string {
@@ -9006,7 +9326,7 @@ type GetStatusResponse_Key struct {
 
 func (x *GetStatusResponse_Key) Reset() {
 	*x = GetStatusResponse_Key{}
-	mi := &file_chancery_proto_msgTypes[116]
+	mi := &file_chancery_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9018,7 +9338,7 @@ func (x *GetStatusResponse_Key) String() string {
 func (*GetStatusResponse_Key) ProtoMessage() {}
 
 func (x *GetStatusResponse_Key) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[116]
+	mi := &file_chancery_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9031,7 +9351,7 @@ func (x *GetStatusResponse_Key) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Key.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Key) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{84, 7}
+	return file_chancery_proto_rawDescGZIP(), []int{85, 7}
 }
 
 func (x *GetStatusResponse_Key) GetName() string {
@@ -9093,7 +9413,7 @@ type GetStatusResponse_Outcome struct {
 
 func (x *GetStatusResponse_Outcome) Reset() {
 	*x = GetStatusResponse_Outcome{}
-	mi := &file_chancery_proto_msgTypes[117]
+	mi := &file_chancery_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9105,7 +9425,7 @@ func (x *GetStatusResponse_Outcome) String() string {
 func (*GetStatusResponse_Outcome) ProtoMessage() {}
 
 func (x *GetStatusResponse_Outcome) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[117]
+	mi := &file_chancery_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9118,7 +9438,7 @@ func (x *GetStatusResponse_Outcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Outcome.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Outcome) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{84, 8}
+	return file_chancery_proto_rawDescGZIP(), []int{85, 8}
 }
 
 func (x *GetStatusResponse_Outcome) GetOutcome() string {
@@ -9172,7 +9492,7 @@ type GetStatusResponse_Disk struct {
 
 func (x *GetStatusResponse_Disk) Reset() {
 	*x = GetStatusResponse_Disk{}
-	mi := &file_chancery_proto_msgTypes[118]
+	mi := &file_chancery_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9184,7 +9504,7 @@ func (x *GetStatusResponse_Disk) String() string {
 func (*GetStatusResponse_Disk) ProtoMessage() {}
 
 func (x *GetStatusResponse_Disk) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[118]
+	mi := &file_chancery_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9197,7 +9517,7 @@ func (x *GetStatusResponse_Disk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Disk.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Disk) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{84, 9}
+	return file_chancery_proto_rawDescGZIP(), []int{85, 9}
 }
 
 func (x *GetStatusResponse_Disk) GetPath() string {
@@ -9265,7 +9585,7 @@ type GetStatusResponse_AuditLog struct {
 
 func (x *GetStatusResponse_AuditLog) Reset() {
 	*x = GetStatusResponse_AuditLog{}
-	mi := &file_chancery_proto_msgTypes[119]
+	mi := &file_chancery_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9277,7 +9597,7 @@ func (x *GetStatusResponse_AuditLog) String() string {
 func (*GetStatusResponse_AuditLog) ProtoMessage() {}
 
 func (x *GetStatusResponse_AuditLog) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[119]
+	mi := &file_chancery_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9290,7 +9610,7 @@ func (x *GetStatusResponse_AuditLog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_AuditLog.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_AuditLog) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{84, 10}
+	return file_chancery_proto_rawDescGZIP(), []int{85, 10}
 }
 
 func (x *GetStatusResponse_AuditLog) GetPath() string {
@@ -9344,7 +9664,7 @@ type GetStatusResponse_IssuanceLog struct {
 
 func (x *GetStatusResponse_IssuanceLog) Reset() {
 	*x = GetStatusResponse_IssuanceLog{}
-	mi := &file_chancery_proto_msgTypes[120]
+	mi := &file_chancery_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9356,7 +9676,7 @@ func (x *GetStatusResponse_IssuanceLog) String() string {
 func (*GetStatusResponse_IssuanceLog) ProtoMessage() {}
 
 func (x *GetStatusResponse_IssuanceLog) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[120]
+	mi := &file_chancery_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9369,7 +9689,7 @@ func (x *GetStatusResponse_IssuanceLog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_IssuanceLog.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_IssuanceLog) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{84, 11}
+	return file_chancery_proto_rawDescGZIP(), []int{85, 11}
 }
 
 func (x *GetStatusResponse_IssuanceLog) GetDir() string {
@@ -9453,7 +9773,7 @@ type GetStatusResponse_Crls struct {
 
 func (x *GetStatusResponse_Crls) Reset() {
 	*x = GetStatusResponse_Crls{}
-	mi := &file_chancery_proto_msgTypes[121]
+	mi := &file_chancery_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9465,7 +9785,7 @@ func (x *GetStatusResponse_Crls) String() string {
 func (*GetStatusResponse_Crls) ProtoMessage() {}
 
 func (x *GetStatusResponse_Crls) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[121]
+	mi := &file_chancery_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9478,7 +9798,7 @@ func (x *GetStatusResponse_Crls) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Crls.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Crls) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{84, 12}
+	return file_chancery_proto_rawDescGZIP(), []int{85, 12}
 }
 
 func (x *GetStatusResponse_Crls) GetOff() []string {
@@ -9575,7 +9895,7 @@ type GetStatusResponse_Cluster struct {
 
 func (x *GetStatusResponse_Cluster) Reset() {
 	*x = GetStatusResponse_Cluster{}
-	mi := &file_chancery_proto_msgTypes[122]
+	mi := &file_chancery_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9587,7 +9907,7 @@ func (x *GetStatusResponse_Cluster) String() string {
 func (*GetStatusResponse_Cluster) ProtoMessage() {}
 
 func (x *GetStatusResponse_Cluster) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[122]
+	mi := &file_chancery_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9600,7 +9920,7 @@ func (x *GetStatusResponse_Cluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Cluster.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Cluster) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{84, 13}
+	return file_chancery_proto_rawDescGZIP(), []int{85, 13}
 }
 
 func (x *GetStatusResponse_Cluster) GetName() string {
@@ -9648,7 +9968,7 @@ type GetStatusResponse_Problem struct {
 
 func (x *GetStatusResponse_Problem) Reset() {
 	*x = GetStatusResponse_Problem{}
-	mi := &file_chancery_proto_msgTypes[123]
+	mi := &file_chancery_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9660,7 +9980,7 @@ func (x *GetStatusResponse_Problem) String() string {
 func (*GetStatusResponse_Problem) ProtoMessage() {}
 
 func (x *GetStatusResponse_Problem) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[123]
+	mi := &file_chancery_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9673,7 +9993,7 @@ func (x *GetStatusResponse_Problem) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Problem.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Problem) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{84, 14}
+	return file_chancery_proto_rawDescGZIP(), []int{85, 14}
 }
 
 func (x *GetStatusResponse_Problem) GetId() string {
@@ -9720,7 +10040,7 @@ type WorkloadCohorts_Cohort struct {
 
 func (x *WorkloadCohorts_Cohort) Reset() {
 	*x = WorkloadCohorts_Cohort{}
-	mi := &file_chancery_proto_msgTypes[124]
+	mi := &file_chancery_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9732,7 +10052,7 @@ func (x *WorkloadCohorts_Cohort) String() string {
 func (*WorkloadCohorts_Cohort) ProtoMessage() {}
 
 func (x *WorkloadCohorts_Cohort) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[124]
+	mi := &file_chancery_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9745,7 +10065,7 @@ func (x *WorkloadCohorts_Cohort) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkloadCohorts_Cohort.ProtoReflect.Descriptor instead.
 func (*WorkloadCohorts_Cohort) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{99, 0}
+	return file_chancery_proto_rawDescGZIP(), []int{100, 0}
 }
 
 func (x *WorkloadCohorts_Cohort) GetCluster() string {
@@ -9785,7 +10105,7 @@ const file_chancery_proto_rawDesc = "" +
 	"\fSignedBundle\x12\x16\n" +
 	"\x06bundle\x18\x01 \x01(\fR\x06bundle\x12\x1c\n" +
 	"\tsignature\x18\x02 \x01(\fR\tsignature\x12\x10\n" +
-	"\x03key\x18\x03 \x01(\fR\x03key\"\xea\x02\n" +
+	"\x03key\x18\x03 \x01(\fR\x03key\"\xa4\x03\n" +
 	"\x0eConsumersState\x12\x14\n" +
 	"\x05agent\x18\x01 \x01(\fR\x05agent\x12\x1e\n" +
 	"\n" +
@@ -9797,7 +10117,19 @@ const file_chancery_proto_rawDesc = "" +
 	"\alagging\x18\x06 \x03(\v2\x1c.chancery.v1.LaggingConsumerR\alagging\x127\n" +
 	"\adetails\x18\a \x03(\v2\x1d.chancery.v1.ReportedConsumerR\adetails\x12\x18\n" +
 	"\aomitted\x18\b \x01(\rR\aomitted\x12\x1a\n" +
-	"\bverifier\x18\t \x01(\tR\bverifier\"\xbe\x01\n" +
+	"\bverifier\x18\t \x01(\tR\bverifier\x128\n" +
+	"\bprograms\x18\n" +
+	" \x03(\v2\x1c.chancery.v1.ReportedProgramR\bprograms\"\xe9\x01\n" +
+	"\x0fReportedProgram\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x10\n" +
+	"\x03pod\x18\x02 \x01(\tR\x03pod\x12\x10\n" +
+	"\x03why\x18\x03 \x01(\tR\x03why\x12\x1a\n" +
+	"\buntested\x18\x04 \x01(\bR\buntested\x12\x14\n" +
+	"\x05stuck\x18\x05 \x01(\bR\x05stuck\x12\x16\n" +
+	"\x06issuer\x18\x06 \x01(\fR\x06issuer\x12\x18\n" +
+	"\afailure\x18\a \x01(\tR\afailure\x12:\n" +
+	"\vfailing_for\x18\b \x01(\v2\x19.google.protobuf.DurationR\n" +
+	"failingFor\"\xdc\x01\n" +
 	"\x10ReportedConsumer\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x10\n" +
 	"\x03pod\x18\x02 \x01(\tR\x03pod\x12\x1e\n" +
@@ -9807,7 +10139,8 @@ const file_chancery_proto_rawDesc = "" +
 	"\aissuers\x18\x04 \x03(\fR\aissuers\x12\x1c\n" +
 	"\tconnected\x18\x05 \x01(\bR\tconnected\x12\x10\n" +
 	"\x03why\x18\x06 \x01(\tR\x03why\x12\x1a\n" +
-	"\bverifier\x18\a \x01(\tR\bverifier\"\x86\x01\n" +
+	"\bverifier\x18\a \x01(\tR\bverifier\x12\x1c\n" +
+	"\tassurance\x18\b \x01(\tR\tassurance\"\x86\x01\n" +
 	"\n" +
 	"HeldIssuer\x12\x16\n" +
 	"\x06issuer\x18\x01 \x01(\fR\x06issuer\x120\n" +
@@ -9819,10 +10152,15 @@ const file_chancery_proto_rawDesc = "" +
 	"\n" +
 	"generation\x18\x02 \x01(\x04R\n" +
 	"generation\x12\x10\n" +
-	"\x03why\x18\x03 \x01(\tR\x03why\"V\n" +
+	"\x03why\x18\x03 \x01(\tR\x03why\"\xa6\x01\n" +
 	"\aReissue\x12\x18\n" +
 	"\aissuers\x18\x01 \x03(\fR\aissuers\x121\n" +
-	"\x06within\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x06within\"\x89\x06\n" +
+	"\x06within\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x06within\x12\x18\n" +
+	"\apartial\x18\x03 \x01(\bR\apartial\x12\x14\n" +
+	"\x05share\x18\x04 \x01(\rR\x05share\x12\x1e\n" +
+	"\n" +
+	"namespaces\x18\x05 \x03(\tR\n" +
+	"namespaces\"\x89\x06\n" +
 	"\vSyncRequest\x12\"\n" +
 	"\facknowledged\x18\x01 \x01(\x04R\facknowledged\x12\x18\n" +
 	"\arefused\x18\x02 \x01(\tR\arefused\x12/\n" +
@@ -9856,13 +10194,16 @@ const file_chancery_proto_rawDesc = "" +
 	"\bNodePods\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12(\n" +
 	"\x04pods\x18\x02 \x03(\v2\x14.chancery.v1.NodePodR\x04pods\x12\x14\n" +
-	"\x05error\x18\x03 \x01(\tR\x05error\"\xeb\x01\n" +
+	"\x05error\x18\x03 \x01(\tR\x05error\"\xb7\x02\n" +
 	"\aNodePod\x12\x10\n" +
 	"\x03uid\x18\x01 \x01(\tR\x03uid\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x12\n" +
 	"\x04name\x18\x03 \x01(\tR\x04name\x12'\n" +
 	"\x0fservice_account\x18\x04 \x01(\tR\x0eserviceAccount\x128\n" +
-	"\x06labels\x18\x05 \x03(\v2 .chancery.v1.NodePod.LabelsEntryR\x06labels\x1a9\n" +
+	"\x06labels\x18\x05 \x03(\v2 .chancery.v1.NodePod.LabelsEntryR\x06labels\x12\x14\n" +
+	"\x05probe\x18\x06 \x01(\tR\x05probe\x12\x0e\n" +
+	"\x02ip\x18\a \x01(\tR\x02ip\x12$\n" +
+	"\x0ekeys_in_memory\x18\b \x01(\tR\fkeysInMemory\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xde\x03\n" +
@@ -10006,7 +10347,7 @@ const file_chancery_proto_rawDesc = "" +
 	"\x06effect\x18\b \x01(\tR\x06effect\"a\n" +
 	"\fIssueRequest\x12;\n" +
 	"\brequests\x18\x01 \x03(\v2\x1f.chancery.v1.CertificateRequestR\brequests\x12\x14\n" +
-	"\x05agent\x18\x02 \x01(\fR\x05agent\"\x97\x02\n" +
+	"\x05agent\x18\x02 \x01(\fR\x05agent\"\xd6\x02\n" +
 	"\x12CertificateRequest\x12\x10\n" +
 	"\x03csr\x18\x01 \x01(\fR\x03csr\x12\x1b\n" +
 	"\tspiffe_id\x18\x02 \x01(\tR\bspiffeId\x125\n" +
@@ -10014,7 +10355,9 @@ const file_chancery_proto_rawDesc = "" +
 	"\x0ereplaces_until\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\rreplacesUntil\x12\x17\n" +
 	"\apod_uid\x18\x05 \x01(\tR\x06podUid\x12\"\n" +
 	"\fregistration\x18\x06 \x01(\tR\fregistration\x12\x1b\n" +
-	"\tkey_types\x18\a \x03(\tR\bkeyTypes\"\xcd\x01\n" +
+	"\tkey_types\x18\a \x03(\tR\bkeyTypes\x12\x14\n" +
+	"\x05trial\x18\b \x01(\bR\x05trial\x12'\n" +
+	"\x0freplaces_issuer\x18\t \x01(\fR\x0ereplacesIssuer\"\xcd\x01\n" +
 	"\rIssueResponse\x12-\n" +
 	"\aresults\x18\x01 \x03(\v2\x13.chancery.v1.ResultR\aresults\x12+\n" +
 	"\x06bundle\x18\x02 \x01(\v2\x13.chancery.v1.BundleR\x06bundle\x12 \n" +
@@ -10030,11 +10373,12 @@ const file_chancery_proto_rawDesc = "" +
 	"\amessage\x18\x03 \x01(\tR\amessage\x12:\n" +
 	"\vretry_after\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\n" +
 	"retryAfter\x12\x19\n" +
-	"\bkey_type\x18\x05 \x01(\tR\akeyType\"y\n" +
+	"\bkey_type\x18\x05 \x01(\tR\akeyType\"\x8f\x01\n" +
 	"\vCertificate\x12\x1b\n" +
 	"\tspiffe_id\x18\x01 \x01(\tR\bspiffeId\x12\x14\n" +
 	"\x05chain\x18\x02 \x03(\fR\x05chain\x127\n" +
-	"\tnot_after\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\bnotAfter\"\xdf\x01\n" +
+	"\tnot_after\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\bnotAfter\x12\x14\n" +
+	"\x05trial\x18\x04 \x01(\bR\x05trial\"\xdf\x01\n" +
 	"\x06Bundle\x12!\n" +
 	"\ftrust_domain\x18\x01 \x01(\tR\vtrustDomain\x12\x1e\n" +
 	"\n" +
@@ -10066,7 +10410,7 @@ const file_chancery_proto_rawDesc = "" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1d\n" +
 	"\n" +
 	"spiffe_ids\x18\x02 \x03(\tR\tspiffeIds\x12\x18\n" +
-	"\aunknown\x18\x03 \x01(\bR\aunknown\"\xa8\x02\n" +
+	"\aunknown\x18\x03 \x01(\bR\aunknown\"\xbe\x02\n" +
 	"\x14StartRotationRequest\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x1b\n" +
@@ -10078,8 +10422,9 @@ const file_chancery_proto_rawDesc = "" +
 	"\bdeadline\x18\x06 \x01(\v2\x19.google.protobuf.DurationR\bdeadline\x12\x19\n" +
 	"\bnew_root\x18\n" +
 	" \x01(\tR\anewRoot\x120\n" +
-	"\x14new_root_certificate\x18\v \x01(\fR\x12newRootCertificateB\b\n" +
-	"\x06_share\"\xb8\x01\n" +
+	"\x14new_root_certificate\x18\v \x01(\fR\x12newRootCertificate\x12\x14\n" +
+	"\x05force\x18\f \x01(\bR\x05forceB\b\n" +
+	"\x06_share\"\xd0\x01\n" +
 	"\x14PlanRotationResponse\x12\x19\n" +
 	"\bnew_root\x18\n" +
 	" \x01(\tR\anewRoot\x121\n" +
@@ -10087,14 +10432,15 @@ const file_chancery_proto_rawDesc = "" +
 	"\x05notes\x18\x02 \x03(\tR\x05notes\x12\x1b\n" +
 	"\tfrom_root\x18\x03 \x01(\tR\bfromRoot\x12\x1f\n" +
 	"\vfrom_issuer\x18\x04 \x01(\tR\n" +
-	"fromIssuer\"\xb5\x01\n" +
+	"fromIssuer\x12\x16\n" +
+	"\x06breaks\x18\v \x03(\tR\x06breaks\"\xb5\x01\n" +
 	"\fPlannedPhase\x12\x14\n" +
 	"\x05phase\x18\x01 \x01(\tR\x05phase\x12\x12\n" +
 	"\x04does\x18\x02 \x01(\tR\x04does\x12\x1b\n" +
 	"\twaits_for\x18\x03 \x03(\tR\bwaitsFor\x12/\n" +
 	"\x05least\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\x05least\x12-\n" +
 	"\x04most\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\x04most\"\x14\n" +
-	"\x12GetRotationRequest\"\xf5\x01\n" +
+	"\x12GetRotationRequest\"\x9e\x02\n" +
 	"\x15ChangeRotationRequest\x12\x16\n" +
 	"\x06change\x18\x01 \x01(\tR\x06change\x12\x12\n" +
 	"\x04gate\x18\x02 \x01(\tR\x04gate\x12\x18\n" +
@@ -10104,8 +10450,9 @@ const file_chancery_proto_rawDesc = "" +
 	"\n" +
 	"namespaces\x18\x06 \x03(\tR\n" +
 	"namespaces\x125\n" +
-	"\bdeadline\x18\a \x01(\v2\x19.google.protobuf.DurationR\bdeadlineB\b\n" +
-	"\x06_share\"\xa1\x02\n" +
+	"\bdeadline\x18\a \x01(\v2\x19.google.protobuf.DurationR\bdeadline\x12'\n" +
+	"\x0fignore_failures\x18\b \x01(\bR\x0eignoreFailuresB\b\n" +
+	"\x06_share\"\xc1\x03\n" +
 	"\x0eRotationStatus\x121\n" +
 	"\brotation\x18\x01 \x01(\v2\x15.chancery.v1.RotationR\brotation\x12)\n" +
 	"\x04past\x18\x02 \x03(\v2\x15.chancery.v1.RotationR\x04past\x12.\n" +
@@ -10113,12 +10460,17 @@ const file_chancery_proto_rawDesc = "" +
 	"\aversion\x18\x04 \x01(\x04R\aversion\x12!\n" +
 	"\ftrust_domain\x18\x05 \x01(\tR\vtrustDomain\x12.\n" +
 	"\x06former\x18\x06 \x03(\v2\x16.chancery.v1.FormerUseR\x06former\x12\x14\n" +
-	"\x05notes\x18\x14 \x03(\tR\x05notes\"_\n" +
+	"\x05notes\x18\x14 \x03(\tR\x05notes\x124\n" +
+	"\x04undo\x18\x15 \x01(\v2 .chancery.v1.RotationStatus.UndoR\x04undo\x1ah\n" +
+	"\x04Undo\x12\x1a\n" +
+	"\brotation\x18\x01 \x01(\tR\brotation\x12\x12\n" +
+	"\x04root\x18\x02 \x01(\tR\x04root\x120\n" +
+	"\x05until\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x05until\"_\n" +
 	"\tFormerUse\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x10\n" +
 	"\x03who\x18\x02 \x01(\tR\x03who\x12\x16\n" +
 	"\x06detail\x18\x03 \x01(\tR\x06detail\x12\x14\n" +
-	"\x05count\x18\x04 \x01(\x04R\x05count\"\xfc\a\n" +
+	"\x05count\x18\x04 \x01(\x04R\x05count\"\xa3\b\n" +
 	"\bRotation\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x16\n" +
@@ -10134,7 +10486,8 @@ const file_chancery_proto_rawDesc = "" +
 	" \x01(\tR\x05phase\x120\n" +
 	"\x05since\x18\v \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x122\n" +
 	"\x06paused\x18\f \x01(\v2\x1a.google.protobuf.TimestampR\x06paused\x12\x1b\n" +
-	"\tpaused_by\x18\r \x01(\tR\bpausedBy\x12\x12\n" +
+	"\tpaused_by\x18\r \x01(\tR\bpausedBy\x12%\n" +
+	"\x0epaused_because\x18) \x01(\tR\rpausedBecause\x12\x12\n" +
 	"\x04back\x18\x0e \x01(\bR\x04back\x120\n" +
 	"\x05ended\x18\x0f \x01(\v2\x1a.google.protobuf.TimestampR\x05ended\x12\x18\n" +
 	"\aoutcome\x18\x10 \x01(\tR\aoutcome\x12'\n" +
@@ -10631,351 +10984,357 @@ func file_chancery_proto_rawDescGZIP() []byte {
 	return file_chancery_proto_rawDescData
 }
 
-var file_chancery_proto_msgTypes = make([]protoimpl.MessageInfo, 126)
+var file_chancery_proto_msgTypes = make([]protoimpl.MessageInfo, 128)
 var file_chancery_proto_goTypes = []any{
 	(*GetBundleRequest)(nil),                 // 0: chancery.v1.GetBundleRequest
 	(*SignedBundle)(nil),                     // 1: chancery.v1.SignedBundle
 	(*ConsumersState)(nil),                   // 2: chancery.v1.ConsumersState
-	(*ReportedConsumer)(nil),                 // 3: chancery.v1.ReportedConsumer
-	(*HeldIssuer)(nil),                       // 4: chancery.v1.HeldIssuer
-	(*LaggingConsumer)(nil),                  // 5: chancery.v1.LaggingConsumer
-	(*Reissue)(nil),                          // 6: chancery.v1.Reissue
-	(*SyncRequest)(nil),                      // 7: chancery.v1.SyncRequest
-	(*AgentQuery)(nil),                       // 8: chancery.v1.AgentQuery
-	(*AgentAnswer)(nil),                      // 9: chancery.v1.AgentAnswer
-	(*NodePods)(nil),                         // 10: chancery.v1.NodePods
-	(*NodePod)(nil),                          // 11: chancery.v1.NodePod
-	(*PolicyWorkload)(nil),                   // 12: chancery.v1.PolicyWorkload
-	(*PolicyReading)(nil),                    // 13: chancery.v1.PolicyReading
-	(*PolicyRejection)(nil),                  // 14: chancery.v1.PolicyRejection
-	(*PolicySet)(nil),                        // 15: chancery.v1.PolicySet
-	(*DocumentMark)(nil),                     // 16: chancery.v1.DocumentMark
-	(*ServedSvid)(nil),                       // 17: chancery.v1.ServedSvid
-	(*SyncUpdate)(nil),                       // 18: chancery.v1.SyncUpdate
-	(*PodNames)(nil),                         // 19: chancery.v1.PodNames
-	(*MeshInterest)(nil),                     // 20: chancery.v1.MeshInterest
-	(*MeshChange)(nil),                       // 21: chancery.v1.MeshChange
-	(*GetExternalServicesRequest)(nil),       // 22: chancery.v1.GetExternalServicesRequest
-	(*GetExternalServicesResponse)(nil),      // 23: chancery.v1.GetExternalServicesResponse
-	(*ExplainRouteRequest)(nil),              // 24: chancery.v1.ExplainRouteRequest
-	(*ExplainRouteResponse)(nil),             // 25: chancery.v1.ExplainRouteResponse
-	(*RouteHop)(nil),                         // 26: chancery.v1.RouteHop
-	(*GetMeshStatusRequest)(nil),             // 27: chancery.v1.GetMeshStatusRequest
-	(*GetMeshStatusResponse)(nil),            // 28: chancery.v1.GetMeshStatusResponse
-	(*InvalidMeshObject)(nil),                // 29: chancery.v1.InvalidMeshObject
-	(*IssueRequest)(nil),                     // 30: chancery.v1.IssueRequest
-	(*CertificateRequest)(nil),               // 31: chancery.v1.CertificateRequest
-	(*IssueResponse)(nil),                    // 32: chancery.v1.IssueResponse
-	(*Result)(nil),                           // 33: chancery.v1.Result
-	(*Refusal)(nil),                          // 34: chancery.v1.Refusal
-	(*Certificate)(nil),                      // 35: chancery.v1.Certificate
-	(*Bundle)(nil),                           // 36: chancery.v1.Bundle
-	(*DomainRoots)(nil),                      // 37: chancery.v1.DomainRoots
-	(*Federation)(nil),                       // 38: chancery.v1.Federation
-	(*ForeignBundle)(nil),                    // 39: chancery.v1.ForeignBundle
-	(*SignedFederation)(nil),                 // 40: chancery.v1.SignedFederation
-	(*ServiceIdentities)(nil),                // 41: chancery.v1.ServiceIdentities
-	(*StartRotationRequest)(nil),             // 42: chancery.v1.StartRotationRequest
-	(*PlanRotationResponse)(nil),             // 43: chancery.v1.PlanRotationResponse
-	(*PlannedPhase)(nil),                     // 44: chancery.v1.PlannedPhase
-	(*GetRotationRequest)(nil),               // 45: chancery.v1.GetRotationRequest
-	(*ChangeRotationRequest)(nil),            // 46: chancery.v1.ChangeRotationRequest
-	(*RotationStatus)(nil),                   // 47: chancery.v1.RotationStatus
-	(*FormerUse)(nil),                        // 48: chancery.v1.FormerUse
-	(*Rotation)(nil),                         // 49: chancery.v1.Rotation
-	(*Gate)(nil),                             // 50: chancery.v1.Gate
-	(*RotationOverride)(nil),                 // 51: chancery.v1.RotationOverride
-	(*ListReplicasRequest)(nil),              // 52: chancery.v1.ListReplicasRequest
-	(*ListReplicasResponse)(nil),             // 53: chancery.v1.ListReplicasResponse
-	(*Replica)(nil),                          // 54: chancery.v1.Replica
-	(*ForgetReplicaRequest)(nil),             // 55: chancery.v1.ForgetReplicaRequest
-	(*ForgetReplicaResponse)(nil),            // 56: chancery.v1.ForgetReplicaResponse
-	(*ResealStateRequest)(nil),               // 57: chancery.v1.ResealStateRequest
-	(*ResealStateResponse)(nil),              // 58: chancery.v1.ResealStateResponse
-	(*ExportStateRequest)(nil),               // 59: chancery.v1.ExportStateRequest
-	(*ExportStateResponse)(nil),              // 60: chancery.v1.ExportStateResponse
-	(*Predicate)(nil),                        // 61: chancery.v1.Predicate
-	(*RevokeRequest)(nil),                    // 62: chancery.v1.RevokeRequest
-	(*RevokeResponse)(nil),                   // 63: chancery.v1.RevokeResponse
-	(*PublishedCRLs)(nil),                    // 64: chancery.v1.PublishedCRLs
-	(*RevokedCertificate)(nil),               // 65: chancery.v1.RevokedCertificate
-	(*RestoreRequest)(nil),                   // 66: chancery.v1.RestoreRequest
-	(*RestoreResponse)(nil),                  // 67: chancery.v1.RestoreResponse
-	(*ListRevocationsRequest)(nil),           // 68: chancery.v1.ListRevocationsRequest
-	(*ListRevocationsResponse)(nil),          // 69: chancery.v1.ListRevocationsResponse
-	(*Revocation)(nil),                       // 70: chancery.v1.Revocation
-	(*ListServedRequest)(nil),                // 71: chancery.v1.ListServedRequest
-	(*ListServedResponse)(nil),               // 72: chancery.v1.ListServedResponse
-	(*ServedByAgent)(nil),                    // 73: chancery.v1.ServedByAgent
-	(*RequestIssuerRequest)(nil),             // 74: chancery.v1.RequestIssuerRequest
-	(*RequestIssuerResponse)(nil),            // 75: chancery.v1.RequestIssuerResponse
-	(*ImportIssuerRequest)(nil),              // 76: chancery.v1.ImportIssuerRequest
-	(*ImportIssuerResponse)(nil),             // 77: chancery.v1.ImportIssuerResponse
-	(*GetAuthoritiesRequest)(nil),            // 78: chancery.v1.GetAuthoritiesRequest
-	(*GetAuthoritiesResponse)(nil),           // 79: chancery.v1.GetAuthoritiesResponse
-	(*DomainAuthorities)(nil),                // 80: chancery.v1.DomainAuthorities
-	(*Authority)(nil),                        // 81: chancery.v1.Authority
-	(*Capacity)(nil),                         // 82: chancery.v1.Capacity
-	(*GetStatusRequest)(nil),                 // 83: chancery.v1.GetStatusRequest
-	(*GetStatusResponse)(nil),                // 84: chancery.v1.GetStatusResponse
-	(*ListTrustRequest)(nil),                 // 85: chancery.v1.ListTrustRequest
-	(*ListTrustResponse)(nil),                // 86: chancery.v1.ListTrustResponse
-	(*TrustedDomain)(nil),                    // 87: chancery.v1.TrustedDomain
-	(*Relationship)(nil),                     // 88: chancery.v1.Relationship
-	(*ImportTrustRequest)(nil),               // 89: chancery.v1.ImportTrustRequest
-	(*ImportTrustResponse)(nil),              // 90: chancery.v1.ImportTrustResponse
-	(*RefreshTrustRequest)(nil),              // 91: chancery.v1.RefreshTrustRequest
-	(*RefreshTrustResponse)(nil),             // 92: chancery.v1.RefreshTrustResponse
-	(*ShowNamingRequest)(nil),                // 93: chancery.v1.ShowNamingRequest
-	(*ShowNamingResponse)(nil),               // 94: chancery.v1.ShowNamingResponse
-	(*NamedService)(nil),                     // 95: chancery.v1.NamedService
-	(*NamedIdentity)(nil),                    // 96: chancery.v1.NamedIdentity
-	(*ListPoliciesRequest)(nil),              // 97: chancery.v1.ListPoliciesRequest
-	(*ListPoliciesResponse)(nil),             // 98: chancery.v1.ListPoliciesResponse
-	(*WorkloadCohorts)(nil),                  // 99: chancery.v1.WorkloadCohorts
-	(*PolicyStatus)(nil),                     // 100: chancery.v1.PolicyStatus
-	(*ExportPoliciesRequest)(nil),            // 101: chancery.v1.ExportPoliciesRequest
-	(*WorkloadQuery)(nil),                    // 102: chancery.v1.WorkloadQuery
-	(*WorkloadSummary)(nil),                  // 103: chancery.v1.WorkloadSummary
-	(*WorkloadCoverage)(nil),                 // 104: chancery.v1.WorkloadCoverage
-	(*ExportPoliciesResponse)(nil),           // 105: chancery.v1.ExportPoliciesResponse
-	nil,                                      // 106: chancery.v1.NodePod.LabelsEntry
-	nil,                                      // 107: chancery.v1.PolicyWorkload.LabelsEntry
-	(*PodNames_Pod)(nil),                     // 108: chancery.v1.PodNames.Pod
-	(*GetStatusResponse_Policies)(nil),       // 109: chancery.v1.GetStatusResponse.Policies
-	(*GetStatusResponse_Federated)(nil),      // 110: chancery.v1.GetStatusResponse.Federated
-	(*GetStatusResponse_BundleEndpoint)(nil), // 111: chancery.v1.GetStatusResponse.BundleEndpoint
-	(*GetStatusResponse_Document)(nil),       // 112: chancery.v1.GetStatusResponse.Document
-	(*GetStatusResponse_Log)(nil),            // 113: chancery.v1.GetStatusResponse.Log
-	(*GetStatusResponse_Store)(nil),          // 114: chancery.v1.GetStatusResponse.Store
-	(*GetStatusResponse_Certificate)(nil),    // 115: chancery.v1.GetStatusResponse.Certificate
-	(*GetStatusResponse_Key)(nil),            // 116: chancery.v1.GetStatusResponse.Key
-	(*GetStatusResponse_Outcome)(nil),        // 117: chancery.v1.GetStatusResponse.Outcome
-	(*GetStatusResponse_Disk)(nil),           // 118: chancery.v1.GetStatusResponse.Disk
-	(*GetStatusResponse_AuditLog)(nil),       // 119: chancery.v1.GetStatusResponse.AuditLog
-	(*GetStatusResponse_IssuanceLog)(nil),    // 120: chancery.v1.GetStatusResponse.IssuanceLog
-	(*GetStatusResponse_Crls)(nil),           // 121: chancery.v1.GetStatusResponse.Crls
-	(*GetStatusResponse_Cluster)(nil),        // 122: chancery.v1.GetStatusResponse.Cluster
-	(*GetStatusResponse_Problem)(nil),        // 123: chancery.v1.GetStatusResponse.Problem
-	(*WorkloadCohorts_Cohort)(nil),           // 124: chancery.v1.WorkloadCohorts.Cohort
-	nil,                                      // 125: chancery.v1.WorkloadSummary.UnenforcedEntry
-	(*timestamppb.Timestamp)(nil),            // 126: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),              // 127: google.protobuf.Duration
-	(*MachineRegistrations)(nil),             // 128: chancery.v1.MachineRegistrations
-	(*SignedJWTBundles)(nil),                 // 129: chancery.v1.SignedJWTBundles
+	(*ReportedProgram)(nil),                  // 3: chancery.v1.ReportedProgram
+	(*ReportedConsumer)(nil),                 // 4: chancery.v1.ReportedConsumer
+	(*HeldIssuer)(nil),                       // 5: chancery.v1.HeldIssuer
+	(*LaggingConsumer)(nil),                  // 6: chancery.v1.LaggingConsumer
+	(*Reissue)(nil),                          // 7: chancery.v1.Reissue
+	(*SyncRequest)(nil),                      // 8: chancery.v1.SyncRequest
+	(*AgentQuery)(nil),                       // 9: chancery.v1.AgentQuery
+	(*AgentAnswer)(nil),                      // 10: chancery.v1.AgentAnswer
+	(*NodePods)(nil),                         // 11: chancery.v1.NodePods
+	(*NodePod)(nil),                          // 12: chancery.v1.NodePod
+	(*PolicyWorkload)(nil),                   // 13: chancery.v1.PolicyWorkload
+	(*PolicyReading)(nil),                    // 14: chancery.v1.PolicyReading
+	(*PolicyRejection)(nil),                  // 15: chancery.v1.PolicyRejection
+	(*PolicySet)(nil),                        // 16: chancery.v1.PolicySet
+	(*DocumentMark)(nil),                     // 17: chancery.v1.DocumentMark
+	(*ServedSvid)(nil),                       // 18: chancery.v1.ServedSvid
+	(*SyncUpdate)(nil),                       // 19: chancery.v1.SyncUpdate
+	(*PodNames)(nil),                         // 20: chancery.v1.PodNames
+	(*MeshInterest)(nil),                     // 21: chancery.v1.MeshInterest
+	(*MeshChange)(nil),                       // 22: chancery.v1.MeshChange
+	(*GetExternalServicesRequest)(nil),       // 23: chancery.v1.GetExternalServicesRequest
+	(*GetExternalServicesResponse)(nil),      // 24: chancery.v1.GetExternalServicesResponse
+	(*ExplainRouteRequest)(nil),              // 25: chancery.v1.ExplainRouteRequest
+	(*ExplainRouteResponse)(nil),             // 26: chancery.v1.ExplainRouteResponse
+	(*RouteHop)(nil),                         // 27: chancery.v1.RouteHop
+	(*GetMeshStatusRequest)(nil),             // 28: chancery.v1.GetMeshStatusRequest
+	(*GetMeshStatusResponse)(nil),            // 29: chancery.v1.GetMeshStatusResponse
+	(*InvalidMeshObject)(nil),                // 30: chancery.v1.InvalidMeshObject
+	(*IssueRequest)(nil),                     // 31: chancery.v1.IssueRequest
+	(*CertificateRequest)(nil),               // 32: chancery.v1.CertificateRequest
+	(*IssueResponse)(nil),                    // 33: chancery.v1.IssueResponse
+	(*Result)(nil),                           // 34: chancery.v1.Result
+	(*Refusal)(nil),                          // 35: chancery.v1.Refusal
+	(*Certificate)(nil),                      // 36: chancery.v1.Certificate
+	(*Bundle)(nil),                           // 37: chancery.v1.Bundle
+	(*DomainRoots)(nil),                      // 38: chancery.v1.DomainRoots
+	(*Federation)(nil),                       // 39: chancery.v1.Federation
+	(*ForeignBundle)(nil),                    // 40: chancery.v1.ForeignBundle
+	(*SignedFederation)(nil),                 // 41: chancery.v1.SignedFederation
+	(*ServiceIdentities)(nil),                // 42: chancery.v1.ServiceIdentities
+	(*StartRotationRequest)(nil),             // 43: chancery.v1.StartRotationRequest
+	(*PlanRotationResponse)(nil),             // 44: chancery.v1.PlanRotationResponse
+	(*PlannedPhase)(nil),                     // 45: chancery.v1.PlannedPhase
+	(*GetRotationRequest)(nil),               // 46: chancery.v1.GetRotationRequest
+	(*ChangeRotationRequest)(nil),            // 47: chancery.v1.ChangeRotationRequest
+	(*RotationStatus)(nil),                   // 48: chancery.v1.RotationStatus
+	(*FormerUse)(nil),                        // 49: chancery.v1.FormerUse
+	(*Rotation)(nil),                         // 50: chancery.v1.Rotation
+	(*Gate)(nil),                             // 51: chancery.v1.Gate
+	(*RotationOverride)(nil),                 // 52: chancery.v1.RotationOverride
+	(*ListReplicasRequest)(nil),              // 53: chancery.v1.ListReplicasRequest
+	(*ListReplicasResponse)(nil),             // 54: chancery.v1.ListReplicasResponse
+	(*Replica)(nil),                          // 55: chancery.v1.Replica
+	(*ForgetReplicaRequest)(nil),             // 56: chancery.v1.ForgetReplicaRequest
+	(*ForgetReplicaResponse)(nil),            // 57: chancery.v1.ForgetReplicaResponse
+	(*ResealStateRequest)(nil),               // 58: chancery.v1.ResealStateRequest
+	(*ResealStateResponse)(nil),              // 59: chancery.v1.ResealStateResponse
+	(*ExportStateRequest)(nil),               // 60: chancery.v1.ExportStateRequest
+	(*ExportStateResponse)(nil),              // 61: chancery.v1.ExportStateResponse
+	(*Predicate)(nil),                        // 62: chancery.v1.Predicate
+	(*RevokeRequest)(nil),                    // 63: chancery.v1.RevokeRequest
+	(*RevokeResponse)(nil),                   // 64: chancery.v1.RevokeResponse
+	(*PublishedCRLs)(nil),                    // 65: chancery.v1.PublishedCRLs
+	(*RevokedCertificate)(nil),               // 66: chancery.v1.RevokedCertificate
+	(*RestoreRequest)(nil),                   // 67: chancery.v1.RestoreRequest
+	(*RestoreResponse)(nil),                  // 68: chancery.v1.RestoreResponse
+	(*ListRevocationsRequest)(nil),           // 69: chancery.v1.ListRevocationsRequest
+	(*ListRevocationsResponse)(nil),          // 70: chancery.v1.ListRevocationsResponse
+	(*Revocation)(nil),                       // 71: chancery.v1.Revocation
+	(*ListServedRequest)(nil),                // 72: chancery.v1.ListServedRequest
+	(*ListServedResponse)(nil),               // 73: chancery.v1.ListServedResponse
+	(*ServedByAgent)(nil),                    // 74: chancery.v1.ServedByAgent
+	(*RequestIssuerRequest)(nil),             // 75: chancery.v1.RequestIssuerRequest
+	(*RequestIssuerResponse)(nil),            // 76: chancery.v1.RequestIssuerResponse
+	(*ImportIssuerRequest)(nil),              // 77: chancery.v1.ImportIssuerRequest
+	(*ImportIssuerResponse)(nil),             // 78: chancery.v1.ImportIssuerResponse
+	(*GetAuthoritiesRequest)(nil),            // 79: chancery.v1.GetAuthoritiesRequest
+	(*GetAuthoritiesResponse)(nil),           // 80: chancery.v1.GetAuthoritiesResponse
+	(*DomainAuthorities)(nil),                // 81: chancery.v1.DomainAuthorities
+	(*Authority)(nil),                        // 82: chancery.v1.Authority
+	(*Capacity)(nil),                         // 83: chancery.v1.Capacity
+	(*GetStatusRequest)(nil),                 // 84: chancery.v1.GetStatusRequest
+	(*GetStatusResponse)(nil),                // 85: chancery.v1.GetStatusResponse
+	(*ListTrustRequest)(nil),                 // 86: chancery.v1.ListTrustRequest
+	(*ListTrustResponse)(nil),                // 87: chancery.v1.ListTrustResponse
+	(*TrustedDomain)(nil),                    // 88: chancery.v1.TrustedDomain
+	(*Relationship)(nil),                     // 89: chancery.v1.Relationship
+	(*ImportTrustRequest)(nil),               // 90: chancery.v1.ImportTrustRequest
+	(*ImportTrustResponse)(nil),              // 91: chancery.v1.ImportTrustResponse
+	(*RefreshTrustRequest)(nil),              // 92: chancery.v1.RefreshTrustRequest
+	(*RefreshTrustResponse)(nil),             // 93: chancery.v1.RefreshTrustResponse
+	(*ShowNamingRequest)(nil),                // 94: chancery.v1.ShowNamingRequest
+	(*ShowNamingResponse)(nil),               // 95: chancery.v1.ShowNamingResponse
+	(*NamedService)(nil),                     // 96: chancery.v1.NamedService
+	(*NamedIdentity)(nil),                    // 97: chancery.v1.NamedIdentity
+	(*ListPoliciesRequest)(nil),              // 98: chancery.v1.ListPoliciesRequest
+	(*ListPoliciesResponse)(nil),             // 99: chancery.v1.ListPoliciesResponse
+	(*WorkloadCohorts)(nil),                  // 100: chancery.v1.WorkloadCohorts
+	(*PolicyStatus)(nil),                     // 101: chancery.v1.PolicyStatus
+	(*ExportPoliciesRequest)(nil),            // 102: chancery.v1.ExportPoliciesRequest
+	(*WorkloadQuery)(nil),                    // 103: chancery.v1.WorkloadQuery
+	(*WorkloadSummary)(nil),                  // 104: chancery.v1.WorkloadSummary
+	(*WorkloadCoverage)(nil),                 // 105: chancery.v1.WorkloadCoverage
+	(*ExportPoliciesResponse)(nil),           // 106: chancery.v1.ExportPoliciesResponse
+	nil,                                      // 107: chancery.v1.NodePod.LabelsEntry
+	nil,                                      // 108: chancery.v1.PolicyWorkload.LabelsEntry
+	(*PodNames_Pod)(nil),                     // 109: chancery.v1.PodNames.Pod
+	(*RotationStatus_Undo)(nil),              // 110: chancery.v1.RotationStatus.Undo
+	(*GetStatusResponse_Policies)(nil),       // 111: chancery.v1.GetStatusResponse.Policies
+	(*GetStatusResponse_Federated)(nil),      // 112: chancery.v1.GetStatusResponse.Federated
+	(*GetStatusResponse_BundleEndpoint)(nil), // 113: chancery.v1.GetStatusResponse.BundleEndpoint
+	(*GetStatusResponse_Document)(nil),       // 114: chancery.v1.GetStatusResponse.Document
+	(*GetStatusResponse_Log)(nil),            // 115: chancery.v1.GetStatusResponse.Log
+	(*GetStatusResponse_Store)(nil),          // 116: chancery.v1.GetStatusResponse.Store
+	(*GetStatusResponse_Certificate)(nil),    // 117: chancery.v1.GetStatusResponse.Certificate
+	(*GetStatusResponse_Key)(nil),            // 118: chancery.v1.GetStatusResponse.Key
+	(*GetStatusResponse_Outcome)(nil),        // 119: chancery.v1.GetStatusResponse.Outcome
+	(*GetStatusResponse_Disk)(nil),           // 120: chancery.v1.GetStatusResponse.Disk
+	(*GetStatusResponse_AuditLog)(nil),       // 121: chancery.v1.GetStatusResponse.AuditLog
+	(*GetStatusResponse_IssuanceLog)(nil),    // 122: chancery.v1.GetStatusResponse.IssuanceLog
+	(*GetStatusResponse_Crls)(nil),           // 123: chancery.v1.GetStatusResponse.Crls
+	(*GetStatusResponse_Cluster)(nil),        // 124: chancery.v1.GetStatusResponse.Cluster
+	(*GetStatusResponse_Problem)(nil),        // 125: chancery.v1.GetStatusResponse.Problem
+	(*WorkloadCohorts_Cohort)(nil),           // 126: chancery.v1.WorkloadCohorts.Cohort
+	nil,                                      // 127: chancery.v1.WorkloadSummary.UnenforcedEntry
+	(*timestamppb.Timestamp)(nil),            // 128: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),              // 129: google.protobuf.Duration
+	(*MachineRegistrations)(nil),             // 130: chancery.v1.MachineRegistrations
+	(*SignedJWTBundles)(nil),                 // 131: chancery.v1.SignedJWTBundles
 }
 var file_chancery_proto_depIdxs = []int32{
-	126, // 0: chancery.v1.ConsumersState.until:type_name -> google.protobuf.Timestamp
-	4,   // 1: chancery.v1.ConsumersState.held:type_name -> chancery.v1.HeldIssuer
-	5,   // 2: chancery.v1.ConsumersState.lagging:type_name -> chancery.v1.LaggingConsumer
-	3,   // 3: chancery.v1.ConsumersState.details:type_name -> chancery.v1.ReportedConsumer
-	126, // 4: chancery.v1.HeldIssuer.until:type_name -> google.protobuf.Timestamp
-	127, // 5: chancery.v1.Reissue.within:type_name -> google.protobuf.Duration
-	17,  // 6: chancery.v1.SyncRequest.served:type_name -> chancery.v1.ServedSvid
-	16,  // 7: chancery.v1.SyncRequest.document_mark:type_name -> chancery.v1.DocumentMark
-	2,   // 8: chancery.v1.SyncRequest.consumers:type_name -> chancery.v1.ConsumersState
-	12,  // 9: chancery.v1.SyncRequest.workloads:type_name -> chancery.v1.PolicyWorkload
-	9,   // 10: chancery.v1.SyncRequest.answers:type_name -> chancery.v1.AgentAnswer
-	20,  // 11: chancery.v1.SyncRequest.mesh_interest:type_name -> chancery.v1.MeshInterest
-	82,  // 12: chancery.v1.SyncRequest.near_limits:type_name -> chancery.v1.Capacity
-	11,  // 13: chancery.v1.NodePods.pods:type_name -> chancery.v1.NodePod
-	106, // 14: chancery.v1.NodePod.labels:type_name -> chancery.v1.NodePod.LabelsEntry
-	107, // 15: chancery.v1.PolicyWorkload.labels:type_name -> chancery.v1.PolicyWorkload.LabelsEntry
-	14,  // 16: chancery.v1.PolicyWorkload.rejections:type_name -> chancery.v1.PolicyRejection
-	13,  // 17: chancery.v1.PolicyWorkload.newer:type_name -> chancery.v1.PolicyReading
-	13,  // 18: chancery.v1.PolicySet.readings:type_name -> chancery.v1.PolicyReading
-	126, // 19: chancery.v1.ServedSvid.not_after:type_name -> google.protobuf.Timestamp
-	36,  // 20: chancery.v1.SyncUpdate.bundle:type_name -> chancery.v1.Bundle
-	16,  // 21: chancery.v1.SyncUpdate.document_mark:type_name -> chancery.v1.DocumentMark
-	1,   // 22: chancery.v1.SyncUpdate.signed_bundle:type_name -> chancery.v1.SignedBundle
-	6,   // 23: chancery.v1.SyncUpdate.reissue:type_name -> chancery.v1.Reissue
-	40,  // 24: chancery.v1.SyncUpdate.federation:type_name -> chancery.v1.SignedFederation
-	41,  // 25: chancery.v1.SyncUpdate.naming:type_name -> chancery.v1.ServiceIdentities
-	15,  // 26: chancery.v1.SyncUpdate.policies:type_name -> chancery.v1.PolicySet
-	10,  // 27: chancery.v1.SyncUpdate.node:type_name -> chancery.v1.NodePods
-	21,  // 28: chancery.v1.SyncUpdate.mesh:type_name -> chancery.v1.MeshChange
-	128, // 29: chancery.v1.SyncUpdate.registrations:type_name -> chancery.v1.MachineRegistrations
-	129, // 30: chancery.v1.SyncUpdate.jwt:type_name -> chancery.v1.SignedJWTBundles
-	8,   // 31: chancery.v1.SyncUpdate.queries:type_name -> chancery.v1.AgentQuery
-	19,  // 32: chancery.v1.SyncUpdate.pod_names:type_name -> chancery.v1.PodNames
-	108, // 33: chancery.v1.PodNames.pods:type_name -> chancery.v1.PodNames.Pod
-	26,  // 34: chancery.v1.ExplainRouteResponse.hops:type_name -> chancery.v1.RouteHop
-	29,  // 35: chancery.v1.GetMeshStatusResponse.invalid:type_name -> chancery.v1.InvalidMeshObject
-	31,  // 36: chancery.v1.IssueRequest.requests:type_name -> chancery.v1.CertificateRequest
-	127, // 37: chancery.v1.CertificateRequest.lifetime:type_name -> google.protobuf.Duration
-	126, // 38: chancery.v1.CertificateRequest.replaces_until:type_name -> google.protobuf.Timestamp
-	33,  // 39: chancery.v1.IssueResponse.results:type_name -> chancery.v1.Result
-	36,  // 40: chancery.v1.IssueResponse.bundle:type_name -> chancery.v1.Bundle
-	1,   // 41: chancery.v1.IssueResponse.signed_bundle:type_name -> chancery.v1.SignedBundle
-	35,  // 42: chancery.v1.Result.certificate:type_name -> chancery.v1.Certificate
-	34,  // 43: chancery.v1.Result.refusal:type_name -> chancery.v1.Refusal
-	127, // 44: chancery.v1.Refusal.retry_after:type_name -> google.protobuf.Duration
-	126, // 45: chancery.v1.Certificate.not_after:type_name -> google.protobuf.Timestamp
-	37,  // 46: chancery.v1.Bundle.kin:type_name -> chancery.v1.DomainRoots
-	39,  // 47: chancery.v1.Federation.bundles:type_name -> chancery.v1.ForeignBundle
-	127, // 48: chancery.v1.StartRotationRequest.deadline:type_name -> google.protobuf.Duration
-	44,  // 49: chancery.v1.PlanRotationResponse.phases:type_name -> chancery.v1.PlannedPhase
-	127, // 50: chancery.v1.PlannedPhase.least:type_name -> google.protobuf.Duration
-	127, // 51: chancery.v1.PlannedPhase.most:type_name -> google.protobuf.Duration
-	127, // 52: chancery.v1.ChangeRotationRequest.deadline:type_name -> google.protobuf.Duration
-	49,  // 53: chancery.v1.RotationStatus.rotation:type_name -> chancery.v1.Rotation
-	49,  // 54: chancery.v1.RotationStatus.past:type_name -> chancery.v1.Rotation
-	126, // 55: chancery.v1.RotationStatus.time:type_name -> google.protobuf.Timestamp
-	48,  // 56: chancery.v1.RotationStatus.former:type_name -> chancery.v1.FormerUse
-	126, // 57: chancery.v1.Rotation.started:type_name -> google.protobuf.Timestamp
-	126, // 58: chancery.v1.Rotation.since:type_name -> google.protobuf.Timestamp
-	126, // 59: chancery.v1.Rotation.paused:type_name -> google.protobuf.Timestamp
-	126, // 60: chancery.v1.Rotation.ended:type_name -> google.protobuf.Timestamp
-	50,  // 61: chancery.v1.Rotation.gates:type_name -> chancery.v1.Gate
-	51,  // 62: chancery.v1.Rotation.overrides:type_name -> chancery.v1.RotationOverride
-	126, // 63: chancery.v1.Rotation.latest:type_name -> google.protobuf.Timestamp
-	127, // 64: chancery.v1.Rotation.phase_estimate:type_name -> google.protobuf.Duration
-	126, // 65: chancery.v1.Rotation.deadline:type_name -> google.protobuf.Timestamp
-	126, // 66: chancery.v1.Rotation.trusted_until:type_name -> google.protobuf.Timestamp
-	126, // 67: chancery.v1.Gate.until:type_name -> google.protobuf.Timestamp
-	126, // 68: chancery.v1.RotationOverride.time:type_name -> google.protobuf.Timestamp
-	54,  // 69: chancery.v1.ListReplicasResponse.replicas:type_name -> chancery.v1.Replica
-	126, // 70: chancery.v1.Replica.seen:type_name -> google.protobuf.Timestamp
-	126, // 71: chancery.v1.Replica.declared_dead:type_name -> google.protobuf.Timestamp
-	126, // 72: chancery.v1.Predicate.issued_before:type_name -> google.protobuf.Timestamp
-	61,  // 73: chancery.v1.RevokeRequest.predicate:type_name -> chancery.v1.Predicate
-	127, // 74: chancery.v1.RevokeRequest.wait:type_name -> google.protobuf.Duration
-	65,  // 75: chancery.v1.RevokeResponse.certificates:type_name -> chancery.v1.RevokedCertificate
-	64,  // 76: chancery.v1.RevokeResponse.published:type_name -> chancery.v1.PublishedCRLs
-	126, // 77: chancery.v1.RevokedCertificate.not_after:type_name -> google.protobuf.Timestamp
-	127, // 78: chancery.v1.ListRevocationsRequest.wait:type_name -> google.protobuf.Duration
-	70,  // 79: chancery.v1.ListRevocationsResponse.revocations:type_name -> chancery.v1.Revocation
-	64,  // 80: chancery.v1.ListRevocationsResponse.published:type_name -> chancery.v1.PublishedCRLs
-	61,  // 81: chancery.v1.Revocation.predicate:type_name -> chancery.v1.Predicate
-	126, // 82: chancery.v1.Revocation.time:type_name -> google.protobuf.Timestamp
-	126, // 83: chancery.v1.Revocation.restored:type_name -> google.protobuf.Timestamp
-	73,  // 84: chancery.v1.ListServedResponse.agents:type_name -> chancery.v1.ServedByAgent
-	17,  // 85: chancery.v1.ServedByAgent.served:type_name -> chancery.v1.ServedSvid
-	80,  // 86: chancery.v1.GetAuthoritiesResponse.domains:type_name -> chancery.v1.DomainAuthorities
-	81,  // 87: chancery.v1.DomainAuthorities.authorities:type_name -> chancery.v1.Authority
-	126, // 88: chancery.v1.Authority.tainted:type_name -> google.protobuf.Timestamp
-	126, // 89: chancery.v1.GetStatusResponse.time:type_name -> google.protobuf.Timestamp
-	126, // 90: chancery.v1.GetStatusResponse.started:type_name -> google.protobuf.Timestamp
-	112, // 91: chancery.v1.GetStatusResponse.document:type_name -> chancery.v1.GetStatusResponse.Document
-	115, // 92: chancery.v1.GetStatusResponse.certificates:type_name -> chancery.v1.GetStatusResponse.Certificate
-	127, // 93: chancery.v1.GetStatusResponse.max_ttl:type_name -> google.protobuf.Duration
-	116, // 94: chancery.v1.GetStatusResponse.keys:type_name -> chancery.v1.GetStatusResponse.Key
-	117, // 95: chancery.v1.GetStatusResponse.outcomes:type_name -> chancery.v1.GetStatusResponse.Outcome
-	119, // 96: chancery.v1.GetStatusResponse.audit_log:type_name -> chancery.v1.GetStatusResponse.AuditLog
-	120, // 97: chancery.v1.GetStatusResponse.issuance_log:type_name -> chancery.v1.GetStatusResponse.IssuanceLog
-	122, // 98: chancery.v1.GetStatusResponse.clusters:type_name -> chancery.v1.GetStatusResponse.Cluster
-	121, // 99: chancery.v1.GetStatusResponse.crls:type_name -> chancery.v1.GetStatusResponse.Crls
-	114, // 100: chancery.v1.GetStatusResponse.store:type_name -> chancery.v1.GetStatusResponse.Store
-	49,  // 101: chancery.v1.GetStatusResponse.rotation:type_name -> chancery.v1.Rotation
-	109, // 102: chancery.v1.GetStatusResponse.policies:type_name -> chancery.v1.GetStatusResponse.Policies
-	110, // 103: chancery.v1.GetStatusResponse.federation:type_name -> chancery.v1.GetStatusResponse.Federated
-	111, // 104: chancery.v1.GetStatusResponse.bundle_endpoint:type_name -> chancery.v1.GetStatusResponse.BundleEndpoint
-	118, // 105: chancery.v1.GetStatusResponse.disks:type_name -> chancery.v1.GetStatusResponse.Disk
-	82,  // 106: chancery.v1.GetStatusResponse.capacity:type_name -> chancery.v1.Capacity
-	82,  // 107: chancery.v1.GetStatusResponse.agent_capacity:type_name -> chancery.v1.Capacity
-	123, // 108: chancery.v1.GetStatusResponse.problems:type_name -> chancery.v1.GetStatusResponse.Problem
-	87,  // 109: chancery.v1.ListTrustResponse.domains:type_name -> chancery.v1.TrustedDomain
-	126, // 110: chancery.v1.ListTrustResponse.time:type_name -> google.protobuf.Timestamp
-	126, // 111: chancery.v1.TrustedDomain.since:type_name -> google.protobuf.Timestamp
-	88,  // 112: chancery.v1.TrustedDomain.relationship:type_name -> chancery.v1.Relationship
-	126, // 113: chancery.v1.Relationship.last_success:type_name -> google.protobuf.Timestamp
-	126, // 114: chancery.v1.Relationship.last_try:type_name -> google.protobuf.Timestamp
-	126, // 115: chancery.v1.Relationship.next_try:type_name -> google.protobuf.Timestamp
-	127, // 116: chancery.v1.Relationship.refresh_hint:type_name -> google.protobuf.Duration
-	87,  // 117: chancery.v1.RefreshTrustResponse.domains:type_name -> chancery.v1.TrustedDomain
-	95,  // 118: chancery.v1.ShowNamingResponse.services:type_name -> chancery.v1.NamedService
-	96,  // 119: chancery.v1.NamedService.identities:type_name -> chancery.v1.NamedIdentity
-	126, // 120: chancery.v1.NamedIdentity.until:type_name -> google.protobuf.Timestamp
-	100, // 121: chancery.v1.ListPoliciesResponse.policies:type_name -> chancery.v1.PolicyStatus
-	99,  // 122: chancery.v1.ListPoliciesResponse.cohorts:type_name -> chancery.v1.WorkloadCohorts
-	124, // 123: chancery.v1.WorkloadCohorts.all:type_name -> chancery.v1.WorkloadCohorts.Cohort
-	14,  // 124: chancery.v1.PolicyStatus.rejections:type_name -> chancery.v1.PolicyRejection
-	102, // 125: chancery.v1.ExportPoliciesRequest.query:type_name -> chancery.v1.WorkloadQuery
-	104, // 126: chancery.v1.WorkloadSummary.coverage:type_name -> chancery.v1.WorkloadCoverage
-	125, // 127: chancery.v1.WorkloadSummary.unenforced:type_name -> chancery.v1.WorkloadSummary.UnenforcedEntry
-	103, // 128: chancery.v1.ExportPoliciesResponse.summary:type_name -> chancery.v1.WorkloadSummary
-	126, // 129: chancery.v1.GetStatusResponse.Federated.since:type_name -> google.protobuf.Timestamp
-	88,  // 130: chancery.v1.GetStatusResponse.Federated.relationship:type_name -> chancery.v1.Relationship
-	126, // 131: chancery.v1.GetStatusResponse.BundleEndpoint.not_after:type_name -> google.protobuf.Timestamp
-	113, // 132: chancery.v1.GetStatusResponse.Document.logs:type_name -> chancery.v1.GetStatusResponse.Log
-	126, // 133: chancery.v1.GetStatusResponse.Document.requested:type_name -> google.protobuf.Timestamp
-	126, // 134: chancery.v1.GetStatusResponse.Store.confirmed:type_name -> google.protobuf.Timestamp
-	54,  // 135: chancery.v1.GetStatusResponse.Store.replicas:type_name -> chancery.v1.Replica
-	126, // 136: chancery.v1.GetStatusResponse.Store.imported:type_name -> google.protobuf.Timestamp
-	126, // 137: chancery.v1.GetStatusResponse.Store.changed:type_name -> google.protobuf.Timestamp
-	126, // 138: chancery.v1.GetStatusResponse.Certificate.tainted:type_name -> google.protobuf.Timestamp
-	126, // 139: chancery.v1.GetStatusResponse.Key.checked:type_name -> google.protobuf.Timestamp
-	127, // 140: chancery.v1.GetStatusResponse.Key.took:type_name -> google.protobuf.Duration
-	126, // 141: chancery.v1.GetStatusResponse.Key.waiting:type_name -> google.protobuf.Timestamp
-	127, // 142: chancery.v1.GetStatusResponse.Disk.observed:type_name -> google.protobuf.Duration
-	126, // 143: chancery.v1.GetStatusResponse.Disk.pruned:type_name -> google.protobuf.Timestamp
-	126, // 144: chancery.v1.GetStatusResponse.IssuanceLog.checkpoint:type_name -> google.protobuf.Timestamp
-	126, // 145: chancery.v1.GetStatusResponse.IssuanceLog.sequenced:type_name -> google.protobuf.Timestamp
-	126, // 146: chancery.v1.GetStatusResponse.Crls.failing:type_name -> google.protobuf.Timestamp
-	126, // 147: chancery.v1.GetStatusResponse.Crls.ends:type_name -> google.protobuf.Timestamp
-	126, // 148: chancery.v1.GetStatusResponse.Crls.published:type_name -> google.protobuf.Timestamp
-	126, // 149: chancery.v1.GetStatusResponse.Crls.due:type_name -> google.protobuf.Timestamp
-	30,  // 150: chancery.v1.Issuance.Issue:input_type -> chancery.v1.IssueRequest
-	7,   // 151: chancery.v1.Issuance.Sync:input_type -> chancery.v1.SyncRequest
-	0,   // 152: chancery.v1.Issuance.GetBundle:input_type -> chancery.v1.GetBundleRequest
-	27,  // 153: chancery.v1.Mesh.GetMeshStatus:input_type -> chancery.v1.GetMeshStatusRequest
-	24,  // 154: chancery.v1.Mesh.ExplainRoute:input_type -> chancery.v1.ExplainRouteRequest
-	22,  // 155: chancery.v1.Mesh.GetExternalServices:input_type -> chancery.v1.GetExternalServicesRequest
-	78,  // 156: chancery.v1.Admin.GetAuthorities:input_type -> chancery.v1.GetAuthoritiesRequest
-	74,  // 157: chancery.v1.Admin.RequestIssuer:input_type -> chancery.v1.RequestIssuerRequest
-	76,  // 158: chancery.v1.Admin.ImportIssuer:input_type -> chancery.v1.ImportIssuerRequest
-	62,  // 159: chancery.v1.Admin.Revoke:input_type -> chancery.v1.RevokeRequest
-	66,  // 160: chancery.v1.Admin.Restore:input_type -> chancery.v1.RestoreRequest
-	68,  // 161: chancery.v1.Admin.ListRevocations:input_type -> chancery.v1.ListRevocationsRequest
-	71,  // 162: chancery.v1.Admin.ListServed:input_type -> chancery.v1.ListServedRequest
-	83,  // 163: chancery.v1.Admin.GetStatus:input_type -> chancery.v1.GetStatusRequest
-	52,  // 164: chancery.v1.Admin.ListReplicas:input_type -> chancery.v1.ListReplicasRequest
-	55,  // 165: chancery.v1.Admin.ForgetReplica:input_type -> chancery.v1.ForgetReplicaRequest
-	59,  // 166: chancery.v1.Admin.ExportState:input_type -> chancery.v1.ExportStateRequest
-	42,  // 167: chancery.v1.Admin.PlanRotation:input_type -> chancery.v1.StartRotationRequest
-	42,  // 168: chancery.v1.Admin.StartRotation:input_type -> chancery.v1.StartRotationRequest
-	45,  // 169: chancery.v1.Admin.GetRotation:input_type -> chancery.v1.GetRotationRequest
-	85,  // 170: chancery.v1.Admin.ListTrust:input_type -> chancery.v1.ListTrustRequest
-	89,  // 171: chancery.v1.Admin.ImportTrust:input_type -> chancery.v1.ImportTrustRequest
-	91,  // 172: chancery.v1.Admin.RefreshTrust:input_type -> chancery.v1.RefreshTrustRequest
-	93,  // 173: chancery.v1.Admin.ShowNaming:input_type -> chancery.v1.ShowNamingRequest
-	97,  // 174: chancery.v1.Admin.ListPolicies:input_type -> chancery.v1.ListPoliciesRequest
-	101, // 175: chancery.v1.Admin.ExportPolicies:input_type -> chancery.v1.ExportPoliciesRequest
-	46,  // 176: chancery.v1.Admin.ChangeRotation:input_type -> chancery.v1.ChangeRotationRequest
-	57,  // 177: chancery.v1.Sealing.ResealState:input_type -> chancery.v1.ResealStateRequest
-	32,  // 178: chancery.v1.Issuance.Issue:output_type -> chancery.v1.IssueResponse
-	18,  // 179: chancery.v1.Issuance.Sync:output_type -> chancery.v1.SyncUpdate
-	1,   // 180: chancery.v1.Issuance.GetBundle:output_type -> chancery.v1.SignedBundle
-	28,  // 181: chancery.v1.Mesh.GetMeshStatus:output_type -> chancery.v1.GetMeshStatusResponse
-	25,  // 182: chancery.v1.Mesh.ExplainRoute:output_type -> chancery.v1.ExplainRouteResponse
-	23,  // 183: chancery.v1.Mesh.GetExternalServices:output_type -> chancery.v1.GetExternalServicesResponse
-	79,  // 184: chancery.v1.Admin.GetAuthorities:output_type -> chancery.v1.GetAuthoritiesResponse
-	75,  // 185: chancery.v1.Admin.RequestIssuer:output_type -> chancery.v1.RequestIssuerResponse
-	77,  // 186: chancery.v1.Admin.ImportIssuer:output_type -> chancery.v1.ImportIssuerResponse
-	63,  // 187: chancery.v1.Admin.Revoke:output_type -> chancery.v1.RevokeResponse
-	67,  // 188: chancery.v1.Admin.Restore:output_type -> chancery.v1.RestoreResponse
-	69,  // 189: chancery.v1.Admin.ListRevocations:output_type -> chancery.v1.ListRevocationsResponse
-	72,  // 190: chancery.v1.Admin.ListServed:output_type -> chancery.v1.ListServedResponse
-	84,  // 191: chancery.v1.Admin.GetStatus:output_type -> chancery.v1.GetStatusResponse
-	53,  // 192: chancery.v1.Admin.ListReplicas:output_type -> chancery.v1.ListReplicasResponse
-	56,  // 193: chancery.v1.Admin.ForgetReplica:output_type -> chancery.v1.ForgetReplicaResponse
-	60,  // 194: chancery.v1.Admin.ExportState:output_type -> chancery.v1.ExportStateResponse
-	43,  // 195: chancery.v1.Admin.PlanRotation:output_type -> chancery.v1.PlanRotationResponse
-	47,  // 196: chancery.v1.Admin.StartRotation:output_type -> chancery.v1.RotationStatus
-	47,  // 197: chancery.v1.Admin.GetRotation:output_type -> chancery.v1.RotationStatus
-	86,  // 198: chancery.v1.Admin.ListTrust:output_type -> chancery.v1.ListTrustResponse
-	90,  // 199: chancery.v1.Admin.ImportTrust:output_type -> chancery.v1.ImportTrustResponse
-	92,  // 200: chancery.v1.Admin.RefreshTrust:output_type -> chancery.v1.RefreshTrustResponse
-	94,  // 201: chancery.v1.Admin.ShowNaming:output_type -> chancery.v1.ShowNamingResponse
-	98,  // 202: chancery.v1.Admin.ListPolicies:output_type -> chancery.v1.ListPoliciesResponse
-	105, // 203: chancery.v1.Admin.ExportPolicies:output_type -> chancery.v1.ExportPoliciesResponse
-	47,  // 204: chancery.v1.Admin.ChangeRotation:output_type -> chancery.v1.RotationStatus
-	58,  // 205: chancery.v1.Sealing.ResealState:output_type -> chancery.v1.ResealStateResponse
-	178, // [178:206] is the sub-list for method output_type
-	150, // [150:178] is the sub-list for method input_type
-	150, // [150:150] is the sub-list for extension type_name
-	150, // [150:150] is the sub-list for extension extendee
-	0,   // [0:150] is the sub-list for field type_name
+	128, // 0: chancery.v1.ConsumersState.until:type_name -> google.protobuf.Timestamp
+	5,   // 1: chancery.v1.ConsumersState.held:type_name -> chancery.v1.HeldIssuer
+	6,   // 2: chancery.v1.ConsumersState.lagging:type_name -> chancery.v1.LaggingConsumer
+	4,   // 3: chancery.v1.ConsumersState.details:type_name -> chancery.v1.ReportedConsumer
+	3,   // 4: chancery.v1.ConsumersState.programs:type_name -> chancery.v1.ReportedProgram
+	129, // 5: chancery.v1.ReportedProgram.failing_for:type_name -> google.protobuf.Duration
+	128, // 6: chancery.v1.HeldIssuer.until:type_name -> google.protobuf.Timestamp
+	129, // 7: chancery.v1.Reissue.within:type_name -> google.protobuf.Duration
+	18,  // 8: chancery.v1.SyncRequest.served:type_name -> chancery.v1.ServedSvid
+	17,  // 9: chancery.v1.SyncRequest.document_mark:type_name -> chancery.v1.DocumentMark
+	2,   // 10: chancery.v1.SyncRequest.consumers:type_name -> chancery.v1.ConsumersState
+	13,  // 11: chancery.v1.SyncRequest.workloads:type_name -> chancery.v1.PolicyWorkload
+	10,  // 12: chancery.v1.SyncRequest.answers:type_name -> chancery.v1.AgentAnswer
+	21,  // 13: chancery.v1.SyncRequest.mesh_interest:type_name -> chancery.v1.MeshInterest
+	83,  // 14: chancery.v1.SyncRequest.near_limits:type_name -> chancery.v1.Capacity
+	12,  // 15: chancery.v1.NodePods.pods:type_name -> chancery.v1.NodePod
+	107, // 16: chancery.v1.NodePod.labels:type_name -> chancery.v1.NodePod.LabelsEntry
+	108, // 17: chancery.v1.PolicyWorkload.labels:type_name -> chancery.v1.PolicyWorkload.LabelsEntry
+	15,  // 18: chancery.v1.PolicyWorkload.rejections:type_name -> chancery.v1.PolicyRejection
+	14,  // 19: chancery.v1.PolicyWorkload.newer:type_name -> chancery.v1.PolicyReading
+	14,  // 20: chancery.v1.PolicySet.readings:type_name -> chancery.v1.PolicyReading
+	128, // 21: chancery.v1.ServedSvid.not_after:type_name -> google.protobuf.Timestamp
+	37,  // 22: chancery.v1.SyncUpdate.bundle:type_name -> chancery.v1.Bundle
+	17,  // 23: chancery.v1.SyncUpdate.document_mark:type_name -> chancery.v1.DocumentMark
+	1,   // 24: chancery.v1.SyncUpdate.signed_bundle:type_name -> chancery.v1.SignedBundle
+	7,   // 25: chancery.v1.SyncUpdate.reissue:type_name -> chancery.v1.Reissue
+	41,  // 26: chancery.v1.SyncUpdate.federation:type_name -> chancery.v1.SignedFederation
+	42,  // 27: chancery.v1.SyncUpdate.naming:type_name -> chancery.v1.ServiceIdentities
+	16,  // 28: chancery.v1.SyncUpdate.policies:type_name -> chancery.v1.PolicySet
+	11,  // 29: chancery.v1.SyncUpdate.node:type_name -> chancery.v1.NodePods
+	22,  // 30: chancery.v1.SyncUpdate.mesh:type_name -> chancery.v1.MeshChange
+	130, // 31: chancery.v1.SyncUpdate.registrations:type_name -> chancery.v1.MachineRegistrations
+	131, // 32: chancery.v1.SyncUpdate.jwt:type_name -> chancery.v1.SignedJWTBundles
+	9,   // 33: chancery.v1.SyncUpdate.queries:type_name -> chancery.v1.AgentQuery
+	20,  // 34: chancery.v1.SyncUpdate.pod_names:type_name -> chancery.v1.PodNames
+	109, // 35: chancery.v1.PodNames.pods:type_name -> chancery.v1.PodNames.Pod
+	27,  // 36: chancery.v1.ExplainRouteResponse.hops:type_name -> chancery.v1.RouteHop
+	30,  // 37: chancery.v1.GetMeshStatusResponse.invalid:type_name -> chancery.v1.InvalidMeshObject
+	32,  // 38: chancery.v1.IssueRequest.requests:type_name -> chancery.v1.CertificateRequest
+	129, // 39: chancery.v1.CertificateRequest.lifetime:type_name -> google.protobuf.Duration
+	128, // 40: chancery.v1.CertificateRequest.replaces_until:type_name -> google.protobuf.Timestamp
+	34,  // 41: chancery.v1.IssueResponse.results:type_name -> chancery.v1.Result
+	37,  // 42: chancery.v1.IssueResponse.bundle:type_name -> chancery.v1.Bundle
+	1,   // 43: chancery.v1.IssueResponse.signed_bundle:type_name -> chancery.v1.SignedBundle
+	36,  // 44: chancery.v1.Result.certificate:type_name -> chancery.v1.Certificate
+	35,  // 45: chancery.v1.Result.refusal:type_name -> chancery.v1.Refusal
+	129, // 46: chancery.v1.Refusal.retry_after:type_name -> google.protobuf.Duration
+	128, // 47: chancery.v1.Certificate.not_after:type_name -> google.protobuf.Timestamp
+	38,  // 48: chancery.v1.Bundle.kin:type_name -> chancery.v1.DomainRoots
+	40,  // 49: chancery.v1.Federation.bundles:type_name -> chancery.v1.ForeignBundle
+	129, // 50: chancery.v1.StartRotationRequest.deadline:type_name -> google.protobuf.Duration
+	45,  // 51: chancery.v1.PlanRotationResponse.phases:type_name -> chancery.v1.PlannedPhase
+	129, // 52: chancery.v1.PlannedPhase.least:type_name -> google.protobuf.Duration
+	129, // 53: chancery.v1.PlannedPhase.most:type_name -> google.protobuf.Duration
+	129, // 54: chancery.v1.ChangeRotationRequest.deadline:type_name -> google.protobuf.Duration
+	50,  // 55: chancery.v1.RotationStatus.rotation:type_name -> chancery.v1.Rotation
+	50,  // 56: chancery.v1.RotationStatus.past:type_name -> chancery.v1.Rotation
+	128, // 57: chancery.v1.RotationStatus.time:type_name -> google.protobuf.Timestamp
+	49,  // 58: chancery.v1.RotationStatus.former:type_name -> chancery.v1.FormerUse
+	110, // 59: chancery.v1.RotationStatus.undo:type_name -> chancery.v1.RotationStatus.Undo
+	128, // 60: chancery.v1.Rotation.started:type_name -> google.protobuf.Timestamp
+	128, // 61: chancery.v1.Rotation.since:type_name -> google.protobuf.Timestamp
+	128, // 62: chancery.v1.Rotation.paused:type_name -> google.protobuf.Timestamp
+	128, // 63: chancery.v1.Rotation.ended:type_name -> google.protobuf.Timestamp
+	51,  // 64: chancery.v1.Rotation.gates:type_name -> chancery.v1.Gate
+	52,  // 65: chancery.v1.Rotation.overrides:type_name -> chancery.v1.RotationOverride
+	128, // 66: chancery.v1.Rotation.latest:type_name -> google.protobuf.Timestamp
+	129, // 67: chancery.v1.Rotation.phase_estimate:type_name -> google.protobuf.Duration
+	128, // 68: chancery.v1.Rotation.deadline:type_name -> google.protobuf.Timestamp
+	128, // 69: chancery.v1.Rotation.trusted_until:type_name -> google.protobuf.Timestamp
+	128, // 70: chancery.v1.Gate.until:type_name -> google.protobuf.Timestamp
+	128, // 71: chancery.v1.RotationOverride.time:type_name -> google.protobuf.Timestamp
+	55,  // 72: chancery.v1.ListReplicasResponse.replicas:type_name -> chancery.v1.Replica
+	128, // 73: chancery.v1.Replica.seen:type_name -> google.protobuf.Timestamp
+	128, // 74: chancery.v1.Replica.declared_dead:type_name -> google.protobuf.Timestamp
+	128, // 75: chancery.v1.Predicate.issued_before:type_name -> google.protobuf.Timestamp
+	62,  // 76: chancery.v1.RevokeRequest.predicate:type_name -> chancery.v1.Predicate
+	129, // 77: chancery.v1.RevokeRequest.wait:type_name -> google.protobuf.Duration
+	66,  // 78: chancery.v1.RevokeResponse.certificates:type_name -> chancery.v1.RevokedCertificate
+	65,  // 79: chancery.v1.RevokeResponse.published:type_name -> chancery.v1.PublishedCRLs
+	128, // 80: chancery.v1.RevokedCertificate.not_after:type_name -> google.protobuf.Timestamp
+	129, // 81: chancery.v1.ListRevocationsRequest.wait:type_name -> google.protobuf.Duration
+	71,  // 82: chancery.v1.ListRevocationsResponse.revocations:type_name -> chancery.v1.Revocation
+	65,  // 83: chancery.v1.ListRevocationsResponse.published:type_name -> chancery.v1.PublishedCRLs
+	62,  // 84: chancery.v1.Revocation.predicate:type_name -> chancery.v1.Predicate
+	128, // 85: chancery.v1.Revocation.time:type_name -> google.protobuf.Timestamp
+	128, // 86: chancery.v1.Revocation.restored:type_name -> google.protobuf.Timestamp
+	74,  // 87: chancery.v1.ListServedResponse.agents:type_name -> chancery.v1.ServedByAgent
+	18,  // 88: chancery.v1.ServedByAgent.served:type_name -> chancery.v1.ServedSvid
+	81,  // 89: chancery.v1.GetAuthoritiesResponse.domains:type_name -> chancery.v1.DomainAuthorities
+	82,  // 90: chancery.v1.DomainAuthorities.authorities:type_name -> chancery.v1.Authority
+	128, // 91: chancery.v1.Authority.tainted:type_name -> google.protobuf.Timestamp
+	128, // 92: chancery.v1.GetStatusResponse.time:type_name -> google.protobuf.Timestamp
+	128, // 93: chancery.v1.GetStatusResponse.started:type_name -> google.protobuf.Timestamp
+	114, // 94: chancery.v1.GetStatusResponse.document:type_name -> chancery.v1.GetStatusResponse.Document
+	117, // 95: chancery.v1.GetStatusResponse.certificates:type_name -> chancery.v1.GetStatusResponse.Certificate
+	129, // 96: chancery.v1.GetStatusResponse.max_ttl:type_name -> google.protobuf.Duration
+	118, // 97: chancery.v1.GetStatusResponse.keys:type_name -> chancery.v1.GetStatusResponse.Key
+	119, // 98: chancery.v1.GetStatusResponse.outcomes:type_name -> chancery.v1.GetStatusResponse.Outcome
+	121, // 99: chancery.v1.GetStatusResponse.audit_log:type_name -> chancery.v1.GetStatusResponse.AuditLog
+	122, // 100: chancery.v1.GetStatusResponse.issuance_log:type_name -> chancery.v1.GetStatusResponse.IssuanceLog
+	124, // 101: chancery.v1.GetStatusResponse.clusters:type_name -> chancery.v1.GetStatusResponse.Cluster
+	123, // 102: chancery.v1.GetStatusResponse.crls:type_name -> chancery.v1.GetStatusResponse.Crls
+	116, // 103: chancery.v1.GetStatusResponse.store:type_name -> chancery.v1.GetStatusResponse.Store
+	50,  // 104: chancery.v1.GetStatusResponse.rotation:type_name -> chancery.v1.Rotation
+	111, // 105: chancery.v1.GetStatusResponse.policies:type_name -> chancery.v1.GetStatusResponse.Policies
+	112, // 106: chancery.v1.GetStatusResponse.federation:type_name -> chancery.v1.GetStatusResponse.Federated
+	113, // 107: chancery.v1.GetStatusResponse.bundle_endpoint:type_name -> chancery.v1.GetStatusResponse.BundleEndpoint
+	120, // 108: chancery.v1.GetStatusResponse.disks:type_name -> chancery.v1.GetStatusResponse.Disk
+	83,  // 109: chancery.v1.GetStatusResponse.capacity:type_name -> chancery.v1.Capacity
+	83,  // 110: chancery.v1.GetStatusResponse.agent_capacity:type_name -> chancery.v1.Capacity
+	125, // 111: chancery.v1.GetStatusResponse.problems:type_name -> chancery.v1.GetStatusResponse.Problem
+	88,  // 112: chancery.v1.ListTrustResponse.domains:type_name -> chancery.v1.TrustedDomain
+	128, // 113: chancery.v1.ListTrustResponse.time:type_name -> google.protobuf.Timestamp
+	128, // 114: chancery.v1.TrustedDomain.since:type_name -> google.protobuf.Timestamp
+	89,  // 115: chancery.v1.TrustedDomain.relationship:type_name -> chancery.v1.Relationship
+	128, // 116: chancery.v1.Relationship.last_success:type_name -> google.protobuf.Timestamp
+	128, // 117: chancery.v1.Relationship.last_try:type_name -> google.protobuf.Timestamp
+	128, // 118: chancery.v1.Relationship.next_try:type_name -> google.protobuf.Timestamp
+	129, // 119: chancery.v1.Relationship.refresh_hint:type_name -> google.protobuf.Duration
+	88,  // 120: chancery.v1.RefreshTrustResponse.domains:type_name -> chancery.v1.TrustedDomain
+	96,  // 121: chancery.v1.ShowNamingResponse.services:type_name -> chancery.v1.NamedService
+	97,  // 122: chancery.v1.NamedService.identities:type_name -> chancery.v1.NamedIdentity
+	128, // 123: chancery.v1.NamedIdentity.until:type_name -> google.protobuf.Timestamp
+	101, // 124: chancery.v1.ListPoliciesResponse.policies:type_name -> chancery.v1.PolicyStatus
+	100, // 125: chancery.v1.ListPoliciesResponse.cohorts:type_name -> chancery.v1.WorkloadCohorts
+	126, // 126: chancery.v1.WorkloadCohorts.all:type_name -> chancery.v1.WorkloadCohorts.Cohort
+	15,  // 127: chancery.v1.PolicyStatus.rejections:type_name -> chancery.v1.PolicyRejection
+	103, // 128: chancery.v1.ExportPoliciesRequest.query:type_name -> chancery.v1.WorkloadQuery
+	105, // 129: chancery.v1.WorkloadSummary.coverage:type_name -> chancery.v1.WorkloadCoverage
+	127, // 130: chancery.v1.WorkloadSummary.unenforced:type_name -> chancery.v1.WorkloadSummary.UnenforcedEntry
+	104, // 131: chancery.v1.ExportPoliciesResponse.summary:type_name -> chancery.v1.WorkloadSummary
+	128, // 132: chancery.v1.RotationStatus.Undo.until:type_name -> google.protobuf.Timestamp
+	128, // 133: chancery.v1.GetStatusResponse.Federated.since:type_name -> google.protobuf.Timestamp
+	89,  // 134: chancery.v1.GetStatusResponse.Federated.relationship:type_name -> chancery.v1.Relationship
+	128, // 135: chancery.v1.GetStatusResponse.BundleEndpoint.not_after:type_name -> google.protobuf.Timestamp
+	115, // 136: chancery.v1.GetStatusResponse.Document.logs:type_name -> chancery.v1.GetStatusResponse.Log
+	128, // 137: chancery.v1.GetStatusResponse.Document.requested:type_name -> google.protobuf.Timestamp
+	128, // 138: chancery.v1.GetStatusResponse.Store.confirmed:type_name -> google.protobuf.Timestamp
+	55,  // 139: chancery.v1.GetStatusResponse.Store.replicas:type_name -> chancery.v1.Replica
+	128, // 140: chancery.v1.GetStatusResponse.Store.imported:type_name -> google.protobuf.Timestamp
+	128, // 141: chancery.v1.GetStatusResponse.Store.changed:type_name -> google.protobuf.Timestamp
+	128, // 142: chancery.v1.GetStatusResponse.Certificate.tainted:type_name -> google.protobuf.Timestamp
+	128, // 143: chancery.v1.GetStatusResponse.Key.checked:type_name -> google.protobuf.Timestamp
+	129, // 144: chancery.v1.GetStatusResponse.Key.took:type_name -> google.protobuf.Duration
+	128, // 145: chancery.v1.GetStatusResponse.Key.waiting:type_name -> google.protobuf.Timestamp
+	129, // 146: chancery.v1.GetStatusResponse.Disk.observed:type_name -> google.protobuf.Duration
+	128, // 147: chancery.v1.GetStatusResponse.Disk.pruned:type_name -> google.protobuf.Timestamp
+	128, // 148: chancery.v1.GetStatusResponse.IssuanceLog.checkpoint:type_name -> google.protobuf.Timestamp
+	128, // 149: chancery.v1.GetStatusResponse.IssuanceLog.sequenced:type_name -> google.protobuf.Timestamp
+	128, // 150: chancery.v1.GetStatusResponse.Crls.failing:type_name -> google.protobuf.Timestamp
+	128, // 151: chancery.v1.GetStatusResponse.Crls.ends:type_name -> google.protobuf.Timestamp
+	128, // 152: chancery.v1.GetStatusResponse.Crls.published:type_name -> google.protobuf.Timestamp
+	128, // 153: chancery.v1.GetStatusResponse.Crls.due:type_name -> google.protobuf.Timestamp
+	31,  // 154: chancery.v1.Issuance.Issue:input_type -> chancery.v1.IssueRequest
+	8,   // 155: chancery.v1.Issuance.Sync:input_type -> chancery.v1.SyncRequest
+	0,   // 156: chancery.v1.Issuance.GetBundle:input_type -> chancery.v1.GetBundleRequest
+	28,  // 157: chancery.v1.Mesh.GetMeshStatus:input_type -> chancery.v1.GetMeshStatusRequest
+	25,  // 158: chancery.v1.Mesh.ExplainRoute:input_type -> chancery.v1.ExplainRouteRequest
+	23,  // 159: chancery.v1.Mesh.GetExternalServices:input_type -> chancery.v1.GetExternalServicesRequest
+	79,  // 160: chancery.v1.Admin.GetAuthorities:input_type -> chancery.v1.GetAuthoritiesRequest
+	75,  // 161: chancery.v1.Admin.RequestIssuer:input_type -> chancery.v1.RequestIssuerRequest
+	77,  // 162: chancery.v1.Admin.ImportIssuer:input_type -> chancery.v1.ImportIssuerRequest
+	63,  // 163: chancery.v1.Admin.Revoke:input_type -> chancery.v1.RevokeRequest
+	67,  // 164: chancery.v1.Admin.Restore:input_type -> chancery.v1.RestoreRequest
+	69,  // 165: chancery.v1.Admin.ListRevocations:input_type -> chancery.v1.ListRevocationsRequest
+	72,  // 166: chancery.v1.Admin.ListServed:input_type -> chancery.v1.ListServedRequest
+	84,  // 167: chancery.v1.Admin.GetStatus:input_type -> chancery.v1.GetStatusRequest
+	53,  // 168: chancery.v1.Admin.ListReplicas:input_type -> chancery.v1.ListReplicasRequest
+	56,  // 169: chancery.v1.Admin.ForgetReplica:input_type -> chancery.v1.ForgetReplicaRequest
+	60,  // 170: chancery.v1.Admin.ExportState:input_type -> chancery.v1.ExportStateRequest
+	43,  // 171: chancery.v1.Admin.PlanRotation:input_type -> chancery.v1.StartRotationRequest
+	43,  // 172: chancery.v1.Admin.StartRotation:input_type -> chancery.v1.StartRotationRequest
+	46,  // 173: chancery.v1.Admin.GetRotation:input_type -> chancery.v1.GetRotationRequest
+	86,  // 174: chancery.v1.Admin.ListTrust:input_type -> chancery.v1.ListTrustRequest
+	90,  // 175: chancery.v1.Admin.ImportTrust:input_type -> chancery.v1.ImportTrustRequest
+	92,  // 176: chancery.v1.Admin.RefreshTrust:input_type -> chancery.v1.RefreshTrustRequest
+	94,  // 177: chancery.v1.Admin.ShowNaming:input_type -> chancery.v1.ShowNamingRequest
+	98,  // 178: chancery.v1.Admin.ListPolicies:input_type -> chancery.v1.ListPoliciesRequest
+	102, // 179: chancery.v1.Admin.ExportPolicies:input_type -> chancery.v1.ExportPoliciesRequest
+	47,  // 180: chancery.v1.Admin.ChangeRotation:input_type -> chancery.v1.ChangeRotationRequest
+	58,  // 181: chancery.v1.Sealing.ResealState:input_type -> chancery.v1.ResealStateRequest
+	33,  // 182: chancery.v1.Issuance.Issue:output_type -> chancery.v1.IssueResponse
+	19,  // 183: chancery.v1.Issuance.Sync:output_type -> chancery.v1.SyncUpdate
+	1,   // 184: chancery.v1.Issuance.GetBundle:output_type -> chancery.v1.SignedBundle
+	29,  // 185: chancery.v1.Mesh.GetMeshStatus:output_type -> chancery.v1.GetMeshStatusResponse
+	26,  // 186: chancery.v1.Mesh.ExplainRoute:output_type -> chancery.v1.ExplainRouteResponse
+	24,  // 187: chancery.v1.Mesh.GetExternalServices:output_type -> chancery.v1.GetExternalServicesResponse
+	80,  // 188: chancery.v1.Admin.GetAuthorities:output_type -> chancery.v1.GetAuthoritiesResponse
+	76,  // 189: chancery.v1.Admin.RequestIssuer:output_type -> chancery.v1.RequestIssuerResponse
+	78,  // 190: chancery.v1.Admin.ImportIssuer:output_type -> chancery.v1.ImportIssuerResponse
+	64,  // 191: chancery.v1.Admin.Revoke:output_type -> chancery.v1.RevokeResponse
+	68,  // 192: chancery.v1.Admin.Restore:output_type -> chancery.v1.RestoreResponse
+	70,  // 193: chancery.v1.Admin.ListRevocations:output_type -> chancery.v1.ListRevocationsResponse
+	73,  // 194: chancery.v1.Admin.ListServed:output_type -> chancery.v1.ListServedResponse
+	85,  // 195: chancery.v1.Admin.GetStatus:output_type -> chancery.v1.GetStatusResponse
+	54,  // 196: chancery.v1.Admin.ListReplicas:output_type -> chancery.v1.ListReplicasResponse
+	57,  // 197: chancery.v1.Admin.ForgetReplica:output_type -> chancery.v1.ForgetReplicaResponse
+	61,  // 198: chancery.v1.Admin.ExportState:output_type -> chancery.v1.ExportStateResponse
+	44,  // 199: chancery.v1.Admin.PlanRotation:output_type -> chancery.v1.PlanRotationResponse
+	48,  // 200: chancery.v1.Admin.StartRotation:output_type -> chancery.v1.RotationStatus
+	48,  // 201: chancery.v1.Admin.GetRotation:output_type -> chancery.v1.RotationStatus
+	87,  // 202: chancery.v1.Admin.ListTrust:output_type -> chancery.v1.ListTrustResponse
+	91,  // 203: chancery.v1.Admin.ImportTrust:output_type -> chancery.v1.ImportTrustResponse
+	93,  // 204: chancery.v1.Admin.RefreshTrust:output_type -> chancery.v1.RefreshTrustResponse
+	95,  // 205: chancery.v1.Admin.ShowNaming:output_type -> chancery.v1.ShowNamingResponse
+	99,  // 206: chancery.v1.Admin.ListPolicies:output_type -> chancery.v1.ListPoliciesResponse
+	106, // 207: chancery.v1.Admin.ExportPolicies:output_type -> chancery.v1.ExportPoliciesResponse
+	48,  // 208: chancery.v1.Admin.ChangeRotation:output_type -> chancery.v1.RotationStatus
+	59,  // 209: chancery.v1.Sealing.ResealState:output_type -> chancery.v1.ResealStateResponse
+	182, // [182:210] is the sub-list for method output_type
+	154, // [154:182] is the sub-list for method input_type
+	154, // [154:154] is the sub-list for extension type_name
+	154, // [154:154] is the sub-list for extension extendee
+	0,   // [0:154] is the sub-list for field type_name
 }
 
 func init() { file_chancery_proto_init() }
@@ -10985,21 +11344,21 @@ func file_chancery_proto_init() {
 	}
 	file_chancery_jwt_proto_init()
 	file_chancery_registration_proto_init()
-	file_chancery_proto_msgTypes[33].OneofWrappers = []any{
+	file_chancery_proto_msgTypes[34].OneofWrappers = []any{
 		(*Result_Certificate)(nil),
 		(*Result_Refusal)(nil),
 	}
-	file_chancery_proto_msgTypes[42].OneofWrappers = []any{}
-	file_chancery_proto_msgTypes[46].OneofWrappers = []any{}
-	file_chancery_proto_msgTypes[102].OneofWrappers = []any{}
-	file_chancery_proto_msgTypes[118].OneofWrappers = []any{}
+	file_chancery_proto_msgTypes[43].OneofWrappers = []any{}
+	file_chancery_proto_msgTypes[47].OneofWrappers = []any{}
+	file_chancery_proto_msgTypes[103].OneofWrappers = []any{}
+	file_chancery_proto_msgTypes[120].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_chancery_proto_rawDesc), len(file_chancery_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   126,
+			NumMessages:   128,
 			NumExtensions: 0,
 			NumServices:   4,
 		},

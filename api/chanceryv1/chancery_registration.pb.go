@@ -108,7 +108,11 @@ type Registration struct {
 	// matches root and the agent's own user.
 	Selectors []string `protobuf:"bytes,3,rep,name=selectors,proto3" json:"selectors,omitempty"`
 	// The SVID's hint in the Workload API, which helps a process to choose among several SVIDs. It may be empty.
-	Hint          string `protobuf:"bytes,4,opt,name=hint,proto3" json:"hint,omitempty"`
+	Hint string `protobuf:"bytes,4,opt,name=hint,proto3" json:"hint,omitempty"`
+	// Where the processes listen, as in the flag --probe. The agent tests these listeners before a rotation.
+	Probes []string `protobuf:"bytes,5,rep,name=probes,proto3" json:"probes,omitempty"`
+	// The processes do not store their keys, so a rotation stops waiting for one when it exits.
+	KeysInMemory  bool `protobuf:"varint,6,opt,name=keys_in_memory,json=keysInMemory,proto3" json:"keys_in_memory,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -171,6 +175,20 @@ func (x *Registration) GetHint() string {
 	return ""
 }
 
+func (x *Registration) GetProbes() []string {
+	if x != nil {
+		return x.Probes
+	}
+	return nil
+}
+
+func (x *Registration) GetKeysInMemory() bool {
+	if x != nil {
+		return x.KeysInMemory
+	}
+	return false
+}
+
 var File_chancery_registration_proto protoreflect.FileDescriptor
 
 const file_chancery_registration_proto_rawDesc = "" +
@@ -180,12 +198,14 @@ const file_chancery_registration_proto_rawDesc = "" +
 	"\aversion\x18\x01 \x01(\x04R\aversion\x12?\n" +
 	"\rregistrations\x18\x02 \x03(\v2\x19.chancery.v1.RegistrationR\rregistrations\x12\x14\n" +
 	"\x05error\x18\x03 \x01(\tR\x05error\x12\x18\n" +
-	"\aevicted\x18\x04 \x01(\bR\aevicted\"m\n" +
+	"\aevicted\x18\x04 \x01(\bR\aevicted\"\xab\x01\n" +
 	"\fRegistration\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1b\n" +
 	"\tspiffe_id\x18\x02 \x01(\tR\bspiffeId\x12\x1c\n" +
 	"\tselectors\x18\x03 \x03(\tR\tselectors\x12\x12\n" +
-	"\x04hint\x18\x04 \x01(\tR\x04hintB5Z3github.com/chancery-project/chancery/api/chanceryv1b\x06proto3"
+	"\x04hint\x18\x04 \x01(\tR\x04hint\x12\x16\n" +
+	"\x06probes\x18\x05 \x03(\tR\x06probes\x12$\n" +
+	"\x0ekeys_in_memory\x18\x06 \x01(\bR\fkeysInMemoryB5Z3github.com/chancery-project/chancery/api/chanceryv1b\x06proto3"
 
 var (
 	file_chancery_registration_proto_rawDescOnce sync.Once

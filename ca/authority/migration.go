@@ -45,6 +45,12 @@ func (a *Keeper) Issuers() (*Pair, error) {
 	if err != nil {
 		return nil, err
 	}
+	if p.held != nil {
+		if held, _ := a.usable(p.held, nil); held != p.held {
+			p = new(*p)
+			p.held = held
+		}
+	}
 	second := p.Second.Issuer
 	if second != nil {
 		if second, err = a.usable(second, nil); err != nil {

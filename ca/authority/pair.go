@@ -21,6 +21,49 @@ type Pair struct {
 
 	line  trust.Domain
 	state *document.DomainState
+	held  *ca.Issuer                                // see Held
+	trial func(context.Context) (*ca.Issuer, error) // see Trial; nil if no successor is waiting
+}
+
+// Held returns the predecessor while failures hold a rotation, and otherwise nil. It then signs for every identity that
+// has not moved to the successor yet.
+func (p *Pair) Held() *ca.Issuer { return p.held }
+
+// Moved reports whether an issuer, given by its ID, is on the successor's side of the rotation in progress.
+func (p *Pair) Moved(issuer string) bool {
+	r, x := p.state.Rotation, p.state.Get(document.KindIssuer, issuer)
+	return r != nil && x != nil && (x.ID == r.ToIssuer || r.Kind == document.KindRoot && x.RootID() == r.ToRoot)
+}
+
+// Trial returns the successor of a rotation if it does not sign SVIDs yet, and otherwise nil. It is only for trial
+// certificates, the one exception to invariant 4.
+func (p *Pair) Trial(ctx context.Context) (*ca.Issuer, error) {
+	if p.trial == nil {
+		return nil, nil
+	}
+	return p.trial(ctx)
+}
+
+// addRotation gives a pair the issuers that sign only in special cases. If the predecessor cannot be opened, the
+// successor signs for everyone, which is better than signing nothing.
+func (h *Issuers) addRotation(ctx context.Context, d *document.Document, p *Pair) {
+	open := func(ctx context.Context, x *document.Authority) (*ca.Issuer, error) {
+		use, err := h.Open(ctx, d, x)
+		if err == nil && !p.state.KeepsIssuerKey() { // the cache has one entry for a key
+			h.Keep(use)
+		}
+		return use.Issuer, err
+	}
+	r := p.state.Rotation
+	if r == nil {
+		return
+	}
+	if x := p.state.Successor(); !r.HasSigned() && x != nil && x.Tainted == nil {
+		p.trial = func(ctx context.Context) (*ca.Issuer, error) { return open(ctx, x) }
+	}
+	if x := p.state.Predecessor(); r.Held && x != nil && x.Tainted == nil {
+		p.held, _ = open(ctx, x)
+	}
 }
 
 // Pair opens the second issuer of a document, if any. If was, the previous pair, has the same one, it is not checked
@@ -28,6 +71,7 @@ type Pair struct {
 func (h *Issuers) Pair(ctx context.Context, d *document.Document, first KeyedIssuer, was *Pair) *Pair {
 	line, _ := d.Line(h.config.Domain)
 	p := &Pair{First: first, line: line, state: d.State(line)}
+	h.addRotation(ctx, d, p)
 	x := p.state.Second()
 	if x == nil {
 		return p

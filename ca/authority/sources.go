@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/files"
@@ -144,4 +145,14 @@ func checkIssuerRotation(d *document.Document, td trust.Domain, plugged string, 
 				"rotate here")
 	}
 	return ErrOffline
+}
+
+// FilesPath returns the path from the issuer in the plugged-in files to a root, or nil if they have another root.
+func (a *Keeper) FilesPath(root *x509.Certificate) []*x509.Certificate {
+	set := a.filesUnder(pki.ID(root))
+	if set == nil {
+		return nil
+	}
+	path, _ := pki.Verify(set.Chain, []*x509.Certificate{root}, pki.Names{}, time.Now())
+	return path
 }

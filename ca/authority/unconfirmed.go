@@ -28,7 +28,7 @@ type cappedIssuer struct {
 func (h *Issuers) Bounded(i *ca.Issuer, state *document.DomainState, confirmed, now time.Time) (*ca.Issuer, error) {
 	r := state.Rotation
 	if now.Sub(confirmed) <= maxStale || r == nil || r.FromRoot == "" ||
-		r.HasSigned() && r.Phase != document.PhaseIssue {
+		r.HasSigned() && r.Phase != document.PhaseIssue && !r.Held {
 		return i, nil
 	}
 	x := state.Get(document.KindIssuer, i.SKI())

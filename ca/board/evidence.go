@@ -44,6 +44,9 @@ type Evidence struct {
 	SiblingCRLs string
 	// ZtunnelDomain is Config.ZtunnelDomain. The Board sets it in what it writes.
 	ZtunnelDomain string
+	// Failure is the last failure of a program to begin, among those of the connected agents: its start in Unix
+	// seconds, a space, and its description. It is empty between rotations.
+	Failure string
 }
 
 // Behind is a consumer that has not reached the goal.
@@ -93,6 +96,7 @@ func (e *Evidence) says(o *Evidence) bool {
 func (e *Evidence) sameLaggards(o *Evidence) bool {
 	return e.Goal.Equal(o.Goal) && e.Lost.Equal(o.Lost) && slices.Equal(e.Settled, o.Settled) &&
 		slices.Equal(e.Sample, o.Sample) && e.SameVerifiers(o) && e.SiblingCRLs == o.SiblingCRLs &&
+		e.Failure == o.Failure &&
 		slices.EqualFunc(e.Behind, o.Behind,
 			func(a, b Behind) bool { return a.Consumer == b.Consumer && a.Here == b.Here && a.Until.Equal(b.Until) })
 }

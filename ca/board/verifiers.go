@@ -18,7 +18,7 @@ type VerifierCount struct {
 // MaxVerifiers limits Evidence.Verifiers.
 const MaxVerifiers = 10
 
-// A note stores Evidence.ZtunnelDomain, SiblingCRLs and Verifiers as the last entries of Sample, under reserved
+// A note stores Evidence.Failure, ZtunnelDomain, SiblingCRLs and Verifiers as the last entries of Sample, under reserved
 // consumer IDs. Earlier releases ignore an entry that is not in Behind, so this needs no new version of the encoding.
 const (
 	firstVerifierSlot = math.MaxUint64 - MaxVerifiers + 1
@@ -35,13 +35,14 @@ type textSlot struct {
 // textSlots returns them in ascending order.
 func (e *Evidence) textSlots() []textSlot {
 	return []textSlot{
+		{firstVerifierSlot - 3, "failure", &e.Failure},
 		{firstVerifierSlot - 2, "ztunnel domain", &e.ZtunnelDomain},
 		{firstVerifierSlot - 1, "sibling CRLs", &e.SiblingCRLs},
 	}
 }
 
 func (e *Evidence) reservedSlots() int {
-	return len(e.Verifiers) + min(len(e.SiblingCRLs), 1) + min(len(e.ZtunnelDomain), 1)
+	return len(e.Verifiers) + min(len(e.SiblingCRLs), 1) + min(len(e.ZtunnelDomain), 1) + min(len(e.Failure), 1)
 }
 
 func (c VerifierCount) slot(i int) Laggard {

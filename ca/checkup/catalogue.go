@@ -292,8 +292,9 @@ var Catalogue = slices.Concat([]Entry{
 		"A rotation gate has waited twice as long as estimated (at least 10 minutes; a day without an " +
 			"estimate).",
 		"`chancery rotate status` shows what it waits for; docs/reference/rotation.md explains each gate."},
-	{"rotation.paused", warns, "A rotation has been paused for over a day, or over an hour after a compromise.",
-		"`chancery rotate resume`, `abort` or `rollback`."},
+	{"rotation.paused", warns,
+		"A rotation has paused because programs fail, or has been paused for over a day (an hour after a compromise).",
+		"Correct what fails and run `chancery rotate resume`, or go back with `abort` or `rollback`."},
 	{"rotation.failing", warns, "The leader cannot complete a rotation step, and retries every second.",
 		"Check the key store, the state and the audit log."},
 	{"rotation.overridden", warns,
@@ -465,6 +466,11 @@ var Catalogue = slices.Concat([]Entry{
 		"A connected agent cannot get or renew an SVID. Critical if a workload has no valid one, or a new " +
 			"workload would get none.",
 		"Fix the stated cause. `chancery why NAMESPACE/POD` examines one pod, and `chancery why MACHINE` one machine."},
+	{"program.failing", both,
+		"A program does not use what its agent delivers: its reload fails, it rejects an update or a certificate, or " +
+			"it still serves an SVID that was replaced. Critical if that SVID has expired.",
+		"Correct the named program's configuration or its reload (docs/reference/programs.md). `chancery why " +
+			"NAMESPACE/POD` or `chancery why MACHINE` has the details."},
 	{"agent.fallback", warns,
 		"An agent cannot take or store an update, and keeps what it had. Its workloads may accept a withdrawn key or " +
 			"identity, or miss a policy.",

@@ -23,6 +23,8 @@ type Rotation struct {
 	TrustedUntil  *time.Time `json:"trustedUntil,omitempty"` // when a compromised root leaves the bundle at the latest
 	Paused        *time.Time `json:"paused,omitempty"`
 	PausedBy      string     `json:"pausedBy,omitempty"`
+	// PausedBecause is the failure for which the server has paused it.
+	PausedBecause string     `json:"pausedBecause,omitempty"`
 	Back          bool       `json:"rolledBack"`
 	Trouble       string     `json:"trouble,omitempty"` // the leader's last error
 	Gates         []Gate     `json:"gates"`             // of the current phase; empty if read from files
@@ -59,6 +61,9 @@ func RotationOf(d *document.DomainState) *Rotation {
 		Since: r.Since, Paused: r.Paused, PausedBy: r.PausedBy, Back: r.Back,
 		Gates: []Gate{}, Overrides: []Override{},
 	}
+	if failure := r.PausedFor(); failure != "" {
+		out.PausedBy, out.PausedBecause = document.ActorFailures, failure
+	}
 	if m := r.Migration; m != nil {
 		out.FromDomain, out.ToDomain = m.From, m.To
 	}
@@ -91,6 +96,9 @@ func (s *State) judgeRotation() (all []Finding) {
 	}
 	since := s.Time.Sub(r.Since)
 	switch {
+	case r.Paused != nil && r.PausedBecause != "":
+		all = append(all, Found("rotation.paused", Warning, subject, "has paused in phase %s, because %s",
+			r.Phase, r.PausedBecause))
 	case r.Paused != nil && s.Time.Sub(*r.Paused) > most:
 		all = append(all, Found("rotation.paused", Warning, subject, "has been paused for %s, by %s, in phase %s",
 			Span(s.Time.Sub(*r.Paused)), r.PausedBy, r.Phase))

@@ -42,12 +42,14 @@ func (s *DomainState) Retire(kind AuthorityKind, id string, now time.Time) {
 	}
 }
 
-// Taint records that an authority's key may be compromised. That applies to every certificate of the key.
+// Taint records that an authority's key may be compromised. That applies to every certificate of the key. It also ends
+// the undo of an earlier rotation.
 func (s *DomainState) Taint(kind AuthorityKind, id string, now time.Time) {
 	stolen := s.Get(kind, id)
 	if stolen == nil {
 		return
 	}
+	s.endUndoAsStolen()
 	cert, err := stolen.X509()
 	for i := range s.Authorities {
 		a := &s.Authorities[i]
@@ -77,15 +79,28 @@ func (s *DomainState) EndRotation(outcome string, now time.Time) {
 	if s.Rotation == nil {
 		return
 	}
+	s.EndHold(now)
 	s.Past = append([]PastRotation{{Rotation: *s.Rotation, Ended: now.UTC(), Outcome: outcome}}, s.Past...)
 	s.trimPast()
-	s.Past[0].Deadline, s.Past[0].Partial = time.Time{}, nil // so that the document returns to the format that it had
+	s.Past[0].dropNewerFields()
 	s.Rotation = nil
 }
+
+// EndHold stops the predecessor of a held rotation from signing, and records that it has signed until now.
+func (s *DomainState) EndHold(now time.Time) {
+	if x := s.Predecessor(); s.Rotation.Held && x != nil && x.State == StateRetiring {
+		x.Retired = new(now.UTC().Truncate(time.Second))
+	}
+	s.Rotation.Held = false
+}
+
+// dropNewerFields lets the document return to the format that it had before a rotation.
+func (r *Rotation) dropNewerFields() { r.Deadline, r.Partial, r.Held = time.Time{}, nil, false }
 
 // reissue moves a rotation into the epoch of a restored document and restarts the gates of its phase. Earlier
 // acknowledgments may refer to a different version history.
 func (s *DomainState) reissue(version uint64, now time.Time) {
+	s.Undo = nil                  // a compromise or an admin may have ended it after the backup
 	for i := range s.Downstream { // so every cluster must confirm the restored revocations
 		s.Downstream[i].Changed = version
 	}
@@ -130,11 +145,7 @@ func (s *DomainState) clone() *DomainState {
 		return nil
 	}
 	n := *s
-	n.Authorities, n.Below = slices.Clone(s.Authorities), slices.Clone(s.Below)
-	for i := range n.Authorities {
-		a := &n.Authorities[i]
-		a.Retired, a.Tainted = clone(a.Retired), clone(a.Tainted)
-	}
+	n.Authorities, n.Below, n.Undo = cloneAuthorities(s.Authorities), slices.Clone(s.Below), s.Undo.clone()
 	n.Revocations = slices.Clone(s.Revocations)
 	for i := range n.Revocations {
 		r := &n.Revocations[i]
@@ -163,8 +174,18 @@ func (s *DomainState) clone() *DomainState {
 	n.Past = slices.Clone(s.Past)
 	for i := range n.Past {
 		n.Past[i].unshare()
+		n.Past[i].Exposed = slices.Clone(n.Past[i].Exposed)
 	}
 	return &n
+}
+
+func cloneAuthorities(all []Authority) []Authority {
+	all = slices.Clone(all)
+	for i := range all {
+		a := &all[i]
+		a.Retired, a.Tainted = clone(a.Retired), clone(a.Tainted)
+	}
+	return all
 }
 
 func (r *Rotation) unshare() {

@@ -46,6 +46,8 @@ type Document struct {
 	Registrations map[string]*Registration `json:"registrations,omitempty"` // by ID
 	// RegistrationTerms is set once a registration has had names or lifetimes, because rows do not show in Needs.
 	RegistrationTerms bool `json:"registrationTerms,omitempty"`
+	// RegistrationPrograms is the same for probes and keys in memory.
+	RegistrationPrograms bool `json:"registrationPrograms,omitempty"`
 	// UsedTokens holds the digests of the OIDC tokens and certificate proofs that have enrolled a machine, with their
 	// expiry.
 	UsedTokens map[string]time.Time `json:"usedTokens,omitempty"`
@@ -87,6 +89,8 @@ type DomainState struct {
 	Parent *Parent `json:"parent,omitempty"`
 	// Downstream holds the downstream servers that follow this CA. Below has those that do not.
 	Downstream []DownstreamServer `json:"downstream,omitempty"`
+	// Undo holds the root that the last planned rotation removed, or is nil.
+	Undo *Undo `json:"undo,omitempty"`
 }
 
 // BundleKey is the Ed25519 key that signs bundles. Agents pin its public key at enrollment, so a stolen root key is not
@@ -189,7 +193,7 @@ func (d *Document) Active(td trust.Domain, kind AuthorityKind) (*Authority, erro
 func (d *Document) KeyRefs() map[string]bool {
 	refs := map[string]bool{}
 	for _, state := range d.Domains {
-		for _, a := range state.Authorities {
+		for a := range state.Keyed() {
 			refs[a.KeyRef] = true
 		}
 		if state.Requested != nil {

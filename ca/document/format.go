@@ -29,6 +29,8 @@ const (
 	SuccessorFormat = 10
 	// FleetFormat adds the state of a followed parent CA, and the reports of the downstream servers that follow this one.
 	FleetFormat = 11
+	// UndoFormat adds the old root that a rotation keeps, a rotation that failures hold, and the probes of registrations.
+	UndoFormat = 12
 )
 
 // formatAdds tells users what needs each format.
@@ -43,6 +45,8 @@ var formatAdds = [...]string{
 	SuccessorFormat: "a root rotation with a share, a root with ML-DSA SVIDs, an ML-DSA-87 key, or " +
 		"recorded admin certificates",
 	FleetFormat: "a followed parent CA, or the downstream servers that follow this one",
+	UndoFormat: "an old root kept for undo, a rotation that failures have paused, or a registration with probes " +
+		"or keys in memory",
 }
 
 // releases lists the newest format that each earlier release reads, in order.
@@ -56,6 +60,9 @@ func NewestFormat() int { return len(formatAdds) - 1 }
 
 // Needs returns the lowest format that can express the document.
 func (d *Document) Needs() int {
+	if d.hasUndo() || d.hasRegistrationPrograms() {
+		return UndoFormat
+	}
 	if d.hasHierarchy() {
 		return FleetFormat
 	}
@@ -177,7 +184,11 @@ func (d *Document) exampleOf(format int) string {
 		return d.exampleOfDownstream()
 	}
 	for _, id := range slices.Sorted(maps.Keys(d.Registrations)) {
-		if r := d.Registrations[id]; format == FollowedFormat && r != nil && r.HasTerms() {
+		r := d.Registrations[id]
+		if format == UndoFormat && r != nil && r.DescribesPrograms() {
+			return fmt.Sprintf(", such as the probes or keys-in-memory of registration %s (%s)", id, r.Path)
+		}
+		if format == FollowedFormat && r != nil && r.HasTerms() {
 			return fmt.Sprintf(", such as the names or lifetimes of registration %s (%s)", id, r.Path)
 		}
 	}
@@ -186,6 +197,10 @@ func (d *Document) exampleOf(format int) string {
 
 // DropOptional removes the data that a format lacks and that the servers can work without.
 func (d *Document) DropOptional(format int) {
+	if format < UndoFormat {
+		d.forgetUndo()
+		d.RegistrationPrograms = d.RegistrationPrograms && d.Rows != nil
+	}
 	if format < FleetFormat {
 		d.dropForgottenJoins()
 	}

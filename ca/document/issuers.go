@@ -137,7 +137,7 @@ func (s *DomainState) Retired(cert *x509.Certificate) bool {
 // versions did not store Retired; they retired an issuer when they created the next.
 func (s *DomainState) LastSigned(x *Authority) time.Time {
 	switch {
-	case x.State != StateRetiring:
+	case x.State != StateRetiring, s.Rotation != nil && s.Rotation.Held && x.ID == s.Rotation.FromIssuer:
 		return time.Now()
 	case x.Retired != nil:
 		return *x.Retired

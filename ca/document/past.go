@@ -31,7 +31,7 @@ func (s *DomainState) trimPast() {
 			abandoned[name] = true
 		}
 		switch {
-		case i < MaxPast || recordsDomain:
+		case i < MaxPast || recordsDomain || s.Undo != nil && s.Undo.Rotation == r.ID:
 			kept = append(kept, r)
 		case room > 0 && (len(r.tainted()) > 0 || r.Actor == ActorConfig && r.ID == configured):
 			kept, room = append(kept, r), room-1
@@ -50,7 +50,7 @@ func (r *PastRotation) tainted() []string {
 	case r.Reason == ReasonCompromised && !r.Back:
 		keys = []string{root + r.FromRoot, issuer + r.FromIssuer}
 	}
-	return slices.DeleteFunc(keys, func(key string) bool { return key == root || key == issuer })
+	return append(slices.DeleteFunc(keys, func(key string) bool { return key == root || key == issuer }), r.Exposed...)
 }
 
 // rotations returns the past rotations, and the current one as if it were aborted.
@@ -80,7 +80,8 @@ func (s *DomainState) keepPastTaints(replaced *DomainState) {
 	known := s.EverTainted()
 	for _, r := range replaced.rotations() {
 		if slices.ContainsFunc(r.tainted(), func(key string) bool { return known[key] == nil }) {
-			r.Deadline, r.Paused, r.Overrides, r.Migration, r.Partial = time.Time{}, nil, nil, nil, nil
+			r.Paused, r.Overrides, r.Migration = nil, nil, nil
+			r.dropNewerFields()
 			s.Past = append(slices.Clip(s.Past), r)
 		}
 	}

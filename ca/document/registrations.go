@@ -19,6 +19,22 @@ type Registration struct {
 	CommonName string   `json:"commonName,omitempty"`
 	TTL        int64    `json:"ttlSeconds,omitempty"`    // of X.509-SVIDs; 0 for the profile's default
 	JWTTTL     int64    `json:"jwtTTLSeconds,omitempty"` // of JWT-SVIDs; 0 for the server's default
+
+	// These need Document.RegistrationPrograms.
+	Probes       []string `json:"probes,omitempty"` // where the processes listen
+	KeysInMemory bool     `json:"keysInMemory,omitempty"`
+}
+
+// DescribesPrograms reports whether the registration says where its processes listen, or where they keep their keys.
+func (r *Registration) DescribesPrograms() bool { return len(r.Probes) > 0 || r.KeysInMemory }
+
+func (d *Document) hasRegistrationPrograms() bool {
+	for _, r := range d.Registrations {
+		if r != nil && r.DescribesPrograms() {
+			return true
+		}
+	}
+	return d.RegistrationPrograms
 }
 
 // HasTerms reports whether the registration sets a name or a lifetime.
@@ -37,6 +53,6 @@ func (d *Document) hasRegistrationTerms() bool {
 
 func (r *Registration) clone() *Registration {
 	n := *r
-	n.Selectors, n.DNSNames = slices.Clone(r.Selectors), slices.Clone(r.DNSNames)
+	n.Selectors, n.DNSNames, n.Probes = slices.Clone(r.Selectors), slices.Clone(r.DNSNames), slices.Clone(r.Probes)
 	return &n
 }

@@ -2,6 +2,7 @@ package document
 
 import (
 	"slices"
+	"strings"
 	"time"
 )
 
@@ -36,10 +37,11 @@ const (
 	ReasonPolicy      Reason = "policy"      // the issuer is at half of its lifetime, or the root at its configured age
 	ReasonCompromised Reason = "compromised" // the predecessor's key may be compromised: it is tainted
 	ReasonFiles       Reason = "files"       // plugged-in files have changed
+	ReasonUndo        Reason = "undo"        // an admin returns to the previous root; see Undo
 )
 
 // Urgent reports whether a rotation with this reason replaces certificates before their renewal is due.
-func (r Reason) Urgent() bool { return r == ReasonCompromised || r == ReasonNow }
+func (r Reason) Urgent() bool { return r == ReasonCompromised || r == ReasonNow || r == ReasonUndo }
 
 // OutcomePreempted is the outcome of a rotation that was replaced by one for a compromised key.
 const OutcomePreempted = "preempted"
@@ -49,6 +51,10 @@ const OverrideAll = "all"
 
 // ActorDeadline is the actor of the overrides that a rotation makes when its deadline has passed.
 const ActorDeadline = "deadline"
+
+// ActorFailures is the actor of a pause that the server makes because programs fail. In Rotation.PausedBy, a colon and
+// the failure follow it.
+const ActorFailures = "failures"
 
 // Rotation is a change of root or issuer in progress. A trust domain has at most one. Only package rotate/stages
 // advances it.
@@ -87,6 +93,8 @@ type Rotation struct {
 	PausedBy  string     `json:"pausedBy,omitempty"`
 	Back      bool       `json:"back,omitempty"` // rolled back: From and To are swapped
 	Overrides []Override `json:"overrides,omitempty"`
+	// Held is set during a pause for failures in which the predecessor signs for every identity that has not moved.
+	Held bool `json:"held,omitempty"`
 
 	// Migration is set if the successor is in another trust domain. Kind is then KindRoot. See PhaseIssue.
 	Migration *Migration `json:"migration,omitempty"`
@@ -96,6 +104,14 @@ type Rotation struct {
 
 // HasSigned reports whether the successor may have signed a leaf. It may in every phase after PhaseDistribute.
 func (r *Rotation) HasSigned() bool { return r.Phase != PhasePrepare && r.Phase != PhaseDistribute }
+
+// PausedFor returns the failure that has paused the rotation, or "" if none has.
+func (r *Rotation) PausedFor() string {
+	if failure, is := strings.CutPrefix(r.PausedBy, ActorFailures+": "); is && r.Paused != nil {
+		return failure
+	}
+	return ""
+}
 
 // Override is an admin's decision to pass a gate without evidence, for one phase.
 type Override struct {
@@ -111,6 +127,8 @@ type PastRotation struct {
 	Rotation
 	Ended   time.Time `json:"ended"`
 	Outcome string    `json:"outcome"` // "done", "aborted", "rolled back", "preempted"
+	// Exposed holds the kinds and IDs of the keys that were still kept for its undo at a later compromise.
+	Exposed []string `json:"exposed,omitempty"`
 }
 
 // MaxPast bounds the rotations that a document remembers of each trust domain, apart from those that tainted a key.
@@ -136,6 +154,9 @@ type Goal struct {
 	// Urgent is set while a stolen root is still trusted. Live clients are then remembered for the last phase, but
 	// are not waited for beyond their expiry.
 	Urgent bool
+	// Planned is set if the rotation also waits for what agents see of their programs. One for a compromised key does
+	// not, nor does one that has a deadline. Switching is set while a planned one distributes a new root.
+	Planned, Switching bool
 	// Compromised is set in every phase of a rotation for a compromised key. Replicas then report each step at once.
 	Compromised bool
 	// From is the trust domain that a migration leaves, from the phase issue on.
@@ -174,6 +195,8 @@ func (s *DomainState) Goal() (g Goal) {
 	g.Live = r.Kind == KindRoot && !g.Shown
 	g.Compromised = r.Reason == ReasonCompromised
 	g.Urgent = g.Compromised && r.Phase != PhaseRetire
+	g.Planned = !g.Compromised && r.Deadline.IsZero() && r.Phase != PhaseRetire
+	g.Switching = g.Planned && r.Kind == KindRoot && r.Phase == PhaseDistribute && r.Reason != ReasonUndo
 	return g
 }
 
@@ -212,12 +235,13 @@ func (s *DomainState) LeavingRoots() []string {
 	return ids
 }
 
-// Hurried returns the IDs of the issuers whose certificates must be replaced before their renewal is due.
+// Hurried returns the IDs of the issuers whose certificates must be replaced before their renewal is due. In the phase
+// issue, that applies only to the rotation's portion.
 func (s *DomainState) Hurried() []string {
 	switch r := s.Rotation; {
-	case r == nil || !r.Reason.Urgent():
+	case r == nil || !r.Reason.Urgent() || r.PausedFor() != "":
 		return nil
-	case r.Phase == PhaseReissue:
+	case r.Phase == PhaseReissue || r.Phase == PhaseIssue:
 		return s.Leaving()
 	case r.Phase == PhaseRetire && len(r.Overrides) > 0 && !s.continues(r.FromIssuer): // some may still be in use
 		return []string{r.FromIssuer}

@@ -4,6 +4,7 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/chancery-project/chancery/ca/keys"
@@ -150,4 +151,17 @@ func (s *DomainState) Renewed(old, now string) {
 	case old == r.ToIssuer:
 		r.ToIssuer = now
 	}
+}
+
+// SuccessorPath returns the certificates from the successor of a root rotation to its root, as far as they are known.
+func (s *DomainState) SuccessorPath() (path []*x509.Certificate) {
+	if issuer := s.Successor(); issuer != nil {
+		path, _ = issuer.Path() // a chain that does not parse fails when the issuer is opened
+	}
+	if a := s.Get(KindRoot, s.Rotation.ToRoot); a != nil {
+		if root, err := a.X509(); err == nil && !slices.ContainsFunc(path, root.Equal) {
+			path = append(slices.Clip(path), root)
+		}
+	}
+	return path
 }

@@ -98,11 +98,14 @@ func samePods(a, b *chanceryv1.NodePods) bool {
 
 // encodePods returns a SyncUpdate that has only a node's pods. proto.Marshal would allocate for each label of each pod.
 func encodePods(list *chanceryv1.NodePods) mem.BufferSlice {
-	const fieldNode, fieldPods, fieldError, fieldLabels = 12, 2, 3, 5
+	const fieldNode, fieldPods, fieldError, fieldLabels, fieldProbe = 12, 2, 3, 5, 6
 	var pod, label []byte
 	all := appendStrings(appendStrings(nil, 1, list.GetNode()), fieldError, list.GetError())
 	for i, p := range list.GetPods() {
 		pod = appendStrings(pod[:0], 1, p.GetUid(), p.GetNamespace(), p.GetName(), p.GetServiceAccount())
+		if p.GetProbe() != "" || p.GetKeysInMemory() != "" {
+			pod = appendStrings(pod, fieldProbe, p.GetProbe(), p.GetIp(), p.GetKeysInMemory())
+		}
 		for key, value := range p.GetLabels() {
 			label = appendStrings(label[:0], 1, key, value)
 			pod = appendMessage(pod, fieldLabels, label)

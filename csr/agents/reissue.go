@@ -172,7 +172,10 @@ func (p *reissuer) grantTo(s *stream, now time.Time) int {
 	if n > 1 && share > time.Second {
 		within = share
 	}
-	s.schedule.reissue = &chanceryv1.Reissue{Issuers: p.request.GetIssuers(), Within: durationpb.New(within)}
+	s.schedule.reissue = &chanceryv1.Reissue{
+		Issuers: p.request.GetIssuers(), Within: durationpb.New(within),
+		Partial: p.request.GetPartial(), Share: p.request.GetShare(), Namespaces: p.request.GetNamespaces(),
+	}
 	s.timer.Reset(0)
 	g := &grant{place: s.place, svids: n, left: n}
 	s.schedule.grant, p.granted[s.place] = g, g

@@ -67,7 +67,7 @@ func (c *Client) IssuePod(ctx context.Context, r PodRequest) ([]*x509.Certificat
 	if err != nil {
 		return nil, nil, err
 	}
-	req.PodUid = r.UID
+	req.PodUid, req.ReplacesIssuer = r.UID, issuerOf(r.Current)
 	chain, bundle, err := c.issueBatched(ctx, req, r.Replaces)
 	if !mayRenewByCertificate(r.Current, err) {
 		return chain, bundle, err

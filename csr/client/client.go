@@ -169,6 +169,7 @@ func (c *Client) Issue(ctx context.Context, key crypto.Signer) ([]*x509.Certific
 	if who.own != nil {
 		req.ReplacesUntil = timestamppb.New(who.own.NotAfter())
 	}
+	req.ReplacesIssuer = issuerOf(c.valid())
 	do := func(ctx context.Context, conn *grpc.ClientConn, t attempt) error {
 		resp, err := c.call(ctx, conn, t, req)
 		if err != nil {
@@ -188,6 +189,14 @@ func (c *Client) Issue(ctx context.Context, key crypto.Signer) ([]*x509.Certific
 		return nil, nil, err
 	}
 	return chain, bundle, nil
+}
+
+// issuerOf returns the key identifier of an SVID's issuer, or nil if there is no SVID.
+func issuerOf(id *trust.Identity) []byte {
+	if id == nil {
+		return nil
+	}
+	return id.Leaf().AuthorityKeyId
 }
 
 // valid returns the current SVID, unless it has expired or is not yet valid.
@@ -262,8 +271,7 @@ func (c *Client) send(
 func (c *Client) read(resp *chanceryv1.IssueResponse, i int) ([]*x509.Certificate, *trust.Bundle, error) {
 	result := resp.GetResults()[i]
 	if r := result.GetRefusal(); r != nil {
-		return nil, nil, &Refused{codes.Code(r.GetCode()), r.GetReason(), r.GetMessage(),
-			r.GetRetryAfter().AsDuration(), r.GetKeyType()}
+		return nil, nil, refusedOf(r)
 	}
 	chain, err := ParseCertificates(result.GetCertificate().GetChain())
 	if err != nil {
@@ -283,6 +291,10 @@ func (c *Client) read(resp *chanceryv1.IssueResponse, i int) ([]*x509.Certificat
 		c.last = bundle.WithCRLs(crls).WithFileCRLs(forFiles)
 	}
 	return chain, bundle, nil
+}
+
+func refusedOf(r *chanceryv1.Refusal) *Refused {
+	return &Refused{codes.Code(r.GetCode()), r.GetReason(), r.GetMessage(), r.GetRetryAfter().AsDuration(), r.GetKeyType()}
 }
 
 // refusedBy converts a status with a reason into a Refused.

@@ -15,7 +15,8 @@ type RegistrationRequest struct {
 	ID           trust.ID
 	Registration string
 	Key          crypto.Signer
-	Replaces     time.Time // expiry of the registration's current SVID; zero if it has none
+	Replaces     time.Time       // expiry of the registration's current SVID; zero if it has none
+	Current      *trust.Identity // that SVID; optional
 }
 
 // IssueRegistration is like IssuePod, for a registration of the agent's machine.
@@ -26,7 +27,7 @@ func (c *Client) IssueRegistration(
 	if err != nil {
 		return nil, nil, err
 	}
-	req.Registration = r.Registration
+	req.Registration, req.ReplacesIssuer = r.Registration, issuerOf(r.Current)
 	return c.issueBatched(ctx, req, r.Replaces)
 }
 

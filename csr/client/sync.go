@@ -83,6 +83,8 @@ type SyncConfig struct {
 	// Apply installs verified roots and CRLs. An error rejects them and is reported to the server. A rejected update is
 	// retried periodically, and when the served SVIDs change.
 	Apply func(*trust.Bundle) error
+	// ReissueSome takes the place of Reissue if only the identities of a share and of some namespaces move. Optional.
+	ReissueSome func(issuers [][]byte, within time.Duration, share int, namespaces []string)
 	// Consumers returns the state of the agent's consumers, and a channel that is closed when it changes. It must not
 	// block. Optional.
 	Consumers func() (*chanceryv1.ConsumersState, <-chan struct{})
@@ -456,8 +458,15 @@ func receive(
 
 // requestReissue forwards the server's reissue request.
 func (w *syncStream) requestReissue() {
-	if r := w.reissue; r != nil && w.config.Reissue != nil && len(r.GetIssuers()) <= trust.MaxCRLs {
-		w.config.Reissue(r.GetIssuers(), min(max(r.GetWithin().AsDuration(), 0), maxWithin))
+	r := w.reissue
+	if r == nil || len(r.GetIssuers()) > trust.MaxCRLs {
+		return
+	}
+	switch within := min(max(r.GetWithin().AsDuration(), 0), maxWithin); {
+	case r.GetPartial() && w.config.ReissueSome != nil:
+		w.config.ReissueSome(r.GetIssuers(), within, int(r.GetShare()), r.GetNamespaces())
+	case w.config.Reissue != nil:
+		w.config.Reissue(r.GetIssuers(), within)
 	}
 }
 

@@ -82,6 +82,7 @@ type report struct {
 	details []detail // its consumers, for display
 	omitted int      // consumers that are not in details
 	groups  []group  // the agent and all its consumers, by program; nil if it does not report that
+	watched []program
 }
 
 // lastExpiry returns when the last certificate that the report covers expires. An agent without a table may hold one of
@@ -158,8 +159,13 @@ func (s *Stream) Say(m *chanceryv1.ConsumersState) error {
 	e.agent, e.identity, e.origin = true, s.identity, s.origin
 	e.setPod([]byte(s.pod))
 	e.name = shorten(name, board.MaxName)
+	x.keepStarts(e.reports)
+	failures := len(e.failures())
 	if err := l.addReport(e, x); err != nil {
 		return err
+	}
+	if len(e.failures()) != failures {
+		l.failing.Store(true)
 	}
 	s.consumer = consumer
 	e.issued = slices.DeleteFunc(e.issued, func(g leaf) bool { return x.covers(g) })
@@ -204,7 +210,7 @@ func (s *Stream) newReport(m *chanceryv1.ConsumersState, now time.Time) report {
 		}
 	}
 	x.details, x.omitted = detailsOf(m, s.origin.detailLimit())
-	x.groups = groupsOf(m)
+	x.groups, x.watched = groupsOf(m), programsOf(m, now)
 	return x
 }
 

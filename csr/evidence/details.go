@@ -8,6 +8,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/board"
+	"github.com/chancery-project/chancery/internal/api/syncwire"
 	"github.com/chancery-project/chancery/internal/pki/verifiers"
 	"github.com/chancery-project/chancery/internal/text/human"
 )
@@ -20,6 +21,8 @@ type detail struct {
 	Issuers        []uint64 `json:",omitempty"` // see issuerKey
 	Disconnected   bool     `json:",omitempty"`
 	Verifier       string   `json:",omitempty"` // see verifiers.Parse
+
+	assurance string // see syncwire.Proven
 }
 
 // detailsOf returns up to limit consumers of a report, and the number of the others.
@@ -40,7 +43,10 @@ func detailsOf(m *chanceryv1.ConsumersState, limit int) (all []detail, omitted i
 		all[i] = detail{
 			Name: shortenCopy(c.GetName(), maxName), Pod: shortenCopy(c.GetPod(), maxName),
 			Why: shortenCopy(c.GetWhy(), maxWhy), Generation: c.GetGeneration(), Disconnected: !c.GetConnected(),
-			Verifier: verifiers.Parse(c.GetVerifier()).ID(),
+			Verifier: verifiers.Parse(c.GetVerifier()).ID(), assurance: syncwire.Delivered,
+		}
+		if a := c.GetAssurance(); a == syncwire.Proven || a == syncwire.Acknowledged {
+			all[i].assurance = a
 		}
 		for _, id := range c.GetIssuers()[:min(len(c.GetIssuers()), maxHeld)] {
 			all[i].Issuers = append(all[i].Issuers, issuerKey(id))
@@ -72,8 +78,14 @@ func podOfConsumer(name string) string {
 func (x *report) lagging(a *target) (all []detail) {
 	const oldSVID = "still has an SVID from the old issuer"
 	holdsOld := a.oldExpiry(x.held) > 0
+	all = x.heldBy(a)
+	named := all
 	for _, d := range x.details {
 		switch {
+		case slices.ContainsFunc(named, func(o detail) bool { return o.Name == d.Name }):
+			continue
+		case !d.Disconnected && d.assurance == syncwire.Delivered && d.Generation > 0 && d.Generation >= a.generation && holdsOld && slices.ContainsFunc(d.Issuers, a.isLeaving):
+			d.Why = oldSVID
 		case d.Generation < a.generation:
 			d.Why = cmp.Or(d.Why, "its agent has not applied the new roots")
 		case holdsOld && slices.ContainsFunc(d.Issuers, a.isLeaving):

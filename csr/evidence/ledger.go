@@ -49,6 +49,8 @@ type Config struct {
 	// Kin reports whether there are migration bundles. An agent that does not support them is then behind. It must not
 	// block. Optional.
 	Kin func() bool
+	// AwaitDelivered makes a planned root rotation wait for the consumers that are merely delivered to.
+	AwaitDelivered bool
 	// File keeps the consumers across a clean restart, sealed by Sealer. Optional.
 	File string
 	// Journal keeps them across a crash or a power cut, authenticated by Sealer. Optional.
@@ -68,6 +70,7 @@ type Ledger struct {
 	lastExpiry     atomic.Int64 // last expiry of any issued certificate, in Unix seconds
 	maxLifetime    atomic.Int64 // longest lifetime requested so far, and at least the default
 	dirty          atomic.Bool  // the evidence may have changed since the last scan
+	failing        atomic.Bool  // an agent's failures have changed, which is urgent even where scans are slow
 	closed         atomic.Bool  // the final status record is being written, so nothing may be signed
 	calls          sync.Map     // *Calls by callKey
 	// entering counts the calls that have not selected their issuer yet, and so are not in calls.

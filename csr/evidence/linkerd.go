@@ -21,6 +21,7 @@ func (l *Ledger) evaluate(e *entry, a target) verdict {
 	}
 	v := e.judge(&a, false)
 	l.prolong(e, &a, &v)
+	e.holdForPrograms(&a, &v)
 	if v.behind && !v.here {
 		v.excluded = l.isExcluded(e)
 		if v.excluded || e.reached != 0 && e.reached == l.since || l.postdated(e, v, a.now) {

@@ -378,7 +378,7 @@ func (l *Ledger) updateRecord(now time.Time) {
 	age := now.Sub(l.lastScan)
 	due := !l.goal.IsZero() && l.dirty.Load() && age >= l.rest() || age >= scanInterval
 	if l.goal.Shown {
-		due = age >= slowScanInterval
+		due = age >= slowScanInterval || l.failing.Swap(false)
 	}
 	if due {
 		awaited := l.awaited
@@ -388,7 +388,7 @@ func (l *Ledger) updateRecord(now time.Time) {
 			donePart := e.awaited == 0 && (awaited > 0 || len(e.Settled) > len(record.Settled))
 			unblocked = len(e.Behind) == 0 && len(record.Behind) > 0 || l.goal.Compromised && donePart ||
 				e.unsettled == 0 && len(e.Settled) > len(record.Settled) ||
-				!l.goal.IsZero() && !e.SameVerifiers(record)
+				!l.goal.IsZero() && !e.SameVerifiers(record) || e.Failure != record.Failure
 			*record = e.Evidence
 		})
 		if unblocked && l.urgentWrites.AllowN(now, 1) { // a gate may be waiting for this change

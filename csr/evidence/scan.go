@@ -23,6 +23,9 @@ type target struct {
 	from       string // see document.Goal
 	pinnedOnly bool
 	gated      bool // a gate depends on the goal
+
+	planned, live  bool // see document.Goal
+	awaitDelivered bool // see Config.AwaitDelivered
 }
 
 func (l *Ledger) targetOf(g document.Goal, now time.Time) target {
@@ -30,6 +33,7 @@ func (l *Ledger) targetOf(g document.Goal, now time.Time) target {
 	if g.PinnedOnly {
 		return a
 	}
+	a.planned, a.live, a.awaitDelivered = g.Planned, g.Live, g.Switching && l.config.AwaitDelivered
 	a.generation, a.kin = g.Generation, !g.IsZero() && l.config.Kin != nil && l.config.Kin()
 	for _, id := range g.Leave {
 		a.leave = append(a.leave, Leaf{Issuer: id}.key())
@@ -177,11 +181,15 @@ func (l *Ledger) scan(now time.Time) (out scanResult) {
 	}
 	pins := newPinned(&a, l.failures.expire(now))
 	var programs census
+	var failed newest
 	for i := range l.shards {
 		s := &l.shards[i]
 		s.mu.Lock()
 		for consumer, e := range s.all {
 			v := l.evaluate(e, a)
+			if failures := e.failures(); l.since != 0 && len(failures) > 0 && !l.isExcluded(e) {
+				failed.add(failures)
+			}
 			switch {
 			case int64(v.lastExpiry)*1000 <= a.now:
 				l.dropExpired(s, consumer, e, &a)
@@ -232,7 +240,7 @@ func (l *Ledger) scan(now time.Time) (out scanResult) {
 	}
 	maps.DeleteFunc(l.terminated, func(_ uint64, t termination) bool { return now.Sub(t.at) > terminationMemory })
 	l.fitToRecord(&out.Evidence, sample, &a, now)
-	out.unsettled, out.Verifiers = len(l.peerLagging)-len(out.Settled), programs.counts()
+	out.unsettled, out.Verifiers, out.Failure = len(l.peerLagging)-len(out.Settled), programs.counts(), failed.record()
 	return out
 }
 

@@ -95,6 +95,7 @@ func (e *entry) saved(now time.Time) savedEntry {
 		if x.stream != nil || now.UnixMilli()-x.at < time.Minute.Milliseconds() { // it will report them again
 			x.details, x.omitted = nil, x.omitted+len(x.details)
 		}
+		x = x.withProgramsHeld()
 		s.Said = append(s.Said, savedReport{
 			Began: x.opened, At: x.at, Blind: x.noTable, Kin: x.readsKin, Life: x.maxLifetime, Ends: x.expiry,
 			Low: x.generation, Held: saveLeaves(x.held), Details: x.details, Omitted: x.omitted, Groups: x.groups,

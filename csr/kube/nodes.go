@@ -81,7 +81,7 @@ func (w *podWatch) putOnNode(old, p *pod) {
 		n.pods = slices.Insert(n.pods, i, p)
 	} else {
 		old, n.pods[i] = n.pods[i], p
-		if old.Template == p.Template {
+		if old.Template == p.Template && probedAddress(old) == probedAddress(p) {
 			return // the agent's list has nothing else that can change
 		}
 	}
@@ -177,6 +177,7 @@ func (c *Cluster) NodePods(caller csr.Caller) (*chanceryv1.NodePods, <-chan stru
 			if p.Account != "" && !p.tooManyLabels() { // static pods have no account
 				list.Pods = append(list.Pods, &chanceryv1.NodePod{
 					Uid: p.UID, Namespace: p.Namespace, Name: p.Name, ServiceAccount: p.Account, Labels: p.Labels,
+					Probe: p.Probe, Ip: probedAddress(p), KeysInMemory: p.KeysInMemory,
 				})
 			}
 		}
@@ -187,4 +188,12 @@ func (c *Cluster) NodePods(caller csr.Caller) (*chanceryv1.NodePods, <-chan stru
 	}
 	out.Pods = list.Pods
 	return out, n.changed.Next()
+}
+
+// probedAddress returns the address of a pod that declares a listener. Others would cost their agent one more list each.
+func probedAddress(p *pod) string {
+	if p.Probe == "" || len(p.Addresses) == 0 {
+		return ""
+	}
+	return p.Addresses[0].String()
 }

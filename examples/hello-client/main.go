@@ -15,6 +15,8 @@ import (
 	"github.com/spiffe/go-spiffe/v2/spiffeid"
 	"github.com/spiffe/go-spiffe/v2/spiffetls/tlsconfig"
 	"github.com/spiffe/go-spiffe/v2/workloadapi"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
 )
 
 func main() {
@@ -37,7 +39,13 @@ func get(url, expect string) error {
 	// The timeout applies only to the first SVID.
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 	defer cancel()
-	source, err := workloadapi.NewX509Source(ctx)
+	// The key stays in this process, so a rotation need not wait for it after it has exited.
+	inMemory := grpc.WithStreamInterceptor(func(ctx context.Context, desc *grpc.StreamDesc, conn *grpc.ClientConn,
+		method string, next grpc.Streamer, options ...grpc.CallOption) (grpc.ClientStream, error) {
+		ctx = metadata.AppendToOutgoingContext(ctx, "chancery-keys-in-memory", "true")
+		return next(ctx, desc, conn, method, options...)
+	})
+	source, err := workloadapi.NewX509Source(ctx, workloadapi.WithClientOptions(workloadapi.WithDialOptions(inMemory)))
 	if err != nil {
 		return fmt.Errorf("getting an SVID from the agent: %w", err)
 	}

@@ -29,6 +29,7 @@ type mode interface {
 	// revocationOf returns a function that reports whether a proxy's identity is revoked, until ctx is canceled.
 	revocationOf(context.Context, sds.Peer) func() bool
 	keepers() []*Keeper
+	workloads() []workload
 	ready() error
 	// pages are plain-text pages of the metrics endpoint, by path.
 	pages() map[string]func() string
@@ -81,7 +82,7 @@ func Run(ctx context.Context, s *Settings, logger *slog.Logger) error {
 	}
 	config.EnableJWT(jwtsvid.NewCache(registry), s.Bundle+suffixJWT)
 	reports := &reporter{table: table, streams: config.Streams}
-	config.report = reports.report
+	config.report, config.programs = reports.report, newPrograms(table)
 	m, err := s.newMode(config, registry)
 	if err != nil {
 		return err
@@ -91,6 +92,7 @@ func Run(ctx context.Context, s *Settings, logger *slog.Logger) error {
 		Consumers: func(sds.Peer) *consumers.Table { return table },
 	}
 	m.configure(&serving)
+	config.programs.workloads = m.workloads
 	reports.mode, serving.Attest = m, reports.refusals.recording(serving.Attest)
 	proxies := s.addADS(&serving, m, destinations, registry, logger)
 	if server, err = sds.NewServer(serving); err != nil {
@@ -102,7 +104,7 @@ func Run(ctx context.Context, s *Settings, logger *slog.Logger) error {
 		return s.configError(err)
 	}
 	registry.MustRegister(Expiries(m.keepers)...)
-	registry.MustRegister(append(Evidence(m.keepers), healthCollector{m})...)
+	registry.MustRegister(append(Evidence(m.keepers), healthCollector{m}, config.programs)...)
 	logger.Info("agent is serving",
 		"socket", s.Socket, "metrics", metrics.Addr().String(), "spiffe_id", s.Identity, "node_mode", s.Node != nil,
 		"machine_mode", s.Machine != nil)
@@ -110,6 +112,7 @@ func Run(ctx context.Context, s *Settings, logger *slog.Logger) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return m.run(ctx) })
 	g.Go(func() error { proxies.Run(ctx); return nil })
+	g.Go(func() error { return config.programs.run(ctx) })
 	g.Go(func() error {
 		pages := s.withProxiesPage(m.pages(), proxies)
 		return process.HTTP{Metrics: registry, Ready: m.ready, Texts: pages}.Run(ctx, metrics)

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/backoff"
 	"github.com/chancery-project/chancery/internal/pki/verifiers"
 	"github.com/chancery-project/chancery/rotate"
@@ -113,6 +114,13 @@ func (k *Keeper) reissue(issuers [][]byte, within time.Duration) {
 	k.renewEarly(id.Leaf(), within)
 }
 
+// reissueSome is reissue for a rotation that moves only some identities.
+func (k *Keeper) reissueSome(issuers [][]byte, within time.Duration, share int, namespaces []string) {
+	if id, _ := k.Current(); id != nil && (document.Portion{Share: share, Namespaces: namespaces}).Takes(id.ID) {
+		k.reissue(issuers, within)
+	}
+}
+
 // evidence returns the report to the server on the agent and its consumers, which rotation gates rely on.
 func (k *Keeper) evidence() (*chanceryv1.ConsumersState, <-chan struct{}) {
 	changed := k.table.Changed() // before reading, so that no change is missed
@@ -123,6 +131,7 @@ func (k *Keeper) evidence() (*chanceryv1.ConsumersState, <-chan struct{}) {
 	}
 	s := consumersState(k.table, own)
 	addHeld(s, id, "")
+	s.Programs = k.programs.report(own)
 	return s, changed
 }
 
@@ -145,7 +154,7 @@ func consumersState(table *consumers.Table, own uint64) *chanceryv1.ConsumersSta
 	for _, d := range known.Details {
 		s.Details = append(s.Details, &chanceryv1.ReportedConsumer{
 			Name: d.Name, Pod: d.Pod, Generation: d.Generation, Issuers: d.Issuers, Connected: d.Connected, Why: d.Why,
-			Verifier: d.Verifier,
+			Verifier: d.Verifier, Assurance: d.Assurance,
 		})
 	}
 	s.Omitted = uint32(known.Omitted)

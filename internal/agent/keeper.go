@@ -42,6 +42,10 @@ type Keeper struct {
 	revocation   atomic.Pointer[revocation] // the last one; see revoked
 	stopped      <-chan struct{}            // closed when the agent stops; may be nil
 
+	programs       *programs               // nil if they are not watched
+	refusedRenewal atomic.Pointer[refusal] // see refusedForChain; nil if the last answer was an SVID
+	issueTrial     func(context.Context, crypto.Signer) ([]*x509.Certificate, uint64, error)
+
 	mu       sync.Mutex        // guards all below
 	renewing *x509.Certificate // the last SVID for which an early renewal was scheduled
 	repeats  int               // consecutive early renewals that did not change the issuer
@@ -60,6 +64,8 @@ type KeeperConfig struct {
 
 	jwt    *jwtsvid.Config            // see EnableJWT
 	report func(podUID string) []byte // as in client.SyncConfig; optional
+
+	programs *programs // optional
 }
 
 // NewKeeper connects an SVID rotator and a client. The client authenticates with the rotator's SVID and supplies its
@@ -75,6 +81,9 @@ func NewKeeper(c KeeperConfig) *Keeper {
 	}
 	c.Client.Logger, c.Client.KeyTypes = c.Logger, rotate.KeyTypes()
 	k.client = client.New(c.Client)
+	k.issueTrial = func(ctx context.Context, key crypto.Signer) ([]*x509.Certificate, uint64, error) {
+		return k.client.IssueTrial(ctx, c.Client.ID, "", "", key)
+	}
 	k.jwt = c.jwtSource(context.Background(), jwtsvid.Identity{ID: c.Client.ID}, k.client, c.Logger)
 	k.Keeper = rotate.NewKeeper(rotate.KeeperConfig{
 		ID: c.Client.ID, Logger: c.Logger,
@@ -96,7 +105,7 @@ func unconnectedKeeper(c KeeperConfig) *Keeper {
 	pinned := c.Client.Anchor
 	return &Keeper{
 		notEnforcing: c.NotEnforcing, logger: c.Logger, table: c.Table, streams: c.Streams,
-		foreign: c.Client.Foreign, naming: c.Client.Naming, report: c.report,
+		foreign: c.Client.Foreign, naming: c.Client.Naming, report: c.report, programs: c.programs,
 		pinned: func() bool { return pinned != nil && pinned.Pinned() },
 	}
 }
@@ -113,6 +122,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 			Served: k.served, Apply: k.apply, NotEnforcing: k.notices, Reissue: k.reissue, Names: k.names,
 		}
 		s.Connected, s.Report, s.Renew = k.reconnected, k.report, k.rename
+		s.ReissueSome = k.reissueSome
 		if k.cache != nil {
 			s.Applied = k.cache.setUpdate
 		}

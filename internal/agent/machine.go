@@ -173,7 +173,10 @@ func (m *machine) setRegistrations(ctx context.Context, list *chanceryv1.Machine
 	}
 	next, seen := &registrationList{version: list.GetVersion(), known: true}, map[string]bool{}
 	for _, x := range list.GetRegistrations() {
-		spec := &registrationSpec{m.settings.enrolled.UID(), x.GetId(), x.GetSpiffeId(), x.GetSelectors(), x.GetHint()}
+		spec := &registrationSpec{
+			m.settings.enrolled.UID(), x.GetId(), x.GetSpiffeId(), x.GetSelectors(), x.GetHint(), x.GetProbes(),
+			x.GetKeysInMemory(),
+		}
 		if seen[spec.ID] {
 			continue
 		}

@@ -199,5 +199,9 @@ func combine(matched []*registration, parts []*sds.View) *sds.View {
 		}
 	}
 	view.Identities, view.Hints, view.JWT = ids, hints, tokens
+	// The machine's own identity has no registration that could say so, and root matches it too.
+	declares := func(r *registration) bool { return r.spec.KeysInMemory }
+	stores := func(r *registration) bool { return !r.spec.KeysInMemory && r.spec.ID != ownRegistration }
+	view.KeysInMemory = slices.ContainsFunc(matched, declares) && !slices.ContainsFunc(matched, stores)
 	return &view
 }

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -105,7 +106,10 @@ func (n *node) cacheEntries() (entries []cacheEntry, changed <-chan struct{}) {
 }
 
 func specOf(m *chanceryv1.NodePod) *podSpec {
-	return &podSpec{m.GetUid(), m.GetNamespace(), m.GetName(), m.GetServiceAccount(), m.GetLabels()}
+	inMemory, _ := strconv.ParseBool(m.GetKeysInMemory()) // any other value makes rotations wait, which is safe
+	return &podSpec{
+		m.GetUid(), m.GetNamespace(), m.GetName(), m.GetServiceAccount(), m.GetLabels(), m.GetProbe(), m.GetIp(), inMemory,
+	}
 }
 
 // setPods starts fetching SVIDs for new pods and evicts those that are gone.
@@ -193,7 +197,14 @@ func (n *node) configure(c *sds.Config) {
 		if err != nil {
 			return nil, err
 		}
-		return p.views.current, nil
+		return func() (*sds.View, <-chan struct{}) {
+			v, changed := p.views.current()
+			if p.spec.Load().KeysInMemory {
+				v = new(*v)
+				v.KeysInMemory = true
+			}
+			return v, changed
+		}, nil
 	}
 }
 

@@ -21,6 +21,11 @@ type podSpec struct {
 	Name           string            `json:"name"`
 	ServiceAccount string            `json:"serviceAccount"`
 	Labels         map[string]string `json:"labels,omitempty"`
+
+	// These are set only if the pod has the annotations, because earlier releases reject a cache that has them.
+	Probe        string `json:"probe,omitempty"`
+	IP           string `json:"ip,omitempty"`
+	KeysInMemory bool   `json:"keysInMemory,omitempty"`
 }
 
 func (s *podSpec) workload() policy.Workload {
@@ -51,13 +56,8 @@ func (n *node) addPod(ctx context.Context, e cacheEntry) {
 	seen, first := time.Now(), len(e.Chain) == 0
 	p.poolMember = n.start(ctx, memberConfig{
 		kind: kindPod, name: name, id: id, podUID: p.uid, cached: e,
-		issue: func(ctx context.Context, key crypto.Signer, old time.Time) ([]*x509.Certificate, *trust.Bundle, error) {
-			n.mu.Lock() // waits for addPod to set the member
-			member := p.poolMember
-			n.mu.Unlock()
-			return n.client.IssuePod(ctx, client.PodRequest{
-				ID: id, UID: p.uid, Key: key, Replaces: old, Current: member.identity(),
-			})
+		issue: func(ctx context.Context, key crypto.Signer, old *trust.Identity) ([]*x509.Certificate, *trust.Bundle, error) {
+			return n.client.IssuePod(ctx, client.PodRequest{ID: id, UID: p.uid, Key: key, Replaces: expiryOf(old), Current: old})
 		},
 		observe: func(err error) {
 			if err == nil && first {

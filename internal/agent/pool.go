@@ -69,8 +69,8 @@ type memberConfig struct {
 	cached     cacheEntry // the SVID to begin with, if any
 	// podUID or registration selects the identity in requests for JWT-SVIDs.
 	podUID, registration string
-	// issue requests a certificate. replaces is the expiry of the current SVID, or zero.
-	issue   func(_ context.Context, _ crypto.Signer, replaces time.Time) ([]*x509.Certificate, *trust.Bundle, error)
+	// issue requests a certificate. current is the SVID that it replaces, or nil.
+	issue   func(_ context.Context, _ crypto.Signer, current *trust.Identity) ([]*x509.Certificate, *trust.Bundle, error)
 	observe func(error) // receives the result of each attempt
 }
 
@@ -85,15 +85,14 @@ func (p *pool) connect() {
 func (p *pool) start(ctx context.Context, c memberConfig) *poolMember {
 	m := &poolMember{Keeper: unconnectedKeeper(p.config), kind: c.kind, name: c.name}
 	m.logger = m.logger.With(c.kind, c.name)
+	m.issueTrial = func(ctx context.Context, key crypto.Signer) ([]*x509.Certificate, uint64, error) {
+		return p.client.IssueTrial(ctx, c.id, c.podUID, c.registration, key)
+	}
 	keyType, _ := p.keyType.Load().(ca.KeyType)
 	m.Keeper.Keeper = rotate.NewKeeper(rotate.KeeperConfig{
 		ID: c.id, Logger: m.logger, KeyType: keyType,
 		Issue: func(ctx context.Context, key crypto.Signer) (rotate.Issued, error) {
-			var replaces time.Time
-			if old := m.identity(); old != nil {
-				replaces = old.NotAfter()
-			}
-			chain, bundle, err := c.issue(ctx, key, replaces)
+			chain, bundle, err := c.issue(ctx, key, m.identity())
 			if t, _ := ca.TypeOf(key.Public()); err == nil {
 				p.keyType.Store(t)
 			}
@@ -142,7 +141,7 @@ func (p *pool) restore(add func(cacheEntry)) {
 func (p *pool) follow(ctx context.Context, g *errgroup.Group, s client.SyncConfig) {
 	s.Apply, s.Applied, s.Reissue, s.Connected = p.apply, p.cache.setUpdate, p.reissue, p.reconnected
 	s.Served, s.Consumers, s.NotEnforcing, s.Names = p.served, p.evidence, p.notices, p.names
-	s.Report, s.Trust = p.config.report, p.setTrust
+	s.Report, s.Trust, s.ReissueSome = p.config.report, p.setTrust, p.reissueSome
 	g.Go(func() error { return p.cache.run(ctx) })
 	g.Go(func() error { return p.config.Table.Run(ctx) })
 	g.Go(func() error { return p.config.Client.Naming.Run(ctx) })
@@ -192,6 +191,20 @@ func (p *pool) reissue(issuers [][]byte, within time.Duration) {
 	}
 }
 
+func (p *pool) reissueSome(issuers [][]byte, within time.Duration, share int, namespaces []string) {
+	for _, m := range p.members() {
+		m.reissueSome(issuers, within, share, namespaces)
+	}
+}
+
+// expiryOf returns when an SVID expires, or zero if there is none.
+func expiryOf(id *trust.Identity) time.Time {
+	if id == nil {
+		return time.Time{}
+	}
+	return id.NotAfter()
+}
+
 func (p *pool) reconnected() {
 	for _, m := range p.members() {
 		m.reconnected()
@@ -231,6 +244,7 @@ func (p *pool) evidence() (*chanceryv1.ConsumersState, <-chan struct{}) {
 		}
 		addHeld(s, ids[i], pod)
 	}
+	s.Programs = p.config.programs.report(generation)
 	return s, changed
 }
 

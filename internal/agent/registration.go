@@ -8,7 +8,6 @@ import (
 	"os"
 	"slices"
 	"sync"
-	"time"
 
 	"github.com/chancery-project/chancery/csr/client"
 	"github.com/chancery-project/chancery/internal/machine/selector"
@@ -31,6 +30,9 @@ type registrationSpec struct {
 	SPIFFEID   string   `json:"spiffeId"`
 	Selectors  []string `json:"selectors,omitempty"`
 	Hint       string   `json:"hint,omitempty"`
+
+	Probes       []string `json:"probes,omitempty"`
+	KeysInMemory bool     `json:"keysInMemory,omitempty"`
 }
 
 // registration is the identity of the processes that match its selectors. They share one key.
@@ -100,9 +102,9 @@ func (m *machine) keep(r *registration, e cacheEntry) {
 	r.poolMember = m.start(r.running, memberConfig{
 		kind: kindRegistration, name: r.spec.ID, id: r.id, registration: r.spec.ID, cached: e,
 		observe: func(error) { tried() },
-		issue: func(ctx context.Context, key crypto.Signer, old time.Time) ([]*x509.Certificate, *trust.Bundle, error) {
+		issue: func(ctx context.Context, key crypto.Signer, old *trust.Identity) ([]*x509.Certificate, *trust.Bundle, error) {
 			return m.client.IssueRegistration(ctx, client.RegistrationRequest{
-				ID: r.id, Registration: r.spec.ID, Key: key, Replaces: old,
+				ID: r.id, Registration: r.spec.ID, Key: key, Replaces: expiryOf(old), Current: old,
 			})
 		},
 	})
@@ -129,7 +131,8 @@ func (r *registration) is(spec *registrationSpec) bool {
 	}
 	id, err := trust.ParseID(spec.SPIFFEID)
 	return err == nil && id.WithDomain(r.id.Domain()) == r.id && spec.Hint == r.spec.Hint &&
-		slices.Equal(spec.Selectors, r.spec.Selectors)
+		slices.Equal(spec.Selectors, r.spec.Selectors) && slices.Equal(spec.Probes, r.spec.Probes) &&
+		spec.KeysInMemory == r.spec.KeysInMemory
 }
 
 // matches reports whether a process gets this identity. An error means that this could not be decided.

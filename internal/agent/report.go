@@ -3,12 +3,15 @@ package agent
 import (
 	"cmp"
 	"encoding/hex"
+	"errors"
 	"slices"
 	"strings"
+	"time"
 
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/chancery-project/chancery/csr/client"
 	"github.com/chancery-project/chancery/internal/api/inspectionv1"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/sds"
@@ -100,6 +103,11 @@ func (k *Keeper) observe(err error) {
 	}
 	k.lastError.Store(message)
 	k.observeRevocation(err)
+	if id, _ := k.Current(); err == nil {
+		k.refusedRenewal.Store(nil)
+	} else if r, _ := errors.AsType[*client.Refused](err); id != nil && refusedForChain(err) {
+		k.refusedRenewal.CompareAndSwap(nil, &refusal{r.Message, time.Now()})
+	}
 }
 
 func (k *Keeper) describe(name string) *inspectionv1.AgentIdentity {

@@ -69,6 +69,8 @@ type RulesConfig struct {
 	Tell    bool // ext_authz denials name the policy
 	Logger  *slog.Logger
 	Metrics prometheus.Registerer
+
+	programs *programs // optional
 }
 
 // RuleServices returns the ECDS and ext_authz services.
@@ -82,7 +84,7 @@ func RuleServices(c RulesConfig) ([]sds.Service, error) {
 	}
 	filters, err := rbac.New(rbac.Config{
 		Attest: func(_ context.Context, p sds.Peer) (*rbac.Workload, error) { return of(p) }, Logger: c.Logger,
-		Metrics: c.Metrics,
+		Metrics: c.Metrics, Handshake: c.programs.recordHandshake,
 	})
 	if err != nil {
 		return nil, err

@@ -19,7 +19,7 @@ type sidecar struct {
 }
 
 func newSidecar(s *Settings, c KeeperConfig, cache *svidCache, reg prometheus.Registerer) (*sidecar, error) {
-	policies, err := s.newSidecarPolicies(reg, c.Logger)
+	policies, err := s.newSidecarPolicies(reg, c.Logger, c.programs)
 	if err != nil {
 		return nil, err
 	}

@@ -77,13 +77,17 @@ func (s *Settings) parseWorkload() (err error) {
 }
 
 // newSidecarPolicies creates the policy services. Cached policies take effect immediately.
-func (s *Settings) newSidecarPolicies(reg prometheus.Registerer, logger *slog.Logger) (_ *sidecarPolicies, err error) {
+func (s *Settings) newSidecarPolicies(
+	reg prometheus.Registerer, logger *slog.Logger, watched *programs,
+) (_ *sidecarPolicies, err error) {
 	p := &sidecarPolicies{settings: s, logger: logger}
 	if s.rules != nil {
 		p.rules = NewRules(s.Bundle+suffixPolicies, *s.rules, logger)
 		reg.MustRegister(RuleCollectors(func() []*Rules { return []*Rules{p.rules} })...)
 	}
-	p.services, err = RuleServices(RulesConfig{Of: p.of, Tell: s.DenialsNamePolicies, Logger: logger, Metrics: reg})
+	p.services, err = RuleServices(RulesConfig{
+		Of: p.of, Tell: s.DenialsNamePolicies, Logger: logger, Metrics: reg, programs: watched,
+	})
 	return p, err
 }
 

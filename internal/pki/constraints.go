@@ -77,3 +77,27 @@ func canonical(der []byte) string {
 	}
 	return out.String()
 }
+
+// ConstrainsSubjects reports whether a CA has directory name constraints, from which only an empty subject is exempt.
+func ConstrainsSubjects(c *x509.Certificate) bool {
+	const directoryName = 4
+	type subtree struct{ Base asn1.RawValue }
+	for _, e := range c.Extensions {
+		if !e.Id.Equal(oidNameConstraints) {
+			continue
+		}
+		var constraints struct {
+			Permitted []subtree `asn1:"optional,tag:0"`
+			Excluded  []subtree `asn1:"optional,tag:1"`
+		}
+		_, err := asn1.Unmarshal(e.Value, &constraints)
+		return err != nil || slices.ContainsFunc(append(constraints.Permitted, constraints.Excluded...),
+			func(s subtree) bool { return s.Base.Tag == directoryName })
+	}
+	return false
+}
+
+// ConstrainsDNS reports whether a CA has DNS name constraints.
+func ConstrainsDNS(c *x509.Certificate) bool {
+	return len(c.PermittedDNSDomains)+len(c.ExcludedDNSDomains) > 0
+}

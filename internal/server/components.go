@@ -88,8 +88,8 @@ func (s *core) openDistribution(src sources, all []*clusters.Cluster, clusterNam
 		Leaf: s.ownLeaf, Profile: c.profile, Logger: s.logger, Metrics: s.registry,
 		ConsumersFile: filepath.Join(c.State.Dir, "consumers.sealed"),
 		Mesh:          src.mesh.Resources(),
-		ReissueRate:   c.Rotation.ReissueRate,
-		Siblings:      c.Siblings, SiblingsDir: c.State.Dir,
+		ReissueRate:   c.Rotation.ReissueRate, AwaitDelivered: c.Rotation.AwaitDelivered,
+		Siblings: c.Siblings, SiblingsDir: c.State.Dir,
 	})
 	for _, cluster := range all {
 		cluster.OnTerminated(d.Consumers().PodTerminated)
@@ -114,6 +114,7 @@ func former(from trust.Domain, d *distribution.Distributor, src sources) []stage
 
 func (s *core) openRotation(
 	d *distribution.Distributor, src sources, publisher *publishing.Publisher, byName map[string]csr.ClusterConfig,
+	names staged.NamesInUse,
 ) *staged.Manager {
 	c := s.settings
 	m := staged.New(staged.Config{
@@ -126,6 +127,7 @@ func (s *core) openRotation(
 		Refuses: admin.RefusesMigration(c.aliases, c.federation.Domains()), Log: s.log, Logger: s.logger,
 		Metrics: s.registry, ReissueTime: d.ReissueTime, CheckFormat: s.board.CheckFormat,
 		KeyType: c.keys.Type(), Verifiers: d.Consumers().Verifiers,
+		UndoFor: c.rotation.UndoFor, TokenTTL: c.jwt.TokenTTL(), Names: names,
 		Webhooks: c.Mesh != nil && c.Mesh.Injection != nil || c.Policy != nil && c.Policy.Webhook != nil,
 		Siblings: distribution.SiblingsOf(d).Set(), LoadingCRLs: distribution.IstioOf(d).Loading,
 		Parent: s.parent.forRotations(), Replacement: c.replacement, Follows: c.parent.pinned() != "",

@@ -95,8 +95,10 @@ func (s *Server) staleKeys(ctx context.Context) (refs []string, err error) {
 func resealDocument(d *document.Document, sealer *keys.Sealer) error {
 	for name, state := range d.Domains {
 		line, err := trust.ParseDomain(name)
-		for i := 0; err == nil && i < len(state.Authorities); i++ {
-			err = state.Authorities[i].Reseal(line, sealer)
+		for a := range state.Keyed() {
+			if err == nil {
+				err = a.Reseal(line, sealer)
+			}
 		}
 		if err == nil && state.Requested != nil {
 			state.Requested, err = state.Requested.Resealed(line, sealer)

@@ -132,7 +132,10 @@ func (s *Server) assemble(byName map[string]csr.ClusterConfig) error {
 	if err != nil {
 		return err
 	}
-	rotation := s.openRotation(d, src, publisher, byName)
+	rotation := s.openRotation(d, src, publisher, byName, func(f func(string, []string, string)) {
+		s.registrations.Names(f) // both are opened below, before anything runs
+		s.names.Names(f)
+	})
 	s.rotations = admin.OpenRotations(admin.RotationsConfig{
 		Manager: rotation, ActorOf: access.ActorOf, Note: s.notes.Note, Elsewhere: s.otherCANotes,
 	})

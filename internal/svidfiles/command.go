@@ -22,7 +22,7 @@ type Command struct {
 }
 
 // Reload implements Reloader. At the timeout it kills the command's process group.
-func (c Command) Reload(ctx context.Context) error {
+func (c Command) Reload(ctx context.Context, _ time.Time) error {
 	limited, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
 	cmd := exec.CommandContext(limited, c.Args[0], c.Args[1:]...)

@@ -46,6 +46,9 @@ type directory struct {
 	path   string
 	access Access
 	held   *handle // nil until open succeeds
+
+	swapped time.Time // when this process last replaced the set; zero if it has not
+	names   []string  // of the files that it last wrote
 }
 
 // open creates the directory if needed and locks it. It does so again if the directory was removed or replaced.
@@ -144,6 +147,10 @@ func (d *directory) write(files []file) error {
 			return err
 		}
 	}
+	d.names = nil
+	for _, f := range files {
+		d.names = append(d.names, f.name)
+	}
 	if err := d.removeDanglingLinks(); err != nil {
 		return err
 	}
@@ -240,8 +247,30 @@ func (d *directory) replace(files []file) error {
 	}
 	if err != nil {
 		_ = d.sweep() // the next write tries again
+		return err
 	}
-	return err
+	d.swapped = time.Now()
+	return nil
+}
+
+// written returns when the current set was swapped in, or the present time if that is not known.
+func (d *directory) written() time.Time {
+	if !d.swapped.IsZero() {
+		return d.swapped
+	}
+	if info, err := d.held.Lstat(currentLink); err == nil {
+		return info.ModTime()
+	}
+	return time.Now()
+}
+
+// missing reports whether the directory, or a file that was written to it, has been removed.
+func (d *directory) missing() bool {
+	gone := func(name string) bool {
+		_, err := os.Stat(d.join(name))
+		return errors.Is(err, fs.ErrNotExist)
+	}
+	return slices.ContainsFunc(d.names, gone)
 }
 
 // fill writes a set. Only the owner can enter its directory until each file has its final group and mode.

@@ -33,24 +33,37 @@ func ParseSignal(name string) (os.Signal, error) {
 	return nil, fmt.Errorf("invalid --signal %q; use %s", name, strings.Join(slices.Sorted(maps.Keys(signals)), ", "))
 }
 
-// Reload implements Reloader. It reads the pid file each time, because the program may have restarted.
-func (s Signal) Reload(context.Context) error {
+// ErrNotRunning matches the error of a reload whose program is stopped. That program reads the files when it starts.
+var ErrNotRunning = errors.New("the program is not running")
+
+type notRunning struct{ error }
+
+// Is implements the interface of errors.Is.
+func (notRunning) Is(target error) bool { return target == ErrNotRunning }
+
+// startSlack covers the resolution of a process's start time.
+const startSlack = 20 * time.Millisecond
+
+// Reload implements Reloader. It reads the pid file each time, because the program may have restarted. A program that
+// started after the files were written has them, and is not signaled: it may not handle the signal yet.
+func (s Signal) Reload(_ context.Context, written time.Time) error {
 	pid, info, err := readPID(s.PIDFile)
 	if errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("pid file %s does not exist; check that the program is running", s.PIDFile)
+		return notRunning{fmt.Errorf("pid file %s does not exist; check that the program is running", s.PIDFile)}
 	} else if err != nil {
 		return fmt.Errorf("pid file %s: %w", s.PIDFile, err)
 	}
 	p, err := os.FindProcess(pid) // on Linux this pins the process, so the PID cannot be reused after the check
+	var started time.Time
 	if err == nil {
 		defer p.Release()
-		err = checkProcess(pid, info)
+		started, err = checkProcess(pid, info)
 	}
-	if err == nil {
+	if err == nil && !started.After(written.Add(startSlack)) {
 		err = p.Signal(s.Signal)
 	}
 	if errors.Is(err, os.ErrProcessDone) {
-		return fmt.Errorf("pid file %s is stale: process %d is not running", s.PIDFile, pid)
+		return notRunning{fmt.Errorf("pid file %s is stale: process %d is not running", s.PIDFile, pid)}
 	} else if err != nil {
 		return fmt.Errorf("pid file %s: cannot signal process %d: %w", s.PIDFile, pid, err)
 	}
@@ -86,20 +99,21 @@ func readPID(path string) (int, fs.FileInfo, error) {
 }
 
 // checkProcess fails if a process cannot be the one that wrote the pid file: most signals would terminate an unrelated
-// process that has reused the PID. Without /proc, little can be checked.
-func checkProcess(pid int, pidFile fs.FileInfo) error {
+// process that has reused the PID. It returns when the process started. Without /proc, that is zero, and little can be
+// checked.
+func checkProcess(pid int, pidFile fs.FileInfo) (started time.Time, _ error) {
 	if pid == os.Getpid() {
-		return errors.New("it is this process, so the file is stale")
+		return started, errors.New("it is this process, so the file is stale")
 	}
 	dir := "/proc/" + strconv.Itoa(pid)
 	info, err := os.Stat(dir)
 	if err != nil {
-		return nil
+		return started, nil
 	}
 	process, _ := sys.IDOf(info)
 	owner, _ := sys.IDOf(pidFile)
 	if owner.UID != 0 && owner.UID != process.UID && int(owner.UID) != os.Geteuid() {
-		return fmt.Errorf("it belongs to uid %d, but the file to uid %d", process.UID, owner.UID)
+		return started, fmt.Errorf("it belongs to uid %d, but the file to uid %d", process.UID, owner.UID)
 	}
 	stat, _ := os.ReadFile(dir + "/stat")
 	uptime, _ := os.ReadFile("/proc/uptime")
@@ -107,18 +121,18 @@ func checkProcess(pid int, pidFile fs.FileInfo) error {
 	fields := strings.Fields(string(stat[strings.LastIndexByte(string(stat), ')')+1:]))
 	var ticks, seconds float64
 	if len(fields) < 20 {
-		return nil
+		return started, nil
 	}
 	if fields[0] == "Z" && fields[17] == "1" { // with more threads, only the main one has exited
-		return os.ErrProcessDone
+		return started, os.ErrProcessDone
 	}
 	if _, err := fmt.Sscan(fields[19]+" "+string(uptime), &ticks, &seconds); err != nil {
-		return nil
+		return started, nil
 	}
 	age := time.Duration((seconds - ticks/100) * float64(time.Second))
 	if time.Since(pidFile.ModTime()) > age+clockSlack {
-		return errors.New("it started after the file was written, so the file is stale; " +
+		return started, errors.New("it started after the file was written, so the file is stale; " +
 			"if it is the right process and the clock was changed, touch the file")
 	}
-	return nil
+	return time.Now().Add(-age), nil
 }

@@ -2,6 +2,7 @@ package svidfiles
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"path/filepath"
 	"time"
@@ -12,9 +13,12 @@ import (
 // sweepAfter is how long a replaced set stays for readers that are in the middle of it.
 const sweepAfter = 5 * time.Second
 
-// Reloader makes a program read the files again.
+// checkEvery is how often Follow looks whether the files are still there.
+const checkEvery = 2 * time.Second
+
+// Reloader makes a program read the files again, which were replaced at a given time.
 type Reloader interface {
-	Reload(context.Context) error
+	Reload(_ context.Context, written time.Time) error
 }
 
 // Config configures a Writer.
@@ -81,7 +85,7 @@ func (w *Writer) Reload(ctx context.Context) error {
 	if w.cfg.Reloader == nil || w.dir.reloaded() {
 		return nil
 	}
-	if err := w.cfg.Reloader.Reload(ctx); err != nil {
+	if err := w.cfg.Reloader.Reload(ctx, w.dir.written()); err != nil {
 		return fmt.Errorf("the files are written, but the reload failed: %w", err)
 	}
 	if err := w.dir.markReloaded(); err != nil {
@@ -91,11 +95,14 @@ func (w *Writer) Reload(ctx context.Context) error {
 }
 
 // Follow runs each job until it succeeds or the next arrives, with backoff, and returns when ctx is canceled. A nil
-// job only stops the retries. Jobs may use the Writer.
+// job only stops the retries. The last job runs again if its files are removed. Jobs may use the Writer.
 func (w *Writer) Follow(ctx context.Context, jobs <-chan func() error) {
 	delays := backoff.Backoff{Initial: 500 * time.Millisecond, Max: 30 * time.Second, Jitter: 0.1}
 	var job func() error
+	var failed, restorable bool // of its last run; one that could not write is left to the backoff
 	var retry, sweep <-chan time.Time
+	check := time.NewTicker(checkEvery)
+	defer check.Stop()
 	for {
 		select {
 		case <-ctx.Done():
@@ -103,6 +110,11 @@ func (w *Writer) Follow(ctx context.Context, jobs <-chan func() error) {
 		case <-sweep:
 			w.sweep()
 			continue
+		case <-check.C:
+			if job == nil || failed && !restorable || !w.dir.missing() {
+				continue
+			}
+			w.cfg.Warn(w.explain(errors.New("the files were removed; writing them again")))
 		case job = <-jobs:
 			delays.Reset()
 		case <-retry:
@@ -110,7 +122,9 @@ func (w *Writer) Follow(ctx context.Context, jobs <-chan func() error) {
 		if retry = nil; job == nil {
 			continue
 		}
-		if err := job(); err != nil && ctx.Err() == nil {
+		err := job()
+		failed, restorable = err != nil, !w.dir.missing()
+		if failed && ctx.Err() == nil {
 			delay := delays.Next()
 			w.cfg.Warn(fmt.Errorf("%w; retrying in %s", err, delay.Round(100*time.Millisecond)))
 			retry = time.After(delay)

@@ -1,6 +1,7 @@
 package staged
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -28,7 +29,8 @@ type Config struct {
 	Notes     func() []board.Note    // see stages.Evidence
 	Changed   func() <-chan struct{} // closed when Notes changes; called before Notes
 	Floor     time.Duration          // see stages.Evidence
-	// Propagation is how long roots published in Kubernetes take to reach pods. It raises Floor, except in urgent rotations.
+	// Propagation is how long roots published in Kubernetes take to reach pods. It raises Floor, unless the old root
+	// is stolen or has a deadline.
 	Propagation time.Duration
 	// Unpublished: see stages.Evidence. It is called every second. May be nil.
 	Unpublished func() []string
@@ -64,12 +66,19 @@ type Config struct {
 	Verifiers func(time.Time) []board.VerifierCount
 	// Webhooks: see stages.Evidence.
 	Webhooks bool
+	// UndoFor and TokenTTL: see stages.Evidence.
+	UndoFor, TokenTTL time.Duration
+	// Names lists the names that workloads get; may be nil.
+	Names NamesInUse
 	// Blind describes consumers that cannot enforce CRLs, for plans; may be nil.
 	Blind   func() []string
 	Log     *audit.Log
 	Logger  *slog.Logger
 	Metrics prometheus.Registerer // may be nil
 }
+
+// NamesInUse calls a function with the DNS names and the common name of each registration or pod that has any.
+type NamesInUse func(func(holder string, dns []string, commonName string))
 
 // Manager runs the rotations of one CA.
 type Manager struct {
@@ -85,6 +94,7 @@ type Manager struct {
 	audited        map[string]bool // audited events of a step that is not stored yet
 
 	finished *prometheus.CounterVec
+	names    nameCheck
 
 	mu          sync.Mutex // guards the fields below
 	lastError   string     // why the last pass failed; empty if it did not
@@ -179,7 +189,7 @@ func (m *Manager) setLastError(err error) {
 
 // lead starts a rotation that is due, and advances the current one until a gate waits.
 func (m *Manager) lead(ctx context.Context, now time.Time) error {
-	if err := m.redateRotation(ctx, now); err != nil {
+	if err := cmp.Or(m.redateRotation(ctx, now), m.expireUndo(ctx, now)); err != nil {
 		return err
 	}
 	for range maxSteps {
@@ -210,12 +220,16 @@ func (m *Manager) evidence() stages.Evidence {
 	e := stages.Evidence{
 		Notes: m.config.Notes(), Floor: m.floor(document.ReasonAsked), LeafTTL: m.config.LeafTTL,
 		Webhooks: m.config.Webhooks, Holders: m.config.Holders, CannotSign: m.config.Authority.InUse() == nil,
+		Breaks: m.breaks, UndoFor: m.config.UndoFor, TokenTTL: m.config.TokenTTL,
 	}
 	if p := m.config.Parent; p != nil && p.Err() != nil {
 		e.ParentError = fmt.Sprint(p.Err())
 	}
 	if r := m.config.Authority.Document().Rotating(m.config.Domain); r != nil {
 		e.Floor = m.floor(r.Reason)
+		if !r.Deadline.IsZero() { // also for a cluster that the others already reject
+			e.Floor = m.config.Floor
+		}
 		e.LoadingCRLs = m.config.LoadingCRLs != nil && m.config.LoadingCRLs()
 		if !r.Deadline.IsZero() && m.config.ReissueTime != nil {
 			e.ReissueTime = m.config.ReissueTime()
@@ -232,7 +246,7 @@ func (m *Manager) evidence() stages.Evidence {
 
 // floor returns how long a rotation waits for readers that cannot acknowledge a root.
 func (m *Manager) floor(reason document.Reason) time.Duration {
-	if reason.Urgent() {
+	if reason == document.ReasonCompromised {
 		return m.config.Floor
 	}
 	return max(m.config.Floor, m.config.Propagation)

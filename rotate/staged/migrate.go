@@ -104,6 +104,16 @@ func migrationPhases(all []PlannedPhase, from trust.Domain, t *stages.Target) []
 	return slices.Insert(all, at, issue)
 }
 
+// planTokens adds the gate tokens to the planned phases of a migration.
+func (m *Manager) planTokens(all []PlannedPhase, doc *document.Document) {
+	for i := range all {
+		if p, ttl := &all[i], m.config.TokenTTL; p.Phase == document.PhaseReissue && len(doc.Of(m.config.Domain).JWTKeys) > 0 {
+			p.WaitsFor = append(slices.Clip(p.WaitsFor), "the JWT-SVIDs of the old trust domain have expired")
+			p.Least, p.Most = max(p.Least, ttl), max(p.Most, ttl+propagationEstimate)
+		}
+	}
+}
+
 // partialPhases adds the phase issue to the planned phases of a root rotation.
 func partialPhases(all []PlannedPhase) []PlannedPhase {
 	at := slices.IndexFunc(all, func(p PlannedPhase) bool { return p.Phase == document.PhaseActivate })
@@ -128,7 +138,11 @@ func (m *Manager) migrationNotes(doc *document.Document, to trust.Domain) (notes
 	add("the Workload API lists the other trust domain's roots among the federated bundles, so clients that ignore " +
 		"those reject its peers, and no gate detects that. spiffe-helper does by default: set " +
 		"include_federated_domains = true first, or use `chancery svid watch --write DIR`")
-	add("tokens, namespaces, service accounts and DNS names do not change")
+	add("service-account tokens, namespaces, service accounts and DNS names do not change")
+	if len(doc.Of(m.config.Domain).JWTKeys) > 0 {
+		add("the subjects of JWT-SVIDs change to spiffe://%s/...; first add them wherever a subject is matched, such "+
+			"as OpenBao's bound_subject, Kubernetes RBAC and cloud trust policies", to)
+	}
 	for _, u := range m.federationUses(doc, from) {
 		add("%s federates: %s", u.Who, u.Detail)
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/internal/text/human"
 	"github.com/chancery-project/chancery/rotate/stages"
 )
@@ -19,7 +20,8 @@ type Plan struct {
 	FromRoot, FromIssuer string   // IDs of the authorities that would be replaced
 	Notes                []string // what an admin should know beforehand
 	Phases               []PlannedPhase
-	NewRoot              string // Generate or a fingerprint; empty if the root stays
+	NewRoot              string   // Generate or a fingerprint; empty if the root stays
+	Breaks               []string // what the new root is certain to break
 }
 
 // PlannedPhase is a phase of a Plan. Least and Most estimate its duration, and are zero if that is negligible.
@@ -77,8 +79,10 @@ func (m *Manager) planNewRoot(p *Plan, doc *document.Document, q Asked, root *x5
 			"the parent CA has not offered root %s to this server yet; the start asks it, and fails if it has "+
 				"another root", p.NewRoot))
 	default:
-		p.Notes = append(p.Notes, fmt.Sprintf("the new root is %q (%s)", root.Subject, p.NewRoot))
+		p.Notes = append(p.Notes, fmt.Sprintf("the new root is %q (%s), and expires at %s",
+			root.Subject, p.NewRoot, text.Time(root.NotAfter)))
 	}
+	p.Notes, p.Breaks = append(p.Notes, m.chainNotes(doc, root, now)...), m.breaks(m.knownPath(root))
 	p.Phases[0].Does, p.Phases[0].WaitsFor = "adds the new root, whose key stays elsewhere", nil
 	p.Phases[1].WaitsFor = append(p.Phases[1].WaitsFor,
 		"an issuer under the new root has come from the plugged-in files, the parent CA or an import")
@@ -129,6 +133,9 @@ func (m *Manager) outline(doc *document.Document, q Asked, now time.Time) (Plan,
 				x.Does += "; renewal with a certificate of a tainted issuer is refused, so they must present a token"
 			}
 		}
+	}
+	if q.Migrate != nil {
+		m.planTokens(p.Phases, doc)
 	}
 	return p, nil
 }
@@ -187,7 +194,7 @@ func (m *Manager) rootPhases(reason document.Reason, now time.Time) []PlannedPha
 		{Phase: document.PhaseActivate, Does: "the new issuer takes over signing",
 			WaitsFor: []string{"each server signs with it"}, Most: propagationEstimate},
 		reissue,
-		{Phase: document.PhaseRetire, Does: "removes the old root from the bundle and deletes its keys",
+		{Phase: document.PhaseRetire, Does: "removes the old root from the bundle",
 			WaitsFor: []string{"each server has the new document", consumers}, Most: longest},
 	}
 }
@@ -223,8 +230,7 @@ func (m *Manager) planNotes(doc *document.Document, q Asked, now time.Time) (not
 	if q.Migrate != nil {
 		notes = m.migrationNotes(doc, q.Migrate.Domain)
 	}
-	if reason.Urgent() && m.config.Propagation > m.config.Floor &&
-		(kind == document.KindRoot || reason == document.ReasonCompromised) {
+	if reason == document.ReasonCompromised && m.config.Propagation > m.config.Floor {
 		add("programs that read roots from a ConfigMap or ClusterTrustBundle are not waited for, and may reject new "+
 			"certificates for up to %s; set rotation.readers to wait for them", human.Duration(m.config.Propagation))
 	}
@@ -247,10 +253,9 @@ func (m *Manager) planNotes(doc *document.Document, q Asked, now time.Time) (not
 	}
 	if kind == document.KindRoot || reason == document.ReasonCompromised {
 		if m.config.Authority.UsesFiles() {
-			add("the key of the plugged-in issuer is sealed into the state until its root retires")
-		} else {
-			add("the old root's key is deleted when it retires, if this server holds it")
+			add("the key of the plugged-in issuer is sealed into the state for the rotation")
 		}
+		add("%s", m.undoNote(doc, q))
 		deadline := "retire"
 		if reason == document.ReasonCompromised {
 			deadline = "activate, when the server stops using the old root"

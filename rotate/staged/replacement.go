@@ -138,7 +138,11 @@ func (m *Manager) startReplacement(ctx context.Context, p *Replacement) error {
 
 // steerReplacement makes the one change, if any, that brings the replacement's rotation closer to the config.
 func (m *Manager) steerReplacement(ctx context.Context, p *Replacement) error {
-	r := m.config.Authority.Document().Rotating(m.config.Domain)
+	state := m.config.Authority.Document().Of(m.config.Domain)
+	r := state.Rotation
+	if u := state.Undo; p.Rollback && u != nil && u.Rotation == p.id() && meansUndo("undo", state) && !undone(state) {
+		return m.undo(ctx, document.ActorConfig, u.Rotation)
+	}
 	if r == nil || r.ID != p.id() {
 		return nil
 	}
@@ -159,6 +163,12 @@ func (m *Manager) steerReplacement(ctx context.Context, p *Replacement) error {
 		return nil
 	}
 	return m.Change(ctx, document.ActorConfig, c)
+}
+
+// undone reports whether the last root rotation was an undo. If an admin has aborted it, the config starts no other.
+func undone(state *document.DomainState) bool {
+	i := slices.IndexFunc(state.Past, func(p document.PastRotation) bool { return p.Kind == document.KindRoot })
+	return i >= 0 && state.Past[i].Reason == document.ReasonUndo
 }
 
 // portion returns the identities that the config moves.

@@ -24,6 +24,7 @@ type Asked struct {
 	Deadline time.Duration  // see stages.Request
 	NewRoot  NewRoot
 	Partial  *document.Portion // see stages.Request
+	Force    bool              // start despite Plan.Breaks
 }
 
 // Start starts a rotation at an admin's request. It can be called on any replica.
@@ -36,12 +37,15 @@ func (m *Manager) Start(ctx context.Context, actor string, q Asked) error {
 		return errFollows
 	}
 	root, err := m.findRoot(ctx, q)
+	if err == nil {
+		err = m.checkBreaks(q, root)
+	}
 	if err != nil {
 		return err
 	}
 	return m.start(ctx, m.config.Authority.Change, stages.Request{
 		Kind: q.Kind, Reason: q.Reason, Actor: actor, Migrate: q.Migrate, Deadline: q.Deadline, Root: root,
-		Partial: q.Partial,
+		Partial: q.Partial, Force: q.Force && root != nil,
 	}, m.checkDeadlineFormat)
 }
 
@@ -68,9 +72,7 @@ func (m *Manager) start(
 ) error {
 	c, now := m.config, time.Now()
 	if q.ID == "" {
-		var id [8]byte
-		rand.Read(id[:])
-		q.ID = hex.EncodeToString(id[:])
+		q.ID = newRotationID()
 	}
 	do := func(d *document.Document) error {
 		if q.Partial != nil {
@@ -117,6 +119,9 @@ func (m *Manager) start(
 	if q.Root != nil {
 		detail += fmt.Sprintf(", to root %s (%s)", pki.ID(q.Root), pki.Fingerprint(q.Root))
 	}
+	if q.Force {
+		detail += ", with --force"
+	}
 	if err := m.audit(q.Actor, detail); err != nil {
 		return err
 	}
@@ -125,6 +130,12 @@ func (m *Manager) start(
 	}
 	m.wakeUp()
 	return nil
+}
+
+func newRotationID() string {
+	var id [8]byte
+	rand.Read(id[:])
+	return hex.EncodeToString(id[:])
 }
 
 // checkSupported returns an error, with the remedy, if this CA cannot make the rotation.
@@ -142,7 +153,7 @@ func (m *Manager) checkSupported(q Asked) error {
 
 // Change is an admin command for the rotation in progress.
 type Change struct {
-	What     string        // pause, resume, abort, rollback, override, retire, deadline, or issue
+	What     string        // pause, resume, abort, rollback, override, retire, deadline, issue, undo or commit
 	Gate     string        // for override
 	Because  string        // for override and retire
 	Rotation string        // the rotation's ID; empty for whichever is in progress
@@ -150,12 +161,26 @@ type Change struct {
 	// For issue: see stages.Issue.
 	Share      *int
 	Namespaces []string
+	// For resume: see stages.ResumeDespite.
+	IgnoreFailures bool
 }
 
 // Change tries an admin command on a copy of the document, audits it, and then stores it. It can be called on any
 // replica.
 func (m *Manager) Change(ctx context.Context, actor string, c Change) error {
 	td, now := m.config.Domain, time.Now()
+	m.config.Authority.Follow(ctx) // validate against the newest document
+	doc := m.config.Authority.Document()
+	switch r := doc.Rotating(td); {
+	case c.What == "commit":
+		return m.commit(ctx, actor)
+	case meansUndo(c.What, doc.Of(td)):
+		return m.undo(ctx, actor, c.Rotation)
+	case c.What == "undo" && (r.Back || r.Reason == document.ReasonUndo):
+		return fmt.Errorf("rotation %s is already returning to root %s", r.ID, r.ToRoot)
+	case c.What == "undo":
+		c.What = "rollback"
+	}
 	do := func(d *document.Document) error {
 		r := d.Rotating(td)
 		if r == nil {
@@ -171,7 +196,7 @@ func (m *Manager) Change(ctx context.Context, actor string, c Change) error {
 		case "pause":
 			return stages.Pause(d, td, actor, now)
 		case "resume":
-			return stages.Resume(d, td, actor, now)
+			return stages.ResumeDespite(d, td, actor, stages.Evidence{Notes: m.config.Notes()}, c.IgnoreFailures, now)
 		case "abort":
 			return stages.Abort(d, td, actor, now)
 		case "rollback":
@@ -188,11 +213,9 @@ func (m *Manager) Change(ctx context.Context, actor string, c Change) error {
 		case "issue":
 			return stages.Issue(d, td, actor, c.Share, c.Namespaces, now)
 		}
-		return fmt.Errorf("unknown change %.40q; use pause, resume, abort, rollback, retire, deadline, override or issue",
-			c.What)
+		return fmt.Errorf("unknown change %.40q; use pause, resume, abort, rollback, retire, deadline, override, issue, "+
+			"undo or commit", c.What)
 	}
-	m.config.Authority.Follow(ctx) // validate against the newest document
-	doc := m.config.Authority.Document()
 	trial := doc.Clone()
 	if err := do(trial); err != nil {
 		return err
@@ -203,7 +226,12 @@ func (m *Manager) Change(ctx context.Context, actor string, c Change) error {
 		}
 	}
 	c.Rotation = doc.Rotating(td).ID // apply it only to the rotation that is audited
-	if err := m.audit(actor, c.auditDetail(doc.Rotating(td), trial.Rotating(td))); err != nil {
+	return m.store(ctx, actor, c.auditDetail(doc.Rotating(td), trial.Rotating(td)), do)
+}
+
+// store audits an admin's change, and then stores it.
+func (m *Manager) store(ctx context.Context, actor, detail string, do func(*document.Document) error) error {
+	if err := m.audit(actor, detail); err != nil {
 		return err
 	}
 	if err := m.config.Authority.Change(ctx, do); err != nil {
@@ -279,13 +307,14 @@ func (m *Manager) dueByPolicy(doc *document.Document, now time.Time) (document.A
 	return "", ""
 }
 
-// inCooldown reports whether a rotation of this kind was recently aborted, rolled back or preempted. The policy then
-// gives the admin time before it starts another.
+// inCooldown reports whether a rotation of this kind was recently aborted, rolled back, undone or preempted. The
+// policy then gives the admin time before it starts another.
 func (m *Manager) inCooldown(
 	doc *document.Document, kind document.AuthorityKind, now time.Time, cooldown time.Duration,
 ) bool {
 	for _, p := range doc.Of(m.config.Domain).Past {
-		if p.Kind == kind && p.Outcome != stages.OutcomeDone && now.Sub(p.Ended).Abs() < cooldown {
+		wentBack := p.Outcome != stages.OutcomeDone || p.Reason == document.ReasonUndo
+		if p.Kind == kind && wentBack && now.Sub(p.Ended).Abs() < cooldown {
 			return true
 		}
 	}

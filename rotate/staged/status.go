@@ -28,6 +28,7 @@ type Status struct {
 	Domain   trust.Domain // the current trust domain
 	// RemovedBy is the latest time at which a deadline removes the compromised root; zero if none will.
 	RemovedBy time.Time
+	Undo      *document.Undo // the root that an undo could return to; nil if there is none; read-only
 }
 
 // Status returns the state of rotations.
@@ -36,6 +37,7 @@ func (m *Manager) Status() Status {
 	out := Status{Version: doc.Version, Domain: doc.Present(m.config.Domain)}
 	if state := doc.Of(m.config.Domain); state != nil {
 		out.Rotation, out.Past = state.Rotation, state.Past
+		out.Undo, _ = stages.Undoable(doc, m.config.Domain, now)
 	}
 	if out.Rotation != nil {
 		e := m.currentEvidence(out.Rotation, now)

@@ -20,7 +20,8 @@ type Request struct {
 	Reason document.Reason
 	Actor  string
 	ID     string // 8 random bytes in hex, chosen by the caller
-	// Migrate, if set, puts the successor in another trust domain. Kind must then be KindRoot, and Reason ReasonAsked.
+	// Migrate, if set, puts the successor in another trust domain. Kind must then be KindRoot, and Reason ReasonAsked or
+	// ReasonNow.
 	Migrate *Target
 	// Partial, if set, makes a root rotation begin with these identities.
 	Partial *document.Portion
@@ -28,6 +29,8 @@ type Request struct {
 	Deadline time.Duration
 	// Root is the new root if its key is elsewhere. If it is nil, the server generates one.
 	Root *x509.Certificate
+	// Force overrides GateChain in advance.
+	Force bool
 }
 
 // Limits on admin input.
@@ -64,7 +67,7 @@ func Start(d *document.Document, td trust.Domain, q Request, now time.Time) erro
 		return fmt.Errorf("root %s was generated here, so its key is stored beside the compromised one; use "+
 			"`--new-root generate`, or name an external root", s.Rotation.ToRoot)
 	case takesOver && s.Rotation.HasSigned():
-		err := escalate(s, q, now)
+		err := newView(d, td, Evidence{}, now).escalate(q)
 		if err == nil && s.Rotation.Phase == document.PhaseIssue { // a tainted issuer keeps no share
 			newView(d, td, Evidence{}, now).activate(s)
 		}
@@ -125,15 +128,25 @@ func begin(d *document.Document, td trust.Domain, q Request, now time.Time) (err
 	if q.Deadline > 0 {
 		r.Deadline = now.Add(q.Deadline).UTC()
 	}
+	if q.Force {
+		r.Overrides = []document.Override{{
+			Gate: GateChain, Phase: document.PhaseDistribute, Because: "started with --force", Actor: q.Actor, Time: r.Since,
+		}}
+	}
 	s.Rotation = r
 	d.DropPrepared(td) // a prepared issuer has never signed
-	if q.Root == nil {
-		return nil
+	switch {
+	case q.Reason == document.ReasonUndo:
+		s.Reinstate(now)
+	case q.Root != nil:
+		return addExternalRoot(d, td, q.Root, now)
 	}
-	return addExternalRoot(d, td, q.Root)
+	return nil
 }
 
 func (q Request) check() error {
+	byAdmin := q.Reason == document.ReasonAsked || q.Reason == document.ReasonNow
+	automatic := q.Reason == document.ReasonPolicy || q.Reason == document.ReasonFiles
 	switch {
 	case q.Kind != document.KindRoot && q.Kind != document.KindIssuer:
 		return fmt.Errorf("the kind of rotation must be %q or %q, not %.40q",
@@ -144,10 +157,9 @@ func (q Request) check() error {
 		return errors.New("a new plugged-in issuer under the same root needs no rotation")
 	case q.Root != nil && q.Kind != document.KindRoot && q.Reason != document.ReasonCompromised:
 		return errors.New("a rotation of the issuer keeps the root, so it takes no new root")
-	case q.Reason != document.ReasonAsked && q.Reason != document.ReasonPolicy && !q.Reason.Urgent() &&
-		q.Reason != document.ReasonFiles:
+	case !byAdmin && !automatic && q.Reason != document.ReasonCompromised:
 		return fmt.Errorf("unknown reason %.40q", q.Reason)
-	case q.Migrate != nil && (q.Kind != document.KindRoot || q.Reason != document.ReasonAsked):
+	case q.Migrate != nil && (q.Kind != document.KindRoot || !byAdmin):
 		return errors.New(
 			"a migration must be a root rotation requested by an admin; replace a compromised key in a separate " +
 				"rotation")
@@ -209,15 +221,15 @@ func Pause(d *document.Document, td trust.Domain, actor string, now time.Time) e
 }
 
 // Resume continues a paused rotation.
-func Resume(d *document.Document, td trust.Domain, actor string, _ time.Time) error {
-	_, r, err := currentRotation(d, td, actor)
+func Resume(d *document.Document, td trust.Domain, actor string, now time.Time) error {
+	s, r, err := currentRotation(d, td, actor)
 	switch {
 	case err != nil:
 		return err
 	case r.Paused == nil:
 		return fmt.Errorf("rotation %s is not paused", r.ID)
 	}
-	r.Paused, r.PausedBy = nil, ""
+	newView(d, td, Evidence{}, now).unpause(s)
 	return nil
 }
 
@@ -290,7 +302,7 @@ func Rollback(d *document.Document, td trust.Domain, actor string, now time.Time
 	}
 	s.Activate(document.KindIssuer, issuer.ID, now)
 	r.FromRoot, r.ToRoot, r.FromIssuer, r.ToIssuer, r.Back = r.ToRoot, r.FromRoot, r.ToIssuer, r.FromIssuer, !r.Back
-	r.Paused, r.PausedBy = nil, ""
+	r.Paused, r.PausedBy, r.Held = nil, "", false
 	(&view{d: d, now: now}).beginPhase(r, document.PhaseActivate)
 	return nil
 }

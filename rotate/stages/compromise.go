@@ -87,7 +87,7 @@ func Retire(d *document.Document, td trust.Domain, actor, because string, now ti
 	r.Overrides = append(r.Overrides, document.Override{
 		Gate: document.OverrideAll, Phase: r.Phase, Because: because, Actor: actor, Time: v.overrideTime(),
 	})
-	r.Paused, r.PausedBy = nil, ""
+	v.unpause(s)
 	v.activate(s)
 	v.retire(s)
 	return nil

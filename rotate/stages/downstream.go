@@ -58,6 +58,9 @@ func ParentOf(d *document.Document, td trust.Domain) (*document.Parent, error) {
 				return o.Gate == document.OverrideAll
 			}),
 		}
+		if r.Reason == document.ReasonUndo { // clusters of earlier releases would not hurry for that reason
+			p.Rotation.Reason = document.ReasonNow
+		}
 		if portion, has := r.Portion(); has {
 			p.Rotation.Portion = &portion
 		}

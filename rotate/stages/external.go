@@ -8,7 +8,6 @@ import (
 
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/pki"
-	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -61,8 +60,8 @@ func (q Request) takesOver(r *document.Rotation) bool {
 }
 
 // escalate turns a rotation whose successor already signs into one for a compromised predecessor.
-func escalate(s *document.DomainState, q Request, now time.Time) error {
-	r := s.Rotation
+func (v *view) escalate(q Request) error {
+	s, r, now := v.s, v.r, v.now
 	switch {
 	case r.Phase == document.PhaseRetire:
 		return fmt.Errorf("%s has already removed root %s from the bundle", describe(r), r.FromRoot)
@@ -70,7 +69,8 @@ func escalate(s *document.DomainState, q Request, now time.Time) error {
 		return fmt.Errorf("%s cannot continue as a rotation for a compromised key; name another new root", describe(r))
 	}
 	giveUpKeys(s, r, q.Kind, now)
-	r.ID, r.Reason, r.Actor, r.Paused, r.PausedBy = q.ID, q.Reason, q.Actor, nil, ""
+	r.ID, r.Reason, r.Actor = q.ID, q.Reason, q.Actor
+	v.unpause(s)
 	if q.Deadline > 0 {
 		r.Deadline = now.Add(q.Deadline).UTC()
 	}
@@ -79,8 +79,12 @@ func escalate(s *document.DomainState, q Request, now time.Time) error {
 
 // addExternalRoot makes a root without a key the successor. A spare root that is already trusted is added again, so
 // that it gets the rotation's state and trust domain.
-func addExternalRoot(d *document.Document, td trust.Domain, root *x509.Certificate) error {
+func addExternalRoot(d *document.Document, td trust.Domain, root *x509.Certificate, now time.Time) error {
 	s := d.Of(td)
+	if u := s.Undo; u != nil && u.Root == pki.ID(root) && s.Rotation.Migration == nil {
+		s.Reinstate(now) // as when a cluster follows its parent's undo
+		return nil
+	}
 	s.Authorities = slices.DeleteFunc(s.Authorities, func(a document.Authority) bool {
 		return a.Kind == document.KindRoot && a.ID == pki.ID(root)
 	})
@@ -110,9 +114,8 @@ func (v *view) predecessorEnds() string {
 	if root := v.s.Get(document.KindRoot, v.r.FromRoot); root != nil && root.HasKey() {
 		return "" // the server renews the predecessor for as long as the gates wait
 	}
-	begin, lifetime, err := from.Life()
-	if expiry := begin.Add(lifetime); err == nil && expiry.Sub(v.now) < min(v.e.LeafTTL, lifetime/6) {
-		return "the active issuer expires at " + text.Time(expiry)
+	if why := v.expiresSoon(from); why != "" {
+		return why
 	}
 	// A replica with the key stores it before it acknowledges the successor. A lagging replica may still have it.
 	if v.e.CannotSign && !from.HasKey() && v.now.Sub(to.Created) >= lostKeyWait && v.replicas().Passed {

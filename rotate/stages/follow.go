@@ -338,7 +338,8 @@ func (f *follower) keepInStep(r *document.Rotation) error {
 			}
 		}
 		if r.Reason != document.ReasonCompromised || !r.Deadline.Equal(deadline) {
-			r.Reason, r.Deadline, r.Paused, r.PausedBy = document.ReasonCompromised, deadline, nil, ""
+			r.Reason, r.Deadline = document.ReasonCompromised, deadline
+			newView(f.d, f.key, Evidence{}, f.now).unpause(f.s)
 			f.event("rotation %s replaces a compromised root, with the parent's deadline", r.ID)
 		}
 		if theirs.Forced && Retire(f.d, f.key, document.ActorParent, "an admin removed it there", f.now) == nil {

@@ -67,7 +67,7 @@ func (v *view) gates() []Gate {
 		all = []Gate{v.successor()}
 	case document.PhaseDistribute:
 		all = []Gate{v.successor(), v.replicas(), v.restarts(), v.consumers(), v.readers(), v.stragglers(), v.issuers(),
-			v.spireHasRoot(), v.verifiers(), v.parent(), v.siblings()}
+			v.spireHasRoot(), v.verifiers(), v.chain(), v.parent(), v.siblings()}
 	case document.PhaseIssue:
 		all = []Gate{v.successor(), v.share(), v.verifiers()}
 		if v.goal.PinnedOnly {
@@ -77,7 +77,7 @@ func (v *view) gates() []Gate {
 		all = []Gate{v.successor(), v.replicas()}
 	case document.PhaseReissue:
 		all = []Gate{v.successor(), v.restarts(), v.consumers(), v.stragglers(), v.wait(), v.files(), v.issuers(),
-			v.spireLeftRoot(), v.verifiers(), v.parent(), v.siblings()}
+			v.spireLeftRoot(), v.verifiers(), v.tokens(), v.parent(), v.siblings()}
 	case document.PhaseRetire:
 		all = []Gate{v.replicas(), v.restarts(), v.consumers(), v.stragglers(), v.issuers()}
 	default: // written by a newer version: never advance
@@ -103,7 +103,8 @@ func (v *view) gates() []Gate {
 // that phase after a rollback or a restore, which starts at a later Since.
 func (v *view) overridden(gate string) bool {
 	return slices.ContainsFunc(v.r.Overrides, func(o document.Override) bool {
-		return o.Gate == gate && o.Phase == v.r.Phase && !o.Time.Before(v.r.Since) && Risk(o.Phase, gate) != ""
+		current := !o.Time.Before(v.r.Since) || gate == GateChain
+		return o.Gate == gate && o.Phase == v.r.Phase && current && Risk(o.Phase, gate) != ""
 	})
 }
 
@@ -220,7 +221,8 @@ func (v *view) consumers() Gate {
 	g.Have = g.Want - n
 	lines := v.describeLagging(behind)
 	g.Waiting, g.omitted = append(g.Waiting, lines...), len(behind)-len(lines)
-	if slices.ContainsFunc(lines, needsAction) {
+	unbounded := slices.ContainsFunc(lines, needsAction) || slices.ContainsFunc(behind, v.keepsRenewing)
+	if unbounded {
 		g.Until = time.Time{}
 	}
 	g.Passed = !silent && n == 0 && len(v.d.Live()) > 0
@@ -230,13 +232,17 @@ func (v *view) consumers() Gate {
 			g.Waiting = append(g.Waiting, fmt.Sprintf(
 				"replica %s has lost track of some consumers, after a restart or because there are too many; they "+
 					"count until %s", n.Replica, text.Time(n.Evidence.Lost)))
-			if !silent && !slices.ContainsFunc(lines, needsAction) {
+			if !silent && !unbounded {
 				g.Until = clock.Later(g.Until, until)
 			}
 		}
 	}
 	return g
 }
+
+// keepsRenewing reports whether a consumer's expiry does not bound the wait for it: its agent is connected, and renews
+// its certificates whether or not it ever takes the roots.
+func (v *view) keepsRenewing(b board.Behind) bool { return b.Here && v.goal.Generation > 0 }
 
 // lagging returns the consumers that have not reached the goal, sorted by ID: the union of the Behind sets of all
 // records that cover the phase, without expired consumers and those that a replica has settled. A consumer that is
@@ -335,7 +341,7 @@ func (v *view) describeLagging(behind []board.Behind) []string {
 		if name == "" {
 			name = fmt.Sprintf("consumer %016x", b.Consumer)
 		}
-		if !needsAction(name) {
+		if !needsAction(name) && !v.keepsRenewing(b) {
 			name = fmt.Sprintf("%s (waiting until %s at the latest)", name, text.Time(b.Until))
 		}
 		out = append(out, name)
@@ -523,6 +529,7 @@ func Risk(p document.Phase, gate string) string {
 			GateParent:     early,
 			GateSiblings:   "workloads of siblings reject certificates of the new root or issuer",
 			GateSPIRE:      "SPIRE's workloads reject certificates under the new root",
+			GateChain:      "the workloads that the gate names cannot renew, or all SVIDs expire with the new root",
 			GateRestarts:   restart,
 			GateVerifiers:  unfit,
 		},
@@ -541,6 +548,7 @@ func Risk(p document.Phase, gate string) string {
 			GateParent:     "this cluster rejects the certificates that other clusters still have under the old root",
 			GateSiblings:   "this CA's workloads reject the certificates that siblings have under the old root",
 			GateSPIRE:      "peers reject the certificates that SPIRE signs under the old root",
+			GateTokens:     "unexpired JWT-SVIDs of the old trust domain are rejected",
 			GateRestarts:   restart,
 			GateVerifiers:  unfit,
 		},

@@ -63,7 +63,9 @@ func LaggingReplicas(d *document.Document, notes []board.Note, version uint64) (
 
 func (v *view) progress() *document.Progress {
 	p := &document.Progress{ToRoot: v.r.ToRoot, Phase: v.r.Phase}
-	if v.r.Paused != nil {
+	if failure := v.r.PausedFor(); failure != "" {
+		p.Waiting = []string{fmt.Sprintf("its rotation: %sit has paused there, because %s", board.NeedsAction, failure)}
+	} else if v.r.Paused != nil {
 		p.Waiting = []string{fmt.Sprintf("its rotation: %sit was paused there by %s", board.NeedsAction, v.r.PausedBy)}
 	}
 	gates := slices.DeleteFunc(v.gates(), func(g Gate) bool { return g.Passed || slices.Contains(peerGates, g.Name) })

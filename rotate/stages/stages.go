@@ -1,6 +1,7 @@
 package stages
 
 import (
+	"crypto/x509"
 	"fmt"
 	"time"
 
@@ -38,6 +39,12 @@ type Evidence struct {
 	CannotSign bool
 	// ParentError is why the last request to a parent CA failed, for display.
 	ParentError string
+	// Breaks returns what is certain to fail under a path to a new root. It may be nil.
+	Breaks func(path []*x509.Certificate) []string
+	// TokenTTL is the longest lifetime of a JWT-SVID.
+	TokenTTL time.Duration
+	// UndoFor is how long a planned root rotation keeps the root that it removes; 0 for not at all.
+	UndoFor time.Duration
 }
 
 // Action is a side effect that the caller of Next must perform.
@@ -84,6 +91,9 @@ func Next(d *document.Document, td trust.Domain, e Evidence, now time.Time) (*do
 	next := d.Clone()
 	s := next.Of(td)
 	changed := v.extendNotBefore(s)
+	if events := v.followFailures(s); events != nil {
+		return next, events
+	}
 	if v.r.Paused != nil {
 		return pick(changed, next, d), nil
 	}
@@ -166,7 +176,7 @@ func (v *view) event(format string, args ...any) Action {
 // useful lifetime.
 func (v *view) extendNotBefore(s *document.DomainState) bool {
 	w := signingWindow(v.e.LeafTTL)
-	predecessorSigns := !v.r.HasSigned() || v.r.Phase == document.PhaseIssue
+	predecessorSigns := !v.r.HasSigned() || v.r.Phase == document.PhaseIssue || s.Rotation.Held
 	if v.r.Kind != document.KindRoot || !predecessorSigns || v.r.NotBefore.Sub(v.now) >= w/2 {
 		return false
 	}
@@ -265,6 +275,7 @@ func (v *view) nextPhase(next *document.Document, s *document.DomainState) Actio
 // retire removes the old roots from the bundle, and completes a migration's change of name.
 func (v *view) retire(s *document.DomainState) {
 	r := s.Rotation
+	v.keepForUndo(s)
 	for _, id := range s.LeavingRoots() {
 		s.DropRoot(id)
 	}

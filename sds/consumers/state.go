@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/api/syncwire"
 	"github.com/chancery-project/chancery/internal/text"
 )
 
@@ -38,6 +39,7 @@ type Detail struct {
 	Connected  bool
 	Why        string // set if it is lagging or disconnected
 	Verifier   string // its program; empty if that is unknown
+	Assurance  string // what shows that it uses new roots; see syncwire.Proven
 }
 
 // Held is an issuer whose SVIDs consumers may still present.
@@ -86,6 +88,10 @@ func (t *Table) State(newest uint64) State {
 		d.Issuers = d.Issuers[:min(len(d.Issuers), maxHeld)]
 		if generation < newest || !d.Connected {
 			d.Why = c.why(until)
+		}
+		d.Assurance = t.assurance(c)
+		if d.Why == "" && d.Assurance == syncwire.Delivered && !c.stale() {
+			d.Why = c.dir.Unconfirmed
 		}
 		s.Details = append(s.Details, d)
 	}
@@ -154,6 +160,11 @@ func addHolders(all map[string]*Held, issuer string, until time.Time, n int, pod
 	if until.After(h.Until) {
 		h.Until = until
 	}
+}
+
+// stale reports whether a consumer may still present an SVID that has been replaced.
+func (c *consumer) stale() bool {
+	return slices.ContainsFunc(c.SVIDs, func(h handed) bool { return !h.Acked })
 }
 
 // why explains why a consumer is lagging.

@@ -99,6 +99,7 @@ type Table struct {
 	gone    []*consumer           // of earlier boots, and merged rows
 	bundle  *trust.Bundle         // see SetBundle
 	roots   map[string][][]byte   // the key IDs of the CAs above each issuer, as far as they are known
+	proven  map[Listeners]bool    // see SetProven
 	changed notify.Guarded        // notified when the result of State changes
 	dirty   bool                  // there are unwritten changes that are safe to lose
 	saved   time.Time             // when the file was last written
@@ -301,10 +302,12 @@ func (s *Stream) acknowledge(name, version string) (changed bool) {
 	return changed
 }
 
+// workloadAPI starts the name of an SVID that was sent over the Workload API.
+const workloadAPI = "x509:"
+
 // sameResource reports whether two names are for one SVID of a process. A Workload API client's SVID is named by its
 // SPIFFE ID, whose trust domain changes in a migration.
 func sameResource(a, b string) bool {
-	const workloadAPI = "x509:"
 	return a == b || strings.HasPrefix(a, workloadAPI) && strings.HasPrefix(b, workloadAPI) && pathOf(a) == pathOf(b)
 }
 

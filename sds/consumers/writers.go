@@ -38,6 +38,8 @@ type directory struct {
 	// ByCgroup is a hash of the path and the writer's cgroup. It matches if the directory was created again, as under
 	// /run after a reboot.
 	ByCgroup string `json:"byCgroup,omitempty"`
+
+	program
 }
 
 func (d directory) same(o directory) bool {
@@ -70,10 +72,10 @@ func shownPath(path string) string {
 // WritesTo records the directory to which the stream's process writes its SVID.
 func (s *Stream) WritesTo(d delivery.Directory) {
 	cgroup, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cgroup", s.of.PID)) // empty if the process is not visible
-	dir := directory{shownPath(d.Path), placeKey(d.ID, d.Path), placeKey(string(cgroup), d.Path)}
 	t := s.table
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	dir := directory{shownPath(d.Path), placeKey(d.ID, d.Path), placeKey(string(cgroup), d.Path), s.of.dir.program}
 	if s.of.dir != dir {
 		s.of.dir, t.dirty = dir, true
 		t.tell()

@@ -39,9 +39,11 @@ const (
 	requestAuthority, requestPath              = 3, 5
 	requestHeaders                             = 13
 
-	commonRemote, commonLocal, commonDirect = 2, 3, 20
-	commonTLS, commonStart, commonMetadata  = 4, 5, 17
-	commonFilterState, commonDuration       = 21, 23
+	commonRemote, commonLocal, commonDirect        = 2, 3, 20
+	commonTLS, commonStart, commonMetadata         = 4, 5, 17
+	commonFilterState, commonDuration              = 21, 23
+	commonUpstream, commonCluster                  = 13, 15
+	commonUpstreamFailure, commonDownstreamFailure = 18, 28
 
 	addressSocket, socketIP, socketPort = 1, 2, 3
 	tlsServerName, tlsLocal, tlsPeer    = 3, 4, 5
@@ -64,6 +66,11 @@ type report struct {
 	tls                         bool
 	serverName                  string
 	local, peer                 certificate
+
+	// These are for reports of handshakes.
+	upstream                           netip.AddrPort
+	cluster                            string
+	upstreamFailure, downstreamFailure string
 
 	request *policy.Request // nil for a TCP connection
 	room    int64           // what is left of maxRequestBytes
@@ -136,6 +143,14 @@ func (e *report) readCommon(r *wireReader, common field) {
 			e.source = readAddress(r, f)
 		case commonTLS:
 			e.readTLS(r, f)
+		case commonUpstream:
+			e.upstream = readAddress(r, f)
+		case commonCluster:
+			e.cluster = r.text(f, maxNameBytes)
+		case commonUpstreamFailure:
+			e.upstreamFailure = r.text(f, maxNameBytes)
+		case commonDownstreamFailure:
+			e.downstreamFailure = r.text(f, maxNameBytes)
 		case commonDuration:
 			e.age = readDuration(r, f)
 		case commonStart:

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/chancery-project/chancery/internal/limits"
+	"github.com/chancery-project/chancery/internal/proxytls"
 	"github.com/chancery-project/chancery/internal/wasm/closer"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/trust"
@@ -52,6 +53,9 @@ func (r reports) StreamAccessLogs(stream alsv3.AccessLogService_StreamAccessLogs
 		return err
 	}
 	v := &reviewer{workload: w, logger: r.server.logger(peer)}
+	if record := r.server.cfg.Handshake; record != nil {
+		v.handshake = func(h proxytls.Handshake) { record(peer, h) }
+	}
 	for {
 		err := limits.ReceiveIncrementally(stream, func(message io.Reader, size int64) error {
 			limits.Keep(ctx, int(min(size, decoderBytes)))
@@ -73,10 +77,17 @@ type reviewer struct {
 	workload *Workload
 	logger   *slog.Logger
 	in       scope
+
+	direction string                   // "inbound" or "outbound" if the log reports handshakes, and otherwise empty
+	handshake func(proxytls.Handshake) // may be nil
 }
 
 // setLog takes the log's name, which only the first message has.
 func (v *reviewer) setLog(name string) error {
+	if direction, is := strings.CutPrefix(name, proxytls.LogName+"/"); is && direction != "" {
+		v.direction = direction
+		return nil
+	}
 	var filter string
 	filter, v.in, _ = parse(name)
 	if filter != closer.Filter {
@@ -86,6 +97,12 @@ func (v *reviewer) setLog(name string) error {
 }
 
 func (v *reviewer) review(ctx context.Context, e *report, backlog bool) error {
+	if v.direction != "" {
+		if v.handshake != nil {
+			v.handshake(e.handshake(v.direction == "inbound"))
+		}
+		return nil
+	}
 	if !e.hasHandle {
 		v.logger.Warn("a proxy reports connections that cannot be closed; it needs the network filter " +
 			closer.Filter + ", and " + closer.HandleKey + " in filter_state_objects_to_log")
@@ -178,6 +195,20 @@ func (e *report) began(now time.Time) time.Time {
 		delay = min(max(now.Sub(e.start.Add(e.age)), 0), maxReportDelay)
 	}
 	return now.Add(-e.age - delay)
+}
+
+// handshake returns what the report of a finished connection or request shows of its handshake.
+func (e *report) handshake(inbound bool) proxytls.Handshake {
+	h := proxytls.Handshake{Inbound: inbound, Began: time.Now().Add(-e.age)}
+	if inbound {
+		h.Peer, h.Failure = netip.AddrPortFrom(e.source.Addr(), 0), e.downstreamFailure
+		if id := e.peer.first(); !id.IsZero() {
+			h.PeerID, h.LocalID = id.String(), e.local.first().String()
+		}
+		return h
+	}
+	h.Peer, h.Failure, h.PeerID = e.upstream, e.upstreamFailure, e.cluster
+	return h
 }
 
 func (c certificate) first() trust.ID {

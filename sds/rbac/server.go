@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/chancery-project/chancery/internal/limits"
+	"github.com/chancery-project/chancery/internal/proxytls"
 	"github.com/chancery-project/chancery/internal/xds"
 	"github.com/chancery-project/chancery/sds/socket"
 )
@@ -22,9 +23,11 @@ import (
 type Config struct {
 	// Attest returns the workload whose policies a peer enforces. It is called once per stream. An error refuses the
 	// peer; its text is logged but not sent. Required.
-	Attest  func(context.Context, socket.Peer) (*Workload, error)
-	Logger  *slog.Logger          // nil: nothing is logged
-	Metrics prometheus.Registerer // nil: metrics are not exported
+	Attest func(context.Context, socket.Peer) (*Workload, error)
+	// Handshake receives the handshakes that a proxy reports. Optional.
+	Handshake func(socket.Peer, proxytls.Handshake)
+	Logger    *slog.Logger          // nil: nothing is logged
+	Metrics   prometheus.Registerer // nil: metrics are not exported
 }
 
 // Server is the ECDS service.

@@ -21,6 +21,7 @@ type fields struct {
 var fieldOfFlag = [][2]string{
 	{"id", "spiffe_id"}, {"machine", "machine"}, {"group", "group"}, {"selector", "selectors"}, {"hint", "hint"},
 	{"dns-name", "dns_names"}, {"common-name", "common_name"}, {"ttl", "ttl_seconds"}, {"jwt-ttl", "jwt_ttl_seconds"},
+	{"probe", "probes"}, {"keys-in-memory", "keys_in_memory"},
 }
 
 func (f *fields) add(cmd *cobra.Command) {
@@ -34,6 +35,11 @@ func (f *fields) add(cmd *cobra.Command) {
 	flags.StringVar(&q.CommonName, "common-name", "", "common name of the certificate (default: the first DNS name)")
 	cli.AddDuration(cmd, &f.ttl, "ttl", 0, "lifetime of X.509-SVIDs (default: the server's profile.defaultTTL)")
 	cli.AddDuration(cmd, &f.jwtTTL, "jwt-ttl", 0, "lifetime of JWT-SVIDs (default: the server's jwt.ttl)")
+	flags.StringArrayVar(&q.Probes, "probe", nil,
+		"where the workload listens, as [tls|postgres|mysql://][HOST:]PORT; its agent tests it before a rotation "+
+			"switches the chain (repeatable)")
+	flags.BoolVar(&q.KeysInMemory, "keys-in-memory", false,
+		"the workload never stores its key, so rotations stop waiting for a process when it exits")
 }
 
 // request returns the values of the flags.

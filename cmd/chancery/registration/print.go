@@ -30,6 +30,9 @@ type view struct {
 	CommonName string   `json:"commonName,omitempty"`
 	TTL        string   `json:"ttl,omitempty"`
 	JWTTTL     string   `json:"jwtTTL,omitempty"`
+
+	Probes       []string `json:"probes,omitempty"`
+	KeysInMemory bool     `json:"keysInMemory,omitempty"`
 }
 
 func viewOf(r *pb.RegistrationInfo) view {
@@ -37,6 +40,7 @@ func viewOf(r *pb.RegistrationInfo) view {
 		r.GetId(), r.GetSpiffeId(), r.GetMachine(), r.GetGroup(), r.GetSelectors(), r.GetHint(),
 		r.GetCreated().AsTime().Truncate(time.Second), r.GetMachines(),
 		r.GetDnsNames(), r.GetCommonName(), lifetime(r.GetTtlSeconds()), lifetime(r.GetJwtTtlSeconds()),
+		r.GetProbes(), r.GetKeysInMemory(),
 	}
 }
 
@@ -60,11 +64,14 @@ func (v view) terms() string {
 	var all []string
 	for _, term := range [][2]string{
 		{"dns", strings.Join(v.DNSNames, ",")}, {"cn", v.CommonName},
-		{"ttl", shortLifetime(v.TTL)}, {"jwt-ttl", shortLifetime(v.JWTTTL)},
+		{"ttl", shortLifetime(v.TTL)}, {"jwt-ttl", shortLifetime(v.JWTTTL)}, {"probe", strings.Join(v.Probes, ",")},
 	} {
 		if term[1] != "" {
 			all = append(all, term[0]+"="+term[1])
 		}
+	}
+	if v.KeysInMemory {
+		all = append(all, "keys-in-memory")
 	}
 	return process.Printable(strings.Join(all, " "))
 }

@@ -57,7 +57,7 @@ func (c *Asker) Plan(cmd *cobra.Command, q *chanceryv1.StartRotationRequest) err
 	if err != nil {
 		return err
 	}
-	return printPlan(cmd.OutOrStdout(), c.format, c.server.Again(), q, resp)
+	return printPlan(cmd.OutOrStdout(), c.format, c.server.Again(), q, resp, c.askAssurance(cmd.Context()))
 }
 
 // Start starts a rotation and prints the result.
@@ -90,9 +90,9 @@ func Command(dev string) *cobra.Command {
 		Use: "rotate", Short: "Rotate the root or the issuer", Args: cli.Group, RunE: cli.Help,
 		Long: "Replaces the root and its issuer, or only the issuer, in phases: prepare, distribute, activate, " +
 			"reissue, retire.\n" +
-			"A phase finishes when its gates pass, that is, when servers and consumers have confirmed it. Nothing " +
-			"restarts and\n" +
-			"no connection is lost. docs/reference/rotation.md explains each gate.",
+			"A phase finishes when its gates pass, that is, when servers and consumers have confirmed it. Programs " +
+			"that load\n" +
+			"new roots lose no connection; probes find those that do not. docs/reference/rotation.md explains each gate.",
 	}
 	ask := func() *Asker { return NewAsker("rotate", dev) }
 	cmd.AddCommand(planCommand(ask()), startCommand(ask()), statusCommand(ask()), OverrideCommand(ask()),
@@ -103,7 +103,10 @@ func Command(dev string) *cobra.Command {
 	return cmd
 }
 
-// what selects the kind of rotation.
+// NowUsage is the help text of --now.
+const NowUsage = "replace certificates at once instead of at their renewal"
+
+// rotationFlags select the kind of rotation.
 type rotationFlags struct {
 	root, issuer, now bool
 	reason, deadline  string
@@ -115,7 +118,7 @@ func (w *rotationFlags) add(cmd *cobra.Command) {
 	cmd.Flags().BoolVar(&w.root, "root", false, "rotate the root and its issuer")
 	cmd.Flags().BoolVar(&w.issuer, "issuer", false, "rotate the issuer under the same root")
 	cmd.Flags().BoolVar(&w.now, "now", false,
-		"replace certificates at once instead of at their renewal; does not wait for readers of published ConfigMaps")
+		NowUsage)
 	cmd.Flags().StringVar(&w.reason, "reason", "",
 		"compromised: the key may be stolen, so replace everything under it as fast as possible")
 	cmd.Flags().StringVar(&w.deadline, "deadline", "",
@@ -204,16 +207,27 @@ var changes = []struct{ name, short, long string }{
 		"Keeps the rotation in its phase until `chancery rotate resume`. Certificates are still issued and " +
 			"renewed."},
 	{"resume", "Resume a paused rotation",
-		"Resumes a paused rotation. Gates that passed during the pause take effect at once."},
+		"Resumes a paused rotation. Gates that passed during the pause take effect at once. If failures have paused " +
+			"it, those\n" +
+			"that still last are accepted, and only new ones pause it again."},
 	{"abort", "Cancel a rotation before its successor signs",
 		"Cancels a rotation in phase prepare or distribute, and removes the successor.\n" +
 			"In later phases, use `chancery rotate rollback`."},
 	{"rollback", "Return to the previous root or issuer",
 		"In prepare and distribute this is `abort`. In activate and reissue, the predecessor signs again and " +
 			"the successor is\n" +
-			"removed in the same phases. It is not possible in retire, or if the predecessor is tainted: start " +
-			"another rotation\n" +
-			"after this one instead."},
+			"removed in the same phases. In retire, and after a root rotation has finished, this is `undo`. It is " +
+			"not possible if\n" +
+			"the predecessor is tainted."},
+	{"undo", "Return to the previous root, even after its rotation has finished",
+		"Rotates back to the root that the last planned rotation removed, with the usual gates and as fast as " +
+			"--now. That is\n" +
+			"possible for rotation.undoFor, a day by default. Revocations stay in force. While the root rotation can " +
+			"still be\n" +
+			"rolled back, this is `rollback`."},
+	{"commit", "Delete the previous root's keys, and give up the undo",
+		"Deletes the keys that the last root rotation has kept for `chancery rotate undo`, before rotation.undoFor " +
+			"is over."},
 }
 
 // target holds the flags of a change: the ID of the rotation, and the reason.
@@ -227,13 +241,19 @@ func (t *changeFlags) add(cmd *cobra.Command) {
 // ChangeCommand returns a subcommand that changes the current rotation.
 func ChangeCommand(c *Asker, name, short, long string) *cobra.Command {
 	var t changeFlags
+	var ignore bool
 	cmd := &cobra.Command{
 		Use: name + " -c FILE|--admin ADDRESS", Short: short, Long: long, Args: cli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return c.Change(cmd, &chanceryv1.ChangeRotationRequest{Change: name, Rotation: t.rotation})
+			return c.Change(cmd, &chanceryv1.ChangeRotationRequest{Change: name, Rotation: t.rotation, IgnoreFailures: ignore})
 		},
 	}
-	t.add(cmd)
+	if name == "resume" {
+		cmd.Flags().BoolVar(&ignore, "ignore-failures", false, "let no later failure pause it again")
+	}
+	if name != "commit" {
+		t.add(cmd)
+	}
 	c.Add(cmd, "text or json")
 	return cmd
 }
@@ -259,6 +279,9 @@ func (c *Asker) Change(cmd *cobra.Command, q *chanceryv1.ChangeRotationRequest) 
 		}
 		if err := c.checkKind(resp.GetRotation()); err != nil {
 			return err
+		}
+		if "chancery "+c.name == migrate && resp.GetRotation() == nil && resp.GetUndo() != nil {
+			return errors.New("no migration is in progress; see `chancery rotate status`") // rollback would be an undo
 		}
 		if q.Rotation == "" {
 			q.Rotation = resp.GetRotation().GetId() // if there is none, the server returns the error
@@ -299,6 +322,9 @@ func StatusCommand(c *Asker, short, long string) *cobra.Command {
 				return err
 			}
 			c.addClusters(cmd.Context(), &s)
+			if s.Rotation != nil && s.Rotation.Kind == "root" {
+				s.Consumers = c.askAssurance(cmd.Context())
+			}
 			return printStatus(cmd.OutOrStdout(), c.format, s)
 		},
 	}

@@ -23,9 +23,18 @@ type statusJSON struct {
 	Lagging     *laggingJSON   `json:"lagging,omitempty"`
 	Unverified  *laggingJSON   `json:"unverified,omitempty"`
 	Notes       []string       `json:"notes,omitempty"`
+	Consumers   *assuranceJSON `json:"consumers,omitempty"`
+	Undo        *undoJSON      `json:"undo,omitempty"`
 
 	Clusters      []adminstatus.Cluster `json:"clusters,omitempty"`
 	ClustersError string                `json:"clustersError,omitempty"`
+}
+
+// undoJSON is the old root that the servers have kept.
+type undoJSON struct {
+	Rotation string    `json:"rotation"`
+	Root     string    `json:"root"`
+	Until    time.Time `json:"until"`
 }
 
 // useJSON is a remaining use of a migration's old trust domain.
@@ -59,6 +68,7 @@ type rotationJSON struct {
 	TrustedUntil  *time.Time     `json:"trustedUntil,omitempty"`
 	Paused        *time.Time     `json:"paused,omitempty"`
 	PausedBy      string         `json:"pausedBy,omitempty"`
+	PausedBecause string         `json:"pausedBecause,omitempty"`
 	Back          bool           `json:"rolledBack"`
 	Gates         []gateJSON     `json:"gates"`
 	Overrides     []overrideJSON `json:"overrides"`
@@ -89,16 +99,18 @@ type overrideJSON struct {
 
 // planJSON is `chancery rotate plan -o json`.
 type planJSON struct {
-	Kind       string      `json:"kind"`
-	Reason     string      `json:"reason"`
-	ToDomain   string      `json:"toDomain,omitempty"`
-	FromRoot   string      `json:"fromRoot,omitempty"`
-	FromIssuer string      `json:"fromIssuer,omitempty"`
-	NewRoot    string      `json:"newRoot,omitempty"`
-	Phases     []phaseJSON `json:"phases"`
-	Least      float64     `json:"leastSeconds"`
-	Most       float64     `json:"mostSeconds"`
-	Notes      []string    `json:"notes"`
+	Kind       string         `json:"kind"`
+	Reason     string         `json:"reason"`
+	ToDomain   string         `json:"toDomain,omitempty"`
+	FromRoot   string         `json:"fromRoot,omitempty"`
+	FromIssuer string         `json:"fromIssuer,omitempty"`
+	NewRoot    string         `json:"newRoot,omitempty"`
+	Phases     []phaseJSON    `json:"phases"`
+	Least      float64        `json:"leastSeconds"`
+	Most       float64        `json:"mostSeconds"`
+	Notes      []string       `json:"notes"`
+	Breaks     []string       `json:"breaks,omitempty"`
+	Consumers  *assuranceJSON `json:"consumers,omitempty"`
 }
 
 // phaseJSON is a phase of a plan.
@@ -120,6 +132,9 @@ func statusOf(r *chanceryv1.RotationStatus) statusJSON {
 	for _, x := range r.GetPast() {
 		s.Past = append(s.Past, rotationOf(x))
 	}
+	if u := r.GetUndo(); u != nil {
+		s.Undo = &undoJSON{u.GetRotation(), u.GetRoot(), u.GetUntil().AsTime()}
+	}
 	for _, u := range r.GetFormer() {
 		s.Former = append(s.Former, useJSON{u.GetKind(), u.GetWho(), u.GetDetail(), u.GetCount()})
 	}
@@ -133,7 +148,7 @@ func rotationOf(x *chanceryv1.Rotation) rotationJSON {
 		Started: x.GetStarted().AsTime(), Phase: x.GetPhase(), Since: x.GetSince().AsTime(),
 		Latest: timeOf(x.GetLatest()), Paused: timeOf(x.GetPaused()), PausedBy: x.GetPausedBy(), Back: x.GetBack(),
 		Gates: []gateJSON{}, Overrides: []overrideJSON{}, Trouble: x.GetTrouble(), Ended: timeOf(x.GetEnded()),
-		Outcome:  x.GetOutcome(),
+		Outcome: x.GetOutcome(), PausedBecause: x.GetPausedBecause(),
 		Deadline: timeOf(x.GetDeadline()), TrustedUntil: timeOf(x.GetTrustedUntil()),
 	}
 	if x.GetToDomain() != "" || x.GetPartial() {

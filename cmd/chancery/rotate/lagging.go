@@ -76,7 +76,7 @@ func (c *Asker) fullStatus(ctx context.Context) (statusJSON, error) {
 		if err != nil {
 			return s, err
 		}
-		answers, err := askLagging(ctx, address, verifiers)
+		answers, err := askLagging(ctx, address, &inspectionv1.ListLaggingRequest{Limit: maxLagging, Verifiers: verifiers})
 		list, counted := &s.Lagging, g.GetWant()-min(g.GetHave(), g.GetWant())
 		if verifiers { // this gate counts processes, not agents
 			list, counted = &s.Unverified, 0
@@ -89,7 +89,9 @@ func (c *Asker) fullStatus(ctx context.Context) (statusJSON, error) {
 }
 
 // askLagging returns the answers of the replicas that gave one, and an error for the others.
-func askLagging(ctx context.Context, address string, verifiers bool) ([]*inspectionv1.ListLaggingResponse, error) {
+func askLagging(
+	ctx context.Context, address string, q *inspectionv1.ListLaggingRequest,
+) ([]*inspectionv1.ListLaggingResponse, error) {
 	dialing, cancel := context.WithTimeout(ctx, laggingTimeout)
 	defer cancel()
 	conns, dialErr := adminclient.DialAll(dialing, address)
@@ -100,11 +102,10 @@ func askLagging(ctx context.Context, address string, verifiers bool) ([]*inspect
 	for i, conn := range conns {
 		wg.Go(func() {
 			defer conn.Close()
-			answers[i], errs[i] = inspectionv1.NewInspectionClient(conn).ListLagging(ctx,
-				&inspectionv1.ListLaggingRequest{Limit: maxLagging, Verifiers: verifiers})
+			answers[i], errs[i] = inspectionv1.NewInspectionClient(conn).ListLagging(ctx, q)
 			if errs[i] != nil {
 				errs[i] = fmt.Errorf("%s: %w", conn.Name, adminclient.Explain(address, errs[i]))
-			} else if answers[i].GetVerifiers() != verifiers {
+			} else if answers[i].GetVerifiers() != q.GetVerifiers() || q.GetAssurance() && answers[i].GetAssurance() == nil {
 				answers[i], errs[i] = nil, fmt.Errorf("%s: its version does not report programs", conn.Name)
 			}
 		})

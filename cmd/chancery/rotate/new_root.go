@@ -12,9 +12,10 @@ import (
 	"github.com/chancery-project/chancery/rotate/staged"
 )
 
-// NewRootFlag is the flag --new-root.
+// NewRootFlag is the flag --new-root, with --force.
 type NewRootFlag struct {
 	text  string
+	force bool
 	flags *pflag.FlagSet
 }
 
@@ -24,6 +25,7 @@ func (f *NewRootFlag) Add(cmd *cobra.Command) {
 	f.flags.StringVar(&f.text, "new-root", "",
 		"generate, a root certificate file, or sha256:HEX of a root that the issuer files or the parent offer "+
 			"(default: generate, if the server has the root's key)")
+	f.flags.BoolVar(&f.force, "force", false, "start even if the plan says that the new root will break something")
 }
 
 // Fill puts the new root into a request.
@@ -35,7 +37,7 @@ func (f *NewRootFlag) Fill(q *chanceryv1.StartRotationRequest) error {
 	if err != nil {
 		return fmt.Errorf("--new-root: %w", err)
 	}
-	q.NewRoot = root.Name
+	q.NewRoot, q.Force = root.Name, f.force
 	if root.Certificate != nil {
 		q.NewRootCertificate = root.Certificate.Raw
 	}

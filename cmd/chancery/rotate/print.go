@@ -33,8 +33,12 @@ func (l lines) print(out io.Writer) error {
 func stamp(t time.Time) string { return t.UTC().Format(time.RFC3339) }
 
 func printPlan(out io.Writer, format, flags string, q *chanceryv1.StartRotationRequest,
-	r *chanceryv1.PlanRotationResponse) error {
+	r *chanceryv1.PlanRotationResponse, consumers *assuranceJSON) error {
 	p := planOf(q, r)
+	p.Breaks = r.GetBreaks()
+	if p.Kind == "root" {
+		p.Consumers = consumers
+	}
 	if format == "json" {
 		return process.WriteJSON(out, p)
 	}
@@ -63,8 +67,16 @@ func printPlan(out io.Writer, format, flags string, q *chanceryv1.StartRotationR
 		l.add("After %s it proceeds without lagging consumers, whatever the phases above would take.",
 			human.Duration(d.AsDuration()))
 	}
+	l = append(l, p.Consumers.lines()...)
 	for _, n := range p.Notes {
 		l.add("Note: %s", n)
+	}
+	for _, b := range p.Breaks {
+		l.add("WILL BREAK: %s", b)
+	}
+	if len(p.Breaks) > 0 && p.Reason != "compromised" {
+		l.add("Correct that first. `%s%s` refuses to start without --force.", startLine(q)+newRootArgument(q), flags)
+		return l.print(out)
 	}
 	l.add("Start it with `%s%s`.", startLine(q)+newRootArgument(q), flags)
 	return l.print(out)
@@ -75,14 +87,14 @@ func startLine(q *chanceryv1.StartRotationRequest) string {
 	line := migrate + " start --to " + q.GetToDomain()
 	if q.GetToDomain() == "" {
 		line = "chancery rotate start --" + q.GetKind()
-		if q.GetReason() == "now" {
-			line += " --now"
-		} else if q.GetReason() != "" {
-			line += " --reason " + q.GetReason()
-		}
-		if q.GetDeadline() != nil {
-			line += " --deadline " + human.FlagValue(q.GetDeadline().AsDuration())
-		}
+	}
+	if q.GetReason() == "now" {
+		line += " --now"
+	} else if q.GetReason() != "" {
+		line += " --reason " + q.GetReason()
+	}
+	if q.GetDeadline() != nil {
+		line += " --deadline " + human.FlagValue(q.GetDeadline().AsDuration())
 	}
 	if q.Share != nil {
 		line += fmt.Sprintf(" --share %d", q.GetShare())
@@ -130,11 +142,16 @@ func printChanged(out io.Writer, format, flags, action string, r *chanceryv1.Rot
 	}
 	var l lines
 	switch x := s.Rotation; {
+	case action == "commit":
+		l.add("The previous root's keys are deleted, so its rotation can no longer be undone.")
 	case x == nil && len(s.Past) > 0: // such as after an abort
 		l.add("%s", pastLine(&s.Past[0]))
 		l = append(l, nextSteps(&s.Past[0])...)
 	case x == nil:
 		l.add("No rotation is in progress.")
+	case x.Reason == "undo" && !x.Back && (action == "undo" || action == "rollback"):
+		l.add("%s has started: it returns to root %s.", title(x), x.ToRoot)
+		l.add("Watch it with `%s status -w%s`.", command(x), flags)
 	case action == "started":
 		l.add("%s has started: it replaces%s.", title(x), authorities(x.FromRoot, x.FromIssuer))
 		l = append(l, waitWithoutDeadline(&s)...)
@@ -152,7 +169,7 @@ func printStatus(out io.Writer, format string, s statusJSON) error {
 	if format == "json" {
 		return process.WriteJSON(out, s)
 	}
-	return slices.Concat(table(&s), pastLines(&s), clusterLines(&s)).print(out)
+	return slices.Concat(table(&s), s.Consumers.lines(), pastLines(&s), clusterLines(&s)).print(out)
 }
 
 // pastLines lists the outcomes of finished rotations.
@@ -160,6 +177,9 @@ func pastLines(s *statusJSON) (l lines) {
 	for i := range s.Past {
 		l.add("%s", pastLine(&s.Past[i]))
 		l = append(l, skipped(&s.Past[i])...)
+		if u := s.Undo; u != nil && u.Rotation == s.Past[i].ID {
+			l.add("    Until %s, `chancery rotate undo` returns to root %s.", stamp(u.Until), u.Root)
+		}
 	}
 	return l
 }
@@ -186,6 +206,8 @@ func startedBy(x *rotationJSON) string {
 		return "started by policy"
 	case "files":
 		return "started by a change of plugged-in files"
+	case "undo":
+		return "an undo, started by " + x.Actor
 	case "compromised":
 		return "COMPROMISED, started by " + x.Actor
 	}
@@ -255,7 +277,11 @@ func table(s *statusJSON) (l lines) {
 	if to := authorities(x.ToRoot, x.ToIssuer); to != "" {
 		l.add("to  %s", to)
 	}
-	if x.Paused != nil {
+	if x.Paused != nil && x.PausedBecause != "" {
+		l.add("PAUSED %s ago, because %s", checkup.Span(max(0, s.Time.Sub(*x.Paused))), x.PausedBecause)
+		l.add("Correct that and run `%s resume`, or go back with `%[1]s rollback`. `chancery status` lists all failures.",
+			command(x))
+	} else if x.Paused != nil {
 		l.add("PAUSED by %s, %s ago: no gate passes until `%s resume`", x.PausedBy,
 			checkup.Span(max(0, s.Time.Sub(*x.Paused))), command(x))
 	}
@@ -264,7 +290,11 @@ func table(s *statusJSON) (l lines) {
 		if x.ToDomain != "" {
 			target = "domain"
 		}
-		l.add("new %s: %s", target, migrated(x))
+		when := ""
+		if x.Phase == phaseIssue && x.Reason != "now" {
+			when = ", from their next renewal"
+		}
+		l.add("new %s: %s%s", target, migrated(x), when)
 	}
 	state := "done"
 	for _, p := range phases(x) {

@@ -48,7 +48,9 @@ func progressLine(s *statusJSON) string {
 	if x.Back {
 		words = append(words, "ROLLED BACK")
 	}
-	if x.Paused != nil {
+	if x.Paused != nil && x.PausedBecause != "" {
+		words = append(words, "PAUSED because "+x.PausedBecause)
+	} else if x.Paused != nil {
 		words = append(words, "PAUSED by "+x.PausedBy)
 	}
 	var waiting []string

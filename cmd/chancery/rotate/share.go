@@ -46,9 +46,9 @@ func IssueCommand(c *Asker, kind, to string) *cobra.Command {
 		Use:   "issue --share N|--namespace NS... -c FILE|--admin ADDRESS",
 		Short: "Move more identities to " + to,
 		Args:  cli.NoArgs,
-		Long: "Moves more identities to " + to + ", each at its next renewal. The share and the namespaces can " +
-			"only grow; use\n" +
-			"`chancery " + c.name + " rollback` to go back. With --share 100 all move, and phase issue can finish.",
+		Long: "Moves more identities to " + to + ", each at its next renewal, or at once after --now. The share and\n" +
+			"the namespaces can only grow; use " +
+			"`chancery " + c.name + " rollback` to go back.\nWith --share 100 all move, and phase issue can finish.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			share, namespaces, err := f.Fields()
 			if err == nil && share == nil && len(namespaces) == 0 {

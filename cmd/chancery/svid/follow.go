@@ -3,10 +3,12 @@ package svid
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"net"
 	"os"
+	"strings"
 	"sync"
 	"time"
 
@@ -14,6 +16,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/chancery-project/chancery/internal/api/delivery"
 	"github.com/chancery-project/chancery/internal/svidfiles"
 )
 
@@ -164,7 +167,7 @@ func (s *sink) close() {
 // job returns the function that puts a response to use and reports the result to the agent. It may be called again
 // after a failure, and prints the response only once.
 func (s *sink) job(ctx context.Context, all response) func() error {
-	shown := false
+	shown, ack := false, new(delivery.AcknowledgeRequest)
 	use := func() error {
 		r, err := all.choose(s.id, s.hint)
 		if err == nil {
@@ -173,6 +176,7 @@ func (s *sink) job(ctx context.Context, all response) func() error {
 		if err != nil {
 			return err
 		}
+		ack.SpiffeId, ack.Probes = r.DefaultSVID().ID.String(), s.writeFlags.probes
 		if s.watching {
 			s.warnAtExpiry(r.DefaultSVID())
 		}
@@ -190,7 +194,16 @@ func (s *sink) job(ctx context.Context, all response) func() error {
 	}
 	return func() error {
 		err := use()
-		return cmp.Or(err, all.acknowledge(ctx, err))
+		ack.Error, ack.Unconfirmed = "", ""
+		switch {
+		case errors.Is(err, svidfiles.ErrNotRunning): // it holds no rotation, but the pid file may also be wrong
+			ack.Unconfirmed = strings.ToValidUTF8(errors.Unwrap(err).Error(), "?")
+		case err != nil:
+			ack.Error = strings.ToValidUTF8(err.Error(), "?")
+		case s.files.Reloader == nil:
+			ack.Unconfirmed = "its writer reloads no program"
+		}
+		return cmp.Or(err, all.acknowledge(ctx, ack))
 	}
 }
 

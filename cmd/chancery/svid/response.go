@@ -83,14 +83,11 @@ func (e extras) parseCRLs() ([]*x509.RevocationList, error) {
 }
 
 // acknowledge tells the agent that the response is in use, or why it is not.
-func (e extras) acknowledge(ctx context.Context, failure error) error {
+func (e extras) acknowledge(ctx context.Context, request *delivery.AcknowledgeRequest) error {
 	if e.details == nil {
 		return nil
 	}
-	request := &delivery.AcknowledgeRequest{Receipt: e.details.GetReceipt()}
-	if failure != nil {
-		request.Error = strings.ToValidUTF8(failure.Error(), "?")
-	}
+	request.Receipt = e.details.GetReceipt()
 	ctx, cancel := context.WithTimeout(ctx, ackTimeout)
 	defer cancel()
 	_, err := delivery.NewDeliveryClient(e.conn).Acknowledge(ctx, request)

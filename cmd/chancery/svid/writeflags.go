@@ -15,6 +15,7 @@ import (
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/svidfiles"
+	"github.com/chancery-project/chancery/internal/tlsprobe"
 )
 
 // writeFlags are the flags that configure --write.
@@ -24,6 +25,7 @@ type writeFlags struct {
 	mode, keyMode, group string
 	pidFile, signal      string
 	timeout              string
+	probes               []string
 }
 
 func (w *writeFlags) register(cmd *cobra.Command) {
@@ -41,6 +43,9 @@ func (w *writeFlags) register(cmd *cobra.Command) {
 	flags.StringVar(&w.pidFile, "pid-file", "", "signal the process in this file after the files change")
 	flags.StringVar(&w.signal, "signal", "HUP", "signal for --pid-file")
 	flags.StringVar(&w.timeout, "reload-timeout", "30s", "time limit of the reload command")
+	flags.StringArrayVar(&w.probes, "probe", nil,
+		"where the program listens, as [tls|postgres|mysql://][HOST:]PORT; the agent tests it before a rotation "+
+			"switches the chain (repeatable)")
 }
 
 // reloadArgs is the Args of a command that takes a reload command after "--".
@@ -63,7 +68,7 @@ func (f *flags) checkWrite(cmd *cobra.Command, command []string) (err error) {
 		flags, needs string
 		met          bool
 	}{
-		{"format mode key-mode group pid-file", "--write", writes},
+		{"format mode key-mode group pid-file probe", "--write", writes},
 		{"federated", "--write or -o pem", f.exportsKey()},
 		{"password-file", "--write and --format pkcs12", stores},
 		{"signal", "--pid-file", w.pidFile != ""},
@@ -83,6 +88,10 @@ func (f *flags) checkWrite(cmd *cobra.Command, command []string) (err error) {
 	if len(w.formats) == 0 || slices.ContainsFunc(w.formats, unknown) {
 		return fmt.Errorf("invalid --format %q; use %s", strings.Join(w.formats, ","), strings.Join(known, ", "))
 	}
+	w.probes, err = ownProbes(w.probes)
+	if err != nil {
+		return fmt.Errorf("--probe: %w", err)
+	}
 	stderr := cmd.ErrOrStderr()
 	f.files = svidfiles.Config{Dir: f.write, Formats: w.formats, Warn: func(err error) { warn(stderr, err) }}
 	f.files.Access, err = svidfiles.ParseAccess(w.mode, w.keyMode, w.group)
@@ -97,6 +106,21 @@ func (f *flags) checkWrite(cmd *cobra.Command, command []string) (err error) {
 		f.files.Password, err = svidfiles.ReadPassword(w.passwordFile)
 	}
 	return err
+}
+
+// ownProbes validates the values of --probe, which must be on this host, and returns them in their canonical form.
+func ownProbes(texts []string) (probes []string, _ error) {
+	targets, err := tlsprobe.ParseAll(texts...)
+	if err == nil && len(targets) == 0 && len(texts) > 0 { // such as an unset shell variable
+		err = errors.New("it is empty; give the program's port")
+	}
+	for _, t := range targets {
+		if _, foreign := t.OnHost(); foreign != nil {
+			return nil, foreign
+		}
+		probes = append(probes, t.String())
+	}
+	return probes, err
 }
 
 // reloader returns nil if no reload is configured.

@@ -63,12 +63,14 @@ var changes = []struct{ name, short, long string }{
 // where holds the flags that name a migration's target.
 type where struct {
 	to      string
+	now     bool
 	newRoot rotate.NewRootFlag
 	rotate.ShareFlags
 }
 
 func (w *where) add(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&w.to, "to", "", "the new trust domain")
+	cmd.Flags().BoolVar(&w.now, "now", false, rotate.NowUsage)
 	w.newRoot.Add(cmd)
 	w.ShareFlags.Add(cmd,
 		"percentage of identities to move at first, by a hash of their paths (default: 100; with --namespace: "+
@@ -84,6 +86,9 @@ func (w *where) request(sub string) (*chanceryv1.StartRotationRequest, error) {
 		err = fmt.Errorf("--to: %w", err)
 	}
 	q := &chanceryv1.StartRotationRequest{Kind: "root", ToDomain: to.String()}
+	if w.now {
+		q.Reason = "now"
+	}
 	if err == nil {
 		q.Share, q.Namespaces, err = w.Fields()
 	}
@@ -99,7 +104,7 @@ func (w *where) request(sub string) (*chanceryv1.StartRotationRequest, error) {
 func planCommand(c *rotate.Asker) *cobra.Command {
 	var w where
 	cmd := &cobra.Command{
-		Use:   "plan --to DOMAIN [--new-root ROOT] [--share N] [--namespace NS]... -c FILE|--admin ADDRESS",
+		Use:   "plan --to DOMAIN [--new-root ROOT] [--now] [--share N] [--namespace NS]... -c FILE|--admin ADDRESS",
 		Short: "Show what a migration would do, and what to change first",
 		Args:  cli.NoArgs,
 		Long: "Prints the phases of a migration, what each waits for, how long it may take, and what else to " +
@@ -121,7 +126,7 @@ func planCommand(c *rotate.Asker) *cobra.Command {
 func startCommand(c *rotate.Asker) *cobra.Command {
 	var w where
 	cmd := &cobra.Command{
-		Use:   "start --to DOMAIN [--new-root ROOT] [--share N] [--namespace NS]... -c FILE|--admin ADDRESS",
+		Use:   "start --to DOMAIN [--new-root ROOT] [--now] [--share N] [--namespace NS]... -c FILE|--admin ADDRESS",
 		Short: "Start a migration", Args: cli.NoArgs,
 		Long: "Starts a migration and returns. Run `chancery trust migrate plan` first, and `chancery trust migrate " +
 			"status -w` to\n" +

@@ -21,6 +21,9 @@ type rotations struct {
 	Current *rotation // nil if none is in progress
 	Past    []*rotation
 	Former  []*chanceryv1.FormerUse
+	Undo    *chanceryv1.RotationStatus_Undo // nil if no old root is kept
+	// Consumers is nil on the overview.
+	Consumers *assurance
 }
 
 type rotation struct {
@@ -43,7 +46,11 @@ var phasePurposes = map[string]string{
 }
 
 func loadRotation(ctx context.Context, f *fleet, _ url.Values) (any, error) {
-	return askRotation(ctx, f)
+	all, err := askRotation(ctx, f)
+	if err == nil {
+		all.Consumers = askAssurance(ctx, f)
+	}
+	return all, err
 }
 
 func askRotation(ctx context.Context, f *fleet) (*rotations, error) {
@@ -51,7 +58,7 @@ func askRotation(ctx context.Context, f *fleet) (*rotations, error) {
 	if err != nil {
 		return nil, f.explain(err)
 	}
-	all := &rotations{Former: resp.GetFormer()}
+	all := &rotations{Former: resp.GetFormer(), Undo: resp.GetUndo()}
 	if r := resp.GetRotation(); r != nil {
 		all.Current = &rotation{Rotation: r}
 		all.Current.askLaggards(ctx, f)

@@ -128,7 +128,8 @@ func rotationOf(r *chanceryv1.Rotation) *checkup.Rotation {
 		ToDomain: r.GetToDomain(), Started: r.GetStarted().AsTime(), Phase: r.GetPhase(), Since: r.GetSince().AsTime(),
 		Latest: timeOf(r.GetLatest()), TrustedUntil: timeOf(r.GetTrustedUntil()),
 		Paused: timeOf(r.GetPaused()), PausedBy: r.GetPausedBy(), Back: r.GetBack(), Trouble: r.GetTrouble(),
-		Gates: []checkup.Gate{}, Overrides: []checkup.Override{},
+		PausedBecause: r.GetPausedBecause(),
+		Gates:         []checkup.Gate{}, Overrides: []checkup.Override{},
 	}
 	if d := r.GetPhaseEstimate(); d != nil {
 		out.PhaseEstimate = new(d.AsDuration().Seconds())

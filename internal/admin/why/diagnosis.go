@@ -100,6 +100,7 @@ func Diagnose(f Facts) Report {
 		d.checkIdentity()
 		d.checkServers()
 		d.checkHolders()
+		d.checkPrograms()
 		d.checkEnforcement()
 		d.checkRefusals()
 	}

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/internal/api/inspectionv1"
 	"github.com/chancery-project/chancery/internal/text/human"
 )
@@ -89,5 +90,29 @@ func (d *diagnosis) checkConsumer(c *inspectionv1.AgentConsumer, current func(*c
 		}
 		d.add("proxy", OK, "", "%s %s SVID %x and bundle generation %d%s", who, verb, svids[has].GetSerial(),
 			c.GetBundleGeneration(), older)
+	}
+}
+
+// checkPrograms reports the failures that the agent has seen, and the rotation that waits for the workload.
+func (d *diagnosis) checkPrograms() {
+	seen := map[string]bool{} // several replicas may list one consumer
+	for _, a := range d.Answers {
+		for _, failure := range a.GetProgramFailures() {
+			if !seen[failure] {
+				d.add("program", Problem, "correct the program's configuration or its reload", "%s", failure)
+			}
+			seen[failure] = true
+		}
+		for _, reason := range a.GetHolds() {
+			status := Note
+			if strings.Contains(reason, board.NeedsAction) {
+				status = Problem
+			}
+			if !seen[reason] {
+				d.add("rotation", status, "`chancery rotate status` shows everything that it waits for",
+					"%s, waits for %s", a.GetRotation(), reason)
+			}
+			seen[reason] = true
+		}
 	}
 }

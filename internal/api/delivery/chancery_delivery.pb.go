@@ -95,7 +95,12 @@ type AcknowledgeRequest struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Receipt string                 `protobuf:"bytes,1,opt,name=receipt,proto3" json:"receipt,omitempty"`
 	// Why the response is not in use; empty if it is.
-	Error         string `protobuf:"bytes,2,opt,name=error,proto3" json:"error,omitempty"`
+	Error string `protobuf:"bytes,2,opt,name=error,proto3" json:"error,omitempty"`
+	// Why the client cannot tell that its program has loaded the response, as when it has no way to reload it.
+	Unconfirmed string `protobuf:"bytes,3,opt,name=unconfirmed,proto3" json:"unconfirmed,omitempty"`
+	// Where that program listens, as in the flag --probe, and the SPIFFE ID of the SVID that it was given.
+	Probes        []string `protobuf:"bytes,4,rep,name=probes,proto3" json:"probes,omitempty"`
+	SpiffeId      string   `protobuf:"bytes,5,opt,name=spiffe_id,json=spiffeId,proto3" json:"spiffe_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -144,6 +149,27 @@ func (x *AcknowledgeRequest) GetError() string {
 	return ""
 }
 
+func (x *AcknowledgeRequest) GetUnconfirmed() string {
+	if x != nil {
+		return x.Unconfirmed
+	}
+	return ""
+}
+
+func (x *AcknowledgeRequest) GetProbes() []string {
+	if x != nil {
+		return x.Probes
+	}
+	return nil
+}
+
+func (x *AcknowledgeRequest) GetSpiffeId() string {
+	if x != nil {
+		return x.SpiffeId
+	}
+	return ""
+}
+
 type AcknowledgeResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -188,10 +214,13 @@ const file_chancery_delivery_proto_rawDesc = "" +
 	"\x0fDeliveryDetails\x12\x1a\n" +
 	"\areceipt\x18ц\x03 \x01(\tR\areceipt\x12%\n" +
 	"\rlocal_domains\x18҆\x03 \x03(\tR\flocalDomains\x12\x1d\n" +
-	"\troot_crls\x18ӆ\x03 \x03(\fR\brootCrls\"D\n" +
+	"\troot_crls\x18ӆ\x03 \x03(\fR\brootCrls\"\x9b\x01\n" +
 	"\x12AcknowledgeRequest\x12\x18\n" +
 	"\areceipt\x18\x01 \x01(\tR\areceipt\x12\x14\n" +
-	"\x05error\x18\x02 \x01(\tR\x05error\"\x15\n" +
+	"\x05error\x18\x02 \x01(\tR\x05error\x12 \n" +
+	"\vunconfirmed\x18\x03 \x01(\tR\vunconfirmed\x12\x16\n" +
+	"\x06probes\x18\x04 \x03(\tR\x06probes\x12\x1b\n" +
+	"\tspiffe_id\x18\x05 \x01(\tR\bspiffeId\"\x15\n" +
 	"\x13AcknowledgeResponse2\\\n" +
 	"\bDelivery\x12P\n" +
 	"\vAcknowledge\x12\x1f.chancery.v1.AcknowledgeRequest\x1a .chancery.v1.AcknowledgeResponseB<Z:github.com/chancery-project/chancery/internal/api/deliveryb\x06proto3"

@@ -747,7 +747,10 @@ type ListLaggingRequest struct {
 	// The most laggards to return, up to 100,000; 0 for 1,000.
 	Limit uint32 `protobuf:"varint,1,opt,name=limit,proto3" json:"limit,omitempty"`
 	// Lists the consumers of the gate verifiers instead of those of the gate consumers.
-	Verifiers     bool `protobuf:"varint,2,opt,name=verifiers,proto3" json:"verifiers,omitempty"`
+	Verifiers bool `protobuf:"varint,2,opt,name=verifiers,proto3" json:"verifiers,omitempty"`
+	// Counts all consumers by what shows that they use new roots, and lists those that are merely delivered to. This
+	// needs no rotation.
+	Assurance     bool `protobuf:"varint,3,opt,name=assurance,proto3" json:"assurance,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -796,6 +799,13 @@ func (x *ListLaggingRequest) GetVerifiers() bool {
 	return false
 }
 
+func (x *ListLaggingRequest) GetAssurance() bool {
+	if x != nil {
+		return x.Assurance
+	}
+	return false
+}
+
 type ListLaggingResponse struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Replica string                 `protobuf:"bytes,1,opt,name=replica,proto3" json:"replica,omitempty"`
@@ -805,7 +815,9 @@ type ListLaggingResponse struct {
 	// All replicas that are not declared dead. Any of them may know more about an agent that is not connected here.
 	LiveReplicas []string `protobuf:"bytes,4,rep,name=live_replicas,json=liveReplicas,proto3" json:"live_replicas,omitempty"`
 	// As in the request. Earlier releases ignore that field.
-	Verifiers     bool `protobuf:"varint,5,opt,name=verifiers,proto3" json:"verifiers,omitempty"`
+	Verifiers bool `protobuf:"varint,5,opt,name=verifiers,proto3" json:"verifiers,omitempty"`
+	// Set if the request asked for it. Earlier releases ignore that.
+	Assurance     *ListLaggingResponse_Assurance `protobuf:"bytes,6,opt,name=assurance,proto3" json:"assurance,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -873,6 +885,13 @@ func (x *ListLaggingResponse) GetVerifiers() bool {
 		return x.Verifiers
 	}
 	return false
+}
+
+func (x *ListLaggingResponse) GetAssurance() *ListLaggingResponse_Assurance {
+	if x != nil {
+		return x.Assurance
+	}
+	return nil
 }
 
 // Laggard is a consumer that is behind. A node agent has one for each pod that it names, which is at most five at a
@@ -1085,9 +1104,15 @@ type InspectWorkloadResponse struct {
 	// Those of its own requests, and those of requests that may have been made for it. At most 20.
 	Refusals []*RecentRefusal `protobuf:"bytes,13,rep,name=refusals,proto3" json:"refusals,omitempty"`
 	// The policies that the pod's proxy does not enforce as written: a JSON list of enforcement.Notice, or empty.
-	Enforcement   []byte `protobuf:"bytes,14,opt,name=enforcement,proto3" json:"enforcement,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Enforcement []byte `protobuf:"bytes,14,opt,name=enforcement,proto3" json:"enforcement,omitempty"`
+	// The rotation in progress, such as "rotation ID of the root, in phase reissue", if it waits for this workload. holds
+	// then says why.
+	Rotation string   `protobuf:"bytes,15,opt,name=rotation,proto3" json:"rotation,omitempty"`
+	Holds    []string `protobuf:"bytes,16,rep,name=holds,proto3" json:"holds,omitempty"`
+	// The failures of its programs.
+	ProgramFailures []string `protobuf:"bytes,17,rep,name=program_failures,json=programFailures,proto3" json:"program_failures,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *InspectWorkloadResponse) Reset() {
@@ -1214,6 +1239,27 @@ func (x *InspectWorkloadResponse) GetRefusals() []*RecentRefusal {
 func (x *InspectWorkloadResponse) GetEnforcement() []byte {
 	if x != nil {
 		return x.Enforcement
+	}
+	return nil
+}
+
+func (x *InspectWorkloadResponse) GetRotation() string {
+	if x != nil {
+		return x.Rotation
+	}
+	return ""
+}
+
+func (x *InspectWorkloadResponse) GetHolds() []string {
+	if x != nil {
+		return x.Holds
+	}
+	return nil
+}
+
+func (x *InspectWorkloadResponse) GetProgramFailures() []string {
+	if x != nil {
+		return x.ProgramFailures
 	}
 	return nil
 }
@@ -2112,6 +2158,59 @@ func (x *AgentPolicies) GetRejections() []*ProxyRejection {
 	return nil
 }
 
+// Assurance counts the consumers of the connected agents that laggards does not list.
+type ListLaggingResponse_Assurance struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Proven        uint64                 `protobuf:"varint,1,opt,name=proven,proto3" json:"proven,omitempty"`
+	Acknowledged  uint64                 `protobuf:"varint,2,opt,name=acknowledged,proto3" json:"acknowledged,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListLaggingResponse_Assurance) Reset() {
+	*x = ListLaggingResponse_Assurance{}
+	mi := &file_chancery_inspection_proto_msgTypes[22]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListLaggingResponse_Assurance) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListLaggingResponse_Assurance) ProtoMessage() {}
+
+func (x *ListLaggingResponse_Assurance) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_inspection_proto_msgTypes[22]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListLaggingResponse_Assurance.ProtoReflect.Descriptor instead.
+func (*ListLaggingResponse_Assurance) Descriptor() ([]byte, []int) {
+	return file_chancery_inspection_proto_rawDescGZIP(), []int{9, 0}
+}
+
+func (x *ListLaggingResponse_Assurance) GetProven() uint64 {
+	if x != nil {
+		return x.Proven
+	}
+	return 0
+}
+
+func (x *ListLaggingResponse_Assurance) GetAcknowledged() uint64 {
+	if x != nil {
+		return x.Acknowledged
+	}
+	return 0
+}
+
 var File_chancery_inspection_proto protoreflect.FileDescriptor
 
 const file_chancery_inspection_proto_rawDesc = "" +
@@ -2180,16 +2279,21 @@ const file_chancery_inspection_proto_rawDesc = "" +
 	"\x06remote\x18\x06 \x01(\tR\x06remote\x12\x14\n" +
 	"\x05count\x18\a \x01(\x04R\x05count\x120\n" +
 	"\x05first\x18\b \x01(\v2\x1a.google.protobuf.TimestampR\x05first\x12.\n" +
-	"\x04last\x18\t \x01(\v2\x1a.google.protobuf.TimestampR\x04last\"H\n" +
+	"\x04last\x18\t \x01(\v2\x1a.google.protobuf.TimestampR\x04last\"f\n" +
 	"\x12ListLaggingRequest\x12\x14\n" +
 	"\x05limit\x18\x01 \x01(\rR\x05limit\x12\x1c\n" +
-	"\tverifiers\x18\x02 \x01(\bR\tverifiers\"\xbe\x01\n" +
+	"\tverifiers\x18\x02 \x01(\bR\tverifiers\x12\x1c\n" +
+	"\tassurance\x18\x03 \x01(\bR\tassurance\"\xd1\x02\n" +
 	"\x13ListLaggingResponse\x12\x18\n" +
 	"\areplica\x18\x01 \x01(\tR\areplica\x120\n" +
 	"\blaggards\x18\x02 \x03(\v2\x14.chancery.v1.LaggardR\blaggards\x12\x18\n" +
 	"\aomitted\x18\x03 \x01(\x04R\aomitted\x12#\n" +
 	"\rlive_replicas\x18\x04 \x03(\tR\fliveReplicas\x12\x1c\n" +
-	"\tverifiers\x18\x05 \x01(\bR\tverifiers\"\xf5\x01\n" +
+	"\tverifiers\x18\x05 \x01(\bR\tverifiers\x12H\n" +
+	"\tassurance\x18\x06 \x01(\v2*.chancery.v1.ListLaggingResponse.AssuranceR\tassurance\x1aG\n" +
+	"\tAssurance\x12\x16\n" +
+	"\x06proven\x18\x01 \x01(\x04R\x06proven\x12\"\n" +
+	"\facknowledged\x18\x02 \x01(\x04R\facknowledged\"\xf5\x01\n" +
 	"\aLaggard\x12\x1a\n" +
 	"\bconsumer\x18\x01 \x01(\x04R\bconsumer\x12\x10\n" +
 	"\x03pod\x18\x02 \x01(\tR\x03pod\x12\x12\n" +
@@ -2204,7 +2308,7 @@ const file_chancery_inspection_proto_rawDesc = "" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x10\n" +
 	"\x03pod\x18\x03 \x01(\tR\x03pod\x12\x18\n" +
-	"\amachine\x18\x04 \x01(\tR\amachine\"\xd9\x04\n" +
+	"\amachine\x18\x04 \x01(\tR\amachine\"\xb6\x05\n" +
 	"\x17InspectWorkloadResponse\x12\x18\n" +
 	"\areplica\x18\x01 \x01(\tR\areplica\x12.\n" +
 	"\x04time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12\x1b\n" +
@@ -2220,7 +2324,10 @@ const file_chancery_inspection_proto_rawDesc = "" +
 	"\x06agents\x18\v \x03(\v2\x1b.chancery.v1.InspectedAgentR\x06agents\x129\n" +
 	"\x06issued\x18\f \x03(\v2!.chancery.v1.InspectedCertificateR\x06issued\x126\n" +
 	"\brefusals\x18\r \x03(\v2\x1a.chancery.v1.RecentRefusalR\brefusals\x12 \n" +
-	"\venforcement\x18\x0e \x01(\fR\venforcement\"\xc7\x03\n" +
+	"\venforcement\x18\x0e \x01(\fR\venforcement\x12\x1a\n" +
+	"\brotation\x18\x0f \x01(\tR\brotation\x12\x14\n" +
+	"\x05holds\x18\x10 \x03(\tR\x05holds\x12)\n" +
+	"\x10program_failures\x18\x11 \x03(\tR\x0fprogramFailures\"\xc7\x03\n" +
 	"\fInspectedPod\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x18\n" +
 	"\awatched\x18\x02 \x01(\bR\awatched\x12\x1f\n" +
@@ -2328,77 +2435,79 @@ func file_chancery_inspection_proto_rawDescGZIP() []byte {
 	return file_chancery_inspection_proto_rawDescData
 }
 
-var file_chancery_inspection_proto_msgTypes = make([]protoimpl.MessageInfo, 22)
+var file_chancery_inspection_proto_msgTypes = make([]protoimpl.MessageInfo, 23)
 var file_chancery_inspection_proto_goTypes = []any{
-	(*ListIdentitiesRequest)(nil),   // 0: chancery.v1.ListIdentitiesRequest
-	(*IdentityQuery)(nil),           // 1: chancery.v1.IdentityQuery
-	(*IdentityCounts)(nil),          // 2: chancery.v1.IdentityCounts
-	(*ListIdentitiesResponse)(nil),  // 3: chancery.v1.ListIdentitiesResponse
-	(*IdentityInUse)(nil),           // 4: chancery.v1.IdentityInUse
-	(*ListRefusalsRequest)(nil),     // 5: chancery.v1.ListRefusalsRequest
-	(*ListRefusalsResponse)(nil),    // 6: chancery.v1.ListRefusalsResponse
-	(*RecentRefusal)(nil),           // 7: chancery.v1.RecentRefusal
-	(*ListLaggingRequest)(nil),      // 8: chancery.v1.ListLaggingRequest
-	(*ListLaggingResponse)(nil),     // 9: chancery.v1.ListLaggingResponse
-	(*Laggard)(nil),                 // 10: chancery.v1.Laggard
-	(*InspectWorkloadRequest)(nil),  // 11: chancery.v1.InspectWorkloadRequest
-	(*InspectWorkloadResponse)(nil), // 12: chancery.v1.InspectWorkloadResponse
-	(*InspectedPod)(nil),            // 13: chancery.v1.InspectedPod
-	(*InspectedMachine)(nil),        // 14: chancery.v1.InspectedMachine
-	(*InspectedAgent)(nil),          // 15: chancery.v1.InspectedAgent
-	(*InspectedCertificate)(nil),    // 16: chancery.v1.InspectedCertificate
-	(*AgentReport)(nil),             // 17: chancery.v1.AgentReport
-	(*AgentIdentity)(nil),           // 18: chancery.v1.AgentIdentity
-	(*AgentConsumer)(nil),           // 19: chancery.v1.AgentConsumer
-	(*ProxyRejection)(nil),          // 20: chancery.v1.ProxyRejection
-	(*AgentPolicies)(nil),           // 21: chancery.v1.AgentPolicies
-	(*timestamppb.Timestamp)(nil),   // 22: google.protobuf.Timestamp
+	(*ListIdentitiesRequest)(nil),         // 0: chancery.v1.ListIdentitiesRequest
+	(*IdentityQuery)(nil),                 // 1: chancery.v1.IdentityQuery
+	(*IdentityCounts)(nil),                // 2: chancery.v1.IdentityCounts
+	(*ListIdentitiesResponse)(nil),        // 3: chancery.v1.ListIdentitiesResponse
+	(*IdentityInUse)(nil),                 // 4: chancery.v1.IdentityInUse
+	(*ListRefusalsRequest)(nil),           // 5: chancery.v1.ListRefusalsRequest
+	(*ListRefusalsResponse)(nil),          // 6: chancery.v1.ListRefusalsResponse
+	(*RecentRefusal)(nil),                 // 7: chancery.v1.RecentRefusal
+	(*ListLaggingRequest)(nil),            // 8: chancery.v1.ListLaggingRequest
+	(*ListLaggingResponse)(nil),           // 9: chancery.v1.ListLaggingResponse
+	(*Laggard)(nil),                       // 10: chancery.v1.Laggard
+	(*InspectWorkloadRequest)(nil),        // 11: chancery.v1.InspectWorkloadRequest
+	(*InspectWorkloadResponse)(nil),       // 12: chancery.v1.InspectWorkloadResponse
+	(*InspectedPod)(nil),                  // 13: chancery.v1.InspectedPod
+	(*InspectedMachine)(nil),              // 14: chancery.v1.InspectedMachine
+	(*InspectedAgent)(nil),                // 15: chancery.v1.InspectedAgent
+	(*InspectedCertificate)(nil),          // 16: chancery.v1.InspectedCertificate
+	(*AgentReport)(nil),                   // 17: chancery.v1.AgentReport
+	(*AgentIdentity)(nil),                 // 18: chancery.v1.AgentIdentity
+	(*AgentConsumer)(nil),                 // 19: chancery.v1.AgentConsumer
+	(*ProxyRejection)(nil),                // 20: chancery.v1.ProxyRejection
+	(*AgentPolicies)(nil),                 // 21: chancery.v1.AgentPolicies
+	(*ListLaggingResponse_Assurance)(nil), // 22: chancery.v1.ListLaggingResponse.Assurance
+	(*timestamppb.Timestamp)(nil),         // 23: google.protobuf.Timestamp
 }
 var file_chancery_inspection_proto_depIdxs = []int32{
 	1,  // 0: chancery.v1.ListIdentitiesRequest.query:type_name -> chancery.v1.IdentityQuery
 	4,  // 1: chancery.v1.IdentityQuery.cursor:type_name -> chancery.v1.IdentityInUse
-	22, // 2: chancery.v1.ListIdentitiesResponse.time:type_name -> google.protobuf.Timestamp
+	23, // 2: chancery.v1.ListIdentitiesResponse.time:type_name -> google.protobuf.Timestamp
 	4,  // 3: chancery.v1.ListIdentitiesResponse.identities:type_name -> chancery.v1.IdentityInUse
 	2,  // 4: chancery.v1.ListIdentitiesResponse.counts:type_name -> chancery.v1.IdentityCounts
-	22, // 5: chancery.v1.IdentityInUse.not_after:type_name -> google.protobuf.Timestamp
-	22, // 6: chancery.v1.ListRefusalsResponse.since:type_name -> google.protobuf.Timestamp
+	23, // 5: chancery.v1.IdentityInUse.not_after:type_name -> google.protobuf.Timestamp
+	23, // 6: chancery.v1.ListRefusalsResponse.since:type_name -> google.protobuf.Timestamp
 	7,  // 7: chancery.v1.ListRefusalsResponse.refusals:type_name -> chancery.v1.RecentRefusal
-	22, // 8: chancery.v1.RecentRefusal.first:type_name -> google.protobuf.Timestamp
-	22, // 9: chancery.v1.RecentRefusal.last:type_name -> google.protobuf.Timestamp
+	23, // 8: chancery.v1.RecentRefusal.first:type_name -> google.protobuf.Timestamp
+	23, // 9: chancery.v1.RecentRefusal.last:type_name -> google.protobuf.Timestamp
 	10, // 10: chancery.v1.ListLaggingResponse.laggards:type_name -> chancery.v1.Laggard
-	22, // 11: chancery.v1.Laggard.until:type_name -> google.protobuf.Timestamp
-	22, // 12: chancery.v1.InspectWorkloadResponse.time:type_name -> google.protobuf.Timestamp
-	13, // 13: chancery.v1.InspectWorkloadResponse.pod:type_name -> chancery.v1.InspectedPod
-	14, // 14: chancery.v1.InspectWorkloadResponse.machine:type_name -> chancery.v1.InspectedMachine
-	15, // 15: chancery.v1.InspectWorkloadResponse.agents:type_name -> chancery.v1.InspectedAgent
-	16, // 16: chancery.v1.InspectWorkloadResponse.issued:type_name -> chancery.v1.InspectedCertificate
-	7,  // 17: chancery.v1.InspectWorkloadResponse.refusals:type_name -> chancery.v1.RecentRefusal
-	17, // 18: chancery.v1.InspectedAgent.report:type_name -> chancery.v1.AgentReport
-	16, // 19: chancery.v1.InspectedAgent.served:type_name -> chancery.v1.InspectedCertificate
-	22, // 20: chancery.v1.InspectedCertificate.not_after:type_name -> google.protobuf.Timestamp
-	22, // 21: chancery.v1.InspectedCertificate.issued:type_name -> google.protobuf.Timestamp
-	18, // 22: chancery.v1.AgentReport.identities:type_name -> chancery.v1.AgentIdentity
-	19, // 23: chancery.v1.AgentReport.consumers:type_name -> chancery.v1.AgentConsumer
-	21, // 24: chancery.v1.AgentReport.policies:type_name -> chancery.v1.AgentPolicies
-	7,  // 25: chancery.v1.AgentReport.refusals:type_name -> chancery.v1.RecentRefusal
-	22, // 26: chancery.v1.AgentReport.time:type_name -> google.protobuf.Timestamp
-	16, // 27: chancery.v1.AgentIdentity.svid:type_name -> chancery.v1.InspectedCertificate
-	16, // 28: chancery.v1.AgentConsumer.svids:type_name -> chancery.v1.InspectedCertificate
-	20, // 29: chancery.v1.AgentConsumer.rejections:type_name -> chancery.v1.ProxyRejection
-	20, // 30: chancery.v1.AgentPolicies.rejections:type_name -> chancery.v1.ProxyRejection
-	0,  // 31: chancery.v1.Inspection.ListIdentities:input_type -> chancery.v1.ListIdentitiesRequest
-	5,  // 32: chancery.v1.Inspection.ListRefusals:input_type -> chancery.v1.ListRefusalsRequest
-	8,  // 33: chancery.v1.Inspection.ListLagging:input_type -> chancery.v1.ListLaggingRequest
-	11, // 34: chancery.v1.Inspection.InspectWorkload:input_type -> chancery.v1.InspectWorkloadRequest
-	3,  // 35: chancery.v1.Inspection.ListIdentities:output_type -> chancery.v1.ListIdentitiesResponse
-	6,  // 36: chancery.v1.Inspection.ListRefusals:output_type -> chancery.v1.ListRefusalsResponse
-	9,  // 37: chancery.v1.Inspection.ListLagging:output_type -> chancery.v1.ListLaggingResponse
-	12, // 38: chancery.v1.Inspection.InspectWorkload:output_type -> chancery.v1.InspectWorkloadResponse
-	35, // [35:39] is the sub-list for method output_type
-	31, // [31:35] is the sub-list for method input_type
-	31, // [31:31] is the sub-list for extension type_name
-	31, // [31:31] is the sub-list for extension extendee
-	0,  // [0:31] is the sub-list for field type_name
+	22, // 11: chancery.v1.ListLaggingResponse.assurance:type_name -> chancery.v1.ListLaggingResponse.Assurance
+	23, // 12: chancery.v1.Laggard.until:type_name -> google.protobuf.Timestamp
+	23, // 13: chancery.v1.InspectWorkloadResponse.time:type_name -> google.protobuf.Timestamp
+	13, // 14: chancery.v1.InspectWorkloadResponse.pod:type_name -> chancery.v1.InspectedPod
+	14, // 15: chancery.v1.InspectWorkloadResponse.machine:type_name -> chancery.v1.InspectedMachine
+	15, // 16: chancery.v1.InspectWorkloadResponse.agents:type_name -> chancery.v1.InspectedAgent
+	16, // 17: chancery.v1.InspectWorkloadResponse.issued:type_name -> chancery.v1.InspectedCertificate
+	7,  // 18: chancery.v1.InspectWorkloadResponse.refusals:type_name -> chancery.v1.RecentRefusal
+	17, // 19: chancery.v1.InspectedAgent.report:type_name -> chancery.v1.AgentReport
+	16, // 20: chancery.v1.InspectedAgent.served:type_name -> chancery.v1.InspectedCertificate
+	23, // 21: chancery.v1.InspectedCertificate.not_after:type_name -> google.protobuf.Timestamp
+	23, // 22: chancery.v1.InspectedCertificate.issued:type_name -> google.protobuf.Timestamp
+	18, // 23: chancery.v1.AgentReport.identities:type_name -> chancery.v1.AgentIdentity
+	19, // 24: chancery.v1.AgentReport.consumers:type_name -> chancery.v1.AgentConsumer
+	21, // 25: chancery.v1.AgentReport.policies:type_name -> chancery.v1.AgentPolicies
+	7,  // 26: chancery.v1.AgentReport.refusals:type_name -> chancery.v1.RecentRefusal
+	23, // 27: chancery.v1.AgentReport.time:type_name -> google.protobuf.Timestamp
+	16, // 28: chancery.v1.AgentIdentity.svid:type_name -> chancery.v1.InspectedCertificate
+	16, // 29: chancery.v1.AgentConsumer.svids:type_name -> chancery.v1.InspectedCertificate
+	20, // 30: chancery.v1.AgentConsumer.rejections:type_name -> chancery.v1.ProxyRejection
+	20, // 31: chancery.v1.AgentPolicies.rejections:type_name -> chancery.v1.ProxyRejection
+	0,  // 32: chancery.v1.Inspection.ListIdentities:input_type -> chancery.v1.ListIdentitiesRequest
+	5,  // 33: chancery.v1.Inspection.ListRefusals:input_type -> chancery.v1.ListRefusalsRequest
+	8,  // 34: chancery.v1.Inspection.ListLagging:input_type -> chancery.v1.ListLaggingRequest
+	11, // 35: chancery.v1.Inspection.InspectWorkload:input_type -> chancery.v1.InspectWorkloadRequest
+	3,  // 36: chancery.v1.Inspection.ListIdentities:output_type -> chancery.v1.ListIdentitiesResponse
+	6,  // 37: chancery.v1.Inspection.ListRefusals:output_type -> chancery.v1.ListRefusalsResponse
+	9,  // 38: chancery.v1.Inspection.ListLagging:output_type -> chancery.v1.ListLaggingResponse
+	12, // 39: chancery.v1.Inspection.InspectWorkload:output_type -> chancery.v1.InspectWorkloadResponse
+	36, // [36:40] is the sub-list for method output_type
+	32, // [32:36] is the sub-list for method input_type
+	32, // [32:32] is the sub-list for extension type_name
+	32, // [32:32] is the sub-list for extension extendee
+	0,  // [0:32] is the sub-list for field type_name
 }
 
 func init() { file_chancery_inspection_proto_init() }
@@ -2412,7 +2521,7 @@ func file_chancery_inspection_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_chancery_inspection_proto_rawDesc), len(file_chancery_inspection_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   22,
+			NumMessages:   23,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

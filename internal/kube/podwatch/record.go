@@ -77,6 +77,8 @@ func (w *Watch) Record(o *corev1.Pod) *Pod {
 	}
 	if w.needs.Mesh {
 		p.Addresses, p.Ready = addressesOf(&o.Status), p.deletion == 0 && ready(&o.Status)
+	} else if p.Probe != "" {
+		p.Addresses = addressesOf(&o.Status)
 	}
 	if w.needs.Proxies != nil {
 		if all := w.needs.Proxies(o); all != nil {

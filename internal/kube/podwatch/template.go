@@ -14,11 +14,14 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/chancery-project/chancery/internal/enforcement"
+	"github.com/chancery-project/chancery/internal/text"
 )
 
 const (
 	// MaxMetadata bounds the labels and mesh annotations that a record keeps, as Size counts them.
 	MaxMetadata = 64 << 10
+	// maxProbe bounds the annotations about a pod's programs.
+	maxProbe = 512
 	// entryOverhead approximates the memory of a label or an annotation besides its text.
 	entryOverhead = 48
 )
@@ -33,6 +36,9 @@ type Template struct {
 	LabelsDropped bool
 	// Injected marks a pod that Chancery has given a proxy.
 	Injected bool
+	// Probe and KeysInMemory are the annotations chancery.dev/probe and chancery.dev/keys-in-memory. They are set with
+	// Needs.Labels, and cut short if they are too long to be valid.
+	Probe, KeysInMemory string
 
 	// These are set with Needs.Mesh. Annotations are those of MeshEntries, and nil if MetadataSize exceeds MaxMetadata.
 	HostNetwork          bool
@@ -95,6 +101,10 @@ func (ts *templates) of(o *corev1.Pod, needs *Needs) *Template {
 			t.Labels = o.Labels
 		}
 	}
+	if needs.Labels {
+		t.Probe = strings.Clone(text.Clip(o.Annotations["chancery.dev/probe"], maxProbe))
+		t.KeysInMemory = strings.Clone(text.Clip(o.Annotations["chancery.dev/keys-in-memory"], maxProbe))
+	}
 	if needs.Mesh {
 		t.HostNetwork, t.Annotations = o.Spec.HostNetwork, MeshEntries(o.Annotations)
 		t.MetadataSize = size + Size(t.Annotations)
@@ -132,7 +142,7 @@ func (t *Template) sum() [sha256.Size]byte {
 	data := make([]byte, 0, 1024)
 	number := func(n int) { data = binary.AppendUvarint(data, uint64(n)) }
 	text := func(s string) { number(len(s)); data = append(data, s...) }
-	for _, s := range [...]string{t.Namespace, t.Account, t.OwnerKind, t.OwnerName, t.Ports} {
+	for _, s := range [...]string{t.Namespace, t.Account, t.OwnerKind, t.OwnerName, t.Ports, t.Probe, t.KeysInMemory} {
 		text(s)
 	}
 	for _, entries := range [...]map[string]string{t.Labels, t.Annotations} {

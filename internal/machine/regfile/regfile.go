@@ -147,8 +147,34 @@ type item struct {
 	TTL        lifetime `json:"ttl"`
 	JWTTTL     lifetime `json:"jwtTTL"`
 
+	Probes       ports `json:"probes"`
+	KeysInMemory bool  `json:"keysInMemory"`
+
 	Created  jsontext.Value `json:"created"`
 	Machines uint32         `json:"machines"`
+}
+
+// ports is a list of probes, or a single one. YAML makes a bare port a number.
+type ports []string
+
+// UnmarshalJSON implements json.Unmarshaler.
+func (p *ports) UnmarshalJSON(data []byte) error {
+	var all []jsontext.Value
+	if jsontext.Value(data).Kind() != '[' {
+		all = append(all, data)
+	} else if err := json.Unmarshal(data, &all); err != nil {
+		return err
+	}
+	for _, value := range all {
+		probe := string(value)
+		if value.Kind() != '0' {
+			if err := json.Unmarshal(value, &probe); err != nil {
+				return err
+			}
+		}
+		*p = append(*p, probe)
+	}
+	return nil
 }
 
 func parseItem(data jsontext.Value) (*pb.CreateRegistrationRequest, error) {
@@ -165,6 +191,7 @@ func parseItem(data jsontext.Value) (*pb.CreateRegistrationRequest, error) {
 	return &pb.CreateRegistrationRequest{
 		SpiffeId: cmp.Or(r.SPIFFEID, r.ID), Machine: r.Machine, Group: r.Group, Selectors: r.Selectors, Hint: r.Hint,
 		DnsNames: r.DNSNames, CommonName: r.CommonName, TtlSeconds: int64(r.TTL), JwtTtlSeconds: int64(r.JWTTTL),
+		Probes: r.Probes, KeysInMemory: r.KeysInMemory,
 	}, nil
 }
 

@@ -80,3 +80,8 @@ func CheckCommonName(text string) error {
 	}
 	return fmt.Errorf("common name %.80q is invalid: %w", text, err)
 }
+
+// LooksLikeHost reports whether OpenSSL applies DNS constraints to a common name, in a certificate without DNS names.
+func LooksLikeHost(commonName string) bool {
+	return strings.Contains(commonName, ".") && !strings.ContainsAny(commonName, "@ ")
+}

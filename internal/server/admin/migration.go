@@ -25,9 +25,9 @@ func target(q *chanceryv1.StartRotationRequest) (*stages.Target, error) {
 	switch {
 	case err != nil:
 		return nil, status.Errorf(codes.InvalidArgument, "to_domain: %v", err)
-	case q.GetKind() != string(document.KindRoot) || q.GetReason() != "":
+	case q.GetKind() != string(document.KindRoot) || q.GetReason() == Compromised:
 		return nil, status.Errorf(codes.InvalidArgument,
-			"a migration to trust domain %s must be a root rotation without a reason", to)
+			"a migration to trust domain %s must be a root rotation, and not for a compromised key", to)
 	}
 	p := portion(q)
 	return &stages.Target{Domain: to, Share: p.Share, Namespaces: p.Namespaces}, nil

@@ -105,8 +105,8 @@ func (c *ReplaceConfig) parseTarget(p *staged.Replacement) error {
 	switch {
 	case first.Share < 0 || first.Share > stages.All:
 		return fmt.Errorf("share: %d is not between 0 and %d", first.Share, stages.All)
-	case c.TrustDomain != "" && c.Reason != "":
-		return errors.New("reason: a migration has none; replace a compromised key in a separate rotation")
+	case c.TrustDomain != "" && c.Reason == Compromised:
+		return errors.New("reason: a migration can only have `now`; replace a compromised key in a separate rotation")
 	case c.TrustDomain == "" && first.Share == stages.All:
 		return nil
 	case c.Reason == Compromised:

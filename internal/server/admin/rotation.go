@@ -66,6 +66,7 @@ func (d *Rotations) PlanRotation(
 		return nil, access.ChangeError(err, "chancery rotate status")
 	}
 	resp := &chanceryv1.PlanRotationResponse{FromRoot: plan.FromRoot, FromIssuer: plan.FromIssuer, Notes: plan.Notes}
+	resp.Breaks = plan.Breaks
 	resp.NewRoot, resp.Notes = plan.NewRoot, append(resp.Notes, d.elsewhere(what.Kind, what.Reason)...)
 	for _, p := range plan.Phases {
 		resp.Phases = append(resp.Phases, &chanceryv1.PlannedPhase{
@@ -127,7 +128,7 @@ func (d *Rotations) ChangeRotation(
 	}
 	c := staged.Change{
 		What: q.GetChange(), Gate: q.GetGate(), Because: q.GetBecause(), Rotation: q.GetRotation(),
-		Namespaces: q.GetNamespaces(), Deadline: q.GetDeadline().AsDuration(),
+		Namespaces: q.GetNamespaces(), Deadline: q.GetDeadline().AsDuration(), IgnoreFailures: q.GetIgnoreFailures(),
 	}
 	if q.Share != nil {
 		c.Share = new(int(min(q.GetShare(), stages.All+1))) // rejected later if too large
@@ -139,12 +140,16 @@ func (d *Rotations) ChangeRotation(
 	if c.What == "deadline" || c.What == "retire" { // both can end the wait for other CAs
 		resp.Notes = d.elsewhere(document.KindRoot, document.ReasonCompromised)
 	}
+	if resp.GetRotation().GetReason() == string(document.ReasonUndo) && (c.What == "undo" || c.What == "rollback") {
+		resp.Notes = append(d.elsewhere(document.KindRoot, document.ReasonUndo),
+			"if the old root had another source, such as plugged-in files or a parent, restore that source too")
+	}
 	return resp, nil
 }
 
 // parseRequest validates a request to plan or start a rotation.
 func parseRequest(q *chanceryv1.StartRotationRequest) (what staged.Asked, err error) {
-	what = staged.Asked{Kind: document.AuthorityKind(q.GetKind()), Reason: document.ReasonAsked}
+	what = staged.Asked{Kind: document.AuthorityKind(q.GetKind()), Reason: document.ReasonAsked, Force: q.GetForce()}
 	if what.Kind != document.KindRoot && what.Kind != document.KindIssuer {
 		return what, status.Errorf(codes.InvalidArgument, "cannot rotate %.40q; use root or issuer", q.GetKind())
 	}
@@ -191,7 +196,9 @@ func newRoot(q *chanceryv1.StartRotationRequest) (n staged.NewRoot, err error) {
 }
 
 // RotationChanges are the changes that ChangeRotation accepts.
-var RotationChanges = []string{"pause", "resume", "abort", "rollback", "override", "issue", "retire", "deadline"}
+var RotationChanges = []string{
+	"pause", "resume", "abort", "rollback", "override", "issue", "retire", "deadline", "undo", "commit",
+}
 
 // check verifies that the rotation and gate of a change exist. The manager checks again when it updates the document.
 func (d *Rotations) check(q *chanceryv1.ChangeRotationRequest) error {
@@ -200,6 +207,9 @@ func (d *Rotations) check(q *chanceryv1.ChangeRotationRequest) error {
 			q.GetChange(), strings.Join(RotationChanges, ", "))
 	}
 	s := d.config.Manager.Status()
+	if change := q.GetChange(); change == "undo" || change == "commit" || change == "rollback" && s.Undo != nil {
+		return nil // these need no rotation in progress
+	}
 	if s.Rotation == nil {
 		return status.Errorf(codes.FailedPrecondition,
 			"no rotation or migration is in progress, so there is nothing to %s; `chancery rotate status` shows "+

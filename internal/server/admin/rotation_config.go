@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"fmt"
 	"time"
 
@@ -19,6 +20,12 @@ type RotationConfig struct {
 	// ReissueRate is the most SVIDs per second that this server replaces after a compromise or with `--now`. Below it,
 	// the server goes as fast as it can sign. Default: no limit, or 600 if the key is in a KMS or HSM.
 	ReissueRate int `json:"reissueRate,omitempty"`
+	// UndoFor is how long `chancery rotate undo` can return to the root that a planned rotation has removed. Its keys
+	// stay sealed that long. At most 168h; `0s` deletes them at once. Default 24h.
+	UndoFor string `json:"undoFor,omitempty"`
+	// AwaitDelivered makes a planned root rotation wait for the consumers that are merely delivered to, which neither
+	// acknowledge new roots nor have a probe (docs/reference/programs.md). Default false.
+	AwaitDelivered bool `json:"awaitDelivered,omitempty"`
 	// Replace starts one root rotation or migration, for servers that are managed only through their config
 	// (docs/reference/rotation.md#from-the-config). It starts once, and may stay in the config afterwards.
 	Replace *ReplaceConfig `json:"replace,omitempty"`
@@ -34,7 +41,10 @@ func (c RotationConfig) AtLeast(readers time.Duration) RotationConfig {
 }
 
 // RotationTimes is a validated RotationConfig.
-type RotationTimes struct{ RootMaxAge, Readers time.Duration }
+type RotationTimes struct{ RootMaxAge, Readers, UndoFor time.Duration }
+
+// defaultUndo and maxUndo are for RotationConfig.UndoFor.
+const defaultUndo, maxUndo = "24h", 7 * 24 * time.Hour
 
 // maxReaders limits the fixed wait in every rotation.
 const maxReaders = 7 * 24 * time.Hour
@@ -49,6 +59,14 @@ func ParseRotation(c RotationConfig, leaf, root time.Duration) (t RotationTimes,
 	t.Readers, err = process.Duration("rotation.readers", c.Readers)
 	if err != nil {
 		return t, err
+	}
+	t.UndoFor, err = process.Duration("rotation.undoFor", cmp.Or(c.UndoFor, defaultUndo))
+	if err != nil {
+		return t, err
+	}
+	if t.UndoFor > maxUndo {
+		return t, fmt.Errorf("rotation.undoFor: %s is above %s; the old root's key could be stolen for that long",
+			human.FlagValue(t.UndoFor), human.FlagValue(maxUndo))
 	}
 	if c.ReissueRate < 0 {
 		return t, fmt.Errorf("rotation.reissueRate: %d is negative", c.ReissueRate)

@@ -21,6 +21,9 @@ func (d *Rotations) Describe() *chanceryv1.RotationStatus {
 	resp := &chanceryv1.RotationStatus{
 		Time: timestamppb.New(now), Version: s.Version, TrustDomain: s.Domain.String(), Rotation: d.current(&s, now),
 	}
+	if u := s.Undo; u != nil {
+		resp.Undo = &chanceryv1.RotationStatus_Undo{Rotation: u.Rotation, Root: u.Root, Until: timestamppb.New(u.Until)}
+	}
 	for _, u := range s.Former {
 		resp.Former = append(resp.Former, &chanceryv1.FormerUse{
 			Kind: u.Kind, Who: u.Who, Detail: u.Detail, Count: u.Count,
@@ -103,6 +106,9 @@ func describe(r *document.Rotation) *chanceryv1.Rotation {
 		Started: timestamppb.New(r.Started), Phase: string(r.Phase), Since: timestamppb.New(r.Since),
 		PausedBy: r.PausedBy, Back: r.Back,
 	}
+	if failure := r.PausedFor(); failure != "" {
+		out.PausedBy, out.PausedBecause = document.ActorFailures, failure
+	}
 	if m := r.Migration; m != nil {
 		out.FromDomain, out.ToDomain = m.From, m.To
 	}
@@ -143,8 +149,8 @@ func (e *estimate) index(p document.Phase) int {
 }
 
 // latest returns the latest time at which a later phase begins, or the rotation finishes if there is no such phase.
-// That is unknown while it is paused, while a gate waits for somebody to act, or while a phase is overdue and no gate
-// has a deadline.
+// That is unknown while it is paused, and while any open gate has no bound. Only the creation of the successor gets its
+// estimate as one, because it depends on nothing but the server.
 func (e *estimate) latest(phase document.Phase) (time.Time, bool) {
 	r := e.status.Rotation
 	i := e.index(r.Phase)
@@ -158,25 +164,15 @@ func (e *estimate) latest(phase document.Phase) (time.Time, bool) {
 	end := e.now
 	for _, g := range e.status.Gates {
 		switch {
-		case g.Name == stages.GateRestarts && (!g.Passed || g.Want > 0 && r.Phase != document.PhaseRetire):
-			return time.Time{}, false // an admin restarts them, and again in retire
-		case (g.Name == stages.GateSPIRE || g.Name == stages.GateVerifiers) && !g.Passed && g.Until.IsZero():
-			return time.Time{}, false // an admin must act
-		case g.Name == stages.GateSiblings && !g.Passed && g.Until.IsZero():
-			return time.Time{}, false // their admins must act
-		case g.Name == stages.GateIssuers && !g.Passed && g.Until.IsZero():
-			return time.Time{}, false // a cluster that follows this CA has no latest time
+		case g.Name == stages.GateRestarts && g.Want > 0 && r.Phase != document.PhaseRetire:
+			return time.Time{}, false // an admin restarts them again in retire
 		case g.Passed:
-		case g.Name == stages.GateSuccessor && r.Phase != document.PhasePrepare,
-			g.Name == stages.GateFiles && g.Until.IsZero():
-			return time.Time{}, false // an admin or another CA must supply the issuer, or change the files
 		case !g.Until.IsZero():
 			end = clock.Later(end, g.Until)
-		default:
+		case g.Name == stages.GateSuccessor && r.Phase == document.PhasePrepare && e.now.Before(r.Since.Add(e.plan[i].Most)):
 			end = clock.Later(end, r.Since.Add(e.plan[i].Most))
-			if !e.now.Before(r.Since.Add(e.plan[i].Most)) {
-				return time.Time{}, false
-			}
+		default:
+			return time.Time{}, false
 		}
 	}
 	for _, p := range e.plan[i+1:] {

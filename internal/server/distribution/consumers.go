@@ -28,7 +28,7 @@ func (d *Distributor) consumers() evidence.Config {
 	c := evidence.Config{
 		Board: d.config.Board, Life: ca.DefaultTTL, MaxLife: ca.DefaultMaxTTL, Logger: d.config.Logger,
 		Served: !d.config.Authority.First(), Line: d.config.Authority.Domain(), File: d.config.ConsumersFile,
-		Sealer: d.config.Sealer,
+		Sealer: d.config.Sealer, AwaitDelivered: d.config.AwaitDelivered,
 	}
 	if c.File != "" {
 		c.Journal = filepath.Join(filepath.Dir(c.File), "consumers.journal")
@@ -88,7 +88,21 @@ func (d *Distributor) reissue(leave []string) *chanceryv1.Reissue {
 	if len(ids) == 0 {
 		return nil
 	}
-	return &chanceryv1.Reissue{Issuers: ids, Within: durationpb.New(d.ReissueTime())}
+	r := &chanceryv1.Reissue{Issuers: ids, Within: durationpb.New(d.ReissueTime())}
+	if p := d.sent.portion; p != nil {
+		r.Partial, r.Share, r.Namespaces = true, uint32(p.Share), p.Namespaces
+	}
+	return r
+}
+
+// hurriedPortion returns the identities that must move at once in the phase issue, or nil.
+func (d Distributor) hurriedPortion() *document.Portion {
+	state := d.state()
+	if state == nil || len(state.Hurried()) == 0 || state.Rotation.Phase != document.PhaseIssue {
+		return nil
+	}
+	p, _ := state.Rotation.Portion()
+	return &p
 }
 
 // reissueLimit returns the most SVIDs per second that agents are asked to replace.

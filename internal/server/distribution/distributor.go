@@ -18,6 +18,7 @@ import (
 	"context"
 	"crypto/x509"
 	"log/slog"
+	"reflect"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -32,6 +33,7 @@ import (
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/board"
+	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/issuelog"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/revocation"
@@ -46,19 +48,20 @@ import (
 
 // Config configures a Distributor.
 type Config struct {
-	Domain        trust.Domain
-	Authority     *authority.Keeper
-	Sealer        *keys.Sealer  // opens the bundle key
-	Issuance      *issuelog.Log // nil without one
-	Board         *board.Board  // replica status records
-	Log           *audit.Log
-	ReissueRate   int                      // most SVIDs per second; 0 for the default
-	ConsumersFile string                   // keeps the consumers across restarts, with a journal beside it; optional
-	Clusters      []string                 // configured cluster names
-	Own           func() string            // serial of the server's own certificate, hex; empty if it has none
-	Leaf          func() *x509.Certificate // the server's own certificate; nil if it has none. May be nil
-	Profile       *ca.Profile              // workload profile; nil for the default lifetimes
-	ActorOf       access.ActorFunc
+	Domain         trust.Domain
+	Authority      *authority.Keeper
+	Sealer         *keys.Sealer  // opens the bundle key
+	Issuance       *issuelog.Log // nil without one
+	Board          *board.Board  // replica status records
+	Log            *audit.Log
+	ReissueRate    int                      // most SVIDs per second; 0 for the default
+	AwaitDelivered bool                     // see evidence.Config
+	ConsumersFile  string                   // keeps the consumers across restarts, with a journal beside it; optional
+	Clusters       []string                 // configured cluster names
+	Own            func() string            // serial of the server's own certificate, hex; empty if it has none
+	Leaf           func() *x509.Certificate // the server's own certificate; nil if it has none. May be nil
+	Profile        *ca.Profile              // workload profile; nil for the default lifetimes
+	ActorOf        access.ActorFunc
 	// Naming returns the identities that may serve a service; nil disables it. See agents.Config.
 	Naming func(service string) (ids []string, known bool)
 	// NamingIn replaces Naming for a source that answers by the agent's cluster.
@@ -100,6 +103,7 @@ type sent struct {
 	federation federation
 	foreign    *chanceryv1.SignedFederation // that was sent; nil if none was
 	newIssuer  time.Time                    // when the CRL of an issuer first appeared, other than at the start
+	portion    *document.Portion            // that was told to move at once; nil if there is none
 	selected   selected
 	selection  atomic.Pointer[siblings.Selection] // read without mu
 
@@ -257,7 +261,7 @@ func (d Distributor) resend() {
 		return
 	}
 	signed, err := d.bundles.Signed(d.sent.lists.Bundle)
-	if d.reselect() ||
+	if d.reselect() || !reflect.DeepEqual(d.hurriedPortion(), d.sent.portion) ||
 		err == nil && (!bytes.Equal(signed.GetSignature(), d.sent.signature) || d.federation() != d.sent.foreign) {
 		d.send(signed)
 	}
@@ -280,7 +284,7 @@ func (d Distributor) send(signed *chanceryv1.SignedBundle) {
 	if len(m.Crls)+len(m.FileCrls) > 0 {
 		m.RootCrls = l.RootCRLs
 	}
-	m.Federation = d.sent.foreign
+	m.Federation, d.sent.portion = d.sent.foreign, d.hurriedPortion()
 	m.Reissue = d.reissue(l.Leave)
 	if m.Reissue != nil {
 		d.hub.SetReissueRate(d.reissueLimit())

@@ -8,6 +8,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/revocation"
+	"github.com/chancery-project/chancery/internal/api/syncwire"
 	"github.com/chancery-project/chancery/internal/text"
 )
 
@@ -37,6 +38,23 @@ func (d Distributor) Problems() (out []*chanceryv1.GetStatusResponse_Problem) {
 			})
 		}
 	}
-	return slices.Concat(out, d.revocationProblems(), d.siblingProblems(), d.fallbackProblems(),
+	return slices.Concat(out, d.revocationProblems(), d.siblingProblems(), d.fallbackProblems(), d.programProblems(),
 		forgottenProblems(d.state(), now))
+}
+
+// programProblems returns the finding about programs that fail to use their SVIDs or roots. A renewal that fails is
+// already a finding of its agent.
+func (d Distributor) programProblems() []*chanceryv1.GetStatusResponse_Problem {
+	var cases []string
+	p := &chanceryv1.GetStatusResponse_Problem{Id: "program.failing", Subject: "some programs"}
+	for _, f := range d.ledger.Failures() {
+		if f.Kind != syncwire.FailedRenewal {
+			cases, p.Critical = append(cases, f.String()), p.Critical || f.Kind == syncwire.Expired
+		}
+	}
+	if len(cases) == 0 {
+		return nil
+	}
+	p.Text = "fail to use their SVIDs or roots: " + listFallbacks(cases)
+	return []*chanceryv1.GetStatusResponse_Problem{p}
 }

@@ -22,6 +22,8 @@ import (
 
 // cluster holds the reserved names and the Services of one cluster.
 type cluster struct {
+	named sync.Map // the *podwatch.Pod of each pod that has opted in, by UID
+
 	Cluster
 	apiServer     string        // its host
 	calledWatches []*kube.Watch // of calledKinds

@@ -61,6 +61,19 @@ func (g *Guard) OfPod(clusterName string, hash []byte) (dns []string, omitted, f
 	return dns, omitted, nil
 }
 
+// Names calls f with the DNS names of each pod that has any.
+func (g *Guard) Names(f func(holder string, dns []string, commonName string)) {
+	for _, c := range g.clusters {
+		c.named.Range(func(_, value any) bool {
+			pod := value.(*podwatch.Pod)
+			if dns, _, _ := g.OfPod(c.Name, pod.Hash[:]); len(dns) > 0 {
+				f("pod "+pod.Namespace+"/"+pod.Name, dns, "")
+			}
+			return true
+		})
+	}
+}
+
 // namesOf returns the names that a Service gives a pod. NAME and NAME.NAMESPACE are not among them: the first is the
 // same in every namespace, and the second may be a public domain.
 func (g *Guard) namesOf(s *object, pod *podwatch.Pod) []string {
@@ -89,22 +102,19 @@ func (c *cluster) selecting(pod *podwatch.Pod) (all []*object) {
 
 // followPods signals each change to the labels of a pod that has or had opted in.
 func (c *cluster) followPods() *podwatch.Follower {
-	known := map[string]*podwatch.Template{} // by UID
 	put := func(p *podwatch.Pod) {
-		old := known[p.UID]
-		if optedIn(p) {
-			known[p.UID] = p.Template
-		} else {
-			delete(known, p.UID)
-		}
-		if known[p.UID] != old {
+		if !optedIn(p) {
+			if _, had := c.named.LoadAndDelete(p.UID); had {
+				c.changed()
+			}
+		} else if old, had := c.named.Swap(p.UID, p); !had || old.(*podwatch.Pod).Template != p.Template {
 			c.changed()
 		}
 	}
 	return c.Pods.Follow("DNS names", podwatch.Needs{Labels: true}, podwatch.Handler{
-		Put: put, Drop: func(p *podwatch.Pod) { delete(known, p.UID) },
+		Put: put, Drop: func(p *podwatch.Pod) { c.named.Delete(p.UID) },
 		Replace: func(all []*podwatch.Pod) {
-			clear(known)
+			c.named.Clear()
 			for _, p := range all {
 				put(p)
 			}

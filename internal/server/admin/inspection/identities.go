@@ -147,13 +147,18 @@ func (s *Service) ListLagging(
 	limit := min(cmp.Or(q.GetLimit(), defaultLaggards), maxLaggards)
 	var all []evidence.Laggard
 	var omitted int
-	if ledger := s.config.Agents.Ledger(); q.GetVerifiers() {
+	var assurance *inspectionv1.ListLaggingResponse_Assurance
+	if ledger := s.config.Agents.Ledger(); q.GetAssurance() {
+		var proven, acknowledged int
+		proven, acknowledged, all, omitted = ledger.Assurance(time.Now(), int(limit))
+		assurance = &inspectionv1.ListLaggingResponse_Assurance{Proven: uint64(proven), Acknowledged: uint64(acknowledged)}
+	} else if q.GetVerifiers() {
 		all, omitted = ledger.Unfit(stages.Added(s.config.Document().Of(s.config.Domain)), time.Now(), int(limit))
 	} else {
 		all, omitted = ledger.Laggards(time.Now(), int(limit))
 	}
 	resp := &inspectionv1.ListLaggingResponse{
-		Replica: s.config.Replica, Omitted: uint64(omitted), Verifiers: q.GetVerifiers(),
+		Replica: s.config.Replica, Omitted: uint64(omitted), Verifiers: q.GetVerifiers(), Assurance: assurance,
 	}
 	if len(all) == 0 {
 		return resp, nil

@@ -87,6 +87,7 @@ func (s *Service) InspectWorkload(
 	resp.Agents = s.inspectAgents(ctx, w, found)
 	resp.Issued = s.issuedTo(w, clients)
 	s.describeIdentity(w, resp)
+	s.describePrograms(w, resp)
 	resp.Refusals = s.refusals.list(w.concerns)
 	resp.Refusals = resp.Refusals[:min(len(resp.Refusals), maxWorkloadRefusals)]
 	if s.config.Notices != nil {

@@ -79,6 +79,12 @@ func summary(r *document.Registration) string {
 	if r.JWTTTL != 0 {
 		text += ", JWT TTL " + human.FlagValue(time.Duration(r.JWTTTL)*time.Second)
 	}
+	if len(r.Probes) > 0 {
+		text += fmt.Sprintf(", probes %q", r.Probes)
+	}
+	if r.KeysInMemory {
+		text += ", keys in memory"
+	}
 	return text
 }
 
@@ -161,6 +167,14 @@ func (g *Registry) write(tx *rows.Tx, changes []change) error {
 		}
 		byTarget[tag][keyOf(r)] = c.after
 		rows.Registrations.Put(tx, c.after.Name, r)
+		if d := tx.Document(); r.DescribesPrograms() && !d.RegistrationPrograms {
+			d.RegistrationPrograms = true
+			d.PermitFormat(document.UndoFormat, "the probes or keys-in-memory of a registration")
+			if err := g.config.CheckFormat(d); err != nil {
+				return access.Reject(access.ReasonOldReplica,
+					"probes and keys-in-memory need every server to be upgraded: %v", err)
+			}
+		}
 		if d := tx.Document(); r.HasTerms() && !d.RegistrationTerms {
 			d.RegistrationTerms = true
 			d.PermitFormat(document.FollowedFormat, "the names or lifetimes of a registration")

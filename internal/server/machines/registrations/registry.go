@@ -145,6 +145,7 @@ func (g *Registry) find(v rows.View, tag rows.Tag) (all []listed) {
 		r := e.Value
 		all = append(all, listed{&chanceryv1.Registration{
 			Id: e.Name, SpiffeId: g.domain.URI() + r.Path, Selectors: r.Selectors, Hint: r.Hint,
+			Probes: r.Probes, KeysInMemory: r.KeysInMemory,
 		}, r.Created})
 	}
 	return all

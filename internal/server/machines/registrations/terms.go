@@ -15,6 +15,7 @@ import (
 	"github.com/chancery-project/chancery/internal/pki/hostname"
 	"github.com/chancery-project/chancery/internal/server/admin/access"
 	"github.com/chancery-project/chancery/internal/text/human"
+	"github.com/chancery-project/chancery/internal/tlsprobe"
 )
 
 // Names decides which names registrations may have.
@@ -41,7 +42,17 @@ func (g *Registry) Terms(registration string) (csr.Terms, bool) {
 
 func seconds(n int64) time.Duration { return time.Duration(n) * time.Second }
 
-// parseTerms validates the names and lifetimes of a request, and sets them in r.
+// Names calls f with the names of each registration that has any.
+func (g *Registry) Names(f func(holder string, dns []string, commonName string)) {
+	all, _, _ := rows.Registrations.Page(g.config.Rows, "", 0) // fails only for a page token
+	for _, e := range all {
+		if r := e.Value; len(r.DNSNames) > 0 || r.CommonName != "" {
+			f(fmt.Sprintf("registration %s (%s)", e.Name, r.Path), r.DNSNames, r.CommonName)
+		}
+	}
+}
+
+// parseTerms validates the names, probes and lifetimes of a request, and sets them in r.
 func parseTerms(q *registrationsv1.CreateRegistrationRequest, r *document.Registration) error {
 	if n := len(q.GetDnsNames()); n > hostname.MaxNames {
 		return fmt.Errorf("%d DNS names are too many; the limit is %d", n, hostname.MaxNames)
@@ -61,6 +72,11 @@ func parseTerms(q *registrationsv1.CreateRegistrationRequest, r *document.Regist
 			return err
 		}
 	}
+	probes, err := tlsprobe.Canonical(q.GetProbes()...)
+	if err != nil {
+		return err
+	}
+	r.Probes, r.KeysInMemory = probes, q.GetKeysInMemory()
 	r.TTL, r.JWTTTL = q.GetTtlSeconds(), q.GetJwtTtlSeconds()
 	return cmp.Or(checkLifetime("X.509-SVID", r.TTL), checkLifetime("JWT-SVID", r.JWTTTL))
 }

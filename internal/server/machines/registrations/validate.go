@@ -55,6 +55,9 @@ func idOf(r *document.Registration) string {
 	if r.HasTerms() {
 		contents = fmt.Appendf(contents, "\n\n%q\n%s\n%d\n%d", r.DNSNames, r.CommonName, r.TTL, r.JWTTTL)
 	}
+	if r.DescribesPrograms() {
+		contents = fmt.Appendf(contents, "\n\nprograms\n%q\n%t", r.Probes, r.KeysInMemory)
+	}
 	sum := sha256.Sum256(contents)
 	return hex.EncodeToString(sum[:10])
 }

@@ -1,0 +1,111 @@
+package document
+
+import (
+	"cmp"
+	"iter"
+	"slices"
+	"time"
+)
+
+// Undo is a root that a planned rotation has removed, with its issuers and their keys. Nothing trusts it or signs with
+// it, but an admin can rotate back to it. The issuers return too, so that their CRLs still list what was revoked.
+type Undo struct {
+	Rotation    string      `json:"rotation"` // ID of the rotation that removed it
+	Root        string      `json:"root"`
+	Issuer      string      `json:"issuer"`    // the last one that signed under Root
+	Successor   string      `json:"successor"` // ID of the root that replaced it
+	Until       time.Time   `json:"until"`
+	Authorities []Authority `json:"authorities"`
+}
+
+// KeepForUndo copies the predecessor of the root rotation in progress, which is about to be removed.
+func (s *DomainState) KeepForUndo(until time.Time) {
+	r := s.Rotation
+	s.Undo = &Undo{Rotation: r.ID, Root: r.FromRoot, Issuer: r.FromIssuer, Successor: r.ToRoot, Until: until.UTC()}
+	for _, a := range s.Authorities {
+		if a.RootID() == r.FromRoot && a.State == StateRetiring {
+			s.Undo.Authorities = append(s.Undo.Authorities, a)
+		}
+	}
+	s.Undo = s.Undo.clone()
+}
+
+// Reinstate makes the kept root the successor of the rotation in progress. Undo stays, in case that is aborted.
+//
+// The last issuer becomes the successor's, because programs that never reloaded have its CRL. If it is too old to last
+// through a rotation, the usual sources supply a new one.
+func (s *DomainState) Reinstate(now time.Time) {
+	r, u := s.Rotation, s.Undo.clone()
+	s.Authorities = slices.DeleteFunc(s.Authorities, func(a Authority) bool { return a.RootID() == u.Root })
+	renewable := slices.ContainsFunc(u.Authorities, func(a Authority) bool { return a.Kind == KindRoot && a.HasKey() })
+	for _, a := range u.Authorities {
+		begin, life, err := a.Life()
+		lasts := err == nil && (now.Sub(begin) < life/2 || !renewable && now.Sub(begin) < life*3/4)
+		switch {
+		case a.Kind == KindRoot:
+			a.State, a.Retired, r.ToRoot = StatePrepared, nil, a.ID
+		case a.Ended(now), a.ID == r.FromIssuer: // a key that both roots certify needs a new certificate
+			continue
+		case a.ID == u.Issuer && a.HasKey() && lasts:
+			a.State, a.Retired, r.ToIssuer = StatePrepared, nil, a.ID
+		}
+		s.Authorities = append(s.Authorities, a)
+	}
+	s.Generation++
+}
+
+// endUndoAsStolen drops the kept root after a compromise. Its keys were stored beside the stolen one, so the rotation
+// that removed it records them as tainted, and no backup brings them back.
+func (s *DomainState) endUndoAsStolen() {
+	u := s.Undo
+	if u == nil {
+		return
+	}
+	s.Undo = nil
+	if i := slices.IndexFunc(s.Past, func(p PastRotation) bool { return p.ID == u.Rotation }); i >= 0 {
+		for _, a := range u.Authorities {
+			if a.HasKey() && (a.Kind == KindRoot || a.ID == u.Issuer) && s.Get(a.Kind, a.ID) == nil {
+				s.Past[i].Exposed = append(s.Past[i].Exposed, string(a.Kind)+a.ID)
+			}
+		}
+	}
+}
+
+// Keyed returns the authorities whose keys the document may hold: those in use, and those kept for undo.
+func (s *DomainState) Keyed() iter.Seq[*Authority] {
+	return func(yield func(*Authority) bool) {
+		for _, all := range [][]Authority{s.Authorities, cmp.Or(s.Undo, new(Undo)).Authorities} {
+			for i := range all {
+				if !yield(&all[i]) {
+					return
+				}
+			}
+		}
+	}
+}
+
+func (u *Undo) clone() *Undo {
+	if u = clone(u); u != nil {
+		u.Authorities = cloneAuthorities(u.Authorities)
+	}
+	return u
+}
+
+func (d *Document) hasUndo() bool {
+	exposed := func(p PastRotation) bool { return len(p.Exposed) > 0 }
+	for _, s := range d.Domains {
+		if s != nil && (s.Undo != nil || s.Rotation != nil && s.Rotation.Held || slices.ContainsFunc(s.Past, exposed)) {
+			return true
+		}
+	}
+	return false
+}
+
+func (d *Document) forgetUndo() {
+	for _, s := range d.Domains {
+		s.Undo = nil
+		for i := range s.Past {
+			s.Past[i].Exposed = nil
+		}
+	}
+}

@@ -1,0 +1,216 @@
+package evidence
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/ca/board"
+	"github.com/chancery-project/chancery/internal/api/syncwire"
+)
+
+// This file has what agents have seen of their programs. A planned rotation waits for those that may reject the new
+// chain or have not left the old one, and pauses when one begins to fail.
+
+// program is one ReportedProgram. It is not stored, because the agent reports it again.
+type program struct {
+	name, pod, why string
+	untested       bool
+	stuck          bool
+	issuer         uint64 // if it is stuck; 0 for any
+	failure        string
+	since          time.Time // when a program that had worked began to fail; otherwise zero
+}
+
+func programsOf(m *chanceryv1.ConsumersState, now time.Time) (all []program) {
+	for _, p := range m.GetPrograms()[:min(len(m.GetPrograms()), syncwire.MaxPrograms)] {
+		x := program{
+			name: shortenCopy(p.GetName(), maxName), pod: shortenCopy(p.GetPod(), maxName), why: shortenCopy(p.GetWhy(), maxWhy),
+			untested: p.GetUntested(), stuck: p.GetStuck(), failure: shortenCopy(p.GetFailure(), maxName),
+		}
+		if len(p.GetIssuer()) > 0 {
+			x.issuer = issuerKey(p.GetIssuer())
+		}
+		if d := p.GetFailingFor(); d != nil { // an age, because the agent's clock may be wrong
+			x.since = now.Add(-max(0, d.AsDuration())).Truncate(time.Second)
+		}
+		all = append(all, x)
+	}
+	return all
+}
+
+// keepStarts gives the failures that an earlier report had their earlier start, which the delay of a report would move.
+func (x *report) keepStarts(earlier []report) {
+	for i := range x.watched {
+		p := &x.watched[i]
+		for _, r := range earlier {
+			for _, o := range r.watched {
+				if o.name == p.name && !o.since.IsZero() && p.since.Sub(o.since).Abs() <= deliveryTime {
+					p.since = o.since
+				}
+			}
+		}
+	}
+}
+
+// holds reports whether a planned rotation waits for the program. An issuer rotation does not wait for one that is
+// stuck: its old certificates stay valid, and the next rotation must be able to start.
+func (p *program) holds(a *target) bool {
+	return a.planned && (p.untested && a.generation > 0 || p.stuck && a.live && len(a.leave) > 0 && a.isLeaving(p.issuer))
+}
+
+// heldBy returns the programs and consumers of a report that hold a goal although they have been sent everything.
+func (x *report) heldBy(a *target) (all []detail) {
+	for _, p := range x.watched {
+		if d := (detail{Name: p.name, Pod: p.pod, Why: p.why}); p.holds(a) {
+			if p.failure != "" {
+				d.Why = board.NeedsAction + d.Why
+			}
+			all = append(all, d)
+		}
+	}
+	for _, d := range x.details {
+		if a.awaitDelivered && d.assurance == syncwire.Delivered && d.Generation >= a.generation {
+			d.Why = merelyDelivered
+			all = append(all, d)
+		}
+	}
+	return all
+}
+
+const merelyDelivered = board.NeedsAction + "nothing shows that it has loaded the new root (rotation.awaitDelivered); " +
+	"give it a probe or a reload, or check it and override the gate"
+
+// holdForPrograms keeps a consumer lagging for its programs. A connected agent then counts beyond the expiry of its
+// certificates, which is the outage that the gate must not hide.
+func (e *entry) holdForPrograms(a *target, v *verdict) {
+	if a.awaitDelivered && e.client != nil && len(e.issued) > 0 && !v.behind {
+		v.behind, v.until, v.why = true, v.lastExpiry, merelyDelivered
+	}
+	for i := range e.reports {
+		x := &e.reports[i]
+		if !a.planned || len(x.watched) == 0 && !a.awaitDelivered || len(x.heldBy(a)) == 0 {
+			continue
+		}
+		if x.stream != nil {
+			v.lastExpiry, v.here = max(v.lastExpiry, a.heldUntil()), true
+		}
+		v.behind, v.until, v.why = true, v.lastExpiry, x.summary(a)
+	}
+}
+
+// withProgramsHeld returns a report in which a restarted server, which does not know the programs, finds no less reason
+// to wait.
+func (x report) withProgramsHeld() report {
+	for _, p := range x.watched {
+		if p.untested {
+			x.generation = 0
+		}
+		if p.stuck {
+			x.held = append(slices.Clip(x.held), leaf{issuer: p.issuer, until: x.expiry, at: x.at})
+		}
+	}
+	return x
+}
+
+// Failure is a program of a connected agent that fails to use its SVID or roots.
+type Failure struct {
+	Laggard        // Process names the program, and Why completes a sentence about it
+	Kind    string // see syncwire.Failures
+	since   time.Time
+}
+
+// String says where the program is, and what it does.
+func (f Failure) String() string {
+	where := f.Name
+	switch {
+	case f.Pod != "":
+		where = "pod " + f.Pod
+	case f.Machine != "":
+		where = "machine " + f.Machine
+	}
+	return fmt.Sprintf("%s %s (%s)", f.Process, f.Why, where)
+}
+
+func (e *entry) failures() (all []Failure) {
+	for _, x := range e.reports {
+		for _, p := range x.watched {
+			if x.stream != nil && p.failure != "" {
+				f := Failure{e.locate(Laggard{Name: e.displayName(), Connected: true}), p.failure, p.since}
+				f.Process, f.Why, f.Pod = p.name, p.why, cmp.Or(p.pod, f.Pod)
+				all = append(all, f)
+			}
+		}
+	}
+	return all
+}
+
+// Failures returns the failing programs of the connected agents, in the order of their descriptions.
+func (l *Ledger) Failures() (all []Failure) {
+	l.each(func(_ uint64, e *entry) { all = append(all, e.failures()...) })
+	slices.SortFunc(all, func(a, b Failure) int { return cmp.Compare(a.String(), b.String()) })
+	return all
+}
+
+// newest keeps the failure that began last.
+type newest struct{ Failure }
+
+func (n *newest) add(all []Failure) {
+	for _, f := range all {
+		if f.since.After(n.since) || !f.since.IsZero() && f.since.Equal(n.since) && f.String() < n.String() {
+			n.Failure = f
+		}
+	}
+}
+
+// record returns board.Evidence.Failure.
+func (n *newest) record() string {
+	if n.since.IsZero() {
+		return ""
+	}
+	return shorten(fmt.Sprint(n.since.Unix(), " ", strings.Join(strings.Fields(n.String()), " ")), board.MaxWhy)
+}
+
+// Assurance counts the consumers that are proven and those that acknowledge. It returns up to limit of those that are
+// merely delivered to, and counts the others. An agent counts only at the replica that it is connected to.
+func (l *Ledger) Assurance(now time.Time, limit int) (proven, acknowledged int, delivered []Laggard, omitted int) {
+	add := func(one Laggard) {
+		if len(delivered) < limit {
+			delivered = append(delivered, one)
+		} else {
+			omitted++
+		}
+	}
+	l.eachVerifier(now, func(consumer uint64, e *entry, v verdict) {
+		whole := e.locate(Laggard{
+			Consumer: consumer, Name: e.displayName(), Until: time.Unix(int64(v.lastExpiry), 0), Connected: e.connected(),
+			Why: "gets the roots with its certificates, and cannot acknowledge them",
+		})
+		if !e.agent && e.client != nil {
+			add(whole)
+		}
+		for _, x := range e.reports {
+			if x.stream == nil {
+				continue
+			}
+			omitted += x.omitted
+			for _, d := range x.details {
+				switch d.assurance {
+				case syncwire.Proven:
+					proven++
+				case syncwire.Acknowledged:
+					acknowledged++
+				default:
+					one := whole
+					one.Process, one.Why = d.Name, cmp.Or(d.Why, "nothing shows that it loads new roots")
+					one.Pod = cmp.Or(d.Pod, one.Pod)
+					add(one)
+				}
+			}
+		}
+	})
+	return proven, acknowledged, delivered, omitted
+}

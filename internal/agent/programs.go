@@ -1,0 +1,338 @@
+package agent
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/x509"
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/internal/api/syncwire"
+	"github.com/chancery-project/chancery/internal/proxytls"
+	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/internal/text/human"
+	"github.com/chancery-project/chancery/internal/tlsprobe"
+	"github.com/chancery-project/chancery/sds"
+	"github.com/chancery-project/chancery/sds/consumers"
+	"github.com/chancery-project/chancery/trust"
+)
+
+const (
+	// reloadGrace is how long a reload or an update may fail before that is reported. It is retried meanwhile.
+	reloadGrace = 5 * time.Second
+	// watchTime is how long a rotation waits for failed handshakes after an SVID has moved to another root, if the
+	// agent's proxies have traffic.
+	watchTime = 15 * time.Second
+)
+
+// workload is one identity of the agent, with what its pod or registration declares.
+type workload struct {
+	*Keeper
+	pod, podUID string // empty outside node mode
+	podIP       netip.Addr
+	probes      string // separated by commas
+}
+
+// programs watches whether the programs behind an agent use their SVIDs and roots. Delivery shows only that they could.
+type programs struct {
+	table      *consumers.Table
+	workloads  func() []workload
+	handshakes proxytls.Log
+	started    time.Time
+	probing    sync.WaitGroup
+
+	mu        sync.Mutex      // guards the rest
+	ctx       context.Context // of run; nil before it
+	listeners map[listenerKey]*listener
+	rejecting map[string]rejecting // by consumer
+	chains    map[*Keeper][]*x509.Certificate
+	moved     time.Time // when an SVID last moved to another root
+	movedFrom []byte    // that SVID's earlier issuer
+	last      []*chanceryv1.ReportedProgram
+	proven    map[consumers.Listeners]bool
+}
+
+type listenerKey struct {
+	keeper   *Keeper
+	protocol string
+	address  netip.AddrPort
+}
+
+type rejecting struct {
+	since  time.Time
+	worked bool
+}
+
+func newPrograms(table *consumers.Table) *programs {
+	return &programs{table: table, started: time.Now(), listeners: map[listenerKey]*listener{}}
+}
+
+func age(since time.Time) *durationpb.Duration {
+	return durationpb.New(max(0, time.Since(since)).Truncate(time.Second))
+}
+
+// run keeps the probes running, and has the agent report when their results change, until ctx is canceled.
+func (p *programs) run(ctx context.Context) error {
+	p.mu.Lock()
+	p.ctx = ctx
+	p.mu.Unlock()
+	tick := time.NewTicker(time.Second)
+	defer tick.Stop()
+	for ctx.Err() == nil {
+		p.report(0)
+		select {
+		case <-tick.C:
+		case <-ctx.Done():
+		}
+	}
+	p.mu.Lock()
+	p.ctx = nil
+	p.mu.Unlock()
+	p.probing.Wait()
+	return nil
+}
+
+// report returns the programs that fail or that a rotation must wait for. It first starts the probes that are new, so
+// that no report claims a generation for a listener that is not tested. p may be nil.
+func (p *programs) report(generation uint64) []*chanceryv1.ReportedProgram {
+	if p == nil {
+		return nil
+	}
+	workloads := p.workloads()
+	declared, failing := p.table.Programs()
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	all, proven := p.ofListeners(workloads, declared, generation)
+	all = slices.Concat(all, p.ofConsumers(failing), p.ofRenewals(workloads), p.ofProxies(workloads))
+	for _, x := range all {
+		x.Name, x.Pod, x.Why = text.Clip(x.Name, maxReportedName), text.Clip(x.Pod, maxReportedName), text.Clip(x.Why, maxWhy)
+	}
+	// If some do not fit, those that hold a gate must.
+	rank := func(x *chanceryv1.ReportedProgram) int {
+		return slices.Index([]bool{x.Untested, x.Stuck, x.FailingFor != nil, true}, true)
+	}
+	slices.SortFunc(all, func(a, b *chanceryv1.ReportedProgram) int {
+		return cmp.Or(rank(a)-rank(b), cmp.Compare(a.Name, b.Name), cmp.Compare(a.Why, b.Why))
+	})
+	same := slices.EqualFunc(all, p.last, func(a, b *chanceryv1.ReportedProgram) bool {
+		return a.Name == b.Name && a.Why == b.Why && a.Untested == b.Untested && a.Stuck == b.Stuck && a.Failure == b.Failure
+	})
+	if !same || !maps.Equal(proven, p.proven) {
+		p.table.SetProven(proven)
+	}
+	p.last, p.proven = all, proven
+	return all[:min(len(all), syncwire.MaxPrograms)]
+}
+
+// maxWhy is the limit of ReportedProgram.why.
+const maxWhy = 300
+
+// ofListeners starts and stops the probes to match what is declared, and returns their results. mu is held.
+func (p *programs) ofListeners(
+	workloads []workload, declared []consumers.Listeners, generation uint64,
+) (all []*chanceryv1.ReportedProgram, proven map[consumers.Listeners]bool) {
+	wanted, proven := map[listenerKey]bool{}, map[consumers.Listeners]bool{}
+	follow := func(w workload, id *trust.Identity, probes string) bool {
+		targets, err := tlsprobe.ParseAll(probes)
+		works := true
+		for _, t := range targets {
+			address, invalid := w.addressOf(t)
+			if err = cmp.Or(err, invalid); invalid != nil {
+				continue
+			}
+			key := listenerKey{w.Keeper, t.Protocol, address}
+			l := p.listenerFor(key)
+			if x := l.report(id, max(generation, id.Bundle.Generation())); x != nil && !wanted[key] {
+				x.Name, x.Pod = fmt.Sprintf("listener %s of %s", address, id.ID), w.pod
+				all = append(all, x)
+			}
+			s := l.result()
+			wanted[key], works = true, works && s.worked && s.unproven == "" && s.trial.how == ""
+		}
+		if err != nil && (w.podUID == "" || w.podIP.IsValid()) { // a new pod has no address yet
+			all = append(all, &chanceryv1.ReportedProgram{
+				Name: id.ID.String(), Pod: w.pod, Failure: syncwire.FailedProbe, Why: "cannot be probed: " + err.Error(),
+			})
+		}
+		return works && err == nil
+	}
+	for _, w := range workloads {
+		id, _ := w.Current()
+		if id == nil || w.probes == "" && len(declared) == 0 {
+			continue
+		}
+		own := consumers.Listeners{PodUID: w.podUID, Path: strings.TrimPrefix(id.ID.Path(), "/")}
+		if w.probes != "" {
+			proven[own] = follow(w, id, w.probes)
+		}
+		for _, d := range declared {
+			if d.PodUID == own.PodUID && d.Path == own.Path {
+				proven[d] = follow(w, id, d.Probes)
+			}
+		}
+	}
+	for key, l := range p.listeners {
+		if !wanted[key] {
+			l.stop()
+			delete(p.listeners, key)
+		}
+	}
+	return all, proven
+}
+
+func (w workload) addressOf(t tlsprobe.Target) (netip.AddrPort, error) {
+	if w.podUID != "" {
+		return t.InPod(w.podIP)
+	}
+	return t.OnHost()
+}
+
+// listenerFor returns a running listener. Before run, and after it, the result is one that stays untested.
+func (p *programs) listenerFor(key listenerKey) *listener {
+	l := p.listeners[key]
+	if l != nil {
+		return l
+	}
+	l = &listener{keeper: key.keeper, protocol: key.protocol, address: key.address}
+	if p.ctx != nil {
+		ctx, stop := context.WithCancel(p.ctx)
+		l.stop, p.listeners[key] = stop, l
+		p.probing.Go(func() { l.run(ctx) })
+	}
+	return l
+}
+
+// ofConsumers reports failed reloads and rejected updates. Such a consumer may keep a certificate beyond its expiry,
+// when the consumer table forgets it. mu is held.
+func (p *programs) ofConsumers(failing []consumers.Failing) (all []*chanceryv1.ReportedProgram) {
+	before := p.rejecting
+	p.rejecting = map[string]rejecting{}
+	for _, c := range failing {
+		r, known := before[c.Name]
+		if !known { // what a starting agent finds in its table may be old
+			r = rejecting{time.Now(), c.Worked && time.Since(p.started) > 2*reloadGrace}
+		}
+		if p.rejecting[c.Name] = r; time.Since(r.since) < reloadGrace {
+			continue
+		}
+		x := &chanceryv1.ReportedProgram{
+			Name: c.Name, Pod: c.Pod, Stuck: true, Failure: syncwire.FailedUpdate, Why: "rejects its update: " + c.Message,
+		}
+		if c.Writer {
+			x.Failure, x.Why = syncwire.FailedReload, "cannot be put to use: "+c.Message
+		}
+		if c.Writer && r.worked {
+			x.FailingFor = age(r.since)
+		}
+		all = append(all, x)
+	}
+	return all
+}
+
+// ofRenewals reports the identities that cannot renew. One that is in use holds a root rotation beyond its expiry.
+func (p *programs) ofRenewals(workloads []workload) (all []*chanceryv1.ReportedProgram) {
+	for _, w := range workloads {
+		id, _ := w.Current()
+		if id == nil {
+			continue
+		}
+		refused, expired := w.refusedRenewal.Load(), time.Now().After(id.NotAfter())
+		if refused == nil && !expired || w.revoked() {
+			continue
+		}
+		x := &chanceryv1.ReportedProgram{Name: id.ID.String(), Pod: w.pod, Failure: syncwire.FailedRenewal}
+		x.Stuck, x.Issuer = p.table.Serves(w.podUID, strings.TrimPrefix(id.ID.Path(), "/")), id.Leaf().AuthorityKeyId
+		x.Why = "cannot renew its SVID, which expired at " + text.Time(id.NotAfter())
+		if refused != nil {
+			x.Why, x.FailingFor = "is refused a new SVID: "+refused.how, age(refused.since)
+		}
+		all = append(all, x)
+	}
+	return all
+}
+
+// ofProxies reports failed handshakes. After an SVID has moved to another root, it holds the rotation for watchTime,
+// which could otherwise remove the old root before the first call fails. mu is held.
+func (p *programs) ofProxies(workloads []workload) (all []*chanceryv1.ReportedProgram) {
+	pods, before := map[string]workload{}, p.chains
+	p.chains = make(map[*Keeper][]*x509.Certificate, len(workloads))
+	above := func(chain []*x509.Certificate) []byte { return chain[len(chain)-1].AuthorityKeyId }
+	for _, w := range workloads {
+		pods[w.podUID] = w
+		if id, _ := w.Current(); id != nil {
+			if p.chains[w.Keeper] = id.Chain; before[w.Keeper] != nil && !bytes.Equal(above(before[w.Keeper]), above(id.Chain)) {
+				p.moved, p.movedFrom = time.Now(), before[w.Keeper][0].AuthorityKeyId
+			}
+		}
+	}
+	for _, f := range p.handshakes.Failures(func(podUID string) bool { return pods[podUID].Keeper != nil }) {
+		if w := pods[f.Workload]; !w.revoked() {
+			all = append(all, &chanceryv1.ReportedProgram{
+				Name: f.Who, Pod: w.pod, Why: f.Does, Failure: syncwire.FailedHandshake, FailingFor: age(f.Since),
+			})
+		}
+	}
+	if time.Since(p.moved) < watchTime && p.handshakes.Active() {
+		all = append(all, &chanceryv1.ReportedProgram{
+			Name: "the agent's proxies", Stuck: true, Issuer: p.movedFrom,
+			Why: "are watched for failed handshakes for " + human.Duration(watchTime),
+		})
+	}
+	return all
+}
+
+// recordHandshake implements rbac.Config.Handshake. p may be nil.
+func (p *programs) recordHandshake(peer sds.Peer, h proxytls.Handshake) {
+	if p != nil {
+		p.handshakes.Record(peer.PodUID, h)
+	}
+}
+
+var failingPrograms = prometheus.NewDesc("chancery_agent_programs_failing",
+	"Programs that fail to use their SVIDs or roots, by kind of failure.", []string{"kind"}, nil)
+
+// Describe implements prometheus.Collector.
+func (p *programs) Describe(ch chan<- *prometheus.Desc) { ch <- failingPrograms }
+
+// Collect implements prometheus.Collector.
+func (p *programs) Collect(ch chan<- prometheus.Metric) {
+	counts := map[string]float64{}
+	p.mu.Lock()
+	for _, x := range p.last {
+		counts[x.Failure]++
+	}
+	p.mu.Unlock()
+	for _, kind := range syncwire.Failures {
+		ch <- prometheus.MustNewConstMetric(failingPrograms, prometheus.GaugeValue, counts[kind], kind)
+	}
+}
+
+func (s *sidecar) workloads() []workload { return []workload{{Keeper: s.keeper}} }
+
+func (n *node) workloads() (all []workload) {
+	for _, p := range n.all() {
+		spec := p.spec.Load()
+		ip, _ := netip.ParseAddr(spec.IP)
+		all = append(all, workload{p.Keeper, p.name, p.uid, ip, spec.Probe})
+	}
+	return all
+}
+
+func (m *machine) workloads() (all []workload) {
+	for _, r := range m.current().all {
+		if member := m.memberOf(r); member != nil {
+			all = append(all, workload{Keeper: member.Keeper, probes: strings.Join(r.spec.Probes, ",")})
+		}
+	}
+	return all
+}

@@ -1,0 +1,25 @@
+package syncwire
+
+// The values of ReportedConsumer.assurance.
+const (
+	Proven       = "proven"       // a probe tests its listeners
+	Acknowledged = "acknowledged" // it has confirmed the update, as Envoy does, or a writer after a reload
+	Delivered    = "delivered"    // it was sent the update, and may never load it
+)
+
+// The values of ReportedProgram.failure.
+const (
+	FailedProbe     = "probe"     // a listener refuses the trial certificate
+	FailedHandshake = "handshake" // a listener or a proxy's peer refuses an SVID, after it had accepted one
+	FailedReload    = "reload"    // a writer cannot write its files, or reload its program
+	FailedUpdate    = "rejection" // a proxy rejects its SVID or its roots
+	FailedRenewal   = "renewal"   // the server refuses an identity's names or key, or its SVID has expired
+	Expiring        = "expiring"  // a listener serves a replaced SVID that expires soon
+	Expired         = "expired"
+)
+
+// Failures lists them.
+var Failures = []string{FailedProbe, FailedHandshake, FailedReload, FailedUpdate, FailedRenewal, Expiring, Expired}
+
+// MaxPrograms limits ConsumersState.programs.
+const MaxPrograms = 50

@@ -1,0 +1,46 @@
+package inspection
+
+import (
+	"cmp"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/chancery-project/chancery/csr/evidence"
+	"github.com/chancery-project/chancery/internal/api/inspectionv1"
+	"github.com/chancery-project/chancery/internal/api/syncwire"
+)
+
+// maxWorkloadPrograms limits the failures and the reasons to wait that are listed for one workload.
+const maxWorkloadPrograms = 10
+
+// describePrograms adds the failures of a workload's programs, and why a rotation waits for it.
+func (s *Service) describePrograms(w *subject, resp *inspectionv1.InspectWorkloadResponse) {
+	ledger := s.config.Agents.Ledger()
+	for _, f := range ledger.Failures() {
+		if w.owns(f.Laggard) && f.Kind != syncwire.FailedRenewal && len(resp.ProgramFailures) < maxWorkloadPrograms {
+			resp.ProgramFailures = append(resp.ProgramFailures, f.Process+" "+f.Why)
+		}
+	}
+	state := s.config.Document().Of(s.config.Domain)
+	if state == nil || state.Rotation == nil || state.Goal().Shown {
+		return
+	}
+	lagging, _ := ledger.Laggards(time.Now(), maxLaggards)
+	for _, l := range lagging {
+		if w.owns(l) && len(resp.Holds) < maxWorkloadPrograms {
+			r := state.Rotation
+			resp.Rotation = fmt.Sprintf("rotation %s of the %s, in phase %s", r.ID, r.Kind, r.Phase)
+			resp.Holds = append(resp.Holds, cmp.Or(l.Process, l.Name)+": "+l.Why)
+		}
+	}
+}
+
+// owns reports whether a consumer is on the machine, or in the pod.
+func (w *subject) owns(l evidence.Laggard) bool {
+	if w.isMachine() {
+		return l.Machine == w.node
+	}
+	inCluster := l.Node == "" || strings.HasPrefix(l.Node, w.cluster+"/")
+	return inCluster && l.Pod == w.pod() || l.PodKey != 0 && l.PodKey == evidence.PodKey([]byte(w.hash))
+}

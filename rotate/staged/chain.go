@@ -1,0 +1,146 @@
+package staged
+
+import (
+	"crypto/x509"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/pki"
+	"github.com/chancery-project/chancery/internal/pki/hostname"
+	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/internal/text/human"
+	"github.com/chancery-project/chancery/rotate/stages"
+)
+
+// This file says what a new root or chain will break, for plans, for the start of a rotation, and for its gate chain.
+
+const (
+	// shortRoot is the remaining lifetime below which a plan warns of a new root.
+	shortRoot = 30 * 24 * time.Hour
+	// recheckNames is how long the names in use are taken to stay the same. Gates are evaluated every second.
+	recheckNames = 5 * time.Second
+)
+
+// breaks returns what is certain to fail under a path that ends with a new root. It may have only that root.
+func (m *Manager) breaks(path []*x509.Certificate) (all []string) {
+	if len(path) == 0 {
+		return nil
+	}
+	root, now := path[len(path)-1], time.Now()
+	current := m.activeRoot()
+	if current != nil && root.NotAfter.Before(current.NotAfter) && root.NotAfter.Sub(now) < m.config.LeafTTL {
+		all = append(all, fmt.Sprintf("root %q expires at %s, sooner than a new SVID would (profile.maxTTL is %s)",
+			root.Subject, text.Time(root.NotAfter), human.FlagValue(m.config.LeafTTL)))
+	}
+	return append(all, m.names.excluded(path, m.config.Names, now)...)
+}
+
+func (m *Manager) activeRoot() *x509.Certificate {
+	root, err := m.config.Authority.Document().Active(m.config.Domain, document.KindRoot)
+	if err != nil {
+		return nil
+	}
+	cert, _ := root.X509()
+	return cert
+}
+
+// nameCheck remembers which names the constraints of the last path exclude.
+type nameCheck struct {
+	mu      sync.Mutex
+	path    []*x509.Certificate
+	allowed map[string]bool // by DNS name
+	at      time.Time
+	lines   []string
+}
+
+// excluded describes the first few holders of a name that no issuer on the path could certify.
+func (c *nameCheck) excluded(path []*x509.Certificate, names NamesInUse, now time.Time) []string {
+	dns, subjects := slices.ContainsFunc(path, pki.ConstrainsDNS), slices.ContainsFunc(path, pki.ConstrainsSubjects)
+	if names == nil || !dns && !subjects {
+		return nil
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if !slices.EqualFunc(path, c.path, (*x509.Certificate).Equal) {
+		c.path, c.allowed = path, map[string]bool{}
+	} else if now.Sub(c.at).Abs() < recheckNames {
+		return slices.Clone(c.lines)
+	}
+	excludes := func(name string) bool {
+		if _, known := c.allowed[name]; !known {
+			_, err := pki.Verify(path, path[len(path)-1:], pki.Names{DNS: []string{name}}, now)
+			c.allowed[name] = err == nil
+		}
+		return !c.allowed[name]
+	}
+	var lines []string
+	names(func(holder string, dnsNames []string, commonName string) {
+		if len(dnsNames) == 0 && hostname.LooksLikeHost(commonName) {
+			dnsNames = []string{strings.ToLower(commonName)}
+		}
+		if i := slices.IndexFunc(dnsNames, excludes); i >= 0 {
+			lines = append(lines, fmt.Sprintf("its name constraints exclude %s, so %s cannot renew", dnsNames[i], holder))
+		} else if subjects && commonName != "" {
+			lines = append(lines, fmt.Sprintf("it constrains subjects, so %s cannot renew with its common name", holder))
+		}
+	})
+	slices.Sort(lines)
+	if more := len(lines) - maxNamed; more > 0 {
+		lines = append(lines[:maxNamed], fmt.Sprintf("its constraints exclude the names of %d more workloads", more))
+	}
+	c.at, c.lines = now, lines
+	return slices.Clone(lines)
+}
+
+// knownPath returns the path to an external root as far as it is known before a rotation. root may be nil.
+func (m *Manager) knownPath(root *x509.Certificate) []*x509.Certificate {
+	if root == nil {
+		return nil
+	}
+	if path := m.config.Authority.FilesPath(root); path != nil {
+		return path
+	}
+	return []*x509.Certificate{root}
+}
+
+// checkBreaks refuses a planned rotation that is certain to break something, unless the admin insists.
+func (m *Manager) checkBreaks(q Asked, root *x509.Certificate) error {
+	if q.Force || q.Reason == document.ReasonCompromised || root != nil && pki.CheckCA(root, time.Now()) != nil {
+		return nil // stages.Start refuses an invalid root
+	}
+	if all := m.breaks(m.knownPath(root)); len(all) > 0 {
+		return fmt.Errorf("the new chain would break workloads: %s. Correct that, or start with --force",
+			strings.Join(all, "; "))
+	}
+	return nil
+}
+
+// chainNotes says what may break under an external root, depending on programs whose settings no server knows.
+func (m *Manager) chainNotes(doc *document.Document, root *x509.Certificate, now time.Time) (notes []string) {
+	add := func(format string, args ...any) { notes = append(notes, fmt.Sprintf(format, args...)) }
+	path, have := m.knownPath(root), 0
+	if root != nil && root.NotAfter.Sub(now) < shortRoot {
+		add("the new root expires in %s; plan its replacement now", human.Duration(root.NotAfter.Sub(now)))
+	}
+	if issuer := m.config.Authority.InUse(); issuer != nil {
+		have = len(issuer.Path())
+	}
+	const depth = "verifiers that limit the depth, such as nginx with ssl_verify_depth, must allow"
+	switch {
+	case len(path) > max(have, 1):
+		add("the chain grows from %d to %d CA certificates; %s that", have, len(path), depth)
+	case len(path) <= 1:
+		add("the chain has %d CA certificates now, and the new one is not known yet; %s a longer one. Gate %s checks "+
+			"its name constraints when its issuer arrives", have, depth, stages.GateChain)
+	}
+	if active, err := doc.Active(m.config.Domain, document.KindRoot); err == nil && active.HasKey() {
+		add("the server cannot sign the new root's CRL, so crl.pem will lack it. Programs that check the whole chain, " +
+			"such as nginx with ssl_crl and libpq with sslcrl, then reject every peer: append that CA's own CRL to a " +
+			"copy first, or remove the setting")
+	}
+	return notes
+}

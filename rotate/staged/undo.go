@@ -1,0 +1,98 @@
+package staged
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/replica"
+	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/internal/text/human"
+	"github.com/chancery-project/chancery/rotate/stages"
+)
+
+// This file applies the commands that concern the root which a finished rotation has kept.
+
+// meansUndo reports whether a command returns to the kept root. While a root rotation can still be rolled back, undo
+// does that. Once it cannot, rollback undoes it.
+func meansUndo(what string, s *document.DomainState) bool {
+	r := s.Rotation
+	over := r == nil || r.Phase == document.PhaseRetire
+	return what == "undo" && (over || r.Kind != document.KindRoot) || what == "rollback" && over && s.Undo != nil
+}
+
+// undo starts the rotation back to the kept root. rotation, unless it is empty, must be the current or the kept one.
+func (m *Manager) undo(ctx context.Context, actor, rotation string) error {
+	if m.config.Follows {
+		return errFollows
+	}
+	a, td, id, now := m.config.Authority, m.config.Domain, newRotationID(), time.Now()
+	u, err := stages.Undoable(a.Document(), td, now)
+	if err != nil {
+		return err
+	}
+	if r := a.Document().Rotating(td); rotation != "" && rotation != u.Rotation && (r == nil || rotation != r.ID) {
+		return fmt.Errorf("rotation %.40q cannot be undone; only rotation %s can", rotation, u.Rotation)
+	}
+	detail := fmt.Sprintf("rotate undo: rotation %s returns to root %s, which rotation %s removed", id, u.Root, u.Rotation)
+	return m.store(ctx, actor, detail, m.keepingKeys(func(d *document.Document) error {
+		if kept := d.Of(td).Undo; kept != nil && kept.Rotation != u.Rotation {
+			return errConcurrentChange
+		}
+		return stages.Undo(d, td, actor, id, now)
+	}))
+}
+
+// commit deletes the kept root before its time.
+func (m *Manager) commit(ctx context.Context, actor string) error {
+	a, td := m.config.Authority, m.config.Domain
+	if err := stages.Commit(a.Document().Clone(), td); err != nil {
+		return err
+	}
+	detail := "rotate commit: deleting the keys of root " + a.Document().Of(td).Undo.Root
+	return m.store(ctx, actor, detail, func(d *document.Document) error { return stages.Commit(d, td) })
+}
+
+// expireUndo deletes the kept root when its time is up. Only the leader calls it.
+func (m *Manager) expireUndo(ctx context.Context, now time.Time) error {
+	a, td := m.config.Authority, m.config.Domain
+	due := func(d *document.Document) bool {
+		s := d.Of(td)
+		if s == nil || s.Undo == nil || s.Get(document.KindRoot, s.Undo.Root) != nil {
+			return false
+		}
+		return !now.Before(s.Undo.Until) || m.config.UndoFor <= 0
+	}
+	if !due(a.Document()) || a.Clock().Doubt().Ahead != 0 {
+		return nil
+	}
+	return a.Drive(ctx, func(next *document.Document) error {
+		if !due(next) {
+			return replica.ErrUnchanged
+		}
+		if err := m.audit("policy", "the time for an undo is over: deleting the keys of root "+next.Of(td).Undo.Root); err != nil {
+			return err
+		}
+		return stages.Commit(next, td)
+	})
+}
+
+// undoNote says whether a root rotation can be undone afterwards, and what that needs.
+func (m *Manager) undoNote(doc *document.Document, q Asked) string {
+	r := &document.Rotation{Reason: q.Reason}
+	if q.Migrate != nil {
+		r.Migration = new(document.Migration)
+	}
+	if why := stages.WhyNoUndo(doc, r, m.config.UndoFor); why != "" {
+		return "it cannot be undone once the old root is removed: " + why
+	}
+	note := fmt.Sprintf("`chancery rotate undo` returns to the old root for %s after its removal, so its keys stay "+
+		"sealed that long; `chancery rotate commit` deletes them sooner", human.Duration(m.config.UndoFor))
+	if issuer := m.config.Authority.InUse(); issuer != nil && !m.config.Authority.HoldsRootKey() {
+		note += fmt.Sprintf(". This server does not have that root's key, so an undo is impossible without the old "+
+			"source: it must supply the next issuer, at the latest when the current one expires at %s",
+			text.Time(issuer.NotAfter()))
+	}
+	return note
+}

@@ -1,0 +1,110 @@
+package consumers
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/chancery-project/chancery/internal/api/delivery"
+	"github.com/chancery-project/chancery/internal/api/syncwire"
+	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/internal/tlsprobe"
+)
+
+// This file has what the table knows about the programs behind its consumers, for the agent's probes and health.
+
+// program is what a writer says about the program that reads its files.
+type program struct {
+	Identity    string `json:"identity,omitempty"` // the path of the SVID in the files; empty from writers up to 0.4.0
+	Probes      string `json:"probes,omitempty"`   // separated by commas
+	Unconfirmed string `json:"unconfirmed,omitempty"`
+}
+
+// Feeds records what an acknowledgment says about its client's program. It ignores an identity that the client lacks.
+func (s *Stream) Feeds(r *delivery.AcknowledgeRequest) {
+	t, c := s.table, s.of
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	p := program{Identity: pathOf(r.GetSpiffeId()), Unconfirmed: text.Clip(r.GetUnconfirmed(), maxWords)}
+	if !slices.ContainsFunc(c.SVIDs, func(h handed) bool { return pathOf(h.Name) == p.Identity }) {
+		return
+	}
+	probes, _ := tlsprobe.Canonical(r.GetProbes()...) // the writer has reported an invalid one
+	p.Probes = strings.Join(probes, ",")
+	if c.dir.program != p {
+		c.dir.program, t.dirty = p, true
+		t.tell()
+	}
+}
+
+// Listeners are the probes of one identity, in one pod or outside any.
+type Listeners struct {
+	PodUID string
+	Path   string // of the SPIFFE ID, without its first slash
+	Probes string // separated by commas
+}
+
+// Failing is a connected consumer with an outstanding NACK.
+type Failing struct {
+	Name, Pod, Message string
+	Writer             bool // its program's reload failed
+	Worked             bool // it has acknowledged an SVID
+}
+
+// Programs returns the listeners that writers have declared, and the consumers that fail.
+func (t *Table) Programs() (declared []Listeners, failing []Failing) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, c := range t.rows() {
+		if c.dir.Probes != "" {
+			declared = append(declared, Listeners{c.PodUID, c.dir.Identity, c.dir.Probes})
+		}
+		if len(c.Rejected) > 0 && len(c.streams) > 0 {
+			failing = append(failing, Failing{
+				Name: c.name(), Pod: c.Pod, Message: c.Rejected[0].Words, Writer: c.dir.Path != "",
+				Worked: slices.ContainsFunc(c.SVIDs, func(h handed) bool { return h.Acked }),
+			})
+		}
+	}
+	return declared, failing
+}
+
+// Serves reports whether a connected consumer was sent an identity, even if that SVID has expired.
+func (t *Table) Serves(podUID, path string) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, c := range t.live {
+		for s := range c.streams {
+			for name := range s.seen.SVIDs {
+				if byDefault := !strings.Contains(name, "spiffe://"); c.PodUID == podUID && (byDefault || pathOf(name) == path) {
+					return true
+				}
+			}
+		}
+	}
+	return false
+}
+
+// SetProven records the listeners that handshakes have proven, and signals a change. An entry without Probes stands for
+// those of a registration or a pod. The table keeps the map.
+func (t *Table) SetProven(proven map[Listeners]bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.proven = proven
+	t.tell()
+}
+
+// assurance returns what shows that a consumer uses the roots that it was sent. mu is held.
+func (t *Table) assurance(c *consumer) string {
+	proven := t.proven[Listeners{c.PodUID, c.dir.Identity, c.dir.Probes}]
+	if c.dir.Identity == "" {
+		proven = slices.ContainsFunc(c.SVIDs, func(h handed) bool { return t.proven[Listeners{c.PodUID, pathOf(h.Name), ""}] })
+	}
+	overSDS := slices.ContainsFunc(c.SVIDs, func(h handed) bool { return !strings.HasPrefix(h.Name, workloadAPI) })
+	switch {
+	case proven:
+		return syncwire.Proven
+	case overSDS, c.dir.Identity != "" && c.dir.Unconfirmed == "":
+		return syncwire.Acknowledged
+	}
+	return syncwire.Delivered
+}

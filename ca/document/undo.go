@@ -92,9 +92,9 @@ func (u *Undo) clone() *Undo {
 }
 
 func (d *Document) hasUndo() bool {
-	exposed := func(p PastRotation) bool { return len(p.Exposed) > 0 }
+	uses := func(p PastRotation) bool { return p.Held || len(p.Exposed) > 0 }
 	for _, s := range d.Domains {
-		if s != nil && (s.Undo != nil || s.Rotation != nil && s.Rotation.Held || slices.ContainsFunc(s.Past, exposed)) {
+		if s != nil && (s.Undo != nil || slices.ContainsFunc(s.rotations(), uses)) {
 			return true
 		}
 	}

@@ -11,7 +11,7 @@ import (
 
 func TestEncodedPodsHaveEveryField(t *testing.T) {
 	pod := &chanceryv1.NodePod{
-		Uid: "u", Namespace: "shop", Name: "cart", ServiceAccount: "sa",
+		Uid: "u", Namespace: "shop", Name: "cart", ServiceAccount: "sa", Probe: "8443", Ip: "10.0.0.7", KeysInMemory: "true",
 		Labels: map[string]string{"app": "cart", "empty": "", "long": strings.Repeat("x", 600)},
 	}
 	full := &chanceryv1.NodePods{Node: "n", Error: "late", Pods: []*chanceryv1.NodePod{pod, {Uid: "v"}}}

@@ -43,6 +43,7 @@ type Keeper struct {
 	stopped      <-chan struct{}            // closed when the agent stops; may be nil
 
 	programs       *programs               // nil if they are not watched
+	ownsPrograms   bool                    // Run watches them; otherwise the agent does
 	refusedRenewal atomic.Pointer[refusal] // see refusedForChain; nil if the last answer was an SVID
 	issueTrial     func(context.Context, crypto.Signer) ([]*x509.Certificate, uint64, error)
 
@@ -74,6 +75,10 @@ func NewKeeper(c KeeperConfig) *Keeper {
 	k := unconnectedKeeper(c)
 	if c.Table != nil {
 		c.Client.Agent = c.Table.ID()
+	}
+	if c.Table != nil && c.programs == nil {
+		k.programs, k.ownsPrograms = newPrograms(c.Table), true
+		k.programs.workloads = func() []workload { return []workload{{Keeper: k}} }
 	}
 	c.Client.Current = func() *trust.Identity {
 		id, _ := k.Current()
@@ -133,6 +138,9 @@ func (k *Keeper) Run(ctx context.Context) error {
 	})
 	if k.table != nil {
 		g.Go(func() error { return k.table.Run(ctx) })
+	}
+	if k.ownsPrograms {
+		g.Go(func() error { return k.programs.run(ctx) })
 	}
 	if k.cache != nil {
 		g.Go(func() error { return k.cache.run(ctx) })

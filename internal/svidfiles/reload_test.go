@@ -25,7 +25,7 @@ type counter struct {
 	err   error
 }
 
-func (c *counter) Reload(context.Context) error {
+func (c *counter) Reload(context.Context, time.Time) error {
 	c.calls++
 	return c.err
 }
@@ -103,23 +103,56 @@ func startIdle(t *testing.T) *exec.Cmd {
 	return cmd
 }
 
+func TestAProgramThatStartedAfterItsFilesIsNotSignaled(t *testing.T) {
+	s := Signal{PIDFile: filepath.Join(t.TempDir(), "pid"), Signal: pkitest.Must(ParseSignal("TERM"))}
+	if err := s.Reload(t.Context(), time.Now()); !errors.Is(err, ErrNotRunning) {
+		t.Errorf("without a pid file: %v", err)
+	}
+	program := startIdle(t)
+	must(t, os.WriteFile(s.PIDFile, fmt.Append(nil, program.Process.Pid), 0o600))
+	must(t, s.Reload(t.Context(), time.Now().Add(-time.Hour)))
+	must(t, program.Process.Kill())
+	wantError(t, program.Wait(), "killed") // and not terminated
+	if err := s.Reload(t.Context(), time.Now()); !errors.Is(err, ErrNotRunning) {
+		t.Errorf("after the program has exited: %v", err)
+	}
+}
+
+func TestFollowRestoresRemovedFiles(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		dir, c := filepath.Join(t.TempDir(), "run", "tls"), newContent(t)
+		w := newWriter(t, dir, nil, FormatPEM)
+		w.cfg.Warn = func(err error) { wantError(t, err, "the files were removed") }
+		jobs := make(chan func() error)
+		go w.Follow(t.Context(), jobs)
+		jobs <- func() error { return w.Write(c) }
+		for _, path := range []string{filepath.Join(dir, keyFile), filepath.Join(dir, currentLink), filepath.Dir(dir)} {
+			synctest.Wait()
+			must(t, os.RemoveAll(path))
+			time.Sleep(checkEvery + sweepAfter)
+			synctest.Wait()
+			wantNames(t, dir, "..data ..set bundle.pem crl.pem svid.pem svid_key.pem")
+		}
+	})
+}
+
 func TestSignalReadsThePIDFileEachTime(t *testing.T) {
 	s := Signal{PIDFile: filepath.Join(t.TempDir(), "pid"), Signal: pkitest.Must(ParseSignal("sigterm"))}
 	for _, format := range []string{"%d", "\ufeff   %d \r\n", "%d\n/var/lib/postgresql\n5432\n"} {
 		program := startIdle(t)
 		must(t, os.WriteFile(s.PIDFile, fmt.Appendf(nil, format, program.Process.Pid), 0o600))
-		must(t, s.Reload(t.Context()))
+		must(t, s.Reload(t.Context(), time.Now()))
 		wantError(t, program.Wait(), "terminated")
-		wantError(t, s.Reload(t.Context()), "is stale: process")
+		wantError(t, s.Reload(t.Context(), time.Now()), "is stale: process")
 	}
 }
 
 func TestUnusablePIDFiles(t *testing.T) {
 	// WINCH is ignored by default, so a fault in a check harms no process.
 	s := Signal{PIDFile: filepath.Join(t.TempDir(), "pid"), Signal: syscall.SIGWINCH}
-	wantError(t, s.Reload(t.Context()), "does not exist")
+	wantError(t, s.Reload(t.Context(), time.Now()), "does not exist")
 	must(t, syscall.Mkfifo(s.PIDFile, 0o600))
-	wantError(t, s.Reload(t.Context()), "not a regular file")
+	wantError(t, s.Reload(t.Context(), time.Now()), "not a regular file")
 	must(t, os.Remove(s.PIDFile))
 	for _, content := range []string{"", "0", "-1", "12 34", "nginx", "4294967295"} {
 		must(t, os.WriteFile(s.PIDFile, []byte(content), 0o600))
@@ -127,17 +160,17 @@ func TestUnusablePIDFiles(t *testing.T) {
 		wantError(t, err, "not a process ID")
 	}
 	must(t, os.WriteFile(s.PIDFile, []byte(strconv.Itoa(os.Getpid())), 0o600))
-	wantError(t, s.Reload(t.Context()), "it is this process")
+	wantError(t, s.Reload(t.Context(), time.Now()), "it is this process")
 	if runtime.GOOS != "linux" {
 		return
 	}
 	must(t, os.WriteFile(s.PIDFile, []byte(strconv.Itoa(startIdle(t).Process.Pid)), 0o600))
-	must(t, s.Reload(t.Context()))
+	must(t, s.Reload(t.Context(), time.Now()))
 	must(t, os.Chtimes(s.PIDFile, time.Time{}, time.Now().Add(-time.Hour)))
-	wantError(t, s.Reload(t.Context()), "started after the file was written")
+	wantError(t, s.Reload(t.Context(), time.Now()), "started after the file was written")
 	if os.Getuid() == 0 {
 		must(t, os.Chown(s.PIDFile, 4242, -1))
-		wantError(t, s.Reload(t.Context()), "the file to uid 4242")
+		wantError(t, s.Reload(t.Context(), time.Now()), "the file to uid 4242")
 	}
 }
 
@@ -145,7 +178,7 @@ func TestCommandRunsWithoutAShellOrThePassword(t *testing.T) {
 	t.Setenv(PasswordEnv, password)
 	run := func(args ...string) (string, error) {
 		var out strings.Builder
-		err := Command{Args: args, Timeout: time.Minute, Output: &out}.Reload(t.Context())
+		err := Command{Args: args, Timeout: time.Minute, Output: &out}.Reload(t.Context(), time.Now())
 		return out.String(), err
 	}
 	if out, err := run("printf", "[%s]", "a b; $HOME", "*"); out != "[a b; $HOME][*]" || err != nil {
@@ -160,7 +193,7 @@ func TestCommandTimeoutKillsItsChildren(t *testing.T) {
 	must(t, err)
 	defer r.Close()
 	c := Command{Args: []string{"sh", "-c", "sleep 600 & wait"}, Timeout: 100 * time.Millisecond, Output: w}
-	wantError(t, c.Reload(t.Context()), "sh was killed after 100ms")
+	wantError(t, c.Reload(t.Context(), time.Now()), "sh was killed after 100ms")
 	must(t, errors.Join(w.Close(), r.SetReadDeadline(time.Now().Add(30*time.Second))))
 	_, err = io.ReadAll(r) // returns once no process has the pipe
 	must(t, err)

@@ -234,7 +234,7 @@ func TestPlan(t *testing.T) {
 			t.Errorf("with certificates that count for 40 minutes: %s to %s, %s to %s", d.Least, d.Most, r.Least, r.Most)
 		}
 		notes := strings.Join(root.Notes, "\n")
-		for _, want := range []string{"its root is removed: envoy 7; spiffe-helper; c; d; e; and others", "replica b last reported at", "the old root's key is deleted"} {
+		for _, want := range []string{"its root is removed: envoy 7; spiffe-helper; c; d; e; and others", "replica b last reported at", "it cannot be undone"} {
 			if !strings.Contains(notes, want) {
 				t.Errorf("the notes lack %q:\n%s", want, notes)
 			}

@@ -18,8 +18,8 @@ type VerifierCount struct {
 // MaxVerifiers limits Evidence.Verifiers.
 const MaxVerifiers = 10
 
-// A note stores Evidence.Failure, ZtunnelDomain, SiblingCRLs and Verifiers as the last entries of Sample, under reserved
-// consumer IDs. Earlier releases ignore an entry that is not in Behind, so this needs no new version of the encoding.
+// A note stores Evidence.Failure, ZtunnelDomain, SiblingCRLs and Verifiers as the last entries of Sample, under
+// reserved consumer IDs. Earlier releases ignore an entry that is not in Behind, so this needs no new encoding.
 const (
 	firstVerifierSlot = math.MaxUint64 - MaxVerifiers + 1
 	verifierPrefix    = "verifier "

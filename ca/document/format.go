@@ -29,7 +29,7 @@ const (
 	SuccessorFormat = 10
 	// FleetFormat adds the state of a followed parent CA, and the reports of the downstream servers that follow this one.
 	FleetFormat = 11
-	// UndoFormat adds the old root that a rotation keeps, a rotation that failures hold, and the probes of registrations.
+	// UndoFormat adds the old root that a rotation keeps, the hold after failures, and the probes of registrations.
 	UndoFormat = 12
 )
 

@@ -294,7 +294,9 @@ func (c *Client) read(resp *chanceryv1.IssueResponse, i int) ([]*x509.Certificat
 }
 
 func refusedOf(r *chanceryv1.Refusal) *Refused {
-	return &Refused{codes.Code(r.GetCode()), r.GetReason(), r.GetMessage(), r.GetRetryAfter().AsDuration(), r.GetKeyType()}
+	return &Refused{
+		codes.Code(r.GetCode()), r.GetReason(), r.GetMessage(), r.GetRetryAfter().AsDuration(), r.GetKeyType(),
+	}
 }
 
 // refusedBy converts a status with a reason into a Refused.

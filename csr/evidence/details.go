@@ -22,7 +22,8 @@ type detail struct {
 	Disconnected   bool     `json:",omitempty"`
 	Verifier       string   `json:",omitempty"` // see verifiers.Parse
 
-	assurance string // see syncwire.Proven
+	assurance   string // see syncwire.Proven
+	unconfirmed string // why it is merely delivered to, if the agent has said
 }
 
 // detailsOf returns up to limit consumers of a report, and the number of the others.
@@ -45,8 +46,10 @@ func detailsOf(m *chanceryv1.ConsumersState, limit int) (all []detail, omitted i
 			Why: shortenCopy(c.GetWhy(), maxWhy), Generation: c.GetGeneration(), Disconnected: !c.GetConnected(),
 			Verifier: verifiers.Parse(c.GetVerifier()).ID(), assurance: syncwire.Delivered,
 		}
-		if a := c.GetAssurance(); a == syncwire.Proven || a == syncwire.Acknowledged {
+		if a, why, _ := strings.Cut(c.GetAssurance(), ": "); a == syncwire.Proven || a == syncwire.Acknowledged {
 			all[i].assurance = a
+		} else {
+			all[i].unconfirmed = shortenCopy(why, maxWhy)
 		}
 		for _, id := range c.GetIssuers()[:min(len(c.GetIssuers()), maxHeld)] {
 			all[i].Issuers = append(all[i].Issuers, issuerKey(id))
@@ -84,8 +87,6 @@ func (x *report) lagging(a *target) (all []detail) {
 		switch {
 		case slices.ContainsFunc(named, func(o detail) bool { return o.Name == d.Name }):
 			continue
-		case !d.Disconnected && d.assurance == syncwire.Delivered && d.Generation > 0 && d.Generation >= a.generation && holdsOld && slices.ContainsFunc(d.Issuers, a.isLeaving):
-			d.Why = oldSVID
 		case d.Generation < a.generation:
 			d.Why = cmp.Or(d.Why, "its agent has not applied the new roots")
 		case holdsOld && slices.ContainsFunc(d.Issuers, a.isLeaving):

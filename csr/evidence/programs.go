@@ -28,8 +28,9 @@ type program struct {
 func programsOf(m *chanceryv1.ConsumersState, now time.Time) (all []program) {
 	for _, p := range m.GetPrograms()[:min(len(m.GetPrograms()), syncwire.MaxPrograms)] {
 		x := program{
-			name: shortenCopy(p.GetName(), maxName), pod: shortenCopy(p.GetPod(), maxName), why: shortenCopy(p.GetWhy(), maxWhy),
-			untested: p.GetUntested(), stuck: p.GetStuck(), failure: shortenCopy(p.GetFailure(), maxName),
+			name: shortenCopy(p.GetName(), maxName), pod: shortenCopy(p.GetPod(), maxName),
+			why: shortenCopy(p.GetWhy(), maxWhy), failure: shortenCopy(p.GetFailure(), maxName),
+			untested: p.GetUntested(), stuck: p.GetStuck(),
 		}
 		if len(p.GetIssuer()) > 0 {
 			x.issuer = issuerKey(p.GetIssuer())
@@ -59,7 +60,9 @@ func (x *report) keepStarts(earlier []report) {
 // holds reports whether a planned rotation waits for the program. An issuer rotation does not wait for one that is
 // stuck: its old certificates stay valid, and the next rotation must be able to start.
 func (p *program) holds(a *target) bool {
-	return a.planned && (p.untested && a.generation > 0 || p.stuck && a.live && len(a.leave) > 0 && a.isLeaving(p.issuer))
+	mayReject := p.untested && a.generation > 0
+	staysBehind := p.stuck && a.live && len(a.leave) > 0 && a.isLeaving(p.issuer)
+	return a.planned && (mayReject || staysBehind)
 }
 
 // heldBy returns the programs and consumers of a report that hold a goal although they have been sent everything.
@@ -81,8 +84,8 @@ func (x *report) heldBy(a *target) (all []detail) {
 	return all
 }
 
-const merelyDelivered = board.NeedsAction + "nothing shows that it has loaded the new root (rotation.awaitDelivered); " +
-	"give it a probe or a reload, or check it and override the gate"
+const merelyDelivered = board.NeedsAction + "nothing shows that it has loaded the new root " +
+	"(rotation.awaitDelivered); give it a probe or a reload, or check it and override the gate"
 
 // holdForPrograms keeps a consumer lagging for its programs. A connected agent then counts beyond the expiry of its
 // certificates, which is the outage that the gate must not hide.
@@ -186,8 +189,8 @@ func (l *Ledger) Assurance(now time.Time, limit int) (proven, acknowledged int, 
 	}
 	l.eachVerifier(now, func(consumer uint64, e *entry, v verdict) {
 		whole := e.locate(Laggard{
-			Consumer: consumer, Name: e.displayName(), Until: time.Unix(int64(v.lastExpiry), 0), Connected: e.connected(),
-			Why: "gets the roots with its certificates, and cannot acknowledge them",
+			Consumer: consumer, Name: e.displayName(), Until: time.Unix(int64(v.lastExpiry), 0),
+			Connected: e.connected(), Why: "gets the roots with its certificates, and cannot acknowledge them",
 		})
 		if !e.agent && e.client != nil {
 			add(whole)
@@ -205,7 +208,7 @@ func (l *Ledger) Assurance(now time.Time, limit int) (proven, acknowledged int, 
 					acknowledged++
 				default:
 					one := whole
-					one.Process, one.Why = d.Name, cmp.Or(d.Why, "nothing shows that it loads new roots")
+					one.Process, one.Why = d.Name, cmp.Or(d.unconfirmed, d.Why, "nothing shows that it loads new roots")
 					one.Pod = cmp.Or(d.Pod, one.Pod)
 					add(one)
 				}

@@ -190,7 +190,7 @@ func (c *Cluster) NodePods(caller csr.Caller) (*chanceryv1.NodePods, <-chan stru
 	return out, n.changed.Next()
 }
 
-// probedAddress returns the address of a pod that declares a listener. Others would cost their agent one more list each.
+// probedAddress returns the address of a pod that declares a listener. Each address costs its agent one more list.
 func probedAddress(p *pod) string {
 	if p.Probe == "" || len(p.Addresses) == 0 {
 		return ""

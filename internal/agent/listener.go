@@ -108,7 +108,8 @@ func (l *listener) run(ctx context.Context) {
 	var last *trust.Identity
 	for tries, again := 0, false; ctx.Err() == nil; {
 		id, changed := l.keeper.Current()
-		news := id != nil && (last == nil || id.Leaf() != last.Leaf() || id.Bundle.Generation() != last.Bundle.Generation())
+		news := id != nil &&
+			(last == nil || id.Leaf() != last.Leaf() || id.Bundle.Generation() != last.Bundle.Generation())
 		if news {
 			last, tries, l.failures = id, 0, 0
 		}
@@ -150,7 +151,8 @@ func (l *listener) probe(ctx context.Context, id *trust.Identity) {
 	answered := l.fetchTrial(ctx, id)
 	if answered && l.trial.chain == nil {
 		l.update(func(s *seen) {
-			if s.trial.set(l.trial.refusal); s.trial.how == "" {
+			s.trial.set(l.trial.refusal)
+			if s.trial.how == "" {
 				s.tested = l.trial.generation
 			}
 		})
@@ -158,7 +160,8 @@ func (l *listener) probe(ctx context.Context, id *trust.Identity) {
 	first := tlsprobe.Try(ctx, l.protocol, l.address, id.Chain, id.Key)
 	accepted := first.Err == nil && first.Refusal() == ""
 	l.record(id, first)
-	if l.failures++; accepted {
+	l.failures++
+	if accepted {
 		l.failures = 0
 	}
 	switch {
@@ -188,7 +191,8 @@ func (l *listener) record(id *trust.Identity, r tlsprobe.Result) {
 				s.served = r.Served
 			}
 		}
-		switch s.current.set(r.Refusal()); {
+		s.current.set(r.Refusal())
+		switch {
 		case r.Err != nil:
 			s.unproven = r.Err.Error()
 		case s.current.how != "":
@@ -251,7 +255,8 @@ func (l *listener) report(id *trust.Identity, generation uint64) *chanceryv1.Rep
 	}
 	switch replaced := s.served != nil && !s.served.Equal(id.Leaf()); {
 	case s.trial.how != "":
-		if p.Why = s.trial.how; s.trial.lasts() {
+		p.Why = s.trial.how
+		if s.trial.lasts() {
 			p.Failure = syncwire.FailedProbe
 		}
 	case replaced && time.Now().After(s.served.NotAfter):

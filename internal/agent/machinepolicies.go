@@ -58,7 +58,8 @@ func newMachinePolicies(m *machine, reg prometheus.Registerer) (_ *machinePolici
 		return all
 	})...)
 	p.services, err = RuleServices(RulesConfig{
-		Of: p.of, Tell: m.settings.DenialsNamePolicies, Logger: m.config.Logger, Metrics: reg, programs: m.config.programs,
+		Of: p.of, Tell: m.settings.DenialsNamePolicies, Logger: m.config.Logger, Metrics: reg,
+		programs: m.config.programs,
 	})
 	return p, err
 }

@@ -108,7 +108,8 @@ func (n *node) cacheEntries() (entries []cacheEntry, changed <-chan struct{}) {
 func specOf(m *chanceryv1.NodePod) *podSpec {
 	inMemory, _ := strconv.ParseBool(m.GetKeysInMemory()) // any other value makes rotations wait, which is safe
 	return &podSpec{
-		m.GetUid(), m.GetNamespace(), m.GetName(), m.GetServiceAccount(), m.GetLabels(), m.GetProbe(), m.GetIp(), inMemory,
+		m.GetUid(), m.GetNamespace(), m.GetName(), m.GetServiceAccount(), m.GetLabels(),
+		m.GetProbe(), m.GetIp(), inMemory,
 	}
 }
 

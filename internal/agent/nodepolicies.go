@@ -57,7 +57,8 @@ func newNodePolicies(n *node, reg prometheus.Registerer) (_ *nodePolicies, err e
 		return all
 	})...)
 	p.services, err = RuleServices(RulesConfig{
-		Of: p.of, Tell: n.settings.DenialsNamePolicies, Logger: n.config.Logger, Metrics: reg, programs: n.config.programs,
+		Of: p.of, Tell: n.settings.DenialsNamePolicies, Logger: n.config.Logger, Metrics: reg,
+		programs: n.config.programs,
 	})
 	return p, err
 }

@@ -3,7 +3,6 @@ package agent
 import (
 	"context"
 	"crypto"
-	"crypto/x509"
 	"path/filepath"
 	"sync/atomic"
 	"time"
@@ -56,8 +55,10 @@ func (n *node) addPod(ctx context.Context, e cacheEntry) {
 	seen, first := time.Now(), len(e.Chain) == 0
 	p.poolMember = n.start(ctx, memberConfig{
 		kind: kindPod, name: name, id: id, podUID: p.uid, cached: e,
-		issue: func(ctx context.Context, key crypto.Signer, old *trust.Identity) ([]*x509.Certificate, *trust.Bundle, error) {
-			return n.client.IssuePod(ctx, client.PodRequest{ID: id, UID: p.uid, Key: key, Replaces: expiryOf(old), Current: old})
+		issue: func(ctx context.Context, key crypto.Signer, old *trust.Identity) (certificates, *trust.Bundle, error) {
+			return n.client.IssuePod(ctx, client.PodRequest{
+				ID: id, UID: p.uid, Key: key, Replaces: expiryOf(old), Current: old,
+			})
 		},
 		observe: func(err error) {
 			if err == nil && first {

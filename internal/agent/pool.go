@@ -62,6 +62,8 @@ func (m *poolMember) identity() *trust.Identity {
 	return id
 }
 
+type certificates = []*x509.Certificate
+
 // memberConfig describes a new member.
 type memberConfig struct {
 	kind, name string
@@ -70,7 +72,7 @@ type memberConfig struct {
 	// podUID or registration selects the identity in requests for JWT-SVIDs.
 	podUID, registration string
 	// issue requests a certificate. current is the SVID that it replaces, or nil.
-	issue   func(_ context.Context, _ crypto.Signer, current *trust.Identity) ([]*x509.Certificate, *trust.Bundle, error)
+	issue   func(_ context.Context, _ crypto.Signer, current *trust.Identity) (certificates, *trust.Bundle, error)
 	observe func(error) // receives the result of each attempt
 }
 

@@ -115,7 +115,8 @@ func (p *programs) report(generation uint64) []*chanceryv1.ReportedProgram {
 	all, proven := p.ofListeners(workloads, declared, generation)
 	all = slices.Concat(all, p.ofConsumers(failing), p.ofRenewals(workloads), p.ofProxies(workloads))
 	for _, x := range all {
-		x.Name, x.Pod, x.Why = text.Clip(x.Name, maxReportedName), text.Clip(x.Pod, maxReportedName), text.Clip(x.Why, maxWhy)
+		x.Name, x.Pod = text.Clip(x.Name, maxReportedName), text.Clip(x.Pod, maxReportedName)
+		x.Why = text.Clip(x.Why, maxWhy)
 	}
 	// If some do not fit, those that hold a gate must.
 	rank := func(x *chanceryv1.ReportedProgram) int {
@@ -125,7 +126,8 @@ func (p *programs) report(generation uint64) []*chanceryv1.ReportedProgram {
 		return cmp.Or(rank(a)-rank(b), cmp.Compare(a.Name, b.Name), cmp.Compare(a.Why, b.Why))
 	})
 	same := slices.EqualFunc(all, p.last, func(a, b *chanceryv1.ReportedProgram) bool {
-		return a.Name == b.Name && a.Why == b.Why && a.Untested == b.Untested && a.Stuck == b.Stuck && a.Failure == b.Failure
+		return a.Name == b.Name && a.Why == b.Why && a.Failure == b.Failure &&
+			a.Untested == b.Untested && a.Stuck == b.Stuck
 	})
 	if !same || !maps.Equal(proven, p.proven) {
 		p.table.SetProven(proven)
@@ -161,7 +163,8 @@ func (p *programs) ofListeners(
 		}
 		if err != nil && (w.podUID == "" || w.podIP.IsValid()) { // a new pod has no address yet
 			all = append(all, &chanceryv1.ReportedProgram{
-				Name: id.ID.String(), Pod: w.pod, Failure: syncwire.FailedProbe, Why: "cannot be probed: " + err.Error(),
+				Name: id.ID.String(), Pod: w.pod, Failure: syncwire.FailedProbe,
+				Why: "cannot be probed: " + err.Error(),
 			})
 		}
 		return works && err == nil
@@ -222,11 +225,13 @@ func (p *programs) ofConsumers(failing []consumers.Failing) (all []*chanceryv1.R
 		if !known { // what a starting agent finds in its table may be old
 			r = rejecting{time.Now(), c.Worked && time.Since(p.started) > 2*reloadGrace}
 		}
-		if p.rejecting[c.Name] = r; time.Since(r.since) < reloadGrace {
+		p.rejecting[c.Name] = r
+		if time.Since(r.since) < reloadGrace {
 			continue
 		}
 		x := &chanceryv1.ReportedProgram{
-			Name: c.Name, Pod: c.Pod, Stuck: true, Failure: syncwire.FailedUpdate, Why: "rejects its update: " + c.Message,
+			Name: c.Name, Pod: c.Pod, Stuck: true, Failure: syncwire.FailedUpdate,
+			Why: "rejects its update: " + c.Message,
 		}
 		if c.Writer {
 			x.Failure, x.Why = syncwire.FailedReload, "cannot be put to use: "+c.Message
@@ -269,10 +274,13 @@ func (p *programs) ofProxies(workloads []workload) (all []*chanceryv1.ReportedPr
 	above := func(chain []*x509.Certificate) []byte { return chain[len(chain)-1].AuthorityKeyId }
 	for _, w := range workloads {
 		pods[w.podUID] = w
-		if id, _ := w.Current(); id != nil {
-			if p.chains[w.Keeper] = id.Chain; before[w.Keeper] != nil && !bytes.Equal(above(before[w.Keeper]), above(id.Chain)) {
-				p.moved, p.movedFrom = time.Now(), before[w.Keeper][0].AuthorityKeyId
-			}
+		id, _ := w.Current()
+		if id == nil {
+			continue
+		}
+		p.chains[w.Keeper] = id.Chain
+		if old := before[w.Keeper]; old != nil && !bytes.Equal(above(old), above(id.Chain)) {
+			p.moved, p.movedFrom = time.Now(), old[0].AuthorityKeyId
 		}
 	}
 	for _, f := range p.handshakes.Failures(func(podUID string) bool { return pods[podUID].Keeper != nil }) {

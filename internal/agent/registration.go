@@ -3,7 +3,6 @@ package agent
 import (
 	"context"
 	"crypto"
-	"crypto/x509"
 	"fmt"
 	"os"
 	"slices"
@@ -102,7 +101,7 @@ func (m *machine) keep(r *registration, e cacheEntry) {
 	r.poolMember = m.start(r.running, memberConfig{
 		kind: kindRegistration, name: r.spec.ID, id: r.id, registration: r.spec.ID, cached: e,
 		observe: func(error) { tried() },
-		issue: func(ctx context.Context, key crypto.Signer, old *trust.Identity) ([]*x509.Certificate, *trust.Bundle, error) {
+		issue: func(ctx context.Context, key crypto.Signer, old *trust.Identity) (certificates, *trust.Bundle, error) {
 			return m.client.IssueRegistration(ctx, client.RegistrationRequest{
 				ID: r.id, Registration: r.spec.ID, Key: key, Replaces: expiryOf(old), Current: old,
 			})

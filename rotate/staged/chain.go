@@ -83,9 +83,9 @@ func (c *nameCheck) excluded(path []*x509.Certificate, names NamesInUse, now tim
 			dnsNames = []string{strings.ToLower(commonName)}
 		}
 		if i := slices.IndexFunc(dnsNames, excludes); i >= 0 {
-			lines = append(lines, fmt.Sprintf("its name constraints exclude %s, so %s cannot renew", dnsNames[i], holder))
+			lines = append(lines, fmt.Sprintf("its constraints exclude %s, so %s cannot renew", dnsNames[i], holder))
 		} else if subjects && commonName != "" {
-			lines = append(lines, fmt.Sprintf("it constrains subjects, so %s cannot renew with its common name", holder))
+			lines = append(lines, fmt.Sprintf("it allows no common name, so %s cannot renew", holder))
 		}
 	})
 	slices.Sort(lines)
@@ -138,9 +138,9 @@ func (m *Manager) chainNotes(doc *document.Document, root *x509.Certificate, now
 			"its name constraints when its issuer arrives", have, depth, stages.GateChain)
 	}
 	if active, err := doc.Active(m.config.Domain, document.KindRoot); err == nil && active.HasKey() {
-		add("the server cannot sign the new root's CRL, so crl.pem will lack it. Programs that check the whole chain, " +
-			"such as nginx with ssl_crl and libpq with sslcrl, then reject every peer: append that CA's own CRL to a " +
-			"copy first, or remove the setting")
+		add("the server cannot sign the new root's CRL, so crl.pem will lack it. Programs that check the whole " +
+			"chain, such as nginx with ssl_crl and libpq with sslcrl, then reject every peer: append that CA's own " +
+			"CRL to a copy first, or remove the setting")
 	}
 	return notes
 }

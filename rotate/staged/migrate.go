@@ -106,8 +106,9 @@ func migrationPhases(all []PlannedPhase, from trust.Domain, t *stages.Target) []
 
 // planTokens adds the gate tokens to the planned phases of a migration.
 func (m *Manager) planTokens(all []PlannedPhase, doc *document.Document) {
+	ttl, signsTokens := m.config.TokenTTL, len(doc.Of(m.config.Domain).JWTKeys) > 0
 	for i := range all {
-		if p, ttl := &all[i], m.config.TokenTTL; p.Phase == document.PhaseReissue && len(doc.Of(m.config.Domain).JWTKeys) > 0 {
+		if p := &all[i]; p.Phase == document.PhaseReissue && signsTokens {
 			p.WaitsFor = append(slices.Clip(p.WaitsFor), "the JWT-SVIDs of the old trust domain have expired")
 			p.Least, p.Most = max(p.Least, ttl), max(p.Most, ttl+propagationEstimate)
 		}

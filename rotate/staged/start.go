@@ -213,8 +213,8 @@ func (m *Manager) Change(ctx context.Context, actor string, c Change) error {
 		case "issue":
 			return stages.Issue(d, td, actor, c.Share, c.Namespaces, now)
 		}
-		return fmt.Errorf("unknown change %.40q; use pause, resume, abort, rollback, retire, deadline, override, issue, "+
-			"undo or commit", c.What)
+		return fmt.Errorf("unknown change %.40q; use pause, resume, abort, rollback, retire, deadline, override, "+
+			"issue, undo or commit", c.What)
 	}
 	trial := doc.Clone()
 	if err := do(trial); err != nil {

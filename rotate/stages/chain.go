@@ -1,8 +1,6 @@
 package stages
 
 import (
-	"fmt"
-
 	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/text"
@@ -16,7 +14,7 @@ const (
 	GateTokens = "tokens"
 )
 
-// chain appears only when it fails. Its override lasts for the whole rotation, because Request.Force precedes the phase.
+// chain appears only when it fails. Its override may precede the phase; see Request.Force.
 func (v *view) chain() Gate {
 	root := v.s.Get(document.KindRoot, v.r.ToRoot)
 	if v.e.Breaks == nil || root == nil || !v.goal.Switching {
@@ -40,7 +38,7 @@ func (v *view) tokens() Gate {
 	g := Gate{Name: GateTokens, Until: v.r.Since.Add(v.e.TokenTTL + clockSkew)}
 	g.Passed = !v.now.Before(g.Until)
 	if !g.Passed {
-		g.Waiting = []string{fmt.Sprintf("JWT-SVIDs of %s may be valid until %s", v.r.Migration.From, text.Time(g.Until))}
+		g.Waiting = []string{"JWT-SVIDs of " + v.r.Migration.From + " may be valid until " + text.Time(g.Until)}
 	}
 	return g
 }

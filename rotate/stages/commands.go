@@ -20,8 +20,8 @@ type Request struct {
 	Reason document.Reason
 	Actor  string
 	ID     string // 8 random bytes in hex, chosen by the caller
-	// Migrate, if set, puts the successor in another trust domain. Kind must then be KindRoot, and Reason ReasonAsked or
-	// ReasonNow.
+	// Migrate, if set, puts the successor in another trust domain. Kind must then be KindRoot, and Reason
+	// ReasonAsked or ReasonNow.
 	Migrate *Target
 	// Partial, if set, makes a root rotation begin with these identities.
 	Partial *document.Portion
@@ -130,7 +130,8 @@ func begin(d *document.Document, td trust.Domain, q Request, now time.Time) (err
 	}
 	if q.Force {
 		r.Overrides = []document.Override{{
-			Gate: GateChain, Phase: document.PhaseDistribute, Because: "started with --force", Actor: q.Actor, Time: r.Since,
+			Gate: GateChain, Phase: document.PhaseDistribute, Because: "started with --force", Actor: q.Actor,
+			Time: r.Since,
 		}}
 	}
 	s.Rotation = r

@@ -75,7 +75,8 @@ func (t *Table) Serves(podUID, path string) bool {
 	for _, c := range t.live {
 		for s := range c.streams {
 			for name := range s.seen.SVIDs {
-				if byDefault := !strings.Contains(name, "spiffe://"); c.PodUID == podUID && (byDefault || pathOf(name) == path) {
+				byDefault := !strings.Contains(name, "spiffe://")
+				if c.PodUID == podUID && (byDefault || pathOf(name) == path) {
 					return true
 				}
 			}
@@ -97,7 +98,9 @@ func (t *Table) SetProven(proven map[Listeners]bool) {
 func (t *Table) assurance(c *consumer) string {
 	proven := t.proven[Listeners{c.PodUID, c.dir.Identity, c.dir.Probes}]
 	if c.dir.Identity == "" {
-		proven = slices.ContainsFunc(c.SVIDs, func(h handed) bool { return t.proven[Listeners{c.PodUID, pathOf(h.Name), ""}] })
+		proven = slices.ContainsFunc(c.SVIDs, func(h handed) bool {
+			return t.proven[Listeners{c.PodUID, pathOf(h.Name), ""}]
+		})
 	}
 	overSDS := slices.ContainsFunc(c.SVIDs, func(h handed) bool { return !strings.HasPrefix(h.Name, workloadAPI) })
 	switch {
@@ -105,6 +108,8 @@ func (t *Table) assurance(c *consumer) string {
 		return syncwire.Proven
 	case overSDS, c.dir.Identity != "" && c.dir.Unconfirmed == "":
 		return syncwire.Acknowledged
+	case c.dir.Unconfirmed != "":
+		return syncwire.Delivered + ": " + c.dir.Unconfirmed
 	}
 	return syncwire.Delivered
 }

@@ -8,7 +8,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/api/syncwire"
 	"github.com/chancery-project/chancery/internal/text"
 )
 
@@ -90,9 +89,6 @@ func (t *Table) State(newest uint64) State {
 			d.Why = c.why(until)
 		}
 		d.Assurance = t.assurance(c)
-		if d.Why == "" && d.Assurance == syncwire.Delivered && !c.stale() {
-			d.Why = c.dir.Unconfirmed
-		}
 		s.Details = append(s.Details, d)
 	}
 	slices.SortFunc(s.Details, func(a, b Detail) int {
@@ -160,11 +156,6 @@ func addHolders(all map[string]*Held, issuer string, until time.Time, n int, pod
 	if until.After(h.Until) {
 		h.Until = until
 	}
-}
-
-// stale reports whether a consumer may still present an SVID that has been replaced.
-func (c *consumer) stale() bool {
-	return slices.ContainsFunc(c.SVIDs, func(h handed) bool { return !h.Acked })
 }
 
 // why explains why a consumer is lagging.

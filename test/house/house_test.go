@@ -77,7 +77,7 @@ var layers = map[string][]string{
 
 // shared are the internal packages that import no other layer.
 var shared = []string{
-	"internal/wasm/closer", "internal/wasm",
+	"internal/wasm/closer", "internal/wasm", "internal/tlsprobe", "internal/proxytls",
 	"internal/backoff", "internal/feed", "internal/kube", "internal/notice",
 	"internal/notify", "internal/pki", "internal/re2", "internal/strictjson",
 	"internal/limits", "internal/sys", "internal/text", "internal/xds", "internal/yamldoc", "internal/api/delivery",

@@ -29,7 +29,8 @@ func (c *Asker) askAssurance(ctx context.Context) *assuranceJSON {
 	listed := mergeLagging(answers, 0)
 	a := &assuranceJSON{Delivered: uint64(len(listed.Consumers)) + listed.Unlisted, DeliveredTo: listed.Consumers}
 	for _, x := range answers {
-		a.Proven, a.Acknowledged = a.Proven+x.GetAssurance().GetProven(), a.Acknowledged+x.GetAssurance().GetAcknowledged()
+		a.Proven += x.GetAssurance().GetProven()
+		a.Acknowledged += x.GetAssurance().GetAcknowledged()
 	}
 	if err != nil {
 		a.Errors = strings.Split(err.Error(), "\n")
@@ -44,7 +45,8 @@ func (a *assuranceJSON) lines() (l lines) {
 	if a == nil {
 		return nil
 	}
-	l.add("Consumers: %d proven by a probe, %d acknowledged, %d merely delivered to.", a.Proven, a.Acknowledged, a.Delivered)
+	l.add("Consumers: %d proven by a probe, %d acknowledged, %d merely delivered to.",
+		a.Proven, a.Acknowledged, a.Delivered)
 	shown := a.DeliveredTo[:min(len(a.DeliveredTo), maxDelivered)]
 	for _, x := range shown {
 		l.add("    - %s", x)

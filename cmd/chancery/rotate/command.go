@@ -92,7 +92,8 @@ func Command(dev string) *cobra.Command {
 			"reissue, retire.\n" +
 			"A phase finishes when its gates pass, that is, when servers and consumers have confirmed it. Programs " +
 			"that load\n" +
-			"new roots lose no connection; probes find those that do not. docs/reference/rotation.md explains each gate.",
+			"new roots lose no connection; probes find those that do not. " +
+			"docs/reference/rotation.md explains each gate.",
 	}
 	ask := func() *Asker { return NewAsker("rotate", dev) }
 	cmd.AddCommand(planCommand(ask()), startCommand(ask()), statusCommand(ask()), OverrideCommand(ask()),
@@ -245,7 +246,9 @@ func ChangeCommand(c *Asker, name, short, long string) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: name + " -c FILE|--admin ADDRESS", Short: short, Long: long, Args: cli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return c.Change(cmd, &chanceryv1.ChangeRotationRequest{Change: name, Rotation: t.rotation, IgnoreFailures: ignore})
+			return c.Change(cmd, &chanceryv1.ChangeRotationRequest{
+				Change: name, Rotation: t.rotation, IgnoreFailures: ignore,
+			})
 		},
 	}
 	if name == "resume" {

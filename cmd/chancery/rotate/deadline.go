@@ -89,6 +89,9 @@ func waitWithoutDeadline(s *statusJSON) (l lines) {
 	if t := x.TrustedUntil; t != nil {
 		l.add("It has no deadline, so THE STOLEN ROOT MAY STAY TRUSTED for up to %s, until %s.",
 			checkup.Span(max(0, t.Sub(s.Time))), stamp(*t))
+	} else if estimate := x.PhaseEstimate; estimate != nil && *estimate >= 1 {
+		l.add("It has no deadline, so THE STOLEN ROOT MAY STAY TRUSTED for as long as a consumer lags. Phase %s alone "+
+			"may take up to %s.", x.Phase, checkup.Span(time.Duration(*estimate*float64(time.Second))))
 	} else {
 		l.add("It has no deadline, so the stolen root stays trusted for as long as a consumer lags.")
 	}

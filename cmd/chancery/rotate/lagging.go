@@ -76,7 +76,8 @@ func (c *Asker) fullStatus(ctx context.Context) (statusJSON, error) {
 		if err != nil {
 			return s, err
 		}
-		answers, err := askLagging(ctx, address, &inspectionv1.ListLaggingRequest{Limit: maxLagging, Verifiers: verifiers})
+		answers, err := askLagging(ctx, address,
+			&inspectionv1.ListLaggingRequest{Limit: maxLagging, Verifiers: verifiers})
 		list, counted := &s.Lagging, g.GetWant()-min(g.GetHave(), g.GetWant())
 		if verifiers { // this gate counts processes, not agents
 			list, counted = &s.Unverified, 0
@@ -103,9 +104,11 @@ func askLagging(
 		wg.Go(func() {
 			defer conn.Close()
 			answers[i], errs[i] = inspectionv1.NewInspectionClient(conn).ListLagging(ctx, q)
+			ignored := answers[i].GetVerifiers() != q.GetVerifiers() ||
+				q.GetAssurance() && answers[i].GetAssurance() == nil
 			if errs[i] != nil {
 				errs[i] = fmt.Errorf("%s: %w", conn.Name, adminclient.Explain(address, errs[i]))
-			} else if answers[i].GetVerifiers() != q.GetVerifiers() || q.GetAssurance() && answers[i].GetAssurance() == nil {
+			} else if ignored {
 				answers[i], errs[i] = nil, fmt.Errorf("%s: its version does not report programs", conn.Name)
 			}
 		})

@@ -279,8 +279,8 @@ func table(s *statusJSON) (l lines) {
 	}
 	if x.Paused != nil && x.PausedBecause != "" {
 		l.add("PAUSED %s ago, because %s", checkup.Span(max(0, s.Time.Sub(*x.Paused))), x.PausedBecause)
-		l.add("Correct that and run `%s resume`, or go back with `%[1]s rollback`. `chancery status` lists all failures.",
-			command(x))
+		l.add("Correct that and run `%s resume`, or go back with `%[1]s rollback`. "+
+			"`chancery status` lists all failures.", command(x))
 	} else if x.Paused != nil {
 		l.add("PAUSED by %s, %s ago: no gate passes until `%s resume`", x.PausedBy,
 			checkup.Span(max(0, s.Time.Sub(*x.Paused))), command(x))

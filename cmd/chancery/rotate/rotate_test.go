@@ -224,7 +224,7 @@ func TestPlanOutput(t *testing.T) {
 		},
 	}
 	var out bytes.Buffer
-	if err := printPlan(&out, "text", " -c server.yaml", q, r); err != nil {
+	if err := printPlan(&out, "text", " -c server.yaml", q, r, nil); err != nil {
 		t.Fatal(err)
 	}
 	want := `A rotation of the root would replace root aa01 and issuer aa02. Nothing has been changed.
@@ -244,7 +244,7 @@ Start it with ` + "`chancery rotate start --root --reason compromised -c server.
 		t.Errorf("got\n%s\nwant\n%s", out.String(), want)
 	}
 	out.Reset()
-	if err := printPlan(&out, "json", "", q, r); err != nil {
+	if err := printPlan(&out, "json", "", q, r, nil); err != nil {
 		t.Fatal(err)
 	}
 	var p planJSON

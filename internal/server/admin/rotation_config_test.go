@@ -22,7 +22,12 @@ func TestParse(t *testing.T) {
 		{in: RotationConfig{RootMaxAge: "", Readers: "169h"}, error: "rotation.readers: 169h is above 7d;"},
 		{in: RotationConfig{RootMaxAge: "5years", Readers: ""}, error: `rotation.rootMaxAge: "5years" is not a duration`},
 		{in: RotationConfig{RootMaxAge: "", Readers: "-1s"}, error: "rotation.readers: -1s is negative"},
+		{in: RotationConfig{UndoFor: "0s"}},
+		{in: RotationConfig{UndoFor: "169h"}, error: "rotation.undoFor: 169h is above 7d;"},
 	} {
+		if tc.in.UndoFor == "" {
+			tc.want.UndoFor = 24 * time.Hour
+		}
 		got, err := ParseRotation(tc.in, time.Hour, 87600*time.Hour)
 		if (err == nil) != (tc.error == "") || err != nil && !strings.Contains(err.Error(), tc.error) || err == nil && got != tc.want {
 			t.Errorf("%+v: got %+v and %v, want %+v and %q", tc.in, got, err, tc.want, tc.error)

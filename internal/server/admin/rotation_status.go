@@ -169,7 +169,7 @@ func (e *estimate) latest(phase document.Phase) (time.Time, bool) {
 		case g.Passed:
 		case !g.Until.IsZero():
 			end = clock.Later(end, g.Until)
-		case g.Name == stages.GateSuccessor && r.Phase == document.PhasePrepare && e.now.Before(r.Since.Add(e.plan[i].Most)):
+		case r.Phase == document.PhasePrepare && e.now.Before(r.Since.Add(e.plan[i].Most)):
 			end = clock.Later(end, r.Since.Add(e.plan[i].Most))
 		default:
 			return time.Time{}, false

@@ -32,15 +32,15 @@ func TestLatestEnd(t *testing.T) {
 		want  time.Duration // from now; 0: it cannot be told
 	}{
 		{"all has passed", document.PhaseDistribute, time.Minute, []stages.Gate{{Passed: true}}, 61 * time.Minute},
-		{"a gate that counts", document.PhaseDistribute, time.Minute, []stages.Gate{open}, 59*time.Minute + 61*time.Minute},
+		{"a gate without an end", document.PhaseDistribute, time.Minute, []stages.Gate{open}, 0},
 		{"a gate with an end", document.PhaseDistribute, time.Minute, []stages.Gate{until}, 10*time.Minute + 61*time.Minute},
-		{"both", document.PhaseDistribute, time.Minute, []stages.Gate{until, open}, 59*time.Minute + 61*time.Minute},
+		{"both", document.PhaseDistribute, time.Minute, []stages.Gate{until, open}, 0},
 		{"longer than was thought, with an end", document.PhaseDistribute, 2 * time.Hour, []stages.Gate{until}, 10*time.Minute + 61*time.Minute},
 		{"longer than was thought", document.PhaseDistribute, 2 * time.Hour, []stages.Gate{open, until}, 0},
 		{"pods to restart", document.PhaseDistribute, time.Minute, []stages.Gate{{Name: stages.GateRestarts}}, 0},
 		{"pods to restart later", document.PhaseReissue, time.Minute,
 			[]stages.Gate{{Name: stages.GateRestarts, Passed: true, Want: 1}}, 0},
-		{"the last phase", document.PhaseReissue, 10 * time.Minute, []stages.Gate{open}, 50 * time.Minute},
+		{"the last phase", document.PhaseReissue, 10 * time.Minute, []stages.Gate{until}, 10 * time.Minute},
 		{"an end that is over", document.PhaseReissue, time.Minute, []stages.Gate{{Until: now.Add(-time.Second)}}, 0},
 		{"a phase that is not planned", document.PhaseRetire, time.Minute, nil, 0},
 	} {
@@ -117,8 +117,8 @@ func TestMigrationRequests(t *testing.T) {
 		{&chanceryv1.StartRotationRequest{Kind: "issuer", Share: new(uint32(7))}, "apply only to a migration"},
 		{&chanceryv1.StartRotationRequest{Kind: "root", Reason: Compromised, Namespaces: []string{"a"}}, "apply only to a migration"},
 		{&chanceryv1.StartRotationRequest{Kind: "root", ToDomain: "New"}, "to_domain: "},
-		{&chanceryv1.StartRotationRequest{Kind: "issuer", ToDomain: "new"}, "must be a root rotation without a reason"},
-		{&chanceryv1.StartRotationRequest{Kind: "root", Reason: Compromised, ToDomain: "new"}, "must be a root rotation without a reason"},
+		{&chanceryv1.StartRotationRequest{Kind: "issuer", ToDomain: "new"}, "must be a root rotation, and not for"},
+		{&chanceryv1.StartRotationRequest{Kind: "root", Reason: Compromised, ToDomain: "new"}, "must be a root rotation, and not for"},
 	} {
 		what, err := parseRequest(c.q)
 		switch {

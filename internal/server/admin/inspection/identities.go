@@ -151,7 +151,9 @@ func (s *Service) ListLagging(
 	if ledger := s.config.Agents.Ledger(); q.GetAssurance() {
 		var proven, acknowledged int
 		proven, acknowledged, all, omitted = ledger.Assurance(time.Now(), int(limit))
-		assurance = &inspectionv1.ListLaggingResponse_Assurance{Proven: uint64(proven), Acknowledged: uint64(acknowledged)}
+		assurance = &inspectionv1.ListLaggingResponse_Assurance{
+			Proven: uint64(proven), Acknowledged: uint64(acknowledged),
+		}
 	} else if q.GetVerifiers() {
 		all, omitted = ledger.Unfit(stages.Added(s.config.Document().Of(s.config.Domain)), time.Now(), int(limit))
 	} else {

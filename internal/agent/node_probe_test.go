@@ -1,0 +1,107 @@
+package agent
+
+import (
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"os/exec"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/spiffe/go-spiffe/v2/workloadapi"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/chancery-project/chancery/test/apiserver"
+	"github.com/chancery-project/chancery/test/bench/parts"
+	"github.com/chancery-project/chancery/test/process"
+)
+
+// says waits until a command's output has all the parts.
+func (s *nodeSite) says(command string, parts ...string) {
+	s.Helper()
+	process.Eventually(s, time.Minute, command+" says "+strings.Join(parts, " and "), func() error {
+		out, _ := exec.Command(s.binary, append(strings.Fields(command), "-c", s.dir+"/server.yaml")...).CombinedOutput()
+		if slices.ContainsFunc(parts, func(part string) bool { return !strings.Contains(string(out), part) }) {
+			return errors.New(string(out))
+		}
+		return nil
+	})
+}
+
+func TestNodeAgentProbesAnAnnotatedPod(t *testing.T) {
+	s := &nodeSite{T: t, api: apiserver.Start(t, ""), dir: t.TempDir(), listen: process.FreeAddr(t), metrics: process.FreeAddr(t)}
+	s.binary = must(parts.Binary(t.Context(), t.TempDir()))
+	s.write("server.yaml", fmt.Sprintf(`{trustDomain: cluster.local, listen: %q, metrics: %q, state: {sqlite: state.db},
+  auditLog: audit.jsonl, issuanceLog: log,
+  clusters: [{name: k, issuer: %q, audiences: [chancery], kubeconfig: %q, nodeAgents: [default/agent]}]}`,
+		s.listen, s.metrics, s.api.Issuer, s.api.AdminKubeconfig))
+	s.admin("authority", "init")
+	s.startServer()
+	s.write("token", must(s.api.PodToken(t.Context(), s.pod("agent", "agent", "a"))))
+	s.startAgent("node: {stateDir: state}")
+
+	const podIP = "127.0.0.7"
+	l := must(net.Listen("tcp", podIP+":0"))
+	defer l.Close()
+	_, port, _ := net.SplitHostPort(l.Addr().String())
+	annotated := func(name, probe string) *corev1.Pod {
+		p := apiserver.NewPod(name, name, "a")
+		p.Annotations = map[string]string{"chancery.dev/probe": probe, "chancery.dev/keys-in-memory": "true"}
+		p = must(s.api.CreatePod(t.Context(), p))
+		p.Status.Phase, p.Status.PodIP, p.Status.PodIPs = corev1.PodRunning, podIP, []corev1.PodIP{{IP: podIP}}
+		return must(s.api.Client.CoreV1().Pods(p.Namespace).UpdateStatus(t.Context(), p, metav1.UpdateOptions{}))
+	}
+	web := annotated("web", port)
+	var config atomic.Pointer[tls.Config]
+	reload := func() {
+		svid, roots := s.svid(web), x509.NewCertPool()
+		roots.AppendCertsFromPEM(must(os.ReadFile(s.dir + "/roots.pem")))
+		config.Store(&tls.Config{
+			ClientAuth: tls.RequireAndVerifyClientCert, ClientCAs: roots,
+			Certificates: []tls.Certificate{{Certificate: [][]byte{svid.Certificates[0].Raw}, PrivateKey: svid.PrivateKey}},
+		})
+	}
+	reload()
+	go func() {
+		for conn, err := l.Accept(); err == nil; conn, err = l.Accept() {
+			go func() {
+				defer conn.Close()
+				tls.Server(conn, config.Load()).Write([]byte("hello"))
+			}()
+		}
+	}()
+	s.says("rotate plan --root", "1 proven by a probe")
+
+	t.Log("a probe dials only its own pod")
+	other := annotated("other", "192.0.2.1:443")
+	s.says("status", "program.failing", "192.0.2.1 is not the pod's address")
+	if err := s.api.Client.CoreV1().Pods("default").Delete(t.Context(), other.Name, *metav1.NewDeleteOptions(0)); err != nil {
+		t.Fatal(err)
+	}
+
+	t.Log("the listener holds the rotation until it has the new root, although its process has been sent that")
+	s.caller.Store(string(web.UID))
+	source := must(workloadapi.NewX509Source(t.Context(),
+		workloadapi.WithClientOptions(workloadapi.WithAddr("unix://"+s.dir+"/s/a.sock"))))
+	defer source.Close()
+	s.admin("rotate", "start", "--root", "--now")
+	refuses := `refuses the new chain: TLS alert "unknown certificate authority"`
+	s.says("rotate status", "now   distribute", "listener "+l.Addr().String(), "needs action: "+refuses, "finish time is unknown")
+	s.says("why default/web", "waits for listener", refuses)
+	reload()
+	s.says("rotate status", "now   reissue", "still serves a certificate of the old issuer")
+	process.Eventually(t, time.Minute, "the rotation finishes", func() error {
+		reload()
+		if out := s.admin("rotate", "status"); !strings.Contains(out, "`chancery rotate undo` returns to root") {
+			return errors.New(out)
+		}
+		return nil
+	})
+}

@@ -198,7 +198,7 @@ server:
   replicas: 3
   # Merged over the generated server.yaml (docs/reference/config.md). `parent`, `keys` and `previous` are sources of the
   # root, and get their permissions, tokens and egress ports from the chart. `rotation.replace` replaces the root, such
-  # as with {root: ID, with: generate}. Keep the old source until that rotation is done
+  # as with {root: ID, with: generate}. Keep the old source until that rotation is done and needs no undo
   # (docs/reference/rotation.md#with-helm).
   config: {}
   # Files beside server.yaml, by name, such as new-root.pem for config.rotation.replace.with. They are stored in a

@@ -80,6 +80,32 @@ tests:
       exp_annotations:
         summary: The root rotation is paused in phase distribute.
         runbook_url: http://docs.test/alerts#chanceryrotationpaused
+- name: programs fail before, during and after a pause
+  interval: 1m
+  input_series:
+  - series: 'chancery_ca_rotation_phase{job="chancery-server", instance="s0", kind="root", phase="reissue"}'
+    values: 1x40
+  - {series: 'chancery_ca_rotation_paused{job="chancery-server", instance="s0"}', values: 0x9 1x30}
+  - {series: 'chancery_agent_programs_failing{job="chancery-agent", instance="a0", kind="handshake"}', values: 2x19 0x20}
+  alert_rule_test:
+  - {alertname: ChanceryProgramFailing, eval_time: 4m}
+  - {alertname: ChanceryRotationPausedWithFailures, eval_time: 9m}
+  - alertname: ChanceryProgramFailing
+    eval_time: 9m
+    exp_alerts:
+    - exp_labels: {job: chancery-agent, instance: a0, kind: handshake, severity: warning}
+      exp_annotations:
+        summary: 2 programs of agent a0 have a failure of the kind handshake.
+        runbook_url: http://docs.test/alerts#chanceryprogramfailing
+  - alertname: ChanceryRotationPausedWithFailures
+    eval_time: 12m
+    exp_alerts:
+    - exp_labels: {job: chancery-server, kind: root, phase: reissue, severity: critical}
+      exp_annotations:
+        summary: The root rotation is paused in phase reissue, and programs fail.
+        runbook_url: http://docs.test/alerts#chanceryrotationpausedwithfailures
+  - {alertname: ChanceryProgramFailing, eval_time: 25m}
+  - {alertname: ChanceryRotationPausedWithFailures, eval_time: 25m}
 - name: a rotation step fails
   interval: 1m
   input_series:

@@ -115,6 +115,9 @@ sections:
   - code: KEY_TYPE
     cause: The issuer requires another type of key.
     remedy: Repeat the request with the type in the message. Chancery's agents do that by themselves.
+  - code: NO_TRIAL
+    cause: An agent asked for a [trial certificate](programs.md#what-a-probe-does) while no new issuer was waiting to sign.
+    remedy: None. The server neither logs nor counts this answer as a refusal.
   - code: LIFETIME_INVALID
     cause: The requested lifetime is out of range.
     remedy: Request a shorter lifetime, or none for the default.
@@ -603,6 +606,7 @@ other:
   files: why a rotation started
   now: why a rotation started
   policy: why a rotation started
+  undo: why a rotation started
   path: why the policy evaluator rejects a request
   privilegeWithdrawn: a revocation reason of RFC 5280
   chancery_closed: the name of a property in Envoy

@@ -169,6 +169,24 @@ groups:
     annotations:
       summary: The {{ $labels.kind }} rotation is paused in phase {{ $labels.phase }}.
       runbook_url: https://github.com/chancery-project/chancery/blob/main/docs/reference/alerts.md#chanceryrotationpaused
+  - alert: ChanceryRotationPausedWithFailures
+    expr: |-
+      max by (job, namespace, kind, phase) (
+        chancery_ca_rotation_phase and on (job, instance) chancery_ca_rotation_paused == 1
+      )
+      and on () chancery_agent_programs_failing{kind=~"handshake|reload|renewal"} > 0
+    for: 1m
+    labels: {severity: critical}
+    annotations:
+      summary: The {{ $labels.kind }} rotation is paused in phase {{ $labels.phase }}, and programs fail.
+      runbook_url: https://github.com/chancery-project/chancery/blob/main/docs/reference/alerts.md#chanceryrotationpausedwithfailures
+  - alert: ChanceryProgramFailing
+    expr: chancery_agent_programs_failing > 0
+    for: 5m
+    labels: {severity: warning}
+    annotations:
+      summary: '{{ $value }} programs of agent {{ $labels.instance }} have a failure of the kind {{ $labels.kind }}.'
+      runbook_url: https://github.com/chancery-project/chancery/blob/main/docs/reference/alerts.md#chanceryprogramfailing
   - alert: ChanceryRotationFailing
     expr: max by (job, namespace) (chancery_ca_rotation_failing) == 1
     for: 5m

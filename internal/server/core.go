@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 
@@ -122,7 +123,7 @@ func (s *core) openState(ctx context.Context) (err error) {
 		return err
 	}
 	var listed authority.LogState
-	s.issuance, listed, err = OpenIssuanceLog(c.IssuanceLog, s.log, s.logger)
+	s.issuance, listed, err = openIssuanceLog(c.IssuanceLog, cmp.Or(c.stateStore.Replica(), "server"), s.log, s.logger)
 	if err != nil {
 		return err
 	}

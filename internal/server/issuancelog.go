@@ -40,16 +40,23 @@ func state(key string) (authority.LogState, error) {
 
 // OpenIssuanceLog opens the log in dir and mirrors the audit log to it. An empty dir means no log.
 func OpenIssuanceLog(dir string, log *audit.Log, logger *slog.Logger) (*issuelog.Log, authority.LogState, error) {
+	return openIssuanceLog(dir, "NAME", log, logger)
+}
+
+// openIssuanceLog also takes the replica's name, for the remedy of a missing log.
+func openIssuanceLog(
+	dir, name string, log *audit.Log, logger *slog.Logger,
+) (*issuelog.Log, authority.LogState, error) {
 	if dir == "" {
 		return nil, authority.LogState{}, nil
 	}
 	l, err := issuelog.Open(issuelog.Config{Dir: dir, Logger: logger})
 	if errors.Is(err, fs.ErrNotExist) {
 		err = fmt.Errorf(
-			"%w; restore it or, if it is lost, run `chancery replica forget NAME` for this server "+
+			"%w; restore it or, if it is lost, run `chancery replica forget %s` for this server "+
 				"(docs/reference/recovery.md). "+
 				"If it never existed, run `chancery authority init -c FILE` once; if another server has this name, "+
-				"set a different state.replica", err)
+				"set a different state.replica", err, name)
 	}
 	if err != nil {
 		return nil, authority.LogState{}, err

@@ -80,8 +80,9 @@ type Ledger struct {
 	mu sync.Mutex // guards the fields below; taken before a shard's lock and the board's
 	phase
 	previous       previousProcess
-	restored       coverage // of the entries that were loaded at the start
-	fromSnapshot   bool     // those entries came from a snapshot, not the journal
+	asInherited    previousProcess // before followClock
+	restored       coverage        // of the entries that were loaded at the start
+	fromSnapshot   bool            // those entries came from a snapshot, not the journal
 	window         window
 	terminated     map[uint64]termination // by podKey
 	inherited      bool                   // previous has been set

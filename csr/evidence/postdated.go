@@ -33,6 +33,36 @@ func (l *Ledger) latestExpiry(now time.Time) time.Time {
 	return slices.MinFunc([]time.Time{last, now.Add(l.config.MaxLife).Round(0)}, time.Time.Compare)
 }
 
+// followClock moves the times until which the previous process's consumers count by as much as the clock was set since
+// the start, because they may stem from a wrong clock. They may also be right, so none moves past the time at which a
+// certificate from before the start must expire. The caller holds mu.
+func (l *Ledger) followClock(now time.Time) {
+	jump := clock.Jump(l.start, now).Round(time.Second)
+	move := func(t time.Time) time.Time {
+		if jump.Abs() <= clock.Tolerance || t.Round(0).Before(l.start) {
+			return t
+		}
+		all := []time.Time{t.Round(0), t.Round(0).Add(jump), l.earlierExpiry().Add(jump)}
+		slices.SortFunc(all, time.Time.Compare)
+		return all[1]
+	}
+	p, was := &l.previous, &l.asInherited
+	p.lost, p.ahead, p.unlisted = move(was.lost), move(was.ahead), move(was.unlisted)
+}
+
+// earlierExpiry returns when any certificate has expired that was signed before the start, with today's lifetimes.
+func (l *Ledger) earlierExpiry() time.Time {
+	return l.start.Round(0).Add(l.config.MaxLife + time.Minute)
+}
+
+// plausible limits a time from the journal, which keeps the dates of a clock that was ahead, by the status record.
+func (l *Ledger) plausible(t time.Time, e *board.Evidence) time.Time {
+	if limit := clock.Later(l.earlierExpiry(), clock.Later(e.Ahead, e.Lost)); t.After(limit) {
+		return limit
+	}
+	return t
+}
+
 // redated returns a status record whose times are moved to the present, if it was written in the future.
 func redated(n *board.Note, now time.Time) *board.Note {
 	if !clock.Future(n.Seen, now) {

@@ -233,6 +233,7 @@ func (l *Ledger) inheritOnce(now time.Time) bool {
 	}
 	l.inherited = true
 	l.inherit(n)
+	l.asInherited = l.previous
 	covered := coverage{Instances: []uint64{l.config.Board.Mine().Instance}, Unlisted: l.unlisted()}
 	if n != nil { // its record stays in the store until this process writes one
 		covered.Instances = append(covered.Instances, n.Instance)
@@ -257,7 +258,7 @@ func (l *Ledger) inherit(n *board.Note) {
 	}
 	switch {
 	case slices.Contains(l.restored.Instances, n.Instance): // no other process has run since
-		l.previous.unlisted = l.restored.Unlisted
+		l.previous.unlisted = l.plausible(l.restored.Unlisted, e)
 		l.previous.listed = !time.Now().Before(l.previous.unlisted)
 		if l.fromSnapshot && l.previous.lost.After(l.previous.unlisted) {
 			// Lost also covered consumers that did not fit in the record, but the snapshot has those.
@@ -284,6 +285,7 @@ func (l *Ledger) unlisted() time.Time {
 func (l *Ledger) buildEvidence(now time.Time) scanResult {
 	l.dirty.Store(false)
 	l.lastScan = now
+	l.followClock(now)
 	e := l.scan(now)
 	e.Ahead, e.SiblingCRLs = l.nextMaxNotAfter(now), l.siblingCRLs
 	l.awaited = e.awaited

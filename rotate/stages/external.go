@@ -115,7 +115,8 @@ func (v *view) predecessorEnds() string {
 		return "the active issuer expires at " + text.Time(expiry)
 	}
 	// A replica with the key stores it before it acknowledges the successor. A lagging replica may still have it.
-	if v.e.CannotSign && !from.HasKey() && v.now.Sub(to.Created) >= lostKeyWait && v.replicas().Passed {
+	waited := len(v.d.Live()) == 1 || v.now.Sub(to.Created) >= lostKeyWait
+	if v.e.CannotSign && !from.HasKey() && waited && v.replicas().Passed {
 		return "no server has the key of the active issuer"
 	}
 	return ""

@@ -84,6 +84,11 @@ func (in *Installation) assessAgents(answers []*Answer) {
 	rejected := in.judgeHandshakes(answers, agents)
 	in.judgeExpected(answers, connected, rejected)
 	in.judgeAbsent(answers, connected)
+	unreached := func(a *Answer) bool { return a.Agents.GetUnreached() }
+	if sum.Complete && sum.Connected == 0 && slices.ContainsFunc(answers, unreached) {
+		in.unknown("whether agents can reach the servers: none has connected since the last start, although there " +
+			"may have been some before; run `chancery doctor` on an agent's host")
+	}
 }
 
 // judgeAbsent names the agents that may be missing a revocation, because no replica has their stream. They may just as

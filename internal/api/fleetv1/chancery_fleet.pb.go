@@ -90,7 +90,9 @@ type SurveyAgentsResponse struct {
 	Summary *AgentSummary `protobuf:"bytes,5,opt,name=summary,proto3" json:"summary,omitempty"`
 	// While something is revoked or tainted: the agents that are not connected to this replica, and whose workloads may
 	// hold valid SVIDs from it. Only key and name are set. The key of a pod is a prefix of its key in agents.
-	Absent        []*SurveyedAgent `protobuf:"bytes,6,rep,name=absent,proto3" json:"absent,omitempty"`
+	Absent []*SurveyedAgent `protobuf:"bytes,6,rep,name=absent,proto3" json:"absent,omitempty"`
+	// No agent has connected since this replica started, although it had agents before, or has lost track of them.
+	Unreached     bool `protobuf:"varint,7,opt,name=unreached,proto3" json:"unreached,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -165,6 +167,13 @@ func (x *SurveyAgentsResponse) GetAbsent() []*SurveyedAgent {
 		return x.Absent
 	}
 	return nil
+}
+
+func (x *SurveyAgentsResponse) GetUnreached() bool {
+	if x != nil {
+		return x.Unreached
+	}
+	return false
 }
 
 // AgentSummary describes all connected agents, including the listed ones. A fingerprint is the first 8 bytes of a
@@ -628,14 +637,15 @@ const file_chancery_fleet_proto_rawDesc = "" +
 	"\x14chancery_fleet.proto\x12\vchancery.v1\x1a\x1egoogle/protobuf/duration.proto\"L\n" +
 	"\x13SurveyAgentsRequest\x12\x1c\n" +
 	"\tsummarize\x18\x01 \x01(\bR\tsummarize\x12\x17\n" +
-	"\aby_node\x18\x02 \x01(\bR\x06byNode\"\xd4\x02\n" +
+	"\aby_node\x18\x02 \x01(\bR\x06byNode\"\xf2\x02\n" +
 	"\x14SurveyAgentsResponse\x122\n" +
 	"\x06agents\x18\x01 \x03(\v2\x1a.chancery.v1.SurveyedAgentR\x06agents\x126\n" +
 	"\bexpected\x18\x02 \x03(\v2\x1a.chancery.v1.ExpectedAgentR\bexpected\x12:\n" +
 	"\trejecting\x18\x03 \x03(\v2\x1c.chancery.v1.RejectingClientR\trejecting\x12+\n" +
 	"\x11unsynced_clusters\x18\x04 \x03(\tR\x10unsyncedClusters\x123\n" +
 	"\asummary\x18\x05 \x01(\v2\x19.chancery.v1.AgentSummaryR\asummary\x122\n" +
-	"\x06absent\x18\x06 \x03(\v2\x1a.chancery.v1.SurveyedAgentR\x06absent\"i\n" +
+	"\x06absent\x18\x06 \x03(\v2\x1a.chancery.v1.SurveyedAgentR\x06absent\x12\x1c\n" +
+	"\tunreached\x18\a \x01(\bR\tunreached\"i\n" +
 	"\fAgentSummary\x12\x12\n" +
 	"\x04keys\x18\x01 \x03(\x06R\x04keys\x12\x14\n" +
 	"\x05hosts\x18\x02 \x03(\x06R\x05hosts\x12/\n" +

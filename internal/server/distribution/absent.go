@@ -143,3 +143,8 @@ func AbsentAgents(d *Distributor, state *document.DomainState, maxTTL time.Durat
 	}
 	return d.ledger.AbsentAgents(now)
 }
+
+// RecordedAgents returns the agents that are not connected here and may still serve SVIDs.
+func (d Distributor) RecordedAgents() []evidence.AbsentAgent {
+	return d.ledger.AbsentAgents(time.Now())
+}

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"iter"
 	"net"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -46,6 +47,8 @@ type Config struct {
 	Scan func() iter.Seq[agents.Agent]
 	// Absent returns the agents that may be missing a revocation. Optional.
 	Absent func() []evidence.AbsentAgent
+	// Recorded returns the absent agents also while they can miss nothing. Optional.
+	Recorded func() []evidence.AbsentAgent
 }
 
 // Service implements fleetv1.FleetServer. It is safe for concurrent use.
@@ -55,6 +58,8 @@ type Service struct {
 	clusters   map[string]Cluster
 	handshakes handshakeTable
 	lastSize   atomic.Int64 // the number of agents in the last summary, to allocate the next at once
+	hadAgents  bool         // before the start, with SVIDs that were still valid then
+	reached    atomic.Bool  // an agent has connected since the start
 
 	mu        sync.Mutex           // guards the rest, which is indexed by an agent's key
 	nodes     map[string]*expected // nodes with pods
@@ -79,6 +84,11 @@ func New(c Config) *Service {
 		if cluster, ok := one.Cluster.(Cluster); ok {
 			s.clusters[name] = cluster
 		}
+	}
+	if c.Recorded != nil {
+		s.hadAgents = slices.ContainsFunc(c.Recorded(), func(a evidence.AbsentAgent) bool {
+			return a != evidence.AbsentAgent{}
+		})
 	}
 	return s
 }
@@ -113,6 +123,7 @@ func (s *Service) SurveyAgents(
 		connected, out.Absent = s.config.Agents(), s.absent()
 	}
 	out.UnsyncedClusters = s.sample(connected)
+	out.Unreached = s.unreached()
 	s.mu.Lock()
 	for _, a := range connected {
 		key, name := s.identify(a)
@@ -138,6 +149,12 @@ func (s *Service) SurveyAgents(
 	s.mu.Unlock()
 	s.checkRenewals(ctx, connected, out.Agents)
 	return out, nil
+}
+
+// unreached reports whether the replica may be cut off from all its agents. It expects only the sidecars that it has
+// seen since its start, so nothing else would show that.
+func (s *Service) unreached() bool {
+	return !s.reached.Load() && (s.hadAgents || s.config.Recorded != nil && len(s.config.Recorded()) > 0)
 }
 
 // absent returns the absent agents that another replica's survey could identify.
@@ -167,6 +184,9 @@ func (s *Service) absent() (all []*fleetv1.SurveyedAgent) {
 
 // sample updates the tables, and returns the clusters whose nodes are unknown.
 func (s *Service) sample(connected []agents.Agent) (unsynced []string) {
+	if len(connected) > 0 {
+		s.reached.Store(true)
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now, nodes, rejecting := time.Now(), map[string]*expected{}, map[string]time.Time{}

@@ -187,12 +187,19 @@ func (s *sim) lacksSVID(w *workload) error {
 		return world.ErrNoSVID
 	case errors.Is(v.Accepts(v.Chain), world.ErrRevoked):
 		return world.ErrRevoked
-	case v.Accepts(v.Chain) != nil && v.LeafSince.Before(w.admitted) && time.Since(w.admitted) < admissionLag:
+	case w.awaitsSVID(v):
 		return world.ErrNoSVID
 	case !world.Valid(v.Leaf()):
 		return world.ErrExpired
 	}
 	return nil
+}
+
+// awaitsSVID reports whether a workload that was just admitted has only an SVID from before, which either no longer
+// verifies or stems from an earlier process of its agent. An agent without an SVID cannot send it new roots.
+func (w *workload) awaitsSVID(v *world.X509View) bool {
+	return v.LeafSince.Before(w.admitted) && time.Since(w.admitted) < admissionLag &&
+		(v.Received.Before(w.agentStarted) || v.Accepts(v.Chain) != nil)
 }
 
 func (s *sim) between(verifier, prover *workload) (all []violation) {

@@ -95,7 +95,7 @@ func (s *sim) isRegistered(w *workload, want bool) effect {
 func (s *sim) register(w *workload) bool {
 	r := s.change(w.site, s.isRegistered(w, true),
 		"registration", "create", "--machine", w.Agent.Name, "--id", w.Path, "--selector", uidSelector(w.UID))
-	if w.registration == "" && r.stored() {
+	if w.registration == "" { // a refusal may mean that an earlier deletion has failed
 		w.registration, _ = s.registrationID(w)
 		w.admitted = time.Now()
 	}

@@ -40,9 +40,9 @@ func (s *sim) settle() {
 	began := time.Now()
 	for pause := 10 * time.Second; ; pause = min(pause*3/2, 2*time.Minute) {
 		s.wait(pause)
-		left := s.undo()
-		if len(left) == 0 {
-			left = s.followRemedies()
+		left, progress := s.undo()
+		if !progress { // a step may be refused until a rotation has ended
+			left = append(left, s.followRemedies()...)
 		}
 		if s.failed() || len(left) == 0 {
 			return
@@ -55,8 +55,8 @@ func (s *sim) settle() {
 	}
 }
 
-// undo lifts what the operator has blocked on purpose, and returns what it found.
-func (s *sim) undo() (left []string) {
+// undo lifts what the operator has blocked on purpose, and returns what it found, and whether any step succeeded.
+func (s *sim) undo() (left []string, progress bool) {
 	var steps []Step
 	for _, c := range s.family() {
 		if c.parent != nil {
@@ -87,10 +87,10 @@ func (s *sim) undo() (left []string) {
 		}
 	}
 	for _, step := range steps {
-		s.take(step)
+		progress = s.take(step) || progress
 		left = append(left, step[0]+": "+step.String())
 	}
-	return left
+	return left, progress
 }
 
 // followRemedies does what rotations and findings ask for, and returns what is still wrong.

@@ -139,19 +139,21 @@ func serve(ctx context.Context, r *world.Replica, listening func()) error {
 	return s.Run(ctx, nil)
 }
 
-// take takes one step, unless a check has failed.
-func (s *sim) take(step Step) {
+// take takes one step, unless a check has failed. It reports whether the step was carried out.
+func (s *sim) take(step Step) bool {
 	if s.failed() {
-		return
+		return false
 	}
 	s.say("%s", step)
 	s.turn++
 	op := operationNamed(step[0])
-	if op.do(s, step[1:]) && op.kind != "" {
+	done := op.do(s, step[1:])
+	if done && op.kind != "" {
 		s.result.Operations++
 		s.overlaps.add(s, op.kind)
 	}
 	s.maintain()
+	return done
 }
 
 func (s *sim) say(format string, args ...any) {

@@ -149,7 +149,9 @@ func (s *sim) start(c *site, h *world.Host) {
 			}
 		}
 	} else {
-		s.await(s.workloadOn(h.Name).Agent.Start)
+		w := s.workloadOn(h.Name)
+		w.agentStarted = time.Now()
+		s.await(w.Agent.Start)
 	}
 	s.impair(c, h, restartLag)
 }

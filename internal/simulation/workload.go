@@ -29,6 +29,7 @@ type workload struct {
 	registration string // the ID of its registration on such a machine
 	bars         map[*site]*bar
 	admitted     time.Time // since when it may get SVIDs
+	agentStarted time.Time
 }
 
 // bar is a revocation of a workload's identity, or the eviction of its machine.

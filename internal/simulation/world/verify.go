@@ -37,6 +37,7 @@ type X509View struct {
 	CRLs  []*x509.RevocationList
 
 	LeafSince time.Time // when the workload first got this certificate
+	Received  time.Time // when it got this response
 }
 
 func parseX509(r *workload.X509SVIDResponse) (v *X509View, err error) {

@@ -125,7 +125,7 @@ func (w *Workload) parseX509(r *workload.X509SVIDResponse) (*X509View, error) {
 	if err != nil {
 		return nil, err
 	}
-	v.LeafSince = time.Now()
+	v.LeafSince, v.Received = time.Now(), time.Now()
 	if last := w.X509(); last != nil && last.Leaf().Equal(v.Leaf()) {
 		v.LeafSince = last.LeafSince
 	}

@@ -176,8 +176,8 @@ func (m *Manager) refill(now time.Time) {
 type issuerSet struct {
 	rotated time.Time // when the last root rotation finished; zero if none is known
 	ids     []string  // of the document's issuers; empty if rotated is zero
-	// retiring is when a running root rotation removed the old root from the bundle; zero if none has.
-	retiring time.Time
+	// retiring is the running rotation that has removed its old root from the bundle; nil if none has.
+	retiring *document.Rotation
 }
 
 func issuersOf(state *document.DomainState) (s issuerSet) {
@@ -185,7 +185,7 @@ func issuersOf(state *document.DomainState) (s issuerSet) {
 		return s
 	}
 	if r := state.Rotation; r != nil && r.Kind == document.KindRoot && r.Phase == document.PhaseRetire {
-		s.retiring = r.Since
+		s.retiring = r
 	}
 	i := slices.IndexFunc(state.Past, func(p document.PastRotation) bool {
 		return p.Kind == document.KindRoot && p.Phase == document.PhaseRetire
@@ -209,4 +209,12 @@ func (s *issuerSet) equal(o *issuerSet) bool {
 
 func (s *issuerSet) removed(issuer string) bool {
 	return !s.rotated.IsZero() && issuer != "" && !slices.Contains(s.ids, issuer)
+}
+
+// underRetiringRoot reports whether a certificate is known to be under the root that the running rotation has removed.
+// The document no longer has that root's issuers, but the rotation names the last one, and the new root signed nothing
+// before the start. After a rollback, the root that stays is the one that did.
+func (s *issuerSet) underRetiringRoot(issuer string, issued time.Time) bool {
+	r := s.retiring
+	return r != nil && (issuer == r.FromIssuer || !r.Back && issued.Before(r.Started))
 }

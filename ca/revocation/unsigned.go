@@ -23,7 +23,8 @@ func withoutSigner(all []Certificate, signers []authority.CRLSigner, issuers iss
 	for _, c := range all {
 		// Only a revocation by serial matches a certificate under a removed root. Its own replica knows its age.
 		issued := time.Unix(0, c.issued)
-		untrusted := issuers.removed(c.Issuer) && issued.Before(issuers.rotated) || issued.Before(issuers.retiring)
+		untrusted := issuers.removed(c.Issuer) && issued.Before(issuers.rotated) ||
+			issuers.underRetiringRoot(c.Issuer, issued)
 		if !known[c.Issuer] && !untrusted && now.Before(c.NotAfter) {
 			byIssuer[c.Issuer] = byIssuer[c.Issuer].plus(gap{count: 1, until: c.NotAfter})
 		}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/authority"
+	"github.com/chancery-project/chancery/ca/document"
 )
 
 func TestCertificateOfALostIssuerIsOnNoCRL(t *testing.T) {
@@ -44,11 +45,25 @@ func TestCertificateOfALostIssuerIsOnNoCRL(t *testing.T) {
 	if got := w.manager.orphans(signers, cert.NotAfter.Add(time.Second)); len(got) > 0 {
 		t.Errorf("after the certificate's expiry: %q", got)
 	}
-	later := time.Now().Add(time.Second)
-	for when, issuers := range map[string]issuerSet{"in its last phase": {retiring: later}, "ended": {rotated: later}} {
-		w.manager.issuers = issuers
-		if got := w.manager.orphans(signers, time.Now()); len(got) > 0 {
-			t.Errorf("with a root rotation %s: %q", when, got)
+	earlier, later := time.Now().Add(-time.Hour), time.Now().Add(time.Second)
+	retiring := func(r document.Rotation) issuerSet {
+		r.Kind, r.Phase, r.Since = document.KindRoot, document.PhaseRetire, later
+		return issuersOf(&document.DomainState{Rotation: &r})
+	}
+	for _, c := range []struct {
+		rotation string
+		issuers  issuerSet
+		want     int
+	}{
+		{"has ended", issuerSet{rotated: later}, 0},
+		{"retires its issuer", retiring(document.Rotation{Started: earlier, FromIssuer: first}), 0},
+		{"began after it, and retires the root", retiring(document.Rotation{Started: later}), 0},
+		{"began before it, and retires another issuer", retiring(document.Rotation{Started: earlier}), 1},
+		{"has returned to its root", retiring(document.Rotation{Started: later, Back: true}), 1},
+	} {
+		w.manager.issuers = c.issuers
+		if got := w.manager.orphans(signers, time.Now()); len(got) != c.want {
+			t.Errorf("with a root rotation that %s: %q; want %d", c.rotation, got, c.want)
 		}
 	}
 }

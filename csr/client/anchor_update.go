@@ -12,6 +12,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/internal/api/syncwire"
+	"github.com/chancery-project/chancery/internal/pki"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -113,17 +114,15 @@ func restoredSince(b *trust.Bundle, crls, held *trust.CRLs) bool {
 	const epochBits = 32 // the higher bits of a CRL number count restores; a generation has half as many low bits
 	numbers, epoch := map[string]uint64{}, b.Generation()>>(epochBits/2)
 	for _, der := range crls.DER() {
-		if l, err := x509.ParseRevocationList(der); err == nil && l.Number.IsUint64() {
-			numbers[string(l.AuthorityKeyId)] = l.Number.Uint64()
+		if l := pki.ParseCRL(der); pki.CRLNumber(l) > 0 {
+			numbers[string(l.AuthorityKeyId)] = pki.CRLNumber(l)
 		}
 	}
 	return !slices.ContainsFunc(held.DER(), func(der []byte) bool {
-		l, err := x509.ParseRevocationList(der)
-		if err != nil || !l.Number.IsUint64() {
-			return true
-		}
+		l := pki.ParseCRL(der)
+		number := pki.CRLNumber(l)
 		offered, ok := numbers[string(l.AuthorityKeyId)]
-		return ok && offered < l.Number.Uint64() && l.Number.Uint64()>>epochBits >= epoch
+		return number == 0 || ok && offered < number && number>>epochBits >= epoch
 	})
 }
 

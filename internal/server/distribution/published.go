@@ -2,12 +2,12 @@ package distribution
 
 import (
 	"context"
-	"crypto/x509"
 	"slices"
 	"time"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/revocation"
+	"github.com/chancery-project/chancery/internal/pki"
 )
 
 // publishedPoll is how often awaitPublished looks for new CRLs.
@@ -38,9 +38,7 @@ func numberOf(l *revocation.Lists) (number uint64) {
 		all = slices.Concat(l.CRLs, l.PartialCRLs)
 	}
 	for _, der := range all {
-		if crl, err := x509.ParseRevocationList(der); err == nil && crl.Number != nil {
-			number = max(number, crl.Number.Uint64())
-		}
+		number = max(number, pki.CRLNumber(pki.ParseCRL(der)))
 	}
 	return number
 }

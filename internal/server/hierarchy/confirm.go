@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/pki"
 	"github.com/chancery-project/chancery/internal/server/distribution"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/internal/text/human"
@@ -26,15 +27,6 @@ func crlOf(all []document.IssuerCRL, issuer string) (newest *document.IssuerCRL)
 	return newest
 }
 
-// parseCRL returns an empty list for a CRL that does not parse.
-func parseCRL(der []byte) *x509.RevocationList {
-	list, err := x509.ParseRevocationList(der)
-	if err != nil {
-		return new(x509.RevocationList)
-	}
-	return list
-}
-
 // onlyOn returns the entries of a CRL that none of the others has.
 func onlyOn(der []byte, others ...[]byte) []x509.RevocationListEntry {
 	if slices.ContainsFunc(others, func(o []byte) bool { return bytes.Equal(o, der) }) {
@@ -42,11 +34,11 @@ func onlyOn(der []byte, others ...[]byte) []x509.RevocationListEntry {
 	}
 	listed := map[string]bool{}
 	for _, o := range others {
-		for _, e := range parseCRL(o).RevokedCertificateEntries {
+		for _, e := range pki.ParseCRL(o).RevokedCertificateEntries {
 			listed[string(e.SerialNumber.Bytes())] = true
 		}
 	}
-	return slices.DeleteFunc(parseCRL(der).RevokedCertificateEntries, func(e x509.RevocationListEntry) bool {
+	return slices.DeleteFunc(pki.ParseCRL(der).RevokedCertificateEntries, func(e x509.RevocationListEntry) bool {
 		return listed[string(e.SerialNumber.Bytes())]
 	})
 }

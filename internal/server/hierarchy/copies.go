@@ -7,6 +7,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/pki"
 	"github.com/chancery-project/chancery/internal/text/human"
 )
 
@@ -71,14 +72,6 @@ func (p *peer) twins(now time.Time) []*link {
 	return nil
 }
 
-// numberOf returns the number of a CRL, or 0 if it has none that Chancery would sign.
-func numberOf(der []byte) uint64 {
-	if n := parseCRL(der).Number; n != nil && n.IsUint64() {
-		return n.Uint64()
-	}
-	return 0
-}
-
 // checkKeepsEntries says why a CRL would lift a revocation, or "". Entries leave a CRL when their certificates expire,
 // which only the cluster knows. It is believed if it has not been restored since the stored CRL, and has received it.
 func checkKeepsEntries(
@@ -90,7 +83,8 @@ func checkKeepsEntries(
 	}
 	// A lagging replica keeps the leader from confirming what it has received.
 	hasReceived := r.report.Applied >= x.Changed || len(r.report.Lagging) > 0
-	sameCA := !r.twins && crlOf(x.CRLs, c.Issuer) != nil && document.SameEpoch(numberOf(c.CRL), numberOf(have.CRL))
+	sameCA := !r.twins && crlOf(x.CRLs, c.Issuer) != nil &&
+		document.SameEpoch(pki.CRLNumber(pki.ParseCRL(c.CRL)), pki.CRLNumber(pki.ParseCRL(have.CRL)))
 	lifted := len(onlyOn(have.CRL, c.CRL))
 	if lifted == 0 || sameCA && hasReceived {
 		return ""

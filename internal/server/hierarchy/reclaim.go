@@ -2,12 +2,14 @@ package hierarchy
 
 import (
 	"crypto/sha256"
+	"crypto/x509"
 	"encoding/hex"
 	"fmt"
 	"slices"
 	"time"
 
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/pki"
 	"github.com/chancery-project/chancery/internal/server/siblings"
 )
 
@@ -19,15 +21,19 @@ import (
 // would otherwise outbid each other without a pause.
 const reclaimEvery = time.Minute
 
-// ownCRL returns the CRL in a list that has the same issuer as c, or nil.
-func ownCRL(own siblings.Lists, c document.IssuerCRL) []byte {
-	issuer := string(parseCRL(c.CRL).AuthorityKeyId)
-	for _, der := range own.CRLs {
-		if string(parseCRL(der).AuthorityKeyId) == issuer {
-			return der
+// crlFinder returns a function that finds the CRL in a list with the same issuer as another, or nil. It parses the list
+// at most once.
+func crlFinder(own siblings.Lists) func(other *x509.RevocationList) []byte {
+	var byIssuer map[string][]byte
+	return func(other *x509.RevocationList) []byte {
+		if byIssuer == nil {
+			byIssuer = map[string][]byte{}
+			for _, der := range slices.Backward(own.CRLs) { // the first of each issuer counts
+				byIssuer[string(pki.ParseCRL(der).AuthorityKeyId)] = der
+			}
 		}
+		return byIssuer[string(other.AuthorityKeyId)]
 	}
-	return nil
 }
 
 // adoptEntries revokes by serial what only the parent's copies of this CA's CRLs list. before has the copies that were
@@ -35,7 +41,7 @@ func ownCRL(own siblings.Lists, c document.IssuerCRL) []byte {
 func adoptEntries(
 	d *document.Document, s *document.DomainState, before []document.IssuerCRL, own siblings.Lists,
 ) (events []string) {
-	revoked := map[string]bool{}
+	revoked, ownCRL := map[string]bool{}, crlFinder(own)
 	for _, r := range s.Revocations {
 		revoked[r.Serial] = true
 	}
@@ -44,7 +50,7 @@ func adoptEntries(
 			continue
 		}
 		// This CA has listed the entries of the previous copy, unless it was restored since. It drops them on expiry.
-		known := [][]byte{ownCRL(own, c)}
+		known := [][]byte{ownCRL(pki.ParseCRL(c.CRL))}
 		if was := crlOf(before, c.Issuer); was != nil && !restoredSince(s, was) {
 			known = append(known, was.CRL)
 		}
@@ -72,23 +78,25 @@ func adoptEntries(
 
 // restoredSince reports whether this CA was restored after it signed a CRL.
 func restoredSince(s *document.DomainState, c *document.IssuerCRL) bool {
-	number, last := numberOf(c.CRL), s.LastCRL().Number
+	number, last := pki.CRLNumber(pki.ParseCRL(c.CRL)), s.LastCRL().Number
 	return number < last && !document.SameEpoch(number, last)
 }
 
 // raiseNumber makes this CA's next CRLs supersede those that another has signed with its keys. Unless mayOutbid is
 // set, it does so only if those lack an entry.
 func raiseNumber(s *document.DomainState, own siblings.Lists, mayOutbid bool) (events []string) {
+	ownCRL := crlFinder(own)
 	for _, c := range s.Parent.CRLs {
 		if s.Get(document.KindIssuer, c.Issuer) == nil {
 			continue
 		}
-		theirs, last := numberOf(c.CRL), s.LastCRL()
+		crl := pki.ParseCRL(c.CRL)
+		theirs, last := pki.CRLNumber(crl), s.LastCRL()
 		if theirs < last.Number || theirs > maxCRLNumber {
 			continue
 		}
-		mine := ownCRL(own, c)
-		current := last.Content != "" && numberOf(mine) == last.Number
+		mine := ownCRL(crl)
+		current := last.Content != "" && pki.CRLNumber(pki.ParseCRL(mine)) == last.Number
 		lacksEntry := current && len(onlyOn(mine, c.CRL)) > 0
 		if lacksEntry || mayOutbid && theirs > last.Number {
 			s.CRL, s.CRLNumber = nil, theirs

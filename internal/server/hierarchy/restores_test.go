@@ -121,7 +121,8 @@ func TestAClusterTakesOverTheParentsCopyOfItsCRL(t *testing.T) {
 		s.Parent, s.CRL = &document.Parent{CRLs: c.theirs}, &document.CRL{Number: uint64(c.number), Content: "any"}
 		adoptEntries(d, s, c.before, own)
 		raised := len(raiseNumber(s, own, c.mayOutbid)) > 0
-		if len(s.Revocations) != c.adopted || raised != c.raises || raised && s.CRLNumber != numberOf(c.theirs[0].CRL) {
+		if len(s.Revocations) != c.adopted || raised != c.raises ||
+			raised && s.CRLNumber != pki.CRLNumber(pki.ParseCRL(c.theirs[0].CRL)) {
 			t.Errorf("%s: %d entries are adopted, and the number is %d", name, len(s.Revocations), s.LastCRL().Number)
 		}
 	}

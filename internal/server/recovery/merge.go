@@ -1,15 +1,14 @@
 package recovery
 
 import (
-	"crypto/x509"
 	"fmt"
 	"maps"
-	"math/big"
 	"slices"
 	"time"
 
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/machine/rows"
+	"github.com/chancery-project/chancery/internal/pki"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -127,12 +126,6 @@ func taintKey(a document.Authority) string { return string(a.Kind) + a.ID }
 // keepLastCRLs gives d's plugged-in issuers the later CRLs that other has stored. If an issuer's files were replaced
 // since the backup, its key is gone, and the backup's CRL would lift every later revocation.
 func keepLastCRLs(d, other *document.Document) {
-	numberOf := func(der []byte) *big.Int {
-		if crl, err := x509.ParseRevocationList(der); err == nil && crl.Number != nil {
-			return crl.Number
-		}
-		return big.NewInt(-1)
-	}
 	for name, state := range d.Domains {
 		if other.Domains[name] == nil {
 			continue
@@ -140,7 +133,7 @@ func keepLastCRLs(d, other *document.Document) {
 		for i := range state.Authorities {
 			own := &state.Authorities[i]
 			theirs := other.Domains[name].Get(own.Kind, own.ID)
-			if theirs != nil && numberOf(theirs.CRL).Cmp(numberOf(own.CRL)) > 0 {
+			if theirs != nil && pki.CRLNumber(pki.ParseCRL(theirs.CRL)) > pki.CRLNumber(pki.ParseCRL(own.CRL)) {
 				own.CRL = theirs.CRL
 			}
 		}

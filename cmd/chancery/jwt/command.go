@@ -155,11 +155,7 @@ func (o *options) taint(cmd *cobra.Command, args []string) error {
 // confirmTaint makes list count the agents of every replica. A repeated taint changes nothing, and waits for the agents
 // of the replica that gets it.
 func (o *options) confirmTaint(ctx context.Context, key string, list *jwtv1.JWTKeyList) adminclient.Silence {
-	var replicas *adminclient.Replicas
-	address, err := o.server.Path(ctx)
-	if err == nil {
-		replicas, err = adminclient.DialReplicas(ctx, address)
-	}
+	replicas, err := adminclient.FindReplicas(ctx, o.server.Path)
 	if err != nil {
 		return adminclient.Silence{Failed: []string{"other replicas: " + err.Error()}}
 	}

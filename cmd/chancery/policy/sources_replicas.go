@@ -15,11 +15,7 @@ import (
 func (w *World) askReplicas(
 	ctx context.Context, server *admin.Flags, cluster string,
 ) (*chanceryv1.ExportPoliciesResponse, error) {
-	address, err := server.Path(ctx)
-	if err != nil {
-		return nil, err
-	}
-	replicas, err := adminclient.DialReplicas(ctx, address)
+	replicas, err := adminclient.FindReplicas(ctx, server.Path)
 	if err != nil {
 		return nil, err
 	}

@@ -22,11 +22,7 @@ type (
 )
 
 func askStatus(ctx context.Context, server *admin.Flags, q *chanceryv1.ListPoliciesRequest) (*listJSON, error) {
-	address, err := server.Path(ctx)
-	if err != nil {
-		return nil, err
-	}
-	replicas, err := adminclient.DialReplicas(ctx, address)
+	replicas, err := adminclient.FindReplicas(ctx, server.Path)
 	if err != nil {
 		return nil, err
 	}

@@ -17,11 +17,7 @@ const restartsTimeout = 10 * time.Second
 // what known already says.
 func restarts(ctx context.Context, server *admin.Flags, known []string) (all []string) {
 	const more = "more pods may need a restart: "
-	var replicas *adminclient.Replicas
-	address, err := server.Path(ctx)
-	if err == nil {
-		replicas, err = adminclient.DialReplicas(ctx, address)
-	}
+	replicas, err := adminclient.FindReplicas(ctx, server.Path)
 	if err != nil {
 		return []string{more + "no replica answered: " + strings.ReplaceAll(err.Error(), "\n", "; ")}
 	}

@@ -125,10 +125,15 @@ func Dial(ctx context.Context, address string) (*Conn, error) {
 // DialAll connects to every server of an address. If some are unreachable, it returns the connections to the others
 // and an error that names those that failed.
 func DialAll(ctx context.Context, address string) ([]*Conn, error) {
+	return dialExcept(ctx, address, func(Target) bool { return false })
+}
+
+func dialExcept(ctx context.Context, address string, skip func(Target) bool) ([]*Conn, error) {
 	targets, err := resolve(ctx, address)
 	if err != nil {
 		return nil, err
 	}
+	targets = slices.DeleteFunc(slices.Clone(targets), skip)
 	conns, failures := make([]*Conn, len(targets)), make([]error, len(targets))
 	var wg sync.WaitGroup
 	for i, t := range targets {

@@ -34,18 +34,47 @@ type Replicas struct {
 	Address string
 	Reached []*Replica // each once, in the address's order of preference
 	Failure error      // why some servers of the address were not reached
+
+	borrowed *Replica // whose connection the caller closes; may be nil
 }
 
 // DialReplicas connects to every server of an address. It fails only if none answers.
 func DialReplicas(ctx context.Context, address string) (*Replicas, error) {
+	all := dialReplicas(ctx, address, nil)
+	if len(all.Reached) == 0 {
+		return nil, all.Failure
+	}
+	return all, nil
+}
+
+// FindReplicas is DialReplicas for an address that may not be known, such as the one that a command's flags select.
+func FindReplicas(ctx context.Context, find func(context.Context) (string, error)) (*Replicas, error) {
+	address, err := find(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return DialReplicas(ctx, address)
+}
+
+// DialPeers is DialReplicas for a caller that is connected to one replica already. Close leaves that connection open.
+func DialPeers(ctx context.Context, address string, first *Replica) *Replicas {
+	return dialReplicas(ctx, address, first)
+}
+
+func dialReplicas(ctx context.Context, address string, first *Replica) *Replicas {
 	dialing, cancel := context.WithTimeout(ctx, describeTimeout)
 	defer cancel()
-	conns, failure := DialAll(dialing, address)
+	conns, failure := dialExcept(dialing, address, func(t Target) bool {
+		return first != nil && t.Name == first.Conn.Name
+	})
 	described, errs := parallel(ctx, conns, describeTimeout, Identify)
-	all := &Replicas{Address: address, Failure: failure}
+	all := &Replicas{Address: address, Failure: failure, borrowed: first}
+	if first != nil {
+		all.Reached = []*Replica{first}
+	}
 	for i, r := range described {
 		switch {
-		case errs[i] != nil && len(conns) == 1:
+		case errs[i] != nil && len(conns) == 1 && first == nil:
 			all.Failure = errors.Join(all.Failure, Explain(address, errs[i]))
 		case errs[i] != nil:
 			all.Failure = errors.Join(all.Failure, naming(Target{Name: conns[i].Name}, Explain(address, errs[i])))
@@ -55,10 +84,7 @@ func DialReplicas(ctx context.Context, address string) (*Replicas, error) {
 		}
 		conns[i].Close()
 	}
-	if len(all.Reached) == 0 {
-		return nil, all.Failure
-	}
-	return all, nil
+	return all
 }
 
 // Identify asks a server which replica it is. One that is too old to say is named after its connection.
@@ -77,7 +103,9 @@ func (r *Replica) same(other *Replica) bool {
 // Close closes the connections.
 func (all *Replicas) Close() {
 	for _, r := range all.Reached {
-		r.Conn.Close()
+		if r != all.borrowed {
+			r.Conn.Close()
+		}
 	}
 }
 

@@ -42,8 +42,8 @@ func Plan(
 		answers = append(answers, answer{Replica: p.Replica, Value: p.Value})
 		sum.Count += p.Value.GetCount()
 		sum.Certificates = append(sum.Certificates, p.Value.GetCertificates()...)
-		sum.Warnings = appendNew(sum.Warnings, p.Value.GetWarnings())
-		sum.MissingLogs = appendNew(sum.MissingLogs, p.Value.GetMissingLogs())
+		sum.Warnings = AppendNew(sum.Warnings, p.Value.GetWarnings())
+		sum.MissingLogs = AppendNew(sum.MissingLogs, p.Value.GetMissingLogs())
 	}
 	sum.Certificates = sum.Certificates[:min(len(sum.Certificates), maxListed)]
 	foundSerial := q.GetPredicate().GetSerial() != "" && sum.Count > 0
@@ -64,7 +64,8 @@ func Plan(
 	return sum, d, nil
 }
 
-func appendNew(all, more []string) []string {
+// AppendNew appends the lines that a list lacks, to join the answers of replicas.
+func AppendNew(all, more []string) []string {
 	for _, line := range more {
 		if !slices.Contains(all, line) {
 			all = append(all, line)

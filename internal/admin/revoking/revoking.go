@@ -156,10 +156,7 @@ func lagging(r report) string {
 
 // askPeers adds the agents of the other replicas.
 func (d *Delivery) askPeers(ctx context.Context, address string, first answer, wait *durationpb.Duration) error {
-	all, err := adminclient.DialReplicas(ctx, address)
-	if err != nil {
-		return err
-	}
+	all := adminclient.DialPeers(ctx, address, first.Replica)
 	defer all.Close()
 	want := first.Value.GetPublished()
 	q := &chanceryv1.ListRevocationsRequest{Wait: wait, CrlNumber: want.GetNumber()}

@@ -10,6 +10,7 @@ import (
 	"sync"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/chancery-project/chancery/ca/authority"
@@ -329,6 +330,44 @@ func TestD9ImportOverAnotherDocument(t *testing.T) {
 	if m, err := replica.ReadMark(s.Place().Mark(), s.Domain(), sealer); err != nil || m.Version != doc.Version {
 		t.Errorf("the mark says %+v, %v", m, err)
 	}
+}
+
+// Nothing orders two restores on new machines in one minute, unless --above names the version of the first.
+func TestD9ImportAboveARestoreOfTheSameMinute(t *testing.T) {
+	s, exported := made(t)
+	key, err := os.ReadFile(s.State.SealingKey)
+	if err != nil {
+		t.Fatal(err)
+	}
+	synctest.Test(t, func(t *testing.T) {
+		time.Sleep(time.Until(time.Now().AddDate(100, 0, 0))) // simulated time begins before the versions' first minute
+		onNewMachine := func(flags ...string) *document.Document {
+			dir := t.TempDir()
+			s := load(t, dir, config)
+			if err := os.WriteFile(s.State.SealingKey, key, 0o600); err != nil {
+				t.Fatal(err)
+			}
+			cmd := Command()
+			cmd.SetOut(t.Output())
+			cmd.SetArgs(append([]string{"import", exported, "--as", "Alice", "--confirm", "cluster.local",
+				"-c", filepath.Join(dir, "server.yaml")}, flags...))
+			if err := cmd.ExecuteContext(t.Context()); err != nil {
+				t.Fatal(err)
+			}
+			return stored(t, s).Document
+		}
+		first := onNewMachine()
+		if second := onNewMachine(); second.Version != first.Version {
+			t.Fatalf("two restores in one minute have the versions %d and %d", first.Version, second.Version)
+		}
+		above := onNewMachine("--above", fmt.Sprint(first.Version))
+		was, is := first.Of(s.Domain()), above.Of(s.Domain())
+		if above.Version <= first.Version || document.SameEpoch(above.Version, first.Version) ||
+			is.Generation <= was.Generation || is.LastCRL().Number <= was.LastCRL().Number {
+			t.Errorf("version %d, generation %d and CRL number %d follow %d, %d and %d", above.Version,
+				is.Generation, is.LastCRL().Number, first.Version, was.Generation, was.LastCRL().Number)
+		}
+	})
 }
 
 // TestExport: an export is a new file of the owner's, and its making is noted.

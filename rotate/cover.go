@@ -4,6 +4,8 @@ import (
 	"crypto/x509"
 	mrand "math/rand/v2"
 	"time"
+
+	"github.com/chancery-project/chancery/internal/notify"
 )
 
 // Timing of the renewal of an SVID that the CRLs do not cover. Until it is replaced, its workload may get no CRLs.
@@ -32,10 +34,7 @@ func (k *Keeper) scheduleCover(leaf *x509.Certificate, covered bool) {
 	case k.cover.leaf != leaf:
 		spread := min(max(coverSpread, coverGrowth*k.cover.spread), maxCoverSpread)
 		k.cover = coverRenewal{leaf, spread, time.Now().Add(coverDelay + mrand.N(spread))}
-		select {
-		case k.uncovered <- struct{}{}:
-		default:
-		}
+		notify.Wake(k.uncovered)
 	}
 }
 

@@ -1,6 +1,6 @@
 // Package host is where servers, agents and commands reach the world outside their process: the network, and the
-// services that their configs name. The simulation in internal/simulation/world replaces both, to run whole programs in one process.
-// Without it, every function here does what package net does.
+// services that their configs name. The simulation in internal/simulation/world replaces both, to run whole programs
+// in one process. Without it, every function here does what package net does.
 package host
 
 import (
@@ -19,8 +19,8 @@ type Simulated interface {
 
 var current = func() Simulated { return nil }
 
-// Simulate sets the function that returns the calling goroutine's host, or nil for the real one. Only internal/simulation/world calls
-// it, during initialization.
+// Simulate sets the function that returns the calling goroutine's host, or nil for the real one. Only
+// internal/simulation/world calls it, during initialization.
 func Simulate(of func() Simulated) { current = of }
 
 // Dial is like net.Dialer.DialContext.

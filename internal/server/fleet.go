@@ -18,7 +18,7 @@ func (s *core) openFleet(d *distribution.Distributor, clusters map[string]csr.Cl
 		Agents: d.Agents().Agents, Clusters: clusters, Revocations: d.Revoked,
 		Domain: s.authority.Present, DefaultTTL: s.settings.profile.DefaultTTL(),
 		Sampled: d.Agents().AgentsWithoutSVIDs, Scan: d.Agents().Scan,
-		Recorded: d.RecordedAgents,
+		Recorded: func() []evidence.AbsentAgent { return distribution.RecordedAgents(d) },
 		Absent: func() []evidence.AbsentAgent {
 			return distribution.AbsentAgents(d, s.authority.Document().Of(s.settings.domain), s.settings.profile.MaxTTL())
 		},

@@ -145,6 +145,6 @@ func AbsentAgents(d *Distributor, state *document.DomainState, maxTTL time.Durat
 }
 
 // RecordedAgents returns the agents that are not connected here and may still serve SVIDs.
-func (d Distributor) RecordedAgents() []evidence.AbsentAgent {
+func RecordedAgents(d *Distributor) []evidence.AbsentAgent {
 	return d.ledger.AbsentAgents(time.Now())
 }

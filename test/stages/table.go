@@ -63,6 +63,8 @@ var (
 
 	ringClusters = []string{"TestRingClusters"} // three API servers, and six servers for each history
 
+	programTests = []string{"TestPrograms.*"}
+
 	simulationTests = []string{"TestSimulation.*"} // keep every processor busy
 
 	fleet = []string{"TestD19AFleetComesBack"} // needs the processors to itself
@@ -129,7 +131,7 @@ var ciStages = []stage{{
 		{Packages: []string{"..."}, Race: true, Tags: []string{"pkcs11"}, Kind: taggedTests},
 	},
 }, {
-	Name: "e2e", Suite: "ci", Tools: with(e2eTools, "runsc"), Root: true, Binary: true,
+	Name: "e2e", Suite: "ci", Tools: with(e2eTools, "runsc", "haproxy", "redis"), Root: true, Binary: true,
 	covers: "the binary with real Envoy, Kubernetes, PostgreSQL and OpenBao",
 	Steps:  []step{{Packages: e2e, Except: with(rings, "TestMainJob", "TestRingSoak"), Flags: manyTests}},
 }, {
@@ -226,6 +228,11 @@ var fullStages = []stage{{
 	covers: "rotations between plugged-in files, generated roots and OpenBao, under traffic",
 	Steps:  []step{{Packages: e2e, Only: sourceRings, Long: true, Flags: fewTests}},
 }, {
+	Name: "programs", Suite: "full", Binary: true,
+	Tools:  []string{"envoy", "envoy-oldest", "nginx", "haproxy", "etcd", "postgresql", "redis", "nodejs", "jdk", "mariadb"},
+	covers: "probes, the pause and undo with real servers and databases, each set up correctly and with a usual mistake",
+	Steps:  []step{{Packages: e2e, Only: programTests, Long: true, Flags: []string{"-parallel=2"}}},
+}, {
 	Name: "downstream", Suite: "full", Tools: commonTools, Binary: true,
 	covers: "a parent CA and two clusters through rotations, stolen keys, a revocation and a partition, under traffic",
 	Steps:  []step{{Packages: e2e, Only: ringClusters, Long: true, Flags: []string{"-parallel=2"}}},
@@ -265,7 +272,7 @@ var fullStages = []stage{{
 	covers: "the long forms of all other tests, such as proxies, size limits and a fleet's return",
 	Steps: []step{
 		{Packages: slices.Concat(ordinary, except(core), except(server), except(isolation), e2e), Kind: longTests, Long: true,
-			Except: slices.Concat(fleet, rings, ringClusters, sourceRings), Flags: manyPackages},
+			Except: slices.Concat(fleet, rings, ringClusters, sourceRings, programTests), Flags: manyPackages},
 		{Packages: []string{"internal/agent"}, Only: fleet, Long: true},
 	},
 }, {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/x509"
+	"encoding/hex"
 	"errors"
 	"log/slog"
 	"net/netip"
@@ -82,7 +83,12 @@ func (r *Rules) workload(source sds.Source) *ads.Workload {
 		},
 		Trust: func() (*ads.Trust, <-chan struct{}) {
 			view, changed := source()
-			return trustOf(view.Bundles), changed
+			t := trustOf(view.Bundles)
+			if t != nil && len(view.Identities) > 0 {
+				chain := view.Identities[0].Chain
+				t.OwnRoot = hex.EncodeToString(chain[len(chain)-1].AuthorityKeyId)
+			}
+			return t, changed
 		},
 	}
 }

@@ -272,6 +272,7 @@ func (p *programs) ofProxies(workloads []workload) (all []*chanceryv1.ReportedPr
 		if id, _ := w.Current(); id != nil {
 			if p.chains[w.Keeper] = id.Chain; before[w.Keeper] != nil && !bytes.Equal(above(before[w.Keeper]), above(id.Chain)) {
 				p.moved, p.movedFrom = time.Now(), before[w.Keeper][0].AuthorityKeyId
+				p.handshakes.Moved(w.podUID)
 			}
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/structpb"
 
+	"github.com/chancery-project/chancery/internal/proxytls"
 	"github.com/chancery-project/chancery/internal/wasm/closer"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/envoy"
@@ -43,6 +44,7 @@ const (
 	commonTLS, commonStart, commonMetadata         = 4, 5, 17
 	commonFilterState, commonDuration              = 21, 23
 	commonUpstream, commonCluster                  = 13, 15
+	commonTags, commonUpstreamReceived             = 22, 32
 	commonUpstreamFailure, commonDownstreamFailure = 18, 28
 
 	addressSocket, socketIP, socketPort = 1, 2, 3
@@ -69,7 +71,8 @@ type report struct {
 
 	// These are for reports of handshakes.
 	upstream                           netip.AddrPort
-	cluster                            string
+	cluster, server                    string
+	answered                           bool // the server has sent data
 	upstreamFailure, downstreamFailure string
 
 	request *policy.Request // nil for a TCP connection
@@ -147,6 +150,10 @@ func (e *report) readCommon(r *wireReader, common field) {
 			e.upstream = readAddress(r, f)
 		case commonCluster:
 			e.cluster = r.text(f, maxNameBytes)
+		case commonTags:
+			r.lookUp(f, proxytls.ServerTag, func(f field) { e.server = r.text(f, maxNameBytes) })
+		case commonUpstreamReceived:
+			e.answered = f.value > 0
 		case commonUpstreamFailure:
 			e.upstreamFailure = r.text(f, maxNameBytes)
 		case commonDownstreamFailure:

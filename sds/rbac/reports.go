@@ -1,6 +1,7 @@
 package rbac
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -78,14 +79,14 @@ type reviewer struct {
 	logger   *slog.Logger
 	in       scope
 
-	direction string                   // "inbound" or "outbound" if the log reports handshakes, and otherwise empty
-	handshake func(proxytls.Handshake) // may be nil
+	handshakeLog string                   // the log's name if it reports handshakes
+	handshake    func(proxytls.Handshake) // may be nil
 }
 
 // setLog takes the log's name, which only the first message has.
 func (v *reviewer) setLog(name string) error {
-	if direction, is := strings.CutPrefix(name, proxytls.LogName+"/"); is && direction != "" {
-		v.direction = direction
+	if name == proxytls.Inbound || name == proxytls.Outbound {
+		v.handshakeLog = name
 		return nil
 	}
 	var filter string
@@ -97,9 +98,9 @@ func (v *reviewer) setLog(name string) error {
 }
 
 func (v *reviewer) review(ctx context.Context, e *report, backlog bool) error {
-	if v.direction != "" {
+	if v.handshakeLog != "" {
 		if v.handshake != nil {
-			v.handshake(e.handshake(v.direction == "inbound"))
+			v.handshake(v.handshakeOf(e))
 		}
 		return nil
 	}
@@ -197,17 +198,20 @@ func (e *report) began(now time.Time) time.Time {
 	return now.Add(-e.age - delay)
 }
 
-// handshake returns what the report of a finished connection or request shows of its handshake.
-func (e *report) handshake(inbound bool) proxytls.Handshake {
-	h := proxytls.Handshake{Inbound: inbound, Began: time.Now().Add(-e.age)}
-	if inbound {
+// handshakeOf returns what the report of a connection or request shows of its handshake.
+func (v *reviewer) handshakeOf(e *report) proxytls.Handshake {
+	h := proxytls.Handshake{Inbound: v.handshakeLog == proxytls.Inbound, Began: e.began(time.Now()), Lasted: e.age}
+	if p, _ := v.workload.current(); p != nil && p.effective != nil {
+		h.Proxy = p.effective.Set().Workload.String()
+	}
+	if h.Inbound {
 		h.Peer, h.Failure = netip.AddrPortFrom(e.source.Addr(), 0), e.downstreamFailure
 		if id := e.peer.first(); !id.IsZero() {
-			h.PeerID, h.LocalID = id.String(), e.local.first().String()
+			h.Name = id.String()
 		}
 		return h
 	}
-	h.Peer, h.Failure, h.PeerID = e.upstream, e.upstreamFailure, e.cluster
+	h.Peer, h.Name, h.Failure, h.Unanswered = e.upstream, cmp.Or(e.server, e.cluster), e.upstreamFailure, !e.answered
 	return h
 }
 

@@ -121,7 +121,8 @@ func (o *own) inboundLogs(chain string, more ...map[string]string) []*accesslogv
 		accessLog(exceptTypes(whileOpen...), append(more, o.logFields(chain), inboundFields)...),
 	}
 	if chain == plainTCPChain || chain == plainHTTPChain {
-		filter := anyFilter(onlyTypes(connected), allFilters(onlyTypes(tcpPeriodic, httpPeriodic), sample(logOpenPercent)))
+		filter := anyFilter(onlyTypes(connected),
+			allFilters(onlyTypes(tcpPeriodic, httpPeriodic), sample("chancery.log_open", logOpenPercent)))
 		logs = append(logs, accessLog(filter, o.logFields(chain), openFields))
 	}
 	return logs

@@ -22,6 +22,7 @@ import (
 	"github.com/chancery-project/chancery/internal/mesh"
 	"github.com/chancery-project/chancery/internal/mesh/ads"
 	"github.com/chancery-project/chancery/internal/pki/pkitest"
+	"github.com/chancery-project/chancery/internal/proxytls"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/sds"
 	"github.com/chancery-project/chancery/sds/rbac"
@@ -61,6 +62,7 @@ type agent struct {
 	account, dir string
 	identity     *trust.Identity
 	policies     *rbac.Workload
+	handshakes   proxytls.Log
 	metrics      *prometheus.Registry
 	stop         func()
 	keepUnused   time.Duration // for the next start
@@ -85,9 +87,11 @@ func (a *agent) start(table *mesh.Table) {
 	a.metrics = prometheus.NewRegistry()
 	logger := slog.New(slog.NewTextHandler(a.t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn}))
 	filters := pkitest.Must(rbac.New(rbac.Config{
-		Attest: func(context.Context, sds.Peer) (*rbac.Workload, error) { return a.policies, nil },
+		Attest:    func(context.Context, sds.Peer) (*rbac.Workload, error) { return a.policies, nil },
+		Handshake: func(_ sds.Peer, h proxytls.Handshake) { a.handshakes.Record("", h) },
 	}))
 	trusted := &ads.Trust{Local: []string{"td"}, MLDSARoot: a.identity.Leaf().PublicKeyAlgorithm == x509.MLDSA}
+	trusted.OwnRoot = "root"
 	a.Server = ads.New(ads.Config{
 		Cluster: "east", KeepUnused: a.keepUnused, Topics: a.topics, Beside: []ads.Service{filters},
 		Table: func() *mesh.Table { return table }, Logger: logger, Metrics: a.metrics,

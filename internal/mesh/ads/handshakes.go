@@ -4,35 +4,127 @@ import (
 	"sync"
 
 	accesslogv3 "github.com/envoyproxy/go-control-plane/envoy/config/accesslog/v3"
+	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
+	datav3 "github.com/envoyproxy/go-control-plane/envoy/data/accesslog/v3"
 	grpclogv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/access_loggers/grpc/v3"
+	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
+	tcpproxyv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/tcp_proxy/v3"
+	metadatav3 "github.com/envoyproxy/go-control-plane/envoy/type/metadata/v3"
+	tracingv3 "github.com/envoyproxy/go-control-plane/envoy/type/tracing/v3"
+	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/structpb"
 
 	"github.com/chancery-project/chancery/internal/proxytls"
 )
 
 // A proxy reports its mutual TLS handshakes to the agent, which pauses a rotation when a peer that worked begins to
-// fail; see package proxytls. Only new connections are reported, so a request on a kept one costs only the filter.
+// fail; see package proxytls. Envoy has no log of upstream connections, so their requests stand for them.
 
+// Conditions on an outbound request or connection, in CEL.
 const (
-	// newUpstream holds for a request or connection that has waited for a handshake with an authenticated server.
-	newUpstream = `has(upstream.uri_san_peer_certificate) && ` +
-		`(!has(upstream.cx_pool_ready_duration) || upstream.cx_pool_ready_duration > duration("300us"))`
+	toMeshPeer     = `has(upstream.uri_san_peer_certificate)`
 	upstreamFailed = `has(upstream.transport_failure_reason) && upstream.transport_failure_reason != ""`
+	answered       = `has(response.code_details) && response.code_details == "via_upstream"`
+	// waited holds for a request that has waited for a handshake. It gets an idle connection within microseconds.
+	waited = `upstream.cx_pool_ready_duration > duration("300us")`
 )
 
-var outboundHandshakes = sync.OnceValue(func() *accesslogv3.AccessLog {
-	return handshakeLog("outbound", satisfies("("+upstreamFailed+") || ("+newUpstream+")"))
-})
+const (
+	// keptPercent is the share of all requests that are reported, so that a restarted agent learns of the servers that
+	// a proxy is still connected to.
+	keptPercent = 1
+	// openReports is how many times reportEvery passes between the reports of an open outbound TCP connection.
+	openReports = 2
+)
 
-// inboundHandshakes is for a listener, which logs each connection when it closes.
-var inboundHandshakes = sync.OnceValue(func() *accesslogv3.AccessLog {
-	return handshakeLog("inbound", satisfies(onMTLSChain+" && (connection.mtls || "+certificateRejected+")"))
-})
+var (
+	// A listener logs each connection when it closes.
+	inboundHandshakes = sync.OnceValue(func() *accesslogv3.AccessLog {
+		return handshakeLog(proxytls.Inbound, satisfies(onMTLSChain+" && (connection.mtls || "+certificateRejected+")"))
+	})
+	connectionHandshakes = sync.OnceValue(func() *accesslogv3.AccessLog {
+		return handshakeLog(proxytls.Outbound, allFilters(
+			onlyTypes(datav3.AccessLogType_TcpConnectionEnd, tcpPeriodic), satisfies(toMeshPeer+" || "+upstreamFailed)))
+	})
+	requestHandshakes = sync.OnceValue(func() *accesslogv3.AccessLog {
+		return handshakeLog(proxytls.Outbound, anyFilter(
+			allFilters(flagged("UF", "UC", "URX"), satisfies(toMeshPeer+" || "+upstreamFailed)),
+			allFilters(anyFilter(sample("chancery.report_kept", keptPercent), satisfies(waited)),
+				satisfies(toMeshPeer+" && "+answered))))
+	})
+)
 
-// handshakeLog reports in the form of TCP entries, also for HTTP, because they have no request headers.
-func handshakeLog(direction string, filter *logFilter) *accesslogv3.AccessLog {
+// handshakeLog reports in the form of TCP entries, also for HTTP, because they have no request headers. It keeps Envoy's
+// small buffer: a lost report only delays a pause.
+func handshakeLog(name string, filter *logFilter) *accesslogv3.AccessLog {
 	config := reportConfig("")
-	config.LogName, config.FilterStateObjectsToLog, config.BufferSizeBytes = proxytls.LogName+"/"+direction, nil, nil
+	config.LogName, config.FilterStateObjectsToLog, config.BufferSizeBytes = name, nil, nil
+	if name == proxytls.Outbound {
+		config.CustomTags = []*tracingv3.CustomTag{serverTag()}
+	}
 	log := reportLog(&grpclogv3.TcpGrpcAccessLogConfig{CommonConfig: config})
 	log.Name, log.Filter = "handshakes", filter
 	return log
+}
+
+// clusterMetadata is the namespace of what markCluster sets.
+const clusterMetadata = "chancery"
+
+// markCluster gives a cluster with mesh mTLS the name for its reports, and makes it depend on the root of the proxy's
+// certificate. Envoy drains the idle connections of a cluster that changes. Otherwise they would hide a server that
+// rejects the new root until the rotation is over.
+func markCluster(c *clusterv3.Cluster, server string, t Trust) {
+	c.Metadata = &corev3.Metadata{FilterMetadata: map[string]*structpb.Struct{clusterMetadata: {
+		Fields: map[string]*structpb.Value{
+			proxytls.ServerTag: structpb.NewStringValue(server), "root": structpb.NewStringValue(t.OwnRoot),
+		},
+	}}}
+}
+
+func serverTag() *tracingv3.CustomTag {
+	return &tracingv3.CustomTag{Tag: proxytls.ServerTag, Type: &tracingv3.CustomTag_Metadata_{
+		Metadata: &tracingv3.CustomTag_Metadata{
+			Kind: &metadatav3.MetadataKind{Kind: &metadatav3.MetadataKind_Cluster_{
+				Cluster: new(metadatav3.MetadataKind_Cluster),
+			}},
+			MetadataKey: &metadatav3.MetadataKey{Key: clusterMetadata, Path: []*metadatav3.MetadataKey_PathSegment{
+				{Segment: &metadatav3.MetadataKey_PathSegment_Key{Key: proxytls.ServerTag}},
+			}},
+		},
+	}}
+}
+
+// addHandshakeLogs adds the reports to a proxy's own listeners.
+func (o *own) addHandshakeLogs(r *resources) {
+	if o.unreported {
+		return
+	}
+	for i, encoded := range r.listeners {
+		l := new(listenerv3.Listener)
+		if encoded.Resource.UnmarshalTo(l) != nil {
+			continue // Envoy rejects it
+		}
+		switch l.TrafficDirection {
+		case corev3.TrafficDirection_INBOUND:
+			l.AccessLog = append(l.AccessLog, inboundHandshakes())
+		case corev3.TrafficDirection_OUTBOUND:
+			editProxies(l, reportOutboundConnections, func(m *hcmv3.HttpConnectionManager) {
+				m.AccessLog = append(m.AccessLog, requestHandshakes())
+			})
+		}
+		r.listeners[i] = newResource(encoded.Name, l)
+	}
+}
+
+// reportOutboundConnections also has them reported while they are open, because those of a pool may never close.
+func reportOutboundConnections(p *tcpproxyv3.TcpProxy) {
+	if p.AccessLogOptions == nil {
+		p.AccessLog = onlyIf(p.AccessLog, onlyTypes(datav3.AccessLogType_TcpConnectionEnd))
+		p.AccessLogOptions = &tcpproxyv3.TcpProxy_TcpAccessLogOptions{
+			AccessLogFlushInterval: durationpb.New(openReports * reportEvery),
+		}
+	}
+	p.AccessLog = append(p.AccessLog, connectionHandshakes())
 }

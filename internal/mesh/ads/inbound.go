@@ -177,7 +177,7 @@ func (o *own) explicitInbound(in Inbound, cluster string) *listenerv3.Listener {
 func (o *own) inboundListener(address netip.AddrPort, cluster, scope string, plaintext bool) *listenerv3.Listener {
 	l := &listenerv3.Listener{
 		Name: "inbound|" + address.String(), Address: addressOf(address),
-		TrafficDirection: corev3.TrafficDirection_INBOUND, AccessLog: append(o.refusalLogs(), inboundHandshakes()),
+		TrafficDirection: corev3.TrafficDirection_INBOUND, AccessLog: o.refusalLogs(),
 	}
 	detect(l, tlsInspector(), httpInspector())
 	roots := o.proxy.clientRoots()

@@ -42,12 +42,19 @@ func anyFilter(filters ...*logFilter) *logFilter {
 }
 
 // sample selects each entry independently of the others of its connection.
-func sample(percent uint32) *logFilter {
+func sample(key string, percent uint32) *logFilter {
 	return &logFilter{FilterSpecifier: &accesslogv3.AccessLogFilter_RuntimeFilter{
 		RuntimeFilter: &accesslogv3.RuntimeFilter{
-			RuntimeKey: "chancery.log_open", PercentSampled: &typev3.FractionalPercent{Numerator: percent},
+			RuntimeKey: key, PercentSampled: &typev3.FractionalPercent{Numerator: percent},
 			UseIndependentRandomness: true,
 		},
+	}}
+}
+
+// flagged selects the entries that have one of Envoy's response flags.
+func flagged(flags ...string) *logFilter {
+	return &logFilter{FilterSpecifier: &accesslogv3.AccessLogFilter_ResponseFlagFilter{
+		ResponseFlagFilter: &accesslogv3.ResponseFlagFilter{Flags: flags},
 	}}
 }
 

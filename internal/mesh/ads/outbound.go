@@ -152,7 +152,7 @@ func outboundListener(address netip.AddrPort, cluster string, p *mesh.Port, s st
 		Name: "outbound|" + address.String(), Address: addressOf(address), StatPrefix: "outbound",
 		TrafficDirection: corev3.TrafficDirection_OUTBOUND,
 	}
-	logs := append(slices.Clip(outboundLogs(s.noLog)), outboundHandshakes())
+	logs := outboundLogs(s.noLog)
 	http := func(filters ...*hcmv3.HttpFilter) *listenerv3.FilterChain {
 		m := httpProxy("outbound", cluster, logs, filters...)
 		if p.RewriteHost {

@@ -46,6 +46,8 @@ type own struct {
 	ready bool
 	// earlierListeners is set if the proxy got its listeners from an agent before 0.4.0; see upgrade.go.
 	earlierListeners bool
+	// unreported is set if it got them from an agent up to 0.4.0, and so reports no handshakes.
+	unreported bool
 
 	// For an on-demand proxy; see ranges and onDemandChain.
 	publicRanges  []netip.Prefix
@@ -152,6 +154,7 @@ func (o *own) resources() *resources {
 	if o.ready && o.proxy.Ready.IsValid() {
 		r.addReachable(o.readiness())
 	}
+	o.addHandshakeLogs(r)
 	o.addCounters(r)
 	o.finishListeners(r)
 	return r

@@ -170,8 +170,8 @@ func (s *stream) handle(r *discoveryv3.DeltaDiscoveryRequest) error {
 		if _, was := sub.initial[readyListener]; was {
 			s.own.ready, s.ownStale = true, true
 		}
-		if sub == &s.listeners && hasEarlierListeners(sub.initial) {
-			s.own.earlierListeners, s.ownStale = true, true
+		if sub == &s.listeners && lacksMark(sub.initial, reportingListener) {
+			s.own.unreported, s.own.earlierListeners, s.ownStale = true, lacksMark(sub.initial, currentListener), true
 		}
 	}
 	sub.requested = true
@@ -355,6 +355,9 @@ func (s *stream) read() (u feed.Update[*entry], changed inputs) {
 	client.Cluster = o.client.Cluster
 	next := &style{trust: *trust, captured: o.proxy.captured() && !o.proxy.onDemand(), noLog: o.proxy.NoAccessLog}
 	next.trust.mldsa, client.WholeMesh = o.mldsa, next.captured
+	if next.captured { // it reports no outbound handshakes, and would get the whole mesh again
+		next.trust.OwnRoot = ""
+	}
 	next.earlier = next.captured && o.earlierListeners
 	if s.style == nil || !s.style.equal(next) || !reflect.DeepEqual(client, o.client) ||
 		o.policies != policies && !reflect.DeepEqual(o.policies.Set().Mesh.Providers, policies.Set().Mesh.Providers) {

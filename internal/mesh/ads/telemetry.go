@@ -111,15 +111,23 @@ type counters struct{ listener, http, tcp []*accesslogv3.AccessLog }
 
 func (c counters) addTo(l *listenerv3.Listener) {
 	l.AccessLog = append(l.AccessLog, c.listener...)
+	editProxies(l, func(p *tcpproxyv3.TcpProxy) { p.AccessLog = append(p.AccessLog, c.tcp...) },
+		func(m *hcmv3.HttpConnectionManager) { m.AccessLog = append(m.AccessLog, c.http...) })
+}
+
+// editProxies changes each TCP proxy and HTTP connection manager of a listener.
+func editProxies(
+	l *listenerv3.Listener, editTCP func(*tcpproxyv3.TcpProxy), editHTTP func(*hcmv3.HttpConnectionManager),
+) {
 	for _, chain := range append(slices.Clone(l.FilterChains), l.DefaultFilterChain) {
 		for i, f := range chain.GetFilters() {
 			tcp, requests := new(tcpproxyv3.TcpProxy), new(hcmv3.HttpConnectionManager)
 			switch {
 			case f.GetTypedConfig().UnmarshalTo(tcp) == nil:
-				tcp.AccessLog = append(tcp.AccessLog, c.tcp...)
+				editTCP(tcp)
 				chain.Filters[i] = networkFilter(f.Name, tcp)
 			case f.GetTypedConfig().UnmarshalTo(requests) == nil:
-				requests.AccessLog = append(requests.AccessLog, c.http...)
+				editHTTP(requests)
 				chain.Filters[i] = networkFilter(f.Name, requests)
 			}
 		}

@@ -34,6 +34,8 @@ type Trust struct {
 	Local, Former, Federated []string
 	// MLDSARoot is set if the CA has an ML-DSA root, under which the workload has or may soon get a large chain.
 	MLDSARoot bool
+	// OwnRoot identifies the root of the workload's certificate. It may be empty.
+	OwnRoot string
 
 	mldsa bool // the proxy gets the signature algorithms for ML-DSA leaves; see xds.AcceptsMLDSA
 }

@@ -10,14 +10,18 @@ import (
 // This file lets a running proxy keep its connections when an agent from before 0.4.0 is replaced. Envoy reopens a
 // listener's socket if its options change, which resets the connections that wait in it, and it closes the connections
 // of a TCP chain that changes. So such a proxy gets neither keepalive on its listeners nor TCP retries until it restarts.
+// Likewise, a proxy that got its listeners from 0.4.0 reports no handshakes until then.
 
 // currentListener starts the version of each own listener that has both. A proxy reports its versions when it connects.
 const currentListener = "2/"
 
-// hasEarlierListeners reports whether a proxy with these listeners, by name, first got them from such an agent.
-func hasEarlierListeners(versions map[string]string) bool {
+// reportingListener starts the version of one that also reports handshakes. Release 0.4.0 takes it for a current one.
+const reportingListener = currentListener + "h/"
+
+// lacksMark reports whether a proxy has listeners, given by name, and no version of them starts with a mark.
+func lacksMark(versions map[string]string, mark string) bool {
 	for _, version := range versions {
-		if strings.HasPrefix(version, currentListener) {
+		if strings.HasPrefix(version, mark) {
 			return false
 		}
 	}
@@ -27,7 +31,9 @@ func hasEarlierListeners(versions map[string]string) bool {
 // finishListeners marks a proxy's own listeners as current, or leaves out what the proxy cannot take without loss.
 func (o *own) finishListeners(r *resources) {
 	for i, encoded := range r.listeners {
-		if !o.earlierListeners {
+		if !o.unreported {
+			encoded.Version = reportingListener + encoded.Version
+		} else if !o.earlierListeners {
 			encoded.Version = currentListener + encoded.Version
 		} else if l := new(listenerv3.Listener); encoded.Resource.UnmarshalTo(l) == nil { // or Envoy rejects it
 			asEarlier(l)

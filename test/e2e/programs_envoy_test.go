@@ -31,41 +31,48 @@ ports: [{name: %[3]s, port: %[2]s}]
 endpoints: [{addresses: [127.0.0.1]}]
 `
 
-// TestProgramsThatEnvoyCalls has programs with stale roots and no probe. They speak TLS 1.3, so their alert arrives after
-// Envoy has finished its handshake.
+// TestProgramsThatEnvoyCalls has programs with stale roots and no probe. They speak TLS 1.3, whose alerts Envoy does not
+// report. HAProxy would keep its connection from before the rotation open.
 func TestProgramsThatEnvoyCalls(t *testing.T) {
 	t.Parallel()
+	client := &http.Client{Transport: new(http.Transport), Timeout: loadTimeout}
+	web := envoyCase{setup: haproxySetup, protocol: "http", call: func(address string) error {
+		_, err := httpGet(client, "http://"+address)
+		return err
+	}}
+	database := envoyCase{setup: redisSetup, protocol: "tcp", call: func(address string) error {
+		conn, err := net.Dial("tcp", address)
+		if err != nil {
+			return err
+		}
+		defer conn.Close()
+		conn.SetDeadline(time.Now().Add(loadTimeout))
+		return pingRedis(conn)
+	}}
 	process.EachEnvoy(t, func(t *testing.T, tool string) {
 		t.Parallel()
-		if tool == process.OldestEnvoy && !process.Full() {
-			t.Skip("runs only with CHANCERY_FULL=1")
+		t.Run("http at once", func(t *testing.T) { web.pauses(t, tool, true) })
+		t.Run("tcp at renewal", func(t *testing.T) { database.pauses(t, tool, false) })
+		if process.Full() {
+			t.Run("http at renewal", func(t *testing.T) { web.pauses(t, tool, false) })
+			t.Run("tcp at once", func(t *testing.T) { database.pauses(t, tool, true) })
 		}
-		t.Run("http", func(t *testing.T) {
-			t.Parallel()
-			client := &http.Client{Transport: new(http.Transport), Timeout: loadTimeout}
-			envoyPausesRotation(t, tool, haproxySetup, "http", func(address string) error {
-				_, err := httpGet(client, "http://"+address)
-				return err
-			})
-		})
-		t.Run("tcp", func(t *testing.T) {
-			t.Parallel()
-			envoyPausesRotation(t, tool, redisSetup, "tcp", func(address string) error {
-				conn, err := net.Dial("tcp", address)
-				if err != nil {
-					return err
-				}
-				defer conn.Close()
-				conn.SetDeadline(time.Now().Add(loadTimeout))
-				return pingRedis(conn)
-			})
-		})
 	})
 }
 
-// envoyPausesRotation rotates without --now, and moves only the caller. The machine's identities stand for all that have
-// not renewed when the pause begins.
-func envoyPausesRotation(t *testing.T, tool string, how setup, protocol string, call func(address string) error) {
+type envoyCase struct {
+	setup    setup
+	protocol string
+	call     func(address string) error
+}
+
+// pauses runs a rotation until it pauses, and rolls it back. Without --now, only the caller moves: the machine's
+// identities stand for all that have not renewed when the pause begins.
+func (c envoyCase) pauses(t *testing.T, tool string, now bool) {
+	if tool == process.OldestEnvoy && !process.Full() {
+		t.Skip("runs only with CHANCERY_FULL=1")
+	}
+	t.Parallel()
 	envoy, dir := Tool(t, tool), t.TempDir()
 	jwks, services := filepath.Join(dir, "jwks.json"), filepath.Join(dir, "services.yaml")
 	tokens := pkitest.Must(parts.NewTokens(jwks))
@@ -76,8 +83,8 @@ func envoyPausesRotation(t *testing.T, tool string, how setup, protocol string, 
 		}},
 		Policy: map[string]any{"files": []string{t.TempDir()}}, Mesh: map[string]any{"files": []string{services}},
 	})
-	p, old := s.startProgram(how, true, false), rootsOf(t, s.server)[0]
-	writeFile(t, services, fmt.Sprintf(programServiceYAML, p.spiffeID(), p.port, protocol), 0o600)
+	p, old := s.startProgram(c.setup, true, false), rootsOf(t, s.server)[0]
+	writeFile(t, services, fmt.Sprintf(programServiceYAML, p.spiffeID(), p.port, c.protocol), 0o600)
 
 	pod := Pod{Namespace: "shop", Name: "front-1", ServiceAccount: "front", Node: "node-a"}
 	front := pkitest.Must(tokens.Pod(pod.Namespace, pod.ServiceAccount, pod.Name, pod.Node))
@@ -88,7 +95,7 @@ func envoyPausesRotation(t *testing.T, tool string, how setup, protocol string, 
 	proxy := StartProcess(t, ProcessConfig{Name: "envoy", Path: envoy, Args: []string{
 		"-c", bootstrap, "--disable-hot-restart", "--concurrency", "1", "-l", "warn", "--file-flush-interval-msec", "100",
 	}})
-	proxy.WaitFor(t, machineWait, "reaches the program", func() error { return call(outbound) })
+	proxy.WaitFor(t, machineWait, "reaches the program", func() error { return c.call(outbound) })
 	s.awaitHealthy()
 
 	var firstLoss atomic.Pointer[time.Time]
@@ -96,23 +103,30 @@ func envoyPausesRotation(t *testing.T, tool string, how setup, protocol string, 
 	t.Cleanup(wg.Wait)
 	wg.Go(func() {
 		for tick := time.Tick(200 * time.Millisecond); t.Context().Err() == nil; <-tick {
-			if call(outbound) != nil {
+			if c.call(outbound) != nil {
 				firstLoss.CompareAndSwap(nil, new(time.Now()))
 			}
 		}
 	})
 
-	s.admin(t, "rotate", "start", "--root")
-	s.awaitStatus(machineWait, "the new root signs", func(status *programStatus) error {
-		return contains(status.Rotation.Phase, "reissue")
-	})
-	if firstLoss.Load() != nil {
-		t.Fatal("a request was lost before any identity had moved")
+	if now {
+		s.admin(t, "rotate", "start", "--root", "--now")
+	} else {
+		s.admin(t, "rotate", "start", "--root")
+		s.awaitStatus(machineWait, "the new root signs", func(status *programStatus) error {
+			return contains(status.Rotation.Phase, "reissue")
+		})
+		if firstLoss.Load() != nil {
+			t.Fatal("a request was lost before any identity had moved")
+		}
+		s.admin(t, "revoke", serialOf(agent.WaitRenewal(t, machineWait, nil))) // makes it renew
 	}
-	s.admin(t, "revoke", serialOf(agent.WaitRenewal(t, machineWait, nil))) // makes it renew
 	s.awaitStatus(machineWait, "the rotation pauses", func(status *programStatus) error {
+		if status.Rotation == nil {
+			t.Fatal("the rotation has ended")
+		}
 		return errors.Join(contains(status.Rotation.PausedBy, "failures"), contains(status.Rotation.PausedBecause,
-			fmt.Sprintf(`%s at %s rejects the proxy of %s: TLS alert "unknown ca"`, p.spiffeID(), p.address(), front.ID)))
+			"shop/program:80 at "+p.address()+" rejects the proxy of shop/"))
 	})
 	took := time.Since(*firstLoss.Load())
 	t.Logf("paused %.1f s after the first lost request:\n%s", took.Seconds(), s.admin(t, "rotate", "status"))
@@ -120,16 +134,18 @@ func envoyPausesRotation(t *testing.T, tool string, how setup, protocol string, 
 		t.Error("the pause must begin within 30 s")
 	}
 
-	s.replaceSVID("client")
-	if err := s.files("client").isUnder(old); err != nil {
-		t.Errorf("an identity has moved during the pause: %v", err)
+	if !now {
+		s.replaceSVID("client")
+		if err := s.files("client").isUnder(old); err != nil {
+			t.Errorf("an identity has moved during the pause: %v", err)
+		}
+		check(t, p.call(s.files("client")))
 	}
-	check(t, p.call(s.files("client")))
 
 	began := time.Now()
 	s.admin(t, "rotate", "rollback")
-	proxy.WaitFor(t, time.Minute, "reaches the program again", func() error { return call(outbound) })
+	proxy.WaitFor(t, time.Minute, "reaches the program again", func() error { return c.call(outbound) })
 	t.Logf("repaired %.1f s after the rollback began", time.Since(began).Seconds())
 	s.awaitEnd("rolled back")
-	check(t, call(outbound))
+	check(t, c.call(outbound))
 }

@@ -302,6 +302,9 @@ func Rollback(d *document.Document, td trust.Domain, actor string, now time.Time
 	}
 	s.Activate(document.KindIssuer, issuer.ID, now)
 	r.FromRoot, r.ToRoot, r.FromIssuer, r.ToIssuer, r.Back = r.ToRoot, r.FromRoot, r.ToIssuer, r.FromIssuer, !r.Back
+	if r.PausedFor() != "" && (r.Reason == document.ReasonAsked || r.Reason == document.ReasonPolicy) {
+		r.Reason = document.ReasonNow // the failures would otherwise last until the moved identities renew
+	}
 	r.Paused, r.PausedBy, r.Held = nil, "", false
 	(&view{d: d, now: now}).beginPhase(r, document.PhaseActivate)
 	return nil

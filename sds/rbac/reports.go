@@ -202,7 +202,8 @@ func (e *report) began(now time.Time) time.Time {
 func (v *reviewer) handshakeOf(e *report) proxytls.Handshake {
 	h := proxytls.Handshake{Inbound: v.handshakeLog == proxytls.Inbound, Began: e.began(time.Now()), Lasted: e.age}
 	if p, _ := v.workload.current(); p != nil && p.effective != nil {
-		h.Proxy = p.effective.Set().Workload.String()
+		w := p.effective.Set().Workload
+		h.Proxy = w.Namespace + "/sa/" + w.ServiceAccount
 	}
 	if h.Inbound {
 		h.Peer, h.Failure = netip.AddrPortFrom(e.source.Addr(), 0), e.downstreamFailure

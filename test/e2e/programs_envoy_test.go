@@ -119,14 +119,14 @@ func (c envoyCase) pauses(t *testing.T, tool string, now bool) {
 		if firstLoss.Load() != nil {
 			t.Fatal("a request was lost before any identity had moved")
 		}
-		s.admin(t, "revoke", serialOf(agent.WaitRenewal(t, machineWait, nil))) // makes it renew
+		s.admin(t, "revoke", "--node", pod.Node) // makes it renew
 	}
 	s.awaitStatus(machineWait, "the rotation pauses", func(status *programStatus) error {
 		if status.Rotation == nil {
 			t.Fatal("the rotation has ended")
 		}
 		return errors.Join(contains(status.Rotation.PausedBy, "failures"), contains(status.Rotation.PausedBecause,
-			"shop/program:80 at "+p.address()+" rejects the proxy of shop/"))
+			"shop/program:80 at "+p.address()+" rejects the proxy of shop/sa/front"))
 	})
 	took := time.Since(*firstLoss.Load())
 	t.Logf("paused %.1f s after the first lost request:\n%s", took.Seconds(), s.admin(t, "rotate", "status"))

@@ -101,11 +101,12 @@ func (f *clientFiles) isUnder(root *x509.Certificate) error {
 type programStatus struct {
 	Rotation *struct {
 		Phase, PausedBy, PausedBecause string
-		Gates                          []gateJSON
 	}
 	Past      []struct{ Outcome string }
 	Consumers struct{ Proven, Acknowledged, Delivered int }
-	Undo      *struct{ Root string }
+	Lagging   struct {
+		Consumers []struct{ Process, Why string }
+	}
 }
 
 // awaitStatus waits for a condition on the status. It asks less often than Eventually, because each time starts a process.

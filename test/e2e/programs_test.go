@@ -5,10 +5,10 @@ import (
 	"encoding/pem"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
@@ -81,21 +81,15 @@ func (s *programSite) awaitHeldBy(programs []*program, proven int) {
 		if r == nil || r.PausedBy != "" || r.Phase != "prepare" && r.Phase != "distribute" {
 			s.t.Fatalf("the rotation is not held in distribute:\n%s", s.admin(s.t, "rotate", "status"))
 		}
-		var lines []string
-		for _, g := range r.Gates {
-			lines = append(lines, g.Waiting...)
+		got, want := map[string]string{}, map[string]string{}
+		for _, c := range status.Lagging.Consumers {
+			got[c.Process] = c.Why
 		}
-		text := strings.Join(lines, "\n")
 		for _, p := range programs {
-			want := fmt.Sprintf("listener %s of %s: needs action: refuses the new chain: %s",
-				p.address(), p.spiffeID(), p.refusal)
-			if err := contains(text, want); err != nil {
-				return err
-			}
+			want["listener "+p.address()+" of "+p.spiffeID()] = "needs action: refuses the new chain: " + p.refusal
 		}
-		if n := strings.Count(text, "listener "); n != len(programs) || status.Consumers.Proven != proven {
-			return fmt.Errorf("%d listeners are named and %d proven, want %d and %d",
-				n, status.Consumers.Proven, len(programs), proven)
+		if !maps.Equal(got, want) || status.Consumers.Proven != proven {
+			return fmt.Errorf("want %d proven consumers, and to wait for %q", proven, want)
 		}
 		return nil
 	})

@@ -281,6 +281,7 @@ func (p *programs) ofProxies(workloads []workload) (all []*chanceryv1.ReportedPr
 		p.chains[w.Keeper] = id.Chain
 		if old := before[w.Keeper]; old != nil && !bytes.Equal(above(old), above(id.Chain)) {
 			p.moved, p.movedFrom = time.Now(), old[0].AuthorityKeyId
+			p.handshakes.Moved(w.podUID)
 		}
 	}
 	for _, f := range p.handshakes.Failures(func(podUID string) bool { return pods[podUID].Keeper != nil }) {

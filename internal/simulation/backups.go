@@ -288,6 +288,7 @@ func (s *sim) changeFormat(c *site, args []string) bool {
 		return s.run(c, "state", "upgrade").stored()
 	}
 	r := s.run(c, "state", "downgrade", "--to", args[0])
+	s.lowered = s.lowered || r.stored()
 	s.reviewClusters(c) // a lower format has no place for forgotten clusters
 	return r.stored()
 }

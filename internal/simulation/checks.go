@@ -307,4 +307,5 @@ func (s *sim) observe() {
 		}
 	}
 	s.standing = next
+	s.observePrograms()
 }

@@ -157,14 +157,6 @@ var KnownFaults = []KnownFault{{
 		return v.token && v.verifier.site != v.prover.site && !ofMainAtPeer
 	},
 }, {
-	Name: "migration-ends-before-its-jwt-svids", Kind: "accepted: unknown JWT key",
-	covers: func(_ *sim, v violation) bool {
-		if !v.token || !v.is(world.ErrUnknownKey) {
-			return false
-		}
-		return v.prover.token.Load().Subject != v.prover.id()
-	},
-}, {
 	Name: "restart-ends-the-wait-of-a-plugged-in-issuer", Kind: "accepted: no current CRL of its issuer",
 	covers: func(s *sim, v violation) bool {
 		if !v.is(world.ErrNoCRL) || !s.cutOff(v.verifier) {
@@ -174,7 +166,6 @@ var KnownFaults = []KnownFault{{
 		return c.started.After(c.replugged) && c.started.Sub(c.replugged) < s.layout.TTL
 	},
 },
-	{Name: "migration-cannot-be-hurried", Kind: "effect: refused"},
 	{Name: "restart-with-broken-issuer-files", Kind: "recovered: restart"},
 	{Name: "copy-of-cluster-survives-compromise", Kind: "rejected: thief"},
 	{Name: "parent-cannot-use-company-root", Kind: "effect: refused"},

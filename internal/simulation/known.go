@@ -5,18 +5,30 @@ import (
 	"time"
 )
 
-// This file has the steps that only the scripts of known faults take.
+// This file has the steps that only scripts take.
 
 // expect takes a step, and fails if it is refused.
 func (s *sim) expect(step []string) bool {
-	op := operationNamed(step[0])
-	if op == nil {
-		s.T.Fatalf("expect %s: no such operation", Step(step))
-	}
-	if !op.do(s, step[1:]) {
+	if !s.try(step) {
 		s.fail("effect: refused", "%s", Step(step))
 	}
 	return true
+}
+
+// refuse takes a step, and fails unless it is refused.
+func (s *sim) refuse(step []string) bool {
+	if s.try(step) {
+		s.fail("effect: not refused", "%s", Step(step))
+	}
+	return true
+}
+
+func (s *sim) try(step Step) bool {
+	op := operationNamed(step[0])
+	if op == nil {
+		s.T.Fatalf("%s: no such operation", step)
+	}
+	return op.do(s, step[1:])
 }
 
 // breakFiles damages a server's plugged-in issuer, which it survives, and then restarts it.

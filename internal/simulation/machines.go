@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/chancery-project/chancery/internal/simulation/world"
 )
 
 // adminPath is the path of the admin that every config lists.
@@ -93,8 +95,14 @@ func (s *sim) isRegistered(w *workload, want bool) effect {
 }
 
 func (s *sim) register(w *workload) bool {
-	r := s.change(w.site, s.isRegistered(w, true),
-		"registration", "create", "--machine", w.Agent.Name, "--id", w.Path, "--selector", uidSelector(w.UID))
+	args := []string{"registration", "create", "--machine", w.Agent.Name, "--id", w.Path, "--selector", uidSelector(w.UID)}
+	var r reply
+	if w.program != nil {
+		r = s.change(w.site, s.isRegistered(w, true), append(args, "--probe", world.ProgramPort)...)
+	}
+	if w.program == nil || !r.stored() && s.lowered { // an earlier format has no place for probes
+		r = s.change(w.site, s.isRegistered(w, true), args...)
+	}
 	if w.registration == "" && r.stored() {
 		w.registration, _ = s.registrationID(w)
 		w.admitted = time.Now()
@@ -136,9 +144,13 @@ func (s *sim) changeRegistration(args []string) bool {
 	case "update":
 		r = s.change(c, s.listed(c, true, hint, "registration", "list"), "registration", "update", id, "--hint", hint)
 	case "apply":
+		probes := ""
+		if w.program != nil {
+			probes = fmt.Sprintf(", probes: [%q]", world.ProgramPort)
+		}
 		file := s.admin.Write("registrations.yaml", fmt.Sprintf(
-			"{registrations: [{machine: %s, id: %s, selectors: [%q], hint: %s}]}",
-			w.Agent.Name, w.Path, uidSelector(w.UID), hint))
+			"{registrations: [{machine: %s, id: %s, selectors: [%q], hint: %s%s}]}",
+			w.Agent.Name, w.Path, uidSelector(w.UID), hint, probes))
 		r = s.change(c, s.listed(c, true, hint, "registration", "list"), "registration", "apply", "-f", file)
 	}
 	return r.stored()

@@ -41,6 +41,10 @@ func rotationOperations() []operation {
 		{"rotate-if-idle", "<ca>", "", at((*sim).rotateIfIdle)},
 		{"rejoin-cluster", "<cluster>", "", at((*sim).rejoin)},
 		{"expect", "<step>...", "", (*sim).expect},
+		{"refuse", "<step>...", "", (*sim).refuse},
+		{"in-phase", "<ca> <phase|idle> [failures]", "", at((*sim).isIn)},
+		{"under-root", "<agent> <old|new>", "", (*sim).isUnder},
+		{"serves", "<machine>", "", (*sim).serves},
 		{"break-files", "<ca>", "", at((*sim).breakFiles)},
 		{"steal-cluster", "<cluster> <duration>", "", at((*sim).stealCluster)},
 		{"drop-old-keys", "<ca>", "", at((*sim).dropOldKeys)},
@@ -61,6 +65,8 @@ func rotationOperations() []operation {
 		{"deadline", "<ca> <duration>", "deadline or retire", at((*sim).deadline)},
 		{"retire", "<ca>", "deadline or retire", at((*sim).retire)},
 		{"override", "<ca>", "override", at((*sim).override)},
+		{"undo", "<ca>", "undo or commit", at((*sim).undoRotation)},
+		{"commit", "<ca>", "undo or commit", at((*sim).commit)},
 	}
 }
 
@@ -110,5 +116,6 @@ func faultOperations() []operation {
 		{"fail-store", "<replica|ca> <fault> <duration>", "failing store", (*sim).failStore},
 		{"fail-source", "<ca> <fault> <duration>", "failing key store or parent", at((*sim).failSource)},
 		{"set-clock", "<host> <offset> <duration>", "wrong clock", (*sim).setClock},
+		{"program", "<machine> <reload|keep|lose>", "broken or mended program", (*sim).changeProgram},
 	}
 }

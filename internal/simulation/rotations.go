@@ -170,7 +170,10 @@ func (s *sim) abort(c *site, _ []string) bool {
 }
 
 func (s *sim) rollBack(c *site, _ []string) bool {
-	return s.goBack(c, "rollback", func(before, now rotation) bool { return now.RolledBack != before.RolledBack })
+	if s.refresh(c) && c.rotation.pastRollback() && c.rotation.Undo != nil {
+		return s.returnToKept(c, "rollback")
+	}
+	return s.goBack(c, "rollback", turned)
 }
 
 // goBack aborts or rolls back, and then restores the plugged-in files as the manual asks.

@@ -33,6 +33,7 @@ type Layout struct {
 	IssuerLifetime time.Duration // of the clusters' issuers
 	Sibling        bool          // another CA under main's root
 	Peer           bool          // a federated CA
+	Programs       bool          // each machine has a TLS listener with a probe
 }
 
 func (l *Layout) flags() *flag.FlagSet {
@@ -45,6 +46,7 @@ func (l *Layout) flags() *flag.FlagSet {
 	f.DurationVar(&l.IssuerLifetime, "issuer-lifetime", 24*time.Hour, "")
 	f.BoolVar(&l.Sibling, "sibling", false, "")
 	f.BoolVar(&l.Peer, "peer", false, "")
+	f.BoolVar(&l.Programs, "programs", false, "")
 	return f
 }
 

@@ -80,6 +80,9 @@ func (s *sim) undo() (left []string) {
 				steps = append(steps, Step{"restore-identity", c.Name, w.Agent.Name})
 			}
 		}
+		if w.program != nil && !w.site.gone && !w.program.Reloads() {
+			steps = append(steps, Step{"program", w.Agent.Name, "reload"})
+		}
 		if w.isMachine() && !w.site.gone && w.enrollment == "" {
 			steps = append(steps, Step{"enroll", w.Agent.Name})
 		} else if w.isMachine() && !w.site.gone && w.registration == "" {

@@ -58,6 +58,7 @@ type sim struct {
 	workloads     []*workload
 	external      []*pkitest.CA // the roots that no server has generated, oldest first
 	siblingsAgree bool          // on their root, as far as the operator has seen
+	lowered       bool          // the format of a state has been, so it may lack what the newest has
 	replacing     *site         // runs a command that taints its keys
 	voidKeys      []string      // JWT keys whose tokens may be rejected, because a compromise has tainted them or will
 	faults        []*fault
@@ -77,6 +78,7 @@ var start = time.Date(2027, 1, 4, 0, 0, 0, 0, time.UTC)
 // play runs a job in a new world. It calls save with the result so far before each step, and at the end.
 func play(t *testing.T, main Main, job Job, save func(Result)) {
 	var script Script
+	more := newExtras(job.Seed)
 	if job.Script != "" {
 		var err error
 		if script, err = ParseScript(job.Script); err != nil {
@@ -84,6 +86,7 @@ func play(t *testing.T, main Main, job Job, save func(Result)) {
 		}
 	} else {
 		script.Layout = chooseLayout(rand.New(rand.NewPCG(job.Seed, 0)))
+		script.Layout.Programs = more.programs
 	}
 	world.Run(t, func(w *world.World) {
 		time.Sleep(time.Until(start))
@@ -108,10 +111,12 @@ func play(t *testing.T, main Main, job Job, save func(Result)) {
 			s.take(step)
 		}
 		for c := newChooser(job.Seed); s.result.Operations < job.Operations && !s.failed(); {
-			for _, step := range c.next(s) {
-				script.Steps = append(script.Steps, step)
-				report()
-				s.take(step)
+			for _, next := range []func(*sim) []Step{c.next, more.next} {
+				for _, step := range next(s) {
+					script.Steps = append(script.Steps, step)
+					report()
+					s.take(step)
+				}
 			}
 		}
 		s.settle()
@@ -146,6 +151,11 @@ func (s *sim) take(step Step) {
 	}
 	s.say("%s", step)
 	s.turn++
+	for _, w := range s.workloads {
+		if w.program != nil && slices.Contains(endProtection, step[0]) {
+			w.program.protected = false
+		}
+	}
 	op := operationNamed(step[0])
 	if op.do(s, step[1:]) && op.kind != "" {
 		s.result.Operations++
@@ -210,6 +220,7 @@ func (s *sim) maintain() {
 	for _, c := range s.family() {
 		s.reviewRestored(c)
 	}
+	s.checkPrograms()
 	s.checkStatus()
 }
 

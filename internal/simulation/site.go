@@ -38,11 +38,13 @@ type rotationStatus struct {
 	TrustDomain string
 	Rotation    *rotation
 	Past        []rotation
+	Undo        *keptRoot
 }
 
 type rotation struct {
 	ID, Kind, Reason, Phase, Outcome string
 	FromRoot, ToRoot, ToDomain       string
+	PausedBy                         string
 	Share                            *int
 	Paused, Deadline                 *time.Time
 	PhaseSince                       time.Time
@@ -81,6 +83,7 @@ func (s *sim) refresh(c *site) bool {
 		return false
 	}
 	c.rotation = now
+	s.checkUndo(c)
 	return true
 }
 

@@ -29,6 +29,9 @@ type workload struct {
 	registration string // the ID of its registration on such a machine
 	bars         map[*site]*bar
 	admitted     time.Time // since when it may get SVIDs
+
+	program *program // nil without one
+	moved   move
 }
 
 // bar is a revocation of a workload's identity, or the eviction of its machine.
@@ -106,7 +109,11 @@ func (s *sim) addPod(c *site, account string) {
 }
 
 func (s *sim) addMachine(c *site, path string) {
-	s.enroll(s.addWorkload(c, c.NewMachine(c.Name+"-vm").NewWorkload(path, machineUser)))
+	w := s.addWorkload(c, c.NewMachine(c.Name+"-vm").NewWorkload(path, machineUser))
+	if s.layout.Programs {
+		w.program = &program{Program: w.Listen()}
+	}
+	s.enroll(w)
 }
 
 // idOf returns the ID by which commands name a CA certificate.

@@ -144,14 +144,18 @@ func (h *Host) Dial(ctx context.Context, network, address string) (net.Conn, err
 // dial connects as a user, which matters for Unix sockets.
 func (h *Host) dial(ctx context.Context, network, address string, uid uint32) (net.Conn, error) {
 	n := &h.world.network
+	local := network == "unix"
+	if at, err := netip.ParseAddrPort(address); err == nil && at.Addr().IsLoopback() {
+		address, local = netip.AddrPortFrom(h.Addr, at.Port()).String(), true
+	}
 	l, route := n.find(address), path{&h.killed}
-	if network != "unix" {
+	if !local {
 		route = append(route, &h.Link)
 	}
 	if l != nil {
 		route = append(route, &l.host.killed)
 	}
-	if l != nil && network != "unix" {
+	if l != nil && !local {
 		route = append(route, &l.host.Link, &l.host.site.Network)
 		if h.site != l.host.site {
 			route = append(route, &h.Uplink, &h.site.Uplink, &l.host.site.Uplink)

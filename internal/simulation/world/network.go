@@ -287,6 +287,9 @@ func (c *link) Read(p []byte) (int, error) {
 		<-c.closed
 		return 0, net.ErrClosed
 	}
+	if os.IsTimeout(err) { // bufconn has an error of its own
+		err = os.ErrDeadlineExceeded
+	}
 	return n, err
 }
 

@@ -81,7 +81,7 @@ func TestRetire(t *testing.T) {
 			if (err == nil) != (possible && start != "root") {
 				t.Errorf("%s, %s: %v", start, phase, err)
 			}
-			if err == nil && (accepts(s.doc) != 2 || signer(s.doc, 0) != 1 || !slices.Equal(s.dom().Hurried(), []string{"I1"})) {
+			if err == nil && (accepts(s.doc) != 2 || s.signer(s.doc, 0) != 1 || !slices.Equal(s.dom().Hurried(), []string{"I1"})) {
 				t.Errorf("%s: %+v", phase, s.dom())
 			}
 		}

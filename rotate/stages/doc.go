@@ -5,7 +5,8 @@
 // # Invariants
 //
 //   - Publish before signing: every consumer has the successor's root and CRL before the successor signs a leaf
-//     (invariant 4 in DESIGN.md).
+//     (invariant 4 in DESIGN.md). The one exception is a trial certificate, with which an agent probes a listener of
+//     its own workload. It lasts for minutes, and its key never leaves the agent, so no other peer sees it.
 //   - Expire before removing: a root leaves the bundle only when every leaf under it has been replaced or has expired
 //     (invariant 5).
 //   - A tainted authority is never reactivated, its key is in no successor, and its rotation cannot be aborted.
@@ -24,6 +25,18 @@
 //
 // A phase finishes when all of its gates pass at the same time. In every phase but retire, the successor gate requires
 // a complete, untainted successor. A rollback swaps the two sides and returns to activate, so the same gates apply.
+//
+// # Failures and undo
+//
+// A planned rotation pauses when a record reports a failure that began during it. If the successor has signed by then,
+// the pause sets Rotation.Held: the predecessor signs again, for every identity that has not moved. The set of old
+// leaves can then grow, so the evidence of activate and reissue is void. Whatever ends the pause in those phases begins
+// activate again, and Rotation.NotBefore keeps moving during the hold, as it does before activate.
+//
+// When a planned root rotation removes the old root, it copies that root and its issuers to [document.Undo], where
+// nothing trusts them. [Undo] starts a new rotation with them as the successor, so every gate applies, and the issuers'
+// CRLs still list what was revoked. [Commit], a taint, a restore, a migration and the end of Evidence.UndoFor each
+// delete the copy. An undo keeps none.
 //
 // # Evidence
 //
@@ -79,7 +92,9 @@
 //
 // The remaining gates protect neither invariant. In issue, share waits for the admin, and consumers for the clients
 // that request the old trust domain by name. After distribute, restarts keeps checking the roots of Linkerd proxies.
-// The gates of retire confirm that no consumer still trusts the old root.
+// The gates of retire confirm that no consumer still trusts the old root. In distribute, chain holds a successor under
+// which the names in use cannot be issued, or whose root is about to expire, and consumers also waits for the probes.
+// In reissue, tokens keeps a migration's old trust domain until its JWT-SVIDs have expired.
 //
 // # Downstream servers
 //
@@ -99,9 +114,9 @@
 //
 // TestD2D4Exploration checks the invariants, and that rotations finish, in every reachable state of a small model with
 // crashes, pauses and admin commands. It has external roots, shared issuer keys, cross-certificates, compromises that
-// are declared late, and replaced files whose key is kept or lost. TestMutants checks that the model detects a defect
-// in each of those. TestInvariants4And5AcrossAHierarchy and TestMutantsOfAHierarchy do the same for a parent with one
-// or two downstream CAs, with late messages, partitions, deadlines and successive rotations. They also check that a
-// downstream CA can catch up from every state. The models have no Linkerd proxies, SPIRE or expiring issuers, which
-// have separate tests.
+// are declared late, replaced files whose key is kept or lost, holds for failures, and undo. TestMutants checks that
+// the model detects a defect in each of those. TestInvariants4And5AcrossAHierarchy and TestMutantsOfAHierarchy do the
+// same for a parent with one or two downstream CAs, with late messages, partitions, deadlines and successive rotations.
+// They also check that a downstream CA can catch up from every state. The models have no Linkerd proxies, SPIRE, probes
+// or expiring issuers, which have separate tests.
 package stages

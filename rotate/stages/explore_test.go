@@ -112,7 +112,7 @@ func (k *key) document(d *document.Document, stored, times bool) {
 		k.bool(a.Tainted != nil, a.HasKey(), a.Chain != "")
 	}
 	r := s.Rotation
-	if r == nil {
+	if k.bool(s.Undo != nil); r == nil {
 		return
 	}
 	k.byte(r.Phase[0], r.Phase[2], byte(r.Generation))
@@ -122,13 +122,13 @@ func (k *key) document(d *document.Document, stored, times bool) {
 			k.byte(ns[0])
 		}
 	}
-	k.bool(r.Version >= k.base, r.Back)
+	k.bool(r.Version >= k.base, r.Back, r.Held)
 	if times {
 		k.time(r.NotBefore, 0)
 	}
 	if stored {
 		k.time(r.Spread, floor)
-		k.bool(r.Paused != nil, r.Spread.IsZero())
+		k.bool(r.Paused != nil, r.Spread.IsZero(), r.PausedFor() != "")
 		for _, o := range r.Overrides {
 			if o.Phase == r.Phase && !o.Time.Before(r.Since) {
 				k.byte(o.Gate[0], o.Gate[2])

@@ -151,9 +151,13 @@ func (k *fleetKey) authorities(d *document.Document) {
 		portion, has := r.Portion()
 		k.text(string(r.Phase), string(r.Reason), r.FromRoot, r.ToRoot, r.ToIssuer)
 		k.byte(byte(r.Generation), byte(portion.Share), byte(len(portion.Namespaces)))
+		k.bool(r.Held, r.PausedFor() != "")
 		k.bool(has, r.Back, r.Paused != nil, r.Deadline.IsZero(), r.Deadline.After(k.time),
 			!r.Deadline.IsZero() && k.time.Sub(r.Since) < time.Second, (&view{r: r}).overridden(GateIssuers),
 			slices.ContainsFunc(r.Overrides, func(o document.Override) bool { return o.Gate == document.OverrideAll }))
+	}
+	if s.Undo != nil {
+		k.text(s.Undo.Root, s.Undo.Issuer)
 	}
 	if len(s.Past) > 0 {
 		k.text(slices.Sorted(maps.Keys(s.EverTainted()))...)

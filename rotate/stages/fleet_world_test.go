@@ -152,7 +152,7 @@ func (f *fleet) first() fleetState {
 	s, root := fleetState{now: epoch, selected: 1}, f.certificate(rootID(0), rootID(0))
 	s.domains[0] = td.String()
 	for i := range f.size() {
-		d := &document.Document{Format: document.Format, Version: 10, Logs: []document.LogState{{ID: 1, Replica: "a"}}}
+		d := &document.Document{Format: document.NewestFormat(), Version: 10, Logs: []document.LogState{{ID: 1, Replica: "a"}}}
 		d.Domains = map[string]*document.DomainState{td.String(): {}}
 		mustDo(d.Add(td, document.KindRoot, root.Key, nil, root.Certificate))
 		root.Key = (document.Key{})
@@ -264,6 +264,9 @@ func (f *fleet) renew(s *fleetState, i int) bool {
 	if strings.Contains(f.idle, caNames[i]) || issuer == nil || issuer.ID == m.agent.issuer {
 		return false
 	}
+	if r := domain(m.applied).Rotation; r != nil && r.Held && m.agent.issuer == r.FromIssuer {
+		return false
+	}
 	m.agent = agent{s.rootsOf(m.applied), domain(m.applied).Generation, issuer.ID, issuer.Root}
 	return true
 }
@@ -293,6 +296,9 @@ func (f *fleet) drive(s *fleetState, i int) bool {
 	return f.write(s, i, once(f, c, func() *document.Document {
 		return edited(m.doc, s.now, func(d *document.Document) error {
 			e := m.evidence(s.now)
+			if strings.Contains(f.script, "undo") {
+				e.UndoFor = modelUndoFor
+			}
 			if defect.input != nil {
 				defect.input(d, &e, s.now)
 			}
@@ -493,6 +499,11 @@ func (f *fleet) play(s *fleetState, what string) bool {
 		s.lateReport, s.cas[1].confirmed = f.report(s, 1), 0
 	case "pause east":
 		return f.command(s, 1, "pause")
+	case "programs fail in east":
+		m := &s.cas[1]
+		return f.write(s, 1, edited(m.doc, s.now, func(d *document.Document) error {
+			return pauseForFailure(d, m.evidence(s.now), s.now)
+		}))
 	default:
 		s.urgent = s.urgent || strings.HasSuffix(what, "deadline")
 		s.cas[1].passed = s.cas[1].passed || what == "forget east"
@@ -515,6 +526,8 @@ func runAt(d *document.Document, what string, position int, now time.Time) error
 	switch what {
 	case "rollback":
 		return Rollback(d, td, "admin", now)
+	case "undo":
+		return undo(d, now)
 	case "retire":
 		return Retire(d, td, "admin", "told", now)
 	case "pause":

@@ -188,6 +188,9 @@ func (w *world) checkChange(before, s *state) string {
 		if a.DomainOf(d.Present(td)).String() != certified(a) {
 			return fmt.Sprintf("%s %s is in the wrong trust domain", a.Kind, a.ID)
 		}
+		if s.stolen(a.ID) && before.dom().Get(a.Kind, a.ID) == nil {
+			return fmt.Sprintf("D6: the stolen key %s is trusted again", a.ID)
+		}
 		if d.Rotation == nil && a.Kind == document.KindRoot && a.State != document.StateActive {
 			return fmt.Sprintf("root %s stays trusted after the rotation", a.ID)
 		}

@@ -68,8 +68,9 @@ func TestD2D4Exploration(t *testing.T) {
 	defer debug.SetGCPercent(debug.SetGCPercent(400))
 	all, large := worlds()
 	more, moreLarge := sourceWorlds()
-	if all = append(all, more...); process.Full() {
-		all = slices.Concat(all, large, moreLarge)
+	undos, largeUndos := undoWorlds()
+	if all = slices.Concat(all, more, undos); process.Full() {
+		all = slices.Concat(all, large, moreLarge, largeUndos)
 	}
 	sum := 0
 	for _, w := range all {

@@ -301,7 +301,7 @@ func migrationMutants() []mutant {
 // The exploration must catch every mutant, by a violated invariant or a lack of progress. It prints the shortest
 // history.
 func TestMutants(t *testing.T) {
-	all, caught := slices.Concat(mutants(), verifierMutants(), sourceMutants()), 0
+	all, caught := slices.Concat(mutants(), verifierMutants(), sourceMutants(), undoMutants()), 0
 	if testing.Short() { // worlds without faults are small
 		all = slices.DeleteFunc(all, func(m mutant) bool { return m.world.faults > 0 })
 	}

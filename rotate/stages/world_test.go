@@ -47,6 +47,8 @@ type rules struct {
 	output func(before, d *document.Document, now time.Time)      // changes its output
 	abort  func(d *document.Document, now time.Time) error
 	back   func(d *document.Document, now time.Time) error
+	resume func(d *document.Document, now time.Time) error
+	undo   func(d *document.Document, now time.Time) error
 	start  func(d *document.Document, td trust.Domain, q Request, now time.Time) error
 	supply func(d *document.Document, issuer *document.Made) error
 	cross  func(s *document.DomainState, issuer *document.Authority, now time.Time) []*x509.Certificate
@@ -171,7 +173,7 @@ var identities = [numConsumers]trust.ID{must(trust.WorkloadID(td, "e", "x")), mu
 // first returns the initial state, in which every consumer holds a leaf of I1.
 func (w *world) first() state {
 	leafLife := w.leafLifetime()
-	doc := &document.Document{Format: document.Format, Version: 10, Domains: map[string]*document.DomainState{td.String(): {
+	doc := &document.Document{Format: document.NewestFormat(), Version: 10, Domains: map[string]*document.DomainState{td.String(): {
 		Generation: 1, Authorities: []document.Authority{authority(document.KindRoot, "R1", "", document.StateActive), authority(document.KindIssuer, "I1", "R1", document.StateActive)},
 	}}}
 	for i, n := range serverNames {
@@ -274,9 +276,9 @@ func signing(d *document.Document, x int) *document.Authority {
 	return nil
 }
 
-// signer returns that issuer's side, or -1.
-func signer(d *document.Document, x int) int8 {
-	if a := signing(d, x); a != nil {
+// signer returns the side of the issuer that signs a consumer's next leaf, or -1.
+func (s *state) signer(d *document.Document, x int) int8 {
+	if a := s.signing(d, x); a != nil {
 		return side(a)
 	}
 	return -1
@@ -342,11 +344,11 @@ func (e *entry) behind(g document.Goal, kin bool) int16 {
 // receiveLeaf delivers server i's response to consumer x: a leaf with the given expiry, and the server's roots.
 func (s *state) receiveLeaf(x, i int, until int16) bool {
 	v, c := &s.srv[i], &s.con[x]
-	by, gen := signer(v.doc, x), int16(domain(v.doc).Generation)
-	if by < 0 || !s.has(i, signing(v.doc, x)) {
+	by, gen := s.signer(v.doc, x), int16(domain(v.doc).Generation)
+	if by < 0 || !s.has(i, s.signing(v.doc, x)) {
 		return false
 	}
-	key := keyIndex(signing(v.doc, x).ID)
+	key := keyIndex(s.signing(v.doc, x).ID)
 	e := &v.entries[x][c.incarnation]
 	if x == 2 { // without an agent, the call confirms the previous response, and the roots are always replaced
 		if e.known {
@@ -395,7 +397,7 @@ func (w *world) signs(s *state, i int) int16 {
 		return full
 	}
 	until := min(full, announced)
-	if r := domain(v.doc).Rotation; r != nil && !r.NotBefore.IsZero() && (r.Phase == document.PhasePrepare || r.Phase == document.PhaseDistribute || r.Phase == document.PhaseIssue) {
+	if r := domain(v.doc).Rotation; r != nil && !r.NotBefore.IsZero() && (r.Phase == document.PhasePrepare || r.Phase == document.PhaseDistribute || r.Phase == document.PhaseIssue || r.Held) {
 		until = max(until, min(full, int16(r.NotBefore.Sub(epoch)/time.Minute)))
 	}
 	if until <= s.now {
@@ -427,6 +429,9 @@ func (w *world) evidence(s *state) Evidence {
 	e := Evidence{LeafTTL: time.Duration(w.leafLifetime()) * time.Minute}
 	if w.reader {
 		e.Floor = floor * time.Minute
+	}
+	if slices.Contains(w.commands, "undo") {
+		e.UndoFor = modelUndoFor
 	}
 	for i, n := range s.board {
 		if n := n; n != nil && s.doc.Logs[i].Replica == n.Replica {
@@ -525,7 +530,7 @@ func (w *world) steps(s *state, only string) []step {
 		}
 		return all // anything that can happen earlier can also happen before the leader's first step
 	}
-	if r == nil && w.faults == 0 {
+	if r == nil && w.faults == 0 && !w.mayUndo(s) {
 		return all // it has finished, and no server can return late
 	}
 	if r != nil {
@@ -545,7 +550,7 @@ func (w *world) steps(s *state, only string) []step {
 		}
 	}
 	for _, c := range w.commands {
-		if free := c == "resume" || c == "issue 100"; r != nil && (s.commandsLeft > 0 || free) {
+		if free := c == "resume" || c == "issue 100"; (r != nil || c == "undo") && (s.commandsLeft > 0 || free) {
 			do(c, func(n *state) bool {
 				if !free {
 					n.commandsLeft--
@@ -668,6 +673,14 @@ func (w *world) runCommand(s *state, c string) error {
 			return Override(d, td, document.Override{Gate: gate, Because: "told", Actor: "admin"}, now)
 		case c == "pause":
 			return Pause(d, td, "admin", now)
+		case c == programsFail:
+			return pauseForFailure(d, w.evidence(s), now)
+		case c == "undo" && w.rules.undo != nil:
+			return w.rules.undo(d, now)
+		case c == "undo":
+			return undo(d, now)
+		case c == "resume" && w.rules.resume != nil:
+			return w.rules.resume(d, now)
 		case c == "resume":
 			return Resume(d, td, "admin", now)
 		case c == "abort" && w.rules.abort != nil:
@@ -804,9 +817,9 @@ func (w *world) consumerSteps(s *state, x int, do func(string, func(*state) bool
 		if w.home[x] != 0 && w.home[x]&(1<<i) == 0 {
 			continue
 		}
-		if c := &s.con[x]; c.until-s.now <= (w.leafLifetime()+1)/2 || c.leaf != signer(v.doc, x) {
+		if c := &s.con[x]; c.until-s.now <= (w.leafLifetime()+1)/2 || c.leaf != s.signer(v.doc, x) {
 			// An earlier call from a client would be a retry after a lost response.
-			if until := w.signs(s, i); until > c.until || until > 0 && x != 2 && c.leaf != signer(v.doc, x) {
+			if until := w.signs(s, i); until > c.until || until > 0 && x != 2 && c.leaf != s.signer(v.doc, x) {
 				do(name+" renews "+serverNames[i], func(n *state) bool { return n.receiveLeaf(x, i, until) })
 			}
 		}

@@ -207,7 +207,9 @@ func (f *follower) steer() error {
 	case r == nil || r.Kind != document.KindRoot && f.activeRoot().ID == want.ID:
 	case r.ToRoot == want.ID || f.catchesUp(r):
 		return f.keepInStep(r)
-	case r.HasSigned() && r.FromRoot == want.ID && Rollback(f.d, f.key, document.ActorParent, f.now) == nil:
+	// After an undo, the parent wants the old root before the other clusters trust it again.
+	case r.HasSigned() && r.FromRoot == want.ID && f.p.Active == want.ID &&
+		Rollback(f.d, f.key, document.ActorParent, f.now) == nil:
 		f.event("rotation %s is rolled back to root %s", r.ID, want.ID)
 		return nil
 	default:
@@ -244,7 +246,7 @@ func (f *follower) abandon(r *document.Rotation) {
 		}
 		f.s.Retire(document.KindRoot, r.ToRoot, f.now)
 		f.s.Retire(document.KindIssuer, r.ToIssuer, f.now)
-	case r.Phase == document.PhaseRetire || r.Kind != document.KindRoot:
+	case r.Phase == document.PhaseRetire || r.Kind != document.KindRoot || r.ToRoot == f.p.Active:
 		outcome = OutcomeDone
 	}
 	if m := r.Migration; m != nil && r.HasSigned() && r.Phase != document.PhaseRetire {

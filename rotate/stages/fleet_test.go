@@ -195,6 +195,12 @@ func followMutants() []fleetMutant {
 			}}},
 		{"a cluster accepts an older state", "invariant", fleet{script: "a state is held up; rotate", idle: "east"},
 			fleetRules{acceptsOlder: true}},
+		{"a cluster takes an undo for a rollback", "invariant 4", fleet{script: "rotate; undo", idle: "parent"},
+			fleetRules{state: func(p *document.Parent) {
+				if r := p.Rotation; r != nil && r.ID == "undo" {
+					p.Active = r.ToRoot
+				}
+			}}},
 		{"a cluster that has not activated the new root drops it in a rollback", "invariant 5", back,
 			dropRoots(func(s *document.DomainState, _ *document.Authority) bool { return s.Rotation == nil })},
 		{"a cluster that has not activated the new root drops it after a theft", "invariant 5",

@@ -21,7 +21,7 @@ type revocationList struct {
 func (l revocationList) blocked() (ids []string) {
 	for _, r := range l.Revocations {
 		if r.Predicate.SPIFFEID != "" && r.Restored == nil {
-			ids = append(ids, r.Predicate.SPIFFEID)
+			addOnce(&ids, r.Predicate.SPIFFEID)
 		}
 	}
 	return ids

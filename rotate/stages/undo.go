@@ -32,8 +32,12 @@ func WhyNoUndo(d *document.Document, r *document.Rotation, keep time.Duration) s
 // keepForUndo runs just before the old root is removed. A rollback leaves an earlier rotation's undo as it was.
 func (v *view) keepForUndo(s *document.DomainState) {
 	r := s.Rotation
-	if !r.Back || r.Migration != nil {
+	switch u := s.Undo; {
+	case !r.Back || r.Migration != nil:
 		s.Undo = nil
+	case u != nil && u.Root == r.FromRoot: // an undo is rolled back; a later one needs the CRLs of what it has signed
+		s.KeepForUndo(u.Until)
+		s.Undo.Rotation = u.Rotation
 	}
 	tainted := slices.ContainsFunc(s.Authorities, func(a document.Authority) bool { return a.Tainted != nil })
 	if WhyNoUndo(v.d, r, v.e.UndoFor) == "" && !tainted {

@@ -167,7 +167,7 @@ func (s *sim) restore(c *site, b backup, storeLost bool) bool {
 			w.bars[c] = new(bar)
 		}
 	}
-	c.restored, s.siblingsAgree = true, false
+	c.restored, s.siblingsAgree, s.dormant = true, false, nil
 	c.nextEpoch = later(c.nextEpoch, time.Now()).Add(time.Minute)
 	if c.followedSPIRE {
 		s.mayFollowSPIRE(c)

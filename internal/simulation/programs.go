@@ -1,6 +1,7 @@
 package simulation
 
 import (
+	"crypto/x509"
 	"slices"
 	"time"
 
@@ -18,8 +19,9 @@ type program struct {
 
 // move is the last change of the root of a workload's SVID.
 type move struct {
-	from, to string
-	at       time.Time
+	from, to    string
+	at          time.Time
+	left, chain []*x509.Certificate // the last SVID under each
 }
 
 // endProtection has the steps after which a probe may be gone, or a root may sign without a planned rotation's gates.
@@ -73,10 +75,11 @@ func (s *sim) serves(args []string) bool {
 // observePrograms notes what checkPrograms judges, which needs commands. It runs once a second.
 func (s *sim) observePrograms() {
 	for _, w := range s.workloads {
-		if v := w.X509(); v != nil && s.layout.Programs {
+		if v := w.X509(); v != nil && (w.moved.chain == nil || w.moved.chain[0] != v.Leaf()) {
 			if root := v.RootOf(v.Chain); root != nil && idOf(root) != w.moved.to {
-				w.moved = move{from: w.moved.to, to: idOf(root), at: v.LeafSince}
+				w.moved = move{from: w.moved.to, to: idOf(root), at: v.LeafSince, left: w.moved.chain}
 			}
+			w.moved.chain = v.Chain
 		}
 		p := w.program
 		if p == nil || !p.protected {

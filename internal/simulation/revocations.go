@@ -76,6 +76,13 @@ func (s *sim) revoke(c *site, done effect, selects func(*workload) bool, args ..
 		s.ban(b)
 		b.holder.admitted = time.Now()
 	}
+	for _, w := range selected {
+		if left := w.moved.left; left != nil && !slices.ContainsFunc(bans, func(b ban) bool { return b.id == args[1] }) {
+			s.dormant = append(s.dormant, ban{
+				what: "certificate", id: serialOf(left[0]), chain: left, holder: w, site: c, confirmed: r.code == exitOK,
+			})
+		}
+	}
 	s.told("peer without CRLs", r, s.layout.TTL, nil)
 	return r, selected
 }

@@ -65,6 +65,7 @@ type sim struct {
 	impaired      map[any]time.Time // until when a *world.Host or a *site may not work
 	windows       []window
 	bans          []*ban
+	dormant       []ban // of SVIDs under earlier roots, which matter again after an undo
 	standing      map[violation]*standing
 	overlaps      overlaps
 	turn          int // selects the replica that commands try first

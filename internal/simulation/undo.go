@@ -41,6 +41,10 @@ func (s *sim) returnToKept(c *site, command string) bool {
 	case calm && (kept == nil || started.Reason != "undo" || started.ToRoot != kept.Root):
 		s.fail("effect: wrong root", "%s kept %v, and `rotate %s` has started a %s", c.Name, kept, command, started)
 	}
+	for _, b := range s.dormant {
+		s.ban(b)
+	}
+	s.dormant = nil
 	if source := c.sources[started.ToRoot]; source != nil && source.Root != nil { // the operator's latest choice
 		others := slices.DeleteFunc(s.external, func(root *pkitest.CA) bool { return root == source.Root })
 		s.external = append(others, source.Root)

@@ -167,7 +167,7 @@ func (s *sim) restore(c *site, b backup, storeLost bool) bool {
 			w.bars[c] = new(bar)
 		}
 	}
-	c.restored, s.siblingsAgree = true, false
+	c.restored, s.siblingsAgree, s.dormant = true, false, nil
 	c.nextEpoch = later(c.nextEpoch, time.Now()).Add(time.Minute)
 	if c.followedSPIRE {
 		s.mayFollowSPIRE(c)
@@ -288,6 +288,7 @@ func (s *sim) changeFormat(c *site, args []string) bool {
 		return s.run(c, "state", "upgrade").stored()
 	}
 	r := s.run(c, "state", "downgrade", "--to", args[0])
+	s.lowered = s.lowered || r.stored()
 	s.reviewClusters(c) // a lower format has no place for forgotten clusters
 	return r.stored()
 }

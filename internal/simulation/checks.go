@@ -314,4 +314,5 @@ func (s *sim) observe() {
 		}
 	}
 	s.standing = next
+	s.observePrograms()
 }

@@ -45,6 +45,9 @@ func fleets() (small, large []fleet) {
 		{name: "a lagging replica, a new leader", script: "rotate; east changes its leader", lag: true, idle: "parent"},
 		{name: "a lagging replica, a rollback", script: "rotate; rollback", lag: true},
 		{name: "a pause in a cluster", script: "rotate; pause east; rollback"},
+		{name: "failures in a cluster", script: "rotate; programs fail in east; rollback"},
+		{name: "an undo", script: "rotate; undo"},
+		{name: "a theft after an undo", script: "rotate; undo; a stolen root", idle: "parent"},
 		{name: "slow messages", script: "rotate; rollback", slow: true},
 		{name: "a theft during a rotation", script: "rotate; a stolen root"},
 		{name: "a theft during a migration", script: "migrate; a stolen root"},
@@ -192,6 +195,12 @@ func followMutants() []fleetMutant {
 			}}},
 		{"a cluster accepts an older state", "invariant", fleet{script: "a state is held up; rotate", idle: "east"},
 			fleetRules{acceptsOlder: true}},
+		{"a cluster takes an undo for a rollback", "invariant 4", fleet{script: "rotate; undo", idle: "parent"},
+			fleetRules{state: func(p *document.Parent) {
+				if r := p.Rotation; r != nil && r.ID == "undo" {
+					p.Active = r.ToRoot
+				}
+			}}},
 		{"a cluster that has not activated the new root drops it in a rollback", "invariant 5", back,
 			dropRoots(func(s *document.DomainState, _ *document.Authority) bool { return s.Rotation == nil })},
 		{"a cluster that has not activated the new root drops it after a theft", "invariant 5",

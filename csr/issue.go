@@ -271,6 +271,9 @@ func (s *Service) authorize(ctx context.Context, call *IssuerCall, c caller, a c
 		lifetime = min(s.profile.Lifetime(lifetime), trialTTL)
 	}
 	o.profile, o.request = s.profile, ca.Request{ID: id, TTL: lifetime, Attestation: o.att, Requester: c.requester()}
+	if a.trial { // an auditor must be able to tell it from a breach of invariant 4
+		o.request.Requester.Method += " (trial)"
+	}
 	if c.Machine != "" {
 		o.profile = s.machineProfile
 	}

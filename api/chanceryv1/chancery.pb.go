@@ -392,7 +392,7 @@ type ReportedConsumer struct {
 	// The program and version that the consumer reports, such as "envoy/1.40". Empty if they are unknown.
 	Verifier string `protobuf:"bytes,7,opt,name=verifier,proto3" json:"verifier,omitempty"`
 	// What shows that the consumer uses new roots: "proven" (a handshake), "acknowledged" or "delivered" (nothing).
-	// Empty from agents up to 0.4.0.
+	// A colon and a reason may follow the last. Empty from agents up to 0.4.0.
 	Assurance     string `protobuf:"bytes,8,opt,name=assurance,proto3" json:"assurance,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

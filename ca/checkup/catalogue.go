@@ -300,7 +300,7 @@ var Catalogue = slices.Concat([]Entry{
 	{"rotation.overridden", warns,
 		"A gate was overridden. Lagging consumers may reject peers, or be rejected. Shown until the rotation " +
 			"finishes.",
-		"Watch the consumers that the gate named. `chancery rotate rollback` works until the phase retire."},
+		"Watch the consumers that the gate named. `chancery rotate rollback` or `undo` goes back."},
 
 	// Federation.
 	{"federation.failing", warns,

@@ -2,6 +2,7 @@ package agent
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto"
 	"crypto/x509"
@@ -133,6 +134,14 @@ func (l *listener) run(ctx context.Context) {
 		case <-retry:
 		}
 	}
+}
+
+// whyUnproven returns why the listener does not count as proven, or "" if it does.
+func (s seen) whyUnproven() string {
+	if s.unproven == "" && s.trial.how == "" && !s.worked {
+		return "it has not been probed yet"
+	}
+	return cmp.Or(s.trial.how, s.unproven)
 }
 
 // issuerBehind reports whether the listener serves a certificate of another issuer than that of the current SVID.

@@ -59,7 +59,7 @@ type programs struct {
 	moved     time.Time // when an SVID last moved to another root
 	movedFrom []byte    // that SVID's earlier issuer
 	last      []*chanceryv1.ReportedProgram
-	proven    map[consumers.Listeners]bool
+	probed    map[consumers.Listeners]string
 }
 
 type listenerKey struct {
@@ -112,7 +112,7 @@ func (p *programs) report(generation uint64) []*chanceryv1.ReportedProgram {
 	declared, failing := p.table.Programs()
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	all, proven := p.ofListeners(workloads, declared, generation)
+	all, probed := p.ofListeners(workloads, declared, generation)
 	all = slices.Concat(all, p.ofConsumers(failing), p.ofRenewals(workloads), p.ofProxies(workloads))
 	for _, x := range all {
 		x.Name, x.Pod = text.Clip(x.Name, maxReportedName), text.Clip(x.Pod, maxReportedName)
@@ -129,10 +129,10 @@ func (p *programs) report(generation uint64) []*chanceryv1.ReportedProgram {
 		return a.Name == b.Name && a.Why == b.Why && a.Failure == b.Failure &&
 			a.Untested == b.Untested && a.Stuck == b.Stuck
 	})
-	if !same || !maps.Equal(proven, p.proven) {
-		p.table.SetProven(proven)
+	if !same || !maps.Equal(probed, p.probed) {
+		p.table.SetProbed(probed)
 	}
-	p.last, p.proven = all, proven
+	p.last, p.probed = all, probed
 	return all[:min(len(all), syncwire.MaxPrograms)]
 }
 
@@ -142,11 +142,10 @@ const maxWhy = 300
 // ofListeners starts and stops the probes to match what is declared, and returns their results. mu is held.
 func (p *programs) ofListeners(
 	workloads []workload, declared []consumers.Listeners, generation uint64,
-) (all []*chanceryv1.ReportedProgram, proven map[consumers.Listeners]bool) {
-	wanted, proven := map[listenerKey]bool{}, map[consumers.Listeners]bool{}
-	follow := func(w workload, id *trust.Identity, probes string) bool {
+) (all []*chanceryv1.ReportedProgram, probed map[consumers.Listeners]string) {
+	wanted, probed := map[listenerKey]bool{}, map[consumers.Listeners]string{}
+	follow := func(w workload, id *trust.Identity, probes string) (unproven string) {
 		targets, err := tlsprobe.ParseAll(probes)
-		works := true
 		for _, t := range targets {
 			address, invalid := w.addressOf(t)
 			if err = cmp.Or(err, invalid); invalid != nil {
@@ -158,8 +157,10 @@ func (p *programs) ofListeners(
 				x.Name, x.Pod = fmt.Sprintf("listener %s of %s", address, id.ID), w.pod
 				all = append(all, x)
 			}
-			s := l.result()
-			wanted[key], works = true, works && s.worked && s.unproven == "" && s.trial.how == ""
+			wanted[key] = true
+			if why := l.result().whyUnproven(); why != "" {
+				unproven = fmt.Sprintf("listener %s is not proven: %s", address, why)
+			}
 		}
 		if err != nil && (w.podUID == "" || w.podIP.IsValid()) { // a new pod has no address yet
 			all = append(all, &chanceryv1.ReportedProgram{
@@ -167,7 +168,10 @@ func (p *programs) ofListeners(
 				Why: "cannot be probed: " + err.Error(),
 			})
 		}
-		return works && err == nil
+		if err != nil {
+			return "it cannot be probed: " + err.Error()
+		}
+		return unproven
 	}
 	for _, w := range workloads {
 		id, _ := w.Current()
@@ -176,11 +180,11 @@ func (p *programs) ofListeners(
 		}
 		own := consumers.Listeners{PodUID: w.podUID, Path: strings.TrimPrefix(id.ID.Path(), "/")}
 		if w.probes != "" {
-			proven[own] = follow(w, id, w.probes)
+			probed[own] = follow(w, id, w.probes)
 		}
 		for _, d := range declared {
 			if d.PodUID == own.PodUID && d.Path == own.Path {
-				proven[d] = follow(w, id, d.Probes)
+				probed[d] = follow(w, id, d.Probes)
 			}
 		}
 	}
@@ -190,7 +194,7 @@ func (p *programs) ofListeners(
 			delete(p.listeners, key)
 		}
 	}
-	return all, proven
+	return all, probed
 }
 
 func (w workload) addressOf(t tlsprobe.Target) (netip.AddrPort, error) {

@@ -11,6 +11,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/pki"
 	"github.com/chancery-project/chancery/internal/server/admin"
+	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/rotate/stages"
 )
 
@@ -19,6 +20,11 @@ import (
 // sourceProblems returns the findings about offered roots, and about sources that are missing or no longer used.
 func (s *Server) sourceProblems() []*admin.Problem {
 	all := slices.Concat(s.filesProblems(), s.parentProblems(), s.keyStoreProblems())
+	for _, p := range all {
+		if u := s.authority.Document().Of(s.settings.domain).Undo; u != nil && p.Id == "source.unused" {
+			p.Text += ". If it is the previous root's source, `chancery rotate undo` needs it until " + text.Time(u.Until)
+		}
+	}
 	if err := s.rotation.ReplacementError(); err != nil {
 		all = append(all, &admin.Problem{
 			Id: "rotation.config", Subject: "rotation.replace", Text: "is not applied: " + err.Error(),

@@ -36,7 +36,23 @@ func (m *Manager) breaks(path []*x509.Certificate) (all []string) {
 		all = append(all, fmt.Sprintf("root %q expires at %s, sooner than a new SVID would (profile.maxTTL is %s)",
 			root.Subject, text.Time(root.NotAfter), human.FlagValue(m.config.LeafTTL)))
 	}
-	return append(all, m.names.excluded(path, m.config.Names, now)...)
+	return append(all, m.excludedNames(path, now)...)
+}
+
+// excludedNames is nameCheck.excluded for the names that the chain in use can certify. The others fail already, and
+// must not keep an issuer from being renewed.
+func (m *Manager) excludedNames(path []*x509.Certificate, now time.Time) []string {
+	current := m.config.Authority.InUse()
+	if m.config.Names == nil {
+		return nil
+	}
+	return m.names.excluded(path, now, func(f func(string, []string, string)) {
+		m.config.Names(func(holder string, dns []string, commonName string) {
+			if current == nil || current.CheckNames(dns, commonName) == nil {
+				f(holder, dns, commonName)
+			}
+		})
+	})
 }
 
 func (m *Manager) activeRoot() *x509.Certificate {
@@ -58,17 +74,20 @@ type nameCheck struct {
 }
 
 // excluded describes the first few holders of a name that no issuer on the path could certify.
-func (c *nameCheck) excluded(path []*x509.Certificate, names NamesInUse, now time.Time) []string {
+func (c *nameCheck) excluded(path []*x509.Certificate, now time.Time, names NamesInUse) []string {
 	dns, subjects := slices.ContainsFunc(path, pki.ConstrainsDNS), slices.ContainsFunc(path, pki.ConstrainsSubjects)
-	if names == nil || !dns && !subjects {
+	if !dns && !subjects {
 		return nil
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if !slices.EqualFunc(path, c.path, (*x509.Certificate).Equal) {
-		c.path, c.allowed = path, map[string]bool{}
+		c.path, c.allowed, c.at = path, map[string]bool{}, time.Time{}
 	} else if now.Sub(c.at).Abs() < recheckNames {
 		return slices.Clone(c.lines)
+	}
+	if _, err := pki.Verify(path, path[len(path)-1:], pki.Names{}, now); err != nil {
+		return nil // that is not about names, and is reported when the issuer is opened
 	}
 	excludes := func(name string) bool {
 		if _, known := c.allowed[name]; !known {

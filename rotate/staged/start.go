@@ -176,6 +176,9 @@ func (m *Manager) Change(ctx context.Context, actor string, c Change) error {
 		return m.commit(ctx, actor)
 	case meansUndo(c.What, doc.Of(td)):
 		return m.undo(ctx, actor, c.Rotation)
+	case c.What == "rollback" && r == nil && doc.Of(td).Undo != nil:
+		return errors.New("no rotation is in progress, and the last one cannot be undone; `chancery rotate undo` " +
+			"returns to the root that an earlier one removed")
 	case c.What == "undo" && (r.Back || r.Reason == document.ReasonUndo):
 		return fmt.Errorf("rotation %s is already returning to root %s", r.ID, r.ToRoot)
 	case c.What == "undo":

@@ -19,7 +19,13 @@ import (
 func meansUndo(what string, s *document.DomainState) bool {
 	r := s.Rotation
 	over := r == nil || r.Phase == document.PhaseRetire
-	return what == "undo" && (over || r.Kind != document.KindRoot) || what == "rollback" && over && s.Undo != nil
+	if what == "rollback" { // after a later rotation, the admin may mean that one
+		if r == nil && len(s.Past) > 0 {
+			r = &s.Past[0].Rotation
+		}
+		return over && s.Undo != nil && r != nil && r.ID == s.Undo.Rotation
+	}
+	return what == "undo" && (over || r.Kind != document.KindRoot)
 }
 
 // undo starts the rotation back to the kept root. rotation, unless it is empty, must be the current or the kept one.
@@ -35,7 +41,8 @@ func (m *Manager) undo(ctx context.Context, actor, rotation string) error {
 	if r := a.Document().Rotating(td); rotation != "" && rotation != u.Rotation && (r == nil || rotation != r.ID) {
 		return fmt.Errorf("rotation %.40q cannot be undone; only rotation %s can", rotation, u.Rotation)
 	}
-	detail := fmt.Sprintf("rotate undo: rotation %s returns to root %s, which rotation %s removed", id, u.Root, u.Rotation)
+	detail := fmt.Sprintf("rotate undo: rotation %s returns to root %s, which rotation %s removed",
+		id, u.Root, u.Rotation)
 	return m.store(ctx, actor, detail, m.keepingKeys(func(d *document.Document) error {
 		if kept := d.Of(td).Undo; kept != nil && kept.Rotation != u.Rotation {
 			return errConcurrentChange
@@ -71,7 +78,8 @@ func (m *Manager) expireUndo(ctx context.Context, now time.Time) error {
 		if !due(next) {
 			return replica.ErrUnchanged
 		}
-		if err := m.audit("policy", "the time for an undo is over: deleting the keys of root "+next.Of(td).Undo.Root); err != nil {
+		detail := "the time for an undo is over: deleting the keys of root " + next.Of(td).Undo.Root
+		if err := m.audit("policy", detail); err != nil {
 			return err
 		}
 		return stages.Commit(next, td)

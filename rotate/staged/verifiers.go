@@ -122,7 +122,7 @@ func (m *Manager) vetIssuer(doc *document.Document, next *document.Authority) er
 		path, _ := next.Path()
 		cert, err := root.X509()
 		if err == nil && len(path) > 0 {
-			if all := m.names.excluded(append(slices.Clip(path), cert), m.config.Names, time.Now()); len(all) > 0 {
+			if all := m.excludedNames(append(slices.Clip(path), cert), time.Now()); len(all) > 0 {
 				return errors.New(strings.Join(all, "; "))
 			}
 		}

@@ -54,8 +54,9 @@ func Undoable(d *document.Document, td trust.Domain, now time.Time) (*document.U
 	s := d.Of(td)
 	u := s.Undo
 	if u == nil || u.Successor != active.ID || !now.Before(u.Until) {
-		return nil, errors.New("no old root is kept: a planned root rotation keeps one for rotation.undoFor, unless " +
-			"`chancery rotate commit`, a compromise or a restore comes first; start another rotation instead")
+		return nil, errors.New("no old root is kept, so start another rotation instead. A planned root rotation keeps " +
+			"one for rotation.undoFor, in state format 12; a migration and an undo keep none. `chancery rotate " +
+			"commit`, a compromise, a restore or a downgrade deletes it sooner")
 	}
 	if r := s.Rotation; r != nil && r.Kind == document.KindRoot && r.ID != u.Rotation {
 		return nil, inProgressError(r)
@@ -93,7 +94,8 @@ func Commit(d *document.Document, td trust.Domain) error {
 	case s == nil || s.Undo == nil:
 		return errors.New("no old root is kept, so there is nothing to delete")
 	case s.Get(document.KindRoot, s.Undo.Root) != nil:
-		return fmt.Errorf("rotation %s is returning to root %s; abort it or roll it back first", s.Rotation.ID, s.Undo.Root)
+		return fmt.Errorf("rotation %s is returning to root %s; abort it or roll it back first",
+			s.Rotation.ID, s.Undo.Root)
 	}
 	s.Undo = nil
 	return nil

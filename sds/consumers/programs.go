@@ -85,27 +85,27 @@ func (t *Table) Serves(podUID, path string) bool {
 	return false
 }
 
-// SetProven records the listeners that handshakes have proven, and signals a change. An entry without Probes stands for
-// those of a registration or a pod. The table keeps the map.
-func (t *Table) SetProven(proven map[Listeners]bool) {
+// SetProbed records why each of the declared listeners is not proven, or "" if it is, and signals a change. An entry
+// without Probes stands for those of a registration or a pod. The table keeps the map.
+func (t *Table) SetProbed(probed map[Listeners]string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.proven = proven
+	t.probed = probed
 	t.tell()
 }
 
 // assurance returns what shows that a consumer uses the roots that it was sent. mu is held.
 func (t *Table) assurance(c *consumer) string {
-	proven := t.proven[Listeners{c.PodUID, c.dir.Identity, c.dir.Probes}]
-	if c.dir.Identity == "" {
-		proven = slices.ContainsFunc(c.SVIDs, func(h handed) bool {
-			return t.proven[Listeners{c.PodUID, pathOf(h.Name), ""}]
-		})
+	unproven, probed := t.probed[Listeners{c.PodUID, c.dir.Identity, c.dir.Probes}]
+	for i := 0; c.dir.Identity == "" && !probed && i < len(c.SVIDs); i++ {
+		unproven, probed = t.probed[Listeners{c.PodUID, pathOf(c.SVIDs[i].Name), ""}]
 	}
 	overSDS := slices.ContainsFunc(c.SVIDs, func(h handed) bool { return !strings.HasPrefix(h.Name, workloadAPI) })
 	switch {
-	case proven:
+	case probed && unproven == "":
 		return syncwire.Proven
+	case probed: // whoever declared the probe doubts the acknowledgment
+		return syncwire.Delivered + ": " + text.Clip(unproven, maxWords)
 	case overSDS, c.dir.Identity != "" && c.dir.Unconfirmed == "":
 		return syncwire.Acknowledged
 	case c.dir.Unconfirmed != "":

@@ -99,7 +99,7 @@ type Table struct {
 	gone    []*consumer           // of earlier boots, and merged rows
 	bundle  *trust.Bundle         // see SetBundle
 	roots   map[string][][]byte   // the key IDs of the CAs above each issuer, as far as they are known
-	proven  map[Listeners]bool    // see SetProven
+	probed  map[Listeners]string  // see SetProbed
 	changed notify.Guarded        // notified when the result of State changes
 	dirty   bool                  // there are unwritten changes that are safe to lose
 	saved   time.Time             // when the file was last written

@@ -247,7 +247,7 @@ func (d *dev) printReady(settings *server.Settings, took time.Duration) {
 	d.say("  %s svid fetch%s --write DIR   # write it to files", name, hint)
 	d.say("  %s status -c %s   # show server health", name, d.path("server.yaml"))
 	d.say("  %s revoke --dry-run --issued-before 0s -c %s   # preview a revocation", name, d.path("server.yaml"))
-	d.say("  %s rotate start --root%s   # replace the root without restarts or lost connections", name, admin)
+	d.say("  %s rotate start --root%s   # replace the root; programs that reload need no restart", name, admin)
 	d.say("  %s rotate status -w%s      # watch the rotation", name, admin)
 	if d.flags.policies != "" {
 		d.say("  %s policy status%s   # show the status of each policy", name, admin)

@@ -68,13 +68,18 @@ func printPlan(out io.Writer, format, flags string, q *chanceryv1.StartRotationR
 			human.Duration(d.AsDuration()))
 	}
 	l = append(l, p.Consumers.lines()...)
+	if p.Consumers != nil && p.Consumers.Proven > 0 {
+		l.add("Note: the probes work; they try the new chain in phase distribute")
+	}
 	for _, n := range p.Notes {
 		l.add("Note: %s", n)
 	}
 	for _, b := range p.Breaks {
 		l.add("WILL BREAK: %s", b)
 	}
-	if len(p.Breaks) > 0 && p.Reason != "compromised" {
+	if q.GetForce() {
+		flags = " --force" + flags
+	} else if len(p.Breaks) > 0 && p.Reason != "compromised" {
 		l.add("Correct that first. `%s%s` refuses to start without --force.", startLine(q)+newRootArgument(q), flags)
 		return l.print(out)
 	}

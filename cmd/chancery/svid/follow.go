@@ -138,6 +138,7 @@ type sink struct {
 
 	writer        *svidfiles.Writer // nil without --write
 	ready, warned bool
+	reloaded      bool        // the program has been found running, so its pid file is the right one
 	stopExpiry    func()      // see warnAtExpiry
 	crlWarning    *time.Timer // see warnAboutCRLs
 	crlProblem    string
@@ -196,12 +197,14 @@ func (s *sink) job(ctx context.Context, all response) func() error {
 		err := use()
 		ack.Error, ack.Unconfirmed = "", ""
 		switch {
-		case errors.Is(err, svidfiles.ErrNotRunning): // it holds no rotation, but the pid file may also be wrong
+		case errors.Is(err, svidfiles.ErrNotRunning) && s.reloaded: // it reads the files when it starts again
 			ack.Unconfirmed = strings.ToValidUTF8(errors.Unwrap(err).Error(), "?")
 		case err != nil:
 			ack.Error = strings.ToValidUTF8(err.Error(), "?")
 		case s.files.Reloader == nil:
 			ack.Unconfirmed = "its writer reloads no program"
+		default:
+			s.reloaded = true
 		}
 		return cmp.Or(err, all.acknowledge(ctx, ack))
 	}

@@ -91,6 +91,8 @@ func (f *flags) checkJWT(cmd *cobra.Command, jwt bool, audiences []string) error
 		return errors.New("--jwt requires a nonempty --audience, which names the service that will receive the token")
 	case cmd.Flags().Changed("format"):
 		return errors.New("--jwt cannot be combined with --format, which is for X.509-SVIDs")
+	case cmd.Flags().Changed("probe"):
+		return errors.New("--jwt cannot be combined with --probe, which is for X.509-SVIDs")
 	case f.write == "" && (f.federated || cmd.Name() == "watch"):
 		return errors.New("--jwt needs --write with `svid watch` and with --federated")
 	}

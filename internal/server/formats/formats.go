@@ -95,6 +95,11 @@ func (c *Controller) Change(ctx context.Context, q *operatorv1.ChangeFormatReque
 		to, err := c.apply(next, q)
 		result.From, result.To = uint32(before.Format), uint32(to)
 		result.Effect = document.FormatEffect(before.Format, to)
+		for name, s := range before.Domains {
+			if s.Undo != nil && next.Domains[name].Undo == nil {
+				result.Effect = "The root " + s.Undo.Root + " is no longer kept, so its rotation cannot be undone."
+			}
+		}
 		if err != nil || !q.GetDryRun() {
 			return err
 		}

@@ -143,7 +143,7 @@ func MergeClusters(lists [][]*downstreamv1.DownstreamCluster, complete bool, now
 	newest, connected := map[string]*downstreamv1.DownstreamCluster{}, map[string]bool{}
 	for _, x := range slices.Concat(lists...) {
 		name := x.GetName()
-		if have := newest[name]; have == nil || x.GetLastContact().AsTime().After(have.GetLastContact().AsTime()) {
+		if have := newest[name]; have == nil || isNewer(x, have) {
 			newest[name] = x
 		}
 		connected[name] = connected[name] || x.GetConnected()
@@ -157,6 +157,16 @@ func MergeClusters(lists [][]*downstreamv1.DownstreamCluster, complete bool, now
 			strings.Compare(a.Name, b.Name))
 	})
 	return all
+}
+
+// isNewer compares what two replicas say of a cluster. One that is cut off from the store may have the cluster's last
+// contact, and not know that it has been forgotten or allowed since.
+func isNewer(x, than *downstreamv1.DownstreamCluster) bool {
+	disagree := (x.GetForgotten() == nil) != (than.GetForgotten() == nil)
+	if disagree && x.GetDocumentVersion() != than.GetDocumentVersion() {
+		return x.GetDocumentVersion() > than.GetDocumentVersion()
+	}
+	return x.GetLastContact().AsTime().After(than.GetLastContact().AsTime())
 }
 
 // AskClusters returns the downstream clusters that one replica knows.

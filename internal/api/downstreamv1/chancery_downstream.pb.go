@@ -551,10 +551,12 @@ type DownstreamCluster struct {
 	Lag         string `protobuf:"bytes,19,opt,name=lag,proto3" json:"lag,omitempty"`
 	LagCritical bool   `protobuf:"varint,20,opt,name=lag_critical,json=lagCritical,proto3" json:"lag_critical,omitempty"`
 	// It was added, and has not used its join token.
-	Unjoined     bool                   `protobuf:"varint,21,opt,name=unjoined,proto3" json:"unjoined,omitempty"`
-	Version      string                 `protobuf:"bytes,10,opt,name=version,proto3" json:"version,omitempty"`
-	TrustDomain  string                 `protobuf:"bytes,11,opt,name=trust_domain,json=trustDomain,proto3" json:"trust_domain,omitempty"`
-	IssuerExpiry *timestamppb.Timestamp `protobuf:"bytes,12,opt,name=issuer_expiry,json=issuerExpiry,proto3" json:"issuer_expiry,omitempty"`
+	Unjoined bool `protobuf:"varint,21,opt,name=unjoined,proto3" json:"unjoined,omitempty"`
+	// The version of the authority document that the answering replica has. Only ListDownstream sets it.
+	DocumentVersion uint64                 `protobuf:"varint,22,opt,name=document_version,json=documentVersion,proto3" json:"document_version,omitempty"`
+	Version         string                 `protobuf:"bytes,10,opt,name=version,proto3" json:"version,omitempty"`
+	TrustDomain     string                 `protobuf:"bytes,11,opt,name=trust_domain,json=trustDomain,proto3" json:"trust_domain,omitempty"`
+	IssuerExpiry    *timestamppb.Timestamp `protobuf:"bytes,12,opt,name=issuer_expiry,json=issuerExpiry,proto3" json:"issuer_expiry,omitempty"`
 	// IDs.
 	Roots       []string `protobuf:"bytes,13,rep,name=roots,proto3" json:"roots,omitempty"`
 	SigningRoot string   `protobuf:"bytes,14,opt,name=signing_root,json=signingRoot,proto3" json:"signing_root,omitempty"`
@@ -680,6 +682,13 @@ func (x *DownstreamCluster) GetUnjoined() bool {
 		return x.Unjoined
 	}
 	return false
+}
+
+func (x *DownstreamCluster) GetDocumentVersion() uint64 {
+	if x != nil {
+		return x.DocumentVersion
+	}
+	return 0
 }
 
 func (x *DownstreamCluster) GetVersion() string {
@@ -851,7 +860,7 @@ const file_chancery_downstream_proto_rawDesc = "" +
 	"\tconnected\x18\x04 \x01(\bR\tconnected\x12=\n" +
 	"\flast_contact\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\vlastContact\"-\n" +
 	"\x17ChangeDownstreamRequest\x12\x12\n" +
-	"\x04name\x18\x01 \x01(\tR\x04name\"\x85\x06\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\"\xb0\x06\n" +
 	"\x11DownstreamCluster\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
 	"\bidentity\x18\x02 \x01(\tR\bidentity\x12\x18\n" +
@@ -865,7 +874,8 @@ const file_chancery_downstream_proto_rawDesc = "" +
 	"refusedCrl\x12\x10\n" +
 	"\x03lag\x18\x13 \x01(\tR\x03lag\x12!\n" +
 	"\flag_critical\x18\x14 \x01(\bR\vlagCritical\x12\x1a\n" +
-	"\bunjoined\x18\x15 \x01(\bR\bunjoined\x12\x18\n" +
+	"\bunjoined\x18\x15 \x01(\bR\bunjoined\x12)\n" +
+	"\x10document_version\x18\x16 \x01(\x04R\x0fdocumentVersion\x12\x18\n" +
 	"\aversion\x18\n" +
 	" \x01(\tR\aversion\x12!\n" +
 	"\ftrust_domain\x18\v \x01(\tR\vtrustDomain\x12?\n" +

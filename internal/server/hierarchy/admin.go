@@ -110,8 +110,12 @@ func (s adminService) ListDownstream(
 		return nil, err
 	}
 	a := s.env.Authority
+	version, clusters := a.Document().Version, s.List()
+	for _, c := range clusters {
+		c.DocumentVersion = version
+	}
 	return &downstreamv1.ListDownstreamResponse{
-		Clusters: s.List(), Replica: a.LogID(), Replicas: uint32(len(a.Document().Live())),
+		Clusters: clusters, Replica: a.LogID(), Replicas: uint32(len(a.Document().Live())),
 		Parent: s.follower.connection(),
 	}, nil
 }

@@ -119,7 +119,8 @@ func (c envoyCase) pauses(t *testing.T, tool string, now bool) {
 		if firstLoss.Load() != nil {
 			t.Fatal("a request was lost before any identity had moved")
 		}
-		s.admin(t, "revoke", "--node", pod.Node) // makes it renew
+		issued, _ := s.server.Audit(t, func(a auditLine) bool { return a.SPIFFEID == front.ID && a.Serial != "" })
+		s.admin(t, "revoke", issued[len(issued)-1].Serial) // makes it renew
 	}
 	s.awaitStatus(machineWait, "the rotation pauses", func(status *programStatus) error {
 		if status.Rotation == nil {

@@ -46,8 +46,9 @@ var reports = map[string]Handshake{
 	"client-alert": with(failing(client, tlsError+"SSLV3_ALERT_BAD_CERTIFICATE"), func(h *Handshake) { h.Name = "" }),
 	"client-quits": failing(client, tlsError+"SSLV3_ALERT_CLOSE_NOTIFY"),
 	"anonymous":    with(client, func(h *Handshake) { h.Name = "" }),
-	"scanner":      with(failing(client, tlsError+"PEER_DID_NOT_RETURN_A_CERTIFICATE"), func(h *Handshake) { h.Name = "" }),
-	"neighbor":     with(failing(client, unverified), func(h *Handshake) { h.Name = "spiffe://td/b" }),
+	"scanner": with(failing(client, tlsError+"PEER_DID_NOT_RETURN_A_CERTIFICATE"),
+		func(h *Handshake) { h.Name = "" }),
+	"neighbor": with(failing(client, unverified), func(h *Handshake) { h.Name = "spiffe://td/b" }),
 }
 
 // play records the reports that a script names, 100 ms apart. The script can also have durations, and "move".

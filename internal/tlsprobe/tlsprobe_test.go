@@ -48,7 +48,9 @@ func TestLists(t *testing.T) {
 	if err != nil || !slices.Equal(got, []string{"1", "postgres://1"}) {
 		t.Errorf("got %q, %v", got, err)
 	}
-	for text, valid := range map[string]bool{"": true, "1,2,3,4,5,6,7,8,8": true, "1,2,3,4,5,6,7,8,9": false, "1,x": false} {
+	for text, valid := range map[string]bool{
+		"": true, "1,2,3,4,5,6,7,8,8": true, "1,2,3,4,5,6,7,8,9": false, "1,x": false,
+	} {
 		if _, err := tlsprobe.ParseAll(text); (err == nil) != valid {
 			t.Errorf("%q: got %v", text, err)
 		}

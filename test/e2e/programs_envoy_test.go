@@ -31,8 +31,8 @@ ports: [{name: %[3]s, port: %[2]s}]
 endpoints: [{addresses: [127.0.0.1]}]
 `
 
-// TestProgramsThatEnvoyCalls has programs with stale roots and no probe. They speak TLS 1.3, whose alerts Envoy does not
-// report. HAProxy would keep its connection from before the rotation open.
+// TestProgramsThatEnvoyCalls has programs with stale roots and no probe. They speak TLS 1.3, whose alerts Envoy does
+// not report. HAProxy would keep its connection from before the rotation open.
 func TestProgramsThatEnvoyCalls(t *testing.T) {
 	t.Parallel()
 	client := &http.Client{Transport: new(http.Transport), Timeout: loadTimeout}
@@ -88,10 +88,12 @@ func (c envoyCase) pauses(t *testing.T, tool string, now bool) {
 
 	pod := Pod{Namespace: "shop", Name: "front-1", ServiceAccount: "front", Node: "node-a"}
 	front := pkitest.Must(tokens.Pod(pod.Namespace, pod.ServiceAccount, pod.Name, pod.Node))
-	agent := StartAgent(t, s.server, AgentConfig{Pod: pod, Token: front.Token, TTL: time.Hour, Labels: map[string]string{}})
+	agent := StartAgent(t, s.server, AgentConfig{
+		Pod: pod, Token: front.Token, TTL: time.Hour, Labels: map[string]string{},
+	})
 	bootstrap, outbound := filepath.Join(dir, "envoy.json"), process.FreeAddr(t)
-	MustRun(t, "proxy", "bootstrap", "--socket", agent.Socket, "--out", bootstrap, "--ready", "off", "--envoy-admin", "off",
-		"--outbound", outbound+"=shop/program:80")
+	MustRun(t, "proxy", "bootstrap", "--socket", agent.Socket, "--out", bootstrap, "--ready", "off",
+		"--envoy-admin", "off", "--outbound", outbound+"=shop/program:80")
 	proxy := StartProcess(t, ProcessConfig{Name: "envoy", Path: envoy, Args: []string{
 		"-c", bootstrap, "--disable-hot-restart", "--concurrency", "1", "-l", "warn", "--file-flush-interval-msec", "100",
 	}})

@@ -109,7 +109,7 @@ type programStatus struct {
 	}
 }
 
-// awaitStatus waits for a condition on the status. It asks less often than Eventually, because each time starts a process.
+// awaitStatus waits for a condition on the status. It asks seldom, because each time starts a process.
 func (s *programSite) awaitStatus(limit time.Duration, what string, holds func(*programStatus) error) {
 	s.t.Helper()
 	tick := time.Tick(250 * time.Millisecond)

@@ -67,7 +67,7 @@ func TestProgramsWithProbes(t *testing.T) {
 	}
 }
 
-// awaitHealthy waits until no program fails. A reload command does at first, because the writer starts before its program.
+// awaitHealthy waits until no program fails. A reload command does at first, because its writer starts earlier.
 func (s *programSite) awaitHealthy() {
 	s.t.Helper()
 	s.awaitPage(s.t, "/metrics", `chancery_agent_programs_failing{kind="reload"} 0`)

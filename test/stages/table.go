@@ -229,7 +229,9 @@ var fullStages = []stage{{
 	Steps:  []step{{Packages: e2e, Only: sourceRings, Long: true, Flags: fewTests}},
 }, {
 	Name: "programs", Suite: "full", Binary: true,
-	Tools:  []string{"envoy", "envoy-oldest", "nginx", "haproxy", "etcd", "postgresql", "redis", "nodejs", "jdk", "mariadb"},
+	Tools: []string{
+		"envoy", "envoy-oldest", "nginx", "haproxy", "etcd", "postgresql", "redis", "nodejs", "jdk", "mariadb",
+	},
 	covers: "probes, the pause and undo with real servers and databases, each set up correctly and with a usual mistake",
 	Steps:  []step{{Packages: e2e, Only: programTests, Long: true, Flags: []string{"-parallel=2"}}},
 }, {

@@ -56,8 +56,8 @@ var (
 	})
 )
 
-// handshakeLog reports in the form of TCP entries, also for HTTP, because they have no request headers. It keeps Envoy's
-// small buffer: a lost report only delays a pause.
+// handshakeLog reports in the form of TCP entries, also for HTTP, because they have no request headers. It keeps
+// Envoy's small buffer: a lost report only delays a pause.
 func handshakeLog(name string, filter *logFilter) *accesslogv3.AccessLog {
 	config := reportConfig("")
 	config.LogName, config.FilterStateObjectsToLog, config.BufferSizeBytes = name, nil, nil

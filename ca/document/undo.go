@@ -16,6 +16,9 @@ type Undo struct {
 	Successor   string      `json:"successor"` // ID of the root that replaced it
 	Until       time.Time   `json:"until"`
 	Authorities []Authority `json:"authorities"`
+	// Downstream has the names of the downstream servers, and their CRLs under Root that list anything. A server that
+	// is absent during the undo cannot send them again.
+	Downstream []DownstreamServer `json:"downstream,omitempty"`
 }
 
 // KeepForUndo copies the predecessor of the root rotation in progress, which is about to be removed.
@@ -25,6 +28,20 @@ func (s *DomainState) KeepForUndo(until time.Time) {
 	for _, a := range s.Authorities {
 		if a.RootID() == r.FromRoot && a.State == StateRetiring {
 			s.Undo.Authorities = append(s.Undo.Authorities, a)
+		}
+	}
+	for i := range s.Downstream { // they move, because a copy may not fit into the document
+		x, kept := &s.Downstream[i], DownstreamServer{Cluster: s.Downstream[i].Cluster, Account: s.Downstream[i].Account}
+		x.CRLs = slices.DeleteFunc(slices.Clone(x.CRLs), func(c IssuerCRL) bool {
+			moves := c.Root == r.FromRoot && c.Entries > 0
+			if moves {
+				c.Added = 0 // they return together with the root, so nothing has to wait for them
+				kept.CRLs = append(kept.CRLs, c)
+			}
+			return moves
+		})
+		if len(kept.CRLs) > 0 {
+			s.Undo.Downstream = append(s.Undo.Downstream, kept)
 		}
 	}
 	s.Undo = s.Undo.clone()
@@ -50,6 +67,14 @@ func (s *DomainState) Reinstate(now time.Time) {
 			a.State, a.Retired, r.ToIssuer = StatePrepared, nil, a.ID
 		}
 		s.Authorities = append(s.Authorities, a)
+	}
+	for _, kept := range u.Downstream {
+		x := s.DownstreamOf(kept.Cluster, kept.Account)
+		for _, c := range kept.CRLs {
+			if x != nil && !slices.ContainsFunc(x.CRLs, func(have IssuerCRL) bool { return have.Issuer == c.Issuer }) {
+				x.CRLs = append(x.CRLs, c)
+			}
+		}
 	}
 	s.Generation++
 }
@@ -86,7 +111,10 @@ func (s *DomainState) Keyed() iter.Seq[*Authority] {
 
 func (u *Undo) clone() *Undo {
 	if u = clone(u); u != nil {
-		u.Authorities = cloneAuthorities(u.Authorities)
+		u.Authorities, u.Downstream = cloneAuthorities(u.Authorities), slices.Clone(u.Downstream)
+		for i := range u.Downstream {
+			u.Downstream[i].unshare()
+		}
 	}
 	return u
 }

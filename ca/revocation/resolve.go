@@ -4,11 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 	"unique"
 
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
+	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/issuelog/verify"
 )
 
@@ -99,6 +101,15 @@ func (m *Manager) scan(
 	return m.search(ctx, p, p, from, since, func(_ int64, c Certificate) error { return each(c) })
 }
 
+// keptDivisor limits the part of a CRL's room that goes to the certificates of issuers that are kept for an undo. Other
+// replicas need them if this one is absent then, but replacing the root must still make room on full CRLs.
+const keptDivisor = 10
+
+func keptForUndo(s *document.DomainState, issuer string) bool {
+	is := func(a document.Authority) bool { return a.ID == issuer }
+	return s.Undo != nil && slices.ContainsFunc(s.Undo.Authorities, is)
+}
+
 // search is scan with the log index of each certificate. It decodes only the entries that filter may match.
 func (m *Manager) search(
 	ctx context.Context, filter, p *Predicates, from int64, since time.Time, each func(int64, Certificate) error,
@@ -119,7 +130,8 @@ func (m *Manager) search(
 	}
 	alive := since.Add(-expiryGrace)
 	q := verify.Query{From: from, Keep: func(raw []byte) bool { return filter.MayMatch(raw, alive) }}
-	issuers := issuersOf(m.config.Authority.Document().Of(m.config.Domain))
+	state := m.config.Authority.Document().Of(m.config.Domain)
+	issuers, spare := issuersOf(state), m.maxEntries/keptDivisor
 	err = r.Search(ctx, q, func(f verify.Found) error {
 		e := f.Entry
 		i := p.Match(&e.Record)
@@ -128,7 +140,10 @@ func (m *Manager) search(
 		}
 		// An issuer that is missing since later may have been lost in a restore, and its root is still trusted.
 		if p.All[i].Serial == "" && e.Time.Before(issuers.rotated) && issuers.removed(e.Issuer) {
-			return nil
+			if spare == 0 || !keptForUndo(state, e.Issuer) {
+				return nil
+			}
+			spare--
 		}
 		return each(f.Index, Certificate{
 			Serial: e.Serial, SPIFFEID: e.SPIFFEID, Cluster: e.Requester.Cluster, Node: e.Requester.Node,

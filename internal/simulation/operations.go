@@ -45,6 +45,7 @@ func rotationOperations() []operation {
 		{"in-phase", "<ca> <phase|idle> [failures]", "", at((*sim).isIn)},
 		{"under-root", "<agent> <old|new>", "", (*sim).isUnder},
 		{"serves", "<machine>", "", (*sim).serves},
+		{"rejects-revoked", "", "", (*sim).rejectsRevoked},
 		{"break-files", "<ca>", "", at((*sim).breakFiles)},
 		{"steal-cluster", "<cluster> <duration>", "", at((*sim).stealCluster)},
 		{"drop-old-keys", "<ca>", "", at((*sim).dropOldKeys)},

@@ -63,6 +63,16 @@ func (s *sim) commit(c *site, _ []string) bool {
 		"rotate", "commit").stored()
 }
 
+// rejectsRevoked reports whether no workload accepts a revoked certificate now, whatever the exceptions allow.
+func (s *sim) rejectsRevoked([]string) bool {
+	for v := range s.standing {
+		if v.ban != nil && v.ban.what == "certificate" {
+			return false
+		}
+	}
+	return true
+}
+
 // checkUndo fails if a site offers an undo after a compromise.
 func (s *sim) checkUndo(c *site) {
 	kept := c.rotation.Undo

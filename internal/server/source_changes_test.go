@@ -338,7 +338,7 @@ func TestReplaceConfigErrors(t *testing.T) {
 		"{root: ab, with: generate, share: 5, reason: compromised}":       "share: a rotation for a compromised key",
 		"{root: ab, with: generate, trustDomain: 'A B'}":                  "trustDomain: ",
 		"{root: ab, with: generate, trustDomain: a, share: 101}":          "share: 101",
-		"{root: ab, with: generate, trustDomain: a, reason: compromised}": "reason: a migration has none",
+		"{root: ab, with: generate, trustDomain: a, reason: compromised}": "reason: a migration can only have `now`",
 	} {
 		_, err := parseConfig([]byte(minimal+"rotation: {replace: "+text+"}"), "/c/server.yaml")
 		if err == nil || !strings.Contains(err.Error(), "rotation.replace."+want) {
@@ -379,7 +379,12 @@ func TestChangedKeyStoreNamesTheStepsAndLosesNothing(t *testing.T) {
 				m.Previous = old
 				m.roll()
 				m.Check(m.rotateTo(""))
-				m.Within(3*sourceTTL, m.inPhase(""), m.reportsOnly("source.unused previous.keys"))
+				m.Within(3*sourceTTL, m.inPhase(""), m.reportsOnly())
+				if keysLeft() == 0 {
+					t.Error("the former store has no key left for an undo")
+				}
+				m.change("commit")
+				m.Within(time.Minute, m.reportsOnly("source.unused previous.keys"))
 				if n := keysLeft(); n != 0 {
 					t.Errorf("the former store still has %d keys", n)
 				}

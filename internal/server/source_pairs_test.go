@@ -203,6 +203,10 @@ func (p *sourcePair) finish() {
 			t.Errorf("returning to the stolen root: %v", err)
 		}
 	}
+	if u := p.state().Undo; u != nil && leaves.Kind == "key-store" { // an undo would need the store
+		p.Within(time.Minute, p.inPhase(""))
+		p.change("commit")
+	}
 	if p.reason != "rollback" && leaves.Key() != "" && !(leaves.Plugged() && stays.Plugged()) &&
 		!(leaves.Parented() && stays.Kind == "offline") {
 		p.Within(2*time.Minute, p.reportsOnly("source.unused", leaves.Key()))

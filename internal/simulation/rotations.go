@@ -170,7 +170,7 @@ func (s *sim) abort(c *site, _ []string) bool {
 }
 
 func (s *sim) rollBack(c *site, _ []string) bool {
-	if s.refresh(c) && c.rotation.pastRollback() && c.rotation.Undo != nil {
+	if s.refresh(c) && c.rotation.pastRollback() && c.rotation.keepsNewest() {
 		return s.returnToKept(c, "rollback")
 	}
 	return s.goBack(c, "rollback", turned)

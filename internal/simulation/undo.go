@@ -12,6 +12,12 @@ type keptRoot struct{ Rotation, Root string }
 // pastRollback reports whether a site has no rotation that could still be rolled back.
 func (r rotationStatus) pastRollback() bool { return r.Rotation == nil || r.Rotation.Phase == "retire" }
 
+// keepsNewest reports whether the kept root is that of the newest rotation. Only then does a rollback mean an undo.
+func (r rotationStatus) keepsNewest() bool {
+	all := r.all()
+	return r.Undo != nil && len(all) > 0 && all[0].ID == r.Undo.Rotation
+}
+
 // undoRotation runs `rotate undo`, which is a rollback for as long as a root rotation allows one.
 func (s *sim) undoRotation(c *site, _ []string) bool {
 	if !s.refresh(c) {

@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -18,7 +19,6 @@ import (
 	"github.com/chancery-project/chancery/internal/sys"
 	"github.com/chancery-project/chancery/sds"
 	"github.com/chancery-project/chancery/sds/consumers"
-	"github.com/chancery-project/chancery/sds/socket"
 )
 
 // mode is the part of an agent that differs between sidecar, node and machine mode.
@@ -115,8 +115,10 @@ func Run(ctx context.Context, s *Settings, logger *slog.Logger) error {
 	g.Go(func() error { return config.programs.run(ctx) })
 	g.Go(func() error {
 		pages := s.withProxiesPage(m.pages(), proxies)
-		return process.HTTP{Metrics: registry, Ready: m.ready, Texts: pages}.Run(ctx, metrics)
+		ready := func() error { return cmp.Or(l.ready(), m.ready()) }
+		return process.HTTP{Metrics: registry, Ready: ready, Texts: pages}.Run(ctx, metrics)
 	})
+	g.Go(func() error { return l.run(ctx, logger) })
 	g.Go(func() error { return server.Run(ctx, l) })
 	g.Go(func() error { return serveBrokers(ctx) })
 	return g.Wait()
@@ -152,12 +154,13 @@ func (s *Settings) open(logger *slog.Logger) (*consumers.Table, *client.Anchor, 
 }
 
 // listen opens the metrics listener and the socket, and writes the address file.
-func (s *Settings) listen() (metrics, workloads net.Listener, err error) {
+func (s *Settings) listen() (metrics net.Listener, workloads *keptSocket, err error) {
 	defer func() {
-		for _, l := range []net.Listener{metrics, workloads} {
-			if err != nil && l != nil {
-				l.Close()
-			}
+		if err != nil && metrics != nil {
+			metrics.Close()
+		}
+		if err != nil && workloads != nil {
+			workloads.Close()
 		}
 	}()
 	if metrics, err = process.Listen("metrics", s.Metrics); err != nil {
@@ -173,7 +176,7 @@ func (s *Settings) listen() (metrics, workloads net.Listener, err error) {
 	if s.Machine != nil {
 		lock = filepath.Join(s.Machine.StateDir, "socket.lock")
 	}
-	if workloads, err = socket.ListenWithLock(s.Socket, lock); err != nil {
+	if workloads, err = keepSocket(s.Socket, lock); err != nil {
 		return metrics, nil, s.configError(fmt.Errorf("socket: %w", err))
 	}
 	return metrics, workloads, process.WriteAddrFile(s.AddrFile, fmt.Sprintf("metrics=%s\n", metrics.Addr()))

@@ -331,7 +331,11 @@ func (l *Ledger) addUntracked(out *scanResult, sample *[]board.Laggard, now time
 func (l *Ledger) fitToRecord(e *board.Evidence, sample []board.Laggard, a *target, now time.Time) {
 	behind, settled := l.config.Board.EvidenceRoom()
 	e.Behind = l.withoutSettled(e.Behind, behind)
-	slices.SortFunc(e.Behind, func(a, b board.Behind) int { return cmp.Compare(a.Consumer, b.Consumer) })
+	slices.SortFunc(e.Behind, func(a, b board.Behind) int {
+		return cmp.Or(cmp.Compare(a.Consumer, b.Consumer), b.Until.Compare(a.Until))
+	})
+	// A consumer without an entry, such as the server's own certificate, may also be inherited from the previous process.
+	e.Behind = slices.CompactFunc(e.Behind, func(a, b board.Behind) bool { return a.Consumer == b.Consumer })
 	slices.Sort(e.Settled)
 	lost := time.Unix(l.overflowExpiry.Load(), 0)
 	if !l.inherits() && l.previous.unlisted.After(lost) {

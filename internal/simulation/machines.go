@@ -95,7 +95,9 @@ func (s *sim) isRegistered(w *workload, want bool) effect {
 }
 
 func (s *sim) register(w *workload) bool {
-	args := []string{"registration", "create", "--machine", w.Agent.Name, "--id", w.Path, "--selector", uidSelector(w.UID)}
+	args := []string{
+		"registration", "create", "--machine", w.Agent.Name, "--id", w.Path, "--selector", uidSelector(w.UID),
+	}
 	var r reply
 	if w.program != nil {
 		r = s.change(w.site, s.isRegistered(w, true), append(args, "--probe", world.ProgramPort)...)

@@ -50,37 +50,48 @@ func undo(d *document.Document, now time.Time) error { return Undo(d, td, "admin
 
 // undoWorlds returns the models with a pause for failures or an undo.
 func undoWorlds() (small, large []*world) {
-	only2, holds := [numConsumers]uint8{2, 2, 2}, []string{programsFail, "resume"}
-	back := []string{programsFail, "resume", "rollback"}
-	return []*world{
-			{name: "failures hold a rotation", start: root(), consumer: onlyC, home: only2, commands: holds, maxCommands: 1},
-			{name: "an undo", start: root(), source: "parent", consumer: onlyE, home: only2, commands: []string{"undo"}, maxCommands: 1},
-		}, []*world{
-			{name: "failures, an agent, a rollback", start: root(), consumer: onlyE, home: only2, commands: back, maxCommands: 2},
-			{name: "failures, two servers", start: root(), consumer: onlyC, commands: holds, maxCommands: 1},
-			{name: "failures, an issuer", start: []string{"issuer"}, consumer: onlyC, home: only2, commands: back, maxCommands: 2},
-			{name: "failures, a paused signer", start: root(), consumer: onlyC, home: only2, commands: holds, maxCommands: 1, faults: 1, kinds: "sleep"},
-			{name: "failures, a migration", start: []string{"migrate 100"}, consumer: onlyC, home: only2, commands: back, maxCommands: 2},
-			{name: "an undo, a client of two servers", start: root(), source: "parent", consumer: onlyC, commands: []string{"undo"}, maxCommands: 1},
-			{name: "an undo, commands", start: root(), source: "parent", consumer: onlyC, home: only2, commands: []string{"undo", "abort", "rollback"}, maxCommands: 2},
-			{name: "an undo, a crash", start: root(), source: "parent", consumer: onlyC, home: only2, commands: []string{"undo"}, maxCommands: 1, faults: 1, kinds: "die"},
-			{name: "no undo of a compromise", start: []string{"root compromised"}, source: "parent", consumer: onlyC, home: only2, commands: []string{"undo"}, maxCommands: 1},
+	only2, both := [numConsumers]uint8{2, 2, 2}, [numConsumers]uint8{}
+	held := func(name, start string, who [numConsumers]bool, home [numConsumers]uint8, more ...string) *world {
+		return &world{
+			name: name, start: []string{start}, consumer: who, home: home, maxCommands: int8(1 + len(more)),
+			commands: append(more, programsFail, "resume"),
 		}
+	}
+	undone := func(name, start string, who [numConsumers]bool, home [numConsumers]uint8, more ...string) *world {
+		return &world{
+			name: name, start: []string{start}, consumer: who, home: home, maxCommands: int8(1 + min(1, len(more))),
+			commands: append(more, "undo"), source: "parent",
+		}
+	}
+	with := func(fault string, w *world) *world {
+		w.faults, w.kinds = 1, fault
+		return w
+	}
+	small = []*world{held("failures hold a rotation", "root", onlyC, only2), undone("an undo", "root", onlyE, only2)}
+	return small, []*world{
+		held("failures, an agent, a rollback", "root", onlyE, only2, "rollback"),
+		held("failures, two servers", "root", onlyC, both),
+		held("failures, an issuer", "issuer", onlyC, only2, "rollback"),
+		held("failures, a migration", "migrate 100", onlyC, only2, "rollback"),
+		with("sleep", held("failures, a paused signer", "root", onlyC, only2)),
+		undone("an undo, a client of two servers", "root", onlyC, both),
+		undone("an undo, commands", "root", onlyC, only2, "abort", "rollback"),
+		undone("no undo of a compromise", "root compromised", onlyC, only2),
+		with("die", undone("an undo, a crash", "root", onlyC, only2)),
+	}
 }
 
 // undoMutants have defects in the pause for failures, or in the undo.
 func undoMutants() []mutant {
-	only2 := [numConsumers]uint8{2, 2, 2}
-	held := world{start: root(), consumer: onlyC, home: only2, commands: []string{programsFail, "resume"}, maxCommands: 1}
-	undone := world{start: root(), source: "parent", consumer: onlyE, home: only2, reader: true, commands: []string{"undo"}, maxCommands: 1}
-	stolen := undone
-	stolen.start, stolen.reader = []string{"root compromised"}, false
+	small, _ := undoWorlds()
+	held, undone, stolen := *small[0], *small[1], *small[1]
+	undone.reader, stolen.start = true, []string{"root compromised"}
 	return []mutant{
 		{"hold: resume does not repeat activate", rules{resume: func(d *document.Document, now time.Time) error {
 			domain(d).Rotation.Held = false
 			return Resume(d, td, "admin", now)
 		}}, held},
-		{"hold: the predecessor keeps signing after resume", rules{resume: func(d *document.Document, now time.Time) error {
+		{"hold: resume does not end it", rules{resume: func(d *document.Document, now time.Time) error {
 			r := domain(d).Rotation
 			defer func(held bool) { r.Held = held }(r.Held)
 			return Resume(d, td, "admin", now)
@@ -92,7 +103,7 @@ func undoMutants() []mutant {
 			}
 			return err
 		}}, undone},
-		{"undo: a compromise keeps the stolen root (D6)", rules{output: func(before, d *document.Document, now time.Time) {
+		{"undo: a stolen root is kept (D6)", rules{output: func(before, d *document.Document, now time.Time) {
 			if r := domain(d).Rotation; r != nil && r.Phase == document.PhaseRetire && r.Version == d.Version {
 				kept := domain(before.Clone())
 				kept.KeepForUndo(now.Add(modelUndoFor))

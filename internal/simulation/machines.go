@@ -105,7 +105,7 @@ func (s *sim) register(w *workload) bool {
 	if w.program == nil || !r.stored() && s.lowered { // an earlier format has no place for probes
 		r = s.change(w.site, s.isRegistered(w, true), args...)
 	}
-	if w.registration == "" && r.stored() {
+	if w.registration == "" { // a refusal may mean that an earlier deletion has failed
 		w.registration, _ = s.registrationID(w)
 		w.admitted = time.Now()
 	}

@@ -29,6 +29,7 @@ type workload struct {
 	registration string // the ID of its registration on such a machine
 	bars         map[*site]*bar
 	admitted     time.Time // since when it may get SVIDs
+	agentStarted time.Time
 
 	program *program // nil without one
 	moved   move

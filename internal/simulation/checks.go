@@ -74,6 +74,8 @@ func (v violation) lag() time.Duration {
 	switch {
 	case v.is(world.ErrNoSVID, world.ErrRevoked):
 		return admissionLag
+	case v.is(world.ErrUnknownKey) && time.Since(v.verifier.admitted) < deliveryLag: // it opens its refused stream again
+		return deliveryLag
 	case v.reason == still && !v.ban.confirmed:
 		return -1
 	case v.reason == still:

@@ -60,6 +60,7 @@ func (s *sim) undo() (left []string, progress bool) {
 	var steps []Step
 	for _, c := range s.family() {
 		if c.parent != nil {
+			s.syncBars(c) // it keeps a revocation that its restored parent has lost
 			if c.unknown {
 				steps = append(steps, Step{"rejoin-cluster", c.Name})
 			} else if listed, _ := s.clusterIs(c, true)(); listed || c.forgotten {

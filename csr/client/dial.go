@@ -18,7 +18,7 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/internal/host"
+	"github.com/chancery-project/chancery/internal/outbound"
 	"github.com/chancery-project/chancery/internal/pki"
 	"github.com/chancery-project/chancery/internal/pki/endorsement"
 	"github.com/chancery-project/chancery/trust"
@@ -58,26 +58,21 @@ func (c *Client) dial(a Address, own *trust.Identity, untrusted *atomic.Pointer[
 }
 
 func (c *Client) open(a Address, config *tls.Config) (*grpc.ClientConn, error) {
-	dial := host.Dialer(new(net.Dialer))
-	target, options := "passthrough:///"+a.Addr, []grpc.DialOption{grpc.WithNoProxy(), grpc.WithAuthority(a.Name),
+	dial := outbound.New().To(a.Name)
+	conn, err := grpc.NewClient("passthrough:///"+a.Addr, grpc.WithAuthority(a.Name),
 		grpc.WithContextDialer(func(ctx context.Context, addr string) (net.Conn, error) {
 			ctx, cancel := context.WithTimeout(ctx, connectTime) // an address may drop all packets
 			defer cancel()
-			if c.config.Dial != nil {
+			if c.config.Dial != nil && !ViaProxy(a.Name) {
 				return c.config.Dial(ctx, addr)
 			}
-			return dial(ctx, "tcp", addr)
+			return dial(ctx, addr)
 		}),
-	}
-	if ViaProxy(a.Name) {
-		target, options = a.Name, nil
-	}
-	conn, err := grpc.NewClient(target, append(options, grpc.WithReadBufferSize(bufferSize),
-		grpc.WithWriteBufferSize(bufferSize),
+		grpc.WithReadBufferSize(bufferSize), grpc.WithWriteBufferSize(bufferSize),
 		grpc.WithStaticStreamWindowSize(window), grpc.WithStaticConnWindowSize(window),
 		grpc.WithTransportCredentials(credentials.NewTLS(config)),
 		// The stream is nearly always idle, so only keepalives detect a dead server.
-		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 30 * time.Second, Timeout: 10 * time.Second}))...)
+		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 30 * time.Second, Timeout: 10 * time.Second}))
 	if err != nil {
 		return nil, fmt.Errorf("connecting to server %s: %w", a, err)
 	}

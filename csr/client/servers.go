@@ -7,14 +7,13 @@ import (
 	"fmt"
 	mrand "math/rand/v2"
 	"net"
-	"net/http"
-	"net/url"
 	"slices"
 	"strings"
 	"sync"
 	"time"
 
 	"github.com/chancery-project/chancery/internal/host"
+	"github.com/chancery-project/chancery/internal/outbound"
 )
 
 const (
@@ -39,12 +38,8 @@ func (a Address) String() string {
 	return a.Name + " at " + a.Addr
 }
 
-// ViaProxy reports whether the environment configures a proxy for a server. gRPC then dials it, and the proxy resolves
-// the name.
-func ViaProxy(name string) bool {
-	proxy, err := http.ProxyFromEnvironment(&http.Request{URL: &url.URL{Scheme: "https", Host: name}})
-	return err != nil || proxy != nil
-}
+// ViaProxy reports whether the environment configures a proxy for a server. The proxy then resolves the name.
+func ViaProxy(name string) bool { return outbound.Proxy(name) != nil }
 
 // Servers resolves and orders the servers for each call. It never excludes a server permanently.
 type Servers struct {

@@ -14,6 +14,7 @@ import (
 
 	"github.com/chancery-project/chancery/internal/infile"
 	"github.com/chancery-project/chancery/internal/oidc"
+	"github.com/chancery-project/chancery/internal/outbound"
 	"github.com/chancery-project/chancery/internal/pki"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -39,9 +40,11 @@ func (d discovery) fetch(ctx context.Context) ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("discoveryCAFile %s: %w", d.caFile, err)
 	}
+	transport := outbound.New().Transport(&tls.Config{RootCAs: roots})
+	transport.DisableKeepAlives = true
 	client := &http.Client{
 		Timeout:   discoveryTimeout,
-		Transport: &http.Transport{Proxy: http.ProxyFromEnvironment, TLSClientConfig: &tls.Config{RootCAs: roots}, DisableKeepAlives: true},
+		Transport: transport,
 		CheckRedirect: func(r *http.Request, via []*http.Request) error {
 			if r.URL.Scheme != "https" || len(via) > 5 {
 				return errors.New("redirected to plain HTTP, or too often")

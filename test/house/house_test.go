@@ -85,7 +85,7 @@ var shared = []string{
 	"internal/keyed", "internal/kube/podwatch", "internal/pki/serials", "internal/pki/hostname",
 	"internal/text/human", "internal/text/pattern", "internal/oidc", "internal/pki/endorsement", "internal/clock",
 	"internal/pki/verifiers", "internal/enforcement", "internal/quota",
-	"internal/api/syncwire", "internal/mesh/meshsync", "internal/host",
+	"internal/api/syncwire", "internal/mesh/meshsync", "internal/host", "internal/outbound",
 }
 
 func layerOf(dir string) string {

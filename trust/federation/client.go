@@ -13,7 +13,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/host"
+	"github.com/chancery-project/chancery/internal/outbound"
 	"github.com/chancery-project/chancery/internal/pki/endorsement"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/spiffebundle"
@@ -59,7 +59,7 @@ func NewClient(c ClientConfig) (*Client, error) {
 	if err := c.Relationship.Check(); err != nil {
 		return nil, err
 	}
-	return &Client{config: c, dial: host.Dialer(new(net.Dialer))}, nil
+	return &Client{config: c, dial: outbound.New().Direct}, nil
 }
 
 // Relationship returns what the client fetches.
@@ -167,11 +167,10 @@ func (c *Client) read(resp *http.Response) (*spiffebundle.Bundle, error) {
 
 // client builds a client for each fetch: fetches are minutes apart, and trust may have changed.
 func (c *Client) client(config *tls.Config) *http.Client {
+	t := outbound.Dialer{Direct: c.dial}.Transport(config)
+	t.DisableKeepAlives, t.DisableCompression, t.MaxResponseHeaderBytes, t.ForceAttemptHTTP2 = true, true, maxHeader, true
 	return &http.Client{
-		Transport: &http.Transport{
-			TLSClientConfig: config, DisableKeepAlives: true, DisableCompression: true, MaxResponseHeaderBytes: maxHeader,
-			Proxy: http.ProxyFromEnvironment, DialContext: c.dial, ForceAttemptHTTP2: true,
-		},
+		Transport: t,
 		// A redirect is temporary, whatever its status says: the next fetch begins at the URL that was configured (section 5.1).
 		CheckRedirect: func(r *http.Request, via []*http.Request) error {
 			if len(via) > maxRedirects {

@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc/connectivity"
 	"google.golang.org/grpc/credentials/insecure"
 
+	"github.com/chancery-project/chancery/internal/outbound"
 	"github.com/chancery-project/chancery/internal/pki"
 	"github.com/chancery-project/chancery/internal/pki/endorsement"
 	"github.com/chancery-project/chancery/internal/text"
@@ -155,8 +156,14 @@ func connect(ctx context.Context, server string, o Options, c *credential, from 
 	own := (&trust.Identity{Chain: c.chain, Key: c.key}).TLSCertificate()
 	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
 	defer cancel()
+	tcp, err := outbound.New().Dial(ctx, "tcp", server)
+	if err != nil {
+		return nil, cannotConnect(server, err)
+	}
+	name, _, _ := net.SplitHostPort(server)
 	var rejected error
-	raw, err := (&tls.Dialer{Config: &tls.Config{
+	raw := tls.Client(tcp, &tls.Config{
+		ServerName:           name,
 		MinVersion:           tls.VersionTLS13,
 		NextProtos:           []string{"h2", text.Clip(ALPNDomain+want.Domain().String(), 255), endorsement.ALPN},
 		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return own, nil },
@@ -169,7 +176,10 @@ func connect(ctx context.Context, server string, o Options, c *credential, from 
 			}
 			return rejected
 		},
-	}}).DialContext(ctx, "tcp", server)
+	})
+	if err = raw.HandshakeContext(ctx); err != nil {
+		tcp.Close()
+	}
 	switch {
 	case rejected != nil:
 		return nil, fmt.Errorf("cannot trust the server at %s: %w", server, rejected)

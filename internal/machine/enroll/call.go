@@ -18,7 +18,7 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/csr/client"
 	"github.com/chancery-project/chancery/internal/api/machinesv1"
-	"github.com/chancery-project/chancery/internal/host"
+	"github.com/chancery-project/chancery/internal/outbound"
 	"github.com/chancery-project/chancery/internal/pki/endorsement"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -146,7 +146,7 @@ func dial(server string, config *tls.Config) (*grpc.ClientConn, error) {
 	config.MinVersion, config.InsecureSkipVerify = tls.VersionTLS13, true
 	config.NextProtos = []string{"h2", chanceryv1.ALPNFollowsBundle, endorsement.ALPN}
 	return grpc.NewClient("passthrough:///"+server, grpc.WithTransportCredentials(credentials.NewTLS(config)),
-		grpc.WithContextDialer(host.GRPCDialer("tcp")))
+		grpc.WithContextDialer(outbound.New().To(server)))
 }
 
 // remedies explain refusals of a credential, for which the server may give only the reason.

@@ -21,7 +21,7 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/durable"
 	"github.com/chancery-project/chancery/csr/client"
-	"github.com/chancery-project/chancery/internal/host"
+	"github.com/chancery-project/chancery/internal/outbound"
 	"github.com/chancery-project/chancery/internal/pki"
 	"github.com/chancery-project/chancery/internal/sys"
 	"github.com/chancery-project/chancery/trust"
@@ -283,8 +283,12 @@ func (s *source) connect() (err error) {
 	if s.newest {
 		config.NextProtos = []string{"h2", chanceryv1.ALPNFollowsBundle}
 	}
-	s.conn, err = grpc.NewClient(s.Server, grpc.WithTransportCredentials(credentials.NewTLS(config)),
-		grpc.WithContextDialer(host.GRPCDialer("tcp")))
+	target := s.Server
+	if outbound.Proxy(s.Server) != nil { // the proxy resolves the name
+		target = "passthrough:///" + target
+	}
+	s.conn, err = grpc.NewClient(target, grpc.WithTransportCredentials(credentials.NewTLS(config)),
+		grpc.WithContextDialer(outbound.New().To(s.Server)))
 	return err
 }
 

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/internal/oidc"
+	"github.com/chancery-project/chancery/internal/outbound"
 	"github.com/chancery-project/chancery/policy/jwt"
 )
 
@@ -30,19 +31,27 @@ type client struct {
 }
 
 func newClient(c Config) *client {
-	dialer := &net.Dialer{
-		// The SSRF guard runs at dial time, on each resolved address, so DNS rebinding cannot bypass it.
-		Control: func(_, address string, _ syscall.RawConn) error { return checkAddress(address, c.AllowAddresses) },
+	// The SSRF guard runs at dial time, on each resolved address, so DNS rebinding cannot bypass it.
+	check := func(address string) error { return checkAddress(address, c.AllowAddresses) }
+	direct := &net.Dialer{Control: func(_, address string, _ syscall.RawConn) error { return check(address) }}
+	t := outbound.Dialer{Direct: direct.DialContext, Check: check}.
+		Transport(&tls.Config{MinVersion: tls.VersionTLS12, RootCAs: c.Roots})
+	if !c.UseProxy {
+		t.DialContext = func(ctx context.Context, network, address string) (net.Conn, error) {
+			conn, err := direct.DialContext(ctx, network, address)
+			if err != nil && outbound.Proxy(address) != nil {
+				err = fmt.Errorf("%w; HTTPS_PROXY is used only with policy.jwks.useProxy", err)
+			}
+			return conn, err
+		}
 	}
+	t.DisableKeepAlives = true // fetches are minutes apart
+	t.DisableCompression, t.MaxResponseHeaderBytes, t.ForceAttemptHTTP2 = true, maxHeader, true
 	cl := &client{allowHTTP: c.AllowHTTP}
 	cl.oidc.Check = cl.checkURL
 	cl.oidc.Header = http.Header{"Accept": {"application/jwk-set+json, application/json"}}
 	cl.oidc.HTTP = &http.Client{
-		Transport: &http.Transport{
-			TLSClientConfig: &tls.Config{MinVersion: tls.VersionTLS12, RootCAs: c.Roots},
-			// Fetches are minutes apart. No proxy is used, because it could reach addresses that the guard forbids.
-			DisableKeepAlives: true, DisableCompression: true, MaxResponseHeaderBytes: maxHeader, DialContext: dialer.DialContext, ForceAttemptHTTP2: true,
-		},
+		Transport: t,
 		CheckRedirect: func(r *http.Request, via []*http.Request) error {
 			if len(via) > maxRedirects {
 				return fmt.Errorf("more than %d redirects", maxRedirects)

@@ -60,6 +60,8 @@ type Config struct {
 	Roots *x509.CertPool
 	// AllowHTTP also fetches from http:// URLs.
 	AllowHTTP bool
+	// UseProxy honors HTTPS_PROXY and NO_PROXY. The proxy may reach networks that this host does not.
+	UseProxy bool
 	// AllowAddresses are otherwise forbidden networks that may be contacted, such as 127.0.0.0/8. Private networks
 	// (10.0.0.0/8 and the like) are always allowed.
 	AllowAddresses []netip.Prefix

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/internal/oidc"
+	"github.com/chancery-project/chancery/internal/outbound"
 )
 
 const httpTimeout = 10 * time.Second
@@ -68,7 +69,7 @@ func (c OIDCConfig) discoverKeys(ctx context.Context) (io.ReadCloser, error) {
 func httpClient(roots *x509.CertPool) *http.Client {
 	return &http.Client{
 		Timeout:   httpTimeout,
-		Transport: &http.Transport{Proxy: http.ProxyFromEnvironment, TLSClientConfig: &tls.Config{RootCAs: roots}},
+		Transport: outbound.New().Transport(&tls.Config{RootCAs: roots}),
 		CheckRedirect: func(next *http.Request, via []*http.Request) error {
 			if len(via) > 5 || next.URL.Scheme != via[0].URL.Scheme {
 				return errors.New("too many redirects, or one to another scheme")

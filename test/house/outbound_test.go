@@ -1,0 +1,78 @@
+package house
+
+import (
+	"go/ast"
+	"regexp"
+	"strings"
+	"testing"
+)
+
+// dials matches what opens a connection, or creates a client that does.
+var dials = regexp.MustCompile(`^(http\.(Transport|DefaultClient|DefaultTransport|Get|Head|Post|PostForm)|` +
+	`grpc\.(NewClient|Dial|DialContext)|(net|tls|host)\.(Dial.*|GRPCDialer))$`)
+
+// Reasons for connecting without the proxy.
+const (
+	localSocket = "a Unix socket"
+	ownHost     = "a listener on its own host or in its own pod"
+	metadata    = "a cloud's metadata service, whose credentials a proxy must not see"
+	clientGo    = "client-go honors the proxy variables itself"
+)
+
+// direct lists the files that connect without internal/outbound.
+var direct = map[string]string{
+	"cmd/chancery/proxy/drain.go":             ownHost,
+	"cmd/chancery/svid/command.go":            localSocket,
+	"cmd/chancery/svid/follow.go":             localSocket,
+	"internal/admin/client/dial.go":           "its callers supply the dialer",
+	"internal/admin/client/socket.go":         localSocket,
+	"internal/admin/client/with.go":           localSocket,
+	"internal/tlsprobe/probe.go":              ownHost,
+	"internal/admin/doctor/agent.go":          ownHost,
+	"internal/admin/doctor/capacity.go":       ownHost,
+	"internal/admin/spireapi/spireapi.go":     localSocket,
+	"internal/kube/config.go":                 clientGo,
+	"internal/machine/enroll/proof/imds.go":   metadata,
+	"internal/machine/enroll/proof/tokens.go": metadata,
+	"internal/machine/enroll/tpm/device.go":   localSocket,
+	"internal/machine/selector/engine.go":     localSocket,
+	"internal/mesh/capture/request.go":        localSocket,
+	"internal/mesh/capture/verify_linux.go":   ownHost,
+	"internal/mesh/inject/probe/probe.go":     ownHost,
+	"internal/svidclient/client.go":           localSocket,
+	"sds/socket/listen.go":                    localSocket,
+	"trust/mtls/watch.go":                     localSocket,
+}
+
+var notProduct = regexp.MustCompile(`_test\.go$|test/|^examples/|^internal/(host|outbound|simulation)/`)
+
+func TestClientsDialThroughOutbound(t *testing.T) {
+	found := map[string]bool{}
+	for _, f := range sources(t, repository) {
+		if notProduct.MatchString(f.path) {
+			continue
+		}
+		var first string
+		usesOutbound := false
+		for n := range ast.Preorder(f.File) {
+			if s, ok := n.(*ast.SelectorExpr); ok {
+				if x, ok := s.X.(*ast.Ident); ok {
+					name := x.Name + "." + s.Sel.Name
+					usesOutbound = usesOutbound || strings.HasPrefix(name, "outbound.")
+					if first == "" && dials.MatchString(name) {
+						first = name
+					}
+				}
+			}
+		}
+		found[f.path] = first != "" && !usesOutbound
+		if found[f.path] && direct[f.path] == "" {
+			t.Errorf("%s uses %s; connect through internal/outbound, or list the file in direct", f.path, first)
+		}
+	}
+	for path := range direct {
+		if !found[path] {
+			t.Errorf("%s is listed in direct, but does not connect directly", path)
+		}
+	}
+}

@@ -56,7 +56,7 @@ func ParseKey(data []byte) (crypto.Signer, error) {
 	case "RSA PRIVATE KEY":
 		key, err = x509.ParsePKCS1PrivateKey(block.Bytes)
 	case "ENCRYPTED PRIVATE KEY":
-		return nil, errors.New("the key is encrypted; only unencrypted PEM keys are supported")
+		return nil, errors.New("the key is encrypted; decrypt it with `(umask 077; openssl pkey -in FILE -out NEW)`")
 	default:
 		return nil, fmt.Errorf("PEM block is a %q; expected PRIVATE KEY, EC PRIVATE KEY or RSA PRIVATE KEY%s", block.Type, pki.ConversionHint(block.Type))
 	}

@@ -14,6 +14,7 @@ import (
 	"sync/atomic"
 
 	"filippo.io/age"
+	"golang.org/x/text/transform"
 
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/durable"
@@ -58,7 +59,8 @@ func OpenFiles(c FilesConfig) (*Files, error) {
 }
 
 func (f *Files) passphrase() (string, error) {
-	p, err := ReadSecret("passphrase file", f.config.PassphraseFile)
+	// A byte order mark is a part of the passphrase, because stored keys may be encrypted with it.
+	p, err := readLine("passphrase file", f.config.PassphraseFile, transform.Nop)
 	if err == nil && len(p) < minPassphrase {
 		err = fmt.Errorf(
 			"passphrase in %s is too short: %d bytes (minimum %d); generate one with `head -c 32 /dev/urandom | "+

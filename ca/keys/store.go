@@ -16,6 +16,9 @@ import (
 	"strings"
 	"syscall"
 
+	"golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/transform"
+
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/tbs"
 	"github.com/chancery-project/chancery/internal/infile"
@@ -112,12 +115,19 @@ func Lent(info fs.FileInfo) bool {
 // maxSecret bounds the file of a secret. Cloud IAM tokens that serve as passwords have several kilobytes.
 const maxSecret = 64 << 10
 
-// ReadSecret reads a passphrase or PIN from a Private file and strips the line ending. what names it in errors, which
-// never contain the secret.
+// ReadSecret reads a password, token or PIN from a Private file, which may have a byte order mark, and strips the line
+// ending. what names it in errors, which never contain the secret.
 func ReadSecret(what, path string) (string, error) {
+	return readLine(what, path, unicode.BOMOverride(transform.Nop))
+}
+
+func readLine(what, path string, decoder transform.Transformer) (string, error) {
 	text, err := readPrivate(what, path)
 	if err != nil {
 		return "", err
+	}
+	if decoded, _, err := transform.String(decoder, text); err == nil {
+		text = decoded
 	}
 	secret := strings.TrimRight(text, "\r\n")
 	if secret == "" || strings.ContainsAny(secret, "\r\n") {

@@ -22,7 +22,7 @@ import (
 	"github.com/chancery-project/chancery/internal/infile"
 )
 
-// MaxFileSize bounds a file of certificates, keys or CRLs.
+// MaxFileSize bounds a file of certificates or keys.
 const MaxFileSize = 1 << 20
 
 var (
@@ -150,7 +150,7 @@ func labelOf(v asn1.RawValue) string {
 	switch der := v.FullBytes; {
 	case ok(x509.ParseCertificate(der)):
 		return "CERTIFICATE"
-	case ok(x509.ParseRevocationList(der)):
+	case ok(ParseAnyCRL(der)):
 		return "X509 CRL"
 	case ok(x509.ParseCertificateRequest(der)):
 		return "CERTIFICATE REQUEST"

@@ -40,6 +40,9 @@ func DecodeConfig(data []byte, into any) error {
 	if err != nil {
 		return err
 	}
+	if err := yamldoc.CheckLiteral(data, "claims"); err != nil { // they decide who may enroll
+		return err
+	}
 	err = json.Unmarshal(doc, into, json.RejectUnknownMembers(true))
 	// Durations and addresses are strings in a config, and quoting a bare number would only lead to another error.
 	if e, ok := errors.AsType[*json.SemanticError](err); ok && e.JSONKind == '0' && e.GoType == reflect.TypeFor[string]() {

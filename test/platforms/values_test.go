@@ -192,6 +192,9 @@ func TestInvalidValues(t *testing.T) {
 		"server.config.listen=localhost": `"localhost" needs a port`,
 		"server.ports.inject=1":          "'inject' not allowed",
 		"server.env[0].value=a":          "missing property 'name'",
+
+		"server.config.machines.methods[0].x509.claims.serial=83":      "claims.serial was read as 83",
+		"server.config.machines.methods[0].aws.claims.region[0]=false": "claims.region was read as false",
 	} {
 		if _, err := tryRender(t, webhooks, "--set", values); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: got %v, want an error with %q", values, err, want)

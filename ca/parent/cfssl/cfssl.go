@@ -122,6 +122,7 @@ func (p *Parent) provider() (provider auth.Provider, secret string, err error) {
 	if secret, err = keys.ReadSecret("cfssl auth key file", p.config.KeyFile); err != nil {
 		return nil, "", err
 	}
+	secret = strings.TrimSpace(secret)
 	// Check before auth.New, which would resolve "env:" and "file:" and quote part of an invalid key in its error.
 	key, err := hex.DecodeString(secret)
 	if err != nil {

@@ -92,7 +92,7 @@ func inspectBlock(b *pem.Block) block {
 		}
 		return inspectRequest(req)
 	case b.Type == "X509 CRL":
-		crl, err := x509.ParseRevocationList(b.Bytes)
+		crl, err := pki.ParseAnyCRL(b.Bytes)
 		if err != nil {
 			return block{Type: "CRL", Findings: []string{"cannot be parsed: " + err.Error()}}
 		}

@@ -10,8 +10,8 @@ import (
 
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	"github.com/chancery-project/chancery/internal/infile"
+	"github.com/chancery-project/chancery/internal/pki"
 	"github.com/chancery-project/chancery/internal/process"
-	"github.com/chancery-project/chancery/trust"
 )
 
 // Command returns `chancery inspect`.
@@ -30,7 +30,7 @@ func Command() *cobra.Command {
 			if err := process.CheckFormat(format, "text", "json", "cfssl"); err != nil {
 				return err
 			}
-			data, err := infile.ReadOrStdin(args[0], cmd.InOrStdin(), trust.MaxPEMBytes)
+			data, err := infile.ReadOrStdin(args[0], cmd.InOrStdin(), pki.MaxCRLFileSize)
 			if err != nil {
 				return fmt.Errorf("inspect: %w", err)
 			}

@@ -94,6 +94,9 @@ func split(data []byte) ([][]byte, error) {
 	if err != nil && slashComment.Match(data) {
 		return nil, fmt.Errorf("%w; remove the comments that start with //, which neither JSON nor YAML allows", err)
 	}
+	if err == nil && bytes.Contains(data, []byte("probes")) { // spares most files a second parse
+		err = yamldoc.CheckLiteral(data, "probes")
+	}
 	return documents, err
 }
 

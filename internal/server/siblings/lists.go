@@ -10,6 +10,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/infile"
 	"github.com/chancery-project/chancery/internal/pki"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust"
@@ -56,7 +57,7 @@ func appendNew(all [][]byte, der []byte) [][]byte {
 func readFiles(paths ...string) (*Lists, error) {
 	l := new(Lists)
 	for _, path := range paths {
-		data, err := pki.ReadFile(path)
+		data, err := infile.Read(path, pki.MaxCRLFileSize)
 		if err != nil {
 			return nil, err
 		}

@@ -197,6 +197,7 @@ linkerd: {{ toJson $group }}
 {{- if has .Values.stateNamespace (list .Release.Namespace .Values.agent.namespace) }}
 {{- fail "stateNamespace must differ from the release's namespace and from agent.namespace" }}
 {{- end }}
+{{- include "chancery.checkClaims" $given }}
 {{- $config := include "chancery.serverDefaults" . | fromYaml }}
 {{- include "chancery.addRemoteClusters" (list . $config) }}
 {{- $config = mergeOverwrite $config (deepCopy $given) }}
@@ -234,4 +235,23 @@ broker:
 
 {{- define "chancery.agentConfig" -}}
 {{- mergeOverwrite (include "chancery.agentDefaults" . | fromYaml) (.Values.agent.config | default dict) | toYaml }}
+{{- end }}
+
+{{- /*
+Takes server.config. Helm has already read 0123 as 83 and NO as false, so a number or a boolean may not be what was
+written. Only an OIDC token has boolean claims.
+*/}}
+{{- define "chancery.checkClaims" -}}
+{{- range $i, $method := (.machines).methods }}
+{{- range $kind := list "oidc" "x509" "aws" "tpm" }}
+{{- range $claim, $values := ((get $method $kind) | default dict).claims }}
+{{- range ternary $values (list $values) (kindIs "slice" $values) }}
+{{- if or (kindIs "float64" .) (kindIs "int64" .) (and (kindIs "bool" .) (ne $kind "oidc")) }}
+{{- $key := printf "server.config.machines.methods[%d].%s.claims.%s" $i $kind $claim }}
+{{- fail (printf "%s was read as %v; write it in quotes, because YAML changes values such as 0123 and NO" $key .) }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- end }}
 {{- end }}

@@ -83,7 +83,7 @@ func NewTPM(c TPMConfig) (*TPM, error) {
 		return nil, errors.New(`claims is missing, so anyone with a TPM of these manufacturers could enroll; ` +
 			`if that is intended, write claims: {ek: "*"}`)
 	}
-	rules, err := newRules(c.Claims, c.ID, c.Name)
+	rules, err := newRules(withPlainSerials(c.Claims), c.ID, c.Name)
 	if err != nil {
 		return nil, err
 	}

@@ -5,7 +5,9 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -54,6 +56,7 @@ func (c *X509Config) Paths() []*string {
 type X509 struct {
 	config X509Config
 	rules  rules
+	crls   crlFile
 }
 
 // NewX509 validates the configuration. It reads no file; see CheckFiles.
@@ -61,11 +64,11 @@ func NewX509(c X509Config) (*X509, error) {
 	if c.Roots == "" {
 		return nil, errors.New("roots is missing")
 	}
-	rules, err := newRules(c.Claims, c.ID, c.Name)
+	rules, err := newRules(withPlainSerials(c.Claims), c.ID, c.Name)
 	if err != nil {
 		return nil, err
 	}
-	return &X509{c, rules}, rules.checkClaims("a certificate", certificateClaims)
+	return &X509{config: c, rules: rules}, rules.checkClaims("a certificate", certificateClaims)
 }
 
 // CheckFiles reports whether the roots and CRLs can be read.
@@ -78,7 +81,7 @@ func (x *X509) load() (roots *x509.CertPool, crls []*x509.RevocationList, err er
 	if roots, err = readRoots(x.config.Roots); err != nil || x.config.CRLs == "" {
 		return roots, nil, err
 	}
-	if crls, err = readFile(x.config.CRLs, parseCRLs); err != nil {
+	if crls, err = x.crls.read(x.config.CRLs); err != nil {
 		return nil, nil, fmt.Errorf("crls: %w", err)
 	}
 	return roots, crls, nil
@@ -187,6 +190,24 @@ func checkCRLs(path []*x509.Certificate, crls []*x509.RevocationList, now time.T
 
 func notReady(err error) error {
 	return &csr.Denial{Code: codes.Unavailable, Reason: csr.ReasonNotReady, Detail: err.Error()}
+}
+
+// withPlainSerials rewrites serials as tools print them, such as 0A:1B, in the form of claimsOf.
+func withPlainSerials(checks map[string]Patterns) map[string]Patterns {
+	if len(checks["serial"]) == 0 {
+		return checks
+	}
+	var serials Patterns
+	for _, p := range checks["serial"] {
+		p = strings.ToLower(strings.ReplaceAll(p, ":", ""))
+		if plain := strings.TrimLeft(p, "0"); plain != "" && !strings.Contains(p, "*") {
+			p = plain
+		}
+		serials = append(serials, p)
+	}
+	checks = maps.Clone(checks)
+	checks["serial"] = serials
+	return checks
 }
 
 func claimsOf(c *x509.Certificate) claims {

@@ -6,6 +6,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"syscall"
 	"testing"
 )
 
@@ -59,5 +60,22 @@ func TestRemovedSocketIsCreatedAgain(t *testing.T) {
 	k.restore(logger)
 	if _, err := os.Lstat(path); err == nil {
 		t.Error("the socket exists after Close")
+	}
+}
+
+func TestSocketIsReachableUnderAnyUmask(t *testing.T) {
+	top := t.TempDir()
+	path := filepath.Join(top, "run", "chancery", "a.sock")
+	before := syscall.Umask(0o077)
+	k, err := keepSocket(path, path+".lock")
+	syscall.Umask(before)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer k.Close()
+	for dir := filepath.Dir(path); dir != top; dir = filepath.Dir(dir) {
+		if info, err := os.Stat(dir); err != nil || info.Mode().Perm() != 0o755 {
+			t.Errorf("%s: %v, %v", dir, info, err)
+		}
 	}
 }

@@ -1,6 +1,7 @@
 package document
 
 import (
+	"crypto/fips140"
 	"crypto/sha1"
 	"crypto/sha256"
 	"crypto/x509"
@@ -61,7 +62,9 @@ func possibleIDs(c *x509.Certificate) []string {
 		return ids
 	}
 	for _, data := range [][]byte{spki.Key.Bytes, c.RawSubjectPublicKeyInfo} {
-		old, sum := sha1.Sum(data), sha256.Sum256(data)
+		var old [sha1.Size]byte
+		fips140.WithoutEnforcement(func() { old = sha1.Sum(data) }) // only a name that other CAs give the key
+		sum := sha256.Sum256(data)
 		ids = append(ids, hex.EncodeToString(old[:]), hex.EncodeToString(sum[:20]), hex.EncodeToString(sum[:]))
 	}
 	return ids

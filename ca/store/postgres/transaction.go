@@ -2,12 +2,14 @@ package postgres
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
 	"strings"
 
 	pgx "github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 )
 
 const begin = "BEGIN ISOLATION LEVEL READ COMMITTED"
@@ -38,9 +40,20 @@ func (s *Store) connConfig() (*pgx.ConnConfig, error) {
 	return c, err
 }
 
-// detectPooler reports whether err is the first rejection of the startup parameters. Later connections omit them.
+// otherRefusals are the SQLSTATE classes with which a server refuses a connection whatever its parameters are: a wrong
+// password, an unknown database, too many connections, and a start or shutdown.
+var otherRefusals = []string{"28", "3D", "53", "57"}
+
+// detectPooler reports whether err may be the first rejection of the startup parameters. Later connections omit them.
+// Each pooler has its own text and code for that, so any unexplained refusal counts.
 func (s *Store) detectPooler(err error) bool {
-	return err != nil && strings.Contains(err.Error(), "unsupported startup parameter") && !s.pooled.Swap(true)
+	_, connecting := errors.AsType[*pgconn.ConnectError](err)
+	refusal, refused := errors.AsType[*pgconn.PgError](err)
+	if !connecting || !refused {
+		return false
+	}
+	explained := slices.ContainsFunc(otherRefusals, func(class string) bool { return strings.HasPrefix(refusal.Code, class) })
+	return !explained && !s.pooled.Swap(true)
 }
 
 // transaction runs f in a transaction with our settings.

@@ -67,7 +67,8 @@ template:
 {{- if $hooks }}
 {{- $annotations := dict "helm.sh/hook" (values $hooks | sortAlpha | join ",") }}
 {{- $_ := set $annotations "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded" }}
-{{- if $rendered }}{{ $annotations = dict "argocd.argoproj.io/sync-wave" "-2" }}{{ end }}
+{{- /* Argo CD prunes in the reverse order of the waves, so no wave of the phase Sync is certain to come first. */}}
+{{- if $rendered }}{{ $annotations = dict "argocd.argoproj.io/sync-wave" "-2" "argocd.argoproj.io/hook" "PreSync" }}{{ end }}
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -100,7 +101,7 @@ subjects:
 {{- $job = merge $job $annotations }}
 {{- if $rendered }}
 {{- $name = printf "%s-%.8s" $name (sha256sum $spec) }}
-{{- $job = dict "argocd.argoproj.io/sync-wave" "-1" "argocd.argoproj.io/hook" "Sync" }}
+{{- $job = dict "argocd.argoproj.io/sync-wave" "-1" "argocd.argoproj.io/hook" "PreSync" }}
 {{- end }}
 ---
 apiVersion: batch/v1

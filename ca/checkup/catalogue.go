@@ -79,6 +79,12 @@ var Catalogue = slices.Concat([]Entry{
 			"accept it, and a parent that has moved no longer renews the issuer.",
 		"Confirm the fingerprint with the root's owner, and run the command in the finding " +
 			"(docs/reference/rotation.md#change-the-source)."},
+	{"file.invalid", warns,
+		"A file of an optional feature cannot be read or parsed. That feature refuses, and the CA keeps issuing.",
+		"Correct the named file."},
+	{"parent.credential", warns,
+		"The credential for Vault is about to expire, cannot be read, or was rejected. The CA stops when its issuer expires.",
+		"Replace the credential (docs/integrations/parents.md#vault-or-openbao). The server needs no restart."},
 	{"source.missing", warns,
 		"The config lacks a working source of keys or issuers that the CA needs now, or will need for its next issuer.",
 		"Correct the named key of the config, or rotate to another source " +
@@ -304,7 +310,8 @@ var Catalogue = slices.Concat([]Entry{
 
 	// Federation.
 	{"federation.failing", warns,
-		"A federated bundle has missed three refreshes, or was never fetched. The last one stays in use.",
+		"A federated bundle has missed three refreshes, or was never fetched. The last one stays in use. Or the " +
+			"endpoint serves keys, none of which is usable.",
 		"Check the endpoint's address, network and certificate (docs/integrations/federation.md). `chancery trust " +
 			"refresh` retries."},
 	{"spire.trust", warns,

@@ -55,6 +55,8 @@ func (s *State) judgeFederation() (all []Finding) {
 	case e.NotAfter != nil && !s.Time.Before(*e.NotAfter):
 		all = append(all, Found("bundle-endpoint.failing", Critical, subject, "has a certificate that expired at %s%s",
 			stamp(*e.NotAfter), because(e.Error)))
+	case e.Error != "" && e.NotAfter == nil:
+		all = append(all, Found("bundle-endpoint.failing", Critical, subject, "has no certificate: %s", e.Error))
 	case e.Error != "":
 		all = append(all, Found("bundle-endpoint.failing", Warning, subject, "still uses its previous certificate: %s",
 			e.Error))

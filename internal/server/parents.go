@@ -22,7 +22,6 @@ import (
 	parentfiles "github.com/chancery-project/chancery/ca/parent/files"
 	parentkube "github.com/chancery-project/chancery/ca/parent/kube"
 	"github.com/chancery-project/chancery/ca/parent/renewal"
-	"github.com/chancery-project/chancery/ca/parent/vault"
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/csr/client"
 	"github.com/chancery-project/chancery/internal/host"
@@ -50,6 +49,7 @@ type ParentEnv struct {
 type Renewer struct {
 	renewer  *renewal.Renewer
 	followed *client.Parent // nil unless the server follows its parent
+	vaults   []*vaultCredential
 }
 
 // openParents creates the renewer without contacting a parent. It returns nil without a parent. After an error the
@@ -69,10 +69,10 @@ func openParents(current, previous *ParentSettings, e ParentEnv) (*Renewer, erro
 	if current.pinned() != "" {
 		followed := current.openFollowed(e)
 		c.Parent = followedParent{client: followed, unpinned: parent}
-		return &Renewer{renewal.New(c), followed}, nil
+		return &Renewer{renewal.New(c), followed, vaultCredentials(previous)}, nil
 	}
 	_, err := parent.client(e.Authority.Present())
-	return &Renewer{renewer: renewal.New(c)}, err
+	return &Renewer{renewer: renewal.New(c), vaults: vaultCredentials(current, previous)}, err
 }
 
 // followedParent is a Chancery that this server follows. It signs under the root that a request names.
@@ -187,6 +187,24 @@ func (p *parentClients) client(td trust.Domain) (renewal.Parent, error) {
 
 // Sign implements renewal.Parent, for the trust domain that the request names.
 func (p *parentClients) Sign(ctx context.Context, der []byte) ([]*x509.Certificate, error) {
+	parent, err := p.clientFor(der)
+	if err != nil {
+		return nil, err
+	}
+	return parent.Sign(ctx, der)
+}
+
+// Abandon withdraws a request from a parent that keeps unanswered ones.
+func (p *parentClients) Abandon(ctx context.Context, der []byte) error {
+	if parent, err := p.clientFor(der); err == nil {
+		if keeper, ok := parent.(*parentkube.Parent); ok {
+			return keeper.Abandon(ctx, der)
+		}
+	}
+	return nil
+}
+
+func (p *parentClients) clientFor(der []byte) (renewal.Parent, error) {
 	request, err := x509.ParseCertificateRequest(der)
 	if err != nil || len(request.URIs) != 1 {
 		return nil, cmp.Or(err, errors.New("the issuer's request names no trust domain"))
@@ -195,11 +213,7 @@ func (p *parentClients) Sign(ctx context.Context, der []byte) ([]*x509.Certifica
 	if err != nil {
 		return nil, err
 	}
-	parent, err := p.client(td)
-	if err != nil {
-		return nil, err
-	}
-	return parent.Sign(ctx, der)
+	return p.client(td)
 }
 
 // Wait blocks until the server has its first issuer, so that callers do not fail and back off meanwhile.
@@ -242,6 +256,11 @@ func (r *Renewer) Err() error {
 func (r *Renewer) Run(ctx context.Context) error {
 	if r == nil {
 		return nil
+	}
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	for _, v := range r.vaults {
+		wg.Go(func() { v.parent.Maintain(ctx, func(err error) { v.trouble.Store(&err) }) })
 	}
 	return r.renewer.Run(ctx)
 }
@@ -300,18 +319,7 @@ func (p *ParentSettings) webFor(td trust.Domain) (renewal.Parent, error) {
 			Chain: f.ChainFile,
 		})
 	}
-	v := p.config.Vault
-	cfg := vault.Config{
-		Address: v.Address, Roots: v.Roots, Namespace: v.Namespace, Mount: v.Mount, Issuer: v.Issuer,
-		TokenFile: v.TokenFile, Domain: td, TTL: p.lifetime,
-	}
-	process.SetDefault(&cfg.Mount, "pki")
-	if k := v.Kubernetes; k != nil {
-		cfg.Kubernetes = &vault.Kubernetes{Role: k.Role, Mount: k.Mount, TokenFile: k.TokenFile}
-		process.SetDefault(&cfg.Kubernetes.Mount, "kubernetes")
-		process.SetDefault(&cfg.Kubernetes.TokenFile, "/var/run/secrets/kubernetes.io/serviceaccount/token")
-	}
-	return vault.New(cfg)
+	return p.config.Vault.open(td, p.lifetime)
 }
 
 // CheckRoots checks the roots given to `authority init` against the config: with a parent they are needed.

@@ -34,7 +34,7 @@ type ParentConfig struct {
 	Chancery *ChanceryConfig `json:"chancery,omitempty"`
 	// CertManager is a cert-manager issuer. Set `kubeconfig` or `inCluster`.
 	CertManager *CertManagerConfig `json:"certManager,omitempty"`
-	// Vault is a PKI secrets engine of Vault or OpenBao. Set `tokenFile` or `kubernetes`.
+	// Vault is a PKI secrets engine of Vault or OpenBao. Set one of `tokenFile`, `kubernetes`, `appRole` and `cert`.
 	Vault *VaultConfig `json:"vault,omitempty"`
 	// CFSSL is a cfssl multirootca, called with authenticated signing.
 	CFSSL *CFSSLConfig `json:"cfssl,omitempty"`
@@ -84,7 +84,7 @@ type CertManagerConfig struct {
 	Group string `json:"group,omitempty"`
 }
 
-// VaultConfig names a PKI secrets engine; one of TokenFile and Kubernetes is set.
+// VaultConfig names a PKI secrets engine; one of TokenFile, Kubernetes, AppRole and Cert is set.
 type VaultConfig struct {
 	// Address is the API's URL. Required. Plain http works only on loopback.
 	Address string `json:"address"`
@@ -96,10 +96,39 @@ type VaultConfig struct {
 	Mount string `json:"mount,omitempty"`
 	// Issuer is an issuer ID or name. Default: the engine's.
 	Issuer string `json:"issuer,omitempty"`
-	// TokenFile holds a Vault token: one line, mode 0600.
+	// TokenFile holds a Vault token: one line, mode 0600. The server renews the token.
 	TokenFile string `json:"tokenFile,omitempty"`
 	// Kubernetes logs in with the kubernetes auth method; the token is revoked after each request.
 	Kubernetes *VaultLoginConfig `json:"kubernetes,omitempty"`
+	// AppRole logs in with the approle auth method; the token is revoked after each request.
+	AppRole *VaultAppRoleConfig `json:"appRole,omitempty"`
+	// Cert logs in with `clientCertificate` and the cert auth method; the token is revoked after each request.
+	Cert *VaultCertConfig `json:"cert,omitempty"`
+	// ClientCertificate is a PEM chain to present in the TLS handshake, read for each request.
+	ClientCertificate string `json:"clientCertificate,omitempty"`
+	// ClientKey is the PEM key of `clientCertificate`.
+	ClientKey string `json:"clientKey,omitempty"`
+	// RedirectHosts lists the hosts to which a standby may redirect, over HTTPS. They get the credential, and `roots`
+	// verifies them. A host without a port has that of `address`.
+	RedirectHosts []string `json:"redirectHosts,omitempty"`
+}
+
+// VaultAppRoleConfig configures Vault's approle auth method.
+type VaultAppRoleConfig struct {
+	// RoleID is the role's ID. Required.
+	RoleID string `json:"roleId"`
+	// SecretIDFile holds a secret ID without a limit on its uses: one line, mode 0600. Required.
+	SecretIDFile string `json:"secretIdFile"`
+	// Mount is the method's mount path. Default approle.
+	Mount string `json:"mount,omitempty"`
+}
+
+// VaultCertConfig configures Vault's cert auth method.
+type VaultCertConfig struct {
+	// Role is the certificate role. Default: any that accepts the certificate.
+	Role string `json:"role,omitempty"`
+	// Mount is the method's mount path. Default cert.
+	Mount string `json:"mount,omitempty"`
 }
 
 // VaultLoginConfig configures Vault's kubernetes auth method.
@@ -155,7 +184,10 @@ func (c *ParentConfig) Paths() []*string {
 		out = append(out, &f.Kubeconfig)
 	}
 	if f := c.Vault; f != nil {
-		out = append(out, &f.Roots, &f.TokenFile)
+		out = append(out, &f.Roots, &f.TokenFile, &f.ClientCertificate, &f.ClientKey)
+		if f.AppRole != nil {
+			out = append(out, &f.AppRole.SecretIDFile)
+		}
 		if f.Kubernetes != nil {
 			out = append(out, &f.Kubernetes.TokenFile)
 		}
@@ -171,6 +203,12 @@ func (c *ParentConfig) Secrets() map[string]string {
 	out := map[string]string{}
 	if c != nil && c.Vault != nil && c.Vault.TokenFile != "" {
 		out["Vault token"] = c.Vault.TokenFile
+	}
+	if c != nil && c.Vault != nil && c.Vault.AppRole != nil {
+		out["Vault secret ID"] = c.Vault.AppRole.SecretIDFile
+	}
+	if c != nil && c.Vault != nil && c.Vault.ClientKey != "" {
+		out["Vault client key"] = c.Vault.ClientKey
 	}
 	if c != nil && c.CFSSL != nil {
 		out["cfssl auth key"] = c.CFSSL.AuthKeyFile

@@ -1,11 +1,12 @@
 // Package https makes JSON calls to a parent CA over HTTPS, with size limits.
 //
-// Plain HTTP is allowed only on loopback. Redirects are not followed, since the next host would receive the credential,
-// and proxies are not used. Secrets are redacted from every error, even if the server echoes them.
+// Plain HTTP is allowed only on loopback. A redirect is followed only to a listed host, since that host receives the
+// credential. Secrets are redacted from every error, even if the server echoes them.
 package https
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -17,10 +18,12 @@ import (
 	"net/http"
 	"net/netip"
 	"net/url"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/chancery-project/chancery/internal/infile"
+	"github.com/chancery-project/chancery/internal/outbound"
 	"github.com/chancery-project/chancery/internal/pki"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust"
@@ -30,12 +33,47 @@ const (
 	maxAnswer   = 2 << 20 // a chain in PEM within JSON
 	maxText     = 300     // of an error that the other side sends
 	dialTimeout = 10 * time.Second
+	// maxRedirects allows for a standby that names another standby during a failover.
+	maxRedirects = 3
 )
 
 // Endpoint is a parent's address.
 type Endpoint struct {
 	base  *url.URL
 	roots string // file; empty: the system's roots
+	more  *Options
+}
+
+// Options are the optional settings of an Endpoint.
+type Options struct {
+	// Certificate and Key are the PEM files of a TLS client certificate, read for each call.
+	Certificate, Key string
+	// RedirectHosts lists the hosts to which a redirect is followed, over HTTPS and with the endpoint's roots. A host
+	// without a port has that of the endpoint.
+	RedirectHosts []string
+}
+
+// With returns the endpoint with options.
+func (e *Endpoint) With(o Options) (*Endpoint, error) {
+	switch {
+	case (o.Certificate == "") != (o.Key == ""):
+		return nil, errors.New("set both clientCertificate and clientKey, or neither")
+	case o.Certificate != "" && e.base.Scheme != "https":
+		return nil, errors.New("clientCertificate needs an https address")
+	}
+	o.RedirectHosts = slices.Clone(o.RedirectHosts)
+	for i, written := range o.RedirectHosts {
+		u, err := url.Parse("https://" + strings.TrimPrefix(written, "https://"))
+		if err != nil || u.Hostname() == "" || strings.TrimSuffix(u.String(), "/") != "https://"+u.Host {
+			return nil, fmt.Errorf("redirectHosts: %q is not a host such as vault-1.example:8200", written)
+		}
+		o.RedirectHosts[i] = hostPort(u, cmp.Or(e.base.Port(), "443"))
+	}
+	return &Endpoint{e.base, e.roots, &o}, nil
+}
+
+func hostPort(u *url.URL, defaultPort string) string {
+	return net.JoinHostPort(strings.ToLower(u.Hostname()), cmp.Or(u.Port(), defaultPort))
 }
 
 // New validates an address, such as https://vault.example:8200. roots is the PEM file to verify the server against,
@@ -53,7 +91,7 @@ func New(address, roots string) (*Endpoint, error) {
 		return nil, fmt.Errorf("%s must start with https://; plain HTTP is allowed only for loopback addresses",
 			address)
 	}
-	return &Endpoint{u, roots}, nil
+	return &Endpoint{u, roots, new(Options)}, nil
 }
 
 func loopback(host string) bool {
@@ -83,19 +121,31 @@ type Call struct {
 // Post makes a call and decodes the response into out, unless that is nil. A status other than 200 (or 204, if no
 // response is expected) is a *StatusError.
 func (e *Endpoint) Post(ctx context.Context, c Call, out any) error {
-	err := e.post(ctx, c, out)
+	return e.call(ctx, http.MethodPost, c, out)
+}
+
+// Get is like Post, without a body.
+func (e *Endpoint) Get(ctx context.Context, c Call, out any) error {
+	return e.call(ctx, http.MethodGet, c, out)
+}
+
+func (e *Endpoint) call(ctx context.Context, method string, c Call, out any) error {
+	err := e.send(ctx, method, c, out)
 	if _, ok := errors.AsType[*StatusError](err); ok || err == nil {
 		return err
 	}
 	return errors.New(Clean(err.Error(), c.Secrets...))
 }
 
-func (e *Endpoint) post(ctx context.Context, c Call, out any) error {
+func (e *Endpoint) send(ctx context.Context, method string, c Call, out any) error {
 	body, err := json.Marshal(c.In)
 	if err != nil {
 		return err
 	}
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, e.base.JoinPath(c.Path).String(), bytes.NewReader(body))
+	if method == http.MethodGet {
+		body = nil
+	}
+	req, err := http.NewRequestWithContext(ctx, method, e.base.JoinPath(c.Path).String(), bytes.NewReader(body))
 	if err != nil {
 		return err
 	}
@@ -145,15 +195,60 @@ func (e *Endpoint) client() (*http.Client, error) {
 			config.RootCAs.AddCert(c)
 		}
 	}
-	return &http.Client{
-		Transport: &http.Transport{
-			TLSClientConfig: config, DisableKeepAlives: true, MaxResponseHeaderBytes: 64 << 10, TLSHandshakeTimeout: dialTimeout,
-			DialContext: (&net.Dialer{Timeout: dialTimeout}).DialContext,
-		},
-		CheckRedirect: func(r *http.Request, _ []*http.Request) error {
-			return fmt.Errorf("redirect to %s not followed; configure the final address", r.URL.Host)
-		},
-	}, nil
+	own, err := e.ClientCertificate()
+	if err != nil {
+		return nil, err
+	}
+	if own != nil {
+		config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return own, nil }
+	}
+	t := outbound.Dialer{Direct: (&net.Dialer{Timeout: dialTimeout}).DialContext}.Transport(config)
+	t.DisableKeepAlives, t.MaxResponseHeaderBytes, t.TLSHandshakeTimeout = true, 64<<10, dialTimeout
+	return &http.Client{Transport: t, CheckRedirect: e.checkRedirect}, nil
+}
+
+func (e *Endpoint) checkRedirect(r *http.Request, via []*http.Request) error {
+	var why string
+	switch {
+	case !slices.Contains(e.more.RedirectHosts, hostPort(r.URL, "443")):
+		why = "configure the final address, or with Vault add the host to redirectHosts"
+	case r.URL.Scheme != "https":
+		why = "it does not use https"
+	case r.Method != via[0].Method:
+		why = "its status is not 307 or 308"
+	case len(via) > maxRedirects:
+		why = "there are too many"
+	default:
+		return nil
+	}
+	return fmt.Errorf("redirect to %s not followed; %s", r.URL.Host, why)
+}
+
+// ClientCertificate reads the client certificate. It returns nil if the endpoint has none.
+func (e *Endpoint) ClientCertificate() (*tls.Certificate, error) {
+	if e.more.Certificate == "" {
+		return nil, nil
+	}
+	chain, err := Certificates(e.more.Certificate)
+	if err != nil {
+		return nil, fmt.Errorf("clientCertificate: %w", err)
+	}
+	data, err := infile.Read(e.more.Key, trust.MaxPEMBytes)
+	if err != nil {
+		return nil, fmt.Errorf("clientKey: %w", err)
+	}
+	key, err := trust.ParseKey(data)
+	if err != nil {
+		return nil, fmt.Errorf("clientKey: %s: %w", e.more.Key, err)
+	}
+	if !trust.SameKey(key.Public(), chain[0].PublicKey) {
+		return nil, fmt.Errorf("clientKey: %s is not the key of the first certificate in %s", e.more.Key, e.more.Certificate)
+	}
+	own := &tls.Certificate{PrivateKey: key, Leaf: chain[0]}
+	for _, c := range chain {
+		own.Certificate = append(own.Certificate, c.Raw)
+	}
+	return own, nil
 }
 
 // Certificates reads a PEM file of certificates, bounded.

@@ -2,10 +2,16 @@ package https
 
 import (
 	"errors"
+	"fmt"
+	"io"
 	"net/http"
 	"net/http/httptest"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/chancery-project/chancery/trust"
 )
 
 // A redirect would carry the credential to another host.
@@ -25,8 +31,51 @@ func TestRedirectIsRefused(t *testing.T) {
 	}
 }
 
-// A proxy of the environment is not used: it would be told where the CA is.
-func TestProxyIsNotUsed(t *testing.T) {
+func TestRedirectToAListedHost(t *testing.T) {
+	echo := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Header.Get("X-Vault-Token") == "t" {
+			io.Copy(w, r.Body)
+		}
+	})
+	active, plain := httptest.NewTLSServer(echo), httptest.NewServer(echo)
+	defer active.Close()
+	defer plain.Close()
+	roots := filepath.Join(t.TempDir(), "roots.pem")
+	if err := os.WriteFile(roots, trust.EncodeCertificates(active.Certificate()), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	byName := strings.Replace(active.URL, "127.0.0.1", "localhost", 1)
+	for _, c := range []struct {
+		to, listed string
+		status     int
+		want       string
+	}{
+		{active.URL, active.URL, http.StatusTemporaryRedirect, "<nil>"},
+		{active.URL, active.Listener.Addr().String(), http.StatusPermanentRedirect, "<nil>"},
+		{active.URL, "127.0.0.1", http.StatusTemporaryRedirect, "add the host to redirectHosts"}, // another port
+		{active.URL, active.URL, http.StatusFound, "not 307 or 308"},
+		{plain.URL, plain.Listener.Addr().String(), http.StatusTemporaryRedirect, "does not use https"},
+		{byName, byName, http.StatusTemporaryRedirect, "failed to verify certificate"},
+	} {
+		standby := httptest.NewTLSServer(http.RedirectHandler(c.to, c.status))
+		defer standby.Close()
+		e, err := New(standby.URL, roots)
+		if err == nil {
+			e, err = e.With(Options{RedirectHosts: []string{c.listed}})
+		}
+		var out int
+		if err == nil {
+			err = e.Post(t.Context(), Call{Header: map[string]string{"X-Vault-Token": "t"}, In: 7}, &out)
+		}
+		if !strings.Contains(fmt.Sprint(err), c.want) || (out == 7) != (err == nil) {
+			t.Errorf("%+v: got %d, %v", c, out, err)
+		}
+	}
+}
+
+// Plain HTTP is allowed only because it stays on the host.
+func TestLoopbackUsesNoProxy(t *testing.T) {
+	t.Setenv("HTTPS_PROXY", "http://127.0.0.1:1")
 	t.Setenv("HTTP_PROXY", "http://127.0.0.1:1")
 	t.Setenv("NO_PROXY", "none.invalid")
 	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { w.Write([]byte(`{"a": 1, "b": 2}`)) }))

@@ -1,7 +1,8 @@
 // Package kube has issuers signed through cert-manager: it creates a CertificateRequest, waits for it and deletes it.
 //
 // A denied or failed request is deleted, so that the next attempt creates a new one. A pending request is left in
-// place; it is named after its key, so the next attempt finds it. The package never approves requests.
+// place until it is abandoned; it is named after its key, so the next attempt finds it. The package never approves
+// requests.
 package kube
 
 import (
@@ -76,8 +77,7 @@ func (p *Parent) Sign(ctx context.Context, der []byte) ([]*x509.Certificate, err
 	if err != nil {
 		return nil, fmt.Errorf("parsing the issuer CSR: %w", err)
 	}
-	sum := sha256.Sum256(csr.RawSubjectPublicKeyInfo)
-	name := "chancery-issuer-" + hex.EncodeToString(sum[:10])
+	name := nameOf(csr)
 	where := fmt.Sprintf("CertificateRequest %s/%s", p.config.Namespace, name)
 	poll, made := backoff.Backoff{Initial: firstPoll, Max: maxPoll}, 0
 	var last error
@@ -106,6 +106,23 @@ func (p *Parent) Sign(ctx context.Context, der []byte) ([]*x509.Certificate, err
 		case <-time.After(poll.Next()):
 		}
 	}
+}
+
+func nameOf(csr *x509.CertificateRequest) string {
+	sum := sha256.Sum256(csr.RawSubjectPublicKeyInfo)
+	return "chancery-issuer-" + hex.EncodeToString(sum[:10])
+}
+
+// Abandon deletes the CertificateRequest for a CSR whose key is being discarded, if there is one.
+func (p *Parent) Abandon(ctx context.Context, der []byte) error {
+	csr, err := x509.ParseCertificateRequest(der)
+	if err != nil {
+		return fmt.Errorf("parsing the issuer CSR: %w", err)
+	}
+	if err := p.client.Delete(ctx, nameOf(csr), metav1.DeleteOptions{}); err != nil && !apierrors.IsNotFound(err) {
+		return fmt.Errorf("deleting CertificateRequest %s/%s: %s", p.config.Namespace, nameOf(csr), https.Clean(err.Error()))
+	}
+	return nil
 }
 
 func wrap(where string, err error) error {

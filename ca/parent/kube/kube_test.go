@@ -224,3 +224,27 @@ func TestBadStatus(t *testing.T) {
 		}
 	}
 }
+
+// A probe discards its key, so nothing may sign its request later.
+func TestProbeLeavesNoRequest(t *testing.T) {
+	w := parenttest.NewWorld(t)
+	p, a := serve(t, parenttest.NewPeer(w))
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	a.mu.Lock()
+	a.status = func(map[string]any) map[string]any { return map[string]any{} }
+	a.seen = func() {
+		if a.made > 0 {
+			cancel()
+		}
+	}
+	a.mu.Unlock()
+	if offer := w.Renewer(p).Probe(ctx, w.Domain); offer.Err == nil {
+		t.Error("a pending request was an offer")
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.made != 1 || len(a.objects) > 0 {
+		t.Errorf("%d requests were made, and %d are left", a.made, len(a.objects))
+	}
+}

@@ -27,6 +27,8 @@ const (
 	stuckAfter = time.Minute
 )
 
+const abandonTimeout = 3 * time.Second
+
 // Offer is what a replica knows about the roots that the parent signs under.
 type Offer struct {
 	// Roots are the self-signed certificates in the last response that verify it.
@@ -78,10 +80,30 @@ func (r *Renewer) probe(ctx context.Context, td trust.Domain) error {
 		return err
 	}
 	chain, err := sign(ctx, r.config.Parent, der)
-	if err == nil {
-		r.noteResponse(chain)
+	if err != nil {
+		r.abandon(ctx, der)
+		return err
 	}
-	return err
+	r.noteResponse(chain)
+	return nil
+}
+
+// keeper is a Parent that keeps an unanswered request, and could still sign it.
+type keeper interface {
+	Abandon(ctx context.Context, csr []byte) error
+}
+
+// abandon withdraws a probe's request, also while the server stops.
+func (r *Renewer) abandon(ctx context.Context, der []byte) {
+	p, ok := r.config.Parent.(keeper)
+	if !ok {
+		return
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), abandonTimeout)
+	defer cancel()
+	if err := p.Abandon(ctx, der); err != nil {
+		r.config.Logger.Warn("cannot withdraw the request of a probe", "parent", r.config.Name, "reason", Shorten(err))
+	}
 }
 
 // probeIfDue keeps the offer current where no renewal by this replica does.

@@ -1,5 +1,5 @@
 // Package vault has issuers signed by the sign-intermediate endpoint of Vault's or OpenBao's PKI secrets engine. It
-// authenticates with a token file or a Kubernetes service account.
+// authenticates with a token file, a Kubernetes service account, an AppRole or a client certificate.
 //
 // The token file must be private. A token obtained by logging in is revoked after the call.
 package vault
@@ -15,14 +15,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/parent/https"
-	"github.com/chancery-project/chancery/internal/infile"
-	"github.com/chancery-project/chancery/internal/pki"
 	"github.com/chancery-project/chancery/trust"
 )
-
-const maxJWT = 16 << 10
 
 // Config selects the engine and the credentials.
 type Config struct {
@@ -31,9 +26,12 @@ type Config struct {
 	Namespace string // empty: none is sent
 	Mount     string // of the engine, such as pki
 	Issuer    string // ID or name of the issuer in the engine; empty: its default
-	// TokenFile holds a token, one line, mode 0600; or Kubernetes is set.
+	// TokenFile holds a token, one line, mode 0600. Otherwise one of Kubernetes, AppRole and Cert is set.
 	TokenFile  string
 	Kubernetes *Kubernetes
+	AppRole    *AppRole
+	Cert       *Cert
+	Options    *https.Options // may be nil
 	Domain     trust.Domain
 	TTL        time.Duration
 }
@@ -43,6 +41,19 @@ type Kubernetes struct {
 	Role      string
 	Mount     string // of the auth method, such as kubernetes
 	TokenFile string // read for each login
+}
+
+// AppRole logs in with a role ID and a secret ID.
+type AppRole struct {
+	RoleID       string
+	SecretIDFile string // one line, mode 0600; read for each login
+	Mount        string // of the auth method, such as approle
+}
+
+// Cert logs in with the client certificate in Config.Options.
+type Cert struct {
+	Role  string // empty: any role that accepts the certificate
+	Mount string // of the auth method, such as cert
 }
 
 // Parent is an engine that signs issuers.
@@ -62,12 +73,23 @@ func New(c Config) (*Parent, error) {
 			return nil, fmt.Errorf("%s: %q is not a path such as pki or pki/mesh", field, s)
 		}
 	}
+	if c.Options != nil {
+		if e, err = e.With(*c.Options); err != nil {
+			return nil, err
+		}
+	}
+	methods := []bool{c.TokenFile != "", c.Kubernetes != nil, c.AppRole != nil, c.Cert != nil}
+	isMount := func(s string) bool { return s != "" && cleanPath(s) }
 	switch {
 	case c.Mount == "":
 		return nil, errors.New("mount is missing; set it to the path of the PKI secrets engine, such as pki")
-	case (c.TokenFile == "") == (c.Kubernetes == nil):
-		return nil, errors.New("set exactly one of tokenFile and kubernetes")
-	case c.Kubernetes != nil && (c.Kubernetes.Role == "" || c.Kubernetes.TokenFile == "" || c.Kubernetes.Mount == "" || !cleanPath(c.Kubernetes.Mount)):
+	case len(slices.DeleteFunc(methods, func(set bool) bool { return !set })) != 1:
+		return nil, errors.New("set exactly one of tokenFile, kubernetes, appRole and cert")
+	case c.AppRole != nil && (c.AppRole.RoleID == "" || c.AppRole.SecretIDFile == "" || !isMount(c.AppRole.Mount)):
+		return nil, errors.New("appRole: roleId and secretIdFile are required, and mount must be a path such as approle")
+	case c.Cert != nil && (c.Options == nil || c.Options.Certificate == "" || !isMount(c.Cert.Mount)):
+		return nil, errors.New("cert: clientCertificate and clientKey are required, and mount must be a path such as cert")
+	case c.Kubernetes != nil && (c.Kubernetes.Role == "" || c.Kubernetes.TokenFile == "" || !isMount(c.Kubernetes.Mount)):
 		return nil, errors.New(
 			"kubernetes: role and tokenFile are required, and mount must be a path such as kubernetes")
 	}
@@ -162,6 +184,7 @@ func chainOf(a *answer) ([]*x509.Certificate, error) {
 	return chain, nil
 }
 
+// call makes a POST request, or a GET request if in is nil.
 func (p *Parent) call(ctx context.Context, path, token string, in, out any) error {
 	c := https.Call{Path: path, In: in, Header: map[string]string{"X-Vault-Request": "true"}, Secrets: []string{token}}
 	if token != "" {
@@ -170,7 +193,11 @@ func (p *Parent) call(ctx context.Context, path, token string, in, out any) erro
 	if p.config.Namespace != "" {
 		c.Header["X-Vault-Namespace"] = p.config.Namespace
 	}
-	err := p.endpoint.Post(ctx, c, out)
+	send := p.endpoint.Post
+	if in == nil {
+		send = p.endpoint.Get
+	}
+	err := send(ctx, c, out)
 	status, ok := errors.AsType[*https.StatusError](err)
 	if !ok {
 		return err
@@ -182,58 +209,4 @@ func (p *Parent) call(ctx context.Context, path, token string, in, out any) erro
 		return err
 	}
 	return fmt.Errorf("%w: %s", err, https.Clean(strings.Join(said.Errors, "; "), token))
-}
-
-// token returns a Vault token and a function to call when it is no longer needed.
-func (p *Parent) token(ctx context.Context) (string, func(), error) {
-	if p.config.TokenFile != "" {
-		token, err := keys.ReadSecret("Vault token file", p.config.TokenFile)
-		return token, func() {}, err
-	}
-	jwt, err := readJWT(p.config.Kubernetes.TokenFile)
-	if err != nil {
-		return "", nil, err
-	}
-	var out struct {
-		Auth struct {
-			Token string `json:"client_token"`
-		} `json:"auth"`
-	}
-	path := "v1/auth/" + p.config.Kubernetes.Mount + "/login"
-	if err := p.login(ctx, path, jwt, &out); err != nil {
-		return "", nil, fmt.Errorf("logging in at %s/%s as role %s: %w", p.config.Address, path, p.config.Kubernetes.Role, err)
-	}
-	if out.Auth.Token == "" {
-		return "", nil, fmt.Errorf("logging in at %s/%s: response contains no token", p.config.Address, path)
-	}
-	return out.Auth.Token, func() { p.revoke(ctx, out.Auth.Token) }, nil
-}
-
-func (p *Parent) login(ctx context.Context, path, jwt string, out any) error {
-	err := p.call(ctx, path, "", map[string]string{"role": p.config.Kubernetes.Role, "jwt": jwt}, out)
-	if err != nil {
-		return errors.New(https.Clean(err.Error(), jwt))
-	}
-	return nil
-}
-
-// revoke revokes a token obtained by logging in. If that fails, the token expires by itself.
-func (p *Parent) revoke(ctx context.Context, token string) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
-	defer cancel()
-	_ = p.call(ctx, "v1/auth/token/revoke-self", token, struct{}{}, nil)
-}
-
-// readJWT reads a projected service-account token. The kubelet sets its mode.
-func readJWT(path string) (string, error) {
-	data, err := infile.Read(path, maxJWT)
-	_, tooLarge := errors.AsType[*infile.TooLargeError](err)
-	switch token := strings.TrimSpace(pki.Text(data)); {
-	case err != nil && !tooLarge:
-		return "", fmt.Errorf("reading service-account token: %w", err)
-	case token == "" || strings.ContainsAny(token, " \r\n"):
-		return "", fmt.Errorf("%s must contain a single token", path)
-	default:
-		return token, nil
-	}
 }

@@ -162,6 +162,8 @@ func (x *domainJSON) trouble() string {
 		return text(r.Error)
 	case x.Since == nil:
 		return "there is no bundle yet"
+	case len(x.Roots) == 0 && len(x.JWTKeys) > 0:
+		return "only its JWT-SVIDs are trusted"
 	case len(x.Roots) == 0 && x.Standing != "former":
 		return "it is not trusted"
 	}

@@ -299,7 +299,9 @@ func (d *Controller) Report() (
 		e.Listen = d.listener.Addr().String()
 	}
 	if d.pair != nil {
-		e.NotAfter = timestamppb.New(d.pair.current.Load().Leaf.NotAfter)
+		if pair := d.pair.current.Load(); pair != nil {
+			e.NotAfter = timestamppb.New(pair.Leaf.NotAfter)
+		}
 		if err := d.pair.err(); err != nil {
 			e.Error = err.Error()
 		}

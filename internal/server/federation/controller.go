@@ -63,6 +63,7 @@ type Controller struct {
 	listener net.Listener
 	last     atomic.Pointer[known]
 	verified sync.Map // by trust domain, the pin that its current fetch requires; the poller runs one at a time
+	skipped  sync.Map // by trust domain, why entries of the last fetched bundle were ignored
 }
 
 const (
@@ -106,7 +107,8 @@ func Open(c Config) (*Controller, error) {
 	if e := c.Place.endpoint; e != nil && e.Certificate != "" {
 		d.pair = &keyPair{certificate: e.Certificate, key: e.Key, logger: c.Logger}
 		if err := d.pair.read(); err != nil {
-			return nil, fmt.Errorf("bundleEndpoint: %w", err)
+			d.pair.failed.Store(&err)
+			c.Logger.Error("cannot read the bundle endpoint certificate; peers cannot fetch", "reason", err.Error())
 		}
 	}
 	if c.Metrics != nil {
@@ -184,7 +186,10 @@ func (d *Controller) tls() *tls.Config {
 	return &tls.Config{
 		GetCertificate: func(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
 			if d.pair != nil {
-				return d.pair.current.Load(), nil
+				if pair := d.pair.current.Load(); pair != nil {
+					return pair, nil
+				}
+				return nil, errors.New("the bundle endpoint has no certificate")
 			}
 			if own := d.config.Own(); own != nil {
 				return endorsement.Attach(own.TLSCertificate(), hello, d.config.Endorse), nil
@@ -214,6 +219,7 @@ func (d *Controller) take(
 	ctx, cancel := context.WithTimeout(ctx, storeTime)
 	defer cancel()
 	a := d.config.Authority
+	d.skipped.Store(r.Domain, b.Ignored)
 	b, err := d.underPin(b)
 	if err != nil {
 		return false, err

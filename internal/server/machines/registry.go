@@ -85,11 +85,6 @@ func Open(c *Config, env Env) (*Registry, error) {
 	if err != nil {
 		return nil, err
 	}
-	for i, m := range c.Methods {
-		if err := methods[m.Name].checkFiles(); err != nil {
-			return nil, fmt.Errorf("machines.methods[%d]: %s: %w", i, methods[m.Name].kind, err)
-		}
-	}
 	purgeAfter, err := c.purgeAfter()
 	if err != nil {
 		return nil, err
@@ -106,10 +101,27 @@ func Open(c *Config, env Env) (*Registry, error) {
 		unknown:  unknown{last: map[string]time.Time{}},
 		writes:   rate.NewLimiter(writeRate, writeBurst), reload: reloader{load: env.Replica.Follow},
 	}
+	for name, err := range r.BrokenMethods() {
+		env.Logger.Error("a method's file is invalid, so it enrolls no machine", "method", name, "reason", err.Error())
+	}
 	env.Metrics.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "chancery_machines", Help: "Enrolled machines outside Kubernetes.",
 	}, func() float64 { return float64(rows.Machines.Len(env.Rows)) }))
 	return r, nil
+}
+
+// BrokenMethods reads the files of all methods, and returns the errors by the method's name. r may be nil.
+func (r *Registry) BrokenMethods() map[string]error {
+	if r == nil {
+		return nil
+	}
+	broken := map[string]error{}
+	for name, m := range r.methods {
+		if err := m.checkFiles(); err != nil {
+			broken[name] = fmt.Errorf("%s: %w", m.kind, err)
+		}
+	}
+	return broken
 }
 
 func (r *Registry) document() *document.Document { return r.env.Rows.Document() }

@@ -114,6 +114,9 @@ type JWKSConfig struct {
 	// Roots is a PEM file that verifies JWKS servers, read at startup. Default: system roots. Write access allows
 	// forging tokens.
 	Roots string `json:"roots,omitempty"`
+	// UseProxy fetches through HTTPS_PROXY. Policy authors can then reach the private networks behind that proxy. The
+	// server still resolves and checks each name, and asks the proxy for the IP address.
+	UseProxy bool `json:"useProxy,omitempty"`
 }
 
 // WebhookConfig configures the validating admission webhook.

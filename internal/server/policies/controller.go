@@ -62,6 +62,7 @@ type Controller struct {
 	settings   *Settings
 	views      *scoped.Views
 	fetcher    *fetch.Fetcher
+	rootsErr   error // see RootsError
 	intake     *Intake
 	files      *Watcher // may be nil
 	meshFile   *Watcher // may be nil
@@ -100,9 +101,7 @@ func (p *Settings) Open(env Env) (*Controller, error) {
 	if err := d.openMesh(); err != nil {
 		return nil, err
 	}
-	if err := d.openKeys(); err != nil {
-		return nil, err
-	}
+	d.openKeys()
 	var sources []scoped.Source
 	if len(p.config.Files) > 0 {
 		sources = append(sources, scoped.Source{Name: sourceFiles})

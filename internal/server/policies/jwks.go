@@ -21,19 +21,20 @@ const maxKeys = 64 << 20
 
 // openKeys creates the JWKS fetcher. Cached keys apply until newer ones are fetched, so that a restart does not take
 // keys away from agents.
-func (d *Controller) openKeys() error {
+func (d *Controller) openKeys() {
 	c := fetch.Config{
 		AllowHTTP: d.settings.config.JWKS.AllowHTTP, AllowAddresses: d.settings.networks, Logger: d.env.Logger,
-		Metrics: d.env.Metrics,
+		Metrics: d.env.Metrics, UseProxy: d.settings.config.JWKS.UseProxy,
 	}
 	if file := d.settings.config.JWKS.Roots; file != "" {
+		c.Roots = x509.NewCertPool() // if it stays empty, it verifies no server
 		data, err := pki.ReadFile(file)
-		if err != nil {
-			return fmt.Errorf("policy.jwks.roots: %w", err)
+		if err == nil && !c.Roots.AppendCertsFromPEM([]byte(pki.Text(data))) {
+			err = fmt.Errorf("%s has no PEM certificate", file)
 		}
-		c.Roots = x509.NewCertPool()
-		if !c.Roots.AppendCertsFromPEM(data) {
-			return fmt.Errorf("policy.jwks.roots: %s has no PEM certificate", file)
+		d.rootsErr = err
+		if err != nil {
+			d.env.Logger.Error("cannot read policy.jwks.roots; no keys are fetched over HTTPS", "reason", err.Error())
 		}
 	}
 	d.fetcher = fetch.New(c)
@@ -45,7 +46,14 @@ func (d *Controller) openKeys() error {
 		d.env.Logger.Warn("cannot load the JWKS cache; fetching the keys again",
 			"file", d.env.KeysFile, "reason", err.Error())
 	}
-	return nil
+}
+
+// RootsError returns why policy.jwks.roots could not be read at the start, or nil. d may be nil.
+func (d *Controller) RootsError() error {
+	if d == nil {
+		return nil
+	}
+	return d.rootsErr
 }
 
 // Delays between key updates, and before a failed write is retried.

@@ -53,6 +53,7 @@ rolling update. */}}
 {{- $addresses := list }}
 {{- range $parent := compact (list $config.parent ($config.previous).parent) }}
 {{- $addresses = concat $addresses (list ($parent.vault).address ($parent.cfssl).address ($parent.chancery).server) }}
+{{- $addresses = concat $addresses (($parent.vault).redirectHosts | default list) }}
 {{- end }}
 {{- range $config.siblings }}{{ $addresses = append $addresses .server }}{{ end }}
 {{- range $config.federation }}{{ $addresses = append $addresses .url }}{{ end }}

@@ -1,0 +1,127 @@
+package vault
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"time"
+
+	"github.com/chancery-project/chancery/ca/parent/https"
+	"github.com/chancery-project/chancery/internal/text"
+)
+
+const (
+	lookEvery   = 10 * time.Second // at the credential's files, and at a Vault that did not answer
+	renewEvery  = time.Hour        // at the latest, so that a revoked token is noticed
+	callTimeout = 20 * time.Second
+	// A credential is reported in the last tenth of its lifetime, or its last week. Vault Agent replaces its token
+	// before that.
+	warnDivisor = 10
+	warnLongest = 7 * 24 * time.Hour
+)
+
+// Maintain renews the token in the token file until ctx is canceled, so that it outlasts the days between two issuers.
+// After each look at the credential it calls report, with nil or with what an admin must correct. A Vault that cannot
+// be reached is not reported.
+func (p *Parent) Maintain(ctx context.Context, report func(error)) {
+	var l lease
+	for {
+		report(p.maintain(ctx, &l, time.Now()))
+		wait := lookEvery
+		if left := time.Until(l.due); left > 0 {
+			wait = min(wait, left)
+		}
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(wait):
+		}
+	}
+}
+
+// lease is what Vault has said about a token.
+type lease struct {
+	token   string
+	ends    time.Time     // zero if it never does, or is unknown
+	full    time.Duration // its lifetime when it was created
+	due     time.Time     // of the next renewal
+	refusal error
+}
+
+func (p *Parent) maintain(ctx context.Context, l *lease, now time.Time) error {
+	own, err := p.endpoint.ClientCertificate()
+	if err != nil {
+		return err
+	}
+	var ending error
+	if own != nil {
+		ending = endsSoon("the client certificate", own.Leaf.NotAfter, own.Leaf.NotAfter.Sub(own.Leaf.NotBefore), now)
+	}
+	if p.config.TokenFile == "" {
+		_, err := p.credentials()
+		return errors.Join(err, ending)
+	}
+	token, err := readSecret("Vault token file", p.config.TokenFile)
+	if err != nil {
+		return err
+	}
+	if token != l.token {
+		*l = lease{token: token}
+	}
+	if !now.Before(l.due) {
+		p.renew(ctx, l, now)
+	}
+	what := "the token in " + p.config.TokenFile
+	if l.refusal != nil {
+		return fmt.Errorf("%s cannot be renewed: it has expired, was revoked, or lacks the policy `default`: %w",
+			what, l.refusal)
+	}
+	return errors.Join(endsSoon(what, l.ends, l.full, now), ending)
+}
+
+// renew updates a lease. After a failure, it stays due.
+func (p *Parent) renew(ctx context.Context, l *lease, now time.Time) {
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	var out struct {
+		Data struct {
+			TTL       int64 `json:"ttl"`
+			Created   int64 `json:"creation_ttl"`
+			Renewable bool  `json:"renewable"`
+		} `json:"data"`
+		Auth struct {
+			TTL int64 `json:"lease_duration"`
+		} `json:"auth"`
+	}
+	err := p.call(ctx, "v1/auth/token/lookup-self", l.token, nil, &out)
+	if status, ok := errors.AsType[*https.StatusError](err); ok && status.Status == http.StatusForbidden {
+		l.refusal = err
+	}
+	if err != nil {
+		return
+	}
+	left := time.Duration(out.Data.TTL) * time.Second
+	if left == 0 && out.Data.Created == 0 { // a root token
+		*l = lease{token: l.token, due: now.Add(renewEvery)}
+		return
+	}
+	l.refusal, l.ends, l.full = nil, now.Add(left), time.Duration(out.Data.Created)*time.Second
+	if out.Data.Renewable {
+		if p.call(ctx, "v1/auth/token/renew-self", l.token, struct{}{}, &out) != nil {
+			return
+		}
+		left = time.Duration(out.Auth.TTL) * time.Second
+	}
+	l.ends, l.due = now.Add(left), now.Add(min(max(left/3, time.Second), renewEvery))
+}
+
+func endsSoon(what string, ends time.Time, lifetime time.Duration, now time.Time) error {
+	switch {
+	case ends.IsZero() || ends.Sub(now) > min(lifetime/warnDivisor, warnLongest):
+		return nil
+	case now.Before(ends):
+		return fmt.Errorf("%s expires at %s", what, text.Time(ends))
+	}
+	return fmt.Errorf("%s expired at %s", what, text.Time(ends))
+}

@@ -1,0 +1,110 @@
+package vault
+
+import (
+	"crypto"
+	"crypto/tls"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/chancery-project/chancery/ca/parent/https"
+	"github.com/chancery-project/chancery/internal/pki/pkitest"
+	"github.com/chancery-project/chancery/trust"
+)
+
+const day = 24 * time.Hour
+
+func TestTokenIsRenewedUntilItsLimit(t *testing.T) {
+	for name, c := range map[string]struct {
+		renewable  bool
+		limit      time.Duration // of the token's age
+		warnedFrom time.Duration // 0: never
+	}{
+		"periodic":      {true, 1000 * day, 0},
+		"limited":       {true, 60 * day, 57 * day},
+		"not renewable": {false, 30 * day, 27 * day},
+	} {
+		t.Run(name, func(t *testing.T) {
+			start := time.Now()
+			now, ends, down := start, start.Add(30*day), false
+			s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				switch call := r.Method + " " + r.URL.Path; {
+				case down:
+					w.WriteHeader(http.StatusServiceUnavailable)
+				case r.Header.Get("X-Vault-Token") != token || !now.Before(ends):
+					w.WriteHeader(http.StatusForbidden)
+				case call == "GET /v1/auth/token/lookup-self":
+					fmt.Fprintf(w, `{"auth": null, "data": {"ttl": %d, "creation_ttl": %d, "renewable": %t}}`,
+						ends.Sub(now)/time.Second, 30*day/time.Second, c.renewable)
+				case call == "POST /v1/auth/token/renew-self" && c.renewable:
+					ends = start.Add(min(now.Sub(start)+30*day, c.limit))
+					fmt.Fprintf(w, `{"data": null, "auth": {"lease_duration": %d}}`, ends.Sub(now)/time.Second)
+				default:
+					t.Error("unexpected", call)
+				}
+			}))
+			defer s.Close()
+			file := filepath.Join(t.TempDir(), "token")
+			write(t, file, "\xef\xbb\xbf"+token+" \r\n", 0o600)
+			p := newParent(t, Config{Address: s.URL, Mount: "pki", TokenFile: file})
+			var l lease
+			for age := time.Duration(0); age < 90*day; age += day {
+				now, down = start.Add(age), age > 10*day && age < 15*day
+				want := "<nil>"
+				if age >= c.limit {
+					want = "it has expired, was revoked"
+				} else if c.warnedFrom > 0 && age >= c.warnedFrom {
+					want = "expires at"
+				}
+				if got := fmt.Sprint(p.maintain(t.Context(), &l, now)); !strings.Contains(got, want) {
+					t.Fatalf("after %d days: got %s; want %s", age/day, got, want)
+				}
+			}
+		})
+	}
+}
+
+func TestLoginWithAppRoleOrCertificate(t *testing.T) {
+	s := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		var in map[string]string
+		json.NewDecoder(r.Body).Decode(&in)
+		byRole := r.URL.Path == "/v1/auth/approle/login" && in["role_id"] == "r" && in["secret_id"] == "s3cret"
+		byCertificate := r.URL.Path == "/v1/auth/cert/login" && in["name"] == "mesh" && len(r.TLS.PeerCertificates) > 0
+		if !byRole && !byCertificate {
+			w.WriteHeader(http.StatusBadRequest)
+			fmt.Fprintf(w, `{"errors": ["invalid %s"]}`, in["secret_id"])
+			return
+		}
+		fmt.Fprintf(w, `{"auth": {"client_token": %q}}`, loginToken)
+	}))
+	s.TLS = &tls.Config{ClientAuth: tls.RequestClientCert}
+	s.StartTLS()
+	defer s.Close()
+	file := func(text string) string {
+		path := filepath.Join(t.TempDir(), "file")
+		write(t, path, text, 0o600)
+		return path
+	}
+	certificate := file(string(trust.EncodeCertificates(s.Certificate())))
+	key := file(string(pkitest.Must(trust.EncodeKey(s.TLS.Certificates[0].PrivateKey.(crypto.Signer)))))
+	for _, c := range []struct {
+		config Config
+		want   string
+	}{
+		{Config{AppRole: &AppRole{"r", file("s3cret\n"), "approle"}}, loginToken},
+		{Config{AppRole: &AppRole{"r", file("stale\n"), "approle"}}, "invalid [secret]"},
+		{Config{Cert: &Cert{"mesh", "cert"}, Options: &https.Options{Certificate: certificate, Key: key}}, loginToken},
+		{Config{Cert: &Cert{"mesh", "cert"}, Options: &https.Options{Certificate: certificate, Key: certificate}}, "clientKey: "},
+	} {
+		c.config.Address, c.config.Roots, c.config.Mount = s.URL, certificate, "pki"
+		got, _, err := newParent(t, c.config).token(t.Context())
+		if !strings.Contains(fmt.Sprint(got, err), c.want) {
+			t.Errorf("got %q, %v; want %s", got, err, c.want)
+		}
+	}
+}

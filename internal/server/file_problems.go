@@ -1,0 +1,23 @@
+package server
+
+import (
+	"maps"
+	"slices"
+
+	"github.com/chancery-project/chancery/internal/server/admin"
+)
+
+// fileProblems reports the files of optional features that cannot be used. Such a file stops only its feature.
+func (s *Server) fileProblems() (all []*admin.Problem) {
+	add := func(subject, effect string, err error) {
+		all = append(all, &admin.Problem{Id: "file.invalid", Subject: subject, Text: effect + ": " + err.Error()})
+	}
+	broken := s.machines.BrokenMethods()
+	for _, name := range slices.Sorted(maps.Keys(broken)) {
+		add("method "+name, "enrolls no machine until its file is corrected", broken[name])
+	}
+	if err := s.policies.RootsError(); err != nil {
+		add("policy.jwks.roots", "verifies no server until it is corrected and this server is restarted", err)
+	}
+	return all
+}

@@ -1,0 +1,70 @@
+package server
+
+import (
+	"cmp"
+	"sync/atomic"
+	"time"
+
+	"github.com/chancery-project/chancery/ca/parent/https"
+	"github.com/chancery-project/chancery/ca/parent/renewal"
+	"github.com/chancery-project/chancery/ca/parent/vault"
+	"github.com/chancery-project/chancery/internal/server/admin"
+	"github.com/chancery-project/chancery/trust"
+)
+
+func (v *VaultConfig) open(td trust.Domain, lifetime time.Duration) (*vault.Parent, error) {
+	c := vault.Config{
+		Address: v.Address, Roots: v.Roots, Namespace: v.Namespace, Mount: cmp.Or(v.Mount, "pki"), Issuer: v.Issuer,
+		TokenFile: v.TokenFile, Domain: td, TTL: lifetime,
+		Options: &https.Options{Certificate: v.ClientCertificate, Key: v.ClientKey, RedirectHosts: v.RedirectHosts},
+	}
+	if k := v.Kubernetes; k != nil {
+		c.Kubernetes = &vault.Kubernetes{
+			Role: k.Role, Mount: cmp.Or(k.Mount, "kubernetes"),
+			TokenFile: cmp.Or(k.TokenFile, "/var/run/secrets/kubernetes.io/serviceaccount/token"),
+		}
+	}
+	if a := v.AppRole; a != nil {
+		c.AppRole = &vault.AppRole{RoleID: a.RoleID, SecretIDFile: a.SecretIDFile, Mount: cmp.Or(a.Mount, "approle")}
+	}
+	if x := v.Cert; x != nil {
+		c.Cert = &vault.Cert{Role: x.Role, Mount: cmp.Or(x.Mount, "cert")}
+	}
+	return vault.New(c)
+}
+
+// vaultCredential is this replica's credential for one Vault. Every replica maintains its own, because any of them may
+// become the leader.
+type vaultCredential struct {
+	address string
+	parent  *vault.Parent
+	trouble atomic.Pointer[error]
+}
+
+func vaultCredentials(parents ...*ParentSettings) (all []*vaultCredential) {
+	for _, p := range parents {
+		if p == nil || p.config.Vault == nil {
+			continue
+		}
+		opened, err := p.web()
+		if parent, ok := opened.(*vault.Parent); ok && err == nil {
+			all = append(all, &vaultCredential{address: p.config.Vault.Address, parent: parent})
+		}
+	}
+	return all
+}
+
+func (s *Server) credentialProblems() (all []*admin.Problem) {
+	if s.parent == nil {
+		return nil
+	}
+	for _, v := range s.parent.vaults {
+		if err := v.trouble.Load(); err != nil && *err != nil {
+			all = append(all, &admin.Problem{
+				Id: "parent.credential", Subject: "Vault at " + v.address,
+				Text: "needs another credential: " + renewal.Shorten(*err),
+			})
+		}
+	}
+	return all
+}

@@ -20,6 +20,8 @@ import (
 	"time"
 
 	authenticationv1 "k8s.io/api/authentication/v1"
+
+	"github.com/chancery-project/chancery/trust"
 )
 
 // parentsDoc returns that code block of docs/integrations/parents.md in a language which has the word in it.
@@ -458,7 +460,36 @@ func (b *openbao) must(t *testing.T, path string, in, out any) {
 	}
 }
 
-// tokenFile makes a token that may have issuers signed and nothing else.
+// appRole enables the approle method, and returns the settings of a parent that uses it.
+func (b *openbao) appRole(t *testing.T) map[string]any {
+	t.Helper()
+	b.must(t, "sys/auth/approle", map[string]any{"type": "approle"}, nil)
+	b.must(t, "auth/approle/role/chancery", map[string]any{"policies": "chancery", "role_id": "mesh"}, nil)
+	b.must(t, "auth/approle/role/chancery/custom-secret-id", map[string]any{"secret_id": "s3cret"}, nil)
+	file := filepath.Join(t.TempDir(), "secret-id")
+	writeFile(t, file, "s3cret\n", 0o600)
+	return map[string]any{"appRole": map[string]any{"roleId": "mesh", "secretIdFile": file}}
+}
+
+// certLogin is like appRole for the cert method.
+func (b *openbao) certLogin(t *testing.T) map[string]any {
+	t.Helper()
+	key := p256(t)
+	own := authority(t, "chancery", key, nil)
+	certificate := string(trust.EncodeCertificates(own.cert))
+	keyPEM, err := trust.EncodeKey(key)
+	if err != nil {
+		t.Fatal(err)
+	}
+	b.must(t, "sys/auth/cert", map[string]any{"type": "cert"}, nil)
+	b.must(t, "auth/cert/certs/chancery", map[string]any{"policies": "chancery", "certificate": certificate}, nil)
+	certFile, keyFile := filepath.Join(t.TempDir(), "client.pem"), filepath.Join(t.TempDir(), "client.key")
+	writeFile(t, certFile, certificate, 0o644)
+	writeFile(t, keyFile, string(keyPEM), 0o600)
+	return map[string]any{"cert": map[string]any{}, "clientCertificate": certFile, "clientKey": keyFile}
+}
+
+// tokenFile makes a token that may have issuers signed, and renew itself.
 func (b *openbao) tokenFile(t *testing.T) string {
 	t.Helper()
 	var made struct {
@@ -466,7 +497,7 @@ func (b *openbao) tokenFile(t *testing.T) string {
 			Token string `json:"client_token"`
 		} `json:"auth"`
 	}
-	b.must(t, "auth/token/create", map[string]any{"policies": []string{"chancery"}, "ttl": "1h", "no_default_policy": true}, &made)
+	b.must(t, "auth/token/create", map[string]any{"policies": []string{"chancery"}, "period": "1h"}, &made)
 	file := filepath.Join(t.TempDir(), "token")
 	writeFile(t, file, made.Auth.Token, 0o600)
 	return file
@@ -513,6 +544,12 @@ func TestParentOpenBao(t *testing.T) {
 	byAccount := startParented(t, config("1h", map[string]any{"issuer": "default", "kubernetes": map[string]any{"role": "chancery", "tokenFile": jwt}}), root)
 	byAccount.WaitReady(t)
 	verifiesUnder(t, byAccount, ask, byAccount.Roots)
+	for _, login := range []map[string]any{bao.appRole(t), bao.certLogin(t)} {
+		s := startParented(t, config("1h", login), root)
+		s.WaitReady(t)
+		verifiesUnder(t, s, ask, s.Roots)
+		s.Kill()
+	}
 	foreign := startParented(t, config("1h", map[string]any{"tokenFile": tokenFile}), authority(t, "another root", p256(t), nil))
 	foreign.WaitLog(t, 30*time.Second, "does not lead to a root")
 	foreign.Kill()

@@ -81,7 +81,7 @@ var Catalogue = slices.Concat([]Entry{
 			"(docs/reference/rotation.md#change-the-source)."},
 	{"file.invalid", warns,
 		"A file of an optional feature cannot be read or parsed. That feature refuses, and the CA keeps issuing.",
-		"Correct the named file."},
+		"Correct the named file. For policy.jwks.roots, then restart the server."},
 	{"parent.credential", warns,
 		"The credential for Vault is about to expire, cannot be read, or was rejected. The CA stops when its issuer expires.",
 		"Replace the credential (docs/integrations/parents.md#vault-or-openbao). The server needs no restart."},
@@ -319,7 +319,7 @@ var Catalogue = slices.Concat([]Entry{
 		"Keep `chancery spire share --spire-socket PATH --watch` running. See `chancery spire status` and " +
 			"docs/integrations/spire.md."},
 	{"bundle-endpoint.failing", both,
-		"The bundle endpoint's certificate cannot be reloaded, expires within a day, or has expired " +
+		"The bundle endpoint's certificate cannot be read, expires within a day, or has expired " +
 			"(critical). Federated peers then cannot fetch the roots.",
 		"Renew the files of bundleEndpoint; they are reloaded within seconds."},
 

@@ -10,10 +10,12 @@ import (
 	"context"
 	"crypto/tls"
 	"crypto/x509"
+	"errors"
 	"fmt"
 	"net"
 	"net/http"
 	"net/url"
+	"strings"
 
 	"golang.org/x/net/http/httpproxy"
 
@@ -28,9 +30,27 @@ func Proxy(address string) *url.URL {
 	if host.IsSimulated() {
 		return nil
 	}
-	// Only an http URL can cause an error.
-	proxy, _ := httpproxy.FromEnvironment().ProxyFunc()(&url.URL{Scheme: "https", Host: address})
+	config := httpproxy.FromEnvironment()
+	if config.HTTPSProxy != "" && !wellFormed(config.HTTPSProxy) {
+		config.HTTPSProxy = malformed + "://proxy"
+	}
+	proxy, _ := config.ProxyFunc()(&url.URL{Scheme: "https", Host: address}) // only an http URL can cause an error
 	return proxy
+}
+
+// malformed is the scheme of a proxy whose address is invalid. Package httpproxy would ignore such an address, or take
+// a part of its password for the host.
+const malformed = "malformed"
+
+var errMalformed = errors.New("HTTPS_PROXY is not an address such as http://proxy.example:3128; percent-encode " +
+	"characters such as /, # and % in its password")
+
+func wellFormed(proxy string) bool {
+	if !strings.Contains(proxy, "://") {
+		proxy = "http://" + proxy
+	}
+	u, err := url.Parse(proxy)
+	return err == nil && u.Hostname() != "" && !strings.Contains(u.Path+u.RawQuery+u.Fragment, "@")
 }
 
 // Dialer connects directly or through the proxy.
@@ -59,6 +79,9 @@ func (d Dialer) To(server string) func(ctx context.Context, address string) (net
 	return func(ctx context.Context, address string) (net.Conn, error) {
 		if proxy == nil {
 			return d.Direct(ctx, "tcp", address)
+		}
+		if proxy.Scheme == malformed {
+			return nil, errMalformed
 		}
 		targets, err := d.checked(ctx, server)
 		if err != nil {

@@ -52,6 +52,9 @@ func TestDial(t *testing.T) {
 		"loopback":       {proxy: good, server: "127.0.0.1:1", want: "direct"},
 		"wrong password": {proxy: with(plain, "user:s3cret2"), server: "ca.example:1", want: named + "it answered 407"},
 		"other scheme":   {proxy: "ftp://user:s3cret@127.0.0.1:1", server: "ca.example:1", want: "its scheme is not"},
+		"bare percent":   {proxy: with(plain, "user:s3cret%x"), server: "ca.example:1", want: "percent-encode"},
+		"bare hash":      {proxy: with(plain, "user:s3cret#x"), server: "ca.example:1", want: "percent-encode"},
+		"bare slash":     {proxy: with(plain, "s3cret:1/x"), server: "ca.example:1", want: "percent-encode"},
 		"unknown CA":     {proxy: with(secure, "user:s3cret"), server: "ca.example:1", want: "SSL_CERT_FILE"},
 		"https": {
 			proxy: with(secure, "user:s3cret"), server: "ca.example:1", dialer: Dialer{ProxyRoots: roots},

@@ -92,6 +92,8 @@ func TestAfterAPauseForFailures(t *testing.T) {
 	mustDo(Rollback(d, td, "admin", now))
 	if r := takeStep(d, failingSince(d, now), now); r.Paused != nil || r.Held {
 		t.Errorf("the failure stops the rollback: %+v", r)
+	} else if r.Reason != document.ReasonNow {
+		t.Errorf("the identities that have moved keep failing until they renew: %+v", r)
 	}
 }
 

@@ -18,6 +18,7 @@ import (
 	"net/http"
 	"net/netip"
 	"net/url"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -63,14 +64,18 @@ func (e *Endpoint) With(o Options) (*Endpoint, error) {
 	}
 	o.RedirectHosts = slices.Clone(o.RedirectHosts)
 	for i, written := range o.RedirectHosts {
-		u, err := url.Parse("https://" + strings.TrimPrefix(written, "https://"))
-		if err != nil || u.Hostname() == "" || strings.TrimSuffix(u.String(), "/") != "https://"+u.Host {
+		host := strings.TrimSuffix(strings.TrimPrefix(written, "https://"), "/")
+		u, err := url.Parse("https://" + host)
+		if err != nil || !oneHost.MatchString(host) {
 			return nil, fmt.Errorf("redirectHosts: %q is not a host such as vault-1.example:8200", written)
 		}
 		o.RedirectHosts[i] = hostPort(u, cmp.Or(e.base.Port(), "443"))
 	}
 	return &Endpoint{e.base, e.roots, &o}, nil
 }
+
+// oneHost matches a name or an IP address with an optional port, and no wildcard or list.
+var oneHost = regexp.MustCompile(`^([\w.-]+|\[[0-9A-Fa-f:.]+\])(:[1-6]?\d{1,4})?$`)
 
 func hostPort(u *url.URL, defaultPort string) string {
 	return net.JoinHostPort(strings.ToLower(u.Hostname()), cmp.Or(u.Port(), defaultPort))

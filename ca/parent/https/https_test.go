@@ -53,6 +53,7 @@ func TestRedirectToAListedHost(t *testing.T) {
 		{active.URL, active.URL, http.StatusTemporaryRedirect, "<nil>"},
 		{active.URL, active.Listener.Addr().String(), http.StatusPermanentRedirect, "<nil>"},
 		{active.URL, "127.0.0.1", http.StatusTemporaryRedirect, "add the host to redirectHosts"}, // another port
+		{active.URL, "*.example", http.StatusTemporaryRedirect, "is not a host"},
 		{active.URL, active.URL, http.StatusFound, "not 307 or 308"},
 		{plain.URL, plain.Listener.Addr().String(), http.StatusTemporaryRedirect, "does not use https"},
 		{byName, byName, http.StatusTemporaryRedirect, "failed to verify certificate"},

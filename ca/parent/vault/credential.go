@@ -13,7 +13,7 @@ import (
 
 const (
 	lookEvery   = 10 * time.Second // at the credential's files, and at a Vault that did not answer
-	renewEvery  = time.Hour        // at the latest, so that a revoked token is noticed
+	renewEvery  = 10 * time.Minute // at the latest, so that a revoked token is noticed
 	callTimeout = 20 * time.Second
 	// A credential is reported in the last tenth of its lifetime, or its last week. Vault Agent replaces its token
 	// before that.
@@ -47,6 +47,8 @@ type lease struct {
 	full    time.Duration // its lifetime when it was created
 	due     time.Time     // of the next renewal
 	refusal error
+	// limited is set if the token has a limit on its uses. Each call here would spend one, so no more are made.
+	limited bool
 }
 
 func (p *Parent) maintain(ctx context.Context, l *lease, now time.Time) error {
@@ -69,10 +71,13 @@ func (p *Parent) maintain(ctx context.Context, l *lease, now time.Time) error {
 	if token != l.token {
 		*l = lease{token: token}
 	}
-	if !now.Before(l.due) {
+	if !l.limited && !now.Before(l.due) {
 		p.renew(ctx, l, now)
 	}
 	what := "the token in " + p.config.TokenFile
+	if l.limited {
+		return fmt.Errorf("%s has a limit on its uses, so it is not renewed; create one without a limit", what)
+	}
 	if l.refusal != nil {
 		return fmt.Errorf("%s cannot be renewed: it has expired, was revoked, or lacks the policy `default`: %w",
 			what, l.refusal)
@@ -89,6 +94,7 @@ func (p *Parent) renew(ctx context.Context, l *lease, now time.Time) {
 			TTL       int64 `json:"ttl"`
 			Created   int64 `json:"creation_ttl"`
 			Renewable bool  `json:"renewable"`
+			Uses      int64 `json:"num_uses"`
 		} `json:"data"`
 		Auth struct {
 			TTL int64 `json:"lease_duration"`
@@ -99,6 +105,10 @@ func (p *Parent) renew(ctx context.Context, l *lease, now time.Time) {
 		l.refusal = err
 	}
 	if err != nil {
+		return
+	}
+	if out.Data.Uses != 0 {
+		l.limited = true
 		return
 	}
 	left := time.Duration(out.Data.TTL) * time.Second

@@ -9,6 +9,7 @@ import (
 	"net/http/httptest"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -66,6 +67,24 @@ func TestTokenIsRenewedUntilItsLimit(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+func TestLimitedTokenIsNotUsedUp(t *testing.T) {
+	var calls atomic.Int32
+	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		calls.Add(1)
+		fmt.Fprint(w, `{"data": {"ttl": 60, "creation_ttl": 60, "renewable": true, "num_uses": 9}}`)
+	}))
+	defer s.Close()
+	file := filepath.Join(t.TempDir(), "token")
+	write(t, file, token, 0o600)
+	p, l := newParent(t, Config{Address: s.URL, Mount: "pki", TokenFile: file}), new(lease)
+	for i := range 3 {
+		err := p.maintain(t.Context(), l, time.Now().Add(time.Duration(i)*day))
+		if !strings.Contains(fmt.Sprint(err), "limit on its uses") || calls.Load() != 1 {
+			t.Errorf("%d calls: %v", calls.Load(), err)
+		}
 	}
 }
 

@@ -96,7 +96,7 @@ func (k *keyPair) run(ctx context.Context) {
 		}
 		err := k.read()
 		if before := k.err(); err != nil && (before == nil || before.Error() != err.Error()) {
-			k.logger.Error("cannot reload the bundle endpoint certificate; keeping the current one",
+			k.logger.Error("cannot reload the bundle endpoint certificate; keeping the current one, if any",
 				"reason", err.Error())
 		}
 		k.failed.Store(nil)

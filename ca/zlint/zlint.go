@@ -30,11 +30,11 @@ var rfcLints = sync.OnceValues(func() (lint.Registry, error) {
 // Certificate returns an error that names each RFC lint that a certificate in DER fails or is warned of.
 func Certificate(der []byte) (err error) {
 	// The parser computes MD5 and SHA-1 fingerprints, which protect nothing, but would panic under fips140=only.
-	fips140.WithoutEnforcement(func() { err = certificate(der) })
+	fips140.WithoutEnforcement(func() { err = lintCertificate(der) })
 	return err
 }
 
-func certificate(der []byte) error {
+func lintCertificate(der []byte) error {
 	registry, err := rfcLints()
 	if err != nil {
 		return fmt.Errorf("selecting RFC lints: %w", err)

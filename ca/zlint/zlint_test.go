@@ -1,15 +1,19 @@
 package zlint
 
 import (
+	"bytes"
 	"crypto"
 	"crypto/ecdsa"
 	"crypto/elliptic"
+	"crypto/fips140"
 	"crypto/mldsa"
 	"crypto/rand"
 	"crypto/x509"
 	"crypto/x509/pkix"
 	"math/big"
 	"net/url"
+	"os"
+	"os/exec"
 	"strings"
 	"testing"
 	"time"
@@ -73,5 +77,17 @@ func TestMLDSAKeysAreUnknownToZlint(t *testing.T) {
 	err = Certificate(certificate(t, key, func(c *x509.Certificate) { c.URIs = []*url.URL{{Path: "a"}} }))
 	if err == nil || !strings.Contains(err.Error(), "e_ext_san_uri_relative") {
 		t.Errorf("a URI without a scheme: %v", err)
+	}
+}
+
+// The mode is fixed when a process starts, so this test runs another one again in such a process.
+func TestStrictFIPSMode(t *testing.T) {
+	if fips140.Enabled() {
+		t.Skip("this is that process")
+	}
+	cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestFindingsAreNamed$", "-test.v")
+	cmd.Env = append(os.Environ(), "GODEBUG=fips140=only")
+	if out, err := cmd.CombinedOutput(); err != nil || !bytes.Contains(out, []byte("--- PASS: TestFindingsAreNamed")) {
+		t.Errorf("%v: %s", err, out)
 	}
 }

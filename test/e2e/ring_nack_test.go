@@ -61,8 +61,10 @@ func TestNACKBlocksRotation(t *testing.T) {
 		r.mustRotate("override", "consumers", "--because", because)
 	}
 	blocked(document.PhaseDistribute)
-	r.reaches(id, document.PhaseRetire, rotationLimit)
-	blocked(document.PhaseRetire)
+	for _, phase := range []document.Phase{document.PhaseReissue, document.PhaseRetire} {
+		r.reaches(id, phase, rotationLimit)
+		blocked(phase)
+	}
 	last := r.ends(id, "done", rotationLimit)
 	var phases []string
 	for _, o := range last.Overrides {
@@ -71,12 +73,12 @@ func TestNACKBlocksRotation(t *testing.T) {
 			t.Errorf("override %+v", o)
 		}
 	}
-	if fmt.Sprint(phases) != "[distribute retire]" {
+	if fmt.Sprint(phases) != "[distribute reissue retire]" {
 		t.Errorf("overridden in phases %v", phases)
 	}
 	lines, _ := r.servers[r.admin].Audit(t, func(a auditLine) bool { return strings.Contains(a.Detail+a.Reason, because) })
-	if len(lines) != 2 {
-		t.Errorf("the audit log tells of %d overrides with their reason; want 2: %+v", len(lines), lines)
+	if len(lines) != 3 {
+		t.Errorf("the audit log tells of %d overrides with their reason; want 3: %+v", len(lines), lines)
 	}
 	r.noneLost()
 }

@@ -135,6 +135,8 @@ var remoteChanges = []remoteCase{
 	{"rotate resume", 1, `in progress`},
 	{"rotate override readers --because test", 1, `in progress`},
 	{"rotate rollback", 1, `in progress`},
+	{"rotate undo", 1, `no old root is kept`},
+	{"rotate commit", 1, `no old root is kept`},
 	{"rotate start --root", 0, ""},
 	{"rotate pause", 0, `PAUSED by .*/admin/alice`},
 	{"trust migrate start --to new.example", 1, `in progress`},

@@ -48,8 +48,8 @@ type ParentEnv struct {
 // Renewer renews a server's issuer. A nil Renewer, for a server without a parent, does nothing.
 type Renewer struct {
 	renewer  *renewal.Renewer
-	followed *client.Parent // nil unless the server follows its parent
-	vaults   []*vaultCredential
+	followed *client.Parent      // nil unless the server follows its parent
+	vaults   *[]*vaultCredential // a pointer keeps Renewer comparable
 }
 
 // openParents creates the renewer without contacting a parent. It returns nil without a parent. After an error the
@@ -69,10 +69,10 @@ func openParents(current, previous *ParentSettings, e ParentEnv) (*Renewer, erro
 	if current.pinned() != "" {
 		followed := current.openFollowed(e)
 		c.Parent = followedParent{client: followed, unpinned: parent}
-		return &Renewer{renewal.New(c), followed, vaultCredentials(previous)}, nil
+		return &Renewer{renewal.New(c), followed, new(vaultCredentials(previous))}, nil
 	}
 	_, err := parent.client(e.Authority.Present())
-	return &Renewer{renewer: renewal.New(c), vaults: vaultCredentials(current, previous)}, err
+	return &Renewer{renewer: renewal.New(c), vaults: new(vaultCredentials(current, previous))}, err
 }
 
 // followedParent is a Chancery that this server follows. It signs under the root that a request names.
@@ -259,7 +259,7 @@ func (r *Renewer) Run(ctx context.Context) error {
 	}
 	var wg sync.WaitGroup
 	defer wg.Wait()
-	for _, v := range r.vaults {
+	for _, v := range *r.vaults {
 		wg.Go(func() { v.parent.Maintain(ctx, func(err error) { v.trouble.Store(&err) }) })
 	}
 	return r.renewer.Run(ctx)

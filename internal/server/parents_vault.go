@@ -16,7 +16,10 @@ func (v *VaultConfig) open(td trust.Domain, lifetime time.Duration) (*vault.Pare
 	c := vault.Config{
 		Address: v.Address, Roots: v.Roots, Namespace: v.Namespace, Mount: cmp.Or(v.Mount, "pki"), Issuer: v.Issuer,
 		TokenFile: v.TokenFile, Domain: td, TTL: lifetime,
-		Options: &https.Options{Certificate: v.ClientCertificate, Key: v.ClientKey, RedirectHosts: v.RedirectHosts},
+		Options: &https.Options{Certificate: v.ClientCertificate, Key: v.ClientKey},
+	}
+	if v.RedirectHosts != nil {
+		c.Options.RedirectHosts = *v.RedirectHosts
 	}
 	if k := v.Kubernetes; k != nil {
 		c.Kubernetes = &vault.Kubernetes{
@@ -58,7 +61,7 @@ func (s *Server) credentialProblems() (all []*admin.Problem) {
 	if s.parent == nil {
 		return nil
 	}
-	for _, v := range s.parent.vaults {
+	for _, v := range *s.parent.vaults {
 		if err := v.trouble.Load(); err != nil && *err != nil {
 			all = append(all, &admin.Problem{
 				Id: "parent.credential", Subject: "Vault at " + v.address,

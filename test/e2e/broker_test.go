@@ -97,14 +97,12 @@ func TestBrokerOnAMachine(t *testing.T) {
 	})
 	admin("rotate", "start", "--root")
 	Eventually(t, machineWait, "the rotation waits for what the broker holds", func() error {
-		return contains(admin("rotate", "status"), fmt.Sprintf("process %d (", child.PID()))
+		gates, _, _ := strings.Cut(admin("rotate", "status"), "later activate")
+		return errors.Join(contains(gates, "now   distribute"), contains(gates, fmt.Sprintf("process %d (", child.PID())))
 	})
 	stream := subscribe(ctx)
 	Eventually(t, machineWait, "it waits no longer", func() error {
-		if out := admin("rotate", "status"); strings.Contains(out, fmt.Sprintf("process %d (", child.PID())) {
-			return errors.New(out)
-		}
-		return nil
+		return contains(admin("rotate", "status"), "done  distribute")
 	})
 	child.Kill()
 	for err = nil; err == nil; {

@@ -147,6 +147,7 @@ func filesKeepMTLS(t *testing.T) {
 
 	MustRun(t, "trust", "migrate", "start", "--to", "mesh.example", "-c", config)
 	server.waitFor(t, "the roots of both trust domains", func(l *loadedFiles) bool { return l.roots == 2 })
+	skipTokens(t, config, func() {})
 	for _, p := range []*fileProgram{client, server} {
 		p.waitFor(t, "only the new trust domain", func(l *loadedFiles) bool {
 			return l.roots == 1 && l.pair.Leaf.URIs[0].Host == "mesh.example"
@@ -166,9 +167,7 @@ func failedReloadHoldsTheGate(t *testing.T) {
 	dev := startDev(t, dir, "--svid-ttl", "1h")
 	config := filepath.Join(dir, "server.yaml")
 	p := startFileProgram(t, filepath.Join(dir, "agent.sock"), "USR1", syscall.SIGUSR1)
-	if err := os.Remove(p.pidFile); err != nil {
-		t.Fatal(err)
-	}
+	writeFile(t, p.pidFile, "web", 0o600) // a missing file would mean that the program is stopped
 	MustRun(t, "trust", "migrate", "start", "--to", "mesh.example", "--share", "0", "-c", config)
 	statusHas := func(texts ...string) {
 		t.Helper()
@@ -183,7 +182,10 @@ func failedReloadHoldsTheGate(t *testing.T) {
 		})
 	}
 	statusHas(`"phase": "distribute"`, "the reload failed: pid file")
-	p.watcher.WaitLog(t, 60*time.Second, "does not exist; check that the program is running; retrying in ")
+	p.watcher.WaitLog(t, 60*time.Second, "; retrying in ")
+	Run(t, "", "trust", "migrate", "pause", "-c", config) // the failure may have paused it already
+	MustRun(t, "trust", "migrate", "resume", "--ignore-failures", "-c", config)
+	statusHas(`"phase": "distribute"`, "the reload failed: pid file")
 	p.writePID(t)
 	statusHas(`"phase": "issue"`)
 	p.waitFor(t, "the roots of both trust domains", func(l *loadedFiles) bool { return l.roots == 2 })

@@ -17,7 +17,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/go-jose/go-jose/v4"
+	jose "github.com/go-jose/go-jose/v4"
 	"github.com/spiffe/go-spiffe/v2/svid/jwtsvid"
 	"github.com/spiffe/go-spiffe/v2/workloadapi"
 	"google.golang.org/grpc/codes"
@@ -288,12 +288,27 @@ func TestJWTWorkloadsAcrossAMigration(t *testing.T) {
 	}
 	MustRun(t, "trust", "migrate", "start", "--to", "mesh.example", "-c", s.Config)
 	Eventually(t, time.Minute, "tokens are in the new trust domain", exchange)
+	skipTokens(t, s.Config, func() {
+		if err := errors.Join(db.validate(t.Context(), old)); err != nil {
+			t.Fatalf("the old token is rejected before it has expired: %v", err)
+		}
+	})
 	Eventually(t, time.Minute, "the old trust domain is no longer trusted", func() error {
 		if err, _ := db.validate(t.Context(), old); err == nil || !strings.Contains(err.Error(), "(trust_domain)") {
 			return errors.Join(exchange(), fmt.Errorf("its token: %v", err))
 		}
 		return exchange()
 	})
+}
+
+// skipTokens waits until a migration waits for its old JWT-SVIDs, calls meanwhile, and overrides that gate.
+func skipTokens(t *testing.T, config string, meanwhile func()) {
+	t.Helper()
+	Eventually(t, 90*time.Second, "the migration waits for tokens", func() error {
+		return contains(MustRun(t, "trust", "migrate", "status", "-c", config, "-o", "json"), `"name": "tokens"`)
+	})
+	meanwhile()
+	MustRun(t, "trust", "migrate", "override", "tokens", "--because", "no old token is in use", "-c", config)
 }
 
 func TestJWTWorkloadsWhileDisabled(t *testing.T) {

@@ -224,12 +224,13 @@ func TestCallersShareLoadsOfTheStore(t *testing.T) {
 
 func TestInvalidConfig(t *testing.T) {
 	const x509 = "x509: {roots: r.pem}"
+	hold := newFixture(t).env.Replica
 	for text, want := range map[string]string{
 		"servers: [ca.example.org]": "machines.servers: invalid server address",
 		"methods: [{name: a}]":      "methods[0]: set exactly one of oidc",
 		"purgeAfter: 10s":           "machines.purgeAfter: 10s is less than a minute",
 		"methods: [{name: a, tpm: {keysFile: k}, " + x509 + "}]":      "set exactly one of oidc",
-		"methods: [{name: a, tpm: {keysFile: missing}}]":              "methods[0]: tpm: ",
+		"methods: [{name: a, tpm: {keysFile: missing}}]":              "tpm: open missing",
 		"methods: [{name: a, tpm: {roots: r.pem}}]":                   "tpm: claims is missing",
 		"methods: [{name: a, tpm: {keysFile: k, name: '{serial}'}}]":  "has no attribute",
 		"methods: [{name: a, aws: {certificates: c}}]":                "aws: accounts is missing",
@@ -250,8 +251,9 @@ func TestInvalidConfig(t *testing.T) {
 		if err == nil {
 			err = c.Check()
 		}
-		if err == nil {
-			_, err = Open(&c, Env{})
+		if err == nil { // an invalid file stops only its method
+			env := Env{Logger: slog.New(slog.DiscardHandler), Metrics: prometheus.NewRegistry(), Replica: hold}
+			err = pkitest.Must(Open(&c, env)).BrokenMethods()["a"]
 		}
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: got %v; want %s", text, err, want)

@@ -54,13 +54,15 @@ func TestBoundFollows(t *testing.T) {
 			}
 		}
 	}
-	await("a few MB", func(p int) bool { return p == maxGCPercent })
+	// A change of less than a tenth is not applied, so the percentage may stay that close to a limit.
+	high := func(p int) bool { return maxGCPercent <= p*11/10 }
+	await("a few MB", high)
 	held := make([][]byte, 200)
 	for i := range held {
 		held[i] = make([]byte, 1<<20)
 	}
-	await("200 MB", func(p int) bool { return p == minGCPercent })
+	await("200 MB", func(p int) bool { return minGCPercent >= p*9/10 })
 	runtime.KeepAlive(held)
 	held = nil
-	await("a few MB again", func(p int) bool { return p == maxGCPercent })
+	await("a few MB again", high)
 }

@@ -155,7 +155,8 @@ func (s *sim) setClock(args []string) bool {
 	}
 	h.Clock.Set(s.duration(args[1]))
 	f := &fault{name: "set-clock " + h.Name, site: c, host: h, lag: recoveryLag, end: func() { h.Clock.Set(0) }}
-	s.told("wrong clock", reply{}, recoveryLag, func() bool { return h.Clock.Offset() != 0 })
+	// An agent that is killed under a wrong clock cannot replace what it has served until it runs again.
+	s.told("wrong clock", reply{}, recoveryLag, func() bool { return h.Clock.Offset() != 0 || s.killed(h) })
 	return s.begin(f, args[2])
 }
 

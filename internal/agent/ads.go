@@ -74,6 +74,7 @@ func (s *Settings) withProxiesPage(pages map[string]func() string, server *ads.S
 
 // workload describes the workload to the ADS server.
 func (r *Rules) workload(source sds.Source) *ads.Workload {
+	var root laggingRoot
 	return &ads.Workload{
 		Name: r.Table.Status().Workload.Name, Policies: r.enforced.Watch,
 		Client: func() (mesh.Client, <-chan struct{}) {
@@ -86,7 +87,7 @@ func (r *Rules) workload(source sds.Source) *ads.Workload {
 			t := trustOf(view.Bundles)
 			if t != nil && len(view.Identities) > 0 {
 				chain := view.Identities[0].Chain
-				t.OwnRoot = hex.EncodeToString(chain[len(chain)-1].AuthorityKeyId)
+				t.OwnRoot, changed = root.follow(hex.EncodeToString(chain[len(chain)-1].AuthorityKeyId), changed)
 			}
 			return t, changed
 		},

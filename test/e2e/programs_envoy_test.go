@@ -86,6 +86,12 @@ func (c envoyCase) pauses(t *testing.T, tool string, now bool) {
 	p, old := s.startProgram(c.setup, true, false), rootsOf(t, s.server)[0]
 	writeFile(t, services, fmt.Sprintf(programServiceYAML, p.spiffeID(), p.port, c.protocol), 0o600)
 
+	// Envoy 1.36.4 crashes if the Service appears after the proxy's first connection; see docs/reference/proxy.md.
+	Eventually(t, machineWait, "the server has the Service", func() error {
+		out, _, _ := Run(t, "", "mesh", "status", "-o", "json", "-c", s.server.Config)
+		return contains(out, `"endpoints": 1`)
+	})
+
 	pod := Pod{Namespace: "shop", Name: "front-1", ServiceAccount: "front", Node: "node-a"}
 	front := pkitest.Must(tokens.Pod(pod.Namespace, pod.ServiceAccount, pod.Name, pod.Node))
 	agent := StartAgent(t, s.server, AgentConfig{

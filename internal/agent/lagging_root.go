@@ -1,0 +1,41 @@
+package agent
+
+import (
+	"sync"
+	"time"
+)
+
+// rootLag is how long a proxy has to load a new SVID before its clusters are replaced.
+const rootLag = 3 * time.Second
+
+// laggingRoot follows the root of a proxy's SVID with a delay. The SVID and the clusters reach Envoy on different
+// streams. If the clusters came first, Envoy would fill their new pools with connections under the old SVID, and those
+// would hide a peer that rejects the new root.
+type laggingRoot struct {
+	mu          sync.Mutex
+	shown, next string
+	due         time.Time // when next is shown
+}
+
+// follow returns the root to show, and a channel that is closed when changed is, or when the delay ends.
+func (l *laggingRoot) follow(root string, changed <-chan struct{}) (string, <-chan struct{}) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if root != l.next {
+		l.next, l.due = root, time.Now().Add(rootLag)
+	}
+	left := time.Until(l.due)
+	if l.shown == "" || l.shown == root || left <= 0 {
+		l.shown = root
+		return root, changed
+	}
+	either := make(chan struct{})
+	go func() {
+		defer close(either)
+		select {
+		case <-changed:
+		case <-time.After(left):
+		}
+	}()
+	return l.shown, either
+}

@@ -130,8 +130,16 @@ func (x *report) summary(a *target) string {
 		parts = append(parts, fmt.Sprintf("disconnected since %s; its last reported certificate expires at %s",
 			formatMillis(x.at), formatSeconds(x.lastExpiry(a.now))))
 	}
-	lagging := x.lagging(a)
-	for _, d := range lagging {
+	// Exited consumers come last, so the first one tells package stages whether an expiry bounds the wait.
+	var running, exited []detail
+	for _, d := range x.lagging(a) {
+		if strings.HasPrefix(d.Why, "not connected;") {
+			exited = append(exited, d)
+		} else {
+			running = append(running, d)
+		}
+	}
+	for _, d := range append(running, exited...) {
 		if x.stream != nil {
 			d.Name += ": " + d.Why
 		}

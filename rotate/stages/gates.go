@@ -219,9 +219,11 @@ func (v *view) consumers() Gate {
 	n := uint64(len(behind))
 	g.Want = max(g.Want, n)
 	g.Have = g.Want - n
-	lines := v.describeLagging(behind)
+	why := v.laggingReasons()
+	lines := v.describeLagging(behind, why)
 	g.Waiting, g.omitted = append(g.Waiting, lines...), len(behind)-len(lines)
-	unbounded := slices.ContainsFunc(lines, needsAction) || slices.ContainsFunc(behind, v.keepsRenewing)
+	renews := func(b board.Behind) bool { return v.keepsRenewing(b, why[b.Consumer]) }
+	unbounded := slices.ContainsFunc(lines, needsAction) || slices.ContainsFunc(behind, renews)
 	if unbounded {
 		g.Until = time.Time{}
 	}
@@ -241,8 +243,13 @@ func (v *view) consumers() Gate {
 }
 
 // keepsRenewing reports whether a consumer's expiry does not bound the wait for it: its agent is connected, and renews
-// its certificates whether or not it ever takes the roots.
-func (v *view) keepsRenewing(b board.Behind) bool { return b.Here && v.goal.Generation > 0 }
+// its certificates whether or not it ever takes the roots. Programs that have exited get no renewal, and an agent's
+// reason names those last.
+func (v *view) keepsRenewing(b board.Behind, reason string) bool {
+	first, _, _ := strings.Cut(reason, ";")
+	onlyExited := strings.HasSuffix(first, ": not connected")
+	return b.Here && v.goal.Generation > 0 && !onlyExited
+}
 
 // lagging returns the consumers that have not reached the goal, sorted by ID: the union of the Behind sets of all
 // records that cover the phase, without expired consumers and those that a replica has settled. A consumer that is
@@ -310,9 +317,8 @@ func (v *view) phaseRecords() []*board.Note {
 	return all
 }
 
-// describeLagging returns one line each for at most maxWaiting lagging consumers, ordered by displayRank and expiry. It
-// does not sort or format the others, because it runs every second and there may be tens of thousands.
-func (v *view) describeLagging(behind []board.Behind) []string {
+// laggingReasons returns the name and the reason of each consumer that a record has in its sample.
+func (v *view) laggingReasons() map[uint64]string {
 	why, records := map[uint64]string{}, v.phaseRecords()
 	for _, n := range records {
 		for _, l := range n.Evidence.Sample {
@@ -323,6 +329,12 @@ func (v *view) describeLagging(behind []board.Behind) []string {
 			}
 		}
 	}
+	return why
+}
+
+// describeLagging returns one line each for at most maxWaiting lagging consumers, ordered by displayRank and expiry. It
+// does not sort or format the others, because it runs every second and there may be tens of thousands.
+func (v *view) describeLagging(behind []board.Behind, why map[uint64]string) []string {
 	order := func(a, b board.Behind) int {
 		return cmp.Or(cmp.Compare(displayRank(why[a.Consumer]), displayRank(why[b.Consumer])), a.Until.Compare(b.Until),
 			cmp.Compare(a.Consumer, b.Consumer))
@@ -341,7 +353,7 @@ func (v *view) describeLagging(behind []board.Behind) []string {
 		if name == "" {
 			name = fmt.Sprintf("consumer %016x", b.Consumer)
 		}
-		if !needsAction(name) && !v.keepsRenewing(b) {
+		if !needsAction(name) && !v.keepsRenewing(b, name) {
 			name = fmt.Sprintf("%s (waiting until %s at the latest)", name, text.Time(b.Until))
 		}
 		out = append(out, name)

@@ -60,7 +60,7 @@ func Presents(d *document.Document, td trust.Domain, e Evidence, now time.Time) 
 		return nil, 0
 	}
 	behind := v.lagging()
-	return v.describeLagging(behind), uint64(len(behind))
+	return v.describeLagging(behind, v.laggingReasons()), uint64(len(behind))
 }
 
 // newMigration validates a target, and returns the migration to it.

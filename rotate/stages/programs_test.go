@@ -180,3 +180,18 @@ func TestAMigrationOutlastsItsJWTSVIDs(t *testing.T) {
 		t.Errorf("%+v", Gates(d, td, e, epoch))
 	}
 }
+
+func TestOnlyExitedProgramsBoundTheWaitForAConnectedAgent(t *testing.T) {
+	for why, bounded := range map[string]bool{
+		"pid 1: not connected; its SVID expires at noon":                              true,
+		"pid 2: has not acknowledged; pid 1: not connected; its SVID expires at noon": false,
+	} {
+		d := rotatingIn(t, "root", document.PhaseDistribute)
+		e := complete(d)
+		e.Notes[0].Evidence.Behind = []board.Behind{{Consumer: 1, Until: epoch.Add(time.Hour), Here: true}}
+		e.Notes[0].Evidence.Sample = []board.Laggard{{Consumer: 1, Name: "agent", Why: why}}
+		if g := newView(d, td, e, epoch).consumers(); g.Passed || g.Until.IsZero() == bounded {
+			t.Errorf("%s: %+v", why, g)
+		}
+	}
+}

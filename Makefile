@@ -13,7 +13,7 @@ export CHANCERY_RESULTS ?= $(CHANCERY_TOOLS)/.results
 # Everything is compiled once, like the released binary. Only the PKCS #11 key store needs a C compiler.
 export CGO_ENABLED ?= $(if $(findstring pkcs11,$(TAGS)),1,0)
 
-.PHONY: run build image release version check docs lint test stage stages test-cluster test-nodes test-release test-full soak tools bench generate fuzz
+.PHONY: run build image release sign sign-image version check docs lint test stage stages test-cluster test-nodes test-release test-full soak tools bench generate fuzz
 
 run: build ## start everything embedded; ARGS="--svid-ttl 20s" shows rotation
 	./bin/chancery dev $(ARGS)
@@ -21,7 +21,8 @@ run: build ## start everything embedded; ARGS="--svid-ttl 20s" shows rotation
 VERSION := $(shell awk '$$1 == "version:" { print $$NF }' deploy/helm/chancery/Chart.yaml)
 
 # For `chancery version`. The commit is for Go settings that turn VCS stamping off.
-STAMP := -X main.version=$(VERSION) -X main.commit=$(shell git rev-parse HEAD 2>/dev/null)
+COMMIT = $(shell git rev-parse HEAD 2>/dev/null)
+STAMP = -X main.version=$(VERSION) -X main.commit=$(COMMIT)
 
 # TAGS may be separated by commas or spaces.
 comma := ,
@@ -49,10 +50,16 @@ IMAGE_REPOSITORY ?= localhost/chancery
 TARGETS ?= linux/amd64 linux/arm64 darwin/amd64 darwin/arm64 windows/amd64
 RELEASE_TARGETS = $(patsubst host,linux/$(shell $(GO) env GOHOSTARCH),$(TARGETS))
 
+# A release has no VCS stamp, so its commit says whether the tree had changes.
+release: COMMIT = $(shell git describe --always --dirty --abbrev=40 --exclude='*' 2>/dev/null)
 release: ## everything that is published, into dist/; TARGETS=host builds only for this machine
 	CI=true bash test/tools/install.sh packaging
 	VERSION='$(VERSION)' STAMP='$(STAMP)' TARGETS='$(RELEASE_TARGETS)' IMAGE_REPOSITORY='$(IMAGE_REPOSITORY)' \
 		bash deploy/release/build.sh
+
+sign sign-image: ## signs the checksums in dist/, or its pushed image, with Cosign and SIGNING_KEY
+	@CI=true bash test/tools/install.sh packaging
+	@VERSION='$(VERSION)' bash deploy/release/sign.sh $@
 
 check: ## formatting, vet and the tests that need no tools
 	test -z "$$(gofmt -l .)" || { gofmt -l .; exit 1; }

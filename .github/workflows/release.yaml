@@ -1,5 +1,5 @@
-# Builds and tests the release of a tag, pushes its image, and drafts the release. deploy/release/README.md has the
-# settings.
+# Builds and tests the release of a tag, pushes its image, signs both, and drafts the release. deploy/release/README.md
+# has the settings.
 name: Release
 
 on:
@@ -41,12 +41,16 @@ jobs:
     timeout-minutes: 30
     permissions:
       contents: write
+      id-token: write # Cosign signs with this workflow's identity
     steps:
+      - uses: sigstore/cosign-installer@v4.0.0
+        with:
+          cosign-release: v3.0.4
       - uses: actions/download-artifact@v4
         with:
           name: dist
       - run: sha256sum --check SHA256SUMS
-      - name: Push the image
+      - name: Push and sign the image
         env:
           REGISTRY_USER: ${{ secrets.REGISTRY_USER }}
           REGISTRY_PASSWORD: ${{ secrets.REGISTRY_PASSWORD }}
@@ -55,6 +59,16 @@ jobs:
           skopeo login --username "$REGISTRY_USER" --password-stdin "${IMAGE_REPOSITORY%%/*}" <<<"$REGISTRY_PASSWORD"
           skopeo copy --all --preserve-digests "oci-archive:chancery_${version}_image.tar" \
             "docker://$IMAGE_REPOSITORY:$version"
+          cosign login --username "$REGISTRY_USER" --password-stdin "${IMAGE_REPOSITORY%%/*}" <<<"$REGISTRY_PASSWORD"
+          cosign sign --yes --recursive "$(cat "chancery_${version}_image.txt")"
+      - name: Sign the checksums
+        run: cosign sign-blob --yes --bundle SHA256SUMS.sigstore.json SHA256SUMS
+      - name: Verify both as a user would
+        run: |
+          signer=(--certificate-identity "$GITHUB_SERVER_URL/$GITHUB_WORKFLOW_REF"
+            --certificate-oidc-issuer https://token.actions.githubusercontent.com)
+          cosign verify-blob "${signer[@]}" --bundle SHA256SUMS.sigstore.json SHA256SUMS
+          cosign verify "${signer[@]}" "$IMAGE_REPOSITORY:${GITHUB_REF_NAME#v}"
       - name: Draft the release
         env:
           GH_TOKEN: ${{ github.token }}

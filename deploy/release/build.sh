@@ -24,6 +24,11 @@ SOURCE_DATE_EPOCH=$(git log -1 --format=%ct 2>/dev/null || date +%s)
 SOURCE_DATE=$(date -u -d "@$SOURCE_DATE_EPOCH" +%FT%TZ)
 export SOURCE_DATE_EPOCH SOURCE_DATE
 
+# The binaries must depend only on the commit, and not on the caller's Go settings or on which tags the clone has.
+export GOFLAGS=-buildvcs=false GOWORK=off
+[[ -z $(go env GOEXPERIMENT) && $(go env GOFIPS140) == off ]] ||
+	echo "release: with GOEXPERIMENT or GOFIPS140, only the same settings reproduce the binaries" >&2
+
 rm -rf dist
 mkdir -p "$work/units"
 trap 'rm -rf "$work"' EXIT
@@ -43,6 +48,8 @@ for target in "${targets[@]}"; do
 	roots+=("$arch=$work/image-$arch")
 done
 go -C deploy/image run . -name "$image" -oci "$PWD/dist/chancery_${VERSION}_image.tar" "${roots[@]}"
+digest=$(tar -xOf "dist/chancery_${VERSION}_image.tar" index.json | grep -oE 'sha256:[0-9a-f]{64}')
+echo "$IMAGE_REPOSITORY@$digest" >"dist/chancery_${VERSION}_image.txt"
 
 cp -rL deploy/helm/chancery "$work/chart"
 sed -i "s|^image: \"\"|image: \"$image\"|" "$work/chart/values.yaml"

@@ -16,7 +16,7 @@ builds:
     main: ./cmd/chancery
     env: [CGO_ENABLED=0]
     flags: [-trimpath]
-    ldflags: ["-s -w {{ .Env.STAMP }}"]
+    ldflags: ["-s -w -buildid= {{ .Env.STAMP }}"]
     tags: [kustomize_disable_go_plugin_support, awskms, gcpkms, azurekms]
     mod_timestamp: "{{ .Env.SOURCE_DATE_EPOCH }}"
   - <<: *linux

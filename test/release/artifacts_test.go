@@ -58,7 +58,7 @@ func (d dist) unpack(t *testing.T, target string) string {
 
 func TestReleaseChecksums(t *testing.T) {
 	d := openDist(t)
-	want := []string{d.chart(), d.file("image", "tar")}
+	want := []string{d.chart(), d.file("image", "tar"), d.file("image", "txt")}
 	extensions := map[string]string{"linux": "tar.gz deb rpm", "darwin": "tar.gz", "windows": "zip"}
 	for _, target := range d.targets {
 		for extension := range strings.FieldsSeq(extensions[filepath.Dir(target)] + " spdx.json") {

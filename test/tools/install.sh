@@ -7,8 +7,8 @@
 #
 # Source          Tools
 # PyPI            envoy, envoy-oldest, bao (OpenBao), py-spiffe, py-lint (ruff and mypy), py-mkdocs, protoc
-# conda-forge     kubernetes (with Helm), kube-apiserver (that package's), helm3, packaging (GoReleaser, Syft), actionlint,
-#                 openssl35, jdk, vault
+# conda-forge     kubernetes (with Helm), kube-apiserver (that package's), helm3, packaging (GoReleaser, Syft, Cosign),
+#                 registry (crane, skopeo), actionlint, openssl35, jdk, vault
 # Debian          etcd, postgresql, pgbouncer, softhsm2, prometheus, nginx, swtpm, chromium, shellcheck, runsc (gVisor),
 #                 haproxy, redis, mariadb, checkstyle
 # Debian, as root node (the root file system of the test cluster's nodes), debian (one with systemd and rpm)
@@ -37,7 +37,8 @@ readonly JS_LINTERS=(eslint@10.17.0 @eslint/js@10.0.1 typescript@7.1.2 @types/no
 readonly HELM_PACKAGE=kubernetes-helm=4.2.0
 readonly HELM3_PACKAGE=kubernetes-helm=3.19.0 # the oldest supported Helm
 readonly KUBERNETES_PACKAGES=(kubernetes-{server,node,client}=1.34.3 "$HELM_PACKAGE" coredns=1.8.4)
-readonly PACKAGING_PACKAGES=(goreleaser=2.11.2 syft=1.44.0 "$HELM_PACKAGE")
+readonly PACKAGING_PACKAGES=(goreleaser=2.11.2 syft=1.44.0 cosign=3.0.4 "$HELM_PACKAGE")
+readonly REGISTRY_PACKAGES=(crane=0.21.6 skopeo=1.22.0)
 readonly ACTIONLINT_PACKAGE=actionlint=1.7.12
 readonly OPENSSL_PACKAGE=openssl=3.5.9 # the first line with ML-DSA; Debian 12 has 3.0
 readonly JDK_PACKAGE=openjdk=21.0.10
@@ -82,6 +83,7 @@ recipe() {
 	kubernetes | kube-apiserver) echo "${KUBERNETES_PACKAGES[*]}" ;;
 	helm3) echo "$HELM3_PACKAGE" ;;
 	packaging) echo "${PACKAGING_PACKAGES[*]}" ;;
+	registry) echo "${REGISTRY_PACKAGES[*]}" ;;
 	actionlint) echo "$ACTIONLINT_PACKAGE" ;;
 	openssl35) echo "$OPENSSL_PACKAGE" ;;
 	jdk) echo "$JDK_PACKAGE" ;;
@@ -394,6 +396,8 @@ install_helm3() { conda_install helm3 "$HELM3_PACKAGE"; }
 
 install_packaging() { conda_install packaging "${PACKAGING_PACKAGES[@]}"; }
 
+install_registry() { conda_install registry "${REGISTRY_PACKAGES[@]}"; }
+
 install_actionlint() { conda_install actionlint "$ACTIONLINT_PACKAGE"; }
 
 install_openssl35() { conda_install openssl35 "$OPENSSL_PACKAGE"; }
@@ -469,6 +473,7 @@ version_of() {
 	helm3) "$tools/helm3/bin/helm" version --short ;;
 	debian) chroot "$tools/debian" systemctl --version ;;
 	packaging) "$tools/packaging/bin/goreleaser" --version >/dev/null && recipe packaging | head -1 ;;
+	registry) "$tools/$1/bin/crane" version >/dev/null && "$tools/$1/bin/skopeo" --version ;;
 	actionlint) "$tools/actionlint/bin/actionlint" -version ;;
 	openssl35) "$tools/openssl35/bin/openssl" version ;;
 	bao) "$tools/bao" version ;;
@@ -495,7 +500,7 @@ how_to() {
 	spire-server | spire-agent) echo "needs Go 1.26 or newer, a C compiler (for SQLite), and a Go module proxy; try: cd test/tools/spire && GOTOOLCHAIN=$GOTOOLCHAIN go build -o /dev/null github.com/spiffe/spire/cmd/$1" ;;
 	softhsm2) echo "needs the Debian packages softhsm2 and libsofthsm2; see $tools/.apt.log, or install them by hand and run this again" ;;
 	released*) echo "needs commit $(commit_of "$1"); in a shallow clone, run git fetch --unshallow" ;;
-	kubernetes | kube-apiserver | helm3 | packaging | actionlint | openssl35 | jdk | vault) echo "needs micromamba, mamba or conda on PATH" ;;
+	kubernetes | kube-apiserver | helm3 | packaging | registry | actionlint | openssl35 | jdk | vault) echo "needs micromamba, mamba or conda on PATH" ;;
 	js-lint | nodejs) echo "needs Node.js 20.19 or newer, with npm" ;;
 	shellcheck | chromium) echo "needs the Debian package $1" ;;
 	etcd | prometheus | nginx | swtpm | pgbouncer | runsc | haproxy | redis | mariadb | checkstyle) echo "needs apt-get and Debian's package repository; see $tools/.apt.log" ;;

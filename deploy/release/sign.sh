@@ -1,0 +1,28 @@
+#!/usr/bin/env bash
+# Signs the release in dist/ with a key: `make sign` its checksums, and `make sign-image` its image in the registry.
+# No transparency log is used, so signing tells nobody else about a private build.
+set -euo pipefail
+cd "$(dirname "$0")/../.."
+export PATH=${CHANCERY_TOOLS:?}/packaging/bin:$PATH
+dist=${DIST:-dist}
+
+fail() {
+	echo "sign: $*" >&2
+	exit 1
+}
+
+[[ ${SIGNING_KEY:-} ]] || fail "set SIGNING_KEY to a Cosign key file or a KMS URI; see docs/reference/releases.md"
+[[ $SIGNING_KEY == *://* || -f $SIGNING_KEY ]] || fail "SIGNING_KEY is neither a KMS URI nor a file below $PWD"
+[[ -f $dist/SHA256SUMS ]] || fail "$dist has no release; run make release first"
+(cd "$dist" && sha256sum --check --strict --quiet SHA256SUMS) || fail "$dist has changed since it was built"
+
+with_key=(--yes --key "$SIGNING_KEY" --use-signing-config=false --tlog-upload=false)
+if [[ $1 == sign ]]; then
+	cosign sign-blob "${with_key[@]}" --bundle "$dist/SHA256SUMS.sigstore.json" "$dist/SHA256SUMS" >/dev/null
+	echo "Signed $dist/SHA256SUMS."
+else
+	# By digest, because someone may have pushed another image under the tag.
+	image=$(<"$dist/chancery_${VERSION:?}_image.txt")
+	cosign sign "${with_key[@]}" --recursive "$image" || fail "cannot sign $image; has it been pushed?"
+	echo "Signed $image."
+fi

@@ -19,8 +19,8 @@ var (
 		"ca/audit", "ca/authority", "ca/board", "ca/replica", "ca/revocation",
 		"csr", "csr/admission", "csr/agents", "csr/client", "csr/evidence",
 		"rotate", "rotate/staged", "sds", "sds/consumers", "sds/rbac",
-		"internal/agent", "internal/lib/feed", "internal/kube/podwatch", "internal/lib/limits", "internal/lib/notify", "internal/lib/xds",
-		"internal/mesh/meshsync", "internal/server", "internal/trust/distribution",
+		"internal/agent", "internal/kube/podwatch", "internal/mesh/meshsync", "internal/trust/distribution",
+		"internal/lib/feed", "internal/lib/limits", "internal/lib/notify", "internal/lib/xds",
 	}
 
 	// simulations are the concurrent packages whose tests simulate days, which takes minutes under the race detector.
@@ -30,10 +30,10 @@ var (
 	raceCA     = []string{"trust/...", "ca/...", "csr/..."}
 	racePolicy = []string{"rotate/...", "sds/...", "policy/...", "internal/policies/...", "internal/linkerd/..."}
 	raceServer = []string{
-		"internal/server/...", "internal/adminapi/...", "internal/fleet/...", "internal/machines/...", "internal/mesh/...",
+		"internal/adminapi/...", "internal/fleet/...", "internal/machines/...", "internal/mesh/...",
 		"internal/state/...", "internal/trust/...",
 	}
-	raceRest = slices.Concat(ordinary, except(raceCA), except(racePolicy), except(raceServer),
+	raceRest = slices.Concat(ordinary, except(raceCA), except(racePolicy), except(raceServer), except(server),
 		[]string{"-deploy/...", "-test/stages"})
 
 	commands = []string{"cmd/chancery"}
@@ -157,11 +157,15 @@ var ciStages = []stage{{
 	covers: "the whole system under a random operator, with fixed seeds, and the scripts of earlier and known faults",
 	Steps:  []step{{Packages: commands, Only: simulationTests}},
 }, {
+	Name: "server", Suite: "ci", Tools: with(packageTools, "node", newestRelease), Root: true, Binary: true,
+	covers: "whole servers, and the commands against them",
+	Steps:  []step{{Packages: slices.Concat(server, commands), Flags: manyPackages, Except: simulationTests}},
+}, {
 	Name: "packages", Suite: "ci", Tools: with(packageTools, "node", newestRelease), Root: true, Binary: true,
-	covers: "all tests that quick leaves, with real databases, API servers and proxies",
+	covers: "all other tests that quick leaves, with real databases, API servers and proxies",
 	Steps: []step{
-		{Packages: slices.Concat(ordinary, except(core), []string{"-test/stages"}), Flags: manyPackages,
-			Except: slices.Concat(fleet, simulationTests)},
+		{Packages: slices.Concat(ordinary, except(core), except(server), except(commands), []string{"-test/stages"}),
+			Flags: manyPackages, Except: fleet},
 		{Packages: core, Kind: shortenedTests, Flags: manyPackages},
 	},
 }, {
@@ -223,6 +227,10 @@ var fullStages = []stage{{
 	Name: "race-server", Suite: "full", Tools: raceTools, Root: true,
 	covers: "the race detector on the server's parts, machines and the mesh",
 	Steps:  []step{{Packages: with(raceServer, except(concurrent)...), Race: true, Short: true}},
+}, {
+	Name: "race-whole", Suite: "full",
+	covers: "the race detector on whole servers",
+	Steps:  []step{{Packages: server, Race: true, Short: true}},
 }, {
 	Name: "race-rest", Suite: "full", Tools: raceTools, Root: true,
 	covers: "the race detector on the commands, the node agent and all other packages that start goroutines",
@@ -347,9 +355,9 @@ var fullStages = []stage{{
 	covers: "the race detector on the simulations of revocation, evidence and rotation",
 	Steps:  []step{{Packages: simulations, Race: true, Short: true}},
 }, {
-	Name: "release", Suite: "full", Tools: with(nodeTools, "debian", "packaging"), Root: true,
+	Name: "release", Suite: "full", Tools: with(nodeTools, "debian", "packaging", "registry"), Root: true,
 	Settings: []string{"TARGETS"},
-	covers:   "a release for every platform in dist/, its packages under systemd and its chart on a node",
+	covers:   "a release for every platform in dist/: signed, rebuilt, under systemd and on a node",
 	Steps: []step{
 		{Command: "make --silent release", Early: true},
 		{Packages: []string{"test/release", "test/cluster"}, Only: []string{"TestRelease.*"}, Flags: []string{"-p=1"},

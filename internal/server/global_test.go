@@ -240,6 +240,41 @@ func TestAClusterThatOptsOutLeavesTheOthers(t *testing.T) {
 	})
 }
 
+// dialPeer connects to another CA with a certificate. Unlike a server, it does not check the other side.
+func (s *testCA) dialPeer(peer *testCA, cert tls.Certificate) *grpc.ClientConn {
+	return must(grpc.NewClient("passthrough:///"+peer.Replicas[0].Server(),
+		grpc.WithContextDialer(func(ctx context.Context, to string) (net.Conn, error) {
+			return s.visitor.Dial(ctx, "tcp", to)
+		}),
+		grpc.WithTransportCredentials(credentials.NewTLS(&tls.Config{
+			InsecureSkipVerify: true, Certificates: []tls.Certificate{cert},
+		}))))
+}
+
+func TestAForgottenClustersOpenStreamEnds(t *testing.T) {
+	t.Parallel()
+	inWorld(t, func(t *testing.T, w *world.World) {
+		parent, east, west := startGlobalFleet(w, 1)
+		server := west.servers[0]
+		conn := west.dialPeer(east, *server.own().TLSCertificate())
+		defer conn.Close()
+		ctx := metadata.AppendToOutgoingContext(t.Context(), "chancery-endorsement-bin",
+			string(server.distributor.Endorse(server.own().Leaf())))
+		stream := must(globalv1.NewGlobalServicesClient(conn).WatchExports(ctx, &globalv1.WatchExportsRequest{Cluster: "east"}))
+		must(stream.Recv())
+
+		forgotten := time.Now()
+		must(parent.servers[0].downstream.Forget(t.Context(), "test", "west"))
+		var err error
+		for err == nil && time.Since(forgotten) < time.Minute {
+			_, err = stream.Recv()
+		}
+		if took := time.Since(forgotten); status.Code(err) != codes.PermissionDenied || took > 5*time.Second {
+			t.Errorf("after %s, the stream has the error %v", took, err)
+		}
+	})
+}
+
 func TestOnlyAPeersServerGetsTheExports(t *testing.T) {
 	t.Parallel()
 	inWorld(t, func(t *testing.T, w *world.World) {
@@ -263,13 +298,7 @@ func TestOnlyAPeersServerGetsTheExports(t *testing.T) {
 			"no endorsement":          {own, nil, "east", codes.PermissionDenied},
 			"another server's staple": {*east.servers[0].own().TLSCertificate(), staple, "east", codes.PermissionDenied},
 		} {
-			conn := must(grpc.NewClient("passthrough:///"+east.Replicas[0].Server(),
-				grpc.WithContextDialer(func(ctx context.Context, to string) (net.Conn, error) {
-					return west.visitor.Dial(ctx, "tcp", to)
-				}),
-				grpc.WithTransportCredentials(credentials.NewTLS(&tls.Config{
-					InsecureSkipVerify: true, Certificates: []tls.Certificate{x.cert},
-				}))))
+			conn := west.dialPeer(east, x.cert)
 			ctx := metadata.AppendToOutgoingContext(t.Context(), "chancery-endorsement-bin", string(x.staple))
 			stream, err := globalv1.NewGlobalServicesClient(conn).WatchExports(ctx, &globalv1.WatchExportsRequest{Cluster: x.cluster})
 			if err == nil {

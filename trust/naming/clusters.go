@@ -32,15 +32,16 @@ func (e *Engine) LookupIn(cluster, service string) ([]trust.ID, trust.NamingStan
 	return ids, standing
 }
 
-// InheritsIn reports whether LookupIn gives a cluster's clients the identities of all clusters.
-func (e *Engine) InheritsIn(cluster, service string) bool {
+// InheritsIn reports whether a cluster's clients can have a service's identity only from the list of all clusters. The
+// answer is also right for an identity from an earlier LookupIn.
+func (e *Engine) InheritsIn(cluster, service, id string) bool {
 	if !e.several {
 		return false
 	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	_, declared := e.services[service].listIn(e.clusters[cluster])
-	return !declared
+	own, declared := e.services[service].listIn(e.clusters[cluster])
+	return !declared || !slices.ContainsFunc(own, func(x trust.ID) bool { return x.String() == id })
 }
 
 // listIn returns the identities that a cluster, the shared ones and the rules give a service, and whether any but the

@@ -47,11 +47,15 @@ func TestInvariant13NoClusterNamesAnothersServer(t *testing.T) {
 
 	west.Put(&Service{Namespace: "shop", Name: "web", Accounts: "web"})
 	wantIn(t, e, "east", "shop/web", "web") // a service that only another cluster has
-	if !e.InheritsIn("east", "shop/web") || e.InheritsIn("west", "shop/web") {
+	const web = "spiffe://td/ns/shop/sa/web"
+	if !e.InheritsIn("east", "shop/web", web) || e.InheritsIn("west", "shop/web", web) {
 		t.Error("only east inherits the identities")
 	}
 	east.Put(&Service{Namespace: "shop", Name: "web", Accounts: "other"})
 	wantIn(t, e, "east", "shop/web", "other")
+	if !e.InheritsIn("east", "shop/web", web) {
+		t.Error("an identity from the earlier lookup counts as east's own")
+	}
 	wantIn(t, e, "west", "shop/web", "web")
 	wantIn(t, e, "north", "shop/web", "other web")
 	if all := strings.Join(e.Conflicts(), "\n"); !strings.Contains(all, "shop/web in cluster west reject spiffe://td/ns/shop/sa/other") {

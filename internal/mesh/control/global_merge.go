@@ -68,15 +68,13 @@ func (c *Controller) dropInheritedIdentities(p globalPart) {
 	secured := func(port mesh.Port) bool {
 		return slices.ContainsFunc(port.Endpoints, func(e mesh.Endpoint) bool { return e.MTLS })
 	}
-	switch {
-	case !slices.ContainsFunc(p.Ports, secured):
+	if !slices.ContainsFunc(p.Ports, secured) {
 		p.Identities = nil
-	case naming.InheritsIn(c.env.Naming, c.cluster, p.Name):
-		p.Identities = slices.DeleteFunc(slices.Clone(p.Identities), func(id string) bool {
-			_, inNamespace := c.serviceAccountOf(p, id)
-			return !inNamespace
-		})
 	}
+	p.Identities = slices.DeleteFunc(slices.Clone(p.Identities), func(id string) bool {
+		_, inNamespace := c.serviceAccountOf(p, id)
+		return !inNamespace && naming.InheritsIn(c.env.Naming, c.cluster, p.Name, id)
+	})
 }
 
 // serviceAccountOf returns the service account of an identity, and whether it is one of the Service's namespace.

@@ -143,9 +143,9 @@ func SourceIn(d *Controller) func(cluster, service string) ([]string, trust.Nami
 	}
 }
 
-// InheritsIn reports whether a cluster's clients get the identities of all clusters for a service. d may be nil.
-func InheritsIn(d *Controller, cluster, service string) bool {
-	return d != nil && d.engine.InheritsIn(cluster, service)
+// InheritsIn is naming.Engine.InheritsIn. d may be nil.
+func InheritsIn(d *Controller, cluster, service, id string) bool {
+	return d != nil && d.engine.InheritsIn(cluster, service, id)
 }
 
 // Conflicts describes the services whose identities differ between clusters, sorted. d may be nil.

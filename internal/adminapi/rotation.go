@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 	"unicode"
 
 	"google.golang.org/grpc/codes"
@@ -14,6 +15,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/adminapi/access"
 	"github.com/chancery-project/chancery/internal/lib/pki"
@@ -36,6 +38,10 @@ type RotationsConfig struct {
 	Note    access.NoteFunc
 	// Elsewhere says what a rotation of the root needs from other CAs. May be nil.
 	Elsewhere func(compromised bool) []string
+	// Board has the status records, from which a plan estimates its waits. May be nil.
+	Board *board.Board
+	// ExternalRoot reports whether the active root's key is held elsewhere. May be nil.
+	ExternalRoot func() bool
 }
 
 // Rotations handles the RPCs that plan, start, show and change a rotation.
@@ -61,6 +67,7 @@ func (d *Rotations) PlanRotation(
 		note = "trust migrate plan"
 	}
 	d.config.Note(actor, note)
+	d.awaitOwnRecord(ctx)
 	plan, err := d.config.Manager.Plan(what)
 	if err != nil {
 		return nil, access.ChangeError(err, "chancery rotate status")
@@ -77,6 +84,24 @@ func (d *Rotations) PlanRotation(
 	return resp, nil
 }
 
+// awaitOwnRecord waits briefly for this replica's first status record. Only that record says which consumers the replica
+// has lost track of, as after a restore.
+func (d *Rotations) awaitOwnRecord(ctx context.Context) {
+	b := d.config.Board
+	if b == nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
+	defer cancel()
+	own := func(n board.Note) bool { return n.Replica == b.Replica() && n.Acknowledged > 0 }
+	for changed := b.Changed(); ctx.Err() == nil && !slices.ContainsFunc(b.All(), own); changed = b.Changed() {
+		select {
+		case <-changed:
+		case <-ctx.Done():
+		}
+	}
+}
+
 // StartRotation implements chancery.v1.Admin. The manager audits the call, as it does for ChangeRotation.
 func (d *Rotations) StartRotation(
 	ctx context.Context, q *chanceryv1.StartRotationRequest,
@@ -89,11 +114,16 @@ func (d *Rotations) StartRotation(
 	if err != nil {
 		return nil, err
 	}
+	stolenRoot := what.Kind == document.KindRoot && what.Reason == document.ReasonCompromised
+	barsExternalRoot := stolenRoot && d.config.ExternalRoot != nil && d.config.ExternalRoot()
 	if err := d.config.Manager.Start(ctx, actor, what); err != nil {
 		return nil, access.ChangeError(err, "chancery rotate status")
 	}
 	resp := d.Describe()
 	resp.Notes = d.elsewhere(what.Kind, what.Reason)
+	if barsExternalRoot {
+		resp.Notes = append(resp.Notes, "the external root counts as stolen, and can never return to this CA")
+	}
 	return resp, nil
 }
 

@@ -3,6 +3,7 @@ package server
 import (
 	"slices"
 
+	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/trust/distribution"
 )
 
@@ -11,4 +12,10 @@ import (
 func (s *Server) otherCANotes(compromised bool) []string {
 	return slices.Concat(distribution.SiblingsOf(s.distributor).RotationNotes(), s.federation.RotationNotes(compromised),
 		s.downstream.RotationNotes(compromised))
+}
+
+// hasExternalRoot reports whether the active root belongs to another CA.
+func (s *Server) hasExternalRoot() bool {
+	root, err := s.authority.Document().Active(s.settings.domain, document.KindRoot)
+	return err == nil && !root.HasKey()
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus/testutil"
 
+	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/lib/pki"
 	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
@@ -169,6 +170,21 @@ func TestForcedIssuerUnderAParent(t *testing.T) {
 			return nil
 		}))
 	})
+}
+
+func TestStartSaysThatItBarsAnExternalRoot(t *testing.T) {
+	for kind, want := range map[string]bool{"root": true, "issuer": false} {
+		t.Run(kind, func(t *testing.T) {
+			sourceTest(t, true, func(t *testing.T, w *world.World) {
+				m := startFrom(w, newSource(w, "parent", "company"))
+				notes := must(m.servers[0].rotations.StartRotation(m.asAdmin(),
+					&chanceryv1.StartRotationRequest{Kind: kind, Reason: "compromised", NewRoot: staged.Generate})).GetNotes()
+				if strings.Contains(strings.Join(notes, "\n"), "can never return") != want {
+					t.Errorf("the notes are %q", notes)
+				}
+			})
+		})
+	}
 }
 
 func TestReadmit(t *testing.T) {

@@ -283,8 +283,8 @@ var Catalogue = slices.Concat([]Entry{
 		"A CRL may lack revoked certificates, because it has no room, or an issuer's key or a server's issuance " +
 			"log is unavailable. Replicas that have applied the revocation refuse renewal, but peers may accept " +
 			"the certificates until they expire.",
-		"Start that server or restore the key. If it is lost, or the CRLs have no room, wait until the " +
-			"certificates expire, or replace the root (docs/reference/revocation.md)."},
+		"After a restore, after the loss of a key, or if the CRLs have no room, wait until the certificates expire, " +
+			"or replace the root. Otherwise start that server, or restore the key (docs/reference/revocation.md)."},
 	{"crl.stale", both,
 		"Recent revocations may not have reached verifiers. After a CRL's next update, agents stop serving " +
 			"it. Critical after 5 minutes of failures, or if that is within a day.",

@@ -88,9 +88,9 @@ type Config struct {
 	// Previous keeps the former `parent` or `keys` available until a rotation has replaced what depends on it
 	// (docs/reference/rotation.md#change-the-source).
 	Previous PreviousConfig `json:"previous,omitzero"`
-	// Issuers lists the downstream servers that may obtain an issuer under this server's root, whose key must be held
-	// here. Each can then issue any identity of the trust domain. They authenticate with a token from one of
-	// `clusters`, not with a certificate.
+	// Issuers lists the downstream servers that may obtain an issuer from this server. It signs with the root's key, or
+	// with an intermediate (docs/reference/company-root.md). Each can then issue any identity of the trust domain. They
+	// authenticate with a token from one of `clusters`, not with a certificate.
 	Issuers []DownstreamConfig `json:"issuers,omitempty"`
 	// Siblings lists the other CAs under the same roots, whose CRLs proxies also need (docs/reference/revocation.md).
 	// Each sets exactly one of `server`, `files` and `noCRL`. An empty list says that there are none, for a CA that joins

@@ -161,7 +161,7 @@ func (s *DomainState) needsNewSuccessor(now time.Time) bool {
 	if err != nil || x.State != StatePrepared {
 		return false
 	}
-	tooOld := now.Sub(begin) > life*3/4
+	tooOld := now.Sub(begin) > life/4*3
 	return tooOld || x.Postdated(now)
 }
 

@@ -58,7 +58,7 @@ func (s *DomainState) Reinstate(now time.Time) {
 	for _, a := range u.Authorities {
 		begin, life, err := a.Life()
 		young := now.Sub(begin) < life/2
-		bestAvailable := !renewable && now.Sub(begin) < life*3/4
+		bestAvailable := !renewable && now.Sub(begin) < life/4*3
 		lasts := err == nil && (young || bestAvailable)
 		switch {
 		case a.Kind == KindRoot:

@@ -12,6 +12,7 @@ import (
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/keys"
+	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -194,5 +195,19 @@ func TestOtherRevocationsLeaveRoomForIdentities(t *testing.T) {
 	}
 	if _, err := d.Revoke(td, next); err != nil {
 		t.Errorf("the remedy does not help: %v", err)
+	}
+}
+
+func TestASuccessorOfACenturyIsNotTooOld(t *testing.T) {
+	now := time.Now()
+	x := pkitest.New(t, "issuer", nil, func(s *pkitest.Spec) { s.NotAfter = now.AddDate(100, 0, 0) })
+	s := &DomainState{
+		Rotation: &Rotation{Kind: KindIssuer, Phase: PhasePrepare, ToIssuer: "a"},
+		Authorities: []Authority{
+			{ID: "a", Kind: KindIssuer, State: StatePrepared, Certificate: pkitest.PEM(x), Created: now},
+		},
+	}
+	if s.needsNewSuccessor(now.AddDate(74, 0, 0)) || !s.needsNewSuccessor(now.AddDate(76, 0, 0)) {
+		t.Error("it must last for three quarters of its life")
 	}
 }

@@ -59,7 +59,7 @@ release: ## everything that is published, into dist/; TARGETS=host builds only f
 
 sign sign-image: ## signs the checksums in dist/, or its pushed image, with Cosign and SIGNING_KEY
 	@CI=true bash test/tools/install.sh packaging
-	@VERSION='$(VERSION)' bash deploy/release/sign.sh $@
+	@VERSION='$(VERSION)' IMAGE_REPOSITORY='$(IMAGE_REPOSITORY)' bash deploy/release/sign.sh $@
 
 check: ## formatting, vet and the tests that need no tools
 	test -z "$$(gofmt -l .)" || { gofmt -l .; exit 1; }

@@ -57,10 +57,12 @@ jobs:
         run: |
           version=${GITHUB_REF_NAME#v}
           skopeo login --username "$REGISTRY_USER" --password-stdin "${IMAGE_REPOSITORY%%/*}" <<<"$REGISTRY_PASSWORD"
-          skopeo copy --all --preserve-digests "oci-archive:chancery_${version}_image.tar" \
-            "docker://$IMAGE_REPOSITORY:$version"
           cosign login --username "$REGISTRY_USER" --password-stdin "${IMAGE_REPOSITORY%%/*}" <<<"$REGISTRY_PASSWORD"
-          cosign sign --yes --recursive "$(cat "chancery_${version}_image.txt")"
+          # The tag comes last, so that it never names an unsigned image.
+          archive=oci-archive:chancery_${version}_image.tar image=$(cat "chancery_${version}_image.txt")
+          skopeo copy --all --preserve-digests "$archive" "docker://$image"
+          cosign sign --yes --recursive "$image"
+          skopeo copy --all --preserve-digests "$archive" "docker://$IMAGE_REPOSITORY:$version"
       - name: Sign the checksums
         run: cosign sign-blob --yes --bundle SHA256SUMS.sigstore.json SHA256SUMS
       - name: Verify both as a user would

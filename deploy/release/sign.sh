@@ -4,7 +4,6 @@
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 export PATH=${CHANCERY_TOOLS:?}/packaging/bin:$PATH
-dist=${DIST:-dist}
 
 fail() {
 	echo "sign: $*" >&2
@@ -12,17 +11,24 @@ fail() {
 }
 
 [[ ${SIGNING_KEY:-} ]] || fail "set SIGNING_KEY to a Cosign key file or a KMS URI; see docs/reference/releases.md"
-[[ $SIGNING_KEY == *://* || -f $SIGNING_KEY ]] || fail "SIGNING_KEY is neither a KMS URI nor a file below $PWD"
-[[ -f $dist/SHA256SUMS ]] || fail "$dist has no release; run make release first"
-(cd "$dist" && sha256sum --check --strict --quiet SHA256SUMS) || fail "$dist has changed since it was built"
+key=${SIGNING_KEY/#\~\//$HOME/} # not every shell expands it in an argument of make
+[[ $key == *://* || -f $key ]] || fail "SIGNING_KEY is neither a KMS URI nor a file; a relative path starts at $PWD"
+[[ -f dist/SHA256SUMS ]] || fail "dist has no release; run make release first"
+(cd dist && sha256sum --check --strict --quiet SHA256SUMS) || fail "dist has changed since it was built"
 
-with_key=(--yes --key "$SIGNING_KEY" --use-signing-config=false --tlog-upload=false)
+with_key=(--yes --key "$key" --use-signing-config=false --tlog-upload=false)
 if [[ $1 == sign ]]; then
-	cosign sign-blob "${with_key[@]}" --bundle "$dist/SHA256SUMS.sigstore.json" "$dist/SHA256SUMS" >/dev/null
-	echo "Signed $dist/SHA256SUMS."
+	cosign sign-blob "${with_key[@]}" --bundle dist/SHA256SUMS.sigstore.json dist/SHA256SUMS >/dev/null
+	chmod 644 dist/SHA256SUMS.sigstore.json
+	echo "Signed dist/SHA256SUMS."
 else
 	# By digest, because someone may have pushed another image under the tag.
-	image=$(<"$dist/chancery_${VERSION:?}_image.txt")
-	cosign sign "${with_key[@]}" --recursive "$image" || fail "cannot sign $image; has it been pushed?"
+	image=$(<"dist/chancery_${VERSION:?}_image.txt")
+	[[ ${IMAGE_REPOSITORY:?} == localhost/chancery ]] || image=$IMAGE_REPOSITORY@${image#*@}
+	# Cosign takes any other name for one on Docker Hub.
+	[[ $image =~ ^[^/]*[.:][^/]*/ ]] ||
+		fail "${image%@*} names no registry; set IMAGE_REPOSITORY to the repository to which you pushed the image"
+	cosign sign "${with_key[@]}" --recursive "$image" ||
+		fail "cannot sign $image; Cosign needs a usable key, and the image pushed there with its digest preserved"
 	echo "Signed $image."
 fi

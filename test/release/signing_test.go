@@ -82,10 +82,10 @@ func signer(t *testing.T, d dist) shell {
 
 func TestReleaseSignedChecksums(t *testing.T) {
 	d := openDist(t)
-	s, verify := signer(t, d), "cd dist\n"+commands(t, "Verify a release")[0]
+	s, verify := signer(t, d), "cd dist\n"+strings.Replace(commands(t, "Verify a release")[0], "~/", "../", 1)
 	s.refuses("make sign", "set SIGNING_KEY")
 	s.refuses("make sign SIGNING_KEY=missing.key", "neither a KMS URI nor a file")
-	s.passes(commands(t, "Sign a release")[0] + "cp cosign.pub dist")
+	s.passes(commands(t, "Sign a release")[0])
 	chart := filepath.Base(d.chart())
 	if out := s.passes(verify); !strings.Contains(out, "Verified OK") || !strings.Contains(out, chart+": OK") {
 		t.Errorf("the verification prints:\n%s", out)
@@ -109,15 +109,14 @@ func TestReleaseSignedImage(t *testing.T) {
 		Name: "registry", Path: process.Tool(t, "registry") + "/bin/crane",
 		Args: []string{"registry", "serve", "--address", address},
 	}).WaitHTTP(t, timeout, "http://"+address+"/v2/")
-	local := strings.NewReplacer("registry.example", address,
+	local := strings.NewReplacer("registry.example", address, "~/", "",
 		"skopeo copy", "skopeo copy --insecure-policy --dest-tls-verify=false")
 	push, sign, _ := strings.Cut(local.Replace(commands(t, "Sign a release")[1]), "\n")
 	verify, tag := local.Replace(commands(t, "Verify a release")[1]), address+"/chancery:"+d.version
-	// As if it had been built for this registry.
-	s.passes(`cosign generate-key-pair && cd dist && sed -i 's|.*@|` + address + `/chancery@|' chancery_*_image.txt &&
-		sha256sum chancery* >SHA256SUMS`)
+	s.passes("cosign generate-key-pair")
 
-	s.refuses(sign, "has it been pushed?")
+	s.refuses("make sign-image SIGNING_KEY=cosign.key IMAGE_REPOSITORY=localhost/other", "names no registry")
+	s.refuses(sign, "the image pushed there")
 	s.passes(push)
 	s.refuses(verify, "no signatures found")
 	s.passes(sign)

@@ -375,16 +375,29 @@ func bench(name, covers string, tools []string, benchmarks ...string) stage {
 	return s
 }
 
+// besideRelease runs the newest release before each step. It is for the benchmarks that have no flag -baseline.
+func besideRelease(s stage) stage {
+	s.Tools = with(s.Tools, newestRelease)
+	var steps []step
+	for _, own := range s.Steps {
+		steps = append(steps, step{Command: "CHANCERY_BIN=$CHANCERY_TOOLS/" + newestRelease + "/chancery " + own.Command}, own)
+	}
+	s.Steps = steps
+	return s
+}
+
 var benchStages = []stage{
+	besideRelease(bench("bench-release", "issuance, node agents, machines and fleets, in turns with the newest release",
+		apiServerTools, "csr -issuance-log", "csr -cost", "node", "push", "machines -store sqlite", "downstream -servers 10")),
 	bench("bench-issuance", "issuance beside a bare server and the cryptography, and the logs", []string{"postgresql"},
 		"csr", "csr -issuance-log", "csr -cost", "csr -two-servers", "csr -two-servers -unbounded", "log", "verify"),
 	bench("bench-keytypes", "certificates and handshakes with ML-DSA beside P-256", []string{"envoy"}, "keytypes"),
 	bench("bench-istiod", "issuance beside istiod", with(apiServerTools, "pilot-discovery"), "csr -cluster -duration 48s"),
 	bench("bench-spire", "registration and JWT-SVIDs beside SPIRE", []string{"spire-server", "spire-agent"}, "spire"),
-	bench("bench-rotation", "pushes of roots, and re-issue after a compromise beside 0.3.0",
-		with(apiServerTools, release030), "push", "sds",
-		"reissue -svids 1500 -nodes 50 -rounds 3 -baseline "+release030,
-		"reissue -svids 1500 -nodes 50 -rounds 3 -servers 3 -quiet 1s -baseline "+release030,
+	bench("bench-rotation", "pushes of roots, and re-issue after a compromise beside the newest release",
+		with(apiServerTools, newestRelease), "push", "sds",
+		"reissue -svids 1500 -nodes 50 -rounds 3 -baseline "+newestRelease,
+		"reissue -svids 1500 -nodes 50 -rounds 3 -servers 3 -quiet 1s -baseline "+newestRelease,
 		"reissue", "reissue -node-agents=false -svids 10000 -nodes 100"),
 	bench("bench-downstream", "rotations and a revocation with 100 downstream servers", nil,
 		"downstream -servers 10", "downstream"),

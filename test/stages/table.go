@@ -194,9 +194,14 @@ var fullStages = []stage{{
 }, {
 	Name: "scenarios", Suite: "full", Root: true, Binary: true,
 	Tools:  with(nodeTools, "nginx", "postgresql", "bao", release030),
-	covers: "traffic, the chart's life cycle, changes of the root's source and real applications on one node",
+	covers: "traffic, the chart's life cycle and changes of the root's source on one node",
+	Steps:  []step{{Packages: cluster, Long: true, Only: []string{"TestCluster"}}},
+}, {
+	Name: "applications", Suite: "full", Root: true, Binary: true,
+	Tools:  with(nodeTools, "nginx", "postgresql", "bao", release030),
+	covers: "real applications, logins and post-quantum keys on one node",
 	Steps: []step{{Packages: cluster, Long: true, Only: []string{
-		"TestCluster", "TestApplications", "TestPostQuantumInjection", "TestLogins",
+		"TestApplications", "TestPostQuantumInjection", "TestLogins",
 	}}},
 }, {
 	Name: "upgrades", Suite: "full", Root: true, Binary: true,

@@ -38,6 +38,10 @@ type RotationsConfig struct {
 	Note    access.NoteFunc
 	// Elsewhere says what a rotation of the root needs from other CAs. May be nil.
 	Elsewhere func(compromised bool) []string
+}
+
+// ReplicaState is what Rotations needs of its replica. It is apart from RotationsConfig, whose fields are public API.
+type ReplicaState struct {
 	// Board has the status records, from which a plan estimates its waits. May be nil.
 	Board *board.Board
 	// ExternalRoot reports whether the active root's key is held elsewhere. May be nil.
@@ -45,10 +49,13 @@ type RotationsConfig struct {
 }
 
 // Rotations handles the RPCs that plan, start, show and change a rotation.
-type Rotations struct{ config RotationsConfig }
+type Rotations struct {
+	config  RotationsConfig
+	replica ReplicaState
+}
 
 // OpenRotations creates a Rotations.
-func OpenRotations(c RotationsConfig) *Rotations { return &Rotations{c} }
+func OpenRotations(c RotationsConfig, r ReplicaState) *Rotations { return &Rotations{c, r} }
 
 // PlanRotation implements chancery.v1.Admin. It changes nothing.
 func (d *Rotations) PlanRotation(
@@ -87,7 +94,7 @@ func (d *Rotations) PlanRotation(
 // awaitOwnRecord waits briefly for this replica's first status record. Only that record says which consumers the replica
 // has lost track of, as after a restore.
 func (d *Rotations) awaitOwnRecord(ctx context.Context) {
-	b := d.config.Board
+	b := d.replica.Board
 	if b == nil {
 		return
 	}
@@ -115,7 +122,7 @@ func (d *Rotations) StartRotation(
 		return nil, err
 	}
 	stolenRoot := what.Kind == document.KindRoot && what.Reason == document.ReasonCompromised
-	barsExternalRoot := stolenRoot && d.config.ExternalRoot != nil && d.config.ExternalRoot()
+	barsExternalRoot := stolenRoot && d.replica.ExternalRoot != nil && d.replica.ExternalRoot()
 	if err := d.config.Manager.Start(ctx, actor, what); err != nil {
 		return nil, access.ChangeError(err, "chancery rotate status")
 	}

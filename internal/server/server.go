@@ -148,8 +148,7 @@ func (s *Server) assemble(byName map[string]csr.ClusterConfig) error {
 	})
 	s.rotations = adminapi.OpenRotations(adminapi.RotationsConfig{
 		Manager: rotation, ActorOf: access.ActorOf, Note: s.notes.Note, Elsewhere: s.otherCANotes,
-		Board: s.board, ExternalRoot: s.hasExternalRoot,
-	})
+	}, adminapi.ReplicaState{Board: s.board, ExternalRoot: s.hasExternalRoot})
 	jwt, followed := s.openJWT(d), s.openFollowing(d)
 	s.feeds, s.distributor, s.publisher, s.rotation, s.jwt, s.following = src, d, publisher, rotation, jwt, followed
 	s.checker, s.onDemand = s.newSourceChecker(rotation), s.certificate.OnDemand(d.Revoked)

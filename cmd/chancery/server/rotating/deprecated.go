@@ -34,7 +34,7 @@ type Desk = adminapi.Rotations
 
 // Deprecated: Open is not supported API.
 func Open(c DeskConfig) *Desk {
-	return adminapi.OpenRotations(c)
+	return adminapi.OpenRotations(c, adminapi.ReplicaState{})
 }
 
 // Deprecated: Changes is not supported API.

@@ -74,7 +74,7 @@ func (d *Rotations) PlanRotation(
 		note = "trust migrate plan"
 	}
 	d.config.Note(actor, note)
-	d.awaitOwnRecord(ctx)
+	hasOwnRecord := d.awaitOwnRecord(ctx)
 	plan, err := d.config.Manager.Plan(what)
 	if err != nil {
 		return nil, access.ChangeError(err, "chancery rotate status")
@@ -82,6 +82,10 @@ func (d *Rotations) PlanRotation(
 	resp := &chanceryv1.PlanRotationResponse{FromRoot: plan.FromRoot, FromIssuer: plan.FromIssuer, Notes: plan.Notes}
 	resp.Breaks = plan.Breaks
 	resp.NewRoot, resp.Notes = plan.NewRoot, append(resp.Notes, d.elsewhere(what.Kind, what.Reason)...)
+	if !hasOwnRecord {
+		resp.Notes = append(resp.Notes, "this server has not written its status record yet, so the rotation may wait "+
+			"longer than shown; check `chancery status`, and plan again")
+	}
 	for _, p := range plan.Phases {
 		resp.Phases = append(resp.Phases, &chanceryv1.PlannedPhase{
 			Phase: string(p.Phase), Does: p.Does, WaitsFor: p.WaitsFor, Least: durationpb.New(p.Least),
@@ -91,22 +95,24 @@ func (d *Rotations) PlanRotation(
 	return resp, nil
 }
 
-// awaitOwnRecord waits briefly for this replica's first status record. Only that record says which consumers the replica
-// has lost track of, as after a restore.
-func (d *Rotations) awaitOwnRecord(ctx context.Context) {
+// awaitOwnRecord waits briefly for this replica's first status record, and returns false if it is still missing. Only
+// that record says which consumers the replica has lost track of, as after a restore.
+func (d *Rotations) awaitOwnRecord(ctx context.Context) bool {
 	b := d.replica.Board
 	if b == nil {
-		return
+		return true
 	}
 	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
 	defer cancel()
 	own := func(n board.Note) bool { return n.Replica == b.Replica() && n.Acknowledged > 0 }
-	for changed := b.Changed(); ctx.Err() == nil && !slices.ContainsFunc(b.All(), own); changed = b.Changed() {
+	for changed := b.Changed(); !slices.ContainsFunc(b.All(), own); changed = b.Changed() {
 		select {
 		case <-changed:
 		case <-ctx.Done():
+			return false
 		}
 	}
+	return true
 }
 
 // StartRotation implements chancery.v1.Admin. The manager audits the call, as it does for ChangeRotation.

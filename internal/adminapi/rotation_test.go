@@ -1,15 +1,18 @@
 package adminapi
 
 import (
+	"context"
 	"fmt"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/csr/agents"
 	"github.com/chancery-project/chancery/rotate/staged"
@@ -60,6 +63,25 @@ func TestLatestEnd(t *testing.T) {
 			t.Errorf("%s: it ends though it is paused", c.name)
 		}
 	}
+}
+
+// emptyPlans plans a rotation without phases or notes.
+type emptyPlans struct{ RotationManager }
+
+func (emptyPlans) Plan(staged.Asked) (staged.Plan, error) { return staged.Plan{}, nil }
+
+func TestPlanSaysThatTheStatusRecordIsMissing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d := OpenRotations(RotationsConfig{
+			Manager: emptyPlans{},
+			ActorOf: func(context.Context) (string, error) { return "admin", nil },
+			Note:    func(string, string) {},
+		}, ReplicaState{Board: board.Open(board.Config{Replica: "a"})})
+		plan, err := d.PlanRotation(t.Context(), &chanceryv1.StartRotationRequest{Kind: "root"})
+		if err != nil || !strings.Contains(strings.Join(plan.GetNotes(), "\n"), "may wait longer than shown") {
+			t.Errorf("the plan is %v, with the error %v", plan, err)
+		}
+	})
 }
 
 // TestBadRequestsAreRefused, with what would be right.

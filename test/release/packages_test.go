@@ -1,14 +1,11 @@
 package release
 
 import (
-	"os"
 	"path/filepath"
 	"runtime"
 	"slices"
 	"strings"
 	"testing"
-
-	"github.com/chancery-project/chancery/test/process"
 )
 
 const (
@@ -74,7 +71,7 @@ func TestReleaseWithoutAPackage(t *testing.T) {
 	d := openDist(t)
 	m := boot(t, d)
 	m.sh("cd /root; tar -xf /dist/" + filepath.Base(d.file("linux/"+runtime.GOARCH, "tar.gz")) +
-		"\ninstall chancery /usr/local/bin; cd systemd\n" + m.documented("reference/machines.md", "Without a package"))
+		"\ninstall chancery /usr/local/bin; cd systemd\n" + commands(m.T, "reference/machines.md", "Without a package")[0])
 	m.setUp()
 }
 
@@ -84,10 +81,10 @@ const setTrustDomain = "sed -i s/example.org/corp.test/ /etc/chancery/server.yam
 func (m *machine) setUp() {
 	m.Helper()
 	m.sh(setTrustDomain + "; useradd billing")
-	m.sh(m.documented("start/install-hosts.md", "Start a server"))
+	m.sh(commands(m.T, "start/install-hosts.md", "Start a server")[0])
 	m.expect("chancery status", "corp.test") // the unit has waited, and the command finds the config
 	token := m.sh(asServer + "join-token create --name vm1 --server 127.0.0.1:8443" + config + " 2>/dev/null")
-	m.sh("TOKEN=" + token + "\n" + m.documented("start/install-hosts.md", "Start an agent"))
+	m.sh("TOKEN=" + token + "\n" + commands(m.T, "start/install-hosts.md", "Start an agent")[0])
 	m.sh(asServer + "registration create --machine vm1 --id /billing" + config +
 		" --selector user:billing --selector path:$(command -v chancery)")
 	m.await(fetch, billingID)
@@ -100,20 +97,6 @@ func (m *machine) setUp() {
 	m.expect("runuser -u billing -- cat /run/chancery-files/billing/*.pem", "PRIVATE KEY")
 	m.await("journalctl -u chancery-files@billing", "spiffe://corp.test/files")
 	m.expect("systemctl show --value -p NRestarts"+units+" | xargs", "0 0 0")
-}
-
-// documented returns the first shell block under a heading of a page in docs.
-func (m *machine) documented(page, heading string) string {
-	m.Helper()
-	text, err := os.ReadFile(process.Root(m) + "/docs/" + page)
-	check(m.T, err)
-	_, section, _ := strings.Cut(string(text), "# "+heading+"\n")
-	_, block, _ := strings.Cut(section, "```sh\n")
-	block, _, found := strings.Cut(block, "\n```")
-	if !found {
-		m.Fatalf("the guide has no shell block under %q", heading)
-	}
-	return block
 }
 
 func (m *machine) awaitServing(roots string) {

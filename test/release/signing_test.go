@@ -17,11 +17,14 @@ import (
 
 // These tests run the commands of the manual.
 
-// commands returns the shell blocks of a section.
-func commands(t *testing.T, heading string) (blocks []string) {
-	page, err := os.ReadFile(process.Root(t) + "/docs/reference/releases.md")
+const releasesPage = "reference/releases.md"
+
+// commands returns the shell blocks of a section of a page in docs.
+func commands(t *testing.T, page, heading string) (blocks []string) {
+	t.Helper()
+	text, err := os.ReadFile(process.Root(t) + "/docs/" + page)
 	check(t, err)
-	_, section, _ := strings.Cut(string(page), "\n## "+heading+"\n")
+	_, section, _ := strings.Cut(string(text), "# "+heading+"\n")
 	section, _, _ = strings.Cut(section, "\n## ")
 	for _, block := range regexp.MustCompile("(?s)```sh\n(.*?)```").FindAllStringSubmatch(section, -1) {
 		blocks = append(blocks, block[1])
@@ -82,10 +85,10 @@ func signer(t *testing.T, d dist) shell {
 
 func TestReleaseSignedChecksums(t *testing.T) {
 	d := openDist(t)
-	s, verify := signer(t, d), "cd dist\n"+strings.Replace(commands(t, "Verify a release")[0], "~/", "../", 1)
+	s, verify := signer(t, d), "cd dist\n"+strings.Replace(commands(t, releasesPage, "Verify a release")[0], "~/", "../", 1)
 	s.refuses("make sign", "set SIGNING_KEY")
 	s.refuses("make sign SIGNING_KEY=missing.key", "neither a KMS URI nor a file")
-	s.passes(commands(t, "Sign a release")[0])
+	s.passes(commands(t, releasesPage, "Sign a release")[0])
 	chart := filepath.Base(d.chart())
 	if out := s.passes(verify); !strings.Contains(out, "Verified OK") || !strings.Contains(out, chart+": OK") {
 		t.Errorf("the verification prints:\n%s", out)
@@ -98,7 +101,8 @@ func TestReleaseSignedChecksums(t *testing.T) {
 	s.passes("cd dist && sha256sum chancery* >SHA256SUMS")
 	s.refuses(verify, "invalid signature")
 
-	s.passes("cosign generate-key-pair --output-key-prefix forger && make sign SIGNING_KEY=forger.key")
+	s.passes(`cosign generate-key-pair --output-key-prefix forger
+		make sign "SIGNING_KEY=~/$(realpath --relative-to="$HOME" forger.key)"`)
 	s.refuses(verify, "invalid signature")
 }
 
@@ -111,8 +115,8 @@ func TestReleaseSignedImage(t *testing.T) {
 	}).WaitHTTP(t, timeout, "http://"+address+"/v2/")
 	local := strings.NewReplacer("registry.example", address, "~/", "",
 		"skopeo copy", "skopeo copy --insecure-policy --dest-tls-verify=false")
-	push, sign, _ := strings.Cut(local.Replace(commands(t, "Sign a release")[1]), "\n")
-	verify, tag := local.Replace(commands(t, "Verify a release")[1]), address+"/chancery:"+d.version
+	push, sign, _ := strings.Cut(local.Replace(commands(t, releasesPage, "Sign a release")[1]), "\n")
+	verify, tag := local.Replace(commands(t, releasesPage, "Verify a release")[1]), address+"/chancery:"+d.version
 	s.passes("cosign generate-key-pair")
 
 	s.refuses("make sign-image SIGNING_KEY=cosign.key IMAGE_REPOSITORY=localhost/other", "names no registry")
@@ -138,7 +142,7 @@ func TestReleaseBinaryIsReproducible(t *testing.T) {
 	s := clone(t)
 	s.env = append(s.env, "GOCACHE="+t.TempDir(), "GOGC=400", "TZ=Asia/Tokyo")
 	s.passes("git tag --force v" + d.version)
-	out := s.passes(strings.Replace(commands(t, "Rebuild the binary")[0], "=amd64", "="+runtime.GOARCH, 1))
+	out := s.passes(strings.Replace(commands(t, releasesPage, "Rebuild the binary")[0], "=amd64", "="+runtime.GOARCH, 1))
 	if want := fmt.Sprintf("%x  bin/rebuilt", sha256.Sum256(released)); !strings.Contains(out, want) {
 		t.Errorf("want %s, got:\n%s", want, out)
 	}

@@ -294,15 +294,7 @@ var fullStages = []stage{{
 	Name: "long-server", Suite: "full", Tools: with(apiServerTools, "postgresql"), Binary: true,
 	covers: "whole servers through outages, wrong clocks, siblings and many clusters",
 	Steps:  []step{{Packages: server, Kind: longTests, Except: sourcePairs, Long: true, Flags: fewTests}},
-}, {
-	Name: "seeds-1", Suite: "full",
-	covers: "the whole system under a random operator, with the seeds up to 250",
-	Steps:  []step{{Packages: commands, Only: []string{"TestSimulationSeeds"}, Env: []string{"SIM_SEEDS=1-250"}}},
-}, {
-	Name: "seeds-2", Suite: "full",
-	covers: "the whole system under a random operator, with the seeds from 251 to 500",
-	Steps:  []step{{Packages: commands, Only: []string{"TestSimulationSeeds"}, Env: []string{"SIM_SEEDS=251-500"}}},
-}, {
+}, seeds("seeds-1", "1-125"), seeds("seeds-2", "126-250"), seeds("seeds-3", "251-375"), seeds("seeds-4", "376-500"), {
 	Name: "isolation", Suite: "full", Tools: commonTools, Root: true, Binary: true,
 	covers: "tenants and clusters that fill every quota, while the others' configuration and the memory are watched",
 	Steps:  []step{{Packages: isolation, Kind: longTests, Long: true}},
@@ -369,6 +361,14 @@ var fullStages = []stage{{
 			Env: []string{"CHANCERY_RELEASE=$ROOT/dist"}},
 	},
 }}
+
+// seeds returns a stage that runs the simulation with a range of seeds.
+func seeds(name, numbers string) stage {
+	return stage{
+		Name: name, Suite: "full", covers: "the whole system under a random operator, with the seeds " + numbers,
+		Steps: []step{{Packages: commands, Only: []string{"TestSimulationSeeds"}, Env: []string{"SIM_SEEDS=" + numbers}}},
+	}
+}
 
 // bench returns a stage that runs benchmarks, each given by its directory in test/bench and its flags.
 func bench(name, covers string, tools []string, benchmarks ...string) stage {

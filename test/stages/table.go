@@ -90,6 +90,7 @@ const (
 	release020    = "released-01e23d2c"
 	release030    = "released-a5c620ea"
 	newestRelease = "released-a6956bb2"
+	newestBinary  = "$CHANCERY_TOOLS/" + newestRelease + "/chancery"
 )
 
 var olderReleases = []string{release010, release020, release030}
@@ -385,7 +386,7 @@ func besideRelease(s stage) stage {
 	s.Tools = with(s.Tools, newestRelease)
 	var steps []step
 	for _, own := range s.Steps {
-		steps = append(steps, step{Command: "CHANCERY_BIN=$CHANCERY_TOOLS/" + newestRelease + "/chancery " + own.Command}, own)
+		steps = append(steps, step{Command: "CHANCERY_BIN=" + newestBinary + " " + own.Command}, own)
 	}
 	s.Steps = steps
 	return s
@@ -393,24 +394,23 @@ func besideRelease(s stage) stage {
 
 var benchStages = []stage{
 	besideRelease(bench("bench-release", "issuance, node agents, machines and fleets, in turns with the newest release",
-		apiServerTools, "csr -issuance-log", "csr -cost", "node", "push", "machines -store sqlite", "downstream -servers 10")),
-	bench("bench-issuance", "issuance beside a bare server and the cryptography, and the logs", []string{"postgresql"},
-		"csr", "csr -issuance-log", "csr -cost", "csr -two-servers", "csr -two-servers -unbounded", "log", "verify"),
+		with(apiServerTools, release010),
+		"csr -issuance-log", "node", "push", "machines -store sqlite", "downstream -servers 10")),
+	bench("bench-issuance", "issuance beside a bare server, the cryptography and the newest release; the logs",
+		[]string{"postgresql", newestRelease},
+		"csr", "csr -cost "+newestBinary, "csr -two-servers", "csr -two-servers -unbounded", "log", "verify"),
 	bench("bench-keytypes", "certificates and handshakes with ML-DSA beside P-256", []string{"envoy"}, "keytypes"),
 	bench("bench-istiod", "issuance beside istiod", with(apiServerTools, "pilot-discovery"), "csr -cluster -duration 48s"),
 	bench("bench-spire", "registration and JWT-SVIDs beside SPIRE", []string{"spire-server", "spire-agent"}, "spire"),
-	bench("bench-rotation", "pushes of roots, and re-issue after a compromise beside the newest release",
-		with(apiServerTools, newestRelease), "push", "sds",
+	bench("bench-rotation", "pushes over SDS, and re-issue after a compromise beside the newest release",
+		with(apiServerTools, newestRelease), "sds",
 		"reissue -svids 1500 -nodes 50 -rounds 3 -baseline "+newestRelease,
 		"reissue -svids 1500 -nodes 50 -rounds 3 -servers 3 -quiet 1s -baseline "+newestRelease,
 		"reissue", "reissue -node-agents=false -svids 10000 -nodes 100"),
-	bench("bench-downstream", "rotations and a revocation with 100 downstream servers", nil,
-		"downstream -servers 10", "downstream"),
+	bench("bench-downstream", "rotations and a revocation with 100 downstream servers", nil, "downstream"),
 	bench("bench-global", "10 clusters with 1,000 global Services", with(apiServerTools, "envoy"), "global"),
-	bench("bench-scale", "node agents, 150,000 pods and fleets of machines",
-		with(apiServerTools, "postgresql", release010),
-		"node", "scale -pods 15000", "scale -pods 150000",
-		"machines -store sqlite", "machines -store postgres", "machines -store kubernetes"),
+	bench("bench-scale", "150,000 pods and fleets of machines", with(apiServerTools, "postgresql"),
+		"scale -pods 15000", "scale -pods 150000", "machines -store postgres", "machines -store kubernetes"),
 	bench("bench-pods", "a server with 150,000 pods and no memory limit, beside the newest release and a template",
 		[]string{newestRelease},
 		"scale -pods 150000 -limit 0 -whole-mesh 10 -topics=false -failover=false -idle 10s -baseline "+newestRelease,

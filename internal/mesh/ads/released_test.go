@@ -20,8 +20,11 @@ import (
 	"github.com/chancery-project/chancery/internal/mesh/ads"
 )
 
-// releasedListeners has the versions of the listeners that the agent of 0.4.0 gives each of releasedProxies.
-const releasedListeners = "testdata/released-listeners.json"
+// releasedListeners names the file with the versions of the listeners that the agent of 0.4.0 gives each of
+// releasedProxies. They depend on the interval of reports, which only the full run leaves at its real value.
+func releasedListeners() string {
+	return fmt.Sprintf("testdata/released-listeners-%s.json", ads.ReportEvery())
+}
 
 func releasedProxies() map[string]ads.Proxy {
 	ips := []netip.Addr{netip.MustParseAddr("192.0.2.2"), netip.MustParseAddr("fd00::2")}
@@ -79,7 +82,7 @@ func (a *agent) listenersFor(proxy ads.Proxy, has map[string]string) map[string]
 // Envoy closes the connections of a listener that changes. If this fails, undo the change in finishListeners.
 func TestAnUpgradeChangesNoListener(t *testing.T) {
 	var released map[string]map[string]string
-	must(t, json.Unmarshal(pkitest.Must(os.ReadFile(releasedListeners)), &released))
+	must(t, json.Unmarshal(pkitest.Must(os.ReadFile(releasedListeners())), &released))
 	for name, proxy := range releasedProxies() {
 		a := releasedAgent(t)
 		if sent := a.listenersFor(proxy, released[name]); len(sent) > 0 {

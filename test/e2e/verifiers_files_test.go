@@ -42,7 +42,10 @@ func TestAnOverrideAuditsTheSkippedVerifiers(t *testing.T) {
 		}
 		return nil
 	}
-	Eventually(t, time.Minute, "the plan names them", func() error { return namesTheUnfit(m.rotate("plan", "--root")) })
+	Eventually(t, time.Minute, "the plan names them", func() error {
+		_, ofTheGate, _ := strings.Cut(m.rotate("plan", "--root"), "gate verifiers would wait")
+		return namesTheUnfit(ofTheGate)
+	})
 	m.rotate("start", "--root", "--now")
 	m.awaitGate("distribute", "verifiers")
 	m.rotate("override", "verifiers", "--because", "they are being replaced")

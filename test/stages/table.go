@@ -393,9 +393,8 @@ func besideRelease(s stage) stage {
 }
 
 var benchStages = []stage{
-	besideRelease(bench("bench-release", "issuance, node agents, machines and fleets, in turns with the newest release",
-		with(apiServerTools, release010),
-		"csr -issuance-log", "node", "push", "machines -store sqlite", "downstream -servers 10")),
+	besideRelease(bench("bench-release", "issuance, node agents, pushes and machines, in turns with the newest release",
+		with(apiServerTools, release010), "csr -issuance-log", "node", "push", "machines -store sqlite")),
 	bench("bench-issuance", "issuance beside a bare server, the cryptography and the newest release; the logs",
 		[]string{"postgresql", newestRelease},
 		"csr", "csr -cost "+newestBinary, "csr -two-servers", "csr -two-servers -unbounded", "log", "verify"),
@@ -407,7 +406,8 @@ var benchStages = []stage{
 		"reissue -svids 1500 -nodes 50 -rounds 3 -baseline "+newestRelease,
 		"reissue -svids 1500 -nodes 50 -rounds 3 -servers 3 -quiet 1s -baseline "+newestRelease,
 		"reissue", "reissue -node-agents=false -svids 10000 -nodes 100"),
-	bench("bench-downstream", "rotations and a revocation with 100 downstream servers", nil, "downstream"),
+	bench("bench-downstream", "rotations and a revocation with 100 downstream servers", nil,
+		"downstream -servers 10", "downstream"),
 	bench("bench-global", "10 clusters with 1,000 global Services", with(apiServerTools, "envoy"), "global"),
 	bench("bench-scale", "150,000 pods and fleets of machines", with(apiServerTools, "postgresql"),
 		"scale -pods 15000", "scale -pods 150000", "machines -store postgres", "machines -store kubernetes"),

@@ -405,7 +405,9 @@ var benchStages = []stage{
 		with(apiServerTools, newestRelease), "sds",
 		"reissue -svids 1500 -nodes 50 -rounds 3 -baseline "+newestRelease,
 		"reissue -svids 1500 -nodes 50 -rounds 3 -servers 3 -quiet 1s -baseline "+newestRelease,
-		"reissue", "reissue -node-agents=false -svids 10000 -nodes 100"),
+		"reissue",
+		// Two cores cannot also run 10,000 sidecar agents at the pace of a re-issue: their attempts time out.
+		"reissue -node-agents=false -svids 2000 -nodes 100"),
 	bench("bench-downstream", "rotations and a revocation with 100 downstream servers", nil,
 		"downstream -servers 10", "downstream"),
 	bench("bench-global", "10 clusters with 1,000 global Services", with(apiServerTools, "envoy"), "global"),

@@ -381,7 +381,7 @@ func bench(name, covers string, tools []string, benchmarks ...string) stage {
 	return s
 }
 
-// besideRelease runs the newest release before each step. It is for the benchmarks that have no flag -baseline.
+// besideRelease runs the newest release before each step. It is for the figures that no flag -baseline compares.
 func besideRelease(s stage) stage {
 	s.Tools = with(s.Tools, newestRelease)
 	var steps []step
@@ -395,6 +395,8 @@ func besideRelease(s stage) stage {
 var benchStages = []stage{
 	besideRelease(bench("bench-release", "issuance, node agents, pushes and machines, in turns with the newest release",
 		with(apiServerTools, release010), "csr -issuance-log", "node", "push", "machines -store sqlite")),
+	bench("bench-node", "a node agent's start beside the newest release", with(apiServerTools, newestRelease),
+		"node -baseline "+newestBinary),
 	bench("bench-issuance", "issuance beside a bare server, the cryptography and the newest release; the logs",
 		[]string{"postgresql", newestRelease},
 		"csr", "csr -cost "+newestBinary, "csr -two-servers", "csr -two-servers -unbounded", "log", "verify"),
@@ -406,7 +408,7 @@ var benchStages = []stage{
 		"reissue -svids 1500 -nodes 50 -rounds 3 -baseline "+newestRelease,
 		"reissue -svids 1500 -nodes 50 -rounds 3 -servers 3 -quiet 1s -baseline "+newestRelease,
 		"reissue",
-		// Two cores cannot also run 10,000 sidecar agents at the pace of a re-issue: their attempts time out.
+		// With 10,000 sidecar agents on two slow cores, attempts time out and the re-issue misses its limit.
 		"reissue -node-agents=false -svids 2000 -nodes 100"),
 	bench("bench-downstream", "rotations and a revocation with 100 downstream servers", nil,
 		"downstream -servers 10", "downstream"),
@@ -415,7 +417,8 @@ var benchStages = []stage{
 		"scale -pods 15000", "scale -pods 150000", "machines -store postgres", "machines -store kubernetes"),
 	bench("bench-pods", "a server with 150,000 pods and no memory limit, beside the newest release and a template",
 		[]string{newestRelease},
-		"scale -pods 150000 -limit 0 -whole-mesh 10 -topics=false -failover=false -idle 10s -baseline "+newestRelease,
+		// A shorter idle time depends on whether a garbage collection falls into it.
+		"scale -pods 150000 -limit 0 -whole-mesh 10 -topics=false -failover=false -idle 1m -baseline "+newestRelease,
 		// With less churn, the peak depends on whether the heap happens to reach its goal before the end.
 		"scale -pods 150000 -limit 0 -whole-mesh 10 -topics=false -failover=false -churn 5000 -template"),
 	bench("bench-mesh", "proxies, policies, secure naming and the console", []string{"envoy", "envoy-oldest"},

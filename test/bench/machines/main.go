@@ -30,6 +30,9 @@ var (
 	calls     = flag.Int("calls", 200, "calls of each kind")
 )
 
+// listCalls is how often each list is read. The cost of one call depends on whether a garbage collection falls into it.
+const listCalls = 8
+
 func main() {
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
@@ -166,8 +169,8 @@ func measureCalls(ctx context.Context, binary, config string, server *parts.Proc
 		}},
 		{"registration", *calls, func(i int) error { return register(i, machineName(i%*agents), "", 1) }},
 		{"registration-for-all", spare, func(i int) error { return register(i, "", group, *agents) }},
-		{"machine-list", 1, func(int) error { return command("machine", "list") }},
-		{"registration-list", 1, func(int) error { return command("registration", "list") }},
+		{"machine-list", listCalls, func(int) error { return command("machine", "list") }},
+		{"registration-list", listCalls, func(int) error { return command("registration", "list") }},
 		{"export", 1, func(int) error { return command("state", "export", "-o", filepath.Join(dir, "export.json")) }},
 	} {
 		before, err := meter.read()

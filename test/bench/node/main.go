@@ -1,5 +1,7 @@
 // Command node measures a node agent and a server against a real API server that has streaming lists turned off.
-// The baseline for the server's memory is the last release. It needs the test tools.
+// The baseline for the server's memory is version 0.1.0. It needs the test tools.
+//
+// With -baseline, it measures only the agent's start, in turns with another binary.
 package main
 
 import (
@@ -8,6 +10,7 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"log"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -29,7 +32,16 @@ var (
 	nodePods    = flag.Int("pods", 250, "pods on the agent's node")
 	clusterPods = flag.Int("cluster-pods", 10000, "pods of 10 kB in the cluster; 0 skips the server's memory")
 	outage      = flag.Duration("outage", time.Minute, "how long the server is down")
+	baseline    = flag.String("baseline", "", "a binary with which to compare the agent's start")
+	rounds      = flag.Int("rounds", 15, "starts of each binary, with -baseline")
+
+	// A server signs only after its status record has announced the latest expiry. If its first record lacks that, the
+	// second follows a second later, and an agent that starts sooner measures that wait.
+	serverAge = flag.Duration("server-age", 1500*time.Millisecond, "how long the server is ready before the agent starts")
 )
+
+// svid matches a line of an agent's metrics for each identity.
+const svid = `svid_expiry_seconds\S*spiffe://`
 
 type bench struct {
 	ctx         context.Context
@@ -40,6 +52,9 @@ type bench struct {
 
 func main() {
 	flag.Parse()
+	if *rounds < 1 {
+		log.Fatal("-rounds must be at least 1")
+	}
 	tools := cmp.Or(os.Getenv("CHANCERY_TOOLS"), parts.Must(filepath.Abs(".tools")))
 	addr := func() string { return fmt.Sprint("127.0.0.1:", parts.Must(process.FreePort())) }
 	b := &bench{ctx: context.Background(), dir: parts.Must(os.MkdirTemp("", "node")), metrics: map[string]string{"server": addr(), "agent": addr()}}
@@ -57,8 +72,15 @@ func main() {
 	b.write("agent.yaml", `{server: %q, serverRoots: roots.pem, trustDomain: cluster.local, tokenFile: token,
   socket: s/a.sock, metrics: %q, node: {stateDir: state}, cache: {keyFile: cache.key}}`, listen, b.metrics["agent"])
 	b.write("token", "%s", parts.Must(b.api.PodToken(b.ctx, parts.Must(b.api.CreatePod(b.ctx, apiserver.NewPod("agent", "agent", "a"))))))
-	parts.Check(parts.MakeAuthority(b.ctx, b.binary, b.dir+"/server.yaml"))
-	b.agent()
+	for i := range *nodePods - 1 {
+		name := fmt.Sprint("app-", i)
+		parts.Must(b.api.CreatePod(b.ctx, apiserver.NewPod(name, name, "a")))
+	}
+	if *baseline != "" {
+		b.compareStarts()
+		return
+	}
+	b.install(b.binary).agent()
 	if *clusterPods > 0 {
 		b.fillCluster()
 		fmt.Printf("server peak at %d pods without streaming lists: %d MiB (target 200), 0.1.0 %d MiB\n",
@@ -70,9 +92,20 @@ func (b *bench) write(name, format string, args ...any) {
 	parts.Check(os.WriteFile(filepath.Join(b.dir, name), fmt.Appendf(nil, format, args...), 0o600))
 }
 
-func (b *bench) start(binary, role string) *process.Process {
+// install gives a binary a state of its own, because an earlier release cannot open a later one's.
+func (b *bench) install(binary string) *bench {
+	own := *b
+	own.dir, own.binary = parts.Must(os.MkdirTemp(b.dir, "")), binary
+	for _, name := range []string{"server.yaml", "agent.yaml", "token"} {
+		own.write(name, "%s", parts.Must(os.ReadFile(filepath.Join(b.dir, name))))
+	}
+	parts.Check(parts.MakeAuthority(b.ctx, binary, own.dir+"/server.yaml"))
+	return &own
+}
+
+func (b *bench) start(role string) *process.Process {
 	base := filepath.Join(b.dir, role)
-	return parts.Must(process.Launch(process.Config{Name: role, Path: binary, Args: []string{role, "-c", base + ".yaml"}, Log: base + ".log"}))
+	return parts.Must(process.Launch(process.Config{Name: role, Path: b.binary, Args: []string{role, "-c", base + ".yaml"}, Log: base + ".log"}))
 }
 
 // await waits until a page of the process matches a pattern n times.
@@ -87,31 +120,59 @@ func (b *bench) await(p *process.Process, path, pattern string, n int) {
 	}))
 }
 
-func (b *bench) agent() {
-	const svid = `svid_expiry_seconds\S*spiffe://`
-	for i := range *nodePods - 1 {
-		name := fmt.Sprint("app-", i)
-		parts.Must(b.api.CreatePod(b.ctx, apiserver.NewPod(name, name, "a")))
-	}
-	server := b.start(b.binary, "server")
+// startNode starts a server and then an agent. It returns how long the agent took to get all identities.
+func (b *bench) startNode() (server, agent *process.Process, took time.Duration) {
+	server = b.start("server")
 	b.await(server, "/readyz", "ok", 1)
+	time.Sleep(*serverAge)
 	began := time.Now()
-	agent := b.start(b.binary, "agent")
-	defer func() { agent.Kill(); server.Kill() }()
+	agent = b.start("agent")
 	b.await(agent, "/metrics", svid, *nodePods)
-	fmt.Printf("%d identities %.2f s after the agent's start (target 2)\n", *nodePods, time.Since(began).Seconds())
+	return server, agent, time.Since(began)
+}
+
+// compareStarts prints the spread of each binary's starts, and of the memory after them.
+func (b *bench) compareStarts() {
+	var sides [2]struct{ seconds, agent, server []float64 }
+	for range *rounds {
+		for i, binary := range []string{b.binary, *baseline} {
+			server, agent, took := b.install(binary).startNode()
+			s := &sides[i]
+			s.seconds = append(s.seconds, took.Seconds())
+			s.agent = append(s.agent, parts.Must(parts.ReadMemory(agent.PID())).Private)
+			s.server = append(s.server, parts.Must(parts.ReadMemory(server.PID())).Private)
+			agent.Kill()
+			server.Kill()
+		}
+	}
+	for i, name := range []string{"this code", "baseline"} {
+		fmt.Printf("%s: %d identities after %s s; agent %s MB; server %s MB\n",
+			name, *nodePods, spread(sides[i].seconds), spread(sides[i].agent), spread(sides[i].server))
+	}
+}
+
+// spread formats the median and the range.
+func spread(values []float64) string {
+	slices.Sort(values)
+	return fmt.Sprintf("%.2f (%.2f to %.2f)", values[len(values)/2], values[0], values[len(values)-1])
+}
+
+func (b *bench) agent() {
+	server, agent, took := b.startNode()
+	defer func() { agent.Kill(); server.Kill() }()
+	fmt.Printf("%d identities %.2f s after the agent's start (target 2)\n", *nodePods, took.Seconds())
 	b.newPods(agent)
 	fmt.Printf("agent private memory %.1f MB (target 40)\n", parts.Must(parts.ReadMemory(agent.PID())).Private)
 
 	server.Kill()
 	agent.Kill()
-	began = time.Now()
-	agent = b.start(b.binary, "agent")
+	began := time.Now()
+	agent = b.start("agent")
 	b.await(agent, "/metrics", svid, *nodePods)
 	fmt.Printf("restart from the cache %.2f s (target 1)\n", time.Since(began).Seconds())
 	time.Sleep(*outage)
 	began = time.Now()
-	server = b.start(b.binary, "server")
+	server = b.start("server")
 	b.await(agent, "/readyz", "ok", 1)
 	fmt.Printf("reconnect after an outage of %s: %.1f s (target 10)\n", *outage, time.Since(began).Seconds())
 }
@@ -159,13 +220,8 @@ func (b *bench) fillCluster() {
 	parts.Check(g.Wait())
 }
 
-// serverPeak gives the binary a state of its own, because an earlier release cannot open a later one's.
 func (b *bench) serverPeak(binary string) (mib int) {
-	own := *b
-	own.dir = parts.Must(os.MkdirTemp(b.dir, "peak"))
-	own.write("server.yaml", "%s", parts.Must(os.ReadFile(b.dir+"/server.yaml")))
-	parts.Check(parts.MakeAuthority(b.ctx, binary, own.dir+"/server.yaml"))
-	server := own.start(binary, "server")
+	server := b.install(binary).start("server")
 	defer server.Kill()
 	b.await(server, "/metrics", `(server_cluster_ready\S* 1|naming_cluster_unread\S* 0)\n`, 2)
 	peak := regexp.MustCompile(`VmHWM:\s*(\d+)`).FindSubmatch(parts.Must(os.ReadFile(fmt.Sprintf("/proc/%d/status", server.PID()))))

@@ -33,15 +33,12 @@ var (
 	clusterPods = flag.Int("cluster-pods", 10000, "pods of 10 kB in the cluster; 0 skips the server's memory")
 	outage      = flag.Duration("outage", time.Minute, "how long the server is down")
 	baseline    = flag.String("baseline", "", "a binary with which to compare the agent's start")
-	rounds      = flag.Int("rounds", 15, "starts of each binary, with -baseline")
+	rounds      = flag.Int("rounds", 21, "starts of each binary, with -baseline")
 
 	// A server signs only after its status record has announced the latest expiry. If its first record lacks that, the
 	// second follows a second later, and an agent that starts sooner measures that wait.
 	serverAge = flag.Duration("server-age", 1500*time.Millisecond, "how long the server is ready before the agent starts")
 )
-
-// svid matches a line of an agent's metrics for each identity.
-const svid = `svid_expiry_seconds\S*spiffe://`
 
 type bench struct {
 	ctx         context.Context
@@ -127,7 +124,13 @@ func (b *bench) startNode() (server, agent *process.Process, took time.Duration)
 	time.Sleep(*serverAge)
 	began := time.Now()
 	agent = b.start("agent")
-	b.await(agent, "/metrics", svid, *nodePods)
+	// Polling the metrics would keep the agent busy.
+	parts.Check(agent.Await(time.Minute, "has all identities", func() error {
+		if n := strings.Count(agent.Log(), `msg="identity renewed"`); n < *nodePods {
+			return fmt.Errorf("it has %d", n)
+		}
+		return nil
+	}))
 	return server, agent, time.Since(began)
 }
 
@@ -168,7 +171,7 @@ func (b *bench) agent() {
 	agent.Kill()
 	began := time.Now()
 	agent = b.start("agent")
-	b.await(agent, "/metrics", svid, *nodePods)
+	b.await(agent, "/metrics", `svid_expiry_seconds\S*spiffe://`, *nodePods)
 	fmt.Printf("restart from the cache %.2f s (target 1)\n", time.Since(began).Seconds())
 	time.Sleep(*outage)
 	began = time.Now()

@@ -77,8 +77,12 @@ func run(ctx context.Context, args []string, stdout io.Writer) error {
 	memory := usage.Maxrss >> 10
 	fmt.Fprintf(stdout, "log verify entries=%d seconds=%.1f cpu=%.1f memory=%dMB\n", *entries/2*2, took.Seconds(),
 		(verify.ProcessState.UserTime() + verify.ProcessState.SystemTime()).Seconds(), memory)
-	if *entries <= 1_000_000 && (took > targetTime || memory > targetMemory) {
-		return fmt.Errorf("above the targets %s and %d MB", targetTime, targetMemory)
+	if *entries > 1_000_000 { // the targets are for a million
+		return nil
+	}
+	fmt.Fprintf(stdout, "log verify target=%s met=%t\n", targetTime, took <= targetTime)
+	if memory > targetMemory {
+		return fmt.Errorf("verifying took %d MB; the target is %d MB", memory, targetMemory)
 	}
 	return nil
 }

@@ -396,7 +396,7 @@ var benchStages = []stage{
 	besideRelease(bench("bench-release", "issuance, node agents, pushes and machines, in turns with the newest release",
 		with(apiServerTools, release010), "csr -issuance-log", "node", "push", "machines -store sqlite")),
 	bench("bench-node", "a node agent's start beside the newest release", with(apiServerTools, newestRelease),
-		"node -baseline "+newestBinary),
+		"node -baseline "+newestRelease),
 	bench("bench-issuance", "issuance beside a bare server, the cryptography and the newest release; the logs",
 		[]string{"postgresql", newestRelease},
 		"csr", "csr -cost "+newestBinary, "csr -two-servers", "csr -two-servers -unbounded", "log", "verify"),

@@ -82,7 +82,7 @@ func run(ctx context.Context, args []string, stdout io.Writer) error {
 	}
 	fmt.Fprintf(stdout, "log verify target=%s met=%t\n", targetTime, took <= targetTime)
 	if memory > targetMemory {
-		return fmt.Errorf("verifying took %d MB; the target is %d MB", memory, targetMemory)
+		return fmt.Errorf("verifying used %d MB; the target is %d MB", memory, targetMemory)
 	}
 	return nil
 }

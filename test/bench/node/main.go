@@ -1,13 +1,12 @@
 // Command node measures a node agent and a server against a real API server that has streaming lists turned off.
 // The baseline for the server's memory is version 0.1.0. It needs the test tools.
 //
-// With -baseline, it measures only the agent's start, in turns with another binary.
+// With -baseline, it measures only the agent's start, in turns with that release.
 package main
 
 import (
 	"cmp"
 	"context"
-	"errors"
 	"flag"
 	"fmt"
 	"log"
@@ -32,7 +31,7 @@ var (
 	nodePods    = flag.Int("pods", 250, "pods on the agent's node")
 	clusterPods = flag.Int("cluster-pods", 10000, "pods of 10 kB in the cluster; 0 skips the server's memory")
 	outage      = flag.Duration("outage", time.Minute, "how long the server is down")
-	baseline    = flag.String("baseline", "", "a binary with which to compare the agent's start")
+	baseline    = flag.String("baseline", "", "a release in CHANCERY_TOOLS to compare with: released-COMMIT")
 	rounds      = flag.Int("rounds", 21, "starts of each binary, with -baseline")
 
 	// A server signs only after its status record has announced the latest expiry. If its first record lacks that, the
@@ -74,7 +73,7 @@ func main() {
 		parts.Must(b.api.CreatePod(b.ctx, apiserver.NewPod(name, name, "a")))
 	}
 	if *baseline != "" {
-		b.compareStarts()
+		b.compareStarts(filepath.Join(tools, *baseline, "chancery"))
 		return
 	}
 	b.install(b.binary).agent()
@@ -124,22 +123,31 @@ func (b *bench) startNode() (server, agent *process.Process, took time.Duration)
 	time.Sleep(*serverAge)
 	began := time.Now()
 	agent = b.start("agent")
-	// Polling the metrics would keep the agent busy.
-	parts.Check(agent.Await(time.Minute, "has all identities", func() error {
-		if n := strings.Count(agent.Log(), `msg="identity renewed"`); n < *nodePods {
-			return fmt.Errorf("it has %d", n)
+	return server, agent, renewedAt(agent, "", *nodePods).Sub(began)
+}
+
+// renewedAt waits for the agent's nth SVID of the pods whose names have a prefix, and returns the time of its log line.
+// Polling the metrics would keep the agent busy.
+func renewedAt(agent *process.Process, prefix string, n int) (at time.Time) {
+	parts.Check(agent.Await(time.Minute, "has the SVIDs", func() error {
+		between := strings.Split(agent.Log(), ` level=INFO msg="identity renewed" pod=default/`+prefix)
+		if len(between) <= n {
+			return fmt.Errorf("%d of %d are logged", len(between)-1, n)
 		}
+		before := between[n-1]
+		at = parts.Must(time.Parse(time.RFC3339, before[strings.LastIndex(before, "=")+1:]))
 		return nil
 	}))
-	return server, agent, time.Since(began)
+	return at
 }
 
 // compareStarts prints the spread of each binary's starts, and of the memory after them.
-func (b *bench) compareStarts() {
+func (b *bench) compareStarts(release string) {
 	var sides [2]struct{ seconds, agent, server []float64 }
-	for range *rounds {
-		for i, binary := range []string{b.binary, *baseline} {
-			server, agent, took := b.install(binary).startNode()
+	binaries := []string{b.binary, release}
+	for round := range *rounds {
+		for _, i := range []int{round % 2, 1 - round%2} { // each goes first in turn
+			server, agent, took := b.install(binaries[i]).startNode()
 			s := &sides[i]
 			s.seconds = append(s.seconds, took.Seconds())
 			s.agent = append(s.agent, parts.Must(parts.ReadMemory(agent.PID())).Private)
@@ -157,7 +165,7 @@ func (b *bench) compareStarts() {
 // spread formats the median and the range.
 func spread(values []float64) string {
 	slices.Sort(values)
-	return fmt.Sprintf("%.2f (%.2f to %.2f)", values[len(values)/2], values[0], values[len(values)-1])
+	return fmt.Sprintf("%.3g (%.3g to %.3g)", values[len(values)/2], values[0], values[len(values)-1])
 }
 
 func (b *bench) agent() {
@@ -189,15 +197,7 @@ func (b *bench) newPods(agent *process.Process) {
 		name, began := fmt.Sprint("new-", i), time.Now()
 		parts.Must(pods.Create(b.ctx, apiserver.NewPod(name, "app-0", "a"), metav1.CreateOptions{}))
 		created = append(created, time.Since(began))
-		parts.Check(agent.Await(time.Minute, "has the SVID", func() error {
-			before, _, found := strings.Cut(agent.Log(), ` level=INFO msg="identity renewed" pod=default/`+name+" ")
-			if !found {
-				return errors.New("not logged")
-			}
-			at := parts.Must(time.Parse(time.RFC3339, before[strings.LastIndex(before, "=")+1:]))
-			ready = append(ready, at.Sub(began))
-			return nil
-		}))
+		ready = append(ready, renewedAt(agent, name+" ", 1).Sub(began))
 		parts.Check(pods.Delete(b.ctx, name, *metav1.NewDeleteOptions(0)))
 	}
 	slices.Sort(ready)

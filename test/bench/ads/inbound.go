@@ -12,7 +12,6 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -149,9 +148,8 @@ func compare(what string, all []*inbound, cost func(*inbound) float64) {
 		}
 	}
 	fmt.Println(what)
-	median := func(v []float64) float64 { return slices.Sorted(slices.Values(v))[len(v)/2] }
 	for i, in := range all {
-		fmt.Printf("  %s: %.0f us, %.2f x\n", in.name, median(costs[i]), median(ratios[i]))
+		fmt.Printf("  %s: %.0f us, %.2f x\n", in.name, parts.Median(costs[i]), parts.Median(ratios[i]))
 	}
 }
 

@@ -89,7 +89,7 @@ func runCost(ctx context.Context, w io.Writer, c config, dir string) error {
 		}
 		floor = append(floor, spent)
 	}
-	fmt.Fprintf(w, "cost cryptography=%dus\n", median(floor[1:]).Microseconds())
+	fmt.Fprintf(w, "cost cryptography=%dus\n", parts.Median(floor[1:]).Microseconds())
 	for _, x := range all {
 		x.report(w, floor[1:], x.each[1:])
 	}
@@ -105,8 +105,8 @@ func (x *cost) report(w io.Writer, floor, each []time.Duration) {
 		ratios[i] = float64(each[i]) / float64(floor[i])
 	}
 	fmt.Fprintf(w, "cost load=%s server=%s rate=%.0f/s certificate=%dus ratio=%.2f min=%.2f max=%.2f target=%.1f\n",
-		x.name, x.server.name, float64(x.issued)/x.server.elapsed.Seconds(), median(each).Microseconds(),
-		median(ratios), slices.Min(ratios), slices.Max(ratios), x.goal)
+		x.name, x.server.name, float64(x.issued)/x.server.elapsed.Seconds(), parts.Median(each).Microseconds(),
+		parts.Median(ratios), slices.Min(ratios), slices.Max(ratios), x.goal)
 }
 
 // measureRound gives the servers slices in the order A B B A, each after a shorter one of the cryptography, whose time
@@ -130,11 +130,6 @@ func measureRound(ctx context.Context, all []*cost, work *cryptography) (time.Du
 		x.each, x.server.cpu = append(x.each, (used-x.server.cpu)/time.Duration(issued[x])), used
 	}
 	return sum / samples, nil
-}
-
-func median[T time.Duration | float64](values []T) T {
-	sorted := slices.Sorted(slices.Values(values))
-	return (sorted[(len(sorted)-1)/2] + sorted[len(sorted)/2]) / 2
 }
 
 // cryptography is the work that no CA can avoid. It parses and encodes nothing.

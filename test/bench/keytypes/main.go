@@ -74,20 +74,18 @@ func main() {
 				samples[i] = append(samples[i], m.run(w, *n))
 			}
 		}
-		fmt.Fprintf(out, "%s\t%.0f %s", m.name, median(samples[0]), m.unit)
+		fmt.Fprintf(out, "%s\t%.0f %s", m.name, parts.Median(samples[0]), m.unit)
 		for _, s := range samples[1:] {
 			ratios := make([]float64, len(s))
 			for round := range s {
 				ratios[round] = s[round] / samples[0][round]
 			}
 			fmt.Fprintf(out, "\t%.0f %s, %.1f x (%.1f to %.1f)",
-				median(s), m.unit, median(ratios), slices.Min(ratios), slices.Max(ratios))
+				parts.Median(s), m.unit, parts.Median(ratios), slices.Min(ratios), slices.Max(ratios))
 		}
 		fmt.Fprintln(out)
 	}
 }
-
-func median(all []float64) float64 { return slices.Sorted(slices.Values(all))[len(all)/2] }
 
 // cpuTime returns the processor time that this process has used.
 func cpuTime() time.Duration {

@@ -80,7 +80,9 @@ func run(ctx context.Context, args []string, stdout io.Writer) error {
 	if *entries > 1_000_000 { // the targets are for a million
 		return nil
 	}
-	fmt.Fprintf(stdout, "log verify target=%s met=%t\n", targetTime, took <= targetTime)
+	if took > targetTime {
+		return fmt.Errorf("verifying took %s; the target is %s", took, targetTime)
+	}
 	if memory > targetMemory {
 		return fmt.Errorf("verifying used %d MB; the target is %d MB", memory, targetMemory)
 	}

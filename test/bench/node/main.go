@@ -1,7 +1,7 @@
 // Command node measures a node agent and a server against a real API server that has streaming lists turned off.
 // The baseline for the server's memory is version 0.1.0. It needs the test tools.
 //
-// With -baseline, it measures only the agent's start, in turns with that release.
+// With -baseline, it measures only the agent's start, in turns with the release that the flag names.
 package main
 
 import (
@@ -164,8 +164,7 @@ func (b *bench) compareStarts(release string) {
 
 // spread formats the median and the range.
 func spread(values []float64) string {
-	slices.Sort(values)
-	return fmt.Sprintf("%.3g (%.3g to %.3g)", values[len(values)/2], values[0], values[len(values)-1])
+	return fmt.Sprintf("%.3g (%.3g to %.3g)", parts.Median(values), slices.Min(values), slices.Max(values))
 }
 
 func (b *bench) agent() {

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"time"
@@ -9,6 +10,7 @@ import (
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/attach"
 	"github.com/chancery-project/chancery/policy/envoy"
+	"github.com/chancery-project/chancery/test/bench/parts"
 )
 
 // The mesh of the target.
@@ -63,6 +65,7 @@ func change(ctx context.Context, stdout io.Writer) error {
 		return fmt.Errorf("%d policies have a status", n)
 	}
 	fmt.Fprintf(stdout, "policy change loaded=%dms statuses=%dms policies=%d workloads=%d\n", loaded.Milliseconds(), time.Since(began).Milliseconds(), namespaces*ofNamespace, namespaces*inNamespace)
+	var missed error
 	for _, scope := range []struct {
 		name  string
 		which int
@@ -96,16 +99,17 @@ func change(ctx context.Context, stdout io.Writer) error {
 			for _, d := range each {
 				sum += d
 			}
-			one := median(each)
+			one := parts.Median(each)
 			attaching, compiling, all, times = append(attaching, attached), append(compiling, one), append(all, attached+sum), append(times, attached+one)
 		}
-		t, floor := median(times), median(floors)
+		t, floor := parts.Median(times), parts.Median(floors)
 		met := t < targetChange
 		fmt.Fprintf(stdout, "policy change scope=%s policies=%d workloads=%d touched=%d attach=%.3fms each=%.2fms time=%.2fms floor=%.3fms ratio=%.1f all=%.1fms target=%dms %s\n", scope.name,
-			namespaces*ofNamespace, namespaces*inNamespace, touched, ms(median(attaching)), ms(median(compiling)), ms(t), ms(floor), t.Seconds()/floor.Seconds(), ms(median(all)),
+			namespaces*ofNamespace, namespaces*inNamespace, touched, ms(parts.Median(attaching)), ms(parts.Median(compiling)), ms(t), ms(floor), t.Seconds()/floor.Seconds(), ms(parts.Median(all)),
 			targetChange.Milliseconds(), verdict(met))
+		missed = errors.Join(missed, withinLimit(scope.name, t.Seconds()/floor.Seconds(), limitChange))
 	}
-	return nil
+	return missed
 }
 
 func ms(d time.Duration) float64 { return float64(d.Nanoseconds()) / 1e6 }

@@ -114,11 +114,13 @@ func decide(_ context.Context, stdout io.Writer) error {
 				}
 			})
 			met := r.NsPerOp() < targetDecide.Nanoseconds() && r.AllocsPerOp() == 0
-			fmt.Fprintf(stdout, "policy decide shape=%s-%s policies=%d time=%dns floor=%.1fns ratio=%.1f allocations=%d target=%dns %s\n", s.name, who.name, onWorkload, r.NsPerOp(), perOp(floor), float64(r.NsPerOp())/max(perOp(floor), 0.1),
+			ratio := perOp(r) / max(perOp(floor), 0.1)
+			fmt.Fprintf(stdout, "policy decide shape=%s-%s policies=%d time=%dns floor=%.1fns ratio=%.1f allocations=%d target=%dns %s\n", s.name, who.name, onWorkload, r.NsPerOp(), perOp(floor), ratio,
 				r.AllocsPerOp(), targetDecide.Nanoseconds(), verdict(met))
 			if r.AllocsPerOp() > 0 {
-				missed = errors.New("a decision allocates")
+				missed = errors.Join(missed, fmt.Errorf("%s-%s allocates", s.name, who.name))
 			}
+			missed = errors.Join(missed, withinLimit(s.name+"-"+who.name, ratio, limitDecide))
 		}
 	}
 	return missed

@@ -23,7 +23,7 @@ import (
 	"github.com/chancery-project/chancery/internal/policies/scoped"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/attach"
-	bench "github.com/chancery-project/chancery/test/bench/parts"
+	"github.com/chancery-project/chancery/test/bench/parts"
 )
 
 const (
@@ -59,7 +59,7 @@ func linkerdWatch(ctx context.Context, out io.Writer) error {
 		index := liveHeap() - before
 		took := linkerdFanOut(ctx, s, specs,
 			func(edit int) { s.Policies.All().Put("", linkerdParse(linkerdShared, edit)[0]) })
-		floor := &broadcast{message: bench.Must(s.GetPort(
+		floor := &broadcast{message: parts.Must(s.GetPort(
 			metadata.NewIncomingContext(ctx, metadata.Pairs("ns", specs[0].namespace)), specs[0].PortSpec))}
 		bare := linkerdFanOut(ctx, floor, specs, func(int) { floor.changed.Notify() })
 		result := "met"
@@ -84,7 +84,7 @@ func liveHeap() int64 {
 }
 
 func linkerdParse(format string, args ...any) []policy.Object {
-	return bench.Must(frontend.Parser{}.ParseYAML(fmt.Appendf(nil, format, args...), "bench"))
+	return parts.Must(frontend.Parser{}.ParseYAML(fmt.Appendf(nil, format, args...), "bench"))
 }
 
 type watched struct {
@@ -130,23 +130,23 @@ func linkerdFanOut(
 	ctx context.Context, s pb.InboundServerPoliciesServer, specs []watched, edit func(int),
 ) (took []time.Duration) {
 	server, listener := grpc.NewServer(grpc.ReadBufferSize(4<<10), grpc.WriteBufferSize(4<<10)),
-		bench.Must(net.Listen("tcp", "127.0.0.1:0"))
+		parts.Must(net.Listen("tcp", "127.0.0.1:0"))
 	pb.RegisterInboundServerPoliciesServer(server, s)
 	go server.Serve(listener)
 	defer server.Stop()
 	var received sync.WaitGroup
 	for _, spec := range specs {
-		conn := bench.Must(grpc.NewClient(listener.Addr().String(), grpc.WithStaticStreamWindowSize(1<<20),
+		conn := parts.Must(grpc.NewClient(listener.Addr().String(), grpc.WithStaticStreamWindowSize(1<<20),
 			grpc.WithReadBufferSize(4<<10), grpc.WithWriteBufferSize(4<<10),
 			grpc.WithTransportCredentials(insecure.NewCredentials())))
 		defer conn.Close()
-		stream := bench.Must(pb.NewInboundServerPoliciesClient(conn).WatchPort(
+		stream := parts.Must(pb.NewInboundServerPoliciesClient(conn).WatchPort(
 			metadata.AppendToOutgoingContext(ctx, "ns", spec.namespace), spec.PortSpec))
-		bench.Must(stream.Recv())
+		parts.Must(stream.Recv())
 		go func() {
 			for range linkerdEdits {
 				if _, err := stream.Recv(); ctx.Err() == nil {
-					bench.Check(err)
+					parts.Check(err)
 				}
 				received.Done()
 			}

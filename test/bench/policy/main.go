@@ -24,9 +24,7 @@ import (
 	"io"
 	"os"
 	"os/signal"
-	"slices"
 	"syscall"
-	"time"
 )
 
 func main() {
@@ -39,8 +37,8 @@ func main() {
 	}
 }
 
-// parts of the benchmark, in their order.
-var parts = []struct {
+// measurements are the parts of the benchmark, in their order.
+var measurements = []struct {
 	name string
 	run  func(context.Context, io.Writer) error
 }{
@@ -59,7 +57,7 @@ func run(ctx context.Context, args []string, stdout io.Writer) error {
 	}
 	var failed []error
 	known := *only == ""
-	for _, p := range parts {
+	for _, p := range measurements {
 		if *only == "" || *only == p.name {
 			known = true
 			if err := p.run(ctx, stdout); err != nil {
@@ -73,15 +71,24 @@ func run(ctx context.Context, args []string, stdout io.Writer) error {
 	return errors.Join(failed...)
 }
 
+// The limits are multiples of a floor, so they hold on a slow machine too. Each is about twice the highest usual ratio.
+const (
+	limitDecide = 70
+	limitChange = 12
+)
+
+// withinLimit returns an error if the ratio of a time to its floor exceeds the limit.
+func withinLimit(what string, ratio, limit float64) error {
+	if ratio > limit {
+		return fmt.Errorf("%s took %.1f x its floor; the limit is %g x", what, ratio, limit)
+	}
+	return nil
+}
+
 // verdict says whether a target was met.
 func verdict(met bool) string {
 	if met {
 		return "met"
 	}
 	return "missed"
-}
-
-func median(times []time.Duration) time.Duration {
-	slices.Sort(times)
-	return times[len(times)/2]
 }

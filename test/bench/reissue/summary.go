@@ -4,7 +4,8 @@ import (
 	"fmt"
 	"io"
 	"math"
-	"slices"
+
+	"github.com/chancery-project/chancery/test/bench/parts"
 )
 
 // The fleets that have a target for the time until the root is distrusted.
@@ -31,8 +32,7 @@ func summarize(w io.Writer, who string, rounds []*measured) {
 		for _, m := range rounds {
 			all = append(all, of(m))
 		}
-		slices.Sort(all)
-		return all[len(all)/2]
+		return parts.Median(all)
 	}
 	c, target := rounds[0].config, ""
 	if c.svids == smallSVIDs {

@@ -6,9 +6,10 @@ import (
 	"io"
 	"os"
 	"path/filepath"
-	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/chancery-project/chancery/test/bench/parts"
 )
 
 // compare measures this code and the baseline in turns, and prints the median of each figure.
@@ -47,12 +48,11 @@ func compare() int {
 			}
 		}
 	}
-	median := func(all []float64) float64 { return slices.Sorted(slices.Values(all))[len(all)/2] }
 	fmt.Printf("\n%-24s %10s %10s\n", fmt.Sprintf("median of %d", *rounds), "this code", "baseline")
 	for _, name := range names {
-		fmt.Printf("%-24s %10g %10g\n", name, median(figures[name][0]), median(figures[name][1]))
+		fmt.Printf("%-24s %10g %10g\n", name, parts.Median(figures[name][0]), parts.Median(figures[name][1]))
 	}
-	if peak := figures["server_peak_mib"]; *templated && median(peak[0]) > 1.1*median(peak[1]) {
+	if peak := figures["server_peak_mib"]; *templated && parts.Median(peak[0]) > 1.1*parts.Median(peak[1]) {
 		fmt.Println("FAILED: the template costs more than 10% of the server's memory")
 		return 1
 	}

@@ -33,6 +33,7 @@ import (
 const (
 	changes = 5
 	within  = time.Second
+	limit   = 30 // times the floor, which is about twice the highest usual ratio
 )
 
 func main() {
@@ -87,6 +88,9 @@ func run(ctx context.Context, args []string, stdout io.Writer) error {
 	}
 	fmt.Fprintf(stdout, "policy clients ratio time=%.2f\n", took.Seconds()/floor.Seconds())
 	fmt.Fprintf(stdout, "policy clients target=%s met=%t\n", within, took < within)
+	if took > limit*floor {
+		return fmt.Errorf("a change took %s; the limit is %d x the floor of %s", took, limit, floor)
+	}
 	return nil
 }
 

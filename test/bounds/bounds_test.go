@@ -57,7 +57,7 @@ func TestWorstRequests(t *testing.T) {
 		start := time.Now()
 		w.whileServing(ctx, run)
 		t.Logf("%s: %v; server %d MiB, agent %d MiB", name, time.Since(start).Round(time.Millisecond),
-			peakMiB(w.server), peakMiB(w.agent))
+			w.peakMiB(w.server), w.peakMiB(w.agent))
 	}
 	phase("discovery", func() {})
 	rounds := 1
@@ -73,8 +73,9 @@ func TestWorstRequests(t *testing.T) {
 		})
 	}
 	phase("stalled calls", func() { w.stallCalls(ctx, rpcs) })
-	for p, limit := range map[*process.Process]int{w.server: 256, w.agent: 128, w.machine: 128, w.csi: 128} {
-		if peak := peakMiB(p); peak >= limit {
+	// These are Go's soft limits in containers of 256Mi and 128Mi.
+	for p, limit := range map[*process.Process]int{w.server: 192, w.agent: 96, w.machine: 96, w.csi: 96} {
+		if peak := w.peakMiB(p); peak >= limit {
 			t.Errorf("the %s took %d MiB; the limit is %d", p.Name, peak, limit)
 		}
 		if n := len(p.Log()); n > 256<<10 {

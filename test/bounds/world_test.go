@@ -2,7 +2,6 @@ package bounds
 
 import (
 	"crypto/tls"
-	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -10,8 +9,6 @@ import (
 	"strings"
 	"testing"
 	"time"
-
-	"golang.org/x/sys/unix"
 
 	"github.com/chancery-project/chancery/internal/agent/csi"
 	"github.com/chancery-project/chancery/test/apiserver"
@@ -39,13 +36,16 @@ type world struct {
 	machine            *process.Process
 	addresses          map[string]string // by the name in the address files
 	token              string            // of a node agent, which may call the most
+
+	programKiB map[*process.Process]int // the most of its file that each was seen to have resident
 }
 
 func newWorld(t *testing.T) *world {
 	process.SkipShort(t)
 	dir := must(os.MkdirTemp("", "bounds")) // short enough for sockets
 	t.Cleanup(func() { os.RemoveAll(dir) })
-	w := &world{t: t, dir: dir, bin: os.Getenv("CHANCERY_BIN"), addresses: map[string]string{}}
+	w := &world{t: t, dir: dir, bin: os.Getenv("CHANCERY_BIN"), addresses: map[string]string{},
+		programKiB: map[*process.Process]int{}}
 	if err := os.Chmod(dir, 0o755); err != nil {
 		t.Fatal(err)
 	}
@@ -55,7 +55,6 @@ func newWorld(t *testing.T) *world {
 			t.Fatalf("building: %v\n%s", err, out)
 		}
 	}
-	w.copyUncached()
 	api := apiserver.Start(t, "")
 	w.token = must(api.PodToken(t.Context(), must(api.CreatePod(t.Context(), apiserver.NewPod("web", "web", "node")))))
 	w.write("token", w.token)
@@ -90,17 +89,6 @@ jwt: {issuer: "https://ca.example.com", discovery: {listen: "127.0.0.1:0"}}
 		Args: []string{"csi", "--node", "node", "--kubelet-dir", dir}})
 	w.csi.WaitFor(t, timeout, "listens", func() error { _, err := os.Stat(w.csiSocket()); return err })
 	return w
-}
-
-// copyUncached switches to a copy of the program that is not in the page cache. Linux maps cached pages in large runs
-// whether or not they are used, which adds tens of MiB to the RSS of a program that was just linked.
-func (w *world) copyUncached() {
-	f := must(os.OpenFile(w.path("uncached"), os.O_CREATE|os.O_WRONLY, 0o755))
-	must(f.Write(must(os.ReadFile(w.bin))))
-	if err := errors.Join(f.Sync(), unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED), f.Close()); err != nil {
-		w.t.Fatal(err)
-	}
-	w.bin = f.Name()
 }
 
 func (w *world) path(name string) string { return filepath.Join(w.dir, name) }
@@ -187,10 +175,15 @@ func (w *world) workload() caller {
 	return c
 }
 
-// peakMiB returns the most memory that a process has had.
-func peakMiB(p *process.Process) int {
-	_, rest, _ := strings.Cut(string(must(os.ReadFile(fmt.Sprintf("/proc/%d/status", p.PID())))), "VmHWM:")
-	var kiB int
-	must(fmt.Sscan(rest, &kiB))
-	return kiB >> 10
+// peakMiB returns the most memory that a process has had, without the pages of its program. How many of those are
+// resident depends on the page cache, and the kernel may have dropped some since the peak.
+func (w *world) peakMiB(p *process.Process) int {
+	status := string(must(os.ReadFile(fmt.Sprintf("/proc/%d/status", p.PID()))))
+	kiB := func(field string) (n int) {
+		_, rest, _ := strings.Cut(status, field+":")
+		must(fmt.Sscan(rest, &n))
+		return n
+	}
+	w.programKiB[p] = max(w.programKiB[p], kiB("RssFile"))
+	return (kiB("VmHWM") - w.programKiB[p]) >> 10
 }

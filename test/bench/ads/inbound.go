@@ -21,6 +21,7 @@ import (
 
 	"github.com/chancery-project/chancery/internal/mesh"
 	"github.com/chancery-project/chancery/internal/mesh/ads"
+	"github.com/chancery-project/chancery/test/bench/internal/statistics"
 	"github.com/chancery-project/chancery/test/bench/parts"
 	"github.com/chancery-project/chancery/test/process"
 )
@@ -149,7 +150,7 @@ func compare(what string, all []*inbound, cost func(*inbound) float64) {
 	}
 	fmt.Println(what)
 	for i, in := range all {
-		fmt.Printf("  %s: %.0f us, %.2f x\n", in.name, parts.Median(costs[i]), parts.Median(ratios[i]))
+		fmt.Printf("  %s: %.0f us, %.2f x\n", in.name, statistics.Median(costs[i]), statistics.Median(ratios[i]))
 	}
 }
 

@@ -24,6 +24,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/csr/evidence"
+	"github.com/chancery-project/chancery/test/bench/internal/statistics"
 	"github.com/chancery-project/chancery/test/bench/parts"
 )
 
@@ -89,7 +90,7 @@ func runCost(ctx context.Context, w io.Writer, c config, dir string) error {
 		}
 		floor = append(floor, spent)
 	}
-	fmt.Fprintf(w, "cost cryptography=%dus\n", parts.Median(floor[1:]).Microseconds())
+	fmt.Fprintf(w, "cost cryptography=%dus\n", statistics.Median(floor[1:]).Microseconds())
 	for _, x := range all {
 		x.report(w, floor[1:], x.each[1:])
 	}
@@ -105,8 +106,8 @@ func (x *cost) report(w io.Writer, floor, each []time.Duration) {
 		ratios[i] = float64(each[i]) / float64(floor[i])
 	}
 	fmt.Fprintf(w, "cost load=%s server=%s rate=%.0f/s certificate=%dus ratio=%.2f min=%.2f max=%.2f target=%.1f\n",
-		x.name, x.server.name, float64(x.issued)/x.server.elapsed.Seconds(), parts.Median(each).Microseconds(),
-		parts.Median(ratios), slices.Min(ratios), slices.Max(ratios), x.goal)
+		x.name, x.server.name, float64(x.issued)/x.server.elapsed.Seconds(), statistics.Median(each).Microseconds(),
+		statistics.Median(ratios), slices.Min(ratios), slices.Max(ratios), x.goal)
 }
 
 // measureRound gives the servers slices in the order A B B A, each after a shorter one of the cryptography, whose time

@@ -51,6 +51,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/chancery-project/chancery/test/bench/internal/statistics"
 	"github.com/chancery-project/chancery/test/bench/parts"
 )
 
@@ -216,7 +217,7 @@ func reportRatio(w io.Writer, name string, a, b *target, failed uint64) {
 		pairs = append(pairs, a.rates[i]/b.rates[i])
 	}
 	slices.Sort(pairs)
-	median := parts.Median(pairs)
+	median := statistics.Median(pairs)
 	// Cut, not rounded: 0.996 must not read as 1.00.
 	fmt.Fprintf(w, "%s ratio=%.2f failed=%d\n", name, float64(int(median*100))/100, failed)
 	fmt.Fprintf(w, "%s pairs min=%.3f median=%.3f max=%.3f\n", name, pairs[0], median, pairs[len(pairs)-1])

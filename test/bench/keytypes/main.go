@@ -22,6 +22,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca"
+	"github.com/chancery-project/chancery/test/bench/internal/statistics"
 	"github.com/chancery-project/chancery/test/bench/parts"
 )
 
@@ -74,14 +75,14 @@ func main() {
 				samples[i] = append(samples[i], m.run(w, *n))
 			}
 		}
-		fmt.Fprintf(out, "%s\t%.0f %s", m.name, parts.Median(samples[0]), m.unit)
+		fmt.Fprintf(out, "%s\t%.0f %s", m.name, statistics.Median(samples[0]), m.unit)
 		for _, s := range samples[1:] {
 			ratios := make([]float64, len(s))
 			for round := range s {
 				ratios[round] = s[round] / samples[0][round]
 			}
 			fmt.Fprintf(out, "\t%.0f %s, %.1f x (%.1f to %.1f)",
-				parts.Median(s), m.unit, parts.Median(ratios), slices.Min(ratios), slices.Max(ratios))
+				statistics.Median(s), m.unit, statistics.Median(ratios), slices.Min(ratios), slices.Max(ratios))
 		}
 		fmt.Fprintln(out)
 	}

@@ -23,6 +23,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/chancery-project/chancery/test/apiserver"
+	"github.com/chancery-project/chancery/test/bench/internal/statistics"
 	"github.com/chancery-project/chancery/test/bench/parts"
 	"github.com/chancery-project/chancery/test/process"
 )
@@ -164,7 +165,7 @@ func (b *bench) compareStarts(release string) {
 
 // spread formats the median and the range.
 func spread(values []float64) string {
-	return fmt.Sprintf("%.3g (%.3g to %.3g)", parts.Median(values), slices.Min(values), slices.Max(values))
+	return fmt.Sprintf("%.3g (%.3g to %.3g)", statistics.Median(values), slices.Min(values), slices.Max(values))
 }
 
 func (b *bench) agent() {

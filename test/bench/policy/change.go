@@ -10,7 +10,7 @@ import (
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/attach"
 	"github.com/chancery-project/chancery/policy/envoy"
-	"github.com/chancery-project/chancery/test/bench/parts"
+	"github.com/chancery-project/chancery/test/bench/internal/statistics"
 )
 
 // The mesh of the target.
@@ -99,13 +99,13 @@ func change(ctx context.Context, stdout io.Writer) error {
 			for _, d := range each {
 				sum += d
 			}
-			one := parts.Median(each)
+			one := statistics.Median(each)
 			attaching, compiling, all, times = append(attaching, attached), append(compiling, one), append(all, attached+sum), append(times, attached+one)
 		}
-		t, floor := parts.Median(times), parts.Median(floors)
+		t, floor := statistics.Median(times), statistics.Median(floors)
 		met := t < targetChange
 		fmt.Fprintf(stdout, "policy change scope=%s policies=%d workloads=%d touched=%d attach=%.3fms each=%.2fms time=%.2fms floor=%.3fms ratio=%.1f all=%.1fms target=%dms %s\n", scope.name,
-			namespaces*ofNamespace, namespaces*inNamespace, touched, ms(parts.Median(attaching)), ms(parts.Median(compiling)), ms(t), ms(floor), t.Seconds()/floor.Seconds(), ms(parts.Median(all)),
+			namespaces*ofNamespace, namespaces*inNamespace, touched, ms(statistics.Median(attaching)), ms(statistics.Median(compiling)), ms(t), ms(floor), t.Seconds()/floor.Seconds(), ms(statistics.Median(all)),
 			targetChange.Milliseconds(), verdict(met))
 		missed = errors.Join(missed, withinLimit(scope.name, t.Seconds()/floor.Seconds(), limitChange))
 	}

@@ -5,7 +5,7 @@ import (
 	"io"
 	"math"
 
-	"github.com/chancery-project/chancery/test/bench/parts"
+	"github.com/chancery-project/chancery/test/bench/internal/statistics"
 )
 
 // The fleets that have a target for the time until the root is distrusted.
@@ -32,7 +32,7 @@ func summarize(w io.Writer, who string, rounds []*measured) {
 		for _, m := range rounds {
 			all = append(all, of(m))
 		}
-		return parts.Median(all)
+		return statistics.Median(all)
 	}
 	c, target := rounds[0].config, ""
 	if c.svids == smallSVIDs {

@@ -9,7 +9,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/chancery-project/chancery/test/bench/parts"
+	"github.com/chancery-project/chancery/test/bench/internal/statistics"
 )
 
 // compare measures this code and the baseline in turns, and prints the median of each figure.
@@ -50,9 +50,9 @@ func compare() int {
 	}
 	fmt.Printf("\n%-24s %10s %10s\n", fmt.Sprintf("median of %d", *rounds), "this code", "baseline")
 	for _, name := range names {
-		fmt.Printf("%-24s %10g %10g\n", name, parts.Median(figures[name][0]), parts.Median(figures[name][1]))
+		fmt.Printf("%-24s %10g %10g\n", name, statistics.Median(figures[name][0]), statistics.Median(figures[name][1]))
 	}
-	if peak := figures["server_peak_mib"]; *templated && parts.Median(peak[0]) > 1.1*parts.Median(peak[1]) {
+	if peak := figures["server_peak_mib"]; *templated && statistics.Median(peak[0]) > 1.1*statistics.Median(peak[1]) {
 		fmt.Println("FAILED: the template costs more than 10% of the server's memory")
 		return 1
 	}

@@ -1,4 +1,5 @@
-package parts
+// Package statistics summarizes the rounds of a benchmark.
+package statistics
 
 import "slices"
 

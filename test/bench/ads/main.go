@@ -13,6 +13,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/chancery-project/chancery/test/bench/internal/statistics"
 	"github.com/chancery-project/chancery/test/bench/parts"
 )
 
@@ -56,9 +57,9 @@ func main() {
 		for _, server := range []string{ours, snapshot} {
 			took := timeChanges(ctx, dir, server)
 			slices.Sort(took)
-			medians = append(medians, took[len(took)/2])
+			medians = append(medians, statistics.Median(took))
 			fmt.Printf("%s: a change reaches %d proxies in %.1f ms (median), %.1f ms (slowest)\n", server, *proxies,
-				took[len(took)/2].Seconds()*1000, took[len(took)-1].Seconds()*1000)
+				statistics.Median(took).Seconds()*1000, took[len(took)-1].Seconds()*1000)
 		}
 		fmt.Printf("ratio %.2f (targets: under 500 ms, ratio at most 1)\n", medians[0].Seconds()/medians[1].Seconds())
 	}

@@ -19,6 +19,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/chancery-project/chancery/test/bench/internal/statistics"
 	"github.com/chancery-project/chancery/test/bench/parts"
 	"github.com/chancery-project/chancery/test/process"
 )
@@ -95,8 +96,7 @@ func main() {
 }
 
 func summary(times []time.Duration) string {
-	slices.Sort(times)
-	return fmt.Sprintf("%8.1f %8.1f", times[len(times)/2].Seconds()*1e3, slices.Max(times).Seconds()*1e3)
+	return fmt.Sprintf("%8.1f %8.1f", statistics.Median(times).Seconds()*1e3, slices.Max(times).Seconds()*1e3)
 }
 
 // measure returns the result of each page.

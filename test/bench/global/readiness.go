@@ -15,6 +15,7 @@ import (
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/chancery-project/chancery/test/bench/internal/statistics"
 	"github.com/chancery-project/chancery/test/bench/parts"
 )
 
@@ -103,7 +104,7 @@ func (f *fleet) measureReadiness(ctx context.Context) {
 	}
 	for _, c := range clients {
 		took := slices.Sorted(slices.Values(c.took[1:])) // the first round also waits for the proxies to start
-		fmt.Printf("first-request client=%s median=%dms slowest=%dms\n", c.name, took[len(took)/2].Milliseconds(),
+		fmt.Printf("first-request client=%s median=%dms slowest=%dms\n", c.name, statistics.Median(took).Milliseconds(),
 			took[len(took)-1].Milliseconds())
 	}
 }

@@ -18,6 +18,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/chancery-project/chancery/test/bench/internal/statistics"
 	"github.com/chancery-project/chancery/test/bench/parts"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/naming"
@@ -160,7 +161,7 @@ func (w world) measure(changes int, out io.Writer) error {
 // spread sorts durations, and returns the middle, that which one in a hundred exceeds, and the longest.
 func spread(all []time.Duration) (p50, p99, most time.Duration) {
 	slices.Sort(all)
-	return all[len(all)/2], all[len(all)*99/100], all[len(all)-1]
+	return statistics.Median(all), all[len(all)*99/100], all[len(all)-1]
 }
 
 // change lets a pod of another account come to a service, as an endpoint too, and go again, many times. It returns how long each change took,

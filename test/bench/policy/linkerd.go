@@ -23,6 +23,7 @@ import (
 	"github.com/chancery-project/chancery/internal/policies/scoped"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/attach"
+	"github.com/chancery-project/chancery/test/bench/internal/statistics"
 	"github.com/chancery-project/chancery/test/bench/parts"
 )
 
@@ -66,7 +67,7 @@ func linkerdWatch(ctx context.Context, out io.Writer) error {
 		if took[len(took)-1] >= time.Second || index >= 100<<20 {
 			result = "missed"
 		}
-		median, bareMedian := took[len(took)/2], bare[len(bare)/2]
+		median, bareMedian := statistics.Median(took), statistics.Median(bare)
 		fmt.Fprintf(out, "policy linkerd namespaces=%d policies=%d pods=%d time=%dms max=%dms floor=%dms ratio=%.1f "+
 			"index=%dMB target=1000ms,100MB %s\n", namespaces, linkerdPolicies, linkerdPods, median.Milliseconds(),
 			took[len(took)-1].Milliseconds(), bareMedian.Milliseconds(), float64(median)/float64(bareMedian), index>>20,

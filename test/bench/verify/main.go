@@ -24,6 +24,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/chancery-project/chancery/test/bench/internal/statistics"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -211,12 +212,11 @@ func (w *world) compare(ctx context.Context, stdout io.Writer, names string, pai
 		}
 		ours, floor, ratios = append(ours, a), append(floor, b), append(ratios, float64(a)/float64(b))
 	}
-	slices.Sort(ours)
-	slices.Sort(floor)
 	slices.Sort(ratios)
-	ratio := ratios[len(ratios)/2]
+	ratio := statistics.Median(ratios)
 	fmt.Fprintf(stdout, "verify domains=%d roots=%d names=%s ours=%s floor=%s ratio=%.2f (pairs %.2f to %.2f) target=%.1f\n",
-		domains, roots, names, ours[len(ours)/2], floor[len(floor)/2], ratio, ratios[0], ratios[len(ratios)-1], targetRatio)
+		domains, roots, names, statistics.Median(ours), statistics.Median(floor),
+		ratio, ratios[0], ratios[len(ratios)-1], targetRatio)
 	if ratio > targetRatio {
 		return fmt.Errorf("roots with %s names: ratio %.2f is above the target of %.1f", names, ratio, targetRatio)
 	}

@@ -27,6 +27,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/chancery-project/chancery/test/bench/internal/statistics"
 )
 
 // changes are measured; the median counts. within is its target.
@@ -151,10 +153,10 @@ func measure(ctx context.Context, stdout io.Writer, name, socket string, clients
 		acknowledged = append(acknowledged, time.Since(begun))
 	}
 	busy = (used() - busy) / changes
-	slices.Sort(attached)
 	slices.Sort(acknowledged)
-	took := acknowledged[changes/2]
+	took := statistics.Median(acknowledged)
 	fmt.Fprintf(stdout, "policy clients server=%s clients=%d streams=%d connected=%.1fs attached=%dms acknowledged=%dms slowest=%dms cpu=%dms bytes=%d\n",
-		name, clients, clients*len(filters), connected.Seconds(), attached[changes/2].Milliseconds(), took.Milliseconds(), acknowledged[changes-1].Milliseconds(), busy.Milliseconds(), f.bytes())
+		name, clients, clients*len(filters), connected.Seconds(), statistics.Median(attached).Milliseconds(),
+		took.Milliseconds(), acknowledged[changes-1].Milliseconds(), busy.Milliseconds(), f.bytes())
 	return took, f.bytes(), f.err()
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/chancery-project/chancery/internal/agent/csi"
 	"github.com/chancery-project/chancery/test/apiserver"
+	"github.com/chancery-project/chancery/test/internal/memory"
 	"github.com/chancery-project/chancery/test/process"
 )
 
@@ -37,7 +38,7 @@ type world struct {
 	addresses          map[string]string // by the name in the address files
 	token              string            // of a node agent, which may call the most
 
-	programKiB map[*process.Process]int // the most of its file that each was seen to have resident
+	peaks memory.Peaks
 }
 
 func newWorld(t *testing.T) *world {
@@ -45,7 +46,7 @@ func newWorld(t *testing.T) *world {
 	dir := must(os.MkdirTemp("", "bounds")) // short enough for sockets
 	t.Cleanup(func() { os.RemoveAll(dir) })
 	w := &world{t: t, dir: dir, bin: os.Getenv("CHANCERY_BIN"), addresses: map[string]string{},
-		programKiB: map[*process.Process]int{}}
+		peaks: memory.Peaks{}}
 	if err := os.Chmod(dir, 0o755); err != nil {
 		t.Fatal(err)
 	}
@@ -175,15 +176,4 @@ func (w *world) workload() caller {
 	return c
 }
 
-// peakMiB returns the most memory that a process has had, without the pages of its program. How many of those are
-// resident depends on the page cache, and the kernel may have dropped some since the peak.
-func (w *world) peakMiB(p *process.Process) int {
-	status := string(must(os.ReadFile(fmt.Sprintf("/proc/%d/status", p.PID()))))
-	kiB := func(field string) (n int) {
-		_, rest, _ := strings.Cut(status, field+":")
-		must(fmt.Sscan(rest, &n))
-		return n
-	}
-	w.programKiB[p] = max(w.programKiB[p], kiB("RssFile"))
-	return (kiB("VmHWM") - w.programKiB[p]) >> 10
-}
+func (w *world) peakMiB(p *process.Process) int { return must(w.peaks.MiB(p.PID())) }

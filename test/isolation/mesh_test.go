@@ -4,20 +4,20 @@ import (
 	"context"
 	"crypto/x509"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net"
 	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
-	"strconv"
 	"strings"
 	"time"
 
 	authn "k8s.io/api/authentication/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/chancery-project/chancery/test/internal/memory"
 	"github.com/chancery-project/chancery/test/process"
 )
 
@@ -119,12 +119,8 @@ func (m *mesh) stop() {
 		if i == 0 {
 			name, limit = "the server", 256
 		}
-		if status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", p.PID())); err == nil {
-			kib := func(key string) int {
-				return must(strconv.Atoi(string(regexp.MustCompile(key + `:\s*(\d+)`).FindSubmatch(status)[1])))
-			}
-			peak := (kib("VmHWM") - kib("RssFile")) >> 10 // how much of the program is mapped depends on the page cache
-			if m.t.Logf("%s needed %d MiB", name, peak); peak >= limit {
+		if peak, err := make(memory.Peaks).MiB(p.PID()); !errors.Is(err, os.ErrNotExist) {
+			if m.t.Logf("%s needed %d MiB", name, must(peak, err)); peak >= limit {
 				m.t.Errorf("%s needed %d MiB; the limit is %d", name, peak, limit)
 			}
 		}

@@ -10,7 +10,11 @@
 // replica dead until that replica returns. An eviction is recorded as a used token, which needs no new format.
 package recovery
 
-import "github.com/chancery-project/chancery/ca/document"
+import (
+	"slices"
+
+	"github.com/chancery-project/chancery/ca/document"
+)
 
 // Relation says how one state is related to another.
 type Relation int
@@ -80,14 +84,14 @@ func sameImport(a, b *document.Import) bool {
 	return a.Version == b.Version && a.Actor == b.Actor && a.Time.Equal(b.Time) && a.Exported.Equal(b.Exported)
 }
 
-// sameCA reports whether two documents share a bundle key or an authority.
+// sameCA reports whether two documents share a bundle key or an authority, or one was recovered from the other.
 func sameCA(a, b *document.Document) bool {
 	for name, x := range a.Domains {
 		y := b.Domains[name]
 		if x == nil || y == nil {
 			continue
 		}
-		if x.SharesBundleKey(y) {
+		if x.SharesBundleKey(y) || recoveredSince(a, b, name) || recoveredSince(b, a, name) {
 			return true
 		}
 		for _, authority := range x.Authorities {
@@ -97,4 +101,16 @@ func sameCA(a, b *document.Document) bool {
 		}
 	}
 	return false
+}
+
+// recoveredSince reports whether d was recovered from a theft after the state earlier. Both must have the domain.
+// A recovery without a ticket may leave no key that relates the two, but it records the issuance logs that it ends.
+func recoveredSince(d, earlier *document.Document, domain string) bool {
+	hasEnded := func(of *document.Document, l document.LogState) bool {
+		r := of.Domains[domain].Recovered
+		return r != nil && slices.Contains(r.Logs, l.Key)
+	}
+	return slices.ContainsFunc(earlier.Logs, func(l document.LogState) bool {
+		return hasEnded(d, l) && !hasEnded(earlier, l)
+	})
 }

@@ -68,7 +68,11 @@ func dropped(has, next *document.Document, superseded bool, now time.Time) (all 
 		}
 		if had, gets := old.PublicBundleKey(), state.PublicBundleKey(); had != nil && gets != nil &&
 			!state.Leads(old.BundleKey.Pin()) {
-			add(OfAdmin, ": agents that pinned it reject roots and CRLs signed by "+trust.KeyFingerprint(gets),
+			kind := OfAdmin
+			if recoveredSince(next, has, name) {
+				kind = Superseded
+			}
+			add(kind, ": agents that pinned it reject roots and CRLs signed by "+trust.KeyFingerprint(gets),
 				"the bundle key %s", trust.KeyFingerprint(had))
 		}
 		if old.Followed != nil && state.Followed == nil {

@@ -99,3 +99,69 @@ func TestForeignSecrets(t *testing.T) {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }
+
+// Without a ticket, a recovery and its rotation leave no key of the latest backup. Backups must go on nevertheless.
+func TestARecoveredStateReplacesTheBackupFromBeforeTheTheft(t *testing.T) {
+	now, domain := time.Now().UTC().Truncate(time.Second), pkitest.Must(trust.ParseDomain("a.example"))
+	by := document.Import{Time: now, Actor: "test"}
+	var key string // the present sealing key
+	sealer := func() *keys.Sealer { return pkitest.Must(keys.ParseSealer(key, "")) }
+	addRoot := func(d *document.Document) {
+		root := pkitest.New(t, "root", nil)
+		if err := d.Add(domain, document.KindRoot, document.Key{Signer: root.Key}, sealer(), root.Cert); err != nil {
+			t.Fatal(err)
+		}
+	}
+	newCA := func(logKey string) *document.Document {
+		d := document.New()
+		key, d.Logs[0].Key = keys.NewSealingKey(), logKey
+		addRoot(d)
+		pkitest.Must(document.MakeBundleKey(d, domain, sealer()))
+		return d
+	}
+	type step func(*document.Document) *document.Document
+	restore := func(d *document.Document) *document.Document { return pkitest.Must(d.ReissueBy(0, by)) }
+	recoverCA := func(d *document.Document) *document.Document {
+		theft := Theft{Domain: domain, Since: now, By: by, StolenKeys: key, SealingKey: keys.NewSealingKey()}
+		next, _, err := Recover(d, 0, theft)
+		if err != nil {
+			t.Fatal(err)
+		}
+		key = theft.SealingKey
+		return next
+	}
+	rotate := func(d *document.Document) *document.Document {
+		s := d.Of(domain)
+		s.Past = append(s.Past, document.PastRotation{Reason: document.ReasonCompromised, FromRoot: s.Authorities[0].ID})
+		s.Authorities = nil
+		addRoot(d)
+		return d
+	}
+	for name, steps := range map[string][]step{
+		"a recovery":                  {recoverCA},
+		"a recovery and its rotation": {recoverCA, rotate},
+		"a restore and a recovery":    {restore, recoverCA},
+		"two recoveries":              {recoverCA, rotate, recoverCA, rotate},
+	} {
+		other := newCA("another log key")
+		backup := newCA("log key")
+		state := backup
+		for _, step := range steps {
+			state = step(state)
+		}
+		if why := Lacks(state, backup, now); why != "" {
+			t.Errorf("after %s, the backup is not replaced: %s", name, why)
+		}
+		if Lacks(backup, state, now) == "" {
+			t.Errorf("after %s, the stolen state may replace a backup of the recovered one", name)
+		}
+		if Compare(state, backup) == Unrelated || Compare(state, other) != Unrelated {
+			t.Errorf("after %s, the state is taken for another CA", name)
+		}
+		later := state.Clone()
+		later.Of(domain).BundleKey = other.Of(domain).BundleKey
+		if why := Lacks(restore(restore(state)), later, now); !strings.Contains(why, "lacks the bundle key") {
+			t.Errorf("%s excuses the loss of a later bundle key: %q", name, why)
+		}
+	}
+}

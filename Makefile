@@ -97,7 +97,7 @@ test-cluster: ## the image and the chart on a real Kubernetes node; needs root
 	@$(STAGES) run cluster scenarios applications upgrades
 
 test-nodes: ## outages, a reboot and a restore on three nodes; needs root
-	@$(STAGES) run nodes
+	@$(STAGES) run nodes recovery
 
 test-release: ## builds a release, and installs its packages under systemd and its chart in a cluster; needs root
 	@$(STAGES) run release

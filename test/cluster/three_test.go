@@ -24,13 +24,6 @@ func TestThreeNodes(t *testing.T) {
 		t.Skip("takes many minutes; set CHANCERY_FULL=1")
 	}
 	images := buildImages(t)
-	t.Run("defaults", func(t *testing.T) {
-		n := startCluster(t, images, 3)
-		l := installAsInREADME(n, exposed)
-		n.run("compromise", func(n *node) { testCompromise(n, l) })
-		n.run("theft", func(n *node) { testTheft(n, l) })
-		n.run("disaster", testDisaster) // must be last
-	})
 	t.Run("short", func(t *testing.T) {
 		n := startCluster(t, images, 3)
 		l := installAsInREADME(n, " --set server.config.profile.defaultTTL="+shortTTL.String()+
@@ -52,6 +45,19 @@ func TestThreeNodes(t *testing.T) {
 		addApplicationsImage(t, images)
 		testMeshFailures(startCluster(t, images, 2))
 	})
+}
+
+// TestRecovery has the cluster and the traffic of TestThreeNodes, with default settings. Each subtest starts from the
+// state that the one before has left, but can also run alone.
+func TestRecovery(t *testing.T) {
+	if !process.Full() {
+		t.Skip("takes many minutes; set CHANCERY_FULL=1")
+	}
+	n := startCluster(t, buildImages(t), 3)
+	l := installAsInREADME(n, exposed)
+	n.run("compromise", func(n *node) { testCompromise(n, l) })
+	n.run("theft", func(n *node) { testTheft(n, l) })
+	n.run("disaster", testDisaster) // must be last
 }
 
 func installAsInREADME(n *node, flags string) *load {

@@ -119,7 +119,7 @@ var ciStages = []stage{{
 	covers: "the image, the chart and injection on a real node",
 	Steps: []step{{Packages: cluster, Except: []string{
 		"TestCluster/traffic|lifecycle|sources", "TestThreeNodes", "TestApplications", "TestGitOps", "TestUpgrade",
-		"TestRelease", "TestTwoClusters", "TestPostQuantumInjection", "TestLogins", "TestKeystorePod",
+		"TestRelease", "TestTwoClusters", "TestPostQuantumInjection", "TestLogins", "TestKeystorePod", "TestRecovery",
 	}}},
 }, {
 	Name: "rotation", Suite: "ci", Tools: commonTools, Binary: true,
@@ -180,8 +180,12 @@ var ciStages = []stage{{
 
 var fullStages = []stage{{
 	Name: "nodes", Suite: "full", Tools: with(nodeTools, "nginx", "postgresql"), Root: true, Binary: true,
-	covers: "three nodes through an API server outage, a drain, a partition, a reboot and a restore; dead peers",
+	covers: "three nodes through an API server outage, a drain and a partition; dead peers",
 	Steps:  []step{{Packages: cluster, Only: []string{"TestThreeNodes"}, Long: true}},
+}, {
+	Name: "recovery", Suite: "full", Tools: nodeTools, Root: true, Binary: true,
+	covers: "three nodes through a reboot, a stolen root, a stolen server and a restore",
+	Steps:  []step{{Packages: cluster, Only: []string{"TestRecovery"}, Long: true}},
 }, {
 	Name: "fuzz", Suite: "full", Reads: []string{"test/fuzz.sh"},
 	beside: "nodes",

@@ -29,6 +29,9 @@ func Merge(
 	merged := base.Clone()
 	for _, other := range others {
 		seen = max(seen, other.Version)
+		if err := checkBundleKeys(base, other); err != nil {
+			return nil, nil, err
+		}
 		authorities, err := keepAuthorities(merged, other)
 		if err != nil {
 			return nil, nil, err
@@ -64,6 +67,23 @@ func Merge(
 // that the backup predates. If nothing remembers that restore, only the clock orders the two.
 func VersionAt(now time.Time) uint64 {
 	return uint64(max(0, now.Sub(time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC))/time.Minute)) << 32
+}
+
+// checkBundleKeys refuses to undo a recovery without a ticket. After one with a ticket, document.KeepExport follows the
+// key history to the new bundle key.
+func checkBundleKeys(base *document.Document, other State) error {
+	for name, own := range base.Domains {
+		theirs := other.Domains[name]
+		if theirs == nil || own.BundleKey == nil || own.SharesBundleKey(theirs) {
+			continue
+		}
+		if recoveredSince(other.Document, base, name) {
+			return fmt.Errorf("the result would use bundle key %s, from before the theft that %s has recovered from; "+
+				"restore a backup that was made after the recovery (docs/reference/stolen-server.md)",
+				own.BundleKey.Pin(), other.Name)
+		}
+	}
+	return nil
 }
 
 // keepAuthorities gives d the authorities of other where its own would undo a part of a rotation for a compromised key.

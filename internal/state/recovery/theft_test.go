@@ -158,6 +158,13 @@ func TestARecoveredStateReplacesTheBackupFromBeforeTheTheft(t *testing.T) {
 		if Compare(state, backup) == Unrelated || Compare(state, other) != Unrelated {
 			t.Errorf("after %s, the state is taken for another CA", name)
 		}
+		_, _, err := Merge(backup, 0, by, State{Document: state})
+		if err == nil || !strings.Contains(err.Error(), "from before the theft") {
+			t.Errorf("after %s, a restore may bring back the stolen bundle key: %v", name, err)
+		}
+		if _, _, err := Merge(state, 0, by, State{Document: backup}); err != nil {
+			t.Errorf("after %s, the recovered state cannot replace the stolen one: %v", name, err)
+		}
 		later := state.Clone()
 		later.Of(domain).BundleKey = other.Of(domain).BundleKey
 		if why := Lacks(restore(restore(state)), later, now); !strings.Contains(why, "lacks the bundle key") {

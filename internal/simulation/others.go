@@ -33,6 +33,10 @@ func (s *sim) forgetCluster(c *site, _ []string) bool {
 	if c.parent == nil {
 		return false
 	}
+	// The command stores the change, and then waits for other clusters. Meanwhile a rotation goes on without this one.
+	running := true
+	defer func() { running = false }()
+	s.windows = append(s.windows, window{name: "forgotten cluster", open: func() bool { return running }})
 	r := s.change(c.parent, s.clusterIs(c, true), "downstream", "forget", c.Name)
 	if r.stored() {
 		s.noteForgotten(c, r)

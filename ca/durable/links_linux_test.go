@@ -6,13 +6,12 @@ import (
 	"testing"
 
 	"github.com/chancery-project/chancery/ca/durable"
+	"github.com/chancery-project/chancery/internal/lib/needs"
 	"github.com/chancery-project/chancery/internal/lib/sys"
 )
 
 func TestRootFollowsNoLinkOfAnotherUser(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("needs root")
-	}
+	needs.Root(t)
 	t.Chdir(t.TempDir())
 	if err := errors.Join(
 		os.Mkdir("private", 0o700), os.WriteFile("private/file", []byte("secret"), 0o600), os.Mkdir("home", 0o755),

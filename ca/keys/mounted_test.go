@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/chancery-project/chancery/ca/keys"
+	"github.com/chancery-project/chancery/internal/lib/needs"
 )
 
 // TestSecretThatKubernetesMounts: a server that is not root reads a Secret's file, root's and readable by the pod's group, and
@@ -20,9 +21,7 @@ func TestSecretThatKubernetesMounts(t *testing.T) {
 		fmt.Printf("read %q, %v\n", secret, err)
 		return
 	}
-	if os.Geteuid() != 0 {
-		t.Skip("only root can give files and processes to others")
-	}
+	needs.Root(t)
 	const user, podGroup, otherGroup = 65532, 2000, 2001
 	dir, err := os.MkdirTemp("", "mounted-")
 	if err != nil {

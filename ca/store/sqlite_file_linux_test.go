@@ -5,13 +5,12 @@ import (
 	"os"
 	"testing"
 
+	"github.com/chancery-project/chancery/internal/lib/needs"
 	"github.com/chancery-project/chancery/internal/lib/sys"
 )
 
 func TestRootOpensNoDatabaseThroughAnotherUsersLink(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("needs root")
-	}
+	needs.Root(t)
 	const user = 54321
 	for _, name := range []string{"state.db", "state.db.lock", "state.db-wal", "state.db-shm", "state.db-journal"} {
 		t.Run(name, func(t *testing.T) {

@@ -3,13 +3,13 @@ package main
 import (
 	"errors"
 	"io/fs"
-	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/replica"
+	"github.com/chancery-project/chancery/internal/lib/needs"
 	"github.com/chancery-project/chancery/internal/lib/sys"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -74,9 +74,7 @@ func TestEditedTrustDomainChangesNothingAndCanBeUndone(t *testing.T) {
 }
 
 func TestCommandsOfRootKeepTheOwnerOfTheState(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("needs root")
-	}
+	needs.Root(t)
 	t.Parallel()
 	const user = 54321
 	s := newSite(t, "{sqlite: lib/state.db, sealingKey: secret/state.key}")

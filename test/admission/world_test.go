@@ -14,6 +14,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	clientcmdapi "k8s.io/client-go/tools/clientcmd/api"
 
+	"github.com/chancery-project/chancery/internal/lib/needs"
 	"github.com/chancery-project/chancery/test/apiserver"
 	"github.com/chancery-project/chancery/test/process"
 )
@@ -62,12 +63,7 @@ func newWorld(t *testing.T) *world {
 	dir, err := os.MkdirTemp("", "adm") // short enough for the admin socket
 	check(t, err)
 	t.Cleanup(func() { os.RemoveAll(dir) })
-	w := &world{Server: apiserver.Start(t, ""), dir: dir, bin: os.Getenv("CHANCERY_BIN"), metrics: process.FreeAddr(t)}
-	if w.bin == "" {
-		w.bin = filepath.Join(dir, "chancery")
-		_, err := run("", "go", "build", "-o", w.bin, "github.com/chancery-project/chancery/cmd/chancery")
-		check(t, err)
-	}
+	w := &world{Server: apiserver.Start(t, ""), dir: dir, bin: needs.Binary(t), metrics: process.FreeAddr(t)}
 	hook, injection := process.FreeAddr(t), process.FreeAddr(t)
 	manifests := render(t, "mesh.enabled=true,mesh.installCRDs=true,kuma.installCRDs=true,mesh.config.kuma.mode=report",
 		"rbac", "mesh-crds", "kuma", "webhook", "injection", "injection-warnings")

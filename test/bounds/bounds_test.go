@@ -9,7 +9,6 @@ import (
 	"encoding/pem"
 	"fmt"
 	"net/http"
-	"os"
 	"regexp"
 	"slices"
 	"strconv"
@@ -26,7 +25,8 @@ import (
 	"google.golang.org/protobuf/reflect/protoregistry"
 	istio "istio.io/api/security/v1alpha1"
 
-	_ "github.com/chancery-project/chancery/internal/agent"  // for the descriptors of every service that it can serve
+	_ "github.com/chancery-project/chancery/internal/agent" // for the descriptors of every service that it can serve
+	"github.com/chancery-project/chancery/internal/lib/needs"
 	_ "github.com/chancery-project/chancery/internal/server" // likewise
 	"github.com/chancery-project/chancery/test/process"
 )
@@ -276,7 +276,7 @@ func (w *world) stallCalls(ctx context.Context, rpcs []rpc) {
 	}
 	subscribe := framed(must(proto.Marshal(&discoveryv3.DeltaDiscoveryRequest{ResourceNamesSubscribe: names})))
 	flood(w.workload(), deltaSecrets, 200, subscribe, true)
-	if os.Getuid() == 0 {
+	if needs.IsRoot() {
 		flood(caller{address: w.path("agent.sock"), uid: strangerUID}, "/grpc.health.v1.Health/Watch", 3000, framed(nil)[:1], true)
 	}
 	refusals.Wait()

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/internal/agent/csi"
+	"github.com/chancery-project/chancery/internal/lib/needs"
 	"github.com/chancery-project/chancery/test/apiserver"
 	"github.com/chancery-project/chancery/test/internal/memory"
 	"github.com/chancery-project/chancery/test/process"
@@ -42,7 +43,7 @@ type world struct {
 }
 
 func newWorld(t *testing.T) *world {
-	process.SkipShort(t)
+	api := apiserver.Start(t, "")
 	dir := must(os.MkdirTemp("", "bounds")) // short enough for sockets
 	t.Cleanup(func() { os.RemoveAll(dir) })
 	w := &world{t: t, dir: dir, bin: os.Getenv("CHANCERY_BIN"), addresses: map[string]string{},
@@ -56,7 +57,6 @@ func newWorld(t *testing.T) *world {
 			t.Fatalf("building: %v\n%s", err, out)
 		}
 	}
-	api := apiserver.Start(t, "")
 	w.token = must(api.PodToken(t.Context(), must(api.CreatePod(t.Context(), apiserver.NewPod("web", "web", "node")))))
 	w.write("token", w.token)
 	w.write("server.yaml", fmt.Sprintf(`
@@ -161,7 +161,7 @@ func (w *world) callers() []caller {
 			stranger: true},
 		w.workload(),
 	}
-	if os.Getuid() == 0 {
+	if needs.IsRoot() {
 		all = append(all, caller{name: "agent, stranger", address: w.path("agent.sock"), uid: strangerUID, stranger: true})
 	}
 	return all
@@ -170,7 +170,7 @@ func (w *world) callers() []caller {
 // workload is a caller that the agent attests.
 func (w *world) workload() caller {
 	c := caller{name: "agent, workload", address: w.path("agent.sock")}
-	if os.Getuid() == 0 {
+	if needs.IsRoot() {
 		c.uid = allowedUID
 	}
 	return c

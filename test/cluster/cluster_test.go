@@ -1,11 +1,11 @@
 package cluster
 
 import (
-	"os"
 	"os/exec"
 	"path/filepath"
 	"testing"
 
+	"github.com/chancery-project/chancery/internal/lib/needs"
 	"github.com/chancery-project/chancery/test/process"
 )
 
@@ -16,6 +16,7 @@ func TestCluster(t *testing.T) {
 	if process.Full() {
 		scenarios["sources"], scenarios["in-use"] = testSources, testFeaturesInUse
 		scenarios["spire-pods"] = testPodsForSPIRE
+		scenarios["sample"] = testSample
 	}
 	for name, test := range scenarios {
 		t.Run(name, func(t *testing.T) {
@@ -37,9 +38,7 @@ func addImages(t *testing.T, images string) {
 	for _, name := range []string{"node", "kubernetes", "etcd", "envoy"} {
 		process.Tool(t, name)
 	}
-	if os.Getuid() != 0 && os.Getenv("CI") != "true" {
-		t.Skip("the test nodes need root")
-	}
+	needs.Privileged(t)
 	build := exec.Command("bash", "test/cluster/testdata/images.sh", toolsDir(t), images)
 	build.Dir = process.Root(t)
 	if out, err := build.CombinedOutput(); err != nil {

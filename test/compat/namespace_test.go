@@ -8,6 +8,7 @@ import (
 
 	"k8s.io/client-go/tools/clientcmd"
 
+	"github.com/chancery-project/chancery/internal/lib/needs"
 	"github.com/chancery-project/chancery/test/apiserver"
 )
 
@@ -22,10 +23,8 @@ func (s site) withMounts(script string) site {
 	s.wrapper = append(s.wrapper, "sh", "-c", script+` && exec "$@"`, "sh")
 	probe := exec.CommandContext(s.Context(), s.wrapper[0], append(s.wrapper[1:], "true")...)
 	probe.Dir = s.dir
-	if out, err := probe.CombinedOutput(); err != nil && os.Getenv("CI") == "true" {
-		s.Fatalf("cannot mount in a private namespace: %v: %s", err, out)
-	} else if err != nil {
-		s.Skipf("cannot mount in a private namespace: %v: %s", err, out)
+	if out, err := probe.CombinedOutput(); err != nil {
+		needs.Missing(s, "cannot mount in a private namespace: %v: %s", err, out)
 	}
 	return s
 }

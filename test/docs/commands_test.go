@@ -2,13 +2,12 @@ package docs
 
 import (
 	"fmt"
-	"os"
 	"os/exec"
-	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
 
+	"github.com/chancery-project/chancery/internal/lib/needs"
 	"github.com/chancery-project/chancery/test/process"
 )
 
@@ -16,16 +15,7 @@ import (
 func binary(t *testing.T) string {
 	t.Helper()
 	process.SkipShort(t)
-	if bin := os.Getenv("CHANCERY_BIN"); bin != "" {
-		return bin
-	}
-	bin := filepath.Join(t.TempDir(), "chancery")
-	build := exec.Command("go", "build", "-o", bin, "./cmd/chancery")
-	build.Dir = process.Root(t)
-	if out, err := build.CombinedOutput(); err != nil {
-		t.Fatalf("building chancery: %v\n%s", err, out)
-	}
-	return bin
+	return needs.Binary(t)
 }
 
 // commandTree checks command lines against the binary's help, without running them.

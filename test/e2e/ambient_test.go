@@ -23,6 +23,8 @@ import (
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/types/known/anypb"
+
+	"github.com/chancery-project/chancery/internal/lib/needs"
 )
 
 // This file gives a real ztunnel what it needs besides a CA: network namespaces, a CNI node agent, and workloads.
@@ -228,9 +230,10 @@ type ambient struct {
 }
 
 func needZtunnel(t *testing.T) {
-	if os.Getenv("ZTUNNEL_BIN") == "" || os.Geteuid() != 0 {
-		t.Skip("needs root, and the path of a ztunnel binary in ZTUNNEL_BIN")
+	if os.Getenv("ZTUNNEL_BIN") == "" {
+		t.Skip("needs the path of a ztunnel binary in ZTUNNEL_BIN")
 	}
+	needs.Privileged(t)
 }
 
 // startZtunnel runs a ztunnel for the pods of a node, in whose network namespace the server is localhost:8443.

@@ -18,6 +18,7 @@ import (
 
 	"github.com/go-jose/go-jose/v4"
 
+	"github.com/chancery-project/chancery/internal/lib/needs"
 	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 	"github.com/chancery-project/chancery/test/apiserver"
 	"github.com/chancery-project/chancery/test/process"
@@ -35,9 +36,7 @@ type crossWorld struct {
 
 func newCrossWorld(t *testing.T) *crossWorld {
 	Tool(t, "envoy")
-	if _, err := exec.LookPath("openssl"); err != nil && os.Getenv("CI") != "true" {
-		t.Skip("needs openssl")
-	}
+	needs.Program(t, "openssl")
 	return &crossWorld{
 		t: t, dir: t.TempDir(), old: pkitest.New(t, "old", nil), next: pkitest.New(t, "new", nil),
 		pod:    Pod{Namespace: "foo", Name: "web", UID: "u", ServiceAccount: "web", ServiceAccountUID: "u", Node: "n"},

@@ -15,6 +15,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/chancery-project/chancery/internal/lib/needs"
 )
 
 // health is what tests look at in the JSON of status and doctor.
@@ -317,9 +319,7 @@ func TestDoctorOfAnAgent(t *testing.T) {
 // TestDoctorOfAStranger: for a user who may look at little, each thing that was not looked at is said, and nothing is taken for
 // wrong on that account.
 func TestDoctorOfAStranger(t *testing.T) {
-	if os.Getuid() != 0 {
-		t.Skip("only root can run a command as somebody else")
-	}
+	needs.Root(t)
 	t.Parallel()
 	k := SharedKube(t)
 	server := NewServer(t, serverYAML{Clusters: []clusterYAML{{Name: "Kubernetes", Issuer: k.Issuer, Audiences: []string{audience}, JWKSFile: "jwks.json"}}, IssuanceLog: "log"})

@@ -12,13 +12,15 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/chancery-project/chancery/internal/lib/needs"
 )
 
 // TestOnlyWayOutIsAProxy puts each program into a network namespace with nothing but loopback, and no DNS. A proxy on
 // that loopback, with a password, is its only way to the others.
 func TestOnlyWayOutIsAProxy(t *testing.T) {
 	t.Parallel()
-	needRoot(t)
+	needs.Privileged(t)
 	root := authority(t, "e2e root", p256(t), nil)
 	bao := startOpenBao(t, authority(t, "e2e openbao", p256(t), root), root)
 	center, branch := newProxiedHost(t), newProxiedHost(t)

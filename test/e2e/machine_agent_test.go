@@ -26,6 +26,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
+	"github.com/chancery-project/chancery/internal/lib/needs"
 	"github.com/chancery-project/chancery/test/process"
 )
 
@@ -51,13 +52,6 @@ func publicDir(t *testing.T) string {
 		t.Fatal(err)
 	}
 	return dir
-}
-
-func needRoot(t *testing.T) {
-	t.Helper()
-	if os.Getuid() != 0 && os.Getenv("CI") != "true" {
-		t.Skip("running processes as other users needs root")
-	}
 }
 
 func joinMachineAgent(t *testing.T, s *Server, name string) *machineAgent {
@@ -190,7 +184,7 @@ func startMachineServer(t *testing.T, cfg serverYAML) *Server {
 
 func TestMachineAgentAttestsUsersAndBinaries(t *testing.T) {
 	t.Parallel()
-	needRoot(t)
+	needs.Privileged(t)
 	a := joinMachineAgent(t, startMachineServer(t, serverYAML{}), "vm1")
 	web, _ := installBinary(t, a.dir, "web", "")
 	db, dbHash := installBinary(t, a.dir, "db", "another build")

@@ -12,6 +12,8 @@ import (
 	"time"
 
 	tlsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/transport_sockets/tls/v3"
+
+	"github.com/chancery-project/chancery/internal/lib/needs"
 )
 
 // PilotAgentConfig is what an injected sidecar's environment tells the Istio agent.
@@ -106,10 +108,8 @@ func privateRun(script string) []string {
 func needMountNamespace(t testing.TB) {
 	t.Helper()
 	out, err := exec.CommandContext(t.Context(), "unshare", privateRun("true")...).CombinedOutput()
-	if err != nil && os.Getenv("CI") == "true" {
-		t.Fatalf("cannot create a mount namespace: %v: %s", err, out)
-	} else if err != nil {
-		t.Skipf("cannot create a mount namespace: %v: %s", err, out)
+	if err != nil {
+		needs.Missing(t, "cannot create a mount namespace: %v: %s", err, out)
 	}
 }
 

@@ -19,6 +19,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/chancery-project/chancery/internal/lib/needs"
 	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 	"github.com/chancery-project/chancery/internal/mesh"
 	"github.com/chancery-project/chancery/internal/mesh/capture"
@@ -43,9 +44,8 @@ type netPod struct {
 
 // newPodNetwork returns the namespace that connects pods. It has no proxy.
 func newPodNetwork(t *testing.T) *netHost {
-	if os.Geteuid() != 0 && os.Getenv("CI") != "true" {
-		t.Skip("network namespaces need root")
-	}
+	needs.Privileged(t)
+	needs.Program(t, "ip")
 	n := &netHost{newNetns(t), t}
 	n.configure("link add br0 type bridge", "addr add "+podGateway+"/24 dev br0", "link set br0 up")
 	return n

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/chancery-project/chancery/internal/lib/needs"
 	"github.com/chancery-project/chancery/test/process"
 )
 
@@ -15,10 +16,8 @@ import (
 // that the agent's unit leaves it. It installs and starts no unit.
 func TestSystemdUnits(t *testing.T) {
 	t.Parallel()
-	needRoot(t)
-	if _, err := exec.LookPath("systemd-analyze"); err != nil && os.Getenv("CI") != "true" {
-		t.Skip(err)
-	}
+	needs.Privileged(t)
+	needs.Program(t, "systemd-analyze")
 	root, listen := publicDir(t), process.FreeAddr(t)
 	binary, hash := installBinary(t, root, "chancery", "")
 	relocate := strings.NewReplacer("/usr/local/bin/chancery", binary, "/etc/chancery/", root+"/",

@@ -12,6 +12,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/chancery-project/chancery/internal/lib/needs"
 	"github.com/chancery-project/chancery/test/process"
 )
 
@@ -108,8 +109,7 @@ func (w *watchers) settle(after string) {
 func begin(t *testing.T) uint64 {
 	process.SkipShort(t)
 	if out, err := exec.Command("unshare", "--map-root-user", "--net", "ip", "link").CombinedOutput(); err != nil {
-		map[bool]func(string, ...any){false: t.Skipf, true: t.Fatalf}[os.Getenv("CI") == "true"](
-			"cannot create a network namespace: %v: %s", err, out)
+		needs.Missing(t, "cannot create a network namespace: %v: %s", err, out)
 	}
 	return must(strconv.ParseUint(cmp.Or(os.Getenv("ISOLATION_SEED"), "1"), 10, 64))
 }

@@ -17,6 +17,7 @@ import (
 	authn "k8s.io/api/authentication/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/chancery-project/chancery/internal/lib/needs"
 	"github.com/chancery-project/chancery/test/internal/memory"
 	"github.com/chancery-project/chancery/test/process"
 )
@@ -48,15 +49,11 @@ func startMesh(c, other *cluster, isolated bool) *mesh {
 		names = "{name: " + otherCluster + "}, " + names
 	}
 	m := &mesh{
-		cluster: c, bin: os.Getenv("CHANCERY_BIN"), dir: must(os.MkdirTemp("", "isolation")), // short enough for sockets
+		cluster: c, bin: needs.Binary(t), dir: must(os.MkdirTemp("", "isolation")), // short enough for sockets
 		listen: process.FreeAddr(t), linkerd: process.FreeAddr(t), metrics: process.FreeAddr(t),
 		roots: x509.NewCertPool(),
 	}
 	t.Cleanup(func() { os.RemoveAll(m.dir) })
-	if m.bin == "" {
-		m.bin = m.path("chancery")
-		m.run("go", "build", "-o", m.bin, "github.com/chancery-project/chancery/cmd/chancery")
-	}
 	m.run(m.bin, "authority", "init", "-c", m.write("server.yaml", fmt.Sprintf(`
 trustDomain: cluster.local
 listen: %s

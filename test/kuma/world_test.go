@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/lib/needs"
 	"github.com/chancery-project/chancery/internal/mesh"
 	"github.com/chancery-project/chancery/test/apiserver"
 	"github.com/chancery-project/chancery/test/process"
@@ -38,12 +39,10 @@ func newWorld(t *testing.T) *world {
 	process.SkipShort(t)
 	dir := must(os.MkdirTemp("", "kuma")) // short enough for sockets
 	t.Cleanup(func() { os.RemoveAll(dir) })
-	w := &world{t: t, dir: dir, bin: os.Getenv("CHANCERY_BIN"), listen: process.FreeAddr(t), metrics: process.FreeAddr(t)}
-	if w.bin == "" {
-		w.bin = filepath.Join(dir, "chancery")
-		w.run("go", "build", "-o", w.bin, "github.com/chancery-project/chancery/cmd/chancery")
+	w := &world{
+		t: t, dir: dir, api: apiserver.Start(t, ""), bin: needs.Binary(t),
+		listen: process.FreeAddr(t), metrics: process.FreeAddr(t),
 	}
-	w.api = apiserver.Start(t, "")
 	w.apply(w.run(process.Tool(t, "kubernetes/bin/helm"), "template",
 		filepath.Join(process.Root(t), "deploy/helm/chancery"),
 		"--kube-version", "1.34.0", "--set", "image=chancery,kuma.installCRDs=true", "-s", "templates/kuma.yaml"))

@@ -13,6 +13,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/chancery-project/chancery/internal/lib/needs"
 	"github.com/chancery-project/chancery/test/apiserver"
 	"github.com/chancery-project/chancery/test/process"
 	"github.com/chancery-project/chancery/trust/publish"
@@ -50,12 +51,7 @@ func run(t *testing.T, program string, args ...string) []byte {
 // chancery returns $CHANCERY_BIN, or builds the program.
 func chancery(t *testing.T) string {
 	process.SkipShort(t)
-	bin := os.Getenv("CHANCERY_BIN")
-	if bin == "" {
-		bin = filepath.Join(t.TempDir(), "chancery")
-		run(t, "go", "build", "-o", bin, "github.com/chancery-project/chancery/cmd/chancery")
-	}
-	return bin
+	return needs.Binary(t)
 }
 
 // mesh is one Linkerd installation with its CA. Several can share an API server.

@@ -1,7 +1,6 @@
 package process
 
 import (
-	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -9,6 +8,8 @@ import (
 	"strings"
 	"sync"
 	"testing"
+
+	"github.com/chancery-project/chancery/internal/lib/needs"
 )
 
 // OldestEnvoy is the tool name of the oldest supported Envoy. The newest is "envoy".
@@ -43,7 +44,7 @@ var versions struct {
 const OtherStage = "runs in the stage that has the tool "
 
 // Tool returns the path of a pinned tool in .tools (or in $CHANCERY_TOOLS), or of a file in it. Where it is missing the
-// test is skipped, or fails when CI=true. Under -short the test is skipped. The first use of a tool logs its version.
+// test is skipped, or fails in a stage of CI. Under -short it is skipped. The first use of a tool logs its version.
 //
 // A stage lists its tools in $CHANCERY_STAGE_TOOLS, and a test that needs another is skipped even if that is installed.
 // A stage that has the tool NAME-newest uses it for NAME.
@@ -61,12 +62,8 @@ func Tool(t testing.TB, name string) string {
 	}
 	path := filepath.Join(toolsDir(t), name)
 	if _, err := os.Stat(path); err != nil {
-		why := fmt.Sprintf("tool %s is not in %s; install it with test/tools/install.sh %s",
+		needs.Missing(t, "tool %s is not in %s; install it with test/tools/install.sh %s",
 			name, toolsDir(t), strings.Split(name, "/")[0])
-		if os.Getenv("CI") == "true" {
-			t.Fatal(why)
-		}
-		t.Skip(why)
 	}
 	if args := versionArgs[strings.TrimSuffix(name, "-newest")]; args != nil {
 		logVersion(t, name, path, args)

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/lib/needs"
 	"github.com/chancery-project/chancery/test/process"
 )
 
@@ -30,9 +31,7 @@ type machine struct {
 // boot starts a machine that has the release at /dist.
 func boot(t *testing.T, d dist) *machine {
 	m := &machine{T: t, debian: process.Tool(t, "debian"), dist: d.dir, disk: t.TempDir()}
-	if os.Getuid() != 0 && os.Getenv("CI") != "true" {
-		t.Skip("booting systemd needs root")
-	}
+	needs.Privileged(t)
 	m.diskHolder = process.Start(t, process.Config{Name: "disk", Path: "unshare", Args: []string{
 		"--mount", "sh", "-c", `mount -t tmpfs none "$0" && echo mounted && exec sleep infinity`, m.disk,
 	}})

@@ -1,7 +1,6 @@
 package remote
 
 import (
-	"cmp"
 	"fmt"
 	"net"
 	"os"
@@ -18,6 +17,7 @@ import (
 	clientcmdapi "k8s.io/client-go/tools/clientcmd/api"
 	"sigs.k8s.io/yaml"
 
+	"github.com/chancery-project/chancery/internal/lib/needs"
 	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 	"github.com/chancery-project/chancery/test/apiserver"
 	"github.com/chancery-project/chancery/test/process"
@@ -182,10 +182,7 @@ func TestChartInstallsAgentsAloneAgainstRemoteServers(t *testing.T) {
 	}
 	w := &world{T: t, dir: pkitest.Must(os.MkdirTemp("", "remote"))} // short enough for sockets
 	t.Cleanup(func() { os.RemoveAll(w.dir) })
-	w.bin = cmp.Or(os.Getenv("CHANCERY_BIN"), w.path("chancery"))
-	if w.bin == w.path("chancery") {
-		w.must(run("go", "build", "-o", w.bin, "github.com/chancery-project/chancery/cmd/chancery"))
-	}
+	w.bin = needs.Binary(t)
 	w.east = apiserver.Start(t, "")
 	w.west = pkitest.Must(apiserver.Launch(apiserver.Config{
 		Dir: t.TempDir(), APIServer: process.Tool(t, "kube-apiserver"), Etcd: process.Tool(t, "etcd"),

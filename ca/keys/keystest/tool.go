@@ -1,15 +1,15 @@
 package keystest
 
 import (
-	"fmt"
 	"os"
 	"path/filepath"
 	"runtime"
 	"testing"
+
+	"github.com/chancery-project/chancery/internal/lib/needs"
 )
 
-// tool returns the path of a pinned tool in .tools (or in $CHANCERY_TOOLS). Where it is missing the test is skipped, or fails
-// when CI=true.
+// tool returns the path of a pinned tool in .tools (or in $CHANCERY_TOOLS). Where it is missing, the test ends.
 func tool(t testing.TB, name string) string {
 	t.Helper()
 	tools := os.Getenv("CHANCERY_TOOLS")
@@ -18,11 +18,7 @@ func tool(t testing.TB, name string) string {
 	}
 	path := filepath.Join(tools, name)
 	if _, err := os.Stat(path); err != nil {
-		why := fmt.Sprintf("tool %s is not in %s; install it with test/tools/install.sh %[1]s", name, tools)
-		if os.Getenv("CI") == "true" {
-			t.Fatal(why)
-		}
-		t.Skip(why)
+		needs.Missing(t, "tool %s is not in %s; install it with test/tools/install.sh %[1]s", name, tools)
 	}
 	return path
 }

@@ -22,6 +22,7 @@ import (
 	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/internal/admin/status"
+	"github.com/chancery-project/chancery/internal/lib/needs"
 	"github.com/chancery-project/chancery/internal/server"
 )
 
@@ -390,9 +391,7 @@ func TestPluggedInIssuer(t *testing.T) {
 
 // Doctor reports a file that root owns beside another user's state, as left by a command that ran as root.
 func TestFilesOwnedByRoot(t *testing.T) {
-	if os.Getuid() != 0 {
-		t.Skip("only root can change the owner of a file")
-	}
+	needs.Root(t)
 	const otherUser = 54321
 	p := newServerDir(t, config)
 	for _, name := range []string{"state", "state/state.db", "state/state.db.lock", "state/state.mark", "secrets", "secrets/state.key", "logs/issued", "logs/issued/log.key"} {

@@ -28,6 +28,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/anypb"
 
+	"github.com/chancery-project/chancery/internal/lib/needs"
 	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 	"github.com/chancery-project/chancery/sds"
 	"github.com/chancery-project/chancery/sds/socket"
@@ -229,8 +230,8 @@ func TestPIDsOfAnotherNamespaceAreRefused(t *testing.T) {
 	w := newWorld(t)
 	cmd := exec.Command("sleep", "600")
 	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWPID}
-	if err := cmd.Start(); errors.Is(err, syscall.EPERM) && os.Getenv("CI") != "true" {
-		t.Skip("creating a PID namespace needs root")
+	if err := cmd.Start(); errors.Is(err, syscall.EPERM) {
+		needs.Missing(t, "creating a PID namespace needs root")
 	} else if err != nil {
 		t.Fatal(err)
 	}

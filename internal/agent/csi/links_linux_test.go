@@ -7,12 +7,12 @@ import (
 	"testing"
 
 	spec "github.com/container-storage-interface/spec/lib/go/csi"
+
+	"github.com/chancery-project/chancery/internal/lib/needs"
 )
 
 func TestTargetBehindAnotherUsersLinkIsRefused(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("needs root")
-	}
+	needs.Root(t)
 	d := &driver{Config: Config{KubeletDir: t.TempDir(), SocketDir: t.TempDir()}}
 	t.Chdir(d.KubeletDir)
 	if err := errors.Join(os.MkdirAll("private/mount", 0o700), os.MkdirAll("pods/a", 0o700), os.Chmod("pods/a", 0o777),

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/chancery-project/chancery/internal/lib/needs"
 	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 )
 
@@ -58,10 +59,9 @@ func TestFormats(t *testing.T) {
 // readStore runs a program on new PKCS#12 stores, with the password in $PASSWORD.
 func readStore(t *testing.T, c Content, args ...string) string {
 	t.Helper()
-	if _, err := exec.LookPath(args[0]); err != nil {
-		if args[0] == "openssl" && os.Getenv("CI") == "true" { // Java is optional
-			t.Fatal(err)
-		}
+	if args[0] == "openssl" {
+		needs.Program(t, args[0])
+	} else if _, err := exec.LookPath(args[0]); err != nil { // Java is optional
 		t.Skip(err)
 	}
 	dir := t.TempDir()

@@ -17,6 +17,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/durable"
 	"github.com/chancery-project/chancery/ca/durable/durabletest"
+	"github.com/chancery-project/chancery/internal/lib/needs"
 	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 	"github.com/chancery-project/chancery/internal/lib/sys"
 )
@@ -201,7 +202,7 @@ func TestSetIsSyncedBeforeTheSwap(t *testing.T) {
 
 func TestModesAndGroup(t *testing.T) {
 	gid := os.Getgid()
-	if os.Getuid() == 0 {
+	if needs.IsRoot() {
 		gid = 4242
 	}
 	for _, c := range []struct {

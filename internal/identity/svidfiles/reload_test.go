@@ -16,6 +16,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/lib/needs"
 	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 )
 
@@ -168,7 +169,7 @@ func TestUnusablePIDFiles(t *testing.T) {
 	must(t, s.Reload(t.Context(), time.Now()))
 	must(t, os.Chtimes(s.PIDFile, time.Time{}, time.Now().Add(-time.Hour)))
 	wantError(t, s.Reload(t.Context(), time.Now()), "started after the file was written")
-	if os.Getuid() == 0 {
+	if needs.IsRoot() {
 		must(t, os.Chown(s.PIDFile, 4242, -1))
 		wantError(t, s.Reload(t.Context(), time.Now()), "the file to uid 4242")
 	}

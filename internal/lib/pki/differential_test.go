@@ -19,6 +19,7 @@ import (
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/files"
+	"github.com/chancery-project/chancery/internal/lib/needs"
 	"github.com/chancery-project/chancery/internal/lib/pki"
 	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 	"github.com/chancery-project/chancery/test/process"
@@ -121,7 +122,7 @@ func random(t *testing.T, seed uint64) *sample {
 
 // TestDifferential checks that we accept a CA exactly if OpenSSL and Envoy accept its leaves as client and as server.
 func TestDifferential(t *testing.T) {
-	envoy, openssl := process.Tool(t, "envoy"), findOpenSSL(t)
+	envoy, openssl := process.Tool(t, "envoy"), needs.Program(t, "openssl")
 	log := pkitest.Must(audit.Open(filepath.Join(t.TempDir(), "audit.jsonl")))
 	defer log.Close()
 	seeds := uint64(80)

@@ -11,6 +11,8 @@ import (
 	"sync"
 	"syscall"
 	"testing"
+
+	"github.com/chancery-project/chancery/internal/lib/needs"
 )
 
 var (
@@ -37,7 +39,7 @@ func runsWeb(w http.ResponseWriter, r *http.Request) {
 }
 
 func socketDir(t *testing.T) string {
-	needRoot(t)
+	needs.Privileged(t)
 	dir, err := os.MkdirTemp("", "engine") // short enough for a socket
 	must(err)
 	t.Cleanup(func() { os.RemoveAll(dir) })

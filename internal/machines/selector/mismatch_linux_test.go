@@ -5,10 +5,12 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"github.com/chancery-project/chancery/internal/lib/needs"
 )
 
 func TestMismatchesShowBothSides(t *testing.T) {
-	needRoot(t)
+	needs.Privileged(t)
 	path, hash := install(t, "")
 	cmd := exec.Command(path)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Gid: 0, Groups: []uint32{0, 61066}}}

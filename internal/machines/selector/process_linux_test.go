@@ -14,6 +14,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/lib/needs"
 	"github.com/chancery-project/chancery/sds/socket"
 )
 
@@ -94,16 +95,10 @@ func expect(t *testing.T, p *Process, want string, sets ...string) {
 	}
 }
 
-func needRoot(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("needs root")
-	}
-}
-
 var otherHash = "sha256:" + strings.Repeat("0", 64)
 
 func TestUsersAndGroups(t *testing.T) {
-	needRoot(t)
+	needs.Privileged(t)
 	path, _ := install(t, "")
 	cmd := exec.Command(path)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: 1234, Gid: 55, Groups: []uint32{0, 66}}}
@@ -144,7 +139,7 @@ func TestBinaries(t *testing.T) {
 }
 
 func TestMountNamespaces(t *testing.T) {
-	needRoot(t)
+	needs.Privileged(t)
 	path, hash := install(t, "")
 	other, _ := install(t, "other")
 	run := func(source string) *Process {
@@ -158,7 +153,7 @@ func TestMountNamespaces(t *testing.T) {
 }
 
 func TestUnitOfARealCgroup(t *testing.T) {
-	needRoot(t)
+	needs.Privileged(t)
 	var slice string
 	for _, root := range []string{"/sys/fs/cgroup/unified", "/sys/fs/cgroup"} {
 		if _, err := os.Stat(root + "/cgroup.controllers"); err == nil {

@@ -24,6 +24,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/chancery-project/chancery/internal/lib/needs"
 	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 	"github.com/chancery-project/chancery/internal/mesh"
 	"github.com/chancery-project/chancery/internal/mesh/ads"
@@ -56,9 +57,8 @@ type world struct {
 
 func newWorld(t *testing.T) *world {
 	process.SkipShort(t)
-	if os.Geteuid() != 0 && os.Getenv("CI") != "true" {
-		t.Skip("network namespaces need root")
-	}
+	needs.Privileged(t)
+	needs.Program(t, "ip")
 	w := &world{table: new(mesh.Table), ca: pkitest.New(t, "root", nil)}
 	w.client, w.web = w.newPod(t, "client"), w.newPod(t, "web")
 	w.client.ip(fmt.Sprintf("link add eth0 type veth peer name eth0 netns /proc/%d/fd/%d",

@@ -15,6 +15,8 @@ import (
 
 	"github.com/google/nftables"
 	"golang.org/x/sys/unix"
+
+	"github.com/chancery-project/chancery/internal/lib/needs"
 )
 
 var node = []netip.Addr{netip.MustParseAddr("192.0.2.1")}
@@ -27,9 +29,8 @@ type namespace struct {
 }
 
 func newNamespace(t *testing.T) *namespace {
-	if os.Getuid() != 0 && os.Getenv("CI") != "true" {
-		t.Skip("network namespaces need root")
-	}
+	needs.Privileged(t)
+	needs.Program(t, "ip")
 	n := &namespace{t: t, work: make(chan func())}
 	created := make(chan error)
 	go func() {

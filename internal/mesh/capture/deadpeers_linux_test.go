@@ -11,13 +11,12 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/chancery-project/chancery/internal/lib/needs"
 	"github.com/chancery-project/chancery/test/process"
 )
 
 func TestRetransmissionsAreLimitedUnlessThePodChose(t *testing.T) {
-	if os.Geteuid() != 0 && os.Getenv("CI") != "true" {
-		t.Skip("network namespaces need root")
-	}
+	needs.Privileged(t)
 	runtime.LockOSThread() // never unlocked, so the thread and its namespace end with the test
 	if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
 		t.Fatal(err)

@@ -24,6 +24,7 @@ import (
 	"golang.org/x/sys/unix"
 	"google.golang.org/protobuf/encoding/protojson"
 
+	"github.com/chancery-project/chancery/internal/lib/needs"
 	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/envoy"
@@ -45,9 +46,7 @@ func startEnvoys(t *testing.T) (all []*proxy) {
 	var paths []string
 	t.Run("tools", func(t *testing.T) {
 		process.SkipShort(t)
-		if os.Geteuid() != 0 && os.Getenv("CI") != "true" {
-			t.Skip("a network namespace needs root; decisions are not checked on Envoy")
-		}
+		needs.Privileged(t)
 		for _, name := range []string{"envoy", "envoy-oldest"} {
 			paths = append(paths, process.Tool(t, name))
 		}

@@ -21,6 +21,7 @@ import (
 	clientcmdapi "k8s.io/client-go/tools/clientcmd/api"
 	"sigs.k8s.io/yaml"
 
+	"github.com/chancery-project/chancery/internal/lib/needs"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/test/apiserver"
 	"github.com/chancery-project/chancery/test/process"
@@ -91,7 +92,7 @@ func newCluster(t *testing.T) *cluster {
 	process.SkipShort(t)
 	c := &cluster{
 		Server: apiserver.Start(t, ""), chart: chart(t, "linkerd.enabled=true,linkerd.installCRDs=true"),
-		bin: os.Getenv("CHANCERY_BIN"), hookAddr: process.FreeAddr(t),
+		bin: needs.Binary(t), hookAddr: process.FreeAddr(t),
 	}
 	cfg, err := clientcmd.BuildConfigFromFlags("", c.AdminKubeconfig)
 	must(t, err)
@@ -101,13 +102,6 @@ func newCluster(t *testing.T) *cluster {
 	c.dir, err = os.MkdirTemp("", "l5d") // short enough for the admin socket
 	must(t, err)
 	t.Cleanup(func() { os.RemoveAll(c.dir) })
-	if c.bin == "" {
-		c.bin = filepath.Join(c.dir, "chancery")
-		build := exec.Command("go", "build", "-o", c.bin, process.Root(t)+"/cmd/chancery")
-		if out, err := build.CombinedOutput(); err != nil {
-			t.Fatalf("%v: %s", err, out)
-		}
-	}
 	c.defineKinds(t)
 	c.create(t, parse(t, "{apiVersion: v1, kind: Namespace, metadata: {name: chancery}}"))
 	for _, name := range []string{"ServiceAccount chancery", "ClusterRole chancery-server",

@@ -23,6 +23,8 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+
+	"github.com/chancery-project/chancery/internal/lib/needs"
 )
 
 // Admin is the superuser; it needs no password on the Unix socket.
@@ -101,10 +103,11 @@ func find(t testing.TB) func(string) []string {
 		t.Skip("starts PostgreSQL: not under -short")
 	}
 	program, err := locate()
-	if err != nil && os.Getenv("CI") == "true" {
-		t.Fatal(err)
-	} else if err != nil {
-		t.Skip(err)
+	if err != nil {
+		needs.Missing(t, "%v", err)
+	}
+	if os.Geteuid() == 0 {
+		needs.Root(t) // PostgreSQL refuses to run as root
 	}
 	return program
 }

@@ -6,7 +6,6 @@ import (
 	"crypto/rsa"
 	"net/http"
 	"net/http/httptest"
-	"os"
 	"os/exec"
 	"strings"
 	"testing"
@@ -15,6 +14,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/chancery-project/chancery/csr/jwt/jwttest"
+	"github.com/chancery-project/chancery/internal/lib/needs"
 	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 	"github.com/chancery-project/chancery/test/attest"
 )
@@ -62,9 +62,7 @@ func TestInstanceIdentity(t *testing.T) {
 
 // AWS sends BER with indefinite lengths and without certificates, as OpenSSL does when it streams.
 func TestInstanceIdentityInBER(t *testing.T) {
-	if _, err := exec.LookPath("openssl"); err != nil && os.Getenv("CI") != "true" {
-		t.Skip(err)
-	}
+	needs.Program(t, "openssl")
 	region := attest.Region(t)
 	cmd := exec.Command("openssl", "smime", "-sign", "-stream", "-binary", "-nodetach", "-nocerts", "-md", "sha256",
 		"-outform", "DER", "-signer", jwttest.File(t, []byte(pkitest.PEM(region)+pkitest.KeyPEM(region.Key))))

@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"github.com/spf13/cobra"
+
+	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 )
 
 // stdoutOf runs a command line that must succeed, and returns its standard output.
@@ -42,6 +44,7 @@ func TestEveryReportHasJSONOutput(t *testing.T) {
 		"csi":               "logs until it is stopped; has --log-format json",
 		"server":            "logs until it is stopped; has --log-format json",
 		"dev":               "runs until it is stopped; other commands report on it",
+		"dev token":         "prints a token",
 		"bootstrap backup":  "run by the Helm chart; its output is a container log",
 		"bootstrap guard":   "run by the Helm chart; its output is a container log",
 		"bootstrap init":    "run by the Helm chart; its output is a container log",
@@ -113,7 +116,7 @@ func TestDurationFlagsAcceptDays(t *testing.T) {
 
 func TestEveryServerCommandUsesTheEnvironment(t *testing.T) {
 	const config = "main.go" // any existing file: it is not read here
-	t.Setenv(configEnv, config)
+	t.Setenv(cli.ConfigEnv, config)
 	all := leafCommands()
 	for _, name := range slices.Concat(otherConfig, neverDev, unannounced) {
 		if all[name] == nil {

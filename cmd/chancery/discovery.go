@@ -13,16 +13,11 @@ import (
 
 	"github.com/chancery-project/chancery/cmd/chancery/admin"
 	"github.com/chancery-project/chancery/cmd/chancery/dev"
+	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	adminclient "github.com/chancery-project/chancery/internal/admin/client"
 	"github.com/chancery-project/chancery/internal/agent"
 	"github.com/chancery-project/chancery/internal/machines/enroll"
 	"github.com/chancery-project/chancery/internal/server"
-)
-
-// The environment variables that select a server.
-const (
-	adminEnv  = "CHANCERY_ADMIN"  // its admin address
-	configEnv = "CHANCERY_CONFIG" // the path of its config file
 )
 
 // packageDir holds the configs of the deb and the rpm. Tests change it.
@@ -30,7 +25,7 @@ var packageDir = "/etc/chancery"
 
 // discoveryHelp describes findServer, in the root command's help and in docs/reference/cli.md.
 const discoveryHelp = "Commands find the server by -c FILE or --admin ADDRESS, then by the address in $" +
-	adminEnv + ", then by\nthe config file in $" + configEnv + ", then by a running `chancery dev` in its default " +
+	cli.AdminEnv + ", then by\nthe config file in $" + cli.ConfigEnv + ", then by a running `chancery dev` in its default " +
 	"directory, then by\n/etc/chancery/server.yaml. On a host that runs only an agent, `doctor` uses " +
 	"/etc/chancery/agent.yaml. An address is\nan admin socket or a remote server (docs/reference/admin.md).\n" +
 	"Without a flag, a command that changes or exports state names the server on standard error.\n`server`, " +
@@ -102,19 +97,19 @@ func findServer(cmd *cobra.Command, args []string) error {
 		return nil
 	}
 	name, flags := commandName(cmd), cmd.Flags()
-	announce, address := !slices.Contains(unannounced, name), strings.TrimSpace(os.Getenv(adminEnv))
+	announce, address := !slices.Contains(unannounced, name), strings.TrimSpace(os.Getenv(cli.AdminEnv))
 	if address != "" && flags.Lookup("admin") != nil {
 		if announce {
-			fmt.Fprintf(cmd.ErrOrStderr(), "Using the server %s (from %s).\n", adminclient.Describe(address), adminEnv)
+			fmt.Fprintf(cmd.ErrOrStderr(), "Using the server %s (from %s).\n", adminclient.Describe(address), cli.AdminEnv)
 		}
 		return flags.Lookup("admin").Value.Set(address)
 	}
-	config, socket := os.Getenv(configEnv), ""
-	found := fmt.Sprintf("the server configured in %s (from %s)", config, configEnv)
+	config, socket := os.Getenv(cli.ConfigEnv), ""
+	found := fmt.Sprintf("the server configured in %s (from %s)", config, cli.ConfigEnv)
 	switch {
 	case config != "":
 		if _, err := os.Stat(config); err != nil {
-			return fmt.Errorf("%s: %w", configEnv, err)
+			return fmt.Errorf("%s: %w", cli.ConfigEnv, err)
 		}
 	case address != "": // the command needs a config, and the user does not mean the dev server
 		return nil

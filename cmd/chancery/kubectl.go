@@ -12,6 +12,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	kubeadmin "github.com/chancery-project/chancery/internal/admin/kube"
 )
 
@@ -61,7 +62,7 @@ func findCluster(cmd *cobra.Command, args []string) error {
 			"from the file's current context; name the file in KUBECONFIG to ask the servers instead")
 	}
 	address := ""
-	switch env := strings.TrimSpace(os.Getenv(adminEnv)); {
+	switch env := strings.TrimSpace(os.Getenv(cli.AdminEnv)); {
 	case admin == nil:
 		return nil
 	case !needsServer(cmd, args):

@@ -10,6 +10,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 )
 
 // laptop runs commands in a directory of its own, with one environment variable that selects a server.
@@ -82,14 +84,14 @@ func (s *site) adminAddress() (address string) {
 // an address and their credentials.
 func (s *site) laptops(addresses ...string) (local, admin, viewer laptop) {
 	s.t.Helper()
-	local = laptop{s.t, s.t.TempDir(), []string{configEnv + "=" + s.path("server.yaml")}}
+	local = laptop{s.t, s.t.TempDir(), []string{cli.ConfigEnv + "=" + s.path("server.yaml")}}
 	if err := os.Mkdir(local.path("tmp"), 0o700); err != nil {
 		s.t.Fatal(err)
 	}
 	address := "tls://" + strings.Join(append([]string{s.adminAddress()}, addresses...), ",")
 	remote := func(name string) laptop {
 		local.expect("admin-cert create /admin/"+name+" --ttl 30m --write "+name, 0, "")
-		return laptop{s.t, local.dir, []string{adminEnv + "=" + address, "CHANCERY_ADMIN_CREDENTIALS=" + name}}
+		return laptop{s.t, local.dir, []string{cli.AdminEnv + "=" + address, "CHANCERY_ADMIN_CREDENTIALS=" + name}}
 	}
 	return local, remote("alice"), remote("vera")
 }

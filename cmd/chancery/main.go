@@ -79,10 +79,10 @@ func execute(ctx context.Context, cmd *cobra.Command, args []string, stdin io.Re
 		return 0
 	case ctx.Err() != nil && errors.Is(err, context.Canceled):
 		fmt.Fprintln(stderr, "chancery: interrupted")
-	case errors.Is(err, process.ErrNoConfig) && os.Getenv(adminEnv) != "" && hostOnlyError(executed) != nil:
-		fmt.Fprintf(stderr, "chancery: %s is set, but %v\n", adminEnv, hostOnlyError(executed))
+	case errors.Is(err, process.ErrNoConfig) && os.Getenv(cli.AdminEnv) != "" && hostOnlyError(executed) != nil:
+		fmt.Fprintf(stderr, "chancery: %s is set, but %v\n", cli.AdminEnv, hostOnlyError(executed))
 	case errors.Is(err, process.ErrNoConfig) && usesServer(executed):
-		fmt.Fprintf(stderr, "chancery: %v, or set %s\n", err, configEnv)
+		fmt.Fprintf(stderr, "chancery: %v, or set %s\n", err, cli.ConfigEnv)
 	default:
 		fmt.Fprintf(stderr, "chancery: %v\n", err)
 	}

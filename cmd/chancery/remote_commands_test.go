@@ -15,13 +15,14 @@ import (
 	"golang.org/x/text/encoding/unicode"
 
 	"github.com/chancery-project/chancery/ca"
+	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	"github.com/chancery-project/chancery/internal/lib/pki"
 	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 )
 
 func TestEveryServerCommandTakesAnAddress(t *testing.T) {
-	t.Setenv(configEnv, "")
-	t.Setenv(adminEnv, "tls://127.0.0.1:1")
+	t.Setenv(cli.ConfigEnv, "")
+	t.Setenv(cli.AdminEnv, "tls://127.0.0.1:1")
 	all := leafCommands()
 	for name, cmd := range all {
 		_, listed := hostOnly[name]
@@ -217,8 +218,8 @@ func TestCommandsFromALaptop(t *testing.T) {
 
 	for _, c := range remoteReads {
 		line := strings.Replace(c.line, "SERIAL", serial, 1)
-		remote := strings.Replace(line, "SERVER", "--admin $"+adminEnv, 1)
-		here := strings.Replace(line, "SERVER", "-c $"+configEnv, 1)
+		remote := strings.Replace(line, "SERVER", "--admin $"+cli.AdminEnv, 1)
+		here := strings.Replace(line, "SERVER", "-c $"+cli.ConfigEnv, 1)
 		var got [3]outcome
 		for try := 0; try == 0 || try < 3 && (got[0] != got[1] || got[0] != got[2]); try++ { // the server may move on
 			got = [3]outcome{local.run(here).stable(), admin.expect(remote, c.code, c.want).stable(),
@@ -279,7 +280,7 @@ func checkRemoteDoctor(s *site, local, viewer laptop) {
 		s.t.Errorf("the keys of doctor differ:\nlocal %s\nviewer %s", a, b)
 	}
 	viewer.expect("doctor", 3, `^critical +file\.exposed +sealing key(?s:.*)^checked: server, state, `)
-	viewer.expect("doctor -c web.yaml --admin $"+adminEnv, 1, `a server checks only its own config`)
+	viewer.expect("doctor -c web.yaml --admin $"+cli.AdminEnv, 1, `a server checks only its own config`)
 	viewer.expect("doctor --offline", 1, `use -c FILE on its host`)
 }
 

@@ -12,6 +12,7 @@ import (
 	clientcmdapi "k8s.io/client-go/tools/clientcmd/api"
 	"sigs.k8s.io/yaml"
 
+	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	"github.com/chancery-project/chancery/internal/kube"
 	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 	"github.com/chancery-project/chancery/test/apiserver"
@@ -32,7 +33,7 @@ func TestScopedAdmin(t *testing.T) {
 		s.serve()
 		local, _, _ := s.laptops()
 		local.expect(between(t, page, "admin-cert create /", "\n"), 0, "scoped")
-		env := []string{adminEnv + "=tls://" + s.adminAddress(), "CHANCERY_ADMIN_CREDENTIALS=sam"}
+		env := []string{cli.AdminEnv + "=tls://" + s.adminAddress(), "CHANCERY_ADMIN_CREDENTIALS=sam"}
 		useScope(page, local, laptop{t, local.dir, env})
 	})
 	t.Run("kubernetes", func(t *testing.T) {
@@ -58,7 +59,7 @@ func TestScopedAdmin(t *testing.T) {
 				Token:       pkitest.Must(kube.Config(api.AdminKubeconfig)).BearerToken,
 				Impersonate: name, ImpersonateGroups: []string{group},
 			}))
-			return laptop{t, local.dir, []string{adminEnv + "=kubernetes://default/chancery-0?kubeconfig=" + file}}
+			return laptop{t, local.dir, []string{cli.AdminEnv + "=kubernetes://default/chancery-0?kubeconfig=" + file}}
 		}
 		sam := user("sam", "shoppers")
 		await := func(l laptop, want string) {
@@ -136,7 +137,7 @@ func TestScopedAdminWithSeveralReplicas(t *testing.T) {
 	local.expect("admin-cert create /admin/sam --write sam --key-type p384", 1, "")
 	local.expect("admin-cert create /admin/sam --write sam --key-type rsa", 0, "scoped")
 	both := "tls://" + first.adminAddress() + "," + second.adminAddress()
-	sam := laptop{t, local.dir, []string{adminEnv + "=" + both, "CHANCERY_ADMIN_CREDENTIALS=sam"}}
+	sam := laptop{t, local.dir, []string{cli.AdminEnv + "=" + both, "CHANCERY_ADMIN_CREDENTIALS=sam"}}
 
 	sam.expect("revoke "+serial+" --admin tls://"+first.adminAddress(), 1, "add the replica that issued it")
 	sam.expect("revoke abcd", 1, "no unexpired certificate of your scope")

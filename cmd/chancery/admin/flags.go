@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
-	"strings"
 	"sync"
 	"time"
 
@@ -15,6 +14,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	adminclient "github.com/chancery-project/chancery/internal/admin/client"
 	"github.com/chancery-project/chancery/internal/server"
 )
@@ -66,24 +66,16 @@ func (f *Flags) Again() (flags string) {
 	case f.cmd != nil && f.cmd.Flags().Parsed() && !f.cmd.Flags().Changed("admin") && !f.cmd.Flags().Changed("config"):
 		// another command finds the same server by itself
 	case f.Socket != "":
-		flags = " --admin " + quote(f.Socket)
+		flags = " --admin " + cli.Quote(f.Socket)
 	case f.Config != "":
-		flags = " -c " + quote(f.Config)
+		flags = " -c " + cli.Quote(f.Config)
 	}
 	for _, name := range []string{credentialsFlag, serverIDFlag} {
 		if f.cmd != nil && f.cmd.Flags().Changed(name) {
-			flags += " --" + name + " " + quote(f.cmd.Flags().Lookup(name).Value.String())
+			flags += " --" + name + " " + cli.Quote(f.cmd.Flags().Lookup(name).Value.String())
 		}
 	}
 	return flags
-}
-
-// quote protects a word from the shell.
-func quote(word string) string {
-	if word != "" && !strings.ContainsAny(word, " \t\"'`$&;|<>()[]*?#") {
-		return word
-	}
-	return "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
 }
 
 // Call calls do with a client for the server, and makes gRPC errors readable.

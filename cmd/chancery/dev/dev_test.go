@@ -1,8 +1,14 @@
 package dev
 
 import (
+	"log/slog"
+	"net"
+	"path/filepath"
 	"strings"
+	"sync"
 	"testing"
+
+	"github.com/spiffe/go-spiffe/v2/workloadapi"
 
 	"github.com/chancery-project/chancery/sds"
 )
@@ -28,17 +34,28 @@ func TestAccountNames(t *testing.T) {
 }
 
 func TestUsersAreBounded(t *testing.T) {
-	u := newUsers(usersConfig{})
-	for uid := range uint32(maxUsers) {
-		if _, err := u.attest(t.Context(), sds.Peer{UID: 100000 + uid}); err != nil {
+	path := filepath.Join(t.TempDir(), "sock")
+	socket, err := sds.Listen(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	started := 0
+	start := func(uint32, net.Listener) error { started++; return nil }
+	u := &users{socket: socket, start: start, logger: slog.New(slog.DiscardHandler), agents: map[uint32]*handoff{}}
+	for i := range uint32(2 * maxUsers) {
+		if _, err := u.agentOf(1<<31 + i%maxUsers); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if _, err := u.attest(t.Context(), sds.Peer{UID: 1}); err == nil || !strings.Contains(err.Error(), "too_many_users") {
-		t.Errorf("got %v", err)
+	if started != maxUsers {
+		t.Errorf("%d users have %d agents", maxUsers, started)
 	}
-	if _, err := u.attest(t.Context(), sds.Peer{UID: 100000}); err != nil {
-		t.Errorf("a known user is refused: %v", err)
+	var running sync.WaitGroup
+	running.Go(func() { u.run(t.Context(), nil) })
+	t.Cleanup(running.Wait)
+	_, err = workloadapi.FetchX509SVID(t.Context(), workloadapi.WithAddr("unix://"+path))
+	if err == nil || !strings.Contains(err.Error(), "too_many_users") {
+		t.Errorf("one more user got %v", err)
 	}
 }
 

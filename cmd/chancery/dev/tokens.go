@@ -27,15 +27,60 @@ const (
 	tokenTTL    = 10 * time.Minute
 )
 
+// audiences are those that the server accepts.
+var audiences = []string{"istio-ca", "chancery"}
+
 // tokens signs Kubernetes-style service account tokens. The server verifies them with a JWKS file, as for a real
 // cluster.
-type tokens struct{ signer jose.Signer }
+type tokens struct {
+	signer jose.Signer
+	public jose.JSONWebKey
+}
 
 // openTokens reads or generates the signing key, and writes its public key as a JWKS.
 func openTokens(keyFile, jwksFile string) (*tokens, error) {
-	key, err := tokenKey(keyFile)
+	t, err := readTokens(keyFile)
+	if errors.Is(err, fs.ErrNotExist) {
+		if err := generateKey(keyFile); err != nil {
+			return nil, fmt.Errorf("generating token key: %w", err)
+		}
+		t, err = readTokens(keyFile)
+	}
 	if err != nil {
 		return nil, err
+	}
+	set, err := json.Marshal(jose.JSONWebKeySet{Keys: []jose.JSONWebKey{t.public}})
+	if err != nil {
+		return nil, fmt.Errorf("token key: %w", err)
+	}
+	return t, process.ReplaceFile(jwksFile, set, 0o600)
+}
+
+func generateKey(file string) error {
+	key, err := ca.GenerateKey(ca.P256)
+	if err != nil {
+		return err
+	}
+	data, err := trust.EncodeKey(key)
+	if err != nil {
+		return err
+	}
+	return process.ReplaceFile(file, data, 0o600)
+}
+
+// readTokens reads the signing key.
+func readTokens(keyFile string) (*tokens, error) {
+	data, err := infile.Read(keyFile, trust.MaxPEMBytes)
+	if err != nil {
+		return nil, fmt.Errorf("reading token key: %w", err)
+	}
+	parsed, err := trust.ParseKey(data)
+	if err != nil {
+		return nil, fmt.Errorf("reading token key %s: %w", keyFile, err)
+	}
+	key, ok := parsed.(*ecdsa.PrivateKey)
+	if !ok {
+		return nil, fmt.Errorf("token key %s is a %T; expected P-256", keyFile, parsed)
 	}
 	public := jose.JSONWebKey{Key: &key.PublicKey, Algorithm: string(jose.ES256), Use: "sig"}
 	thumb, err := public.Thumbprint(crypto.SHA256)
@@ -43,46 +88,12 @@ func openTokens(keyFile, jwksFile string) (*tokens, error) {
 		return nil, fmt.Errorf("token key: %w", err)
 	}
 	public.KeyID = hex.EncodeToString(thumb[:8])
-	set, err := json.Marshal(jose.JSONWebKeySet{Keys: []jose.JSONWebKey{public}})
-	if err != nil {
-		return nil, fmt.Errorf("token key: %w", err)
-	}
-	if err := process.ReplaceFile(jwksFile, set, 0o600); err != nil {
-		return nil, err
-	}
 	opts := (&jose.SignerOptions{}).WithHeader("kid", public.KeyID)
 	signer, err := jose.NewSigner(jose.SigningKey{Algorithm: jose.ES256, Key: key}, opts)
 	if err != nil {
 		return nil, fmt.Errorf("token key: %w", err)
 	}
-	return &tokens{signer}, nil
-}
-
-func tokenKey(path string) (*ecdsa.PrivateKey, error) {
-	data, err := infile.Read(path, trust.MaxPEMBytes)
-	if errors.Is(err, fs.ErrNotExist) {
-		made, err := ca.GenerateKey(ca.P256)
-		if err != nil {
-			return nil, fmt.Errorf("generating token key: %w", err)
-		}
-		if data, err = trust.EncodeKey(made); err != nil {
-			return nil, err
-		}
-		if err := process.ReplaceFile(path, data, 0o600); err != nil {
-			return nil, err
-		}
-	} else if err != nil {
-		return nil, fmt.Errorf("reading token key: %w", err)
-	}
-	signer, err := trust.ParseKey(data)
-	if err != nil {
-		return nil, fmt.Errorf("reading token key %s: %w", path, err)
-	}
-	key, ok := signer.(*ecdsa.PrivateKey)
-	if !ok {
-		return nil, fmt.Errorf("token key %s is a %T; expected P-256", path, signer)
-	}
-	return key, nil
+	return &tokens{signer, public}, nil
 }
 
 // claims are those of a service-account token that is bound to no pod.
@@ -105,13 +116,17 @@ type accountClaim struct {
 
 // token signs a token for a service account of the dev namespace.
 func (t *tokens) token(account string) (string, error) {
+	return t.sign(namespace, account, audiences, tokenTTL)
+}
+
+func (t *tokens) sign(namespace, account string, audience []string, ttl time.Duration) (string, error) {
 	now := time.Now()
 	c := claims{
 		Claims: jwt.Claims{
 			Issuer: tokenIssuer, Subject: "system:serviceaccount:" + namespace + ":" + account,
-			Audience: jwt.Audience{"istio-ca", "chancery"},
+			Audience: audience,
 			IssuedAt: jwt.NewNumericDate(now), NotBefore: jwt.NewNumericDate(now),
-			Expiry: jwt.NewNumericDate(now.Add(tokenTTL)), ID: rand.Text(),
+			Expiry: jwt.NewNumericDate(now.Add(ttl)), ID: rand.Text(),
 		},
 		Kubernetes: kubernetesClaim{Namespace: namespace,
 			ServiceAccount: accountClaim{Name: account, UID: "dev-" + account}},

@@ -4,187 +4,96 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"net"
 	"os/user"
 	"strconv"
 	"strings"
 	"sync"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/chancery-project/chancery/csr/client"
-	"github.com/chancery-project/chancery/internal/agent"
-	"github.com/chancery-project/chancery/internal/agent/jwtsvid"
 	"github.com/chancery-project/chancery/sds"
-	"github.com/chancery-project/chancery/sds/consumers"
-	"github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/sds/socket"
 )
 
-// maxUsers bounds the identities that one dev process keeps.
+// maxUsers bounds the agents that one dev process runs.
 const maxUsers = 100
 
-// usersConfig configures users.
-type usersConfig struct {
-	tokens  *tokens
-	client  client.Config // domain, ID and token are set per user
-	logger  *slog.Logger
-	observe func(error) // called with the result of each renewal
-	// notEnforcing lists the agent's consumers that ignore CRLs.
-	notEnforcing func() []string
-	onChange     func(*trust.Identity) // called with each new SVID
-	policies     bool                  // serve the policies of each user's workload
-	jwt          *jwtsvid.Cache        // used only with files
-	files        string                // path prefix of the per-user cache files; empty for memory only
-}
-
-// users gives each Unix user that connects an identity of its own.
+// users passes each connection of the one socket to the agent of the caller's Unix user.
 type users struct {
-	usersConfig
-	added chan *member // members that run has not started yet; capacity maxUsers
+	socket net.Listener
+	start  func(uid uint32, connections net.Listener) error // starts a user's agent
+	logger *slog.Logger
 
-	mu  sync.Mutex // guards all
-	all map[uint32]*member
+	mu     sync.Mutex
+	agents map[uint32]*handoff
 }
 
-func newUsers(c usersConfig) *users {
-	return &users{usersConfig: c, added: make(chan *member, maxUsers), all: map[uint32]*member{}}
-}
-
-// member is one user with an identity.
-type member struct {
-	keeper *agent.Keeper
-	source sds.Source
-	table  *consumers.Table // nil without cache files
-	rules  *agent.Rules     // nil: no policies are served
-}
-
-// run renews the identities until ctx is canceled.
-func (u *users) run(ctx context.Context) error {
-	g, ctx := errgroup.WithContext(ctx)
-	for {
-		select {
-		case <-ctx.Done():
-			return g.Wait()
-		case m := <-u.added:
-			g.Go(func() error { return m.keeper.Run(ctx) })
-			if m.rules != nil {
-				g.Go(func() error { return m.rules.Table.Run(ctx) })
-			}
-			g.Go(func() error { u.report(ctx, m.keeper); return nil })
-		}
-	}
-}
-
-// attest identifies a peer by its Unix user.
-func (u *users) attest(_ context.Context, p sds.Peer) (sds.Source, error) {
-	m, err := u.member(p.UID)
-	if err != nil {
-		return nil, err
-	}
-	return m.source, nil
-}
-
-// consumers returns the table of a peer's user.
-func (u *users) consumers(p sds.Peer) *consumers.Table {
-	m, err := u.member(p.UID)
-	if err != nil {
-		return nil
-	}
-	return m.table
-}
-
-func (u *users) member(uid uint32) (*member, error) {
+// agentOf returns where a user's connections go. It starts the agent if the user has none.
+func (u *users) agentOf(uid uint32) (*handoff, error) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	if m := u.all[uid]; m != nil {
-		return m, nil
+	if to := u.agents[uid]; to != nil {
+		return to, nil
 	}
-	if len(u.all) >= maxUsers {
+	if len(u.agents) >= maxUsers {
 		return nil, &sds.Refused{Reason: "too_many_users", Err: fmt.Errorf("limit of %d users reached", maxUsers)}
 	}
-	domain, err := trust.ParseDomain(domainName)
+	to := newHandoff(u.socket.Addr())
+	if err := u.start(uid, to); err != nil {
+		return nil, err
+	}
+	u.agents[uid] = to
+	return to, nil
+}
+
+// run serves the socket until ctx is canceled. A caller for whom no agent can start gets the reason as a gRPC error.
+func (u *users) run(ctx context.Context, refusals *sds.Metrics) error {
+	refuser, err := sds.NewServer(sds.Config{Attest: u.refuse, Logger: u.logger, Metrics: refusals})
+	if err != nil {
+		return err
+	}
+	refused := newHandoff(u.socket.Addr())
+	g, ctx := errgroup.WithContext(ctx)
+	g.Go(func() error { return refuser.Run(ctx, refused) })
+	context.AfterFunc(ctx, func() { u.socket.Close() })
+	for ctx.Err() == nil {
+		conn, err := u.socket.Accept()
+		if err != nil {
+			if ctx.Err() == nil { // for example, the process has too many open files
+				u.logger.Warn("cannot accept a connection to the agent", "reason", err.Error())
+				time.Sleep(time.Second)
+			}
+			continue
+		}
+		to, err := u.agentFor(conn)
+		if err != nil {
+			to = refused
+		}
+		to.pass(conn)
+	}
+	return g.Wait()
+}
+
+// agentFor returns where a connection goes. The agent there attests the caller again.
+func (u *users) agentFor(conn net.Conn) (*handoff, error) {
+	_, info, err := socket.Credentials{}.ServerHandshake(conn) // asks the kernel, and reads nothing
 	if err != nil {
 		return nil, err
 	}
-	account := accountOf(uid)
-	id, err := trust.WorkloadID(domain, namespace, account)
-	if err != nil {
+	peer := info.(socket.Info).Peer
+	if peer.PIDFD != nil {
+		peer.PIDFD.Close()
+	}
+	return u.agentOf(peer.UID)
+}
+
+func (u *users) refuse(_ context.Context, p sds.Peer) (sds.Source, error) {
+	if _, err := u.agentOf(p.UID); err != nil {
 		return nil, err
 	}
-	c := u.client
-	c.Domain, c.ID = domain, id
-	c.Token = func(context.Context) (string, error) { return u.tokens.token(account) }
-	m := new(member)
-	if u.files != "" {
-		c.Anchor, err = client.OpenAnchor(client.AnchorConfig{File: fmt.Sprintf("%s.bundle.%d", u.files, uid),
-			Domain: domain, Logger: u.logger})
-		if err != nil {
-			return nil, err
-		}
-		m.table, err = consumers.Open(consumers.Config{File: fmt.Sprintf("%s.consumers.%d", u.files, uid),
-			Logger: u.logger})
-		if err != nil {
-			return nil, err
-		}
-	}
-	if u.policies {
-		m.rules = u.enforce(uid, account)
-		c.Policies = m.rules.Table
-	}
-	config := agent.KeeperConfig{Client: c, Logger: u.logger, Observe: u.observe,
-		NotEnforcing: u.notEnforcing, Table: m.table}
-	if u.files != "" {
-		config.EnableJWT(u.jwt, fmt.Sprintf("%s.jwt.%d", u.files, uid))
-	}
-	m.keeper = agent.NewKeeper(config)
-	m.source = agent.SourceOf(m.keeper, nil)
-	u.all[uid] = m
-	u.added <- m // never blocks: the capacity is maxUsers
-	return m, nil
-}
-
-// report calls onChange with each new SVID.
-func (u *users) report(ctx context.Context, k *agent.Keeper) {
-	for last := ""; ; { // an update may change only the roots or CRLs
-		id, changed := k.Current()
-		if id != nil && id.Serial() != last {
-			last = id.Serial()
-			u.onChange(id)
-		}
-		select {
-		case <-ctx.Done():
-			return
-		case <-changed:
-		}
-	}
-}
-
-// wait returns true once the user has an SVID, or false if ctx is canceled first.
-func (u *users) wait(ctx context.Context, uid uint32) (bool, error) {
-	m, err := u.member(uid)
-	if err != nil {
-		return false, err
-	}
-	for {
-		id, changed := m.keeper.Current()
-		if id != nil {
-			return true, nil
-		}
-		select {
-		case <-ctx.Done():
-			return false, nil
-		case <-changed:
-		}
-	}
-}
-
-func (u *users) keepers() []*agent.Keeper {
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	var out []*agent.Keeper
-	for _, m := range u.all {
-		out = append(out, m.keeper)
-	}
-	return out
+	return nil, fmt.Errorf("the agent of uid %d started after this connection; reconnect", p.UID)
 }
 
 // accountOf returns the service account name of a user.

@@ -9,6 +9,12 @@ import (
 	"github.com/chancery-project/chancery/internal/lib/text"
 )
 
+// The environment variables that select a server.
+const (
+	AdminEnv  = "CHANCERY_ADMIN"  // its admin address
+	ConfigEnv = "CHANCERY_CONFIG" // the path of its config file
+)
+
 // CleanSerial normalizes a hex serial as tools print it: in either case, with colons or with leading zeros.
 func CleanSerial(s string) (string, error) {
 	clean := strings.ToLower(strings.ReplaceAll(s, ":", ""))
@@ -27,3 +33,11 @@ func CleanSerial(s string) (string, error) {
 
 // TimeOrAgo parses a flag that holds a time, a date, or a duration before now.
 func TimeOrAgo(flag, s string, now time.Time) (time.Time, error) { return text.TimeOrAgo(flag, s, now) }
+
+// Quote protects a word of a suggested command from the shell.
+func Quote(word string) string {
+	if word != "" && !strings.ContainsAny(word, " \t\n\\\"'`$&;|<>()[]{}*?#!") {
+		return word
+	}
+	return "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
+}

@@ -11,15 +11,17 @@ import (
 const (
 	injectionGuide = "docs/guides/mutual-tls.md"
 	webPod         = "kubectl -n demo get pod -l app=web -o jsonpath="
+
+	nameProxyImage = `default=$(awk '/proxyImage:/ {print $2}' deploy/helm/chancery/values.yaml)
+		ctr -n k8s.io images tag images.test/envoy:1 "docker.io/$default"`
 )
 
 // testInjection follows the injection guide: two unchanged applications in a restricted namespace go from plaintext to
 // STRICT under traffic.
 func testInjection(n *node) {
 	n.step("install")
-	n.sh(`default=$(awk '/proxyImage:/ {print $2}' deploy/helm/chancery/values.yaml)
-		ctr -n k8s.io images tag images.test/envoy:1 "docker.io/$default"
-		mkdir -m 777 /results
+	n.sh(nameProxyImage)
+	n.sh(`mkdir -m 777 /results
 		kubectl apply -f test/cluster/testdata/web.yaml`)
 	n.sh(n.documented(injectionGuide, "Enable injection") + " --set server.replicas=1")
 	n.sh("kubectl -n demo rollout status deployment/web")

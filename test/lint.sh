@@ -29,6 +29,20 @@ lint_key_stores() {
 	CGO_ENABLED=1 "$staticcheck" -tags pkcs11 "${needs_cgo[@]}"
 }
 
+# A cloud's SDK is in the binary with its tag, and not without it.
+lint_cloud_sdks() {
+	local -A sdks=([awskms]=github.com/aws/aws-sdk-go-v2 [gcpkms]=cloud.google.com/go/kms [azurekms]=github.com/Azure/azure-sdk-for-go)
+	local tag cloud packages linked
+	for tag in '' "${!sdks[@]}"; do
+		packages=$(go list -deps -tags "$tag" ./cmd/chancery)
+		linked=
+		for cloud in "${!sdks[@]}"; do
+			[[ $packages != *"${sdks[$cloud]}"* ]] || linked+=$cloud
+		done
+		[[ $linked == "$tag" ]] || { echo "a build with the tag '$tag' has the SDKs of '$linked'"; exit 1; }
+	done
+}
+
 lint_shell() {
 	"$CHANCERY_TOOLS/shellcheck" .ci/run test/*.sh test/{cluster,release}/testdata/*.sh deploy/release/*.sh
 	"$CHANCERY_TOOLS/actionlint/bin/actionlint" -shellcheck "$CHANCERY_TOOLS/shellcheck" .github/workflows/*.yaml
@@ -88,7 +102,7 @@ lint_vulnerabilities() {
 }
 
 failed=0
-for check in format go key_stores shell python javascript java site generated vulnerabilities; do
+for check in format go key_stores cloud_sdks shell python javascript java site generated vulnerabilities; do
 	started=$SECONDS
 	(set -e; "lint_$check") # not in a condition, which would turn -e off
 	# shellcheck disable=SC2181

@@ -375,7 +375,8 @@ install_released() {
 	install_one apidiff || return 1
 	rm -rf "${dir:?}" && mkdir -p "$dir/src"
 	git -C "$here/../.." archive "$(commit_of "$1")" | tar -x -C "$dir/src" || return 1
-	(cd "$dir/src" && export CGO_ENABLED=0 GOFLAGS='-trimpath -buildvcs=false -tags=kustomize_disable_go_plugin_support' &&
+	(cd "$dir/src" && export CGO_ENABLED=0 \
+		GOFLAGS='-trimpath -buildvcs=false -tags=kustomize_disable_go_plugin_support -gcflags=all=-dwarf=false' &&
 		go build -ldflags '-s -w' -o ../chancery ./cmd/chancery && "$tools/apidiff" -w ../api) || return 1
 	[[ ! -d $dir/src/deploy/helm/chancery ]] || mv "$dir/src/deploy/helm/chancery" "$dir/chart" || return 1
 	rm -rf "$dir/src"

@@ -49,32 +49,12 @@ func TestParseURI(t *testing.T) {
 	}
 }
 
-// sdks are the libraries of each tag; a build without it has none of them.
-var sdks = map[string]string{
-	"awskms": "github.com/aws/aws-sdk-go-v2", "gcpkms": "cloud.google.com/go/kms", "azurekms": "github.com/Azure/azure-sdk-for-go",
-}
-
-// TestDefaultBuildHasNoSDK: the clouds' libraries are in the binary with their tag, and not else.
-func TestDefaultBuildHasNoSDK(t *testing.T) {
-	for _, tag := range []string{"", "awskms", "gcpkms", "azurekms"} {
-		out, err := exec.Command("go", "list", "-deps", "-tags", tag, "github.com/chancery-project/chancery/cmd/chancery").Output()
-		if err != nil {
-			t.Fatal(err)
-		}
-		for of, sdk := range sdks {
-			if has := strings.Contains(string(out), sdk); has != (of == tag) {
-				t.Errorf("tag %q: %s is in the binary: %t", tag, sdk, has)
-			}
-		}
-	}
-}
-
 // TestEachTagBuilds: what default builds leave out compiles and passes vet.
 func TestEachTagBuilds(t *testing.T) {
 	if !process.Full() {
 		t.Skip("links the binary three times; runs in make test-full")
 	}
-	for tag := range sdks {
+	for _, tag := range []string{"awskms", "gcpkms", "azurekms"} {
 		for _, args := range [][]string{{"vet", "-tags", tag, "."}, {"build", "-tags", tag, "-o", os.DevNull, "github.com/chancery-project/chancery/cmd/chancery"}} {
 			if out, err := exec.Command("go", args...).CombinedOutput(); err != nil {
 				t.Errorf("go %s: %v\n%s", strings.Join(args, " "), err, out)

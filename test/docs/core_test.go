@@ -109,7 +109,7 @@ func withExamples(t *testing.T, script string) string {
 	dir := os.Getenv("CHANCERY_EXAMPLES")
 	if dir == "" {
 		dir = t.TempDir()
-		build := exec.Command("go", "build", "-o", dir, "./examples/...")
+		build := exec.Command("go", "build", "-o", dir, "./examples/hello-...")
 		build.Dir = process.Root(t)
 		if out, err := build.CombinedOutput(); err != nil {
 			t.Fatalf("building the examples: %v\n%s", err, out)

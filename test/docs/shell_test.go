@@ -4,13 +4,14 @@ import (
 	"cmp"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/chancery-project/chancery/csr/jwt/jwttest"
+	"github.com/chancery-project/chancery/internal/lib/needs"
 	"github.com/chancery-project/chancery/test/process"
 )
 
@@ -80,11 +81,13 @@ func runSession(t *testing.T, bin string, blocks []block) {
 		}
 		script += b.script
 	}
-	if _, err := exec.LookPath("openssl"); err != nil && strings.Contains(script, "openssl ") {
-		if os.Getenv("CI") == "true" {
-			t.Fatal(err)
+	for _, program := range []string{"openssl", "jq", "curl", "python3"} {
+		if strings.Contains(script, program+" ") {
+			needs.Program(t, program)
 		}
-		t.Skip(err)
+	}
+	if strings.Contains(script, "envoy -c ") {
+		script = withEnvoy(t, script)
 	}
 	if strings.Contains(script, "hello-server") {
 		script = withExamples(t, script)
@@ -98,7 +101,8 @@ func runSession(t *testing.T, bin string, blocks []block) {
 			"clusters: [{name: k8s, issuer: 'https://k8s.example', audiences: [chancery], jwksFile: jwks.json}]\n"+
 			blocks[0].config+"\n")
 	} else {
-		m.startDev(cmp.Or(blocks[0].ttl, "10s"), blocks[0].newDev)
+		listen := m.startDev(cmp.Or(blocks[0].ttl, "10s"), blocks[0].newDev)
+		script = strings.ReplaceAll(script, "server: 127.0.0.1:8443", "server: "+listen)
 	}
 	shell := m.start("shell", "/bin/bash", "-c", script)
 	select {
@@ -135,8 +139,8 @@ func (m *machine) write(name, text string) {
 
 // startDev starts `chancery dev`. Short SVIDs let rotations finish quickly. Unless the reader was told to use it, its
 // state directory stands in for that of a server, with server.yaml.
-func (m *machine) startDev(ttl string, named bool) {
-	listen := process.FreeAddr(m.t)
+func (m *machine) startDev(ttl string, named bool) (listen string) {
+	listen = process.FreeAddr(m.t)
 	dev := m.start("dev", m.bin, "dev", "--svid-ttl="+ttl, "--listen", listen, "--metrics", process.FreeAddr(m.t))
 	dev.WaitLog(m.t, timeout, "Ready after")
 	if named {
@@ -147,4 +151,21 @@ func (m *machine) startDev(ttl string, named bool) {
 	if err := os.Symlink(filepath.Join(process.Root(m.t), "deploy"), filepath.Join(m.dir, "deploy")); err != nil {
 		m.t.Fatal(err)
 	}
+	return listen
+}
+
+// withEnvoy returns the script with Envoy on its PATH, and with a free port for each one from 18000 to 18999.
+func withEnvoy(t *testing.T, script string) string {
+	dir := t.TempDir()
+	if err := os.Symlink(process.Tool(t, "envoy"), filepath.Join(dir, "envoy")); err != nil {
+		t.Fatal(err)
+	}
+	free := map[string]string{}
+	script = regexp.MustCompile(`\b18\d{3}\b`).ReplaceAllStringFunc(script, func(port string) string {
+		if free[port] == "" {
+			_, free[port], _ = strings.Cut(process.FreeAddr(t), ":")
+		}
+		return free[port]
+	})
+	return fmt.Sprintf("PATH=%q:$PATH\n", dir) + script
 }

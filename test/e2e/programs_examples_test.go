@@ -56,7 +56,7 @@ func (e example) call(s *programSite, server *program, expect string) *Process {
 // startGoExamples returns the server, whose requests run the client. Both get the site's first identity, /client.
 func startGoExamples(s *programSite) *program {
 	bin, id := s.t.TempDir(), idOfProgram("client")
-	build := exec.Command("go", "build", "-o", bin, "./examples/...")
+	build := exec.Command("go", "build", "-o", bin, "./examples/hello-...")
 	build.Dir = repoRoot(s.t)
 	if out, err := build.CombinedOutput(); err != nil {
 		s.t.Fatalf("building the examples: %v\n%s", err, out)

@@ -3,6 +3,7 @@ package e2e
 import (
 	"crypto/x509"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -209,4 +210,25 @@ func TestRootRotationStartsWithANamespace(t *testing.T) {
 	waitForHandshakes(t, load)
 	load.Stop()
 	noneLost(t, load, "over the rotation")
+}
+
+func rootsOf(t *testing.T, s *Server) []*x509.Certificate {
+	t.Helper()
+	roots, err := parseCerts([]byte(MustRun(t, "authority", "show", "-o", "pem", "-c", s.Config)))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return roots
+}
+
+// waitForHandshakes waits until ten more requests have passed on new connections.
+func waitForHandshakes(t *testing.T, load *Load) {
+	t.Helper()
+	want := load.Report().FreshOK + 10
+	Eventually(t, time.Minute, "requests pass on new connections", func() error {
+		if r := load.Report(); r.FreshOK < want {
+			return errors.New(r.String())
+		}
+		return nil
+	})
 }

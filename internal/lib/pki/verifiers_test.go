@@ -16,16 +16,6 @@ import (
 	"github.com/chancery-project/chancery/test/process"
 )
 
-func findOpenSSL(t *testing.T) string {
-	path, err := exec.LookPath("openssl")
-	if err != nil && os.Getenv("CI") == "true" {
-		t.Fatal(err)
-	} else if err != nil {
-		t.Skip("openssl is not installed")
-	}
-	return path
-}
-
 func askOpenSSL(t *testing.T, openssl string, s *sample) error {
 	for _, purpose := range []string{"sslclient", "sslserver"} {
 		cmd := exec.Command(openssl, "verify", "-purpose", purpose, "-no-CApath", "-no-CAstore",

@@ -1,0 +1,64 @@
+package main
+
+import (
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"github.com/chancery-project/chancery/internal/lib/needs"
+	"github.com/chancery-project/chancery/test/process"
+)
+
+func runWith(t *testing.T, manifests string) (output string, err error) {
+	t.Parallel()
+	o := options{envoy: process.Tool(t, "envoy"), chancery: needs.Binary(t), manifests: manifests}
+	var out strings.Builder
+	err = run(t.Context(), o, &out)
+	t.Log(out.String())
+	return out.String(), err
+}
+
+// TestDemo is what `make test` shows of the binary.
+func TestDemo(t *testing.T) {
+	output, err := runWith(t, shopManifests)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := find(output, `\n0 of [1-9]\d+ honest requests failed.\n$`); err != nil {
+		t.Error(err)
+	}
+}
+
+func TestDemoFailsIfTheImpostorIsAccepted(t *testing.T) {
+	_, err := runWith(t, strings.Replace(shopManifests, "serviceaccounts: payments", `serviceaccounts: "payments,api"`, 1))
+	if err == nil {
+		t.Fatal("the demo passed")
+	}
+	if _, err := find(err.Error(), `fails secure naming" went wrong: .* saw: 200 OK`); err != nil {
+		t.Fatal(err)
+	}
+	os.RemoveAll(match(err.Error(), `logs are in (.+)$`))
+}
+
+func TestAFailedRequestFailsTheDemo(t *testing.T) {
+	var calls atomic.Int64
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		if calls.Add(1) == 2 {
+			panic(http.ErrAbortHandler)
+		}
+		fmt.Fprint(w, "spiffe://")
+	}))
+	defer server.Close()
+	var web traffic
+	web.start(server.URL)
+	process.Eventually(t, timeout, "two requests succeed", func() error { return web.reached(2) })
+	var out strings.Builder
+	err := web.finish(&out)
+	if want := fmt.Sprintf("\n1 of %d honest requests failed.\n", calls.Load()); err == nil || out.String() != want {
+		t.Errorf("got %q and the error %v, want %q and an error", &out, err, want)
+	}
+}

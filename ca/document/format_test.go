@@ -25,6 +25,9 @@ func TestAFormatAllowsOnlyWhatTheSameReleasesRead(t *testing.T) {
 	if effect := FormatEffect(FollowedFormat, UndoFormat); !strings.Contains(effect, "up to 0.4.0") {
 		t.Error(effect)
 	}
+	if effect := FormatEffect(UndoFormat, UndoFormat+1); !strings.Contains(effect, "up to 0.5.0") {
+		t.Error(effect)
+	}
 	if d := New(); !d.Allows(NewestFormat()) || must(d.Reissue(0)).Format != NewestFormat() {
 		t.Error("a new installation, or its restore, lacks features")
 	}

@@ -5,9 +5,9 @@ import (
 	"testing"
 )
 
-// A rotation of the bundle key waits for a released agent and a released cluster, and finishes once both are upgraded.
+// A rotation of the bundle key waits for an agent and a cluster of 0.4.0, and finishes once both are upgraded.
 func TestABundleKeyRotationWaitsForEarlierReleases(t *testing.T) {
-	eachRelease(t, fleetRelease, func(t *testing.T, r release) {
+	eachReleaseIf(t, func(r release) bool { return r.commit == fleetRelease }, func(t *testing.T, r release) {
 		old, now := newSite(t, r)
 		oldCluster, cluster := newSite(t, r)
 		now.configureServer("server", sqlite, shortLived)

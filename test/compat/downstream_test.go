@@ -118,6 +118,7 @@ func (m *member) awaitNewIssuer() {
 }
 
 // TestAHierarchyOfBothVersions has a cluster of one version join a parent of the other, and follow its root rotation.
+// If the release can, the cluster first follows a rotation of the bundle key.
 func TestAHierarchyOfBothVersions(t *testing.T) {
 	eachRelease(t, fleetRelease, func(t *testing.T, r release) {
 		var wg sync.WaitGroup // the cases mostly wait, so they share one slot of -parallel
@@ -136,6 +137,9 @@ func TestAHierarchyOfBothVersions(t *testing.T) {
 					parent.invite("east", child, shortLived)
 					child.startServer()
 					child.start("agent", "agent", "/readyz")
+					if r.since(undoRelease) {
+						parent.run("bundle-key rotate --wait" + c)
+					}
 					parent.rotateRoot(c, []*workload{child.watch("agent.sock")})
 
 					parent.await("revoke " + workloadID + c)

@@ -29,6 +29,10 @@ const rowsRelease = "a5c620ea"
 // names, and the reserved entries of status records. Its new installations start with its newest format.
 const fleetRelease = "a6956bb2"
 
+// undoRelease added document format 12, recovery keys and tickets, the keys that agents learn, saved issuer keys,
+// mesh-global.json, policy-mesh.yaml, server-nodes, the programs of file writers, and the further SVIDs of pods.
+const undoRelease = "33f4ec55"
+
 // release is an installed release.
 type release struct {
 	commit, dir string
@@ -43,6 +47,9 @@ func (r release) since(commit string) bool {
 
 // format returns the document format of a CA that r has created, and whose data needs this format.
 func (r release) format(needed int) int {
+	if r.since(undoRelease) {
+		return document.UndoFormat
+	}
 	if r.since(fleetRelease) {
 		return document.FleetFormat
 	}

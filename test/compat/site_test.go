@@ -298,8 +298,17 @@ func (s site) startServer() *process.Process {
 func (s site) stop(all ...*process.Process) {
 	s.Helper()
 	for _, p := range all {
-		check(s.T, p.Stop(s, timeout))
-		if line := loadFailure.FindString(p.Log()); line != "" {
+		s.stopDespite(p)
+	}
+}
+
+// stopDespite is stop for a process that may reject some inputs, which the test has made invalid.
+func (s site) stopDespite(p *process.Process, inputs ...string) {
+	s.Helper()
+	check(s.T, p.Stop(s, timeout))
+	for _, line := range loadFailure.FindAllString(p.Log(), -1) {
+		isAbout := func(name string) bool { return strings.Contains(line, " file="+s.path(name)+" ") }
+		if !slices.ContainsFunc(inputs, isAbout) {
 			s.Errorf("a stored file was not loaded: %s", line)
 		}
 	}

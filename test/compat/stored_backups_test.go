@@ -11,7 +11,7 @@ import (
 )
 
 // rowsInKubernetes covers the Secrets of an installation by the chart: the sealing key, the state with its shards of
-// rows, and a backup in several parts.
+// rows, a backup in several parts, and the annotations of a recovery.
 func (u upgrade) rowsInKubernetes() {
 	const (
 		domain  = " --trust-domain " + parts.TrustDomain
@@ -83,6 +83,21 @@ func (u upgrade) rowsInKubernetes() {
 		if strings.HasPrefix(s.Name, strings.TrimSuffix(released[0], "-01")) {
 			u.Errorf("the release's backup %s was not pruned", s.Name)
 		}
+	}
+
+	// The value recoverFrom may stay set after the release's recovery, even if its Secret is deleted.
+	if u.since(undoRelease) {
+		const prepare = "bootstrap prepare --recover-from theft" + domain
+		theft := &corev1.Secret{StringData: map[string]string{"since": "1h"}}
+		theft.Name = "theft"
+		_, err := core.Secrets("chancery").Create(u.Context(), theft, metav1.CreateOptions{})
+		check(u.T, err)
+		old.contains("the recovery", oldJob.run(prepare), "Recovered.")
+		version := secret("chancery-state", "chancery-state").ResourceVersion
+		now.contains("the next upgrade", nowJob.run(prepare), "Keeping the existing CA")
+		check(u.T, core.Secrets("chancery").Delete(u.Context(), theft.Name, metav1.DeleteOptions{}))
+		now.contains("an upgrade without the Secret", nowJob.run(prepare), "Keeping the existing CA")
+		now.equal("the state's version", secret("chancery-state", "chancery-state").ResourceVersion, version)
 	}
 }
 

@@ -19,8 +19,8 @@ import (
 	"github.com/chancery-project/chancery/test/process"
 )
 
-// crash covers what a killed server leaves: the journal of its consumers, its former names, and the marker that turns
-// log retention on.
+// crash covers what a killed server leaves: the journal of its consumers, its former names and nodes, and the marker
+// that turns log retention on.
 func (u upgrade) crash() {
 	const register = "registration create --machine vm --id /db --selector uid:1 --dns-name "
 	old, now := u.old, u.now
@@ -28,6 +28,7 @@ func (u upgrade) crash() {
 	admins := fmt.Sprintf("admins: [%q], adminListen: %q", alice, process.FreeAddr(u))
 	old.configureServer("server", sqlite, admins+", serverNames: [localhost, former.example.org]")
 	old.run("authority init" + c)
+	old.wrapper = []string{"env", "CHANCERY_NODE=former-node"}
 	server := old.startServer()
 	old.run("admin-cert create /admin/alice --write alice" + c)
 	retention := old.field(old.run("status -o json"+c), "retention")
@@ -36,7 +37,8 @@ func (u upgrade) crash() {
 	if info, err := os.Stat(old.path("consumers.sealed")); err == nil && info.Size() > 0 {
 		u.Fatal("the killed server saved its consumers")
 	}
-	u.handOver(append(u.addedBy(fleetRelease, "alice/bundle.pem.pin"),
+	added := append(u.addedBy(fleetRelease, "alice/bundle.pem.pin"), u.addedBy(undoRelease, "server-nodes")...)
+	u.handOver(append(added,
 		"consumers.journal", "server-names", "audit.jsonl.bounded", "admin.sock", "alice/admin-cert.txt", "alice/*.pem")...)
 
 	now.configureServer("server", sqlite, admins)
@@ -46,6 +48,11 @@ func (u upgrade) crash() {
 	_, err := now.try(register + "former.example.org" + c)
 	now.contains("the refusal of the server's former name", fmt.Sprint(err), "reserved")
 	now.run(register + "other.example.org" + c)
+	if u.since(undoRelease) {
+		out, err := now.report("revoke --node former-node --dry-run -o json" + c)
+		check(u.T, err)
+		now.contains("the revocation of the server's former node", out, "sealing key")
+	}
 	now.await("rotate start --root" + c)
 	now.await("rotate status"+c, "/admin/alice")
 	now.stop(server)

@@ -19,6 +19,8 @@ import (
 	"github.com/spiffe/go-spiffe/v2/svid/jwtsvid"
 	"github.com/spiffe/go-spiffe/v2/workloadapi"
 
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/test/bench/parts"
 	"github.com/chancery-project/chancery/test/process"
@@ -27,12 +29,41 @@ import (
 // storedDocument returns the document of a stopped SQLite server, which must have this format.
 func (s site) storedDocument(format int) string {
 	s.Helper()
-	data, _, err := store.Read(s.Context(), s.path("state.db"))
+	data, version, err := store.Read(s.Context(), s.path("state.db"))
 	check(s.T, err)
 	var stored struct{ Document struct{ Format int } }
 	check(s.T, json.Unmarshal(data, &stored))
 	s.equal("the format of the stored document", fmt.Sprint(stored.Document.Format), fmt.Sprint(format))
+	if format >= document.UndoFormat {
+		s.checkNothingIsLost(data, version)
+	}
 	return string(data)
+}
+
+// checkNothingIsLost decodes a document with this tree's code, which must encode it to the same values.
+func (s site) checkNothingIsLost(data []byte, version uint64) {
+	s.Helper()
+	sealer, err := keys.LoadSealer(s.path("state.key"))
+	check(s.T, err)
+	decoded, err := document.Decode(data, version, sealer)
+	check(s.T, err)
+	encoded, err := decoded.Encode(sealer)
+	check(s.T, err)
+	values := func(envelope []byte) string {
+		var e struct{ Document any }
+		check(s.T, json.Unmarshal(envelope, &e))
+		return fmt.Sprint(e.Document)
+	}
+	s.equal("the document after decoding and encoding", values(encoded), values(data))
+}
+
+// awaitDocument waits until the document of a running SQLite server has the texts.
+func (s site) awaitDocument(texts ...string) {
+	s.Helper()
+	s.eventually("the document", func() (string, error) {
+		data, _, err := store.Read(s.Context(), s.path("state.db"))
+		return string(data), err
+	}, texts...)
 }
 
 // deadline covers document format 6 and its export.

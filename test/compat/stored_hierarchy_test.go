@@ -2,6 +2,7 @@ package compat
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 )
@@ -19,19 +20,23 @@ func (s site) invite(name string, child site, more string) {
 	child.run("authority init --root parent-roots.pem" + c)
 }
 
-// format11 covers both sides of a hierarchy: a downstream server's copy of its parent's state, and the parent's records
-// of a cluster that has joined, with its report and CRL, and of one that has not. It also covers the parent's export.
-func (u upgrade) format11() {
+// hierarchy covers what format 11 added: a downstream server's copy of its parent's state, and the parent's records of
+// a cluster that has joined, with its report and CRL, and of one that has not. It also covers the parent's export.
+func (u upgrade) hierarchy() {
 	const list = "downstream list -o json"
 	old, now := u.old, u.now
 	east := upgrade{T: u.T, release: u.release}
 	east.old, east.now = newSite(u.T, u.release)
 	_, west := newSite(u.T, u.release)
-	old.configureServer("server", sqlite, "")
+	var keys string
+	if u.since(undoRelease) {
+		keys = configureSharing(old, east.old)
+	}
+	old.configureServer("server", sqlite, keys)
 	old.configureSidecar("agent", "")
 	old.run("authority init" + c)
 	parent := old.startServer()
-	old.invite("east", east.old, "")
+	old.invite("east", east.old, keys)
 	old.invite("west", west, "")
 	child := east.old.startServer()
 
@@ -47,20 +52,28 @@ func (u upgrade) format11() {
 		s.awaitOnCRLs(serials...)
 	}
 	signing := old.field(old.await(list+c, `"signingRoot"`), "signingRoot")
+	checkParent := u.extend(undoRelease, func() func() { return u.shareWithParent(east) })
+	checkCluster := u.extend(undoRelease, func() func() { return u.shareWithCluster(east) })
+	checkReplaced := u.extend(undoRelease, u.replaceCluster)
 	u.export(11)
 	old.stop(child, parent)
-	old.contains("the parent's document", old.storedDocument(11), `"downstream"`, `"join"`, `"report"`, `"crls"`)
-	old.contains("the cluster's document", east.old.storedDocument(11), `"parent"`, `"crls"`)
-	u.handOver("export")
-	east.handOver()
+	old.contains("the parent's document", old.storedDocument(u.format(11)),
+		`"downstream"`, `"join"`, `"report"`, `"crls"`)
+	old.contains("the cluster's document", east.old.storedDocument(u.format(11)), `"parent"`, `"crls"`)
+	shared := u.addedBy(undoRelease, "mesh-global.json", "mesh-objects.json", "agent.sock.bundle.jwt")
+	u.handOver(slices.Concat(shared, u.addedBy(undoRelease, "recovery.key"), []string{"export"})...)
+	east.handOver(slices.Concat(shared, u.addedBy(undoRelease, enrolledFiles...))...)
 
 	// Each side runs alone at first, so it knows the other only from its document.
 	child = east.now.startServer()
 	east.now.awaitOnCRLs(serials...)
+	checkCluster()
 	now.stop(child)
 	parent = now.startServer()
 	now.await(list+c, `"east"`, `"west"`, signing)
 	now.awaitOnCRLs(serials...)
+	checkParent()
+	checkReplaced()
 
 	child = east.now.startServer()
 	now.awaitOnCRLs(revoke(east.now))

@@ -26,6 +26,11 @@ func (u upgrade) keyFiles() {
 	u.old.configureServer("server", sqlite, "keys: {dir: keys, passphraseFile: passphrase}")
 	u.old.run("authority init" + c)
 	roots := u.old.read("roots.pem")
+	if u.since(undoRelease) { // the agent then accepts the server only if that can open its bundle key in keys.dir
+		server := u.old.startServer()
+		u.old.contains("the bundle key", u.old.run("bundle-key rotate --wait -o json"+c), `"keyRef"`)
+		u.old.stop(server)
+	}
 	u.handOver("keys/*.age")
 	u.useKeys(roots)
 }
@@ -38,6 +43,7 @@ func (u upgrade) sealingKeys() {
 	old.run("authority init" + c)
 	roots, key := old.read("roots.pem"), make([]byte, 32)
 	rand.Read(key)
+	undo := u.extend(undoRelease, u.keepOldRoot)
 	next := base64.StdEncoding.EncodeToString(key) + "\n"
 	old.write("state.key", next+"\n"+old.read("state.key"))
 	server := old.startServer()
@@ -50,6 +56,7 @@ func (u upgrade) sealingKeys() {
 	now.await("state reseal" + c)
 	now.stop(server)
 	now.write("state.key", next)
+	undo()
 	u.useKeys(roots)
 }
 
@@ -73,7 +80,8 @@ func (u upgrade) holdCeremony() (serverKeys, validity string) {
 	return "issuer: {cacerts: issuer}, siblings: [{name: other, files: [made/other-crl.pem, made/other.pem]}]", validity
 }
 
-// siblings covers the output of a ceremony as a plugged-in issuer, and the cached CRLs of another CA under its root.
+// siblings covers the output of a ceremony as a plugged-in issuer, its saved key, and the cached CRLs of another CA
+// under its root.
 func (u upgrade) siblings() {
 	old, now := u.old, u.now
 	keys, validity := u.holdCeremony()
@@ -83,9 +91,12 @@ func (u upgrade) siblings() {
 	server := old.startServer()
 	old.awaitFiles("sibling-*.pem")
 	old.stop(server)
-	u.handOver("made/*.pem", "ceremony.jsonl", "sibling-*.pem")
+	u.handOver(append(u.addedBy(undoRelease, "issuer.sealed"), "made/*.pem", "ceremony.jsonl", "sibling-*.pem")...)
 
 	check(u.T, os.Remove(now.path("made/other-crl.pem")))
+	if u.since(undoRelease) {
+		now.write("issuer/ca-key.pem", "invalid") // so the server can sign only with the saved key
+	}
 	server = now.startServer()
 	agent := now.start("agent", "agent", "/readyz")
 	serial := now.field(now.run(fetch), "serial")

@@ -1,6 +1,8 @@
 package compat
 
 import (
+	"crypto/ecdsa"
+	"crypto/elliptic"
 	"fmt"
 	"os"
 	"strings"
@@ -51,6 +53,7 @@ func (u upgrade) machines() {
 	old.joinToken("later")
 	old.run("join --token-file vm.token --state-dir vm")
 	old.register()
+	checkProgram := u.extend(undoRelease, u.registerProgram)
 	agent := old.start("agent", "machine", "/readyz")
 	const fetchBilling = "svid fetch -o json --id /billing --socket machine.sock"
 	serial := old.field(old.await(fetchBilling, billingID), "serial")
@@ -78,12 +81,35 @@ func (u upgrade) machines() {
 	}
 	now.run("join --token-file later.token --state-dir later")
 	now.await("machine list"+c, "/machine/vm", "/machine/later")
+	checkProgram()
 	now.stop(agent, server)
 
 	restored, server := u.startRestored("jwt: {}")
 	now.await("machine list"+restored, "/machine/vm")
 	now.await("registration list"+restored, "/billing")
 	now.stop(server)
+}
+
+// registerProgram covers a registration's probe, key type and keys-in-memory, and the default of derived common names.
+func (u upgrade) registerProgram() (verify func()) {
+	probe := process.FreeAddr(u)
+	u.old.run(fmt.Sprintf("registration create --machine later --id /program --selector uid:%d --probe %s "+
+		"--key-type p384 --keys-in-memory", os.Getuid(), probe) + c)
+	u.old.awaitDocument(`"probes"`, `"keyType"`, `"keysInMemory":true`, `"derivedNames":true`)
+	// This one is only for the cache of the agent on vm.
+	u.old.run("registration create --machine vm --id /cached --selector uid:4711 --keys-in-memory --probe " + probe + c)
+	return func() {
+		now := u.now
+		now.await("registration list -o json"+c, probe, `"keyType": "p384"`, `"keysInMemory": true`)
+		now.configure("later", "machine: {stateDir: later}, socket: later.sock")
+		agent := now.start("agent", "later", "/readyz")
+		leaf := now.awaitSVID("later.sock", "/program")
+		if key, ok := leaf.PublicKey.(*ecdsa.PublicKey); !ok || key.Curve != elliptic.P384() {
+			u.Error("the SVID lacks the registration's key type")
+		}
+		now.equal("the common name", leaf.Subject.CommonName, "spiffe:program")
+		now.stop(agent)
+	}
 }
 
 // node covers a node agent's state directory with its cache.

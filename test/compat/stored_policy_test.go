@@ -39,21 +39,32 @@ spec: {jwtRules: [{issuer: issuer.test, jwksUri: %q}]}
 `, issuer.URL))
 	old.configureServer("server", sqlite,
 		"policy: {files: [policy.yaml], jwks: {allowHTTP: true, allowNetworks: [127.0.0.1/32]}}")
+	checkMeshConfig := u.extend(undoRelease, u.addMeshConfig)
 	old.run("authority init" + c)
 	server, keyID := old.startServer(), old.field(jwks, "kid")
 	old.awaitFile("policy-objects.json", "/released")
 	old.awaitFile("policy-keys.json")
 	old.stop(server)
-	u.handOver("policy-objects.json", "policy-keys.json")
+	u.handOver(append(u.addedBy(undoRelease, "policy-mesh.yaml"), "policy-objects.json", "policy-keys.json")...)
 
 	// The agent is new, so all that it gets comes from the server's files.
 	down.Store(true)
+	now.write("istio.yaml", "{invalid")
 	now.replace("policy.yaml", "action: ALLOW, rules: [{to: [{operation: {paths: [/released]}}]}]", "action: INVALID")
 	now.configureSidecar("agent", "labels: {}")
 	server = now.startServer()
 	agent := now.start("agent", "agent", "/readyz")
 	now.awaitFile("agent.sock.bundle.policies", "/released", keyID)
-	now.stop(agent, server)
+	checkMeshConfig()
+	now.stop(agent)
+	now.stopDespite(server, "istio.yaml")
+}
+
+// addMeshConfig covers the last valid version of Istio's mesh config, which is in istio.yaml.
+func (u upgrade) addMeshConfig() (verify func()) {
+	u.old.write("istio.yaml", "trustDomainAliases: [alias.test]")
+	u.old.replace("server.yaml", "policy: {", "policy: {meshConfig: istio.yaml, ")
+	return func() { u.now.awaitFile("agent.sock.bundle.policies", "alias.test") }
 }
 
 // mesh covers the last valid version of a DestinationRule.

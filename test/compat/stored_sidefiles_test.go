@@ -30,7 +30,8 @@ func (u upgrade) pins() {
 	old.awaitFiles("sibling-*.pem")
 	old.stop(server)
 	pin := old.read("roots.pem.pin")
-	u.handOver("roots.pem.pin", "alice/bundle.pem.pin", "alice/*", "made/*.pem", "ceremony.jsonl", "sibling-*.pem")
+	u.handOver(append(u.addedBy(undoRelease, "issuer.sealed"), // which upgrade.siblings checks
+		"roots.pem.pin", "alice/bundle.pem.pin", "alice/*", "made/*.pem", "ceremony.jsonl", "sibling-*.pem")...)
 
 	// Another CA with the same issuer listens on the server's addresses. Only the pins tell the two apart.
 	_, other := newSite(u.T, u.release)
@@ -54,9 +55,11 @@ func (u upgrade) pins() {
 	now.stop(now.start("agent", "agent", "/readyz"), server)
 }
 
-// writers covers the directories of an agent's file writers.
+// writers covers the directories of an agent's file writers, and their probes.
 func (u upgrade) writers() {
-	const write = "svid fetch --socket agent.sock --write tls -- true"
+	probe := process.FreeAddr(u)
+	flags := strings.Join(u.addedBy(undoRelease, "--format pem,bundlemap --probe", probe), " ")
+	write := "svid fetch --socket agent.sock --write tls " + flags + " -- true"
 	old, now := u.old, u.now
 	rows := func() (pids []int) {
 		var table struct{ Rows []struct{ PID int } }
@@ -77,6 +80,9 @@ func (u upgrade) writers() {
 
 	// The new writer takes the place of the release's only if the agent knows that both have the same directory.
 	server, agent = now.startServer(), now.start("agent", "agent", "/readyz")
+	if u.since(undoRelease) {
+		now.await("rotate plan --root -o json"+c, probe) // the closed port leaves the release's writer unproven
+	}
 	now.run(write)
 	now.stop(agent, server)
 	if current := rows(); len(released) != 1 || len(current) != 1 || current[0] == released[0] {

@@ -60,11 +60,15 @@ func TestStored(t *testing.T) {
 		{"fleet", rowsRelease, upgrade.fleet},
 		{"format 9", fleetRelease, upgrade.format9},
 		{"format 10", fleetRelease, upgrade.format10},
-		{"format 11", fleetRelease, upgrade.format11},
+		{"hierarchy", fleetRelease, upgrade.hierarchy},
 		{"pins", fleetRelease, upgrade.pins},
 		{"writers", fleetRelease, upgrade.writers},
 		{"reserved names", fleetRelease, upgrade.reservedNames},
 		{"status record", fleetRelease, upgrade.statusRecord},
+		{"recovery", undoRelease, upgrade.recovery},
+		{"interrupted recovery", undoRelease, upgrade.interruptedRecovery},
+		{"readmitted root", undoRelease, upgrade.readmittedRoot},
+		{"held rotation", undoRelease, upgrade.heldRotation},
 	}
 	eachRelease(t, "", func(t *testing.T, r release) {
 		for _, tc := range cases {
@@ -109,6 +113,15 @@ func (u upgrade) addedBy(commit string, patterns ...string) []string {
 		return patterns
 	}
 	return nil
+}
+
+// extend adds to a case what only the releases since a commit store. It runs store, and returns its check for the
+// current version. For an earlier release, both do nothing.
+func (u upgrade) extend(commit string, store func() (verify func())) (verify func()) {
+	if u.since(commit) {
+		return store()
+	}
+	return func() {}
 }
 
 // checkCovered fails for a name that matches no pattern, and for a required pattern that matches no name.

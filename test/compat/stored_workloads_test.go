@@ -1,6 +1,7 @@
 package compat
 
 import (
+	"crypto/x509"
 	"fmt"
 	"os"
 
@@ -15,6 +16,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/types/known/anypb"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/chancery-project/chancery/test/apiserver"
 	"github.com/chancery-project/chancery/test/bench/parts"
@@ -40,7 +42,7 @@ func (s site) awaitFilter(socket string) {
 	}, "/released")
 }
 
-// podPolicies covers the policies that a node agent keeps for each pod.
+// podPolicies covers the policies and the further SVIDs that a node agent keeps for each pod.
 func (u upgrade) podPolicies() {
 	old, now := u.old, u.now
 	api := apiserver.Start(u, "")
@@ -49,10 +51,18 @@ func (u upgrade) podPolicies() {
 	pod, err := api.Client.CoreV1().Pods("default").Get(u.Context(), "db", metav1.GetOptions{})
 	check(u.T, err)
 	uid := string(pod.UID)
+	if u.since(undoRelease) {
+		old.addClusterSPIFFEID(api)
+	}
 	old.run("authority init" + c)
 	server, agent := old.startServer(), old.calledFromPod(uid).start("agent", "node", "/readyz")
 	old.awaitHTTP("node", "/metrics", nodeSVID)
 	old.awaitFilter("run/agent.sock")
+	checkFurtherSVID := u.extend(undoRelease, func() func() {
+		serial := func(s site) string { return s.awaitSVID("run/agent.sock", "/further/db").SerialNumber.String() }
+		want := serial(old)
+		return func() { now.equal("the cached SVID", serial(now), want) }
+	})
 	old.awaitFile("node/policies/"+uid, "/released")
 	old.awaitFile("node/agent.bundle.jwt")
 	old.awaitFile("policy-objects.json")
@@ -61,7 +71,42 @@ func (u upgrade) podPolicies() {
 
 	agent = now.calledFromPod(uid).start("agent", "node", "/healthz")
 	now.awaitFilter("run/agent.sock")
+	checkFurtherSVID()
 	now.stop(agent)
+}
+
+// addClusterSPIFFEID has the server of configureNodeIn give each pod the further ID /further/NAME.
+func (s site) addClusterSPIFFEID(api *apiserver.Server) {
+	apply := func(path, object string) {
+		process.Eventually(s, timeout, "applying "+path, func() error {
+			return api.Client.RESTClient().Patch(types.ApplyPatchType).AbsPath(path).Param("fieldManager", "test").
+				Body([]byte(object)).Do(s.Context()).Error()
+		})
+	}
+	apply("/apis/apiextensions.k8s.io/v1/customresourcedefinitions/clusterspiffeids.spire.spiffe.io", `{
+  apiVersion: apiextensions.k8s.io/v1, kind: CustomResourceDefinition,
+  metadata: {name: clusterspiffeids.spire.spiffe.io},
+  spec: {group: spire.spiffe.io, scope: Cluster, names: {kind: ClusterSPIFFEID, plural: clusterspiffeids},
+    versions: [{name: v1alpha1, served: true, storage: true, subresources: {status: {}},
+      schema: {openAPIV3Schema: {type: object, x-kubernetes-preserve-unknown-fields: true}}}]}}`)
+	apply("/apis/spire.spiffe.io/v1alpha1/clusterspiffeids/further", `{
+  apiVersion: spire.spiffe.io/v1alpha1, kind: ClusterSPIFFEID, metadata: {name: further},
+  spec: {className: spire, spiffeIDTemplate: 'spiffe://{{ .TrustDomain }}/further/{{ .PodMeta.Name }}'}}`)
+	s.replace("server.yaml", "nodeAgents:", "clusterSPIFFEIDs: {className: spire}, nodeAgents:")
+}
+
+// awaitSVID waits until the default SVID of the test's process has this path, and returns its leaf.
+func (s site) awaitSVID(socket, path string) (leaf *x509.Certificate) {
+	s.Helper()
+	s.eventually(socket+" serves an SVID", func() (string, error) {
+		svid, err := workloadapi.FetchX509SVID(s.Context(), workloadapi.WithAddr("unix://"+s.path(socket)))
+		if err != nil {
+			return "", err
+		}
+		leaf = svid.Certificates[0]
+		return svid.ID.Path(), nil
+	}, path)
+	return leaf
 }
 
 // machineWorkloads covers the policies that a machine's agent keeps for each workload, a broker's row in its consumer

@@ -47,7 +47,7 @@ func TestPlatforms(t *testing.T) {
 
 // TestUpgradeFromLastRelease upgrades a chart that already supports these platforms, so AKS needs no --force-conflicts.
 func TestUpgradeFromLastRelease(t *testing.T) {
-	releasedChart := filepath.Join(process.Tool(t, "released-a6956bb2"), "chart")
+	releasedChart := filepath.Join(process.Tool(t, "released-33f4ec55"), "chart")
 	w := newWorld(t)
 	released := w.upgrade(t, releasedChart, webhooks)
 	enforceAKS(t, w)

@@ -89,11 +89,12 @@ const (
 	release010    = "released"
 	release020    = "released-01e23d2c"
 	release030    = "released-a5c620ea"
-	newestRelease = "released-a6956bb2"
+	release040    = "released-a6956bb2"
+	newestRelease = "released-33f4ec55"
 	newestBinary  = "$CHANCERY_TOOLS/" + newestRelease + "/chancery"
 )
 
-var olderReleases = []string{release010, release020, release030}
+var olderReleases = []string{release010, release020, release030, release040}
 
 func with(list []string, more ...string) []string { return slices.Concat(list, more) }
 
@@ -210,7 +211,7 @@ var fullStages = []stage{{
 	}}},
 }, {
 	Name: "upgrades", Suite: "full", Root: true, Binary: true,
-	Tools:  with(nodeTools, "helm3", release020, release030, newestRelease),
+	Tools:  with(nodeTools, "helm3", release020, release030, release040, newestRelease),
 	covers: "upgrades from earlier releases, rollbacks and GitOps on one node",
 	Steps:  []step{{Packages: cluster, Long: true, Only: []string{"TestUpgrade", "TestGitOps"}}},
 }, {

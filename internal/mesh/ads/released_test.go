@@ -97,6 +97,23 @@ func TestAnUpgradeChangesNoListener(t *testing.T) {
 	}
 }
 
+// A proxy from 0.5.0 keeps its listeners too. New proxies get the same ones, so a rollback also closes no connection.
+func TestListenersAreThoseOfTheNewestRelease(t *testing.T) {
+	var released map[string]map[string]string
+	file := fmt.Sprintf("testdata/released-listeners-0.5.0-%s.json", ads.ReportEvery())
+	must(t, json.Unmarshal(pkitest.Must(os.ReadFile(file)), &released))
+	for name, proxy := range releasedProxies() {
+		a := releasedAgent(t)
+		if sent := a.listenersFor(proxy, released[name]); len(sent) > 0 {
+			t.Errorf("%s: a proxy from 0.5.0 is sent %v", name, sent)
+		}
+		if fresh := a.listenersFor(proxy, nil); !maps.Equal(fresh, released[name]) {
+			t.Errorf("%s: a new proxy gets %v, so a rollback closes its connections; see docs/reference/upgrades.md",
+				name, fresh)
+		}
+	}
+}
+
 func TestChangedListenersAreAnnounced(t *testing.T) {
 	a := releasedAgent(t)
 	a.listenersFor(releasedProxies()["injected"], map[string]string{"outbound": "of another release"})

@@ -22,7 +22,7 @@ func runWith(t *testing.T, manifests string) (output string, err error) {
 	return out.String(), err
 }
 
-// TestDemo is what `make test` shows of the binary.
+// TestDemo is what `make test` shows of the binary. Its output must have the lines of the README's excerpt.
 func TestDemo(t *testing.T) {
 	output, err := runWith(t, shopManifests)
 	if err != nil {
@@ -30,6 +30,14 @@ func TestDemo(t *testing.T) {
 	}
 	if _, err := find(output, `\n0 of [1-9]\d+ honest requests failed.\n$`); err != nil {
 		t.Error(err)
+	}
+	excerpt := match(string(must(os.ReadFile("../../README.md"))), "(?s)```text\n(.*?)0 of ")
+	for line := range strings.Lines(strings.ReplaceAll(excerpt, "...\n", "")) {
+		_, rest, found := strings.Cut(output, line)
+		if !found {
+			t.Fatalf("the README shows %q, which the demo does not print there", line)
+		}
+		output = rest
 	}
 }
 

@@ -3,8 +3,8 @@
 //
 // Usage:
 //
-//	stages run NAME...     runs these stages or suites
-//	stages finish NAME...  runs those that have not passed with their present hash
+//	stages run NAME...     runs these stages or suites, up to the first failure
+//	stages finish NAME...  runs those that have not passed with their present hash, also after a failure
 //	stages table NAME...   prints the table of results
 //	stages check NAME...   does so too, and fails unless all have passed
 //	stages list NAME...    prints each stage's name and hash as JSON, for a matrix of hosted jobs
@@ -83,10 +83,14 @@ func (r *runner) do(ctx context.Context, verb string, names []string) error {
 			}
 		}
 	case "run":
+		for i := range rows {
+			rows[i].result = nil // a stage that is stopped must not show an earlier pass
+		}
 	default:
 		return fmt.Errorf("unknown command %q; there are run, finish, table, check and list", verb)
 	}
 
+	r.failFast = verb == "run"
 	started := time.Now()
 	jobs, err := r.run(ctx, selected)
 	if err != nil {

@@ -12,12 +12,14 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"time"
+
+	"github.com/chancery-project/chancery/internal/lib/needs"
 )
 
-// runner runs stages one after another, except for those that run beside another. Meanwhile it sets up the later ones
-// at the lowest priority, so that the processors install and compile while tests wait.
+// runner runs stages and reports their results.
 type runner struct {
 	root    string
 	tree    *tree
@@ -25,7 +27,8 @@ type runner struct {
 	results store
 	out     io.Writer
 
-	built bool // bin/chancery
+	failFast bool // the first failure ends the run
+	built    bool // bin/chancery
 }
 
 // job is one run of a stage.
@@ -35,57 +38,13 @@ type job struct {
 	out      io.Writer
 	prefix   []string      // lowers the priority of its steps
 	ready    chan struct{} // closed after the set-up
-	setUp    bytes.Buffer  // its output
+	done     chan struct{} // closed after a run beside other stages
+	setUp    bytes.Buffer  // the set-up's output
+	held     bytes.Buffer  // the output of a run beside other stages
 	setUpErr error
+	running  atomic.Bool     // it is its turn, though it may wait for its set-up
+	latest   lastLine        // of its set-up or its log
 	summary  strings.Builder // the first error of each failed test
-}
-
-// run runs the stages, and records and returns their results. A stage that fails is never retried, and does not stop
-// the others.
-func (r *runner) run(ctx context.Context, stages []stage) (jobs []*job, err error) {
-	for _, s := range stages {
-		hash, err := r.hash(s)
-		if err != nil {
-			return nil, err
-		}
-		jobs = append(jobs, &job{stage: s, result: result{Stage: s.Name, Hash: hash}, ready: make(chan struct{})})
-	}
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	go func() {
-		for i, j := range jobs {
-			j.setUpErr = r.setUp(ctx, j, i > 0)
-			close(j.ready)
-		}
-	}()
-	for _, j := range jobs {
-		if slices.ContainsFunc(jobs, func(first *job) bool { return first.Name == j.beside }) {
-			continue
-		}
-		others := slices.DeleteFunc(slices.Clone(jobs), func(other *job) bool { return other.beside != j.Name })
-		if err := r.executeBeside(ctx, j, others); err != nil {
-			return nil, err
-		}
-	}
-	return jobs, nil
-}
-
-// executeBeside runs a stage, and meanwhile the others in turn. It prints their output afterwards.
-func (r *runner) executeBeside(ctx context.Context, j *job, others []*job) error {
-	var held bytes.Buffer
-	done := make(chan error, 1)
-	go func() {
-		var err error
-		for _, other := range others {
-			other.out, other.prefix = &held, []string{"nice", "-n", "5"}
-			err = errors.Join(err, r.execute(ctx, other))
-		}
-		done <- err
-	}()
-	j.out = r.out
-	err := errors.Join(r.execute(ctx, j), <-done)
-	held.WriteTo(r.out)
-	return err
 }
 
 func (r *runner) hash(s stage) (string, error) {
@@ -110,14 +69,14 @@ func (r *runner) setUp(ctx context.Context, j *job, inBackground bool) error {
 			args = append([]string{"nice", "-n", "19"}, args...)
 		}
 		cmd := r.command(ctx, dir, env, args...)
-		cmd.Stdout, cmd.Stderr = &j.setUp, &j.setUp
+		cmd.Stdout = io.MultiWriter(&j.setUp, &j.latest)
+		cmd.Stderr = cmd.Stdout
 		err := cmd.Run()
-		if state := cmd.ProcessState; state != nil {
-			j.SetUpCPU += state.UserTime() + state.SystemTime()
-		}
+		j.SetUpCPU += processorTime(cmd)
 		return err
 	}
 	if len(j.Tools) > 0 {
+		fmt.Fprintln(&j.latest, "installing its tools")
 		if err := do(".", []string{"CI=true"}, append([]string{"bash", installScript}, j.Tools...)...); err != nil {
 			j.Note = "a tool is missing, so its tests were skipped"
 			if inCI() {
@@ -125,26 +84,26 @@ func (r *runner) setUp(ctx context.Context, j *job, inBackground bool) error {
 			}
 		}
 	}
-	if j.Root && os.Getuid() != 0 {
+	if j.Root && !needs.IsPrivileged() {
 		j.Note = "the tests that need root were skipped"
 		if inCI() {
-			return errors.New("the stage needs root")
+			return errors.New("the stage needs root with all capabilities")
 		}
 	}
-	largeHeap := []string{"GOGC=400"}
 	if j.Binary && !r.built {
-		if err := do(".", largeHeap, "make", "--silent", "build", "TAGS=", "CGO_ENABLED=0"); err != nil {
+		if err := do(".", nil, "make", "--silent", "build", "TAGS=", "CGO_ENABLED=0"); err != nil {
 			return fmt.Errorf("make build: %w", err)
 		}
 		r.built = true
 	}
 	for _, s := range j.Steps {
 		if s.Early {
-			if err := do(".", slices.Concat(largeHeap, s.Env), "bash", "-c", s.Command); err != nil {
+			if err := do(".", with(s.Env, "GOGC=400"), "bash", "-c", s.Command); err != nil {
 				return fmt.Errorf("%s: %w", s.Command, err)
 			}
 		}
 		for dir, packages := range s.packagesByModule(r.tree) {
+			fmt.Fprintf(&j.latest, "compiling the tests of %d packages\n", len(packages))
 			compile := slices.Concat([]string{"go", "list", "-export", "-test", "-f={{/**/}}"}, s.buildFlags(), packages)
 			if err := do(dir, j.environment(s), compile...); err != nil {
 				return fmt.Errorf("compiling: %w", err)
@@ -168,11 +127,20 @@ func (r *runner) command(ctx context.Context, dir string, env []string, args ...
 	return cmd
 }
 
+// processorTime returns what a command has used, with the children that it has waited for.
+func processorTime(cmd *exec.Cmd) time.Duration {
+	if state := cmd.ProcessState; state != nil {
+		return state.UserTime() + state.SystemTime()
+	}
+	return 0
+}
+
 // environment sets everything that selects tests, so that the caller's environment cannot.
 func (s stage) environment(of step) []string {
 	env := []string{
 		"CHANCERY_STAGE_TOOLS=" + strings.Join(s.Tools, " "), "CHANCERY_FULL=", "FLEET_AGENTS=", "RING_SOAK=",
-		"CGO_ENABLED=0", "GOFLAGS=-trimpath -buildvcs=false -tags=" + noPluginsTag,
+		"CGO_ENABLED=0", "GOFLAGS=-trimpath -buildvcs=false -gcflags=all=-dwarf=false -tags=" + noPluginsTag,
+		fmt.Sprintf("%s=%t", needs.RequireTools, inCI()), fmt.Sprintf("%s=%t", needs.RequireRoot, inCI() && s.Root),
 	}
 	if of.Long {
 		env = append(env, "CHANCERY_FULL=1")
@@ -186,12 +154,9 @@ func (s stage) environment(of step) []string {
 // execute waits for a stage's set-up, runs its steps, and records the result. Its errors are not the stage's.
 func (r *runner) execute(ctx context.Context, j *job) error {
 	fmt.Fprintf(j.out, "\n== %s: %s\n", j.Name, j.covers)
-	select {
-	case <-j.ready:
-	case <-time.After(5 * time.Second):
-		fmt.Fprintln(j.out, "waiting for its tools, compilers or linters, which take minutes on a new machine")
-		<-j.ready
-	}
+	j.running.Store(true)
+	defer j.running.Store(false)
+	<-j.ready
 	log, err := os.Create(r.results.path(j.Name, j.Hash, ".log"))
 	if err != nil {
 		return err
@@ -199,18 +164,22 @@ func (r *runner) execute(ctx context.Context, j *job) error {
 	defer log.Close()
 	for line := range strings.Lines(j.setUp.String()) {
 		fmt.Fprint(log, line)
-		if !strings.HasPrefix(line, "go: downloading ") {
+		if !isProgress(line) {
 			fmt.Fprint(j.out, line)
 		}
 	}
 	started, failure := time.Now(), j.setUpErr
 	for _, s := range j.Steps {
-		if j.setUpErr == nil && !s.Early {
-			failure = errors.Join(failure, r.step(ctx, j, s, log))
+		if j.setUpErr != nil || r.failFast && failure != nil {
+			break
+		}
+		if !s.Early {
+			failure = errors.Join(failure, r.step(ctx, j, s, io.MultiWriter(log, &j.latest)))
 		}
 	}
 	if ctx.Err() != nil {
-		return fmt.Errorf("the stage %s was interrupted, and has no result", j.Name)
+		fmt.Fprintf(j.out, "== %s was stopped, and has no result: %v\n", j.Name, context.Cause(ctx))
+		return nil
 	}
 	for _, problem := range abandoned(r.tree, r.stages, j.Skipped) {
 		failure = errors.Join(failure, errors.New(problem))
@@ -244,14 +213,17 @@ func (r *runner) step(ctx context.Context, j *job, s step, log io.Writer) (err e
 		fmt.Fprintln(both, "$", s.Command)
 		cmd := r.command(ctx, ".", j.environment(s), with(j.prefix, "bash", "-c", s.Command)...)
 		cmd.Stdout, cmd.Stderr = both, both
-		if err := cmd.Run(); err != nil {
+		err := cmd.Run()
+		j.CPU += processorTime(cmd)
+		if err != nil {
 			return fmt.Errorf("%s: %w", s.Command, err)
 		}
 		return nil
 	}
+	goTest := []string{"go", "test", fmt.Sprint("-failfast=", r.failFast)}
 	modules := s.packagesByModule(r.tree)
 	for _, dir := range slices.Sorted(maps.Keys(modules)) {
-		args := slices.Concat(j.prefix, []string{"go", "test"}, s.buildFlags(), s.testFlags(r.tree), modules[dir])
+		args := slices.Concat(j.prefix, goTest, s.buildFlags(), s.testFlags(r.tree), modules[dir])
 		cmd := r.command(ctx, dir, j.environment(s), args...)
 		events, writer := io.Pipe()
 		cmd.Stdout, cmd.Stderr = writer, writer
@@ -265,6 +237,7 @@ func (r *runner) step(ctx context.Context, j *job, s step, log io.Writer) (err e
 		if runErr := <-done; runErr != nil {
 			err = errors.Join(err, fmt.Errorf("go test: %w", runErr))
 		}
+		j.CPU += processorTime(cmd)
 	}
 	return err
 }

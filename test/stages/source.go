@@ -129,6 +129,7 @@ var (
 	pageName    = regexp.MustCompile(`^[\w./-]*\.md$`)
 	callsShort  = regexp.MustCompile(`testing\.Short\(\)`)
 	concurrency = regexp.MustCompile(`(?m)^\s*go \w|\.Go\(|"sync|t\.Parallel|AfterFunc|synctest|httptest|net\.Listen`)
+	shortening  = regexp.MustCompile(`^(testing\.Short|os\.Gete?uid|needs\.(Is)?(Root|Privileged))$`)
 	callsFull   = regexp.MustCompile(`process\.Full\(\)`)
 )
 
@@ -206,8 +207,7 @@ func (p *pkg) declare(name string, node ast.Node, imports map[string]string) {
 		case *ast.SelectorExpr:
 			if from, ok := n.X.(*ast.Ident); ok {
 				d.long = d.long || n.Sel.Name == "Full" && strings.HasSuffix(from.Name, "process")
-				d.short = d.short || n.Sel.Name == "Short" && from.Name == "testing" ||
-					from.Name == "os" && (n.Sel.Name == "Getuid" || n.Sel.Name == "Geteuid")
+				d.short = d.short || shortening.MatchString(from.Name+"."+n.Sel.Name)
 				if dir := imports[from.Name]; dir != "" && n.Sel.Name != "Full" {
 					d.packages = append(d.packages, dir)
 				}

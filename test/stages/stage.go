@@ -22,8 +22,9 @@ type stage struct {
 	Settings []string
 
 	covers string
-	// beside names a stage that mostly waits. If both are to run, this one runs at the same time, at lower priority.
-	beside string
+	// beside names stages that mostly wait. This one starts with the first of them that runs, at lower priority, and
+	// ends before any other stage starts.
+	beside []string
 }
 
 // step runs Go tests or a shell command. If it has both, the command runs those tests.
@@ -51,7 +52,7 @@ const (
 	anyTest        kind = ""
 	longTests      kind = "with a long form"
 	docsTests      kind = "reading the docs"
-	shortenedTests kind = "changed by -short or by the user"
+	shortenedTests kind = "left out or shortened by quickTests"
 	taggedTests    kind = "behind a build tag"
 	noPluginsTag        = "kustomize_disable_go_plugin_support"
 )
@@ -128,7 +129,8 @@ func (s step) isOfKind(test *test) bool {
 	case docsTests:
 		return test.readsDocs
 	case shortenedTests:
-		return test.shortens
+		_, inQuick := quickTests.runs(test, test.name)
+		return test.shortens || !inQuick
 	case taggedTests:
 		return !(step{}).builds(test)
 	}

@@ -1,16 +1,23 @@
 package main
 
 import (
+	"context"
 	"encoding/json"
+	"fmt"
 	"maps"
 	"os"
+	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"syscall"
 	"testing"
 	"testing/fstest"
+	"testing/synctest"
+	"time"
 
+	"github.com/chancery-project/chancery/internal/lib/needs"
 	"github.com/chancery-project/chancery/test/process"
 )
 
@@ -269,7 +276,7 @@ func TestASecondRunDoesOnlyWhatIsMissing(t *testing.T) {
 func TestAStageRunsBesideTheOneThatItNames(t *testing.T) {
 	// Each end of a named pipe waits for the other.
 	second := shell("b", "ci", "echo from-b >.pipe")
-	second.beside = "a"
+	second.beside = []string{"a"}
 	w := newCheckout(t, shell("a", "ci", "cat .pipe"), second)
 	must(0, syscall.Mkfifo(filepath.Join(w.root, ".pipe"), 0o600))
 	if out := w.expect("run ci", true, "a", "b"); !strings.Contains(out, "$ cat .pipe\nfrom-b\n== a passed") {
@@ -277,6 +284,63 @@ func TestAStageRunsBesideTheOneThatItNames(t *testing.T) {
 	}
 	must(0, os.Remove(filepath.Join(w.root, ".pipe")))
 	w.expect("run b", true, "b")
+}
+
+func TestAStageRunsBesideSeveralAndNoOther(t *testing.T) {
+	long := shell("long", "ci", "echo >.a; echo >.b; touch .ended")
+	long.beside = []string{"a", "b"}
+	w := newCheckout(t, shell("a", "ci", "cat .a"), long, shell("b", "ci", "cat .b"), shell("c", "ci", "test -e .ended"))
+	for _, pipe := range []string{".a", ".b"} {
+		must(0, syscall.Mkfifo(filepath.Join(w.root, pipe), 0o600))
+	}
+	if out := w.expect("run ci", true, "a", "long", "b", "c"); strings.Index(out, "== long passed") > strings.Index(out, "== c:") {
+		t.Errorf("the stage c did not wait:\n%s", out)
+	}
+}
+
+func TestTheFirstFailureStopsARun(t *testing.T) {
+	failing := shell("failing", "ci", "cat .pipe; false")
+	failing.beside = []string{"endless"}
+	w := newCheckout(t, shell("endless", "ci", "echo >.pipe; exec sleep infinity"), failing, shell("later", "ci", "true"))
+	must(0, syscall.Mkfifo(filepath.Join(w.root, ".pipe"), 0o600))
+	w.expect("run later", true, "later")
+	out := w.expect("run ci", false, "endless", "failing")
+	if !regexp.MustCompile(`\nendless +not run.*\nfailing +FAILED.*\nlater +not run`).MatchString(out) {
+		t.Errorf("the table must show one failure and no pass:\n%s", out)
+	}
+}
+
+func TestAWaitShowsProgress(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		jobs := []*job{{stage: stage{Name: "a"}}, {stage: stage{Name: "later"}}}
+		jobs[0].running.Store(true)
+		time.AfterFunc(30*time.Second, func() { fmt.Fprint(&jobs[0].latest, "one\n  two\n") })
+		ctx, cancel := context.WithTimeout(t.Context(), 50*time.Second)
+		defer cancel()
+		var out strings.Builder
+		showProgress(ctx, &out, jobs)
+		if want := "[0:20] a: waiting for the set-up of earlier stages\n[0:40] a: two\n"; out.String() != want {
+			t.Errorf("got %q, want %q", &out, want)
+		}
+	})
+}
+
+func TestABuildWithProgressKeepsItsErrors(t *testing.T) {
+	build := exec.Command("sh", "../progress.sh", "sh", "-c", `seq -f example/p%g 150; echo "a.go:1: wrong"; exit 3`)
+	out, _ := build.CombinedOutput()
+	if code := build.ProcessState.ExitCode(); code != 3 || string(out) != "  compiling package 100\na.go:1: wrong\n" {
+		t.Errorf("got the exit code %d and %q", code, out)
+	}
+}
+
+func TestOnlyCIRequiresTools(t *testing.T) {
+	w := newCheckout(t, shell("a", "ci", fmt.Sprintf("echo tools=$%s root=$%s", needs.RequireTools, needs.RequireRoot)))
+	for ci, want := range map[string]string{"": "tools=false root=false", "true": "tools=true root=false"} {
+		t.Setenv("CI", ci)
+		if out := w.expect("run a", true, "a"); !strings.Contains(out, want) {
+			t.Errorf("with CI=%s, want %s:\n%s", ci, want, out)
+		}
+	}
 }
 
 func TestAnIncompleteRunIsNoPass(t *testing.T) {

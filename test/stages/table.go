@@ -12,7 +12,9 @@ var (
 	core = []string{"trust/...", "ca/...", "csr/...", "rotate/...", "sds/...", "policy/..."}
 
 	// ordinary packages have no stage of their own.
-	ordinary = []string{"...", "-test/e2e", "-test/cluster", "-test/compat", "-test/docs", "-test/house"}
+	ordinary = []string{
+		"...", "-test/e2e", "-test/cluster", "-test/compat", "-test/docs", "-test/house", "-examples/demo",
+	}
 
 	// concurrent packages share state between goroutines on the paths of issuance, replication and delivery.
 	concurrent = []string{
@@ -36,6 +38,7 @@ var (
 	raceRest = slices.Concat(ordinary, except(raceCA), except(racePolicy), except(raceServer), except(server),
 		[]string{"-deploy/...", "-test/stages"})
 
+	demo     = []string{"examples/demo"}
 	commands = []string{"cmd/chancery"}
 	e2e      = []string{"test/e2e"}
 	cluster  = []string{"test/cluster"}
@@ -105,16 +108,28 @@ func except(patterns []string) (negated []string) {
 	return negated
 }
 
-// stages run in this order. Those that mostly wait come first, so that the others are compiled meanwhile.
+// largeHeap saves a fifth of the processor time. It is only for steps that start no server or agent as a process.
+var largeHeap = []string{"GOGC=400"}
+
+// quickTests are those of `make test`. The stage packages runs what they leave out: the slowest models, and the files
+// that would compile the Kubernetes clientset.
+var quickTests = step{
+	Packages: core, Short: true, Tags: []string{"noclientset"}, Flags: []string{"-p=4"}, Env: largeHeap,
+	Except: slices.Concat(passageModel, agreementModel, []string{"TestMutants.*", "TestD2D4Exploration"}),
+}
+
+// stages start in this order. The cheap checks come first, and each stage that computes runs beside some that wait.
 var stages = slices.Concat(ciStages, fullStages, benchStages)
 
 var ciStages = []stage{{
-	Name: "quick", Suite: "quick", Tools: []string{"envoy"}, Binary: true,
-	covers: "the core packages' quick tests; issuance, mutual TLS through Envoy and a root rotation with the binary",
-	Steps: []step{
-		{Packages: core, Short: true, Flags: []string{"-p=3"}},
-		{Packages: e2e, Only: []string{"TestMainJob"}},
-	},
+	Name: "demo", Suite: "quick", Tools: []string{"envoy"}, Binary: true,
+	covers: "the binary with two Envoys: tokens, SDS, secure naming, a policy, a rotation, a migration, a revocation",
+	Steps:  []step{{Packages: demo, Flags: fewTests}},
+}, {
+	Name: "core", Suite: "quick",
+	beside: []string{"demo"},
+	covers: "the core packages' quick tests",
+	Steps:  []step{quickTests},
 }, {
 	Name: "cluster", Suite: "ci", Tools: nodeTools, Root: true, Binary: true,
 	covers: "the image, the chart and injection on a real node",
@@ -130,7 +145,7 @@ var ciStages = []stage{{
 	}}},
 }, {
 	Name: "race", Suite: "ci", Tools: []string{"softhsm2"},
-	beside: "rotation",
+	beside: []string{"rotation"},
 	covers: "the race detector on the concurrent packages and PKCS #11",
 	Steps: []step{
 		{Packages: with(concurrent, except(simulations)...), Except: passageModel, Race: true, Short: true,
@@ -140,15 +155,15 @@ var ciStages = []stage{{
 }, {
 	Name: "e2e", Suite: "ci", Tools: with(e2eTools, "runsc", "haproxy", "redis"), Root: true, Binary: true,
 	covers: "the binary with real Envoy, Kubernetes, PostgreSQL and OpenBao",
-	Steps:  []step{{Packages: e2e, Except: with(rings, "TestMainJob", "TestRingSoak"), Flags: manyTests}},
+	Steps:  []step{{Packages: e2e, Except: with(rings, "TestRingSoak"), Flags: manyTests}},
 }, {
 	Name: "compat", Suite: "ci", Tools: with(apiServerTools, "postgresql", "apidiff", newestRelease), Binary: true,
-	beside: "e2e",
+	beside: []string{"e2e"},
 	covers: "the API, the stored files and mixed installations, against the newest release",
 	Steps:  []step{{Packages: compat, Flags: fewTests}},
 }, {
 	Name: "docs", Suite: "ci", Tools: packageTools, Root: true, Binary: true, Reads: []string{"...", everyPage},
-	beside: "e2e",
+	beside: []string{"e2e"},
 	covers: "the manual's links, commands and tables; the layout of the code and of these stages",
 	Steps: []step{
 		{Packages: []string{"test/docs", "test/house", "test/stages"}, Flags: manyPackages},
@@ -189,7 +204,7 @@ var fullStages = []stage{{
 	Steps:  []step{{Packages: cluster, Only: []string{"TestRecovery"}, Long: true}},
 }, {
 	Name: "fuzz", Suite: "full", Reads: []string{"test/fuzz.sh"},
-	beside: "nodes",
+	beside: []string{"nodes"},
 	covers: "every fuzz target: 30 s for parsers of unauthenticated input or of what decides who signs, else 5 s",
 	Steps: []step{
 		{Command: "go test -vet=off -c -fuzz . -o /dev/null ./cmd/chancery", Early: true}, // instruments most packages
@@ -224,7 +239,7 @@ var fullStages = []stage{{
 	Steps:  []step{{Packages: e2e, Only: rings, Long: true, Flags: fewTests}},
 }, {
 	Name: "race-ca", Suite: "full", Tools: raceTools, Root: true,
-	beside: "rings",
+	beside: []string{"rings"},
 	covers: "the race detector on the rest of trust, ca and csr, and with real databases",
 	Steps: []step{
 		{Packages: with(raceCA, except(concurrent)...), Race: true, Short: true},
@@ -264,7 +279,7 @@ var fullStages = []stage{{
 	covers: "the simulation's scripts, and the binary with Envoy, in Go's FIPS 140-only mode",
 	Steps: []step{
 		{Packages: commands, Only: []string{"TestSimulation(Scripts|RunsEveryCommand)"}, Env: fipsOnly},
-		{Packages: e2e, Only: []string{"TestMainJob"}, Env: fipsOnly},
+		{Packages: demo, Only: []string{"TestDemo"}, Env: fipsOnly},
 	},
 }, {
 	Name: "programs", Suite: "full", Binary: true,
@@ -324,7 +339,7 @@ var fullStages = []stage{{
 	Name: "long-core", Suite: "full", Root: true, Binary: true,
 	// With Debian's etcd, the API server's bookmarks for an idle resource do not advance.
 	Tools:  with(packageTools, "kube-apiserver-newest", "etcd-newest"),
-	beside: "istio",
+	beside: []string{"istio"},
 	covers: "the long forms of the core packages' fault, scale and model tests",
 	Steps:  []step{{Packages: core, Kind: longTests, Long: true, Flags: manyPackages}},
 }, {
@@ -337,7 +352,7 @@ var fullStages = []stage{{
 }, {
 	Name: "keystores", Suite: "full", Root: true, Binary: true,
 	Tools:  with(e2eTools, "local-kms", "cfssl", "multirootca"),
-	beside: "spire",
+	beside: []string{"spire"},
 	covers: "the cloud key stores, cfssl as a parent, and OpenBao and other software through a root rotation",
 	Steps: []step{
 		{Packages: []string{"..."}, Tags: []string{"awskms", "gcpkms", "azurekms"}, Kind: taggedTests},
@@ -354,7 +369,7 @@ var fullStages = []stage{{
 	},
 }, {
 	Name: "race-slow", Suite: "full",
-	beside: "kubernetes",
+	beside: []string{"kubernetes"},
 	covers: "the race detector on the simulations of revocation, evidence and rotation",
 	Steps:  []step{{Packages: simulations, Race: true, Short: true}},
 }, {

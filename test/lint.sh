@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs every linter, also after one has failed. `make lint` installs the tools and sets the environment.
+# Runs the linters, the cheap ones first, until one fails. `make lint` installs the tools and sets the environment.
 set -uo pipefail
 cd "$(dirname "$0")/.." || exit
 no_plugins=kustomize_disable_go_plugin_support # in GOFLAGS too, but -tags replaces that
@@ -101,12 +101,11 @@ lint_vulnerabilities() {
 	fi
 }
 
-failed=0
-for check in format go key_stores cloud_sdks shell python javascript java site generated vulnerabilities; do
+for check in format cloud_sdks shell python javascript java site generated go key_stores vulnerabilities; do
 	started=$SECONDS
 	(set -e; "lint_$check") # not in a condition, which would turn -e off
 	# shellcheck disable=SC2181
-	if (($? == 0)); then result=ok; else result=FAIL failed=1; fi
+	if (($? == 0)); then result=ok; else result=FAIL; fi
 	printf '%-4s %-16s %d s\n' $result $check $((SECONDS - started))
+	[[ $result == ok ]] || exit 1
 done
-((failed == 0))

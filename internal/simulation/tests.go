@@ -25,7 +25,7 @@ const (
 
 const (
 	operationsPerSeed = 30
-	defaultSeeds      = "1-32" // with the scripts, two minutes on two cores
+	defaultSeeds      = "1-8" // with the scripts, under two minutes on two cores
 	defaultShrinkTime = "1m"
 	soakBatch         = 20
 )

@@ -148,6 +148,7 @@ func (s *Server) startAPIServer(c Config, etcdURL string) error {
 	}
 	s.config = process.Config{
 		Name: "kube-apiserver", Path: c.APIServer, Log: file("kube-apiserver.log"),
+		Env: append(os.Environ(), "GOGC=400", "GOMEMLIMIT=1GiB"), // it then starts with less processor time
 		Args: []string{
 			"--etcd-servers=" + etcdURL,
 			"--bind-address=127.0.0.1", "--advertise-address=127.0.0.1", fmt.Sprintf("--secure-port=%d", port),

@@ -5,6 +5,6 @@
 // sds, product) and the tests of the whole. It uses no mocks, fixed waits or fixed ports. Everything but this comment
 // is in _test.go files.
 //
-// The tools come from `test/tools/install.sh`. A test whose tool is missing is skipped, or fails when CI=true; `go test
+// The tools come from `test/tools/install.sh`. A test whose tool is missing is skipped, or fails in `.ci/run`; `go test
 // -short` skips every test that starts a process. test/stages divides the tests by their tools and their length.
 package e2e

@@ -104,7 +104,7 @@ func privateRun(script string) []string {
 		"mount -t tmpfs none /var/run && mkdir -p /var/run/secrets/istio && " + script, "sh"}
 }
 
-// needMountNamespace skips the test where PilotAgentConfig.CRLs cannot work, or fails it when CI=true.
+// needMountNamespace skips the test where PilotAgentConfig.CRLs cannot work, or fails it in `.ci/run`.
 func needMountNamespace(t testing.TB) {
 	t.Helper()
 	out, err := exec.CommandContext(t.Context(), "unshare", privateRun("true")...).CombinedOutput()

@@ -16,7 +16,7 @@ import (
 var product = []string{"...", "-test/...", "-docs/...", "-.ci/...", "-.github/..."}
 
 // guided are the packages whose tests run the commands and manifests of the guides. Their stages depend on those
-// examples, and on no other text. Every other test that reads the docs is repeated by the stage docs.
+// examples, and on no other text. Every other test that reads the docs is repeated by the stage pages.
 var guided = []string{"examples/demo", "test/e2e", "test/cluster", "test/release"}
 
 // optIns are the environment variables that turn on tests with parts that no stage can install.

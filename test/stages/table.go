@@ -2,6 +2,7 @@ package main
 
 import (
 	"slices"
+	"strings"
 	"time"
 )
 
@@ -78,6 +79,33 @@ var (
 	fleet = []string{"TestD19AFleetComesBack"} // needs the processors to itself
 )
 
+// CI leaves these slow variants to the stages variants, race-slow and releases. It runs another variant of each test or,
+// for slowUnderRace, the same test without the race detector.
+var (
+	slowEndToEnd = []string{
+		"TestTopologies/three_tiers|old_root_that_issues", "TestThreeServers/postgres",
+		"TestProgramsThatEnvoyCalls/envoy/tcp_at_renewal",
+	}
+	slowOnOldestEnvoy = []string{
+		"TestInvariant9RealEnvoy|TestModesSwitchWithoutLoss|TestForbiddenConnectionsClose/envoy-oldest",
+	}
+	slowBesideRelease = []string{"TestStored/.*/rows_in_sqlite", "TestMixed/.*/current_leader"}
+	slowUnderRace     = []string{
+		"TestChangeFaultsAtEachStep", "TestKeysLieWhereTheyShould", "TestD6EveryInitMakesABundleKey", "TestOfflineRoot",
+		"TestSuccessorsAreMadeOnceAndWait", "TestD1ManyThatCameAndWent", "TestNoteThatIsTooSmall", "TestBounds",
+		"TestTokensAreNowhere", "TestOneServerHoldsThePodsOfAFullCluster",
+	}
+)
+
+// whole returns the top-level tests of some patterns.
+func whole(patterns []string) (tests []string) {
+	for _, pattern := range patterns {
+		test, _, _ := strings.Cut(pattern, "/")
+		tests = append(tests, test)
+	}
+	return tests
+}
+
 // None of these tools is compiled.
 var (
 	apiServerTools = []string{"kubernetes", "kube-apiserver", "etcd"}
@@ -122,6 +150,21 @@ var quickTests = step{
 var stages = slices.Concat(ciStages, fullStages, benchStages)
 
 var ciStages = []stage{{
+	Name: "lint", Suite: "ci", Reads: []string{"...", everyPage},
+	Tools: []string{
+		"shellcheck", "actionlint", "js-lint", "py-lint", "py-mkdocs", "py-spiffe", "protoc", "jdk", "checkstyle",
+	},
+	covers: "gofmt, vet, staticcheck, the other languages' linters, the manual's site, generated code and govulncheck",
+	Steps:  []step{{Command: "bash test/lint.sh", Env: largeHeap}},
+}, {
+	Name: "layout", Suite: "ci", Reads: []string{"...", everyPage},
+	beside: []string{"lint"},
+	covers: "the manual's links; the layout of the code and of these stages",
+	Steps: []step{
+		{Packages: []string{"test/docs"}, Short: true},
+		{Packages: []string{"test/house", "test/stages"}, Env: largeHeap},
+	},
+}, {
 	Name: "demo", Suite: "quick", Tools: []string{"envoy"}, Binary: true,
 	covers: "the binary with two Envoys: tokens, SDS, secure naming, a policy, a rotation, a migration, a revocation",
 	Steps:  []step{{Packages: demo, Flags: fewTests}},
@@ -145,56 +188,59 @@ var ciStages = []stage{{
 	}}},
 }, {
 	Name: "race", Suite: "ci", Tools: []string{"softhsm2"},
-	beside: []string{"rotation"},
+	beside: []string{"cluster", "rotation", "e2e"},
 	covers: "the race detector on the concurrent packages and PKCS #11",
 	Steps: []step{
-		{Packages: with(concurrent, except(simulations)...), Except: passageModel, Race: true, Short: true,
-			Flags: []string{"-p=3"}},
+		{Packages: with(concurrent, except(simulations)...), Except: with(passageModel, slowUnderRace...),
+			Race: true, Short: true, Flags: []string{"-p=3"}},
 		{Packages: []string{"..."}, Race: true, Tags: []string{"pkcs11"}, Kind: taggedTests},
 	},
 }, {
 	Name: "e2e", Suite: "ci", Tools: with(e2eTools, "runsc", "haproxy", "redis"), Root: true, Binary: true,
 	covers: "the binary with real Envoy, Kubernetes, PostgreSQL and OpenBao",
-	Steps:  []step{{Packages: e2e, Except: with(rings, "TestRingSoak"), Flags: manyTests}},
+	Steps: []step{{Packages: e2e, Flags: manyTests,
+		Except: slices.Concat(rings, slowEndToEnd, []string{"TestRingSoak"})}},
 }, {
 	Name: "compat", Suite: "ci", Tools: with(apiServerTools, "postgresql", "apidiff", newestRelease), Binary: true,
-	beside: []string{"e2e"},
+	beside: []string{"e2e", "server"},
 	covers: "the API, the stored files and mixed installations, against the newest release",
-	Steps:  []step{{Packages: compat, Flags: fewTests}},
+	Steps:  []step{{Packages: compat, Except: slowBesideRelease, Flags: fewTests}},
 }, {
 	Name: "docs", Suite: "ci", Tools: packageTools, Root: true, Binary: true, Reads: []string{"...", everyPage},
-	beside: []string{"e2e"},
-	covers: "the manual's links, commands and tables; the layout of the code and of these stages",
-	Steps: []step{
-		{Packages: []string{"test/docs", "test/house", "test/stages"}, Flags: manyPackages},
-		{Packages: with(ordinary, "-test/stages", "-test/release"), Kind: docsTests, Flags: manyPackages},
-	},
-}, {
-	Name: "simulation", Suite: "ci",
-	covers: "the whole system under a random operator, with fixed seeds, and the scripts of earlier and known faults",
-	Steps:  []step{{Packages: commands, Only: simulationTests}},
+	beside: []string{"e2e", "server"},
+	covers: "the manual's commands and their output",
+	Steps:  []step{{Packages: []string{"test/docs"}, Flags: fewTests}},
 }, {
 	Name: "server", Suite: "ci", Tools: with(packageTools, "node", newestRelease), Root: true, Binary: true,
 	covers: "whole servers, and the commands against them",
 	Steps:  []step{{Packages: slices.Concat(server, commands), Flags: manyPackages, Except: simulationTests}},
 }, {
+	Name: "simulation", Suite: "ci",
+	covers: "the whole system under a random operator, with fixed seeds, and the scripts of earlier and known faults",
+	Steps:  []step{{Packages: commands, Only: simulationTests}},
+}, {
 	Name: "packages", Suite: "ci", Tools: with(packageTools, "node", newestRelease), Root: true, Binary: true,
-	covers: "all other tests that quick leaves, with real databases, API servers and proxies",
+	covers: "all other tests that core leaves, with real databases, API servers and proxies",
 	Steps: []step{
 		{Packages: slices.Concat(ordinary, except(core), except(server), except(commands), []string{"-test/stages"}),
-			Flags: manyPackages, Except: fleet},
-		{Packages: core, Kind: shortenedTests, Flags: manyPackages},
+			Flags: manyPackages, Except: with(fleet, slowOnOldestEnvoy...)},
+		{Packages: core, Kind: shortenedTests, Flags: manyPackages, Except: slowOnOldestEnvoy, Env: largeHeap},
 	},
-}, {
-	Name: "lint", Suite: "ci", Reads: []string{"...", everyPage},
-	Tools: []string{
-		"shellcheck", "actionlint", "js-lint", "py-lint", "py-mkdocs", "py-spiffe", "protoc", "jdk", "checkstyle",
-	},
-	covers: "gofmt, vet, staticcheck, the other languages' linters, the manual's site, generated code and govulncheck",
-	Steps:  []step{{Command: "bash test/lint.sh", Early: true}},
 }}
 
 var fullStages = []stage{{
+	// Other stages run these tests too, but a change to a page does not repeat them.
+	Name: "pages", Suite: "full", Tools: packageTools, Root: true, Binary: true, Reads: []string{"...", everyPage},
+	covers: "the tests of other packages that read the manual",
+	Steps:  []step{{Packages: with(ordinary, "-test/stages", "-test/release"), Kind: docsTests, Flags: manyPackages}},
+}, {
+	Name: "variants", Suite: "full", Tools: e2eTools, Root: true, Binary: true,
+	covers: "more topologies of roots, three servers on PostgreSQL, and the slow tests with the oldest Envoy",
+	Steps: []step{
+		{Packages: e2e, Only: whole(slowEndToEnd), Flags: fewTests},
+		{Packages: ordinary, Only: whole(slowOnOldestEnvoy), Flags: manyPackages},
+	},
+}, {
 	Name: "nodes", Suite: "full", Tools: with(nodeTools, "nginx", "postgresql"), Root: true, Binary: true,
 	covers: "three nodes through an API server outage, a drain and a partition; dead peers",
 	Steps:  []step{{Packages: cluster, Only: []string{"TestThreeNodes"}, Long: true}},
@@ -370,8 +416,11 @@ var fullStages = []stage{{
 }, {
 	Name: "race-slow", Suite: "full",
 	beside: []string{"kubernetes"},
-	covers: "the race detector on the simulations of revocation, evidence and rotation",
-	Steps:  []step{{Packages: simulations, Race: true, Short: true}},
+	covers: "the race detector on the simulations of revocation, evidence and rotation, and on other slow tests",
+	Steps: []step{
+		{Packages: simulations, Race: true, Short: true},
+		{Packages: with(concurrent, except(simulations)...), Only: slowUnderRace, Race: true, Short: true},
+	},
 }, {
 	Name: "release", Suite: "full", Tools: with(nodeTools, "debian", "packaging", "registry"), Root: true,
 	Settings: []string{"TARGETS"},

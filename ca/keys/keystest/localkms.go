@@ -20,7 +20,7 @@ type LocalKMS struct {
 	cmd             *exec.Cmd
 }
 
-// StartLocalKMS starts the pinned tool local-kms until the test ends. Without it the test is skipped, or fails when CI=true.
+// StartLocalKMS starts the pinned tool local-kms until the test ends. Without it the test is skipped, or fails in `.ci/run`.
 func StartLocalKMS(t testing.TB) *LocalKMS {
 	t.Helper()
 	k := &LocalKMS{path: tool(t, "local-kms"), dir: t.TempDir()}

@@ -19,7 +19,7 @@ type Token struct {
 	Dir     string // where the token's objects lie
 }
 
-// SoftHSM makes a token, with the pinned tool softhsm2. Without that the test is skipped, or fails when CI=true.
+// SoftHSM makes a token, with the pinned tool softhsm2. Without that the test is skipped, or fails in `.ci/run`.
 func SoftHSM(t testing.TB) Token {
 	t.Helper()
 	util := tool(t, "softhsm2")

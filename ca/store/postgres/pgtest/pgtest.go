@@ -50,7 +50,7 @@ var shared struct {
 }
 
 // Shared returns the cluster that all tests of a package share. TestMain must call Stop when they are done. Where there is no
-// PostgreSQL the test is skipped, or fails when CI=true; under -short it is skipped.
+// PostgreSQL the test is skipped, or fails in `.ci/run`; under -short it is skipped.
 func Shared(t testing.TB) *Cluster {
 	t.Helper()
 	program := find(t)

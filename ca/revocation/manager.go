@@ -197,7 +197,7 @@ func (m *Manager) loadDocument(doc *authority.Document) {
 		m.forget()
 	}
 	before := m.issuers
-	m.issuers = issuersOf(doc.Of(m.config.Domain))
+	m.issuers = issuersOf(doc.Of(m.config.Domain), doc.Imported)
 	if !m.issuers.equal(&before) {
 		m.forget()
 	}

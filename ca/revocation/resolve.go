@@ -131,8 +131,10 @@ func (m *Manager) search(
 	}
 	alive := since.Add(-expiryGrace)
 	q := verify.Query{From: from, Keep: func(raw []byte) bool { return filter.MayMatch(raw, alive) }}
-	state := m.config.Authority.Document().Of(m.config.Domain)
-	issuers, spare := issuersOf(state), m.maxEntries/keptDivisor
+	doc := m.config.Authority.Document()
+	state := doc.Of(m.config.Domain)
+	issuers := issuersOf(state, doc.Imported)
+	spare := m.maxEntries / keptDivisor
 	err = r.Search(ctx, q, func(f verify.Found) error {
 		e := f.Entry
 		i := p.Match(&e.Record)
@@ -140,7 +142,7 @@ func (m *Manager) search(
 			return nil
 		}
 		// An issuer that is missing since later may have been lost in a restore, and its root is still trusted.
-		if p.All[i].Serial == "" && e.Time.Before(issuers.rotated) && issuers.removed(e.Issuer) {
+		if p.All[i].Serial == "" && issuers.underRemovedRoot(e.Issuer, e.Time) {
 			if spare == 0 || !keptForUndo(state, e.Issuer) {
 				return nil
 			}

@@ -8,7 +8,6 @@ import (
 
 	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/board"
-	"github.com/chancery-project/chancery/ca/document"
 )
 
 // A revocation is stored however many certificates it matches, so the room for them has to be shared. Replicas divide
@@ -169,56 +168,4 @@ func (m *Manager) refill(now time.Time) {
 	if live < m.maxFull*9/10 {
 		m.forget()
 	}
-}
-
-// issuerSet tells which issuers a finished root rotation has removed. Their certificates need no CRL entry, because
-// nothing trusts their root.
-type issuerSet struct {
-	rotated time.Time // when the last root rotation finished; zero if none is known
-	ids     []string  // of the document's issuers; empty if rotated is zero
-	// retiring is the running rotation that has removed its old root from the bundle; nil if none has.
-	retiring *document.Rotation
-}
-
-func issuersOf(state *document.DomainState) (s issuerSet) {
-	if state == nil {
-		return s
-	}
-	if r := state.Rotation; r != nil && r.Kind == document.KindRoot && r.Phase == document.PhaseRetire {
-		s.retiring = r
-	}
-	i := slices.IndexFunc(state.Past, func(p document.PastRotation) bool {
-		return p.Kind == document.KindRoot && p.Phase == document.PhaseRetire
-	})
-	if i < 0 {
-		return s
-	}
-	s.rotated = state.Past[i].Ended
-	for _, a := range state.Authorities {
-		if a.Kind == document.KindIssuer {
-			s.ids = append(s.ids, a.ID)
-		}
-	}
-	return s
-}
-
-// equal reports whether both count the same issuers as removed.
-func (s *issuerSet) equal(o *issuerSet) bool {
-	return s.rotated.Equal(o.rotated) && slices.Equal(s.ids, o.ids)
-}
-
-func (s *issuerSet) removed(issuer string) bool {
-	return !s.rotated.IsZero() && issuer != "" && !slices.Contains(s.ids, issuer)
-}
-
-// underRetiringRoot reports whether a certificate is known to be under the root that the running rotation has removed.
-// The document no longer has that root's issuers, but the rotation names the last one, and the new root signed nothing
-// before the start. After a rollback, the root that stays is the one that did.
-func (s *issuerSet) underRetiringRoot(issuer string, issued time.Time) bool {
-	r := s.retiring
-	if r == nil {
-		return false
-	}
-	predatesNewRoot := !r.Back && issued.Before(r.Started)
-	return issuer == r.FromIssuer || predatesNewRoot
 }

@@ -23,8 +23,7 @@ func withoutSigner(all []Certificate, signers []authority.CRLSigner, issuers iss
 	for _, c := range all {
 		// Only a revocation by serial matches a certificate under a removed root. Its own replica knows its age.
 		issued := time.Unix(0, c.issued)
-		untrusted := issuers.removed(c.Issuer) && issued.Before(issuers.rotated) ||
-			issuers.underRetiringRoot(c.Issuer, issued)
+		untrusted := issuers.underRemovedRoot(c.Issuer, issued) || issuers.underRetiringRoot(c.Issuer, issued)
 		if !known[c.Issuer] && !untrusted && now.Before(c.NotAfter) {
 			byIssuer[c.Issuer] = byIssuer[c.Issuer].plus(gap{count: 1, until: c.NotAfter})
 		}
@@ -51,7 +50,8 @@ func (m *Manager) orphans(signers []authority.CRLSigner, now time.Time) []string
 
 // unlistable says which of a dry run's certificates a revocation could not put on a CRL.
 func (m *Manager) unlistable(all []Certificate, signers []authority.CRLSigner) []string {
-	issuers := issuersOf(m.config.Authority.Document().Of(m.config.Domain))
+	doc := m.config.Authority.Document()
+	issuers := issuersOf(doc.Of(m.config.Domain), doc.Imported)
 	out := withoutSigner(all, signers, issuers, time.Now())
 	for _, s := range signers {
 		keyless := s.Issuer == nil && !s.Retry

@@ -48,14 +48,18 @@ func TestCertificateOfALostIssuerIsOnNoCRL(t *testing.T) {
 	earlier, later := time.Now().Add(-time.Hour), time.Now().Add(time.Second)
 	retiring := func(r document.Rotation) issuerSet {
 		r.Kind, r.Phase, r.Since = document.KindRoot, document.PhaseRetire, later
-		return issuersOf(&document.DomainState{Rotation: &r})
+		return issuersOf(&document.DomainState{Rotation: &r}, nil)
 	}
+	restore := &document.Import{Exported: earlier, Time: later}
 	for _, c := range []struct {
 		rotation string
 		issuers  issuerSet
 		want     int
 	}{
 		{"has ended", issuerSet{rotated: later}, 0},
+		{"was repeated after a restore", issuerSet{rotated: later, restore: restore, rootsSince: earlier}, 1},
+		{"created its root after a restore", issuerSet{rotated: later, restore: restore, rootsSince: later}, 0},
+		{"replaced its issuer after a restore", issuerSet{rotated: later, restore: restore, replaced: first}, 0},
 		{"retires its issuer", retiring(document.Rotation{Started: earlier, FromIssuer: first}), 0},
 		{"began after it, and retires the root", retiring(document.Rotation{Started: later}), 0},
 		{"began before it, and retires another issuer", retiring(document.Rotation{Started: earlier}), 1},

@@ -1,0 +1,104 @@
+package revocation
+
+import (
+	"slices"
+	"time"
+
+	"github.com/chancery-project/chancery/ca/document"
+)
+
+// issuerSet tells which issuers a finished root rotation has removed. Their certificates need no CRL entry, because
+// nothing trusts their root.
+type issuerSet struct {
+	rotated  time.Time // when the last root rotation finished; zero if none is known
+	ids      []string  // of the document's issuers; empty if rotated is zero
+	replaced string    // the last issuer under the root that this rotation removed
+	// retiring is the running rotation that has removed its old root from the bundle; nil if none has.
+	retiring *document.Rotation
+
+	restore    *document.Import // the last one; nil if there was none
+	rootsSince time.Time        // see oldestRoot; set only with restore
+}
+
+func issuersOf(state *document.DomainState, restore *document.Import) (s issuerSet) {
+	if state == nil {
+		return s
+	}
+	if restore != nil {
+		s.restore = restore
+		s.rootsSince = oldestRoot(state)
+	}
+	if r := state.Rotation; r != nil && r.Kind == document.KindRoot && r.Phase == document.PhaseRetire {
+		s.retiring = r
+	}
+	i := slices.IndexFunc(state.Past, func(p document.PastRotation) bool {
+		return p.Kind == document.KindRoot && p.Phase == document.PhaseRetire
+	})
+	if i < 0 {
+		return s
+	}
+	s.rotated = state.Past[i].Ended
+	s.replaced = state.Past[i].FromIssuer
+	for _, a := range state.Authorities {
+		if a.Kind == document.KindIssuer {
+			s.ids = append(s.ids, a.ID)
+		}
+	}
+	return s
+}
+
+// equal reports whether both count the same issuers as removed.
+func (s *issuerSet) equal(o *issuerSet) bool {
+	return s.rotated.Equal(o.rotated) && slices.Equal(s.ids, o.ids)
+}
+
+func (s *issuerSet) removed(issuer string) bool {
+	return !s.rotated.IsZero() && issuer != "" && !slices.Contains(s.ids, issuer)
+}
+
+// underRetiringRoot reports whether a certificate is known to be under the root that the running rotation has removed.
+// The document no longer has that root's issuers, but the rotation names the last one, and the new root signed nothing
+// before the start. After a rollback, the root that stays is the one that did.
+func (s *issuerSet) underRetiringRoot(issuer string, issued time.Time) bool {
+	r := s.retiring
+	if r == nil {
+		return false
+	}
+	predatesNewRoot := !r.Back && issued.Before(r.Started) && !s.mayBeLost(issued)
+	return issuer == r.FromIssuer || predatesNewRoot
+}
+
+// underRemovedRoot reports whether a certificate is known to be under a root that a finished rotation has removed.
+func (s *issuerSet) underRemovedRoot(issuer string, issued time.Time) bool {
+	return s.removed(issuer) && issued.Before(s.rotated) && (issuer == s.replaced || !s.mayBeLost(issued))
+}
+
+// mayBeLost reports whether the last restore may have dropped a certificate's issuer, although its root is trusted.
+// A CA that is restored to before the end of a rotation goes through it again, and ends under the same root.
+func (s *issuerSet) mayBeLost(issued time.Time) bool {
+	r := s.restore
+	return r != nil && !issued.Before(r.Exported) && !issued.After(r.Time) && !issued.Before(s.rootsSince)
+}
+
+// oldestRoot returns the time before which none of the present roots can have signed.
+func oldestRoot(state *document.DomainState) time.Time {
+	var times []time.Time
+	for _, a := range state.Authorities {
+		if a.Kind != document.KindRoot {
+			continue
+		}
+		since := a.Created
+		if !a.HasKey() { // it existed before this CA learned of it
+			cert, err := a.X509()
+			if err != nil {
+				return time.Time{}
+			}
+			since = cert.NotBefore
+		}
+		times = append(times, since)
+	}
+	if len(times) == 0 {
+		return time.Time{}
+	}
+	return slices.MinFunc(times, time.Time.Compare)
+}

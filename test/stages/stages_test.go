@@ -51,6 +51,21 @@ func TestCICompilesNoOtherProjectsServer(t *testing.T) {
 	}
 }
 
+func TestMakeTestCompilesNoClientset(t *testing.T) {
+	root := process.Root(t)
+	tree := must(readTree(os.DirFS(root)))
+	for _, stage := range must(choose(stages, []string{"quick"})) {
+		for _, s := range stage.Steps {
+			args := slices.Concat([]string{"list", "-deps", "-test"}, s.buildFlags(), s.packagesByModule(tree)["."])
+			list := exec.Command("go", args...)
+			list.Dir = root
+			if slices.Contains(strings.Fields(string(must(list.Output()))), "k8s.io/client-go/kubernetes") {
+				t.Errorf("the stage %s compiles the clientset; put //go:build !noclientset into the file that needs it", stage.Name)
+			}
+		}
+	}
+}
+
 func TestReleasesHaveStages(t *testing.T) {
 	var tools []string
 	for line := range strings.Lines(string(must(os.ReadFile("../compat/releases.txt")))) {

@@ -139,11 +139,16 @@ func except(patterns []string) (negated []string) {
 // largeHeap saves a fifth of the processor time. It is only for steps that start no server or agent as a process.
 var largeHeap = []string{"GOGC=400"}
 
-// quickTests are those of `make test`. The stage packages runs what they leave out: the slowest models, and the files
+// quickTests are those of `make test`. The stage packages runs what they leave out: the slowest tests, and the files
 // that would compile the Kubernetes clientset.
 var quickTests = step{
 	Packages: core, Short: true, Tags: []string{"noclientset"}, Flags: []string{"-p=4"}, Env: largeHeap,
-	Except: slices.Concat(passageModel, agreementModel, []string{"TestMutants.*", "TestD2D4Exploration"}),
+	Except: slices.Concat(passageModel, agreementModel, []string{
+		"TestMutants.*", "TestD2D4Exploration", "TestInvariants4And5AcrossAHierarchy", "Test.*FaultsAtEachStep",
+		"TestD13FleetWideRevocationThroughAnUpgrade", "TestD13(Replica|Store)ThatIsDown", "TestD1ManyThatCameAndWent",
+		"TestExpiringIssuerIsAlwaysReplaced", "TestWhenEachKindOfConsumerIsReleased", "TestFilesContract",
+		"TestJournalCutOffAnywhere", "TestGoAwayIsNoTrouble", "TestSyncMovesOnDrainAndComesBack",
+	}),
 }
 
 // stages start in this order. The cheap checks come first, and each stage that computes runs beside some that wait.

@@ -204,7 +204,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 		}
 		tries = Tries{}
 		at := renewAt(next.ReceivedAt, next.NotAfter(), synced, mrand.Float64())
-		k.config.Logger.Info("identity renewed", "spiffe_id", k.config.ID.String(), "serial", next.Serial(),
+		k.config.Logger.Info("identity renewed", "spiffe_id", next.ID.String(), "serial", next.Serial(),
 			"not_after", next.NotAfter().UTC(), "renew_at", at.UTC().Truncate(time.Second), "key_type", k.keyType)
 		leaf := next.Leaf()
 		rest := min(leaf.NotAfter.Sub(leaf.NotBefore)/restDivisor, maxRest)

@@ -16,8 +16,8 @@ type issuerSet struct {
 	// retiring is the running rotation that has removed its old root from the bundle; nil if none has.
 	retiring *document.Rotation
 
-	restore    *document.Import // the last one; nil if there was none
-	rootsSince time.Time        // see oldestRoot; set only with restore
+	restore    document.Import // the last one; zero if there was none
+	rootsSince time.Time       // see oldestRoot; set only with restore
 }
 
 func issuersOf(state *document.DomainState, restore *document.Import) (s issuerSet) {
@@ -25,7 +25,7 @@ func issuersOf(state *document.DomainState, restore *document.Import) (s issuerS
 		return s
 	}
 	if restore != nil {
-		s.restore = restore
+		s.restore = *restore
 		s.rootsSince = oldestRoot(state)
 	}
 	if r := state.Rotation; r != nil && r.Kind == document.KindRoot && r.Phase == document.PhaseRetire {
@@ -49,7 +49,7 @@ func issuersOf(state *document.DomainState, restore *document.Import) (s issuerS
 
 // equal reports whether both count the same issuers as removed.
 func (s *issuerSet) equal(o *issuerSet) bool {
-	return s.rotated.Equal(o.rotated) && slices.Equal(s.ids, o.ids)
+	return s.rotated.Equal(o.rotated) && slices.Equal(s.ids, o.ids) && s.restore.Time.Equal(o.restore.Time)
 }
 
 func (s *issuerSet) removed(issuer string) bool {
@@ -76,8 +76,8 @@ func (s *issuerSet) underRemovedRoot(issuer string, issued time.Time) bool {
 // mayBeLost reports whether the last restore may have dropped a certificate's issuer, although its root is trusted.
 // A CA that is restored to before the end of a rotation goes through it again, and ends under the same root.
 func (s *issuerSet) mayBeLost(issued time.Time) bool {
-	r := s.restore
-	return r != nil && !issued.Before(r.Exported) && !issued.After(r.Time) && !issued.Before(s.rootsSince)
+	undone := !issued.Before(s.restore.Exported) && !issued.After(s.restore.Time)
+	return undone && !issued.Before(s.rootsSince)
 }
 
 // oldestRoot returns the time before which none of the present roots can have signed.

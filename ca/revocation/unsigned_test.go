@@ -50,7 +50,7 @@ func TestCertificateOfALostIssuerIsOnNoCRL(t *testing.T) {
 		r.Kind, r.Phase, r.Since = document.KindRoot, document.PhaseRetire, later
 		return issuersOf(&document.DomainState{Rotation: &r}, nil)
 	}
-	restore := &document.Import{Exported: earlier, Time: later}
+	restore := document.Import{Exported: earlier, Time: later}
 	for _, c := range []struct {
 		rotation string
 		issuers  issuerSet

@@ -1,13 +1,19 @@
 package main
 
 import (
+	"context"
 	"fmt"
 	"net/http"
+	"net/http/cookiejar"
 	"net/http/httptest"
 	"os"
+	"os/exec"
+	"path/filepath"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/chancery-project/chancery/internal/lib/needs"
 	"github.com/chancery-project/chancery/test/process"
@@ -68,5 +74,38 @@ func TestAFailedRequestFailsTheDemo(t *testing.T) {
 	err := web.finish(&out)
 	if want := fmt.Sprintf("\n1 of %d honest requests failed.\n", calls.Load()); err == nil || out.String() != want {
 		t.Errorf("got %q and the error %v, want %q and an error", &out, err, want)
+	}
+}
+
+func TestAKeptDemoHasAConsoleAndCanRotate(t *testing.T) {
+	if !process.Full() {
+		t.Skip("runs the whole demo once more; set CHANCERY_FULL=1")
+	}
+	t.Parallel()
+	o := options{envoy: process.Tool(t, "envoy"), chancery: needs.Binary(t), manifests: shopManifests, keep: true}
+	out := must(os.Create(filepath.Join(t.TempDir(), "output")))
+	output := func() string { return string(must(os.ReadFile(out.Name()))) }
+	var running sync.WaitGroup
+	t.Cleanup(running.Wait)
+	running.Go(func() {
+		defer out.Close()
+		if err := run(t.Context(), o, out); err != nil {
+			t.Error(err)
+		}
+	})
+	var suggested string
+	process.Eventually(t, 5*time.Minute, "the demo suggests a command", func() (err error) {
+		suggested, err = find(output(), `try: (.+)\n`)
+		return err
+	})
+	browser := &http.Client{Jar: must(cookiejar.New(nil))}
+	if _, err := process.HTTPGet(browser, match(output(), `console once: (.+)`)); err != nil {
+		t.Error(err)
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), timeout) // less than the stolen SVID's lifetime
+	defer cancel()
+	follow := strings.Replace(suggested, "start --issuer --now", "status -w", 1)
+	if out, err := exec.CommandContext(ctx, "sh", "-c", suggested+" && exec "+follow).CombinedOutput(); err != nil {
+		t.Errorf("%s: %v\n%s", suggested, err, out)
 	}
 }

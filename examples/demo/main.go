@@ -57,7 +57,9 @@ func run(ctx context.Context, o options, out io.Writer) error {
 	}
 	err = errors.Join(err, d.traffic.finish(out))
 	sh.close()
-	if err != nil {
+	if errors.Is(err, context.Canceled) {
+		return errors.Join(errors.New("interrupted"), os.RemoveAll(sh.dir))
+	} else if err != nil {
 		return fmt.Errorf("%w\nThe configs and logs are in %s", err, sh.dir)
 	}
 	return os.RemoveAll(sh.dir)

@@ -84,7 +84,7 @@ func (s *shell) run(line string) string {
 	defer cancel()
 	output, err := s.command(ctx, line, "").CombinedOutput()
 	if err != nil {
-		fail("%v\n%s", cmp.Or(context.Cause(ctx), err), output)
+		fail("%w\n%s", cmp.Or(context.Cause(ctx), err), output)
 	}
 	return string(output)
 }

@@ -117,7 +117,7 @@ const (
 func (d *demo) renew() {
 	certs := d.call("GET", "http://127.0.0.1:$ADMIN_web/certs")
 	first := d.await(certs, svidSerial)
-	d.saw("web's Envoy has the SVID with serial %s, valid for 20 s", first)
+	d.saw("web's Envoy has the SVID with serial %s", first)
 	d.saw("web's Envoy has the SVID with serial %s, without a restart", d.awaitChange(certs, svidSerial, first))
 	d.awaitTraffic()
 }
@@ -130,6 +130,7 @@ func (d *demo) refuseImpostor() {
 }
 
 func (d *demo) denyCall() {
+	d.saw("the policy in shop.yaml lets cluster.local/ns/shop/sa/web use only GET")
 	d.saw("%s", match(d.call("DELETE", "http://127.0.0.1:$TO_API")(), `^403 .*`))
 }
 
@@ -159,9 +160,13 @@ func (d *demo) migrate() {
 func (d *demo) revoke() {
 	d.startAgent("web-2", "web", "chancery", "5m")
 	d.awaitSVID("web-2")
-	d.run("chancery svid fetch --socket web-2.sock --write stolen")
-	stolen := must(tls.LoadX509KeyPair(d.path("stolen/svid.pem"), d.path("stolen/svid_key.pem")))
-	d.saw("a thief has the key of a second pod of web, and calls api directly")
+	d.start("web-2-files", "chancery svid watch --socket web-2.sock --write files")
+	var stolen tls.Certificate
+	d.until(func() (err error) {
+		stolen, err = tls.LoadX509KeyPair(d.path("files/svid.pem"), d.path("files/svid_key.pem"))
+		return err
+	})
+	d.saw("a second pod of web keeps its key in a file; a thief copies it, and calls api directly")
 	d.saw("%s", match(d.call("GET", "https://127.0.0.1:$API", stolen)(), d.greeting()))
 	d.run(fmt.Sprintf("chancery revoke %x --reason keyCompromise -c server.yaml", stolen.Leaf.SerialNumber))
 	d.saw("%s", d.await(d.call("GET", "https://127.0.0.1:$API", stolen), `^no response.*revoked certificate`))
@@ -180,7 +185,7 @@ func (d *demo) awaitTraffic() {
 
 func (d *demo) keepRunning() {
 	d.start("ui", "chancery ui --no-browser -c server.yaml")
-	d.saw("the console is at %s", d.await(d.file("ui.log"), `http://\S+`))
+	d.saw("this link opens the console once: %s", d.await(d.file("ui.log"), `http://\S+`))
 	d.saw("in another shell, try: %s rotate start --issuer --now -c %s", d.programs["chancery"], d.path("server.yaml"))
 	<-d.ctx.Done()
 	if cause := context.Cause(d.ctx); !errors.Is(cause, context.Canceled) {

@@ -374,7 +374,8 @@ var fullStages = []stage{{
 	Name: "long-rest", Suite: "full", Tools: with(packageTools, "py-spiffe"), Root: true, Binary: true,
 	covers: "the long forms of all other tests, such as proxies, size limits and a fleet's return",
 	Steps: []step{
-		{Packages: slices.Concat(ordinary, except(core), except(server), except(isolation), e2e), Kind: longTests, Long: true,
+		{Packages: slices.Concat(ordinary, except(core), except(server), except(isolation), e2e, demo),
+			Kind: longTests, Long: true,
 			Except: slices.Concat(fleet, rings, ringClusters, sourceRings, programTests), Flags: manyPackages},
 		{Packages: []string{"internal/agent"}, Only: fleet, Long: true},
 	},

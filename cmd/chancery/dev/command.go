@@ -96,6 +96,9 @@ func tokenFor(dir, name string, audience []string) (string, error) {
 	if len(validation.IsDNS1123Label(ns)) > 0 || len(validation.IsDNS1123Subdomain(account)) > 0 {
 		return "", fmt.Errorf("%.80q is not a service account; expected NAMESPACE/ACCOUNT, such as shop/web", name)
 	}
+	if len(audience) == 0 {
+		return "", errors.New("--audience must not be empty")
+	}
 	t, err := readTokens(filepath.Join(dir, keyName))
 	if errors.Is(err, fs.ErrNotExist) {
 		return "", fmt.Errorf("%s has no token key; start `chancery dev` first, and use the same --dir", dir)

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
+	"time"
 )
 
 type demo struct {
@@ -135,6 +136,8 @@ func (d *demo) denyCall() {
 }
 
 func (d *demo) rotateRoot() {
+	// Failed handshakes pause a rotation. Agents date them only to the second, so the impostor's must be clearly older.
+	time.Sleep(3 * time.Second)
 	old := d.await(d.envoy("api", "/certs"), rootSerial)
 	d.run("chancery rotate start --root --now -c server.yaml")
 	d.saw("%s", match(d.run("chancery rotate status -w -c server.yaml"), `done at .*`))

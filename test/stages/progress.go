@@ -64,3 +64,16 @@ func (w *lockedWriter) Write(p []byte) (int, error) {
 	defer w.mu.Unlock()
 	return w.to.Write(p)
 }
+
+// untilStopped drops what is written after ctx is canceled, because go test reports interrupted tests as failed.
+type untilStopped struct {
+	ctx context.Context
+	to  io.Writer
+}
+
+func (w untilStopped) Write(p []byte) (int, error) {
+	if w.ctx.Err() != nil {
+		return len(p), nil
+	}
+	return w.to.Write(p)
+}

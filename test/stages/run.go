@@ -232,7 +232,7 @@ func (r *runner) step(ctx context.Context, j *job, s step, log io.Writer) (err e
 			done <- cmd.Run()
 			writer.Close()
 		}()
-		err = errors.Join(err, report(events, j.out, log, &j.summary, &j.tally))
+		err = errors.Join(err, report(events, untilStopped{ctx, j.out}, log, &j.summary, &j.tally))
 		events.Close()
 		if runErr := <-done; runErr != nil {
 			err = errors.Join(err, fmt.Errorf("go test: %w", runErr))

@@ -35,6 +35,15 @@ type feeds struct {
 	mesh     *control.Controller
 }
 
+// migrationFloor is how long a new trust domain takes to become part of the policies and of secure naming. Both poll the
+// authority document once a second. A proxy that met the new identities earlier would apply the wrong rules to them.
+func (f feeds) migrationFloor() time.Duration {
+	if f.policies == nil && f.naming == nil {
+		return 0
+	}
+	return 2 * time.Second
+}
+
 // openFeeds opens naming, policies and the mesh, and the recorders of their Events.
 func (s *core) openFeeds(all []*clusters.Cluster) (src feeds, err error) {
 	pods := clusters.PodWatches(all)
@@ -120,7 +129,7 @@ func (s *core) openRotation(
 	c := s.settings
 	m := staged.New(staged.Config{
 		Domain: c.domain, Authority: s.authority, Notes: s.board.All, Changed: s.board.Changed,
-		Floor: c.rotation.Readers, Propagation: c.publishing.Floor(),
+		Floor: c.rotation.Readers, Propagation: c.publishing.Floor(), MigrationFloor: src.migrationFloor(),
 		Unpublished: publisher.Unpublished, LeafTTL: c.profile.MaxTTL(), Typical: c.profile.DefaultTTL(),
 		RootMaxAge: c.rotation.RootMaxAge, Holders: c.linkerd.WatchRoots(byName),
 		Former:  func(from trust.Domain) []staged.Use { return former(from, d, src) },

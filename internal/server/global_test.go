@@ -181,6 +181,25 @@ func TestGlobalServicesFollowARotationAndAMigration(t *testing.T) {
 	})
 }
 
+func TestNoIdentityMigratesBeforeSecureNamingAcceptsIt(t *testing.T) {
+	t.Parallel()
+	inWorld(t, func(t *testing.T, w *world.World) {
+		parent, east, _ := startGlobalFleet(w, 1)
+		parent.rotate(migrationTo("example.org", stages.All))
+		w.Within(hierarchyTTL, func() error {
+			if ids := east.cartAt(0).Identities; !slices.Contains(ids, "spiffe://example.org/ns/shop/sa/west") {
+				return fmt.Errorf("east's proxies accept only %q", ids)
+			}
+			return nil
+		})
+		time.Sleep(4 * time.Second) // the time that is left for the proxies
+		s := parent.servers[0]
+		if r := s.authority.Document().Rotating(s.settings.domain); r == nil || r.HasSigned() {
+			t.Errorf("the new domain is already issued: %+v", r)
+		}
+	})
+}
+
 func TestAForgottenClusterLosesItsGlobalServices(t *testing.T) {
 	t.Parallel()
 	inWorld(t, func(t *testing.T, w *world.World) {

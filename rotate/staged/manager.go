@@ -32,6 +32,8 @@ type Config struct {
 	// Propagation is how long roots published in Kubernetes take to reach pods. It raises Floor, unless the old root
 	// is stolen or has a deadline.
 	Propagation time.Duration
+	// MigrationFloor raises Floor in a migration, for the policies and secure naming that must name the new domain first.
+	MigrationFloor time.Duration
 	// Unpublished: see stages.Evidence. It is called every second. May be nil.
 	Unpublished func() []string
 	// LoadingCRLs: see stages.Evidence. May be nil.
@@ -231,6 +233,9 @@ func (m *Manager) evidence() stages.Evidence {
 	}
 	if r := m.config.Authority.Document().Rotating(m.config.Domain); r != nil {
 		e.Floor = m.floor(r.Reason)
+		if r.Migration != nil {
+			e.Floor = max(e.Floor, m.config.MigrationFloor)
+		}
 		if !r.Deadline.IsZero() { // also for a cluster that the others already reject
 			e.Floor = m.config.Floor
 		}

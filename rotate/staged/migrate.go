@@ -67,7 +67,7 @@ func (m *Manager) checkMigration(doc *document.Document, t *stages.Target) error
 }
 
 // migrationPhases adapts the planned phases of a root rotation to a migration.
-func migrationPhases(all []PlannedPhase, from trust.Domain, t *stages.Target) []PlannedPhase {
+func (m *Manager) migrationPhases(all []PlannedPhase, from trust.Domain, t *stages.Target) []PlannedPhase {
 	const pinned = "each client that asks for identities by name, such as ztunnel, has asked for the new names"
 	issue := PlannedPhase{
 		Phase: document.PhaseIssue, Does: fmt.Sprintf(
@@ -90,6 +90,10 @@ func migrationPhases(all []PlannedPhase, from trust.Domain, t *stages.Target) []
 			p.Does = fmt.Sprintf(
 				"distributes the roots of both domains, each trusted for its own identities; certificates are still "+
 					"issued in %s", from)
+			if floor := m.config.MigrationFloor; floor > p.Least {
+				p.Least = floor
+				p.WaitsFor = append(p.WaitsFor, "policies and secure naming have had time to accept the new domain")
+			}
 		case document.PhaseActivate:
 			p.Does = fmt.Sprintf("all certificates are issued in %s", t.Domain)
 		case document.PhaseReissue:

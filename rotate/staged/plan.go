@@ -126,7 +126,7 @@ func (m *Manager) outline(doc *document.Document, q Asked, now time.Time) (Plan,
 		p.FromRoot = root.ID
 		p.Phases = m.rootPhases(reason, now)
 		if q.Migrate != nil {
-			p.Phases = migrationPhases(p.Phases, doc.Present(c.Domain), q.Migrate)
+			p.Phases = m.migrationPhases(p.Phases, doc.Present(c.Domain), q.Migrate)
 		} else if q.Partial != nil {
 			p.Phases = partialPhases(p.Phases)
 		}

@@ -30,6 +30,9 @@ var leastGrace = map[document.Phase]time.Duration{
 // stepTime allows for the leader, which reconciles once a second, to store a step.
 const stepTime = 2 * time.Second
 
+// reconnectTime is how long after the start of a compromise a disconnected agent may just be reconnecting.
+const reconnectTime = 5 * time.Second
+
 // maxDeadline rejects deadlines that are probably typos.
 const maxDeadline = 7 * 24 * time.Hour
 
@@ -118,7 +121,9 @@ func (v *view) overdue(gates []Gate) bool {
 		slices.ContainsFunc(gates, outlastsDeadline) {
 		return false
 	}
-	return !v.responding(gates) || !v.now.Before(v.graceEnd())
+	reconnecting := v.now.Before(v.r.Started.Add(reconnectTime))
+	getsGrace := reconnecting || v.responding(gates)
+	return !getsGrace || !v.now.Before(v.graceEnd())
 }
 
 // outlastsDeadline reports whether a gate waits for something that a deadline cannot skip.

@@ -126,3 +126,28 @@ func TestSkippedNamesFitIntoAnOverride(t *testing.T) {
 		t.Errorf("%d bytes: %s", len(got), got)
 	}
 }
+
+func TestAShortDeadlineLetsAgentsReconnect(t *testing.T) {
+	d := new(world).first().doc
+	mustDo(Start(d, td, Request{
+		Kind: document.KindRoot, Reason: document.ReasonCompromised, Actor: "admin", ID: "01", Deadline: time.Second,
+	}, epoch))
+	disconnected := []board.Behind{{Consumer: 1, Until: epoch.Add(time.Hour)}}
+	for age := time.Duration(0); age <= 5*time.Second; age += 500 * time.Millisecond {
+		e := Evidence{LeafTTL: time.Hour}
+		for _, name := range serverNames {
+			e.Notes = append(e.Notes, board.Note{
+				Replica: name, Acknowledged: d.Version, Evidence: board.Evidence{Goal: domain(d).Goal(), Behind: disconnected},
+			})
+		}
+		d.Version++
+		var actions []Action
+		d, actions = Next(d, td, e, epoch.Add(age))
+		if len(actions) > 0 && actions[0].Make != nil {
+			addSuccessor(d, *actions[0].Make)
+		}
+		if skipped := len(domain(d).Rotation.Overrides) > 0; skipped != (age == 5*time.Second) {
+			t.Fatalf("after %s, the agent is skipped: %t", age, skipped)
+		}
+	}
+}

@@ -88,7 +88,7 @@ func TestStored(t *testing.T) {
 var commonFiles = strings.Fields(`
 	state.db* state.key state.mark roots.pem roots.pem.pin consumers.sealed consumers.journal server-names
 	policy-keys.json audit.jsonl
-	log/checkpoint log/checkpoints/* log/log.key log/log.pub log/journal.? log/tile/*/*.p/*
+	log/checkpoint log/checkpoints/* log/log.key log/log.pub log/journal.? log/tile/*/*.p/* log.before-*/checkpoints/*
 	agent.sock.consumers agent.sock.bundle agent.sock.bundle.federation
 	*.lock */*.lock disk.reserve audit.jsonl.bounded`)
 

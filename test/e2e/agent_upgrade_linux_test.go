@@ -78,6 +78,13 @@ func TestAnAgentsUpgradeKeepsSocketsAndOutboundConnections(t *testing.T) {
 		p.agent.Process = StartProcess(t, ProcessConfig{
 			Name: "released-agent", Path: released, Dir: p.agent.dir, Args: []string{"agent", "-c", "agent.yaml"},
 		})
+		// It can report the proxy as synced before it has sent its listeners, whose other options need new sockets.
+		p.envoy.WaitFor(t, time.Minute, "has the released agent's listeners", func() error {
+			if slices.Equal(p.listeningSockets(), sockets) {
+				return fmt.Errorf("it still has the sockets %v", sockets)
+			}
+			return nil
+		})
 	})
 	sockets = p.listeningSockets()
 	database, links := outside.listen(t, "0.0.0.0:5432"), map[string][2]net.Conn{}

@@ -29,7 +29,8 @@ type flags struct {
 func Command() *cobra.Command {
 	var f flags
 	cmd := &cobra.Command{
-		Use: "dev", Short: "Run a server and an agent in one process, for local development", Args: cli.NoArgs,
+		Use: "dev [flags]", Args: cli.NoArgs,
+		Short: "Run a server and an agent in one process, for local development",
 		Long: "Runs a server, an agent and a token issuer in one process, with all state in one directory. The agent\n" +
 			"serves programs and the proxies of `chancery proxy bootstrap`. It identifies them by Unix user, as\n" +
 			"spiffe://cluster.local/ns/dev/sa/USER. For policies, they are the workload dev/USER with the label\n" +

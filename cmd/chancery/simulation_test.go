@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"flag"
 	"io"
 	"slices"
 	"strings"
@@ -22,9 +23,23 @@ func TestSimulationChild(t *testing.T) {
 	})
 }
 
-func TestSimulationSeeds(t *testing.T) { simulation.Seeds(t) }
+func TestSimulationSeeds(t *testing.T) {
+	skipUnlessNamed(t)
+	simulation.Seeds(t)
+}
 
-func TestSimulationScripts(t *testing.T) { simulation.Scripts(t, simulationDir) }
+func TestSimulationScripts(t *testing.T) {
+	skipUnlessNamed(t)
+	simulation.Scripts(t, simulationDir)
+}
+
+// skipUnlessNamed keeps a plain `go test` of this package far from Go's default timeout.
+func skipUnlessNamed(t *testing.T) {
+	t.Helper()
+	if flag.Lookup("test.run").Value.String() == "" {
+		t.Skip("takes minutes; select it with -run Simulation")
+	}
+}
 
 // notSimulated has the commands that use a server and are no operation of the simulation, besides the lists.
 var notSimulated = map[string]string{

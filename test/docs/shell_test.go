@@ -81,11 +81,6 @@ func runSession(t *testing.T, bin string, blocks []block) {
 		}
 		script += b.script
 	}
-	for _, program := range []string{"openssl", "jq", "curl", "python3"} {
-		if strings.Contains(script, program+" ") {
-			needs.Program(t, program)
-		}
-	}
 	if strings.Contains(script, "envoy -c ") {
 		script = withEnvoy(t, script)
 	}
@@ -103,6 +98,11 @@ func runSession(t *testing.T, bin string, blocks []block) {
 	} else {
 		listen := m.startDev(cmp.Or(blocks[0].ttl, "10s"), blocks[0].newDev)
 		script = strings.ReplaceAll(script, "server: 127.0.0.1:8443", "server: "+listen)
+	}
+	for _, program := range []string{"openssl", "jq", "curl", "python3"} {
+		if strings.Contains(script, program+" ") {
+			needs.Program(t, program)
+		}
 	}
 	shell := m.start("shell", "/bin/bash", "-c", script)
 	select {

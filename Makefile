@@ -19,7 +19,7 @@ export CHANCERY_RESULTS ?= $(CHANCERY_TOOLS)/.results
 export CGO_ENABLED ?= $(if $(findstring pkcs11,$(TAGS)),1,0)
 
 # With a larger heap, the compiler and the linker need a fifth less processor time.
-COMPILE = GOGC=$${GOGC:-1000} GOMEMLIMIT=$${GOMEMLIMIT:-1GiB} sh test/progress.sh $(GO) build -v
+COMPILE = GOGC=$${GOGC:-400} sh test/progress.sh $(GO) build -v
 
 .PHONY: demo envoy run build image release sign sign-image version check docs lint test stage stages test-cluster test-nodes test-release test-full soak tools bench generate fuzz
 

@@ -154,12 +154,8 @@ func (s step) tests(t *tree) (selected []*test) {
 
 // buildFlags returns the flags that decide how the step's tests are compiled.
 func (s step) buildFlags() []string {
-	// With a larger heap and one thread, the compiler and the linker need a quarter less CPU time. There are enough
-	// packages for all processors. The tests do not see these settings.
-	flags := []string{
-		"-toolexec=env GOGC=1000 GOMEMLIMIT=1GiB GOMAXPROCS=1",
-		"-tags=" + strings.Join(append([]string{noPluginsTag}, s.Tags...), ","),
-	}
+	// With a larger heap, the compiler and the linker need a fifth less CPU time. The tests do not see the setting.
+	flags := []string{"-toolexec=env GOGC=400", "-tags=" + strings.Join(append([]string{noPluginsTag}, s.Tags...), ",")}
 	if s.Race {
 		flags = append(flags, "-race")
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/tbs"
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/pki"
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
@@ -182,12 +183,28 @@ func (i *Issuer) SignSubordinate(
 	return cert, nil
 }
 
+// CrossSign certifies the subject and key of another root of the same trust domain, for as long as both are valid.
+func (i *Issuer) CrossSign(ctx context.Context, root *x509.Certificate, who audit.Requester) (*x509.Certificate, error) {
+	r := &CARequest{
+		Domain: i.domain, CommonName: "cross", Existing: root, PathLen: max(i.pathLen-1, -1),
+		NotBefore: clock.Later(i.notBefore, root.NotBefore), NotAfter: i.notAfter,
+	}
+	if root.NotAfter.Before(r.NotAfter) {
+		r.NotAfter = root.NotAfter
+	}
+	return i.signCA(ctx, signingProfile("cross", RootTTLLimit), Request{PublicKey: root.PublicKey, Requester: who, CA: r})
+}
+
 func (i *Issuer) issueCA(
 	ctx context.Context, p *Profile, pub crypto.PublicKey, name string, pathLen int, who audit.Requester,
 ) (*x509.Certificate, error) {
-	token, err := i.Prepare(p, Request{
+	return i.signCA(ctx, p, Request{
 		PublicKey: pub, Requester: who, CA: &CARequest{Domain: i.domain, CommonName: name, PathLen: pathLen},
 	})
+}
+
+func (i *Issuer) signCA(ctx context.Context, p *Profile, r Request) (*x509.Certificate, error) {
+	token, err := i.Prepare(p, r)
 	if err != nil {
 		return nil, err
 	}

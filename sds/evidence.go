@@ -178,10 +178,10 @@ func (s *Server) mustWithhold(sub *subscription, v *View, d wantedSVID) bool {
 	if own := v.Own(); own != nil {
 		roots = own.All()
 	}
-	root, now := pki.ParentID(d.id.Chain[len(d.id.Chain)-1], roots), time.Now()
+	root, now := pki.NearestRoot(d.id.Chain, roots), time.Now()
 	lacks := false
 	// An ordinary renewal keeps the root and is never withheld.
-	sameRoot := len(d.chain) > 0 && bytes.Equal(pki.ParentID(d.chain[len(d.chain)-1], roots), root)
+	sameRoot := len(d.chain) > 0 && bytes.Equal(pki.NearestRoot(d.chain, roots), root)
 	if !sameRoot && HasRoot(v.Own(), root) {
 		for _, o := range s.siblings(sub) {
 			lacks = lacks || o.lacksRoot(v, root)

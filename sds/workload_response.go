@@ -108,5 +108,5 @@ func StillWorks(chain []*x509.Certificate, b *trust.Bundle, now time.Time) bool 
 	}
 	margin := leaf.NotAfter.Sub(leaf.NotBefore) / expiryDivisor
 	return !now.Before(leaf.NotBefore) && now.Before(leaf.NotAfter.Add(-margin)) &&
-		pki.HasID(b.Of(id.Domain()).Roots(), pki.ParentID(chain[len(chain)-1], b.All())) && b.CRLs().Check(leaf) == nil
+		pki.HasID(b.Of(id.Domain()).Roots(), pki.NearestRoot(chain, b.All())) && b.CRLs().Check(leaf) == nil
 }

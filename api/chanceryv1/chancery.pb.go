@@ -634,7 +634,8 @@ func (x *LaggingConsumer) GetWhy() string {
 // Reissue asks an agent to replace SVIDs before their renewal is due.
 type Reissue struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The subject key identifiers of the issuers whose SVIDs the agent must replace.
+	// The subject key identifiers of the issuers whose SVIDs the agent must replace. If one more byte follows an
+	// identifier, only the SVIDs with that many certificates after the leaf are meant.
 	Issuers [][]byte `protobuf:"bytes,1,rep,name=issuers,proto3" json:"issuers,omitempty"`
 	// The agent replaces the SVIDs at a random time within this duration.
 	Within *durationpb.Duration `protobuf:"bytes,2,opt,name=within,proto3" json:"within,omitempty"`
@@ -4298,6 +4299,8 @@ type ChangeRotationRequest struct {
 	// "pause", "resume", "abort", "rollback", "override", "retire", "deadline", "issue", "undo", "commit" or "readmit".
 	// docs/reference/rotation.md describes them. "issue" moves more identities in a migration or a partial root rotation.
 	// "rollback", "undo" and "commit" also apply to a root rotation that has finished; see RotationStatus.undo.
+	// After a migration, "rollback" starts the reverse one.
+	// "stop-cross-certificate" and "resume-cross-certificate" change RotationStatus.cross_certificate.
 	Change string `protobuf:"bytes,1,opt,name=change,proto3" json:"change,omitempty"`
 	// For "override": the name of the gate to pass.
 	Gate string `protobuf:"bytes,2,opt,name=gate,proto3" json:"gate,omitempty"`
@@ -4447,9 +4450,11 @@ type RotationStatus struct {
 	// In the response to StartRotation or ChangeRotation: the steps that admins must take at other CAs.
 	Notes []string `protobuf:"bytes,20,rep,name=notes,proto3" json:"notes,omitempty"`
 	// The root rotation that can still be undone. Absent if there is none.
-	Undo          *RotationStatus_Undo `protobuf:"bytes,21,opt,name=undo,proto3" json:"undo,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Undo *RotationStatus_Undo `protobuf:"bytes,21,opt,name=undo,proto3" json:"undo,omitempty"`
+	// The certificate that the previous root has signed for the one in use. Absent if there is none to serve.
+	CrossCertificate *RotationStatus_CrossCertificate `protobuf:"bytes,22,opt,name=cross_certificate,json=crossCertificate,proto3" json:"cross_certificate,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *RotationStatus) Reset() {
@@ -4534,6 +4539,13 @@ func (x *RotationStatus) GetNotes() []string {
 func (x *RotationStatus) GetUndo() *RotationStatus_Undo {
 	if x != nil {
 		return x.Undo
+	}
+	return nil
+}
+
+func (x *RotationStatus) GetCrossCertificate() *RotationStatus_CrossCertificate {
+	if x != nil {
+		return x.CrossCertificate
 	}
 	return nil
 }
@@ -8918,6 +8930,79 @@ func (x *PodNames_Pod) GetDnsNames() []string {
 	return nil
 }
 
+// CrossCertificate lets a program that has only the previous root verify current SVIDs.
+type RotationStatus_CrossCertificate struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The ID of the previous root.
+	Signer string `protobuf:"bytes,1,opt,name=signer,proto3" json:"signer,omitempty"`
+	// The ID of the root that it certifies.
+	Root string `protobuf:"bytes,2,opt,name=root,proto3" json:"root,omitempty"`
+	// When new SVIDs stop carrying it, unless a root rotation comes first.
+	Until *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=until,proto3" json:"until,omitempty"`
+	// Whether an admin has stopped serving it.
+	Stopped       bool `protobuf:"varint,4,opt,name=stopped,proto3" json:"stopped,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RotationStatus_CrossCertificate) Reset() {
+	*x = RotationStatus_CrossCertificate{}
+	mi := &file_chancery_proto_msgTypes[114]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RotationStatus_CrossCertificate) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RotationStatus_CrossCertificate) ProtoMessage() {}
+
+func (x *RotationStatus_CrossCertificate) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_proto_msgTypes[114]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RotationStatus_CrossCertificate.ProtoReflect.Descriptor instead.
+func (*RotationStatus_CrossCertificate) Descriptor() ([]byte, []int) {
+	return file_chancery_proto_rawDescGZIP(), []int{51, 0}
+}
+
+func (x *RotationStatus_CrossCertificate) GetSigner() string {
+	if x != nil {
+		return x.Signer
+	}
+	return ""
+}
+
+func (x *RotationStatus_CrossCertificate) GetRoot() string {
+	if x != nil {
+		return x.Root
+	}
+	return ""
+}
+
+func (x *RotationStatus_CrossCertificate) GetUntil() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Until
+	}
+	return nil
+}
+
+func (x *RotationStatus_CrossCertificate) GetStopped() bool {
+	if x != nil {
+		return x.Stopped
+	}
+	return false
+}
+
 // Undo describes the old root that the servers have kept.
 type RotationStatus_Undo struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -8933,7 +9018,7 @@ type RotationStatus_Undo struct {
 
 func (x *RotationStatus_Undo) Reset() {
 	*x = RotationStatus_Undo{}
-	mi := &file_chancery_proto_msgTypes[114]
+	mi := &file_chancery_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8945,7 +9030,7 @@ func (x *RotationStatus_Undo) String() string {
 func (*RotationStatus_Undo) ProtoMessage() {}
 
 func (x *RotationStatus_Undo) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[114]
+	mi := &file_chancery_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8958,7 +9043,7 @@ func (x *RotationStatus_Undo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotationStatus_Undo.ProtoReflect.Descriptor instead.
 func (*RotationStatus_Undo) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{51, 0}
+	return file_chancery_proto_rawDescGZIP(), []int{51, 1}
 }
 
 func (x *RotationStatus_Undo) GetRotation() string {
@@ -9020,7 +9105,7 @@ type GetStatusResponse_Policies struct {
 
 func (x *GetStatusResponse_Policies) Reset() {
 	*x = GetStatusResponse_Policies{}
-	mi := &file_chancery_proto_msgTypes[115]
+	mi := &file_chancery_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9032,7 +9117,7 @@ func (x *GetStatusResponse_Policies) String() string {
 func (*GetStatusResponse_Policies) ProtoMessage() {}
 
 func (x *GetStatusResponse_Policies) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[115]
+	mi := &file_chancery_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9162,7 +9247,7 @@ type GetStatusResponse_Federated struct {
 
 func (x *GetStatusResponse_Federated) Reset() {
 	*x = GetStatusResponse_Federated{}
-	mi := &file_chancery_proto_msgTypes[116]
+	mi := &file_chancery_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9174,7 +9259,7 @@ func (x *GetStatusResponse_Federated) String() string {
 func (*GetStatusResponse_Federated) ProtoMessage() {}
 
 func (x *GetStatusResponse_Federated) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[116]
+	mi := &file_chancery_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9233,7 +9318,7 @@ type GetStatusResponse_BundleEndpoint struct {
 
 func (x *GetStatusResponse_BundleEndpoint) Reset() {
 	*x = GetStatusResponse_BundleEndpoint{}
-	mi := &file_chancery_proto_msgTypes[117]
+	mi := &file_chancery_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9245,7 +9330,7 @@ func (x *GetStatusResponse_BundleEndpoint) String() string {
 func (*GetStatusResponse_BundleEndpoint) ProtoMessage() {}
 
 func (x *GetStatusResponse_BundleEndpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[117]
+	mi := &file_chancery_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9304,7 +9389,7 @@ type GetStatusResponse_Document struct {
 
 func (x *GetStatusResponse_Document) Reset() {
 	*x = GetStatusResponse_Document{}
-	mi := &file_chancery_proto_msgTypes[118]
+	mi := &file_chancery_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9316,7 +9401,7 @@ func (x *GetStatusResponse_Document) String() string {
 func (*GetStatusResponse_Document) ProtoMessage() {}
 
 func (x *GetStatusResponse_Document) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[118]
+	mi := &file_chancery_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9394,7 +9479,7 @@ type GetStatusResponse_Log struct {
 
 func (x *GetStatusResponse_Log) Reset() {
 	*x = GetStatusResponse_Log{}
-	mi := &file_chancery_proto_msgTypes[119]
+	mi := &file_chancery_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9406,7 +9491,7 @@ func (x *GetStatusResponse_Log) String() string {
 func (*GetStatusResponse_Log) ProtoMessage() {}
 
 func (x *GetStatusResponse_Log) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[119]
+	mi := &file_chancery_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9464,7 +9549,7 @@ type GetStatusResponse_Store struct {
 
 func (x *GetStatusResponse_Store) Reset() {
 	*x = GetStatusResponse_Store{}
-	mi := &file_chancery_proto_msgTypes[120]
+	mi := &file_chancery_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9476,7 +9561,7 @@ func (x *GetStatusResponse_Store) String() string {
 func (*GetStatusResponse_Store) ProtoMessage() {}
 
 func (x *GetStatusResponse_Store) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[120]
+	mi := &file_chancery_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9580,7 +9665,7 @@ type GetStatusResponse_Certificate struct {
 
 func (x *GetStatusResponse_Certificate) Reset() {
 	*x = GetStatusResponse_Certificate{}
-	mi := &file_chancery_proto_msgTypes[121]
+	mi := &file_chancery_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9592,7 +9677,7 @@ func (x *GetStatusResponse_Certificate) String() string {
 func (*GetStatusResponse_Certificate) ProtoMessage() {}
 
 func (x *GetStatusResponse_Certificate) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[121]
+	mi := &file_chancery_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9664,7 +9749,7 @@ type GetStatusResponse_Key struct {
 
 func (x *GetStatusResponse_Key) Reset() {
 	*x = GetStatusResponse_Key{}
-	mi := &file_chancery_proto_msgTypes[122]
+	mi := &file_chancery_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9676,7 +9761,7 @@ func (x *GetStatusResponse_Key) String() string {
 func (*GetStatusResponse_Key) ProtoMessage() {}
 
 func (x *GetStatusResponse_Key) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[122]
+	mi := &file_chancery_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9751,7 +9836,7 @@ type GetStatusResponse_Outcome struct {
 
 func (x *GetStatusResponse_Outcome) Reset() {
 	*x = GetStatusResponse_Outcome{}
-	mi := &file_chancery_proto_msgTypes[123]
+	mi := &file_chancery_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9763,7 +9848,7 @@ func (x *GetStatusResponse_Outcome) String() string {
 func (*GetStatusResponse_Outcome) ProtoMessage() {}
 
 func (x *GetStatusResponse_Outcome) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[123]
+	mi := &file_chancery_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9830,7 +9915,7 @@ type GetStatusResponse_Disk struct {
 
 func (x *GetStatusResponse_Disk) Reset() {
 	*x = GetStatusResponse_Disk{}
-	mi := &file_chancery_proto_msgTypes[124]
+	mi := &file_chancery_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9842,7 +9927,7 @@ func (x *GetStatusResponse_Disk) String() string {
 func (*GetStatusResponse_Disk) ProtoMessage() {}
 
 func (x *GetStatusResponse_Disk) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[124]
+	mi := &file_chancery_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9923,7 +10008,7 @@ type GetStatusResponse_AuditLog struct {
 
 func (x *GetStatusResponse_AuditLog) Reset() {
 	*x = GetStatusResponse_AuditLog{}
-	mi := &file_chancery_proto_msgTypes[125]
+	mi := &file_chancery_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9935,7 +10020,7 @@ func (x *GetStatusResponse_AuditLog) String() string {
 func (*GetStatusResponse_AuditLog) ProtoMessage() {}
 
 func (x *GetStatusResponse_AuditLog) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[125]
+	mi := &file_chancery_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10002,7 +10087,7 @@ type GetStatusResponse_IssuanceLog struct {
 
 func (x *GetStatusResponse_IssuanceLog) Reset() {
 	*x = GetStatusResponse_IssuanceLog{}
-	mi := &file_chancery_proto_msgTypes[126]
+	mi := &file_chancery_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10014,7 +10099,7 @@ func (x *GetStatusResponse_IssuanceLog) String() string {
 func (*GetStatusResponse_IssuanceLog) ProtoMessage() {}
 
 func (x *GetStatusResponse_IssuanceLog) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[126]
+	mi := &file_chancery_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10111,7 +10196,7 @@ type GetStatusResponse_Crls struct {
 
 func (x *GetStatusResponse_Crls) Reset() {
 	*x = GetStatusResponse_Crls{}
-	mi := &file_chancery_proto_msgTypes[127]
+	mi := &file_chancery_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10123,7 +10208,7 @@ func (x *GetStatusResponse_Crls) String() string {
 func (*GetStatusResponse_Crls) ProtoMessage() {}
 
 func (x *GetStatusResponse_Crls) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[127]
+	mi := &file_chancery_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10233,7 +10318,7 @@ type GetStatusResponse_Cluster struct {
 
 func (x *GetStatusResponse_Cluster) Reset() {
 	*x = GetStatusResponse_Cluster{}
-	mi := &file_chancery_proto_msgTypes[128]
+	mi := &file_chancery_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10245,7 +10330,7 @@ func (x *GetStatusResponse_Cluster) String() string {
 func (*GetStatusResponse_Cluster) ProtoMessage() {}
 
 func (x *GetStatusResponse_Cluster) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[128]
+	mi := &file_chancery_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10306,7 +10391,7 @@ type GetStatusResponse_Problem struct {
 
 func (x *GetStatusResponse_Problem) Reset() {
 	*x = GetStatusResponse_Problem{}
-	mi := &file_chancery_proto_msgTypes[129]
+	mi := &file_chancery_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10318,7 +10403,7 @@ func (x *GetStatusResponse_Problem) String() string {
 func (*GetStatusResponse_Problem) ProtoMessage() {}
 
 func (x *GetStatusResponse_Problem) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[129]
+	mi := &file_chancery_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10378,7 +10463,7 @@ type WorkloadCohorts_Cohort struct {
 
 func (x *WorkloadCohorts_Cohort) Reset() {
 	*x = WorkloadCohorts_Cohort{}
-	mi := &file_chancery_proto_msgTypes[130]
+	mi := &file_chancery_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10390,7 +10475,7 @@ func (x *WorkloadCohorts_Cohort) String() string {
 func (*WorkloadCohorts_Cohort) ProtoMessage() {}
 
 func (x *WorkloadCohorts_Cohort) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[130]
+	mi := &file_chancery_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10822,7 +10907,7 @@ const file_chancery_proto_rawDesc = "" +
 	"\tconfirmed\x18\n" +
 	" \x01(\bR\tconfirmed\x12#\n" +
 	"\rstolen_issuer\x18\v \x01(\fR\fstolenIssuerB\b\n" +
-	"\x06_share\"\xc1\x03\n" +
+	"\x06_share\"\xa9\x05\n" +
 	"\x0eRotationStatus\x121\n" +
 	"\brotation\x18\x01 \x01(\v2\x15.chancery.v1.RotationR\brotation\x12)\n" +
 	"\x04past\x18\x02 \x03(\v2\x15.chancery.v1.RotationR\x04past\x12.\n" +
@@ -10831,7 +10916,13 @@ const file_chancery_proto_rawDesc = "" +
 	"\ftrust_domain\x18\x05 \x01(\tR\vtrustDomain\x12.\n" +
 	"\x06former\x18\x06 \x03(\v2\x16.chancery.v1.FormerUseR\x06former\x12\x14\n" +
 	"\x05notes\x18\x14 \x03(\tR\x05notes\x124\n" +
-	"\x04undo\x18\x15 \x01(\v2 .chancery.v1.RotationStatus.UndoR\x04undo\x1ah\n" +
+	"\x04undo\x18\x15 \x01(\v2 .chancery.v1.RotationStatus.UndoR\x04undo\x12Y\n" +
+	"\x11cross_certificate\x18\x16 \x01(\v2,.chancery.v1.RotationStatus.CrossCertificateR\x10crossCertificate\x1a\x8a\x01\n" +
+	"\x10CrossCertificate\x12\x16\n" +
+	"\x06signer\x18\x01 \x01(\tR\x06signer\x12\x12\n" +
+	"\x04root\x18\x02 \x01(\tR\x04root\x120\n" +
+	"\x05until\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x05until\x12\x18\n" +
+	"\astopped\x18\x04 \x01(\bR\astopped\x1ah\n" +
 	"\x04Undo\x12\x1a\n" +
 	"\brotation\x18\x01 \x01(\tR\brotation\x12\x12\n" +
 	"\x04root\x18\x02 \x01(\tR\x04root\x120\n" +
@@ -11358,7 +11449,7 @@ func file_chancery_proto_rawDescGZIP() []byte {
 	return file_chancery_proto_rawDescData
 }
 
-var file_chancery_proto_msgTypes = make([]protoimpl.MessageInfo, 132)
+var file_chancery_proto_msgTypes = make([]protoimpl.MessageInfo, 133)
 var file_chancery_proto_goTypes = []any{
 	(*GetBundleRequest)(nil),                 // 0: chancery.v1.GetBundleRequest
 	(*SignedBundle)(nil),                     // 1: chancery.v1.SignedBundle
@@ -11474,38 +11565,39 @@ var file_chancery_proto_goTypes = []any{
 	nil,                                      // 111: chancery.v1.PolicyWorkload.LabelsEntry
 	(*PodNames_Pod)(nil),                     // 112: chancery.v1.PodNames.Pod
 	nil,                                      // 113: chancery.v1.GlobalService.RemoteEndpointsEntry
-	(*RotationStatus_Undo)(nil),              // 114: chancery.v1.RotationStatus.Undo
-	(*GetStatusResponse_Policies)(nil),       // 115: chancery.v1.GetStatusResponse.Policies
-	(*GetStatusResponse_Federated)(nil),      // 116: chancery.v1.GetStatusResponse.Federated
-	(*GetStatusResponse_BundleEndpoint)(nil), // 117: chancery.v1.GetStatusResponse.BundleEndpoint
-	(*GetStatusResponse_Document)(nil),       // 118: chancery.v1.GetStatusResponse.Document
-	(*GetStatusResponse_Log)(nil),            // 119: chancery.v1.GetStatusResponse.Log
-	(*GetStatusResponse_Store)(nil),          // 120: chancery.v1.GetStatusResponse.Store
-	(*GetStatusResponse_Certificate)(nil),    // 121: chancery.v1.GetStatusResponse.Certificate
-	(*GetStatusResponse_Key)(nil),            // 122: chancery.v1.GetStatusResponse.Key
-	(*GetStatusResponse_Outcome)(nil),        // 123: chancery.v1.GetStatusResponse.Outcome
-	(*GetStatusResponse_Disk)(nil),           // 124: chancery.v1.GetStatusResponse.Disk
-	(*GetStatusResponse_AuditLog)(nil),       // 125: chancery.v1.GetStatusResponse.AuditLog
-	(*GetStatusResponse_IssuanceLog)(nil),    // 126: chancery.v1.GetStatusResponse.IssuanceLog
-	(*GetStatusResponse_Crls)(nil),           // 127: chancery.v1.GetStatusResponse.Crls
-	(*GetStatusResponse_Cluster)(nil),        // 128: chancery.v1.GetStatusResponse.Cluster
-	(*GetStatusResponse_Problem)(nil),        // 129: chancery.v1.GetStatusResponse.Problem
-	(*WorkloadCohorts_Cohort)(nil),           // 130: chancery.v1.WorkloadCohorts.Cohort
-	nil,                                      // 131: chancery.v1.WorkloadSummary.UnenforcedEntry
-	(*timestamppb.Timestamp)(nil),            // 132: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),              // 133: google.protobuf.Duration
-	(*MachineRegistrations)(nil),             // 134: chancery.v1.MachineRegistrations
-	(*SignedJWTBundles)(nil),                 // 135: chancery.v1.SignedJWTBundles
+	(*RotationStatus_CrossCertificate)(nil),  // 114: chancery.v1.RotationStatus.CrossCertificate
+	(*RotationStatus_Undo)(nil),              // 115: chancery.v1.RotationStatus.Undo
+	(*GetStatusResponse_Policies)(nil),       // 116: chancery.v1.GetStatusResponse.Policies
+	(*GetStatusResponse_Federated)(nil),      // 117: chancery.v1.GetStatusResponse.Federated
+	(*GetStatusResponse_BundleEndpoint)(nil), // 118: chancery.v1.GetStatusResponse.BundleEndpoint
+	(*GetStatusResponse_Document)(nil),       // 119: chancery.v1.GetStatusResponse.Document
+	(*GetStatusResponse_Log)(nil),            // 120: chancery.v1.GetStatusResponse.Log
+	(*GetStatusResponse_Store)(nil),          // 121: chancery.v1.GetStatusResponse.Store
+	(*GetStatusResponse_Certificate)(nil),    // 122: chancery.v1.GetStatusResponse.Certificate
+	(*GetStatusResponse_Key)(nil),            // 123: chancery.v1.GetStatusResponse.Key
+	(*GetStatusResponse_Outcome)(nil),        // 124: chancery.v1.GetStatusResponse.Outcome
+	(*GetStatusResponse_Disk)(nil),           // 125: chancery.v1.GetStatusResponse.Disk
+	(*GetStatusResponse_AuditLog)(nil),       // 126: chancery.v1.GetStatusResponse.AuditLog
+	(*GetStatusResponse_IssuanceLog)(nil),    // 127: chancery.v1.GetStatusResponse.IssuanceLog
+	(*GetStatusResponse_Crls)(nil),           // 128: chancery.v1.GetStatusResponse.Crls
+	(*GetStatusResponse_Cluster)(nil),        // 129: chancery.v1.GetStatusResponse.Cluster
+	(*GetStatusResponse_Problem)(nil),        // 130: chancery.v1.GetStatusResponse.Problem
+	(*WorkloadCohorts_Cohort)(nil),           // 131: chancery.v1.WorkloadCohorts.Cohort
+	nil,                                      // 132: chancery.v1.WorkloadSummary.UnenforcedEntry
+	(*timestamppb.Timestamp)(nil),            // 133: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),              // 134: google.protobuf.Duration
+	(*MachineRegistrations)(nil),             // 135: chancery.v1.MachineRegistrations
+	(*SignedJWTBundles)(nil),                 // 136: chancery.v1.SignedJWTBundles
 }
 var file_chancery_proto_depIdxs = []int32{
-	132, // 0: chancery.v1.ConsumersState.until:type_name -> google.protobuf.Timestamp
+	133, // 0: chancery.v1.ConsumersState.until:type_name -> google.protobuf.Timestamp
 	5,   // 1: chancery.v1.ConsumersState.held:type_name -> chancery.v1.HeldIssuer
 	6,   // 2: chancery.v1.ConsumersState.lagging:type_name -> chancery.v1.LaggingConsumer
 	4,   // 3: chancery.v1.ConsumersState.details:type_name -> chancery.v1.ReportedConsumer
 	3,   // 4: chancery.v1.ConsumersState.programs:type_name -> chancery.v1.ReportedProgram
-	133, // 5: chancery.v1.ReportedProgram.failing_for:type_name -> google.protobuf.Duration
-	132, // 6: chancery.v1.HeldIssuer.until:type_name -> google.protobuf.Timestamp
-	133, // 7: chancery.v1.Reissue.within:type_name -> google.protobuf.Duration
+	134, // 5: chancery.v1.ReportedProgram.failing_for:type_name -> google.protobuf.Duration
+	133, // 6: chancery.v1.HeldIssuer.until:type_name -> google.protobuf.Timestamp
+	134, // 7: chancery.v1.Reissue.within:type_name -> google.protobuf.Duration
 	19,  // 8: chancery.v1.SyncRequest.served:type_name -> chancery.v1.ServedSvid
 	18,  // 9: chancery.v1.SyncRequest.document_mark:type_name -> chancery.v1.DocumentMark
 	2,   // 10: chancery.v1.SyncRequest.consumers:type_name -> chancery.v1.ConsumersState
@@ -11520,7 +11612,7 @@ var file_chancery_proto_depIdxs = []int32{
 	16,  // 19: chancery.v1.PolicyWorkload.rejections:type_name -> chancery.v1.PolicyRejection
 	15,  // 20: chancery.v1.PolicyWorkload.newer:type_name -> chancery.v1.PolicyReading
 	15,  // 21: chancery.v1.PolicySet.readings:type_name -> chancery.v1.PolicyReading
-	132, // 22: chancery.v1.ServedSvid.not_after:type_name -> google.protobuf.Timestamp
+	133, // 22: chancery.v1.ServedSvid.not_after:type_name -> google.protobuf.Timestamp
 	40,  // 23: chancery.v1.SyncUpdate.bundle:type_name -> chancery.v1.Bundle
 	18,  // 24: chancery.v1.SyncUpdate.document_mark:type_name -> chancery.v1.DocumentMark
 	1,   // 25: chancery.v1.SyncUpdate.signed_bundle:type_name -> chancery.v1.SignedBundle
@@ -11530,8 +11622,8 @@ var file_chancery_proto_depIdxs = []int32{
 	17,  // 29: chancery.v1.SyncUpdate.policies:type_name -> chancery.v1.PolicySet
 	11,  // 30: chancery.v1.SyncUpdate.node:type_name -> chancery.v1.NodePods
 	23,  // 31: chancery.v1.SyncUpdate.mesh:type_name -> chancery.v1.MeshChange
-	134, // 32: chancery.v1.SyncUpdate.registrations:type_name -> chancery.v1.MachineRegistrations
-	135, // 33: chancery.v1.SyncUpdate.jwt:type_name -> chancery.v1.SignedJWTBundles
+	135, // 32: chancery.v1.SyncUpdate.registrations:type_name -> chancery.v1.MachineRegistrations
+	136, // 33: chancery.v1.SyncUpdate.jwt:type_name -> chancery.v1.SignedJWTBundles
 	9,   // 34: chancery.v1.SyncUpdate.queries:type_name -> chancery.v1.AgentQuery
 	21,  // 35: chancery.v1.SyncUpdate.pod_names:type_name -> chancery.v1.PodNames
 	112, // 36: chancery.v1.PodNames.pods:type_name -> chancery.v1.PodNames.Pod
@@ -11541,182 +11633,184 @@ var file_chancery_proto_depIdxs = []int32{
 	32,  // 40: chancery.v1.GetMeshStatusResponse.global_services:type_name -> chancery.v1.GlobalService
 	113, // 41: chancery.v1.GlobalService.remote_endpoints:type_name -> chancery.v1.GlobalService.RemoteEndpointsEntry
 	35,  // 42: chancery.v1.IssueRequest.requests:type_name -> chancery.v1.CertificateRequest
-	133, // 43: chancery.v1.CertificateRequest.lifetime:type_name -> google.protobuf.Duration
-	132, // 44: chancery.v1.CertificateRequest.replaces_until:type_name -> google.protobuf.Timestamp
+	134, // 43: chancery.v1.CertificateRequest.lifetime:type_name -> google.protobuf.Duration
+	133, // 44: chancery.v1.CertificateRequest.replaces_until:type_name -> google.protobuf.Timestamp
 	37,  // 45: chancery.v1.IssueResponse.results:type_name -> chancery.v1.Result
 	40,  // 46: chancery.v1.IssueResponse.bundle:type_name -> chancery.v1.Bundle
 	1,   // 47: chancery.v1.IssueResponse.signed_bundle:type_name -> chancery.v1.SignedBundle
 	39,  // 48: chancery.v1.Result.certificate:type_name -> chancery.v1.Certificate
 	38,  // 49: chancery.v1.Result.refusal:type_name -> chancery.v1.Refusal
-	133, // 50: chancery.v1.Refusal.retry_after:type_name -> google.protobuf.Duration
-	132, // 51: chancery.v1.Certificate.not_after:type_name -> google.protobuf.Timestamp
+	134, // 50: chancery.v1.Refusal.retry_after:type_name -> google.protobuf.Duration
+	133, // 51: chancery.v1.Certificate.not_after:type_name -> google.protobuf.Timestamp
 	41,  // 52: chancery.v1.Bundle.kin:type_name -> chancery.v1.DomainRoots
 	43,  // 53: chancery.v1.Federation.bundles:type_name -> chancery.v1.ForeignBundle
-	133, // 54: chancery.v1.StartRotationRequest.deadline:type_name -> google.protobuf.Duration
+	134, // 54: chancery.v1.StartRotationRequest.deadline:type_name -> google.protobuf.Duration
 	48,  // 55: chancery.v1.PlanRotationResponse.phases:type_name -> chancery.v1.PlannedPhase
-	133, // 56: chancery.v1.PlannedPhase.least:type_name -> google.protobuf.Duration
-	133, // 57: chancery.v1.PlannedPhase.most:type_name -> google.protobuf.Duration
-	133, // 58: chancery.v1.ChangeRotationRequest.deadline:type_name -> google.protobuf.Duration
+	134, // 56: chancery.v1.PlannedPhase.least:type_name -> google.protobuf.Duration
+	134, // 57: chancery.v1.PlannedPhase.most:type_name -> google.protobuf.Duration
+	134, // 58: chancery.v1.ChangeRotationRequest.deadline:type_name -> google.protobuf.Duration
 	53,  // 59: chancery.v1.RotationStatus.rotation:type_name -> chancery.v1.Rotation
 	53,  // 60: chancery.v1.RotationStatus.past:type_name -> chancery.v1.Rotation
-	132, // 61: chancery.v1.RotationStatus.time:type_name -> google.protobuf.Timestamp
+	133, // 61: chancery.v1.RotationStatus.time:type_name -> google.protobuf.Timestamp
 	52,  // 62: chancery.v1.RotationStatus.former:type_name -> chancery.v1.FormerUse
-	114, // 63: chancery.v1.RotationStatus.undo:type_name -> chancery.v1.RotationStatus.Undo
-	132, // 64: chancery.v1.Rotation.started:type_name -> google.protobuf.Timestamp
-	132, // 65: chancery.v1.Rotation.since:type_name -> google.protobuf.Timestamp
-	132, // 66: chancery.v1.Rotation.paused:type_name -> google.protobuf.Timestamp
-	132, // 67: chancery.v1.Rotation.ended:type_name -> google.protobuf.Timestamp
-	54,  // 68: chancery.v1.Rotation.gates:type_name -> chancery.v1.Gate
-	55,  // 69: chancery.v1.Rotation.overrides:type_name -> chancery.v1.RotationOverride
-	132, // 70: chancery.v1.Rotation.latest:type_name -> google.protobuf.Timestamp
-	133, // 71: chancery.v1.Rotation.phase_estimate:type_name -> google.protobuf.Duration
-	132, // 72: chancery.v1.Rotation.deadline:type_name -> google.protobuf.Timestamp
-	132, // 73: chancery.v1.Rotation.trusted_until:type_name -> google.protobuf.Timestamp
-	132, // 74: chancery.v1.Gate.until:type_name -> google.protobuf.Timestamp
-	132, // 75: chancery.v1.RotationOverride.time:type_name -> google.protobuf.Timestamp
-	58,  // 76: chancery.v1.ListReplicasResponse.replicas:type_name -> chancery.v1.Replica
-	132, // 77: chancery.v1.Replica.seen:type_name -> google.protobuf.Timestamp
-	132, // 78: chancery.v1.Replica.declared_dead:type_name -> google.protobuf.Timestamp
-	132, // 79: chancery.v1.Predicate.issued_before:type_name -> google.protobuf.Timestamp
-	65,  // 80: chancery.v1.RevokeRequest.predicate:type_name -> chancery.v1.Predicate
-	133, // 81: chancery.v1.RevokeRequest.wait:type_name -> google.protobuf.Duration
-	69,  // 82: chancery.v1.RevokeResponse.certificates:type_name -> chancery.v1.RevokedCertificate
-	68,  // 83: chancery.v1.RevokeResponse.published:type_name -> chancery.v1.PublishedCRLs
-	132, // 84: chancery.v1.RevokedCertificate.not_after:type_name -> google.protobuf.Timestamp
-	133, // 85: chancery.v1.ListRevocationsRequest.wait:type_name -> google.protobuf.Duration
-	74,  // 86: chancery.v1.ListRevocationsResponse.revocations:type_name -> chancery.v1.Revocation
-	68,  // 87: chancery.v1.ListRevocationsResponse.published:type_name -> chancery.v1.PublishedCRLs
-	65,  // 88: chancery.v1.Revocation.predicate:type_name -> chancery.v1.Predicate
-	132, // 89: chancery.v1.Revocation.time:type_name -> google.protobuf.Timestamp
-	132, // 90: chancery.v1.Revocation.restored:type_name -> google.protobuf.Timestamp
-	77,  // 91: chancery.v1.ListServedResponse.agents:type_name -> chancery.v1.ServedByAgent
-	19,  // 92: chancery.v1.ServedByAgent.served:type_name -> chancery.v1.ServedSvid
-	84,  // 93: chancery.v1.GetAuthoritiesResponse.domains:type_name -> chancery.v1.DomainAuthorities
-	85,  // 94: chancery.v1.DomainAuthorities.authorities:type_name -> chancery.v1.Authority
-	132, // 95: chancery.v1.Authority.tainted:type_name -> google.protobuf.Timestamp
-	132, // 96: chancery.v1.GetStatusResponse.time:type_name -> google.protobuf.Timestamp
-	132, // 97: chancery.v1.GetStatusResponse.started:type_name -> google.protobuf.Timestamp
-	118, // 98: chancery.v1.GetStatusResponse.document:type_name -> chancery.v1.GetStatusResponse.Document
-	121, // 99: chancery.v1.GetStatusResponse.certificates:type_name -> chancery.v1.GetStatusResponse.Certificate
-	133, // 100: chancery.v1.GetStatusResponse.max_ttl:type_name -> google.protobuf.Duration
-	122, // 101: chancery.v1.GetStatusResponse.keys:type_name -> chancery.v1.GetStatusResponse.Key
-	123, // 102: chancery.v1.GetStatusResponse.outcomes:type_name -> chancery.v1.GetStatusResponse.Outcome
-	125, // 103: chancery.v1.GetStatusResponse.audit_log:type_name -> chancery.v1.GetStatusResponse.AuditLog
-	126, // 104: chancery.v1.GetStatusResponse.issuance_log:type_name -> chancery.v1.GetStatusResponse.IssuanceLog
-	128, // 105: chancery.v1.GetStatusResponse.clusters:type_name -> chancery.v1.GetStatusResponse.Cluster
-	127, // 106: chancery.v1.GetStatusResponse.crls:type_name -> chancery.v1.GetStatusResponse.Crls
-	120, // 107: chancery.v1.GetStatusResponse.store:type_name -> chancery.v1.GetStatusResponse.Store
-	53,  // 108: chancery.v1.GetStatusResponse.rotation:type_name -> chancery.v1.Rotation
-	115, // 109: chancery.v1.GetStatusResponse.policies:type_name -> chancery.v1.GetStatusResponse.Policies
-	116, // 110: chancery.v1.GetStatusResponse.federation:type_name -> chancery.v1.GetStatusResponse.Federated
-	117, // 111: chancery.v1.GetStatusResponse.bundle_endpoint:type_name -> chancery.v1.GetStatusResponse.BundleEndpoint
-	124, // 112: chancery.v1.GetStatusResponse.disks:type_name -> chancery.v1.GetStatusResponse.Disk
-	86,  // 113: chancery.v1.GetStatusResponse.capacity:type_name -> chancery.v1.Capacity
-	86,  // 114: chancery.v1.GetStatusResponse.agent_capacity:type_name -> chancery.v1.Capacity
-	129, // 115: chancery.v1.GetStatusResponse.problems:type_name -> chancery.v1.GetStatusResponse.Problem
-	91,  // 116: chancery.v1.ListTrustResponse.domains:type_name -> chancery.v1.TrustedDomain
-	132, // 117: chancery.v1.ListTrustResponse.time:type_name -> google.protobuf.Timestamp
-	132, // 118: chancery.v1.TrustedDomain.since:type_name -> google.protobuf.Timestamp
-	92,  // 119: chancery.v1.TrustedDomain.relationship:type_name -> chancery.v1.Relationship
-	132, // 120: chancery.v1.Relationship.last_success:type_name -> google.protobuf.Timestamp
-	132, // 121: chancery.v1.Relationship.last_try:type_name -> google.protobuf.Timestamp
-	132, // 122: chancery.v1.Relationship.next_try:type_name -> google.protobuf.Timestamp
-	133, // 123: chancery.v1.Relationship.refresh_hint:type_name -> google.protobuf.Duration
-	91,  // 124: chancery.v1.RefreshTrustResponse.domains:type_name -> chancery.v1.TrustedDomain
-	99,  // 125: chancery.v1.ShowNamingResponse.services:type_name -> chancery.v1.NamedService
-	100, // 126: chancery.v1.NamedService.identities:type_name -> chancery.v1.NamedIdentity
-	132, // 127: chancery.v1.NamedIdentity.until:type_name -> google.protobuf.Timestamp
-	104, // 128: chancery.v1.ListPoliciesResponse.policies:type_name -> chancery.v1.PolicyStatus
-	103, // 129: chancery.v1.ListPoliciesResponse.cohorts:type_name -> chancery.v1.WorkloadCohorts
-	130, // 130: chancery.v1.WorkloadCohorts.all:type_name -> chancery.v1.WorkloadCohorts.Cohort
-	16,  // 131: chancery.v1.PolicyStatus.rejections:type_name -> chancery.v1.PolicyRejection
-	106, // 132: chancery.v1.ExportPoliciesRequest.query:type_name -> chancery.v1.WorkloadQuery
-	108, // 133: chancery.v1.WorkloadSummary.coverage:type_name -> chancery.v1.WorkloadCoverage
-	131, // 134: chancery.v1.WorkloadSummary.unenforced:type_name -> chancery.v1.WorkloadSummary.UnenforcedEntry
-	107, // 135: chancery.v1.ExportPoliciesResponse.summary:type_name -> chancery.v1.WorkloadSummary
-	132, // 136: chancery.v1.RotationStatus.Undo.until:type_name -> google.protobuf.Timestamp
-	132, // 137: chancery.v1.GetStatusResponse.Federated.since:type_name -> google.protobuf.Timestamp
-	92,  // 138: chancery.v1.GetStatusResponse.Federated.relationship:type_name -> chancery.v1.Relationship
-	132, // 139: chancery.v1.GetStatusResponse.BundleEndpoint.not_after:type_name -> google.protobuf.Timestamp
-	119, // 140: chancery.v1.GetStatusResponse.Document.logs:type_name -> chancery.v1.GetStatusResponse.Log
-	132, // 141: chancery.v1.GetStatusResponse.Document.requested:type_name -> google.protobuf.Timestamp
-	132, // 142: chancery.v1.GetStatusResponse.Store.confirmed:type_name -> google.protobuf.Timestamp
-	58,  // 143: chancery.v1.GetStatusResponse.Store.replicas:type_name -> chancery.v1.Replica
-	132, // 144: chancery.v1.GetStatusResponse.Store.imported:type_name -> google.protobuf.Timestamp
-	132, // 145: chancery.v1.GetStatusResponse.Store.changed:type_name -> google.protobuf.Timestamp
-	132, // 146: chancery.v1.GetStatusResponse.Certificate.tainted:type_name -> google.protobuf.Timestamp
-	132, // 147: chancery.v1.GetStatusResponse.Key.checked:type_name -> google.protobuf.Timestamp
-	133, // 148: chancery.v1.GetStatusResponse.Key.took:type_name -> google.protobuf.Duration
-	132, // 149: chancery.v1.GetStatusResponse.Key.waiting:type_name -> google.protobuf.Timestamp
-	133, // 150: chancery.v1.GetStatusResponse.Disk.observed:type_name -> google.protobuf.Duration
-	132, // 151: chancery.v1.GetStatusResponse.Disk.pruned:type_name -> google.protobuf.Timestamp
-	132, // 152: chancery.v1.GetStatusResponse.IssuanceLog.checkpoint:type_name -> google.protobuf.Timestamp
-	132, // 153: chancery.v1.GetStatusResponse.IssuanceLog.sequenced:type_name -> google.protobuf.Timestamp
-	132, // 154: chancery.v1.GetStatusResponse.Crls.failing:type_name -> google.protobuf.Timestamp
-	132, // 155: chancery.v1.GetStatusResponse.Crls.ends:type_name -> google.protobuf.Timestamp
-	132, // 156: chancery.v1.GetStatusResponse.Crls.published:type_name -> google.protobuf.Timestamp
-	132, // 157: chancery.v1.GetStatusResponse.Crls.due:type_name -> google.protobuf.Timestamp
-	34,  // 158: chancery.v1.Issuance.Issue:input_type -> chancery.v1.IssueRequest
-	8,   // 159: chancery.v1.Issuance.Sync:input_type -> chancery.v1.SyncRequest
-	0,   // 160: chancery.v1.Issuance.GetBundle:input_type -> chancery.v1.GetBundleRequest
-	29,  // 161: chancery.v1.Mesh.GetMeshStatus:input_type -> chancery.v1.GetMeshStatusRequest
-	26,  // 162: chancery.v1.Mesh.ExplainRoute:input_type -> chancery.v1.ExplainRouteRequest
-	24,  // 163: chancery.v1.Mesh.GetExternalServices:input_type -> chancery.v1.GetExternalServicesRequest
-	82,  // 164: chancery.v1.Admin.GetAuthorities:input_type -> chancery.v1.GetAuthoritiesRequest
-	78,  // 165: chancery.v1.Admin.RequestIssuer:input_type -> chancery.v1.RequestIssuerRequest
-	80,  // 166: chancery.v1.Admin.ImportIssuer:input_type -> chancery.v1.ImportIssuerRequest
-	66,  // 167: chancery.v1.Admin.Revoke:input_type -> chancery.v1.RevokeRequest
-	70,  // 168: chancery.v1.Admin.Restore:input_type -> chancery.v1.RestoreRequest
-	72,  // 169: chancery.v1.Admin.ListRevocations:input_type -> chancery.v1.ListRevocationsRequest
-	75,  // 170: chancery.v1.Admin.ListServed:input_type -> chancery.v1.ListServedRequest
-	87,  // 171: chancery.v1.Admin.GetStatus:input_type -> chancery.v1.GetStatusRequest
-	56,  // 172: chancery.v1.Admin.ListReplicas:input_type -> chancery.v1.ListReplicasRequest
-	59,  // 173: chancery.v1.Admin.ForgetReplica:input_type -> chancery.v1.ForgetReplicaRequest
-	63,  // 174: chancery.v1.Admin.ExportState:input_type -> chancery.v1.ExportStateRequest
-	46,  // 175: chancery.v1.Admin.PlanRotation:input_type -> chancery.v1.StartRotationRequest
-	46,  // 176: chancery.v1.Admin.StartRotation:input_type -> chancery.v1.StartRotationRequest
-	49,  // 177: chancery.v1.Admin.GetRotation:input_type -> chancery.v1.GetRotationRequest
-	89,  // 178: chancery.v1.Admin.ListTrust:input_type -> chancery.v1.ListTrustRequest
-	93,  // 179: chancery.v1.Admin.ImportTrust:input_type -> chancery.v1.ImportTrustRequest
-	95,  // 180: chancery.v1.Admin.RefreshTrust:input_type -> chancery.v1.RefreshTrustRequest
-	97,  // 181: chancery.v1.Admin.ShowNaming:input_type -> chancery.v1.ShowNamingRequest
-	101, // 182: chancery.v1.Admin.ListPolicies:input_type -> chancery.v1.ListPoliciesRequest
-	105, // 183: chancery.v1.Admin.ExportPolicies:input_type -> chancery.v1.ExportPoliciesRequest
-	50,  // 184: chancery.v1.Admin.ChangeRotation:input_type -> chancery.v1.ChangeRotationRequest
-	61,  // 185: chancery.v1.Sealing.ResealState:input_type -> chancery.v1.ResealStateRequest
-	36,  // 186: chancery.v1.Issuance.Issue:output_type -> chancery.v1.IssueResponse
-	20,  // 187: chancery.v1.Issuance.Sync:output_type -> chancery.v1.SyncUpdate
-	1,   // 188: chancery.v1.Issuance.GetBundle:output_type -> chancery.v1.SignedBundle
-	30,  // 189: chancery.v1.Mesh.GetMeshStatus:output_type -> chancery.v1.GetMeshStatusResponse
-	27,  // 190: chancery.v1.Mesh.ExplainRoute:output_type -> chancery.v1.ExplainRouteResponse
-	25,  // 191: chancery.v1.Mesh.GetExternalServices:output_type -> chancery.v1.GetExternalServicesResponse
-	83,  // 192: chancery.v1.Admin.GetAuthorities:output_type -> chancery.v1.GetAuthoritiesResponse
-	79,  // 193: chancery.v1.Admin.RequestIssuer:output_type -> chancery.v1.RequestIssuerResponse
-	81,  // 194: chancery.v1.Admin.ImportIssuer:output_type -> chancery.v1.ImportIssuerResponse
-	67,  // 195: chancery.v1.Admin.Revoke:output_type -> chancery.v1.RevokeResponse
-	71,  // 196: chancery.v1.Admin.Restore:output_type -> chancery.v1.RestoreResponse
-	73,  // 197: chancery.v1.Admin.ListRevocations:output_type -> chancery.v1.ListRevocationsResponse
-	76,  // 198: chancery.v1.Admin.ListServed:output_type -> chancery.v1.ListServedResponse
-	88,  // 199: chancery.v1.Admin.GetStatus:output_type -> chancery.v1.GetStatusResponse
-	57,  // 200: chancery.v1.Admin.ListReplicas:output_type -> chancery.v1.ListReplicasResponse
-	60,  // 201: chancery.v1.Admin.ForgetReplica:output_type -> chancery.v1.ForgetReplicaResponse
-	64,  // 202: chancery.v1.Admin.ExportState:output_type -> chancery.v1.ExportStateResponse
-	47,  // 203: chancery.v1.Admin.PlanRotation:output_type -> chancery.v1.PlanRotationResponse
-	51,  // 204: chancery.v1.Admin.StartRotation:output_type -> chancery.v1.RotationStatus
-	51,  // 205: chancery.v1.Admin.GetRotation:output_type -> chancery.v1.RotationStatus
-	90,  // 206: chancery.v1.Admin.ListTrust:output_type -> chancery.v1.ListTrustResponse
-	94,  // 207: chancery.v1.Admin.ImportTrust:output_type -> chancery.v1.ImportTrustResponse
-	96,  // 208: chancery.v1.Admin.RefreshTrust:output_type -> chancery.v1.RefreshTrustResponse
-	98,  // 209: chancery.v1.Admin.ShowNaming:output_type -> chancery.v1.ShowNamingResponse
-	102, // 210: chancery.v1.Admin.ListPolicies:output_type -> chancery.v1.ListPoliciesResponse
-	109, // 211: chancery.v1.Admin.ExportPolicies:output_type -> chancery.v1.ExportPoliciesResponse
-	51,  // 212: chancery.v1.Admin.ChangeRotation:output_type -> chancery.v1.RotationStatus
-	62,  // 213: chancery.v1.Sealing.ResealState:output_type -> chancery.v1.ResealStateResponse
-	186, // [186:214] is the sub-list for method output_type
-	158, // [158:186] is the sub-list for method input_type
-	158, // [158:158] is the sub-list for extension type_name
-	158, // [158:158] is the sub-list for extension extendee
-	0,   // [0:158] is the sub-list for field type_name
+	115, // 63: chancery.v1.RotationStatus.undo:type_name -> chancery.v1.RotationStatus.Undo
+	114, // 64: chancery.v1.RotationStatus.cross_certificate:type_name -> chancery.v1.RotationStatus.CrossCertificate
+	133, // 65: chancery.v1.Rotation.started:type_name -> google.protobuf.Timestamp
+	133, // 66: chancery.v1.Rotation.since:type_name -> google.protobuf.Timestamp
+	133, // 67: chancery.v1.Rotation.paused:type_name -> google.protobuf.Timestamp
+	133, // 68: chancery.v1.Rotation.ended:type_name -> google.protobuf.Timestamp
+	54,  // 69: chancery.v1.Rotation.gates:type_name -> chancery.v1.Gate
+	55,  // 70: chancery.v1.Rotation.overrides:type_name -> chancery.v1.RotationOverride
+	133, // 71: chancery.v1.Rotation.latest:type_name -> google.protobuf.Timestamp
+	134, // 72: chancery.v1.Rotation.phase_estimate:type_name -> google.protobuf.Duration
+	133, // 73: chancery.v1.Rotation.deadline:type_name -> google.protobuf.Timestamp
+	133, // 74: chancery.v1.Rotation.trusted_until:type_name -> google.protobuf.Timestamp
+	133, // 75: chancery.v1.Gate.until:type_name -> google.protobuf.Timestamp
+	133, // 76: chancery.v1.RotationOverride.time:type_name -> google.protobuf.Timestamp
+	58,  // 77: chancery.v1.ListReplicasResponse.replicas:type_name -> chancery.v1.Replica
+	133, // 78: chancery.v1.Replica.seen:type_name -> google.protobuf.Timestamp
+	133, // 79: chancery.v1.Replica.declared_dead:type_name -> google.protobuf.Timestamp
+	133, // 80: chancery.v1.Predicate.issued_before:type_name -> google.protobuf.Timestamp
+	65,  // 81: chancery.v1.RevokeRequest.predicate:type_name -> chancery.v1.Predicate
+	134, // 82: chancery.v1.RevokeRequest.wait:type_name -> google.protobuf.Duration
+	69,  // 83: chancery.v1.RevokeResponse.certificates:type_name -> chancery.v1.RevokedCertificate
+	68,  // 84: chancery.v1.RevokeResponse.published:type_name -> chancery.v1.PublishedCRLs
+	133, // 85: chancery.v1.RevokedCertificate.not_after:type_name -> google.protobuf.Timestamp
+	134, // 86: chancery.v1.ListRevocationsRequest.wait:type_name -> google.protobuf.Duration
+	74,  // 87: chancery.v1.ListRevocationsResponse.revocations:type_name -> chancery.v1.Revocation
+	68,  // 88: chancery.v1.ListRevocationsResponse.published:type_name -> chancery.v1.PublishedCRLs
+	65,  // 89: chancery.v1.Revocation.predicate:type_name -> chancery.v1.Predicate
+	133, // 90: chancery.v1.Revocation.time:type_name -> google.protobuf.Timestamp
+	133, // 91: chancery.v1.Revocation.restored:type_name -> google.protobuf.Timestamp
+	77,  // 92: chancery.v1.ListServedResponse.agents:type_name -> chancery.v1.ServedByAgent
+	19,  // 93: chancery.v1.ServedByAgent.served:type_name -> chancery.v1.ServedSvid
+	84,  // 94: chancery.v1.GetAuthoritiesResponse.domains:type_name -> chancery.v1.DomainAuthorities
+	85,  // 95: chancery.v1.DomainAuthorities.authorities:type_name -> chancery.v1.Authority
+	133, // 96: chancery.v1.Authority.tainted:type_name -> google.protobuf.Timestamp
+	133, // 97: chancery.v1.GetStatusResponse.time:type_name -> google.protobuf.Timestamp
+	133, // 98: chancery.v1.GetStatusResponse.started:type_name -> google.protobuf.Timestamp
+	119, // 99: chancery.v1.GetStatusResponse.document:type_name -> chancery.v1.GetStatusResponse.Document
+	122, // 100: chancery.v1.GetStatusResponse.certificates:type_name -> chancery.v1.GetStatusResponse.Certificate
+	134, // 101: chancery.v1.GetStatusResponse.max_ttl:type_name -> google.protobuf.Duration
+	123, // 102: chancery.v1.GetStatusResponse.keys:type_name -> chancery.v1.GetStatusResponse.Key
+	124, // 103: chancery.v1.GetStatusResponse.outcomes:type_name -> chancery.v1.GetStatusResponse.Outcome
+	126, // 104: chancery.v1.GetStatusResponse.audit_log:type_name -> chancery.v1.GetStatusResponse.AuditLog
+	127, // 105: chancery.v1.GetStatusResponse.issuance_log:type_name -> chancery.v1.GetStatusResponse.IssuanceLog
+	129, // 106: chancery.v1.GetStatusResponse.clusters:type_name -> chancery.v1.GetStatusResponse.Cluster
+	128, // 107: chancery.v1.GetStatusResponse.crls:type_name -> chancery.v1.GetStatusResponse.Crls
+	121, // 108: chancery.v1.GetStatusResponse.store:type_name -> chancery.v1.GetStatusResponse.Store
+	53,  // 109: chancery.v1.GetStatusResponse.rotation:type_name -> chancery.v1.Rotation
+	116, // 110: chancery.v1.GetStatusResponse.policies:type_name -> chancery.v1.GetStatusResponse.Policies
+	117, // 111: chancery.v1.GetStatusResponse.federation:type_name -> chancery.v1.GetStatusResponse.Federated
+	118, // 112: chancery.v1.GetStatusResponse.bundle_endpoint:type_name -> chancery.v1.GetStatusResponse.BundleEndpoint
+	125, // 113: chancery.v1.GetStatusResponse.disks:type_name -> chancery.v1.GetStatusResponse.Disk
+	86,  // 114: chancery.v1.GetStatusResponse.capacity:type_name -> chancery.v1.Capacity
+	86,  // 115: chancery.v1.GetStatusResponse.agent_capacity:type_name -> chancery.v1.Capacity
+	130, // 116: chancery.v1.GetStatusResponse.problems:type_name -> chancery.v1.GetStatusResponse.Problem
+	91,  // 117: chancery.v1.ListTrustResponse.domains:type_name -> chancery.v1.TrustedDomain
+	133, // 118: chancery.v1.ListTrustResponse.time:type_name -> google.protobuf.Timestamp
+	133, // 119: chancery.v1.TrustedDomain.since:type_name -> google.protobuf.Timestamp
+	92,  // 120: chancery.v1.TrustedDomain.relationship:type_name -> chancery.v1.Relationship
+	133, // 121: chancery.v1.Relationship.last_success:type_name -> google.protobuf.Timestamp
+	133, // 122: chancery.v1.Relationship.last_try:type_name -> google.protobuf.Timestamp
+	133, // 123: chancery.v1.Relationship.next_try:type_name -> google.protobuf.Timestamp
+	134, // 124: chancery.v1.Relationship.refresh_hint:type_name -> google.protobuf.Duration
+	91,  // 125: chancery.v1.RefreshTrustResponse.domains:type_name -> chancery.v1.TrustedDomain
+	99,  // 126: chancery.v1.ShowNamingResponse.services:type_name -> chancery.v1.NamedService
+	100, // 127: chancery.v1.NamedService.identities:type_name -> chancery.v1.NamedIdentity
+	133, // 128: chancery.v1.NamedIdentity.until:type_name -> google.protobuf.Timestamp
+	104, // 129: chancery.v1.ListPoliciesResponse.policies:type_name -> chancery.v1.PolicyStatus
+	103, // 130: chancery.v1.ListPoliciesResponse.cohorts:type_name -> chancery.v1.WorkloadCohorts
+	131, // 131: chancery.v1.WorkloadCohorts.all:type_name -> chancery.v1.WorkloadCohorts.Cohort
+	16,  // 132: chancery.v1.PolicyStatus.rejections:type_name -> chancery.v1.PolicyRejection
+	106, // 133: chancery.v1.ExportPoliciesRequest.query:type_name -> chancery.v1.WorkloadQuery
+	108, // 134: chancery.v1.WorkloadSummary.coverage:type_name -> chancery.v1.WorkloadCoverage
+	132, // 135: chancery.v1.WorkloadSummary.unenforced:type_name -> chancery.v1.WorkloadSummary.UnenforcedEntry
+	107, // 136: chancery.v1.ExportPoliciesResponse.summary:type_name -> chancery.v1.WorkloadSummary
+	133, // 137: chancery.v1.RotationStatus.CrossCertificate.until:type_name -> google.protobuf.Timestamp
+	133, // 138: chancery.v1.RotationStatus.Undo.until:type_name -> google.protobuf.Timestamp
+	133, // 139: chancery.v1.GetStatusResponse.Federated.since:type_name -> google.protobuf.Timestamp
+	92,  // 140: chancery.v1.GetStatusResponse.Federated.relationship:type_name -> chancery.v1.Relationship
+	133, // 141: chancery.v1.GetStatusResponse.BundleEndpoint.not_after:type_name -> google.protobuf.Timestamp
+	120, // 142: chancery.v1.GetStatusResponse.Document.logs:type_name -> chancery.v1.GetStatusResponse.Log
+	133, // 143: chancery.v1.GetStatusResponse.Document.requested:type_name -> google.protobuf.Timestamp
+	133, // 144: chancery.v1.GetStatusResponse.Store.confirmed:type_name -> google.protobuf.Timestamp
+	58,  // 145: chancery.v1.GetStatusResponse.Store.replicas:type_name -> chancery.v1.Replica
+	133, // 146: chancery.v1.GetStatusResponse.Store.imported:type_name -> google.protobuf.Timestamp
+	133, // 147: chancery.v1.GetStatusResponse.Store.changed:type_name -> google.protobuf.Timestamp
+	133, // 148: chancery.v1.GetStatusResponse.Certificate.tainted:type_name -> google.protobuf.Timestamp
+	133, // 149: chancery.v1.GetStatusResponse.Key.checked:type_name -> google.protobuf.Timestamp
+	134, // 150: chancery.v1.GetStatusResponse.Key.took:type_name -> google.protobuf.Duration
+	133, // 151: chancery.v1.GetStatusResponse.Key.waiting:type_name -> google.protobuf.Timestamp
+	134, // 152: chancery.v1.GetStatusResponse.Disk.observed:type_name -> google.protobuf.Duration
+	133, // 153: chancery.v1.GetStatusResponse.Disk.pruned:type_name -> google.protobuf.Timestamp
+	133, // 154: chancery.v1.GetStatusResponse.IssuanceLog.checkpoint:type_name -> google.protobuf.Timestamp
+	133, // 155: chancery.v1.GetStatusResponse.IssuanceLog.sequenced:type_name -> google.protobuf.Timestamp
+	133, // 156: chancery.v1.GetStatusResponse.Crls.failing:type_name -> google.protobuf.Timestamp
+	133, // 157: chancery.v1.GetStatusResponse.Crls.ends:type_name -> google.protobuf.Timestamp
+	133, // 158: chancery.v1.GetStatusResponse.Crls.published:type_name -> google.protobuf.Timestamp
+	133, // 159: chancery.v1.GetStatusResponse.Crls.due:type_name -> google.protobuf.Timestamp
+	34,  // 160: chancery.v1.Issuance.Issue:input_type -> chancery.v1.IssueRequest
+	8,   // 161: chancery.v1.Issuance.Sync:input_type -> chancery.v1.SyncRequest
+	0,   // 162: chancery.v1.Issuance.GetBundle:input_type -> chancery.v1.GetBundleRequest
+	29,  // 163: chancery.v1.Mesh.GetMeshStatus:input_type -> chancery.v1.GetMeshStatusRequest
+	26,  // 164: chancery.v1.Mesh.ExplainRoute:input_type -> chancery.v1.ExplainRouteRequest
+	24,  // 165: chancery.v1.Mesh.GetExternalServices:input_type -> chancery.v1.GetExternalServicesRequest
+	82,  // 166: chancery.v1.Admin.GetAuthorities:input_type -> chancery.v1.GetAuthoritiesRequest
+	78,  // 167: chancery.v1.Admin.RequestIssuer:input_type -> chancery.v1.RequestIssuerRequest
+	80,  // 168: chancery.v1.Admin.ImportIssuer:input_type -> chancery.v1.ImportIssuerRequest
+	66,  // 169: chancery.v1.Admin.Revoke:input_type -> chancery.v1.RevokeRequest
+	70,  // 170: chancery.v1.Admin.Restore:input_type -> chancery.v1.RestoreRequest
+	72,  // 171: chancery.v1.Admin.ListRevocations:input_type -> chancery.v1.ListRevocationsRequest
+	75,  // 172: chancery.v1.Admin.ListServed:input_type -> chancery.v1.ListServedRequest
+	87,  // 173: chancery.v1.Admin.GetStatus:input_type -> chancery.v1.GetStatusRequest
+	56,  // 174: chancery.v1.Admin.ListReplicas:input_type -> chancery.v1.ListReplicasRequest
+	59,  // 175: chancery.v1.Admin.ForgetReplica:input_type -> chancery.v1.ForgetReplicaRequest
+	63,  // 176: chancery.v1.Admin.ExportState:input_type -> chancery.v1.ExportStateRequest
+	46,  // 177: chancery.v1.Admin.PlanRotation:input_type -> chancery.v1.StartRotationRequest
+	46,  // 178: chancery.v1.Admin.StartRotation:input_type -> chancery.v1.StartRotationRequest
+	49,  // 179: chancery.v1.Admin.GetRotation:input_type -> chancery.v1.GetRotationRequest
+	89,  // 180: chancery.v1.Admin.ListTrust:input_type -> chancery.v1.ListTrustRequest
+	93,  // 181: chancery.v1.Admin.ImportTrust:input_type -> chancery.v1.ImportTrustRequest
+	95,  // 182: chancery.v1.Admin.RefreshTrust:input_type -> chancery.v1.RefreshTrustRequest
+	97,  // 183: chancery.v1.Admin.ShowNaming:input_type -> chancery.v1.ShowNamingRequest
+	101, // 184: chancery.v1.Admin.ListPolicies:input_type -> chancery.v1.ListPoliciesRequest
+	105, // 185: chancery.v1.Admin.ExportPolicies:input_type -> chancery.v1.ExportPoliciesRequest
+	50,  // 186: chancery.v1.Admin.ChangeRotation:input_type -> chancery.v1.ChangeRotationRequest
+	61,  // 187: chancery.v1.Sealing.ResealState:input_type -> chancery.v1.ResealStateRequest
+	36,  // 188: chancery.v1.Issuance.Issue:output_type -> chancery.v1.IssueResponse
+	20,  // 189: chancery.v1.Issuance.Sync:output_type -> chancery.v1.SyncUpdate
+	1,   // 190: chancery.v1.Issuance.GetBundle:output_type -> chancery.v1.SignedBundle
+	30,  // 191: chancery.v1.Mesh.GetMeshStatus:output_type -> chancery.v1.GetMeshStatusResponse
+	27,  // 192: chancery.v1.Mesh.ExplainRoute:output_type -> chancery.v1.ExplainRouteResponse
+	25,  // 193: chancery.v1.Mesh.GetExternalServices:output_type -> chancery.v1.GetExternalServicesResponse
+	83,  // 194: chancery.v1.Admin.GetAuthorities:output_type -> chancery.v1.GetAuthoritiesResponse
+	79,  // 195: chancery.v1.Admin.RequestIssuer:output_type -> chancery.v1.RequestIssuerResponse
+	81,  // 196: chancery.v1.Admin.ImportIssuer:output_type -> chancery.v1.ImportIssuerResponse
+	67,  // 197: chancery.v1.Admin.Revoke:output_type -> chancery.v1.RevokeResponse
+	71,  // 198: chancery.v1.Admin.Restore:output_type -> chancery.v1.RestoreResponse
+	73,  // 199: chancery.v1.Admin.ListRevocations:output_type -> chancery.v1.ListRevocationsResponse
+	76,  // 200: chancery.v1.Admin.ListServed:output_type -> chancery.v1.ListServedResponse
+	88,  // 201: chancery.v1.Admin.GetStatus:output_type -> chancery.v1.GetStatusResponse
+	57,  // 202: chancery.v1.Admin.ListReplicas:output_type -> chancery.v1.ListReplicasResponse
+	60,  // 203: chancery.v1.Admin.ForgetReplica:output_type -> chancery.v1.ForgetReplicaResponse
+	64,  // 204: chancery.v1.Admin.ExportState:output_type -> chancery.v1.ExportStateResponse
+	47,  // 205: chancery.v1.Admin.PlanRotation:output_type -> chancery.v1.PlanRotationResponse
+	51,  // 206: chancery.v1.Admin.StartRotation:output_type -> chancery.v1.RotationStatus
+	51,  // 207: chancery.v1.Admin.GetRotation:output_type -> chancery.v1.RotationStatus
+	90,  // 208: chancery.v1.Admin.ListTrust:output_type -> chancery.v1.ListTrustResponse
+	94,  // 209: chancery.v1.Admin.ImportTrust:output_type -> chancery.v1.ImportTrustResponse
+	96,  // 210: chancery.v1.Admin.RefreshTrust:output_type -> chancery.v1.RefreshTrustResponse
+	98,  // 211: chancery.v1.Admin.ShowNaming:output_type -> chancery.v1.ShowNamingResponse
+	102, // 212: chancery.v1.Admin.ListPolicies:output_type -> chancery.v1.ListPoliciesResponse
+	109, // 213: chancery.v1.Admin.ExportPolicies:output_type -> chancery.v1.ExportPoliciesResponse
+	51,  // 214: chancery.v1.Admin.ChangeRotation:output_type -> chancery.v1.RotationStatus
+	62,  // 215: chancery.v1.Sealing.ResealState:output_type -> chancery.v1.ResealStateResponse
+	188, // [188:216] is the sub-list for method output_type
+	160, // [160:188] is the sub-list for method input_type
+	160, // [160:160] is the sub-list for extension type_name
+	160, // [160:160] is the sub-list for extension extendee
+	0,   // [0:160] is the sub-list for field type_name
 }
 
 func init() { file_chancery_proto_init() }
@@ -11733,14 +11827,14 @@ func file_chancery_proto_init() {
 	file_chancery_proto_msgTypes[46].OneofWrappers = []any{}
 	file_chancery_proto_msgTypes[50].OneofWrappers = []any{}
 	file_chancery_proto_msgTypes[106].OneofWrappers = []any{}
-	file_chancery_proto_msgTypes[124].OneofWrappers = []any{}
+	file_chancery_proto_msgTypes[125].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_chancery_proto_rawDesc), len(file_chancery_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   132,
+			NumMessages:   133,
 			NumExtensions: 0,
 			NumServices:   4,
 		},

@@ -51,6 +51,9 @@ type Config struct {
 	SVIDKeyType ca.KeyType
 	// DerivedNames is what Init stores as the document's field of that name.
 	DerivedNames bool
+	// CrossSign says whether the old root cross-signs the new one in a planned rotation. If it is nil, the value that
+	// Init was given applies, which is false by default.
+	CrossSign *bool
 	// RootTTL and IssuerTTL are the lifetimes of new authorities. Zero selects the defaults of package ca.
 	RootTTL, IssuerTTL time.Duration
 	// Roots are the roots of an external CA. Init adopts them and generates no key; the issuer comes from Request and
@@ -120,6 +123,7 @@ func Init(ctx context.Context, c Config, actor string) (*Document, error) {
 	}
 	doc := document.New()
 	doc.DerivedNames = c.DerivedNames
+	doc.CrossSigns = c.CrossSign != nil && *c.CrossSign
 	if c.IssuanceLog.Key != "" {
 		doc.Logs[0] = c.IssuanceLog
 	}

@@ -271,7 +271,7 @@ func (j *swapCheck) during(r *document.Rotation) (step SwapStep) {
 			return SwapStep{Kind: SwapBack, Root: j.certificateOf(r.ToRoot)}
 		}
 		step.Hint = fmt.Sprintf("root %s is being distributed by rotation %s, but the root file in %s lacks it: "+
-			"add it there too, or run `chancery rotate abort`", r.ToRoot, r.ID, j.dir)
+			"add it there too, or run `chancery rotate rollback`", r.ToRoot, r.ID, j.dir)
 	case follows && r.Phase == document.PhaseReissue && !j.lists(r.FromRoot):
 		step.Kind, step.Root = SwapRemove, j.certificateOf(r.FromRoot)
 	}

@@ -71,22 +71,33 @@ func (a *Keeper) MakeSuccessors(ctx context.Context, rotation string) error {
 	if !a.stateOf(doc).LacksSuccessor(rotation, time.Now()) {
 		return nil
 	}
-	r := a.stateOf(doc).Rotation
-	root, issuer, made, err := a.held.Successors(ctx, doc, r, Lifetimes{
-		KeyType: a.config.KeyType, Root: a.config.RootTTL, Issuer: a.config.IssuerTTL, rootBackdate: a.rootBackdate(doc),
-		svids: a.config.SVIDKeyType,
-	})
-	if err == nil {
-		err = a.addSuccessors(ctx, r, root, issuer)
-	} else {
-		a.deleteUnusedKeys(ctx, made...)
-	}
+	err := a.makeSuccessors(ctx, doc, a.stateOf(doc).Rotation)
 	if err != nil && !errors.Is(err, replica.ErrNotDriver) && ctx.Err() == nil {
 		a.making.Store(&err) // another replica may succeed
 		return err
 	}
 	a.making.Store(nil)
 	return err
+}
+
+func (a *Keeper) makeSuccessors(ctx context.Context, doc *Document, r *document.Rotation) error {
+	signer, err := a.crossSigner(ctx, doc, r)
+	if err != nil {
+		return err
+	}
+	root, issuer, made, err := a.held.Successors(ctx, doc, r, Lifetimes{
+		KeyType: a.config.KeyType, Root: a.config.RootTTL, Issuer: a.config.IssuerTTL, rootBackdate: a.rootBackdate(doc),
+		svids: a.config.SVIDKeyType,
+	})
+	var cross *document.CrossSigned
+	if err == nil && signer != nil {
+		cross, err = a.crossSign(ctx, signer, root.Certificate, r)
+	}
+	if err != nil {
+		a.deleteUnusedKeys(ctx, made...)
+		return err
+	}
+	return a.addSuccessors(ctx, r, root, issuer, cross)
 }
 
 // rootBackdate returns how far the clock may be ahead. A compromised root is replaced even then, and its successor must
@@ -107,7 +118,9 @@ func (a *Keeper) LacksSuccessor(rotation string, now time.Time) bool {
 }
 
 // addSuccessors checks the successors and adds them to the document. It deletes keys that no document can refer to.
-func (a *Keeper) addSuccessors(ctx context.Context, was *document.Rotation, root, issuer *document.Made) error {
+func (a *Keeper) addSuccessors(
+	ctx context.Context, was *document.Rotation, root, issuer *document.Made, cross *document.CrossSigned,
+) error {
 	td, tried := a.config.Domain, false
 	err := a.Drive(ctx, func(next *Document) error {
 		state := next.State(td)
@@ -126,6 +139,10 @@ func (a *Keeper) addSuccessors(ctx context.Context, was *document.Rotation, root
 		}
 		if root != nil {
 			a.SetSVIDKeyType(next)
+		}
+		if cross != nil {
+			next.PermitFormat(document.CrossFormat, "the config key rotation.crossSign")
+			state.AddCrossSigned(*cross)
 		}
 		tried = true
 		return a.held.Try(ctx, next, state.Get(KindIssuer, r.ToIssuer))

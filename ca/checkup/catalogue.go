@@ -73,7 +73,7 @@ var Catalogue = slices.Concat([]Entry{
 		"The plugged-in issuer files are invalid. The server keeps the last good issuer (warning). Without a " +
 			"saved key, it does not start.",
 		"Fix the stated cause or restore the previous files (docs/integrations/existing-ca.md)."},
-}, fleetEntries, sharingEntries, []Entry{
+}, fleetEntries, sharingEntries, crossEntries, []Entry{
 	{"root.offered", warns,
 		"The parent CA, or files that are not in use, have a root that is not trusted. Nothing changes until you " +
 			"accept it, and a parent that has moved no longer renews the issuer.",

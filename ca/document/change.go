@@ -60,8 +60,9 @@ func (s *DomainState) Taint(kind AuthorityKind, id string, now time.Time) {
 	}
 }
 
-// DropRoot removes a root and its issuers, and increments the bundle generation.
+// DropRoot removes a root and the issuers that no other root certifies, and increments the bundle generation.
 func (s *DomainState) DropRoot(id string) {
+	s.keepUnderSigner(id)
 	s.Authorities = slices.DeleteFunc(s.Authorities, func(a Authority) bool { return a.RootID() == id })
 	s.Followed = s.Followed.retiring(id)
 	s.Generation++
@@ -151,6 +152,7 @@ func (s *DomainState) clone() *DomainState {
 	}
 	n := *s
 	n.Authorities, n.Below, n.Undo = cloneAuthorities(s.Authorities), slices.Clone(s.Below), s.Undo.clone()
+	n.CrossSigned = slices.Clone(s.CrossSigned)
 	n.Revocations = slices.Clone(s.Revocations)
 	for i := range n.Revocations {
 		r := &n.Revocations[i]

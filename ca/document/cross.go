@@ -15,7 +15,7 @@ import (
 // Cross-signing has two effects on the document.
 //
 // An issuer's chain may continue beyond its root with cross-certificates. Authority.Root says where the path ends, and
-// only a rotation changes that.
+// only a rotation changes that. Those that this CA signs itself are stored once for each root; see CrossSigned.
 //
 // One key may have an entry under each root of a rotation. The entries have the same ID, and differ in their root. They
 // share their leaves, serial numbers, CRL and taint.
@@ -48,7 +48,10 @@ func (a *Authority) Path() ([]*x509.Certificate, error) {
 // involves a tainted key, or leads to a root of another trust domain.
 func (s *DomainState) CrossCertificates(issuer *Authority, now time.Time) []*x509.Certificate {
 	_, cross, _ := issuer.split()
-	if len(cross) == 0 || s.CheckUntainted(cross...) != nil {
+	if len(cross) == 0 {
+		return s.servedCross(issuer.RootID(), now)
+	}
+	if s.CheckUntainted(cross...) != nil {
 		return nil
 	}
 	ever := s.EverTainted()

@@ -52,6 +52,8 @@ type Document struct {
 	// DerivedNames makes derived common names the default. Only a new installation sets it, because it changes the user
 	// that databases see.
 	DerivedNames bool `json:"derivedNames,omitempty"`
+	// CrossSigns makes cross-signing the default in planned root rotations. Only a new installation sets it.
+	CrossSigns bool `json:"crossSigns,omitempty"`
 	// UsedTokens holds the digests of the OIDC tokens and certificate proofs that have enrolled a machine, with their
 	// expiry.
 	UsedTokens map[string]time.Time `json:"usedTokens,omitempty"`
@@ -105,6 +107,8 @@ type DomainState struct {
 	Recovered     *Recovered     `json:"recovered,omitempty"`     // nil unless a server was stolen
 	// Fleet holds the choices for all downstream servers.
 	Fleet Fleet `json:"fleet,omitzero"`
+	// CrossSigned holds the cross-certificates that this CA's roots have signed, oldest first.
+	CrossSigned []CrossSigned `json:"crossSigned,omitempty"`
 }
 
 // BundleKey is the key that signs bundles. Agents pin its public key at enrollment, so a stolen root key is not enough

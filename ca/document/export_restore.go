@@ -10,8 +10,9 @@ import (
 )
 
 // KeepExport copies into a restored document what must survive from the one that it replaces: taints, so that a
-// compromised authority does not become usable again, the bundle key that agents have pinned, the names of published
-// trust domains, and what stops a credential from enrolling again. It describes each item that it kept, except names.
+// compromised authority does not become usable again, the records of cross-certificates, the bundle key that agents
+// have pinned, the names of published trust domains, and what stops a credential from enrolling again. It describes
+// each item that it kept, except those records and names.
 func KeepExport(restored, replaced *Document) (kept []string) {
 	for _, name := range slices.Sorted(maps.Keys(restored.Domains)) {
 		state, old := restored.Domains[name], replaced.Domains[name]
@@ -20,6 +21,9 @@ func KeepExport(restored, replaced *Document) (kept []string) {
 		}
 		kept = append(kept, state.keepJWTTaints(old, restored.Version)...)
 		tainted, known := old.EverTainted(), state.EverTainted()
+		state.keepCrossSigned(old)
+		maps.Copy(tainted, known) // one state may have the taint, and the other the cross-certificate
+		state.taintSigners(tainted)
 		for i := range state.Authorities {
 			a := &state.Authorities[i]
 			since := tainted[string(a.Kind)+a.ID]

@@ -33,6 +33,8 @@ const (
 	// request for each root, readmitted roots, the replaced credentials of clusters, the key history, the key types of
 	// registrations, and derived common names as the default.
 	UndoFormat = 12
+	// CrossFormat adds the cross-certificates of generated roots, and cross-signing as the default.
+	CrossFormat = 13
 )
 
 // formatAdds tells users what needs each format.
@@ -50,6 +52,7 @@ var formatAdds = [...]string{
 	UndoFormat: "an old root kept for undo, a rotation that failures have paused, a readmitted root, a " +
 		"cluster's replaced credential, a recovery key, a rotated bundle key, or a registration with probes, " +
 		"a key type or keys in memory",
+	CrossFormat: "the cross-certificate of a generated root",
 }
 
 // releases lists the newest format that each earlier release reads, in order.
@@ -63,6 +66,9 @@ func NewestFormat() int { return len(formatAdds) - 1 }
 
 // Needs returns the lowest format that can express the document.
 func (d *Document) Needs() int {
+	if d.hasCrossSigning() {
+		return CrossFormat
+	}
 	if d.hasUndo() || d.hasRegistrationPrograms() || d.DerivedNames {
 		return UndoFormat
 	}
@@ -203,6 +209,9 @@ func (d *Document) exampleOf(format int) string {
 
 // DropOptional removes the data that a format lacks and that the servers can work without.
 func (d *Document) DropOptional(format int) {
+	if format < CrossFormat {
+		d.forgetCrossSigning()
+	}
 	if format < UndoFormat {
 		d.forgetUndo()
 		d.DerivedNames = false

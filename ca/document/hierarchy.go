@@ -100,6 +100,8 @@ type Parent struct {
 	Rotation *ParentRotation `json:"rotation,omitempty"`
 	// Readmitted has the IDs of the roots whose taints an admin has lifted. It is stored from UndoFormat on.
 	Readmitted []string `json:"readmitted,omitempty"`
+	// CrossSigned has the cross-certificates of the roots. It is stored from CrossFormat on.
+	CrossSigned []CrossSigned `json:"crossSigned,omitempty"`
 
 	// CRLs are those of all other CAs under the roots. Pending lists the issuers whose CRL some cluster still lacks,
 	// and Withheld why the set is incomplete, so that proxies must get none.
@@ -248,6 +250,7 @@ func (p *Parent) unshare() {
 	p.Roots, p.Rotation, p.CRLs = slices.Clone(p.Roots), clone(p.Rotation), cloneCRLs(p.CRLs)
 	p.RootCRLs, p.JWTKeys = cloneCRLs(p.RootCRLs), slices.Clone(p.JWTKeys)
 	p.Readmitted, p.Pins = slices.Clone(p.Readmitted), maps.Clone(p.Pins)
+	p.CrossSigned = slices.Clone(p.CrossSigned)
 	for _, list := range []*[]string{&p.Tainted, &p.Former, &p.Pending, &p.Withheld, &p.Gaps, &p.Replaced, &p.Revoked} {
 		*list = slices.Clone(*list)
 	}

@@ -69,7 +69,8 @@ func (s *DomainState) rotations() []PastRotation {
 	return s.Past
 }
 
-// EverTainted is like Tainted, and includes the authorities that a rotation for a compromised key removes or removed.
+// EverTainted is like Tainted, and includes the authorities that a rotation for a compromised key removes or removed,
+// and the roots that have cross-signed any of them.
 func (s *DomainState) EverTainted() map[string]*time.Time {
 	all := s.Tainted()
 	for _, r := range s.rotations() {
@@ -79,6 +80,7 @@ func (s *DomainState) EverTainted() map[string]*time.Time {
 			}
 		}
 	}
+	s.taintSigners(all)
 	return all
 }
 

@@ -241,8 +241,13 @@ func (s *DomainState) LeavingRoots() []string {
 }
 
 // Hurried returns the IDs of the issuers whose certificates must be replaced before their renewal is due. In the phase
-// issue, that applies only to the rotation's portion.
+// issue, that applies only to the rotation's portion. After a cross-certificate was stopped or resumed, it also returns
+// the IDs of the outdated chains.
 func (s *DomainState) Hurried() []string {
+	return append(s.hurriedIssuers(), s.outdatedChains(time.Now())...)
+}
+
+func (s *DomainState) hurriedIssuers() []string {
 	switch r := s.Rotation; {
 	case r == nil || !r.Reason.Urgent() || r.PausedFor() != "":
 		return nil

@@ -200,7 +200,7 @@ func (s *stream) toReplace(issuers [][]byte) int {
 	for of := range s.served.values(fieldServedIssuer) {
 		// The first release does not report issuers.
 		if len(of) == 0 || slices.ContainsFunc(issuers, func(id []byte) bool {
-			return bytes.Equal(id, of)
+			return bytes.HasPrefix(id, of) // see pki.ChainID
 		}) {
 			n++
 		}

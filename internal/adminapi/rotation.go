@@ -134,6 +134,11 @@ func (d *Rotations) StartRotation(
 	}
 	resp := d.Describe()
 	resp.Notes = d.elsewhere(what.Kind, what.Reason)
+	if m, ok := d.config.Manager.(*staged.Manager); ok && what.Reason == document.ReasonCompromised {
+		if _, exposed := m.CrossProblems(); exposed != "" {
+			resp.Notes = append(resp.Notes, exposed)
+		}
+	}
 	if barsExternalRoot {
 		resp.Notes = append(resp.Notes, "the external root counts as stolen, and can never return to this CA")
 	}
@@ -248,6 +253,7 @@ func newRoot(q *chanceryv1.StartRotationRequest) (n staged.NewRoot, err error) {
 // RotationChanges are the changes that ChangeRotation accepts.
 var RotationChanges = []string{
 	"pause", "resume", "abort", "rollback", "override", "issue", "retire", "deadline", "undo", "commit", "readmit",
+	"stop-cross-certificate", "resume-cross-certificate",
 }
 
 // check verifies that the rotation and gate of a change exist. The manager checks again when it updates the document.
@@ -260,8 +266,13 @@ func (d *Rotations) check(q *chanceryv1.ChangeRotationRequest) error {
 		return checkReadmit(q)
 	}
 	s := d.config.Manager.Status()
-	if change := q.GetChange(); change == "undo" || change == "commit" || change == "rollback" && s.Undo != nil {
-		return nil // these need no rotation in progress
+	switch q.GetChange() { // these need no rotation in progress
+	case "undo", "commit", "stop-cross-certificate", "resume-cross-certificate":
+		return nil
+	case "rollback":
+		if len(s.Past) > 0 {
+			return nil
+		}
 	}
 	if s.Rotation == nil {
 		return status.Errorf(codes.FailedPrecondition,

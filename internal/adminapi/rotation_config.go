@@ -20,9 +20,12 @@ type RotationConfig struct {
 	// ReissueRate is the most SVIDs per second that this server replaces after a compromise or with `--now`. Below it,
 	// the server goes as fast as it can sign. Default: no limit, or 600 if the key is in a KMS or HSM.
 	ReissueRate int `json:"reissueRate,omitempty"`
-	// UndoFor is how long `chancery rotate undo` can return to the root that a planned rotation has removed. Its keys
-	// stay sealed that long. At most 168h; `0s` deletes them at once. Default 24h.
+	// UndoFor is how long `chancery rotate rollback` works after a planned rotation or migration. A rotation's old
+	// keys stay sealed that long. At most 168h; `0s` deletes them at once. Default 24h.
 	UndoFor string `json:"undoFor,omitempty"`
+	// CrossSign makes the old root certify a generated new one, so that programs which keep the old root still accept
+	// their peers (docs/integrations/cross-signing.md). Default: true if the CA was created by 0.6.0 or later.
+	CrossSign *bool `json:"crossSign,omitempty"`
 	// AwaitDelivered makes a planned root rotation wait for the consumers that are merely delivered to, which neither
 	// acknowledge new roots nor have a probe (docs/reference/programs.md). Default false.
 	AwaitDelivered bool `json:"awaitDelivered,omitempty"`

@@ -24,6 +24,11 @@ func (d *Rotations) Describe() *chanceryv1.RotationStatus {
 	if u := s.Undo; u != nil {
 		resp.Undo = &chanceryv1.RotationStatus_Undo{Rotation: u.Rotation, Root: u.Root, Until: timestamppb.New(u.Until)}
 	}
+	if c := s.Cross; c != nil {
+		resp.CrossCertificate = &chanceryv1.RotationStatus_CrossCertificate{
+			Signer: c.Signer, Root: c.Root, Until: timestamppb.New(c.Until), Stopped: c.Stopped,
+		}
+	}
 	for _, u := range s.Former {
 		resp.Former = append(resp.Former, &chanceryv1.FormerUse{
 			Kind: u.Kind, Who: u.Who, Detail: u.Detail, Count: u.Count,
@@ -38,7 +43,7 @@ func (d *Rotations) Describe() *chanceryv1.RotationStatus {
 	return resp
 }
 
-// Problems reports the issuers whose chains some consumers reject.
+// Problems reports the issuers whose chains some consumers reject, and the dependents of a cross-certificate.
 func (d *Rotations) Problems() (all []*Problem) {
 	m, ok := d.config.Manager.(*staged.Manager)
 	if !ok {
@@ -49,6 +54,15 @@ func (d *Rotations) Problems() (all []*Problem) {
 		all = append(all, &Problem{
 			Id: "chain.unsupported", Subject: "issuer " + id,
 			Text: "has a chain that consumers cannot verify: " + rejected[id].Error(),
+		})
+	}
+	ending, compromised := m.CrossProblems()
+	if ending != "" {
+		all = append(all, &Problem{Id: "cross.ending", Subject: "the cross-certificate", Text: ending})
+	}
+	if compromised != "" {
+		all = append(all, &Problem{
+			Id: "cross.compromised", Subject: "the compromised root", Text: "is cross-signed: " + compromised,
 		})
 	}
 	return all

@@ -13,6 +13,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/chancery-project/chancery/internal/lib/limits/capacity"
+	"github.com/chancery-project/chancery/internal/lib/pki"
 	"github.com/chancery-project/chancery/internal/mesh"
 	"github.com/chancery-project/chancery/internal/mesh/ads"
 	"github.com/chancery-project/chancery/policy"
@@ -86,8 +87,8 @@ func (r *Rules) workload(source sds.Source) *ads.Workload {
 			view, changed := source()
 			t := trustOf(view.Bundles)
 			if t != nil && len(view.Identities) > 0 {
-				chain := view.Identities[0].Chain
-				t.OwnRoot, changed = root.follow(hex.EncodeToString(chain[len(chain)-1].AuthorityKeyId), changed)
+				id := view.Identities[0]
+				t.OwnRoot, changed = root.follow(hex.EncodeToString(pki.NearestRoot(id.Chain, view.Bundles[0].All())), changed)
 			}
 			return t, changed
 		},

@@ -13,6 +13,7 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/lib/backoff"
+	"github.com/chancery-project/chancery/internal/lib/pki"
 	"github.com/chancery-project/chancery/internal/lib/pki/verifiers"
 	"github.com/chancery-project/chancery/rotate"
 	"github.com/chancery-project/chancery/sds/consumers"
@@ -89,7 +90,8 @@ func (k *Keeper) renewEarly(leaf *x509.Certificate, within time.Duration) {
 func (k *Keeper) toReissue(issuers [][]byte) *trust.Identity {
 	id, _ := k.Current()
 	if id == nil || !slices.ContainsFunc(issuers, func(i []byte) bool {
-		return bytes.Equal(i, id.Leaf().AuthorityKeyId)
+		issuer := id.Leaf().AuthorityKeyId
+		return bytes.Equal(i, issuer) || bytes.Equal(i, pki.ChainID(issuer, len(id.Chain)-1))
 	}) {
 		return nil
 	}

@@ -203,6 +203,9 @@ func withLocalFields(st *state, have *document.Parent, pin string, d *document.D
 		p.ForgetSigners()
 		p.Pins = nil
 	}
+	if !d.Allows(document.CrossFormat) {
+		p.CrossSigned = nil
+	}
 	var crls, ofRoots []document.IssuerCRL
 	switch {
 	case have == nil:
@@ -210,6 +213,7 @@ func withLocalFields(st *state, have *document.Parent, pin string, d *document.D
 		p.Replaced = have.Replaced
 	default:
 		p.Replaced, crls, ofRoots = have.Replaced, have.CRLs, have.RootCRLs
+		p.KeepCrossSigned(have)
 		if p.Revision <= have.Revision {
 			p.Revision, p.Stored = have.Revision, have.Stored
 		}

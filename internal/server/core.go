@@ -151,7 +151,7 @@ func (s *core) openState(ctx context.Context) (err error) {
 		Replica: c.stateStore.Replica(), Mark: c.stateStore.Mark(), Plugged: c.plugged(), Keys: s.keys.Store(),
 		KeyType: c.keys.Type(), SVIDKeyType: sources.SVIDKeyType(c.keys),
 		RootTTL: c.lifetimes.Root, IssuerTTL: c.lifetimes.Issuer, IssuanceLog: listed, Profiles: c.Profiles(),
-		Parented: c.parent != nil, Idle: true, SavedKeys: c.SavedKeys(),
+		Parented: c.parent != nil, Idle: true, SavedKeys: c.SavedKeys(), CrossSign: c.Rotation.CrossSign,
 	})
 	if failed := s.keys.Err(); failed != nil && (err != nil || s.authority.InUse() == nil) {
 		return c.configError(failed)

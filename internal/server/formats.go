@@ -13,6 +13,9 @@ func (s *core) openFormats() {
 	if c.Machines != nil && c.Machines.PurgeAfter != "" {
 		features["machines.purgeAfter"] = document.FollowedFormat
 	}
+	if on := c.Rotation.CrossSign; on != nil && *on {
+		features["rotation.crossSign"] = document.CrossFormat
+	}
 	s.formats = &formats.Controller{
 		Replica: s.authority.Hold, Rows: s.rows, Logger: s.logger, Configured: c.State.Format, Features: features,
 	}

@@ -95,7 +95,7 @@ func InitWithRoots(ctx context.Context, s *Settings, roots []*x509.Certificate, 
 		Replica: s.stateStore.Replica(), Mark: s.stateStore.Mark(),
 		Plugged: s.Issuer.plugged(), IssuanceLog: listed, Keys: kept, KeyType: s.keys.Type(), RootTTL: s.lifetimes.Root,
 		IssuerTTL: s.lifetimes.Issuer, Roots: roots, SVIDKeyType: sources.SVIDKeyType(s.keys),
-		Profiles: s.Profiles(), DerivedNames: true,
+		Profiles: s.Profiles(), DerivedNames: true, CrossSign: new(true),
 	}, process.UserName(uint32(os.Getuid())))
 	if err != nil {
 		return err

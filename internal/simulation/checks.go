@@ -328,4 +328,5 @@ func (s *sim) observe() {
 	}
 	s.standing = next
 	s.observePrograms()
+	s.observeCross()
 }

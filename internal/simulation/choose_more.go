@@ -12,16 +12,25 @@ type extras struct {
 	*rand.Rand
 	active, programs bool
 	terms            termSteps
+	cross            *rand.Rand
 }
 
 func newExtras(seed uint64) extras {
 	r := rand.New(rand.NewPCG(seed, 2))
 	n := r.IntN(6)
-	return extras{Rand: r, active: n < 3, programs: n < 2, terms: newTermSteps(seed)}
+	return extras{
+		Rand: r, active: n < 3, programs: n < 2, terms: newTermSteps(seed), cross: rand.New(rand.NewPCG(seed, 13)),
+	}
 }
 
 // next returns the steps that follow one of the chooser's operations, usually none.
-func (x extras) next(s *sim) []Step { return append(x.own(s), x.terms.next(s)...) }
+func (x extras) next(s *sim) []Step {
+	steps := append(x.own(s), x.terms.next(s)...)
+	if c := s.site("main").rotation.CrossCertificate; c != nil && x.cross.IntN(8) == 0 {
+		steps = append(steps, Step{"cross", "main", map[bool]string{false: "stop", true: "resume"}[c.Stopped]})
+	}
+	return steps
+}
 
 func (x extras) own(s *sim) (steps []Step) {
 	main := s.site("main")

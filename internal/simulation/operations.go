@@ -75,6 +75,7 @@ func rotationOperations() []operation {
 		{"override", "<ca>", "override", at((*sim).override)},
 		{"undo", "<ca>", "undo or commit", at((*sim).undoRotation)},
 		{"commit", "<ca>", "undo or commit", at((*sim).commit)},
+		{"cross", "<ca> <stop|resume>", "", at((*sim).serveCross)},
 	}
 }
 

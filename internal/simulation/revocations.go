@@ -78,9 +78,13 @@ func (s *sim) revoke(c *site, done effect, selects func(*workload) bool, args ..
 	}
 	for _, w := range selected {
 		if left := w.moved.left; left != nil && !slices.ContainsFunc(bans, func(b ban) bool { return b.id == args[1] }) {
-			s.dormant = append(s.dormant, ban{
+			b := ban{
 				what: "certificate", id: serialOf(left[0]), chain: left, holder: w, site: c, confirmed: r.code == exitOK,
-			})
+			}
+			s.dormant = append(s.dormant, b)
+			if onlyThroughCross(w.X509(), left) {
+				s.ban(b)
+			}
 		}
 	}
 	s.told("peer without CRLs", r, s.layout.TTL, nil)

@@ -119,7 +119,7 @@ func (s *sim) startCompromise(c *site, command []string) (*rotation, reply) {
 	if c.Name == "peer" { // main learns of it by an import
 		return started, r
 	}
-	s.ban(ban{what: "root", id: started.FromRoot, site: c})
+	s.banRoot(c, started.FromRoot)
 	for _, id := range keys {
 		s.ban(ban{what: "key", id: id, site: c, confirmed: r.code == exitOK})
 	}
@@ -185,8 +185,13 @@ func (s *sim) abort(c *site, _ []string) bool {
 }
 
 func (s *sim) rollBack(c *site, _ []string) bool {
-	if s.refresh(c) && c.rotation.pastRollback() && c.rotation.keepsNewest() {
-		return s.returnToKept(c, "rollback")
+	if s.refresh(c) && c.rotation.pastRollback() {
+		switch last, kept := c.rotation.newest(), c.rotation.Undo; {
+		case kept != nil && kept.Rotation == last.ID:
+			return s.returnToKept(c, "rollback")
+		case last.ToDomain != "":
+			return s.migrateBack(c, last)
+		}
 	}
 	return s.goBack(c, "rollback", turned)
 }

@@ -68,11 +68,13 @@ type sim struct {
 	windows       []window
 	bans          []*ban
 	dormant       []ban // of SVIDs under earlier roots, which matter again after an undo
-	standing      map[violation]*standing
-	overlaps      overlaps
-	turn          int // selects the replica that commands try first
-	names         int // of generated names
-	tick          *time.Ticker
+
+	crossSigner map[string]string // by the ID of each root whose cross-certificate an SVID has carried
+	standing    map[violation]*standing
+	overlaps    overlaps
+	turn        int // selects the replica that commands try first
+	names       int // of generated names
+	tick        *time.Ticker
 }
 
 // start is when every run begins. A restore on a new machine takes its version from the clock, which must be plausible.

@@ -42,11 +42,14 @@ type rotationStatus struct {
 	Rotation    *rotation
 	Past        []rotation
 	Undo        *keptRoot
+
+	CrossCertificate *crossStatus
 }
 
 type rotation struct {
 	ID, Kind, Reason, Phase, Outcome string
-	FromRoot, ToRoot, ToDomain       string
+	FromRoot, ToRoot                 string
+	FromDomain, ToDomain             string
 	PausedBy                         string
 	Share                            *int
 	Paused, Deadline                 *time.Time

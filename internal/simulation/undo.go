@@ -12,10 +12,23 @@ type keptRoot struct{ Rotation, Root string }
 // pastRollback reports whether a site has no rotation that could still be rolled back.
 func (r rotationStatus) pastRollback() bool { return r.Rotation == nil || r.Rotation.Phase == "retire" }
 
-// keepsNewest reports whether the kept root is that of the newest rotation. Only then does a rollback mean an undo.
-func (r rotationStatus) keepsNewest() bool {
-	all := r.all()
-	return r.Undo != nil && len(all) > 0 && all[0].ID == r.Undo.Rotation
+// newest returns the rotation that a rollback means. Finished automatic renewals of the issuer do not count.
+func (r rotationStatus) newest() rotation {
+	for _, x := range r.all() {
+		if x.Kind != "issuer" || x.Reason != "policy" || x.Outcome != "done" {
+			return x
+		}
+	}
+	return rotation{}
+}
+
+// migrateBack rolls back a migration that has removed its old root.
+func (s *sim) migrateBack(c *site, last rotation) bool {
+	started, _ := s.startRotation(c, "trust", "migrate", "rollback")
+	if started != nil && !s.disturbed(c) && started.ToDomain != last.FromDomain {
+		s.fail("effect: wrong domain", "%s came from %s, but returns to %q", c.Name, last.FromDomain, started.ToDomain)
+	}
+	return started != nil
 }
 
 // undoRotation runs `rotate undo`, which is a rollback for as long as a root rotation allows one.

@@ -269,6 +269,7 @@ func (m *Manager) planNotes(doc *document.Document, q Asked, now time.Time) (not
 		if m.config.Authority.UsesFiles() {
 			add("the key of the plugged-in issuer is sealed into the state for the rotation")
 		}
+		notes = append(notes, m.crossNotes(doc, q, now)...)
 		add("%s", m.undoNote(doc, q))
 		deadline := "retire"
 		if reason == document.ReasonCompromised {

@@ -25,7 +25,16 @@ type Asked struct {
 	Deadline time.Duration  // see stages.Request
 	NewRoot  NewRoot
 	Partial  *document.Portion // see stages.Request
-	Force    bool              // start despite Plan.Breaks
+	Force    bool              // start despite Plan.Breaks, and without a cross-certificate
+}
+
+// rotation returns as much of the requested rotation as decides what it keeps and signs.
+func (q Asked) rotation() *document.Rotation {
+	r := &document.Rotation{Reason: q.Reason}
+	if q.Migrate != nil {
+		r.Migration = new(document.Migration)
+	}
+	return r
 }
 
 // Start starts a rotation at an admin's request. It can be called on any replica.
@@ -47,9 +56,10 @@ func (m *Manager) Start(ctx context.Context, actor string, q Asked) error {
 	if m.hasClusters(m.config.Authority.Document(), root, time.Now()) {
 		_ = m.probeIntermediate(ctx, root, m.newDomain(q.Migrate)) // the rotation waits for a parent CA that is down
 	}
+	crossSigns := q.replacesRoot() && m.checkCrossSign(m.config.Authority.Document(), q) == nil
 	return m.start(ctx, m.config.Authority.Change, stages.Request{
 		Kind: q.Kind, Reason: q.Reason, Actor: actor, Migrate: q.Migrate, Deadline: q.Deadline, Root: root,
-		Partial: q.Partial, Force: q.Force && root != nil, Parented: m.config.Parent != nil,
+		Partial: q.Partial, Force: q.Force && (root != nil || crossSigns), Parented: m.config.Parent != nil,
 	}, m.checkDeadlineFormat)
 }
 
@@ -157,7 +167,7 @@ func (m *Manager) checkSupported(q Asked) error {
 
 // Change is an admin command for the rotation in progress.
 type Change struct {
-	What     string        // pause, resume, abort, rollback, override, retire, deadline, issue, undo, commit or readmit
+	What     string        // see ChangeRotationRequest in the API
 	Gate     string        // for override
 	Because  string        // for override, retire and readmit
 	Rotation string        // the rotation's ID; empty for whichever is in progress
@@ -178,16 +188,19 @@ func (m *Manager) Change(ctx context.Context, actor string, c Change) error {
 	td, now := m.config.Domain, time.Now()
 	m.config.Authority.Follow(ctx) // validate against the newest document
 	doc := m.config.Authority.Document()
-	switch r := doc.Rotating(td); {
+	r, late := doc.Rotating(td), lateRollback(doc.Of(td), c.Rotation)
+	canTurn := r != nil && r.Kind == document.KindRoot && r.Phase != document.PhaseRetire
+	switch {
 	case c.What == "commit":
 		return m.commit(ctx, actor)
 	case c.What == "readmit":
 		return m.readmit(ctx, actor, c)
-	case meansUndo(c.What, doc.Of(td)):
+	case c.What == "stop-cross-certificate" || c.What == "resume-cross-certificate":
+		return m.serveCross(ctx, actor, c.What == "stop-cross-certificate")
+	case c.What == "rollback" && late != nil:
+		return m.rollBackLate(ctx, actor, doc.Of(td), late)
+	case c.What == "undo" && !canTurn:
 		return m.undo(ctx, actor, c.Rotation)
-	case c.What == "rollback" && r == nil && doc.Of(td).Undo != nil:
-		return errors.New("no rotation is in progress, and the last one cannot be undone; `chancery rotate undo` " +
-			"returns to the root that an earlier one removed")
 	case c.What == "undo" && (r.Back || r.Reason == document.ReasonUndo):
 		return fmt.Errorf("rotation %s is already returning to root %s", r.ID, r.ToRoot)
 	case c.What == "undo":
@@ -307,8 +320,7 @@ func (m *Manager) dueByPolicy(doc *document.Document, now time.Time) (document.A
 	if err != nil || !root.HasKey() { // package renewal asks the parent
 		return "", ""
 	}
-	if cert, err := root.X509(); err == nil && c.RootMaxAge > 0 && now.Sub(cert.NotBefore) >= c.RootMaxAge &&
-		!m.inCooldown(doc, document.KindRoot, now, 24*time.Hour) && m.rootAgeIsCertain(doc, now) {
+	if m.rootIsDue(doc, now) && !m.awaitsDependents(doc, now) {
 		return document.KindRoot, fmt.Sprintf("root %s is older than %s", root.ID, human.Duration(c.RootMaxAge))
 	}
 	issuer, err := doc.Active(c.Domain, document.KindIssuer)
@@ -320,6 +332,17 @@ func (m *Manager) dueByPolicy(doc *document.Document, now time.Time) (document.A
 		return document.KindIssuer, fmt.Sprintf("issuer %s is past half of its lifetime", issuer.ID)
 	}
 	return "", ""
+}
+
+// rootIsDue reports whether a generated root has reached Config.RootMaxAge.
+func (m *Manager) rootIsDue(doc *document.Document, now time.Time) bool {
+	root, err := doc.Active(m.config.Domain, document.KindRoot)
+	if err != nil || !root.HasKey() || m.config.RootMaxAge <= 0 {
+		return false
+	}
+	cert, err := root.X509()
+	isOld := err == nil && now.Sub(cert.NotBefore) >= m.config.RootMaxAge
+	return isOld && !m.inCooldown(doc, document.KindRoot, now, 24*time.Hour) && m.rootAgeIsCertain(doc, now)
 }
 
 // inCooldown reports whether a rotation of this kind was recently aborted, rolled back, undone or preempted. The

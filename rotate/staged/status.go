@@ -29,6 +29,8 @@ type Status struct {
 	// RemovedBy is the latest time at which a deadline removes the compromised root; zero if none will.
 	RemovedBy time.Time
 	Undo      *document.Undo // the root that an undo could return to; nil if there is none; read-only
+	// Cross is the cross-certificate of the root in use; nil if there is none to serve.
+	Cross *document.CrossSigned
 }
 
 // Status returns the state of rotations.
@@ -38,6 +40,7 @@ func (m *Manager) Status() Status {
 	if state := doc.Of(m.config.Domain); state != nil {
 		out.Rotation, out.Past = state.Rotation, state.Past
 		out.Undo, _ = stages.Undoable(doc, m.config.Domain, now)
+		out.Cross = m.activeCross(doc, now)
 	}
 	if out.Rotation != nil {
 		e := m.currentEvidence(out.Rotation, now)

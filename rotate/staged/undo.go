@@ -14,20 +14,6 @@ import (
 
 // This file applies the commands that concern the root which a finished rotation has kept.
 
-// meansUndo reports whether a command returns to the kept root. While a root rotation can still be rolled back, undo
-// does that. Once it cannot, rollback undoes it.
-func meansUndo(what string, s *document.DomainState) bool {
-	r := s.Rotation
-	over := r == nil || r.Phase == document.PhaseRetire
-	if what == "rollback" { // after a later rotation, the admin may mean that one
-		if r == nil && len(s.Past) > 0 {
-			r = &s.Past[0].Rotation
-		}
-		return over && s.Undo != nil && r != nil && r.ID == s.Undo.Rotation
-	}
-	return what == "undo" && (over || r.Kind != document.KindRoot)
-}
-
 // undo starts the rotation back to the kept root. rotation, unless it is empty, must be the current or the kept one.
 func (m *Manager) undo(ctx context.Context, actor, rotation string) error {
 	if m.config.Follows {
@@ -95,14 +81,14 @@ func (m *Manager) expireUndo(ctx context.Context, now time.Time) error {
 
 // undoNote says whether a root rotation can be undone afterwards, and what that needs.
 func (m *Manager) undoNote(doc *document.Document, q Asked) string {
-	r := &document.Rotation{Reason: q.Reason}
 	if q.Migrate != nil {
-		r.Migration = new(document.Migration)
+		return fmt.Sprintf("for %s after the migration, `chancery trust migrate rollback` starts the reverse one, in "+
+			"which the old trust domain gets a new root", human.Duration(m.config.UndoFor))
 	}
-	if why := stages.WhyNoUndo(doc, r, m.config.UndoFor); why != "" {
+	if why := stages.WhyNoUndo(doc, q.rotation(), m.config.UndoFor); why != "" {
 		return "it cannot be undone once the old root is removed: " + why
 	}
-	note := fmt.Sprintf("`chancery rotate undo` returns to the old root for %s after its removal, so its keys stay "+
+	note := fmt.Sprintf("`chancery rotate rollback` returns to the old root for %s after its removal, so its keys stay "+
 		"sealed that long; `chancery rotate commit` deletes them sooner", human.Duration(m.config.UndoFor))
 	if issuer := m.config.Authority.InUse(); issuer != nil && !m.config.Authority.HoldsRootKey() {
 		note += fmt.Sprintf(". This server does not have that root's key, so an undo is impossible without the old "+

@@ -34,6 +34,8 @@ type Request struct {
 	Force bool
 	// Parented is set if a parent CA signs the issuers under an external root.
 	Parented bool
+	// Reverses is the ID of the migration that this one takes back. It does not wait for that one's phase retire.
+	Reverses string
 }
 
 // Limits on admin input.
@@ -66,6 +68,7 @@ func Start(d *document.Document, td trust.Domain, q Request, now time.Time) erro
 		return err
 	}
 	yields := s.Rotation != nil && q.Kind == document.KindRoot && s.AllowsRootRotation()
+	reverses := s.Rotation != nil && s.Rotation.ID == q.Reverses && s.Rotation.Phase == document.PhaseRetire
 	switch p := d.Prepared(td); {
 	case takesOver && !s.ExternalSuccessor():
 		return fmt.Errorf("root %s was generated here, so its key is stored beside the compromised one; use "+
@@ -77,7 +80,7 @@ func Start(d *document.Document, td trust.Domain, q Request, now time.Time) erro
 		}
 		return err
 	case compromised:
-	case s.Rotation != nil && !takesOver && !yields:
+	case s.Rotation != nil && !takesOver && !yields && !reverses:
 		return inProgressError(s.Rotation)
 	case q.Kind == document.KindIssuer && !root.HasKey() && !q.Parented:
 		return fmt.Errorf("the key of root %s is kept elsewhere, so this server cannot create an issuer", root.ID)
@@ -94,6 +97,9 @@ func Start(d *document.Document, td trust.Domain, q Request, now time.Time) erro
 	if takesOver || yields {
 		dropSuccessor(next.Of(td))
 		next.Of(td).EndRotation(OutcomeAborted, now)
+	}
+	if reverses {
+		next.Of(td).EndRotation(OutcomeDone, now)
 	}
 	if err := begin(next, td, q, now); err != nil {
 		return err
@@ -188,14 +194,8 @@ func checkActor(actor string) error {
 }
 
 func inProgressError(r *document.Rotation) error {
-	if r.Migration != nil {
-		return fmt.Errorf(
-			"%s is in progress, in phase %s; wait for it to finish, or use `chancery trust migrate abort` (before "+
-				"the new domain is issued) or `rollback`", describe(r), r.Phase)
-	}
-	return fmt.Errorf(
-		"%s is in progress, in phase %s; wait for it to finish, or use `chancery rotate abort` (before the "+
-			"successor signs) or `rollback`", describe(r), r.Phase)
+	return fmt.Errorf("%s is in progress, in phase %s; wait for it to finish, or use `%s rollback`",
+		describe(r), r.Phase, commandName(r))
 }
 
 // currentRotation validates the actor of a command, and returns the rotation in progress.

@@ -15,6 +15,13 @@ func giveUpKeys(s *document.DomainState, r *document.Rotation, stolen document.A
 		s.Taint(document.KindRoot, r.FromRoot, now)
 	}
 	s.Taint(document.KindIssuer, r.FromIssuer, now)
+	if root := s.Get(document.KindRoot, r.FromRoot); root != nil && root.HasKey() {
+		for _, a := range s.Authorities { // the stolen one may be retired, or stem from a rotation that was rolled back
+			if a.Kind == document.KindIssuer && a.State == document.StateRetiring && a.RootID() == root.ID {
+				s.Taint(a.Kind, a.ID, now)
+			}
+		}
+	}
 	for _, k := range s.PublishedJWTKeys() {
 		s.TaintJWTKey(k.ID, now)
 	}

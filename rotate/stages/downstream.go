@@ -28,6 +28,11 @@ func ParentOf(d *document.Document, td trust.Domain) (*document.Parent, error) {
 	s := d.Of(td)
 	p := &document.Parent{Version: d.Version, Revision: s.Revision(), Active: active.ID, Former: s.Former}
 	p.Readmitted = readmitted(s)
+	for _, c := range s.AllCrossSigned() {
+		if c.Certificate != "" {
+			p.CrossSigned = append(p.CrossSigned, c)
+		}
+	}
 	for i := range s.Authorities {
 		a := &s.Authorities[i]
 		if a.Kind != document.KindRoot {

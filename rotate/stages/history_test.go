@@ -91,7 +91,7 @@ var histories = []struct{ name, text string }{
 	{"one at a time", `
 		start root; refused start issuer: is in progress, in phase prepare; refused start migrate 0: rotation 1 of the root is in progress; refused issue 100: is not a migration`},
 	{"a whole migration (D10)", `
-		start migrate 0 -> prepare waits successor; refused start root: migration 1 from td to new is in progress, in phase prepare; refused start root: or use ${chancery trust migrate abort;
+		start migrate 0 -> prepare waits successor; refused start root: migration 1 from td to new is in progress, in phase prepare; refused start root: or use ${chancery trust migrate rollback;
 		drive -> distribute waits replicas, consumers; b follows; e syncs a; e reports a; f syncs b; f reports b; minute; c renews b; b writes; minute; c renews b; e renews a; e reports a;
 		f renews b; f reports b; b writes; drive -> issue waits share says run ${chancery trust migrate issue --share N;
 		drive -> issue; refused override share: has no gate; issue e -> issue waits share says identities of the namespace e get new; refused issue e: already issues to identities of the namespace e;

@@ -98,6 +98,7 @@ func Command(dev string) *cobra.Command {
 	ask := func() *Asker { return NewAsker("rotate", dev) }
 	cmd.AddCommand(planCommand(ask()), startCommand(ask()), statusCommand(ask()), OverrideCommand(ask()),
 		deadlineCommand(ask()), retireCommand(ask()), readmitCommand(ask()), IssueCommand(ask(), "rotation", "the new root"))
+	cmd.AddCommand(crossCommand(ask))
 	for _, c := range changes {
 		cmd.AddCommand(ChangeCommand(ask(), c.name, c.short, c.long))
 	}
@@ -218,11 +219,11 @@ var changes = []struct{ name, short, long string }{
 			"In later phases, use `chancery rotate rollback`. After a restore, the successor may have signed since the\n" +
 			"backup, so a restored rotation in distribute is rolled back instead."},
 	{"rollback", "Return to the previous root or issuer",
-		"In prepare and distribute this is `abort`. In activate and reissue, the predecessor signs again and " +
-			"the successor is\n" +
-			"removed in the same phases. In retire, and after a root rotation has finished, this is `undo`. It is " +
-			"not possible if\n" +
-			"the predecessor is tainted."},
+		"Goes back from any phase of a planned rotation or migration, and for rotation.undoFor afterwards, a day by " +
+			"default.\n" +
+			"A successor that has signed is removed with the usual gates. After a migration, this starts the reverse " +
+			"one.\n" +
+			"It never returns to a tainted key."},
 	{"undo", "Return to the previous root, even after its rotation has finished",
 		"Rotates back to the root that the last planned rotation removed, with the usual gates and as fast as " +
 			"--now. That is\n" +
@@ -230,7 +231,7 @@ var changes = []struct{ name, short, long string }{
 			"still be\n" +
 			"rolled back, this is `rollback`."},
 	{"commit", "Delete the previous root's keys, and give up the undo",
-		"Deletes the keys that the last root rotation has kept for `chancery rotate undo`, before rotation.undoFor " +
+		"Deletes the keys that the last root rotation has kept for a rollback, before rotation.undoFor " +
 			"is over."},
 }
 

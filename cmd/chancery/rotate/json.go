@@ -25,6 +25,7 @@ type statusJSON struct {
 	Notes       []string       `json:"notes,omitempty"`
 	Consumers   *assuranceJSON `json:"consumers,omitempty"`
 	Undo        *undoJSON      `json:"undo,omitempty"`
+	Cross       *crossJSON     `json:"crossCertificate,omitempty"`
 
 	Clusters      []adminstatus.Cluster `json:"clusters,omitempty"`
 	ClustersError string                `json:"clustersError,omitempty"`
@@ -132,6 +133,7 @@ func statusOf(r *chanceryv1.RotationStatus) statusJSON {
 	for _, x := range r.GetPast() {
 		s.Past = append(s.Past, rotationOf(x))
 	}
+	s.Cross = crossOf(r.GetCrossCertificate())
 	if u := r.GetUndo(); u != nil {
 		s.Undo = &undoJSON{u.GetRotation(), u.GetRoot(), u.GetUntil().AsTime()}
 	}

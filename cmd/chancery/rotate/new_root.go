@@ -25,7 +25,8 @@ func (f *NewRootFlag) Add(cmd *cobra.Command) {
 	f.flags.StringVar(&f.text, "new-root", "",
 		"generate, a root certificate file, or sha256:HEX of a root that the issuer files or the parent offer "+
 			"(default: generate, if the server has the root's key)")
-	f.flags.BoolVar(&f.force, "force", false, "start even if the plan says that the new root will break something")
+	f.flags.BoolVar(&f.force, "force", false,
+		"start even if the plan says that it will break something, and create no cross-certificate")
 }
 
 // Fill puts the new root into a request.

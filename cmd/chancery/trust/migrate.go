@@ -23,7 +23,7 @@ func MigrateCommand(dev string) *cobra.Command {
 			"trusted), issue\n" +
 			"(some identities have the new one), only (all have it), retire (the old root is removed). Nothing " +
 			"restarts, no\n" +
-			"connection is lost, and `rollback` works until retire. See docs/reference/migration.md.",
+			"connection is lost, and `rollback` goes back. See docs/reference/migration.md.",
 	}
 	ask := func() *rotate.Asker { return rotate.NewAsker(name, dev) }
 	cmd.AddCommand(planCommand(ask()), startCommand(ask()), rotate.IssueCommand(ask(), "migration", "the new domain"),
@@ -55,9 +55,9 @@ var changes = []struct{ name, short, long string }{
 		"Cancels a migration in phase accept, and removes the new root. In later phases, use `chancery trust " +
 			"migrate rollback`."},
 	{"rollback", "Return to the old domain",
-		"In accept this is `abort`. In issue and only, all identities get the old domain again, and the new " +
-			"root is removed in\n" +
-			"the same phases. It is not possible in retire: migrate back after this migration instead."},
+		"Gives all identities the old domain again, from any phase. In retire, and for rotation.undoFor after the " +
+			"migration,\n" +
+			"it starts the reverse migration, in which the old domain gets a new root."},
 }
 
 // where holds the flags that name a migration's target.

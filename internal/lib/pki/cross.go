@@ -80,3 +80,9 @@ func NearestRoot(chain, roots []*x509.Certificate) []byte {
 	}
 	return ParentID(chain[len(chain)-1], roots)
 }
+
+// ChainID names the SVIDs of an issuer that have a number of certificates after the leaf, and so tells those with a
+// cross-certificate from those without. See the message Reissue of the API.
+func ChainID(issuerKeyID []byte, length int) []byte {
+	return append(slices.Clip(issuerKeyID), byte(length))
+}

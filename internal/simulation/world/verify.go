@@ -85,16 +85,18 @@ func (v *X509View) ID() *url.URL { return v.Leaf().URIs[0] }
 // OwnRoots returns the roots of the workload's own trust domain.
 func (v *X509View) OwnRoots() []*x509.Certificate { return v.Roots[v.ID().Host] }
 
-// RootOf returns the root under which the workload trusts a chain, or nil.
+// RootOf returns the nearest root under which the workload trusts a chain, or nil.
 func (v *X509View) RootOf(chain []*x509.Certificate) *x509.Certificate {
 	for i, c := range chain[1:] {
 		if !signed(chain[i], c) {
 			return nil
 		}
 	}
-	for _, root := range v.Roots[chain[0].URIs[0].Host] {
-		if slices.ContainsFunc(chain, func(c *x509.Certificate) bool { return signed(c, root) }) {
-			return root
+	for _, c := range chain {
+		for _, root := range v.Roots[chain[0].URIs[0].Host] {
+			if signed(c, root) {
+				return root
+			}
 		}
 	}
 	return nil

@@ -100,6 +100,10 @@ func (c *Controller) Change(ctx context.Context, q *operatorv1.ChangeFormatReque
 				result.Effect = "The root " + s.Undo.Root + " is no longer kept, so its rotation cannot be undone."
 			}
 		}
+		if before.Needs() >= document.CrossFormat && to < document.CrossFormat {
+			result.Effect = strings.TrimSpace(result.Effect + " Roots no longer cross-sign by default, and their " +
+				"cross-certificates are forgotten: a program that has only an earlier root rejects new SVIDs.")
+		}
 		if before.DerivedNames && !next.DerivedNames {
 			result.Effect = strings.TrimSpace(result.Effect +
 				" SVIDs no longer get derived common names, unless the config has `defaultCommonName: derived`.")

@@ -16,7 +16,13 @@ func SettleFormat(st store.Document, next, present, backup *document.Document) (
 	if present != nil {
 		from = present.Format
 	}
-	next.DropOptional(from)
+	keep := from
+	for _, s := range next.Domains {
+		if len(s.CrossSigned) > 0 { // the certificates still exist, so their records must too
+			keep = max(keep, document.CrossFormat)
+		}
+	}
+	next.DropOptional(keep)
 	next.Format = max(from, next.Needs())
 	if !rows.FitInline(st, next) {
 		next.Format = max(next.Format, document.RowsFormat)

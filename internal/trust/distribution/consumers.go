@@ -98,7 +98,7 @@ func (d *Distributor) reissue(leave []string) *chanceryv1.Reissue {
 // hurriedPortion returns the identities that must move at once in the phase issue, or nil.
 func (d Distributor) hurriedPortion() *document.Portion {
 	state := d.state()
-	if state == nil || len(state.Hurried()) == 0 || state.Rotation.Phase != document.PhaseIssue {
+	if state == nil || state.Rotation == nil || state.Rotation.Phase != document.PhaseIssue || len(state.Hurried()) == 0 {
 		return nil
 	}
 	p, _ := state.Rotation.Portion()

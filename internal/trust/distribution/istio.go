@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/lib/pki"
 	"github.com/chancery-project/chancery/internal/trust/siblings"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -19,6 +20,9 @@ type IstioCRLs struct {
 	Idle   bool           // the roots are shared and nothing is revoked, so proxies need none of them now
 	Roots  [][]byte       // the CRLs of the roots
 	Gaps   []string       // why some CA may sign with an issuer that Lists lacks
+	// Abandoned has the IDs of the cross-signed roots that are not in Bundle. After a rollback, such a root is an
+	// intermediate in Lists. It has no CRL, and needs none, because no workload presents its leaves.
+	Abandoned []string
 }
 
 // Sidecars is the state of the CRLs that Istio's sidecars have.
@@ -50,6 +54,11 @@ func (i Istio) CRLs() IstioCRLs {
 		return out
 	}
 	out.Lists = forConfigMap(s.All, own)
+	for _, c := range d.state().AllCrossSigned() {
+		if !slices.ContainsFunc(own.Bundle.All(), func(root *x509.Certificate) bool { return pki.ID(root) == c.Root }) {
+			out.Abandoned = append(out.Abandoned, c.Root)
+		}
+	}
 	if cutOff := d.sent.cutOff.Load(); cutOff != nil && (*cutOff)() {
 		out.Gaps = append(slices.Clip(out.Gaps), "the parent cannot be reached, so other clusters may have new issuers")
 	}

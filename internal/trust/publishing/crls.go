@@ -3,6 +3,7 @@ package publishing
 import (
 	"bytes"
 	"crypto/x509"
+	"encoding/hex"
 	"encoding/pem"
 	"errors"
 	"fmt"
@@ -208,6 +209,10 @@ func (s *CRLSource) checkSidecars(in distribution.IstioCRLs, full siblings.Lists
 	case none:
 		return errors.New("this CA signs none")
 	}
+	full.Issuers = slices.DeleteFunc(slices.Clone(full.Issuers), func(der []byte) bool {
+		c, err := x509.ParseCertificate(der)
+		return err == nil && slices.Contains(in.Abandoned, hex.EncodeToString(c.AuthorityKeyId))
+	})
 	return checkChains(in.Bundle, full, now, 2*s.propagation)
 }
 

@@ -12,6 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/lib/pki"
 	"github.com/chancery-project/chancery/internal/trust/distribution"
 	"github.com/chancery-project/chancery/internal/trust/siblings"
 	"github.com/chancery-project/chancery/trust"
@@ -185,4 +186,20 @@ func TestOnlySidecarsWithCRLsHoldANewIssuer(t *testing.T) {
 		s.Delivered(s.Current().Epoch)
 		expect("withdrawn", false, false)
 	})
+}
+
+func TestAnAbandonedRootNeedsNoCRLForSidecars(t *testing.T) {
+	root := newCA("root", nil)
+	abandoned := newCA("abandoned root", root)
+	issuer := newCA("issuer", abandoned)
+	for want, ids := range map[int][]string{0: nil, 2: {pki.ID(abandoned.Certificate)}} {
+		got := sourceOf(IstioConfig{}, &distribution.IstioCRLs{
+			Bundle: must(trust.NewBundle(must(trust.ParseDomain("cluster.local")), 1, []*x509.Certificate{root.Certificate})),
+			Lists:  siblings.Lists{CRLs: [][]byte{issuer.crl(time.Hour, 1)}, Issuers: [][]byte{issuer.Raw, abandoned.Raw}},
+			Roots:  [][]byte{root.crl(time.Hour, 0)}, Abandoned: ids,
+		}).Current()
+		if n := strings.Count(got.Sidecars, "BEGIN X509 CRL"); n != want {
+			t.Errorf("abandoned %v: %d CRLs, want %d", ids, n, want)
+		}
+	}
 }

@@ -42,7 +42,7 @@ func (c *Checker) Problems() []*adminapi.Problem {
 	all := slices.Concat(c.filesProblems(), c.parentProblems(), c.keyStoreProblems())
 	for _, p := range all {
 		if u := c.Authority.Document().Of(c.Domain).Undo; u != nil && p.Id == "source.unused" {
-			p.Text += ". If it is the previous root's source, `chancery rotate undo` needs it until " + text.Time(u.Until)
+			p.Text += ". If it is the previous root's source, `chancery rotate rollback` needs it until " + text.Time(u.Until)
 		}
 	}
 	if err := c.Rotation.ReplacementError(); err != nil {

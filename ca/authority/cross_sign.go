@@ -1,0 +1,90 @@
+package authority
+
+import (
+	"context"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/chancery-project/chancery/ca"
+	"github.com/chancery-project/chancery/ca/audit"
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/lib/pki"
+	"github.com/chancery-project/chancery/trust"
+)
+
+// ErrCrossSignOff means that only the config keeps the old root from cross-signing the new one.
+var ErrCrossSignOff = errors.New("rotation.crossSign is off")
+
+// crossMargin is how long before its expiry new SVIDs stop carrying a cross-certificate.
+func (a *Keeper) crossMargin() time.Duration { return MaxTTL(a.config.Profiles) }
+
+// CheckCrossSign returns why the active root will not cross-sign the root that a rotation generates, or nil.
+func (a *Keeper) CheckCrossSign(doc *Document, r *document.Rotation) error {
+	old, err := doc.Active(a.config.Domain, KindRoot)
+	if err != nil {
+		return err
+	}
+	cert, err := old.X509()
+	if err != nil {
+		return err
+	}
+	keyType, _ := ca.TypeOf(cert.PublicKey)
+	enabled := doc.CrossSigns
+	if a.config.CrossSign != nil {
+		enabled = *a.config.CrossSign
+	}
+	switch {
+	case r.Reason == document.ReasonCompromised || len(a.stateOf(doc).Tainted()) > 0:
+		return errors.New("a key is compromised")
+	case r.Migration != nil:
+		return errors.New("the new root belongs to another trust domain")
+	case !old.HasKey():
+		return errors.New("this server does not have the old root's key")
+	case cert.MaxPathLen == 0 || cert.MaxPathLen == 1:
+		return fmt.Errorf("the old root has path length %d, and would need 2", cert.MaxPathLen)
+	case time.Until(cert.NotAfter) < a.crossMargin():
+		return errors.New("an SVID could outlast the old root")
+	case keyType.PostQuantum() || a.config.KeyType.PostQuantum():
+		return errors.New("one of the roots has an ML-DSA key, which would add kilobytes to every handshake")
+	case !enabled:
+		return ErrCrossSignOff
+	}
+	return nil
+}
+
+// crossSigner opens the root that must cross-sign the one that a rotation is about to generate, or returns nil. A key
+// that fails holds the rotation, because the plan has promised a cross-certificate. --force does not use that key.
+func (a *Keeper) crossSigner(ctx context.Context, doc *Document, r *document.Rotation) (*ca.Issuer, error) {
+	generatesRoot := r.Kind == KindRoot && r.ToRoot == ""
+	forced := slices.ContainsFunc(r.Overrides, func(o document.Override) bool { return o.Gate == "chain" })
+	if !generatesRoot || forced || a.CheckCrossSign(doc, r) != nil {
+		return nil, nil
+	}
+	signer, err := a.RootSigner(ctx, doc, r.FromRoot)
+	if err != nil {
+		return nil, crossSignError(err)
+	}
+	return signer, nil
+}
+
+func crossSignError(err error) error {
+	return fmt.Errorf("the old root cannot cross-sign the new one: %w. To rotate without a cross-certificate, run "+
+		"`chancery rotate rollback`, and start again with --force", err)
+}
+
+// crossSign certifies a generated root. If the result is never stored, neither is that root's key.
+func (a *Keeper) crossSign(
+	ctx context.Context, signer *ca.Issuer, root *x509.Certificate, r *document.Rotation,
+) (*document.CrossSigned, error) {
+	cert, err := signer.CrossSign(ctx, root, audit.Requester{Method: "rotation " + r.ID, User: r.Actor})
+	if err != nil {
+		return nil, crossSignError(err)
+	}
+	return &document.CrossSigned{
+		Signer: r.FromRoot, Root: pki.ID(root), Certificate: string(trust.EncodeCertificates(cert)),
+		Until: cert.NotAfter.Add(-a.crossMargin()).UTC(),
+	}, nil
+}

@@ -1,0 +1,206 @@
+package document
+
+import (
+	"crypto/x509"
+	"encoding/hex"
+	"slices"
+	"time"
+
+	"github.com/chancery-project/chancery/internal/lib/pki"
+	"github.com/chancery-project/chancery/trust"
+)
+
+// In a planned rotation, the old root certifies the new one. That certificate is public and cannot be taken back, so
+// whoever trusts the old root also trusts every key under the new one. Three rules follow:
+//
+//   - Its record outlives the rotation, both roots and a restore.
+//   - A taint of the new root, or of an issuer under it, also taints the old root; see taintSigners.
+//   - After a return to the old root, the new root's issuers stay, so that their CRLs do; see keepUnderSigner.
+
+// CrossSigned is the record of a cross-certificate that one root of this CA has signed for the next.
+type CrossSigned struct {
+	Signer string `json:"signer"` // ID of the old root
+	Root   string `json:"root"`   // ID of the new one
+	// Certificate is in PEM. It may be empty once the document has neither root.
+	Certificate string `json:"certificate,omitempty"`
+	// Until is when new SVIDs stop carrying it, so that they expire before it does.
+	Until   time.Time `json:"until"`
+	Stopped bool      `json:"stopped,omitempty"` // by an admin
+	Changed time.Time `json:"changed,omitzero"`  // when it was last stopped or resumed
+}
+
+const (
+	// maxCrossSigned limits the records. Those of the document's own roots are never dropped.
+	maxCrossSigned = 64
+	// chainChangeTime is how long agents are asked to replace SVIDs after a stop or a resume.
+	chainChangeTime = time.Hour
+)
+
+// AddCrossSigned records a cross-certificate.
+func (s *DomainState) AddCrossSigned(c CrossSigned) {
+	present := map[string]bool{}
+	for a := range s.Keyed() {
+		present[a.ID] = true
+	}
+	all, excess := append(slices.Clip(s.CrossSigned), c), len(s.CrossSigned)+1-maxCrossSigned
+	s.CrossSigned = nil
+	for _, x := range all {
+		if excess > 0 && !present[x.Root] {
+			excess--
+			continue
+		}
+		if !present[x.Root] && !present[x.Signer] {
+			x.Certificate = ""
+		}
+		s.CrossSigned = append(s.CrossSigned, x)
+	}
+}
+
+// AllCrossSigned returns the records of this CA and of the parent that it follows.
+func (s *DomainState) AllCrossSigned() []CrossSigned {
+	if s.Parent == nil {
+		return s.CrossSigned
+	}
+	return slices.Concat(s.CrossSigned, s.Parent.CrossSigned)
+}
+
+// crossSignedOf returns a root's record and certificate, or nil. A root is cross-signed only when it is generated, so it
+// has at most one.
+func (s *DomainState) crossSignedOf(root string) (*CrossSigned, *x509.Certificate) {
+	for _, c := range s.AllCrossSigned() {
+		if c.Root != root {
+			continue
+		}
+		if certs, err := parsed.certificates(c.Certificate); err == nil && len(certs) == 1 && pki.ID(certs[0]) == root {
+			return &c, certs[0]
+		}
+	}
+	return nil, nil
+}
+
+// Servable returns the record of the cross-certificate that new SVIDs under a root carry unless it is stopped, or nil.
+// Trial certificates carry none, because a probe must show that a listener has the new root itself.
+func (s *DomainState) Servable(root string, now time.Time) *CrossSigned {
+	c, cert := s.crossSignedOf(root)
+	if c == nil || s.Get(KindRoot, root) == nil || !now.Before(c.Until) || now.Before(cert.NotBefore) {
+		return nil
+	}
+	r := s.Rotation
+	onlyTrials := r != nil && r.ToRoot == root && !r.HasSigned()
+	compromised := len(s.Tainted()) > 0 || s.EverTainted()[string(KindRoot)+c.Signer] != nil
+	if onlyTrials || compromised {
+		return nil
+	}
+	return c
+}
+
+// servedCross returns the recorded cross-certificate that new SVIDs under a root carry, if there is one.
+func (s *DomainState) servedCross(root string, now time.Time) []*x509.Certificate {
+	if c := s.Servable(root, now); c == nil || c.Stopped {
+		return nil
+	}
+	_, cert := s.crossSignedOf(root)
+	return []*x509.Certificate{cert}
+}
+
+// outdatedChains names the chains that a recent stop or resume has replaced, as pki.ChainID does, in hex.
+func (s *DomainState) outdatedChains(now time.Time) (ids []string) {
+	for _, a := range s.Authorities {
+		c := s.Servable(a.RootID(), now)
+		if a.Kind != KindIssuer || c == nil || now.Sub(c.Changed).Abs() > chainChangeTime {
+			continue
+		}
+		path, err := a.Path()
+		if err != nil {
+			continue
+		}
+		length := len(path)
+		if c.Stopped {
+			length++
+		}
+		ids = append(ids, hex.EncodeToString(pki.ChainID(pki.KeyID(path[0]), length)))
+	}
+	return ids
+}
+
+// taintSigners adds to a set of taints each root that has cross-signed a tainted one, directly or through others.
+func (s *DomainState) taintSigners(tainted map[string]*time.Time) {
+	stolenUnder := func(root string) *time.Time {
+		for _, a := range s.Authorities {
+			if since := tainted[string(a.Kind)+a.ID]; since != nil && a.RootID() == root {
+				return since
+			}
+		}
+		return tainted[string(KindRoot)+root]
+	}
+	for before := 0; len(tainted) > before; {
+		before = len(tainted)
+		for _, c := range slices.Backward(s.AllCrossSigned()) {
+			signer := string(KindRoot) + c.Signer
+			if since := stolenUnder(c.Root); since != nil && tainted[signer] == nil {
+				tainted[signer] = since
+			}
+		}
+	}
+}
+
+// keepUnderSigner runs before a root is removed. If the root that cross-signed it stays, its leaves still verify, with
+// the cross-certificate as an intermediate. Their issuers therefore move under that root, and keep their CRLs.
+func (s *DomainState) keepUnderSigner(root string) {
+	c, cert := s.crossSignedOf(root)
+	if c == nil || s.Get(KindRoot, c.Signer) == nil {
+		return
+	}
+	for i := range s.Authorities {
+		if a := &s.Authorities[i]; a.Kind == KindIssuer && a.RootID() == root && a.State == StateRetiring {
+			a.Root = c.Signer
+			a.Chain += string(trust.EncodeCertificates(cert))
+		}
+	}
+	for _, x := range s.Downstream { // a cluster that is absent cannot send its entries again
+		for i := range x.CRLs {
+			if crl := &x.CRLs[i]; crl.Root == root && crl.Entries > 0 {
+				crl.Root = c.Signer
+				crl.Chain = append(slices.Clip(crl.Chain), cert.Raw)
+			}
+		}
+	}
+}
+
+// keepCrossSigned copies the records that only a replaced state has.
+func (s *DomainState) keepCrossSigned(replaced *DomainState) {
+	for _, c := range missingFrom(s.CrossSigned, replaced.CrossSigned) {
+		s.AddCrossSigned(c)
+	}
+}
+
+// KeepCrossSigned copies the records that only an earlier state has, because the parent may have lost them in a restore.
+func (p *Parent) KeepCrossSigned(earlier *Parent) {
+	all := append(missingFrom(p.CrossSigned, earlier.CrossSigned), p.CrossSigned...)
+	p.CrossSigned = all[max(0, len(all)-maxCrossSigned):]
+}
+
+func missingFrom(have, others []CrossSigned) []CrossSigned {
+	return slices.DeleteFunc(slices.Clone(others), func(c CrossSigned) bool {
+		return slices.ContainsFunc(have, func(x CrossSigned) bool { return x.Root == c.Root })
+	})
+}
+
+func (d *Document) hasCrossSigning() bool {
+	for _, s := range d.Domains {
+		if s != nil && len(s.AllCrossSigned()) > 0 {
+			return true
+		}
+	}
+	return d.CrossSigns
+}
+
+func (d *Document) forgetCrossSigning() {
+	d.CrossSigns = false
+	for _, s := range d.Domains {
+		s.CrossSigned = nil
+		if s.Parent != nil {
+			s.Parent.CrossSigned = nil
+		}
+	}
+}

@@ -1,0 +1,68 @@
+package simulation
+
+import (
+	"crypto/x509"
+	"encoding/hex"
+	"slices"
+	"strings"
+
+	"github.com/chancery-project/chancery/internal/simulation/world"
+)
+
+// crossStatus is a site's cross-certificate, from `rotate status`.
+type crossStatus struct{ Stopped bool }
+
+// serveCross takes stop or resume.
+func (s *sim) serveCross(c *site, args []string) bool {
+	done := func(now rotationStatus) bool {
+		return now.CrossCertificate != nil && now.CrossCertificate.Stopped == (args[0] == "stop")
+	}
+	if !s.refresh(c) || done(c.rotation) {
+		return false
+	}
+	return s.change(c, func() (bool, bool) {
+		// A rotation may change the root meanwhile, and with it the cross-certificate.
+		known := c.rotation.Rotation == nil && s.refresh(c) && c.rotation.Rotation == nil
+		return done(c.rotation), known
+	}, "rotate", "cross-certificate", args[0]).stored()
+}
+
+// crossCertificates returns the certificates of generated roots in a chain.
+func crossCertificates(chain []*x509.Certificate) []*x509.Certificate {
+	return slices.DeleteFunc(slices.Clone(chain[1:]), func(c *x509.Certificate) bool {
+		return !strings.HasPrefix(c.Subject.CommonName, "chancery root ")
+	})
+}
+
+// observeCross collects the cross-certificates that SVIDs carry, as a thief would.
+func (s *sim) observeCross() {
+	for _, w := range s.workloads {
+		v := w.X509()
+		if v == nil {
+			continue
+		}
+		all := crossCertificates(v.Chain)
+		if len(all) > 1 {
+			s.fail("accepted: cross-certificates", "the SVID of %s carries %d, which GnuTLS refuses", w, len(all))
+		}
+		for _, c := range all {
+			if s.crossSigner == nil {
+				s.crossSigner = map[string]string{}
+			}
+			s.crossSigner[idOf(c)] = hex.EncodeToString(c.AuthorityKeyId)
+		}
+	}
+}
+
+// banRoot bans a stolen root, and the roots under which its thief can sign through cross-certificates.
+func (s *sim) banRoot(c *site, id string) {
+	for ; id != ""; id = s.crossSigner[id] {
+		s.ban(ban{what: "root", id: id, site: c})
+	}
+}
+
+// onlyThroughCross reports whether a workload trusts a chain whose own root it lacks, as it does after a rollback.
+func onlyThroughCross(v *world.X509View, chain []*x509.Certificate) bool {
+	cross := crossCertificates(chain)
+	return len(cross) == 1 && v.Trusts(chain) == nil && idOf(v.RootOf(chain)) != idOf(cross[0])
+}

@@ -1,0 +1,264 @@
+package staged
+
+import (
+	"crypto/x509"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/chancery-project/chancery/ca"
+	"github.com/chancery-project/chancery/ca/authority"
+	"github.com/chancery-project/chancery/ca/board"
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/lib/pki"
+)
+
+var (
+	plannedRoot  = Asked{Kind: document.KindRoot, Reason: document.ReasonNow}
+	stolenIssuer = Asked{Kind: document.KindIssuer, Reason: document.ReasonCompromised}
+)
+
+// crossWorld has three replicas that cross-sign, of which a leads.
+type crossWorld struct {
+	*world
+	a *server
+}
+
+func newCrossWorld(t *testing.T, change ...func(*authority.Config)) crossWorld {
+	w := newWorld(t, "a b c", func(c *authority.Config) {
+		c.CrossSign = new(true)
+		for _, f := range change {
+			f(c)
+		}
+	})
+	a := w.makeLeader("a")
+	a.m.config.UndoFor = 24 * time.Hour
+	return crossWorld{w, a}
+}
+
+func (w crossWorld) root() *x509.Certificate {
+	return must(must(w.a.k.Document().Active(td, document.KindRoot)).X509())
+}
+
+func (w crossWorld) rotate(q Asked, until document.Phase) {
+	w.t.Helper()
+	must(0, w.a.m.Start(w.t.Context(), "admin", q))
+	w.runUntil("a", until)
+}
+
+func (w crossWorld) change(what string) error {
+	return w.a.m.Change(w.t.Context(), "admin", Change{What: what})
+}
+
+func (w crossWorld) plan(q Asked) string { return strings.Join(must(w.a.m.Plan(q)).Notes, "\n") }
+
+// expectCross checks that every replica serves exactly one cross-certificate from a root, or none if that is nil.
+func (w crossWorld) expectCross(when string, signer *x509.Certificate) {
+	w.t.Helper()
+	for _, s := range w.all {
+		s.k.Follow(w.t.Context())
+		chain := must(s.k.Issuer()).Chain()
+		if signer == nil && len(chain) != 1 || signer != nil && (len(chain) != 2 || !pki.Leads(chain, signer)) {
+			w.t.Fatalf("%s: %s serves %d certificates, the last from %s", when, s.name, len(chain), chain[len(chain)-1].Issuer)
+		}
+	}
+}
+
+// reportStale makes replica c report these programs, and the others none.
+func (w crossWorld) reportStale(names ...string) {
+	w.acknowledge(w.names()...)
+	for name, n := range w.notes {
+		var stale board.Tally
+		if name == "c" {
+			stale.Add(len(names), names...)
+		}
+		n.Evidence.Stale = stale.Record()
+		n.Evidence.Unverified = stale.Record()
+		w.notes[name] = n
+	}
+}
+
+func expectText(t *testing.T, text string, words ...string) {
+	t.Helper()
+	for _, word := range words {
+		if !strings.Contains(text, word) {
+			t.Errorf("no %q in: %s", word, text)
+		}
+	}
+}
+
+func TestSVIDsCarryOneCrossCertificate(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		w := newCrossWorld(t)
+		first := w.root()
+		expectText(t, w.plan(plannedRoot), "the old root cross-signs", "demands a CRL")
+		w.rotate(plannedRoot, document.PhaseDistribute)
+		if s := w.state(); len(s.CrossCertificates(s.Successor(), time.Now())) > 0 {
+			t.Error("a trial certificate would carry it")
+		}
+		w.runUntil("a", "")
+		second := w.root()
+		must(0, w.change("commit"))
+		w.rotate(Asked{Kind: document.KindIssuer, Reason: document.ReasonNow}, "")
+		w.expectCross("after a commit and a new issuer", first)
+		must(0, w.change("stop-cross-certificate"))
+		w.expectCross("stopped", nil)
+		must(0, w.change("resume-cross-certificate"))
+		w.expectCross("resumed", first)
+		w.a.audited(t, "cross-certificate stop", pki.ID(first))
+
+		w.rotate(plannedRoot, "")
+		w.expectCross("after the second rotation", second)
+		must(0, w.change("rollback"))
+		w.runUntil("a", "")
+		w.expectCross("after its rollback", first)
+		if n := len(w.state().CrossSigned); n != 2 {
+			t.Errorf("%d records", n)
+		}
+	})
+}
+
+func TestThePlanSaysWhyARotationIsNotCrossSigned(t *testing.T) {
+	forced := plannedRoot
+	forced.Force = true
+	asIs := func(*authority.Config) {}
+	for why, c := range map[string]struct {
+		q      Asked
+		change func(*authority.Config)
+	}{
+		"rotation.crossSign: true": {plannedRoot, func(c *authority.Config) { c.CrossSign = nil }},
+		"ML-DSA":                   {plannedRoot, func(c *authority.Config) { c.KeyType = ca.MLDSA65 }},
+		"could outlast":            {plannedRoot, func(c *authority.Config) { c.RootTTL, c.IssuerTTL = 20*time.Hour, 10*time.Hour }},
+		"another trust domain":     {migrationRequest(100), asIs},
+		"a key is compromised":     {stolenIssuer, asIs},
+		"with --force":             {forced, asIs},
+	} {
+		bubble(t, func(t *testing.T) {
+			w := newCrossWorld(t, c.change)
+			w.acknowledge(w.names()...)
+			expectText(t, w.plan(c.q), why, "will reject its peers")
+			if w.rotate(c.q, document.PhaseDistribute); len(w.state().CrossSigned) > 0 {
+				t.Errorf("%s: it is cross-signed", why)
+			}
+		})
+	}
+}
+
+func TestALostRootKeyHoldsTheRotationUntilItIsForced(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		w := newCrossWorld(t)
+		must(0, w.keys.Delete(t.Context(), w.state().Get(document.KindRoot, pki.ID(w.root())).KeyRef))
+		w.rotate(plannedRoot, document.PhasePrepare)
+		w.a.m.reconcile(t.Context(), time.Now())
+		expectText(t, w.a.m.Status().Trouble, "cannot cross-sign", "--force")
+		must(0, w.change("rollback"))
+		w.rotate(Asked{Kind: document.KindRoot, Reason: document.ReasonNow, Force: true}, "")
+		w.expectCross("forced", nil)
+	})
+}
+
+func TestDependentsOfACrossCertificateAreNamedAndAwaited(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		w := newCrossWorld(t)
+		w.rotate(plannedRoot, "")
+		w.a.m.config.RootMaxAge = 10 * time.Hour
+		time.Sleep(11 * time.Hour)
+		for _, report := range []func(){func() {}, func() { w.reportStale("billing") }} {
+			report() // at first the records are too old to tell
+			if w.makeLeader("a").m.reconcile(t.Context(), time.Now()); w.phase() != "" {
+				t.Fatal("rootMaxAge did not wait")
+			}
+		}
+		ending, _ := w.a.m.CrossProblems()
+		expectText(t, ending, "rootMaxAge waits", "billing")
+		expectText(t, w.plan(plannedRoot), "no longer carry", "billing")
+		w.reportStale()
+		if w.a.m.reconcile(t.Context(), time.Now()); w.phase() == "" {
+			t.Error("rootMaxAge still waits")
+		}
+	})
+}
+
+func TestACrossCertificateEndsBeforeItsSigner(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		w := newCrossWorld(t, func(c *authority.Config) { c.IssuerTTL = c.RootTTL })
+		old := w.root()
+		time.Sleep(100 * time.Hour)
+		w.rotate(plannedRoot, "")
+		if ending, _ := w.a.m.CrossProblems(); ending != "" {
+			t.Error("too early:", ending)
+		}
+		time.Sleep(time.Until(old.NotAfter) - ca.DefaultMaxTTL - time.Minute)
+		w.reportStale("billing")
+		ending, _ := w.a.m.CrossProblems()
+		expectText(t, ending, "leaves new SVIDs at", "billing")
+		w.expectCross("while SVIDs expire first", old)
+		time.Sleep(2 * time.Minute)
+		w.expectCross("afterwards", nil)
+	})
+}
+
+func TestACompromiseReachesEverySigner(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		w := newCrossWorld(t)
+		first, backup := w.root(), w.a.k.Document().Clone()
+		w.rotate(plannedRoot, "")
+		second := w.root()
+		w.rotate(plannedRoot, "")
+		must(0, w.change("commit"))
+		w.reportStale("billing")
+		expectText(t, w.plan(stolenIssuer), "accepts the thief", pki.ID(first), pki.ID(second), "billing")
+		w.rotate(stolenIssuer, document.PhasePrepare)
+		w.expectCross("from the start", nil)
+		w.runUntil("a", "")
+		w.reportStale("billing")
+		_, exposed := w.a.m.CrossProblems()
+		expectText(t, exposed, pki.ID(first), "billing")
+		expectText(t, w.change("rollback").Error(), "tainted")
+
+		document.KeepExport(backup, w.a.k.Document())
+		if s := backup.Of(td); s.Get(document.KindRoot, pki.ID(first)).Tainted == nil || len(s.CrossSigned) != 2 {
+			t.Errorf("a restore trusts the first root again, or has only %d records", len(s.CrossSigned))
+		}
+	})
+}
+
+func TestAnAbandonedIssuerKeepsItsCRLAndSharesItsTaint(t *testing.T) {
+	for _, phase := range []document.Phase{document.PhaseReissue, document.PhaseRetire, ""} {
+		bubble(t, func(t *testing.T) {
+			w := newCrossWorld(t)
+			old := w.root()
+			w.rotate(plannedRoot, phase)
+			abandoned := w.issues(w.a)
+			must(0, w.change("rollback"))
+			w.runUntil("a", "")
+			w.expectCross("after the rollback", nil)
+			signers := must(w.start("b", w.store).k.CRLSigners(t.Context()))
+			if x := signers[len(signers)-1]; x.ID != abandoned || x.Issuer == nil || !pki.Leads(x.Chain, old) {
+				t.Errorf("%s: the last signer of CRLs is %s: %v", phase, x.ID, x.Why)
+			}
+			w.rotate(stolenIssuer, document.PhasePrepare)
+			if s := w.state(); s.Get(document.KindIssuer, abandoned).Tainted == nil || s.CheckUntainted(old) == nil {
+				t.Errorf("%s: the abandoned issuer or its signer is not tainted", phase)
+			}
+		})
+	}
+}
+
+func TestRollbackReversesAMigration(t *testing.T) {
+	for _, phase := range []document.Phase{document.PhaseDistribute, document.PhaseReissue, document.PhaseRetire, ""} {
+		bubble(t, func(t *testing.T) {
+			w := newCrossWorld(t)
+			w.acknowledge(w.names()...)
+			w.rotate(migrationRequest(100), phase)
+			must(0, w.change("rollback"))
+			w.runUntil("a", "")
+			if err := w.change("rollback"); err == nil || w.a.k.Present() != td {
+				t.Fatalf("%s: the domain is %s; a second rollback returns %v", phase, w.a.k.Present(), err)
+			}
+			w.rotate(migrationRequest(100), "")
+			time.Sleep(24 * time.Hour)
+			expectText(t, w.change("rollback").Error(), "trust migrate start --to cluster.local")
+		})
+	}
+}

@@ -144,8 +144,13 @@ func (m *Manager) startReplacement(ctx context.Context, p *Replacement) error {
 func (m *Manager) steerReplacement(ctx context.Context, p *Replacement) error {
 	state := m.config.Authority.Document().Of(m.config.Domain)
 	r := state.Rotation
-	if u := state.Undo; p.Rollback && u != nil && u.Rotation == p.id() && meansUndo("undo", state) && !undone(state) {
+	if u := state.Undo; p.Rollback && u != nil && u.Rotation == p.id() && !canTurn(r) && !undone(state) {
 		return m.undo(ctx, document.ActorConfig, u.Rotation)
+	}
+	if last := lateRollback(state, ""); p.Rollback && last != nil && last.ID == p.id() {
+		if migrated := last.Migration != nil && !last.Back && last.Outcome == stages.OutcomeDone; migrated {
+			return m.migrateBack(ctx, document.ActorConfig, last)
+		}
 	}
 	if r == nil || r.ID != p.id() {
 		return nil

@@ -15,6 +15,11 @@ import (
 // This file has the rollback of a rotation or migration that has removed its old root. Before that, it is
 // stages.Rollback.
 
+// canTurn reports whether a root rotation is in progress that still has its old root. r may be nil.
+func canTurn(r *document.Rotation) bool {
+	return r != nil && r.Kind == document.KindRoot && r.Phase != document.PhaseRetire
+}
+
 // lateRollback returns the rotation that a rollback means, if that one can no longer turn around, and otherwise nil.
 // Without an ID, it is the one in progress or else the last, not counting the automatic renewals of the issuer.
 func lateRollback(s *document.DomainState, id string) *document.PastRotation {

@@ -189,7 +189,6 @@ func (m *Manager) Change(ctx context.Context, actor string, c Change) error {
 	m.config.Authority.Follow(ctx) // validate against the newest document
 	doc := m.config.Authority.Document()
 	r, late := doc.Rotating(td), lateRollback(doc.Of(td), c.Rotation)
-	canTurn := r != nil && r.Kind == document.KindRoot && r.Phase != document.PhaseRetire
 	switch {
 	case c.What == "commit":
 		return m.commit(ctx, actor)
@@ -199,7 +198,7 @@ func (m *Manager) Change(ctx context.Context, actor string, c Change) error {
 		return m.serveCross(ctx, actor, c.What == "stop-cross-certificate")
 	case c.What == "rollback" && late != nil:
 		return m.rollBackLate(ctx, actor, doc.Of(td), late)
-	case c.What == "undo" && !canTurn:
+	case c.What == "undo" && !canTurn(r):
 		return m.undo(ctx, actor, c.Rotation)
 	case c.What == "undo" && (r.Back || r.Reason == document.ReasonUndo):
 		return fmt.Errorf("rotation %s is already returning to root %s", r.ID, r.ToRoot)

@@ -50,6 +50,9 @@ type Evidence struct {
 	// NextBundleKey says whether the replica is ready for the next bundle key, in at most MaxWhy bytes of text. It is
 	// empty unless that key is being rotated.
 	NextBundleKey string
+	// Stale and Unverified are the replica's part of RootUse; see Tally.Record. Stale is empty if there are none, and
+	// Unverified if the replica does not know. A change of Unverified's count alone waits for the next heartbeat.
+	Stale, Unverified string
 }
 
 // Behind is a consumer that has not reached the goal.
@@ -104,6 +107,7 @@ func (e *Evidence) sameLaggards(o *Evidence) bool {
 	return e.Goal.Equal(o.Goal) && e.Lost.Equal(o.Lost) && slices.Equal(e.Settled, o.Settled) &&
 		slices.Equal(e.Sample, o.Sample) && e.SameVerifiers(o) && e.SiblingCRLs == o.SiblingCRLs &&
 		e.Failure == o.Failure && e.NextBundleKey == o.NextBundleKey &&
+		e.Stale == o.Stale && (e.Unverified == "") == (o.Unverified == "") &&
 		slices.EqualFunc(e.Behind, o.Behind,
 			func(a, b Behind) bool { return a.Consumer == b.Consumer && a.Here == b.Here && a.Until.Equal(b.Until) })
 }
@@ -122,6 +126,9 @@ func (e Evidence) trim(room int) Evidence {
 	}
 	if over() > 0 {
 		e.Sample = nil
+	}
+	if over() > 0 {
+		e.Stale, e.Unverified = "", ""
 	}
 	if over() > 0 {
 		e.Verifiers, e.SiblingCRLs, e.NextBundleKey = nil, "", "" // the gates then wait for this replica

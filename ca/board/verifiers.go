@@ -35,6 +35,8 @@ type textSlot struct {
 // textSlots returns them in ascending order.
 func (e *Evidence) textSlots() []textSlot {
 	return []textSlot{
+		{firstVerifierSlot - 6, "stale", &e.Stale},
+		{firstVerifierSlot - 5, "unverified", &e.Unverified},
 		{firstVerifierSlot - 4, "next bundle key", &e.NextBundleKey},
 		{firstVerifierSlot - 3, "failure", &e.Failure},
 		{firstVerifierSlot - 2, "ztunnel domain", &e.ZtunnelDomain},

@@ -521,6 +521,11 @@ var Catalogue = slices.Concat([]Entry{
 			"it still serves an SVID that was replaced. Critical if that SVID has expired.",
 		"Correct the named program's configuration or its reload (docs/reference/programs.md). `chancery why " +
 			"NAMESPACE/POD` or `chancery why MACHINE` has the details."},
+	{"program.stale-roots", warns,
+		"A program did not open the new roots after its reload, or a probe shows that it lacks them. It still trusts " +
+			"the old root, and accepts peers under a new one only through a cross-certificate.",
+		"Restart the program, and make its reload read the roots (docs/reference/files.md#stale-readers). " +
+			"`chancery rotate plan --root` lists each program with the reason."},
 	{"agent.fallback", warns,
 		"An agent cannot take or store an update, and keeps what it had. Its workloads may accept a withdrawn key or " +
 			"identity, or miss a policy.",

@@ -88,9 +88,13 @@ type report struct {
 	omitted int      // consumers that are not in details
 	// omittedProven and omittedAcknowledged count those of them that are more than delivered to.
 	omittedProven, omittedAcknowledged int
+	omittedDelivered                   int // those that the agent has described as merely delivered to
 
-	groups  []group // the agent and all its consumers, by program; nil if it does not report that
-	watched []program
+	groups     []group // the agent and all its consumers, by program; nil if it does not report that
+	watched    []program
+	stale      *board.Tally // nil if no consumer keeps its old roots
+	closed     int64        // when the stream closed, in milliseconds; 0 in a report from before a restart
+	unverified uint32       // see isVerified
 
 	readsKeyHistory bool // the agent follows a rotation of the bundle key
 }
@@ -170,11 +174,13 @@ func (s *Stream) Say(m *chanceryv1.ConsumersState) error {
 	e.setPod([]byte(s.pod))
 	e.name = shorten(name, board.MaxName)
 	x.keepStarts(e.reports)
+	e.tally(&x, m)
+	wasStale := slices.ContainsFunc(e.reports, func(o report) bool { return o.stale != nil })
 	failures := len(e.failures())
 	if err := l.addReport(e, x); err != nil {
 		return err
 	}
-	if len(e.failures()) != failures {
+	if len(e.failures()) != failures || wasStale != (x.stale != nil) {
 		l.failing.Store(true)
 	}
 	s.consumer = consumer
@@ -227,6 +233,8 @@ func (s *Stream) newReport(m *chanceryv1.ConsumersState, now time.Time) report {
 			x.omittedProven++
 		case syncwire.Acknowledged:
 			x.omittedAcknowledged++
+		default:
+			x.omittedDelivered++
 		}
 	}
 	x.groups, x.watched = groupsOf(m), programsOf(m, now)
@@ -296,6 +304,7 @@ func (s *Stream) Close() {
 		return
 	}
 	e.reports[i].stream = nil
+	e.reports[i].closed = time.Now().UnixMilli()
 	if e.reports[i].noTable {
 		e.reports[i].at = time.Now().UnixMilli()
 	}

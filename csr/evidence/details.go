@@ -24,6 +24,7 @@ type detail struct {
 
 	assurance   string // see syncwire.Proven
 	unconfirmed string // why it is merely delivered to, if the agent has said
+	verified    bool   // see isVerified
 }
 
 // detailsOf returns up to limit consumers of a report, and the number of the others.
@@ -44,7 +45,7 @@ func detailsOf(m *chanceryv1.ConsumersState, limit int) (all []detail, omitted i
 		all[i] = detail{
 			Name: shortenCopy(c.GetName(), maxName), Pod: shortenCopy(c.GetPod(), maxName),
 			Why: shortenCopy(c.GetWhy(), maxWhy), Generation: c.GetGeneration(), Disconnected: !c.GetConnected(),
-			Verifier: verifiers.Parse(c.GetVerifier()).ID(), assurance: syncwire.Delivered,
+			Verifier: verifiers.Parse(c.GetVerifier()).ID(), assurance: syncwire.Delivered, verified: isVerified(c),
 		}
 		if a, why, _ := strings.Cut(c.GetAssurance(), ": "); a == syncwire.Proven || a == syncwire.Acknowledged {
 			all[i].assurance = a

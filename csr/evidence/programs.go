@@ -10,6 +10,7 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/internal/api/syncwire"
+	"github.com/chancery-project/chancery/internal/lib/text/human"
 )
 
 // This file has what agents have seen of their programs. A planned rotation waits for those that may reject the new
@@ -78,8 +79,14 @@ func (x *report) heldBy(a *target) (all []detail) {
 	for _, d := range x.details {
 		if a.awaitDelivered && d.assurance == syncwire.Delivered && d.Generation >= a.generation {
 			d.Why = merelyDelivered
+			if strings.HasPrefix(d.unconfirmed, syncwire.KeepsOldRoots) {
+				d.Why = board.NeedsAction + d.unconfirmed + " (rotation.awaitDelivered)"
+			}
 			all = append(all, d)
 		}
+	}
+	if a.awaitDelivered && x.omittedDelivered > 0 {
+		all = append(all, detail{Name: human.Count(x.omittedDelivered, "other consumer"), Why: merelyDelivered})
 	}
 	return all
 }

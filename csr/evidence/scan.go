@@ -185,6 +185,7 @@ func (l *Ledger) scan(now time.Time) (out scanResult) {
 	earliest := l.earliest(now).Unix()
 	var programs census
 	var failed newest
+	var use rootUse
 	for i := range l.shards {
 		s := &l.shards[i]
 		s.mu.Lock()
@@ -221,6 +222,7 @@ func (l *Ledger) scan(now time.Time) (out scanResult) {
 			}
 			if pins.add(e, v.lastExpiry); l.verifiesHere(consumer, e, v) {
 				programs.add(consumer, e)
+				l.countRootUse(&use, e, now)
 			}
 			// In the other cases, the previous process's verdict still applies.
 			decidedHere := v.behind || v.excluded
@@ -237,6 +239,7 @@ func (l *Ledger) scan(now time.Time) (out scanResult) {
 	maps.DeleteFunc(l.terminated, func(_ uint64, t termination) bool { return now.Sub(t.at) > terminationMemory })
 	l.fitToRecord(&out.Evidence, sample, &a, now)
 	out.unsettled, out.Verifiers, out.Failure = len(l.peerLagging)-len(out.Settled), programs.counts(), failed.record()
+	use.record(&out.Evidence)
 	return out
 }
 

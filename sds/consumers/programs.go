@@ -102,11 +102,15 @@ func (t *Table) assurance(c *consumer) string {
 	}
 	overSDS := slices.ContainsFunc(c.SVIDs, func(h handed) bool { return !strings.HasPrefix(h.Name, workloadAPI) })
 	switch {
+	case strings.HasPrefix(c.dir.Unconfirmed, syncwire.KeepsOldRoots): // a probe tests only the program's listener
+		return syncwire.Delivered + ": " + c.dir.Unconfirmed
 	case probed && unproven == "":
 		return syncwire.Proven
 	case probed: // whoever declared the probe doubts the acknowledgment
 		return syncwire.Delivered + ": " + text.Clip(unproven, maxWords)
-	case overSDS, c.dir.Identity != "" && c.dir.Unconfirmed == "":
+	case overSDS:
+		return syncwire.AcknowledgedByProxy
+	case c.dir.Identity != "" && c.dir.Unconfirmed == "":
 		return syncwire.Acknowledged
 	case c.dir.Unconfirmed != "":
 		return syncwire.Delivered + ": " + c.dir.Unconfirmed

@@ -2,6 +2,8 @@ package rotate
 
 import (
 	"context"
+	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/chancery-project/chancery/internal/api/inspectionv1"
@@ -15,8 +17,16 @@ type assuranceJSON struct {
 	Proven       uint64        `json:"proven"`
 	Acknowledged uint64        `json:"acknowledged"`
 	Delivered    uint64        `json:"delivered"`
-	DeliveredTo  []laggardJSON `json:"deliveredTo"`      // some of the last group
-	Errors       []string      `json:"errors,omitempty"` // why the counts are incomplete
+	DeliveredTo  []laggardJSON `json:"deliveredTo"`       // some of the last group
+	Errors       []string      `json:"errors,omitempty"`  // why the counts are incomplete
+	RootUse      *rootUseJSON  `json:"rootUse,omitempty"` // nil if no replica has counted
+}
+
+// rootUseJSON counts the consumers of all replicas that may not use the newest roots.
+type rootUseJSON struct {
+	Unverified      uint64   `json:"unverified"`
+	Stale           uint64   `json:"stale"`
+	UnknownReplicas []string `json:"unknownReplicas,omitempty"`
 }
 
 // askAssurance asks each replica that the address reaches.
@@ -31,6 +41,9 @@ func (c *Asker) askAssurance(ctx context.Context) *assuranceJSON {
 	for _, x := range answers {
 		a.Proven += x.GetAssurance().GetProven()
 		a.Acknowledged += x.GetAssurance().GetAcknowledged()
+		if u := x.GetAssurance().GetRootUse(); u != nil {
+			a.RootUse = &rootUseJSON{u.GetUnverified(), u.GetStale(), u.GetUnknownReplicas()}
+		}
 	}
 	if err != nil {
 		a.Errors = strings.Split(err.Error(), "\n")
@@ -38,6 +51,34 @@ func (c *Asker) askAssurance(ctx context.Context) *assuranceJSON {
 		a.Errors = []string{"the command did not reach every replica"}
 	}
 	return a
+}
+
+// lastRootRotation returns the index in Past of the last root rotation or migration, or -1 if one is in progress.
+func lastRootRotation(s *statusJSON) int {
+	if s.Rotation != nil && s.Rotation.Kind == "root" {
+		return -1
+	}
+	return slices.IndexFunc(s.Past, func(x rotationJSON) bool { return x.Kind == "root" })
+}
+
+// unverified returns the last line of a root rotation or migration. a may be nil.
+func (a *assuranceJSON) unverified() (l lines) {
+	if a == nil {
+		return nil
+	}
+	u := a.RootUse
+	if u == nil {
+		return lines{"    Consumers not verified to use the current roots: unknown, because no replica reported them."}
+	}
+	count := fmt.Sprint(u.Unverified)
+	if u.Stale > 0 {
+		count += fmt.Sprintf(", including %d known to keep old roots (see `chancery status`)", u.Stale)
+	}
+	if len(u.UnknownReplicas) > 0 {
+		count += ", and an unknown number at replica " + strings.Join(u.UnknownReplicas, ", ")
+	}
+	l.add("    Consumers not verified to use the current roots: %s.", count)
+	return l
 }
 
 // lines prints the counts, and names the last group. a may be nil.

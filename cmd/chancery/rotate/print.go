@@ -174,7 +174,11 @@ func printStatus(out io.Writer, format string, s statusJSON) error {
 	if format == "json" {
 		return process.WriteJSON(out, s)
 	}
-	return slices.Concat(table(&s), s.Consumers.lines(), pastLines(&s), clusterLines(&s)).print(out)
+	l := table(&s)
+	if lastRootRotation(&s) < 0 {
+		l = append(l, s.Consumers.lines()...)
+	}
+	return slices.Concat(l, pastLines(&s), clusterLines(&s)).print(out)
 }
 
 // pastLines lists the outcomes of finished rotations.
@@ -184,6 +188,9 @@ func pastLines(s *statusJSON) (l lines) {
 		l = append(l, skipped(&s.Past[i])...)
 		if u := s.Undo; u != nil && u.Rotation == s.Past[i].ID {
 			l.add("    Until %s, `chancery rotate undo` returns to root %s.", stamp(u.Until), u.Root)
+		}
+		if i == lastRootRotation(s) {
+			l = append(l, s.Consumers.unverified()...)
 		}
 	}
 	return l

@@ -206,6 +206,9 @@ func (s *sink) job(ctx context.Context, all response) func() error {
 		default:
 			s.reloaded = true
 		}
+		if s.writer != nil && ack.Unconfirmed == "" {
+			ack.Unconfirmed = s.writer.Unread()
+		}
 		return cmp.Or(err, all.acknowledge(ctx, ack))
 	}
 }

@@ -151,8 +151,12 @@ func (s *Service) ListLagging(
 	if ledger := s.config.Agents.Ledger(); q.GetAssurance() {
 		var proven, acknowledged int
 		proven, acknowledged, all, omitted = ledger.Assurance(time.Now(), int(limit))
+		use := ledger.RootUse(s.config.Document().Live(), time.Now())
 		assurance = &inspectionv1.ListLaggingResponse_Assurance{
 			Proven: uint64(proven), Acknowledged: uint64(acknowledged),
+			RootUse: &inspectionv1.ListLaggingResponse_RootUse{
+				Unverified: uint64(use.Unverified.Count), Stale: uint64(use.Stale.Count), UnknownReplicas: use.Unknown,
+			},
 		}
 	} else if q.GetVerifiers() {
 		all, omitted = ledger.Unfit(stages.Added(s.config.Document().Of(s.config.Domain)), time.Now(), int(limit))

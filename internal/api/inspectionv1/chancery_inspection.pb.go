@@ -2160,9 +2160,11 @@ func (x *AgentPolicies) GetRejections() []*ProxyRejection {
 
 // Assurance counts the consumers of the connected agents that laggards does not list.
 type ListLaggingResponse_Assurance struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Proven        uint64                 `protobuf:"varint,1,opt,name=proven,proto3" json:"proven,omitempty"`
-	Acknowledged  uint64                 `protobuf:"varint,2,opt,name=acknowledged,proto3" json:"acknowledged,omitempty"`
+	state        protoimpl.MessageState `protogen:"open.v1"`
+	Proven       uint64                 `protobuf:"varint,1,opt,name=proven,proto3" json:"proven,omitempty"`
+	Acknowledged uint64                 `protobuf:"varint,2,opt,name=acknowledged,proto3" json:"acknowledged,omitempty"`
+	// Unlike the other fields, this covers all replicas. Releases up to 0.5.0 do not set it.
+	RootUse       *ListLaggingResponse_RootUse `protobuf:"bytes,3,opt,name=root_use,json=rootUse,proto3" json:"root_use,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2209,6 +2211,74 @@ func (x *ListLaggingResponse_Assurance) GetAcknowledged() uint64 {
 		return x.Acknowledged
 	}
 	return 0
+}
+
+func (x *ListLaggingResponse_Assurance) GetRootUse() *ListLaggingResponse_RootUse {
+	if x != nil {
+		return x.RootUse
+	}
+	return nil
+}
+
+// RootUse counts the consumers that are not verified to use the newest roots, and those of them known not to.
+type ListLaggingResponse_RootUse struct {
+	state           protoimpl.MessageState `protogen:"open.v1"`
+	Unverified      uint64                 `protobuf:"varint,1,opt,name=unverified,proto3" json:"unverified,omitempty"`
+	Stale           uint64                 `protobuf:"varint,2,opt,name=stale,proto3" json:"stale,omitempty"`
+	UnknownReplicas []string               `protobuf:"bytes,3,rep,name=unknown_replicas,json=unknownReplicas,proto3" json:"unknown_replicas,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
+}
+
+func (x *ListLaggingResponse_RootUse) Reset() {
+	*x = ListLaggingResponse_RootUse{}
+	mi := &file_chancery_inspection_proto_msgTypes[23]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListLaggingResponse_RootUse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListLaggingResponse_RootUse) ProtoMessage() {}
+
+func (x *ListLaggingResponse_RootUse) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_inspection_proto_msgTypes[23]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListLaggingResponse_RootUse.ProtoReflect.Descriptor instead.
+func (*ListLaggingResponse_RootUse) Descriptor() ([]byte, []int) {
+	return file_chancery_inspection_proto_rawDescGZIP(), []int{9, 1}
+}
+
+func (x *ListLaggingResponse_RootUse) GetUnverified() uint64 {
+	if x != nil {
+		return x.Unverified
+	}
+	return 0
+}
+
+func (x *ListLaggingResponse_RootUse) GetStale() uint64 {
+	if x != nil {
+		return x.Stale
+	}
+	return 0
+}
+
+func (x *ListLaggingResponse_RootUse) GetUnknownReplicas() []string {
+	if x != nil {
+		return x.UnknownReplicas
+	}
+	return nil
 }
 
 var File_chancery_inspection_proto protoreflect.FileDescriptor
@@ -2283,17 +2353,24 @@ const file_chancery_inspection_proto_rawDesc = "" +
 	"\x12ListLaggingRequest\x12\x14\n" +
 	"\x05limit\x18\x01 \x01(\rR\x05limit\x12\x1c\n" +
 	"\tverifiers\x18\x02 \x01(\bR\tverifiers\x12\x1c\n" +
-	"\tassurance\x18\x03 \x01(\bR\tassurance\"\xd1\x02\n" +
+	"\tassurance\x18\x03 \x01(\bR\tassurance\"\x83\x04\n" +
 	"\x13ListLaggingResponse\x12\x18\n" +
 	"\areplica\x18\x01 \x01(\tR\areplica\x120\n" +
 	"\blaggards\x18\x02 \x03(\v2\x14.chancery.v1.LaggardR\blaggards\x12\x18\n" +
 	"\aomitted\x18\x03 \x01(\x04R\aomitted\x12#\n" +
 	"\rlive_replicas\x18\x04 \x03(\tR\fliveReplicas\x12\x1c\n" +
 	"\tverifiers\x18\x05 \x01(\bR\tverifiers\x12H\n" +
-	"\tassurance\x18\x06 \x01(\v2*.chancery.v1.ListLaggingResponse.AssuranceR\tassurance\x1aG\n" +
+	"\tassurance\x18\x06 \x01(\v2*.chancery.v1.ListLaggingResponse.AssuranceR\tassurance\x1a\x8c\x01\n" +
 	"\tAssurance\x12\x16\n" +
 	"\x06proven\x18\x01 \x01(\x04R\x06proven\x12\"\n" +
-	"\facknowledged\x18\x02 \x01(\x04R\facknowledged\"\xf5\x01\n" +
+	"\facknowledged\x18\x02 \x01(\x04R\facknowledged\x12C\n" +
+	"\broot_use\x18\x03 \x01(\v2(.chancery.v1.ListLaggingResponse.RootUseR\arootUse\x1aj\n" +
+	"\aRootUse\x12\x1e\n" +
+	"\n" +
+	"unverified\x18\x01 \x01(\x04R\n" +
+	"unverified\x12\x14\n" +
+	"\x05stale\x18\x02 \x01(\x04R\x05stale\x12)\n" +
+	"\x10unknown_replicas\x18\x03 \x03(\tR\x0funknownReplicas\"\xf5\x01\n" +
 	"\aLaggard\x12\x1a\n" +
 	"\bconsumer\x18\x01 \x01(\x04R\bconsumer\x12\x10\n" +
 	"\x03pod\x18\x02 \x01(\tR\x03pod\x12\x12\n" +
@@ -2435,7 +2512,7 @@ func file_chancery_inspection_proto_rawDescGZIP() []byte {
 	return file_chancery_inspection_proto_rawDescData
 }
 
-var file_chancery_inspection_proto_msgTypes = make([]protoimpl.MessageInfo, 23)
+var file_chancery_inspection_proto_msgTypes = make([]protoimpl.MessageInfo, 24)
 var file_chancery_inspection_proto_goTypes = []any{
 	(*ListIdentitiesRequest)(nil),         // 0: chancery.v1.ListIdentitiesRequest
 	(*IdentityQuery)(nil),                 // 1: chancery.v1.IdentityQuery
@@ -2460,23 +2537,24 @@ var file_chancery_inspection_proto_goTypes = []any{
 	(*ProxyRejection)(nil),                // 20: chancery.v1.ProxyRejection
 	(*AgentPolicies)(nil),                 // 21: chancery.v1.AgentPolicies
 	(*ListLaggingResponse_Assurance)(nil), // 22: chancery.v1.ListLaggingResponse.Assurance
-	(*timestamppb.Timestamp)(nil),         // 23: google.protobuf.Timestamp
+	(*ListLaggingResponse_RootUse)(nil),   // 23: chancery.v1.ListLaggingResponse.RootUse
+	(*timestamppb.Timestamp)(nil),         // 24: google.protobuf.Timestamp
 }
 var file_chancery_inspection_proto_depIdxs = []int32{
 	1,  // 0: chancery.v1.ListIdentitiesRequest.query:type_name -> chancery.v1.IdentityQuery
 	4,  // 1: chancery.v1.IdentityQuery.cursor:type_name -> chancery.v1.IdentityInUse
-	23, // 2: chancery.v1.ListIdentitiesResponse.time:type_name -> google.protobuf.Timestamp
+	24, // 2: chancery.v1.ListIdentitiesResponse.time:type_name -> google.protobuf.Timestamp
 	4,  // 3: chancery.v1.ListIdentitiesResponse.identities:type_name -> chancery.v1.IdentityInUse
 	2,  // 4: chancery.v1.ListIdentitiesResponse.counts:type_name -> chancery.v1.IdentityCounts
-	23, // 5: chancery.v1.IdentityInUse.not_after:type_name -> google.protobuf.Timestamp
-	23, // 6: chancery.v1.ListRefusalsResponse.since:type_name -> google.protobuf.Timestamp
+	24, // 5: chancery.v1.IdentityInUse.not_after:type_name -> google.protobuf.Timestamp
+	24, // 6: chancery.v1.ListRefusalsResponse.since:type_name -> google.protobuf.Timestamp
 	7,  // 7: chancery.v1.ListRefusalsResponse.refusals:type_name -> chancery.v1.RecentRefusal
-	23, // 8: chancery.v1.RecentRefusal.first:type_name -> google.protobuf.Timestamp
-	23, // 9: chancery.v1.RecentRefusal.last:type_name -> google.protobuf.Timestamp
+	24, // 8: chancery.v1.RecentRefusal.first:type_name -> google.protobuf.Timestamp
+	24, // 9: chancery.v1.RecentRefusal.last:type_name -> google.protobuf.Timestamp
 	10, // 10: chancery.v1.ListLaggingResponse.laggards:type_name -> chancery.v1.Laggard
 	22, // 11: chancery.v1.ListLaggingResponse.assurance:type_name -> chancery.v1.ListLaggingResponse.Assurance
-	23, // 12: chancery.v1.Laggard.until:type_name -> google.protobuf.Timestamp
-	23, // 13: chancery.v1.InspectWorkloadResponse.time:type_name -> google.protobuf.Timestamp
+	24, // 12: chancery.v1.Laggard.until:type_name -> google.protobuf.Timestamp
+	24, // 13: chancery.v1.InspectWorkloadResponse.time:type_name -> google.protobuf.Timestamp
 	13, // 14: chancery.v1.InspectWorkloadResponse.pod:type_name -> chancery.v1.InspectedPod
 	14, // 15: chancery.v1.InspectWorkloadResponse.machine:type_name -> chancery.v1.InspectedMachine
 	15, // 16: chancery.v1.InspectWorkloadResponse.agents:type_name -> chancery.v1.InspectedAgent
@@ -2484,30 +2562,31 @@ var file_chancery_inspection_proto_depIdxs = []int32{
 	7,  // 18: chancery.v1.InspectWorkloadResponse.refusals:type_name -> chancery.v1.RecentRefusal
 	17, // 19: chancery.v1.InspectedAgent.report:type_name -> chancery.v1.AgentReport
 	16, // 20: chancery.v1.InspectedAgent.served:type_name -> chancery.v1.InspectedCertificate
-	23, // 21: chancery.v1.InspectedCertificate.not_after:type_name -> google.protobuf.Timestamp
-	23, // 22: chancery.v1.InspectedCertificate.issued:type_name -> google.protobuf.Timestamp
+	24, // 21: chancery.v1.InspectedCertificate.not_after:type_name -> google.protobuf.Timestamp
+	24, // 22: chancery.v1.InspectedCertificate.issued:type_name -> google.protobuf.Timestamp
 	18, // 23: chancery.v1.AgentReport.identities:type_name -> chancery.v1.AgentIdentity
 	19, // 24: chancery.v1.AgentReport.consumers:type_name -> chancery.v1.AgentConsumer
 	21, // 25: chancery.v1.AgentReport.policies:type_name -> chancery.v1.AgentPolicies
 	7,  // 26: chancery.v1.AgentReport.refusals:type_name -> chancery.v1.RecentRefusal
-	23, // 27: chancery.v1.AgentReport.time:type_name -> google.protobuf.Timestamp
+	24, // 27: chancery.v1.AgentReport.time:type_name -> google.protobuf.Timestamp
 	16, // 28: chancery.v1.AgentIdentity.svid:type_name -> chancery.v1.InspectedCertificate
 	16, // 29: chancery.v1.AgentConsumer.svids:type_name -> chancery.v1.InspectedCertificate
 	20, // 30: chancery.v1.AgentConsumer.rejections:type_name -> chancery.v1.ProxyRejection
 	20, // 31: chancery.v1.AgentPolicies.rejections:type_name -> chancery.v1.ProxyRejection
-	0,  // 32: chancery.v1.Inspection.ListIdentities:input_type -> chancery.v1.ListIdentitiesRequest
-	5,  // 33: chancery.v1.Inspection.ListRefusals:input_type -> chancery.v1.ListRefusalsRequest
-	8,  // 34: chancery.v1.Inspection.ListLagging:input_type -> chancery.v1.ListLaggingRequest
-	11, // 35: chancery.v1.Inspection.InspectWorkload:input_type -> chancery.v1.InspectWorkloadRequest
-	3,  // 36: chancery.v1.Inspection.ListIdentities:output_type -> chancery.v1.ListIdentitiesResponse
-	6,  // 37: chancery.v1.Inspection.ListRefusals:output_type -> chancery.v1.ListRefusalsResponse
-	9,  // 38: chancery.v1.Inspection.ListLagging:output_type -> chancery.v1.ListLaggingResponse
-	12, // 39: chancery.v1.Inspection.InspectWorkload:output_type -> chancery.v1.InspectWorkloadResponse
-	36, // [36:40] is the sub-list for method output_type
-	32, // [32:36] is the sub-list for method input_type
-	32, // [32:32] is the sub-list for extension type_name
-	32, // [32:32] is the sub-list for extension extendee
-	0,  // [0:32] is the sub-list for field type_name
+	23, // 32: chancery.v1.ListLaggingResponse.Assurance.root_use:type_name -> chancery.v1.ListLaggingResponse.RootUse
+	0,  // 33: chancery.v1.Inspection.ListIdentities:input_type -> chancery.v1.ListIdentitiesRequest
+	5,  // 34: chancery.v1.Inspection.ListRefusals:input_type -> chancery.v1.ListRefusalsRequest
+	8,  // 35: chancery.v1.Inspection.ListLagging:input_type -> chancery.v1.ListLaggingRequest
+	11, // 36: chancery.v1.Inspection.InspectWorkload:input_type -> chancery.v1.InspectWorkloadRequest
+	3,  // 37: chancery.v1.Inspection.ListIdentities:output_type -> chancery.v1.ListIdentitiesResponse
+	6,  // 38: chancery.v1.Inspection.ListRefusals:output_type -> chancery.v1.ListRefusalsResponse
+	9,  // 39: chancery.v1.Inspection.ListLagging:output_type -> chancery.v1.ListLaggingResponse
+	12, // 40: chancery.v1.Inspection.InspectWorkload:output_type -> chancery.v1.InspectWorkloadResponse
+	37, // [37:41] is the sub-list for method output_type
+	33, // [33:37] is the sub-list for method input_type
+	33, // [33:33] is the sub-list for extension type_name
+	33, // [33:33] is the sub-list for extension extendee
+	0,  // [0:33] is the sub-list for field type_name
 }
 
 func init() { file_chancery_inspection_proto_init() }
@@ -2521,7 +2600,7 @@ func file_chancery_inspection_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_chancery_inspection_proto_rawDesc), len(file_chancery_inspection_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   23,
+			NumMessages:   24,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

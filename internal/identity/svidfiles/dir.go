@@ -47,8 +47,9 @@ type directory struct {
 	access Access
 	held   *handle // nil until open succeeds
 
-	swapped time.Time // when this process last replaced the set; zero if it has not
-	names   []string  // of the files that it last wrote
+	swapped time.Time     // when this process last replaced the set; zero if it has not
+	names   []string      // of the files that it last wrote
+	delay   time.Duration // between writing a set and swapping it in
 }
 
 // open creates the directory if needed and locks it. It does so again if the directory was removed or replaced.
@@ -236,6 +237,7 @@ func (d *directory) replace(files []file) error {
 	}
 	err = d.fill(set, files)
 	set.close()
+	time.Sleep(d.delay)
 	if err == nil {
 		err = d.held.symlink(name, nextLink)
 	}

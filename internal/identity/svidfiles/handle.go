@@ -136,9 +136,9 @@ func (h *handle) create(name string, data []byte, finish func(*os.File) error) e
 // maxStored bounds a file that is read back. A larger one counts as changed.
 const maxStored = 32 << 20
 
-// read returns the content of a file that accept agrees to.
+// read returns the content of a file that accept agrees to. It fails for another user's file, unless this is root.
 func (h *handle) read(name string, accept func(fs.FileInfo) bool) ([]byte, bool) {
-	f, err := h.OpenFile(name, os.O_RDONLY|syscall.O_NONBLOCK, 0) // opening a FIFO must not block
+	f, err := h.OpenFile(name, os.O_RDONLY|syscall.O_NONBLOCK|keepAccessTime, 0) // opening a FIFO must not block
 	if err != nil {
 		return nil, false
 	}

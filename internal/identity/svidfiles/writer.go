@@ -35,11 +35,13 @@ type Config struct {
 type Writer struct {
 	cfg Config
 	dir directory
+
+	reported string // the last result of Unread
 }
 
 // Open creates and locks the directory. It fails if another writer has it.
 func Open(c Config) (*Writer, error) {
-	w := &Writer{cfg: c, dir: directory{path: filepath.Clean(c.Dir), access: c.Access}}
+	w := &Writer{cfg: c, dir: directory{path: filepath.Clean(c.Dir), access: c.Access, delay: clockTick}}
 	if err := w.dir.open(); err != nil {
 		return nil, w.explain(err)
 	}
@@ -70,6 +72,7 @@ func (w *Writer) explain(err error) error {
 
 // Write replaces the files, unless they already have this content.
 func (w *Writer) Write(c Content) error {
+	w.unread() // records a read of the set that is about to be replaced
 	files, err := c.files(w.cfg.Formats, w.cfg.Password)
 	if err == nil {
 		err = w.dir.write(files)
@@ -95,7 +98,8 @@ func (w *Writer) Reload(ctx context.Context) error {
 }
 
 // Follow runs each job until it succeeds or the next arrives, with backoff, and returns when ctx is canceled. A nil
-// job only stops the retries. The last job runs again if its files are removed. Jobs may use the Writer.
+// job only stops the retries. The last job runs again if its files are removed, or the result of Unread changes. Jobs
+// may use the Writer.
 func (w *Writer) Follow(ctx context.Context, jobs <-chan func() error) {
 	delays := backoff.Backoff{Initial: 500 * time.Millisecond, Max: 30 * time.Second, Jitter: 0.1}
 	var job func() error
@@ -111,10 +115,14 @@ func (w *Writer) Follow(ctx context.Context, jobs <-chan func() error) {
 			w.sweep()
 			continue
 		case <-check.C:
-			if job == nil || failed && !restorable || !w.dir.missing() {
+			switch {
+			case job == nil || failed && !restorable:
+				continue
+			case w.dir.missing():
+				w.cfg.Warn(w.explain(errors.New("the files were removed; writing them again")))
+			case failed || w.unread() == w.reported:
 				continue
 			}
-			w.cfg.Warn(w.explain(errors.New("the files were removed; writing them again")))
 		case job = <-jobs:
 			delays.Reset()
 		case <-retry:

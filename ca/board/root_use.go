@@ -1,0 +1,91 @@
+package board
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/chancery-project/chancery/ca/document"
+)
+
+const (
+	maxTallyNames = 3
+	maxTallyAge   = 3 * Beat // an older record no longer describes its replica's consumers
+)
+
+// Tally counts consumers, and names the first of them.
+type Tally struct {
+	Count int
+	Names []string // sorted, each on one line
+}
+
+// Add counts n more consumers, some of which have the given names.
+func (t *Tally) Add(n int, names ...string) {
+	t.Count += n
+	for _, name := range names {
+		if at, has := slices.BinarySearch(t.Names, name); !has && at < maxTallyNames {
+			t.Names = slices.Insert(t.Names[:min(len(t.Names), maxTallyNames-1)], at, name)
+		}
+	}
+}
+
+// String lists the names, and counts the other consumers.
+func (t Tally) String() string {
+	names := strings.Join(t.Names, "; ")
+	if more := t.Count - len(t.Names); more > 0 {
+		return fmt.Sprintf("%s; and %d more", names, more)
+	}
+	return names
+}
+
+// Record returns the form in Evidence: the count and the names that fit, each on one line.
+func (t Tally) Record() string {
+	record := strconv.Itoa(t.Count)
+	for _, name := range t.Names {
+		if len(record)+1+len(name) <= MaxWhy {
+			record += "\n" + name
+		}
+	}
+	return record
+}
+
+func (t *Tally) addRecord(record string) {
+	lines := strings.Split(record, "\n")
+	n, _ := strconv.Atoi(lines[0]) // 0 for an empty record
+	for _, name := range lines[1:] {
+		if slices.Contains(t.Names, name) { // another replica has counted it
+			n--
+		}
+	}
+	t.Add(n, lines[1:]...)
+}
+
+// RootUse says which consumers may not use the newest roots. One that several replicas have served may count at each.
+type RootUse struct {
+	Stale      Tally    // known to keep their old roots
+	Unverified Tally    // neither proven, nor a proxy that has acknowledged over SDS; includes Stale
+	Unknown    []string // the live replicas whose consumers may be missing from both
+}
+
+// RootUseOf sums the status records of the live replicas. It needs no rotation.
+func RootUseOf(live []document.LogState, notes []Note, now time.Time) (u RootUse) {
+	for at, l := range live {
+		if slices.ContainsFunc(live[:at], func(o document.LogState) bool { return o.Replica == l.Replica }) {
+			continue
+		}
+		known := false
+		if i := slices.IndexFunc(notes, func(n Note) bool { return n.Replica == l.Replica }); i >= 0 {
+			e := &notes[i].Evidence
+			u.Stale.addRecord(e.Stale)
+			u.Unverified.addRecord(cmp.Or(e.Unverified, e.Stale))
+			known = e.Unverified != "" && now.Sub(notes[i].Seen) <= maxTallyAge && !now.Before(e.Lost)
+		}
+		if !known {
+			u.Unknown = append(u.Unknown, l.Replica)
+		}
+	}
+	return u
+}

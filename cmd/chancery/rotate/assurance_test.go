@@ -1,0 +1,26 @@
+package rotate
+
+import (
+	"strings"
+	"testing"
+)
+
+func TestRootRotationEndsWithTheUnverifiedConsumers(t *testing.T) {
+	for want, use := range map[string]*rootUseJSON{
+		"0": {},
+		"unknown, because no replica reported them":                      nil,
+		"0, and an unknown number at replica b":                          {UnknownReplicas: []string{"b"}},
+		"3, including 1 known to keep old roots (see `chancery status`)": {Unverified: 3, Stale: 1},
+	} {
+		r := full()
+		r.Rotation = nil
+		r.Past[0].Kind = "root"
+		s := statusOf(r)
+		s.Consumers = &assuranceJSON{RootUse: use}
+		var out strings.Builder
+		err := printStatus(&out, "text", s)
+		if err != nil || !strings.HasSuffix(out.String(), "not verified to use the current roots: "+want+".\n") {
+			t.Errorf("got %q, %v; want %q", &out, err, want)
+		}
+	}
+}

@@ -1,0 +1,25 @@
+package svidfiles
+
+import (
+	"slices"
+
+	"golang.org/x/sys/unix"
+)
+
+const keepAccessTime = unix.O_NOATIME
+
+// sharedFileSystems may serve a read from a cache, without changing the access time.
+var sharedFileSystems = []uint32{unix.NFS_SUPER_MAGIC, unix.CIFS_SUPER_MAGIC, unix.SMB2_SUPER_MAGIC,
+	unix.CEPH_SUPER_MAGIC, unix.V9FS_MAGIC, unix.FUSE_SUPER_MAGIC}
+
+// rootsRead reports whether a set's roots were read, in any format, and whether a read would show.
+func (h *handle) rootsRead() (read, visible bool) {
+	fd, mount, stat := int(h.file.Fd()), unix.Statfs_t{}, unix.Stat_t{}
+	for _, name := range []string{rootsFile, trustStoreFile, bundleMapFile} {
+		if unix.Fstatat(fd, name, &stat, unix.AT_SYMLINK_NOFOLLOW) == nil && stat.Atim.Nano() > stat.Mtim.Nano() {
+			return true, true
+		}
+	}
+	local := unix.Fstatfs(fd, &mount) == nil && !slices.Contains(sharedFileSystems, uint32(mount.Type))
+	return false, local && mount.Flags&unix.ST_NOATIME == 0 && stat.Mtim.Nsec != 0 // whole seconds hide a quick read
+}

@@ -107,7 +107,7 @@ type Keeper struct {
 	used     func()                            // see OnUse
 	seen     atomic.Pointer[SwapHistory]       // history of the plugged-in roots
 	staged   bool                              // see Staged
-	making   atomic.Pointer[error]             // error of the last MakeSuccessors, if any
+	making   atomic.Pointer[makeFailure]       // error of the last MakeSuccessors, if any
 	saver    keySaver
 }
 
@@ -498,9 +498,8 @@ func (a *Keeper) checkCanLead() error {
 		return *failed
 	}
 	state := a.stateOf(a.Document())
-	if failed := a.making.Load(); failed != nil && state.Rotation != nil &&
-		state.LacksSuccessor(state.Rotation.ID, time.Now()) {
-		return *failed
+	if failed := a.making.Load(); failed != nil && state.LacksSuccessor(failed.rotation, time.Now()) {
+		return failed.err
 	}
 	return nil
 }

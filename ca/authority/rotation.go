@@ -73,11 +73,17 @@ func (a *Keeper) MakeSuccessors(ctx context.Context, rotation string) error {
 	}
 	err := a.makeSuccessors(ctx, doc, a.stateOf(doc).Rotation)
 	if err != nil && !errors.Is(err, replica.ErrNotDriver) && ctx.Err() == nil {
-		a.making.Store(&err) // another replica may succeed
+		a.making.Store(&makeFailure{rotation, err}) // another replica may succeed
 		return err
 	}
 	a.making.Store(nil)
 	return err
+}
+
+// makeFailure is why this replica could not create the successors of a rotation.
+type makeFailure struct {
+	rotation string
+	err      error
 }
 
 func (a *Keeper) makeSuccessors(ctx context.Context, doc *Document, r *document.Rotation) error {

@@ -10,6 +10,7 @@ import (
 	"log"
 	"net/http"
 	"os"
+	"strings"
 	"time"
 
 	"github.com/spiffe/go-spiffe/v2/spiffeid"
@@ -21,7 +22,7 @@ import (
 
 func main() {
 	url := flag.String("url", "https://127.0.0.1:8444", "the URL to get")
-	expect := flag.String("expect", "", "the SPIFFE ID that the server must have")
+	expect := flag.String("expect", "", "the SPIFFE IDs that the server may have, separated by commas")
 	flag.Parse()
 	log.SetFlags(0)
 	if err := get(*url, *expect); err != nil {
@@ -30,9 +31,14 @@ func main() {
 }
 
 func get(url, expect string) error {
-	serverID, err := spiffeid.FromString(expect)
-	if err != nil {
-		return fmt.Errorf("-expect: %w", err)
+	// A migration renames the server, so list its ID in both trust domains before one starts.
+	var serverIDs []spiffeid.ID
+	for text := range strings.SplitSeq(expect, ",") {
+		id, err := spiffeid.FromString(text)
+		if err != nil {
+			return fmt.Errorf("-expect: %w", err)
+		}
+		serverIDs = append(serverIDs, id)
 	}
 
 	// The source connects to the agent at $SPIFFE_ENDPOINT_SOCKET, and keeps the SVID and the roots up to date.
@@ -51,7 +57,7 @@ func get(url, expect string) error {
 	}
 	defer source.Close()
 
-	config := tlsconfig.MTLSClientConfig(source, source, tlsconfig.AuthorizeID(serverID))
+	config := tlsconfig.MTLSClientConfig(source, source, tlsconfig.AuthorizeOneOf(serverIDs...))
 	client := &http.Client{Transport: &http.Transport{TLSClientConfig: config}, Timeout: 30 * time.Second}
 	response, err := client.Get(url)
 	if err != nil {

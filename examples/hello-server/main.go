@@ -1,4 +1,4 @@
-// Command hello-server serves HTTPS with its SVID to one client identity. See docs/guides/use-an-identity.md.
+// Command hello-server serves HTTPS with its SVID to the listed clients. See docs/guides/use-an-identity.md.
 package main
 
 import (
@@ -8,6 +8,7 @@ import (
 	"log"
 	"net"
 	"net/http"
+	"strings"
 	"time"
 
 	"github.com/spiffe/go-spiffe/v2/spiffeid"
@@ -20,16 +21,21 @@ import (
 
 func main() {
 	listen := flag.String("listen", "127.0.0.1:8444", "the address to listen on")
-	allow := flag.String("allow", "", "the SPIFFE ID of the client that may call")
+	allow := flag.String("allow", "", "the SPIFFE IDs that may call, separated by commas")
 	flag.Parse()
 	log.SetFlags(0)
 	log.Fatal(serve(*listen, *allow))
 }
 
 func serve(address, allow string) error {
-	clientID, err := spiffeid.FromString(allow)
-	if err != nil {
-		return fmt.Errorf("-allow: %w", err)
+	// A migration renames the client, so list its ID in both trust domains before one starts.
+	var clientIDs []spiffeid.ID
+	for text := range strings.SplitSeq(allow, ",") {
+		id, err := spiffeid.FromString(text)
+		if err != nil {
+			return fmt.Errorf("-allow: %w", err)
+		}
+		clientIDs = append(clientIDs, id)
 	}
 
 	// The source connects to the agent at $SPIFFE_ENDPOINT_SOCKET, and keeps the SVID and the roots up to date.
@@ -55,7 +61,7 @@ func serve(address, allow string) error {
 	log.Printf("listening on %s", listener.Addr())
 	server := &http.Server{
 		Handler:           http.HandlerFunc(hello),
-		TLSConfig:         tlsconfig.MTLSServerConfig(source, source, tlsconfig.AuthorizeID(clientID)),
+		TLSConfig:         tlsconfig.MTLSServerConfig(source, source, tlsconfig.AuthorizeOneOf(clientIDs...)),
 		ReadHeaderTimeout: 10 * time.Second,
 	}
 	return server.ServeTLS(listener, "", "")

@@ -24,7 +24,8 @@ import javax.net.ssl.TrustManagerFactory;
 public final class Hello {
   private static final String USAGE =
       "Hello.java serve DIR HOST PORT CLIENT_ID...   greets these clients, and answers 403 to others\n"
-          + "Hello.java call DIR HOST PORT SERVER_ID       calls that server every second, until a call fails\n"
+          + "Hello.java call DIR HOST PORT SERVER_ID...    calls such a server every second, until a call fails\n"
+          + "Before a migration, list each peer's ID in both trust domains.\n"
           + "CHANCERY_PKCS12_PASSWORD must have the stores' password.";
   private static final Integer URI_NAME = 6;
   private static final int TIMEOUT_MILLIS = 30_000;
@@ -102,10 +103,10 @@ public final class Hello {
     }
   }
 
-  private String call(String host, int port, String expected) throws IOException, GeneralSecurityException {
+  private String call(String host, int port, List<String> expected) throws IOException, GeneralSecurityException {
     try (SSLSocket tls = (SSLSocket) context().getSocketFactory().createSocket(host, port)) {
       String server = handshake(tls);
-      if (!server.equals(expected)) {
+      if (!expected.contains(server)) {
         throw new IOException("unexpected server " + server);
       }
       tls.getOutputStream().write("GET / HTTP/1.0\r\n\r\n".getBytes(UTF_8));
@@ -122,18 +123,19 @@ public final class Hello {
   public static void main(String[] args) throws IOException, GeneralSecurityException, InterruptedException {
     String password = System.getenv("CHANCERY_PKCS12_PASSWORD");
     boolean serves = args.length >= 5 && args[0].equals("serve");
-    boolean calls = args.length == 5 && args[0].equals("call");
+    boolean calls = args.length >= 5 && args[0].equals("call");
     if (password == null || !(serves || calls)) {
       System.err.println(USAGE);
       System.exit(1);
     }
     Hello hello = new Hello(Path.of(args[1]), password);
     int port = Integer.parseInt(args[3]);
+    List<String> peers = List.of(args).subList(4, args.length);
     if (serves) {
-      hello.serve(args[2], port, List.of(args).subList(4, args.length));
+      hello.serve(args[2], port, peers);
     } else {
       while (true) {
-        System.out.println(hello.call(args[2], port, args[4]));
+        System.out.println(hello.call(args[2], port, peers));
         Thread.sleep(1000);
       }
     }

@@ -6,7 +6,8 @@ import { text } from "node:stream/consumers";
 import { setTimeout } from "node:timers/promises";
 
 const usage = `hello.mjs serve DIR HOST PORT CLIENT_ID...   greets these clients, and answers 403 to others
-hello.mjs call DIR HOST PORT SERVER_ID       calls that server every second, until a call fails`;
+hello.mjs call DIR HOST PORT SERVER_ID...    calls such a server every second, until a call fails
+Before a migration, list each peer's ID in both trust domains.`;
 
 /**
  * Returns the path of the newest complete set of files.
@@ -76,7 +77,7 @@ function serve(directory, host, port, allowed) {
  * @param {string} directory
  * @param {string} host
  * @param {number} port
- * @param {string} expected
+ * @param {string[]} expected
  * @returns {Promise<string>}
  */
 async function call(directory, host, port, expected) {
@@ -88,7 +89,7 @@ async function call(directory, host, port, expected) {
     signal: AbortSignal.timeout(30_000),
     // This replaces the check of the host name. Node.js still verifies the chain.
     checkServerIdentity: (_, certificate) =>
-      peerID(certificate) === expected ? undefined : new Error(`unexpected server ${peerID(certificate)}`),
+      expected.includes(peerID(certificate)) ? undefined : new Error(`unexpected server ${peerID(certificate)}`),
   });
   const [response] = await once(request, "response");
   if (response.statusCode !== 200) {
@@ -100,9 +101,9 @@ async function call(directory, host, port, expected) {
 const [mode, directory, host, port, ...ids] = process.argv.slice(2);
 if (mode === "serve" && ids.length > 0) {
   serve(directory, host, Number(port), ids);
-} else if (mode === "call" && ids.length === 1 && ids[0]) {
+} else if (mode === "call" && ids.length > 0 && ids.every(Boolean)) {
   for (;;) {
-    process.stdout.write(await call(directory, host, Number(port), ids[0]));
+    process.stdout.write(await call(directory, host, Number(port), ids));
     await setTimeout(1000);
   }
 } else {

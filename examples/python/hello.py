@@ -1,7 +1,8 @@
 """Mutual TLS with the files of `chancery svid watch --write DIR`. See docs/integrations/languages.md.
 
 hello.py serve DIR HOST PORT CLIENT_ID...   greets these clients, and answers 403 to others
-hello.py call DIR HOST PORT SERVER_ID       calls that server every second, until a call fails
+hello.py call DIR HOST PORT SERVER_ID...    calls such a server every second, until a call fails
+Before a migration, list each peer's ID in both trust domains.
 """
 
 import functools
@@ -63,12 +64,12 @@ def serve(directory: str, host: str, port: int, allowed: list[str]) -> None:
     http.server.ThreadingHTTPServer((host, port), Handler).serve_forever()
 
 
-def call(directory: str, host: str, port: int, expected: str) -> str:
+def call(directory: str, host: str, port: int, expected: list[str]) -> str:
     connection = http.client.HTTPSConnection(host, port, timeout=30, context=context(directory, server=False))
     try:
         connection.connect()
         server = peer_id(cast(ssl.SSLSocket, connection.sock))
-        if server != expected:
+        if server not in expected:
             raise ConnectionError(f"unexpected server {server}")
         connection.request("GET", "/")
         response = connection.getresponse()
@@ -83,7 +84,7 @@ def main() -> None:
     match sys.argv[1:]:
         case ["serve", directory, host, port, *allowed] if allowed:
             serve(directory, host, int(port), allowed)
-        case ["call", directory, host, port, expected]:
+        case ["call", directory, host, port, *expected] if expected:
             while True:
                 print(call(directory, host, int(port), expected), end="", flush=True)
                 time.sleep(1)

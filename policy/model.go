@@ -155,6 +155,9 @@ type Mesh struct {
 	// TrustDomains are the trust domains treated as local, the current one first. Foreign are the federated ones.
 	TrustDomains []string `json:"trustDomains"`
 	Foreign      []string `json:"foreign,omitempty"`
+	// Lineage lists those of TrustDomains that are the CA's own names in migrations, rather than configured aliases.
+	// Package attach applies it to the policies of a set, with Follow. Encode omits it.
+	Lineage []string `json:"lineage,omitempty"`
 	// Providers of CUSTOM, by name.
 	Providers map[string]Provider `json:"providers,omitempty"`
 	// SeveralProviders lets one workload's CUSTOM policies name several providers. Otherwise such a workload denies

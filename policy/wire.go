@@ -13,7 +13,9 @@ const MaxSetBytes = 3 << 20
 
 // Encode returns the set as JSON for DecodeSet.
 func (s *Set) Encode() ([]byte, error) {
-	data, err := json.Marshal(s)
+	sent := *s
+	sent.Mesh.Lineage = nil // the policies already follow it, and released agents reject unknown fields
+	data, err := json.Marshal(&sent)
 	if err != nil {
 		return nil, fmt.Errorf("policies of %s: %w", s.Workload, err)
 	}

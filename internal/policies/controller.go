@@ -53,6 +53,8 @@ type Env struct {
 	// MeshFiles describes the files that the service registry reads.
 	MeshFiles FileSources
 	PodWatch  podwatch.Shared // optional
+	// NextDocument returns a channel that is closed when Document changes. Without it, a change takes up to a second.
+	NextDocument func() <-chan struct{}
 }
 
 // Controller keeps policies up to date and reports their status. It is nil if policies are not configured.

@@ -96,7 +96,8 @@ func (d *Controller) takeMesh(file string, data []byte) error {
 
 // meshNow returns the current mesh-wide settings.
 func (d *Controller) meshNow() policy.Mesh {
-	local := LocalDomains(d.env.Document(), d.env.Domain, d.env.Aliases)
+	doc := d.env.Document()
+	local := LocalDomains(doc, d.env.Domain, d.env.Aliases)
 	m := &d.mesh
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -116,6 +117,9 @@ func (d *Controller) meshNow() policy.Mesh {
 		next.Paths = policy.PathBase
 	}
 	next.TrustDomains = local
+	if lineage := LocalDomains(doc, d.env.Domain, nil); len(lineage) > 1 {
+		next.Lineage = lineage
+	}
 	next.Foreign = d.foreign()
 	for _, o := range m.file.TrustDomains {
 		// a federated trust domain is never an alias
@@ -154,12 +158,16 @@ func (d *Controller) foreign() (all []string) {
 	return slices.Compact(all)
 }
 
-// followMesh passes changes of the mesh-wide settings to the attacher.
+// followMesh passes changes of the mesh-wide settings to the attacher. Only the mesh config file needs polling.
 func (d *Controller) followMesh(ctx context.Context) error {
 	var told policy.Mesh
 	tick := time.NewTicker(pollInterval)
 	defer tick.Stop()
 	for {
+		var adopted <-chan struct{}
+		if d.env.NextDocument != nil {
+			adopted = d.env.NextDocument()
+		}
 		if d.meshFile != nil {
 			look(ctx, d.meshFile)
 		}
@@ -171,6 +179,7 @@ func (d *Controller) followMesh(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			return nil
+		case <-adopted:
 		case <-tick.C:
 		}
 	}

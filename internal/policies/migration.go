@@ -2,6 +2,8 @@ package policies
 
 import (
 	"cmp"
+	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/chancery-project/chancery/internal/policies/linkerd"
@@ -14,7 +16,7 @@ import (
 const MaxFormerUses = 20
 
 // FormerUses returns the objects that name a trust domain literally; suffix matches are not included. They keep working
-// after a migration, because the former trust domain is an alias, but may mislead a reader.
+// after a migration, but may mislead a reader.
 func FormerUses(objects []policy.Object, from trust.Domain) (uses []staged.Use) {
 	all := 0
 	for _, o := range objects {
@@ -32,18 +34,22 @@ func FormerUses(objects []policy.Object, from trust.Domain) (uses []staged.Use) 
 	return uses
 }
 
-// namedID returns the first SPIFFE ID in a trust domain that a Linkerd object names, or "".
-func namedID(spec any, domain string) string {
-	var ids []string
+// linkerdIDs returns the identities that a Linkerd object lists.
+func linkerdIDs(spec any) []string {
 	switch spec := spec.(type) {
 	case *linkerd.Authentication:
-		ids = spec.Identities
+		return spec.Identities
 	case *linkerd.ServerAuthorization:
 		if spec.Grant != nil {
-			ids = spec.Grant.IDs
+			return spec.Grant.IDs
 		}
 	}
-	for _, id := range ids {
+	return nil
+}
+
+// namedID returns the first SPIFFE ID in a trust domain that a Linkerd object names, or "".
+func namedID(spec any, domain string) string {
+	for _, id := range linkerdIDs(spec) {
 		if strings.HasPrefix(id+"/", "spiffe://"+domain+"/") {
 			return id
 		}
@@ -86,4 +92,78 @@ func namedIn(m *policy.Match, domain string) string {
 		}
 	}
 	return ""
+}
+
+// MigrationBreaks describes the policies whose decisions a migration to a trust domain would change. d may be nil.
+func MigrationBreaks(d *Controller, to trust.Domain) (all []string) {
+	if d == nil {
+		return nil
+	}
+	if !d.views.Known("") {
+		return []string{"the policies cannot be checked, because their sources have not synced"}
+	}
+	before, name := d.meshNow(), to.String()
+	others := slices.DeleteFunc(slices.Clone(before.TrustDomains), func(d string) bool { return d == name })
+	after := before
+	after.TrustDomains = append(slices.Clip(others), name)
+	after.Lineage = LocalDomains(d.env.Document(), d.env.Domain, []trust.Domain{to})
+	for _, o := range d.views.Objects() {
+		if id := loneID(linkerdIDs(o.Spec), &before, name); id != "" {
+			all = append(all, fmt.Sprintf("%s: %s would become a local identity; remove it, or write it in %s",
+				o.Ref, id, before.TrustDomains[0]))
+		}
+		a := o.Authorization
+		if a == nil || a.DryRun {
+			continue
+		}
+		for _, domain := range others {
+			gains := after.Gains(&before, a, domain)
+			for _, p := range gains {
+				all = append(all, fmt.Sprintf("%s: %s once %s is local; narrow the value, or list those identities too",
+					o.Ref, p, name))
+			}
+			if len(gains) > 0 {
+				break
+			}
+		}
+		all = append(all, embeddedIDs(a, before.TrustDomains[0], name)...)
+	}
+	return all
+}
+
+// loneID returns an ID of a new trust domain whose path the list has in no local one, or "".
+func loneID(ids []string, m *policy.Mesh, domain string) string {
+	admitted := map[string]bool{}
+	for _, v := range (&policy.Grant{IDs: ids}).Principals(m) {
+		admitted[v.Text] = true
+	}
+	for _, id := range ids {
+		if path, ok := strings.CutPrefix(id, "spiffe://"+domain+"/"); ok && !admitted[m.TrustDomains[0]+"/"+path] {
+			return id
+		}
+	}
+	return ""
+}
+
+// embeddedIDs describes the conditions on free text, such as X-Forwarded-Client-Cert, that have only an ID's old name.
+func embeddedIDs(a *policy.Authorization, from, to string) (all []string) {
+	for _, r := range a.Rules {
+		for _, m := range r.When {
+			if m.Field != policy.FieldHeader && m.Field != policy.FieldMetadata {
+				continue
+			}
+			for _, list := range [][]policy.Value{m.Values, m.Not} {
+				for _, v := range list {
+					twin := v
+					twin.Text = strings.ReplaceAll(v.Text, "spiffe://"+from+"/", "spiffe://"+to+"/")
+					if twin != v && !slices.Contains(list, twin) {
+						all = append(all, fmt.Sprintf("%s: %s: an ID in a %s value does not follow; add %.200q",
+							a.Ref, m.At, m.Field, twin.Pattern()))
+						break
+					}
+				}
+			}
+		}
+	}
+	return all
 }

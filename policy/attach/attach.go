@@ -170,7 +170,9 @@ func (a *Attacher) SetMesh(mesh policy.Mesh) {
 	for _, e := range a.entries {
 		if !e.now.resolved() {
 			a.shelf.add(e, filed(e.now.object, mesh.RootNamespace))
-			a.limits.weigh(e.now, e.now, &mesh) // the aliases may have changed
+			before := e.now
+			e.now.auth = partOf(before.object, &mesh).auth // the trust domains may have changed
+			a.limits.weigh(before, e.now, &mesh)
 		}
 	}
 	a.all()

@@ -48,14 +48,14 @@ func (e *entry) counts() *policy.Object {
 }
 
 // partOf returns what an object adds to a set. An object with errors, of any kind, denies all traffic to its target.
-func partOf(o *policy.Object) part {
+func partOf(o *policy.Object, m *policy.Mesh) part {
 	p := part{object: o}
 	switch {
 	case o == nil || o.Spec != nil:
 	case len(o.Errors) > 0:
 		p.auth = broken(o)
 	default:
-		p.auth, p.request, p.peer = o.Authorization, o.Request, o.Peer
+		p.auth, p.request, p.peer = m.Follow(o.Authorization), o.Request, o.Peer
 	}
 	return p
 }
@@ -140,7 +140,7 @@ func (a *Attacher) forget(source string, ref policy.Ref) (change, bool) {
 
 // reindex reindexes an object after a source changed it.
 func (a *Attacher) reindex(e *entry) (change, bool) {
-	before, now := e.now, partOf(e.counts())
+	before, now := e.now, partOf(e.counts(), &a.mesh)
 	if before.same(now) {
 		e.now.object = now.object
 		return change{}, false

@@ -14,7 +14,7 @@ const (
 )
 
 // Weight returns what an object counts towards the limit of a set, in bytes. It is 0 for a resolver's objects.
-func Weight(o *policy.Object) int { return partOf(o).weight(1) }
+func Weight(o *policy.Object) int { return partOf(o, &policy.Mesh{}).weight(1) }
 
 func (p part) weight(domains int) int {
 	switch {

@@ -36,6 +36,7 @@ const (
 	PortOfNobody      = "port-of-nobody"
 	NotCompared       = "not-compared"
 	Unresolved        = "unresolved"
+	formerDomain      = "former-domain"
 )
 
 // Catalogue has all lints.
@@ -59,6 +60,7 @@ var Catalogue = []Lint{
 	{PortOfNobody, "a port on which none of its workloads listens, such as a Service's"},
 	{NotCompared, "a rule that is too large to compare with other rules"},
 	{Unresolved, "a reference to an object that is missing or invalid"},
+	{formerDomain, "a value that matches local identities only by their names in a migration's other trust domain"},
 }
 
 // Input is what is looked at.
@@ -119,6 +121,7 @@ func Run(in Input) []Finding {
 		if a := o.Authorization; a != nil && a.Broken == "" {
 			rules = append(rules, a)
 			l.values(a)
+			l.migrated(a)
 			l.plaintext(a)
 			l.capabilities(a)
 			l.evasions(a)

@@ -98,7 +98,11 @@ var cases = []struct {
 	{NeverMatches, authz("a", "web", `rules: [{from: [{source: {principals: ["td/ns/*/sa/b"]}}]}]`), `* is a wildcard only at the start or end`},
 	{NeverMatches, authz("a", "web", `rules: [{from: [{source: {principals: ["other/ns/a/sa/b"]}}]}]`), `other is not the local trust domain (td), an alias`},
 	{NeverMatches, authz("a", "web", `rules: [{from: [{source: {principals: ["friend/ns/a/sa/b", "td/ns/a/sa/b", "cluster.local/ns/a/sa/b", "td/ns/a/*", "*"]}}]}]`), ""},
-	{NeverMatches, authz("a", "web", `rules: [{from: [{source: {principals: ["td/a/b"]}}]}]`), "workloads in this trust domain have identities like"},
+	{NeverMatches, authz("a", "web", `rules: [{from: [{source: {principals: ["td/a/b", "td/Billing", "td/shop/*"]}}]}]`), ""},
+	{NeverMatches, authz("a", "web", `rules: [{from: [{source: {principals: ["cluster.local/billing"]}}]}]`), "write td"},
+	{formerDomain, authz("a", "web", `rules: [{from: [{source: {notPrincipals: ["first/ns/a/*"]}}]}]`),
+		`"first/ns/a/*" also matches spiffe://td/ns/a/*`},
+	{formerDomain, authz("a", "web", `rules: [{from: [{source: {principals: [first/ns/a/sa/b, first/x, td/x, old/y]}}]}]`), ""},
 	{NeverMatches, authz("a", "web", `rules: [{from: [{source: {trustDomains: ["other"]}}]}]`), "other is not the local trust domain"},
 	{NeverMatches, authz("a", "web", `rules: [{from: [{source: {notNamespaces: ["Shop"]}}]}]`), `nothing is excluded by "Shop"`},
 	{NeverMatches, authz("a", "web", `rules: [{from: [{source: {requestPrincipals: ["https://a.example*"]}}]}]`), `nothing matches "https://a.example*": issuer and subject are compared separately`},
@@ -168,6 +172,8 @@ var cases = []struct {
 func TestLints(t *testing.T) {
 	mesh := policy.Mesh{TrustDomains: []string{"td", "old"}, Foreign: []string{"friend"}, Providers: map[string]policy.Provider{
 		"good": {Type: "grpc", Service: "a", Port: 1}, "broken": {Invalid: "no port"}}}
+	mesh.TrustDomains = append(mesh.TrustDomains, "first")
+	mesh.Lineage = []string{"td", "first"}
 	found, quiet := map[string]int{}, map[string]int{}
 	for i, c := range cases {
 		var all []string

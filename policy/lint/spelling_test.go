@@ -71,7 +71,7 @@ func TestImpossibleValues(t *testing.T) {
 	for _, c := range [][3]string{
 		{"source.principal", "td/ns/a/sa/b,td/ns/a/sa/c", "comma"},
 		{"source.principal", "td/ns/Shop/sa/b", "lower case"},
-		{"source.principal", "td/shop/*", "identities like"},
+		{"source.principal", "cluster.local/ns/shop/*", "identities like"},
 		{"source.principal", "td/ns/${NS}/*", "variable"},
 		{"source.namespace", "a,b", "comma"},
 		{"source.namespace", "a b", "white space"},

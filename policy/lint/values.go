@@ -35,6 +35,19 @@ func (l *linter) values(a *policy.Authorization) {
 	})
 }
 
+// migrated finds the values that follow a migration, but would not follow an alias.
+func (l *linter) migrated(a *policy.Authorization) {
+	if len(l.Mesh.Lineage) == 0 || len(l.Mesh.TrustDomains) == 0 {
+		return
+	}
+	asAliases := l.Mesh
+	asAliases.Lineage = nil
+	for _, p := range l.Mesh.Gains(&asAliases, a, l.Mesh.TrustDomains[0]) {
+		l.add(formerDomain, a.Ref, p.Field, p.Message+
+			" because of a migration, but not in Istio or with servers up to 0.5.0; write the current trust domain")
+	}
+}
+
 // neverName returns why nothing has a claim or metadata key of this name.
 func neverName(name string) string {
 	if strings.Trim(name, `"'`) != name {
@@ -118,8 +131,6 @@ func neverRequestPrincipal(v policy.Value) string {
 	return neverInToken(v)
 }
 
-const whyWorkloadID = "workloads in this trust domain have identities like cluster.local/ns/NAMESPACE/sa/ACCOUNT"
-
 // neverPrincipal returns why no peer can have the principal.
 func (l *linter) neverPrincipal(v policy.Value) string {
 	text := v.Text
@@ -129,22 +140,20 @@ func (l *linter) neverPrincipal(v policy.Value) string {
 		if err != nil {
 			return "it is not a valid identity; it should be like cluster.local/ns/NAMESPACE/sa/ACCOUNT"
 		}
-		if _, _, workload := id.Workload(); !workload && l.ours(id.Domain().String()) {
-			return whyWorkloadID
-		}
-		if l.ours(id.Domain().String()) && text != strings.ToLower(text) {
+		if _, _, workload := id.Workload(); workload && l.ours(id.Domain().String()) && text != strings.ToLower(text) {
 			return "namespaces and service accounts are lower case"
 		}
-		return l.strange(id.Domain().String())
-	case v.Type == policy.Prefix:
-		if domain, path, ok := strings.Cut(text, "/"); ok {
-			if l.ours(domain) && !strings.HasPrefix(path, "ns/") && !strings.HasPrefix("ns/", path) {
-				return whyWorkloadID
-			}
-			return l.strange(domain)
-		}
+	case v.Type != policy.Prefix || !strings.Contains(text, "/"):
+		return ""
 	}
-	return ""
+	domain, _, _ := strings.Cut(text, "/")
+	known := slices.Contains(l.Mesh.TrustDomains, domain) || slices.Contains(l.Mesh.Foreign, domain)
+	standsIn := domain == "cluster.local" && !known && len(l.Mesh.TrustDomains) > 0
+	if standsIn && strings.Count(text, "/") != 4 {
+		return "cluster.local stands for the local trust domain only in identities like " +
+			"cluster.local/ns/NAMESPACE/sa/ACCOUNT; write " + l.Mesh.TrustDomains[0]
+	}
+	return l.strange(domain)
 }
 
 // strange reports a trust domain that is known to be neither local nor federated.

@@ -28,6 +28,7 @@ func (w *World) meshConfig(file string) error {
 	m := c.Mesh()
 	if len(w.Mesh.TrustDomains) > 0 {
 		m.TrustDomains = slices.Clone(w.Mesh.TrustDomains)
+		m.Lineage = w.Mesh.Lineage
 	}
 	m.Foreign, m.Compat = w.Mesh.Foreign, w.Mesh.Compat
 	if w.Mesh.RootNamespace != "" && !bytes.Contains(data, []byte("rootNamespace")) {

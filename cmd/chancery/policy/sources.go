@@ -263,6 +263,9 @@ func (f *SourceFlags) mesh(w *World) error {
 func (w *World) completeMesh(domain string, aliases []string, root, compat string) error {
 	switch {
 	case domain != "" && len(w.Mesh.TrustDomains) > 0:
+		if domain != w.Mesh.TrustDomains[0] {
+			w.Mesh.Lineage = nil // it is that of the server's trust domain
+		}
 		w.Mesh.TrustDomains[0] = domain
 	case domain != "":
 		w.Mesh.TrustDomains = []string{domain}

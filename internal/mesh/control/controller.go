@@ -30,6 +30,8 @@ import (
 type Env struct {
 	// TrustDomains returns the local trust domains and their aliases, the current one first.
 	TrustDomains func() []string
+	// NextDocument returns a channel that is closed when TrustDomains may have changed. Optional.
+	NextDocument func() <-chan struct{}
 	Naming       *naming.Controller
 	// Policies is nil if policies are not configured.
 	Policies *scoped.Views

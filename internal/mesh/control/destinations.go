@@ -43,7 +43,10 @@ func (c *Controller) publish(ctx context.Context) error {
 		kuma = c.kumaWatch.Wake
 	}
 	for {
-		var peers <-chan struct{}
+		var peers, domains <-chan struct{}
+		if c.settings.config.Kuma.On() && c.env.NextDocument != nil {
+			domains = c.env.NextDocument()
+		}
 		if c.env.Policies != nil {
 			peers = c.env.Policies.PeersChanged()
 		}
@@ -56,6 +59,7 @@ func (c *Controller) publish(ctx context.Context) error {
 			return nil
 		case <-c.watch.Wake:
 		case <-kuma:
+		case <-domains:
 		case <-peers:
 		}
 		time.Sleep(pace.Reserve().Delay())

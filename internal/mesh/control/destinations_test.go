@@ -47,6 +47,11 @@ const (
 
 // startMesh runs a Controller with secure naming and policies, whose source is not ready yet.
 func startMesh(t *testing.T, config Config, known ...clusters.Config) (*Controller, *attach.Attacher) {
+	return startMeshIn(t, config, func(*Env) {}, known...)
+}
+
+// startMeshIn is like startMesh, with a changed Env.
+func startMeshIn(t *testing.T, config Config, edit func(*Env), known ...clusters.Config) (*Controller, *attach.Attacher) {
 	must := func(err error) {
 		t.Helper()
 		if err != nil {
@@ -74,11 +79,13 @@ func startMesh(t *testing.T, config Config, known ...clusters.Config) (*Controll
 	if len(config.Files) > 0 {
 		goodFile = config.Files[0] + ".good"
 	}
-	c, err := settings.Open(Env{
+	env := Env{
 		GoodFile: goodFile, TrustDomains: func() []string { return []string{"cluster.local"} },
 		Naming: names, Policies: scoped.Of(policies), Logger: logger, Metrics: metrics,
 		ActorOf: func(context.Context) (string, error) { return "test", nil },
-	})
+	}
+	edit(&env)
+	c, err := settings.Open(env)
 	must(err)
 	names.OnChange(c.NamingChanged)
 	done := make(chan error, 2)

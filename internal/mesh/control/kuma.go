@@ -98,6 +98,21 @@ func (c *Controller) publishKuma(changes registry.Changes, next map[string]*mesh
 	c.kuma.compiled.Store(compiled)
 }
 
+// MigrationBreaks describes Kuma's permissions whose decisions a migration would change. c may be nil.
+func MigrationBreaks(c *Controller, to string) (all []string) {
+	if c == nil || !c.settings.config.Kuma.On() {
+		return nil
+	}
+	for _, v := range c.serving() {
+		compiled := v.kuma.compiled.Load()
+		if compiled == nil {
+			return []string{"Kuma's permissions cannot be checked, because their sources have not synced"}
+		}
+		all = append(all, compiled.MigrationBreaks(to)...)
+	}
+	return all
+}
+
 // egress describes the egress behind the first port of a Service.
 func (c *Controller) egress(name registry.Name) *mesh.Egress {
 	out := &mesh.Egress{Namespace: name.Namespace, ServiceAccount: name.Name}

@@ -1,6 +1,7 @@
 package kuma
 
 import (
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -99,7 +100,7 @@ func (m *Mesh) identities(one *match) (r mesh.AccessRule) {
 		if one.Prefix {
 			r.IDs = append(r.IDs, everyone+d+path+"/")
 		}
-		if partial {
+		if partial && (path != "" || d == domain) { // another domain's bare name may begin that of a federated one
 			r.Prefixes = append(r.Prefixes, everyone+d+path)
 		}
 	}
@@ -182,4 +183,36 @@ func pathOf(s mesh.Selector) string {
 		return "/ns/" + s.Namespace + "/"
 	}
 	return "/"
+}
+
+// MigrationBreaks describes the permissions that would match more local clients after a migration to a trust domain.
+func (m *Mesh) MigrationBreaks(to string) (all []string) {
+	for _, p := range m.meshPermissions {
+		local := map[match]bool{}
+		for _, one := range p.Matches {
+			for _, domain := range m.in.TrustDomains {
+				if relative, ok := one.within(domain); ok {
+					local[relative] = true
+				}
+			}
+		}
+		if i := slices.IndexFunc(p.Matches, func(one match) bool {
+			relative, ok := one.within(to)
+			return ok && !local[relative]
+		}); i >= 0 {
+			all = append(all, fmt.Sprintf("%s: %s would match local identities; remove it, or write it in %s",
+				p, p.Matches[i].ID, m.in.TrustDomains[0]))
+		}
+	}
+	return all
+}
+
+// within returns the match with only a path as its ID, if it matches identities of a trust domain.
+func (one match) within(domain string) (_ match, ok bool) {
+	if one.Action == deny && one.Prefix && strings.HasPrefix(everyone+domain, one.ID) {
+		one.ID = ""
+		return one, true
+	}
+	one.ID, ok = strings.CutPrefix(one.ID, everyone+domain)
+	return one, ok && (one.ID == "" || one.ID[0] == '/')
 }

@@ -10,3 +10,11 @@ import (
 func (v *Views) Preview(w policy.Workload) *policy.Set {
 	return cmp.Or(v.own[w.Cluster], v.all).Preview(w)
 }
+
+// Objects returns the objects in effect in each view. One that is in several views is repeated.
+func (v *Views) Objects() (all []policy.Object) {
+	for _, a := range v.feeds[""] {
+		all = append(all, a.Objects()...)
+	}
+	return all
+}

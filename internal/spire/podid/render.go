@@ -82,6 +82,19 @@ func (r *Renderer) Render(p *Pod) (all []Result) {
 	return all
 }
 
+// Lost returns the objects of the served results whose path and DNS names none of the later results serves.
+func Lost(before, after []Result) (all []*Object) {
+	for _, x := range before {
+		same := func(y Result) bool {
+			return y.Served() && x.ID.Path() == y.ID.Path() && slices.Equal(x.DNSNames, y.DNSNames)
+		}
+		if x.Served() && !slices.ContainsFunc(after, same) {
+			all = append(all, x.Object)
+		}
+	}
+	return all
+}
+
 // maskedBy reports whether an earlier result has the same hint, or serves the same ID.
 func (r *Result) maskedBy(earlier Result) bool {
 	return earlier.Failed == nil && r.Hint != "" && r.Hint == earlier.Hint || earlier.Served() && r.ID == earlier.ID

@@ -186,3 +186,19 @@ func TestBoundsAndSettings(t *testing.T) {
 		t.Errorf("a long result: %v", err)
 	}
 }
+
+func TestLostInAMigration(t *testing.T) {
+	for spec, want := range map[string]int{
+		id("/pod/{{ .PodMeta.Name }}"):                            0,
+		"spiffeIDTemplate: 'spiffe://example.org/a'":              0,
+		id("/{{ .TrustDomain }}/a"):                               1,
+		id("/a") + ", dnsNameTemplates: ['a.{{ .TrustDomain }}']": 1,
+	} {
+		r := renderer(spec)
+		before := r.Render(samplePod())
+		r.Domains = slices.Insert(r.Domains, 0, must(trust.ParseDomain("new.test")))
+		if got := len(Lost(before, r.Render(samplePod()))); got != want || !before[0].Served() {
+			t.Errorf("%s: %d of %s are lost, want %d", spec, got, describe(before), want)
+		}
+	}
+}

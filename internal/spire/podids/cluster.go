@@ -97,7 +97,12 @@ func (k *Cluster) Epoch() (uint64, error) {
 }
 
 // render returns a pod's results. With the error, they may lack names of Services.
-func (k *Cluster) render(p *podwatch.Pod) (_ []podid.Result, servicesErr error) {
+func (k *Cluster) render(p *podwatch.Pod) ([]podid.Result, error) {
+	return k.renderIn(k.env.Rows.Document().Present(k.env.Domain), p)
+}
+
+// renderIn is render with a trust domain as the current one.
+func (k *Cluster) renderIn(domain trust.Domain, p *podwatch.Pod) (_ []podid.Result, servicesErr error) {
 	k.mu.RLock()
 	parsed, namespace, node := k.parsed, k.namespaces[p.Namespace], k.nodes[p.Node]
 	k.mu.RUnlock()
@@ -124,7 +129,7 @@ func (k *Cluster) render(p *podwatch.Pod) (_ []podid.Result, servicesErr error) 
 	}
 	doc := k.env.Rows.Document()
 	results := (&podid.Renderer{
-		Objects: parsed.objects, Domains: append([]trust.Domain{doc.Present(k.env.Domain)}, doc.Names(k.env.Domain)...),
+		Objects: parsed.objects, Domains: append([]trust.Domain{domain}, doc.Names(k.env.Domain)...),
 		ClusterName: cmp.Or(k.config.ClusterName, k.name), ClusterDomain: k.env.Names.ClusterDomain(),
 		Ignored: k.ignored, Taken: k.taken,
 	}).Render(pod)

@@ -17,6 +17,7 @@ import (
 	"github.com/chancery-project/chancery/internal/kube/clusters"
 	"github.com/chancery-project/chancery/internal/kube/podwatch"
 	"github.com/chancery-project/chancery/internal/machines/rows"
+	"github.com/chancery-project/chancery/internal/spire/podid"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -94,4 +95,23 @@ func (c *Controller) Names(f func(holder string, dns []string, commonName string
 			}
 		}
 	}
+}
+
+// MigrationBreaks describes the objects that would give a pod another path or other DNS names in a trust domain.
+func (c *Controller) MigrationBreaks(to trust.Domain) (all []string) {
+	for _, k := range c.clusters {
+		if err := k.Ready(); err != nil {
+			all = append(all, err.Error())
+			continue
+		}
+		for _, p := range k.pods.All() {
+			before, _ := k.render(p)
+			after, _ := k.renderIn(to, p)
+			for _, o := range append(podid.Lost(before, after), podid.Lost(after, before)...) {
+				all = append(all, fmt.Sprintf("ClusterSPIFFEID %s of cluster %s: pods would get other paths or DNS "+
+					"names; use the trust domain only at the start of the ID, as {{ .TrustDomain }}", o.Name, k.name))
+			}
+		}
+	}
+	return all
 }

@@ -38,6 +38,8 @@ type Env struct {
 	Logger   *slog.Logger
 	Metrics  prometheus.Registerer
 	PodWatch podwatch.Shared // optional
+	// NextDocument returns a channel that is closed when Document changes. Without it, a change takes up to a second.
+	NextDocument func() <-chan struct{}
 }
 
 // Controller keeps secure naming up to date. It is nil if naming is not configured.
@@ -199,15 +201,19 @@ func (d *Controller) Run(ctx context.Context) error {
 	return g.Wait()
 }
 
-// pollInterval is how often the authority document is checked.
+// pollInterval is how often the authority document is checked, for an Env without NextDocument.
 const pollInterval = time.Second
 
-// follow polls the document for changes to aliases and revocations.
+// follow applies the document's changes to aliases and revocations.
 func (d *Controller) follow(ctx context.Context) error {
 	ticker := time.NewTicker(pollInterval)
 	defer ticker.Stop()
 	var seen uint64
 	for {
+		var adopted <-chan struct{}
+		if d.env.NextDocument != nil {
+			adopted = d.env.NextDocument()
+		}
 		if v := d.env.Document().Version; v != seen {
 			seen = v
 			if d.update() { // recomputes every list, so skip unrelated versions
@@ -217,6 +223,7 @@ func (d *Controller) follow(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			return nil
+		case <-adopted:
 		case <-ticker.C:
 		}
 	}
@@ -410,4 +417,36 @@ func (d *Controller) register() {
 				return float64(len(r.Trouble(0)))
 			})
 	}
+}
+
+// maxListed is the number of identities at which the engine truncates a service's list.
+const maxListed = 1000
+
+// MigrationBreaks describes the services that other identities could serve after a migration. d may be nil.
+func MigrationBreaks(d *Controller, to trust.Domain) (all []string) {
+	if d == nil || slices.Contains(d.Domains(), to) {
+		return nil
+	}
+	if !d.Synced() {
+		return []string{"secure naming cannot be checked, because its clusters have not synced"}
+	}
+	own := d.env.Document().Present(d.env.Domain)
+	for _, service := range d.engine.Naming().Services() {
+		ids := d.engine.Naming().Allowed(service)
+		count := len(ids)
+		for _, id := range ids {
+			switch {
+			case id.Domain() == own && !slices.Contains(ids, id.WithDomain(to)):
+				count++
+			case id.Domain() == to && !slices.Contains(ids, id.WithDomain(own)):
+				all = append(all, fmt.Sprintf("secure naming of %s: %s would become a local identity; remove it, or "+
+					"write it in %s", service, id, own))
+			}
+		}
+		if count > maxListed {
+			all = append(all, fmt.Sprintf("secure naming of %s: it would have %d identities, and the limit is %d; "+
+				"split the service", service, count, maxListed))
+		}
+	}
+	return all
 }

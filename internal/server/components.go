@@ -2,6 +2,7 @@ package server
 
 import (
 	"path/filepath"
+	"slices"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -35,8 +36,8 @@ type feeds struct {
 	mesh     *control.Controller
 }
 
-// migrationFloor is how long a new trust domain takes to become part of the policies and of secure naming. Both poll the
-// authority document once a second. A proxy that met the new identities earlier would apply the wrong rules to them.
+// migrationFloor is how long the policies and secure naming of a new trust domain may take to reach the proxies. A proxy
+// that met the new identities earlier would apply the wrong rules to them.
 func (f feeds) migrationFloor() time.Duration {
 	if f.policies == nil && f.naming == nil {
 		return 0
@@ -50,6 +51,7 @@ func (s *core) openFeeds(all []*clusters.Cluster) (src feeds, err error) {
 	src.naming, err = s.settings.naming.Open(naming.Env{
 		Document: s.authority.Document, Domain: s.settings.domain, Aliases: s.settings.aliases,
 		ActorOf: access.ActorOf, Note: s.notes.Note, Logger: s.logger, Metrics: s.registry, PodWatch: pods,
+		NextDocument: s.authority.NextDocument,
 	})
 	if err != nil {
 		return src, err
@@ -62,7 +64,7 @@ func (s *core) openFeeds(all []*clusters.Cluster) (src feeds, err error) {
 	src.policies, err = c.policies.Open(policies.Env{
 		Linkerd: mesh, Proxies: proxies, MeshFiles: c.mesh.FileSources(), PodWatch: pods,
 		Document: s.authority.Document, Domain: c.domain, Aliases: c.aliases, Foreign: c.federation.Domains(),
-		ActorOf: access.ActorOf, Note: s.notes.Note,
+		ActorOf: access.ActorOf, Note: s.notes.Note, NextDocument: s.authority.NextDocument,
 		Pods: src.naming.Pods, KeysFile: c.PolicyKeys(), GoodFile: c.PolicyObjects(), Drives: s.authority.Drives,
 		Own: s.own, Logger: s.logger, Metrics: s.registry,
 	})
@@ -74,6 +76,7 @@ func (s *core) openFeeds(all []*clusters.Cluster) (src feeds, err error) {
 		GoodFile: c.meshObjects(), PolicyFiles: c.policies.Files(), PodWatch: pods,
 		Naming: src.naming, Policies: policies.ViewsOf(src.policies), ActorOf: access.ActorOf, Logger: s.logger,
 		Metrics:      s.registry,
+		NextDocument: s.authority.NextDocument,
 		TrustDomains: func() []string { return policies.LocalDomains(s.authority.Document(), c.domain, c.aliases) },
 		Webhook: webhook.Env{
 			Own: s.own, Leader: s.authority.Drives, Logger: s.logger,
@@ -122,7 +125,13 @@ func former(from trust.Domain, d *distribution.Distributor, src feeds) []staged.
 		src.policies.Former(from)...)
 }
 
-func (s *core) openRotation(
+// migrationBreaks describes what cannot follow a migration to a trust domain.
+func (s *Server) migrationBreaks(to trust.Domain) []string {
+	return slices.Concat(policies.MigrationBreaks(s.policies, to), naming.MigrationBreaks(s.naming, to),
+		control.MigrationBreaks(s.mesh, to.String()), s.podIDs.MigrationBreaks(to))
+}
+
+func (s *Server) openRotation(
 	d *distribution.Distributor, src feeds, publisher *publishing.Publisher, byName map[string]csr.ClusterConfig,
 	names staged.NamesInUse,
 ) *staged.Manager {
@@ -131,7 +140,7 @@ func (s *core) openRotation(
 		Domain: c.domain, Authority: s.authority, Notes: s.board.All, Changed: s.board.Changed,
 		Floor: c.rotation.Readers, Propagation: c.publishing.Floor(), MigrationFloor: src.migrationFloor(),
 		Unpublished: publisher.Unpublished, LeafTTL: c.profile.MaxTTL(), Typical: c.profile.DefaultTTL(),
-		RootMaxAge: c.rotation.RootMaxAge, Holders: c.linkerd.WatchRoots(byName),
+		RootMaxAge: c.rotation.RootMaxAge, Holders: c.linkerd.WatchRoots(byName), MigrationBreaks: s.migrationBreaks,
 		Former:  func(from trust.Domain) []staged.Use { return former(from, d, src) },
 		Blind:   func() []string { return d.Agents().NotEnforcing(time.Now()) },
 		Refuses: adminapi.RefusesMigration(c.aliases, c.federation.Domains()), Log: s.log, Logger: s.logger,

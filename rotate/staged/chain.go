@@ -151,7 +151,7 @@ func (m *Manager) checkBreaks(q Asked, root *x509.Certificate) error {
 		return fmt.Errorf("the new chain would break workloads: %s. Correct that, or start with --force",
 			strings.Join(all, "; "))
 	}
-	return nil
+	return m.checkMigrationBreaks(q.Migrate)
 }
 
 // chainNotes says what may break under an external root, depending on programs whose settings no server knows.

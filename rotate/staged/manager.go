@@ -51,6 +51,8 @@ type Config struct {
 	RootMaxAge time.Duration
 	// Refuses returns an error if this server's config rules out a migration to a trust domain. May be nil.
 	Refuses func(trust.Domain) error
+	// MigrationBreaks describes the policies and names that cannot follow a migration to a trust domain. May be nil.
+	MigrationBreaks func(trust.Domain) []string
 	// Former returns the names and policies on this server that still refer to a migration's old trust domain. May be
 	// nil.
 	Former func(trust.Domain) []Use

@@ -66,6 +66,29 @@ func (m *Manager) checkMigration(doc *document.Document, t *stages.Target) error
 	return errors.Join(err, m.checkServers(doc, t.Domain))
 }
 
+// maxBreaks limits what migrationBreaks lists.
+const maxBreaks = 20
+
+// migrationBreaks describes what cannot follow a migration. t may be nil.
+func (m *Manager) migrationBreaks(t *stages.Target) []string {
+	if t == nil || m.config.MigrationBreaks == nil {
+		return nil
+	}
+	all := slices.Compact(slices.Sorted(slices.Values(m.config.MigrationBreaks(t.Domain))))
+	if len(all) > maxBreaks {
+		return append(all[:maxBreaks], fmt.Sprintf("and %d more", len(all)-maxBreaks))
+	}
+	return all
+}
+
+func (m *Manager) checkMigrationBreaks(t *stages.Target) error {
+	if all := m.migrationBreaks(t); len(all) > 0 {
+		return fmt.Errorf("the migration would change who may connect: %s. Correct that, or run "+
+			"`chancery trust migrate start --to %s --force`", strings.Join(all, ". "), t.Domain)
+	}
+	return nil
+}
+
 // migrationPhases adapts the planned phases of a root rotation to a migration.
 func (m *Manager) migrationPhases(all []PlannedPhase, from trust.Domain, t *stages.Target) []PlannedPhase {
 	const pinned = "each client that asks for identities by name, such as ztunnel, has asked for the new names"
@@ -133,8 +156,8 @@ func partialPhases(all []PlannedPhase) []PlannedPhase {
 func (m *Manager) migrationNotes(doc *document.Document, to trust.Domain) (notes []string) {
 	from := doc.Present(m.config.Domain)
 	add := func(format string, args ...any) { notes = append(notes, fmt.Sprintf(format, args...)) }
-	add("before %s is issued: wherever spiffe://%s/... is matched exactly (Envoy SAN matchers, policy "+
-		"principals, go-spiffe programs), add spiffe://%s/...", to, from, to)
+	add("before %s is issued: wherever spiffe://%s/... is matched exactly outside Chancery's policies (Envoy SAN "+
+		"matchers, policies that istiod enforces, go-spiffe programs), add spiffe://%s/...", to, from, to)
 	add("ztunnel accepts peers of its own trust domain only, and asks for identities by name. With ztunnel, start "+
 		"with `--share 0`. If istiod configures it, switch all workloads to %s at once (Istio's "+
 		"meshConfig.trustDomain). Then run `issue --share 100`, which switches the ztunnels that Chancery configures. "+

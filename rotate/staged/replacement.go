@@ -120,6 +120,9 @@ func (m *Manager) startReplacement(ctx context.Context, p *Replacement) error {
 		return err
 	}
 	root, err := m.findRoot(ctx, Asked{Kind: document.KindRoot, Migrate: p.Migrate, NewRoot: with})
+	if err == nil {
+		err = m.checkMigrationBreaks(p.Migrate)
+	}
 	if err != nil {
 		return err
 	}

@@ -14,7 +14,7 @@ import (
 )
 
 const (
-	corePages = 11
+	corePages = 12
 	// coreWords limits the core pages together. It counts as `wc -w` does, so it includes commands and output.
 	coreWords = 12000
 

@@ -8,12 +8,16 @@ import (
 	"testing"
 )
 
-// TestCommandsOfTheDocs: each `chancery trust migrate ...` of docs/reference/migration.md is one that there is, with
+// TestCommandsOfTheDocs: each `chancery trust migrate ...` of the guide and the reference is one that there is, with
 // flags that it has; and each is there.
 func TestCommandsOfTheDocs(t *testing.T) {
-	page, err := os.ReadFile("../../../docs/reference/migration.md")
-	if err != nil {
-		t.Fatal(err)
+	var page []byte
+	for _, name := range []string{"guides/migrate-trust-domain.md", "reference/migration.md"} {
+		text, err := os.ReadFile("../../../docs/" + name)
+		if err != nil {
+			t.Fatal(err)
+		}
+		page = append(page, text...)
 	}
 	seen := map[string]bool{}
 	for _, line := range regexp.MustCompile("chancery trust migrate ([^`#\n]*)").FindAllStringSubmatch(string(page), -1) {
@@ -33,7 +37,7 @@ func TestCommandsOfTheDocs(t *testing.T) {
 	}
 	for _, cmd := range MigrateCommand("").Commands() {
 		if !seen[cmd.Name()] {
-			t.Errorf("docs/reference/migration.md does not show `chancery trust migrate %s`", cmd.Name())
+			t.Errorf("neither page shows `chancery trust migrate %s`", cmd.Name())
 		}
 		for _, flag := range regexp.MustCompile(`--([a-z-]+)`).FindAllStringSubmatch(cmd.Use, -1) {
 			if cmd.Flags().Lookup(flag[1]) == nil {

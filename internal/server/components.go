@@ -36,8 +36,8 @@ type feeds struct {
 	mesh     *control.Controller
 }
 
-// migrationFloor is how long the policies and secure naming of a new trust domain may take to reach the proxies. A proxy
-// that met the new identities earlier would apply the wrong rules to them.
+// migrationFloor is how long the policies and secure naming of a new trust domain may take to reach the proxies. A
+// proxy that met the new identities earlier would apply the wrong rules to them.
 func (f feeds) migrationFloor() time.Duration {
 	if f.policies == nil && f.naming == nil {
 		return 0

@@ -116,7 +116,8 @@ func (m *migration) outcomes(t *testing.T, sub *attach.Subscription) map[string]
 				q := policytest.Query{Query: policy.Query{
 					Capability: b.capability, Destination: netip.MustParseAddrPort("10.0.0.1:80"),
 					Peer: policy.Peer{
-						ID: pkitest.Must(trust.ParseID("spiffe://" + domain + path)), Source: netip.MustParseAddr("10.0.0.2"),
+						ID:     pkitest.Must(trust.ParseID("spiffe://" + domain + path)),
+						Source: netip.MustParseAddr("10.0.0.2"),
 					},
 				}}
 				if b.capability == policy.HTTP {

@@ -20,8 +20,9 @@ func TestMigrationThatChangesDecisionsNeedsForce(t *testing.T) {
 		}
 		root := must(m.config.Authority.Document().Active(td, document.KindRoot))
 		for by, err := range map[string]error{
-			"an admin":   m.Start(t.Context(), "uid 0", q),
-			"the config": m.startReplacement(t.Context(), &Replacement{Root: root.ID, Reason: q.Reason, Migrate: q.Migrate}),
+			"an admin": m.Start(t.Context(), "uid 0", q),
+			"the config": m.startReplacement(t.Context(),
+				&Replacement{Root: root.ID, Reason: q.Reason, Migrate: q.Migrate}),
 		} {
 			if !strings.Contains(fmt.Sprint(err), "policy p") || w.phase() != "" {
 				t.Errorf("started by %s: %v, phase %q", by, err, w.phase())

@@ -53,7 +53,8 @@ func TestProgramsInExamplesFollowAMigration(t *testing.T) {
 		next := servers[(i+1)%len(servers)]
 		clients = append(clients, StartProcess(t, ProcessConfig{
 			Name: e.name + "-client", Path: e.command[0], Dir: filepath.Join(s.dir, e.name),
-			Args: slices.Concat(e.command[1:], []string{"call", "tls", "127.0.0.1", next.port}, bothIDsOfProgram(next.id)),
+			Args: slices.Concat(e.command[1:], []string{"call", "tls", "127.0.0.1", next.port},
+				bothIDsOfProgram(next.id)),
 		}))
 		clients[i].WaitLog(t, machineWait, "Hello, "+idOfProgram(e.name))
 	}

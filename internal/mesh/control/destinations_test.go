@@ -51,7 +51,9 @@ func startMesh(t *testing.T, config Config, known ...clusters.Config) (*Controll
 }
 
 // startMeshIn is like startMesh, with a changed Env.
-func startMeshIn(t *testing.T, config Config, edit func(*Env), known ...clusters.Config) (*Controller, *attach.Attacher) {
+func startMeshIn(
+	t *testing.T, config Config, edit func(*Env), known ...clusters.Config,
+) (*Controller, *attach.Attacher) {
 	must := func(err error) {
 		t.Helper()
 		if err != nil {

@@ -12,7 +12,8 @@ func TestMigrationChangesNoDecision(t *testing.T) {
 		for end := 1; end <= len(whole); end++ {
 			for _, form := range []string{"allow: [%s]", "allow: [" + everybody + "], deny: [%s]"} {
 				for _, kind := range []string{"Exact", "Prefix"} {
-					if text := mtp("m", rules(fmt.Sprintf(form, id(kind, whole[:end])))); parse(t, text)[0].Errors == nil {
+					text := mtp("m", rules(fmt.Sprintf(form, id(kind, whole[:end]))))
+					if parse(t, text)[0].Errors == nil {
 						checkMigration(t, httpbin+text, whole[0] == 'n')
 					}
 				}

@@ -128,6 +128,10 @@ func MigrationBreaks(d *Controller, to trust.Domain) (all []string) {
 		}
 		all = append(all, embeddedIDs(a, before.TrustDomains[0], name)...)
 	}
+	for _, namespace := range d.views.Outgrown(after) {
+		all = append(all, fmt.Sprintf("with the names of %s, the policies of a workload in namespace %s would exceed "+
+			"their size limit, which denies its traffic; select it with fewer or smaller policies", name, namespace))
+	}
 	return all
 }
 

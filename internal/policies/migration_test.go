@@ -53,6 +53,13 @@ func TestMigrationBreaks(t *testing.T) {
 		return "{apiVersion: policy.linkerd.io/v1alpha1, kind: MeshTLSAuthentication, " +
 			"metadata: {name: a, namespace: shop}, spec: {identities: [" + ids + "]}}"
 	}
+	var large, values string
+	for i := range 200 {
+		values += fmt.Sprintf("td/%0900d,", i)
+	}
+	for i := range 7 {
+		large += denyingWhen(fmt.Sprint("p", i), "source.principal", values)
+	}
 	for text, want := range map[string]string{
 		principals("td/*, td/billing, '*d/x', 't*', foreign/*"): "",
 		principals("td/x, new.test/x, td/y/*, new.test/y/z"):    "",
@@ -65,6 +72,7 @@ func TestMigrationBreaks(t *testing.T) {
 		header("'spiffe://td/x', 'spiffe://new.test/x'"):          "",
 		linkerd("'spiffe://td/y', 'spiffe://new.test/x'"):         "spiffe://new.test/x would become a local identity",
 		linkerd("'spiffe://td/x', 'spiffe://new.test/x', a.test"): "",
+		large: "namespace shop would exceed",
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			w, to := newWorld(t, &Config{}, map[string]string{"p.yaml": text}), domain(t, "new.test")

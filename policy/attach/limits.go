@@ -269,3 +269,35 @@ func (l *limits) weighSet(s *policy.Set, guests map[string][]policy.TargetRef) (
 	}
 	return own, ofGuests
 }
+
+// Outgrown returns the namespaces whose policies fit into a workload's set now, but would not with other settings. It
+// needs Limit.
+func (a *Attacher) Outgrown(mesh policy.Mesh) []string {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	trial := limits{auths: map[*policy.Authorization]int{}, requests: a.limits.requests}
+	for _, e := range a.entries {
+		if e.now.auth != nil {
+			trial.auths[e.now.auth] = partOf(e.now.object, &mesh).weight(len(mesh.TrustDomains))
+		}
+	}
+	found := map[string]bool{}
+	for _, n := range a.followed {
+		own := n.workload.Namespace
+		if n.whole == nil || a.limits.over[own][n] != "" {
+			continue
+		}
+		s, guests := *n.whole, a.guests(&n.workload)
+		s.Mesh = mesh
+		weight, ofGuests := trial.weighSet(&s, guests)
+		if weight > policy.MaxSetBytes {
+			found[own] = true
+		}
+		for namespace, weight := range ofGuests {
+			if weight > guestWeight/len(guests) && a.limits.over[namespace][n] == "" {
+				found[namespace] = true
+			}
+		}
+	}
+	return slices.Sorted(maps.Keys(found))
+}

@@ -18,3 +18,11 @@ func (v *Views) Objects() (all []policy.Object) {
 	}
 	return all
 }
+
+// Outgrown is like that of attach.Attacher, for each view.
+func (v *Views) Outgrown(mesh policy.Mesh) (namespaces []string) {
+	for _, a := range v.feeds[""] {
+		namespaces = append(namespaces, a.Outgrown(mesh)...)
+	}
+	return namespaces
+}

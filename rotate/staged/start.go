@@ -59,7 +59,7 @@ func (m *Manager) Start(ctx context.Context, actor string, q Asked) error {
 	crossSigns := q.replacesRoot() && m.checkCrossSign(m.config.Authority.Document(), q) == nil
 	return m.start(ctx, m.config.Authority.Change, stages.Request{
 		Kind: q.Kind, Reason: q.Reason, Actor: actor, Migrate: q.Migrate, Deadline: q.Deadline, Root: root,
-		Partial: q.Partial, Force: q.Force && (root != nil || crossSigns), Parented: m.config.Parent != nil,
+		Partial: q.Partial, Force: q.Force && (root != nil || q.Migrate != nil || crossSigns), Parented: m.config.Parent != nil,
 	}, m.checkDeadlineFormat)
 }
 

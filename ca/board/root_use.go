@@ -76,14 +76,13 @@ func RootUseOf(live []document.LogState, notes []Note, now time.Time) (u RootUse
 		if slices.ContainsFunc(live[:at], func(o document.LogState) bool { return o.Replica == l.Replica }) {
 			continue
 		}
-		known := false
+		var note Note
 		if i := slices.IndexFunc(notes, func(n Note) bool { return n.Replica == l.Replica }); i >= 0 {
-			e := &notes[i].Evidence
-			u.Stale.addRecord(e.Stale)
-			u.Unverified.addRecord(cmp.Or(e.Unverified, e.Stale))
-			known = e.Unverified != "" && now.Sub(notes[i].Seen) <= maxTallyAge && !now.Before(e.Lost)
+			note = notes[i]
 		}
-		if !known {
+		u.Stale.addRecord(note.Evidence.Stale)
+		u.Unverified.addRecord(cmp.Or(note.Evidence.Unverified, note.Evidence.Stale))
+		if note.Evidence.Unverified == "" || now.Sub(note.Seen) > maxTallyAge || now.Before(note.Evidence.Lost) {
 			u.Unknown = append(u.Unknown, l.Replica)
 		}
 	}

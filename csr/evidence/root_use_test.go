@@ -107,7 +107,8 @@ func TestStaleReaderHoldsAGateOnlyOnRequestAndIsNoFailure(t *testing.T) {
 				sleep(time.Minute)
 				e := r.stored()
 				held := len(e.Behind) > 0
-				if held != await || named(e, nameOf(1), why) != await || e.Failure != "" || !strings.HasPrefix(e.Stale, "1\n") {
+				if held != await || named(e, nameOf(1), why) != await || e.Failure != "" ||
+					!strings.HasPrefix(e.Stale, "1\n") {
 					t.Errorf("with awaitDelivered %t: %+v", await, e)
 				}
 			})

@@ -19,10 +19,9 @@ type assuranceJSON struct {
 	Delivered    uint64        `json:"delivered"`
 	DeliveredTo  []laggardJSON `json:"deliveredTo"`       // some of the last group
 	Errors       []string      `json:"errors,omitempty"`  // why the counts are incomplete
-	RootUse      *rootUseJSON  `json:"rootUse,omitempty"` // nil if no replica has counted
+	RootUse      *rootUseJSON  `json:"rootUse,omitempty"` // of all replicas; nil if none has counted
 }
 
-// rootUseJSON counts the consumers of all replicas that may not use the newest roots.
 type rootUseJSON struct {
 	Unverified      uint64   `json:"unverified"`
 	Stale           uint64   `json:"stale"`

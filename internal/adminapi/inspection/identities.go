@@ -166,7 +166,7 @@ func (s *Service) ListLagging(
 	resp := &inspectionv1.ListLaggingResponse{
 		Replica: s.config.Replica, Omitted: uint64(omitted), Verifiers: q.GetVerifiers(), Assurance: assurance,
 	}
-	if len(all) == 0 {
+	if len(all) == 0 && assurance == nil {
 		return resp, nil
 	}
 	for _, l := range s.config.Document().Live() {

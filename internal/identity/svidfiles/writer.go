@@ -33,9 +33,8 @@ type Config struct {
 
 // Writer keeps the files of one directory. It is not safe for concurrent use.
 type Writer struct {
-	cfg Config
-	dir directory
-
+	cfg      Config
+	dir      directory
 	reported string // the last result of Unread
 }
 

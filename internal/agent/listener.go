@@ -7,7 +7,6 @@ import (
 	"crypto"
 	"crypto/x509"
 	"errors"
-	"net/netip"
 	"slices"
 	"sync"
 	"time"
@@ -32,6 +31,12 @@ const (
 	// failingAfter is how long a listener must refuse a certificate before that is a failure. Until then, its program
 	// may still be loading the roots.
 	failingAfter = 10 * time.Second
+	// startTime is how long a program may take to start, before a probe that shows nothing is a failure.
+	startTime = time.Minute
+	// restartTime is how long a listener that is down holds an issuer rotation.
+	restartTime = 10 * time.Minute
+	// activationInterval is how often the agent asks whether a successor that a listener refuses has begun to sign.
+	activationInterval = 30 * time.Second
 	// expiringDivisor makes a replaced SVID count as expiring in the last fifth of its lifetime.
 	expiringDivisor = 5
 )
@@ -42,17 +47,22 @@ var (
 	otherProbes   = backoff.Backoff{Initial: 500 * time.Millisecond, Max: time.Minute, Jitter: 0.1}
 )
 
+// acceptedControls paces the controls of a listener that accepts them. It may only have been slow to refuse.
+var acceptedControls = backoff.Backoff{Initial: 5 * time.Second, Max: 10 * time.Minute}
+
 // listener probes one address of a workload: with a trial certificate before a rotation's successor signs, and with
 // each new SVID to see what the program serves.
 type listener struct {
-	keeper   *Keeper
-	protocol string
-	address  netip.AddrPort
-	stop     func()
+	listenerKey
+	stop func()
 
 	// Only run uses these.
 	trial    trial
 	failures int // of the current SVID, in a row
+	control  control
+	lockout  tlsprobe.Lockout
+	last     *trust.Identity // of the last probe
+	previous *trust.Identity // the last one under another root, until the listener refuses it
 
 	mu   sync.Mutex
 	seen seen
@@ -65,19 +75,33 @@ type trial struct {
 	key        crypto.Signer
 	refusal    string // of the server
 	renew      time.Time
+	asked      time.Time
+	signs      bool // its issuer has been activated, but the workload has not moved yet
 }
 
 // seen is the result of a listener's probes.
 type seen struct {
 	tested   uint64            // the bundle generation that it does not hold back
-	unproven string            // why a probe shows nothing; empty if the listener accepts the current SVID
+	probed   uint64            // that of the last round
 	worked   bool              // it has accepted an SVID
+	verified bool              // it has served a chain that verifies
 	served   *x509.Certificate // its own, if that is an SVID of the workload
-	trial    refusal
-	current  refusal
+
+	unproven    refusal // why a probe shows nothing
+	down        refusal // why it does not answer, after it has worked
+	chain       refusal // what is wrong with the certificates that it serves
+	current     refusal // of the current SVID
+	needsCross  refusal // of the current SVID without its cross-certificate
+	newChain    refusal // of the trial certificate
+	moved       refusal // of the trial certificate, after its issuer has begun to sign
+	removedRoot refusal // it accepts the previous SVID
+
+	lacksNewRoot  bool      // is the cause of newChain
+	testableUntil time.Time // when the SVID of removedRoot expires
+	restsUntil    time.Time // see tlsprobe.Lockout
 }
 
-// refusal is a listener's answer to one kind of certificate. The zero value stands for acceptance.
+// refusal is a failed check, and since when it fails. The zero value stands for success.
 type refusal struct {
 	how   string
 	since time.Time
@@ -90,7 +114,7 @@ func (r *refusal) set(how string) {
 	r.how = how
 }
 
-func (r refusal) lasts() bool { return r.how != "" && time.Since(r.since) >= failingAfter }
+func (r refusal) lasts(d time.Duration) bool { return r.how != "" && time.Since(r.since) >= d }
 
 func (l *listener) result() seen {
 	l.mu.Lock()
@@ -106,20 +130,22 @@ func (l *listener) update(change func(*seen)) {
 
 // run probes after each change of the SVID or the roots, and repeats that until the result is good.
 func (l *listener) run(ctx context.Context) {
-	var last *trust.Identity
 	for tries, again := 0, false; ctx.Err() == nil; {
 		id, changed := l.keeper.Current()
+		last := l.last
 		news := id != nil &&
 			(last == nil || id.Leaf() != last.Leaf() || id.Bundle.Generation() != last.Bundle.Generation())
 		if news {
-			last, tries, l.failures = id, 0, 0
+			tries = 0
 		}
 		var retry <-chan time.Time
 		if news || again {
+			skipped := time.Now().Before(l.lockout.Until())
 			l.probe(ctx, id)
 			s := l.result()
-			awaited := s.tested < id.Bundle.Generation() || s.issuerBehind(id) || s.worked && s.current.how != ""
-			again = awaited || s.unproven != "" || s.served != nil && !s.served.Equal(id.Leaf())
+			awaited := s.tested < id.Bundle.Generation() || s.issuerBehind(id) || s.worked && s.current.how != "" ||
+				!s.worked && !s.unproven.lasts(startTime)
+			again = awaited || skipped || s.fault() != "" || s.served != nil && !s.served.Equal(id.Leaf())
 			if pace := otherProbes; again {
 				if awaited || l.trial.chain != nil {
 					pace = awaitedProbes
@@ -136,12 +162,34 @@ func (l *listener) run(ctx context.Context) {
 	}
 }
 
+// fault returns the first check that fails, or "".
+func (s seen) fault() string {
+	return cmp.Or(s.newChain.how, s.down.how, s.unproven.how, s.chain.how, s.moved.how, s.needsCross.how,
+		s.removedRoot.how)
+}
+
+const onlyWithCross = "accepts the current SVID only with its cross-certificate"
+
 // whyUnproven returns why the listener does not count as proven, or "" if it does.
-func (s seen) whyUnproven() string {
-	if s.unproven == "" && s.trial.how == "" && !s.worked {
-		return "it has not been probed yet"
+func (l *listener) whyUnproven(id *trust.Identity) string {
+	s, name := l.result(), "listener "+l.address.String()
+	why := s.fault()
+	switch {
+	case s.needsCross.how != "":
+		return syncwire.KeepsOldRoots + ": " + name + " " + onlyWithCross
+	case s.lacksNewRoot:
+		return syncwire.KeepsOldRoots + ": " + name + " " + cmp.Or(s.newChain.how, "has refused the new chain")
+	case why != "" && why == s.removedRoot.how && time.Now().After(s.testableUntil):
+		why = "it accepted an SVID under a removed root until that SVID expired; correct it, and restart the agent"
+	case why != "":
+	case !s.worked || min(s.tested, s.probed) < id.Bundle.Generation():
+		why = "it has not been probed yet"
+	case migrating(id):
+		why = "a probe does not show that it admits the new IDs of its clients"
+	default:
+		return ""
 	}
-	return cmp.Or(s.trial.how, s.unproven)
+	return name + " is not proven: " + why
 }
 
 // issuerBehind reports whether the listener serves a certificate of another issuer than that of the current SVID.
@@ -149,77 +197,63 @@ func (s seen) issuerBehind(id *trust.Identity) bool {
 	return s.served != nil && !bytes.Equal(s.served.AuthorityKeyId, id.Leaf().AuthorityKeyId)
 }
 
-// probe tries the current SVID and, if the listener accepts that, the trial certificate.
+// follow notes the identity of a probe.
+func (l *listener) follow(id *trust.Identity) {
+	last := cmp.Or(l.last, id)
+	l.last = id
+	if id.Leaf() != last.Leaf() || id.Bundle.Generation() != last.Bundle.Generation() {
+		l.failures = 0
+	}
+	if !bytes.Equal(rootID(id), rootID(last)) {
+		l.previous = last
+	}
+	if !bytes.Equal(id.Leaf().AuthorityKeyId, last.Leaf().AuthorityKeyId) {
+		l.trial = trial{}
+	}
+}
+
+// probe runs one round.
 func (l *listener) probe(ctx context.Context, id *trust.Identity) {
+	l.follow(id)
 	if !l.keeper.works(id) {
 		l.update(func(s *seen) {
-			*s = seen{tested: id.Bundle.Generation(), unproven: "the agent has no valid SVID for it"}
+			*s = seen{tested: id.Bundle.Generation(), down: refusal{"the agent has no valid SVID for it", time.Now()}}
 		})
 		return
 	}
 	answered := l.fetchTrial(ctx, id)
-	if answered && l.trial.chain == nil {
+	if answered && (l.trial.chain == nil || l.trial.signs) {
 		l.update(func(s *seen) {
-			s.trial.set(l.trial.refusal)
-			if s.trial.how == "" {
+			s.newChain.set(l.trial.refusal)
+			if s.newChain.how == "" {
 				s.tested = l.trial.generation
 			}
 		})
 	}
-	first := tlsprobe.Try(ctx, l.protocol, l.address, id.Chain, id.Key)
-	accepted := first.Err == nil && first.Refusal() == ""
-	l.record(id, first)
-	l.failures++
-	if accepted {
-		l.failures = 0
+	r := round{listener: l, seen: l.result(), id: id}
+	if !l.trial.signs {
+		r.moved.set("")
 	}
-	switch {
-	case !answered || l.trial.chain == nil:
-	case accepted:
-		r := tlsprobe.Try(ctx, l.protocol, l.address, l.trial.chain, l.trial.key)
-		if how := r.RefusalBeside(first); how != "" {
-			l.update(func(s *seen) { s.trial.set("refuses the new chain: " + how); s.tested = 0 })
-		} else if r.Err == nil {
-			l.update(func(s *seen) { s.trial, s.tested = refusal{}, l.trial.generation })
-		}
-	case l.failures >= unprovenTries:
-		l.update(func(s *seen) {
-			if s.trial.how == "" { // a program that has refused the new chain may only be restarting
-				s.tested = l.trial.generation
-			}
-		})
+	if !time.Now().Before(r.restsUntil) {
+		r.run(ctx, answered)
+	} else if answered && !r.worked && r.newChain.how == "" {
+		r.tested = l.trial.generation
 	}
-}
-
-// record keeps the result of a probe with the current SVID.
-func (l *listener) record(id *trust.Identity, r tlsprobe.Result) {
-	l.update(func(s *seen) {
-		s.served, s.unproven = nil, ""
-		if r.Served != nil {
-			if served, err := trust.LeafID(r.Served); err == nil && served.Path() == id.ID.Path() {
-				s.served = r.Served
-			}
-		}
-		s.current.set(r.Refusal())
-		switch {
-		case r.Err != nil:
-			s.unproven = r.Err.Error()
-		case s.current.how != "":
-			s.unproven = "it refuses the current SVID: " + s.current.how
-		default:
-			s.worked = true
-		}
-	})
+	r.restsUntil = l.lockout.Until()
+	l.update(func(s *seen) { *s = r.seen })
 }
 
 // fetchTrial updates l.trial for the identity's bundle generation, and reports whether a server has answered.
 func (l *listener) fetchTrial(ctx context.Context, id *trust.Identity) bool {
-	if t := l.trial; t.generation >= id.Bundle.Generation() && (t.renew.IsZero() || time.Now().Before(t.renew)) {
+	old := l.trial
+	fresh := old.generation >= id.Bundle.Generation() && (old.renew.IsZero() || time.Now().Before(old.renew))
+	maySign := old.chain != nil && l.result().fault() != "" && time.Since(old.asked) >= activationInterval
+	if fresh && !maySign {
 		return true
 	}
 	ctx, cancel := context.WithTimeout(ctx, failingAfter)
 	defer cancel()
-	var t trial
+	t := trial{asked: time.Now()}
 	keyType, _ := ca.TypeOf(id.Key.Public())
 	err := l.requestTrial(ctx, keyType, &t)
 	if r, refused := errors.AsType[*client.Refused](err); refused && slices.Contains(rotate.KeyTypes(), r.KeyType()) {
@@ -236,6 +270,11 @@ func (l *listener) fetchTrial(ctx context.Context, id *trust.Identity) bool {
 		return false
 	case t.chain != nil:
 		t.renew = time.Now().Add(time.Until(t.chain[0].NotAfter) / 2)
+	case old.chain != nil: // peers may have such chains now, unless the rotation was aborted
+		if _, _, err := trust.Verify(old.chain, trust.Only(id.Bundle), time.Now().Add(startTime)); err == nil {
+			t.chain, t.key, t.signs = old.chain, old.key, true
+			t.renew = time.Now().Add(activationInterval)
+		}
 	}
 	l.trial = t
 	return t.generation >= id.Bundle.Generation()
@@ -262,29 +301,56 @@ func (l *listener) report(id *trust.Identity, generation uint64) *chanceryv1.Rep
 	if s.issuerBehind(id) {
 		p.Stuck, p.Issuer, p.Why = true, s.served.AuthorityKeyId, "still serves a certificate of the old issuer"
 	}
-	switch replaced := s.served != nil && !s.served.Equal(id.Leaf()); {
-	case s.trial.how != "":
-		p.Why = s.trial.how
-		if s.trial.lasts() {
+	notes := func(r refusal, grace time.Duration, why string) {
+		p.Why = why
+		if r.lasts(grace) {
 			p.Failure = syncwire.FailedProbe
 		}
-	case replaced && time.Now().After(s.served.NotAfter):
-		p.Failure, p.Why = syncwire.Expired, "serves a certificate that expired at "+text.Time(s.served.NotAfter)
-	case s.worked && s.current.how != "":
-		p.Why = "refuses the current SVID: " + s.current.how
-		if time.Since(s.current.since) < 2*failingAfter { // until the failure can have paused the rotation
+	}
+	pauses := func(r refusal, why string) {
+		p.Why = why
+		if !r.lasts(2 * failingAfter) { // until the failure can have paused the rotation
 			p.Stuck, p.Issuer = true, nil
 		}
-		if s.current.lasts() {
-			p.Failure, p.FailingFor = syncwire.FailedHandshake, age(s.current.since)
+		if r.lasts(failingAfter) {
+			p.Failure, p.FailingFor = syncwire.FailedHandshake, age(r.since)
 		}
-	case replaced && time.Until(s.served.NotAfter) < lifetimeOf(s.served)/expiringDivisor:
+	}
+	replaced := s.served != nil && !s.served.Equal(id.Leaf())
+	rests := time.Until(s.restsUntil) > startTime
+	switch {
+	case s.down.how != "" && (p.Untested || p.Stuck):
+		notes(s.down, startTime, "does not answer: "+s.down.how)
+	case s.down.how != "":
+	case replaced && !rests && time.Now().After(s.served.NotAfter) && s.newChain.how == "":
+		p.Failure, p.Why = syncwire.Expired, "serves a certificate that expired at "+text.Time(s.served.NotAfter)
+	case s.worked && s.current.how != "":
+		pauses(s.current, "refuses the current SVID: "+s.current.how)
+	case s.newChain.how != "":
+		notes(s.newChain, failingAfter, s.newChain.how)
+	case s.moved.how != "":
+		pauses(s.moved, "refuses the new chain after the phase distribute: "+s.moved.how)
+	case s.chain.how != "" && s.verified && id.Leaf().Equal(s.served):
+		pauses(s.chain, s.chain.how)
+	case replaced && !rests && time.Until(s.served.NotAfter) < lifetimeOf(s.served)/expiringDivisor:
 		p.Failure = syncwire.Expiring
 		p.Why = "has not loaded its new certificate, and serves one that expires at " + text.Time(s.served.NotAfter)
+	case s.chain.how != "":
+		notes(s.chain, failingAfter, s.chain.how)
+	case s.needsCross.how != "":
+		notes(s.needsCross, failingAfter, syncwire.KeepsOldRoots+", and "+onlyWithCross)
+	case s.removedRoot.how != "" && time.Now().Before(s.testableUntil):
+		notes(s.removedRoot, failingAfter, s.removedRoot.how)
+	case s.unproven.how != "" && !p.Stuck:
+		notes(s.unproven, startTime, "cannot be proven: "+s.unproven.how)
 	case p.Untested:
 		p.Why = "has not been probed with the new chain yet"
-	case !p.Stuck:
+	}
+	if !p.Untested && !p.Stuck && p.Failure == "" {
 		return nil
+	}
+	if rests {
+		p.Why += "; the next probe is at " + text.Time(s.restsUntil) + ", so that MySQL does not block the agent"
 	}
 	return p
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/spiffe/go-spiffe/v2/workloadapi"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/chancery-project/chancery/test/apiserver"
 	"github.com/chancery-project/chancery/test/bench/parts"
@@ -69,9 +70,13 @@ func TestNodeAgentProbesAnAnnotatedPod(t *testing.T) {
 	reload := func() {
 		svid, roots := s.svid(web), x509.NewCertPool()
 		roots.AppendCertsFromPEM(must(os.ReadFile(s.dir + "/roots.pem")))
+		own := tls.Certificate{PrivateKey: svid.PrivateKey}
+		for _, c := range svid.Certificates {
+			own.Certificate = append(own.Certificate, c.Raw)
+		}
 		config.Store(&tls.Config{
 			ClientAuth: tls.RequireAndVerifyClientCert, ClientCAs: roots,
-			Certificates: []tls.Certificate{{Certificate: [][]byte{svid.Certificates[0].Raw}, PrivateKey: svid.PrivateKey}},
+			Certificates: []tls.Certificate{own},
 		})
 	}
 	reload()
@@ -84,6 +89,7 @@ func TestNodeAgentProbesAnAnnotatedPod(t *testing.T) {
 		}
 	}()
 	s.says("rotate plan --root", "1 proven by a probe")
+	s.says("trust migrate plan --to new.example", "0 proven by a probe", "its clients' new IDs")
 
 	t.Log("a probe dials only its own pod")
 	other := annotated("other", "192.0.2.1:443")
@@ -91,6 +97,16 @@ func TestNodeAgentProbesAnAnnotatedPod(t *testing.T) {
 	if err := s.api.Client.CoreV1().Pods("default").Delete(t.Context(), other.Name, *metav1.NewDeleteOptions(0)); err != nil {
 		t.Fatal(err)
 	}
+
+	t.Log("behind a sidecar, whatever answers the first handshake is not the program")
+	label := func(labels string) {
+		must(s.api.Client.CoreV1().Pods("default").Patch(t.Context(), web.Name, types.MergePatchType,
+			[]byte(`{"metadata": {"labels": `+labels+`}}`), metav1.PatchOptions{}))
+	}
+	label(`{"chancery.dev/capture": "node"}`)
+	s.svid(web)
+	s.says("rotate plan --root", "0 proven by a probe", "through the pod's proxy")
+	label(`{"chancery.dev/direct-probes": "` + port + `"}`)
 
 	t.Log("the listener holds the rotation until it has the new root, although its process has been sent that")
 	s.caller.Store(string(web.UID))

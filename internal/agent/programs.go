@@ -4,11 +4,11 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"crypto/x509"
 	"fmt"
 	"maps"
 	"net/netip"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -22,6 +22,9 @@ import (
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
 	"github.com/chancery-project/chancery/internal/lib/tlsprobe"
+	"github.com/chancery-project/chancery/internal/mesh"
+	"github.com/chancery-project/chancery/internal/mesh/capture"
+	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/sds"
 	"github.com/chancery-project/chancery/sds/consumers"
 	"github.com/chancery-project/chancery/trust"
@@ -41,6 +44,9 @@ type workload struct {
 	pod, podUID string // empty outside node mode
 	podIP       netip.Addr
 	probes      string // separated by commas
+
+	otherPaths string                 // of the pod's registered identities, separated by spaces
+	proxied    func(port uint16) bool // whether a sidecar terminates the mesh's TLS; nil outside node mode
 }
 
 // programs watches whether the programs behind an agent use their SVIDs and roots. Delivery shows only that they could.
@@ -55,7 +61,7 @@ type programs struct {
 	ctx       context.Context // of run; nil before it
 	listeners map[listenerKey]*listener
 	rejecting map[string]rejecting // by consumer
-	chains    map[*Keeper][]*x509.Certificate
+	svids     map[*Keeper]*trust.Identity
 	moved     time.Time // when an SVID last moved to another root
 	movedFrom []byte    // that SVID's earlier issuer
 	last      []*chanceryv1.ReportedProgram
@@ -66,6 +72,9 @@ type listenerKey struct {
 	keeper   *Keeper
 	protocol string
 	address  netip.AddrPort
+
+	onHost, proxied bool
+	otherPaths      string // as in workload
 }
 
 type rejecting struct {
@@ -78,7 +87,7 @@ func newPrograms(table *consumers.Table) *programs {
 }
 
 func age(since time.Time) *durationpb.Duration {
-	return durationpb.New(max(0, time.Since(since)).Truncate(time.Second))
+	return durationpb.New(max(0, time.Since(since)))
 }
 
 // run keeps the probes running, and has the agent report when their results change, until ctx is canceled.
@@ -151,15 +160,18 @@ func (p *programs) ofListeners(
 			if err = cmp.Or(err, invalid); invalid != nil {
 				continue
 			}
-			key := listenerKey{w.Keeper, t.Protocol, address}
+			key := listenerKey{
+				keeper: w.Keeper, protocol: t.Protocol, address: address, otherPaths: w.otherPaths,
+				onHost: w.podUID == "", proxied: w.proxied != nil && w.proxied(t.Port),
+			}
 			l := p.listenerFor(key)
 			if x := l.report(id, max(generation, id.Bundle.Generation())); x != nil && !wanted[key] {
 				x.Name, x.Pod = fmt.Sprintf("listener %s of %s", address, id.ID), w.pod
 				all = append(all, x)
 			}
 			wanted[key] = true
-			if why := l.result().whyUnproven(); why != "" {
-				unproven = fmt.Sprintf("listener %s is not proven: %s", address, why)
+			if why := l.whyUnproven(id); why != "" && !strings.HasPrefix(unproven, syncwire.KeepsOldRoots) {
+				unproven = why
 			}
 		}
 		if err != nil && (w.podUID == "" || w.podIP.IsValid()) { // a new pod has no address yet
@@ -168,7 +180,7 @@ func (p *programs) ofListeners(
 				Why: "cannot be probed: " + err.Error(),
 			})
 		}
-		if err != nil {
+		if err != nil && unproven == "" {
 			return "it cannot be probed: " + err.Error()
 		}
 		return unproven
@@ -210,7 +222,7 @@ func (p *programs) listenerFor(key listenerKey) *listener {
 	if l != nil {
 		return l
 	}
-	l = &listener{keeper: key.keeper, protocol: key.protocol, address: key.address}
+	l = &listener{listenerKey: key}
 	if p.ctx != nil {
 		ctx, stop := context.WithCancel(p.ctx)
 		l.stop, p.listeners[key] = stop, l
@@ -273,18 +285,17 @@ func (p *programs) ofRenewals(workloads []workload) (all []*chanceryv1.ReportedP
 // ofProxies reports failed handshakes. After an SVID has moved to another root, it holds the rotation for watchTime,
 // which could otherwise remove the old root before the first call fails. mu is held.
 func (p *programs) ofProxies(workloads []workload) (all []*chanceryv1.ReportedProgram) {
-	pods, before := map[string]workload{}, p.chains
-	p.chains = make(map[*Keeper][]*x509.Certificate, len(workloads))
-	above := func(chain []*x509.Certificate) []byte { return chain[len(chain)-1].AuthorityKeyId }
+	pods, before := map[string]workload{}, p.svids
+	p.svids = make(map[*Keeper]*trust.Identity, len(workloads))
 	for _, w := range workloads {
 		pods[w.podUID] = w
 		id, _ := w.Current()
 		if id == nil {
 			continue
 		}
-		p.chains[w.Keeper] = id.Chain
-		if old := before[w.Keeper]; old != nil && !bytes.Equal(above(old), above(id.Chain)) {
-			p.moved, p.movedFrom = time.Now(), old[0].AuthorityKeyId
+		p.svids[w.Keeper] = id
+		if old := before[w.Keeper]; old != nil && old != id && !bytes.Equal(rootsAbove(old), rootsAbove(id)) {
+			p.moved, p.movedFrom = time.Now(), old.Leaf().AuthorityKeyId
 			p.handshakes.Moved(w.podUID)
 		}
 	}
@@ -336,12 +347,39 @@ func (n *node) workloads() (all []workload) {
 	for _, p := range n.all() {
 		spec := p.spec.Load()
 		ip, _ := netip.ParseAddr(spec.IP)
+		w := workload{pod: p.name, podUID: p.uid, podIP: ip}
+		w.proxied = func(port uint16) bool { return n.proxied(spec, port) }
+		var paths []string
 		for _, m := range p.registered.members() { // first, because the last of a pod stands for its proxy
-			all = append(all, workload{m.Keeper, p.name, p.uid, ip, ""})
+			w.Keeper = m.Keeper
+			all = append(all, w)
+			if id, _ := m.Current(); id != nil {
+				paths = append(paths, id.ID.Path())
+			}
 		}
-		all = append(all, workload{p.Keeper, p.name, p.uid, ip, spec.Probe})
+		slices.Sort(paths)
+		w.Keeper, w.probes, w.otherPaths = p.Keeper, spec.Probe, strings.Join(paths, " ")
+		all = append(all, w)
 	}
 	return all
+}
+
+// proxied reports whether a sidecar may answer a TLS handshake on a port of a pod.
+func (n *node) proxied(spec *podSpec, port uint16) bool {
+	hasProxy := spec.Labels[capture.Label] != "" || spec.Labels[mesh.ProxyLabel] == mesh.ProxyLabelValue
+	if !hasProxy || slices.Contains(strings.Split(spec.Labels[capture.DirectLabel], "."), strconv.Itoa(int(port))) {
+		return false
+	}
+	n.policies.mu.Lock()
+	r := n.policies.pods[spec.UID]
+	n.policies.mu.Unlock()
+	mode := policy.Strict
+	if r != nil {
+		if set := r.Table.Status().Set; set != nil {
+			mode, _ = set.Peer.At(port)
+		}
+	}
+	return mode != policy.Disable
 }
 
 func (m *machine) workloads() (all []workload) {

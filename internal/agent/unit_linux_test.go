@@ -20,3 +20,11 @@ func TestTheSystemdUnitCanCreateTheDefaultSockets(t *testing.T) {
 		}
 	}
 }
+
+// A probe of any address but the loopback one lists the host's addresses.
+func TestTheSystemdUnitAllowsNetlink(t *testing.T) {
+	unit := must(os.ReadFile("../../deploy/systemd/chancery-agent.service"))
+	if !regexp.MustCompile(`(?m)^RestrictAddressFamilies=AF_.* AF_NETLINK\b`).Match(unit) {
+		t.Error("RestrictAddressFamilies lacks AF_NETLINK")
+	}
+}

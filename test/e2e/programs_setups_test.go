@@ -71,7 +71,7 @@ http {
   access_log off; client_body_temp_path .; proxy_temp_path .; fastcgi_temp_path .; uwsgi_temp_path .; scgi_temp_path .;
   server {
     listen %s ssl; ssl_protocols TLSv1.2 TLSv1.3; ssl_certificate tls/svid.pem; ssl_certificate_key tls/svid_key.pem;
-    ssl_client_certificate %s; ssl_verify_client on; ssl_verify_depth 2;
+    ssl_client_certificate %s; ssl_verify_client on; ssl_verify_depth 4;
     location / { return 200 ok; }
   }
 }`, p.address(), p.copiedRoots()), 0o600)

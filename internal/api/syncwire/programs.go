@@ -9,7 +9,7 @@ const (
 
 // The values of ReportedProgram.failure.
 const (
-	FailedProbe     = "probe"     // a listener refuses the trial certificate
+	FailedProbe     = "probe"     // a listener has the wrong roots or chain, or cannot be proven
 	FailedHandshake = "handshake" // a listener or a proxy's peer refuses an SVID, after it had accepted one
 	FailedReload    = "reload"    // a writer cannot write its files, or reload its program
 	FailedUpdate    = "rejection" // a proxy rejects its SVID or its roots

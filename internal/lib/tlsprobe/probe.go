@@ -1,6 +1,7 @@
 package tlsprobe
 
 import (
+	"bufio"
 	"cmp"
 	"context"
 	"crypto"
@@ -27,7 +28,13 @@ const (
 	// nothing.
 	quietTime = 2 * time.Second
 
-	http1 = "http/1.1"
+	http1, http2 = "http/1.1", "h2"
+	meshTCP      = "istio" // asks a sidecar to pass on the bytes of the connection
+	// http2Preface ends with an empty SETTINGS frame.
+	http2Preface = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + "\x00\x00\x00\x04\x00\x00\x00\x00\x00"
+
+	// Closed is the refusal that may also be an outage.
+	Closed = "it closed the connection without a TLS alert"
 )
 
 // Result is what a listener did with one certificate.
@@ -35,12 +42,17 @@ type Result struct {
 	// Err is set if the listener never saw the certificate, because it is down, does not speak the protocol, or asked for
 	// no certificate.
 	Err error
-	// Served is the listener's own certificate, which is not verified. It may be nil.
-	Served *x509.Certificate
+	// Served is the listener's own chain, which is not verified. It may be nil.
+	Served []*x509.Certificate
 
 	refusal string // how the listener ended the connection; empty if it did not
 	status  int    // of its response, if it speaks HTTP
+	alpn    string // the protocol that it selected
+	counted bool   // see Lockout
 }
+
+// Accepted reports whether the listener has seen the certificate and has not refused it.
+func (r Result) Accepted() bool { return r.Err == nil && r.Refusal() == "" }
 
 // ErrNotAsked is the Err of a listener that does not authenticate its clients.
 var ErrNotAsked = errors.New("it asks for no client certificate")
@@ -64,51 +76,98 @@ func (r Result) RefusalBeside(working Result) string {
 	return r.Refusal()
 }
 
-// Try presents a certificate to a listener. It sends the certificate's first DNS name as the server name. If the
-// listener selects HTTP/1.1, it also sends HEAD /. It sends nothing else.
-func Try(ctx context.Context, protocol string, address netip.AddrPort, chain []*x509.Certificate, key crypto.Signer) Result {
-	p := prober{protocol: protocol, address: address, cert: tls.Certificate{PrivateKey: key}}
+// Endpoint says how to reach a listener.
+type Endpoint struct {
+	Protocol string
+	Address  netip.AddrPort
+	OnHost   bool // the address is one of this host's
+	// ThroughProxy is set if a sidecar captures the address. The probe then runs inside a mesh connection with this
+	// certificate, so only the program can answer it.
+	ThroughProxy *tls.Certificate
+}
+
+// Try presents a certificate to a listener, with its first DNS name as the server name. It offers HTTP/1.1 first,
+// because some servers refuse a certificate only in their response.
+func (e Endpoint) Try(ctx context.Context, chain []*x509.Certificate, key crypto.Signer) Result {
+	p := prober{Endpoint: e, cert: tls.Certificate{PrivateKey: key}}
 	for _, c := range chain {
 		p.cert.Certificate = append(p.cert.Certificate, c.Raw)
 	}
 	if names := chain[0].DNSNames; len(names) > 0 && !strings.HasPrefix(names[0], "*") {
 		p.serverName = names[0]
 	}
-	if protocol != TLS {
+	if e.Protocol != TLS {
 		return p.try(ctx, nil)
 	}
 	r := p.try(ctx, []string{http1})
-	if r.Err != nil && strings.Contains(r.Err.Error(), "no application protocol") { // crypto/tls does not export alerts
+	noOverlap := r.Err != nil && strings.Contains(r.Err.Error(), "no application protocol") // alerts are not exported
+	if noOverlap || r.alpn == "" && r.refusal == Closed {                                   // as gRPC does
+		if second := p.try(ctx, []string{http2}); second.alpn == http2 {
+			return second
+		}
+	}
+	if noOverlap {
 		r = p.try(ctx, nil)
 	}
 	return r
 }
 
 type prober struct {
-	protocol   string
-	address    netip.AddrPort
+	Endpoint
 	cert       tls.Certificate
 	serverName string
 }
 
-func (p *prober) try(ctx context.Context, protocols []string) (r Result) {
+// loopback returns the source address whose failed handshakes MySQL does not count.
+func (p *prober) loopback() net.IP {
+	if p.Address.Addr().Is4() {
+		return net.IPv4(127, 0, 0, 1)
+	}
+	return net.IPv6loopback
+}
+
+func (p *prober) try(ctx context.Context, protocols []string) Result {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	raw, err := host.Dial(ctx, "tcp", p.address.String())
+	var dialer net.Dialer
+	if p.OnHost && p.Protocol == MySQL {
+		dialer.LocalAddr = &net.TCPAddr{IP: p.loopback()}
+	}
+	raw, err := host.Dialer(&dialer)(ctx, "tcp", p.Address.String())
 	if err != nil {
 		return Result{Err: err}
 	}
 	defer raw.Close()
 	defer context.AfterFunc(ctx, func() { raw.Close() })()
-	if err := startTLS(p.protocol, raw); err != nil {
-		return Result{Err: fmt.Errorf("%s preamble: %w", p.protocol, err)}
+	if p.ThroughProxy == nil {
+		return p.handshake(ctx, raw, protocols)
+	}
+	r := p.handshake(ctx, tls.Client(raw, &tls.Config{
+		NextProtos: []string{meshTCP}, InsecureSkipVerify: true, // the caller verifies the program instead
+		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return p.ThroughProxy, nil },
+	}), protocols)
+	if r.Err != nil && r.Served == nil {
+		r.Err = fmt.Errorf("no TLS listener answers through the pod's proxy, which must pass the port as TCP and "+
+			"admit the pod's own identity: %w", r.Err)
+	}
+	return r
+}
+
+func (p *prober) handshake(ctx context.Context, plain net.Conn, protocols []string) (r Result) {
+	raw := &greeted{Conn: plain, reader: bufio.NewReader(plain)}
+	exempt := p.OnHost && (p.Protocol == MySQL || p.Address.Addr().IsLoopback())
+	defer func() { r.counted = raw.mysql && !exempt && !r.Accepted() }()
+	err := startTLS(p.Protocol, raw)
+	if err != nil {
+		return Result{Err: fmt.Errorf("%s preamble: %w", p.Protocol, err)}
 	}
 	asked := false
 	conn := tls.Client(raw, &tls.Config{
 		ServerName: p.serverName, NextProtos: protocols,
 		InsecureSkipVerify: true, // the probe sends nothing secret, and must also see expired certificates
 		VerifyConnection: func(s tls.ConnectionState) error {
-			r.Served = s.PeerCertificates[0]
+			r.Served = s.PeerCertificates
+			r.alpn = s.NegotiatedProtocol
 			return nil
 		},
 		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
@@ -133,7 +192,13 @@ func (p *prober) try(ctx context.Context, protocols []string) (r Result) {
 
 // listen returns what follows a handshake: the status of an HTTP response, or the error that ends the connection.
 func (p *prober) listen(conn *tls.Conn) (status int, _ error) {
-	if conn.ConnectionState().NegotiatedProtocol != http1 {
+	if p.Protocol == MySQL && !p.OnHost {
+		return 0, finishMySQL(conn)
+	}
+	if alpn := conn.ConnectionState().NegotiatedProtocol; alpn != http1 {
+		if alpn == http2 {
+			io.WriteString(conn, http2Preface) // if this fails, the read has the reason
+		}
 		conn.SetReadDeadline(time.Now().Add(quietTime))
 		if _, err := conn.Read(make([]byte, 1)); !errors.Is(err, os.ErrDeadlineExceeded) {
 			return 0, err
@@ -155,7 +220,7 @@ func describe(err error) string {
 	if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == "remote error" {
 		return fmt.Sprintf("TLS alert %q", strings.TrimPrefix(op.Err.Error(), "tls: "))
 	} else if ok || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
-		return "it closed the connection without a TLS alert"
+		return Closed
 	}
 	return err.Error()
 }

@@ -43,6 +43,7 @@ func Parse(text string) (Target, error) {
 	if scheme, after, has := strings.Cut(rest, "://"); has {
 		known := map[string]string{
 			TLS: TLS, "https": TLS, Postgres: Postgres, "postgresql": Postgres, MySQL: MySQL, "mariadb": MySQL,
+			"grpc": TLS, "nats": TLS,
 		}
 		t.Protocol, rest = known[scheme], after
 	}

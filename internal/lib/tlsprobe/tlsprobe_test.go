@@ -16,6 +16,11 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials"
 
 	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 	"github.com/chancery-project/chancery/internal/lib/tlsprobe"
@@ -139,7 +144,8 @@ func serve(t *testing.T, handle func(net.Conn)) netip.AddrPort {
 }
 
 func try(ctx context.Context, protocol string, address netip.AddrPort, client *pkitest.CA) tlsprobe.Result {
-	return tlsprobe.Try(ctx, protocol, address, []*x509.Certificate{client.Cert}, client.Key)
+	e := tlsprobe.Endpoint{Protocol: protocol, Address: address, OnHost: true}
+	return e.Try(ctx, []*x509.Certificate{client.Cert}, client.Key)
 }
 
 func postgresPreamble(conn net.Conn, answer string) bool {
@@ -183,7 +189,7 @@ func TestRefusalsInEachVersionAndProtocol(t *testing.T) {
 			})
 			wg.Go(func() {
 				good, bad := try(t.Context(), protocol, address, c.good), try(t.Context(), protocol, address, c.bad)
-				if good.Err != nil || good.Refusal() != "" || !c.server.Cert.Equal(good.Served) {
+				if good.Err != nil || good.Refusal() != "" || !c.server.Cert.Equal(good.Served[0]) {
 					t.Errorf("%s, the trusted root: %+v", name, good)
 				}
 				if bad.Err != nil || bad.RefusalBeside(good) != `TLS alert "unknown certificate authority"` {
@@ -254,7 +260,7 @@ func TestListenersThatProveNothing(t *testing.T) {
 		"plaintext":              {tlsprobe.TLS, says([]byte("220 ready\r\n")), ""},
 		"PostgreSQL without TLS": {tlsprobe.Postgres, func(c net.Conn) { postgresPreamble(c, "N") }, "not offer TLS"},
 		"MySQL without TLS":      {tlsprobe.MySQL, func(c net.Conn) { mysqlPreamble(c, "\xff\xf7") }, "not offer TLS"},
-		"a blocked host":         {tlsprobe.MySQL, says(mysqlPacket("\xff\x69\x04Host is blocked")), "refuses this host"},
+		"a blocked host":         {tlsprobe.MySQL, says(mysqlPacket("\xff\x69\x04Host is blocked")), "error 1129"},
 		"a short greeting":       {tlsprobe.MySQL, says(mysqlPacket("\x0a8\x00")), "not MySQL's"},
 		"an empty greeting":      {tlsprobe.MySQL, says(mysqlPacket("")), "not MySQL's"},
 		"another greeting":       {tlsprobe.MySQL, says([]byte("SSH-2.0-x\r\n")), "not MySQL's"},
@@ -281,5 +287,59 @@ func TestACanceledProbeIsNoRefusal(t *testing.T) {
 	})
 	if r := try(ctx, tlsprobe.TLS, address, c.good); !errors.Is(r.Err, context.Canceled) || r.Refusal() != "" {
 		t.Errorf("got %+v", r)
+	}
+}
+
+func TestGRPCAndNATS(t *testing.T) {
+	t.Parallel()
+	c := newCertificates(t)
+	config := c.config(tls.RequireAndVerifyClientCert)
+	server, l := grpc.NewServer(grpc.Creds(credentials.NewTLS(config))), pkitest.Must(net.Listen("tcp", "127.0.0.1:0"))
+	go server.Serve(l)
+	defer server.Stop()
+	control := &pkitest.CA{Cert: pkitest.Must(tlsprobe.Untrusted(c.good.Cert))[0], Key: c.good.Key}
+	for name, address := range map[string]netip.AddrPort{
+		"gRPC": netip.MustParseAddrPort(l.Addr().String()),
+		"NATS": serve(t, func(conn net.Conn) {
+			fmt.Fprintf(conn, "INFO {\"server_name\":%q}\r\n", strings.Repeat("n", 10_000))
+			io.WriteString(tls.Server(conn, config), "PING\r\n")
+			io.Copy(io.Discard, conn)
+		}),
+	} {
+		if r := try(t.Context(), tlsprobe.TLS, address, c.good); !r.Accepted() {
+			t.Errorf("%s, the trusted root: %+v", name, r)
+		}
+		for _, client := range []*pkitest.CA{c.bad, control} {
+			if r := try(t.Context(), tlsprobe.TLS, address, client); !strings.Contains(r.Refusal(), "unknown cert") {
+				t.Errorf("%s, a certificate from %s: %+v", name, client.Cert.Issuer, r)
+			}
+		}
+	}
+}
+
+func TestFailedHandshakesStayBelowMySQLsLimit(t *testing.T) {
+	t.Parallel()
+	c := newCertificates(t)
+	address := serve(t, func(conn net.Conn) {
+		mysqlPreamble(conn, "\xff\xff")
+		tls.Server(conn, c.config(tls.RequireAndVerifyClientCert)).Handshake()
+	})
+	for _, protocol := range []string{tlsprobe.MySQL, tlsprobe.TLS} { // the second is a user's mistake
+		inPod := tlsprobe.Endpoint{Protocol: protocol, Address: address}
+		refused := inPod.Try(t.Context(), []*x509.Certificate{c.bad.Cert}, c.bad.Key)
+		onHost := try(t.Context(), protocol, address, c.bad)
+		synctest.Test(t, func(t *testing.T) {
+			var l tlsprobe.Lockout
+			if l.Record(onHost); !l.Until().IsZero() {
+				t.Error("a probe from the loopback address counts")
+			}
+			for n, end := 1, time.Now().AddDate(10, 0, 0); time.Now().Before(end); n++ {
+				if n == 90 {
+					t.Fatalf("%s: %d handshakes have failed by %v", protocol, n, time.Now())
+				}
+				l.Record(refused)
+				time.Sleep(time.Until(l.Until()))
+			}
+		})
 	}
 }

@@ -28,6 +28,10 @@ const (
 	ByPod  = "pod"
 )
 
+// DirectLabel lists the ports in a pod's annotation chancery.dev/probe that are not captured, separated by dots. The
+// node agent sees only a pod's labels, and probes all other ports through the proxy.
+const DirectLabel = "chancery.dev/direct-probes"
+
 const sandboxAdvice = "A pod in a sandbox such as gVisor or Kata cannot have a proxy: remove its runtimeClassName, " +
 	"or label it chancery.dev/inject=disabled"
 

@@ -11,6 +11,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/chancery-project/chancery/internal/enforcement"
+	"github.com/chancery-project/chancery/internal/lib/tlsprobe"
 	"github.com/chancery-project/chancery/internal/mesh"
 	"github.com/chancery-project/chancery/internal/mesh/capture"
 	"github.com/chancery-project/chancery/internal/mesh/inject/probe"
@@ -31,6 +32,8 @@ const (
 	excludeOutboundPorts    = annotationPrefix + "exclude-outbound-ports"
 	excludeOutboundNetworks = annotationPrefix + "exclude-outbound-networks"
 )
+
+const probeAnnotation = annotationPrefix + "probe"
 
 // operation is an operation of a JSON patch. A patch keeps the fields that this version's types lack.
 type operation struct {
@@ -74,6 +77,9 @@ func (in *Injector) patch(pod *corev1.Pod, namespace func() *constraints) ([]ope
 	}
 	ops = append(ops, operation{"add", "/metadata/uid", injectedUID},
 		setLabel(mesh.ProxyLabel, mesh.ProxyLabelValue), setLabel(capture.Label, in.capture))
+	if ports := directProbes(pod.Annotations); ports != pod.Labels[capture.DirectLabel] {
+		ops = append(ops, setLabel(capture.DirectLabel, ports))
+	}
 	return slices.Concat(ops,
 		prepend("/spec/initContainers", pod.Spec.InitContainers, containers, isInjected),
 		prepend("/spec/volumes", pod.Spec.Volumes, allVolumes, func(v corev1.Volume) bool {
@@ -81,6 +87,19 @@ func (in *Injector) patch(pod *corev1.Pod, namespace func() *constraints) ([]ope
 		}),
 		prepend("/spec/imagePullSecrets", pod.Spec.ImagePullSecrets, in.pullSecrets,
 			func(s corev1.LocalObjectReference) bool { return slices.Contains(in.pullSecrets, s) })), nil
+}
+
+// directProbes returns the value of capture.DirectLabel.
+func directProbes(annotations map[string]string) string {
+	targets, _ := tlsprobe.ParseAll(annotations[probeAnnotation]) // the agent reports an invalid one
+	excluded, _ := capture.ParsePorts(annotations[excludeInboundPorts])
+	var ports []string
+	for _, t := range targets {
+		if slices.Contains(excluded, t.Port) {
+			ports = append(ports, fmt.Sprint(t.Port))
+		}
+	}
+	return strings.Join(ports, ".")
 }
 
 func setLabel(key, value string) operation {

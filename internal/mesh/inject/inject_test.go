@@ -201,3 +201,15 @@ func TestBadConfig(t *testing.T) {
 		}
 	}
 }
+
+func TestProbedPortsThatBypassTheProxyAreLabeled(t *testing.T) {
+	for excluded, want := range map[string]string{"1, 3, 4": "1.3", "4": ""} {
+		result, _ := admit(fmt.Sprintf(`{spec: {containers: [{name: web}]}, metadata: {
+  labels: {chancery.dev/direct-probes: "2"},
+  annotations: {chancery.dev/probe: "1, 2, mysql://3", chancery.dev/exclude-inbound-ports: %q}}}`, excluded))
+		pod, _ := decode(result)
+		if got := pod.Labels["chancery.dev/direct-probes"]; got != want || len(warnings(&pod)) > 0 {
+			t.Errorf("excluding %s: got %q and the warnings %q, want %q", excluded, got, warnings(&pod), want)
+		}
+	}
+}

@@ -15,6 +15,7 @@ const maxWarnings = 5
 var knownAnnotations = []string{
 	excludeInboundPorts, excludeOutboundPorts, excludeOutboundNetworks, metricsAnnotation,
 	cpuRequest, cpuLimit, memoryRequest, memoryLimit, gateway.SecretsAnnotation,
+	probeAnnotation, annotationPrefix + "keys-in-memory", annotationPrefix + "key-type", annotationPrefix + "svid-ttl",
 }
 
 // warnings names the settings of an injected pod that have no effect, or an unexpected one. The chart's admission

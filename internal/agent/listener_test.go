@@ -209,12 +209,12 @@ func TestListenerThatFollowsItsRootsStaysProven(t *testing.T) {
 
 func TestListenerThatNeverWorkedIsAFinding(t *testing.T) {
 	for reason, mistake := range map[string]func(*probedProgram){
-		"also accepts an untrusted":      func(p *probedProgram) { p.auth = tls.RequireAnyClientCert },
-		"asks for no client":             func(p *probedProgram) { p.auth = tls.NoClientCert },
-		"EOF":                            func(p *probedProgram) { p.down = true },
-		"backend may be down":            func(p *probedProgram) { p.backendDown = true },
-		"refuses the current SVID":       func(p *probedProgram) { p.refusesOwnID = true },
-		"another identity, spiffe://td/": func(p *probedProgram) { p.serves = p.svid(p.old, "/db", nil).TLSCertificate() },
+		"also accepts an untrusted": func(p *probedProgram) { p.auth = tls.RequireAnyClientCert },
+		"asks for no client":        func(p *probedProgram) { p.auth = tls.NoClientCert },
+		"EOF":                       func(p *probedProgram) { p.down = true },
+		"backend may be down":       func(p *probedProgram) { p.backendDown = true },
+		"refuses the current SVID":  func(p *probedProgram) { p.refusesOwnID = true },
+		"another identity":          func(p *probedProgram) { p.serves = p.svid(p.old, "/db", nil).TLSCertificate() },
 		"does not verify": func(p *probedProgram) {
 			p.serves = &tls.Certificate{Certificate: [][]byte{p.id.Leaf().Raw}, PrivateKey: p.id.Key}
 		},

@@ -36,8 +36,12 @@ func TestProgramsDoNotBlockTheirProbes(t *testing.T) {
 		return
 	}
 	root := pkitest.New(t, "root", nil)
-	leaf := pkitest.New(t, "db", root, func(s *pkitest.Spec) { s.IsCA, s.KeyUsage = false, x509.KeyUsageDigitalSignature })
-	key := pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: pkitest.Must(x509.MarshalPKCS8PrivateKey(leaf.Key))})
+	leaf := pkitest.New(t, "db", root, func(s *pkitest.Spec) {
+		s.IsCA = false
+		s.KeyUsage = x509.KeyUsageDigitalSignature
+	})
+	der := pkitest.Must(x509.MarshalPKCS8PrivateKey(leaf.Key))
+	key := pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der})
 	writeFile(t, p.file("own.pem"), pkitest.PEM(leaf)+string(key), 0o600)
 	writeFile(t, p.file("root.pem"), pkitest.PEM(root), 0o600)
 	mariadbSetup.prepare(p)
@@ -45,7 +49,9 @@ func TestProgramsDoNotBlockTheirProbes(t *testing.T) {
 	p.launch(tool, mariadbServer(p, "mariadbd", "--bind-address="+ip, fmt.Sprint("--max-connect-errors=", limit),
 		"--socket="+p.file("db.sock"), "--init-file="+p.file("init.sql"), "--ssl-cert="+p.file("own.pem"),
 		"--ssl-key="+p.file("own.pem"), "--ssl-ca="+p.file("root.pem"))...)
-	p.process.WaitFor(t, machineWait, "answers", func() error { return p.run(t.Context(), mariadbStatement(p, "DO 1")...) })
+	p.process.WaitFor(t, machineWait, "answers", func() error {
+		return p.run(t.Context(), mariadbStatement(p, "DO 1")...)
+	})
 
 	try := func(onHost bool, chain ...*x509.Certificate) tlsprobe.Result {
 		e := tlsprobe.Endpoint{Protocol: tlsprobe.MySQL, Address: netip.MustParseAddrPort(ip + ":3306"), OnHost: onHost}

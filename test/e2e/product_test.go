@@ -56,6 +56,7 @@ type serverYAML struct {
 	Clusters    []clusterYAML     `json:"clusters"`
 	Signing     map[string]any    `json:"signing,omitempty"`
 	Publishing  map[string]any    `json:"publishing,omitempty"`
+	Rotation    map[string]any    `json:"rotation,omitempty"`
 
 	DefaultCommonName string `json:"defaultCommonName,omitempty"`
 

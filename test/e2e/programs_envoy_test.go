@@ -82,6 +82,7 @@ func (c envoyCase) pauses(t *testing.T, tool string, now bool) {
 			Name: parts.ClusterName, Issuer: parts.TokenIssuer, Audiences: []string{parts.TokenAudience}, JWKSFile: jwks,
 		}},
 		Policy: map[string]any{"files": []string{t.TempDir()}}, Mesh: map[string]any{"files": []string{services}},
+		Rotation: withoutCrossSigning,
 	})
 	p, old := s.startProgram(c.setup, true, false), rootsOf(t, s.server)[0]
 	writeFile(t, services, fmt.Sprintf(programServiceYAML, p.spiffeID(), p.port, c.protocol), 0o600)

@@ -15,7 +15,7 @@ import (
 
 func TestAFormatAllowsOnlyWhatTheSameReleasesRead(t *testing.T) {
 	for stored, limit := range map[int]int{1: 4, 3: 4, 4: 4, 5: 5, 6: 8, 7: 8, 8: 8, 9: 11, 10: 11, 11: 11} {
-		for format := 1; format <= 12; format++ {
+		for format := 1; format <= 13; format++ {
 			allowed := (&Document{Format: stored}).Allows(format)
 			if effect := FormatEffect(stored, format); allowed != (format <= limit) || allowed != (effect == "") {
 				t.Errorf("format %d allows %d: %v, with the effect %q", stored, format, allowed, effect)

@@ -147,6 +147,8 @@ var remoteChanges = []remoteCase{
 	{"rotate resume", 1, `in progress`},
 	{"rotate override readers --because test", 1, `in progress`},
 	{"rotate rollback", 1, `in progress`},
+	{"rotate cross-certificate stop", 1, `has no cross-certificate`},
+	{"rotate cross-certificate resume", 1, `has no cross-certificate`},
 	{"rotate undo", 1, `no old root is kept`},
 	{"rotate commit", 1, `no old root is kept`},
 	{"rotate readmit 0123456789abcdef --because test --confirm", 1, `0123456789abcdef`},

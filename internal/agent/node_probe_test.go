@@ -121,7 +121,7 @@ func TestNodeAgentProbesAnAnnotatedPod(t *testing.T) {
 	s.says("rotate status", "now   reissue", "still serves a certificate of the old issuer")
 	process.Eventually(t, time.Minute, "the rotation finishes", func() error {
 		reload()
-		if out := s.admin("rotate", "status"); !strings.Contains(out, "`chancery rotate undo` returns to root") {
+		if out := s.admin("rotate", "status"); !strings.Contains(out, "`chancery rotate rollback` returns to root") {
 			return errors.New(out)
 		}
 		return nil

@@ -14,6 +14,9 @@ const maxDelivered = 10
 
 // assuranceJSON counts the consumers by what shows that they use new roots.
 type assuranceJSON struct {
+	// OwnIDOnly counts the consumers in Delivered whose probes work, but prove nothing about a planned migration.
+	OwnIDOnly uint64 `json:"ownIdOnly,omitempty"`
+
 	Proven       uint64        `json:"proven"`
 	Acknowledged uint64        `json:"acknowledged"`
 	Delivered    uint64        `json:"delivered"`
@@ -91,7 +94,10 @@ func (a *assuranceJSON) lines() (l lines) {
 	for _, x := range shown {
 		l.add("    - %s", x)
 	}
-	if more := a.Delivered - uint64(len(shown)); more > 0 {
+	if a.OwnIDOnly > 0 {
+		l.add("    - %d with a probe, which does not show that a listener admits its clients' new IDs", a.OwnIDOnly)
+	}
+	if more := a.Delivered - a.OwnIDOnly - uint64(len(shown)); more > 0 {
 		l.add("    - and %d more; `-o json` lists up to 1,000 from each replica", more)
 	}
 	if a.Delivered > 0 {

@@ -57,7 +57,13 @@ func (c *Asker) Plan(cmd *cobra.Command, q *chanceryv1.StartRotationRequest) err
 	if err != nil {
 		return err
 	}
-	return printPlan(cmd.OutOrStdout(), c.format, c.server.Again(), q, resp, c.askAssurance(cmd.Context()))
+	consumers := c.askAssurance(cmd.Context())
+	if q.GetToDomain() != "" { // as their agents report once the migration has started
+		consumers.OwnIDOnly = consumers.Proven
+		consumers.Delivered += consumers.Proven
+		consumers.Proven = 0
+	}
+	return printPlan(cmd.OutOrStdout(), c.format, c.server.Again(), q, resp, consumers)
 }
 
 // Start starts a rotation and prints the result.
@@ -329,7 +335,7 @@ func StatusCommand(c *Asker, short, long string) *cobra.Command {
 				return err
 			}
 			c.addClusters(cmd.Context(), &s)
-			if s.Rotation != nil && s.Rotation.Kind == "root" {
+			if s.Rotation != nil && s.Rotation.Kind == "root" || lastRootRotation(&s) >= 0 {
 				s.Consumers = c.askAssurance(cmd.Context())
 			}
 			return printStatus(cmd.OutOrStdout(), c.format, s)

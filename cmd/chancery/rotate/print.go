@@ -157,7 +157,7 @@ func printChanged(out io.Writer, format, flags, action string, r *chanceryv1.Rot
 	case x.Reason == "undo" && !x.Back && (action == "undo" || action == "rollback"):
 		l.add("%s has started: it returns to root %s.", title(x), x.ToRoot)
 		l.add("Watch it with `%s status -w%s`.", command(x), flags)
-	case action == "started":
+	case action == "started", action == "rollback" && !x.Back: // the latter is the reverse of a migration
 		l.add("%s has started: it replaces%s.", title(x), authorities(x.FromRoot, x.FromIssuer))
 		l = append(l, waitWithoutDeadline(&s)...)
 		l.add("Watch it with `%s status -w%s`.", command(x), flags)
@@ -178,7 +178,7 @@ func printStatus(out io.Writer, format string, s statusJSON) error {
 	if lastRootRotation(&s) < 0 {
 		l = append(l, s.Consumers.lines()...)
 	}
-	return slices.Concat(l, pastLines(&s), clusterLines(&s)).print(out)
+	return slices.Concat(l, pastLines(&s), s.Cross.lines(), clusterLines(&s)).print(out)
 }
 
 // pastLines lists the outcomes of finished rotations.
@@ -187,7 +187,11 @@ func pastLines(s *statusJSON) (l lines) {
 		l.add("%s", pastLine(&s.Past[i]))
 		l = append(l, skipped(&s.Past[i])...)
 		if u := s.Undo; u != nil && u.Rotation == s.Past[i].ID {
-			l.add("    Until %s, `chancery rotate undo` returns to root %s.", stamp(u.Until), u.Root)
+			selector := ""
+			if i > 0 || s.Rotation != nil {
+				selector = " --rotation " + u.Rotation
+			}
+			l.add("    Until %s, `chancery rotate rollback%s` returns to root %s.", stamp(u.Until), selector, u.Root)
 		}
 		if i == lastRootRotation(s) {
 			l = append(l, s.Consumers.unverified()...)

@@ -23,6 +23,7 @@ const (
 // watch polls a rotation until it finishes.
 func (c *Asker) watch(ctx context.Context, out io.Writer) error {
 	w := &watcher{name: c.name, format: c.format, out: out, screen: screenOf(out)}
+	w.consumers = func() *assuranceJSON { return c.askAssurance(ctx) }
 	ticker := time.NewTicker(pollInterval)
 	defer ticker.Stop()
 	var failing time.Time // when the server stopped responding; zero while it responds
@@ -65,6 +66,8 @@ type watcher struct {
 	screen *screen // nil unless out is a terminal
 	id     string  // of the rotation being watched
 	last   string  // the previous output
+
+	consumers func() *assuranceJSON // may be nil
 }
 
 // show prints a status and reports whether the rotation has finished. If so, the error reflects its outcome.
@@ -81,6 +84,9 @@ func (w *watcher) show(s statusJSON) (finished bool, err error) {
 			x = &s.Past[i]
 			break
 		}
+	}
+	if x != nil && x.Kind == "root" && w.consumers != nil {
+		s.Consumers = w.consumers()
 	}
 	if err := w.showOutcome(&s, x); err != nil {
 		return true, err
@@ -119,6 +125,7 @@ func (w *watcher) showOutcome(s *statusJSON, x *rotationJSON) error {
 		l.add("%s", pastLine(x))
 		l = append(l, skipped(x)...)
 		l = append(l, nextSteps(x)...)
+		l = append(l, s.Consumers.unverified()...)
 	}
 	if w.screen != nil {
 		if err := w.screen.draw(nil); err != nil { // erase the table, so that the outcome is printed in full

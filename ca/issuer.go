@@ -65,6 +65,7 @@ type Issuer struct {
 	logID     uint32
 	log       *audit.Log
 	svids     KeyType // see SVIDKeyType; empty for P256
+	ownCross  bool
 }
 
 // IssuerConfig configures NewIssuer.
@@ -79,6 +80,8 @@ type IssuerConfig struct {
 	Root string
 	// Cross holds cross-certificates of that root, which are sent after the chain. The caller has validated them.
 	Cross []*x509.Certificate
+	// OwnCross is set if this CA has made them itself; see Issuer.ChainAndRoots.
+	OwnCross bool
 	// SVIDKeyType is the ML-DSA type that the issuer certifies besides those of a profile. Empty for none.
 	SVIDKeyType KeyType
 }
@@ -120,7 +123,7 @@ func NewIssuer(c IssuerConfig) (*Issuer, error) {
 		domain: c.Domain, name: cert.RawSubject, ski: pki.KeyID(cert), key: c.Key, algorithm: alg, cert: cert,
 		bundle: c.Bundle, path: path,
 		chain: path[:len(path)-1], notBefore: cert.NotBefore, notAfter: path[0].NotAfter, pathLen: -1, logID: c.LogID,
-		log: c.Log, svids: c.SVIDKeyType,
+		log: c.Log, svids: c.SVIDKeyType, ownCross: c.OwnCross,
 	}
 	i.served = append(slices.Clip(i.chain), c.Cross...)
 	for above, x := range path {
@@ -142,6 +145,20 @@ func (i *Issuer) Domain() trust.Domain { return i.domain }
 // Chain returns the issuing certificate and its intermediates, without the root, followed by any cross-certificates of
 // the root. The first part is empty if the root issues directly. Chain and Bundle are always from the same snapshot.
 func (i *Issuer) Chain() []*x509.Certificate { return i.served }
+
+// ChainAndRoots returns Chain and the roots of this CA's trust domains, for a client that sends both to its peers, as
+// Istio's agent does. GnuTLS refuses that list if a cross-certificate's signer is in it, or if another root comes
+// before the issuer's. A cross-certificate that no admin has supplied must not break such a peer.
+func (i *Issuer) ChainAndRoots() (chain, roots []*x509.Certificate) {
+	roots, own := i.bundle.ForPeers().All(), i.path[len(i.path)-1]
+	if !i.ownCross || len(i.served) == len(i.chain) {
+		return i.served, roots
+	}
+	if pki.HasID(roots, i.served[len(i.chain)].AuthorityKeyId) {
+		return i.chain, roots
+	}
+	return i.served, append([]*x509.Certificate{own}, slices.DeleteFunc(slices.Clone(roots), own.Equal)...)
+}
 
 // Path returns the certificates from the issuing one to its root, including both. Callers must not change it.
 func (i *Issuer) Path() []*x509.Certificate { return i.path }

@@ -161,7 +161,7 @@ func (h *Issuers) withKey(
 	}
 	issuer, err := ca.NewIssuer(ca.IssuerConfig{
 		Domain: x.DomainOf(bundle.Domain()), Key: key, Chain: chain, Bundle: bundle, LogID: c.LogID(), Log: c.Log,
-		Root: x.Root, Cross: d.Of(c.Domain).CrossCertificates(x, time.Now()),
+		Root: x.Root, Cross: d.Of(c.Domain).CrossCertificates(x, time.Now()), OwnCross: x.Chain == "",
 		SVIDKeyType: h.svidKeyType(d, x),
 	})
 	return KeyedIssuer{issuer, key}, err

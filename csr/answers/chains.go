@@ -32,11 +32,13 @@ func (c *Cache) Of(i *ca.Issuer, l *evidence.Ledger) *Chains {
 	}
 	r := &Chains{issuer: i, ski: i.SKI(), calls: l.Calls(i.SKI(), i.Bundle().Generation()), bundle: Roots(i.Bundle())}
 	for _, x := range i.Chain() {
-		r.pem = append(r.pem, string(trust.EncodeCertificates(x)))
 		r.der = append(r.der, x.Raw)
 	}
-	// of this CA's trust domains only, never federated ones
-	r.pem = append(r.pem, string(trust.EncodeCertificates(i.Bundle().ForPeers().All()...)))
+	chain, roots := i.ChainAndRoots()
+	for _, x := range chain {
+		r.pem = append(r.pem, string(trust.EncodeCertificates(x)))
+	}
+	r.pem = append(r.pem, string(trust.EncodeCertificates(roots...)))
 	c.p.Store(r)
 	return r
 }

@@ -75,7 +75,8 @@ func (m *Manager) crossNotes(doc *document.Document, q Asked, now time.Time) (no
 		add("with --force, the old root does not cross-sign the new one; %s", unprotected)
 	default:
 		add("the old root cross-signs the new one, so a program that keeps the old root still accepts its peers. That " +
-			"does not help one that demands a CRL of every CA, or limits the chain's length, as nginx does by default")
+			"does not help one that demands a CRL of every CA, or limits the chain's length, as nginx does by default. " +
+			"Istio's agents and ztunnel get the cross-certificate only from the phase retire on")
 		if effect := document.FormatEffect(doc.Format, document.CrossFormat); effect != "" {
 			add("the cross-certificate raises the state's format to %d. %s", document.CrossFormat, effect)
 		}

@@ -262,3 +262,22 @@ func TestRollbackReversesAMigration(t *testing.T) {
 		})
 	}
 }
+
+func TestIstiosChainNeverHasACrossCertificateWithItsSigner(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		w := newCrossWorld(t)
+		expect := func(chainLength, rootCount int) {
+			t.Helper()
+			chain, roots := must(w.a.k.Issuer()).ChainAndRoots()
+			if len(chain) != chainLength || len(roots) != rootCount || len(chain) == 2 && !roots[0].Equal(w.root()) {
+				t.Errorf("%q: %d certificates and %d roots, the first %s", w.phase(), len(chain), len(roots), roots[0].Subject)
+			}
+		}
+		w.rotate(plannedRoot, document.PhaseReissue)
+		expect(1, 2)
+		w.runUntil("a", "")
+		expect(2, 1)
+		w.rotate(plannedRoot, document.PhaseDistribute)
+		expect(2, 2)
+	})
+}

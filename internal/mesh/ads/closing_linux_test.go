@@ -123,11 +123,15 @@ func upgrade(conn net.Conn, path, header string) *echo {
 // openAwkward opens connections whose reports are not valid protobuf, or are larger than any other request to the agent.
 func (w *world) openAwkward(as *trust.Identity) map[string]*echo {
 	t, long := w.web.t, strings.Repeat("a", 900<<10)
+	path := long[:100<<10]
+	if as == nil { // Envoy's HTTP inspector may drop a plaintext connection whose first line fills its buffer of 64 KiB
+		path = long[:60<<10]
+	}
 	open := map[string]*echo{}
 	for name, request := range map[string][2]string{
 		"ordinary": {"/", "A: b"}, "invalid request ID": {"/", "X-Request-Id: \xff"},
 		"invalid headers": {"/", "User-Agent: \xff\r\nReferer: \xc0\r\nX-Forwarded-For: \xfe"},
-		"long user agent": {"/", "User-Agent: " + long}, "long path": {"/" + long[:100<<10], "A: b"},
+		"long user agent": {"/", "User-Agent: " + long}, "long path": {"/" + path, "A: b"},
 	} {
 		if open[name] = upgrade(w.connect(as, proxiedHTTP), request[0], request[1]); open[name] == nil {
 			t.Fatalf("%s: refused", name)

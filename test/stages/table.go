@@ -336,8 +336,9 @@ var fullStages = []stage{{
 	Name: "programs", Suite: "full", Binary: true,
 	Tools: []string{
 		"envoy", "envoy-oldest", "nginx", "haproxy", "etcd", "postgresql", "redis", "nodejs", "jdk", "mariadb",
+		"nats-server", "gnutls",
 	},
-	covers: "probes, the pause and undo with real servers, set up correctly and with a usual mistake; the examples",
+	covers: "cross-signing, probes, the pause and undo with real programs, correct and mistaken; the examples",
 	Steps:  []step{{Packages: e2e, Only: programTests, Long: true, Flags: []string{"-parallel=2"}}},
 }, {
 	Name: "keystore", Suite: "full", Tools: with(nodeTools, "jdk"), Root: true, Binary: true,

@@ -10,7 +10,7 @@
 # conda-forge     kubernetes (with Helm), kube-apiserver (that package's), helm3, packaging (GoReleaser, Syft, Cosign),
 #                 registry (crane, skopeo), actionlint, openssl35, jdk, vault
 # Debian          etcd, postgresql, pgbouncer, softhsm2, prometheus, nginx, swtpm, chromium, shellcheck, runsc (gVisor),
-#                 haproxy, redis, mariadb, checkstyle
+#                 haproxy, redis, mariadb, nats-server, gnutls, checkstyle
 # Debian, as root node (the root file system of the test cluster's nodes), debian (one with systemd and rpm)
 # npm             js-lint (eslint and tsc)
 # The machine     nodejs (the node on PATH)
@@ -48,7 +48,8 @@ readonly NODE_PACKAGES=containerd,runc,containernetworking-plugins,iptables,ipro
 
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 readonly DEFAULT_TOOLS=(envoy envoy-oldest kubernetes kube-apiserver etcd helm3 softhsm2 postgresql pgbouncer prometheus nginx
-	swtpm bao py-spiffe certificaterequests.yaml chromium node nodejs runsc openssl35 haproxy redis mariadb jdk vault)
+	swtpm bao py-spiffe certificaterequests.yaml chromium node nodejs runsc openssl35 haproxy redis mariadb jdk vault
+	nats-server gnutls)
 tools=${CHANCERY_TOOLS:-$(cd "$here/../.." && pwd)/.tools}
 export GOTOOLCHAIN=${GOTOOLCHAIN:-go1.27.3} GOWORK=off GOFLAGS=
 export GOGC=400 # the compiler needs a fifth less CPU time, and writes the same code
@@ -77,7 +78,7 @@ recipe() {
 	certificaterequests.yaml) cat "$here"/cert-manager/{go.mod,go.sum} ;;
 	softhsm2) echo "softhsm2 of the distribution, recipe 1" ;;
 	pgbouncer | prometheus | nginx | swtpm | etcd | runsc | haproxy | redis | mariadb | checkstyle) echo "$1 of the distribution, recipe 1" ;;
-	postgresql) echo "postgresql of the distribution, recipe 1" ;;
+	postgresql | nats-server | gnutls) echo "$1 of the distribution, recipe 1" ;;
 	apidiff) cat "$here"/apidiff/{go.mod,go.sum,main.go} ;;
 	released*) commit_of "$1" && recipe apidiff ;;
 	kubernetes | kube-apiserver) echo "${KUBERNETES_PACKAGES[*]}" ;;
@@ -350,6 +351,12 @@ install_redis() { unpack_programs redis redis-server redis-tools; }
 
 install_mariadb() { unpack_programs mariadb mariadb-server-core mariadb-client-core; }
 
+install_nats_server() {
+	unpack "$tools/nats-packages" nats-server && ln -sfn nats-packages/usr/sbin/nats-server "$tools/nats-server"
+}
+
+install_gnutls() { unpack_programs gnutls gnutls-bin; }
+
 install_runsc() { unpack "$tools/runsc-packages" runsc && ln -sfn runsc-packages/usr/bin/runsc "$tools/runsc"; }
 
 install_nodejs() { command -v node >/dev/null && ln -sfn "$(node -p process.execPath)" "$tools/nodejs"; }
@@ -463,11 +470,12 @@ version_of() {
 	released*) [[ -s $tools/$1/api ]] && commit_of "$1" ;;
 	kubernetes) "$tools/kubernetes/bin/kubelet" --version ;;
 	prometheus) [[ -x $tools/$1/usr/bin/promtool ]] && "$tools/$1/usr/bin/prometheus" --version ;;
-	nodejs | runsc | checkstyle) "$tools/$1" --version ;;
+	nodejs | runsc | checkstyle | nats-server) "$tools/$1" --version ;;
 	nginx) "$tools/nginx" -v 2>&1 ;;
 	haproxy) "$tools/$1" haproxy -v ;;
 	redis) "$tools/$1" redis-server --version ;;
 	mariadb) "$tools/$1" mariadb --version >/dev/null && "$tools/$1" mariadbd --version ;;
+	gnutls) "$tools/$1" gnutls-cli --version ;;
 	jdk) "$tools/$1/bin/java" --version ;;
 	vault) "$tools/$1/bin/vault" version ;;
 	node) chroot "$tools/node" containerd --version ;;
@@ -504,7 +512,7 @@ how_to() {
 	kubernetes | kube-apiserver | helm3 | packaging | registry | actionlint | openssl35 | jdk | vault) echo "needs micromamba, mamba or conda on PATH" ;;
 	js-lint | nodejs) echo "needs Node.js 20.19 or newer, with npm" ;;
 	shellcheck | chromium) echo "needs the Debian package $1" ;;
-	etcd | prometheus | nginx | swtpm | pgbouncer | runsc | haproxy | redis | mariadb | checkstyle) echo "needs apt-get and Debian's package repository; see $tools/.apt.log" ;;
+	etcd | prometheus | nginx | swtpm | pgbouncer | runsc | haproxy | redis | mariadb | nats-server | gnutls | checkstyle) echo "needs apt-get and Debian's package repository; see $tools/.apt.log" ;;
 	node | debian) echo "needs root and the Debian package mmdebstrap" ;;
 	*) echo "needs Go 1.26 or newer, a Go module proxy for $GOTOOLCHAIN and the modules, and 4 GB of disk for the build cache; try: cd test/tools && GOTOOLCHAIN=$GOTOOLCHAIN go version" ;;
 	esac

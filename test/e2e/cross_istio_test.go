@@ -1,0 +1,86 @@
+package e2e
+
+import (
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/chancery-project/chancery/internal/lib/needs"
+	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
+	"github.com/chancery-project/chancery/test/bench/parts"
+)
+
+// TestIstioAgentsThroughACrossSignedRotation has one sidecar call another. Istio's agent takes the last element of a
+// response as its roots, which must never be the cross-certificate.
+func TestIstioAgentsThroughACrossSignedRotation(t *testing.T) {
+	t.Parallel()
+	Tool(t, "pilot-agent")
+	needs.Program(t, "openssl")
+	jwks := filepath.Join(t.TempDir(), "jwks.json")
+	tokens := pkitest.Must(parts.NewTokens(jwks))
+	server := StartServer(t, clusterYAML{
+		Name: "Kubernetes", Issuer: parts.TokenIssuer, Audiences: []string{parts.TokenAudience}, JWKSFile: jwks,
+	})
+	start := func(name string, cfg PilotAgentConfig) *PilotAgent {
+		cfg.Pod = Pod{Namespace: "shop", Name: name, ServiceAccount: name}
+		cfg.Token = pkitest.Must(tokens.Pod("shop", name, name, "node")).Token
+		cfg.CAAddr = server.Listen
+		cfg.CARootFile = server.Roots
+		cfg.SecretTTL = 20 * time.Second
+		agent := StartPilotAgent(t, cfg)
+		agent.Envoy.WaitReady(t, time.Minute)
+		return agent
+	}
+	const shop = "spiffe://" + trustDomain + "/ns/shop/sa/"
+	api := start("api", PilotAgentConfig{Server: &EnvoyConfig{PeerURI: shop + "web", Upstream: StartEcho(t)}})
+	web := start("web", PilotAgentConfig{Client: &EnvoyConfig{PeerURI: shop + "api", Upstream: api.Envoy.Listen}})
+	load := StartLoad(t, LoadConfig{Addr: web.Envoy.Listen, Kept: 1, Fresh: 4, Rate: 10})
+
+	old := rootsOf(t, server)[0]
+	MustRun(t, "rotate", "start", "--root", "-c", server.Config)
+	tick := time.Tick(time.Second)
+	Eventually(t, 5*time.Minute, "the rotation is done", func() error {
+		<-tick
+		return contains(MustRun(t, "rotate", "status", "-o", "json", "-c", server.Config), `"outcome": "done"`)
+	})
+	renewed := len(load.Report().ClientSerials) + 1
+	Eventually(t, time.Minute, "a sidecar renews after the rotation", func() error {
+		if len(load.Report().ClientSerials) < renewed {
+			return errors.New("it has not")
+		}
+		return nil
+	})
+	for _, agent := range []*PilotAgent{api, web} {
+		check(t, agent.servesCrossSigned(t, old, rootsOf(t, server)[0]))
+	}
+	report := load.Stop()
+	t.Logf("%d requests, %d of them on a new connection", report.OK+report.Failed, report.FreshOK)
+	if report.Failed > 0 {
+		t.Errorf("%d requests were lost:\n%s", report.Failed, strings.Join(report.Errors, "\n"))
+	}
+}
+
+// servesCrossSigned fails unless the agent trusts only the next root, and either root verifies its chain.
+func (a *PilotAgent) servesCrossSigned(t *testing.T, old, next *x509.Certificate) error {
+	secrets := a.WaitSDS(t, time.Minute)
+	roots := pkitest.Must(parseCerts(secrets["ROOTCA"].GetValidationContext().GetTrustedCa().GetInlineBytes()))
+	if len(roots) != 1 || !roots[0].Equal(next) {
+		return fmt.Errorf("the agent has %d roots, and must have only the new one", len(roots))
+	}
+	chain := filepath.Join(t.TempDir(), "chain.pem")
+	writeFile(t, chain, string(secrets["default"].GetTlsCertificate().GetCertificateChain().GetInlineBytes()), 0o600)
+	for _, root := range []*x509.Certificate{old, next} {
+		file := filepath.Join(t.TempDir(), "root.pem")
+		writeFile(t, file, certsPEM(&testCA{cert: root}), 0o600)
+		out, err := exec.Command("openssl", "verify", "-CAfile", file, "-untrusted", chain, chain).CombinedOutput()
+		if err != nil {
+			return fmt.Errorf("verifying the chain with %s: %w: %s", root.Subject, err, out)
+		}
+	}
+	return nil
+}

@@ -65,6 +65,27 @@ func testAgents(r release, server, client site) {
 	if r.since(machinesRelease) {
 		client.checkNode(before, root)
 	}
+	if client.binary == r.binary() && r.since(fleetRelease) {
+		client.checkCrossSigned(before)
+	}
+}
+
+// checkCrossSigned checks that the agents and the writer pass on a chain that the retired root verifies.
+func (s site) checkCrossSigned(formerRoots string) {
+	for _, agent := range []string{"agent", "machine"} {
+		s.await(fmt.Sprintf("svid fetch --socket %s.sock --write %[1]s-tls", agent))
+		text := []byte(s.read(agent + "-tls/svid.pem"))
+		chain, err := trust.ParseCertificates(text)
+		check(s.T, err)
+		options := x509.VerifyOptions{
+			Roots: x509.NewCertPool(), Intermediates: x509.NewCertPool(), CurrentTime: chain[0].NotAfter,
+		}
+		options.Roots.AppendCertsFromPEM([]byte(formerRoots))
+		options.Intermediates.AppendCertsFromPEM(text)
+		if _, err := chain[0].Verify(options); err != nil {
+			s.Errorf("the old root does not verify the SVID from %s.sock: %v", agent, err)
+		}
+	}
 }
 
 // checkNode checks a node agent after a rotation. Its socket serves only pods, so this relies on its metrics.

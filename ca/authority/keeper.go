@@ -51,6 +51,9 @@ type Config struct {
 	SVIDKeyType ca.KeyType
 	// DerivedNames is what Init stores as the document's field of that name.
 	DerivedNames bool
+	// CrossSign says whether the old root cross-signs the new one in a planned rotation. If it is nil, the value that
+	// Init was given applies, which is false by default.
+	CrossSign *bool
 	// RootTTL and IssuerTTL are the lifetimes of new authorities. Zero selects the defaults of package ca.
 	RootTTL, IssuerTTL time.Duration
 	// Roots are the roots of an external CA. Init adopts them and generates no key; the issuer comes from Request and
@@ -104,7 +107,7 @@ type Keeper struct {
 	used     func()                            // see OnUse
 	seen     atomic.Pointer[SwapHistory]       // history of the plugged-in roots
 	staged   bool                              // see Staged
-	making   atomic.Pointer[error]             // error of the last MakeSuccessors, if any
+	making   atomic.Pointer[makeFailure]       // error of the last MakeSuccessors, if any
 	saver    keySaver
 }
 
@@ -120,6 +123,7 @@ func Init(ctx context.Context, c Config, actor string) (*Document, error) {
 	}
 	doc := document.New()
 	doc.DerivedNames = c.DerivedNames
+	doc.CrossSigns = c.CrossSign != nil && *c.CrossSign
 	if c.IssuanceLog.Key != "" {
 		doc.Logs[0] = c.IssuanceLog
 	}
@@ -494,9 +498,8 @@ func (a *Keeper) checkCanLead() error {
 		return *failed
 	}
 	state := a.stateOf(a.Document())
-	if failed := a.making.Load(); failed != nil && state.Rotation != nil &&
-		state.LacksSuccessor(state.Rotation.ID, time.Now()) {
-		return *failed
+	if failed := a.making.Load(); failed != nil && state.LacksSuccessor(failed.rotation, time.Now()) {
+		return failed.err
 	}
 	return nil
 }

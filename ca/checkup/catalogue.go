@@ -73,7 +73,7 @@ var Catalogue = slices.Concat([]Entry{
 		"The plugged-in issuer files are invalid. The server keeps the last good issuer (warning). Without a " +
 			"saved key, it does not start.",
 		"Fix the stated cause or restore the previous files (docs/integrations/existing-ca.md)."},
-}, fleetEntries, sharingEntries, []Entry{
+}, fleetEntries, sharingEntries, crossEntries, []Entry{
 	{"root.offered", warns,
 		"The parent CA, or files that are not in use, have a root that is not trusted. Nothing changes until you " +
 			"accept it, and a parent that has moved no longer renews the issuer.",
@@ -521,6 +521,11 @@ var Catalogue = slices.Concat([]Entry{
 			"it still serves an SVID that was replaced. Critical if that SVID has expired.",
 		"Correct the named program's configuration or its reload (docs/reference/programs.md). `chancery why " +
 			"NAMESPACE/POD` or `chancery why MACHINE` has the details."},
+	{"program.stale-roots", warns,
+		"A program did not open the new roots after its reload, or a probe shows that it lacks them. It still trusts " +
+			"the old root, and accepts peers under a new one only through a cross-certificate.",
+		"Restart the program, and make its reload read the roots (docs/reference/files.md#stale-readers). " +
+			"`chancery rotate plan --root` lists each program with the reason."},
 	{"agent.fallback", warns,
 		"An agent cannot take or store an update, and keeps what it had. Its workloads may accept a withdrawn key or " +
 			"identity, or miss a policy.",

@@ -59,6 +59,7 @@ func (m *Manager) Plan(q Asked) (Plan, error) {
 	if err != nil {
 		return Plan{}, err
 	}
+	p.Breaks = append(p.Breaks, m.migrationBreaks(q.Migrate)...)
 	extendPhase(p.Phases, document.PhaseDistribute, now, m.lostUntil())
 	extendPhase(p.Phases, document.PhaseDistribute, now, stages.StragglersUntil(doc, m.evidence(), now))
 	p.Notes = slices.Concat(p.Notes, m.lostNotes(q, now), m.keyTypeNotes(doc, q))
@@ -269,6 +270,7 @@ func (m *Manager) planNotes(doc *document.Document, q Asked, now time.Time) (not
 		if m.config.Authority.UsesFiles() {
 			add("the key of the plugged-in issuer is sealed into the state for the rotation")
 		}
+		notes = append(notes, m.crossNotes(doc, q, now)...)
 		add("%s", m.undoNote(doc, q))
 		deadline := "retire"
 		if reason == document.ReasonCompromised {

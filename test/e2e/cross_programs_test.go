@@ -70,6 +70,7 @@ func TestProgramsThroughTwoRotationsAndARollback(t *testing.T) {
 	if !s.changeRoot("rollback").Equal(second) {
 		t.Error("the rollback did not return to the second root")
 	}
+	s.rollBackHalfway(second)
 	finish()
 
 	// The control: the CRLs are in use, also for a chain with a cross-certificate.
@@ -180,12 +181,33 @@ func (s *crossSite) changeRoot(args ...string) (root *x509.Certificate) {
 		}
 		return nil
 	})
-	s.awaitEnd("done")
+	s.awaitIdle()
 	check(s.t, s.files("client").isUnder(root))
 	if s.calling {
 		s.awaitRequests()
 	}
 	return root
+}
+
+// rollBackHalfway rolls back while half of the identities are under a new root. The hashes of their paths put the
+// client into that half, and leave nginx, Envoy and GnuTLS out.
+func (s *crossSite) rollBackHalfway(current *x509.Certificate) {
+	s.admin(s.t, "rotate", "start", "--root", "--now", "--share", "50")
+	s.awaitCrossCertificate(current)
+	s.awaitRequests()
+	s.admin(s.t, "rotate", "rollback")
+	s.awaitIdle()
+	check(s.t, s.files("client").isUnder(current))
+}
+
+func (s *crossSite) awaitIdle() {
+	s.t.Helper()
+	s.awaitStatus(machineWait, "the rotation has ended", func(status *programStatus) error {
+		if status.Rotation != nil {
+			return errors.New("it is in progress")
+		}
+		return nil
+	})
 }
 
 // awaitCrossCertificate waits until the client's SVID has one cross-certificate from a root, or none if that is nil.

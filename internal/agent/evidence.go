@@ -2,7 +2,6 @@ package agent
 
 import (
 	"bytes"
-	"crypto/x509"
 	"encoding/hex"
 	"errors"
 	"slices"
@@ -52,7 +51,7 @@ func (k *Keeper) apply(b *trust.Bundle) error {
 	if k.since.IsZero() || k.unfit != b.Generation() {
 		k.unfit, k.since = b.Generation(), time.Now()
 	}
-	k.renewEarly(id.Leaf(), unfitSpread)
+	k.renewEarly(id, unfitSpread)
 	if !k.pinned() || time.Since(k.since) < unfitTime && k.works(id) {
 		return err
 	}
@@ -69,29 +68,33 @@ func (k *Keeper) works(id *trust.Identity) bool {
 	return err == nil && !k.revoked()
 }
 
-// renewEarly schedules one early renewal of an SVID. If the previous early renewal returned an SVID from the same
-// issuer, the signing server is behind the one that requests renewal. The window then grows, so that the fleet does not
+// renewEarly schedules one early renewal of an SVID. If the previous early renewal returned an SVID with the same
+// chain, the signing server is behind the one that requests renewal. The window then grows, so that the fleet does not
 // renew in a loop. mu is held.
-func (k *Keeper) renewEarly(leaf *x509.Certificate, within time.Duration) {
-	if k.renewing == leaf {
+func (k *Keeper) renewEarly(id *trust.Identity, within time.Duration) {
+	if k.renewing == id.Leaf() {
 		return
 	}
-	if k.renewing != nil && bytes.Equal(k.renewing.AuthorityKeyId, leaf.AuthorityKeyId) {
+	if bytes.Equal(k.renewingChain, chainID(id)) {
 		within = max(within, repeatSpread.Delay(k.repeats))
 		k.repeats++
 	} else {
 		k.repeats = 0
 	}
-	k.renewing = leaf
+	k.renewing = id.Leaf()
+	k.renewingChain = chainID(id)
 	k.Replace(within)
+}
+
+func chainID(id *trust.Identity) []byte {
+	return pki.ChainID(id.Leaf().AuthorityKeyId, len(id.Chain)-1)
 }
 
 // toReissue returns the SVID if one of these issuers signed it and its renewal is not scheduled yet, or else nil.
 func (k *Keeper) toReissue(issuers [][]byte) *trust.Identity {
 	id, _ := k.Current()
 	if id == nil || !slices.ContainsFunc(issuers, func(i []byte) bool {
-		issuer := id.Leaf().AuthorityKeyId
-		return bytes.Equal(i, issuer) || bytes.Equal(i, pki.ChainID(issuer, len(id.Chain)-1))
+		return bytes.Equal(i, id.Leaf().AuthorityKeyId) || bytes.Equal(i, chainID(id))
 	}) {
 		return nil
 	}
@@ -113,7 +116,7 @@ func (k *Keeper) reissue(issuers [][]byte, within time.Duration) {
 		"spiffe_id", id.ID.String(), "issuer", hex.EncodeToString(id.Leaf().AuthorityKeyId), "within", within.String())
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.renewEarly(id.Leaf(), within)
+	k.renewEarly(id, within)
 }
 
 // reissueSome is reissue for a rotation that moves only some identities.

@@ -47,11 +47,12 @@ type Keeper struct {
 	refusedRenewal atomic.Pointer[refusal] // see refusedForChain; nil if the last answer was an SVID
 	issueTrial     func(context.Context, crypto.Signer) ([]*x509.Certificate, uint64, error)
 
-	mu       sync.Mutex        // guards all below
-	renewing *x509.Certificate // the last SVID for which an early renewal was scheduled
-	repeats  int               // consecutive early renewals that did not change the issuer
-	unfit    uint64            // generation of the latest roots that the current SVID does not verify against
-	since    time.Time         // when those roots first arrived
+	mu            sync.Mutex        // guards all below
+	renewing      *x509.Certificate // the last SVID for which an early renewal was scheduled
+	renewingChain []byte            // its chainID
+	repeats       int               // consecutive early renewals that did not change the issuer
+	unfit         uint64            // generation of the latest roots that the current SVID does not verify against
+	since         time.Time         // when those roots first arrived
 }
 
 // KeeperConfig configures a Keeper.

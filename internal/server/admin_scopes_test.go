@@ -314,6 +314,7 @@ func TestScopedAdminCannotRaiseTheFormat(t *testing.T) {
 	s := startRemote(t, teamScopes)
 	must(0, s.authority.Hold.Change(t.Context(), func(next *document.Document) error {
 		next.DerivedNames = false
+		next.CrossSigns = false
 		next.SetFormat(document.FleetFormat, "a rollback")
 		return nil
 	}))

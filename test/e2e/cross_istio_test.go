@@ -1,11 +1,13 @@
 package e2e
 
 import (
+	"bytes"
 	"crypto/x509"
 	"errors"
 	"fmt"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -46,6 +48,7 @@ func TestIstioAgentsThroughACrossSignedRotation(t *testing.T) {
 	tick := time.Tick(time.Second)
 	Eventually(t, 5*time.Minute, "the rotation is done", func() error {
 		<-tick
+		check(t, api.suitsGnuTLS(t))
 		return contains(MustRun(t, "rotate", "status", "-o", "json", "-c", server.Config), `"outcome": "done"`)
 	})
 	renewed := len(load.Report().ClientSerials) + 1
@@ -63,6 +66,27 @@ func TestIstioAgentsThroughACrossSignedRotation(t *testing.T) {
 	if report.Failed > 0 {
 		t.Errorf("%d requests were lost:\n%s", report.Failed, strings.Join(report.Errors, "\n"))
 	}
+}
+
+// suitsGnuTLS fails unless GnuTLS accepts the agent's chain with only the issuer's own root. The agent appends all
+// roots to its chain, and GnuTLS would follow a cross-certificate to the old one, past the root that it trusts.
+func (a *PilotAgent) suitsGnuTLS(t *testing.T) error {
+	text := a.WaitSDS(t, time.Minute)["default"].GetTlsCertificate().GetCertificateChain().GetInlineBytes()
+	chain := pkitest.Must(parseCerts(text))
+	own := slices.IndexFunc(chain, func(c *x509.Certificate) bool {
+		return c.CheckSignatureFrom(c) == nil && chain[1].CheckSignatureFrom(c) == nil
+	})
+	if own < 0 {
+		return errors.New("the chain lacks the issuer's root")
+	}
+	root := filepath.Join(a.Dir, "own-root.pem")
+	writeFile(t, root, certsPEM(&testCA{cert: chain[own]}), 0o600)
+	verify := exec.Command(Tool(t, "gnutls"), "certtool", "--verify", "--load-ca-certificate", root)
+	verify.Stdin = bytes.NewReader(text)
+	if out, err := verify.CombinedOutput(); err != nil {
+		return fmt.Errorf("GnuTLS refuses a chain of %d certificates: %w\n%s", len(chain), err, out)
+	}
+	return nil
 }
 
 // servesCrossSigned fails unless the agent trusts only the next root, and either root verifies its chain.

@@ -382,7 +382,7 @@ var fullStages = []stage{{
 	},
 }, {
 	Name: "istio", Suite: "full", Root: true, Binary: true,
-	Tools:  with(commonTools, "pilot-agent", "pilot-discovery", "istio-validate"),
+	Tools:  with(commonTools, "pilot-agent", "pilot-discovery", "istio-validate", "gnutls"),
 	covers: "real istiod and Istio agents, and one seed of the soak test",
 	Steps: []step{{
 		Packages: []string{"test/e2e", "policy/istio"}, Long: true, Flags: fewTests, Env: []string{"RING_SOAK=1s"},

@@ -134,10 +134,8 @@ func (d *Rotations) StartRotation(
 	}
 	resp := d.Describe()
 	resp.Notes = d.elsewhere(what.Kind, what.Reason)
-	if m, ok := d.config.Manager.(*staged.Manager); ok && what.Reason == document.ReasonCompromised {
-		if _, exposed := m.CrossProblems(); exposed != "" {
-			resp.Notes = append(resp.Notes, exposed)
-		}
+	for _, p := range d.Problems() {
+		resp.Notes = append(resp.Notes, p.GetSubject()+" "+p.GetText())
 	}
 	if barsExternalRoot {
 		resp.Notes = append(resp.Notes, "the external root counts as stolen, and can never return to this CA")
@@ -198,6 +196,9 @@ func (d *Rotations) ChangeRotation(
 	if resp.GetRotation().GetReason() == string(document.ReasonUndo) && (c.What == "undo" || c.What == "rollback") {
 		resp.Notes = append(d.elsewhere(document.KindRoot, document.ReasonUndo),
 			"if the old root had another source, such as plugged-in files or a parent, restore that source too")
+	}
+	if r := resp.GetRotation(); c.What == "rollback" && r.GetToDomain() != "" && !r.GetBack() {
+		resp.Notes = append(resp.Notes, r.GetToDomain()+" gets a new root, so replace every copy of its earlier one")
 	}
 	return resp, nil
 }

@@ -62,7 +62,8 @@ func (d *Rotations) Problems() (all []*Problem) {
 	}
 	if compromised != "" {
 		all = append(all, &Problem{
-			Id: "cross.compromised", Subject: "the compromised root", Text: "is cross-signed: " + compromised,
+			Id: "cross.compromised", Critical: true, Subject: "the compromised root",
+			Text: "is cross-signed: " + compromised,
 		})
 	}
 	return all

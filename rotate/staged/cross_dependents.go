@@ -37,7 +37,7 @@ func (m *Manager) dependents(doc *document.Document, now time.Time) string {
 		parts = append(parts, "Known to keep old roots: "+use.Stale.String())
 	}
 	if use.Unverified.Count > 0 {
-		parts = append(parts, "Not verified: "+use.Unverified.String())
+		parts = append(parts, "Not verified at the last report: "+use.Unverified.String())
 	}
 	unknown := "Unknown: copies of the roots"
 	if len(use.Unknown) > 0 {
@@ -81,14 +81,18 @@ func (m *Manager) trustsThief(doc *document.Document, root string, now time.Time
 func (m *Manager) CrossProblems() (ending, compromised string) {
 	doc, now := m.config.Authority.Document(), time.Now()
 	s := doc.Of(m.config.Domain)
-	if r := s.Rotation; r != nil && r.Reason == document.ReasonCompromised {
+	r := s.Rotation
+	if r != nil && r.Reason == document.ReasonCompromised {
 		return "", m.trustsThief(doc, r.FromRoot, now)
-	} else if r != nil && r.Kind == document.KindRoot {
-		return "", ""
 	}
 	hasStale := m.rootUse(doc, now).Stale.Count > 0
 	switch c := m.activeCross(doc, now); {
 	case c == nil:
+	case r != nil && r.FromRoot == c.Root:
+		if hasStale && r.ToRoot != c.Signer {
+			ending = fmt.Sprintf("from root %s ends with rotation %s, which `chancery rotate rollback` reverses. %s",
+				c.Signer, r.ID, m.dependents(doc, now))
+		}
 	case !c.Stopped && c.Until.Sub(now) < crossWarning:
 		ending = fmt.Sprintf("from root %s leaves new SVIDs at %s. %s",
 			c.Signer, text.Time(c.Until), m.dependents(doc, now))

@@ -176,6 +176,9 @@ func TestDependentsOfACrossCertificateAreNamedAndAwaited(t *testing.T) {
 		if w.a.m.reconcile(t.Context(), time.Now()); w.phase() == "" {
 			t.Error("rootMaxAge still waits")
 		}
+		w.reportStale("billing")
+		ending, _ = w.a.m.CrossProblems()
+		expectText(t, ending, "ends with rotation", "billing")
 	})
 }
 

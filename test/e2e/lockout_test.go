@@ -75,7 +75,10 @@ func startNodeAgentServer(t *testing.T, profile map[string]string, accounts ...s
 	for _, account := range accounts {
 		pods = append(pods, k.RunPod(t, ns, account, account, ns))
 	}
-	s := NewServer(t, serverYAML{Clusters: []clusterYAML{cluster}, Profile: profile, IssuanceLog: "log"})
+	s := NewServer(t, serverYAML{
+		Clusters: []clusterYAML{cluster}, Profile: profile, IssuanceLog: "log",
+		Rotation: withoutCrossSigning, // with it, a copy of the old root locks nobody out
+	})
 	s.Start(t)
 	s.WaitReady(t)
 	return s, token, pods

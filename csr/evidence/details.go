@@ -129,7 +129,7 @@ func (x *report) summary(a *target) string {
 	}
 	if x.stream == nil {
 		parts = append(parts, fmt.Sprintf("disconnected since %s; its last reported certificate expires at %s",
-			formatMillis(x.at), formatSeconds(x.lastExpiry(a.now))))
+			formatMillis(max(x.at, x.closed)), formatSeconds(x.lastExpiry(a.now))))
 	}
 	lagging, code := x.lagging(a), ""
 	mayRun := func(d detail) bool { return !d.Disconnected }

@@ -131,7 +131,7 @@ func (e *entry) laggards(a *target, whole Laggard) (out []Laggard) {
 				one.Pod, one.PodKey = d.Pod, 0
 			}
 			if x.stream == nil {
-				one.Why = "its agent has been disconnected since " + formatMillis(x.at)
+				one.Why = "its agent has been disconnected since " + formatMillis(max(x.at, x.closed))
 			}
 			out = append(out, one)
 		}

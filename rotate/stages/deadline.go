@@ -30,8 +30,8 @@ var leastGrace = map[document.Phase]time.Duration{
 // stepTime allows for the leader, which reconciles once a second, to store a step.
 const stepTime = 2 * time.Second
 
-// reconnectTime is how long after the start of a compromise a disconnected agent may just be reconnecting.
-const reconnectTime = 5 * time.Second
+// reconnectTime is how long a healthy agent may be between two streams. In a fleet, one always is.
+const reconnectTime = 3 * time.Second
 
 // maxDeadline rejects deadlines that are probably typos.
 const maxDeadline = 7 * 24 * time.Hour
@@ -121,7 +121,7 @@ func (v *view) overdue(gates []Gate) bool {
 		slices.ContainsFunc(gates, outlastsDeadline) {
 		return false
 	}
-	reconnecting := v.now.Before(v.r.Started.Add(reconnectTime))
+	reconnecting := v.r.Phase != document.PhaseRetire && v.now.Before(v.r.Since.Add(reconnectTime))
 	getsGrace := reconnecting || v.responding(gates)
 	return !getsGrace || !v.now.Before(v.graceEnd())
 }

@@ -26,9 +26,9 @@ func TestDeadline(t *testing.T) {
 		named   string
 	}{
 		"healthy":           {func(*board.Note) {}, 0, ""},
-		"disconnected":      {lagging(false), deadline, "machine vm1"},
+		"disconnected":      {lagging(false), deadline + reconnectTime, "machine vm1"},
 		"connected":         {lagging(true), deadline + DeadlineGrace + reissue, "machine vm1"},
-		"unknown consumers": {func(n *board.Note) { n.Evidence.Lost = epoch.Add(time.Hour) }, deadline, "lost track"},
+		"unknown consumers": {func(n *board.Note) { n.Evidence.Lost = epoch.Add(time.Hour) }, deadline + reconnectTime, "lost track"},
 		"replica is stopped": {func(n *board.Note) { n.Acknowledged = 0 },
 			deadline + 2*DeadlineGrace + reissue, "replica "},
 	} {
@@ -133,7 +133,7 @@ func TestAShortDeadlineLetsAgentsReconnect(t *testing.T) {
 		Kind: document.KindRoot, Reason: document.ReasonCompromised, Actor: "admin", ID: "01", Deadline: time.Second,
 	}, epoch))
 	disconnected := []board.Behind{{Consumer: 1, Until: epoch.Add(time.Hour)}}
-	for age := time.Duration(0); age <= 5*time.Second; age += 500 * time.Millisecond {
+	for age := time.Duration(0); age <= 10*time.Second; age += 500 * time.Millisecond {
 		e := Evidence{LeafTTL: time.Hour}
 		for _, name := range serverNames {
 			e.Notes = append(e.Notes, board.Note{
@@ -141,13 +141,19 @@ func TestAShortDeadlineLetsAgentsReconnect(t *testing.T) {
 			})
 		}
 		d.Version++
+		before := *domain(d).Rotation
 		var actions []Action
 		d, actions = Next(d, td, e, epoch.Add(age))
 		if len(actions) > 0 && actions[0].Make != nil {
 			addSuccessor(d, *actions[0].Make)
 		}
-		if skipped := len(domain(d).Rotation.Overrides) > 0; skipped != (age == 5*time.Second) {
-			t.Fatalf("after %s, the agent is skipped: %t", age, skipped)
+		r, waited := domain(d).Rotation, epoch.Add(age).Sub(before.Since)
+		if skipped := len(r.Overrides) > len(before.Overrides); skipped != (waited == 3*time.Second) {
+			t.Fatalf("after %s in %s, the agent is skipped: %t", waited, before.Phase, skipped)
+		}
+		if r.Phase == document.PhaseRetire {
+			return
 		}
 	}
+	t.Fatal("the root was not removed")
 }

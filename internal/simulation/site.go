@@ -2,6 +2,7 @@ package simulation
 
 import (
 	"fmt"
+	"os"
 	"regexp"
 	"slices"
 	"time"
@@ -184,6 +185,9 @@ func (s *sim) stopServers(c *site) {
 
 // updatePod gives a pod that has no SVID yet its site's current roots and trust domain, as a Deployment would.
 func (s *sim) updatePod(w *workload) {
+	if _, err := os.Stat(w.site.RootsFile()); err != nil { // a server on a new disk has yet to write it
+		return
+	}
 	w.Agent.CopyRoots()
 	if w.Agent.Domain != w.site.Domain && w.Agent.Running() {
 		s.await(w.Agent.LoseDisk)

@@ -7,8 +7,10 @@ import (
 	"fmt"
 	"maps"
 	"path/filepath"
+	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/spiffe/go-spiffe/v2/workloadapi"
 
@@ -87,6 +89,39 @@ func TestProgramsThroughTwoRotationsAndARollback(t *testing.T) {
 	if n := longestChain(); n != 3 {
 		t.Errorf("the longest chain had %d certificates; want the leaf, its issuer and one cross-certificate", n)
 	}
+}
+
+// TestProgramsThatDoNotReadTheNewRoots follows a stale reader from its writer to the status and the next plan.
+func TestProgramsThatDoNotReadTheNewRoots(t *testing.T) {
+	if !process.Full() {
+		t.Skip("runs only with CHANCERY_FULL=1")
+	}
+	t.Parallel()
+	s := startCrossSite(t, nil, true)
+	s.enroll("stale")
+	s.watch("stale", "--format", "combined", "--", "true")
+	s.files("stale") // the program starts
+	s.changeRoot("start", "--root", "--now")
+
+	awaitFinding := func(want bool) {
+		tick := time.Tick(time.Second)
+		Eventually(t, 3*time.Minute, fmt.Sprint("program.stale-roots is ", want), func() error {
+			<-tick
+			status, _, err := Run(t, "", "status", "-o", "json", "-c", s.server.Config) // a finding changes the exit code
+			if status == "" || strings.Contains(status, "program.stale-roots") != want {
+				return errors.Join(err, errors.New(status))
+			}
+			return nil
+		})
+	}
+	awaitFinding(true)
+	_, known, _ := strings.Cut(s.admin(t, "rotate", "plan", "--root"), "Known to keep old roots: ")
+	known, _, _ = strings.Cut(known, ". Not verified")
+	check(t, contains(known, "/stale/tls"))
+	check(t, contains(s.admin(t, "rotate", "status"), "including 1 known to keep old roots"))
+
+	s.files("stale") // it restarts
+	awaitFinding(false)
 }
 
 // crossSite has default settings, and programs without probes. In a full run it has three replicas.

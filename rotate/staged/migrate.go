@@ -171,6 +171,11 @@ func (m *Manager) migrationNotes(doc *document.Document, to trust.Domain) (notes
 		add("the subjects of JWT-SVIDs change to spiffe://%s/...; first add them wherever a subject is matched, such "+
 			"as OpenBao's bound_subject, Kubernetes RBAC and cloud trust policies", to)
 	}
+	if len(doc.Of(m.config.Domain).Downstream) > 0 {
+		add("this plan has not checked the policies of downstream clusters; compare them with " +
+			"docs/reference/migration.md#what-cannot-follow. Upgrade those servers first: up to 0.5.0, a rule with a " +
+			"wildcard or a registered ID stops matching, also in a DENY policy")
+	}
 	for _, u := range m.federationUses(doc, from) {
 		add("%s federates: %s", u.Who, u.Detail)
 	}

@@ -34,3 +34,17 @@ func TestMigrationThatChangesDecisionsNeedsForce(t *testing.T) {
 		}
 	})
 }
+
+func TestPlanSaysThatDownstreamPoliciesAreUnchecked(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		m := newWorld(t, "a", nil).makeLeader("a").m
+		doc := m.config.Authority.Document().Clone()
+		for clusters := range 2 {
+			doc.State(td).Downstream = make([]document.DownstreamServer, clusters)
+			notes := fmt.Sprint(m.migrationNotes(doc, migrationRequest(0).Migrate.Domain))
+			if says := strings.Contains(notes, "has not checked the policies"); says != (clusters > 0) {
+				t.Errorf("with %d clusters: %s", clusters, notes)
+			}
+		}
+	})
+}

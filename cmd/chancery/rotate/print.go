@@ -273,7 +273,7 @@ func phaseLabel(x *rotationJSON, phase string) string {
 	case phase == "prepare" || phase == "distribute":
 		return phase + " (accept both domains)"
 	case phase == "activate" || phase == "reissue":
-		return phase + " (new domain only)"
+		return phase + " (" + x.ToDomain + " only)"
 	}
 	return phase
 }
@@ -367,7 +367,11 @@ func formerUses(s *statusJSON) (l lines) {
 			if last = u.Kind; u.Count > 0 {
 				count = fmt.Sprintf(" (%d in total)", u.Count)
 			}
-			l.add("still %s %s%s:", u.Kind, s.Rotation.FromDomain, count)
+			heading := "still " + u.Kind
+			if u.Kind == "allows" { // also a policy that denies
+				heading = "policies that still name"
+			}
+			l.add("%s %s%s:", heading, s.Rotation.FromDomain, count)
 		}
 		l.add("    - %s: %s", u.Who, u.Detail)
 	}
@@ -377,9 +381,9 @@ func formerUses(s *statusJSON) (l lines) {
 // nextSteps lists the manual steps after a completed migration.
 func nextSteps(x *rotationJSON) (l lines) {
 	if x.ToDomain != "" && x.Outcome == "done" && !x.Back {
-		l.add("Now set trustDomain to %s in the config of each server and agent; %s keeps working until then. "+
-			"Remove %s from", x.ToDomain, x.FromDomain, x.FromDomain)
-		l.add("SAN matchers and policies, and replace copies of roots.pem.")
+		l.add("Now set trustDomain to %s in the config of each server and agent; %s keeps working until then.",
+			x.ToDomain, x.FromDomain)
+		l.add("Change %s to %s in SAN matchers and policies, and replace copies of roots.pem.", x.FromDomain, x.ToDomain)
 	}
 	return l
 }

@@ -131,6 +131,7 @@ func migrating() *chanceryv1.RotationStatus {
 	x.Gates, x.Overrides, x.Trouble, x.Latest, x.PhaseEstimate = []*chanceryv1.Gate{{Name: "share", Have: 50, Want: 100, Waiting: []string{"50 of them"}}}, nil, "", nil, nil
 	r.Former = []*chanceryv1.FormerUse{
 		{Kind: "presents", Who: "web-1\x1b", Detail: "has a certificate of it", Count: 7}, {Kind: "presents", Who: "web-2", Detail: "likewise", Count: 7},
+		{Kind: "allows", Who: "deny-billing", Detail: "old.example/billing"},
 		{Kind: "federates", Who: "other.example", Detail: "tell them"},
 	}
 	return r
@@ -155,12 +156,14 @@ new domain: issued to namespaces web, shop, and to 50 of 100 other identities, f
   now   issue, for 12 s
           share       [##########----------] 50 of 100  waiting
             - 50 of them
-  later activate (new domain only)
-  later reissue (new domain only)
+  later activate (new.example only)
+  later reissue (new.example only)
   later retire
 still presents old.example (7 in total):
     - web-1` + "\uFFFD" + `: has a certificate of it
     - web-2: likewise
+policies that still name old.example:
+    - deny-billing: old.example/billing
 still federates old.example:
     - other.example: tell them
 elapsed 1 min; the finish time is unknown

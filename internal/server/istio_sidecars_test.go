@@ -37,6 +37,7 @@ const (
 type istioSidecar struct {
 	name   string
 	source *publishing.CRLSource
+	roots  func() []*x509.Certificate
 	crls   atomic.Pointer[[]*x509.RevocationList]
 }
 
@@ -47,6 +48,7 @@ func (m *testCA) istioSidecar() *istioSidecar {
 		view := distribution.IstioOf(server.distributor)
 		s.source = publishing.NewCRLSource(publishing.IstioConfig{}, view.CRLs, func() bool { return false }, propagation)
 		view.WaitFor(s.source)
+		s.roots = func() []*x509.Certificate { return view.CRLs().Bundle.All() }
 	}
 	m.Background(func(ctx context.Context) error {
 		queue, published, loaded := make([]string, kubeletLag/time.Second), "", ""
@@ -71,7 +73,8 @@ func (m *testCA) istioSidecar() *istioSidecar {
 
 var errSidecarRevoked = errors.New("the certificate is revoked")
 
-// verify checks each certificate of a chain against the CRLs, as Envoy does if it has any.
+// verify checks each certificate up to the first trusted root against the CRLs, as Envoy does if it has any.
+// TestEnvoyNeedsNoCRLOfACrossSigner in test/e2e shows that Envoy stops there.
 func (s *istioSidecar) verify(chain []*x509.Certificate) error {
 	crls := *s.crls.Load()
 	for _, c := range chain {
@@ -80,6 +83,8 @@ func (s *istioSidecar) verify(chain []*x509.Certificate) error {
 		})
 		switch {
 		case len(crls) == 0 || pki.SelfSigned(c):
+		case c.IsCA && pki.HasID(s.roots(), pki.KeyID(c)):
+			return nil
 		case i < 0:
 			return fmt.Errorf("the sidecar of %s has no CRL of %s", s.name, c.Issuer)
 		case slices.ContainsFunc(crls[i].RevokedCertificateEntries, func(e x509.RevocationListEntry) bool {

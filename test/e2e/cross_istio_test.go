@@ -5,6 +5,7 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"net/http"
 	"os/exec"
 	"path/filepath"
 	"slices"
@@ -107,4 +108,45 @@ func (a *PilotAgent) servesCrossSigned(t *testing.T, old, next *x509.Certificate
 		}
 	}
 	return nil
+}
+
+// TestEnvoyNeedsNoCRLOfACrossSigner checks whole chains against the CRLs, as Istio's sidecars do. After a rotation,
+// SVIDs carry a certificate from the old root, whose CRL is gone.
+func TestEnvoyNeedsNoCRLOfACrossSigner(t *testing.T) {
+	t.Parallel()
+	Tool(t, "envoy")
+	s := startCrossSite(t, nil, false)
+	old := rootsOf(t, s.server)[0]
+	s.changeRoot("start", "--root", "--now")
+	s.awaitCrossCertificate(old)
+	revoked := s.files("client")
+	s.replaceSVID("client")
+	s.awaitCrossCertificate(old)
+	Eventually(t, machineWait, "the CRL lists the SVID", func() error { return s.listsAsRevoked(revoked) })
+
+	good, dir := s.files("client"), t.TempDir()
+	save := func(name, text string) string {
+		writeFile(t, filepath.Join(dir, name), text, 0o600)
+		return filepath.Join(dir, name)
+	}
+	crls := readFile(t, filepath.Join(s.dir, "client", "tls", "crl.pem"))
+	if n := strings.Count(crls, "BEGIN"); n != 2 {
+		t.Fatalf("%d CRLs; want only those of the new root and its issuer", n)
+	}
+	svid := save("svid.pem", string(good.combined))
+	server := StartServerEnvoy(t, EnvoyConfig{
+		Name: "sidecar", PeerURI: idOfProgram("client"), Upstream: StartEcho(t),
+		Files:      &certFiles{Cert: svid, Key: svid, Root: save("roots.pem", string(good.roots))},
+		Validation: fmt.Sprintf("crl: {filename: %q}", save("crl.pem", crls)),
+	})
+	server.WaitReady(t, machineWait)
+	call := func(client *clientFiles) error {
+		transport := &http.Transport{DisableKeepAlives: true, TLSClientConfig: client.config()}
+		_, err := httpGet(&http.Client{Transport: transport, Timeout: loadTimeout}, "https://"+server.Listen)
+		return err
+	}
+	check(t, call(good))
+	if call(revoked) == nil {
+		t.Error("Envoy accepts the revoked SVID")
+	}
 }

@@ -17,11 +17,13 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/go-jose/go-jose/v4"
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sync/errgroup"
+	"google.golang.org/grpc/test/bufconn"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
@@ -35,7 +37,8 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// urged is a fleet of agents, and a server that has them replace their SVIDs.
+// renewing is a fleet of agents, and a server that has them replace their SVIDs. It runs in simulated time: the agents
+// share the server's processors, so in real time a slow machine would make their handshakes time out.
 type renewing struct {
 	t        *testing.T
 	domain   trust.Domain
@@ -49,7 +52,7 @@ type renewing struct {
 	keepers  []*Keeper
 }
 
-func newUrged(t *testing.T, n int, limits admission.Config) *renewing {
+func newRenewing(t *testing.T, n int, limits admission.Config) *renewing {
 	u := &renewing{t: t, domain: must(trust.ParseDomain("cluster.local")), hub: agents.New(agents.Config{}), logPath: filepath.Join(t.TempDir(), "audit.jsonl")}
 	u.log = must(audit.Open(u.logPath))
 	t.Cleanup(func() { u.log.Close() })
@@ -72,7 +75,8 @@ func newUrged(t *testing.T, n int, limits admission.Config) *renewing {
 		Log: u.log, Sampler: &ca.Sampler{}, Logger: slog.New(slog.DiscardHandler), Metrics: csr.NewMetrics(prometheus.NewRegistry()), Agents: u.hub,
 		Admission: limits,
 	})), func() *trust.Identity { return own })
-	u.listener = counted{must(net.Listen("tcp", "127.0.0.1:0")), new(atomic.Int64)}
+	network := bufconn.Listen(32 << 10)
+	u.listener = counted{network, new(atomic.Int64)}
 	signer := must(jose.NewSigner(jose.SigningKey{Algorithm: jose.ES256, Key: jose.JSONWebKey{Key: key, KeyID: "k"}}, nil))
 	ctx, cancel := context.WithCancel(context.Background())
 	var g errgroup.Group
@@ -80,9 +84,10 @@ func newUrged(t *testing.T, n int, limits admission.Config) *renewing {
 	for i := range n {
 		jwt := token(signer, i%10, i)
 		k := NewKeeper(KeeperConfig{Logger: slog.New(slog.DiscardHandler), Client: client.Config{
-			Servers: []string{u.listener.Addr().String()}, Domain: u.domain, ID: must(trust.WorkloadID(u.domain, "foo", fmt.Sprint("web-", i))),
+			Servers: []string{"127.0.0.1:8443"}, Domain: u.domain, ID: must(trust.WorkloadID(u.domain, "foo", fmt.Sprint("web-", i))),
 			Roots: func() ([]*x509.Certificate, error) { return u.bundle.Roots(), nil },
 			Token: func(context.Context) (string, error) { return jwt, nil },
+			Dial:  func(ctx context.Context, _ string) (net.Conn, error) { return network.DialContext(ctx) },
 		}})
 		u.keepers = append(u.keepers, k)
 		g.Go(func() error { return k.Run(ctx) })
@@ -154,41 +159,45 @@ func (u *renewing) issued() map[string]int {
 // A server has all its agents replace their SVIDs: each does so once, however often it is told, within the time that it is given and
 // not all at once, and none opens a connection for it.
 func TestD19EachSVIDIsReissuedOnceOverTheStream(t *testing.T) {
-	const n, within = 200, 2 * time.Second
-	u := newUrged(t, n, admission.Config{})
-	u.publish(nil)
-	u.await("each agent has an SVID", func() bool { return u.allBy(0) })
-	connections := u.listener.n.Load()
+	synctest.Test(t, func(t *testing.T) {
+		const n, within = 200, 2 * time.Second
+		u := newRenewing(t, n, admission.Config{})
+		u.publish(nil)
+		u.await("each agent has an SVID", func() bool { return u.allBy(0) })
+		connections := u.listener.n.Load()
 
-	u.sign(1)
-	r := &chanceryv1.Reissue{Issuers: [][]byte{u.made[0].Issuer.SubjectKeyId}, Within: durationpb.New(within)}
-	begun := time.Now()
-	u.publish(r)
-	u.publish(r)
-	u.await("each agent has an SVID of the other authority", func() bool { return u.allBy(1) })
-	u.publish(r)
-	if now := u.listener.n.Load(); now != connections {
-		t.Errorf("%d connections were opened for %d SVIDs", now-connections, n)
-	}
-	all := u.issued()
-	for account, times := range all {
-		if times != 2 {
-			t.Errorf("%s was given %d SVIDs, want 2", account, times)
+		u.sign(1)
+		r := &chanceryv1.Reissue{Issuers: [][]byte{u.made[0].Issuer.SubjectKeyId}, Within: durationpb.New(within)}
+		begun := time.Now()
+		u.publish(r)
+		u.publish(r)
+		u.await("each agent has an SVID of the other authority", func() bool { return u.allBy(1) })
+		u.publish(r)
+		if now := u.listener.n.Load(); now != connections {
+			t.Errorf("%d connections were opened for %d SVIDs", now-connections, n)
 		}
-	}
-	if len(all) != n {
-		t.Errorf("%d agents were given SVIDs, want %d", len(all), n)
-	}
-	var after []time.Duration
-	for _, k := range u.keepers {
-		id, _ := k.Current()
-		after = append(after, id.ReceivedAt.Sub(begun))
-	}
-	slices.Sort(after)
-	t.Logf("replaced after %s to %s, half of them after %s", after[0], after[n-1], after[n/2])
-	if late := after[n-1-n/10]; late < within/2 { // of 200 moments drawn from the whole time, less than a tenth fell into the second half
-		t.Errorf("all but a tenth had another SVID after %s of %s: they came all at once", late, within)
-	}
+		all := u.issued()
+		for account, times := range all {
+			if times != 2 {
+				t.Errorf("%s was given %d SVIDs, want 2", account, times)
+			}
+		}
+		if len(all) != n {
+			t.Errorf("%d agents were given SVIDs, want %d", len(all), n)
+		}
+		var after []time.Duration
+		for _, k := range u.keepers {
+			id, _ := k.Current()
+			after = append(after, id.ReceivedAt.Sub(begun))
+		}
+		slices.Sort(after)
+		if last := after[n-1]; last > within {
+			t.Errorf("the last SVID was replaced after %s, want at most %s", last, within)
+		}
+		if late := after[n-1-n/10]; late < within/2 { // of 200 moments drawn from the whole time, less than a tenth fell into the second half
+			t.Errorf("all but a tenth had another SVID after %s of %s: they came all at once", late, within)
+		}
+	})
 }
 
 // An agent that paused for its usual minute after a refusal would exceed the time that await allows.
@@ -198,15 +207,16 @@ func TestReissueFinishesWhenTheRateIsFarAboveTheAdmissionLimits(t *testing.T) {
 		"rate":  {Global: admission.Rate{PerSecond: 20, Burst: 8}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			const n = 8
-			u := newUrged(t, n, limits)
-			u.hub.SetReissueRate(1e9)
-			u.publish(nil)
-			u.await("each agent has an SVID", func() bool { return u.allBy(0) })
-			u.sign(1)
-			u.publish(&chanceryv1.Reissue{Issuers: [][]byte{u.made[0].Issuer.SubjectKeyId}})
-			u.await("each agent has an SVID of the other authority", func() bool { return u.allBy(1) })
+			synctest.Test(t, func(t *testing.T) {
+				const n = 8
+				u := newRenewing(t, n, limits)
+				u.hub.SetReissueRate(1e9)
+				u.publish(nil)
+				u.await("each agent has an SVID", func() bool { return u.allBy(0) })
+				u.sign(1)
+				u.publish(&chanceryv1.Reissue{Issuers: [][]byte{u.made[0].Issuer.SubjectKeyId}})
+				u.await("each agent has an SVID of the other authority", func() bool { return u.allBy(1) })
+			})
 		})
 	}
 }

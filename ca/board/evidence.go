@@ -50,7 +50,7 @@ type Evidence struct {
 	// NextBundleKey says whether the replica is ready for the next bundle key, in at most MaxWhy bytes of text. It is
 	// empty unless that key is being rotated.
 	NextBundleKey string
-	// Stale and Unverified are the replica's part of RootUse; see Tally.Record. Stale is empty if there are none, and
+	// Stale and Unverified are the replica's part of RootUse; see Tally.Record. Stale is empty if there can be none, and
 	// Unverified if the replica does not know. A change of Unverified's count alone waits for the next heartbeat.
 	Stale, Unverified string
 }

@@ -68,6 +68,8 @@ type RootUse struct {
 	Stale      Tally    // known to keep their old roots
 	Unverified Tally    // neither proven, nor a proxy that has acknowledged over SDS; includes Stale
 	Unknown    []string // the live replicas whose consumers may be missing from both
+	// MayBeStale is set with Stale, and also while the unexpired last report of an agent that has left names such a consumer.
+	MayBeStale bool
 }
 
 // RootUseOf sums the status records of the live replicas. It needs no rotation.
@@ -81,6 +83,7 @@ func RootUseOf(live []document.LogState, notes []Note, now time.Time) (u RootUse
 			note = notes[i]
 		}
 		u.Stale.addRecord(note.Evidence.Stale)
+		u.MayBeStale = u.MayBeStale || note.Evidence.Stale != ""
 		u.Unverified.addRecord(cmp.Or(note.Evidence.Unverified, note.Evidence.Stale))
 		if note.Evidence.Unverified == "" || now.Sub(note.Seen) > maxTallyAge || now.Before(note.Evidence.Lost) {
 			u.Unknown = append(u.Unknown, l.Replica)

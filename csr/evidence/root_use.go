@@ -19,6 +19,7 @@ const reconnectTime = time.Minute
 type rootUse struct {
 	stale, unverified board.Tally
 	incomplete        bool
+	absentStale       bool // an agent that has left, perhaps for another replica, had a stale consumer
 }
 
 // isVerified reports whether a consumer is proven, or is a proxy that has acknowledged everything.
@@ -63,6 +64,7 @@ func (l *Ledger) countRootUse(u *rootUse, e *entry, now time.Time) {
 		x := &e.reports[i]
 		silentAgent = silentAgent && x.stream == nil && x.closed == 0
 		if x.stream == nil && !alone && now.UnixMilli()-x.closed >= reconnectTime.Milliseconds() {
+			u.absentStale = u.absentStale || x.stale != nil
 			continue
 		}
 		if x.stale != nil {
@@ -89,7 +91,7 @@ func (l *Ledger) countRootUse(u *rootUse, e *entry, now time.Time) {
 
 // record sets the counts in a replica's evidence.
 func (u *rootUse) record(e *board.Evidence) {
-	if u.stale.Count > 0 {
+	if u.stale.Count > 0 || u.absentStale {
 		e.Stale = u.stale.Record()
 	}
 	if !u.incomplete {

@@ -77,6 +77,27 @@ func TestEveryReplicaKnowsWhoKeepsOldRoots(t *testing.T) {
 	})
 }
 
+func TestAnAbsentAgentsProgramMayBeStaleUntilItsSVIDExpires(t *testing.T) {
+	inWorld(t, func(w *world) {
+		a, b, c := w.start("a"), w.start("b"), w.start("c")
+		live := []document.LogState{{Replica: "a"}, {Replica: "b"}, {Replica: "c"}}
+		for _, r := range []*replica{a, b, c} {
+			r.acknowledge(0, document.Goal{})
+		}
+		s, m := a.open(1), assured(1, stale)
+		a.report(s, m)
+		s.Close()
+		sleep(time.Until(m.GetUntil().AsTime()) - time.Minute)
+		if u := b.RootUse(live, time.Now()); !u.MayBeStale || u.Stale.Count != 0 {
+			t.Errorf("before the expiry: %+v", u)
+		}
+		sleep(3 * time.Minute)
+		if u := b.RootUse(live, time.Now()); u.MayBeStale {
+			t.Errorf("after the expiry: %+v", u)
+		}
+	})
+}
+
 func TestRootUseIsUnknownUntilAgentsReportAfterARestart(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "consumers")
 	inWorld(t, func(w *world) {

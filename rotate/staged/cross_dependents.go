@@ -24,6 +24,7 @@ func (m *Manager) rootUse(doc *document.Document, now time.Time) board.RootUse {
 	for i := range s.Downstream {
 		if x := &s.Downstream[i]; x.Counts(now) && x.Report != nil && slices.ContainsFunc(x.Report.Findings, isStale) {
 			use.Stale.Add(1, "programs in cluster "+s.DownstreamName(x))
+			use.MayBeStale = true
 		}
 	}
 	return use
@@ -35,6 +36,8 @@ func (m *Manager) dependents(doc *document.Document, now time.Time) string {
 	var parts []string
 	if use.Stale.Count > 0 {
 		parts = append(parts, "Known to keep old roots: "+use.Stale.String())
+	} else if use.MayBeStale {
+		parts = append(parts, "An agent reported a program with old roots, and then left its replica")
 	}
 	if use.Unverified.Count > 0 {
 		parts = append(parts, "Not verified at the last report: "+use.Unverified.String())
@@ -56,7 +59,7 @@ func (m *Manager) awaitsDependents(doc *document.Document, now time.Time) bool {
 		return false
 	}
 	use := m.rootUse(doc, now)
-	return use.Stale.Count > 0 || len(use.Unknown) > 0
+	return use.MayBeStale || len(use.Unknown) > 0
 }
 
 // trustsThief says who may accept the thief of a root through cross-certificates, or returns "" if there are none.
@@ -85,7 +88,8 @@ func (m *Manager) CrossProblems() (ending, compromised string) {
 	if r != nil && r.Reason == document.ReasonCompromised {
 		return "", m.trustsThief(doc, r.FromRoot, now)
 	}
-	hasStale := m.rootUse(doc, now).Stale.Count > 0
+	use := m.rootUse(doc, now)
+	hasStale := use.Stale.Count > 0
 	switch c := m.activeCross(doc, now); {
 	case c == nil:
 	case r != nil && r.FromRoot == c.Root:
@@ -96,7 +100,7 @@ func (m *Manager) CrossProblems() (ending, compromised string) {
 	case !c.Stopped && c.Until.Sub(now) < crossWarning:
 		ending = fmt.Sprintf("from root %s leaves new SVIDs at %s. %s",
 			c.Signer, text.Time(c.Until), m.dependents(doc, now))
-	case hasStale && m.rootIsDue(doc, now):
+	case use.MayBeStale && m.rootIsDue(doc, now):
 		ending = fmt.Sprintf("from root %s is still needed, so rotation.rootMaxAge waits. %s",
 			c.Signer, m.dependents(doc, now))
 	}

@@ -72,7 +72,10 @@ func (w crossWorld) reportStale(names ...string) {
 		if name == "c" {
 			stale.Add(len(names), names...)
 		}
-		n.Evidence.Stale = stale.Record()
+		n.Evidence.Stale = ""
+		if stale.Count > 0 {
+			n.Evidence.Stale = stale.Record()
+		}
 		n.Evidence.Unverified = stale.Record()
 		w.notes[name] = n
 	}
@@ -172,6 +175,17 @@ func TestDependentsOfACrossCertificateAreNamedAndAwaited(t *testing.T) {
 		ending, _ := w.a.m.CrossProblems()
 		expectText(t, ending, "rootMaxAge waits", "billing")
 		expectText(t, w.plan(plannedRoot), "no longer carry", "billing")
+
+		w.reportStale()
+		absent := w.notes["c"]
+		absent.Evidence.Stale = board.Tally{}.Record()
+		w.notes["c"] = absent
+		if w.a.m.reconcile(t.Context(), time.Now()); w.phase() != "" {
+			t.Fatal("rootMaxAge did not wait for an absent agent's program")
+		}
+		ending, _ = w.a.m.CrossProblems()
+		expectText(t, ending, "rootMaxAge waits", "left its replica")
+
 		w.reportStale()
 		if w.a.m.reconcile(t.Context(), time.Now()); w.phase() == "" {
 			t.Error("rootMaxAge still waits")

@@ -154,8 +154,15 @@ func recordPeer(s *document.DomainState, k key, p peer, version uint64, full boo
 		x.Changed = version
 	}
 	for i := range crls {
-		if c := &crls[i]; c.Added != 0 && slices.Contains(r.discarded, c.Issuer) {
-			c.Added, changed = 0, true
+		c := &crls[i]
+		switch reported := crlOf(r.crls, c.Issuer) != nil; {
+		case reported && c.Added == 0: // a rollback has brought it back
+			c.Added = version
+			x.Changed = version
+			changed = true
+		case !reported && c.Added != 0 && slices.Contains(r.discarded, c.Issuer):
+			c.Added = 0
+			changed = true
 		}
 	}
 	refused = cmp.Or(refused, unlisted(crls, r.crls), lostIssuer(s, x, crls, r, now))

@@ -1,6 +1,7 @@
 package fleet
 
 import (
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -66,6 +67,25 @@ func (p *parentState) report(l siblings.Lists, discarded ...string) *document.Do
 	p.version++
 	recordPeer(p.state, k, peer{contact: time.Now(), received: r}, p.version, false, time.Now())
 	return p.state.DownstreamOf(k.cluster, k.account)
+}
+
+// A rollback brings back an issuer that the cluster had discarded.
+func TestAnIssuerThatReturnsCountsAgain(t *testing.T) {
+	p := newParentState(t)
+	issuer, next := pkitest.New(t, "issuer", p.root), pkitest.New(t, "next", p.root)
+	id := pki.ID(issuer.Cert)
+	p.report(listsOf(issuer, 5, 0))
+	if x := p.report(listsOf(next, 6, 0), id); crlOf(x.CRLs, id).Added != 0 {
+		t.Fatal("the issuer does not count as discarded")
+	}
+	p.report(listsOf(issuer, 7, 0), id)
+	if got := pending(p.state, p.version-1, time.Now()); !slices.Contains(got, id) {
+		t.Errorf("it may sign before every replica has its CRL; pending are %q", got)
+	}
+	p.report(listsOf(issuer, 7, 0), id)
+	if got := pending(p.state, p.version, time.Now()); len(got) > 0 {
+		t.Errorf("after everybody has it, pending are %q", got)
+	}
 }
 
 func TestACopyOfAClusterLiftsNoRevocation(t *testing.T) {

@@ -61,7 +61,7 @@ func (d Distributor) Revoke(ctx context.Context, q *chanceryv1.RevokeRequest) (*
 	}
 	resp := &chanceryv1.RevokeResponse{Count: result.Count, Revocation: result.Revocation, Warnings: d.warnings()}
 	resp.Warnings = append(resp.Warnings, d.sizeWarnings(result.Count, q.GetDryRun())...)
-	resp.Warnings = append(resp.Warnings, restarts...)
+	resp.Warnings = slices.Concat(resp.Warnings, restarts, d.abandonedWarnings())
 	if r.Cluster != csr.MachineCluster && slices.Contains(d.config.Nodes, r.Node) {
 		resp.ServerNode, resp.Warnings = r.Node, append(resp.Warnings, ServerNodeWarning(r.Node))
 	}

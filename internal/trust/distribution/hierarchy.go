@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"encoding/pem"
 	"fmt"
 	"slices"
 	"strings"
@@ -238,6 +239,32 @@ func (d Distributor) downstreamGaps() (out []string) {
 	}
 	for _, p := range forgottenProblems(s, time.Now()) {
 		out = append(out, p.GetSubject()+" "+p.GetText()+". "+ReplaceRoot)
+	}
+	return out
+}
+
+// abandonedWarnings names the clusters whose SVIDs may still verify after a rollback, although they cannot be revoked.
+// A cluster that knows the abandoned root's cross-certificate keeps its issuers under it, as this CA does.
+func (d Distributor) abandonedWarnings() (out []string) {
+	s, clusters := d.downstream(time.Now())
+	for _, c := range s.CrossSigned {
+		hasLeaves := func(a document.Authority) bool {
+			abandoned := a.Root == c.Signer && strings.HasSuffix(a.Chain, c.Certificate)
+			return abandoned && time.Since(s.LastSigned(&a)) < d.config.Profile.MaxTTL()
+		}
+		cross, _ := pem.Decode([]byte(c.Certificate))
+		if cross == nil || !slices.ContainsFunc(s.Authorities, hasLeaves) {
+			continue
+		}
+		stillSigns := func(crl document.IssuerCRL) bool {
+			return crl.Added != 0 && bytes.Equal(crl.Chain[len(crl.Chain)-1], cross.Bytes)
+		}
+		for _, x := range clusters {
+			if !slices.ContainsFunc(x.CRLs, stillSigns) {
+				out = append(out, fmt.Sprintf("cluster %s cannot revoke any SVIDs that it issued under the abandoned root "+
+					"%s; that needs state format %d before the rollback", s.DownstreamName(x), c.Root, document.CrossFormat))
+			}
+		}
 	}
 	return out
 }

@@ -22,6 +22,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/api/bundlekeysv1"
 	"github.com/chancery-project/chancery/internal/api/globalv1"
+	"github.com/chancery-project/chancery/internal/fleet"
 	"github.com/chancery-project/chancery/internal/lib/pki/endorsement"
 	"github.com/chancery-project/chancery/internal/mesh"
 	"github.com/chancery-project/chancery/internal/simulation/world"
@@ -343,6 +344,36 @@ func TestGlobalServicesNeedFormat12(t *testing.T) {
 			s.Check(s.setFormat(document.UndoFormat))
 			w.Within(time.Minute, east.hasRemote("10.100.0.1", "10.102.0.1"))
 		}
+	})
+}
+
+// A peer learns the new pin from the parent, and then ends the streams that began with the old key.
+func TestABundleKeysRotationChangesNoRemoteEndpoint(t *testing.T) {
+	t.Parallel()
+	inWorld(t, func(t *testing.T, w *world.World) {
+		_, east, west := startGlobalFleet(w, 3)
+		var changes []<-chan struct{}
+		for _, server := range slices.Concat(east.servers, west.servers) {
+			changes = append(changes, server.mesh.Resources().Changed())
+		}
+		old := west.pin()
+		must(west.servers[0].bundleKeys.Admin().RotateBundleKey(west.asAdmin(), &bundlekeysv1.RotateBundleKeyRequest{Force: true}))
+		w.Within(10*time.Minute, func() error {
+			if fleet.PinOf(east.state(), "west") == old {
+				return errors.New("east has west's old pin")
+			}
+			return nil
+		})
+		time.Sleep(time.Minute)
+		for i, changed := range changes {
+			select {
+			case <-changed:
+				t.Errorf("replica %d has changed its destinations", i)
+			default:
+			}
+		}
+		east.setCart("10.101.0.2")
+		w.Within(filesRead, west.hasRemote("10.100.0.1", "10.101.0.2"))
 	})
 }
 

@@ -34,6 +34,8 @@ const (
 	firstRetry, maxRetry = 100 * time.Millisecond, 3 * time.Second
 	// A replica decodes at most readRate bytes a second from one peer, and each response counts at least minRead.
 	readRate, readBurst, minRead = 2 << 20, 16 << 20, 16 << 10
+	// finalRefusals is how many attempts in a row a peer must refuse before its exports are dropped.
+	finalRefusals = 5
 	// maxError limits an error, which may quote the peer.
 	maxError = 400
 )
@@ -42,11 +44,12 @@ var errSilent = fmt.Errorf("no response for %s", silence)
 
 // follow keeps the source of a peer up to date until ctx is canceled. The source keeps its exports while the peer is
 // unreachable, because the pods may outlive their CA. It loses them when the fleet stops listing the peer, and when the
-// peer refuses this cluster.
+// peer keeps refusing this cluster. A single refusal may concern only a bundle key that this CA has just replaced.
 func (x *Exchange) follow(ctx context.Context, s *global.Source) {
 	retry := backoff.Backoff{Initial: firstRetry, Max: maxRetry, Jitter: 0.2}
 	budget := rate.NewLimiter(readRate, readBurst)
 	s.SetLost(errors.New("not connected yet"))
+	refusals := 0 // in a row
 	for first := true; ctx.Err() == nil; first = false {
 		began, err := time.Now(), errUnlisted
 		if x.pinOf(s.Name) != "" {
@@ -55,7 +58,12 @@ func (x *Exchange) follow(ctx context.Context, s *global.Source) {
 		if x.pinOf(s.Name) == "" {
 			err = errUnlisted
 		}
-		if code := status.Code(err); errors.Is(err, errUnlisted) || code == codes.PermissionDenied || code == codes.NotFound {
+		refused := status.Code(err) == codes.PermissionDenied || status.Code(err) == codes.NotFound
+		refusals++
+		if !refused || time.Since(began) > heartbeat { // a stream that lasted had been accepted
+			refusals = 0
+		}
+		if errors.Is(err, errUnlisted) || refusals >= finalRefusals {
 			_ = s.Update(nil, true) // a removal cannot exceed a quota
 			s.SetCurrent()
 		}

@@ -1,10 +1,12 @@
 package agents
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -98,14 +100,20 @@ type Hub struct {
 	former      int       // bytes of the names of former domains, of all streams
 	reissuer    reissuer
 
-	issuedMu sync.Mutex           // guards issued; separate from mu, because every issuance takes it
-	issued   map[holder]time.Time // expiry of each holder's last certificate
-	forgot   time.Time            // when expired holders were last removed
+	issuedMu sync.Mutex // guards issued; separate from mu, because every issuance takes it
+	issued   map[holder]lastIssued
+	forgot   time.Time // when expired holders were last removed
 	volume   volume
 }
 
-// holder is an identity with certificates from one API.
-type holder struct{ api, id string }
+// holder is an identity with certificates from one API. It has no trust domain, because a migration changes that.
+type holder struct{ api, path string }
+
+// lastIssued is a holder's last certificate.
+type lastIssued struct {
+	id       string
+	notAfter time.Time
+}
 
 // update is one version of the state that all agents are sent.
 type update struct {
@@ -171,7 +179,7 @@ func New(c Config) *Hub {
 	}
 	h := &Hub{
 		config: c, start: time.Now(), ending: make(chan struct{}),
-		streams: map[*stream]struct{}{}, issued: map[holder]time.Time{},
+		streams: map[*stream]struct{}{}, issued: map[holder]lastIssued{},
 		slots: newQuota(maxAgents, maxPlaceAgents), reportBytes: newQuota(maxReportBytes, maxPlaceReportBytes),
 		policies: NewPolicyRegistry(PolicyConfig{Follow: c.Policies.Follow, At: c.Policies.At, Logger: c.Logger}),
 	}
@@ -339,11 +347,12 @@ func (h *Hub) Issued(api, id string, notAfter time.Time) {
 		h.volume = volume{}
 	}
 	h.volume.add(id, notAfter)
-	key := holder{api, id}
+	_, path, _ := strings.Cut(strings.TrimPrefix(id, "spiffe://"), "/")
+	key := holder{api, cmp.Or(path, id)}
 	if _, known := h.issued[key]; !known && len(h.issued) >= maxHolders && !h.forgetExpired(time.Now()) {
 		return
 	}
-	h.issued[key] = notAfter
+	h.issued[key] = lastIssued{id, notAfter}
 }
 
 // forgetExpired removes the holders whose certificates have expired, at most once a minute. The caller holds issuedMu.
@@ -352,7 +361,7 @@ func (h *Hub) forgetExpired(now time.Time) (room bool) {
 		return false
 	}
 	h.forgot = now
-	maps.DeleteFunc(h.issued, func(_ holder, end time.Time) bool { return now.After(end) })
+	maps.DeleteFunc(h.issued, func(_ holder, last lastIssued) bool { return now.After(last.notAfter) })
 	return len(h.issued) < maxHolders
 }
 

@@ -3,6 +3,7 @@ package agents
 import (
 	"slices"
 	"testing"
+	"time"
 
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
@@ -33,5 +34,16 @@ func TestServedListKeepsEverySVID(t *testing.T) {
 		if !slices.Equal(got, want) {
 			t.Errorf("field %d has %q, want %q", field, got, want)
 		}
+	}
+}
+
+func TestAMigratedHolderIsNamedOnceByItsNewID(t *testing.T) {
+	const old, migrated = "spiffe://cluster.local/ns/shop/sa/web", "spiffe://shop.example/ns/shop/sa/web"
+	h, now := New(Config{}), time.Now()
+	h.Issued(Native, old, now.Add(time.Hour))
+	h.Issued(Native, migrated, now.Add(time.Hour))
+	want := []string{migrated + " has a certificate that no agent connected to this server reports serving"}
+	if got := h.NotEnforcing(now); !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
 	}
 }

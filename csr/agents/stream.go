@@ -286,16 +286,16 @@ func (h *Hub) NotEnforcing(now time.Time) []string {
 	out, reported := h.behind()
 	var istio, linkerd, native []string
 	h.issuedMu.Lock()
-	for who, end := range h.issued {
+	for who, last := range h.issued {
 		switch {
-		case now.After(end):
+		case now.After(last.notAfter):
 			delete(h.issued, who)
 		case who.api == Istio:
-			istio = append(istio, who.id)
+			istio = append(istio, last.id)
 		case who.api == Linkerd:
-			linkerd = append(linkerd, who.id)
-		case !reported[who.id]:
-			native = append(native, who.id)
+			linkerd = append(linkerd, last.id)
+		case !reported[last.id]:
+			native = append(native, last.id)
 		}
 	}
 	h.issuedMu.Unlock()

@@ -405,3 +405,6 @@ func (s *Settings) Domain() trust.Domain { return s.domain }
 
 // KeyPlace returns the settings of the key store.
 func (s *Settings) KeyPlace() *sources.KeySettings { return s.keys }
+
+// MeshSettings returns the settings of the mesh, or nil if it is not configured.
+func MeshSettings(s *Settings) *control.Settings { return s.mesh }

@@ -86,7 +86,7 @@ func watched(file string) error {
 			if err != nil {
 				return fmt.Errorf("%s: %w", file, err)
 			}
-			return second(registry.New(nil).ReadDocuments(file, docs))
+			return second(registry.New(nil).ReadDocuments(file, "default", docs))
 		},
 	})
 	if w.Look(); !w.Whole() {

@@ -58,8 +58,8 @@ func Command() *cobra.Command {
 	cmd.Flags().StringVar(&f.metrics, "metrics", "127.0.0.1:9443",
 		"address of /metrics; if the default port is in use, a free one is chosen")
 	cmd.Flags().StringVar(&f.policies, "policies", "",
-		"file or directory with policies, Services and their endpoints, reloaded on change; without a namespace, a "+
-			"policy is in dev and a Service in default (default: manifests in --dir)")
+		"file or directory with policies, Services and their endpoints, reloaded on change; an object without a "+
+			"namespace is in dev (default: manifests in --dir)")
 	cmd.Flags().BoolVarP(&f.verbose, "verbose", "v", false, "print the server and agent logs")
 	cmd.AddCommand(tokenCommand())
 	return cmd

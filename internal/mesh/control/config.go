@@ -83,6 +83,7 @@ func (c *Config) Read() (all []process.File) {
 type Settings struct {
 	config      Config // with defaults
 	passthrough bool
+	namespace   string     // see SetFileNamespace
 	kubeconfigs []string   // of config.Clusters; empty: in-cluster
 	injection   *injection // may be nil
 

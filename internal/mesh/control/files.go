@@ -1,6 +1,7 @@
 package control
 
 import (
+	"cmp"
 	"fmt"
 
 	"github.com/chancery-project/chancery/internal/lib/yamldoc"
@@ -17,18 +18,23 @@ func (s *Settings) FileSources() policies.FileSources {
 	return policies.FileSources{Mesh: s.config.Files, KumaOff: !s.config.Kuma.On()}
 }
 
+// SetFileNamespace sets the namespace of the files' objects that name none.
+func (s *Settings) SetFileNamespace(namespace string) { s.namespace = namespace }
+
+func (s *Settings) fileNamespace() string { return cmp.Or(s.namespace, "default") }
+
 // readFile returns the registry's objects in a file, and records those that are not enforced.
 func (c *Controller) readFile(path string, data []byte) ([]*registry.Object, error) {
 	docs, err := yamldoc.Read(data)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", path, err)
 	}
-	all, err := c.registry.ReadDocuments(path, docs)
+	all, err := c.registry.ReadDocuments(path, c.settings.fileNamespace(), docs)
 	for _, d := range docs { // a typo in the kind of a restriction must not remove it
 		d = registry.Typed(d)
 		if kind := unenforced.Misspelled(c.registry.Kinds(), d); kind != nil && kind.Close != nil && d.Name != "" &&
 			registry.KindOf(c.registry.Kinds(), d) == nil {
-			o := registry.DecodeDocument(registry.Files, kind, d, "default")
+			o := registry.DecodeDocument(registry.Files, kind, d, c.settings.fileNamespace())
 			o.Source, all = d.At(path), append(all, o)
 		}
 	}

@@ -41,7 +41,7 @@ func (s *Settings) kumaSelectors(docs []yamldoc.Document) (all []*registry.Objec
 	}
 	for _, d := range docs {
 		if d.Kind == "Service" && d.Group() == "" {
-			all = append(all, registry.Decode(registry.Files, kuma.Selectors, d.JSON, "default"))
+			all = append(all, registry.Decode(registry.Files, kuma.Selectors, d.JSON, s.fileNamespace()))
 		}
 	}
 	return all

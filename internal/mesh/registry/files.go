@@ -10,9 +10,9 @@ import (
 	"github.com/chancery-project/chancery/policy"
 )
 
-// ReadDocuments returns the objects of the registry's kinds in a file, and skips its other documents. An error means
-// that the file's previous contents should stay in effect.
-func (r *Registry) ReadDocuments(path string, docs []yamldoc.Document) (all []*Object, _ error) {
+// ReadDocuments returns the objects of the registry's kinds in a file, and skips its other documents. namespace is the
+// default namespace. An error means that the file's previous contents should stay in effect.
+func (r *Registry) ReadDocuments(path, namespace string, docs []yamldoc.Document) (all []*Object, _ error) {
 	for _, d := range docs {
 		if d = Typed(d); d.Kind == "" {
 			return nil, fmt.Errorf("%s: kind is missing", d.At(path))
@@ -21,7 +21,7 @@ func (r *Registry) ReadDocuments(path string, docs []yamldoc.Document) (all []*O
 		if kind == nil {
 			continue
 		}
-		o := DecodeDocument(Files, kind, d, "default")
+		o := DecodeDocument(Files, kind, d, namespace)
 		o.Source = d.At(path)
 		if o.Name.Name == "" {
 			return nil, fmt.Errorf("%s: the %s has no name", o.Source, kind.Kind)

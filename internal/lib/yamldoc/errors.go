@@ -66,6 +66,8 @@ func DecodingError(err error) error {
 		return errors.New("expected a mapping with fields such as " + exampleFields(e.GoType))
 	case field == "":
 		return fmt.Errorf("expected %s", kindName(e.GoType))
+	case (e.JSONKind == '{' || e.JSONKind == '[') && e.GoType != nil && e.GoType.Kind() == reflect.String:
+		return fmt.Errorf("%s should be a string, not a mapping or a list", field)
 	}
 	return fmt.Errorf("%s should be %s", field, kindName(e.GoType))
 }

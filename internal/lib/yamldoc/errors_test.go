@@ -55,6 +55,7 @@ func TestDecoding(t *testing.T) {
 		`{"list": [3]}`:                   "list[0] should be a mapping with fields such as port, count",
 		`{"list": [{"port": 70000}]}`:     "list[0].port should be a whole number from 0 to 65535",
 		`{"list": [{"port": 1.5}]}`:       "list[0].port should be a whole number from 0 to 65535",
+		`{"name": {"a": 1}}`:              "name should be a string, not a mapping or a list",
 		`{"one": {"count": -1}}`:          "one.count should be a whole number from 0",
 		`{"one": []}`:                     "one should be a mapping with fields such as port, count",
 		`{"labels": []}`:                  "labels should be a mapping",

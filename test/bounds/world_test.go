@@ -46,16 +46,9 @@ func newWorld(t *testing.T) *world {
 	api := apiserver.Start(t, "")
 	dir := must(os.MkdirTemp("", "bounds")) // short enough for sockets
 	t.Cleanup(func() { os.RemoveAll(dir) })
-	w := &world{t: t, dir: dir, bin: os.Getenv("CHANCERY_BIN"), addresses: map[string]string{},
-		peaks: memory.Peaks{}}
+	w := &world{t: t, dir: dir, bin: needs.Binary(t), addresses: map[string]string{}, peaks: memory.Peaks{}}
 	if err := os.Chmod(dir, 0o755); err != nil {
 		t.Fatal(err)
-	}
-	if w.bin == "" {
-		w.bin = w.path("chancery")
-		if out, err := exec.Command("go", "build", "-o", w.bin, "../../cmd/chancery").CombinedOutput(); err != nil {
-			t.Fatalf("building: %v\n%s", err, out)
-		}
 	}
 	w.token = must(api.PodToken(t.Context(), must(api.CreatePod(t.Context(), apiserver.NewPod("web", "web", "node")))))
 	w.write("token", w.token)

@@ -5,7 +5,6 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
-	"net/http"
 	"os/exec"
 	"path/filepath"
 	"slices"
@@ -140,13 +139,9 @@ func TestEnvoyNeedsNoCRLOfACrossSigner(t *testing.T) {
 		Validation: fmt.Sprintf("crl: {filename: %q}", save("crl.pem", crls)),
 	})
 	server.WaitReady(t, machineWait)
-	call := func(client *clientFiles) error {
-		transport := &http.Transport{DisableKeepAlives: true, TLSClientConfig: client.config()}
-		_, err := httpGet(&http.Client{Transport: transport, Timeout: loadTimeout}, "https://"+server.Listen)
-		return err
-	}
-	check(t, call(good))
-	if call(revoked) == nil {
+	_, err := good.get(server.Listen)
+	check(t, err)
+	if _, err := revoked.get(server.Listen); err == nil {
 		t.Error("Envoy accepts the revoked SVID")
 	}
 }

@@ -91,6 +91,20 @@ func TestProgramsThroughTwoRotationsAndARollback(t *testing.T) {
 	}
 }
 
+// TestProgramsWithGnuTLSNeedOnlyTheRootsCRLs checks a limit that docs/reference/files.md states.
+func TestProgramsWithGnuTLSNeedOnlyTheRootsCRLs(t *testing.T) {
+	if !process.Full() {
+		t.Skip("runs only with CHANCERY_FULL=1")
+	}
+	t.Parallel()
+	s := startCrossSite(t, []setup{gnutlsWithRootCRLs}, false)
+	p := s.programs[0]
+	port, stop := s.files("client").servePeer()
+	defer stop()
+	check(t, requestWithGnuTLS(t.Context(), p, "crl.pem", port))
+	check(t, contains(fmt.Sprint(requestWithGnuTLS(t.Context(), p, "tls/crl.pem", port)), "error setting X.509 CRL file"))
+}
+
 // TestProgramsThatDoNotReadTheNewRoots follows a stale reader from its writer to the status and the next plan.
 func TestProgramsThatDoNotReadTheNewRoots(t *testing.T) {
 	if !process.Full() {

@@ -131,14 +131,18 @@ var gnutlsWithRootCRLs = setup{
 		}
 		port, stop := files.servePeer()
 		defer stop()
-		cmd := exec.CommandContext(ctx, p.command.Path, "gnutls-cli", "--x509certfile=svid.pem",
-			"--x509keyfile=svid.pem", "--x509cafile=bundle.pem", "--x509crlfile=crl.pem",
-			"--verify-hostname=program.example.org", "--port="+port, "127.0.0.1")
-		cmd.Dir = p.dir
-		cmd.Stdin = strings.NewReader("GET / HTTP/1.0\r\n\r\n")
-		out, err := cmd.CombinedOutput()
-		return errors.Join(err, contains(string(out), "HTTP/1.0 200 OK"))
+		return requestWithGnuTLS(ctx, p, "crl.pem", port)
 	},
+}
+
+func requestWithGnuTLS(ctx context.Context, p *program, crlFile, port string) error {
+	cmd := exec.CommandContext(ctx, p.command.Path, "gnutls-cli", "--x509certfile=svid.pem",
+		"--x509keyfile=svid.pem", "--x509cafile=bundle.pem", "--x509crlfile="+crlFile,
+		"--verify-hostname=program.example.org", "--port="+port, "127.0.0.1")
+	cmd.Dir = p.dir
+	cmd.Stdin = strings.NewReader("GET / HTTP/1.0\r\n\r\n")
+	out, err := cmd.CombinedOutput()
+	return errors.Join(err, contains(string(out), "HTTP/1.0 200 OK"))
 }
 
 // copyForGnuTLS copies the current files without the issuers' CRLs: GnuTLS loads only those of the CAs that it trusts.
@@ -170,8 +174,7 @@ var nginxWithCRLs = setup{
 		p.launch(Tool(p.t, "nginx"), "-p", p.dir, "-e", "stderr", "-c", p.file("nginx.conf"))
 	},
 	request: func(_ context.Context, p *program, files *clientFiles) error {
-		transport := &http.Transport{DisableKeepAlives: true, TLSClientConfig: files.config()}
-		verdict, err := httpGet(&http.Client{Transport: transport, Timeout: loadTimeout}, "https://"+p.address())
+		verdict, err := files.get(p.address())
 		if err != nil {
 			return err
 		}

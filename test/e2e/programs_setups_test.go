@@ -305,7 +305,12 @@ func (p *program) run(ctx context.Context, command ...string) error {
 
 // requestHTTP asks for etcd's /health. The other programs answer any path.
 func requestHTTP(_ context.Context, p *program, files *clientFiles) error {
-	transport := &http.Transport{DisableKeepAlives: true, TLSClientConfig: files.config()}
-	_, err := httpGet(&http.Client{Transport: transport, Timeout: loadTimeout}, "https://"+p.address()+"/health")
+	_, err := files.get(p.address() + "/health")
 	return err
+}
+
+// get requests HOST:PORT[/PATH] over a new connection with mutual TLS.
+func (f *clientFiles) get(target string) ([]byte, error) {
+	transport := &http.Transport{DisableKeepAlives: true, TLSClientConfig: f.config()}
+	return httpGet(&http.Client{Transport: transport, Timeout: loadTimeout}, "https://"+target)
 }

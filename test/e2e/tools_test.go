@@ -1,15 +1,15 @@
 package e2e
 
 import (
+	"context"
 	"fmt"
 	"os"
-	"os/exec"
-	"path/filepath"
 	"strings"
 	"sync"
 	"testing"
 	"time"
 
+	"github.com/chancery-project/chancery/test/bench/parts"
 	"github.com/chancery-project/chancery/test/process"
 )
 
@@ -30,24 +30,12 @@ func repoRoot(t testing.TB) string {
 }
 
 // buildChancery builds the binary at most once in a test process; the directory is removed by TestMain.
-var buildChancery = sync.OnceValues(func() (string, error) {
-	bin := filepath.Join(sharedDir(), "chancery")
-	// Use the import path, which works because a test's working directory is inside the module.
-	cmd := exec.Command("go", "build", "-o", bin, "github.com/chancery-project/chancery/cmd/chancery")
-	out, err := cmd.CombinedOutput()
-	if err != nil {
-		return "", fmt.Errorf("building cmd/chancery: %w\n%s", err, out)
-	}
-	return bin, nil
-})
+var buildChancery = sync.OnceValues(func() (string, error) { return parts.Binary(context.Background(), sharedDir()) })
 
 // ChanceryBinary returns the program under test: $CHANCERY_BIN, or cmd/chancery built from this tree.
 func ChanceryBinary(t testing.TB) string {
 	t.Helper()
 	skipShort(t)
-	if bin := os.Getenv("CHANCERY_BIN"); bin != "" {
-		return bin
-	}
 	bin, err := buildChancery()
 	if err != nil {
 		t.Fatal(err)

@@ -52,6 +52,8 @@ func (s *issuerSet) equal(o *issuerSet) bool {
 	return s.rotated.Equal(o.rotated) && slices.Equal(s.ids, o.ids) && s.restore.Time.Equal(o.restore.Time)
 }
 
+// removed reports whether the document lacks an issuer since a root rotation. Its certificates then need no room on the
+// CRLs: either nothing trusts them, or no CRL can list them and withoutSigner reports that.
 func (s *issuerSet) removed(issuer string) bool {
 	return !s.rotated.IsZero() && issuer != "" && !slices.Contains(s.ids, issuer)
 }
